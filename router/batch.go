@@ -141,10 +141,11 @@ type inRun struct {
 }
 
 type inCredit struct {
-	in     *inLink
-	n      uint32
-	noPath bool
-	lost   bool // the deliveries are to be counted as dropped
+	in      *inLink
+	n       uint32
+	noPath  bool
+	lost    bool                  // the deliveries are to be counted as dropped
+	advance amqp.Opt[amqp.Serial] // the delivery that it is for, which is not settled yet
 }
 
 // senderEnd is the sender's word on a delivery, for the receiver of a copy (RT F70, F71).
@@ -300,7 +301,7 @@ func sameRaw(a, b amqp.Raw) bool {
 // credit returns credit to a sender.
 func (b *batch) credit(in *inLink, noPath bool) {
 	w := b.to(in.conn)
-	if n := len(w.credits); n > 0 && w.credits[n-1].in == in && w.credits[n-1].noPath == noPath && !w.credits[n-1].lost {
+	if n := len(w.credits); n > 0 && w.credits[n-1] == (inCredit{in: in, n: w.credits[n-1].n, noPath: noPath}) {
 		w.credits[n-1].n++
 		return
 	}
@@ -396,9 +397,12 @@ func (b *batch) run() {
 			if k.lost {
 				k.in.counts.DroppedPresettled += uint64(k.n)
 			}
-			if k.noPath {
+			switch {
+			case k.advance.Set:
+				snd.advanceCredit(k.in, k.advance.V)
+			case k.noPath:
 				snd.withhold(k.in, k.n)
-			} else {
+			default:
 				snd.credit(k.in, k.n)
 			}
 		}

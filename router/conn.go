@@ -215,7 +215,7 @@ func (c *Conn) Done() {
 	snd.eng.Out, snd.spare = nil, nil
 	snd.chargeOutput()
 	snd.linkAccount.keep(-int(snd.linkAccount.kept.Load()))
-	snd.waiting, snd.waited, snd.lanes, snd.committing, snd.watched, snd.free = nil, nil, nil, nil, nil, nil
+	snd.waiting, snd.waited, snd.lanes, snd.committing, snd.watched, snd.heeded, snd.free = nil, nil, nil, nil, nil, nil, nil
 	snd.unlock()
 	c.r.timers.remove(c) // nothing wakes a dead connection any more
 	c.in.carryOut()

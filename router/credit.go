@@ -9,8 +9,8 @@ import (
 
 // credit gives the sender n credit, or keeps it while nobody wants its messages or there is no room for them.
 func (c *sender) credit(in *inLink, n uint32) {
-	switch {
-	case in.closed || in.router || in.pair != nil: // RT L26
+	switch n = in.repay(n); {
+	case n == 0 || in.closed || in.router || in.pair != nil: // RT L26
 	case in.withheld:
 		in.pending += n
 	case in.crowded():
@@ -57,7 +57,7 @@ func (c *sender) withhold(in *inLink, n uint32) {
 		c.credit(in, n)
 		return
 	}
-	in.pending += n
+	in.pending += in.repay(n)
 	if !in.withheld {
 		in.withheld = true
 		if in.conn.out.undrained { // what it has is used up by what it sends again
@@ -242,7 +242,7 @@ func (e engine) LinkFlow(l *amqp.Link, f *amqp.Flow, drained uint32) {
 		} else if k.zeroAt == 0 {
 			k.zeroAt = e.in.b.now
 		}
-		k.drained = false
+		k.drained, k.readTo, k.sess.heardAt = false, amqp.Serial(f.DeliveryCount.V), e.in.b.now
 		if k.pair != nil {
 			e.out.passCredit(k, e.in.b)
 		}

@@ -26,6 +26,7 @@ type delivery struct {
 	old        bool   // counted in inLink.old
 	traced     bool   // in sender.spans
 	spread     bool   // a multicast, whose copies are in many
+	advanced   bool   // its sender has had the credit for it
 	arriving   *arriving
 
 	many *multicast // kept to be used again
@@ -51,6 +52,7 @@ type copyState struct {
 	started    bool
 	terminal   bool // the receiver has decided
 	old        bool // counted in outLink.old
+	advanced   bool // its sender has had the credit for it, and its receiver is charged with it
 }
 
 // copies returns what is known of each.
@@ -133,6 +135,9 @@ func (out *outLink) enter(id amqp.Serial, st *copyState) {
 
 // leave forgets an unsettled copy that has left.
 func (out *outLink) leave(st *copyState) {
+	if st.advanced {
+		out.conn.account.keep(-deliveryOctets)
+	}
 	if st.old {
 		st.old = false
 		out.old--
@@ -160,6 +165,9 @@ func (out *outLink) leave(st *copyState) {
 func (in *inLink) leave(d *delivery, state amqp.Raw) {
 	if d.traced {
 		in.conn.out.endSpan(d, state)
+	}
+	if d.advanced {
+		in.advanced++
 	}
 	if d.old {
 		d.old = false
@@ -195,6 +203,7 @@ func (e engine) Disposition(s *amqp.Session, d *amqp.Disposition) {
 	last := amqp.Serial(d.Last.Or(d.First))
 	looks := 0
 	if d.Role == amqp.RoleReceiver {
+		sess.heardAt = e.in.b.now
 		tell := func(first, last amqp.Serial) (latest amqp.Serial, some bool) {
 			var run settling
 			for id, st, ok := sess.out.Next(first, last); ok; id, st, ok = sess.out.Next(id+1, last) {
@@ -437,6 +446,7 @@ func (c *sender) applyRun(r *inRun, b *batch) {
 				if k != in {
 					c.ended(in, settled, code, now, r.noPath)
 					in, settled = k, 0
+					in.settledTo.Store(int64(id) + 1)
 				}
 				settled++
 				c.recycle(d)

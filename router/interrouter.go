@@ -183,7 +183,7 @@ func (r *core) step(ev linkstate.Event) {
 // scheduleNet has the core step the link state when it is next due, which may be another time
 // after any step.
 func (r *core) scheduleNet() {
-	due := max(int64(r.net.Due().Sub(r.start)), 1)
+	due := max(int64(r.net.Due().Sub(r.start)), 0) + 1 // as the clock of the router counts
 	if r.timers.netDue.Swap(due) != due {
 		r.timers.nudge()
 	}

@@ -75,8 +75,11 @@ type inLink struct {
 	aged     *delivery // the last that is known to be old
 	old      int       // how many are
 	pending  uint32    // credit held back until the address is reachable
+	advanced uint32    // credit that it has had already, of deliveries that have just ended
 	withheld bool      // in entry.waiting, or being taken out of there
 	poor     bool      // in memoryKeeper.poor: there is credit pending until there is room
+
+	settledTo atomic.Int64 // the id of a delivery that the router has settled lately, plus one; 0 = none yet
 
 	waits int // place in entry.waiting plus one, guarded by its mutex; 0 = not there
 }
@@ -93,6 +96,7 @@ type outLink struct {
 	credit   atomic.Int32 // a copy of the link credit
 	settles  bool         // the receiver asked for settled deliveries (RT F75)
 	stall
+	silence
 
 	// Guarded by conn.mu.
 	addr    *entry

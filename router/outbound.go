@@ -99,6 +99,8 @@ func (c *sender) sent(out *outLink, st *copyState, settled bool, owes *inLink, a
 		out.counts.count(amqp.CodeAccepted, 1, b.second)
 		out.counts.delay(b.second - at)
 		b.outcome(st, amqp.StateAccepted, true)
+	case st != nil && out.heeded == 0 && st.shares():
+		c.heed(out, st, b.now)
 	}
 }
 

@@ -39,6 +39,7 @@ type sender struct {
 	leaving    bool                       // its senders get no more credit
 	undrained  bool                       // the peer ended a session when it was told to drain a link
 	watched    []*outLink                 // of which to see whether they have stalled
+	heeded     []*outLink                 // and whether they are silent
 	untaken    int                        // octets that the peer's system had not taken when they were looked at last
 	tookAt     int64                      // when that was last seen to change
 	writerGone chan struct{}              // closed at the end of a write; made by Done

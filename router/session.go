@@ -17,6 +17,7 @@ type session struct {
 	inSaid            said     // of deliveries received
 	outSaid           said     // of those sent
 	bearsIn, bearsOut patience // with what it says of them
+	heardAt           int64    // when the peer last gave credit or told of a delivery that it was sent
 
 	begun amqp.Unsettled[*partial] // received in part; owned by the reader
 

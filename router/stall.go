@@ -85,13 +85,18 @@ func (c *sender) watch(out *outLink, at int64) {
 		out.watched = true
 		c.watched = append(c.watched, out)
 	}
+	c.lookBy(at)
+}
+
+// lookBy has lookAtStalls called at that time at the latest.
+func (c *sender) lookBy(at int64) {
 	if next := c.lookAt.Load(); next == 0 || at < next {
 		c.lookAt.Store(at)
 		c.r.timers.wakeBy(c.Conn, at)
 	}
 }
 
-// lookAtStalls finds links that have stalled.
+// lookAtStalls finds links that have stalled, or are silent.
 func (c *Conn) lookAtStalls(now int64) {
 	if at := c.lookAt.Load(); at == 0 || now < at {
 		return
@@ -103,16 +108,13 @@ func (c *Conn) lookAtStalls(now int64) {
 			s.untaken, s.tookAt = n, now
 		}
 	}
-	kept, next := s.watched[:0], int64(0)
+	kept, next := s.watched[:0], s.lookAtSilences(now, b)
 	for _, out := range s.watched {
 		at := s.lookAtStall(out, now, b)
 		if out.watched = at != 0; !out.watched {
 			continue
 		}
-		kept = append(kept, out)
-		if next == 0 || at < next {
-			next = at
-		}
+		kept, next = append(kept, out), sooner(next, at)
 	}
 	clear(s.watched[len(kept):])
 	s.watched = kept
@@ -165,7 +167,7 @@ func (c *sender) lookAtStall(out *outLink, now int64, b *batch) (next int64) {
 // spares reports whether nobody waits for the link, which stands still, to take its copy of a multicast.
 // Of one that comes from another router it is not known whether others get it.
 func (c *sender) spares(out *outLink, from *Conn) bool {
-	return out.stands && (out.others || from.o.Role == RoleInterRouter)
+	return out.stands && (out.others || from.o.Role.OfRouters())
 }
 
 // frees reports whether what waits of a stream for the link holds up nobody.

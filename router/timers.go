@@ -285,32 +285,29 @@ func (t *timers) after(c *Conn, at, until int64) {
 
 // nextTick is when a connection must be looked at, from what it did last.
 func (r *Router) nextTick(c *Conn) int64 {
-	var at int64
-	sooner := func(t int64) {
-		if at == 0 || t < at {
-			at = t
-		}
-	}
+	at := sooner(c.lookAt.Load(), c.laneDue.Load())
 	if c.o.IdleTimeout > 0 {
 		awake := r.awake.Load()
-		sooner(max(c.lastRead.Load(), awake) + int64(c.o.IdleTimeout))
+		at = sooner(at, max(c.lastRead.Load(), awake)+int64(c.o.IdleTimeout))
 		if since := c.frameSince.Load(); since != 0 {
-			sooner(max(since, awake) + frameIdles*int64(c.o.IdleTimeout))
+			at = sooner(at, max(since, awake)+frameIdles*int64(c.o.IdleTimeout))
 		}
 	}
 	if hb := c.heartbeat.Load(); hb > 0 {
-		sooner(c.lastWrite.Load() + hb)
-	}
-	if at := c.lookAt.Load(); at != 0 {
-		sooner(at)
-	}
-	if due := c.laneDue.Load(); due != 0 {
-		sooner(due)
+		at = sooner(at, c.lastWrite.Load()+hb)
 	}
 	return at
 }
 
-// Tick does what time asks for and returns when to be called again, in nanoseconds on the
+// sooner returns the earlier of two times, of which 0 is never.
+func sooner(a, b int64) int64 {
+	if a == 0 || b != 0 && b < a {
+		return b
+	}
+	return a
+}
+
+// tick does what time asks for and returns when to be called again, in nanoseconds on the
 // router's clock.
 func (c *Conn) tick(now int64) (next int64) {
 	if c.expired.Load() != nil { // and the last words did not get out

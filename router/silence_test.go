@@ -1,0 +1,112 @@
+package router
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"qdrouter/amqp"
+)
+
+var sharedAddresses = []AddressConfig{{Prefix: "all", Distribution: Multicast, Priority: -1}, {Prefix: "near", Distribution: Closest, Priority: -1}}
+
+// publish has a sender send up to n messages within d, to those addresses in turn, while good accepts what it gets.
+func publish(snd, good *end, n int, d time.Duration, to ...string) (all []*sent) {
+	for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(5 * time.Millisecond) {
+		for len(all) < n && snd.l.Credit() > 0 {
+			all = append(all, snd.transfer(&amqp.OutDelivery{}, addressed(to[len(all)%len(to)], "x")))
+		}
+		synctest.Wait()
+		snd.p.g.run()
+		good.accept()
+	}
+	return all
+}
+
+// TestSilentConsumer: a consumer that has credit and says nothing keeps no sender from the others, and misses nothing. When
+// it settles after all, the sender has the credit that it began with, no more (RT F36b).
+func TestSilentConsumer(t *testing.T) {
+	for _, c := range []struct {
+		name, target, silent, good string
+		each                       int
+	}{
+		{"multicast", "all", "all", "all", 2000},
+		{"closest", "near", "near", "near", 1000},
+		{"anonymous", "", "one", "other", 1000},
+	} {
+		for _, leaves := range []bool{false, true} {
+			synctest.Test(t, func(t *testing.T) {
+				g := newRig(t, nil, sharedAddresses...)
+				silent, good := g.peer(nil).receiver(c.silent, 10000), g.peer(nil).receiver(c.good, 10000)
+				snd := g.peer(nil).sender(c.target)
+				all := publish(snd, good, 2000, 1500*time.Millisecond, c.silent, c.good)
+				if len(good.got) != c.each || len(silent.got) != c.each {
+					t.Fatalf("%s: the good one got %d, the silent one %d, want %d", c.name, len(good.got), len(silent.got), c.each)
+				}
+				if leaves {
+					silent.close()
+				} else {
+					silent.accept()
+					wantSaid(t, all, "accepted settled")
+				}
+				snd.wantCredit(t, 250, false)
+			})
+		}
+	}
+}
+
+// TestSilentConsumerAfar: the same with a multicast from another router, be the others beside the consumer or beside the sender.
+func TestSilentConsumerAfar(t *testing.T) {
+	for _, up := range []bool{false, true} {
+		for _, alone := range []bool{false, true} {
+			synctest.Test(t, func(t *testing.T) {
+				s := newSite(t, 1, sharedAddresses...)
+				s.connect(0)
+				from, to := s.interiors[0], s.edge
+				if up {
+					from, to = to, from
+				}
+				other, within := to, 1500*time.Millisecond
+				if alone {
+					other, within = from, 5*time.Second
+				}
+				silent, good := to.peer(nil).receiver("all", 10000), other.peer(nil).receiver("all", 10000)
+				all := publish(from.peer(nil).sender("all"), good, 2000, within, "all")
+				if len(good.got) != 2000 || len(silent.got) != 2000 {
+					t.Fatalf("up %v, alone %v: the good one got %d, the silent one %d", up, alone, len(good.got), len(silent.got))
+				}
+				silent.accept()
+				wantSaid(t, all, "accepted settled")
+			})
+		}
+	}
+}
+
+// TestBusyIsNotSilent: the outcome of a consumer counts, however late, when it keeps nobody from others or has shown that it reads.
+func TestBusyIsNotSilent(t *testing.T) {
+	for _, c := range []struct {
+		name, other string
+		credit      uint32
+		n           int
+		reads       bool
+	}{
+		{name: "the sender has credit", other: "all", credit: 1000, n: 249},
+		{name: "there is nobody else", other: "else", credit: 1000, n: 250},
+		{name: "it wants no more", other: "all", credit: 250, n: 250},
+		{name: "it has read all", other: "all", credit: 1000, n: 250, reads: true},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				g := newRig(t, nil, sharedAddresses...)
+				busy, good := g.peer(nil).receiver("all", c.credit), g.peer(nil).receiver(c.other, 1000)
+				all := publish(g.peer(nil).sender("all"), good, c.n, 100*time.Millisecond, "all")
+				if c.reads {
+					busy.grant(1)
+				}
+				time.Sleep(9 * time.Second)
+				busy.say(0, c.n-1, statePlainRejected, true)
+				wantSaid(t, all, "rejected settled")
+			})
+		})
+	}
+}
