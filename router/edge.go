@@ -35,6 +35,7 @@ type edge struct {
 
 	proxies map[*entry]*proxy
 	routes  map[address.Key]*routeProxy
+	doubts  doubts
 }
 
 // startEdge makes what an edge router has from the beginning.
@@ -182,6 +183,7 @@ func (e *edge) deactivate() {
 		e.beating.Stop()
 	}
 	e.relay, e.beats, e.beating = nil, nil, nil
+	e.doubt()
 	for a, p := range e.proxies {
 		p.lost()
 		delete(e.proxies, a)

@@ -6,6 +6,7 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"qdrouter/address"
@@ -550,5 +551,44 @@ func TestAttachWithoutAnswer(t *testing.T) {
 		if k := answered(lookupLimit + time.Second + 4*line); k != 1 {
 			t.Errorf("line of %v: one that comes later is not decided", line)
 		}
+	}
+}
+
+// TestEdgeDoubts: consumers that the next interior router tells of, where the one before knew none, may be the edge router's
+// own. They get their share when that cannot be so any more, or when there is nobody else (EDGE 3.9).
+func TestEdgeDoubts(t *testing.T) {
+	for _, c := range []struct {
+		name  string
+		share int // of ten
+		then  func(s *site, own, other *end) *end
+	}{
+		{"at first", 0, func(_ *site, _, other *end) *end { return other }},
+		{"its own has left", 10, func(_ *site, own, other *end) *end { own.close(); return other }},
+		{"there were none meanwhile", 5, func(_ *site, _, other *end) *end { other.close(); return other.p.receiver("q", 10) }},
+		{"a minute later", 5, func(s *site, _, other *end) *end {
+			for range doubtFor/time.Second + 1 {
+				time.Sleep(time.Second)
+				s.edge.run()
+			}
+			return other
+		}},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := newSite(t, 2, AddressConfig{Prefix: "q", Distribution: Closest, Priority: -1})
+				first := s.connect(0)
+				s.connect(1)
+				own, snd := s.edge.peer(nil).receiver("q", 10), s.edge.peer(nil).sender("q")
+				other := s.interiors[1].peer(nil).receiver("q", 10)
+				first.cut()
+				s.edge.run()
+				other = c.then(s, own, other)
+				snd.sendN(10)
+				s.edge.run()
+				if len(other.got) != c.share || len(own.got) != 10-c.share {
+					t.Errorf("%d went up and %d stayed, want %d up", len(other.got), len(own.got), c.share)
+				}
+			})
+		})
 	}
 }

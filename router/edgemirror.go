@@ -147,6 +147,10 @@ func (e *edge) review(a *entry) {
 	}
 	p.receives.carryOut(p.receives.want(consumers))
 	p.sends.carryOut(p.sends.want(producers))
+	if !consumers && e.doubts.of[a] { // there is nobody better
+		delete(e.doubts.of, a)
+		p.connect()
+	}
 	if p.receives.idle() && p.sends.idle() && e.proxies[a] == p {
 		delete(e.proxies, a)
 	}
@@ -296,14 +300,49 @@ func (l *proxyLink) Lost(connection bool) {
 func (e *edge) reaches(key address.Key, reachable bool) {
 	if p := e.proxies[e.r.table[key]]; p != nil {
 		p.reachable = reachable
+		if !reachable {
+			delete(e.doubts.of, p.a)
+		}
 		p.connect()
 	}
+}
+
+// An interior router of 1.19 counts the consumers behind a router that has died until it forgets that router. An edge
+// router that comes over from there is told of its own consumers as of others, and what it sends to them is released or
+// lost. So it doubts that there are others now where there were none a moment ago (EDGE 3.9).
+type doubts struct {
+	of  map[*entry]bool
+	end *Timer
+}
+
+// doubtFor is a little longer than 1.19 remembers a router, unless remoteLsMaxAgeSeconds is set.
+const doubtFor = 65 * time.Second
+
+// doubt notes, when the active connection is lost, the addresses whose only consumers are here.
+func (e *edge) doubt() {
+	of := make(map[*entry]bool)
+	for a, p := range e.proxies {
+		if a.dist != Multicast && p.receives.wanted && (e.doubts.of[a] || p.sends.state == mirrorPresent && !p.reachable) {
+			of[a] = true
+		}
+	}
+	if e.doubts.end != nil {
+		e.doubts.end.Stop()
+	}
+	e.doubts = doubts{of, (&Core{e.r}).After(doubtFor, func() {
+		e.doubts = doubts{}
+		for a := range of {
+			if p := e.proxies[a]; p != nil {
+				p.connect()
+			}
+		}
+	})}
 }
 
 // connect makes the sender a consumer of the address while there is somebody beyond.
 func (p *proxy) connect() {
 	l := p.sends.link
-	if l == nil || l.removed || p.sends.state != mirrorPresent || l.bound == p.reachable {
+	if l == nil || l.removed || p.sends.state != mirrorPresent || l.bound == p.reachable || p.e.doubts.of[p.a] {
 		return
 	}
 	if p.reachable {
