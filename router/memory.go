@@ -364,13 +364,23 @@ func (r *Router) shrinkMaps() {
 	r.gone.Store(0)
 	r.links.shrink()
 	r.connMu.Lock()
-	r.conns = maps.Clone(r.conns)
+	r.conns = fitted(r.conns)
 	r.connMu.Unlock()
 	r.call(func(r *core) {
-		table := maps.Clone(r.table)
-		r.tableMu.Lock()
-		r.table = table
-		r.tableMu.Unlock()
-		r.touched = maps.Clone(r.touched) // what came before in this round is still to be written
+		if r.dropped > len(r.table) { // else there is little to gain, and many to copy
+			table := fitted(r.table)
+			r.tableMu.Lock()
+			r.table, r.dropped = table, 0
+			r.tableMu.Unlock()
+		}
+		r.open.all = fitted(r.open.all)
+		r.touched = fitted(r.touched) // what came before in this round is still to be written
 	})
+}
+
+// fitted returns a copy of m with room for what is in it. That of maps.Clone has all the room that m ever had.
+func fitted[K comparable, V any](m map[K]V) map[K]V {
+	small := make(map[K]V, len(m))
+	maps.Copy(small, m)
+	return small
 }

@@ -2,7 +2,9 @@ package router
 
 import (
 	"fmt"
+	"runtime"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -341,5 +343,30 @@ func TestTrimDue(t *testing.T) {
 		if got {
 			x.trimmed, x.allocatedAtTrim, x.keptAtTrim, x.goneAtTrim = now, l.allocated*mib, l.kept*mib, l.gone
 		}
+	}
+}
+
+// TestTableShrinks: the room that a hundred thousand addresses took in the table is given back when they have gone (FC U30).
+func TestTableShrinks(t *testing.T) {
+	g := newRig(t, nil)
+	inUse := func() int64 {
+		var m runtime.MemStats
+		g.r.giveBack()
+		runtime.ReadMemStats(&m)
+		return int64(m.HeapAlloc)
+	}
+	before := inUse()
+	g.r.call(func(r *core) {
+		var all []*entry
+		for i := range 100_000 {
+			all = append(all, r.addressFor(address.MobileKey('0', strconv.Itoa(i)), Balanced, -1))
+		}
+		for _, a := range all {
+			r.dropIfUnused(a)
+		}
+	})
+	g.r.shrinkMaps()
+	if more := inUse() - before; more > 1<<20 {
+		t.Errorf("%d octets more are in use than before", more)
 	}
 }

@@ -93,6 +93,7 @@ type core struct {
 	judge   judge
 	reply   reply
 	order   uint64
+	dropped int         // entries, since the table was made
 	routing LinkRouting // nil without link routes
 	query   LinkQuery
 	strays  strays

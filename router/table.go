@@ -144,6 +144,7 @@ func (r *core) dropIfUnused(a *entry) {
 		return
 	}
 	a.gone.Store(true)
+	r.dropped++
 	r.tableMu.Lock()
 	delete(r.table, a.key)
 	r.tableMu.Unlock()
