@@ -19,26 +19,26 @@ type link struct {
 	conn     *Conn
 	sess     *session
 	l        *amqp.Link
-	kind     linkKind
-	priority uint32
 	near     *neighbour // the router at the other end, if it is one
 	own      *Link      // set when the router attached it for an owner
 	pair     *pair      // set on a routed link, before any credit
-	fallback bool       // of a fallback destination (RT F44, F45)
 	source   string     // for log lines
 	attached uint32     // second
-
-	// Guarded by conn.mu.
-	counts  linkCounts
-	closed  bool  // set by close
-	placed  bool  // it counts for what its peer may have
-	zeroAt  int64 // since when whoever sends has no credit, in nanoseconds; 0 = there is some
-	blocked bool
-	up      bool
+	priority uint32
+	kind     linkKind
+	fallback bool // of a fallback destination (RT F44, F45)
 
 	// Owned by the core.
 	bound   bool
 	removed bool
+
+	// Guarded by conn.mu.
+	closed  bool // set by close
+	placed  bool // it counts for what its peer may have
+	blocked bool
+	up      bool
+	zeroAt  int64 // since when whoever sends has no credit, in nanoseconds; 0 = there is some
+	counts  linkCounts
 }
 
 // inLink is a link on which the peer sends.
@@ -110,18 +110,10 @@ type outLink struct {
 	waiting bool     // in Conn.waiting
 	taken   bool     // a streaming link with a message that has not all come
 	idle    bool     // in neighbour.streams
-
-	// Of a routed link, guarded by conn.mu too.
-	passed amqp.Serial  // the delivery-count up to which the sender has been given credit
-	drains uint32       // credit that the sender has drained, to be taken when the queue is empty
-	held   int          // octets in the queue
-	excess int          // those of them that count against the sender's session
-	ending *amqp.Detach // to be sent when the queue is empty
-	stuck  bool         // counted in lane.stuck
-	lined  []*turn      // its transfers in the session's lane
+	stuck   bool     // counted in lane.stuck
+	beats   bool     // for an edge router's heartbeats
 
 	credited func(*core) // called when there is credit, where the core itself sends
-	beats    bool        // for an edge router's heartbeats
 
 	place int // in the consumers of its address; owned by the core
 }
@@ -145,10 +137,9 @@ func (k linkKind) String() string {
 // newLink makes the router's half of a link and enters it among those of the router.
 func (r *Router) newLink(sess *session, l *amqp.Link, now int64) *link {
 	c := sess.conn
-	k := link{id: r.NextIdentity(), conn: c, sess: sess, l: l, attached: uint32(now / 1e9), zeroAt: now}
 	var made *link
 	if l.Role == amqp.RoleReceiver {
-		in := &inLink{link: k, capacity: c.o.LinkCapacity, limit: math.MaxInt, depth: amqp.DepthMessageAnnotations}
+		in := &inLink{capacity: c.o.LinkCapacity, limit: math.MaxInt, depth: amqp.DepthMessageAnnotations}
 		if rights := c.remote.Load().rights; rights != nil {
 			in.hold(rights)
 		}
@@ -157,9 +148,10 @@ func (r *Router) newLink(sess *session, l *amqp.Link, now int64) *link {
 		}
 		in.in, l.Owner, made = in, in, &in.link
 	} else {
-		out := &outLink{link: k, capacity: int32(c.o.LinkCapacity)}
+		out := &outLink{capacity: int32(c.o.LinkCapacity)}
 		out.out, l.Owner, made = out, out, &out.link
 	}
+	made.id, made.conn, made.sess, made.l, made.attached, made.zeroAt = r.NextIdentity(), c, sess, l, uint32(now/1e9), now
 	r.links.add(made)
 	return made
 }
@@ -237,7 +229,7 @@ func (c *sender) closeOut(out *outLink, b *batch) {
 	}
 	out.queue = queue{}
 	if out.pair != nil {
-		c.keep(out, -out.held, b)
+		c.keep(out, -out.pair.held, b)
 		c.unstick(out)
 		delete(out.sess.commits, out)
 		c.unline(out, b)

@@ -32,7 +32,7 @@ func (c *sender) transmit(o *op, b *batch) {
 // transmitWhole is transmit for a complete message.
 func (c *sender) transmitWhole(o *op, b *batch) {
 	out := o.out
-	if out.closed || out.ending != nil || c.dead {
+	if out.closed || out.pair != nil && out.pair.ending != nil || c.dead {
 		c.undeliverable(o.copy, o.in, o.settled, out, amqp.StateReleased, b)
 		return
 	}

@@ -265,7 +265,7 @@ func (l *Link) Detach(closed bool, err *amqp.Error) {
 
 // inTurn has a detach keep its place among what else goes out in the session.
 func (c *sender) inTurn(l *link, b *batch, detach func(*batch)) {
-	passes := l.out == nil || len(l.out.lined) == 0
+	passes := l.out == nil || l.pair == nil || len(l.out.pair.lined) == 0
 	if s := l.sess; c.waits(s, passes) {
 		c.line(s, b, &turn{passes: passes, do: detach})
 		return

@@ -23,6 +23,14 @@ type pair struct {
 	// may be overtaken by the next; so the word makes it look here.
 	drain  atomic.Bool // the receiver wants to be drained
 	choked atomic.Bool // too much waits for the receiver
+
+	// Guarded by the out-link's connection.
+	passed amqp.Serial  // the delivery-count up to which the sender has been given credit
+	drains uint32       // credit that the sender has drained, to be taken when the queue is empty
+	held   int          // octets in the queue
+	excess int          // those of them that count against the sender's session
+	ending *amqp.Detach // to be sent when the queue is empty
+	lined  []*turn      // its transfers in the session's lane
 }
 
 // Bounds of what may wait in the out-link of a routed link, in octets. Its receiver gave the
@@ -69,7 +77,7 @@ func (b *batch) word(c *Conn, w linkWord) {
 // before its deliveries have gone back.
 func (b *batch) postOut(ev event) {
 	if p := ev.link.pair; p != nil {
-		b.word(p.in.conn, linkWord{kind: wordEvent, ev: &ev})
+		b.word(p.in.conn, linkWord{kind: wordEvent, ev: new(ev)})
 		return
 	}
 	b.post(ev)
@@ -92,19 +100,19 @@ func (c *sender) keep(out *outLink, n int, b *batch) {
 	if n == 0 {
 		return
 	}
-	out.held += n
+	out.pair.held += n
 	in := out.pair.in
 	limit := routedHigh
 	if out.pair.choked.Load() {
 		limit = routedLow
 	}
-	if choked := out.held > limit; choked != out.pair.choked.Load() {
+	if choked := out.pair.held > limit; choked != out.pair.choked.Load() {
 		out.pair.choked.Store(choked)
 		b.word(in.conn, linkWord{kind: wordChoke, in: in})
 	}
-	excess := max(0, out.held-routedHigh)
-	if d := excess - out.excess; d != 0 {
-		out.excess = excess
+	excess := max(0, out.pair.held-routedHigh)
+	if d := excess - out.pair.excess; d != 0 {
+		out.pair.excess = excess
 		if s := in.sess; s.held.Add(int64(d)) <= routedHeld/2 && d < 0 && s.holding.Load() {
 			b.resume(s)
 		}
@@ -115,9 +123,9 @@ func (c *sender) keep(out *outLink, n int, b *batch) {
 // been given yet, and the drain flag (RT L26, L27). A decrease stays here (RT E53).
 func (c *sender) passCredit(out *outLink, b *batch) {
 	in := out.pair.in
-	passed := uint32(out.passed - out.l.DeliveryCount()) // and not used yet
+	passed := uint32(out.pair.passed - out.l.DeliveryCount()) // and not used yet
 	n := out.l.Credit() - min(out.l.Credit(), passed)
-	out.passed += amqp.Serial(n)
+	out.pair.passed += amqp.Serial(n)
 	drain := out.l.Drain
 	if was := out.pair.drain.Swap(drain); n > 0 || drain || was {
 		b.word(in.conn, linkWord{kind: wordFlow, in: in, n: n})
@@ -131,7 +139,7 @@ func (w *linkWord) turn() (s *session, passes bool) {
 	case wordFlow:
 		return w.in.sess, true
 	case wordDrained:
-		return w.out.sess, len(w.out.lined) == 0
+		return w.out.sess, len(w.out.pair.lined) == 0
 	}
 	return nil, false
 }
@@ -145,7 +153,7 @@ func (c *sender) linkSays(w *linkWord, b *batch) {
 	}
 	switch w.kind {
 	case wordDrained:
-		w.out.drains += w.n
+		w.out.pair.drains += w.n
 		c.drain(w.out, b)
 		return
 	case wordEvent:
@@ -184,15 +192,15 @@ func (c *sender) passed(in *inLink, n uint32) {
 
 // emptied does what had to wait until the queue of a routed link was empty.
 func (c *sender) emptied(out *outLink, b *batch) {
-	if out.drains > 0 {
-		n := min(out.drains, out.l.Credit())
-		out.passed -= amqp.Serial(out.drains - n) // what the receiver had taken back (RT E53)
-		out.drains = 0
+	if out.pair.drains > 0 {
+		n := min(out.pair.drains, out.l.Credit())
+		out.pair.passed -= amqp.Serial(out.pair.drains - n) // what the receiver had taken back (RT E53)
+		out.pair.drains = 0
 		out.l.DrainedBy(n)
 		out.drained = out.l.Credit() == 0
 		out.spent(out.l.Credit(), b.now)
 	}
-	if e := out.ending; e != nil {
+	if e := out.pair.ending; e != nil {
 		c.closeOut(out, b)
 		out.l.Detach(e.Closed, e.Error)
 	}
@@ -321,7 +329,7 @@ func (r *core) pairLink(l *Link, p *pair, far bool) {
 			l.in.capacity = 0 // RT L30
 		}
 	} else {
-		l.out.pair, l.out.passed = p, l.out.l.DeliveryCount()
+		l.out.pair, p.passed = p, l.out.l.DeliveryCount()
 		if far {
 			l.out.capacity = 0
 		}
@@ -482,7 +490,7 @@ func (l *Link) detachAfter(closed bool, err *amqp.Error) {
 	l.l.TellAnswer = true
 	s.inTurn(l.link, b, func(b *batch) {
 		if l.out != nil && !l.out.closed {
-			l.out.ending = &amqp.Detach{Closed: closed, Error: err}
+			l.out.pair.ending = &amqp.Detach{Closed: closed, Error: err}
 			if l.out.queue.n == 0 {
 				s.emptied(l.out, b)
 			}
@@ -502,7 +510,7 @@ func (l *Link) detachNow() {
 		return
 	}
 	l.conn.lock()
-	if e := l.out.ending; e != nil {
+	if e := l.out.pair.ending; e != nil {
 		l.out.l.Detach(e.Closed, e.Error)
 	}
 	l.conn.unlock()

@@ -292,7 +292,7 @@ func chaos(t *testing.T, seed uint64) {
 		if l.in != nil {
 			t.Errorf("left: %+v", l.in.info(0))
 		} else {
-			t.Errorf("left: %+v queue %d ending %v", l.out.info(0), l.out.queue.n, l.out.ending)
+			t.Errorf("left: %+v queue %d pair %+v", l.out.info(0), l.out.queue.n, l.pair)
 		}
 	}
 	for _, p := range containers {

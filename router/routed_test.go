@@ -769,7 +769,7 @@ func TestRoutedReceiverBlocked(t *testing.T) {
 	if n == 50000 {
 		t.Fatal("the sender was not stopped")
 	}
-	if held := near.out().held; held < routedHigh || held > 2*routedHigh {
+	if held := near.out().pair.held; held < routedHigh || held > 2*routedHigh {
 		t.Errorf("%d octets wait", held)
 	}
 	for range 1000 {
@@ -787,8 +787,8 @@ func TestRoutedReceiverBlocked(t *testing.T) {
 	if len(near.got) != n || far.l.Credit() != uint32(100000-n) {
 		t.Errorf("%d of %d messages arrived; the sender has credit %d", len(near.got), n, far.l.Credit())
 	}
-	if near.out().held != 0 || near.out().excess != 0 || far.l.Session.OutWindow() == 0 {
-		t.Errorf("held %d, excess %d, window %d", near.out().held, near.out().excess, far.l.Session.OutWindow())
+	if near.out().pair.held != 0 || near.out().pair.excess != 0 || far.l.Session.OutWindow() == 0 {
+		t.Errorf("held %d, excess %d, window %d", near.out().pair.held, near.out().pair.excess, far.l.Session.OutWindow())
 	}
 }
 

@@ -274,15 +274,15 @@ func (c *sender) lineUp(o *op, b *batch) {
 	kept := n + itemOctets
 	c.charge(out, kept)
 	t := &turn{op: &cp}
-	if n := len(out.lined); o.copy != nil {
+	if n := len(out.pair.lined); o.copy != nil {
 		t.id = o.copy.d.id
 	} else if n > 0 {
-		t.id = out.lined[n-1].id
+		t.id = out.pair.lined[n-1].id
 	}
 	t.do = func(b *batch) {
 		c.charge(out, -kept)
 		if !out.closed { // else all of this is off its books, and the order in which it goes back is the queue's
-			out.lined = out.lined[1:]
+			out.pair.lined = out.pair.lined[1:]
 			if cp.kind != opChunk {
 				out.counts.Undelivered--
 			}
@@ -292,16 +292,19 @@ func (c *sender) lineUp(o *op, b *batch) {
 			c.keep(out, -n, b)
 		}
 	}
-	out.lined = append(out.lined, t)
+	out.pair.lined = append(out.pair.lined, t)
 	c.line(out.sess, b, t)
 }
 
 // linedUp returns the beginning of a delivery that waits in the lane, nil if it does not. Ids on one
 // link ascend.
 func (c *sender) linedUp(out *outLink, st *copyState) *op {
-	i, _ := slices.BinarySearchFunc(out.lined, st.d.id, func(t *turn, id amqp.Serial) int { return int(t.id.Diff(id)) })
-	for ; i < len(out.lined) && out.lined[i].id == st.d.id; i++ {
-		if o := out.lined[i].op; o.copy == st {
+	if out.pair == nil {
+		return nil
+	}
+	i, _ := slices.BinarySearchFunc(out.pair.lined, st.d.id, func(t *turn, id amqp.Serial) int { return int(t.id.Diff(id)) })
+	for ; i < len(out.pair.lined) && out.pair.lined[i].id == st.d.id; i++ {
+		if o := out.pair.lined[i].op; o.copy == st {
 			return o
 		}
 	}
@@ -310,12 +313,12 @@ func (c *sender) linedUp(out *outLink, st *copyState) *op {
 
 // unline gives back what waits of a link that is closed.
 func (c *sender) unline(out *outLink, b *batch) {
-	for _, t := range out.lined {
+	for _, t := range out.pair.lined {
 		do := t.do
 		t.do = nil
 		do(b)
 	}
-	out.lined = nil
+	out.pair.lined = nil
 }
 
 // pass lets dispositions and flows by.

@@ -38,10 +38,10 @@ type stall struct {
 	stalled atomic.Bool // written with the connection's lock held
 
 	// Guarded by the connection's mutex.
-	heldUp  int64 // since when the session window or the socket holds up the queue; 0 = neither does
-	stands  bool  // that was found to be too long
+	stands  bool  // it has been held up for too long
 	others  bool  // and there were some who take what comes for the address
 	watched bool  // in Conn.watched
+	heldUp  int64 // since when the session window or the socket holds up the queue; 0 = neither does
 	swept   int   // deliveries from the head on that overload has found it cannot drop
 	octets  int   // charged for what is in the queue
 }

@@ -99,6 +99,7 @@ func bind(ctx context.Context, host, port, family string, keepAlive bool) ([]net
 	var sockets []net.Listener
 	var missing error
 	var lc net.ListenConfig
+	lc.SetMultipathTCP(false) // as 1.19: it makes each accept dearer
 	if !keepAlive {
 		lc.KeepAlive = -1
 	}
