@@ -180,15 +180,14 @@ func TestHeartbeatBehindMessages(t *testing.T) {
 		g.run()
 		ago := g.r.now() - 100e9
 		p.c.lastNews.Store(ago)
+		tt.brings(p, s) // first: the router looks at any time
+		g.run()
 		g.r.beatMu.Lock()
 		g.r.beats[p.c.o.ID] = heard{ago, p.c.beatLimit()}
 		g.r.beatMu.Unlock()
 		g.r.awake.Store(ago)
-		tt.brings(p, s)
-		g.run()
-		if g.r.checkBeats(g.r.now()); p.w.cut == tt.lives {
-			t.Errorf("%s: cut %v", tt.name, p.w.cut)
-		}
+		g.r.checkBeats(g.r.now())
+		eventually(t, tt.name, func() bool { _, cut := p.w.take(); return cut != tt.lives })
 	}
 }
 
