@@ -156,3 +156,34 @@ func TestPhaseRead(t *testing.T) {
 		}
 	}
 }
+
+// TestAlikeBeginnings: messages of one read that another router brings each go where they are for, with what their sender
+// has annotated, whether they begin as the one before or not.
+func TestAlikeBeginnings(t *testing.T) {
+	g := newRig(t, lastingNeighbours)
+	from, _ := g.routerPeer("A")
+	data := from.attach(amqp.RoleSender, amqp.Attach{Target: &amqp.Target{Capabilities: amqp.AppendSymbol(nil, capRouterData)}})
+	ends := map[string]*end{"a": g.peer(nil).receiver("a", 10), "b": g.peer(nil).receiver("b", 10)}
+	want := map[string]string{}
+	for i, c := range []struct{ annotated, own, user, goes string }{
+		{"a", "b", "1", "a"}, {"a", "b", "1", "a"}, {"a", "b", "2", "a"}, {"b", "a", "2", "b"}, {"", "a", "2", "a"}, {"", "b", "2", "b"},
+	} {
+		entries := []string{sym("x-opt-user"), str(c.user)}
+		rest := string(addressed(c.own, fmt.Sprint(i)))
+		want[c.goes] += annotationsSection + mapOf(entries...) + rest
+		if c.annotated != "" {
+			entries = append(entries, sym(annotationTo), str(c.annotated))
+		}
+		data.transfer(&amqp.OutDelivery{}, []byte(annotationsSection+mapOf(entries...)+rest))
+	}
+	g.run()
+	for name, e := range ends {
+		got := ""
+		for _, d := range e.got {
+			got += string(d.payload)
+		}
+		if got != want[name] {
+			t.Errorf("%s got %q, want %q", name, got, want[name])
+		}
+	}
+}

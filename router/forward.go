@@ -565,6 +565,14 @@ func (r *Router) compose(m *message, out *outLink, o *op, b *batch) {
 		o.owned = m.owned
 		return
 	}
+	if in := m.in; !strip && in.conn != nil && !in.anon && !m.onward && !m.sections.Present() { // the same for all of a client's link
+		if in.annotated == nil {
+			to, phase := m.sentTo()
+			in.annotated = m.notes.annotated(nil, to, phase, r.node)
+		}
+		o.parts[0], o.parts[1], o.parts[2] = m.payload[:m.insertAt], in.annotated, m.payload[m.insertAt:]
+		return
+	}
 	start := len(b.arena)
 	if strip {
 		b.arena = m.notes.stripped(b.arena)

@@ -1,6 +1,7 @@
 package router
 
 import (
+	"bytes"
 	"errors"
 
 	"qdrouter/address"
@@ -276,7 +277,7 @@ func (e engine) Transfer(l *amqp.Link, t *amqp.Transfer, payload []byte) *amqp.E
 func (c *reader) parse(m *message) {
 	if m.in.pair != nil {
 		m.refusal = fault(m.tag, m.payload)
-	} else {
+	} else if n := len(c.b.messages); n < 2 || !m.repeats(&c.b.messages[n-2]) {
 		c.walk(m, true)
 	}
 	if c.tracing != nil {
@@ -289,6 +290,18 @@ func (c *reader) parse(m *message) {
 		c.routeRead()
 		c.b.run()
 	}
+}
+
+// repeats takes over what was found of the message before, if both begin with the same octets and these say all that
+// routing needs. Between routers most do, and to walk their annotations is a fifth of a router's work.
+func (m *message) repeats(before *message) bool {
+	in := m.in
+	if !before.sections.Present() || before.in != in || before.refusal != nil || in.depth != amqp.DepthMessageAnnotations ||
+		in.anon && before.notes.to == nil || !bytes.HasPrefix(m.payload, before.payload[:before.sections.End]) {
+		return false
+	}
+	m.header, m.sections, m.insertAt, m.notes, m.to = before.header, before.sections, before.insertAt, before.notes, before.to
+	return true
 }
 
 // fault returns what is wrong with a message, as far as routed links care (RT E54, E62).
