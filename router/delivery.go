@@ -52,7 +52,7 @@ type copyState struct {
 	started    bool
 	terminal   bool // the receiver has decided
 	old        bool // counted in outLink.old
-	advanced   bool // its sender has had the credit for it, and its receiver is charged with it
+	silence    hush
 }
 
 // copies returns what is known of each.
@@ -135,7 +135,7 @@ func (out *outLink) enter(id amqp.Serial, st *copyState) {
 
 // leave forgets an unsettled copy that has left.
 func (out *outLink) leave(st *copyState) {
-	if st.advanced {
+	if st.silence == hushAdvanced {
 		out.conn.account.keep(-deliveryOctets)
 	}
 	if st.old {
@@ -276,6 +276,9 @@ func (e engine) receiverSays(st *copyState, state amqp.Raw, code uint64, settled
 			}
 		case isTerminal(code):
 			st.terminal, st.state = true, state
+		case state == nil && !settled && st.out.pair == nil && e.o.Role.OfRouters():
+			e.out.silentAfar(st, b.now)
+			return
 		default:
 			if !settled && string(state) == string(st.state) {
 				return

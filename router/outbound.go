@@ -99,7 +99,7 @@ func (c *sender) sent(out *outLink, st *copyState, settled bool, owes *inLink, a
 		out.counts.count(amqp.CodeAccepted, 1, b.second)
 		out.counts.delay(b.second - at)
 		b.outcome(st, amqp.StateAccepted, true)
-	case st != nil && out.heeded == 0 && st.shares():
+	case st != nil && out.heeded == 0 && !c.o.Role.OfRouters():
 		c.heed(out, st, b.now)
 	}
 }

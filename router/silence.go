@@ -12,7 +12,8 @@ import (
 // more, until its credit ends or it stands still. But a sender whom it keeps from others goes on (RT F36b):
 //
 //   - a copy of a multicast that others have accepted is settled, as it would be had the consumer left;
-//   - any other delivery stays as it is, and its sender has the credit for it in advance.
+//   - any other delivery stays as it is, and its sender has the credit for it in advance. The routers on the way back to
+//     it tell each other by a disposition that says nothing, which is nothing to one of 1.19.
 
 // silence is what an out-link knows of that. It is guarded by the connection's mutex.
 type silence struct {
@@ -21,6 +22,15 @@ type silence struct {
 	passedAt int64       // when a sender last went on without it
 	readTo   amqp.Serial // the delivery-count in the peer's latest flow
 }
+
+// hush is what a copy knows of it.
+type hush uint8
+
+const (
+	hushNone     hush = iota
+	hushTold          // another router has told that its consumer is silent
+	hushAdvanced      // its sender has had the credit for it, and its connection is charged with it
+)
 
 const (
 	// passEvery is the least pause between two looks at a silent link, in nanoseconds; passEach is added for each of
@@ -32,20 +42,38 @@ const (
 )
 
 // shares reports whether the sender of a copy may have to wait for it with what is for others. One of a balanced address
-// does not: it goes to those who have less.
+// does not, as that goes to those who have less; but what kind of sender is beyond another router is not known.
 func (st *copyState) shares() bool {
-	in, a := st.d.in, st.out.addr
-	return in != nil && a != nil && (a.dist != Balanced || in.anon && !in.router)
+	in := st.d.in
+	if in == nil || in.pair != nil {
+		return false
+	}
+	a := in.addr.Load()
+	return a == nil || a.dist != Balanced || in.edge != nil || !st.alone()
 }
 
 // heed has the connection look at a link from now on, if it holds a good part of what the sender of st may have unsettled.
 func (c *sender) heed(out *outLink, st *copyState, now int64) {
-	if c.o.Role.OfRouters() || 16*out.counts.Unsettled < uint64(min(st.d.in.capacity, linkCapacity)) {
-		return
+	if st.shares() && 16*out.counts.Unsettled >= uint64(min(st.d.in.capacity, linkCapacity)) {
+		c.heedAt(out, now, onTheBeat(now+standAfter))
 	}
-	out.heeded, out.due = now, onTheBeat(now+standAfter)
-	c.heeded = append(c.heeded, out)
-	c.lookBy(out.due)
+}
+
+func (c *sender) heedAt(out *outLink, now, due int64) {
+	if out.heeded == 0 {
+		out.heeded = now
+		c.heeded = append(c.heeded, out)
+	}
+	out.due = sooner(out.due, due)
+	c.lookBy(due)
+}
+
+// silentAfar takes in the word of another router that a copy is with a silent consumer.
+func (c *sender) silentAfar(st *copyState, now int64) {
+	if st.silence == hushNone && st.shares() {
+		st.silence, st.out.passedAt = hushTold, now
+		c.heedAt(st.out, now, now+passEvery)
+	}
 }
 
 // onTheBeat rounds a time up, so that many links are looked at together.
@@ -73,7 +101,15 @@ func (c *sender) lookAtSilences(now int64, b *batch) (next int64) {
 func (c *sender) lookAtSilence(out *outLink, now int64, b *batch) (next int64) {
 	since := max(out.heeded, out.sess.heardAt)
 	switch {
-	case out.closed, out.first == nil && now-out.passedAt > standAfter, out.readTo == out.l.DeliveryCount():
+	case out.closed, out.first == nil && now-out.passedAt > standAfter:
+		return 0
+	case c.o.Role.OfRouters():
+		for st := out.first; st != nil; st = st.next {
+			if st.silence == hushTold && c.advanceFor(st, b) {
+				out.passedAt = now
+			}
+		}
+	case out.readTo == out.l.DeliveryCount():
 		return 0
 	case now-since < standAfter:
 		return onTheBeat(since + standAfter)
@@ -95,19 +131,15 @@ func (c *sender) passOver(out *outLink, long bool, b *batch) (some bool) {
 	for next := out.first; next != nil; {
 		st := next
 		next = st.next
-		if st.advanced || st.terminal || !st.shares() || out.queue.n > 0 && out.queue.at(0).copy == st {
+		if st.terminal || !st.shares() || out.queue.n > 0 && out.queue.at(0).copy == st {
 			continue
 		}
 		in := st.d.in
 		afar := in.conn.o.Role.OfRouters()
 		switch {
-		case in.l.CreditOut() > 0 && !(afar && (full || long)): // its sender is not held up
 		case st.alone():
-			if !afar && st.d.overtaken() && c.account.kept.Load() < c.r.budget.share() {
-				st.advanced, some = true, true
-				c.account.keep(deliveryOctets)
-				b.advance(st.d)
-			}
+			some = c.advanceFor(st, b) || some
+		case in.l.CreditOut() > 0 && !(afar && (full || long)): // its sender is not held up
 		case st.d.many.worst.Load() >= strengthAccepted, afar && full && long && c.othersAfar(st):
 			some = true
 			c.readyOut()
@@ -133,17 +165,29 @@ func (c *sender) othersAfar(st *copyState) bool {
 	return c.r.opts.Mode == Edge || len(f.remotes) > 0 || f.outs.len() > len(st.d.many.copies)
 }
 
-// advance has the sender of a delivery given the credit for it before it is settled.
-func (b *batch) advance(d *delivery) {
-	w := b.to(d.in.conn)
-	w.credits = append(w.credits, inCredit{in: d.in, n: 1, advance: amqp.Some(d.id)})
+// advanceFor has the credit for a copy that is with a silent consumer given in advance, and reports whether it did. A client
+// gets it when it has no other, and others take what it sends; another router is told in any case.
+func (c *sender) advanceFor(st *copyState, b *batch) bool {
+	in := st.d.in
+	if st.silence == hushAdvanced || c.account.kept.Load() >= c.r.budget.share() ||
+		!in.conn.o.Role.OfRouters() && (in.l.CreditOut() > 0 || !st.d.overtaken()) {
+		return false
+	}
+	st.silence = hushAdvanced
+	c.account.keep(deliveryOctets)
+	w := b.to(in.conn)
+	w.credits = append(w.credits, inCredit{in: in, n: 1, advance: amqp.Some(st.d.id)})
+	return true
 }
 
-// advanceCredit does that, unless the delivery has ended meanwhile.
+// advanceCredit gives that credit, unless the delivery has ended meanwhile.
 func (c *sender) advanceCredit(in *inLink, id amqp.Serial) {
 	if d := in.sess.in.Get(id); d != nil {
 		d.advanced = true
 		c.credit(in, 1)
+		if c.o.Role.OfRouters() {
+			in.sess.s.Dispose(amqp.RoleReceiver, id, id, false, nil)
+		}
 	}
 }
 

@@ -23,8 +23,8 @@ func publish(snd, good *end, n int, d time.Duration, to ...string) (all []*sent)
 	return all
 }
 
-// TestSilentConsumer: a consumer that has credit and says nothing keeps no sender from the others, and misses nothing. When
-// it settles after all, the sender has the credit that it began with, no more (RT F36b).
+// TestSilentConsumer: a consumer that has credit and says nothing keeps no sender from the others, at its router or another, and
+// misses nothing. When it settles after all, the sender has the credit that it began with, no more (RT F36b).
 func TestSilentConsumer(t *testing.T) {
 	for _, c := range []struct {
 		name, target, silent, good string
@@ -34,14 +34,17 @@ func TestSilentConsumer(t *testing.T) {
 		{"closest", "near", "near", "near", 1000},
 		{"anonymous", "", "one", "other", 1000},
 	} {
-		for _, leaves := range []bool{false, true} {
+		for i := range 8 {
 			synctest.Test(t, func(t *testing.T) {
-				g := newRig(t, nil, sharedAddresses...)
+				s := newSite(t, 1, sharedAddresses...)
+				s.connect(0)
+				routers := []*rig{s.edge, s.interiors[0]}
+				from, g, leaves := routers[i%2], routers[i/2%2], i >= 4
 				silent, good := g.peer(nil).receiver(c.silent, 10000), g.peer(nil).receiver(c.good, 10000)
-				snd := g.peer(nil).sender(c.target)
+				snd := from.peer(nil).sender(c.target)
 				all := publish(snd, good, 2000, 1500*time.Millisecond, c.silent, c.good)
 				if len(good.got) != c.each || len(silent.got) != c.each {
-					t.Fatalf("%s: the good one got %d, the silent one %d, want %d", c.name, len(good.got), len(silent.got), c.each)
+					t.Fatalf("%s, from %s to %s: the good one got %d, the silent one %d, want %d", c.name, from.r.opts.ID, g.r.opts.ID, len(good.got), len(silent.got), c.each)
 				}
 				if leaves {
 					silent.close()

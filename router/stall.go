@@ -31,6 +31,9 @@ const (
 	// giveUpAfter is when unsettled deliveries go back. For those of another router it is twice as long:
 	// whether their sender can send anything else is not known here.
 	giveUpAfter = int64(4 * time.Second)
+	// giveBackEvery is how often they do from then on, as long as more come; weedEach is added for each that waits.
+	giveBackEvery = int64(20 * time.Millisecond)
+	weedEach      = int64(20 * time.Microsecond)
 )
 
 // stall is what an out-link knows of being stalled.
@@ -158,10 +161,11 @@ func (c *sender) lookAtStall(out *outLink, now int64, b *batch) (next int64) {
 		out.stands, out.others = true, out.addr != nil && out.addr.fwd.Load().takes()
 		c.waitNoMore(out, b)
 	}
-	if now-since >= giveUpAfter || out.others {
-		c.giveBack(out, now, b)
+	next = now + weedEach*int64(out.queue.n)
+	if (now-since >= giveUpAfter || out.others) && c.giveBack(out, now, b) > 0 {
+		return next + giveBackEvery
 	}
-	return now + int64(time.Second)
+	return onTheBeat(next)
 }
 
 // spares reports whether nobody waits for the link, which stands still, to take its copy of a multicast.
@@ -238,15 +242,15 @@ func (c *sender) overloaded(out *outLink, most int) bool {
 	return beyond > bound
 }
 
-// giveBack releases deliveries that wait unsent where nothing moves.
-func (c *sender) giveBack(out *outLink, now int64, b *batch) {
-	c.weed(out, b, func(it *item) bool {
+// giveBack releases deliveries that wait unsent where nothing moves, and returns how many.
+func (c *sender) giveBack(out *outLink, now int64, b *batch) int {
+	return c.weed(out, b, func(it *item) bool {
 		if it.started || it.settled || it.copy == nil || it.copy.d.in == nil {
 			return false
 		}
 		in := it.copy.d.in
-		if in.router {
-			return now-c.standsSince(out) >= 2*giveUpAfter
+		if in.conn.o.Role.OfRouters() {
+			return out.others || now-c.standsSince(out) >= 2*giveUpAfter
 		}
 		return in.l.CreditOut() == 0 || in.sess.holding.Load()
 	})
