@@ -84,6 +84,7 @@ func (e *edge) closed(c *Conn) {
 	if i > 0 {
 		return
 	}
+	e.doubt(c)
 	e.deactivate()
 	e.r.NoteEvent(c.peer(RouterLost, "the interior router in use"))
 	e.prefer()
@@ -103,6 +104,9 @@ const heartbeatSent = 2 * time.Second
 func (e *edge) activate() {
 	r := e.r
 	r.uplink.Store(e.active())
+	if e.active().ContainerID() == e.doubts.lost { // it has not died, or knows nothing from before
+		clear(e.doubts.of)
+	}
 	e.begun = r.now()
 	e.lacks = 0
 	e.relay = e.attach(ClientSession, amqp.RoleSender, "", "", func(p *post, a *amqp.Attach) {
@@ -183,7 +187,6 @@ func (e *edge) deactivate() {
 		e.beating.Stop()
 	}
 	e.relay, e.beats, e.beating = nil, nil, nil
-	e.doubt()
 	for a, p := range e.proxies {
 		p.lost()
 		delete(e.proxies, a)

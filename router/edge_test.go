@@ -565,6 +565,7 @@ func TestEdgeDoubts(t *testing.T) {
 		{"at first", 0, func(_ *site, _, other *end) *end { return other }},
 		{"its own has left", 10, func(_ *site, own, other *end) *end { own.close(); return other }},
 		{"there were none meanwhile", 5, func(_ *site, _, other *end) *end { other.close(); return other.p.receiver("q", 10) }},
+		{"back at the same one", 5, func(s *site, _, other *end) *end { s.joints[1].cut(); s.edge.run(); s.connect(1); return other }},
 		{"a minute later", 5, func(s *site, _, other *end) *end {
 			for range doubtFor/time.Second + 1 {
 				time.Sleep(time.Second)

@@ -311,15 +311,16 @@ func (e *edge) reaches(key address.Key, reachable bool) {
 // router that comes over from there is told of its own consumers as of others, and what it sends to them is released or
 // lost. So it doubts that there are others now where there were none a moment ago (EDGE 3.9).
 type doubts struct {
-	of  map[*entry]bool
-	end *Timer
+	of   map[*entry]bool
+	lost string // the id of that router
+	end  *Timer
 }
 
 // doubtFor is a little longer than 1.19 remembers a router, unless remoteLsMaxAgeSeconds is set.
 const doubtFor = 65 * time.Second
 
 // doubt notes, when the active connection is lost, the addresses whose only consumers are here.
-func (e *edge) doubt() {
+func (e *edge) doubt(lost *Conn) {
 	of := make(map[*entry]bool)
 	for a, p := range e.proxies {
 		if a.dist != Multicast && p.receives.wanted && (e.doubts.of[a] || p.sends.state == mirrorPresent && !p.reachable) {
@@ -329,7 +330,7 @@ func (e *edge) doubt() {
 	if e.doubts.end != nil {
 		e.doubts.end.Stop()
 	}
-	e.doubts = doubts{of, (&Core{e.r}).After(doubtFor, func() {
+	e.doubts = doubts{of, lost.ContainerID(), (&Core{e.r}).After(doubtFor, func() {
 		e.doubts = doubts{}
 		for a := range of {
 			if p := e.proxies[a]; p != nil {
