@@ -141,11 +141,11 @@ type inRun struct {
 }
 
 type inCredit struct {
-	in      *inLink
-	n       uint32
-	noPath  bool
-	lost    bool                  // the deliveries are to be counted as dropped
-	advance amqp.Opt[amqp.Serial] // the delivery that it is for, which is not settled yet
+	in     *inLink
+	n      uint32
+	noPath bool
+	lost   bool                  // the deliveries are to be counted as dropped
+	silent amqp.Opt[amqp.Serial] // in place of all that: the id of a delivery that waits for silent consumers
 }
 
 // senderEnd is the sender's word on a delivery, for the receiver of a copy (RT F70, F71).
@@ -398,8 +398,8 @@ func (b *batch) run() {
 				k.in.counts.DroppedPresettled += uint64(k.n)
 			}
 			switch {
-			case k.advance.Set:
-				snd.advanceCredit(k.in, k.advance.V)
+			case k.silent.Set:
+				snd.reported(k.in, k.silent.V)
 			case k.noPath:
 				snd.withhold(k.in, k.n)
 			default:

@@ -52,7 +52,7 @@ type copyState struct {
 	started    bool
 	terminal   bool // the receiver has decided
 	old        bool // counted in outLink.old
-	silence    hush
+	silence    copySilence
 }
 
 // copies returns what is known of each.
@@ -73,6 +73,7 @@ type multicast struct {
 	copies []copyState
 	// Each starts at the number of copies, before the first of them is posted.
 	undecided, unsettled atomic.Int32
+	silent               atomic.Int32  // unsettled ones with silent consumers
 	worst                atomic.Uint32 // the strongest outcome so far, by strength
 }
 
@@ -135,8 +136,8 @@ func (out *outLink) enter(id amqp.Serial, st *copyState) {
 
 // leave forgets an unsettled copy that has left.
 func (out *outLink) leave(st *copyState) {
-	if st.silence == hushAdvanced {
-		out.conn.account.keep(-deliveryOctets)
+	if st.silence != copyAwaited {
+		st.endSilence()
 	}
 	if st.old {
 		st.old = false
@@ -266,6 +267,10 @@ func (c *reader) settleAhead(s *session, first, last amqp.Serial, state amqp.Raw
 // receiverSays handles one delivery of a receiver's disposition (RT F70, F76).
 func (e engine) receiverSays(st *copyState, state amqp.Raw, code uint64, settled bool, run *settling) {
 	b := e.in.b
+	if state == nil && !settled && st.out.pair == nil && e.o.Role.OfRouters() {
+		e.out.silentAfar(st, b.now)
+		return
+	}
 	if st.alone() {
 		switch {
 		case st.terminal: // final: nothing later counts but settlement
@@ -276,9 +281,6 @@ func (e engine) receiverSays(st *copyState, state amqp.Raw, code uint64, settled
 			}
 		case isTerminal(code):
 			st.terminal, st.state = true, state
-		case state == nil && !settled && st.out.pair == nil && e.o.Role.OfRouters():
-			e.out.silentAfar(st, b.now)
-			return
 		default:
 			if !settled && string(state) == string(st.state) {
 				return

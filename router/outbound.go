@@ -127,8 +127,8 @@ func (c *sender) undeliverable(st *copyState, owes *inLink, settled bool, out *o
 // further copies of a multicast, messages of this router, and those of others, which get their credit
 // back on receipt (RT E46).
 func (c *sender) hold(out *outLink, it item, b *batch) {
-	if out.stands {
-		c.waive(out, &it, b)
+	if c.spares(out) && it.waivable() {
+		it.waive(b)
 	}
 	if it.settled && out.pair == nil { // RT L30
 		most := int(out.capacity)
@@ -208,7 +208,7 @@ func (c *sender) dropOverload(out *outLink, b *batch) {
 	c.weed(out, b, func(it *item) bool {
 		first := head
 		head = false
-		return !first && it.settled && it.copy == nil && !it.started
+		return !first && it.settled && it.copy == nil && !it.started && (!it.waived || out.forsaken)
 	})
 	out.swept = out.queue.len()
 }
@@ -258,7 +258,7 @@ func (c *sender) drain(out *outLink, b *batch) {
 	credit := out.l.Credit()
 	open := c.takes(out.sess)
 	if open || out.sess.s.NextOutgoingID() != first {
-		out.heldUp, out.stands = 0, false
+		out.heldUp, out.stands, out.forsaken = 0, false, false
 		if open && credit > 0 || out.sess.s.NextOutgoingID() != first {
 			out.stalled.Store(false)
 		}
@@ -370,6 +370,7 @@ func (c *sender) start(out *outLink, it *item, od *amqp.OutDelivery, b *batch) (
 type item struct {
 	copy    *copyState // nil when settled, or no longer of interest
 	settled bool       // goes out settled
+	waived  bool       // and did not come so
 	format  uint32
 	state   amqp.Raw
 	data    []byte // what is left to send of a complete message

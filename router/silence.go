@@ -8,12 +8,14 @@ import (
 
 // Small messages do not make a link stall when its consumer freezes: all that a sender may have unsettled fits into
 // the socket. Such a consumer is silent. It has credit left, has not told that it has read all that it was sent, and has
-// said nothing in its session for half a second. It may be merely busy, so it loses no message by that and is sent
-// more, until its credit ends or it stands still. But a sender whom it keeps from others goes on (RT F36b):
+// said nothing in its session for half a second. It may be merely busy, so nothing is taken from it, and it is sent
+// more until its credit ends or it stands still (stall.go). But a sender whom it keeps from others goes on (RT F36b):
 //
-//   - a copy of a multicast that others have accepted is settled, as it would be had the consumer left;
-//   - any other delivery stays as it is, and its sender has the credit for it in advance. The routers on the way back to
-//     it tell each other by a disposition that says nothing, which is nothing to one of 1.19.
+//   - a copy of a multicast that another consumer has accepted is settled;
+//   - any other delivery stays as it is, and its sender has the credit for it in advance.
+//
+// Whether there are such others may be known only to a router nearer to the sender. It is told of the silence by a
+// disposition that says nothing, and means nothing to 1.19.
 
 // silence is what an out-link knows of that. It is guarded by the connection's mutex.
 type silence struct {
@@ -23,13 +25,13 @@ type silence struct {
 	readTo   amqp.Serial // the delivery-count in the peer's latest flow
 }
 
-// hush is what a copy knows of it.
-type hush uint8
+// copySilence is what a copy knows of it.
+type copySilence uint8
 
 const (
-	hushNone     hush = iota
-	hushTold          // another router has told that its consumer is silent
-	hushAdvanced      // its sender has had the credit for it, and its connection is charged with it
+	copyAwaited  copySilence = iota
+	copySilent               // it is with a silent consumer, and counted in multicast.silent
+	copyReported             // and the link that it came on knows; the connection that it left on is charged with it
 )
 
 const (
@@ -68,16 +70,38 @@ func (c *sender) heedAt(out *outLink, now, due int64) {
 	c.lookBy(due)
 }
 
+// onTheBeat rounds a time up, so that many links are looked at together.
+func onTheBeat(at int64) int64 { return at + moveEvery - at%moveEvery }
+
 // silentAfar takes in the word of another router that a copy is with a silent consumer.
 func (c *sender) silentAfar(st *copyState, now int64) {
-	if st.silence == hushNone && st.shares() {
-		st.silence, st.out.passedAt = hushTold, now
+	if st.fallSilent() {
+		st.out.passedAt = now
 		c.heedAt(st.out, now, now+passEvery)
 	}
 }
 
-// onTheBeat rounds a time up, so that many links are looked at together.
-func onTheBeat(at int64) int64 { return at + moveEvery - at%moveEvery }
+// fallSilent notes that a copy is with a silent consumer, and reports whether that is news of any consequence.
+func (st *copyState) fallSilent() bool {
+	if st.silence != copyAwaited || !st.shares() {
+		return false
+	}
+	st.silence = copySilent
+	if !st.alone() {
+		st.d.many.silent.Add(1)
+	}
+	return true
+}
+
+// endSilence takes a copy off those books.
+func (st *copyState) endSilence() {
+	if st.silence == copyReported {
+		st.out.conn.account.keep(-deliveryOctets)
+	}
+	if !st.alone() {
+		st.d.many.silent.Add(-1)
+	}
+}
 
 // lookAtSilences does what is due about the links that are heeded, and returns when to look again, 0 = never.
 func (c *sender) lookAtSilences(now int64, b *batch) (next int64) {
@@ -99,50 +123,57 @@ func (c *sender) lookAtSilences(now int64, b *batch) (next int64) {
 
 // lookAtSilence is lookAtSilences for one link. While senders go on without it, it is looked at as often as they need.
 func (c *sender) lookAtSilence(out *outLink, now int64, b *batch) (next int64) {
-	since := max(out.heeded, out.sess.heardAt)
+	since, passed := max(out.heeded, out.sess.heardAt), false
 	switch {
-	case out.closed, out.first == nil && now-out.passedAt > standAfter:
+	case out.closed, out.first == nil && out.queue.n == 0 && now-out.passedAt > standAfter:
 		return 0
 	case c.o.Role.OfRouters():
-		for st := out.first; st != nil; st = st.next {
-			if st.silence == hushTold && c.advanceFor(st, b) {
-				out.passedAt = now
-			}
-		}
+		passed = c.passOver(out, now-out.heeded, b)
 	case out.readTo == out.l.DeliveryCount():
 		return 0
 	case now-since < standAfter:
 		return onTheBeat(since + standAfter)
-	case out.l.Credit() > 0 && c.passOver(out, now-since >= giveUpAfter, b):
+	case out.l.Credit() > 0:
+		passed = c.passOver(out, now-since, b)
+	case out.passedAt > since: // its credit has gone in this silence
+		passed = c.passOver(out, now-since, b)
+		passed = c.passOverQueue(out, b) || passed
+	}
+	if passed {
 		out.passedAt = now
 	}
-	next = now + passEach*int64(out.counts.Unsettled)
+	next = now + passEach*int64(out.counts.Unsettled+out.counts.Undelivered)
 	if idle := now - out.passedAt; idle < standAfter {
 		return next + max(idle, passEvery)
 	}
 	return onTheBeat(next + standAfter)
 }
 
-// passOver lets the senders go on whom a silent link keeps from others, and reports whether there were any. What is
-// beyond another router is not known here, and is presumed when the silence is long.
-func (c *sender) passOver(out *outLink, long bool, b *batch) (some bool) {
-	full := out.counts.Unsettled >= uint64(min(out.capacity, linkCapacity))
+// passOver lets the senders go on who wait for what a link has been sent, after a silence of that length, and reports
+// whether there were any.
+func (c *sender) passOver(out *outLink, length int64, b *batch) (some bool) {
+	// What credit a sender at another router has is not known.
+	heldAfar := length >= giveUpAfter || out.counts.Unsettled >= uint64(min(out.capacity, linkCapacity))
 	var run settling
 	for next := out.first; next != nil; {
 		st := next
 		next = st.next
-		if st.terminal || !st.shares() || out.queue.n > 0 && out.queue.at(0).copy == st {
+		if !c.o.Role.OfRouters() {
+			st.fallSilent()
+		}
+		if st.silence == copyAwaited || st.terminal || out.queue.n > 0 && out.queue.at(0).copy == st {
 			continue
 		}
-		in := st.d.in
-		afar := in.conn.o.Role.OfRouters()
+		d := st.d
+		afar := d.in.conn.o.Role.OfRouters()
+		held := d.in.l.CreditOut() == 0 || afar && heldAfar
 		switch {
 		case st.alone():
-			some = c.advanceFor(st, b) || some
-		case in.l.CreditOut() > 0 && !(afar && (full || long)): // its sender is not held up
-		case st.d.many.worst.Load() >= strengthAccepted, afar && full && long && c.othersAfar(st):
+			some = (afar || held && d.overtaken()) && c.report(st, b) || some
+		case !d.many.taken():
+			some = afar && d.many.silent.Load() >= d.many.unsettled.Load() && c.report(st, b) || some
+		case held:
 			some = true
-			c.readyOut()
 			out.sess.s.Dispose(amqp.RoleSender, st.id, st.id, true, nil)
 			b.touch(c.Conn)
 			c.settle(&run, st, 0, b.second)
@@ -153,41 +184,54 @@ func (c *sender) passOver(out *outLink, long bool, b *batch) (some bool) {
 	return some
 }
 
+// passOverQueue is passOver for copies of a multicast that wait for the link, as long as there is room for them.
+func (c *sender) passOverQueue(out *outLink, b *batch) (some bool) {
+	if !c.keepsMore(out) {
+		return false
+	}
+	for it := range out.queue.all() {
+		if it.waivable() && it.copy.d.many.taken() {
+			it.waive(b)
+			some = true
+		}
+	}
+	return some
+}
+
+// taken reports whether a consumer has accepted or rejected its copy.
+func (m *multicast) taken() bool { return m.worst.Load() >= strengthAccepted }
+
 // overtaken reports whether something that its sender has sent later is settled.
 func (d *delivery) overtaken() bool {
 	to := d.in.settledTo.Load()
 	return to != 0 && d.id.Before(amqp.Serial(to-1))
 }
 
-// othersAfar reports whether a multicast that came from another router may have consumers on that side.
-func (c *sender) othersAfar(st *copyState) bool {
-	f := st.out.addr.fwd.Load()
-	return c.r.opts.Mode == Edge || len(f.remotes) > 0 || f.outs.len() > len(st.d.many.copies)
-}
-
-// advanceFor has the credit for a copy that is with a silent consumer given in advance, and reports whether it did. A client
-// gets it when it has no other, and others take what it sends; another router is told in any case.
-func (c *sender) advanceFor(st *copyState, b *batch) bool {
-	in := st.d.in
-	if st.silence == hushAdvanced || c.account.kept.Load() >= c.r.budget.share() ||
-		!in.conn.o.Role.OfRouters() && (in.l.CreditOut() > 0 || !st.d.overtaken()) {
+// report tells the link that a copy came on that it waits for silent consumers alone, and reports whether it did: not
+// twice, and not when these hold much.
+func (c *sender) report(st *copyState, b *batch) bool {
+	if st.silence == copyReported || c.account.kept.Load() >= c.r.budget.share() {
 		return false
 	}
-	st.silence = hushAdvanced
+	st.silence = copyReported
 	c.account.keep(deliveryOctets)
-	w := b.to(in.conn)
-	w.credits = append(w.credits, inCredit{in: in, n: 1, advance: amqp.Some(st.d.id)})
+	w := b.to(st.d.in.conn)
+	w.credits = append(w.credits, inCredit{in: st.d.in, silent: amqp.Some(st.d.id)})
 	return true
 }
 
-// advanceCredit gives that credit, unless the delivery has ended meanwhile.
-func (c *sender) advanceCredit(in *inLink, id amqp.Serial) {
-	if d := in.sess.in.Get(id); d != nil {
+// reported takes that in, unless the delivery has ended meanwhile.
+func (c *sender) reported(in *inLink, id amqp.Serial) {
+	d := in.sess.in.Get(id)
+	if d == nil {
+		return
+	}
+	if c.o.Role.OfRouters() {
+		in.sess.s.Dispose(amqp.RoleReceiver, id, id, false, nil)
+	}
+	if !d.spread {
 		d.advanced = true
 		c.credit(in, 1)
-		if c.o.Role.OfRouters() {
-			in.sess.s.Dispose(amqp.RoleReceiver, id, id, false, nil)
-		}
 	}
 }
 

@@ -69,12 +69,12 @@ func TestSilentConsumerAfar(t *testing.T) {
 				if up {
 					from, to = to, from
 				}
-				other, within := to, 1500*time.Millisecond
+				other := to
 				if alone {
-					other, within = from, 5*time.Second
+					other = from
 				}
 				silent, good := to.peer(nil).receiver("all", 10000), other.peer(nil).receiver("all", 10000)
-				all := publish(from.peer(nil).sender("all"), good, 2000, within, "all")
+				all := publish(from.peer(nil).sender("all"), good, 2000, 1500*time.Millisecond, "all")
 				if len(good.got) != 2000 || len(silent.got) != 2000 {
 					t.Fatalf("up %v, alone %v: the good one got %d, the silent one %d", up, alone, len(good.got), len(silent.got))
 				}
@@ -110,6 +110,48 @@ func TestBusyIsNotSilent(t *testing.T) {
 				busy.say(0, c.n-1, statePlainRejected, true)
 				wantSaid(t, all, "rejected settled")
 			})
+		})
+	}
+}
+
+// TestAllBusy: where nobody has accepted a multicast its sender waits for the outcomes, wherever the consumers are.
+func TestAllBusy(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSite(t, 1, sharedAddresses...)
+		s.connect(0)
+		busy, nobody := s.edge.peer(nil).receiver("all", 1000), s.edge.peer(nil).receiver("else", 1)
+		all := publish(s.interiors[0].peer(nil).sender("all"), nobody, 1000, 9*time.Second, "all")
+		if wantSaid(t, all); len(all) != 250 {
+			t.Errorf("%d were sent", len(all))
+		}
+		busy.accept()
+		wantSaid(t, all, "accepted settled")
+	})
+}
+
+// TestPauseLosesNothing: a consumer of a multicast misses nothing by three seconds in which it takes nothing, nor by any time
+// in which its credit has gone. The others get more meanwhile than the sender may have unsettled (RT F36a, F36b).
+func TestPauseLosesNothing(t *testing.T) {
+	const n = 40000 // more than may wait
+	for credit, pause := range map[uint32]time.Duration{n: 3 * time.Second, 1000: 9 * time.Second} {
+		synctest.Test(t, func(t *testing.T) {
+			g := newRig(t, nil, sharedAddresses...)
+			way := waysToStand[1]
+			if credit < n {
+				way.edit = nil
+			}
+			p := g.peer(way.edit)
+			slow, good := p.receiver("all", credit), g.peer(nil).receiver("all", n)
+			way.stop(p)
+			all := publish(g.peer(nil).sender("all"), good, n, pause, "all")
+			if len(all) < 10000 || len(all) == n {
+				t.Errorf("credit %d: %d were sent during the pause", credit, len(all))
+			}
+			way.on(p)
+			slow.grant(n)
+			if len(slow.got) != len(all) {
+				t.Errorf("credit %d: it got %d of %d", credit, len(slow.got), len(all))
+			}
 		})
 	}
 }

@@ -17,7 +17,8 @@ import (
 // What the peer has been sent stays with it. A peer that has credit and takes nothing stands still. Of
 // what it shares with others, copies of a multicast, nobody waits for it any more (RT F36a):
 //
-//   - unsettled copies that wait for it are settled for their sender, and wait as settled ones do;
+//   - unsettled copies that wait for it are settled for their sender. For some seconds that is done only while there is
+//     room for them, so that a pause loses nothing; from then on they are dropped as settled ones are;
 //   - large messages that wait do not close their senders' windows. Where too much waits of one, its copy is
 //     given up.
 
@@ -41,12 +42,13 @@ type stall struct {
 	stalled atomic.Bool // written with the connection's lock held
 
 	// Guarded by the connection's mutex.
-	stands  bool  // it has been held up for too long
-	others  bool  // and there were some who take what comes for the address
-	watched bool  // in Conn.watched
-	heldUp  int64 // since when the session window or the socket holds up the queue; 0 = neither does
-	swept   int   // deliveries from the head on that overload has found it cannot drop
-	octets  int   // charged for what is in the queue
+	stands   bool  // it has been held up for too long
+	others   bool  // and there were some who take what comes for the address
+	forsaken bool  // it has stood for giveUpAfter
+	watched  bool  // in Conn.watched
+	heldUp   int64 // since when the session window or the socket holds up the queue; 0 = neither does
+	swept    int   // deliveries from the head on that overload has found it cannot drop
+	octets   int   // charged for what is in the queue
 }
 
 // Bounds of what may wait of settled deliveries that hold nobody's credit, beside the capacity of the
@@ -159,6 +161,9 @@ func (c *sender) lookAtStall(out *outLink, now int64, b *batch) (next int64) {
 	}
 	if out.near == nil { // behind another router there may be others
 		out.stands, out.others = true, out.addr != nil && out.addr.fwd.Load().takes()
+		if !out.forsaken && now-since >= giveUpAfter {
+			out.forsaken, out.swept = true, 0
+		}
 		c.waitNoMore(out, b)
 	}
 	next = now + weedEach*int64(out.queue.n)
@@ -169,20 +174,26 @@ func (c *sender) lookAtStall(out *outLink, now int64, b *batch) (next int64) {
 }
 
 // spares reports whether nobody waits for the link, which stands still, to take its copy of a multicast.
-// Of one that comes from another router it is not known whether others get it.
-func (c *sender) spares(out *outLink, from *Conn) bool {
-	return out.stands && (out.others || from.o.Role.OfRouters())
+func (c *sender) spares(out *outLink) bool {
+	return out.stands && out.others && (out.forsaken || c.keepsMore(out))
+}
+
+// keepsMore reports whether more may wait for a link than its senders have unsettled, and nothing of it is dropped.
+func (c *sender) keepsMore(out *outLink) bool {
+	return out.octets < overloadOctets && !c.r.budget.tight()
 }
 
 // frees reports whether what waits of a stream for the link holds up nobody.
 func (c *sender) frees(out *outLink, s *stream) bool {
-	return out.stands && s.settled || s.shared && c.spares(out, s.source.conn)
+	return out.stands && s.settled || s.shared && c.spares(out)
 }
 
 // waitNoMore lets senders go on without a link that stands still.
 func (c *sender) waitNoMore(out *outLink, b *batch) {
 	for it := range out.queue.all() {
-		c.waive(out, it, b)
+		if c.spares(out) && it.waivable() {
+			it.waive(b)
+		}
 		if s := it.stream; s != nil && c.frees(out, s) {
 			s.source.letGo(s.counted, b)
 			s.counted = 0
@@ -193,15 +204,16 @@ func (c *sender) waitNoMore(out *outLink, b *batch) {
 	}
 }
 
-// waive settles a copy of a multicast for its sender, if it waits for a link that stands still and others
-// get the message (RT F36a).
-func (c *sender) waive(out *outLink, it *item, b *batch) {
+// waivable reports whether it is a copy of a multicast for which a sender waits, and of which nothing has left.
+func (it *item) waivable() bool {
+	return !it.started && it.copy != nil && !it.copy.alone() && it.copy.d.in != nil
+}
+
+// waive settles it for its sender (RT F36a).
+func (it *item) waive(b *batch) {
 	st := it.copy
-	if it.started || st == nil || st.alone() || st.d.in == nil || !c.spares(out, st.d.in.conn) {
-		return
-	}
 	st.untrack()
-	it.settled, it.copy = true, nil
+	it.settled, it.waived, it.copy = true, true, nil
 	b.outcome(st, stateModifiedFailed, true)
 }
 
@@ -248,9 +260,12 @@ func (c *sender) giveBack(out *outLink, now int64, b *batch) int {
 		if it.started || it.settled || it.copy == nil || it.copy.d.in == nil {
 			return false
 		}
-		in := it.copy.d.in
-		if in.conn.o.Role.OfRouters() {
-			return out.others || now-c.standsSince(out) >= 2*giveUpAfter
+		in, stood := it.copy.d.in, now-c.standsSince(out)
+		switch {
+		case !it.copy.alone() && stood < giveUpAfter: // it would not come again
+			return false
+		case in.conn.o.Role.OfRouters():
+			return out.others || !it.copy.alone() || stood >= 2*giveUpAfter
 		}
 		return in.l.CreditOut() == 0 || in.sess.holding.Load()
 	})

@@ -22,6 +22,14 @@ var waysToStand = []struct {
 		func(p *peer) { p.holdWin = true }, func(p *peer) { p.holdWin = false; p.s.FlowDue() }},
 }
 
+// missAfter is how long a consumer must have stood still to miss messages of a multicast (RT F36a).
+func missAfter(settled bool) int64 {
+	if settled {
+		return standAfter
+	}
+	return giveUpAfter
+}
+
 var large = strings.Repeat("x", 16000)
 
 // TestStandingConsumer: a consumer that has credit and takes nothing does not stop its publishers. They
@@ -220,6 +228,9 @@ func TestStandingMulticast(t *testing.T) {
 				if held.holding.Load() {
 					t.Fatal("the sender's session is held for consumers that stand")
 				}
+				for _, p := range slow {
+					p.later(missAfter(settled))
+				}
 				for range 50 {
 					send()
 					if held.holding.Load() {
@@ -282,7 +293,7 @@ func TestStandingAborted(t *testing.T) {
 				for range 10 {
 					next()
 				}
-				slow.later(standAfter)
+				slow.later(missAfter(settled))
 				for done+piece < len(m) {
 					if held.holding.Load() {
 						t.Fatalf("held after %d octets", done)
