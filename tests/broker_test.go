@@ -2,17 +2,16 @@ package tests
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"strings"
+	"net"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/Azure/go-amqp"
 
-	own "qdrouter/amqp"
-	"qdrouter/tests/internal/broker"
-	"qdrouter/tests/internal/rig"
+	"qdrouter/broker"
+	"qdrouter/tests/freeport"
 )
 
 // brokerWait bounds every wait for a broker.
@@ -54,59 +53,89 @@ var brokerScenarios = []scenario{
 	{name: "dynamic", want: `{"dynamic": true, "named": true, "properties": {"x-opt-qd.address": "broker/dynamic"}}`},
 }
 
-// The broker does what its tests need, as Proton sees it.
-func TestBrokerWithProton(t *testing.T) {
-	b := broker.New(broker.Options{Create: true})
-	defer b.Close()
-	addr, err := b.Listen("127.0.0.1:0")
+// An ownBroker is the broker of this repository in the process of a test, with a port of its own.
+type ownBroker struct {
+	*broker.Broker
+	t    testing.TB
+	port string
+	sent atomic.Int64 // octets, to all its peers
+	away func()       // closes the port and cuts all connections, until listen
+}
+
+// startOwnBroker starts a broker that makes the queues it is asked for, if their names begin with prefix.
+func startOwnBroker(t testing.TB, prefix string) *ownBroker {
+	t.Helper()
+	inner, err := broker.New(broker.Options{Name: "broker", LinkCapacity: 100, Logf: t.Logf})
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, s := range brokerScenarios {
-		t.Run(s.name, func(t *testing.T) {
-			checkReport(t, rig.Python(t, "broker.py", "amqp://"+addr, s.name, "broker/"+s.name), s.want)
-		})
+	inner.SetTemplates([]broker.Template{{Prefix: prefix}})
+	b := &ownBroker{Broker: inner, t: t, port: fmt.Sprint(freeport.Get(t))}
+	b.listen()
+	t.Cleanup(func() {
+		b.away()
+		b.Close()
+	})
+	return b
+}
+
+func (b *ownBroker) url() string { return "amqp://127.0.0.1:" + b.port }
+
+func (b *ownBroker) listen() {
+	b.t.Helper()
+	listener, err := net.Listen("tcp", "127.0.0.1:"+b.port)
+	if err != nil {
+		b.t.Fatal(err)
 	}
-	if n := b.Transactions(); n != 0 {
-		t.Errorf("%d transactions are left", n)
+	ctx, cut := context.WithCancel(context.Background())
+	b.away = func() {
+		listener.Close()
+		cut()
 	}
-	if n := b.Depth("broker/transactions"); n != 0 {
-		t.Errorf("%d messages are left of the transactions", n)
+	go func() {
+		for {
+			nc, err := listener.Accept()
+			if err != nil {
+				return
+			}
+			context.AfterFunc(ctx, func() { nc.Close() })
+			go b.Serve(context.Background(), countedConn{nc, &b.sent}, nil)
+		}
+	}()
+}
+
+// depth is how many messages a queue has.
+func (b *ownBroker) depth(name string) int {
+	q, _ := b.Queue(name)
+	return int(q.Count)
+}
+
+// sender returns what puts a message into a queue.
+func (b *ownBroker) sender(name string) (put func(*amqp.Message)) {
+	b.t.Helper()
+	session, ctx := dialAMQP(b.t, b.url(), nil)
+	s, err := session.NewSender(ctx, name, nil)
+	if err != nil {
+		b.t.Fatal(err)
+	}
+	return func(m *amqp.Message) {
+		b.t.Helper()
+		ctx, cancel := context.WithTimeout(b.t.Context(), patience)
+		defer cancel()
+		if err := s.Send(ctx, m, nil); err != nil {
+			b.t.Fatal(err)
+		}
 	}
 }
 
-// The broker connects to a router, which takes it for a client, and may ask its
-// management.
-func TestBrokerConnectsToRouter(t *testing.T) {
-	r := rig.Start(t, rig.Config{Router: "    defaultDistribution: unavailable"})
-	b := broker.New(broker.Options{ContainerID: "broker.one"})
-	defer b.Close()
-	ctx, cancel := context.WithTimeout(t.Context(), brokerWait)
-	defer cancel()
-	c, err := b.Dial(ctx, r.Addr(t), broker.DialOptions{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if c.Container() != "R" {
-		t.Errorf("connected to %q", c.Container())
-	}
-	answer, err := c.Request(ctx, "$management", &own.Message{
-		ApplicationProperties: own.Map{{Key: "operation", Value: "QUERY"}, {Key: "entityType", Value: "org.apache.qpid.dispatch.connection"}},
-		Body:                  own.Map{{Key: "attributeNames", Value: own.List{"container"}}},
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if code, _ := answer.ApplicationProperties.Get("statusCode"); code != int32(200) {
-		t.Errorf("status %v %v", code, answer.Body)
-	}
-	if text := fmt.Sprint(answer.Body); !strings.Contains(text, "broker.one") {
-		t.Errorf("the router has no connection of the broker: %s", text)
-	}
-	var refused *own.Error
-	if _, err := c.Request(ctx, "nowhere", &own.Message{}); !errors.As(err, &refused) || refused.Condition != own.ErrCondNotFound {
-		t.Errorf("a request to no address: %v", err)
-	}
-	c.Close(nil)
-	until(t, "no connection", func() bool { return len(b.Conns()) == 0 })
+// A countedConn counts the octets that were written to it.
+type countedConn struct {
+	net.Conn
+	written *atomic.Int64
+}
+
+func (c countedConn) Write(b []byte) (int, error) {
+	n, err := c.Conn.Write(b)
+	c.written.Add(int64(n))
+	return n, err
 }

@@ -1,12 +1,9 @@
 package tests
 
 import (
-	"context"
 	"fmt"
-	"net"
 	"testing"
 
-	"qdrouter/broker"
 	"qdrouter/tests/internal/rig"
 )
 
@@ -14,42 +11,20 @@ import (
 // broker, whatever the receiver makes of the message later.
 func TestClientsOfTheBroker(t *testing.T) {
 	t.Parallel()
-	b, err := broker.New(broker.Options{Name: "b1", Logf: t.Logf})
-	if err != nil {
-		t.Fatal(err)
-	}
-	b.SetTemplates([]broker.Template{{Prefix: "broker/"}})
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	go func() {
-		for {
-			nc, err := listener.Accept()
-			if err != nil {
-				return
-			}
-			go b.Serve(context.Background(), nc, nil)
-		}
-	}()
-	t.Cleanup(func() {
-		listener.Close()
-		b.Close()
-	})
-	port := listener.Addr().(*net.TCPAddr).Port
+	b := startOwnBroker(t, "broker/")
 	routes := ""
 	for _, prefix := range []string{"broker", "$coordinator"} {
 		for _, direction := range []string{"in", "out"} {
 			routes += fmt.Sprintf("linkRoute {\n    prefix: %s\n    direction: %s\n    connection: b1\n}\n", prefix, direction)
 		}
 	}
-	r := rig.Start(t, rig.Config{Extra: brokerConnector("b1", fmt.Sprint(port)) + routes})
+	r := rig.Start(t, rig.Config{Extra: brokerConnector("b1", b.port) + routes})
 	cpp := rig.CPP(t)
 	all := append([]client{{"proton-c++", func(t *testing.T, url, scenario string, args ...string) rig.Report {
 		t.Helper()
 		return cpp(t, append([]string{url, scenario}, args...)...)
 	}}}, clients...)
-	for way, url := range map[string]string{"straight": fmt.Sprintf("amqp://127.0.0.1:%d", port), "link route": r.URL(t)} {
+	for way, url := range map[string]string{"straight": b.url(), "link route": r.URL(t)} {
 		for _, c := range all {
 			for _, s := range []scenario{
 				{name: "unsettled", want: `{"received": 20, "presettled": 0, "outcomes": {"accepted": 20}}`},

@@ -8,7 +8,6 @@ import (
 	"testing"
 	"time"
 
-	"qdrouter/tests/internal/broker"
 	"qdrouter/tests/internal/rig"
 )
 
@@ -16,8 +15,8 @@ import (
 // edge router to a broker in the network. When the edge router loses its interior router, clients hear of it, and
 // all goes by way of the other.
 func TestLinkRoutesAcrossUplinks(t *testing.T) {
-	atE, confE := brokerWithRoutes(t, broker.Options{Create: true}, "site in broker", "site out broker")
-	atA, confA := brokerWithRoutes(t, broker.Options{Create: true}, "core in broker", "core out broker")
+	atE, confE := brokerWithRoutes(t, "site", "site in broker", "site out broker")
+	atA, confA := brokerWithRoutes(t, "core", "core in broker", "core out broker")
 	n := newNetwork(t, "A-B E>A E>B F>B", netOptions{only: map[string]string{"E": confE, "A": confA}})
 	n.checkTools(t)
 	sent := 0
@@ -39,7 +38,7 @@ func TestLinkRoutesAcrossUplinks(t *testing.T) {
 			}
 		}
 		sent += 4
-		until(t, "all is at the brokers", func() bool { return atE.Depth("site.q") == sent && atA.Depth("core.q") == sent })
+		until(t, "all is at the brokers", func() bool { return atE.depth("site.q") == sent && atA.depth("core.q") == sent })
 		until(t, "there is another connection to take over", func() bool { return n.uplinks("E") == 2 })
 		n.relays["E>"+interior].cut()
 		for _, l := range across {

@@ -7,42 +7,50 @@ import (
 	"runtime"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
+	goamqp "github.com/Azure/go-amqp"
+
 	"qdrouter/amqp"
-	"qdrouter/tests/internal/broker"
 	"qdrouter/tests/internal/rig"
 )
 
-// routeNetwork is two routers and a broker behind B, to which links under "lr" and those of
-// coordinators go; under "dead" they go nowhere.
-func routeNetwork(t testing.TB, o broker.Options) (*network, *broker.Broker) {
+// brokerRoutes have links under "lr" and those of coordinators go to a broker; under "dead" they go nowhere.
+var brokerRoutes = []string{"lr in broker", "lr out broker", "dead in none", "dead out none", "$coordinator in broker"}
+
+// routeNetwork is two routers and a broker behind B, with brokerRoutes.
+func routeNetwork(t testing.TB) (*network, *ownBroker) {
 	t.Helper()
-	b, conf := brokerWithRoutes(t, o, "lr in broker", "lr out broker", "dead in none", "dead out none", "$coordinator in broker")
+	b, conf := brokerWithRoutes(t, "lr", brokerRoutes...)
 	n := newNetwork(t, "A-B", netOptions{only: map[string]string{"B": conf}})
 	n.waitRoute("A", "Clr", "Dlr", "C$coordinator")
 	return n, b
 }
 
-// brokerWithRoutes starts a broker and returns what the file of its router has of it. A route is prefix, direction
-// and connection.
-func brokerWithRoutes(t testing.TB, o broker.Options, routes ...string) (b *broker.Broker, conf string) {
+// scriptedRouteNetwork is routeNetwork with the test in the place of the broker.
+func scriptedRouteNetwork(t *testing.T) (*network, *rawPeer) {
 	t.Helper()
-	b = broker.New(o)
-	t.Cleanup(b.Close)
-	addr, err := b.Listen("127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	host, port, _ := net.SplitHostPort(addr)
-	conf = fmt.Sprintf("connector {\n    name: broker\n    host: %s\n    port: %s\n    role: route-container\n    saslMechanisms: ANONYMOUS\n}\n", host, port)
+	n := newNetwork(t, "A-B", netOptions{only: map[string]string{"B": listenerOf("broker", "route-container") + linkRouteSections(brokerRoutes...)}})
+	b := n.raw(t, n.nodes["B"].addr("broker").String())
+	n.waitRoute("A", "Clr", "Dlr", "C$coordinator")
+	return n, b
+}
+
+// brokerWithRoutes starts a broker for the queues under prefix and returns what the file of its router has of it.
+func brokerWithRoutes(t testing.TB, prefix string, routes ...string) (b *ownBroker, conf string) {
+	t.Helper()
+	b = startOwnBroker(t, prefix)
+	return b, brokerConnector("broker", b.port) + linkRouteSections(routes...)
+}
+
+// linkRouteSections are those of routes, each of which is prefix, direction and connection.
+func linkRouteSections(routes ...string) (conf string) {
 	for _, route := range routes {
 		f := strings.Fields(route)
 		conf += fmt.Sprintf("linkRoute {\n    prefix: %s\n    direction: %s\n    connection: %s\n}\n", f[0], f[1], f[2])
 	}
-	return b, conf
+	return conf
 }
 
 // waitRoute waits until a router knows where links of these keys go.
@@ -62,9 +70,6 @@ func encoded(v any) amqp.Raw { return amqp.AppendValue(nil, v) }
 // RT L8, L9, L11: every field of both termini arrives at the broker after two hops octet for octet,
 // and so does every field of its answer at the client.
 func TestTerminiOfRoutedLinks(t *testing.T) {
-	var mu sync.Mutex
-	var raw []byte
-	var name string
 	filter := encoded(amqp.Map{{Key: amqp.Symbol("s"), Value: amqp.Described{Descriptor: amqp.Symbol("x:filter"), Value: amqp.List{int32(1), "two"}}}})
 	theirs := &amqp.Source{
 		Address: amqp.Some("lr.theirs"), Durable: amqp.Some(uint32(1)), ExpiryPolicy: "connection-close", Timeout: amqp.Some(uint32(3)),
@@ -73,12 +78,7 @@ func TestTerminiOfRoutedLinks(t *testing.T) {
 	theirTarget := &amqp.Target{
 		Address: amqp.Some("lr.there"), Durable: amqp.Some(uint32(2)), ExpiryPolicy: "never", Timeout: amqp.Some(uint32(4)), Capabilities: encoded(amqp.Symbol("one")),
 	}
-	n, _ := routeNetwork(t, broker.Options{Create: true, OnAttach: func(at *broker.Attaching) {
-		mu.Lock()
-		defer mu.Unlock()
-		raw, name = bytes.Clone(at.Raw), at.Attach.Name
-		at.Reply.Source, at.Reply.Target = theirs, theirTarget
-	}})
+	n, b := scriptedRouteNetwork(t)
 	p := n.raw(t, n.url("A"))
 	source := &amqp.Source{
 		Address: amqp.Some("lr.s"), Durable: amqp.Some(uint32(2)), ExpiryPolicy: "never", Timeout: amqp.Some(uint32(70000)),
@@ -90,20 +90,14 @@ func TestTerminiOfRoutedLinks(t *testing.T) {
 	}
 	for _, role := range []amqp.Role{amqp.RoleSender, amqp.RoleReceiver} {
 		a := &amqp.Attach{Name: fmt.Sprint("full ", role), Role: role, Source: source, Target: target, Properties: encoded(amqp.Map{{Key: amqp.Symbol("p"), Value: true}})}
-		if role == amqp.RoleSender {
-			a.InitialDeliveryCount = amqp.Some(uint32(0))
+		finish := halfAttach(p, a)
+		far, came := b.answerAttach(0, func(reply *amqp.Attach) { reply.Source, reply.Target = theirs, theirTarget })
+		l := finish()
+		if far.name != a.Name+"@raw" {
+			t.Errorf("%v: the link is named %q", role, far.name)
 		}
-		l := p.attachLink(0, a)
-		mu.Lock()
-		fields := broker.Fields(raw)
-		if name != a.Name+"@raw" {
-			t.Errorf("%v: the link is named %q", role, name)
-		}
-		mu.Unlock()
-		for i, want := range map[int][]byte{5: source.Append(nil), 6: target.Append(nil), 13: a.Properties} {
-			if !bytes.Equal(fields[i], want) {
-				t.Errorf("%v: field %d is\n%x, want\n%x", role, i, fields[i], want)
-			}
+		if want := target.Append(source.Append(nil)); !bytes.Contains(came, want) || !bytes.Equal(far.attach.Properties, a.Properties) {
+			t.Errorf("%v: the attach is\n%x, want the termini\n%x and the properties %x", role, came, want, a.Properties)
 		}
 		if got, want := l.attach.Source.Append(nil), theirs.Append(nil); role == amqp.RoleReceiver && !bytes.Equal(got, want) {
 			t.Errorf("%v: the client was answered with source\n%x, want\n%x", role, got, want)
@@ -111,33 +105,33 @@ func TestTerminiOfRoutedLinks(t *testing.T) {
 		if got, want := l.attach.Target.Append(nil), theirTarget.Append(nil); role == amqp.RoleSender && !bytes.Equal(got, want) {
 			t.Errorf("%v: the client was answered with target\n%x, want\n%x", role, got, want)
 		}
-		l.detach(true)
 	}
-	l := p.attachLink(0, &amqp.Attach{Name: "c", Role: amqp.RoleSender, Source: &amqp.Source{}, InitialDeliveryCount: amqp.Some(uint32(0)),
-		Coordinator: &amqp.Coordinator{Capabilities: encoded([]amqp.Symbol{"amqp:local-transactions", "amqp:multi-txns-per-ssn"})}})
-	mu.Lock()
-	defer mu.Unlock()
-	want := (&amqp.Coordinator{Capabilities: encoded([]amqp.Symbol{"amqp:local-transactions", "amqp:multi-txns-per-ssn"})}).Append(nil)
-	if fields := broker.Fields(raw); !bytes.Equal(fields[6], want) {
-		t.Errorf("coordinator\n%x, want\n%x", fields[6], want)
+	coordinator := &amqp.Coordinator{Capabilities: encoded([]amqp.Symbol{"amqp:local-transactions", "amqp:multi-txns-per-ssn"})}
+	finish := halfAttach(p, &amqp.Attach{Name: "c", Role: amqp.RoleSender, Source: &amqp.Source{}, Coordinator: coordinator})
+	if _, came := b.answerAttach(0, nil); !bytes.Contains(came, coordinator.Append(nil)) {
+		t.Errorf("the attach is\n%x, want the coordinator\n%x", came, coordinator.Append(nil))
 	}
-	l.p.close()
+	finish()
+	p.close()
 }
 
 // FC U08 d and e: a refused attach by a link route, on A and on B.
 func TestU08OfLinkRoutes(t *testing.T) {
 	fault := &amqp.Error{Condition: "broker:no", Description: "not today", Info: encoded(amqp.Map{{Key: amqp.Symbol("k"), Value: "v"}})}
-	n, _ := routeNetwork(t, broker.Options{Create: true, OnAttach: func(at *broker.Attaching) {
-		if strings.Contains(at.Attach.Name, "refused") {
-			if at.Attach.Role == amqp.RoleSender {
-				at.Reply.Target = nil
-			} else {
-				at.Reply.Source = nil
-			}
-			at.Refuse = fault
-		}
-	}})
+	n, b := scriptedRouteNetwork(t)
 	p := n.raw(t, n.url("B"))
+	refused := func(name string, role amqp.Role) *rawLink {
+		finish := halfAttach(p, attachTo("lr.x", name, role))
+		far, _ := b.answerAttach(0, func(reply *amqp.Attach) {
+			if role == amqp.RoleSender {
+				reply.Target = nil
+			} else {
+				reply.Source = nil
+			}
+		})
+		b.send(far.channel, &amqp.Detach{Handle: far.handle, Closed: true, Error: fault})
+		return finish()
+	}
 	check := func(what string, l *rawLink, want *amqp.Error) {
 		t.Helper()
 		if l.role == amqp.RoleReceiver && (l.attach.Source != nil || l.attach.Target == nil) || l.role == amqp.RoleSender && (l.attach.Target != nil || l.attach.Source == nil) {
@@ -147,16 +141,19 @@ func TestU08OfLinkRoutes(t *testing.T) {
 		if !d.Closed || d.Error == nil || d.Error.Condition != want.Condition || d.Error.Description != want.Description || !bytes.Equal(d.Error.Info, want.Info) {
 			t.Errorf("%s: detached with %+v, want %+v", what, d.Error, want)
 		}
-		good := p.receiver("lr.good", 1)
-		good.detach(true)
+		finish := halfAttach(p, attachTo("lr.good", "after "+what, amqp.RoleReceiver))
+		b.answerAttach(0, nil)
+		if finish().attach.Source == nil {
+			t.Errorf("%s: the next link is refused too", what)
+		}
 	}
 	noRoute := &amqp.Error{Condition: "qd:no-route-to-dest", Description: "No route to the destination node"}
 	check("d, receiver", p.receiver("dead.x", 0), noRoute)
 	check("d, sender", p.sender("dead.x"), noRoute)
 	for _, id := range []string{"B", "A"} {
 		p = n.raw(t, n.url(id))
-		check("e, receiver at "+id, p.attachReceiver(0, &amqp.Attach{Name: "refused 1" + id, Source: &amqp.Source{Address: amqp.Some("lr.x")}}, 0), fault)
-		check("e, sender at "+id, p.attachSender(0, &amqp.Attach{Name: "refused 2" + id, Target: &amqp.Target{Address: amqp.Some("lr.x")}}), fault)
+		check("e, receiver at "+id, refused("refused 1"+id, amqp.RoleReceiver), fault)
+		check("e, sender at "+id, refused("refused 2"+id, amqp.RoleSender), fault)
 	}
 }
 
@@ -164,25 +161,14 @@ func TestU08OfLinkRoutes(t *testing.T) {
 // the one that has it, does not wait for ever.
 func TestAttachedWhileTheBrokerWasAway(t *testing.T) {
 	t.Parallel()
-	n, b := routeNetwork(t, broker.Options{Create: true})
-	port := ""
-	for _, c := range n.query("B", "connector", "name", "port") {
-		if c["name"] == "broker" {
-			port = fmt.Sprint(c["port"])
-		}
-	}
-	b.StopListening()
-	for _, c := range b.Conns() {
-		c.Drop()
-	}
+	n, b := routeNetwork(t)
+	b.away()
 	until(t, "word at A that the broker is away", func() bool {
 		return !slices.ContainsFunc(n.query("A", "router.address", "key"), func(a map[string]any) bool { return a["key"] == "Clr" })
 	})
 	p := n.raw(t, n.url("A"))
 	l := p.sender("lr.x")
-	if _, err := b.Listen("127.0.0.1:" + port); err != nil {
-		t.Fatal(err)
-	}
+	b.listen()
 	d := p.take("a detach", func(f rawFrame) bool { d, ok := f.body.(*amqp.Detach); return ok && d.Handle == l.attach.Handle }).body.(*amqp.Detach)
 	if !d.Closed || d.Error == nil || d.Error.Condition != amqp.ErrCondDetachForced {
 		t.Errorf("told %+v, %v", d, d.Error)
@@ -192,12 +178,10 @@ func TestAttachedWhileTheBrokerWasAway(t *testing.T) {
 
 // RT L9, G: a selector is the broker's affair, and works through two hops.
 func TestSelectorThroughLinkRoute(t *testing.T) {
-	n, b := routeNetwork(t, broker.Options{Queues: []string{"lr.q"}})
+	n, b := routeNetwork(t)
+	put := b.sender("lr.q")
 	for i := range 6 {
-		m := amqp.Message{ApplicationProperties: amqp.Map{{Key: "colour", Value: []string{"red", "blue"}[i%2]}}, Body: fmt.Sprint(i), BodyKind: amqp.BodyValue}
-		if err := b.Put("lr.q", m.Append(nil)); err != nil {
-			t.Fatal(err)
-		}
+		put(&goamqp.Message{ApplicationProperties: map[string]any{"colour": []string{"red", "blue"}[i%2]}, Value: fmt.Sprint(i)})
 	}
 	p := n.raw(t, n.url("A"))
 	filter := encoded(amqp.Map{{Key: amqp.Symbol("selector"), Value: amqp.Described{Descriptor: amqp.Symbol("apache.org:selector-filter:string"), Value: "colour = 'blue'"}}})
@@ -217,7 +201,7 @@ func TestSelectorThroughLinkRoute(t *testing.T) {
 // RT L29, E36: transactions through link routes: declare, work that is seen when it is committed and
 // not when it is rolled back, acknowledgements in a transaction.
 func TestTransactionsThroughLinkRoutes(t *testing.T) {
-	n, b := routeNetwork(t, broker.Options{Queues: []string{"lr.q"}})
+	n, b := routeNetwork(t)
 	p := n.raw(t, n.url("A"))
 	control := p.attachLink(0, &amqp.Attach{Name: "control", Role: amqp.RoleSender, Source: &amqp.Source{}, InitialDeliveryCount: amqp.Some(uint32(0)),
 		Coordinator: &amqp.Coordinator{Capabilities: encoded([]amqp.Symbol{"amqp:local-transactions"})}})
@@ -258,7 +242,7 @@ func TestTransactionsThroughLinkRoutes(t *testing.T) {
 			p.write(s.frame(tr, rawMessage(fmt.Sprint(i))))
 		}
 		p.outcomes(ids...)
-		if d := b.Depth("lr.q"); d != 0 {
+		if d := b.depth("lr.q"); d != 0 {
 			t.Errorf("%d messages are there before the discharge", d)
 		}
 		if state := command(described(amqp.CodeDischarge, txn, !commit)); stateText(state) != "accepted" {
@@ -268,7 +252,7 @@ func TestTransactionsThroughLinkRoutes(t *testing.T) {
 		if commit {
 			want = 3
 		}
-		until(t, "the depth after the discharge", func() bool { return b.Depth("lr.q") == want })
+		until(t, "the depth after the discharge", func() bool { return b.depth("lr.q") == want })
 	}
 	r := p.receiver("lr.q", 3)
 	for _, commit := range []bool{false, true} {
@@ -281,10 +265,10 @@ func TestTransactionsThroughLinkRoutes(t *testing.T) {
 		if state := command(described(amqp.CodeDischarge, txn, !commit), answers...); stateText(state) != "accepted" {
 			t.Errorf("discharge: %s", stateText(state))
 		}
-		until(t, "what is left after the discharge", func() bool { return b.Depth("lr.q") == map[bool]int{false: 3, true: 0}[commit] })
+		until(t, "what is left after the discharge", func() bool { return b.depth("lr.q") == map[bool]int{false: 3, true: 0}[commit] })
 		r.flow(3) // what was rolled back comes again
 	}
-	if n := b.Transactions(); n != 0 {
+	if n := b.Info().Transactions; n != 0 {
 		t.Errorf("%d transactions are left", n)
 	}
 	p.close()
@@ -293,28 +277,27 @@ func TestTransactionsThroughLinkRoutes(t *testing.T) {
 // RT L29: what Proton acknowledges in a transaction is at the broker before the transaction is
 // discharged, through one router and through two.
 func TestTransactionsOfProton(t *testing.T) {
-	n, b := routeNetwork(t, broker.Options{Queues: []string{"lr.q", "lr.transactions"}})
+	n, b := routeNetwork(t)
 	checkReport(t, rig.Python(t, "broker.py", n.url("A"), "transactions", "lr.transactions"), brokerScenarios[2].want)
+	put := b.sender("lr.q")
 	for _, router := range []string{"B", "A"} {
 		for _, count := range []int{3, 200} {
 			for i := range count {
-				if err := b.Put("lr.q", rawMessage(fmt.Sprint(i))); err != nil {
-					t.Fatal(err)
-				}
+				put(&goamqp.Message{Value: fmt.Sprint(i)})
 			}
 			checkReport(t, rig.Python(t, "broker.py", n.url(router), "acknowledged", "lr.q", fmt.Sprint(count)), `{"log": ["aborted", "committed"]}`)
-			if left := b.Depth("lr.q"); left != 0 {
+			if left := b.depth("lr.q"); left != 0 {
 				t.Errorf("at %s %d of %d messages are left after the commit", router, left, count)
 			}
 		}
 	}
-	if n := b.Transactions(); n != 0 {
+	if n := b.Info().Transactions; n != 0 {
 		t.Errorf("%d transactions are left", n)
 	}
 }
 
 // service makes a link route of its own connection (RT L23) and returns how the next link that is
-// routed to it is taken, on channel 7.
+// routed to it is taken.
 func service(t *testing.T, p *rawPeer, pattern string, directions ...string) func() *rawLink {
 	t.Helper()
 	p.begin(1)
@@ -336,40 +319,51 @@ func service(t *testing.T, p *rawPeer, pattern string, directions ...string) fun
 			t.Fatalf("CREATE: %v", reply.ApplicationProperties)
 		}
 	}
-	const own = 7
 	return func() *rawLink {
 		t.Helper()
-		s := p.sessions[own]
-		if s == nil {
-			f := p.take("the router's begin", func(f rawFrame) bool {
-				b, ok := f.body.(*amqp.Begin)
-				return ok && !b.RemoteChannel.Set
-			})
-			b := f.body.(*amqp.Begin)
-			s = &rawSession{window: 1 << 30, nextIncoming: b.NextOutgoingID, inLimit: b.IncomingWindow, links: map[uint32]*rawLink{}}
-			p.sessions[own], p.channels[f.channel] = s, own
-			p.send(own, &amqp.Begin{RemoteChannel: amqp.Some(f.channel), IncomingWindow: s.window, OutgoingWindow: 1 << 30})
-			for i := range p.held { // what came with it
-				if p.held[i].channel == f.channel {
-					p.held[i].channel = own
-				}
-			}
-		}
-		a := p.take("the router's attach", func(f rawFrame) bool {
-			a, ok := f.body.(*amqp.Attach)
-			return ok && (f.channel == own) && s.links[a.Handle] == nil
-		}).body.(*amqp.Attach)
-		l := &rawLink{p: p, channel: own, session: s, handle: s.handles, role: !a.Role, name: a.Name, attach: a, count: a.InitialDeliveryCount.V}
-		s.handles++
-		s.links[a.Handle] = l
-		reply := &amqp.Attach{Name: a.Name, Handle: l.handle, Role: l.role, Source: a.Source, Target: a.Target}
-		if l.role == amqp.RoleSender {
-			reply.InitialDeliveryCount = amqp.Some(uint32(0))
-			l.count = 0
-		}
-		p.send(own, reply)
+		l, _ := p.answerAttach(0, nil)
 		return l
 	}
+}
+
+// answerAttach answers the next attach of the router with the same termini, or as change says, and before it the begins. The
+// transfer ids of these sessions and the delivery-count of the link start at first. It returns the attach as it came too.
+func (p *rawPeer) answerAttach(first uint32, change func(reply *amqp.Attach)) (*rawLink, []byte) {
+	p.t.Helper()
+	for {
+		f := p.take("the router's begin or attach", func(f rawFrame) bool {
+			_, begins := f.body.(*amqp.Begin)
+			_, attaches := f.body.(*amqp.Attach)
+			return begins || attaches
+		})
+		if b, ok := f.body.(*amqp.Begin); ok { // both ends number their channels from 0 on, so that the same one is free here
+			p.sessions[f.channel] = &rawSession{window: 1 << 30, nextIncoming: b.NextOutgoingID, nextOutgoing: first, nextDelivery: first,
+				inLimit: first + b.IncomingWindow, links: map[uint32]*rawLink{}}
+			p.send(f.channel, &amqp.Begin{RemoteChannel: amqp.Some(f.channel), NextOutgoingID: first, IncomingWindow: 1 << 30, OutgoingWindow: 1 << 30})
+			continue
+		}
+		a, s := f.body.(*amqp.Attach), p.sessions[f.channel]
+		l := &rawLink{p: p, channel: f.channel, session: s, handle: s.handles, role: !a.Role, name: a.Name, attach: a, count: a.InitialDeliveryCount.V}
+		s.handles++
+		s.links[a.Handle] = l
+		reply := &amqp.Attach{Name: a.Name, Handle: l.handle, Role: l.role, Source: a.Source, Target: a.Target, Coordinator: a.Coordinator}
+		if l.role == amqp.RoleSender {
+			reply.InitialDeliveryCount, l.count = amqp.Some(first), first
+		}
+		if change != nil {
+			change(reply)
+		}
+		p.send(f.channel, reply)
+		return l, f.octets
+	}
+}
+
+// attachTo is the attach of a client that sends to an address, or receives from it.
+func attachTo(address, name string, role amqp.Role) *amqp.Attach {
+	if role == amqp.RoleSender {
+		return &amqp.Attach{Name: name, Role: role, Source: &amqp.Source{}, Target: &amqp.Target{Address: amqp.Some(address)}}
+	}
+	return &amqp.Attach{Name: name, Role: role, Source: &amqp.Source{Address: amqp.Some(address)}, Target: &amqp.Target{}}
 }
 
 // halfAttach sends an attach whose answer waits for the far end; finish takes it.
@@ -502,58 +496,92 @@ func TestU12OfLinkRoutes(t *testing.T) {
 // FC U06: link routes and autolinks to a strict broker behind TLS, whose numbers wrap, which takes no
 // authorisation id and no host name but its own.
 func TestU06StrictBroker(t *testing.T) {
-	b := broker.New(broker.Options{Queues: []string{"lr.q"}, Users: map[string]string{"router": "secret"}, Hostnames: []string{"localhost"}})
-	t.Cleanup(b.Close)
-	addr, err := b.Listen("127.0.0.1:0")
+	const first = 0xfffffffc
+	listener, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
 	if err != nil {
 		t.Fatal(err)
 	}
-	port, caFile := behindTLS(t, addr)
+	defer listener.Close()
+	port, caFile := behindTLS(t, listener.Addr().String())
 	conf := fmt.Sprintf("sslProfile {\n    name: p\n    caCertFile: %s\n}\nconnector {\n    name: broker\n    host: localhost\n    port: %s\n    sslProfile: p\n    role: route-container\n    saslMechanisms: PLAIN\n    saslUsername: router\n    saslPassword: secret\n}\n", caFile, port) +
 		"linkRoute {\n    prefix: lr\n    direction: in\n    connection: broker\n}\nlinkRoute {\n    prefix: lr\n    direction: out\n    containerId: broker\n}\n" +
 		autoLinkSection("out", 0, "broker", "lr.q") + autoLinkSection("in", 1, "broker", "lr.q")
 	n := newNetwork(t, "A-B", netOptions{conf: "address {\n    prefix: q\n    waypoint: yes\n}\n", only: map[string]string{"B": conf}})
+	b := acceptStrictly(t, listener)
+	b.check = func(f *rawFrame) {
+		if flow, ok := f.body.(*amqp.Flow); ok && flow.NextIncomingID.Set {
+			if s := b.sessions[f.channel]; s == nil || flow.NextIncomingID.V-first > s.nextOutgoing-first {
+				t.Errorf("%v tells of a transfer that was never sent", f)
+			}
+		}
+	}
+	auto := map[amqp.Role]*rawLink{}
+	for range 2 {
+		l, _ := b.answerAttach(first, nil)
+		auto[l.role] = l
+	}
 	n.waitRoute("A", "Clr", "Dlr")
 	n.autoLinks("B", "out 0 active", "in 1 active")
+	pass := func(from, to *rawLink) {
+		t.Helper()
+		to.flow(10)
+		from.p.take("credit", func(f rawFrame) bool { return from.isFlow(f) && from.creditOf(f.body.(*amqp.Flow)) >= 8 })
+		id := from.sendAll(numbered(8), false)
+		for range 8 {
+			to.settle(to.receive(), amqp.StateAccepted)
+		}
+		if got := from.p.outcomesFrom(id, 8); got["accepted"] != 8 {
+			t.Errorf("from %s to %s: outcomes %v", from.name, to.name, got)
+		}
+	}
 	p := n.raw(t, n.url("A"))
-	s := p.sender("lr.q")
-	s.awaitCredit(100)
-	first := s.sendAll(numbered(8), false)
-	if got := p.outcomesFrom(first, 8); got["accepted"] != 8 {
-		t.Errorf("outcomes %v", got)
+	routed := func(role amqp.Role) (near, far *rawLink) {
+		finish := halfAttach(p, attachTo("lr.q", fmt.Sprint(role), role))
+		far, _ = b.answerAttach(first, nil)
+		return finish(), far
 	}
-	r := p.receiver("lr.q", 8)
-	for range 8 {
-		r.settle(r.receive(), amqp.StateAccepted)
-	}
-	until(t, "an empty queue", func() bool { return b.Depth("lr.q") == 0 })
+	pass(routed(amqp.RoleSender))
+	near, far := routed(amqp.RoleReceiver)
+	pass(far, near)
+	pass(p.sender("q"), auto[amqp.RoleReceiver])
+	pass(auto[amqp.RoleSender], p.receiver("q", 0))
+}
 
-	n.producer(t, "A", "q").accepted(8)
-	until(t, "eight messages", func() bool { return b.Depth("lr.q") == 8 })
-	c := n.consumer(t, "A", "q")
-	for range 8 {
-		c.take()
+// acceptStrictly lets in a router that is the user "router", names no authorisation id, and no host but localhost.
+func acceptStrictly(t *testing.T, listener *net.TCPListener) *rawPeer {
+	t.Helper()
+	listener.SetDeadline(time.Now().Add(patience))
+	nc, err := listener.Accept()
+	if err != nil {
+		t.Fatal(err)
 	}
-	until(t, "an empty queue again", func() bool { return b.Depth("lr.q") == 0 })
-	if k := len(b.Conns()); k != 1 {
-		t.Errorf("%d connections", k)
+	p := newRawPeer(t, nc)
+	p.wait, p.sasl = patience, true
+	p.header(amqp.HeaderSASL)
+	p.write(amqp.HeaderSASL[:], amqp.AppendFrame(nil, amqp.FrameSASL, 0, &amqp.SASLMechanisms{Mechanisms: []amqp.Symbol{"PLAIN"}}))
+	if init := expect[*amqp.SASLInit](p); string(init.InitialResponse.V) != "\x00router\x00secret" || init.Hostname.Or("localhost") != "localhost" {
+		t.Fatalf("the router says %q to %v", init.InitialResponse.V, init.Hostname)
 	}
+	p.write(amqp.AppendFrame(nil, amqp.FrameSASL, 0, &amqp.SASLOutcome{}))
+	p.sasl = false
+	if o := p.openWith(&amqp.Open{ContainerID: "broker"}); o.Hostname.Or("localhost") != "localhost" {
+		t.Fatalf("the router opens %v", o.Hostname)
+	}
+	return p
 }
 
 // A client that stops reading in the middle of a message as large as it likes holds up no other
 // client's links, over two routers.
 func TestStalledClientOfLinkRoute(t *testing.T) {
-	n, b := routeNetwork(t, broker.Options{Queues: []string{"lr.great", "lr.q"}})
+	n, b := routeNetwork(t)
 	stalled, p := n.raw(t, n.url("A")), n.raw(t, n.url("A"))
 	r := p.receiver("lr.q", 1000)
 	stalled.receiver("lr.great", 1)
-	if err := b.Put("lr.great", data(96<<20)); err != nil {
-		t.Fatal(err)
-	}
-	great := b.Links()[slices.IndexFunc(b.Links(), func(l *broker.Link) bool { return l.Queue() == "lr.great" })]
+	put := b.sender("lr.q")
+	b.sender("lr.great")(goamqp.NewMessage(make([]byte, 96<<20)))
 	begun, since := 0, time.Now()
 	until(t, "the end of what the routers take of it", func() bool {
-		if k := great.Begun(); k != begun {
+		if k := int(b.sent.Load()); k != begun {
 			begun, since = k, time.Now()
 			stalled.write([]byte{0, 0, 0, 8, 2, 0, 0, 0}) // it writes, but does not read
 			p.write([]byte{0, 0, 0, 8, 2, 0, 0, 0})
@@ -561,9 +589,7 @@ func TestStalledClientOfLinkRoute(t *testing.T) {
 		return begun > 16<<20 && time.Since(since) > time.Second
 	})
 	for i := range 200 {
-		if err := b.Put("lr.q", rawMessage(fmt.Sprint(i))); err != nil {
-			t.Fatal(err)
-		}
+		put(&goamqp.Message{Value: fmt.Sprint(i)})
 		d := r.receive()
 		if d.body() != fmt.Sprint(i) {
 			t.Fatalf("message %d is %q", i, d.body())
@@ -571,20 +597,19 @@ func TestStalledClientOfLinkRoute(t *testing.T) {
 		r.settle(d, amqp.StateAccepted)
 	}
 	stalled.nc.Close()
-	until(t, "the message is whole again", func() bool { return len(b.Ready("lr.great")) == 1 })
+	until(t, "the message is whole again", func() bool { q, _ := b.Queue("lr.great"); return q.Count == 1 && q.Acquired == 0 })
 }
 
 // RT L33, L36, L35: the broker goes and comes back: clients hear of it, and new links find it again.
 func TestBrokerOfLinkRouteComesBack(t *testing.T) {
 	t.Parallel()
-	n, b := routeNetwork(t, broker.Options{Create: true})
+	n, b := routeNetwork(t)
 	p := n.raw(t, n.url("A"))
 	for range 2 {
 		s := p.sender("lr.q")
 		s.awaitCredit(100)
-		for _, c := range b.Conns() {
-			c.Drop()
-		}
+		b.away()
+		b.listen()
 		if d := s.detached(); !d.Closed || d.Error == nil || d.Error.Condition != "qd:routed-link-lost" {
 			t.Errorf("detached with %+v", d)
 		}

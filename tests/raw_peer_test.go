@@ -343,6 +343,7 @@ type rawFrame struct {
 	channel uint16            // of ours that the session's frames belong to
 	typ     uint8             // of the frame
 	body    amqp.Performative // nil in an empty frame
+	octets  []byte            // of the body, as it came
 	payload []byte
 }
 
@@ -361,8 +362,9 @@ type rawPeer struct {
 	sasl     bool          // frames are those of SASL
 	channels map[uint16]uint16
 	sessions map[uint16]*rawSession
-	beats    int  // empty frames
-	decided  bool // deliveries may be decided before they are settled
+	check    func(*rawFrame) // if not nil, sees each frame
+	beats    int             // empty frames
+	decided  bool            // deliveries may be decided before they are settled
 }
 
 // rawSession is one session of a peer, by its own channel.
@@ -450,8 +452,11 @@ func (p *rawPeer) read(deadline time.Time) (f rawFrame, err error) {
 	if f.body, n, err = decode(body); err != nil {
 		return f, err
 	}
-	f.payload = body[n:]
+	f.octets, f.payload = body[:n], body[n:]
 	p.note(&f)
+	if p.check != nil {
+		p.check(&f)
+	}
 	return f, nil
 }
 

@@ -16,7 +16,6 @@ import (
 	"github.com/Azure/go-amqp"
 
 	"qdrouter/security/certs/testca"
-	"qdrouter/tests/internal/broker"
 	"qdrouter/tests/internal/rig"
 )
 
@@ -29,7 +28,7 @@ func TestTwelveFaults(t *testing.T) {
 		t.Fatal(err)
 	}
 	testca.New(t, "CA").Issue(t, x509.Certificate{NotBefore: time.Now().Add(-48 * time.Hour), NotAfter: time.Now().Add(-24 * time.Hour)}).Write(t, dir, "old")
-	b, conf := brokerWithRoutes(t, broker.Options{Queues: []string{"orders"}})
+	b, conf := brokerWithRoutes(t, "orders")
 	for _, queue := range []string{"orders", "missing"} {
 		conf += fmt.Sprintf("address {\n    prefix: %s\n    waypoint: yes\n}\nautoLink {\n    address: %[1]s\n    direction: out\n    connection: broker\n}\n", queue)
 	}
@@ -174,7 +173,7 @@ vhost {
 	why("missing", "broker", "refused", "missing")
 
 	send("orders", 1)
-	b.Close()
+	b.away()
 	why("orders", "broker", "not connected since", "refused")
 	doctor("Router B", "broker", "refused")
 
