@@ -376,3 +376,18 @@ func TestAFullDiskHoldsABridge(t *testing.T) {
 	full.Store(false)
 	equal(t, source, backup, "queue-a")
 }
+
+// A copy on a disk has all its messages after a restart, also those that its source has in memory only.
+func TestACopyStoresWhatIsNotDurable(t *testing.T) {
+	dir := t.TempDir()
+	source, backup, addr, _, l := twoSites(t, broker.Options{}, broker.Options{Dir: dir})
+	p := open(t, addr)
+	p.sender(0, "queue-a")
+	p.put(0, 0, nil, message("m"))
+	equal(t, source, backup, "queue-a")
+	l.hold(true)
+	backup.Close()
+	if again, _ := start(t, broker.Options{Dir: dir}); depth(again, "queue-a") != 1 {
+		t.Errorf("the copy has %d messages, want 1", depth(again, "queue-a"))
+	}
+}

@@ -95,6 +95,11 @@ func (f *Follower) descends(q *queue.Queue, theirs *queue.Definition) bool {
 
 // Apply appends the operations that a batch asks for. It fits.
 func (f *Follower) Apply(ops []queue.Op, b *Batch, origin string) []queue.Op {
+	if f.Bridge.Definition.Durable { // it will know after a restart that it had them, so they do not come again
+		for i := range b.messages {
+			b.messages[i].Durable = true
+		}
+	}
 	var to target
 	for i := range b.records {
 		r := &b.records[i]
