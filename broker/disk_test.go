@@ -285,3 +285,21 @@ func TestOneSyncForEachMessage(t *testing.T) {
 		}
 	}
 }
+
+// AMQP 1.0 part 3 §3.4.5: a message keeps its annotations beside those of outcomes, also when it is on the disk only.
+func TestAnnotationsOfAMessageOnDisk(t *testing.T) {
+	_, addr := start(t, broker.Options{Dir: t.TempDir(), Memory: 1}, queue.Definition{Name: "q", Durable: true})
+	note := func(key amqp.Symbol) amqp.Map { return amqp.Map{{Key: key, Value: true}} }
+	p := open(t, addr)
+	p.sender(0, "q")
+	p.put(0, 0, nil, (&amqp.Message{Header: &amqp.Header{Durable: true}, MessageAnnotations: note("x-own"), Body: "m"}).Append(nil))
+	p.receiver(1, from("q"))
+	p.send(credit(1, 0, 3))
+	for _, key := range []amqp.Symbol{"x-first", "x-second"} {
+		p.settle(want[*amqp.Transfer](p), amqp.AppendModified(nil, false, false, amqp.AppendValue(nil, note(key))))
+	}
+	_, payload := wantPayload[*amqp.Transfer](p)
+	if m, err := amqp.DecodeMessage(payload); err != nil || len(m.MessageAnnotations) != 3 {
+		t.Errorf("it comes as %+v, %v, want three annotations", m, err)
+	}
+}

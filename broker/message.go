@@ -130,23 +130,18 @@ func parts(m *queue.Message, now int64) (p [3][]byte) {
 	h.FirstAcquirer = h.FirstAcquirer && !m.Returned && m.DeliveryCount == 0
 	p[0] = h.Append(make([]byte, 0, 64))
 	if m.Annotations != nil {
-		p[1] = append([]byte{0, 0x53, amqp.CodeMessageAnnotations}, m.Annotations...)
+		all := m.Annotations
 		if s.MessageAnnotations.Present() {
-			rest = s.MessageAnnotations.End
+			all, rest = annotated(s.MessageAnnotations.Value(m.Payload), all), s.MessageAnnotations.End
 		}
+		p[1] = append([]byte{0, 0x53, amqp.CodeMessageAnnotations}, all...)
 	}
 	p[2] = m.Payload[rest:]
 	return p
 }
 
-// annotated is the message annotations of m with those of an outcome in place of older ones (AMQP 1.0 part 3 §3.4.5).
-func annotated(m *queue.Message, added amqp.Raw) []byte {
-	old := amqp.Raw(m.Annotations)
-	if old == nil {
-		if s, err := amqp.WalkMessage(m.Payload, amqp.DepthMessageAnnotations, true); err == nil {
-			old = s.MessageAnnotations.Value(m.Payload)
-		}
-	}
+// annotated is message annotations with those of an outcome in place of older ones (AMQP 1.0 part 3 §3.4.5).
+func annotated(old, added amqp.Raw) []byte {
 	v, _ := added.Value()
 	more, _ := v.(amqp.Map)
 	v, _ = old.Value()

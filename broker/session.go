@@ -166,7 +166,7 @@ func (d *delivery) modify(k *core, b *batch, m *amqp.Modified) {
 	var annotations []byte
 	if !m.MessageAnnotations.IsNull() {
 		if old, ok := n.q.Get(d.seq); ok {
-			annotations = annotated(&old, m.MessageAnnotations)
+			annotations = annotated(old.Annotations, m.MessageAnnotations) // its payload may be on the disk only
 		}
 	}
 	if m.DeliveryFailed || annotations != nil {

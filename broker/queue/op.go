@@ -64,7 +64,7 @@ type Message struct {
 	Expires       int64  // milliseconds since 1970; 0 = never
 	Arrived       int64  // milliseconds since 1970
 	Duplicate     uint64 // hash of the id that tells duplicates; 0 = none
-	Annotations   []byte // encoded map that takes the place of the payload's message annotations; nil = as they came
+	Annotations   []byte // encoded map of what outcomes have added to the payload's message annotations, or changed; nil = nothing
 }
 
 // A Definition is what a queue is told to be. Every number is resolved: defaults in per cent are worked out
