@@ -70,6 +70,22 @@ func TestMemoryOfQueues(t *testing.T) {
 	runtime.KeepAlive(idle)
 }
 
+// Short messages take no more memory than is meant for payloads, although each needs more than it has octets.
+func TestMemoryOfShortPayloads(t *testing.T) {
+	before := heap()
+	s := &State{Memory: 16 << 20}
+	ops, q, _ := s.Declare(nil, &Definition{Name: "q", Durable: true})
+	for range 300_000 {
+		ops, _ = q.Propose(ops, &Message{Payload: make([]byte, 20), Size: 20, Durable: true})
+		s.Apply(ops)
+		ops = ops[:0]
+	}
+	if n := heap() - before; n > s.Memory {
+		t.Errorf("they take %d octets", n)
+	}
+	runtime.KeepAlive(s)
+}
+
 // BenchmarkPassing is a message that comes, is taken and goes, beside others that wait.
 func BenchmarkPassing(b *testing.B) {
 	for _, n := range []int{0, 1000, 1000000} {

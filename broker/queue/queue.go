@@ -134,6 +134,25 @@ func (q *Queue) Propose(b []Op, m *Message) ([]Op, Verdict) {
 	return q.Flow(append(b, Op{Kind: Enqueue, Queue: q.ID, Seq: s, Message: m})), OK
 }
 
+// Fits says whether there is room for count more messages that have size octets together, and of which none is longer than longest.
+func (q *Queue) Fits(count, size int64, longest uint32) Verdict {
+	switch d := q.Definition; {
+	case q.gone:
+		return Gone
+	case d.Ring:
+		return d.full(0, 0, longest)
+	default:
+		return d.full(q.count+count-1, q.size+size, 0)
+	}
+}
+
+// Reserve counts messages as there that are still to be proposed, so that others do not take their room. Each is taken off
+// again, by negative numbers, before it is proposed.
+func (q *Queue) Reserve(count, size int64) {
+	q.count += count
+	q.size += size
+}
+
 // displace makes room for size octets in a ring: the oldest messages go, even those that a consumer has, since else
 // one that stands still would keep the newest out.
 func (q *Queue) displace(b []Op, size uint32) []Op {
@@ -239,7 +258,7 @@ func (q *Queue) Remove(b []Op, s Seq, r Reason) []Op {
 }
 
 // Modify appends the operation that changes what a message says of its deliveries: failed counts one more, and
-// annotations, unless nil, take the place of its message annotations. The consumer has the message until it is
+// annotations, unless nil, take the place of its Annotations. The consumer has the message until it is
 // released, which is to be when the operation is applied. When it has failed as often as it may, there is no operation:
 // exhausted says that it is to go to the dead-letter address.
 func (q *Queue) Modify(b []Op, s Seq, failed bool, annotations []byte) (_ []Op, exhausted bool) {
@@ -391,6 +410,10 @@ func (q *Queue) insert(s Seq, m *Message, st state) (*block, int) {
 	return b, i
 }
 
+// deep is how many messages a queue has from which on new ones wait on the disk only, however short: those take much more memory
+// than they have octets, and are read back many at a time.
+const deep = 1 << 16
+
 // enqueue is an Enqueue that is applied: from now on the message waits.
 func (q *Queue) enqueue(s Seq, m *Message) {
 	b, i := q.index.find(s)
@@ -410,6 +433,9 @@ func (q *Queue) enqueue(s Seq, m *Message) {
 		q.returned.add(q, s) // consumers may have passed its place
 	}
 	q.newest = max(q.newest, s)
+	if q.count > deep && q.state.Memory > 0 && m.Durable && q.Definition.Durable {
+		q.load(b, i, nil)
+	}
 	q.ease(b, i)
 }
 

@@ -60,12 +60,13 @@ func (c *queueChanges) add(seq queue.Seq, at int64) {
 	c.added = append(c.added, added{seq, at})
 }
 
-func (c *queueChanges) remove(seq queue.Seq) {
+// remove notes that a message went, and reports whether it had come in the same journal.
+func (c *queueChanges) remove(seq queue.Seq) bool {
 	delete(c.changed, seq)
 	i, found := c.find(seq)
 	if !found {
 		c.gone = append(c.gone, seq)
-		return
+		return false
 	}
 	c.added[i].at = went
 	for c.first < len(c.added) && c.added[c.first].at == went {
@@ -74,6 +75,7 @@ func (c *queueChanges) remove(seq queue.Seq) {
 	if c.first == len(c.added) {
 		c.added, c.first = c.added[:0], 0
 	}
+	return true
 }
 
 func (c *queueChanges) change(seq queue.Seq, at int64) {

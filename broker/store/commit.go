@@ -7,8 +7,10 @@ import (
 	"qdrouter/broker/queue"
 )
 
-// journalSize is from where on the other journal is taken; carryAfter is when, if that is earlier.
+// journalSize is from where on the other journal is taken; carryAfter is when, if that is earlier. So is it with
+// journalLoad messages to put into the file or take out: bbolt needs several hundred octets of memory for each meanwhile.
 const (
+	journalLoad = 1 << 14
 	journalSize = 16 << 20
 	carryAfter  = time.Second
 )
@@ -124,7 +126,7 @@ func (s *Store) count(batches []batch, replicated uint64, err error, took time.D
 // commit puts batches on the disk with one write and one sync.
 func (c *committer) commit(batches []batch) error {
 	s := c.store
-	if s.current.end.Load() >= journalSize {
+	if s.current.end.Load() >= journalSize || s.current.load >= journalLoad {
 		if err := c.turn(true); err != nil {
 			return err
 		}
@@ -252,6 +254,7 @@ func (c *committer) note(f frame, j *journal, at int64) error {
 		*qc = queueChanges{deleted: true}
 	case frameMessage:
 		qc.add(seq, at)
+		j.load++
 		if q.Definition.DuplicateWindow > 0 {
 			var m queue.Message
 			if err := parseMessage(f.content(), &m); err != nil {
@@ -260,7 +263,11 @@ func (c *committer) note(f frame, j *journal, at int64) error {
 			qc.remember(seq, m.Duplicate)
 		}
 	case frameDequeue:
-		qc.remove(seq)
+		if qc.remove(seq) {
+			j.load--
+		} else {
+			j.load++
+		}
 	case frameAdvance:
 		qc.last = max(qc.last, seq)
 	case frameChange:

@@ -27,6 +27,7 @@ type journal struct {
 	size    int64        // up to here the file has been written to; a sync has no length to change then
 	end     atomic.Int64 // where the next commit goes
 	changes changes
+	load    int    // messages that came or went, on balance
 	mark    []byte // the last one in it; nil = it has none
 }
 
@@ -91,7 +92,7 @@ func (j *journal) sync() error {
 
 // reset has the journal written from the start again.
 func (j *journal) reset() {
-	j.changes, j.mark = changes{}, nil
+	j.changes, j.load, j.mark = changes{}, 0, nil
 	j.end.Store(0)
 }
 
