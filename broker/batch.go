@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"slices"
 	"sync"
 
 	"qdrouter/amqp"
@@ -107,10 +108,11 @@ func (k *core) operate(n *node, durable bool, propose func([]queue.Op) []queue.O
 
 // submit hands on what was collected, and reports whether anything was.
 func (k *core) submit() bool {
-	if k.fast.empty() && k.slow.empty() {
+	slow := !k.slow.empty() && k.gathering == 0
+	if k.fast.empty() && !slow {
 		return false
 	}
-	if !k.slow.empty() {
+	if slow {
 		k.record(k.slow)
 		b := k.slow
 		k.slow = k.spare()
@@ -136,21 +138,36 @@ func (k *core) spare() *batch {
 	return &batch{}
 }
 
-// apply lets a batch take effect.
+// apply lets a batch take effect. Within a long one others have their turn, but for the consumers of its queues.
 func (k *core) apply(b *batch) {
-	k.work += len(b.ops)
-	k.state.Apply(b.ops)
-	b.leave(k)
+	long := len(b.ops)+len(b.returns) > mostSent
+	if long {
+		for _, n := range b.nodes {
+			defer n.suspend(k)()
+		}
+	}
+	worked := func(n int) {
+		if k.work += n; long {
+			k.pause()
+		}
+	}
+	for ops := range slices.Chunk(b.ops, portion) {
+		k.state.Apply(ops)
+		worked(len(ops))
+	}
 	for _, r := range b.returns {
 		r.n.q.Release(r.seq, &r.l.consumer, r.notHere)
 		r.n.touch(k)
+		worked(1)
 	}
 	for i := range b.accepts {
 		b.accepts[i].answer(k)
 	}
 	for _, s := range b.settles {
 		s.s.dispose(k, amqp.RoleSender, s.id, s.id, s.state)
+		worked(1)
 	}
+	b.leave(k)
 	for _, f := range b.then {
 		f(nil)
 	}
@@ -158,8 +175,8 @@ func (k *core) apply(b *batch) {
 }
 
 func (k *core) putBack(b *batch) {
-	b.reset()
 	if len(k.batches) < 16 && cap(b.ops) <= 8192 {
+		b.reset()
 		k.batches = append(k.batches, b)
 	}
 }

@@ -235,16 +235,17 @@ type core struct {
 	conns     map[*conn]struct{}
 	peers     int64 // octets charged to connections
 
-	begun   time.Time
-	now     int64   // milliseconds since 1970, when the lock was taken; clocks are set, so what messages say is all it is for
-	elapsed int64   // milliseconds since the broker began
-	ticks   int64   // of tickEvery; none passes while the process is stopped
-	work    int     // messages that were worked on since the lock was taken, about
-	whole   bool    // what is being done is not to be interrupted: pause does nothing
-	fast    *batch  // collected, to be applied at once
-	slow    *batch  // collected, for the store
-	busy    []*node // to be looked after before the lock is released
-	aging   []*node // for which time may do something
+	begun     time.Time
+	now       int64   // milliseconds since 1970, when the lock was taken; clocks are set, so what messages say is all it is for
+	elapsed   int64   // milliseconds since the broker began
+	ticks     int64   // of tickEvery; none passes while the process is stopped
+	work      int     // messages that were worked on since the lock was taken, about
+	whole     bool    // what is being done is not to be interrupted: pause does nothing
+	fast      *batch  // collected, to be applied at once
+	slow      *batch  // collected, for the store
+	gathering int     // transactions that are being put into slow: it stays here until they are whole
+	busy      []*node // to be looked after before the lock is released
+	aging     []*node // for which time may do something
 	// unfinished are those that had more to do than there was time for.
 	unfinished []*node
 	batches    []*batch        // to be used again

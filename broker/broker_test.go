@@ -52,7 +52,7 @@ func start(t *testing.T, o broker.Options, queues ...queue.Definition) (*broker.
 
 func dial(t *testing.T, addr string) (context.Context, *amqp.Session) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute) // longer than all that a test waits for
 	t.Cleanup(cancel)
 	c, err := amqp.Dial(ctx, "amqp://"+addr, nil)
 	if err != nil {

@@ -136,6 +136,13 @@ func TestCreditFitsTheQueue(t *testing.T) {
 	}
 }
 
+// coordinator attaches a link to the coordinator of transactions.
+func (p *peer) coordinator(handle uint32) {
+	p.t.Helper()
+	p.send(&amqp.Attach{Name: "control", Handle: handle, Source: &amqp.Source{}, Coordinator: &amqp.Coordinator{}, InitialDeliveryCount: amqp.Some[uint32](0)})
+	want[*amqp.Attach](p)
+}
+
 // declare begins a transaction over the coordinator link at that handle.
 func (p *peer) declare(handle, id uint32) []byte {
 	p.t.Helper()
@@ -172,8 +179,7 @@ func TestTransactions(t *testing.T) {
 					p := open(t, addr)
 					p.sender(0, "in")
 					p.put(0, 0, nil, (&amqp.Message{Header: &amqp.Header{Durable: true}, Body: "taken"}).Append(nil))
-					p.send(&amqp.Attach{Name: "control", Handle: 1, Source: &amqp.Source{}, Coordinator: &amqp.Coordinator{}, InitialDeliveryCount: amqp.Some[uint32](0)})
-					want[*amqp.Attach](p)
+					p.coordinator(1)
 					txn, other := p.declare(1, 1), p.declare(1, 2)
 					p.sender(2, "out")
 					p.put(2, 3, within(txn, nil), message("posted"))

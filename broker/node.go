@@ -17,6 +17,7 @@ type node struct {
 	busy       bool   // in core.busy
 	aging      bool   // in core.aging
 	unfinished bool   // in core.unfinished
+	suspended  int    // by so many changes that its consumers must not see in part
 	loading    bool   // payloads are being read
 
 	gone chan struct{} // closed when the queue is deleted; nil = nobody waits for that
@@ -179,9 +180,18 @@ func (n *node) acceptWithheld(k *core) {
 	}
 }
 
+// suspend has the queue give its consumers nothing until resume is called.
+func (n *node) suspend(k *core) (resume func()) {
+	n.suspended++
+	return func() {
+		n.suspended--
+		n.touch(k)
+	}
+}
+
 // dispatch gives the consumers messages, one each in turn, until there are no more or nobody can take one.
 func (n *node) dispatch(k *core) {
-	if n.leaves != 0 {
+	if n.leaves != 0 || n.suspended > 0 {
 		return
 	}
 	if n.parted {
@@ -456,7 +466,7 @@ func (n *node) left(k *core, made bool) {
 
 // mayGo deletes the node when its lifetime is over (AMQP 1.0 part 3 §3.5.10 to §3.5.13).
 func (n *node) mayGo(k *core) {
-	if n.q.Gone() || n.dead(k) || n.role != queue.Live {
+	if n.q.Gone() || n.dead(k) || n.role != queue.Live || n.suspended > 0 {
 		return
 	}
 	links := n.producers + len(n.receivers)

@@ -103,6 +103,58 @@ func TestOthersHaveTheirTurn(t *testing.T) {
 	}
 }
 
+// Others have their turn while a long transaction is committed. It is one write to the disk all the same, it has its room from the
+// start, and no consumer gets anything of it before all is there.
+func TestLongTransaction(t *testing.T) {
+	n := scale(10_000, 300_000)
+	for name, dir := range map[string]string{"memory": "", "store": t.TempDir()} {
+		t.Run(name, func(t *testing.T) {
+			b, addr := start(t, broker.Options{Dir: dir, LinkCapacity: uint32(n)})
+			until(t, "a look while it is under way", func() (seen bool) { // on a busy machine nobody may look in time
+				b.Declare(queue.Definition{Name: "q", Durable: true}, queue.Definition{Name: "to", Durable: true})
+				defer b.Delete("q", false, false)
+				defer b.Delete("to", false, false)
+				fill(t, b, addr, "q", n, body(0))
+				p, consumer := takeAll(t, addr, n), open(t, addr)
+				consumer.receiver(0, from("to"))
+				consumer.send(credit(0, 0, 1))
+				p.coordinator(1)
+				txn := p.declare(1, 0)
+				p.sender(2, "to")
+				p.send(&amqp.Disposition{Role: amqp.RoleReceiver, Last: amqp.Some(uint32(n - 1)), Settled: true, State: within(txn, amqp.StateAccepted)})
+				var frames []byte
+				state := within(txn, nil)
+				for i := range uint32(n) {
+					frames = amqp.AppendTransferFrame(frames, 0, &amqp.Transfer{Handle: 2, DeliveryID: amqp.Some(i + 1), DeliveryTag: []byte{0}, Settled: amqp.Some(true), State: state}, body(1))
+				}
+				p.nc.Write(frames)
+				p.declare(1, uint32(n+1)) // shows that all is taken in
+				before, longest := b.Info().Store.Commits, time.Duration(0)
+				p.transfer(&amqp.Transfer{Handle: 1, DeliveryID: amqp.Some(uint32(n + 2)), DeliveryTag: []byte{0}}, discharge(txn, false))
+				until(t, "the commit", func() bool {
+					asked := time.Now()
+					to, _ := b.Queue("to")
+					longest = max(longest, time.Since(asked))
+					q, _ := b.Queue("q")
+					if to.Acquired > 0 && (to.Enqueued < uint64(n) || q.Acquired > 0) || to.Count != 0 && to.Count != int64(n) {
+						t.Fatalf("a part of it has taken effect: %+v and %+v", q.Stats, to.Stats)
+					}
+					seen = seen || to.Count > 0 && q.Count > 0
+					return to.Acquired > 0
+				})
+				if d := want[*amqp.Disposition](p); string(d.State) != string(amqp.StateAccepted) {
+					t.Errorf("the commit is answered with %x", d.State)
+				}
+				if commits := b.Info().Store.Commits - before; commits > 1 {
+					t.Errorf("it took %d writes to the disk", commits)
+				}
+				t.Logf("others waited for %v at most", longest)
+				return seen
+			})
+		})
+	}
+}
+
 // What a consumer that is gone had returns to its place before others get what came after it, however much it is.
 func TestManyReturnInOrder(t *testing.T) {
 	const n = 40_000

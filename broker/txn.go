@@ -12,11 +12,31 @@ import (
 // A txn is a transaction that was declared (AMQP 1.0 part 4). What belongs to it takes effect when it is discharged, as
 // one batch.
 type txn struct {
-	id    string
-	l     *inLink // to the coordinator; the transaction ends with it
-	posts []post
-	taken map[taking]taken
-	size  int64 // octets charged to the connection
+	id     string
+	l      *inLink // to the coordinator; the transaction ends with it
+	posts  []*post
+	shares map[*node]*share
+	taken  map[taking]taken
+	size   int64 // octets charged to the connection
+}
+
+// A share is what a transaction has for one queue.
+type share struct {
+	count, size int64 // of its posts: messages, octets
+	longest     uint32
+	durable     bool // some of what is posted or taken is
+	reserved    bool // the queue keeps room for them
+}
+
+// share notes that the transaction is about a message of n.
+func (t *txn) share(n *node, durable bool) *share {
+	s := t.shares[n]
+	if s == nil {
+		s = &share{}
+		t.shares[n] = s
+	}
+	s.durable = s.durable || durable
+	return s
 }
 
 // post is a message that is to be in its queue.
@@ -91,7 +111,7 @@ func (l *inLink) declare(k *core, id amqp.Serial, settled bool) {
 		l.refuse(k, id, settled, &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded, Description: fmt.Sprintf("%d transactions are open on this connection", len(c.txns))})
 		return
 	}
-	t := &txn{id: k.name("txn-"), l: l, taken: map[taking]taken{}}
+	t := &txn{id: k.name("txn-"), l: l, taken: map[taking]taken{}, shares: map[*node]*share{}}
 	t.charge(k, txnOctets)
 	if c.txns == nil {
 		c.txns = map[string]*txn{}
@@ -107,13 +127,20 @@ func (t *txn) charge(k *core, n int64) {
 	t.l.s.c.charge(k, n)
 }
 
-// deliveries are what the transaction has taken, as they came. Others have their turn while many are put in order.
-func (t *txn) deliveries(k *core) []taking {
-	if len(t.taken) > portion && !k.whole {
+// long reports whether the transaction is more work than others should wait for.
+func (t *txn) long() bool { return len(t.posts)+len(t.taken) > portion }
+
+// prepare returns what the transaction has taken, as it came, and of a long one room for its operations. Others have their turn
+// meanwhile.
+func (t *txn) prepare(k *core, fail bool) (deliveries []taking, room []queue.Op) {
+	if t.long() && !k.whole {
 		k.unlock()
 		defer k.Broker.lock()
+		if !fail {
+			room = make([]queue.Op, 0, len(t.posts)+len(t.taken)+mostSent)
+		}
 	}
-	return slices.SortedFunc(maps.Keys(t.taken), func(a, b taking) int { return int(a.id.Diff(b.id)) })
+	return slices.SortedFunc(maps.Keys(t.taken), func(a, b taking) int { return int(a.id.Diff(b.id)) }), room
 }
 
 // discharge commits the transaction, or rolls it back. When its messages do not all fit, it is rolled back, and the error
@@ -123,80 +150,125 @@ func (t *txn) discharge(k *core, fail bool) (b *batch, err *amqp.Error) {
 	delete(t.l.s.c.txns, t.id)
 	k.open--
 	t.charge(k, -t.size)
-	deliveries := t.deliveries(k)
-	if !fail {
+	deliveries, room := t.prepare(k, fail)
+	switch {
+	case fail:
+	case t.long() && len(k.logs) == 0 && t.fits(): // the events of a batch are made at once, before a bridge can ask for anything
+		return t.commitInTurns(k, deliveries, room), nil
+	default:
 		b = t.batch(k)
-		start := len(b.ops)
-		for i := range t.posts {
-			p := &t.posts[i]
-			m := b.message()
-			*m = p.m
-			var v queue.Verdict
-			if b.ops, v = p.n.q.Propose(b.ops, m); v != queue.OK && v != queue.Duplicate {
-				k.state.Withdraw(b.ops[start:])
-				b.ops = b.ops[:start]
-				err = errFull(p.n, v)
-				err.Condition = errRollback
-				fail = true
-				break
+		if err = t.propose(k, b); err == nil {
+			for _, at := range deliveries {
+				t.finish(k, at, false)
 			}
-			p.n.touch(k)
+			return b, nil
 		}
 	}
 	for _, at := range deliveries {
-		d := t.taken[at]
-		if fail {
-			k.work++
-			k.pause()
+		k.work++
+		k.pause()
+		t.finish(k, at, true)
+	}
+	return k.fast, err
+}
+
+// fits reports whether there is room for all posts, even if none of them is a duplicate.
+func (t *txn) fits() bool {
+	for n, s := range t.shares {
+		if s.count > 0 && n.q.Fits(s.count, s.size, s.longest) != queue.OK {
+			return false
 		}
-		if !d.settled {
-			if fail && !d.l.gone { // the peer has it still, and says again what becomes of it
-				d.txn = nil
-				at.s.out.Put(at.id, d.delivery)
-				continue
-			}
-			at.s.out.Take(at.id)
-			if !d.l.gone {
-				d.l.unsettled--
-			}
+	}
+	return true
+}
+
+// propose proposes all posts, or none.
+func (t *txn) propose(k *core, b *batch) *amqp.Error {
+	start := len(b.ops)
+	for _, p := range t.posts {
+		var v queue.Verdict
+		if b.ops, v = p.n.q.Propose(b.ops, &p.m); v != queue.OK && v != queue.Duplicate {
+			k.state.Withdraw(b.ops[start:])
+			b.ops = b.ops[:start]
+			err := errFull(p.n, v)
+			err.Condition = errRollback
+			return err
 		}
-		if fail {
-			d.finish(k, stateFailed, nil)
-		} else if d.settled || d.l.gone {
-			d.finish(k, d.outcome, nil)
-		} else {
-			d.finish(k, d.outcome, &settle{s: at.s, id: at.id})
+		p.n.touch(k)
+	}
+	return nil
+}
+
+// commitInTurns commits a transaction that fits, and lets others have their turn meanwhile. It is a whole all the same: its
+// queues keep room for it and give their consumers nothing, and the store gets it in one batch, with what others add to that.
+func (t *txn) commitInTurns(k *core, deliveries []taking, room []queue.Op) *batch {
+	if b := t.batch(k); b == k.slow {
+		b.ops = append(room, b.ops...)
+		k.gathering++
+		defer func() { k.gathering-- }()
+	}
+	for n, s := range t.shares {
+		defer n.suspend(k)()
+		if s.reserved = !n.q.Definition.Ring; s.reserved {
+			n.q.Reserve(s.count, s.size)
+		}
+	}
+	for _, p := range t.posts {
+		k.work++
+		k.pause()
+		q, b := p.n.q, k.batchOf(p.n, p.m.Durable)
+		if t.shares[p.n].reserved {
+			q.Reserve(-1, -int64(p.m.Size))
+		}
+		var v queue.Verdict
+		switch b.ops, v = q.Propose(b.ops, &p.m); v {
+		case queue.FullCount, queue.FullSize: // the limit was lowered since, too late
+			b.ops = q.Place(b.ops, q.Next(), &p.m)
+		case queue.Duplicate:
+			b.ops = q.Flow(b.ops)
+		}
+	}
+	for _, at := range deliveries {
+		k.pause()
+		t.finish(k, at, false)
+	}
+	return t.batch(k)
+}
+
+// finish gives a delivery the outcome that it has in the transaction, or with fail takes that back.
+func (t *txn) finish(k *core, at taking, fail bool) {
+	d := t.taken[at]
+	if !d.settled {
+		if fail && !d.l.gone { // the peer has it still, and says again what becomes of it
+			d.txn = nil
+			at.s.out.Put(at.id, d.delivery)
+			return
+		}
+		at.s.out.Take(at.id)
+		if !d.l.gone {
+			d.l.unsettled--
 		}
 	}
 	if fail {
-		b = k.fast
+		d.finish(k, stateFailed, nil)
+	} else if d.settled || d.l.gone {
+		d.finish(k, d.outcome, nil)
+	} else {
+		d.finish(k, d.outcome, &settle{s: at.s, id: at.id})
 	}
-	return b, err
 }
 
 // batch is the one for all that the transaction is about.
 func (t *txn) batch(k *core) *batch {
-	if k.store == nil {
-		return k.fast
-	}
-	b := k.fast
-	each := func(f func(n *node, durable bool)) {
-		for i := range t.posts {
-			f(t.posts[i].n, t.posts[i].m.Durable)
-		}
-		for _, d := range t.taken {
-			f(d.l.n, d.durable)
+	for n, s := range t.shares {
+		if k.batchOf(n, s.durable) == k.slow {
+			for n := range t.shares {
+				k.join(n)
+			}
+			return k.slow
 		}
 	}
-	each(func(n *node, durable bool) {
-		if durable && n.q.Definition.Durable || n.pending > 0 || k.tells(n.q) {
-			b = k.slow
-		}
-	})
-	if b == k.slow {
-		each(func(n *node, _ bool) { k.join(n) })
-	}
-	return b
+	return k.fast
 }
 
 // post makes a message part of a transaction.
@@ -224,7 +296,9 @@ func (l *inLink) post(k *core, n *node, id amqp.Serial, settled bool, state amqp
 		return errMemory
 	}
 	t.charge(k, int64(m.Size)+txnOctets)
-	t.posts = append(t.posts, post{n, m})
+	t.posts = append(t.posts, &post{n, m})
+	s := t.share(n, m.Durable)
+	s.count, s.size, s.longest = s.count+1, s.size+int64(m.Size), max(s.longest, m.Size)
 	a := accept{l: l, n: n, first: id, last: id}
 	if !settled {
 		a.state = transactionalState(name, amqp.StateAccepted)
@@ -258,6 +332,7 @@ func (s *session) enlist(k *core, p *amqp.Disposition) {
 			return
 		}
 		t.charge(k, txnOctets)
+		t.share(d.l.n, d.durable)
 		d.txn = t
 		out := outcome
 		if out == nil {
