@@ -84,9 +84,9 @@ func checkEntity(e *Entity) []error {
 	case "router":
 		return checkRouterID(e)
 	case "listener":
-		return append(checkOpenProperties(e), checkFailoverURLs(e)...)
+		return append(checkOpenProperties(e), checkFailoverURLs(e, "failoverUrls")...)
 	case "connector":
-		return checkOpenProperties(e)
+		return append(checkOpenProperties(e), checkFailoverURLs(e, "alternateUrls")...)
 	case "broker":
 		return checkBroker(e)
 	case "queue", "queueTemplate":
@@ -193,13 +193,13 @@ func ParseFailoverURLs(list string) ([]FailoverURL, error) {
 	return urls, nil
 }
 
-func checkFailoverURLs(e *Entity) []error {
-	if e.Str("failoverUrls") == "" {
+func checkFailoverURLs(e *Entity, attr string) []error {
+	if e.Str(attr) == "" {
 		return nil
 	}
-	if _, err := ParseFailoverURLs(e.Str("failoverUrls")); err != nil {
-		return []error{&AttrError{Type: e.Type, Attr: "failoverUrls", Kind: "CError",
-			Msg: "Unable to create listener, bad failover list: " + err.Error()}}
+	if _, err := ParseFailoverURLs(e.Str(attr)); err != nil {
+		return []error{&AttrError{Type: e.Type, Attr: attr, Kind: "CError",
+			Msg: "Unable to create " + e.Type.Name + ", bad failover list: " + err.Error()}}
 	}
 	return nil
 }

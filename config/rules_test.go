@@ -58,6 +58,8 @@ func TestCrossRules(t *testing.T) {
 				"2 listener.openProperties: Reserved key 'version' not allowed in openProperties", "2 listener.openProperties: Reserved key 'x-opt-qd.y' not allowed in openProperties"}},
 		{name: "properties between routers (L8)", file: router("interior") + "connector {\n role: edge\n openProperties: {\n \"a\": 1\n }\n}",
 			problems: []string{"7 connector.openProperties: openProperties not allowed for role edge"}},
+		{name: "alternate list without host (L15a)", file: "connector {\n alternateUrls: a, :5\n}",
+			problems: []string{`2 connector.alternateUrls: Unable to create connector, bad failover list: no network host in failover item ":5"`}},
 		{name: "failover list without host (L16)", file: "listener {\n failoverUrls: a, amqp://:5\n}",
 			problems: []string{`2 listener.failoverUrls: Unable to create listener, bad failover list: no network host in failover item "amqp://:5"`}},
 		{name: "unknown saslPlugin", file: "listener {\n saslPlugin: p\n}", problems: []string{"2 listener.saslPlugin: Run Time: Cannot find sasl plugin p"}},

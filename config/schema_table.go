@@ -366,6 +366,8 @@ var routerTypes = []EntityType{
 				Description: "vhost whose group $connector says what the peer may do"},
 			{Name: "openProperties", Type: Properties, Create: true,
 				Description: "connection properties to send to the peer besides the router's own"},
+			{Name: "alternateUrls", Type: String, Create: true, New: true,
+				Description: "other places to connect to when the host does not answer, from the first attempt on: host[:port], separated by commas"},
 			{Name: "required", Type: Boolean, Default: false, Create: true, New: true,
 				Description: "the router is not ready without this connection: GET /readyz fails"},
 			{Name: "attempts", Type: Integer, Graph: true, New: true, Head: "attempts", Counter: true,

@@ -244,13 +244,9 @@ func (s *Server) newConnector(e *config.Entity) *connector {
 	identity, name := config.Identity(e, nil)
 	o := connOptions(e)
 	o.Host = hostPort(e)
-	scheme := defaultScheme
-	if e.Str("sslProfile") != "" {
-		scheme = "amqps"
-	}
 	network := dialNetwork(e.Str("protocolFamily"))
 	profile := s.profiles.follow(e.Str("sslProfile"))
-	where := newFailover(target{scheme, e.Str("host"), e.Str("port")})
+	where := newFailover(configuredTargets(e)...)
 	if o.Role == router.RoleEdge {
 		where.byChance()
 	}

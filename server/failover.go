@@ -37,6 +37,22 @@ func (t target) hostPort() string { return t.host + ":" + t.port }
 
 func (t target) url() string { return t.scheme + "://" + t.hostPort() }
 
+// configuredTargets are the places that a connector's section names (CFG L15a).
+func configuredTargets(e *config.Entity) []target {
+	scheme := defaultScheme
+	if e.Str("sslProfile") != "" {
+		scheme = "amqps"
+	}
+	list := []target{{scheme, e.Str("host"), e.Str("port")}}
+	if urls := e.Str("alternateUrls"); urls != "" {
+		others, _ := config.ParseFailoverURLs(urls) // it was checked
+		for _, u := range others {
+			list = append(list, target{scheme, u.Host, u.Port})
+		}
+	}
+	return list
+}
+
 // Delays before the next attempt of a connector (CFG L14).
 const (
 	delayNotOpened = 5 * time.Second // the last attempt got no open from the peer
@@ -52,21 +68,22 @@ const briefConnection = 5 * time.Second
 const triesPerTarget = 2
 
 // failover decides where a connector connects next, and when (CFG L14, L15). It
-// has no clock and no lock. The first target is the configured one and stays.
+// has no clock and no lock. The configured targets come first, and stay.
 type failover struct {
-	targets []target
-	next    int   // index of the target of this attempt, or of the next one
-	failed  []int // failures in a row of each target
-	opened  bool  // the peer's open came in this attempt
-	brief   bool  // and the connection ended soon after: a policy refuses by open and close
+	targets    []target
+	configured int   // how many of them are
+	next       int   // index of the target of this attempt, or of the next one
+	failed     []int // failures in a row of each target
+	opened     bool  // the peer's open came in this attempt
+	brief      bool  // and the connection ended soon after: a policy refuses by open and close
 
 	// Of the connector of an edge router: the pauses are of another kind, and chance draws from [0, 1).
 	chance func() float64
 	vain   int // attempts since the last connection that was more than brief
 }
 
-func newFailover(configured target) *failover {
-	return &failover{targets: []target{configured}, failed: []int{0}}
+func newFailover(configured ...target) *failover {
+	return &failover{targets: configured, configured: len(configured), failed: make([]int, len(configured))}
 }
 
 // byChance makes the pauses those of an edge router.
@@ -82,7 +99,7 @@ func (f *failover) start() target {
 }
 
 // open takes in the peer's open. A peer that sends a list, even an empty one,
-// replaces all targets but the first and the present one; one that sends none
+// replaces all targets but the configured and the present one; one that sends none
 // changes nothing.
 func (f *failover) open(list []target, sent bool) {
 	f.opened = true
@@ -90,10 +107,10 @@ func (f *failover) open(list []target, sent bool) {
 	if !sent {
 		return
 	}
-	keep := []target{f.targets[0]}
-	if f.next > 0 {
+	keep := slices.Clone(f.targets[:f.configured])
+	if f.next >= f.configured {
 		keep = append(keep, f.target())
-		f.next = 1
+		f.next = f.configured
 	}
 	for _, t := range list {
 		same := func(have target) bool { return have.hostPort() == t.hostPort() }

@@ -199,3 +199,17 @@ func TestEdgePause(t *testing.T) {
 		}
 	}
 }
+
+// CFG L15a: all configured targets are tried before any peer was heard, and no peer's list takes them away.
+func TestConfiguredTargetsStay(t *testing.T) {
+	f := newFailover(configuredTargets(parse(t, section("connector", "host: a", "port: 1", "alternateUrls: b:2, c")).Of("connector")[0])...)
+	for range triesPerTarget {
+		f.start()
+		f.end(true)
+	}
+	f.start()
+	f.open([]target{{"amqp", "d", "4"}, {"amqp", "a", "1"}}, true)
+	if got, want := f.urls(), "amqp://b:2, amqp://c:5672, amqp://d:4, amqp://a:1"; got != want {
+		t.Errorf("targets %s, want %s", got, want)
+	}
+}
