@@ -6,6 +6,7 @@ import (
 	"crypto/x509/pkix"
 	"encoding/json"
 	"fmt"
+	"io"
 	"math/rand/v2"
 	"net"
 	"os"
@@ -164,6 +165,7 @@ type machine struct {
 	dir     string // its disk
 	process *exec.Cmd
 	ended   chan struct{} // when the process has
+	logged  int64         // octets of its log that are from earlier processes
 }
 
 func (m *machine) address() string { return fmt.Sprint("10.9.0.", m.n) }
@@ -243,6 +245,9 @@ func (s *site) start(m *machine) {
 		s.t.Fatal(err)
 	}
 	defer log.Close()
+	if m.logged, err = log.Seek(0, io.SeekEnd); err != nil {
+		s.t.Fatal(err)
+	}
 	m.process = exec.Command("ip", "netns", "exec", fmt.Sprint("m", m.n), os.Getenv("QDROUTER_PROGRAM"), "-c", m.dir+".conf")
 	m.process.Env = append(os.Environ(), "QDROUTER_CLOCK="+m.clock())
 	m.process.Stdout, m.process.Stderr = log, log
@@ -370,7 +375,7 @@ func (c slow) Write(b []byte) (int, error) {
 	return c.Conn.Write(b)
 }
 
-// goesOn waits until messages come and go again after all faults. Machines that have ended by themselves are started again, as an
+// goesOn waits until messages come and go again after all faults. Machines that have ended or failed are started again, as an
 // operator would do when their disks have room.
 func (s *site) goesOn(l *ledger) {
 	s.t.Helper()
@@ -383,6 +388,11 @@ func (s *site) goesOn(l *ledger) {
 				s.t.Logf("machine %d has ended by itself: %s", m.n, s.last(m))
 				s.start(m)
 			default:
+				if log, _ := os.ReadFile(m.dir + ".log"); strings.Contains(string(log[m.logged:]), "has left the cluster") {
+					s.t.Logf("the member of machine %d has failed: %s", m.n, s.last(m))
+					s.kill(m)
+					s.start(m)
+				}
 			}
 		}
 		if time.Since(healed) > patience {

@@ -14,6 +14,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -34,6 +35,7 @@ type fleet struct {
 	all   map[string]*mate
 
 	watchdog time.Duration // 0 = as usual
+	election time.Duration // likewise
 	queues   []queue.Definition
 
 	mu      sync.Mutex
@@ -45,9 +47,30 @@ type fleet struct {
 // A mate is one member of a fleet.
 type mate struct {
 	id, dir string
-	hang    atomic.Pointer[chan struct{}] // its disk takes until that is closed
-	full    atomic.Bool                   // its disk is
+	full    atomic.Bool                            // its disk is
+	fault   atomic.Pointer[func(store.Step) error] // hits its store, and with stepLog its log
 	*cluster.Member
+}
+
+// stepLog is a write to the log of a member.
+const stepLog store.Step = "log"
+
+// at has the disk do something else at a step.
+func (m *mate) at(step store.Step, do func() error) {
+	fault := func(s store.Step) error {
+		if s != step {
+			return nil
+		}
+		return do()
+	}
+	m.fault.Store(&fault)
+}
+
+func (m *mate) step(s store.Step) error {
+	if fault := m.fault.Load(); fault != nil {
+		return (*fault)(s)
+	}
+	return nil
 }
 
 // newFleet makes n members that are not started.
@@ -116,20 +139,16 @@ func (f *fleet) start(ids ...string) {
 			Name: "c1", Member: id, Members: f.peers, Dir: m.dir, Listener: listener, Logf: f.t.Logf,
 			Dial: func(ctx context.Context, address string) (net.Conn, error) { return f.dial(ctx, id, address) },
 			Lead: func(ctx context.Context, s *cluster.Term) { f.lead(ctx, id, s) },
-			Store: store.Options{Free: func(string) (int64, error) {
+			Store: store.Options{Fault: m.step, Free: func(string) (int64, error) {
 				if m.full.Load() {
 					return 0, nil
 				}
 				return 1 << 40, nil
 			}},
-			Watchdog: f.watchdog,
-			Compare:  300 * time.Millisecond,
-			Fault: func() error {
-				if hang := m.hang.Load(); hang != nil {
-					<-*hang
-				}
-				return nil
-			},
+			ElectionTimeout: f.election,
+			Watchdog:        f.watchdog,
+			Compare:         300 * time.Millisecond,
+			Fault:           func() error { return m.step(stepLog) },
 		})
 		if err != nil {
 			f.t.Fatal(err)
@@ -437,6 +456,7 @@ func TestMinorityStandsStill(t *testing.T) {
 	}
 	f.whole()
 	finish()
+	f.agree()
 }
 
 // Members that end all at once have what was accepted, and need nobody to start again.
@@ -472,8 +492,10 @@ func TestNewMemberCatchesUp(t *testing.T) {
 	until(t, "a backlog", func() bool { return f.depth() > int64(scale(3000, 400_000)) })
 	f.stop("n2")
 	f.all["n2"].dir = t.TempDir()
+	began := time.Now()
 	f.start("n2")
 	f.whole()
+	t.Logf("it is ready after %v, with %d messages", time.Since(began).Round(time.Millisecond), f.depth())
 	f.stop("n1") // so what it has counts
 	f.sendOne(l, 1)
 	f.start("n1")
@@ -481,6 +503,9 @@ func TestNewMemberCatchesUp(t *testing.T) {
 	stop := f.load(l, 0, 2)
 	finish()
 	stop()
+	if n := l.refused.Load(); n > 0 {
+		t.Errorf("%d messages were refused", n)
+	}
 }
 
 // A broker that was on its own becomes a cluster with all that it has.
@@ -534,6 +559,9 @@ func TestLostMajorityIsRecovered(t *testing.T) {
 	f.stop("n1")
 	f.stop("n2")
 	f.state("n3", cluster.Stalled)
+	if why := f.all["n3"].Status().Why; !strings.Contains(why, "qdcluster --recover") {
+		t.Errorf("it says %q, and not what to do", why)
+	}
 	index, err := f.all["n3"].Recover()
 	if err != nil || index == 0 {
 		t.Fatal(index, err)
@@ -555,6 +583,55 @@ func TestLostMajorityIsRecovered(t *testing.T) {
 	}
 }
 
+// other returns a member that is not this one.
+func (f *fleet) other(id string) string {
+	if id == "n1" {
+		return "n2"
+	}
+	return "n1"
+}
+
+// trickle is load that leaves the processors to others.
+func (f *fleet) trickle(l *ledger) (finish func()) {
+	return load(f.t, l, func(role amqp.Role) *peer {
+		nc, err := net.Dial("tcp", f.front.Addr().String())
+		if err != nil {
+			return nil
+		}
+		return attach(f.t, slow{nc}, role)
+	}, 1, 1, 10)
+}
+
+// goesOn waits until more messages were accepted.
+func (f *fleet) goesOn(l *ledger) {
+	f.t.Helper()
+	before := l.count()
+	until(f.t, "more messages", func() bool { return l.count() > before+20 })
+}
+
+// agree waits until all members have taken the same notes, behind what was done until now, and none had to begin anew for that.
+func (f *fleet) agree() {
+	f.t.Helper()
+	done := f.all[f.whole()].Status().Committed
+	until(f.t, "the same notes", func() bool {
+		count := map[[2]uint64]int{}
+		for _, m := range f.all {
+			for _, n := range m.Status().Notes {
+				key := [2]uint64{n.Index, n.Digest}
+				if count[key]++; count[key] == len(f.all) && n.Index > done {
+					return true
+				}
+			}
+		}
+		return false
+	})
+	for id, m := range f.all {
+		if _, err := os.Stat(filepath.Join(m.dir, "_cluster.bak.0001")); err == nil {
+			f.t.Errorf("%s had something else than the others", id)
+		}
+	}
+}
+
 // A leader whose disk hangs does not keep the others from going on.
 func TestHangingDiskCostsTheLead(t *testing.T) {
 	t.Parallel()
@@ -562,29 +639,122 @@ func TestHangingDiskCostsTheLead(t *testing.T) {
 	f.watchdog = 500 * time.Millisecond
 	f.start()
 	l := newLedger()
+	finish := f.trickle(l)
+	for _, step := range []store.Step{stepLog, store.StepWrite, store.StepCarry} {
+		leader := f.whole()
+		hangs, heal := context.WithCancel(t.Context())
+		f.all[leader].at(step, func() error { <-hangs.Done(); return nil })
+		until(t, fmt.Sprint("another leader while a disk hangs at ", step), func() bool {
+			next := f.all[f.other(leader)].Status().Leader
+			return next != "" && next != leader
+		})
+		heal()
+		f.goesOn(l)
+	}
+	finish()
+	f.agree()
+}
+
+// A member whose disk has failed, if only once, leaves and says why. The others go on, nothing is lost, and it follows them when it is
+// started again.
+func TestFailingDiskEndsItsMember(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t, 3)
+	f.start()
+	l := newLedger()
+	finish := f.trickle(l)
+	for _, tt := range []struct {
+		step  store.Step
+		leads bool
+	}{
+		{stepLog, true}, {store.StepSync, true}, {stepLog, false}, {store.StepSync, false},
+		{store.StepWrite, true}, {store.StepCarry, true}, {store.StepWrite, false}, {store.StepCarry, false},
+	}[:scale(3, 8)] {
+		id := f.whole()
+		if !tt.leads {
+			id = f.other(id)
+		}
+		m := f.all[id]
+		m.at(tt.step, func() error {
+			m.fault.Store(nil)
+			return syscall.EIO
+		})
+		f.state(id, cluster.Failed)
+		f.goesOn(l)
+		if s := m.Status(); s.State != cluster.Failed || !strings.Contains(s.Why, syscall.EIO.Error()) {
+			t.Errorf("%+v: the member is %s: %s", tt, s.State, s.Why)
+		}
+		if err := m.Close(); err != nil && !errors.Is(err, syscall.EIO) {
+			t.Errorf("%+v: %v", tt, err)
+		}
+		f.start(id)
+	}
+	finish()
+	f.agree()
+}
+
+// A member that cannot write down an election leaves; its process goes on.
+func TestElectionOnAFullDisk(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t, 1)
+	f.all["n1"].at(stepLog, func() error { return syscall.ENOSPC })
+	f.start()
+	f.state("n1", cluster.Failed)
+	f.stop("n1")
+	f.all["n1"].fault.Store(nil)
+	f.start()
+	f.sendOne(newLedger(), 1)
+}
+
+// The next leader has a queue as it was: stopped between its thresholds, with the failed deliveries and the times to live of its
+// messages, and without what an open transaction had done.
+func TestNextLeaderHasTheQueueAsItWas(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t, 3)
+	f.election = time.Second // it has one connection, for which the leader must stay
+	f.queues = []queue.Definition{{Name: "q", Durable: true, FlowStopCount: 3, FlowResumeCount: 2}, {Name: "brief", Durable: true}}
+	f.start()
 	leader := f.whole()
-	f.sendOne(l, 1)
-	hang := make(chan struct{})
-	f.all[leader].hang.Store(&hang)
-	heal := sync.OnceFunc(func() {
-		f.all[leader].hang.Store(nil)
-		close(hang)
-	})
-	defer heal()
-	until(t, "another leader", func() bool {
-		if p := f.attach(amqp.RoleSender); p != nil { // something to write
-			p.nc.Write(amqp.AppendTransferFrame(nil, 0, &amqp.Transfer{DeliveryID: amqp.Some[uint32](0), DeliveryTag: []byte{1}}, body(l.id())))
-			p.nc.Close()
-		}
-		for id, m := range f.all {
-			if id != leader && m.Status().State == cluster.Active {
-				return true
-			}
-		}
-		return false
-	})
-	heal()
-	f.whole()
+	p := open(t, f.front.Addr().String())
+	p.coordinator(0)
+	txn := p.declare(0, 0)
+	p.sender(1, "q")
+	p.put(1, 1, within(txn, nil), message("never committed"))
+	for i, body := range []string{"taken", "failed", "taken in the transaction", "waits"} {
+		p.put(1, 2+uint32(i), nil, message(body))
+	}
+	p.receiver(2, from("q"))
+	p.send(credit(2, 0, 3))
+	for range 3 {
+		want[*amqp.Transfer](p)
+	}
+	for i, outcome := range []amqp.Raw{amqp.StateAccepted, amqp.AppendModified(nil, true, false, nil), within(txn, amqp.StateAccepted)} {
+		p.send(&amqp.Disposition{Role: amqp.RoleReceiver, First: uint32(i), Settled: true, State: outcome})
+	}
+	p.sender(3, "brief")
+	for i, ttl := range []uint32{3_600_000, 900} { // these are accepted behind all that
+		p.put(3, 6+uint32(i), nil, (&amqp.Message{Header: &amqp.Header{TTL: amqp.Some(ttl)}, Body: "m"}).Append(nil))
+	}
+	old := f.leader()
+	f.divide(nil, []string{leader})
+	var b *broker.Broker
+	until(t, "another leader", func() bool { b = f.leader(); return b != nil && b != old })
+	if q, _ := b.Queue("q"); !q.FlowStopped || q.FlowStoppedCount != 1 {
+		t.Errorf("the queue has %+v, want it stopped for the first time", q.Stats)
+	}
+	list, err := b.Browse("q", 0, 10)
+	got := ""
+	for _, m := range list {
+		body, _ := text(t, m.Payload)
+		got += fmt.Sprintf("%v %d; ", body, m.DeliveryCount)
+	}
+	if want := "failed 1; taken in the transaction 0; waits 0; "; got != want || err != nil {
+		t.Errorf("the queue has %q, %v, want %q", got, err, want)
+	}
+	until(t, "a message to expire", func() bool { return depth(b, "brief") == 1 })
+	if list, err = b.Browse("brief", 0, 10); len(list) != 1 || list[0].Expires != list[0].Arrived+3_600_000 {
+		t.Errorf("what is to live for an hour is %+v, %v", list, err)
+	}
 }
 
 // A message that is sent again to the next leader, since the last one could not answer, is there once.

@@ -98,6 +98,8 @@ func produce(p *peer, l *ledger, window int) {
 			for i := d.First; i <= max(d.First, d.Last.V); i++ {
 				if string(d.State) == string(amqp.StateAccepted) {
 					l.accept(sent[i])
+				} else {
+					l.refused.Add(1)
 				}
 				delete(sent, i)
 			}

@@ -3,6 +3,7 @@ package broker_test
 import (
 	"fmt"
 	"sync"
+	"sync/atomic"
 )
 
 // A ledger says whether messages were lost or came back. Those who send write down what was accepted; those who receive
@@ -12,8 +13,9 @@ import (
 // or not, and after the answer it must not: where routers are between, a copy may still be on its way through one that stood
 // still, but nobody answers for that.
 type ledger struct {
-	far      bool // routers are between
-	late     int  // copies that came after the answer
+	far      bool         // routers are between
+	late     int          // copies that came after the answer
+	refused  atomic.Int64 // messages with another outcome than accepted
 	mu       sync.Mutex
 	last     uint64
 	messages map[uint64]fate

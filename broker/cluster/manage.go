@@ -18,6 +18,7 @@ type Status struct {
 	Member, Address string
 	URL, Router     string // where clients find it
 	Queues          string `json:",omitempty"` // host:port for clients of its queues only
+	Announced       string `json:",omitempty"` // host:port that others tell their clients of
 	Cluster         string // id of the cluster whose data it has; "" = none
 	Life            string
 	State           string            // see below
@@ -31,6 +32,7 @@ type Status struct {
 	Term      uint64
 	Committed uint64 // last entry of the log that a majority has, as far as it knows
 	Applied   uint64 // and the last that its store has
+	Last      uint64 // and that its log has
 	Votes     bool
 	Notes     []notes `json:",omitempty"` // taken last
 	Full      bool    // its disk nearly is
@@ -54,7 +56,7 @@ func (m *Member) Name() string { return m.opt.Name }
 // Status returns how the member is.
 func (m *Member) Status() Status {
 	m.mu.Lock()
-	s := Status{Member: m.opt.Member, URL: m.opt.URL, Router: m.opt.Router, Queues: m.opt.Queues, Address: m.address(), Life: m.life, State: Starting, Why: m.why, Founders: m.founders}
+	s := Status{Member: m.opt.Member, URL: m.opt.URL, Router: m.opt.Router, Queues: m.opt.Queues, Announced: m.opt.Announced, Address: m.address(), Life: m.life, State: Starting, Why: m.why, Founders: m.founders}
 	failed, refused := m.failed, m.refused
 	m.mu.Unlock()
 	s.Cluster = m.clusterID()
@@ -62,7 +64,7 @@ func (m *Member) Status() Status {
 	s.Stored, s.Full = len(opened.Definitions()) > 0, opened.Full()
 	s.Applied, s.Notes = m.state.index.Load(), m.state.lastNotes()
 	if log := m.log.Load(); log != nil {
-		s.Logged = true
+		s.Logged, s.Last = true, log.LastIndex()
 		_, leader := log.LeaderWithID()
 		s.Leader, s.Term, s.Committed = string(leader), log.CurrentTerm(), log.CommitIndex()
 		s.Applied = max(s.Applied, log.AppliedIndex()) // some entries are the log's own
@@ -76,6 +78,7 @@ func (m *Member) Status() Status {
 			if refused != nil {
 				s.Why += ": " + refused.Error()
 			}
+			s.Why += "; if it is lost for good: qdcluster --recover"
 		case !s.Votes:
 			s.State = CatchUp
 		default:
@@ -106,15 +109,23 @@ func votes(log *raft.Raft, id raft.ServerID) bool {
 
 // Members returns how all members are, as far as this one knows.
 func (m *Member) Members() []Status {
+	list := m.heard()
+	for i := range list {
+		if list[i].Member == m.opt.Member {
+			list[i] = m.Status()
+		}
+	}
+	return list
+}
+
+// heard is what was heard last of each member.
+func (m *Member) heard() []Status {
 	m.mu.Lock()
 	seen := m.seen
 	m.mu.Unlock()
 	var list []Status
 	for _, p := range m.peers() {
 		s := Status{Member: p.ID, Address: p.Address, State: Silent}
-		if p.ID == m.opt.Member {
-			s = m.Status()
-		}
 		for _, other := range seen {
 			if other.Member == p.ID {
 				s = *other
@@ -123,6 +134,11 @@ func (m *Member) Members() []Status {
 		list = append(list, s)
 	}
 	return list
+}
+
+// Others returns what the other members have said of themselves last.
+func (m *Member) Others() []Status {
+	return slices.DeleteFunc(m.heard(), func(s Status) bool { return s.Member == m.opt.Member })
 }
 
 // surveyEvery is the pause between questions to the others.
@@ -216,7 +232,8 @@ var errStopped = errors.New("it was stopped")
 // Recover makes this member the whole cluster, with what it has, after a majority was lost for good. It returns how far
 // that is: what it never got is lost. Other members have to begin anew, since what they have may contradict it.
 func (m *Member) Recover() (index uint64, err error) {
-	if s := m.Status(); s.State != Stalled {
+	s := m.Status()
+	if index = s.Last; s.State != Stalled {
 		return 0, fmt.Errorf("member %s is %s: only what stands still can be recovered", m.opt.Member, s.State)
 	}
 	err = m.operate(func() error {
@@ -230,7 +247,6 @@ func (m *Member) Recover() (index uint64, err error) {
 		if err := raft.RecoverCluster(c, m.state, m.logs, m.logs, snapshots{m.state}, transport, only); err != nil {
 			return err
 		}
-		index = m.state.mark.Index
 		return m.state.found(rand.Text())
 	})
 	if err == nil {

@@ -48,6 +48,7 @@ type Options struct {
 	Compare time.Duration
 
 	URL, Router string // where clients find the member, for other members to tell
+	Announced   string // host:port that others tell their clients of; "" = none
 	Queues      string // host:port at which it serves clients of its queues only; "" = nowhere
 
 	// Lead is called when this member leads, and is to return when ctx ends: what it does with the store then is in vain.
@@ -166,7 +167,7 @@ func (m *Member) shut() error { return errors.Join(m.logs.Close(), m.state.store
 
 // resume takes part in the log again, if the member has before, and is to.
 func (m *Member) resume() error {
-	if m.Status().State == Stopped {
+	if m.failure() != nil {
 		return nil
 	}
 	has, err := raft.HasExistingState(m.logs, m.logs, snapshots{m.state})
@@ -211,28 +212,39 @@ func (m *Member) run() {
 	defer pause.Stop()
 	for {
 		if log := m.log.Load(); log != nil {
-			m.govern(log)
-		} else if err := m.seek(); err != nil {
+			op, ok := m.govern(log)
+			if !ok {
+				return
+			}
+			m.perform(op)
+			continue
+		}
+		if err := m.seek(); err != nil {
 			m.fail(err)
 		}
 		select {
 		case <-m.ctx.Done():
 			return
 		case op := <-m.surgery:
-			if log := m.log.Load(); log != nil && log.State() == raft.Leader {
-				log.LeadershipTransfer().Error() // if there is somebody to take it
-			}
-			err := m.leave()
-			if err == nil {
-				err = op.do()
-			}
-			if err == nil {
-				err = m.resume()
-			}
-			op.done <- err
+			m.perform(op)
 		case <-pause.C:
 		}
 	}
+}
+
+// perform leaves the log for an operation.
+func (m *Member) perform(op operation) {
+	if log := m.log.Load(); log != nil && log.State() == raft.Leader {
+		log.LeadershipTransfer().Error() // if there is somebody to take it
+	}
+	err := m.leave()
+	if err == nil {
+		err = op.do()
+	}
+	if err == nil {
+		err = m.resume()
+	}
+	op.done <- err
 }
 
 // seek looks for the others, and does what [decide] says.
@@ -360,13 +372,14 @@ func (m *Member) begin() error {
 	if err != nil {
 		return err
 	}
-	cache, err := raft.NewLogCache(64, &watched{LogStore: m.logs, m: m})
+	disk := &watched{LogStore: m.logs, StableStore: m.logs, m: m}
+	cache, err := raft.NewLogCache(64, disk)
 	if err != nil {
 		return err
 	}
 	transport := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		Stream: m.streams, ServerAddressProvider: m, MaxPool: 3, Timeout: 10 * time.Second, Logger: c.Logger, MsgpackUseNewTimeFormat: true})
-	log, err := raft.NewRaft(c, m.state, cache, m.logs, snapshots{m.state}, transport)
+	log, err := raft.NewRaft(c, m.state, cache, disk, snapshots{m.state}, transport)
 	if err != nil {
 		return errors.Join(err, transport.Close())
 	}
@@ -406,8 +419,8 @@ func (w *logWriter) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// govern has this member lead whenever it is elected, until it is to do something else.
-func (m *Member) govern(log *raft.Raft) {
+// govern has this member lead whenever it is elected, until it is to do something else, or nothing any more.
+func (m *Member) govern(log *raft.Raft) (next operation, ok bool) {
 	end := func() {}
 	defer func() { end() }()
 	promote := time.NewTicker(m.opt.ElectionTimeout / 2)
@@ -417,10 +430,9 @@ func (m *Member) govern(log *raft.Raft) {
 		leads := false
 		select {
 		case <-m.ctx.Done():
-			return
+			return operation{}, false
 		case op := <-m.surgery:
-			m.surgery <- op
-			return
+			return op, true
 		case leads = <-log.LeaderCh():
 		case <-m.lost:
 			leads = log.State() == raft.Leader
@@ -495,7 +507,7 @@ func (m *Member) Changed() <-chan struct{} { return m.changed }
 // Definitions returns the durable queues that the store of this member has.
 func (m *Member) Definitions() []queue.Definition { return m.state.store.Load().Definitions() }
 
-// fail ends the part that this member has in the cluster: its store cannot follow.
+// fail ends the part that this member has in the cluster: its disk cannot follow.
 func (m *Member) fail(err error) {
 	m.mu.Lock()
 	first := m.failed == nil
@@ -507,9 +519,15 @@ func (m *Member) fail(err error) {
 		return
 	}
 	m.opt.Logf("member %s has left the cluster: %v", m.opt.Member, err)
-	if log := m.log.Load(); log != nil {
-		log.Shutdown()
-	}
+	// Its term has to end before the log does, which leaves unanswered what it is asked from then on.
+	go m.operate(func() error { return nil })
+}
+
+// failure returns why the member has no part any more, or nil.
+func (m *Member) failure() error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.failed
 }
 
 // Close ends the member. One that leads closes its broker first, and hands over if there is somebody to take it.

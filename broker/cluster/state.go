@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -31,6 +32,7 @@ type state struct {
 	id      atomic.Pointer[string]  // mark.Cluster
 	notes   atomic.Pointer[[]notes] // the last few
 	pending []byte                  // what the parts of a batch have said until now
+	broken  error                   // the store lacks entries since this, and must get no later ones
 	parts   uint64                  // how many
 }
 
@@ -52,7 +54,7 @@ func (s *state) start() error {
 	s.index.Store(s.mark.Index)
 	id := s.mark.Cluster
 	s.id.Store(&id)
-	s.pending, s.parts = nil, 0
+	s.pending, s.parts, s.broken = nil, 0, nil
 	s.notes.Store(nil)
 	s.changed()
 	return nil
@@ -88,7 +90,9 @@ func (s *state) lastNotes() []notes {
 // note takes notes, which all members do at the same entry.
 func (s *state) note(index uint64) {
 	opened := s.store.Load()
+	s.applying.begin()
 	err := opened.Checkpoint()
+	s.applying.end()
 	if err == nil {
 		n := notes{Index: index}
 		n.Digest, err = opened.Digest()
@@ -120,7 +124,7 @@ func (s *state) apply(logs []*raft.Log) []any {
 	if s.mark == before {
 		return answers
 	}
-	err := store.Check(frames)
+	err := cmp.Or(s.broken, store.Check(frames))
 	if err == nil {
 		done := make(chan error, 1)
 		st := s.store.Load()
@@ -134,10 +138,12 @@ func (s *state) apply(logs []*raft.Log) []any {
 		}
 	}
 	if err != nil {
+		s.broken = err
 		s.fail(err)
 		for i := range answers {
 			answers[i] = err
 		}
+		return answers
 	}
 	s.index.Store(s.mark.Index)
 	return answers
@@ -183,7 +189,7 @@ func (s *state) Snapshot() (raft.FSMSnapshot, error) {
 	if s.parts > 0 { // they are in the log alone
 		p.index, p.term = s.mark.Index, s.mark.Term
 	}
-	return p, nil
+	return p, s.broken
 }
 
 // Restore puts the store in place that has come from another member.

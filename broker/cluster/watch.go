@@ -2,7 +2,9 @@ package cluster
 
 import (
 	"errors"
+	"strings"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -26,9 +28,10 @@ func (t *task) overdue(limit time.Duration) bool {
 	return since != nil && time.Since(*since) > limit
 }
 
-// watched is the log of a member, with an eye on how long its disk takes.
+// watched is the log of a member and its votes, with an eye on its disk.
 type watched struct {
 	raft.LogStore
+	raft.StableStore
 	m *Member
 }
 
@@ -37,20 +40,51 @@ func (w *watched) StoreLog(l *raft.Log) error { return w.StoreLogs([]*raft.Log{l
 
 // StoreLogs is raft's.
 func (w *watched) StoreLogs(list []*raft.Log) error {
-	w.m.writing.begin()
-	defer w.m.writing.end()
-	if w.m.opt.Fault != nil {
-		if err := w.m.opt.Fault(); err != nil {
-			return err
-		}
-	}
 	octets := 0
 	for _, l := range list {
 		octets += len(l.Data)
 	}
 	w.m.entries.Add(int64(len(list)))
 	w.m.octets.Add(int64(octets))
-	return w.LogStore.StoreLogs(list)
+	w.m.writing.begin()
+	defer w.m.writing.end()
+	return w.write(func() error { return w.LogStore.StoreLogs(list) })
+}
+
+// DeleteRange is raft's.
+func (w *watched) DeleteRange(first, last uint64) error {
+	return w.write(func() error { return w.LogStore.DeleteRange(first, last) })
+}
+
+// Set is raft's.
+func (w *watched) Set(key, value []byte) error {
+	return w.write(func() error { return w.StableStore.Set(key, value) })
+}
+
+// SetUint64 is raft's, which would end the process when its term is not written, and the router with it. It need not know: a member
+// that has failed stores neither an entry nor whom it votes for, and so promises nothing in that term.
+func (w *watched) SetUint64(key []byte, value uint64) error {
+	if err := w.write(func() error { return w.StableStore.SetUint64(key, value) }); err != nil {
+		w.m.fail(err)
+	}
+	return nil
+}
+
+// write has the member leave at the first error of its disk, but for want of room. Raft would try again, and an fsync that succeeds
+// says nothing of what an earlier one has lost.
+func (w *watched) write(do func() error) error {
+	err := w.m.failure()
+	if err == nil && w.m.opt.Fault != nil {
+		err = w.m.opt.Fault()
+	}
+	if err == nil {
+		err = do()
+	}
+	// Where its file cannot grow, bbolt passes on the text of the error only.
+	if err != nil && !strings.Contains(err.Error(), syscall.ENOSPC.Error()) {
+		w.m.fail(err)
+	}
+	return err
 }
 
 // How much of the log is kept behind what the store has, for members that were away: about so many octets, but never fewer

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"maps"
 	"math/rand/v2"
 	"os"
 	"slices"
@@ -28,13 +29,24 @@ func TestReplicasAreEqual(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	original, replica := open(t, t.TempDir(), Options{Memory: 1 << 20}), open(t, t.TempDir(), Options{Memory: 1 << 20})
 	m, next := model{}, map[queue.ID]queue.Seq{}
-	for i := range 300 {
+	total := 3000
+	if os.Getenv("QDROUTER_FULL") == "1" {
+		total = 1_000_000
+	}
+	for done := 0; done < total; {
 		ops := []queue.Op{declare(1, "a", true), declare(2, "b", true), declare(3, "c", true)}
-		if i == 0 {
+		if done == 0 {
 			m.apply(ops)
 		} else {
 			ops = random(r, m, next)
 		}
+		for _, q := range slices.Sorted(maps.Keys(m)) { // the model is slow with long queues
+			if len(m[q]) > 200 {
+				ops = append(ops, queue.Op{Kind: queue.Dequeue, Queue: q, Seq: slices.Max(slices.Collect(maps.Keys(m[q])))})
+				m.apply(ops[len(ops)-1:])
+			}
+		}
+		done += len(ops)
 		apply(t, original, ops...)
 		replicate(t, replica, "m", ops...)
 	}
