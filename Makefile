@@ -118,11 +118,11 @@ demo: build python-client $(filter rabbitmq,$(BROKER) $(EXAMPLE:move-queue=rabbi
 # 1,000 queues, and a million messages come to a queue that is always full. The
 # leader of a cluster is killed 50 times, and its network divided 30 times. The line
 # between two sites is cut 200 times under a million events, either site and the
-# router between them are killed 50 times, and 500 edge routers lose their interior
-# router.
+# router between them are killed 50 times, the leaders of two sites 20 times each, and
+# 500 edge routers lose their interior router.
 soak:
-	QDROUTER_FULL=1 $(GO) test -count=1 -timeout 30m -run '^Test(KilledUnderLoad|SendersWaitAndGoOn|LimitByCountRefusesNothing|ClusterGoesOnWithoutItsLeader|MinorityStandsStill|NewMemberCatchesUp|CutLines|ClustersFollowClusters)$$' -v ./broker
-	QDROUTER_SOAK=$(SOAK) $(GO) test -count=1 -timeout 30m -run '^Test((Network|Broker|Crowd|Edge)Soak|ClusterSurvivesItsLeaders|SitesSurviveKills)$$' -v ./tests
+	QDROUTER_FULL=1 $(GO) test -count=1 -timeout 30m -run '^Test(KilledUnderLoad|SendersWaitAndGoOn|LimitByCountRefusesNothing|ClusterGoesOnWithoutItsLeader|MinorityStandsStill|NewMemberCatchesUp|CutLines|FailingDiskEndsItsMember|LongTransaction|ReplicasAreEqual)$$' -v ./broker ./broker/store
+	QDROUTER_SOAK=$(SOAK) $(GO) test -count=1 -timeout 30m -run '^Test((Network|Broker|Crowd|Edge)Soak|ClusterSurvivesItsLeaders|SitesSurviveKills|ClustersFollowClusters)$$' -v ./tests
 
 # A cluster under random faults, each machine with a network, a disk and a clock of its own. QDROUTER_SEED=N repeats a schedule.
 check:

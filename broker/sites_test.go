@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"bytes"
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -301,48 +300,10 @@ func TestCutLines(t *testing.T) {
 	if s.Gaps != 0 || s.Unknown != 0 {
 		t.Errorf("the bridge has %+v, want no gaps and nothing unknown", s.BridgeStats)
 	}
+	if cuts >= 200 && s.Duplicates == 0 { // a few may all miss
+		t.Error("no cut has hit an event that was stored and not settled")
+	}
 	t.Logf("%d events with %d cuts; %d events came again and were dropped", count(), cuts, s.Duplicates)
-}
-
-// Both sites are clusters, and lose their leaders in turn under load. The bridge is where the queues are, and nobody has to see to
-// it; nothing is lost, nothing comes twice.
-func TestClustersFollowClusters(t *testing.T) {
-	t.Parallel()
-	source, backup := newFleet(t, 3), newFleet(t, 3)
-	source.queues = []queue.Definition{logQueue(true), {Name: "q", Durable: true, DuplicateWindow: 100, Events: queue.AllEvents}}
-	backup.queues = []queue.Definition{bridgeQueue(true)}
-	source.start()
-	backup.start()
-	l := &line{t: t, to: func() (net.Conn, error) { return net.Dial("tcp", source.front.Addr().String()) }, from: func() (net.Conn, error) {
-		b := backup.leader()
-		if b == nil {
-			return nil, errors.New("nobody leads")
-		}
-		return joined(b, t)()
-	}}
-	l.run()
-	book := newLedger()
-	finish := source.load(book, 2, 1)
-	for i := range scale(4, 40) {
-		f := []*fleet{source, backup}[i%2]
-		leader := f.whole()
-		before := book.count()
-		until(t, "more messages", func() bool { return book.count() > before+500 })
-		f.stop(leader)
-		until(t, "another leader", func() bool { return f.leader() != nil })
-		f.start(leader)
-	}
-	source.whole()
-	backup.whole()
-	finish()
-	for range 20 {
-		source.sendOne(book, 100)
-	}
-	until(t, "the log to be empty", func() bool { return depth(source.leader(), "replication-queue") == 0 })
-	equal(t, source.leader(), backup.leader(), "q")
-	if s := backup.leader().Bridges()[0]; s.Gaps != 0 || s.Unknown != 0 {
-		t.Errorf("the bridge has %+v, want no gaps and nothing unknown", s.BridgeStats)
-	}
 }
 
 // A queue that has messages already, short and long, most of them only on the disk, has them all in the copy that is made of it

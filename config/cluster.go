@@ -3,6 +3,7 @@ package config
 import (
 	"fmt"
 	"net/netip"
+	"slices"
 	"strings"
 )
 
@@ -65,6 +66,11 @@ func (l *loader) clusters(entities []*Entity, faulty map[string]bool) {
 			l.refuse(e, e.Given, attrErrorf(e.Type, "broker", "the broker '%s' is part of another cluster", e.Str("broker")))
 		}
 		clustered[e.Str("broker")] = true
+		if name := e.Str("announce"); name != "" && !faulty["listener"] && !slices.ContainsFunc(entities, func(l *Entity) bool {
+			return l.Type.Name == "listener" && l.Str("name") == name && l.Str("role") != "broker"
+		}) {
+			l.refuse(e, e.Given, attrErrorf(e.Type, "announce", "there is no listener '%s' that leads to the router", name))
+		}
 		if name := e.Str("sslProfile"); name != "" && !profiles[name] && !faulty["sslProfile"] {
 			l.refuse(e, e.Given, attrErrorf(e.Type, "sslProfile", "Cannot find sslProfile '%s'", name))
 		}

@@ -14,6 +14,8 @@ func TestClusters(t *testing.T) {
 			problems: []string{"8 brokerCluster.members: ~brokerCluster: n2 is on another machine: give an sslProfile, so that nobody else can read the messages or be a member"}},
 		{name: "no such profile", file: broker + "brokerCluster {\n name: c\n member: n1\n members: n1=10.0.0.1:1\n sslProfile: x\n}",
 			problems: []string{"9 brokerCluster.sslProfile: ~brokerCluster: Cannot find sslProfile 'x'"}},
+		{name: "no such listener", file: broker + "brokerCluster {\n name: c\n member: n1\n members: n1=[::1]:1\n announce: x\n}",
+			problems: []string{"9 brokerCluster.announce: ~brokerCluster: there is no listener 'x' that leads to the router"}},
 		{name: "somebody else", file: broker + "brokerCluster {\n name: c\n member: n3\n members: n1=[::1]:1\n}",
 			problems: []string{"7 brokerCluster.member: ~brokerCluster: 'n3' is not among the members n1=[::1]:1"}},
 		{name: "no port", file: broker + "brokerCluster {\n name: c\n member: n1\n members: n1=localhost\n}",

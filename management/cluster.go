@@ -32,16 +32,17 @@ type memberRow struct {
 func (m *memberRow) identity() string { return m.cluster + "/" + m.Member }
 
 var memberColumns = columns[memberRow]{
-	"name":     func(m *memberRow) any { return m.Member },
-	"identity": func(m *memberRow) any { return m.identity() },
-	"type":     func(*memberRow) any { return longMember },
-	"cluster":  func(m *memberRow) any { return m.cluster },
-	"status":   func(m *memberRow) any { return m.State },
-	"reason":   func(m *memberRow) any { return orNull(m.Why) },
-	"behind":   func(m *memberRow) any { return max(m.last, m.Applied) - m.Applied },
-	"address":  func(m *memberRow) any { return m.Address },
-	"url":      func(m *memberRow) any { return orNull(m.URL) },
-	"router":   func(m *memberRow) any { return orNull(m.Router) },
+	"name":      func(m *memberRow) any { return m.Member },
+	"identity":  func(m *memberRow) any { return m.identity() },
+	"type":      func(*memberRow) any { return longMember },
+	"cluster":   func(m *memberRow) any { return m.cluster },
+	"status":    func(m *memberRow) any { return m.State },
+	"reason":    func(m *memberRow) any { return orNull(m.Why) },
+	"behind":    func(m *memberRow) any { return max(m.last, m.Applied) - m.Applied },
+	"lastIndex": func(m *memberRow) any { return m.Last },
+	"address":   func(m *memberRow) any { return m.Address },
+	"url":       func(m *memberRow) any { return orNull(m.URL) },
+	"router":    func(m *memberRow) any { return orNull(m.Router) },
 }
 
 var longMember = config.LongName("brokerMember")

@@ -140,8 +140,12 @@ func (r *Router) openProperties(o *ConnOptions) amqp.Raw {
 	if o.Role.OfRouters() {
 		m = append(m, amqp.MapEntry{Key: amqp.Symbol("qd.annotations-version"), Value: int32(1)})
 	}
-	if len(o.Failover) > 0 {
-		m = append(m, amqp.MapEntry{Key: amqp.Symbol("failover-server-list"), Value: o.Failover})
+	failover := o.Failover
+	if o.MoreFailover != nil {
+		failover = append(o.MoreFailover(), failover...)
+	}
+	if len(failover) > 0 {
+		m = append(m, amqp.MapEntry{Key: amqp.Symbol("failover-server-list"), Value: failover})
 	}
 	return amqp.AppendValue(nil, append(m, o.OpenProperties...))
 }

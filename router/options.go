@@ -139,7 +139,8 @@ type ConnOptions struct {
 	Grants           *Grants  // of the service that authenticated the peer
 	OpenProperties   amqp.Map // appended to ours (RT E2)
 	Failover         amqp.List
-	MessageLog       string // messageLoggingComponents
+	MoreFailover     func() amqp.List // if not nil, asked for each connection
+	MessageLog       string           // messageLoggingComponents
 
 	Protocol string // "amqp"
 	Security

@@ -8,6 +8,7 @@ import (
 	"net"
 	"time"
 
+	"qdrouter/amqp"
 	"qdrouter/broker"
 	"qdrouter/broker/cluster"
 	"qdrouter/broker/store"
@@ -44,7 +45,11 @@ func (s *Server) createClustered(e, c *config.Entity, o broker.Options) error {
 		}
 		host, _, _ := net.SplitHostPort(p.Address)
 		for _, l := range s.cfg.Of("listener") {
-			switch at := net.JoinHostPort(host, l.Str("port")); {
+			at := net.JoinHostPort(host, l.Str("port"))
+			if c.Has("announce") && l.Str("name") == c.Str("announce") {
+				opt.Announced = at
+			}
+			switch {
 			case l.Str("role") == "broker" && l.Str("broker") == o.Name:
 				opt.Queues = cmp.Or(opt.Queues, at)
 			case opt.URL == "":
@@ -59,8 +64,8 @@ func (s *Server) createClustered(e, c *config.Entity, o broker.Options) error {
 	opt.Dial = s.secureMembers(c.Str("sslProfile"), &opt.Listener)
 	m.Broker = broker.Elsewhere(o.Name, func() (host string, port uint16, why error) {
 		self := m.cluster.Status()
-		for _, other := range m.cluster.Members() {
-			if other.Member == self.Leader && other.Member != self.Member {
+		for _, other := range m.cluster.Others() {
+			if other.Member == self.Leader {
 				host, port = splitHostPort(other.Queues)
 			}
 		}
@@ -78,6 +83,25 @@ func (s *Server) createClustered(e, c *config.Entity, o broker.Options) error {
 			s.agent.BrokerFollows(o.Name, m.cluster.Definitions())
 		}
 	})
+	return nil
+}
+
+// announcer returns what lists the other members of a cluster for the clients of a listener; nil when no cluster announces it.
+func (s *Server) announcer(listener string) func() amqp.List {
+	for _, c := range s.cfg.Of("brokerCluster") {
+		if c.Str("announce") != listener {
+			continue
+		}
+		return func() (list amqp.List) {
+			if m := s.Cluster(c.Str("broker")); m != nil {
+				for _, other := range m.Others() {
+					one, _ := failoverList(other.Announced) // none of a member that was not heard yet
+					list = append(list, one...)
+				}
+			}
+			return list
+		}
+	}
 	return nil
 }
 

@@ -68,6 +68,7 @@ type listener struct {
 // newListener makes a listener that serves AMQP or HTTP.
 func (s *Server) newListener(e *config.Entity, p listenerPlan) *listener {
 	identity, name := config.Identity(e, nil)
+	p.options.MoreFailover = s.announcer(name)
 	in := &transport.Incoming{
 		Router:      s.router,
 		Options:     p.options,

@@ -1,10 +1,12 @@
 package tests
 
 import (
+	"context"
 	"fmt"
 	"os"
 	"os/exec"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -13,20 +15,49 @@ import (
 	"qdrouter/tests/internal/rig"
 )
 
-// clusterSections are the sections of the members A, B and C of a cluster that has the queue q.
-func clusterSections(t testing.TB) map[string]string {
-	t.Helper()
-	ids := []string{"A", "B", "C"}
-	var members []string
+// clusterMembers gives the members of a cluster their addresses.
+func clusterMembers(t testing.TB, ids ...string) (members []string) {
 	for _, id := range ids {
 		members = append(members, fmt.Sprintf("%s=127.0.0.1:%d", id, freeport.Get(t)))
 	}
-	sections := map[string]string{}
+	return members
+}
+
+// memberSections are those of a member of a cluster whose disk is empty.
+func memberSections(t testing.TB, members []string) string {
+	return fmt.Sprintf("broker {\n    name: b1\n    dataDir: %s\n}\nbrokerCluster {\n    name: c1\n    members: %s\n}\n", t.TempDir(), strings.Join(members, ","))
+}
+
+// clusterSections are the sections of the members A, B and C of a cluster that has the queues q and once.
+func clusterSections(t testing.TB) map[string]string {
+	ids, sections := []string{"A", "B", "C"}, map[string]string{}
+	members := clusterMembers(t, ids...)
 	for _, id := range ids {
-		sections[id] = fmt.Sprintf("broker {\n    name: b1\n    dataDir: %s\n}\nbrokerCluster {\n    name: c1\n    members: %s\n}\nqueue {\n    name: q\n}\n",
-			t.TempDir(), strings.Join(members, ","))
+		sections[id] = memberSections(t, members) + "queue {\n    name: q\n}\nqueue {\n    name: once\n    duplicateWindow: 10000\n}\n"
 	}
 	return sections
+}
+
+// whole waits until the router at addr knows of so many members that lead or follow, and returns the one that leads.
+func whole(t testing.TB, addr string, members int) (leader string) {
+	t.Helper()
+	var rows []map[string]any
+	var err error
+	rig.Eventually(t, patience, func() bool {
+		ctx, cancel := context.WithTimeout(t.Context(), patience)
+		defer cancel()
+		rows, err = rig.Query(ctx, "amqp://"+addr, "$management", "brokerMember", "name", "status", "reason")
+		count := map[any]int{}
+		for _, row := range rows {
+			if count[row["status"]]++; row["status"] == "ACTIVE" {
+				leader = fmt.Sprint(row["name"])
+			}
+		}
+		return count["ACTIVE"] == 1 && count["READY"] == members-1
+	}, func() string {
+		return fmt.Sprintf("the members are %v, %v, want %d that lead or follow", rows, err, members)
+	})
+	return leader
 }
 
 // leads waits until a member leads and its queue has its autolinks, and returns which.
@@ -50,14 +81,19 @@ func (n *network) leads(ids ...string) (leader string) {
 }
 
 // The members of a cluster are killed in turn, each while it has the queue. Clients at another router keep their connections
-// and links, and get all that was accepted.
+// and links, and get all that was accepted. What they have to send again is there once with a duplicateWindow. Then all are killed at once.
 func TestClusterSurvivesItsLeaders(t *testing.T) {
-	n := newNetwork(t, "X-A X-B X-C A-B A-C B-C", netOptions{processes: true, conf: "address {\n    prefix: q\n    waypoint: yes\n}\n", only: clusterSections(t)})
+	t.Parallel()
+	n := newNetwork(t, "X-A X-B X-C A-B A-C B-C", netOptions{processes: true, conf: "address {\n    prefix: q\n    waypoint: yes\n}\naddress {\n    prefix: once\n    waypoint: yes\n}\n", only: clusterSections(t)})
 	members := []string{"A", "B", "C"}
 	n.leads(members...)
 	f := newFlow(n, "X", "X", "q")
 	f.receives(t)
 	stop := f.sends(t)
+	once := newFlow(n, "X", "X", "once")
+	once.small = true
+	stopOnce := once.sends(t)
+	var gaps []time.Duration
 	kills := 2
 	if os.Getenv("QDROUTER_SOAK") != "" {
 		kills = 50
@@ -80,39 +116,108 @@ func TestClusterSurvivesItsLeaders(t *testing.T) {
 			}
 			return false
 		}, func() string { return "nothing arrives after " + leader + " was killed" })
-		t.Logf("%s was killed; messages came again after %v", leader, again.Round(time.Millisecond))
+		gaps = append(gaps, again.Round(time.Millisecond))
 		n.start(leader)
 	}
+	slices.Sort(gaps)
+	t.Logf("after %d kills messages came again within %v in the middle, and %v at most", kills, gaps[kills/2], gaps[kills-1])
 	stop()
+	stopOnce()
 	f.complete(t)
 	if len(f.errors) > 0 {
 		t.Errorf("clients had to connect again: %v", f.errors)
 	}
 	t.Logf("%d messages; outcomes %v", len(f.sent), f.total)
 
-	// A majority is gone for good.
-	n.leads(members...)
-	n.stop("A")
-	n.stop("B")
-	tool := func(args ...string) string {
-		out, err := exec.Command(rig.Program("qdcluster"), append(args, n.nodes["C"].addrOf("clients"))...).CombinedOutput()
-		if err != nil {
-			t.Fatalf("qdcluster %v: %v: %s", args, err, out)
+	for _, step := range []func(string){n.stop, n.start} {
+		for _, id := range members {
+			step(id)
 		}
-		return string(out)
 	}
-	out := ""
-	shows := func(status string) {
+	once.receives(t)
+	if twice := once.complete(t); twice > 0 {
+		t.Errorf("%d messages of %d were there twice in spite of a duplicateWindow; outcomes %v", twice, len(once.sent), once.total)
+	}
+}
+
+// Each option of qdcluster does what it says, and prints what testdata/qdcluster.txt has.
+func TestQdcluster(t *testing.T) {
+	t.Parallel()
+	n := newNetwork(t, "A-B A-C B-C", netOptions{processes: true, only: clusterSections(t)})
+	at := func() string { return n.nodes["A"].addrOf("clients") }
+	run := func(input, args string) string {
+		cmd := exec.Command(rig.Program("qdcluster"), append(strings.Fields(args), at())...)
+		cmd.Stdin = strings.NewReader(input)
+		out, _ := cmd.CombinedOutput()
+		text := fmt.Sprintf("%s\n%s[%d]\n", strings.TrimSpace("$ qdcluster "+args), out, cmd.ProcessState.ExitCode())
+		for _, r := range [][2]string{{`\.1:\d+`, ".1:PORT"}, {` BEHIND=\d+`, ""}, {`entry [1-9]\d*`, "entry N"}, {`reached: [^;]*`, "reached"}} {
+			text = regexp.MustCompile(r[0]).ReplaceAllString(text, r[1])
+		}
+		return text
+	}
+	golden, err := os.ReadFile("testdata/qdcluster.txt")
+	if err != nil {
+		t.Fatal(err)
+	}
+	left, got := string(golden), ""
+	next := func(input, args string) (ok bool) {
+		got = run(input, args)
+		left, ok = strings.CutPrefix(left, got)
+		return ok
+	}
+	differs := func() string { return fmt.Sprintf("got\n%s\nwant\n%.500s", got, left) }
+	does := func(input, args string) {
 		t.Helper()
-		rig.Eventually(t, patience, func() bool {
-			out = tool()
-			return strings.Contains(out, "\nCluster Status: "+status+"\n") && regexp.MustCompile("ID=C URL=.* STATUS="+status).MatchString(out)
-		}, func() string { return "the cluster is not " + status + ":\n" + out })
+		if !next(input, args) {
+			t.Fatal(differs())
+		}
 	}
-	shows("STALLED")
-	tool("--recover", "--force")
-	shows("ACTIVE")
-	n.leads("C")
+	shows := func(args string) { // members hear of each other once a second
+		t.Helper()
+		rig.Eventually(t, patience, func() bool { return next("", args) }, differs)
+	}
+	ledByA := func() { // on a busy machine another one may be elected at any time
+		t.Helper()
+		rig.Eventually(t, patience, func() bool { run("", "--transfer A"); return next("", "") }, differs)
+	}
+	whole(t, at(), 3)
+	ledByA()
+	client := n.raw(t, n.url("B"))
+	shows("-C -n")
+	shows("-c B -n")
+	does("", "-c X")
+	does("", "-d "+client.nc.LocalAddr().String())
+	client.ended()
+	does("", "-d 127.0.0.1:1")
+	does("", "-s X")
+	does("\n", "-s C")
+	does("y\n", "-s C")
+	ledByA()
+	does("", "--remove C -f")
+	ledByA()
+
+	n.stop("C") // it comes again, with an empty disk
+	n.nodes["C"].conf = regexp.MustCompile("dataDir: .*").ReplaceAllString(n.nodes["C"].conf, "dataDir: "+t.TempDir())
+	n.start("C")
+	whole(t, at(), 3)
+	does("n\n", "-k")
+	does("", "-k -f")
+	shows("")
+	for _, id := range n.ids { // nothing is to be done before the next start
+		n.stop(id)
+		n.start(id)
+	}
+	whole(t, at(), 3)
+
+	n.stop("B") // a majority is gone for good
+	n.stop("C")
+	shows("")
+	does("", "--recover -f")
+	shows("")
+	n.leads("A")
+	if left != "" {
+		t.Errorf("not seen:\n%s", left)
+	}
 }
 
 // The example of a cluster does what its README says.

@@ -139,6 +139,19 @@ listener {
 	return n
 }
 
+// add starts one more interior router, with connectors to others.
+func (n *network) add(id, sections string, to ...string) {
+	n.t.Helper()
+	conf := fmt.Sprintf("router {\n    mode: interior\n    id: %s\n}\n", id) + listenerOf("clients", "normal") + listenerOf("routers", "inter-router")
+	for _, other := range to {
+		target := n.nodes[other]
+		host, port, _ := net.SplitHostPort(newRelay(n.t, func() string { return target.addrOf("routers") }).addr)
+		conf += fmt.Sprintf("connector {\n    host: %s\n    port: %s\n    role: inter-router\n}\n", host, port)
+	}
+	n.nodes[id], n.ids = &netNode{id: id, conf: conf + n.opts.conf + sections}, append(n.ids, id)
+	n.start(id)
+}
+
 func listenerOf(name, role string) string {
 	return fmt.Sprintf("listener {\n    name: %s\n    host: 127.0.0.1\n    port: 0\n    role: %s\n    authenticatePeer: no\n    saslMechanisms: ANONYMOUS\n}\n", name, role)
 }

@@ -295,7 +295,8 @@ func (s *soak) connected(from, to string, f fault) bool {
 type flow struct {
 	n                 *network
 	from, to, address string
-	first             int // number of the first message
+	small             bool // no message is large
+	first             int  // number of the first message
 
 	mu       sync.Mutex
 	sent     []time.Time       // by message: when it was first given to the library
@@ -503,11 +504,12 @@ func (f *flow) sendOne(ctx context.Context, sender *amqp.Sender, id int, slots c
 	f.underWay[id] = time.Now()
 	f.mu.Unlock()
 	body := "small"
-	if id%largeEach == largeEach-1 {
+	if id%largeEach == largeEach-1 && !f.small {
 		body = strings.Repeat("large", 40_000)
 	}
 	receipt, err := sender.SendWithReceipt(ctx, &amqp.Message{
-		Header: &amqp.MessageHeader{Durable: true}, Value: body, ApplicationProperties: map[string]any{"id": int64(f.first + id)}}, nil)
+		Header: &amqp.MessageHeader{Durable: true}, Value: body, ApplicationProperties: map[string]any{"id": int64(f.first + id)},
+		Properties: &amqp.MessageProperties{MessageID: uint64(f.first + id)}}, nil)
 	if err != nil {
 		f.outcome(id, "lost", slots, again)
 		return err

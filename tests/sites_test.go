@@ -1,18 +1,23 @@
 package tests
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
+	"io"
+	"net/http"
 	"os"
 	"os/exec"
 	"reflect"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/Azure/go-amqp"
 
+	"qdrouter/tests/freeport"
 	"qdrouter/tests/internal/rig"
 )
 
@@ -118,6 +123,158 @@ func TestSitesSurviveKills(t *testing.T) {
 		t.Errorf("the queue has %d messages, and the copy %d:\n%.500q\n%.500q", len(at), len(copied), at, copied)
 	}
 	t.Logf("%d messages, %d of them left; the bridge: %v", len(f.sent), len(at), bridge)
+}
+
+// Both sites are clusters, and no network. Their leaders are killed in turn under load, and the copy is what the queue is. The bridge
+// is made once, and has none of the three limitations of the C++ broker's book: the first router that its connector names is not
+// there, a member that is added to its own cluster has it, and it finds one that is added at the source.
+func TestClustersFollowClusters(t *testing.T) {
+	t.Parallel()
+	ids := []string{"A", "B", "C", "D"} // at either site; D is added
+	sources, backups := clusterMembers(t, ids...), clusterMembers(t, ids...)
+	var ports []int
+	var urls []string
+	for i := range ids {
+		ports = append(ports, freeport.Get(t))
+		urls = append(urls, fmt.Sprint("127.0.0.1:", ports[i]))
+	}
+	atSource := func(i, members int) string {
+		return strings.Replace(memberSections(t, sources[:members]), "members:", "announce: sites\n    members:", 1) +
+			"replicationSource {\n    name: events\n}\nqueue {\n    name: q\n    generateQueueEvents: 2\n}\n" +
+			fmt.Sprintf("listener {\n    name: sites\n    host: 127.0.0.1\n    port: %d\n}\n", ports[i])
+	}
+	atBackup := func(members int) string {
+		return memberSections(t, backups[:members]) + fmt.Sprintf("connector {\n    name: source\n    role: route-container\n    host: 127.0.0.1\n    port: %d\n    alternateUrls: %s\n}\n",
+			freeport.Get(t), strings.Join(urls[:3], ", "))
+	}
+	backup := newNetwork(t, "A-B A-C B-C", netOptions{processes: true, only: map[string]string{"A": atBackup(3), "B": atBackup(3), "C": atBackup(3)}})
+	source := newNetwork(t, "A-B A-C B-C", netOptions{processes: true, only: map[string]string{"A": atSource(0, 3), "B": atSource(1, 3), "C": atSource(2, 3)}})
+	leader := func(n *network) string { return whole(t, n.nodes["A"].addrOf("clients"), len(n.ids)) }
+	ask := func(n *network, entityType string) map[string]any { // whoever has the queues
+		for _, id := range n.ids {
+			if rows := n.query(id, entityType); len(rows) > 0 {
+				return rows[0]
+			}
+		}
+		return nil
+	}
+	until(t, "the bridge to be made", func() bool {
+		exec.Command(rig.Program("qdmanage"), "-b", backup.url(leader(backup)), "create", "--type", "replicationBridge", "name=bridge", "source=events", "connector=source").Run()
+		return ask(backup, "replicationBridge") != nil
+	})
+	follows := func(when string) {
+		t.Helper()
+		var bridge map[string]any
+		first := int64(0)
+		rig.Eventually(t, patience, func() bool {
+			bridge = ask(backup, "replicationBridge")
+			last := rig.Number(bridge["lastEvent"])
+			first = cmp.Or(first, last)
+			return last > first+20
+		}, func() string {
+			return fmt.Sprintf("%s the bridge is %v, and the source %v", when, bridge, ask(source, "replicationSource"))
+		})
+		if rig.Number(bridge["gaps"]) > 0 || rig.Number(bridge["unknownDequeues"]) > 0 {
+			t.Errorf("%s the bridge has %v, want no gap and nothing unknown", when, bridge)
+		}
+	}
+	f := newFlow(source, "A", "B", "q")
+	f.small = true
+	leave, stop := f.receives(t), f.sends(t)
+	follows("at first")
+	kills := 1
+	if os.Getenv("QDROUTER_SOAK") != "" {
+		kills = 20
+	}
+	for range kills {
+		for site, n := range []*network{source, backup} {
+			id := leader(n)
+			n.stop(id)
+			n.start(id)
+			follows(fmt.Sprintf("after %s of site %d was killed", id, site))
+		}
+	}
+	stop()
+	f.complete(t)
+	leave()
+
+	source.add("D", atSource(3, 4), ids[:3]...)
+	more := newFlow(source, "D", "D", "q") // these stay
+	more.small, more.first = true, len(f.sent)
+	stop = more.sends(t)
+	for _, id := range ids[:3] {
+		whole(t, source.nodes[id].addrOf("clients"), 4)
+	}
+	backup.add("D", atBackup(4), ids[:3]...)
+	rig.Eventually(t, patience, func() bool {
+		exec.Command(rig.Program("qdcluster"), "--transfer", "D", backup.nodes["A"].addrOf("clients")).Run()
+		return leader(backup) == "D"
+	}, func() string { return "the new member does not lead" })
+	follows("at the new member")
+	for _, id := range ids[:3] { // the old ones at the source take it no more
+		source.nodes[id].proc.Qdmanage(t, "", "delete", "--type", "listener", "--name", "sites")
+	}
+	for _, id := range ids[:3] {
+		for _, c := range source.query(id, "connection", "identity", "container", "role") {
+			if c["role"] == "normal" && c["container"] == "D" {
+				source.nodes[id].proc.Qdmanage(t, "", "update", "--type", "connection", "--id", fmt.Sprint(c["identity"]), "adminStatus=deleted")
+			}
+		}
+	}
+	until(t, "the new members to find each other", func() bool {
+		return slices.ContainsFunc(source.query("D", "connection", "container"), func(c map[string]any) bool { return c["container"] == "D" })
+	})
+	follows("from the new member")
+	stop()
+	var at, copied []string
+	rig.Eventually(t, patience, func() bool {
+		at, copied = browsed(t, source.url(leader(source)), "q"), browsed(t, backup.url(leader(backup)), "q")
+		return slices.Equal(at, copied) && len(at) >= len(more.sent)
+	}, func() string {
+		return fmt.Sprintf("of %d messages the queue has %d, and the copy %d:\n%.500q\n%.500q", len(more.sent), len(at), len(copied), at, copied)
+	})
+	t.Logf("%d messages went through, %d wait at both sites", len(f.sent), len(at))
+}
+
+// A bridge that finds a gap stops, and says so in the log, to qdstat and in the metrics. It goes on when an operator tells it to.
+func TestAGapIsTold(t *testing.T) {
+	t.Parallel()
+	n := newNetwork(t, "B-A", netOptions{processes: true, only: map[string]string{
+		"A": "broker {\n    name: sa\n}\nreplicationSource {\n    name: events\n    maxSize: 10000\n    onBacklog: drop\n}\nqueue {\n    name: q\n    generateQueueEvents: 2\n}\n",
+		"B": fmt.Sprintf("broker {\n    name: sb\n    dataDir: %s\n}\nreplicationBridge {\n    name: from-a\n    source: events\n}\n", t.TempDir()) +
+			"listener {\n    name: web\n    host: 127.0.0.1\n    port: 0\n    http: yes\n}\n",
+	}})
+	copied := func(depth int64) {
+		t.Helper()
+		until(t, "the copy", func() bool {
+			rows := n.query("B", "queue", "msgDepth")
+			return len(rows) == 1 && rig.Number(rows[0]["msgDepth"]) == depth && rig.Number(n.query("A", "replicationSource", "events")[0]["events"]) == 0
+		})
+	}
+	p := n.producer(t, "A", "q")
+	p.accepted(1)
+	copied(1)
+	n.stop("B")
+	p.accepted(500)
+	n.start("B")
+	b := n.nodes["B"].proc
+	until(t, "the gap in the log", func() bool { return strings.Contains(strings.Join(b.Log(), "\n"), "bridge from-a: gap") })
+	if out := b.Qdstat(t, "--replication"); !regexp.MustCompile(`from-a +events +gap .*events are missing`).MatchString(out) {
+		t.Errorf("qdstat says\n%s", out)
+	}
+	answer, err := http.Get(fmt.Sprintf("http://127.0.0.1:%d/metrics", b.Port(t, "web")))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer answer.Body.Close()
+	metrics, _ := io.ReadAll(answer.Body)
+	if found := regexp.MustCompile(`(?m)^qdr_replication_(running\{.*\} 0|gaps_total\{.*\} 1)$`).FindAll(metrics, -1); len(found) != 2 {
+		t.Errorf("the metrics are\n%s", metrics)
+	}
+	if out, err := exec.Command(rig.Program("qdreplicate"), b.Addr(t), "--resume", "from-a").CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	copied(501)
 }
 
 // The example of the C++ broker's book, with the commands of docs/replication.md: two brokers that are no network.

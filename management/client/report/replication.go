@@ -6,7 +6,7 @@ import (
 
 // replication is --replication: who tells other sites of queues, who follows those of others, and what the queues are to them.
 func (p *printer) replication(frame bool) error {
-	sources, bridges := p.layout("replicationSource", "name state events lagSeconds"), p.layout("replicationBridge", "name source state copies lagMilliseconds")
+	sources, bridges := p.layout("replicationSource", "name state events lagSeconds"), p.layout("replicationBridge", "name source state copies lagMilliseconds reason")
 	var tables []table
 	for _, part := range []struct {
 		title, entityType string

@@ -28,7 +28,7 @@ type clusterTool struct {
 // A clusterMember is one of the rows that the router has of its cluster.
 type clusterMember struct {
 	id, identity, cluster, status, reason, url, router string
-	behind                                             int64
+	behind, last                                       int64
 }
 
 // Qdcluster returns the command that shows and runs a cluster. Its first options and its output are those of qpid-cluster.
@@ -112,15 +112,16 @@ func dialRouter(ctx context.Context, connection *cli.Connection, options *pflag.
 
 // load asks the router for the members.
 func (t *clusterTool) load(ctx context.Context) error {
-	columns := []string{"name", "identity", "cluster", "status", "reason", "url", "router", "behind"}
+	columns := []string{"name", "identity", "cluster", "status", "reason", "url", "router", "behind", "lastIndex"}
 	table, err := t.agent.Query(ctx, config.LongName("brokerMember"), columns, 0)
 	if err != nil {
 		return err
 	}
 	for row := range table.All() {
 		text := func(i int) string { s, _ := row[i].(string); return s }
-		m := clusterMember{text(0), text(1), text(2), text(3), text(4), text(5), text(6), 0}
+		m := clusterMember{text(0), text(1), text(2), text(3), text(4), text(5), text(6), 0, 0}
 		m.behind, _ = row[7].(int64)
+		m.last, _ = row[8].(int64)
 		t.members = append(t.members, m)
 	}
 	if len(t.members) == 0 {
@@ -223,7 +224,11 @@ func (t *clusterTool) recover(ctx context.Context) error {
 	}
 	for _, m := range t.members {
 		if m.router == self {
-			return t.operate(ctx, "RECOVER", "The member "+m.id+" goes on alone with what it has; what only others have is lost, and they have to begin anew", m.id)
+			if err := t.operate(ctx, "RECOVER", "The member "+m.id+" goes on alone with what it has; what only others have is lost, and they have to begin anew", m.id); err != nil {
+				return err
+			}
+			fmt.Fprintf(t.streams.Out, "The member %s is the cluster from now on. It has the log up to entry %d; later ones, if others had any, are lost.\n", m.id, m.last)
+			return nil
 		}
 	}
 	return client.Failf("ClusterError", "The router %s has no member", self)
