@@ -1,13 +1,14 @@
 #!/usr/bin/python3
 """Measure the router's own queues beside RabbitMQ 3.10 and ActiveMQ 5.17, in alternating runs, and print the table.
 
-usage: queues.py [--runs 5] [--scale 1.0] [--activemq FOLDER]
+usage: queues.py [--runs 5] [--scale 1.0] [--activemq FOLDER] [compare] [latency] [alone] [cluster] [sites]
 
 "make bench-queues" builds what it needs. One sender and one receiver of 100 bytes at once: for the router through it to its
-broker and back, for the others straight. Then the router alone: a million waiting messages, a restart with them, 10,000 queues.
+broker and back, for the others straight. Then the router alone: one message at a time; a million waiting messages, a restart with
+them, 10,000 queues; a cluster of three; a queue with a copy at a second site. Without the name of a part, all are measured.
 FOLDER has the jars of ActiveMQ. A broker that is not installed is left out.
 """
-import argparse, base64, glob, hashlib, json, os, shutil, signal, socket, statistics, subprocess, tempfile, time
+import argparse, base64, glob, hashlib, json, os, re, shutil, signal, socket, statistics, subprocess, tempfile, threading, time, urllib.request
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 BIN = os.path.join(HERE, '../../bin')
@@ -46,16 +47,40 @@ def listens(port, name, limit=120):
     raise SystemExit('%s does not listen; see %s' % (name, DIR))
 
 
-def router(name, queues, durable):
-    """Returns the command of a router with these queues, and its port."""
+def section(kind, **attributes):
+    return kind + ' {\n' + ''.join('    %s: %s\n' % a for a in attributes.items()) + '}\n'
+
+
+def router(name, queues, durable, more='', **settings):
+    """Returns the command of a router with these queues, which have these settings, and more sections; and its port."""
     port, path = free_port(), os.path.join(DIR, name + '.conf')
     with open(path, 'w') as f:
         f.write('router {\n    mode: standalone\n    id: R\n}\nlistener {\n    host: 127.0.0.1\n    port: %d\n    authenticatePeer: no\n'
                 '    saslMechanisms: ANONYMOUS\n}\nlog {\n    module: DEFAULT\n    enable: warning+\n}\nbroker {\n    name: b\n%s}\n'
                 % (port, '    dataDir: %s\n' % os.path.join(DIR, name) if durable else ''))
-        for q in queues:
-            f.write('queue {\n    name: %s\n    maxSize: 0\n}\n' % q)
+        f.write(more + ''.join(section('queue', name=q, maxSize=0, **settings) for q in queues))
     return [os.path.join(BIN, 'qdrouterd'), '-c', path], port
+
+
+def serve(name, *args, **settings):
+    """Starts what router makes, and returns the process and its address."""
+    command, port = router(name, *args, **settings)
+    p = start(name, command)
+    listens(port, name)
+    return p, '127.0.0.1:%d' % port
+
+
+def query(at, kind):
+    r = subprocess.run([os.path.join(BIN, 'qdmanage'), '-b', at, 'query', '--type', kind], capture_output=True, text=True, check=True)
+    return json.loads(r.stdout or '[]')
+
+
+def until(what, found):
+    for _ in range(1200):
+        if result := found():
+            return result
+        time.sleep(0.05)
+    raise SystemExit('waited in vain for %s; see %s' % (what, DIR))
 
 
 def rabbit(queues):
@@ -124,8 +149,8 @@ def fsyncs():
     return statistics.median(took) * 1e6
 
 
-def resident(p):
-    return next(int(l.split()[1]) for l in open('/proc/%d/status' % p.pid) if l.startswith('VmRSS')) / 1024
+def resident(p, field='VmRSS'):
+    return next(int(l.split()[1]) for l in open('/proc/%d/status' % p.pid) if l.startswith(field)) / 1024
 
 
 def compare(a):
@@ -163,8 +188,16 @@ def compare(a):
             continue
         print('%-10s' % kind + ''.join('%-34s' % (figures(rates[kind][n]) if n in row else 'none complete') for n in brokers)
               + ('%.1f times the better (asked: %d)' % (row['ours'] / max(others), asked) if others else 'alone'))
-    for p in list(running):
-        stop(p)
+
+
+def latency(a):
+    _, at = serve('single', ['durable', 'transient'], True)
+    time.sleep(1)
+    accepted = lambda *args: load('-single', '-count', 500, *args)['latency_us_p50']
+    rounds = [(fsyncs(), accepted('-durable', at, 'durable'), accepted(at, 'transient')) for _ in range(3 * a.runs)]
+    probe, durable, transient = map(statistics.median, zip(*rounds))
+    print('one message at a time: a commit takes %d us at most (asked: two fsyncs, %.0f us); the client has its accept after %.0f us, '
+          'and after %.0f us without the disk (medians)' % (query(at, 'broker')[0]['commitLatencyP50'], probe, durable, transient))
 
 
 def alone(a):
@@ -172,12 +205,9 @@ def alone(a):
     p = start('waiting', command)
     listens(port, 'the router')
     time.sleep(1)
-    load('-durable', '-receivers', 0, '-rate', 200, '-count', 1000, '127.0.0.1:%d' % port, 'q')
-    out = subprocess.run([os.path.join(BIN, 'qdmanage'), '-b', '127.0.0.1:%d' % port, 'query', '--type', 'broker'], capture_output=True, text=True, check=True)
-    print('a commit with one message at a time: %s us; two fsyncs: %.0f us (medians)' % (json.loads(out.stdout)[0]['commitLatencyP50'], fsyncs()))
     load('-durable', '-receivers', 0, '-count', 1000000, '127.0.0.1:%d' % port, 'q')
-    time.sleep(30)  # what taking them in has needed is given back by then
-    print('a million waiting messages: %.0f MiB resident' % resident(p), end='')
+    time.sleep(2)  # all are in the file by then
+    print('a million waiting messages: %.0f MiB resident at most' % resident(p, 'VmHWM'), end='')
     for how, sig in ('stopped', signal.SIGTERM), ('killed', signal.SIGKILL):
         stop(p, sig)
         p = start('waiting', command)
@@ -195,15 +225,58 @@ def alone(a):
         stop(p)
 
 
+def rate(a, at, queue, count):
+    return load('-durable', '-count', int(count * a.scale), at, queue)['msgs_per_s']
+
+
+def cluster(a):
+    members = ','.join('n%d=127.0.0.1:%d' % (i, free_port()) for i in range(3))
+    ats = [serve('n%d' % i, ['q'], True, section('brokerCluster', name='c', member='n%d' % i, members=members))[1] for i in range(3)]
+    leader = lambda: until('a leader', lambda: [at for at in ats if query(at, 'queue')])[0]
+    rates = [rate(a, leader(), 'q', 100000) for _ in range(a.runs)]
+    print('a cluster of three: %s messages/s (asked: 5,000); two fsyncs: %.0f us' % (figures(rates), fsyncs()))
+
+
+def sites(a):
+    _, memory = serve('memory', ['q'], False)
+    _, plain = serve('plain', ['q'], True)
+    _, source = serve('source', ['q'], True, section('replicationSource', name='events'), generateQueueEvents=2)
+    web = free_port()
+    _, backup = serve('backup', [], True, section('listener', host='127.0.0.1', port=web, http='yes')
+                      + section('connector', name='source', role='route-container', host='127.0.0.1', port=source.split(':')[1])
+                      + section('replicationBridge', name='bridge', source='events', connector='source'))
+    until('the copy', lambda: query(backup, 'queue'))
+    rounds = []
+    for _ in range(a.runs):
+        rounds.append([rate(a, at, 'q', 300000) for at in (memory, plain, source)])
+        until('the last events', lambda: query(source, 'replicationSource')[0]['events'] == 0)
+    fast, without, copied = map(statistics.median, zip(*rounds))
+    print('a durable queue: %.0f messages/s, %.0f %% of one in memory (asked: 40 %%); with a copy: %.0f, %.0f %% less (asked: 33 %%); two fsyncs: %.0f us'
+          % (without, 100 * without / fast, copied, 100 - 100 * copied / without, fsyncs()))
+    half = threading.Thread(target=load, args=('-durable', '-rate', copied / 2, '-count', int(copied * a.runs), source, 'q'))
+    half.start()
+    time.sleep(0.5)
+    lags = []
+    while half.is_alive():
+        metrics = urllib.request.build_opener(urllib.request.ProxyHandler({})).open('http://127.0.0.1:%d/metrics' % web).read().decode()
+        lags.append(1000 * float(re.search(r'^qdr_replication_lag_seconds\S* (\S+)', metrics, re.M)[1]))
+        time.sleep(0.02)
+    print('at half of that the copy is %.0f ms behind, and %.0f ms in 99 of 100 looks (asked: 50 ms)' % (statistics.median(lags), sorted(lags)[len(lags) * 99 // 100]))
+
+
 def main():
+    parts = {part.__name__: part for part in (compare, latency, alone, cluster, sites)}
     p = argparse.ArgumentParser()
     p.add_argument('--runs', type=int, default=5)
     p.add_argument('--scale', type=float, default=1.0, help='of the number of messages')
     p.add_argument('--activemq', default='')
+    p.add_argument('parts', nargs='*', default=list(parts))
     a = p.parse_args()
     try:
-        compare(a)
-        alone(a)
+        for name in a.parts:
+            parts[name](a)
+            for p in list(running):
+                stop(p)
     finally:
         for p in list(running):
             stop(p, signal.SIGKILL)

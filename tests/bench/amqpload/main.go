@@ -6,6 +6,7 @@
 //	amqpload -tls ...                                       # any of these over TLS
 //	amqpload -ws ...                                        # or websockets
 //	amqpload -rate 5000 -count 50000 127.0.0.1:5672 addr    # latency at a fixed rate
+//	amqpload -single -durable -count 2000 ...               # how long a queue takes to accept a message
 //	amqpload -recv-at 127.0.0.1:5673 ...                    # receivers attach to another router
 //	amqpload -idle 1000 -links 10 127.0.0.1:5672 addr       # attach rate, then hold for -hold seconds
 package main
@@ -38,6 +39,7 @@ var (
 	size       = flag.Int("size", 100, "body bytes of a message (8 or more)")
 	presettled = flag.Bool("presettled", false, "send settled")
 	durable    = flag.Bool("durable", false, "ask a broker to keep the messages on disk")
+	single     = flag.Bool("single", false, "one sender, no receiver, one message at a time; the latency is that of its accept")
 	traced     = flag.Int("traced", -1, "send the context of a trace with every message, which is sampled in so many per cent of them; -1: none")
 	multicast  = flag.Bool("multicast", false, "every receiver gets every message")
 	rate       = flag.Float64("rate", 0, "messages a second over all senders; 0: as fast as credit allows")
@@ -52,6 +54,9 @@ var (
 	hold       = flag.Duration("hold", 5*time.Second, "with -idle: how long to hold")
 	deadline   = flag.Duration("deadline", 120*time.Second, "give up after this long")
 )
+
+// durableHeader is the header section of a durable message.
+const durableHeader = "\x00\x53\x70\xc0\x02\x01\x41"
 
 var start = time.Now()
 
@@ -176,7 +181,7 @@ func (s *sender) run(n int, interval time.Duration, t *tally) {
 	body := make([]byte, *size)
 	var section []byte
 	if *durable {
-		section = []byte{0x00, 0x53, 0x70, 0xc0, 2, 1, 0x41}
+		section = []byte(durableHeader)
 	}
 	sampledAt := -1
 	if *traced >= 0 {
@@ -401,6 +406,10 @@ func main() {
 	at, address := flag.Arg(0), flag.Arg(1)
 	if *idle > 0 {
 		holdIdle(at, address)
+		return
+	}
+	if *single {
+		sendSingly(at, address)
 		return
 	}
 	var t tally
