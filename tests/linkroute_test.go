@@ -70,6 +70,7 @@ func encoded(v any) amqp.Raw { return amqp.AppendValue(nil, v) }
 // RT L8, L9, L11: every field of both termini arrives at the broker after two hops octet for octet,
 // and so does every field of its answer at the client.
 func TestTerminiOfRoutedLinks(t *testing.T) {
+	t.Parallel()
 	filter := encoded(amqp.Map{{Key: amqp.Symbol("s"), Value: amqp.Described{Descriptor: amqp.Symbol("x:filter"), Value: amqp.List{int32(1), "two"}}}})
 	theirs := &amqp.Source{
 		Address: amqp.Some("lr.theirs"), Durable: amqp.Some(uint32(1)), ExpiryPolicy: "connection-close", Timeout: amqp.Some(uint32(3)),
@@ -117,6 +118,7 @@ func TestTerminiOfRoutedLinks(t *testing.T) {
 
 // FC U08 d and e: a refused attach by a link route, on A and on B.
 func TestU08OfLinkRoutes(t *testing.T) {
+	t.Parallel()
 	fault := &amqp.Error{Condition: "broker:no", Description: "not today", Info: encoded(amqp.Map{{Key: amqp.Symbol("k"), Value: "v"}})}
 	n, b := scriptedRouteNetwork(t)
 	p := n.raw(t, n.url("B"))
@@ -178,6 +180,7 @@ func TestAttachedWhileTheBrokerWasAway(t *testing.T) {
 
 // RT L9, G: a selector is the broker's affair, and works through two hops.
 func TestSelectorThroughLinkRoute(t *testing.T) {
+	t.Parallel()
 	n, b := routeNetwork(t)
 	put := b.sender("lr.q")
 	for i := range 6 {
@@ -201,6 +204,7 @@ func TestSelectorThroughLinkRoute(t *testing.T) {
 // RT L29, E36: transactions through link routes: declare, work that is seen when it is committed and
 // not when it is rolled back, acknowledgements in a transaction.
 func TestTransactionsThroughLinkRoutes(t *testing.T) {
+	t.Parallel()
 	n, b := routeNetwork(t)
 	p := n.raw(t, n.url("A"))
 	control := p.attachLink(0, &amqp.Attach{Name: "control", Role: amqp.RoleSender, Source: &amqp.Source{}, InitialDeliveryCount: amqp.Some(uint32(0)),
@@ -277,6 +281,7 @@ func TestTransactionsThroughLinkRoutes(t *testing.T) {
 // RT L29: what Proton acknowledges in a transaction is at the broker before the transaction is
 // discharged, through one router and through two.
 func TestTransactionsOfProton(t *testing.T) {
+	t.Parallel()
 	n, b := routeNetwork(t)
 	checkReport(t, rig.Python(t, "broker.py", n.url("A"), "transactions", "lr.transactions"), brokerScenarios[2].want)
 	put := b.sender("lr.q")
@@ -402,6 +407,7 @@ func serviceNetwork(t *testing.T) (client *rawPeer, next func() *rawLink) {
 
 // FC U18: all details of all outcomes survive two hops of a link route, in both directions of it.
 func TestU18OfLinkRoutes(t *testing.T) {
+	t.Parallel()
 	client, next := serviceNetwork(t)
 	described := func(code uint64, fields ...any) amqp.Raw {
 		return encoded(amqp.Described{Descriptor: code, Value: amqp.List(fields)})
@@ -443,9 +449,8 @@ func TestU18OfLinkRoutes(t *testing.T) {
 }
 
 // FC U12 on a link route: of aborted deliveries no receiver sees a whole one; credit is as before,
-// and so is memory.
+// and so is memory. It has the heap to itself for that.
 func TestU12OfLinkRoutes(t *testing.T) {
-	t.Parallel()
 	client, next := serviceNetwork(t)
 	finish := halfAttach(client, &amqp.Attach{Name: "u12", Role: amqp.RoleSender, Source: &amqp.Source{}, Target: &amqp.Target{Address: amqp.Some("svc/u12")}})
 	far := next()
@@ -496,6 +501,7 @@ func TestU12OfLinkRoutes(t *testing.T) {
 // FC U06: link routes and autolinks to a strict broker behind TLS, whose numbers wrap, which takes no
 // authorisation id and no host name but its own.
 func TestU06StrictBroker(t *testing.T) {
+	t.Parallel()
 	const first = 0xfffffffc
 	listener, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
 	if err != nil {
