@@ -1,6 +1,8 @@
 package broker_test
 
 import (
+	"runtime"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -302,4 +304,28 @@ func TestAnnotationsOfAMessageOnDisk(t *testing.T) {
 	if m, err := amqp.DecodeMessage(payload); err != nil || len(m.MessageAnnotations) != 3 {
 		t.Errorf("it comes as %+v, %v, want three annotations", m, err)
 	}
+}
+
+// An idle queue takes 2 KB at most, with all that the broker and its store have of it.
+func TestMemoryOfIdleQueues(t *testing.T) {
+	const n = 10_000
+	heap := func() int64 {
+		runtime.GC()
+		runtime.GC() // what is in pools is garbage only now
+		var m runtime.MemStats
+		runtime.ReadMemStats(&m)
+		return int64(m.HeapAlloc)
+	}
+	b, _ := start(t, broker.Options{Dir: t.TempDir()})
+	before := heap()
+	var queues []queue.Definition
+	for i := range n {
+		queues = append(queues, queue.Definition{Name: strconv.Itoa(i), Durable: true})
+	}
+	if err := b.Declare(queues...); err != nil {
+		t.Fatal(err)
+	}
+	each := int64(0)
+	defer func() { t.Logf("each takes %d octets", each) }()
+	until(t, "2 KB a queue", func() bool { each = (heap() - before) / n; return each <= 2000 }) // the store needs more while it writes its file
 }
