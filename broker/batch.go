@@ -46,6 +46,13 @@ func (b *batch) empty() bool {
 	return len(b.ops)+len(b.accepts)+len(b.settles)+len(b.returns)+len(b.then) == 0
 }
 
+// promises reports whether anybody will rely on the batch being on the disk. Nobody does when messages go whose consumers have
+// settled them without waiting for an answer.
+func (b *batch) promises() bool {
+	return len(b.accepts)+len(b.settles)+len(b.returns)+len(b.then) > 0 ||
+		slices.ContainsFunc(b.ops, func(op queue.Op) bool { return op.Kind != queue.Dequeue })
+}
+
 // message makes room for one that lives as long as the batch. Those given out stay where they are.
 func (b *batch) message() *queue.Message {
 	if len(b.messages) == cap(b.messages) {
@@ -116,7 +123,11 @@ func (k *core) submit() bool {
 		k.record(k.slow)
 		b := k.slow
 		k.slow = k.spare()
-		k.store.Apply(b.ops, func(err error) { k.commits.add(b, err) })
+		if done := func(err error) { k.commits.add(b, err) }; b.promises() {
+			k.store.Apply(b.ops, done)
+		} else {
+			k.store.ApplyLazily(b.ops, done) // the next sender would wait for its sync
+		}
 	}
 	if b := k.fast; !b.empty() {
 		if k.store == nil {

@@ -58,6 +58,7 @@ type Options struct {
 // A Store keeps what must survive, as [store.Store] does, whose methods say what each is for.
 type Store interface {
 	Apply(ops []queue.Op, done func(error))
+	ApplyLazily(ops []queue.Op, done func(error))
 	Load(apply func([]queue.Op) error) error
 	Read(q queue.ID, seqs []queue.Seq, f func(queue.Seq, []byte)) error
 	Full() bool

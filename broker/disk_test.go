@@ -329,3 +329,26 @@ func TestMemoryOfIdleQueues(t *testing.T) {
 	defer func() { t.Logf("each takes %d octets", each) }()
 	until(t, "2 KB a queue", func() bool { each = (heap() - before) / n; return each <= 2000 }) // the store needs more while it writes its file
 }
+
+// Only an outcome that is answered waits for a sync. One that is not has its sync later.
+func TestOutcomesAndSyncs(t *testing.T) {
+	steps := make(chan store.Step, 100)
+	_, addr := start(t, broker.Options{Dir: t.TempDir(), Fault: func(s store.Step) error {
+		if s == store.StepSync || s == store.StepDone {
+			steps <- s
+		}
+		return nil
+	}}, queue.Definition{Name: "q", Durable: true})
+	fillEach(t, addr, "q", 1, 2)
+	p := takeAll(t, addr, 2)
+	for len(steps) > 0 {
+		<-steps
+	}
+	for i, want := range []string{"sync done", "done sync"} {
+		p.send(&amqp.Disposition{Role: amqp.RoleReceiver, First: uint32(i), Settled: i == 1, State: amqp.StateAccepted})
+		until(t, "a commit", func() bool { return len(steps) == 2 })
+		if got := string(<-steps + " " + <-steps); got != want {
+			t.Errorf("outcome %d: %s, want %s", i, got, want)
+		}
+	}
+}

@@ -66,6 +66,9 @@ func (t *Term) Apply(ops []queue.Op, done func(error)) {
 	give(t.wake)
 }
 
+// ApplyLazily is Apply: the log has no cheaper way.
+func (t *Term) ApplyLazily(ops []queue.Op, done func(error)) { t.Apply(ops, done) }
+
 // Close returns when everything applied was answered. The store of the member stays open.
 func (t *Term) Close() error {
 	t.mu.Lock()

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -164,12 +165,12 @@ func (c *committer) commit(batches []batch) error {
 	if err := s.current.write(b); err != nil {
 		return err
 	}
-	if s.opt.Interval == 0 {
+	if s.opt.Interval == 0 && slices.ContainsFunc(batches, func(b batch) bool { return !b.lazy }) {
 		if err := c.sync(); err != nil {
 			return err
 		}
 	} else if c.syncDue.IsZero() {
-		c.syncDue = time.Now().Add(s.opt.Interval)
+		c.syncDue = time.Now().Add(cmp.Or(s.opt.Interval, lazySync))
 	}
 	return s.opt.Fault(StepDone)
 }

@@ -89,6 +89,7 @@ type batch struct {
 	frames     []byte // see AppendOps
 	mark       []byte
 	damaged    []place
+	lazy       bool // see ApplyLazily
 	checkpoint bool // done is called when it is in the file, with all before
 	done       func(error)
 }
@@ -170,6 +171,14 @@ func (s *Store) release() error {
 func (s *Store) Apply(ops []queue.Op, done func(error)) {
 	s.enqueue(batch{ops: ops, done: done})
 }
+
+// ApplyLazily is Apply for what nobody is promised. It is done when it is written, and so outlives the process; it is on the disk
+// with the next commit, or after lazySync.
+func (s *Store) ApplyLazily(ops []queue.Op, done func(error)) {
+	s.enqueue(batch{ops: ops, lazy: true, done: done})
+}
+
+const lazySync = 10 * time.Millisecond
 
 // enqueue leaves b to the committer.
 func (s *Store) enqueue(b batch) {
