@@ -222,6 +222,7 @@ func TestSelectorOverLongQueue(t *testing.T) {
 
 // Thousands of consumers that wait for messages cost nothing while there are none, and each gets what comes.
 func TestManyIdleConsumers(t *testing.T) {
+	t.Parallel()
 	const n = 6000
 	b, addr := start(t, broker.Options{}, queue.Definition{Name: "q"})
 	c := open(t, addr)
