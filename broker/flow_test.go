@@ -283,3 +283,23 @@ func TestCommitToQueueThatFilledUp(t *testing.T) {
 		}
 	}
 }
+
+// A sender in a transaction has its accept when a stopped queue goes on, and its message is there after the commit.
+func TestTransactionWaitsForAStoppedQueue(t *testing.T) {
+	b, addr := start(t, broker.Options{}, queue.Definition{Name: "q", FlowStopCount: 1, FlowResumeCount: 1})
+	fill(t, b, addr, "q", 2, message("m"))
+	p := open(t, addr)
+	p.coordinator(0)
+	txn := p.declare(0, 0)
+	p.sender(1, "")
+	p.transfer(&amqp.Transfer{Handle: 1, DeliveryID: amqp.Some[uint32](1), DeliveryTag: []byte{1}, State: within(txn, nil)},
+		(&amqp.Message{Properties: &amqp.Properties{To: amqp.Some("q")}, Body: "m"}).Append(nil))
+	p.declare(0, 2) // is answered first
+	b.Purge("q", 0)
+	if d := want[*amqp.Disposition](p); d.First != 1 || string(d.State) != string(within(txn, amqp.StateAccepted)) {
+		t.Errorf("then %+v", d)
+	}
+	if p.put(0, 3, nil, discharge(txn, false)); depth(b, "q") != 1 {
+		t.Errorf("%d messages are there after the commit", depth(b, "q"))
+	}
+}

@@ -1,9 +1,14 @@
 package tests
 
 import (
+	"context"
 	"fmt"
 	"testing"
+	"time"
 
+	"github.com/Azure/go-amqp"
+
+	"qdrouter/broker/queue"
 	"qdrouter/tests/internal/rig"
 )
 
@@ -57,5 +62,39 @@ func TestClientsOfTheBroker(t *testing.T) {
 	}
 	if n := b.Info().Transactions; n != 0 {
 		t.Errorf("%d transactions are left", n)
+	}
+}
+
+// Of a queue that is stopped Proton has no credit, and Send of go-amqp waits until its context ends. Both go on when there is room.
+func TestClientsOfAStoppedQueue(t *testing.T) {
+	t.Parallel()
+	b := startOwnBroker(t, "q")
+	if err := b.Declare(queue.Definition{Name: "q", FlowStopCount: 2, FlowResumeCount: 1}); err != nil {
+		t.Fatal(err)
+	}
+	checkReport(t, rig.Python(t, "broker.py", b.url(), "stopped", "q"), `{"received": [0, 1, 2]}`)
+
+	session, ctx := dialAMQP(t, b.url(), nil)
+	sender, err := session.NewSender(ctx, "q", nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	m := amqp.NewMessage([]byte("m"))
+	for range 3 {
+		if err := sender.Send(ctx, m, nil); err != nil {
+			t.Fatal(err)
+		}
+	}
+	brief, cancel := context.WithTimeout(ctx, 500*time.Millisecond)
+	defer cancel()
+	for err == nil { // the library may hear of the accept before the flow
+		err = sender.Send(brief, m, nil)
+	}
+	if brief.Err() == nil || b.depth("q") > 10 {
+		t.Errorf("sending has ended with %v, and %d messages in the queue", err, b.depth("q"))
+	}
+	b.Purge("q", 0)
+	if err := sender.Send(ctx, m, nil); err != nil {
+		t.Error(err)
 	}
 }

@@ -4,6 +4,7 @@
 from proton import Message
 from proton.handlers import MessagingHandler, TransactionHandler
 from proton.reactor import Container, DynamicNodeProperties, Selector
+from proton.utils import BlockingConnection
 
 import report
 
@@ -231,6 +232,22 @@ class Dynamic(Client):
         self.end()
 
 
+def stopped(url, address):
+    """A queue that stops above two messages takes its sender's credit, and gives it again when they have gone."""
+    connection = BlockingConnection(url)
+    sender = connection.create_sender(address)
+    for n in range(3):
+        sender.send(Message(body=n))
+    connection.wait(lambda: sender.link.credit == 0)
+    receiver, got = connection.create_receiver(address), []
+    for _ in range(3):
+        got.append(receiver.receive().body)
+        receiver.accept()
+    connection.wait(lambda: sender.link.credit > 0)
+    connection.close()
+    return {"received": got}
+
+
 def scenario(client):
     def run(url, address, *args):
         handler = client(url, address, *args)
@@ -241,5 +258,5 @@ def scenario(client):
 
 if __name__ == "__main__":
     report.main({"selector": scenario(Selected), "drain": scenario(Drained),
-                 "transactions": scenario(Transacted),
+                 "transactions": scenario(Transacted), "stopped": stopped,
                  "acknowledged": scenario(Acknowledged), "dynamic": scenario(Dynamic)})
