@@ -133,33 +133,39 @@ func refreshRouter(a *Agent, _ *entity, attrs map[string]any) {
 
 // nodeRows gives the routers of the network, this one included (MG 7.14).
 func nodeRows(a *Agent, _ Asker) table {
-	var t storedTable
-	for _, n := range a.core.Nodes() {
-		attrs := map[string]any{
-			"identity":        "router.node/" + n.ID,
-			"name":            "router.node/" + n.ID,
-			"type":            longNode,
-			"id":              n.ID,
-			"protocolVersion": n.ProtocolVersion,
-			"instance":        n.Instance,
-			"linkState":       n.LinkState,
-			"nextHop":         orNull(n.NextHop),
-			"validOrigins":    n.ValidOrigins,
-			"address":         n.Address,
-			"index":           n.Index,
+	nodes := a.core.Nodes()
+	name := func(n *router.NodeInfo) any { return "router.node/" + n.ID }
+	atLeast := func(least, v int64) any {
+		if v < least {
+			return nil
 		}
-		if n.RouterLink >= 0 {
-			attrs["routerLink"] = n.RouterLink
-		}
-		if n.Cost >= 0 {
-			attrs["cost"] = n.Cost
-		}
-		if n.LastTopoChange > 0 {
-			attrs["lastTopoChange"] = n.LastTopoChange
-		}
-		t = append(t, attrs)
+		return wire(v)
 	}
-	return t
+	return &snapshot[router.NodeInfo]{nodes, columns[router.NodeInfo]{
+		"identity":        name,
+		"name":            name,
+		"type":            func(*router.NodeInfo) any { return longNode },
+		"id":              func(n *router.NodeInfo) any { return n.ID },
+		"protocolVersion": func(n *router.NodeInfo) any { return wire(n.ProtocolVersion) },
+		"instance":        func(n *router.NodeInfo) any { return wire(n.Instance) },
+		"linkState":       func(n *router.NodeInfo) any { return stringList(n.LinkState) },
+		"nextHop":         func(n *router.NodeInfo) any { return orNull(n.NextHop) },
+		"address":         func(n *router.NodeInfo) any { return n.Address },
+		"index":           func(n *router.NodeInfo) any { return wire(n.Index) },
+		"routerLink":      func(n *router.NodeInfo) any { return atLeast(0, n.RouterLink) },
+		"cost":            func(n *router.NodeInfo) any { return atLeast(0, n.Cost) },
+		"lastTopoChange":  func(n *router.NodeInfo) any { return atLeast(1, n.LastTopoChange) },
+		"validOrigins": func(n *router.NodeInfo) any { // named for who asks only: there are up to all routers for each
+			var ids []string
+			for i := 1; i < len(nodes); i++ {
+				if n.Origins.Has(int(nodes[i].Index)) {
+					ids = append(ids, nodes[i].ID)
+				}
+			}
+			slices.Sort(ids)
+			return stringList(ids)
+		},
+	}}
 }
 
 // mgmtNodes answers GET-MGMT-NODES: the agents of the network, in the form old

@@ -11,6 +11,7 @@ import (
 
 	"qdrouter/address"
 	"qdrouter/amqp"
+	"qdrouter/router/linkstate"
 )
 
 // RouterStats is the core view of the router entity (RT 6.3). What links have counted is summed up here.
@@ -392,8 +393,8 @@ type NodeInfo struct {
 	ProtocolVersion int64
 	Instance        int64
 	LinkState       []string
-	NextHop         string // "(self)" for this router, "" for neighbours
-	ValidOrigins    []string
+	NextHop         string        // "(self)" for this router, "" for neighbours
+	Origins         linkstate.Set // the valid ones, by Index
 	Address         string
 	RouterLink      int64 // -1 = null
 	Cost            int64 // -1 = absent
@@ -412,7 +413,7 @@ func (r *Router) Nodes() []NodeInfo {
 		for _, n := range r.net.Nodes() {
 			i := NodeInfo{
 				ID: n.ID, ProtocolVersion: n.ProtocolVersion, Instance: n.Instance, LinkState: n.LinkState, NextHop: n.NextHop,
-				ValidOrigins: n.ValidOrigins, Address: n.Address, RouterLink: -1, Cost: n.Cost, Index: int64(n.Index),
+				Origins: n.Origins, Address: n.Address, RouterLink: -1, Cost: n.Cost, Index: int64(n.Index),
 			}
 			if n.RouterLink != 0 {
 				i.RouterLink = int64(n.RouterLink)

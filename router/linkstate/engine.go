@@ -12,9 +12,6 @@ const (
 	// that belong together are computed once; in large networks longer, up to a tick.
 	computeDelay = 50 * time.Millisecond
 	computeSize  = 50 // routers for which computeDelay is right
-	// A request without an answer is repeated at the first tick after this time.
-	lsrRetry = 1 * time.Second
-	marRetry = 3 * time.Second
 	// Equal advertisements closer together than this are copies of one.
 	raRepeat = 1 * time.Second
 )
@@ -268,14 +265,14 @@ func (e *Engine) sendRA() {
 }
 
 func (e *Engine) sendLSR(n *node) {
-	n.lsrAt = e.now
+	n.lsr = n.lsr.sent(n.raLSSeq, e.now, lsrRetry)
 	m := &LSR{ID: e.cfg.ID, Version: ProtocolVersion, Area: Area}
 	e.do(Send{Scope: ToRouter, Router: n.id, Message: m})
 	e.logf(ModuleLS, Trace, "SENT: %s to: %s", m, n.id)
 }
 
 func (e *Engine) sendMAR(n *node) {
-	n.marAt = e.now
+	n.mar = n.mar.sent(n.raMobileSeq, e.now, marRetry)
 	m := &MAR{ID: e.cfg.ID, Version: ProtocolVersion, Area: Area, HaveSeq: n.mobileSeq}
 	e.do(Send{Scope: ToRouterMobile, Router: n.id, Message: m})
 	e.logf(ModuleMA, Debug, "Send MAR request to router %s, have_seq=%d, fanout=%d", n.id, n.mobileSeq, min(1, int(n.out())))
@@ -289,7 +286,7 @@ type NodeInfo struct {
 	Instance        int64 // 0 = not known yet
 	LinkState       []string
 	NextHop         string // "(self)" for this router, "" when reached over its own link
-	ValidOrigins    []string
+	Origins         Set    // the valid ones, by Index
 	Address         string
 	RouterLink      LinkID    // 0 = no neighbour
 	Cost            int64     // -1 = not known
@@ -305,7 +302,7 @@ func (e *Engine) Nodes() []NodeInfo {
 	for _, n := range e.nodes {
 		info := NodeInfo{
 			ID: n.id, Index: n.index, ProtocolVersion: n.version, Instance: n.instance, LinkState: peerIDs(n.peers),
-			ValidOrigins: e.originIDs(n.route.Origins), Address: "amqp:/_topo/" + Area + "/" + n.id, Cost: -1,
+			Origins: n.route.Origins, Address: "amqp:/_topo/" + Area + "/" + n.id, Cost: -1,
 			NextHop: n.route.NextHop, RouterLink: n.route.Link,
 		}
 		if n.route.Reachable() {

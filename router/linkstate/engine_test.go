@@ -748,8 +748,8 @@ func TestNodes(t *testing.T) {
 	got := fmt.Sprintf("%+v", s.e.Nodes())
 	want := fmt.Sprintf("%+v", []NodeInfo{
 		{ID: "A", ProtocolVersion: 1, Instance: instance, LinkState: []string{"B"}, NextHop: "(self)", Address: "amqp:/_topo/0/A", Cost: -1, LastTopoChange: s.now},
-		{ID: "B", Index: 1, ProtocolVersion: 1, Instance: 7, LinkState: []string{"A", "C"}, Address: "amqp:/_topo/0/B", RouterLink: 1, Cost: 3},
-		{ID: "C", Index: 2, ProtocolVersion: -1, LinkState: []string{}, NextHop: "B", Address: "amqp:/_topo/0/C", Cost: 4},
+		{ID: "B", Index: 1, ProtocolVersion: 1, Instance: 7, LinkState: []string{"A", "C"}, Address: "amqp:/_topo/0/B", RouterLink: 1, Cost: 3, Origins: Set{1}},
+		{ID: "C", Index: 2, ProtocolVersion: -1, LinkState: []string{}, NextHop: "B", Address: "amqp:/_topo/0/C", Cost: 4, Origins: Set{1}},
 	})
 	if got != want {
 		t.Errorf("nodes\n%s\nwant\n%s", got, want)
@@ -800,5 +800,19 @@ func TestAddressesSoon(t *testing.T) {
 		if got := l.flushAt(others).Sub(epoch); got != gap {
 			t.Errorf("%d routers hear of a change after %v, want %v", others, got, gap)
 		}
+	}
+}
+
+// IR 2.10: a request that went by way of a router which is lost a moment later is repeated at once, on the new way.
+func TestRequestOnALostWay(t *testing.T) {
+	s := withB(t)
+	s.step(LinkUp{2, 1})
+	s.step(hello(2, "C", "A"))
+	s.step(lsu("C", 1, "A:1", "B:1"))
+	s.ticks(1)
+	const request = "LSR(id=A pv=1 area=0) > amqp:/_topo/0/B/qdrouter"
+	s.want(ra("B", 2, 0), "relay", request)
+	if got := s.step(LinkDown{2}); !slices.Contains(got, request) {
+		t.Errorf("no request among %q", got)
 	}
 }

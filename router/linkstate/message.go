@@ -215,8 +215,10 @@ func quote(s string) string {
 	if strings.Contains(s, "'") && !strings.Contains(s, `"`) {
 		return `"` + s + `"`
 	}
-	return "'" + strings.NewReplacer(`\`, `\\`, "'", `\'`).Replace(s) + "'"
+	return "'" + escapes.Replace(s) + "'"
 }
+
+var escapes = strings.NewReplacer(`\`, `\\`, "'", `\'`)
 
 func idList(ids []string) string {
 	return "[" + join(len(ids), func(i int) string { return quote(ids[i]) }) + "]"

@@ -285,7 +285,7 @@ func (e *Engine) mauReceived(m *MAU) {
 
 // flushMobile unmaps all addresses of a router.
 func (e *Engine) flushMobile(n *node) {
-	n.mobileSeq = 0
+	n.mobileSeq, n.mar = 0, retry{}
 	if len(n.mobile) > 0 {
 		n.mobile = nil
 		e.do(RemotesFlushed{n.id})

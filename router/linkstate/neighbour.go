@@ -50,6 +50,7 @@ func (e *Engine) linkDown(id LinkID) {
 		if e.settle() {
 			e.sendRA()
 		}
+		e.request()
 	}
 }
 

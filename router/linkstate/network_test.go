@@ -173,3 +173,24 @@ func TestConvergence(t *testing.T) {
 		})
 	}
 }
+
+// Routers that start together on a machine that is too slow for them find each other all the same, and come to rest (IR 2.10). With
+// requests repeated every second, the work that waits here grows without end.
+func TestConvergenceWhenOverloaded(t *testing.T) {
+	t.Parallel()
+	const hubs = 10
+	n := newNetwork()
+	n.each = 400 * time.Microsecond
+	for i := range 50 {
+		n.add(fmt.Sprint("r", i))
+		n.run(20 * ms)
+	}
+	for i, r := range n.routers {
+		n.link(r, n.routers[(i+1)%hubs], 1, ms)
+	}
+	n.run(time.Minute)
+	if waits := n.busy.Sub(n.now); waits > 2*time.Second {
+		t.Errorf("work for %v waits, after %v", waits, n.sent)
+	}
+	n.settled(t, 0)
+}

@@ -32,9 +32,9 @@ type node struct {
 	raLSSeq, raMobileSeq int64
 	behind               int // advertisements in a row below what we hold
 	needLSR, needMAR     bool
-	owedLSU              bool      // it asked before there was a way to answer
-	lsrAt, marAt         time.Time // last sent
-	marOut               bool      // a MAR for a MAU that did not fit is unanswered
+	owedLSU              bool // it asked before there was a way to answer
+	lsr, mar             retry
+	marOut               bool // a MAR for a MAU that did not fit is unanswered
 
 	mobileSeq     int64
 	mobile        map[string]struct{} // addresses it has consumers of
@@ -148,6 +148,9 @@ func (e *Engine) checkInstance(n *node, instance, version int64, via LinkID) {
 // setPeers replaces the link state kept of a router.
 func (e *Engine) setPeers(n *node, peers []Peer, seq int64) {
 	n.peers, n.lsSeq = peers, seq
+	if seq == 0 {
+		n.lsr = retry{}
+	}
 	e.recompute = true
 	e.scheduleCompute()
 	e.paths.setPeers(n.index, e.edges(n.index, peers))
@@ -194,14 +197,14 @@ func (e *Engine) raReceived(m *RA, trace int, via LinkID) {
 	n.seen = e.now
 	n.raLSSeq, n.raMobileSeq = m.LSSeq, m.MobileSeq
 	e.checkBehind(n, m)
-	if n.lsSeq < m.LSSeq {
+	if n.lsSeq < m.LSSeq && n.lsr.due(m.LSSeq, e.now) {
 		if n.out() != 0 {
 			e.sendLSR(n)
 		} else {
 			n.needLSR = true
 		}
 	}
-	if n.mobileSeq < m.MobileSeq {
+	if n.mobileSeq < m.MobileSeq && n.mar.due(m.MobileSeq, e.now) {
 		n.needMAR = true
 	}
 }

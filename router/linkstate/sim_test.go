@@ -25,6 +25,10 @@ type network struct {
 	sent  map[string]int // messages put on a link, by opcode
 	bytes int            // their size, estimated
 
+	// Routers that share a processor: a message takes it so long, and it has work until then.
+	each time.Duration
+	busy time.Time
+
 	known graph // what trees are of
 	trees map[string]reference
 }
@@ -356,7 +360,11 @@ func (r *simRouter) put(out LinkID, m envelope) {
 		free, to, link = &c.freeB, c.a, c.la
 	}
 	at := n.now.Add(c.delay)
-	for _, t := range []time.Time{*free, c.until} {
+	if n.busy.Before(n.now) {
+		n.busy = n.now
+	}
+	n.busy = n.busy.Add(n.each)
+	for _, t := range []time.Time{*free, c.until, n.busy} {
 		if t.After(at) {
 			at = t
 		}

@@ -165,6 +165,9 @@ func (e *Engine) showRoutes() {
 			}
 		}
 		was := &n.route
+		if r.Out != was.Out || r.Cost != was.Cost { // what was asked may have been lost on the old way
+			n.lsr.wait, n.mar.wait = 0, 0
+		}
 		if r.Out != was.Out || r.Link != was.Link || r.NextHop != was.NextHop || r.Cost != was.Cost || r.Hops != was.Hops ||
 			r.Inbound != was.Inbound || !sameSet(r.Origins, was.Origins) {
 			n.route = r
@@ -186,18 +189,22 @@ func sameSet(a, b Set) bool {
 // advertisement that stays unmatched shows that a request or its answer got lost on a path that
 // was being replaced; 1.19 finds out at the next advertisement only.
 func (e *Engine) request() {
+	few := e.awaited() <= fewAwaited
 	for _, n := range e.nodes {
 		if n.out() == 0 {
 			continue
 		}
+		if few {
+			n.retrySoon()
+		}
 		if n.owedLSU {
 			e.sendLSU(n)
 		}
-		if n.needLSR || n.lsSeq < n.raLSSeq && e.now.Sub(n.lsrAt) >= lsrRetry {
+		if n.needLSR || n.lsSeq < n.raLSSeq && n.lsr.due(n.raLSSeq, e.now) {
 			n.needLSR = false
 			e.sendLSR(n)
 		}
-		if n.needMAR || n.mobileSeq < n.raMobileSeq && e.now.Sub(n.marAt) >= marRetry {
+		if n.needMAR || n.mobileSeq < n.raMobileSeq && n.mar.due(n.raMobileSeq, e.now) {
 			n.needMAR = false
 			e.sendMAR(n)
 		}
