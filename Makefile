@@ -4,6 +4,8 @@
 # make build  the programs, in ./bin
 # make dist   packages, checksums and lists of what is in them, in ./dist
 # make image  a container image, with buildah
+# make test-packages  packages, image and chart, installed and started; needs root
+# make test-monitoring  console and metrics of large networks, held to their limits
 # make docs   the pages that are made from the schema and the programs
 # make demo   routers and real clients at work; EXAMPLE says which folder of examples/
 # make soak   routers killed and stopped, among clients that misbehave, for SOAK
@@ -29,7 +31,7 @@ NODE_CLIENTS := tests/clients/node
 NODE_STAMP   := $(NODE_CLIENTS)/node_modules/.package-lock.json
 
 .NOTPARALLEL:
-.PHONY: build console run test lint unit system interop java fuzz fuzz-short clients python-client cpp-client rabbitmq chromium dist image docs demo soak check bench bench-queues profile clean
+.PHONY: build console run test lint unit system interop java fuzz fuzz-short clients python-client cpp-client rabbitmq chromium dist image test-packages test-monitoring docs demo soak check bench bench-queues profile clean
 
 # The console's page needs npm and its packages. Without them the programs are built all the same.
 build:
@@ -54,6 +56,23 @@ dist: $(if $(shell command -v npm),console)
 image: dist
 	buildah build --tag qdrouter:$(VERSION) --file packaging/Containerfile .
 
+DEBIAN     := tests/packages/debian.tar
+KUBERNETES := tests/packages/kubernetes
+
+test-packages: dist $(DEBIAN)
+	$(SUDO) apt-get install -q -y --no-install-recommends --no-upgrade buildah curl lintian linux-perf openssl procps systemd-container
+	@[ -d $(KUBERNETES) ] || which helm kubectl kube-apiserver etcd >/dev/null || \
+	  micromamba create -q -y -p $(CURDIR)/$(KUBERNETES) -c conda-forge kubernetes-helm kubernetes-client kubernetes-server etcd || \
+	  { echo "This needs helm, kubectl, kube-apiserver and etcd, or micromamba to get them."; exit 1; }
+	$(GO) test -tags packages -exec "$(SUDO) env 'PATH=$(CURDIR)/$(KUBERNETES)/bin:$(PATH)'" -count=1 -timeout 30m -v ./tests/packages
+
+# A clean Debian of this machine's release.
+$(DEBIAN):
+	$(SUDO) apt-get update -q && $(SUDO) apt-get install -q -y --no-install-recommends debootstrap
+	. /etc/os-release && root=$$(mktemp -d) && chmod 755 $$root && \
+	  $(SUDO) debootstrap --variant=minbase --include=systemd-sysv,dbus,curl,dnf,rpm $$VERSION_CODENAME $$root && \
+	  $(SUDO) tar -c -C $$root --exclude='*.deb' . >$@.new && $(SUDO) rm -rf --one-file-system $$root && mv $@.new $@
+
 UI   := web/console/ui
 PAGE := web/console/dist/index.html
 
@@ -76,8 +95,8 @@ test: lint unit system fuzz-short
 lint:
 	@files=$$(gofmt -l .); [ -z "$$files" ] || { echo "not formatted as gofmt does:"; echo "$$files"; exit 1; }
 	@! git grep -nE '^(<{7}|>{7}) ' || { echo "left of a merge"; exit 1; }
-	$(GO) vet -tags interop ./...
-	$(GO) tool staticcheck -tags interop ./...
+	$(GO) vet -tags interop,packages ./...
+	$(GO) tool staticcheck -tags interop,packages ./...
 
 # Every package but the whole-system tests, with the race detector; without it
 # the simulated networks that take long under it.
@@ -123,6 +142,12 @@ demo: build python-client $(filter rabbitmq,$(BROKER) $(EXAMPLE:move-queue=rabbi
 soak:
 	QDROUTER_FULL=1 $(GO) test -count=1 -timeout 30m -run '^Test(KilledUnderLoad|SendersWaitAndGoOn|LimitByCountRefusesNothing|ClusterGoesOnWithoutItsLeader|MinorityStandsStill|NewMemberCatchesUp|CutLines|FailingDiskEndsItsMember|LongTransaction|ReplicasAreEqual)$$' -v ./broker ./broker/store
 	QDROUTER_SOAK=$(SOAK) $(GO) test -count=1 -timeout 30m -run '^Test((Network|Broker|Crowd|Edge)Soak|ClusterSurvivesItsLeaders|SitesSurviveKills|ClustersFollowClusters)$$' -v ./tests
+
+# Limits of time and processor, which want a machine that is idle otherwise, and the Grafana board: some five minutes.
+test-monitoring: chromium console
+	@command -v prometheus >/dev/null || { echo "This needs Debian's package prometheus."; exit 1; }
+	$(GO) test -count=1 -run '^TestEveryPanelHasData$$' ./server
+	QDROUTER_FULL=1 $(GO) test -count=1 -timeout 20m -run '^Test(Console|(Console|Page)OfALargeNetwork|ScrapeOfManyAddresses)$$' -v ./tests
 
 # A cluster under random faults, each machine with a network, a disk and a clock of its own. QDROUTER_SEED=N repeats a schedule.
 check:
@@ -187,4 +212,4 @@ $(NODE_STAMP): $(NODE_CLIENTS)/package.json $(NODE_CLIENTS)/package-lock.json
 docs: ; $(GO) run ./management/client/docgen
 
 clean:
-	rm -rf bin dist web/console/dist $(UI)/node_modules $(NODE_CLIENTS)/node_modules tests/interop/target
+	rm -rf bin dist web/console/dist $(UI)/node_modules $(NODE_CLIENTS)/node_modules tests/interop/target $(DEBIAN) $(KUBERNETES)

@@ -20,9 +20,9 @@ overrides:
   deb:
     depends: [passwd]
     recommends: [systemd]
-    provides: [qdrouterd, qpid-dispatch-tools]
-    conflicts: [qdrouterd, qpid-dispatch-tools]
-    replaces: [qdrouterd, qpid-dispatch-tools]
+    provides: [qdrouterd, qdstat, qdmanage]
+    conflicts: [qdrouterd, qdstat, qdmanage]
+    replaces: [qdrouterd, qdstat, qdmanage]
     scripts:
       postinstall: packaging/deb/postinst
       preremove: packaging/deb/prerm
