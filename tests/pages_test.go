@@ -182,7 +182,7 @@ func (r *reader) follows(text string) {
 			r.last = step[2]
 			r.shown = r.types(r.last)
 		case "text":
-			r.compares(step[2])
+			r.compares(r.reads(step[2]))
 		default:
 			r.opens(step[0])
 		}

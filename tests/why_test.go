@@ -22,6 +22,7 @@ import (
 // TestTwelveFaults: in a network of three routers and a broker, --why names in its first line why nothing arrives at an
 // address and whose fault it is, and --doctor has a line for each fault that is not one address's.
 func TestTwelveFaults(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	users := filepath.Join(dir, "users")
 	if err := os.WriteFile(users, []byte("alice:secret\n"), 0o600); err != nil {
@@ -137,6 +138,11 @@ vhost {
 	send("held", 20)
 	why("held", "hoarder", "has not settled 10 messages", "router C")
 
+	at := n.nodes["A"].addrOf("clients")
+	if out := qdstat("-b", "amqp://alice:secret@"+at, "--why", "held"); !strings.Contains(out, "\nNext: qdmanage -b "+at+" -r C update") {
+		t.Errorf("the next command is not for this network, or has the password:\n%s", out)
+	}
+
 	receive(n.url("E"), "farmer", "yard", 10)
 	send("yard", 20)
 	why("yard", "farmer", "has not settled 10 messages", "router E")
@@ -225,4 +231,63 @@ func hasAll(text string, words []string) bool {
 		}
 	}
 	return true
+}
+
+// Each of the twelve faults that is not one address's, alone in a network that was well: the first line of --doctor has cause and culprit.
+func TestDoctorBeginsWithTheFault(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	if err := os.WriteFile(dir+"/users", []byte("alice:secret\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	testca.New(t, "CA").Issue(t, x509.Certificate{NotBefore: time.Now().Add(-48 * time.Hour), NotAfter: time.Now().Add(-24 * time.Hour)}).Write(t, dir, "old")
+	create := func(n *network, args ...string) {
+		n.nodes["C"].proc.Qdmanage(n.t, "", append([]string{"create", "--type"}, args...)...)
+	}
+	for _, fault := range []struct {
+		name  string
+		make  func(*network)
+		words []string
+	}{
+		{"wrong password", func(n *network) {
+			url := fmt.Sprint("amqp://127.0.0.1:", n.nodes["C"].proc.Port(n.t, "guarded"))
+			if _, err := amqp.Dial(n.t.Context(), url, &amqp.ConnOptions{SASLType: amqp.SASLTypePlain("alice", "wrong")}); err == nil {
+				n.t.Error("a wrong password will do")
+			}
+		}, []string{"alice", "wrong password", "router C"}},
+		{"expired certificate", func(n *network) {
+			create(n, "sslProfile", "name=old", "certFile="+dir+"/old.pem", "privateKeyFile="+dir+"/old.key")
+		}, []string{"old.pem", "router C", "expired"}},
+		{"router killed", func(n *network) { n.stop("C") }, []string{"Router C is out of reach"}},
+		{"wrong port", func(n *network) {
+			create(n, "connector", "name=astray", "host=127.0.0.1", "port="+portOf(n.nodes["A"].addrOf("clients")), "role=inter-router")
+		}, []string{" C ", "a router wants a link", "role normal"}},
+		{"one id twice", func(n *network) {
+			rig.StartText(n.t, "router {\n    mode: interior\n    id: C\n}\n"+listenerOf("clients", "normal")+
+				"connector {\n    host: 127.0.0.1\n    role: inter-router\n    port: "+portOf(n.nodes["A"].addrOf("routers"))+"\n}\n")
+		}, []string{"Two routers have the id C"}},
+	} {
+		t.Run(fault.name, func(t *testing.T) {
+			t.Parallel()
+			_, conf := brokerWithRoutes(t, broker.Options{})
+			n := newNetwork(t, "B-A C-B", netOptions{processes: true, routerA: "    usersFile: " + dir + "/users", only: map[string]string{
+				"B": conf, "C": "listener {\n    name: guarded\n    host: 127.0.0.1\n    port: 0\n    authenticatePeer: yes\n}\n",
+			}})
+			begins := func(status int, words ...string) {
+				t.Helper()
+				var out []byte
+				rig.Eventually(t, patience, func() bool {
+					cmd := exec.Command(rig.Program("qdstat"), "-b", n.nodes["A"].addrOf("clients"), "--doctor")
+					out, _ = cmd.CombinedOutput()
+					first, _, _ := strings.Cut(string(out), "\n")
+					return hasAll(first, words) && cmd.ProcessState.ExitCode() == status
+				}, func() string {
+					return fmt.Sprintf("--doctor says\n%s\nwant %q in the first line, and status %d", out, words, status)
+				})
+			}
+			begins(0, "ok")
+			fault.make(n)
+			begins(1, fault.words...)
+		})
+	}
 }

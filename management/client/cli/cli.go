@@ -71,6 +71,9 @@ type Streams struct {
 	Out, Err io.Writer
 	Terminal bool                        // Out is one
 	Size     func() (columns, lines int) // of that terminal; nil where there is none
+
+	// Keys puts that terminal into raw mode until restore is called, and gives the keys that are pressed; nil where In is none.
+	Keys func() (pressed <-chan byte, restore func())
 }
 
 // Flush writes out what Out has buffered.
@@ -213,8 +216,37 @@ func OS() Streams {
 			columns, lines, _ = term.GetSize(out)
 			return columns, lines
 		}
+		if term.IsTerminal(int(os.Stdin.Fd())) {
+			s.Keys = keys
+		}
 	}
 	return s
+}
+
+// keys is Streams.Keys of the process. Its reader ends with the process.
+func keys() (<-chan byte, func()) {
+	in := int(os.Stdin.Fd())
+	before, err := term.MakeRaw(in)
+	if err != nil {
+		return nil, func() {}
+	}
+	pressed := make(chan byte, 16) // more than that are dropped
+	go func() {
+		for r := bufio.NewReader(os.Stdin); ; {
+			key, err := r.ReadByte()
+			if err != nil {
+				return
+			}
+			if self, err := os.FindProcess(os.Getpid()); key == 'C'&0x1f && err == nil {
+				self.Signal(os.Interrupt) // as the terminal does otherwise
+			}
+			select {
+			case pressed <- key:
+			default:
+			}
+		}
+	}()
+	return pressed, func() { term.Restore(in, before) }
 }
 
 // Version is the text for --version: what the linker stamped, else what the Go

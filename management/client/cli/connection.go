@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"math"
+	"net"
 	"os"
 	"strconv"
 	"strings"
@@ -33,11 +34,13 @@ type Connection struct {
 	userPasswordFile string
 }
 
+const defaultBus = "0.0.0.0"
+
 // Flags returns the connection options.
 func (c *Connection) Flags() *pflag.FlagSet {
 	f := NewFlags()
 	c.timeout = 5
-	f.StringVarP(&c.bus, "bus", "b", "0.0.0.0", "`URL` of the router to connect to (default 0.0.0.0)")
+	f.StringVarP(&c.bus, "bus", "b", defaultBus, "`URL` of the router to connect to (default 0.0.0.0)")
 	f.VarP(&c.timeout, "timeout", "t", "give up when a step takes longer than `SECS` seconds (default 5)")
 	f.StringVar(&c.certificate, "ssl-certificate", "", "client certificate, from the PEM file `CERT`")
 	f.StringVar(&c.key, "ssl-key", "", "private key of the client certificate, from the PEM file `KEY`")
@@ -163,3 +166,12 @@ func (n *Number) String() string { return strconv.Itoa(int(*n)) }
 
 // Type is what messages call the value.
 func (n *Number) Type() string { return "int" }
+
+// Bus is where -b leads, without user and password; "" when it was not given.
+func (c *Connection) Bus() string {
+	u, err := client.ParseURL(c.bus)
+	if err != nil || c.bus == defaultBus {
+		return ""
+	}
+	return strings.TrimPrefix(u.Scheme+"://", client.SchemeAMQP+"://") + net.JoinHostPort(u.Host, u.Port)
+}

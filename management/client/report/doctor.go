@@ -71,6 +71,9 @@ func Doctor(ctx context.Context, open Open, agent string, opts Options, out io.W
 			}
 		}
 		x.tellWaiting()
+		if len(check.ask) < len(s.routers) {
+			check.well += " (older routers aside)"
+		}
 		if len(x.findings) == before {
 			x.findings = append(x.findings, finding{status: "ok", text: check.well})
 		}
@@ -96,7 +99,7 @@ func Doctor(ctx context.Context, open Open, agent string, opts Options, out io.W
 	for _, f := range x.findings {
 		fmt.Fprintf(out, "%-8s%s\n", strings.ReplaceAll(f.status, "fail", "FAIL"), visible(f.text))
 		if f.next != "" {
-			fmt.Fprintf(out, "        next: %s\n", visible(f.next))
+			fmt.Fprintf(out, "        next: %s\n", visible(opts.command(f.next)))
 		}
 	}
 	return well, nil
@@ -338,7 +341,7 @@ func capital(text string) string {
 func (x *examination) document(well bool, opts Options, out io.Writer) error {
 	list := []any{}
 	for _, f := range x.findings {
-		list = append(list, client.Map{{Key: "status", Value: f.status}, {Key: "router", Value: f.router}, {Key: "text", Value: f.text}, {Key: "next", Value: f.next}})
+		list = append(list, client.Map{{Key: "status", Value: f.status}, {Key: "router", Value: f.router}, {Key: "text", Value: f.text}, {Key: "next", Value: opts.command(f.next)}})
 	}
 	return writeDocument(Screen{Out: out}, "doctor", opts, client.Map{{Key: "ok", Value: well}, {Key: "findings", Value: list}})
 }

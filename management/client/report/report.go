@@ -83,6 +83,15 @@ type Options struct {
 	Verbose    bool // more columns in some reports
 	Now        func() time.Time
 	Self       string // container-id of who asks, who is no client to show
+	Bus        string // his -b, if he gave one
+}
+
+// command has a command that is proposed go to the network that was asked: another may have a router and a connection of the same name.
+func (o Options) command(next string) string {
+	if tool, args, _ := strings.Cut(next, " "); o.Bus != "" && strings.HasPrefix(tool, "qd") {
+		return tool + " -b " + o.Bus + " " + args
+	}
+	return next
 }
 
 // Open returns the agent at an address.

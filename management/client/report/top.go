@@ -1,7 +1,6 @@
 package report
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"fmt"
@@ -57,6 +56,9 @@ type ranking struct {
 
 	addresses, peers []*flow // as of the last look
 	links            int
+
+	keys  <-chan byte          // nil without a keyboard
+	order func(a, b *flow) int // one of orders, or nil
 }
 
 // betweenCounts is how long rates are measured that are shown once.
@@ -76,37 +78,67 @@ func Top(ctx context.Context, open Open, agent string, opts Options, s Screen) e
 	if err := r.look(); err != nil {
 		return err
 	}
-	var took time.Duration // the last look
-	for pause := betweenCounts; ; pause = max(s.Every, rest*took) {
+	if s.Keys != nil && s.Every > 0 && !opts.JSON && !opts.CSV {
+		var restore func()
+		r.keys, restore = s.Keys()
+		defer restore()
+	}
+	next := time.After(betweenCounts)
+	for {
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
-		case <-time.After(pause):
+		case key := <-r.keys:
+			if key == 'q' {
+				return nil
+			}
+			r.order = orders[key]
+		case <-next:
+			start := time.Now()
+			if err := r.look(); err != nil {
+				return err
+			}
+			next = time.After(max(s.Every, rest*time.Since(start)))
 		}
-		start := time.Now()
-		if err := r.look(); err != nil {
-			return err
-		}
-		took = time.Since(start)
-		var text bytes.Buffer
-		if opts.JSON {
-			err = r.document(Screen{Out: &text, Every: s.Every})
-		} else {
-			r.print(&text, s)
-		}
-		if err != nil {
-			return err
-		}
-		if s.Terminal && s.Every > 0 && !opts.JSON {
-			io.WriteString(s.Out, clearScreen)
-		}
-		if _, err := s.Out.Write(text.Bytes()); err != nil || s.Every <= 0 {
+		if err := r.draw(s); err != nil || s.Every <= 0 {
 			return err
 		}
 		if err := s.Flush(); err != nil {
 			return err
 		}
 	}
+}
+
+// orders are what keys sort by before the rates do, which any other key leaves it to.
+var orders = map[byte]func(a, b *flow) int{
+	'u': func(a, b *flow) int { return cmp.Compare(b.waiting+b.unsettled, a.waiting+a.unsettled) },
+	'b': func(a, b *flow) int { return cmp.Compare(b.blocked, a.blocked) },
+	'n': func(a, b *flow) int { return cmp.Compare(a.name, b.name) },
+}
+
+const keysHelp = "sort by: r rate  u undel+unsett  b blkd  n name    q quits"
+
+// draw shows the last look.
+func (r *ranking) draw(s Screen) error {
+	for _, flows := range [][]*flow{r.addresses, r.peers} {
+		if slices.SortFunc(flows, busier); r.order != nil {
+			slices.SortStableFunc(flows, r.order)
+		}
+	}
+	if r.opts.JSON {
+		return r.document(Screen{Out: s.Out, Every: s.Every})
+	}
+	var b strings.Builder
+	if s.Terminal && s.Every > 0 {
+		b.WriteString(clearScreen)
+	}
+	r.print(&b, s)
+	text := b.String()
+	if r.keys != nil {
+		text = strings.ReplaceAll(text+keysHelp+"\n", "\n", "\r\n")
+	}
+	_, err := io.WriteString(s.Out, text)
+	return err
 }
 
 // look counts again.
@@ -118,8 +150,8 @@ func (r *ranking) look() error {
 			return err
 		}
 	}
-	r.addresses = slices.SortedFunc(maps.Values(addresses), busier)
-	r.peers = slices.SortedFunc(maps.Values(peers), busier)
+	r.addresses = slices.Collect(maps.Values(addresses))
+	r.peers = slices.Collect(maps.Values(peers))
 	return nil
 }
 
@@ -152,6 +184,9 @@ func (r *ranking) ask(p *printer, addresses, peers map[string]*flow) error {
 		}
 		if r.opts.Self != "" && who.container == r.opts.Self || who.router && len(r.routers) > 1 {
 			continue // another router tells of its own clients
+		}
+		if who.host == "in-process" && !who.broker {
+			continue // the web console
 		}
 		id := l.text("identity")
 		count, _ := number(l.get("deliveryCount"))
@@ -191,7 +226,7 @@ func (r *ranking) print(out io.Writer, s Screen) {
 	columns, lines := s.size()
 	rows := usualRows
 	if lines > 0 && s.Every > 0 {
-		const others = 7 // the headings, and the last line, which stays empty
+		const others = 7 // the headings, the keys, and the last line, which stays empty
 		rows = max((lines-others)/2, 1)
 	}
 	if r.opts.Limit > 0 {

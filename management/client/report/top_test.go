@@ -62,3 +62,21 @@ shop at 10.0.0.2:1            2,000     0     0      0     2     0   90s
 		t.Errorf("%v, got\n%s\nwant\n%s", err, &out, want)
 	}
 }
+
+// Keys sort at once, and the terminal is left as it was.
+func TestTopByKeys(t *testing.T) {
+	open := func(context.Context, string) (*client.Agent, error) {
+		return client.NewAgent(fakeOf(t, strings.ReplaceAll(topTables, "COUNT", "1")).call), nil
+	}
+	for key, first := range map[byte]string{'u': "billing", 'b': "shop"} {
+		keys, restored := make(chan byte, 2), false
+		keys <- key
+		keys <- 'q'
+		var out strings.Builder
+		err := Top(t.Context(), open, "$management", Options{Now: atThree}, Screen{Out: &out, Every: time.Hour, Flush: func() error { return nil },
+			Keys: func() (<-chan byte, func()) { return keys, func() { restored = true } }})
+		if err != nil || !restored || !strings.Contains(out.String(), "blkd\r\n"+first) {
+			t.Errorf("%c: %v, restored %v, want %s first in\n%s", key, err, restored, first, &out)
+		}
+	}
+}

@@ -17,6 +17,8 @@ type Screen struct {
 	Terminal bool         // draw over what is there
 	// Size gives the columns and lines that the terminal has now; nil where there is none.
 	Size func() (columns, lines int)
+	// Keys puts the terminal into raw mode until restore is called; nil where there is no keyboard.
+	Keys func() (pressed <-chan byte, restore func())
 }
 
 // size is that of the terminal, 0 where there is none.

@@ -64,6 +64,7 @@ type end struct {
 	router, dir, link                       string
 	count                                   int64 // deliveries
 	undelivered, unsettled, credit, blocked int64
+	stuck                                   int64 // unsettled for more than ten seconds
 	who                                     person
 }
 
@@ -106,7 +107,7 @@ func (q *inquest) ask(p *printer) error {
 		return err
 	}
 	links, err := p.all("router.link", "linkType", "linkDir", "owningAddr", "connectionId", "identity", "deliveryCount", "undeliveredCount", "unsettledCount",
-		"creditAvailable", "zeroCreditSeconds", "blockedReason")
+		"creditAvailable", "zeroCreditSeconds", "deliveriesStuck", "blockedReason")
 	if err != nil {
 		return err
 	}
@@ -129,6 +130,7 @@ func (q *inquest) ask(p *printer) error {
 		e.count, _ = number(l.get("deliveryCount"))
 		e.undelivered, _ = number(l.get("undeliveredCount"))
 		e.unsettled, _ = number(l.get("unsettledCount"))
+		e.stuck, _ = number(l.get("deliveriesStuck"))
 		e.credit, _ = number(l.get("creditAvailable"))
 		e.blocked, _ = number(l.get("zeroCreditSeconds"))
 		if !who.router || !slices.Contains(q.asked, who.container) { // which tells of the clients themselves
@@ -189,6 +191,8 @@ func (e end) suspicion(connection string) (reason, bool) {
 		r.code, r.text = "no-credit", fmt.Sprintf("Consumer %s gives no credit; %d messages wait for it", e.who, e.undelivered)
 	case e.undelivered > 0 || e.unsettled >= 250:
 		r.code, r.text = "unsettled", fmt.Sprintf("Consumer %s has not settled %d messages; %d wait behind them", e.who, e.unsettled, e.undelivered)
+	case e.stuck > 0:
+		r.code, r.text = "unsettled", fmt.Sprintf("Consumer %s has not settled %d messages for more than ten seconds", e.who, e.stuck)
 	default:
 		return r, false
 	}
@@ -229,7 +233,15 @@ func (q *inquest) conclude() {
 
 func (q *inquest) print(p *printer) {
 	line := func(format string, args ...any) { fmt.Fprintln(p.out, visible(fmt.Sprintf(format, args...))) }
-	if len(q.reasons) == 0 {
+	held := int64(0)
+	for _, e := range q.ends {
+		if e.dir == "out" {
+			held += e.unsettled
+		}
+	}
+	if len(q.reasons) == 0 && held > 0 {
+		line("%s: nothing waits in the routers; its receivers have yet to settle %d of its messages.", q.address, held)
+	} else if len(q.reasons) == 0 {
 		line("%s: nothing waits; who receives from it gets what is sent.", q.address)
 	}
 	for i, r := range q.reasons {
@@ -242,7 +254,7 @@ func (q *inquest) print(p *printer) {
 		if i == 0 {
 			line("%s: %s%s.", q.address, r.text, at)
 			if next := r.next(); next != "" {
-				line("Next: %s", next)
+				line("Next: %s", p.opts.command(next))
 			}
 			continue
 		}
@@ -275,7 +287,7 @@ func (q *inquest) document(opts Options, out io.Writer) error {
 	reasons, ends, unasked := []any{}, []any{}, []any{}
 	for _, r := range q.reasons {
 		reasons = append(reasons, client.Map{
-			{Key: "code", Value: r.code}, {Key: "text", Value: r.text}, {Key: "router", Value: r.router}, {Key: "connection", Value: r.connection}, {Key: "next", Value: r.next()},
+			{Key: "code", Value: r.code}, {Key: "text", Value: r.text}, {Key: "router", Value: r.router}, {Key: "connection", Value: r.connection}, {Key: "next", Value: opts.command(r.next())},
 		})
 	}
 	for _, e := range q.ends {

@@ -64,3 +64,19 @@ func TestPeopleAreNamedByWhatIsKnown(t *testing.T) {
 		}
 	}
 }
+
+// A consumer at an older router that has credit left and settles nothing is named once that router has counted its messages as stuck.
+func TestHolderAtAnOlderRouter(t *testing.T) {
+	for stuck, want := range map[string]string{"0": "yet to settle 30", "30": "Consumer billing at h:1 has not settled 30 messages"} {
+		f := fakeOf(t, `{
+			"operations": {"GET-MGMT-NODES": []},
+			"router": {"attributeNames": ["id", "mode"], "results": [["A", "standalone"]]},
+			"connection": {"attributeNames": ["identity", "host", "container"], "results": [["1", "h:1", "billing"]]},
+			"router.link": {"attributeNames": ["linkType", "linkDir", "connectionId", "owningAddr", "unsettledCount", "deliveriesStuck"],
+				"results": [["endpoint", "in", "1", "M0q", 30, 0], ["endpoint", "out", "1", "M0q", 30, `+stuck+`]]}}`)
+		var out strings.Builder
+		if err := Why(t.Context(), f.open, "$management", "q", Options{Now: atThree}, &out); err != nil || !strings.Contains(out.String(), want) {
+			t.Errorf("%v, want %q in\n%s", err, want, &out)
+		}
+	}
+}

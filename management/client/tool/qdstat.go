@@ -94,7 +94,7 @@ func Qdstat(version string) *cli.Command {
 				return err
 			}
 			defer conn.Close()
-			options.Self = conn.ContainerID()
+			options.Self, options.Bus = conn.ContainerID(), connection.Bus()
 			switch {
 			case *why != "":
 				return report.Why(ctx, conn.Open, address, *why, options, s.Out)
@@ -111,7 +111,7 @@ func Qdstat(version string) *cli.Command {
 				}
 				return err
 			}
-			screen := report.Screen{Every: watch.Duration(), Out: s.Out, Flush: s.Flush, Terminal: s.Terminal, Size: s.Size}
+			screen := report.Screen{Every: watch.Duration(), Out: s.Out, Flush: s.Flush, Terminal: s.Terminal, Size: s.Size, Keys: s.Keys}
 			switch {
 			case *events:
 				return report.Events(ctx, conn.Open, address, options, screen)
