@@ -1,0 +1,169 @@
+package tests
+
+import (
+	"fmt"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"qdrouter/tests/freeport"
+	"qdrouter/tests/internal/rig"
+)
+
+// indented returns the commands of a page that stand in indented blocks, without their comments. Sections of configurations and what
+// programs print are none.
+func indented(text string) (commands []string) {
+	text = regexp.MustCompile("(?ms)^```.*?^```$").ReplaceAllString(text, "")
+	for _, m := range regexp.MustCompile(`(?m)^    ([a-z.][\w./-]* [^{#\n]+)(#.*)?$`).FindAllStringSubmatch(text, -1) {
+		commands = append(commands, strings.TrimSpace(m[1]))
+	}
+	return commands
+}
+
+// byHand are the examples that tell how to do them by hand, with the queue that their brokers have.
+var byHand = map[string]string{
+	"edge": "", "path-redundancy": "", "link-route": "/queue/b2.event-queue", "move-queue": "/amq/queue/orders",
+	"sharded-queue": "/queue/my_queue", "temporal-decoupling": "/queue/my_queue",
+}
+
+// No page for users has a block of commands that no test runs.
+func TestEveryCommandHasATest(t *testing.T) {
+	followed := []string{"README.md", "docs/tutorial.md", "docs/migration.md", "docs/operating.md"} // all that is fenced with sh
+	run := map[string]string{                                                                       // what is indented
+		"docs/operating.md":   "^((apt|dnf|helm) install|systemctl (enable|reload)) ", // tests/packages
+		"docs/clusters.md":    ".",                                                    // TestClusterCommands
+		"docs/replication.md": ".",                                                    // TestReplicationCommands
+		"docs/performance.md": "^perf ",                                               // TestProfileCommand of tests/packages
+	}
+	for name := range byHand {
+		run["examples/"+name+"/README.md"] = "."
+	}
+	for _, pattern := range []string{"README.md", "docs/*.md", "docs/reference/*.md", "examples/*/README.md"} {
+		paths, _ := filepath.Glob(filepath.Join(rig.Root(), pattern))
+		for _, path := range paths {
+			name, _ := filepath.Rel(rig.Root(), path)
+			text := readPage(t, name)
+			if len(fenced(text, "sh")) > 0 && !slices.Contains(followed, name) {
+				t.Errorf("no test follows %s", name)
+			}
+			for _, command := range indented(text) {
+				if run[name] == "" || !regexp.MustCompile(run[name]).MatchString(command) {
+					t.Errorf("%s: no test runs %q", name, command)
+				}
+			}
+		}
+	}
+}
+
+// Who does an example by hand gets his messages. Brokers of ours stand for RabbitMQ, which the demos are tested with.
+func TestExamplesByHand(t *testing.T) {
+	rig.NeedProton(t)
+	t.Parallel()
+	for name, queue := range byHand {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			page, me, ports := readPage(t, "examples/"+name+"/README.md"), newReader(t), map[string]string{}
+			for _, port := range []string{"6000", "6001", "6002"} {
+				ports[port] = fmt.Sprint(freeport.Get(t))
+				me.instead[":"+port] = ":" + ports[port]
+			}
+			for _, port := range []string{"5772", "5773"} {
+				if queue != "" {
+					ports[port] = fmt.Sprint(rig.StartBroker(t, queue).Port())
+				}
+			}
+			dir := exampleCopy(t, name, ports)
+			me.instead[" examples/"+name], me.instead["bin/qd"] = " "+dir, "qd"
+			listens := regexp.MustCompile(fmt.Sprintf(`Listening on \S+:(%s|%s|%s)\b`, ports["6000"], ports["6001"], ports["6002"])).MatchString
+			routers, out := map[string]*rig.Router{}, ""
+			for i, part := range strings.Split(page, "Kill Router.B") {
+				if i > 0 {
+					routers["router-b"].Kill()
+				}
+				for _, command := range indented(part) {
+					switch args := strings.Fields(me.reads(command)); {
+					case args[0] == "qdrouterd":
+						cmd := exec.Command(rig.Program(args[0]), args[1:]...)
+						cmd.Dir = dir
+						r := rig.Run(t, cmd)
+						rig.Eventually(t, patience, func() bool { return slices.ContainsFunc(r.Log(), listens) }, func() string { return command + " does not listen" })
+						routers[filepath.Base(filepath.Dir(args[2]))] = r
+					case strings.HasSuffix(args[0], "receiver.py"): // in a terminal of its own
+						me.types(command + " >>" + dir + "/received &")
+					case name == "link-route" && strings.HasSuffix(command, " -a"): // he sees the route before he uses it
+						me.sees(command, `(?s)(link-(in|out) +b2 +linkBalanced +- +0 +1 .*){2}`)
+					default:
+						out += me.types(command)
+					}
+				}
+				me.leaves()
+			}
+			out += me.types("cat " + dir + "/received")
+			if got, want := strings.Count(out, "\nmessage 10\n"), strings.Count(page, "/receiver.py amqp"); got != want || want == 0 {
+				t.Errorf("%d receivers got the last message, want %d:\n%s", got, want, out)
+			}
+		})
+	}
+}
+
+// startRouters starts routers of an example, by the letters of their folders.
+func startRouters(t *testing.T, name string, letters ...string) (routers []*rig.Router) {
+	dir := exampleCopy(t, name, nil)
+	for _, letter := range letters {
+		cmd := exec.Command(rig.Program("qdrouterd"), "-c", "router-"+letter+"/qdrouterd.conf")
+		cmd.Dir = dir
+		routers = append(routers, rig.Run(t, cmd))
+	}
+	return routers
+}
+
+// sees types a command until it prints what matches an expression.
+func (r *reader) sees(command, want string) {
+	r.t.Helper()
+	out := ""
+	rig.Eventually(r.t, patience, func() bool {
+		out = r.types(command + " || true")
+		return regexp.MustCompile(want).MatchString(out)
+	}, func() string { return fmt.Sprintf("%s prints\n%s\nwant %s", command, out, want) })
+}
+
+// quoted types a command that a page has within a sentence, and says yes if it asks.
+func (r *reader) quoted(page, command string) {
+	r.t.Helper()
+	if !strings.Contains(page, "`"+command+"`") {
+		r.t.Errorf("the page does not have %q", command)
+	}
+	r.types(command + " <<< y")
+}
+
+// The commands of docs/clusters.md work on the cluster of the example.
+func TestClusterCommands(t *testing.T) {
+	t.Parallel()
+	routers, me, page := startRouters(t, "cluster", "a", "b", "c"), newReader(t), readPage(t, "docs/clusters.md")
+	me.instead["10.0.0.1"] = routers[0].Addr(t)
+	me.sees("qdcluster 10.0.0.1", `(?s)Status: ACTIVE(.*STATUS=(ACTIVE|READY)){3}`)
+	for _, command := range indented(page) {
+		me.types(command)
+	}
+	me.sees("qdcluster 10.0.0.1", `Router.A .*READY.*\n.*Router.B .*ACTIVE`)
+	routers[2].Kill()
+	me.quoted(page, "qdcluster 10.0.0.1 --remove Router.C")
+	me.sees("qdcluster 10.0.0.1", `Size: 2`)
+	me.quoted(page, "qdcluster 10.0.0.1 -k")
+	me.sees("qdcluster 10.0.0.1", `STOPPED`)
+}
+
+// The commands of docs/replication.md work at the second site of the example.
+func TestReplicationCommands(t *testing.T) {
+	t.Parallel()
+	second, me, page := startRouters(t, "two-sites", "a", "b")[1].Addr(t), newReader(t), readPage(t, "docs/replication.md")
+	me.instead["10.0.1.1"], me.instead["qdstat"] = second, "qdstat -b "+second
+	me.sees("qdstat --doctor && qdreplicate 10.0.1.1", `queue-a +site-b +copy`)
+	for _, command := range indented(page) {
+		me.types(command)
+	}
+	me.sees("qdreplicate 10.0.1.1", `queue-a +site-b +live`)
+}
