@@ -12,7 +12,7 @@ Each row: messages/s, the routers' own CPU microseconds per message (all routers
 latency percentiles in microseconds, peak resident memory of the largest router in MiB; medians over the runs.
 A row ends with the ratio to the first router named.
 """
-import argparse, json, os, shlex, signal, socket, statistics, subprocess, sys, tempfile, time
+import argparse, http.server, json, os, shlex, signal, socket, statistics, subprocess, sys, tempfile, threading, time
 
 LOAD = os.path.join(os.path.dirname(os.path.abspath(__file__)), '../../bin/amqpload')
 TICK = os.sysconf('SC_CLK_TCK')
@@ -42,7 +42,7 @@ class Net:
     """A chain of n routers; clients enter at the first and, for receivers, the last. With edge the last is an
     edge router, and there are two."""
 
-    def __init__(self, command, n, tls=False, ws=False, edge=False):
+    def __init__(self, command, n, tls=False, ws=False, edge=False, extra=''):
         self.dir = tempfile.mkdtemp(prefix='bench')
         if tls:
             subprocess.run(['openssl', 'req', '-x509', '-newkey', 'ec', '-pkeyopt', 'ec_paramgen_curve:P-256', '-nodes', '-days', '2',
@@ -55,7 +55,7 @@ class Net:
             with open(path, 'w') as f:
                 mode = 'standalone' if n == 1 else 'edge' if edge and i else 'interior'
                 f.write(conf('R%d' % i, mode, self.ports[i], ir[i] if i + 1 < n else None, [ir[i - 1]] if i else [],
-                             tls=tls, ws=ws, uplink='edge' if edge else 'inter-router'))
+                             extra=extra, tls=tls, ws=ws, uplink='edge' if edge else 'inter-router'))
             log = open(os.path.join(self.dir, 'R%d.log' % i), 'w')
             self.procs.append(subprocess.Popen(shlex.split(command.format(conf=path)), stdout=log, stderr=log, cwd=self.dir))
             self.wait(self.ports[i])
@@ -120,11 +120,21 @@ SCENARIOS = {
 }
 
 
-def run(command, name, scale):
+class Collector(http.server.BaseHTTPRequestHandler):
+    """Takes spans, and counts their octets."""
+    protocol_version = 'HTTP/1.1'
+    octets = 0
+
+    def do_POST(self):
+        Collector.octets += len(self.rfile.read(int(self.headers['Content-Length'])))
+        self.wfile.write(b'HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n')
+
+
+def run(command, name, scale, extra):
     n, address, args, count = SCENARIOS[name]
     way = args.split()[0] if args[0] != '-' else ''
     args = args[len(way):]
-    net = Net(command, n, '-tls' in args, '-ws' in args, edge=way != '')
+    net = Net(command, n, '-tls' in args, '-ws' in args, edge=way != '', extra=extra)
     send, receive = (net.ports[-1], net.ports[0]) if way == 'up' else (net.ports[0], net.ports[-1])
     try:
         c0 = net.cpu()
@@ -153,16 +163,21 @@ def main():
     p.add_argument('--router', action='append', required=True)
     p.add_argument('--runs', type=int, default=3)
     p.add_argument('--scale', type=float, default=1.0)
+    p.add_argument('--tracing', metavar='NAME', help='the router that sends spans; one-traced has 1 %% of its messages traced')
     p.add_argument('--json')
     p.add_argument('scenarios', nargs='*')
     a = p.parse_args()
     routers = [r.split('=', 1) for r in a.router]
-    table = {}
+    table, extra = {}, {}
+    if a.tracing:
+        collector = http.server.ThreadingHTTPServer(('127.0.0.1', 0), Collector)
+        threading.Thread(target=collector.serve_forever, daemon=True).start()
+        extra[a.tracing] = 'tracing {\n    endpoint: http://127.0.0.1:%d\n}\n' % collector.server_port
     for sc in a.scenarios or SCENARIOS:
         res = {name: [] for name, _ in routers}
         for _ in range(a.runs):
             for name, command in routers:
-                res[name].append(run(command, sc, a.scale))
+                res[name].append(run(command, sc, a.scale, extra.get(name, '')))
         table[sc] = {}
         first = None
         for name, _ in routers:
@@ -181,6 +196,8 @@ def main():
                 print('%-17s %-12s %8.0f msg/s %8.1f MB/s  cpu %7.2f us/msg  p50 %8.0f p99 %8.0f p99.9 %8.0f us  rss %5.0f MiB   x%.2f msg/s, x%.2f cpu, x%.2f p99  (%d/%d runs)' % (
                     sc, name, med['msgs_per_s'], med['mb_per_s'], med['cpu_us'], med['latency_us_p50'], med['latency_us_p99'], med['latency_us_p999'], med['rss'],
                     med['msgs_per_s'] / first['msgs_per_s'], med['cpu_us'] / first['cpu_us'], med['latency_us_p99'] / max(1, first['latency_us_p99']), len(good), a.runs), flush=True)
+    if a.tracing:
+        print('%d octets of spans came' % Collector.octets)
     if a.json:
         json.dump(table, open(a.json, 'w'), indent=1)
 
