@@ -1,19 +1,20 @@
 package tests
 
 import (
-	"context"
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"net/http/cookiejar"
 	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
 
-	"github.com/Azure/go-amqp"
 	"github.com/chromedp/chromedp"
 
 	"qdrouter/tests/internal/rig"
@@ -72,6 +73,7 @@ func largeNetwork(t *testing.T) (url string) {
 	}
 	id := func(i int) string { return fmt.Sprintf("R%03d", i) }
 	network := func() any {
+		time.Sleep(time.Second)
 		look++
 		var routers, hops, clients, addresses []row
 		for i := range 200 {
@@ -100,13 +102,14 @@ func largeNetwork(t *testing.T) (url string) {
 	return s.URL
 }
 
-// The console costs each of 40 routers with 1,000 addresses under 1 % of a core, that which serves it too. It takes minutes, and a machine
-// that is idle otherwise: QDROUTER_FULL=1.
+// 200 routers that start together find each other. With 1,000 addresses and ten who look on, the console costs each of them under 1 %
+// of a core, that which serves it too. It takes minutes, and a machine that is idle otherwise: QDROUTER_FULL=1.
 func TestConsoleOfALargeNetwork(t *testing.T) {
 	if os.Getenv("QDROUTER_FULL") != "1" {
 		t.Skip("it takes minutes: QDROUTER_FULL=1")
 	}
-	const hubs, leaves, addresses, watched = 4, 9, 1000, 20 * time.Second
+	const hubs, leaves, addresses, viewers = 10, 19, 1000, 10
+	const watched = time.Minute // twice the time between a router's advertisements
 	var ways []string
 	for h := range hubs {
 		ways = append(ways, fmt.Sprintf("H%d-H%d", h, (h+1)%hubs))
@@ -114,37 +117,20 @@ func TestConsoleOfALargeNetwork(t *testing.T) {
 			ways = append(ways, fmt.Sprintf("R%d%02d-H%d", h, l, h))
 		}
 	}
-	n := newNetwork(t, strings.Join(ways, " "), netOptions{alone: "H0", patience: 10 * time.Minute, routerA: "    helloMaxAgeSeconds: 30", only: map[string]string{
-		"H0": "listener {\n    name: web\n    host: 127.0.0.1\n    port: 0\n    console: yes\n    saslMechanisms: ANONYMOUS\n}\n",
-	}})
-	ctx, cancel := context.WithCancel(context.Background())
-	defer cancel()
+	began := time.Now()
+	n := newNetwork(t, strings.Join(ways, " "), netOptions{alone: "H0", routerA: "    helloMaxAgeSeconds: 30", only: map[string]string{"H0": consoleListener}})
+	t.Logf("%d routers know each other after %v, and %v of the processors", len(n.ids), time.Since(began), ownCPU(t))
 	for i := range addresses / 10 { // ten addresses for each of a hundred clients, of which one is busy
-		s, _ := dialAMQP(t, "amqp://"+n.nodes[n.ids[2*i%len(n.ids)]].addrOf("clients"), &amqp.ConnOptions{ContainerID: fmt.Sprintf("client-%03d", i)})
+		id := n.ids[2*i%len(n.ids)]
+		s, ctx := dialAMQP(t, n.url(id), nil)
 		for j := range 10 {
-			address := fmt.Sprintf("shop/%03d/%d", i, j)
-			r, err := s.NewReceiver(ctx, address, nil)
+			r, err := s.NewReceiver(ctx, fmt.Sprintf("shop/%03d/%d", i, j), nil)
 			if err != nil {
 				t.Fatal(err)
 			}
-			if j > 0 {
-				continue
-			}
-			sender, err := s.NewSender(ctx, address, nil)
-			if err != nil {
-				t.Fatal(err)
-			}
-			go func() {
-				for ctx.Err() == nil {
-					if sender.Send(ctx, amqp.NewMessage([]byte("x")), &amqp.SendOptions{Settled: true}) == nil {
-						if m, err := r.Receive(ctx, nil); err == nil {
-							_ = r.AcceptMessage(ctx, m)
-						}
-					}
-					time.Sleep(500 * time.Millisecond)
-				}
-			}()
+			go acceptAll(t, r)
 		}
+		go sendSteadily(t, n.sender(id, fmt.Sprint("shop-", i), fmt.Sprintf("shop/%03d/0", i)), 1)
 	}
 	console := n.nodes["H0"].proc
 	share := func() (serving, others float64) { // of a core, in per cent
@@ -154,14 +140,45 @@ func TestConsoleOfALargeNetwork(t *testing.T) {
 		a1, b1 := spent()
 		return 100 * (a1 - a0).Seconds() / watched.Seconds(), 100 * (b1 - b0).Seconds() / watched.Seconds() / float64(len(n.ids)-1)
 	}
-	time.Sleep(10 * time.Second) // the addresses go round
+	time.Sleep(20 * time.Second) // the addresses go round, and advertisements become rare
 	servingBefore, othersBefore := share()
-	c := openConsole(t, fmt.Sprintf("127.0.0.1:%d", console.Port(t, "web")))
-	c.see("all routers", fmt.Sprintf(`document.querySelectorAll("[data-router]").length == %d`, len(n.ids)))
+	var complete atomic.Int32
+	first := console.CPU(t)
+	for range viewers {
+		sawAll := sync.OnceFunc(func() { complete.Add(1) })
+		go lookOn(t, fmt.Sprintf("http://127.0.0.1:%d/console/api/", console.Port(t, "web")), func(r, a int) {
+			if r == len(n.ids) && a == addresses {
+				sawAll()
+			}
+		})
+	}
+	rig.Eventually(t, patience, func() bool { return complete.Load() == viewers }, func() string { return "not all see all" })
+	t.Logf("the first picture took the router %v", console.CPU(t)-first)
 	serving, others := share()
 	t.Logf("the router that serves the console: %.2f %% of a core, before %.2f %%; each other one: %.3f %%, before %.3f %%", serving, servingBefore, others, othersBefore)
 	if serving-servingBefore > 1 || others-othersBefore > 1 {
 		t.Error("the console costs a router more than 1 % of a core")
+	}
+}
+
+// lookOn asks for the network as the page does, until the test ends.
+func lookOn(t *testing.T, api string, saw func(routers, addresses int)) {
+	jar, _ := cookiejar.New(nil)
+	c := http.Client{Jar: jar}
+	var view struct {
+		Rated              bool
+		Time               float64
+		Routers, Addresses []struct{}
+	}
+	resp, err := c.Post(api+"login", "application/json", strings.NewReader("{}"))
+	for ; err == nil && t.Context().Err() == nil; resp, err = c.Get(fmt.Sprintf("%snetwork?after=%.3f", api, view.Time)) {
+		if json.NewDecoder(resp.Body).Decode(&view) == nil && view.Rated {
+			saw(len(view.Routers), len(view.Addresses))
+		}
+		resp.Body.Close()
+	}
+	if t.Context().Err() == nil {
+		t.Error(err)
 	}
 }
 

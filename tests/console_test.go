@@ -2,10 +2,14 @@ package tests
 
 import (
 	"context"
+	"encoding/json"
+	"errors"
 	"fmt"
 	"os"
-	"sync"
+	"path/filepath"
+	"strings"
 	"testing"
+	"time"
 
 	"github.com/Azure/go-amqp"
 	"github.com/chromedp/chromedp"
@@ -66,7 +70,7 @@ func (c *console) open(page string) {
 // click presses the button that begins with a text.
 func (c *console) click(text string) {
 	c.t.Helper()
-	c.see("button "+text, fmt.Sprintf(`(b => b && (b.click(), true))([...document.querySelectorAll("button")].find(b => !b.disabled && b.innerText.startsWith(%q)))`, text))
+	c.see("button "+text, fmt.Sprintf(`(b => b && (b.click(), true))([...document.querySelectorAll("button:not(th *)")].find(b => !b.disabled && b.innerText.startsWith(%q)))`, text))
 }
 
 // press presses keys, one after the other.
@@ -82,7 +86,7 @@ func (c *console) press(keys ...string) {
 // tabTo presses Tab until an expression is true of what has the focus, which must be soon.
 func (c *console) tabTo(what, expression string) {
 	c.t.Helper()
-	for range 15 {
+	for range 20 {
 		c.press(kb.Tab)
 		if there, err := chromedp.Run(c.ctx, chromedp.Evaluate[bool]("!!("+expression+")")); err != nil {
 			c.t.Fatal(err)
@@ -96,68 +100,128 @@ func (c *console) tabTo(what, expression string) {
 // fill puts a text into a field, as typing does.
 func (c *console) fill(name, text string) {
 	c.t.Helper()
-	c.see("field "+name, fmt.Sprintf(`(f => f && (f.value = %q, f.dispatchEvent(new Event("input", {bubbles: true})), true))(document.querySelector("[name=%s]"))`, text, name))
+	c.see("field "+name, fmt.Sprintf(`(f => f && (f.value = %q, ["input", "change"].map(e => f.dispatchEvent(new Event(e, {bubbles: true}))), true))(document.querySelector("[name=%s]"))`, text, name))
 }
 
 const said = `document.querySelector("main").innerText`
 
-// What a user of the web console does, in Debian's Chromium, with a network of three routers.
+// row waits for a row of a table that has all of some texts.
+func (c *console) row(texts ...string) {
+	c.t.Helper()
+	list, _ := json.Marshal(texts)
+	c.see("a row with "+string(list), `[...document.querySelectorAll("tbody tr")].some(row => `+string(list)+`.every(text => row.innerText.includes(text)))`)
+}
+
+// says waits for a text on the page.
+func (c *console) says(text string) {
+	c.t.Helper()
+	c.see(text, fmt.Sprintf("document.body.innerText.includes(%q)", text))
+}
+
+// draws waits until the routers and hops of the picture that match a selector are just those named.
+func (c *console) draws(selector, names string) {
+	c.t.Helper()
+	c.see(selector+" "+names, fmt.Sprintf(`[...document.querySelectorAll(":is([data-router], [data-hop])%s")].map(e => e.dataset.router ?? e.dataset.hop).sort().join(", ") == %q`, selector, names))
+}
+
+func (c *console) logIn(user, password string) {
+	c.t.Helper()
+	c.fill("user", user)
+	c.fill("password", password)
+	c.click("Log in")
+}
+
+const consoleListener = "listener {\n    name: web\n    host: 127.0.0.1\n    port: 0\n    console: yes\n    saslMechanisms: ANONYMOUS\n}\n"
+
+// sender and receiver are links of new clients with a name.
+func (n *network) sender(id, name, address string) *amqp.Sender {
+	n.t.Helper()
+	s, ctx := dialAMQP(n.t, n.url(id), &amqp.ConnOptions{ContainerID: name})
+	sender, err := s.NewSender(ctx, address, nil)
+	if err != nil {
+		n.t.Fatal(err)
+	}
+	return sender
+}
+
+func (n *network) receiver(id, name, address string, credit int32) *amqp.Receiver {
+	n.t.Helper()
+	s, ctx := dialAMQP(n.t, n.url(id), &amqp.ConnOptions{ContainerID: name})
+	r, err := s.NewReceiver(ctx, address, &amqp.ReceiverOptions{Credit: credit})
+	if err != nil {
+		n.t.Fatal(err)
+	}
+	return r
+}
+
+// sendSteadily sends so many messages a second until the test ends, as far as there is credit.
+func sendSteadily(t testing.TB, s *amqp.Sender, perSecond int) {
+	for next := time.Now(); ; next = next.Add(time.Second / time.Duration(perSecond)) {
+		time.Sleep(time.Until(next))
+		if _, err := s.SendWithReceipt(t.Context(), text("x"), nil); err != nil {
+			return
+		}
+	}
+}
+
+// acceptAll accepts messages until the test ends.
+func acceptAll(t testing.TB, r *amqp.Receiver) {
+	for {
+		if m, err := r.Receive(t.Context(), nil); err != nil || r.AcceptMessage(t.Context(), m) != nil {
+			return
+		}
+	}
+}
+
+// What the web console shows of a network, in Debian's Chromium.
 func TestConsole(t *testing.T) {
-	n := newNetwork(t, "B-A C-A C-B", netOptions{processes: true, only: map[string]string{
-		"A": "listener {\n    name: web\n    host: 127.0.0.1\n    port: 0\n    console: yes\n    saslMechanisms: ANONYMOUS\n}\n",
-	}})
-	ctx, cancel := context.WithCancel(context.Background())
-	defer cancel()
-	session := func(id, container string) *amqp.Session {
-		t.Helper()
-		conn, err := amqp.Dial(ctx, "amqp://"+n.nodes[id].addrOf("clients"), &amqp.ConnOptions{ContainerID: container})
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() { conn.Close() })
-		s, err := conn.NewSession(ctx, nil)
-		if err != nil {
-			t.Fatal(err)
-		}
-		return s
-	}
-	slow, err := session("C", "slow-consumer").NewReceiver(ctx, "orders", &amqp.ReceiverOptions{Credit: 10})
-	if err != nil {
+	t.Parallel()
+	n := newNetwork(t, "B-A:5 C-A C-B E>B", netOptions{processes: true, only: map[string]string{"A": consoleListener, "E": consoleListener}})
+	at := func(id string) string { return fmt.Sprintf("127.0.0.1:%d", n.nodes[id].proc.Port(t, "web")) }
+	go acceptAll(t, n.receiver("E", "billing", "orders", 100))
+	go sendSteadily(t, n.sender("A", "shop", "orders"), 200)
+	n.receiver("E", "hoarder", "held", 1000)
+	n.receiver("B", "miser", "dry", -1)
+	drainer := n.receiver("B", "drainer", "drained", -1)
+	if err := errors.Join(drainer.IssueCredit(1), drainer.DrainCredit(t.Context(), nil)); err != nil {
 		t.Fatal(err)
 	}
-	sender, err := session("B", "shop").NewSender(ctx, "orders", nil)
-	if err != nil {
-		t.Fatal(err)
+	for _, address := range []string{"nobody", "held", "dry", "drained"} {
+		go sendSteadily(t, n.sender("B", "to-"+address, address), 1000)
 	}
-	var sending sync.WaitGroup
-	sending.Go(func() {
-		for ctx.Err() == nil {
-			if sender.Send(ctx, amqp.NewMessage([]byte("x")), &amqp.SendOptions{Settled: true}) != nil {
-				return
-			}
-			if m, err := slow.Receive(ctx, nil); err == nil {
-				slow.AcceptMessage(ctx, m)
-			}
-		}
-	})
-	defer sending.Wait()
-	defer cancel()
 
-	c := openConsole(t, fmt.Sprintf("127.0.0.1:%d", n.nodes["A"].proc.Port(t, "web")))
-	c.see("three routers and their links", `document.querySelectorAll("[data-router]").length == 3 && document.querySelectorAll("[data-hop]").length == 3`)
-	c.see("the rate on the way from B to C", `/[1-9].*\/s/.test(document.querySelector("[data-hop='B C'] .rate")?.textContent)`)
-
-	c.open("addresses?address=orders")
-	c.see("the way of an address", said+`.includes("Messages arrive") && ["B", "C"].every(id => document.querySelector("[data-router='" + id + "'].lit"))`)
+	c := openConsole(t, at("A"))
+	c.draws("", "A, A B, A C, B, B C, B E, C, E")
+	for _, rate := range []string{"[data-hop='A C'] .rate", "[data-hop='B C'] .rate", "[data-hop='B E'] .rate", ".chart .in", ".chart .out", ".busiest span"} {
+		c.see(rate+" within 10 % of what is sent", fmt.Sprintf(`Math.abs(document.querySelector(%q)?.textContent.match(/[\d.]+/) - 200) <= 20`, rate))
+	}
 
 	c.open("clients")
-	c.see("the clients by name", `["slow-consumer", "shop"].every(name => `+said+`.includes(name))`)
+	c.see("who does not settle, first", `document.querySelector("tbody td")?.innerText == "hoarder"`)
+	c.open("links")
+	c.row("to-nobody", "Nobody receives from nobody")
+	c.row("to-dry", "miser", "has given no credit")
+	c.row("to-held", "has not settled 250 messages")
+	c.row("to-drained", "drainer", "drained its link")
+	c.open("addresses?address=held")
+	c.says("Consumer hoarder")
+	c.click("Show who")
+	c.row("held", "receives", "has not settled")
+	c.click("Close connection")
+	c.click("Close connection: sure?")
+	c.see("that he has gone", "!"+said+`.includes("hoarder")`)
+	c.open("log?router=C")
+	c.row("SERVER", "notice", n.nodes["C"].addrOf("clients"))
 
 	c.press("1")
 	c.see("the picture", `document.querySelector("[data-node]")`)
 	c.tabTo("a node of the picture", `document.activeElement.dataset.node`)
-	c.press(kb.ArrowRight, kb.ArrowLeft, kb.Enter)
-	c.see("what was chosen, where one goes on", `document.activeElement.tagName == "ASIDE" && /(router=|filter=)/.test(location.hash)`)
+	c.see("where it is", `(addEventListener("focusin", e => window.moved = e.target.dataset.node), true)`)
+	c.press(kb.ArrowRight, kb.ArrowLeft)
+	c.see("that arrows lead to other nodes", `window.moved`)
+	c.see("a router", `(document.querySelector("[data-router]").focus(), true)`)
+	c.press(kb.Enter)
+	c.see("what was chosen, where one goes on", `document.activeElement.tagName == "ASIDE" && location.hash.includes("router=")`)
 	c.press(kb.Escape)
 	c.see("the focus back in the picture", `document.activeElement.dataset.node && location.hash == "#network"`)
 	c.press("?")
@@ -165,24 +229,107 @@ func TestConsole(t *testing.T) {
 	c.press(kb.Escape)
 	c.see("no keys", `!document.querySelector("dialog")`)
 
+	c.open("addresses?address=orders")
+	c.says("Messages arrive")
+	c.draws(".lit", "A, A C, B, B C, B E, C, E")
+	killed := time.Now()
+	n.stop("C")
+	c.draws("", "A, A B, B, B E, E")
+	took := time.Since(killed)
+	if t.Logf("the killed router vanished after %v", took); took > time.Duration(rig.Scale(10, 2))*time.Second { // 2 s on an idle machine
+		t.Error("that is too late")
+	}
+	c.draws(".lit", "A, A B, B, B E, E")
+
+	const loaded = `performance.getEntries().filter(e => e instanceof PerformanceResourceTiming)`
+	c.see("that no other host was asked for anything", loaded+`.every(r => new URL(r.name).host == location.host)`)
+	c.see("page and scripts under 300 kB", `(n => n > 0 && n < 300e3)(`+loaded+`.filter(r => !r.name.includes("/api/")).reduce((n, r) => n + r.decodedBodySize, 0))`)
+
+	if err := chromedp.Do(c.ctx, chromedp.Navigate("http://"+at("E"))); err != nil {
+		t.Fatal(err)
+	}
+	c.click("Look at the network")
+	c.draws("", "A, A B, B, B E, E")
+	c.draws(".edge", "E")
+}
+
+// What users do in the web console, each with his own rights.
+func TestConsoleAsAUser(t *testing.T) {
+	t.Parallel()
+	users := filepath.Join(t.TempDir(), "users")
+	if err := os.WriteFile(users, []byte("boss:secret\nviewer:secret\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	r := rig.Start(t, rig.Config{Router: "    usersFile: " + users, Extra: strings.Replace(consoleListener, "ANONYMOUS", "PLAIN\n    authenticatePeer: yes", 1) + `
+policy {
+    enableVhostPolicy: yes
+}
+vhost {
+    hostname: $default
+    groups: {
+        "staff": {"users": "boss", "remoteHosts": "*", "sources": "*", "targets": "$management, news", "allowDynamicSource": true},
+        "guests": {"users": "viewer", "remoteHosts": "*", "targets": "$management", "allowDynamicSource": true, "allowManagementChanges": false}
+    }
+}
+queue {
+    name: jobs
+}
+`})
+	c := browse(t, fmt.Sprintf("http://127.0.0.1:%d", r.Port(t, "web")))
+	c.logIn("boss", "wrong")
+	c.says("does not know this user and password")
+	c.logIn("boss", "secret")
+	c.open("refused")
+	c.row("boss", "wrong password")
+
 	c.open("configure?type=address&entity=")
+	c.fill("name", "headlines")
 	c.fill("prefix", "news")
+	c.fill("distribution", "multicast")
 	c.click("5 more settings")
 	c.fill("priority", "high")
 	c.click("Create")
-	c.see("the router's words at the field", `document.querySelector(".field.refused [name=priority]") && document.querySelector(".field.refused [role=alert]").innerText.includes("priority")`)
+	c.see("the router's words at the field", `document.querySelector(".field.refused [name=priority]") && /priority.*high|high.*priority/.test(document.querySelector(".field.refused [role=alert]").innerText)`)
 	c.fill("priority", "7")
 	c.click("Create")
-	c.see("the new address in the list", `[...document.querySelectorAll("tbody tr")].some(row => row.innerText.includes("news") && row.innerText.includes("7"))`)
+	c.row("headlines", "news", "7")
 
-	c.open("addresses?address=orders")
+	c.open("addresses")
+	c.fill("address", "news")
+	c.fill("body", "read all about it")
+	c.click("Receive one")
+	c.row("news", "multicast")
 	c.click("Send")
-	c.see("its outcome", `/(accepted|released|modified) after/.test(`+said+`)`)
+	c.says("accepted after")
+	c.see("the message", `document.querySelector("pre")?.innerText == "read all about it"`)
+	c.fill("address", "secret")
+	c.click("Send")
+	c.says("unauthorized-access")
 
-	c.open("network")
-	c.see("three routers still", `document.querySelectorAll("[data-router]").length == 3`)
-	n.nodes["C"].proc.Kill()
-	c.see("the killed router vanishes", `document.querySelectorAll("[data-router]").length == 2`)
+	c.open("configure?type=queue")
+	c.click("jobs")
+	c.see("all settings", `(b => b && (b.click(), true))(document.querySelector("aside form .plain"))`)
+	c.fill("maxCount", "4711")
+	c.click("Save")
+	c.row("jobs", "4711")
+	c.open("queues")
+	c.row("jobs", "open")
 
-	c.see("that no other host was asked for anything", `performance.getEntriesByType("resource").every(r => new URL(r.name).host == location.host)`)
+	c.click("Log out")
+	c.logIn("viewer", "secret")
+	c.open("configure?type=address")
+	c.click("headlines")
+	c.see("nothing to change it with", `document.querySelector("aside dl") && !document.querySelector("main :is(input, .primary, .danger)")`)
+	for _, operation := range []string{"CREATE", "UPDATE", "DELETE", "PURGE"} {
+		request := `fetch("api/manage", {method: "POST", body: '{"operation": "` + operation + `", "type": "queue", "name": "jobs"}'}).then(r => r.status)`
+		if status, err := chromedp.Run(c.ctx, chromedp.Evaluate[int](request, chromedp.EvalAwaitPromise)); status != 403 {
+			t.Errorf("%s by who may only look: %d, %v", operation, status, err)
+		}
+	}
+
+	c.click("Log out")
+	c.logIn("boss", "secret")
+	c.click("Delete")
+	c.click("Delete: sure?")
+	c.see("that it has gone", "!"+said+`.includes("headlines")`)
 }

@@ -13,7 +13,9 @@ import (
 	"net/http"
 	"net/netip"
 	"os"
+	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"qdrouter/management/client"
@@ -174,9 +176,14 @@ func read(w http.ResponseWriter, r *http.Request, into any) bool {
 }
 
 func (c *Console) getNetwork(w http.ResponseWriter, r *http.Request, _ *session) {
-	seen, err := c.observer.look(r.Context())
+	known, _ := strconv.ParseFloat(r.URL.Query().Get("after"), 64)
+	seen, err := c.observer.look(r.Context(), known)
 	if err != nil {
 		fail(w, err)
+		return
+	}
+	if seen == nil {
+		w.WriteHeader(http.StatusNoContent)
 		return
 	}
 	w.Header().Set("Content-Type", "application/json")
@@ -188,11 +195,19 @@ func (c *Console) getNetwork(w http.ResponseWriter, r *http.Request, _ *session)
 	w.Write(seen.packed())
 }
 
+// packers are kept: each has a megabyte of tables.
+var packers = sync.Pool{New: func() any {
+	z, _ := gzip.NewWriterLevel(nil, gzip.BestSpeed)
+	return z
+}}
+
 // packed is the view as browsers like it, packed once for all.
 func (v *view) packed() []byte {
 	v.once.Do(func() {
 		var b bytes.Buffer
-		z, _ := gzip.NewWriterLevel(&b, gzip.BestSpeed)
+		z := packers.Get().(*gzip.Writer)
+		defer packers.Put(z)
+		z.Reset(&b)
 		z.Write(v.plain)
 		z.Close()
 		v.gzip = b.Bytes()

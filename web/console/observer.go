@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"math/rand/v2"
 	"net"
 	"slices"
 	"sync"
@@ -14,20 +15,30 @@ import (
 )
 
 const (
-	period    = time.Second            // between two looks
-	watched   = 10 * time.Second       // the observer rests when nobody has asked for so long
-	share     = 100                    // of a router's time, one part in so many is for us
-	own       = 300                    // of the time of the router that serves the console, one in so many is for looking; pictures take more
-	lookLimit = 3 * time.Second        // for a router's answer
-	giveUp    = 10 * time.Second       // before a router that did not answer is asked again
-	asking    = 300 * time.Microsecond // of our time for a router's tables, besides what is made of them
-	most      = 25                     // routers that are looked at again in a period, so that a large network costs a little all the time
-	observers = 4                      // connections, so that a router that does not answer holds up few others
+	period    = time.Second      // between two looks at which routers there are
+	watched   = 10 * time.Second // the observer rests when nobody has asked for so long
+	newsLimit = 8 * time.Second  // a request waits so long for a newer view
+	lookLimit = 3 * time.Second  // for a router's answer
+	giveUp    = 10 * time.Second // before a router that did not answer is asked again
+	observers = 4                // connections, so that a router that does not answer holds up few others
+	maxDue    = 100              // routers that wait for one of them; others do for the next period
+)
+
+// The console takes less than 1 % of a core from each router: what costs more is done less often. The costs are estimates, which
+// TestConsoleOfALargeNetwork holds to that limit. Going by the clock instead would take a slow line, or a busy machine, for work.
+const (
+	lookCost  = 800 * time.Microsecond // to us, of asking a router
+	rowCost   = 6 * time.Microsecond   // to us, of a row of its answer
+	entryCost = 3 * time.Microsecond   // to it, of a link or an address that it has
+	octetCost = 20 * time.Nanosecond   // to us, of an octet of a view
+
+	// One part in so many of the time is for each.
+	lookShare, answerShare, viewShare = 350, 400, 700
 )
 
 // A view is the network at one time, as the page gets it.
 type view struct {
-	time  time.Time
+	time  float64 // as in it
 	plain []byte
 	once  sync.Once
 	gzip  []byte
@@ -43,6 +54,8 @@ type observer struct {
 	mu      sync.Mutex
 	routers map[string]*seen
 	last    *view
+	changed bool          // which routers there are, their neighbours, or who does not answer, since then
+	next    time.Time     // when a view is due otherwise
 	fresh   chan struct{} // closed with the next view
 	wanted  time.Time     // somebody asked last
 	running bool
@@ -76,29 +89,27 @@ func (o *observer) close() {
 	}
 	o.mu.Unlock()
 	o.done.Wait()
-	if o.asked.conn != nil {
-		o.asked.close()
-	}
+	o.asked.close()
 }
 
-// look returns the newest view, and waits for the first.
-func (o *observer) look(ctx context.Context) (*view, error) {
+// look returns the newest view. If that is of the time which the caller knows, it waits for the next: nil when none comes soon.
+func (o *observer) look(ctx context.Context, known float64) (*view, error) {
 	o.mu.Lock()
 	o.wanted = time.Now()
 	if !o.running && !o.closed {
-		o.running, o.last = true, nil
+		o.running, o.last, o.changed = true, nil, true
 		var running context.Context
 		running, o.stop = context.WithCancel(context.Background())
 		o.done.Go(func() { o.run(running) })
 	}
 	last, fresh := o.last, o.fresh
 	o.mu.Unlock()
-	if last != nil {
+	if last != nil && last.time != known {
 		return last, nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, replyLimit)
-	defer cancel()
 	select {
+	case <-time.After(newsLimit):
+		return nil, nil
 	case <-fresh:
 		o.mu.Lock()
 		defer o.mu.Unlock()
@@ -113,176 +124,223 @@ func (o *observer) look(ctx context.Context) (*view, error) {
 
 // run looks until nobody watches any more.
 func (o *observer) run(ctx context.Context) {
-	lines := make([]line, observers)
-	defer func() {
-		for i := range lines {
-			if lines[i].conn != nil {
-				lines[i].close()
+	var own line
+	defer own.close()
+	work := make([]chan func(*line), observers)
+	for i := range work {
+		work[i] = make(chan func(*line), maxDue)
+		defer close(work[i])
+		o.done.Go(func() {
+			var l line
+			defer l.close()
+			for do := range work[i] {
+				do(&l)
 			}
-		}
-	}()
+		})
+	}
 	tick := time.NewTicker(period)
 	defer tick.Stop()
-	for {
-		o.lookAround(ctx, lines)
+	for !o.rests(ctx) {
+		if near, err := o.network(ctx, &own); err == nil { // or the next look may find it
+			o.lookAround(ctx, near, work)
+		}
 		select {
 		case <-ctx.Done():
 		case <-tick.C:
 		}
-		o.mu.Lock()
-		over := ctx.Err() != nil || time.Since(o.wanted) > watched
-		if over {
-			o.running = false
-			close(o.fresh)
-			o.fresh = make(chan struct{})
-			o.last = nil
-		}
-		o.mu.Unlock()
-		if over {
-			return
-		}
 	}
 }
 
-// lookAround looks at every router whose turn it is, several at a time, and makes a view of what is known.
-func (o *observer) lookAround(ctx context.Context, lines []line) {
-	if err := o.connect(ctx, &lines[0]); err != nil {
-		return // the next look may find it
-	}
-	ids, near := o.network(ctx, &lines[0])
-	now := time.Now()
+// rests ends the looking if it is time to.
+func (o *observer) rests(ctx context.Context) bool {
 	o.mu.Lock()
-	for id := range o.routers {
-		if !slices.Contains(ids, id) {
-			delete(o.routers, id)
+	defer o.mu.Unlock()
+	if ctx.Err() == nil && time.Since(o.wanted) <= watched {
+		return false
+	}
+	close(o.fresh)
+	clear(o.routers) // who looks next is not shown what was long ago
+	o.running, o.last, o.fresh = false, nil, make(chan struct{})
+	return true
+}
+
+// lookAround has every router looked at whose turn it is, and makes a view of what is known.
+func (o *observer) lookAround(ctx context.Context, near map[string][]string, work []chan func(*line)) {
+	room := maxDue
+	for _, w := range work {
+		room -= len(w)
+	}
+	due := o.due(near, room)
+	answered := make(chan struct{}, len(due))
+	for _, r := range due {
+		work[r.line] <- func(l *line) {
+			o.lookAt(ctx, l, r)
+			answered <- struct{}{}
 		}
 	}
-	var due []*seen
-	for _, id := range ids {
-		r := o.routers[id]
-		if r == nil {
-			r = &seen{id: id, address: managementAddress(id, o.self)}
-			o.routers[id] = r
+	// A router that is slow to answer is not waited for: the picture of the others is due.
+	soon, cancel := context.WithTimeout(ctx, period/4)
+	defer cancel()
+	for range due {
+		select {
+		case <-answered:
+		case <-soon.Done():
 		}
-		r.near = near[id]
-		if !now.Before(r.next) {
+	}
+	o.publish()
+}
+
+// due takes in which interior routers there are, and returns some routers whose turn it is.
+func (o *observer) due(near map[string][]string, most int) (due []*seen) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	there := make(map[string]bool, len(o.routers))
+	find := func(id, address string) *seen {
+		there[id] = true
+		if o.routers[id] == nil {
+			o.routers[id], o.changed = &seen{id: id, address: address + id + "/$management", line: len(o.routers) % observers}, true
+		}
+		return o.routers[id]
+	}
+	find(o.self, "")
+	for id, neighbours := range near {
+		r := find(id, "_topo/0/")
+		o.changed = o.changed || !slices.Equal(r.near, neighbours)
+		r.near = neighbours
+		for _, edge := range r.edges {
+			find(edge, "_edge/").state.Mode = "edge"
+		}
+	}
+	now := time.Now()
+	for id, r := range o.routers {
+		if !there[id] {
+			delete(o.routers, id)
+			o.changed = true
+		} else if !r.asked && !now.Before(r.next) && len(due) < most {
+			r.asked = true
 			due = append(due, r)
 		}
 	}
-	slices.SortStableFunc(due, func(a, b *seen) int { return a.at.Compare(b.at) })
-	if fresh := slices.IndexFunc(due, func(r *seen) bool { return !r.at.IsZero() }); fresh >= 0 {
-		due = due[:min(len(due), max(fresh, most))]
-	}
-	o.mu.Unlock()
-
-	work := make(chan *seen, len(due))
-	for _, r := range due {
-		work <- r
-	}
-	close(work)
-	var busy sync.WaitGroup
-	for i := range min(len(lines), len(due)) {
-		busy.Go(func() {
-			for r := range work {
-				o.lookAt(ctx, &lines[i], r)
-			}
-		})
-	}
-	// A router that is slow to answer is not waited for: the picture of the others is due.
-	answered := make(chan struct{})
-	go func() {
-		busy.Wait()
-		close(answered)
-	}()
-	select {
-	case <-answered:
-		o.publish()
-	case <-time.After(period):
-		o.publish()
-		<-answered
-	}
+	return due
 }
 
-// publish makes a view of what is known.
+// publish makes a view of what is known, if one is due.
 func (o *observer) publish() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	now := time.Now()
-	plain, err := json.Marshal(picture(o.self, o.routers, now))
+	if !o.changed && now.Before(o.next) {
+		return
+	}
+	n := picture(o.self, o.routers, now)
+	plain, err := json.Marshal(n)
 	if err != nil {
 		panic(err) // it is all of our making
 	}
-	o.last = &view{time: now, plain: plain}
+	o.last, o.changed = &view{time: n.Time, plain: plain}, false
+	o.next = now.Add(viewShare*octetCost*time.Duration(len(plain)) - period/2)
 	close(o.fresh)
 	o.fresh = make(chan struct{})
 }
 
-// network asks this router who else there is, and who is whose neighbour.
-func (o *observer) network(ctx context.Context, l *line) (ids []string, near map[string][]string) {
+// agentOf is where the agent of a router is reached; "" is this one.
+func (o *observer) agentOf(id string) string {
+	if id == "" || id == o.self {
+		return "$management"
+	}
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if r := o.routers[id]; r != nil {
+		return r.address
+	}
+	return "_topo/0/" + id + "/$management"
+}
+
+// with gives the agent of a router to who has questions for it.
+func (o *observer) with(ctx context.Context, l *line, id string, ask func(context.Context, *client.Agent) error) error {
+	ctx, cancel := context.WithTimeout(ctx, lookLimit)
+	defer cancel()
+	if err := o.connect(ctx, l); err != nil {
+		return err
+	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	near = map[string][]string{}
-	agent, err := l.agent(ctx, "$management")
-	if err != nil {
-		return []string{o.self}, near
+	agent, err := l.agent(ctx, o.agentOf(id))
+	if err == nil {
+		err = ask(ctx, agent)
 	}
-	nodes, err := agent.Query(ctx, "router.node", []string{"id", "linkState", "nextHop", "routerLink"}, 0)
-	if err != nil || nodes.Len() == 0 {
-		return []string{o.self}, near
+	if err != nil { // a late reply must not be taken for the next, nor links be left behind
+		l.conn.Close()
+		l.conn = nil
 	}
-	for row := range nodes.All() {
-		if row[2] == nil && row[3] == nil {
-			continue // out of reach: it is remembered for a minute (MG 7.14)
+	return err
+}
+
+// network returns the interior routers, each with its neighbours. An edge router has to ask the one that it is connected to.
+func (o *observer) network(ctx context.Context, l *line) (map[string][]string, error) {
+	uplink := ""
+	o.mu.Lock()
+	if self := o.routers[o.self]; self != nil {
+		uplink = self.uplink
+	}
+	o.mu.Unlock()
+	near := map[string][]string{}
+	err := o.with(ctx, l, uplink, func(ctx context.Context, agent *client.Agent) error {
+		nodes, err := agent.Query(ctx, config.LongName("router.node"), []string{"id", "linkState", "nextHop", "routerLink"}, 0)
+		if err != nil {
+			return err
 		}
-		id, _ := row[0].(string)
-		ids = append(ids, id)
-		list, _ := row[1].([]any)
-		for _, one := range list {
-			if text, ok := one.(string); ok {
-				near[id] = append(near[id], text)
+		for row := range nodes.All() {
+			if row[2] == nil && row[3] == nil {
+				continue // out of reach: it is remembered for a minute (MG 7.14)
+			}
+			id, _ := row[0].(string)
+			list, _ := row[1].([]any)
+			near[id] = make([]string, len(list))
+			for i, one := range list {
+				near[id][i], _ = one.(string)
 			}
 		}
+		return nil
+	})
+	if err != nil && uplink != "" {
+		return map[string][]string{uplink: nil}, nil // a look at it tells why
 	}
-	return ids, near
+	return near, err
 }
 
 // lookAt asks one router for what it has.
 func (o *observer) lookAt(ctx context.Context, l *line, r *seen) {
-	ctx, cancel := context.WithTimeout(ctx, lookLimit)
-	defer cancel()
-	began := time.Now()
-	rows, err := func() (*tables, error) {
-		if err := o.connect(ctx, l); err != nil {
-			return nil, err
-		}
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		agent, err := l.agent(ctx, r.address)
-		if err != nil {
-			return nil, err
-		}
-		rows, err := ask(ctx, agent, &r.lacks)
-		if err != nil {
-			delete(l.agents, r.address) // a late reply must not be taken for the next
-		}
-		return rows, err
-	}()
+	var t *tables
+	err := o.with(ctx, l, r.id, func(ctx context.Context, agent *client.Agent) (err error) {
+		t, err = ask(ctx, agent, &r.lacks)
+		return err
+	})
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	now := time.Now()
+	r.asked = false
 	if err != nil {
+		o.changed = o.changed || r.trouble == ""
 		r.trouble, r.next = trouble(err), now.Add(giveUp)
 		return
 	}
+	o.changed = o.changed || r.looks < 2 || r.trouble != ""
 	r.trouble = ""
-	r.take(rows, now)
-	r.took = time.Since(now) + asking
+	r.take(t, now)
+	r.rows = t.connections.Len() + t.links.Len() + t.addresses.Len() + t.queues.Len() + len(r.failed)
 	all := time.Duration(0)
 	for _, r := range o.routers {
-		all += r.took
+		all += lookCost + rowCost*time.Duration(r.rows)
 	}
-	pause := max(share*now.Sub(began)/4, own*all) // there: four tables, most of the time on the way; here: all routers
-	r.next = now.Add(min(pause, time.Minute) - period/2)
+	pause := max(lookShare*all, answerShare*entryCost*time.Duration(r.state.Links+r.state.Addresses))
+	switch r.looks++; r.looks {
+	case 1: // rates take a second look
+		pause = 2 * period
+	case 2: // all were asked at once: from now on a few all the time
+		pause = rand.N(pause)
+	}
+	r.next = now.Add(pause - period/2)
 }
 
 func trouble(err error) string {
@@ -298,11 +356,11 @@ type tables struct{ router, connections, links, addresses, queues *client.Table 
 // wantedColumns are the attributes that are looked at, by type. Old routers lack some of them, which is why those are asked for
 // by all names that a type has.
 var wantedColumns = map[string][]string{
-	"router": {"id", "mode", "version", "uptimeSeconds", "connectionCount", "linkCount", "addrCount", "deliveriesIngress", "deliveriesEgress",
-		"deliveriesIngressRouteContainer", "deliveriesEgressRouteContainer", "deliveriesStuck", "linksBlocked", "residentMemoryUsage", "memoryUsage", "recentFailures"},
-	"connection": {"identity", "container", "host", "user", "role", "dir", "sasl", "isEncrypted", "sslProto", "uptimeSeconds", "lastDlvSeconds", "properties"},
+	"router": {"id", "mode", "version", "uptimeSeconds", "connectionCount", "linkCount", "addrCount",
+		"deliveriesStuck", "linksBlocked", "residentMemoryUsage", "memoryUsage", "recentFailures"},
+	"connection": {"identity", "container", "host", "user", "role", "dir", "active", "sasl", "isEncrypted", "sslProto", "uptimeSeconds", "lastDlvSeconds", "properties"},
 	"router.link": {"identity", "linkType", "linkDir", "owningAddr", "connectionId", "capacity", "undeliveredCount", "unsettledCount", "deliveryCount",
-		"deliveriesStuck", "creditAvailable", "zeroCreditSeconds", "blockedReason"},
+		"deliveriesStuck", "creditAvailable", "peer", "blockedReason"},
 	"router.address": {"key", "distribution", "subscriberCount", "remoteCount", "containerCount", "deliveriesIngress", "deliveriesEgress", "deliveriesTransit",
 		"deliveriesToContainer", "deliveriesFromContainer", "blockedReason"},
 	"queue": nil,

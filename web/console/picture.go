@@ -2,6 +2,7 @@ package console
 
 import (
 	"cmp"
+	"math"
 	"slices"
 	"strings"
 	"time"
@@ -10,18 +11,22 @@ import (
 	"qdrouter/management/client"
 )
 
-// What the page gets has at most so many clients and failures.
+// What the page gets has at most so many clients, links and failures.
 const (
 	maxClients  = 2000
+	maxLinks    = 500
 	maxFailures = 200
 )
 
 // seen is what is known of one router. Guarded by the lock of the observer.
 type seen struct {
 	id, address string
+	line        int      // which of the observer's connections has links to it
 	near        []string // its neighbours
 	next        time.Time
-	took        time.Duration   // of our time, to look at it
+	asked       bool            // and the answer is still to come
+	looks       int             // that it has answered
+	rows        int             // of its last answer
 	trouble     string          // why it did not answer; "" if it did
 	lacks       map[string]bool // types, see ask; of who looks
 
@@ -30,7 +35,11 @@ type seen struct {
 	state   routerRow
 	clients []*clientRow
 	links   []linkRow
-	hops    []hopRow
+	hops    map[string]*hopRow    // by the router at the other end
+	edges   []string              // the edge routers that are connected to it
+	uplink  string                // the interior router that it uses, if it is one itself
+	passed  float64               // messages of programs a second, at most
+	replies float64               // those to temporary addresses of its clients
 	local   map[string]*addressAt // by the name of the address
 	queues  []queueRow
 	failed  []failureRow
@@ -44,11 +53,11 @@ type rates struct {
 
 func (r *rates) of(key string, count int64) float64 {
 	r.now[key] = float64(count)
-	last, ok := r.before[key]
-	if !ok || r.seconds <= 0 || float64(count) < last {
+	last := r.before[key] // 0 of what is new since
+	if r.before == nil || r.seconds <= 0 || float64(count) < last {
 		return 0
 	}
-	return (float64(count) - last) / r.seconds
+	return math.Round((float64(count)-last)/r.seconds*64) / 64 // few digits, also in sums
 }
 
 // The rows of the page's picture. Rates are messages a second.
@@ -58,6 +67,7 @@ type (
 		Mode        string  `json:"mode"`
 		Version     string  `json:"version"`
 		Error       string  `json:"error,omitempty"`
+		Age         int64   `json:"age"` // seconds since it told this
 		Uptime      int64   `json:"uptime"`
 		Connections int64   `json:"connections"`
 		Links       int64   `json:"links"`
@@ -73,6 +83,8 @@ type (
 		To       string  `json:"to"`
 		Rate     float64 `json:"rate"`
 		Back     float64 `json:"back"`
+		Spare    bool    `json:"spare,omitempty"` // to an edge router that uses another
+		Cost     int64   `json:"cost"`
 		Waiting  int64   `json:"waiting"`
 		Capacity int64   `json:"capacity"`
 	}
@@ -91,17 +103,21 @@ type (
 		Stuck     int64   `json:"stuck"`
 		RateIn    float64 `json:"rateIn"`
 		RateOut   float64 `json:"rateOut"`
+
+		ours bool // of a console
 	}
 	linkRow struct {
-		ID         string `json:"id"`
-		Router     string `json:"router"`
-		Connection string `json:"connection"`
-		Address    string `json:"address"`
-		Direction  string `json:"direction"`
-		Credit     int64  `json:"credit"`
-		Unsettled  int64  `json:"unsettled"`
-		Count      int64  `json:"count"`
-		Why        string `json:"why,omitempty"`
+		ID         string  `json:"id"`
+		Router     string  `json:"router"`
+		Connection string  `json:"connection"`
+		Address    string  `json:"address"`
+		Direction  string  `json:"direction"`
+		Client     string  `json:"client"`
+		Rate       float64 `json:"rate"`
+		Credit     int64   `json:"credit"`
+		Unsettled  int64   `json:"unsettled"`
+		Count      int64   `json:"count"`
+		Why        string  `json:"why,omitempty"`
 	}
 	why struct {
 		Code   string `json:"code"`
@@ -121,15 +137,17 @@ type (
 		At           []*addressAt `json:"at"`
 	}
 	addressAt struct {
-		Router    string `json:"router"`
-		Senders   int64  `json:"senders"`
-		Receivers int64  `json:"receivers"`
-		In        int64  `json:"in"`
-		Out       int64  `json:"out"`
-		Transit   int64  `json:"transit"`
+		Router    string  `json:"router"`
+		Senders   int64   `json:"senders"`
+		Receivers int64   `json:"receivers"`
+		In        int64   `json:"in"`
+		Out       int64   `json:"out"`
+		Transit   float64 `json:"transit,omitempty"` // a rate
 
 		distribution    string
 		rateIn, rateOut float64
+		stored          float64 // of rateOut, at phase 0
+		queued          bool    // it has a later phase
 		unsettled       int64
 		why             *why
 	}
@@ -160,7 +178,7 @@ type (
 	}
 	network struct {
 		Time           float64       `json:"time"`  // seconds since 1970
-		Rated          bool          `json:"rated"` // this router was looked at before, so that there are rates
+		Rated          bool          `json:"rated"` // all that answer were looked at twice, so that there are rates
 		Self           string        `json:"self"`
 		Routers        []routerRow   `json:"routers"`
 		Hops           []hopRow      `json:"hops"`
@@ -218,12 +236,24 @@ func number(v any) int64 {
 // take makes the rows of a router from its tables.
 func (s *seen) take(t *tables, now time.Time) {
 	s.rates = rates{before: s.rates.now, now: map[string]float64{}, seconds: now.Sub(s.at).Seconds()}
-	s.at = now
+	s.at, s.passed, s.replies = now, 0, 0
 	s.takeRouter(t.router)
 	byID := s.takeClients(t.connections)
-	s.takeAddresses(t.addresses)
+	s.takeAddresses(t.addresses, byID)
 	s.takeLinks(t.links, byID)
 	s.takeQueues(t.queues)
+	s.sumRates()
+}
+
+// sumRates gives the router the rates of its programs: its own counters have management in them, ours too. Addresses know of
+// links that came and went between two looks, and links of messages that have no address here.
+func (s *seen) sumRates() {
+	var in, out float64
+	for _, a := range s.local {
+		in, out = in+a.rateIn, out+a.rateOut
+	}
+	s.state.RateIn, s.state.RateOut = max(in, s.state.RateIn), max(out, s.state.RateOut)
+	s.passed = max(s.passed, s.state.RateIn)
 }
 
 func (s *seen) takeRouter(t *client.Table) {
@@ -232,8 +262,6 @@ func (s *seen) takeRouter(t *client.Table) {
 			ID: s.id, Mode: r.text("mode"), Version: r.text("version"), Uptime: r.number("uptimeSeconds"),
 			Connections: r.number("connectionCount"), Links: r.number("linkCount"), Addresses: r.number("addrCount"),
 			Memory: cmp.Or(r.number("residentMemoryUsage"), r.number("memoryUsage")), Stuck: r.number("deliveriesStuck"), Blocked: r.number("linksBlocked"),
-			RateIn:  s.rates.of("in", r.number("deliveriesIngress")+r.number("deliveriesIngressRouteContainer")),
-			RateOut: s.rates.of("out", r.number("deliveriesEgress")+r.number("deliveriesEgressRouteContainer")),
 		}
 		s.failed = s.failed[:0]
 		list, _ := r.value("recentFailures").([]any)
@@ -249,7 +277,7 @@ func (s *seen) takeRouter(t *client.Table) {
 }
 
 func (s *seen) takeClients(t *client.Table) map[string]*clientRow {
-	s.clients = nil
+	s.clients, s.edges, s.uplink, s.hops = nil, nil, "", map[string]*hopRow{}
 	byID := map[string]*clientRow{}
 	records(t, func(r record) {
 		c := &clientRow{
@@ -267,18 +295,29 @@ func (s *seen) takeClients(t *client.Table) map[string]*clientRow {
 		properties, _ := r.value("properties").(client.Map)
 		c.Product = strings.TrimSpace(properties.Text("product") + " " + properties.Text("version"))
 		byID[c.ID] = c
-		if properties.Text("product") != productName { // ourselves
+		if c.ours = properties.Text("product") == productName; !c.ours && c.Role != "inter-router" {
 			s.clients = append(s.clients, c)
+		}
+		if c.isRouter() {
+			cost, _ := properties.Get("qd.inter-router-cost")
+			s.hops[c.Container] = &hopRow{From: s.id, To: c.Container, Cost: max(1, number(cost))}
+		}
+		if c.Role == "edge" && s.state.Mode != "edge" {
+			s.edges = append(s.edges, c.Container)
+		} else if c.Role == "edge" && r.value("active") == true {
+			s.uplink = c.Container
 		}
 	})
 	return byID
 }
 
+func (c *clientRow) isRouter() bool { return c.Role == "inter-router" || c.Role == "edge" }
+
 // productName is how the observer's connections call themselves.
 const productName = "qdrouter console"
 
 // takeAddresses takes the addresses that programs use, with their phases as one.
-func (s *seen) takeAddresses(t *client.Table) {
+func (s *seen) takeAddresses(t *client.Table, clients map[string]*clientRow) {
 	s.local = map[string]*addressAt{}
 	records(t, func(r record) {
 		key := r.text("key")
@@ -290,19 +329,30 @@ func (s *seen) takeAddresses(t *client.Table) {
 		a.distribution = r.text("distribution")
 		into := r.number("deliveriesIngress") + r.number("deliveriesFromContainer")
 		out := r.number("deliveriesEgress") + r.number("deliveriesToContainer")
-		a.In += into
+		rateOut, transit := s.rates.of("out "+key, out), s.rates.of("on "+key, r.number("deliveriesTransit"))
 		a.Out += out
-		a.Transit += r.number("deliveriesTransit")
-		a.rateIn += s.rates.of("in "+key, into)
-		a.rateOut += s.rates.of("out "+key, out)
-		if reason, ok := r.value("blockedReason").(client.Map); ok {
+		a.rateOut += rateOut
+		a.Transit += transit
+		s.passed += rateOut + transit
+		if fromQueue(key) {
+			a.queued = true
+		} else {
+			a.In += into
+			a.rateIn += s.rates.of("in "+key, into)
+			a.stored += rateOut
+		}
+		// What nobody takes out of a queue waits in it, which is what it is for.
+		if reason, ok := r.value("blockedReason").(client.Map); ok && !(fromQueue(key) && reason.Text("code") == "no-consumer") {
 			a.why = &why{Code: reason.Text("code"), Text: reason.Text("text")}
-			if id := reason.Text("connection"); id != "" {
+			if id := reason.Text("connection"); id != "" && (clients[id] == nil || !clients[id].isRouter()) {
 				a.why.Client = cmp.Or(reason.Text("router"), s.id) + " " + id
 			}
 		}
 	})
 }
+
+// fromQueue reports whether the key of a mobile address has a phase behind a waypoint.
+func fromQueue(key string) bool { return key[1] != '0' && key[1] != address.FallbackPhase }
 
 // here is what is known of an address at the router; nobody will ask for that of "", which is any address.
 func (s *seen) here(name string) *addressAt {
@@ -317,61 +367,76 @@ func (s *seen) here(name string) *addressAt {
 }
 
 func (s *seen) takeLinks(t *client.Table, clients map[string]*clientRow) {
-	s.links, s.hops = nil, nil
-	hops := map[string]*hopRow{}
+	s.links = nil
 	records(t, func(r record) {
+		c := clients[r.text("connectionId")]
+		if c == nil || r.text("linkType") == "router-control" {
+			return
+		}
 		l := linkRow{
-			ID: r.text("identity"), Router: s.id, Connection: r.text("connectionId"), Direction: r.text("linkDir"), Credit: r.number("creditAvailable"),
-			Unsettled: r.number("unsettledCount"), Count: r.number("deliveryCount"),
+			ID: r.text("identity"), Router: s.id, Connection: c.ID, Client: cmp.Or(c.Container, c.Host), Direction: r.text("linkDir"),
+			Credit: r.number("creditAvailable"), Unsettled: r.number("unsettledCount"), Count: r.number("deliveryCount"),
 		}
-		rate := s.rates.of("link "+l.ID, l.Count)
-		c := clients[l.Connection]
-		if c == nil {
-			return
+		if l.Count > 0 {
+			l.Rate = s.rates.of("link "+l.ID, l.Count)
 		}
-		if kind := r.text("linkType"); kind != "endpoint" {
-			if kind != "router-control" && (c.Role == "inter-router" || c.Role == "edge") {
-				s.addHop(hops, c, &l, r, rate)
-			}
-			return
+		key, routed := r.text("owningAddr"), r.value("peer") != nil
+		l.Address, _ = address.ProgramName(key)
+		if routed && l.Direction == "in" {
+			s.passed += l.Rate
 		}
-		name, mobile := address.ProgramName(r.text("owningAddr"))
-		if l.Address = name; !mobile && r.text("owningAddr") != "" {
-			return // of tools and replies
+		switch {
+		case c.isRouter():
+			s.addHop(s.hops[c.Container], &l, r)
+		case l.Address != "" || !c.ours && (key == "" || routed):
+			s.addLink(c, l, r)
+		case !c.ours && l.Direction == "out":
+			s.replies += l.Rate
 		}
-		if reason, ok := r.value("blockedReason").(client.Map); ok {
-			l.Why = reason.Text("text")
-		}
-		s.links = append(s.links, l)
-		at := s.here(name)
-		if l.Direction == "in" {
-			c.RateIn += rate
-			at.Senders++
-			return
-		}
-		c.RateOut += rate
-		c.Unsettled += l.Unsettled
-		c.Stuck += r.number("deliveriesStuck")
-		at.Receivers++
-		at.unsettled += l.Unsettled
 	})
-	for _, h := range hops {
-		s.hops = append(s.hops, *h)
-	}
 }
 
-// addHop counts a link between routers for the line in the picture.
-func (s *seen) addHop(hops map[string]*hopRow, c *clientRow, l *linkRow, r record, rate float64) {
-	h := hops[c.Container]
-	if h == nil {
-		h = &hopRow{From: s.id, To: c.Container}
-		hops[c.Container] = h
+// addLink counts a link of a client.
+func (s *seen) addLink(c *clientRow, l linkRow, r record) {
+	if reason, ok := r.value("blockedReason").(client.Map); ok {
+		l.Why = reason.Text("text")
 	}
+	at := s.here(l.Address)
+	if _, tells := r.columns["blockedReason"]; !tells && l.Direction == "in" && l.Credit == 0 && l.Rate == 0 {
+		l.Why = "Sender " + l.Client + " has no credit; router " + s.id + " is older and does not tell why"
+		at.why = &why{Code: "unknown", Text: l.Why}
+	}
+	s.links = append(s.links, l)
 	if l.Direction == "in" {
-		h.Back += rate
+		c.RateIn += l.Rate
+		s.state.RateIn += l.Rate
+		at.Senders++
 		return
 	}
-	h.Rate += rate
+	c.RateOut += l.Rate
+	s.state.RateOut += l.Rate
+	c.Unsettled += l.Unsettled
+	c.Stuck += r.number("deliveriesStuck")
+	at.Receivers++
+	at.unsettled += l.Unsettled
+}
+
+// addHop counts a link between routers for the line in the picture. One to or from an edge router has an address, which has
+// counted its messages as those of a client: they are so at the ends of their way only.
+func (s *seen) addHop(h *hopRow, l *linkRow, r record) {
+	at := cmp.Or(s.local[l.Address], &addressAt{})
+	if l.Direction == "in" {
+		h.Back += l.Rate
+		if l.Address != "" && !fromQueue(r.text("owningAddr")) {
+			at.In, at.rateIn = max(0, at.In-l.Count), max(0, at.rateIn-l.Rate)
+		}
+		return
+	}
+	h.Rate += l.Rate
+	at.Out, at.rateOut = max(0, at.Out-l.Count), max(0, at.rateOut-l.Rate)
+	if l.Address != "" && !fromQueue(r.text("owningAddr")) {
+		at.stored = max(0, at.stored-l.Rate)
+	}
 	if waiting := l.Unsettled + r.number("undeliveredCount"); waiting >= h.Waiting {
 		h.Waiting, h.Capacity = waiting, r.number("capacity")
 	}
@@ -391,33 +456,23 @@ func (s *seen) takeQueues(t *client.Table) {
 // picture puts together what is known of all routers.
 func picture(self string, routers map[string]*seen, now time.Time) *network {
 	n := &network{
-		Time: float64(now.UnixMilli()) / 1000, Self: self,
-		Routers: []routerRow{}, Hops: []hopRow{}, Clients: []*clientRow{}, Addresses: []*addressRow{}, Queues: []queueRow{}, Failures: []failureRow{},
-	}
-	if here := routers[self]; here != nil {
-		n.Rated = len(here.rates.before) > 0
+		Time: float64(now.UnixMilli()) / 1000, Self: self, Rated: true,
+		Routers: []routerRow{}, Clients: []*clientRow{}, Addresses: []*addressRow{}, Queues: []queueRow{}, Failures: []failureRow{},
 	}
 	addresses := map[string]*addressRow{}
-	edges := map[string]bool{}
+	n.Hops = hopsOf(routers)
 	for _, id := range sortedKeys(routers) {
 		s := routers[id]
 		row := s.state
 		row.ID, row.Error = id, s.trouble
+		if !s.at.IsZero() {
+			row.Age = int64(now.Sub(s.at).Seconds())
+		}
+		n.Rated = n.Rated && (s.rates.before != nil || s.trouble != "")
 		n.Routers = append(n.Routers, row)
 		n.Clients = append(n.Clients, s.clients...)
 		n.Queues = append(n.Queues, s.queues...)
 		n.Failures = append(n.Failures, s.failed...)
-		for _, h := range s.hops {
-			other := routers[h.To]
-			if other == nil { // an edge router: it is known by its uplink alone
-				edges[h.To] = true
-			} else if h.From > h.To && len(other.hops) > 0 {
-				continue // the other end has told it
-			} else if !slices.Contains(s.near, h.To) {
-				continue // its links are going
-			}
-			n.Hops = append(n.Hops, h)
-		}
 		for name, at := range s.local {
 			a := addresses[name]
 			if a == nil {
@@ -427,19 +482,23 @@ func picture(self string, routers map[string]*seen, now time.Time) *network {
 			a.add(at)
 		}
 	}
-	for _, id := range sortedKeys(edges) {
-		n.Routers = append(n.Routers, routerRow{ID: id, Mode: "edge"})
-	}
 	for _, name := range sortedKeys(addresses) {
 		a := addresses[name]
 		if a.Senders+a.Receivers+a.Total == 0 {
 			continue
 		}
-		slices.SortFunc(a.At, func(x, y *addressAt) int { return cmp.Compare(x.Router, y.Router) })
+		queued := slices.ContainsFunc(a.At, func(at *addressAt) bool { return at.queued })
+		for _, at := range a.At {
+			if a.RateOut += at.rateOut; queued { // what goes into a queue has not arrived
+				a.RateOut -= min(at.stored, at.rateOut)
+			}
+		}
 		n.Addresses = append(n.Addresses, a)
 	}
 	// Who holds messages is never left out.
-	slices.SortStableFunc(n.Clients, func(a, b *clientRow) int { return cmp.Compare(b.Stuck, a.Stuck) })
+	slices.SortStableFunc(n.Clients, func(a, b *clientRow) int {
+		return cmp.Or(cmp.Compare(b.Stuck, a.Stuck), cmp.Compare(b.Unsettled, a.Unsettled))
+	})
 	if n.ClientsLeftOut = max(0, len(n.Clients)-maxClients); n.ClientsLeftOut > 0 {
 		n.Clients = n.Clients[:maxClients]
 	}
@@ -448,13 +507,43 @@ func picture(self string, routers map[string]*seen, now time.Time) *network {
 	return n
 }
 
+// hopsOf are the lines between routers, each once.
+func hopsOf(routers map[string]*seen) []hopRow {
+	replies := 0.0
+	for _, s := range routers {
+		replies += s.replies
+	}
+	hops := []hopRow{}
+	for _, id := range sortedKeys(routers) {
+		s := routers[id]
+		for _, to := range slices.Compact(slices.Sorted(slices.Values(slices.Concat(s.near, s.edges)))) {
+			other := routers[to]
+			if other == nil || other.state.Mode != "edge" && (id > to || !slices.Contains(other.near, id)) {
+				continue
+			}
+			h := *cmp.Or(s.hops[to], &hopRow{From: id, To: to, Cost: 1})
+			h.Spare = other.uplink != "" && other.uplink != id
+			if back := other.hops[id]; back != nil {
+				h.Cost = max(h.Cost, back.Cost) // each end knows what the other has asked for
+				if back.Waiting > h.Waiting {
+					h.Waiting, h.Capacity = back.Waiting, back.Capacity
+				}
+			}
+			// Our own questions and their answers pass here too. A line that programs do not use is shown as idle.
+			most := min(s.passed, other.passed) + replies
+			h.Rate, h.Back = min(h.Rate, most), min(h.Back, most)
+			hops = append(hops, h)
+		}
+	}
+	return hops
+}
+
 func (a *addressRow) add(at *addressAt) {
 	a.At = append(a.At, at)
 	a.Distribution = cmp.Or(a.Distribution, at.distribution)
 	a.Senders += at.Senders
 	a.Receivers += at.Receivers
 	a.RateIn += at.rateIn
-	a.RateOut += at.rateOut
 	a.Unsettled += at.unsettled
 	a.Total += at.In
 	if a.Why == nil || a.Why.Client == "" && at.why != nil && at.why.Client != "" { // who it is, where a router knows
@@ -462,7 +551,7 @@ func (a *addressRow) add(at *addressAt) {
 	}
 }
 
-// links are those of a connection of a router, or of an address, or all.
+// links are those of a connection of a router, or of an address, or all. Of too many, those that wait or are busy.
 func (o *observer) links(router, connection, address string) []linkRow {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -472,12 +561,15 @@ func (o *observer) links(router, connection, address string) []linkRow {
 			continue
 		}
 		for _, l := range o.routers[id].links {
-			if (connection == "" || l.Connection == connection) && (address == "" || l.Address == address) && len(list) < maxRows {
+			if (connection == "" || l.Connection == connection) && (address == "" || l.Address == address) {
 				list = append(list, l)
 			}
 		}
 	}
-	return list
+	slices.SortStableFunc(list, func(a, b linkRow) int {
+		return cmp.Or(cmp.Compare(b.Why, a.Why), cmp.Compare(b.Unsettled, a.Unsettled), cmp.Compare(b.Rate, a.Rate))
+	})
+	return list[:min(len(list), maxLinks)]
 }
 
 func sortedKeys[V any](m map[string]V) []string {

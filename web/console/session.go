@@ -46,7 +46,9 @@ type line struct {
 func (l *line) close() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.conn.Close()
+	if l.conn != nil {
+		l.conn.Close()
+	}
 }
 
 // agent returns the management agent of a router, which may be the nearest: "". The lock is held.
@@ -164,16 +166,14 @@ func (c *Console) login(w http.ResponseWriter, r *http.Request) {
 	for _, l := range []*line{&one.manage, &one.messages} {
 		conn, err := c.dial(ctx, r, who.User, who.Password)
 		if err != nil {
-			if one.manage.conn != nil {
-				one.manage.close()
-			}
+			one.manage.close()
 			refuse(w, http.StatusUnauthorized, loginFailure(err, who.User))
 			return
 		}
 		l.conn, l.agents = conn, map[string]*client.Agent{}
 	}
 	// Who may not ask the router may not see the console either.
-	if _, err := one.manage.agent(ctx, managementAddress("", c.o.Router)); err != nil {
+	if _, err := one.manage.agent(ctx, c.observer.agentOf("")); err != nil {
 		one.manage.close()
 		one.messages.close()
 		refuse(w, http.StatusForbidden, "you may not ask the router about itself: "+err.Error())
@@ -260,7 +260,7 @@ func (c *Console) manage(w http.ResponseWriter, r *http.Request, one *session) {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	agent, err := l.agent(ctx, managementAddress(q.Router, c.o.Router))
+	agent, err := l.agent(ctx, c.observer.agentOf(q.Router))
 	if err != nil {
 		fail(w, err)
 		return
@@ -337,14 +337,6 @@ func attributesOf(values map[string]any) client.Map {
 	return m
 }
 
-// managementAddress is where the agent of a router is reached from router self.
-func managementAddress(router, self string) string {
-	if router == "" || router == self {
-		return "$management"
-	}
-	return "_topo/0/" + router + "/$management"
-}
-
 // send sends a test message as the user and tells its outcome.
 func (c *Console) send(w http.ResponseWriter, r *http.Request, one *session) {
 	var q struct {
@@ -364,7 +356,7 @@ func (c *Console) send(w http.ResponseWriter, r *http.Request, one *session) {
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), replyLimit)
 	defer cancel()
-	l := &one.messages
+	l := &one.manage // he may be waiting for this very message
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	began := time.Now()

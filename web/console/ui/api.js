@@ -30,8 +30,8 @@ export const session = () => call("GET", "session");
 export const login = (user, password) => call("POST", "login", { user, password });
 export const logout = () => call("POST", "logout", {});
 
-/** The whole network as it was seen last. */
-export const network = () => call("GET", "network");
+/** The whole network as it was seen last, as soon as that is after a time; null when it takes a while. */
+export const network = (after = 0) => call("GET", "network?after=" + after);
 
 /** The links of one connection, or those of one address on all routers. */
 export const links = (filter) => call("GET", "links?" + new URLSearchParams(filter));

@@ -3,8 +3,7 @@
 import { html } from "htm/preact";
 import { useEffect, useState } from "preact/hooks";
 import * as api from "./api.js";
-import { Doing, Panel, Table, Verdict } from "./parts.js";
-import { refresh } from "./store.js";
+import { Doing, Panel, RouterChoice, Table, Verdict } from "./parts.js";
 
 let schema; // the same for all: a router that lacks a type or an attribute says so itself
 
@@ -26,9 +25,7 @@ export function Configure({ store, at, go }) {
   const entity = at.entity === "" ? {} : rows?.find((r) => r.identity === at.entity);
   const columns = columnsOf(shape, rows ?? []);
   return html`<section class="configure ${entity ? "split wide" : ""}"><div>
-    <h2>Configuration of ${network.routers.length > 1
-      ? html`<select aria-label="router" value=${router} onchange=${(e) => go({ page: "configure", type, router: e.target.value })}>${network.routers.map((r) => html`<option>${r.id}</option>`)}</select>`
-      : router}</h2>
+    <h2>Configuration of <${RouterChoice} network=${network} router=${router} choose=${(router) => go({ page: "configure", type, router })} /></h2>
     <nav class="types">${types.map(({ name }) => html`<button class=${name === type ? "on" : ""} aria-pressed=${name === type} onclick=${() => go({ page: "configure", router, type: name })}>${name}</button>`)}</nav>
     <p class="quiet">${shape.description}</p>
     ${error && html`<${Verdict} state="bad">${error}<//>`}
@@ -36,17 +33,17 @@ export function Configure({ store, at, go }) {
       choose=${(r) => go({ ...at, page: "configure", router, type, entity: r.identity })} empty=${`There is no ${type} yet.`} />`}
     ${mayCreate && html`<p><button class="primary" onclick=${() => go({ page: "configure", router, type, entity: "" })}>New ${type}</button></p>`}</div>
     ${entity && html`<${Panel} of=${"entity " + at.entity}><${Form} key=${`${router} ${type} ${at.entity}`} shape=${shape} entity=${entity} router=${router} mayChange=${session.mayChange}
-      done=${() => (load(), refresh(), go({ page: "configure", router, type }))} cancel=${() => go({ page: "configure", router, type })} /><//>`}
+      done=${() => (load(), go({ page: "configure", router, type }))} cancel=${() => go({ page: "configure", router, type })} /><//>`}
   </section>`;
 }
 
 /** The columns in which rows differ say the most. */
 function columnsOf(shape, rows) {
   const said = shape.attributes.filter((a) => a.name !== "name" && rows.some((r) => r[a.name] != null && r[a.name] !== a.default)).map((a) => a.name);
-  return ["name", ...said.slice(0, 6)].map((name) => ({ name, title: name, value: (r) => textOf(r[name] ?? (name === "name" ? r.identity : "")) }));
+  return ["name", ...said.slice(0, 8)].map((name) => ({ name, title: name, value: (r) => textOf(r[name] ?? (name === "name" ? r.identity : "")) }));
 }
 
-const textOf = (value) => (value != null && typeof value === "object" ? JSON.stringify(value) : value);
+const textOf = (value) => (value != null && typeof value === "object" ? JSON.stringify(value) : typeof value === "boolean" ? (value ? "yes" : "no") : value);
 
 /** Which attribute the router's refusal is about, so that its field can be marked. */
 const blamed = (text, names) => names.filter((name) => new RegExp(`(^|[^\\w])${name}($|[^\\w])`).test(text)).sort((a, b) => b.length - a.length)[0];

@@ -5,17 +5,19 @@ import { render } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
 import * as api from "./api.js";
 import { Configure } from "./configure.js";
-import { Network, problemsOf, Refused } from "./network.js";
+import { Log, Network, problemsOf, Refused } from "./network.js";
 import { Table } from "./parts.js";
 import { store, useStore, whoAmI } from "./store.js";
-import { Addresses, Clients, Queues } from "./traffic.js";
+import { Addresses, Clients, Links, Queues } from "./traffic.js";
 
 const pages = [
   ["network", "Network", Network],
   ["addresses", "Addresses", Addresses],
   ["clients", "Clients", Clients],
+  ["links", "Links", Links],
   ["queues", "Queues", Queues],
   ["refused", "Refused", Refused],
+  ["log", "Log", Log],
   ["configure", "Configure", Configure],
 ];
 
@@ -117,7 +119,7 @@ function App() {
       <nav>${pages.map(([name, title]) => html`<a href=${"#" + name} aria-current=${Page === pages.find((p) => p[0] === name)[2] ? "page" : undefined}>${title}${
         name === "network" && wrong > 0 && html` <span class="badge" title="things that are wrong">${wrong}</span>`}</a>`)}</nav>
       <input ref=${search} type="search" placeholder="Filter  /" aria-label="filter" value=${at.filter ?? ""}
-        oninput=${(e) => go({ page: ["network", undefined].includes(at.page) ? "addresses" : at.page, filter: e.target.value || undefined })} />
+        oninput=${(e) => go({ ...(at.page === "network" ? { page: "addresses" } : { page: at.page, router: at.router, type: at.type }), filter: e.target.value || undefined })} />
       <button class="plain" title="keys (?)" aria-label="keys" onclick=${() => setHelp(true)}>?</button>
       <button class="plain" title="light or dark (t)" aria-label=${`colours: ${theme}`} onclick=${nextTheme}>${{ auto: "◐", dark: "●", light: "○" }[theme]}</button>
       ${session.user && html`<button class="plain" title=${session.mayChange ? "" : "you may look, not change"} onclick=${() => api.logout().then(whoAmI)}>Log out ${session.user}</button>`}

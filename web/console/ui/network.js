@@ -1,9 +1,11 @@
 // The first page: the network, what is wrong in it, and the router that was chosen.
 
 import { html } from "htm/preact";
+import { useState } from "preact/hooks";
+import * as api from "./api.js";
 import { clock, count, duration, few, octets, rate } from "./format.js";
-import { Chart, Facts, Panel, Verdict } from "./parts.js";
-import { sum } from "./store.js";
+import { Chart, Facts, Panel, RouterChoice, Verdict } from "./parts.js";
+import { sum, useAnswer } from "./store.js";
 import { Topology } from "./topology.js";
 
 /** What is wrong anywhere, the worst first, each with where to look. */
@@ -16,7 +18,7 @@ export function problemsOf(network) {
   for (const c of holders.slice(0, 5)) {
     list.push({ state: "bad", text: `${c.container || c.host} at ${c.router} has ${count(c.stuck)} message${c.stuck === 1 ? "" : "s"} that it has not settled for over ten seconds.`, go: { page: "clients", client: `${c.router} ${c.id}` } });
   }
-  const waiting = network.addresses.filter((a) => a.why && a.why.code !== "none");
+  const waiting = network.addresses.filter((a) => a.why && !holders.slice(0, 5).some((c) => a.why.client === `${c.router} ${c.id}`));
   for (const a of waiting.slice(0, 5)) list.push({ state: "busy", text: `${a.name}: ${a.why.text}`, go: { page: "addresses", address: a.name } });
   for (const q of network.queues.filter((q) => q.flowStopped).slice(0, 5)) {
     list.push({ state: "busy", text: `Queue ${q.name} is nearly full: its senders wait. ${count(q.messages)} messages are in it.`, go: { page: "queues", queue: q.name } });
@@ -33,12 +35,13 @@ function Problems({ network, go }) {
 }
 
 function RouterPanel({ router, network, history, go }) {
-  const clients = network.clients.filter((c) => c.router === router.id && c.role !== "inter-router");
+  const clients = network.clients.filter((c) => c.router === router.id);
   const near = network.hops.filter((h) => h.from === router.id || h.to === router.id);
   return html`<h2>${router.id}</h2>
     ${router.error && html`<${Verdict} state="bad">${router.error}<//>`}
     <${Chart} key=${router.id} history=${history.get("router " + router.id)} />
     <${Facts} of=${[
+      ["As it was", router.age > 3 ? `${duration(router.age)} ago` : null],
       ["Mode", router.mode],
       ["Version", router.version],
       ["Up for", duration(router.uptime)],
@@ -62,8 +65,9 @@ export function Network({ store, at, go }) {
     <${Panel} of=${router?.id}>${router
       ? html`<${RouterPanel} router=${router} network=${network} history=${history} go=${go} />`
       : html`<h2>${network.routers.length === 1 ? `Router ${network.routers[0].id}` : `${count(network.routers.length)} routers`}</h2>
-        <${Chart} key="network" history=${history.get("network")} />
         <${Problems} network=${network} go=${go} />
+        <${Chart} key="network" history=${history.get("network")} />
+        <${Facts} of=${[["Not settled yet", count(sum(network.addresses, "unsettled"))]]} />
         <h3>Busiest addresses</h3>
         <ol class="busiest">${network.addresses.filter((a) => a.rateIn + a.rateOut > 0).sort((a, b) => b.rateIn + b.rateOut - a.rateIn - a.rateOut).slice(0, 6)
           .map((a) => html`<li><button class="plain" onclick=${() => go({ page: "addresses", address: a.name })}>${a.name}</button> <span>${rate(Math.max(a.rateIn, a.rateOut))}/s</span></li>`)}</ol>
@@ -82,8 +86,25 @@ export function Refused({ store, at, Table }) {
         { name: "count", title: "Times", number: true, value: (f) => f.count },
         { name: "router", title: "Router", value: (f) => f.router },
         { name: "what", title: "What", value: (f) => f.what },
-        { name: "reason", title: "Why", value: (f) => f.reason },
+        { name: "reason", title: "Why", prose: true, value: (f) => f.reason },
         { name: "who", title: "Who", value: (f) => [f.user, f.container, f.host].filter(Boolean).join(", ") },
         { name: "where", title: "Where", value: (f) => [f.address, f.where].filter(Boolean).join(", ") },
       ]} /></section>`;
+}
+
+/** The latest lines of a router's log (MG 4.11). */
+export function Log({ store: { network }, at, go, Table }) {
+  const router = at.router ?? network.self;
+  const [reads, setReads] = useState(0);
+  const [lines, error] = useAnswer(() => api.manage({ router, operation: "GET-LOG" }), [router, reads]);
+  return html`<section><h2>Log of <${RouterChoice} network=${network} router=${router} choose=${(router) => go({ ...at, router })} /></h2>
+    <p><button onclick=${() => setReads(reads + 1)}>Read again</button></p>
+    ${error && html`<${Verdict} state="bad">${error}<//>`}
+    ${lines && html`<${Table} rows=${lines.map(([module, level, text, , , time], n) => ({ module, level, text, time, n }))} filter=${at.filter} rowKey=${(l) => l.n}
+      sort=${{ name: "time", down: true }} empty="Nothing was logged." columns=${[
+        { name: "time", title: "Time", value: (l) => l.n, show: (l) => clock(l.time * 1000) },
+        { name: "module", title: "Module", value: (l) => l.module },
+        { name: "level", title: "Level", value: (l) => l.level },
+        { name: "text", title: "Text", prose: true, value: (l) => l.text },
+      ]} />`}</section>`;
 }

@@ -12,7 +12,7 @@ const { compare } = new Intl.Collator("en", { numeric: true });
 
 /**
  * A table that can be sorted and filtered. columns are {name, title, value: row => what it is sorted by,
- * show: row => what is seen, number, help}; the first names the row.
+ * show: row => what is seen, number, prose, help}; the first names the row.
  */
 export function Table({ rows, columns, filter = "", sort, choose, chosen, rowKey, empty }) {
   const [by, setBy] = useState(sort);
@@ -31,7 +31,7 @@ export function Table({ rows, columns, filter = "", sort, choose, chosen, rowKey
     <thead><tr>${columns.map((c) => html`<th class=${c.number ? "number" : ""} title=${c.help} aria-sort=${c.name === by.name ? (by.down ? "descending" : "ascending") : "none"}>
       <button onclick=${() => setBy({ name: c.name, down: c.name === by.name ? !by.down : !!c.number })}>${c.title}</button></th>`)}</tr></thead>
     <tbody onkeydown=${walk}>${found.slice(0, most).map((row) => html`<tr key=${rowKey(row)} class=${`${choose ? "choice" : ""} ${chosen === rowKey(row) ? "chosen" : ""}`} onclick=${choose && (() => choose(row))}>
-      ${columns.map((c, i) => html`<td class=${c.number ? "number" : ""}>${i === 0 && choose
+      ${columns.map((c, i) => html`<td data-title=${c.title} class=${c.number ? "number" : c.prose ? "prose" : ""}>${i === 0 && choose
         ? html`<button class="plain" onclick=${(e) => (e.stopPropagation(), choose(row))}>${c.show ? c.show(row) : c.value(row)}</button>`
         : c.show ? c.show(row) : c.value(row)}</td>`)}
     </tr>`)}</tbody>
@@ -71,17 +71,19 @@ function colour(name) {
 }
 
 /** Rates over the last minutes, in and out. */
-export function Chart({ history, height = 150 }) {
+export function Chart({ history }) {
   const box = useRef(null);
   const plot = useRef(null);
   useEffect(() => {
+    const rem = parseFloat(getComputedStyle(document.documentElement).fontSize);
+    const height = 9.5 * rem;
     // Asked for each time it draws, as the colours may change.
-    const axis = { stroke: () => colour("--quiet"), grid: { stroke: () => colour("--line"), width: 1 }, ticks: { show: false }, font: "12px system-ui" };
+    const axis = { stroke: () => colour("--quiet"), grid: { stroke: () => colour("--line"), width: 1 }, ticks: { show: false }, font: `${Math.round(0.75 * rem)}px system-ui` };
     const line = (label, name) => ({ label, stroke: () => colour(name), width: 2, points: { show: false } });
     plot.current = new uPlot({
       width: box.current.clientWidth, height, legend: { show: false }, cursor: { show: false },
       scales: { y: { range: (_, low, high) => [0, Math.max(1, high * 1.15)] } },
-      axes: [{ ...axis, space: 90, values: (_, list) => list.map((s) => new Date(s * 1000).toLocaleTimeString([], { hour12: false })) }, { ...axis, size: 56, values: (_, list) => list.map(rate) }],
+      axes: [{ ...axis, space: 5.5 * rem, size: 2 * rem, values: (_, list) => list.map((s) => new Date(s * 1000).toLocaleTimeString([], { hour12: false })) }, { ...axis, size: 3.5 * rem, values: (_, list) => list.map(rate) }],
       series: [{}, line("in", "--in"), line("out", "--out")],
     }, [[], [], []], box.current);
     const room = box.current;
@@ -118,3 +120,8 @@ export function Doing({ label, work, danger, disabled, type = "button" }) {
   return html`<span class="doing"><button type=${type} class=${danger ? "danger" : ""} disabled=${state.busy || disabled} onclick=${run} onblur=${() => state.sure && setState({})}>
     ${state.sure ? `${label}: sure?` : label}</button>${state.error && html` <span class="error" role="alert">${state.error}</span>`}</span>`;
 }
+
+/** The router that a page is about, to be changed where there are others. */
+export const RouterChoice = ({ network, router, choose }) => network.routers.length > 1
+  ? html`<select aria-label="router" value=${router} onchange=${(e) => choose(e.target.value)}>${network.routers.map((r) => html`<option>${r.id}</option>`)}</select>`
+  : router;

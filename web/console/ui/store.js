@@ -39,7 +39,7 @@ function remember(key, time, into, out) {
 }
 
 function take(network) {
-  if (network.rated && network.time !== store.network?.time) {
+  if ((network.rated || store.history.size) && network.time !== store.network?.time) {
     for (const r of network.routers) remember("router " + r.id, network.time, r.rateIn, r.rateOut);
     for (const a of network.addresses) remember("address " + a.name, network.time, a.rateIn, a.rateOut);
     remember("network", network.time, sum(network.routers, "rateIn"), sum(network.routers, "rateOut"));
@@ -51,20 +51,24 @@ function take(network) {
 export const sum = (rows, name) => rows.reduce((n, row) => n + (row[name] || 0), 0);
 
 let timer;
+let looking = false;
 
 async function look() {
   clearTimeout(timer);
-  if (!store.session?.open) return;
+  if (looking || !store.session?.open) return;
+  looking = true;
   try {
-    take(await api.network());
+    const network = await api.network(store.network?.time);
+    if (network) take(network);
     store.error = "";
   } catch (refusal) {
     if (refusal.status === 401) await whoAmI();
     else store.error = refusal.message;
   }
+  looking = false;
   changed();
-  // A page that nobody looks at asks seldom.
-  timer = setTimeout(look, document.hidden ? 30_000 : 1000);
+  // The router answers when it has news. A page that nobody looks at asks seldom.
+  timer = setTimeout(look, document.hidden ? 30_000 : store.error ? 1000 : 0);
 }
 
 document.addEventListener("visibilitychange", () => document.hidden || look());
@@ -82,5 +86,9 @@ export async function whoAmI() {
   if (store.session?.open) look();
 }
 
-/** Looks at once, after something was changed. */
-export const refresh = look;
+/** What ask answers, or its refusal; asked again when one of some values changes. */
+export function useAnswer(ask, values) {
+  const [said, setSaid] = useState([]);
+  useEffect(() => void ask().then((answer) => setSaid([answer]), (refusal) => setSaid([null, refusal.message])), values);
+  return said;
+}

@@ -21,10 +21,13 @@ export function graphOf(network, grouped) {
   const ids = new Set(network.routers.map((r) => r.id));
   for (const r of network.routers) nodes.push({ id: r.id, kind: r.mode === "edge" ? "edge" : "router", router: r });
   for (const hop of network.hops) if (ids.has(hop.from) && ids.has(hop.to)) lines.push({ source: hop.from, target: hop.to, hop });
+  const degrees = new Map();
+  for (const id of lines.flatMap((l) => [l.source, l.target])) degrees.set(id, (degrees.get(id) ?? 0) + 1);
+  for (const n of nodes) n.minor = degrees.get(n.id) <= 2; // among many it is small, and named for who comes nearer
   if (grouped) {
     const groups = new Map();
     for (const c of network.clients) {
-      if (!ids.has(c.router) || c.role === "inter-router" || c.role === "edge") continue;
+      if (!ids.has(c.router) || c.role === "edge") continue;
       const kind = c.role === "route-container" ? "broker" : "clients";
       const key = kind === "broker" ? `${c.router} ${c.container}` : `${c.router} clients`;
       if (!groups.has(key)) groups.set(key, { id: key, kind, at: c.router, clients: [] });
@@ -39,29 +42,36 @@ export function graphOf(network, grouped) {
 }
 
 /** Gives each node its x and y. The same network always looks the same; what stays keeps its place. */
-function arrange({ nodes, lines }) {
-  const moving = nodes.map((n, i) => {
-    const angle = (i * 2 * Math.PI) / nodes.length;
-    return { id: n.id, kind: n.kind, ...(places.get(n.id) ?? { x: WIDTH / 2 + 200 * Math.cos(angle), y: HEIGHT / 2 + 160 * Math.sin(angle) }) };
+function arrange({ nodes, lines }, few) {
+  const near = new Map(nodes.map((n) => [n.id, []]));
+  for (const l of lines) near.get(l.source).push(l.target), near.get(l.target).push(l.source);
+  const degree = (id) => near.get(id).length;
+  // They begin in a circle, neighbours beside each other, so that there is little to untangle.
+  const turn = new Map();
+  const visit = (id) => turn.has(id) || (turn.set(id, turn.size), near.get(id).sort((a, b) => degree(a) - degree(b)).forEach(visit));
+  for (const n of nodes) visit(n.id);
+  const size = Math.sqrt(nodes.length);
+  const moving = nodes.map((n) => {
+    const [angle, far] = [(turn.get(n.id) * 2 * Math.PI) / nodes.length, Math.max(200, 45 * size)];
+    return { id: n.id, kind: n.kind, ...(places.get(n.id) ?? { x: WIDTH / 2 + far * Math.cos(angle), y: HEIGHT / 2 + 0.7 * far * Math.sin(angle) }) };
   });
   const fresh = moving.filter((n) => !places.has(n.id)).length;
-  const size = Math.sqrt(nodes.length);
+  // Among many, routers keep as far apart as those around them need.
+  const length = (l) => (isGroup(l.target) ? 70 : few ? 420 / size : 65 * Math.sqrt(Math.min(degree(l.source.id), degree(l.target.id))) + 15);
   const simulation = forceSimulation(moving)
-    .force("charge", forceManyBody().strength(-2600 / size).distanceMax(500))
-    .force("link", forceLink(lines.map((l) => ({ source: l.source, target: l.target }))).id((n) => n.id)
-      .distance((l) => (l.target.kind === "clients" || l.target.kind === "broker" ? 70 : 420 / size)).strength(0.7))
-    .force("collide", forceCollide((n) => (n.kind === "router" ? 44 : 30) / Math.max(1, size / 8)))
-    .force("x", forceX(WIDTH / 2).strength(0.05))
-    .force("y", forceY(HEIGHT / 2).strength(0.09))
+    .force("charge", forceManyBody().strength((few ? -2600 : -1500) / size).distanceMax(few ? 500 : 200))
+    .force("link", forceLink(lines.map((l) => ({ source: l.source, target: l.target }))).id((n) => n.id).distance(length).strength(0.7))
+    .force("collide", forceCollide((n) => (!few ? 14 : n.kind === "router" ? 44 : 30)))
+    .force("x", forceX(WIDTH / 2).strength(few ? 0.05 : 0.001))
+    .force("y", forceY(HEIGHT / 2).strength(few ? 0.09 : 0.002))
     .stop();
   simulation.tick(fresh === 0 ? 0 : fresh === nodes.length ? 260 : 80);
   for (const n of moving) places.set(n.id, { x: n.x, y: n.y });
-  return places;
 }
 
 const isGroup = (node) => node.kind === "clients" || node.kind === "broker";
 
-const radius = (node, few) => (isGroup(node) ? (node.kind === "broker" ? 12 : 9 + Math.min(9, Math.log2(node.clients.length + 1))) : node.kind === "edge" ? 15 : few ? 24 : 17);
+const radius = (node, few) => (isGroup(node) ? (node.kind === "broker" ? 12 : 9 + Math.min(9, Math.log2(node.clients.length + 1))) : !few && node.minor ? 9 : node.kind === "edge" ? 15 : few ? 24 : 17);
 
 function nameOf(node) {
   if (!isGroup(node)) return node.id;
@@ -92,7 +102,7 @@ function bounds(nodes) {
 }
 
 /** How busy a line between routers is: what waits for its capacity. */
-const health = (hop) => (hop.waiting > hop.capacity ? "bad" : hop.waiting > hop.capacity / 2 ? "busy" : "good");
+const health = (hop) => (hop.waiting >= Math.max(1, hop.capacity) ? "bad" : hop.waiting > hop.capacity / 2 ? "busy" : "good");
 
 /** Something that can be chosen with mouse and keyboard. Of all nodes one is reached by Tab, the others from there by the arrow keys. */
 function chosenBy(choose, label, reached) {
@@ -114,11 +124,11 @@ function Line({ line, lit, few, label }) {
   const flow = hop.rate + hop.back;
   const width = 2 + Math.min(7, Math.log10(1 + flow) * 1.6);
   const moving = flow > 0 && few;
-  return html`<g class=${`hop ${health(hop)} ${lit ? "lit" : ""}`} data-hop=${`${hop.from} ${hop.to}`}>
+  return html`<g class=${`hop ${health(hop)} ${hop.spare ? "spare" : ""} ${lit ? "lit" : ""}`} data-hop=${`${hop.from} ${hop.to}`}>
     <title>${hop.from} → ${hop.to}: ${rate(hop.rate)}/s, back ${rate(hop.back)}/s; cost ${hop.cost}; ${count(hop.waiting)} waiting</title>
     <line x1=${a.x} y1=${a.y} x2=${b.x} y2=${b.y} stroke-width=${width} />
     ${moving && html`<line class=${hop.rate >= hop.back ? "stream" : "stream reverse"} x1=${a.x} y1=${a.y} x2=${b.x} y2=${b.y} />`}
-    ${flow > 0 && few && html`<text class="rate" x=${label.x} y=${label.y} dy="0.35em">${rate(flow)}/s</text>`}
+    ${flow > 0 && few && html`<text class="rate" x=${label.x} y=${label.y} dy="0.35em">${rate(Math.max(hop.rate, hop.back))}/s</text>`}
   </g>`;
 }
 
@@ -136,7 +146,7 @@ function Node({ node, selected, lit, select, few, label, reached }) {
   }
   const { router } = node;
   const state = router.error ? "bad" : router.stuck || router.blocked ? "busy" : "good";
-  return html`<g class=${`node ${node.kind} ${state} ${selected ? "selected" : ""} ${lit ? "lit" : ""}`} data-router=${node.id}
+  return html`<g class=${`node ${node.kind} ${state} ${!few && node.minor ? "minor" : ""} ${selected ? "selected" : ""} ${lit ? "lit" : ""}`} data-router=${node.id}
     transform=${`translate(${x},${y})`} ...${chosenBy(() => select({ router: node.id }), `router ${node.id}`, reached)} data-node=${node.id}>
     <circle r=${r} /><circle class="core" r=${r / 3} />
     ${name}
@@ -158,13 +168,13 @@ function next(nodes, id, [dx, dy]) {
   return best?.id;
 }
 
-/** The picture. path is a set of router ids to light up; selected the id of one. */
+/** The picture. path is a set of routers and hops to light up; selected the id of one. */
 export function Topology({ network, selected, path, select }) {
   const [grouped, setGrouped] = useState(true);
   const few = network.routers.length <= 40;
   const graph = graphOf(network, grouped && few);
   const shape = [...graph.nodes.map((n) => n.id), ...graph.lines.map((l) => `${l.source}-${l.target}`)].join(" ");
-  useMemo(() => arrange(graph), [shape]);
+  useMemo(() => arrange(graph, few), [shape]);
   const text = narrow.matches ? 1.6 : 1; // as in the style sheet
   const labels = useMemo(() => annotate(graph, few, text), [shape, text, graph.nodes.map(nameOf).join()]);
   const home = bounds(graph.nodes);
@@ -208,8 +218,8 @@ export function Topology({ network, selected, path, select }) {
         const scale = d.box[2] / svg.current.clientWidth;
         if (Math.abs(e.clientX - d.x) + Math.abs(e.clientY - d.y) > 4) setView([d.box[0] - (e.clientX - d.x) * scale, d.box[1] - (e.clientY - d.y) * scale, d.box[2], d.box[3]]);
       }}>
-      <g class=${path ? "dimmed" : ""}>
-        ${graph.lines.map((l) => html`<${Line} key=${`${l.source} ${l.target}`} line=${l} few=${few} label=${labels.get(`${l.source} ${l.target}`)} lit=${l.hop && lit(l.source) && lit(l.target)} />`)}
+      <g class=${`${path ? "dimmed" : ""} ${!few && box[2] > WIDTH ? "far" : ""}`}>
+        ${graph.lines.map((l) => html`<${Line} key=${`${l.source} ${l.target}`} line=${l} few=${few} label=${labels.get(`${l.source} ${l.target}`)} lit=${lit(`${l.source} ${l.target}`)} />`)}
         ${graph.nodes.map((n) => html`<${Node} key=${n.id} node=${n} few=${few} label=${labels.get(n.id)} selected=${selected === n.id} reached=${first === n.id} lit=${lit(n.id)} select=${select} />`)}
       </g>
     </svg>

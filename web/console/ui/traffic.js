@@ -1,11 +1,11 @@
 // Addresses, clients and queues: who sends what to whom, and who holds it up.
 
 import { html } from "htm/preact";
-import { useEffect, useState } from "preact/hooks";
+import { useState } from "preact/hooks";
 import * as api from "./api.js";
 import { count, duration, octets, rate } from "./format.js";
 import { Chart, Doing, Facts, Panel, Table, Verdict } from "./parts.js";
-import { refresh, sum } from "./store.js";
+import { sum, useAnswer, useStore } from "./store.js";
 import { Topology } from "./topology.js";
 
 const perSecond = (name, title, value, help) => ({ name, title, value, show: (row) => rate(value(row)), number: true, help });
@@ -26,21 +26,31 @@ export function Addresses({ store, at, go }) {
         perSecond("in", "In/s", (a) => a.rateIn, "messages a second from senders"),
         perSecond("out", "Out/s", (a) => a.rateOut, "messages a second to receivers"),
         amount("unsettled", "Unsettled", (a) => a.unsettled, "sent to a receiver that has not answered yet"),
-        { name: "why", title: "Why it waits", value: (a) => a.why?.text ?? "" },
-      ]} /></section>`;
+        { name: "why", title: "Why it waits", prose: true, value: (a) => a.why?.text ?? "" },
+      ]} />
+    <${TestMessage} /></section>`;
 }
 
-/** The routers that messages of an address pass, to light them up. */
+/** The routers and hops ("A B") on the cheapest ways from the senders of an address to its receivers; of equal ways, that in use. */
 function pathOf(address, network) {
-  const ends = address.at.filter((r) => r.senders || r.receivers || r.in || r.out).map((r) => r.router);
-  const on = new Set(address.at.filter((r) => r.transit).map((r) => r.router).concat(ends));
-  // Between ends that are no neighbours, the cheapest way by the number of hops.
+  const having = (what) => address.at.filter((r) => r[what]).map((r) => r.router);
+  const [senders, receivers, passing] = [having("senders"), having("receivers"), new Set(having("transit"))];
+  const on = new Set([...senders, ...receivers]);
+  const edges = new Set(network.routers.filter((r) => r.mode === "edge").map((r) => r.id));
   const near = new Map(network.routers.map((r) => [r.id, []]));
-  for (const h of network.hops) near.get(h.from)?.push(h.to), near.get(h.to)?.push(h.from);
-  for (const to of ends.slice(1)) {
-    const before = new Map([[ends[0], null]]);
-    for (const id of before.keys()) for (const next of near.get(id) ?? []) if (!before.has(next)) before.set(next, id);
-    for (let id = to; id; id = before.get(id)) on.add(id);
+  for (const h of network.hops) near.get(h.from)?.push([h.to, h, h.rate]), near.get(h.to)?.push([h.from, h, h.back]);
+  for (const start of senders) {
+    const best = new Map([[start, { cost: 0 }]]);
+    const open = [start];
+    for (const from of open) {
+      for (const [to, hop, used] of near.get(from)) {
+        const cost = best.get(from).cost + (hop.spare ? Infinity : hop.cost) + (!used + !passing.has(from)) / 1e4;
+        if (cost >= (best.get(to)?.cost ?? Infinity)) continue;
+        best.set(to, { cost, from, hop });
+        if (!edges.has(to)) open.push(to);
+      }
+    }
+    for (const end of receivers) for (let step = best.get(end); step?.hop; step = best.get(step.from)) on.add(step.from).add(`${step.hop.from} ${step.hop.to}`);
   }
   return on;
 }
@@ -64,10 +74,10 @@ function Address({ address, store, go }) {
         ["Unsettled", count(address.unsettled)],
       ]} />
       <h3>At its routers</h3>
-      <${Table} rows=${address.at} rowKey=${(r) => r.router} sort=${{ name: "router" }} empty="" columns=${[
+      <${Table} rows=${address.at.filter((r) => r.senders || r.receivers)} rowKey=${(r) => r.router} sort=${{ name: "router" }} empty="" columns=${[
         { name: "router", title: "Router", value: (r) => r.router },
-        { name: "in", title: "From senders", number: true, value: (r) => r.in, show: (r) => (r.senders || r.in ? `${count(r.in)} from ${count(r.senders)}` : "") },
-        { name: "out", title: "To receivers", number: true, value: (r) => r.out, show: (r) => (r.receivers || r.out ? `${count(r.out)} to ${count(r.receivers)}` : "") },
+        { name: "in", title: "From senders", number: true, value: (r) => r.in, show: (r) => (r.senders ? `${count(r.in)} from ${count(r.senders)}` : "") },
+        { name: "out", title: "To receivers", number: true, value: (r) => r.out, show: (r) => (r.receivers ? `${count(r.out)} to ${count(r.receivers)}` : "") },
       ]} />
       <${TestMessage} address=${address.name} />
     <//>
@@ -79,21 +89,23 @@ export function TestMessage({ address: given = "" }) {
   const [address, setAddress] = useState(given);
   const [body, setBody] = useState("hello");
   const [said, setSaid] = useState(null);
+  const [got, setGot] = useState(null);
   async function send() {
+    setSaid(null);
     const outcome = await api.send({ address, body });
     setSaid({ state: outcome.outcome === "accepted" ? "good" : "bad", text: `${outcome.outcome} after ${outcome.milliseconds} ms${outcome.reason ? `: ${outcome.reason}` : ""}` });
   }
   async function receive() {
-    setSaid({ state: "busy", text: "waiting for a message" });
-    const message = await api.receive({ address }).catch((refusal) => (setSaid(null), Promise.reject(refusal)));
-    setSaid(message ? { state: "good", text: "received", message } : { state: "busy", text: "no message within five seconds" });
+    setGot({ state: "busy", text: "waiting for a message" });
+    const message = await api.receive({ address }).catch((refusal) => (setGot(null), Promise.reject(refusal)));
+    setGot(message ? { state: "good", text: "received", message } : { state: "busy", text: "no message within five seconds" });
   }
   return html`<h3>Test message</h3><form class="test" onsubmit=${(e) => e.preventDefault()}>
     ${!given && html`<label>Address <input name="address" value=${address} oninput=${(e) => setAddress(e.target.value)} /></label>`}
     <label>Text <input name="body" value=${body} oninput=${(e) => setBody(e.target.value)} /></label>
     <p><${Doing} label="Send" work=${send} disabled=${!address} /> <${Doing} label="Receive one" work=${receive} disabled=${!address} /></p>
-    ${said && html`<${Verdict} state=${said.state}>${said.text}<//>`}
-    ${said?.message && html`<pre>${said.message.body}</pre>`}
+    ${[said, got].map((it) => it && html`<${Verdict} state=${it.state}>${it.text}<//>`)}
+    ${got?.message && html`<pre>${got.message.body}</pre>`}
   </form>`;
 }
 
@@ -103,7 +115,7 @@ export function Clients({ store, at, go }) {
   const { network } = store;
   const client = network.clients.find((c) => clientKey(c) === at.client);
   return html`<section class=${client ? "split wide" : ""}><div><h2>Clients</h2>
-    <${Table} rows=${network.clients.filter((c) => c.role !== "inter-router")} filter=${at.filter} rowKey=${clientKey} sort=${{ name: "stuck", down: true }} chosen=${at.client}
+    <${Table} rows=${network.clients} filter=${at.filter} rowKey=${clientKey} sort=${{ name: "stuck", down: true }} chosen=${at.client}
       choose=${(c) => go({ ...at, client: clientKey(c) === at.client ? undefined : clientKey(c) })} empty="Nobody is connected." columns=${[
         { name: "container", title: "Container", value: (c) => c.container },
         { name: "host", title: "Host", value: (c) => c.host },
@@ -118,34 +130,45 @@ export function Clients({ store, at, go }) {
   </section>`;
 }
 
+/** The links of one client, or of all. */
+function LinkTable({ client, filter, go }) {
+  const [links, error] = useAnswer(() => api.links(client ? { router: client.router, connection: client.id } : {}), [useStore().network.time]);
+  if (!links) return error && html`<${Verdict} state="bad">${error}<//>`;
+  const whose = client ? [] : [
+    { name: "client", title: "Client", value: (l) => l.client, show: (l) => html`<button class="plain" onclick=${() => go({ page: "clients", client: `${l.router} ${l.connection}` })}>${l.client}</button>` },
+    { name: "router", title: "Router", value: (l) => l.router },
+  ];
+  return html`<${Table} rows=${links} filter=${filter} rowKey=${(l) => `${l.router} ${l.id}`} sort=${{ name: "why", down: true }} empty="There are no links." columns=${[
+    { name: "address", title: "Address", value: (l) => l.address, show: (l) => html`<button class="plain" onclick=${() => go({ page: "addresses", address: l.address })}>${l.address || "any"}</button>` },
+    ...whose,
+    { name: "direction", title: "It", value: (l) => (l.direction === "in" ? "sends" : "receives") },
+    ...(client ? [] : [perSecond("rate", "Messages/s", (l) => l.rate), amount("count", "So far", (l) => l.count)]),
+    amount("credit", "Credit", (l) => l.credit), amount("unsettled", "Unsettled", (l) => l.unsettled),
+    { name: "why", title: "Why it waits", prose: true, value: (l) => l.why ?? "" },
+  ]} />
+  ${links.length === MAX_LINKS && html`<p class="quiet">These are the ${MAX_LINKS} that wait or have the most to do.</p>`}`;
+}
+
+const MAX_LINKS = 500; // that the router tells of
+
+export const Links = ({ at, go }) => html`<section><h2>Links</h2><${LinkTable} filter=${at.filter} go=${go} /></section>`;
+
 function Client({ client, mayChange, go }) {
-  const [links, setLinks] = useState(null);
-  useEffect(() => {
-    let timer;
-    const look = () => api.links({ router: client.router, connection: client.id }).then(setLinks, () => {}).finally(() => (timer = setTimeout(look, 2000)));
-    look();
-    return () => clearTimeout(timer);
-  }, []);
-  const close = () => api.manage({ router: client.router, operation: "UPDATE", type: "connection", identity: client.id, attributes: { adminStatus: "deleted" } }).then(refresh);
+  const close = () => api.manage({ router: client.router, operation: "UPDATE", type: "connection", identity: client.id, attributes: { adminStatus: "deleted" } });
   return html`<h2>${client.container || client.host}</h2>
     <${Facts} of=${[
       ["Host", client.host], ["Router", client.router], ["User", client.user], ["Secured by", client.security || "nothing"], ["Role", client.role],
       ["Connected for", duration(client.uptime)], ["Last message", client.idle == null ? "none yet" : `${duration(client.idle)} ago`], ["Program", client.product],
     ]} />
     <h3>Links</h3>
-    ${links && html`<${Table} rows=${links} rowKey=${(l) => l.id} sort=${{ name: "address" }} empty="It has no links." columns=${[
-      { name: "address", title: "Address", value: (l) => l.address, show: (l) => html`<button class="plain" onclick=${() => go({ page: "addresses", address: l.address })}>${l.address || "any"}</button>` },
-      { name: "direction", title: "It", value: (l) => (l.direction === "in" ? "sends" : "receives") },
-      amount("credit", "Credit", (l) => l.credit), amount("unsettled", "Unsettled", (l) => l.unsettled), amount("count", "Messages", (l) => l.count),
-      { name: "why", title: "Why it waits", value: (l) => l.why ?? "" },
-    ]} />`}
+    <${LinkTable} client=${client} go=${go} />
     ${mayChange && html`<p><${Doing} label="Close connection" danger work=${close} /></p>`}`;
 }
 
 export function Queues({ store, at, go }) {
   const { queues } = store.network;
   const queue = queues.find((q) => q.name === at.queue);
-  const purge = () => api.manage({ router: queue.router, operation: "PURGE", type: "queue", name: queue.name }).then(refresh);
+  const purge = () => api.manage({ router: queue.router, operation: "PURGE", type: "queue", name: queue.name });
   return html`<section class=${queue ? "split wide" : ""}><div><h2>Queues</h2>
     <${Table} rows=${queues} filter=${at.filter} rowKey=${(q) => `${q.router} ${q.name}`} sort=${{ name: "messages", down: true }} chosen=${queue && `${queue.router} ${queue.name}`}
       choose=${(q) => go({ ...at, queue: q.name === at.queue ? undefined : q.name })} empty="The routers keep no messages: no queue is configured." columns=${[
