@@ -149,6 +149,8 @@ func TestClusterCommands(t *testing.T) {
 		me.types(command)
 	}
 	me.sees("qdcluster 10.0.0.1", `Router.A .*READY.*\n.*Router.B .*ACTIVE`)
+	me.instead["qdmanage"] = "qdmanage -b " + routers[0].Addr(t)
+	me.quoted(page, "qdmanage query --type brokerCluster")
 	routers[2].Kill()
 	me.quoted(page, "qdcluster 10.0.0.1 --remove Router.C")
 	me.sees("qdcluster 10.0.0.1", `Size: 2`)
@@ -161,6 +163,8 @@ func TestReplicationCommands(t *testing.T) {
 	t.Parallel()
 	second, me, page := startRouters(t, "two-sites", "a", "b")[1].Addr(t), newReader(t), readPage(t, "docs/replication.md")
 	me.instead["10.0.1.1"], me.instead["qdstat"] = second, "qdstat -b "+second
+	me.sees("qdstat --doctor && qdreplicate 10.0.1.1", `queue-a +site-b +copy`)
+	me.quoted(page, "qdreplicate 10.0.1.1 --resume from-a")
 	me.sees("qdstat --doctor && qdreplicate 10.0.1.1", `queue-a +site-b +copy`)
 	for _, command := range indented(page) {
 		me.types(command)

@@ -137,6 +137,7 @@ func TestConvergence(t *testing.T) {
 			if tt.size > 20 && underRace {
 				t.Skip("takes long under the race detector; make test runs it without")
 			}
+			t.Parallel()
 			n := build(1, tt.size, tt.shape)
 			n.run(4 * time.Second)
 			took := n.settled(t, 40*time.Second)
