@@ -46,6 +46,7 @@ func Doctor(ctx context.Context, open Open, agent string, opts Options, out io.W
 	}
 	newer, older := x.byAge(s.routers)
 	s.routers = slices.Concat(newer, older)
+	mute := map[*printer]bool{} // are not waited for again
 	for _, check := range []struct {
 		well string
 		ask  []*printer
@@ -66,7 +67,11 @@ func Doctor(ctx context.Context, open Open, agent string, opts Options, out io.W
 		}
 		before := len(x.findings)
 		for _, p := range check.ask {
+			if mute[p] {
+				continue
+			}
 			if err := check.look(x, p); err != nil {
+				mute[p] = true
 				x.fail(p.router, fmt.Sprintf("Router %s does not answer: %s", p.router, err), "qdstat -n")
 			}
 		}
@@ -145,7 +150,9 @@ func (x *examination) twins(p *printer) error {
 	failures, err := x.recent(p)
 	for _, f := range failures {
 		if f.Text("what") == "router id twice" {
-			x.fail(p.router, capital(f.Text("reason")), "qdstat "+p.option()+" --failures")
+			// It comes first: it is why routers are out of reach, or do not answer.
+			twins := finding{"fail", p.router, capital(f.Text("reason")), "qdstat " + p.option() + " --failures"}
+			x.findings = slices.Insert(x.findings, 0, twins)
 		}
 	}
 	return err
