@@ -145,6 +145,7 @@ func TestClusterCommands(t *testing.T) {
 	routers, me, page := startRouters(t, "cluster", "a", "b", "c"), newReader(t), readPage(t, "docs/clusters.md")
 	me.instead["10.0.0.1"] = routers[0].Addr(t)
 	me.sees("qdcluster 10.0.0.1", `(?s)Status: ACTIVE(.*STATUS=(ACTIVE|READY)){3}`)
+	me.sees("qdcluster 10.0.0.1 -C", `ID=Router.C:`) // the routers know each other
 	for _, command := range indented(page) {
 		me.types(command)
 	}

@@ -23,6 +23,7 @@ func TestOperatingGuide(t *testing.T) {
 	if rig.Foreign() {
 		t.Skip("the guide is about the programs of this tree")
 	}
+	t.Parallel()
 	const etc = "/etc/qpid-dispatch"
 	dir := t.TempDir()
 	guide := strings.NewReplacer(etc, dir, "/var/lib/qdrouterd", filepath.Join(dir, "queues")).Replace(readPage(t, "docs/operating.md"))

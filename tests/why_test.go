@@ -22,7 +22,6 @@ import (
 // TestTwelveFaults: in a network of three routers and a broker, --why names in its first line why nothing arrives at an
 // address and whose fault it is, and --doctor has a line for each fault that is not one address's.
 func TestTwelveFaults(t *testing.T) {
-	t.Parallel()
 	dir := t.TempDir()
 	users := filepath.Join(dir, "users")
 	if err := os.WriteFile(users, []byte("alice:secret\n"), 0o600); err != nil {
