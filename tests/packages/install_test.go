@@ -117,5 +117,5 @@ func TestProfileCommand(t *testing.T) {
 	m := here(t)
 	pid := m.run(fmt.Sprintf("pgrep --ns $(pgrep -x systemd -P $(pgrep -x systemd-nspawn -P %d)) --nslist pid -x qdrouterd", os.Getpid()))
 	command := strings.Replace(m.run("grep '^    perf ' docs/performance.md"), "$(pgrep qdrouterd)", pid, 1) // this machine may have others
-	m.run("cd " + t.TempDir() + "; HOME=$PWD " + command + "; test -s perf.data")
+	m.run("cd " + t.TempDir() + "; HOME=$PWD " + command + " >said; test -s perf.data")
 }
