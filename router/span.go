@@ -86,7 +86,7 @@ func (r *Router) SetTracing(t *Tracing) { r.tracing.Store(t) }
 
 // beginSpan gives a message a span if it is to have one. The reader holds it.
 func (c *reader) beginSpan(m *message) {
-	if amqp.BeginsBehind(m.payload, amqp.DepthApplicationProperties) || m.in.seenUnsampled(m.payload) {
+	if m.in.seenUnsampled(m.payload) || amqp.BeginsBehind(m.payload, amqp.DepthApplicationProperties) {
 		return
 	}
 	s, err := amqp.WalkMessage(m.payload, amqp.DepthApplicationProperties, !m.part)
@@ -136,10 +136,12 @@ func traceContext(b []byte, s *amqp.Sections) (c TraceContext, ok bool) {
 // in the application properties, and looks there first.
 const traceparent = "traceparent"
 
-// seenUnsampled reports whether there is a context there that is not sampled.
+// seenUnsampled reports whether there is a context there, in its usual form, that is not sampled.
 func (in *inLink) seenUnsampled(b []byte) bool {
 	at := int(in.contextAt)
-	return at > 0 && len(b) > at+len(traceparent) && string(b[at:at+len(traceparent)]) == traceparent && isUnsampled(b[at+len(traceparent):])
+	const head = traceparent + "\xa1\x37" // a str8 of parentLength follows
+	last := at + len(head) + parentLength - 1
+	return at > 0 && last < len(b) && b[last] == '0' && string(b[at:at+len(head)]) == head
 }
 
 // mayBeSampled tells of most messages that they are not, which takes less than to go through their properties.

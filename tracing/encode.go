@@ -60,7 +60,7 @@ func newEncoder(o Options) encoder {
 
 // request is an ExportTraceServiceRequest.
 func (e *encoder) request(spans []*router.Span) []byte {
-	return message(make([]byte, 0, 512*len(spans)), requestResourceSpans, func(b []byte) []byte {
+	return message(make([]byte, 0, 512+288*len(spans)), requestResourceSpans, func(b []byte) []byte {
 		return message(append(b, e.resource...), resourceSpansScopeSpans, func(b []byte) []byte {
 			b = append(b, e.scope...)
 			for _, s := range spans {
@@ -70,6 +70,8 @@ func (e *encoder) request(spans []*router.Span) []byte {
 		})
 	})
 }
+
+var ofAllSpans = textPair(textPair(nil, spanAttributes, "messaging.system", "amqp"), spanAttributes, "messaging.operation.name", "forward")
 
 // appendSpan gives a span the names of OpenTelemetry's conventions for messaging, where there are some.
 func appendSpan(b []byte, s *router.Span) []byte {
@@ -81,8 +83,7 @@ func appendSpan(b []byte, s *router.Span) []byte {
 	b = number(b, spanKind, kindInternal)
 	b = when(b, spanStart, s.Start)
 	b = when(b, spanEnd, s.Start.Add(s.Took))
-	b = textPair(b, spanAttributes, "messaging.system", "amqp")
-	b = textPair(b, spanAttributes, "messaging.operation.name", "forward")
+	b = append(b, ofAllSpans...)
 	b = textPair(b, spanAttributes, "messaging.destination.name", s.Address)
 	if s.Hop > 0 {
 		b = numberPair(b, spanAttributes, "qdrouter.hop", int64(s.Hop))
