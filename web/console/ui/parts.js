@@ -5,7 +5,7 @@ import { useEffect, useRef, useState } from "preact/hooks";
 import uPlot from "uplot";
 import { count, rate } from "./format.js";
 
-const ROWS = 100; // drawn at first; more by request
+const ROWS = 50; // drawn at first; more by request
 
 /** Texts as people sort them: a2 before a10. */
 const { compare } = new Intl.Collator("en", { numeric: true });
