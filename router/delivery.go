@@ -169,6 +169,7 @@ func (in *inLink) leave(d *delivery, state amqp.Raw) {
 	}
 	if d.advanced {
 		in.advanced++
+		in.ahead.Add(-1)
 	}
 	if d.old {
 		d.old = false

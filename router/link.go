@@ -80,6 +80,7 @@ type inLink struct {
 	withheld bool      // in entry.waiting, or being taken out of there
 	poor     bool      // in memoryKeeper.poor: there is credit pending until there is room
 
+	ahead     atomic.Int32 // unsettled deliveries whose credit it has had
 	settledTo atomic.Int64 // the id of a delivery that the router has settled lately, plus one; 0 = none yet
 
 	waits int // place in entry.waiting plus one, guarded by its mutex; 0 = not there

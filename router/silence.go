@@ -47,16 +47,23 @@ const (
 // does not, as that goes to those who have less; but what kind of sender is beyond another router is not known.
 func (st *copyState) shares() bool {
 	in := st.d.in
-	if in == nil || in.pair != nil {
+	if in == nil || in.pair != nil || !st.alone() && st.out.stores() {
 		return false
 	}
 	a := in.addr.Load()
 	return a == nil || a.dist != Balanced || in.edge != nil || !st.alone()
 }
 
-// heed has the connection look at a link from now on, if it holds a good part of what the sender of st may have unsettled.
+// stores reports whether the link leads to a broker. Its copy of a multicast is always waited for: the sender takes
+// accepted for stored.
+func (out *outLink) stores() bool { return out.conn.o.Role == RoleRouteContainer }
+
+// fewUnsettled deliveries are taken to hold up no sender at another router, whose credit is not known.
+const fewUnsettled = linkCapacity / 16
+
+// heed has the connection look at a link from now on, if st may hold up its sender.
 func (c *sender) heed(out *outLink, st *copyState, now int64) {
-	if st.shares() && 16*out.counts.Unsettled >= uint64(min(st.d.in.capacity, linkCapacity)) {
+	if st.shares() && (!st.d.in.conn.o.Role.OfRouters() || out.sess.out.Len() > fewUnsettled) {
 		c.heedAt(out, now, onTheBeat(now+standAfter))
 	}
 }
@@ -152,8 +159,8 @@ func (c *sender) lookAtSilence(out *outLink, now int64, b *batch) (next int64) {
 // passOver lets the senders go on who wait for what a link has been sent, after a silence of that length, and reports
 // whether there were any.
 func (c *sender) passOver(out *outLink, length int64, b *batch) (some bool) {
-	// What credit a sender at another router has is not known.
-	heldAfar := length >= giveUpAfter || out.counts.Unsettled >= uint64(min(out.capacity, linkCapacity))
+	unsettled := out.counts.Unsettled
+	heldAfar := length >= giveUpAfter && unsettled > fewUnsettled || unsettled >= uint64(min(out.capacity, linkCapacity))
 	var run settling
 	for next := out.first; next != nil; {
 		st := next
@@ -166,7 +173,7 @@ func (c *sender) passOver(out *outLink, length int64, b *batch) (some bool) {
 		}
 		d := st.d
 		afar := d.in.conn.o.Role.OfRouters()
-		held := d.in.l.CreditOut() == 0 || afar && heldAfar
+		held := d.in.l.CreditOut() <= uint32(d.in.ahead.Load()) || afar && heldAfar
 		switch {
 		case st.alone():
 			some = (afar || held && d.overtaken()) && c.report(st, b) || some
@@ -208,9 +215,9 @@ func (d *delivery) overtaken() bool {
 }
 
 // report tells the link that a copy came on that it waits for silent consumers alone, and reports whether it did: not
-// twice, and not when these hold much.
+// twice, and not when memory is scarce or these hold much.
 func (c *sender) report(st *copyState, b *batch) bool {
-	if st.silence == copyReported || c.account.kept.Load() >= c.r.budget.share() {
+	if st.silence == copyReported || c.r.budget.tight() || c.account.kept.Load() >= c.r.budget.share() {
 		return false
 	}
 	st.silence = copyReported
@@ -231,6 +238,7 @@ func (c *sender) reported(in *inLink, id amqp.Serial) {
 	}
 	if !d.spread {
 		d.advanced = true
+		in.ahead.Add(1)
 		c.credit(in, 1)
 	}
 }

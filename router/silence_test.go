@@ -1,6 +1,7 @@
 package router
 
 import (
+	"fmt"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -92,16 +93,19 @@ func TestBusyIsNotSilent(t *testing.T) {
 		credit      uint32
 		n           int
 		reads       bool
+		role        Role
 	}{
 		{name: "the sender has credit", other: "all", credit: 1000, n: 249},
 		{name: "there is nobody else", other: "else", credit: 1000, n: 250},
 		{name: "it wants no more", other: "all", credit: 250, n: 250},
+		{name: "it is a broker", other: "all", credit: 1000, n: 250, role: RoleRouteContainer},
 		{name: "it has read all", other: "all", credit: 1000, n: 250, reads: true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				g := newRig(t, nil, sharedAddresses...)
-				busy, good := g.peer(nil).receiver("all", c.credit), g.peer(nil).receiver(c.other, 1000)
+				p := g.peer(func(o *ConnOptions, _ *amqp.ConnConfig) { o.Role = c.role })
+				busy, good := p.receiver("all", c.credit), g.peer(nil).receiver(c.other, 1000)
 				all := publish(g.peer(nil).sender("all"), good, c.n, 100*time.Millisecond, "all")
 				if c.reads {
 					busy.grant(1)
@@ -154,4 +158,22 @@ func TestPauseLosesNothing(t *testing.T) {
 			}
 		})
 	}
+}
+
+// TestManySilent: many consumers that hold a little each keep no anonymous sender from others, and together they take no more
+// than a quarter of the memory.
+func TestManySilent(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newRig(t, nil)
+		g.r.SetMessageMemory(1 << 20)
+		to := []string{"good"}
+		for i := range 40 {
+			to = append(to, fmt.Sprint(i))
+			g.peer(nil).receiver(fmt.Sprint(i), 10000)
+		}
+		all := publish(g.peer(nil).sender(""), g.peer(nil).receiver("good", 10000), 100000, 2*time.Second, to...)
+		if kept := g.r.budget.kept.Load(); len(all) < 2000 || kept > 1<<18+deliveryOctets {
+			t.Errorf("%d were sent, %d octets are kept", len(all), kept)
+		}
+	})
 }

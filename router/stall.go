@@ -47,6 +47,7 @@ type stall struct {
 	forsaken bool  // it has stood for giveUpAfter
 	watched  bool  // in Conn.watched
 	heldUp   int64 // since when the session window or the socket holds up the queue; 0 = neither does
+	restsTo  int64 // before then its queue is not gone through again
 	swept    int   // deliveries from the head on that overload has found it cannot drop
 	octets   int   // charged for what is in the queue
 }
@@ -159,6 +160,9 @@ func (c *sender) lookAtStall(out *outLink, now int64, b *batch) (next int64) {
 	if at := since + standAfter; now < at {
 		return min(at, now+moveEvery)
 	}
+	if now < out.restsTo { // it is another link's time
+		return out.restsTo
+	}
 	if out.near == nil { // behind another router there may be others
 		out.stands, out.others = true, out.addr != nil && out.addr.fwd.Load().takes()
 		if !out.forsaken && now-since >= giveUpAfter {
@@ -166,16 +170,16 @@ func (c *sender) lookAtStall(out *outLink, now int64, b *batch) (next int64) {
 		}
 		c.waitNoMore(out, b)
 	}
-	next = now + weedEach*int64(out.queue.n)
+	out.restsTo = now + weedEach*int64(out.queue.n)
 	if (now-since >= giveUpAfter || out.others) && c.giveBack(out, now, b) > 0 {
-		return next + giveBackEvery
+		return out.restsTo + giveBackEvery
 	}
-	return onTheBeat(next)
+	return onTheBeat(out.restsTo)
 }
 
 // spares reports whether nobody waits for the link, which stands still, to take its copy of a multicast.
 func (c *sender) spares(out *outLink) bool {
-	return out.stands && out.others && (out.forsaken || c.keepsMore(out))
+	return out.stands && out.others && !out.stores() && (out.forsaken || c.keepsMore(out))
 }
 
 // keepsMore reports whether more may wait for a link than its senders have unsettled, and nothing of it is dropped.
@@ -262,7 +266,7 @@ func (c *sender) giveBack(out *outLink, now int64, b *batch) int {
 		}
 		in, stood := it.copy.d.in, now-c.standsSince(out)
 		switch {
-		case !it.copy.alone() && stood < giveUpAfter: // it would not come again
+		case !it.copy.alone() && (stood < giveUpAfter || out.stores()): // it would not come again
 			return false
 		case in.conn.o.Role.OfRouters():
 			return out.others || !it.copy.alone() || stood >= 2*giveUpAfter
