@@ -56,6 +56,9 @@ func (r *Router) Subscribe(name string, local bool, handler func(*Request)) (can
 	}
 }
 
+// askingRoom is how many octets of requests a peer may have however scarce memory is: somebody will ask who has it.
+const askingRoom = 4 << 10
+
 // hand gives a complete message to a consumer in this process. One of many is settled at once; else the
 // consumer does that, and the credit of a settled one, if it is returned here, goes to creditTo then.
 // Until that the message is charged to its sender.
@@ -84,7 +87,7 @@ func (c *reader) hand(l *leg, creditTo *inLink) (credited bool) {
 		b.run()
 		b.done()
 	}
-	if !c.account.takes(kept) {
+	if !c.account.takes(kept) && c.account.kept.Load()+int64(kept) > askingRoom {
 		r.noRoom()
 		settle(memoryRefusal(m.in))
 		return true

@@ -41,6 +41,15 @@ func (b *budget) share() int64 { return b.limit.Load() / 32 }
 // full reports whether there is hardly anything left but for those who hold little.
 func (b *budget) full() bool { return b.kept.Load() > b.limit.Load()/16*11 }
 
+// much is how much one of n accounts may hold and do nothing about: its share or, where many who hold less have taken all there
+// is, half of their mean.
+func (b *budget) much(n int) int64 {
+	if kept := b.kept.Load(); kept > b.limit.Load()-b.share() {
+		return min(b.share(), kept/int64(2*max(n, 1)))
+	}
+	return b.share()
+}
+
 // partsMax is how much one connection may hold of messages of which the rest has not come.
 func (b *budget) partsMax() int64 { return b.limit.Load() / 8 }
 
@@ -202,12 +211,14 @@ func (r *Router) lookAtMemory(now int64) {
 	}
 	var most *Conn
 	var kept int64
-	for _, c := range r.allConns() {
+	conns := r.allConns()
+	much := r.budget.much(len(conns))
+	for _, c := range conns {
 		k := c.account.kept.Load()
 		if k > kept {
 			most, kept = c, k
 		}
-		if !full || k <= r.budget.share() || k < c.keptThen {
+		if !full || k <= much || k < c.keptThen {
 			c.stands = 0
 		} else if c.stands++; c.stands > standing {
 			c.stands = 0

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"qdrouter/address"
 	"qdrouter/amqp"
@@ -369,4 +371,29 @@ func TestTableShrinks(t *testing.T) {
 	if more := inUse() - before; more > 1<<20 {
 		t.Errorf("%d octets more are in use than before", more)
 	}
+}
+
+// TestManyHoldLittle: when all memory is with consumers of whom each holds less than its share, management can be asked, and after
+// some seconds there is room again. Nobody is disconnected for it.
+func TestManyHoldLittle(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newRig(t, nil)
+		g.r.SetMessageMemory(1 << 20)
+		var asked *Request
+		g.r.Subscribe("agent", false, func(q *Request) { asked = q })
+		for i := range 45 {
+			p := g.peer(nil)
+			p.receiver(strconv.Itoa(i), 0)
+			p.sender(strconv.Itoa(i)).sendN(100)
+		}
+		g.peer(nil).sender("agent").send("who?")
+		if g.run(); asked == nil || !g.r.budget.full() {
+			t.Fatalf("request %v, %d octets kept", asked, g.r.budget.kept.Load())
+		}
+		asked.Settle(amqp.StateAccepted)
+		time.Sleep(8 * time.Second)
+		if g.run(); g.r.budget.full() || len(g.r.allConns()) != len(g.peers) {
+			t.Errorf("%d octets kept, %d of %d connections", g.r.budget.kept.Load(), len(g.r.allConns()), len(g.peers))
+		}
+	})
 }
