@@ -73,6 +73,11 @@ func bindAddrs(ctx context.Context, host, family string) ([]bindAddr, error) {
 	return addrs, nil
 }
 
+// overlaps reports whether the two cannot have the same port.
+func (a bindAddr) overlaps(b bindAddr) bool {
+	return a.network == b.network && (a.ip == b.ip || a.ip.IsUnspecified() || b.ip.IsUnspecified())
+}
+
 func trimBrackets(host string) string {
 	if inner, ok := strings.CutPrefix(host, "["); ok {
 		return strings.TrimSuffix(inner, "]")

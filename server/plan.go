@@ -137,6 +137,30 @@ func hostFault(e *config.Entity) string {
 	return ""
 }
 
+// sharedPorts names the listeners whose port one before them has taken.
+func sharedPorts(cfg *config.Config) (remarks []*config.Problem) {
+	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+	defer cancel()
+	type socket struct {
+		bindAddr
+		of *config.Entity
+	}
+	taken := map[uint16][]socket{}
+	for _, e := range cfg.Of("listener") {
+		port, _ := lookupPort(e.Str("port")) // portFault and hostFault tell of errors
+		addrs, _ := bindAddrs(ctx, e.Str("host"), e.Str("socketAddressFamily"))
+		i := slices.IndexFunc(taken[port], func(s socket) bool { return slices.ContainsFunc(addrs, s.overlaps) })
+		if port != 0 && i >= 0 {
+			remarks = append(remarks, e.Problem("port", "", fmt.Sprintf("%s: it cannot listen: the listener on %s has that port", hostPort(e), hostPort(taken[port][i].of))))
+			continue
+		}
+		for _, a := range addrs {
+			taken[port] = append(taken[port], socket{a, e})
+		}
+	}
+	return remarks
+}
+
 // Check finds what New would refuse, without starting anything. The remarks tell
 // what would run otherwise than its file says, or not at all.
 func Check(cfg *config.Config) (remarks []*config.Problem, err error) {
@@ -151,12 +175,15 @@ func Check(cfg *config.Config) (remarks []*config.Problem, err error) {
 	if _, err := newPolicy(cfg, nil); err != nil {
 		return nil, err
 	}
-	remarks = slices.Concat(cfg.Unreached(), cfg.Unadmitted(), queueRemarks(cfg))
+	remarks = slices.Concat(cfg.Unreached(), cfg.Unadmitted(), queueRemarks(cfg), sharedPorts(cfg))
 	remark := func(e *config.Entity, attr, format string, args ...any) {
 		remarks = append(remarks, e.Problem(attr, "", fmt.Sprintf(format, args...)))
 	}
 	for _, w := range warnings {
 		remark(rt, w.Attr, "%s", w.Text)
+	}
+	if connectionLimit(cfg) == 0 {
+		remark(cfg.Policy(), "maxConnections", "it is 0: every listener would refuse every connection")
 	}
 	for _, name := range cfg.Unimplemented {
 		remarks = append(remarks, &config.Problem{File: cfg.Path, Text: name + " has no effect in this version"})
