@@ -27,7 +27,11 @@ func decodeControl(msg []byte) (linkstate.Message, error) {
 		out = &linkstate.Hello{ID: d.must(linkstate.KeyID), Version: d.int(linkstate.KeyVersion), Area: d.text(linkstate.KeyArea),
 			Instance: d.int(linkstate.KeyInstance), Seen: d.mustList(linkstate.KeySeen)}
 	case linkstate.OpcodeRA:
-		out = &linkstate.RA{ID: d.must(linkstate.KeyID), Version: d.int(linkstate.KeyVersion), Area: d.text(linkstate.KeyArea),
+		var process uint64
+		if m.Properties != nil {
+			process, _ = m.Properties.CorrelationID.(uint64)
+		}
+		out = &linkstate.RA{Process: process, ID: d.must(linkstate.KeyID), Version: d.int(linkstate.KeyVersion), Area: d.text(linkstate.KeyArea),
 			Instance: d.int(linkstate.KeyInstance), LSSeq: d.mustInt(linkstate.KeyLSSeq), MobileSeq: d.mustInt(linkstate.KeyMobileSeq)}
 	case linkstate.OpcodeLSU:
 		u := &linkstate.LSU{ID: d.must(linkstate.KeyID), Version: d.int(linkstate.KeyVersion), Area: d.text(linkstate.KeyArea),
@@ -191,7 +195,12 @@ func encodeControl(to string, m linkstate.Message, node string) []byte {
 		w.list(amqp.CodeProperties, 6)
 		*b = append(*b, 0x40, 0x40)
 		*b = amqp.AppendString(*b, to)
-		*b = append(*b, 0x40, 0x40, 0x40)
+		*b = append(*b, 0x40, 0x40)
+		if ra, ok := m.(*linkstate.RA); ok && ra.Process != 0 {
+			*b = amqp.AppendUlong(*b, ra.Process)
+		} else {
+			*b = append(*b, 0x40)
+		}
 	}
 	w.end()
 	w.section(amqp.CodeApplicationProperties)

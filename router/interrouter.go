@@ -44,7 +44,7 @@ func (r *core) startNet() {
 	// The instance is the next second to begin (IR 2.3). We greet nobody before that, so of two
 	// starts within one second only the later can be known by it (IR 2.11).
 	cfg.Start = r.start.Add(time.Second - time.Duration(r.start.Nanosecond()))
-	cfg.ID, cfg.Instance = r.opts.ID, cfg.Start.Unix()
+	cfg.ID, cfg.Instance, cfg.Process = r.opts.ID, cfg.Start.Unix(), uint64(r.start.UnixNano())
 	cfg.Enabled = func(m linkstate.Module, l linkstate.Level) bool {
 		return r.opts.Log.Enabled(string(m), l)
 	}

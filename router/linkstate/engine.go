@@ -20,6 +20,7 @@ const (
 type Config struct {
 	ID       string // the router's id
 	Instance int64  // another at every start, never 0, such as the time of it (IR 2.11)
+	Process  uint64 // tells it from a copy with the same id and instance (IR 1.11); 0 = nothing does
 
 	// Start is when the router first greets others. An instance that is the second which begins
 	// then is its alone: one that ended before has not made itself known by it. The zero time is
@@ -259,7 +260,7 @@ func (e *Engine) logf(m Module, l Level, format string, args ...any) {
 
 func (e *Engine) sendRA() {
 	e.lastRA, e.owedRA = e.now, false
-	m := &RA{ID: e.cfg.ID, Version: ProtocolVersion, Area: Area, Instance: e.cfg.Instance, LSSeq: e.lsSeq, MobileSeq: e.local.seq}
+	m := &RA{Process: e.cfg.Process, ID: e.cfg.ID, Version: ProtocolVersion, Area: Area, Instance: e.cfg.Instance, LSSeq: e.lsSeq, MobileSeq: e.local.seq}
 	e.do(Send{Scope: ToAll, Message: m})
 	e.logf(ModuleLS, Trace, "SENT: %s", m)
 }

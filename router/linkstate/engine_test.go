@@ -816,3 +816,18 @@ func TestRequestOnALostWay(t *testing.T) {
 		t.Errorf("no request among %q", got)
 	}
 }
+
+// TestTwinsOfOneSecond: two routers with one id and one instance are told apart by their processes; one that restarts, or is
+// heard on two links, is not two (IR 1.11).
+func TestTwinsOfOneSecond(t *testing.T) {
+	s := newScript(t)
+	advertise := func(link LinkID, instance int64, process uint64) {
+		s.step(Received{Link: link, Message: &RA{ID: "B", Version: 1, Instance: instance, LSSeq: int64(link), Process: process}})
+	}
+	advertise(1, 1, 10)
+	advertise(1, 2, 20)
+	advertise(2, 2, 20)
+	s.wantNoLog("Two routers")
+	advertise(1, 2, 21)
+	s.wantLog("ROUTER 6 Two routers have the id B: give each its own, or neither can be reached")
+}

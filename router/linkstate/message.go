@@ -70,6 +70,8 @@ type RA struct {
 	Instance  int64  // instance: int
 	LSSeq     int64  // ls_seq: int
 	MobileSeq int64  // mobile_seq: int
+
+	Process uint64 // the correlation-id of the message: see Config.Process; 0 = none
 }
 
 // LSU is a link-state update: its sender's neighbours (IR 2.9). id, ls_seq, ls and in it id,

@@ -30,6 +30,7 @@ type node struct {
 
 	// What it last advertised, and what became of asking for it.
 	raLSSeq, raMobileSeq int64
+	raVia                LinkID
 	behind               int // advertisements in a row below what we hold
 	needLSR, needMAR     bool
 	owedLSU              bool // it asked before there was a way to answer
@@ -135,13 +136,19 @@ func (e *Engine) checkInstance(n *node, instance, version int64, via LinkID) {
 	n.marOut = false
 	e.flushMobile(n)
 	n.needLSR = true
-	switch {
-	case n.returns < duplicateReturns:
+	if n.returns < duplicateReturns {
 		e.logf(ModuleRouter, Info, "Detected Restart of Router Node %s", n.id)
-	case n.returns == duplicateReturns:
-		n.returns++ // say it once
+	} else {
+		e.twice(n, n.formerVia, n.via)
+	}
+}
+
+// twice tells, once, that two routers have the id of n, and by which links they were heard.
+func (e *Engine) twice(n *node, one, other LinkID) {
+	if n.returns <= duplicateReturns {
+		n.returns = duplicateReturns + 1
 		e.logf(ModuleRouter, Critical, "Two routers have the id %s: give each its own, or neither can be reached", n.id)
-		e.do(Duplicate{n.id, n.formerVia, n.via})
+		e.do(Duplicate{n.id, one, other})
 	}
 }
 
@@ -191,7 +198,10 @@ func (e *Engine) raReceived(m *RA, trace int, via LinkID) {
 		}
 		return
 	}
-	n.ra, n.raAt, n.raTrace = *m, e.now, trace
+	if n.ra.Instance == m.Instance && n.ra.Process != m.Process && n.ra.Process != 0 {
+		e.twice(n, n.raVia, via)
+	}
+	n.ra, n.raAt, n.raTrace, n.raVia = *m, e.now, trace, via
 	e.do(Relay{})
 	e.checkInstance(n, m.Instance, m.Version, via)
 	n.seen = e.now
