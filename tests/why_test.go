@@ -268,7 +268,7 @@ func TestDoctorBeginsWithTheFault(t *testing.T) {
 	} {
 		t.Run(fault.name, func(t *testing.T) {
 			t.Parallel()
-			_, conf := brokerWithRoutes(t, broker.Options{})
+			_, conf := brokerWithRoutes(t, "orders")
 			n := newNetwork(t, "B-A C-B", netOptions{processes: true, routerA: "    usersFile: " + dir + "/users", only: map[string]string{
 				"B": conf, "C": "listener {\n    name: guarded\n    host: 127.0.0.1\n    port: 0\n    authenticatePeer: yes\n}\n",
 			}})
