@@ -120,6 +120,7 @@ func (k *core) submit() bool {
 		return false
 	}
 	if slow {
+		k.slow.offerComing()
 		k.record(k.slow)
 		b := k.slow
 		k.slow = k.spare()

@@ -21,7 +21,7 @@ type Options struct {
 	// Dir is where durable queues are kept. Without it nothing outlives the process.
 	Dir string
 	// Store, if not nil, is where durable queues are kept instead. It is closed with the broker. All messages to durable queues
-	// are stored there, whatever they say of themselves.
+	// are stored there, whatever they say of themselves, and so is that a consumer gets one.
 	Store Store
 	// Interval, if not 0, lets messages be accepted before they are on disk, at most that long.
 	Interval time.Duration
@@ -113,7 +113,7 @@ func New(o Options) (*Broker, error) {
 	k.Broker, k.nodes, k.conns = b, map[string]*node{}, map[*conn]struct{}{}
 	k.fast, k.slow = &batch{}, &batch{}
 	k.begun = time.Now()
-	k.state.Patience = portion
+	k.state.Patience, k.state.Offers = portion, o.Store != nil
 	k.clock()
 	k.born = k.now
 	s := o.Store

@@ -369,6 +369,7 @@ func TestClusterGoesOnWithoutItsLeader(t *testing.T) {
 	f := newFleet(t, 3)
 	f.start()
 	l := newLedger()
+	l.counts = map[uint64]uint32{}
 	finish := f.load(l, 2, 2)
 	for range scale(3, 50) {
 		leader := f.whole()
@@ -434,6 +435,7 @@ func TestMinorityStandsStill(t *testing.T) {
 	f := newFleet(t, 3)
 	f.start()
 	l := newLedger()
+	l.counts = map[uint64]uint32{}
 	finish := f.load(l, 2, 2)
 	for i := range scale(2, 30) {
 		leader := f.whole()
@@ -748,13 +750,81 @@ func TestNextLeaderHasTheQueueAsItWas(t *testing.T) {
 		body, _ := text(t, m.Payload)
 		got += fmt.Sprintf("%v %d; ", body, m.DeliveryCount)
 	}
-	if want := "failed 1; taken in the transaction 0; waits 0; "; got != want || err != nil {
+	if want := "failed 1; taken in the transaction 1; waits 0; "; got != want || err != nil {
 		t.Errorf("the queue has %q, %v, want %q", got, err, want)
 	}
 	until(t, "a message to expire", func() bool { return depth(b, "brief") == 1 })
 	if list, err = b.Browse("brief", 0, 10); len(list) != 1 || list[0].Expires != list[0].Arrived+3_600_000 {
 		t.Errorf("what is to live for an hour is %+v, %v", list, err)
 	}
+}
+
+// What a consumer had when its leader was lost comes again as a delivery that has failed (AMQP 1.0 part 3 §3.2.1), each time.
+// What was released, passed over, browsed or beyond the credit keeps its count.
+func TestFailoverCountsWhatWasUnsettled(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t, 3)
+	f.election = time.Second // it has one connection, for which the leader must stay
+	f.queues = []queue.Definition{{Name: "q", Durable: true, Priorities: 10}}
+	f.start()
+	f.whole()
+	consumer := func(s *amqp.Source, n uint32) *peer {
+		p := open(t, f.front.Addr().String())
+		p.receiver(0, s)
+		p.send(credit(0, 0, n))
+		return p
+	}
+	failover := func(want string) {
+		t.Helper()
+		leader, old := f.whole(), f.leader()
+		f.divide(nil, []string{leader})
+		f.state(leader, cluster.Stalled)
+		var b *broker.Broker
+		until(t, "another leader", func() bool { b = f.leader(); return b != nil && b != old })
+		list, err := b.Browse("q", 0, 10)
+		got := ""
+		for _, m := range list {
+			body, _ := text(t, m.Payload)
+			got += fmt.Sprintf("%v %d; ", body, m.DeliveryCount)
+		}
+		if got != want || err != nil {
+			t.Fatalf("the queue has %q, %v, want %q", got, err, want)
+		}
+		f.divide()
+	}
+	gets := func(p *peer, body string, count uint32) *amqp.Transfer {
+		t.Helper()
+		tr, payload := wantPayload[*amqp.Transfer](p)
+		if got, n := text(t, payload); got != body || n != count {
+			t.Fatalf("%v came with the count %d, want %s with %d", got, n, body, count)
+		}
+		return tr
+	}
+	early := consumer(from("q"), 1)
+	for _, body := range []string{"awaited", "released", "passed", "selected", "last"} {
+		f.put(&amqp.Message{ApplicationProperties: amqp.Map{{Key: "name", Value: body}}, Body: body})
+	}
+	gets(early, "awaited", 0)
+	f.put(&amqp.Message{Header: &amqp.Header{Priority: amqp.Some[uint8](9)}, Body: "urgent"})
+	p := consumer(from("q"), 2)
+	gets(p, "urgent", 0)
+	p.send(&amqp.Disposition{Role: amqp.RoleReceiver, First: gets(p, "released", 0).DeliveryID.V, State: amqp.StateReleased})
+	want[*amqp.Disposition](p)
+	selects, browses := from("q"), from("q")
+	selects.Filter = amqp.AppendValue(nil, amqp.Map{{Key: amqp.Symbol("selector"),
+		Value: amqp.Described{Descriptor: amqp.Symbol("apache.org:selector-filter:string"), Value: "name = 'selected'"}}})
+	browses.DistributionMode = "copy"
+	gets(consumer(selects, 10), "selected", 0)
+	gets(consumer(browses, 10), "released", 0)
+	failover("awaited 1; released 0; passed 0; selected 1; last 0; urgent 1; ")
+
+	f.whole()
+	p = consumer(from("q"), 0)
+	drain := credit(0, 0, 1)
+	drain.Drain = true
+	p.send(drain)
+	gets(p, "urgent", 1)
+	failover("awaited 1; released 0; passed 0; selected 1; last 0; urgent 2; ")
 }
 
 // A message that is sent again to the next leader, since the last one could not answer, is there once.

@@ -2,6 +2,7 @@ package broker_test
 
 import (
 	"bufio"
+	"cmp"
 	"encoding/binary"
 	"fmt"
 	"io"
@@ -127,7 +128,7 @@ func consume(p *peer, l *ledger, enough func() bool) {
 				return
 			}
 			id := binary.BigEndian.Uint64(m.Body.([]byte))
-			l.receive(id)
+			l.receive(id, cmp.Or(m.Header, &amqp.Header{}).DeliveryCount)
 			came[f.DeliveryID.V] = id
 			fresh = append(fresh, f.DeliveryID.V)
 		case *amqp.Disposition:

@@ -13,9 +13,10 @@ import (
 // or not, and after the answer it must not: where routers are between, a copy may still be on its way through one that stood
 // still, but nobody answers for that.
 type ledger struct {
-	far      bool         // routers are between
-	late     int          // copies that came after the answer
-	refused  atomic.Int64 // messages with another outcome than accepted
+	far      bool              // routers are between
+	counts   map[uint64]uint32 // if not nil: the delivery-count that each came with, never the same twice
+	late     int               // copies that came after the answer
+	refused  atomic.Int64      // messages with another outcome than accepted
 	mu       sync.Mutex
 	last     uint64
 	messages map[uint64]fate
@@ -70,9 +71,15 @@ func (l *ledger) note(id uint64, now fate) {
 }
 
 // receive notes that a message came.
-func (l *ledger) receive(id uint64) {
+func (l *ledger) receive(id uint64, count uint32) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	if l.counts != nil {
+		if before, came := l.counts[id]; came && before == count {
+			l.wrong = append(l.wrong, fmt.Sprintf("message %d came twice with the delivery-count %d", id, count))
+		}
+		l.counts[id] = count
+	}
 	switch {
 	case !l.messages[id].settled:
 	case l.far:

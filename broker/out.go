@@ -19,6 +19,7 @@ type outLink struct {
 	oldest    amqp.Serial // none that is unsettled was before
 	hungry    bool        // in node.hungry
 	starved   bool        // waits for the output or the session's window
+	credited  bool        // since messages were offered to it last
 	gone      bool
 	made      bool      // its node was made for it
 	back      queue.Seq // of the next message to be given back
@@ -83,7 +84,7 @@ func (l *outLink) deliver(k *core) given {
 		if k.state.Tired() {
 			return unfinished
 		}
-		if l.n.q.Held() {
+		if l.offer(k) || l.n.q.Held() {
 			return nothing
 		}
 		if !l.n.load(k, l) && l.e.Drain {
@@ -176,6 +177,7 @@ func (e engine) LinkFlow(el *amqp.Link, f *amqp.Flow, _ uint32) {
 	case *outLink:
 		waiting := l.n.q.Stats()
 		el.Available = amqp.Some(uint32(min(max(0, waiting.Count-waiting.Acquired), 1<<31)))
+		l.credited = true
 		l.want(k)
 		if f.Drain && el.Credit() == 0 {
 			el.FlowDue() // there was none to give back; the peer waits for a word

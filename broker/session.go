@@ -142,7 +142,7 @@ func (d *delivery) finish(k *core, outcome amqp.Raw, answer *settle) {
 	case amqp.CodeAccepted:
 		b.ops = n.q.Remove(b.ops, d.seq, queue.Taken)
 	case amqp.CodeReleased:
-		b.returns = append(b.returns, back{n, d.seq, d.l, false})
+		d.modify(k, b, &amqp.Modified{})
 	case amqp.CodeRejected:
 		d.discard(k, queue.DeadLettered)
 	default:
@@ -160,7 +160,7 @@ func (d *delivery) discard(k *core, r queue.Reason) {
 	}
 }
 
-// modify puts a message back that failed, or that this consumer cannot have.
+// modify puts a message back that was released, that failed, or that this consumer cannot have.
 func (d *delivery) modify(k *core, b *batch, m *amqp.Modified) {
 	n := d.l.n
 	var annotations []byte
@@ -169,7 +169,7 @@ func (d *delivery) modify(k *core, b *batch, m *amqp.Modified) {
 			annotations = annotated(old.Annotations, m.MessageAnnotations) // its payload may be on the disk only
 		}
 	}
-	if m.DeliveryFailed || annotations != nil {
+	if m.DeliveryFailed || annotations != nil || n.q.Offers() {
 		var exhausted bool
 		if b.ops, exhausted = n.q.Modify(b.ops, d.seq, m.DeliveryFailed, annotations); exhausted {
 			d.discard(k, queue.DeadLettered)

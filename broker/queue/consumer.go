@@ -13,6 +13,8 @@ type Consumer struct {
 	caught  uint64              // the returned messages that it knows of
 	notHere map[Seq]struct{}
 	pruned  int // how many there were in notHere after those that are gone were taken out
+
+	awaits, proposed bool // see Awaits
 }
 
 // A cursor is how far a consumer is with the messages of a priority: of those before at, it has still to see the ones
@@ -78,10 +80,11 @@ func (c *Consumer) exclude(s Seq) {
 }
 
 // Next acquires the next message that c may have; one that browses only sees it. There is none also when it is not
-// in memory: then Missing is to be asked.
+// in memory: then Missing is to be asked. Nor is there while c awaits an offer.
 // When the state is tired it may have to be asked again.
 func (c *Consumer) Next() (Seq, Message, bool) {
 	q := c.queue
+	c.awaits = false
 	if q == nil || q.gone {
 		return 0, Message{}, false
 	}
@@ -96,6 +99,10 @@ func (c *Consumer) Next() (Seq, Message, bool) {
 			return 0, Message{}, false
 		}
 		takes := c.takes(b, i, s)
+		if st := b.entries[i].state; takes && q.Offers() && st&offered == 0 && !c.Browse {
+			c.awaits, c.proposed = true, st&offering != 0
+			return 0, Message{}, false
+		}
 		if c.cursors != nil {
 			c.cursors[priority].pass(s)
 		}

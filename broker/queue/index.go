@@ -39,6 +39,8 @@ const (
 	leaving                    // its Dequeue was proposed and not applied yet
 	durable                    // no reason, but a property of the message
 	returned                   // another: a consumer had it and gave it back
+	offering                   // another: its Offer was proposed
+	offered                    // and applied
 )
 
 func (e *entry) waits() bool { return e.state&(coming|acquired|leaving) == 0 }

@@ -21,6 +21,7 @@ const (
 	SetFlow                   // Stopped, StoppedCount: what they are from now on
 	Remember                  // Message.Duplicate, as if a message with it had come and gone
 	Advance                   // Seq: the next message comes behind it
+	Offer                     // Seq, DeliveryCount, Annotations: a Redeliver for stores only; see [Queue.Offers]
 )
 
 // Reason is why a message left its queue.

@@ -20,6 +20,7 @@ type Queue struct {
 	count     int64
 	size      int64
 	kept      int64 // octets of payloads in memory that a store has
+	settling  int64 // messages that are both acquired and leaving
 	stats     Stats
 
 	// Decisions that are under way are in force already; when they are applied they say nothing new.
@@ -252,6 +253,9 @@ func (q *Queue) Remove(b []Op, s Seq, r Reason) []Op {
 		return b
 	}
 	q.hide(blk, i, s, leaving)
+	if blk.entries[i].state&acquired != 0 {
+		q.settling++
+	}
 	q.count--
 	q.size -= int64(blk.entries[i].size)
 	return q.Flow(append(b, Op{Kind: Dequeue, Queue: q.ID, Seq: s, Reason: r}))
@@ -282,6 +286,7 @@ func (q *Queue) Modify(b []Op, s Seq, failed bool, annotations []byte) (_ []Op, 
 func (q *Queue) redeliver(s Seq, count uint32, annotations []byte) {
 	if b, i := q.index.find(s); b != nil {
 		b.entries[i].failed = count
+		b.entries[i].state &^= offering | offered
 		q.annotate(s, annotations)
 	}
 }
@@ -322,6 +327,7 @@ func (q *Queue) Release(s Seq, c *Consumer, notHere bool) {
 	if b == nil || b.entries[i].state&acquired == 0 {
 		return // it went meanwhile
 	}
+	q.unsettle(&b.entries[i])
 	b.entries[i].state &^= acquired
 	q.stats.Acquired--
 	q.stats.Releases++
@@ -455,6 +461,7 @@ func (q *Queue) dequeue(s Seq, r Reason) {
 		return
 	}
 	e := &b.entries[i]
+	q.unsettle(e)
 	if e.state&leaving == 0 {
 		q.hide(b, i, s, leaving)
 		q.count--
@@ -471,10 +478,18 @@ func (q *Queue) dequeue(s Seq, r Reason) {
 func (q *Queue) withdrawDequeue(s Seq) {
 	if b, i := q.index.find(s); b != nil {
 		e := &b.entries[i]
+		q.unsettle(e)
 		e.state &^= leaving
 		q.count++
 		q.size += int64(e.size)
 		q.show(b, i, s)
+	}
+}
+
+// unsettle is called before a message ceases to be acquired or leaving.
+func (q *Queue) unsettle(e *entry) {
+	if e.state&(acquired|leaving) == acquired|leaving {
+		q.settling--
 	}
 }
 

@@ -19,6 +19,9 @@ type State struct {
 	// Patience is how many messages consumers may pass over before they have to be asked again, 0 = any number. See Tired.
 	Patience int
 
+	// Offers has durable queues note what consumers get, before they do. See [Queue.Offers].
+	Offers bool
+
 	passed int // since Refresh
 	queues map[ID]*Queue
 	names  map[string]*Queue
@@ -119,6 +122,10 @@ func (s *State) Apply(ops []Op) {
 			q.dequeue(op.Seq, op.Reason)
 		case Redeliver:
 			q.redeliver(op.Seq, op.DeliveryCount, op.Annotations)
+		case Offer:
+			if b, i := q.index.find(op.Seq); b != nil {
+				b.entries[i].state |= offering | offered
+			}
 		case SetFlow:
 			q.setFlow(op.Stopped, op.StoppedCount)
 		case Remember:

@@ -57,7 +57,7 @@ func appendOp(b []byte, op *queue.Op) []byte {
 		return appendMessage(b, op.Queue, op.Seq, op.Message)
 	case queue.Dequeue:
 		return appendBare(b, frameDequeue, op.Queue, op.Seq)
-	case queue.Redeliver:
+	case queue.Redeliver, queue.Offer:
 		return appendChange(b, op)
 	case queue.Advance:
 		return appendBare(b, frameAdvance, op.Queue, op.Seq)

@@ -1,0 +1,42 @@
+package broker
+
+import "qdrouter/broker/queue"
+
+// credit is for how many messages those consumers wait that take any, up to what is offered at once.
+func (n *node) credit() (sum int) {
+	for _, l := range n.hungry {
+		if !l.gone && !l.consumer.Browse && l.consumer.Match == nil {
+			sum += l.credit()
+		}
+	}
+	return min(sum, queue.MostOffered)
+}
+
+func (l *outLink) credit() int { return int(min(l.e.Credit(), queue.MostOffered)) }
+
+// offer has it written down which messages the consumer is about to get, and reports whether it waits for that.
+func (l *outLink) offer(k *core) bool {
+	awaits, proposed := l.consumer.Awaits()
+	if awaits && (!proposed || l.credited) {
+		l.credited = false
+		count := l.credit()
+		if l.consumer.Match == nil {
+			count = l.n.credit()
+		}
+		before := len(k.slow.ops)
+		if k.slow.ops = l.consumer.Offer(k.slow.ops, count); len(k.slow.ops) > before {
+			k.join(l.n)
+		}
+		k.work += len(k.slow.ops) - before
+	}
+	return awaits
+}
+
+// offerComing adds the offers of new messages that consumers wait for.
+func (b *batch) offerComing() {
+	for _, n := range b.nodes {
+		if n.q.Offers() {
+			b.ops = n.q.OfferComing(b.ops, n.credit())
+		}
+	}
+}
