@@ -2,8 +2,11 @@ package cluster
 
 import (
 	"bytes"
+	"context"
+	"net"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -122,6 +125,33 @@ func TestKeptLog(t *testing.T) {
 	}{{0, 0, 1024}, {10, 0, 1 << 18}, {100, 100 << 10, 1 << 18}, {100, 100 * 16 << 10, 16 << 10}, {5, 5 << 20, 1024}} {
 		if got := keptOf(test.entries, test.octets); got != test.want {
 			t.Errorf("of %d entries with %d octets %d are kept, want %d", test.entries, test.octets, got, test.want)
+		}
+	}
+}
+
+// A member that takes part in the log anew, as after it was recovered or has begun anew, answers on each connection.
+func TestFormerTransportTakesNoConnections(t *testing.T) {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	at := listener.Addr().String()
+	m, err := New(Options{Name: "c", Member: "n1", Members: []Peer{{"n1", at}}, Dir: t.TempDir(), Listener: listener,
+		Dial: func(context.Context, string) (net.Conn, error) { return net.Dial("tcp", at) },
+		Lead: func(ctx context.Context, t *Term) { <-ctx.Done(); t.Close() },
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer m.Close()
+	if err := m.operate(func() error { return nil }); err != nil {
+		t.Fatal(err)
+	}
+	other := raft.NewNetworkTransport((&streams{m: m, open: map[net.Conn]struct{}{}}).layer(), 0, time.Minute, t.Output())
+	defer other.Close()
+	for i := range 4 {
+		if err := other.RequestVote("n1", raft.ServerAddress(at), &raft.RequestVoteRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}}, new(raft.RequestVoteResponse)); err != nil {
+			t.Errorf("connection %d: %v", i, err)
 		}
 	}
 }

@@ -378,7 +378,7 @@ func (m *Member) begin() error {
 		return err
 	}
 	transport := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-		Stream: m.streams, ServerAddressProvider: m, MaxPool: 3, Timeout: 10 * time.Second, Logger: c.Logger, MsgpackUseNewTimeFormat: true})
+		Stream: m.streams.layer(), ServerAddressProvider: m, MaxPool: 3, Timeout: 10 * time.Second, Logger: c.Logger, MsgpackUseNewTimeFormat: true})
 	log, err := raft.NewRaft(c, m.state, cache, disk, snapshots{m.state}, transport)
 	if err != nil {
 		return errors.Join(err, transport.Close())

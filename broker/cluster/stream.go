@@ -145,6 +145,8 @@ func (m *Member) greet(c net.Conn) {
 	c.SetDeadline(time.Time{})
 	select {
 	case m.streams.came <- c:
+	case <-time.After(greetLimit): // it has left the log meanwhile
+		c.Close()
 	case <-m.net.Done():
 		c.Close()
 	}
@@ -193,18 +195,34 @@ type streams struct {
 	open map[net.Conn]struct{} // that this member has made
 }
 
+// A layer is the streams for one transport. A member has another when it takes part in the log anew: the one before must take
+// no more connections then.
+type layer struct {
+	*streams
+	ctx    context.Context
+	cancel context.CancelFunc
+}
+
+func (s *streams) layer() layer {
+	ctx, cancel := context.WithCancel(s.m.net)
+	return layer{s, ctx, cancel}
+}
+
 // Accept is net.Listener's.
-func (s *streams) Accept() (net.Conn, error) {
+func (s layer) Accept() (net.Conn, error) {
 	select {
 	case c := <-s.came:
 		return c, nil
-	case <-s.m.net.Done():
+	case <-s.ctx.Done():
 		return nil, net.ErrClosed
 	}
 }
 
 // Close is net.Listener's. The member closes its listener itself.
-func (s *streams) Close() error { return nil }
+func (s layer) Close() error {
+	s.cancel()
+	return nil
+}
 
 // Addr is net.Listener's: where others reach the member.
 func (s *streams) Addr() net.Addr { return name(s.m.address()) }
