@@ -86,7 +86,7 @@ func checkEntity(e *Entity) []error {
 	case "listener":
 		return append(checkOpenProperties(e), checkFailoverURLs(e, "failoverUrls")...)
 	case "connector":
-		return append(checkOpenProperties(e), checkFailoverURLs(e, "alternateUrls")...)
+		return append(checkOpenProperties(e), checkAlternateURLs(e)...)
 	case "broker":
 		return checkBroker(e)
 	case "queue", "queueTemplate":
@@ -202,4 +202,15 @@ func checkFailoverURLs(e *Entity, attr string) []error {
 			Msg: "Unable to create " + e.Type.Name + ", bad failover list: " + err.Error()}}
 	}
 	return nil
+}
+
+// checkAlternateURLs also refuses a place that asks for TLS and would be reached without (CFG L15a).
+func checkAlternateURLs(e *Entity) []error {
+	urls, _ := ParseFailoverURLs(e.Str("alternateUrls"))
+	for _, u := range urls {
+		if strings.EqualFold(u.Scheme, "amqps") && e.Str("sslProfile") == "" {
+			return []error{attrErrorf(e.Type, "alternateUrls", "amqps://%s needs an sslProfile of the connector", u.Host)}
+		}
+	}
+	return checkFailoverURLs(e, "alternateUrls")
 }

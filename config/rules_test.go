@@ -60,6 +60,8 @@ func TestCrossRules(t *testing.T) {
 			problems: []string{"7 connector.openProperties: openProperties not allowed for role edge"}},
 		{name: "alternate list without host (L15a)", file: "connector {\n alternateUrls: a, :5\n}",
 			problems: []string{`2 connector.alternateUrls: Unable to create connector, bad failover list: no network host in failover item ":5"`}},
+		{name: "alternate with TLS and no profile (L15a)", file: "connector {\n alternateUrls: a, amqps://b:5671\n}",
+			problems: []string{`2 connector.alternateUrls: ~connector: amqps://b needs an sslProfile of the connector`}},
 		{name: "failover list without host (L16)", file: "listener {\n failoverUrls: a, amqp://:5\n}",
 			problems: []string{`2 listener.failoverUrls: Unable to create listener, bad failover list: no network host in failover item "amqp://:5"`}},
 		{name: "unknown saslPlugin", file: "listener {\n saslPlugin: p\n}", problems: []string{"2 listener.saslPlugin: Run Time: Cannot find sasl plugin p"}},
