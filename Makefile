@@ -140,7 +140,7 @@ demo: build python-client $(filter rabbitmq,$(BROKER) $(EXAMPLE:move-queue=rabbi
 # router between them are killed 50 times, the leaders of two sites 20 times each, and
 # 500 edge routers lose their interior router.
 soak:
-	QDROUTER_FULL=1 $(GO) test -count=1 -timeout 30m -run '^Test(KilledUnderLoad|SendersWaitAndGoOn|LimitByCountRefusesNothing|ClusterGoesOnWithoutItsLeader|MinorityStandsStill|NewMemberCatchesUp|CutLines|FailingDiskEndsItsMember|LongTransaction|ReplicasAreEqual)$$' -v ./broker ./broker/store
+	QDROUTER_FULL=1 $(GO) test -count=1 -timeout 30m -run '^Test(KilledUnderLoad|SendersWaitAndGoOn|LimitByCountRefusesNothing|ClusterGoesOnWithoutItsLeader|MinorityStandsStill|RandomSchedules|NewMemberCatchesUp|CutLines|FailingDiskEndsItsMember|LongTransaction|ReplicasAreEqual)$$' -v ./broker ./broker/store
 	QDROUTER_SOAK=$(SOAK) $(GO) test -count=1 -timeout 30m -run '^Test((Network|Broker|Crowd|Edge)Soak|ClusterSurvivesItsLeaders|SitesSurviveKills|ClustersFollowClusters)$$' -v ./tests
 
 # Limits of time and processor, which want a machine that is idle otherwise, and the Grafana board: some five minutes.

@@ -32,10 +32,7 @@ func TestClusterUnderRandomFaults(t *testing.T) {
 	if err != nil {
 		t.Skip("QDROUTER_CHECK does not say how long")
 	}
-	seed, err := strconv.ParseUint(os.Getenv("QDROUTER_SEED"), 10, 64)
-	if err != nil {
-		seed = rand.Uint64N(1_000_000)
-	}
+	seed := chosenSeed()
 	if os.Getpid() != 1 {
 		inNamespaces(t, seed)
 		return
@@ -67,6 +64,15 @@ func TestClusterUnderRandomFaults(t *testing.T) {
 			t.Logf("machine %d has begun anew %d times", m.n, len(aside))
 		}
 	}
+}
+
+// chosenSeed is QDROUTER_SEED, or any.
+func chosenSeed() uint64 {
+	seed, err := strconv.ParseUint(os.Getenv("QDROUTER_SEED"), 10, 64)
+	if err != nil {
+		seed = rand.Uint64N(1_000_000)
+	}
+	return seed
 }
 
 // inNamespaces runs this test again as the first process of namespaces in which it may do what it likes.

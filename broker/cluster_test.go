@@ -461,6 +461,79 @@ func TestMinorityStandsStill(t *testing.T) {
 	f.agree()
 }
 
+// A leader that is cut off accepts nothing that comes after the cut, and answers nothing from before later than a second behind its
+// lease. It ends its connections.
+func TestCutOffLeaderAcceptsNothing(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t, 3)
+	f.election = time.Second // it has connections for which the leader must stay
+	f.start()
+	leader := f.whole()
+	busy, late := f.attach(amqp.RoleSender), f.attach(amqp.RoleSender)
+	if busy == nil || late == nil {
+		t.Fatal("the leader takes no senders")
+	}
+	defer busy.nc.Close()
+	defer late.nc.Close()
+	before, after := newLedger(), newLedger()
+	var sending sync.WaitGroup
+	sending.Go(func() { produce(busy, before, 10) })
+	f.goesOn(before)
+	f.divide(nil, []string{leader})
+	sending.Go(func() { produce(late, after, 10) })
+	time.Sleep(f.election/2 + time.Second)
+	inTime := before.count()
+	f.state(leader, cluster.Stalled)
+	sending.Wait()
+	if n := before.count() - inTime; n > 0 || after.count() > 0 {
+		t.Errorf("%d messages were accepted too late, and %d that were sent after the cut", n, after.count())
+	}
+}
+
+// The short form of TestClusterUnderRandomFaults, in one process: the network is cut at random while a member is gone, or its disk
+// hangs or is full. QDROUTER_SEED repeats a schedule.
+func TestRandomSchedules(t *testing.T) {
+	t.Parallel()
+	seed := chosenSeed()
+	t.Logf("QDROUTER_SEED=%d", seed)
+	r := rand.New(rand.NewPCG(seed, 0))
+	f := newFleet(t, 3)
+	f.start()
+	f.agree() // each has the store that the cluster began with
+	l := newLedger()
+	l.counts = map[uint64]uint32{}
+	finish := f.trickle(l)
+	for i := range scale(3, 90) {
+		f.goesOn(l)
+		groups := make([][]string, 3)
+		for _, p := range f.peers {
+			g := r.IntN(len(groups))
+			groups[g] = append(groups[g], p.ID)
+		}
+		f.divide(groups...)
+		m := f.all[f.peers[r.IntN(len(f.peers))].ID]
+		lasts, cancel := context.WithTimeout(t.Context(), time.Duration(r.IntN(1500))*time.Millisecond)
+		switch i % 3 {
+		case 0:
+			f.stop(m.id)
+		case 1:
+			m.at(stepLog, func() error { <-lasts.Done(); return nil })
+		case 2:
+			m.full.Store(true)
+		}
+		<-lasts.Done()
+		cancel()
+		m.full.Store(false)
+		if m.Member == nil {
+			f.start(m.id)
+		}
+		f.divide()
+	}
+	f.goesOn(l)
+	finish()
+	f.agree()
+}
+
 // Members that end all at once have what was accepted, and need nobody to start again.
 func TestClusterIsStartedAgain(t *testing.T) {
 	t.Parallel()
