@@ -556,6 +556,64 @@ func TestClusterIsStartedAgain(t *testing.T) {
 	}
 }
 
+// A cluster that is stopped under load leaves the same in the file of each member, and goes on from there.
+func TestAllStopLeavesEqualStores(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t, 3)
+	f.election = time.Second // the leader must stay
+	f.start()
+	f.agree()
+	l := newLedger()
+	finish := f.trickle(l)
+	f.goesOn(l)
+	if err := f.all[f.other(f.whole())].StopAll(); err != nil {
+		t.Fatal(err)
+	}
+	found := map[string]bool{}
+	for id, m := range f.all {
+		f.state(id, cluster.Stopped)
+		alone := t.TempDir() // without journals and log
+		data, err := os.ReadFile(filepath.Join(m.dir, "queues.db"))
+		if err := errors.Join(err, os.WriteFile(filepath.Join(alone, "queues.db"), data, 0o600)); err != nil {
+			t.Fatal(err)
+		}
+		s, err := store.Open(alone, store.Options{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		digest, err := s.Digest()
+		found[fmt.Sprintf("%x at %x", digest, s.Mark())] = true
+		if err := errors.Join(err, s.Close()); err != nil {
+			t.Fatal(err)
+		}
+		f.stop(id)
+	}
+	if len(found) != 1 {
+		t.Errorf("the stores differ: %v", found)
+	}
+	f.election = 0
+	f.start()
+	f.goesOn(l)
+	finish()
+}
+
+// Who asks for another leader hears the reason of the one that leads, not that others do not.
+func TestTransferIsAnsweredByTheLeader(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t, 3)
+	f.election = time.Second // the leader must stay
+	f.start()
+	m := f.all["n1"]
+	until(t, "n1 leading", func() bool { m.Transfer("n1"); return f.whole() == "n1" })
+	if err := m.Transfer("n1"); err != nil {
+		t.Errorf("to the one that leads: %v", err)
+	}
+	f.stop("n2")
+	if err := m.Transfer("n2"); err == nil || strings.Contains(err.Error(), "does not lead") {
+		t.Errorf("to one that is gone: %v", err)
+	}
+}
+
 // A member whose disk was replaced gets everything from the others, and votes only then.
 func TestNewMemberCatchesUp(t *testing.T) {
 	t.Parallel()

@@ -100,7 +100,7 @@ var queueTypes = []EntityType{
 		Kind:        KindOperational,
 		HeldBy:      HeldByCore,
 		New:         true,
-		Operations:  []string{"TRANSFER", "REMOVE", "STOP", "RECOVER"},
+		Operations:  []string{"TRANSFER", "REMOVE", "STOP", "STOP-ALL", "RECOVER"},
 		Description: "a member of a brokerCluster, as this router's member knows it. The operations are for who runs the cluster: TRANSFER has the member lead; REMOVE takes one that is gone for good out of the cluster; STOP ends its part until its router is started again; RECOVER makes this router's member the whole cluster when a majority is lost for good, with what it has",
 		Attributes: []Attribute{
 			{Name: "cluster", Type: String, Wire: "string", Head: "cluster",
@@ -120,7 +120,7 @@ var queueTypes = []EntityType{
 			{Name: "router", Type: String, Wire: "string", Nullable: true,
 				Description: "id of its router"},
 		},
-		Arguments: map[string][]Attribute{"TRANSFER": nil, "REMOVE": nil, "STOP": nil, "RECOVER": nil},
+		Arguments: map[string][]Attribute{"TRANSFER": nil, "REMOVE": nil, "STOP": nil, "STOP-ALL": nil, "RECOVER": nil},
 	},
 	{
 		Name:        "queue",

@@ -194,6 +194,7 @@ func newKinds() []*kind {
 				"TRANSFER": memberOp((*cluster.Member).Transfer),
 				"REMOVE":   memberOp((*cluster.Member).Remove),
 				"STOP":     memberOp((*cluster.Member).Stop),
+				"STOP-ALL": memberOp(func(m *cluster.Member, _ string) error { return m.StopAll() }),
 				"RECOVER":  memberOp(recoverCluster),
 			},
 		},

@@ -201,6 +201,7 @@ func TestQdcluster(t *testing.T) {
 	n.start("C")
 	whole(t, at(), 3)
 	does("n\n", "-k")
+	does("", "-s B -f") // which does not keep the others from stopping
 	does("", "-k -f")
 	shows("")
 	for _, id := range n.ids { // nothing is to be done before the next start

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -8,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -218,12 +220,60 @@ func (m *Member) Stop(id string) error {
 		}
 		return fmt.Errorf("there is no member %s", id)
 	}
-	return m.operate(func() error {
-		m.mu.Lock()
-		defer m.mu.Unlock()
-		m.failed = errStopped
+	return m.await(operation{do: m.halt})
+}
+
+// halt leaves the member stopped, with all that its store has in the file. One that has failed goes on saying why.
+func (m *Member) halt() error {
+	if m.failure() != nil {
 		return nil
-	})
+	}
+	err := m.state.store.Load().Checkpoint()
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.failed = cmp.Or(err, errStopped)
+	return err
+}
+
+// StopAll stops all members that answer. The leader closes its broker while it has a majority, and those that follow it stop
+// with the same store as it has.
+func (m *Member) StopAll() error {
+	peers := m.peers()
+	if m.request(hello{Want: wantStopAll}) != nil { // nobody leads
+		m.stopOthers(peers)
+	}
+	return m.Stop(m.opt.Member)
+}
+
+// dismissLimit is how long a leader that stops all waits for those that are behind.
+const dismissLimit = 3 * time.Second
+
+// dismiss stops the others when they have taken notes behind the last entry.
+func (m *Member) dismiss(log *raft.Raft) {
+	if f := log.Apply(newEntry(entryNotes, 0, 0, 0), dismissLimit); f.Error() == nil {
+		behind := func(s *Status) bool {
+			return s.Logged && !slices.ContainsFunc(s.Notes, func(n notes) bool { return n.Index == f.Index() })
+		}
+		for end := time.Now().Add(dismissLimit); slices.ContainsFunc(m.others(), behind) && time.Now().Before(end); {
+			time.Sleep(20 * time.Millisecond)
+		}
+	}
+	m.stopOthers(m.peers())
+}
+
+func (m *Member) stopOthers(peers []Peer) {
+	var asking sync.WaitGroup
+	for _, p := range peers {
+		if p.ID == m.opt.Member {
+			continue
+		}
+		asking.Go(func() {
+			if _, err := m.ask(m.ctx, p.Address, hello{Want: wantStop}); err != nil {
+				m.opt.Logf("member %s is not known to have stopped: %v", p.ID, err)
+			}
+		})
+	}
+	asking.Wait()
 }
 
 // errStopped is why a stopped member does nothing.
@@ -305,8 +355,11 @@ func setAside(dir string) (aside string, err error) {
 }
 
 // operate does something while this member takes no part in the log.
-func (m *Member) operate(do func() error) error {
-	op := operation{do, make(chan error, 1)}
+func (m *Member) operate(do func() error) error { return m.await(operation{do: do}) }
+
+// await has an operation performed.
+func (m *Member) await(op operation) error {
+	op.done = make(chan error, 1)
 	select {
 	case m.surgery <- op:
 	case <-m.ctx.Done():
@@ -323,14 +376,15 @@ func (m *Member) operate(do func() error) error {
 // request has the leader do something, whoever that is.
 func (m *Member) request(h hello) error {
 	err := errors.New("no member answers")
+	leader, explained := m.Status().Leader, false
 	for _, p := range m.peers() {
 		if p.ID == m.opt.Member && m.log.Load() == nil {
 			continue
 		}
 		if _, e := m.ask(m.ctx, p.Address, h); e == nil {
 			return nil
-		} else if _, said := e.(refusal); said {
-			err = e
+		} else if _, said := e.(refusal); said && !explained { // others only say that they do not lead
+			err, explained = e, p.ID == leader
 		}
 	}
 	return err
@@ -357,7 +411,12 @@ func (m *Member) lead(log *raft.Raft, want string, id raft.ServerID, address raf
 		f = log.AddVoter(id, address, 0, 0)
 	case wantRemove:
 		f = log.RemoveServer(id, 0, 0)
+	case wantStopAll:
+		return m.await(operation{last: m.dismiss, do: m.halt})
 	case wantTransfer:
+		if string(id) == m.opt.Member {
+			return nil
+		}
 		f = log.LeadershipTransferToServer(id, address)
 	default:
 		return fmt.Errorf("member %s does not know the request %q", m.opt.Member, want)

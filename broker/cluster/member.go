@@ -97,6 +97,7 @@ type Member struct {
 
 // An operation is done while the member takes no part in the log.
 type operation struct {
+	last func(*raft.Raft) // if not nil, what a leader does behind its term, instead of handing over
 	do   func() error
 	done chan error
 }
@@ -235,7 +236,11 @@ func (m *Member) run() {
 // perform leaves the log for an operation.
 func (m *Member) perform(op operation) {
 	if log := m.log.Load(); log != nil && log.State() == raft.Leader {
-		log.LeadershipTransfer().Error() // if there is somebody to take it
+		if op.last != nil {
+			op.last(log)
+		} else {
+			log.LeadershipTransfer().Error() // if there is somebody to take it
+		}
 	}
 	err := m.leave()
 	if err == nil {

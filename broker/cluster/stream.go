@@ -33,6 +33,7 @@ const (
 	wantRemove   = "remove"   // to be no member any more
 	wantTransfer = "transfer" // to lead
 	wantStop     = "stop"     // the member that is asked to have no part any more
+	wantStopAll  = "stop-all" // all of them
 )
 
 // A reply answers a hello.
@@ -168,15 +169,14 @@ func (m *Member) answer(h *hello) (*reply, error) {
 	if m.silent.Load() {
 		return nil, errSilent
 	}
+	if h.Want == wantStop {
+		return new(reply), m.Stop(m.opt.Member)
+	}
 	log := m.log.Load()
 	if log == nil {
 		return nil, fmt.Errorf("member %s is not ready: %s", m.opt.Member, m.Status().Why)
 	}
 	if h.Want == wantLog {
-		return new(reply), nil
-	}
-	if h.Want == wantStop {
-		go m.Stop(m.opt.Member)
 		return new(reply), nil
 	}
 	id, address := raft.ServerID(h.About), raft.ServerAddress(h.Address)

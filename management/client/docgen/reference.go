@@ -283,6 +283,7 @@ var operationTexts = []struct{ name, text string }{
 	{"TRANSFER", "have a member of a brokerCluster lead"},
 	{"REMOVE", "take a member that is gone for good out of its brokerCluster"},
 	{"STOP", "end the part of a member in its brokerCluster until its router is started again"},
+	{"STOP-ALL", "stop all members of the brokerCluster that this one belongs to, with the same messages in their stores"},
 	{"RECOVER", "make the member of the router that is asked the whole brokerCluster, with what it has, when a majority is lost for good"},
 	{"PROFILE", "accepted, and of no effect"},
 	{"CALLME", "for tests of management"},

@@ -6,7 +6,9 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"slices"
 	"strings"
+	"time"
 
 	"github.com/spf13/pflag"
 
@@ -194,23 +196,37 @@ func (t *clusterTool) operate(ctx context.Context, op, warning, id string) error
 	return client.Failf("ClusterError", "No member with matching ID found: %s", id)
 }
 
-// stopAll stops who leads last, so that nobody else has to.
+// stopLimit is how long members may take to stop.
+const stopLimit = 30 * time.Second
+
+// stopAll returns when no member that answers runs any more.
 func (t *clusterTool) stopAll(ctx context.Context) error {
 	if !t.sure("This command will shut down the entire cluster") {
 		return client.Failf("ClusterError", "Operation canceled")
 	}
-	t.force = true
-	for _, leads := range []bool{false, true} {
-		for _, m := range t.members {
-			if (m.status == "ACTIVE") != leads || m.status == "SILENT" {
-				continue
-			}
-			if err := t.operate(ctx, "STOP", "", m.id); err != nil {
+	asked := map[string]bool{}
+	for end := time.Now().Add(stopLimit); ; time.Sleep(100 * time.Millisecond) {
+		i := slices.IndexFunc(t.members, func(m clusterMember) bool {
+			return m.status != "STOPPED" && m.status != "FAILED" && m.status != "SILENT"
+		})
+		if i < 0 {
+			return nil
+		}
+		m := t.members[i]
+		if time.Now().After(end) {
+			return client.Failf("ClusterError", "The member %s is still %s", m.id, m.status)
+		}
+		if !asked[m.cluster] {
+			asked[m.cluster] = true
+			if _, err := t.agent.Invoke(ctx, "STOP-ALL", client.Map{{Key: "type", Value: config.LongName("brokerMember")}, {Key: "identity", Value: m.identity}}, nil); err != nil {
 				return err
 			}
 		}
+		t.members = nil
+		if err := t.load(ctx); err != nil {
+			return err
+		}
 	}
-	return nil
 }
 
 func (t *clusterTool) recover(ctx context.Context) error {
