@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"time"
 
 	client "github.com/Azure/go-amqp"
 
@@ -351,4 +352,37 @@ func TestOutcomesAndSyncs(t *testing.T) {
 			t.Errorf("outcome %d: %s, want %s", i, got, want)
 		}
 	}
+}
+
+// A rejection is answered, or its transaction, when the dead letter is stored, also if the message has to be read back for that.
+func TestDeadLetterIsStoredBeforeTheAnswer(t *testing.T) {
+	t.Parallel()
+	b, addr := start(t, broker.Options{Dir: t.TempDir(), Memory: 1, Fault: func(store.Step) error {
+		time.Sleep(10 * time.Millisecond) // an answer that does not wait for the disk is first
+		return nil
+	}}, queue.Definition{Name: "q", Durable: true, DeadLetterAddress: "dead"}, queue.Definition{Name: "dead", Durable: true})
+	stored := func(want uint64) {
+		t.Helper()
+		if q, _ := b.Queue("dead"); q.Enqueued != want {
+			t.Errorf("%d dead letters are stored at the answer, want %d", q.Enqueued, want)
+		}
+	}
+	p := open(t, addr)
+	p.coordinator(0)
+	txn := p.declare(0, 0)
+	p.sender(1, "q")
+	p.put(1, 1, nil, durably("alone"))
+	p.put(1, 2, nil, durably("in a transaction"))
+	p.receiver(2, from("q"))
+	p.send(credit(2, 0, 2))
+	first, second := want[*amqp.Transfer](p), want[*amqp.Transfer](p)
+	rejected := amqp.AppendRejected(nil, &amqp.Error{Condition: amqp.ErrCondDecodeError})
+	p.send(&amqp.Disposition{Role: amqp.RoleReceiver, First: first.DeliveryID.V, State: rejected})
+	want[*amqp.Disposition](p)
+	stored(1)
+	p.settle(second, within(txn, amqp.Raw(rejected)))
+	if d := p.put(0, 3, nil, discharge(txn, false)); string(d.State) != string(amqp.StateAccepted) {
+		t.Fatalf("the commit is answered with %q", d.State)
+	}
+	stored(2)
 }

@@ -111,6 +111,9 @@ func (e engine) Disposition(es *amqp.Session, d *amqp.Disposition) {
 			answer = &settle{s: s, id: id, state: outcome}
 		}
 		sent.l.unsettled--
+		if answer != nil {
+			sent.fetch(k, outcome)
+		}
 		sent.finish(k, outcome, answer)
 		if id == last {
 			return
@@ -118,6 +121,31 @@ func (e engine) Disposition(es *amqp.Session, d *amqp.Disposition) {
 		k.pause()
 		first = id + 1
 	}
+}
+
+// fetch reads a message back that its outcome may make a dead letter, so that it moves in the batch that is answered for. Others
+// have their turn meanwhile.
+func (d *delivery) fetch(k *core, outcome amqp.Raw) {
+	n := d.l.n
+	if n.q.Definition.DeadLetterAddress == "" || d.l.consumer.Browse || k.whole {
+		return
+	}
+	m, ok := n.q.Get(d.seq)
+	code, _ := amqp.StateCode(outcome)
+	most := n.q.Definition.MaxDeliveryAttempts
+	dies := code == amqp.CodeRejected || code == amqp.CodeModified && most > 0 && m.DeliveryCount >= most-1
+	if !ok || !dies || m.Payload != nil || m.Size == 0 {
+		return
+	}
+	k.unlock()
+	var payload []byte
+	err := k.store.Read(n.q.ID, []queue.Seq{d.seq}, func(_ queue.Seq, read []byte) { payload = read })
+	k.Broker.lock()
+	if err != nil {
+		k.fail(err)
+		return
+	}
+	n.loaded(k, d.seq, payload)
 }
 
 // finish does to the message what its outcome says (AMQP 1.0 part 3 §3.4); the answer, if one is wanted, goes when that

@@ -151,6 +151,13 @@ func (t *txn) discharge(k *core, fail bool) (b *batch, err *amqp.Error) {
 	k.open--
 	t.charge(k, -t.size)
 	deliveries, room := t.prepare(k, fail)
+	if !fail {
+		for _, d := range t.taken {
+			k.work++
+			k.pause()
+			d.fetch(k, d.outcome)
+		}
+	}
 	switch {
 	case fail:
 	case t.long() && len(k.logs) == 0 && t.fits(): // the events of a batch are made at once, before a bridge can ask for anything
