@@ -118,8 +118,31 @@ func TestConsoleByForeignName(t *testing.T) {
 	if status, answer := v.ask("login", `{"user": ""}`, "Host", "evil.example"); status != 403 {
 		t.Errorf("by a foreign name: %d %s", status, answer)
 	}
+	if status, answer := v.ask("login", `{"user": "any", "password": "thing"}`, "Host", "evil.example"); status != 401 {
+		t.Errorf("by a foreign name, with a password that nobody checks: %d %s", status, answer)
+	}
 	if status, answer := v.ask("login", `{"user": ""}`); status != 200 {
 		t.Errorf("by address: %d %s", status, answer)
+	}
+}
+
+// WEB 3.2: what the API denies the pages of others they do not get by a websocket.
+func TestConsoleHasNoWebsocketsForForeignPages(t *testing.T) {
+	v := start(t, section("listener", "name: web", "host: 127.0.0.1", "port: 0", "console: yes")).visit("web")
+	for _, tt := range []struct {
+		host, origin string
+		refused      bool
+	}{
+		{"localhost:1", "http://evil.example", true},
+		{"localhost:1", "null", true},
+		{"evil.example:1", "http://evil.example:1", true},
+		{"localhost:1", "http://localhost:1", false},
+		{"router.example:1", "", false},
+	} {
+		status, answer := v.ask("", "", "Upgrade", "websocket", "Host", tt.host, "Origin", tt.origin)
+		if (status == 403) != tt.refused {
+			t.Errorf("%+v: %d %s", tt, status, answer)
+		}
 	}
 }
 

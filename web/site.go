@@ -35,7 +35,14 @@ type Options struct {
 	RequireTLS bool
 	ErrorLog   *log.Logger // of what is wrong with the answers
 
-	Console http.Handler // what is under /console/; nil for none
+	Console Console // nil for none
+}
+
+// A Console is what is under /console/.
+type Console interface {
+	http.Handler
+	// Foreign reports whether a request is that of another server's page, which gets no websocket (WEB 3.2).
+	Foreign(*http.Request) bool
 }
 
 // Browser returns the connection that a request came over, as a handler of Options.Console gets it.

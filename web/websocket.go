@@ -17,6 +17,8 @@ func (s *Site) refusal(r *http.Request) (status int, why string) {
 	switch {
 	case s.o.NoWebsockets != "":
 		return http.StatusForbidden, "no AMQP over websockets here: " + s.o.NoWebsockets
+	case s.o.Console != nil && s.o.Console.Foreign(r):
+		return http.StatusForbidden, "a listener with the console has no websockets for the pages of other servers"
 	case r.Method != http.MethodGet || !r.ProtoAtLeast(1, 1) || err != nil || len(key) != 16 ||
 		!slices.ContainsFunc(listed(r, "Connection"), func(name string) bool { return strings.EqualFold(name, "upgrade") }):
 		return http.StatusBadRequest, "not the request of a websocket"
@@ -46,8 +48,8 @@ func subprotocol(r *http.Request) string {
 	return ""
 }
 
-// upgrade makes a websocket of the connection of a request. The page that asks may be another server's (WEB 3.2), and
-// no extension is agreed on (WEB 3.3).
+// upgrade makes a websocket of the connection of a request. Without a console the page that asks may be another server's
+// (WEB 3.2). No extension is agreed on (WEB 3.3).
 func (s *Site) upgrade(w http.ResponseWriter, r *http.Request) {
 	if status, why := s.refusal(r); why != "" {
 		w.Header().Set("Sec-WebSocket-Version", "13")

@@ -44,6 +44,7 @@ const DefaultTimeout = 60 * time.Second
 
 // A Conn is a connection to a router.
 type Conn struct {
+	anonymous   bool
 	opts        Options
 	containerID string
 	wire        *wire
@@ -66,6 +67,7 @@ func Dial(ctx context.Context, opts Options) (*Conn, error) {
 		client := opts.saslClient()
 		nc, err := opts.reach(ctx, tlsConfig, client)
 		if err == nil {
+			c.anonymous = client == nil || client.Mechanism() == sasl.Anonymous
 			c.wire = newWire(nc, c.containerID, opts.URL.Host, opts.Product)
 			err = c.wire.opened(ctx)
 		}
@@ -102,6 +104,9 @@ func (c *Conn) Err() error {
 	defer c.wire.mu.Unlock()
 	return c.wire.err
 }
+
+// Anonymous reports whether we have come in without proving who we are, as happens where the router asks for no password.
+func (c *Conn) Anonymous() bool { return c.anonymous }
 
 // Close closes the connection and everything on it.
 func (c *Conn) Close() { c.wire.close() }

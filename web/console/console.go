@@ -133,6 +133,13 @@ func (c *Console) ownName(r *http.Request) bool {
 	return strings.EqualFold(host, "localhost") || strings.EqualFold(host, name) || c.o.Host != "" && strings.EqualFold(host, c.o.Host)
 }
 
+// Foreign reports whether a browser asks on behalf of somebody else's page. A websocket would give that all which the API denies it.
+func (c *Console) Foreign(r *http.Request) bool {
+	origin := r.Header.Get("Origin")
+	_, host, _ := strings.Cut(origin, "://")
+	return origin != "" && (!strings.EqualFold(host, r.Host) || c.o.Anonymous && !c.ownName(r))
+}
+
 // answer writes a value as JSON.
 func answer(w http.ResponseWriter, value any) {
 	w.Header().Set("Content-Type", "application/json")

@@ -208,7 +208,12 @@ func (c *Console) dial(ctx context.Context, r *http.Request, user, password stri
 	}
 	browser := c.o.Browser(r)
 	o.Connect = func(ctx context.Context) (net.Conn, error) { return c.o.Connect(ctx, browser) }
-	return client.Dial(ctx, o)
+	conn, err := client.Dial(ctx, o)
+	if err == nil && user != "" && conn.Anonymous() { // or any name would do in place of the machine's own, see ownName
+		conn.Close()
+		return nil, errors.New("this listener takes no passwords")
+	}
+	return conn, err
 }
 
 func (c *Console) logout(w http.ResponseWriter, r *http.Request) {
