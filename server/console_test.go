@@ -96,6 +96,8 @@ func TestConsoleUsers(t *testing.T) {
 		{who: boss, path: "manage", body: create, status: 200, answer: `"prefix": "news"`},
 		{who: boss, path: "manage", body: create, status: 400, answer: "error"},
 		{who: boss, path: "manage", body: `{`, status: 400, answer: "no JSON"},
+		{who: boss, path: "manage", body: `{"operation": "CREATE", "attributes": [1]}`, status: 400, answer: "no JSON object"},
+		{who: boss, path: "manage", body: `{"operation": "CREATE", "type": "vhost", "attributes": {"hostname": "h", "groups": {"g": {"maxSessions": 3}}}}`, status: 200, answer: `"maxSessions": 3`},
 		{who: boss, path: "nothing", status: 404, answer: "there is no GET"},
 
 		{who: viewer, path: "login", body: `{"user": "viewer", "password": "secret"}`, status: 200},

@@ -174,7 +174,6 @@ const maxBody = 1 << 20
 // read takes a request's body apart.
 func read(w http.ResponseWriter, r *http.Request, into any) bool {
 	in := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxBody))
-	in.UseNumber()
 	if err := in.Decode(into); err != nil {
 		refuse(w, http.StatusBadRequest, fmt.Sprintf("the request is no JSON as expected: %v", err))
 		return false

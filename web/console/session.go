@@ -242,9 +242,16 @@ func (c *Console) known(serve func(http.ResponseWriter, *http.Request, *session)
 func (c *Console) manage(w http.ResponseWriter, r *http.Request, one *session) {
 	var q struct {
 		Router, Operation, Type, Name, Identity string
-		Attributes                              map[string]any
+		Attributes                              json.RawMessage
 	}
+	q.Attributes = []byte("{}")
 	if !read(w, r, &q) {
+		return
+	}
+	value, err := client.ParseJSON(q.Attributes)
+	attributes, ok := value.(client.Map)
+	if err != nil || !ok && value != nil {
+		refuse(w, http.StatusBadRequest, "the attributes are no JSON object")
 		return
 	}
 	q.Operation = strings.ToUpper(q.Operation)
@@ -270,7 +277,7 @@ func (c *Console) manage(w http.ResponseWriter, r *http.Request, one *session) {
 		fail(w, err)
 		return
 	}
-	body, err := operate(ctx, agent, q.Operation, client.Selector{Type: q.Type, Name: q.Name, Identity: q.Identity}, attributesOf(q.Attributes))
+	body, err := operate(ctx, agent, q.Operation, client.Selector{Type: q.Type, Name: q.Name, Identity: q.Identity}, attributes)
 	if err != nil {
 		fail(w, err)
 		return
@@ -324,22 +331,6 @@ func entities(table *client.Table) []any {
 		list = append(list, m)
 	}
 	return list
-}
-
-// attributesOf are the values of a form. Numbers are whole.
-func attributesOf(values map[string]any) client.Map {
-	m := client.Map{}
-	for key, value := range values {
-		if n, ok := value.(json.Number); ok {
-			if whole, err := n.Int64(); err == nil {
-				value = whole
-			} else {
-				value = n.String()
-			}
-		}
-		m = append(m, client.Entry{Key: key, Value: value})
-	}
-	return m
 }
 
 // send sends a test message as the user and tells its outcome.
