@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"qdrouter/security"
 )
@@ -167,5 +168,25 @@ func TestConsoleMessages(t *testing.T) {
 	}
 	if text := <-got; text != `{"body":"hello","subject":"s"}` {
 		t.Errorf("received %s", text)
+	}
+}
+
+// One browser has the consoles of two routers of a host open. Whose connection is closed is logged out, there alone.
+func TestConsoleSessions(t *testing.T) {
+	conf := section("listener", "name: web", "host: 127.0.0.1", "port: 0", "console: yes")
+	a, b := start(t, conf).visit("web"), start(t, conf).visit("web")
+	b.http = a.http
+	a.ask("login", `{}`)
+	b.ask("login", `{}`)
+	b.ask("manage", `{"operation": "UPDATE", "type": "connection", "identity": "1", "attributes": {"adminStatus": "deleted"}}`)
+	for end := time.Now().Add(30 * time.Second); ; time.Sleep(10 * time.Millisecond) {
+		if status, _ := b.ask("links", ""); status == 401 {
+			break
+		} else if time.Now().After(end) {
+			t.Fatal("the session outlives its connection")
+		}
+	}
+	if status, answer := a.ask("links", ""); status != 200 {
+		t.Errorf("the other console: %d %s", status, answer)
 	}
 }

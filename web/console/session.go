@@ -17,13 +17,18 @@ import (
 )
 
 const (
-	cookieName  = "qdrouter"
 	sessionIdle = 30 * time.Minute // a session that is not used for so long ends
 	maxSessions = 100              // the one that was idle longest makes room
 	loginLimit  = 15 * time.Second
 	replyLimit  = 10 * time.Second // of management, and for the outcome of a test message
 	arriveLimit = 5 * time.Second  // until a test message has come
 )
+
+// cookieName has the port in it, as browsers keep one set of cookies for all ports of a host.
+func cookieName(r *http.Request) string {
+	_, port, _ := net.SplitHostPort(r.Host)
+	return "qdrouter" + port
+}
 
 // A session is a user who has logged in.
 type session struct {
@@ -99,7 +104,7 @@ func (s *sessions) add(new *session) string {
 }
 
 func (s *sessions) get(r *http.Request) *session {
-	cookie, err := r.Cookie(cookieName)
+	cookie, err := r.Cookie(cookieName(r))
 	if err != nil {
 		return nil
 	}
@@ -113,9 +118,10 @@ func (s *sessions) get(r *http.Request) *session {
 	return one
 }
 
+// expire ends the sessions that are idle, or have lost a connection.
 func (s *sessions) expire() {
 	for token, one := range s.byToken {
-		if time.Since(one.used) > sessionIdle {
+		if time.Since(one.used) > sessionIdle || one.manage.conn.Err() != nil || one.messages.conn.Err() != nil {
 			s.drop(token)
 		}
 	}
@@ -187,7 +193,7 @@ func (c *Console) login(w http.ResponseWriter, r *http.Request) {
 		refuse(w, http.StatusServiceUnavailable, "the router is stopping")
 		return
 	}
-	http.SetCookie(w, &http.Cookie{Name: cookieName, Value: token, Path: "/console/", HttpOnly: true, Secure: r.TLS != nil, SameSite: http.SameSiteStrictMode})
+	http.SetCookie(w, &http.Cookie{Name: cookieName(r), Value: token, Path: "/console/", HttpOnly: true, Secure: r.TLS != nil, SameSite: http.SameSiteStrictMode})
 	answer(w, struct{}{})
 }
 
@@ -217,12 +223,12 @@ func (c *Console) dial(ctx context.Context, r *http.Request, user, password stri
 }
 
 func (c *Console) logout(w http.ResponseWriter, r *http.Request) {
-	if cookie, err := r.Cookie(cookieName); err == nil {
+	if cookie, err := r.Cookie(cookieName(r)); err == nil {
 		c.sessions.mu.Lock()
 		c.sessions.drop(cookie.Value)
 		c.sessions.mu.Unlock()
 	}
-	http.SetCookie(w, &http.Cookie{Name: cookieName, Path: "/console/", MaxAge: -1})
+	http.SetCookie(w, &http.Cookie{Name: cookieName(r), Path: "/console/", MaxAge: -1})
 	answer(w, struct{}{})
 }
 
