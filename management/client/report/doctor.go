@@ -86,7 +86,7 @@ func Doctor(ctx context.Context, open Open, agent string, opts Options, out io.W
 	for _, p := range older {
 		x.findings = append(x.findings, finding{"unknown", p.router, fmt.Sprintf(
 			"Router %s is older: it tells of its connectors and autolinks, and not what it refused, which messages wait or when certificates end", p.router),
-			"qdstat -r " + p.router + " --clients"})
+			"qdstat " + p.option() + " --clients"})
 	}
 	ids := make([]string, len(s.routers))
 	for i, p := range s.routers {
@@ -300,7 +300,7 @@ func (x *examination) tellWaiting() {
 			break
 		}
 		r := x.waiting[name]
-		x.fail(r.router, fmt.Sprintf("Messages for %s wait: %s", name, r.text), "qdstat --why "+name)
+		x.fail(r.router, fmt.Sprintf("Messages for %s wait: %s", name, r.text), "qdstat --why "+shellWord(name))
 	}
 	clear(x.waiting)
 }

@@ -34,3 +34,21 @@ func TestDoctorTellsOfRefusedEdges(t *testing.T) {
 		t.Errorf("well: %v, want %q first:\n%s", well, want, &out)
 	}
 }
+
+// The next command can be pasted into a shell, whatever a client has called its address.
+func TestDoctorQuotesAddresses(t *testing.T) {
+	v, err := client.ParseJSON([]byte(`{
+		"operations": {"GET-MGMT-NODES": []},
+		"router": {"attributeNames": ["id", "mode", "recentFailures"], "results": [["A", "interior", []]]},
+		"router.address": {"attributeNames": ["name", "blockedReason"], "results": [["M0it's; $(id)", {"code": "no-consumer", "text": "Nobody"}]]}
+	}`))
+	if err != nil {
+		t.Fatal(err)
+	}
+	f := &fakeRouter{tables: v.(client.Map)}
+	var out strings.Builder
+	_, err = Doctor(t.Context(), f.open, "$management", Options{Now: time.Now}, &out)
+	if want := `next: qdstat --why 'it'\''s; $(id)'`; err != nil || !strings.Contains(out.String(), want) {
+		t.Errorf("%v, want %s in\n%s", err, want, &out)
+	}
+}

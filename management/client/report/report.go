@@ -94,6 +94,14 @@ func (o Options) command(next string) string {
 	return next
 }
 
+// shellWord quotes a name for a command that will be pasted into a shell: any client can make up an address.
+func shellWord(name string) string {
+	if name != "" && strings.Trim(name, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_-./:@,+") == "" {
+		return name
+	}
+	return "'" + strings.ReplaceAll(name, "'", `'\''`) + "'"
+}
+
 // Open returns the agent at an address.
 type Open func(ctx context.Context, address string) (*client.Agent, error)
 

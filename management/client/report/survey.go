@@ -136,9 +136,9 @@ func (s *survey) addEdges(ctx context.Context, open Open) error {
 // option is that of the tools for asking the router.
 func (p *printer) option() string {
 	if p.edge {
-		return "-d " + p.router
+		return "-d " + shellWord(p.router)
 	}
-	return "-r " + p.router
+	return "-r " + shellWord(p.router)
 }
 
 // all returns the entities of a type with these attributes, or with all when none are named; no entities where the

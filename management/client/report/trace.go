@@ -236,7 +236,7 @@ func (t *tracing) print(out io.Writer) {
 	switch {
 	case receivers == 0:
 		line("%s: nobody receives from it.", t.address)
-		line("Next: %s", t.opts.command("qdstat --why "+t.address))
+		line("Next: %s", t.opts.command("qdstat --why "+shellWord(t.address)))
 	case receivers == 1:
 		line("%s: one receiver, seen from router %s.", t.address, t.from)
 	default:

@@ -174,7 +174,7 @@ func (p *printer) reasonOf(r row, peers map[string]peer) (reason, bool) {
 		return reason{}, false
 	}
 	why := reason{code: m.Text("code"), text: m.Text("text"), router: cmp.Or(m.Text("router"), p.router), connection: m.Text("connection")}
-	why.option = "-r " + why.router
+	why.option = "-r " + shellWord(why.router)
 	if why.router == p.router {
 		why.option, why.relay = p.option(), peers[why.connection].router
 	}
