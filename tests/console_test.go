@@ -232,13 +232,7 @@ func TestConsole(t *testing.T) {
 	c.open("addresses?address=orders")
 	c.says("Messages arrive")
 	c.draws(".lit", "A, A C, B, B C, B E, C, E")
-	killed := time.Now()
-	n.stop("C")
-	c.draws("", "A, A B, B, B E, E")
-	took := time.Since(killed)
-	if t.Logf("the killed router vanished after %v", took); took > time.Duration(rig.Scale(10, 2))*time.Second { // 2 s on an idle machine
-		t.Error("that is too late")
-	}
+	c.seesKilled(n, "C", "A, A B, B, B E, E")
 	c.draws(".lit", "A, A B, B, B E, E")
 
 	const loaded = `performance.getEntries().filter(e => e instanceof PerformanceResourceTiming)`
@@ -251,6 +245,24 @@ func TestConsole(t *testing.T) {
 	c.click("Look at the network")
 	c.draws("", "A, A B, B, B E, E")
 	c.draws(".edge", "E")
+
+	if err := chromedp.Do(c.ctx, chromedp.Navigate("http://"+at("A"))); err != nil {
+		t.Fatal(err)
+	}
+	c.draws("", "A, A B, B, B E, E")
+	c.seesKilled(n, "E", "A, A B, B")
+}
+
+// seesKilled kills a router, and waits for what is left of the picture.
+func (c *console) seesKilled(n *network, id, left string) {
+	c.t.Helper()
+	killed := time.Now()
+	n.stop(id)
+	c.draws("", left)
+	took := time.Since(killed)
+	if c.t.Logf("router %s vanished after %v", id, took); took > time.Duration(rig.Scale(10, 2))*time.Second { // 2 s on an idle machine
+		c.t.Error("that is too late")
+	}
 }
 
 // What users do in the web console, each with his own rights.

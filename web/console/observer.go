@@ -4,12 +4,14 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"maps"
 	"math/rand/v2"
 	"net"
 	"slices"
 	"sync"
 	"time"
 
+	"qdrouter/address"
 	"qdrouter/config"
 	"qdrouter/management/client"
 )
@@ -22,6 +24,7 @@ const (
 	giveUp    = 10 * time.Second // before a router that did not answer is asked again
 	observers = 4                // connections, so that a router that does not answer holds up few others
 	maxDue    = 100              // routers that wait for one of them; others do for the next period
+	maxEdges  = 16               // edge routers that are looked for in one period; more take turns
 )
 
 // The console takes less than 1 % of a core from each router: what costs more is done less often. The costs are estimates, which
@@ -216,7 +219,7 @@ func (o *observer) due(near map[string][]string, most int) (due []*seen) {
 		if !there[id] {
 			delete(o.routers, id)
 			o.changed = true
-		} else if !r.asked && !now.Before(r.next) && len(due) < most {
+		} else if !r.asked && !r.lost && !now.Before(r.next) && len(due) < most {
 			r.asked = true
 			due = append(due, r)
 		}
@@ -232,7 +235,9 @@ func (o *observer) publish() {
 	if !o.changed && now.Before(o.next) {
 		return
 	}
-	n := picture(o.self, o.routers, now)
+	there := maps.Clone(o.routers)
+	maps.DeleteFunc(there, func(_ string, r *seen) bool { return r.lost })
+	n := picture(o.self, there, now)
 	plain, err := json.Marshal(n)
 	if err != nil {
 		panic(err) // it is all of our making
@@ -301,12 +306,37 @@ func (o *observer) network(ctx context.Context, l *line) (map[string][]string, e
 				near[id][i], _ = one.(string)
 			}
 		}
-		return nil
+		return o.findEdges(ctx, agent)
 	})
 	if err != nil && uplink != "" {
 		return map[string][]string{uplink: nil}, nil // a look at it tells why
 	}
 	return near, err
+}
+
+// findEdges learns which edge routers are lost, long before their interior routers are asked again: every interior router has an
+// address for each edge router of the network that it can reach.
+func (o *observer) findEdges(ctx context.Context, interior *client.Agent) error {
+	o.mu.Lock()
+	edges := slices.DeleteFunc(slices.Collect(maps.Values(o.routers)), func(r *seen) bool { return r.state.Mode != "edge" || r.id == o.self })
+	slices.SortFunc(edges, func(a, b *seen) int { return a.sought.Compare(b.sought) })
+	o.mu.Unlock()
+	for _, r := range edges[:min(len(edges), maxEdges)] {
+		found, err := interior.Read(ctx, client.Selector{Type: config.LongName("router.address"), Name: string(address.NewKey(address.Edge, r.id))})
+		if status, ok := errors.AsType[*client.StatusError](err); err != nil && (!ok || status.Status != client.StatusNotFound) {
+			return err
+		}
+		a, _ := found.(client.Map)
+		here, _ := a.Get("subscriberCount")
+		elsewhere, _ := a.Get("remoteCount")
+		o.mu.Lock()
+		r.sought = time.Now()
+		if lost := number(here)+number(elsewhere) == 0; lost != r.lost {
+			r.lost, r.next, o.changed = lost, r.sought, true
+		}
+		o.mu.Unlock()
+	}
+	return nil
 }
 
 // lookAt asks one router for what it has.

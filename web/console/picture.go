@@ -24,6 +24,8 @@ type seen struct {
 	line        int      // which of the observer's connections has links to it
 	near        []string // its neighbours
 	next        time.Time
+	sought      time.Time       // when findEdges looked for it last
+	lost        bool            // and found no way to it
 	asked       bool            // and the answer is still to come
 	looks       int             // that it has answered
 	rows        int             // of its last answer
@@ -557,7 +559,7 @@ func (o *observer) links(router, connection, address string) []linkRow {
 	defer o.mu.Unlock()
 	list := []linkRow{}
 	for _, id := range sortedKeys(o.routers) {
-		if router != "" && id != router {
+		if router != "" && id != router || o.routers[id].lost {
 			continue
 		}
 		for _, l := range o.routers[id].links {

@@ -1,0 +1,35 @@
+package console
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"testing"
+
+	"qdrouter/management/client"
+)
+
+// Edge routers leave the picture and come back by their addresses alone, without a look at their interior router. Many take turns.
+func TestLostEdges(t *testing.T) {
+	o := newObserver("A", nil)
+	for i := range maxEdges + 1 {
+		id := fmt.Sprint("E", i)
+		o.routers[id] = &seen{id: id, state: routerRow{Mode: "edge"}}
+	}
+	for _, step := range []struct {
+		status int
+		ways   int64
+		shown  int
+	}{{client.StatusOK, 1, maxEdges + 1}, {client.StatusOK, 0, 1}, {client.StatusNotFound, 0, 0}, {client.StatusOK, 1, maxEdges}} {
+		interior := client.NewAgent(func(context.Context, client.Request) (client.Reply, error) {
+			return client.Reply{Status: step.status, Body: client.Encode(client.Map{{Key: "remoteCount", Value: step.ways}})}, nil
+		})
+		if err := o.findEdges(t.Context(), interior); err != nil {
+			t.Fatal(err)
+		}
+		o.publish()
+		if shown := strings.Count(string(o.last.plain), `"mode":"edge"`); shown != step.shown {
+			t.Errorf("%+v: %d are shown", step, shown)
+		}
+	}
+}
