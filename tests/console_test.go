@@ -212,6 +212,9 @@ func TestConsole(t *testing.T) {
 	c.see("that he has gone", "!"+said+`.includes("hoarder")`)
 	c.open("log?router=C")
 	c.row("SERVER", "notice", n.nodes["C"].addrOf("clients"))
+	c.see("a log that never comes", `(f => window.fetch = (url, o) => o.body?.includes("GET-LOG") ? new Promise(() => {}) : f(url, o))(fetch)`)
+	c.open("log?router=B")
+	c.see("no lines of C under the name of B", `!document.querySelector("tbody tr")`)
 
 	c.press("1")
 	c.see("the picture", `document.querySelector("[data-node]")`)

@@ -95,16 +95,20 @@ export function Refused({ store, at, Table }) {
 /** The latest lines of a router's log (MG 4.11). */
 export function Log({ store: { network }, at, go, Table }) {
   const router = at.router ?? network.self;
-  const [reads, setReads] = useState(0);
-  const [lines, error] = useAnswer(() => api.manage({ router, operation: "GET-LOG" }), [router, reads]);
   return html`<section><h2>Log of <${RouterChoice} network=${network} router=${router} choose=${(router) => go({ ...at, router })} /></h2>
-    <p><button onclick=${() => setReads(reads + 1)}>Read again</button></p>
+    <${LogLines} key=${router} router=${router} filter=${at.filter} Table=${Table} /></section>`;
+}
+
+function LogLines({ router, filter, Table }) {
+  const [reads, setReads] = useState(0);
+  const [lines, error] = useAnswer(() => api.manage({ router, operation: "GET-LOG" }), [reads]);
+  return html`<p><button onclick=${() => setReads(reads + 1)}>Read again</button></p>
     ${error && html`<${Verdict} state="bad">${error}<//>`}
-    ${lines && html`<${Table} rows=${lines.map(([module, level, text, , , time], n) => ({ module, level, text, time, n }))} filter=${at.filter} rowKey=${(l) => l.n}
+    ${lines && html`<${Table} rows=${lines.map(([module, level, text, , , time], n) => ({ module, level, text, time, n }))} filter=${filter} rowKey=${(l) => l.n}
       sort=${{ name: "time", down: true }} empty="Nothing was logged." columns=${[
         { name: "time", title: "Time", value: (l) => l.n, show: (l) => clock(l.time * 1000) },
         { name: "module", title: "Module", value: (l) => l.module },
         { name: "level", title: "Level", value: (l) => l.level },
         { name: "text", title: "Text", prose: true, value: (l) => l.text },
-      ]} />`}</section>`;
+      ]} />`}`;
 }
