@@ -306,7 +306,7 @@ func (o *observer) network(ctx context.Context, l *line) (map[string][]string, e
 				near[id][i], _ = one.(string)
 			}
 		}
-		return o.findEdges(ctx, agent)
+		return o.findEdges(ctx, agent, time.Now().Add(period/4))
 	})
 	if err != nil && uplink != "" {
 		return map[string][]string{uplink: nil}, nil // a look at it tells why
@@ -315,8 +315,8 @@ func (o *observer) network(ctx context.Context, l *line) (map[string][]string, e
 }
 
 // findEdges learns which edge routers are lost, long before their interior routers are asked again: every interior router has an
-// address for each edge router of the network that it can reach.
-func (o *observer) findEdges(ctx context.Context, interior *client.Agent) error {
+// address for each edge router of the network that it can reach. Over a slow line it stops at a time, and the rest come next.
+func (o *observer) findEdges(ctx context.Context, interior *client.Agent, until time.Time) error {
 	o.mu.Lock()
 	edges := slices.DeleteFunc(slices.Collect(maps.Values(o.routers)), func(r *seen) bool { return r.state.Mode != "edge" || r.id == o.self })
 	slices.SortFunc(edges, func(a, b *seen) int { return a.sought.Compare(b.sought) })
@@ -335,6 +335,9 @@ func (o *observer) findEdges(ctx context.Context, interior *client.Agent) error 
 			r.lost, r.next, o.changed = lost, r.sought, true
 		}
 		o.mu.Unlock()
+		if time.Now().After(until) {
+			break
+		}
 	}
 	return nil
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"qdrouter/management/client"
 )
@@ -19,12 +20,19 @@ func TestLostEdges(t *testing.T) {
 	for _, step := range []struct {
 		status int
 		ways   int64
+		limit  time.Duration
 		shown  int
-	}{{client.StatusOK, 1, maxEdges + 1}, {client.StatusOK, 0, 1}, {client.StatusNotFound, 0, 0}, {client.StatusOK, 1, maxEdges}} {
+	}{
+		{client.StatusOK, 1, time.Hour, maxEdges + 1},
+		{client.StatusOK, 0, time.Hour, 1},
+		{client.StatusNotFound, 0, time.Hour, 0},
+		{client.StatusOK, 1, -time.Hour, 1},
+		{client.StatusOK, 1, time.Hour, maxEdges + 1},
+	} {
 		interior := client.NewAgent(func(context.Context, client.Request) (client.Reply, error) {
 			return client.Reply{Status: step.status, Body: client.Encode(client.Map{{Key: "remoteCount", Value: step.ways}})}, nil
 		})
-		if err := o.findEdges(t.Context(), interior); err != nil {
+		if err := o.findEdges(t.Context(), interior, time.Now().Add(step.limit)); err != nil {
 			t.Fatal(err)
 		}
 		o.publish()
