@@ -203,6 +203,13 @@ func TestConsole(t *testing.T) {
 	c.row("to-dry", "miser", "has given no credit")
 	c.row("to-held", "has not settled 250 messages")
 	c.row("to-drained", "drainer", "drained its link")
+	long := strings.Repeat("long", 15)
+	n.sender("A", long, long)
+	c.row(long, "Nobody receives")
+	if err := chromedp.Do(c.ctx, chromedp.EmulateViewport(1280, 720)); err != nil {
+		t.Fatal(err)
+	}
+	c.see("the reasons beside long names", `innerWidth == 1280 && document.querySelector("table").getBoundingClientRect().right < innerWidth`)
 	c.open("addresses?address=held")
 	c.says("Consumer hoarder")
 	c.click("Show who")

@@ -151,7 +151,7 @@ function LinkTable({ client, filter, go }) {
 
 const MAX_LINKS = 500; // that the router tells of
 
-export const Links = ({ at, go }) => html`<section><h2>Links</h2><${LinkTable} filter=${at.filter} go=${go} /></section>`;
+export const Links = ({ at, go }) => html`<section class="links"><h2>Links</h2><${LinkTable} filter=${at.filter} go=${go} /></section>`;
 
 function Client({ client, mayChange, go }) {
   const close = () => api.manage({ router: client.router, operation: "UPDATE", type: "connection", identity: client.id, attributes: { adminStatus: "deleted" } });
