@@ -172,6 +172,9 @@ func (r *Router) removeConn(c *Conn, opened bool) {
 	if opened {
 		r.logf("ROUTER_CORE", Info, "[C%d] Connection Closed", c.o.ID)
 		r.NoteEvent(c.peer(ConnectionClosed, c.farewell()))
+		if c.o.Role == RoleEdge && c.o.Incoming && !c.in.closed {
+			r.NoteEvent(c.peer(RouterLost, "edge router "+c.ContainerID()+": "+c.farewell()))
+		}
 		r.post(event{kind: eventCall, call: func(r *core) { r.connClosed(c) }})
 		if c.o.Role == RoleInterRouter {
 			r.post(event{kind: eventCall, call: func(r *core) { r.closeNeighbour(c) }})

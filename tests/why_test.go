@@ -258,6 +258,7 @@ func TestDoctorBeginsWithTheFault(t *testing.T) {
 			create(n, "sslProfile", "name=old", "certFile="+dir+"/old.pem", "privateKeyFile="+dir+"/old.key")
 		}, []string{"old.pem", "router C", "expired"}},
 		{"router killed", func(n *network) { n.stop("C") }, []string{"Router C is out of reach"}},
+		{"edge router killed", func(n *network) { n.stop("E") }, []string{"Router B has lost edge router E"}},
 		{"wrong port", func(n *network) {
 			create(n, "connector", "name=astray", "host=127.0.0.1", "port="+portOf(n.nodes["A"].addrOf("clients")), "role=inter-router")
 		}, []string{" C ", "a router wants a link", "role normal"}},
@@ -269,7 +270,7 @@ func TestDoctorBeginsWithTheFault(t *testing.T) {
 		t.Run(fault.name, func(t *testing.T) {
 			t.Parallel()
 			_, conf := brokerWithRoutes(t, "orders")
-			n := newNetwork(t, "B-A C-B", netOptions{processes: true, routerA: "    usersFile: " + dir + "/users", only: map[string]string{
+			n := newNetwork(t, "B-A C-B E>B", netOptions{processes: true, routerA: "    usersFile: " + dir + "/users", only: map[string]string{
 				"B": conf, "C": "listener {\n    name: guarded\n    host: 127.0.0.1\n    port: 0\n    authenticatePeer: yes\n}\n",
 			}})
 			begins := func(status int, words ...string) {

@@ -53,6 +53,7 @@ func Doctor(ctx context.Context, open Open, agent string, opts Options, out io.W
 		look func(x *examination, p *printer) error
 	}{
 		{"no two routers have one id", newer, (*examination).twins},
+		{"no edge router is lost", newer, func(x *examination, p *printer) error { return x.edges(p, s.routers) }},
 		{"connectors are connected", s.routers, (*examination).connectors},
 		{"listeners listen", newer, (*examination).listeners},
 		{"certificates hold for a month at least", newer, (*examination).certificates},
@@ -156,6 +157,22 @@ func (x *examination) twins(p *printer) error {
 		}
 	}
 	return err
+}
+
+// edges tells of edge routers that went lately without closing their connections, and are not back anywhere.
+func (x *examination) edges(p *printer, there []*printer) error {
+	events, err := p.all("event", "time", "what", "reason", "container")
+	if err != nil {
+		return err
+	}
+	for e := range events.all() {
+		at, _ := time.Parse(time.RFC3339, e.text("time"))
+		if e.text("what") == "router lost" && strings.HasPrefix(e.text("reason"), "edge router ") && x.now.Sub(at) < lately &&
+			!slices.ContainsFunc(there, func(r *printer) bool { return r.router == e.text("container") }) {
+			x.fail(p.router, "Router "+p.router+" has lost "+e.text("reason"), "qdstat "+p.option()+" --events")
+		}
+	}
+	return nil
 }
 
 func (x *examination) connectors(p *printer) error {
