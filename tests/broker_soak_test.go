@@ -143,6 +143,7 @@ func TestBrokerSoak(t *testing.T) {
 type held struct {
 	links, files, goroutines int
 	memory                   int64 // octets
+	own                      int64 // those of them that are not pages of the program's file
 }
 
 func (n *network) held(id string) (h held) {

@@ -72,9 +72,9 @@ func TestCrowdSoak(t *testing.T) {
 			t.Errorf("router %s holds more than a tenth more than before", id)
 		}
 		memoryBefore += was.memory
-		memoryAfter += now.memory
+		memoryAfter += was.memory + now.own - was.own // pages of its file come and go by megabytes, as the system sees fit
 	}
-	// Go leaves up to 4 MB of free pages resident in one process or another, at either look.
+	// Go leaves up to 2 MB of free pages resident in one process or another, at either look.
 	if 10*memoryAfter > 11*memoryBefore {
 		t.Errorf("the routers take %d octets together, and took %d before", memoryAfter, memoryBefore)
 	}
@@ -106,7 +106,8 @@ func (s *soak) settled(memory bool) map[string]held {
 	if memory {
 		time.Sleep(atRest)
 		for id, h := range least {
-			h.memory = s.n.nodes[id].proc.Resident(s.t)
+			proc := s.n.nodes[id].proc
+			h.memory, h.own = proc.Resident(s.t), proc.RSS(s.t)
 			least[id] = h
 		}
 	}

@@ -46,3 +46,6 @@ func collectAt(live uint64) int {
 	}
 	return int(max(100*smallHeap/live, 200) - 100)
 }
+
+// sampleNothing ends Go's sampling of allocations. Nobody can ask for that profile, and its table only grows.
+func sampleNothing() { runtime.MemProfileRate = 0 }

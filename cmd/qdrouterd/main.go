@@ -234,6 +234,7 @@ func count(n int, what string) string {
 // closed after `ok`.
 func (c *command) run(report *os.File) int {
 	spareSmallHeap()
+	sampleNothing()
 	signal.Ignore(syscall.SIGHUP) // until attend: the configuration is about to be read anyway
 	logs := logging.New()
 	defer logs.Close()
