@@ -151,7 +151,7 @@ func TestClusterCommands(t *testing.T) {
 	}
 	me.sees("qdcluster 10.0.0.1", `Router.A .*READY.*\n.*Router.B .*ACTIVE`)
 	me.instead["qdmanage"] = "qdmanage -b " + routers[0].Addr(t)
-	me.quoted(page, "qdmanage query --type brokerCluster")
+	me.quoted(page, "qdmanage query --type brokerMember")
 	routers[2].Kill()
 	me.quoted(page, "qdcluster 10.0.0.1 --remove Router.C")
 	me.sees("qdcluster 10.0.0.1", `Size: 2`)
