@@ -47,6 +47,7 @@ ended() { ! kill -0 "$1"; }
 
 # start a router by its letter, and say with $started which process it is
 start() {
+    : >"$work/$1.log" # now, or what a former run has written may be read
     "$bin/qdrouterd" -c "$conf/router-$1/qdrouterd.conf" >"$work/$1.log" 2>&1 &
     started=$!
     pids="$pids $started"
