@@ -103,11 +103,22 @@ func (c *reader) beginSpan(m *message) {
 		t.Missed.Add(1)
 		return
 	}
-	m.span = &Span{
-		TraceContext: context, Address: string(m.in.template), Hop: m.notes.hops,
+	span := spans.Get().(*Span)
+	if span.Address != string(m.in.template) {
+		span.Address = string(m.in.template)
+	}
+	*span = Span{
+		TraceContext: context, Address: span.Address, Hop: m.notes.hops, To: span.To[:0],
 		router: c.r, tracing: t, began: cmp.Or(m.since, c.b.now), holders: 1,
 	}
+	m.span = span
 }
+
+// spans are those not in use. Forwarding makes no other garbage (BenchmarkTraced).
+var spans = sync.Pool{New: func() any { return new(Span) }}
+
+// Release has a span used again. Who got it by Done may call it once, when it has no more use for any part of it.
+func (s *Span) Release() { spans.Put(s) }
 
 // traceContext finds the context of a sampled trace: in the application properties, where W3C has it, or in the annotations of
 // Proton and of Hono.

@@ -39,6 +39,7 @@ const (
 type encoder struct {
 	resource []byte // with its field
 	scope    []byte
+	room     []byte // for the next request, if there is some
 }
 
 func newEncoder(o Options) encoder {
@@ -60,11 +61,17 @@ func newEncoder(o Options) encoder {
 
 // request is an ExportTraceServiceRequest.
 func (e *encoder) request(spans []*router.Span) []byte {
-	return message(make([]byte, 0, 512+288*len(spans)), requestResourceSpans, func(b []byte) []byte {
+	room := slices.Grow(e.room[:0], 512+288*len(spans))
+	e.room = nil
+	return message(room, requestResourceSpans, func(b []byte) []byte {
 		return message(append(b, e.resource...), resourceSpansScopeSpans, func(b []byte) []byte {
 			b = append(b, e.scope...)
-			for _, s := range spans {
-				b = message(b, scopeSpansSpans, func(b []byte) []byte { return appendSpan(b, s) })
+			var story []byte
+			for i, s := range spans {
+				if i == 0 || !sameStory(s, spans[i-1]) {
+					story = appendStory(story[:0], s)
+				}
+				b = message(b, scopeSpansSpans, func(b []byte) []byte { return append(appendSpan(b, s), story...) })
 			}
 			return b
 		})
@@ -73,16 +80,26 @@ func (e *encoder) request(spans []*router.Span) []byte {
 
 var ofAllSpans = textPair(textPair(nil, spanAttributes, "messaging.system", "amqp"), spanAttributes, "messaging.operation.name", "forward")
 
-// appendSpan gives a span the names of OpenTelemetry's conventions for messaging, where there are some.
+// appendSpan appends what no two spans have in common.
 func appendSpan(b []byte, s *router.Span) []byte {
 	b = octets(b, spanTraceID, s.Trace[:])
 	b = octets(b, spanID, binary.BigEndian.AppendUint64(nil, max(1, rand.Uint64())))
 	b = text(b, spanTraceState, s.State)
 	b = octets(b, spanParentID, s.Parent[:])
+	b = when(b, spanStart, s.Start)
+	return when(b, spanEnd, s.Start.Add(s.Took))
+}
+
+// sameStory reports whether appendStory gives the same for both, as it does for most that follow each other.
+func sameStory(a, b *router.Span) bool {
+	return a.Address == b.Address && a.Hop == b.Hop && a.Copies == b.Copies && slices.Equal(a.To, b.To) &&
+		a.Outcome == b.Outcome && a.Reason == b.Reason && len(a.Waits)+len(b.Waits) == 0
+}
+
+// appendStory appends the rest, with the names of OpenTelemetry's conventions for messaging where there are some.
+func appendStory(b []byte, s *router.Span) []byte {
 	b = text(b, spanName, "forward "+s.Address)
 	b = number(b, spanKind, kindInternal)
-	b = when(b, spanStart, s.Start)
-	b = when(b, spanEnd, s.Start.Add(s.Took))
 	b = append(b, ofAllSpans...)
 	b = textPair(b, spanAttributes, "messaging.destination.name", s.Address)
 	if s.Hop > 0 {

@@ -26,8 +26,8 @@ import (
 )
 
 const (
-	mostQueued  = 4096
-	mostAtOnce  = 512
+	mostQueued  = 8192
+	mostAtOnce  = 2048
 	gatherFor   = time.Second      // the first span of a batch waits so long for others
 	sendLimit   = 10 * time.Second // what OTLP has for an attempt
 	firstPause  = time.Second      // after a failure; each further one is twice as long, up to
@@ -148,7 +148,7 @@ func (e *Exporter) dialTLS(ctx context.Context, network, address string) (net.Co
 	return (&tls.Dialer{Config: settings}).DialContext(ctx, network, address)
 }
 
-// Take takes a span. It never waits, and wakes the goroutine that sends only once for many.
+// Take takes a span for good. It never waits, and wakes the goroutine that sends only once for many.
 func (e *Exporter) Take(s *router.Span) {
 	e.mu.Lock()
 	n := len(e.queue) + 1
@@ -233,12 +233,16 @@ func (e *Exporter) take() []*router.Span {
 // send sends spans, over and over until the collector has them, does not want them, or there is no more time.
 func (e *Exporter) send(ctx context.Context, spans []*router.Span) {
 	body := e.encoder.request(spans)
+	for _, s := range spans {
+		s.Release()
+	}
 	for pause := e.o.pause; ; pause = min(2*pause, longestWait) {
 		refused, again, err := e.post(ctx, body)
 		refused = min(refused, uint64(len(spans)))
 		if err == nil {
 			e.sent.Add(uint64(len(spans)) - refused)
 			e.dropped.Add(refused)
+			e.encoder.room = body // the collector has read it
 			if e.failure.Swap(nil) != nil {
 				e.o.Note(nil)
 			}

@@ -241,3 +241,16 @@ func BenchmarkEncode(b *testing.B) {
 	}
 	b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N*len(spans)), "ns/span")
 }
+
+// TestStories: a span is given the encoding of the one before only where its own would be the same.
+func TestStories(t *testing.T) {
+	spans := []*router.Span{{}, {}, {Address: "a"}, {Hop: 1}, {Copies: 2}, {To: []string{"c"}}, {Outcome: "rejected"},
+		{Outcome: "rejected", Reason: "no"}, {Waits: []router.Wait{{For: "c"}}}}
+	for i, a := range spans {
+		for _, b := range spans[:i] {
+			if want := slices.Equal(appendStory(nil, a), appendStory(nil, b)); sameStory(a, b) != want {
+				t.Errorf("%+v and %+v: the same is not %v", a, b, want)
+			}
+		}
+	}
+}
