@@ -31,7 +31,7 @@ NODE_CLIENTS := tests/clients/node
 NODE_STAMP   := $(NODE_CLIENTS)/node_modules/.package-lock.json
 
 .NOTPARALLEL:
-.PHONY: build console run test lint unit system interop java fuzz fuzz-short clients python-client cpp-client rabbitmq chromium dist image test-packages test-monitoring docs demo soak check bench bench-queues profile clean
+.PHONY: build console run test compile-tests lint unit system interop java fuzz fuzz-short clients python-client cpp-client rabbitmq chromium dist image test-packages test-monitoring docs demo soak check bench bench-queues profile clean
 
 # The console's page needs npm and its packages. Without them the programs are built all the same.
 build:
@@ -90,7 +90,17 @@ run: build
 	@echo "README.md has more."
 	@exec ./bin/qdrouterd -c $(CONF)
 
-test: lint unit system fuzz-short
+# The whole-system tests wait half of their time, in which the sources are checked and the other tests compiled.
+test: clients
+	@nice -n 19 $(MAKE) --no-print-directory lint compile-tests & beside=$$!; \
+	  $(MAKE) --no-print-directory system; status=$$?; wait $$beside && exit $$status
+	@$(MAKE) --no-print-directory unit fuzz-short
+
+UNIT = $$($(GO) list ./... | grep -v '^qdrouter/tests')
+
+compile-tests:
+	@$(GO) list -race -test -export $(UNIT) >/dev/null
+	@GO=$(GO) tests/fuzz.sh compile
 
 lint:
 	@files=$$(gofmt -l .); [ -z "$$files" ] || { echo "not formatted as gofmt does:"; echo "$$files"; exit 1; }
@@ -101,7 +111,7 @@ lint:
 # Every package but the whole-system tests, with the race detector; without it
 # the simulated networks that take long under it.
 unit:
-	$(GO) test -race $$($(GO) list ./... | grep -v '^qdrouter/tests')
+	$(GO) test -race $(UNIT)
 	$(GO) test -run '^TestConvergence$$' ./router/linkstate
 
 # Real processes and real clients. A missing client is an error here, where
