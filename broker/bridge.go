@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"sync"
 
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
@@ -423,6 +424,9 @@ func (b *bridge) begin(k *core) {
 	}
 }
 
+// spareEvents has batches that are empty. "make bench-queues BENCH=sites" shows what they save.
+var spareEvents = sync.Pool{New: func() any { return new(replica.Batch) }}
+
 // take applies an event, or keeps it for those that belong to it.
 func (b *bridge) take(k *core, a *arrival) error {
 	if k.full && b.n.q.Definition.Durable {
@@ -455,13 +459,15 @@ func (b *bridge) take(k *core, a *arrival) error {
 	}
 	b.n.touch(k)
 	s, ids := b.s, append(b.partial, a.id)
-	b.batch, b.partial = replica.Batch{}, nil
+	b.batch, b.partial = *spareEvents.Get().(*replica.Batch), nil
 	b.applying += len(ids)
 	last, made := a.event.Seq, a.event.Made
 	bt.then = append(bt.then, func(err error) {
 		if err != nil || b.s != s {
 			return
 		}
+		next.Reset()
+		spareEvents.Put(&next)
 		b.applying -= len(ids)
 		b.stats.Applied += uint64(len(ids))
 		b.stats.Last, b.stats.Lag = last, max(0, k.now-made)

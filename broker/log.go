@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"encoding/json"
 	"fmt"
+	"time"
 
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
@@ -15,6 +16,34 @@ import (
 type journalist struct {
 	scans   []scan
 	loading bool
+	lingers bool // see linger
+}
+
+// linger is how long events are gathered for a bridge that has just had all there were. One by one, each would cost a write to the
+// socket, a commit at the other site, an answer and a commit here: more than its messages do. One that comes alone goes at once, and
+// so does a backlog.
+const linger = 5 * time.Millisecond
+
+// dispatchEvents is dispatch for a log.
+func (n *node) dispatchEvents(k *core) {
+	g, before := n.log, n.q.Stats()
+	if most := n.q.Definition.MaxSize; g.lingers && len(g.scans) == 0 && (most == 0 || before.Size < most/16) {
+		return
+	}
+	n.dispatch(k)
+	backlog := len(n.hungry) == 0 || n.loading || n.unfinished
+	if g.lingers || backlog || n.q.Stats().Acquires == before.Acquires {
+		return
+	}
+	g.lingers = true
+	b := k.Broker
+	time.AfterFunc(linger, func() {
+		k := b.lock()
+		defer k.unlock()
+		if g.lingers = false; !k.closed {
+			n.touch(k)
+		}
+	})
 }
 
 // A scan is how far the contents of a queue are in the log.

@@ -114,7 +114,11 @@ func (n *node) attend(k *core) {
 	}
 	n.expire(k)
 	n.balance(k)
-	n.dispatch(k)
+	if n.log != nil {
+		n.dispatchEvents(k)
+	} else {
+		n.dispatch(k)
+	}
 	n.mayGo(k)
 	if !n.aging && n.ages() {
 		n.aging = true

@@ -352,7 +352,9 @@ func (b *Batch) Add(e *Event) error {
 			}
 		case kindDelete:
 		case kindEnqueue:
-			b.message(&r)
+			for b.message(&r); len(r.b) > 0 && kind(r.b[0]) == kindEnqueue; b.message(&r) { // those in a row are one record here
+				r.octet()
+			}
 		case kindDequeue:
 			c.seq, c.reason = queue.Seq(r.uvarint()), queue.Reason(r.octet())
 			c.to = c.seq + queue.Seq(r.uvarint()) - 1
@@ -377,6 +379,13 @@ func (b *Batch) Add(e *Event) error {
 		return errForeign
 	}
 	return nil
+}
+
+// Reset empties a batch whose operations have taken effect, so that its memory serves another.
+func (b *Batch) Reset() {
+	clear(b.records)
+	clear(b.messages)
+	b.records, b.messages, b.seqs = b.records[:0], b.messages[:0], b.seqs[:0]
 }
 
 func (b *Batch) message(r *reader) {

@@ -2,6 +2,7 @@ package replica
 
 import (
 	"fmt"
+	"slices"
 
 	"qdrouter/broker/queue"
 )
@@ -43,7 +44,8 @@ func (f *Follower) Fits(b *Batch) error {
 				return fmt.Errorf("queue %q: %w", r.queue, err)
 			}
 		}
-		if r.kind == kindEnqueue && q.Definition.Role == queue.Live && q.Definition.Feed.Bridge == "" && q.Full(b.messages[r.first].Size) {
+		if r.kind == kindEnqueue && q.Definition.Role == queue.Live && q.Definition.Feed.Bridge == "" &&
+			slices.ContainsFunc(b.messages[r.first:r.end], func(m queue.Message) bool { return q.Full(m.Size) }) {
 			return fmt.Errorf("queue %q is full here", r.queue)
 		}
 	}
@@ -148,7 +150,9 @@ func (f *Follower) apply(ops []queue.Op, to target, r *record, b *Batch) []queue
 	}
 	switch r.kind {
 	case kindEnqueue:
-		return q.Place(ops, b.seqs[r.first], &b.messages[r.first])
+		for i := r.first; i < r.end; i++ {
+			ops = q.Place(ops, b.seqs[i], &b.messages[i])
+		}
 	case kindDequeue:
 		found := uint64(0)
 		for s, ok := q.From(r.seq); ok && s <= r.to; s, ok = q.From(s + 1) {
