@@ -86,8 +86,7 @@ func checkMembers(e *Entity) error {
 	found := false
 	for _, m := range members {
 		found = found || m.ID == e.Str("member")
-		host, _ := splitAddress(m.Address)
-		if ip, err := netip.ParseAddr(host); !e.Has("sslProfile") && host != "localhost" && (err != nil || !ip.IsLoopback()) {
+		if !e.Has("sslProfile") && !onLoopback(m.Address) {
 			return attrErrorf(e.Type, "members", "%s is on another machine: give an sslProfile, so that nobody else can read the messages or be a member", m.ID)
 		}
 	}
@@ -96,6 +95,17 @@ func checkMembers(e *Entity) error {
 	}
 	if n := e.Int("size"); n > int64(len(members)) {
 		return attrErrorf(e.Type, "size", "%d members are to be there, and %d are named", n, len(members))
+	} else if e.Has("size") && n <= int64(len(members)/2) {
+		return attrErrorf(e.Type, "size", "%d of %d members are no majority: others could begin a second cluster", n, len(members))
+	}
+	if e.Has("listen") && !e.Has("sslProfile") && !onLoopback(e.Str("listen")) {
+		return attrErrorf(e.Type, "listen", "other machines can reach %s: give an sslProfile, so that nobody else can read the messages or be a member", e.Str("listen"))
 	}
 	return nil
+}
+
+func onLoopback(address string) bool {
+	host, _ := splitAddress(address)
+	ip, err := netip.ParseAddr(host)
+	return host == "localhost" || err == nil && ip.IsLoopback()
 }

@@ -24,6 +24,10 @@ func TestClusters(t *testing.T) {
 			problems: []string{"8 brokerCluster.members: ~brokerCluster: 'n1=localhost:2' has an id or an address that another member has"}},
 		{name: "too many wanted", file: broker + "brokerCluster {\n name: c\n member: n1\n members: n1=localhost:1\n size: 2\n}",
 			problems: []string{"9 brokerCluster.size: ~brokerCluster: 2 members are to be there, and 1 are named"}},
+		{name: "too few wanted", file: broker + "brokerCluster {\n name: c\n member: n1\n members: n1=localhost:1,n2=localhost:2\n size: 1\n}",
+			problems: []string{"9 brokerCluster.size: ~brokerCluster: 1 of 2 members are no majority: others could begin a second cluster"}},
+		{name: "open to all", file: broker + "brokerCluster {\n name: c\n member: n1\n members: n1=localhost:1\n listen: :1\n}",
+			problems: []string{"9 brokerCluster.listen: ~brokerCluster: other machines can reach :1: give an sslProfile, so that nobody else can read the messages or be a member"}},
 	} {
 		tt.run(t, FormatConf)
 	}
