@@ -23,7 +23,7 @@ type reason struct {
 // blame orders reasons: the first that there is explains the others. Those with a connection come before
 // those of the same code without one.
 var blame = []string{
-	"broker-down", "other-site", "unsettled", "no-credit", "not-reading", "draining", "refused", "path-lost", "memory", "copy", "no-consumer", "no-sender",
+	"no-leader", "broker-down", "other-site", "unsettled", "no-credit", "not-reading", "draining", "refused", "path-lost", "memory", "copy", "no-consumer", "no-sender",
 }
 
 func (r reason) rank() int {
@@ -44,6 +44,8 @@ func (r reason) next() string {
 		return fmt.Sprintf("qdstat %s --failures", r.option)
 	case r.code == "other-site" || r.code == "copy":
 		return fmt.Sprintf("qdstat %s --replication", r.option)
+	case r.code == "no-leader":
+		return fmt.Sprintf("qdstat %s --cluster", r.option)
 	case r.code == "path-lost":
 		return "qdstat -n"
 	}
@@ -144,6 +146,9 @@ func (q *inquest) ask(p *printer) error {
 		}
 	}
 	q.sites(p)
+	if err := q.clusters(p); err != nil {
+		return err
+	}
 	if !tells {
 		q.unasked = append(q.unasked, fmt.Sprintf("router %s is older: its part is worked out from its counters, and it does not tell of refusals", p.router))
 		return nil
