@@ -1,6 +1,7 @@
 package broker_test
 
 import (
+	"bytes"
 	"context"
 	"crypto/x509"
 	"crypto/x509/pkix"
@@ -12,6 +13,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strconv"
 	"strings"
 	"syscall"
@@ -19,19 +21,60 @@ import (
 	"time"
 
 	"qdrouter/amqp"
+	"qdrouter/broker/cluster"
 	"qdrouter/security/certs/testca"
 )
 
 // TestClusterUnderRandomFaults is a checker in the manner of Jepsen, for as long as QDROUTER_CHECK says ("make check"). Three
 // routers that have a queue together, and a fourth one, are processes with network namespaces, disks and clocks of their own.
 // They are killed, stopped, cut off from each other in one direction or both, their disks are filled and their clocks are set,
-// by a random schedule that QDROUTER_SEED repeats, while clients write down what they were told. It needs no rights but those
-// that Linux gives in a user namespace.
+// and they are removed and added, by a random schedule that QDROUTER_SEED repeats, while clients write down what they were told.
+// It needs no rights but those that Linux gives in a user namespace.
 func TestClusterUnderRandomFaults(t *testing.T) {
 	length, err := time.ParseDuration(os.Getenv("QDROUTER_CHECK"))
 	if err != nil {
 		t.Skip("QDROUTER_CHECK does not say how long")
 	}
+	check(t, func(s *site, l *ledger) {
+		for end := time.Now().Add(length); time.Now().Before(end) && !t.Failed(); {
+			var heal []func()
+			for range 1 + s.rand.IntN(2) {
+				heal = append(heal, s.fault())
+			}
+			s.lasts(12*time.Second, heal...)
+			if s.rand.IntN(3) > 0 { // else the next faults find the cluster as it is
+				s.goesOn(l)
+			}
+		}
+	})
+}
+
+// The checker's network is divided 30 times, and each time a member is killed meanwhile.
+func TestPartitionsWithKills(t *testing.T) {
+	schedules := scale(0, 30)
+	if schedules == 0 {
+		t.Skip("TestRandomSchedules is the short form")
+	}
+	check(t, func(s *site, l *ledger) {
+		for range schedules {
+			var group [len(s.all)]int
+			for group[0] == group[1] && group[1] == group[2] {
+				for i := range group {
+					group[i] = s.rand.IntN(3)
+				}
+			}
+			mend := s.cut(func(from, to int) bool { return group[from] != group[to] })
+			m := s.all[s.rand.IntN(3)]
+			s.lasts(2*time.Second, func() { t.Logf("killed: %d", m.n); s.kill(m) })
+			s.lasts(time.Second, func() { s.start(m) })
+			s.lasts(time.Second, mend)
+			s.goesOn(l)
+		}
+	})
+}
+
+// check has clients use a site during a schedule. Afterwards their ledger is to be in order, and the stores of all members equal.
+func check(t *testing.T, schedule func(*site, *ledger)) {
 	seed := chosenSeed()
 	if os.Getpid() != 1 {
 		inNamespaces(t, seed)
@@ -43,25 +86,71 @@ func TestClusterUnderRandomFaults(t *testing.T) {
 	l.far = true
 	finish := load(t, l, s.attach, 3, 3, 20)
 	s.goesOn(l)
-	for end := time.Now().Add(length); time.Now().Before(end) && !t.Failed(); {
-		var heal []func()
-		for range 1 + s.rand.IntN(2) {
-			heal = append(heal, s.fault())
-		}
-		time.Sleep(time.Duration(s.rand.Int64N(int64(12 * time.Second))))
-		for _, f := range heal {
-			f()
-		}
-		if s.rand.IntN(3) > 0 { // else the next faults find the cluster as it is
-			s.goesOn(l)
-		}
-	}
+	schedule(s, l)
 	s.goesOn(l)
 	finish()
 	t.Logf("%d copies came late", l.late)
+
+	p, backlog := s.attach(amqp.RoleSender), newLedger() // so that there is something to compare
+	if p == nil {
+		t.Fatal("no sender is taken")
+	}
+	defer p.nc.Close()
+	go produce(p, backlog, 20)
+	until(t, "a backlog", func() bool { return backlog.count() > 100 })
+	s.whole()
+	s.qdcluster(s.all[0], "--all-stop")
 	for _, m := range s.all {
-		if aside, _ := filepath.Glob(filepath.Join(m.dir, "_cluster.bak.*")); len(aside) > 0 {
-			t.Logf("machine %d has begun anew %d times", m.n, len(aside))
+		s.kill(m)
+		if log, _ := os.ReadFile(m.dir + ".log"); strings.Contains(string(log), "its data is not as it should be") {
+			t.Errorf("machine %d had something else than the others", m.n)
+		}
+	}
+	r := cleanAlike(t, s.all[0].dir, s.all[1].dir, s.all[2].dir)
+	if t.Logf("the stores:\n%v", r); r.Messages < backlog.count() {
+		t.Errorf("%d messages were accepted", backlog.count())
+	}
+}
+
+// lasts does something after a random time.
+func (s *site) lasts(most time.Duration, then ...func()) {
+	time.Sleep(time.Duration(s.rand.Int64N(int64(most))))
+	for _, f := range then {
+		f()
+	}
+}
+
+// qdcluster returns what the tool says at a machine. It may fail, as all that is tried among faults.
+func (s *site) qdcluster(at *machine, args ...string) string {
+	ctx, cancel := context.WithTimeout(s.t.Context(), 10*time.Second)
+	defer cancel()
+	tool := filepath.Join(filepath.Dir(os.Getenv("QDROUTER_PROGRAM")), "qdcluster")
+	out, _ := exec.CommandContext(ctx, tool, append(args, "--force", at.address())...).CombinedOutput()
+	if len(args) > 0 {
+		s.t.Logf("qdcluster %v at %d: %s", args, at.n, bytes.TrimSpace(out))
+	}
+	return string(out)
+}
+
+// whole waits until each member says that it leads or follows. One that says to be removed is added.
+func (s *site) whole() {
+	s.t.Helper()
+	for end, ready := time.Now().Add(checkPatience), 0; ready < 3; {
+		s.revive()
+		ready = 0
+		for i, m := range s.all[:3] {
+			says := s.qdcluster(m)
+			switch own := regexp.MustCompile(fmt.Sprintf(`ID=m%d \S+ STATUS=(\S+)|$`, m.n)).FindStringSubmatch(says)[1]; {
+			case own == cluster.Active || own == cluster.Ready:
+				ready++
+			case time.Now().After(end):
+				s.t.Fatalf("without a fault for %v, machine %d says\n%s%s", checkPatience, m.n, says, s.last(m))
+			case own == cluster.Removed:
+				s.qdcluster(s.all[(i+1+rand.IntN(2))%3], "--add", fmt.Sprint("m", m.n))
+				s.sh("rm -rf " + m.dir + "/_cluster.bak.*") // its disk is small
+			default:
+				time.Sleep(100 * time.Millisecond)
+			}
 		}
 	}
 }
@@ -92,7 +181,7 @@ func inNamespaces(t *testing.T, seed uint64) {
 	}
 }
 
-// buildWithClock builds qdrouterd with a clock that can be set: it is ahead by the seconds that the file $QDROUTER_CLOCK has.
+// buildWithClock builds qdcluster, and qdrouterd with a clock that can be set: it is ahead by the seconds that the file $QDROUTER_CLOCK has.
 func buildWithClock(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -150,7 +239,7 @@ func init() {
 		t.Fatal(err)
 	}
 	program := filepath.Join(dir, "qdrouterd")
-	build := exec.Command("go", "build", "-overlay", filepath.Join(dir, "overlay.json"), "-o", program, "./cmd/qdrouterd")
+	build := exec.Command("go", "build", "-overlay", filepath.Join(dir, "overlay.json"), "-o", dir, "./cmd/qdrouterd", "./cmd/qdcluster")
 	build.Dir = root
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
@@ -276,7 +365,7 @@ func (s *site) kill(m *machine) {
 func (s *site) fault() (heal func()) {
 	order := s.rand.Perm(len(s.all))
 	some := order[:1+s.rand.IntN(2)]
-	switch s.rand.IntN(7) {
+	switch s.rand.IntN(8) {
 	case 0:
 		if s.rand.IntN(4) == 0 {
 			some = order // all at once
@@ -321,6 +410,9 @@ func (s *site) fault() (heal func()) {
 				s.t.Fatal(err)
 			}
 		}
+		return func() {}
+	case 6: // an operator is at work
+		s.qdcluster(s.all[s.rand.IntN(3)], []string{"--transfer", "--remove"}[s.rand.IntN(2)], fmt.Sprint("m", 1+s.rand.IntN(3)))
 		return func() {}
 	default:
 		left := s.rand.IntN(200)
@@ -381,35 +473,41 @@ func (c slow) Write(b []byte) (int, error) {
 	return c.Conn.Write(b)
 }
 
-// goesOn waits until messages come and go again after all faults. Machines that have ended or failed are started again, as an
-// operator would do when their disks have room.
+const checkPatience = 2 * time.Minute
+
+// goesOn waits until messages come and go again after all faults, and then for all members.
 func (s *site) goesOn(l *ledger) {
 	s.t.Helper()
-	const patience = 2 * time.Minute
 	healed, accepted, settled := time.Now(), l.count(), l.done()
 	for l.count() < accepted+100 || l.done() < settled+100 {
-		for _, m := range s.all {
-			select {
-			case <-m.ended:
-				s.t.Logf("machine %d has ended by itself: %s", m.n, s.last(m))
-				s.start(m)
-			default:
-				if log, _ := os.ReadFile(m.dir + ".log"); strings.Contains(string(log[m.logged:]), "has left the cluster") {
-					s.t.Logf("the member of machine %d has failed: %s", m.n, s.last(m))
-					s.kill(m)
-					s.start(m)
-				}
-			}
-		}
-		if time.Since(healed) > patience {
+		s.revive()
+		if time.Since(healed) > checkPatience {
 			for _, m := range s.all {
 				s.t.Logf("machine %d: %s", m.n, s.last(m))
 			}
-			s.t.Fatalf("%d messages were accepted and %d settled within %v without a fault", l.count()-accepted, l.done()-settled, patience)
+			s.t.Fatalf("%d messages were accepted and %d settled within %v without a fault", l.count()-accepted, l.done()-settled, checkPatience)
 		}
 		time.Sleep(20 * time.Millisecond)
 	}
 	s.t.Logf("%d messages accepted, %d to come; it goes on after %v", l.count(), l.open(), time.Since(healed).Round(10*time.Millisecond))
+	s.whole()
+}
+
+// revive starts machines again that have ended or failed, as an operator would do when their disks have room.
+func (s *site) revive() {
+	for _, m := range s.all {
+		select {
+		case <-m.ended:
+			s.t.Logf("machine %d has ended by itself: %s", m.n, s.last(m))
+			s.start(m)
+		default:
+			if log, _ := os.ReadFile(m.dir + ".log"); strings.Contains(string(log[m.logged:]), "has left the cluster") {
+				s.t.Logf("the member of machine %d has failed: %s", m.n, s.last(m))
+				s.kill(m)
+				s.start(m)
+			}
+		}
+	}
 }
 
 // last is the end of a machine's log.

@@ -591,6 +591,7 @@ func TestAllStopLeavesEqualStores(t *testing.T) {
 	if len(found) != 1 {
 		t.Errorf("the stores differ: %v", found)
 	}
+	cleanAlike(t, f.all["n1"].dir, f.all["n2"].dir, f.all["n3"].dir)
 	f.election = 0
 	f.start()
 	f.goesOn(l)
@@ -692,9 +693,7 @@ func TestLostMajorityIsRecovered(t *testing.T) {
 	f.stop("n1")
 	f.stop("n2")
 	f.state("n3", cluster.Stalled)
-	if why := f.all["n3"].Status().Why; !strings.Contains(why, "qdcluster --recover") {
-		t.Errorf("it says %q, and not what to do", why)
-	}
+	until(t, "a word on what to do", func() bool { return strings.Contains(f.all["n3"].Status().Why, "qdcluster --recover") })
 	index, err := f.all["n3"].Recover()
 	if err != nil || index == 0 {
 		t.Fatal(index, err)
@@ -703,11 +702,14 @@ func TestLostMajorityIsRecovered(t *testing.T) {
 	until(t, "the messages", func() bool { return f.depth() == 5 })
 	f.start("n1") // with what it had
 	until(t, "the reason", func() bool { return strings.Contains(f.all["n1"].Status().Why, "another cluster") })
-	f.stop("n1")
-	for _, id := range []string{"n1", "n2"} {
-		f.all[id].dir = t.TempDir()
+	if _, err := f.all["n1"].Recover(); err == nil {
+		t.Error("a second one is recovered")
 	}
-	f.start("n1", "n2")
+	if err := f.all["n3"].Add("n1", ""); err != nil {
+		t.Fatal(err)
+	}
+	f.all["n2"].dir = t.TempDir()
+	f.start("n2")
 	f.whole()
 	f.stop("n3")
 	until(t, "the messages elsewhere", func() bool { return f.depth() == 5 })
@@ -1012,6 +1014,11 @@ func TestFlippedBitCostsNothing(t *testing.T) {
 	}
 	if err := os.WriteFile(path, bytes.ReplaceAll(data, payload, append(payload[:1999:1999], 'y')), 0o600); err != nil {
 		t.Fatal(err)
+	}
+	for range 2 { // looking changes nothing
+		if r, err := cluster.Inspect(f.all[id].dir); err != nil || r.Damaged == 0 {
+			t.Errorf("the store is said to be\n%v%v", r, err)
+		}
 	}
 	f.start(id)
 	until(t, id+" leading", func() bool { return f.whole() == id || f.all[id].Transfer(id) != nil })

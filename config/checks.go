@@ -38,7 +38,7 @@ var least = map[string]map[string]int64{
 		"linkCapacity":       0,
 	},
 	"broker":            {"defaultQueueLimit": 0, "defaultFlowStopThreshold": 0, "defaultFlowResumeThreshold": 0},
-	"brokerCluster":     {"size": 1, "electionTimeout": 50},
+	"brokerCluster":     {"size": 1, "electionTimeout": 50, "watchdogInterval": 1},
 	"queue":             leastOfQueue,
 	"replicationSource": {"maxSize": 0},
 	"replicationBridge": {"ack": 1},

@@ -1,8 +1,11 @@
 package management
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"qdrouter/amqp"
@@ -20,6 +23,8 @@ func refreshCluster(a *Agent, e *entity, attrs map[string]any) {
 	s := m.Status()
 	attrs["clusterID"], attrs["status"], attrs["reason"], attrs["leader"] = orNull(s.Cluster), s.State, orNull(s.Why), orNull(s.Leader)
 	attrs["term"], attrs["commitIndex"], attrs["appliedIndex"] = int64(s.Term), int64(s.Committed), int64(s.Applied)
+	attrs["clusterName"], attrs["memberID"], attrs["publishedURL"] = m.Name(), s.Member, orNull(s.URL)
+	attrs["clusterSize"], attrs["memberIDs"], attrs["lastContactMs"] = int64(len(s.Members)), strings.Join(s.Members, ";"), s.Contact.Milliseconds()
 }
 
 // A memberRow is a member of a cluster, with the last entry that a majority has.
@@ -73,8 +78,7 @@ func (a *Agent) eachCluster(f func(name string, m *cluster.Member)) {
 	}
 }
 
-// memberOp makes an operation of the members of clusters. It may take as long as an election, and the agent has other things to
-// do: it is begun here, and the log says how it ended.
+// memberOp makes an operation of the members of clusters.
 func memberOp(do func(m *cluster.Member, id string) error) coreOp {
 	return func(a *Agent, k *kind, req *Request) (any, error) {
 		key, err := selector(req)
@@ -95,22 +99,57 @@ func memberOp(do func(m *cluster.Member, id string) error) coreOp {
 		if len(found) != 1 {
 			return nil, notFound("There are %d members '%s'", len(found), req.text(key))
 		}
-		done := make(chan error, 1)
-		go func() { done <- found[0]() }()
-		select {
-		case err = <-done:
-		case <-time.After(memberPatience):
-			return amqp.Map{{Key: "state", Value: "begun"}}, nil
+		return a.begin(req, req.text(key), found[0])
+	}
+}
+
+// addMember is the one operation whose member need not be known.
+func addMember(a *Agent, k *kind, req *Request) (any, error) {
+	key, err := selector(req)
+	if err != nil {
+		return nil, err
+	}
+	args, err := arguments(k, "ADD", req)
+	if err != nil {
+		return nil, err
+	}
+	address, _ := args["address"].(string)
+	var found []func() error
+	a.eachCluster(func(name string, m *cluster.Member) {
+		if id, ok := strings.CutPrefix(req.text(key), name+"/"); ok || key == "name" {
+			found = append(found, func() error { return m.Add(id, address) })
 		}
+	})
+	if len(found) != 1 {
+		return nil, notFound("There are %d clusters that '%s' could be a member of: give the identity CLUSTER/MEMBER", len(found), req.text(key))
+	}
+	return a.begin(req, req.text(key), found[0])
+}
+
+// begin does something to a member. That may take as long as an election, and the agent has other things to do: then the answer
+// is that it has begun, and the log says if it fails.
+func (a *Agent) begin(req *Request, member string, do func() error) (any, error) {
+	op, done := req.text("operation"), make(chan error, 1)
+	go func() { done <- do() }()
+	select {
+	case err := <-done:
 		if err != nil {
 			return nil, badRequest("%s", oneLine(err))
 		}
 		return amqp.Map{{Key: "state", Value: "done"}}, nil
+	case <-time.After(memberPatience):
 	}
+	go func() {
+		if err := <-done; err != nil && !errors.Is(err, context.Canceled) {
+			a.errorf("%s of the member %s: %s", op, member, oneLine(err))
+		}
+	}()
+	return amqp.Map{{Key: "state", Value: "begun"}}, nil
 }
 
-// memberPatience is how long an operation may keep the agent: one that ends the part of this router waits for the agent.
-const memberPatience = time.Second
+// memberPatience is how long an operation may keep the agent: one that ends the part of this router waits for the agent. It is longer
+// than members wait for one that does not answer, so that who asks hears why he is refused.
+const memberPatience = 1500 * time.Millisecond
 
 func recoverCluster(m *cluster.Member, id string) error {
 	if m.Status().Member != id {

@@ -192,6 +192,7 @@ func newKinds() []*kind {
 			coreOps: map[string]coreOp{
 				opQuery: coreQuery, opRead: coreRead,
 				"TRANSFER": memberOp((*cluster.Member).Transfer),
+				"ADD":      addMember,
 				"REMOVE":   memberOp((*cluster.Member).Remove),
 				"STOP":     memberOp((*cluster.Member).Stop),
 				"STOP-ALL": memberOp(func(m *cluster.Member, _ string) error { return m.StopAll() }),

@@ -54,6 +54,9 @@ func (s *Server) CreateBroker(e *config.Entity) error {
 			return s.createClustered(e, c, o)
 		}
 	}
+	if o.Dir != "" && cluster.HasLog(o.Dir) {
+		return fmt.Errorf("%s is the dataDir of a member of a cluster, and there is no brokerCluster section; to have its queues here alone: qdcluster store --mark-clean %[1]s", o.Dir)
+	}
 	b, err := broker.New(o)
 	if err != nil {
 		return err

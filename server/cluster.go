@@ -27,6 +27,7 @@ func (s *Server) createClustered(e, c *config.Entity, o broker.Options) error {
 	opt := cluster.Options{
 		Name: c.Str("name"), Member: c.Str("member"), Router: s.cfg.Router().Str("id"), URL: c.Str("url"), Size: int(c.Int("size")), Dir: o.Dir,
 		ElectionTimeout: time.Duration(c.Int("electionTimeout")) * time.Millisecond,
+		Watchdog:        time.Duration(c.Int("watchdogInterval")) * time.Second,
 		Store:           store.Options{Memory: brokerMemory, Logf: o.Logf},
 		Logf: func(format string, args ...any) {
 			s.logf(logging.Container, logging.Notice, "Cluster %s: %s", c.Str("name"), fmt.Sprintf(format, args...))
@@ -52,7 +53,7 @@ func (s *Server) createClustered(e, c *config.Entity, o broker.Options) error {
 			switch {
 			case l.Str("role") == "broker" && l.Str("broker") == o.Name:
 				opt.Queues = cmp.Or(opt.Queues, at)
-			case opt.URL == "":
+			case opt.URL == "" && l.Str("role") == "normal" && !l.Bool("http"):
 				opt.URL = "amqp:tcp:" + at
 			}
 		}

@@ -146,11 +146,15 @@ func TestQdcluster(t *testing.T) {
 	n := newNetwork(t, "A-B A-C B-C", netOptions{processes: true, only: clusterSections(t)})
 	at := func() string { return n.nodes["A"].addrOf("clients") }
 	run := func(input, args string) string {
-		cmd := exec.Command(rig.Program("qdcluster"), append(strings.Fields(args), at())...)
+		cmd := exec.Command(rig.Program("qdcluster"), strings.Fields(args)...)
+		if !strings.HasPrefix(args, "store") {
+			cmd.Args = append(cmd.Args, at())
+		}
 		cmd.Stdin = strings.NewReader(input)
 		out, _ := cmd.CombinedOutput()
 		text := fmt.Sprintf("%s\n%s[%d]\n", strings.TrimSpace("$ qdcluster "+args), out, cmd.ProcessState.ExitCode())
-		for _, r := range [][2]string{{`\.1:\d+`, ".1:PORT"}, {` BEHIND=\d+`, ""}, {`entry [1-9]\d*`, "entry N"}, {`reached: [^;]*`, "reached"}} {
+		for _, r := range [][2]string{{`\.1:\d+`, ".1:PORT"}, {` BEHIND=\d+`, ""}, {`entry [1-9]\d*`, "entry N"}, {`reached: [^;]*`, "reached"},
+			{`/\S+/\d{3}`, "DIR"}, {`(ID|Digest): \w+`, "$1: X"}, {`Entry: \d+, of term \d+; the queues are at \d+`, "Entry: N"}, {`localhost:\d+`, "localhost:PORT"}} {
 			text = regexp.MustCompile(r[0]).ReplaceAllString(text, r[1])
 		}
 		return text
@@ -180,13 +184,29 @@ func TestQdcluster(t *testing.T) {
 		t.Helper()
 		rig.Eventually(t, patience, func() bool { run("", "--transfer A"); return next("", "") }, differs)
 	}
+	tells := func(want string, args ...string) {
+		t.Helper()
+		if out, _ := exec.Command(rig.Program("qdstat"), append(args, "-b", at())...).CombinedOutput(); !regexp.MustCompile(want).Match(out) {
+			t.Errorf("qdstat %v says\n%s\nwant %s", args, out, want)
+		}
+	}
+	dir := func(id string) string {
+		return regexp.MustCompile("dataDir: (.*)").FindStringSubmatch(n.nodes[id].conf)[1]
+	}
 	whole(t, at(), 3)
 	ledByA()
+	if got := fmt.Sprint(n.query("A", "brokerCluster", "clusterName", "clusterSize", "memberID", "memberIDs")); got != "[map[clusterName:c1 clusterSize:3 memberID:A memberIDs:A;B;C]]" {
+		t.Errorf("the cluster is %s", got)
+	}
 	client := n.raw(t, n.url("B"))
 	shows("-C -n")
 	shows("-c B -n")
 	does("", "-c X")
 	does("", "-d "+client.nc.LocalAddr().String())
+	client.ended()
+	client = n.raw(t, n.url("B"))
+	shows("-c B")
+	does("", "-d "+strings.Replace(client.nc.LocalAddr().String(), "127.0.0.1", "localhost", 1))
 	client.ended()
 	does("", "-d 127.0.0.1:1")
 	does("", "-s X")
@@ -195,17 +215,18 @@ func TestQdcluster(t *testing.T) {
 	ledByA()
 	does("", "--remove C -f")
 	ledByA()
-
-	n.stop("C") // it comes again, with an empty disk
-	n.nodes["C"].conf = regexp.MustCompile("dataDir: .*").ReplaceAllString(n.nodes["C"].conf, "dataDir: "+t.TempDir())
-	n.start("C")
+	shows("--add B -f")
+	does("y\n", "--add C")
 	whole(t, at(), 3)
 	does("n\n", "-k")
 	does("", "-s B -f") // which does not keep the others from stopping
+	ledByA()
+	tells(`FAIL +Member B of the cluster c1 is STOPPED`, "--doctor")
 	does("", "-k -f")
 	shows("")
 	for _, id := range n.ids { // nothing is to be done before the next start
 		n.stop(id)
+		does("", "store --check "+dir(id))
 		n.start(id)
 	}
 	whole(t, at(), 3)
@@ -213,6 +234,10 @@ func TestQdcluster(t *testing.T) {
 	n.stop("B") // a majority is gone for good
 	n.stop("C")
 	shows("")
+	tells(`^q: No member of the cluster c1 has the queue; that of router A is STALLED: no majority.*\nNext: qdstat .*--cluster`, "--why", "q")
+	does("\n", "store --mark-clean "+dir("B"))
+	does("", "store -f --mark-clean "+dir("B"))
+	does("", "store --check "+dir("B"))
 	does("", "--recover -f")
 	shows("")
 	n.leads("A")

@@ -58,7 +58,7 @@ var rules = []rule{
 	{folder: "management/client", imports: []string{"amqp", "config", "management/jsontext", "security", "security/certs"},
 		modules: []string{"github.com/spf13/cobra", "github.com/spf13/pflag", "golang.org/x/term"}},
 	{folder: "server", imports: []string{"amqp", "broker", "broker/cluster", "broker/store", "config", "linkroute", "logging", "management", "policy", "router", "router/linkstate", "security", "security/certs", "tracing", "transport", "web", "web/console"}},
-	{folder: "cmd", imports: []string{"config", "logging", "server", "management/client"}},
+	{folder: "cmd", imports: []string{"broker/cluster", "config", "logging", "server", "management/client"}},
 	{folder: "examples", modules: []string{"github.com/Azure/go-amqp"}},
 	{folder: "tests", imports: []string{"amqp", "broker", "broker/selector", "security/certs", "config", "management/client", "router", "server"}, modules: []string{"github.com/Azure/go-amqp", "github.com/chromedp"}},
 }

@@ -22,7 +22,7 @@
 //
 // The directory of a member holds, besides the files of its store,
 //
-//	log.db         the log, a bbolt file
+//	log.db         the log, a bbolt file; each entry with a checksum
 //	snapshot.json  up to where the log may be cut, and who the members were then
 //	incoming.db    the store of another member, which takes the place of this one's
 //

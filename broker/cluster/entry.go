@@ -20,7 +20,7 @@ const (
 	entryOpen  byte = 'o' // begins a term of office, which is called by the entry's index
 	entryPart  byte = 'p' // more of the same batch follows
 	entryWhole byte = 'w'
-	entryNotes byte = 'n' // has members compare what they have; of no term
+	entryNotes byte = 'n' // has members compare what they have; of no term. The one before all stop has a shutdown id in place of operations
 )
 
 const entryHeader = 17

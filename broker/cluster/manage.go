@@ -36,8 +36,10 @@ type Status struct {
 	Applied   uint64 // and the last that its store has
 	Last      uint64 // and that its log has
 	Votes     bool
-	Notes     []notes `json:",omitempty"` // taken last
-	Full      bool    // its disk nearly is
+	Members   []string      `json:",omitempty"` // ids of all, as its log has them
+	Contact   time.Duration `json:"-"`          // since it has heard of a leader; 0 = it leads, or never has
+	Notes     []notes       `json:",omitempty"` // taken last
+	Full      bool          // its disk nearly is
 }
 
 // What State may be.
@@ -49,6 +51,7 @@ const (
 	Active   = "ACTIVE"   // it leads
 	Failed   = "FAILED"   // it has left
 	Stopped  = "STOPPED"  // it was stopped
+	Removed  = "REMOVED"  // the others go on without it
 	Silent   = "SILENT"   // it does not answer; what others say of it
 )
 
@@ -59,7 +62,7 @@ func (m *Member) Name() string { return m.opt.Name }
 func (m *Member) Status() Status {
 	m.mu.Lock()
 	s := Status{Member: m.opt.Member, URL: m.opt.URL, Router: m.opt.Router, Queues: m.opt.Queues, Announced: m.opt.Announced, Address: m.address(), Life: m.life, State: Starting, Why: m.why, Founders: m.founders}
-	failed, refused := m.failed, m.refused
+	failed, refused, seen := m.failed, m.refused, m.seen
 	m.mu.Unlock()
 	s.Cluster = m.clusterID()
 	opened := m.state.store.Load()
@@ -72,15 +75,17 @@ func (m *Member) Status() Status {
 		s.Applied = max(s.Applied, log.AppliedIndex()) // some entries are the log's own
 		s.Founding = m.founder.Load() && log.LastIndex() == 1
 		s.Votes = !m.joining.Load() && votes(log, raft.ServerID(m.opt.Member))
+		for _, member := range servers(log) {
+			s.Members = append(s.Members, string(member.ID))
+		}
+		if last := log.LastContact(); !last.IsZero() && s.Leader != s.Member {
+			s.Contact = time.Since(last)
+		}
 		switch {
 		case log.State() == raft.Leader:
 			s.State = Active
 		case leader == "":
-			s.State, s.Why = Stalled, "no majority of the members can be reached"
-			if refused != nil {
-				s.Why += ": " + refused.Error()
-			}
-			s.Why += "; if it is lost for good: qdcluster --recover"
+			s.State, s.Why = leaderless(&s, seen, refused)
 		case !s.Votes:
 			s.State = CatchUp
 		default:
@@ -90,23 +95,10 @@ func (m *Member) Status() Status {
 	if failed != nil {
 		s.State, s.Why = Failed, failed.Error()
 	}
-	if failed == errStopped {
+	if errors.Is(failed, errStopped) {
 		s.State = Stopped
 	}
 	return s
-}
-
-func votes(log *raft.Raft, id raft.ServerID) bool {
-	f := log.GetConfiguration()
-	if f.Error() != nil {
-		return false
-	}
-	for _, s := range f.Configuration().Servers {
-		if s.ID == id {
-			return s.Suffrage == raft.Voter
-		}
-	}
-	return false
 }
 
 // Members returns how all members are, as far as this one knows.
@@ -115,9 +107,10 @@ func (m *Member) Members() []Status {
 	for i := range list {
 		if list[i].Member == m.opt.Member {
 			list[i] = m.Status()
+			return list
 		}
 	}
-	return list
+	return append(list, m.Status()) // it was removed, or is not in yet
 }
 
 // heard is what was heard last of each member.
@@ -196,9 +189,6 @@ func differs(own []notes, others []*Status, members int) bool {
 	return false
 }
 
-// Remove takes a member out of the cluster: it counts for no majority any more.
-func (m *Member) Remove(id string) error { return m.request(hello{Want: wantRemove, About: id}) }
-
 // Transfer has another member lead.
 func (m *Member) Transfer(id string) error {
 	for _, p := range m.peers() {
@@ -229,9 +219,13 @@ func (m *Member) halt() error {
 		return nil
 	}
 	err := m.state.store.Load().Checkpoint()
+	stopped := errStopped
+	if m.shutdownID() != "" {
+		stopped = fmt.Errorf("%w, and its store is clean", errStopped)
+	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.failed = cmp.Or(err, errStopped)
+	m.failed = cmp.Or(err, stopped)
 	return err
 }
 
@@ -250,7 +244,7 @@ const dismissLimit = 3 * time.Second
 
 // dismiss stops the others when they have taken notes behind the last entry.
 func (m *Member) dismiss(log *raft.Raft) {
-	if f := log.Apply(newEntry(entryNotes, 0, 0, 0), dismissLimit); f.Error() == nil {
+	if f := log.Apply(append(newEntry(entryNotes, 0, 0, 0), rand.Text()...), dismissLimit); f.Error() == nil {
 		behind := func(s *Status) bool {
 			return s.Logged && !slices.ContainsFunc(s.Notes, func(n notes) bool { return n.Index == f.Index() })
 		}
@@ -283,9 +277,10 @@ var errStopped = errors.New("it was stopped")
 // that is: what it never got is lost. Other members have to begin anew, since what they have may contradict it.
 func (m *Member) Recover() (index uint64, err error) {
 	s := m.Status()
-	if index = s.Last; s.State != Stalled {
-		return 0, fmt.Errorf("member %s is %s: only what stands still can be recovered", m.opt.Member, s.State)
+	if err := recoverable(&s, m.others()); err != nil {
+		return 0, err
 	}
+	index = s.Last
 	err = m.operate(func() error {
 		c, err := m.settings()
 		if err != nil {
@@ -297,7 +292,10 @@ func (m *Member) Recover() (index uint64, err error) {
 		if err := raft.RecoverCluster(c, m.state, m.logs, m.logs, snapshots{m.state}, transport, only); err != nil {
 			return err
 		}
-		return m.state.found(rand.Text())
+		at := m.state.mark
+		at.Cluster = rand.Text()
+		m.joining.Store(false)
+		return m.state.setMark(at)
 	})
 	if err == nil {
 		m.opt.Logf("member %s is the cluster now, with all up to entry %d", m.opt.Member, index)
@@ -325,17 +323,23 @@ func (m *Member) yield(log *raft.Raft) {
 
 // renew has this member get a copy of what the others have. What it had is set aside.
 func (m *Member) renew() {
-	m.operate(func() error {
-		if err := m.shut(); err != nil {
-			m.opt.Logf("member %s: %v", m.opt.Member, err)
-		}
-		aside, err := setAside(m.opt.Dir)
-		if err != nil {
-			return err
-		}
-		m.opt.Logf("member %s begins anew, since its data is not as it should be; what it had is in %s", m.opt.Member, aside)
-		return m.open()
-	})
+	m.operate(func() error { return m.beginAnew("its data is not as it should be") })
+}
+
+// beginAnew sets aside what the member has, while it takes no part in the log.
+func (m *Member) beginAnew(since string) error {
+	if err := m.shut(); err != nil {
+		m.opt.Logf("member %s: %v", m.opt.Member, err)
+	}
+	aside, err := setAside(m.opt.Dir)
+	if err == nil {
+		m.opt.Logf("member %s begins anew, since %s; what it had is in %s", m.opt.Member, since, aside)
+		err = m.open()
+	}
+	if err != nil {
+		m.fail(err)
+	}
+	return err
 }
 
 // setAside moves what a member has to a folder of its own, _cluster.bak.0001 and so on.
@@ -346,7 +350,10 @@ func setAside(dir string) (aside string, err error) {
 			break
 		}
 	}
-	for _, name := range []string{"queues.db", "journal.0", "journal.1", "log.db", "snapshot.json", "incoming.db"} {
+	if err != nil {
+		return "", err
+	}
+	for _, name := range []string{"queues.db", "journal.0", "journal.1", "incoming.db", "log.db", "snapshot.json"} {
 		if e := os.Rename(filepath.Join(dir, name), filepath.Join(aside, name)); err == nil && !errors.Is(e, os.ErrNotExist) {
 			err = e
 		}
@@ -376,15 +383,20 @@ func (m *Member) await(op operation) error {
 // request has the leader do something, whoever that is.
 func (m *Member) request(h hello) error {
 	err := errors.New("no member answers")
-	leader, explained := m.Status().Leader, false
-	for _, p := range m.peers() {
+	leader, peers := m.Status().Leader, slices.Clone(m.peers())
+	if i := slices.IndexFunc(peers, func(p Peer) bool { return p.ID == leader }); i > 0 {
+		peers[0], peers[i] = peers[i], peers[0] // one that is gone may take long to say nothing
+	}
+	for _, p := range peers {
 		if p.ID == m.opt.Member && m.log.Load() == nil {
 			continue
 		}
 		if _, e := m.ask(m.ctx, p.Address, h); e == nil {
 			return nil
-		} else if _, said := e.(refusal); said && !explained { // others only say that they do not lead
-			err, explained = e, p.ID == leader
+		} else if _, said := e.(refusal); said && p.ID == leader && m.Status().Leader == leader {
+			return e // others would only say that they do not lead
+		} else if said {
+			err = e
 		}
 	}
 	return err
@@ -407,9 +419,17 @@ func (m *Member) lead(log *raft.Raft, want string, id raft.ServerID, address raf
 			}
 		}
 		f = log.AddNonvoter(id, address, 0, 0)
+	case wantAdd:
+		return m.invite(log, string(id), string(address))
 	case wantVote:
+		if !slices.ContainsFunc(servers(log), func(s raft.Server) bool { return s.ID == id }) {
+			return fmt.Errorf("member %s was removed", id)
+		}
 		f = log.AddVoter(id, address, 0, 0)
 	case wantRemove:
+		if err := m.spares(log, id); err != nil {
+			return err
+		}
 		f = log.RemoveServer(id, 0, 0)
 	case wantStopAll:
 		return m.await(operation{last: m.dismiss, do: m.halt})

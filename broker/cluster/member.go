@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"os"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -67,15 +68,17 @@ type Member struct {
 	life      string // random: tells this process from an earlier one of the same member
 	state     *state
 	streams   *streams
-	logs      *raftboltdb.BoltStore
+	logs      checkedLog
 	transport *raft.NetworkTransport    // set before log is
 	log       atomic.Pointer[raft.Raft] // nil until it is part of a cluster
 	joining   atomic.Bool               // it knows too little to say whether it has a vote
 	founder   atomic.Bool               // it has begun the cluster
 
-	writing, applying task         // of its log and of its store
-	silent            atomic.Bool  // one of them takes too long
-	entries, octets   atomic.Int64 // that were written to the log
+	writing, applying task          // of its log and of its store
+	silent            atomic.Bool   // one of them takes too long
+	hole              atomic.Uint64 // an entry of the log that is damaged and has taken effect; 0 = none
+	damaged           atomic.Bool   // one that has not is
+	entries, octets   atomic.Int64  // that were written to the log
 
 	ctx     context.Context // ends when the member is to do nothing more of its own accord
 	stop    context.CancelFunc
@@ -135,6 +138,9 @@ func New(o Options) (*Member, error) {
 	if err := m.open(); err != nil {
 		return nil, err
 	}
+	if id := m.shutdownID(); id != "" {
+		o.Logf("member %s: its store is clean, with the shutdown id %s", o.Member, id)
+	}
 	if err := m.resume(); err != nil {
 		return nil, errors.Join(err, m.shut())
 	}
@@ -151,14 +157,21 @@ func (m *Member) open() error {
 		return err
 	}
 	path := filepath.Join(m.opt.Dir, "log.db")
+	if _, err := os.Stat(path); errors.Is(err, os.ErrNotExist) { // so are its votes: it has to join as a new one does
+		if err := os.RemoveAll(snapshots{m.state}.path()); err != nil {
+			return errors.Join(err, m.state.store.Load().Close())
+		}
+	}
 	logs, err := raftboltdb.New(raftboltdb.Options{Path: path, MsgpackUseNewTimeFormat: true,
 		BoltOptions: &bbolt.Options{Timeout: time.Second, NoFreelistSync: true, FreelistType: bbolt.FreelistMapType}})
 	if err != nil {
 		return errors.Join(fmt.Errorf("%s: %w", path, err), m.state.store.Load().Close())
 	}
-	m.logs = logs
+	m.logs = checkedLog{logs}
+	m.damaged.Store(false)
 	m.mu.Lock()
-	m.life, m.failed, m.why = rand.Text(), nil, "it looks for the others"
+	m.life, m.failed, m.why, m.seen = rand.Text(), nil, "it looks for the others", nil
+	m.founder.Store(false)
 	m.mu.Unlock()
 	return nil
 }
@@ -168,8 +181,11 @@ func (m *Member) shut() error { return errors.Join(m.logs.Close(), m.state.store
 
 // resume takes part in the log again, if the member has before, and is to.
 func (m *Member) resume() error {
-	if m.failure() != nil {
+	if m.failure() != nil || m.log.Load() != nil {
 		return nil
+	}
+	if HasLog(m.opt.Dir) && m.state.mark.Cluster == "" { // by its log it could be elected, and would have no queues
+		return m.beginAnew("its store is not that of its log")
 	}
 	has, err := raft.HasExistingState(m.logs, m.logs, snapshots{m.state})
 	if err == nil && has {
@@ -246,10 +262,7 @@ func (m *Member) perform(op operation) {
 	if err == nil {
 		err = op.do()
 	}
-	if err == nil {
-		err = m.resume()
-	}
-	op.done <- err
+	op.done <- errors.Join(err, m.resume())
 }
 
 // seek looks for the others, and does what [decide] says.
@@ -305,7 +318,7 @@ func (m *Member) others() (list []*Status) {
 			if _, said := err.(refusal); said {
 				m.opt.Logf("member %s: %v", m.opt.Member, err)
 			}
-			if err == nil && r.Status != nil {
+			if err == nil {
 				mu.Lock()
 				list = append(list, r.Status)
 				mu.Unlock()
@@ -323,15 +336,12 @@ func (m *Member) peers() []Peer {
 		return m.opt.Members
 	}
 	var list []Peer
-	f := log.GetConfiguration()
-	if f.Error() == nil {
-		for _, s := range f.Configuration().Servers {
-			address, err := m.ServerAddr(s.ID)
-			if err != nil {
-				address = s.Address
-			}
-			list = append(list, Peer{string(s.ID), string(address)})
+	for _, s := range servers(log) {
+		address, err := m.ServerAddr(s.ID)
+		if err != nil {
+			address = s.Address
 		}
+		list = append(list, Peer{string(s.ID), string(address)})
 	}
 	return list
 }
@@ -352,7 +362,7 @@ func (m *Member) found() error {
 	for _, p := range m.opt.Members {
 		c.Servers = append(c.Servers, raft.Server{ID: raft.ServerID(p.ID), Address: raft.ServerAddress(p.Address)})
 	}
-	if err := m.state.found(rand.Text()); err != nil {
+	if err := m.state.setMark(mark{Cluster: rand.Text(), Index: 1, Term: 1}); err != nil { // however far it was in another log
 		return err
 	}
 	return replaceFile(snapshots{m.state}.path(), text(raft.SnapshotMeta{Version: 1, ID: founding, Index: 1, Term: 1, Configuration: c, ConfigurationIndex: 1}))
@@ -444,6 +454,7 @@ func (m *Member) govern(log *raft.Raft) (next operation, ok bool) {
 		case <-promote.C:
 			m.seekVote(log)
 			m.heedDisk(log)
+			m.passHole(log)
 			if log.State() == raft.Leader && time.Since(compared) > m.opt.Compare {
 				compared = time.Now()
 				log.Apply(newEntry(entryNotes, 0, 0, 0), m.opt.ElectionTimeout)
@@ -525,7 +536,12 @@ func (m *Member) fail(err error) {
 	}
 	m.opt.Logf("member %s has left the cluster: %v", m.opt.Member, err)
 	// Its term has to end before the log does, which leaves unanswered what it is asked from then on.
-	go m.operate(func() error { return nil })
+	go m.operate(func() error {
+		if errors.Is(err, errLogDamaged) && len(m.opt.Members) > 1 {
+			return m.beginAnew(err.Error())
+		}
+		return nil
+	})
 }
 
 // failure returns why the member has no part any more, or nil.

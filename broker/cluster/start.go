@@ -50,7 +50,7 @@ func decide(self *Status, others []*Status, size int) (d decision, why string) {
 			continue
 		}
 		if self.Stored && self.Cluster == "" {
-			return refuse, fmt.Sprintf("it has queues of its own, and %s is part of a cluster already: move the data directory away to join that", s.Member)
+			return refuse, fmt.Sprintf("it has queues of its own, and %s is part of a cluster already; to set them aside and join that: qdcluster --add %s, at the router of %[1]s", s.Member, self.Member)
 		}
 		if s.Founding || s.Founders[self.Member] == self.Life {
 			return follow, "the cluster begins"

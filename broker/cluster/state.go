@@ -153,7 +153,8 @@ func (s *state) apply(logs []*raft.Log) []any {
 func (s *state) take(l *raft.Log) (ops []byte, answer any) {
 	e := entry(l.Data)
 	if len(e) < entryHeader {
-		return nil, errors.New("an entry of the log is cut off")
+		s.broken = cmp.Or(s.broken, errLogDamaged)
+		return nil, s.broken
 	}
 	if e.kind() == entryNotes {
 		if s.parts == 0 {
@@ -224,12 +225,11 @@ func (p *position) Persist(to raft.SnapshotSink) error {
 // Release is raft's.
 func (p *position) Release() {}
 
-// found says whose the store is from now on. It is called while nobody takes part in the log; without one, that begins
-// behind entry 1.
-func (s *state) found(cluster string) error {
-	s.mark.Cluster, s.mark.Index, s.mark.Term = cluster, max(s.mark.Index, 1), max(s.mark.Term, 1)
-	s.index.Store(s.mark.Index)
-	s.id.Store(&cluster)
+// setMark says whose the store is from now on, and how far. It is called while nobody takes part in the log.
+func (s *state) setMark(m mark) error {
+	s.mark = m
+	s.index.Store(m.Index)
+	s.id.Store(&m.Cluster)
 	done := make(chan error, 1)
 	opened := s.store.Load()
 	opened.Replicate(nil, s.mark.append(), func(err error) { done <- err })

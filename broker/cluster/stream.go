@@ -31,6 +31,8 @@ const (
 	wantJoin     = "join"     // to follow, and to vote when it has caught up
 	wantVote     = "vote"     // it has caught up
 	wantRemove   = "remove"   // to be no member any more
+	wantAdd      = "add"      // to be invited
+	wantAnew     = "anew"     // the member that is asked to set its data aside, and join the one that asks
 	wantTransfer = "transfer" // to lead
 	wantStop     = "stop"     // the member that is asked to have no part any more
 	wantStopAll  = "stop-all" // all of them
@@ -47,6 +49,8 @@ const (
 	lineLimit  = 64 << 10
 )
 
+var errStranger = errors.New("this is no member of a cluster")
+
 // readLine reads a line, and nothing behind it.
 func readLine(c net.Conn, v any) error {
 	var line []byte
@@ -58,7 +62,7 @@ func readLine(c net.Conn, v any) error {
 			return json.Unmarshal(line, v)
 		}
 		if len(line) == lineLimit {
-			return errors.New("this is no member of a cluster")
+			return errStranger
 		}
 	}
 }
@@ -88,6 +92,9 @@ func (m *Member) say(ctx context.Context, address string, h hello) (net.Conn, *r
 	}
 	if err == nil && r.Error != "" {
 		err = refusal(r.Error)
+	}
+	if err == nil && h.Want == wantStatus && r.Status == nil {
+		err = errStranger
 	}
 	if err != nil {
 		c.Close()
@@ -161,6 +168,9 @@ func (m *Member) answer(h *hello) (*reply, error) {
 	if h.Want == wantStatus {
 		s := m.Status()
 		return &reply{Status: &s}, nil
+	}
+	if h.Want == wantAnew {
+		return new(reply), m.accept(h)
 	}
 	if ours := m.clusterID(); h.Cluster != "" && ours != "" && h.Cluster != ours {
 		return nil, fmt.Errorf("member %s has the data of another cluster, also called %q: its id is %s, and that of %s is %s",
@@ -264,6 +274,14 @@ func (s *streams) cut() {
 type stream struct {
 	net.Conn
 	of *streams
+}
+
+// Write is net.Conn's. See [watched.GetLog].
+func (c *stream) Write(b []byte) (int, error) {
+	if c.of.m.damaged.Load() {
+		return 0, errLogDamaged
+	}
+	return c.Conn.Write(b)
 }
 
 // Close is net.Conn's.

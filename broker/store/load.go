@@ -134,14 +134,8 @@ const loadBatch = 1024
 // Apply, or after a [Store.Checkpoint]. Of what apply is given, payloads, annotations and definitions are its own; the rest is used again.
 // Payloads are left out when [Options.Memory] is used up: Read has them. A damaged message is set aside.
 func (s *Store) Load(apply func([]queue.Op) error) error {
-	l := loader{store: s, apply: apply, memory: s.opt.Memory}
-	err := s.file.view(func(tx *bbolt.Tx) error {
-		err := tx.Bucket(bucketQueues).ForEach(func(key, record []byte) error {
-			return l.queue(tx, queue.ID(binary.BigEndian.Uint32(key)), record)
-		})
-		s.file.letGo()
-		return errors.Join(err, l.flush())
-	})
+	l := loader{store: s, apply: apply, memory: s.opt.Memory, most: loadBatch}
+	err := l.load()
 	s.skipped.Store(int64(len(l.damaged)))
 	s.setAside(l.damaged)
 	return err
@@ -161,6 +155,7 @@ type loader struct {
 	store   *Store
 	apply   func([]queue.Op) error
 	memory  int64
+	most    int // operations that apply gets at once
 	damaged []place
 
 	ops      [loadBatch]queue.Op
@@ -168,10 +163,20 @@ type loader struct {
 	n        int
 }
 
+func (l *loader) load() error {
+	return l.store.file.view(func(tx *bbolt.Tx) error {
+		err := tx.Bucket(bucketQueues).ForEach(func(key, record []byte) error {
+			return l.queue(tx, queue.ID(binary.BigEndian.Uint32(key)), record)
+		})
+		l.store.file.letGo()
+		return errors.Join(err, l.flush())
+	})
+}
+
 // add adds an operation, whose message, if it has one, is l.messages[l.n].
 func (l *loader) add(op queue.Op) error {
 	l.ops[l.n] = op
-	if l.n++; l.n < loadBatch {
+	if l.n++; l.n < l.most {
 		return nil
 	}
 	return l.flush()

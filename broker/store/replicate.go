@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"os"
 	"path/filepath"
 
@@ -173,6 +174,34 @@ func (s *Store) Digest() (sum uint64, err error) {
 		})
 	})
 	return sum, err
+}
+
+// Contents say what a file has.
+type Contents struct {
+	Queues, Messages int
+	Damaged          int    // records whose checksum is wrong
+	Digest           uint64 // see [Store.Digest]
+}
+
+// Verify reads all that the file has. Unlike Load it leaves what is damaged where it is.
+func (s *Store) Verify() (c Contents, err error) {
+	l := loader{store: s, memory: math.MaxInt64, apply: func(ops []queue.Op) error {
+		for _, op := range ops {
+			switch op.Kind {
+			case queue.Declare:
+				c.Queues++
+			case queue.Enqueue:
+				c.Messages++
+			}
+		}
+		return nil
+	}, most: 1}
+	if err := l.load(); err != nil {
+		return c, err
+	}
+	c.Damaged = len(l.damaged) + int(s.Stats().Damaged)
+	c.Digest, err = s.Digest()
+	return c, err
 }
 
 // Copy writes the file as it is at one moment, which is not before the last Checkpoint.

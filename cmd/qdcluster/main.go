@@ -2,8 +2,11 @@
 package main
 
 import (
+	"fmt"
+	"io"
 	"os"
 
+	"qdrouter/broker/cluster"
 	"qdrouter/management/client/cli"
 	"qdrouter/management/client/tool"
 )
@@ -11,4 +14,29 @@ import (
 // version is set by the linker.
 var version string
 
-func main() { os.Exit(tool.Qdcluster(cli.Version(version)).Main(os.Args[1:], cli.OS())) }
+func main() {
+	os.Exit(tool.Qdcluster(cli.Version(version), tool.Stores{Check: check, MarkClean: markClean}).Main(os.Args[1:], cli.OS()))
+}
+
+func check(out io.Writer, dir string) error {
+	r, err := cluster.Inspect(dir)
+	if err != nil {
+		return err
+	}
+	if fmt.Fprint(out, r); r.Damaged > 0 {
+		return fmt.Errorf("%s has damaged records", dir)
+	}
+	return nil
+}
+
+func markClean(out io.Writer, dir string) error {
+	r, err := cluster.MarkClean(dir)
+	switch {
+	case err != nil:
+	case r.Cluster == "":
+		fmt.Fprintln(out, "The store is clean already, and part of no cluster.")
+	default:
+		fmt.Fprintf(out, "The store is clean, with %d messages: all up to entry %d. Start the other members with an empty dataDir.\n", r.Messages, r.Last)
+	}
+	return err
+}

@@ -18,7 +18,7 @@ func manPages(usage string) map[string]string {
 		"qdstat.8":         qdstatPage(tool.Qdstat("")),
 		"qdmanage.8":       qdmanagePage(tool.Qdmanage("")),
 		"qdusers.8":        qdusersPage(tool.Qdusers("")),
-		"qdcluster.8":      qdclusterPage(tool.Qdcluster("")),
+		"qdcluster.8":      qdclusterPage(tool.Qdcluster("", tool.Stores{})),
 		"qdreplicate.8":    qdreplicatePage(tool.Qdreplicate("")),
 	}
 }
@@ -158,11 +158,11 @@ func qdclusterPage(c *cli.Command) string {
 	r.section("SYNOPSIS")
 	r.verbatim(c.Usage())
 	r.section("DESCRIPTION")
-	r.paragraph(`qdcluster asks a router, any member of a brokerCluster, how the cluster is, and has it stop or remove members, or go
-on after a majority was lost. docs/clusters.md says when to use which.`)
+	r.paragraph(`qdcluster asks a router, any member of a brokerCluster, how the cluster is, and has it stop, add or remove members, or go
+on after a majority was lost. With "store" in place of a router it works on the dataDir of one that does not run. docs/clusters.md says when to use which.`)
 	commandOptions(r, c)
 	r.section("EXAMPLES")
-	r.verbatim("qdcluster 10.0.0.1\nqdcluster 10.0.0.1 --transfer Router.B\nqdcluster 10.0.0.3 --recover")
+	r.verbatim("qdcluster 10.0.0.1\nqdcluster 10.0.0.1 --transfer Router.B\nqdcluster 10.0.0.3 --recover\nqdcluster store --check /var/lib/qdrouterd")
 	toolEnd(r, "qdstat(8)", "qdrouterd.conf(5)")
 	return r.String()
 }

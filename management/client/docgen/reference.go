@@ -281,6 +281,7 @@ var operationTexts = []struct{ name, text string }{
 	{"PROMOTE", "let clients use the copy of a queue of another site, or all those of a replicationBridge, in place of what they are copies of; answers the state: done, or begun while the last messages come"},
 	{"RESUME", "have a replicationBridge go on that has found a gap: the source says again what its queues have"},
 	{"TRANSFER", "have a member of a brokerCluster lead"},
+	{"ADD", "have a member join its brokerCluster that runs and is left out; what it has is set aside"},
 	{"REMOVE", "take a member that is gone for good out of its brokerCluster"},
 	{"STOP", "end the part of a member in its brokerCluster until its router is started again"},
 	{"STOP-ALL", "stop all members of the brokerCluster that this one belongs to, with the same messages in their stores"},

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"io"
 	"net"
 	"slices"
 	"strings"
@@ -34,7 +35,7 @@ type clusterMember struct {
 }
 
 // Qdcluster returns the command that shows and runs a cluster. Its first options and its output are those of qpid-cluster.
-func Qdcluster(version string) *cli.Command {
+func Qdcluster(version string, stores Stores) *cli.Command {
 	var connection cli.Connection
 	flags := cli.NewFlags()
 	all := flags.BoolP("all-connections", "C", false, "View client connections to all cluster members")
@@ -45,24 +46,31 @@ func Qdcluster(version string) *cli.Command {
 	force := flags.BoolP("force", "f", false, "Suppress the 'are-you-sure?' prompt")
 	numeric := flags.BoolP("numeric", "n", false, "Don't resolve names")
 	transfer := flags.String("transfer", "", "have the member `ID` lead")
+	add := flags.String("add", "", "have the member `ID` join, which runs and is left out; ID=HOST:PORT if the configuration has not got it")
 	remove := flags.String("remove", "", "take the member `ID`, which is gone for good, out of the cluster")
 	revive := flags.Bool("recover", false, "make the member of the router that is asked the whole cluster, when a majority is lost for good")
-	cli.MarkAdded(flags, "transfer", "remove", "recover")
+	check := flags.String("check", "", "with 'store': say what the dataDir `DIR` has, whose router does not run, and whether it is clean")
+	markClean := flags.String("mark-clean", "", "with 'store': make the dataDir `DIR` the one that a new cluster begins with")
+	cli.MarkAdded(flags, "transfer", "add", "remove", "recover", "check", "mark-clean")
 	options := connection.Flags()
 	return &cli.Command{
-		Name:      "qdcluster [router-addr]",
+		Name:      "qdcluster [router-addr | store]",
 		Intro:     routerAddress,
 		Version:   version,
 		Arguments: true,
 		Values:    connection.Values(),
 		Groups:    []cli.Group{{Flags: flags}, {Title: "Connection Options", Flags: options}},
 		Run: func(ctx context.Context, args []string, s cli.Streams) error {
+			t := &clusterTool{streams: s, force: *force, numeric: *numeric}
+			if *check != "" || *markClean != "" || len(args) > 0 && args[0] == "store" {
+				return t.store(stores, args, *check, *markClean)
+			}
 			conn, address, err := dialRouter(ctx, &connection, options, args)
 			if err != nil {
 				return err
 			}
 			defer conn.Close()
-			t := &clusterTool{conn: conn, streams: s, force: *force, numeric: *numeric}
+			t.conn = conn
 			if t.agent, err = conn.Open(ctx, address); err != nil {
 				return err
 			}
@@ -71,13 +79,15 @@ func Qdcluster(version string) *cli.Command {
 			}
 			switch {
 			case *stop != "":
-				return t.operate(ctx, "STOP", "This command will stop the member "+*stop, *stop)
+				return t.operate(ctx, "STOP", "This command will stop the member "+*stop, *stop, "STOPPED", "FAILED")
 			case *stopAll:
 				return t.stopAll(ctx)
 			case *transfer != "":
-				return t.operate(ctx, "TRANSFER", "", *transfer)
+				return t.operate(ctx, "TRANSFER", "", *transfer, "ACTIVE")
 			case *remove != "":
-				return t.operate(ctx, "REMOVE", "The member "+*remove+" will count for no majority any more", *remove)
+				return t.operate(ctx, "REMOVE", "The member "+*remove+" will count for no majority any more", *remove, "", "REMOVED")
+			case *add != "":
+				return t.add(ctx, *add)
 			case *revive:
 				return t.recover(ctx)
 			case *drop != "":
@@ -89,6 +99,30 @@ func Qdcluster(version string) *cli.Command {
 			return nil
 		},
 	}
+}
+
+// Stores is what qdcluster does to the dataDir of a router that does not run. Each writes what there is to say. It is for the program
+// to fill, so that the other tools have no store in them.
+type Stores struct {
+	Check, MarkClean func(out io.Writer, dir string) error
+}
+
+// store is "qdcluster store".
+func (t *clusterTool) store(stores Stores, args []string, check, markClean string) (err error) {
+	switch {
+	case !slices.Equal(args, []string{"store"}) || (check == "") == (markClean == ""):
+		return cli.UsageError("Say 'qdcluster store --check DIR' or 'qdcluster store --mark-clean DIR', on the machine that has DIR")
+	case check != "":
+		err = stores.Check(t.streams.Out, check)
+	case !t.sure("The store in " + markClean + " will leave its cluster for good; what only other members have is not in it"):
+		return errCanceled
+	default:
+		err = stores.MarkClean(t.streams.Out, markClean)
+	}
+	if err != nil {
+		return client.Failf("StoreError", "%s", err)
+	}
+	return nil
 }
 
 // routerAddress says what tools take that are called as qpid-cluster was.
@@ -119,6 +153,7 @@ func (t *clusterTool) load(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	t.members = nil
 	for row := range table.All() {
 		text := func(i int) string { s, _ := row[i].(string); return s }
 		m := clusterMember{text(0), text(1), text(2), text(3), text(4), text(5), text(6), 0, 0}
@@ -181,52 +216,100 @@ func (t *clusterTool) sure(warning string) bool {
 	return answer == "Y" || answer == "YES"
 }
 
-// operate has the router do something to a member.
-func (t *clusterTool) operate(ctx context.Context, op, warning, id string) error {
+// member returns the one with that id, or with that identity where the router is part of several clusters.
+func (t *clusterTool) member(id string) (found clusterMember, err error) {
 	for _, m := range t.members {
-		if m.id != id {
+		if m.id != id && m.identity != id {
 			continue
 		}
-		if !t.sure(warning) {
-			return client.Failf("ClusterError", "Operation canceled")
+		if found.id != "" {
+			return found, client.Failf("ClusterError", "%s is a member of several clusters: say %s or %s", id, found.identity, m.identity)
 		}
-		_, err := t.agent.Invoke(ctx, op, client.Map{{Key: "type", Value: config.LongName("brokerMember")}, {Key: "identity", Value: m.identity}}, nil)
-		return err
+		found = m
 	}
-	return client.Failf("ClusterError", "No member with matching ID found: %s", id)
+	if found.id == "" {
+		return found, client.Failf("ClusterError", "No member with matching ID found: %s", id)
+	}
+	return found, nil
 }
 
-// stopLimit is how long members may take to stop.
-const stopLimit = 30 * time.Second
+// operate has the router do something to a member, and returns when that has one of these states; "" = it is no member.
+func (t *clusterTool) operate(ctx context.Context, op, warning, id string, states ...string) error {
+	m, err := t.member(id)
+	if err != nil {
+		return err
+	}
+	if !t.sure(warning) {
+		return errCanceled
+	}
+	if err := t.invoke(ctx, op, m.identity, nil); err != nil {
+		return err
+	}
+	return t.await(ctx, m.identity, states...)
+}
+
+var errCanceled = client.Failf("ClusterError", "Operation canceled")
+
+func (t *clusterTool) invoke(ctx context.Context, op, identity string, args client.Map) error {
+	_, err := t.agent.Invoke(ctx, op, args.With("type", config.LongName("brokerMember")).With("identity", identity), nil)
+	return err
+}
+
+// memberLimit is how long a member may take to do as it was told.
+const memberLimit = 30 * time.Second
+
+// await returns when a member has one of these states. The router answers what takes long before it knows how that ends.
+func (t *clusterTool) await(ctx context.Context, identity string, states ...string) error {
+	for end := time.Now().Add(memberLimit); ; time.Sleep(100 * time.Millisecond) {
+		if err := t.load(ctx); err != nil {
+			return err
+		}
+		m, _ := t.member(identity)
+		if slices.Contains(states, m.status) {
+			return nil
+		}
+		if time.Now().After(end) {
+			return client.Failf("ClusterError", "The member %s is still %s; the log of the router may say why", identity, cmp.Or(m.status, "left out"))
+		}
+	}
+}
+
+// add has the member join that is given as [CLUSTER/]ID[=HOST:PORT].
+func (t *clusterTool) add(ctx context.Context, member string) error {
+	id, address, _ := strings.Cut(member, "=")
+	identity, name := id, t.members[0].cluster
+	if !slices.ContainsFunc(t.members, func(m clusterMember) bool { return strings.HasPrefix(id, m.cluster+"/") }) {
+		if identity = name + "/" + id; t.members[len(t.members)-1].cluster != name {
+			return client.Failf("ClusterError", "The router is part of several clusters: say which, as in %s", identity)
+		}
+	}
+	if !t.sure("The member " + id + " will set aside what it has, and get the queues of this cluster") {
+		return errCanceled
+	}
+	if err := t.invoke(ctx, "ADD", identity, client.Map{{Key: "address", Value: address}}); err != nil {
+		return err
+	}
+	return t.await(ctx, identity, "CATCH-UP", "READY", "ACTIVE")
+}
 
 // stopAll returns when no member that answers runs any more.
 func (t *clusterTool) stopAll(ctx context.Context) error {
 	if !t.sure("This command will shut down the entire cluster") {
-		return client.Failf("ClusterError", "Operation canceled")
+		return errCanceled
 	}
 	asked := map[string]bool{}
-	for end := time.Now().Add(stopLimit); ; time.Sleep(100 * time.Millisecond) {
-		i := slices.IndexFunc(t.members, func(m clusterMember) bool {
-			return m.status != "STOPPED" && m.status != "FAILED" && m.status != "SILENT"
-		})
-		if i < 0 {
-			return nil
-		}
-		m := t.members[i]
-		if time.Now().After(end) {
-			return client.Failf("ClusterError", "The member %s is still %s", m.id, m.status)
-		}
+	for _, m := range t.members {
 		if !asked[m.cluster] {
 			asked[m.cluster] = true
-			if _, err := t.agent.Invoke(ctx, "STOP-ALL", client.Map{{Key: "type", Value: config.LongName("brokerMember")}, {Key: "identity", Value: m.identity}}, nil); err != nil {
+			if err := t.invoke(ctx, "STOP-ALL", m.identity, nil); err != nil {
 				return err
 			}
 		}
-		t.members = nil
-		if err := t.load(ctx); err != nil {
+		if err := t.await(ctx, m.identity, "STOPPED", "FAILED", "SILENT", ""); err != nil {
 			return err
 		}
 	}
+	return nil
 }
 
 func (t *clusterTool) recover(ctx context.Context) error {
@@ -238,32 +321,34 @@ func (t *clusterTool) recover(ctx context.Context) error {
 	for row := range table.All() {
 		self, _ = row[0].(string)
 	}
-	for _, m := range t.members {
-		if m.router == self {
-			if err := t.operate(ctx, "RECOVER", "The member "+m.id+" goes on alone with what it has; what only others have is lost, and they have to begin anew", m.id); err != nil {
-				return err
-			}
-			fmt.Fprintf(t.streams.Out, "The member %s is the cluster from now on. It has the log up to entry %d; later ones, if others had any, are lost.\n", m.id, m.last)
-			return nil
-		}
+	own := slices.DeleteFunc(slices.Clone(t.members), func(m clusterMember) bool { return m.router != self })
+	if len(own) == 0 {
+		return client.Failf("ClusterError", "The router %s has no member", self)
 	}
-	return client.Failf("ClusterError", "The router %s has no member", self)
+	m := own[max(0, slices.IndexFunc(own, func(m clusterMember) bool { return m.status == "STALLED" }))]
+	if err := t.operate(ctx, "RECOVER", "The member "+m.id+" goes on alone with what it has; what only others have is lost, and they have to begin anew", m.identity, "ACTIVE"); err != nil {
+		return err
+	}
+	fmt.Fprintf(t.streams.Out, "The member %s is the cluster from now on. It has the log up to entry %d; later ones, if others had any, are lost.\n", m.id, m.last)
+	return nil
 }
 
-// connections shows the clients of the routers of members, or disconnects the one from that address.
-func (t *clusterTool) connections(ctx context.Context, wanted func(*clusterMember) bool, drop string) error {
+// connections shows the clients of the routers of members, or disconnects the one from that address. A router that cannot be asked
+// keeps it from none of the others.
+func (t *clusterTool) connections(ctx context.Context, wanted func(*clusterMember) bool, drop string) (failed error) {
 	found := false
 	for _, m := range t.members {
 		if !wanted(&m) || m.router == "" || m.status == "SILENT" {
 			continue
 		}
 		agent, err := t.conn.Open(ctx, "_topo/0/"+m.router+"/$management")
-		if err != nil {
-			return err
+		var table *client.Table
+		if err == nil {
+			table, err = agent.Query(ctx, config.LongName("connection"), []string{"host", "identity", "role", "dir"}, 0)
 		}
-		table, err := agent.Query(ctx, config.LongName("connection"), []string{"host", "identity", "role", "dir"}, 0)
 		if err != nil {
-			return err
+			failed = client.Failf("ClusterError", "The router %s of the member %s cannot be asked: %s", m.router, m.id, err)
+			continue
 		}
 		if drop == "" {
 			found = true
@@ -271,24 +356,24 @@ func (t *clusterTool) connections(ctx context.Context, wanted func(*clusterMembe
 		}
 		for row := range table.All() {
 			host, _ := row[0].(string)
-			if row[2] != "normal" || row[3] != "in" {
-				continue
-			}
-			if drop == "" {
+			switch {
+			case row[2] != "normal" || row[3] != "in":
+			case drop == "":
 				fmt.Fprintf(t.streams.Out, "    %s\n", t.resolved(host))
-				continue
-			}
-			if host == drop {
+			case host == drop || t.resolved(host) == drop:
 				id, _ := row[1].(string)
 				_, err := agent.Update(ctx, client.Selector{Type: config.LongName("connection"), Identity: id}, client.Map{{Key: "adminStatus", Value: "deleted"}})
 				return err
 			}
 		}
 	}
-	if !found {
-		return client.Failf("ClusterError", "No %s found", map[bool]string{true: "matching member", false: "client connection from " + drop}[drop == ""])
+	switch {
+	case found || failed != nil:
+		return failed
+	case drop != "":
+		return client.Failf("ClusterError", "No client connection from %s found", drop)
 	}
-	return nil
+	return client.Failf("ClusterError", "No matching member found")
 }
 
 // resolved is an address with the name of its host.

@@ -1,0 +1,82 @@
+package cluster
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/crc32"
+
+	"github.com/hashicorp/raft"
+	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
+)
+
+// errLogDamaged is what an entry is that comes back from the disk otherwise than it was written.
+var errLogDamaged = errors.New("its log is damaged")
+
+// A checkedLog has each entry with a checksum, which neither raft nor bbolt give it. Without one, what a single disk has damaged
+// would be passed on to the other members.
+type checkedLog struct{ *raftboltdb.BoltStore }
+
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+
+func checksum(l *raft.Log) []byte {
+	b := binary.BigEndian.AppendUint64(make([]byte, 0, 17), l.Index)
+	b = append(binary.BigEndian.AppendUint64(b, l.Term), byte(l.Type))
+	return binary.BigEndian.AppendUint32(b[:0], crc32.Update(crc32.Checksum(b, castagnoli), castagnoli, l.Data))
+}
+
+// StoreLog is raft's.
+func (c checkedLog) StoreLog(l *raft.Log) error { return c.StoreLogs([]*raft.Log{l}) }
+
+// StoreLogs is raft's.
+func (c checkedLog) StoreLogs(list []*raft.Log) error {
+	checked := make([]*raft.Log, len(list))
+	for i, l := range list {
+		own := *l
+		own.Extensions, checked[i] = checksum(l), &own
+	}
+	return c.BoltStore.StoreLogs(checked)
+}
+
+// GetLog is raft's. Entries that an earlier version has written have no checksum.
+func (c checkedLog) GetLog(index uint64, l *raft.Log) error {
+	*l = raft.Log{}
+	err := c.BoltStore.GetLog(index, l)
+	if err == raft.ErrLogNotFound {
+		return err
+	}
+	if err != nil || l.Index != index || len(l.Extensions) > 0 && !bytes.Equal(l.Extensions, checksum(l)) {
+		return fmt.Errorf("%w at entry %d", errLogDamaged, index)
+	}
+	l.Extensions = nil
+	return nil
+}
+
+// GetLog is raft's. A damaged entry that has taken effect is as one that was cut from the log: who lacks it gets a copy of the store.
+// Any other costs the member its part. Raft would end the process for an error then, so it gets an empty entry, which the store
+// refuses and no other member is sent.
+func (w *watched) GetLog(index uint64, l *raft.Log) error {
+	err := w.LogStore.GetLog(index, l)
+	if !errors.Is(err, errLogDamaged) {
+		return err
+	}
+	if log := w.m.log.Load(); log != nil && index <= log.AppliedIndex() {
+		w.m.hole.Store(index)
+		return raft.ErrLogNotFound
+	}
+	w.m.damaged.Store(true)
+	w.m.fail(err)
+	*l = raft.Log{Index: index, Type: raft.LogCommand}
+	return nil
+}
+
+// passHole has a snapshot taken behind a damaged entry, so that nobody needs that any more.
+func (m *Member) passHole(log *raft.Raft) {
+	index := m.hole.Swap(0)
+	if index == 0 {
+		return
+	}
+	m.opt.Logf("member %s: entry %d of its log is damaged; who lacks it gets a copy of its store", m.opt.Member, index)
+	log.Snapshot() // if that fails, the entry is asked for again
+}

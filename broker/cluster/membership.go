@@ -1,0 +1,150 @@
+package cluster
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/hashicorp/raft"
+)
+
+// Remove takes a member out of the cluster: it counts for no majority any more, and stays out until it is added or its directory
+// is empty. It is refused when those that are left, and answer, would be no majority.
+func (m *Member) Remove(id string) error { return m.request(hello{Want: wantRemove, About: id}) }
+
+// Add has a member join that runs and does not by itself: it was removed, is stopped or has failed, or has other data. What it has
+// is set aside. Its address may be "" when the cluster or the configuration knows it.
+func (m *Member) Add(id, address string) error {
+	for _, p := range slices.Concat(m.peers(), m.opt.Members) {
+		if p.ID == id && address == "" {
+			address = p.Address
+		}
+	}
+	if address == "" {
+		return fmt.Errorf("the configuration does not say where member %s is: give its host:port", id)
+	}
+	return m.request(hello{Want: wantAdd, About: id, Address: address})
+}
+
+// invite is the leader's part of Add.
+func (m *Member) invite(log *raft.Raft, id, address string) error {
+	r, err := m.ask(m.ctx, address, hello{Want: wantStatus})
+	if err != nil {
+		return fmt.Errorf("member %s has to run at %s: %w", id, address, err)
+	}
+	if err := r.Status.mayBeAdded(id); err != nil {
+		return err
+	}
+	if err := log.Barrier(greetLimit).Error(); err != nil { // a majority has all, without it
+		return err
+	}
+	_, err = m.ask(m.ctx, address, hello{Want: wantAnew, About: id, Address: m.address()})
+	return err
+}
+
+// mayBeAdded returns why the member must not give up what it has to become the member id, or nil.
+func (s *Status) mayBeAdded(id string) error {
+	if s.Member != id {
+		return fmt.Errorf("the member at %s is %s, not %s", s.Address, s.Member, id)
+	}
+	if s.works() {
+		return fmt.Errorf("member %s is %s in a cluster already; to have it begin anew, stop it first", id, s.State)
+	}
+	return nil
+}
+
+// works reports whether the member leads or follows.
+func (s *Status) works() bool { return s.State == Active || s.State == Ready || s.State == CatchUp }
+
+// accept is the part of the member that is added.
+func (m *Member) accept(h *hello) error {
+	self := m.Status()
+	if err := self.mayBeAdded(h.About); err != nil {
+		return err
+	}
+	return m.operate(func() error {
+		if err := m.beginAnew("it is added to the cluster of " + h.Member); err != nil {
+			return err
+		}
+		m.state.id.Store(&h.Cluster) // what is left of the cluster that it was part of must not get its vote
+		if _, err := m.ask(m.ctx, h.Address, hello{Want: wantJoin, Address: m.address()}); err != nil {
+			return err
+		}
+		m.joining.Store(true)
+		return m.begin()
+	})
+}
+
+// servers are the members that the log knows.
+func servers(log *raft.Raft) []raft.Server {
+	if f := log.GetConfiguration(); f.Error() == nil {
+		return f.Configuration().Servers
+	}
+	return nil
+}
+
+func votes(log *raft.Raft, id raft.ServerID) bool {
+	return slices.ContainsFunc(servers(log), func(s raft.Server) bool { return s.ID == id && s.Suffrage == raft.Voter })
+}
+
+// spares returns why the cluster that this member leads would stand still without another one, or nil.
+func (m *Member) spares(log *raft.Raft, id raft.ServerID) error {
+	others, voters, there := m.others(), 0, 0
+	for _, s := range servers(log) {
+		if s.ID == id || s.Suffrage != raft.Voter {
+			continue
+		}
+		voters++
+		if string(s.ID) == m.opt.Member || slices.ContainsFunc(others, func(o *Status) bool { return o.Member == string(s.ID) && o.works() }) {
+			there++
+		}
+	}
+	if there <= voters/2 {
+		return fmt.Errorf("without %s, %d of %d members would be there, which is no majority", id, there, voters)
+	}
+	return nil
+}
+
+// leaderless says how a member is that has a log and hears of no leader, by what the others have said of themselves. It proposes
+// to recover only when nobody is known to go on.
+func leaderless(self *Status, others []*Status, refused error) (state, why string) {
+	add := "qdcluster --add " + self.Member + ", at the router of "
+	for _, s := range others {
+		switch {
+		case !s.works() || s.Leader == self.Member:
+		case s.Cluster != self.Cluster && s.Cluster != "" && self.Cluster != "":
+			return Stalled, fmt.Sprintf("%s is part of another cluster of this name; to set aside what is here and join that: %s%[1]s", s.Member, add)
+		case s.Votes && !slices.Contains(s.Members, self.Member):
+			return Removed, "it was taken out of the cluster; to have it back: " + add + s.Member
+		default:
+			return Stalled, fmt.Sprintf("it hears nothing of %s, which leads as far as %s knows", s.Leader, s.Member)
+		}
+	}
+	why = "no majority of the members can be reached"
+	if refused != nil {
+		why += ": " + refused.Error()
+	}
+	return Stalled, why + "; if it is lost for good: qdcluster --recover"
+}
+
+// recoverable returns why a member must not become the whole cluster, or nil: there would be two, or more would be lost than has to.
+func recoverable(self *Status, others []*Status) error {
+	if self.State != Stalled {
+		return fmt.Errorf("member %s is %s: only what stands still can be recovered", self.Member, self.State)
+	}
+	there := 1
+	for _, s := range others {
+		switch {
+		case s.works():
+			return fmt.Errorf("member %s is %s: there is a cluster that goes on", s.Member, s.State)
+		case s.Cluster != self.Cluster:
+		case s.Applied > self.Last:
+			return fmt.Errorf("member %s has more, up to entry %d and not %d: recover that one", s.Member, s.Applied, self.Last)
+		case s.Votes || s.State == Stopped:
+			there++
+		}
+	}
+	if there > 1 && there > len(self.Members)/2 {
+		return fmt.Errorf("%d of %d members are there: they go on by themselves when all of them run and hear each other", there, len(self.Members))
+	}
+	return nil
+}

@@ -1,0 +1,34 @@
+package cluster
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+)
+
+// A member without a leader says why, and becomes the cluster only when nobody goes on, or has more.
+func TestWithoutALeader(t *testing.T) {
+	all := []string{"n1", "n2", "n3", "n4", "n5"}
+	for _, tt := range []struct {
+		name                string
+		others              []*Status
+		state, why, refusal string
+	}{
+		{"alone", nil, Stalled, "--recover", "<nil>"},
+		{"two of five", []*Status{{Member: "n2", Cluster: "A", State: Stalled, Votes: true, Applied: 7}}, Stalled, "--recover", "<nil>"},
+		{"beside an empty one", []*Status{{Member: "n2", State: Starting}, {Member: "n3", State: Starting}}, Stalled, "--recover", "<nil>"},
+		{"another has more", []*Status{{Member: "n2", Cluster: "A", State: Stalled, Applied: 8}}, Stalled, "--recover", "n2 has more"},
+		{"a majority is there", []*Status{{Cluster: "A", State: Stalled, Votes: true}, {Cluster: "A", State: Stopped}}, Stalled, "no majority", "3 of 5"},
+		{"cut off from the leader", []*Status{{Member: "n2", Cluster: "A", State: Ready, Leader: "n3", Votes: true, Members: all}}, Stalled, "nothing of n3", "goes on"},
+		{"removed", []*Status{{Member: "n2", Cluster: "A", State: Active, Votes: true, Members: all[1:]}}, Removed, "--add n1, at the router of n2", "goes on"},
+		{"another was recovered", []*Status{{Member: "n2", Cluster: "B", State: Active}}, Stalled, "--add n1, at the router of n2", "goes on"},
+	} {
+		self := &Status{Member: "n1", Cluster: "A", State: Stalled, Last: 7, Members: all}
+		if state, why := leaderless(self, tt.others, nil); state != tt.state || !strings.Contains(why, tt.why) {
+			t.Errorf("%s: it is %s: %s, want %s: %s", tt.name, state, why, tt.state, tt.why)
+		}
+		if err := recoverable(self, tt.others); !strings.Contains(fmt.Sprint(err), tt.refusal) {
+			t.Errorf("%s: to recover is answered by %v, want %s", tt.name, err, tt.refusal)
+		}
+	}
+}

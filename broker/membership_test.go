@@ -1,0 +1,167 @@
+package broker_test
+
+import (
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"qdrouter/broker/cluster"
+)
+
+// A member that is removed under load stays out, though it runs, until it is added. Nothing is removed that a majority needs.
+func TestRemovedAndAddedAgain(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t, 3)
+	f.start()
+	f.agree()
+	l := newLedger()
+	finish := f.trickle(l)
+	m := f.all["n1"]
+	answers := func(want string, do func() error) { // during an election the answer is that nobody leads
+		t.Helper()
+		until(t, "the answer "+want, func() bool { return strings.Contains(fmt.Sprint(do()), want) })
+	}
+	answers("in a cluster already", func() error { return m.Add("n1", "") })
+	answers("give its host:port", func() error { return m.Add("n4", "") })
+	answers("<nil>", func() error { return m.Remove("n3") })
+	f.state("n3", cluster.Removed)
+	f.goesOn(l)
+	if got := m.Status().Members; !slices.Equal(got, []string{"n1", "n2"}) {
+		t.Errorf("the members are %v", got)
+	}
+	answers("is n3, not n4", func() error { return m.Add("n4", f.address("n3")) })
+	until(t, "n3 added", func() bool { m.Add("n3", ""); return len(m.Status().Members) == 3 })
+	f.whole()
+	if r, err := cluster.Inspect(filepath.Join(f.all["n3"].dir, "_cluster.bak.0001")); err != nil || r.Queues != 1 {
+		t.Errorf("set aside is %v, %v", r, err)
+	}
+	f.stop("n2")
+	answers("1 of 2 members would be there", func() error { return m.Remove("n3") })
+	f.goesOn(l)
+	finish()
+	if n := l.refused.Load(); n > 0 {
+		t.Errorf("%d messages were refused", n)
+	}
+}
+
+// A store that is marked as clean gets what only its log had, and a new cluster begins with it.
+func TestMarkedStoreBeginsACluster(t *testing.T) {
+	t.Parallel()
+	old := newFleet(t, 1)
+	dir := old.all["n1"].dir
+	var early []byte
+	for range 2 {
+		early, _ = os.ReadFile(filepath.Join(dir, "queues.db"))
+		old.start()
+		old.sendOne(newLedger(), 1)
+		old.stop("n1")
+	}
+	if err := os.WriteFile(filepath.Join(dir, "queues.db"), early, 0o600); err != nil { // as when the power fails
+		t.Fatal(err)
+	}
+	if r, err := cluster.Inspect(dir); err != nil || r.Messages != 1 || r.Shutdown != "" || r.Applied >= r.Last {
+		t.Errorf("before, it is\n%v%v", r, err)
+	}
+	for range 2 {
+		if r, err := cluster.MarkClean(dir); err != nil || r.Messages != 2 || cluster.HasLog(dir) {
+			t.Errorf("marked, it is\n%v%v", r, err)
+		}
+	}
+	f := newFleet(t, 3)
+	f.all["n2"].dir = dir
+	f.start()
+	f.agree()
+	f.stop("n2")
+	until(t, "the messages at another member", func() bool { return f.depth() == 2 })
+}
+
+// A member that has lost its store or its log does not vote by the other one. It gets a copy.
+func TestHalfADirectory(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t, 3)
+	f.start()
+	f.sendOne(newLedger(), 1)
+	f.agree()
+	m := f.all[f.other(f.whole())]
+	for _, lost := range []string{"log.db", "queues.db"} {
+		f.stop(m.id)
+		if err := os.Remove(filepath.Join(m.dir, lost)); err != nil {
+			t.Fatal(err)
+		}
+		f.divide(nil, []string{m.id})
+		f.start(m.id)
+		if s := m.Status(); s.State != cluster.Starting {
+			t.Errorf("without %s it is %s", lost, s.State)
+		}
+		f.divide()
+		f.whole()
+	}
+	f.stop(m.id)
+	if r, err := cluster.MarkClean(m.dir); err != nil || r.Messages == 0 {
+		t.Errorf("it has\n%v%v", r, err)
+	}
+}
+
+// What a disk has damaged in one log reaches no other member. One that lacks the entry gets a copy of the store, and so does one
+// whose own log is of no use.
+func TestFlippedBitInTheLog(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t, 3)
+	f.election = time.Second // the leader must stay
+	f.start()
+	f.agree()
+	l, leader := newLedger(), f.whole()
+	behind := f.other(leader)
+	f.stop(behind)
+	f.sendOne(l, 2000)
+	for range 70 { // more than are kept in memory
+		f.sendOne(l, 1)
+	}
+	flip := func(id string) {
+		file, err := os.OpenFile(filepath.Join(f.all[id].dir, "log.db"), os.O_RDWR, 0)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer file.Close()
+		data, _ := io.ReadAll(file)
+		for _, at := range regexp.MustCompile("xxxxxxxx+").FindAllIndex(data, -1) {
+			file.WriteAt([]byte{'y'}, int64(at[0]))
+		}
+	}
+	flip(leader)
+	f.start(behind)
+	f.agree()
+
+	for id, m := range f.all {
+		if id != leader && id != behind {
+			f.stop(id)
+			flip(id)
+			f.start(id)
+			until(t, "the damaged log set aside", func() bool { return cluster.HasLog(filepath.Join(m.dir, "_cluster.bak.0001")) })
+		}
+	}
+	f.whole()
+	f.stop(leader)
+	f.load(l, 0, 1)()
+}
+
+// cleanAlike holds that stores were stopped together, and have the same.
+func cleanAlike(t *testing.T, dirs ...string) (first cluster.Report) {
+	t.Helper()
+	for i, dir := range dirs {
+		r, err := cluster.Inspect(dir)
+		if i == 0 {
+			first = r
+		}
+		if err != nil || r.Shutdown == "" || r.Damaged > 0 || r != first {
+			t.Errorf("%s has\n%v%v\nand the first store\n%v", dir, r, err, first)
+		}
+	}
+	return first
+}
