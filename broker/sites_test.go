@@ -6,8 +6,10 @@ import (
 	"encoding/binary"
 	"fmt"
 	"io"
+	"math/rand/v2"
 	"net"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -232,19 +234,36 @@ func difference(t *testing.T, a, b *broker.Broker, name string) string {
 	}
 }
 
+// pausing is a connection that writes nothing while it is paused.
+type pausing struct {
+	net.Conn
+	paused *atomic.Bool
+}
+
+func (c pausing) Write(b []byte) (int, error) {
+	for c.paused.Load() {
+		time.Sleep(time.Millisecond)
+	}
+	return c.Conn.Write(b)
+}
+
 // The line is cut again and again while messages come and go. In the end the copy is what its queue is, and the queue that only
 // gets messages has each once, in order.
 func TestCutLines(t *testing.T) {
-	cuts, events := scale(20, 200), uint64(scale(40_000, 1_000_000))
+	t.Parallel()
+	cuts, events := scale(8, 200), uint64(scale(40_000, 1_000_000))
 	source, backup, addr, _, l := twoSites(t, broker.Options{Dir: t.TempDir()}, broker.Options{Dir: t.TempDir()})
 	ledgers := map[string]*ledger{"queue-a": newLedger(), "queue-b": newLedger()}
 	var clients sync.WaitGroup
 	var ends []*peer
+	var paused atomic.Bool
+	defer paused.Store(false)
 	for name, book := range ledgers {
 		in, out := open(t, addr), open(t, addr)
 		in.nc.SetDeadline(time.Time{})
 		out.nc.SetDeadline(time.Time{})
 		in.sender(0, name)
+		in.nc = pausing{in.nc, &paused}
 		out.receiver(0, from(name))
 		out.send(credit(0, 0, 100))
 		clients.Go(func() { produce(in, book, 100) })
@@ -261,8 +280,15 @@ func TestCutLines(t *testing.T) {
 		}
 		return n
 	}
-	for i := range cuts {
-		until(t, "more events", func() bool { return count() >= events*uint64(i+1)/uint64(cuts+1) })
+	for i := range uint64(cuts) {
+		at := (events*i + rand.N(events)) / uint64(cuts)
+		until(t, "more events", func() bool { return count() >= at })
+		applied := bridgeState(backup).Applied // a line that is down already cannot be cut
+		until(t, "events on the line", func() bool {
+			s := bridgeState(backup)
+			paused.Store(s.State != broker.BridgeRunning) // or millions more are made meanwhile
+			return s.State == broker.BridgeRunning && s.Applied > applied
+		})
 		l.cut()
 	}
 	until(t, "the last events", func() bool { return count() >= events })
