@@ -151,7 +151,7 @@ demo: build python-client $(filter rabbitmq,$(BROKER) $(EXAMPLE:move-queue=rabbi
 # 500 edge routers lose their interior router.
 soak:
 	QUEUE_STEPS=1000000 $(GO) test -count=1 -timeout 30m -run '^TestQueueIsLikeAPlainOne$$' ./broker/queue
-	QDROUTER_FULL=1 $(GO) test -count=1 -timeout 30m -run '^Test(KilledUnderLoad|SendersWaitAndGoOn|LimitByCountRefusesNothing|ClusterGoesOnWithoutItsLeader|MinorityStandsStill|RandomSchedules|PartitionsWithKills|NewMemberCatchesUp|CutLines|FailingDiskEndsItsMember|LongTransaction|ReplicasAreEqual)$$' -v ./broker ./broker/store
+	QDROUTER_FULL=1 $(GO) test -count=1 -timeout 30m -run '^Test(KilledUnderLoad|SendersWaitAndGoOn|LimitByCountRefusesNothing|ClusterGoesOnWithoutItsLeader|MinorityStandsStill|RandomSchedules|PartitionsWithKills|NewMemberCatchesUp|CutLines|Backlogs|FailingDiskEndsItsMember|LongTransaction|ReplicasAreEqual)$$' -v ./broker ./broker/store
 	QDROUTER_SOAK=$(SOAK) $(GO) test -count=1 -timeout 30m -run '^Test((Network|Broker|Crowd|Edge)Soak|ClusterSurvivesItsLeaders|SitesSurviveKills|ClustersFollowClusters)$$' -v ./tests
 
 # Limits of time and processor, which want a machine that is idle otherwise, and the Grafana board: some five minutes.

@@ -252,7 +252,12 @@ func TestBacklogs(t *testing.T) {
 			}()
 			log := func() broker.QueueInfo { q, _ := source.Queue("replication-queue"); return q }
 			if drop {
-				until(t, "events to go", func() bool { return log().Dequeued[queue.Displaced] > 0 })
+				for i := range uint64(scale(100, 36_000)) { // an hour of ten a second
+					until(t, "events to go", func() bool { return log().Dequeued[queue.Displaced] > i })
+					if n := log().Size; n > most {
+						t.Fatalf("%d octets of events wait, and %d may", n, most)
+					}
+				}
 			} else {
 				until(t, "senders to wait", func() bool {
 					n := accepted.Load()
@@ -260,7 +265,7 @@ func TestBacklogs(t *testing.T) {
 					return log().FlowStopped && accepted.Load() == n
 				})
 			}
-			if n := log().Size; n > most+most/4 {
+			if n := log().Size; n > most {
 				t.Errorf("%d octets of events wait, and %d may", n, most)
 			}
 			before := accepted.Load()
