@@ -448,7 +448,10 @@ func TestMinorityStandsStill(t *testing.T) {
 		}
 		f.divide([]string{leader}, others)
 		f.state(leader, cluster.Stalled)
-		until(t, "another leader", func() bool { return f.leader() != nil })
+		until(t, "another leader", func() bool {
+			return f.all[others[0]].Status().State == cluster.Active || f.all[others[1]].Status().State == cluster.Active
+		})
+		f.goesOn(l)
 		f.divide([]string{leader}, others[:1], others[1:])
 		for id := range f.all {
 			f.state(id, cluster.Stalled)
@@ -989,6 +992,7 @@ func TestFullDiskCostsTheLead(t *testing.T) {
 	})
 	f.whole()
 	f.sendOne(l, 1)
+	f.load(l, 0, 1)()
 }
 
 // A message that one disk has damaged comes from another one, and the member gets a copy of what that has.

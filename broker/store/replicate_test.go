@@ -27,7 +27,8 @@ func replicate(t *testing.T, s *Store, mark string, ops ...queue.Op) {
 // A store that gets encoded operations has the state of the one that they are from, whatever they are.
 func TestReplicasAreEqual(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
-	original, replica := open(t, t.TempDir(), Options{Memory: 1 << 20}), open(t, t.TempDir(), Options{Memory: 1 << 20})
+	dir := t.TempDir()
+	original, replica := open(t, t.TempDir(), Options{Memory: 1 << 20}), open(t, dir, Options{Memory: 1 << 20})
 	m, next := model{}, map[queue.ID]queue.Seq{}
 	total := 3000
 	if os.Getenv("QDROUTER_FULL") == "1" {
@@ -50,6 +51,11 @@ func TestReplicasAreEqual(t *testing.T) {
 		apply(t, original, ops...)
 		replicate(t, replica, "m", ops...)
 	}
+	replica.Close()
+	if got := modelOf(t, dir); got != m.String() {
+		t.Errorf("the replica has\n%s\nwant\n%s", got, m)
+	}
+	replica = open(t, dir, Options{Memory: 1 << 20})
 	long := enqueue(9, 1, durable(strings.Repeat("long", pieceSize)))
 	for _, ops := range [][]queue.Op{{declare(9, "nine", true), long}, {{Kind: queue.SetFlow, Queue: 9, Stopped: true, StoppedCount: 3}}} {
 		apply(t, original, ops...)
