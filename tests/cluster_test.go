@@ -81,7 +81,8 @@ func (n *network) leads(ids ...string) (leader string) {
 }
 
 // The members of a cluster are killed in turn, each while it has the queue. Clients at another router keep their connections
-// and links, and get all that was accepted. What they have to send again is there once with a duplicateWindow. Then all are killed at once.
+// and links, and get all that was accepted, also when all are killed at once. What comes twice says so, or its sender was left in
+// doubt and has sent it again; with a duplicateWindow that is there once.
 func TestClusterSurvivesItsLeaders(t *testing.T) {
 	t.Parallel()
 	n := newNetwork(t, "X-A X-B X-C A-B A-C B-C", netOptions{processes: true, conf: "address {\n    prefix: q\n    waypoint: yes\n}\naddress {\n    prefix: once\n    waypoint: yes\n}\n", only: clusterSections(t)})
@@ -121,23 +122,30 @@ func TestClusterSurvivesItsLeaders(t *testing.T) {
 	}
 	slices.Sort(gaps)
 	t.Logf("after %d kills messages came again within %v in the middle, and %v at most", kills, gaps[kills/2], gaps[kills-1])
-	stop()
-	stopOnce()
-	f.complete(t)
-	if len(f.errors) > 0 {
-		t.Errorf("clients had to connect again: %v", f.errors)
-	}
-	t.Logf("%d messages; outcomes %v", len(f.sent), f.total)
 
 	for _, step := range []func(string){n.stop, n.start} {
 		for _, id := range members {
 			step(id)
 		}
 	}
+	stop()
+	stopOnce()
 	once.receives(t)
+	until(t, "the queues to be empty", func() bool {
+		rows := n.query(n.leads(members...), "queue", "msgDepth")
+		return len(rows) == 2 && rig.Number(rows[0]["msgDepth"])+rig.Number(rows[1]["msgDepth"]) == 0
+	})
+	twice := f.complete(t)
+	if ids := f.doubled(); len(ids) > 0 {
+		t.Errorf("the messages %v came twice, though their sender was in no doubt; outcomes of the first: %v", ids, f.tries[ids[0]])
+	}
 	if twice := once.complete(t); twice > 0 {
 		t.Errorf("%d messages of %d were there twice in spite of a duplicateWindow; outcomes %v", twice, len(once.sent), once.total)
 	}
+	if len(f.errors)+len(once.errors) > 0 {
+		t.Errorf("clients had to connect again: %v %v", f.errors, once.errors)
+	}
+	t.Logf("%d messages, %d of them twice; outcomes %v", len(f.sent), twice, f.total)
 }
 
 // Each option of qdcluster does what it says, and prints what testdata/qdcluster.txt has.

@@ -309,8 +309,9 @@ type flow struct {
 }
 
 type arrival struct {
-	at time.Time
-	id int
+	at    time.Time
+	id    int
+	again bool // its delivery-count says that it may have come before
 }
 
 func newFlow(n *network, from, to, address string) *flow {
@@ -374,6 +375,25 @@ func (f *flow) complete(t *testing.T) (twice int) {
 	return twice
 }
 
+// doubled returns the messages that came as new ones more often than their sender may have made them: once, and once more each time
+// that it was left in doubt.
+func (f *flow) doubled() (ids []int) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	fresh := make([]int, len(f.sent))
+	for _, a := range f.arrivals {
+		if !a.again {
+			fresh[a.id]++
+		}
+	}
+	for id, n := range fresh {
+		if n > 1+f.tries[id]["modified"]+f.tries[id]["lost"] {
+			ids = append(ids, id)
+		}
+	}
+	return ids
+}
+
 // dial connects to a router again and again until it can.
 func dial(ctx context.Context, n *network, id string) (*amqp.Conn, *amqp.Session) {
 	for ctx.Err() == nil {
@@ -422,7 +442,7 @@ func (f *flow) receiveOn(ctx context.Context, session *amqp.Session) error {
 		id := int(rig.Number(m.ApplicationProperties["id"]))
 		f.mu.Lock()
 		f.received[id]++
-		f.arrivals = append(f.arrivals, arrival{time.Now(), id})
+		f.arrivals = append(f.arrivals, arrival{time.Now(), id, m.Header != nil && m.Header.DeliveryCount > 0})
 		f.mu.Unlock()
 		if err := receiver.AcceptMessage(ctx, m); err != nil {
 			return err
