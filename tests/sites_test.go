@@ -67,12 +67,16 @@ func browsed(t testing.TB, addr, queue string) (list []string) {
 func TestSitesSurviveKills(t *testing.T) {
 	t.Parallel()
 	n := newNetwork(t, "B-X X-A", netOptions{processes: true, only: map[string]string{
-		"A": fmt.Sprintf("broker {\n    name: sa\n    dataDir: %s\n}\nreplicationSource {\n    name: events\n}\nqueue {\n    name: q\n    generateQueueEvents: 2\n}\n", t.TempDir()),
+		"A": fmt.Sprintf("broker {\n    name: sa\n    dataDir: %s\n}\nreplicationSource {\n    name: events\n}\nqueue {\n    name: q\n    generateQueueEvents: 2\n}\n", t.TempDir()) +
+			"queue {\n    name: kept\n    generateQueueEvents: 2\n}\n",
 		"B": fmt.Sprintf("broker {\n    name: sb\n    dataDir: %s\n}\nreplicationBridge {\n    name: from-a\n    source: events\n}\n", t.TempDir()),
 	}})
 	f := newFlow(n, "A", "A", "q")
 	leave := f.receives(t)
 	stop := f.sends(t)
+	kept := newFlow(n, "A", "A", "kept") // nobody takes these, so that the time of each kill is compared
+	kept.small = true
+	stopKept := kept.sends(t)
 	bridge := map[string]any{}
 	follows := func(more int64) {
 		t.Helper()
@@ -116,13 +120,16 @@ func TestSitesSurviveKills(t *testing.T) {
 	leave()
 	follows(20)
 	stop()
+	stopKept()
 	rig.Eventually(t, patience, func() bool { return rig.Number(n.query("A", "replicationSource", "events")[0]["events"]) == 0 },
 		func() string { return "events are left" })
-	at, copied := browsed(t, n.nodes["A"].addrOf("clients"), "q"), browsed(t, n.nodes["B"].addrOf("clients"), "q")
-	if !reflect.DeepEqual(at, copied) {
-		t.Errorf("the queue has %d messages, and the copy %d:\n%.500q\n%.500q", len(at), len(copied), at, copied)
+	for queue, least := range map[string]int{"q": 0, "kept": len(kept.sent)} {
+		at, copied := browsed(t, n.nodes["A"].addrOf("clients"), queue), browsed(t, n.nodes["B"].addrOf("clients"), queue)
+		if !slices.Equal(at, copied) || len(at) < least {
+			t.Errorf("%s has %d messages of at least %d, and the copy %d:\n%.500q\n%.500q", queue, len(at), least, len(copied), at, copied)
+		}
 	}
-	t.Logf("%d messages, %d of them left; the bridge: %v", len(f.sent), len(at), bridge)
+	t.Logf("%d messages went through, %d were kept; the bridge: %v", len(f.sent), len(kept.sent), bridge)
 }
 
 // Both sites are clusters, and no network. Their leaders are killed in turn under load, and the copy is what the queue is. The bridge
@@ -326,7 +333,7 @@ func TestTheBooksExampleOfReplication(t *testing.T) {
 				return fmt.Sprintf("%s has %d messages at host2, want %d; %v", queue, depth("host2", queue), n, hosts["host2"].Query(t, "replicationBridge", "state", "reason"))
 			})
 	}
-	for _, queue := range []string{"queue-a", "queue-b"} {
+	for _, queue := range []string{"queue-b", "queue-a"} { // when the copy of the last is empty, all events have come
 		sender, err := session.NewSender(ctx, queue, nil)
 		if err != nil {
 			t.Fatal(err)
