@@ -1,11 +1,12 @@
 #!/usr/bin/python3
 """Measure the router's own queues beside RabbitMQ 3.10 and ActiveMQ 5.17, in alternating runs, and print the table.
 
-usage: queues.py [--runs 5] [--scale 1.0] [--activemq FOLDER] [compare] [latency] [alone] [cluster] [sites]
+usage: queues.py [--runs 5] [--scale 1.0] [--activemq FOLDER] [compare] [latency] [alone] [cluster] [failover] [joining] [sites] [size]
 
 "make bench-queues" builds what it needs. One sender and one receiver of 100 bytes at once: for the router through it to its
 broker and back, for the others straight. Then the router alone: one message at a time; a million waiting messages, a restart with
-them, 10,000 queues; a cluster of three; a queue with a copy at a second site. Without the name of a part, all are measured.
+them, 10,000 queues; a cluster of three, the death of its leader, a fourth member; a queue with a copy at a second site; what an idle
+queue and the code of the broker take. Without the name of a part, all are measured.
 FOLDER has the jars of ActiveMQ. A broker that is not installed is left out.
 """
 import argparse, base64, glob, hashlib, json, os, re, shutil, signal, socket, statistics, subprocess, tempfile, threading, time, urllib.request
@@ -51,13 +52,13 @@ def section(kind, **attributes):
     return kind + ' {\n' + ''.join('    %s: %s\n' % a for a in attributes.items()) + '}\n'
 
 
-def router(name, queues, durable, more='', **settings):
+def router(name, queues, durable, more='', mode='standalone', **settings):
     """Returns the command of a router with these queues, which have these settings, and more sections; and its port."""
     port, path = free_port(), os.path.join(DIR, name + '.conf')
     with open(path, 'w') as f:
-        f.write('router {\n    mode: standalone\n    id: R\n}\nlistener {\n    host: 127.0.0.1\n    port: %d\n    authenticatePeer: no\n'
+        f.write('router {\n    mode: %s\n    id: %s\n}\nlistener {\n    host: 127.0.0.1\n    port: %d\n    authenticatePeer: no\n'
                 '    saslMechanisms: ANONYMOUS\n}\nlog {\n    module: DEFAULT\n    enable: warning+\n}\nbroker {\n    name: b\n%s}\n'
-                % (port, '    dataDir: %s\n' % os.path.join(DIR, name) if durable else ''))
+                % (mode, name, port, '    dataDir: %s\n' % os.path.join(DIR, name) if durable else ''))
         f.write(more + ''.join(section('queue', name=q, maxSize=0, **settings) for q in queues))
     return [os.path.join(BIN, 'qdrouterd'), '-c', path], port
 
@@ -237,6 +238,69 @@ def cluster(a):
     print('a cluster of three: %s messages/s (asked: 5,000); two fsyncs: %.0f us' % (figures(rates), fsyncs()))
 
 
+def member(i, ports):
+    return section('brokerCluster', name='c', member='n%d' % i, members=','.join('n%d=127.0.0.1:%d' % m for m in enumerate(ports)))
+
+
+def leading(ats):
+    """Waits until all these members lead or follow, and returns the number of the one that leads."""
+    def whole():
+        states = [query(at, 'brokerCluster')[0]['status'] for at in ats]
+        return sorted(states) == ['ACTIVE'] + ['READY'] * (len(ats) - 1) and query(ats[states.index('ACTIVE')], 'queue') and states
+    return until('a whole cluster', whole).index('ACTIVE')
+
+
+def failover(a):
+    ports, hub = [free_port() for _ in range(3)], dict(host='127.0.0.1', port=free_port(), role='inter-router')
+    _, front = serve('front', [], False, section('listener', **hub) + section('address', prefix='q', waypoint='yes'), 'interior')
+    begin = lambda i: serve('mortal%d' % i, ['q'], True, member(i, ports) + section('connector', **hub), 'interior')
+    members, took = [begin(i) for i in range(3)], []
+    one = [os.path.join(BIN, 'amqpload'), '-deadline', '100ms', '-durable', '-count', '1', front, 'q']
+    passes = lambda: '"complete"' in subprocess.run(one, capture_output=True, text=True).stdout
+    for _ in range(10 * a.runs):
+        i = leading([at for _, at in members])
+        until('the network', lambda: len(query(front, 'router.node')) == 4 and passes())
+        killed = time.monotonic()
+        stop(members[i][0], signal.SIGKILL)
+        until('a message', passes)
+        took.append(time.monotonic() - killed)
+        members[i] = begin(i)
+    print('%d leaders killed: a message passes at another router after %.2f s, and %.2f s in 99 of 100 (asked: 3 s); two fsyncs: %.0f us'
+          % (len(took), statistics.median(took), sorted(took)[len(took) * 99 // 100], fsyncs()))
+
+
+def joining(a):
+    ports = [free_port() for _ in range(4)]
+    begin = lambda i, members: serve('joining%d' % i, ['q', 'waiting'], True, member(i, ports[:members]))[1]
+    ats, count = [begin(i, 3) for i in range(3)], int(400000 * a.scale)
+    at = ats[leading(ats)]
+    load('-durable', '-receivers', 0, '-count', count, at, 'waiting')
+    outcomes = {}
+    traffic = threading.Thread(target=lambda: outcomes.update(load('-durable', '-rate', 2000, '-count', 20000, at, 'q') or {}))
+    traffic.start()
+    began = time.monotonic()
+    new = begin(3, 4)
+    until('the new member', lambda: query(new, 'brokerCluster')[0]['status'] == 'READY')
+    took = time.monotonic() - began
+    traffic.join()
+    print('a fourth member, at %d messages, is ready after %.1f s (asked: 10 s); of 20000 more, %s were accepted meanwhile; two fsyncs: %.0f us'
+          % (count, took, outcomes.get('accepted'), fsyncs()))
+
+
+def size(a):
+    def taken(n):
+        p, _ = serve('idle%d' % n, ['q%d' % i for i in range(n)], False, waypoint='no')
+        time.sleep(2)
+        return resident(p, 'RssAnon')
+    print('an idle queue without an address: %.1f KiB resident (asked: 2 KB)' % ((taken(10001) - taken(1)) * 1024 / 10000))
+    # There is no router without a broker to compare with: tables and constants are taken to grow as the code does.
+    program, stripped = os.path.join(BIN, 'qdrouterd'), os.path.join(DIR, 'stripped')
+    subprocess.run(['strip', '-o', stripped, program], check=True)
+    code = re.findall(r'(\d+) [Tt] (.*)', subprocess.check_output(['go', 'tool', 'nm', '-size', program], text=True))
+    share = sum(int(n) for n, name in code if re.search('qdrouter/broker|hashicorp/|armon/|bolt', name)) / sum(int(n) for n, _ in code)
+    print('the broker and its engines: %.0f %% of the code, about %.1f MB of the stripped program (asked: 3 MB)' % (100 * share, share * os.path.getsize(stripped) / 1e6))
+
+
 def sites(a):
     _, memory = serve('memory', ['q'], False)
     _, plain = serve('plain', ['q'], True)
@@ -265,7 +329,7 @@ def sites(a):
 
 
 def main():
-    parts = {part.__name__: part for part in (compare, latency, alone, cluster, sites)}
+    parts = {part.__name__: part for part in (compare, latency, alone, cluster, failover, joining, sites, size)}
     p = argparse.ArgumentParser()
     p.add_argument('--runs', type=int, default=5)
     p.add_argument('--scale', type=float, default=1.0, help='of the number of messages')
