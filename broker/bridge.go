@@ -99,6 +99,9 @@ func newBridge(k *core, n *node) *bridge {
 func (k *core) follows(q *queue.Queue) {
 	n := k.nodes[q.Definition.Name]
 	if n == nil || n.q != q {
+		if old, b := n, k.batchOfLog(); old != nil {
+			b.then = append(b.then, func(error) { old.deleted(k) })
+		}
 		n = k.addNode(q)
 		k.opts.Moved(q.Definition.Name)
 	}

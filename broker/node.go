@@ -431,6 +431,11 @@ func (k *core) declare(d *queue.Definition) (*node, *amqp.Error) {
 func (n *node) delete(k *core) {
 	k.operate(n, n.q.Definition.Durable, func(b []queue.Op) []queue.Op { return k.state.Delete(b, n.q) })
 	k.removeNode(n)
+	n.deleted(k)
+}
+
+// deleted tells all who have to do with the queue that it is gone.
+func (n *node) deleted(k *core) {
 	n.tellGone()
 	n.acceptWithheld(k)
 	n.endLinks(k, &amqp.Error{Condition: amqp.ErrCondResourceDeleted, Description: fmt.Sprintf("the queue %q was deleted", n.q.Definition.Name)})

@@ -28,6 +28,7 @@ const (
 	isEmpty = 1 << iota // the queue has no messages
 	follows             // what it has comes next, as kindContents
 	isLast              // that was all
+	isNew               // the queue was just made: one before a restart may have had its id
 )
 
 // An Event is what a batch of operations has done to queues that have copies, or a part of that.
@@ -118,7 +119,9 @@ func (r *Recorder) add(q *queue.Queue, op *queue.Op) {
 	}
 	r.begin(q)
 	switch op.Kind {
-	case queue.Declare, queue.Set:
+	case queue.Declare:
+		r.define(q, isNew)
+	case queue.Set:
 		r.define(q, 0)
 	case queue.Delete:
 		r.b = append(r.b, byte(kindDelete))

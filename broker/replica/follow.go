@@ -267,19 +267,23 @@ func (f *Follower) define(ops []queue.Op, r *record, origin string) []queue.Op {
 		return ops
 	case d.Role == queue.Live && d.Feed.Bridge == f.name():
 		return ops // it is promoted
-	case d.Role == queue.Copy && d.Feed == feed:
+	case d.Role == queue.Copy && d.Feed == feed && r.flags&isNew == 0:
 		if r.flags&follows != 0 && d.Missing == 0 {
 			f.Touch(q)
 			ops = miss(ops, q, 1, r.seq)
 		}
 		return ops
-	case !f.descends(q, theirs) || r.flags&isEmpty != 0:
-		ops = purge(ops, q, 0, q.Next())
 	}
+	_, some := q.From(0)
+	stale := d.Role == queue.Copy || some && (!f.descends(q, theirs) || r.flags&isEmpty != 0)
 	d.Role, d.Feed = queue.Copy, feed
 	d.Missing, d.Until = f.missing(r, 1)
 	f.Touch(q)
 	ops, _ = q.Set(ops, &d)
+	if stale { // to purge it would not do: a place is taken until that is stored, and the next event may want it
+		ops, q, _ = f.State.Declare(f.State.Delete(ops, q), &d)
+		f.Touch(q)
+	}
 	return ops
 }
 
@@ -305,7 +309,7 @@ func (f *Follower) missing(r *record, from queue.Seq) (queue.Seq, queue.Seq) {
 func (f *Follower) count(ops []queue.Op, r *record, feed queue.Feed) []queue.Op {
 	name := f.counting(r.queue)
 	was := f.State.Queue(name)
-	if was != nil && was.Definition.Feed == feed {
+	if was != nil && was.Definition.Feed == feed && r.flags&isNew == 0 {
 		if from, until := f.missing(r, was.Next()); r.flags&follows != 0 && was.Definition.Until == 0 && until > 0 {
 			f.Touch(was)
 			ops = miss(ops, was, from, until)
