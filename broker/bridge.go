@@ -167,8 +167,8 @@ func (b *bridge) attach(k *core) {
 	b.in.Grant(uint32(b.window()))
 	b.want.Hello = true // where no log is at the address, the question comes back to us
 	for _, q := range k.state.All() {
-		if d := q.Definition; d.Role == queue.Live && d.Feed.Bridge == b.n.q.Definition.Name && !slices.Contains(b.want.Take, d.Name) {
-			b.want.Take = append(b.want.Take, d.Name) // the old one may not have heard of that yet
+		if d := q.Definition; d.Role == queue.Live && d.Feed.Bridge == b.n.q.Definition.Name {
+			b.want.take(d.Name, q.Next()) // the old one may not have heard of that yet
 		}
 		if d := q.Definition; d.Until != 0 && d.Feed.Bridge == b.n.q.Definition.Name {
 			b.want.Sync = true // the source may have forgotten, or not have known
@@ -246,7 +246,7 @@ func (b *bridge) ask(k *core) {
 	b.sent, b.want = b.want, request{}
 	text, err := json.Marshal(b.sent)
 	if err != nil {
-		panic(err) // it has strings and truth values only
+		panic(err) // it has strings, numbers and truth values only
 	}
 	b.s.c.touch(k)
 	m := amqp.Message{Header: &amqp.Header{Durable: true}, Body: text}

@@ -1,6 +1,7 @@
 package broker_test
 
 import (
+	"fmt"
 	"net"
 	"testing"
 
@@ -75,4 +76,53 @@ func TestCopiesFollowQueuesInMemoryOverARestart(t *testing.T) {
 	fillEach(t, addr, "queue-b", 4, 5)
 	until(t, "all of queue-b", func() bool { return depth(backup, "queue-b") == 5 })
 	equal(t, source, backup, "queue-a")
+}
+
+func becomes(t *testing.T, b *broker.Broker, name string, r queue.Role) {
+	t.Helper()
+	until(t, fmt.Sprint(name, " to have role ", r), func() bool {
+		q, ok := b.Queue(name)
+		return ok && q.Definition.Role == r && q.Definition.Until == 0
+	})
+}
+
+func promote(t *testing.T, b *broker.Broker, name string, force bool) {
+	t.Helper()
+	_, err := b.Promote(name, force)
+	succeed(t, err)
+}
+
+// Each site is lost in turn, with messages that the other has not got, and comes back.
+func TestSitesAreLostInTurn(t *testing.T) {
+	t.Parallel()
+	other := logQueue(false)
+	other.Feed.Origin = "other"
+	live, liveAddr := start(t, broker.Options{}, logQueue(false), bridgeQueue(false), queueA)
+	spare, spareAddr := start(t, broker.Options{}, other, bridgeQueue(false))
+	lines := []*line{lineTo(t, spare, liveAddr), lineTo(t, live, spareAddr)}
+	caughtUp(t, live, spare)
+	promote(t, spare, "bridge", false)
+	for turn := range uint64(2) {
+		live, liveAddr, spare, spareAddr = spare, spareAddr, live, liveAddr
+		becomes(t, spare, "queue-a", queue.Copy)
+		caughtUp(t, live, spare)
+		for _, l := range lines {
+			l.hold(true)
+		}
+		d := queueA
+		d.MaxCount = int64(100 + turn)
+		succeed(t, live.Update(d))
+		fillEach(t, liveAddr, "queue-a", 4*turn+1, 4*turn+2)
+		promote(t, spare, "bridge", true)
+		fillEach(t, spareAddr, "queue-a", 4*turn+3, 4*turn+4)
+		for _, l := range lines {
+			l.hold(false)
+		}
+		becomes(t, live, "queue-a", queue.Copy)
+		becomes(t, spare, "queue-a", queue.Live)
+		equal(t, spare, live, "queue-a")
+		if got, want := depth(spare, "queue-a"), int64(4*turn+4); got != want {
+			t.Fatalf("turn %d: %d messages, want %d", turn, got, want)
+		}
+	}
 }

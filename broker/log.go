@@ -64,12 +64,27 @@ type request struct {
 	Define bool     `json:"define,omitempty"` // what the queues are
 	Sync   bool     `json:"sync,omitempty"`   // and what they have
 	Take   []string `json:"take,omitempty"`   // queues whose copies take their place
+
+	Next map[string]queue.Seq `json:"next,omitempty"` // of those copies: how far they are
 }
 
 // add has r ask for what o asks for, too.
 func (r *request) add(o *request) {
 	r.Hello, r.Define, r.Sync = r.Hello || o.Hello, r.Define || o.Define, r.Sync || o.Sync
-	r.Take = append(r.Take, o.Take...)
+	for _, name := range o.Take {
+		r.take(name, o.Next[name])
+	}
+}
+
+// take has r ask for the place of a queue. However late that is heard, next tells whether that was promoted since.
+func (r *request) take(name string, next queue.Seq) {
+	if r.Next == nil {
+		r.Next = map[string]queue.Seq{}
+	}
+	if r.Next[name] == 0 {
+		r.Take = append(r.Take, name)
+	}
+	r.Next[name] = max(r.Next[name], next)
 }
 
 // tells reports whether what happens to a queue is told to other sites.
@@ -174,7 +189,9 @@ func (l *inLink) heed(k *core, n *node, id amqp.Serial, settled bool, payload []
 	k.write(k.batchOfLog())
 	for _, name := range r.Take {
 		if t := k.nodes[name]; t != nil && t.q.Definition.Events == queue.AllEvents {
-			t.giveUp(k)
+			if !t.q.Succeeds(r.Next[name]) {
+				t.giveUp(k)
+			}
 		}
 	}
 	b := k.batchOf(n, true)

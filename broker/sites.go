@@ -68,7 +68,7 @@ func (b *Broker) Promote(name string, force bool) (begun int, err error) {
 			feed := k.nodes[c.q.Definition.Feed.Bridge]
 			if !force && c.q.Definition.Until == 0 && feed != nil && feed.bridge != nil && feed.bridge.stats.State == BridgeRunning {
 				begun++
-				feed.bridge.want.Take = append(feed.bridge.want.Take, c.q.Definition.Name)
+				feed.bridge.want.take(c.q.Definition.Name, c.q.Next())
 				feed.bridge.ask(k)
 				continue
 			}
@@ -86,7 +86,7 @@ func (b *Broker) Promote(name string, force bool) (begun int, err error) {
 func (n *node) promote(k *core) {
 	k.operate(n, true, func(ops []queue.Op) []queue.Op { return n.q.SetRole(ops, queue.Live) })
 	if feed := k.nodes[n.q.Definition.Feed.Bridge]; feed != nil && feed.bridge != nil {
-		feed.bridge.want.Take = append(feed.bridge.want.Take, n.q.Definition.Name)
+		feed.bridge.want.take(n.q.Definition.Name, n.q.Next())
 		feed.bridge.ask(k)
 	}
 }

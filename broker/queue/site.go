@@ -55,6 +55,9 @@ const (
 // under way from its source has its place before them.
 const promoted = 1 << 40
 
+// Succeeds reports whether the queue was promoted later than the one at another site whose next message gets that place.
+func (q *Queue) Succeeds(next Seq) bool { return q.following > next+promoted/2 }
+
 // Next is the place that the next message gets.
 func (q *Queue) Next() Seq { return q.following }
 

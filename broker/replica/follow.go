@@ -67,7 +67,7 @@ func (f *Follower) mayFollow(q *queue.Queue, r *record) error {
 	switch {
 	case theirs.Role == queue.Former:
 		return nil
-	case d.Role == queue.Live && f.descends(q, theirs):
+	case d.Role == queue.Live && f.descends(q, theirs) && !q.Succeeds(r.seq):
 		return fmt.Errorf("the copy at the other site was promoted, and this one has not heard of that yet")
 	case d.Feed.Bridge == f.name() && d.Role != queue.Former:
 		return nil
@@ -149,6 +149,10 @@ func (f *Follower) apply(ops []queue.Op, to target, r *record, b *Batch) []queue
 		return f.add(ops, to, r, b)
 	}
 	switch r.kind {
+	case kindDefine:
+		if q.Definition.Role == queue.Copy && r.seq > q.Next() { // when it is promoted, that is from there
+			ops = q.Advance(ops, r.seq-1)
+		}
 	case kindEnqueue:
 		for i := r.first; i < r.end; i++ {
 			ops = q.Place(ops, b.seqs[i], &b.messages[i])
