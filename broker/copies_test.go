@@ -126,3 +126,39 @@ func TestSitesAreLostInTurn(t *testing.T) {
 		}
 	}
 }
+
+func TestOperatorsDoNotSpoilTheOtherSite(t *testing.T) {
+	t.Parallel()
+	source, backup, addr, _, _ := twoSites(t, broker.Options{}, broker.Options{})
+	fillEach(t, addr, "queue-a", 1, 5)
+	fillEach(t, addr, "queue-b", 1, 5)
+	caughtUp(t, source, backup)
+	for _, way := range [][2]string{{"queue-b", "queue-a"}, {"queue-b", "bridge"}, {"queue-a", "queue-b"}} {
+		if _, err := backup.Move(way[0], way[1], 1); err == nil {
+			t.Errorf("a message is moved from %s to %s", way[0], way[1])
+		}
+	}
+	if _, err := backup.Purge("queue-a", 1); err == nil {
+		t.Error("a copy is purged")
+	}
+	if _, err := source.Move("queue-b", "replication-queue", 1); err == nil {
+		t.Error("a message is moved into the log")
+	}
+}
+
+func TestAFormerQueueIsEmptiedAlone(t *testing.T) {
+	t.Parallel()
+	source, backup, addr, _, _ := twoSites(t, broker.Options{}, broker.Options{})
+	fillEach(t, addr, "queue-a", 1, 5)
+	caughtUp(t, source, backup)
+	promote(t, backup, "bridge", false)
+	becomes(t, backup, "queue-a", queue.Live)
+	_, err := source.Move("queue-a", "queue-b", 1)
+	succeed(t, err)
+	_, err = source.Purge("queue-a", 0)
+	succeed(t, err)
+	caughtUp(t, source, backup)
+	if n := depth(backup, "queue-a"); n != 5 {
+		t.Errorf("the live queue has %d messages, want 5", n)
+	}
+}

@@ -236,6 +236,9 @@ func (b *Broker) Delete(name string, ifEmpty, ifUnused bool) error {
 func (b *Broker) Purge(name string, most int) (count int, err error) {
 	last := queue.Seq(0)
 	err = b.inPortions(name, func(k *core, n *node) (done bool, err error) {
+		if n.role == queue.Copy {
+			return false, errCopy(name)
+		}
 		if last == 0 {
 			last = n.q.Last()
 		}
@@ -257,6 +260,10 @@ func (b *Broker) Purge(name string, most int) (count int, err error) {
 	return count, err
 }
 
+func errCopy(name string) error {
+	return fmt.Errorf("the queue %q is a copy: its messages go when they do at the other site, until it is promoted", name)
+}
+
 // Move puts messages that no consumer has at the end of another queue, the oldest first, at most so many; 0 = all that are there. It
 // stops when that queue is full, and returns how many it were.
 func (b *Broker) Move(from, to string, most int) (count int, err error) {
@@ -272,6 +279,10 @@ func (b *Broker) Move(from, to string, most int) (count int, err error) {
 				return fmt.Errorf("there is no queue %q", to)
 			case target == n:
 				return fmt.Errorf("the messages are in %q already", to)
+			case n.role == queue.Copy:
+				return errCopy(from)
+			case target.role != queue.Live:
+				return fmt.Errorf("%q is no live queue: it takes no messages at this site", to)
 			case target.dead(k):
 				return k.errFailed()
 			}
