@@ -225,6 +225,7 @@ type core struct {
 
 	nodes     map[string]*node
 	logs      []*node // queues with the events of others
+	leaving   []*node // queues that are being given up for their copies
 	recorder  replica.Recorder
 	bridges   []*bridge
 	uplink    *conn // to the router that the broker belongs to; nil = none
@@ -388,7 +389,7 @@ func (b *Broker) tick() {
 func (k *core) age() {
 	for i := 0; i < len(k.aging); {
 		n := k.aging[i]
-		if next := n.q.NextExpiry(); next != 0 && next <= k.now || n.budget.Waits() {
+		if next := n.q.NextExpiry(); next != 0 && next <= k.now || n.leaves != 0 || n.budget.Waits() {
 			n.touch(k)
 		}
 		if n.aging = n.ages(); n.aging {

@@ -162,3 +162,70 @@ func TestAFormerQueueIsEmptiedAlone(t *testing.T) {
 		t.Errorf("the live queue has %d messages, want 5", n)
 	}
 }
+
+func TestQueuesLeaveTogether(t *testing.T) {
+	t.Parallel()
+	d := queueA
+	d.DeadLetterAddress = "dead"
+	source, addr := start(t, broker.Options{}, logQueue(false), d, queue.Definition{Name: "dead", Events: queue.AllEvents})
+	backup, _ := start(t, broker.Options{}, bridgeQueue(false))
+	lineTo(t, backup, addr)
+	fillEach(t, addr, "queue-a", 1, 1)
+	caughtUp(t, source, backup)
+	p := open(t, addr)
+	p.receiver(0, from("queue-a"))
+	p.send(credit(0, 0, 1))
+	tr := want[*amqp.Transfer](p)
+	sends := open(t, addr)
+	sends.sender(0, "queue-a")
+	sends.flow(func(f *amqp.Flow) bool { return f.LinkCredit.V > 0 })
+	promote(t, backup, "bridge", false)
+	sends.flow(func(f *amqp.Flow) bool { return f.LinkCredit.V == 0 })
+	sends.nc.Close()
+	p.settle(tr, amqp.AppendRejected(nil, nil))
+	becomes(t, backup, "queue-a", queue.Live)
+	if n := depth(backup, "dead"); n != 1 {
+		t.Errorf("%d dead letters, want 1", n)
+	}
+}
+
+// What the consumer has is at the other site then, even if that was its last attempt.
+func TestASilentConsumerDoesNotKeepAQueue(t *testing.T) {
+	t.Parallel()
+	source, backup, addr, _, _ := twoSites(t, broker.Options{}, broker.Options{})
+	d := queueA
+	d.MaxDeliveryAttempts = 1
+	succeed(t, source.Update(d))
+	fillEach(t, addr, "queue-a", 1, 1)
+	caughtUp(t, source, backup)
+	p := open(t, addr)
+	p.receiver(0, from("queue-a"))
+	p.send(credit(0, 0, 1))
+	want[*amqp.Transfer](p)
+	promote(t, backup, "bridge", false)
+	until(t, "the queue to lose its patience", func() bool {
+		source.HurryLeaving("queue-a")
+		q, _ := backup.Queue("queue-a")
+		return q.Definition.Role == queue.Live
+	})
+	caughtUp(t, source, backup)
+	if n := depth(backup, "queue-a"); n != 1 {
+		t.Errorf("%d messages, want 1", n)
+	}
+}
+
+func TestNothingIsCommittedToAQueueThatHasLeft(t *testing.T) {
+	t.Parallel()
+	source, backup, addr, _, _ := twoSites(t, broker.Options{}, broker.Options{})
+	caughtUp(t, source, backup)
+	p := open(t, addr)
+	p.coordinator(0)
+	txn := p.declare(0, 0)
+	p.sender(1, "")
+	p.put(1, 1, within(txn, nil), (&amqp.Message{Properties: &amqp.Properties{To: amqp.Some("queue-a")}, Body: "x"}).Append(nil))
+	promote(t, backup, "bridge", false)
+	becomes(t, source, "queue-a", queue.Former)
+	if d := p.put(0, 2, nil, discharge(txn, false)); string(d.State) == string(amqp.StateAccepted) {
+		t.Error("the transaction is committed")
+	}
+}

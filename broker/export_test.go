@@ -6,3 +6,11 @@ func (b *Broker) AtRest() bool {
 	defer k.unlock()
 	return len(k.unfinished) == 0
 }
+
+// HurryLeaving has the time be over that the clients of a queue have when it leaves.
+func (b *Broker) HurryLeaving(name string) {
+	k := b.lock()
+	defer k.unlock()
+	n := k.nodes[name]
+	n.leaves = min(n.leaves, 1)
+}

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"encoding/json"
 	"fmt"
+	"slices"
 	"time"
 
 	"qdrouter/amqp"
@@ -209,6 +210,7 @@ func (l *inLink) heed(k *core, n *node, id amqp.Serial, settled bool, payload []
 func (n *node) giveUp(k *core) {
 	if n.q.Definition.Role == queue.Live && n.leaves == 0 {
 		n.leaves = k.elapsed + leavePatience
+		k.leaving = append(k.leaving, n)
 		n.touch(k)
 	}
 }
@@ -216,11 +218,25 @@ func (n *node) giveUp(k *core) {
 // leavePatience is how many milliseconds clients have to settle what they have of a queue that leaves.
 const leavePatience = 5000
 
-// mayLeave gives the queue up when nothing is under way any more, or it takes too long.
-func (n *node) mayLeave(k *core) {
-	if busy := n.q.Stats().Acquired > 0 || n.pending > 0 || n.budget.Reserved() > 0; busy && k.elapsed < n.leaves || n.dead(k) {
+// mayLeave gives queues up when nothing is under way any more, or it takes too long. All that leave do so together:
+// one may have the dead letters of another.
+func (k *core) mayLeave() {
+	busy := func(n *node) bool {
+		return (n.q.Stats().Acquired > 0 || n.pending > 0 || n.budget.Reserved() > 0) && k.elapsed < n.leaves
+	}
+	if i := slices.IndexFunc(k.leaving, busy); i >= 0 {
+		k.leaving[0], k.leaving[i] = k.leaving[i], k.leaving[0] // the others find it at once
 		return
 	}
+	for _, n := range k.leaving {
+		if !n.dead(k) && !n.q.Gone() {
+			n.leave(k)
+		}
+	}
+	k.leaving = nil
+}
+
+func (n *node) leave(k *core) {
 	n.acceptWithheld(k)
 	n.leaves = 0
 	k.opts.Logf("queue %q: its copy at another site has taken its place; clients are refused here", n.q.Definition.Name)

@@ -94,7 +94,7 @@ func (n *node) touch(k *core) {
 // attend tells senders what the queue has room for, and gives consumers what it has.
 func (n *node) attend(k *core) {
 	if n.leaves != 0 {
-		n.mayLeave(k)
+		k.mayLeave()
 	}
 	if n.role != n.q.Definition.Role {
 		n.changeRole(k)
@@ -248,6 +248,10 @@ func (n *node) expire(k *core) {
 // discard takes a message that is acquired out of the queue, to where its definition says for that reason.
 func (n *node) discard(k *core, seq queue.Seq, m *queue.Message, r queue.Reason) {
 	k.work++
+	if n.role == queue.Former || n.role == queue.Copy { // the other site says what becomes of it
+		n.q.Release(seq, nil, false)
+		return
+	}
 	to := n.q.Definition.DeadLetterAddress
 	if r == queue.Expired {
 		to = n.q.Definition.ExpiryAddress

@@ -64,12 +64,14 @@ func (b *Broker) Promote(name string, force bool) (begun int, err error) {
 		} else if n.role != queue.Copy {
 			return fmt.Errorf("the queue %q is no copy: there is nothing to promote", name)
 		}
+		for _, b := range k.bridges {
+			defer b.ask(k) // for all at once
+		}
 		for _, c := range copies {
 			feed := k.nodes[c.q.Definition.Feed.Bridge]
 			if !force && c.q.Definition.Until == 0 && feed != nil && feed.bridge != nil && feed.bridge.stats.State == BridgeRunning {
 				begun++
 				feed.bridge.want.take(c.q.Definition.Name, c.q.Next())
-				feed.bridge.ask(k)
 				continue
 			}
 			if d := c.q.Definition; d.Until != 0 && !force {
@@ -87,6 +89,5 @@ func (n *node) promote(k *core) {
 	k.operate(n, true, func(ops []queue.Op) []queue.Op { return n.q.SetRole(ops, queue.Live) })
 	if feed := k.nodes[n.q.Definition.Feed.Bridge]; feed != nil && feed.bridge != nil {
 		feed.bridge.want.take(n.q.Definition.Name, n.q.Next())
-		feed.bridge.ask(k)
 	}
 }

@@ -158,6 +158,11 @@ func (t *txn) discharge(k *core, fail bool) (b *batch, err *amqp.Error) {
 			d.fetch(k, d.outcome)
 		}
 	}
+	for n := range t.shares {
+		if !fail && (n.role == queue.Former || n.role == queue.Copy) {
+			fail, err = true, &amqp.Error{Condition: errRollback, Description: fmt.Sprintf("the queue %q is at another site", n.q.Definition.Name)}
+		}
+	}
 	switch {
 	case fail:
 	case t.long() && len(k.logs) == 0 && t.fits(): // the events of a batch are made at once, before a bridge can ask for anything
