@@ -229,3 +229,30 @@ func TestNothingIsCommittedToAQueueThatHasLeft(t *testing.T) {
 		t.Error("the transaction is committed")
 	}
 }
+
+var syncRequest = message([]byte(`{"sync":true}`))
+
+func TestASyncBringsNoMessageTwice(t *testing.T) {
+	t.Parallel()
+	source, addr := start(t, broker.Options{}, queueB)
+	fillEach(t, addr, "queue-b", 1, 5)
+	succeed(t, source.Declare(logQueue(false)))
+	backup, _ := start(t, broker.Options{}, bridgeQueue(false))
+	lineTo(t, backup, addr)
+	caughtUp(t, source, backup)
+	p := open(t, addr)
+	p.sender(0, "replication-queue")
+	p.sender(1, "queue-b")
+	p.put(0, 0, nil, syncRequest)
+	caughtUp(t, source, backup)
+	if n := depth(backup, "queue-b"); n != 5 {
+		t.Errorf("%d messages behind a second sync, want 5", n)
+	}
+	both := amqp.AppendTransferFrame(nil, 0, &amqp.Transfer{Handle: 1, DeliveryID: amqp.Some[uint32](1), DeliveryTag: []byte{1}}, body(6))
+	p.nc.Write(amqp.AppendTransferFrame(both, 0, &amqp.Transfer{DeliveryID: amqp.Some[uint32](2), DeliveryTag: []byte{2}}, syncRequest))
+	want[*amqp.Disposition](p)
+	caughtUp(t, source, backup)
+	if n := depth(backup, "queue-b"); n != 6 {
+		t.Errorf("%d messages behind one that came with the request, want 6", n)
+	}
+}

@@ -193,13 +193,16 @@ func (f *Follower) apply(ops []queue.Op, to target, r *record, b *Batch) []queue
 // add puts messages into a queue that only gets them, each once.
 func (f *Follower) add(ops []queue.Op, to target, r *record, b *Batch) []queue.Op {
 	had := to.count.Definition
+	if r.kind == kindContents && r.seq > had.Missing {
+		return ops // the rest of a sync whose beginning has not come
+	}
 	for i := r.first; i < r.end; i++ {
 		seq := b.seqs[i]
 		if r.kind == kindContents && (seq < had.Missing || seq >= had.Until) || r.kind != kindContents && seq < to.count.Next() {
 			continue
 		}
 		if r.kind != kindContents {
-			ops = to.count.Advance(ops, seq)
+			ops = f.came(ops, to.count, seq)
 		}
 		b.messages[i].Duplicate = 0 // it is told by its place
 		if to.q.Definition.Ring {
@@ -209,13 +212,27 @@ func (f *Follower) add(ops []queue.Op, to target, r *record, b *Batch) []queue.O
 		}
 	}
 	switch {
+	case r.kind == kindDefine && r.flags&isEmpty != 0 && r.seq > to.count.Next():
+		ops = to.count.Advance(ops, r.seq-1)
 	case r.kind != kindContents || had.Until == 0:
 	case r.flags&isLast != 0:
-		ops = miss(ops, to.count, 0, 0)
+		ops = miss(to.count.Advance(ops, max(had.Until, to.count.Next())-1), to.count, 0, 0)
 	case r.to > had.Missing:
 		ops = miss(ops, to.count, r.to, had.Until)
 	}
 	return ops
+}
+
+// came counts a message that an event has brought, as events will bring all behind it.
+func (f *Follower) came(ops []queue.Op, count *queue.Queue, seq queue.Seq) []queue.Op {
+	had, next, b := count.Definition, count.Next(), &f.Bridge.Definition.Bridge
+	switch {
+	case seq < had.Until:
+		ops = miss(ops, count, had.Missing, seq)
+	case seq > next && had.Until == 0 && b.OnGap != queue.GapPassed && (next > 1 || b.Sync):
+		ops = miss(ops, count, next, seq) // they were in a gap
+	}
+	return count.Advance(ops, seq)
 }
 
 // miss appends the operation that says what is still to come.

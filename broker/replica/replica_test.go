@@ -199,10 +199,16 @@ func TestContentsMakeACopyRight(t *testing.T) {
 		t.Fatal(err)
 	}
 	run(500) // is lost
+	for i := range 100 {
+		ops, _ := b.Propose(nil, &queue.Message{Payload: fmt.Appendf(nil, "lost-%d", i)})
+		here.commit(ops)
+	}
 	lost := len(here.log)
+	run(50)                                            // by which the gap is found
+	here.rec.Contents(b, b.Next(), b.Next(), nil, nil) // the end of an earlier sync
 	here.sync(b, 7)
 	here.sync(a, 7)
-	run(500)
+	run(50)
 	there.commit(f.Bridge.Advance(nil, queue.Seq(lost)))
 	if err := f.follow(t, there, here, lost); err != nil {
 		t.Fatal(err)
