@@ -174,8 +174,8 @@ func (b *bridge) attach(k *core) {
 			b.want.Sync = true // the source may have forgotten, or not have known
 		}
 	}
-	if b.n.q.Definition.Feed.Origin == "" && b.settings().Sync {
-		b.want.Sync = true
+	if b.n.q.Definition.Feed.Origin == "" {
+		b.want.add(&request{Define: true, Sync: b.settings().Sync})
 	}
 }
 
@@ -456,6 +456,10 @@ func (b *bridge) take(k *core, a *arrival) error {
 	bt := k.batchOfLog()
 	ops := b.follower.Apply(bt.ops, &next, a.event.Origin)
 	bt.ops = b.n.q.Advance(ops, b.expected)
+	if b.follower.Lacks {
+		b.follower.Lacks, b.want.Define = false, true
+		b.ask(k)
+	}
 	if b.follower.Needs {
 		b.follower.Needs, b.want.Sync = false, true
 		b.ask(k)

@@ -256,3 +256,43 @@ func TestASyncBringsNoMessageTwice(t *testing.T) {
 		t.Errorf("%d messages behind one that came with the request, want 6", n)
 	}
 }
+
+func TestAQueueThatIsOlderThanTheLogHasACopy(t *testing.T) {
+	t.Parallel()
+	source, addr := start(t, broker.Options{}, queueA)
+	fillEach(t, addr, "queue-a", 1, 5)
+	succeed(t, source.Declare(logQueue(false)))
+	fillEach(t, addr, "queue-a", 6, 7)
+	d := bridgeQueue(false)
+	d.Bridge.Sync = false
+	backup, _ := start(t, broker.Options{}, d)
+	lineTo(t, backup, addr)
+	caughtUp(t, source, backup)
+	if n := depth(backup, "queue-a"); n != 2 {
+		t.Errorf("%d messages, want 2", n)
+	}
+}
+
+func TestACopyThatWasDeletedComesAgain(t *testing.T) {
+	t.Parallel()
+	source, backup, addr, _, _ := twoSites(t, broker.Options{}, broker.Options{})
+	for i := range uint64(3) {
+		fillEach(t, addr, "queue-a", i, i)
+		equal(t, source, backup, "queue-a")
+		caughtUp(t, source, backup)
+		succeed(t, backup.Delete("queue-a", false, false))
+	}
+}
+
+func TestACopyHearsWhatHappenedWithoutEvents(t *testing.T) {
+	t.Parallel()
+	source, backup, addr, _, _ := twoSites(t, broker.Options{}, broker.Options{})
+	fillEach(t, addr, "queue-a", 1, 3)
+	caughtUp(t, source, backup)
+	succeed(t, source.Update(queue.Definition{Name: "queue-a"}))
+	fillEach(t, addr, "queue-a", 4, 5)
+	_, err := source.Purge("queue-a", 1)
+	succeed(t, err)
+	succeed(t, source.Update(queueA))
+	equal(t, source, backup, "queue-a")
+}

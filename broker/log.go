@@ -51,6 +51,7 @@ func (n *node) dispatchEvents(k *core) {
 type scan struct {
 	name string
 	at   queue.Seq
+	told int // events
 }
 
 // Bounds of scans: events that may wait for the bridge meanwhile, and octets of messages in one.
@@ -179,15 +180,12 @@ func (l *inLink) heed(k *core, n *node, id amqp.Serial, settled bool, payload []
 	if err != nil {
 		return errNotAllowed("%q has the events of other queues: it takes no messages", n.q.Definition.Name)
 	}
-	for _, q := range k.state.All() {
-		if k.tells(q) && (r.Define || r.Sync) {
-			k.recorder.Define(q, r.Sync)
-			if r.Sync {
-				n.log.scans = append(n.log.scans, scan{name: q.Definition.Name})
-			}
-		}
+	if r.Sync { // those that have hardly begun would say all twice
+		n.log.scans = slices.DeleteFunc(n.log.scans, func(s scan) bool { return s.told <= 3*scanAhead })
 	}
-	k.write(k.batchOfLog())
+	if r.Define || r.Sync {
+		n.describe(k, k.state.All(), r.Sync)
+	}
 	for _, name := range r.Take {
 		if t := k.nodes[name]; t != nil && t.q.Definition.Events == queue.AllEvents {
 			if !t.q.Succeeds(r.Next[name]) {
@@ -203,6 +201,19 @@ func (l *inLink) heed(k *core, n *node, id amqp.Serial, settled bool, payload []
 	b.accept(a)
 	n.touch(k)
 	return nil
+}
+
+// describe has a log say what queues are, and with contents what they have.
+func (n *node) describe(k *core, queues []*queue.Queue, contents bool) {
+	for _, q := range queues {
+		if k.tells(q) {
+			k.recorder.Define(q, contents)
+			if contents {
+				n.log.scans = append(n.log.scans, scan{name: q.Definition.Name})
+			}
+		}
+	}
+	k.write(k.batchOfLog())
 }
 
 // giveUp has a copy elsewhere take the place of the queue, as soon as what is under way to and from its clients has come to its
@@ -288,6 +299,7 @@ func (n *node) scan(k *core) {
 		for _, seq := range seqs {
 			q.Ease(seq)
 		}
+		s.told++
 		if s.at = to; to == q.Next() {
 			g.scans = g.scans[1:]
 		}

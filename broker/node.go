@@ -428,6 +428,9 @@ func (k *core) declare(d *queue.Definition) (*node, *amqp.Error) {
 	}
 	n := k.addNode(q)
 	k.operate(n, d.Durable, func(b []queue.Op) []queue.Op { return append(b, ops...) })
+	if n.log != nil {
+		n.describe(k, k.state.All(), false)
+	}
 	return n, nil
 }
 

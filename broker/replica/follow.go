@@ -22,6 +22,9 @@ type Follower struct {
 
 	// Needs says that queues have to be told what they have at the source, and nobody is about to.
 	Needs bool
+	// Lacks says that messages have come for a queue that is not here: the source has to say what that is.
+	Lacks bool
+	asked bool // it was said, and no queue was defined since
 
 	Unknown uint64 // messages that were to go and were not there, or whose queue was not
 }
@@ -107,13 +110,16 @@ func (f *Follower) Apply(ops []queue.Op, b *Batch, origin string) []queue.Op {
 		r := &b.records[i]
 		if r.kind == kindDefine {
 			ops = f.define(ops, r, origin)
-			to = target{}
+			to, f.asked = target{}, false
 		}
 		if to.q == nil || to.q.Definition.Name != r.queue {
 			to = f.target(r.queue)
 		}
 		if to.q == nil {
 			f.Unknown += uint64(max(1, r.end-r.first))
+			if r.kind == kindEnqueue && !f.asked {
+				f.Lacks, f.asked = true, true
+			}
 			continue
 		}
 		f.Touch(to.q)
