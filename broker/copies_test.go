@@ -296,3 +296,16 @@ func TestACopyHearsWhatHappenedWithoutEvents(t *testing.T) {
 	succeed(t, source.Update(queueA))
 	equal(t, source, backup, "queue-a")
 }
+
+func TestContentsAreToldAmongOtherEvents(t *testing.T) {
+	t.Parallel()
+	source, addr := start(t, broker.Options{}, logQueue(false), queueA)
+	fillEach(t, addr, "queue-a", 1, 30)
+	before := depth(source, "replication-queue")
+	p := open(t, addr)
+	p.sender(0, "replication-queue")
+	p.put(0, 0, nil, syncRequest)
+	if n := depth(source, "replication-queue") - before; n != 2 {
+		t.Errorf("%d events more, want what the queue is and what it has", n)
+	}
+}

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"encoding/json"
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
@@ -17,7 +18,8 @@ import (
 type journalist struct {
 	scans   []scan
 	loading bool
-	lingers bool // see linger
+	parts   []queue.Seq // the events of scans that the bridge has not settled
+	lingers bool        // see linger
 }
 
 // linger is how long events are gathered for a bridge that has just had all there were. One by one, each would cost a write to the
@@ -54,7 +56,7 @@ type scan struct {
 	told int // events
 }
 
-// Bounds of scans: events that may wait for the bridge meanwhile, and octets of messages in one.
+// Bounds of scans: events of theirs that may wait for the bridge, and octets of messages in one.
 const (
 	scanAhead = 20
 	scanPart  = 64 << 10
@@ -257,12 +259,18 @@ func (n *node) leave(k *core) {
 // scan puts more of what queues have into the log, while the bridge keeps up. It never takes so much of a log that others have no
 // room there.
 func (n *node) scan(k *core) {
-	part, room := scanPart, int64(scanAhead*scanPart)
+	part, room := scanPart, int64(math.MaxInt64)
 	if most := n.q.Definition.MaxSize; most > 0 {
-		part, room = int(min(scanPart, most/16)), min(room, most/4)
+		part, room = int(min(scanPart, most/16)), most/4
 	}
 	for g := n.log; len(g.scans) > 0 && !g.loading; {
-		if s := n.q.Stats(); s.Count >= scanAhead || s.Size > room {
+		g.parts = slices.DeleteFunc(g.parts, n.q.Leaving)
+		waiting := 0 // octets
+		for _, seq := range g.parts {
+			m, _ := n.q.Get(seq)
+			waiting += int(m.Size)
+		}
+		if len(g.parts) >= scanAhead || waiting > scanAhead*scanPart || n.q.Stats().Size > room {
 			return
 		}
 		s := &g.scans[0]
@@ -296,6 +304,7 @@ func (n *node) scan(k *core) {
 		}
 		k.recorder.Contents(q, s.at, to, seqs, messages)
 		k.write(k.batchOfLog())
+		g.parts = append(g.parts, n.q.Last())
 		for _, seq := range seqs {
 			q.Ease(seq)
 		}
