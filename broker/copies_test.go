@@ -309,3 +309,22 @@ func TestContentsAreToldAmongOtherEvents(t *testing.T) {
 		t.Errorf("%d events more, want what the queue is and what it has", n)
 	}
 }
+
+func TestWhatIsMovedToAQueueWithACopyIsStored(t *testing.T) {
+	t.Parallel()
+	o, d := broker.Options{Dir: t.TempDir()}, queueA
+	d.Durable = true
+	source, addr := start(t, o, logQueue(true), d, queue.Definition{Name: "q", ExpiryAddress: "queue-a"})
+	p := open(t, addr)
+	p.sender(0, "q")
+	p.put(0, 0, nil, message("moved"))
+	_, err := source.Move("q", "queue-a", 0)
+	succeed(t, err)
+	p.put(0, 1, nil, (&amqp.Message{Header: &amqp.Header{TTL: amqp.Some[uint32](0)}, Body: "expired"}).Append(nil))
+	until(t, "both", func() bool { return depth(source, "queue-a") == 2 })
+	p.nc.Close()
+	source.Close()
+	if again, _ := start(t, o); depth(again, "queue-a") != 2 {
+		t.Errorf("%d messages behind a restart, want 2", depth(again, "queue-a"))
+	}
+}

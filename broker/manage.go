@@ -352,6 +352,7 @@ func (n *node) move(k *core, target *node, seq queue.Seq, m *queue.Message) bool
 	moved := b.message()
 	*moved = *m
 	moved.Arrived, moved.Duplicate = k.now, 0
+	moved.Durable = m.Durable || k.store != nil && k.tells(target.q)
 	ops, v := target.q.Propose(b.ops, moved)
 	if b.ops = ops; v != queue.OK {
 		return false
