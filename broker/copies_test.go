@@ -328,3 +328,17 @@ func TestWhatIsMovedToAQueueWithACopyIsStored(t *testing.T) {
 		t.Errorf("%d messages behind a restart, want 2", depth(again, "queue-a"))
 	}
 }
+
+func TestAFormerQueueIsPromotedByForce(t *testing.T) {
+	t.Parallel()
+	source, addr := start(t, broker.Options{}, logQueue(false), queueA)
+	p := open(t, addr)
+	p.sender(0, "replication-queue")
+	p.put(0, 0, nil, message([]byte(`{"take":["queue-a"]}`)))
+	becomes(t, source, "queue-a", queue.Former)
+	if _, err := source.Promote("queue-a", false); err == nil {
+		t.Error("it is promoted without force")
+	}
+	promote(t, source, "queue-a", true)
+	fillEach(t, addr, "queue-a", 1, 1)
+}
