@@ -443,6 +443,9 @@ func (b *bridge) take(k *core, a *arrival) error {
 		return err
 	}
 	if a.event.More {
+		if next.Size()+int64(len(b.partial))*8 > 2*k.opts.PeerMemory { // twice the longest transaction
+			return errors.New(errMemory.Description)
+		}
 		b.batch, b.partial = next, append(b.partial, a.id)
 		b.allow(k)
 		return nil

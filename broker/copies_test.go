@@ -1,13 +1,17 @@
 package broker_test
 
 import (
+	"bytes"
 	"fmt"
 	"net"
+	"strings"
+	"sync/atomic"
 	"testing"
 
 	"qdrouter/amqp"
 	"qdrouter/broker"
 	"qdrouter/broker/queue"
+	"qdrouter/broker/replica"
 )
 
 func succeed(t *testing.T, err error) {
@@ -341,4 +345,25 @@ func TestAFormerQueueIsPromotedByForce(t *testing.T) {
 	}
 	promote(t, source, "queue-a", true)
 	fillEach(t, addr, "queue-a", 1, 1)
+}
+
+func TestABatchWithoutAnEndIsBounded(t *testing.T) {
+	t.Parallel()
+	_, addr := start(t, broker.Options{}, queue.Definition{Name: "replication-queue"})
+	p := open(t, addr)
+	p.sender(0, "replication-queue")
+	for i := range uint32(20) {
+		e := replica.Event{Seq: queue.Seq(i + 1), Origin: "x", More: true, Records: bytes.Repeat([]byte("x"), 1000)}
+		p.put(0, i, nil, amqp.AppendValue([]byte{0, 0x53, amqp.CodeData}, e.Append(nil)))
+	}
+	var refused atomic.Bool
+	d := bridgeQueue(false)
+	d.Bridge.Sync, d.Bridge.Ack = false, 1
+	backup, _ := start(t, broker.Options{PeerMemory: 1 << 19, Logf: func(format string, args ...any) {
+		if strings.Contains(fmt.Sprintf(format, args...), "no memory left") {
+			refused.Store(true)
+		}
+	}}, d)
+	lineTo(t, backup, addr)
+	until(t, "the bridge to take no more", refused.Load)
 }

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"encoding/json"
 	"errors"
+	"strings"
 
 	"qdrouter/broker/queue"
 )
@@ -306,6 +307,7 @@ func (r *reader) optional() []byte {
 // message reads one whose payload and annotations are a copy.
 func (r *reader) message(m *queue.Message) queue.Seq {
 	seq := queue.Seq(r.uvarint())
+	r.bad = r.bad || seq == 0 || seq > lastPlace
 	flags := r.octet()
 	*m = queue.Message{Durable: flags&isDurable != 0, Priority: r.octet(), Arrived: int64(r.uvarint())}
 	if flags&hasMore != 0 {
@@ -337,22 +339,27 @@ type Batch struct {
 	records  []record
 	messages []queue.Message
 	seqs     []queue.Seq // of the messages
+	octets   int64       // of the events
 }
 
 // Add takes in what an event says. After an error the batch is of no use.
 func (b *Batch) Add(e *Event) error {
 	r := reader{b: e.Records}
+	b.octets += int64(len(e.Records))
 	var name string
 	for len(r.b) > 0 && !r.bad {
 		c := record{kind: kind(r.octet()), queue: name, first: len(b.messages)}
 		switch c.kind {
 		case kindQueue:
 			name = string(r.octets(r.uvarint()))
+			if strings.HasPrefix(name, "\x00") { // see Follower.counting
+				return errForeign
+			}
 			continue
 		case kindDefine:
 			c.flags = r.octet()
 			c.id, c.seq, c.definition = queue.ID(r.uvarint()), queue.Seq(r.uvarint()), new(queue.Definition)
-			if json.Unmarshal(r.octets(r.uvarint()), c.definition) != nil {
+			if json.Unmarshal(r.octets(r.uvarint()), c.definition) != nil || !sound(c.definition, name) {
 				return errForeign
 			}
 		case kindDelete:
@@ -377,6 +384,9 @@ func (b *Batch) Add(e *Event) error {
 		default:
 			return errForeign
 		}
+		if c.seq > lastPlace || c.to > lastPlace {
+			return errForeign
+		}
 		c.end = len(b.messages)
 		b.records = append(b.records, c)
 	}
@@ -390,8 +400,19 @@ func (b *Batch) Add(e *Event) error {
 func (b *Batch) Reset() {
 	clear(b.records)
 	clear(b.messages)
-	b.records, b.messages, b.seqs = b.records[:0], b.messages[:0], b.seqs[:0]
+	*b = Batch{records: b.records[:0], messages: b.messages[:0], seqs: b.seqs[:0]}
 }
+
+// lastPlace is further than any queue gets, and far from where numbers begin again.
+const lastPlace = 1 << 62
+
+// sound reports whether a source can have a queue of that name with that definition.
+func sound(d *queue.Definition, name string) bool {
+	return d.Name == name && name != "" && d.Refusal <= queue.Modify && d.Priorities >= 0 && d.Priorities <= 10 && d.DuplicateWindow >= 0
+}
+
+// Size is about how many octets of memory the batch takes.
+func (b *Batch) Size() int64 { return b.octets + 128*int64(len(b.records)+len(b.messages)) }
 
 func (b *Batch) message(r *reader) {
 	b.messages = append(b.messages, queue.Message{})

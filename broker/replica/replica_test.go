@@ -1,8 +1,11 @@
 package replica
 
 import (
+	"encoding/binary"
 	"fmt"
+	"math"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"testing"
 
@@ -279,4 +282,31 @@ func TestQueuesChangePlaces(t *testing.T) {
 		}
 		sites[0], sites[1] = other, live
 	}
+}
+
+// Whatever an event says, it is refused or applied, and consumers can use what it has made.
+func FuzzEvents(f *testing.F) {
+	define := func(name, text string) []byte {
+		return fmt.Appendf(nil, "q%c%sn\x00\x01\x01%c%s", len(name), name, len(text), text)
+	}
+	a, m := slices.Clip(define("a", `{"Name":"a","Events":2}`)), &queue.Message{Payload: []byte("m"), Priority: 9, Duplicate: 1}
+	f.Add(appendMessage(append(a, 'm'), 1, m))
+	f.Add(define("a", `{"Name":"bridge","Events":2}`))
+	f.Add(binary.AppendUvarint(append(appendMessage(append(a, 'm'), math.MaxUint64, m), '-', 1, 0), math.MaxUint64))
+	f.Add(appendMessage(append(define("a", `{"Name":"a","Events":1,"Priorities":99}`), 'm'), 1, m))
+	f.Fuzz(func(t *testing.T, records []byte) {
+		s := &site{T: t}
+		follower := s.follower("bridge")
+		follower.Touch = func(q *queue.Queue) { _ = q.Definition.Name }
+		var b Batch
+		if b.Add(&Event{Records: records}) != nil || follower.Fits(&b) != nil {
+			return
+		}
+		s.commit(follower.Apply(nil, &b, "there"))
+		for _, q := range s.state.All() {
+			var c queue.Consumer
+			q.Attach(&c)
+			c.Next()
+		}
+	})
 }
