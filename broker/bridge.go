@@ -244,6 +244,7 @@ func (b *bridge) ask(k *core) {
 		return
 	}
 	b.sent, b.want = b.want, request{}
+	b.sent.Origin, b.sent.Had = b.n.q.Definition.Feed.Origin, b.n.q.Last()-b.settings().Behind
 	text, err := json.Marshal(b.sent)
 	if err != nil {
 		panic(err) // it has strings, numbers and truth values only

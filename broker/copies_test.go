@@ -367,3 +367,17 @@ func TestABatchWithoutAnEndIsBounded(t *testing.T) {
 	lineTo(t, backup, addr)
 	until(t, "the bridge to take no more", refused.Load)
 }
+
+func TestASourceFromEarlierTimesIsNoticed(t *testing.T) {
+	t.Parallel()
+	source, backup, addr, _, l := twoSites(t, broker.Options{}, broker.Options{})
+	fillEach(t, addr, "queue-a", 1, 10)
+	caughtUp(t, source, backup)
+	l.hold(true)
+	source, addr = start(t, broker.Options{}, logQueue(false), queueA)
+	fillEach(t, addr, "queue-a", 11, 12)
+	lineTo(t, backup, addr)
+	until(t, "the gap", func() bool { return bridgeState(backup).State == broker.BridgeGap })
+	succeed(t, backup.ResumeBridge("bridge"))
+	equal(t, source, backup, "queue-a")
+}

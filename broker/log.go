@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"crypto/rand"
 	"encoding/binary"
 	"encoding/json"
 	"fmt"
@@ -70,6 +71,9 @@ type request struct {
 	Take   []string `json:"take,omitempty"`   // queues whose copies take their place
 
 	Next map[string]queue.Seq `json:"next,omitempty"` // of those copies: how far they are
+
+	Origin string    `json:"origin,omitempty"` // of the log that the bridge follows
+	Had    queue.Seq `json:"had,omitempty"`    // the last of its events
 }
 
 // add has r ask for what o asks for, too.
@@ -181,6 +185,14 @@ func (l *inLink) heed(k *core, n *node, id amqp.Serial, settled bool, payload []
 	}
 	if err != nil {
 		return errNotAllowed("%q has the events of other queues: it takes no messages", n.q.Definition.Name)
+	}
+	if d := *n.q.Definition; r.Origin == d.Feed.Origin && r.Had > n.q.Last() {
+		k.opts.Logf("replicationSource %s begins anew: the other site has had events that it does not know of", d.Name)
+		d.Feed.Origin, r.Define = rand.Text(), true
+		k.operate(n, true, func(ops []queue.Op) []queue.Op {
+			ops, _ = n.q.Set(ops, &d)
+			return ops
+		})
 	}
 	if r.Sync { // those that have hardly begun would say all twice
 		n.log.scans = slices.DeleteFunc(n.log.scans, func(s scan) bool { return s.told <= 3*scanAhead })
