@@ -130,7 +130,7 @@ type ownLink interface {
 // tend does what is due: it attaches the links, tries again what had to wait, and sees that nothing is missing.
 func (b *bridge) tend(k *core) {
 	if b.s == nil {
-		if k.uplink != nil && k.elapsed >= b.next && b.stats.State != BridgeGap {
+		if k.uplink != nil && k.elapsed >= b.next && (b.stats.State != BridgeGap || len(b.want.Take) > 0) {
 			b.attach(k)
 		}
 		return
@@ -268,6 +268,10 @@ func (b *bridge) answered(k *core, state amqp.Raw) {
 		return
 	}
 	b.sent = request{}
+	if b.stats.State == BridgeGap { // it has only come to tell of queues that were promoted
+		b.detach(k)
+		return
+	}
 	if b.stats.State == BridgeConnecting {
 		b.report(k, BridgeRunning, "")
 	}
@@ -537,8 +541,8 @@ func (b *bridge) missing(k *core) {
 
 // gap does what is to be done about events that are missing.
 func (b *bridge) gap(k *core, why string) {
-	if b.asked || b.want.Sync || b.want.Define {
-		return // it is being done
+	if b.asked || b.want.Sync || b.want.Define || len(b.want.Take) > 0 {
+		return // it is being done, or the source is to hear of something first
 	}
 	_, a, _ := b.first()
 	anew := a.event.Origin != b.n.q.Definition.Feed.Origin

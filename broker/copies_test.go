@@ -381,3 +381,26 @@ func TestASourceFromEarlierTimesIsNoticed(t *testing.T) {
 	succeed(t, backup.ResumeBridge("bridge"))
 	equal(t, source, backup, "queue-a")
 }
+
+func TestASiteThatHasBegunAnewGivesItsQueuesUp(t *testing.T) {
+	t.Parallel()
+	source, backup, addr, _, l := twoSites(t, broker.Options{}, broker.Options{})
+	fillEach(t, addr, "queue-a", 1, 5)
+	caughtUp(t, source, backup)
+	l.hold(true)
+	other := logQueue(false)
+	other.Feed.Origin = "other"
+	source, addr = start(t, broker.Options{}, other, queueA)
+	fillEach(t, addr, "queue-a", 6, 7)
+	_, err := source.Purge("queue-a", 0)
+	succeed(t, err)
+	lineTo(t, backup, addr)
+	until(t, "the gap", func() bool { return bridgeState(backup).State == broker.BridgeGap })
+	promote(t, backup, "bridge", false)
+	becomes(t, source, "queue-a", queue.Former)
+	succeed(t, backup.ResumeBridge("bridge"))
+	caughtUp(t, source, backup)
+	if n := depth(backup, "queue-a"); n != 5 {
+		t.Errorf("the promoted queue has %d messages, want 5", n)
+	}
+}

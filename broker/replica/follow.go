@@ -139,7 +139,7 @@ func (f *Follower) target(name string) target {
 	if q == nil {
 		return target{}
 	}
-	if q.Definition.Feed.Bridge == f.name() {
+	if q.Definition.Feed.Bridge == f.name() && q.Definition.Feed.Queue != 0 {
 		return target{q: q}
 	}
 	if count := f.State.Queue(f.counting(name)); count != nil && q.Definition.Role == queue.Live {
@@ -286,6 +286,11 @@ func (f *Follower) define(ops []queue.Op, r *record, origin string) []queue.Op {
 	}
 	d := *q.Definition
 	switch {
+	case d.Role == queue.Live && d.Feed.Bridge == f.name() && (d.Feed != feed || r.flags&isNew != 0):
+		d.Feed.Queue = 0 // it is promoted, and was no copy of that one: the same places have other messages
+		f.Touch(q)
+		ops, _ = q.Set(ops, &d)
+		return ops
 	case theirs.Role == queue.Former:
 		if d.Role == queue.Copy && d.Feed == feed {
 			f.Touch(q)
