@@ -196,6 +196,9 @@ func (b *Broker) Update(d queue.Definition) error {
 			}
 			return ops
 		})
+		if n.bridge != nil && (d.Bridge.Source != was.Bridge.Source || d.Bridge.Connector != was.Bridge.Connector) {
+			n.bridge.retry(k, "")
+		}
 		if was.Events != queue.AllEvents && n.q.Definition.Events == queue.AllEvents && len(k.logs) > 0 {
 			k.logs[0].describe(k, []*queue.Queue{n.q}, true) // it may have a copy from earlier times; all logs get that
 		}

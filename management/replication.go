@@ -271,6 +271,9 @@ func serves(d *queue.Definition) bool { return d.Waypoint && d.Role == queue.Liv
 func (a *Agent) reloadReplicas(changes []change) (done []change, left []string) {
 	for _, c := range changes {
 		var err error
+		if c.before != nil && c.after != nil && way(c.before) != way(c.after) {
+			a.dropRoutes(c.key)
+		}
 		if c.after != nil {
 			err = a.putReplica(c.after)
 		} else {
@@ -283,6 +286,11 @@ func (a *Agent) reloadReplicas(changes []change) (done []change, left []string) 
 		done = append(done, c)
 	}
 	return done, left
+}
+
+// way is what the link routes of a source or bridge depend on.
+func way(e *config.Entity) [3]any {
+	return [3]any{e.Attrs["source"], e.Attrs["connector"], e.Attrs["linkRoute"]}
 }
 
 // replicasInFile are the sources and bridges of the file that a broker has, or with "" all.

@@ -9,10 +9,12 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"reflect"
 	"regexp"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/Azure/go-amqp"
@@ -447,4 +449,25 @@ func TestSitesJoinedByAutoLinks(t *testing.T) {
 
 func autoLinkTo(address, direction string, phase int, container string) string {
 	return fmt.Sprintf("autoLink {\n    address: %s\n    direction: %s\n    phase: %d\n    containerId: %s\n}\n", address, direction, phase, container)
+}
+
+// The name of the source was wrong, and the file is read again.
+func TestABridgeFollowsItsFile(t *testing.T) {
+	t.Parallel()
+	a := rig.StartText(t, "router {\n    id: A\n}\nbroker {\n    name: sa\n}\nreplicationSource {\n    name: events\n}\n"+listenerOf("clients", "normal"))
+	file := filepath.Join(t.TempDir(), "qdrouterd.conf")
+	write := func(source string) {
+		text := "router {\n    id: B\n}\nbroker {\n    name: sb\n}\n" + listenerOf("clients", "normal") +
+			fmt.Sprintf("connector {\n    name: a\n    role: route-container\n    host: 127.0.0.1\n    port: %d\n}\n", a.Port(t, "clients")) +
+			fmt.Sprintf("replicationBridge {\n    name: from-a\n    source: %s\n    connector: a\n}\n", source)
+		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	write("wrong")
+	b := rig.Run(t, exec.Command(rig.Program("qdrouterd"), "-c", file))
+	until(t, "the bridge", func() bool { return len(b.Query(t, "replicationBridge", "state")) > 0 })
+	write("events")
+	syscall.Kill(b.PID(), syscall.SIGHUP)
+	until(t, "the bridge to run", func() bool { return b.Query(t, "replicationBridge", "state")[0]["state"] == "running" })
 }
