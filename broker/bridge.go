@@ -167,7 +167,7 @@ func (b *bridge) attach(k *core) {
 	b.in.Grant(uint32(b.window()))
 	b.want.Hello = true // where no log is at the address, the question comes back to us
 	for _, q := range k.state.All() {
-		if d := q.Definition; d.Role == queue.Live && d.Feed.Bridge == b.n.q.Definition.Name {
+		if d := q.Definition; (d.Role == queue.Live || d.Role == queue.Copy && d.Claims) && d.Feed.Bridge == b.n.q.Definition.Name {
 			b.want.take(d.Name, q.Next()) // the old one may not have heard of that yet
 		}
 		if d := q.Definition; d.Until != 0 && d.Feed.Bridge == b.n.q.Definition.Name {

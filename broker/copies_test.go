@@ -6,12 +6,14 @@ import (
 	"net"
 	"strings"
 	"sync/atomic"
+	"syscall"
 	"testing"
 
 	"qdrouter/amqp"
 	"qdrouter/broker"
 	"qdrouter/broker/queue"
 	"qdrouter/broker/replica"
+	"qdrouter/broker/store"
 )
 
 func succeed(t *testing.T, err error) {
@@ -402,5 +404,103 @@ func TestASiteThatHasBegunAnewGivesItsQueuesUp(t *testing.T) {
 	caughtUp(t, source, backup)
 	if n := depth(backup, "queue-a"); n != 5 {
 		t.Errorf("the promoted queue has %d messages, want 5", n)
+	}
+}
+
+// Of two copies, only the one that was promoted takes the place of the queue. The other one can later.
+func TestThreeSites(t *testing.T) {
+	t.Parallel()
+	log, bridge := logQueue(false), bridgeQueue(false)
+	log.Name, log.Feed.Origin, bridge.Bridge.Source = "third", "third", "third"
+	source, addr := start(t, broker.Options{}, logQueue(false), log, queueA)
+	second, _ := start(t, broker.Options{}, bridgeQueue(false))
+	third, _ := start(t, broker.Options{}, bridge)
+	for _, b := range []*broker.Broker{second, third} {
+		lineTo(t, b, addr)
+		caughtUp(t, source, b)
+	}
+	promote(t, second, "bridge", false)
+	becomes(t, second, "queue-a", queue.Live)
+	until(t, "the third site to hear of it", func() bool { return depth(source, "third") == 0 })
+	if q, _ := third.Queue("queue-a"); q.Definition.Role != queue.Copy {
+		t.Fatal("the queue is live at two sites")
+	}
+	promote(t, third, "bridge", false)
+	becomes(t, third, "queue-a", queue.Live)
+}
+
+// Two sites swap their queues at once, while each has events that the other has not had.
+func TestSitesSwapQueues(t *testing.T) {
+	t.Parallel()
+	log, queueC := logQueue(false), queueA
+	log.Feed.Origin, queueC.Name = "other", "queue-c"
+	a, addrA := start(t, broker.Options{Dir: t.TempDir()}, logQueue(false), bridgeQueue(false), queueA)
+	c, addrC := start(t, broker.Options{Dir: t.TempDir()}, log, bridgeQueue(false), queueC)
+	lineTo(t, c, addrA)
+	lineTo(t, a, addrC)
+	fillEach(t, addrA, "queue-a", 1, 2)
+	for range 4 {
+		caughtUp(t, a, c)
+		caughtUp(t, c, a)
+		promote(t, a, "queue-c", false)
+		promote(t, c, "queue-a", false)
+		becomes(t, a, "queue-a", queue.Copy)
+		becomes(t, c, "queue-c", queue.Copy)
+		a, c = c, a
+	}
+	if equal(t, a, c, "queue-a"); depth(a, "queue-a") != 2 {
+		t.Errorf("%d messages are left of 2", depth(a, "queue-a"))
+	}
+}
+
+// A promotion is not forgotten with a source that fails before it has given its queue up.
+func TestPromotionOutlivesTheSource(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	var fails atomic.Bool
+	source, backup, addr, _, l := twoSites(t, broker.Options{Dir: dir, Fault: func(s store.Step) error {
+		if s == store.StepWrite && fails.Load() {
+			return syscall.EIO
+		}
+		return nil
+	}}, broker.Options{})
+	fillEach(t, addr, "queue-a", 1, 1)
+	p := open(t, addr) // which the source waits for
+	p.receiver(0, from("queue-a"))
+	p.send(credit(0, 0, 1))
+	want[*amqp.Transfer](p)
+	caughtUp(t, source, backup)
+	promote(t, backup, "bridge", false)
+	fillEach(t, addr, "queue-b", 1, 3)
+	caughtUp(t, source, backup)
+	fails.Store(true)
+	l.hold(true)
+	source.Close()
+	_, addr = start(t, broker.Options{Dir: dir})
+	lineTo(t, backup, addr)
+	becomes(t, backup, "queue-a", queue.Live)
+}
+
+// Credit that senders have when the backlog stops them does not let it grow beyond its limit by more than a message.
+func TestBacklogIsALimit(t *testing.T) {
+	t.Parallel()
+	log := logQueue(false)
+	log.MaxSize = 10_000
+	source, addr := start(t, broker.Options{}, log, queueA)
+	p, long := open(t, addr), message(strings.Repeat("x", 4000))
+	p.coordinator(0)
+	txn := p.declare(0, 0)
+	p.sender(1, "queue-a")
+	p.put(1, 1, within(txn, nil), long)
+	for i := range uint32(5) {
+		if d := p.put(1, 2+i, nil, long); bytes.Contains(d.State, []byte("too far behind")) != (i >= 3) {
+			t.Errorf("message %d is answered by %q", i, d.State)
+		}
+	}
+	if d := p.put(0, 7, nil, discharge(txn, false)); !bytes.Contains(d.State, []byte("too far behind")) {
+		t.Errorf("the commit is answered by %q", d.State)
+	}
+	if n := depth(source, "queue-a"); n != 3 {
+		t.Errorf("%d messages were taken", n)
 	}
 }

@@ -233,13 +233,13 @@ func asRefusal(err error) *amqp.Error {
 	return &amqp.Error{Condition: amqp.ErrCondDecodeError, Description: err.Error()}
 }
 
-// errDisk is why a message that is to be stored is not taken; nil = the disk has room.
+// errDisk is why a message that is to be stored is not taken; nil = the disk has room, and so have the logs.
 func (k *core) errDisk(n *node, m *queue.Message) *amqp.Error {
 	if n.dead(k) {
 		return k.errFailed()
 	}
 	if !k.full || !m.Durable || !n.q.Definition.Durable {
-		return nil
+		return k.errBacklog(n)
 	}
 	return errLimit(n, "disk", "the disk of the broker is full: it takes no durable messages until there is room")
 }

@@ -166,6 +166,16 @@ func (k *core) blocked(n *node) bool {
 	return false
 }
 
+// errBacklog is why a queue takes no message, even of a sender that had credit before it was blocked; nil = the logs have room.
+func (k *core) errBacklog(n *node) *amqp.Error {
+	for _, l := range k.logs {
+		if d := l.q.Definition; l.q.Full(1) && k.tells(n.q) {
+			return errLimit(n, "backlog", fmt.Sprintf("the other site is too far behind: the replicationSource %q may have %d octets", d.Name, d.MaxSize))
+		}
+	}
+	return nil
+}
+
 // tellSources has the queues looked after that wait for a log, or do no more.
 func (k *core) tellSources() {
 	for _, n := range k.nodes {
@@ -201,10 +211,12 @@ func (l *inLink) heed(k *core, n *node, id amqp.Serial, settled bool, payload []
 		n.describe(k, k.state.All(), r.Sync)
 	}
 	for _, name := range r.Take {
-		if t := k.nodes[name]; t != nil && t.q.Definition.Events == queue.AllEvents {
-			if !t.q.Succeeds(r.Next[name]) {
-				t.giveUp(k)
-			}
+		switch t := k.nodes[name]; {
+		case t == nil || t.q.Definition.Events != queue.AllEvents || t.q.Succeeds(r.Next[name]):
+		case t.q.Definition.Role == queue.Former: // its copy may have heard that before it asked
+			k.operate(t, true, func(ops []queue.Op) []queue.Op { return t.q.SetRole(ops, queue.Former) })
+		default:
+			t.giveUp(k)
 		}
 	}
 	b := k.batchOf(n, true)

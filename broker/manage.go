@@ -180,7 +180,7 @@ func (b *Broker) Declare(definitions ...queue.Definition) error {
 func (b *Broker) Update(d queue.Definition) error {
 	return b.inPortions(d.Name, func(k *core, n *node) (done bool, err error) {
 		was := n.q.Definition // it stays what it is to other sites
-		d.Feed, d.Bridge.Behind, d.Missing, d.Until = was.Feed, was.Bridge.Behind, was.Missing, was.Until
+		d.Feed, d.Bridge.Behind, d.Missing, d.Until, d.Claims = was.Feed, was.Bridge.Behind, was.Missing, was.Until, was.Claims
 		if d.Role == queue.Live {
 			d.Role = was.Role
 		}
@@ -355,7 +355,7 @@ func (n *node) move(k *core, target *node, seq queue.Seq, m *queue.Message) bool
 	moved := b.message()
 	*moved = *m
 	moved.Arrived, moved.Duplicate = k.now, 0
-	moved.Durable = m.Durable || k.store != nil && k.tells(target.q)
+	moved.Durable = m.Durable || k.keepsAll(target)
 	ops, v := target.q.Propose(b.ops, moved)
 	if b.ops = ops; v != queue.OK {
 		return false

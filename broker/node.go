@@ -284,7 +284,7 @@ func (n *node) discard(k *core, seq queue.Seq, m *queue.Message, r queue.Reason)
 	moved := b.message()
 	*moved = *m
 	moved.Expires, moved.Arrived, moved.Duplicate = 0, k.now, 0
-	moved.Durable = m.Durable || k.store != nil && k.tells(target.q)
+	moved.Durable = m.Durable || k.keepsAll(target)
 	var v queue.Verdict
 	if b.ops, v = target.q.Propose(b.ops, moved); v != queue.OK {
 		n.dropped(k, to, errFull(target, v))

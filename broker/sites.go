@@ -73,6 +73,7 @@ func (b *Broker) Promote(name string, force bool) (begun int, err error) {
 			feed := k.nodes[c.q.Definition.Feed.Bridge]
 			if !force && c.q.Definition.Until == 0 && feed != nil && feed.bridge != nil && feed.bridge.stats.State == BridgeRunning {
 				begun++
+				k.operate(c, true, func(ops []queue.Op) []queue.Op { return c.q.Claim(ops, true) })
 				feed.bridge.want.take(c.q.Definition.Name, c.q.Next())
 				continue
 			}
@@ -88,7 +89,7 @@ func (b *Broker) Promote(name string, force bool) (begun int, err error) {
 
 // promote lets clients use a copy. The source hears of it when there is a way to it.
 func (n *node) promote(k *core) {
-	k.operate(n, true, func(ops []queue.Op) []queue.Op { return n.q.SetRole(ops, queue.Live) })
+	k.operate(n, true, func(ops []queue.Op) []queue.Op { return n.q.SetRole(n.q.Claim(ops, false), queue.Live) })
 	if feed := k.nodes[n.q.Definition.Feed.Bridge]; feed != nil && feed.bridge != nil {
 		feed.bridge.want.take(n.q.Definition.Name, n.q.Next())
 	}

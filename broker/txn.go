@@ -158,7 +158,10 @@ func (t *txn) discharge(k *core, fail bool) (b *batch, err *amqp.Error) {
 			d.fetch(k, d.outcome)
 		}
 	}
-	for n := range t.shares {
+	for n, s := range t.shares {
+		if e := k.errBacklog(n); !fail && s.count > 0 && e != nil {
+			fail, err, e.Condition = true, e, errRollback
+		}
 		if !fail && (n.role == queue.Former || n.role == queue.Copy) {
 			fail, err = true, &amqp.Error{Condition: errRollback, Description: fmt.Sprintf("the queue %q is at another site", n.q.Definition.Name)}
 		}

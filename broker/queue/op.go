@@ -96,6 +96,9 @@ type Definition struct {
 	Feed   Feed   `json:",omitzero"`
 	Bridge Bridge `json:",omitzero"` // of a Bridging one
 
+	// Claims says of a Copy that it has asked for the place of its queue, and of a Live one that it has got it so, with all that was there.
+	Claims bool `json:",omitempty"`
+
 	// What the source had between these places when it began to tell is still to come; both 0 = nothing.
 	Missing, Until Seq `json:",omitempty"`
 }

@@ -99,6 +99,15 @@ func (q *Queue) SetRole(b []Op, r Role) []Op {
 	return b
 }
 
+// Claim appends the operations that set [Definition.Claims].
+func (q *Queue) Claim(b []Op, claims bool) []Op {
+	if d := *q.Definition; d.Claims != claims {
+		d.Claims = claims
+		b, _ = q.Set(b, &d)
+	}
+	return b
+}
+
 // Full reports whether a message of that size does not fit, and none goes for it.
 func (q *Queue) Full(size uint32) bool {
 	return !q.Definition.Ring && q.Definition.full(q.count, q.size, size) != OK

@@ -81,7 +81,7 @@ func (f *Follower) mayFollow(q *queue.Queue, r *record) error {
 			return fmt.Errorf("both sites have it for clients: delete it here, or promote one of both")
 		}
 	case queue.Former:
-		if !f.Told() {
+		if hadAll := theirs.Claims && f.descends(q, theirs); !hadAll && !f.Told() {
 			return fmt.Errorf("the other site has not got all of its messages yet")
 		}
 		if q.Stats().Count > 0 && !f.descends(q, theirs) {
@@ -292,7 +292,7 @@ func (f *Follower) define(ops []queue.Op, r *record, origin string) []queue.Op {
 		ops, _ = q.Set(ops, &d)
 		return ops
 	case theirs.Role == queue.Former:
-		if d.Role == queue.Copy && d.Feed == feed {
+		if d.Role == queue.Copy && d.Feed == feed && d.Claims { // else it has gone to a third site
 			f.Touch(q)
 			return q.SetRole(ops, queue.Live)
 		}
@@ -308,7 +308,7 @@ func (f *Follower) define(ops []queue.Op, r *record, origin string) []queue.Op {
 	}
 	_, some := q.From(0)
 	stale := d.Role == queue.Copy || some && (!f.descends(q, theirs) || r.flags&isEmpty != 0)
-	d.Role, d.Feed = queue.Copy, feed
+	d.Role, d.Feed, d.Claims = queue.Copy, feed, false
 	d.Missing, d.Until = f.missing(r, 1)
 	f.Touch(q)
 	ops, _ = q.Set(ops, &d)
@@ -324,7 +324,7 @@ func (f *Follower) ours(theirs *queue.Definition) *queue.Definition {
 	d := *theirs
 	d.Durable = f.Bridge.Definition.Durable
 	d.Lifetime = queue.Manual
-	d.Missing, d.Until = 0, 0
+	d.Missing, d.Until, d.Claims = 0, 0, false
 	return &d
 }
 

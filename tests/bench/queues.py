@@ -292,7 +292,8 @@ def size(a):
         p, _ = serve('idle%d' % n, ['q%d' % i for i in range(n)], False, waypoint='no')
         time.sleep(2)
         return resident(p, 'RssAnon')
-    print('an idle queue without an address: %.1f KiB resident (asked: 2 KB)' % ((taken(10001) - taken(1)) * 1024 / 10000))
+    print('an idle queue without an address: %.1f KiB resident, with its section of the file (the 2 KB asked of the broker: TestMemoryOfIdleQueues)'
+          % ((taken(10001) - taken(1)) * 1024 / 10000))
     # There is no router without a broker to compare with: tables and constants are taken to grow as the code does.
     program, stripped = os.path.join(BIN, 'qdrouterd'), os.path.join(DIR, 'stripped')
     subprocess.run(['strip', '-o', stripped, program], check=True)
