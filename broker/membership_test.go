@@ -8,6 +8,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -164,4 +166,23 @@ func cleanAlike(t *testing.T, dirs ...string) (first cluster.Report) {
 		}
 	}
 	return first
+}
+
+// A member that has refused entries, while more were on their way, gets them later; and the leader can be stopped.
+func TestRefusedEntriesComeAgain(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t, 3)
+	f.start()
+	f.agree()
+	var writes atomic.Int64
+	f.all[f.other(f.whole())].at(stepLog, func() error {
+		if writes.Add(1)%4 > 0 {
+			return nil
+		}
+		time.Sleep(5 * time.Millisecond) // a disk takes its time
+		return syscall.ENOSPC
+	})
+	finish := load(t, newLedger(), f.attach, 2, 1, 1)
+	until(t, "more entries", func() bool { return writes.Load() > 150 })
+	finish()
 }

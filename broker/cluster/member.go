@@ -393,6 +393,8 @@ func (m *Member) begin() error {
 		return err
 	}
 	transport := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
+		MaxRPCsInFlight: 1, // raft's pipeline blocks for good when a request is refused while two more are on their way
+
 		Stream: m.streams.layer(), ServerAddressProvider: m, MaxPool: 3, Timeout: 10 * time.Second, Logger: c.Logger, MsgpackUseNewTimeFormat: true})
 	log, err := raft.NewRaft(c, m.state, cache, disk, snapshots{m.state}, transport)
 	if err != nil {
