@@ -32,6 +32,7 @@ type fleet struct {
 	t     *testing.T
 	front net.Listener
 	peers []cluster.Peer
+	known []cluster.Peer // to members that are started
 	all   map[string]*mate
 
 	watchdog time.Duration // 0 = as usual
@@ -82,6 +83,7 @@ func newFleet(t *testing.T, n int) *fleet {
 		f.peers = append(f.peers, cluster.Peer{ID: id, Address: fmt.Sprintf("127.0.0.1:%d", freeport.Get(t))})
 		f.all[id] = &mate{id: id, dir: t.TempDir()}
 	}
+	f.known = f.peers
 	var err error
 	if f.front, err = net.Listen("tcp", "127.0.0.1:0"); err != nil {
 		t.Fatal(err)
@@ -136,7 +138,7 @@ func (f *fleet) start(ids ...string) {
 		})
 		var err error
 		m.Member, err = cluster.New(cluster.Options{
-			Name: "c1", Member: id, Members: f.peers, Dir: m.dir, Listener: listener, Logf: f.t.Logf,
+			Name: "c1", Member: id, Members: f.known, Dir: m.dir, Listener: listener, Logf: f.t.Logf,
 			Dial: func(ctx context.Context, address string) (net.Conn, error) { return f.dial(ctx, id, address) },
 			Lead: func(ctx context.Context, s *cluster.Term) { f.lead(ctx, id, s) },
 			Store: store.Options{Fault: m.step, Free: func(string) (int64, error) {

@@ -186,3 +186,15 @@ func TestRefusedEntriesComeAgain(t *testing.T) {
 	until(t, "more entries", func() bool { return writes.Load() > 150 })
 	finish()
 }
+
+// A new member finds a leader that its configuration has not got.
+func TestJoinBehindAnUnknownLeader(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t, 3)
+	f.known = f.peers[:2]
+	f.start("n1", "n2")
+	until(t, "n1 leading", func() bool { f.all["n1"].Transfer("n1"); return f.all["n2"].Status().Leader == "n1" })
+	f.known = f.peers[1:]
+	f.start("n3")
+	f.whole()
+}

@@ -31,6 +31,7 @@ type Status struct {
 	Founders        map[string]string `json:",omitempty"`
 
 	Leader    string `json:",omitempty"` // "" = there is none that it knows
+	LeaderAt  string `json:",omitempty"` // its address
 	Term      uint64
 	Committed uint64 // last entry of the log that a majority has, as far as it knows
 	Applied   uint64 // and the last that its store has
@@ -70,7 +71,8 @@ func (m *Member) Status() Status {
 	s.Applied, s.Notes = m.state.index.Load(), m.state.lastNotes()
 	if log := m.log.Load(); log != nil {
 		s.Logged, s.Last = true, log.LastIndex()
-		_, leader := log.LeaderWithID()
+		at, leader := log.LeaderWithID()
+		s.LeaderAt = string(at)
 		s.Leader, s.Term, s.Committed = string(leader), log.CurrentTerm(), log.CommitIndex()
 		s.Applied = max(s.Applied, log.AppliedIndex()) // some entries are the log's own
 		s.Founding = m.founder.Load() && log.LastIndex() == 1
@@ -384,6 +386,11 @@ func (m *Member) await(op operation) error {
 func (m *Member) request(h hello) error {
 	err := errors.New("no member answers")
 	leader, peers := m.Status().Leader, slices.Clone(m.peers())
+	for _, s := range m.Others() { // it may have joined since the configuration was written
+		if s.LeaderAt != "" && !slices.ContainsFunc(peers, func(p Peer) bool { return p.ID == s.Leader }) {
+			peers = append(peers, Peer{s.Leader, s.LeaderAt})
+		}
+	}
 	if i := slices.IndexFunc(peers, func(p Peer) bool { return p.ID == leader }); i > 0 {
 		peers[0], peers[i] = peers[i], peers[0] // one that is gone may take long to say nothing
 	}

@@ -272,7 +272,9 @@ func (m *Member) seek() error {
 		return nil
 	}
 	d, why := decide(&self, m.others(), m.opt.Size)
-	m.setWhy(why)
+	if d != join { // which may be tried for long, and says why
+		m.setWhy(why)
+	}
 	switch d {
 	case refuse:
 		return errors.New(why)
@@ -288,6 +290,7 @@ func (m *Member) seek() error {
 			m.setWhy(fmt.Sprintf("it cannot join the cluster yet: %v", err))
 			return nil
 		}
+		m.setWhy(why)
 		m.joining.Store(true)
 		return m.begin()
 	}
@@ -329,10 +332,10 @@ func (m *Member) others() (list []*Status) {
 	return list
 }
 
-// peers are the members of the cluster, or, before it is part of one, of the configuration.
+// peers are the members of the cluster, or, before it has got anything of one, of the configuration.
 func (m *Member) peers() []Peer {
 	log := m.log.Load()
-	if log == nil {
+	if log == nil || log.LastIndex() == 0 {
 		return m.opt.Members
 	}
 	var list []Peer
