@@ -36,6 +36,7 @@ type Status struct {
 	Committed uint64 // last entry of the log that a majority has, as far as it knows
 	Applied   uint64 // and the last that its store has
 	Last      uint64 // and that its log has
+	LastTerm  uint64 // of that
 	Votes     bool
 	Members   []string      `json:",omitempty"` // ids of all, as its log has them
 	Contact   time.Duration `json:"-"`          // since it has heard of a leader; 0 = it leads, or never has
@@ -71,6 +72,7 @@ func (m *Member) Status() Status {
 	s.Applied, s.Notes = m.state.index.Load(), m.state.lastNotes()
 	if log := m.log.Load(); log != nil {
 		s.Logged, s.Last = true, log.LastIndex()
+		s.LastTerm = lastTerm(log)
 		at, leader := log.LeaderWithID()
 		s.LeaderAt = string(at)
 		s.Leader, s.Term, s.Committed = string(leader), log.CurrentTerm(), log.CommitIndex()

@@ -1,8 +1,10 @@
 package cluster
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
+	"strconv"
 
 	"github.com/hashicorp/raft"
 )
@@ -82,6 +84,14 @@ func servers(log *raft.Raft) []raft.Server {
 	return nil
 }
 
+// lastTerm is that of the last entry, which may be in a snapshot only.
+func lastTerm(log *raft.Raft) uint64 {
+	stats := log.Stats()
+	entry, _ := strconv.ParseUint(stats["last_log_term"], 10, 64)
+	snapshot, _ := strconv.ParseUint(stats["last_snapshot_term"], 10, 64)
+	return max(entry, snapshot)
+}
+
 func votes(log *raft.Raft, id raft.ServerID) bool {
 	return slices.ContainsFunc(servers(log), func(s raft.Server) bool { return s.ID == id && s.Suffrage == raft.Voter })
 }
@@ -113,7 +123,7 @@ func leaderless(self *Status, others []*Status, refused error) (state, why strin
 		case !s.works() || s.Leader == self.Member:
 		case s.Cluster != self.Cluster && s.Cluster != "" && self.Cluster != "":
 			return Stalled, fmt.Sprintf("%s is part of another cluster of this name; to set aside what is here and join that: %s%[1]s", s.Member, add)
-		case s.Votes && !slices.Contains(s.Members, self.Member):
+		case s.Votes && s.Members != nil && !slices.Contains(s.Members, self.Member): // an earlier version names none
 			return Removed, "it was taken out of the cluster; to have it back: " + add + s.Member
 		default:
 			return Stalled, fmt.Sprintf("it hears nothing of %s, which leads as far as %s knows", s.Leader, s.Member)
@@ -123,6 +133,9 @@ func leaderless(self *Status, others []*Status, refused error) (state, why strin
 	if refused != nil {
 		why += ": " + refused.Error()
 	}
+	if self.Last == 0 {
+		return Stalled, why + "; it has got nothing of the cluster yet"
+	}
 	return Stalled, why + "; if it is lost for good: qdcluster --recover"
 }
 
@@ -131,14 +144,19 @@ func recoverable(self *Status, others []*Status) error {
 	if self.State != Stalled {
 		return fmt.Errorf("member %s is %s: only what stands still can be recovered", self.Member, self.State)
 	}
+	if self.Last == 0 {
+		return fmt.Errorf("member %s has got nothing of the cluster yet", self.Member)
+	}
 	there := 1
 	for _, s := range others {
 		switch {
 		case s.works():
 			return fmt.Errorf("member %s is %s: there is a cluster that goes on", s.Member, s.State)
 		case s.Cluster != self.Cluster:
-		case s.Applied > self.Last:
+		case s.Applied > max(self.Last, self.Applied):
 			return fmt.Errorf("member %s has more, up to entry %d and not %d: recover that one", s.Member, s.Applied, self.Last)
+		case s.Last > self.Applied && cmp.Or(cmp.Compare(s.LastTerm, self.LastTerm), cmp.Compare(s.Last, self.Last)) > 0:
+			return fmt.Errorf("member %s has later entries, which may have been accepted: recover that one", s.Member)
 		case s.Votes || s.State == Stopped:
 			there++
 		}

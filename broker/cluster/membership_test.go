@@ -9,6 +9,9 @@ import (
 // A member without a leader says why, and becomes the cluster only when nobody goes on, or has more.
 func TestWithoutALeader(t *testing.T) {
 	all := []string{"n1", "n2", "n3", "n4", "n5"}
+	if recoverable(&Status{State: Stalled}, nil) == nil {
+		t.Error("a member that has nothing can be recovered")
+	}
 	for _, tt := range []struct {
 		name                string
 		others              []*Status
@@ -18,6 +21,9 @@ func TestWithoutALeader(t *testing.T) {
 		{"two of five", []*Status{{Member: "n2", Cluster: "A", State: Stalled, Votes: true, Applied: 7}}, Stalled, "--recover", "<nil>"},
 		{"beside an empty one", []*Status{{Member: "n2", State: Starting}, {Member: "n3", State: Starting}}, Stalled, "--recover", "<nil>"},
 		{"another has more", []*Status{{Member: "n2", Cluster: "A", State: Stalled, Applied: 8}}, Stalled, "--recover", "n2 has more"},
+		{"another has more in its log", []*Status{{Member: "n2", Cluster: "A", State: Stalled, Last: 8}}, Stalled, "--recover", "n2 has later"},
+		{"or less, of a later leader", []*Status{{Member: "n2", Cluster: "A", State: Stalled, Last: 6, LastTerm: 1}}, Stalled, "--recover", "n2 has later"},
+		{"beside an earlier version", []*Status{{Member: "n2", Cluster: "A", State: Ready, Leader: "n3", Votes: true}}, Stalled, "nothing of n3", "goes on"},
 		{"a majority is there", []*Status{{Cluster: "A", State: Stalled, Votes: true}, {Cluster: "A", State: Stopped}}, Stalled, "no majority", "3 of 5"},
 		{"cut off from the leader", []*Status{{Member: "n2", Cluster: "A", State: Ready, Leader: "n3", Votes: true, Members: all}}, Stalled, "nothing of n3", "goes on"},
 		{"removed", []*Status{{Member: "n2", Cluster: "A", State: Active, Votes: true, Members: all[1:]}}, Removed, "--add n1, at the router of n2", "goes on"},
