@@ -1,6 +1,8 @@
 package broker_test
 
 import (
+	"bytes"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -12,6 +14,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 
 	"qdrouter/broker/cluster"
 )
@@ -91,14 +95,14 @@ func TestHalfADirectory(t *testing.T) {
 	f.sendOne(newLedger(), 1)
 	f.agree()
 	m := f.all[f.other(f.whole())]
-	for _, lost := range []string{"log.db", "queues.db"} {
+	for _, lost := range []string{"log.db", "snapshot.json", "queues.db"} {
 		f.stop(m.id)
 		if err := os.Remove(filepath.Join(m.dir, lost)); err != nil {
 			t.Fatal(err)
 		}
 		f.divide(nil, []string{m.id})
 		f.start(m.id)
-		if s := m.Status(); s.State != cluster.Starting {
+		if s := m.Status(); s.Logged {
 			t.Errorf("without %s it is %s", lost, s.State)
 		}
 		f.divide()
@@ -197,4 +201,67 @@ func TestJoinBehindAnUnknownLeader(t *testing.T) {
 	f.known = f.peers[1:]
 	f.start("n3")
 	f.whole()
+}
+
+// The files of a backup may be from different moments. A member neither leads with them nor gives them up, and marked as clean they
+// have all.
+func TestFilesOfDifferentAges(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t, 1)
+	f.election = 50 * time.Millisecond
+	m := f.all["n1"]
+	var early []byte
+	for range 2 {
+		early, _ = os.ReadFile(filepath.Join(m.dir, "log.db"))
+		f.start()
+		for range 5 {
+			f.sendOne(newLedger(), 1)
+		}
+		f.stop("n1")
+	}
+	if err := os.WriteFile(filepath.Join(m.dir, "log.db"), early, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	f.start()
+	f.state("n1", cluster.Failed)
+	f.stop("n1")
+	if r, err := cluster.MarkClean(m.dir); err != nil || r.Messages != 10 {
+		t.Errorf("marked, it is\n%v%v", r, err)
+	}
+}
+
+// A member whose store is ahead of its log, as while it catches up, can be recovered. When its log is damaged then, it keeps what
+// nobody else has.
+func TestLastMemberKeepsWhatItHas(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t, 2)
+	f.start()
+	m := f.all[f.whole()]
+	path := filepath.Join(m.dir, "log.db")
+	for range 5 {
+		f.sendOne(newLedger(), 1)
+	}
+	f.stop(m.id)
+	f.stop(f.other(m.id))
+	logs, err := raftboltdb.NewBoltStore(path)
+	if err != nil || errors.Join(logs.DeleteRange(3, 1000), logs.Close()) != nil {
+		t.Fatal("the log cannot be cut", err)
+	}
+	f.election = 50 * time.Millisecond
+	f.start(m.id)
+	if _, err := m.Recover(); err != nil {
+		t.Fatal(err)
+	}
+	f.sendOne(newLedger(), 100)
+	f.stop(m.id)
+	data, _ := os.ReadFile(path)
+	if err := os.WriteFile(path, bytes.ReplaceAll(data, []byte("xxxxxxxx"), []byte("xxxxxxxy")), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	f.start(m.id)
+	until(t, "advice", func() bool { s := m.Status(); return !s.Logged && strings.Contains(s.Why, "--mark-clean") })
+	f.stop(m.id)
+	if r, err := cluster.MarkClean(m.dir); err != nil || r.Messages < 6 {
+		t.Errorf("marked, it is\n%v%v", r, err)
+	}
 }

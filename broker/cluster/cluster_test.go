@@ -42,6 +42,7 @@ func TestDecide(t *testing.T) {
 		{"another life may have voted", empty("n3"), []*Status{founder}, join, ""},
 		{"late", empty("n3"), []*Status{member("n1", "A"), empty("n2")}, join, ""},
 		{"late with queues", stored("n3"), []*Status{member("n1", "A")}, refuse, "queues of its own"},
+		{"its log is lost", &Status{Member: "n1", Cluster: "A", Stored: true, Applied: 7}, []*Status{empty("n2"), empty("n3")}, wait, "--mark-clean"},
 		{"two clusters", empty("n3"), []*Status{member("n1", "A"), member("n2", "B")}, refuse, "the id B"},
 		{"another cluster's data", &Status{Member: "n3", Cluster: "B", Stored: true}, []*Status{member("n1", "A")}, refuse, "n3 has data"},
 	} {

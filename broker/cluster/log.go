@@ -14,6 +14,28 @@ import (
 // errLogDamaged is what an entry is that comes back from the disk otherwise than it was written.
 var errLogDamaged = errors.New("its log is damaged")
 
+// errMisfit is what a directory is of which a file is missing, or from another time than the others.
+var errMisfit = errors.New("its files do not belong together")
+
+// needsCopy reports whether a member that has failed so is mended by a copy of what the others have.
+func needsCopy(err error) bool { return errors.Is(err, errLogDamaged) || errors.Is(err, errMisfit) }
+
+// fits returns why the member must not take part in the log with what it has, or nil. By its log it could be elected while its
+// store lacks messages; and raft ends the process for a gap.
+func (m *Member) fits() error {
+	at, err := snapshots{m.state}.read()
+	if err != nil {
+		return fmt.Errorf("%w: %w", errMisfit, err)
+	}
+	if at.Index > 0 && m.state.mark.Cluster == "" || m.state.mark.Index < at.Stored {
+		return fmt.Errorf("%w: queues.db is older than snapshot.json", errMisfit)
+	}
+	if m.lastEntry().Index > at.Index && m.logs.GetLog(at.Index+1, new(raft.Log)) == raft.ErrLogNotFound {
+		return fmt.Errorf("%w: snapshot.json is missing, or older than log.db", errMisfit)
+	}
+	return nil
+}
+
 // A checkedLog has each entry with a checksum, which neither raft nor bbolt give it. Without one, what a single disk has damaged
 // would be passed on to the other members.
 type checkedLog struct{ *raftboltdb.BoltStore }

@@ -99,6 +99,9 @@ func (m *Member) Status() Status {
 	if failed != nil {
 		s.State, s.Why = Failed, failed.Error()
 	}
+	if needsCopy(failed) {
+		s.Why += "; " + waysOn(s.Member)
+	}
 	if errors.Is(failed, errStopped) {
 		s.State = Stopped
 	}
@@ -163,6 +166,9 @@ func (m *Member) survey() {
 		if differs(m.state.lastNotes(), answers, len(m.peers())) {
 			m.opt.Logf("member %s has other messages than the others", m.opt.Member)
 			m.renew()
+		}
+		if needsCopy(m.failure()) { // what it has may be all there is, until a majority is seen to go on without it
+			m.Add(m.opt.Member, "") // else it is tried again
 		}
 		select {
 		case <-m.ctx.Done():
@@ -284,7 +290,7 @@ func (m *Member) Recover() (index uint64, err error) {
 	if err := recoverable(&s, m.others()); err != nil {
 		return 0, err
 	}
-	index = s.Last
+	index = max(s.Last, s.Applied)
 	err = m.operate(func() error {
 		c, err := m.settings()
 		if err != nil {
@@ -296,7 +302,14 @@ func (m *Member) Recover() (index uint64, err error) {
 		if err := raft.RecoverCluster(c, m.state, m.logs, m.logs, snapshots{m.state}, transport, only); err != nil {
 			return err
 		}
+		end, err := snapshots{m.state}.read()
+		if err != nil {
+			return err
+		}
 		at := m.state.mark
+		if at.Index > end.Index { // the copy that it got is ahead of its log, whose next entries would pass for applied
+			at.Index, at.Term = end.Index, end.Term
+		}
 		at.Cluster = rand.Text()
 		m.joining.Store(false)
 		return m.state.setMark(at)
@@ -327,7 +340,11 @@ func (m *Member) yield(log *raft.Raft) {
 
 // renew has this member get a copy of what the others have. What it had is set aside.
 func (m *Member) renew() {
-	m.operate(func() error { return m.beginAnew("its data is not as it should be") })
+	m.operate(func() error {
+		id := m.clusterID()
+		defer m.state.id.Store(&id) // it must not begin another cluster
+		return m.beginAnew("its data is not as it should be")
+	})
 }
 
 // beginAnew sets aside what the member has, while it takes no part in the log.

@@ -157,7 +157,7 @@ func (m *Member) open() error {
 		return err
 	}
 	path := filepath.Join(m.opt.Dir, "log.db")
-	if _, err := os.Stat(path); errors.Is(err, os.ErrNotExist) { // so are its votes: it has to join as a new one does
+	if info, err := os.Stat(path); errors.Is(err, os.ErrNotExist) || err == nil && info.Size() == 0 { // so are its votes: it has to join as a new one does
 		if err := os.RemoveAll(snapshots{m.state}.path()); err != nil {
 			return errors.Join(err, m.state.store.Load().Close())
 		}
@@ -184,8 +184,9 @@ func (m *Member) resume() error {
 	if m.failure() != nil || m.log.Load() != nil {
 		return nil
 	}
-	if HasLog(m.opt.Dir) && m.state.mark.Cluster == "" { // by its log it could be elected, and would have no queues
-		return m.beginAnew("its store is not that of its log")
+	if err := m.fits(); err != nil {
+		m.fail(err)
+		return nil
 	}
 	has, err := raft.HasExistingState(m.logs, m.logs, snapshots{m.state})
 	if err == nil && has {
@@ -487,7 +488,8 @@ func (m *Member) reign(log *raft.Raft) (end func()) {
 		}
 		office, ok := f.Response().(uint64)
 		if !ok {
-			return // the store has failed
+			m.fail(fmt.Errorf("%w: queues.db is newer than log.db", errMisfit)) // unless the store has failed, and said so
+			return
 		}
 		s := m.state.store.Load() // it has all that there was before
 		if err := s.Checkpoint(); err != nil {
@@ -541,12 +543,7 @@ func (m *Member) fail(err error) {
 	}
 	m.opt.Logf("member %s has left the cluster: %v", m.opt.Member, err)
 	// Its term has to end before the log does, which leaves unanswered what it is asked from then on.
-	go m.operate(func() error {
-		if errors.Is(err, errLogDamaged) && len(m.opt.Members) > 1 {
-			return m.beginAnew(err.Error())
-		}
-		return nil
-	})
+	go m.operate(func() error { return nil })
 }
 
 // failure returns why the member has no part any more, or nil.

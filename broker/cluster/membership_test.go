@@ -1,9 +1,14 @@
 package cluster
 
 import (
+	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/hashicorp/raft"
 )
 
 // A member without a leader says why, and becomes the cluster only when nobody goes on, or has more.
@@ -37,4 +42,32 @@ func TestWithoutALeader(t *testing.T) {
 			t.Errorf("%s: to recover is answered by %v, want %s", tt.name, err, tt.refusal)
 		}
 	}
+}
+
+// A store that is older than the snapshot lacks entries that raft would not give it again.
+func TestStoreOlderThanItsSnapshot(t *testing.T) {
+	t.Parallel()
+	err := offline(emptyDir(t), func(m *Member) error {
+		m.state.mark = mark{Cluster: "A", Index: 7}
+		at, _ := m.state.Snapshot()
+		to, _ := snapshots{m.state}.Create(1, 9, 1, raft.Configuration{}, 1, nil)
+		err := errors.Join(at.Persist(to), to.Close(), m.fits())
+		m.state.mark.Index = 6
+		if first, _ := m.firstUnapplied(); first != 7 || m.fits() == nil {
+			t.Errorf("it lacks entries from %d, want 7; against it speaks %v", first, m.fits())
+		}
+		return err
+	})
+	if err != nil {
+		t.Error(err)
+	}
+}
+
+// emptyDir returns a directory with an empty store.
+func emptyDir(t *testing.T) string {
+	dir := t.TempDir()
+	if err := os.WriteFile(filepath.Join(dir, "queues.db"), nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return dir
 }

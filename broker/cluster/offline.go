@@ -76,7 +76,7 @@ func MarkClean(dir string) (r Report, err error) {
 		for i := first; i <= last && m.state.broken == nil; i++ {
 			var l raft.Log
 			if err := m.logs.GetLog(i, &l); err != nil {
-				return fmt.Errorf("%s: %w", dir, err)
+				return fmt.Errorf("%s: %w; to do without entries %d to %d, move log.db away and try again", dir, err, i, last)
 			}
 			m.state.Apply(&l)
 		}
@@ -135,11 +135,11 @@ func (m *Member) report() (r Report, err error) {
 
 // firstUnapplied returns from where on the log has what the store has not. Before its snapshot it may have gaps.
 func (m *Member) firstUnapplied() (uint64, error) {
-	list, err := snapshots{m.state}.List()
-	if len(list) == 0 {
+	at, err := snapshots{m.state}.read()
+	if m.state.mark.Index < at.Stored { // it was copied before the others
 		return m.state.mark.Index + 1, err
 	}
-	return max(list[0].Index, m.state.mark.Index) + 1, nil
+	return max(at.Index, m.state.mark.Index) + 1, err
 }
 
 // lastEntry returns the end of the log: only its index when it cannot be read, and nothing when there is none.

@@ -21,20 +21,34 @@ func (s snapshots) Create(v raft.SnapshotVersion, index, term uint64, c raft.Con
 	return &sink{of: s, meta: raft.SnapshotMeta{Version: v, ID: fmt.Sprintf("%d-%d", term, index), Index: index, Term: term, Configuration: c, ConfigurationIndex: at}}, nil
 }
 
-// List returns the snapshot, if there is one.
-func (s snapshots) List() ([]*raft.SnapshotMeta, error) {
+// A snapshot is what snapshot.json has.
+type snapshot struct {
+	raft.SnapshotMeta
+	Stored uint64 // how far the store was at least, which not each entry moves; 0 = not known
+}
+
+// read returns the snapshot, whose index is 0 when there is none.
+func (s snapshots) read() (at snapshot, err error) {
 	b, err := os.ReadFile(s.path())
 	if errors.Is(err, os.ErrNotExist) {
-		return nil, nil
+		return at, nil
 	}
 	if err != nil {
+		return at, err
+	}
+	if err := json.Unmarshal(b, &at); err != nil {
+		return at, fmt.Errorf("%s: %w", s.path(), err)
+	}
+	return at, nil
+}
+
+// List returns the snapshot, if there is one.
+func (s snapshots) List() ([]*raft.SnapshotMeta, error) {
+	at, err := s.read()
+	if err != nil || at.Index == 0 {
 		return nil, err
 	}
-	m := new(raft.SnapshotMeta)
-	if err := json.Unmarshal(b, m); err != nil {
-		return nil, fmt.Errorf("%s: %w", s.path(), err)
-	}
-	return []*raft.SnapshotMeta{m}, nil
+	return []*raft.SnapshotMeta{&at.SnapshotMeta}, nil
 }
 
 // Open returns a copy of the store, which a slow member may take its time to read.
@@ -66,9 +80,10 @@ func (eof) Read([]byte) (int, error) { return 0, io.EOF }
 
 // A sink takes a snapshot in.
 type sink struct {
-	of   snapshots
-	meta raft.SnapshotMeta
-	file *os.File // nil: it is our own store
+	of     snapshots
+	meta   raft.SnapshotMeta
+	stored uint64   // how far our own store is
+	file   *os.File // nil: it is our own store
 }
 
 // ID is raft's.
@@ -94,7 +109,7 @@ func (k *sink) Close() error {
 			return err
 		}
 	}
-	return replaceFile(k.of.path(), text(k.meta))
+	return replaceFile(k.of.path(), text(snapshot{k.meta, min(k.stored, k.meta.Index)}))
 }
 
 // Cancel forgets it.

@@ -24,6 +24,7 @@ const (
 //   - Where there is a cluster, it joins that: it knows nothing of what it may have promised in an earlier life, so it must
 //     not vote before it has all that the others have. Only where nobody was elected yet, or this life of it is older than
 //     the cluster, it can have promised nothing.
+//   - One that was part of a cluster begins no other: members that it does not know of may go on.
 //   - Else, when enough are there, the one with queues of its own begins, and the others get them; without any, the one whose
 //     id is the lowest. Two with queues are refused, since those of one would be lost.
 func decide(self *Status, others []*Status, size int) (d decision, why string) {
@@ -60,6 +61,9 @@ func decide(self *Status, others []*Status, size int) (d decision, why string) {
 	if there {
 		return join, "it asks to join the cluster"
 	}
+	if self.Cluster != "" && self.Applied != 1 { // at 1 it was about to begin that
+		return wait, "it was part of a cluster, and has no log; " + waysOn(self.Member)
+	}
 	if len(owners) > 1 {
 		return refuse, fmt.Sprintf("%s have queues of their own: move the data of all but one away, whose queues the cluster is to have", strings.Join(owners, " and "))
 	}
@@ -74,4 +78,9 @@ func decide(self *Status, others []*Status, size int) (d decision, why string) {
 		return found, "it begins the cluster"
 	}
 	return wait, founder + " begins the cluster"
+}
+
+// waysOn says what can become of a member that cannot go on with what it has.
+func waysOn(id string) string {
+	return "it gets a copy when it finds others that go on, or by qdcluster --add " + id + " at their router; if there are none: qdcluster store --mark-clean"
 }

@@ -186,7 +186,7 @@ func (s *state) take(l *raft.Log) (ops []byte, answer any) {
 
 // Snapshot says what the store will have on the disk.
 func (s *state) Snapshot() (raft.FSMSnapshot, error) {
-	p := &position{store: s.store.Load()}
+	p := &position{store: s.store.Load(), stored: s.mark.Index}
 	if s.parts > 0 { // they are in the log alone
 		p.index, p.term = s.mark.Index, s.mark.Term
 	}
@@ -207,6 +207,7 @@ func (s *state) Restore(io.ReadCloser) error {
 // A position is where in the log a store is.
 type position struct {
 	store       *store.Store
+	stored      uint64 // its mark
 	index, term uint64 // 0 = where the log says
 }
 
@@ -216,6 +217,7 @@ func (p *position) Persist(to raft.SnapshotSink) error {
 		return err
 	}
 	sink := to.(*sink)
+	sink.stored = p.stored
 	if p.index > 0 {
 		sink.meta.Index, sink.meta.Term = p.index, p.term
 	}
