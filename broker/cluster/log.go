@@ -6,9 +6,13 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
+	"time"
 
 	"github.com/hashicorp/raft"
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
+	"go.etcd.io/bbolt"
+
+	"qdrouter/broker/store"
 )
 
 // errLogDamaged is what an entry is that comes back from the disk otherwise than it was written.
@@ -40,6 +44,15 @@ func (m *Member) fits() error {
 // would be passed on to the other members.
 type checkedLog struct{ *raftboltdb.BoltStore }
 
+func openLog(path string) (c checkedLog, err error) {
+	if err := store.Probe(path); err != nil {
+		return c, fmt.Errorf("%w; without this file the member gets a copy from the others", err)
+	}
+	c.BoltStore, err = raftboltdb.New(raftboltdb.Options{Path: path, MsgpackUseNewTimeFormat: true,
+		BoltOptions: &bbolt.Options{Timeout: time.Second, NoFreelistSync: true, FreelistType: bbolt.FreelistMapType}})
+	return c, err
+}
+
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 func checksum(l *raft.Log) []byte {
@@ -64,7 +77,7 @@ func (c checkedLog) StoreLogs(list []*raft.Log) error {
 // GetLog is raft's. Entries that an earlier version has written have no checksum.
 func (c checkedLog) GetLog(index uint64, l *raft.Log) error {
 	*l = raft.Log{}
-	err := c.BoltStore.GetLog(index, l)
+	err := store.Guarded(func() error { return c.BoltStore.GetLog(index, l) })
 	if err == raft.ErrLogNotFound {
 		return err
 	}

@@ -15,8 +15,6 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
-	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
-	"go.etcd.io/bbolt"
 
 	"qdrouter/broker/queue"
 	"qdrouter/broker/store"
@@ -162,12 +160,11 @@ func (m *Member) open() error {
 			return errors.Join(err, m.state.store.Load().Close())
 		}
 	}
-	logs, err := raftboltdb.New(raftboltdb.Options{Path: path, MsgpackUseNewTimeFormat: true,
-		BoltOptions: &bbolt.Options{Timeout: time.Second, NoFreelistSync: true, FreelistType: bbolt.FreelistMapType}})
+	logs, err := openLog(path)
 	if err != nil {
 		return errors.Join(fmt.Errorf("%s: %w", path, err), m.state.store.Load().Close())
 	}
-	m.logs = checkedLog{logs}
+	m.logs = logs
 	m.damaged.Store(false)
 	m.mu.Lock()
 	m.life, m.failed, m.why, m.seen = rand.Text(), nil, "it looks for the others", nil

@@ -71,3 +71,22 @@ func emptyDir(t *testing.T) string {
 	}
 	return dir
 }
+
+// Pages of the log that a disk has lost are an error, while it is open and at the next start.
+func TestLostPagesOfTheLog(t *testing.T) {
+	t.Parallel()
+	dir := emptyDir(t)
+	err := offline(dir, func(m *Member) error {
+		f, err := os.OpenFile(filepath.Join(dir, "log.db"), os.O_WRONLY, 0)
+		if err != nil {
+			return err
+		}
+		defer f.Close()
+		page := os.Getpagesize()
+		f.WriteAt(make([]byte, 6*page), int64(2*page))
+		return m.logs.GetLog(2, new(raft.Log))
+	})
+	if _, next := Inspect(dir); !errors.Is(err, errLogDamaged) || !strings.Contains(fmt.Sprint(next), "damaged") {
+		t.Errorf("it is read with %v, and opened with %v", err, next)
+	}
+}

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"qdrouter/broker/store"
 )
 
 // errSilent is what the network is to a member whose disk does not answer.
@@ -78,7 +80,7 @@ func (w *watched) write(do func() error) error {
 		err = w.m.opt.Fault()
 	}
 	if err == nil {
-		err = do()
+		err = store.Guarded(do)
 	}
 	// Where its file cannot grow, bbolt passes on the text of the error only.
 	if err != nil && !strings.Contains(err.Error(), syscall.ENOSPC.Error()) {

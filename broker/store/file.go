@@ -47,7 +47,7 @@ func openFile(path string) (*file, error) {
 	f := &file{path: path}
 	err := checkLength(path)
 	if err == nil {
-		err = guarded(func() (err error) {
+		err = Guarded(func() (err error) {
 			f.db, err = openBolt(path)
 			return err
 		})
@@ -70,6 +70,27 @@ func openBolt(path string) (*bbolt.DB, error) {
 		NoFreelistSync: true,
 		FreelistType:   bbolt.FreelistMapType,
 		PageSize:       page,
+	})
+}
+
+// Probe returns what is wrong with the pages of a bbolt file, if there is one. When bbolt opens it for writing, it reads them in a
+// goroutine of its own, whose panic ends the process.
+func Probe(path string) error {
+	if info, err := os.Stat(path); err != nil || info.Size() == 0 {
+		return nil
+	}
+	if err := checkLength(path); err != nil {
+		return err
+	}
+	return Guarded(func() error {
+		db, err := bbolt.Open(path, 0, &bbolt.Options{Timeout: time.Second, ReadOnly: true})
+		if err != nil {
+			return err
+		}
+		defer db.Close()
+		return db.View(func(tx *bbolt.Tx) error {
+			return tx.ForEach(func(_ []byte, b *bbolt.Bucket) error { b.Stats(); return nil })
+		})
 	})
 }
 
@@ -140,9 +161,9 @@ func checkLength(path string) error {
 	return nil
 }
 
-// guarded makes an error of what bbolt does when it finds a damaged page, and of a fault in memory that is mapped to a
+// Guarded makes an error of what bbolt does when it finds a damaged page, and of a fault in memory that is mapped to a
 // file, which is how an unreadable disk shows.
-func guarded(f func() error) (err error) {
+func Guarded(f func() error) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
 		if p := recover(); p != nil {
@@ -156,12 +177,12 @@ func guarded(f func() error) (err error) {
 func (f *file) view(read func(*bbolt.Tx) error) error {
 	f.mu.RLock()
 	defer f.mu.RUnlock()
-	return guarded(func() error { return f.db.View(read) })
+	return Guarded(func() error { return f.db.View(read) })
 }
 
 // update writes; one goroutine at a time does.
 func (f *file) update(write func(*bbolt.Tx) error) error {
-	return guarded(func() error {
+	return Guarded(func() error {
 		tx, err := f.db.Begin(true)
 		if err != nil {
 			return err
@@ -220,7 +241,7 @@ func (f *file) compact() error {
 	if err != nil {
 		return err
 	}
-	err = guarded(func() error { return bbolt.Compact(db, f.db, maxBytes) })
+	err = Guarded(func() error { return bbolt.Compact(db, f.db, maxBytes) })
 	if err == nil {
 		err = os.Rename(path, f.path)
 	}

@@ -219,7 +219,7 @@ func Install(dir, path string) error {
 	if err := checkLength(path); err != nil {
 		return fmt.Errorf("%s: %w", path, err)
 	}
-	err := guarded(func() error {
+	err := Guarded(func() error {
 		db, err := openBolt(path)
 		if err != nil {
 			return err
