@@ -990,7 +990,8 @@ func TestFullDiskCostsTheLead(t *testing.T) {
 	f.all[leader].full.Store(true)
 	until(t, "another leader", func() bool {
 		f.sendOne(l, 1)
-		return f.all[leader].Status().State == cluster.Ready
+		s := f.all[leader].Status()
+		return s.State == cluster.Ready && strings.Contains(s.Why, "nearly full")
 	})
 	f.whole()
 	f.sendOne(l, 1)

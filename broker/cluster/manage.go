@@ -95,6 +95,9 @@ func (m *Member) Status() Status {
 		default:
 			s.State = Ready
 		}
+		if s.works() && s.Full {
+			s.Why = "its disk is nearly full"
+		}
 	}
 	if failed != nil {
 		s.State, s.Why = Failed, failed.Error()

@@ -59,7 +59,7 @@ func works(status string) bool {
 	return status == "ACTIVE" || status == "READY" || status == "CATCH-UP"
 }
 
-// clusters tells of members that do neither, once each: the next one that is lost may stop the queues.
+// clusters tells of members that do neither or have no room, once each: the next one that is lost may stop the queues.
 func (x *examination) clusters(p *printer) error {
 	members, err := p.all("brokerMember")
 	if err != nil {
@@ -67,7 +67,7 @@ func (x *examination) clusters(p *printer) error {
 	}
 	for m := range members.all() {
 		text := fmt.Sprintf("Member %s of the cluster %s is %s: %s", m.text("name"), m.text("cluster"), m.text("status"), cmp.Or(m.text("reason"), "it does not answer"))
-		if !works(m.text("status")) && !slices.ContainsFunc(x.findings, func(f finding) bool { return f.text == text }) {
+		if (!works(m.text("status")) || m.text("reason") != "") && !slices.ContainsFunc(x.findings, func(f finding) bool { return f.text == text }) {
 			x.fail(p.router, text, "qdstat "+p.option()+" --cluster")
 		}
 	}
