@@ -179,7 +179,8 @@ func TestRefusedEntriesComeAgain(t *testing.T) {
 	f.start()
 	f.agree()
 	var writes atomic.Int64
-	f.all[f.other(f.whole())].at(stepLog, func() error {
+	m := f.all[f.other(f.whole())]
+	m.at(stepLog, func() error {
 		if writes.Add(1)%4 > 0 {
 			return nil
 		}
@@ -188,6 +189,8 @@ func TestRefusedEntriesComeAgain(t *testing.T) {
 	})
 	finish := load(t, newLedger(), f.attach, 2, 1, 1)
 	until(t, "more entries", func() bool { return writes.Load() > 150 })
+	m.at(stepLog, func() error { return syscall.ENOSPC })
+	until(t, "word of the disk", func() bool { return m.Status().Full })
 	finish()
 }
 

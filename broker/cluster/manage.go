@@ -68,7 +68,7 @@ func (m *Member) Status() Status {
 	m.mu.Unlock()
 	s.Cluster = m.clusterID()
 	opened := m.state.store.Load()
-	s.Stored, s.Full = len(opened.Definitions()) > 0, opened.Full()
+	s.Stored, s.Full = len(opened.Definitions()) > 0, opened.Full() || m.noRoom.Load()
 	s.Applied, s.Notes = m.state.index.Load(), m.state.lastNotes()
 	if log := m.log.Load(); log != nil {
 		s.Logged, s.Last = true, log.LastIndex()

@@ -76,6 +76,7 @@ type Member struct {
 	silent            atomic.Bool   // one of them takes too long
 	hole              atomic.Uint64 // an entry of the log that is damaged and has taken effect; 0 = none
 	damaged           atomic.Bool   // one that has not is
+	noRoom            atomic.Bool   // the last entries found none on the disk
 	entries, octets   atomic.Int64  // that were written to the log
 
 	ctx     context.Context // ends when the member is to do nothing more of its own accord

@@ -50,7 +50,9 @@ func (w *watched) StoreLogs(list []*raft.Log) error {
 	w.m.octets.Add(int64(octets))
 	w.m.writing.begin()
 	defer w.m.writing.end()
-	return w.write(func() error { return w.LogStore.StoreLogs(list) })
+	err := w.write(func() error { return w.LogStore.StoreLogs(list) })
+	w.m.noRoom.Store(err != nil) // any other error ends its part
+	return err
 }
 
 // DeleteRange is raft's.
