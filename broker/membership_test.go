@@ -268,3 +268,21 @@ func TestLastMemberKeepsWhatItHas(t *testing.T) {
 		t.Errorf("marked, it is\n%v%v", r, err)
 	}
 }
+
+// For each refusal the leader goes back by an entry. A member follows again though that has led to where its log begins.
+func TestRefusalsBackToTheSnapshot(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t, 3)
+	f.start()
+	m := f.all[f.other(f.whole())]
+	until(t, "an entry", func() bool { return m.Status().Last > 1 })
+	var refused, written atomic.Uint64
+	m.at(stepLog, func() error {
+		if written.Load() == 0 && refused.Add(1) < min(m.Status().Last, 9) {
+			return syscall.ENOSPC
+		}
+		written.Add(1)
+		return nil
+	})
+	until(t, "more entries", func() bool { return written.Load() > 0 && !m.Status().Full })
+}

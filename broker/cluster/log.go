@@ -93,6 +93,9 @@ func (c checkedLog) GetLog(index uint64, l *raft.Log) error {
 // refuses and no other member is sent.
 func (w *watched) GetLog(index uint64, l *raft.Log) error {
 	err := w.LogStore.GetLog(index, l)
+	if err == raft.ErrLogNotFound {
+		return w.m.snapshotEntry(index, l)
+	}
 	if !errors.Is(err, errLogDamaged) {
 		return err
 	}
@@ -103,6 +106,20 @@ func (w *watched) GetLog(index uint64, l *raft.Log) error {
 	w.m.damaged.Store(true)
 	w.m.fail(err)
 	*l = raft.Log{Index: index, Type: raft.LogCommand}
+	return nil
+}
+
+// snapshotEntry gives a follower the term of the entry that its snapshot ends with. Once it has later ones, raft looks for that in
+// the log only: it would refuse what follows the snapshot, and be sent the same snapshot for ever. No store takes the empty entry.
+func (m *Member) snapshotEntry(index uint64, l *raft.Log) error {
+	if log := m.log.Load(); log == nil || log.State() != raft.Follower {
+		return raft.ErrLogNotFound
+	}
+	at, err := snapshots{m.state}.read()
+	if err != nil || at.Index != index {
+		return raft.ErrLogNotFound
+	}
+	*l = raft.Log{Index: index, Term: at.Term, Type: raft.LogCommand}
 	return nil
 }
 
