@@ -90,3 +90,11 @@ func TestLostPagesOfTheLog(t *testing.T) {
 		t.Errorf("it is read with %v, and opened with %v", err, next)
 	}
 }
+
+// What GetLog gives raft in place of an entry gets into no log.
+func TestStandInIsNotStored(t *testing.T) {
+	w := &watched{LogStore: raft.NewInmemStore(), m: new(Member)}
+	if err := w.StoreLog(&raft.Log{Index: 2, Term: 1, Type: raft.LogCommand}); err == nil {
+		t.Error("it is stored")
+	}
+}

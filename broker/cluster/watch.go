@@ -44,6 +44,9 @@ func (w *watched) StoreLog(l *raft.Log) error { return w.StoreLogs([]*raft.Log{l
 func (w *watched) StoreLogs(list []*raft.Log) error {
 	octets := 0
 	for _, l := range list {
+		if l.Type == raft.LogCommand && len(l.Data) == 0 { // one that has just lost the lead may send it; see snapshotEntry
+			return errors.New("an entry only stands for another")
+		}
 		octets += len(l.Data)
 	}
 	w.m.entries.Add(int64(len(list)))
