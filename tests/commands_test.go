@@ -109,9 +109,8 @@ func TestExamplesByHand(t *testing.T) {
 	}
 }
 
-// startRouters starts routers of an example, by the letters of their folders.
-func startRouters(t *testing.T, name string, letters ...string) (routers []*rig.Router) {
-	dir := exampleCopy(t, name, nil)
+// startRouters starts routers in the copy of an example, by the letters of their folders.
+func startRouters(t *testing.T, dir string, letters ...string) (routers []*rig.Router) {
 	for _, letter := range letters {
 		cmd := exec.Command(rig.Program("qdrouterd"), "-c", "router-"+letter+"/qdrouterd.conf")
 		cmd.Dir = dir
@@ -142,27 +141,50 @@ func (r *reader) quoted(page, command string) {
 // The commands of docs/clusters.md work on the cluster of the example.
 func TestClusterCommands(t *testing.T) {
 	t.Parallel()
-	routers, me, page := startRouters(t, "cluster", "a", "b", "c"), newReader(t), readPage(t, "docs/clusters.md")
+	dir := exampleCopy(t, "cluster", nil)
+	routers, me, page := startRouters(t, dir, "a", "b", "c"), newReader(t), readPage(t, "docs/clusters.md")
 	me.instead["10.0.0.1"] = routers[0].Addr(t)
 	me.sees("qdcluster 10.0.0.1", `(?s)Status: ACTIVE(.*STATUS=(ACTIVE|READY)){3}`)
 	me.sees("qdcluster 10.0.0.1 -C", `ID=Router.C:`) // the routers know each other
+	me.instead["qdstat"] = "qdstat -b " + routers[0].Addr(t)
+	var offline []string
 	for _, command := range indented(page) {
-		me.types(command)
+		command, _, _ = strings.Cut(command, "#")
+		switch {
+		case strings.Contains(command, " store "):
+			offline = append(offline, command)
+		case strings.Contains(command, "--doctor"): // which may tell of connectors that began before their peers
+			me.sees(command, `ok +all members of clusters`)
+		case strings.Contains(command, "--add"):
+			me.types("qdcluster 10.0.0.1 -f -s Router.C")
+			fallthrough
+		default:
+			me.types(command + " <<< y")
+		}
 	}
 	me.sees("qdcluster 10.0.0.1", `Router.A .*READY.*\n.*Router.B .*ACTIVE`)
 	me.instead["qdmanage"] = "qdmanage -b " + routers[0].Addr(t)
 	me.quoted(page, "qdmanage query --type brokerMember")
+	me.sees("qdcluster 10.0.0.1", `Router.C .*READY`)
+	rows, err := rig.Query(t.Context(), routers[2].URL(t), "$management", "broker", "dataDir")
+	if err != nil {
+		t.Fatal(err)
+	}
+	me.instead["/var/lib/qdrouterd"] = filepath.Join(dir, fmt.Sprint(rows[0]["dataDir"]))
 	routers[2].Kill()
 	me.quoted(page, "qdcluster 10.0.0.1 --remove Router.C")
 	me.sees("qdcluster 10.0.0.1", `Size: 2`)
 	me.quoted(page, "qdcluster 10.0.0.1 -k")
 	me.sees("qdcluster 10.0.0.1", `STOPPED`)
+	for _, command := range offline {
+		me.sees(command+" <<< y", `Store Status: dirty|The store is clean, with`)
+	}
 }
 
 // The commands of docs/replication.md work at the second site of the example.
 func TestReplicationCommands(t *testing.T) {
 	t.Parallel()
-	second, me, page := startRouters(t, "two-sites", "a", "b")[1].Addr(t), newReader(t), readPage(t, "docs/replication.md")
+	second, me, page := startRouters(t, exampleCopy(t, "two-sites", nil), "a", "b")[1].Addr(t), newReader(t), readPage(t, "docs/replication.md")
 	me.instead["10.0.1.1"], me.instead["qdstat"] = second, "qdstat -b "+second
 	me.sees("qdstat --doctor && qdreplicate 10.0.1.1", `queue-a +site-b +copy`)
 	me.quoted(page, "qdreplicate 10.0.1.1 --resume from-a")
