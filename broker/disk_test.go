@@ -323,8 +323,8 @@ func TestMemoryOfIdleQueues(t *testing.T) {
 	for i := range n {
 		queues = append(queues, queue.Definition{Name: strconv.Itoa(i), Durable: true})
 	}
-	if err := b.Declare(queues...); err != nil {
-		t.Fatal(err)
+	for ; len(queues) > 0; queues = queues[500:] { // for all at once a busy machine takes longer than Declare waits
+		succeed(t, b.Declare(queues[:500]...))
 	}
 	each := int64(0)
 	defer func() { t.Logf("each takes %d octets", each) }()
