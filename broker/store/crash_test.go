@@ -394,3 +394,35 @@ func TestALongFileIsCompacted(t *testing.T) {
 		t.Errorf("there is %q, want %q", got, want)
 	}
 }
+
+// Whichever page of the file the disk has lost, the store opens or is refused. The process goes on.
+func TestALostPageEndsNoProcess(t *testing.T) {
+	dir := t.TempDir()
+	s := open(t, dir, Options{})
+	ops := []queue.Op{declare(1, "q", true)}
+	for seq := range queue.Seq(40) {
+		ops = append(ops, enqueue(1, seq+1, durable(strings.Repeat("x", 500))))
+	}
+	apply(t, s, ops...)
+	s.Close()
+	whole, err := os.ReadFile(filepath.Join(dir, "queues.db"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	refused := 0
+	for at := 2 * page; at < len(whole); at += page {
+		data, dir := slices.Clone(whole), t.TempDir()
+		clear(data[at : at+page])
+		if err := os.WriteFile(filepath.Join(dir, "queues.db"), data, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if s, err := Open(dir, Options{}); err == nil {
+			s.Close()
+		} else if refused++; !strings.Contains(err.Error(), "queues.db: the file is damaged") {
+			t.Errorf("page %d: %v", at/page, err)
+		}
+	}
+	if refused == 0 {
+		t.Error("no page is missed")
+	}
+}

@@ -45,7 +45,7 @@ func openFile(path string) (*file, error) {
 		return nil, err
 	}
 	f := &file{path: path}
-	err := checkLength(path)
+	err := Probe(path)
 	if err == nil {
 		err = Guarded(func() (err error) {
 			f.db, err = openBolt(path)
