@@ -1,6 +1,7 @@
 package server
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -78,5 +79,31 @@ func TestClusterOverTLS(t *testing.T) {
 	fmt.Fprintln(tc, `{"Name":"c1","Member":"B","Want":"status"}`)
 	if said, err := io.ReadAll(tc); err == nil || len(said) > 0 {
 		t.Errorf("a stranger is told %q", said)
+	}
+}
+
+// What a member has may be less than its cluster has accepted: no router has it alone until somebody says so.
+func TestMemberIsNotStartedAlone(t *testing.T) {
+	dir := t.TempDir()
+	alone := section("router", "id: A") + section("broker", "name: b1", "dataDir: "+dir)
+	r := start(t, alone+section("queue", "name: q")+
+		section("brokerCluster", "name: c1", "electionTimeout: 50", fmt.Sprint("members: A=127.0.0.1:", freeport.Get(t))))
+	eventually(t, "the queue in the store", func() bool { return r.Cluster("b1").Status().Stored })
+	r.end()
+
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	defer cancel()
+	srv, err := New(parse(t, alone), Options{Logs: quietly(t)})
+	if err == nil {
+		err = srv.Run(ctx)
+	}
+	if !strings.Contains(fmt.Sprint(err), "--mark-clean "+dir) {
+		t.Fatalf("the router ends with %v", err)
+	}
+	if _, err := cluster.MarkClean(dir); err != nil {
+		t.Fatal(err)
+	}
+	if _, there := start(t, alone).Broker("b1").Queue("q"); !there {
+		t.Error("the queue is gone")
 	}
 }
