@@ -27,7 +27,7 @@ import (
 
 // TestClusterUnderRandomFaults is a checker in the manner of Jepsen, for as long as QDROUTER_CHECK says ("make check"). Three
 // routers that have a queue together, and a fourth one, are processes with network namespaces, disks and clocks of their own.
-// They are killed, stopped, cut off from each other in one direction or both, their disks are filled and their clocks are set,
+// They are killed, ended, stopped, cut off from each other in one direction or both, their disks are filled and their clocks are set,
 // and they are removed and added, by a random schedule that QDROUTER_SEED repeats, while clients write down what they were told.
 // It needs no rights but those that Linux gives in a user namespace.
 func TestClusterUnderRandomFaults(t *testing.T) {
@@ -361,11 +361,22 @@ func (s *site) kill(m *machine) {
 	<-m.ended
 }
 
+// end has a router end as a service manager does.
+func (s *site) end(m *machine) {
+	m.process.Process.Signal(syscall.SIGTERM)
+	m.process.Process.Signal(syscall.SIGCONT)
+	select {
+	case <-m.ended:
+	case <-time.After(checkPatience):
+		s.t.Fatalf("machine %d does not end: %s", m.n, s.last(m))
+	}
+}
+
 // fault does one thing to some machines, and returns what mends it.
 func (s *site) fault() (heal func()) {
 	order := s.rand.Perm(len(s.all))
 	some := order[:1+s.rand.IntN(2)]
-	switch s.rand.IntN(8) {
+	switch s.rand.IntN(9) {
 	case 0:
 		if s.rand.IntN(4) == 0 {
 			some = order // all at once
@@ -414,8 +425,12 @@ func (s *site) fault() (heal func()) {
 	case 6: // an operator is at work
 		s.qdcluster(s.all[s.rand.IntN(3)], []string{"--transfer", "--remove"}[s.rand.IntN(2)], fmt.Sprint("m", 1+s.rand.IntN(3)))
 		return func() {}
+	case 7: // in good order, whatever the others do by then
+		m := s.all[order[0]]
+		s.lasts(3*time.Second, func() { s.t.Logf("ended: %d", m.n); s.end(m) })
+		return func() { s.start(m) }
 	default:
-		left := s.rand.IntN(200)
+		left := max(0, s.rand.IntN(300)-100)
 		s.t.Logf("disks of %v full but for %d MiB", numbers(some), left)
 		for _, i := range some {
 			s.sh(fmt.Sprintf(`free=$(df -m --output=avail %[1]s | tail -1)
