@@ -38,6 +38,7 @@ type fleet struct {
 	watchdog time.Duration // 0 = as usual
 	election time.Duration // likewise
 	queues   []queue.Definition
+	line     func(net.Conn) net.Conn // if not nil, stands between the members
 
 	mu      sync.Mutex
 	cut     map[[2]string]bool
@@ -159,7 +160,7 @@ func (f *fleet) start(ids ...string) {
 }
 
 func (f *fleet) address(id string) string {
-	for _, p := range f.peers {
+	for _, p := range f.known {
 		if p.ID == id {
 			return p.Address
 		}
@@ -191,8 +192,15 @@ func (f *fleet) stop(id string) {
 	if m.Member == nil {
 		return
 	}
-	if err := m.Close(); err != nil {
-		f.t.Errorf("%s: %v", id, err)
+	closed := make(chan error, 1)
+	go func(m *cluster.Member) { closed <- m.Close() }(m.Member)
+	select {
+	case err := <-closed:
+		if err != nil {
+			f.t.Errorf("%s: %v", id, err)
+		}
+	case <-time.After(time.Minute):
+		f.t.Errorf("%s cannot be closed: %+v", id, m.Status())
 	}
 	m.Member = nil
 }
@@ -215,6 +223,9 @@ func (f *fleet) dial(ctx context.Context, from, address string) (net.Conn, error
 		return nil, errors.New("the network is cut")
 	}
 	f.conns[c] = [2]string{from, to}
+	if f.line != nil {
+		c = f.line(c)
+	}
 	return c, nil
 }
 

@@ -2,9 +2,11 @@ package broker_test
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -285,4 +287,127 @@ func TestRefusalsBackToTheSnapshot(t *testing.T) {
 		return nil
 	})
 	until(t, "more entries", func() bool { return written.Load() > 0 && !m.Status().Full })
+}
+
+// A leader whose only follower answers and stores nothing says so, answers operators, and can be stopped in each way. What it has
+// accepted before is there afterwards.
+func TestMajorityThatStoresNothing(t *testing.T) {
+	t.Parallel()
+	for name, end := range map[string]func(f *fleet, leader string){
+		"closed": func(f *fleet, leader string) {
+			if err := f.all[leader].Remove("n9"); err == nil {
+				f.t.Error("the members were changed")
+			}
+		},
+		"stopped": func(f *fleet, leader string) {
+			go f.all[leader].StopAll()
+			f.state(leader, cluster.Stopped)
+			f.state(f.other(leader), cluster.Stopped, cluster.Failed)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			f := newFleet(t, 2)
+			f.watchdog = time.Second
+			f.start()
+			f.agree()
+			l := newLedger()
+			finish := f.trickle(l)
+			f.goesOn(l)
+			leader := f.jam()
+			end(f, leader)
+			f.stop(leader)
+			f.stop(f.other(leader))
+			f.all[f.other(leader)].fault.Store(nil)
+			f.start()
+			finish()
+		})
+	}
+}
+
+// jam fills the disk of the follower in a fleet of two, and returns the leader when that says so.
+func (f *fleet) jam() (leader string) {
+	f.t.Helper()
+	for {
+		leader = f.whole()
+		follower := f.all[f.other(leader)]
+		follower.at(stepLog, func() error { return syscall.ENOSPC })
+		var s cluster.Status
+		until(f.t, "the reason", func() bool {
+			s = f.all[leader].Status()
+			return s.State != cluster.Active || strings.Contains(s.Why, "no majority stores")
+		})
+		if s.State == cluster.Active {
+			return leader
+		}
+		f.stop(follower.id) // a busy machine has cost the lead
+		follower.fault.Store(nil)
+		f.start(follower.id)
+	}
+}
+
+// A follower whose disk hangs is no part of a majority, and says why.
+func TestHangingDiskOfTheLastFollower(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t, 2)
+	f.watchdog = time.Second
+	f.start()
+	f.agree()
+	leader := f.whole()
+	m := f.all[f.other(leader)]
+	hangs, heal := context.WithCancel(t.Context())
+	m.at(stepLog, func() error { <-hangs.Done(); return nil })
+	until(t, "the reason", func() bool { return m.Status().Why == "its disk does not answer" })
+	f.state(leader, cluster.Stalled)
+	heal()
+	f.sendOne(newLedger(), 1)
+}
+
+// A stalling connection gives half of what is long, once in a fleet, and then nothing until it is closed.
+type stalling struct {
+	net.Conn
+	stalled *atomic.Bool
+}
+
+func (c stalling) Write(b []byte) (int, error) {
+	if len(b) < 16<<10 || c.stalled.Swap(true) {
+		return c.Conn.Write(b)
+	}
+	n, _ := c.Conn.Write(b[:len(b)/2])
+	c.SetDeadline(time.Time{})
+	io.Copy(io.Discard, c.Conn)
+	return n, io.ErrShortWrite
+}
+
+// A member does not wait for ever for the rest of a copy of the store, and both ends can be stopped meanwhile.
+func TestCopyThatStandsStill(t *testing.T) {
+	t.Parallel()
+	for _, watchdog := range []time.Duration{time.Second, time.Hour} {
+		f := newFleet(t, 2)
+		var stalled atomic.Bool
+		f.watchdog, f.line = watchdog, func(c net.Conn) net.Conn { return stalling{c, &stalled} }
+		f.start()
+		until(t, "half of the copy", stalled.Load)
+		if watchdog == time.Second {
+			f.sendOne(newLedger(), 1)
+		}
+		f.stop("n1")
+		f.stop("n2")
+	}
+}
+
+// A new machine with the id of a member that the others have elsewhere is told so.
+func TestMemberAtAnotherAddress(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t, 4)
+	f.known = f.peers[:3]
+	f.start("n1", "n2", "n3")
+	for _, p := range f.known {
+		f.state(p.ID, cluster.Active, cluster.Ready)
+	}
+	f.stop("n3")
+	f.known = []cluster.Peer{f.peers[0], f.peers[1], {ID: "n3", Address: f.peers[3].Address}}
+	f.all["n3"].dir = t.TempDir()
+	f.start("n3")
+	until(t, "the reason", func() bool { return strings.Contains(f.all["n3"].Status().Why, "has it at "+f.peers[2].Address) })
 }

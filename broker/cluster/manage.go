@@ -36,7 +36,7 @@ type Status struct {
 	Committed uint64 // last entry of the log that a majority has, as far as it knows
 	Applied   uint64 // and the last that its store has
 	Last      uint64 // and that its log has
-	LastTerm  uint64 // of that
+	LastTerm  uint64 // of that, while it knows no leader
 	Votes     bool
 	Members   []string      `json:",omitempty"` // ids of all, as its log has them
 	Contact   time.Duration `json:"-"`          // since it has heard of a leader; 0 = it leads, or never has
@@ -72,7 +72,6 @@ func (m *Member) Status() Status {
 	s.Applied, s.Notes = m.state.index.Load(), m.state.lastNotes()
 	if log := m.log.Load(); log != nil {
 		s.Logged, s.Last = true, log.LastIndex()
-		s.LastTerm = lastTerm(log)
 		at, leader := log.LeaderWithID()
 		s.LeaderAt = string(at)
 		s.Leader, s.Term, s.Committed = string(leader), log.CurrentTerm(), log.CommitIndex()
@@ -90,12 +89,18 @@ func (m *Member) Status() Status {
 			s.State = Active
 		case leader == "":
 			s.State, s.Why = leaderless(&s, seen, refused)
+			s.LastTerm = lastTerm(log)
 		case !s.Votes:
 			s.State = CatchUp
 		default:
 			s.State = Ready
 		}
-		if s.works() && s.Full {
+		switch {
+		case m.silent.Load():
+			s.Why = "its disk does not answer"
+		case s.State == Active && m.stuck.Load():
+			s.Why = whyStuck
+		case s.works() && s.Full:
 			s.Why = "its disk is nearly full"
 		}
 	}
@@ -257,7 +262,7 @@ const dismissLimit = 3 * time.Second
 
 // dismiss stops the others when they have taken notes behind the last entry.
 func (m *Member) dismiss(log *raft.Raft) {
-	if f := log.Apply(append(newEntry(entryNotes, 0, 0, 0), rand.Text()...), dismissLimit); f.Error() == nil {
+	if f := log.Apply(append(newEntry(entryNotes, 0, 0, 0), rand.Text()...), enterLimit); m.outcome(f) == nil {
 		behind := func(s *Status) bool {
 			return s.Logged && !slices.ContainsFunc(s.Notes, func(n notes) bool { return n.Index == f.Index() })
 		}
@@ -422,7 +427,7 @@ func (m *Member) request(h hello) error {
 		}
 		if _, e := m.ask(m.ctx, p.Address, h); e == nil {
 			return nil
-		} else if _, said := e.(refusal); said && p.ID == leader && m.Status().Leader == leader {
+		} else if r, said := e.(refusal); said && r.leads {
 			return e // others would only say that they do not lead
 		} else if said {
 			err = e
@@ -442,24 +447,27 @@ func (m *Member) lead(log *raft.Raft, want string, id raft.ServerID, address raf
 	var f raft.Future
 	switch want {
 	case wantJoin:
+		if err := m.reaches(id, address); err != nil {
+			return err
+		}
 		if votes(log, id) { // it has lost what it had: it must not vote as if it had not
-			if err := log.RemoveServer(id, 0, 0).Error(); err != nil {
+			if err := m.outcome(log.RemoveServer(id, 0, enterLimit)); err != nil {
 				return err
 			}
 		}
-		f = log.AddNonvoter(id, address, 0, 0)
+		f = log.AddNonvoter(id, address, 0, enterLimit)
 	case wantAdd:
 		return m.invite(log, string(id), string(address))
 	case wantVote:
 		if !slices.ContainsFunc(servers(log), func(s raft.Server) bool { return s.ID == id }) {
 			return fmt.Errorf("member %s was removed", id)
 		}
-		f = log.AddVoter(id, address, 0, 0)
+		f = log.AddVoter(id, address, 0, enterLimit)
 	case wantRemove:
 		if err := m.spares(log, id); err != nil {
 			return err
 		}
-		f = log.RemoveServer(id, 0, 0)
+		f = log.RemoveServer(id, 0, enterLimit)
 	case wantStopAll:
 		return m.await(operation{last: m.dismiss, do: m.halt})
 	case wantTransfer:
@@ -470,7 +478,31 @@ func (m *Member) lead(log *raft.Raft, want string, id raft.ServerID, address raf
 	default:
 		return fmt.Errorf("member %s does not know the request %q", m.opt.Member, want)
 	}
-	return f.Error()
+	return m.outcome(f)
+}
+
+// How long a request may take to enter the log, and then to take effect. Who has asked waits for greetLimit.
+const (
+	enterLimit   = 2 * time.Second
+	outcomeLimit = 4 * time.Second
+)
+
+// outcome waits for what the log was asked. Raft alone would wait for as long as members answer that store nothing, and for ever
+// when this one leaves the log meanwhile.
+func (m *Member) outcome(f raft.Future) error {
+	done := make(chan error, 1)
+	go func() { done <- f.Error() }()
+	select {
+	case err := <-done:
+		if err == raft.ErrEnqueueTimeout {
+			return errors.New("nothing was changed, since no majority has stored what came before: look at the members and their disks")
+		}
+		return err
+	case <-time.After(outcomeLimit):
+		return errors.New("no majority has stored this yet, and it may take effect later: look at the members and their disks")
+	case <-m.net.Done():
+		return context.Canceled
+	}
 }
 
 // heedDisk has another member lead when the disk of this one is nearly full: it would take no more messages, and others can.

@@ -74,6 +74,8 @@ type Member struct {
 
 	writing, applying task          // of its log and of its store
 	silent            atomic.Bool   // one of them takes too long
+	stuck             atomic.Bool   // it leads, and a majority takes too long to store its entries
+	mute              atomic.Bool   // its log sends nothing, so that it waits for nobody
 	hole              atomic.Uint64 // an entry of the log that is damaged and has taken effect; 0 = none
 	damaged           atomic.Bool   // one that has not is
 	noRoom            atomic.Bool   // the last entries found none on the disk
@@ -199,7 +201,11 @@ func (m *Member) leave() error {
 	if log == nil {
 		return nil
 	}
-	err := log.Shutdown().Error()
+	m.mute.Store(true)
+	defer m.mute.Store(false)
+	ended := log.Shutdown()
+	m.streams.cut() // raft would wait for a member that stands still, within a copy of the store for hours
+	err := ended.Error()
 	m.transport.CloseStreams()
 	return err
 }
@@ -250,10 +256,10 @@ func (m *Member) run() {
 
 // perform leaves the log for an operation.
 func (m *Member) perform(op operation) {
-	if log := m.log.Load(); log != nil && log.State() == raft.Leader {
+	if log := m.log.Load(); log != nil {
 		if op.last != nil {
 			op.last(log)
-		} else {
+		} else if log.State() == raft.Leader {
 			log.LeadershipTransfer().Error() // if there is somebody to take it
 		}
 	}
@@ -431,7 +437,7 @@ func (w *logWriter) Write(b []byte) (int, error) {
 	if now := time.Now(); now.Sub(w.since) > time.Minute {
 		w.since, w.said = now, map[string]bool{}
 	}
-	if w.m.ctx.Err() == nil && !w.said[about] {
+	if w.m.ctx.Err() == nil && !w.m.mute.Load() && !w.said[about] {
 		w.said[about] = true
 		w.m.opt.Logf("%s", line)
 	}
@@ -507,7 +513,22 @@ func (m *Member) reign(log *raft.Raft) (end func()) {
 	}()
 	return func() {
 		cancel()
-		<-done
+		m.resign(log, done)
+	}
+}
+
+// resign waits for the end of a term. Members that answer and store nothing would keep this one in the lead, and its entries
+// unanswered; raft has no way to give that up but to be heard no more.
+func (m *Member) resign(log *raft.Raft, done <-chan struct{}) {
+	defer m.mute.Store(false)
+	var commits progress
+	for {
+		select {
+		case <-done:
+			return
+		case <-time.After(m.opt.ElectionTimeout / 4):
+			m.mute.Store(commits.stands(log) > 4*m.opt.ElectionTimeout)
+		}
 	}
 }
 

@@ -2,9 +2,11 @@ package cluster
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"slices"
 	"strconv"
+	"time"
 
 	"github.com/hashicorp/raft"
 )
@@ -36,11 +38,30 @@ func (m *Member) invite(log *raft.Raft, id, address string) error {
 	if err := r.Status.mayBeAdded(id); err != nil {
 		return err
 	}
-	if err := log.Barrier(greetLimit).Error(); err != nil { // a majority has all, without it
+	if err := m.reaches(raft.ServerID(id), raft.ServerAddress(r.Status.Address)); err != nil {
+		return err
+	}
+	if err := m.outcome(log.Barrier(enterLimit)); err != nil { // a majority has all, without it
 		return err
 	}
 	_, err = m.ask(m.ctx, address, hello{Want: wantAnew, About: id, Address: m.address()})
 	return err
+}
+
+// reaches returns why this member would not find one that wants to join, and says that it is at an address, or nil. The
+// configuration has the last word: were the address of an id taken from whoever says it, two machines could vote with it.
+func (m *Member) reaches(id raft.ServerID, address raft.ServerAddress) error {
+	known, err := m.ServerAddr(id)
+	if err != nil || known == address {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(m.ctx, time.Second)
+	defer cancel()
+	if r, err := m.ask(ctx, string(known), hello{Want: wantStatus}); err == nil && r.Status.Address == string(address) {
+		return nil // another name of the same place
+	}
+	return fmt.Errorf("member %s is at %s, but the configuration of %s has it at %s: give it a new id and --remove the old one, or correct the files of the others",
+		id, address, m.opt.Member, known)
 }
 
 // mayBeAdded returns why the member must not give up what it has to become the member id, or nil.

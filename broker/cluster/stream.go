@@ -8,6 +8,7 @@ import (
 	"io"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -41,6 +42,7 @@ const (
 // A reply answers a hello.
 type reply struct {
 	Error  string  `json:",omitempty"`
+	Leads  bool    `json:",omitempty"` // a request to the leader has reached it
 	Status *Status `json:",omitempty"`
 }
 
@@ -77,7 +79,7 @@ func (m *Member) say(ctx context.Context, address string, h hello) (net.Conn, *r
 	ctx, cancel := context.WithTimeout(ctx, greetLimit)
 	defer cancel()
 	if m.silent.Load() {
-		return nil, nil, errSilent
+		return nil, nil, m.errSilent()
 	}
 	c, err := m.opt.Dial(ctx, address)
 	if err != nil {
@@ -91,7 +93,7 @@ func (m *Member) say(ctx context.Context, address string, h hello) (net.Conn, *r
 		err = readLine(c, r)
 	}
 	if err == nil && r.Error != "" {
-		err = refusal(r.Error)
+		err = refusal{r.Error, r.Leads}
 	}
 	if err == nil && h.Want == wantStatus && r.Status == nil {
 		err = errStranger
@@ -104,9 +106,12 @@ func (m *Member) say(ctx context.Context, address string, h hello) (net.Conn, *r
 }
 
 // A refusal is what another member has said.
-type refusal string
+type refusal struct {
+	why   string
+	leads bool // that member does
+}
 
-func (r refusal) Error() string { return string(r) }
+func (r refusal) Error() string { return r.why }
 
 // ask is say for who wants an answer only.
 func (m *Member) ask(ctx context.Context, address string, h hello) (*reply, error) {
@@ -144,7 +149,7 @@ func (m *Member) greet(c net.Conn) {
 	}
 	r, err := m.answer(&h)
 	if err != nil {
-		r = &reply{Error: err.Error()}
+		r = &reply{Error: err.Error(), Leads: r != nil && r.Leads}
 	}
 	if writeLine(c, r) != nil || err != nil || h.Want != wantLog {
 		c.Close()
@@ -177,7 +182,7 @@ func (m *Member) answer(h *hello) (*reply, error) {
 			m.opt.Member, m.opt.Name, ours, h.Member, h.Cluster)
 	}
 	if m.silent.Load() {
-		return nil, errSilent
+		return nil, m.errSilent()
 	}
 	if h.Want == wantStop {
 		return new(reply), m.Stop(m.opt.Member)
@@ -193,7 +198,8 @@ func (m *Member) answer(h *hello) (*reply, error) {
 	if h.About == "" {
 		id = raft.ServerID(h.Member)
 	}
-	return new(reply), m.lead(log, h.Want, id, address)
+	err := m.lead(log, h.Want, id, address)
+	return &reply{Leads: log.State() == raft.Leader}, err
 }
 
 // streams are the connections of the log.
@@ -202,7 +208,7 @@ type streams struct {
 	came chan net.Conn
 
 	mu   sync.Mutex
-	open map[net.Conn]struct{} // that this member has made
+	open map[net.Conn]struct{} // in either direction
 }
 
 // A layer is the streams for one transport. A member has another when it takes part in the log anew: the one before must take
@@ -222,7 +228,7 @@ func (s *streams) layer() layer {
 func (s layer) Accept() (net.Conn, error) {
 	select {
 	case c := <-s.came:
-		return c, nil
+		return &requests{Conn: s.keep(c), limit: s.m.opt.Watchdog}, nil
 	case <-s.ctx.Done():
 		return nil, net.ErrClosed
 	}
@@ -261,7 +267,7 @@ func (s *streams) keep(c net.Conn) net.Conn {
 	return &stream{c, s}
 }
 
-// cut closes all that this member has made.
+// cut closes them all.
 func (s *streams) cut() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -270,7 +276,7 @@ func (s *streams) cut() {
 	}
 }
 
-// A stream is a connection that this member has made.
+// A stream is one of them.
 type stream struct {
 	net.Conn
 	of *streams
@@ -281,6 +287,9 @@ func (c *stream) Write(b []byte) (int, error) {
 	if c.of.m.damaged.Load() {
 		return 0, errLogDamaged
 	}
+	if c.of.m.mute.Load() {
+		return 0, net.ErrClosed
+	}
 	return c.Conn.Write(b)
 }
 
@@ -290,6 +299,37 @@ func (c *stream) Close() error {
 	delete(c.of.open, c.Conn)
 	c.of.mu.Unlock()
 	return c.Conn.Close()
+}
+
+// requests is a stream that another member has made. It may rest between requests, but not within one: while raft reads a copy of
+// the store it does nothing else, and would never vote for the successor of a leader that stands still there.
+type requests struct {
+	net.Conn
+	limit time.Duration
+	begun atomic.Bool // something has come since the last answer
+}
+
+// Read is net.Conn's.
+func (c *requests) Read(b []byte) (int, error) {
+	if c.begun.Load() {
+		c.SetReadDeadline(time.Now().Add(c.limit))
+		defer c.SetReadDeadline(time.Time{})
+	}
+	n, err := c.Conn.Read(b)
+	c.begun.Store(true)
+	if err != nil {
+		c.Close() // raft would wait for the rest once more
+	}
+	if errors.Is(err, net.ErrClosed) {
+		err = io.EOF // it was cut, which is nothing to complain of
+	}
+	return n, err
+}
+
+// Write is net.Conn's.
+func (c *requests) Write(b []byte) (int, error) {
+	c.begun.Store(false)
+	return c.Conn.Write(b)
 }
 
 type name string

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"errors"
+	"fmt"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -12,8 +13,12 @@ import (
 	"qdrouter/broker/store"
 )
 
-// errSilent is what the network is to a member whose disk does not answer.
-var errSilent = errors.New("the disk of this member does not answer")
+// errSilent is what the network is to a member whose disk does not answer, and what that tells others.
+func (m *Member) errSilent() error {
+	return fmt.Errorf("the disk of member %s does not answer", m.opt.Member)
+}
+
+const whyStuck = "no majority stores what it sends, so nothing is accepted: look at the other members and their disks"
 
 // A task is something that may take too long. The zero value is none under way.
 type task struct{ since atomic.Pointer[time.Time] }
@@ -28,6 +33,24 @@ func (t *task) end() { t.since.Store(nil) }
 func (t *task) overdue(limit time.Duration) bool {
 	since := t.since.Load()
 	return since != nil && time.Since(*since) > limit
+}
+
+// progress is what was seen of the commits of a leader.
+type progress struct {
+	committed uint64
+	since     time.Time // zero = nothing waits
+}
+
+// stands looks at a log, which may be nil, and returns for how long it has been seen to lead while none of its entries got to a majority.
+func (p *progress) stands(log *raft.Raft) time.Duration {
+	if log == nil || log.State() != raft.Leader || log.CommitIndex() == log.LastIndex() {
+		*p = progress{}
+		return 0
+	}
+	if at := log.CommitIndex(); at != p.committed || p.since.IsZero() {
+		*p = progress{at, time.Now()}
+	}
+	return time.Since(p.since)
 }
 
 // watched is the log of a member and its votes, with an eye on its disk.
@@ -128,10 +151,11 @@ func (m *Member) trim() {
 }
 
 // watch has a member say nothing while its disk hangs. Its word that it leads would keep the others from electing somebody who
-// can, since that needs no disk.
+// can, since that needs no disk. A leader that waits for the disks of others stays, and says so.
 func (m *Member) watch() {
 	tick := time.NewTicker(m.opt.Watchdog / 4)
 	defer tick.Stop()
+	var commits progress
 	for {
 		select {
 		case <-m.ctx.Done():
@@ -144,6 +168,10 @@ func (m *Member) watch() {
 		}
 		if silent {
 			m.streams.cut()
+		}
+		stuck := commits.stands(m.log.Load()) > m.opt.Watchdog && !silent
+		if was := m.stuck.Swap(stuck); stuck && !was {
+			m.opt.Logf("member %s: %s", m.opt.Member, whyStuck)
 		}
 	}
 }

@@ -24,7 +24,7 @@ func (p *printer) cluster(frame bool) error {
 	return nil
 }
 
-// clusters finds the reason that the address is a queue of a cluster which no member leads.
+// clusters finds the reason that the address is a queue of a cluster which no member leads, or whose leader cannot store.
 func (q *inquest) clusters(p *printer) error {
 	clusters, err := p.all("brokerCluster")
 	if err != nil || clusters.Len() == 0 {
@@ -49,6 +49,10 @@ func (q *inquest) clusters(p *printer) error {
 		if serves[c.text("broker")] && !led[c.text("name")] {
 			q.reasons = append(q.reasons, reason{code: "no-leader", router: p.router, option: p.option(), text: fmt.Sprintf(
 				"No member of the cluster %s has the queue; that of router %s is %s: %s", c.text("name"), p.router, c.text("status"), c.text("reason"))})
+		}
+		if serves[c.text("broker")] && c.text("status") == "ACTIVE" && c.text("reason") != "" {
+			q.reasons = append(q.reasons, reason{code: "not-stored", router: p.router, option: p.option(), text: fmt.Sprintf(
+				"The member of router %s leads the cluster %s, but %s", p.router, c.text("name"), c.text("reason"))})
 		}
 	}
 	return nil

@@ -23,7 +23,7 @@ type reason struct {
 // blame orders reasons: the first that there is explains the others. Those with a connection come before
 // those of the same code without one.
 var blame = []string{
-	"no-leader", "broker-down", "other-site", "unsettled", "no-credit", "not-reading", "draining", "refused", "path-lost", "memory", "copy", "no-consumer", "no-sender",
+	"no-leader", "not-stored", "broker-down", "other-site", "unsettled", "no-credit", "not-reading", "draining", "refused", "path-lost", "memory", "copy", "no-consumer", "no-sender",
 }
 
 func (r reason) rank() int {
@@ -44,7 +44,7 @@ func (r reason) next() string {
 		return fmt.Sprintf("qdstat %s --failures", r.option)
 	case r.code == "other-site" || r.code == "copy":
 		return fmt.Sprintf("qdstat %s --replication", r.option)
-	case r.code == "no-leader":
+	case r.code == "no-leader" || r.code == "not-stored":
 		return fmt.Sprintf("qdstat %s --cluster", r.option)
 	case r.code == "path-lost":
 		return "qdstat -n"

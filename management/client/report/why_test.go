@@ -4,6 +4,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"qdrouter/management/client"
 )
 
 // TestFirstReasonExplainsTheOthers: routers tell what they see, and the one that sees who it is comes first.
@@ -77,6 +79,27 @@ func TestHolderAtAnOlderRouter(t *testing.T) {
 		var out strings.Builder
 		if err := Why(t.Context(), f.open, "$management", "q", Options{Now: atThree}, &out); err != nil || !strings.Contains(out.String(), want) {
 			t.Errorf("%v, want %q in\n%s", err, want, &out)
+		}
+	}
+}
+
+// A leader that cannot store is the reason for its own queues, and for no other address.
+func TestLeaderThatCannotStore(t *testing.T) {
+	v, err := client.ParseJSON([]byte(`{
+		"operations": {"GET-MGMT-NODES": []},
+		"router": {"attributeNames": ["id", "mode"], "results": [["A", "interior"]]},
+		"router.config.autoLink": {"attributeNames": ["address", "containerId"], "results": [["q", "b1"], ["well", "b2"]]},
+		"brokerMember": {"attributeNames": ["cluster", "status"], "results": [["c1", "ACTIVE"], ["c2", "ACTIVE"]]},
+		"brokerCluster": {"attributeNames": ["name", "broker", "status", "reason"], "results": [["c1", "b1", "ACTIVE", "no majority stores"], ["c2", "b2", "ACTIVE", null]]}
+	}`))
+	if err != nil {
+		t.Fatal(err)
+	}
+	f := &fakeRouter{tables: v.(client.Map)}
+	for address, want := range map[string]string{"q": "q: The member of router A leads the cluster c1, but no majority stores", "well": "well: Nobody"} {
+		var out strings.Builder
+		if err := Why(t.Context(), f.open, "$management", address, Options{Now: time.Now}, &out); err != nil || !strings.HasPrefix(out.String(), want) {
+			t.Errorf("%v, want %q first:\n%s", err, want, &out)
 		}
 	}
 }
