@@ -109,7 +109,11 @@ func (k *sink) Close() error {
 			return err
 		}
 	}
-	return replaceFile(k.of.path(), text(snapshot{k.meta, min(k.stored, k.meta.Index)}))
+	err := replaceFile(k.of.path(), text(snapshot{k.meta, min(k.stored, k.meta.Index)}))
+	if err != nil && k.file != nil {
+		k.of.fail(err) // the copy stays for its next start, and until then Open would give others an empty one
+	}
+	return err
 }
 
 // Cancel forgets it.
