@@ -60,6 +60,11 @@ func (s snapshots) Open(string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	if _, err := os.Stat(s.incoming()); err == nil {
 		return list[0], io.NopCloser(eof{}), nil // Restore takes the file
 	}
+	s.copying.Lock()
+	defer s.copying.Unlock()
+	if err := s.store.Load().RoomForCopy(); err != nil { // to try would leave none for the log
+		return nil, nil, fmt.Errorf("%w: make room, or have another member lead", err)
+	}
 	f, err := os.CreateTemp(s.dir, "copy.*")
 	if err != nil {
 		return nil, nil, err

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"sync"
 	"sync/atomic"
 
 	"github.com/hashicorp/raft"
@@ -25,6 +26,8 @@ type state struct {
 	fail     func(error) // tells the member that its store is not what the log says any more
 	applying *task
 	changed  func() // is told that there are other queues
+
+	copying sync.Mutex // lets no two copies of the store count on the same room
 
 	store   atomic.Pointer[store.Store] // others may look at it
 	mark    mark

@@ -204,6 +204,17 @@ func (s *Store) Verify() (c Contents, err error) {
 	return c, err
 }
 
+// RoomForCopy returns why the disk of the store cannot take a Copy beside what is written meanwhile, or nil.
+func (s *Store) RoomForCopy() error {
+	return s.file.view(func(tx *bbolt.Tx) error {
+		need := tx.Size() + s.opt.Reserve/8
+		if free, err := s.opt.Free(s.dir); err == nil && free < need {
+			return fmt.Errorf("%s: a copy of the store takes %d MiB of this disk, and %d are free", s.dir, need>>20, free>>20)
+		}
+		return nil
+	})
+}
+
 // Copy writes the file as it is at one moment, which is not before the last Checkpoint.
 func (s *Store) Copy(w io.Writer) (n int64, err error) {
 	err = s.file.view(func(tx *bbolt.Tx) error {

@@ -1,0 +1,34 @@
+package cluster
+
+import (
+	"sync/atomic"
+	"testing"
+
+	"qdrouter/broker/store"
+)
+
+// A copy for another member is not begun when it would fill the disk.
+func TestCopyNeedsRoom(t *testing.T) {
+	t.Parallel()
+	var free atomic.Int64
+	s := snapshots{&state{dir: t.TempDir()}}
+	opened, err := store.Open(s.dir, store.Options{Free: func(string) (int64, error) { return free.Load(), nil }})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer opened.Close()
+	s.store.Store(opened)
+	if err := replaceFile(s.path(), []byte(`{"Index": 1}`)); err != nil {
+		t.Fatal(err)
+	}
+	for octets, fits := range map[int64]bool{16 << 20: false, 17 << 20: true} {
+		free.Store(octets)
+		_, f, err := s.Open("")
+		if err == nil {
+			f.Close()
+		}
+		if fits != (err == nil) {
+			t.Errorf("with %d octets free: %v", octets, err)
+		}
+	}
+}
