@@ -3,6 +3,8 @@ package broker_test
 import (
 	"os"
 	"path/filepath"
+	"strings"
+	"syscall"
 	"testing"
 
 	"qdrouter/broker/cluster"
@@ -23,4 +25,25 @@ func TestCopyThatIsNotPutInPlace(t *testing.T) {
 	f.start("n2")
 	f.sendOne(newLedger(), 1)
 	f.agree()
+}
+
+// A member that stores nothing does not stand in for one that is to be removed.
+func TestRemoveBesideAFullDisk(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t, 3)
+	f.start()
+	f.agree()
+	m := f.all["n3"]
+	m.at(stepLog, func() error { return syscall.ENOSPC })
+	until(t, "a follower without room", func() bool {
+		s := m.Status()
+		return s.Full && s.State == cluster.Ready || s.State == cluster.Failed // by an election meanwhile
+	})
+	until(t, "the refusal", func() bool {
+		err := f.all["n1"].Remove("n2")
+		return err != nil && strings.Contains(err.Error(), "1 of 2")
+	})
+	if s := f.all["n1"].Status(); len(s.Members) != 3 {
+		t.Errorf("the members are %v", s.Members)
+	}
 }

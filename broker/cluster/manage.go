@@ -42,6 +42,7 @@ type Status struct {
 	Contact   time.Duration `json:"-"`          // since it has heard of a leader; 0 = it leads, or never has
 	Notes     []notes       `json:",omitempty"` // taken last
 	Full      bool          // its disk nearly is
+	NoRoom    bool          `json:",omitempty"` // it is so full that the last entries were not stored
 }
 
 // What State may be.
@@ -68,7 +69,8 @@ func (m *Member) Status() Status {
 	m.mu.Unlock()
 	s.Cluster = m.clusterID()
 	opened := m.state.store.Load()
-	s.Stored, s.Full = len(opened.Definitions()) > 0, opened.Full() || m.noRoom.Load()
+	s.NoRoom = m.noRoom.Load()
+	s.Stored, s.Full = len(opened.Definitions()) > 0, opened.Full() || s.NoRoom
 	s.Applied, s.Notes = m.state.index.Load(), m.state.lastNotes()
 	if log := m.log.Load(); log != nil {
 		s.Logged, s.Last = true, log.LastIndex()

@@ -125,12 +125,12 @@ func (m *Member) spares(log *raft.Raft, id raft.ServerID) error {
 			continue
 		}
 		voters++
-		if string(s.ID) == m.opt.Member || slices.ContainsFunc(others, func(o *Status) bool { return o.Member == string(s.ID) && o.works() }) {
+		if string(s.ID) == m.opt.Member || slices.ContainsFunc(others, func(o *Status) bool { return o.Member == string(s.ID) && o.works() && !o.NoRoom }) {
 			there++
 		}
 	}
 	if there <= voters/2 {
-		return fmt.Errorf("without %s, %d of %d members would be there, which is no majority", id, there, voters)
+		return fmt.Errorf("without %s, %d of %d members would be there and able to store, which is no majority", id, there, voters)
 	}
 	return nil
 }
