@@ -1,6 +1,7 @@
 package broker_test
 
 import (
+	"net"
 	"os"
 	"path/filepath"
 	"strings"
@@ -46,4 +47,20 @@ func TestRemoveBesideAFullDisk(t *testing.T) {
 	if s := f.all["n1"].Status(); len(s.Members) != 3 {
 		t.Errorf("the members are %v", s.Members)
 	}
+}
+
+// Who adds a member that says nothing hears that this is the reason.
+func TestAddOfASilentMember(t *testing.T) {
+	t.Parallel()
+	silent, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer silent.Close()
+	f := newFleet(t, 1)
+	f.start()
+	until(t, "the reason", func() bool {
+		err := f.all["n1"].Add("n2", silent.Addr().String())
+		return err != nil && strings.Contains(err.Error(), "n2 has to run at")
+	})
 }

@@ -31,7 +31,9 @@ func (m *Member) Add(id, address string) error {
 
 // invite is the leader's part of Add.
 func (m *Member) invite(log *raft.Raft, id, address string) error {
-	r, err := m.ask(m.ctx, address, hello{Want: wantStatus})
+	ctx, cancel := context.WithTimeout(m.ctx, time.Second) // while who has asked still waits
+	defer cancel()
+	r, err := m.ask(ctx, address, hello{Want: wantStatus})
 	if err != nil {
 		return fmt.Errorf("member %s has to run at %s: %w", id, address, err)
 	}
