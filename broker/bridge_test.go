@@ -73,6 +73,8 @@ func TestEventsAreSettledWhenTheyAreStored(t *testing.T) {
 	p.settle(asked, amqp.StateAccepted)
 
 	held := make(chan struct{})
+	release := sync.OnceFunc(func() { close(held) })
+	defer release()
 	hold.Store(&held)
 	for i, e := range events {
 		p.transfer(&amqp.Transfer{Handle: 0, DeliveryID: amqp.Some(uint32(i)), DeliveryTag: binary.BigEndian.AppendUint32(nil, uint32(i))}, e.Payload)
@@ -92,8 +94,7 @@ func TestEventsAreSettledWhenTheyAreStored(t *testing.T) {
 			break
 		}
 	}
-	hold.Store(nil)
-	close(held)
+	release()
 	for settled := uint32(0); settled < uint32(len(events)); {
 		d := want[*amqp.Disposition](p)
 		n := max(d.Last.V, d.First) - d.First + 1
@@ -180,8 +181,8 @@ func TestGaps(t *testing.T) {
 				t.Fatal(err)
 			}
 			fillEach(t, addr, "queue-a", 1, 10)
-			until(t, "the copy", func() bool { return depth(backup, "queue-a") == 10 && depth(source, "replication-queue") == 0 })
-			l.hold(true)
+			caughtUp(t, source, backup)
+			away(t, source, l)
 			fillEach(t, addr, "queue-a", 11, 20)
 			if _, err := source.Purge("replication-queue", 5); err != nil {
 				t.Fatal(err)
@@ -231,6 +232,9 @@ func TestBacklogs(t *testing.T) {
 				t.Fatal(err)
 			}
 			l.hold(true)
+			idle := open(t, addr) // it hears what all senders do
+			idle.sender(0, "queue-a")
+			idle.flow(func(f *amqp.Flow) bool { return f.LinkCredit.V > 0 })
 			ctx, session := dial(t, addr)
 			ctx, stop := context.WithCancel(ctx)
 			defer stop()
@@ -259,11 +263,7 @@ func TestBacklogs(t *testing.T) {
 					}
 				}
 			} else {
-				until(t, "senders to wait", func() bool {
-					n := accepted.Load()
-					time.Sleep(300 * time.Millisecond)
-					return log().FlowStopped && accepted.Load() == n
-				})
+				idle.flow(func(f *amqp.Flow) bool { return f.LinkCredit.V == 0 && log().FlowStopped })
 			}
 			if n := log().Size; n > most {
 				t.Errorf("%d octets of events wait, and %d may", n, most)
@@ -308,7 +308,11 @@ func TestACopyIsMadeAnewWhileMessagesGo(t *testing.T) {
 	until(t, "the event of that", func() bool { return depth(source, "replication-queue") == 1 })
 	asks.transfer(&amqp.Transfer{DeliveryID: amqp.Some[uint32](0), DeliveryTag: []byte{0}}, (&amqp.Message{Body: []byte(`{"sync":true}`)}).Append(nil))
 	until(t, "what the queue has", func() bool { return depth(source, "replication-queue") > 2 })
-	commits <- struct{}{}
+	select {
+	case commits <- struct{}{}:
+	case <-time.After(time.Minute):
+		t.Fatal("timed out waiting for the commit")
+	}
 	until(t, "the message to go", func() bool { return depth(backup, "queue-a") == 4 })
 	goOn()
 	want[*amqp.Disposition](asks)
@@ -336,7 +340,7 @@ func TestACrashBetweenCommitAndAccept(t *testing.T) {
 	first := &line{t: t, from: joined(backup, t), to: to}
 	first.run()
 	fillEach(t, addr, "queue-a", 1, 10)
-	until(t, "the copy", func() bool { return depth(backup, "queue-a") == 10 })
+	caughtUp(t, source, backup) // the next commit is that of an event
 	arm.Store(true)
 	fillEach(t, addr, "queue-a", 11, 20)
 	until(t, "the crash", crashed.Load)
@@ -354,6 +358,7 @@ func TestACrashBetweenCommitAndAccept(t *testing.T) {
 	again, _ := start(t, broker.Options{Dir: after})
 	second := &line{t: t, from: joined(again, t), to: to}
 	second.run()
+	caughtUp(t, source, again) // the copy may be equal before anything has come again
 	equal(t, source, again, "queue-a")
 	if s := bridgeState(again); s.Duplicates == 0 || s.Gaps > 0 || s.Unknown > 0 {
 		t.Errorf("the bridge has %+v, want duplicates and nothing else", s)

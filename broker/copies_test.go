@@ -38,6 +38,18 @@ func caughtUp(t *testing.T, source, backup *broker.Broker) {
 	})
 }
 
+// away holds a line, and waits until the source knows: till then it gives events to the bridge, which cannot be purged.
+func away(t *testing.T, source *broker.Broker, l *line) {
+	t.Helper()
+	l.hold(true)
+	until(t, "the bridge to be gone", func() bool { return unused(source, "replication-queue") })
+}
+
+func unused(b *broker.Broker, name string) bool {
+	q, _ := b.Queue(name)
+	return q.Producers == 0 && q.Consumers == 0
+}
+
 var (
 	queueA = queue.Definition{Name: "queue-a", Events: queue.AllEvents}
 	queueB = queue.Definition{Name: "queue-b", Events: queue.Enqueues}

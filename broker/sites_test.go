@@ -61,7 +61,7 @@ func (l *line) run() {
 		}
 	})
 	l.t.Cleanup(func() {
-		l.cut()
+		l.hold(true)
 		running.Wait()
 	})
 }
@@ -253,6 +253,7 @@ func TestCutLines(t *testing.T) {
 	t.Parallel()
 	cuts, events := scale(8, 200), uint64(scale(40_000, 1_000_000))
 	source, backup, addr, _, l := twoSites(t, broker.Options{Dir: t.TempDir()}, broker.Options{Dir: t.TempDir()})
+	caughtUp(t, source, backup) // a message that goes during the first sync may count as unknown
 	ledgers := map[string]*ledger{"queue-a": newLedger(), "queue-b": newLedger()}
 	var clients sync.WaitGroup
 	var ends []*peer
@@ -296,6 +297,7 @@ func TestCutLines(t *testing.T) {
 		p.nc.Close()
 	}
 	clients.Wait()
+	until(t, "the source to have read all", func() bool { return unused(source, "queue-a") && unused(source, "queue-b") })
 	until(t, "the log to be empty", func() bool { return depth(source, "replication-queue") == 0 })
 	equal(t, source, backup, "queue-a")
 	a, _ := source.Queue("queue-b")
@@ -386,7 +388,8 @@ func TestACopyBeginsWithWhatThereIs(t *testing.T) {
 	}
 	rcv.Close(ctx)
 	equal(t, source, backup, "queue-a")
-	if q, _ := backup.Queue("queue-a"); q.Definition.Role != queue.Copy || q.Definition.Until != 0 || q.Count != 412 {
-		t.Errorf("the copy has %d messages, want 412, and is %+v", q.Count, q.Definition)
+	becomes(t, backup, "queue-a", queue.Copy)
+	if n := depth(backup, "queue-a"); n != 412 {
+		t.Errorf("the copy has %d messages, want 412", n)
 	}
 }
