@@ -199,7 +199,7 @@ func (l *inLink) put(k *core, n *node, id amqp.Serial, settled bool, payload []b
 		return asRefusal(err)
 	}
 	m.Format, m.Durable = l.format, m.Durable || k.keepsAll(n)
-	if e := k.errDisk(n, m); e != nil {
+	if e := k.errStorage(n, m); e != nil {
 		return e
 	}
 	b := k.batchOf(n, m.Durable)
@@ -233,8 +233,8 @@ func asRefusal(err error) *amqp.Error {
 	return &amqp.Error{Condition: amqp.ErrCondDecodeError, Description: err.Error()}
 }
 
-// errDisk is why a message that is to be stored is not taken; nil = the disk has room, and so have the logs.
-func (k *core) errDisk(n *node, m *queue.Message) *amqp.Error {
+// errStorage is why a message cannot be kept, whatever its queue says; nil = the disk has room, and so have the logs.
+func (k *core) errStorage(n *node, m *queue.Message) *amqp.Error {
 	if n.dead(k) {
 		return k.errFailed()
 	}

@@ -248,7 +248,7 @@ func (n *node) expire(k *core) {
 // discard takes a message that is acquired out of the queue, to where its definition says for that reason.
 func (n *node) discard(k *core, seq queue.Seq, m *queue.Message, r queue.Reason) {
 	k.work++
-	if n.role == queue.Former || n.role == queue.Copy { // the other site says what becomes of it
+	if n.role.Elsewhere() { // the other site says what becomes of it
 		n.q.Release(seq, nil, false)
 		return
 	}

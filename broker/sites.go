@@ -63,7 +63,7 @@ func (b *Broker) Promote(name string, force bool) (begun int, err error) {
 			}
 		} else if n.role == queue.Former && !force {
 			return fmt.Errorf("the queue %q has moved to another site: if that is gone for good, force has it live here as it was then", name)
-		} else if n.role != queue.Copy && n.role != queue.Former {
+		} else if !n.role.Elsewhere() {
 			return fmt.Errorf("the queue %q is no copy: there is nothing to promote", name)
 		}
 		for _, b := range k.bridges {

@@ -162,7 +162,7 @@ func (t *txn) discharge(k *core, fail bool) (b *batch, err *amqp.Error) {
 		if e := k.errBacklog(n); !fail && s.count > 0 && e != nil {
 			fail, err, e.Condition = true, e, errRollback
 		}
-		if !fail && (n.role == queue.Former || n.role == queue.Copy) {
+		if !fail && n.role.Elsewhere() {
 			fail, err = true, &amqp.Error{Condition: errRollback, Description: fmt.Sprintf("the queue %q is at another site", n.q.Definition.Name)}
 		}
 	}
@@ -298,7 +298,7 @@ func (l *inLink) post(k *core, n *node, id amqp.Serial, settled bool, state amqp
 		return asRefusal(err)
 	}
 	m.Format, m.Durable = l.format, m.Durable || k.keepsAll(n)
-	if e := k.errDisk(n, &m); e != nil {
+	if e := k.errStorage(n, &m); e != nil {
 		return e
 	}
 	if n.q.Room() == 0 {

@@ -13,6 +13,9 @@ const (
 	Counting      // likewise, of the last message that a bridge has brought for one queue
 )
 
+// Elsewhere reports whether the queue is live at another site.
+func (r Role) Elsewhere() bool { return r == Copy || r == Former }
+
 // Events are the changes of a queue that its copies are told.
 type Events uint8
 
