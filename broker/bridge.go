@@ -90,9 +90,18 @@ func newBridge(k *core, n *node) *bridge {
 			return slices.ContainsFunc(k.logs, func(l *node) bool { return l.q.Definition.Feed.Origin == origin })
 		},
 		Told: func() bool {
-			return !slices.ContainsFunc(k.logs, func(l *node) bool { return l.q.Stats().Count > 0 })
+			return !slices.ContainsFunc(k.logs, func(l *node) bool { return l.q.Stats().Count > 0 && (l.q.Definition.Ring || !b.forced(k)) })
 		}}
 	return b
+}
+
+// forced reports whether a copy was promoted without its source. The bridge of that site may be waiting for this one then, so
+// this one must not wait for it: what it lacks is safe in a log that drops nothing.
+func (b *bridge) forced(k *core) bool {
+	return slices.ContainsFunc(k.state.All(), func(q *queue.Queue) bool {
+		d := q.Definition
+		return d.Role == queue.Live && !d.Claims && d.Feed.Bridge == b.n.q.Definition.Name
+	})
 }
 
 // follows has the batch that is being made be about a queue, which may be new.

@@ -516,3 +516,33 @@ func TestBacklogIsALimit(t *testing.T) {
 		t.Errorf("%d messages were taken", n)
 	}
 }
+
+// Each site takes the other for lost, and both go on with both queues.
+func TestSitesPromoteByForceAtOnce(t *testing.T) {
+	t.Parallel()
+	log, queueC := logQueue(false), queueA
+	log.Feed.Origin, queueC.Name = "other", "queue-c"
+	a, addrA := start(t, broker.Options{Dir: t.TempDir()}, logQueue(false), bridgeQueue(false), queueA)
+	c, addrC := start(t, broker.Options{Dir: t.TempDir()}, log, bridgeQueue(false), queueC)
+	toA, toC := lineTo(t, c, addrA), lineTo(t, a, addrC)
+	fillEach(t, addrA, "queue-a", 1, 2)
+	fillEach(t, addrC, "queue-c", 1, 2)
+	caughtUp(t, a, c)
+	caughtUp(t, c, a)
+	away(t, a, toA)
+	away(t, c, toC)
+	promote(t, a, "bridge", true)
+	promote(t, c, "bridge", true)
+	names := []string{"queue-a", "queue-c"}
+	for _, name := range names {
+		fillEach(t, addrA, name, 3, 4)
+		fillEach(t, addrC, name, 5, 6)
+	}
+	toA.hold(false)
+	toC.hold(false)
+	becomes(t, a, "queue-a", queue.Copy)
+	becomes(t, c, "queue-c", queue.Copy)
+	for _, name := range names {
+		until(t, "all of "+name, func() bool { return depth(a, name) == 6 && difference(t, a, c, name) == "" })
+	}
+}

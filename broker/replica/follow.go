@@ -13,7 +13,7 @@ type Follower struct {
 	Bridge *queue.Queue // that stands for the bridge
 
 	// Ours reports whether that is the origin of a log which tells other sites of the queues here, and Told whether they know all
-	// that these logs have.
+	// that these logs have, or are sure to and cannot be waited for.
 	Ours func(origin string) bool
 	Told func() bool
 
@@ -51,8 +51,25 @@ func (f *Follower) Fits(b *Batch) error {
 			slices.ContainsFunc(b.messages[r.first:r.end], func(m queue.Message) bool { return q.Full(m.Size) }) {
 			return fmt.Errorf("queue %q is full here", r.queue)
 		}
+		if r.kind == kindEnqueue && q.Definition.Role == queue.Copy && vacates(q, b.seqs[r.first:r.end]) {
+			return fmt.Errorf("queue %q: a message comes back whose place is not free yet", r.queue)
+		}
 	}
 	return nil
+}
+
+// vacates reports whether a message is about to go from one of these places. A sync takes from a former queue what the other site
+// has not got yet, and that comes back when it has.
+func vacates(q *queue.Queue, seqs []queue.Seq) bool {
+	for _, s := range seqs {
+		if s >= q.Next() {
+			continue
+		}
+		if at, ok := q.From(s); ok && at == s && q.Leaving(s) {
+			return true
+		}
+	}
+	return false
 }
 
 // mayFollow returns why a queue that is here cannot become what the one of its name at the source is.
@@ -82,7 +99,7 @@ func (f *Follower) mayFollow(q *queue.Queue, r *record) error {
 		}
 	case queue.Former:
 		if hadAll := theirs.Claims && f.descends(q, theirs); !hadAll && !f.Told() {
-			return fmt.Errorf("the other site has not got all of its messages yet")
+			return fmt.Errorf("the other site has not got all of its messages yet: if the bridge there says so too, delete the queue here")
 		}
 		if q.Stats().Count > 0 && !f.descends(q, theirs) {
 			return fmt.Errorf("it has messages that the queue which has taken its place never had: move or purge them")

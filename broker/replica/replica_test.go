@@ -310,3 +310,36 @@ func FuzzEvents(f *testing.F) {
 		}
 	})
 }
+
+// put adds n messages to a queue, each with an event of its own.
+func (s *site) put(q *queue.Queue, n int) {
+	for range n {
+		ops, _ := q.Propose(nil, &queue.Message{Payload: fmt.Append(nil, q.Next())})
+		s.commit(ops)
+	}
+}
+
+func (f *Follower) mustFollow(s, source *site, from int) {
+	s.Helper()
+	if err := f.follow(s.T, s, source, from); err != nil {
+		s.Fatal(err)
+	}
+}
+
+func TestAMessageWaitsForItsPlace(t *testing.T) {
+	here, there := &site{T: t, origin: "here"}, &site{T: t}
+	q, f := here.declare(queue.Definition{Name: "q", Events: queue.AllEvents}), there.follower("bridge")
+	f.mustFollow(there, here, 0)
+	copied := there.state.Queue("q")
+	there.put(copied, 1)
+	purged := copied.Remove(nil, 1, queue.Purged)
+	here.put(q, 1)
+	if f.follow(t, there, here, 0) == nil {
+		t.Error("it does not wait")
+	}
+	there.commit(purged)
+	f.mustFollow(there, here, 0)
+	if got, want := contents(copied, true), contents(q, true); got != want {
+		t.Errorf("the copy has %q, want %q", got, want)
+	}
+}
