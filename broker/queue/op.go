@@ -101,6 +101,9 @@ type Definition struct {
 
 	// What the source had between these places when it began to tell is still to come; both 0 = nothing.
 	Missing, Until Seq `json:",omitempty"`
+	// Came is, of a Counting one, from where up to where messages between those places have come all the same: between two gaps.
+	// It is a pointer so that definitions can be compared.
+	Came *[][2]Seq `json:",omitempty"`
 }
 
 // Refusal is what the sender of a message is told for which there is no room.

@@ -206,8 +206,13 @@ func (f *Follower) apply(ops []queue.Op, to target, r *record, b *Batch) []queue
 			from = b.seqs[i] + 1
 		}
 		ops = purge(ops, q, from, r.to)
-		if r.flags&isLast != 0 && q.Definition.Missing != 0 {
+		switch d := q.Definition; {
+		case d.Missing == 0:
+		case r.seq > d.Missing && f.Bridge.Definition.Bridge.OnGap != queue.GapPassed: // a part before this one was lost
+		case r.flags&isLast != 0:
 			ops = miss(ops, q, 0, 0)
+		case r.to > d.Missing:
+			ops = miss(ops, q, r.to, d.Until)
 		}
 	}
 	return ops
@@ -221,7 +226,7 @@ func (f *Follower) add(ops []queue.Op, to target, r *record, b *Batch) []queue.O
 	}
 	for i := r.first; i < r.end; i++ {
 		seq := b.seqs[i]
-		if r.kind == kindContents && (seq < had.Missing || seq >= had.Until) || r.kind != kindContents && seq < to.count.Next() {
+		if r.kind == kindContents && !lacks(had, seq) || r.kind != kindContents && seq < max(to.count.Next(), had.Missing) {
 			continue
 		}
 		if r.kind != kindContents {
@@ -238,7 +243,7 @@ func (f *Follower) add(ops []queue.Op, to target, r *record, b *Batch) []queue.O
 	case r.kind == kindDefine && r.flags&isEmpty != 0 && r.seq > to.count.Next():
 		ops = to.count.Advance(ops, r.seq-1)
 	case r.kind != kindContents || had.Until == 0:
-	case r.flags&isLast != 0:
+	case r.flags&isLast != 0 || r.to >= had.Until:
 		ops = miss(to.count.Advance(ops, max(had.Until, to.count.Next())-1), to.count, 0, 0)
 	case r.to > had.Missing:
 		ops = miss(ops, to.count, r.to, had.Until)
@@ -252,8 +257,8 @@ func (f *Follower) came(ops []queue.Op, count *queue.Queue, seq queue.Seq) []que
 	switch {
 	case seq < had.Until:
 		ops = miss(ops, count, had.Missing, seq)
-	case seq > next && had.Until == 0 && b.OnGap != queue.GapPassed && (next > 1 || b.Sync):
-		ops = miss(ops, count, next, seq) // they were in a gap
+	case seq > next && b.OnGap != queue.GapPassed && (next > 1 || b.Sync):
+		ops = missAlso(ops, count, seq) // they were in a gap
 	}
 	return count.Advance(ops, seq)
 }
@@ -261,9 +266,37 @@ func (f *Follower) came(ops []queue.Op, count *queue.Queue, seq queue.Seq) []que
 // miss appends the operation that says what is still to come.
 func miss(ops []queue.Op, q *queue.Queue, from, until queue.Seq) []queue.Op {
 	d := *q.Definition
-	d.Missing, d.Until = from, until
+	if d.Missing, d.Until = from, until; until == 0 {
+		d.Came = nil
+	}
 	ops, _ = q.Set(ops, &d)
 	return ops
+}
+
+// missAlso adds to what is still to come all from the last message that was counted up to a place.
+func missAlso(ops []queue.Op, count *queue.Queue, until queue.Seq) []queue.Op {
+	d, next := *count.Definition, count.Next()
+	switch {
+	case until <= max(next, d.Until):
+		return ops
+	case d.Until == 0:
+		d.Missing = next
+	case d.Until < next:
+		came := [][2]queue.Seq{{d.Until, next}}
+		if d.Came != nil {
+			came = append(came, *d.Came...)
+		}
+		d.Came = &came
+	}
+	d.Until = until
+	ops, _ = count.Set(ops, &d)
+	return ops
+}
+
+// lacks reports whether the message at a place is among those that are still to come.
+func lacks(d *queue.Definition, s queue.Seq) bool {
+	return d.Missing <= s && s < d.Until &&
+		(d.Came == nil || !slices.ContainsFunc(*d.Came, func(c [2]queue.Seq) bool { return c[0] <= s && s < c[1] }))
 }
 
 // purge appends the operations that remove the messages from one place up to another.
@@ -359,9 +392,9 @@ func (f *Follower) count(ops []queue.Op, r *record, feed queue.Feed) []queue.Op 
 	name := f.counting(r.queue)
 	was := f.State.Queue(name)
 	if was != nil && was.Definition.Feed == feed && r.flags&isNew == 0 {
-		if from, until := f.missing(r, was.Next()); r.flags&follows != 0 && was.Definition.Until == 0 && until > 0 {
+		if _, until := f.missing(r, was.Next()); r.flags&follows != 0 && until > 0 {
 			f.Touch(was)
-			ops = miss(ops, was, from, until)
+			ops = missAlso(ops, was, until)
 		}
 		return ops
 	}

@@ -343,3 +343,61 @@ func TestAMessageWaitsForItsPlace(t *testing.T) {
 		t.Errorf("the copy has %q, want %q", got, want)
 	}
 }
+
+// Events are lost again and again before a sync has come to its end.
+func TestGapsWithinASync(t *testing.T) {
+	for _, events := range []queue.Events{queue.Enqueues, queue.AllEvents} {
+		for seed := range uint64(50) {
+			r := rand.New(rand.NewPCG(seed, 1))
+			here, there := &site{T: t, origin: "here"}, &site{T: t}
+			q, f := here.declare(queue.Definition{Name: "q", Events: events}), there.follower("bridge")
+			here.put(q, 1)
+			f.mustFollow(there, here, 0)
+			for range 4 {
+				here.put(q, 1+r.IntN(5))
+				here.sync(q, 2)
+			}
+			for i := here.told; i < len(here.log); i += 1 + r.IntN(3) {
+				f.mustFollow(there, &site{log: here.log[:i+1]}, i)
+			}
+			lost := len(here.log)
+			here.sync(q, 2)
+			f.mustFollow(there, here, lost)
+			has := func(q *queue.Queue) []string { return slices.Sorted(strings.Lines(contents(q, false))) }
+			if got, want := has(there.state.Queue("q")), has(q); !slices.Equal(got, want) {
+				t.Fatalf("events %d, seed %d: the copy has %q, want %q", events, seed, got, want)
+			}
+		}
+	}
+}
+
+func TestACopyIsNotWholeWithoutAPartOfItsSync(t *testing.T) {
+	here, there := &site{T: t, origin: "here"}, &site{T: t}
+	q, f := here.declare(queue.Definition{Name: "q", Events: queue.AllEvents}), there.follower("bridge")
+	here.put(q, 3)
+	first := len(here.log)
+	here.sync(q, 1)
+	f.mustFollow(there, &site{log: here.log[:first+1]}, first)
+	f.mustFollow(there, here, first+2)
+	if copied := there.state.Queue("q"); copied.Definition.Until == 0 {
+		t.Errorf("it counts as whole with %q", contents(copied, true))
+	}
+}
+
+// The first part of a sync has a message whose own event comes before the second.
+func TestAMessageWithinASyncComesOnce(t *testing.T) {
+	here, there := &site{T: t, origin: "here"}, &site{T: t}
+	q, f := here.declare(queue.Definition{Name: "q", Events: queue.Enqueues}), there.follower("bridge")
+	messages := []queue.Message{{Payload: []byte("1")}, {Payload: []byte("2")}}
+	ops, _ := q.Propose(nil, &messages[0])
+	ops, _ = q.Propose(ops, &messages[1])
+	here.rec.Define(q, true)
+	here.rec.Contents(q, 0, 2, []queue.Seq{1}, messages[:1])
+	here.commit(ops)
+	here.rec.Contents(q, 2, 3, []queue.Seq{2}, messages[1:])
+	here.write()
+	f.mustFollow(there, here, 0)
+	if got, want := contents(there.state.Queue("q"), false), contents(q, false); got != want {
+		t.Errorf("the copy has %q, want %q", got, want)
+	}
+}
