@@ -354,6 +354,10 @@ func (b *bridge) arrive(k *core, id amqp.Serial, e replica.Event) {
 		d = b.n.q.Definition
 	}
 	at := e.Seq + d.Bridge.Behind
+	if at == b.n.q.Last() && e.Origin == d.Feed.Origin && e.Run != d.Bridge.Run && d.Bridge.Run != 0 {
+		b.disown(k)
+		d = b.n.q.Definition
+	}
 	if e.Origin == d.Feed.Origin && at < b.expected {
 		b.stats.Duplicates++
 		b.finish(k, id)
@@ -381,13 +385,45 @@ func (b *bridge) step(k *core) {
 
 // adopt has the bridge follow the log that an event comes from, from there on.
 func (b *bridge) adopt(k *core, e *replica.Event) {
-	d := *b.n.q.Definition
-	d.Feed.Origin, d.Bridge.Behind = e.Origin, b.n.q.Next()-e.Seq
-	k.operate(b.n, true, func(ops []queue.Op) []queue.Op {
-		ops, _ = b.n.q.Set(ops, &d)
-		return ops
+	if b.sameRun(e) {
+		for _, q := range b.fed(k) {
+			if q.Definition.Role == queue.Counting {
+				k.redefine(q, func(d *queue.Definition) { d.Feed.Origin = e.Origin })
+			}
+		}
+	}
+	k.redefine(b.n.q, func(d *queue.Definition) {
+		d.Feed.Origin, d.Bridge.Behind, d.Bridge.Run = e.Origin, b.n.q.Next()-e.Seq, 0
 	})
 	b.expected = b.n.q.Next()
+}
+
+// sameRun reports whether the broker that made the last event has made this one, and was not started in between. Whichever log it
+// comes from, the same places have the same messages then.
+func (b *bridge) sameRun(e *replica.Event) bool { return e.Run != 0 && e.Run == b.settings().Run }
+
+// disown is for a source that has another event in the place of our last: it was set back, and has come as far again. What is here
+// counts as of another log from now on.
+func (b *bridge) disown(k *core) {
+	for _, q := range append(b.fed(k), b.n.q) {
+		k.redefine(q, func(d *queue.Definition) { d.Feed.Origin += " as it was" })
+	}
+}
+
+// fed returns the queues whose places are those of the log that the bridge follows.
+func (b *bridge) fed(k *core) []*queue.Queue {
+	d := b.n.q.Definition
+	return slices.DeleteFunc(slices.Clone(k.state.All()), func(q *queue.Queue) bool {
+		return q.Definition.Feed.Bridge != d.Name || q.Definition.Feed.Origin != d.Feed.Origin
+	})
+}
+
+// redefine changes the definition of a queue, in the batch that events are in.
+func (k *core) redefine(q *queue.Queue, change func(*queue.Definition)) {
+	d, b := *q.Definition, k.batchOfLog()
+	change(&d)
+	k.follows(q)
+	b.ops, _ = q.Set(b.ops, &d)
 }
 
 // first is the event that is the next, or would be if none were missing.
@@ -411,7 +447,12 @@ func (b *bridge) advance(k *core) {
 		}
 		b.begin(k)
 	} else if a.event.Origin != origin {
-		b.gap(k, "the source has begun anew: it has lost its queues, or another one has its address")
+		why := "the source has begun anew: it has lost its queues or has an older disk, or another one has its address; " +
+			"what waits there in queues with generateQueueEvents 1 may come twice"
+		if b.sameRun(&a.event) {
+			why = "the source has begun anew: it is another replicationSource of the same broker"
+		}
+		b.gap(k, why)
 		return
 	}
 	for {
@@ -473,6 +514,9 @@ func (b *bridge) take(k *core, a *arrival) error {
 	bt := k.batchOfLog()
 	ops := b.follower.Apply(bt.ops, &next, a.event.Origin)
 	bt.ops = b.n.q.Advance(ops, b.expected)
+	if run := a.event.Run; run != b.settings().Run {
+		k.redefine(b.n.q, func(d *queue.Definition) { d.Bridge.Run = run })
+	}
 	if b.follower.Lacks {
 		b.follower.Lacks, b.want.Define = false, true
 		b.ask(k)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"net"
 	"sync"
 	"time"
@@ -115,7 +116,7 @@ func New(o Options) (*Broker, error) {
 	k.begun = time.Now()
 	k.state.Patience, k.state.Offers = portion, o.Store != nil
 	k.clock()
-	k.born = k.now
+	k.born, k.run = k.now, rand.Uint32()
 	s := o.Store
 	if s == nil && o.Dir != "" {
 		own, err := store.Open(o.Dir, store.Options{
@@ -233,6 +234,7 @@ type core struct {
 	tags      uint64
 	open      int    // transactions
 	born      int64  // makes names differ from those of earlier processes
+	run       uint32 // and events
 	names     uint64 // given to dynamic nodes and transactions
 	conns     map[*conn]struct{}
 	peers     int64 // octets charged to connections

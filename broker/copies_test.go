@@ -546,3 +546,52 @@ func TestSitesPromoteByForceAtOnce(t *testing.T) {
 		until(t, "all of "+name, func() bool { return depth(a, name) == 6 && difference(t, a, c, name) == "" })
 	}
 }
+
+// The source has an older disk, and is further than the bridge when that comes, which has been started again too.
+func TestASourceFromEarlierTimesIsNoticedWhenItIsAhead(t *testing.T) {
+	t.Parallel()
+	o := broker.Options{Dir: t.TempDir()}
+	source, backup, addr, _, l := twoSites(t, broker.Options{}, o)
+	fillEach(t, addr, "queue-a", 1, 3)
+	fillEach(t, addr, "queue-b", 1, 3)
+	caughtUp(t, source, backup)
+	l.hold(true)
+	backup.Close()
+	backup, _ = start(t, o)
+	succeed(t, backup.Update(bridgeQueue(true)))
+	source, addr = start(t, broker.Options{}, logQueue(false), queueA, queueB)
+	fillEach(t, addr, "queue-a", 11, 30)
+	fillEach(t, addr, "queue-b", 11, 15)
+	lineTo(t, backup, addr)
+	until(t, "the gap", func() bool { return bridgeState(backup).State == broker.BridgeGap })
+	if n := depth(backup, "queue-a"); n != 3 {
+		t.Errorf("the copy has %d messages behind a gap, want 3", n)
+	}
+	succeed(t, backup.ResumeBridge("bridge"))
+	equal(t, source, backup, "queue-a")
+	caughtUp(t, source, backup)
+	if n := depth(backup, "queue-b"); n != 8 {
+		t.Errorf("queue-b has %d messages, want 8", n)
+	}
+}
+
+func TestALogThatIsMadeAnewBringsNoMessageTwice(t *testing.T) {
+	t.Parallel()
+	source, backup, addr, _, l := twoSites(t, broker.Options{}, broker.Options{})
+	fillEach(t, addr, "queue-b", 1, 3)
+	caughtUp(t, source, backup)
+	away(t, source, l)
+	succeed(t, source.Delete("replication-queue", false, false))
+	fillEach(t, addr, "queue-b", 4, 5)
+	other := logQueue(false)
+	other.Feed.Origin = "other"
+	succeed(t, source.Declare(other))
+	fillEach(t, addr, "queue-b", 6, 7)
+	l.hold(false)
+	until(t, "the gap", func() bool { return bridgeState(backup).State == broker.BridgeGap })
+	succeed(t, backup.ResumeBridge("bridge"))
+	caughtUp(t, source, backup)
+	if n := depth(backup, "queue-b"); n != 7 {
+		t.Errorf("%d messages, want 7", n)
+	}
+}

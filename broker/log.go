@@ -115,7 +115,7 @@ func (k *core) write(b *batch) {
 	for i, records := range parts {
 		for _, n := range k.logs {
 			q := n.q
-			e := replica.Event{Seq: q.Next(), Made: k.now, Origin: q.Definition.Feed.Origin, More: i < len(parts)-1, Records: records}
+			e := replica.Event{Seq: q.Next(), Made: k.now, Origin: q.Definition.Feed.Origin, Run: k.run, More: i < len(parts)-1, Records: records}
 			m := b.message()
 			*m = queue.Message{Payload: eventMessage(&e), Priority: 4, Durable: true, Arrived: k.now}
 			m.Size = uint32(len(m.Payload))
@@ -196,13 +196,10 @@ func (l *inLink) heed(k *core, n *node, id amqp.Serial, settled bool, payload []
 	if err != nil {
 		return errNotAllowed("%q has the events of other queues: it takes no messages", n.q.Definition.Name)
 	}
-	if d := *n.q.Definition; r.Origin == d.Feed.Origin && r.Had > n.q.Last() {
+	if d := n.q.Definition; r.Origin == d.Feed.Origin && r.Had > n.q.Last() {
 		k.opts.Logf("replicationSource %s begins anew: the other site has had events that it does not know of", d.Name)
-		d.Feed.Origin, r.Define = rand.Text(), true
-		k.operate(n, true, func(ops []queue.Op) []queue.Op {
-			ops, _ = n.q.Set(ops, &d)
-			return ops
-		})
+		k.redefine(n.q, func(d *queue.Definition) { d.Feed.Origin = rand.Text() })
+		r.Define = true
 	}
 	if r.Sync { // those that have hardly begun would say all twice
 		n.log.scans = slices.DeleteFunc(n.log.scans, func(s scan) bool { return s.told <= 3*scanAhead })

@@ -180,7 +180,8 @@ func (b *Broker) Declare(definitions ...queue.Definition) error {
 func (b *Broker) Update(d queue.Definition) error {
 	return b.inPortions(d.Name, func(k *core, n *node) (done bool, err error) {
 		was := n.q.Definition // it stays what it is to other sites
-		d.Feed, d.Bridge.Behind, d.Missing, d.Until, d.Claims = was.Feed, was.Bridge.Behind, was.Missing, was.Until, was.Claims
+		d.Feed, d.Missing, d.Until, d.Claims = was.Feed, was.Missing, was.Until, was.Claims
+		d.Bridge.Behind, d.Bridge.Run = was.Bridge.Behind, was.Bridge.Run
 		if d.Role == queue.Live {
 			d.Role = was.Role
 		}

@@ -40,8 +40,9 @@ type Bridge struct {
 	Connector string // that the log is behind; "" = the router network has it
 	Ack       int    // events that are settled together
 	OnGap     OnGap
-	Sync      bool // what a queue has already when the bridge begins comes too
-	Behind    Seq  // the sequence of the log is that much behind this queue's
+	Sync      bool   // what a queue has already when the bridge begins comes too
+	Behind    Seq    // the sequence of the log is that much behind this queue's
+	Run       uint32 // that the last event had; 0 = not known
 }
 
 // OnGap says what a bridge does when events are missing.

@@ -37,21 +37,28 @@ type Event struct {
 	Seq    queue.Seq // its place in the log
 	Made   int64     // milliseconds since 1970
 	Origin string    // whose log it is
+	Run    uint32    // tells it from one that had its place before the source was set back; 0 = not known
 	More   bool      // the next event is part of the same batch
 
 	Records []byte // of a Recorder
 }
 
+// Flags of an event.
+const (
+	goesOn = 1 << iota
+	hasRun
+)
+
 // Append appends the event as the log is to have it.
 func (e *Event) Append(b []byte) []byte {
-	more := byte(0)
+	flags := byte(hasRun)
 	if e.More {
-		more = 1
+		flags |= goesOn
 	}
-	b = binary.AppendUvarint(append(b, version, more), uint64(e.Seq))
+	b = binary.AppendUvarint(append(b, version, flags), uint64(e.Seq))
 	b = binary.AppendUvarint(b, uint64(e.Made))
 	b = append(binary.AppendUvarint(b, uint64(len(e.Origin))), e.Origin...)
-	return append(b, e.Records...)
+	return append(binary.AppendUvarint(b, uint64(e.Run)), e.Records...)
 }
 
 // errForeign is what octets are that are no event.
@@ -63,8 +70,12 @@ func Parse(b []byte) (e Event, err error) {
 	if v := r.octet(); v != version {
 		return e, errForeign
 	}
-	e.More = r.octet()&1 != 0
+	flags := r.octet()
+	e.More = flags&goesOn != 0
 	e.Seq, e.Made, e.Origin = queue.Seq(r.uvarint()), int64(r.uvarint()), string(r.octets(r.uvarint()))
+	if flags&hasRun != 0 {
+		e.Run = uint32(r.uvarint())
+	}
 	e.Records = r.b
 	if r.bad {
 		return e, errForeign

@@ -130,7 +130,7 @@ func (f *Follower) Apply(ops []queue.Op, b *Batch, origin string) []queue.Op {
 			to, f.asked = target{}, false
 		}
 		if to.q == nil || to.q.Definition.Name != r.queue {
-			to = f.target(r.queue)
+			to = f.target(r.queue, origin)
 		}
 		if to.q == nil {
 			f.Unknown += uint64(max(1, r.end-r.first))
@@ -151,15 +151,15 @@ type target struct {
 	count *queue.Queue // that of a queue which only gets messages; nil of others
 }
 
-func (f *Follower) target(name string) target {
+func (f *Follower) target(name, origin string) target {
 	q := f.State.Queue(name)
 	if q == nil {
 		return target{}
 	}
-	if q.Definition.Feed.Bridge == f.name() && q.Definition.Feed.Queue != 0 {
+	if feed := q.Definition.Feed; feed.Bridge == f.name() && feed.Origin == origin && feed.Queue != 0 {
 		return target{q: q}
 	}
-	if count := f.State.Queue(f.counting(name)); count != nil && q.Definition.Role == queue.Live {
+	if count := f.State.Queue(f.counting(name)); count != nil && count.Definition.Feed.Origin == origin && q.Definition.Role == queue.Live {
 		f.Touch(count)
 		return target{q, count}
 	}
