@@ -350,14 +350,18 @@ func (f *Follower) define(ops []queue.Op, r *record, origin string) []queue.Op {
 	case d.Role == queue.Live && d.Feed.Bridge == f.name():
 		return ops // it is promoted
 	case d.Role == queue.Copy && d.Feed == feed && r.flags&isNew == 0:
-		if r.flags&follows != 0 && d.Missing == 0 {
+		if d = like(d, theirs); r.flags&follows != 0 && d.Missing == 0 {
+			d.Missing, d.Until = 1, r.seq
+		}
+		if d != *q.Definition {
 			f.Touch(q)
-			ops = miss(ops, q, 1, r.seq)
+			ops, _ = q.Set(ops, &d)
 		}
 		return ops
 	}
 	_, some := q.From(0)
 	stale := d.Role == queue.Copy || some && (!f.descends(q, theirs) || r.flags&isEmpty != 0)
+	d = like(d, theirs)
 	d.Role, d.Feed, d.Claims = queue.Copy, feed, false
 	d.Missing, d.Until = f.missing(r, 1)
 	f.Touch(q)
@@ -376,6 +380,14 @@ func (f *Follower) ours(theirs *queue.Definition) *queue.Definition {
 	d.Lifetime = queue.Manual
 	d.Missing, d.Until, d.Claims = 0, 0, false
 	return &d
+}
+
+// like is d with the attributes of the queue at the source, but for those that are a matter of each site.
+func like(d queue.Definition, theirs *queue.Definition) queue.Definition {
+	n := *theirs
+	n.Durable, n.Lifetime, n.Waypoint = d.Durable, d.Lifetime, d.Waypoint
+	n.Role, n.Feed, n.Claims, n.Missing, n.Until = d.Role, d.Feed, d.Claims, d.Missing, d.Until
+	return n
 }
 
 // missing is what is to come of a queue that the bridge has not followed before; all from a place on, if anything.

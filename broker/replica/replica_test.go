@@ -401,3 +401,16 @@ func TestAMessageWithinASyncComesOnce(t *testing.T) {
 		t.Errorf("the copy has %q, want %q", got, want)
 	}
 }
+
+func TestACopyHasTheAttributesOfItsQueue(t *testing.T) {
+	here, there := &site{T: t, origin: "here"}, &site{T: t}
+	q, f := here.declare(queue.Definition{Name: "q", Durable: true, Events: queue.AllEvents}), there.follower("bridge")
+	d := *q.Definition
+	d.MaxCount, d.DeadLetterAddress = 7, "dead"
+	ops, _ := q.Set(nil, &d)
+	here.commit(ops)
+	f.mustFollow(there, here, 0)
+	if got := there.state.Queue("q").Definition; got.MaxCount != 7 || got.DeadLetterAddress != "dead" || got.Role != queue.Copy {
+		t.Errorf("the copy is %+v", got)
+	}
+}
