@@ -608,14 +608,19 @@ func (b *bridge) gap(k *core, why string) {
 		return
 	}
 	k.opts.Logf("bridge %s: %s; it goes on", b.n.q.Definition.Name, why)
-	b.want.Define, b.want.Sync = true, b.resume || on == queue.GapResynced
-	b.resume = false
+	resync := b.resume || on == queue.GapResynced
+	b.want.Define, b.want.Sync, b.resume = true, resync, false
 	b.heard = func(k *core) {
 		if anew {
 			b.begin(k)
 		} else if at, _, ok := b.first(); ok && at > b.expected {
 			k.operate(b.n, true, func(ops []queue.Op) []queue.Op { return b.n.q.Advance(ops, at-1) })
 			b.expected = at
+			for _, q := range b.fed(k) {
+				if d := q.Definition; resync && d.Role == queue.Copy && d.Claims { // it is not to be live before it has what was lost
+					k.redefine(q, func(d *queue.Definition) { d.Missing, d.Until = 1, q.Next() })
+				}
+			}
 		}
 	}
 	b.ask(k)

@@ -595,3 +595,29 @@ func TestALogThatIsMadeAnewBringsNoMessageTwice(t *testing.T) {
 		t.Errorf("%d messages, want 7", n)
 	}
 }
+
+// A bridge that has not made sure of a gap yet counts as running.
+func TestAPromotionWaitsForWhatWasInAGap(t *testing.T) {
+	t.Parallel()
+	source, backup, addr, _, l := twoSites(t, broker.Options{}, broker.Options{})
+	d := bridgeQueue(false)
+	d.Bridge.OnGap = queue.GapResynced
+	succeed(t, backup.Update(d))
+	caughtUp(t, source, backup)
+	away(t, source, l)
+	until(t, "the bridge to know", func() bool { return bridgeState(backup).State == broker.BridgeConnecting })
+	fillEach(t, addr, "queue-a", 1, 5)
+	_, err := source.Purge("replication-queue", 0)
+	succeed(t, err)
+	l.hold(false)
+	caughtUp(t, source, backup)
+	promote(t, backup, "bridge", false)
+	until(t, "the gap", func() bool {
+		backup.HurryGap("bridge")
+		return bridgeState(backup).Gaps > 0
+	})
+	becomes(t, backup, "queue-a", queue.Live)
+	if n := depth(backup, "queue-a"); n != 5 {
+		t.Errorf("%d messages, want 5", n)
+	}
+}

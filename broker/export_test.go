@@ -14,3 +14,12 @@ func (b *Broker) HurryLeaving(name string) {
 	n := k.nodes[name]
 	n.leaves = min(n.leaves, 1)
 }
+
+// HurryGap has a bridge wait no longer for events that are missing.
+func (b *Broker) HurryGap(name string) {
+	k := b.lock()
+	defer k.unlock()
+	if g := k.nodes[name].bridge; len(g.ahead) > 0 {
+		g.missed, g.moved = gapTries, -gapPatience
+	}
+}

@@ -22,7 +22,8 @@ type Follower struct {
 
 	// Needs says that queues have to be told what they have at the source, and nobody is about to.
 	Needs bool
-	// Lacks says that messages have come for a queue that is not here: the source has to say what that is.
+	// Lacks says that messages have come for a queue that is not here, or that a copy has become whole whose queue may have been
+	// given up meanwhile: the source has to say what that is.
 	Lacks bool
 	asked bool // it was said, and no queue was defined since
 
@@ -211,6 +212,7 @@ func (f *Follower) apply(ops []queue.Op, to target, r *record, b *Batch) []queue
 		case r.seq > d.Missing && f.Bridge.Definition.Bridge.OnGap != queue.GapPassed: // a part before this one was lost
 		case r.flags&isLast != 0:
 			ops = miss(ops, q, 0, 0)
+			f.Lacks = f.Lacks || d.Claims
 		case r.to > d.Missing:
 			ops = miss(ops, q, r.to, d.Until)
 		}
@@ -342,7 +344,7 @@ func (f *Follower) define(ops []queue.Op, r *record, origin string) []queue.Op {
 		ops, _ = q.Set(ops, &d)
 		return ops
 	case theirs.Role == queue.Former:
-		if d.Role == queue.Copy && d.Feed == feed && d.Claims { // else it has gone to a third site
+		if d.Role == queue.Copy && d.Feed == feed && d.Claims && d.Until == 0 { // else it has gone to a third site, or more is to come
 			f.Touch(q)
 			return q.SetRole(ops, queue.Live)
 		}
