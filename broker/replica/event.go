@@ -120,7 +120,7 @@ func told(d *queue.Definition, op *queue.Op) bool {
 		return false
 	case op.Kind == queue.Enqueue || op.Kind == queue.Declare || op.Kind == queue.Set:
 		return true
-	case d.Role == queue.Former && op.Kind == queue.Dequeue && (op.Reason == queue.Purged || op.Reason == queue.Moved):
+	case d.Role == queue.Former && (op.Kind == queue.Delete || op.Kind == queue.Dequeue && (op.Reason == queue.Purged || op.Reason == queue.Moved)):
 		return false // an operator tidies up here; the messages are the other site's
 	}
 	return d.Events == queue.AllEvents && (op.Kind == queue.Dequeue || op.Kind == queue.Redeliver || op.Kind == queue.Delete)

@@ -194,7 +194,7 @@ func (f *Follower) apply(ops []queue.Op, to target, r *record, b *Batch) []queue
 		}
 	case kindDelete:
 		if q.Definition.Role == queue.Copy {
-			ops = purge(ops, q, 0, q.Next())
+			ops = miss(purge(ops, q, 0, q.Next()), q, 0, 0)
 		}
 	case kindContents:
 		if q.Definition.Role != queue.Copy {

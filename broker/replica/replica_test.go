@@ -414,3 +414,18 @@ func TestACopyHasTheAttributesOfItsQueue(t *testing.T) {
 		t.Errorf("the copy is %+v", got)
 	}
 }
+
+func TestWhatIsLeftOfADeletedQueue(t *testing.T) {
+	for role, want := range map[queue.Role]int64{queue.Live: 0, queue.Former: 2} {
+		here, there := &site{T: t, origin: "here"}, &site{T: t}
+		q, f := here.declare(queue.Definition{Name: "q", Events: queue.AllEvents}), there.follower("bridge")
+		here.put(q, 2)
+		here.commit(q.SetRole(nil, role))
+		here.rec.Define(q, true) // a sync that never ends
+		here.commit(here.state.Delete(nil, q))
+		f.mustFollow(there, here, 0)
+		if c := there.state.Queue("q"); c.Stats().Count != want || c.Definition.Until != 0 {
+			t.Errorf("role %d: the copy has %d messages, want %d, and waits for those up to %d", role, c.Stats().Count, want, c.Definition.Until)
+		}
+	}
+}
