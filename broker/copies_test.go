@@ -621,3 +621,14 @@ func TestAPromotionWaitsForWhatWasInAGap(t *testing.T) {
 		t.Errorf("%d messages, want 5", n)
 	}
 }
+
+func TestAnIncompleteCopyHoldsNoOtherBack(t *testing.T) {
+	t.Parallel()
+	feed := queue.Feed{Bridge: "bridge"}
+	b, _ := start(t, broker.Options{}, bridgeQueue(false),
+		queue.Definition{Name: "a", Role: queue.Copy, Feed: feed, Missing: 1, Until: 2}, queue.Definition{Name: "b", Role: queue.Copy, Feed: feed})
+	if _, err := b.Promote("bridge", false); err == nil {
+		t.Error("nothing is said of the incomplete one")
+	}
+	becomes(t, b, "b", queue.Live)
+}

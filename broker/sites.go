@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"errors"
 	"fmt"
 
 	"qdrouter/broker/queue"
@@ -69,6 +70,7 @@ func (b *Broker) Promote(name string, force bool) (begun int, err error) {
 		for _, b := range k.bridges {
 			defer b.ask(k) // for all at once
 		}
+		var left error
 		for _, c := range copies {
 			feed := k.nodes[c.q.Definition.Feed.Bridge]
 			if !force && c.q.Definition.Until == 0 && feed != nil && feed.bridge != nil && feed.bridge.stats.State == BridgeRunning {
@@ -78,11 +80,12 @@ func (b *Broker) Promote(name string, force bool) (begun int, err error) {
 				continue
 			}
 			if d := c.q.Definition; d.Until != 0 && !force {
-				return fmt.Errorf("the copy of %q is not whole yet: with force it is promoted as it is", d.Name)
+				left = errors.Join(left, fmt.Errorf("the copy of %q is not whole yet: with force it is promoted as it is", d.Name))
+				continue
 			}
 			c.promote(k)
 		}
-		return nil
+		return left
 	})
 	return begun, err
 }
