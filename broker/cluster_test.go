@@ -401,7 +401,8 @@ func TestClusterGoesOnWithoutItsLeader(t *testing.T) {
 func (f *fleet) sendOne(l *ledger, size int) {
 	f.t.Helper()
 	id := l.id()
-	f.put(&amqp.Message{Body: append(binary.BigEndian.AppendUint64(nil, id), bytes.Repeat([]byte{'x'}, size)...)})
+	once := &amqp.Properties{MessageID: rand.Uint64()} // it is sent again when the leader changes
+	f.put(&amqp.Message{Properties: once, Body: append(binary.BigEndian.AppendUint64(nil, id), bytes.Repeat([]byte{'x'}, size)...)})
 	l.accept(id)
 }
 
@@ -433,13 +434,19 @@ func (f *fleet) put(m *amqp.Message) {
 	})
 }
 
-// depth is how many messages the queue has.
-func (f *fleet) depth() int64 {
-	if b := f.leader(); b != nil {
-		q, _ := b.Queue("q")
-		return q.Count
-	}
-	return -1
+// depth is how many messages the queue has, once somebody leads.
+func (f *fleet) depth() (n int64) {
+	f.t.Helper()
+	until(f.t, "a leader with the queue", func() bool {
+		b := f.leader()
+		if b == nil {
+			return false
+		}
+		q, ok := b.Queue("q")
+		n = q.Count
+		return ok
+	})
+	return n
 }
 
 // Who is cut off from the others accepts nothing and says so; the others go on, and it follows them when it can.
@@ -706,6 +713,7 @@ func TestLostMajorityIsRecovered(t *testing.T) {
 	for range 5 {
 		f.sendOne(l, 1)
 	}
+	f.agree()
 	f.stop("n1")
 	f.stop("n2")
 	f.state("n3", cluster.Stalled)
@@ -1019,6 +1027,7 @@ func TestFlippedBitCostsNothing(t *testing.T) {
 	for range 20 {
 		f.sendOne(l, 2000)
 	}
+	f.agree()
 	const id = "n2"
 	f.stop(id)
 	path := filepath.Join(f.all[id].dir, "queues.db")
