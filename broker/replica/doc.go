@@ -10,10 +10,10 @@
 //
 // An event is, in varints unless it says otherwise,
 //
-//	version 1 octet, flags 1 octet   1 = the next event is part of the same batch, 2 = it has a run
+//	version 1 octet, flags 1 octet   1 = the next event is part of the same batch
 //	sequence, time                   its place in the log; milliseconds since 1970
 //	length, origin                   random id of the log
-//	run                              random id of the broker that made it, another each time that starts
+//	run                              random id of the broker that made it, another each time that starts; not in version 1
 //	records                          see kind
 //
 // Nothing here has a clock, a goroutine, a lock or a connection.

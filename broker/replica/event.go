@@ -9,7 +9,7 @@ import (
 	"qdrouter/broker/queue"
 )
 
-const version = 1
+const version = 2
 
 // A kind is that of a record. All but kindQueue are about the queue that the last one of that kind named.
 type kind byte
@@ -43,19 +43,13 @@ type Event struct {
 	Records []byte // of a Recorder
 }
 
-// Flags of an event.
-const (
-	goesOn = 1 << iota
-	hasRun
-)
-
 // Append appends the event as the log is to have it.
 func (e *Event) Append(b []byte) []byte {
-	flags := byte(hasRun)
+	more := byte(0)
 	if e.More {
-		flags |= goesOn
+		more = 1
 	}
-	b = binary.AppendUvarint(append(b, version, flags), uint64(e.Seq))
+	b = binary.AppendUvarint(append(b, version, more), uint64(e.Seq))
 	b = binary.AppendUvarint(b, uint64(e.Made))
 	b = append(binary.AppendUvarint(b, uint64(len(e.Origin))), e.Origin...)
 	return append(binary.AppendUvarint(b, uint64(e.Run)), e.Records...)
@@ -67,13 +61,13 @@ var errForeign = errors.New("this is no event of a queue")
 // Parse reads an event, which shares the memory of b.
 func Parse(b []byte) (e Event, err error) {
 	r := reader{b: b}
-	if v := r.octet(); v != version {
+	v := r.octet()
+	if v < 1 || v > version {
 		return e, errForeign
 	}
-	flags := r.octet()
-	e.More = flags&goesOn != 0
+	e.More = r.octet()&1 != 0
 	e.Seq, e.Made, e.Origin = queue.Seq(r.uvarint()), int64(r.uvarint()), string(r.octets(r.uvarint()))
-	if flags&hasRun != 0 {
+	if v > 1 {
 		e.Run = uint32(r.uvarint())
 	}
 	e.Records = r.b

@@ -429,3 +429,14 @@ func TestWhatIsLeftOfADeletedQueue(t *testing.T) {
 		}
 	}
 }
+
+// What waits in the log of an earlier version is understood; what a later one has made is not guessed at.
+func TestVersionsOfEvents(t *testing.T) {
+	first := []byte{1, 1, 7, 9, 1, 'o', 'r'}
+	if e, err := Parse(first); err != nil || !e.More || e.Seq != 7 || e.Origin != "o" || e.Run != 0 || string(e.Records) != "r" {
+		t.Errorf("version 1 is %+v, %v", e, err)
+	}
+	if e, err := Parse(append([]byte{version + 1}, first[1:]...)); err == nil {
+		t.Errorf("a later version is %+v", e)
+	}
+}
