@@ -39,6 +39,7 @@ func TestRemovedAndAddedAgain(t *testing.T) {
 	answers("give its host:port", func() error { return m.Add("n4", "") })
 	answers("<nil>", func() error { return m.Remove("n3") })
 	f.state("n3", cluster.Removed)
+	answers("out of the cluster itself", func() error { return f.all["n3"].Remove("n4") })
 	f.goesOn(l)
 	if got := m.Status().Members; !slices.Equal(got, []string{"n1", "n2"}) {
 		t.Errorf("the members are %v", got)
@@ -50,6 +51,7 @@ func TestRemovedAndAddedAgain(t *testing.T) {
 		t.Errorf("set aside is %v, %v", r, err)
 	}
 	f.stop("n2")
+	answers("n2 does not answer, and was not stopped", func() error { return m.Stop("n2") })
 	answers("1 of 2 members would be there", func() error { return m.Remove("n3") })
 	f.goesOn(l)
 	finish()

@@ -224,6 +224,9 @@ func (m *Member) Stop(id string) error {
 	if id != m.opt.Member {
 		for _, p := range m.peers() {
 			if p.ID == id {
+				if _, err := m.statusAt(p.Address); err != nil {
+					return fmt.Errorf("member %s does not answer, and was not stopped: %w", id, err)
+				}
 				_, err := m.ask(m.ctx, p.Address, hello{Want: wantStop})
 				return err
 			}
@@ -531,8 +534,8 @@ func (m *Member) seekVote(log *raft.Raft) {
 	if leader == "" || leader == id || !m.joining.Load() && votes(log, id) {
 		return
 	}
-	r, err := m.ask(m.ctx, string(address), hello{Want: wantStatus})
-	if err == nil && r.Status.Committed <= log.AppliedIndex()+nearly {
+	s, err := m.statusAt(string(address))
+	if err == nil && s.Committed <= log.AppliedIndex()+nearly {
 		if _, err = m.ask(m.ctx, string(address), hello{Want: wantVote, Address: m.address()}); err == nil {
 			m.joining.Store(false)
 		}

@@ -320,15 +320,13 @@ func (m *Member) others() (list []*Status) {
 			continue
 		}
 		asking.Go(func() {
-			ctx, cancel := context.WithTimeout(m.ctx, time.Second)
-			defer cancel()
-			r, err := m.ask(ctx, p.Address, hello{Want: wantStatus})
+			s, err := m.statusAt(p.Address)
 			if _, said := err.(refusal); said {
 				m.opt.Logf("member %s: %v", m.opt.Member, err)
 			}
 			if err == nil {
 				mu.Lock()
-				list = append(list, r.Status)
+				list = append(list, s)
 				mu.Unlock()
 			}
 		})

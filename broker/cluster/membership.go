@@ -2,18 +2,21 @@ package cluster
 
 import (
 	"cmp"
-	"context"
 	"fmt"
 	"slices"
 	"strconv"
-	"time"
 
 	"github.com/hashicorp/raft"
 )
 
 // Remove takes a member out of the cluster: it counts for no majority any more, and stays out until it is added or its directory
 // is empty. It is refused when those that are left, and answer, would be no majority.
-func (m *Member) Remove(id string) error { return m.request(hello{Want: wantRemove, About: id}) }
+func (m *Member) Remove(id string) error {
+	if id != m.opt.Member && m.Status().State == Removed { // it would never learn what came of it
+		return fmt.Errorf("member %s is out of the cluster itself: ask the router of one that is in", m.opt.Member)
+	}
+	return m.request(hello{Want: wantRemove, About: id})
+}
 
 // Add has a member join that runs and does not by itself: it was removed, is stopped or has failed, or has other data. What it has
 // is set aside. Its address may be "" when the cluster or the configuration knows it.
@@ -31,16 +34,14 @@ func (m *Member) Add(id, address string) error {
 
 // invite is the leader's part of Add.
 func (m *Member) invite(log *raft.Raft, id, address string) error {
-	ctx, cancel := context.WithTimeout(m.ctx, time.Second) // while who has asked still waits
-	defer cancel()
-	r, err := m.ask(ctx, address, hello{Want: wantStatus})
+	s, err := m.statusAt(address)
 	if err != nil {
 		return fmt.Errorf("member %s has to run at %s: %w", id, address, err)
 	}
-	if err := r.Status.mayBeAdded(id); err != nil {
+	if err := s.mayBeAdded(id); err != nil {
 		return err
 	}
-	if err := m.reaches(raft.ServerID(id), raft.ServerAddress(r.Status.Address)); err != nil {
+	if err := m.reaches(raft.ServerID(id), raft.ServerAddress(s.Address)); err != nil {
 		return err
 	}
 	if err := m.outcome(log.Barrier(enterLimit)); err != nil { // a majority has all, without it
@@ -57,9 +58,7 @@ func (m *Member) reaches(id raft.ServerID, address raft.ServerAddress) error {
 	if err != nil || known == address {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(m.ctx, time.Second)
-	defer cancel()
-	if r, err := m.ask(ctx, string(known), hello{Want: wantStatus}); err == nil && r.Status.Address == string(address) {
+	if s, err := m.statusAt(string(known)); err == nil && s.Address == string(address) {
 		return nil // another name of the same place
 	}
 	return fmt.Errorf("member %s is at %s, but the configuration of %s has it at %s: give it a new id and --remove the old one, or correct the files of the others",

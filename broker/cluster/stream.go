@@ -122,6 +122,17 @@ func (m *Member) ask(ctx context.Context, address string, h hello) (*reply, erro
 	return r, err
 }
 
+// statusAt asks how the member at an address is. It gives up while somebody who has asked this one still waits.
+func (m *Member) statusAt(address string) (*Status, error) {
+	ctx, cancel := context.WithTimeout(m.ctx, time.Second)
+	defer cancel()
+	r, err := m.ask(ctx, address, hello{Want: wantStatus})
+	if err != nil {
+		return nil, err
+	}
+	return r.Status, nil
+}
+
 // listen greets those who connect, until the listener is closed.
 func (m *Member) listen() {
 	for {

@@ -309,6 +309,11 @@ func (t *clusterTool) stopAll(ctx context.Context) error {
 			return err
 		}
 	}
+	for _, m := range t.members {
+		if m.status == "SILENT" {
+			fmt.Fprintf(t.streams.Out, "The member %s does not answer: it is not known to have stopped.\n", m.id)
+		}
+	}
 	return nil
 }
 
