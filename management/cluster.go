@@ -44,7 +44,7 @@ var memberColumns = columns[memberRow]{
 	"status":    func(m *memberRow) any { return m.State },
 	"reason":    func(m *memberRow) any { return orNull(m.Why) },
 	"behind":    func(m *memberRow) any { return max(m.last, m.Applied) - m.Applied },
-	"lastIndex": func(m *memberRow) any { return m.Last },
+	"lastIndex": func(m *memberRow) any { return max(m.Last, m.Applied) }, // a copy of a store may be ahead of the log
 	"address":   func(m *memberRow) any { return m.Address },
 	"url":       func(m *memberRow) any { return orNull(m.URL) },
 	"router":    func(m *memberRow) any { return orNull(m.Router) },
