@@ -64,3 +64,21 @@ func TestAddOfASilentMember(t *testing.T) {
 		return err != nil && strings.Contains(err.Error(), "n2 has to run at")
 	})
 }
+
+// The lead is not given up for a member that has no vote yet.
+func TestTransferToAMemberThatCatchesUp(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t, 2)
+	f.known = f.peers[:1]
+	f.start("n1")
+	f.state("n1", cluster.Active)
+	f.mu.Lock()
+	f.cut[[2]string{"n1", "n2"}] = true // it can ask to join, and gets nothing
+	f.mu.Unlock()
+	f.known = f.peers
+	f.start("n2")
+	until(t, "the refusal", func() bool {
+		err := f.all["n1"].Transfer("n2")
+		return err != nil && strings.Contains(err.Error(), "before it has caught up")
+	})
+}

@@ -479,6 +479,9 @@ func (m *Member) lead(log *raft.Raft, want string, id raft.ServerID, address raf
 		if string(id) == m.opt.Member {
 			return nil
 		}
+		if !votes(log, id) { // this one would give up the lead, and that one could not take it
+			return fmt.Errorf("member %s cannot lead before it has caught up", id)
+		}
 		f = log.LeadershipTransferToServer(id, address)
 	default:
 		return fmt.Errorf("member %s does not know the request %q", m.opt.Member, want)
