@@ -57,7 +57,7 @@ func TestNetworkFieldCases(t *testing.T) {
 	t.Run("U11 settled, and a new receiver", func(t *testing.T) {
 		checkReport(t, n.play(t, "u11_settled", "50"), `{"later": 25}`)
 	})
-	for _, tt := range []struct {
+	for i, tt := range []struct {
 		name, address       string
 		receivers, thirsty  int
 		count, size, copies int
@@ -68,7 +68,8 @@ func TestNetworkFieldCases(t *testing.T) {
 		{"multicast with a receiver without credit", "multicast/abort", 3, 1, 300, 20000, 3},
 	} {
 		t.Run("U12 "+tt.name, func(t *testing.T) {
-			report := n.play(t, "u12", "PID", tt.address, fmt.Sprint(tt.receivers), fmt.Sprint(tt.thirsty),
+			address := fmt.Sprint(tt.address, i) // the other router may still know of the receiver before, and give credit for that
+			report := n.play(t, "u12", "PID", address, fmt.Sprint(tt.receivers), fmt.Sprint(tt.thirsty),
 				fmt.Sprint(tt.count), fmt.Sprint(tt.size))
 			checkFlat(t, rig.Number(report["rss_early"]), rig.Number(report["rss_late"]))
 			delete(report, "rss_early")
