@@ -16,6 +16,10 @@ type Link struct {
 	// TellAnswer has RemoteDetach called also for a detach that answers ours.
 	TellAnswer bool
 
+	// Revocable says that the owner revokes credit. The peer may then drain credit that it no longer has, and its
+	// delivery-count is still right.
+	Revocable bool
+
 	handle, remoteHandle uint32
 	localAttached        bool
 	remoteAttached       bool
@@ -233,6 +237,14 @@ func (l *Link) Allow(credit uint32, ask bool) {
 	l.FlowDue()
 }
 
+// SetLimit lets the sending peer send until its delivery-count reaches limit, which may revoke credit. A flow tells
+// the peer if that is a change.
+func (l *Link) SetLimit(limit Serial) {
+	if l.creditLimit.Swap(uint32(limit)) != uint32(limit) {
+		l.FlowDue()
+	}
+}
+
 // Overdrawn reports whether more has come than there was credit for. Some peers reckon without sign: what they had sent
 // when credit was taken back leaves them with endless credit, until a flow tells them where they are.
 func (l *Link) Overdrawn() bool {
@@ -299,12 +311,14 @@ func (c *Conn) inTransfer(channel uint16, t *Transfer, payload []byte) *Error {
 		s.deliveryID = did + 1
 		if l.localDetached.Load() {
 			l.inID, l.inSettled, l.inProgress = did, t.Settled.V, t.More && !t.Aborted
+			c.reportDiscard(t)
 			c.discard(s)
 			return nil // the peer did not know yet
 		}
 		dc := l.received.Load()
 		if l.overdrawn(Serial(dc).Diff(Serial(l.creditLimit.Load()))) { // CFG R25
 			l.inID, l.inSettled, l.inProgress = did, t.Settled.V, t.More && !t.Aborted
+			c.reportDiscard(t)
 			return c.overrun(l)
 		}
 		l.received.Store(dc + 1)
@@ -338,6 +352,21 @@ const (
 	overdraft      = 4
 	overdraftLeast = 50
 )
+
+// A DiscardHandler is a [Handler] that wants to know of deliveries which the engine drops because their link is
+// detached. One of them may belong to a transaction, which must not commit then. Discarded is called with the lock
+// held, and only for a delivery with a state.
+type DiscardHandler interface {
+	Discarded(state Raw)
+}
+
+func (c *Conn) reportDiscard(t *Transfer) {
+	if h, ok := c.h.(DiscardHandler); ok && t.State != nil && !t.Aborted {
+		c.h.Lock()
+		defer c.h.Unlock()
+		h.Discarded(t.State)
+	}
+}
 
 // discard renews the window for a transfer that the owner, who else sees to it, is not told of.
 func (c *Conn) discard(s *Session) {

@@ -380,7 +380,7 @@ func (c *Conn) inFlow(channel uint16, f *Flow) *Error {
 		l.Drain = f.Drain
 	} else if f.DeliveryCount.Set {
 		dc := Serial(l.received.Load())
-		if k := Serial(f.DeliveryCount.V).Diff(dc); k > 0 && k <= Serial(l.creditLimit.Load()).Diff(dc) {
+		if k := Serial(f.DeliveryCount.V).Diff(dc); k > 0 && (k <= Serial(l.creditLimit.Load()).Diff(dc) || l.Revocable && uint32(k) <= l.told.Load()) {
 			l.received.Store(f.DeliveryCount.V)
 			drained = uint32(k)
 		}

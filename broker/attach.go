@@ -5,6 +5,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
+	"qdrouter/internal/queuelink"
 )
 
 // RemoteAttach answers a peer's attach. A refusal is an attach without the broker's end, and then a detach that says why
@@ -19,6 +20,9 @@ func (e engine) RemoteAttach(el *amqp.Link, a *amqp.Attach) *amqp.Error {
 	r := &amqp.Attach{SndSettleMode: a.SndSettleMode, Source: a.Source, Target: a.Target, Coordinator: a.Coordinator}
 	r.MaxMessageSize.V = e.maxMessageSize()
 	r.MaxMessageSize.Set = r.MaxMessageSize.V > 0
+	if e.uplink && k.opts.Router != "" {
+		r.Properties = queuelink.Properties(k.host(), nil)
+	}
 	var denial, refusal *amqp.Error
 	if e.guard != nil {
 		denial = e.guard.Attach(a)
@@ -74,21 +78,33 @@ func (s *session) attachIn(k *core, el *amqp.Link, a, r *amqp.Attach) *amqp.Erro
 	switch {
 	case a.Coordinator != nil:
 		l.control = true
-		r.Coordinator = &amqp.Coordinator{Capabilities: amqp.AppendValue(nil, []amqp.Symbol{"amqp:local-transactions", "amqp:multi-txns-per-ssn"})}
+		r.Coordinator = &amqp.Coordinator{Capabilities: queuelink.CoordinatorCapabilities}
 	case a.Target == nil:
 		return &amqp.Error{Condition: amqp.ErrCondInvalidField, Description: "the link has no target"}
-	case a.Target.Dynamic || a.Target.Address.Set && a.Target.Address.V != "":
-		t := *a.Target
-		n, err := k.terminus(t.Address.V, t.Dynamic, t.DynamicNodeProperties)
+	case a.Target.Dynamic || a.Target.Address.V != "":
+		t := queuelink.TargetInForce(a.Target)
+		r.Target = t
+		to, forClient := s.c.brokerAddress(k, t.Address.V)
+		if to.Client != "" {
+			if err := l.attachControl(k, to.Client); err != nil {
+				return err
+			}
+			r.Properties = queuelink.Properties(k.host(), k.journalPosition())
+			break
+		}
+		n, err := k.terminus(to.Queue, forClient, t.Dynamic, t.DynamicNodeProperties)
 		if err == nil {
-			err = n.refuses(amqp.RoleSender, false)
+			err = passing(n.refuses(amqp.RoleSender, false), forClient)
 		}
 		if err != nil {
 			return err
 		}
-		l.n, r.Target = n, &t
-		l.made = t.Dynamic
-		t.Address = amqp.Some(n.q.Definition.Name)
+		l.n, l.made, l.forClient, l.waypoint = n, t.Dynamic, forClient, s.c.isWaypoint(a)
+		if t.Dynamic {
+			t.Address = amqp.Some(n.q.Definition.Name)
+		}
+	default:
+		r.Target = queuelink.TargetInForce(a.Target)
 	}
 	el.Owner = l
 	el.Attach(r)
@@ -100,6 +116,9 @@ func (s *session) attachIn(k *core, el *amqp.Link, a, r *amqp.Attach) *amqp.Erro
 	}
 	l.n.senders[&l.sender] = l
 	l.n.producers++
+	if l.waypoint {
+		l.n.waypoints.producers++
+	}
 	l.n.touch(k)
 	return nil
 }
@@ -109,7 +128,7 @@ func (s *session) attachOut(k *core, el *amqp.Link, a, r *amqp.Attach) *amqp.Err
 	if a.Source == nil {
 		return &amqp.Error{Condition: amqp.ErrCondInvalidField, Description: "the link has no source"}
 	}
-	src := *a.Source
+	src := queuelink.SourceInForce(a.Source)
 	if !src.Dynamic && src.Address.V == "" {
 		return &amqp.Error{Condition: amqp.ErrCondInvalidField, Description: "the source has no address"}
 	}
@@ -119,25 +138,28 @@ func (s *session) attachOut(k *core, el *amqp.Link, a, r *amqp.Attach) *amqp.Err
 	}
 	l.settles = a.SndSettleMode.Set && a.SndSettleMode.V == amqp.SndSettleModeSettled
 	var err *amqp.Error
-	if src.Filter, l.consumer.Match, err = filters(src.Filter); err != nil {
+	if l.consumer.Match, err = matcher(src.Filter); err != nil {
 		return err
 	}
-	if l.n, err = k.terminus(src.Address.V, src.Dynamic, src.DynamicNodeProperties); err != nil {
+	from, forClient := s.c.brokerAddress(k, src.Address.V)
+	if l.n, err = k.terminus(from.Queue, forClient, src.Dynamic, src.DynamicNodeProperties); err != nil {
 		return err
 	}
-	l.made = src.Dynamic
-	src.Address = amqp.Some(l.n.q.Definition.Name)
+	l.made, l.forClient, l.waypoint = src.Dynamic, forClient, s.c.isWaypoint(a)
+	if src.Dynamic {
+		src.Address = amqp.Some(l.n.q.Definition.Name)
+	}
 	l.consumer.Browse = src.DistributionMode == "copy"
-	if err = l.n.refuses(amqp.RoleReceiver, l.consumer.Browse); err != nil {
-		return err
+	if err = l.n.refuses(amqp.RoleReceiver, l.consumer.Browse && !forClient); err != nil { // a router's client browses the live queue
+		return passing(err, forClient)
 	}
 	if l.n.log != nil && src.DefaultOutcome == nil {
 		l.outcome = amqp.StateReleased // to fail is nothing that an event could be blamed for
 	}
-	if !l.consumer.Browse {
-		src.DistributionMode = "move"
+	r.Source = src
+	if l.waypoint {
+		l.n.waypoints.consumers++
 	}
-	r.Source = &src
 	el.Owner = l
 	el.Attach(r)
 	l.n.q.Attach(&l.consumer)
@@ -150,7 +172,10 @@ func (s *session) attachOut(k *core, el *amqp.Link, a, r *amqp.Attach) *amqp.Err
 var stateFailed = amqp.Raw(amqp.AppendModified(nil, true, false, nil))
 
 // terminus finds the node of one end of a link, or makes one for it.
-func (k *core) terminus(address string, dynamic bool, properties amqp.Raw) (*node, *amqp.Error) {
+func (k *core) terminus(address string, forClient, dynamic bool, properties amqp.Raw) (*node, *amqp.Error) {
+	if forClient {
+		return k.findForClient(address)
+	}
 	if !dynamic {
 		return k.find(address)
 	}

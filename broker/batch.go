@@ -6,6 +6,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
+	"qdrouter/internal/queuelink"
 )
 
 // A batch is operations that take effect together, and what is to be done when they have.
@@ -211,7 +212,7 @@ func (k *core) abandon(b *batch) {
 		a := &b.accepts[i]
 		e := k.errFailed()
 		if a.l.control {
-			e.Condition = errRollback
+			e.Condition = queuelink.InDoubt // the disk may have the commit although the write failed
 		}
 		if a.state != nil {
 			a.state = amqp.AppendRejected(nil, e)

@@ -305,7 +305,7 @@ func (b *bridge) transfer(k *core, t *amqp.Transfer, payload []byte) {
 		return
 	}
 	if t.More || b.parts != nil {
-		if !k.mayKeep(b.s.c, int64(len(b.parts)+len(payload))) {
+		if !k.mayKeep(&b.s.c.account, int64(len(b.parts)+len(payload))) {
 			b.retry(k, errMemory.Description)
 			return
 		}

@@ -13,11 +13,15 @@ import (
 	"qdrouter/broker/queue"
 	"qdrouter/broker/replica"
 	"qdrouter/broker/store"
+	"qdrouter/internal/queuelink"
 )
 
 // Options say what a broker is. Only Name is needed.
 type Options struct {
 	Name string // its container id
+	// Router is the id of the router that joins the broker. With it, the broker serves the links that routers attach for
+	// their clients (docs/spec/queues.md).
+	Router string
 
 	// Dir is where durable queues are kept. Without it nothing outlives the process.
 	Dir string
@@ -112,6 +116,7 @@ func New(o Options) (*Broker, error) {
 	b := &Broker{opts: o, stop: make(chan struct{}), more: make(chan struct{}, 1)}
 	k := &b.core
 	k.Broker, k.nodes, k.conns = b, map[string]*node{}, map[*conn]struct{}{}
+	k.aliases, k.clients.byKey = map[string]*node{}, map[string]*client{}
 	k.fast, k.slow = &batch{}, &batch{}
 	k.begun = time.Now()
 	k.state.Patience, k.state.Offers = portion, o.Store != nil
@@ -230,12 +235,14 @@ type core struct {
 	recorder  replica.Recorder
 	bridges   []*bridge
 	uplink    *conn // to the router that the broker belongs to; nil = none
-	templates []Template
+	templates queuelink.Templates[*Template]
+	aliases   map[string]*node // by name without decoration, where that differs from the name
+	clients   clients
 	tags      uint64
 	open      int    // transactions
 	born      int64  // makes names differ from those of earlier processes
 	run       uint32 // and events
-	names     uint64 // given to dynamic nodes and transactions
+	names     uint64 // given to dynamic nodes
 	conns     map[*conn]struct{}
 	peers     int64 // octets charged to connections
 
@@ -380,6 +387,7 @@ func (b *Broker) tick() {
 		}
 		k.heedDisk()
 		k.age()
+		k.expireTransactions()
 		for _, b := range k.bridges {
 			b.tend(k)
 		}

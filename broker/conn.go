@@ -33,9 +33,9 @@ type conn struct {
 	heartbeat int64 // milliseconds within which it wants to hear from us; 0 = any
 
 	// What the broker's lock guards.
-	e       *amqp.Conn
-	charged int64           // octets of what the peer has begun and not finished
-	links   int             // octets of that for sessions and links
+	e *amqp.Conn
+	account
+	links   int             // bytes of the account that are for sessions and links
 	txns    map[string]*txn // that are open
 	dirty   bool            // in core.dirty
 	ended   bool
@@ -242,16 +242,19 @@ func (c *conn) next(written []byte, err error) (out []byte, ok bool) {
 	return out, ok
 }
 
-// charge notes n octets more that the peer has begun and not finished.
-func (c *conn) charge(k *core, n int64) {
-	c.charged += n
+// An account is the memory, in bytes, of what one client has started and not finished. A connection has one. The
+// router's connection carries many clients, so each of its links and each client with transactions has its own.
+type account struct{ charged int64 }
+
+func (a *account) charge(k *core, n int64) {
+	a.charged += n
 	k.peers += n
 }
 
-// mayKeep reports whether the peer may have n octets more. When most of the memory is in use, who has much gets none.
-func (k *core) mayKeep(c *conn, n int64) bool {
+// mayKeep reports whether a client may have n more bytes. When most of the memory is in use, a heavy user gets none.
+func (k *core) mayKeep(a *account, n int64) bool {
 	most := k.opts.PeerMemory
-	return k.peers+n <= most*3/4 || k.peers+n <= most && c.charged+n <= most/32
+	return k.peers+n <= most*3/4 || k.peers+n <= most && a.charged+n <= most/32
 }
 
 var errMemory = &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded, Description: "the broker has no memory left for what its peers have begun and not finished"}
@@ -313,7 +316,7 @@ func (e engine) RemoteEnd(s *amqp.Session, _ *amqp.End) {
 func (e engine) chargeLinks() *amqp.Error {
 	k := e.core()
 	more := e.e.Kept - e.links
-	if more > 0 && !k.mayKeep(e.conn, int64(more)) {
+	if more > 0 && !e.uplink && !k.mayKeep(&e.account, int64(more)) { // routers limit the links of their clients
 		return errMemory
 	}
 	e.links += more

@@ -101,7 +101,7 @@ func TestFailedDiskEndsDurableQueues(t *testing.T) {
 			t.Errorf("outcome %v, %v, want %s", e, err, want)
 		}
 	}
-	refused(want[*amqp.Disposition](p), "amqp:transaction:rollback")
+	refused(want[*amqp.Disposition](p), "qd:transaction-in-doubt") // a failed write may have reached the disk
 	p.send(&amqp.Attach{Name: "late", Handle: 5, Source: &amqp.Source{}, Target: &amqp.Target{Address: amqp.Some("q")}, InitialDeliveryCount: amqp.Some[uint32](0)})
 	want[*amqp.Attach](p)
 	ended()

@@ -1,31 +1,24 @@
 package broker
 
 import (
+	"strings"
+
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
 	"qdrouter/broker/selector"
+	"qdrouter/internal/queuelink"
 )
 
-// filters takes in the filters of a source that the broker has, and returns those, which the answer tells (AMQP 1.0 part 3
-// §3.5.8). It has one: the selector.
-func filters(set amqp.Raw) (kept amqp.Raw, match func(*queue.Message) bool, err *amqp.Error) {
-	if set.IsNull() {
-		return nil, nil, nil
+// matcher returns the test for the selector in a source's filter set, or nil when every message matches. An empty
+// selector is the same as none (Jakarta Messaging §3.8.1.1).
+func matcher(filters amqp.Raw) (func(*queue.Message) bool, *amqp.Error) {
+	_, text, _ := queuelink.SplitFilters(filters)
+	if strings.TrimSpace(text) == "" {
+		return nil, nil
 	}
-	v, _ := set.Value()
-	all, _ := v.(amqp.Map)
-	for _, e := range all {
-		filter, _ := e.Value.(amqp.Described)
-		text, ok := filter.Value.(string)
-		if !ok || filter.Descriptor != any(selector.Filter) && filter.Descriptor != any(selector.FilterCode) {
-			continue
-		}
-		s, wrong := selector.Parse(text)
-		if wrong != nil {
-			return nil, nil, &amqp.Error{Condition: amqp.ErrCondInvalidField, Description: wrong.Error()}
-		}
-		match = func(m *queue.Message) bool { return s.Match(m.Payload, m.DeliveryCount) }
-		return amqp.AppendValue(nil, amqp.Map{e}), match, nil
+	s, err := selector.Parse(text)
+	if err != nil {
+		return nil, &amqp.Error{Condition: amqp.ErrCondInvalidField, Description: err.Error()}
 	}
-	return nil, nil, nil
+	return func(m *queue.Message) bool { return s.Match(m.Payload, m.DeliveryCount) }, nil
 }

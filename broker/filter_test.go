@@ -6,6 +6,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
 	"qdrouter/broker/selector"
+	"qdrouter/internal/queuelink"
 )
 
 func TestSelectorIsTheFilterThatIsKept(t *testing.T) {
@@ -18,7 +19,8 @@ func TestSelectorIsTheFilterThatIsKept(t *testing.T) {
 	m := &queue.Message{Payload: (&amqp.Message{ApplicationProperties: amqp.Map{{Key: "colour", Value: "red"}}, Body: "x"}).Append(nil)}
 	for _, descriptor := range []any{selector.Filter, selector.FilterCode} {
 		for text, want := range map[string]bool{"colour = 'red'": true, "colour = 'blue'": false} {
-			kept, match, err := filters(set(descriptor, text))
+			kept, _, _ := queuelink.SplitFilters(set(descriptor, text))
+			match, err := matcher(kept)
 			if err != nil || match == nil || match(m) != want {
 				t.Errorf("%v %s: error %v, want %v", descriptor, text, err, want)
 			}
@@ -26,11 +28,13 @@ func TestSelectorIsTheFilterThatIsKept(t *testing.T) {
 				t.Errorf("kept %v", v)
 			}
 		}
-		if _, _, err := filters(set(descriptor, "colour =")); err == nil || err.Condition != amqp.ErrCondInvalidField {
+		if _, err := matcher(set(descriptor, "colour =")); err == nil || err.Condition != amqp.ErrCondInvalidField {
 			t.Errorf("a wrong selector: %v", err)
 		}
 	}
-	if kept, match, err := filters(set(amqp.Symbol("x:unknown"), "x")); kept != nil || match != nil || err != nil {
-		t.Errorf("unknown filters: %v %v", kept, err)
+	for name, filters := range map[string]amqp.Raw{"unknown filter": set(amqp.Symbol("x:unknown"), "x"), "empty selector": set(selector.Filter, " ")} {
+		if match, err := matcher(filters); match != nil || err != nil {
+			t.Errorf("%s: has a test: %v, error %v; want neither", name, match != nil, err)
+		}
 	}
 }

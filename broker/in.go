@@ -20,6 +20,12 @@ type inLink struct {
 	gone    bool
 	made    bool // its node was made for it
 
+	forClient bool    // a router attached it for one of its clients
+	waypoint  bool    // it is the router's own, for message-routed traffic
+	client    *client // of a control link
+	declared  int     // open transactions, of a link to the coordinator
+	own       account // see payer
+
 	withheld []accept // until its credit was taken back
 
 	// The delivery that has come in part.
@@ -28,6 +34,14 @@ type inLink struct {
 	state amqp.Raw
 
 	format uint32 // of the delivery that came last
+}
+
+// payer returns the account for the link's incomplete messages and transactions.
+func (l *inLink) payer() *account {
+	if l.s.c.uplink {
+		return &l.own
+	}
+	return &l.s.c.account
 }
 
 // grant gives credit where no queue has a say: what is unsettled bounds it.
@@ -56,6 +70,7 @@ func (e engine) Transfer(el *amqp.Link, t *amqp.Transfer, payload []byte) *amqp.
 	}
 	if t.Aborted {
 		l.forgetPart(k)
+		l.state = nil
 		l.received(k)
 		l.settled(k, 1)
 		return nil
@@ -75,13 +90,13 @@ func (e engine) Transfer(el *amqp.Link, t *amqp.Transfer, payload []byte) *amqp.
 		l.arrive(k, t, payload, false)
 		return nil
 	}
-	if size > math.MaxUint32 || !k.mayKeep(l.s.c, int64(len(payload))) {
+	if size > math.MaxUint32 || !k.mayKeep(l.payer(), int64(len(payload))) {
 		l.end(k, errMemory)
 		return nil
 	}
 	l.parts = append(l.parts, bytes.Clone(payload))
 	l.size += len(payload)
-	l.s.c.charge(k, int64(len(payload)))
+	l.payer().charge(k, int64(len(payload)))
 	if !t.More {
 		whole := l.join(k)
 		if !l.gone {
@@ -107,7 +122,7 @@ func (l *inLink) join(k *core) []byte {
 }
 
 func (l *inLink) forgetPart(k *core) {
-	l.s.c.charge(k, -int64(l.size))
+	l.payer().charge(k, -int64(l.size))
 	l.parts, l.size = nil, 0
 }
 
@@ -149,6 +164,7 @@ func (l *inLink) arrive(k *core, t *amqp.Transfer, payload []byte, own bool) {
 		l.command(k, id, t.Settled.V, payload)
 		return
 	}
+	tx, unknown := l.s.c.transactionOf(k, state)
 	n, refusal := l.n, (*amqp.Error)(nil)
 	if guard := l.s.c.guard; n == nil {
 		n, refusal = k.recipient(payload, guard)
@@ -161,8 +177,10 @@ func (l *inLink) arrive(k *core, t *amqp.Transfer, payload []byte, own bool) {
 	if refusal == nil {
 		if n.log != nil {
 			refusal = l.heed(k, n, id, t.Settled.V, payload)
-		} else if code, _ := amqp.StateCode(state); code == amqp.CodeTransactionalState {
-			refusal = l.post(k, n, id, t.Settled.V, state, payload, own)
+		} else if unknown != nil {
+			refusal = unknown
+		} else if tx != nil {
+			refusal = l.post(k, n, id, t.Settled.V, tx, payload, own)
 		} else {
 			refusal = l.put(k, n, id, t.Settled.V, payload, own)
 		}
@@ -173,6 +191,11 @@ func (l *inLink) arrive(k *core, t *amqp.Transfer, payload []byte, own bool) {
 		l.giveBack(k, id, t.Settled.V, refusals[n.q.Definition.Refusal])
 	default:
 		l.refuse(k, id, t.Settled.V, refusal)
+	}
+	if tx != nil {
+		tx.work++
+		tx.fail(k, refusal)
+		tx.resume(k)
 	}
 }
 
@@ -341,14 +364,15 @@ func (l *inLink) lose(k *core) {
 	l.s.c.left(amqp.RoleSender)
 	l.forgetPart(k)
 	l.budget().Detach(&l.sender)
-	for _, t := range l.s.c.txns {
-		if t.l == l {
-			t.discharge(k, true)
-		}
+	if l.control {
+		l.rollBackAll(k)
 	}
 	if n := l.n; n != nil {
 		delete(n.senders, &l.sender)
 		n.producers--
+		if l.waypoint {
+			n.waypoints.producers--
+		}
 		n.left(k, l.made)
 		n.touch(k)
 	} else {
@@ -358,6 +382,10 @@ func (l *inLink) lose(k *core) {
 
 // end detaches the link with a reason.
 func (l *inLink) end(k *core, e *amqp.Error) {
+	if t, _ := l.s.c.transactionOf(k, l.state); t != nil { // of the message that has arrived in part
+		t.fail(k, e)
+		defer t.resume(k)
+	}
 	l.lose(k)
 	l.s.c.touch(k)
 	l.e.Detach(true, e)

@@ -10,6 +10,7 @@ import (
 
 	"qdrouter/broker/queue"
 	"qdrouter/broker/store"
+	"qdrouter/internal/queuelink"
 )
 
 // QueueInfo is what an operator may know of a queue.
@@ -38,6 +39,9 @@ type Browsed struct {
 func (b *Broker) Info() Info {
 	k := b.lock()
 	i := Info{Queues: len(k.nodes), Connections: len(k.conns), Transactions: k.open}
+	if k.nodes[journalName] != nil {
+		i.Queues--
+	}
 	s := k.store
 	k.unlock()
 	if s != nil {
@@ -78,6 +82,8 @@ func (b *Broker) Queue(name string) (i QueueInfo, ok bool) {
 
 func (n *node) info() QueueInfo {
 	i := QueueInfo{Definition: *n.q.Definition, Stats: n.q.Stats(), Producers: n.producers, Undeliverable: n.undeliverable}
+	i.Producers -= n.waypoints.producers
+	i.Consumers -= n.waypoints.consumers
 	if i.FlowStopped {
 		i.StoppedSince = n.since
 	}
@@ -98,11 +104,14 @@ func (b *Broker) Gone(name string) <-chan struct{} {
 	return n.gone
 }
 
-// SetTemplates says which queues are made when they are asked for. The first that fits an address counts.
+// SetTemplates says which queues are made when they are asked for. A prefix matches whole words, and the longest match wins.
 func (b *Broker) SetTemplates(t []Template) {
 	k := b.lock()
 	defer k.unlock()
-	k.templates = t
+	k.templates = queuelink.Templates[*Template]{}
+	for _, template := range slices.Backward(t) { // of equal prefixes the first counts
+		k.templates.Set(template.Prefix, &template)
+	}
 }
 
 // do has f propose something about queues, and waits until that has taken effect.

@@ -1,10 +1,11 @@
 package broker
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
-	"strings"
 
+	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
 )
@@ -21,6 +22,8 @@ type node struct {
 	loading    bool   // payloads are being read
 
 	gone chan struct{} // closed when the queue is deleted; nil = nobody waits for that
+
+	waypoints struct{ producers, consumers int } // links of the router itself, which are not clients
 
 	producers int
 	budget    queue.Budget
@@ -45,10 +48,11 @@ type node struct {
 	bridge *bridge     // of a queue that stands for one
 }
 
-// A Template says what queues are like that are made when somebody attaches a link to an address that begins with Prefix.
+// A Template defines the queues that are created on first use for the addresses that match Prefix.
 type Template struct {
 	Prefix     string
 	Definition queue.Definition // Name is left out
+	Unlisted   bool             // routers do not advertise it
 }
 
 // maxQueues bounds how many queues there can be that peers made by asking for them.
@@ -57,6 +61,9 @@ const maxQueues = 100_000
 func (k *core) addNode(q *queue.Queue) *node {
 	n := &node{q: q, senders: map[*queue.Sender]*inLink{}, receivers: map[*outLink]struct{}{}, role: q.Definition.Role}
 	k.nodes[q.Definition.Name] = n
+	if plain := address.Plain(q.Definition.Name); plain != q.Definition.Name {
+		k.aliases[plain] = n
+	}
 	switch n.role {
 	case queue.Log:
 		n.log = &journalist{}
@@ -72,6 +79,9 @@ func (k *core) addNode(q *queue.Queue) *node {
 func (k *core) removeNode(n *node) {
 	if name := n.q.Definition.Name; k.nodes[name] == n {
 		delete(k.nodes, name)
+	}
+	if plain := address.Plain(n.q.Definition.Name); k.aliases[plain] == n {
+		delete(k.aliases, plain)
 	}
 	if i := slices.Index(k.logs, n); i >= 0 {
 		k.logs = slices.Delete(k.logs, i, i+1)
@@ -139,12 +149,12 @@ func (n *node) changeRole(k *core) {
 	n.role = n.q.Definition.Role
 	for _, l := range n.senders {
 		if e := n.refuses(amqp.RoleSender, false); e != nil {
-			l.end(k, e)
+			l.end(k, passing(e, l.forClient))
 		}
 	}
 	for l := range n.receivers {
 		if e := n.refuses(amqp.RoleReceiver, l.consumer.Browse); e != nil {
-			l.end(k, e)
+			l.end(k, passing(e, l.forClient))
 		}
 	}
 	k.opts.Moved(n.q.Definition.Name)
@@ -397,25 +407,29 @@ func (n *node) hold() {
 	n.q.Hold(n.first)
 }
 
+// named returns the queue that an address names, or nil. As at a router, "/orders" and "orders" are the same address.
+func (k *core) named(name string) *node {
+	plain := address.Plain(name)
+	return cmp.Or(k.nodes[name], k.nodes[plain], k.aliases[plain])
+}
+
 // find returns the node of an address, which a template may make.
 func (k *core) find(name string) (*node, *amqp.Error) {
-	if n := k.nodes[name]; n != nil && n.dead(k) {
+	if n := k.named(name); n != nil && n.dead(k) {
 		return nil, k.errFailed()
 	} else if n != nil {
 		return n, nil
 	}
-	for _, t := range k.templates {
-		if !strings.HasPrefix(name, t.Prefix) {
-			continue
-		}
-		if len(k.nodes) >= maxQueues {
-			return nil, &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded, Description: fmt.Sprintf("no queue %q is made: there are %d", name, len(k.nodes))}
-		}
-		d := t.Definition
-		d.Name = name
-		return k.declare(&d)
+	t, ok := k.templates.Match(address.Plain(name))
+	if !ok {
+		return nil, &amqp.Error{Condition: amqp.ErrCondNotFound, Description: fmt.Sprintf("there is no queue %q", name)}
 	}
-	return nil, &amqp.Error{Condition: amqp.ErrCondNotFound, Description: fmt.Sprintf("there is no queue %q", name)}
+	if len(k.nodes) >= maxQueues {
+		return nil, &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded, Description: fmt.Sprintf("no queue %q is made: there are %d", name, len(k.nodes))}
+	}
+	d := t.Definition
+	d.Name = name
+	return k.declare(&d)
 }
 
 // declare makes a queue. It can be used at once.

@@ -22,6 +22,8 @@ type outLink struct {
 	credited  bool        // since messages were offered to it last
 	gone      bool
 	made      bool      // its node was made for it
+	forClient bool      // a router attached it for one of its clients
+	waypoint  bool      // it is the router's own, for message-routed traffic
 	back      queue.Seq // of the next message to be given back
 
 	// The delivery that has gone in part.
@@ -202,6 +204,9 @@ func (l *outLink) leave(k *core) {
 	n := l.n
 	n.q.Detach(&l.consumer)
 	delete(n.receivers, l)
+	if l.waypoint {
+		n.waypoints.consumers--
+	}
 	n.parted = n.parted || l.hungry
 	if l.sending && l.settles {
 		l.after.finish(k, l.outcome, nil)

@@ -103,9 +103,7 @@ func (e engine) Disposition(es *amqp.Session, d *amqp.Disposition) {
 		if !terminal {
 			outcome = sent.l.outcome
 		}
-		if sent.txn != nil {
-			delete(sent.txn.taken, taking{s, id})
-		}
+		sent.leaveTxn(taking{s, id})
 		var answer *settle
 		if !d.Settled {
 			answer = &settle{s: s, id: id, state: outcome}

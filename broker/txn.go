@@ -7,17 +7,26 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
+	"qdrouter/internal/queuelink"
 )
 
 // A txn is a transaction that was declared (AMQP 1.0 part 4). What belongs to it takes effect when it is discharged, as
 // one batch.
 type txn struct {
 	id     string
-	l      *inLink // to the coordinator; the transaction ends with it
+	l      *inLink // to the coordinator, if the broker declared it; the transaction ends with that link
+	client *client // if a router declared it
+	payer  *account
+
+	failure     *amqp.Error // why it can only roll back
+	work        uint64      // transfers and acknowledgements that have arrived for it
+	pending     *commitRequest
+	discharging bool
+
 	posts  []*post
 	shares map[*node]*share
 	taken  map[taking]taken
-	size   int64 // octets charged to the connection
+	size   int64 // bytes charged to payer
 }
 
 // A share is what a transaction has for one queue.
@@ -57,74 +66,31 @@ type taken struct {
 	settled bool // the peer has forgotten it
 }
 
-// Bounds of transactions.
-const (
-	maxTxns   = 1000 // open on a connection
-	txnOctets = 512  // that one takes, or something in it, besides messages
-)
+// txnOverhead is the memory that a transaction, or one piece of work in it, takes besides messages, in bytes.
+const txnOverhead = 512
 
-const (
-	errUnknownTxn amqp.Symbol = "amqp:transaction:unknown-id"
-	errRollback   amqp.Symbol = "amqp:transaction:rollback"
-)
-
-func unknownTxn(id []byte) *amqp.Error {
-	return &amqp.Error{Condition: errUnknownTxn, Description: fmt.Sprintf("there is no transaction %q on this connection", id)}
-}
-
-// command takes in a message to the coordinator: declare or discharge.
-func (l *inLink) command(k *core, id amqp.Serial, settled bool, payload []byte) {
-	m, err := amqp.DecodeMessage(payload)
-	if err != nil {
-		l.refuse(k, id, settled, asRefusal(err))
-		return
-	}
-	d, _ := m.Body.(amqp.Described)
-	fields, _ := d.Value.(amqp.List)
-	switch d.Descriptor {
-	case uint64(amqp.CodeDeclare), amqp.Symbol("amqp:declare:list"):
-		l.declare(k, id, settled)
-	case uint64(amqp.CodeDischarge), amqp.Symbol("amqp:discharge:list"):
-		var name []byte
-		if len(fields) > 0 {
-			name, _ = fields[0].([]byte)
-		}
-		t := l.s.c.txns[string(name)]
-		if t == nil || t.l != l {
-			l.refuse(k, id, settled, unknownTxn(name))
-			return
-		}
-		b, e := t.discharge(k, len(fields) > 1 && fields[1] == true)
-		if e != nil {
-			l.refuse(k, id, settled, e)
-			return
-		}
-		b.accept(accept{l: l, first: id, last: id, state: amqp.StateAccepted})
-	default:
-		l.refuse(k, id, settled, &amqp.Error{Condition: amqp.ErrCondNotImplemented, Description: "the coordinator takes declare and discharge"})
-	}
-}
-
-func (l *inLink) declare(k *core, id amqp.Serial, settled bool) {
-	c := l.s.c
-	if len(c.txns) >= maxTxns || !k.mayKeep(c, txnOctets) {
-		l.refuse(k, id, settled, &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded, Description: fmt.Sprintf("%d transactions are open on this connection", len(c.txns))})
-		return
-	}
-	t := &txn{id: k.name("txn-"), l: l, taken: map[taking]taken{}, shares: map[*node]*share{}}
-	t.charge(k, txnOctets)
-	if c.txns == nil {
-		c.txns = map[string]*txn{}
-	}
-	c.txns[t.id] = t
+func (k *core) newTxn(id string, payer *account) *txn {
+	t := &txn{id: id, payer: payer, taken: map[taking]taken{}, shares: map[*node]*share{}}
+	t.charge(k, txnOverhead)
 	k.open++
-	l.s.dispose(k, amqp.RoleReceiver, id, id, amqp.AppendValue(nil, amqp.Described{Descriptor: uint64(amqp.CodeDeclared), Value: amqp.List{[]byte(t.id)}}))
-	l.settled(k, 1)
+	return t
+}
+
+// fail makes the transaction rollback-only, unless cause is nil. Its messages are dropped at once.
+func (t *txn) fail(k *core, cause *amqp.Error) {
+	if cause == nil || t.failure != nil {
+		return
+	}
+	t.failure = &amqp.Error{Condition: queuelink.Rollback, Description: cause.Description, Info: cause.Info}
+	for _, p := range t.posts {
+		t.charge(k, -int64(p.m.Size)-txnOverhead)
+	}
+	t.posts = nil
 }
 
 func (t *txn) charge(k *core, n int64) {
 	t.size += n
-	t.l.s.c.charge(k, n)
+	t.payer.charge(k, n)
 }
 
 // long reports whether the transaction is more work than others should wait for.
@@ -147,9 +113,16 @@ func (t *txn) prepare(k *core, fail bool) (deliveries []taking, room []queue.Op)
 // says why. The batch is where its answer belongs. A commit takes effect as a whole; of what is rolled back others may see a
 // part before the rest.
 func (t *txn) discharge(k *core, fail bool) (b *batch, err *amqp.Error) {
-	delete(t.l.s.c.txns, t.id)
+	t.discharging = true
+	defer t.forget(k)
 	k.open--
 	t.charge(k, -t.size)
+	if !fail && t.failure != nil {
+		fail, err = true, t.failure
+	}
+	if !fail && t.client != nil {
+		t.share(k.nodes[journalName], true)
+	}
 	deliveries, room := t.prepare(k, fail)
 	if !fail {
 		for _, d := range t.taken {
@@ -160,22 +133,28 @@ func (t *txn) discharge(k *core, fail bool) (b *batch, err *amqp.Error) {
 	}
 	for n, s := range t.shares {
 		if e := k.errBacklog(n); !fail && s.count > 0 && e != nil {
-			fail, err, e.Condition = true, e, errRollback
+			fail, err, e.Condition = true, e, queuelink.Rollback
+		}
+		if !fail && n.dead(k) {
+			fail, err = true, &amqp.Error{Condition: queuelink.Rollback, Description: k.errFailed().Description}
 		}
 		if !fail && n.role.Elsewhere() {
-			fail, err = true, &amqp.Error{Condition: errRollback, Description: fmt.Sprintf("the queue %q is at another site", n.q.Definition.Name)}
+			fail, err = true, &amqp.Error{Condition: queuelink.Rollback, Description: fmt.Sprintf("the queue %q is at another site", n.q.Definition.Name)}
 		}
 	}
 	switch {
 	case fail:
 	case t.long() && len(k.logs) == 0 && t.fits(): // the events of a batch are made at once, before a bridge can ask for anything
-		return t.commitInTurns(k, deliveries, room), nil
+		b = t.commitInTurns(k, deliveries, room)
+		t.record(k, b)
+		return b, nil
 	default:
 		b = t.batch(k)
 		if err = t.propose(k, b); err == nil {
 			for _, at := range deliveries {
 				t.finish(k, at, false)
 			}
+			t.record(k, b)
 			return b, nil
 		}
 	}
@@ -185,6 +164,16 @@ func (t *txn) discharge(k *core, fail bool) (b *batch, err *amqp.Error) {
 		t.finish(k, at, true)
 	}
 	return k.fast, err
+}
+
+// forget removes a discharged transaction from its owner.
+func (t *txn) forget(k *core) {
+	if t.client != nil {
+		k.clients.remove(t)
+		return
+	}
+	delete(t.l.s.c.txns, t.id)
+	t.l.declared--
 }
 
 // fits reports whether there is room for all posts, even if none of them is a duplicate.
@@ -206,7 +195,7 @@ func (t *txn) propose(k *core, b *batch) *amqp.Error {
 			k.state.Withdraw(b.ops[start:])
 			b.ops = b.ops[:start]
 			err := errFull(p.n, v)
-			err.Condition = errRollback
+			err.Condition = queuelink.Rollback
 			return err
 		}
 		p.n.touch(k)
@@ -284,106 +273,4 @@ func (t *txn) batch(k *core) *batch {
 		}
 	}
 	return k.fast
-}
-
-// post makes a message part of a transaction.
-func (l *inLink) post(k *core, n *node, id amqp.Serial, settled bool, state amqp.Raw, payload []byte, own bool) *amqp.Error {
-	name, _ := transactional(state)
-	t := l.s.c.txns[string(name)]
-	if t == nil {
-		return unknownTxn(name)
-	}
-	var m queue.Message
-	if err := read(&m, payload, own, k.now, n.q.Definition.DuplicateWindow > 0); err != nil {
-		return asRefusal(err)
-	}
-	m.Format, m.Durable = l.format, m.Durable || k.keepsAll(n)
-	if e := k.errStorage(n, &m); e != nil {
-		return e
-	}
-	if n.q.Room() == 0 {
-		return errFull(n, queue.FullCount)
-	}
-	if d, s := n.q.Definition, n.q.Stats(); d.MaxSize > 0 && !d.Ring && s.Size+int64(m.Size) > d.MaxSize {
-		return errFull(n, queue.FullSize)
-	}
-	if !k.mayKeep(l.s.c, int64(m.Size)+txnOctets) {
-		return errMemory
-	}
-	t.charge(k, int64(m.Size)+txnOctets)
-	t.posts = append(t.posts, &post{n, m})
-	s := t.share(n, m.Durable)
-	s.count, s.size, s.longest = s.count+1, s.size+int64(m.Size), max(s.longest, m.Size)
-	a := accept{l: l, n: n, first: id, last: id}
-	if !settled {
-		a.state = transactionalState(name, amqp.StateAccepted)
-	}
-	a.answer(k)
-	return nil
-}
-
-// enlist makes the outcomes of deliveries part of a transaction.
-func (s *session) enlist(k *core, p *amqp.Disposition) {
-	name, outcome := transactional(p.State)
-	t := s.c.txns[string(name)]
-	first, last := amqp.Serial(p.First), amqp.Serial(p.Last.Or(p.First))
-	outcome = outcome.Clone()
-	for {
-		k.work++
-		k.pause()
-		id, d, ok := s.out.Next(first, last)
-		if !ok {
-			return
-		}
-		if t == nil { // nothing but the detach of the link can tell (part 4 §4.4.4.2)
-			d.l.end(k, unknownTxn(name))
-			return
-		}
-		if d.txn != nil {
-			delete(d.txn.taken, taking{s, id})
-		}
-		if !k.mayKeep(s.c, txnOctets) {
-			d.l.end(k, errMemory)
-			return
-		}
-		t.charge(k, txnOctets)
-		t.share(d.l.n, d.durable)
-		d.txn = t
-		out := outcome
-		if out == nil {
-			out = d.l.outcome
-		}
-		t.taken[taking{s, id}] = taken{d, out, p.Settled}
-		if p.Settled {
-			s.out.Take(id)
-			d.l.unsettled--
-		} else {
-			s.out.Put(id, d)
-		}
-		if id == last {
-			return
-		}
-		first = id + 1
-	}
-}
-
-// transactional returns the id and the outcome of a transactional state.
-func transactional(state amqp.Raw) (id []byte, outcome amqp.Raw) {
-	v, err := state.Value()
-	if err != nil {
-		return nil, nil
-	}
-	d, _ := v.(amqp.Described)
-	fields, _ := d.Value.(amqp.List)
-	if len(fields) > 0 {
-		id, _ = fields[0].([]byte)
-	}
-	if len(fields) > 1 && fields[1] != nil {
-		outcome = amqp.AppendValue(nil, fields[1])
-	}
-	return id, outcome
-}
-
-func transactionalState(id []byte, outcome amqp.Raw) amqp.Raw {
-	return amqp.AppendValue(nil, amqp.Described{Descriptor: uint64(amqp.CodeTransactionalState), Value: amqp.List{id, outcome}})
 }

@@ -111,7 +111,7 @@ func (q *Queue) Propose(b []Op, m *Message) ([]Op, Verdict) {
 		return b, Gone
 	}
 	if d.DuplicateWindow > 0 && m.Duplicate != 0 {
-		if _, proposed := q.underWay[m.Duplicate]; proposed || q.recent.has(m.Duplicate) {
+		if q.Remembers(m.Duplicate) {
 			q.stats.Duplicates++
 			return b, Duplicate
 		}
@@ -133,6 +133,12 @@ func (q *Queue) Propose(b []Op, m *Message) ([]Op, Verdict) {
 	}
 	q.insert(s, m, coming)
 	return q.Flow(append(b, Op{Kind: Enqueue, Queue: q.ID, Seq: s, Message: m})), OK
+}
+
+// Remembers reports whether the duplicate window has an id, or a proposed message does.
+func (q *Queue) Remembers(id uint64) bool {
+	_, proposed := q.underWay[id]
+	return proposed || q.recent.has(id)
 }
 
 // Fits says whether there is room for count more messages that have size octets together, and of which none is longer than longest.

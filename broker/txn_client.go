@@ -1,0 +1,210 @@
+package broker
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+
+	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
+)
+
+// A client is a connection at some router of the network, whose transactions that router has declared (QUEUE 5). Their
+// work arrives on broker links, and their commit or abort on the client's control link.
+type client struct {
+	key string
+	account
+	txns    map[string]*txn
+	control *inLink
+	expires int64 // by core.elapsed: when its transactions roll back if it still has no control link
+}
+
+// clients holds the clients that have a control link or an open transaction.
+type clients struct {
+	byKey   map[string]*client
+	waiting map[*client]struct{} // without a control link, or with a commit that waits for work
+
+	// Transactions that rolled back while work may still be in flight, in two generations. Late work must not start
+	// them again.
+	aborted, abortedBefore map[string]struct{}
+}
+
+// A commitRequest is a commit that waits for work which is still in flight.
+type commitRequest struct {
+	link    *inLink
+	id      amqp.Serial
+	work    uint64
+	expires int64 // by core.elapsed
+}
+
+const (
+	// workTimeout is how long a commit waits for the next piece of its work, and a transaction for its client's control
+	// link, in milliseconds.
+	workTimeout = 5000
+	// abortedGeneration is how many rolled-back transactions are remembered at least. One that is forgotten too early
+	// lacks its first work, so it still cannot commit.
+	abortedGeneration = 4096
+)
+
+func (k *core) client(key string) *client {
+	c := k.clients.byKey[key]
+	if c == nil {
+		c = &client{key: key, txns: map[string]*txn{}, expires: k.elapsed + workTimeout}
+		k.clients.byKey[key] = c
+	}
+	return c
+}
+
+func (s *clients) watch(c *client) {
+	if s.waiting == nil {
+		s.waiting = map[*client]struct{}{}
+	}
+	s.waiting[c] = struct{}{}
+}
+
+func (s *clients) remove(t *txn) {
+	delete(t.client.txns, t.id)
+	s.dropIfIdle(t.client)
+}
+
+func (s *clients) dropIfIdle(c *client) {
+	if c.control == nil && len(c.txns) == 0 && s.byKey[c.key] == c {
+		delete(s.byKey, c.key)
+	}
+}
+
+func (s *clients) markAborted(id string) {
+	if s.aborted == nil || len(s.aborted) >= abortedGeneration {
+		s.abortedBefore, s.aborted = s.aborted, map[string]struct{}{}
+	}
+	s.aborted[id] = struct{}{}
+}
+
+func (s *clients) wasAborted(id string) bool {
+	_, recent := s.aborted[id]
+	_, older := s.abortedBefore[id]
+	return recent || older
+}
+
+// clientTransaction returns a transaction that a router has declared, and starts it if it is new. The result is nil
+// for any other id, and for a transaction that has rolled back.
+func (k *core) clientTransaction(id string) *txn {
+	key, ok := queuelink.ClientOf(id)
+	if !ok || k.clients.wasAborted(id) {
+		return nil
+	}
+	c := k.client(key)
+	t := c.txns[id]
+	if t == nil && len(c.txns) < 2*queuelink.MaxTransactions { // the router's limit, and aborts that are in flight
+		t = k.newTxn(id, &c.account)
+		t.client, c.txns[id] = c, t
+		if c.control == nil {
+			k.clients.watch(c)
+		}
+	}
+	return t
+}
+
+// attachControl makes the link a client's control link. A previous one has lost its path, whether or not the broker has
+// noticed. Ending it guarantees that no commit arrives on it after the router has asked for the result.
+func (l *inLink) attachControl(k *core, key string) *amqp.Error {
+	if err := k.openJournal(); err != nil {
+		return passing(err, true)
+	}
+	if old := k.client(key).control; old != nil {
+		old.end(k, &amqp.Error{Condition: amqp.ErrCondStolen, Description: "the client has a new control link"})
+	}
+	l.control, l.client = true, k.client(key)
+	l.client.control = l
+	return nil
+}
+
+// detach rolls back the transactions of a client that has lost its control link, or never attached one.
+func (c *client) detach(k *core) {
+	c.control, c.expires = nil, k.elapsed+workTimeout
+	for _, t := range slices.Collect(maps.Values(c.txns)) {
+		if !t.discharging {
+			k.clients.markAborted(t.id)
+			t.discharge(k, true)
+		}
+	}
+	k.clients.dropIfIdle(c)
+}
+
+// clientCommand handles a message on a control link.
+func (l *inLink) clientCommand(k *core, id amqp.Serial, payload []byte) {
+	command, err := queuelink.ParseCommand(payload)
+	if key, _ := queuelink.ClientOf(command.ID); err == nil && key != l.client.key {
+		err = unknownTxn(command.ID)
+	}
+	if err != nil {
+		l.refuse(k, id, false, err)
+		return
+	}
+	t := l.client.txns[command.ID]
+	switch {
+	case t != nil && (t.discharging || t.pending != nil):
+		l.giveBack(k, id, false, amqp.StateReleased)
+	case command.Op == queuelink.Commit:
+		if t = k.clientTransaction(command.ID); t == nil {
+			l.refuse(k, id, false, &amqp.Error{Condition: queuelink.Rollback, Description: "the broker lost contact with the client and rolled the transaction back"})
+			return
+		}
+		t.pending = &commitRequest{link: l, id: id, work: command.Work}
+		t.resume(k)
+	default:
+		if t == nil || t.work < command.Work {
+			k.clients.markAborted(command.ID)
+		}
+		if t != nil {
+			t.discharge(k, true)
+		}
+		if command.Op == queuelink.Resolve {
+			l.resolve(k, id, &command)
+		} else {
+			k.fast.accept(accept{l: l, first: id, last: id, state: amqp.StateAccepted})
+		}
+	}
+}
+
+// resume carries out a pending commit once all its work has arrived, or the transaction has failed.
+func (t *txn) resume(k *core) {
+	p := t.pending
+	if p == nil || t.discharging {
+		return
+	}
+	if t.work < p.work {
+		if t.failure == nil {
+			p.expires = k.elapsed + workTimeout
+			k.clients.watch(t.client)
+			return
+		}
+		k.clients.markAborted(t.id)
+	}
+	b, err := t.discharge(k, false)
+	if err != nil {
+		p.link.refuse(k, p.id, false, err)
+		return
+	}
+	b.accept(accept{l: p.link, first: p.id, last: p.id, state: queuelink.Declared(k.journalPosition())})
+}
+
+// expireTransactions rolls back the transactions whose work or control link has not arrived in time.
+func (k *core) expireTransactions() {
+	for _, c := range slices.Collect(maps.Keys(k.clients.waiting)) {
+		delete(k.clients.waiting, c)
+		if c.control == nil && k.elapsed >= c.expires {
+			c.detach(k)
+		}
+		for _, t := range slices.Collect(maps.Values(c.txns)) {
+			switch p := t.pending; {
+			case p != nil && k.elapsed >= p.expires:
+				t.fail(k, &amqp.Error{Description: fmt.Sprintf(
+					"%d of the transaction's %d messages and acknowledgements did not reach the broker: a queue is full, or a link was lost", p.work-t.work, p.work)})
+				t.resume(k)
+			case p != nil || c.control == nil:
+				k.clients.watch(c)
+			}
+		}
+	}
+}

@@ -1,0 +1,69 @@
+package broker
+
+import (
+	"crypto/rand"
+	"fmt"
+	"maps"
+	"slices"
+
+	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
+)
+
+// command handles a message to the broker's own coordinator, or on a router's control link.
+func (l *inLink) command(k *core, id amqp.Serial, settled bool, payload []byte) {
+	if l.client != nil {
+		l.clientCommand(k, id, payload)
+		return
+	}
+	request, err := queuelink.ParseRequest(payload)
+	switch t := l.s.c.txns[request.ID]; {
+	case err != nil:
+	case request.Declare:
+		err = l.declare(k, id)
+	case t == nil || t.l != l || t.discharging:
+		err = unknownTxn(request.ID)
+	default:
+		var b *batch
+		if b, err = t.discharge(k, request.Fail); err == nil {
+			b.accept(accept{l: l, first: id, last: id, state: amqp.StateAccepted})
+		}
+	}
+	if err != nil {
+		l.refuse(k, id, settled, err)
+	}
+}
+
+func (l *inLink) declare(k *core, id amqp.Serial) *amqp.Error {
+	c := l.s.c
+	open := len(c.txns)
+	if c.uplink { // each link to the coordinator is another client's
+		open = l.declared
+	}
+	if open >= queuelink.MaxTransactions || !k.mayKeep(l.payer(), txnOverhead) {
+		return &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded, Description: fmt.Sprintf("%d transactions are open on this connection", open)}
+	}
+	t := k.newTxn("txn-"+rand.Text(), l.payer()) // random, as the clients of a router share a connection
+	t.l = l
+	if c.txns == nil {
+		c.txns = map[string]*txn{}
+	}
+	c.txns[t.id] = t
+	l.declared++
+	l.s.dispose(k, amqp.RoleReceiver, id, id, queuelink.Declared([]byte(t.id)))
+	l.settled(k, 1)
+	return nil
+}
+
+// rollBackAll rolls back the transactions of a coordinator link or control link that has ended.
+func (l *inLink) rollBackAll(k *core) {
+	if c := l.client; c != nil {
+		c.detach(k)
+		return
+	}
+	for _, t := range slices.Collect(maps.Values(l.s.c.txns)) {
+		if t.l == l && !t.discharging {
+			t.discharge(k, true)
+		}
+	}
+}

@@ -1,0 +1,76 @@
+package broker
+
+import (
+	"crypto/rand"
+
+	"qdrouter/amqp"
+	"qdrouter/broker/queue"
+	"qdrouter/internal/queuelink"
+)
+
+// The commit journal lets a router learn the result of a commit whose answer was lost (QUEUE 5.6). It is a hidden queue
+// that never holds a message: each commit enqueues and dequeues an empty one in its own batch, which leaves the
+// transaction id in the queue's duplicate window. A cluster replicates the journal like any queue, so a new leader can
+// answer for the old one. A single broker keeps it in memory, because storing it would make every commit wait for the
+// disk.
+const (
+	journalName   = "$qd.commit-journal"
+	journalWindow = 1 << 15
+)
+
+// openJournal creates the journal unless it exists.
+func (k *core) openJournal() *amqp.Error {
+	if n := k.nodes[journalName]; n != nil {
+		if n.role != queue.Counting {
+			return errNotAllowed("transactions need the name %q, which a queue has: rename that queue", journalName)
+		}
+		return nil
+	}
+	_, err := k.declare(&queue.Definition{
+		Name: journalName, Role: queue.Counting, Durable: k.opts.Store != nil, DuplicateWindow: journalWindow,
+		Feed: queue.Feed{Origin: rand.Text()},
+	})
+	return err
+}
+
+func (k *core) journalPosition() queuelink.Position {
+	q := k.nodes[journalName].q
+	return queuelink.NewPosition(q.Definition.Feed.Origin, uint64(q.Next()))
+}
+
+// record adds the journal entry of a router's transaction to the batch that commits it.
+func (t *txn) record(k *core, b *batch) {
+	if t.client != nil {
+		k.appendToJournal(b, duplicateID([]byte(t.id)))
+	}
+}
+
+func (k *core) appendToJournal(b *batch, id uint64) {
+	q := k.nodes[journalName].q
+	m := b.message()
+	*m = queue.Message{Durable: true, Duplicate: id, Arrived: k.now}
+	seq := q.Next()
+	b.ops, _ = q.Propose(b.ops, m)
+	b.ops = q.Remove(b.ops, seq, queue.Taken)
+}
+
+// resolve tells a router whether a transaction has committed. The answer follows a write to the journal, so it comes
+// after every earlier commit is stored, and a deposed leader cannot give it.
+func (l *inLink) resolve(k *core, id amqp.Serial, c *queuelink.Command) {
+	n := k.nodes[journalName]
+	journal, since := c.Since.Split()
+	var state amqp.Raw
+	switch next := uint64(n.q.Next()); {
+	case k.failed != nil:
+		state = amqp.AppendRejected(nil, &amqp.Error{Condition: queuelink.InDoubt, Description: k.errFailed().Description})
+	case n.q.Remembers(duplicateID([]byte(c.ID))):
+		state = queuelink.Declared(k.journalPosition())
+	case journal == n.q.Definition.Feed.Origin && next < since+journalWindow/2: // half, since a leader reports positions that it has only proposed
+		state = amqp.AppendRejected(nil, &amqp.Error{Condition: queuelink.Rollback, Description: "the link to the broker was lost before the commit took effect"})
+	default:
+		state = amqp.AppendRejected(nil, &amqp.Error{Condition: queuelink.InDoubt, Description: "the broker's journal does not go back to the commit"})
+	}
+	b := k.batchOf(n, true)
+	k.appendToJournal(b, 0)
+	b.accept(accept{l: l, first: id, last: id, state: state})
+}

@@ -1,0 +1,145 @@
+package broker
+
+import (
+	"fmt"
+
+	"qdrouter/amqp"
+	"qdrouter/broker/queue"
+	"qdrouter/internal/queuelink"
+)
+
+// transactionOf returns the open transaction that a delivery state names. Both results are nil when the state is not
+// transactional. A transaction that a router has declared starts here with its first piece of work.
+func (c *conn) transactionOf(k *core, state amqp.Raw) (*txn, *amqp.Error) {
+	if code, _ := amqp.StateCode(state); code != amqp.CodeTransactionalState {
+		return nil, nil
+	}
+	id, _ := queuelink.ParseState(state)
+	t := c.txns[id]
+	if t == nil && c.uplink {
+		t = k.clientTransaction(id)
+	}
+	if t == nil || t.discharging {
+		return nil, unknownTxn(id)
+	}
+	return t, nil
+}
+
+func unknownTxn(id string) *amqp.Error {
+	return &amqp.Error{Condition: queuelink.UnknownID, Description: fmt.Sprintf("there is no transaction %q on this connection", id)}
+}
+
+// Discarded fails the transaction of a message that was sent on a link which the broker had detached.
+func (e engine) Discarded(state amqp.Raw) {
+	k := e.core()
+	if t, _ := e.transactionOf(k, state); t != nil {
+		t.fail(k, &amqp.Error{Description: "a message was sent on a link that the broker had detached"})
+		t.resume(k)
+	}
+}
+
+// post makes a message part of a transaction.
+func (l *inLink) post(k *core, n *node, id amqp.Serial, settled bool, t *txn, payload []byte, own bool) *amqp.Error {
+	if t.failure == nil { // otherwise the message has no effect, and the commit says why
+		if err := t.add(k, n, l.format, payload, own); err != nil {
+			return err
+		}
+	}
+	a := accept{l: l, n: n, first: id, last: id}
+	if !settled {
+		a.state = queuelink.State(t.id, amqp.StateAccepted)
+	}
+	a.answer(k)
+	return nil
+}
+
+func (t *txn) add(k *core, n *node, format uint32, payload []byte, own bool) *amqp.Error {
+	var m queue.Message
+	if err := read(&m, payload, own, k.now, n.q.Definition.DuplicateWindow > 0); err != nil {
+		return asRefusal(err)
+	}
+	m.Format, m.Durable = format, m.Durable || k.keepsAll(n)
+	if e := k.errStorage(n, &m); e != nil {
+		return e
+	}
+	if n.q.Room() == 0 {
+		return errFull(n, queue.FullCount)
+	}
+	if d, s := n.q.Definition, n.q.Stats(); d.MaxSize > 0 && !d.Ring && s.Size+int64(m.Size) > d.MaxSize {
+		return errFull(n, queue.FullSize)
+	}
+	if !k.mayKeep(t.payer, int64(m.Size)+txnOverhead) {
+		return errMemory
+	}
+	t.charge(k, int64(m.Size)+txnOverhead)
+	t.posts = append(t.posts, &post{n, m})
+	s := t.share(n, m.Durable)
+	s.count, s.size, s.longest = s.count+1, s.size+int64(m.Size), max(s.longest, m.Size)
+	return nil
+}
+
+// enlist makes the outcomes of deliveries part of a transaction.
+func (s *session) enlist(k *core, p *amqp.Disposition) {
+	name, outcome := queuelink.ParseState(p.State)
+	_, ofRouter := queuelink.ClientOf(name)
+	last := amqp.Serial(p.Last.Or(p.First))
+	var t *txn
+	for next, more := amqp.Serial(p.First), true; more; {
+		k.work++
+		k.pause()
+		id, d, ok := s.out.Next(next, last)
+		if !ok {
+			break
+		}
+		next, more = id+1, id != last
+		if t == nil || t.discharging {
+			t, _ = s.c.transactionOf(k, p.State)
+		}
+		switch {
+		case t != nil && t.enlist(k, taking{s, id}, d, outcome, p.Settled):
+		case t == nil && !(ofRouter && s.c.uplink): // only a detach can tell the peer (part 4 §4.4.4.2)
+			d.l.end(k, unknownTxn(name))
+			return
+		case p.Settled: // the transaction has rolled back, or will
+			s.out.Take(id)
+			d.l.unsettled--
+			d.leaveTxn(taking{s, id})
+			d.finish(k, stateFailed, nil)
+		}
+	}
+	if t != nil {
+		t.resume(k)
+	}
+}
+
+// enlist adds the outcome of one delivery. If there is no memory for it, it fails the transaction and reports false.
+func (t *txn) enlist(k *core, at taking, d delivery, outcome amqp.Raw, settled bool) bool {
+	if d.txn != t {
+		t.work++
+		if !k.mayKeep(t.payer, txnOverhead) {
+			t.fail(k, errMemory)
+			return false
+		}
+		t.charge(k, txnOverhead)
+		d.leaveTxn(at)
+	}
+	t.share(d.l.n, d.durable)
+	d.txn = t
+	if outcome == nil {
+		outcome = d.l.outcome
+	}
+	t.taken[at] = taken{d, outcome, settled}
+	if settled {
+		at.s.out.Take(at.id)
+		d.l.unsettled--
+	} else {
+		at.s.out.Put(at.id, d)
+	}
+	return true
+}
+
+func (d *delivery) leaveTxn(at taking) {
+	if d.txn != nil {
+		delete(d.txn.taken, at)
+	}
+}

@@ -1,0 +1,52 @@
+package queuelink
+
+import "strings"
+
+// A Kind says what a directory record states.
+type Kind byte
+
+// The kinds of records.
+const (
+	Online   Kind = 'h' // the host accepts links; the record has no name
+	Live     Kind = 'q' // the host has the queue
+	Draining Kind = 'd' // the host has the queue for consumers only
+	Standby  Kind = 's' // the host has a replica of the queue, which clients cannot use
+	Template Kind = 't' // the host creates queues for the names that match this prefix
+	External Kind = 'x' // something other than an embedded queue also serves the name; the record has no host
+)
+
+// A Record is one statement in the queue directory.
+type Record struct {
+	Kind Kind
+	Host Host
+	Name string
+}
+
+const recordPrefix = "$queues/"
+
+// String encodes the record as the text of a mobile address, which every router floods.
+func (r Record) String() string {
+	return recordPrefix + string(r.Kind) + "/" + string(r.Host) + "/" + r.Name
+}
+
+// ParseRecord decodes the result of [Record.String].
+func ParseRecord(s string) (r Record, ok bool) {
+	rest, ok := strings.CutPrefix(s, recordPrefix)
+	if !ok || len(rest) < 2 || rest[1] != '/' {
+		return r, false
+	}
+	host, name, ok := strings.Cut(rest[2:], "/")
+	r = Record{Kind(rest[0]), Host(host), name}
+	switch r.Kind {
+	case Online:
+		return r, ok && host != "" && name == ""
+	case External:
+		return r, host == "" && name != ""
+	case Live, Draining, Standby, Template:
+		return r, host != "" && name != ""
+	}
+	return r, false
+}
+
+// IsRecord reports whether an address is in the name space of records, well formed or not.
+func IsRecord(address string) bool { return strings.HasPrefix(address, recordPrefix) }

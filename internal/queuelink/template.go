@@ -1,0 +1,86 @@
+package queuelink
+
+import (
+	"strings"
+
+	"qdrouter/address"
+)
+
+// Templates finds the template for a queue name. The zero value is empty.
+//
+// A prefix matches whole words, as the prefix of an address or a link route does: "orders" matches "orders",
+// "orders.eu" and "orders/eu", but not "orders-eu". A prefix that ends in '-', '_' or ':' marks its own word boundary
+// and matches every name that starts with it. The longest match wins.
+type Templates[T any] struct {
+	words address.Patterns[template[T]]
+	open  map[string]T // by prefix, for those that end inside a word
+	count int
+}
+
+type template[T any] struct {
+	length int
+	value  T
+}
+
+const openEnds = "-_:"
+
+// TemplatePrefix returns the normal form of a configured prefix. Prefixes with the same normal form match the same
+// names.
+func TemplatePrefix(prefix string) string { return dotted(address.Trim(address.Plain(prefix))) }
+
+func dotted(s string) string { return strings.ReplaceAll(s, "/", ".") }
+
+func isOpen(prefix string) bool {
+	return prefix != "" && strings.IndexByte(openEnds, prefix[len(prefix)-1]) >= 0
+}
+
+func wordPattern(prefix string) address.Pattern { return address.Pattern(prefix + "/#") }
+
+// Len returns the number of templates.
+func (t *Templates[T]) Len() int { return t.count }
+
+// Get returns the value of exactly that prefix.
+func (t *Templates[T]) Get(prefix string) (value T, ok bool) {
+	found, ok := t.words.Get(wordPattern(TemplatePrefix(prefix)))
+	return found.value, ok
+}
+
+// Set adds a template, or replaces the value of its prefix.
+func (t *Templates[T]) Set(prefix string, value T) {
+	if _, ok := t.Get(prefix); !ok {
+		t.count++
+	}
+	prefix = TemplatePrefix(prefix)
+	t.words.Set(wordPattern(prefix), template[T]{len(prefix), value})
+	if isOpen(prefix) {
+		if t.open == nil {
+			t.open = map[string]T{}
+		}
+		t.open[prefix] = value
+	}
+}
+
+// Remove deletes a template.
+func (t *Templates[T]) Remove(prefix string) {
+	if _, ok := t.Get(prefix); ok {
+		t.count--
+	}
+	prefix = TemplatePrefix(prefix)
+	t.words.Remove(wordPattern(prefix))
+	delete(t.open, prefix)
+}
+
+// Match returns the value of the best template for a name without decoration (see [address.Plain]).
+func (t *Templates[T]) Match(name string) (value T, ok bool) {
+	best, ok := t.words.Match(name)
+	if len(t.open) == 0 {
+		return best.value, ok
+	}
+	name = dotted(name)
+	for prefix, v := range t.open {
+		if len(prefix) > best.length && strings.HasPrefix(name, prefix) {
+			best, ok = template[T]{len(prefix), v}, true
+		}
+	}
+	return best.value, ok
+}

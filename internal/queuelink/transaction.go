@@ -1,0 +1,211 @@
+package queuelink
+
+import (
+	"crypto/rand"
+	"encoding/binary"
+	"encoding/hex"
+	"strings"
+
+	"qdrouter/amqp"
+)
+
+// Conditions of transactions (AMQP 1.0 part 4 §4.5.8). InDoubt is this product's: the commit may have taken effect.
+const (
+	UnknownID amqp.Symbol = "amqp:transaction:unknown-id"
+	Rollback  amqp.Symbol = "amqp:transaction:rollback"
+	InDoubt   amqp.Symbol = "qd:transaction-in-doubt"
+)
+
+// MaxTransactions is how many transactions one client may have open.
+const MaxTransactions = 1000
+
+// The id of a transaction that a router declares has a marker, the key of the client, and a random part that makes it
+// impossible to guess. AMQP allows 32 bytes.
+const (
+	idMarker   = "qdtx"
+	keyLength  = 12
+	idLength   = 32
+	randomSize = idLength - len(idMarker) - keyLength
+)
+
+// NewClient returns the key under which brokers account for the transactions of one client connection.
+func NewClient() string { return randomHex(keyLength) }
+
+// NewID returns the id of a new transaction of a client.
+func NewID(client string) string {
+	random := make([]byte, randomSize)
+	rand.Read(random)
+	return idMarker + client + string(random)
+}
+
+func randomHex(length int) string {
+	b := make([]byte, length/2)
+	rand.Read(b)
+	return hex.EncodeToString(b)
+}
+
+// ClientOf returns the client key in a transaction id. It reports false for an id that no router has declared.
+func ClientOf(id string) (client string, ok bool) {
+	if len(id) != idLength || !strings.HasPrefix(id, idMarker) {
+		return "", false
+	}
+	return id[len(idMarker):][:keyLength], true
+}
+
+// ParseState returns the transaction id and the outcome of a transactional state. The outcome may be nil.
+func ParseState(state amqp.Raw) (id string, outcome amqp.Raw) {
+	fields := describedFields(state)
+	if len(fields) > 0 {
+		b, _ := fields[0].([]byte)
+		id = string(b)
+	}
+	if len(fields) > 1 && fields[1] != nil {
+		outcome = amqp.AppendValue(nil, fields[1])
+	}
+	return id, outcome
+}
+
+// State returns a transactional state.
+func State(id string, outcome amqp.Raw) amqp.Raw {
+	return amqp.AppendValue(nil, amqp.Described{Descriptor: uint64(amqp.CodeTransactionalState), Value: amqp.List{[]byte(id), outcome}})
+}
+
+// Declared returns the outcome declared.
+func Declared(id []byte) amqp.Raw {
+	return amqp.AppendValue(nil, amqp.Described{Descriptor: uint64(amqp.CodeDeclared), Value: amqp.List{id}})
+}
+
+// ParseDeclared returns the id in the outcome declared.
+func ParseDeclared(state amqp.Raw) []byte {
+	if fields := describedFields(state); len(fields) > 0 {
+		id, _ := fields[0].([]byte)
+		return id
+	}
+	return nil
+}
+
+func describedFields(r amqp.Raw) amqp.List {
+	v, _ := r.Value()
+	d, _ := v.(amqp.Described)
+	fields, _ := d.Value.(amqp.List)
+	return fields
+}
+
+// CoordinatorCapabilities are those of the router's and the broker's coordinator.
+var CoordinatorCapabilities = amqp.Raw(amqp.AppendValue(nil, []amqp.Symbol{"amqp:local-transactions", "amqp:multi-txns-per-ssn"}))
+
+// A Request is what a client sends to a coordinator: a declare, or else a discharge.
+type Request struct {
+	Declare bool
+	ID      string
+	Fail    bool
+}
+
+// maxRequest bounds the size of a message to a coordinator, in bytes, and so the cost of decoding it.
+const maxRequest = 4 << 10
+
+// ParseRequest decodes a message to a coordinator.
+func ParseRequest(message []byte) (r Request, refusal *amqp.Error) {
+	body, refusal := bodyOf(message)
+	if refusal != nil {
+		return r, refusal
+	}
+	d, _ := body.(amqp.Described)
+	fields, _ := d.Value.(amqp.List)
+	switch d.Descriptor {
+	case uint64(amqp.CodeDeclare), amqp.Symbol("amqp:declare:list"):
+		if len(fields) > 0 && fields[0] != nil {
+			return r, &amqp.Error{Condition: amqp.ErrCondNotImplemented, Description: "distributed transactions are not supported: declare without a global-id"}
+		}
+		r.Declare = true
+	case uint64(amqp.CodeDischarge), amqp.Symbol("amqp:discharge:list"):
+		if len(fields) > 0 {
+			id, _ := fields[0].([]byte)
+			r.ID = string(id)
+		}
+		r.Fail = len(fields) > 1 && fields[1] == true
+	default:
+		return r, &amqp.Error{Condition: amqp.ErrCondNotImplemented, Description: "the coordinator takes declare and discharge"}
+	}
+	return r, nil
+}
+
+// RollbackRequest returns the message that rolls a transaction back at any coordinator.
+func RollbackRequest(id string) []byte {
+	body := amqp.Described{Descriptor: uint64(amqp.CodeDischarge), Value: amqp.List{[]byte(id), true}}
+	return (&amqp.Message{BodyKind: amqp.BodyValue, Body: body}).Append(nil)
+}
+
+func bodyOf(message []byte) (any, *amqp.Error) {
+	if len(message) > maxRequest {
+		return nil, &amqp.Error{Condition: amqp.ErrCondMessageSizeExceeded, Description: "a message to the coordinator may have at most 4096 bytes"}
+	}
+	m, err := amqp.DecodeMessage(message)
+	if err != nil {
+		return nil, &amqp.Error{Condition: amqp.ErrCondDecodeError, Description: "the message to the coordinator cannot be decoded: " + err.Error()}
+	}
+	return m.Body, nil
+}
+
+// An Op is what a router asks of a broker on a control link.
+type Op string
+
+// The operations. A broker answers a committed transaction with the outcome declared, which carries its [Position], and
+// any other with rejected. It releases a Resolve that it cannot answer yet.
+const (
+	Commit  Op = "commit"
+	Abort   Op = "abort"
+	Resolve Op = "resolve" // asks whether a commit whose answer was lost has taken effect
+)
+
+// A Command is one message on a control link.
+type Command struct {
+	Op Op
+	ID string
+	// Work is how many transfers and acknowledgements the router has forwarded in the transaction. They travel on other
+	// links, so a broker commits only when it has that many.
+	Work uint64
+	// Since is, for Resolve, a position of the broker's journal from before the commit.
+	Since Position
+}
+
+// Message encodes the command.
+func (c *Command) Message() []byte {
+	body := amqp.List{string(c.Op), []byte(c.ID), c.Work, []byte(c.Since)}
+	return (&amqp.Message{BodyKind: amqp.BodyValue, Body: body}).Append(nil)
+}
+
+// ParseCommand decodes the result of [Command.Message].
+func ParseCommand(message []byte) (c Command, refusal *amqp.Error) {
+	body, refusal := bodyOf(message)
+	if refusal != nil {
+		return c, refusal
+	}
+	if fields, _ := body.(amqp.List); len(fields) >= 4 {
+		op, _ := fields[0].(string)
+		id, _ := fields[1].([]byte)
+		c.Op, c.ID = Op(op), string(id)
+		c.Work, _ = fields[2].(uint64)
+		c.Since, _ = fields[3].([]byte)
+	}
+	if c.Op != Commit && c.Op != Abort && c.Op != Resolve {
+		return c, &amqp.Error{Condition: amqp.ErrCondNotImplemented, Description: "a control link takes commit, abort and resolve"}
+	}
+	return c, nil
+}
+
+// A Position is a point in a broker's journal of commits. Routers only pass it back.
+type Position []byte
+
+// NewPosition returns the position of an entry in the journal with that id.
+func NewPosition(journal string, entry uint64) Position {
+	return append(binary.BigEndian.AppendUint64(nil, entry), journal...)
+}
+
+// Split returns the arguments of [NewPosition]. The journal is empty when the position is not known.
+func (p Position) Split() (journal string, entry uint64) {
+	if len(p) < 8 {
+		return "", 0
+	}
+	return string(p[8:]), binary.BigEndian.Uint64(p)
+}
