@@ -153,12 +153,10 @@ func (l *inLink) clientCommand(k *core, id amqp.Serial, payload []byte) {
 		t.pending = &commitRequest{link: l, id: id, work: command.Work}
 		t.resume(k)
 	default:
-		if t == nil || t.work < command.Work {
-			k.clients.markAborted(command.ID)
-		}
 		if t != nil {
 			t.discharge(k, true)
 		}
+		k.clients.markAborted(command.ID)
 		if command.Op == queuelink.Resolve {
 			l.resolve(k, id, &command)
 		} else {
@@ -173,16 +171,14 @@ func (t *txn) resume(k *core) {
 	if p == nil || t.discharging {
 		return
 	}
-	if t.work < p.work {
-		if t.failure == nil {
-			p.expires = k.elapsed + workTimeout
-			k.clients.watch(t.client)
-			return
-		}
-		k.clients.markAborted(t.id)
+	if t.work < p.work && t.failure == nil {
+		p.expires = k.elapsed + workTimeout
+		k.clients.watch(t.client)
+		return
 	}
 	b, err := t.discharge(k, false)
 	if err != nil {
+		k.clients.markAborted(t.id)
 		p.link.refuse(k, p.id, false, err)
 		return
 	}

@@ -1,6 +1,9 @@
 package linkroute
 
 import (
+	"cmp"
+	"slices"
+
 	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/router"
@@ -120,6 +123,44 @@ func onward(q *router.LinkQuery, a *amqp.Attach) *amqp.Attach {
 		Name: name, Role: a.Role, Source: a.Source, Target: a.Target, Coordinator: a.Coordinator,
 		OfferedCapabilities: a.OfferedCapabilities, DesiredCapabilities: a.DesiredCapabilities, Properties: a.Properties,
 	}
+}
+
+// tenantProperty is the link property that tells the next router whose coordinator a link is for. Unlike other termini,
+// a coordinator has no address that could carry the tenant (RT E36).
+const tenantProperty amqp.Symbol = "qd.tenant"
+
+func linkProperties(a *amqp.Attach) amqp.Map {
+	v, _ := a.Properties.Value()
+	m, _ := v.(amqp.Map)
+	return m
+}
+
+// tenantOfCoordinator returns the tenant that another router has named for a coordinator link, or "".
+func tenantOfCoordinator(q *router.LinkQuery) address.Space {
+	if q.Attach.Coordinator == nil || !q.FromRouter {
+		return ""
+	}
+	v, _ := linkProperties(q.Attach).Get(tenantProperty)
+	tenant, _ := v.(string)
+	return address.Space(tenant)
+}
+
+// withTenant names the tenant in the onward attach of a coordinator link if that goes to a router, and removes what a
+// client may have written there.
+func withTenant(q *router.LinkQuery, next *amqp.Attach, toRouter bool) *amqp.Attach {
+	if next.Coordinator == nil {
+		return next
+	}
+	tenant := cmp.Or(q.Tenant, tenantOfCoordinator(q))
+	all := linkProperties(next)
+	kept := slices.DeleteFunc(slices.Clone(all), func(e amqp.MapEntry) bool { return e.Key == any(tenantProperty) })
+	if tenant != "" && toRouter {
+		kept = append(kept, amqp.MapEntry{Key: tenantProperty, Value: string(tenant)})
+	} else if len(kept) == len(all) {
+		return next
+	}
+	next.Properties = amqp.AppendValue(nil, kept)
+	return next
 }
 
 // answer makes what the peer is told from the far end's attach: its termini, with the address as

@@ -4,9 +4,11 @@ import (
 	"maps"
 	"slices"
 	"strconv"
+	"strings"
 
 	"qdrouter/address"
 	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
 	"qdrouter/router"
 )
 
@@ -212,6 +214,9 @@ func (x *autoConn) attach(class router.SessionClass) {
 	} else {
 		a.Role = amqp.RoleSender
 		target.Address = amqp.Some(address)
+	}
+	if x.conn.Embedded() && strings.HasPrefix(al.Name, queuelink.AutoLinkPrefix(al.ContainerID)) {
+		a.DesiredCapabilities = amqp.AppendSymbol(nil, queuelink.Waypoint)
 	}
 	al.log("Auto Link Activated", x.conn)
 	link, err := al.core.Attach(x.conn, class, a, x)

@@ -344,6 +344,18 @@ func (s routing) Serves(sends bool, address string, reachable func(string) bool)
 	})
 }
 
+// Matches implements router.TemplateRouting.
+func (s routing) Matches(sends bool, name string) (key address.Key, ok bool) {
+	d := out
+	if sends {
+		d = in
+	}
+	if spaces, _ := s.trees[d].Match(name); len(spaces) > 0 {
+		return spaces[0].key, true
+	}
+	return "", false
+}
+
 // Route implements router.LinkRouting.
 func (s routing) Route(q *router.LinkQuery) *router.RoutedLink {
 	a := q.Attach
@@ -353,6 +365,11 @@ func (s routing) Route(q *router.LinkQuery) *router.RoutedLink {
 	}
 	full := q.Tenant.Full(address.Plain(w.address))
 	spaces, ok := s.trees[w.d].Match(full)
+	if tenant := tenantOfCoordinator(q); tenant != "" {
+		if own, has := s.trees[w.d].Match(tenant.Full(coordinator)); has {
+			full, spaces, ok = tenant.Full(coordinator), own, true
+		}
+	}
 	beyond := q.Uplink != nil && q.Said != router.SaidPlain && !w.dynamic && mayBeBeyond(spaces, full) // RT L20
 	switch {
 	case beyond && q.Said == router.SaidNothing:
@@ -375,13 +392,13 @@ func (s routing) Route(q *router.LinkQuery) *router.RoutedLink {
 		}
 	}
 	if beyond {
-		return &router.RoutedLink{Conn: q.Uplink, Attach: onward(q, a), Survives: survives(a), Answer: answer(q, w, &space{}, false)}
+		return &router.RoutedLink{Conn: q.Uplink, Attach: withTenant(q, onward(q, a), true), Survives: survives(a), Answer: answer(q, w, &space{}, false)}
 	}
 	sp, c, id := chooseOf(spaces, q.Reachable)
 	if sp == nil {
 		return &router.RoutedLink{Refusal: errNoRoute}
 	}
-	next := onward(q, a)
+	next := withTenant(q, onward(q, a), c == nil || c.Role().OfRouters())
 	if c != nil && !w.dynamic {
 		next = setAddress(next, sp.outward)
 	}

@@ -59,6 +59,7 @@ const (
 // An Agent answers management requests for one router.
 type Agent struct {
 	core        Core
+	directory   queueDirectory
 	autoLinks   AutoLinks
 	linkRoutes  LinkRoutes
 	server      Server
@@ -130,6 +131,10 @@ func New(o Options) (*Agent, error) {
 		readers:  readers{},
 
 		waypoints: map[string]*waypoint{}, templateRoutes: map[string][]string{}, leaving: map[string]bool{},
+	}
+	a.directory = noDirectory{}
+	if d, ok := o.Core.(queueDirectory); ok {
+		a.directory = d
 	}
 	if a.now == nil {
 		a.now = time.Now

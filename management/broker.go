@@ -25,10 +25,8 @@ func (a *Agent) restoreWaypoints(name string) {
 		a.errorf("The replication of broker %s has no link routes: %s", name, oneLine(err))
 	}
 	for _, q := range a.server.Broker(name).Queues() {
-		if serves(&q.Definition) {
-			if err := a.addWaypoint(name, &q.Definition); err != nil {
-				a.errorf("The queue %s/%s has no address: %s", name, q.Definition.Name, oneLine(err))
-			}
+		if q.Definition.Waypoint {
+			a.followQueue(name, &q.Definition)
 		}
 	}
 }
@@ -104,11 +102,12 @@ func (a *Agent) assignBroker(e *config.Entity) (owner *config.Entity, err error)
 	return config.AssignBroker(e, []*config.Entity{made.config})
 }
 
-// addTemplateRoutes has the router pass on to the broker what is attached to the addresses of a template.
+// addTemplateRoutes advertises a template. Its link routes serve the clients of routers that have no queue directory.
 func (a *Agent) addTemplateRoutes(e *entity) error {
 	if !e.config.Bool("linkRoute") {
 		return nil
 	}
+	a.directory.AdvertiseTemplate(e.config.Str("broker"), e.config.Str("prefix"), true)
 	return a.addRoutes(e.identity, amqp.Map{{Key: "prefix", Value: e.config.Str("prefix")}, {Key: "containerId", Value: e.config.Str("broker")}})
 }
 
@@ -153,7 +152,7 @@ func setTemplates(a *Agent, name string, without *entity, with ...*entity) error
 		if err != nil {
 			return badRequest("%s", oneLine(err))
 		}
-		templates = append(templates, broker.Template{Prefix: e.config.Str("prefix"), Definition: *d})
+		templates = append(templates, broker.Template{Prefix: e.config.Str("prefix"), Definition: *d, Unlisted: !e.config.Bool("linkRoute")})
 	}
 	a.server.Broker(name).SetTemplates(templates)
 	return nil
@@ -168,6 +167,7 @@ func createTemplate(a *Agent, e *entity) error {
 
 func deleteTemplate(a *Agent, e *entity) error {
 	a.dropRoutes(e.identity)
+	a.directory.AdvertiseTemplate(e.config.Str("broker"), e.config.Str("prefix"), false)
 	return setTemplates(a, e.config.Str("broker"), e)
 }
 

@@ -256,11 +256,7 @@ func (a *Agent) followMove(m move) {
 		rows = queueByIdentity(a, []string{m.broker + "/" + m.queue}).(*snapshot[queueRow]).rows
 	}
 	for _, q := range rows {
-		if !serves(&q.Definition) {
-			a.dropWaypoint(q.broker, q.Definition.Name)
-		} else if err := a.addWaypoint(q.broker, &q.Definition); err != nil {
-			a.errorf("The queue %s has no address: %s", q.identity(), oneLine(err))
-		}
+		a.followQueue(q.broker, &q.Definition)
 	}
 }
 

@@ -4,7 +4,20 @@ import (
 	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
+	"qdrouter/internal/queuelink"
 )
+
+// queueDirectory is the part of a [Core] that tells the network of this router's queues.
+type queueDirectory interface {
+	AdvertiseQueue(broker, name string, kind queuelink.Kind)
+	AdvertiseTemplate(broker, prefix string, has bool)
+}
+
+// noDirectory stands in for a Core that has none. Its clients reach queues through their waypoints.
+type noDirectory struct{}
+
+func (noDirectory) AdvertiseQueue(string, string, queuelink.Kind) {}
+func (noDirectory) AdvertiseTemplate(string, string, bool)        {}
 
 // A waypoint is an address whose messages go by way of queues of its name, of one broker or several.
 type waypoint struct {
@@ -26,6 +39,7 @@ func (a *Agent) addWaypoint(broker string, d *queue.Definition) error {
 		w.autoLinks[broker] = map[string]string{}
 	}
 	links := w.autoLinks[broker]
+	a.advertise(broker, d) // before the autolinks, so that no router sends a client to the waypoint
 	c, found := a.core.AddressConfigOf(name)
 	if !found || c.IngressPhase == c.EgressPhase {
 		c.IngressPhase, c.EgressPhase = 0, 1
@@ -43,7 +57,7 @@ func (a *Agent) addWaypoint(broker string, d *queue.Definition) error {
 		if links[link.direction] != "" || link.direction == "out" && drains(d) {
 			continue
 		}
-		made, err := a.makeOwn("router.config.autoLink", "queue/"+broker+"/"+name+"/"+link.direction, amqp.Map{
+		made, err := a.makeOwn("router.config.autoLink", queuelink.AutoLinkPrefix(broker)+name+"/"+link.direction, amqp.Map{
 			{Key: "address", Value: name}, {Key: "direction", Value: link.direction},
 			{Key: "phase", Value: int32(link.phase)}, {Key: "containerId", Value: broker},
 		})
@@ -61,6 +75,37 @@ func (a *Agent) addWaypoint(broker string, d *queue.Definition) error {
 
 // dropWaypoint takes away what addWaypoint has made. Messages on their way to the queue still get there.
 func (a *Agent) dropWaypoint(broker, name string) {
+	a.directory.AdvertiseQueue(broker, name, 0)
+	a.dropAutoLinks(broker, name)
+}
+
+// advertise enters a queue in the directory, by which clients of every router reach it.
+func (a *Agent) advertise(broker string, d *queue.Definition) {
+	var kind queuelink.Kind
+	switch {
+	case !d.Waypoint:
+	case d.Role.Elsewhere():
+		kind = queuelink.Standby
+	case d.Role != queue.Live:
+	case drains(d):
+		kind = queuelink.Draining
+	default:
+		kind = queuelink.Live
+	}
+	a.directory.AdvertiseQueue(broker, d.Name, kind)
+}
+
+// followQueue gives a queue its waypoint and its directory record, as far as its definition calls for them.
+func (a *Agent) followQueue(broker string, d *queue.Definition) {
+	if !serves(d) {
+		a.advertise(broker, d)
+		a.dropAutoLinks(broker, d.Name)
+	} else if err := a.addWaypoint(broker, d); err != nil {
+		a.errorf("The queue %s/%s has no address: %s", broker, d.Name, oneLine(err))
+	}
+}
+
+func (a *Agent) dropAutoLinks(broker, name string) {
 	w := a.waypoints[name]
 	if w == nil {
 		return
@@ -86,6 +131,7 @@ func drains(d *queue.Definition) bool { return d.Waypoint && d.Lifetime == queue
 func (a *Agent) drainQueue(q *queueRow) error {
 	d := q.Definition
 	d.Lifetime = queue.WithoutMessages
+	a.advertise(q.broker, &d)
 	if w := a.waypoints[d.Name]; w != nil && w.autoLinks[q.broker]["out"] != "" {
 		a.deleteOwn("router.config.autoLink", w.autoLinks[q.broker]["out"])
 		delete(w.autoLinks[q.broker], "out")

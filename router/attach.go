@@ -7,6 +7,7 @@ import (
 
 	"qdrouter/address"
 	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
 )
 
 // RemoteAttach makes the router's half of a link the peer attached; the core decides about it.
@@ -15,6 +16,7 @@ func (e engine) RemoteAttach(l *amqp.Link, a *amqp.Attach) *amqp.Error {
 	sess := l.Session.Owner.(*session)
 	switch k := l.Owner.(type) { // the answer to our own attach
 	case *inLink:
+		k.skipped.Store(a.InitialDeliveryCount.V)
 		if k.own != nil {
 			e.in.b.post(attachedEvent(k.own, a))
 		} else {
@@ -33,6 +35,8 @@ func (e engine) RemoteAttach(l *amqp.Link, a *amqp.Attach) *amqp.Error {
 	k.fallback = isFallback(a)
 	if k.out != nil {
 		k.out.settles = a.SndSettleMode.V == amqp.SndSettleModeSettled && a.SndSettleMode.Set
+	} else {
+		k.in.skipped.Store(a.InitialDeliveryCount.V)
 	}
 	var denied *denial
 	if c.remote.Load().rights != nil {
@@ -54,13 +58,21 @@ func (r *core) attach(l *link, a *amqp.Attach, denied *denial) {
 		return
 	}
 	p := l.conn.applicant()
-	capability, refusal := p.between(terminusOf(a).capabilities, r.net != nil)
+	t := terminusOf(a)
+	capability, refusal := p.between(t.capabilities, r.net != nil)
+	toBroker, isBrokerLink := queuelink.ParseAddress(t.address)
+	if plain := address.Plain(t.address); (queuelink.Reserved(plain) || queuelink.IsRecord(plain)) && !(isBrokerLink && p.role.OfRouters()) {
+		refusal = errForbidden
+	}
 	switch {
 	case refusal != nil:
 		r.answerAttach(l, a, nil, refusal)
 		return
 	case capability != "":
 		r.attachRouter(l, a, capability)
+		return
+	case isBrokerLink:
+		r.relayToBroker(l, a, toBroker)
 		return
 	case r.routing != nil && r.routeLink(l, a, SaidNothing): // RT F4
 		return
@@ -95,7 +107,20 @@ func (c *Conn) applicant() applicant {
 // attachPlain carries out what the judge says of a link that is neither routed nor one between routers.
 func (r *core) attachPlain(l *link, a *amqp.Attach) {
 	p := l.conn.applicant()
+	if a.Coordinator != nil && l.in != nil && l.conn.servesClients() && r.queues.inUse.Load() {
+		r.attachCoordinator(l, a)
+		return
+	}
 	v := r.judge.attach(a, &p)
+	if l.adoptable = v.key != "" && v.key.Class() == address.Mobile && isQueueClient(l, a); l.adoptable {
+		if r.queues.inUse.Load() && r.queues.lookup(v.key.Text()) != nil {
+			r.bindToQueue(l, a, v.key.Text())
+			return
+		}
+		if l.out != nil {
+			l.out.wishes = wishesOf(a.Source)
+		}
+	}
 	var at *entry
 	switch {
 	case v.refusal != nil || v.key == "":
@@ -137,6 +162,10 @@ func (r *core) answerAttach(l *link, a *amqp.Attach, at *entry, refusal *amqp.Er
 	}
 	s.readyOut()
 	reply.MaxMessageSize.V = l.maxMessageSize()
+	if at != nil && at.endpoint != nil && at.key.Text() == edgeTracking && a.DesiredCapabilities.HasSymbol(capDirectory) {
+		reply.OfferedCapabilities = directoryCapability
+		r.offerDirectory(l.conn)
+	}
 	l.l.Attach(reply)
 	s.name(l, a)
 	switch {
@@ -153,7 +182,7 @@ func (r *core) answerAttach(l *link, a *amqp.Attach, at *entry, refusal *amqp.Er
 		}
 		r.consume(s, l.out, at)
 	case at != nil:
-		l.in.template = []byte(a.Target.Address.V)
+		l.in.template = []byte(targetAddress(a))
 		if s.remote.Load().tenant != "" && at.key.Class() == address.Mobile { // RT E43
 			l.in.template = []byte(at.key.Text())
 		}
@@ -199,7 +228,7 @@ func (c *sender) relay(in *inLink) {
 		c.grant(in, in.conn.routerCapacity)
 		return
 	}
-	in.depth, in.beyond = amqp.DepthProperties, c.r.beyond
+	in.depth, in.beyond, in.toQueues = amqp.DepthProperties, c.r.beyond, c.servesClients()
 	if !in.conn.r.budget.tight() {
 		c.grant(in, in.capacity)
 		return
@@ -226,6 +255,7 @@ func targetAddress(a *amqp.Attach) string {
 // routerAnswer is our attach for that of another router: a copy with expiry session-end (IR 1.6).
 func (r *core) routerAnswer(a *amqp.Attach) *amqp.Attach {
 	reply := r.answer(a)
+	reply.SndSettleMode.V = amqp.SndSettleModeMixed
 	if reply.Source != nil {
 		reply.Source.ExpiryPolicy = "session-end"
 	}
@@ -253,7 +283,7 @@ type reply struct {
 func (r *core) answer(a *amqp.Attach) *amqp.Attach {
 	reply := &r.reply.attach
 	*reply = amqp.Attach{
-		SndSettleMode:  amqp.Some(amqp.SndSettleModeMixed),
+		SndSettleMode:  settleModeFor(a),
 		RcvSettleMode:  amqp.Some(amqp.RcvSettleModeFirst),
 		MaxMessageSize: amqp.Some(uint64(0)),
 		Coordinator:    a.Coordinator,
@@ -276,6 +306,15 @@ func (r *core) answer(a *amqp.Attach) *amqp.Attach {
 		reply.Target = t
 	}
 	return reply
+}
+
+// settleModeFor returns the sender settle mode in force on a link that a peer attaches (RT E13). A sender chooses its
+// own. For a receiver the router can settle everything (RT F75), but cannot keep other senders from settling.
+func settleModeFor(a *amqp.Attach) amqp.Opt[uint8] {
+	if mode := a.SndSettleMode; mode.Set && (mode.V == amqp.SndSettleModeSettled || (mode.V == amqp.SndSettleModeUnsettled && a.Role == amqp.RoleSender)) {
+		return mode
+	}
+	return amqp.Some(amqp.SndSettleModeMixed)
 }
 
 // turnAway refuses a link and unlocks. A setting of the peer's group may be why.
@@ -327,6 +366,9 @@ func (r *Router) logAttach(l *link, a *amqp.Attach) {
 // makes, and of the twenty and more between two routers, they say nothing that is not said of the connection,
 // unless the peer gave a reason (CFG G15).
 func (l *link) logLevel(said *amqp.Error) Level {
+	if l.isBrokerLink() {
+		return Debug // the client's link has the line
+	}
 	if l.near != nil {
 		if said != nil && l.kind == linkControl {
 			return Info

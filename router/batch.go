@@ -126,7 +126,8 @@ type op struct {
 	state   amqp.Raw
 	parts   [3][]byte // of a routed link, the last one is the delivery tag
 	stream  *stream
-	span    *Span // nil = the message has none
+	via     *brokerLink // that counts it
+	span    *Span       // nil = the message has none
 }
 
 func (o *op) size() int { return len(o.parts[0]) + len(o.parts[1]) + len(o.parts[2]) }
@@ -153,6 +154,7 @@ type senderEnd struct {
 	copy    *copyState
 	state   amqp.Raw
 	settled bool
+	orphan  bool // in place of both: the sender's link has ended
 }
 
 var batches = sync.Pool{New: func() any { return new(batch) }}
@@ -329,6 +331,9 @@ func (b *batch) resume(s *session) {
 func (b *batch) outcome(st *copyState, state amqp.Raw, settled bool) {
 	d := st.d
 	if st.alone() {
+		if d.in == nil && settled && st.out.direct != nil && st.out.direct.control != nil {
+			st.out.direct.control.settled(d.id, state)
+		}
 		b.inState(d, state, settled, false)
 		return
 	}

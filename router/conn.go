@@ -54,8 +54,11 @@ type Conn struct {
 	mu  sync.Mutex
 	out sender // had by lock
 
-	near  *neighbour // of an inter-router connection; owned by the core
-	told  tracking   // what an edge router is told; owned by the core
+	near *neighbour // of an inter-router connection; owned by the core
+	told tracking   // what an edge router is told; owned by the core
+
+	anonymous anonymousBindings // owned by the core
+
 	timer timerEntry // owned by Router.timers
 
 	// Owned by the timer goroutine.
@@ -337,9 +340,11 @@ func (e engine) RemoteClose(cl *amqp.Close) {
 	}
 	var lost []*amqp.Session
 	c.out.eng.Sessions(func(s *amqp.Session) { lost = append(lost, s) })
+	c.out.orderly = cl.Error == nil
 	for _, s := range lost {
 		e.loseSession(s)
 	}
+	c.out.orderly = false
 	c.in.closed = true
 	c.out.cutWhenOut = true
 	c.in.b.touch(c)

@@ -99,6 +99,9 @@ func (c *Conn) Label() string {
 // ContainerID returns what the peer's open gave.
 func (c *Conn) ContainerID() string { return c.remote.Load().container }
 
+// Embedded reports whether the peer is a broker of this process.
+func (c *Conn) Embedded() bool { return c.o.Broker != "" }
+
 // Role returns what the connection is used for.
 func (c *Conn) Role() Role { return c.o.Role }
 
@@ -172,6 +175,9 @@ func (r *core) connOpened(c *Conn) {
 	if r.edge != nil && c.o.Role == RoleEdge {
 		r.edge.opened(c)
 	}
+	if c.o.Broker != "" {
+		r.queues.brokerChanged(c, true)
+	}
 	for _, w := range r.open.of(c) {
 		w.tell([]*Conn{c})
 	}
@@ -187,6 +193,11 @@ func (r *core) connClosed(c *Conn) {
 	drop(r.open.container, c.ContainerID(), c.o.ID)
 	if r.edge != nil {
 		r.edge.closed(c)
+	} else if c.told.records != nil {
+		r.queues.lose(origin{kind: originEdge, conn: c})
+	}
+	if c.o.Broker != "" {
+		r.queues.brokerChanged(c, false)
 	}
 	for _, w := range r.open.of(c) {
 		if _, told := w.told[c]; told && w.active {

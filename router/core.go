@@ -238,6 +238,12 @@ func (r *core) unbind(l *link, how string, said *amqp.Error) {
 	if said != nil && l.kind != linkControl {
 		c.noteDetached(l, said)
 	}
+	if l.binding != nil {
+		l.binding.close()
+	}
+	for _, b := range c.anonymous.byLink[l] {
+		b.close()
+	}
 	if e := l.endpointOf(); e != nil {
 		e.ended(r, l)
 	}

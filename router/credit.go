@@ -11,6 +11,8 @@ import (
 func (c *sender) credit(in *inLink, n uint32) {
 	switch n = in.repay(n); {
 	case n == 0 || in.closed || in.router || in.pair != nil: // RT L26
+	case in.direct != nil:
+		c.updateCredit(in)
 	case in.withheld:
 		in.pending += n
 	case in.crowded():
@@ -53,7 +55,7 @@ func (c *reader) replenish(in *inLink) {
 // sender is drained and the credit kept until somebody wants the address (RT E47). A peer that
 // ended a session for it is not drained again.
 func (c *sender) withhold(in *inLink, n uint32) {
-	if a := in.addr.Load(); in.closed || a == nil || in.edge != nil || !in.withheld && !a.withholds(in) { // RT E48
+	if a := in.addr.Load(); in.closed || a == nil || in.edge != nil || in.direct != nil || !in.withheld && !a.withholds(in) { // RT E48
 		c.credit(in, n)
 		return
 	}
@@ -246,6 +248,9 @@ func (e engine) LinkFlow(l *amqp.Link, f *amqp.Flow, drained uint32) {
 		if k.pair != nil {
 			e.out.passCredit(k, e.in.b)
 		}
+		if k.direct != nil {
+			k.direct.renew = true
+		}
 		if k.credited != nil && l.Credit() > 0 {
 			e.in.b.post(event{kind: eventCall, call: k.credited})
 		}
@@ -256,7 +261,11 @@ func (e engine) LinkFlow(l *amqp.Link, f *amqp.Flow, drained uint32) {
 		}
 	case *inLink:
 		if drained > 0 {
-			if k.pair != nil {
+			k.skipped.Add(drained)
+			if k.direct != nil {
+				e.out.senderDrained(k, drained, e.in.b)
+				e.in.b.touch(e.Conn)
+			} else if k.pair != nil {
 				out := k.pair.out
 				e.in.b.word(out.conn, linkWord{kind: wordDrained, out: out, n: drained})
 			} else if k.withheld {

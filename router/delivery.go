@@ -52,6 +52,7 @@ type copyState struct {
 	started    bool
 	terminal   bool // the receiver has decided
 	old        bool // counted in outLink.old
+	orphan     bool // its in-link has ended
 	silence    copySilence
 }
 
@@ -206,12 +207,28 @@ func (e engine) Disposition(s *amqp.Session, d *amqp.Disposition) {
 	looks := 0
 	if d.Role == amqp.RoleReceiver {
 		sess.heardAt = e.in.b.now
+		var verbatim amqp.Raw // a queue counts a failed delivery only when the consumer says so
+		var ack *acknowledgement
+		if code == amqp.CodeModified {
+			verbatim = d.State.Clone()
+		} else if code == amqp.CodeTransactionalState && e.servesClients() {
+			ack = e.out.parseAcknowledgement(state, d.Settled)
+		}
 		tell := func(first, last amqp.Serial) (latest amqp.Serial, some bool) {
 			var run settling
 			for id, st, ok := sess.out.Next(first, last); ok; id, st, ok = sess.out.Next(id+1, last) {
-				e.receiverSays(st, state, code, d.Settled, &run)
 				latest, some = id, true
 				looks++
+				state, code := state, code
+				if verbatim != nil && st.fromQueue() {
+					state = verbatim
+				} else if ack != nil {
+					if state = e.out.enlistAcknowledgement(ack, st, e.in.b); state == nil && !d.Settled {
+						continue
+					}
+					code, _ = amqp.StateCode(state)
+				}
+				e.receiverSays(st, state, code, d.Settled, &run)
 			}
 			e.out.settled(&run, e.in.b.second)
 			return latest, some
@@ -223,6 +240,9 @@ func (e engine) Disposition(s *amqp.Session, d *amqp.Disposition) {
 			if !sess.bearsOut.bears(looks, sess.out.Len(), sess.s.NextOutgoingID()) {
 				e.endSession(s, errManyWords)
 			}
+		}
+		if ack != nil && ack.t != nil && looks <= int(last.Diff(first)) && sess.forgotten.overlaps(first, last) {
+			ack.t.fail(lostDelivery)
 		}
 		return
 	}
@@ -268,6 +288,11 @@ func (c *reader) settleAhead(s *session, first, last amqp.Serial, state amqp.Raw
 // receiverSays handles one delivery of a receiver's disposition (RT F70, F76).
 func (e engine) receiverSays(st *copyState, state amqp.Raw, code uint64, settled bool, run *settling) {
 	b := e.in.b
+	if st.orphan && !settled && isTerminal(code) { // no sender is left to settle first
+		st.out.sess.s.Dispose(amqp.RoleSender, st.id, st.id, true, state)
+		b.touch(e.Conn)
+		settled = true
+	}
 	if state == nil && !settled && st.out.pair == nil && e.o.Role.OfRouters() {
 		e.out.silentAfar(st, b.now)
 		return
@@ -369,7 +394,7 @@ func (e engine) tellCopies(d *delivery, state amqp.Raw, settled bool) {
 	copies := d.copies()
 	for i := range copies {
 		if out := copies[i].out; out != nil {
-			e.in.b.end(out.conn, senderEnd{&copies[i], state, settled})
+			e.in.b.end(out.conn, senderEnd{copy: &copies[i], state: state, settled: settled})
 		}
 	}
 }
@@ -380,6 +405,14 @@ func (c *sender) senderEnded(e *senderEnd, b *batch) {
 	out := st.out
 	if out.closed {
 		return
+	}
+	if e.orphan {
+		if !c.orphaned(st, b) {
+			return
+		}
+		if e.settled = true; st.terminal {
+			e.state = st.state
+		}
 	}
 	if st.started && out.pair != nil && c.waits(out.sess, true) {
 		e := *e

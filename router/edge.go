@@ -36,6 +36,8 @@ type edge struct {
 	proxies map[*entry]*proxy
 	routes  map[address.Key]*routeProxy
 	doubts  doubts
+
+	directory *edgeDirectory // nil unless the interior router in use has a queue directory
 }
 
 // startEdge makes what an edge router has from the beginning.
@@ -124,9 +126,12 @@ func (e *edge) activate() {
 	})
 	e.needs(downlink)
 	tracking := e.attach(CoreSession, amqp.RoleReceiver, edgeTracking, "", func(p *post, a *amqp.Attach) {
+		e.startDirectory(a)
 		p.takes(a, lookupCredit, func(msg []byte) {
 			if key, reachable, ok := readTracking(msg); ok {
 				e.reaches(key, reachable)
+			} else if m, err := amqp.DecodeMessage(msg); err == nil && p.link.conn == e.active() {
+				r.queues.applyUpdate(m.Body, origin{kind: originUplink})
 			}
 		})
 	})
@@ -186,7 +191,8 @@ func (e *edge) deactivate() {
 	if e.beating != nil {
 		e.beating.Stop()
 	}
-	e.relay, e.beats, e.beating = nil, nil, nil
+	e.relay, e.beats, e.beating, e.directory = nil, nil, nil, nil
+	e.r.queues.lose(origin{kind: originUplink})
 	for a, p := range e.proxies {
 		p.lost()
 		delete(e.proxies, a)
@@ -229,7 +235,11 @@ func (e *edge) attachWith(class SessionClass, role amqp.Role, source *amqp.Sourc
 func (e *edge) attachLink(class SessionClass, role amqp.Role, source *amqp.Source, target *amqp.Target, owner LinkOwner) *Link {
 	source.Durable, source.Timeout = amqp.Some(uint32(0)), amqp.Some(uint32(0))
 	target.Durable, target.Timeout = source.Durable, source.Timeout
-	link, err := (&Core{e.r}).Attach(e.active(), class, &amqp.Attach{Name: "qdlink." + RandomName(), Role: role, Source: source, Target: target}, owner)
+	a := &amqp.Attach{Name: "qdlink." + RandomName(), Role: role, Source: source, Target: target}
+	if source.Address.V == edgeTracking {
+		a.DesiredCapabilities = directoryCapability
+	}
+	link, err := (&Core{e.r}).Attach(e.active(), class, a, owner)
 	if err != nil {
 		e.r.logf("ROUTER_CORE", Warning, "[C%d] No link between %q and %q: %v", e.active().o.ID, source.Address.V, target.Address.V, err)
 		return nil

@@ -84,6 +84,8 @@ func (f *following) due() bool { return !f.told || f.now != f.said }
 type tracking struct {
 	out *outLink // nil before it is there
 	due []*following
+
+	records dueRecords // nil unless the edge router has asked for the queue directory
 }
 
 // follow begins to tell an edge router of an address that it has a sender to.
@@ -173,11 +175,11 @@ func (r *core) say(c *Conn, f *following) {
 
 // tell says what is due, as far as there is credit for it.
 func (r *core) tell(t *tracking) {
-	if t.out == nil || len(t.due) == 0 {
+	if t.out == nil || len(t.due)+len(t.records) == 0 {
 		return
 	}
 	b := r.newBatch()
-	free := r.free(t.out)
+	free := r.tellRecords(t, r.free(t.out), b) // first, so that a queue is known before its waypoint
 	n := 0
 	for ; n < len(t.due) && free > 0; n++ {
 		f := t.due[n]
@@ -220,12 +222,17 @@ func (r *core) lookForTwins(a *entry, again bool) {
 // lookUp answers such a question.
 func (r *core) lookUp(q *Request) {
 	x, ok := readLookup(q.Message)
+	if !ok && r.receiveRecords(q) {
+		return
+	}
 	if !ok { // EDGE 2.9
 		q.Settle(rejectLookup)
 		return
 	}
 	known, served := false, false
-	if r.routing != nil {
+	c := r.open.all[q.Connection]
+	hasDirectory := c != nil && c.told.records != nil
+	if r.routing != nil && !(hasDirectory && r.queues.onlyTemplateRoute(x.sends, address.Plain(x.address))) {
 		known, served = r.routing.Serves(x.sends, address.Plain(x.address), r.reachableRouter) // EDGE 2.10
 	}
 	r.Send(x.replyTo, x.answer(known, served))

@@ -50,6 +50,11 @@ func (c *reader) plan(m *message, legs []leg) []leg {
 		return legs
 	case m.in.pair != nil:
 		return append(legs, leg{m: m, out: m.in.pair.out})
+	case m.via != nil:
+		if m.in.far == nil && m.via.entry != nil {
+			c.countIngress(m.in, m.via.entry)
+		}
+		return append(legs, leg{m: m, out: m.via.out})
 	case a == nil: // nobody knows it
 		return legs
 	case a.dist == Multicast && c.r.isDuplicate(m, a):
@@ -130,7 +135,7 @@ func (r *Router) fanOut(m *message, a *entry, f *forwarding, legs []leg) []leg {
 // send sends a message on its ways. Of one that is not complete p has the rest, which follows on each.
 func (c *reader) send(m *message, legs []leg, p *partial) {
 	var creditTo *inLink // of a settled one: when the first copy has left
-	if m.d == nil && m.in.pair == nil {
+	if m.d == nil && m.in.pair == nil && (m.via == nil || m.in.anon) {
 		creditTo = m.in
 	}
 	for i := range legs {
@@ -438,6 +443,9 @@ func (r *Router) sendCopy(l *leg, s *stream, creditTo *inLink, b *batch) {
 		o.in = creditTo
 	}
 	switch {
+	case m.via != nil:
+		r.composeDirect(m, o, b)
+		return
 	case a == nil: // RT 3.7: as it came
 		o.owned = m.owned
 		o.parts[0], o.parts[2] = m.payload, m.tag
@@ -540,7 +548,7 @@ func (m *message) wanted() bool {
 	if m.in.pair != nil {
 		return m.refusal == nil
 	}
-	return m.fwd.paths() > 0 || m.fallback() != nil
+	return m.via != nil || m.fwd.paths() > 0 || m.fallback() != nil
 }
 
 // fallback returns the way to the fallback when the message may take it and somebody is there. A

@@ -208,15 +208,16 @@ func (r *core) act(a linkstate.Action) {
 			r.routing.CostsChanged()
 		}
 	case linkstate.RemoteAdded:
-		if n := r.nodes[a.Router]; n != nil {
+		if n := r.nodes[a.Router]; n != nil && !r.queues.learn(address.Key(a.Key), n, true) {
 			r.mapAddress(address.Key(a.Key), n, a.Hint)
 		}
 	case linkstate.RemoteRemoved:
-		if n := r.nodes[a.Router]; n != nil {
+		if n := r.nodes[a.Router]; n != nil && !r.queues.learn(address.Key(a.Key), n, false) {
 			r.unmapAddress(address.Key(a.Key), n)
 		}
 	case linkstate.RemotesFlushed:
 		if n := r.nodes[a.Router]; n != nil {
+			r.queues.lose(origin{kind: originNode, node: n})
 			for key := range n.mapped {
 				r.unmapAddress(key, n)
 			}

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
 )
 
 // link is what an in-link and an out-link have in common.
@@ -19,22 +20,28 @@ type link struct {
 	conn     *Conn
 	sess     *session
 	l        *amqp.Link
-	near     *neighbour // the router at the other end, if it is one
-	own      *Link      // set when the router attached it for an owner
-	pair     *pair      // set on a routed link, before any credit
-	source   string     // for log lines
-	attached uint32     // second
+	near     *neighbour  // the router at the other end, if it is one
+	own      *Link       // set when the router attached it for an owner
+	pair     *pair       // set on a routed link, before any credit
+	far      *brokerLink // set on a broker link, before any credit
+	source   string      // for log lines
+	attached uint32      // second
 	priority uint32
 	kind     linkKind
 	fallback bool // of a fallback destination (RT F44, F45)
 
 	// Owned by the core.
-	bound   bool
-	removed bool
+	binding   *queueBinding // of a client's link to a queue, or of a relayed broker link
+	adoptable bool          // a client's link, which moves to a queue that appears under its address
+	waypoint  bool          // the router's own link to the waypoint of one of its queues
+	bound     bool
+	removed   bool
 
 	// Guarded by conn.mu.
-	closed  bool // set by close
-	placed  bool // it counts for what its peer may have
+	direct  *directEnd     // set while its credit comes from the other end of broker links
+	host    queuelink.Host // of a routed link that leads to an embedded broker
+	closed  bool           // set by close
+	placed  bool           // it counts for what its peer may have
 	blocked bool
 	up      bool
 	zeroAt  int64 // since when whoever sends has no credit, in nanoseconds; 0 = there is some
@@ -48,6 +55,7 @@ type inLink struct {
 	addr     atomic.Pointer[entry]   // nil = anonymous, set by the core before any credit
 	behind   atomic.Pointer[account] // where a message of it waited last, while memory was scarce
 	anon     bool
+	toQueues bool   // an anonymous link of a client, whose messages may be for queues
 	router   bool   // it brings what another router has for everybody: credit comes back on receipt (RT E46)
 	edge     *Conn  // its own, when there is an edge router at one end: nothing goes back there (RT F50)
 	beyond   *entry // takes what nobody at this edge router does (IR 6.5), nil elsewhere
@@ -66,9 +74,11 @@ type inLink struct {
 	runAddr   *entry
 	runTrack  *atomic.Int64
 	partial   *partial
-	annotated []byte            // the annotations for other routers of what comes without any; nil until there is such a message
-	owed      uint32            // credit not given back yet to a router
-	addresses map[string]*entry // by "to", of an anonymous link
+	annotated []byte                     // the annotations for other routers of what comes without any; nil until there is such a message
+	owed      uint32                     // credit not given back yet to a router
+	addresses map[string]*entry          // by "to", of an anonymous link
+	routes    map[string]*anonymousRoute // likewise, for queues
+	directory uint32                     // the version of the queue directory at which both were found
 
 	// Guarded by conn.mu.
 	first    *delivery // unsettled, the oldest
@@ -80,8 +90,9 @@ type inLink struct {
 	withheld bool      // in entry.waiting, or being taken out of there
 	poor     bool      // in memoryKeeper.poor: there is credit pending until there is room
 
-	ahead     atomic.Int32 // unsettled deliveries whose credit it has had
-	settledTo atomic.Int64 // the id of a delivery that the router has settled lately, plus one; 0 = none yet
+	skipped   atomic.Uint32 // its delivery-count beyond counts.Deliveries: the initial one, aborted deliveries, drained credit
+	ahead     atomic.Int32  // unsettled deliveries whose credit it has had
+	settledTo atomic.Int64  // the id of a delivery that the router has settled lately, plus one; 0 = none yet
 
 	waits int // place in entry.waiting plus one, guarded by its mutex; 0 = not there
 }
@@ -117,7 +128,9 @@ type outLink struct {
 
 	credited func(*core) // called when there is credit, where the core itself sends
 
-	place int // in the consumers of its address; owned by the core
+	// Owned by the core.
+	place  int          // in the consumers of its address
+	wishes *amqp.Source // of an adoptable link, see wishesOf
 }
 
 // linkKind is what a link to another router is for.
@@ -198,6 +211,9 @@ func (c *sender) closeOut(out *outLink, b *batch) {
 	}
 	c.close(&out.link)
 	out.credit.Store(0)
+	if out.direct != nil { // first, so that the queue does not offer it what goes back
+		c.offerCredit(out, b)
+	}
 	for it := range out.queue.all() {
 		c.discharge(out, it)
 		if it.listed {
@@ -245,6 +261,10 @@ func (c *sender) closeOut(out *outLink, b *batch) {
 		state := stateModifiedFailed
 		if st.terminal && st.alone() {
 			state = st.state // decided already, only not settled
+		} else if st.fromQueue() {
+			if state = c.abandonedOutcome(st); state == nil {
+				continue
+			}
 		}
 		b.outcome(st, state, true)
 	}
@@ -262,15 +282,12 @@ func (e engine) closeIn(in *inLink) {
 		if p.copies != nil {
 			e.in.abortStream(p)
 		}
+		if t := p.enlisted; t != nil {
+			t.fail("a link ended in the middle of one of the transaction's messages")
+		}
 		e.in.freePart(p)
 	}
-	for in.first != nil {
-		d := in.first
-		in.leave(d, nil)
-		if d.spread && d.arriving == nil {
-			e.tellCopies(d, stateModifiedFailed, true)
-		}
-	}
+	e.out.orphanAll(in, e.in.b)
 }
 
 // loseSession takes all links of a session out of service without a detach.
@@ -325,7 +342,9 @@ func (e engine) RemoteDetach(l *amqp.Link, d *amqp.Detach) {
 		e.closeIn(k)
 		e.in.b.post(event{kind: eventDetach, link: &k.link, closed: d.Closed, err: d.Error.Clone()})
 	case *outLink:
+		e.out.orderly = d.Error == nil
 		e.out.closeOut(k, e.in.b)
+		e.out.orderly = false
 		e.in.b.postOut(event{kind: eventDetach, link: &k.link, closed: d.Closed, err: d.Error.Clone()})
 	}
 }

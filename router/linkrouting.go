@@ -29,6 +29,7 @@ type LinkQuery struct {
 	Container   string        // the peer's container id
 	Tenant      address.Space // of its connection
 	InterRouter bool          // the peer is a router of the network
+	FromRouter  bool          // the peer is such a router, or an edge router
 
 	// Reachable reports whether there is a way to a router.
 	Reachable func(router string) bool

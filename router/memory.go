@@ -115,6 +115,9 @@ func (c *Conn) hasRoom(o *op) bool {
 	if !c.r.budget.tight() || o.out.kind == linkControl {
 		return true
 	}
+	if d := o.out.direct; d != nil && (d.consumer || d.relay || d.control != nil) { // bounded by the credit, see offerCredit
+		return true
+	}
 	in := o.in
 	if o.copy != nil {
 		in = o.copy.d.in
@@ -260,6 +263,7 @@ func (r *Router) relieve(c *Conn, now int64) {
 		s.Links(func(l *amqp.Link) {
 			if out, ok := l.Owner.(*outLink); ok && out.pair == nil && out.kind != linkControl {
 				n += snd.weed(out, b, func(it *item) bool { return !it.started })
+				snd.refreshDirect(&out.link, b)
 			}
 		})
 	})

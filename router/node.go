@@ -96,6 +96,7 @@ func (r *core) setNodeRoute(n *node, rt *nodeRoute) {
 		return
 	}
 	r.noteReach(n)
+	r.queues.reachChanged(n)
 	r.publish(n.addr)
 	for _, a := range r.floods {
 		r.publish(a)
@@ -128,6 +129,7 @@ func (r *core) removeNode(id string) {
 		return
 	}
 	delete(r.nodes, id)
+	r.queues.lose(origin{kind: originNode, node: n})
 	r.publishNodes()
 	n.route.Store(noRoute)
 	for _, a := range append(r.floods[:len(r.floods):len(r.floods)], n.addr) {

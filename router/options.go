@@ -125,6 +125,7 @@ type ConnOptions struct {
 	Host     string // peer as shown to operators: ip:port, or the configured host:port when outgoing
 	Listener string // configured host:port of the listener, for log lines
 	Hostname string // sent in our open; connectors only (CFG L8)
+	Broker   string // name of the embedded broker at the other end, if there is one
 
 	MaxFrameSize     uint32 // octets, at least 512
 	MaxSessions      uint32 // 1..32768

@@ -13,6 +13,9 @@ func (c *sender) transmit(o *op, b *batch) {
 	if o.entered != 0 {
 		o.out.countFrom(int(o.entered))
 	}
+	if o.via != nil {
+		o.via.arrived++
+	}
 	switch out := o.out; {
 	case out.pair != nil && !out.closed && c.waits(out.sess, false):
 		c.lineUp(o, b)
@@ -23,6 +26,9 @@ func (c *sender) transmit(o *op, b *batch) {
 		c.eng.EndOvertake()
 	default:
 		c.transmitWhole(o, b)
+	}
+	if o.via != nil {
+		c.arrivedDirect(o.out, b)
 	}
 	if o.span != nil { // nothing of it waits
 		o.span.letGo()
@@ -59,6 +65,7 @@ func (c *sender) transmitWhole(o *op, b *batch) {
 	}
 	if out.pair == nil && !c.hasRoom(o) {
 		c.undeliverable(o.copy, o.in, o.settled, out, o.memoryRefusal(), b)
+		c.refreshDirect(&out.link, b) // the message has not used its credit
 		return
 	}
 	it := item{copy: o.copy, settled: o.settled, format: o.format, state: o.state, data: o.parts[0], tag: tag, owes: o.in, at: o.at}
@@ -130,7 +137,7 @@ func (c *sender) hold(out *outLink, it item, b *batch) {
 	if c.spares(out) && it.waivable() {
 		it.waive(b)
 	}
-	if it.settled && out.pair == nil { // RT L30
+	if it.settled && out.pair == nil && out.direct == nil { // RT L30
 		most := int(out.capacity)
 		switch {
 		case it.owes != nil && it.owes.router:
@@ -264,7 +271,12 @@ func (c *sender) drain(out *outLink, b *batch) {
 		}
 	}
 	out.credit.Store(int32(min(credit, 1<<30)))
-	if out.l.Drain && !out.drained && (out.queue.n == 0 || credit == 0 && !out.queue.at(0).started) && (out.pair == nil || credit == 0) {
+	complete := out.pair == nil // no more can come for the credit that is left
+	if out.direct != nil {
+		c.offerCredit(out, b)
+		complete = out.direct.exhausted()
+	}
+	if out.l.Drain && !out.drained && (out.queue.n == 0 || credit == 0 && !out.queue.at(0).started) && (complete || credit == 0) {
 		c.drained(out, b.now)
 	}
 	if out.queue.n == 0 {
@@ -277,6 +289,9 @@ func (c *sender) drain(out *outLink, b *batch) {
 	} else {
 		head := out.queue.at(0)
 		if credit == 0 && !head.started {
+			if out.direct != nil && out.direct.consumer {
+				c.watch(out, b.now+stallAfter)
+			}
 			return // the peer's flow comes back to this
 		}
 		if head.stream != nil && len(head.stream.chunks) == 0 && !head.stream.ended && !head.stream.aborted {

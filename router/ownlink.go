@@ -6,6 +6,7 @@ import (
 
 	"qdrouter/address"
 	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
 )
 
 // A SessionClass says which of a connection's sessions a link of the router's own is in. There
@@ -84,7 +85,7 @@ func (k *Core) attach(c *Conn, choose func(*sender) (*session, error), a *amqp.A
 		return nil, errAttachSize
 	}
 	own := &Link{r: r, owner: owner, link: r.newLink(sess, sess.s.NewLink(a.Name, a.Role), r.now())}
-	own.own = own
+	own.own, own.waypoint = own, a.DesiredCapabilities.HasSymbol(queuelink.Waypoint) && c.o.Broker != ""
 	own.l.Attach(a)
 	r.touch(c)
 	return own, nil

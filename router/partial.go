@@ -29,6 +29,8 @@ type partial struct {
 	kept    int       // octets charged to the connection's account
 	walked  int       // octets of buf at which the sections were last looked for
 	size    int       // octets that have come
+
+	enlisted *transaction // that counts it as work
 }
 
 // message is what has come of it.
@@ -242,6 +244,8 @@ func (m *message) mostWhole() int {
 		return controlMax
 	case len(f.subs) > 0:
 		return requestMax
+	case m.mustBeWhole():
+		return wholeMax
 	}
 	return 0
 }
@@ -272,7 +276,7 @@ func (c *reader) begin(p *partial, m *message) {
 	}
 	s := c.lock()
 	s.arrive(m, b)
-	p.d = m.d
+	p.d, p.enlisted = m.d, m.enlisted
 	in.spent(in.l.CreditOut(), b.now)
 	s.unlock()
 	if !m.part {
@@ -333,6 +337,7 @@ func (c *reader) continueStream(in *inLink, p *partial, t *amqp.Transfer, payloa
 	if t.Aborted {
 		in.whole()
 		c.abortStream(p)
+		c.withdrawTransfer(p)
 		c.forgetDelivery(in, p)
 		return
 	}

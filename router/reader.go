@@ -20,8 +20,9 @@ type reader struct {
 	failed *amqp.Error
 	closed bool // the peer's close came, or ours went
 	ended  bool
-	parts  int  // octets of messages that have come in part
-	more   bool // the last transfer has more to follow
+	parts  int    // octets of messages that have come in part
+	more   bool   // the last transfer has more to follow
+	round  uint32 // counts the calls of routeRead that had messages
 
 	tracing    *Tracing    // while the connection is read; nil = no message has a span
 	disallowed *Disallowed // policy has ended the connection
@@ -192,6 +193,10 @@ type message struct {
 	to      *entry // nil = nobody knows it
 	fwd     *forwarding
 
+	route    *anonymousRoute // of an anonymous message to a queue
+	via      *brokerLink     // on which it goes, or came
+	enlisted *transaction    // that counts it as work
+
 	// back is the connection on which it may not go out, nil when there is none: what an edge router has brought
 	// is not for its own clients, and what it has got is not for others (RT F50). Copies of an exchange begin there.
 	back *Conn
@@ -209,6 +214,9 @@ func (m *message) find() {
 		m.to = m.in.addr.Load()
 	}
 	m.fwd, m.back = noForwarding, m.in.edge
+	if m.route != nil {
+		return
+	}
 	if m.to != nil && m.refusal == nil && (!m.to.controlOnly || m.in.control) {
 		m.fwd = m.to.fwd.Load()
 	}
@@ -301,6 +309,7 @@ func (m *message) repeats(before *message) bool {
 		return false
 	}
 	m.header, m.sections, m.insertAt, m.notes, m.to = before.header, before.sections, before.insertAt, before.notes, before.to
+	m.route = before.route
 	return true
 }
 
@@ -385,6 +394,12 @@ func (c *reader) resolve(m *message, s *amqp.Sections) {
 		return
 	}
 	in := m.in
+	if in.toQueues && phase == 0 {
+		if m.route = c.cachedRoute(in, to); m.route != nil {
+			m.to = m.route.target
+			return
+		}
+	}
 	if a := in.addresses[string(to)]; a != nil && phase == 0 && !a.gone.Load() {
 		m.to = a
 		return
@@ -402,6 +417,12 @@ func (c *reader) resolve(m *message, s *amqp.Sections) {
 		key = address.MobileKey('0'+phase, tenant.Full(key.Text()))
 		if in.beyond != nil {
 			m.notes.to = []byte(key.Text()) // EDGE 2.7
+		}
+	}
+	if in.toQueues && phase == 0 {
+		if m.route = c.findRoute(in, to, key); m.route != nil {
+			m.to = m.route.target
+			return
 		}
 	}
 	a := c.r.lookup(key)
@@ -445,9 +466,17 @@ func (c *reader) routeRead() {
 		m.find()
 		m.in.inRead++
 		s.arrive(m, b)
+		if s.transactions != nil && m.in.pair != nil && m.in.pair.commits {
+			s.vetoCommit(m, b)
+		}
 	}
+	c.round++
 	for _, in := range b.links {
 		in.spent(in.l.CreditOut(), b.now)
+		if in.direct != nil && in.l.Overdrawn() { // a peer that takes revoked credit for endless needs a flow
+			s.updateCredit(in)
+			b.touch(c.Conn)
+		}
 	}
 	s.unlock()
 	for i := range b.messages {
@@ -473,6 +502,9 @@ func (c *sender) arrive(m *message, b *batch) {
 	in := m.in
 	c.counts.LastDelivery = b.now
 	in.counts.Deliveries++
+	if in.direct != nil || m.route != nil || m.state != nil {
+		c.steer(m, b)
+	}
 	if m.settled {
 		in.counts.countSettled(m.wanted(), b.second)
 		return

@@ -261,6 +261,14 @@ func (x *farewell) look() {
 func (x *farewell) takeOff(outs []*outLink) {
 	n := min(len(outs), straysAtOnce)
 	for _, out := range outs[:n] {
+		if out.binding != nil {
+			x.r.locked(x.c, func(s *sender, b *batch) {
+				if out.direct != nil {
+					out.direct.paused = true
+					s.refreshDirect(&out.link, b)
+				}
+			})
+		}
 		if out.bound && !out.removed && !out.addr.dynamicSource() {
 			out.bound = false
 			x.r.removeOut(out.addr, out)

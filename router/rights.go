@@ -10,6 +10,7 @@ import (
 
 	"qdrouter/address"
 	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
 )
 
 // Rights are what the peer of a connection may do: what its group of a vhost says, or the service that
@@ -302,6 +303,9 @@ type denial struct {
 // already; nil if so (CFG 7.3, RT E26, E27). That comes before all else (RT E17).
 func (r *Rights) judge(a *amqp.Attach, user string, links int) *denial {
 	t := terminusOf(a)
+	if to, ok := queuelink.ParseAddress(t.address); ok { // of an edge router; a control link counts as a coordinator's
+		t.address = to.Queue
+	}
 	side, kind, most, list, lists := "sender", "target", r.MaxSenders, r.Targets, "targets"
 	if a.Role == amqp.RoleReceiver {
 		side, kind, most, list, lists = "receiver", "source", r.MaxReceivers, r.Sources, "sources"

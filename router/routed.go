@@ -6,6 +6,7 @@ import (
 
 	"qdrouter/address"
 	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
 )
 
 // A routed link is two links on two connections, paired for life: what comes in on the one goes
@@ -54,7 +55,8 @@ type linkWord struct {
 	in   *inLink  // of the first three kinds
 	out  *outLink // of wordDrained
 	n    uint32
-	ev   *event // of wordEvent
+	ev   *event      // of wordEvent
+	via  *brokerLink // of wordOfferDrained
 }
 
 type wordKind uint8
@@ -65,6 +67,9 @@ const (
 	wordChoke                   // look whether too much waits
 	wordDrained                 // the sender has used up n credit without sending (RT L27)
 	wordEvent                   // the core is to know, now that the sender has been told the outcomes
+
+	wordOffer        // a broker link has a new limit
+	wordOfferDrained // the broker has used up n credit without sending
 )
 
 func (b *batch) word(c *Conn, w linkWord) {
@@ -80,6 +85,10 @@ func (b *batch) postOut(ev event) {
 		b.word(p.in.conn, linkWord{kind: wordEvent, ev: new(ev)})
 		return
 	}
+	if ev.link.direct != nil {
+		b.word(ev.link.conn, linkWord{kind: wordEvent, ev: new(ev)})
+		return
+	}
 	b.post(ev)
 }
 
@@ -88,6 +97,7 @@ func (b *batch) unused(in *inLink) { b.word(in.conn, linkWord{kind: wordGrant, i
 
 // unsent gives a sender the credit back of a delivery that it aborted before any of it went on.
 func (b *batch) unsent(in *inLink) {
+	in.skipped.Add(1)
 	if in.pair != nil {
 		b.unused(in)
 	} else {
@@ -152,6 +162,9 @@ func (c *sender) linkSays(w *linkWord, b *batch) {
 		return
 	}
 	switch w.kind {
+	case wordOffer, wordOfferDrained:
+		c.directSays(w, b)
+		return
 	case wordDrained:
 		w.out.pair.drains += w.n
 		c.drain(w.out, b)
@@ -162,7 +175,7 @@ func (c *sender) linkSays(w *linkWord, b *batch) {
 		return
 	}
 	in := w.in
-	if in.closed {
+	if in.closed || in.pair == nil { // see takeOverCoordinator
 		return
 	}
 	switch w.kind {
@@ -241,9 +254,13 @@ var errLinkLost = &amqp.Error{Condition: "qd:routed-link-lost", Description: "Co
 // router has to say to that.
 func (r *core) routeLink(l *link, a *amqp.Attach, said Said) (done bool) {
 	c := l.conn
+	if r.queues.templates.Len() > 0 && isQueueClient(l, a) &&
+		r.queues.onlyTemplateRoute(l.in != nil, c.remote.Load().tenant.Full(address.Plain(terminusOf(a).address))) {
+		return false
+	}
 	q := &r.query // used again, so that other attaches cost no garbage
 	q.Attach, q.Container, q.Tenant, q.InterRouter = a, c.ContainerID(), c.remote.Load().tenant, c.o.Role == RoleInterRouter
-	q.Uplink, q.Said = r.edge.asked(c), said
+	q.Uplink, q.Said, q.FromRouter = r.edge.asked(c), said, c.o.Role.OfRouters()
 	d := r.routing.Route(q)
 	near := q.Attach
 	q.Attach, q.Uplink = nil, nil
@@ -377,8 +394,13 @@ func (h *half) Attached(a *amqp.Attach) {
 	}
 	near := x.near.link
 	c := near.conn
+	host, _ := queuelink.ParseProperties(a.Properties)
+	if host != "" && a.Coordinator != nil && c.servesClients() {
+		x.takeOverCoordinator()
+		return
+	}
 	reply := x.answer(a)
-	reply.SndSettleMode, reply.RcvSettleMode = amqp.Some(amqp.SndSettleModeMixed), amqp.Some(amqp.RcvSettleModeFirst) // RT L10
+	reply.SndSettleMode, reply.RcvSettleMode = settleModeFor(x.attach), amqp.Some(amqp.RcvSettleModeFirst) // RT L10
 	reply.MaxMessageSize, reply.Unsettled, reply.IncompleteUnsettled = amqp.Some(near.maxMessageSize()), nil, false
 	near.name(x.attach)
 	x.far.link.name(a)
@@ -395,6 +417,7 @@ func (h *half) Attached(a *amqp.Attach) {
 		x.far.tell(true, errAnswerTooLong)
 		return
 	}
+	near.host = host
 	near.l.Attach(reply)
 	s.unlock()
 	x.answered, x.refused = true, refused

@@ -98,6 +98,7 @@ type core struct {
 	query   LinkQuery
 	strays  strays
 	edge    *edge // nil but on edge routers
+	queues  directory
 
 	exchanges      Roster[*exchange]
 	exchangeAt     map[string]*exchange // by their addresses, as written
@@ -129,6 +130,7 @@ func New(o Options) *Router {
 	r.core.Router, r.core.touched = r, make(map[*Conn]struct{})
 	r.core.judge = judge{home: r.home, usual: o.DefaultDistribution, config: r.configFor, newName: RandomName}
 	r.core.open.init()
+	r.core.queues.init(&r.core)
 	r.queue.wake = make(chan struct{}, 1)
 	r.timers.init(r)
 	go r.runCore()

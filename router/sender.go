@@ -42,7 +42,11 @@ type sender struct {
 	heeded     []*outLink                 // and whether they are silent
 	untaken    int                        // octets that the peer's system had not taken when they were looked at last
 	tookAt     int64                      // when that was last seen to change
+	orderly    bool                       // the links that are closing now were closed by the peer, without an error
 	writerGone chan struct{}              // closed at the end of a write; made by Done
+
+	brokerSessions map[*session]*session // by the client session that each is for
+	transactions   *transactions         // nil until the peer uses one
 }
 
 // lock gives what the connection's lock guards. At most one connection's is held at a time.

@@ -42,6 +42,11 @@ type session struct {
 	shared atomic.Bool // there are several of them: 1.19 has all its streams in one session
 	routed atomic.Bool // it has routed links, of which a blocked one must not hold the others
 
+	// Guarded by the connection's mutex.
+	client      *session // the client's session whose broker links this one has
+	brokerLinks int
+	forgotten   idRange // deliveries from queues that the router has settled because their broker link was lost
+
 	// Of far halves of routed links: the session of the near halves that has this one to itself.
 	serves sessionKey
 	// Of near halves: sessions that their far halves share with others. Owned by the core.
@@ -90,7 +95,9 @@ func (e engine) RemoteEnd(s *amqp.Session, end *amqp.End) {
 			e.out.undrained = true
 		}
 	})
+	e.out.orderly = end.Error == nil
 	e.loseSession(s)
+	e.out.orderly = false
 	e.in.b.touch(e.Conn)
 }
 

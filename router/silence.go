@@ -47,7 +47,7 @@ const (
 // does not, as that goes to those who have less; but what kind of sender is beyond another router is not known.
 func (st *copyState) shares() bool {
 	in := st.d.in
-	if in == nil || in.pair != nil || !st.alone() && st.out.stores() {
+	if in == nil || in.pair != nil || in.far != nil || st.out.direct != nil || !st.alone() && st.out.stores() {
 		return false
 	}
 	a := in.addr.Load()

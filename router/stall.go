@@ -135,6 +135,9 @@ func (c *sender) lookAtStall(out *outLink, now int64, b *batch) (next int64) {
 	if out.closed || out.queue.n == 0 {
 		return 0
 	}
+	if out.direct != nil { // its sender has no other use for the credit
+		return c.returnUnsent(out, now, b)
+	}
 	at := c.stallsAt(out)
 	if at == 0 { // it moves, or did until now
 		return now + stallAfter

@@ -48,7 +48,7 @@ func (s *RouterStats) addIn(in *inLink, k *linkCounts) {
 	s.Delayed1Sec += k.Delayed1Sec
 	s.Delayed10Sec += k.Delayed10Sec
 	s.Stuck += k.Stuck
-	if in.near != nil {
+	if in.near != nil || (in.conn.o.Role == RoleInterRouter && in.isBrokerLink()) {
 		return
 	}
 	s.Presettled += k.Presettled
@@ -66,7 +66,7 @@ func (s *RouterStats) addOut(out *outLink, k *linkCounts) {
 	switch {
 	case out.kind == linkControl:
 		return
-	case out.near != nil || out.pair != nil && role == RoleInterRouter:
+	case out.near != nil || role == RoleInterRouter && (out.pair != nil || out.isBrokerLink()):
 		s.Transit += k.Deliveries
 		return
 	}
@@ -358,7 +358,7 @@ func (r *Router) Addresses(only ...string) []AddressInfo {
 			remotes = append(remotes, n.id)
 		}
 		list[i] = AddressInfo{
-			Key: string(a.key), Distribution: a.dist, InProcess: uint32(len(f.subs)), Subscribers: uint32(f.outs.len()),
+			Key: string(a.key), Distribution: a.dist, InProcess: uint32(len(f.subs)), Subscribers: uint32(f.outs.len()) + uint32(a.directConsumers.Load()),
 			Remotes: uint32(len(remotes)), RemoteHostRouters: remotes, Containers: uint32(a.containers.Load()),
 			AddressCounts: &a.AddressCounts, Priority: a.priority, asked: asked, entry: a,
 		}

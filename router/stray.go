@@ -129,7 +129,7 @@ func (a *entry) links() []*link {
 func (r *core) detachStray(l *link) {
 	b := r.newBatch()
 	s := l.conn.lock()
-	stray := l.own == nil && !l.closed && !s.dead && (l.in != nil || !l.fallback && l.counts.Deliveries == 0)
+	stray := !r.movesToQueue(l) && l.own == nil && !l.closed && !s.dead && (l.in != nil || !l.fallback && l.counts.Deliveries == 0)
 	if stray {
 		if l.in != nil {
 			l.l.TellAnswer = true // what the reader has of a message in progress is its own: it ends that then
@@ -145,4 +145,16 @@ func (r *core) detachStray(l *link) {
 	}
 	b.run()
 	b.done()
+}
+
+// movesToQueue reports whether a link waits at an address that has a queue, to which this router or its edge router is
+// about to move it.
+func (r *core) movesToQueue(l *link) bool {
+	var a *entry
+	if l.in != nil {
+		a = l.in.addr.Load()
+	} else {
+		a = l.out.addr
+	}
+	return a != nil && (l.adoptable || l.conn.told.records != nil) && r.queues.onlyTemplateRoute(l.in != nil, a.key.Text())
 }

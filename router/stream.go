@@ -124,6 +124,7 @@ func (c *sender) transmitStream(o *op, b *batch) {
 		s.aborted = true
 		c.drain(out, b)
 		c.dropAborted(out, s, b)
+		c.refreshDirect(&out.link, b)
 		return
 	}
 	s.ended = o.last

@@ -25,10 +25,11 @@ type entry struct {
 
 	AddressCounts
 
-	containers  atomic.Int32 // connections that serve a link route
-	controlOnly bool         // takes messages from control links alone (RT E42)
-	waiting     waitingLinks
-	outstanding sync.Map // neighbour.index to *atomic.Int64: unsettled deliveries under way there (RT F25)
+	containers      atomic.Int32 // connections that serve a link route
+	directConsumers atomic.Int32 // clients that receive from the queue of this name through broker links
+	controlOnly     bool         // takes messages from control links alone (RT E42)
+	waiting         waitingLinks
+	outstanding     sync.Map // neighbour.index to *atomic.Int64: unsettled deliveries under way there (RT F25)
 
 	// Owned by the core.
 	outs    consumers
@@ -178,6 +179,7 @@ func (r *core) store(a *entry) {
 		}
 	}
 	a.fwd.Store(f)
+	r.queues.destinationsChanged(a)
 }
 
 // publish stores, and gives withheld credit when the address has just become reachable.

@@ -31,7 +31,7 @@ const syncInterval = 20 * time.Millisecond
 func (s *Server) CreateBroker(e *config.Entity) error {
 	name := e.Str("name")
 	o := broker.Options{
-		Name: name, Dir: e.Str("dataDir"),
+		Name: name, Router: s.cfg.Router().Str("id"), Dir: e.Str("dataDir"),
 		Logf: func(format string, args ...any) {
 			text := fmt.Sprintf(format, args...)
 			s.logf(logging.Container, logging.Warning, "Broker %s: %s", name, text)
@@ -102,7 +102,7 @@ func (s *Server) newBrokerLink(name string, b *broker.Broker) *connector {
 			out := &transport.Outgoing{
 				Router: s.router,
 				Options: router.ConnOptions{
-					Role: router.RoleRouteContainer, Name: "broker/" + name, Host: "in-process", MaxFrameSize: 64 << 10,
+					Role: router.RoleRouteContainer, Name: "broker/" + name, Broker: name, Host: "in-process", MaxFrameSize: 64 << 10,
 					MaxSessions: mostSessions, StripIn: true, StripOut: true, Protocol: "amqp",
 				},
 				NoSASL: true,

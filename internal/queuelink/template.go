@@ -84,3 +84,8 @@ func (t *Templates[T]) Match(name string) (value T, ok bool) {
 	}
 	return best.value, ok
 }
+
+// PrefixOf returns the prefix that a link route's pattern stands for. It reports false for any other pattern.
+func PrefixOf(p address.Pattern) (prefix string, ok bool) {
+	return strings.CutSuffix(dotted(string(p)), ".#")
+}

@@ -1,0 +1,468 @@
+package router
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"qdrouter/address"
+	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
+)
+
+// A queueBinding connects a client's link to a queue (QUEUE 3). It keeps one broker link for each shard that is online, and
+// outlives them: the client's link stays attached through failovers and restarts. When the queue is deleted or shares
+// its name with something external, the binding moves the link to the waypoint, and later back.
+//
+// A relay is a binding at a router on the way. It has one broker link and ends with it.
+//
+// The core owns bindings.
+type queueBinding struct {
+	r     *core
+	near  *link
+	name  string // of the queue
+	entry *entry // held for the statistics of the address; nil for a relay of a control link
+
+	asked  *amqp.Attach // until it is answered
+	wishes *amqp.Source // of a consumer: filter, distribution mode and default outcome; may be nil
+
+	links    []*brokerLink
+	retry    *Timer
+	pause    time.Duration // before the last retry
+	template bool          // a template has served the name
+	waypoint bool          // the link is bound to the address table
+	closed   bool
+
+	relay     queuelink.Host  // set for a relay
+	anonymous *anonymousRoute // set for one address of an anonymous sender
+}
+
+// The pauses between attempts to attach a broker link.
+const (
+	firstRetry = 20 * time.Millisecond
+	lastRetry  = 2 * time.Second
+)
+
+// servesClients reports whether the peer of a connection is a client as far as queues and transactions go.
+func (c *Conn) servesClients() bool { return !c.o.Role.OfRouters() && c.o.Broker == "" }
+
+// isQueueClient reports whether a link belongs at the queue if its address has one. A client that asks for a phase or
+// for the fallback plays the part of a broker itself.
+func isQueueClient(l *link, a *amqp.Attach) bool {
+	t := terminusOf(a)
+	_, phased := waypointPhase(t.capabilities, l.out != nil)
+	return l.conn.servesClients() && t.address != "" && !t.dynamic && !phased && !l.fallback
+}
+
+// wishesOf returns the parts of a source that a queue would apply, or nil when it has none of them.
+func wishesOf(s *amqp.Source) *amqp.Source {
+	if s.Filter.IsNull() && s.DistributionMode != "copy" && s.DefaultOutcome.IsNull() {
+		return nil
+	}
+	return &amqp.Source{Filter: s.Filter.Clone(), DistributionMode: s.DistributionMode, DefaultOutcome: s.DefaultOutcome.Clone()}
+}
+
+func (r *core) newBinding(near *link, name string) *queueBinding {
+	b := &queueBinding{r: r, near: near, name: name}
+	put(r.queues.bindings, name, b, struct{}{})
+	return b
+}
+
+// bindToQueue serves an attach to an address that the directory has.
+func (r *core) bindToQueue(l *link, a *amqp.Attach, name string) {
+	b := r.newBinding(l, name)
+	l.binding, b.asked = b, a.Clone()
+	if l.out != nil {
+		b.wishes = wishesOf(queuelink.SourceInForce(b.asked.Source))
+	} else if l.conn.remote.Load().tenant != "" { // RT E43
+		l.in.template = []byte(name)
+	} else {
+		l.in.template = []byte(a.Target.Address.V)
+	}
+	b.review()
+}
+
+// adopt binds the links that attached to a name before it was known as a queue, and returns how many.
+func (d *directory) adopt(name string) (count int) {
+	if d.lookup(name) == nil {
+		return 0
+	}
+	var links []*link
+	for phase := byte('0'); phase <= '9'; phase++ {
+		if a := d.r.table[address.MobileKey(phase, name)]; a != nil {
+			for in := range a.ins {
+				links = append(links, &in.link)
+			}
+			for _, out := range a.outs.appendTo(nil) {
+				links = append(links, &out.link)
+			}
+		}
+	}
+	for _, l := range links {
+		if !l.adoptable || l.binding != nil {
+			continue
+		}
+		count++
+		b := d.r.newBinding(l, name)
+		l.binding = b
+		if l.out != nil && l.out.wishes != nil {
+			b.wishes = l.out.wishes
+			if _, _, others := queuelink.SplitFilters(b.wishes.Filter); others {
+				b.fail(&amqp.Error{Condition: amqp.ErrCondNotImplemented, Description: fmt.Sprintf(
+					"%q has become a queue, which cannot apply this link's filter: only a selector is supported", name)})
+				continue
+			}
+		}
+		b.review()
+	}
+	return count
+}
+
+func (b *queueBinding) sends() bool { return b.near.in != nil }
+
+// selective reports whether the link browses or has a selector. The waypoint cannot serve it.
+func (b *queueBinding) selective() bool {
+	if b.wishes == nil {
+		return false
+	}
+	_, selector, _ := queuelink.SplitFilters(b.wishes.Filter)
+	return selector != "" || b.wishes.DistributionMode == "copy"
+}
+
+// review brings the binding in line with the directory.
+func (b *queueBinding) review() {
+	d := &b.r.queues
+	if b.closed {
+		return
+	}
+	if b.relay != "" {
+		if d.route(b.relay) == nil {
+			b.fail(errLinkLost)
+		}
+		return
+	}
+	q := d.lookup(b.name)
+	switch {
+	case q != nil && !q.shared():
+		b.template = q.template
+		b.useBrokerLinks(d.hosts(q, b.sends()))
+	case b.anonymous != nil:
+		b.close()
+	case q == nil && b.template: // as with a link route, links that are attached stay (RT L4)
+		if len(b.links) == 0 {
+			b.fail(errNoRoute)
+		}
+	case !b.selective():
+		b.useWaypoint()
+	case q == nil:
+		b.fail(&amqp.Error{Condition: amqp.ErrCondResourceDeleted, Description: fmt.Sprintf("the queue %q was deleted", b.name)})
+	default:
+		b.fail(&amqp.Error{Condition: amqp.ErrCondNotImplemented, Description: fmt.Sprintf(
+			"selectors and browsing are not supported on %q: it is served by a waypoint, because an external broker, "+
+				"an older router or a multicast address shares the queue's name", b.name)})
+	}
+}
+
+// holdEntry returns the entry of the queue's address that has the statistics of the link, and keeps it in the table.
+func (b *queueBinding) holdEntry() *entry {
+	phase, egress := b.r.phases(b.name)
+	if !b.sends() && !b.template {
+		phase = egress
+	}
+	key := address.MobileKey(phase, b.name)
+	if b.entry != nil && b.entry.key == key {
+		return b.entry
+	}
+	dist, priority := Balanced, int32(-1)
+	if cfg := b.r.configFor(b.name); cfg != nil && cfg.Distribution != Unavailable && cfg.IngressPhase != cfg.EgressPhase {
+		dist, priority = cfg.Distribution, int32(cfg.Priority)
+	}
+	b.releaseEntry()
+	b.entry = b.r.addressFor(key, dist, priority)
+	b.entry.refs++
+	return b.entry
+}
+
+func (b *queueBinding) releaseEntry() {
+	if a := b.entry; a != nil {
+		b.entry = nil
+		a.refs--
+		b.r.dropIfUnused(a)
+	}
+}
+
+// useBrokerLinks gives the link one broker link to each of the hosts.
+func (b *queueBinding) useBrokerLinks(hosts []queuelink.Host) {
+	if b.entry == nil || b.waypoint {
+		b.leaveWaypoint()
+	}
+	for _, x := range slices.Clone(b.links) {
+		switch {
+		case b.r.queues.route(x.host) == nil:
+			x.abandon(&amqp.Error{Condition: errLinkLost.Condition, Description: x.host.String() + " is unreachable"})
+		case !slices.Contains(hosts, x.host):
+			x.retire()
+		}
+	}
+	for _, host := range hosts {
+		if b.retry == nil && !b.closed && !slices.ContainsFunc(b.links, func(x *brokerLink) bool { return x.host == host }) {
+			b.attachBrokerLink(host, b.farAttach(host))
+		}
+	}
+	if len(b.links) == 0 { // the client need not wait for a queue that is unavailable
+		b.answer(nil)
+	}
+}
+
+// leaveWaypoint takes the link off the address table, so that its credit comes from broker links.
+func (b *queueBinding) leaveWaypoint() {
+	r, l := b.r, b.near
+	var a *entry
+	if b.relay == "" {
+		a = b.holdEntry()
+	}
+	b.waypoint = false
+	if b.anonymous != nil {
+		return
+	}
+	end := &directEnd{relay: b.relay != "", consumer: l.out != nil, entry: a}
+	if b.wishes != nil {
+		end.defaultOutcome = b.wishes.DefaultOutcome
+	}
+	var was *entry
+	r.locked(l.conn, func(s *sender, work *batch) {
+		l.direct = end
+		if in := l.in; in != nil {
+			was = in.addr.Swap(a)
+			if !s.leaving {
+				in.withheld, in.l.Draining = false, false
+			}
+			in.pending, in.l.Revocable = 0, true
+			s.updateCredit(in)
+		} else {
+			was, l.out.addr = l.out.addr, a
+		}
+	})
+	if a != nil && l.out != nil {
+		a.directConsumers.Add(1)
+	}
+	if !l.bound {
+		return
+	}
+	if l.bound = false; l.in != nil {
+		r.removeIn(was, l.in)
+	} else {
+		r.removeOut(was, l.out)
+	}
+}
+
+// useWaypoint binds the link to the address table, on its side of the queue's waypoint.
+func (b *queueBinding) useWaypoint() {
+	if b.waypoint {
+		return
+	}
+	for _, x := range slices.Clone(b.links) {
+		x.retire()
+	}
+	r, l := b.r, b.near
+	if l.bound { // it was adopted, and may be at the wrong phase
+		b.leaveWaypoint()
+	}
+	if b.answer(nil); b.closed {
+		return
+	}
+	a := b.holdEntry()
+	b.waypoint = true
+	s := l.conn.lock()
+	s.leaveDirect(l)
+	switch in := l.in; {
+	case l.closed || s.leaving:
+		s.unlock()
+	case in != nil:
+		in.l.Allow(0, false)
+		in.advanced = 0
+		r.produce(s, in, a)
+		in.advanced = uint32(in.counts.Unsettled) // their credit is part of the new window
+		s.unlock()
+		r.usersChanged(a)
+	default:
+		r.consume(s, l.out, a)
+	}
+	r.touch(l.conn)
+}
+
+// leaveDirect ends the state that a client's link has while it uses broker links.
+func (c *sender) leaveDirect(l *link) {
+	if d := l.direct; d != nil && d.consumer && d.entry != nil {
+		d.entry.directConsumers.Add(-1)
+	}
+	l.direct = nil
+}
+
+// farAttach returns the attach of a broker link.
+func (b *queueBinding) farAttach(host queuelink.Host) *amqp.Attach {
+	where := amqp.Some(queuelink.Address{Host: host, Queue: b.name}.String())
+	if b.sends() {
+		return &amqp.Attach{Role: amqp.RoleSender, Source: &amqp.Source{}, Target: &amqp.Target{Address: where}}
+	}
+	source := &amqp.Source{}
+	if b.wishes != nil {
+		*source = *b.wishes
+	}
+	source.Address = where
+	return &amqp.Attach{Role: amqp.RoleReceiver, Source: source, Target: &amqp.Target{}}
+}
+
+// answer answers the attach, unless that is done. A relay passes on far, the answer that it has received.
+func (b *queueBinding) answer(far *amqp.Attach) {
+	a, l, r := b.asked, b.near, b.r
+	if a == nil {
+		return
+	}
+	reply := r.answer(a)
+	switch {
+	case b.relay != "":
+		reply.Source, reply.Target, reply.Properties = far.Source, far.Target, far.Properties
+	case l.in != nil:
+		reply.Target = queuelink.TargetInForce(a.Target)
+	default:
+		reply.Source = queuelink.SourceInForce(a.Source)
+		reply.RcvSettleMode.V = a.RcvSettleMode.Or(amqp.RcvSettleModeFirst) // the queue settles what the receiver has decided
+		reply.SndSettleMode.V = a.SndSettleMode.Or(amqp.SndSettleModeMixed)
+	}
+	reply.MaxMessageSize.V = l.maxMessageSize()
+	fits := true
+	r.locked(l.conn, func(s *sender, work *batch) {
+		if s.dead || l.l.Session.Ended() || l.closed {
+			return // the event that says so follows
+		}
+		if fits = l.l.TakesAnswer(reply); !fits {
+			return
+		}
+		b.asked = nil
+		l.l.Attach(reply)
+		s.name(l, a)
+		l.up = true
+		s.refreshDirect(l, work)
+	})
+	if !fits {
+		b.fail(errOwnFrame)
+	} else if b.asked == nil {
+		r.logAttach(l, a)
+	}
+}
+
+// linkFailed handles the end of a broker link that the binding did not ask for.
+func (b *queueBinding) linkFailed(err *amqp.Error) {
+	switch {
+	case b.closed:
+	case b.relay != "":
+		b.fail(err)
+	case !b.outlasts(err) && b.anonymous != nil:
+		b.close() // the next message tries again
+	case !b.outlasts(err):
+		b.fail(err)
+	case b.retry == nil:
+		b.pause = min(max(2*b.pause, firstRetry), lastRetry)
+		b.retry = (&Core{b.r}).After(b.pause, func() {
+			b.retry = nil
+			b.review()
+		})
+		fallthrough
+	default:
+		if len(b.links) == 0 {
+			b.answer(nil)
+		}
+	}
+}
+
+// outlasts reports whether the client's link stays attached when a broker link ends with err.
+func (b *queueBinding) outlasts(err *amqp.Error) bool {
+	switch err.Condition {
+	case amqp.ErrCondResourceDeleted:
+		return !b.template // another attach would create the queue again
+	case queuelink.Unavailable, errLinkLost.Condition, errNoRoute.Condition, errRole.Condition,
+		amqp.ErrCondInternalError, amqp.ErrCondDetachForced, amqp.ErrCondConnectionForced:
+		return true
+	}
+	return false
+}
+
+// fail refuses or detaches the client's link.
+func (b *queueBinding) fail(err *amqp.Error) {
+	r, l, a := b.r, b.near, b.asked
+	b.asked = nil
+	r.locked(l.conn, func(s *sender, work *batch) {
+		switch {
+		case s.dead || l.l.Session.Ended():
+		case a != nil:
+			r.refuse(s, l, a, err)
+		case l.in != nil:
+			l.l.TellAnswer = true // the reader then ends a message that is in progress
+			l.l.Detach(true, err)
+		default:
+			s.closeOut(l.out, work)
+			l.l.Detach(true, err)
+		}
+	})
+	if a != nil && b.relay == "" {
+		r.noteRefused(l, a, err, "")
+	}
+	r.unbind(l, "Link detached", nil)
+}
+
+// close ends the binding. Its client's link has ended, or an anonymous sender has no more use for it.
+func (b *queueBinding) close() {
+	if b.closed {
+		return
+	}
+	b.closed = true
+	r, l := b.r, b.near
+	drop(r.queues.bindings, b.name, b)
+	if b.retry != nil {
+		b.retry.Stop()
+	}
+	for _, x := range slices.Clone(b.links) {
+		x.retire()
+	}
+	if b.anonymous != nil {
+		b.anonymous.closed.Store(true)
+		l.conn.anonymous.remove(b)
+	} else {
+		r.locked(l.conn, func(s *sender, _ *batch) {
+			if s.leaveDirect(l); b.asked != nil && !s.dead && !l.l.Session.Ended() { // our detach must follow an attach
+				r.refuse(s, l, b.asked, nil)
+			}
+		})
+	}
+	b.releaseEntry()
+}
+
+// locked runs f with a connection locked, and then what f has added to the batch.
+func (r *core) locked(c *Conn, f func(*sender, *batch)) {
+	b := r.newBatch()
+	s := c.lock()
+	s.readyOut()
+	f(s, b)
+	s.unlock()
+	r.touch(c)
+	b.run()
+	b.done()
+}
+
+// relayToBroker passes a broker link on that another router has attached.
+func (r *core) relayToBroker(l *link, a *amqp.Attach, to queuelink.Address) {
+	b := r.newBinding(l, "")
+	l.binding, b.relay, b.asked = b, to.Host, a.Clone()
+	if next := r.queues.route(to.Host); next == nil || next == l.conn {
+		b.fail(errNoRoute)
+		return
+	}
+	if l.in != nil {
+		l.in.depth, l.in.rights = amqp.DepthHeader, nil // the client's router has checked the message
+	} else {
+		b.wishes = wishesOf(b.asked.Source)
+	}
+	b.leaveWaypoint()
+	b.attachBrokerLink(to.Host, &amqp.Attach{Role: a.Role, Source: b.asked.Source, Target: b.asked.Target})
+}

@@ -1,0 +1,242 @@
+package router
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
+)
+
+// A brokerLink is the link that a router attaches towards an embedded broker for one client link. Messages pass from in
+// to out; one of the two is the client's link.
+type brokerLink struct {
+	host  queuelink.Host
+	queue string
+	cost  int32  // of the route to the host
+	entry *entry // counts the deliveries; nil for a relay
+	in    *inLink
+	out   *outLink
+
+	// Both ends count deliveries from zero. offer is the count up to which out has credit, with offerDrain.
+	offer   atomic.Uint64
+	arrived uint32 // guarded by out's connection
+	routed  uint32 // guarded by in's connection
+
+	// Owned by the core.
+	binding *queueBinding
+	link    *Link
+	up      bool        // the broker has answered
+	retired bool        // it gets no new deliveries, and is detached when it is idle
+	ended   bool        // it is detached or lost
+	failure *amqp.Error // why it ended, unless it was retired first
+}
+
+// brokerLinkPrefix starts the names of broker links and control links.
+const brokerLinkPrefix = "qdqueue."
+
+// isBrokerLink reports whether a router has attached the link for a client of a queue.
+func (l *link) isBrokerLink() bool {
+	return !l.conn.servesClients() && strings.HasPrefix(l.l.Name, brokerLinkPrefix)
+}
+
+// attachBrokerLink attaches a link towards a host that has a route.
+func (b *queueBinding) attachBrokerLink(host queuelink.Host, a *amqp.Attach) {
+	r := b.r
+	to, cost := r.queues.routeAndCost(host)
+	x := &brokerLink{host: host, queue: b.name, cost: cost, entry: b.entry, binding: b}
+	link, err := r.attachToBroker(to, b.near.sess, a, x)
+	if err != nil {
+		b.linkFailed(err)
+		return
+	}
+	x.link, x.in, x.out = link, cmp.Or(b.near.in, link.in), cmp.Or(b.near.out, link.out)
+	b.links = append(b.links, x)
+	r.locked(to, func(*sender, *batch) {
+		link.far = x
+		link.direct = &directEnd{links: []*brokerLink{x}, relay: b.relay != "", anonymous: b.anonymous != nil}
+		if link.in != nil {
+			link.in.depth, link.in.rights, link.l.Revocable = amqp.DepthHeader, nil, true
+		}
+	})
+	b.updateNear()
+}
+
+// attachToBroker attaches a link of the router's own in a session that belongs to the client's session near.
+func (r *core) attachToBroker(to *Conn, near *session, a *amqp.Attach, owner LinkOwner) (*Link, *amqp.Error) {
+	a.Name = brokerLinkPrefix + RandomName()
+	var chosen *session
+	link, err := (&Core{r}).attach(to, func(s *sender) (_ *session, err error) {
+		chosen, err = s.brokerSession(near)
+		return chosen, err
+	}, a, owner)
+	if err == nil {
+		return link, nil
+	}
+	if chosen != nil {
+		r.releaseSession(chosen)
+	}
+	if err == errAttachSize {
+		return nil, errAttachTooLong
+	}
+	return nil, errNoRoute
+}
+
+// brokerSession returns the session for one more broker link of a client's session. Each client session gets its own,
+// so that a client which stops reading a large message blocks no other. Half of the channels are left to the peer;
+// beyond that, clients share a session.
+func (c *sender) brokerSession(near *session) (*session, error) {
+	s := c.brokerSessions[near]
+	if s == nil || s.s.Ended() || !s.s.Room() {
+		if c.eng.FreeChannels() <= c.eng.Channels()/2 {
+			return c.classSession(RoutedSession)
+		}
+		var err error
+		if s, err = c.begin(); err != nil {
+			return nil, err
+		}
+		if c.brokerSessions == nil {
+			c.brokerSessions = map[*session]*session{}
+		}
+		c.brokerSessions[near], s.client = s, near
+	}
+	s.brokerLinks++
+	return s, nil
+}
+
+// releaseSession ends a session of brokerSession with its last link.
+func (r *core) releaseSession(sess *session) {
+	r.locked(sess.conn, func(s *sender, _ *batch) {
+		if sess.client == nil {
+			return
+		}
+		if sess.brokerLinks--; sess.brokerLinks > 0 {
+			return
+		}
+		if s.brokerSessions[sess.client] == sess {
+			delete(s.brokerSessions, sess.client)
+		}
+		if sess.client = nil; !s.dead && !sess.s.Ended() {
+			sess.s.End(nil)
+		}
+	})
+}
+
+// updateNear tells the client's link which broker links it has.
+func (b *queueBinding) updateNear() {
+	var usable []*brokerLink
+	for _, x := range b.links {
+		if x.up || b.anonymous != nil { // an anonymous sender's messages wait in the link while it attaches
+			usable = append(usable, x)
+		}
+	}
+	b.r.locked(b.near.conn, func(s *sender, work *batch) {
+		if b.anonymous != nil {
+			b.anonymous.links = usable
+		} else if d := b.near.direct; d != nil {
+			d.links, d.attaching = usable, len(usable) < len(b.links)
+			s.refreshDirect(b.near, work)
+		}
+	})
+}
+
+// Attached implements LinkOwner.
+func (x *brokerLink) Attached(a *amqp.Attach) {
+	if x.link.isRefusal(a) {
+		return // the detach with the reason follows
+	}
+	b := x.binding
+	x.up, b.pause = true, 0
+	b.r.locked(x.link.conn, func(s *sender, work *batch) {
+		x.link.up = !x.link.closed
+		s.name(x.link.link, a)
+		s.refreshDirect(x.link.link, work)
+	})
+	if !x.retired {
+		b.updateNear()
+		b.answer(a)
+	}
+	b.r.resumeCommits(b.near.conn)
+}
+
+// Detached implements LinkOwner.
+func (x *brokerLink) Detached(_ bool, err *amqp.Error) { x.abandon(cmp.Or(err, errLinkLost)) }
+
+// Lost implements LinkOwner.
+func (x *brokerLink) Lost(bool) { x.abandon(errLinkLost) }
+
+// abandon ends the link at once, whatever is in flight on it.
+func (x *brokerLink) abandon(err *amqp.Error) {
+	b, retired := x.binding, x.retired
+	x.failure = err
+	x.takeOut()
+	x.detach()
+	if !retired {
+		b.linkFailed(err)
+	}
+	b.r.resumeCommits(b.near.conn)
+}
+
+// takeOut stops new deliveries on the link.
+func (x *brokerLink) takeOut() {
+	if x.retired {
+		return
+	}
+	b := x.binding
+	x.retired = true
+	b.links = slices.DeleteFunc(b.links, func(y *brokerLink) bool { return y == x })
+	b.updateNear()
+	if !b.sends() {
+		b.r.locked(x.out.conn, func(_ *sender, work *batch) { x.publish(x.arrived, false, work) })
+	}
+}
+
+// retire detaches the link once what is in flight has arrived and, if the client is still there, is settled.
+func (x *brokerLink) retire() {
+	x.takeOut()
+	x.detachWhenIdle(time.Millisecond)
+}
+
+func (x *brokerLink) detachWhenIdle(pause time.Duration) {
+	switch {
+	case x.ended:
+	case x.idle():
+		x.detach()
+	default:
+		(&Core{x.binding.r}).After(pause, func() { x.detachWhenIdle(min(2*pause, time.Second)) })
+	}
+}
+
+func (x *brokerLink) idle() bool {
+	clientGone := x.binding.near.removed
+	if clientGone && !x.binding.sends() {
+		return true
+	}
+	x.in.conn.lock()
+	routed, unsettled := x.routed, x.in.counts.Unsettled
+	x.in.conn.unlock()
+	x.out.conn.lock()
+	defer x.out.conn.unlock()
+	if !x.binding.sends() {
+		return unsettled == 0
+	}
+	return x.arrived == routed && x.out.queue.n == 0 && (clientGone || x.out.first == nil)
+}
+
+// detach sends our detach. It has no error: the deliveries that a client has seen have their outcomes already, and the
+// broker must not count the others as failed.
+func (x *brokerLink) detach() {
+	if x.ended {
+		return
+	}
+	x.ended = true
+	r, l := x.binding.r, x.link
+	if l.in != nil {
+		r.locked(l.conn, func(s *sender, work *batch) { s.orphanAll(l.in, work) })
+	}
+	l.Detach(true, nil)
+	r.releaseSession(l.sess)
+}

@@ -1,0 +1,415 @@
+package router
+
+import (
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"qdrouter/address"
+	"qdrouter/internal/queuelink"
+	"qdrouter/router/linkstate"
+)
+
+// The queue directory lists the embedded brokers of the network with their queues and templates (QUEUE 2). Interior
+// routers flood its records as mobile addresses, and copy them to and from their edge routers (queue_edge.go).
+//
+// The core owns the directory. Readers only ask whether a name is in it, for anonymous senders.
+type directory struct {
+	r       *core
+	records map[queuelink.Record]*recordState
+
+	mu        sync.RWMutex // guards which names are in queues and templates; the core alone writes
+	queues    map[string]*queueInfo
+	templates queuelink.Templates[*queueInfo]
+	version   atomic.Uint32 // changes with every record
+	inUse     atomic.Bool   // there is at least one record
+
+	bindings map[string]map[*queueBinding]struct{} // by queue name; relays are under ""
+	controls map[*controlLink]struct{}
+	stale    map[queuelink.Host]*Timer // hosts with stale records, and when these are purged
+
+	// Work that the next review does.
+	changed    map[string]struct{}
+	changedAll bool
+	reviewDue  bool
+}
+
+// A queueInfo holds the records of one queue name or template prefix.
+type queueInfo struct {
+	records  []queuelink.Record
+	template bool
+	suspect  *Timer // runs while an unexplained destination of the name waits to count as external
+	suspects bool   // that timer has run out
+}
+
+// A recordState says why the directory has a record.
+type recordState struct {
+	origins    []origin
+	advertised bool // to the other interior routers
+}
+
+// An origin is one source of a record.
+type origin struct {
+	kind originKind
+	node *node
+	conn *Conn // to the edge router, or to the local broker that is online
+}
+
+type originKind uint8
+
+const (
+	originLocal    originKind = iota
+	originInferred            // concluded from what other routers advertise; they draw the same conclusion
+	originNode
+	originEdge
+	originUplink
+	// originStale replaces an origin that was lost rather than withdrawn. The name stays a queue during the outage, so
+	// its producers and consumers do not bypass the queue.
+	originStale
+)
+
+const (
+	// staleGrace is how long a host that is online again has to advertise its queues again.
+	staleGrace = 5 * time.Second
+	// staleLifetime is how long a stale record stays when no link uses it.
+	staleLifetime = 10 * time.Minute
+)
+
+func (d *directory) init(r *core) {
+	d.r, d.controls = r, map[*controlLink]struct{}{}
+	d.records, d.queues = map[queuelink.Record]*recordState{}, map[string]*queueInfo{}
+	d.bindings, d.stale, d.changed = map[string]map[*queueBinding]struct{}{}, map[queuelink.Host]*Timer{}, map[string]struct{}{}
+}
+
+// AdvertiseQueue tells the network what a broker of this router has under a name: a queue of one of the kinds Live,
+// Draining and Standby, or with kind 0 nothing.
+func (r *Router) AdvertiseQueue(broker, name string, kind queuelink.Kind) {
+	rec := queuelink.Record{Kind: kind, Host: queuelink.NewHost(r.opts.ID, broker), Name: address.Plain(name)}
+	r.call(func(r *core) {
+		if kind != 0 {
+			r.queues.set(rec, origin{}, true)
+		}
+		for _, rec.Kind = range []queuelink.Kind{queuelink.Live, queuelink.Draining, queuelink.Standby} {
+			if rec.Kind != kind {
+				r.queues.set(rec, origin{}, false)
+			}
+		}
+	})
+}
+
+// AdvertiseTemplate tells the network that a broker of this router has a queue template, or has it no longer.
+func (r *Router) AdvertiseTemplate(broker, prefix string, has bool) {
+	rec := queuelink.Record{Kind: queuelink.Template, Host: queuelink.NewHost(r.opts.ID, broker), Name: queuelink.TemplatePrefix(prefix)}
+	r.call(func(r *core) { r.queues.set(rec, origin{}, has) })
+}
+
+// brokerChanged advertises or withdraws a local broker whose connection has opened or closed.
+func (d *directory) brokerChanged(c *Conn, open bool) {
+	d.set(queuelink.Record{Kind: queuelink.Online, Host: queuelink.NewHost(d.r.opts.ID, c.o.Broker)}, origin{conn: c}, open)
+}
+
+// learn takes in an address that another router advertises or withdraws, and reports whether it belongs to the
+// directory. Such an address stays out of the address table.
+func (d *directory) learn(key address.Key, n *node, has bool) bool {
+	if key.Class().LinkRoute() {
+		return queuelink.Reserved(key.Text()) // for routers without a directory
+	}
+	if key.Class() != address.Mobile || !queuelink.IsRecord(key.Text()) {
+		return false
+	}
+	if rec, ok := queuelink.ParseRecord(key.Text()); ok {
+		d.set(rec, origin{kind: originNode, node: n}, has)
+	}
+	return true
+}
+
+// set adds one origin of a record, or removes it.
+func (d *directory) set(rec queuelink.Record, from origin, has bool) {
+	s := d.records[rec]
+	if known := s != nil && slices.Contains(s.origins, from); known == has {
+		return
+	}
+	if s == nil {
+		s = &recordState{}
+		d.records[rec] = s
+		d.index(rec, true)
+	}
+	s.origins = slices.DeleteFunc(s.origins, func(o origin) bool {
+		return o == from || (has && o.kind == originStale && (!s.advertised || from.kind == originEdge))
+	})
+	if has {
+		s.origins = append(s.origins, from)
+	}
+	if len(s.origins) == 0 {
+		delete(d.records, rec)
+		d.index(rec, false)
+	}
+	d.inUse.Store(len(d.records) > 0)
+	d.advertise(rec, s)
+	d.recordChanged(rec)
+}
+
+// lose handles the loss of an origin. Its hosts go offline, and their queues become stale.
+func (d *directory) lose(from origin) {
+	for rec, s := range d.records {
+		if !slices.Contains(s.origins, from) {
+			continue
+		}
+		if rec.Kind != queuelink.Online && rec.Kind != queuelink.External && (len(s.origins) == 1 || from.kind == originEdge) {
+			d.set(rec, origin{kind: originStale}, true)
+			d.purgeAfter(rec.Host, staleLifetime, false)
+		}
+		d.set(rec, from, false)
+	}
+	for host := range d.stale {
+		d.hostChanged(host)
+	}
+}
+
+// purgeAfter schedules the removal of a host's stale records. Without force, a timer that is running stays.
+func (d *directory) purgeAfter(host queuelink.Host, delay time.Duration, force bool) {
+	if t := d.stale[host]; t != nil {
+		if !force {
+			return
+		}
+		t.Stop()
+	}
+	d.stale[host] = (&Core{d.r}).After(delay, func() { d.purge(host, d.route(host) != nil) })
+}
+
+// purge removes the stale records of a host: all, or those that no link uses.
+func (d *directory) purge(host queuelink.Host, all bool) {
+	delete(d.stale, host)
+	used := map[*queueInfo]bool{}
+	for name := range d.bindings {
+		used[d.lookup(name)] = true
+	}
+	for rec, s := range d.records {
+		switch {
+		case rec.Host != host || !slices.Contains(s.origins, origin{kind: originStale}):
+		case all || !used[d.infoOf(rec)]:
+			d.set(rec, origin{kind: originStale}, false)
+		default:
+			d.purgeAfter(host, staleLifetime, false)
+		}
+	}
+}
+
+func (d *directory) hostChanged(host queuelink.Host) {
+	if d.stale[host] != nil && d.route(host) != nil {
+		d.purgeAfter(host, staleGrace, true)
+	}
+}
+
+// reachChanged handles a router that has become reachable or unreachable.
+func (d *directory) reachChanged(n *node) {
+	for rec, s := range d.records {
+		if rec.Kind == queuelink.Online && slices.Contains(s.origins, origin{kind: originNode, node: n}) {
+			d.recordChanged(rec)
+		}
+	}
+}
+
+func (d *directory) infoOf(rec queuelink.Record) *queueInfo {
+	if rec.Kind == queuelink.Template {
+		q, _ := d.templates.Get(rec.Name)
+		return q
+	}
+	return d.queues[rec.Name]
+}
+
+// index files a record under its name, or takes it out.
+func (d *directory) index(rec queuelink.Record, has bool) {
+	if rec.Kind == queuelink.Online {
+		return
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	q := d.infoOf(rec)
+	if q == nil {
+		q = &queueInfo{template: rec.Kind == queuelink.Template}
+	}
+	if has {
+		q.records = append(q.records, rec)
+	} else {
+		q.records = slices.DeleteFunc(q.records, func(x queuelink.Record) bool { return x == rec })
+	}
+	switch empty := len(q.records) == 0; {
+	case q.template && empty:
+		d.templates.Remove(rec.Name)
+	case q.template:
+		d.templates.Set(rec.Name, q)
+	case empty:
+		delete(d.queues, rec.Name)
+	default:
+		d.queues[rec.Name] = q
+	}
+}
+
+// advertise floods a record of this router or of one of its edge routers, or withdraws it.
+func (d *directory) advertise(rec queuelink.Record, s *recordState) {
+	own := slices.ContainsFunc(s.origins, func(o origin) bool {
+		return o.kind == originLocal || o.kind == originEdge || (o.kind == originStale && s.advertised)
+	})
+	if own == s.advertised {
+		return
+	}
+	s.advertised = own
+	if d.r.edge != nil {
+		d.r.edge.recordChanged(rec)
+		return
+	}
+	keys := map[address.Key]Distribution{address.MobileKey('0', rec.String()): Balanced}
+	if rec.Kind == queuelink.Online { // so that routers without a directory pass broker links on
+		keys[address.NewKey(address.PrefixIn, rec.Host.Prefix())] = LinkBalanced
+		keys[address.NewKey(address.PrefixOut, rec.Host.Prefix())] = LinkBalanced
+	}
+	for key, dist := range keys {
+		if own {
+			d.r.step(linkstate.LocalAdded{Key: string(key), Treatment: treatmentOf(dist)})
+		} else {
+			d.r.step(linkstate.LocalRemoved{Key: string(key)})
+		}
+	}
+}
+
+// recordChanged schedules what follows from a change of a record.
+func (d *directory) recordChanged(rec queuelink.Record) {
+	d.version.Add(1)
+	d.r.tellEdges(rec)
+	switch rec.Kind {
+	case queuelink.Online:
+		d.hostChanged(rec.Host)
+		d.changedAll = true
+	case queuelink.Template:
+		d.changedAll = true
+	default:
+		d.changed[rec.Name] = struct{}{}
+	}
+	d.scheduleReview()
+}
+
+func (d *directory) scheduleReview() {
+	if !d.reviewDue {
+		d.reviewDue = true
+		d.r.post(event{kind: eventCall, call: func(*core) { d.review() }})
+	}
+}
+
+// review brings the links of clients in line with the directory.
+func (d *directory) review() {
+	names, all := d.changed, d.changedAll
+	d.changed, d.changedAll, d.reviewDue = map[string]struct{}{}, false, false
+	for name := range names {
+		d.checkExternal(name)
+	}
+	if all {
+		for c := range d.controls {
+			if d.route(c.host) == nil {
+				c.fail(errLinkLost)
+			}
+		}
+		for name := range d.bindings {
+			names[name] = struct{}{}
+		}
+		if d.templates.Len() > 0 {
+			for key := range d.r.table {
+				if key.Class() == address.Mobile && d.queues[key.Text()] == nil {
+					names[key.Text()] = struct{}{}
+				}
+			}
+		}
+	}
+	d.reviewNames(slices.Collect(maps.Keys(names)))
+}
+
+// reviewNames reviews some names at a time, so that other work gets its turn in the core.
+func (d *directory) reviewNames(names []string) {
+	for work := 0; len(names) > 0 && work < straysAtOnce; names = names[1:] {
+		for b := range d.bindings[names[0]] {
+			b.review()
+			work++
+		}
+		work += 1 + d.adopt(names[0])
+	}
+	if len(names) > 0 {
+		d.r.post(event{kind: eventCall, call: func(*core) { d.reviewNames(names) }})
+	}
+}
+
+// lookup returns the queue or template that serves a name, or nil. A router whose configuration makes the address
+// unavailable keeps its clients from the queue.
+func (d *directory) lookup(name string) *queueInfo {
+	q := d.queues[name]
+	if q == nil || !q.hosted() {
+		q, _ = d.templates.Match(name)
+	}
+	if q == nil || name == "" || name == "$management" || isEdgeService(name) {
+		return nil
+	}
+	if cfg := d.r.configFor(name); !q.template && cfg != nil && cfg.Distribution == Unavailable {
+		return nil
+	}
+	return q
+}
+
+// mayServe is lookup for readers. It may report true for a name that the core then does not serve.
+func (d *directory) mayServe(name string) bool {
+	d.mu.RLock()
+	defer d.mu.RUnlock()
+	_, templated := d.templates.Match(name)
+	return templated || d.queues[name] != nil
+}
+
+// hosted reports whether an embedded broker has the queue, in any state.
+func (q *queueInfo) hosted() bool {
+	return slices.ContainsFunc(q.records, func(rec queuelink.Record) bool { return rec.Kind != queuelink.External })
+}
+
+// shared reports whether something other than embedded queues serves the name too.
+func (q *queueInfo) shared() bool {
+	return slices.ContainsFunc(q.records, func(rec queuelink.Record) bool { return rec.Kind == queuelink.External })
+}
+
+// hosts returns the online hosts to which a sender or a receiver of the queue is connected.
+func (d *directory) hosts(q *queueInfo, sender bool) (hosts []queuelink.Host) {
+	for _, rec := range q.records {
+		usable := rec.Kind == queuelink.Live || rec.Kind == queuelink.Template || (rec.Kind == queuelink.Draining && !sender)
+		if usable && d.route(rec.Host) != nil && !slices.Contains(hosts, rec.Host) {
+			hosts = append(hosts, rec.Host)
+		}
+	}
+	return hosts
+}
+
+// route returns the connection that leads to a host, or nil when the host is offline or unreachable.
+func (d *directory) route(host queuelink.Host) *Conn {
+	c, _ := d.routeAndCost(host)
+	return c
+}
+
+func (d *directory) routeAndCost(host queuelink.Host) (best *Conn, cost int32) {
+	s := d.records[queuelink.Record{Kind: queuelink.Online, Host: host}]
+	if s == nil {
+		return nil, 0
+	}
+	for _, o := range s.origins {
+		c, through := o.conn, int32(1)
+		switch o.kind {
+		case originLocal:
+			through = 0
+		case originUplink:
+			c = d.r.edge.active()
+		case originNode:
+			if rt := o.node.route.Load(); rt.via != nil {
+				c, through = rt.via.c, rt.cost+1
+			}
+		}
+		if c != nil && (best == nil || through < cost) {
+			best, cost = c, through
+		}
+	}
+	return best, cost
+}

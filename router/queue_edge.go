@@ -1,0 +1,180 @@
+package router
+
+import (
+	"slices"
+
+	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
+)
+
+// An edge router keeps a copy of the queue directory, and reports its own brokers to its interior router (QUEUE 2.3).
+// Both directions use links that every edge router has: changes come down on the address tracking link and go up as
+// requests on the lookup link.
+
+// capDirectory is the link capability with which an edge router asks for the directory, and an interior router offers it.
+const capDirectory amqp.Symbol = "qd.queue-directory"
+
+var directoryCapability = amqp.Raw(amqp.AppendSymbol(nil, capDirectory))
+
+const (
+	directoryOpcode = 2        // of a request on the lookup link
+	updateSize      = 48 << 10 // bytes of records in one message, about
+)
+
+// dueRecords are those whose state a peer has still to be told. A record that changes twice is told once, so the set is
+// bounded by the directory.
+type dueRecords map[queuelink.Record]struct{}
+
+// take removes some records and returns them with the message body that tells their state.
+func (due dueRecords) take(has func(queuelink.Record) bool) (taken []queuelink.Record, body amqp.List) {
+	added, removed, size := amqp.List{}, amqp.List{}, 0
+	for rec := range due {
+		delete(due, rec)
+		taken = append(taken, rec)
+		text := rec.String()
+		if has(rec) {
+			added = append(added, text)
+		} else {
+			removed = append(removed, text)
+		}
+		if size += len(text); size > updateSize {
+			break
+		}
+	}
+	return taken, amqp.List{added, removed}
+}
+
+// applyUpdate takes in the body of a message with directory changes. It ignores any other body.
+func (d *directory) applyUpdate(body any, from origin) {
+	lists, _ := body.(amqp.List)
+	for i, list := range lists[:min(len(lists), 2)] {
+		texts, _ := list.(amqp.List)
+		for _, v := range texts {
+			text, _ := v.(string)
+			rec, ok := queuelink.ParseRecord(text)
+			owner, _ := rec.Host.Names()
+			foreign := from.kind == originEdge && rec.Host != "" && owner != from.conn.ContainerID()
+			if ok && owner != d.r.opts.ID && !foreign { // an edge router speaks for its own brokers only
+				d.set(rec, from, i == 0)
+			}
+		}
+	}
+}
+
+// offerDirectory starts to copy the directory to an edge router that has asked for it.
+func (r *core) offerDirectory(c *Conn) {
+	c.told.records = dueRecords{}
+	for rec := range r.queues.records {
+		c.told.records[rec] = struct{}{}
+	}
+}
+
+// tellEdges notes that the edge routers of this interior router have to be told of a record.
+func (r *core) tellEdges(rec queuelink.Record) {
+	if r.edge != nil {
+		return
+	}
+	for c := range r.open.routers {
+		if t := &c.told; t.records != nil {
+			if t.records[rec] = struct{}{}; len(t.records) == 1 {
+				r.post(event{kind: eventCall, call: func(r *core) { r.tell(t) }})
+			}
+		}
+	}
+}
+
+// tellRecords sends the records that are due to an edge router, in at most free messages, and returns how
+// many more may be sent.
+func (r *core) tellRecords(t *tracking, free int, b *batch) int {
+	visible := func(rec queuelink.Record) bool {
+		s := r.queues.records[rec]
+		return s != nil && slices.ContainsFunc(s.origins, func(o origin) bool {
+			return o.conn != t.out.conn && !(rec.Kind == queuelink.Online && o.node != nil && o.node.lost())
+		})
+	}
+	for ; free > 0 && len(t.records) > 0; free-- {
+		_, body := t.records.take(visible)
+		b.speak(t.out, (&amqp.Message{BodyKind: amqp.BodyValue, Body: body}).Append(nil))
+		if len(t.records) == 0 {
+			t.records = dueRecords{} // a map keeps the space of its largest size
+		}
+	}
+	return free
+}
+
+// receiveRecords handles a request on the lookup link if it carries an edge router's records, and reports whether it did.
+func (r *core) receiveRecords(q *Request) bool {
+	m, err := amqp.DecodeMessage(q.Message)
+	if err != nil || m.Properties == nil || number(m, "opcode") != directoryOpcode {
+		return false
+	}
+	if c := r.open.all[q.Connection]; c != nil {
+		r.queues.applyUpdate(m.Body, origin{kind: originEdge, conn: c})
+	}
+	reply := lookup{replyTo: m.Properties.ReplyTo.V, id: m.Properties.CorrelationID}
+	r.Send(reply.replyTo, reply.answer(true, true))
+	q.Settle(amqp.StateAccepted)
+	return true
+}
+
+// edgeDirectory is an edge router's side of the exchange on its active connection.
+type edgeDirectory struct {
+	due     dueRecords // nil when the interior router has no directory
+	sending bool
+}
+
+// startDirectory handles the interior router's answer on the tracking link.
+func (e *edge) startDirectory(a *amqp.Attach) {
+	d := &e.r.queues
+	if !a.OfferedCapabilities.HasSymbol(capDirectory) { // it has only the waypoints to offer
+		for host := range d.stale {
+			d.purge(host, true)
+		}
+		return
+	}
+	e.directory = &edgeDirectory{due: dueRecords{}}
+	for rec, s := range d.records {
+		if s.advertised {
+			e.recordChanged(rec)
+		}
+	}
+}
+
+// recordChanged notes that the interior router has to be told of one of this router's records.
+func (e *edge) recordChanged(rec queuelink.Record) {
+	x := e.directory
+	if x == nil {
+		return
+	}
+	x.due[rec] = struct{}{}
+	if !x.sending {
+		x.sending = true
+		e.r.post(event{kind: eventCall, call: func(*core) { e.sendRecords(x) }})
+	}
+}
+
+// sendRecords sends the records that are due, one request at a time so that they take effect in order.
+func (e *edge) sendRecords(x *edgeDirectory) {
+	if x.sending = e.directory == x && len(x.due) > 0; !x.sending {
+		return
+	}
+	taken, body := x.due.take(func(rec queuelink.Record) bool {
+		s := e.r.queues.records[rec]
+		return s != nil && s.advertised
+	})
+	e.asks.call(&call{limit: routeLimit, ask: func(replyTo, id string) []byte {
+		m := amqp.Message{
+			Properties:            &amqp.Properties{ReplyTo: amqp.Some(replyTo), CorrelationID: id},
+			ApplicationProperties: amqp.Map{{Key: "version", Value: uint32(lookupVersion)}, {Key: "opcode", Value: uint32(directoryOpcode)}},
+			BodyKind:              amqp.BodyValue, Body: body,
+		}
+		return m.Append(nil)
+	}, answer: func(m *amqp.Message) {
+		if m == nil {
+			for _, rec := range taken {
+				x.due[rec] = struct{}{}
+			}
+		}
+		e.sendRecords(x)
+	}})
+}

@@ -1,0 +1,115 @@
+package router
+
+import (
+	"slices"
+	"time"
+
+	"qdrouter/address"
+	"qdrouter/internal/queuelink"
+)
+
+// A queue's name may also lead to something that has no broker links: autolinks to an external broker, an exchange, or a
+// shard at a router without a directory. Clients of such a name use the waypoint, which reaches all of them (QUEUE 4).
+
+// suspectFor is how long an unexplained consumer of a queue's ingress address must stay before it counts as external.
+// Clients that attached before the queue existed look the same until their routers have moved them.
+const suspectFor = 2 * time.Second
+
+// phases returns the phases of a queue's waypoint.
+func (r *core) phases(name string) (ingress, egress byte) {
+	if cfg := r.configFor(name); cfg != nil && cfg.IngressPhase != cfg.EgressPhase {
+		return '0' + byte(cfg.IngressPhase), '0' + byte(cfg.EgressPhase)
+	}
+	return '0', '1'
+}
+
+// destinationsChanged schedules a check when the entry is the ingress address of a queue.
+func (d *directory) destinationsChanged(a *entry) {
+	if len(d.queues) == 0 || a.key.Class() != address.Mobile || d.queues[a.key.Text()] == nil {
+		return
+	}
+	if ingress, _ := d.r.phases(a.key.Text()); a.key[1] == ingress {
+		d.changed[a.key.Text()] = struct{}{}
+		d.scheduleReview()
+	}
+}
+
+// checkExternal keeps this router's External record of a name up to date.
+func (d *directory) checkExternal(name string) {
+	q := d.queues[name]
+	if q == nil {
+		return
+	}
+	var certain, local, remote bool
+	ingress, _ := d.r.phases(name)
+	if a := d.r.table[address.MobileKey(ingress, name)]; a != nil && q.hosted() {
+		certain, local, remote = d.otherDestinations(q, a)
+	}
+	switch {
+	case !local && !remote:
+		if q.suspect != nil {
+			q.suspect.Stop()
+		}
+		q.suspect, q.suspects = nil, false
+	case q.suspect == nil:
+		q.suspect = (&Core{d.r}).After(suspectFor, func() {
+			q.suspects = true
+			d.checkExternal(name)
+		})
+	}
+	rec := queuelink.Record{Kind: queuelink.External, Name: name}
+	d.set(rec, origin{}, certain || (local && q.suspects))
+	d.set(rec, origin{kind: originInferred}, remote && q.suspects)
+}
+
+// otherDestinations looks for destinations of a queue's ingress address that are not its embedded shards: configured
+// ones, which are certain, and unexplained ones here and at other routers.
+func (d *directory) otherDestinations(q *queueInfo, a *entry) (certain, local, remote bool) {
+	hosts := func(from origin) bool {
+		return slices.ContainsFunc(q.records, func(rec queuelink.Record) bool {
+			return rec.Kind != queuelink.External && slices.Contains(d.records[rec].origins, from)
+		})
+	}
+	cfg := d.r.configFor(a.key.Text())
+	copies := cfg != nil && cfg.Distribution == Multicast && cfg.IngressPhase != cfg.EgressPhase // each consumer gets every message
+	certain = copies || a.exchange != nil
+	for _, out := range a.outs.appendTo(nil) {
+		switch {
+		case out.waypoint || out.adoptable:
+		case out.conn.o.Role == RoleEdge:
+			local = local || (d.r.edge == nil && !hosts(origin{kind: originEdge, conn: out.conn}))
+		case out.own != nil:
+			certain = true
+		default:
+			local = true
+		}
+	}
+	remote = slices.ContainsFunc(a.remotes, func(n *node) bool { return !n.lost() && !hosts(origin{kind: originNode, node: n}) })
+	return certain, local, remote
+}
+
+// A TemplateRouting is a [LinkRouting] that can say which link route an address matches. The link routes of a queue
+// template serve only routers without a directory, and the core needs to tell them from configured ones.
+type TemplateRouting interface {
+	// Matches returns the key of the best link route for the address.
+	Matches(sends bool, address string) (key address.Key, ok bool)
+}
+
+// onlyTemplateRoute reports whether the best link route for a name is that of a queue template.
+func (d *directory) onlyTemplateRoute(sends bool, name string) bool {
+	routing, ok := d.r.routing.(TemplateRouting)
+	if !ok || d.templates.Len() == 0 {
+		return false
+	}
+	key, ok := routing.Matches(sends, name)
+	if !ok {
+		return false
+	}
+	_, pattern, _ := key.Route()
+	prefix, ok := queuelink.PrefixOf(pattern)
+	if !ok {
+		return false
+	}
+	_, ok = d.templates.Get(prefix)
+	return ok && d.lookup(name) != nil
+}

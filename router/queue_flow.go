@@ -1,0 +1,266 @@
+package router
+
+import (
+	"qdrouter/amqp"
+)
+
+// On a path to an embedded queue the router adds no credit of its own (QUEUE 3.3). The sender gets exactly what the
+// receiver offers, and loses it when the receiver revokes it. The two ends are on different connections, so the out-link
+// publishes an absolute limit for each broker link, and the in-link derives its credit from the latest limits.
+
+// A directEnd is the state of a link on such a path: a client's link, or a broker link. Its connection's lock guards it.
+type directEnd struct {
+	links     []*brokerLink // a broker link has itself here
+	attaching bool          // more broker links are about to join
+	next      int           // rotates among shards of equal load
+	entry     *entry        // of a client's link
+
+	consumer  bool // the link delivers from a queue towards a client
+	relay     bool // the client is at another router
+	anonymous bool // the messages come from an anonymous sender, whose credit is the router's
+
+	renew  bool // the next pass of credit follows a new request of the receiver
+	choked bool // too many bytes wait in the link
+	paused bool // the router is about to close the connection
+
+	defaultOutcome amqp.Raw     // of a consumer's source
+	control        *controlLink // the link is one
+}
+
+const (
+	offerDrain = 1 << 32
+	maxOffer   = 1 << 30
+	// brokerWindow is the credit that an embedded broker gives a sender at most.
+	brokerWindow = 250
+)
+
+// publish tells the in-link of a new limit.
+func (x *brokerLink) publish(limit uint32, drain bool, b *batch) {
+	offer := uint64(limit)
+	if drain {
+		offer |= offerDrain
+	}
+	if x.offer.Swap(offer) != offer {
+		b.word(x.in.conn, linkWord{kind: wordOffer, in: x.in})
+	}
+}
+
+// available returns the credit that the in-link has not used yet.
+func (x *brokerLink) available() uint32 {
+	return uint32(max(int32(uint32(x.offer.Load())-x.routed), 0))
+}
+
+// refreshDirect passes credit on after a link, or the set of its broker links, has changed.
+func (c *sender) refreshDirect(l *link, b *batch) {
+	switch {
+	case l.direct == nil || l.closed || !l.up:
+	case l.in != nil:
+		c.updateCredit(l.in)
+	default:
+		l.direct.renew = true
+		c.drain(l.out, b)
+	}
+}
+
+// offerCredit offers the credit of an out-link that its queue does not need to the links that feed it. Each shard gets
+// all of it, so that a consumer never waits at an empty one; returnUnsent gives the surplus back.
+func (c *sender) offerCredit(out *outLink, b *batch) {
+	d := out.direct
+	if d.anonymous {
+		return
+	}
+	if d.consumer || d.relay { // a client's own window is small enough, and some clients mishandle revoked credit
+		choked := out.octets > routedHigh || (d.choked && out.octets > routedLow)
+		d.renew = d.renew || (d.choked && !choked)
+		d.choked = choked
+	}
+	waiting := int64(out.queue.len())
+	if waiting > 0 && out.queue.at(0).started {
+		waiting--
+	}
+	room := uint32(min(max(int64(out.l.Credit())-waiting, 0), maxOffer))
+	if d.choked || d.paused || out.closed {
+		room = 0
+	}
+	drain := out.l.Drain && d.consumer
+	for _, x := range d.links {
+		limit := x.arrived + room
+		if was := uint32(x.offer.Load()); drain && !d.renew && amqp.Serial(was).Before(amqp.Serial(limit)) {
+			limit = was // a shard that has drained its share gets no more
+		}
+		x.publish(limit, drain, b)
+	}
+	d.renew = false
+}
+
+// exhausted reports whether every shard has used or drained the credit that it was offered.
+func (d *directEnd) exhausted() bool {
+	for _, x := range d.links {
+		if amqp.Serial(x.arrived).Before(amqp.Serial(x.offer.Load())) {
+			return false
+		}
+	}
+	return !d.attaching && !d.choked
+}
+
+// updateCredit gives the peer of an in-link the credit that is on offer, no more and no less.
+func (c *sender) updateCredit(in *inLink) {
+	if in.closed || in.withheld {
+		return
+	}
+	var credit uint32
+	for _, x := range in.direct.links {
+		credit = min(credit+x.available(), maxOffer)
+	}
+	if in.far == nil && !in.direct.relay && in.capacity < brokerWindow { // the listener's linkCapacity
+		credit = min(credit, in.capacity-uint32(min(in.counts.Unsettled, uint64(in.capacity))))
+	}
+	if !in.up {
+		credit = 0
+	}
+	in.l.SetLimit(amqp.Serial(in.skipped.Load() + uint32(in.counts.Deliveries) + credit))
+	if x := in.far; x != nil {
+		if drain := x.offer.Load()&offerDrain != 0 && in.up; drain != in.l.Draining {
+			in.l.Draining = drain
+			in.l.FlowDue()
+		}
+	}
+	if credit > 0 {
+		in.zeroAt, in.blocked = 0, false
+	} else if in.zeroAt == 0 {
+		in.zeroAt = c.r.now()
+	}
+}
+
+// senderDrained passes on that a broker has given n credit back.
+func (c *sender) senderDrained(in *inLink, n uint32, b *batch) {
+	if x := in.far; x != nil {
+		x.routed += n
+		b.word(x.out.conn, linkWord{kind: wordOfferDrained, via: x, n: n})
+	}
+	c.updateCredit(in)
+}
+
+// directSays carries out a word between the two ends of a broker link.
+func (c *sender) directSays(w *linkWord, b *batch) {
+	if w.kind == wordOffer {
+		if w.in.direct != nil {
+			c.updateCredit(w.in)
+		}
+		return
+	}
+	w.via.arrived += w.n
+	if out := w.via.out; out.direct != nil && out.up && !out.closed {
+		c.drain(out, b)
+	}
+}
+
+// arrivedDirect follows the transmission of a delivery that came through a broker link. Usually the credit is as it was.
+func (c *sender) arrivedDirect(out *outLink, b *batch) {
+	if d := out.direct; d != nil && out.up && !out.closed && (len(d.links) > 1 || (out.l.Drain && !out.drained)) {
+		c.drain(out, b)
+	}
+}
+
+// steer chooses the broker link of a message, and enlists the message in its transaction.
+func (c *sender) steer(m *message, b *batch) {
+	d := m.in.direct
+	if m.route != nil {
+		d = &m.route.directEnd
+	}
+	var t *transaction
+	if m.state != nil && c.servesClients() {
+		t = c.transactionOf(m, d != nil)
+	}
+	if d != nil {
+		m.fwd = noForwarding
+		if m.refusal == nil {
+			m.via = d.choose(t)
+		}
+	}
+	if t != nil {
+		c.enlistTransfer(t, m, d != nil, b)
+	}
+	if m.via != nil {
+		m.via.routed++
+	}
+}
+
+// choose returns the broker link for the next message, or nil. A transaction stays with its broker. Other messages are
+// balanced over the shards by load and cost, as on a balanced address (RT F22).
+func (d *directEnd) choose(t *transaction) (best *brokerLink) {
+	if len(d.links) == 1 {
+		return d.links[0]
+	}
+	d.next++
+	var least int64
+	for i := range d.links {
+		x := d.links[(d.next+i)%len(d.links)]
+		if t != nil && t.host == x.host {
+			return x
+		}
+		load := int64(x.cost)
+		if x.entry.dist == Closest {
+			load <<= 20
+		}
+		load += int64(x.out.load.Load())
+		if x.out.credit.Load() <= 0 || (!x.in.anon && x.available() == 0) {
+			load += 1 << 60
+		}
+		if best == nil || load < least {
+			best, least = x, load
+		}
+	}
+	return best
+}
+
+// composeDirect fills in a copy of a message that passes through a broker link. A queue stores no router annotations.
+func (r *Router) composeDirect(m *message, o *op, b *batch) {
+	x := m.via
+	o.via = x
+	if x.entry != nil && m.in.far != nil {
+		b.counts(x.entry).egress++
+	}
+	if !m.notes.routers {
+		o.parts[0], o.owned = m.payload, m.owned
+		return
+	}
+	start := len(b.arena)
+	b.arena = m.notes.stripped(b.arena)
+	o.parts[0], o.parts[1], o.parts[2] = m.payload[:m.sections.Start], b.arena[start:len(b.arena):len(b.arena)], m.payload[m.sections.End:]
+}
+
+// returnUnsent gives messages back to their queue that have waited for a consumer without credit: they were in flight
+// when it revoked the credit, or another shard has used it. It returns when to look again, 0 = never.
+func (c *sender) returnUnsent(out *outLink, now int64, b *batch) (next int64) {
+	if !out.direct.consumer || out.zeroAt == 0 {
+		return 0
+	}
+	if due := out.zeroAt + stallAfter; now < due {
+		return due
+	}
+	c.weed(out, b, func(it *item) bool { return !it.started && !it.settled })
+	c.offerCredit(out, b)
+	return 0
+}
+
+// abandonedOutcome returns the outcome of a queue's message that a consumer leaves unsettled when its link ends, or nil
+// when the broker decides. An orderly close is not a failed delivery (QUEUE 3.6).
+func (c *sender) abandonedOutcome(st *copyState) amqp.Raw {
+	if code, _ := amqp.StateCode(st.state); code == amqp.CodeTransactionalState {
+		return nil
+	}
+	outcome := stateModifiedFailed
+	if d := st.out.direct; d != nil && !d.defaultOutcome.IsNull() {
+		outcome = d.defaultOutcome
+	}
+	if code, _ := amqp.StateCode(outcome); code == amqp.CodeModified && c.orderly {
+		return amqp.StateReleased
+	}
+	return outcome
+}
+
+// fromQueue reports whether a copy comes straight from an embedded queue: through a broker link or a link route.
+func (st *copyState) fromQueue() bool {
+	return st.out.host != "" || (st.d.in != nil && st.d.in.far != nil)
+}

@@ -1,0 +1,127 @@
+package router
+
+import (
+	"fmt"
+
+	"qdrouter/address"
+	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
+)
+
+// A coordinator serves a client's link to the transaction coordinator. The core owns it.
+type coordinator struct {
+	r        *core
+	conn     *Conn
+	session  *session
+	all      *transactions
+	requests []*coordinatorRequest // not answered yet, oldest first
+	closed   bool
+}
+
+// A coordinatorRequest is a declare or a discharge. Requests are answered in order: Qpid JMS sends the next declare right
+// behind a discharge, and relies on that.
+type coordinatorRequest struct {
+	*Request
+	answer amqp.Raw // nil until it is known
+}
+
+// attachCoordinator answers a client's attach to the coordinator.
+func (r *core) attachCoordinator(l *link, a *amqp.Attach) {
+	x := &coordinator{r: r, conn: l.conn, session: l.sess}
+	inbox := &entry{key: address.NewKey(address.Local, "$coordinator"), dist: Closest, priority: -1, pinned: true} // in no table
+	inbox.subs = []*subscriber{{addr: inbox, handler: func(q *Request) {
+		if !r.post(event{kind: eventCall, call: func(*core) { x.handle(q) }}) {
+			q.Settle(amqp.StateReleased)
+		}
+	}}}
+	inbox.endpoint = &endpoint{
+		credit: l.in.capacity,
+		begun: func(*core, *link) {
+			s := l.conn.lock()
+			x.all = s.needTransactions()
+			s.unlock()
+			x.all.coordinators++
+		},
+		// Requests that came before the detach are in the core's queue already.
+		ended: func(r *core, _ *link) { r.post(event{kind: eventCall, call: func(*core) { x.close() }}) },
+	}
+	r.store(inbox)
+	own := *a
+	own.Coordinator = &amqp.Coordinator{Capabilities: queuelink.CoordinatorCapabilities}
+	r.answerAttach(l, &own, inbox, nil)
+}
+
+// takeOverCoordinator replaces a routed link to an embedded broker's coordinator by the router's own coordinator. Only
+// that one sees all the work of a transaction.
+func (x *chain) takeOverCoordinator() {
+	near := x.near.link.link
+	x.far.link.Detach(true, nil)
+	near.own = nil
+	near.conn.lock()
+	near.pair, near.in.pending = nil, 0
+	near.l.Choked = false
+	near.l.Allow(0, false)
+	near.conn.unlock()
+	x.r.attachCoordinator(near, x.attach)
+	x.r.touch(near.conn)
+}
+
+func (x *coordinator) handle(q *Request) {
+	req := &coordinatorRequest{Request: q}
+	x.requests = append(x.requests, req)
+	request, err := queuelink.ParseRequest(q.Message)
+	if err != nil {
+		x.answer(req, amqp.AppendRejected(nil, err))
+		return
+	}
+	x.conn.lock()
+	open := x.all.open
+	t := open[request.ID]
+	var answer amqp.Raw
+	switch {
+	case request.Declare && (len(open) >= queuelink.MaxTransactions || x.closed):
+		answer = rejection(amqp.ErrCondResourceLimitExceeded, fmt.Sprintf("%d transactions are open on this connection", len(open)))
+	case request.Declare:
+		t = &transaction{id: queuelink.NewID(x.all.client), coordinator: x}
+		open[t.id] = t
+		answer = queuelink.Declared([]byte(t.id))
+	case t == nil || t.coordinator != x || t.discharging:
+		answer = rejection(queuelink.UnknownID, "there is no such transaction on this link")
+	default:
+		t.discharging = true
+	}
+	x.conn.unlock()
+	if answer != nil {
+		x.answer(req, answer)
+		return
+	}
+	x.startDischarge(t, req, request.Fail)
+}
+
+func (x *coordinator) answer(req *coordinatorRequest, state amqp.Raw) {
+	req.answer = state
+	for len(x.requests) > 0 && x.requests[0].answer != nil {
+		first := x.requests[0]
+		x.requests[0], x.requests = nil, x.requests[1:]
+		first.Settle(first.answer)
+	}
+}
+
+// close rolls back the transactions that the client has left open.
+func (x *coordinator) close() {
+	x.closed = true
+	var abandoned []*transaction
+	x.conn.lock()
+	for _, t := range x.all.open {
+		if t.coordinator == x && !t.discharging {
+			t.discharging = true
+			abandoned = append(abandoned, t)
+		}
+	}
+	x.conn.unlock()
+	for _, t := range abandoned {
+		x.startDischarge(t, nil, true)
+	}
+	x.all.coordinators--
+	x.all.closeControlsIfUnused()
+}

@@ -1,0 +1,87 @@
+package router
+
+import (
+	"bytes"
+
+	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
+)
+
+// A deferredMessage was sent in a transaction to a multicast or dynamic address. No broker stores such a message, so the
+// router holds it and forwards it after the commit (QUEUE 5.4).
+type deferredMessage struct {
+	in      *inLink // stands for the client's link, which may be gone by then
+	needs   *entry  // of a dynamic address, which must still have its consumer
+	address string
+	format  uint32
+	payload []byte
+}
+
+// mustBeWhole reports whether a message of several frames is to be deferred, and so cannot be streamed.
+func (m *message) mustBeWhole() bool {
+	if m.route != nil || !m.in.conn.servesClients() || !isTransactional(m.state) {
+		return false
+	}
+	id, _ := queuelink.ParseState(m.state)
+	_, ofRouter := queuelink.ClientOf(id)
+	return ofRouter && m.volatile()
+}
+
+// deferMessage keeps a message for the commit, or fails the transaction.
+func (c *sender) deferMessage(t *transaction, m *message) {
+	x := &deferredMessage{address: m.address(), format: m.format}
+	size := len(m.payload) + 4*itemOctets
+	key, _ := c.r.home.Key(x.address, '0')
+	if key != "" && isDynamic(key) {
+		if x.needs = m.to; !m.wanted() {
+			t.fail("%q has no consumer", x.address)
+			return
+		}
+	}
+	if m.part || !c.account.takes(size) {
+		t.fail("a message to %q cannot be kept until the commit: %s", x.address, noMemory)
+		return
+	}
+	in := m.in
+	x.in = &inLink{link: link{conn: in.conn}, anon: in.anon, depth: in.depth, template: in.template, beyond: in.beyond}
+	x.in.addr.Store(in.addr.Load())
+	x.payload = bytes.Clone(m.payload)
+	c.account.keep(size)
+	t.kept += size
+	t.deferred = append(t.deferred, x)
+}
+
+// checkDeferred returns why the deferred messages of a transaction cannot be delivered, or nil.
+func (t *transaction) checkDeferred() *amqp.Error {
+	for _, x := range t.deferred {
+		if x.needs != nil && !x.needs.deliverable() {
+			return &amqp.Error{Condition: queuelink.Rollback, Description: "\"" + x.address + "\" has no consumer any more"}
+		}
+	}
+	return nil
+}
+
+// endDeferred forwards the deferred messages of a transaction that has committed, or drops them.
+func (r *core) endDeferred(c *Conn, t *transaction, committed bool) {
+	deferred := t.deferred
+	c.account.keep(-t.kept)
+	t.deferred, t.kept = nil, 0
+	if !committed || len(deferred) == 0 {
+		return
+	}
+	from := &reader{Conn: c, b: r.newBatch()}
+	for _, x := range deferred {
+		if a := x.in.addr.Load(); a != nil && a.gone.Load() {
+			x.in.addr.Store(r.table[a.key])
+		}
+		// Unsettled, so that a burst waits for its consumers' credit instead of being dropped.
+		m := &message{in: x.in, format: x.format, payload: x.payload, owned: true, d: &delivery{at: from.b.second}}
+		from.walk(m, true)
+		m.find()
+		from.route(m)
+	}
+	clear(from.b.legs)
+	from.b.legs = from.b.legs[:0]
+	from.b.run()
+	from.b.done()
+}

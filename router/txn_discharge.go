@@ -1,0 +1,208 @@
+package router
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
+)
+
+// A discharge ends a transaction at its broker (QUEUE 5.5). The core owns it.
+type discharge struct {
+	x       *coordinator
+	t       *transaction
+	request *coordinatorRequest // nil when the client has gone
+	fail    bool                // the client asked for a rollback
+	state   dischargeState
+
+	since   queuelink.Position // of the broker's journal before the commit
+	control *controlLink       // on which an answer is awaited
+	asked   []queuelink.Host   // brokers whose journal does not have the answer
+	retry   *Timer
+	expiry  *Timer
+}
+
+type dischargeState uint8
+
+const (
+	dischargeWaiting    dischargeState = iota // for its links to attach; nothing has been sent
+	dischargeAborting                         // the abort is sent
+	dischargeCommitting                       // the commit is sent
+	dischargeResolving                        // the answer to the commit was lost
+	dischargeDone
+)
+
+const (
+	// resolveTimeout is how long the router looks for a broker that knows the result of a commit.
+	resolveTimeout = 30 * time.Second
+	resolveRetry   = 50 * time.Millisecond
+)
+
+// prepareCommit attaches the control link of a transaction that has touched a broker. The broker rolls the transaction
+// back when that link is lost.
+func (r *core) prepareCommit(c *Conn, t *transaction) {
+	c.lock()
+	host, discharging := t.host, t.discharging
+	c.unlock()
+	if !discharging && t.coordinator.controlLink(host) == nil {
+		c.lock()
+		t.fail("%v is unreachable", host)
+		c.unlock()
+	}
+}
+
+// resumeCommits continues the discharges of a connection after one of its links has attached or failed.
+func (r *core) resumeCommits(c *Conn) {
+	s := c.lock()
+	all := s.transactions
+	s.unlock()
+	if all != nil {
+		for _, d := range slices.Collect(maps.Keys(all.discharges)) {
+			d.advance()
+		}
+	}
+}
+
+func (x *coordinator) startDischarge(t *transaction, request *coordinatorRequest, fail bool) {
+	d := &discharge{x: x, t: t, request: request, fail: fail}
+	x.all.discharges[d] = struct{}{}
+	if t.failure == nil {
+		t.failure = t.checkDeferred()
+	}
+	d.advance()
+}
+
+// advance sends the next command if it can be sent.
+func (d *discharge) advance() {
+	if d.state == dischargeResolving {
+		d.resolve()
+	}
+	if d.state != dischargeWaiting {
+		return
+	}
+	t := d.t
+	if t.host == "" {
+		d.finish(t.failure)
+		return
+	}
+	control := d.x.controlLink(t.host)
+	if control == nil {
+		d.finish(d.rolledBack("%v is unreachable", t.host))
+		return
+	}
+	attaching := !control.up
+	for _, x := range t.links {
+		if x.failure != nil {
+			d.rolledBack("the link to the queue %q ended during the transaction: %s", x.queue, x.failure.Description)
+		}
+		attaching = attaching || (!x.up && !x.ended)
+	}
+	switch command := (queuelink.Command{Op: queuelink.Abort, ID: t.id, Work: t.work}); {
+	case d.fail || t.failure != nil:
+		d.state = dischargeAborting
+		control.send(d, &command)
+	case !attaching:
+		d.state, d.since, command.Op = dischargeCommitting, control.position, queuelink.Commit
+		control.send(d, &command)
+	}
+}
+
+// rolledBack notes why the transaction cannot commit, unless there is a reason already, and returns the reason.
+func (d *discharge) rolledBack(format string, args ...any) *amqp.Error {
+	d.x.conn.lock()
+	defer d.x.conn.unlock()
+	if d.t.failure == nil {
+		d.t.failure = &amqp.Error{Condition: queuelink.Rollback, Description: fmt.Sprintf(format, args...)}
+	}
+	return d.t.failure
+}
+
+// answered handles the broker's answer. state is nil when the control link was lost.
+func (d *discharge) answered(from *controlLink, state amqp.Raw) {
+	d.control = nil
+	code, _ := amqp.StateCode(state)
+	refusal, _ := amqp.DecodeRejected(state)
+	switch {
+	case d.state == dischargeDone:
+	case d.state == dischargeAborting: // a broker that has lost the control link rolls back too
+		d.finish(d.t.failure)
+	case code == amqp.CodeDeclared:
+		from.position = queuelink.ParseDeclared(state)
+		d.finish(nil)
+	case refusal != nil && refusal.Condition == queuelink.Rollback:
+		d.finish(refusal)
+	case refusal != nil && refusal.Condition == queuelink.InDoubt && from.host == d.t.host:
+		d.finish(inDoubt(refusal.Description))
+	default:
+		if refusal != nil && refusal.Condition == queuelink.InDoubt {
+			d.asked = append(d.asked, from.host)
+		}
+		if d.state == dischargeCommitting {
+			d.state = dischargeResolving
+			d.expiry = (&Core{d.x.r}).After(resolveTimeout, func() {
+				d.finish(inDoubt(fmt.Sprintf("the link to %v was lost, and no broker has answered for it within %v", d.t.host, resolveTimeout)))
+			})
+		}
+		d.resolveLater()
+	}
+}
+
+func inDoubt(reason string) *amqp.Error {
+	return &amqp.Error{Condition: queuelink.InDoubt, Description: "the commit may or may not have taken effect: " + reason}
+}
+
+func (d *discharge) resolveLater() {
+	d.retry = (&Core{d.x.r}).After(resolveRetry, func() {
+		d.retry = nil
+		d.advance()
+	})
+}
+
+// resolve asks the broker, or one that has taken over its queue, whether the commit has taken effect.
+func (d *discharge) resolve() {
+	if d.control != nil || d.retry != nil {
+		return
+	}
+	queues := &d.x.r.queues
+	hosts := []queuelink.Host{d.t.host}
+	if q := queues.lookup(d.t.queue); q != nil {
+		hosts = append(hosts, queues.hosts(q, false)...)
+	}
+	for _, host := range hosts {
+		if slices.Contains(d.asked, host) {
+			continue
+		}
+		if control := d.x.controlLink(host); control != nil {
+			control.send(d, &queuelink.Command{Op: queuelink.Resolve, ID: d.t.id, Work: d.t.work, Since: d.since})
+			return
+		}
+	}
+	d.resolveLater()
+}
+
+// finish answers the client. err is nil when the transaction has committed, or was to roll back anyway.
+func (d *discharge) finish(err *amqp.Error) {
+	d.state = dischargeDone
+	for _, t := range []*Timer{d.retry, d.expiry} {
+		if t != nil {
+			t.Stop()
+		}
+	}
+	x := d.x
+	x.conn.lock()
+	delete(x.all.open, d.t.id)
+	x.conn.unlock()
+	delete(x.all.discharges, d)
+	x.r.endDeferred(x.conn, d.t, err == nil && !d.fail)
+	switch {
+	case d.request == nil:
+	case err == nil || d.fail:
+		x.answer(d.request, amqp.StateAccepted)
+	default:
+		x.answer(d.request, amqp.AppendRejected(nil, err))
+	}
+	x.all.closeControlsIfUnused()
+}

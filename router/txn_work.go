@@ -1,0 +1,288 @@
+package router
+
+import (
+	"bytes"
+	"fmt"
+	"slices"
+	"strings"
+
+	"qdrouter/address"
+	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
+)
+
+// The router declares the transactions of its own clients (QUEUE 5). All their work passes through it, so it binds each
+// transaction to the first broker that it touches, counts the work, and fails the transaction when a piece is refused.
+
+// transactions are those of one connection. The connection's lock guards the maps.
+type transactions struct {
+	client string // the key under which brokers know the connection
+	open   map[string]*transaction
+
+	// Transactions of an external coordinator that must not commit, because they touched an embedded queue.
+	foreign    map[string]struct{}
+	allForeign bool // there were too many to remember
+
+	// Owned by the core.
+	coordinators int
+	controls     map[queuelink.Host]*controlLink
+	discharges   map[*discharge]struct{}
+}
+
+// A transaction is guarded by the lock of its connection. Once it is discharging, only the core changes it.
+type transaction struct {
+	id          string
+	coordinator *coordinator
+	discharging bool
+	failure     *amqp.Error // why it can only roll back
+
+	host  queuelink.Host // empty until it touches a broker
+	queue string         // the first that it touched, to find the broker's successor
+	work  uint64         // transfers and acknowledgements that went to the broker
+	links []*brokerLink  // that carried them
+
+	deferred []*deferredMessage
+	kept     int // bytes charged to the connection for them
+}
+
+func (t *transaction) fail(format string, args ...any) {
+	if t.failure == nil && !t.discharging {
+		t.failure = &amqp.Error{Condition: queuelink.Rollback, Description: fmt.Sprintf(format, args...)}
+	}
+}
+
+func (c *sender) needTransactions() *transactions {
+	if c.transactions == nil {
+		c.transactions = &transactions{
+			client: queuelink.NewClient(), open: map[string]*transaction{}, foreign: map[string]struct{}{},
+			controls: map[queuelink.Host]*controlLink{}, discharges: map[*discharge]struct{}{},
+		}
+	}
+	return c.transactions
+}
+
+// findTransaction returns the connection's transaction with an id, or nil. ofRouter reports whether the id is of the
+// kind that routers declare.
+func (c *sender) findTransaction(id string) (t *transaction, ofRouter bool) {
+	if _, ofRouter = queuelink.ClientOf(id); c.transactions != nil {
+		t = c.transactions.open[id]
+	}
+	return t, ofRouter
+}
+
+func isTransactional(state amqp.Raw) bool {
+	code, _ := amqp.StateCode(state)
+	return code == amqp.CodeTransactionalState
+}
+
+func rejection(condition amqp.Symbol, description string) amqp.Raw {
+	return amqp.AppendRejected(nil, &amqp.Error{Condition: condition, Description: description})
+}
+
+const foreignToQueue = "the transaction belongs to the coordinator of another broker, and cannot include an embedded queue"
+
+// transactionOf returns the transaction of a client's message, or nil. It refuses a message whose transaction is unknown.
+func (c *sender) transactionOf(m *message, toQueue bool) *transaction {
+	if !isTransactional(m.state) {
+		return nil
+	}
+	id, _ := queuelink.ParseState(m.state)
+	t, ofRouter := c.findTransaction(id)
+	switch {
+	case t != nil && !t.discharging:
+		return t
+	case ofRouter:
+		m.refusal = rejection(queuelink.UnknownID, "there is no such transaction on this connection")
+	case toQueue:
+		c.failForeign(id)
+		m.refusal = rejection(queuelink.UnknownID, foreignToQueue)
+	}
+	return nil
+}
+
+// enlistTransfer makes a message part of its transaction.
+func (c *sender) enlistTransfer(t *transaction, m *message, toQueue bool, b *batch) {
+	switch {
+	case m.refusal != nil:
+		reason := "it was released"
+		if e, _ := amqp.DecodeRejected(m.refusal); e != nil {
+			reason = e.Description
+		}
+		t.fail("a message of the transaction was refused: %s", reason)
+		return
+	case t.failure != nil:
+	case m.via != nil:
+		c.addWork(t, m.via.host, m.via, b)
+	case toQueue:
+		t.fail("the queue %q is unavailable", m.address())
+	case m.in.host != "":
+		c.addWork(t, m.in.host, nil, b)
+	case m.in.pair == nil && m.volatile():
+		c.deferMessage(t, m)
+	default:
+		t.fail("%q is not an embedded queue, a multicast address or a dynamic address, so a transaction cannot send to it", m.address())
+		m.refusal = rejection(amqp.ErrCondNotAllowed, t.failure.Description)
+		return
+	}
+	if t.failure != nil || (m.via == nil && m.in.host == "") {
+		// The message goes no further for now. Accepted in a transaction promises nothing until the commit, which reports
+		// a failure once instead of for every message.
+		m.via, m.refusal = nil, queuelink.State(t.id, amqp.StateAccepted)
+		return
+	}
+	m.enlisted = t
+}
+
+// addWork counts a piece of work for a broker, or fails the transaction when that is its second broker.
+func (c *sender) addWork(t *transaction, host queuelink.Host, via *brokerLink, b *batch) {
+	switch t.host {
+	case host:
+	case "":
+		t.host = host
+		b.post(event{kind: eventCall, call: func(r *core) { r.prepareCommit(c.Conn, t) }})
+	default:
+		t.fail("the transaction uses queues of two brokers: %v and %v", t.host, host)
+		return
+	}
+	t.work++
+	if n := len(t.links); via != nil && (n == 0 || (t.links[n-1] != via && !slices.Contains(t.links, via))) {
+		t.links = append(t.links, via)
+		if t.queue == "" {
+			t.queue = via.queue
+		}
+	}
+}
+
+// withdrawTransfer takes a message out of its transaction that the sender has aborted.
+func (c *reader) withdrawTransfer(p *partial) {
+	if t := p.enlisted; t != nil {
+		c.lock()
+		if !t.discharging {
+			t.work--
+		}
+		c.unlock()
+	}
+}
+
+// Discarded fails the transaction of a message that was sent on a link which the router had detached.
+func (e engine) Discarded(state amqp.Raw) {
+	id, _ := queuelink.ParseState(state)
+	if t, _ := e.out.findTransaction(id); t != nil {
+		t.fail("a message of the transaction was sent on a link that the router had detached")
+	}
+}
+
+// An acknowledgement is a client's disposition with a transactional state.
+type acknowledgement struct {
+	id       string
+	t        *transaction // nil when the router has no such transaction
+	ofRouter bool
+	state    amqp.Raw
+	outcome  amqp.Raw
+	settled  bool
+}
+
+func (c *sender) parseAcknowledgement(state amqp.Raw, settled bool) *acknowledgement {
+	a := &acknowledgement{state: state, settled: settled}
+	a.id, a.outcome = queuelink.ParseState(state)
+	a.t, a.ofRouter = c.findTransaction(a.id)
+	return a
+}
+
+// enlistAcknowledgement makes the outcome of one copy part of its transaction, and returns the state to pass on. nil
+// means that the disposition has no effect.
+func (c *sender) enlistAcknowledgement(a *acknowledgement, st *copyState, b *batch) amqp.Raw {
+	t, host, via := a.t, st.out.host, (*brokerLink)(nil)
+	if in := st.d.in; in != nil && in.far != nil {
+		host, via = in.far.host, in.far
+	}
+	switch {
+	case !a.ofRouter && via == nil:
+		return a.state // of an external coordinator
+	case !a.ofRouter:
+		c.failForeign(a.id)
+	case t == nil:
+	case host != "" && bytes.Equal(st.state, a.state) && !st.orphan:
+		return a.state // counted already
+	case t.discharging || t.failure != nil:
+	case host != "" && st.orphan:
+		t.fail(lostDelivery)
+	case host != "":
+		if c.addWork(t, host, via, b); t.failure == nil {
+			return a.state
+		}
+	case st.out.pair == nil && st.out.addr != nil && st.out.addr.volatile():
+		return a.outcome // nothing has stored the message, so a rollback could not bring it back
+	default:
+		t.fail("a message from %q was acknowledged, which is not an embedded queue, a multicast address or a dynamic address", st.out.source)
+	}
+	if a.settled || st.orphan {
+		return stateModifiedFailed // as after a rollback
+	}
+	return nil
+}
+
+const lostDelivery = "the link to the queue was lost after an acknowledged message had been delivered; the message is delivered again"
+
+// failForeign notes that a transaction of an external coordinator must roll back.
+func (c *sender) failForeign(id string) {
+	s := c.needTransactions()
+	if len(s.foreign) < queuelink.MaxTransactions && len(id) <= amqp.MaxTag {
+		s.foreign[id] = struct{}{}
+	} else {
+		s.allForeign = true
+	}
+}
+
+// vetoCommit turns the commit of such a transaction into a rollback, and tells the client so.
+func (c *sender) vetoCommit(m *message, b *batch) {
+	s := c.transactions
+	if m.part || m.refusal != nil || (len(s.foreign) == 0 && !s.allForeign) {
+		return
+	}
+	request, err := queuelink.ParseRequest(m.payload)
+	if _, failed := s.foreign[request.ID]; err != nil || request.Declare || !(failed || s.allForeign) {
+		return
+	}
+	if delete(s.foreign, request.ID); request.Fail {
+		return
+	}
+	m.payload, m.owned, m.pooled = queuelink.RollbackRequest(request.ID), true, false
+	if m.d != nil {
+		b.inState(m.d, rejection(queuelink.Rollback, foreignToQueue), true, false)
+		m.d = &delivery{id: m.id, at: b.second} // the coordinator's answer goes nowhere
+	}
+}
+
+// volatile reports whether the consumers of an address keep nothing: it is multicast, or dynamic.
+func (a *entry) volatile() bool { return a.dist == Multicast || isDynamic(a.key) }
+
+func isDynamic(key address.Key) bool {
+	return key.Class() != address.Mobile || strings.HasPrefix(key.Text(), address.Temporary)
+}
+
+// address returns the address of a client's message, for error messages and for anonymous links.
+func (m *message) address() string {
+	switch {
+	case m.in.pair != nil:
+		return strings.TrimPrefix(m.in.pair.owningAddr, "M0")
+	case !m.in.anon:
+		return string(m.in.template)
+	}
+	s, _ := amqp.WalkMessage(m.payload, amqp.DepthProperties, !m.part)
+	to, _, _ := s.To(m.payload)
+	return string(to)
+}
+
+// volatile reports whether a message is for a volatile address.
+func (m *message) volatile() bool {
+	if m.to != nil && (m.to != m.in.beyond || !m.in.anon) {
+		return m.to.volatile()
+	}
+	c := m.in.conn
+	key, ok := c.r.home.Key(m.address(), '0')
+	if ok && key.Class() == address.Mobile {
+		key = address.MobileKey('0', c.remote.Load().tenant.Full(key.Text()))
+	}
+	return ok && (isDynamic(key) || c.r.distributionOf(key) == Multicast)
+}
