@@ -1,19 +1,19 @@
-# make run    build, then start a router on 127.0.0.1:5672
-# make test   everything a change must pass
-# make interop  Java's clients and brokers behind routers
-# make build  the programs, in ./bin
-# make dist   packages, checksums and lists of what is in them, in ./dist
-# make image  a container image, with buildah
-# make test-packages  packages, image and chart, installed and started; needs root
-# make test-monitoring  console and metrics of large networks, held to their limits
-# make docs   the pages that are made from the schema and the programs
-# make demo   routers and real clients at work; EXAMPLE says which folder of examples/
-# make soak   routers killed and stopped, among clients that misbehave, for SOAK
-# make check  a cluster under random faults, for CHECK
-# make fuzz   every decoder under random input, FUZZTIME each
-# make bench  how fast the router is, beside others if BENCH names them
-# make bench-queues  its queues beside RabbitMQ and ActiveMQ
-# make profile  for "make build": where the router spends its time
+# make run              build, then start a router on 127.0.0.1:5672
+# make test             run everything that a change must pass
+# make interop          test Java clients and brokers through routers
+# make build            build the programs in ./bin
+# make dist             build packages, checksums and SBOMs in ./dist
+# make image            build a container image with buildah
+# make test-packages    install and start the packages, image and chart; needs root
+# make test-monitoring  check the cost of the console and metrics in large networks
+# make docs             regenerate docs/reference and docs/man
+# make demo             run the demo in examples/EXAMPLE
+# make soak             kill and pause routers among misbehaving clients, for SOAK
+# make check            inject random faults into a cluster, for CHECK
+# make fuzz             fuzz every decoder, for FUZZTIME each
+# make bench            benchmark the router; BENCH selects scenarios or adds other routers
+# make bench-queues     benchmark the queues against RabbitMQ and ActiveMQ
+# make profile          regenerate the CPU profile that "make build" optimizes with
 
 GO       ?= go
 CONF     ?= examples/qdrouterd.conf
@@ -33,14 +33,14 @@ NODE_STAMP   := $(NODE_CLIENTS)/node_modules/.package-lock.json
 .NOTPARALLEL:
 .PHONY: build console run test compile-tests lint unit system interop java fuzz fuzz-short clients python-client cpp-client rabbitmq chromium dist image test-packages test-monitoring docs demo soak check bench bench-queues profile clean
 
-# The console's page needs npm and its packages. Without them the programs are built all the same.
+# The web console needs npm. Without it, the programs are built without the console.
 build:
 	@! command -v npm >/dev/null || $(MAKE) --no-print-directory console || true
 	@[ -e $(PAGE) ] || echo "The programs are built without the web console's page, which needs npm and its packages."
 	$(GO) build -pgo=$(PROFILE) $$([ ! -e $(PAGE) ] || echo "-tags console") -ldflags "-X main.version=$(VERSION)" -o bin/ ./cmd/...
 
-# Under the name default.pgo it would be used by every "go build", and have all packages compiled twice:
-# for the router with it, for the tools without.
+# Profile-guided optimization saves 7 to 10% of the instructions per message. The file is not named default.pgo,
+# because every "go build" would then compile all packages twice: with it for the router, and without for the tools.
 PROFILE := cmd/router.pgo
 
 profile:
@@ -49,7 +49,7 @@ profile:
 	$(GO) test -run '^$$' -bench '^BenchmarkQueue$$' -benchtime 2000000x -cpuprofile bin/queue.prof -o bin/server.test ./server
 	$(GO) tool pprof -proto -output=$(PROFILE) bin/router.prof bin/queue.prof
 
-# The packages have the console's page, like the programs, if there is npm.
+# The packages include the web console if npm is installed.
 dist: $(if $(shell command -v npm),console)
 	GO=$(GO) VERSION=$(VERSION) PROFILE=$(PROFILE) TAGS=$$([ ! -e $(PAGE) ] || echo console) packaging/dist.sh
 
@@ -90,7 +90,7 @@ run: build
 	@echo "README.md has more."
 	@exec ./bin/qdrouterd -c $(CONF)
 
-# The whole-system tests wait half of their time, in which the sources are checked and the other tests compiled.
+# The system tests are idle half of the time, so linting and compiling the unit tests run alongside them.
 test: clients
 	@nice -n 19 $(MAKE) --no-print-directory lint compile-tests & beside=$$!; \
 	  $(MAKE) --no-print-directory system; status=$$?; wait $$beside && exit $$status
@@ -108,14 +108,14 @@ lint:
 	$(GO) vet -tags interop,packages ./...
 	$(GO) tool staticcheck -tags interop,packages ./...
 
-# Every package but the whole-system tests, with the race detector; without it
-# the simulated networks that take long under it.
+# All packages except the system tests, with the race detector. The large network
+# simulations are too slow under it and run without.
 unit:
 	$(GO) test -race $(UNIT)
 	$(GO) test -run '^TestConvergence$$' ./router/linkstate
 
-# Real processes and real clients. A missing client is an error here, where
-# plain "go test" skips its tests. Those that mostly wait run four at a time.
+# Real processes and real clients. A missing client library is an error here;
+# plain "go test" skips its tests. Tests that mostly wait run four at a time.
 system: clients
 	QDROUTER_REQUIRE_CLIENTS=1 $(GO) test -count=1 -parallel 4 -timeout 15m ./tests/...
 
@@ -124,7 +124,7 @@ interop: java python-client $(CYRUS)/bin/python
 	mvn -q -B -f tests/interop/pom.xml compile
 	QDROUTER_REQUIRE_CLIENTS=1 $(GO) test -tags interop -count=1 -timeout 15m ./tests/interop
 
-# Proton with Cyrus SASL, which Debian's Proton has not, and what makes Cyrus databases.
+# Proton built with Cyrus SASL, which Debian's build lacks, and the tools that create Cyrus databases.
 $(CYRUS)/bin/python:
 	$(SUDO) apt-get update -q
 	$(SUDO) apt-get install -q -y --no-install-recommends gcc libsasl2-dev libsasl2-modules libssl-dev pkg-config python3-dev python3-venv sasl2-bin
@@ -136,40 +136,40 @@ java:
 	@command -v javac >/dev/null && command -v mvn >/dev/null || { \
 	  $(SUDO) apt-get update -q && $(SUDO) apt-get install -q -y --no-install-recommends default-jdk-headless maven; }
 
-# The README.md in the folder tells what is seen. BROKER=rabbitmq shows it with RabbitMQ where the router's own queues do.
+# Each example's README.md describes its demo. BROKER=rabbitmq uses RabbitMQ instead of embedded queues.
 demo: build python-client $(filter rabbitmq,$(BROKER) $(EXAMPLE:move-queue=rabbitmq))
 	@BROKER=$(BROKER) examples/$(EXAMPLE)/demo.sh
 
-# Routers killed and stopped for SOAK while clients misbehave and others must not
-# notice; then connections cut, and a broker killed, for up to a minute each.
-# "make test" does it for a shorter time. Before that a queue broker is killed 200
-# times, and a ledger says what was lost or came back; then senders are stopped in
-# 1,000 queues, and a million messages come to a queue that is always full. The
-# leader of a cluster is killed 50 times, and its network divided 30 times. The line
-# between two sites is cut 200 times under a million events, either site and the
-# router between them are killed 50 times, the leaders of two sites 20 times each, and
-# 500 edge routers lose their interior router.
+# Long versions of the fault tests in "make test":
+# - broker: 200 kills checked against a ledger, senders paused on 1,000 queues, and
+#   a million messages sent to a queue that is always full
+# - cluster: 50 leader kills and 30 partitions
+# - sites: 200 connection cuts under a million events, 50 kills of either site and
+#   the router between them, and 20 leader kills at each site
+# - network: routers killed and paused for SOAK among misbehaving clients, which
+#   must not affect other clients; connection cuts and broker kills for up to a
+#   minute each; 500 edge routers losing their interior router
 soak:
 	QUEUE_STEPS=1000000 $(GO) test -count=1 -timeout 30m -run '^TestQueueIsLikeAPlainOne$$' ./broker/queue
 	QDROUTER_FULL=1 $(GO) test -count=1 -timeout 30m -run '^Test(KilledUnderLoad|SendersWaitAndGoOn|LimitByCountRefusesNothing|ClusterGoesOnWithoutItsLeader|MinorityStandsStill|RandomSchedules|PartitionsWithKills|NewMemberCatchesUp|CutLines|Backlogs|FailingDiskEndsItsMember|LongTransaction|ReplicasAreEqual)$$' -v ./broker ./broker/store
 	QDROUTER_SOAK=$(SOAK) $(GO) test -count=1 -timeout 30m -run '^Test((Network|Broker|Crowd|Edge)Soak|ClusterSurvivesItsLeaders|SitesSurviveKills|ClustersFollowClusters)$$' -v ./tests
 
-# Limits of time and processor, which want a machine that is idle otherwise, and the Grafana board: some five minutes.
+# Checks time and CPU limits and the Grafana dashboard. Needs an idle machine and about five minutes.
 test-monitoring: chromium console
 	@command -v prometheus >/dev/null || { echo "This needs Debian's package prometheus."; exit 1; }
 	$(GO) test -count=1 -run '^TestEveryPanelHasData$$' ./server
 	QDROUTER_FULL=1 $(GO) test -count=1 -timeout 20m -run '^Test(Console|(Console|Page)OfALargeNetwork|ScrapeOfManyAddresses)$$' -v ./tests
 
-# A cluster under random faults, each machine with a network, a disk and a clock of its own. QDROUTER_SEED=N repeats a schedule.
+# A cluster under random faults; each member has its own network, disk and clock. QDROUTER_SEED=N repeats a schedule.
 check:
 	QDROUTER_CHECK=$(CHECK) $(GO) test -count=1 -timeout 0 -run '^TestClusterUnderRandomFaults$$' -v ./broker
 
-# BENCH="--router old='/usr/sbin/qdrouterd -c {conf}' idle-links" has another router measured in turn, in one scenario.
+# BENCH="--router old='/usr/sbin/qdrouterd -c {conf}' idle-links" compares another router in one scenario.
 bench: build
 	$(GO) build -o bin/ ./tests/bench/amqpload
 	tests/bench/bench.py --router ours='$(CURDIR)/bin/qdrouterd -c {conf}' $(BENCH)
 
-# ActiveMQ is the version that Debian has, from Maven: Debian's has no AMQP.
+# Debian's version of ActiveMQ, but from Maven, because Debian's build lacks AMQP.
 ACTIVEMQ := tests/interop/target/activemq-5.17
 
 bench-queues: build rabbitmq java

@@ -48,7 +48,7 @@ metadata:
   name: qdrouter
   labels: {app.kubernetes.io/name: qdrouter}
 spec:
-  replicas: 1  # each is a router of its own: see the edge routers of docs/operating.md for more
+  replicas: 1  # each is a router of its own: see docs/edge.md for more
   selector:
     matchLabels: {app.kubernetes.io/name: qdrouter}
   template:

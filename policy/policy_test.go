@@ -390,11 +390,11 @@ func BenchmarkAdmit(b *testing.B) {
 
 // The example of the operator's guide does what the guide says.
 func TestGuide(t *testing.T) {
-	guide, err := os.ReadFile("../docs/operating.md")
+	guide, err := os.ReadFile("../docs/policy.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, rest, _ := strings.Cut(string(guide), "```vhosts\n")
+	_, rest, _ := strings.Cut(string(guide), "```conf\n")
 	example, _, _ := strings.Cut(rest, "```")
 	c, err := config.Parse("guide", config.FormatConf, []byte(example))
 	if err != nil {

@@ -31,34 +31,36 @@ var byHand = map[string]string{
 
 // No page for users has a block of commands that no test runs.
 func TestEveryCommandHasATest(t *testing.T) {
-	followed := []string{"README.md", "docs/tutorial.md", "docs/migration.md", "docs/operating.md"} // all that is fenced with sh
-	run := map[string]string{                                                                       // what is indented
-		"docs/operating.md":   "^((apt|dnf|helm) install|systemctl (enable|reload)) ", // tests/packages
-		"docs/clusters.md":    ".",                                                    // TestClusterCommands
-		"docs/replication.md": ".",                                                    // TestReplicationCommands
-		"docs/performance.md": "^perf ",                                               // TestProfileCommand of tests/packages
+	// The pages whose sh blocks are run.
+	followed := []string{"README.md", "docs/clients.md", "docs/install.md", "docs/migration.md", "docs/migration-skupper.md", "docs/tutorial.md"}
+	for _, name := range guides {
+		followed = append(followed, "docs/"+name+".md")
+	}
+	// The indented commands that are run.
+	run := map[string]string{
+		"docs/install.md":            "^((apt|dnf|helm) install|systemctl (enable|reload)) ", // tests/packages
+		"docs/cluster-operations.md": ".",                                                    // TestClusterCommands
+		"docs/cluster-recovery.md":   ".",                                                    // TestClusterCommands
+		"docs/site-failover.md":      ".",                                                    // TestReplicationCommands
+		"docs/performance.md":        "^perf ",                                               // TestProfileCommand of tests/packages
 	}
 	for name := range byHand {
 		run["examples/"+name+"/README.md"] = "."
 	}
-	for _, pattern := range []string{"README.md", "docs/*.md", "docs/reference/*.md", "examples/*/README.md"} {
-		paths, _ := filepath.Glob(filepath.Join(rig.Root(), pattern))
-		for _, path := range paths {
-			name, _ := filepath.Rel(rig.Root(), path)
-			text := readPage(t, name)
-			if len(fenced(text, "sh")) > 0 && !slices.Contains(followed, name) {
-				t.Errorf("no test follows %s", name)
-			}
-			for _, command := range indented(text) {
-				if run[name] == "" || !regexp.MustCompile(run[name]).MatchString(command) {
-					t.Errorf("%s: no test runs %q", name, command)
-				}
+	for _, name := range userPages(t) {
+		text := readPage(t, name)
+		if len(fenced(text, "sh")) > 0 && !slices.Contains(followed, name) {
+			t.Errorf("no test follows %s", name)
+		}
+		for _, command := range indented(text) {
+			if run[name] == "" || !regexp.MustCompile(run[name]).MatchString(command) {
+				t.Errorf("%s: no test runs %q", name, command)
 			}
 		}
 	}
 }
 
-// Who does an example by hand gets his messages. Brokers of ours stand for RabbitMQ, which the demos are tested with.
+// The manual steps of each example deliver its messages. Embedded brokers stand in for RabbitMQ, which the demo tests use.
 func TestExamplesByHand(t *testing.T) {
 	rig.NeedProton(t)
 	t.Parallel()
@@ -138,11 +140,12 @@ func (r *reader) quoted(page, command string) {
 	r.types(command + " <<< y")
 }
 
-// The commands of docs/clusters.md work on the cluster of the example.
+// The commands of the cluster operations and recovery guides work on the cluster of the example.
 func TestClusterCommands(t *testing.T) {
 	t.Parallel()
 	dir := exampleCopy(t, "cluster", nil)
-	routers, me, page := startRouters(t, dir, "a", "b", "c"), newReader(t), readPage(t, "docs/clusters.md")
+	routers, me := startRouters(t, dir, "a", "b", "c"), newReader(t)
+	page := readPage(t, "docs/cluster-operations.md") + readPage(t, "docs/cluster-recovery.md")
 	me.instead["10.0.0.1"] = routers[0].Addr(t)
 	me.sees("qdcluster 10.0.0.1", `(?s)Status: ACTIVE(.*STATUS=(ACTIVE|READY)){3}`)
 	me.sees("qdcluster 10.0.0.1 -C", `ID=Router.C:`) // the routers know each other
@@ -181,10 +184,10 @@ func TestClusterCommands(t *testing.T) {
 	}
 }
 
-// The commands of docs/replication.md work at the second site of the example.
+// The commands of docs/site-failover.md work at the second site of the example.
 func TestReplicationCommands(t *testing.T) {
 	t.Parallel()
-	second, me, page := startRouters(t, exampleCopy(t, "two-sites", nil), "a", "b")[1].Addr(t), newReader(t), readPage(t, "docs/replication.md")
+	second, me, page := startRouters(t, exampleCopy(t, "two-sites", nil), "a", "b")[1].Addr(t), newReader(t), readPage(t, "docs/site-failover.md")
 	me.instead["10.0.1.1"], me.instead["qdstat"] = second, "qdstat -b "+second
 	me.sees("qdstat --doctor && qdreplicate 10.0.1.1", `queue-a +site-b +copy`)
 	me.quoted(page, "qdreplicate 10.0.1.1 --resume from-a")

@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"path/filepath"
-	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -17,77 +15,27 @@ import (
 	"qdrouter/tests/internal/rig"
 )
 
-// Every command of docs/operating.md does what it says, on a router with the
-// configuration given there.
-func TestOperatingGuide(t *testing.T) {
-	if rig.Foreign() {
-		t.Skip("the guide is about the programs of this tree")
-	}
-	t.Parallel()
-	const etc = "/etc/qpid-dispatch"
-	dir := t.TempDir()
-	guide := strings.NewReplacer(etc, dir, "/var/lib/qdrouterd", filepath.Join(dir, "queues")).Replace(readPage(t, "docs/operating.md"))
-	// 127.0.0.1:5672 is the address of clients in commands, 5673 that of staff, 8080 that of HTTP.
-	conf := strings.Join(fenced(guide, "conf"), "")
-	if conf == "" {
-		t.Fatal("docs/operating.md has no blocks of conf")
-	}
-	conf = regexp.MustCompile(`port: (567\d|8080)`).ReplaceAllString(conf, "port: 0")
-	if err := os.WriteFile(filepath.Join(dir, "qdrouterd.conf"), []byte(conf), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	r := rig.Run(t, exec.Command(rig.Program("qdrouterd"), "-c", filepath.Join(dir, "qdrouterd.conf")))
-	if err := os.WriteFile(filepath.Join(dir, "pid"), fmt.Append(nil, r.PID()), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	me := newReader(t, "HOME="+dir)
-	me.instead["/run/qdrouterd.pid"] = filepath.Join(dir, "pid")
-	for port, listener := range map[string]string{"5672": "clients", "5673": "staff", "8080": "web"} {
-		me.instead["127.0.0.1:"+port] = fmt.Sprintf("127.0.0.1:%d", r.Port(t, listener))
-	}
-	blocks := fenced(guide, "sh")
-	if len(blocks) == 0 {
-		t.Fatal("docs/operating.md has no commands")
-	}
-	for _, script := range blocks {
-		if strings.Contains(script, "--identity 7") {
-			me.instead["--identity 7"] = "--identity " + victim(t, r, r.URL(t))
-		}
-		if strings.Contains(script, "--watch") {
-			watchUntilInterrupted(t, me, script)
-			continue
-		}
-		me.types(script)
-	}
-	for _, program := range []string{"qdrouterd", "qdstat", "qdmanage", "qdusers"} {
-		script, err := os.ReadFile(filepath.Join(dir, ".local/share/bash-completion/completions", program))
-		if err != nil || !strings.Contains(string(script), program) {
-			t.Errorf("completion of %s: %v, %q", program, err, script)
-		}
-	}
-}
-
-// victim returns the identity of a connection that is there to be looked at and
-// closed.
-func victim(t *testing.T, r *rig.Router, url string) string {
+// idleConnection opens a connection for a guide to trace or close, and returns its identity.
+func idleConnection(t *testing.T, url string) string {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
-	conn, err := amqp.Dial(ctx, url, &amqp.ConnOptions{ContainerID: "victim-" + t.Name()})
+	conn, err := amqp.Dial(ctx, url, &amqp.ConnOptions{ContainerID: t.Name()})
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { conn.Close() })
-	newest := ""
-	for _, row := range r.Query(t, "connection", "identity", "container") {
-		if row["container"] == "victim-"+t.Name() {
-			newest = fmt.Sprint(row["identity"])
+	rows, err := rig.Query(ctx, url, "$management", "connection", "identity", "container")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, row := range rows {
+		if row["container"] == t.Name() {
+			return fmt.Sprint(row["identity"])
 		}
 	}
-	if newest == "" {
-		t.Fatal("the router does not list the connection")
-	}
-	return newest
+	t.Fatal("the router does not list the connection")
+	return ""
 }
 
 // watchUntilInterrupted lets a script show two reports, then sends the SIGINT of
@@ -127,7 +75,7 @@ func watchUntilInterrupted(t *testing.T, me *reader, script string) {
 	}
 }
 
-// Both tools tell why a client was turned away (issue 3, part 5).
+// Both tools report why a client was refused.
 func TestToolsTellWhy(t *testing.T) {
 	r := rig.Start(t, rig.Config{Router: "    defaultDistribution: unavailable", Extra: `
 connector {

@@ -3,6 +3,7 @@ package tests
 import (
 	"bufio"
 	"fmt"
+	"io/fs"
 	"net"
 	"net/http"
 	"os"
@@ -40,10 +41,10 @@ func fenced(text, language string) []string {
 	return blocks
 }
 
-// A reader does what a page of the documentation tells him, from top to bottom, in one shell. What he
-// leaves running in the background stays, and ends with the test at the latest.
+// A reader follows a page of the documentation from top to bottom in one shell. Background jobs keep running
+// between commands, and are killed when the test ends.
 type reader struct {
-	// instead has what this test says where the page has the name of a port, a folder or a file.
+	// instead maps the page's ports, directories and files to those of this test.
 	instead map[string]string
 
 	t       *testing.T
@@ -52,15 +53,13 @@ type reader struct {
 	done    *bufio.Reader // has a line for each script that ended well
 	said    string        // what scripts have written
 	shell   *exec.Cmd
-	doors   map[string]bool // listeners of configurations that he has written
-	last    string          // the script before, and what it printed
-	shown   string
+	ports   map[string]bool // listener ports of the configurations written so far
 }
 
 // newReader starts the shell, in the root of the repository. Programs are those under test.
 func newReader(t *testing.T, env ...string) *reader {
 	t.Helper()
-	r := &reader{t: t, dir: t.TempDir(), instead: map[string]string{}, doors: map[string]bool{}}
+	r := &reader{t: t, dir: t.TempDir(), instead: map[string]string{}, ports: map[string]bool{}}
 	r.said = filepath.Join(r.dir, "said")
 	out, err := os.Create(r.said)
 	if err != nil {
@@ -137,69 +136,119 @@ func (r *reader) types(script string) string {
 	if failed != nil {
 		r.t.Fatalf("this fails, or takes longer than three minutes:\n%s\n%s", script, out)
 	}
-	r.takesHisTime(script)
+	r.awaitRouters(script)
 	return out
 }
 
-// listenerPort matches the port of one of a configuration that is written by a script.
+// listenerPort matches the port of a listener in a configuration that a script writes.
 var listenerPort = regexp.MustCompile(`(?m)^listener \{[^}]*^ +port: (\d+)$`)
 
-// takesHisTime waits for what people take for granted before they go on: that a router which was killed is gone, and that one
-// which was started or told to read its file again listens.
-func (r *reader) takesHisTime(script string) {
+// awaitRouters waits for what a person would take for granted after a script: that a killed router has exited, and
+// that a started or reloaded router listens.
+func (r *reader) awaitRouters(script string) {
 	r.t.Helper()
 	if m := regexp.MustCompile(`kill -KILL (\$\w+)`).FindStringSubmatch(script); m != nil {
 		r.types("wait " + m[1] + " || true")
 	}
 	for _, m := range listenerPort.FindAllStringSubmatch(script, -1) {
-		r.doors[m[1]] = true
+		r.ports[m[1]] = true
 	}
 	if !strings.Contains(script, "qdrouterd -c") && !strings.Contains(script, "kill -HUP") {
 		return
 	}
-	for port := range r.doors {
-		rig.Eventually(r.t, 20*time.Second, func() bool {
+	for port := range r.ports {
+		rig.Eventually(r.t, patience, func() bool {
 			conn, err := net.Dial("tcp", "127.0.0.1:"+port)
 			if err == nil {
 				conn.Close()
 			}
 			return err == nil
-		}, func() string { return "nobody listens on port " + port + " after\n" + script })
+		}, func() string { return "no listener on port " + port + " after\n" + script })
 	}
 }
 
-// follows does all that a page says: he types its commands, opens its links to this machine, and compares what he sees
-// with what the page shows.
-func (r *reader) follows(text string) {
-	r.t.Helper()
-	steps := regexp.MustCompile("(?ms)^```(sh|text)\n(.*?)^```$|http://127\\.0\\.0\\.1:\\d+").FindAllStringSubmatch(text, -1)
-	if len(steps) == 0 {
-		r.t.Fatal("the page has no commands")
-	}
-	for _, step := range steps {
-		switch step[1] {
-		case "sh":
-			r.last = step[2]
-			r.shown = r.types(r.last)
-		case "text":
-			r.compares(r.reads(step[2]))
-		default:
-			r.opens(step[0])
+// useFreePorts replaces the ports that a page uses with free ones.
+func (r *reader) useFreePorts(text string) {
+	for _, port := range regexp.MustCompile(`\b(5[67]\d\d|8080|4318)\b`).FindAllString(text, -1) {
+		if r.instead[port] == "" {
+			r.instead[port] = strconv.Itoa(freeport.Get(r.t))
 		}
 	}
 }
 
-// compares looks for each line that a page shows in what the last script has printed. Blanks do not count, and "…" is anything.
-// What is only looked at is looked at again until it fits.
-func (r *reader) compares(text string) {
+var (
+	// pageStep matches a fenced block that a reader acts on, or a local URL in the prose.
+	pageStep = regexp.MustCompile("(?ms)^```(sh|text|conf|yaml)\n(.*?)^```$|http://127\\.0\\.0\\.1:\\d+")
+	// fileHeader matches the first line of a block that is to be saved: "# FILE" or "# add to FILE".
+	fileHeader = regexp.MustCompile(`^# (add to )?([\w-]+\.(?:conf|ya?ml))\n`)
+	// statusCommand matches a script that only reads state, and so can be repeated.
+	statusCommand = regexp.MustCompile(`^(qdstat .*|(qdcluster|qdreplicate) \S+)\n$`)
+)
+
+// follows carries out a page: it saves the files, runs the commands, compares their output with the text blocks and
+// opens the local URLs. CONTRIBUTING.md describes these conventions.
+func (r *reader) follows(text string) {
 	r.t.Helper()
-	missing := lacks(r.shown, text)
-	for end := time.Now().Add(20 * time.Second); missing != "" && strings.HasPrefix(r.last, "qdstat ") && time.Now().Before(end); {
-		r.shown = r.types(r.last)
-		missing = lacks(r.shown, text)
+	steps := pageStep.FindAllStringSubmatch(text, -1)
+	if len(steps) == 0 {
+		r.t.Fatal("the page has no commands")
 	}
-	if missing != "" {
-		r.t.Errorf("no line %q in what is printed by\n%s\n%s", missing, r.last, r.shown)
+	for i := 0; i < len(steps); i++ {
+		switch language, block := steps[i][1], steps[i][2]; language {
+		case "sh":
+			want := ""
+			if i+1 < len(steps) && steps[i+1][1] == "text" {
+				i++
+				want = r.reads(steps[i][2])
+			}
+			r.runs(block, want)
+		case "text":
+			r.t.Errorf("this output follows no command:\n%s", block)
+		case "conf", "yaml":
+			r.saves(block)
+		default:
+			r.opens(steps[i][0])
+		}
+	}
+}
+
+// saves writes a block to the file that its first line names. TestConfigurationFragments checks the other blocks.
+func (r *reader) saves(block string) {
+	r.t.Helper()
+	m := fileHeader.FindStringSubmatch(block)
+	if m == nil {
+		return
+	}
+	redirect := ">"
+	if m[1] != "" {
+		redirect = ">>"
+	}
+	r.types(fmt.Sprintf("cat %s %s <<'END'\n%sEND\n", redirect, m[2], block))
+}
+
+// runs runs a script and looks for each line of want in its output. Spacing is ignored, and "…" matches anything.
+// A status command is repeated until it shows that output.
+func (r *reader) runs(script, want string) {
+	r.t.Helper()
+	if strings.Contains(script, "--watch") {
+		watchUntilInterrupted(r.t, r, script)
+		return
+	}
+	if strings.Contains(script, "--identity 7") {
+		script = strings.ReplaceAll(script, "--identity 7", "--identity "+idleConnection(r.t, r.reads("amqp://127.0.0.1:5672")))
+	}
+	var out string
+	mismatch := func() string {
+		return fmt.Sprintf("no line %q in the output of\n%s\n%s", lacks(out, want), script, out)
+	}
+	if want != "" && statusCommand.MatchString(script) {
+		rig.Eventually(r.t, patience, func() bool {
+			out = r.types(strings.TrimSpace(script) + " || true")
+			return lacks(out, want) == ""
+		}, mismatch)
+	}
+	if out = r.types(script); lacks(out, want) != "" {
+		r.t.Error(mismatch())
 	}
 }
 
@@ -244,7 +293,7 @@ func (r *reader) leaves() {
 	r.types("for job in $(jobs -p); do wait $job || [ $? -gt 128 ]; done") // those above were killed
 }
 
-// Who follows the tutorial gets to its end, and sees what it shows.
+// The tutorial runs to its end and prints the output that it shows.
 func TestTutorial(t *testing.T) {
 	if rig.Foreign() {
 		t.Skip("the tutorial is about the programs of this tree")
@@ -252,11 +301,7 @@ func TestTutorial(t *testing.T) {
 	t.Parallel()
 	text := readPage(t, "docs/tutorial.md")
 	r := newReader(t)
-	for _, port := range regexp.MustCompile(`\b56\d\d\b`).FindAllString(text, -1) {
-		if r.instead[port] == "" {
-			r.instead[port] = strconv.Itoa(freeport.Get(t))
-		}
-	}
+	r.useFreePorts(text)
 	r.instead["make build"] = "make -n build" // it was, into another folder
 	r.instead[`PATH="$PWD/bin:$PATH"`] = `PATH="$PATH:$PWD/bin"`
 	r.instead["/tmp/tour"] = filepath.Join(t.TempDir(), "tour")
@@ -264,44 +309,88 @@ func TestTutorial(t *testing.T) {
 	r.leaves()
 }
 
-// The page for those who come from another router says what happens: to a file of Qpid Dispatch, to one of
-// skupper-router, and to messages of a network that the new one is a client of.
-func TestMigrationGuide(t *testing.T) {
+// guides are the pages that TestGuides follows.
+var guides = []string{
+	"addresses", "authentication", "backup", "brokers", "clusters", "configuration", "console", "dead-letters", "edge",
+	"memory", "monitoring", "network", "policy", "queues", "reloading", "replication", "tls", "tools", "tracing",
+	"transactions", "troubleshooting", "websocket",
+}
+
+// Each guide works from top to bottom in an empty directory, and leaves no process running.
+func TestGuides(t *testing.T) {
 	if rig.Foreign() {
-		t.Skip("the page is about the programs of this tree")
+		t.Skip("the guides are about the programs of this tree")
+	}
+	t.Parallel()
+	clients := t.TempDir()
+	build := exec.Command("go", "build", "-o", clients+"/", "./examples/go/...")
+	build.Dir = rig.Root()
+	if out, err := build.CombinedOutput(); err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+	for _, name := range guides {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			text := readPage(t, "docs/"+name+".md")
+			if strings.Contains(text, "from proton") {
+				rig.NeedProton(t)
+			}
+			dir := t.TempDir() // before the reader, so that its processes are killed before dir is removed
+			r := newReader(t)
+			r.types(fmt.Sprintf("cd %q; PATH=%q:$PATH", dir, clients))
+			r.useFreePorts(text)
+			r.follows(text)
+			r.types("wait")
+		})
+	}
+}
+
+// The source build and the shell completion of the installation guide work. tests/packages runs its other commands.
+func TestInstallGuide(t *testing.T) {
+	if rig.Foreign() {
+		t.Skip("the guide is about the programs of this tree")
+	}
+	t.Parallel()
+	home := t.TempDir()
+	r := newReader(t)
+	r.instead["make build"] = "make -n build" // TestMain has built the programs
+	r.instead["-o bin/"], r.instead["$PWD/bin"], r.instead["~/"] = "-o "+home+"/", home, home+"/"
+	r.follows(readPage(t, "docs/install.md"))
+	for _, program := range []string{"qdrouterd", "qdstat", "qdmanage", "qdusers"} {
+		script, err := os.ReadFile(filepath.Join(home, ".local/share/bash-completion/completions", program))
+		if err != nil || !strings.Contains(string(script), program) {
+			t.Errorf("completion of %s: %v, %q", program, err, script)
+		}
+	}
+}
+
+// The migration guides work beside a running router, which stands in for the old one, and the bridge of the
+// skupper-router guide receives that router's messages.
+func TestMigrationGuides(t *testing.T) {
+	if rig.Foreign() {
+		t.Skip("the guides are about the programs of this tree")
 	}
 	t.Parallel()
 	dir := t.TempDir()
-	me := newReader(t)
-	me.instead["/etc/qpid-dispatch"], me.instead["/etc/skupper-router"] = dir, dir
-	me.instead["port: 5672"], me.instead["port: 5682"] = "port: 0", "port: 0"
-	text := readPage(t, "docs/migration.md")
-	confs := map[string]string{} // by the name in their first line
-	for _, conf := range fenced(text, "conf") {
-		head, _, _ := strings.Cut(conf, "\n")
-		confs[filepath.Base(strings.TrimPrefix(head, "# "))] = conf
+	conf := filepath.Join(dir, "qdrouterd.conf")
+	if err := os.WriteFile(conf, []byte("router {\n    mode: interior\n    id: Old\n}\n"+listenerOf("clients", "normal")), 0o600); err != nil {
+		t.Fatal(err)
 	}
-	write := func(name, conf string) string {
-		path := filepath.Join(dir, name)
-		if err := os.WriteFile(path, []byte(me.reads(conf)), 0o600); err != nil {
-			t.Fatal(err)
-		}
-		return path
-	}
-	write("skrouterd.conf", confs["skrouterd.conf"])
-	old := rig.Run(t, exec.Command(rig.Program("qdrouterd"), "-c", write("qdrouterd.conf",
-		"router {\n    mode: interior\n    id: Old\n}\nlistener {\n    name: clients\n    host: 127.0.0.1\n    port: 0\n    saslMechanisms: ANONYMOUS\n}\n")))
-	me.instead["127.0.0.1:5672"] = old.Addr(t)
-	me.instead["port: 5672"] = fmt.Sprintf("port: %d", old.Port(t, "clients"))
-	me.follows(text)
+	old := rig.Run(t, exec.Command(rig.Program("qdrouterd"), "-c", conf))
+	r := newReader(t)
+	r.types(fmt.Sprintf("cd %q", dir))
+	r.instead["/etc/qpid-dispatch"] = dir
+	r.instead["5672"], r.instead["5682"] = fmt.Sprint(old.Port(t, "clients")), "0"
+	r.follows(readPage(t, "docs/migration.md"))
+	r.follows(readPage(t, "docs/migration-skupper.md"))
 
-	bridge := rig.Run(t, exec.Command(rig.Program("qdrouterd"), "-c", write("bridge.conf", confs["bridge.conf"])))
+	bridge := rig.Run(t, exec.Command(rig.Program("qdrouterd"), "-c", filepath.Join(dir, "bridge.conf")))
 	client, ctx := dialAMQP(t, bridge.URL(t), nil)
 	receiver, err := client.NewReceiver(ctx, "orders", nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	go func() { // until it is accepted
+	go func() { // sendTo waits until the message is accepted
 		if m, err := receiver.Receive(ctx, nil); err != nil || receiver.AcceptMessage(ctx, m) != nil {
 			t.Errorf("the message of the old network: %v", err)
 		}
@@ -309,83 +398,46 @@ func TestMigrationGuide(t *testing.T) {
 	sendTo(t, old.URL(t), "orders", 1)
 }
 
-// The sections that the page about clusters has are those of a member, beside what every router of a network has.
-func TestClusterPage(t *testing.T) {
-	if rig.Foreign() {
-		t.Skip("the page is about the programs of this tree")
-	}
-	dir := t.TempDir()
-	conf := strings.Join(fenced(readPage(t, "docs/clusters.md"), "conf"), "")
-	if !strings.Contains(conf, "brokerCluster {") {
-		t.Fatalf("docs/clusters.md has the configuration %q", conf)
-	}
-	ca := testca.New(t, "Cluster CA")
-	caFile, _ := ca.Write(t, dir, "ca")
-	certFile, keyFile := ca.For(t, "member").Write(t, dir, "member")
-	conf += fmt.Sprintf("sslProfile {\n    name: cluster\n    caCertFile: %s\n    certFile: %s\n    privateKeyFile: %s\n}\n", caFile, certFile, keyFile)
-	for _, id := range []string{"Router.A", "Router.B", "Router.C"} {
-		text := fmt.Sprintf("router {\n    mode: interior\n    id: %s\n}\n%s", id, strings.ReplaceAll(conf, "/var/lib/qdrouterd", dir))
-		path := filepath.Join(dir, id+".conf")
-		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
+// userPages returns the paths of the pages for users, relative to the root.
+func userPages(t *testing.T) (names []string) {
+	t.Helper()
+	for _, pattern := range []string{"README.md", "docs/*.md", "docs/reference/*.md", "examples/*/README.md"} {
+		matches, err := fs.Glob(os.DirFS(rig.Root()), pattern)
+		if err != nil {
 			t.Fatal(err)
 		}
-		if out, err := exec.Command(rig.Program("qdrouterd"), "--check", "-c", path).CombinedOutput(); err != nil {
-			t.Errorf("%s: %v\n%s", id, err, out)
-		}
-	}
-}
-
-// Each link of the documentation leads somewhere, and from the README every page is found.
-func TestPagesAreFound(t *testing.T) {
-	tracked := exec.Command("git", "ls-files", "*.md")
-	tracked.Dir = rig.Root()
-	list, err := tracked.Output()
-	if err != nil {
-		t.Skipf("no list of files: %v", err)
-	}
-	pages := strings.Fields(string(list))
-	links := map[string][]string{}
-	for _, name := range pages {
-		text := regexp.MustCompile("(?ms)^```.*?^```$|`[^`\n]*`").ReplaceAllString(readPage(t, name), "")
-		for _, m := range regexp.MustCompile(`\]\(([^)\s]+)\)`).FindAllStringSubmatch(text, -1) {
-			to, anchor, _ := strings.Cut(m[1], "#")
-			if strings.Contains(to, ":") {
-				continue // elsewhere
-			}
-			path := name
-			if to != "" {
-				path = filepath.Join(filepath.Dir(name), to)
-			}
-			if _, err := os.Stat(filepath.Join(rig.Root(), path)); err != nil {
-				t.Errorf("%s: %v", name, err)
-				continue
-			}
-			links[name] = append(links[name], path)
-			if anchor != "" && !slices.Contains(anchors(readPage(t, path)), anchor) {
-				t.Errorf("%s links to %s, which has no such heading", name, m[1])
-			}
-		}
-	}
-	found := map[string]bool{}
-	for next := []string{"README.md"}; len(next) > 0; next = next[1:] {
-		if !found[next[0]] {
-			found[next[0]] = true
-			next = append(next, links[next[0]]...)
-		}
-	}
-	for _, name := range pages {
-		if strings.HasPrefix(name, "docs/") && !found[name] {
-			t.Errorf("no link from README.md on leads to %s", name)
-		}
-	}
-}
-
-// anchors returns the names by which the headings of a page are linked to.
-func anchors(text string) []string {
-	var names []string
-	for _, m := range regexp.MustCompile(`(?m)^#+ (.*)$`).FindAllStringSubmatch(text, -1) {
-		name := regexp.MustCompile(`[^\pL\pN _-]`).ReplaceAllString(strings.ToLower(m[1]), "")
-		names = append(names, strings.ReplaceAll(name, " ", "-"))
+		names = append(names, matches...)
 	}
 	return names
+}
+
+// A conf block that names no file is a valid part of an interior router's configuration.
+func TestConfigurationFragments(t *testing.T) {
+	if rig.Foreign() {
+		t.Skip("the pages are about the programs of this tree")
+	}
+	dir := t.TempDir()
+	ca := testca.New(t, "Example CA")
+	caFile, _ := ca.Write(t, dir, "ca")
+	certFile, keyFile := ca.For(t, "router").Write(t, dir, "router")
+	paths := strings.NewReplacer("/var/lib/qdrouterd", dir, "/var/log/qpid-dispatch", dir)
+	for _, name := range userPages(t) {
+		for _, block := range fenced(readPage(t, name), "conf") {
+			if fileHeader.MatchString(block) {
+				continue
+			}
+			conf := "router {\n    mode: interior\n    id: Router.A\n}\n" + paths.Replace(block)
+			if m := regexp.MustCompile(`sslProfile: (\w+)`).FindStringSubmatch(block); m != nil {
+				conf += fmt.Sprintf("sslProfile {\n    name: %s\n    caCertFile: %s\n    certFile: %s\n    privateKeyFile: %s\n}\n", m[1], caFile, certFile, keyFile)
+			}
+			if err := os.WriteFile(filepath.Join(dir, "fragment.conf"), []byte(conf), 0o600); err != nil {
+				t.Fatal(err)
+			}
+			check := exec.Command(rig.Program("qdrouterd"), "--check", "-c", "fragment.conf")
+			check.Dir = dir
+			if out, err := check.CombinedOutput(); err != nil {
+				t.Errorf("%s: %v\n%s\n%s", name, err, block, out)
+			}
+		}
+	}
 }

@@ -5,7 +5,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -40,8 +39,8 @@ func exampleConf(t *testing.T) string {
 	return path
 }
 
-// Every command of the README does what a reader expects of it: it ends with
-// status 0, or, where it is to start the router, the router listens.
+// Every command of the README succeeds or, if it starts the router, leaves it
+// listening. The commands of docs/clients.md use the same router.
 func TestREADMECommands(t *testing.T) {
 	if rig.Foreign() {
 		t.Skip("the README is about the programs of this tree")
@@ -51,6 +50,7 @@ func TestREADMECommands(t *testing.T) {
 	if len(blocks) == 0 {
 		t.Fatal("README.md has no commands")
 	}
+	blocks = append(blocks, fenced(readPage(t, "docs/clients.md"), "sh")...)
 	me := newReader(t, "CONF="+exampleConf(t))
 	running := false
 	seen := map[string]bool{}
@@ -68,8 +68,6 @@ func TestREADMECommands(t *testing.T) {
 		case script == "make test":
 			// What it runs is running now: see that it is there to be run.
 			me.types("make -n test")
-		case strings.HasPrefix(script, "make demo "):
-			examples(t, me, script)
 		case strings.Contains(script, examplePort) && !running:
 			t.Fatalf("README.md uses the router before it starts it: %s", script)
 		default:
@@ -84,23 +82,19 @@ func TestREADMECommands(t *testing.T) {
 	}
 }
 
-// examples checks that a script of the README shows every example that has a
-// demo. Each has a test of its own which runs it on other ports.
-func examples(t *testing.T, me *reader, script string) {
-	t.Helper()
+// The README lists every example that has a demo. Each demo has its own test.
+func TestREADMEListsEveryDemo(t *testing.T) {
 	demos, err := filepath.Glob(filepath.Join(rig.Root(), "examples", "*", "demo.sh"))
-	if err != nil {
-		t.Fatal(err)
+	if err != nil || len(demos) == 0 {
+		t.Fatalf("no demos: %v", err)
 	}
-	var want []string
+	readme := readPage(t, "README.md")
 	for _, path := range demos {
-		want = append(want, "make demo EXAMPLE="+filepath.Base(filepath.Dir(path)))
+		name := filepath.Base(filepath.Dir(path))
+		if link := "[" + name + "](examples/" + name + "/README.md)"; !strings.Contains(readme, link) {
+			t.Errorf("README.md lacks %s", link)
+		}
 	}
-	got := slices.Sorted(strings.SplitSeq(script, "\n"))
-	if !slices.Equal(got, want) {
-		t.Errorf("README.md shows the demos\n%q, want\n%q", got, want)
-	}
-	me.types(strings.ReplaceAll(script, "make demo", "make -n demo"))
 }
 
 // Each example sender is heard by each example receiver.

@@ -286,14 +286,14 @@ func TestAGapIsTold(t *testing.T) {
 	copied(501)
 }
 
-// The example of the C++ broker's book, with the commands of docs/replication.md: two brokers that are no network.
+// The example of the C++ broker's book, with the commands of docs/migration-qpidd.md: two brokers that are no network.
 func TestTheBooksExampleOfReplication(t *testing.T) {
 	t.Parallel()
 	hosts := map[string]*rig.Router{}
 	for _, host := range []string{"host1", "host2"} {
 		hosts[host] = rig.StartText(t, "router {\n    id: "+host+"\n}\n"+listenerOf("clients", "normal"))
 	}
-	page, err := os.ReadFile(rig.Root() + "/docs/replication.md")
+	page, err := os.ReadFile(rig.Root() + "/docs/migration-qpidd.md")
 	if err != nil {
 		t.Fatal(err)
 	}

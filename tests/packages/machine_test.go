@@ -97,9 +97,9 @@ func (m machine) shows(script, want string) {
 	}, func() string { return fmt.Sprintf("%s prints\n%s\nwant %s", script, out, want) })
 }
 
-// guide is the command of docs/operating.md that begins so.
+// guide is the command of docs/install.md that begins so.
 func guide(t *testing.T, begin string) string {
 	t.Helper()
-	command, _, _ := strings.Cut(here(t).run("grep -m1 '^    "+begin+"' docs/operating.md"), "#")
+	command, _, _ := strings.Cut(here(t).run("grep -m1 '^    "+begin+"' docs/install.md"), "#")
 	return command
 }

@@ -117,7 +117,7 @@ func qdstatPage(c *cli.Command) string {
 	r.verbatim(c.Usage())
 	r.section("DESCRIPTION")
 	r.paragraph(`qdstat asks the management agent of a router and prints tables: of its connections, links, addresses and
-so on. docs/operating.md explains the columns.`)
+so on. docs/tools.md explains the columns.`)
 	commandOptions(r, c)
 	r.section("JSON")
 	r.paragraph(`--json prints a map: "version", 1; "date"; "report", the name of the option; and "routers", a list with a map
@@ -159,7 +159,7 @@ func qdclusterPage(c *cli.Command) string {
 	r.verbatim(c.Usage())
 	r.section("DESCRIPTION")
 	r.paragraph(`qdcluster asks a router, any member of a brokerCluster, how the cluster is, and has it stop, add or remove members, or go
-on after a majority was lost. With "store" in place of a router it works on the dataDir of one that does not run. docs/clusters.md says when to use which.`)
+on after a majority was lost. With "store" in place of a router it works on the dataDir of one that does not run. docs/cluster-operations.md says when to use which.`)
 	commandOptions(r, c)
 	r.section("EXAMPLES")
 	r.verbatim("qdcluster 10.0.0.1\nqdcluster 10.0.0.1 --transfer Router.B\nqdcluster 10.0.0.3 --recover\nqdcluster store --check /var/lib/qdrouterd")
@@ -173,7 +173,7 @@ func qdreplicatePage(c *cli.Command) string {
 	r.verbatim(c.Usage())
 	r.section("DESCRIPTION")
 	r.paragraph(`qdreplicate asks a router which of its queues have copies at another site or are copies, and how far these are, and has
-copies take the place of their queues. docs/replication.md says when.`)
+copies take the place of their queues. docs/site-failover.md says when.`)
 	commandOptions(r, c)
 	r.section("EXAMPLES")
 	r.verbatim("qdreplicate 10.0.1.1\nqdreplicate 10.0.1.1 --promote from-a\nqdreplicate 10.0.1.1 --resume from-a")

@@ -47,7 +47,7 @@ func index() string {
 	var b strings.Builder
 	b.WriteString("# Reference\n\n" + generated + `
 Every type of entity that qdrouterd has, in its configuration file or by management, with every attribute. What can be
-asked of them is in [operations](operations.md), what qdstat prints for programs in [json](json.md); how to use it all is in [../operating.md](../operating.md).
+asked of them is in [operations](operations.md), what qdstat prints for programs in [json](json.md); how to use it all is in [the manual](../../README.md#documentation).
 `)
 	for _, k := range kinds {
 		fmt.Fprintf(&b, "\n## %s\n\n", k.title)

@@ -10,7 +10,7 @@ import (
 	"qdrouter/management/client"
 )
 
-// The golden files are the promise of docs/operating.md that keys stay.
+// The golden files are the promise of docs/tools.md that keys stay.
 func TestJSONDocument(t *testing.T) {
 	defer setLocal(time.UTC)()
 	for _, tt := range []struct {
