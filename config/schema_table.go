@@ -274,7 +274,7 @@ var routerTypes = []EntityType{
 			{Name: "idleTimeoutSeconds", Type: Integer, Default: int64(16), Create: true,
 				Description: "seconds of silence after which a connection is closed; 0: never"},
 			{Name: "initialHandshakeTimeoutSeconds", Type: Integer, Default: int64(0), Create: true,
-				Description: "seconds a peer has to open its connection; 0: no limit"},
+				Description: "seconds a peer has to open its connection; 0: 60 seconds"},
 			{Name: "stripAnnotations", Type: Enum, Enum: []string{"in", "out", "both", "no"}, Default: "both", Create: true,
 				Description: "direction in which the router's annotations are removed from messages"},
 			{Name: "linkCapacity", Type: Integer, Create: true,

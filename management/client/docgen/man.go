@@ -52,7 +52,8 @@ func qdrouterdPage(usage string) string {
 	r.paragraph("qdrouterd [OPTIONS]")
 	r.section("DESCRIPTION")
 	r.paragraph(`Programs connect to the router, send messages to an address and receive from one; the router
-passes each message on to whoever receives from its address, with its settlement, and holds none itself.`)
+passes each message on to whoever receives from its address, with its settlement. It stores messages only for
+addresses that have a queue.`)
 	r.paragraph(`Without a configuration file it runs as a standalone router for this machine only.`)
 	r.section("OPTIONS")
 	for _, o := range routerOptions(usage) {
@@ -61,7 +62,8 @@ passes each message on to whoever receives from its address, with its settlement
 	r.section("SIGNALS")
 	r.item("SIGTERM, SIGQUIT, SIGINT", "End the router.")
 	r.item("SIGHUP", `Read the configuration again and apply what can change while the router runs: listeners, connectors,
-addresses, autolinks, exchanges, bindings, profiles, vhosts and log levels. A warning names what cannot.
+addresses, link routes, autolinks, exchanges, bindings, brokers, queues, replication, TLS profiles, policy, vhosts, tracing,
+log settings and messageMemory. A warning names what cannot.
 Log files are opened anew.`)
 	r.section("EXIT STATUS")
 	r.item("0", "The router was ended by SIGTERM or SIGQUIT, or what was asked for was printed.")

@@ -105,7 +105,8 @@ func page(t *config.EntityType) string {
 	}
 	b.WriteString(`
 *at CREATE*: may be given when the entity is made. *live change*: *yes* means by UPDATE; *anew* means that the entity is
-deleted and created again while the router runs; *no* means that only the router sets it, or that it takes a restart.
+deleted and created again while the router runs; *no* means that management cannot change it, although a
+[reload](../reloading.md) may.
 `)
 	if len(t.Arguments) > 0 {
 		b.WriteString("\n## Arguments of operations\n\n| operation | argument | meaning |\n| --- | --- | --- |\n")
@@ -166,12 +167,13 @@ func defaultText(a config.Attribute) string {
 
 // live says how an attribute is changed while the router runs.
 func live(t *config.EntityType, a config.Attribute) string {
+	recreatable := a.Create && t.Allows("CREATE") && t.Allows("DELETE")
 	switch {
-	case a.Update:
+	case a.Update && (t.Allows("UPDATE") || !recreatable):
 		return "yes"
 	case a.Name == "type":
 		return "no"
-	case a.Create && t.Allows("CREATE") && t.Allows("DELETE"):
+	case recreatable:
 		return "anew"
 	}
 	return "no"

@@ -38,7 +38,7 @@ func Qdmanage(version string) *cli.Command {
 	}
 	return &cli.Command{
 		Name: "qdmanage <operation>",
-		Intro: "Standard operations: " + strings.Join(manage.Operations, ", ") + ". Of queues: " + strings.Join(manage.Own(), ", ") +
+		Intro: "Standard operations: " + strings.Join(manage.Operations, ", ") + ". For clusters, queues and replication: " + strings.Join(manage.Own(), ", ") +
 			". GET-OPERATIONS tells which others there are.",
 		Version:   version,
 		Arguments: true,
