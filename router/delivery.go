@@ -52,7 +52,6 @@ type copyState struct {
 	started    bool
 	terminal   bool // the receiver has decided
 	old        bool // counted in outLink.old
-	orphan     bool // its in-link has ended
 	silence    copySilence
 }
 
@@ -288,7 +287,7 @@ func (c *reader) settleAhead(s *session, first, last amqp.Serial, state amqp.Raw
 // receiverSays handles one delivery of a receiver's disposition (RT F70, F76).
 func (e engine) receiverSays(st *copyState, state amqp.Raw, code uint64, settled bool, run *settling) {
 	b := e.in.b
-	if st.orphan && !settled && isTerminal(code) { // no sender is left to settle first
+	if st.orphan() && !settled && isTerminal(code) { // no sender is left to settle first
 		st.out.sess.s.Dispose(amqp.RoleSender, st.id, st.id, true, state)
 		b.touch(e.Conn)
 		settled = true

@@ -8,6 +8,8 @@ import "qdrouter/amqp"
 // When that link came from another router or from a queue, the sender has been told and may deliver the message again,
 // so the router settles the copy at once and forgets it. Any other orphan is settled when its receiver gives an outcome.
 
+func (st *copyState) orphan() bool { return st.silence == copyOrphaned }
+
 // orphanAll ends the unsettled deliveries of an in-link.
 func (c *sender) orphanAll(in *inLink, b *batch) {
 	for in.first != nil {
@@ -32,7 +34,13 @@ func (c *sender) orphanAll(in *inLink, b *batch) {
 // orphaned handles a copy whose in-link has ended, and reports whether it is to be settled now.
 func (c *sender) orphaned(st *copyState, b *batch) bool {
 	in, out := st.d.in, st.out
-	st.orphan = true
+	if st.started && out.sess.out.Get(st.id) != st { // the receiver has settled it meanwhile
+		return false
+	}
+	if st.silence == copyReported {
+		st.endSilence()
+	}
+	st.silence = copyOrphaned
 	switch {
 	case in.far == nil:
 		return st.terminal || (in.conn.o.Role.OfRouters() && out.direct == nil)

@@ -129,7 +129,7 @@ func (r *core) releaseSession(sess *session) {
 func (b *queueBinding) updateNear() {
 	var usable []*brokerLink
 	for _, x := range b.links {
-		if x.up || b.anonymous != nil { // an anonymous sender's messages wait in the link while it attaches
+		if x.up || b.sends() { // a sender's messages can wait in the link while it attaches
 			usable = append(usable, x)
 		}
 	}

@@ -32,6 +32,7 @@ const (
 	copyAwaited  copySilence = iota
 	copySilent               // it is with a silent consumer, and counted in multicast.silent
 	copyReported             // and the link that it came on knows; the connection that it left on is charged with it
+	copyOrphaned             // its in-link has ended, so no sender waits for it
 )
 
 const (
@@ -168,7 +169,7 @@ func (c *sender) passOver(out *outLink, length int64, b *batch) (some bool) {
 		if !c.o.Role.OfRouters() {
 			st.fallSilent()
 		}
-		if st.silence == copyAwaited || st.terminal || out.queue.n > 0 && out.queue.at(0).copy == st {
+		if st.silence == copyAwaited || st.orphan() || st.terminal || out.queue.n > 0 && out.queue.at(0).copy == st {
 			continue
 		}
 		d := st.d

@@ -216,6 +216,10 @@ func (r *core) reopenLinks(a *entry) {
 	if !a.deliverable() { // not any more
 		return
 	}
+	if _, changed := r.queues.changed[a.key.Text()]; changed { // the senders may be about to move to a queue, and would lose the credit again
+		r.post(event{kind: eventCall, call: func(r *core) { r.reopenLinks(a) }})
+		return
+	}
 	links, more := a.waiting.take(reopenAtOnce)
 	for _, in := range links {
 		c := in.conn

@@ -202,10 +202,10 @@ func (c *sender) enlistAcknowledgement(a *acknowledgement, st *copyState, b *bat
 	case !a.ofRouter:
 		c.failForeign(a.id)
 	case t == nil:
-	case host != "" && bytes.Equal(st.state, a.state) && !st.orphan:
+	case host != "" && bytes.Equal(st.state, a.state) && !st.orphan():
 		return a.state // counted already
 	case t.discharging || t.failure != nil:
-	case host != "" && st.orphan:
+	case host != "" && st.orphan():
 		t.fail(lostDelivery)
 	case host != "":
 		if c.addWork(t, host, via, b); t.failure == nil {
@@ -216,7 +216,7 @@ func (c *sender) enlistAcknowledgement(a *acknowledgement, st *copyState, b *bat
 	default:
 		t.fail("a message from %q was acknowledged, which is not an embedded queue, a multicast address or a dynamic address", st.out.source)
 	}
-	if a.settled || st.orphan {
+	if a.settled || st.orphan() {
 		return stateModifiedFailed // as after a rollback
 	}
 	return nil
