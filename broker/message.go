@@ -53,12 +53,6 @@ func read(m *queue.Message, payload []byte, own bool, now int64, duplicates bool
 	return nil
 }
 
-// Fields of the properties (AMQP 1.0 part 3 §3.2.4).
-const (
-	fieldMessageID  = 0
-	fieldExpiryTime = 8
-)
-
 func readProperties(m *queue.Message, properties amqp.Raw, duplicates bool) error {
 	it, err := amqp.IterList(properties)
 	if err != nil {
@@ -72,10 +66,9 @@ func readProperties(m *queue.Message, properties amqp.Raw, duplicates bool) erro
 		switch {
 		case i == fieldMessageID && duplicates && !v.IsNull():
 			m.Duplicate = duplicateID(v)
-		case i == fieldExpiryTime && !v.IsNull():
-			at, _ := v.Value()
-			if t, ok := at.(amqp.Timestamp); ok && (m.Expires == 0 || int64(t) < m.Expires) {
-				m.Expires = max(1, int64(t))
+		case i == fieldExpiryTime:
+			if t := expiryTime(v); t != 0 && (m.Expires == 0 || t < m.Expires) {
+				m.Expires = t
 			}
 		}
 	}
@@ -105,15 +98,19 @@ func duplicateID(id amqp.Raw) uint64 {
 	return max(1, binary.BigEndian.Uint64(sum[:]))
 }
 
-// parts is the message as it goes out: as it came, unless its header or annotations have to say something else.
+// parts returns the message as it is delivered: as it arrived, unless its header, annotations or expiry have changed.
 func parts(m *queue.Message, now int64) (p [3][]byte) {
 	p[0] = m.Payload
-	if !m.Returned && m.DeliveryCount == 0 && m.Expires == 0 && m.Annotations == nil {
-		return p
-	}
-	s, err := amqp.WalkMessage(m.Payload, amqp.DepthMessageAnnotations, true)
+	s, err := amqp.WalkMessage(m.Payload, amqp.DepthProperties, true)
 	if err != nil {
 		return p
+	}
+	var staleTTL, staleExpiry bool
+	if m.Expires == 0 {
+		staleTTL, staleExpiry = statesExpiry(m.Payload, &s)
+		if !m.Returned && m.DeliveryCount == 0 && m.Annotations == nil && !staleTTL && !staleExpiry {
+			return p
+		}
 	}
 	var h amqp.Header
 	rest := 0
@@ -123,7 +120,9 @@ func parts(m *queue.Message, now int64) (p [3][]byte) {
 		}
 		rest = s.Header.End
 	}
-	if h.TTL.Set && m.Expires != 0 {
+	if staleTTL {
+		h.TTL = amqp.Opt[uint32]{}
+	} else if h.TTL.Set {
 		h.TTL.V = uint32(min(int64(h.TTL.V), max(0, m.Expires-now)))
 	}
 	h.DeliveryCount = m.DeliveryCount
@@ -135,6 +134,10 @@ func parts(m *queue.Message, now int64) (p [3][]byte) {
 			all, rest = annotated(s.MessageAnnotations.Value(m.Payload), all), s.MessageAnnotations.End
 		}
 		p[1] = append([]byte{0, 0x53, amqp.CodeMessageAnnotations}, all...)
+	}
+	if staleExpiry {
+		p[1] = appendWithoutExpiry(append(p[1], m.Payload[rest:s.Properties.Start]...), s.Properties.Value(m.Payload))
+		rest = s.Properties.End
 	}
 	p[2] = m.Payload[rest:]
 	return p
