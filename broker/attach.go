@@ -223,6 +223,9 @@ func (e engine) RemoteDetach(el *amqp.Link, d *amqp.Detach) {
 	if own, ok := el.Owner.(ownLink); ok {
 		own.refused(k, d.Error)
 	}
+	if l, ok := el.Owner.(*outLink); ok && !l.gone {
+		l.orderly = d.Error == nil
+	}
 	if l, ok := el.Owner.(closer); ok {
 		l.lose(k)
 	}

@@ -39,7 +39,7 @@ type settle struct {
 type back struct {
 	n       *node
 	seq     queue.Seq
-	l       *outLink
+	from    *queue.Consumer // that had it; nil = none
 	notHere bool
 }
 
@@ -99,6 +99,7 @@ func (k *core) join(n *node) {
 func (b *batch) leave(k *core) {
 	for _, n := range b.nodes {
 		n.pending--
+		n.returned(b)
 		if n.joined == b { // which is used again
 			n.joined = nil
 		}
@@ -169,7 +170,7 @@ func (k *core) apply(b *batch) {
 		worked(len(ops))
 	}
 	for _, r := range b.returns {
-		r.n.q.Release(r.seq, &r.l.consumer, r.notHere)
+		r.n.q.Release(r.seq, r.from, r.notHere)
 		r.n.touch(k)
 		worked(1)
 	}
@@ -206,7 +207,7 @@ func (k *core) abandon(b *batch) {
 	k.state.Abandon(b.ops)
 	b.leave(k)
 	for _, r := range b.returns {
-		r.n.q.Release(r.seq, &r.l.consumer, r.notHere)
+		r.n.q.Release(r.seq, r.from, r.notHere)
 	}
 	for i := range b.accepts {
 		a := &b.accepts[i]
@@ -298,6 +299,7 @@ func (k *core) fail(err error) {
 	k.opts.Logf("broker %s: its durable queues take and give no more messages, since its store failed: %v", k.opts.Name, err)
 	for _, n := range k.nodes {
 		if n.dead(k) {
+			n.unpark(k)
 			n.endLinks(k, k.errFailed())
 		}
 	}

@@ -73,7 +73,7 @@ func (c *conn) run() error {
 		c.e.Close(e)
 	}
 	c.ended = true
-	c.e.Sessions(func(s *amqp.Session) { s.Owner.(*session).lose(k) })
+	c.e.Sessions(func(s *amqp.Session) { s.Owner.(*session).lose(k, false) })
 	delete(k.conns, c)
 	if k.uplink == c {
 		k.uplink = nil
@@ -292,8 +292,14 @@ func (e engine) RemoteOpen(o *amqp.Open) *amqp.Error {
 	return refusal
 }
 
-// RemoteClose is answered by the AMQP engine.
-func (e engine) RemoteClose(*amqp.Close) { e.touch(e.core()) }
+// RemoteClose answers the peer's close and gives back what the peer had. A close that answers the broker's is not orderly.
+func (e engine) RemoteClose(cl *amqp.Close) {
+	k := e.core()
+	orderly := cl.Error == nil && !e.e.CloseSent()
+	e.touch(k)
+	e.e.Close(nil)
+	e.e.Sessions(func(s *amqp.Session) { s.Owner.(*session).lose(k, orderly) })
+}
 
 // RemoteBegin makes the broker's half of a session.
 func (e engine) RemoteBegin(s *amqp.Session, _ *amqp.Begin) *amqp.Error {
@@ -306,10 +312,10 @@ func (e engine) RemoteBegin(s *amqp.Session, _ *amqp.Begin) *amqp.Error {
 }
 
 // RemoteEnd gives back what the peer had in the session.
-func (e engine) RemoteEnd(s *amqp.Session, _ *amqp.End) {
+func (e engine) RemoteEnd(s *amqp.Session, end *amqp.End) {
 	k := e.core()
 	e.touch(k)
-	s.Owner.(*session).lose(k)
+	s.Owner.(*session).lose(k, end.Error == nil)
 }
 
 // chargeLinks charges the peer with its sessions and links.

@@ -111,31 +111,6 @@ func TestOutcomeOfFullQueue(t *testing.T) {
 	}
 }
 
-// A limit by count is kept by credit alone: nothing is refused.
-func TestCreditFitsTheQueue(t *testing.T) {
-	b, addr := start(t, broker.Options{}, queue.Definition{Name: "q", MaxCount: 20})
-	sum := uint32(0)
-	for i := range 3 {
-		p := open(t, addr)
-		p.sender(0, "q")
-		p.send(&amqp.Flow{IncomingWindow: 9, OutgoingWindow: 9, Handle: amqp.Some[uint32](0), DeliveryCount: amqp.Some[uint32](0), LinkCredit: amqp.Some[uint32](0), Echo: true})
-		last := uint32(0)
-		p.flow(func(f *amqp.Flow) bool {
-			last = f.LinkCredit.V
-			return f.Handle.Set
-		})
-		if sum += last; sum > 20 {
-			t.Fatalf("after %d senders %d credits are out, for 20 messages", i+1, sum)
-		}
-	}
-	if sum == 0 {
-		t.Error("no credit at all")
-	}
-	if q, _ := b.Queue("q"); q.Producers != 3 {
-		t.Errorf("%d producers", q.Producers)
-	}
-}
-
 // coordinator attaches a link to the coordinator of transactions.
 func (p *peer) coordinator(handle uint32) {
 	p.t.Helper()

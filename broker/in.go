@@ -156,6 +156,7 @@ func (l *inLink) settled(k *core, n int64) {
 
 // arrive takes in a whole message; own says that nobody else has the payload.
 func (l *inLink) arrive(k *core, t *amqp.Transfer, payload []byte, own bool) {
+	inCredit := l.n != nil && l.sender.InCredit()
 	l.received(k)
 	id := amqp.Serial(t.DeliveryID.V)
 	state := l.state
@@ -180,17 +181,13 @@ func (l *inLink) arrive(k *core, t *amqp.Transfer, payload []byte, own bool) {
 		} else if unknown != nil {
 			refusal = unknown
 		} else if tx != nil {
-			refusal = l.post(k, n, id, t.Settled.V, tx, payload, own)
+			refusal = l.post(k, n, id, t.Settled.V, tx, payload, own, inCredit)
 		} else {
-			refusal = l.put(k, n, id, t.Settled.V, payload, own)
+			refusal = l.put(k, n, id, t.Settled.V, payload, own, inCredit)
 		}
 	}
-	switch {
-	case refusal == nil:
-	case n != nil && refusal.Condition == amqp.ErrCondResourceLimitExceeded && n.q.Definition.Refusal != queue.Reject:
-		l.giveBack(k, id, t.Settled.V, refusals[n.q.Definition.Refusal])
-	default:
-		l.refuse(k, id, t.Settled.V, refusal)
+	if refusal != nil {
+		l.decline(k, n, id, t.Settled.V, refusal)
 	}
 	if tx != nil {
 		tx.work++
@@ -201,6 +198,15 @@ func (l *inLink) arrive(k *core, t *amqp.Transfer, payload []byte, own bool) {
 
 // refusals are the outcomes that need no reason.
 var refusals = [...]amqp.Raw{queue.Release: amqp.StateReleased, queue.Modify: stateFailed}
+
+// decline refuses a message for n, which may be nil. At a limit, the queue's limit policy selects the outcome.
+func (l *inLink) decline(k *core, n *node, id amqp.Serial, settled bool, e *amqp.Error) {
+	if n != nil && e.Condition == amqp.ErrCondResourceLimitExceeded && n.q.Definition.Refusal != queue.Reject {
+		l.giveBack(k, id, settled, refusals[n.q.Definition.Refusal])
+		return
+	}
+	l.refuse(k, id, settled, e)
+}
 
 // refuse rejects a message.
 func (l *inLink) refuse(k *core, id amqp.Serial, settled bool, e *amqp.Error) {
@@ -215,30 +221,37 @@ func (l *inLink) giveBack(k *core, id amqp.Serial, settled bool, outcome amqp.Ra
 	l.settled(k, 1)
 }
 
-// put proposes a message to its queue, and has it accepted when it is there.
-func (l *inLink) put(k *core, n *node, id amqp.Serial, settled bool, payload []byte, own bool) *amqp.Error {
-	m := k.fast.message()
-	if err := read(m, payload, own, k.now, n.q.Definition.DuplicateWindow > 0); err != nil {
+// put enqueues a message, or parks it if it is within credit and the queue is full.
+func (l *inLink) put(k *core, n *node, id amqp.Serial, settled bool, payload []byte, own, inCredit bool) *amqp.Error {
+	a := incoming{l: l, id: id, settled: settled}
+	if err := read(&a.m, payload, own, k.now, n.q.Definition.DuplicateWindow > 0); err != nil {
 		return asRefusal(err)
 	}
-	m.Format, m.Durable = l.format, m.Durable || k.keepsAll(n)
-	if e := k.errStorage(n, m); e != nil {
+	a.m.Format = l.format
+	n.unpark(k)
+	if inCredit && n.mustPark() {
+		return n.park(k, &a)
+	}
+	return n.enqueue(k, &a)
+}
+
+// enqueue proposes a message to the queue, and has it accepted when it is there.
+func (n *node) enqueue(k *core, in *incoming) *amqp.Error {
+	in.m.Durable = in.m.Durable || k.keepsAll(n)
+	if e := k.errStorage(n, &in.m); e != nil {
 		return e
 	}
-	b := k.batchOf(n, m.Durable)
-	if b != k.fast {
-		own := b.message()
-		*own = *m
-		m = own
-	}
+	b := k.batchOf(n, in.m.Durable)
+	m := b.message()
+	*m = in.m
 	var v queue.Verdict
 	b.ops, v = n.q.Propose(b.ops, m)
 	n.touch(k)
 	if v != queue.OK && v != queue.Duplicate {
 		return errFull(n, v)
 	}
-	a := accept{l: l, n: n, first: id, last: id, state: amqp.StateAccepted}
-	if settled {
+	a := accept{l: in.l, n: n, first: in.id, last: in.id, state: amqp.StateAccepted}
+	if in.settled {
 		a.state = nil
 	}
 	b.accept(a)

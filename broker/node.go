@@ -27,6 +27,7 @@ type node struct {
 
 	producers int
 	budget    queue.Budget
+	parked    parking
 	senders   map[*queue.Sender]*inLink
 	stopped   bool // senders have been told to wait
 	since     int64
@@ -40,7 +41,10 @@ type node struct {
 	turn      int        // whose turn it is among them
 	parted    bool       // some of them are gone
 	returning []*outLink // consumers that are gone, with messages still to be given back
-	first     queue.Seq  // of those messages; 0 = there are none
+	unclaimed bool       // a consumer has left, so messages may be offered that no consumer waits for
+
+	pendingReturns []pendingReturn // one for each batch with the store that returns messages
+	first          queue.Seq       // of all messages on their way back; 0 = there are none
 
 	role   queue.Role  // that clients know of
 	leaves int64       // by core.elapsed, when it gives itself up for its copy at the latest; 0 = it does not
@@ -60,6 +64,7 @@ const maxQueues = 100_000
 
 func (k *core) addNode(q *queue.Queue) *node {
 	n := &node{q: q, senders: map[*queue.Sender]*inLink{}, receivers: map[*outLink]struct{}{}, role: q.Definition.Role}
+	n.budget.Overcommit = true
 	k.nodes[q.Definition.Name] = n
 	if plain := address.Plain(q.Definition.Name); plain != q.Definition.Name {
 		k.aliases[plain] = n
@@ -109,6 +114,7 @@ func (n *node) attend(k *core) {
 	if n.role != n.q.Definition.Role {
 		n.changeRole(k)
 	}
+	n.unpark(k)
 	if stopped := n.stops(k); stopped != n.stopped {
 		n.stopped, n.since = stopped, k.now
 		k.opts.Flow(n.q.Definition.Name, stopped)
@@ -129,6 +135,7 @@ func (n *node) attend(k *core) {
 	} else {
 		n.dispatch(k)
 	}
+	n.retractOffers(k)
 	n.mayGo(k)
 	if !n.aging && n.ages() {
 		n.aging = true
@@ -164,11 +171,15 @@ func (n *node) changeRole(k *core) {
 func (n *node) balance(k *core) {
 	d := n.q.Definition
 	stopped := n.stopped && !d.ByOutcome && n.log == nil || k.full && d.Durable // what is sent to a log stays nowhere
-	k.changed = n.budget.Balance(k.changed[:0], n.q.Room(), stopped, k.elapsed)
+	k.changed = n.budget.Balance(k.changed[:0], n.q.Room()-int64(len(n.parked.messages)), stopped, k.elapsed)
 	for _, s := range k.changed {
 		l := n.senders[s]
 		l.s.c.touch(k)
-		l.e.Allow(s.Credit(), s.Credit() == 0)
+		credit := s.Credit()
+		if l.parts != nil && credit > 0 {
+			credit-- // the budget counts a message when it is complete, the peer when it starts
+		}
+		l.e.Allow(credit, s.Credit() == 0)
 		if s.Credit() == 0 {
 			l.acceptWithheld(k)
 		}
@@ -396,17 +407,6 @@ func (n *node) loaded(k *core, seq queue.Seq, payload []byte) {
 	n.q.Load(seq, payload)
 }
 
-// hold keeps messages from consumers that come after others which are still to be given back.
-func (n *node) hold() {
-	n.first = 0
-	for _, l := range n.returning {
-		if n.first == 0 || l.back < n.first {
-			n.first = l.back
-		}
-	}
-	n.q.Hold(n.first)
-}
-
 // named returns the queue that an address names, or nil. As at a router, "/orders" and "orders" are the same address.
 func (k *core) named(name string) *node {
 	plain := address.Plain(name)
@@ -459,6 +459,7 @@ func (n *node) delete(k *core) {
 // deleted tells all who have to do with the queue that it is gone.
 func (n *node) deleted(k *core) {
 	n.tellGone()
+	n.unpark(k)
 	n.acceptWithheld(k)
 	n.endLinks(k, &amqp.Error{Condition: amqp.ErrCondResourceDeleted, Description: fmt.Sprintf("the queue %q was deleted", n.q.Definition.Name)})
 }

@@ -40,3 +40,25 @@ func (b *batch) offerComing() {
 		}
 	}
 }
+
+// retractOffers takes back the offers of messages that were never sent, once the last consumer has left. A new leader
+// would count them as failed deliveries.
+func (n *node) retractOffers(k *core) {
+	if !n.unclaimed || n.pending > 0 {
+		return
+	}
+	n.unclaimed = false
+	for l := range n.receivers {
+		if !l.consumer.Browse {
+			return
+		}
+	}
+	for _, seq := range n.q.Unclaimed() {
+		if _, ok := n.q.Acquire(seq); ok {
+			b := k.batchOf(n, true)
+			b.ops, _ = n.q.Modify(b.ops, seq, false, nil)
+			n.returnWith(k, b, back{n: n, seq: seq})
+			k.work++
+		}
+	}
+}

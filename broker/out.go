@@ -21,6 +21,7 @@ type outLink struct {
 	starved   bool        // waits for the output or the session's window
 	credited  bool        // since messages were offered to it last
 	gone      bool
+	orderly   bool      // the peer has closed it without an error
 	made      bool      // its node was made for it
 	forClient bool      // a router attached it for one of its clients
 	waypoint  bool      // it is the router's own, for message-routed traffic
@@ -208,17 +209,15 @@ func (l *outLink) leave(k *core) {
 		n.waypoints.consumers--
 	}
 	n.parted = n.parted || l.hungry
+	n.unclaimed = n.q.Offers()
 	if l.sending && l.settles {
-		l.after.finish(k, l.outcome, nil)
+		l.after.finish(k, l.after.abandonedOutcome(), nil)
 	}
 	l.rest = [3][]byte{}
 	if _, d, ok := l.s.out.Next(l.oldest, l.oldest+1<<31-1); ok && l.unsettled > 0 {
 		l.back = d.seq
 		n.returning = append(n.returning, l)
-		if n.first == 0 || l.back < n.first {
-			n.first = l.back
-			n.q.Hold(n.first)
-		}
+		n.holdFrom(l.back)
 	}
 }
 
@@ -244,7 +243,7 @@ func (l *outLink) giveBack(k *core) {
 		l.s.out.Take(id)
 		d.l.unsettled--
 		if d.txn == nil && !n.q.Gone() && !n.dead(k) {
-			d.finish(k, d.l.outcome, nil)
+			d.finish(k, d.abandonedOutcome(), nil)
 		}
 	}
 	n := l.n

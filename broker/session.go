@@ -22,10 +22,11 @@ type session struct {
 
 // delivery is a message that a consumer has.
 type delivery struct {
-	l       *outLink // nil = none
-	seq     queue.Seq
-	durable bool
-	txn     *txn // that its outcome belongs to
+	l          *outLink // nil = none
+	seq        queue.Seq
+	durable    bool
+	rolledBack bool // a transaction had its outcome, and rolled back
+	txn        *txn // that its outcome belongs to
 }
 
 // dispose tells the peer the outcome of deliveries, and settles them.
@@ -38,7 +39,8 @@ func (s *session) dispose(k *core, role amqp.Role, first, last amqp.Serial, stat
 }
 
 // lose gives back what the links of a session had: first the transactions, then the consumers, all in one pass.
-func (s *session) lose(k *core) {
+// orderly reports that the peer has ended it without an error.
+func (s *session) lose(k *core, orderly bool) {
 	var in []*inLink
 	var out []*outLink
 	s.e.Links(func(e *amqp.Link) {
@@ -58,6 +60,7 @@ func (s *session) lose(k *core) {
 	}
 	out = slices.DeleteFunc(out, func(l *outLink) bool { return l.gone })
 	for _, l := range out {
+		l.orderly = orderly
 		l.leave(k)
 	}
 	for _, l := range out {
@@ -116,7 +119,11 @@ func (e engine) Disposition(es *amqp.Session, d *amqp.Disposition) {
 		if id == last {
 			return
 		}
-		k.pause()
+		if code == amqp.CodeAccepted || code == amqp.CodeRejected {
+			k.pause()
+		} else {
+			sent.l.n.pauseReturning(k)
+		}
 		first = id + 1
 	}
 }
@@ -151,56 +158,32 @@ func (d *delivery) fetch(k *core, outcome amqp.Raw) {
 func (d *delivery) finish(k *core, outcome amqp.Raw, answer *settle) {
 	k.work++
 	n := d.l.n
-	b := k.batchOf(n, d.durable)
-	if answer != nil {
-		answer.state = outcome
-	}
-	defer func() {
-		if answer != nil {
-			b.settles = append(b.settles, *answer)
-		}
-		n.touch(k)
-	}()
-	if d.l.consumer.Browse {
-		return
-	}
-	switch code, _ := amqp.StateCode(outcome); code {
-	case amqp.CodeAccepted:
-		b.ops = n.q.Remove(b.ops, d.seq, queue.Taken)
-	case amqp.CodeReleased:
-		d.modify(k, b, &amqp.Modified{})
-	case amqp.CodeRejected:
+	b := k.fast
+	switch code, _ := amqp.StateCode(outcome); {
+	case d.l.consumer.Browse:
+	case code == amqp.CodeAccepted:
+		b = n.remove(k, d.seq, d.durable, queue.Taken)
+	case code == amqp.CodeReleased:
+		b = d.requeue(k, &amqp.Modified{})
+	case code == amqp.CodeRejected:
+		b = k.batchOf(n, d.durable)
 		d.discard(k, queue.DeadLettered)
 	default:
 		m, err := amqp.DecodeModified(outcome)
 		if err != nil {
 			m = amqp.Modified{DeliveryFailed: true}
 		}
-		d.modify(k, b, &m)
+		b = d.requeue(k, &m)
 	}
+	if answer != nil {
+		answer.state = outcome
+		b.settles = append(b.settles, *answer)
+	}
+	n.touch(k)
 }
 
 func (d *delivery) discard(k *core, r queue.Reason) {
 	if m, ok := d.l.n.q.Get(d.seq); ok {
 		d.l.n.discard(k, d.seq, &m, r)
 	}
-}
-
-// modify puts a message back that was released, that failed, or that this consumer cannot have.
-func (d *delivery) modify(k *core, b *batch, m *amqp.Modified) {
-	n := d.l.n
-	var annotations []byte
-	if !m.MessageAnnotations.IsNull() {
-		if old, ok := n.q.Get(d.seq); ok {
-			annotations = annotated(old.Annotations, m.MessageAnnotations) // its payload may be on the disk only
-		}
-	}
-	if m.DeliveryFailed || annotations != nil || n.q.Offers() {
-		var exhausted bool
-		if b.ops, exhausted = n.q.Modify(b.ops, d.seq, m.DeliveryFailed, annotations); exhausted {
-			d.discard(k, queue.DeadLettered)
-			return
-		}
-	}
-	b.returns = append(b.returns, back{n, d.seq, d.l, m.UndeliverableHere})
 }

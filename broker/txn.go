@@ -110,8 +110,7 @@ func (t *txn) prepare(k *core, fail bool) (deliveries []taking, room []queue.Op)
 }
 
 // discharge commits the transaction, or rolls it back. When its messages do not all fit, it is rolled back, and the error
-// says why. The batch is where its answer belongs. A commit takes effect as a whole; of what is rolled back others may see a
-// part before the rest.
+// says why. The batch is where its answer belongs. A commit takes effect as a whole.
 func (t *txn) discharge(k *core, fail bool) (b *batch, err *amqp.Error) {
 	t.discharging = true
 	defer t.forget(k)
@@ -132,6 +131,7 @@ func (t *txn) discharge(k *core, fail bool) (b *batch, err *amqp.Error) {
 		}
 	}
 	for n, s := range t.shares {
+		n.unpark(k) // parked messages arrived first
 		if e := k.errBacklog(n); !fail && s.count > 0 && e != nil {
 			fail, err, e.Condition = true, e, queuelink.Rollback
 		}
@@ -157,6 +157,9 @@ func (t *txn) discharge(k *core, fail bool) (b *batch, err *amqp.Error) {
 			t.record(k, b)
 			return b, nil
 		}
+	}
+	for n := range t.shares {
+		defer n.suspend(k)() // newer messages must not overtake those that are still to be returned
 	}
 	for _, at := range deliveries {
 		k.work++
@@ -244,7 +247,7 @@ func (t *txn) finish(k *core, at taking, fail bool) {
 	d := t.taken[at]
 	if !d.settled {
 		if fail && !d.l.gone { // the peer has it still, and says again what becomes of it
-			d.txn = nil
+			d.txn, d.rolledBack = nil, true
 			at.s.out.Put(at.id, d.delivery)
 			return
 		}

@@ -39,9 +39,9 @@ func (e engine) Discarded(state amqp.Raw) {
 }
 
 // post makes a message part of a transaction.
-func (l *inLink) post(k *core, n *node, id amqp.Serial, settled bool, t *txn, payload []byte, own bool) *amqp.Error {
+func (l *inLink) post(k *core, n *node, id amqp.Serial, settled bool, t *txn, payload []byte, own, inCredit bool) *amqp.Error {
 	if t.failure == nil { // otherwise the message has no effect, and the commit says why
-		if err := t.add(k, n, l.format, payload, own); err != nil {
+		if err := t.add(k, n, l.format, payload, own, inCredit); err != nil {
 			return err
 		}
 	}
@@ -53,7 +53,7 @@ func (l *inLink) post(k *core, n *node, id amqp.Serial, settled bool, t *txn, pa
 	return nil
 }
 
-func (t *txn) add(k *core, n *node, format uint32, payload []byte, own bool) *amqp.Error {
+func (t *txn) add(k *core, n *node, format uint32, payload []byte, own, inCredit bool) *amqp.Error {
 	var m queue.Message
 	if err := read(&m, payload, own, k.now, n.q.Definition.DuplicateWindow > 0); err != nil {
 		return asRefusal(err)
@@ -62,7 +62,7 @@ func (t *txn) add(k *core, n *node, format uint32, payload []byte, own bool) *am
 	if e := k.errStorage(n, &m); e != nil {
 		return e
 	}
-	if n.q.Room() == 0 {
+	if n.q.Room() == 0 && !inCredit { // otherwise there may be space by the commit
 		return errFull(n, queue.FullCount)
 	}
 	if d, s := n.q.Definition, n.q.Stats(); d.MaxSize > 0 && !d.Ring && s.Size+int64(m.Size) > d.MaxSize {
@@ -100,7 +100,10 @@ func (s *session) enlist(k *core, p *amqp.Disposition) {
 		case t == nil && !(ofRouter && s.c.uplink): // only a detach can tell the peer (part 4 §4.4.4.2)
 			d.l.end(k, unknownTxn(name))
 			return
-		case p.Settled: // the transaction has rolled back, or will
+		case !p.Settled: // the transaction has rolled back, or will
+			d.rolledBack = true
+			s.out.Put(id, d)
+		default:
 			s.out.Take(id)
 			d.l.unsettled--
 			d.leaveTxn(taking{s, id})

@@ -91,7 +91,7 @@ func (c *Consumer) Next() (Seq, Message, bool) {
 	c.catchUp()
 	for !q.state.Tired() {
 		s, priority, ok := c.candidate()
-		if !ok || q.barrier > 0 && s >= q.barrier {
+		if !ok || q.holds(s, priority) {
 			return 0, Message{}, false
 		}
 		b, i := q.index.find(s)
@@ -187,6 +187,12 @@ func (k *cursor) pass(s Seq) {
 func (d *Definition) levels() (low, high int) {
 	n := min(max(1, d.Priorities), priorities)
 	return 5 - (n+1)/2, 4 + n/2
+}
+
+// level returns the level that a priority belongs to.
+func (d *Definition) level(priority int) int {
+	low, high := d.levels()
+	return min(max(priority, low), high)
 }
 
 // Missing appends the messages that c is to have next and whose payloads only the store has, looking at most at so

@@ -13,6 +13,12 @@ import "slices"
 // stopped queue is taken back from each sender when nothing has come from it for a while; until then its messages are to be
 // left without an outcome, which ends what it sends by itself.
 type Budget struct {
+	// Overcommit gives every sender credit while the queue has space, however much credit the others hold. A message
+	// within credit may then find the queue full, and the caller has to keep it until there is space.
+	Overcommit bool
+
+	active   int64 // senders that have sent recently
+	full     bool  // the last Balance found no space
 	senders  []*Sender
 	waiting  line  // for more credit
 	idlers   line  // for credit, after they had some and did not use it
@@ -30,6 +36,8 @@ type Sender struct {
 
 	deliveryCount uint32
 	limit         uint32 // the delivery-count up to which it has credit
+	window        int64  // the most credit it gets at a time
+	active        bool   // it has sent recently
 	unsettled     int64
 	reserved      int64 // messages that may still come, by whatever it was told
 	asked         int   // how often credit was taken back without an answer yet
@@ -52,11 +60,11 @@ func (s *Sender) Credit() uint32 { return uint32(s.credit()) }
 func (s *Sender) credit() int64 { return int64(max(0, int32(s.limit-s.deliveryCount))) }
 
 // wants is how much more credit the sender could use.
-func (s *Sender) wants() int64 { return s.Capacity - s.credit() - s.unsettled }
+func (s *Sender) wants() int64 { return min(s.window, s.Capacity-s.unsettled) - s.credit() }
 
 // Attach adds a sender, without credit, at the initial delivery-count of its link.
 func (g *Budget) Attach(s *Sender, deliveryCount uint32, now int64) {
-	*s = Sender{Capacity: s.Capacity, deliveryCount: deliveryCount, limit: deliveryCount, since: now, at: len(g.senders), attached: true}
+	*s = Sender{Capacity: s.Capacity, window: s.Capacity, deliveryCount: deliveryCount, limit: deliveryCount, since: now, at: len(g.senders), attached: true}
 	g.senders = append(g.senders, s)
 	g.queue(s)
 }
@@ -71,6 +79,7 @@ func (g *Budget) Detach(s *Sender) {
 	g.senders[last] = nil
 	g.senders = g.senders[:last]
 	g.count(s, -1)
+	g.setActive(s, false)
 	if s.waits {
 		g.waiting.remove(s)
 		g.idlers.remove(s)
@@ -83,6 +92,7 @@ func (g *Budget) Received(s *Sender, now int64) {
 	s.unsettled++
 	s.since = now
 	g.setIdle(s, false)
+	g.setActive(s, true)
 	g.used(s, 1)
 }
 
@@ -113,7 +123,7 @@ func (g *Budget) Waits() bool {
 	if g.stopped {
 		return g.reserved > g.taken
 	}
-	return g.waiting.len()+g.idlers.len() > 0
+	return g.waiting.len()+g.idlers.len() > 0 || g.full && g.issued() > 0
 }
 
 // Balance appends the senders whose credit has changed: each is to get a flow with its Credit, and with echo where that
@@ -132,6 +142,9 @@ func (g *Budget) Balance(b []*Sender, room int64, stopped bool, now int64) []*Se
 		return b
 	}
 	g.stopped = false
+	if g.Overcommit {
+		return g.overcommit(b, room, now)
+	}
 	b = g.grant(b, room, now)
 	if g.Waits() && now-g.looked >= idleCredit {
 		g.looked = now
@@ -215,7 +228,7 @@ func (g *Budget) queue(s *Sender) {
 	case s.idle && s.credit() == 0:
 		s.waits = true
 		g.idlers.push(s)
-	case !s.idle && (2*n >= s.Capacity || s.credit() == 0):
+	case !s.idle && (2*n >= s.window || s.credit() == 0):
 		s.waits = true
 		g.waiting.push(s)
 	}

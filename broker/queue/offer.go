@@ -20,8 +20,33 @@ func (q *Queue) offer(b []Op, e *entry, s Seq) []Op {
 	if e.state&offering != 0 {
 		return b
 	}
+	if len(q.offers) == cap(q.offers) {
+		q.pruneOffers()
+		q.offers = slices.Grow(q.offers, max(64, len(q.offers)))
+	}
+	q.offers = append(q.offers, s)
 	e.state |= offering
 	return append(b, Op{Kind: Offer, Queue: q.ID, Seq: s, DeliveryCount: min(e.failed, math.MaxUint32-1) + 1, Annotations: q.annotations[s]})
+}
+
+// pruneOffers forgets the offers that a consumer has taken up, or that were taken back.
+func (q *Queue) pruneOffers() {
+	q.offers = slices.DeleteFunc(q.offers, func(s Seq) bool {
+		b, i := q.index.find(s)
+		return b == nil || b.entries[i].state&(offering|acquired|leaving) != offering
+	})
+	slices.Sort(q.offers)
+	q.offers = slices.Compact(q.offers)
+}
+
+// Unclaimed returns the messages that were offered and that no consumer has acquired, and forgets them.
+func (q *Queue) Unclaimed() []Seq {
+	q.pruneOffers()
+	seqs := q.offers
+	if q.offers = nil; !q.Offers() {
+		return nil
+	}
+	return seqs
 }
 
 // OfferComing appends the offers of messages that are still to be stored, as far as credit is left for them behind those that

@@ -35,7 +35,9 @@ type Queue struct {
 
 	consumers []*Consumer
 	returned  returns
-	barrier   Seq // see Hold
+	barrier   Seq   // see Hold
+	heldLevel int   // priority level of the message at barrier
+	offers    []Seq // that may be unclaimed
 }
 
 // flow is whether senders have to wait, and how often that began.
@@ -348,8 +350,33 @@ func (q *Queue) Release(s Seq, c *Consumer, notHere bool) {
 	q.ease(b, i)
 }
 
-// Hold keeps the messages from s on from consumers, while others that were before them are on their way back; 0 ends that.
-func (q *Queue) Hold(s Seq) { q.barrier = s }
+// Hold keeps the messages from s on, in the order of delivery, from consumers while s is on its way back; 0 ends that.
+func (q *Queue) Hold(s Seq) { q.barrier, q.heldLevel = s, q.levelOf(s) }
+
+// Precedes reports whether message a is delivered before message b: by priority level, then by arrival.
+func (q *Queue) Precedes(a, b Seq) bool {
+	if x, y := q.levelOf(a), q.levelOf(b); x != y {
+		return x > y
+	}
+	return a < b
+}
+
+// holds reports whether a message is behind the hold.
+func (q *Queue) holds(s Seq, priority int) bool {
+	if q.barrier == 0 {
+		return false
+	}
+	level := q.Definition.level(priority)
+	return level < q.heldLevel || level == q.heldLevel && s >= q.barrier
+}
+
+// levelOf returns the priority level of a message. One that is gone has the level of the default priority.
+func (q *Queue) levelOf(s Seq) int {
+	if b, i := q.index.find(s); b != nil {
+		return q.Definition.level(int(b.entries[i].priority))
+	}
+	return q.Definition.level(4)
+}
 
 // Held reports whether messages are kept from consumers.
 func (q *Queue) Held() bool { return q.barrier > 0 }

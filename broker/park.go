@@ -1,0 +1,77 @@
+package broker
+
+import (
+	"qdrouter/amqp"
+	"qdrouter/broker/queue"
+)
+
+// A queue's senders may together hold more credit than the queue has space for, so that idle senders block no other. A
+// message that arrives within its sender's credit at a queue that is at maxCount is parked: it stays in memory, without
+// an outcome, until there is space. No credit is issued meanwhile.
+
+// incoming is a message from a sender that is not in its queue yet.
+type incoming struct {
+	l       *inLink
+	id      amqp.Serial
+	settled bool
+	m       queue.Message
+}
+
+// parking holds the parked messages of a queue, oldest first. They outlive their links, as enqueued messages do.
+type parking struct {
+	account
+	messages []incoming
+}
+
+// parkOverhead is the memory that a parked message takes besides its payload, in bytes.
+const parkOverhead = 256
+
+// mustPark reports whether a message within credit has to wait for space, or behind others that do.
+func (n *node) mustPark() bool { return len(n.parked.messages) > 0 || n.q.Room() == 0 }
+
+func (n *node) park(k *core, a *incoming) *amqp.Error {
+	size := int64(a.m.Size) + parkOverhead
+	if !k.mayKeep(&n.parked.account, size) {
+		return errMemory
+	}
+	n.parked.charge(k, size)
+	n.parked.messages = append(n.parked.messages, *a)
+	n.touch(k)
+	return nil
+}
+
+// unpark enqueues as many parked messages as there is space for. It refuses all of them when the queue no longer takes
+// messages.
+func (n *node) unpark(k *core) {
+	p := &n.parked
+	for len(p.messages) > 0 {
+		refusal := n.closedToSenders(k)
+		if refusal == nil && (n.q.Room() == 0 || k.full && n.q.Definition.Durable || k.blocked(n)) {
+			return
+		}
+		a := p.messages[0]
+		p.messages[0] = incoming{}
+		if p.messages = p.messages[1:]; len(p.messages) == 0 {
+			p.messages = nil
+		}
+		p.charge(k, -int64(a.m.Size)-parkOverhead)
+		k.work++
+		if refusal == nil {
+			refusal = n.enqueue(k, &a)
+		}
+		if refusal != nil && !a.l.gone {
+			a.l.decline(k, n, a.id, a.settled, refusal)
+		}
+	}
+}
+
+// closedToSenders returns why the queue takes no messages however much space it has, or nil.
+func (n *node) closedToSenders(k *core) *amqp.Error {
+	switch {
+	case n.q.Gone():
+		return errFull(n, queue.Gone)
+	case n.dead(k):
+		return k.errFailed()
+	}
+	return n.refuses(amqp.RoleSender, false)
+}

@@ -1,0 +1,63 @@
+package queue
+
+// InCredit reports whether the sender's next message is covered by credit, including revoked credit that the peer may
+// not know about yet.
+func (s *Sender) InCredit() bool { return s.reserved > 0 }
+
+// issued is the credit that all senders hold.
+func (g *Budget) issued() int64 { return g.reserved - g.taken }
+
+// overcommit is Balance for a budget with Overcommit whose queue is not stopped. Active senders share the free space
+// equally, whatever the others hold. Any other sender gets a share of the space that is not promised yet. Each gets at
+// least one credit while the queue has space.
+func (g *Budget) overcommit(b []*Sender, room, now int64) []*Sender {
+	g.full = room <= 0
+	if now-g.looked >= idleCredit {
+		g.looked = now
+		b = g.trimIdle(b, room, now)
+	}
+	for n := g.waiting.len(); n > 0 && !g.full; n-- {
+		s := g.waiting.pop()
+		share := (room - g.issued()) / int64(n)
+		if s.active {
+			share = room / g.active
+		}
+		s.window = min(max(1, share), s.Capacity)
+		b = g.give(b, s, s.wants(), now)
+	}
+	return b
+}
+
+// trimIdle bounds how far the queue is overcommitted. Idle senders keep one credit, or none at a full queue.
+func (g *Budget) trimIdle(b []*Sender, room, now int64) []*Sender {
+	excess := g.issued()-int64(len(g.senders)) > room
+	for _, s := range g.senders {
+		if now-s.since < idleCredit {
+			continue
+		}
+		g.setActive(s, false)
+		if now-s.since >= noAnswer {
+			s.asked = 0
+			g.tell(s, s.limit, s.credit())
+		}
+		switch {
+		case g.full:
+			b = g.revoke(b, s, now)
+		case excess && s.credit() > 1:
+			s.window, s.since = 1, now
+			g.tell(s, s.deliveryCount+1, s.reserved)
+			b = append(b, s)
+		}
+	}
+	return b
+}
+
+func (g *Budget) setActive(s *Sender, active bool) {
+	switch {
+	case active && !s.active:
+		g.active++
+	case !active && s.active:
+		g.active--
+	}
+	s.active = active
+}

@@ -1,0 +1,100 @@
+package broker
+
+import (
+	"slices"
+
+	"qdrouter/amqp"
+	"qdrouter/broker/queue"
+)
+
+// A pendingReturn is the first message, in queue order, that a batch for the store returns to its queue.
+type pendingReturn struct {
+	b     *batch
+	first queue.Seq
+}
+
+// abandonedOutcome returns the outcome of a delivery that is unsettled when its link ends. An orderly close is not a
+// failed delivery: clients close with prefetched messages that the application never saw. A rolled-back acknowledgement
+// proves that the application saw the message, so it still counts.
+func (d *delivery) abandonedOutcome() amqp.Raw {
+	if d.l.orderly && !d.rolledBack {
+		if m, err := amqp.DecodeModified(d.l.outcome); err == nil && m.DeliveryFailed {
+			return amqp.StateReleased
+		}
+	}
+	return d.l.outcome
+}
+
+// requeue returns a message that was released or modified to its queue. The result is the batch that does so.
+func (d *delivery) requeue(k *core, m *amqp.Modified) *batch {
+	n := d.l.n
+	var annotations []byte
+	if !m.MessageAnnotations.IsNull() {
+		if old, ok := n.q.Get(d.seq); ok {
+			annotations = annotated(old.Annotations, m.MessageAnnotations) // its payload may be on the disk only
+		}
+	}
+	b := k.fast // a message that has not changed does not wait for the store
+	if m.DeliveryFailed || annotations != nil || n.q.Offers() {
+		b = k.batchOf(n, d.durable)
+		var exhausted bool
+		if b.ops, exhausted = n.q.Modify(b.ops, d.seq, m.DeliveryFailed, annotations); exhausted {
+			d.discard(k, queue.DeadLettered)
+			return b
+		}
+	}
+	n.returnWith(k, b, back{n, d.seq, &d.l.consumer, m.UndeliverableHere})
+	return b
+}
+
+// returnWith releases a message when the batch takes effect. Until then, the messages behind it are not delivered.
+func (n *node) returnWith(k *core, b *batch, r back) {
+	b.returns = append(b.returns, r)
+	if b == k.fast {
+		return // it takes effect before the next dispatch
+	}
+	switch last := len(n.pendingReturns) - 1; {
+	case last < 0 || n.pendingReturns[last].b != b:
+		n.pendingReturns = append(n.pendingReturns, pendingReturn{b, r.seq})
+	case n.q.Precedes(r.seq, n.pendingReturns[last].first):
+		n.pendingReturns[last].first = r.seq
+	}
+	n.holdFrom(r.seq)
+}
+
+// returned lifts the hold for the messages that a batch has returned.
+func (n *node) returned(b *batch) {
+	if len(n.pendingReturns) > 0 {
+		n.pendingReturns = slices.DeleteFunc(n.pendingReturns, func(p pendingReturn) bool { return p.b == b })
+		n.hold()
+	}
+}
+
+// holdFrom stops the delivery of the messages behind seq, unless the hold starts earlier.
+func (n *node) holdFrom(seq queue.Seq) {
+	if n.first == 0 || n.q.Precedes(seq, n.first) {
+		n.first = seq
+		n.q.Hold(seq)
+	}
+}
+
+// hold sets the hold at the first message that is on its way back to the queue, or lifts it.
+func (n *node) hold() {
+	n.first = 0
+	n.q.Hold(0)
+	for _, l := range n.returning {
+		n.holdFrom(l.back)
+	}
+	for _, p := range n.pendingReturns {
+		n.holdFrom(p.first)
+	}
+}
+
+// pauseReturning is pause in a run of messages that return to the queue. Consumers get nothing meanwhile, since newer
+// messages would overtake the rest of the run.
+func (n *node) pauseReturning(k *core) {
+	if k.due() {
+		defer n.suspend(k)()
+		k.pause()
+	}
+}
