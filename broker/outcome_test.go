@@ -12,6 +12,7 @@ import (
 // delivery-count, or never.
 func TestOutcomes(t *testing.T) {
 	annotations := amqp.Raw(amqp.AppendValue(nil, amqp.Map{{Key: amqp.Symbol("x-opt-why"), Value: "tired"}}))
+	failure := &amqp.Error{Condition: amqp.ErrCondInternalError}
 	for _, tt := range []struct {
 		name  string
 		state amqp.Raw
@@ -28,8 +29,8 @@ func TestOutcomes(t *testing.T) {
 		{name: "modified, not here", state: amqp.AppendModified(nil, false, true, nil), next: "a"},
 		{name: "rejected", state: amqp.AppendRejected(nil, nil), next: "b", dead: 1},
 		{name: "settled without an outcome", next: "a", count: 1},
-		{name: "link lost", end: func(p *peer) { p.send(&amqp.Detach{Handle: 1, Closed: true}); want[*amqp.Detach](p) }, next: "a", count: 1},
-		{name: "session lost", end: func(p *peer) { p.send(&amqp.End{}); want[*amqp.End](p) }, next: "a", count: 1},
+		{name: "link lost", end: func(p *peer) { p.send(&amqp.Detach{Handle: 1, Closed: true, Error: failure}); want[*amqp.Detach](p) }, next: "a", count: 1},
+		{name: "session lost", end: func(p *peer) { p.send(&amqp.End{Error: failure}); want[*amqp.End](p) }, next: "a", count: 1},
 		{name: "connection lost", end: func(p *peer) { p.nc.Close() }, next: "a", count: 1},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
