@@ -20,5 +20,5 @@ func matcher(filters amqp.Raw) (func(*queue.Message) bool, *amqp.Error) {
 	if err != nil {
 		return nil, &amqp.Error{Condition: amqp.ErrCondInvalidField, Description: err.Error()}
 	}
-	return func(m *queue.Message) bool { return s.Match(m.Payload, m.DeliveryCount) }, nil
+	return func(m *queue.Message) bool { return s.MatchQueued(m.Payload, m.DeliveryCount, m.Expires) }, nil
 }

@@ -37,7 +37,7 @@ func (e *Error) Error() string {
 // token is a word or sign as it stands in the text. Those of keywords are in capitals.
 type token struct {
 	text string
-	kind byte // n: name, k: keyword, s: string, 0: number, o: sign, e: end
+	kind byte // n: name, q: quoted name, k: keyword, s: string, 0: number, o: sign, e: end
 	at   int  // octets before it
 }
 
@@ -72,10 +72,12 @@ func Parse(text string) (s *Selector, err error) {
 		}
 	}()
 	p.next()
+	start := p.tok.at
 	p.s.root = p.or()
 	if p.tok.kind != 'e' {
 		p.fail(p.tok.at, "%v where AND, OR or the end should be", p.tok)
 	}
+	p.require(isBool, start, p.s.root)
 	return p.s, nil
 }
 
@@ -96,24 +98,14 @@ func (p *parser) next() {
 	case rest == "":
 		kind = 'e'
 	case first == '\'':
-		kind = 's'
-		for n = 1; ; n += 2 {
-			i := strings.IndexByte(rest[n:], '\'')
-			if i < 0 {
-				p.fail(at, "the string has no end")
-			}
-			if n += i; !strings.HasPrefix(rest[n:], "''") {
-				n++
-				break
-			}
-		}
+		kind, n = 's', p.quotedLength(rest, at, "string")
+	case first == '"':
+		kind, n = 'q', p.quotedLength(rest, at, "quoted name")
 	case first >= '0' && first <= '9' || first == '.' && len(rest) > 1 && rest[1] >= '0' && rest[1] <= '9':
 		kind, n = '0', numberLength(rest)
-	case first == '_' || first == '$' || unicode.IsLetter(first):
+	case startsName(first):
 		kind, n = 'n', len(rest)
-		if i := strings.IndexFunc(rest, func(r rune) bool {
-			return r != '_' && r != '$' && r != '.' && !unicode.IsLetter(r) && !unicode.IsDigit(r)
-		}); i >= 0 {
+		if i := strings.IndexFunc(rest, func(r rune) bool { return !continuesName(r) }); i >= 0 {
 			n = i
 		}
 	case len(rest) > 1 && (rest[:2] == "<>" || rest[:2] == "<=" || rest[:2] == ">="):
@@ -128,6 +120,28 @@ func (p *parser) next() {
 		p.tok.text, p.tok.kind = upper, 'k'
 	}
 }
+
+// startsName and continuesName define names as Java identifiers, which may also contain dots.
+func startsName(r rune) bool { return unicode.In(r, unicode.L, unicode.Nl, unicode.Sc, unicode.Pc) }
+
+func continuesName(r rune) bool {
+	return r == '.' || startsName(r) || unicode.In(r, unicode.Nd, unicode.Mn, unicode.Mc, unicode.Cf)
+}
+
+// quotedLength returns the length of the quoted text at the start of s, in which a doubled quote stands for one.
+func (p *parser) quotedLength(s string, at int, what string) int {
+	for n := 1; ; n++ {
+		i := strings.IndexByte(s[n:], s[0])
+		if i < 0 {
+			p.fail(at, "the %s has no end", what)
+		}
+		if n += i + 1; n == len(s) || s[n] != s[0] {
+			return n
+		}
+	}
+}
+
+func unquote(s string) string { return strings.ReplaceAll(s[1:len(s)-1], s[:1]+s[:1], s[:1]) }
 
 // numberLength is that of the number at the start, with its exponent and suffix.
 func numberLength(s string) int {
@@ -160,17 +174,19 @@ func (p *parser) need(text string) {
 }
 
 func (p *parser) or() *node {
+	at := p.tok.at
 	l := p.and()
 	for p.take("OR") {
-		l = &node{op: "OR", args: []*node{l, p.and()}}
+		l = &node{op: "OR", args: []*node{p.require(isBool, at, l), p.typed(isBool, p.and)}}
 	}
 	return l
 }
 
 func (p *parser) and() *node {
+	at := p.tok.at
 	l := p.not()
 	for p.take("AND") {
-		l = &node{op: "AND", args: []*node{l, p.not()}}
+		l = &node{op: "AND", args: []*node{p.require(isBool, at, l), p.typed(isBool, p.not)}}
 	}
 	return l
 }
@@ -178,7 +194,7 @@ func (p *parser) and() *node {
 func (p *parser) not() *node {
 	if p.take("NOT") {
 		p.deeper()
-		n := &node{op: "NOT", args: []*node{p.not()}}
+		n := &node{op: "NOT", args: []*node{p.typed(isBool, p.not)}}
 		p.depth--
 		return n
 	}
@@ -193,9 +209,15 @@ func (p *parser) deeper() {
 
 func (p *parser) test() *node {
 	l := p.sum()
-	for _, op := range []string{"=", "<>", "<=", ">=", "<", ">"} {
+	at := p.tok.at
+	for _, op := range []string{"=", "<>"} {
 		if p.take(op) {
 			return &node{op: op, args: []*node{l, p.sum()}}
+		}
+	}
+	for _, op := range []string{"<=", ">=", "<", ">"} {
+		if p.take(op) {
+			return p.ordering(op, at, l, p.sum())
 		}
 	}
 	if p.take("IS") {
@@ -209,7 +231,7 @@ func (p *parser) test() *node {
 		low := p.sum()
 		p.need("AND")
 		high := p.sum()
-		return negated(not, &node{op: "AND", args: []*node{{op: ">=", args: []*node{l, low}}, {op: "<=", args: []*node{l, high}}}})
+		return negated(not, &node{op: "AND", args: []*node{p.ordering(">=", at, l, low), p.ordering("<=", at, l, high)}})
 	case p.take("IN"):
 		return negated(not, p.in(l))
 	case p.take("LIKE"):
@@ -248,7 +270,7 @@ func (p *parser) str() string {
 	if p.tok.kind != 's' {
 		p.fail(p.tok.at, "%v where a string should be", p.tok)
 	}
-	s := strings.ReplaceAll(p.tok.text[1:len(p.tok.text)-1], "''", "'")
+	s := unquote(p.tok.text)
 	p.next()
 	return s
 }
@@ -279,21 +301,23 @@ func (p *parser) pattern() (pattern []wild) {
 }
 
 func (p *parser) sum() *node {
+	at := p.tok.at
 	l := p.product()
 	for p.tok.kind == 'o' && (p.tok.text == "+" || p.tok.text == "-") {
 		op := p.tok.text
 		p.next()
-		l = &node{op: op, args: []*node{l, p.product()}}
+		l = &node{op: op, args: []*node{p.require(isExact, at, l), p.typed(isExact, p.product)}}
 	}
 	return l
 }
 
 func (p *parser) product() *node {
+	at := p.tok.at
 	l := p.sign()
 	for p.tok.kind == 'o' && (p.tok.text == "*" || p.tok.text == "/") {
 		op := p.tok.text
 		p.next()
-		l = &node{op: op, args: []*node{l, p.sign()}}
+		l = &node{op: op, args: []*node{p.require(isExact, at, l), p.typed(isExact, p.sign)}}
 	}
 	return l
 }
@@ -308,7 +332,7 @@ func (p *parser) sign() *node {
 		if p.tok.kind == '0' { // the lowest exact number has no positive twin
 			return p.number("-")
 		}
-		return &node{op: "negate", args: []*node{p.sign()}}
+		return &node{op: "negate", args: []*node{p.typed(isExact, p.sign)}}
 	}
 	return p.primary()
 }
@@ -319,8 +343,8 @@ func (p *parser) primary() *node {
 		return p.number("")
 	case p.tok.kind == 's':
 		return &node{value: text(p.str())}
-	case p.tok.kind == 'n':
-		n := &node{op: "name", name: p.identifier(p.tok.text)}
+	case p.tok.kind == 'n' || p.tok.kind == 'q':
+		n := &node{op: "name", name: p.identifier()}
 		p.next()
 		return n
 	case p.take("TRUE"):
@@ -355,15 +379,20 @@ func (p *parser) number(sign string) *node {
 	return nil
 }
 
-// identifier is the place of a name in the selector's list.
-func (p *parser) identifier(text string) int {
+// identifier returns the index of the current token's name in the selector's list. A quoted name that is not a field is
+// an application property, whatever its prefix.
+func (p *parser) identifier() int {
+	text, quoted := p.tok.text, p.tok.kind == 'q'
+	if quoted {
+		text = unquote(text)
+	}
 	for i, n := range p.s.names {
 		if n.text == text {
 			return i
 		}
 	}
 	n, known := fields[text]
-	if !known && (strings.HasPrefix(text, "amqp.") || strings.HasPrefix(text, "JMS") && !strings.HasPrefix(text, "JMS_") && !strings.HasPrefix(text, "JMSX")) {
+	if !known && !quoted && (strings.HasPrefix(text, "amqp.") || strings.HasPrefix(text, "JMS") && !strings.HasPrefix(text, "JMS_") && !strings.HasPrefix(text, "JMSX")) {
 		p.fail(p.tok.at, "%s is no field of a message", text)
 	}
 	n.text = text

@@ -4,7 +4,7 @@
 // A name is that of an application property, or of a field of the message: those that start with JMS as Jakarta
 // Messaging has them, and amqp. with the field's name, its hyphens as underscores (amqp.reply_to). What a message does
 // not have is unknown, and so is what is made of it, by the rules of SQL: a message is taken only for what is true.
-// Beyond the standard, strings have an order, by their octets.
+// Beyond the standard, strings are ordered by their bytes, and a name in double quotes may contain any character.
 package selector
 
 import (
@@ -52,12 +52,13 @@ const (
 	relationID    // the same, but for strings
 	again         // whether a number is above 0
 	next          // a number and one
+	millis        // a time that is 0 when it is not set
 )
 
 // fields are the names that are no application properties.
 var fields = map[string]name{
 	"JMSMessageID": {section: properties, field: 0, as: messageID}, "JMSCorrelationID": {section: properties, field: 5, as: relationID},
-	"JMSType": {section: properties, field: 3}, "JMSTimestamp": {section: properties, field: 9}, "JMSExpiration": {section: properties, field: 8},
+	"JMSType": {section: properties, field: 3}, "JMSTimestamp": {section: properties, field: 9, as: millis}, "JMSExpiration": {section: properties, field: 8, as: millis},
 	"JMSDestination": {section: properties, field: 2}, "JMSReplyTo": {section: properties, field: 4},
 	"JMSDeliveryMode": {section: header, field: 0, as: mode}, "JMSPriority": {section: header, field: 1},
 	"JMSRedelivered": {section: delivery, as: again}, "JMSXDeliveryCount": {section: delivery, as: next},
@@ -77,6 +78,16 @@ var fields = map[string]name{
 // Match reports whether the selector takes an encoded message that failed to be delivered so often. It reads each
 // section that it needs once. What is no message is not taken.
 func (s *Selector) Match(message []byte, deliveryCount uint32) bool {
+	return s.match(message, deliveryCount, amqp.Opt[int64]{})
+}
+
+// MatchQueued is Match for a message in a queue, which expires at that time in milliseconds since 1970. With 0 it does
+// not expire, and the selector does not see the ttl or the absolute-expiry-time that it arrived with.
+func (s *Selector) MatchQueued(message []byte, deliveryCount uint32, expires int64) bool {
+	return s.match(message, deliveryCount, amqp.Some(expires))
+}
+
+func (s *Selector) match(message []byte, deliveryCount uint32, expires amqp.Opt[int64]) bool {
 	sections, err := amqp.WalkMessage(message, s.depth, true)
 	if err != nil {
 		return false
@@ -91,10 +102,15 @@ func (s *Selector) Match(message []byte, deliveryCount uint32) bool {
 			n.value = n.as.see(boolean(false))
 		case n.section == header && n.field == 1:
 			n.value = number(4)
+		case n.as == millis:
+			n.value = number(0)
 		}
 	}
 	s.list(header, sections.Header, message)
 	s.list(properties, sections.Properties, message)
+	if expires.Set {
+		s.setExpiry(expires.V)
+	}
 	if sections.ApplicationProperties.Present() {
 		it, err := amqp.IterMap(sections.ApplicationProperties.Value(message))
 		if err != nil {
@@ -111,6 +127,22 @@ func (s *Selector) Match(message []byte, deliveryCount uint32) bool {
 	}
 	v := s.eval(s.root)
 	return v.kind == isBool && v.is
+}
+
+// setExpiry makes the expiry fields agree with the time at which the message expires.
+func (s *Selector) setExpiry(expires int64) {
+	for i := range s.names {
+		switch n := &s.names[i]; n.text {
+		case "JMSExpiration":
+			if expires == 0 || n.value.exact == 0 {
+				n.value = number(expires)
+			}
+		case "amqp.ttl", "amqp.absolute_expiry_time":
+			if expires == 0 && n.value.exact > 0 {
+				n.value = value{}
+			}
+		}
+	}
 }
 
 // list reads the fields of a section that is a list.

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"fmt"
+	"strings"
 
 	"qdrouter/amqp"
 )
@@ -12,6 +13,7 @@ import (
 type value struct {
 	kind   kind
 	is     bool
+	id     bool // the text is a string id, which has several spellings
 	exact  int64
 	approx float64
 	text   []byte
@@ -79,6 +81,8 @@ func (a as) see(v value) value {
 		return text("NON_PERSISTENT")
 	case a == again:
 		return boolean(v.exact > 0)
+	case a == millis:
+		return number(max(0, v.exact))
 	case a == next:
 		return number(v.exact + 1)
 	}
@@ -96,8 +100,14 @@ func (a as) id(r amqp.Raw) value {
 	switch raw := raw.(type) {
 	case string:
 		if a == messageID && !bytes.HasPrefix(v.text, []byte("ID:")) {
-			return text("ID:AMQP_NO_PREFIX:" + raw)
+			return text(noPrefix + raw)
 		}
+		for _, prefix := range idPrefixes {
+			if strings.HasPrefix(raw, prefix) {
+				v = text(stringPrefix + raw)
+			}
+		}
+		v.id = true
 	case uint64:
 		return text(fmt.Sprint("ID:AMQP_ULONG:", raw))
 	case amqp.UUID:
@@ -106,6 +116,31 @@ func (a as) id(r amqp.Raw) value {
 		return text(fmt.Sprintf("ID:AMQP_BINARY:%X", raw))
 	}
 	return v
+}
+
+// The prefixes with which Qpid JMS shows the AMQP type of an id.
+const (
+	stringPrefix = "ID:AMQP_STRING:"
+	noPrefix     = "ID:AMQP_NO_PREFIX:"
+)
+
+var idPrefixes = [...]string{stringPrefix, noPrefix, "ID:AMQP_ULONG:", "ID:AMQP_UUID:", "ID:AMQP_BINARY:"}
+
+// wireID returns the string that Qpid JMS sends for an id.
+func wireID(id []byte) []byte {
+	if rest, ok := bytes.CutPrefix(id, []byte(stringPrefix)); ok {
+		return rest
+	}
+	return bytes.TrimPrefix(id, []byte(noPrefix))
+}
+
+// spelledAs reports whether v is a string id that other names, as it is on the wire or as a JMS application sets it.
+func (v value) spelledAs(other value) bool {
+	if !v.id {
+		return false
+	}
+	wire := wireID(v.text)
+	return bytes.Equal(wire, other.text) || bytes.Equal(wire, wireID(other.text))
 }
 
 // eval works out a node for the message whose values the names have.
@@ -169,7 +204,9 @@ func compare(op string, a, b value) value {
 	case a.kind == unknown || b.kind == unknown:
 		return value{}
 	case a.kind == isText && b.kind == isText:
-		c = bytes.Compare(a.text, b.text)
+		if !a.spelledAs(b) && !b.spelledAs(a) {
+			c = bytes.Compare(a.text, b.text)
+		}
 	case a.kind == isBool && b.kind == isBool && (op == "=" || op == "<>"):
 		if a.is != b.is {
 			c = 1
