@@ -73,7 +73,18 @@ func (b *Broker) Queues() []QueueInfo {
 func (b *Broker) Queue(name string) (i QueueInfo, ok bool) {
 	k := b.lock()
 	defer k.unlock()
-	n := k.nodes[name]
+	return k.nodes[name].listed()
+}
+
+// QueueAt is Queue for an address as clients write it: "/orders" and "orders" name the same queue.
+func (b *Broker) QueueAt(address string) (i QueueInfo, ok bool) {
+	k := b.lock()
+	defer k.unlock()
+	return k.named(address).listed()
+}
+
+// listed returns the queue's figures, unless there is no queue or it is internal.
+func (n *node) listed() (i QueueInfo, ok bool) {
 	if n == nil || n.role == queue.Bridging || n.role == queue.Counting {
 		return i, false
 	}
@@ -289,7 +300,7 @@ func (b *Broker) Move(from, to string, most int) (count int, err error) {
 		size := 0 // octets of those
 		more = false
 		err = b.about(from, func(k *core, n *node) error {
-			target := k.nodes[to]
+			target := k.named(to)
 			switch {
 			case target == nil:
 				return fmt.Errorf("there is no queue %q", to)

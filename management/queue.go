@@ -205,6 +205,12 @@ func createQueue(a *Agent, k *kind, req *Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+	if _, err := a.assignBroker(e); err != nil {
+		return nil, err
+	}
+	if q, there := a.server.Broker(e.Str("broker")).QueueAt(e.Str("name")); there {
+		return nil, badRequest("There is a queue '%s' already", q.Definition.Name)
+	}
 	if err := a.declareQueue(e); err != nil {
 		return nil, err
 	}
@@ -355,7 +361,7 @@ func purgeQueue(_ *Agent, b *broker.Broker, q *queueRow, args map[string]any) (a
 
 func moveMessages(_ *Agent, b *broker.Broker, q *queueRow, args map[string]any) (any, error) {
 	to := args["to"].(string)
-	if _, there := b.Queue(to); !there {
+	if _, there := b.QueueAt(to); !there {
 		return nil, badRequest("There is no queue '%s' to move to", to)
 	}
 	n, err := b.Move(q.Definition.Name, to, most(args))

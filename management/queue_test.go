@@ -30,6 +30,9 @@ func TestQueueOperations(t *testing.T) {
 		request     []string
 	}{
 		{400, "There is a queue 'orders' already", attrs("name", "orders"), []string{"operation=CREATE", "type=queue"}},
+		{400, "There is a queue 'orders' already", attrs("name", "/orders"), []string{"operation=CREATE", "type=queue"}},
+		{201, "Created", attrs("name", "other", "waypoint", false), []string{"operation=CREATE", "type=queue"}},
+		{200, "OK", nil, []string{"operation=MOVE", "type=queue", "name=orders", "to=/other"}},
 		{400, "org.apache.qpid.dispatch.queue: Cannot update attribute 'durable' in UPDATE", attrs("durable", true), []string{"operation=UPDATE", "type=queue", "name=orders"}},
 		{404, "There is no queue 'order'", nil, []string{"operation=PURGE", "type=queue", "name=order"}},
 		{400, "There is no queue 'x' to move to", nil, []string{"operation=MOVE", "type=queue", "name=orders", "to=x"}},

@@ -8,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"syscall"
 	"time"
 
@@ -29,6 +28,16 @@ type listenerPlan struct {
 	profile  func() *security.Profile // its sslProfile as it is now; nil without one
 	noAMQP   string                   // why AMQP over websockets is; "" if it is not
 	warnings []string                 // what it will do otherwise than its section says
+}
+
+// notForBrokers are the attributes that cannot apply to a listener of role broker.
+var notForBrokers = []struct{ name, why string }{
+	{"cost", "it applies between routers"},
+	{"stripAnnotations", "the broker does not add or remove router annotations"},
+	{"messageLoggingComponents", "the broker does not log messages"},
+	{"healthz", "it needs an HTTP listener"},
+	{"metrics", "it needs an HTTP listener"},
+	{"websockets", "it needs an HTTP listener"},
 }
 
 func planListener(e *config.Entity, sasl *security.SASL, profiles *profiles) (listenerPlan, error) {
@@ -58,6 +67,11 @@ func planListener(e *config.Entity, sasl *security.SASL, profiles *profiles) (li
 	}
 	if options.MultiTenant && options.Role.OfRouters() {
 		p.warnings = append(p.warnings, "attribute 'multiTenant' has no effect on connections of role "+options.Role.String())
+	}
+	for _, attr := range notForBrokers {
+		if e.Str("role") == "broker" && e.IsGiven(attr.name) {
+			p.warnings = append(p.warnings, fmt.Sprintf("attribute '%s' has no effect on a listener of role broker: %s", attr.name, attr.why))
+		}
 	}
 	if why := portFault(e); why != "" {
 		p.warnings = append(p.warnings, "it cannot listen: "+why)
@@ -247,36 +261,6 @@ func dirFault(dir string) string {
 		return path + ": " + reason(err)
 	}
 	return ""
-}
-
-// queueRemarks names the queues that would lose messages on which somebody may count.
-func queueRemarks(cfg *config.Config) (remarks []*config.Problem) {
-	brokers, queues := map[string]*config.Entity{}, map[string]bool{}
-	for _, b := range cfg.Of("broker") {
-		brokers[b.Str("name")] = b
-	}
-	for _, e := range cfg.Of("queue") {
-		queues[e.Str("broker")+"/"+e.Str("name")] = true
-	}
-	templates := cfg.Of("queueTemplate")
-	for _, e := range cfg.Of("queue") {
-		broker := e.Str("broker")
-		if e.Bool("durable") && !brokers[broker].Has("dataDir") {
-			remarks = append(remarks, e.Problem("durable", "",
-				e.Str("name")+": it is durable, and its broker has no dataDir to store it in: its messages end with the router"))
-		}
-		for _, attr := range []string{"deadLetterAddress", "expiryAddress"} {
-			to := e.Str(attr)
-			if to == "" || queues[broker+"/"+to] || slices.ContainsFunc(templates, func(t *config.Entity) bool {
-				return t.Str("broker") == broker && strings.HasPrefix(to, t.Str("prefix"))
-			}) {
-				continue
-			}
-			remarks = append(remarks, e.Problem(attr, "",
-				fmt.Sprintf("%s: its broker has no queue '%s' in this file: without one, what is to go there is dropped", e.Str("name"), to)))
-		}
-	}
-	return remarks
 }
 
 // loadSASL reads the SASL configuration. The required listener must not lack anything.

@@ -1,0 +1,48 @@
+package server
+
+import (
+	"fmt"
+
+	"qdrouter/address"
+	"qdrouter/config"
+	"qdrouter/internal/queuelink"
+)
+
+// queueRemarks warns about queues that would lose messages, or that clients cannot tell apart. It reads names as the
+// broker does.
+func queueRemarks(cfg *config.Config) (remarks []*config.Problem) {
+	warn := func(e *config.Entity, attr, format string, args ...any) {
+		remarks = append(remarks, e.Problem(attr, "", e.Str("name")+": "+fmt.Sprintf(format, args...)))
+	}
+	type queueKey struct{ broker, address string }
+	brokers, queues := map[string]*config.Entity{}, map[queueKey]*config.Entity{}
+	templates := map[string]*queuelink.Templates[bool]{}
+	for _, b := range cfg.Of("broker") {
+		brokers[b.Str("name")], templates[b.Str("name")] = b, &queuelink.Templates[bool]{}
+	}
+	for _, e := range cfg.Of("queueTemplate") {
+		templates[e.Str("broker")].Set(e.Str("prefix"), true)
+	}
+	for _, e := range cfg.Of("queue") {
+		key := queueKey{e.Str("broker"), address.Plain(e.Str("name"))}
+		if first := queues[key]; first != nil {
+			warn(e, "name", "the queue '%s' has the same address, '%s': rename or remove one of them", first.Str("name"), key.address)
+			continue
+		}
+		queues[key] = e
+	}
+	for _, e := range cfg.Of("queue") {
+		broker := e.Str("broker")
+		if e.Bool("durable") && !brokers[broker].Has("dataDir") {
+			warn(e, "durable", "it is durable, and its broker has no dataDir to store it in: its messages end with the router")
+		}
+		for _, attr := range []string{"deadLetterAddress", "expiryAddress"} {
+			to := e.Str(attr)
+			plain := address.Plain(to)
+			if _, templated := templates[broker].Match(plain); to != "" && !templated && queues[queueKey{broker, plain}] == nil {
+				warn(e, attr, "its broker has no queue '%s' in this file: without one, what is to go there is dropped", to)
+			}
+		}
+	}
+	return remarks
+}
