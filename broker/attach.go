@@ -2,6 +2,7 @@ package broker
 
 import (
 	"fmt"
+	"strings"
 
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
@@ -18,6 +19,9 @@ func (e engine) RemoteAttach(el *amqp.Link, a *amqp.Attach) *amqp.Error {
 		return e.chargeLinks()
 	}
 	r := &amqp.Attach{SndSettleMode: a.SndSettleMode, Source: a.Source, Target: a.Target, Coordinator: a.Coordinator}
+	if el.Role == amqp.RoleSender { // as a receiver, the broker always settles first
+		r.RcvSettleMode = a.RcvSettleMode
+	}
 	r.MaxMessageSize.V = e.maxMessageSize()
 	r.MaxMessageSize.Set = r.MaxMessageSize.V > 0
 	if e.uplink && k.opts.Router != "" {
@@ -73,8 +77,8 @@ func (c *conn) maxMessageSize() uint64 {
 
 // attachIn takes up a link on which the peer sends.
 func (s *session) attachIn(k *core, el *amqp.Link, a, r *amqp.Attach) *amqp.Error {
-	l := &inLink{s: s, e: el}
-	l.sender.Capacity = int64(k.opts.LinkCapacity)
+	l := &inLink{s: s, e: el, id: s.c.nextLinkID()}
+	l.sender.Capacity = int64(s.c.capacity)
 	switch {
 	case a.Coordinator != nil:
 		l.control = true
@@ -92,7 +96,7 @@ func (s *session) attachIn(k *core, el *amqp.Link, a, r *amqp.Attach) *amqp.Erro
 			r.Properties = queuelink.Properties(k.host(), k.journalPosition())
 			break
 		}
-		n, err := k.terminus(to.Queue, forClient, t.Dynamic, t.DynamicNodeProperties)
+		n, err := s.c.terminus(k, to.Queue, forClient, t.Dynamic, t.DynamicNodeProperties)
 		if err == nil {
 			err = passing(n.refuses(amqp.RoleSender, false), forClient)
 		}
@@ -101,7 +105,7 @@ func (s *session) attachIn(k *core, el *amqp.Link, a, r *amqp.Attach) *amqp.Erro
 		}
 		l.n, l.made, l.forClient, l.waypoint = n, t.Dynamic, forClient, s.c.isWaypoint(a)
 		if t.Dynamic {
-			t.Address = amqp.Some(n.q.Definition.Name)
+			t.Address = amqp.Some(strings.TrimPrefix(n.q.Definition.Name, string(s.c.tenant)))
 		}
 	default:
 		r.Target = queuelink.TargetInForce(a.Target)
@@ -132,7 +136,7 @@ func (s *session) attachOut(k *core, el *amqp.Link, a, r *amqp.Attach) *amqp.Err
 	if !src.Dynamic && src.Address.V == "" {
 		return &amqp.Error{Condition: amqp.ErrCondInvalidField, Description: "the source has no address"}
 	}
-	l := &outLink{s: s, e: el, outcome: src.DefaultOutcome.Clone()}
+	l := &outLink{s: s, e: el, id: s.c.nextLinkID(), outcome: src.DefaultOutcome.Clone()}
 	if l.outcome == nil {
 		l.outcome = stateFailed
 	}
@@ -142,12 +146,12 @@ func (s *session) attachOut(k *core, el *amqp.Link, a, r *amqp.Attach) *amqp.Err
 		return err
 	}
 	from, forClient := s.c.brokerAddress(k, src.Address.V)
-	if l.n, err = k.terminus(from.Queue, forClient, src.Dynamic, src.DynamicNodeProperties); err != nil {
+	if l.n, err = s.c.terminus(k, from.Queue, forClient, src.Dynamic, src.DynamicNodeProperties); err != nil {
 		return err
 	}
 	l.made, l.forClient, l.waypoint = src.Dynamic, forClient, s.c.isWaypoint(a)
 	if src.Dynamic {
-		src.Address = amqp.Some(l.n.q.Definition.Name)
+		src.Address = amqp.Some(strings.TrimPrefix(l.n.q.Definition.Name, string(s.c.tenant)))
 	}
 	l.consumer.Browse = src.DistributionMode == "copy"
 	if err = l.n.refuses(amqp.RoleReceiver, l.consumer.Browse && !forClient); err != nil { // a router's client browses the live queue
@@ -172,19 +176,19 @@ func (s *session) attachOut(k *core, el *amqp.Link, a, r *amqp.Attach) *amqp.Err
 var stateFailed = amqp.Raw(amqp.AppendModified(nil, true, false, nil))
 
 // terminus finds the node of one end of a link, or makes one for it.
-func (k *core) terminus(address string, forClient, dynamic bool, properties amqp.Raw) (*node, *amqp.Error) {
+func (c *conn) terminus(k *core, address string, forClient, dynamic bool, properties amqp.Raw) (*node, *amqp.Error) {
 	if forClient {
 		return k.findForClient(address)
 	}
 	if !dynamic {
-		return k.find(address)
+		return k.find(c.queueName(address))
 	}
 	if len(k.nodes) >= maxQueues {
 		return nil, &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded, Description: fmt.Sprintf("no dynamic node is made: there are %d queues", len(k.nodes))}
 	}
 	d := k.opts.Dynamic
 	d.Durable, d.Lifetime = false, lifetime(properties)
-	d.Name = k.name(d.Name)
+	d.Name = c.queueName(k.name(d.Name))
 	return k.declare(&d)
 }
 

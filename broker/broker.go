@@ -13,6 +13,7 @@ import (
 	"qdrouter/broker/queue"
 	"qdrouter/broker/replica"
 	"qdrouter/broker/store"
+	"qdrouter/internal/brokerconn"
 	"qdrouter/internal/queuelink"
 )
 
@@ -463,7 +464,9 @@ func (b *Broker) serve(ctx context.Context, nc net.Conn, guard Guard, uplink boo
 	defer b.serving.Done()
 	k.unlock()
 	stop := context.AfterFunc(ctx, func() { nc.SetDeadline(time.Now()) })
-	nc.SetDeadline(time.Now().Add(handshakeLimit))
+	if _, supervised := guard.(brokerconn.Supervisor); !supervised { // a listener has its own handshake timeout
+		nc.SetDeadline(time.Now().Add(handshakeLimit))
+	}
 	err := greet(nc)
 	if !stop() {
 		return ctx.Err()

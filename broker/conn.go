@@ -8,8 +8,10 @@ import (
 	"sync/atomic"
 	"time"
 
+	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
+	"qdrouter/internal/brokerconn"
 )
 
 // Bounds of a connection.
@@ -28,6 +30,10 @@ type conn struct {
 	guard  Guard // nil = the peer may do everything
 	uplink bool  // it leads to the router that the broker belongs to
 
+	supervisor  brokerconn.Supervisor // the guard, if it is one
+	idleTimeout time.Duration         // 0 = none
+	capacity    uint32                // of each link on which the peer sends
+
 	turn      atomic.Uint32 // of the output: who has it writes
 	writers   sync.WaitGroup
 	heartbeat int64 // milliseconds within which it wants to hear from us; 0 = any
@@ -43,6 +49,12 @@ type conn struct {
 	heard   int64      // the tick at which the peer was last heard
 	said    int64      // that at which we last wrote
 	starved []*outLink // that had no room in the output
+
+	tenant    address.Space
+	delivered int64 // core.elapsed+1 at the last delivery; 0 = none yet
+	quiesced  bool  // its senders get no credit and its receivers no messages
+	dismissed bool  // its supervisor has closed it
+	timedOut  bool
 }
 
 // The turns of a connection's output. With more, its writer is to look again when it is done.
@@ -54,12 +66,11 @@ const (
 
 func newConn(b *Broker, nc net.Conn, guard Guard) *conn {
 	c := &conn{b: b, wire: newWire(nc), guard: guard}
-	c.e = amqp.NewConn(amqp.ConnConfig{
-		ContainerID: b.opts.Name, MaxFrameSize: maxFrame, ChannelMax: 32767, HandleMax: 65535,
-		IdleTimeout:         uint32(b.opts.IdleTimeout.Milliseconds() / 2),
-		OfferedCapabilities: amqp.AppendValue(nil, []amqp.Symbol{"ANONYMOUS-RELAY"}),
-		Properties:          amqp.AppendValue(nil, amqp.Map{{Key: amqp.Symbol("product"), Value: "qdrouter-broker"}}),
-	}, engine{c})
+	c.supervisor, _ = guard.(brokerconn.Supervisor)
+	c.wire.anyFrameSize = guard != nil
+	s := c.settings()
+	c.idleTimeout, c.capacity = s.IdleTimeout, s.LinkCapacity
+	c.e = amqp.NewConn(connConfig(b.opts.Name, &s), engine{c})
 	return c
 }
 
@@ -82,6 +93,12 @@ func (c *conn) run() error {
 	if c.guard != nil {
 		c.guard.Leave()
 	}
+	switch {
+	case c.dismissed:
+		err = nil
+	case c.timedOut:
+		err = errIdle
+	}
 	k.unlock()
 	c.wire.nc.SetDeadline(time.Now().Add(closeLimit))
 	c.writers.Wait() // for the last words, which have their limit now
@@ -90,6 +107,8 @@ func (c *conn) run() error {
 	}
 	return err
 }
+
+var errIdle = &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded, Description: "nothing was heard within the idle time-out"}
 
 // errDone ends reading after a close in good order.
 var errDone = errors.New("closed")
@@ -141,8 +160,9 @@ func (c *conn) cut() { c.wire.nc.SetDeadline(time.Now()) }
 
 // keepAlive ends the connection of a peer that is silent, and lets others know that we are not.
 func (k *core) keepAlive(c *conn) {
-	if limit := c.b.opts.IdleTimeout; limit > 0 && time.Duration(k.ticks-c.heard)*tickEvery > limit {
-		k.closeConn(c, &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded, Description: "nothing was heard within the idle time-out"})
+	if c.idleTimeout > 0 && c.e.OpenReceived() && !c.e.CloseSent() && time.Duration(k.ticks-c.heard)*tickEvery > c.idleTimeout {
+		c.timedOut = true
+		k.closeConn(c, errIdle)
 	}
 	if c.heartbeat > 0 && (k.ticks-c.said+2)*tickEvery.Milliseconds() >= c.heartbeat/2 {
 		c.touch(k)
@@ -283,6 +303,9 @@ func (e engine) RemoteOpen(o *amqp.Open) *amqp.Error {
 		e.e.SetConfig(ours)
 	}
 	e.e.Open()
+	if refusal == nil && e.supervisor != nil {
+		e.tenant = e.supervisor.Admitted(supervised{e.conn})
+	}
 	if e.uplink {
 		e.core().uplink = e.conn
 		for _, b := range e.core().bridges {

@@ -7,6 +7,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
+	"qdrouter/internal/brokerconn"
 )
 
 // inLink is a link on which the peer sends: to a queue, to whatever each message says, or to the coordinator of
@@ -25,6 +26,9 @@ type inLink struct {
 	client    *client // of a control link
 	declared  int     // open transactions, of a link to the coordinator
 	own       account // see payer
+
+	id     uint64 // in management; 0 = not listed there
+	counts brokerconn.Counts
 
 	withheld []accept // until its credit was taken back
 
@@ -48,10 +52,21 @@ func (l *inLink) payer() *account {
 func (l *inLink) grant(k *core) {
 	if l.n == nil && !l.gone {
 		for _, s := range l.s.budget.Balance(nil, 1<<62, false, k.elapsed) {
-			l.s.c.touch(k)
-			l.s.free[s].e.Allow(s.Credit(), false)
+			l.s.free[s].allow(k, false)
 		}
 	}
+}
+
+// allow tells the peer the link's credit. With echo, it asks for an answer.
+func (l *inLink) allow(k *core, echo bool) {
+	credit := l.sender.Credit()
+	if l.s.c.quiesced && !l.control {
+		credit = 0
+	} else if l.parts != nil && credit > 0 {
+		credit-- // the budget counts a message when it is complete, the peer when it starts
+	}
+	l.s.c.touch(k)
+	l.e.Allow(credit, echo)
 }
 
 // Transfer takes in a frame of a message.
@@ -158,6 +173,8 @@ func (l *inLink) settled(k *core, n int64) {
 func (l *inLink) arrive(k *core, t *amqp.Transfer, payload []byte, own bool) {
 	inCredit := l.n != nil && l.sender.InCredit()
 	l.received(k)
+	l.counts.Delivery(t.Settled.V)
+	l.s.c.delivered = k.elapsed + 1
 	id := amqp.Serial(t.DeliveryID.V)
 	state := l.state
 	l.state = nil
@@ -168,7 +185,7 @@ func (l *inLink) arrive(k *core, t *amqp.Transfer, payload []byte, own bool) {
 	tx, unknown := l.s.c.transactionOf(k, state)
 	n, refusal := l.n, (*amqp.Error)(nil)
 	if guard := l.s.c.guard; n == nil {
-		n, refusal = k.recipient(payload, guard)
+		n, refusal = l.s.c.recipient(k, payload)
 	} else if guard != nil {
 		refusal = guard.Message(payload, "")
 	}
@@ -216,6 +233,7 @@ func (l *inLink) refuse(k *core, id amqp.Serial, settled bool, e *amqp.Error) {
 // giveBack leaves a message to its sender. One that came settled is lost to it anyway.
 func (l *inLink) giveBack(k *core, id amqp.Serial, settled bool, outcome amqp.Raw) {
 	if !settled {
+		l.counts.Outcome(outcome, 1)
 		l.s.dispose(k, amqp.RoleReceiver, id, id, outcome)
 	}
 	l.settled(k, 1)
@@ -300,7 +318,7 @@ func errFull(n *node, v queue.Verdict) *amqp.Error {
 }
 
 // recipient is the node that a message to an anonymous terminus names.
-func (k *core) recipient(payload []byte, guard Guard) (*node, *amqp.Error) {
+func (c *conn) recipient(k *core, payload []byte) (*node, *amqp.Error) {
 	s, err := amqp.WalkMessage(payload, amqp.DepthProperties, true)
 	if err != nil {
 		return nil, asRefusal(err)
@@ -312,15 +330,15 @@ func (k *core) recipient(payload []byte, guard Guard) (*node, *amqp.Error) {
 	if !ok {
 		return nil, &amqp.Error{Condition: amqp.ErrCondPreconditionFailed, Description: "neither the link nor the message says which queue it is for"}
 	}
-	if guard != nil {
-		if e := guard.Message(payload, string(to)); e != nil {
+	if c.guard != nil {
+		if e := c.guard.Message(payload, string(to)); e != nil {
 			return nil, e
 		}
 	}
-	if n := k.nodes[string(to)]; n != nil {
+	if n := k.nodes[string(to)]; n != nil && c.tenant == "" {
 		return n, nil
 	}
-	return k.find(string(to))
+	return k.find(c.queueName(string(to)))
 }
 
 // accept adds the answer to a message; those in a row are one.
@@ -363,6 +381,7 @@ func (l *inLink) acceptWithheld(k *core) {
 
 func (a *accept) say(k *core) {
 	if a.state != nil {
+		a.l.counts.Outcome(a.state, uint64(a.last-a.first)+1)
 		a.l.s.dispose(k, amqp.RoleReceiver, a.first, a.last, a.state)
 	}
 	a.l.settled(k, int64(a.last-a.first)+1)

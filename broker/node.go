@@ -174,12 +174,7 @@ func (n *node) balance(k *core) {
 	k.changed = n.budget.Balance(k.changed[:0], n.q.Room()-int64(len(n.parked.messages)), stopped, k.elapsed)
 	for _, s := range k.changed {
 		l := n.senders[s]
-		l.s.c.touch(k)
-		credit := s.Credit()
-		if l.parts != nil && credit > 0 {
-			credit-- // the budget counts a message when it is complete, the peer when it starts
-		}
-		l.e.Allow(credit, s.Credit() == 0)
+		l.allow(k, s.Credit() == 0)
 		if s.Credit() == 0 {
 			l.acceptWithheld(k)
 		}

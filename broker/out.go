@@ -5,6 +5,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
+	"qdrouter/internal/brokerconn"
 )
 
 // outLink is a link on which the peer receives from a queue.
@@ -26,6 +27,9 @@ type outLink struct {
 	forClient bool      // a router attached it for one of its clients
 	waypoint  bool      // it is the router's own, for message-routed traffic
 	back      queue.Seq // of the next message to be given back
+
+	id     uint64 // in management; 0 = not listed there
+	counts brokerconn.Counts
 
 	// The delivery that has gone in part.
 	sending bool
@@ -76,7 +80,7 @@ func (l *outLink) deliver(k *core) given {
 	if l.sending {
 		return l.goOn(k)
 	}
-	if l.e.Credit() == 0 {
+	if l.e.Credit() == 0 || l.s.c.quiesced {
 		return full
 	}
 	if k.work >= mostSent {
@@ -103,6 +107,8 @@ func (l *outLink) deliver(k *core) given {
 		return sent
 	}
 	l.s.c.touch(k)
+	l.counts.Delivery(l.settles)
+	l.s.c.delivered = k.elapsed + 1
 	k.tags++
 	d := amqp.OutDelivery{Tag: k.tags, Settled: l.settles, Format: m.Format}
 	after := delivery{l: l, seq: seq, durable: m.Durable}

@@ -158,6 +158,7 @@ func (d *delivery) fetch(k *core, outcome amqp.Raw) {
 func (d *delivery) finish(k *core, outcome amqp.Raw, answer *settle) {
 	k.work++
 	n := d.l.n
+	d.l.counts.Outcome(outcome, 1)
 	b := k.fast
 	switch code, _ := amqp.StateCode(outcome); {
 	case d.l.consumer.Browse:

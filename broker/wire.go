@@ -17,6 +17,8 @@ type wire struct {
 	nc  net.Conn
 	raw syscall.RawConn // nil where nothing is known but the net.Conn
 	try trier           // nil likewise
+
+	anyFrameSize bool // the peer may be allowed frames that are larger than a slab
 }
 
 // A trier is a connection within the process, which needs no system to write without waiting.
@@ -66,7 +68,7 @@ var slabs = sync.Pool{New: func() any { return new([slabSize]byte) }}
 // read calls take with all that there is, as often as something comes, until one of them fails. take returns how much it
 // wants to see no more; the rest is there again before what comes next.
 func (w *wire) read(take func([]byte) (int, error)) error {
-	if w.raw == nil {
+	if w.raw == nil || w.anyFrameSize {
 		return w.readStream(take)
 	}
 	var rest []byte
@@ -105,6 +107,7 @@ func (w *wire) read(take func([]byte) (int, error)) error {
 }
 
 // readStream is read for any net.Conn. It waits with a small buffer, and takes a slab while there is more to read.
+// The buffer grows for a frame that is larger than a slab.
 func (w *wire) readStream(take func([]byte) (int, error)) error {
 	small := make([]byte, 4096)
 	buf, n := small, 0
@@ -128,6 +131,8 @@ func (w *wire) readStream(take func([]byte) (int, error)) error {
 			slab = slabs.Get().(*[slabSize]byte)
 			copy(slab[:], buf[:n])
 			buf = slab[:]
+		case n == len(buf):
+			buf = append(buf, make([]byte, n)...)
 		case slab != nil && n < len(small)/2 && m < len(small):
 			copy(small, buf[:n])
 			slabs.Put(slab)

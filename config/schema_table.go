@@ -248,7 +248,7 @@ var routerTypes = []EntityType{
 			{Name: "socketAddressFamily", Type: Enum, Enum: []string{"IPv4", "IPv6"}, Create: true, DeprecationName: "protocolFamily",
 				Description: "bind addresses of this family only"},
 			{Name: "role", Type: Enum, Enum: []string{"normal", "inter-router", "route-container", "edge"}, NewTags: []string{"broker"}, Default: "normal", Create: true,
-				Description: "kind of peers: normal for clients, inter-router and edge for routers, route-container for brokers; broker: whoever comes speaks to the broker of attribute broker, not to the router"},
+				Description: "kind of peers: normal for clients, inter-router and edge for routers, route-container for brokers; broker: clients connect directly to the broker that the attribute broker names; cost, stripAnnotations, messageLoggingComponents and the HTTP attributes do not apply"},
 			{Name: "cost", Type: Integer, Default: int64(1), Create: true,
 				Description: "cost of the hop to the router at the other end, at least 1; role inter-router"},
 			{Name: "sslProfile", Type: String, Create: true,

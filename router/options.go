@@ -30,7 +30,12 @@ const (
 
 var roleNames = [...]string{"normal", "inter-router", "route-container", "edge"}
 
-func (r Role) String() string { return roleNames[r] }
+func (r Role) String() string {
+	if r == RoleBroker {
+		return "broker"
+	}
+	return roleNames[r]
+}
 
 // OfRouters reports whether there is a router at the other end too.
 func (r Role) OfRouters() bool { return r == RoleInterRouter || r == RoleEdge }

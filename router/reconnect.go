@@ -1,7 +1,6 @@
 package router
 
 import (
-	"cmp"
 	"slices"
 	"time"
 
@@ -51,12 +50,13 @@ var (
 // reconnect is a Reconnect at work. It belongs to the core.
 type reconnect struct {
 	Reconnect
-	r     *core
-	conns []*Conn // to be seen off, oldest first
-	since int64
-	sent  int // seen off since then
-	watch []*Watch
-	timer *Timer
+	r        *core
+	conns    []uint64        // to be seen off, oldest first
+	visitors map[uint64]bool // those among its connections that are still open
+	since    int64
+	sent     int // seen off since then
+	watch    []*Watch
+	timer    *Timer
 }
 
 // AddReconnect begins to see clients off. The connection that asks for it stays. Those of routers stay too: what
@@ -77,19 +77,22 @@ func (r *Router) AddReconnect(cfg Reconnect, by uint64) (Reconnect, error) {
 		}
 		err = nil
 		cfg.ID = r.NextIdentity()
-		x := &reconnect{Reconnect: cfg, r: r, since: r.now()}
+		x := &reconnect{Reconnect: cfg, r: r, since: r.now(), visitors: map[uint64]bool{}}
 		for _, c := range r.open.all {
-			if c.o.ID != by && x.concerns(c) {
-				x.conns = append(x.conns, c)
+			if c.o.ID != by && x.concerns(&c.o, c.remote.Load().vhost) {
+				x.conns = append(x.conns, c.o.ID)
+				w := &Watch{Number: c.o.ID, Opened: func(*Conn) {}, Closed: x.gone}
+				x.watch = append(x.watch, w)
+				(&Core{r}).Watch(w)
 			}
 		}
-		slices.SortFunc(x.conns, func(a, b *Conn) int { return cmp.Compare(a.o.ID, b.o.ID) })
-		x.Connections = uint32(len(x.conns))
-		for _, c := range x.conns {
-			w := &Watch{Number: c.o.ID, Opened: func(*Conn) {}, Closed: x.gone}
-			x.watch = append(x.watch, w)
-			(&Core{r}).Watch(w)
+		for _, v := range r.visitors.all() {
+			if x.concerns(&v.o, v.vhost) {
+				x.conns, x.visitors[v.o.ID] = append(x.conns, v.o.ID), true
+			}
 		}
+		slices.Sort(x.conns)
+		x.Connections = uint32(len(x.conns))
 		r.reconnects.Add(x.ID, x.Name, x)
 		r.logf("ROUTER_CORE", Info, "%d clients are to connect again", x.Connections)
 		x.next()
@@ -141,10 +144,10 @@ func (r *Router) Reconnects() (list []Reconnect) {
 	return list
 }
 
-func (x *reconnect) concerns(c *Conn) bool {
-	return c.o.Incoming && (c.o.Role == RoleNormal || c.o.Role == RoleRouteContainer) &&
-		(x.Listener == "" || x.Listener == c.o.Name || x.Listener == c.o.Listener) && (x.User == "" || x.User == c.o.User) &&
-		(x.Vhost == "" || x.Vhost == c.remote.Load().vhost)
+func (x *reconnect) concerns(o *ConnOptions, vhost string) bool {
+	return o.Incoming && (o.Role == RoleNormal || o.Role == RoleRouteContainer) &&
+		(x.Listener == "" || x.Listener == o.Name || x.Listener == o.Listener) && (x.User == "" || x.User == o.User) &&
+		(x.Vhost == "" || x.Vhost == vhost)
 }
 
 func (x *reconnect) gone(*Conn) {
@@ -159,8 +162,8 @@ func (x *reconnect) gone(*Conn) {
 func (x *reconnect) next() {
 	every := int64(time.Second) / int64(x.PerSecond)
 	for due := 1 + int((x.r.now()-x.since)/every); len(x.conns) > 0; x.conns = x.conns[1:] {
-		c := x.conns[0]
-		if x.r.open.all[c.o.ID] == nil {
+		c, v := x.r.open.all[x.conns[0]], x.r.visitors.get(x.conns[0])
+		if c == nil && v == nil {
 			continue // it went by itself
 		}
 		if x.sent == due {
@@ -168,7 +171,11 @@ func (x *reconnect) next() {
 			return
 		}
 		x.sent++
-		x.r.seeOff(c, x.Reason)
+		if v != nil {
+			v.seeOff(x.r, x.Reason)
+		} else {
+			x.r.seeOff(c, x.Reason)
+		}
 	}
 	x.conns, x.timer = nil, nil
 }

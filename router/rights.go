@@ -159,10 +159,13 @@ func (r *Router) RightsOf(connection uint64) *Rights {
 	r.connMu.Lock()
 	c := r.conns[connection]
 	r.connMu.Unlock()
-	if c == nil {
-		return nil
+	if c != nil {
+		return c.remote.Load().rights
 	}
-	return c.remote.Load().rights
+	if v := r.visitors.get(connection); v != nil {
+		return v.a.Rights
+	}
+	return nil
 }
 
 // denySession notes that the peer had one session too many for our open, if its group is why. It has cost

@@ -43,7 +43,8 @@ type Router struct {
 	closed bool
 	empty  chan struct{} // closed when the last connection has gone after Close
 
-	links links
+	links    links
+	visitors visitors
 
 	beatMu sync.Mutex       // guards beats
 	beats  map[uint64]heard // by connection
@@ -267,7 +268,7 @@ func (r *Router) KillConnection(id, by uint64) error {
 	c := r.conns[id]
 	r.connMu.Unlock()
 	if c == nil {
-		return ErrNotFound
+		return r.killVisitor(id, by)
 	}
 	if c.o.Role == RoleInterRouter {
 		return ErrForbidden

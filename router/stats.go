@@ -118,6 +118,7 @@ func (r *Router) Stats() RouterStats {
 	r.connMu.Lock()
 	s.ConnectionCount = uint64(len(r.conns))
 	r.connMu.Unlock()
+	s.addVisitors(r.visitors.all())
 	s.DroppedPresettled += r.droppedLate.Load()
 	if v := r.nodesView.Load(); v != nil {
 		s.NodeCount = uint64(len(*v))
@@ -191,7 +192,7 @@ func (r *Router) Connections(only ...uint64) []ConnectionInfo {
 			UptimeSeconds: uint32((now - c.born) / 1e9), ConnectionCounts: counts, Now: now,
 		})
 	}
-	return list
+	return r.withVisitors(list, only)
 }
 
 // LinkInfo is one row of the router.link entity (RT 6.1).
@@ -241,7 +242,7 @@ func (r *Router) Links(only ...uint64) []LinkInfo {
 		list[i] = l.info(now)
 		list[i].asked, list[i].link = asked, l
 	}
-	return list
+	return r.withVisitorLinks(list, only)
 }
 
 func (k *linkCounts) fill(i *LinkInfo, now int64) {

@@ -313,8 +313,13 @@ func (r *Router) SetTrace(id uint64, on bool) error {
 	r.connMu.Lock()
 	c := r.conns[id]
 	r.connMu.Unlock()
-	if c == nil {
+	switch {
+	case c == nil && r.visitors.get(id) == nil:
 		return ErrNotFound
+	case c == nil && on:
+		return errVisitorTrace
+	case c == nil:
+		return nil
 	}
 	c.trace.Store(on)
 	return nil

@@ -2,8 +2,11 @@ package router
 
 import (
 	"cmp"
+	"sync/atomic"
 
+	"qdrouter/address"
 	"qdrouter/amqp"
+	"qdrouter/internal/brokerconn"
 )
 
 // A Visitor is the peer of a connection that a broker serves in place of the router. Policy holds for it as for clients of the
@@ -12,10 +15,19 @@ type Visitor struct {
 	r     *Router
 	o     ConnOptions
 	a     Admission
-	links [2]int // of its own, by its role
+	links [2]atomic.Int64 // of its own, by its role
 
 	container  string
 	disallowed *Disallowed
+
+	// These do not change once management can see the connection.
+	properties amqp.Map
+	vhost      string
+	tenant     address.Space
+	conn       brokerconn.Conn // nil until it is admitted
+	born       int64           // nanoseconds on the router's clock
+
+	killed, leaving atomic.Bool // by adminStatus, by a reconnect
 }
 
 // NewVisitor returns one that has not sent its open yet.
@@ -35,6 +47,15 @@ func (v *Visitor) Open(o *amqp.Open, ours *amqp.ConnConfig) *amqp.Error {
 		v.disallowed = &Disallowed{ErrDisallowed, v.a.Refused, v.container}
 		return ErrDisallowed
 	}
+	v.vhost = cmp.Or(v.a.Vhost, v.o.PolicyVhost, o.Hostname.V)
+	if v.o.MultiTenant {
+		var err error
+		if v.tenant, err = address.NewSpace(v.vhost); err != nil {
+			return &amqp.Error{Condition: amqp.ErrCondInvalidField, Description: err.Error()}
+		}
+	}
+	properties, _ := o.Properties.Clone().Value()
+	v.properties, _ = properties.(amqp.Map)
 	v.o.Opened(o, func() string { return "" })
 	return nil
 }
@@ -49,6 +70,9 @@ func (v *Visitor) Refused() error {
 
 // Leave notes the end of the connection.
 func (v *Visitor) Leave() {
+	if v.conn != nil {
+		v.unregister()
+	}
 	if v.a.Leave != nil {
 		v.a.Leave()
 	}
@@ -57,7 +81,7 @@ func (v *Visitor) Leave() {
 // Attach judges a link that the peer attaches, and counts it if it may be.
 func (v *Visitor) Attach(a *amqp.Attach) *amqp.Error {
 	if r := v.a.Rights; r != nil {
-		if d := r.judge(a, v.o.User, v.links[index(a.Role)]); d != nil {
+		if d := r.judge(a, v.o.User, int(v.links[index(a.Role)].Load())); d != nil {
 			v.r.logDeniedLink(&v.o, v.a.Vhost, v.a.Denials, a.Role, d)
 			v.r.NoteFailure(Failure{
 				What: LinkRefused, Reason: d.told.Error() + ": " + d.setting + " of " + r.Group, Where: v.o.Listener, ConnectionID: v.o.ID,
@@ -67,12 +91,12 @@ func (v *Visitor) Attach(a *amqp.Attach) *amqp.Error {
 			return d.told
 		}
 	}
-	v.links[index(a.Role)]++
+	v.links[index(a.Role)].Add(1)
 	return nil
 }
 
 // Detach notes that a link is gone, which Attach has admitted.
-func (v *Visitor) Detach(peers amqp.Role) { v.links[index(peers)]-- }
+func (v *Visitor) Detach(peers amqp.Role) { v.links[index(peers)].Add(-1) }
 
 func index(r amqp.Role) int {
 	if r == amqp.RoleSender {
@@ -94,7 +118,7 @@ func (v *Visitor) Message(payload []byte, to string) *amqp.Error {
 	r := v.a.Rights
 	switch {
 	case r == nil:
-	case to != "" && !r.Targets.Has(to, v.o.User):
+	case to != "" && !r.Targets.Has(to, v.o.User) && (v.tenant == "" || !r.Targets.Has(v.tenant.Full(address.Plain(to)), v.o.User)):
 		return errTarget
 	case !r.UserIDProxy:
 		s, err := amqp.WalkMessage(payload, amqp.DepthProperties, true)

@@ -57,6 +57,9 @@ const (
 // Credit is the link-credit to tell the peer, beside the delivery-count.
 func (s *Sender) Credit() uint32 { return uint32(s.credit()) }
 
+// Unsettled is how many of its messages have no outcome yet.
+func (s *Sender) Unsettled() int64 { return s.unsettled }
+
 func (s *Sender) credit() int64 { return int64(max(0, int32(s.limit-s.deliveryCount))) }
 
 // wants is how much more credit the sender could use.

@@ -362,7 +362,7 @@ func (t *clusterTool) connections(ctx context.Context, wanted func(*clusterMembe
 		for row := range table.All() {
 			host, _ := row[0].(string)
 			switch {
-			case row[2] != "normal" || row[3] != "in":
+			case row[2] != "normal" && row[2] != "broker" || row[3] != "in":
 			case drop == "":
 				fmt.Fprintf(t.streams.Out, "    %s\n", t.resolved(host))
 			case host == drop || t.resolved(host) == drop:

@@ -1,0 +1,127 @@
+package broker
+
+import (
+	"math"
+	"time"
+
+	"qdrouter/address"
+	"qdrouter/amqp"
+	"qdrouter/internal/brokerconn"
+)
+
+// settings returns what applies to the connection: its listener's settings, or else the broker's options.
+func (c *conn) settings() brokerconn.Settings {
+	s := brokerconn.Settings{MaxFrameSize: maxFrame, MaxSessions: 32768, IdleTimeout: c.b.opts.IdleTimeout}
+	if c.supervisor != nil {
+		s = c.supervisor.Settings()
+	}
+	if s.LinkCapacity == 0 {
+		s.LinkCapacity = c.b.opts.LinkCapacity
+	}
+	return s
+}
+
+// connConfig returns what the broker's open says.
+func connConfig(name string, s *brokerconn.Settings) amqp.ConnConfig {
+	return amqp.ConnConfig{
+		ContainerID: name, MaxFrameSize: s.MaxFrameSize, ChannelMax: uint16(s.MaxSessions - 1), HandleMax: 65535,
+		SessionFrames:       s.SessionFrames,
+		IdleTimeout:         uint32(min(s.IdleTimeout.Milliseconds()/2, math.MaxUint32)),
+		OfferedCapabilities: amqp.AppendValue(nil, []amqp.Symbol{"ANONYMOUS-RELAY"}),
+		Properties:          amqp.AppendValue(nil, append(amqp.Map{{Key: amqp.Symbol("product"), Value: "qdrouter-broker"}}, s.Properties...)),
+	}
+}
+
+// queueName returns the broker's name for an address that the client has written.
+func (c *conn) queueName(written string) string {
+	if c.tenant == "" {
+		return written
+	}
+	return c.tenant.Full(address.Plain(written))
+}
+
+func (c *conn) nextLinkID() uint64 {
+	if c.supervisor == nil {
+		return 0
+	}
+	return c.supervisor.NextLinkID()
+}
+
+// eachLink calls in or out for every attached link of the connection.
+func (c *conn) eachLink(in func(*inLink), out func(*outLink)) {
+	c.e.Sessions(func(s *amqp.Session) {
+		s.Links(func(e *amqp.Link) {
+			if l, ok := e.Owner.(*inLink); ok && !l.gone {
+				in(l)
+			} else if l, ok := e.Owner.(*outLink); ok && !l.gone {
+				out(l)
+			}
+		})
+	})
+}
+
+// supervised is a connection as its supervisor sees it.
+type supervised struct{ c *conn }
+
+func (s supervised) Links() (list []brokerconn.Link) {
+	k := s.c.b.lock()
+	defer k.unlock()
+	s.c.eachLink(func(l *inLink) {
+		i := brokerconn.Link{
+			ID: l.id, Name: l.e.Name, Incoming: true, Capacity: s.c.capacity, Credit: l.e.CreditOut(),
+			Unsettled: uint64(l.sender.Unsettled()), Counts: l.counts,
+		}
+		if l.n != nil {
+			i.Queue = l.n.q.Definition.Name
+		}
+		list = append(list, i)
+	}, func(l *outLink) {
+		list = append(list, brokerconn.Link{
+			ID: l.id, Name: l.e.Name, Queue: l.n.q.Definition.Name, Capacity: s.c.capacity, Credit: l.e.Credit(),
+			Unsettled: uint64(l.unsettled), Counts: l.counts,
+		})
+	})
+	return list
+}
+
+func (s supervised) LastDelivery() time.Time {
+	k := s.c.b.lock()
+	defer k.unlock()
+	if s.c.delivered == 0 {
+		return time.Time{}
+	}
+	return k.begun.Add(time.Duration(s.c.delivered-1) * time.Millisecond)
+}
+
+func (s supervised) Quiesce() (idle bool) {
+	c := s.c
+	k := c.b.lock()
+	defer k.unlock()
+	if c.ended {
+		return true
+	}
+	c.quiesced, idle = true, len(c.txns) == 0
+	c.eachLink(func(l *inLink) {
+		idle = idle && l.sender.Unsettled() == 0 && l.parts == nil
+		if !l.control && l.e.CreditOut() > 0 {
+			c.touch(k)
+			l.e.Allow(0, false)
+		}
+	}, func(l *outLink) {
+		idle = idle && l.unsettled == 0 && !l.sending
+	})
+	return idle
+}
+
+func (s supervised) Close(e *amqp.Error) {
+	k := s.c.b.lock()
+	defer k.unlock()
+	if s.c.ended {
+		return
+	}
+	if s.c.dismissed = true; e == nil {
+		s.c.cut()
+	} else {
+		k.closeConn(s.c, e)
+	}
+}

@@ -1,0 +1,85 @@
+// Package brokerconn is the contract between a router and its embedded broker for clients that connect to the broker
+// directly, on a listener of role broker. The broker serves such a connection; the router configures and manages it.
+package brokerconn
+
+import (
+	"time"
+
+	"qdrouter/address"
+	"qdrouter/amqp"
+)
+
+// Settings are the listener's settings for one connection.
+type Settings struct {
+	MaxFrameSize  uint32
+	MaxSessions   uint32        // 1..32768
+	SessionFrames uint32        // 0 = no limit
+	IdleTimeout   time.Duration // 0 = none
+	LinkCapacity  uint32        // 0 = the broker's default
+	Properties    amqp.Map      // added to the broker's open
+}
+
+// A Supervisor is a broker's guard that also configures and manages the connection, and enforces the handshake timeout.
+// Its methods may be called with the broker's lock held, and must not block.
+type Supervisor interface {
+	// Settings is called once, before the client's open.
+	Settings() Settings
+	// Admitted is called when the guard has accepted the client's open. It returns the address space of the client's tenant.
+	Admitted(Conn) address.Space
+	// NextLinkID returns the management identity of a new link.
+	NextLinkID() uint64
+}
+
+// Conn is a client's connection at the broker. Its methods take the broker's lock, and remain safe after the connection
+// has ended.
+type Conn interface {
+	// Links returns the attached links.
+	Links() []Link
+	// LastDelivery returns when a message last passed in either direction, or the zero time.
+	LastDelivery() time.Time
+	// Quiesce revokes the credit of the client's senders and stops deliveries to its receivers. It reports whether all
+	// deliveries are settled and no transaction is open.
+	Quiesce() (idle bool)
+	// Close closes the connection with the error. If that is nil, it drops the connection without a close frame.
+	Close(*amqp.Error)
+}
+
+// Link describes a link of a client.
+type Link struct {
+	ID       uint64
+	Name     string
+	Queue    string // "" for an anonymous sender and for a coordinator
+	Incoming bool   // the client sends
+
+	Capacity, Credit uint32
+	Unsettled        uint64
+	Counts
+}
+
+// Counts are the deliveries of a link since it was attached.
+type Counts struct {
+	Deliveries, Presettled                 uint64
+	Accepted, Rejected, Released, Modified uint64
+}
+
+// Delivery counts one delivery.
+func (c *Counts) Delivery(presettled bool) {
+	c.Deliveries++
+	if presettled {
+		c.Presettled++
+	}
+}
+
+// Outcome counts n deliveries that were settled with a state.
+func (c *Counts) Outcome(state amqp.Raw, n uint64) {
+	switch code, _ := amqp.StateCode(state); code {
+	case amqp.CodeAccepted, amqp.CodeTransactionalState:
+		c.Accepted += n
+	case amqp.CodeRejected:
+		c.Rejected += n
+	case amqp.CodeReleased:
+		c.Released += n
+	case amqp.CodeModified:
+		c.Modified += n
+	}
+}
