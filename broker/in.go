@@ -37,7 +37,9 @@ type inLink struct {
 	size  int // octets of those
 	state amqp.Raw
 
-	format uint32 // of the delivery that came last
+	// The first frame of the latest delivery decides these.
+	format   uint32
+	inCredit bool // of a queue's budget
 }
 
 // payer returns the account for the link's incomplete messages and transactions.
@@ -91,7 +93,7 @@ func (e engine) Transfer(el *amqp.Link, t *amqp.Transfer, payload []byte) *amqp.
 		return nil
 	}
 	if l.parts == nil {
-		l.format = t.MessageFormat.V // the first frame says it
+		l.format, l.inCredit = t.MessageFormat.V, l.n != nil && l.sender.InCredit()
 	}
 	if t.State != nil {
 		l.state = t.State.Clone()
@@ -171,7 +173,6 @@ func (l *inLink) settled(k *core, n int64) {
 
 // arrive takes in a whole message; own says that nobody else has the payload.
 func (l *inLink) arrive(k *core, t *amqp.Transfer, payload []byte, own bool) {
-	inCredit := l.n != nil && l.sender.InCredit()
 	l.received(k)
 	l.counts.Delivery(t.Settled.V)
 	l.s.c.delivered = k.elapsed + 1
@@ -198,9 +199,9 @@ func (l *inLink) arrive(k *core, t *amqp.Transfer, payload []byte, own bool) {
 		} else if unknown != nil {
 			refusal = unknown
 		} else if tx != nil {
-			refusal = l.post(k, n, id, t.Settled.V, tx, payload, own, inCredit)
+			refusal = l.post(k, n, id, t.Settled.V, tx, payload, own)
 		} else {
-			refusal = l.put(k, n, id, t.Settled.V, payload, own, inCredit)
+			refusal = l.put(k, n, id, t.Settled.V, payload, own)
 		}
 	}
 	if refusal != nil {
@@ -240,14 +241,14 @@ func (l *inLink) giveBack(k *core, id amqp.Serial, settled bool, outcome amqp.Ra
 }
 
 // put enqueues a message, or parks it if it is within credit and the queue is full.
-func (l *inLink) put(k *core, n *node, id amqp.Serial, settled bool, payload []byte, own, inCredit bool) *amqp.Error {
+func (l *inLink) put(k *core, n *node, id amqp.Serial, settled bool, payload []byte, own bool) *amqp.Error {
 	a := incoming{l: l, id: id, settled: settled}
 	if err := read(&a.m, payload, own, k.now, n.q.Definition.DuplicateWindow > 0); err != nil {
 		return asRefusal(err)
 	}
 	a.m.Format = l.format
 	n.unpark(k)
-	if inCredit && n.mustPark() {
+	if l.inCredit && n.mustPark() {
 		return n.park(k, &a)
 	}
 	return n.enqueue(k, &a)

@@ -44,7 +44,7 @@ func (b *batch) offerComing() {
 // retractOffers takes back the offers of messages that were never sent, once the last consumer has left. A new leader
 // would count them as failed deliveries.
 func (n *node) retractOffers(k *core) {
-	if !n.unclaimed || n.pending > 0 {
+	if !n.unclaimed || n.pending > 0 || k.closed {
 		return
 	}
 	n.unclaimed = false

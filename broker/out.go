@@ -177,7 +177,11 @@ func (e engine) LinkFlow(el *amqp.Link, f *amqp.Flow, _ uint32) {
 	switch l := el.Owner.(type) {
 	case *inLink:
 		if f.DeliveryCount.Set && f.LinkCredit.Set && !l.gone {
-			l.budget().Heard(&l.sender, f.DeliveryCount.V, f.LinkCredit.V)
+			count, credit := f.DeliveryCount.V, f.LinkCredit.V
+			if l.parts != nil { // the budget counts the message in progress when it is complete
+				count, credit = count-1, credit+1
+			}
+			l.budget().Heard(&l.sender, count, credit)
 			if l.sender.Credit() == 0 {
 				l.acceptWithheld(k)
 			}

@@ -108,3 +108,17 @@ func TestPostWithinCreditIsJudgedAtCommit(t *testing.T) {
 		t.Errorf("the commit has the outcome %x at depth %d", d.State, depth(b, "q"))
 	}
 }
+
+func TestLongMessageKeepsItsCreditWhileTheQueueFills(t *testing.T) {
+	b, addr := start(t, broker.Options{}, queue.Definition{Name: "q", MaxCount: 1})
+	senders := sendersWithCredit(t, addr, 2)
+	p, payload := senders[1], message("in two frames")
+	p.transfer(&amqp.Transfer{DeliveryID: amqp.Some[uint32](0), DeliveryTag: []byte{0}, More: true}, payload[:5])
+	senders[0].put(0, 0, nil, message("fills the queue"))
+	p.send(credit(0, 1, 0))
+	p.sendUnanswered(false, payload[5:])
+	b.Purge("q", 0)
+	if d := want[*amqp.Disposition](p); string(d.State) != string(amqp.StateAccepted) {
+		t.Errorf("the outcome is %x", d.State)
+	}
+}

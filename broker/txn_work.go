@@ -39,9 +39,9 @@ func (e engine) Discarded(state amqp.Raw) {
 }
 
 // post makes a message part of a transaction.
-func (l *inLink) post(k *core, n *node, id amqp.Serial, settled bool, t *txn, payload []byte, own, inCredit bool) *amqp.Error {
+func (l *inLink) post(k *core, n *node, id amqp.Serial, settled bool, t *txn, payload []byte, own bool) *amqp.Error {
 	if t.failure == nil { // otherwise the message has no effect, and the commit says why
-		if err := t.add(k, n, l.format, payload, own, inCredit); err != nil {
+		if err := t.add(k, n, l.format, payload, own, l.inCredit); err != nil {
 			return err
 		}
 	}
