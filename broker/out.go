@@ -5,6 +5,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
+	"qdrouter/internal/brokerconn"
 )
 
 // outLink is a link on which the peer receives from a queue.
@@ -21,10 +22,14 @@ type outLink struct {
 	starved   bool        // waits for the output or the session's window
 	credited  bool        // since messages were offered to it last
 	gone      bool
+	orderly   bool      // the peer has closed it without an error
 	made      bool      // its node was made for it
 	forClient bool      // a router attached it for one of its clients
 	waypoint  bool      // it is the router's own, for message-routed traffic
 	back      queue.Seq // of the next message to be given back
+
+	id     uint64 // in management; 0 = not listed there
+	counts brokerconn.Counts
 
 	// The delivery that has gone in part.
 	sending bool
@@ -75,7 +80,7 @@ func (l *outLink) deliver(k *core) given {
 	if l.sending {
 		return l.goOn(k)
 	}
-	if l.e.Credit() == 0 {
+	if l.e.Credit() == 0 || l.s.c.quiesced {
 		return full
 	}
 	if k.work >= mostSent {
@@ -102,6 +107,8 @@ func (l *outLink) deliver(k *core) given {
 		return sent
 	}
 	l.s.c.touch(k)
+	l.counts.Delivery(l.settles)
+	l.s.c.delivered = k.elapsed + 1
 	k.tags++
 	d := amqp.OutDelivery{Tag: k.tags, Settled: l.settles, Format: m.Format}
 	after := delivery{l: l, seq: seq, durable: m.Durable}
@@ -170,7 +177,11 @@ func (e engine) LinkFlow(el *amqp.Link, f *amqp.Flow, _ uint32) {
 	switch l := el.Owner.(type) {
 	case *inLink:
 		if f.DeliveryCount.Set && f.LinkCredit.Set && !l.gone {
-			l.budget().Heard(&l.sender, f.DeliveryCount.V, f.LinkCredit.V)
+			count, credit := f.DeliveryCount.V, f.LinkCredit.V
+			if l.parts != nil { // the budget counts the message in progress when it is complete
+				count, credit = count-1, credit+1
+			}
+			l.budget().Heard(&l.sender, count, credit)
 			if l.sender.Credit() == 0 {
 				l.acceptWithheld(k)
 			}
@@ -208,17 +219,15 @@ func (l *outLink) leave(k *core) {
 		n.waypoints.consumers--
 	}
 	n.parted = n.parted || l.hungry
+	n.unclaimed = n.q.Offers()
 	if l.sending && l.settles {
-		l.after.finish(k, l.outcome, nil)
+		l.after.finish(k, l.after.abandonedOutcome(), nil)
 	}
 	l.rest = [3][]byte{}
 	if _, d, ok := l.s.out.Next(l.oldest, l.oldest+1<<31-1); ok && l.unsettled > 0 {
 		l.back = d.seq
 		n.returning = append(n.returning, l)
-		if n.first == 0 || l.back < n.first {
-			n.first = l.back
-			n.q.Hold(n.first)
-		}
+		n.holdFrom(l.back)
 	}
 }
 
@@ -244,7 +253,7 @@ func (l *outLink) giveBack(k *core) {
 		l.s.out.Take(id)
 		d.l.unsettled--
 		if d.txn == nil && !n.q.Gone() && !n.dead(k) {
-			d.finish(k, d.l.outcome, nil)
+			d.finish(k, d.abandonedOutcome(), nil)
 		}
 	}
 	n := l.n
