@@ -1,0 +1,214 @@
+package queues
+
+import (
+	"maps"
+	"sync"
+	"testing"
+
+	"qdrouter/amqp"
+)
+
+// A feature is a test of queue behaviour that is valid over every way to connect.
+type feature struct {
+	name string
+
+	// run attaches its links, calls [cell.ready] and then exercises the feature.
+	run func(c *cell)
+
+	queue       attributes // settings of the main queue
+	sideQueue   bool       // the cell has a second queue, with default settings
+	sideSetting string     // the setting of the main queue that names the second queue, if any
+	noSender    bool       // the feature sends nothing, so it runs once instead of once per kind of sender
+}
+
+// A cell is one run of a feature, over one way, with one kind of sender. It has queues of its own.
+type cell struct {
+	*testing.T
+	kind        senderKind
+	queue, side string // addresses that clients use
+
+	run     *wayRun
+	links   []*link // attached before ready
+	arrive  func()  // reports that the cell does not hold up the failover any longer
+	manager *agent
+}
+
+// A wayRun is the state that the cells of one way share.
+type wayRun struct {
+	way
+	deployment
+	attached  sync.WaitGroup // cells that have not attached their links yet
+	recovered chan struct{}  // closed after the failover; host is the new leader from then on
+	aborted   bool           // the failover failed; read after recovered
+}
+
+// address returns the client's address of the queue with the given base name.
+func (w way) address(base string) string {
+	if w.template {
+		return base + ".q"
+	}
+	return base
+}
+
+// hostName returns the name of a client's address at the hosting router.
+func (w way) hostName(address string) string {
+	if w.tenant != "" {
+		return w.tenant + "/" + address
+	}
+	return address
+}
+
+// declare returns the section that provides the queue with the given base name.
+func (w way) declare(base string, settings attributes) string {
+	kind, all := "queue", attributes{"name": w.hostName(base)}
+	if w.template {
+		kind, all = "queueTemplate", attributes{"prefix": w.hostName(base)}
+	}
+	maps.Copy(all, settings)
+	return section(kind, all)
+}
+
+// runFeatures starts the network of a way and runs the features on it, all at the same time.
+//
+// The cells are concurrent calls of t.Run rather than parallel tests: all of them must have attached their links before
+// the one failover, and -parallel would hold most of them back.
+func runFeatures(t *testing.T, w way, features []feature) {
+	type planned struct {
+		name, main, side string
+		feature          feature
+		kind             senderKind
+	}
+	var plan []planned
+	// The probe queues are first and last both in the file and by name. When both are reachable, all queues are.
+	const firstProbe, lastProbe = "0-probe", "z-probe"
+	sections := []string{w.declare(firstProbe, nil)}
+	for _, f := range features {
+		for _, kind := range senderKinds {
+			base := f.name + "." + string(kind)
+			p := planned{name: f.name + "/" + string(kind), main: base + ".main", side: base + ".side", feature: f, kind: kind}
+			if f.noSender {
+				if kind != named {
+					continue
+				}
+				p.name = f.name
+			}
+			settings := attributes{}
+			maps.Copy(settings, f.queue)
+			if f.sideSetting != "" {
+				settings[f.sideSetting] = w.hostName(w.address(p.side))
+			}
+			sections = append(sections, w.declare(p.main, settings))
+			if f.sideQueue || f.sideSetting != "" {
+				sections = append(sections, w.declare(p.side, nil))
+			}
+			plan = append(plan, p)
+		}
+	}
+	sections = append(sections, w.declare(lastProbe, nil))
+
+	run := &wayRun{way: w, deployment: w.deploy(t, sections), recovered: make(chan struct{})}
+	probe := func() {
+		awaitQueue(t, run.port, w.address(firstProbe))
+		awaitQueue(t, run.port, w.address(lastProbe))
+	}
+	probe()
+
+	var cells sync.WaitGroup
+	defer cells.Wait()
+	run.attached.Add(len(plan))
+	for _, p := range plan {
+		cells.Go(func() {
+			arrive := sync.OnceFunc(run.attached.Done)
+			defer arrive() // The cell may fail early, or -run may exclude it.
+			t.Run(p.name, func(t *testing.T) {
+				p.feature.run(&cell{T: t, kind: p.kind, queue: w.address(p.main), side: w.address(p.side), run: run, arrive: arrive})
+			})
+		})
+	}
+	if run.failOver != nil {
+		defer close(run.recovered)
+		run.attached.Wait()
+		run.aborted = true
+		run.host = run.failOver()
+		probe()
+		run.aborted = false
+	}
+}
+
+// ready ends the attach phase of a cell. If the way has a failover, it happens here, and ready returns when the links
+// of the cell have reached the new leader.
+func (c *cell) ready() {
+	c.Helper()
+	if c.run.failOver == nil {
+		return
+	}
+	c.awaitLinks()
+	c.arrive()
+	<-c.run.recovered
+	if c.run.aborted {
+		c.Fatal("the network did not recover from the failover")
+	}
+	c.manager = nil
+	c.awaitLinks()
+}
+
+// awaitLinks waits until the queues count all links that the cell has attached to them.
+func (c *cell) awaitLinks() {
+	c.Helper()
+	for _, address := range []string{c.queue, c.side} {
+		count := map[amqp.Role]int{}
+		for _, l := range c.links {
+			if l.address == address && !l.refused() {
+				count[l.role]++
+			}
+		}
+		if len(count) > 0 {
+			c.awaitStats(address, attributes{"producerCount": count[amqp.RoleSender], "consumerCount": count[amqp.RoleReceiver]})
+		}
+	}
+}
+
+// awaitStats waits until management at the hosting router shows the given attributes for a queue.
+func (c *cell) awaitStats(address string, want attributes) {
+	c.Helper()
+	if c.manager == nil {
+		c.manager = c.run.host.agent(c.T)
+	}
+	c.manager.await("queue", c.run.hostName(address), want)
+}
+
+// connect returns a session on a new client connection.
+func (c *cell) connect() *session {
+	c.Helper()
+	return dial(c.T, c.run.port).session()
+}
+
+// producer attaches a sender of the cell's kind to the main queue, on a connection of its own.
+func (c *cell) producer(options ...linkOption) *sender {
+	c.Helper()
+	return c.senderOn(c.connect(), c.kind, c.queue, options...)
+}
+
+// consumer attaches a receiver to the main queue, on a connection of its own.
+func (c *cell) consumer(options ...linkOption) *receiver {
+	c.Helper()
+	return c.receiverOn(c.connect(), c.queue, options...)
+}
+
+// senderOn attaches a sender that [cell.ready] waits for.
+func (c *cell) senderOn(s *session, kind senderKind, address string, options ...linkOption) *sender {
+	c.Helper()
+	l := s.sender(kind, address, options...)
+	if kind == named {
+		c.links = append(c.links, l.link)
+	}
+	return l
+}
+
+// receiverOn attaches a receiver that [cell.ready] waits for.
+func (c *cell) receiverOn(s *session, address string, options ...linkOption) *receiver {
+	c.Helper()
+	l := s.receiver(address, options...)
+	c.links = append(c.links, l.link)
+	return l
+}

@@ -1,0 +1,78 @@
+package queues
+
+import (
+	"fmt"
+	"net/http"
+	"testing"
+
+	"qdrouter/amqp"
+	"qdrouter/tests/internal/rig"
+)
+
+// An agent is a connection to the management agent of one router. Unlike [rig.Router.Query], it reads single entities
+// and stays connected, which keeps polling cheap when many cells run at once.
+type agent struct {
+	t        testing.TB
+	requests *sender
+	replies  *receiver
+}
+
+// attributes are the attributes of a management entity or of a configuration section.
+type attributes map[string]any
+
+// agent connects to the management agent of the router.
+func (r *router) agent(t testing.TB) *agent {
+	t.Helper()
+	s := r.connect(t)
+	a := &agent{t: t, requests: s.sender(named, "$management"), replies: s.dynamicReceiver()}
+	a.replies.acceptAll()
+	return a
+}
+
+// call sends a request and returns the body of the reply, or an error if the status is not a success.
+func (a *agent) call(operation, entityType, name string, body attributes) (amqp.Map, error) {
+	a.t.Helper()
+	a.requests.send(&amqp.Message{
+		Properties: &amqp.Properties{ReplyTo: amqp.Some(a.replies.address), CorrelationID: "1"},
+		ApplicationProperties: amqp.Map{
+			{Key: "operation", Value: operation},
+			{Key: "type", Value: "org.apache.qpid.dispatch." + entityType},
+			{Key: "name", Value: name},
+		},
+		Body: map[string]any(body),
+	}, presettled)
+	reply := a.replies.receive(1)[0].message
+	code, _ := reply.ApplicationProperties.Get("statusCode")
+	if status, _ := amqp.Int(code); status < http.StatusOK || status >= http.StatusMultipleChoices {
+		description, _ := reply.ApplicationProperties.Get("statusDescription")
+		return nil, fmt.Errorf("%s %s %q: status %d, %v", operation, entityType, name, status, description)
+	}
+	result, _ := reply.Body.(amqp.Map)
+	return result, nil
+}
+
+// must is call for a request that must succeed.
+func (a *agent) must(operation, entityType, name string, body attributes) {
+	a.t.Helper()
+	if _, err := a.call(operation, entityType, name, body); err != nil {
+		a.t.Fatal(err)
+	}
+}
+
+// await polls an entity until it has the wanted attribute values.
+func (a *agent) await(entityType, name string, want attributes) {
+	a.t.Helper()
+	var problem error
+	rig.Eventually(a.t, patience, func() bool {
+		var entity amqp.Map
+		if entity, problem = a.call("READ", entityType, name, nil); problem != nil {
+			return false
+		}
+		got := attributes{}
+		for key := range want {
+			got[key], _ = entity.Get(key)
+		}
+		problem = fmt.Errorf("%s %q has %v, want %v", entityType, name, got, want)
+		return fmt.Sprint(got) == fmt.Sprint(want)
+	}, func() string { return problem.Error() })
+}

@@ -1,0 +1,75 @@
+package queues
+
+import (
+	"slices"
+	"testing"
+)
+
+// TestQueueFeatures runs each queue feature over each way to connect, with a named and an anonymous sender.
+func TestQueueFeatures(t *testing.T) {
+	t.Parallel()
+	for _, w := range ways {
+		t.Run(w.name, func(t *testing.T) {
+			t.Parallel()
+			runFeatures(t, w, features)
+		})
+	}
+}
+
+// features is the table of queue features. A new feature is a new row.
+var features = slices.Concat([]feature{
+	{name: "order", run: messagesKeepTheirOrder},
+	{name: "selector", run: selectorFiltersMessages},
+	{name: "empty-selector", run: emptySelectorMatchesAll},
+	{name: "invalid-selector", run: invalidSelectorIsRefused, noSender: true},
+	{name: "browse", run: browserLeavesMessages},
+	{name: "drain", run: drainReturnsAvailableMessages},
+	{name: "drain-empty", run: drainOfEmptyQueueUsesUpCredit},
+	{name: "fair-sharing", run: consumersShareByCredit},
+	{name: "revoked-credit", run: revokedCreditIsNotUsed},
+	{name: "priority", run: urgentMessageGoesFirst, queue: attributes{"priorities": 10}},
+	{name: "ttl", run: expiredMessagesMoveToExpiryQueue, sideSetting: "expiryAddress"},
+	{name: "expiry-time-zero", run: zeroExpiryTimeMeansNone},
+
+	{name: "undeliverable-here", run: undeliverableHereAppliesToOneConsumer},
+	{name: "count-released", run: deliveryCountAfter(release, 0)},
+	{name: "count-modified", run: deliveryCountAfter(modify, 0)},
+	{name: "count-delivery-failed", run: deliveryCountAfter(failDelivery, 1)},
+	{name: "count-detach", run: deliveryCountAfter(detachLink, 0)},
+	{name: "count-release-after-detach", run: deliveryCountAfter(detachThenRelease, 0)},
+	{name: "count-end", run: deliveryCountAfter(endSession, 0)},
+	{name: "count-close", run: deliveryCountAfter(closeConnection, 0)},
+	{name: "count-cut", run: deliveryCountAfter(cutConnection, 1)},
+	{name: "prefetch-returned", run: returnedPrefetchIsNotDeadLettered, queue: attributes{"maxDeliveryAttempts": 2}},
+	{name: "released-keeps-place", run: releasedMessageKeepsItsPlace},
+	{name: "released-between-accepted", run: releasedMessageIsNotOvertaken},
+	{name: "dead-letters", run: failedMessagesAreDeadLettered, queue: attributes{"maxDeliveryAttempts": maxAttempts}, sideSetting: "deadLetterAddress"},
+
+	{name: "flow-control", run: stoppedQueueAppliesBackpressure, queue: attributes{"flowStopCount": flowStopCount, "flowResumeCount": flowStopCount / 2}, sideQueue: true},
+	{name: "idle-senders", run: idleSendersStarveNoSender, queue: attributes{"maxCount": 1000}},
+	{name: "presettled-then-close", run: presettledMessagesSurviveClose},
+	{name: "large-message", run: largeMessagesArriveIntact},
+	{name: "paused-message", run: pausedMessageBlocksNoSender},
+
+	{name: "client-counts", run: countsAreThoseOfClients},
+	{name: "answer-filter-and-mode", run: answerStatesFilterAndMode, noSender: true},
+	{name: "answer-terminus", run: answerPromisesNoUnsupportedTerminus, noSender: true},
+	{name: "sender-settle-modes", run: senderSettleModesAreInForce},
+	{name: "consumer-settle-modes", run: consumerSettleModesAreInForce},
+}, transactionFeatures)
+
+var transactionFeatures = []feature{
+	{name: "txn-commit", run: commitPublishesPosts},
+	{name: "txn-rollback", run: rollbackDiscardsPosts},
+	{name: "txn-pipelined-unsettled", run: dischargeCoversEarlierPosts()},
+	{name: "txn-pipelined-settled", run: dischargeCoversEarlierPosts(presettled)},
+	{name: "txn-acknowledge", run: commitCoversEarlierAcknowledgement},
+	{name: "txn-acknowledge-and-send", run: acknowledgementAndPostAreAtomic, sideQueue: true},
+	{name: "txn-full-unsettled", run: fullQueueFailsCommit(), queue: attributes{"maxSize": smallQueueSize}},
+	{name: "txn-full-settled", run: fullQueueFailsCommit(presettled), queue: attributes{"maxSize": smallQueueSize}},
+	{name: "txn-unknown-address-unsettled", run: unknownAddressFailsCommit()},
+	{name: "txn-unknown-address-settled", run: unknownAddressFailsCommit(presettled)},
+	{name: "txn-aborted-transfer", run: abortedTransferLeavesNoState},
+	{name: "txn-foreign-id", run: foreignTransactionIsRefused},
+	{name: "txn-disconnect", run: disconnectRollsBack},
+}
