@@ -41,7 +41,7 @@ func (c *cluster) awaitLeader() (leader *router) {
 		states, leader = nil, nil
 		followers := 0
 		for _, member := range c.members {
-			for _, row := range member.process.Query(c.t, "brokerCluster", "status") {
+			for _, row := range member.query(c.t, "brokerCluster", "status") {
 				states = append(states, row["status"])
 				switch row["status"] {
 				case "ACTIVE":

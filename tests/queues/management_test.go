@@ -1,6 +1,7 @@
 package queues
 
 import (
+	"context"
 	"fmt"
 	"net/http"
 	"testing"
@@ -9,7 +10,7 @@ import (
 	"qdrouter/tests/internal/rig"
 )
 
-// An agent is a connection to the management agent of one router. Unlike [rig.Router.Query], it reads single entities
+// An agent is a connection to the management agent of one router. Unlike [router.query], it reads single entities
 // and stays connected, which keeps polling cheap when many cells run at once.
 type agent struct {
 	t        testing.TB
@@ -75,4 +76,16 @@ func (a *agent) await(entityType, name string, want attributes) {
 		problem = fmt.Errorf("%s %q has %v, want %v", entityType, name, got, want)
 		return fmt.Sprint(got) == fmt.Sprint(want)
 	}, func() string { return problem.Error() })
+}
+
+// query returns the given attributes of all entities of a type.
+func (r *router) query(t testing.TB, entityType string, names ...string) []map[string]any {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	defer cancel()
+	rows, err := rig.Query(ctx, fmt.Sprint("amqp://127.0.0.1:", r.clients), "$management", entityType, names...)
+	if err != nil {
+		t.Fatalf("query of %s at router %s: %v", entityType, r.id, err)
+	}
+	return rows
 }

@@ -29,7 +29,7 @@ func TestBrokerListenerHonoursItsSettings(t *testing.T) {
 	t.Run("management", func(t *testing.T) {
 		c := dial(t, limited)
 		c.session()
-		rows := r.process.Query(t, "connection", "container")
+		rows := r.query(t, "connection", "container")
 		if !slices.ContainsFunc(rows, func(row map[string]any) bool { return row["container"] == c.container }) {
 			t.Errorf("the connections are %v, want %q among them", rows, c.container)
 		}

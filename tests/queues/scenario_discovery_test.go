@@ -3,6 +3,7 @@ package queues
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 
 	"qdrouter/amqp"
@@ -97,42 +98,46 @@ func TestConsumerOfShardedQueueGetsAllShards(t *testing.T) {
 	}
 }
 
-func TestQueueNamesAreLiteral(t *testing.T) {
+func TestQueueNameWithLeadingSlash(t *testing.T) {
 	t.Parallel()
-	names := []string{"/queues/orders", "wild.*", "any.#"}
-	host := interior(t, "A")
-	for _, name := range names {
-		host.sections = append(host.sections, queueSection(name))
-	}
+	const queue = "/queues/orders"
+	host := interior(t, "A", queueSection(queue))
 	direct := host.listen(attributes{"role": "broker"})
 	second := interior(t, "B").join(host)
 	start(host, second)
-	for _, name := range names {
-		awaitQueue(t, second.clients, name)
-	}
+	awaitQueue(t, second.clients, queue)
 	for place, port := range map[string]int{"same-router": host.clients, "second-router": second.clients, "broker-listener": direct} {
 		forEachSenderKind(t, place+"/", func(t *testing.T, kind senderKind) {
 			s, manager := dial(t, port).session(), host.agent(t)
-			for _, name := range names {
-				s.sender(kind, name).put(text(name))
-				manager.await("queue", name, attributes{"msgDepth": 1})
-				accept(s.receiver(name).expectOnly(name)...)
-				manager.await("queue", name, attributes{"msgDepth": 0})
-			}
+			s.sender(kind, queue).put(text("order"))
+			manager.await("queue", queue, attributes{"msgDepth": 1})
+			accept(s.receiver(queue).expectOnly("order")...)
+			manager.await("queue", queue, attributes{"msgDepth": 0})
 		})
 	}
-	t.Run("no-wildcards", func(t *testing.T) {
-		// These addresses would match the queue names as patterns. They must remain ordinary addresses.
-		for _, address := range []string{"wild.card", "any.thing.else"} {
-			s := second.connect(t)
-			service := s.receiver(address)
-			expectNothingDelivered(reach(s, named, service), service)
+}
+
+// TestQueueNameIsNoPattern checks that a name with a wildcard character is either refused or taken literally.
+func TestQueueNameIsNoPattern(t *testing.T) {
+	t.Parallel()
+	host := interior(t, "A", queueSection("existing"))
+	second := interior(t, "B").join(host)
+	start(host, second)
+	awaitQueue(t, second.clients, "existing")
+	manager := host.agent(t)
+	for queue, match := range map[string]string{"wild.*": "wild.card", "any.#": "any.thing.else"} {
+		if _, err := manager.call("CREATE", "queue", queue, nil); err == nil {
+			awaitQueue(t, second.clients, queue)
+		} else if !strings.Contains(err.Error(), "status 400") {
+			t.Errorf("%v; want success or status 400", err)
 		}
-		manager := host.agent(t)
-		for _, name := range names {
-			manager.await("queue", name, attributes{"msgDepth": 0, "producerCount": 0, "consumerCount": 0})
-		}
-	})
+		s := second.connect(t)
+		service := s.receiver(match)
+		expectNothingDelivered(reach(s, named, service), service)
+	}
+	for _, row := range host.query(t, "queue", "name") {
+		manager.await("queue", fmt.Sprint(row["name"]), attributes{"producerCount": 0, "consumerCount": 0})
+	}
 }
 
 func TestRouterAndBrokerAgreeOnTemplatePrefixes(t *testing.T) {

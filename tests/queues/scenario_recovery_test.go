@@ -182,7 +182,7 @@ func TestClientsKeepLinksWhenQueueMovesToExternalBroker(t *testing.T) {
 			rig.Eventually(t, patience, func() bool { return external.Links(t) == 2 },
 				func() string { return "the autolinks have not reached the external broker" })
 			accept(consumer.fetch("old"))
-			rig.Eventually(t, patience, func() bool { return len(host.process.Query(t, "queue", "name")) == 0 },
+			rig.Eventually(t, patience, func() bool { return len(host.query(t, "queue", "name")) == 0 },
 				func() string { return "the embedded queue still exists after its last message was consumed" })
 
 			for _, producer := range producers {
@@ -243,7 +243,7 @@ func TestLostPathSettlesHeldDeliveries(t *testing.T) {
 			held[1].awaitSettlement()
 			var unsettled any
 			rig.Eventually(t, patience, func() bool {
-				for _, row := range to.process.Query(t, "router.link", "linkName", "unsettledCount") {
+				for _, row := range to.query(t, "router.link", "linkName", "unsettledCount") {
 					if row["linkName"] == service.name {
 						unsettled = row["unsettledCount"]
 					}
