@@ -160,7 +160,8 @@ func TestClientsKeepLinksWhenQueueMovesToExternalBroker(t *testing.T) {
 			t.Parallel()
 			external := rig.StartBroker(t, "q")
 			waypoint := section("address", attributes{"prefix": "q", "waypoint": "yes"})
-			host := interior(t, "A", storeSection(t), queueSection("q"))
+			// The external broker's container id is "broker", so the embedded one needs another name.
+			host := interior(t, "A", section("broker", attributes{"name": "embedded", "dataDir": t.TempDir()}), queueSection("q"))
 			routers, access := []*router{host}, host
 			if place == "second-router" {
 				access = interior(t, "B", waypoint).join(host) // Autolinks need the waypoint address at every router.
@@ -180,7 +181,9 @@ func TestClientsKeepLinksWhenQueueMovesToExternalBroker(t *testing.T) {
 				section("autoLink", attributes{"address": "q", "connection": "external", "direction": "out"}))
 			host.reload()
 			rig.Eventually(t, patience, func() bool { return external.Links(t) == 2 },
-				func() string { return "the autolinks have not reached the external broker" })
+				func() string {
+					return fmt.Sprintf("the external queue has %d links, want 2; the autolinks are %v", external.Links(t), host.query(t, "router.config.autoLink", "direction", "operStatus", "lastError"))
+				})
 			accept(consumer.fetch("old"))
 			rig.Eventually(t, patience, func() bool { return len(host.query(t, "queue", "name")) == 0 },
 				func() string { return "the embedded queue still exists after its last message was consumed" })
