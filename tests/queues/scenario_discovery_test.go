@@ -146,7 +146,7 @@ func TestRouterAndBrokerAgreeOnTemplatePrefixes(t *testing.T) {
 	direct := r.listen(attributes{"role": "broker"})
 	start(r)
 	awaitQueue(t, r.clients, "orders.probe")
-	atBroker, atRouter, manager := dial(t, direct).session(), r.connect(t), r.agent(t)
+	atBroker, atRouter := dial(t, direct).session(), r.connect(t)
 	for _, stem := range []string{"orders.", "orders/", "/orders/", "orders-", "orders"} {
 		// Each attempt uses a new name, so that it does not find the queue of an earlier one.
 		covered := atBroker.sender(anonymous, stem+"direct").send(text("m")).outcome().code == amqp.CodeAccepted
@@ -155,7 +155,9 @@ func TestRouterAndBrokerAgreeOnTemplatePrefixes(t *testing.T) {
 			t.Errorf("%q: stored at the broker listener: %v; outcome at the normal listener: %v", stem+"...", covered, routed)
 		} else if covered {
 			atRouter.sender(named, stem+"named").put(text("m"))
-			manager.await("queue", stem+"named", attributes{"msgDepth": 1})
+			atBroker.receiver(stem + "named").expectOnly("m")
+			atBroker.receiver(stem + "anonymous").expectOnly("m")
+			atRouter.receiver(stem + "direct").expectOnly("m")
 		}
 	}
 }
