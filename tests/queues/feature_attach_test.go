@@ -12,10 +12,11 @@ func countsAreThoseOfClients(c *cell) {
 	c.ready()
 	expectCounts := func(senders, receivers int) {
 		c.Helper()
+		want := attributes{"producerCount": senders, "consumerCount": receivers}
 		if c.kind == anonymous {
-			senders = 0 // An anonymous sender is not attached to any queue.
+			want["producerCount"] = atMost(senders) // An anonymous sender counts only while its router has a link to the queue for it.
 		}
-		c.awaitStats(c.queue, attributes{"producerCount": senders, "consumerCount": receivers})
+		c.awaitStats(c.queue, want)
 	}
 	for _, p := range producers {
 		p.put(text("counted"))

@@ -20,11 +20,20 @@ func stoppedQueueAppliesBackpressure(c *cell) {
 	if c.kind == named {
 		producer.await("the credit to be revoked", func() bool { return producer.credit() == 0 })
 	} else {
-		withheld := producer.send(number(flowStopCount + 1))
-		pending = append(pending, withheld)
-		producer.put(addressed(durable("barrier"), c.side))
-		if locked(producer.conn, withheld.answered) {
-			c.Fatalf("a message to the stopped queue got the outcome %v, want none yet", withheld.outcome())
+		isWithheld := func() bool {
+			d := producer.send(number(flowStopCount + len(pending)))
+			pending = append(pending, d)
+			for range 3 { // The same link still reaches other queues, and their outcomes are the barrier.
+				producer.put(addressed(durable("barrier"), c.side))
+			}
+			return !locked(producer.conn, d.answered)
+		}
+		// A router has a link of its own to the queue. A message that crosses the revocation of that link's credit is
+		// accepted, as it is for a named sender. The message after it must wait.
+		if !isWithheld() {
+			if !isWithheld() {
+				c.Fatal("two messages in a row to the stopped queue got an outcome, want it withheld")
+			}
 		}
 	}
 

@@ -60,6 +60,19 @@ func (a *agent) must(operation, entityType, name string, body attributes) {
 	}
 }
 
+// atMost is a wanted attribute value that is an upper bound.
+type atMost int64
+
+func (n atMost) String() string { return fmt.Sprint("at most ", int64(n)) }
+
+func matches(got, want any) bool {
+	if limit, ok := want.(atMost); ok {
+		n, isNumber := amqp.Int(got)
+		return isNumber && n <= int64(limit)
+	}
+	return fmt.Sprint(got) == fmt.Sprint(want)
+}
+
 // await polls an entity until it has the wanted attribute values.
 func (a *agent) await(entityType, name string, want attributes) {
 	a.t.Helper()
@@ -69,12 +82,13 @@ func (a *agent) await(entityType, name string, want attributes) {
 		if entity, problem = a.call("READ", entityType, name, nil); problem != nil {
 			return false
 		}
-		got := attributes{}
+		got, ok := attributes{}, true
 		for key := range want {
 			got[key], _ = entity.Get(key)
+			ok = ok && matches(got[key], want[key])
 		}
 		problem = fmt.Errorf("%s %q has %v, want %v", entityType, name, got, want)
-		return fmt.Sprint(got) == fmt.Sprint(want)
+		return ok
 	}, func() string { return problem.Error() })
 }
 
