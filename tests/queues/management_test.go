@@ -31,16 +31,20 @@ func (r *router) agent(t testing.TB) *agent {
 }
 
 // call sends a request and returns the body of the reply, or an error if the status is not a success.
-func (a *agent) call(operation, entityType, name string, body attributes) (amqp.Map, error) {
+func (a *agent) call(operation, entityType, name string, arguments attributes) (amqp.Map, error) {
 	a.t.Helper()
+	properties := amqp.Map{
+		{Key: "operation", Value: operation},
+		{Key: "type", Value: "org.apache.qpid.dispatch." + entityType},
+		{Key: "name", Value: name},
+	}
+	for key, value := range arguments {
+		properties = append(properties, amqp.MapEntry{Key: key, Value: value})
+	}
 	a.requests.send(&amqp.Message{
-		Properties: &amqp.Properties{ReplyTo: amqp.Some(a.replies.address), CorrelationID: "1"},
-		ApplicationProperties: amqp.Map{
-			{Key: "operation", Value: operation},
-			{Key: "type", Value: "org.apache.qpid.dispatch." + entityType},
-			{Key: "name", Value: name},
-		},
-		Body: map[string]any(body),
+		Properties:            &amqp.Properties{ReplyTo: amqp.Some(a.replies.address), CorrelationID: "1"},
+		ApplicationProperties: properties,
+		Body:                  amqp.Map{},
 	}, presettled)
 	reply := a.replies.receive(1)[0].message
 	code, _ := reply.ApplicationProperties.Get("statusCode")
@@ -53,9 +57,9 @@ func (a *agent) call(operation, entityType, name string, body attributes) (amqp.
 }
 
 // must is call for a request that must succeed.
-func (a *agent) must(operation, entityType, name string, body attributes) {
+func (a *agent) must(operation, entityType, name string, arguments attributes) {
 	a.t.Helper()
-	if _, err := a.call(operation, entityType, name, body); err != nil {
+	if _, err := a.call(operation, entityType, name, arguments); err != nil {
 		a.t.Fatal(err)
 	}
 }
