@@ -4,7 +4,6 @@ import (
 	"maps"
 	"slices"
 	"strconv"
-	"strings"
 
 	"qdrouter/address"
 	"qdrouter/amqp"
@@ -23,6 +22,7 @@ type AutoLink struct {
 	ContainerID     string
 	ExternalAddress string // what the container calls the address, "" = the same
 	Fallback        bool
+	Waypoint        bool // it belongs to an embedded queue, and ignores external containers of the same id
 
 	Status    string // inactive, attaching, failed, active
 	Link      uint64 // the most recent link, 0 = none
@@ -158,6 +158,9 @@ func (al *autoLink) row() AutoLink {
 }
 
 func (al *autoLink) opened(c *router.Conn) {
+	if al.Waypoint && !c.Embedded() {
+		return
+	}
 	if al.conns == nil {
 		al.conns = make(map[uint64]*autoConn)
 	}
@@ -166,6 +169,9 @@ func (al *autoLink) opened(c *router.Conn) {
 }
 
 func (al *autoLink) closed(c *router.Conn) {
+	if al.Waypoint && !c.Embedded() {
+		return
+	}
 	al.log("Auto Link Deactivated", c)
 	al.carryOut(al.attempts.closed(c.Number()))
 	delete(al.conns, c.Number())
@@ -215,7 +221,7 @@ func (x *autoConn) attach(class router.SessionClass) {
 		a.Role = amqp.RoleSender
 		target.Address = amqp.Some(address)
 	}
-	if x.conn.Embedded() && strings.HasPrefix(al.Name, queuelink.AutoLinkPrefix(al.ContainerID)) {
+	if al.Waypoint {
 		a.DesiredCapabilities = amqp.AppendSymbol(nil, queuelink.Waypoint)
 	}
 	al.log("Auto Link Activated", x.conn)

@@ -84,6 +84,7 @@ func createAutoLink(a *Agent, k *kind, req *Request) (any, error) {
 	if wanted.Name = req.text("name"); wanted.Name == "" {
 		wanted.Name = scalarText(body["name"])
 	}
+	wanted.Waypoint = req.forQueue
 	made, err := a.autoLinks.Add(wanted)
 	if err != nil {
 		return nil, badRequest("%s", oneLine(err))

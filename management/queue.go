@@ -335,12 +335,12 @@ func deleteQueue(a *Agent, b *broker.Broker, q *queueRow, args map[string]any) (
 	return nil, nil
 }
 
-// usersOf is how many receive from a queue. The router's own link of a waypoint is none; who receives from the address is.
+// usersOf returns how many clients receive from a queue, through broker links or through its waypoint.
 func (a *Agent) usersOf(q *queueRow) int {
 	if !q.Definition.Waypoint {
 		return q.Consumers
 	}
-	n := max(0, q.Consumers-1)
+	n := 0
 	phase := byte('1')
 	if c, ok := a.core.AddressConfigOf(q.Definition.Name); ok {
 		phase = '0' + byte(c.EgressPhase)
@@ -348,7 +348,7 @@ func (a *Agent) usersOf(q *queueRow) int {
 	for _, at := range a.core.Addresses("M" + string(phase) + q.Definition.Name) {
 		n += int(at.Subscribers + at.Remotes)
 	}
-	return n
+	return max(n, q.Consumers) // this router's clients are in both
 }
 
 func purgeQueue(_ *Agent, b *broker.Broker, q *queueRow, args map[string]any) (any, error) {

@@ -12,6 +12,8 @@ type Request struct {
 	Properties    amqp.Map
 	Body          any // the value of the body's one amqp-value section, else nil
 	From          Asker
+
+	forQueue bool // the agent makes the request for an embedded queue
 }
 
 // A Response is the outcome of a Request.

@@ -57,7 +57,7 @@ func (a *Agent) addWaypoint(broker string, d *queue.Definition) error {
 		if links[link.direction] != "" || link.direction == "out" && drains(d) {
 			continue
 		}
-		made, err := a.makeOwn("router.config.autoLink", queuelink.AutoLinkPrefix(broker)+name+"/"+link.direction, amqp.Map{
+		made, err := a.makeOwn("router.config.autoLink", "queue/"+broker+"/"+name+"/"+link.direction, amqp.Map{
 			{Key: "address", Value: name}, {Key: "direction", Value: link.direction},
 			{Key: "phase", Value: int32(link.phase)}, {Key: "containerId", Value: broker},
 		})
@@ -173,7 +173,9 @@ func (a *Agent) awaitEnd(broker, name string) {
 
 // makeOwn makes an object of the core as a request would, and returns its identity.
 func (a *Agent) makeOwn(typeName, name string, body amqp.Map) (identity string, err error) {
-	made := a.runOwn(a.kindOf(typeName), opCreate, amqp.Map{{Key: "name", Value: name}}, body)
+	k := a.kindOf(typeName)
+	properties := amqp.Map{{Key: "name", Value: name}, {Key: "operation", Value: opCreate}, {Key: "type", Value: k.LongName}}
+	made := a.handleCore(k, opCreate, &Request{Properties: properties, Body: body, forQueue: true})
 	if made.Status != StatusCreated {
 		return "", &Error{made.Status, made.Description}
 	}

@@ -141,7 +141,7 @@ func (e *edge) activate() {
 	e.beat = 0
 	e.beats = e.attach(CoreSession, amqp.RoleSender, "", edgeHeartbeat, func(p *post, a *amqp.Attach) {
 		s := p.link.conn.lock()
-		p.link.out.beats, p.link.out.sess.s.Express = true, true
+		p.link.out.beats, p.link.out.sess.beats, p.link.out.sess.s.Express = true, true, true
 		s.unlock()
 		p.speaks(nil)
 		e.answered = r.now() - e.begun

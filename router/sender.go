@@ -199,7 +199,9 @@ func (c *Conn) writePieces(out []byte, n int) error {
 
 // overtake lets messages of the router protocol, and heartbeats, pass what is being written; the caller ends it.
 func (c *sender) overtake(out *outLink) bool {
-	return (out.kind == linkControl || out.beats) && c.eng.Overtake(out.sess.s, c.writing)
+	// Transfers of one session must keep their order, so the other links of the heartbeats' session hold these back.
+	urgent := out.kind == linkControl || out.beats
+	return (urgent || out.sess.beats) && c.eng.Overtake(out.sess.s, urgent && c.writing)
 }
 
 // outputMax bounds what waits for a peer that does not read while it makes us answer: transfers

@@ -38,6 +38,7 @@ type session struct {
 	enlisted map[*session]int      // deliveries of transactions in the queues of its links, by the session they came in on
 	commits  map[*outLink]struct{} // to coordinators, with something that waits for these
 
+	beats  bool        // it has the link for an edge router's heartbeats; guarded by the connection's mutex
 	feeds  int         // links from another router so far; guarded by the connection's mutex
 	shared atomic.Bool // there are several of them: 1.19 has all its streams in one session
 	routed atomic.Bool // it has routed links, of which a blocked one must not hold the others

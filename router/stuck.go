@@ -62,7 +62,7 @@ func (c *sender) whose(l *link) string {
 }
 
 func (c *sender) sweepBlocked(l *link, without bool, now int64) {
-	if !without || l.zeroAt == 0 {
+	if !without || l.zeroAt == 0 || l.waypoint || l.far != nil { // a waypoint is often idle; a broker link mirrors its client's
 		l.blocked = false
 		return
 	}

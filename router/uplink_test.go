@@ -180,3 +180,32 @@ func TestHeartbeatOvertakes(t *testing.T) {
 		t.Errorf("%d of %d messages came", len(data.got), n)
 	}
 }
+
+// TestHeartbeatKeepsItsSessionInOrder: a heartbeat shares its session with address lookups. If it overtook one, the
+// interior router would close the connection for a gap in the delivery ids.
+func TestHeartbeatKeepsItsSessionInOrder(t *testing.T) {
+	s := newSite(t, 1)
+	up := s.connect(0).ends[0]
+	data := s.interiors[0].peer(nil).receiver("q", 1000)
+	sender := s.edge.peer(nil).sender("q")
+	s.edge.run()
+	up.w.fill(0)
+	sender.send("blocks the socket")
+	s.edge.run()
+	r := s.edge.r
+	r.call(func(r *core) {
+		r.edge.asks.call(&call{limit: lookupLimit, answer: func(*amqp.Message) {}, ask: func(replyTo, id string) []byte {
+			return (&lookup{replyTo: replyTo, id: id, address: "other"}).append()
+		}})
+	})
+	r.timers.runLater(r.now() + int64(heartbeatSent))
+	r.call(func(*core) {})
+	up.w.open()
+	settleWriter(t, up.c, up.w)
+	s.edge.run()
+	sender.send("follows")
+	s.edge.run()
+	if len(data.got) != 2 {
+		t.Errorf("%d of 2 messages arrived; the uplink ended with %v", len(data.got), up.c.Error())
+	}
+}

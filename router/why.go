@@ -134,9 +134,21 @@ func (q *inquiry) sender(in *inLink) *Blocked {
 	}
 	s := in.conn.lock()
 	up, credit, zeroAt, poor, unsettled, stuck := in.up, in.l.CreditOut(), in.zeroAt, in.poor, in.counts.Unsettled, in.old > 0
+	direct, unavailable := in.direct != nil, in.direct != nil && len(in.direct.links) == 0
 	s.unlock()
 	a := in.addr.Load()
-	if !up || a != nil && a.endpoint != nil {
+	if !up || a != nil && a.endpoint != nil || direct && a == nil { // the client's link tells of its broker links
+		return nil
+	}
+	switch {
+	case unavailable:
+		return q.unavailable(a)
+	case direct && credit == 0 && zeroAt != 0 && q.now-zeroAt >= busyFor:
+		return &Blocked{Code: BlockedNoCredit, Text: fmt.Sprintf(
+			"The queue %s has given its sender no credit for %s: it is above its flow control threshold, or its disk is full", a.key.Text(), lasting(q.now-zeroAt))}
+	case direct && stuck:
+		return &Blocked{Code: BlockedUnsettled, Text: fmt.Sprintf("%s sent to the queue %s and not accepted yet", messages(unsettled, "was", "were"), a.key.Text())}
+	case direct:
 		return nil
 	}
 	if in.pair == nil && a != nil && a.exchange == nil && !a.deliverable() {
@@ -160,6 +172,12 @@ func (q *inquiry) sender(in *inLink) *Blocked {
 		return b
 	}
 	return elsewhere(a, unsettled)
+}
+
+// unavailable tells of a queue to which a client has no broker link.
+func (q *inquiry) unavailable(a *entry) *Blocked {
+	return cmp.Or(q.outage(a), &Blocked{Code: BlockedBrokerDown, Text: fmt.Sprintf(
+		"The queue %s is unavailable: its broker is stopped or unreachable, or the queue is draining or a replica", a.key.Text())})
 }
 
 // unheard tells of an address that has no receivers, or none in reach.
@@ -224,7 +242,15 @@ func (q *inquiry) receiver(out *outLink) (*Blocked, uint64) {
 	if out.first != nil {
 		sentAt = out.sess.out.Get(out.first.id).d.at
 	}
+	a, direct := out.addr, out.direct
+	unavailable := direct != nil && a != nil && len(direct.links) == 0 && !direct.attaching
 	s.unlock()
+	if unavailable {
+		return q.unavailable(a), 0
+	}
+	if direct != nil && a == nil { // a broker link: the client's link tells
+		return nil, 0
+	}
 
 	since := func(second uint32) int64 { return q.now - int64(second)*1e9 }
 	full := queued > 0 && credit == 0 || int64(unsettled) >= int64(out.capacity)

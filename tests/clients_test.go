@@ -62,15 +62,12 @@ var scenarios = []scenario{
 
 	{name: "at-most-once", want: `{"received": 20, "presettled": 20, "outcomes": {}}`},
 	// RT F75: settled deliveries for a receiver that asks for them, accepted towards the sender.
-	{name: "settled-for-receiver", row: "receive settled messages only", want: `{"received": 20, "presettled": 20, "outcomes": {"accepted": 20}}`,
-		// The router answers every attach with mixed (RT E13), and go-amqp gives
-		// up a link that is not answered with the mode it asked for.
-		but: map[string]string{"go-amqp": `{"refused": "sender settlement mode \"settled\" requested, received \"mixed\" from server"}`}},
+	{name: "settled-for-receiver", row: "receive settled messages only", want: `{"received": 20, "presettled": 20, "outcomes": {"accepted": 20}}`},
 	// RT 2.9: the receiver goes away with the message, the sender sends it again.
 	{name: "at-least-once", row: "at least once: a receiver leaves with a message", want: `{"received": 2, "outcomes": {"modified": 1, "accepted": 1}}`},
 	// RT F70: the receiver accepts, the sender settles, then the receiver.
 	{name: "exactly-once", row: "exactly once: the receiver settles second", want: `{"received": 20, "accepted_unsettled": 20, "settled_by_sender": 20}`,
-		// As above: the router answers first, whatever was asked for.
+		// The router answers first (RT E13), and go-amqp closes a link that does not get the mode it asked for.
 		but: map[string]string{"go-amqp": `{"refused": "receiver settlement mode \"second\" requested, received \"first\" from server"}`}},
 
 	{name: "large", row: "a message of 10 MB", want: `{"received": 1, "presettled": 0, "outcomes": {"accepted": 1}, "bytes": 10485760, "intact": true}`},

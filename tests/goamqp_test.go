@@ -58,7 +58,7 @@ func goAMQP(t *testing.T, url, scenario string, args ...string) rig.Report {
 			})
 		}})
 	case "settled-for-receiver":
-		return g.refused(&amqp.ReceiverOptions{RequestedSenderSettleMode: amqp.SenderSettleModeSettled.Ptr()})
+		return g.exchange(exchange{settledMode: true})
 	case "at-least-once":
 		return g.atLeastOnce()
 	case "exactly-once":
@@ -192,11 +192,12 @@ func (g *gopher) refused(options *amqp.ReceiverOptions) rig.Report {
 
 // exchange describes how messages are passed and answered.
 type exchange struct {
-	messages  int           // 0: messageCount
-	message   *amqp.Message // nil: a short text
-	presettle bool
-	answer    func(*amqp.Receiver, *amqp.Message) error // nil: accept
-	look      func(rig.Report, *amqp.Message)           // sees each message received
+	messages    int           // 0: messageCount
+	message     *amqp.Message // nil: a short text
+	presettle   bool
+	settledMode bool                                      // the receiver asks for settled deliveries
+	answer      func(*amqp.Receiver, *amqp.Message) error // nil: accept
+	look        func(rig.Report, *amqp.Message)           // sees each message received
 }
 
 // exchange passes messages to a receiver that answers each, and reports what
@@ -211,7 +212,11 @@ func (g *gopher) exchange(x exchange) rig.Report {
 	if x.answer == nil {
 		x.answer = func(r *amqp.Receiver, m *amqp.Message) error { return r.AcceptMessage(g.ctx, m) }
 	}
-	receiver := g.receiver(g.session(), g.address, &amqp.ReceiverOptions{Credit: int32(x.messages)})
+	options := &amqp.ReceiverOptions{Credit: int32(x.messages)}
+	if x.settledMode {
+		options.RequestedSenderSettleMode = amqp.SenderSettleModeSettled.Ptr()
+	}
+	receiver := g.receiver(g.session(), g.address, options)
 	sender := g.sender(g.session(), g.address)
 
 	report := rig.Report{}
@@ -234,7 +239,7 @@ func (g *gopher) exchange(x exchange) rig.Report {
 		if x.look != nil {
 			x.look(report, m)
 		}
-		if x.presettle {
+		if x.presettle || x.settledMode {
 			presettled++ // go-amqp does not say; an answer to a settled message goes nowhere
 		}
 		g.must(x.answer(receiver, m))

@@ -78,6 +78,13 @@ func reply(source *amqp.Source, target *amqp.Target) *amqp.Attach {
 	}
 }
 
+// unsettledReply is the reply to a sender that has chosen the settle mode unsettled.
+func unsettledReply(source *amqp.Source, target *amqp.Target) *amqp.Attach {
+	a := reply(source, target)
+	a.SndSettleMode.V = amqp.SndSettleModeUnsettled
+	return a
+}
+
 // RT E13, E14, E16: what the router answers an attach with.
 func TestE14AttachReply(t *testing.T) {
 	r := startRouter(t)
@@ -87,7 +94,7 @@ func TestE14AttachReply(t *testing.T) {
 	echoed.DefaultOutcome = nil
 	t.Run("all fields, to a sender", func(t *testing.T) {
 		l := p.attachSender(0, fullAttach(everySource("q"), everyTarget("q")))
-		checkReply(t, l.attach, reply(echoed, everyTarget("q")))
+		checkReply(t, l.attach, unsettledReply(echoed, everyTarget("q")))
 	})
 	t.Run("all fields, to a receiver", func(t *testing.T) {
 		l := p.attachReceiver(0, fullAttach(everySource("q"), everyTarget("q")), 0)
@@ -157,7 +164,7 @@ func TestE18RefusalForm(t *testing.T) {
 	echoed.DefaultOutcome = nil
 	t.Run("sender", func(t *testing.T) {
 		l := p.attachSender(0, fullAttach(everySource("mine"), everyTarget("unavailable/x")))
-		checkReply(t, l.attach, reply(echoed, nil))
+		checkReply(t, l.attach, unsettledReply(echoed, nil))
 		l.refused("amqp:not-found", "Node not found")
 	})
 	t.Run("receiver", func(t *testing.T) {

@@ -86,9 +86,6 @@ const Unavailable amqp.Symbol = "qd:queue-unavailable"
 // They do not count as producers or consumers.
 const Waypoint amqp.Symbol = "qd.queue-waypoint"
 
-// AutoLinkPrefix returns how the names of those autolinks start.
-func AutoLinkPrefix(broker string) string { return "queue/" + broker + "/" }
-
 // The link properties of a broker's attach.
 const (
 	propertyHost     amqp.Symbol = "qd.broker"

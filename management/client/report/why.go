@@ -59,6 +59,7 @@ type inquest struct {
 	reasons []reason
 	ends    []end
 	unasked []string // what could not be found out
+	waiting int64    // messages in queues of the address that no consumer holds
 }
 
 // An end is a link of a program that sends to the address or receives from it.
@@ -68,6 +69,8 @@ type end struct {
 	undelivered, unsettled, credit, blocked int64
 	stuck                                   int64 // unsettled for more than ten seconds
 	who                                     person
+	connection, option                      string // to name it in a command
+	broker                                  bool   // the peer is a broker or a router, not a client
 }
 
 // Why tells why nothing arrives at an address: its first line is the cause, and who it is. It asks all routers
@@ -129,6 +132,7 @@ func (q *inquest) ask(p *printer) error {
 		}
 		who := peers[l.text("connectionId")]
 		e := end{router: p.router, dir: l.text("linkDir"), link: l.text("identity"), who: who.person}
+		e.connection, e.option, e.broker = l.text("connectionId"), p.option(), who.router || who.host == embeddedHost
 		e.count, _ = number(l.get("deliveryCount"))
 		e.undelivered, _ = number(l.get("undeliveredCount"))
 		e.unsettled, _ = number(l.get("unsettledCount"))
@@ -146,6 +150,7 @@ func (q *inquest) ask(p *printer) error {
 		}
 	}
 	q.sites(p)
+	q.backlog(p)
 	if err := q.clusters(p); err != nil {
 		return err
 	}
@@ -214,6 +219,7 @@ func (q *inquest) conclude() {
 			receivers++
 		}
 	}
+	q.blameConsumers()
 	switch {
 	case len(q.reasons) > 0:
 	case len(q.ends) == 0:
