@@ -43,14 +43,14 @@ func TestQueueExamples(t *testing.T) {
 	out := demo(t, "temporal-decoupling/queue")
 	passed(t, out, 1)
 	wantRows(t, out, "my_queue",
-		`my_queue broker 10 \d+ 0 [0-9:]+ 1 1 10 0 0 no 0`, // and after the restart
-		`my_queue broker 10 \d+ 0 [0-9:]+ 1 1 10 0 0 no 0`)
+		`my_queue broker 10 \d+ 0 [0-9:]+ 0 0 10 0 0 no 0`, // and after the restart
+		`my_queue broker 10 \d+ 0 [0-9:]+ 0 0 10 0 0 no 0`)
 	out = demo(t, "sharded-queue/queue")
 	passed(t, out, 1)
 	const link = `my_queue (in 1|out 0) \d+ active`
 	wantRows(t, out, "my_queue", link, link, link, link,
-		`my_queue b1 5 \d+ 0 [0-9:]+ 1 1 5 0 0 no 0`, `my_queue b2 5 \d+ 0 [0-9:]+ 1 1 5 0 0 no 0`,
-		`my_queue b1 0 0 [0-9:]+ 1 1 5 5 0 no 0`, `my_queue b2 0 0 [0-9:]+ 1 1 5 5 0 no 0`)
+		`my_queue b1 5 \d+ 0 [0-9:]+ 0 0 5 0 0 no 0`, `my_queue b2 5 \d+ 0 [0-9:]+ 0 0 5 0 0 no 0`,
+		`my_queue b1 0 0 [0-9:]+ 0 0 5 5 0 no 0`, `my_queue b2 0 0 [0-9:]+ 0 0 5 5 0 no 0`)
 	out = demo(t, "link-route/queue")
 	wantRows(t, out, "b2.event-queue", `b2.event-queue broker 3 127 0 [0-9:]+ 0 0 3 0 0 no 0`)
 	for text, times := range map[string]int{"committed: red green red\n": 1, "rolled back: red red\n": 1, "received: red\n": 2, `"body": "green"`: 1, "received:": 2} {

@@ -21,6 +21,10 @@ const (
 var (
 	mu   sync.Mutex
 	next int // the port to try next; at the end of a block a multiple of size
+
+	// claims keep other test processes off this one's blocks. The garbage collector would close a listener that nothing
+	// refers to.
+	claims []net.Listener
 )
 
 // Get returns a port of 127.0.0.1 that is free and that no other test is given.
@@ -31,10 +35,11 @@ func Get(t testing.TB) int {
 	for range 10 * blocks {
 		if next%size == 0 {
 			first := lowest + size*rand.IntN(blocks)
-			if _, err := listen(first); err != nil {
+			ln, err := listen(first)
+			if err != nil {
 				continue
 			}
-			// That listener stays until this process ends, and keeps the tests of other packages off the block.
+			claims = append(claims, ln)
 			next = first + 1
 		}
 		port := next
