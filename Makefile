@@ -119,9 +119,10 @@ unit:
 system: clients
 	QDROUTER_REQUIRE_CLIENTS=1 $(GO) test -count=1 -parallel 4 -timeout 15m ./tests/...
 
-# Qpid JMS, ActiveMQ and Artemis, at the versions of pom.xml.
+# Qpid JMS, Spring, ActiveMQ, Artemis and the JORAM suite, at the versions of the two pom.xml files.
 interop: java python-client $(CYRUS)/bin/python
 	mvn -q -B -f tests/interop/pom.xml compile
+	mvn -q -B -f tests/interop/joram/pom.xml compile
 	QDROUTER_REQUIRE_CLIENTS=1 $(GO) test -tags interop -count=1 -timeout 15m ./tests/interop
 
 # Proton with Cyrus SASL, which Debian's Proton has not, and what makes Cyrus databases.

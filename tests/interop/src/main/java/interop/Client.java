@@ -3,6 +3,7 @@ package interop;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.Collections;
+import java.util.Enumeration;
 import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
@@ -28,12 +29,12 @@ import org.apache.qpid.jms.JmsConnectionFactory;
  * of a message is its number, from 0 on.
  */
 public final class Client {
-    private static final int LIMIT = 60_000; // milliseconds for whatever must come
+    static final int LIMIT = 60_000; // milliseconds for whatever must come
 
     private Client() {}
 
     public static void main(String[] args) throws Exception {
-        Commands.obey(Map.ofEntries(
+        Commands.obey(List.of(Map.ofEntries(
             Map.entry("send", a -> send(a[0], a[1], Integer.parseInt(a[2]), a[3])),
             Map.entry("receive", a -> receive(a[0], a[1], Integer.parseInt(a[2]), a[3])),
             Map.entry("move", a -> move(a[0], a[1], a[2], Integer.parseInt(a[3]), a[4])),
@@ -48,12 +49,13 @@ public final class Client {
             Map.entry("listen", a -> listen(a[0], a[1], Integer.parseInt(a[2]))),
             Map.entry("context", a -> context(a[0], a[1], Integer.parseInt(a[2]))),
             Map.entry("produce", a -> produce(a[0], a[1], Integer.parseInt(a[2]))),
-            Map.entry("collect", a -> collect(a[0], a[1], Integer.parseInt(a[2])))));
+            Map.entry("collect", a -> collect(a[0], a[1], Integer.parseInt(a[2])))),
+            QueueCases.commands(), SpringCases.commands(), Mover.commands()));
         System.exit(0);
     }
 
     /** Without limits of its own, a call waits for ever. */
-    private static JmsConnectionFactory factory(String url) {
+    static JmsConnectionFactory factory(String url) {
         var factory = new JmsConnectionFactory(url);
         factory.setRequestTimeout(LIMIT);
         factory.setSendTimeout(LIMIT);
@@ -96,7 +98,7 @@ public final class Client {
         }
     }
 
-    private static String body(Message message) throws JMSException {
+    static String body(Message message) throws JMSException {
         if (message == null) {
             throw new JMSException("no message within " + LIMIT + " ms");
         }
@@ -164,7 +166,8 @@ public final class Client {
 
     private static int browse(String url, String queue) throws JMSException {
         try (Peer peer = Peer.connect(url)) {
-            return Collections.list(peer.session.createBrowser(peer.session.createQueue(queue)).getEnumeration()).size();
+            Enumeration<?> messages = peer.session.createBrowser(peer.session.createQueue(queue)).getEnumeration();
+            return Collections.list(messages).size();
         }
     }
 

@@ -5,7 +5,9 @@ import java.io.IOException;
 import java.io.InputStreamReader;
 import java.nio.charset.StandardCharsets;
 import java.util.Arrays;
+import java.util.List;
 import java.util.Map;
+import java.util.stream.Collectors;
 
 /**
  * The commands a program obeys: it reads one from each line of its input, words
@@ -17,6 +19,12 @@ final class Commands {
     }
 
     private Commands() {}
+
+    /** Runs the commands of several tables. A name must not appear in more than one. */
+    static void obey(List<Map<String, Command>> tables) throws IOException {
+        obey(tables.stream().flatMap(table -> table.entrySet().stream())
+            .collect(Collectors.toMap(Map.Entry::getKey, Map.Entry::getValue)));
+    }
 
     static void obey(Map<String, Command> commands) throws IOException {
         var in = new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8));
