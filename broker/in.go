@@ -7,6 +7,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
+	"qdrouter/internal/brokerconn"
 )
 
 // inLink is a link on which the peer sends: to a queue, to whatever each message says, or to the coordinator of
@@ -26,6 +27,9 @@ type inLink struct {
 	declared  int     // open transactions, of a link to the coordinator
 	own       account // see payer
 
+	id     uint64 // in management; 0 = not listed there
+	counts brokerconn.Counts
+
 	withheld []accept // until its credit was taken back
 
 	// The delivery that has come in part.
@@ -33,7 +37,9 @@ type inLink struct {
 	size  int // octets of those
 	state amqp.Raw
 
-	format uint32 // of the delivery that came last
+	// The first frame of the latest delivery decides these.
+	format   uint32
+	inCredit bool // of a queue's budget
 }
 
 // payer returns the account for the link's incomplete messages and transactions.
@@ -48,10 +54,21 @@ func (l *inLink) payer() *account {
 func (l *inLink) grant(k *core) {
 	if l.n == nil && !l.gone {
 		for _, s := range l.s.budget.Balance(nil, 1<<62, false, k.elapsed) {
-			l.s.c.touch(k)
-			l.s.free[s].e.Allow(s.Credit(), false)
+			l.s.free[s].allow(k, false)
 		}
 	}
+}
+
+// allow tells the peer the link's credit. With echo, it asks for an answer.
+func (l *inLink) allow(k *core, echo bool) {
+	credit := l.sender.Credit()
+	if l.s.c.quiesced && !l.control {
+		credit = 0
+	} else if l.parts != nil && credit > 0 {
+		credit-- // the budget counts a message when it is complete, the peer when it starts
+	}
+	l.s.c.touch(k)
+	l.e.Allow(credit, echo)
 }
 
 // Transfer takes in a frame of a message.
@@ -76,7 +93,7 @@ func (e engine) Transfer(el *amqp.Link, t *amqp.Transfer, payload []byte) *amqp.
 		return nil
 	}
 	if l.parts == nil {
-		l.format = t.MessageFormat.V // the first frame says it
+		l.format, l.inCredit = t.MessageFormat.V, l.n != nil && l.sender.InCredit()
 	}
 	if t.State != nil {
 		l.state = t.State.Clone()
@@ -157,6 +174,8 @@ func (l *inLink) settled(k *core, n int64) {
 // arrive takes in a whole message; own says that nobody else has the payload.
 func (l *inLink) arrive(k *core, t *amqp.Transfer, payload []byte, own bool) {
 	l.received(k)
+	l.counts.Delivery(t.Settled.V)
+	l.s.c.delivered = k.elapsed + 1
 	id := amqp.Serial(t.DeliveryID.V)
 	state := l.state
 	l.state = nil
@@ -167,7 +186,7 @@ func (l *inLink) arrive(k *core, t *amqp.Transfer, payload []byte, own bool) {
 	tx, unknown := l.s.c.transactionOf(k, state)
 	n, refusal := l.n, (*amqp.Error)(nil)
 	if guard := l.s.c.guard; n == nil {
-		n, refusal = k.recipient(payload, guard)
+		n, refusal = l.s.c.recipient(k, payload)
 	} else if guard != nil {
 		refusal = guard.Message(payload, "")
 	}
@@ -185,12 +204,8 @@ func (l *inLink) arrive(k *core, t *amqp.Transfer, payload []byte, own bool) {
 			refusal = l.put(k, n, id, t.Settled.V, payload, own)
 		}
 	}
-	switch {
-	case refusal == nil:
-	case n != nil && refusal.Condition == amqp.ErrCondResourceLimitExceeded && n.q.Definition.Refusal != queue.Reject:
-		l.giveBack(k, id, t.Settled.V, refusals[n.q.Definition.Refusal])
-	default:
-		l.refuse(k, id, t.Settled.V, refusal)
+	if refusal != nil {
+		l.decline(k, n, id, t.Settled.V, refusal)
 	}
 	if tx != nil {
 		tx.work++
@@ -202,6 +217,15 @@ func (l *inLink) arrive(k *core, t *amqp.Transfer, payload []byte, own bool) {
 // refusals are the outcomes that need no reason.
 var refusals = [...]amqp.Raw{queue.Release: amqp.StateReleased, queue.Modify: stateFailed}
 
+// decline refuses a message for n, which may be nil. At a limit, the queue's limit policy selects the outcome.
+func (l *inLink) decline(k *core, n *node, id amqp.Serial, settled bool, e *amqp.Error) {
+	if n != nil && e.Condition == amqp.ErrCondResourceLimitExceeded && n.q.Definition.Refusal != queue.Reject {
+		l.giveBack(k, id, settled, refusals[n.q.Definition.Refusal])
+		return
+	}
+	l.refuse(k, id, settled, e)
+}
+
 // refuse rejects a message.
 func (l *inLink) refuse(k *core, id amqp.Serial, settled bool, e *amqp.Error) {
 	l.giveBack(k, id, settled, amqp.AppendRejected(nil, e))
@@ -210,35 +234,43 @@ func (l *inLink) refuse(k *core, id amqp.Serial, settled bool, e *amqp.Error) {
 // giveBack leaves a message to its sender. One that came settled is lost to it anyway.
 func (l *inLink) giveBack(k *core, id amqp.Serial, settled bool, outcome amqp.Raw) {
 	if !settled {
+		l.counts.Outcome(outcome, 1)
 		l.s.dispose(k, amqp.RoleReceiver, id, id, outcome)
 	}
 	l.settled(k, 1)
 }
 
-// put proposes a message to its queue, and has it accepted when it is there.
+// put enqueues a message, or parks it if it is within credit and the queue is full.
 func (l *inLink) put(k *core, n *node, id amqp.Serial, settled bool, payload []byte, own bool) *amqp.Error {
-	m := k.fast.message()
-	if err := read(m, payload, own, k.now, n.q.Definition.DuplicateWindow > 0); err != nil {
+	a := incoming{l: l, id: id, settled: settled}
+	if err := read(&a.m, payload, own, k.now, n.q.Definition.DuplicateWindow > 0); err != nil {
 		return asRefusal(err)
 	}
-	m.Format, m.Durable = l.format, m.Durable || k.keepsAll(n)
-	if e := k.errStorage(n, m); e != nil {
+	a.m.Format = l.format
+	n.unpark(k)
+	if l.inCredit && n.mustPark() {
+		return n.park(k, &a)
+	}
+	return n.enqueue(k, &a)
+}
+
+// enqueue proposes a message to the queue, and has it accepted when it is there.
+func (n *node) enqueue(k *core, in *incoming) *amqp.Error {
+	in.m.Durable = in.m.Durable || k.keepsAll(n)
+	if e := k.errStorage(n, &in.m); e != nil {
 		return e
 	}
-	b := k.batchOf(n, m.Durable)
-	if b != k.fast {
-		own := b.message()
-		*own = *m
-		m = own
-	}
+	b := k.batchOf(n, in.m.Durable)
+	m := b.message()
+	*m = in.m
 	var v queue.Verdict
 	b.ops, v = n.q.Propose(b.ops, m)
 	n.touch(k)
 	if v != queue.OK && v != queue.Duplicate {
 		return errFull(n, v)
 	}
-	a := accept{l: l, n: n, first: id, last: id, state: amqp.StateAccepted}
-	if settled {
+	a := accept{l: in.l, n: n, first: in.id, last: in.id, state: amqp.StateAccepted}
+	if in.settled {
 		a.state = nil
 	}
 	b.accept(a)
@@ -287,7 +319,7 @@ func errFull(n *node, v queue.Verdict) *amqp.Error {
 }
 
 // recipient is the node that a message to an anonymous terminus names.
-func (k *core) recipient(payload []byte, guard Guard) (*node, *amqp.Error) {
+func (c *conn) recipient(k *core, payload []byte) (*node, *amqp.Error) {
 	s, err := amqp.WalkMessage(payload, amqp.DepthProperties, true)
 	if err != nil {
 		return nil, asRefusal(err)
@@ -299,15 +331,15 @@ func (k *core) recipient(payload []byte, guard Guard) (*node, *amqp.Error) {
 	if !ok {
 		return nil, &amqp.Error{Condition: amqp.ErrCondPreconditionFailed, Description: "neither the link nor the message says which queue it is for"}
 	}
-	if guard != nil {
-		if e := guard.Message(payload, string(to)); e != nil {
+	if c.guard != nil {
+		if e := c.guard.Message(payload, string(to)); e != nil {
 			return nil, e
 		}
 	}
-	if n := k.nodes[string(to)]; n != nil {
+	if n := k.nodes[string(to)]; n != nil && c.tenant == "" {
 		return n, nil
 	}
-	return k.find(string(to))
+	return k.find(c.queueName(string(to)))
 }
 
 // accept adds the answer to a message; those in a row are one.
@@ -350,6 +382,7 @@ func (l *inLink) acceptWithheld(k *core) {
 
 func (a *accept) say(k *core) {
 	if a.state != nil {
+		a.l.counts.Outcome(a.state, uint64(a.last-a.first)+1)
 		a.l.s.dispose(k, amqp.RoleReceiver, a.first, a.last, a.state)
 	}
 	a.l.settled(k, int64(a.last-a.first)+1)

@@ -1,0 +1,109 @@
+package queues
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"testing"
+
+	"qdrouter/amqp"
+	"qdrouter/tests/internal/rig"
+)
+
+// An agent is a connection to the management agent of one router. Unlike [router.query], it reads single entities
+// and stays connected, which keeps polling cheap when many cells run at once.
+type agent struct {
+	t        testing.TB
+	requests *sender
+	replies  *receiver
+}
+
+// attributes are the attributes of a management entity or of a configuration section.
+type attributes map[string]any
+
+// agent connects to the management agent of the router.
+func (r *router) agent(t testing.TB) *agent {
+	t.Helper()
+	s := r.connect(t)
+	a := &agent{t: t, requests: s.sender(named, "$management"), replies: s.dynamicReceiver()}
+	a.replies.acceptAll()
+	return a
+}
+
+// call sends a request and returns the body of the reply, or an error if the status is not a success.
+func (a *agent) call(operation, entityType, name string, arguments attributes) (amqp.Map, error) {
+	a.t.Helper()
+	properties := amqp.Map{
+		{Key: "operation", Value: operation},
+		{Key: "type", Value: "org.apache.qpid.dispatch." + entityType},
+		{Key: "name", Value: name},
+	}
+	for key, value := range arguments {
+		properties = append(properties, amqp.MapEntry{Key: key, Value: value})
+	}
+	a.requests.send(&amqp.Message{
+		Properties:            &amqp.Properties{ReplyTo: amqp.Some(a.replies.address), CorrelationID: "1"},
+		ApplicationProperties: properties,
+		Body:                  amqp.Map{},
+	}, presettled)
+	reply := a.replies.receive(1)[0].message
+	code, _ := reply.ApplicationProperties.Get("statusCode")
+	if status, _ := amqp.Int(code); status < http.StatusOK || status >= http.StatusMultipleChoices {
+		description, _ := reply.ApplicationProperties.Get("statusDescription")
+		return nil, fmt.Errorf("%s %s %q: status %d, %v", operation, entityType, name, status, description)
+	}
+	result, _ := reply.Body.(amqp.Map)
+	return result, nil
+}
+
+// must is call for a request that must succeed.
+func (a *agent) must(operation, entityType, name string, arguments attributes) {
+	a.t.Helper()
+	if _, err := a.call(operation, entityType, name, arguments); err != nil {
+		a.t.Fatal(err)
+	}
+}
+
+// atMost is a wanted attribute value that is an upper bound.
+type atMost int64
+
+func (n atMost) String() string { return fmt.Sprint("at most ", int64(n)) }
+
+func matches(got, want any) bool {
+	if limit, ok := want.(atMost); ok {
+		n, isNumber := amqp.Int(got)
+		return isNumber && n <= int64(limit)
+	}
+	return fmt.Sprint(got) == fmt.Sprint(want)
+}
+
+// await polls an entity until it has the wanted attribute values.
+func (a *agent) await(entityType, name string, want attributes) {
+	a.t.Helper()
+	var problem error
+	rig.Eventually(a.t, patience, func() bool {
+		var entity amqp.Map
+		if entity, problem = a.call("READ", entityType, name, nil); problem != nil {
+			return false
+		}
+		got, ok := attributes{}, true
+		for key := range want {
+			got[key], _ = entity.Get(key)
+			ok = ok && matches(got[key], want[key])
+		}
+		problem = fmt.Errorf("%s %q has %v, want %v", entityType, name, got, want)
+		return ok
+	}, func() string { return problem.Error() })
+}
+
+// query returns the given attributes of all entities of a type.
+func (r *router) query(t testing.TB, entityType string, names ...string) []map[string]any {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	defer cancel()
+	rows, err := rig.Query(ctx, fmt.Sprint("amqp://127.0.0.1:", r.clients), "$management", entityType, names...)
+	if err != nil {
+		t.Fatalf("query of %s at router %s: %v", entityType, r.id, err)
+	}
+	return rows
+}
