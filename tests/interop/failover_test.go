@@ -16,15 +16,23 @@ import (
 // No message is lost or duplicated, and the client keeps its connection, consumer and producer (see Mover.java).
 func TestTransactedMoveSurvivesFailovers(t *testing.T) {
 	t.Parallel()
-	const (
-		messages, kills = 10000, 5
-		perKill         = messages / kills
-		source, target  = "queue.source", "queue.target"
-	)
+	t.Run("connected to the members", func(t *testing.T) { moveDuringFailovers(t, 10000, 5, false) })
+	// A transit router must not settle the prefetched deliveries when it loses the leader. Qpid JMS does not
+	// acknowledge a settled delivery, so its transaction would commit the send alone.
+	t.Run("through a transit router", func(t *testing.T) { moveDuringFailovers(t, 2000, 10, true) })
+}
+
+func moveDuringFailovers(t *testing.T, messages, kills int, transit bool) {
+	const source, target = "queue.source", "queue.target"
+	perKill := messages / kills
 	c := startCluster(t, section("queue", "name: "+source)+section("queue", "name: "+target))
 	c.waitLeader(t)
-	waitAdvertised(t, c.access, source, target)
-	url := c.access.URL(t)
+	access := c.access
+	if transit {
+		access = rig.StartText(t, interiorRouter("Y")+interRouterConnector(c.access.Port(t, "routers")))
+	}
+	waitAdvertised(t, access, source, target)
+	url := access.URL(t)
 	jms := rig.StartJMS(t)
 	jms.Must(t, "send", url, source, messages, "commit")
 
@@ -77,7 +85,7 @@ func startCluster(t *testing.T, queues string) *cluster {
 		c.start(t, id)
 		connectors += interRouterConnector(port)
 	}
-	c.access = rig.StartText(t, interiorRouter("X")+connectors)
+	c.access = rig.StartText(t, interiorRouter("X")+interRouterListener(0)+connectors)
 	return c
 }
 
