@@ -214,6 +214,9 @@ func (k *core) abandon(b *batch) {
 		e := k.errFailed()
 		if a.l.control {
 			e.Condition = queuelink.InDoubt // the disk may have the commit although the write failed
+			if a.l.failByDetach(k, e) {
+				continue
+			}
 		}
 		if a.state != nil {
 			a.state = amqp.AppendRejected(nil, e)

@@ -27,11 +27,23 @@ func (l *inLink) command(k *core, id amqp.Serial, settled bool, payload []byte) 
 		var b *batch
 		if b, err = t.discharge(k, request.Fail); err == nil {
 			b.accept(accept{l: l, first: id, last: id, state: amqp.StateAccepted})
+		} else if l.failByDetach(k, err) {
+			return
 		}
 	}
 	if err != nil {
 		l.refuse(k, id, settled, err)
 	}
+}
+
+// failByDetach reports a failed commit by ending the link, if the client needs that, and reports whether it did.
+func (l *inLink) failByDetach(k *core, err *amqp.Error) bool {
+	v, _ := l.s.c.e.Remote.Properties.Value()
+	if open, _ := v.(amqp.Map); !queuelink.FailsByDetach(open) {
+		return false
+	}
+	l.end(k, err)
+	return true
 }
 
 func (l *inLink) declare(k *core, id amqp.Serial) *amqp.Error {

@@ -47,6 +47,8 @@ func (c *sender) orphaned(st *copyState, b *batch) bool {
 	case !st.started:
 		c.dropUnsent(st, b) // the queue delivers it again
 		return false
+	case out.direct != nil && out.direct.relay: // the client's router decides, when the link is detached
+		return false
 	case c.transactions != nil && !st.terminal:
 		// Qpid JMS does not acknowledge a delivery that is settled, so its transaction would commit without it.
 		return false

@@ -35,7 +35,7 @@ func (x *coordinator) controlLink(host queuelink.Host) *controlLink {
 	}
 	c := &controlLink{r: r, conn: x.conn, all: x.all, host: host, pending: map[amqp.Serial]*discharge{}}
 	target := &amqp.Target{Address: amqp.Some(queuelink.Address{Host: host, Client: x.all.client}.String())}
-	link, err := r.attachToBroker(to, x.session, &amqp.Attach{Role: amqp.RoleSender, Source: &amqp.Source{}, Target: target}, c)
+	link, err := r.attachToBroker(to, x.link.sess, &amqp.Attach{Role: amqp.RoleSender, Source: &amqp.Source{}, Target: target}, c)
 	if err != nil {
 		return nil
 	}

@@ -12,7 +12,7 @@ import (
 type coordinator struct {
 	r        *core
 	conn     *Conn
-	session  *session
+	link     *link
 	all      *transactions
 	requests []*coordinatorRequest // not answered yet, oldest first
 	closed   bool
@@ -22,12 +22,13 @@ type coordinator struct {
 // behind a discharge, and relies on that.
 type coordinatorRequest struct {
 	*Request
-	answer amqp.Raw // nil until it is known
+	answer  amqp.Raw    // nil until it is known
+	failure *amqp.Error // of a commit
 }
 
 // attachCoordinator answers a client's attach to the coordinator.
 func (r *core) attachCoordinator(l *link, a *amqp.Attach) {
-	x := &coordinator{r: r, conn: l.conn, session: l.sess}
+	x := &coordinator{r: r, conn: l.conn, link: l}
 	inbox := &entry{key: address.NewKey(address.Local, "$coordinator"), dist: Closest, priority: -1, pinned: true} // in no table
 	inbox.subs = []*subscriber{{addr: inbox, handler: func(q *Request) {
 		if !r.post(event{kind: eventCall, call: func(*core) { x.handle(q) }}) {
@@ -103,8 +104,26 @@ func (x *coordinator) answer(req *coordinatorRequest, state amqp.Raw) {
 	for len(x.requests) > 0 && x.requests[0].answer != nil {
 		first := x.requests[0]
 		x.requests[0], x.requests = nil, x.requests[1:]
+		if first.failure != nil && queuelink.FailsByDetach(x.conn.remote.Load().properties) {
+			x.detach(first.failure)
+		}
 		first.Settle(first.answer)
 	}
+}
+
+// detach ends the link in place of the answers that are outstanding.
+func (x *coordinator) detach(err *amqp.Error) {
+	l := x.link
+	if l.removed {
+		return
+	}
+	x.closed = true
+	x.r.locked(x.conn, func(s *sender, b *batch) {
+		s.orphanAll(l.in, b)
+		l.l.TellAnswer = true
+		l.l.Detach(true, err)
+	})
+	x.r.unbind(l, "Link detached", nil)
 }
 
 // close rolls back the transactions that the client has left open.

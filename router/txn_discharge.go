@@ -202,6 +202,7 @@ func (d *discharge) finish(err *amqp.Error) {
 	case err == nil || d.fail:
 		x.answer(d.request, amqp.StateAccepted)
 	default:
+		d.request.failure = err
 		x.answer(d.request, amqp.AppendRejected(nil, err))
 	}
 	x.all.closeControlsIfUnused()

@@ -94,6 +94,14 @@ func describedFields(r amqp.Raw) amqp.List {
 // CoordinatorCapabilities are those of the router's and the broker's coordinator.
 var CoordinatorCapabilities = amqp.Raw(amqp.AppendValue(nil, []amqp.Symbol{"amqp:local-transactions", "amqp:multi-txns-per-ssn"}))
 
+// FailsByDetach reports whether a peer, known by the properties of its open, must learn of a failed commit through a
+// detach of its coordinator link. Qpid JMS inverts a rejection: it throws "in doubt" for the condition [Rollback], and
+// "rolled back" for any other. It reads the same conditions correctly in a detach, and attaches a new link.
+func FailsByDetach(open amqp.Map) bool {
+	product, _ := open.Get(amqp.Symbol("product"))
+	return product == any("QpidJMS")
+}
+
 // A Request is what a client sends to a coordinator: a declare, or else a discharge.
 type Request struct {
 	Declare bool

@@ -17,8 +17,8 @@ func TestQpidJMSQueues(t *testing.T) {
 			c.do("receive", c.templated, 50, "auto")
 		}},
 		{name: "commit with an oversized message stores nothing", attributes: []string{"maxSize: 10000"}, run: func(c queueClient) {
-			if got := c.do("commit-oversized", c.queue, 20000); !strings.Contains(got, "amqp:transaction:rollback") {
-				c.Errorf("commit: %s, want an exception with amqp:transaction:rollback", got)
+			if got := c.do("commit-oversized", c.queue, 20000); !strings.Contains(got, "TransactionRolledBackException") || !strings.Contains(got, "amqp:transaction:rollback") {
+				c.Errorf("commit: %s, want a TransactionRolledBackException with amqp:transaction:rollback", got)
 			}
 			c.expect("0", "spring-browse", c.queue) // from the session's next transaction
 		}},

@@ -122,11 +122,6 @@ final class Mover {
         }
     }
 
-    /**
-     * Classifies a failure by its AMQP error condition. The exception's class is misleading:
-     * Qpid JMS throws JmsTransactionInDoubtException for amqp:transaction:rollback, and
-     * TransactionRolledBackException for a rejection with any other condition.
-     */
     private static Result commit(Session session) throws JMSException {
         try {
             session.commit();
@@ -135,8 +130,7 @@ final class Mover {
             throw e; // The router must answer every commit.
         } catch (JMSException e) {
             System.err.println("commit: " + e);
-            boolean rolledBack = e instanceof TransactionRolledBackException || e.toString().contains("amqp:transaction:rollback");
-            return rolledBack ? Result.ROLLED_BACK : Result.IN_DOUBT;
+            return e instanceof TransactionRolledBackException ? Result.ROLLED_BACK : Result.IN_DOUBT;
         }
     }
 
