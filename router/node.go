@@ -15,7 +15,9 @@ type node struct {
 	addr  *entry // its R address
 	route atomic.Pointer[nodeRoute]
 
-	mapped map[address.Key]struct{} // addresses it has consumers of; owned by the core
+	// Owned by the core.
+	mapped    map[address.Key]struct{} // addresses it has consumers of
+	reachedAt int64                    // when it last became reachable, on the router's clock
 }
 
 // nodeRoute is how a node is reached now. It is immutable.
@@ -94,6 +96,9 @@ func (r *core) setNodeRoute(n *node, rt *nodeRoute) {
 	n.route.Store(rt)
 	if n.lost() == was {
 		return
+	}
+	if was {
+		n.reachedAt = r.now()
 	}
 	r.noteReach(n)
 	r.queues.reachChanged(n)

@@ -23,6 +23,28 @@ func (r *core) phases(name string) (ingress, egress byte) {
 	return '0', '1'
 }
 
+// A router counts as joining for joiningFor, and may need joinDelay to learn the directory and move its clients.
+const (
+	joiningFor = int64(5 * time.Second)
+	joinDelay  = 2 * time.Second
+)
+
+// delaysWaypoint reports whether a queue's waypoint must wait before it feeds an egress address that has got its first
+// consumer. A router that is joining may offer a browser there, or a consumer with a selector, which it is about to move
+// to the queue. The waypoint would consume messages for them.
+func (d *directory) delaysWaypoint(a *entry) bool {
+	if len(d.queues) == 0 || a.key.Class() != address.Mobile {
+		return false
+	}
+	q := d.queues[a.key.Text()]
+	if _, egress := d.r.phases(a.key.Text()); q == nil || q.shared() || a.key[1] != egress {
+		return false
+	}
+	since := d.r.now() - joiningFor
+	return slices.ContainsFunc(a.remotes, func(n *node) bool { return n.reachedAt > since }) ||
+		slices.ContainsFunc(a.outs.appendTo(nil), func(out *outLink) bool { return out.conn.o.Role == RoleEdge && out.conn.born > since })
+}
+
 // destinationsChanged schedules a check when the entry is the ingress address of a queue.
 func (d *directory) destinationsChanged(a *entry) {
 	if len(d.queues) == 0 || a.key.Class() != address.Mobile || d.queues[a.key.Text()] == nil {

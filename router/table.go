@@ -204,6 +204,10 @@ func (r *core) reopen(a *entry, was bool) {
 	if was || !a.reachable() {
 		return
 	}
+	if r.queues.delaysWaypoint(a) {
+		(&Core{r}).After(joinDelay, func() { r.reopenLinks(a) })
+		return
+	}
 	r.reopenLinks(a)
 	if a.fallbackFor != nil {
 		r.reopenLinks(a.fallbackFor)

@@ -39,3 +39,26 @@ func TestHandWrittenRoutesStillWork(t *testing.T) {
 		})
 	}
 }
+
+// TestBrowserOnJoiningRouterConsumesNothing covers a router with a waypoint address whose browser attaches before the
+// router has joined the network, and so before it knows that the address is an embedded queue.
+func TestBrowserOnJoiningRouterConsumesNothing(t *testing.T) {
+	t.Parallel()
+	for name, newRouter := range map[string]func(testing.TB, string, ...string) *router{"interior": interior, "edge": edge} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			host := interior(t, "A", queueSection("q"))
+			access := newRouter(t, "B", section("address", attributes{"prefix": "q", "waypoint": "yes"}))
+			start(host, access)
+			host.connect(t).sender(named, "q").put(numbered(20)...)
+			browser := access.connect(t).receiver("q", browsing)
+			browser.grant(100)
+			access.join(host)
+			host.reload()
+			access.reload()
+			accept(browser.receive(20)...)
+			browser.expectOnly()
+			host.agent(t).await("queue", "q", attributes{"msgDepth": 20, "acquires": 0})
+		})
+	}
+}
