@@ -1,7 +1,7 @@
 #!/usr/bin/python3
 """Measure the router's own queues beside RabbitMQ 3.10 and ActiveMQ 5.17, in alternating runs, and print the table.
 
-usage: queues.py [--runs 5] [--scale 1.0] [--activemq FOLDER] [compare] [latency] [alone] [cluster] [failover] [joining] [sites] [size]
+usage: queues.py [--runs 5] [--scale 1.0] [--activemq FOLDER] [--other QDROUTERD] [compare] [latency] [alone] [network] [cluster] [failover] [joining] [sites] [size]
 
 "make bench-queues" builds what it needs. One sender and one receiver of 100 bytes at once: for the router through it to its
 broker and back, for the others straight. Then the router alone: one message at a time; a million waiting messages, a restart with
@@ -226,6 +226,46 @@ def alone(a):
         stop(p)
 
 
+def network(a):
+    """Queue throughput at the hosting router and at its neighbour, and how soon the neighbour can use 10,000 queues."""
+    builds = {'ours': os.path.join(BIN, 'qdrouterd'), **({'other': a.other} if a.other else {})}
+
+    def pair(name, program, queues, durable):
+        inter = free_port()
+        host, here = router(name + '-a', queues, durable, section('listener', host='127.0.0.1', port=inter, role='inter-router'), mode='interior')
+        # A build without the queue directory needs the waypoint address.
+        near, there = router(name + '-b', [], False, section('connector', host='127.0.0.1', port=inter, role='inter-router')
+                             + section('address', prefix='q', waypoint='yes'), mode='interior')
+        processes = [start(name, [program] + host[1:])]
+        loaded = listens(here, name)
+        began = time.monotonic()
+        processes.append(start(name, [program] + near[1:]))
+        listens(there, name)
+        load('-single', '-count', 1, '127.0.0.1:%d' % there, queues[-1])
+        return processes, '127.0.0.1:%d' % here, '127.0.0.1:%d' % there, loaded, time.monotonic() - began
+
+    shapes = {'transient': [], 'durable': ['-durable'], '4x4': ['-senders', 4, '-receivers', 4]}
+    pairs = {name: pair(name, program, ['q.%s.%d' % (s, i) for s in shapes for i in (1, 2)] + ['q.probe'], True) for name, program in builds.items()}
+    time.sleep(5)
+    rates = {}
+    for _ in range(a.runs):
+        for shape, args in shapes.items():
+            for hops in 1, 2:
+                for name in builds:
+                    out = load(*args, '-count', int(400000 * a.scale), pairs[name][hops], 'q.%s.%d' % (shape, hops))
+                    rates.setdefault((shape, hops), {}).setdefault(name, []).append(out['msgs_per_s'] if out else 0)
+    for (shape, hops), row in rates.items():
+        print('%-10s %d router(s)  ' % (shape, hops) + ''.join('%s %-32s' % (name, figures(r)) for name, r in row.items()))
+    for name, program in builds.items():
+        for p in pairs[name][0]:
+            stop(p)
+    for name, program in builds.items():
+        processes, _, _, loaded, known = pair('many-' + name, program, ['q.%d' % i for i in range(10000)], False)
+        print('%s: 10,000 queues are loaded in %.2f s; a new neighbour sends to the last after %.2f s' % (name, loaded, known))
+        for p in processes:
+            stop(p)
+
+
 def rate(a, at, queue, count):
     return load('-durable', '-count', int(count * a.scale), at, queue)['msgs_per_s']
 
@@ -330,11 +370,12 @@ def sites(a):
 
 
 def main():
-    parts = {part.__name__: part for part in (compare, latency, alone, cluster, failover, joining, sites, size)}
+    parts = {part.__name__: part for part in (compare, latency, alone, network, cluster, failover, joining, sites, size)}
     p = argparse.ArgumentParser()
     p.add_argument('--runs', type=int, default=5)
     p.add_argument('--scale', type=float, default=1.0, help='of the number of messages')
     p.add_argument('--activemq', default='')
+    p.add_argument('--other', default='', help='another qdrouterd, which the part network measures in alternating runs')
     p.add_argument('parts', nargs='*', default=list(parts))
     a = p.parse_args()
     try:
