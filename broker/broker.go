@@ -451,7 +451,10 @@ func (b *Broker) Serve(ctx context.Context, nc net.Conn, guard Guard) error {
 
 // Join is Serve for the connection to the router that the broker belongs to: it may do everything, and bridges reach other
 // sites by it.
-func (b *Broker) Join(ctx context.Context, nc net.Conn) error { return b.serve(ctx, nc, nil, true) }
+func (b *Broker) Join(ctx context.Context, nc net.Conn) error {
+	b.storeJournal()
+	return b.serve(ctx, nc, nil, true)
+}
 
 func (b *Broker) serve(ctx context.Context, nc net.Conn, guard Guard, uplink bool) error {
 	defer nc.Close()

@@ -25,6 +25,8 @@ type node struct {
 
 	waypoints struct{ producers, consumers int } // links of the router itself, which are not clients
 
+	transactions int // open ones that use the queue, and keep it from deleting itself
+
 	producers int
 	budget    queue.Budget
 	parked    parking
@@ -493,7 +495,7 @@ func (n *node) left(k *core, made bool) {
 
 // mayGo deletes the node when its lifetime is over (AMQP 1.0 part 3 §3.5.10 to §3.5.13).
 func (n *node) mayGo(k *core) {
-	if n.q.Gone() || n.dead(k) || n.role != queue.Live || n.suspended > 0 {
+	if n.q.Gone() || n.dead(k) || n.role != queue.Live || n.suspended > 0 || n.transactions > 0 {
 		return
 	}
 	links := n.producers + len(n.receivers)

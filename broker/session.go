@@ -41,6 +41,8 @@ func (s *session) dispose(k *core, role amqp.Role, first, last amqp.Serial, stat
 // lose gives back what the links of a session had: first the transactions, then the consumers, all in one pass.
 // orderly reports that the peer has ended it without an error.
 func (s *session) lose(k *core, orderly bool) {
+	// A router reports the failures of its clients by outcomes. When its connection ends, it is stopping or failing over.
+	orderly = orderly || s.c.uplink
 	var in []*inLink
 	var out []*outLink
 	s.e.Links(func(e *amqp.Link) {

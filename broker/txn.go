@@ -43,6 +43,7 @@ func (t *txn) share(n *node, durable bool) *share {
 	if s == nil {
 		s = &share{}
 		t.shares[n] = s
+		n.transactions++
 	}
 	s.durable = s.durable || durable
 	return s
@@ -169,8 +170,12 @@ func (t *txn) discharge(k *core, fail bool) (b *batch, err *amqp.Error) {
 	return k.fast, err
 }
 
-// forget removes a discharged transaction from its owner.
+// forget removes a discharged transaction from its owner and its queues.
 func (t *txn) forget(k *core) {
+	for n := range t.shares {
+		n.transactions--
+		n.touch(k)
+	}
 	if t.client != nil {
 		k.clients.remove(t)
 		return

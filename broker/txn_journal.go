@@ -33,6 +33,17 @@ func (k *core) openJournal() *amqp.Error {
 	return err
 }
 
+// storeJournal gives a cluster its journal before any router learns a position in it. If the leader died with the journal
+// not stored yet, its successor could not answer for the first commits.
+func (b *Broker) storeJournal() {
+	if b.opts.Store != nil && b.opts.Router != "" {
+		_ = b.do(func(k *core) error { // a failure shows again when a control link attaches
+			k.openJournal()
+			return nil
+		})
+	}
+}
+
 func (k *core) journalPosition() queuelink.Position {
 	q := k.nodes[journalName].q
 	return queuelink.NewPosition(q.Definition.Feed.Origin, uint64(q.Next()))

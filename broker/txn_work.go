@@ -26,7 +26,7 @@ func (c *conn) transactionOf(k *core, state amqp.Raw) (*txn, *amqp.Error) {
 }
 
 func unknownTxn(id string) *amqp.Error {
-	return &amqp.Error{Condition: queuelink.UnknownID, Description: fmt.Sprintf("there is no transaction %q on this connection", id)}
+	return &amqp.Error{Condition: queuelink.UnknownID, Description: fmt.Sprintf("there is no transaction with the id 0x%x on this connection", id)}
 }
 
 // Discarded fails the transaction of a message that was sent on a link which the broker had detached.

@@ -340,7 +340,7 @@ func (e engine) RemoteClose(cl *amqp.Close) {
 	}
 	var lost []*amqp.Session
 	c.out.eng.Sessions(func(s *amqp.Session) { lost = append(lost, s) })
-	c.out.orderly = cl.Error == nil
+	c.out.orderly = cl.Error == nil || (c.o.Role.OfRouters() && cl.Error.Description == ShuttingDown)
 	for _, s := range lost {
 		e.loseSession(s)
 	}

@@ -405,7 +405,7 @@ func (c *sender) senderEnded(e *senderEnd, b *batch) {
 	if out.closed {
 		return
 	}
-	if e.orphan {
+	if e.orphan || (e.settled && e.state == nil && st.d.in.far != nil) { // a queue settles with an outcome, a router on the way without
 		if !c.orphaned(st, b) {
 			return
 		}

@@ -51,9 +51,6 @@ func (c *reader) plan(m *message, legs []leg) []leg {
 	case m.in.pair != nil:
 		return append(legs, leg{m: m, out: m.in.pair.out})
 	case m.via != nil:
-		if m.in.far == nil && m.via.entry != nil {
-			c.countIngress(m.in, m.via.entry)
-		}
 		return append(legs, leg{m: m, out: m.via.out})
 	case a == nil: // nobody knows it
 		return legs

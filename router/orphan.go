@@ -10,7 +10,7 @@ import "qdrouter/amqp"
 
 func (st *copyState) orphan() bool { return st.silence == copyOrphaned }
 
-// orphanAll ends the unsettled deliveries of an in-link.
+// orphanAll ends the unsettled deliveries of an in-link. If they have copies, only the reader may call it.
 func (c *sender) orphanAll(in *inLink, b *batch) {
 	for in.first != nil {
 		d := in.first

@@ -217,9 +217,11 @@ func (b *queueBinding) useBrokerLinks(hosts []queuelink.Host) {
 // leaveWaypoint takes the link off the address table, so that its credit comes from broker links.
 func (b *queueBinding) leaveWaypoint() {
 	r, l := b.r, b.near
-	var a *entry
-	if b.relay == "" {
-		a = b.holdEntry()
+	var a *entry // that management shows for the link
+	if b.name != "" {
+		if held := b.holdEntry(); b.relay == "" {
+			a = held
+		}
 	}
 	b.waypoint = false
 	if b.anonymous != nil {
@@ -452,7 +454,7 @@ func (r *core) locked(c *Conn, f func(*sender, *batch)) {
 
 // relayToBroker passes a broker link on that another router has attached.
 func (r *core) relayToBroker(l *link, a *amqp.Attach, to queuelink.Address) {
-	b := r.newBinding(l, "")
+	b := r.newBinding(l, to.Queue)
 	l.binding, b.relay, b.asked = b, to.Host, a.Clone()
 	if next := r.queues.route(to.Host); next == nil || next == l.conn {
 		b.fail(errNoRoute)
@@ -462,6 +464,9 @@ func (r *core) relayToBroker(l *link, a *amqp.Attach, to queuelink.Address) {
 		l.in.depth, l.in.rights = amqp.DepthHeader, nil // the client's router has checked the message
 	} else {
 		b.wishes = wishesOf(b.asked.Source)
+	}
+	if q := r.queues.lookup(to.Queue); q != nil {
+		b.template = q.template
 	}
 	b.leaveWaypoint()
 	b.attachBrokerLink(to.Host, &amqp.Attach{Role: a.Role, Source: b.asked.Source, Target: b.asked.Target})

@@ -17,7 +17,7 @@ type brokerLink struct {
 	host  queuelink.Host
 	queue string
 	cost  int32  // of the route to the host
-	entry *entry // counts the deliveries; nil for a relay
+	entry *entry // counts the deliveries; nil for a relayed control link
 	in    *inLink
 	out   *outLink
 
@@ -234,9 +234,6 @@ func (x *brokerLink) detach() {
 	}
 	x.ended = true
 	r, l := x.binding.r, x.link
-	if l.in != nil {
-		r.locked(l.conn, func(s *sender, work *batch) { s.orphanAll(l.in, work) })
-	}
 	l.Detach(true, nil)
 	r.releaseSession(l.sess)
 }

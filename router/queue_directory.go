@@ -26,7 +26,7 @@ type directory struct {
 	version   atomic.Uint32 // changes with every record
 	inUse     atomic.Bool   // there is at least one record
 
-	bindings map[string]map[*queueBinding]struct{} // by queue name; relays are under ""
+	bindings map[string]map[*queueBinding]struct{} // by queue name
 	controls map[*controlLink]struct{}
 	stale    map[queuelink.Host]*Timer // hosts with stale records, and when these are purged
 

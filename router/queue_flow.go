@@ -218,8 +218,16 @@ func (d *directEnd) choose(t *transaction) (best *brokerLink) {
 func (r *Router) composeDirect(m *message, o *op, b *batch) {
 	x := m.via
 	o.via = x
-	if x.entry != nil && m.in.far != nil {
-		b.counts(x.entry).egress++
+	if x.entry != nil {
+		counts := b.counts(x.entry)
+		if x.in.conn.o.Role != RoleInterRouter {
+			counts.ingress++
+		}
+		if x.out.conn.o.Role != RoleInterRouter {
+			counts.egress++
+		} else {
+			counts.transit++
+		}
 	}
 	if !m.notes.routers {
 		o.parts[0], o.owned = m.payload, m.owned
@@ -245,7 +253,7 @@ func (c *sender) returnUnsent(out *outLink, now int64, b *batch) (next int64) {
 }
 
 // abandonedOutcome returns the outcome of a queue's message that a consumer leaves unsettled when its link ends, or nil
-// when the broker decides. An orderly close is not a failed delivery (QUEUE 3.6).
+// when the broker decides. An orderly close is not a failed delivery, and neither is planned maintenance (QUEUE 3.6).
 func (c *sender) abandonedOutcome(st *copyState) amqp.Raw {
 	if code, _ := amqp.StateCode(st.state); code == amqp.CodeTransactionalState {
 		return nil
@@ -254,7 +262,7 @@ func (c *sender) abandonedOutcome(st *copyState) amqp.Raw {
 	if d := st.out.direct; d != nil && !d.defaultOutcome.IsNull() {
 		outcome = d.defaultOutcome
 	}
-	if code, _ := amqp.StateCode(outcome); code == amqp.CodeModified && c.orderly {
+	if code, _ := amqp.StateCode(outcome); code == amqp.CodeModified && (c.orderly || c.leaving || c.r.stopping.Load()) {
 		return amqp.StateReleased
 	}
 	return outcome

@@ -29,6 +29,7 @@ type Router struct {
 	droppedLate atomic.Uint64 // settled deliveries dropped on the way out
 	autoLinks   atomic.Uint64 // how many there are
 	traceAll    atomic.Bool
+	stopping    atomic.Bool             // Close has been called
 	tracing     atomic.Pointer[Tracing] // nil = no spans
 
 	tableMu sync.RWMutex // guards table; the core alone writes
@@ -223,6 +224,7 @@ func (r *Router) Close() {
 		return
 	}
 	r.closed = true
+	r.stopping.Store(true)
 	n := len(r.conns)
 	r.connMu.Unlock()
 	if n > 0 {

@@ -135,6 +135,10 @@ func (q *inquiry) sender(in *inLink) *Blocked {
 	s := in.conn.lock()
 	up, credit, zeroAt, poor, unsettled, stuck := in.up, in.l.CreditOut(), in.zeroAt, in.poor, in.counts.Unsettled, in.old > 0
 	direct, unavailable := in.direct != nil, in.direct != nil && len(in.direct.links) == 0
+	var host string // the router of the queue
+	if direct && !unavailable {
+		host, _ = in.direct.links[0].host.Names()
+	}
 	s.unlock()
 	a := in.addr.Load()
 	if !up || a != nil && a.endpoint != nil || direct && a == nil { // the client's link tells of its broker links
@@ -144,14 +148,17 @@ func (q *inquiry) sender(in *inLink) *Blocked {
 	case unavailable:
 		return q.unavailable(a)
 	case direct && credit == 0 && zeroAt != 0 && q.now-zeroAt >= busyFor:
-		return &Blocked{Code: BlockedNoCredit, Text: fmt.Sprintf(
+		return &Blocked{Code: BlockedNoCredit, Router: host, Text: fmt.Sprintf(
 			"The queue %s has given its sender no credit for %s: it is above its flow control threshold, or its disk is full", a.key.Text(), lasting(q.now-zeroAt))}
 	case direct && stuck:
-		return &Blocked{Code: BlockedUnsettled, Text: fmt.Sprintf("%s sent to the queue %s and not accepted yet", messages(unsettled, "was", "were"), a.key.Text())}
+		return &Blocked{Code: BlockedUnsettled, Router: host, Text: fmt.Sprintf("%s sent to the queue %s and not accepted yet", messages(unsettled, "was", "were"), a.key.Text())}
 	case direct:
 		return nil
 	}
 	if in.pair == nil && a != nil && a.exchange == nil && !a.deliverable() {
+		if in.waypoint { // the queue's consumers have links of their own
+			return nil
+		}
 		return cmp.Or(q.outage(a), unheard(a))
 	}
 	if waits := credit == 0 && zeroAt != 0 && q.now-zeroAt >= busyFor; !waits && !stuck {

@@ -25,7 +25,7 @@ func (h Host) Names() (router, broker string) {
 // String names the host in error messages.
 func (h Host) String() string {
 	router, broker := h.Names()
-	return "broker " + broker + " at router " + router
+	return "the broker '" + broker + "' at router " + router
 }
 
 const addressPrefix = "$broker/"

@@ -386,3 +386,10 @@ func (l *logLines) tail(n int) string {
 	lines := l.all()
 	return strings.Join(lines[max(0, len(lines)-n):], "\n")
 }
+
+// Terminate stops the router by SIGTERM, as an operator would, and waits until it has exited.
+func (r *Router) Terminate(t testing.TB) {
+	t.Helper()
+	r.stop(t)
+	r.killed.Store(true)
+}
