@@ -189,7 +189,9 @@ func (s *Store) Verify() (c Contents, err error) {
 		for _, op := range ops {
 			switch op.Kind {
 			case queue.Declare:
-				c.Queues++
+				if op.Definition.Role != queue.Counting { // internal bookkeeping, such as the commit journal
+					c.Queues++
+				}
 			case queue.Enqueue:
 				c.Messages++
 			}
