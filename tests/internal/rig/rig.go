@@ -24,7 +24,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"runtime"
 	"testing"
 )
 
@@ -77,13 +76,21 @@ func HasConsole() bool {
 }
 
 // Root returns the root folder of the repository.
-func Root() string {
-	_, file, _, ok := runtime.Caller(0)
-	if !ok {
-		panic("rig: no source position")
+func Root() string { return root }
+
+// root is found from the test's working directory, because -trimpath removes it from source positions.
+var root = func() string {
+	dir, err := os.Getwd()
+	if err != nil {
+		panic(err)
 	}
-	return filepath.Join(filepath.Dir(file), "..", "..", "..")
-}
+	for ; dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
+		if _, err := os.Stat(filepath.Join(dir, "go.mod")); err == nil {
+			return dir
+		}
+	}
+	panic("rig: the test does not run inside the repository")
+}()
 
 // Program returns the path of one of the programs under test.
 func Program(name string) string { return filepath.Join(bin, name) }
