@@ -220,6 +220,12 @@ func TestClustersFollowClusters(t *testing.T) {
 		return leader(backup) == "D"
 	}, func() string { return "the new member does not lead" })
 	follows("at the new member")
+	// The bridge may run over an older member's connector, so it does not show that D's own has been connected yet.
+	until(t, "the new member to learn the address of the source's new member", func() bool {
+		return slices.ContainsFunc(backup.query("D", "connector", "name", "failoverUrls"), func(c map[string]any) bool {
+			return c["name"] == "source" && strings.Contains(fmt.Sprint(c["failoverUrls"]), urls[3])
+		})
+	})
 	for _, id := range ids[:3] { // the old ones at the source take it no more
 		source.nodes[id].proc.Qdmanage(t, "", "delete", "--type", "listener", "--name", "sites")
 	}
