@@ -33,6 +33,8 @@ var rules = []rule{
 	{folder: "amqp/sasl/proof", imports: []string{"amqp"}, modules: []string{"github.com/xdg-go/scram"}},
 	{folder: "router/linkstate", imports: []string{"address"}, pure: true},
 	{folder: "address", pure: true},
+	{folder: "internal/format", pure: true},
+	{folder: "internal/smalldisk"},
 	{folder: "internal/brokerconn", imports: []string{"address", "amqp"}},
 	{folder: "internal/queuelink", imports: []string{"address", "amqp", "broker/selector"}},
 	{folder: "router", imports: []string{"address", "amqp", "internal/brokerconn", "internal/queuelink", "router/linkstate"}},
@@ -136,7 +138,7 @@ func forbidden(r rule, imp string) string {
 		switch {
 		case !ok:
 			return "not in the table"
-		case to.folder == r.folder || slices.Contains(r.imports, to.folder):
+		case to.folder == r.folder || to.folder == "internal/format" || slices.Contains(r.imports, to.folder):
 			return ""
 		}
 		return "the table has no arrow from " + r.folder + " to " + to.folder

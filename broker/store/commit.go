@@ -27,6 +27,9 @@ type committer struct {
 	synced uint64 // and of the last that is on the disk
 	buffer []byte // of a commit, used again
 
+	fileVersion   int // the format version recorded in the file
+	neededVersion int // the highest one that a commit has used
+
 	replicated uint64 // operations of this commit that were encoded elsewhere
 
 	since    time.Time     // the current journal has changes since then; zero = it has none
@@ -135,6 +138,7 @@ func (c *committer) commit(batches []batch) error {
 	b := append(c.buffer[:0], zeros[:commitHeader]...)
 	s.journals.Lock()
 	for _, batch := range batches {
+		b = c.keep(b, appendVersion(b, queue.Version(batch.ops)))
 		for i := range batch.ops {
 			b = c.append(b, &batch.ops[i])
 		}
@@ -148,6 +152,12 @@ func (c *committer) commit(batches []batch) error {
 		}
 	}
 	s.journals.Unlock()
+	if c.failed != nil {
+		return c.failed
+	}
+	if err := c.raiseVersion(); err != nil {
+		return err
+	}
 	if c.since.IsZero() && (len(s.current.changes) > 0 || s.current.mark != nil) {
 		c.since = time.Now()
 	}
@@ -214,15 +224,17 @@ func (c *committer) keep(b, longer []byte) []byte {
 		return longer
 	}
 	f, _, _ := cut(longer[len(b):])
-	if err := c.note(f, c.store.current, c.store.current.end.Load()+int64(len(b))); err != nil {
-		panic(err) // it was encoded a moment ago, or checked
-	}
+	c.fail(c.note(f, c.store.current, c.store.current.end.Load()+int64(len(b))))
 	return longer
 }
 
 // note notes what a frame at that place of a journal changes.
 func (c *committer) note(f frame, j *journal, at int64) error {
 	id, seq := f.queue(), f.seq()
+	if f.kind() == frameVersion {
+		c.neededVersion = max(c.neededVersion, int(seq))
+		return nil
+	}
 	if f.kind() == frameMark {
 		j.mark = slices.Clone(f.content())
 		c.store.mark = j.mark
@@ -275,7 +287,7 @@ func (c *committer) note(f frame, j *journal, at int64) error {
 		qc.change(seq, at)
 	case framePiece:
 	default:
-		return errDamaged
+		return ErrDamaged
 	}
 	return nil
 }

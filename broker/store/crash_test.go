@@ -337,7 +337,7 @@ func TestAFileThatCannotBeUsedIsRefused(t *testing.T) {
 			}
 			defer db.Close()
 			return db.Update(func(tx *bbolt.Tx) error { return tx.Bucket(bucketMeta).Put(keyFormat, []byte{0, 0, 0, 2}) })
-		}, "the file has format version 2, and this program knows version 1 only"},
+		}, "the file has format version 2, and this program reads up to version 1"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {

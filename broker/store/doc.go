@@ -30,6 +30,14 @@
 // Journals and file have the same records, and each record has a CRC-32C of what and where it is and what it says. One that
 // is damaged is set aside; the others are not touched by it.
 //
+// # Format versions
+//
+// The file, the journals and the output of [AppendOps] share one version number; [FormatVersion] is the highest. Data is
+// written in the lowest version that can express it, so older releases and cluster members can read it until a newer
+// feature is used. Frames above version 1 follow a version frame, and "format" is raised before the first of them is
+// written. The layout of commit headers and frame headers is the same in all versions. An intact record with an unknown
+// version, kind, flag or field gives [ErrNewer], and is never quarantined or skipped.
+//
 // Stores on several machines are equal when each gets the same operations by [Store.Replicate], or a [Store.Copy] and what
 // came after it.
 //

@@ -17,6 +17,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"qdrouter/broker/queue"
+	"qdrouter/internal/format"
 )
 
 // A file is the bbolt file of a store. While it is made smaller, another one takes its place.
@@ -25,9 +26,6 @@ type file struct {
 	mu   sync.RWMutex // held for reading while db is used
 	db   *bbolt.DB
 }
-
-// formatVersion is that of the layout that doc.go describes.
-const formatVersion = 1
 
 var (
 	bucketMeta    = []byte("meta")
@@ -94,30 +92,22 @@ func Probe(path string) error {
 	})
 }
 
-// layOut makes the buckets of a new file, and refuses one that another version has made.
+// layOut makes the buckets of a new file, and refuses one of a newer release.
 func layOut(tx *bbolt.Tx) error {
-	if meta := tx.Bucket(bucketMeta); meta != nil {
-		return checkFormat(meta.Get(keyFormat))
-	}
 	if name, _ := tx.Cursor().First(); name != nil {
-		return checkFormat(nil)
+		var version []byte
+		if meta := tx.Bucket(bucketMeta); meta != nil {
+			version = meta.Get(keyFormat)
+		}
+		_, err := fileVersion(version)
+		return err
 	}
 	for _, name := range [][]byte{bucketMeta, bucketQueues, bucketDamaged} {
 		if _, err := tx.CreateBucket(name); err != nil {
 			return err
 		}
 	}
-	return tx.Bucket(bucketMeta).Put(keyFormat, binary.BigEndian.AppendUint32(nil, formatVersion))
-}
-
-func checkFormat(b []byte) error {
-	if len(b) != 4 {
-		return errors.New("this is a bbolt file, but not one of a broker")
-	}
-	if v := binary.BigEndian.Uint32(b); v != formatVersion {
-		return fmt.Errorf("the file has format version %d, and this program knows version %d only", v, formatVersion)
-	}
-	return nil
+	return putVersion(tx, format.First)
 }
 
 // checkLength refuses a file that was cut off: bbolt would read behind its end. The offsets are those of bbolt's meta page.

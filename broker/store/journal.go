@@ -138,7 +138,7 @@ func (j *journal) frame(at int64) (frame, error) {
 	}
 	size := headerSize + int64(binary.BigEndian.Uint32(header[prefixSize:]))
 	if size > j.end.Load()-at {
-		return nil, errDamaged
+		return nil, ErrDamaged
 	}
 	b := make([]byte, size)
 	if _, err := j.file.ReadAt(b, at); err != nil {
@@ -146,7 +146,7 @@ func (j *journal) frame(at int64) (frame, error) {
 	}
 	f, _, ok := cut(b)
 	if !ok || !f.sound() {
-		return nil, errDamaged
+		return nil, ErrDamaged
 	}
 	return f, nil
 }

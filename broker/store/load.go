@@ -36,6 +36,9 @@ func (c *committer) recover() error {
 // that was under way when the power failed, or the process ended: that was not reported done, nor was what follows.
 func (c *committer) replay(current, other []commit) error {
 	s := c.store
+	if err := refuseNewer(slices.Concat(current, other)); err != nil {
+		return fmt.Errorf("%s: %w", s.dir, err)
+	}
 	synced, newest := c.synced, c.number
 	for _, cm := range slices.Concat(current, other) {
 		synced, newest = max(synced, cm.synced), max(newest, cm.number)
@@ -94,6 +97,7 @@ func (c *committer) replayOne(j *journal, cm commit) {
 func (c *committer) readFile() error {
 	err := c.store.file.update(func(tx *bbolt.Tx) error {
 		meta := tx.Bucket(bucketMeta)
+		c.fileVersion, _ = fileVersion(meta.Get(keyFormat)) // openFile has checked it
 		if b := meta.Get(keyJournal); len(b) == 8 {
 			c.number = binary.BigEndian.Uint64(b)
 		}
@@ -277,6 +281,9 @@ func (l *loader) message(tx *bbolt.Tx, q queue.ID, at *cursor, changes *bbolt.Bu
 	} else {
 		m.Payload = nil
 	}
+	if errors.Is(err, ErrNewer) {
+		return fmt.Errorf("%s: %w", l.store.file.path, err)
+	}
 	if err != nil {
 		l.damaged = append(l.damaged, place{q, seq})
 		return nil
@@ -309,7 +316,7 @@ func payloadOf(m *queue.Message, piece func(uint32) []byte, q queue.ID, seq queu
 	for i := uint32(0); len(payload) < int(m.Size); i++ {
 		b, err := contentOf(piece(i), framePiece, q, seq)
 		if err != nil || len(b) <= 4 || binary.BigEndian.Uint32(b) != i {
-			return nil, errDamaged
+			return nil, ErrDamaged
 		}
 		if payload == nil {
 			payload = make([]byte, 0, m.Size)
@@ -376,7 +383,7 @@ func (s *Store) readJournals(q queue.ID, seqs []queue.Seq, keep func(int, []byte
 				continue
 			}
 			payload, err := j.payload(at, q, seq)
-			if err != nil && !errors.Is(err, errDamaged) {
+			if err != nil && !errors.Is(err, ErrDamaged) {
 				return err
 			}
 			keep(i, payload, err)

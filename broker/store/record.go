@@ -3,10 +3,11 @@ package store
 import (
 	"encoding/binary"
 	"encoding/json"
-	"errors"
+	"fmt"
 	"hash/crc32"
 
 	"qdrouter/broker/queue"
+	"qdrouter/internal/format"
 )
 
 // A frame is one change in a journal:
@@ -30,6 +31,7 @@ const (
 	frameDequeue kind = '-'
 	frameAdvance kind = '>' // the next message comes behind that sequence
 	frameMark    kind = '@' // of who replicates; queue and sequence 0
+	frameVersion kind = 'V' // the frames behind it have the format version in its sequence; queue 0
 	recordID     kind = 'r' // in the file only: the id of a message
 )
 
@@ -50,9 +52,6 @@ const (
 const pieceSize = 256 << 10
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
-
-// errDamaged is what a record is whose checksum is wrong.
-var errDamaged = errors.New("damaged record")
 
 func (f frame) kind() kind       { return kind(f[0]) }
 func (f frame) queue() queue.ID  { return queue.ID(binary.BigEndian.Uint32(f[1:])) }
@@ -105,7 +104,7 @@ func contentOf(record []byte, k kind, q queue.ID, seq queue.Seq) ([]byte, error)
 	var room [prefixSize]byte
 	if len(record) < checksumSize ||
 		binary.BigEndian.Uint32(record) != checksum(appendPrefix(room[:0], k, q, seq), record[checksumSize:]) {
-		return nil, errDamaged
+		return nil, ErrDamaged
 	}
 	return record[checksumSize:], nil
 }
@@ -117,6 +116,7 @@ const (
 	hasAnnotations
 	inPieces // the payload is in records of its own
 	hasFormat
+	knownFlags = 1<<iota - 1
 )
 
 // appendMessage appends the frames of a message. The content of the first is flags and priority; as varints delivery-count,
@@ -175,6 +175,9 @@ func appendMessage(b []byte, q queue.ID, seq queue.Seq, m *queue.Message) []byte
 func parseMessage(b []byte, m *queue.Message) error {
 	r := reader{b: b}
 	flags := r.octet()
+	if flags&^knownFlags != 0 {
+		return format.Unknown("a stored message", fmt.Sprintf("flag 0x%02x", flags&^knownFlags))
+	}
 	*m = queue.Message{
 		Durable:       true,
 		Priority:      r.octet(),
@@ -244,7 +247,7 @@ func appendQueue(b []byte, q queue.ID, s *stored) []byte {
 
 func parseQueue(b []byte) (*stored, error) {
 	s := new(stored)
-	return s, json.Unmarshal(b, s)
+	return s, format.UnmarshalJSON("a stored queue", b, s, FormatVersion)
 }
 
 func appendID(b []byte, q queue.ID, i id) []byte {
@@ -297,7 +300,7 @@ func (r *reader) varint() int64 {
 
 func (r *reader) end() error {
 	if r.bad || len(r.b) > 0 {
-		return errDamaged
+		return ErrDamaged
 	}
 	return nil
 }

@@ -16,8 +16,9 @@ import (
 )
 
 // AppendOps appends what must survive of ops, in the form that [Store.Replicate] of another store takes. It is not kept
-// there: it goes to the journal as it is.
+// there: it goes to the journal as it is. The encoding has the lowest version that can express ops; see [queue.Version].
 func AppendOps(b []byte, ops []queue.Op) []byte {
+	b = appendVersion(b, queue.Version(ops))
 	for i := range ops {
 		op := &ops[i]
 		at := len(b)
@@ -68,24 +69,6 @@ func appendOp(b []byte, op *queue.Op) []byte {
 	panic(fmt.Sprintf("operation of unknown kind %d", op.Kind))
 }
 
-// errForeign is what octets are that AppendOps has not made.
-var errForeign = errors.New("these are no operations, or they are damaged")
-
-// Check reports whether b is as AppendOps has made it: each operation has a checksum.
-func Check(b []byte) error {
-	for len(b) > 0 {
-		f, rest, ok := cut(b)
-		if !ok || !f.sound() {
-			return errForeign
-		}
-		if _, err := f.op(); err != nil {
-			return err
-		}
-		b = rest
-	}
-	return nil
-}
-
 // op returns the operation of a frame that is on its way only; Kind is 0 for others.
 func (f frame) op() (op queue.Op, err error) {
 	switch f.kind() {
@@ -105,15 +88,21 @@ func (f frame) op() (op queue.Op, err error) {
 	return op, err
 }
 
-// appendFrames appends what AppendOps has made elsewhere and Check has found good, and notes it.
+// appendFrames appends and notes operations that AppendOps has encoded. Their checksums were verified by Check.
 func (c *committer) appendFrames(b, frames []byte) []byte {
 	for ; len(frames) > 0; c.replicated++ {
-		f, rest, _ := cut(frames)
-		if op, err := f.op(); err != nil {
-			panic(err)
-		} else if op.Kind != 0 {
+		f, rest, ok := cut(frames)
+		err := ErrDamaged
+		if ok {
+			err = f.validate()
+		}
+		if err != nil {
+			c.fail(fmt.Errorf("replicated operations: %w", err))
+			return b
+		}
+		if op, _ := f.op(); op.Kind != 0 {
 			b = c.append(b, &op)
-		} else if c.queues[f.queue()] != nil {
+		} else if f.kind() == frameVersion || c.queues[f.queue()] != nil {
 			b = c.keep(b, append(b, f...))
 		}
 		frames = rest

@@ -34,6 +34,22 @@ type Options struct {
 	Fault func(Step) error
 }
 
+func (o Options) withDefaults() Options {
+	if o.Logf == nil {
+		o.Logf = func(string, ...any) {}
+	}
+	if o.Fault == nil {
+		o.Fault = func(Step) error { return nil }
+	}
+	if o.Free == nil {
+		o.Free = free
+	}
+	if o.Reserve == 0 {
+		o.Reserve = defaultReserve
+	}
+	return o
+}
+
 // A Step is a moment at which a store may be hit.
 type Step string
 
@@ -102,22 +118,10 @@ type place struct {
 
 // Open opens the store in dir, and makes it if it is not there. Nobody else can open it until Close.
 func Open(dir string, o Options) (*Store, error) {
-	if o.Logf == nil {
-		o.Logf = func(string, ...any) {}
-	}
-	if o.Fault == nil {
-		o.Fault = func(Step) error { return nil }
-	}
-	if o.Free == nil {
-		o.Free = free
-	}
-	if o.Reserve == 0 {
-		o.Reserve = defaultReserve
-	}
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, err
 	}
-	s := &Store{dir: dir, opt: o, wake: make(chan struct{}, 1), stopped: make(chan struct{})}
+	s := &Store{dir: dir, opt: o.withDefaults(), wake: make(chan struct{}, 1), stopped: make(chan struct{})}
 	c, err := s.open()
 	if err != nil {
 		s.release()

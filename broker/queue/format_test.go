@@ -1,0 +1,61 @@
+package queue
+
+import (
+	"encoding/json"
+	"errors"
+	"reflect"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+
+	"qdrouter/internal/format"
+)
+
+// A field that is added without a version would be dropped silently by older members of a cluster.
+func TestNewDefinitionFieldsHaveAVersion(t *testing.T) {
+	first := strings.Fields(`Name Durable MaxCount MaxSize Ring Refusal ByOutcome FlowStopCount FlowResumeCount FlowStopSize
+		FlowResumeSize Priorities DeadLetterAddress ExpiryAddress MaxDeliveryAttempts DuplicateWindow Lifetime Waypoint Role Events
+		Feed Feed.Bridge Feed.Origin Feed.Queue Bridge Bridge.Source Bridge.Connector Bridge.Ack Bridge.OnGap Bridge.Sync
+		Bridge.Behind Bridge.Run Claims Missing Until Came`)
+	var check func(prefix string, of reflect.Type)
+	check = func(prefix string, of reflect.Type) {
+		for field := range of.Fields() {
+			name, tag := prefix+field.Name, field.Tag.Get("json")
+			since, _ := strconv.Atoi(field.Tag.Get("since"))
+			switch {
+			case tag == "-":
+			case !slices.Contains(first, name):
+				if since <= format.First || since > FormatVersion || !strings.HasSuffix(tag, ",omitzero") {
+					t.Errorf(`%s needs the tags json:",omitzero" since:"N", with 1 < N <= FormatVersion`, name)
+				}
+			case field.Type.Kind() == reflect.Struct:
+				check(name+".", field.Type)
+			}
+		}
+	}
+	check("", reflect.TypeFor[Definition]())
+}
+
+func TestDefinitionsRoundTripInTheFirstVersion(t *testing.T) {
+	want := Definition{Name: "q", Refusal: Modify, Lifetime: WithoutLinksOrMessages, Role: Counting, Events: AllEvents, Bridge: Bridge{OnGap: GapResynced}}
+	text, err := json.Marshal(want)
+	if err != nil || strings.Contains(string(text), "Version") {
+		t.Fatalf("encoded as %s, %v", text, err)
+	}
+	var got Definition
+	if err := json.Unmarshal(text, &got); err != nil || got != want {
+		t.Errorf("got %+v, %v; want %+v", got, err, want)
+	}
+}
+
+func TestNewerDefinitionsAreRefused(t *testing.T) {
+	for _, text := range []string{
+		`{"Version":99,"Name":"q"}`, `{"Name":"q","Colour":1}`, `{"Feed":{"Colour":1}}`,
+		`{"Refusal":99}`, `{"Lifetime":99}`, `{"Role":99}`, `{"Events":99}`, `{"Bridge":{"OnGap":99}}`,
+	} {
+		if err := json.Unmarshal([]byte(text), new(Definition)); !errors.Is(err, format.ErrNewer) {
+			t.Errorf("%s: got %v, want ErrNewer", text, err)
+		}
+	}
+}
