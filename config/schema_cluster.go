@@ -58,6 +58,10 @@ var clusterTypes = []EntityType{
 				Description: "entries of the log that a majority has on its disks"},
 			{Name: "appliedIndex", Type: Integer, Graph: true, Counter: true,
 				Description: "entries that the store of this member has"},
+			{Name: "protocolVersion", Type: Integer, Graph: true,
+				Description: "newest version of the cluster protocol that this member speaks"},
+			{Name: "commonProtocolVersion", Type: Integer, Graph: true,
+				Description: "highest version of the cluster protocol that all members speak; an absent member counts at its last known version"},
 		},
 	},
 	{
@@ -85,6 +89,8 @@ var clusterTypes = []EntityType{
 				Description: "where clients reach its router"},
 			{Name: "router", Type: String, Wire: "string", Nullable: true,
 				Description: "id of its router"},
+			{Name: "protocolVersion", Type: Integer, Wire: "ulong", Nullable: true, Head: "protocol",
+				Description: "newest version of the cluster protocol that it speaks, as last known"},
 		},
 		Arguments: map[string][]Attribute{"TRANSFER": nil, "REMOVE": nil, "STOP": nil, "STOP-ALL": nil, "RECOVER": nil, "ADD": {
 			{Name: "address", Type: String, Description: "host:port at which other members reach it, if it is not among the members of the brokerCluster section"},

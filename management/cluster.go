@@ -25,6 +25,7 @@ func refreshCluster(a *Agent, e *entity, attrs map[string]any) {
 	attrs["term"], attrs["commitIndex"], attrs["appliedIndex"] = int64(s.Term), int64(s.Committed), int64(s.Applied)
 	attrs["clusterName"], attrs["memberID"], attrs["publishedURL"] = m.Name(), s.Member, orNull(s.URL)
 	attrs["clusterSize"], attrs["memberIDs"], attrs["lastContactMs"] = int64(len(s.Members)), strings.Join(s.Members, ";"), s.Contact.Milliseconds()
+	attrs["protocolVersion"], attrs["commonProtocolVersion"] = int64(s.Version), int64(m.CommonVersion())
 }
 
 // A memberRow is a member of a cluster, with the last entry that a majority has.
@@ -48,6 +49,12 @@ var memberColumns = columns[memberRow]{
 	"address":   func(m *memberRow) any { return m.Address },
 	"url":       func(m *memberRow) any { return orNull(m.URL) },
 	"router":    func(m *memberRow) any { return orNull(m.Router) },
+	"protocolVersion": func(m *memberRow) any {
+		if m.Version == 0 {
+			return nil
+		}
+		return uint64(m.Version)
+	},
 }
 
 var longMember = config.LongName("brokerMember")

@@ -43,6 +43,10 @@ type Status struct {
 	Notes     []notes       `json:",omitempty"` // taken last
 	Full      bool          // its disk nearly is
 	NoRoom    bool          `json:",omitempty"` // it is so full that the last entries were not stored
+
+	Version         int            `json:",omitempty"` // newest protocol version that it speaks; 0 = not known
+	Versions        map[string]int `json:",omitempty"` // last known versions of the other members
+	RequiredVersion int            `json:",omitempty"` // see [Member.RequireVersion]
 }
 
 // What State may be.
@@ -68,6 +72,7 @@ func (m *Member) Status() Status {
 	failed, refused, seen := m.failed, m.refused, m.seen
 	m.mu.Unlock()
 	s.Cluster = m.clusterID()
+	s.Version, s.Versions, s.RequiredVersion = Version, m.versions.all(), m.versions.required(s.Cluster)
 	opened := m.state.store.Load()
 	s.NoRoom = m.noRoom.Load()
 	s.Stored, s.Full = len(opened.Definitions()) > 0, opened.Full() || s.NoRoom
@@ -143,6 +148,7 @@ func (m *Member) heard() []Status {
 				s = *other
 			}
 		}
+		s.Version = m.versions.of(p.ID)
 		list = append(list, s)
 	}
 	return list
@@ -162,6 +168,7 @@ func (m *Member) survey() {
 	defer tick.Stop()
 	for {
 		answers := m.others()
+		m.learnVersions(answers)
 		m.mu.Lock()
 		for _, was := range m.seen {
 			if !slices.ContainsFunc(answers, func(s *Status) bool { return s.Member == was.Member }) {

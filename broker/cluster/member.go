@@ -66,6 +66,7 @@ type Member struct {
 	life      string // random: tells this process from an earlier one of the same member
 	state     *state
 	streams   *streams
+	versions  versions
 	logs      checkedLog
 	transport *raft.NetworkTransport    // set before log is
 	log       atomic.Pointer[raft.Raft] // nil until it is part of a cluster
@@ -130,6 +131,9 @@ func New(o Options) (*Member, error) {
 	m := &Member{opt: o, surgery: make(chan operation, 1), lost: make(chan struct{}, 1), changed: make(chan struct{}, 1), why: "it looks for the others"}
 	if m.address() == "" {
 		return nil, fmt.Errorf("member %s is not among the members", o.Member)
+	}
+	if err := m.versions.load(filepath.Join(o.Dir, versionsFile), o.Logf); err != nil {
+		return nil, err
 	}
 	m.net, m.hangUp = context.WithCancel(context.Background())
 	m.ctx, m.stop = context.WithCancel(m.net)

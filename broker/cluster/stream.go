@@ -23,6 +23,7 @@ type hello struct {
 	Want    string
 	About   string `json:",omitempty"` // member that a request is about; "" = the one that asks
 	Address string `json:",omitempty"` // where it listens
+	versionRange
 }
 
 // What a member may want.
@@ -44,6 +45,7 @@ type reply struct {
 	Error  string  `json:",omitempty"`
 	Leads  bool    `json:",omitempty"` // a request to the leader has reached it
 	Status *Status `json:",omitempty"`
+	versionRange
 }
 
 const (
@@ -87,6 +89,7 @@ func (m *Member) say(ctx context.Context, address string, h hello) (net.Conn, *r
 	}
 	defer context.AfterFunc(ctx, func() { c.SetDeadline(time.Now()) })()
 	h.Name, h.Cluster, h.Member = m.opt.Name, m.clusterID(), m.opt.Member
+	h.versionRange = m.versionRange()
 	r := new(reply)
 	err = writeLine(c, h)
 	if err == nil {
@@ -94,6 +97,11 @@ func (m *Member) say(ctx context.Context, address string, h hello) (net.Conn, *r
 	}
 	if err == nil && r.Error != "" {
 		err = refusal{r.Error, r.Leads}
+	}
+	if err == nil {
+		if mismatch := h.checkPeer("member "+m.opt.Member, r.versionRange, "the member at "+address); mismatch != nil {
+			err = refusal{why: mismatch.Error()} // version 1 does not check
+		}
 	}
 	if err == nil && h.Want == wantStatus && r.Status == nil {
 		err = errStranger
@@ -130,6 +138,7 @@ func (m *Member) statusAt(address string) (*Status, error) {
 	if err != nil {
 		return nil, err
 	}
+	r.Status.Version = r.newest()
 	return r.Status, nil
 }
 
@@ -162,6 +171,7 @@ func (m *Member) greet(c net.Conn) {
 	if err != nil {
 		r = &reply{Error: err.Error(), Leads: r != nil && r.Leads}
 	}
+	r.versionRange = m.versionRange()
 	if writeLine(c, r) != nil || err != nil || h.Want != wantLog {
 		c.Close()
 		return
@@ -180,6 +190,12 @@ func (m *Member) greet(c net.Conn) {
 func (m *Member) answer(h *hello) (*reply, error) {
 	if h.Name != m.opt.Name {
 		return nil, fmt.Errorf("member %s belongs to the cluster %q, not to %q", m.opt.Member, m.opt.Name, h.Name)
+	}
+	if err := m.versionRange().checkPeer("member "+m.opt.Member, h.versionRange, "member "+h.Member); err != nil {
+		return nil, err
+	}
+	if h.Member != m.opt.Member && hasPeer(m.peers(), h.Member) {
+		m.versions.set(h.Member, h.newest())
 	}
 	if h.Want == wantStatus {
 		s := m.Status()

@@ -8,7 +8,7 @@ import (
 
 // cluster is --cluster.
 func (p *printer) cluster(frame bool) error {
-	shown := p.layout("brokerMember", "name cluster status behind address url reason")
+	shown := p.layout("brokerMember", "name cluster status behind protocolVersion address url reason")
 	members, err := p.ask("brokerMember", shown)
 	if err != nil {
 		return err

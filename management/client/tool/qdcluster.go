@@ -31,7 +31,7 @@ type clusterTool struct {
 // A clusterMember is one of the rows that the router has of its cluster.
 type clusterMember struct {
 	id, identity, cluster, status, reason, url, router string
-	behind, last                                       int64
+	behind, last, version                              int64
 }
 
 // Qdcluster returns the command that shows and runs a cluster. Its first options and its output are those of qpid-cluster.
@@ -148,7 +148,7 @@ func dialRouter(ctx context.Context, connection *cli.Connection, options *pflag.
 
 // load asks the router for the members.
 func (t *clusterTool) load(ctx context.Context) error {
-	columns := []string{"name", "identity", "cluster", "status", "reason", "url", "router", "behind", "lastIndex"}
+	columns := []string{"name", "identity", "cluster", "status", "reason", "url", "router", "behind", "lastIndex", "protocolVersion"}
 	table, err := t.agent.Query(ctx, config.LongName("brokerMember"), columns, 0)
 	if err != nil {
 		return err
@@ -156,9 +156,10 @@ func (t *clusterTool) load(ctx context.Context) error {
 	t.members = nil
 	for row := range table.All() {
 		text := func(i int) string { s, _ := row[i].(string); return s }
-		m := clusterMember{text(0), text(1), text(2), text(3), text(4), text(5), text(6), 0, 0}
+		m := clusterMember{text(0), text(1), text(2), text(3), text(4), text(5), text(6), 0, 0, 0}
 		m.behind, _ = row[7].(int64)
 		m.last, _ = row[8].(int64)
+		m.version, _ = row[9].(int64)
 		t.members = append(t.members, m)
 	}
 	if len(t.members) == 0 {
@@ -187,9 +188,16 @@ func (t *clusterTool) show() {
 		fmt.Fprintf(out, "  Cluster Name: %s\n", name)
 		fmt.Fprintf(out, "Cluster Status: %s\n", status)
 		fmt.Fprintf(out, "  Cluster Size: %d\n", len(clusters[name]))
+		oldest, newest := protocolVersions(clusters[name])
+		if oldest != newest {
+			fmt.Fprintf(out, "      Protocol: %d, until all members are upgraded to %d\n", oldest, newest)
+		}
 		head := "       Members: "
 		for _, m := range clusters[name] {
 			fmt.Fprintf(out, "%sID=%s URL=%s STATUS=%s", head, m.id, cmp.Or(m.url, "unknown"), m.status)
+			if oldest != newest && m.version > 0 {
+				fmt.Fprintf(out, " PROTOCOL=%d", m.version)
+			}
 			if m.behind > 0 {
 				fmt.Fprintf(out, " BEHIND=%d", m.behind)
 			}
@@ -200,6 +208,16 @@ func (t *clusterTool) show() {
 			head = "              : "
 		}
 	}
+}
+
+// protocolVersions returns the range of the members' versions, as far as they are known.
+func protocolVersions(members []clusterMember) (oldest, newest int64) {
+	for _, m := range members {
+		if m.version > 0 {
+			oldest, newest = min(cmp.Or(oldest, m.version), m.version), max(newest, m.version)
+		}
+	}
+	return oldest, newest
 }
 
 // sure asks whether to go on.

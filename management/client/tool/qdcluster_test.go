@@ -38,3 +38,16 @@ func TestQdclusterAsks(t *testing.T) {
 		}
 	}
 }
+
+func TestQdclusterShowsVersionsDuringAnUpgrade(t *testing.T) {
+	var out strings.Builder
+	tool := clusterTool{streams: cli.Streams{Out: &out}, members: []clusterMember{
+		{id: "n1", status: "ACTIVE", version: 2}, {id: "n2", status: "READY", version: 1}, {id: "n3", status: "SILENT"},
+	}}
+	tool.show()
+	for _, want := range []string{"Protocol: 1, until all members are upgraded to 2\n", "ACTIVE PROTOCOL=2\n", "READY PROTOCOL=1\n", "SILENT\n"} {
+		if !strings.Contains(out.String(), want) {
+			t.Errorf("%q is missing in\n%s", want, out.String())
+		}
+	}
+}

@@ -1,0 +1,234 @@
+package cluster
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+)
+
+// Version is the newest version of the cluster protocol that this program speaks. It covers everything that members exchange:
+// the handshake, log entries and snapshots. Raise it when older members could not read something new, and guard the new thing with
+// [Member.RequireVersion].
+//
+//	1  the handshake has no version
+//	2  the handshake has a version and names the user who made a request
+const Version = 2
+
+// oldestVersion is the oldest protocol version that this program can share a cluster with.
+const oldestVersion = 1
+
+// A versionRange is the part of a hello or reply that says which protocol versions the sender accepts. Version 1 sends neither field.
+type versionRange struct {
+	Version    int `json:",omitempty"`
+	MinVersion int `json:",omitempty"`
+}
+
+func (r versionRange) newest() int { return max(r.Version, 1) }
+
+// checkPeer returns an error if two members have no version in common.
+func (r versionRange) checkPeer(self string, peer versionRange, peerName string) error {
+	const text = "incompatible cluster protocol: %s speaks version %d at most, but %s requires version %d or later; upgrade %[1]s"
+	switch {
+	case peer.newest() < r.MinVersion:
+		return fmt.Errorf(text, peerName, peer.newest(), self, r.MinVersion)
+	case r.newest() < peer.MinVersion:
+		return fmt.Errorf(text, self, r.newest(), peerName, peer.MinVersion)
+	}
+	return nil
+}
+
+// versionsFile keeps a versionRecord across restarts.
+const (
+	versionsFile   = "members.json"
+	versionsFormat = 1
+)
+
+// A versionRecord is what a member knows about the protocol versions in its cluster.
+type versionRecord struct {
+	Format   int
+	Members  map[string]int // last known version, by member id
+	Required int            // highest version that a feature in use needs
+	Cluster  string         // id of the cluster that Required applies to
+}
+
+// versions guards a member's versionRecord.
+type versions struct {
+	path   string
+	saving sync.Mutex // held during a write, so that a slow disk does not block readers
+
+	mu     sync.Mutex
+	record versionRecord
+	dirty  bool
+}
+
+// load reads the record. A damaged file is ignored, because the other members supply its contents again.
+func (v *versions) load(path string, logf func(string, ...any)) error {
+	v.path, v.record = path, versionRecord{Format: versionsFormat, Members: map[string]int{}}
+	data, err := os.ReadFile(path)
+	if errors.Is(err, os.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	var stored versionRecord
+	err = json.Unmarshal(data, &stored)
+	switch {
+	case stored.Format > versionsFormat:
+		return fmt.Errorf("%s has format version %d, and this program reads up to %d: run a newer release", path, stored.Format, versionsFormat)
+	case err != nil:
+		logf("%s is damaged and is rebuilt from the other members: %v", path, err)
+		return nil
+	case stored.Required > Version:
+		return fmt.Errorf("%s: the cluster uses protocol version %d, and this program speaks up to %d: run a newer release", path, stored.Required, Version)
+	}
+	maps.Copy(v.record.Members, stored.Members)
+	v.record.Required, v.record.Cluster = stored.Required, stored.Cluster
+	return nil
+}
+
+// save writes the record if it has changed.
+func (v *versions) save() error {
+	v.saving.Lock()
+	defer v.saving.Unlock()
+	v.mu.Lock()
+	data, dirty := text(v.record), v.dirty
+	v.dirty = false
+	v.mu.Unlock()
+	if !dirty {
+		return nil
+	}
+	err := replaceFile(v.path, data)
+	if err != nil {
+		v.mu.Lock()
+		v.dirty = true
+		v.mu.Unlock()
+	}
+	return err
+}
+
+// of returns the last known version of a member, or 0.
+func (v *versions) of(id string) int {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return v.record.Members[id]
+}
+
+func (v *versions) set(id string, version int) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	if v.record.Members[id] != version {
+		v.record.Members[id], v.dirty = version, true
+	}
+}
+
+// keepOnly forgets former members.
+func (v *versions) keepOnly(peers []Peer) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	for id := range v.record.Members {
+		if !hasPeer(peers, id) {
+			delete(v.record.Members, id)
+			v.dirty = true
+		}
+	}
+}
+
+func (v *versions) all() map[string]int {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return maps.Clone(v.record.Members)
+}
+
+// required returns the version that the features in use in a cluster need, or 0.
+func (v *versions) required(cluster string) int {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	if v.record.Cluster != cluster {
+		return 0
+	}
+	return v.record.Required
+}
+
+func (v *versions) require(cluster string, version int) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	if v.record.Cluster != cluster || v.record.Required < version {
+		v.record.Cluster, v.record.Required, v.dirty = cluster, version, true
+	}
+}
+
+func hasPeer(peers []Peer, id string) bool {
+	return slices.ContainsFunc(peers, func(p Peer) bool { return p.ID == id })
+}
+
+// versionRange returns the versions that this member accepts.
+func (m *Member) versionRange() versionRange {
+	return versionRange{Version, max(oldestVersion, m.versions.required(m.clusterID()))}
+}
+
+// versionOf returns the version that a member counts at.
+func (m *Member) versionOf(id string) int {
+	if id == m.opt.Member {
+		return Version
+	}
+	return max(m.versions.of(id), m.versionRange().MinVersion) // a member below the minimum takes no part
+}
+
+// CommonVersion returns the highest protocol version that all members speak. An absent member counts at its last known version, and
+// one that was never heard of at the oldest version that the cluster accepts.
+func (m *Member) CommonVersion() int {
+	common := Version
+	for _, p := range m.peers() {
+		common = min(common, m.versionOf(p.ID))
+	}
+	return common
+}
+
+// RequireVersion must be called before a feature is used that members below a protocol version cannot follow. While such a member
+// remains, it returns an error that names the feature and the members to upgrade. After it has succeeded, the cluster permanently
+// refuses older members, and further calls are cheap.
+func (m *Member) RequireVersion(version int, feature string) error {
+	if version <= m.versionRange().MinVersion {
+		return nil
+	}
+	var old []string
+	for _, p := range m.peers() {
+		if v := m.versionOf(p.ID); v < version {
+			old = append(old, fmt.Sprintf("%s (version %d)", p.ID, v))
+		}
+	}
+	if len(old) > 0 {
+		return fmt.Errorf("%s needs cluster protocol version %d on all members: upgrade or remove %s", feature, version, strings.Join(old, ", "))
+	}
+	m.versions.require(m.clusterID(), version)
+	m.opt.Logf("member %s: the cluster requires protocol version %d from now on, for %s", m.opt.Member, version, feature)
+	return nil
+}
+
+// learnVersions records what the other members have reported. What they know of third members only fills gaps.
+func (m *Member) learnVersions(answers []*Status) {
+	cluster := m.clusterID()
+	for _, s := range answers {
+		m.versions.set(s.Member, s.Version)
+		if s.Cluster != cluster || cluster == "" {
+			continue
+		}
+		if s.RequiredVersion > 0 {
+			m.versions.require(cluster, s.RequiredVersion)
+		}
+		for id, version := range s.Versions {
+			if id != m.opt.Member && hasPeer(m.peers(), id) {
+				m.versions.set(id, cmp.Or(m.versions.of(id), version))
+			}
+		}
+	}
+	m.versions.keepOnly(m.peers())
+	m.versions.save() // a full disk is reported elsewhere, and the next survey tries again
+}

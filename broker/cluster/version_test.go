@@ -1,0 +1,134 @@
+package cluster
+
+import (
+	"bufio"
+	"context"
+	"fmt"
+	"net"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+)
+
+func eventually(t *testing.T, what string, done func() bool) {
+	t.Helper()
+	for end := time.Now().Add(time.Minute); !done(); time.Sleep(5 * time.Millisecond) {
+		if time.Now().After(end) {
+			t.Fatalf("timed out waiting for %s", what)
+		}
+	}
+}
+
+func listenLocally(t *testing.T) net.Listener {
+	t.Helper()
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { l.Close() })
+	return l
+}
+
+// scriptedPeer answers each hello with the line that answer holds, and returns its address.
+func scriptedPeer(t *testing.T, answer *atomic.Value) string {
+	l := listenLocally(t)
+	go func() {
+		for {
+			c, err := l.Accept()
+			if err != nil {
+				return
+			}
+			bufio.NewReader(c).ReadString('\n')
+			fmt.Fprintln(c, answer.Load())
+			c.Close()
+		}
+	}()
+	return l.Addr().String()
+}
+
+// optionsBeside returns the options of a member n2 whose only peer, n1, is at an address.
+func optionsBeside(t *testing.T, dir, peer string) Options {
+	l := listenLocally(t)
+	return Options{Name: "c", Member: "n2", Members: []Peer{{"n1", peer}, {"n2", l.Addr().String()}}, Dir: dir, Listener: l,
+		Dial: func(ctx context.Context, address string) (net.Conn, error) {
+			return new(net.Dialer).DialContext(ctx, "tcp", address)
+		}}
+}
+
+func startMember(t *testing.T, o Options) *Member {
+	t.Helper()
+	m, err := New(o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return m
+}
+
+// exchange sends one line to a member and returns its answer.
+func exchange(t *testing.T, m *Member, line string) string {
+	t.Helper()
+	c, err := net.Dial("tcp", m.address())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	fmt.Fprintln(c, line)
+	answer, _ := bufio.NewReader(c).ReadString('\n')
+	return answer
+}
+
+func TestCommonVersionFollowsARollingUpgrade(t *testing.T) {
+	t.Parallel()
+	const oldHello = `{"Name":"c","Member":"n1","Want":"status"}`
+	var answer atomic.Value
+	answer.Store(`{"Status":{"Member":"n1","State":"STARTING"}}`)
+	dir, peer := t.TempDir(), scriptedPeer(t, &answer)
+	m := startMember(t, optionsBeside(t, dir, peer))
+	defer func() { m.Close() }()
+	eventually(t, "version 1 of n1", func() bool { return m.Others()[0].Version == 1 })
+	if err := m.RequireVersion(2, "a feature"); m.CommonVersion() != 1 || !strings.Contains(fmt.Sprint(err), "upgrade or remove n1 (version 1)") {
+		t.Errorf("beside an old member: common version %d, error %v", m.CommonVersion(), err)
+	}
+	if got := exchange(t, m, oldHello); !strings.Contains(got, `"Status"`) {
+		t.Errorf("an old member gets %s", got)
+	}
+
+	answer.Store(`{"Version":3,"MinVersion":2,"Status":{"Member":"n1","State":"STARTING"}}`)
+	eventually(t, "the common version", func() bool { return m.CommonVersion() == Version })
+	answer.Store("")
+	m.Close()
+	m = startMember(t, optionsBeside(t, dir, peer))
+	if err := m.RequireVersion(2, "a feature"); err != nil {
+		t.Errorf("after a restart, the absent member does not count at its last known version: %v", err)
+	}
+	if got := exchange(t, m, oldHello); !strings.Contains(got, "upgrade member n1") {
+		t.Errorf("a downgraded member gets %s", got)
+	}
+	if got := exchange(t, m, `{"Name":"c","Member":"n1","Want":"status","Version":99,"MinVersion":98}`); !strings.Contains(got, "upgrade member n2") {
+		t.Errorf("a much newer member gets %s", got)
+	}
+	answer.Store(`{"Status":{"Member":"n1","State":"STARTING"}}`)
+	if _, err := m.statusAt(peer); !strings.Contains(fmt.Sprint(err), "incompatible cluster protocol") {
+		t.Errorf("a connection to a downgraded member gives %v", err)
+	}
+}
+
+func TestVersionsFile(t *testing.T) {
+	for content, want := range map[string]string{
+		`{"Format":1,"Members":{"n1":2}}`: "<nil>",
+		`{"Format":1,"Memb`:               "<nil>",
+		`{"Format":2,"Members":[]}`:       "format version 2",
+		`{"Format":1,"Required":99}`:      "protocol version 99",
+	} {
+		path := filepath.Join(t.TempDir(), versionsFile)
+		if err := os.WriteFile(path, []byte(content), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if err := new(versions).load(path, t.Logf); !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("%s: got %v, want %s", content, err, want)
+		}
+	}
+}
