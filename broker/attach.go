@@ -142,8 +142,11 @@ func (s *session) attachOut(k *core, el *amqp.Link, a, r *amqp.Attach) *amqp.Err
 	}
 	l.settles = a.SndSettleMode.Set && a.SndSettleMode.V == amqp.SndSettleModeSettled
 	var err *amqp.Error
-	if l.consumer.Match, err = matcher(src.Filter); err != nil {
+	if l.filter, err = newFilter(&k.state, src.Filter); err != nil {
 		return err
+	}
+	if l.filter != nil {
+		l.consumer.Match = l.filter.match
 	}
 	from, forClient := s.c.brokerAddress(k, src.Address.V)
 	if l.n, err = s.c.terminus(k, from.Queue, forClient, src.Dynamic, src.DynamicNodeProperties); err != nil {

@@ -247,6 +247,8 @@ type core struct {
 	conns     map[*conn]struct{}
 	peers     int64 // octets charged to connections
 
+	discardReads discardReads
+
 	begun     time.Time
 	now       int64   // milliseconds since 1970, when the lock was taken; clocks are set, so what messages say is all it is for
 	elapsed   int64   // milliseconds since the broker began
@@ -311,12 +313,14 @@ func (b *Broker) goOn() {
 		case <-b.more:
 		}
 		k := b.lock()
-		for i, n := range k.unfinished {
+		for range len(k.unfinished) { // each gets a whole portion, so that a busy one starves no other
+			n := k.unfinished[0]
+			k.unfinished[0], k.unfinished = nil, k.unfinished[1:]
 			n.unfinished = false
 			n.touch(k)
-			k.unfinished[i] = nil
+			k.unlock()
+			b.lock()
 		}
-		k.unfinished = k.unfinished[:0]
 		k.unlock()
 	}
 }

@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"fmt"
 	"strings"
 
 	"qdrouter/amqp"
@@ -9,9 +10,19 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// matcher returns the test for the selector in a source's filter set, or nil when every message matches. An empty
+// A filter applies a consumer's selector.
+type filter struct {
+	selector *selector.Selector
+	state    *queue.State
+	failure  *amqp.Error // set once a message has exceeded the selector's step budget; it ends the link
+}
+
+// stepsPerMessage is how many selector steps take about as long as passing over one message.
+const stepsPerMessage = 64
+
+// newFilter returns the filter for the selector in a source's filter set, or nil when every message matches. An empty
 // selector is the same as none (Jakarta Messaging §3.8.1.1).
-func matcher(filters amqp.Raw) (func(*queue.Message) bool, *amqp.Error) {
+func newFilter(state *queue.State, filters amqp.Raw) (*filter, *amqp.Error) {
 	_, text, _ := queuelink.SplitFilters(filters)
 	if strings.TrimSpace(text) == "" {
 		return nil, nil
@@ -20,5 +31,20 @@ func matcher(filters amqp.Raw) (func(*queue.Message) bool, *amqp.Error) {
 	if err != nil {
 		return nil, &amqp.Error{Condition: amqp.ErrCondInvalidField, Description: err.Error()}
 	}
-	return func(m *queue.Message) bool { return s.MatchQueued(m.Payload, m.DeliveryCount, m.Expires) }, nil
+	return &filter{selector: s, state: state}, nil
+}
+
+// match tests a message. Its cost counts towards the work after which the broker's lock is released.
+func (f *filter) match(m *queue.Message) bool {
+	if f.failure != nil {
+		return false
+	}
+	matches := f.selector.MatchQueued(m.Payload, m.DeliveryCount, m.Expires)
+	steps, budget := f.selector.Cost()
+	f.state.Spend(steps / stepsPerMessage)
+	if steps > budget {
+		f.failure = &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded, Description: fmt.Sprintf(
+			"the selector exceeded its limit of %d steps on a message of %d bytes: simplify its LIKE patterns, or compare long properties less often", budget, m.Size)}
+	}
+	return matches
 }

@@ -20,20 +20,20 @@ func TestSelectorIsTheFilterThatIsKept(t *testing.T) {
 	for _, descriptor := range []any{selector.Filter, selector.FilterCode} {
 		for text, want := range map[string]bool{"colour = 'red'": true, "colour = 'blue'": false} {
 			kept, _, _ := queuelink.SplitFilters(set(descriptor, text))
-			match, err := matcher(kept)
-			if err != nil || match == nil || match(m) != want {
+			f, err := newFilter(new(queue.State), kept)
+			if err != nil || f == nil || f.match(m) != want {
 				t.Errorf("%v %s: error %v, want %v", descriptor, text, err, want)
 			}
 			if v, _ := kept.Value(); len(v.(amqp.Map)) != 1 {
 				t.Errorf("kept %v", v)
 			}
 		}
-		if _, err := matcher(set(descriptor, "colour =")); err == nil || err.Condition != amqp.ErrCondInvalidField {
+		if _, err := newFilter(nil, set(descriptor, "colour =")); err == nil || err.Condition != amqp.ErrCondInvalidField {
 			t.Errorf("a wrong selector: %v", err)
 		}
 	}
 	for name, filters := range map[string]amqp.Raw{"unknown filter": set(amqp.Symbol("x:unknown"), "x"), "empty selector": set(selector.Filter, " ")} {
-		if match, err := matcher(filters); match != nil || err != nil {
+		if match, err := newFilter(nil, filters); match != nil || err != nil {
 			t.Errorf("%s: has a test: %v, error %v; want neither", name, match != nil, err)
 		}
 	}

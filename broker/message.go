@@ -40,6 +40,7 @@ func read(m *queue.Message, payload []byte, own bool, now int64, duplicates bool
 			m.Duplicate = duplicateID(id)
 		}
 	}
+	m.NoExpiry = m.Expires == 0
 	d := s.DeliveryAnnotations
 	switch {
 	case d.Present():
@@ -101,6 +102,10 @@ func duplicateID(id amqp.Raw) uint64 {
 // parts returns the message as it is delivered: as it arrived, unless its header, annotations or expiry have changed.
 func parts(m *queue.Message, now int64) (p [3][]byte) {
 	p[0] = m.Payload
+	unchanged := !m.Returned && m.DeliveryCount == 0 && m.Annotations == nil
+	if unchanged && m.NoExpiry && m.Expires == 0 {
+		return p
+	}
 	s, err := amqp.WalkMessage(m.Payload, amqp.DepthProperties, true)
 	if err != nil {
 		return p
@@ -108,7 +113,7 @@ func parts(m *queue.Message, now int64) (p [3][]byte) {
 	var staleTTL, staleExpiry bool
 	if m.Expires == 0 {
 		staleTTL, staleExpiry = statesExpiry(m.Payload, &s)
-		if !m.Returned && m.DeliveryCount == 0 && m.Annotations == nil && !staleTTL && !staleExpiry {
+		if unchanged && !staleTTL && !staleExpiry {
 			return p
 		}
 	}

@@ -35,6 +35,7 @@ type node struct {
 	since     int64
 	withheld  []accept // of senders that cannot be told to wait by credit
 
+	discards      discards
 	undeliverable uint64 // messages that were to go to another queue, which did not take them
 	told          int64  // when the log was told of that last
 
@@ -137,6 +138,7 @@ func (n *node) attend(k *core) {
 	} else {
 		n.dispatch(k)
 	}
+	n.readDiscards(k)
 	n.retractOffers(k)
 	n.mayGo(k)
 	if !n.aging && n.ages() {
@@ -227,6 +229,7 @@ func (n *node) dispatch(k *core) {
 		l := n.hungry[n.turn]
 		switch l.deliver(k) {
 		case sent:
+			k.work += idle / 16 // asking many consumers with selectors is work too
 			idle = 0
 			n.turn++
 		case nothing:
@@ -239,26 +242,6 @@ func (n *node) dispatch(k *core) {
 		case full:
 			l.hungry = false
 			n.hungry = slices.Delete(n.hungry, n.turn, n.turn+1)
-		}
-	}
-}
-
-// expire discards messages whose time is over.
-func (n *node) expire(k *core) {
-	if next := n.q.NextExpiry(); next == 0 || next > k.now || n.dead(k) || n.role != queue.Live { // the other site says what becomes of them
-		return
-	}
-	for {
-		seq, ok := n.q.Expired(k.now)
-		if !ok {
-			return
-		}
-		if k.work >= portion {
-			n.again(k)
-			return
-		}
-		if m, ok := n.q.Acquire(seq); ok {
-			n.discard(k, seq, &m, queue.Expired)
 		}
 	}
 }
@@ -279,12 +262,8 @@ func (n *node) discard(k *core, seq queue.Seq, m *queue.Message, r queue.Reason)
 		return
 	}
 	if m.Payload == nil && m.Size > 0 {
-		n.read(k, []queue.Seq{seq}, func(k *core, seq queue.Seq, payload []byte) {
-			m, ok := n.q.Get(seq)
-			if m.Payload = payload; ok && payload != nil {
-				n.discard(k, seq, &m, r)
-			}
-		}, func() {})
+		n.discards.unread = append(n.discards.unread, unreadMessage{seq, r})
+		n.touch(k)
 		return
 	}
 	target, err := k.find(to)

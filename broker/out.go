@@ -14,6 +14,7 @@ type outLink struct {
 	e         *amqp.Link
 	n         *node
 	consumer  queue.Consumer
+	filter    *filter  // nil without a selector
 	outcome   amqp.Raw // of a message that the peer settles without one, or has when the link is lost
 	settles   bool     // what it sends is settled
 	unsettled int
@@ -88,6 +89,10 @@ func (l *outLink) deliver(k *core) given {
 	}
 	seq, m, ok := l.consumer.Next()
 	if !ok {
+		if l.filter != nil && l.filter.failure != nil {
+			l.end(k, l.filter.failure)
+			return full
+		}
 		if k.state.Tired() {
 			return unfinished
 		}
@@ -104,6 +109,9 @@ func (l *outLink) deliver(k *core) given {
 	k.work++
 	if m.Expires != 0 && m.Expires <= k.now && !l.consumer.Browse {
 		l.n.discard(k, seq, &m, queue.Expired)
+		if l.n.discards.behind() {
+			return nothing
+		}
 		return sent
 	}
 	l.s.c.touch(k)

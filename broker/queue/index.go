@@ -41,6 +41,7 @@ const (
 	returned                   // another: a consumer had it and gave it back
 	offering                   // another: its Offer was proposed
 	offered                    // and applied
+	noExpiry                   // another: see Message.NoExpiry
 )
 
 func (e *entry) waits() bool { return e.state&(coming|acquired|leaving) == 0 }

@@ -88,7 +88,10 @@ func (c *Consumer) Offer(b []Op, count int) []Op {
 		if c.takes(blk, i, s) {
 			b = q.offer(b, &blk.entries[i], s)
 			count--
-		} else if q.state.passed++; q.state.Tired() {
+		} else {
+			q.state.passed++
+		}
+		if c.Match != nil && q.state.Tired() {
 			break
 		}
 	}

@@ -61,6 +61,7 @@ type Message struct {
 	Priority      uint8  // 0..9; 4 when the message does not say
 	Durable       bool
 	Returned      bool   // a consumer had it before; not known any more after a restart
+	NoExpiry      bool   // the payload is known to state no ttl and no absolute-expiry-time; not stored
 	Format        uint32 // message-format of its transfer
 	Expires       int64  // milliseconds since 1970; 0 = never
 	Arrived       int64  // milliseconds since 1970

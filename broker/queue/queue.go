@@ -430,6 +430,9 @@ func (q *Queue) insert(s Seq, m *Message, st state) (*block, int) {
 	if m.Durable {
 		st |= durable
 	}
+	if m.NoExpiry {
+		st |= noExpiry
+	}
 	b, i := q.index.insert(s, entry{
 		expires: m.Expires, size: m.Size, failed: m.DeliveryCount, priority: min(m.Priority, priorities-1), state: st,
 		arrivedLow: uint32(m.Arrived), arrivedHigh: uint16(m.Arrived >> 32),
@@ -561,6 +564,7 @@ func (q *Queue) message(b *block, i int, s Seq) Message {
 	m := Message{
 		Payload: b.payload(i), Size: e.size, DeliveryCount: e.failed, Priority: e.priority, Durable: e.state&durable != 0,
 		Expires: e.expires, Arrived: e.arrived(), Returned: e.state&returned != 0, Format: q.formats[s],
+		NoExpiry: e.state&noExpiry != 0,
 	}
 	if q.annotations != nil {
 		m.Annotations = q.annotations[s]

@@ -35,6 +35,9 @@ type State struct {
 // Refresh has consumers begin again to count the messages that they pass over.
 func (s *State) Refresh() { s.passed = 0 }
 
+// Spend counts the work of a [Consumer.Match] as if consumers had passed over that many messages.
+func (s *State) Spend(messages int) { s.passed += messages }
+
 // Tired reports whether they have passed over so many since that [Consumer.Next] finds nothing before the next Refresh.
 func (s *State) Tired() bool { return s.Patience > 0 && s.passed >= s.Patience }
 

@@ -13,6 +13,7 @@ import (
 const (
 	maxLength = 16 << 10 // octets
 	maxDepth  = 100      // parentheses and signs within each other
+	tokenSize = 256      // bytes of memory that a parsed token takes, roughly
 )
 
 // node is an operation; with op "" it is a value, with "name" an identifier.
@@ -21,7 +22,7 @@ type node struct {
 	args    []*node
 	name    int
 	value   value
-	pattern []wild
+	pattern []patternToken
 }
 
 // An Error says what is wrong with a selector, and where.
@@ -54,11 +55,12 @@ type parser struct {
 	end   int   // behind it
 	depth int
 	s     *Selector
+	names map[string]int // index in s.names
 }
 
 // Parse reads a selector. The error is an *Error.
 func Parse(text string) (s *Selector, err error) {
-	p := &parser{text: text, s: &Selector{}}
+	p := &parser{text: text, s: &Selector{size: len(text), properties: map[string]int{}}, names: map[string]int{}}
 	if len(text) > maxLength {
 		return nil, &Error{0, fmt.Sprintf("it has %d octets, more than %d", len(text), maxLength)}
 	}
@@ -116,6 +118,7 @@ func (p *parser) next() {
 		p.fail(at, "%q means nothing here", first)
 	}
 	p.tok, p.end = token{rest[:n], kind, at}, at+n
+	p.s.size += tokenSize
 	if upper := strings.ToUpper(p.tok.text); kind == 'n' && keywords[upper] {
 		p.tok.text, p.tok.kind = upper, 'k'
 	}
@@ -275,7 +278,7 @@ func (p *parser) str() string {
 	return s
 }
 
-func (p *parser) pattern() (pattern []wild) {
+func (p *parser) pattern() (pattern []patternToken) {
 	text, escape := p.str(), rune(-1)
 	if p.take("ESCAPE") {
 		at := p.tok.at
@@ -291,12 +294,13 @@ func (p *parser) pattern() (pattern []wild) {
 			escaped = true
 			continue
 		}
-		pattern = append(pattern, wild{char: r, one: r == '_' && !escaped, many: r == '%' && !escaped})
+		pattern = appendPattern(pattern, r, escaped)
 		escaped = false
 	}
 	if escaped {
 		p.fail(p.tok.at, "the pattern ends with its escape character")
 	}
+	p.s.size += len(pattern) * tokenSize / 4
 	return pattern
 }
 
@@ -386,11 +390,11 @@ func (p *parser) identifier() int {
 	if quoted {
 		text = unquote(text)
 	}
-	for i, n := range p.s.names {
-		if n.text == text {
-			return i
-		}
+	if i, ok := p.names[text]; ok {
+		return i
 	}
+	index := len(p.s.names)
+	p.names[text] = index
 	n, known := fields[text]
 	if !known && !quoted && (strings.HasPrefix(text, "amqp.") || strings.HasPrefix(text, "JMS") && !strings.HasPrefix(text, "JMS_") && !strings.HasPrefix(text, "JMSX")) {
 		p.fail(p.tok.at, "%s is no field of a message", text)
@@ -399,11 +403,14 @@ func (p *parser) identifier() int {
 	need := amqp.DepthHeader
 	switch n.section {
 	case application:
-		need = amqp.DepthApplicationProperties
+		need, p.s.properties[text] = amqp.DepthApplicationProperties, index
 	case properties:
 		need = amqp.DepthProperties
 	}
 	p.s.depth = max(p.s.depth, need)
 	p.s.names = append(p.s.names, n)
-	return len(p.s.names) - 1
+	if n.section != application {
+		p.s.fields = append(p.s.fields, index)
+	}
+	return index
 }

@@ -22,6 +22,13 @@ type Selector struct {
 	root  *node
 	names []name
 	depth amqp.Depth // the sections that it needs
+	size  int        // see Size
+
+	// Indices in names.
+	properties map[string]int // of application properties
+	fields     []int          // of all others
+
+	steps, budget int // of the latest match
 }
 
 // name is what an identifier stands for, with its value in the message under test.
@@ -89,6 +96,7 @@ func (s *Selector) MatchQueued(message []byte, deliveryCount uint32, expires int
 
 func (s *Selector) match(message []byte, deliveryCount uint32, expires amqp.Opt[int64]) bool {
 	sections, err := amqp.WalkMessage(message, s.depth, true)
+	s.steps, s.budget = len(s.names), baseSteps+sections.End
 	if err != nil {
 		return false
 	}
@@ -118,20 +126,19 @@ func (s *Selector) match(message []byte, deliveryCount uint32, expires amqp.Opt[
 		}
 		for k, v, ok := it.Next(); ok; k, v, ok = it.Next() {
 			text, _ := k.Text()
-			for i := range s.names {
-				if n := &s.names[i]; n.section == application && string(text) == n.text {
-					n.value = decode(v)
-				}
+			s.spend(1 + len(text)/bytesPerStep)
+			if i, wanted := s.properties[string(text)]; wanted {
+				s.names[i].value = decode(v)
 			}
 		}
 	}
 	v := s.eval(s.root)
-	return v.kind == isBool && v.is
+	return v.kind == isBool && v.is && s.steps <= s.budget
 }
 
 // setExpiry makes the expiry fields agree with the time at which the message expires.
 func (s *Selector) setExpiry(expires int64) {
-	for i := range s.names {
+	for _, i := range s.fields {
 		switch n := &s.names[i]; n.text {
 		case "JMSExpiration":
 			if expires == 0 || n.value.exact == 0 {
@@ -145,6 +152,9 @@ func (s *Selector) setExpiry(expires int64) {
 	}
 }
 
+// lastField is the highest index that a name in fields has.
+const lastField = 12
+
 // list reads the fields of a section that is a list.
 func (s *Selector) list(of section, r amqp.Range, message []byte) {
 	if !r.Present() {
@@ -155,9 +165,10 @@ func (s *Selector) list(of section, r amqp.Range, message []byte) {
 		return
 	}
 	field := 0
-	for v, ok := it.Next(); ok; v, ok = it.Next() {
-		for i := range s.names {
+	for v, ok := it.Next(); ok && field <= lastField; v, ok = it.Next() {
+		for _, i := range s.fields {
 			if n := &s.names[i]; n.section == of && n.field == field && !v.IsNull() {
+				s.spend(len(v) / bytesPerStep)
 				n.value = n.as.id(v)
 			}
 		}

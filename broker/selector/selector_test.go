@@ -73,18 +73,6 @@ func TestWrongSelectorsAreRefusedWithThePlace(t *testing.T) {
 	}
 }
 
-func FuzzSelector(f *testing.F) {
-	for _, s := range []string{"colour LIKE 'r%!' ESCAPE '!' OR size BETWEEN -1 AND 0x1F", "JMSPriority / 0 <> 1e3 AND NOT (a IN ('x', 5))", "amqp.to IS NOT NULL"} {
-		f.Add(s, message())
-	}
-	f.Fuzz(func(t *testing.T, text string, m []byte) {
-		if s, err := Parse(text); err == nil {
-			s.Match(m, 1)
-			s.Match(message(), 0)
-		}
-	})
-}
-
 func BenchmarkMatch(b *testing.B) {
 	s, err := Parse("colour = 'red' AND size > 3")
 	if err != nil {

@@ -49,11 +49,7 @@ func decode(r amqp.Raw) value {
 	if n, ok := r.Int(); ok {
 		return number(n)
 	}
-	v, err := r.Value()
-	if err != nil {
-		return value{}
-	}
-	switch v := v.(type) {
+	switch v := scalar(r).(type) {
 	case bool:
 		return boolean(v)
 	case float32:
@@ -70,6 +66,16 @@ func decode(r amqp.Raw) value {
 		return value{kind: isText, text: v}
 	}
 	return value{}
+}
+
+// scalar decodes a value, or returns nil for a list, map, array or described value. Selectors cannot use those, and
+// decoding one can take many times its size. The first byte tells the category (AMQP 1.0 part 1 §1.2).
+func scalar(r amqp.Raw) any {
+	if len(r) == 0 || r[0] == 0 || r[0] >= 0xc0 {
+		return nil
+	}
+	v, _ := r.Value()
+	return v
 }
 
 // see is a value that is no id, as a name has it.
@@ -96,8 +102,7 @@ func (a as) id(r amqp.Raw) value {
 	if a != messageID && a != relationID {
 		return a.see(v)
 	}
-	raw, _ := r.Value()
-	switch raw := raw.(type) {
+	switch raw := scalar(r).(type) {
 	case string:
 		if a == messageID && !bytes.HasPrefix(v.text, []byte("ID:")) {
 			return text(noPrefix + raw)
@@ -145,6 +150,9 @@ func (v value) spelledAs(other value) bool {
 
 // eval works out a node for the message whose values the names have.
 func (s *Selector) eval(n *node) value {
+	if !s.spend(1) {
+		return value{}
+	}
 	switch n.op {
 	case "":
 		return n.value
@@ -177,14 +185,14 @@ func (s *Selector) eval(n *node) value {
 		if v.kind == unknown {
 			return v
 		}
-		return boolean(v.kind == isText && like(v.text, n.pattern))
+		return boolean(v.kind == isText && s.like(v.text, n.pattern))
 	case "IN":
 		v := s.eval(n.args[0])
 		if v.kind == unknown {
 			return v
 		}
 		for _, a := range n.args[1:] {
-			if compare("=", v, a.value).is {
+			if s.compare("=", v, a.value).is {
 				return boolean(true)
 			}
 		}
@@ -194,11 +202,12 @@ func (s *Selector) eval(n *node) value {
 	case "+", "-", "*", "/":
 		return arithmetic(n.op, s.eval(n.args[0]), s.eval(n.args[1]))
 	}
-	return compare(n.op, s.eval(n.args[0]), s.eval(n.args[1]))
+	return s.compare(n.op, s.eval(n.args[0]), s.eval(n.args[1]))
 }
 
 // compare is unknown with what is unknown, and false for what is not alike.
-func compare(op string, a, b value) value {
+func (s *Selector) compare(op string, a, b value) value {
+	s.spend(1 + min(len(a.text), len(b.text))/bytesPerStep)
 	var c int
 	switch {
 	case a.kind == unknown || b.kind == unknown:

@@ -1,0 +1,118 @@
+package broker
+
+import (
+	"slices"
+
+	"qdrouter/broker/queue"
+)
+
+// Any number of messages can expire or be rejected at once. They are discarded no faster than the store commits, so the
+// memory in use does not depend on their number.
+
+// discards is the progress of one queue.
+type discards struct {
+	unread   []unreadMessage // acquired, and waiting for their payloads
+	reading  bool            // the queue is in discardReads.waiting, or one of its reads is in flight
+	expiring int             // portions of expired messages that the store has not committed yet
+}
+
+// An unreadMessage is to move to another queue, and its payload is on disk only.
+type unreadMessage struct {
+	seq    queue.Seq
+	reason queue.Reason
+}
+
+// discardReads schedules the reads of all queues.
+type discardReads struct {
+	waiting  []*node
+	inFlight int // bytes, from the start of a read until its messages are stored in their new queues
+}
+
+const (
+	maxExpiring     = 16       // portions, for one queue
+	maxDiscardReads = 16 << 20 // bytes
+	// What a read and each of its messages take besides payloads, in bytes.
+	readOverhead, readMessageOverhead = 32 << 10, 512
+)
+
+// behind reports whether expiry has to wait for the store.
+func (d *discards) behind() bool { return d.expiring >= maxExpiring || len(d.unread) >= operated }
+
+// expire discards one portion of the messages whose TTL has passed. The source site decides that for a replica.
+func (n *node) expire(k *core) {
+	if next := n.q.NextExpiry(); next == 0 || next > k.now || n.dead(k) || n.role != queue.Live {
+		return
+	}
+	for !n.discards.behind() {
+		seq, ok := n.q.Expired(k.now)
+		if !ok {
+			return
+		}
+		if k.work >= portion {
+			n.expireLater(k)
+			return
+		}
+		if m, ok := n.q.Acquire(seq); ok {
+			n.discard(k, seq, &m, queue.Expired)
+		}
+	}
+}
+
+// expireLater schedules the next portion, and counts this one until it is committed.
+func (n *node) expireLater(k *core) {
+	n.again(k)
+	if n.joined == k.slow {
+		n.discards.expiring++
+		k.slow.then = append(k.slow.then, func(error) { n.discards.expiring-- })
+	}
+}
+
+// readDiscards starts reads for the queue's unread messages, and for those of queues that have waited longer.
+func (n *node) readDiscards(k *core) {
+	all := &k.discardReads
+	if len(n.discards.unread) > 0 && !n.discards.reading {
+		n.discards.reading = true
+		all.waiting = append(all.waiting, n)
+	}
+	for len(all.waiting) > 0 && all.inFlight < maxDiscardReads {
+		next := all.waiting[0]
+		all.waiting[0], all.waiting = nil, all.waiting[1:]
+		next.startDiscardRead(k)
+	}
+}
+
+// startDiscardRead reads the oldest unread messages and discards them.
+func (n *node) startDiscardRead(k *core) {
+	d := &n.discards
+	if n.q.Gone() || n.dead(k) || k.closed {
+		d.unread, d.reading = nil, false
+		return
+	}
+	var seqs []queue.Seq
+	reasons, size := map[queue.Seq]queue.Reason{}, readOverhead
+	for len(d.unread) > 0 && len(seqs) < operated && size < readAhead {
+		u := d.unread[0]
+		m, _ := n.q.Get(u.seq)
+		seqs, reasons[u.seq] = append(seqs, u.seq), u.reason
+		size += int(m.Size) + readMessageOverhead
+		d.unread = d.unread[1:]
+	}
+	if len(d.unread) == 0 {
+		d.unread = nil
+	}
+	slices.Sort(seqs)
+	k.discardReads.inFlight += size
+	n.read(k, seqs, func(k *core, seq queue.Seq, payload []byte) {
+		if m, ok := n.q.Get(seq); payload == nil {
+			n.loaded(k, seq, nil)
+		} else if m.Payload = payload; ok {
+			n.discard(k, seq, &m, reasons[seq])
+		}
+	}, func() {
+		b := k.batchOf(n, true)
+		b.then = append(b.then, func(error) {
+			k.discardReads.inFlight -= size
+			d.reading = false
+		})
+	})
+}
