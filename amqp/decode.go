@@ -292,10 +292,14 @@ func SkipValue(b []byte) (n int, err error) {
 }
 
 // DecodeValue decodes the value at the start of b and returns its length. The
-// value shares no memory with b.
+// value shares no memory with b. A value that would take more than 1 MiB plus 16
+// times its length in memory is refused.
 func DecodeValue(b []byte) (v any, n int, err error) {
 	if n = skip(b, MaxDepth); n < 0 {
 		return nil, 0, skipError(n)
+	}
+	if err := checkExpansion(b[:n]); err != nil {
+		return nil, 0, err
 	}
 	v, _ = buildValue(b)
 	return v, n, nil
@@ -378,7 +382,7 @@ func build(code byte, b []byte) (v any, n int) {
 		s, n := varBody(code, b)
 		return Symbol(s), n
 	case codeList0:
-		return List{}, 0
+		return emptyList, 0
 	case codeList8, codeList32:
 		count, body, n := compoundBody(code, b)
 		l := make(List, count)

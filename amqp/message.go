@@ -206,10 +206,13 @@ func appendMapSection(b []byte, code byte, m Map) []byte {
 }
 
 // DecodeMessage decodes the message that b is. Nothing of it shares memory with
-// b. The error is always amqp:decode-error.
+// b. The memory is bounded as for DecodeValue. The error is always amqp:decode-error.
 func DecodeMessage(b []byte) (*Message, error) {
 	s, err := WalkMessage(b, DepthAll, true)
 	if err != nil {
+		return nil, err
+	}
+	if err := checkExpansion(b); err != nil {
 		return nil, err
 	}
 	m := &Message{
