@@ -442,9 +442,10 @@ func rowsOf(t *testing.T, resp Response) (names []string, rows []map[string]any)
 	t.Helper()
 	body := resp.Body
 	if p, ok := body.(*page); ok {
-		encoded, n, err := amqp.DecodeValue(p.append(nil))
-		if err != nil || n != len(p.append(nil)) {
-			t.Fatalf("page: %v", err)
+		b, refusal := p.append(nil, &requestMemory{})
+		encoded, n, err := amqp.DecodeValue(b)
+		if refusal != nil || err != nil || n != len(b) {
+			t.Fatalf("page: %v, %v", refusal, err)
 		}
 		body = encoded
 	}

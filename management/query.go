@@ -19,10 +19,13 @@ type page struct {
 	total int                       // rows there are
 }
 
-// append appends the body of the reply, encoded (MG 4.2).
-func (p *page) append(b []byte) []byte {
+// append appends the body of the reply, encoded (MG 4.2). It stops as soon as the reply outgrows the memory that it may take.
+func (p *page) append(b []byte, memory *requestMemory) ([]byte, *Error) {
 	const usual = 6 // octets in a cell
-	b = slices.Grow(b, usual*len(p.names)*(1+p.to-p.from))
+	budget := replyBudget{memory: memory}
+	if guess := usual * int64(len(p.names)) * int64(1+p.to-p.from); guess < maxReply && budget.cover(int(guess)) == nil {
+		b = slices.Grow(b, int(guess))
+	}
 	b, body := amqp.BeginCompound(b)
 	b = amqp.AppendString(b, "attributeNames")
 	b = amqp.AppendValue(b, p.names)
@@ -33,19 +36,39 @@ func (p *page) append(b []byte) []byte {
 		b, row = amqp.BeginCompound(b)
 		for column := range p.names {
 			b = amqp.AppendValue(b, p.cell(i, column))
+			if err := budget.cover(len(b)); err != nil {
+				return nil, err
+			}
 		}
 		b = amqp.EndList(b, row, len(p.names))
 	}
 	b = amqp.EndList(b, results, p.to-p.from)
-	return amqp.EndMap(b, body, 2)
+	return amqp.EndMap(b, body, 2), nil
 }
 
-func values(t table, row int, names []string) amqp.List {
-	list := make(amqp.List, len(names))
-	for i, name := range names {
-		list[i] = t.Value(row, name)
+// A sparseRow has the cells of a row that are not null, in the order of their columns. A query of all types has hundreds of
+// columns, of which each entity fills a few.
+type sparseRow []sparseCell
+
+type sparseCell struct {
+	column int
+	value  any
+}
+
+func newSparseRow(t table, row int, names []string) (cells sparseRow) {
+	for column, name := range names {
+		if v := t.Value(row, name); v != nil {
+			cells = append(cells, sparseCell{column, v})
+		}
 	}
-	return list
+	return cells
+}
+
+func (r sparseRow) at(column int) any {
+	if i, found := slices.BinarySearchFunc(r, column, func(c sparseCell, column int) int { return c.column - column }); found {
+		return r[i].value
+	}
+	return nil
 }
 
 // newPage cuts out the window a request asks for. A negative offset is 0; a
@@ -69,7 +92,7 @@ func newPage(req *Request, names []string, total int, cell func(row, column int)
 
 // requestedNames gives the attributeNames of a QUERY; none at all means all. An
 // entry that is no string is left out (MG 4.2).
-func requestedNames(req *Request) []string {
+func requestedNames(req *Request) ([]string, error) {
 	body, _ := req.Body.(amqp.Map)
 	value, _ := body.Get("attributeNames")
 	list, _ := plain(value).([]any)
@@ -79,18 +102,57 @@ func requestedNames(req *Request) []string {
 			names = append(names, name)
 		}
 	}
-	return names
+	return names, checkNames("attributeNames", names)
+}
+
+// Limits of a list of attribute names in a QUERY. The work of a query is the product of its names and its rows.
+const (
+	maxNames   = 1000
+	maxRepeats = 100 // names that are in the list already
+)
+
+func checkNames(list string, names []string) error {
+	if len(names) > maxNames {
+		return badRequest("%s has more than %d names", list, maxNames)
+	}
+	if len(names)-len(distinct(names)) > maxRepeats {
+		return badRequest("%s repeats names more than %d times", list, maxRepeats)
+	}
+	return nil
+}
+
+// distinct gives the names sorted, each once.
+func distinct(names []string) []string { return slices.Compact(slices.Sorted(slices.Values(names))) }
+
+// withAnyNames gives the attributes that the property withAny lists, separated by commas.
+func withAnyNames(req *Request) ([]string, error) {
+	text := req.text("withAny")
+	if text == "" {
+		return nil, nil
+	}
+	names := strings.SplitN(text, ",", maxNames+1)
+	for i, name := range names {
+		names[i] = strings.TrimSpace(name)
+	}
+	return names, checkNames("withAny", names)
 }
 
 // coreQuery answers QUERY of a core type: every row, unknown attributes left out
 // of heading and rows (MG 4.2).
 func coreQuery(a *Agent, k *kind, req *Request) (any, error) {
 	all := coreColumns(k.EntityType)
-	names := requestedNames(req)
+	names, err := requestedNames(req)
+	if err != nil {
+		return nil, err
+	}
 	if names == nil {
 		names = all
 	} else {
 		names = slices.DeleteFunc(names, func(name string) bool { return !slices.Contains(all, name) })
+	}
+	withAny, err := withAnyNames(req)
+	if err != nil {
+		return nil, err
 	}
 	rows := a.readers.resume(req, k, a.now())
 	if rows == nil {
@@ -98,7 +160,7 @@ func coreQuery(a *Agent, k *kind, req *Request) (any, error) {
 		if k.coreRows != nil {
 			list = k.coreRows
 		}
-		rows = choose(list(a, req.From), req.text("withAny"))
+		rows = choose(list(a, req.From), withAny)
 	}
 	cells := make([]func(int) any, len(names))
 	for i, name := range names {
@@ -125,15 +187,15 @@ func (c chosen) Column(attribute string) func(i int) any {
 	return func(i int) any { return value(c.index[i]) }
 }
 
-// choose leaves out the rows in which all of the attributes, separated by commas, are 0, empty or null. Who counts what
+// choose leaves out the rows in which all of the attributes are 0, empty or null. Who counts what
 // happens asks for few rows of many so.
-func choose(rows table, attributes string) table {
-	if attributes == "" {
+func choose(rows table, attributes []string) table {
+	if len(attributes) == 0 {
 		return rows
 	}
 	var cells []func(int) any
-	for name := range strings.SplitSeq(attributes, ",") {
-		cells = append(cells, rows.Column(strings.TrimSpace(name)))
+	for _, name := range attributes {
+		cells = append(cells, rows.Column(name))
 	}
 	c := chosen{table: rows}
 	for i := range rows.Len() {
@@ -178,7 +240,10 @@ func query(a *Agent, req *Request) (any, error) {
 	if asked != nil {
 		known, ofType = rowNames(asked), " for type "+asked.LongName
 	}
-	names := requestedNames(req)
+	names, err := requestedNames(req)
+	if err != nil {
+		return nil, err
+	}
 	if names == nil {
 		names = known
 	}
@@ -192,7 +257,12 @@ func query(a *Agent, req *Request) (any, error) {
 		return nil, notFound("Unknown attributes [%s]%s", quoteAll(unknown), ofType)
 	}
 
-	var matching []amqp.List
+	kept := distinct(names) // a repeated name takes no more memory
+	keptAt := make([]int, len(names))
+	for i, name := range names {
+		keptAt[i], _ = slices.BinarySearch(kept, name)
+	}
+	var matching []sparseRow
 	for _, k := range a.kinds {
 		if k.rows == nil || asked == nil && !k.listed() || asked != nil && !k.Is(asked.Name) {
 			continue
@@ -206,13 +276,12 @@ func query(a *Agent, req *Request) (any, error) {
 			if !shown(i) {
 				continue
 			}
-			row := values(rows, i, names)
-			if slices.ContainsFunc(row, func(v any) bool { return v != nil }) {
+			if row := newSparseRow(rows, i, kept); len(row) > 0 {
 				matching = append(matching, row)
 			}
 		}
 	}
-	return newPage(req, names, len(matching), func(row, column int) any { return matching[row][column] })
+	return newPage(req, names, len(matching), func(row, column int) any { return matching[row].at(keptAt[column]) })
 }
 
 // everyAttribute lists the attributes of all types, each once (MG 4.2).

@@ -1,6 +1,8 @@
 package management
 
 import (
+	"slices"
+
 	"qdrouter/amqp"
 	"qdrouter/config"
 )
@@ -46,8 +48,12 @@ func decodeRequest(message []byte) (Request, error) {
 // Body of a reply's header section: durable = false, nothing else (MG 2.2).
 var replyHeader = []byte{0x00, 0x53, 0x70, 0xc0, 0x02, 0x01, 0x42}
 
-// Append appends the reply message to req, addressed and correlated (MG 2.2).
-func (r *Response) Append(b []byte, req *Request) []byte {
+// Append appends the reply message to req, addressed and correlated (MG 2.2). A table that is too large is replaced by an
+// error reply.
+func (r *Response) Append(b []byte, req *Request) []byte { return r.append(b, req, &requestMemory{}) }
+
+func (r *Response) append(b []byte, req *Request, memory *requestMemory) []byte {
+	start := len(b)
 	b = append(b, replyHeader...)
 	m := amqp.Message{
 		Properties: &amqp.Properties{
@@ -61,10 +67,16 @@ func (r *Response) Append(b []byte, req *Request) []byte {
 		BodyKind: amqp.BodyNone,
 	}
 	b = append(m.Append(b), 0x00, 0x53, amqp.CodeValue)
-	if p, ok := r.Body.(*page); ok {
-		return p.append(b)
+	p, ok := r.Body.(*page)
+	if !ok {
+		return amqp.AppendValue(b, r.Body)
 	}
-	return amqp.AppendValue(b, r.Body)
+	reply, err := p.append(b, memory)
+	if err != nil {
+		refusal := coreFailure(opQuery, err)
+		return refusal.append(slices.Clip(b[:start]), req, memory)
+	}
+	return reply
 }
 
 // text gives an application property as text: a string or symbol as it is, a

@@ -1,0 +1,79 @@
+package management
+
+import (
+	"fmt"
+
+	"qdrouter/amqp"
+)
+
+// Limits of the memory of one request, in bytes (docs/limits.md).
+const (
+	maxDecoded = 12 << 20  // the decoded request
+	maxReply   = 256 << 20 // the encoded reply to a QUERY
+
+	// uncharged is what a request may take however scarce memory is, so that an operator can still ask who holds it.
+	uncharged = 1 << 20
+)
+
+// requestMemory is the memory that one request holds while it is decoded, handled and answered. It is charged to the
+// requester's connection. One goroutine at a time uses it.
+type requestMemory struct {
+	charge func(bytes int64) bool // see router.Request.Charge; nil charges nobody
+	held   int64
+}
+
+// reserve takes n more bytes and reports whether they were available.
+func (m *requestMemory) reserve(n int64) bool {
+	due := max(m.held+n-uncharged, 0) - max(m.held-uncharged, 0)
+	if due != 0 && m.charge != nil && !m.charge(due) {
+		return false
+	}
+	m.held += n
+	return true
+}
+
+// release returns everything.
+func (m *requestMemory) release() { m.reserve(-m.held) }
+
+// reserveDecoded takes the memory for decoding a message. The error is an *amqp.Error.
+func (m *requestMemory) reserveDecoded(message []byte) error {
+	size, err := amqp.DecodedSize(message)
+	switch {
+	case err != nil:
+		return err
+	case size > maxDecoded:
+		return &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded, Description: fmt.Sprintf(
+			"the request has too many values: it would take %d bytes of memory when decoded, and the limit is %d", size, maxDecoded)}
+	case !m.reserve(size):
+		return &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded, Description: fmt.Sprintf(
+			"the request would take %d bytes of memory when decoded, which is more than the router's messageMemory has free", size)}
+	}
+	return nil
+}
+
+// A replyBudget reserves memory for a reply as it grows.
+type replyBudget struct {
+	memory  *requestMemory
+	covered int
+}
+
+// replyStep is how far a reservation runs ahead of the reply, so that the shared account is rarely touched.
+const replyStep = 64 << 10
+
+const askForLess = "ask for fewer rows with count and offset, or for fewer attributeNames"
+
+// cover makes sure that a reply of size bytes is paid for.
+func (b *replyBudget) cover(size int) *Error {
+	switch {
+	case size <= b.covered:
+		return nil
+	case size > maxReply:
+		return badRequest("the reply would be larger than the limit of %d bytes; %s", maxReply, askForLess)
+	}
+	next := min(size+replyStep, maxReply)
+	if !b.memory.reserve(int64(next - b.covered)) {
+		return badRequest("the reply would be larger than the %d bytes that the router's messageMemory has free; %s", b.covered, askForLess)
+	}
+	b.covered = next
+	return nil
+}
