@@ -50,8 +50,15 @@ func (b *budget) much(n int) int64 {
 	return b.share()
 }
 
-// partsMax is how much one connection may hold of messages of which the rest has not come.
-func (b *budget) partsMax() int64 { return b.limit.Load() / 8 }
+// partsMax is how much one connection may hold of messages of which the rest has not come, when p is one of them. A
+// request to the router may have its full size unless that is more than half of the budget.
+func (b *budget) partsMax(p *partial) int64 {
+	limit := b.limit.Load()
+	if p.most == requestMax {
+		return max(limit/8, min(requestMax, limit/2))
+	}
+	return limit / 8
+}
 
 // keep charges n octets more, or less.
 func (a *account) keep(n int) {

@@ -169,7 +169,7 @@ func TestMemoryOfParts(t *testing.T) {
 		p.more([]byte(plain(strings.Repeat("x", 30000))[:20000]))
 		parts = append(parts, p)
 	}
-	if n := int64(half.c.account.kept.Load()); n == 0 || n > g.r.budget.partsMax() {
+	if n := int64(half.c.account.kept.Load()); n == 0 || n > g.r.budget.partsMax(&partial{}) {
 		t.Errorf("%d octets are kept of messages that have come in part", n)
 	}
 	last := parts[len(parts)-1] // there was no room for it

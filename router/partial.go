@@ -1,6 +1,7 @@
 package router
 
 import (
+	"bytes"
 	"fmt"
 	"sync"
 
@@ -79,8 +80,7 @@ func (c *reader) takePart(in *inLink, p *partial, t *amqp.Transfer, payload []by
 // forwarded while it arrives (RT F59).
 func (c *reader) gather(in *inLink, p *partial, payload []byte, more bool) {
 	if len(p.buf)+len(payload) > cap(p.buf) && !c.makeRoom(in, p, len(payload), more) {
-		c.r.noRoom()
-		c.refusePart(in, p, memoryRefusal(in), more)
+		c.refusePart(in, p, c.partRefusal(in, p, len(payload)), more)
 		return
 	}
 	p.buf = append(p.buf, payload...)
@@ -176,16 +176,20 @@ const spacious = 1 << 20
 // makeRoom gives a part of a message a buffer with room for n octets more, if there is the memory.
 // The room at least doubles: append grows a long slice by a quarter.
 func (c *reader) makeRoom(in *inLink, p *partial, n int, more bool) bool {
-	if p.buf == nil && more && n >= 4096 && c.parts < spacious && c.takesPart(wholeRoom) {
+	if p.buf == nil && more && n >= 4096 && c.parts < spacious && c.takesPart(p, wholeRoom) {
 		p.buf, p.pooled = (*wholePool.Get().(*[]byte))[:0], true
 		c.keepPart(p)
 		return true
 	}
-	size := max(2*cap(p.buf), len(p.buf)+n)
+	size := 2 * cap(p.buf)
+	if p.most > 0 && !in.control {
+		size = int(min(int64(size), int64(p.most), c.r.budget.partsMax(p)))
+	}
+	size = max(size, len(p.buf)+n)
 	if p.buf == nil {
 		size = 2*n + 64
 	}
-	if !in.control && !c.takesPart(size-p.kept) {
+	if !in.control && !c.takesPart(p, size-p.kept) {
 		return false
 	}
 	buf := appendPieces(make([]byte, 0, size), p.buf)
@@ -216,8 +220,24 @@ func (c *reader) keepPart(p *partial) {
 }
 
 // takesPart reports whether n octets more of messages that are not complete may be kept.
-func (c *reader) takesPart(n int) bool {
-	return c.account.takes(n) && int64(c.parts+n) <= c.r.budget.partsMax()
+func (c *reader) takesPart(p *partial, n int) bool {
+	return c.account.takes(n) && int64(c.parts+n) <= c.r.budget.partsMax(p)
+}
+
+// partRefusal is the outcome of a message that has no space for n more bytes. If even an idle router would refuse it, the client
+// is told so, because sending it again cannot help.
+func (c *reader) partRefusal(in *inLink, p *partial, n int) amqp.Raw {
+	outcome, size, most := memoryRefusal(in), len(p.buf)+n, c.r.budget.partsMax(p)
+	switch {
+	case p.most == 0 || !bytes.Equal(outcome, rejectNoMemory):
+	case size > p.most:
+		return tooLong(p.most)
+	case int64(size) > most:
+		return amqp.AppendRejected(nil, &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded, Description: fmt.Sprintf(
+			"a message to this address is held until it is complete, and the router's messageMemory allows %d bytes for that", most)})
+	}
+	c.r.noRoom()
+	return outcome
 }
 
 // freePart gives up the buffer that a part of a message is in.
