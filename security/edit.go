@@ -90,7 +90,7 @@ func ListUsers(path string) (users []string, clear []bool, err error) {
 	}
 	for line := range strings.Lines(string(data)) {
 		if user, _, ok := userLine(line); ok {
-			users, clear = append(users, user), append(clear, t.secrets[user].keys == nil)
+			users, clear = append(users, user), append(clear, t.secrets[user].keys == nil && t.refused[user] == nil)
 		}
 	}
 	return users, clear, nil

@@ -79,7 +79,12 @@ func LoadSASL(dir, name, usersPath string) (s *SASL, faults []Fault, err error) 
 	}
 	s.users = &users{stores: stores}
 	for _, st := range stores {
-		if _, err := st.load(); err != nil {
+		t, err := st.load()
+		errs := t.refusals()
+		if err != nil {
+			errs = append(errs, err)
+		}
+		for _, err := range errs {
 			warn("SASL credentials: %v", err)
 			if f, ok := st.(*usersFile); ok && f.path == usersPath {
 				faults[len(faults)-1].Attr = "usersFile"

@@ -37,17 +37,24 @@ func scramOf(name string) (proof.SCRAM, bool) {
 }
 
 // parseSecret reads what stands behind a user's name in a text file: keys for one mechanism or several,
-// with a blank between them, or anything else, which is a password. Keys are written as in RFC 5803:
+// with a blank between them, or a plain-text password. The error is errUnknownScheme for keys or a hash of any other
+// scheme. Keys are written as in RFC 5803:
 // SCRAM-SHA-256$<iterations>:<salt>$<StoredKey>:<ServerKey>, the last three in base64.
 func parseSecret(text string) (secret, error) {
 	first, _, _ := strings.Cut(text, "$")
 	if _, ok := scramOf(first); !ok {
+		if passwordHash.MatchString(text) {
+			return secret{}, errUnknownScheme
+		}
 		return secret{password: text}, nil
 	}
 	s := secret{keys: map[string]proof.Keys{}}
 	for word := range strings.FieldsSeq(text) {
 		name, rest, _ := strings.Cut(word, "$")
 		m, ok := scramOf(name)
+		if !ok && passwordHash.MatchString(word) {
+			return secret{}, errUnknownScheme
+		}
 		if _, twice := s.keys[name]; !ok || twice {
 			return secret{}, errors.New("malformed keys: want those of one SCRAM mechanism or of several")
 		}

@@ -14,16 +14,17 @@ import (
 // A table is one file of users as read.
 type table struct {
 	secrets map[string]secret
-	seed    []byte          // as account has it; the same for the same file, and as secret as that
-	work    int             // most iterations of any keys in it
-	clear   bool            // some password is known
-	lacking map[string]bool // mechanisms by which not every user can log in
-	memo    *memo           // forgotten when the file changes
+	refused map[string]error // users whose entry has an unknown scheme; they are not in secrets
+	seed    []byte           // as account has it; the same for the same file, and as secret as that
+	work    int              // most iterations of any keys in it
+	clear   bool             // some password is known
+	lacking map[string]bool  // mechanisms by which not every user can log in
+	memo    *memo            // forgotten when the file changes
 }
 
 func newTable(data []byte) table {
 	seed := sha256.Sum256(data)
-	return table{secrets: map[string]secret{}, seed: seed[:], lacking: map[string]bool{}, memo: newMemo()}
+	return table{secrets: map[string]secret{}, refused: map[string]error{}, seed: seed[:], lacking: map[string]bool{}, memo: newMemo()}
 }
 
 func (t *table) add(name string, s secret) {
@@ -81,11 +82,10 @@ func (u *users) wrong(user string) error {
 	var names []string
 	var errs []error
 	for _, st := range u.stores {
+		t, err := st.load()
+		errs = append(errs, err)
 		for _, name := range st.names(user) {
-			names = append(names, st.shown(name))
-		}
-		if _, err := st.load(); err != nil {
-			errs = append(errs, err)
+			names, errs = append(names, st.shown(name)), append(errs, t.refused[name])
 		}
 	}
 	slices.Sort(names)
@@ -190,6 +190,9 @@ func parseUsers(data []byte) (table, error) {
 	n := 0
 	for line := range strings.Lines(string(data)) {
 		n++
+		if err := checkVersion(line); err != nil {
+			return table{}, fmt.Errorf("line %d: %w", n, err)
+		}
 		user, rest, ok := userLine(line)
 		if !ok {
 			continue
@@ -197,10 +200,14 @@ func parseUsers(data []byte) (table, error) {
 		if user == "" || rest == "" {
 			return table{}, fmt.Errorf("line %d: want user:password", n)
 		}
-		if _, twice := t.secrets[user]; twice {
+		if _, twice := t.secrets[user]; twice || t.refused[user] != nil {
 			return table{}, fmt.Errorf("line %d: user %s is listed twice", n, user)
 		}
 		s, err := parseSecret(rest)
+		if errors.Is(err, errUnknownScheme) {
+			t.refused[user] = fmt.Errorf("line %d: user %s cannot log in: %w", n, user, err)
+			continue
+		}
 		if err != nil {
 			return table{}, fmt.Errorf("line %d: %w", n, err)
 		}

@@ -86,6 +86,9 @@ func listUsers(path string, out io.Writer) error {
 		}
 		fmt.Fprintln(out, user)
 	}
+	if err := security.CheckUsers(path); err != nil {
+		return client.Failf("UsersError", "%w", err)
+	}
 	return nil
 }
 

@@ -44,3 +44,15 @@ func TestQdusers(t *testing.T) {
 		}
 	}
 }
+
+func TestQdusersReportsUnknownSchemes(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "users")
+	if err := os.WriteFile(path, []byte("bob:$argon2id$v=19$c2FsdA$aGFzaA\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	var out strings.Builder
+	status := Qdusers("").Main([]string{"-f", path, "list"}, cli.Streams{Out: &out, Err: &out})
+	if want := "bob\nUsersError: line 1: user bob cannot log in"; status != 1 || !strings.HasPrefix(out.String(), want) {
+		t.Errorf("status %d, output %q, want 1 and %q", status, out.String(), want)
+	}
+}
