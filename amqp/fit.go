@@ -2,7 +2,8 @@ package amqp
 
 import (
 	"math"
-	"unicode/utf8"
+
+	"qdrouter/internal/safetext"
 )
 
 // A peer is free to take frames of 512 octets only, while what it is to be told came from one
@@ -41,14 +42,7 @@ func fitError(e *Error, n int) *Error {
 	if e == nil || len(e.Condition) > n {
 		return nil
 	}
-	d := e.Description
-	if end := n - len(e.Condition); len(d) > end {
-		for end > 0 && !utf8.RuneStart(d[end]) {
-			end--
-		}
-		d = d[:end]
-	}
-	return &Error{Condition: e.Condition, Description: d}
+	return &Error{Condition: e.Condition, Description: safetext.Truncate(e.Description, n-len(e.Condition))}
 }
 
 // fitAttach returns a without what can be told least of all, until its frame has no more than n

@@ -4,8 +4,11 @@ import (
 	"fmt"
 	"maps"
 	"net/url"
+	"regexp"
 	"slices"
 	"strings"
+
+	"qdrouter/internal/safetext"
 )
 
 // least gives the smallest legal value of integer attributes (CFG B24). Absent ones
@@ -112,7 +115,7 @@ func checkTracing(e *Entity) (errs []error) {
 	}
 	if text := e.Str("endpoint"); text != "" {
 		if u, err := url.Parse(text); err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" {
-			errs = append(errs, attrErrorf(e.Type, "endpoint", "Invalid value for 'endpoint': '%s' is no URL as http://host:4318", text))
+			errs = append(errs, attrErrorf(e.Type, "endpoint", "Invalid value for 'endpoint': '%s' is no URL as http://host:4318", safetext.RedactURL(text)))
 		}
 	}
 	return errs
@@ -191,6 +194,22 @@ func ParseFailoverURLs(list string) ([]FailoverURL, error) {
 		urls = append(urls, u)
 	}
 	return urls, nil
+}
+
+// urlCredentials matches user:password@ in an item of a list of AMQP URLs, and captures the text before it.
+var urlCredentials = regexp.MustCompile(`((?:^|,)\s*(?:[^,:]*://)?)[^,]*@`)
+
+// dropURLCredentials removes user names and passwords from the AMQP URLs of e and returns a warning for each attribute
+// that had some. The router never logs in with them, and it announces these URLs to its clients.
+func dropURLCredentials(e *Entity) (warnings []string) {
+	for _, attr := range []string{"failoverUrls", "alternateUrls", "url"} {
+		if urls := e.Str(attr); strings.Contains(urls, "@") {
+			e.Attrs[attr] = urlCredentials.ReplaceAllString(urls, "$1")
+			warnings = append(warnings, fmt.Sprintf("The user name and password in attribute '%s' of entity '%s' are ignored. Remove them from the URL",
+				attr, e.Type.ShortName()))
+		}
+	}
+	return warnings
 }
 
 func checkFailoverURLs(e *Entity, attr string) []error {

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"regexp"
 	"strings"
+
+	"qdrouter/internal/safetext"
 )
 
 // The forms of a line of the conf format (CFG B3, B4, B9), after comments and outer
@@ -74,7 +76,16 @@ func (r *confReader) errorf(line int, attr, format string, args ...any) {
 // secretLine is a line with a password, in whatever form: no message shows it.
 var secretLine = regexp.MustCompile(`(?i)^(.*?password[^ \t:=]*[ \t]*[:=]?[ \t]*).*$`)
 
-func shown(line string) string { return secretLine.ReplaceAllString(line, "${1}"+Mask) }
+// leadingName is the attribute name at the start of a line, with the separator after it.
+var leadingName = regexp.MustCompile(`^([\w-]+)[ \t]*[:=]?[ \t]*`)
+
+// shown returns a line of the file without its secrets.
+func shown(line string) string {
+	if m := leadingName.FindStringSubmatch(line); m != nil && safetext.IsSecretName(m[1]) {
+		return m[0] + Mask
+	}
+	return safetext.RedactURLs(secretLine.ReplaceAllString(line, "${1}"+Mask))
+}
 
 // invalid reports a line that fits no form (CFG B11).
 func (r *confReader) invalid(line, why string) {

@@ -116,6 +116,7 @@ func Normalize(t *EntityType, attrs map[string]any) (e *Entity, warnings []strin
 	if t.Name == "broker" && !e.Has("name") {
 		e.Attrs["name"] = BrokerName
 	}
+	warnings = append(warnings, dropURLCredentials(e)...)
 	errs = append(errs, checkEntity(e)...)
 	return e, warnings, errors.Join(errs...)
 }

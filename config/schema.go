@@ -4,6 +4,8 @@ import (
 	"maps"
 	"slices"
 	"strings"
+
+	"qdrouter/internal/safetext"
 )
 
 // Prefix is what stands before the dot of every long type name.
@@ -244,14 +246,17 @@ func indexTypes(types []*EntityType) map[string]*EntityType {
 
 // Mask stands in place of every secret that has a value, in logs and in what management replies, even
 // where the value only names a file or variable. Sent back, it means the secret there is.
-const Mask = "*******"
+const Mask = safetext.Mask
 
 // Masked gives the values of a type's attributes as they may be shown.
 func (t *EntityType) Masked(attrs map[string]any) map[string]any {
 	shown := maps.Clone(attrs)
 	for i := range t.Attributes {
-		if a := &t.Attributes[i]; a.Hidden && shown[a.Name] != nil {
+		a := &t.Attributes[i]
+		if a.Hidden && shown[a.Name] != nil {
 			shown[a.Name] = Mask
+		} else if url, ok := shown[a.Name].(string); ok && safetext.IsURLName(a.Name) {
+			shown[a.Name] = safetext.RedactURL(url)
 		}
 	}
 	return shown

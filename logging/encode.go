@@ -7,8 +7,6 @@ import (
 	"strconv"
 	"strings"
 	"time"
-	"unicode"
-	"unicode/utf8"
 
 	"go.uber.org/zap/zapcore"
 )
@@ -74,35 +72,6 @@ func shortPath(path string) string {
 		return path[i+1:]
 	}
 	return path
-}
-
-// oneLine shows control characters as \xNN: peers choose their names, and must neither write lines of their own nor
-// command the terminal of who reads them (CFG G8).
-func oneLine(text string) string {
-	if strings.IndexFunc(text, unicode.IsControl) < 0 {
-		return text
-	}
-	var b strings.Builder
-	for i, r := range text {
-		if unicode.IsControl(r) {
-			fmt.Fprintf(&b, `\x%02x`, r)
-		} else {
-			_, size := utf8.DecodeRuneInString(text[i:])
-			b.WriteString(text[i : i+size])
-		}
-	}
-	return b.String()
-}
-
-// cut shortens text to at most n octets, at the edge of a character.
-func cut(text string, n int) string {
-	if len(text) <= n {
-		return text
-	}
-	for n > 0 && !utf8.RuneStart(text[n]) {
-		n--
-	}
-	return text[:n]
 }
 
 // timestamp renders t by a strftime format whose result is then a printf format for

@@ -260,7 +260,7 @@ func TestTextOfOthersIsOneLine(t *testing.T) {
 	r.Module(Router).Output(0, Info, "link 'a\nSERVER (critical) b\x1b[2J\u009b\xff é' refused")
 	r.Module(Router).Force(0, Info, "c\rd")
 	r.Flush(time.Second)
-	want := `ROUTER (info) link 'a\x0aSERVER (critical) b\x1b[2J\x9b` + "\xff é' refused\n" + `ROUTER (info) c\x0dd` + "\n"
+	want := `ROUTER (info) link 'a\x0aSERVER (critical) b\x1b[2J\x9b\xff é' refused` + "\n" + `ROUTER (info) c\x0dd` + "\n"
 	if got := s.files["a.log"][0].String(); got != want {
 		t.Errorf("the log is %q, want %q", got, want)
 	}

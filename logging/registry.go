@@ -13,6 +13,8 @@ import (
 
 	"go.uber.org/zap"
 	"go.uber.org/zap/zapcore"
+
+	"qdrouter/internal/safetext"
 )
 
 // The modules (CFG 9.1). MAIN and DISPLAYNAME follow DEFAULT and cannot be
@@ -289,7 +291,7 @@ func (m *Module) Log(l Level, format string, args ...any) { m.log(l, format, arg
 // such as the frames of a connection that is traced (CFG G6).
 func (m *Module) Force(skip int, l Level, text string) {
 	m.counts[l].Add(1)
-	m.event(skip+1, l, oneLine(text))
+	m.event(skip+1, l, safetext.Escape(text))
 }
 
 // Output logs an event with a finished text. Its source is the caller, or the one
@@ -298,7 +300,7 @@ func (m *Module) Force(skip int, l Level, text string) {
 func (m *Module) Output(skip int, l Level, text string) {
 	m.counts[l].Add(1)
 	if m.Enabled(l) {
-		m.event(skip+1, l, oneLine(text))
+		m.event(skip+1, l, safetext.Escape(text))
 	}
 }
 
@@ -324,10 +326,11 @@ func (m *Module) event(skip int, l Level, text string) {
 	}, nil)
 }
 
-// write puts an event into the ring and the module's output.
+// write puts an event into the ring and the module's output. Peers choose some of the text, so it must not be able to
+// control the reader's terminal (CFG G8).
 func (m *Module) write(e zapcore.Entry, fields []zapcore.Field) {
 	e.LoggerName = m.name
-	e.Message = cut(e.Message+fieldText(fields), maxText)
+	e.Message = safetext.Truncate(safetext.EscapeLines(safetext.RedactURLs(e.Message+fieldText(fields))), maxText)
 	m.r.ring.add(e)
 	m.r.mu.RLock()
 	defer m.r.mu.RUnlock()

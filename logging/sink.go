@@ -62,7 +62,7 @@ func openFile(path string) (io.WriteCloser, error) {
 	if info, err := os.Stat(path); err == nil && info.Mode()&os.ModeNamedPipe != 0 {
 		flags = os.O_RDWR
 	}
-	return os.OpenFile(path, flags, 0o666)
+	return os.OpenFile(path, flags, 0o640) // traces include message contents
 }
 
 // CheckOutput tells whether an output can be opened, without making a file. The error is an *OutputError.

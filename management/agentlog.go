@@ -7,6 +7,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/config"
+	"qdrouter/internal/safetext"
 	"qdrouter/router"
 )
 
@@ -54,8 +55,11 @@ func (a *Agent) logResponse(req *Request, resp *Response) {
 
 // masked hides the value of an attribute that holds a secret (MG 10).
 func masked(name string, value any) any {
-	if config.IsSecret(name) {
+	if config.IsSecret(name) || safetext.IsSecretName(name) {
 		return config.Mask
+	}
+	if url, ok := value.(string); ok && safetext.IsURLName(name) {
+		return safetext.RedactURL(url)
 	}
 	return value
 }
@@ -86,7 +90,7 @@ func appendLogged(b []byte, name string, v any) []byte {
 			if i > 0 {
 				b = append(b, ", "...)
 			}
-			if b = appendLogged(b, "", item); len(b) > maxLogged {
+			if b = appendLogged(b, name, item); len(b) > maxLogged {
 				return append(b, " …"...)
 			}
 		}
@@ -98,7 +102,7 @@ func appendLogged(b []byte, name string, v any) []byte {
 		}
 		return appendLogged(b, name, m)
 	case string:
-		return append(b, v[:min(len(v), maxLogged)]...)
+		return append(b, safetext.Truncate(safetext.RedactURLs(v), maxLogged)...)
 	case []byte:
 		return fmt.Appendf(b, "%q", v[:min(len(v), maxLogged)])
 	}

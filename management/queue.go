@@ -11,6 +11,7 @@ import (
 	"qdrouter/broker"
 	"qdrouter/broker/queue"
 	"qdrouter/config"
+	"qdrouter/internal/safetext"
 )
 
 var longQueue = config.LongName("queue")
@@ -458,7 +459,7 @@ func bodyText(m *amqp.Message) string {
 		text = fmt.Sprint(plain(body))
 	}
 	if len(text) > shownBody {
-		text = strings.ToValidUTF8(text[:shownBody], "") + "..."
+		text = safetext.Truncate(text, shownBody) + "..."
 	}
-	return text
+	return safetext.Valid(text)
 }

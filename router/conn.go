@@ -5,13 +5,13 @@ import (
 	"fmt"
 	"math"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"qdrouter/address"
 	"qdrouter/amqp"
+	"qdrouter/internal/safetext"
 )
 
 // Conn is one connection, from the AMQP header on. Its owner in package transport feeds it what
@@ -323,9 +323,9 @@ func propsText(m amqp.Map) string {
 		if i > 0 {
 			s = append(s, ", "...)
 		}
-		s = append(append(append(s, traceValue(e.Key)...), '='), traceValue(e.Value)...)
+		s = append(append(append(s, traceValue(e.Key)...), '='), traceValue(maskSecret(e))...)
 		if len(s) > propsMax {
-			return strings.ToValidUTF8(string(s[:propsMax]), "") + "...}"
+			return safetext.Truncate(string(s), propsMax) + "...}"
 		}
 	}
 	return string(append(s, '}'))

@@ -196,15 +196,26 @@ func contextOf(v amqp.Raw) (c TraceContext, ok bool) {
 		case "traceparent":
 			ok = c.parse(text)
 		case "tracestate":
-			state = text[:min(len(text), 512)]
+			state = text
 		case "uber-trace-id": // Proton for Python
 			ok = c.parseJaeger(string(text))
 		}
 	}
 	if ok {
-		c.State = string(state)
+		c.State = string(truncateTraceState(state))
 	}
 	return c, ok
+}
+
+// maxTraceState is the length in bytes that W3C Trace Context asks vendors to propagate.
+const maxTraceState = 512
+
+// truncateTraceState drops the entries of a tracestate that do not fit whole.
+func truncateTraceState(state []byte) []byte {
+	if len(state) <= maxTraceState {
+		return state
+	}
+	return state[:max(bytes.LastIndexByte(state[:maxTraceState+1], ','), 0)]
 }
 
 // parentLength is that of a traceparent as there are now.

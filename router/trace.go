@@ -1,8 +1,6 @@
 package router
 
 import (
-	"bytes"
-	"encoding/binary"
 	"fmt"
 	"strings"
 	"time"
@@ -31,33 +29,6 @@ func (c *Conn) traceFrame(out bool, channel uint16, p amqp.Performative, payload
 
 // maxTraced is how many octets of a payload are in the log.
 const maxTraced = 1024
-
-// maskPasswords gives b with asterisks for each string that comes behind one that ends in "password": requests to the
-// management agent have them, on their way to other routers too, and clients may read the log (CFG G12).
-func maskPasswords(b []byte) []byte {
-	const name, mask = "assword", "*******"
-	var out []byte
-	for {
-		i := bytes.Index(b, []byte(name))
-		if i < 0 {
-			return append(out, b...)
-		}
-		i += len(name)
-		out = append(out, b[:i]...)
-		b = b[i:]
-		size, head := 0, 0
-		if len(b) >= 2 && (b[0] == 0xa0 || b[0] == 0xa1 || b[0] == 0xa3) {
-			size, head = int(b[1]), 2
-		} else if len(b) >= 5 && (b[0] == 0xb0 || b[0] == 0xb1 || b[0] == 0xb3) {
-			size, head = int(binary.BigEndian.Uint32(b[1:])), 5
-		}
-		if size > 0 {
-			out = append(out, 0xa1, byte(len(mask)))
-			out = append(out, mask...)
-			b = b[min(head+size, len(b)):]
-		}
-	}
-}
 
 // printable shows octets, those that do not print as \xNN, up to max of them.
 func printable(b []byte, max int) string {
@@ -149,7 +120,7 @@ func traceValue(v any) string {
 	case amqp.Map:
 		parts := make([]string, len(v))
 		for i, e := range v {
-			parts[i] = traceValue(e.Key) + "=" + traceValue(e.Value)
+			parts[i] = traceValue(e.Key) + "=" + traceValue(maskSecret(e))
 		}
 		return "{" + strings.Join(parts, ", ") + "}"
 	}
@@ -459,7 +430,7 @@ func messageValue(v any) string {
 	case amqp.Map:
 		parts := make([]string, len(v))
 		for i, e := range v {
-			parts[i] = messageValue(e.Key) + "=" + messageValue(e.Value)
+			parts[i] = messageValue(e.Key) + "=" + messageValue(maskSecret(e))
 		}
 		return "{" + strings.Join(parts, ", ") + "}"
 	case amqp.List:

@@ -79,6 +79,23 @@ func TestTraceMasksPasswords(t *testing.T) {
 			}
 		}
 	}
+	for _, attrs := range []amqp.Map{
+		{{Key: "saslPassword", Value: amqp.List{"hunter2"}}},
+		{{Key: "saslPassword", Value: amqp.Map{{Key: "value", Value: "hunter2"}}}},
+		{{Key: "password", Value: amqp.Described{Descriptor: uint64(1), Value: "hunter2"}}},
+		{{Key: amqp.Symbol("saslPasword"), Value: "hunter2"}},
+		{{Key: "SASL_PASSWD", Value: "hunter2"}},
+		{{Key: "name", Value: "bypass"}, {Key: "saslPassword", Value: "hunter2"}},
+		{{Key: "name", Value: "curl"}, {Key: "pwd", Value: "hunter2"}},
+		{{Key: "endpoint", Value: "user:a hunter2@host"}},
+	} {
+		body := amqp.AppendValue(nil, attrs)
+		for n := range len(body) + 1 {
+			if got := maskPasswords(body[:n]); strings.Contains(string(got), "hun") {
+				t.Errorf("%q is shown as %q", body[:n], got)
+			}
+		}
+	}
 	for _, plain := range []string{"", "a password", "password\xa1", "password\xb1\x00\x00", "password\xa1\x00", "password@"} {
 		if got := string(maskPasswords([]byte(plain))); got != plain {
 			t.Errorf("%q is shown as %q", plain, got)
@@ -214,5 +231,18 @@ func TestMessageLog(t *testing.T) {
 	g.run()
 	if got := g.log.take("MESSAGE"); got != nil {
 		t.Errorf("logged without being asked: %q", got)
+	}
+}
+
+func TestTraceStateKeepsWholeEntries(t *testing.T) {
+	entry := "k=" + strings.Repeat("v", 200)
+	for state, want := range map[string]string{
+		entry + "," + entry + "," + entry: entry + "," + entry,
+		entry:                             entry,
+		entry + entry + entry:             "",
+	} {
+		if got := string(truncateTraceState([]byte(state))); got != want {
+			t.Errorf("%d bytes of tracestate were truncated to %d, want %d", len(state), len(got), len(want))
+		}
 	}
 }

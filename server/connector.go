@@ -9,11 +9,11 @@ import (
 	"slices"
 	"sync"
 	"time"
-	"unicode/utf8"
 
 	"qdrouter/amqp"
 	"qdrouter/amqp/sasl"
 	"qdrouter/config"
+	"qdrouter/internal/safetext"
 	"qdrouter/logging"
 	"qdrouter/management"
 	"qdrouter/router"
@@ -217,16 +217,7 @@ func (c *connector) info() management.ConnectorStatus {
 }
 
 // shorten cuts text to what connectionMsg may hold.
-func shorten(text string) string {
-	if len(text) <= maxConnectionMsg {
-		return text
-	}
-	n := maxConnectionMsg
-	for n > 0 && !utf8.RuneStart(text[n]) {
-		n--
-	}
-	return text[:n]
-}
+func shorten(text string) string { return safetext.Truncate(text, maxConnectionMsg) }
 
 // failureText is the condition and description of a connection's end, as they
 // stand in log lines.

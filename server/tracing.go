@@ -22,11 +22,14 @@ type tracer struct {
 
 // SetTracing has spans sent as the entity says, or none when it is nil.
 func (s *Server) SetTracing(e *config.Entity) error {
+	s.tracer.mu.Lock()
+	defer s.tracer.mu.Unlock()
 	var exporter *tracing.Exporter
 	var t *router.Tracing
 	if e != nil {
 		o := tracing.Options{
 			Endpoint: e.Str("endpoint"), Router: s.cfg.Router().Str("id"), Version: s.opts.Version, Environ: os.Getenv,
+			Previous: s.tracer.exporter,
 			Note: func(err error) {
 				if err != nil {
 					s.logf(logging.Router, logging.Warning, "No spans reach the collector: %v", err)
@@ -45,8 +48,6 @@ func (s *Server) SetTracing(e *config.Entity) error {
 		t = &router.Tracing{Share: float64(e.Int("share")) / 100, Done: exporter.Take}
 		s.logf(logging.Router, logging.Info, "Spans of traced messages go to %s", exporter.Status().Endpoint)
 	}
-	s.tracer.mu.Lock()
-	defer s.tracer.mu.Unlock()
 	s.router.SetTracing(t)
 	s.tracer.end()
 	s.tracer.exporter, s.tracer.missed = exporter, t

@@ -10,6 +10,7 @@ import (
 
 	"google.golang.org/protobuf/encoding/protowire"
 
+	"qdrouter/internal/safetext"
 	"qdrouter/router"
 )
 
@@ -84,7 +85,7 @@ var ofAllSpans = textPair(textPair(nil, spanAttributes, "messaging.system", "amq
 func appendSpan(b []byte, s *router.Span) []byte {
 	b = octets(b, spanTraceID, s.Trace[:])
 	b = octets(b, spanID, binary.BigEndian.AppendUint64(nil, max(1, rand.Uint64())))
-	b = text(b, spanTraceState, s.State)
+	b = wholeText(b, spanTraceState, s.State)
 	b = octets(b, spanParentID, s.Parent[:])
 	b = when(b, spanStart, s.Start)
 	return when(b, spanEnd, s.Start.Add(s.Took))
@@ -145,8 +146,12 @@ const longest = 256
 
 // text appends a string, which has to be UTF-8.
 func text(b []byte, field protowire.Number, value string) []byte {
-	value = strings.ToValidUTF8(value[:min(len(value), longest)], "�")
-	return protowire.AppendString(protowire.AppendTag(b, field, protowire.BytesType), value)
+	return wholeText(b, field, safetext.Truncate(value, longest))
+}
+
+// wholeText is text for a value that is bounded already.
+func wholeText(b []byte, field protowire.Number, value string) []byte {
+	return protowire.AppendString(protowire.AppendTag(b, field, protowire.BytesType), safetext.Valid(value))
 }
 
 func number(b []byte, field protowire.Number, value int64) []byte {

@@ -22,6 +22,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"qdrouter/internal/safetext"
 	"qdrouter/router"
 )
 
@@ -45,6 +46,8 @@ type Options struct {
 	Router, Version string
 	// Environ gives a variable of the environment, of which the standard ones count: OTEL_SERVICE_NAME and the like.
 	Environ func(string) string
+	// Previous is the exporter that this one replaces, or nil. It supplies the password if Endpoint has a masked one.
+	Previous *Exporter
 	// Note is told when the collector is lost, and with nil when it is there again.
 	Note func(error)
 
@@ -74,7 +77,7 @@ type Exporter struct {
 
 // A Status is what became of the spans so far.
 type Status struct {
-	Endpoint      string
+	Endpoint      string // with its password masked
 	Sent, Dropped uint64
 	LastError     string // "" since an attempt succeeded
 }
@@ -85,6 +88,10 @@ func New(o Options) (*Exporter, error) {
 	if err != nil {
 		return nil, err
 	}
+	if address, err = restorePassword(address, o.Previous); err != nil {
+		return nil, err
+	}
+	o.Previous = nil // do not keep a chain of exporters alive
 	e := &Exporter{o: o, url: address, some: make(chan struct{}, 1), many: make(chan struct{}, 1), done: make(chan struct{}), header: http.Header{}}
 	headers := cmp.Or(o.Environ("OTEL_EXPORTER_OTLP_TRACES_HEADERS"), o.Environ("OTEL_EXPORTER_OTLP_HEADERS"))
 	for key, value := range pairs(headers) {
@@ -114,12 +121,29 @@ func Endpoint(configured string, environ func(string) string) (string, error) {
 	}
 	u, err := url.Parse(text)
 	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" {
-		return "", fmt.Errorf("%q is no URL as http://host:4318", text)
+		return "", fmt.Errorf("%q is no URL as http://host:4318", safetext.RedactURL(text))
 	}
 	if !exact && (u.Path == "" || u.Path == "/" || configured == "") {
 		u = u.JoinPath("v1/traces")
 	}
 	return u.String(), nil
+}
+
+// restorePassword replaces a masked password, as Status shows it, with that of the previous exporter. The password is
+// reused only for the same user at the same collector.
+func restorePassword(address string, previous *Exporter) (string, error) {
+	u, _ := url.Parse(address) // Endpoint has checked it
+	if password, _ := u.User.Password(); password != safetext.Mask {
+		return address, nil
+	}
+	if previous != nil {
+		old, _ := url.Parse(previous.url)
+		if _, ok := old.User.Password(); ok && old.Scheme == u.Scheme && old.Host == u.Host && old.User.Username() == u.User.Username() {
+			u.User = old.User
+			return u.String(), nil
+		}
+	}
+	return "", fmt.Errorf("the password in the endpoint is the placeholder %s: give the real password", safetext.Mask)
 }
 
 // pairs reads key=value,key=value, whose values may be escaped as in URLs.
@@ -175,7 +199,7 @@ func signal(c chan struct{}) {
 
 // Status tells how it goes.
 func (e *Exporter) Status() Status {
-	s := Status{Endpoint: e.url, Sent: e.sent.Load(), Dropped: e.dropped.Load()}
+	s := Status{Endpoint: safetext.RedactURLs(e.url), Sent: e.sent.Load(), Dropped: e.dropped.Load()}
 	if why := e.failure.Load(); why != nil {
 		s.LastError = *why
 	}
@@ -285,6 +309,9 @@ func (e *Exporter) post(ctx context.Context, body []byte) (refused uint64, again
 		var in *url.Error
 		if errors.As(err, &in) {
 			err = in.Err // the rest is known
+		}
+		if strings.Contains(err.Error(), "invalid header field") { // it quotes the header, which may be a credential
+			err = errors.New("a header in OTEL_EXPORTER_OTLP_HEADERS or OTEL_EXPORTER_OTLP_TRACES_HEADERS is invalid: use name=value,name=value")
 		}
 		return 0, true, err
 	}

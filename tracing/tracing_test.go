@@ -254,3 +254,13 @@ func TestStories(t *testing.T) {
 		}
 	}
 }
+
+// A header that is mistyped as "Name: value" must not put its credential into the status or the log.
+func TestInvalidHeaderIsNotShown(t *testing.T) {
+	e := start(t, Options{Endpoint: newReceiver(t).URL}, map[string]string{"OTEL_EXPORTER_OTLP_HEADERS": "Authorization: Basic hunter2=="})
+	e.Take(&router.Span{})
+	eventually(t, "a failure", func() bool { return e.Status().LastError != "" })
+	if got := e.Status().LastError; strings.Contains(got, "hunter2") || !strings.Contains(got, "OTEL_EXPORTER_OTLP_HEADERS") {
+		t.Errorf("the error is %q", got)
+	}
+}

@@ -53,13 +53,13 @@ func ParseURL(text string) (URL, error) {
 			return URL{}, Failf(badValue, "user in URL: %w", err)
 		}
 		if u.Password, err = url.PathUnescape(password); err != nil {
-			return URL{}, Failf(badValue, "password in URL: %w", err)
+			return URL{}, Failf(badValue, "password in URL: invalid percent-encoding")
 		}
 	}
 
 	host, port, err := splitHostPort(hostPort)
 	if err != nil {
-		return URL{}, err
+		return URL{}, hidePassword(err, u.Address)
 	}
 	if host != "" {
 		u.Host = strings.ToLower(host)
@@ -68,7 +68,16 @@ func ParseURL(text string) (URL, error) {
 		port = u.Scheme
 	}
 	u.Port, err = portNumber(port)
-	return u, err
+	return u, hidePassword(err, u.Address)
+}
+
+// hidePassword replaces an error that quotes the host or port if the path has an @. The quoted text is then probably
+// the start of a password that contains a slash.
+func hidePassword(err error, path string) error {
+	if err != nil && strings.Contains(path, "@") {
+		return Failf(badValue, "invalid host or port in URL: write a / in the user name or password as %%2F")
+	}
+	return err
 }
 
 // splitHostPort takes a host, a host in brackets or neither, and a port or none.

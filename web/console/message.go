@@ -6,6 +6,7 @@ import (
 	"unicode/utf8"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/safetext"
 )
 
 // maxShown is how much of a message's body the page gets, in octets.
@@ -40,7 +41,7 @@ func bodyText(body any) string {
 		text = fmt.Sprint(body)
 	}
 	if len(text) > maxShown {
-		return fmt.Sprintf("%s… (%d octets)", text[:maxShown], len(text))
+		return fmt.Sprintf("%s… (%d octets)", safetext.Truncate(text, maxShown), len(text))
 	}
 	return text
 }

@@ -30,6 +30,7 @@ import (
 	"github.com/spf13/pflag"
 	"golang.org/x/term"
 
+	"qdrouter/internal/safetext"
 	"qdrouter/management/client"
 )
 
@@ -78,11 +79,24 @@ type Streams struct {
 
 // Flush writes out what Out has buffered.
 func (s Streams) Flush() error {
-	if b, ok := s.Out.(*bufio.Writer); ok {
+	if b, ok := s.Out.(interface{ Flush() error }); ok {
 		return b.Flush()
 	}
 	return nil
 }
+
+// An escapingWriter escapes invisible characters, so that names from a router cannot control the terminal. Each write
+// must consist of whole characters.
+type escapingWriter struct{ out *bufio.Writer }
+
+func (w escapingWriter) Write(p []byte) (int, error) {
+	if _, err := w.out.WriteString(safetext.EscapeLines(string(p))); err != nil {
+		return 0, err
+	}
+	return len(p), nil
+}
+
+func (w escapingWriter) Flush() error { return w.out.Flush() }
 
 // A Command is one of the tools.
 type Command struct {
@@ -91,6 +105,7 @@ type Command struct {
 	Version   string
 	Groups    []Group // the options, but for --help and --version
 	Arguments bool    // whether there may be arguments
+	RawOutput bool    // Run writes terminal control sequences, and escapes untrusted text itself
 
 	// For completion in a shell: the values of options by the option's name, and
 	// those of the first argument. An option that is not here takes any value.
@@ -128,7 +143,10 @@ func (c *Command) Main(args []string, s Streams) int {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
 	out := bufio.NewWriterSize(s.Out, outputSize)
-	s.Out = out
+	s.Out = escapingWriter{out}
+	if c.RawOutput {
+		s.Out = out
+	}
 	status := c.main(ctx, args, s, out)
 	if err := out.Flush(); err != nil {
 		fmt.Fprintf(s.Err, "%s: %s\n", client.Class(err), err)
@@ -185,13 +203,13 @@ func (c *Command) main(ctx context.Context, args []string, s Streams, out *bufio
 	case err == nil:
 		return exitOK
 	case errors.As(err, &usage):
-		fmt.Fprintf(s.Err, "%s%s: error: %s\n", layout.usage(), c.Name, usage)
+		fmt.Fprintf(s.Err, "%s%s: error: %s\n", layout.usage(), c.Name, safetext.EscapeLines(safetext.RedactURLs(usage.Error())))
 		return exitUsage
 	case errors.Is(err, ErrFound):
 	case ctx.Err() != nil:
 		fmt.Fprintln(out)
 	default:
-		fmt.Fprintf(out, "%s: %s\n", client.Class(err), err)
+		fmt.Fprintf(out, "%s: %s\n", client.Class(err), safetext.EscapeLines(safetext.RedactURLs(err.Error())))
 	}
 	return exitError
 }

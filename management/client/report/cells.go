@@ -8,6 +8,7 @@ import (
 	"time"
 	"unicode"
 
+	"qdrouter/internal/safetext"
 	"qdrouter/management/client"
 )
 
@@ -76,14 +77,10 @@ func quoted(s string) string {
 			b.WriteString(`\r`)
 		case r == '\t':
 			b.WriteString(`\t`)
-		case unicode.IsPrint(r):
+		case unicode.IsPrint(r) && !safetext.Invisible(r):
 			b.WriteRune(r)
-		case r < 0x100:
-			fmt.Fprintf(&b, `\x%02x`, r)
-		case r < 0x10000:
-			fmt.Fprintf(&b, `\u%04x`, r)
 		default:
-			fmt.Fprintf(&b, `\U%08x`, r)
+			b.WriteString(safetext.EscapeRune(r))
 		}
 	}
 	b.WriteRune(quote)

@@ -221,7 +221,7 @@ func (c *chronicle) print(s Screen, first bool) {
 	if first {
 		(&printer{opts: c.opts, out: s.Out}).printDate()
 		if !several {
-			fmt.Fprintln(s.Out, c.routers[0].router)
+			fmt.Fprintln(s.Out, visible(c.routers[0].router))
 		}
 		fmt.Fprintln(s.Out, "\nEvents")
 	}
@@ -237,7 +237,7 @@ func (c *chronicle) print(s Screen, first bool) {
 		}
 		head := "  " + at.Format(time.TimeOnly) + "  "
 		if several {
-			head += fmt.Sprintf("%-*s  ", names, h.router)
+			head += fmt.Sprintf("%-*s  ", names, visible(h.router))
 		}
 		hanging(s, head+fmt.Sprintf("%-18s  ", h.what), visible(h.text))
 	}

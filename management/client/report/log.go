@@ -16,7 +16,7 @@ func (p *printer) log(bool) error {
 			continue
 		}
 		seconds, _ := number(e[5])
-		fmt.Fprintf(p.out, "%s %s (%s) %s\n", time.Unix(seconds, 0).Format(time.ANSIC), text(e[0]), text(e[1]), visible(text(e[2])))
+		fmt.Fprintf(p.out, "%s %s (%s) %s\n", time.Unix(seconds, 0).Format(time.ANSIC), text(e[0]), text(e[1]), p.line(text(e[2])))
 	}
 	return nil
 }

@@ -26,11 +26,11 @@ func (p *printer) queues(frame bool) error {
 	for b := range brokers.all() {
 		switch b.text("state") {
 		case "failed":
-			fmt.Fprintf(p.out, "Broker %s has failed: %s\n", b.text("name"), b.text("lastError"))
+			fmt.Fprintf(p.out, "Broker %s has failed: %s\n", p.line(b.text("name")), p.line(b.text("lastError")))
 		case "following":
-			fmt.Fprintf(p.out, "Elsewhere: %s\n", b.text("lastError"))
+			fmt.Fprintf(p.out, "Elsewhere: %s\n", p.line(b.text("lastError")))
 		case "full":
-			fmt.Fprintf(p.out, "The disk of broker %s is nearly full: it refuses durable messages\n", b.text("name"))
+			fmt.Fprintf(p.out, "The disk of broker %s is nearly full: it refuses durable messages\n", p.line(b.text("name")))
 		}
 	}
 	if queues.Len() == 0 {

@@ -81,6 +81,7 @@ type Options struct {
 	CSV        bool
 	JSON       bool // one document in place of text; see document
 	Verbose    bool // more columns in some reports
+	Compact    bool // a very long cell does not widen its column; always so in reports that the old tool did not have
 	Now        func() time.Time
 	Self       string // container-id of who asks, who is no client to show
 	Bus        string // his -b, if he gave one
@@ -120,6 +121,7 @@ func (r Report) run(ctx context.Context, open Open, address string, opts Options
 	if err != nil {
 		return err
 	}
+	opts.Compact = opts.Compact || r.Added
 	p := &printer{ctx: ctx, agent: agent, opts: opts, rates: rates, out: out}
 	if !opts.AllRouters || len(nodes) < 2 {
 		nodes = nil
@@ -137,7 +139,7 @@ func (r Report) run(ctx context.Context, open Open, address string, opts Options
 			return err
 		}
 		p.router = nodeID(node)
-		fmt.Fprintf(out, "Router  %s\n\n", p.router)
+		fmt.Fprintf(out, "Router  %s\n\n", p.line(p.router))
 		if err := r.show(p, false); err != nil {
 			return err
 		}
@@ -169,11 +171,27 @@ type printer struct {
 }
 
 func (p *printer) print(t table) {
+	t.compact = p.opts.Compact
 	layout := t.classic
 	if p.opts.CSV {
 		layout = t.csv
 	}
 	layout(p.out)
+}
+
+// line makes untrusted text safe to print outside a table. With --csv, a spreadsheet splits such a line into cells too.
+func (p *printer) line(text string) string {
+	text = visible(text)
+	if !p.opts.CSV {
+		return text
+	}
+	cells := strings.Split(text, ",")
+	for i, cell := range cells {
+		if isFormula([]byte(cell)) {
+			cells[i] = "'" + cell
+		}
+	}
+	return strings.Join(cells, ",")
 }
 
 func (p *printer) printDate() {
@@ -196,7 +214,7 @@ func (p *printer) frame(wanted bool) error {
 		return err
 	}
 	for r := range routers.all() {
-		fmt.Fprintln(p.out, text(r.get("id")))
+		fmt.Fprintln(p.out, p.line(text(r.get("id"))))
 	}
 	fmt.Fprintln(p.out)
 	return nil

@@ -3,10 +3,12 @@ package report
 import (
 	"bytes"
 	"io"
+	"regexp"
 	"slices"
 	"strings"
-	"unicode"
 	"unicode/utf8"
+
+	"qdrouter/internal/safetext"
 )
 
 // A table is one report: a title, and rows under headings. Rows may be shorter
@@ -16,8 +18,9 @@ import (
 // hundreds of thousands, most of them of an octet or two: a string for each would
 // take ten times the room.
 type table struct {
-	title string
-	heads []string
+	title   string
+	heads   []string
+	compact bool // see Options.Compact
 
 	text   []byte
 	ends   []uint32 // of each cell, in text
@@ -52,10 +55,10 @@ func (t *table) add(cells ...string) {
 	t.rows = append(t.rows, span{first, uint32(len(t.ends))})
 }
 
-// visible shows control characters as in a quoted text. Clients choose their names, and must not command the terminal
-// of who looks at them, nor make rows.
+// visible escapes control and format characters as in a quoted string. Clients choose their names, and must not be
+// able to control the terminal, reorder a line or forge rows.
 func visible(text string) string {
-	if strings.IndexFunc(text, unicode.IsControl) < 0 {
+	if utf8.ValidString(text) && !strings.ContainsFunc(text, safetext.Invisible) {
 		return text
 	}
 	text = quoted(text)
@@ -94,6 +97,24 @@ func (t *table) order(compare func(a, b int) int) {
 	t.rows = rows
 }
 
+// maxCompactWidth is the length of the longest cell that widens its column in a compact table. A link name made of
+// two UUIDs fits.
+const maxCompactWidth = 80
+
+// width returns the width of a column's cells. A cell that is too long for a compact table shifts only its own row.
+func (t *table) width(column int) int {
+	if !t.compact || t.widths[column] <= maxCompactWidth {
+		return t.widths[column]
+	}
+	width := 0
+	for _, r := range t.rows {
+		if n := utf8.RuneCount(t.cell(r, column)); n <= maxCompactWidth {
+			width = max(width, n)
+		}
+	}
+	return width
+}
+
 // classic lays the table out in columns (MG 13.3). Without rows there is only
 // the title.
 func (t *table) classic(out io.Writer) {
@@ -106,7 +127,7 @@ func (t *table) classic(out io.Writer) {
 	for i, head := range t.heads {
 		widths[i] = utf8.RuneCountInString(head)
 		if i < len(t.widths) {
-			widths[i] = max(widths[i], t.widths[i])
+			widths[i] = max(widths[i], t.width(i))
 		}
 		widths[i] += 2
 		total += widths[i]
@@ -119,7 +140,7 @@ func (t *table) classic(out io.Writer) {
 			text := cell(i)
 			b = append(b, text...)
 			if i < len(widths)-1 {
-				b = append(b, blanks[:width-utf8.RuneCount(text)]...)
+				b = append(b, blanks[:max(width-utf8.RuneCount(text), 2)]...)
 			}
 		}
 		out.Write(append(b, '\n'))
@@ -148,6 +169,9 @@ func (t *table) csv(out io.Writer) {
 			}
 			if text := cell(i); len(text) > 0 {
 				b = append(b, '"')
+				if isFormula(text) {
+					b = append(b, '\'')
+				}
 				b = append(b, bytes.ReplaceAll(text, []byte{'"'}, []byte(`""`))...)
 				b = append(b, '"')
 			}
@@ -158,4 +182,14 @@ func (t *table) csv(out io.Writer) {
 	for _, r := range t.rows {
 		line(int(r.after-r.first), func(column int) []byte { return t.cell(r, column) })
 	}
+}
+
+// signedNumber matches a number with a sign, and the lone dash that stands for no value.
+var signedNumber = regexp.MustCompile(`^[-+][0-9.,]*$`)
+
+// isFormula reports whether a spreadsheet would evaluate a cell. A leading apostrophe makes such a cell text.
+func isFormula(cell []byte) bool {
+	cell = bytes.TrimLeft(cell, ` "`)
+	first, _ := utf8.DecodeRune(cell)
+	return strings.ContainsRune("=+-@＝＋－＠", first) && !signedNumber.Match(cell)
 }

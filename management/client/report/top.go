@@ -248,7 +248,7 @@ func (r *ranking) print(out io.Writer, s Screen) {
 	if len(r.routers) > 1 {
 		where = fmt.Sprintf("%d routers", len(r.routers))
 	}
-	fmt.Fprintf(out, "%s  %s  in %s/s  out %s/s  %s links\n", r.opts.Now().UTC().Format(time.TimeOnly), where, rateOf(in), rateOf(left), thousands(int64(r.links)))
+	fmt.Fprintf(out, "%s  %s  in %s/s  out %s/s  %s links\n", r.opts.Now().UTC().Format(time.TimeOnly), visible(where), rateOf(in), rateOf(left), thousands(int64(r.links)))
 	for _, b := range boards {
 		b.print(out, columns, rows)
 	}

@@ -54,9 +54,10 @@ func Qdstat(version string) *cli.Command {
 	cli.MarkAdded(output, "json", "watch", "send")
 
 	return &cli.Command{
-		Name:    "qdstat",
-		Version: version,
-		Values:  connection.Values(),
+		Name:      "qdstat",
+		Version:   version,
+		Values:    connection.Values(),
+		RawOutput: true,
 		Groups: []cli.Group{
 			{Flags: common},
 			{Title: "Display", Intro: "Choose what to show.", Exclusive: true, Flags: display},
@@ -83,6 +84,7 @@ func Qdstat(version string) *cli.Command {
 			}
 			options.Limit = int(limit)
 			options.Verbose = *verbose > 0
+			options.Compact = s.Terminal
 			shown := report.Reports[0]
 			for i, r := range report.Reports {
 				if *chosen[i] {

@@ -8,6 +8,7 @@ import { Configure } from "./configure.js";
 import { Log, Network, problemsOf, Refused } from "./network.js";
 import { Table } from "./parts.js";
 import { store, useStore, whoAmI } from "./store.js";
+import "./text.js";
 import { Addresses, Clients, Links, Queues } from "./traffic.js";
 
 const pages = [

@@ -77,7 +77,8 @@ function nameOf(node) {
   if (!isGroup(node)) return node.id;
   const n = node.clients.length;
   const name = node.kind === "broker" ? node.clients[0].container : `${n} client${n === 1 ? "" : "s"}`;
-  return name.length > 18 ? name.slice(0, 17) + "…" : name;
+  const characters = [...name];
+  return characters.length > 18 ? characters.slice(0, 17).join("") + "…" : name;
 }
 
 /** Where what is written of nodes and lines stands. */

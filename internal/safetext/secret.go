@@ -1,0 +1,103 @@
+package safetext
+
+import (
+	"slices"
+	"strings"
+	"unicode"
+)
+
+// Mask is shown in place of a secret.
+const Mask = "*******"
+
+// RedactURL masks the password of a value that is meant to be a URL. The value may be malformed or lack a scheme, so
+// everything between the colon after the user name and the last @ counts as the password.
+func RedactURL(url string) string {
+	at := strings.LastIndexByte(url, '@')
+	start := strings.IndexByte(url, ':')
+	if start >= 0 && strings.HasPrefix(url[start:], "://") {
+		start += len("://")
+	} else {
+		start = 0
+	}
+	if at < start {
+		return url
+	}
+	user, _, hasPassword := strings.Cut(url[start:at], ":")
+	if !hasPassword {
+		return url
+	}
+	return url[:start] + user + ":" + Mask + url[at:]
+}
+
+// RedactURLs masks the password of every scheme://user:password@host in free text.
+func RedactURLs(text string) string {
+	if !strings.Contains(text, "@") {
+		return text
+	}
+	parts := strings.Split(text, "://")
+	for i := 1; i < len(parts); i++ {
+		if start, end, ok := findPassword(parts[i]); ok {
+			parts[i] = parts[i][:start] + Mask + parts[i][end:]
+		}
+	}
+	return strings.Join(parts, "://")
+}
+
+// findPassword locates the password in the text that follows a URL's scheme.
+func findPassword(s string) (start, end int, ok bool) {
+	if i := strings.IndexFunc(s, unicode.IsSpace); i >= 0 {
+		s = s[:i]
+	}
+	user, rest, _ := strings.Cut(s, ":")
+	password, host, ok := strings.Cut(rest, "@")
+	port, _, hasPath := strings.Cut(password, "/")
+	if !ok || strings.ContainsAny(user, "/[") || (hasPath && port != "" && strings.Trim(port, "0123456789") == "") {
+		return 0, 0, false // no @, or it is in the path
+	}
+	host, _, _ = strings.Cut(host, "/")
+	start = len(user) + len(":")
+	return start, start + len(password) + 1 + strings.LastIndexByte(host, '@'), true
+}
+
+// maxName is the length of the longest text that IsSecretName considers to be a name.
+const maxName = 64
+
+// IsSecretName reports whether an attribute or property with this name probably holds a credential. It tolerates
+// misspellings, because a request with a misspelt attribute is logged before it is refused.
+func IsSecretName(name string) bool {
+	if len(name) > maxName || name == "passwordFile" {
+		return false
+	}
+	name = strings.ToLower(name)
+	endsWith := func(suffix string) bool { return strings.HasSuffix(name, suffix) }
+	return slices.ContainsFunc([]string{"pass", "pwd", "pw", "passphrase", "secret", "token", "authorization"}, endsWith) ||
+		resemblesPassword(name)
+}
+
+// resemblesPassword reports whether a part of name is at most two edits away from "password".
+func resemblesPassword(name string) bool {
+	const word, maxEdits = "password", 2
+	var edits [len(word) + 1]int // edits[j] turns word[:j] into some text that ends at the current byte of name
+	for j := range edits {
+		edits[j] = j
+	}
+	for i := range len(name) {
+		diagonal := 0
+		for j := 1; j <= len(word); j++ {
+			if name[i] != word[j-1] {
+				diagonal++
+			}
+			diagonal, edits[j] = edits[j], min(diagonal, edits[j]+1, edits[j-1]+1)
+		}
+		if edits[len(word)] <= maxEdits {
+			return true
+		}
+	}
+	return false
+}
+
+// IsURLName reports whether an attribute with this name holds a URL or a list of URLs.
+func IsURLName(name string) bool {
+	name = strings.ToLower(name)
+	return name == "endpoint" || name == "failoverlist" || strings.HasSuffix(name, "url") || strings.HasSuffix(name, "urls")
+}

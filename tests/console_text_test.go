@@ -1,0 +1,34 @@
+package tests
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/Azure/go-amqp"
+
+	"qdrouter/tests/internal/rig"
+)
+
+// Names that clients choose neither reorder the console's text nor push its columns off the screen.
+func TestConsoleShowsClientTextSafely(t *testing.T) {
+	t.Parallel()
+	r := rig.Start(t, rig.Config{Extra: consoleListener})
+	long := strings.Repeat("W", 300)
+	for _, name := range []string{"abc\u202edef", long} {
+		session, ctx := dialAMQP(t, r.URL(t), &amqp.ConnOptions{ContainerID: name})
+		if _, err := session.NewReceiver(ctx, name, &amqp.ReceiverOptions{Name: name}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	c := openConsole(t, fmt.Sprintf("127.0.0.1:%d", r.Port(t, "web")))
+	c.see("a page of 1280 pixels", `document.body.style.width = "1280px"`)
+	for _, page := range []string{"clients", "addresses", "links", "log"} {
+		c.open(page)
+		c.see("the page "+page, fmt.Sprintf(`document.querySelector("[aria-current=page]")?.hash == "#%s"`, page))
+		c.row(`abc\u202edef`)
+		c.row(long)
+		c.see("no direction override in "+page, `!document.body.innerText.includes("\u202e")`)
+		c.see("all columns of "+page, `[...document.querySelectorAll(".scroll")].every(e => e.scrollWidth <= e.clientWidth)`)
+	}
+}
