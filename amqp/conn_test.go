@@ -508,7 +508,7 @@ var connectionErrors = []struct {
 	{"frame size below 8", "R8", wire("00 00 00 07 02 00 00 00"), ErrCondFramingError, "malformed frame"},
 	{"data offset below 2", "R8", wire("00 00 00 08 01 00 00 00"), ErrCondFramingError, "malformed frame"},
 	{"data offset beyond the frame", "R8", wire("00 00 00 08 03 00 00 00"), ErrCondFramingError, "malformed frame"},
-	{"frame larger than our maximum, by its size alone", "R9", wire("00 00 40 01"), ErrCondFramingError, "malformed frame"},
+	{"frame larger than our maximum, by its size alone", "R9", wire("00 00 40 01"), ErrCondFramingError, "malformed frame: 16385 bytes exceed the maximum frame size of 16384"},
 	{"SASL frame", "R11", wire("00 00 00 08 02 01 00 00"), ErrCondFramingError, "unexpected frame type 1"},
 	{"frame of no known type", "R11", wire("00 00 00 0c 02 07 00 00 00 53 17 45"), ErrCondFramingError, "unexpected frame type 7"},
 	{"second open", "R15", frames(&Open{ContainerID: "x"}), ErrCondIllegalState, "second open"},
@@ -596,7 +596,7 @@ func TestErrorBeforeOpen(t *testing.T) {
 		{"detach", frames(&Detach{}), ErrCondIllegalState, "detach before open"},
 		{"end", frames(&End{}), ErrCondIllegalState, "end before open"},
 		{"close", frames(&Close{}), ErrCondIllegalState, "close before open"},
-		{"large frame", wire("00 00 40 01"), ErrCondFramingError, "malformed frame"},
+		{"large frame", wire("00 00 40 01"), ErrCondFramingError, "malformed frame: 16385 bytes exceed the maximum frame size of 16384"},
 		{"SASL frame", wire("00 00 00 08 02 01 00 00"), ErrCondFramingError, "unexpected frame type 1"},
 	}
 	for _, tt := range tests {
@@ -891,7 +891,8 @@ func TestOurMaxFrameSize(t *testing.T) {
 		head := len(AppendTransferFrame(nil, 0, transfer, nil))
 		v.peerTransfer(transfer, strings.Repeat("x", size-head))
 		v.wantEvents(fmt.Sprintf("transfer in id=0 settled=false %q", strings.Repeat("x", size-head)))
-		v.refused(AppendTransferFrame(nil, 0, transfer, make([]byte, size-head+1)), ErrCondFramingError, "malformed frame")
+		v.refused(AppendTransferFrame(nil, 0, transfer, make([]byte, size-head+1)), ErrCondFramingError,
+			fmt.Sprintf("malformed frame: %d bytes exceed the maximum frame size of %d", size+1, size))
 	}
 }
 

@@ -100,6 +100,11 @@ func malformedFrame() *Error {
 	return &Error{Condition: ErrCondFramingError, Description: "malformed frame"}
 }
 
+// frameTooLarge begins as malformedFrame does, which is all that 1.19 says (CFG R9).
+func frameTooLarge(size, limit uint32) *Error {
+	return errorf(ErrCondFramingError, "malformed frame: %d bytes exceed the maximum frame size of %d", size, limit)
+}
+
 func decodeErrorf(format string, args ...any) *Error {
 	return &Error{Condition: ErrCondDecodeError, Description: fmt.Sprintf(format, args...)}
 }

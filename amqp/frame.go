@@ -50,8 +50,11 @@ func ParseFrameHeader(b []byte, maxFrameSize uint32) (h FrameHeader, ok bool, er
 		return FrameHeader{}, false, nil
 	}
 	h.Size = binary.BigEndian.Uint32(b)
-	if h.Size < FrameHeaderSize || h.Size > maxFrameSize {
+	if h.Size < FrameHeaderSize {
 		return FrameHeader{}, false, malformedFrame()
+	}
+	if h.Size > maxFrameSize {
+		return FrameHeader{}, false, frameTooLarge(h.Size, maxFrameSize)
 	}
 	if len(b) < FrameHeaderSize {
 		return FrameHeader{}, false, nil

@@ -40,7 +40,7 @@ func TestParseFrameHeader(t *testing.T) {
 		if got != tt.want || ok != tt.ok || (err != nil) != tt.bad {
 			t.Errorf("%s: ParseFrameHeader(%s) = %+v, %t, %v", tt.name, tt.wire, got, ok, err)
 		}
-		if e := (*Error)(nil); tt.bad && (!errors.As(err, &e) || e.Condition != ErrCondFramingError || e.Description != "malformed frame") {
+		if e := (*Error)(nil); tt.bad && (!errors.As(err, &e) || e.Condition != ErrCondFramingError || !strings.HasPrefix(e.Description, "malformed frame")) {
 			t.Errorf("%s: error %v", tt.name, err)
 		}
 	}

@@ -189,11 +189,12 @@ func TestR8MalformedFrameHeader(t *testing.T) {
 func TestR9FrameTooLarge(t *testing.T) {
 	for _, size := range []uint32{16385, 1 << 20, 0xffffffff} {
 		input := octets(size, 2, 0, 0)[:4]
+		want := fmt.Sprintf("malformed frame: %d bytes exceed the maximum frame size of 16384", size)
 		t.Run(fmt.Sprint(size), func(t *testing.T) {
-			wireError(t, "open", input, "amqp:connection:framing-error", "malformed frame")
+			wireError(t, "open", input, "amqp:connection:framing-error", want)
 		})
 		t.Run(fmt.Sprint(size, " before open"), func(t *testing.T) {
-			wireError(t, "", append(amqp.HeaderAMQP[:], input...), "amqp:connection:framing-error", "malformed frame")
+			wireError(t, "", append(amqp.HeaderAMQP[:], input...), "amqp:connection:framing-error", want)
 		})
 	}
 	t.Run("the largest is taken", func(t *testing.T) {
@@ -220,7 +221,7 @@ func TestFrameLongerThanARead(t *testing.T) {
 	}
 	p.barrier()
 	p.write(octets(1<<20+1, 2, 0, 0)[:4])
-	r.errorClose(t, p, true, "amqp:connection:framing-error", "malformed frame")
+	r.errorClose(t, p, true, "amqp:connection:framing-error", "malformed frame: 1048577 bytes exceed the maximum frame size of 1048576")
 }
 
 // openSize is a begin on channel 1 in a frame of n octets.

@@ -539,10 +539,10 @@ func (h *handshake) frame(kind uint8) ([]byte, error) {
 	if string(b) == "AMQP" { // CFG R7
 		return nil, &amqp.Error{Condition: amqp.ErrCondFramingError, Description: "AMQP header before the end of SASL"}
 	}
-	size := binary.BigEndian.Uint32(b)
-	if size < amqp.FrameHeaderSize || size > h.max {
-		return nil, &amqp.Error{Condition: amqp.ErrCondFramingError, Description: "malformed frame"}
+	if _, _, err := amqp.ParseFrameHeader(b, h.max); err != nil { // the size alone may be wrong
+		return nil, err
 	}
+	size := binary.BigEndian.Uint32(b)
 	if b, err = h.need(int(size)); err != nil {
 		return nil, err
 	}

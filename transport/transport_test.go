@@ -435,7 +435,7 @@ func TestOutgoingRefusals(t *testing.T) {
 		{"HTTP for SASL", 0, []byte("HTTP/1.1 400 Bad Request\r\n"), framing, `Expected SASL protocol header got: Unknown protocol ['HTTP/1.1']`},
 		{"no mechanism of ours", 1, saslFrame(&amqp.SASLMechanisms{Mechanisms: []amqp.Symbol{"EXTERNAL"}}), unauthorized, "Authentication failed [mech=none]"},
 		{"AMQP frame in SASL", 1, frame(0, &amqp.Open{ContainerID: "x"}), framing, "frame within SASL is no SASL frame"},
-		{"frame too long", 1, []byte{0, 1, 0, 0, 2, 1, 0, 0}, framing, "malformed frame"},
+		{"frame too long", 1, []byte{0, 1, 0, 0, 2, 1, 0, 0}, framing, "malformed frame: 65536 bytes exceed the maximum frame size of 4096"},
 		{"frame too short", 1, []byte{0, 0, 0, 7, 2, 1, 0, 0}, framing, "malformed frame"},
 		{"header in the middle", 1, amqp.HeaderAMQP[:], framing, "AMQP header before the end of SASL"},
 		{"refused", 2, saslFrame(&amqp.SASLOutcome{Code: amqp.SASLCodeAuth}), unauthorized, "Authentication failed [mech=ANONYMOUS]"},
