@@ -149,6 +149,14 @@ func (c *conn) Write(p []byte) (int, error) {
 	return c.stream().Write(p)
 }
 
+// CloseWrite is called by net/http after it has refused a request without reading all of it, as with status 431. The rest is
+// discarded first, because closing a socket with unread data resets the connection and the client may lose the answer.
+func (c *conn) CloseWrite() error {
+	c.parsed()
+	transport.Dismiss(c.stream())
+	return nil
+}
+
 func (c *conn) Close() error {
 	c.parsed()
 	err := c.stream().Close()
