@@ -131,6 +131,18 @@ func attachOctets(a *Attach) int {
 	return n
 }
 
+// KeepCopies adds n times the link's estimated memory to Conn.Kept until the peer detaches it. It is for an owner that
+// creates further links on its behalf.
+func (l *Link) KeepCopies(n int) {
+	if l.remoteDetached || l.Session.Ended() {
+		return
+	}
+	more := n * l.octets
+	l.octets += more
+	l.Session.octets += more
+	l.Session.Conn.Kept += more
+}
+
 // NewLink prepares a link that this end attaches first.
 func (s *Session) NewLink(name string, role Role) *Link {
 	l := &Link{Session: s, Name: name, Role: role, deliveryCount: Serial(s.Conn.cfg.FirstDeliveryCount)}

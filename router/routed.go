@@ -287,6 +287,9 @@ func (r *core) routeLink(l *link, a *amqp.Attach, said Said) (done bool) {
 	return true
 }
 
+// routedCopies is what a routed link takes beyond its near half, in links: the far half, and the attaches that the chain keeps.
+const routedCopies = 2
+
 // begin attaches the far half and pairs it with the near one.
 func (x *chain) begin(d *RoutedLink) *amqp.Error {
 	to := d.Conn
@@ -302,6 +305,7 @@ func (x *chain) begin(d *RoutedLink) *amqp.Error {
 	if sess.s.LinkCount() == 1 { // this one: there is nothing to be near to
 		sess.shares = nil
 	}
+	near.l.KeepCopies(routedCopies) // the peer's next attach or begin checks the total
 	near.conn.unlock()
 	k := Core{x.r}
 	far, err := k.attach(to, func(s *sender) (*session, error) { return s.routedSession(sess) }, d.Attach, &x.far)

@@ -1,0 +1,61 @@
+package router
+
+import (
+	"fmt"
+	"testing"
+
+	"qdrouter/amqp"
+)
+
+// A routed link is charged to the client for both of its halves, so the client may have fewer of them than of plain links.
+func TestRoutedLinksAreCharged(t *testing.T) {
+	attached := map[string]int{}
+	for _, address := range []string{"plain", "lr"} {
+		g, client, _ := routed(t)
+		g.r.linkRoom.limit.Store(256 << 10)
+		for i := 0; !client.done && i < 1000; i++ {
+			client.eng.Out = amqp.AppendFrame(client.eng.Out, 0, 0, &amqp.Attach{Name: fmt.Sprint(i), Handle: uint32(100 + i),
+				Role: amqp.RoleReceiver, Source: &amqp.Source{Address: amqp.Some(address)}})
+			g.run()
+			attached[address]++
+		}
+		if e := client.c.Error(); e != errManyLinks {
+			t.Fatalf("%s: after %d links the error is %v", address, attached[address], e)
+		}
+	}
+	if attached["lr"] > attached["plain"]/2 {
+		t.Errorf("links until the client is disconnected: %v", attached)
+	}
+}
+
+func BenchmarkLinearLinks(b *testing.B) {
+	benchmarkClient(b, "links", 5000, func(p *peer, i int) {
+		p.attach(amqp.RoleReceiver, amqp.Attach{Source: &amqp.Source{Address: amqp.Some(fmt.Sprint("a/", i))}, Target: &amqp.Target{}})
+	})
+}
+
+func BenchmarkLinearSessions(b *testing.B) {
+	benchmarkClient(b, "sessions", 3000, func(p *peer, _ int) { p.begin() })
+}
+
+// benchmarkClient measures a client that adds the usual number of something, or ten times that, and then disconnects.
+func benchmarkClient(b *testing.B, unit string, usual int, add func(p *peer, i int)) {
+	for _, n := range []int{usual, 10 * usual} {
+		b.Run(fmt.Sprint(unit, "=", n), func(b *testing.B) {
+			g := newRig(b, func(o *Options) { o.Log = silent{} })
+			b.ReportAllocs()
+			for b.Loop() {
+				p := g.peer(func(o *ConnOptions, cfg *amqp.ConnConfig) { o.MaxSessions, cfg.ChannelMax = maxSessions, maxSessions-1 })
+				for i := range n {
+					add(p, i)
+				}
+				g.run()
+				if p.done {
+					b.Fatal(p.c.Error())
+				}
+				p.die()
+				g.run()
+			}
+		})
+	}
+}
