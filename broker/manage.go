@@ -39,8 +39,10 @@ type Browsed struct {
 func (b *Broker) Info() Info {
 	k := b.lock()
 	i := Info{Queues: len(k.nodes), Connections: len(k.conns), Transactions: k.open}
-	if k.nodes[journalName] != nil {
-		i.Queues--
+	for _, hidden := range []string{journalName, appliedName} {
+		if k.nodes[hidden] != nil {
+			i.Queues--
+		}
 	}
 	s := k.store
 	k.unlock()

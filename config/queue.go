@@ -94,7 +94,7 @@ func QueueDefinition(e, broker *Entity) (*queue.Definition, error) {
 		d.Refusal = queue.Refusal(slices.Index(limitPolicies, e.Str("limitPolicy")))
 	}
 	if e.Has("durable") {
-		d.Durable = e.Bool("durable")
+		d.Durable = d.Durable && e.Bool("durable") // without a dataDir it is in memory
 	}
 	given := func(name string) *int64 {
 		if n, ok := e.Attrs[name].(int64); ok {

@@ -194,22 +194,12 @@ func (a *Agent) LoadQueues() error {
 			}
 		}
 	}
-	a.putReplicas(a.replicasInFile(""))
-	a.putQueues(a.file.Of("queue"))
+	a.entities.fileReadAt = a.now().UnixMilli()
 	for _, b := range a.brokers() {
+		a.applyFile(b.Str("name"))
 		a.restoreWaypoints(b.Str("name"))
 	}
 	return nil
-}
-
-// putQueues makes queues what the file says of them.
-func (a *Agent) putQueues(queues []*config.Entity) {
-	a.declareNew(queues)
-	for _, c := range queues {
-		if err := a.putQueue(c); err != nil {
-			a.errorf("The queue of %s:%d is left out: %s", c.File, c.Line, oneLine(err))
-		}
-	}
 }
 
 // declareNew makes the queues of a file that their brokers do not have yet, those of a broker by one write to the disk. It
@@ -219,7 +209,7 @@ func (a *Agent) declareNew(entities []*config.Entity) {
 	for _, e := range entities {
 		name := e.Str("broker")
 		owner := a.entities.byIdentity["broker/"+name]
-		if owner == nil || a.server.Broker(name).Where() != nil {
+		if e.Type.Name != "queue" || a.server.Broker(name).Where() != nil {
 			continue
 		}
 		if _, there := a.server.Broker(name).Queue(e.Str("name")); there {
@@ -236,104 +226,44 @@ func (a *Agent) declareNew(entities []*config.Entity) {
 	}
 }
 
-// putQueue makes a queue what the file says of it.
-func (a *Agent) putQueue(e *config.Entity) error {
+// putQueue applies a queue section. A stored queue cannot change durable: it gets the other settings, and notApplied
+// says so.
+func (a *Agent) putQueue(e *config.Entity) (notApplied string, err error) {
 	name := e.Str("broker")
-	if a.server.Broker(name).Where() != nil { // it is made there; its address is needed here too
-		d, err := config.QueueDefinition(e, a.entities.byIdentity["broker/"+name].config)
-		if err != nil || !d.Waypoint {
-			return err
+	d, err := a.definitionOf(e)
+	if err != nil {
+		return "", err
+	}
+	b := a.server.Broker(name)
+	if b.Where() != nil { // the leader creates it; its address is needed here too
+		if !d.Waypoint {
+			return "", nil
 		}
-		return a.addWaypoint(name, d)
+		return "", a.addWaypoint(name, d)
 	}
-	found := queueByIdentity(a, []string{name + "/" + e.Str("name")}).(*snapshot[queueRow]).rows
-	if len(found) == 0 {
-		return a.declareQueue(e)
+	info, ok := b.Queue(d.Name)
+	if !ok {
+		return "", a.declareQueue(e)
 	}
-	found[0].Definition.Lifetime = queue.Manual // it is the file's from now on, though it may have been about to go
-	return a.changeQueue(a.server.Broker(name), &found[0], e, a.entities.byIdentity["broker/"+name].config)
+	q := &queueRow{broker: name, QueueInfo: info}
+	if is := q.Definition.Durable; is != d.Durable {
+		notApplied = fmt.Sprintf("queue %s keeps durable=%t, and has the other settings of its section: "+
+			"to change durable, delete the queue when it is empty, then reload", q.identity(), is)
+		e = withDurable(e, is)
+	}
+	q.Definition.Lifetime = queue.Manual // it is the file's from now on, though it may have been draining
+	return notApplied, a.changeQueue(b, q, e, a.entity("broker/"+name).config)
 }
 
-// reloadBrokers carries out what a file changes. A broker stays open when it changes: what it cannot take over before a
-// restart, and one that would lose messages, are returned.
-func (a *Agent) reloadBrokers(changes []change) (left []string) {
-	for _, c := range changes {
-		e := a.entity(c.key)
-		switch {
-		case c.after == nil && e != nil && a.drainsAny(c.before.Str("name")):
-			a.leaving[c.before.Str("name")] = true
-			left = append(left, c.key+", which goes when its queues are empty")
-		case c.after == nil && e != nil:
-			if err := a.remove(e); err != nil {
-				left = append(left, fmt.Sprintf("%s: %s", c.key, oneLine(err)))
-			}
-		case c.after != nil && e != nil:
-			delete(a.leaving, c.after.Str("name"))
-			changed := *c.after
-			changed.Attrs = maps.Clone(changed.Attrs)
-			for _, name := range []string{"dataDir", "sync"} {
-				if was := e.config.Attrs[name]; was != changed.Attrs[name] {
-					left = append(left, c.key+" "+name)
-					changed.Attrs[name] = was
-				}
-			}
-			a.entities.set(e, &changed)
-		case c.after != nil:
-			made, err := a.newEntity(c.kind, c.after)
-			if err == nil {
-				err = createBroker(a, made)
-			}
-			if err != nil {
-				a.errorf("Error performing CREATE of %s: %s", c.key, oneLine(err))
-				continue
-			}
-			a.add(made)
-		}
-	}
-	return left
+// withDurable returns a copy of a section with that value of durable.
+func withDurable(e *config.Entity, durable bool) *config.Entity {
+	changed := *e
+	changed.Attrs = maps.Clone(e.Attrs)
+	changed.Attrs["durable"] = durable
+	return &changed
 }
 
 // drainsAny reports whether a broker has queues that are to be empty before they go.
 func (a *Agent) drainsAny(name string) bool {
 	return slices.ContainsFunc(a.server.Broker(name).Queues(), func(q broker.QueueInfo) bool { return drains(&q.Definition) })
-}
-
-// reloadQueues carries out what a file changes. A queue that is not in it any more goes when it is empty; until then it drains. It
-// returns the changes that it has made, and what is left for now.
-func (a *Agent) reloadQueues(changes []change) (done []change, left []string) {
-	var wanted []*config.Entity
-	for _, c := range changes {
-		if c.after != nil {
-			wanted = append(wanted, c.after)
-		}
-	}
-	a.declareNew(wanted)
-	for _, c := range changes {
-		if c.after != nil {
-			if err := a.putQueue(c.after); err != nil {
-				a.errorf("Error performing UPDATE of queue %s: %s", c.key, oneLine(err))
-				continue
-			}
-			done = append(done, c)
-			continue
-		}
-		found := queueByIdentity(a, []string{c.key}).(*snapshot[queueRow]).rows
-		if len(found) == 0 {
-			continue
-		}
-		if n := found[0].Count; n > 0 {
-			what := fmt.Sprintf("queue %s, which still has %d messages and goes without them", c.key, n)
-			if err := a.drainQueue(&found[0]); err != nil {
-				what = fmt.Sprintf("queue %s: %s", c.key, oneLine(err))
-			}
-			left = append(left, what)
-			continue
-		}
-		if _, err := deleteQueue(a, a.server.Broker(found[0].broker), &found[0], map[string]any{"ifEmpty": true}); err != nil {
-			left = append(left, fmt.Sprintf("queue %s: %s", c.key, oneLine(err)))
-			continue
-		}
-		done = append(done, c)
-	}
-	return done, left
 }

@@ -166,15 +166,14 @@ func recoverCluster(m *cluster.Member, id string) error {
 	return err
 }
 
-// BrokerOpened makes the queues of the file at a broker that has its queues here from now on.
+// BrokerOpened puts a clustered broker into service when this router has become the leader.
 func (a *Agent) BrokerOpened(name string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if err := setTemplates(a, name, nil); err != nil {
 		a.errorf("The broker %s has no queueTemplates: %s", name, oneLine(err))
 	}
-	a.putReplicas(a.replicasInFile(name))
-	a.putQueues(a.queuesInFile(name))
+	a.applyFile(name)
 	a.restoreWaypoints(name)
 }
 

@@ -1,6 +1,7 @@
 package management
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -13,11 +14,28 @@ import (
 	"qdrouter/config"
 )
 
-// A Reload says what became of a configuration that was read again.
+// A Reload is the result of reloading the configuration.
 type Reload struct {
-	Done []string // what was changed: "listener/0.0.0.0:5672 created"
-	Left []string // what differs from the running router and needs a restart: "router mode", "linkRoute"
+	Done    []string // changes that are in force: "listener/0.0.0.0:5672 created"
+	Left    []string // changes that need a restart: "router mode"
+	Pending []string // changes that have started and complete later, such as a draining queue
+	Failed  []string // changes that were not applied, each with its reason
 }
+
+func (r *Reload) done(changes ...change) {
+	for _, c := range changes {
+		r.Done = append(r.Done, c.String())
+	}
+}
+
+// failed reports a change that could not be applied.
+func (a *Agent) failed(r *Reload, c change, err error) {
+	r.Failed = append(r.Failed, fmt.Sprintf("%s: %s", c.key, oneLine(err)))
+	a.retryLater(c)
+}
+
+// retryLater makes the next reload treat a section as changed, even if the file stays the same.
+func (a *Agent) retryLater(c change) { a.entities.unapplied[object{c.kind, c.key}] = true }
 
 // A change is one section that two configurations do not have in common. Either
 // side may be nil: created, or deleted.
@@ -26,6 +44,9 @@ type change struct {
 	key           string // identity, or the pattern of an address
 	before, after *config.Entity
 }
+
+// section returns the new section, or the old one if it was removed.
+func (c *change) section() *config.Entity { return cmp.Or(c.after, c.before) }
 
 func (c *change) String() string {
 	switch {
@@ -52,7 +73,7 @@ func (c *change) String() string {
 func (a *Agent) Reload(file *config.Config) (Reload, error) {
 	a.reloading.Lock()
 	defer a.reloading.Unlock()
-	var logs, vhosts, entities, objects, brokers, replicas, queues []change
+	var logs, vhosts, entities, objects, brokers, stored []change
 	for _, k := range a.kinds { // in schema order: exchanges come before who uses them
 		if k.hasObjects() {
 			objects = append(objects, a.differences(file, k)...)
@@ -68,43 +89,51 @@ func (a *Agent) Reload(file *config.Config) (Reload, error) {
 			vhosts = append(vhosts, a.differences(file, k)...)
 		case k.Name == "broker":
 			brokers = a.differences(file, k)
-		case k.Name == "queue":
-			queues = a.differences(file, k)
-		case k.Name == "replicationSource", k.Name == "replicationBridge":
-			replicas = append(replicas, a.differences(file, k)...)
+		case k.Name == "queue", k.Name == "replicationSource", k.Name == "replicationBridge":
+			stored = append(stored, a.differences(file, k)...)
 		case !k.hasObjects() && k.reloads():
 			entities = append(entities, a.differences(file, k)...)
 		}
 	}
-	if err := a.checkReload(slices.Concat(vhosts, entities, brokers)); err != nil {
+	stored = removalsFirst(stored)
+	brokers = a.withNeededBrokers(file, brokers, slices.Concat(entities, stored))
+	if err := errors.Join(a.checkReload(slices.Concat(vhosts, entities, brokers)), a.checkStored(stored)); err != nil {
 		return Reload{}, err
 	}
 	commit, err := a.readyVhosts(vhosts)
 	if err != nil {
 		return Reload{}, err
 	}
+	opened, err := a.openBrokers(file, brokers)
+	if err != nil {
+		return Reload{}, err
+	}
 	if err := a.reloadLogs(logs); err != nil {
+		a.closeBrokers(opened)
 		return Reload{}, err
 	}
 	commit() // what only changes is there all the time
 	a.keepVhosts(vhosts)
+	clear(a.entities.unapplied)
 	var r Reload
-	gone := slices.DeleteFunc(slices.Clone(brokers), func(c change) bool { return c.after != nil })
-	brokers = slices.DeleteFunc(brokers, func(c change) bool { return c.after == nil })
-	r.Left = a.reloadBrokers(brokers)
-	a.reloadEntities(entities)
-	a.reloadObjects(objects)
-	replicas, left := a.reloadReplicas(replicas)
-	r.Left = append(r.Left, left...)
-	queues, left = a.reloadQueues(queues)
-	r.Left = append(r.Left, left...)
-	r.Left = append(r.Left, a.reloadBrokers(gone)...)
+	r.done(slices.Concat(logs, vhosts)...)
+	a.reloadBrokers(&r, brokers, opened)
+	a.reloadEntities(&r, entities)
+	a.reloadObjects(&r, objects)
+	if len(stored) > 0 {
+		a.entities.fileReadAt = a.now().UnixMilli()
+	}
+	a.reloadStored(&r, stored)
+	a.removeBrokers(&r, brokers)
 	a.file = file
 	r.Left = append(r.Left, a.needRestart(file)...)
-	for _, c := range slices.Concat(logs, vhosts, brokers, entities, objects, replicas, queues, gone) {
-		r.Done = append(r.Done, c.String())
-	}
 	return r, nil
+}
+
+// removalsFirst moves the removals to the front, so that a name may pass from one section to another.
+func removalsFirst(changes []change) []change {
+	removals := slices.DeleteFunc(slices.Clone(changes), func(c change) bool { return c.after != nil })
+	return append(removals, slices.DeleteFunc(changes, func(c change) bool { return c.after == nil })...)
 }
 
 // reloads tells whether the sections of a type can change while the router runs.
@@ -150,7 +179,7 @@ func (a *Agent) differences(file *config.Config, k *kind) []change {
 				old = e.config // made by request meanwhile, or a log module
 			}
 		}
-		if old == nil || !same(old, referredWas, s.Entity, referredIs) {
+		if old == nil || a.entities.unapplied[object{k, s.key}] || !same(old, referredWas, s.Entity, referredIs) {
 			changes = append(changes, change{k, s.key, old, s.Entity})
 		}
 	}
@@ -303,30 +332,35 @@ func (a *Agent) reloadLogs(changes []change) error {
 }
 
 // reloadEntities changes stored entities: it closes what goes or changes and then opens what comes, so that a
-// port may pass from one to another. What cannot be done, which would take a
-// server that is about to end, is said in the log.
-func (a *Agent) reloadEntities(changes []change) {
-	for _, c := range changes {
+// port may pass from one to another.
+func (a *Agent) reloadEntities(r *Reload, changes []change) {
+	errs := make([]error, len(changes))
+	for i, c := range changes {
 		if e := a.entity(c.key); c.before != nil && e != nil {
-			if err := a.remove(e); err != nil {
-				a.errorf("Error performing DELETE of %s: %s", c.key, oneLine(err))
-			}
+			errs[i] = a.remove(e)
 		}
 	}
-	for _, c := range changes {
-		if c.after == nil {
-			continue
+	for i, c := range changes {
+		if errs[i] == nil && c.after != nil {
+			errs[i] = a.createEntity(c)
 		}
-		e, err := a.newEntity(c.kind, c.after)
-		if err == nil && c.kind.onCreate != nil {
-			err = c.kind.onCreate(a, e)
+		if errs[i] != nil {
+			a.failed(r, c, errs[i])
+		} else {
+			r.done(c)
 		}
-		if err != nil {
-			a.errorf("Error performing CREATE of %s: %s", c.key, oneLine(err))
-			continue
-		}
+	}
+}
+
+func (a *Agent) createEntity(c change) error {
+	e, err := a.newEntity(c.kind, c.after)
+	if err == nil && c.kind.onCreate != nil {
+		err = c.kind.onCreate(a, e)
+	}
+	if err == nil {
 		a.add(e)
 	}
+	return err
 }
 
 // readyVhosts makes ready what changes in the policy section and in the vhosts.
@@ -399,7 +433,7 @@ func (a *Agent) LoadObjects() {
 // them run: first all that goes, what depends on others before them, and then all
 // that comes, so that an address may pass from one to another. What only changes
 // goes no sooner than it comes again, if it can: clients may ask for it any time.
-func (a *Agent) reloadObjects(changes []change) {
+func (a *Agent) reloadObjects(r *Reload, changes []change) {
 	restore := map[string]func(){}
 	for _, c := range slices.Backward(changes) {
 		if !c.inPlace() {
@@ -410,6 +444,7 @@ func (a *Agent) reloadObjects(changes []change) {
 	free := map[*kind]int{} // no name of a smaller number is
 	for _, c := range changes {
 		if c.after == nil {
+			r.done(c)
 			continue
 		}
 		if c.inPlace() {
@@ -418,6 +453,11 @@ func (a *Agent) reloadObjects(changes []change) {
 		free[c.kind] = a.createObject(c.kind, section{c.key, c.after}, free[c.kind])
 		if restore[c.key] != nil {
 			restore[c.key]()
+		}
+		if _, created := a.ofFile.identity[object{c.kind, c.key}]; created {
+			r.done(c)
+		} else {
+			a.failed(r, c, errors.New("the router refused it, for the reason logged above"))
 		}
 		a.giveWay()
 	}

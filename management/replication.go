@@ -1,7 +1,6 @@
 package management
 
 import (
-	"fmt"
 	"slices"
 
 	"qdrouter/amqp"
@@ -115,20 +114,18 @@ func (a *Agent) hasReplica(e *config.Entity) bool {
 
 // putReplica makes a source or a bridge what an entity says of it.
 func (a *Agent) putReplica(e *config.Entity) error {
-	b, owner := a.server.Broker(e.Str("broker")), a.entities.byIdentity["broker/"+e.Str("broker")].config
+	b := a.server.Broker(e.Str("broker"))
 	if b.Where() != nil {
-		return nil // it is made there
+		return nil // the leader creates it
 	}
-	d := config.BridgeDefinition(e, owner)
-	if e.Type.Name == "replicationSource" {
-		var err error
-		if d, err = config.SourceDefinition(e, owner); err != nil {
-			return badRequest("%s", oneLine(err))
-		}
+	d, err := a.definitionOf(e)
+	if err != nil {
+		return badRequest("%s", oneLine(err))
 	}
 	put := b.Declare
 	if a.hasReplica(e) {
 		put = func(d ...queue.Definition) error { return b.Update(d[0]) }
+		a.dropRoutes(e.Str("broker") + "/" + d.Name) // attached links stay
 	}
 	if err := put(*d); err != nil {
 		return badRequest("%s", oneLine(err))
@@ -262,47 +259,3 @@ func (a *Agent) followMove(m move) {
 
 // serves reports whether the address of a queue's name leads to it.
 func serves(d *queue.Definition) bool { return d.Waypoint && d.Role == queue.Live }
-
-// reloadReplicas carries out what a file changes.
-func (a *Agent) reloadReplicas(changes []change) (done []change, left []string) {
-	for _, c := range changes {
-		var err error
-		if c.before != nil && c.after != nil && way(c.before) != way(c.after) {
-			a.dropRoutes(c.key)
-		}
-		if c.after != nil {
-			err = a.putReplica(c.after)
-		} else {
-			_, err = deleteReplica(a, c.kind, &Request{Properties: amqp.Map{{Key: "identity", Value: c.key}}})
-		}
-		if err != nil {
-			left = append(left, fmt.Sprintf("%s: %s", c.key, oneLine(err)))
-			continue
-		}
-		done = append(done, c)
-	}
-	return done, left
-}
-
-// way is what the link routes of a source or bridge depend on.
-func way(e *config.Entity) [3]any {
-	return [3]any{e.Attrs["source"], e.Attrs["connector"], e.Attrs["linkRoute"]}
-}
-
-// replicasInFile are the sources and bridges of the file that a broker has, or with "" all.
-func (a *Agent) replicasInFile(name string) (list []*config.Entity) {
-	for _, e := range slices.Concat(a.file.Of("replicationSource"), a.file.Of("replicationBridge")) {
-		if name == "" || e.Str("broker") == name {
-			list = append(list, e)
-		}
-	}
-	return list
-}
-
-func (a *Agent) putReplicas(list []*config.Entity) {
-	for _, e := range list {
-		if err := a.putReplica(e); err != nil {
-			a.errorf("The %s of %s:%d is left out: %s", e.Type.Name, e.File, e.Line, oneLine(err))
-		}
-	}
-}

@@ -63,10 +63,14 @@ type store struct {
 	byName     map[string]*entity
 	count      map[string]int // by type
 	names      *config.Names  // theirs
+
+	unapplied  map[object]bool // sections that could not be applied in full
+	fileReadAt int64           // when the queue and replication sections were read, in milliseconds since 1970
 }
 
 func newStore() store {
-	return store{byIdentity: map[string]*entity{}, byName: map[string]*entity{}, count: map[string]int{}, names: config.NewNames()}
+	return store{byIdentity: map[string]*entity{}, byName: map[string]*entity{}, count: map[string]int{}, names: config.NewNames(),
+		unapplied: map[object]bool{}}
 }
 
 func (s *store) add(e *entity) {

@@ -357,17 +357,34 @@ func (s *Server) Reload(cfg *config.Config) error {
 	}
 	s.warnOfUnreached(cfg)
 	done := "nothing to change"
-	if n := len(r.Done) - mostListed; n > 0 {
-		done = fmt.Sprintf("%s and %d more", strings.Join(r.Done[:mostListed], ", "), n)
-	} else if len(r.Done) > 0 {
-		done = strings.Join(r.Done, ", ")
+	if len(r.Done) > 0 {
+		done = listed(r.Done, ", ")
+	} else if len(r.Left)+len(r.Pending)+len(r.Failed) > 0 {
+		done = "no change is in force yet"
+	}
+	if len(r.Failed) > 0 {
+		done += fmt.Sprintf("; %d not applied", len(r.Failed))
 	}
 	s.logf(logging.Server, logging.Notice, "Configuration read again: %s", done)
 	s.router.NoteEvent(router.Failure{What: router.ConfigurationRead, Reason: done})
+	if len(r.Pending) > 0 {
+		s.logf(logging.Server, logging.Notice, "In progress: %s", listed(r.Pending, "; "))
+	}
 	if len(r.Left) > 0 {
 		s.logf(logging.Server, logging.Warning, "Not changed before a restart: %s", strings.Join(r.Left, ", "))
 	}
+	if len(r.Failed) > 0 {
+		s.logf(logging.Server, logging.Error, "Not applied: %s", listed(r.Failed, "; "))
+	}
 	return nil
+}
+
+// listed joins the first mostListed items and counts the rest.
+func listed(items []string, separator string) string {
+	if n := len(items) - mostListed; n > 0 {
+		return fmt.Sprintf("%s and %d more", strings.Join(items[:mostListed], separator), n)
+	}
+	return strings.Join(items, separator)
 }
 
 // warnOfEffect says what the configuration asks for in vain.

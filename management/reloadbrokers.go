@@ -1,0 +1,236 @@
+package management
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"path/filepath"
+	"slices"
+
+	"qdrouter/broker"
+	"qdrouter/config"
+)
+
+// withNeededBrokers adds the brokers of the file that a request has deleted, if changed sections need them again.
+func (a *Agent) withNeededBrokers(file *config.Config, brokers, others []change) []change {
+	for _, e := range file.Of("broker") {
+		key := sectionKey(e)
+		needs := func(c change) bool {
+			return c.after != nil && c.after.HasBroker() && c.after.Str("broker") == e.Str("name")
+		}
+		if a.entity(key) == nil && !slices.ContainsFunc(brokers, func(c change) bool { return c.key == key }) && slices.ContainsFunc(others, needs) {
+			brokers = append(brokers, change{a.kindOf("broker"), key, nil, e})
+		}
+	}
+	return brokers
+}
+
+// checkStored finds the changes of queues, sources and bridges that their running brokers would refuse.
+func (a *Agent) checkStored(changes []change) error {
+	var errs []error
+	brokers := map[string]map[string]*broker.QueueInfo{}
+	for _, c := range changes {
+		owner, name := c.section().Str("broker"), c.section().Str("name")
+		b := a.server.Broker(owner)
+		if b == nil {
+			continue
+		}
+		if brokers[owner] == nil {
+			brokers[owner] = storedQueues(b)
+			if err := b.Info().Store.Failed; err != nil {
+				errs = append(errs, fmt.Errorf("%s %s: the store of broker '%s' has failed: %w", c.kind.Name, c.key, owner, err))
+			}
+		}
+		switch q := brokers[owner][name]; {
+		case q == nil:
+		case c.after == nil && q.Count > 0 && c.kind.Name == "queue": // it keeps its name while it drains
+		case c.after == nil:
+			delete(brokers[owner], name)
+		case sectionType(&q.Definition) != c.kind.Name:
+			errs = append(errs, fmt.Errorf("%s %s: a %s has that name; delete it first", c.kind.Name, c.key, sectionType(&q.Definition)))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// openBrokers opens the brokers that a file adds, all or none.
+func (a *Agent) openBrokers(file *config.Config, changes []change) (opened []*entity, err error) {
+	for _, c := range changes {
+		if c.after == nil || a.entity(c.key) != nil {
+			continue
+		}
+		e, err := a.openBroker(file, c)
+		if err != nil {
+			a.closeBrokers(opened)
+			return nil, fmt.Errorf("%s: %s", c.key, oneLine(err))
+		}
+		opened = append(opened, e)
+	}
+	return opened, nil
+}
+
+func (a *Agent) openBroker(file *config.Config, c change) (*entity, error) {
+	if slices.ContainsFunc(file.Of("brokerCluster"), func(e *config.Entity) bool { return e.Str("broker") == c.after.Str("name") }) {
+		return nil, errors.New("a new broker with a brokerCluster needs a restart")
+	}
+	dir := c.after.Str("dataDir")
+	for _, running := range a.brokers() {
+		if dir != "" && running.Has("dataDir") && filepath.Clean(running.Str("dataDir")) == filepath.Clean(dir) {
+			return nil, fmt.Errorf("the running broker '%s' uses the dataDir %s; to rename that broker, restart the router", running.Str("name"), dir)
+		}
+	}
+	e, err := a.newEntity(c.kind, c.after)
+	if err != nil {
+		return nil, err
+	}
+	if err := a.server.CreateBroker(c.after); err != nil {
+		return nil, fmt.Errorf("dataDir: %w", err)
+	}
+	return e, nil
+}
+
+// closeBrokers undoes openBrokers.
+func (a *Agent) closeBrokers(opened []*entity) {
+	for _, e := range opened {
+		if err := a.server.DeleteBroker(e.config.Str("name")); err != nil {
+			a.errorf("Closing %s: %s", e.identity, oneLine(err))
+		}
+	}
+}
+
+// reloadBrokers puts the opened brokers into service and gives the running ones their new settings.
+func (a *Agent) reloadBrokers(r *Reload, changes []change, opened []*entity) {
+	for _, c := range changes {
+		e := a.entity(c.key)
+		if c.after == nil {
+			continue
+		}
+		if e == nil {
+			r.done(c)
+			continue
+		}
+		delete(a.leaving, c.after.Str("name"))
+		changed := *c.after
+		changed.Attrs = maps.Clone(changed.Attrs)
+		for _, name := range []string{"dataDir", "sync"} {
+			was, given := e.config.Attrs[name]
+			if was == changed.Attrs[name] {
+				continue
+			}
+			r.Left = append(r.Left, c.key+" "+name)
+			a.retryLater(c)
+			if changed.Attrs[name] = was; !given {
+				delete(changed.Attrs, name)
+			}
+		}
+		if !sameSettings(e.config, &changed) {
+			r.done(c)
+		}
+		a.entities.set(e, &changed)
+	}
+	for _, e := range opened {
+		a.add(e)
+		a.restoreWaypoints(e.config.Str("name"))
+	}
+}
+
+// removeBrokers closes the brokers that a file no longer has, as soon as their queues have drained.
+func (a *Agent) removeBrokers(r *Reload, changes []change) {
+	for _, c := range changes {
+		e := a.entity(c.key)
+		if c.after != nil || e == nil {
+			continue
+		}
+		name := c.before.Str("name")
+		if a.drainsAny(name) {
+			a.leaving[name] = true
+			r.Pending = append(r.Pending, c.key+" is closed when its queues have drained")
+		} else if err := a.remove(e); err != nil {
+			a.failed(r, c, err)
+		} else {
+			r.done(c)
+		}
+	}
+}
+
+// reloadStored applies the changes of queues, sources and bridges. Removals come first in changes.
+func (a *Agent) reloadStored(r *Reload, changes []change) {
+	var applied []change
+	var wanted []*config.Entity
+	for _, c := range changes {
+		b := a.server.Broker(c.section().Str("broker"))
+		switch {
+		case b == nil: // a request has deleted the broker, and the file now drops the section
+		case b.Where() != nil:
+			r.Pending = append(r.Pending, fmt.Sprintf("%s %s is stored by the cluster's leader, so reload that router too", c.kind.Name, c.key))
+		case c.after != nil:
+			wanted = append(wanted, c.after)
+		default:
+			if err := a.removeStored(r, b, c); err != nil {
+				a.failed(r, c, err)
+			} else {
+				applied = append(applied, c)
+			}
+		}
+	}
+	a.declareNew(wanted)
+	for _, c := range changes {
+		if c.after == nil {
+			continue
+		}
+		notApplied, err := a.putSection(c.after)
+		if err != nil {
+			a.failed(r, c, err)
+			continue
+		}
+		if a.server.Broker(c.after.Str("broker")).Where() != nil {
+			continue
+		}
+		applied = append(applied, c)
+		if notApplied != "" {
+			r.Failed = append(r.Failed, notApplied)
+			a.retryLater(c)
+		}
+		if notApplied == "" || differBeyondDurable(c.before, c.after) {
+			r.done(c)
+		}
+	}
+	a.recordChanges(applied)
+}
+
+func differBeyondDurable(before, after *config.Entity) bool {
+	return before == nil || !sameSettings(withDurable(before, true), withDurable(after, true))
+}
+
+// removeStored deletes a source, a bridge or an empty queue. A queue with messages drains first.
+func (a *Agent) removeStored(r *Reload, b *broker.Broker, c change) error {
+	name := c.before.Str("name")
+	if c.kind.Name != "queue" {
+		if !a.hasReplica(c.before) {
+			return nil
+		}
+		if err := b.Delete(name, false, false); err != nil {
+			return err
+		}
+		a.dropRoutes(c.key)
+		r.done(c)
+		return nil
+	}
+	info, ok := b.Queue(name)
+	if !ok {
+		return nil
+	}
+	q := &queueRow{broker: c.before.Str("broker"), QueueInfo: info}
+	if q.Count > 0 {
+		if err := a.drainQueue(q); err != nil {
+			return err
+		}
+		r.Pending = append(r.Pending, fmt.Sprintf("queue %s is draining, and is deleted once consumers have received its %d messages", c.key, q.Count))
+		return nil
+	}
+	if _, err := deleteQueue(a, b, q, map[string]any{"ifEmpty": true}); err != nil {
+		return err
+	}
+	r.done(c)
+	return nil
+}

@@ -1,0 +1,257 @@
+package management
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"qdrouter/broker"
+	"qdrouter/broker/queue"
+	"qdrouter/config"
+)
+
+// Queues, replication sources and bridges are defined both in the file and in their broker's store. This file decides
+// between the two, as docs/reloading.md describes: a section is applied when its broker starts and when it is edited.
+// A change of the Raft leader is neither.
+
+// appliedSections is a store's record of the sections that were applied to it. A new leader uses it to tell an edited
+// section from a stored definition that a request has changed.
+type appliedSections struct {
+	Digests map[string]string `json:"digests"` // by name
+	// ReadAt is when the last edit was read from a file, in milliseconds since 1970. Members that read their files before
+	// that do not apply them.
+	ReadAt int64 `json:"readAt,omitempty"`
+}
+
+// appliedSectionsOf returns a broker's record. found is false for a new store and for one of an older release.
+func appliedSectionsOf(b *broker.Broker) (r appliedSections, found bool) {
+	if json.Unmarshal([]byte(b.AppliedSections()), &r) != nil || r.Digests == nil {
+		return appliedSections{Digests: map[string]string{}}, false
+	}
+	return r, true
+}
+
+func (a *Agent) storeAppliedSections(name string, r appliedSections) {
+	text, _ := json.Marshal(r) // strings and numbers only
+	if err := a.server.Broker(name).SetAppliedSections(string(text)); err != nil {
+		a.errorf("Broker %s cannot record which sections were applied: %s", name, oneLine(err))
+	}
+}
+
+// definitionOf returns what a queue, replicationSource or replicationBridge section asks its broker to store.
+func (a *Agent) definitionOf(e *config.Entity) (*queue.Definition, error) {
+	owner := a.entity("broker/" + e.Str("broker")).config
+	switch e.Type.Name {
+	case "replicationSource":
+		return config.SourceDefinition(e, owner)
+	case "replicationBridge":
+		return config.BridgeDefinition(e, owner), nil
+	}
+	return config.QueueDefinition(e, owner)
+}
+
+func digestOf(d queue.Definition) string {
+	d.Feed = queue.Feed{} // a source's origin is random
+	text, _ := json.Marshal(d)
+	sum := sha256.Sum256(text)
+	return hex.EncodeToString(sum[:8])
+}
+
+// sectionType returns the type of the section that defines d.
+func sectionType(d *queue.Definition) string {
+	switch d.Role {
+	case queue.Log:
+		return "replicationSource"
+	case queue.Bridging:
+		return "replicationBridge"
+	}
+	return "queue"
+}
+
+// storedQueues returns a broker's queues, sources and bridges by name.
+func storedQueues(b *broker.Broker) map[string]*broker.QueueInfo {
+	stored := map[string]*broker.QueueInfo{}
+	for _, q := range b.Queues() {
+		stored[q.Definition.Name] = &q
+	}
+	for _, i := range b.Bridges() {
+		stored[i.Definition.Name] = &broker.QueueInfo{Definition: i.Definition}
+	}
+	return stored
+}
+
+// setting returns a definition's value of an attribute.
+func setting(d *queue.Definition, attribute string) any {
+	row := &queueRow{QueueInfo: broker.QueueInfo{Definition: *d}}
+	switch d.Role {
+	case queue.Log:
+		return sourceColumns[attribute](row)
+	case queue.Bridging:
+		return bridgeColumns[attribute](&bridgeRow{BridgeInfo: broker.BridgeInfo{Definition: *d}})
+	}
+	return queueColumns[attribute](row)
+}
+
+// disagreement lists the settings in which a stored definition differs from the file's, or returns "". It leaves out
+// durable, which cannot be changed.
+func disagreement(stored, file *queue.Definition) string {
+	if sectionType(stored) != sectionType(file) {
+		return "it is a " + sectionType(stored) + " in the store"
+	}
+	text := func(v any) any {
+		if v == nil {
+			return "not set"
+		}
+		return v
+	}
+	var list []string
+	for _, attribute := range config.TypeByName(sectionType(file)).Attributes {
+		if !attribute.Create || attribute.Name == "durable" {
+			continue
+		}
+		if was, is := setting(stored, attribute.Name), setting(file, attribute.Name); was != is {
+			list = append(list, fmt.Sprintf("%s is %v in the store and %v in the file", attribute.Name, text(was), text(is)))
+		}
+	}
+	return strings.Join(list, ", ")
+}
+
+// dropsMessages reports whether the definition would make a ring queue drop messages that q holds.
+func dropsMessages(d *queue.Definition, q *broker.QueueInfo) bool {
+	return d.Ring && ((d.MaxCount > 0 && q.Count > d.MaxCount) || (d.MaxSize > 0 && q.Size > d.MaxSize))
+}
+
+// applyFile applies the file to a broker that has started, or whose cluster this router now leads.
+func (a *Agent) applyFile(name string) {
+	b := a.server.Broker(name)
+	sections := slices.DeleteFunc(slices.Concat(a.file.Of("replicationSource"), a.file.Of("replicationBridge"), a.file.Of("queue")),
+		func(e *config.Entity) bool { return e.Str("broker") != name })
+	if b.Where() != nil {
+		a.putSections(sections) // only their addresses are needed here
+		return
+	}
+	clustered, stored := a.server.Cluster(name) != nil, storedQueues(b)
+	record, recorded := appliedSectionsOf(b)
+	newer := a.entities.fileReadAt > record.ReadAt
+	digests := map[string]string{}
+	var wanted []*config.Entity
+	for _, e := range sections {
+		d, err := a.definitionOf(e)
+		if err != nil {
+			a.leaveOut(e, err)
+			continue
+		}
+		q, difference := stored[d.Name], "it is in the file and was deleted from the store"
+		if q != nil {
+			difference = disagreement(&q.Definition, d)
+		}
+		edited := record.Digests[d.Name] != digestOf(*d)
+		kept := "" // why the section is not applied
+		switch {
+		case q == nil && !(d.Durable && clustered && recorded):
+		case clustered && !(recorded && edited && newer):
+			kept = "a change of leader applies only edited sections"
+		case q != nil && !edited && dropsMessages(d, q) && difference != "":
+			kept = "the file's limit would drop messages"
+		}
+		switch {
+		case kept != "" && difference != "":
+			a.warnOfDisagreement(e, difference, "The store is kept, because "+kept)
+		case q != nil && difference != "" && dropsMessages(d, q):
+			a.warnOfDisagreement(e, difference, "The file is applied, which drops the oldest messages")
+		case q != nil && difference != "":
+			a.warnOfDisagreement(e, difference, "The file is applied")
+		}
+		if kept == "" {
+			wanted = append(wanted, e)
+		}
+		if digests[d.Name] = digestOf(*d); kept != "" && recorded {
+			digests[d.Name] = record.Digests[d.Name]
+		}
+	}
+	for _, e := range a.putSections(wanted) {
+		digests[e.Str("name")] = "" // the next leader tries again
+	}
+	for _, missing := range slices.Sorted(maps.Keys(stored)) {
+		if _, inFile := digests[missing]; inFile {
+			continue
+		}
+		digest, wasInFile := record.Digests[missing]
+		if wasInFile {
+			digests[missing] = digest
+		}
+		if t := sectionType(&stored[missing].Definition); wasInFile || t != "queue" {
+			a.warningf("The %s %s/%s is in the store and not in the file. The store is kept: to remove it, run qdmanage delete --type %[1]s --name %[3]s",
+				t, name, missing)
+		}
+	}
+	if clustered && !newer { // what the newer file has deleted must stay known
+		maps.Copy(digests, record.Digests)
+	}
+	if !maps.Equal(digests, record.Digests) {
+		if record.Digests = digests; recorded && newer {
+			record.ReadAt = a.entities.fileReadAt
+		}
+		a.storeAppliedSections(name, record)
+	}
+}
+
+func (a *Agent) warnOfDisagreement(e *config.Entity, difference, decision string) {
+	a.warningf("The %s %s/%s differs from %s:%d: %s. %s", e.Type.Name, e.Str("broker"), e.Str("name"), e.File, e.Line, difference, decision)
+}
+
+func (a *Agent) leaveOut(e *config.Entity, err error) {
+	a.errorf("The %s of %s:%d is left out: %s", e.Type.Name, e.File, e.Line, oneLine(err))
+}
+
+// putSections applies sections of the file, and returns those that failed.
+func (a *Agent) putSections(sections []*config.Entity) (failed []*config.Entity) {
+	a.declareNew(sections)
+	for _, e := range sections {
+		notApplied, err := a.putSection(e)
+		if err != nil {
+			a.leaveOut(e, err)
+			failed = append(failed, e)
+		} else if notApplied != "" {
+			a.warningf("The %s", notApplied)
+		}
+		if err != nil || notApplied != "" {
+			a.retryLater(change{kind: a.kindOf(e.Type.Name), key: sectionKey(e)})
+		}
+	}
+	return failed
+}
+
+// putSection applies one section. notApplied describes a setting that the stored queue cannot take.
+func (a *Agent) putSection(e *config.Entity) (notApplied string, err error) {
+	if e.Type.Name == "queue" {
+		return a.putQueue(e)
+	}
+	return "", a.putReplica(e)
+}
+
+// recordChanges notes in the brokers' stores which sections a reload has applied or removed.
+func (a *Agent) recordChanges(changes []change) {
+	records := map[string]appliedSections{}
+	for _, c := range changes {
+		name := c.section().Str("broker")
+		r, ok := records[name]
+		if !ok {
+			r, _ = appliedSectionsOf(a.server.Broker(name))
+			r.ReadAt = a.entities.fileReadAt
+			records[name] = r
+		}
+		if c.after == nil {
+			delete(r.Digests, c.before.Str("name"))
+		} else if d, err := a.definitionOf(c.after); err == nil {
+			r.Digests[d.Name] = digestOf(*d)
+		}
+	}
+	for name, r := range records {
+		a.storeAppliedSections(name, r)
+	}
+}
