@@ -3,6 +3,7 @@ package config
 import (
 	"fmt"
 	"net/netip"
+	"path"
 	"slices"
 	"strings"
 )
@@ -74,7 +75,34 @@ func (l *loader) clusters(entities []*Entity, faulty map[string]bool) {
 		if name := e.Str("sslProfile"); name != "" && !profiles[name] && !faulty["sslProfile"] {
 			l.refuse(e, e.Given, attrErrorf(e.Type, "sslProfile", "Cannot find sslProfile '%s'", name))
 		}
+		if text := openClusterPort(e, entities); text != "" {
+			l.warn(e, Warning{Module: "AGENT", Level: "warning", Text: fmt.Sprintf("brokerCluster '%s': %s", e.Str("name"), text)})
+		}
 	}
+}
+
+// openClusterPort returns a warning if a client that has to authenticate at a listener could pass for a member, or "".
+func openClusterPort(cluster *Entity, entities []*Entity) string {
+	caOf := map[string]string{}
+	for _, e := range entities {
+		if e.Type.Name == "sslProfile" && e.Has("caCertFile") {
+			caOf[e.Str("name")] = path.Clean(e.Str("caCertFile"))
+		}
+	}
+	ca := caOf[cluster.Str("sslProfile")]
+	for _, e := range entities {
+		if e.Type.Name != "listener" || !e.Bool("authenticatePeer") || e.Str("role") == "inter-router" || e.Str("role") == "edge" {
+			continue
+		}
+		if !cluster.Has("sslProfile") {
+			return "clients must authenticate, but any process on this machine can act as a member and read the queues; give the cluster an sslProfile"
+		}
+		if ca != "" && ca == caOf[e.Str("sslProfile")] {
+			return fmt.Sprintf("the CA in %s also signs the certificates of clients, so a client whose certificate is valid for a member's host "+
+				"can act as that member; give the cluster an sslProfile with a CA that signs members only", ca)
+		}
+	}
+	return ""
 }
 
 // checkMembers finds what is wrong with the members of a cluster.

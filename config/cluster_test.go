@@ -1,6 +1,10 @@
 package config
 
-import "testing"
+import (
+	"fmt"
+	"strings"
+	"testing"
+)
 
 // A cluster needs a broker with a disk, and nobody listens in on it.
 func TestClusters(t *testing.T) {
@@ -30,5 +34,23 @@ func TestClusters(t *testing.T) {
 			problems: []string{"9 brokerCluster.listen: ~brokerCluster: other machines can reach :1: give an sslProfile, so that nobody else can read the messages or be a member"}},
 	} {
 		tt.run(t, FormatConf)
+	}
+}
+
+func TestWarningAboutAnOpenClusterPort(t *testing.T) {
+	const file = "broker {\n name: b1\n dataDir: /d\n}\nsslProfile {\n name: clients\n caCertFile: /ca.pem\n}\n" +
+		"sslProfile {\n name: shared\n caCertFile: //ca.pem\n}\nsslProfile {\n name: own\n caCertFile: /members.pem\n}\n" +
+		"listener {\n sslProfile: clients\n %s\n}\nbrokerCluster {\n name: c\n member: n1\n members: n1=localhost:1\n %s\n}\n"
+	for _, tt := range []struct{ listener, cluster, want string }{
+		{"", "", ""},
+		{"", "sslProfile: shared", ""},
+		{"authenticatePeer: yes", "", "give the cluster an sslProfile"},
+		{"authenticatePeer: yes", "sslProfile: shared", "a CA that signs members only"},
+		{"authenticatePeer: yes", "sslProfile: own", ""},
+	} {
+		c, err := Parse("test.conf", FormatConf, fmt.Appendf(nil, file, tt.listener, tt.cluster))
+		if got := strings.Join(warnings(c), "\n"); err != nil || !strings.Contains(got, tt.want) || (got == "") != (tt.want == "") {
+			t.Errorf("%+v: warnings %q, error %v", tt, got, err)
+		}
 	}
 }

@@ -3,7 +3,6 @@ package server
 import (
 	"cmp"
 	"context"
-	"crypto/tls"
 	"fmt"
 	"net"
 	"time"
@@ -62,7 +61,7 @@ func (s *Server) createClustered(e, c *config.Entity, o broker.Options) error {
 	if opt.Listener, err = net.Listen("tcp", listen); err != nil {
 		return fmt.Errorf("brokerCluster %s cannot listen on %s: %s", opt.Name, listen, reason(err))
 	}
-	opt.Dial = s.secureMembers(c.Str("sslProfile"), &opt.Listener)
+	s.secureMembers(c.Str("sslProfile"), &opt)
 	m.Broker = broker.Elsewhere(o.Name, func() (host string, port uint16, why error) {
 		self := m.cluster.Status()
 		for _, other := range m.cluster.Others() {
@@ -121,27 +120,6 @@ func elsewhere(name string, s cluster.Status) error {
 	return fmt.Errorf("the queues of broker %s are at member %s of its cluster now", name, s.Leader)
 }
 
-// secureMembers has members show each other certificates of the profile's authorities, and returns how to reach others.
-func (s *Server) secureMembers(profile string, listener *net.Listener) func(context.Context, string) (net.Conn, error) {
-	if profile == "" {
-		return func(ctx context.Context, address string) (net.Conn, error) {
-			return new(net.Dialer).DialContext(ctx, "tcp", address)
-		}
-	}
-	current := s.profiles.follow(profile)
-	*listener = tls.NewListener(*listener, &tls.Config{GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) {
-		return current().Server(true)
-	}})
-	return func(ctx context.Context, address string) (net.Conn, error) {
-		host, _, _ := net.SplitHostPort(address)
-		settings, err := current().Client(host, true)
-		if err != nil {
-			return nil, err
-		}
-		return (&tls.Dialer{Config: settings}).DialContext(ctx, "tcp", address)
-	}
-}
-
 // lead has the queues of a broker here until ctx ends.
 func (s *Server) lead(ctx context.Context, m *member, o broker.Options, t *cluster.Term) {
 	o.Store, o.Dir, o.Memory = t, "", brokerMemory
@@ -171,6 +149,28 @@ func (s *Server) lead(ctx context.Context, m *member, o broker.Options, t *clust
 	s.agent.BrokerFollows(o.Name, m.cluster.Definitions())
 }
 
+// notReady returns why a broker keeps its router from being ready, or "". The caller holds Server.mu.
+func (m *member) notReady() string {
+	if m.cluster != nil {
+		s := m.cluster.Status()
+		why := fmt.Sprintf("member %s of cluster %s is %s", s.Member, m.cluster.Name(), s.State)
+		switch {
+		case !s.InSync() && s.Why != "":
+			return why + ": " + s.Why
+		case !s.InSync():
+			return why
+		case s.State == cluster.Ready:
+			return ""
+		case m.link == nil:
+			return why + ", and is loading its queues"
+		}
+	}
+	if !m.link.connected() {
+		return m.link.name + " is not connected"
+	}
+	return ""
+}
+
 // clusterSamples are the metrics of this router's part in a cluster, if it has one.
 func clusterSamples(m *cluster.Member) []web.Sample {
 	if m == nil {
@@ -178,7 +178,7 @@ func clusterSamples(m *cluster.Member) []web.Sample {
 	}
 	self, ready := m.Status(), 0
 	for _, s := range m.Members() {
-		if s.State == cluster.Ready || s.State == cluster.Active {
+		if s.InSync() {
 			ready++
 		}
 	}

@@ -9,7 +9,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -38,11 +37,12 @@ type Status struct {
 	Last      uint64 // and that its log has
 	LastTerm  uint64 // of that, while it knows no leader
 	Votes     bool
-	Members   []string      `json:",omitempty"` // ids of all, as its log has them
-	Contact   time.Duration `json:"-"`          // since it has heard of a leader; 0 = it leads, or never has
-	Notes     []notes       `json:",omitempty"` // taken last
-	Full      bool          // its disk nearly is
-	NoRoom    bool          `json:",omitempty"` // it is so full that the last entries were not stored
+	Members   []string          `json:",omitempty"` // ids of all, as its log has them
+	Addresses map[string]string `json:",omitempty"` // of those, by id
+	Contact   time.Duration     `json:"-"`          // since it has heard of a leader; 0 = it leads, or never has
+	Notes     []notes           `json:",omitempty"` // taken last
+	Full      bool              // its disk nearly is
+	NoRoom    bool              `json:",omitempty"` // it is so full that the last entries were not stored
 
 	Version         int            `json:",omitempty"` // newest protocol version that it speaks; 0 = not known
 	Versions        map[string]int `json:",omitempty"` // last known versions of the other members
@@ -53,8 +53,8 @@ type Status struct {
 const (
 	Starting = "STARTING" // it looks for the others
 	Stalled  = "STALLED"  // there is no majority that it could be part of
-	CatchUp  = "CATCH-UP" // it gets what the others have, and does not vote yet
-	Ready    = "READY"    // it follows
+	CatchUp  = "CATCH-UP" // it follows, but lacks committed entries or does not vote yet
+	Ready    = "READY"    // it follows, has caught up and votes
 	Active   = "ACTIVE"   // it leads
 	Failed   = "FAILED"   // it has left
 	Stopped  = "STOPPED"  // it was stopped
@@ -85,8 +85,10 @@ func (m *Member) Status() Status {
 		s.Applied = max(s.Applied, log.AppliedIndex()) // some entries are the log's own
 		s.Founding = m.founder.Load() && log.LastIndex() == 1
 		s.Votes = !m.joining.Load() && votes(log, raft.ServerID(m.opt.Member))
+		s.Addresses = map[string]string{}
 		for _, member := range servers(log) {
 			s.Members = append(s.Members, string(member.ID))
+			s.Addresses[string(member.ID)] = m.addressOf(member.ID, member.Address)
 		}
 		if last := log.LastContact(); !last.IsZero() && s.Leader != s.Member {
 			s.Contact = time.Since(last)
@@ -97,7 +99,7 @@ func (m *Member) Status() Status {
 		case leader == "":
 			s.State, s.Why = leaderless(&s, seen, refused)
 			s.LastTerm = lastTerm(log)
-		case !s.Votes:
+		case !s.Votes || !m.catchUp.reached(s.Applied, time.Now()):
 			s.State = CatchUp
 		default:
 			s.State = Ready
@@ -110,6 +112,9 @@ func (m *Member) Status() Status {
 		case s.works() && s.Full:
 			s.Why = "its disk is nearly full"
 		}
+	}
+	if !s.works() {
+		m.problems.explain(&s)
 	}
 	if failed != nil {
 		s.State, s.Why = Failed, failed.Error()
@@ -149,6 +154,9 @@ func (m *Member) heard() []Status {
 			}
 		}
 		s.Version = m.versions.of(p.ID)
+		if s.State == Silent {
+			s.Why = m.problems.with(p.ID)
+		}
 		list = append(list, s)
 	}
 	return list
@@ -216,33 +224,6 @@ func differs(own []notes, others []*Status, members int) bool {
 	return false
 }
 
-// Transfer has another member lead.
-func (m *Member) Transfer(id string) error {
-	for _, p := range m.peers() {
-		if p.ID == id {
-			return m.request(hello{Want: wantTransfer, About: id, Address: p.Address})
-		}
-	}
-	return fmt.Errorf("there is no member %s", id)
-}
-
-// Stop ends the part that a member has in the cluster until its process is started again. What leads hands over first.
-func (m *Member) Stop(id string) error {
-	if id != m.opt.Member {
-		for _, p := range m.peers() {
-			if p.ID == id {
-				if _, err := m.statusAt(p.Address); err != nil {
-					return fmt.Errorf("member %s does not answer, and was not stopped: %w", id, err)
-				}
-				_, err := m.ask(m.ctx, p.Address, hello{Want: wantStop})
-				return err
-			}
-		}
-		return fmt.Errorf("there is no member %s", id)
-	}
-	return m.await(operation{do: m.halt})
-}
-
 // halt leaves the member stopped, with all that its store has in the file. One that has failed goes on saying why.
 func (m *Member) halt() error {
 	if m.failure() != nil {
@@ -259,21 +240,11 @@ func (m *Member) halt() error {
 	return err
 }
 
-// StopAll stops all members that answer. The leader closes its broker while it has a majority, and those that follow it stop
-// with the same store as it has.
-func (m *Member) StopAll() error {
-	peers := m.peers()
-	if m.request(hello{Want: wantStopAll}) != nil { // nobody leads
-		m.stopOthers(peers)
-	}
-	return m.Stop(m.opt.Member)
-}
-
 // dismissLimit is how long a leader that stops all waits for those that are behind.
 const dismissLimit = 3 * time.Second
 
 // dismiss stops the others when they have taken notes behind the last entry.
-func (m *Member) dismiss(log *raft.Raft) {
+func (m *Member) dismiss(log *raft.Raft, user string) {
 	if f := log.Apply(append(newEntry(entryNotes, 0, 0, 0), rand.Text()...), enterLimit); m.outcome(f) == nil {
 		behind := func(s *Status) bool {
 			return s.Logged && !slices.ContainsFunc(s.Notes, func(n notes) bool { return n.Index == f.Index() })
@@ -282,22 +253,7 @@ func (m *Member) dismiss(log *raft.Raft) {
 			time.Sleep(20 * time.Millisecond)
 		}
 	}
-	m.stopOthers(m.peers())
-}
-
-func (m *Member) stopOthers(peers []Peer) {
-	var asking sync.WaitGroup
-	for _, p := range peers {
-		if p.ID == m.opt.Member {
-			continue
-		}
-		asking.Go(func() {
-			if _, err := m.ask(m.ctx, p.Address, hello{Want: wantStop}); err != nil {
-				m.opt.Logf("member %s is not known to have stopped: %v", p.ID, err)
-			}
-		})
-	}
-	asking.Wait()
+	m.As(user).stopOthers(m.peers())
 }
 
 // errStopped is why a stopped member does nothing.
@@ -448,16 +404,28 @@ func (m *Member) request(h hello) error {
 	return err
 }
 
-// lead does what only the leader can.
-func (m *Member) lead(log *raft.Raft, want string, id raft.ServerID, address raft.ServerAddress) error {
+// A command is a request to the leader.
+type command struct {
+	want    string
+	id      raft.ServerID // the member that it is about
+	address raft.ServerAddress
+	user    string
+	asker   string // member, user and network address, for the log
+}
+
+// lead carries out a command, and logs each change of membership or leadership.
+func (m *Member) lead(log *raft.Raft, c command) error {
 	if log.State() != raft.Leader {
 		if _, leader := log.LeaderWithID(); leader != "" {
 			return fmt.Errorf("member %s does not lead, but %s", m.opt.Member, leader)
 		}
 		return fmt.Errorf("member %s knows of none that leads", m.opt.Member)
 	}
+	id, address := c.id, c.address
+	listed := slices.ContainsFunc(servers(log), func(s raft.Server) bool { return s.ID == id })
 	var f raft.Future
-	switch want {
+	var change string
+	switch c.want {
 	case wantJoin:
 		if err := m.reaches(id, address); err != nil {
 			return err
@@ -467,21 +435,25 @@ func (m *Member) lead(log *raft.Raft, want string, id raft.ServerID, address raf
 				return err
 			}
 		}
-		f = log.AddNonvoter(id, address, 0, enterLimit)
+		f, change = log.AddNonvoter(id, address, 0, enterLimit), fmt.Sprintf("adding member %s at %s without a vote", id, address)
 	case wantAdd:
-		return m.invite(log, string(id), string(address))
+		return m.invite(log, string(id), string(address), c.user)
 	case wantVote:
-		if !slices.ContainsFunc(servers(log), func(s raft.Server) bool { return s.ID == id }) {
+		if !listed {
 			return fmt.Errorf("member %s was removed", id)
 		}
-		f = log.AddVoter(id, address, 0, enterLimit)
+		f, change = log.AddVoter(id, address, 0, enterLimit), fmt.Sprintf("giving member %s a vote", id)
 	case wantRemove:
+		if !listed {
+			return fmt.Errorf("%s is not a member, so nothing was removed", id)
+		}
 		if err := m.spares(log, id); err != nil {
 			return err
 		}
-		f = log.RemoveServer(id, 0, enterLimit)
+		f, change = log.RemoveServer(id, 0, enterLimit), fmt.Sprintf("removing member %s", id)
 	case wantStopAll:
-		return m.await(operation{last: m.dismiss, do: m.halt})
+		m.opt.Logf("member %s: stopping all members, requested by %s", m.opt.Member, c.asker)
+		return m.await(operation{last: func(log *raft.Raft) { m.dismiss(log, c.user) }, do: m.halt})
 	case wantTransfer:
 		if string(id) == m.opt.Member {
 			return nil
@@ -489,11 +461,16 @@ func (m *Member) lead(log *raft.Raft, want string, id raft.ServerID, address raf
 		if !votes(log, id) { // this one would give up the lead, and that one could not take it
 			return fmt.Errorf("member %s cannot lead before it has caught up", id)
 		}
-		f = log.LeadershipTransferToServer(id, address)
+		f, change = log.LeadershipTransferToServer(id, address), fmt.Sprintf("transferring leadership to member %s", id)
 	default:
-		return fmt.Errorf("member %s does not know the request %q", m.opt.Member, want)
+		return fmt.Errorf("member %s does not know the request %q", m.opt.Member, c.want)
 	}
-	return m.outcome(f)
+	err, result := m.outcome(f), "done"
+	if err != nil { // it is logged too, because it may still take effect
+		result = err.Error()
+	}
+	m.opt.Logf("member %s: %s, requested by %s: %s", m.opt.Member, change, c.asker, result)
+	return err
 }
 
 // How long a request may take to enter the log, and then to take effect. Who has asked waits for greetLimit.
@@ -540,17 +517,18 @@ const nearly = 64
 // seekVote asks for a vote when this member has none and is about where the others are.
 func (m *Member) seekVote(log *raft.Raft) {
 	id := raft.ServerID(m.opt.Member)
-	address, leader := log.LeaderWithID()
+	logged, leader := log.LeaderWithID()
 	if leader == "" || leader == id || !m.joining.Load() && votes(log, id) {
 		return
 	}
-	s, err := m.statusAt(string(address))
+	address := m.addressOf(leader, logged)
+	s, err := m.statusAt(address)
 	if err == nil && s.Committed <= log.AppliedIndex()+nearly {
-		if _, err = m.ask(m.ctx, string(address), hello{Want: wantVote, Address: m.address()}); err == nil {
+		if _, err = m.ask(m.ctx, address, hello{Want: wantVote, Address: m.address()}); err == nil {
 			m.joining.Store(false)
 		}
 	}
 	if err != nil {
-		m.opt.Logf("member %s does not vote yet: %v", m.opt.Member, err)
+		m.logRarely("vote", "it does not vote yet: %v", err)
 	}
 }

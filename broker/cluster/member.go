@@ -31,10 +31,13 @@ type Options struct {
 	Size    int    // how many have to be there before the cluster begins; 0 = all
 	Dir     string
 
-	// Listener takes connections of other members, and Dial makes them; who is at the other end is for them to know.
-	// The listener is closed with the member.
+	// Listener accepts connections from other members, and is closed with the member. Dial connects to a member. With TLS, both
+	// return a *tls.Conn.
 	Listener net.Listener
 	Dial     func(ctx context.Context, address string) (net.Conn, error)
+
+	// Authorize returns an error unless the caller on an accepted connection is the member at that address; nil = all callers are trusted.
+	Authorize func(ctx context.Context, c net.Conn, address string) error
 
 	// ElectionTimeout is how long nothing is heard of the leader until another one is elected; 0 = 500 ms.
 	ElectionTimeout time.Duration
@@ -67,6 +70,11 @@ type Member struct {
 	state     *state
 	streams   *streams
 	versions  versions
+	catchUp   catchUp
+	problems  problems
+	invited   invitations
+	greetings greetings
+	repeats   throttle
 	logs      checkedLog
 	transport *raft.NetworkTransport    // set before log is
 	log       atomic.Pointer[raft.Raft] // nil until it is part of a cluster
@@ -151,6 +159,7 @@ func New(o Options) (*Member, error) {
 	}
 	m.running.Go(m.survey)
 	m.running.Go(m.watch)
+	m.running.Go(m.trackLeader)
 	m.serving.Go(m.listen)
 	m.running.Go(m.run)
 	return m, nil
@@ -319,23 +328,24 @@ func (m *Member) setWhy(why string) {
 func (m *Member) others() (list []*Status) {
 	var mu sync.Mutex
 	var asking sync.WaitGroup
+	failures := map[string]error{}
 	for _, p := range m.peers() {
 		if p.ID == m.opt.Member {
 			continue
 		}
 		asking.Go(func() {
 			s, err := m.statusAt(p.Address)
-			if _, said := err.(refusal); said {
-				m.opt.Logf("member %s: %v", m.opt.Member, err)
+			mu.Lock()
+			defer mu.Unlock()
+			if err != nil {
+				failures[p.ID] = err
+				return
 			}
-			if err == nil {
-				mu.Lock()
-				list = append(list, s)
-				mu.Unlock()
-			}
+			list = append(list, s)
 		})
 	}
 	asking.Wait()
+	m.noteProblems(failures)
 	return list
 }
 
@@ -347,11 +357,7 @@ func (m *Member) peers() []Peer {
 	}
 	var list []Peer
 	for _, s := range servers(log) {
-		address, err := m.ServerAddr(s.ID)
-		if err != nil {
-			address = s.Address
-		}
-		list = append(list, Peer{string(s.ID), string(address)})
+		list = append(list, Peer{string(s.ID), m.addressOf(s.ID, s.Address)})
 	}
 	return list
 }
@@ -405,8 +411,8 @@ func (m *Member) begin() error {
 	transport := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		MaxRPCsInFlight: 1, // raft's pipeline blocks for good when a request is refused while two more are on their way
 
-		Stream: m.streams.layer(), ServerAddressProvider: m, MaxPool: 3, Timeout: 10 * time.Second, Logger: c.Logger, MsgpackUseNewTimeFormat: true})
-	log, err := raft.NewRaft(c, m.state, cache, disk, snapshots{m.state}, transport)
+		Stream: m.streams.layer(), ServerAddressProvider: m, MaxPool: maxPool, Timeout: 10 * time.Second, Logger: c.Logger, MsgpackUseNewTimeFormat: true})
+	log, err := raft.NewRaft(c, m.state, cache, disk, snapshots{m.state}, m.redialer(transport))
 	if err != nil {
 		return errors.Join(err, transport.Close())
 	}
@@ -414,6 +420,7 @@ func (m *Member) begin() error {
 		m.founder.Store(list[0].ID == founding)
 	}
 	m.setWhy("")
+	m.catchUp.reset()
 	m.transport = transport
 	m.log.Store(log)
 	return nil
@@ -421,10 +428,8 @@ func (m *Member) begin() error {
 
 // A logWriter has the errors of the consensus in our log, each once a minute: what it tries in vain it tries often.
 type logWriter struct {
-	m     *Member
-	mu    sync.Mutex
-	since time.Time
-	said  map[string]bool // since then
+	m       *Member
+	repeats throttle
 }
 
 func (w *logWriter) Write(b []byte) (int, error) {
@@ -434,13 +439,7 @@ func (w *logWriter) Write(b []byte) (int, error) {
 	if strings.HasPrefix(line, "failed to get log:") {
 		return len(b), nil // it was cut: the other member gets a copy of the store
 	}
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if now := time.Now(); now.Sub(w.since) > time.Minute {
-		w.since, w.said = now, map[string]bool{}
-	}
-	if w.m.ctx.Err() == nil && !w.m.mute.Load() && !w.said[about] {
-		w.said[about] = true
+	if w.m.ctx.Err() == nil && !w.m.mute.Load() && w.repeats.allow(about) {
 		w.m.opt.Logf("%s", line)
 	}
 	return len(b), nil

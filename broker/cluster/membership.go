@@ -9,31 +9,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Remove takes a member out of the cluster: it counts for no majority any more, and stays out until it is added or its directory
-// is empty. It is refused when those that are left, and answer, would be no majority.
-func (m *Member) Remove(id string) error {
-	if id != m.opt.Member && m.Status().State == Removed { // it would never learn what came of it
-		return fmt.Errorf("member %s is out of the cluster itself: ask the router of one that is in", m.opt.Member)
-	}
-	return m.request(hello{Want: wantRemove, About: id})
-}
-
-// Add has a member join that runs and does not by itself: it was removed, is stopped or has failed, or has other data. What it has
-// is set aside. Its address may be "" when the cluster or the configuration knows it.
-func (m *Member) Add(id, address string) error {
-	for _, p := range slices.Concat(m.peers(), m.opt.Members) {
-		if p.ID == id && address == "" {
-			address = p.Address
-		}
-	}
-	if address == "" {
-		return fmt.Errorf("the configuration does not say where member %s is: give its host:port", id)
-	}
-	return m.request(hello{Want: wantAdd, About: id, Address: address})
-}
-
 // invite is the leader's part of Add.
-func (m *Member) invite(log *raft.Raft, id, address string) error {
+func (m *Member) invite(log *raft.Raft, id, address, user string) error {
+	defer m.invited.add(Peer{id, address})()
 	s, err := m.statusAt(address)
 	if err != nil {
 		return fmt.Errorf("member %s has to run at %s: %w", id, address, err)
@@ -47,7 +25,7 @@ func (m *Member) invite(log *raft.Raft, id, address string) error {
 	if err := m.outcome(log.Barrier(enterLimit)); err != nil { // a majority has all, without it
 		return err
 	}
-	_, err = m.ask(m.ctx, address, hello{Want: wantAnew, About: id, Address: m.address()})
+	_, err = m.ask(m.ctx, address, hello{Want: wantAnew, About: id, Address: m.address(), User: user})
 	return err
 }
 
@@ -79,18 +57,21 @@ func (s *Status) mayBeAdded(id string) error {
 // works reports whether the member leads or follows.
 func (s *Status) works() bool { return s.State == Active || s.State == Ready || s.State == CatchUp }
 
+// InSync reports whether the member is the leader, or a follower that has caught up.
+func (s *Status) InSync() bool { return s.State == Active || s.State == Ready }
+
 // accept is the part of the member that is added.
-func (m *Member) accept(h *hello) error {
+func (m *Member) accept(h *hello, asker string) error {
 	self := m.Status()
 	if err := self.mayBeAdded(h.About); err != nil {
 		return err
 	}
 	return m.operate(func() error {
-		if err := m.beginAnew("it is added to the cluster of " + h.Member); err != nil {
+		if err := m.beginAnew("it is added to the cluster by " + asker); err != nil {
 			return err
 		}
 		m.state.id.Store(&h.Cluster) // what is left of the cluster that it was part of must not get its vote
-		if _, err := m.ask(m.ctx, h.Address, hello{Want: wantJoin, Address: m.address()}); err != nil {
+		if _, err := m.ask(m.ctx, h.Address, hello{Want: wantJoin, Address: m.address(), User: h.User}); err != nil {
 			return err
 		}
 		m.joining.Store(true)
@@ -126,7 +107,7 @@ func (m *Member) spares(log *raft.Raft, id raft.ServerID) error {
 			continue
 		}
 		voters++
-		if string(s.ID) == m.opt.Member || slices.ContainsFunc(others, func(o *Status) bool { return o.Member == string(s.ID) && o.works() && !o.NoRoom }) {
+		if string(s.ID) == m.opt.Member || slices.ContainsFunc(others, func(o *Status) bool { return o.Member == string(s.ID) && o.InSync() && !o.NoRoom }) {
 			there++
 		}
 	}

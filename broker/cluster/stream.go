@@ -1,7 +1,9 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
+	"crypto/tls"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -23,6 +25,7 @@ type hello struct {
 	Want    string
 	About   string `json:",omitempty"` // member that a request is about; "" = the one that asks
 	Address string `json:",omitempty"` // where it listens
+	User    string `json:",omitempty"` // the management user who made the request
 	versionRange
 }
 
@@ -42,9 +45,10 @@ const (
 
 // A reply answers a hello.
 type reply struct {
-	Error  string  `json:",omitempty"`
-	Leads  bool    `json:",omitempty"` // a request to the leader has reached it
-	Status *Status `json:",omitempty"`
+	Error    string  `json:",omitempty"`
+	Leads    bool    `json:",omitempty"` // a request to the leader has reached it
+	Status   *Status `json:",omitempty"`
+	Unlisted bool    `json:",omitempty"` // the cluster works, and the caller is not one of its members
 	versionRange
 }
 
@@ -53,7 +57,16 @@ const (
 	lineLimit  = 64 << 10
 )
 
-var errStranger = errors.New("this is no member of a cluster")
+var (
+	errStranger = errors.New("the peer is not a cluster member")
+	errUsesTLS  = fmt.Errorf("%w: the peer uses TLS, but this member's brokerCluster has no sslProfile", ErrTLS)
+)
+
+// tlsHandshakeRecord is the first byte that a TLS client sends.
+const tlsHandshakeRecord = 0x16
+
+// expired is a deadline that ends all I/O at once.
+var expired = time.Unix(1, 0)
 
 // readLine reads a line, and nothing behind it.
 func readLine(c net.Conn, v any) error {
@@ -64,6 +77,9 @@ func readLine(c net.Conn, v any) error {
 		}
 		if b[0] == '\n' {
 			return json.Unmarshal(line, v)
+		}
+		if len(line) == 0 && b[0] == tlsHandshakeRecord {
+			return errUsesTLS
 		}
 		if len(line) == lineLimit {
 			return errStranger
@@ -87,16 +103,13 @@ func (m *Member) say(ctx context.Context, address string, h hello) (net.Conn, *r
 	if err != nil {
 		return nil, nil, err
 	}
-	defer context.AfterFunc(ctx, func() { c.SetDeadline(time.Now()) })()
+	defer context.AfterFunc(ctx, func() { c.SetDeadline(expired) })()
 	h.Name, h.Cluster, h.Member = m.opt.Name, m.clusterID(), m.opt.Member
 	h.versionRange = m.versionRange()
 	r := new(reply)
-	err = writeLine(c, h)
-	if err == nil {
-		err = readLine(c, r)
-	}
+	err = converse(c, h, r)
 	if err == nil && r.Error != "" {
-		err = refusal{r.Error, r.Leads}
+		err = refusal{why: r.Error, leads: r.Leads, unlisted: r.Unlisted}
 	}
 	if err == nil {
 		if mismatch := h.checkPeer("member "+m.opt.Member, r.versionRange, "the member at "+address); mismatch != nil {
@@ -113,10 +126,31 @@ func (m *Member) say(ctx context.Context, address string, h hello) (net.Conn, *r
 	return c, r, nil
 }
 
+// converse sends a hello and reads the reply.
+func converse(c net.Conn, h hello, r *reply) error {
+	secured, isTLS := c.(*tls.Conn)
+	if isTLS {
+		err := secured.Handshake()
+		if errors.As(err, new(tls.RecordHeaderError)) {
+			return fmt.Errorf("%w: the peer does not use TLS; give its brokerCluster an sslProfile", ErrTLS)
+		}
+		if err != nil {
+			return asTLSError(err)
+		}
+	}
+	unsent := writeLine(c, h)
+	err := readLine(c, r) // a peer that has closed the connection may have left the reason
+	if isTLS && errors.As(err, new(*net.OpError)) {
+		return asTLSError(err)
+	}
+	return cmp.Or(err, unsent)
+}
+
 // A refusal is what another member has said.
 type refusal struct {
-	why   string
-	leads bool // that member does
+	why      string
+	leads    bool // that member does
+	unlisted bool // see reply.Unlisted
 }
 
 func (r refusal) Error() string { return r.why }
@@ -150,24 +184,66 @@ func (m *Member) listen() {
 			return
 		}
 		if err != nil {
-			m.opt.Logf("a member could not connect: %v", err)
+			m.logRarely("accept", "cannot accept a connection: %v", err)
 			time.Sleep(50 * time.Millisecond)
 			continue
 		}
+		c.SetDeadline(time.Now().Add(greetLimit))
+		m.greetings.add(c)
 		m.serving.Go(func() { m.greet(c) })
 	}
 }
 
+// readHello completes the TLS handshake, if there is one, and reads the hello. It logs TLS failures, and tells a peer that disagrees
+// about the use of TLS.
+func (m *Member) readHello(c net.Conn, h *hello) error {
+	defer m.greetings.remove(c)
+	var err error
+	if secured, ok := c.(*tls.Conn); ok {
+		err = secured.Handshake()
+		if plain, ok := errors.AsType[tls.RecordHeaderError](err); ok && plain.Conn != nil {
+			writeLine(plain.Conn, reply{Error: "the peer requires TLS: give this member's brokerCluster an sslProfile"})
+		}
+		if err != nil {
+			err = asTLSError(err)
+		}
+	}
+	if err == nil {
+		err = readLine(c, h)
+	}
+	if err == errUsesTLS {
+		writeLine(c, reply{Error: err.Error()}) // the client sees that this is not TLS
+	}
+	if errors.Is(err, ErrTLS) {
+		m.logRefusal(c, err)
+	}
+	return err
+}
+
+func (m *Member) logRefusal(c net.Conn, why error) {
+	host, _, _ := net.SplitHostPort(c.RemoteAddr().String())
+	m.logRarely(fmt.Sprint("from ", host, errors.Is(why, ErrTLS)), "refused a connection from %s: %v", c.RemoteAddr(), why)
+}
+
 // greet answers a hello.
 func (m *Member) greet(c net.Conn) {
-	c.SetDeadline(time.Now().Add(greetLimit))
-	defer context.AfterFunc(m.net, func() { c.SetDeadline(time.Now()) })()
+	defer context.AfterFunc(m.net, func() { c.SetDeadline(expired) })()
 	var h hello
-	if err := readLine(c, &h); err != nil {
+	if err := m.readHello(c, &h); err != nil {
 		c.Close()
 		return
 	}
-	r, err := m.answer(&h)
+	if err := m.authorize(c, &h); err != nil {
+		unlisted := errors.As(err, new(unlistedError))
+		if unlisted {
+			m.logRefusal(c, err)
+		}
+		self := m.Status()
+		writeLine(c, reply{Error: err.Error(), Unlisted: unlisted && self.works()})
+		c.Close()
+		return
+	}
+	r, err := m.answer(&h, c.RemoteAddr())
 	if err != nil {
 		r = &reply{Error: err.Error(), Leads: r != nil && r.Leads}
 	}
@@ -187,7 +263,7 @@ func (m *Member) greet(c net.Conn) {
 }
 
 // answer does what another member wants, or says why not.
-func (m *Member) answer(h *hello) (*reply, error) {
+func (m *Member) answer(h *hello, from net.Addr) (*reply, error) {
 	if h.Name != m.opt.Name {
 		return nil, fmt.Errorf("member %s belongs to the cluster %q, not to %q", m.opt.Member, m.opt.Name, h.Name)
 	}
@@ -201,8 +277,9 @@ func (m *Member) answer(h *hello) (*reply, error) {
 		s := m.Status()
 		return &reply{Status: &s}, nil
 	}
+	asker := fmt.Sprintf("%s from %s", requester(h.Member, h.User), from)
 	if h.Want == wantAnew {
-		return new(reply), m.accept(h)
+		return new(reply), m.accept(h, asker)
 	}
 	if ours := m.clusterID(); h.Cluster != "" && ours != "" && h.Cluster != ours {
 		return nil, fmt.Errorf("member %s has the data of another cluster, also called %q: its id is %s, and that of %s is %s",
@@ -212,7 +289,7 @@ func (m *Member) answer(h *hello) (*reply, error) {
 		return nil, m.errSilent()
 	}
 	if h.Want == wantStop {
-		return new(reply), m.Stop(m.opt.Member)
+		return new(reply), m.stopSelf(asker)
 	}
 	log := m.log.Load()
 	if log == nil {
@@ -225,7 +302,7 @@ func (m *Member) answer(h *hello) (*reply, error) {
 	if h.About == "" {
 		id = raft.ServerID(h.Member)
 	}
-	err := m.lead(log, h.Want, id, address)
+	err := m.lead(log, command{want: h.Want, id: id, address: address, user: h.User, asker: asker})
 	return &reply{Leads: log.State() == raft.Leader}, err
 }
 

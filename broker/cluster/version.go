@@ -10,11 +10,13 @@ import (
 	"slices"
 	"strings"
 	"sync"
+
+	"qdrouter/internal/format"
 )
 
 // Version is the newest version of the cluster protocol that this program speaks. It covers everything that members exchange:
 // the handshake, log entries and snapshots. Raise it when older members could not read something new, and guard the new thing with
-// [Member.RequireVersion].
+// [Member.RequireVersion]. Protocol version N carries the queue formats up to version N.
 //
 //	1  the handshake has no version
 //	2  the handshake has a version and names the user who made a request
@@ -51,7 +53,7 @@ const (
 
 // A versionRecord is what a member knows about the protocol versions in its cluster.
 type versionRecord struct {
-	Format   int
+	Format   uint64
 	Members  map[string]int // last known version, by member id
 	Required int            // highest version that a feature in use needs
 	Cluster  string         // id of the cluster that Required applies to
@@ -79,14 +81,15 @@ func (v *versions) load(path string, logf func(string, ...any)) error {
 	}
 	var stored versionRecord
 	err = json.Unmarshal(data, &stored)
-	switch {
-	case stored.Format > versionsFormat:
-		return fmt.Errorf("%s has format version %d, and this program reads up to %d: run a newer release", path, stored.Format, versionsFormat)
-	case err != nil:
+	if newer := format.Check(path, stored.Format, versionsFormat); newer != nil {
+		return newer
+	}
+	if err != nil {
 		logf("%s is damaged and is rebuilt from the other members: %v", path, err)
 		return nil
-	case stored.Required > Version:
-		return fmt.Errorf("%s: the cluster uses protocol version %d, and this program speaks up to %d: run a newer release", path, stored.Required, Version)
+	}
+	if stored.Required > Version {
+		return fmt.Errorf("%s: the cluster requires protocol version %d, and this program speaks up to %d: %w", path, stored.Required, Version, format.ErrNewer)
 	}
 	maps.Copy(v.record.Members, stored.Members)
 	v.record.Required, v.record.Cluster = stored.Required, stored.Cluster

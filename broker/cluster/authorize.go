@@ -1,0 +1,113 @@
+package cluster
+
+import (
+	"fmt"
+	"maps"
+	"net"
+	"slices"
+	"sync"
+)
+
+// An unlistedError refuses a caller whose id belongs to no member.
+type unlistedError struct{ caller, self string }
+
+func (e unlistedError) Error() string {
+	return fmt.Sprintf("member %s does not know a member %.64q; to admit it, run qdcluster --add ID=HOST:PORT at the router of a member", e.self, e.caller)
+}
+
+// authorize checks that the caller on a connection is the member that its hello names.
+//
+// A caller with an unknown id may only ask to join and take part in the log, and only if its certificate is valid for some member.
+// Such a shared certificate could pass for that member anyway. Any other new member must be invited by [Operator.Add].
+func (m *Member) authorize(c net.Conn, h *hello) error {
+	if m.opt.Authorize == nil {
+		return nil
+	}
+	addresses := m.memberAddresses()
+	if address, known := addresses[h.Member]; known {
+		if err := m.opt.Authorize(m.net, c, address); err != nil {
+			m.logRarely("caller "+h.Member, "the caller at %s claims to be member %s: %v", c.RemoteAddr(), h.Member, err)
+			return fmt.Errorf("member %s does not accept the caller's certificate for member %s; its log has the reason", m.opt.Member, h.Member)
+		}
+		return nil
+	}
+	if h.About == "" && slices.Contains([]string{wantStatus, wantJoin, wantLog}, h.Want) {
+		for _, address := range addresses {
+			if m.opt.Authorize(m.net, c, address) == nil {
+				return nil
+			}
+		}
+	}
+	return unlistedError{h.Member, m.opt.Member}
+}
+
+// memberAddresses returns the address of everyone who may speak as a member. Later sources override earlier ones.
+func (m *Member) memberAddresses() map[string]string {
+	addresses := map[string]string{}
+	m.mu.Lock()
+	seen := m.seen
+	m.mu.Unlock()
+	for _, s := range seen { // members that joined while this one was away; one of them may be the leader
+		if s.State == Silent {
+			continue
+		}
+		if s.LeaderAt != "" { // version 1 reports no other address
+			addresses[s.Leader] = s.LeaderAt
+		}
+		maps.Copy(addresses, s.Addresses)
+	}
+	for _, p := range slices.Concat(m.peers(), m.invited.list(), m.opt.Members) {
+		addresses[p.ID] = p.Address
+	}
+	return addresses
+}
+
+// invitations are the routers that the leader is adding at the moment.
+type invitations struct {
+	mu    sync.Mutex
+	peers []Peer
+}
+
+// add admits a router until the returned function is called.
+func (v *invitations) add(p Peer) (withdraw func()) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.peers = append(v.peers, p)
+	return func() {
+		v.mu.Lock()
+		defer v.mu.Unlock()
+		i := slices.Index(v.peers, p)
+		v.peers = slices.Delete(v.peers, i, i+1)
+	}
+}
+
+func (v *invitations) list() []Peer {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return slices.Clone(v.peers)
+}
+
+// maxGreetings limits the incoming connections that have not sent their hello yet.
+const maxGreetings = 256
+
+// greetings are those connections, oldest first. The oldest is closed at the limit, so idle strangers cannot lock members out.
+type greetings struct {
+	mu    sync.Mutex
+	conns []net.Conn
+}
+
+func (g *greetings) add(c net.Conn) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if len(g.conns) == maxGreetings {
+		g.conns[0].SetDeadline(expired) // its goroutine closes it; Close could block on a TLS alert
+		g.conns = slices.Delete(g.conns, 0, 1)
+	}
+	g.conns = append(g.conns, c)
+}
+
+func (g *greetings) remove(c net.Conn) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.conns = slices.DeleteFunc(g.conns, func(other net.Conn) bool { return other == c })
+}

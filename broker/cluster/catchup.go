@@ -1,0 +1,94 @@
+package cluster
+
+import (
+	"sync"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// Raft's heartbeats do not carry the leader's commit index, so a follower that receives nothing else cannot tell that it is behind.
+// It therefore samples that index from the leader's status.
+const (
+	sampleEvery    = time.Second
+	sampleLifetime = 5 * time.Second
+)
+
+// catchUp decides whether a follower has caught up. A follower must first reach the latest sample. From then on it may lag by one
+// sample, because under load it is never exactly level with the leader.
+type catchUp struct {
+	mu      sync.Mutex
+	goal    uint64    // the index that the follower must have applied
+	latest  uint64    // the latest sample
+	sampled time.Time // when it was taken; zero = never
+}
+
+// sample records the leader's commit index.
+func (c *catchUp) sample(committed, applied uint64, now time.Time) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.reachedLocked(applied, now) {
+		c.goal = c.latest
+	} else {
+		c.goal = committed
+	}
+	c.latest, c.sampled = committed, now
+}
+
+// reset forgets the samples, after contact with the leader was lost.
+func (c *catchUp) reset() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.sampled = time.Time{}
+}
+
+func (c *catchUp) reached(applied uint64, now time.Time) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.reachedLocked(applied, now)
+}
+
+func (c *catchUp) reachedLocked(applied uint64, now time.Time) bool {
+	return now.Sub(c.sampled) < sampleLifetime && applied >= c.goal
+}
+
+// trackLeader samples the leader's commit index: often while this member is behind, and every sampleEvery otherwise.
+func (m *Member) trackLeader() {
+	tick := time.NewTicker(m.opt.ElectionTimeout / 4)
+	defer tick.Stop()
+	var last time.Time
+	for {
+		select {
+		case <-m.ctx.Done():
+			return
+		case <-tick.C:
+		}
+		self := m.Status()
+		if !self.works() {
+			m.catchUp.reset()
+			continue
+		}
+		if self.State == Ready && time.Since(last) < sampleEvery {
+			continue
+		}
+		leader := &self
+		if self.State != Active {
+			var err error
+			if leader, err = m.statusAt(m.addressOf(raft.ServerID(self.Leader), raft.ServerAddress(self.LeaderAt))); err != nil {
+				continue
+			}
+		}
+		if leader.State == Active && leader.Committed > 0 { // it is 0 until a restarted leader has committed its first entry
+			last = time.Now()
+			m.catchUp.sample(max(leader.Committed, leader.Applied), self.Applied, last)
+		}
+	}
+}
+
+// addressOf returns where a member is: the configuration overrides the address that the log has.
+func (m *Member) addressOf(id raft.ServerID, logged raft.ServerAddress) string {
+	if configured, err := m.ServerAddr(id); err == nil {
+		return string(configured)
+	}
+	return string(logged)
+}

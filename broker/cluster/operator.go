@@ -1,0 +1,169 @@
+package cluster
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+)
+
+// An Operator changes a cluster on behalf of a user, whom the members name in their logs. Each method returns nil only when the change
+// has taken effect.
+type Operator struct {
+	m    *Member
+	user string
+}
+
+// As returns the Operator for a management user.
+func (m *Member) As(user string) Operator { return Operator{m, user} }
+
+// Transfer is [Operator.Transfer] without a user.
+func (m *Member) Transfer(id string) error { return m.As("").Transfer(id) }
+
+// Add is [Operator.Add] without a user.
+func (m *Member) Add(id, address string) error { return m.As("").Add(id, address) }
+
+// Remove is [Operator.Remove] without a user.
+func (m *Member) Remove(id string) error { return m.As("").Remove(id) }
+
+// Stop is [Operator.Stop] without a user.
+func (m *Member) Stop(id string) error { return m.As("").Stop(id) }
+
+// StopAll is [Operator.StopAll] without a user.
+func (m *Member) StopAll() error { return m.As("").StopAll() }
+
+// requester names the origin of a request in the log.
+func requester(member, user string) string {
+	if user == "" {
+		return fmt.Sprintf("member %.64q", member)
+	}
+	return fmt.Sprintf("user %.200q at member %.64q", user, member)
+}
+
+func (o Operator) String() string { return requester(o.m.opt.Member, o.user) }
+
+func (o Operator) find(id string) (Peer, error) {
+	for _, p := range o.m.peers() {
+		if p.ID == id {
+			return p, nil
+		}
+	}
+	return Peer{}, fmt.Errorf("there is no member %s", id)
+}
+
+// Transfer makes a member the leader.
+func (o Operator) Transfer(id string) error {
+	p, err := o.find(id)
+	if err != nil {
+		return err
+	}
+	if err := o.m.request(hello{Want: wantTransfer, About: id, Address: p.Address, User: o.user}); err != nil {
+		return err
+	}
+	// Raft reports success when the former leader has stepped down, whoever wins the election.
+	for end := time.Now().Add(outcomeLimit); time.Now().Before(end) && o.m.ctx.Err() == nil; time.Sleep(20 * time.Millisecond) {
+		if s, err := o.m.statusAt(p.Address); err == nil && s.State == Active {
+			return nil
+		}
+	}
+	return fmt.Errorf("the leader stepped down, but member %s did not win the election", id)
+}
+
+// Add admits a running router that cannot join by itself: it is not listed, was removed, is stopped, has failed, or has other data. Its
+// data is moved to a backup directory. The address may be "" if the cluster or the configuration knows it. The member still has to
+// catch up when Add returns.
+func (o Operator) Add(id, address string) error {
+	for _, p := range slices.Concat(o.m.peers(), o.m.opt.Members) {
+		if p.ID == id && address == "" {
+			address = p.Address
+		}
+	}
+	if address == "" {
+		return fmt.Errorf("the configuration does not say where member %s is: give its host:port", id)
+	}
+	return o.m.request(hello{Want: wantAdd, About: id, Address: address, User: o.user})
+}
+
+// Remove takes a member out of the cluster. It stays out until it is added or its directory is empty. The request is refused if the
+// remaining members that have caught up would not be a majority.
+func (o Operator) Remove(id string) error {
+	if self := o.m.opt.Member; id != self && o.m.Status().State == Removed { // it would never learn the result
+		return fmt.Errorf("member %s is out of the cluster itself: ask the router of one that is in", self)
+	}
+	return o.m.request(hello{Want: wantRemove, About: id, User: o.user})
+}
+
+// Stop takes a member out of service until its process restarts. A leader hands over first.
+func (o Operator) Stop(id string) error {
+	if id == o.m.opt.Member {
+		return o.m.stopSelf(o.String())
+	}
+	p, err := o.find(id)
+	if err != nil {
+		return err
+	}
+	if _, err := o.m.statusAt(p.Address); err != nil {
+		return fmt.Errorf("member %s does not answer, and was not stopped: %w", id, err)
+	}
+	_, err = o.m.ask(o.m.ctx, p.Address, hello{Want: wantStop, User: o.user})
+	return err
+}
+
+// StopAll stops all members that answer, and returns an error if one of them still runs. The leader closes its broker while it has a
+// majority, so that its followers stop with the same store.
+func (o Operator) StopAll() error {
+	peers := o.m.peers()
+	if o.m.request(hello{Want: wantStopAll, User: o.user}) != nil { // there is no leader
+		o.stopOthers(peers)
+	}
+	if err := o.Stop(o.m.opt.Member); err != nil {
+		return err
+	}
+	var running []string
+	for _, s := range o.m.others() {
+		if hasPeer(peers, s.Member) && s.State != Stopped && s.State != Failed {
+			running = append(running, s.Member)
+		}
+	}
+	if len(running) > 0 {
+		return errors.New("these members did not stop: " + strings.Join(running, ", "))
+	}
+	return nil
+}
+
+func (o Operator) stopOthers(peers []Peer) {
+	var asking sync.WaitGroup
+	for _, p := range peers {
+		if p.ID == o.m.opt.Member {
+			continue
+		}
+		asking.Go(func() {
+			if _, err := o.m.ask(o.m.ctx, p.Address, hello{Want: wantStop, User: o.user}); err != nil {
+				o.m.opt.Logf("member %s is not known to have stopped: %v", p.ID, err)
+			}
+		})
+	}
+	asking.Wait()
+}
+
+// Recover is [Member.Recover] for the member id, which must be the local one.
+func (o Operator) Recover(id string) error {
+	if id != o.m.opt.Member {
+		return fmt.Errorf("only the member of the router that is asked can be recovered: ask that of %s", id)
+	}
+	_, err := o.m.Recover()
+	if err == nil {
+		o.m.opt.Logf("member %s: recovered as the only member, requested by %s", id, o)
+	}
+	return err
+}
+
+// stopSelf stops this member.
+func (m *Member) stopSelf(asker string) error {
+	if m.failure() == nil {
+		m.opt.Logf("member %s: stopping, requested by %s", m.opt.Member, asker)
+	}
+	return m.await(operation{do: m.halt})
+}

@@ -1,0 +1,94 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/hashicorp/raft"
+)
+
+func TestRepeatedRefusalIsLoggedOnce(t *testing.T) {
+	t.Parallel()
+	const refusal = "member n1 belongs to another cluster"
+	var answer atomic.Value
+	answer.Store(fmt.Sprintf(`{"Error":%q}`, refusal))
+	var lines atomic.Int64
+	o := optionsBeside(t, t.TempDir(), scriptedPeer(t, &answer))
+	o.Logf = func(format string, args ...any) {
+		if strings.Contains(fmt.Sprintf(format, args...), refusal) {
+			lines.Add(1)
+		}
+	}
+	m := startMember(t, o)
+	defer m.Close()
+	for range 20 {
+		m.others()
+	}
+	if lines.Load() != 1 || !strings.Contains(m.Status().Why, refusal) || m.Others()[0].Why != refusal {
+		t.Errorf("%d log lines; its reason is %q, and that of n1 %q", lines.Load(), m.Status().Why, m.Others()[0].Why)
+	}
+}
+
+func TestIdleConnectionsDoNotLockMembersOut(t *testing.T) {
+	t.Parallel()
+	m := startMember(t, optionsBeside(t, t.TempDir(), listenLocally(t).Addr().String()))
+	defer m.Close()
+	for range maxGreetings + 10 {
+		c, err := net.Dial("tcp", m.address())
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer c.Close()
+	}
+	if got := exchange(t, m, `{"Name":"c","Member":"n1","Want":"status"}`); !strings.Contains(got, `"Status"`) {
+		t.Errorf("a member gets %q", got)
+	}
+	m.greetings.mu.Lock()
+	defer m.greetings.mu.Unlock()
+	if n := len(m.greetings.conns); n >= maxGreetings {
+		t.Errorf("%d connections are waiting", n)
+	}
+}
+
+// After the peer has closed its connections, as in a restart, a request for a vote still reaches it.
+func TestVoteSurvivesDeadPooledConnections(t *testing.T) {
+	t.Parallel()
+	o := optionsBeside(t, t.TempDir(), "")
+	o.Members, o.Lead = o.Members[1:], idleLeader
+	m := startMember(t, o)
+	defer m.Close()
+	eventually(t, "a leader", func() bool { return m.Status().State == Active })
+	own := &streams{m: m, open: map[net.Conn]struct{}{}}
+	peer := m.redialer(raft.NewNetworkTransport(own.layer(), maxPool, greetLimit, io.Discard))
+	defer peer.Close()
+	defer own.cut()
+	request := &raft.RequestVoteRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}}
+	for i := range 3 {
+		if err := peer.RequestVote("n2", raft.ServerAddress(m.address()), request, new(raft.RequestVoteResponse)); err != nil {
+			t.Errorf("request %d: %v", i, err)
+		}
+		m.streams.cut()
+	}
+}
+
+func idleLeader(ctx context.Context, term *Term) {
+	<-ctx.Done()
+	term.Close()
+}
+
+func TestRemoveOfANonMemberFails(t *testing.T) {
+	t.Parallel()
+	o := optionsBeside(t, t.TempDir(), "")
+	o.Members, o.Lead = o.Members[1:], idleLeader
+	m := startMember(t, o)
+	defer m.Close()
+	eventually(t, "a leader", func() bool { return m.Status().State == Active })
+	if err := m.Remove("n9"); !strings.Contains(fmt.Sprint(err), "nothing was removed") {
+		t.Errorf("got %v", err)
+	}
+}

@@ -1,0 +1,88 @@
+package server
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"time"
+
+	"qdrouter/broker/cluster"
+	"qdrouter/security"
+	"qdrouter/security/certs"
+)
+
+// secureMembers sets how the members of a cluster connect to each other and, with an sslProfile, how they prove who they are.
+func (s *Server) secureMembers(profile string, o *cluster.Options) {
+	o.Dial = dialTCP
+	if profile == "" {
+		return
+	}
+	t := memberTLS{s.profiles.follow(profile)}
+	o.Dial, o.Authorize = t.dial, t.authorize
+	o.Listener = tls.NewListener(o.Listener, &tls.Config{GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) {
+		return t.profile().Server(true)
+	}})
+}
+
+func dialTCP(ctx context.Context, address string) (net.Conn, error) {
+	return new(net.Dialer).DialContext(ctx, "tcp", address)
+}
+
+// memberTLS applies one rule in both directions: a member's certificate is signed by a CA of the profile, and is valid for the host
+// in the member's address.
+type memberTLS struct{ profile func() *security.Profile }
+
+// dial connects to a member. The caller performs the handshake.
+func (t memberTLS) dial(ctx context.Context, address string) (net.Conn, error) {
+	host, _, _ := net.SplitHostPort(address)
+	incoming, err := t.profile().Server(true)
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", cluster.ErrTLS, err)
+	}
+	settings, err := t.profile().Client(host, true)
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", cluster.ErrTLS, err)
+	}
+	settings.VerifyConnection = func(s tls.ConnectionState) error { // the profile's own check also trusts the system's CAs
+		if err := certs.VerifyServer(s.PeerCertificates, incoming.ClientCAs); err != nil {
+			return err
+		}
+		return certs.VerifyHost(s.PeerCertificates[0], host)
+	}
+	c, err := dialTCP(ctx, address)
+	if err != nil {
+		return nil, err
+	}
+	return tls.Client(c, settings), nil
+}
+
+// authorize checks that the caller on an accepted connection, whose chain is already verified, is the member at an address.
+func (t memberTLS) authorize(ctx context.Context, c net.Conn, address string) error {
+	caller := c.(*tls.Conn).ConnectionState().PeerCertificates[0]
+	host, _, _ := net.SplitHostPort(address)
+	if err := certs.VerifyHost(caller, host); err != nil {
+		return err
+	}
+	if usableByServers(caller) {
+		return nil
+	}
+	// A client-only certificate probably belongs to an application on the member's host, but a member may use one too.
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	back, err := t.dial(ctx, address)
+	if err == nil {
+		defer back.Close()
+		if member := back.(*tls.Conn); member.HandshakeContext(ctx) == nil && member.ConnectionState().PeerCertificates[0].Equal(caller) {
+			return nil
+		}
+	}
+	return errors.New("the certificate is for client authentication only, and is not the one that the member presents")
+}
+
+func usableByServers(c *x509.Certificate) bool {
+	return len(c.ExtKeyUsage) == 0 || slices.Contains(c.ExtKeyUsage, x509.ExtKeyUsageServerAuth) || slices.Contains(c.ExtKeyUsage, x509.ExtKeyUsageAny)
+}
