@@ -83,7 +83,7 @@ func TestUnadmitted(t *testing.T) {
 		{good, "c.conf:1: vhost: vhosts hold nobody back"},
 		{on + "listener {\n}\n", "c.conf:4: listener: every client is refused"},
 		{on + good + "listener {\n policyVhost: w\n}\n", "c.conf:11: listener policyVhost: every client is refused: there is no vhost 'w'"},
-		{"policy {\n enableVhostPolicy: yes\n defaultVhost: v\n}\n" + good + "listener {\n policyVhost: w\n}\n", ""},
+		{"policy {\n enableVhostPolicy: yes\n defaultVhost: v\n}\n" + good + "listener {\n policyVhost: w\n}\n", "get the permissions of vhost 'v'"},
 		{on + good + "connector {\n policyVhost: v\n}\n", "c.conf:11: connector policyVhost: every connection is refused: there is no group '$connector'"},
 		{on + group("$connector", `"sources": "a"`) + "connector {\n policyVhost: v\n}\n", ""},
 		{on + group("g", `"remoteHosts": "*"`), "c.conf:6: vhost groups: 'g' is for nobody: it has no users"},

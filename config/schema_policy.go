@@ -1,5 +1,7 @@
 package config
 
+import "qdrouter/internal/access"
+
 // policyTypes describes the access policy.
 var policyTypes = []EntityType{
 	{
@@ -114,7 +116,9 @@ var policyTypes = []EntityType{
 			{Name: "targetPattern", Type: String, Create: true,
 				Description: "patterns of addresses to send to, in place of targets"},
 			{Name: "allowManagementChanges", Type: Boolean, Default: true, Create: true, New: true,
-				Description: "management may create, update and delete; no: it may only look, at this router alone"},
+				Description: "management may create, update, delete and browse; no: it is read-only, and requests to other routers are refused"},
+			{Name: "managementScope", Type: Enum, Enum: access.ScopeNames, Create: true, New: true,
+				Description: "what management shows and changes; none: nothing, whatever the targets; tenant: the client's own address space; router: this router; network: every router whose agent is among the targets. The default is tenant on a multiTenant listener, otherwise network"},
 		},
 	},
 	{

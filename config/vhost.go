@@ -101,7 +101,7 @@ func (c *Config) Unadmitted() (problems []*Problem) {
 		if len(all) > 0 {
 			note(all[0], "", "vhosts hold nobody back before enableVhostPolicy of the policy section is yes")
 		}
-		return problems
+		return append(problems, c.sharedSpaces(nil)...)
 	}
 	vhosts, byName := vhostsOf(c.Entities), map[string]*Entity{}
 	for _, e := range all {
@@ -132,7 +132,7 @@ func (c *Config) Unadmitted() (problems []*Problem) {
 			}
 		}
 	}
-	return problems
+	return append(problems, c.sharedSpaces(vhosts)...)
 }
 
 // Aliases returns the further names of a vhost.
@@ -170,6 +170,9 @@ func (g *VhostGroup) Int(name string) int64 { n, _ := toInt(g.value(name)); retu
 
 // Bool returns a permission.
 func (g *VhostGroup) Bool(name string) bool { b, _ := toBool(g.value(name)); return b }
+
+// Choice returns one of the values of an enumeration.
+func (g *VhostGroup) Choice(name string) string { s, _ := g.value(name).(string); return s }
 
 // List returns the items of a list of users, hosts or addresses. Those that were given as a list are whole,
 // commas and all (CFG P29).
@@ -293,6 +296,10 @@ func (c *vhostChecker) group(where string, group map[string]any) string {
 				if _, msg := toBool(value); msg != "" {
 					return fmt.Sprintf("option '%s' has illegal boolean value '%v'.", key, value)
 				}
+			}
+		case Enum:
+			if text, _ := value.(string); !slices.Contains(a.Enum, text) {
+				return fmt.Sprintf("option '%s' has illegal value '%v'. It must be one of %s.", key, value, strings.Join(a.Enum, ", "))
 			}
 		case String:
 			if msg := checkList(key, value); msg != "" {

@@ -226,12 +226,14 @@ type incoming struct {
 	message    []byte
 	connection uint64         // it came in on
 	settle     func(amqp.Raw) // ends the delivery with an outcome; called once
+
+	origin *router.Request // has the sender's rights; nil means that they are looked up by connection
 }
 
 // receive takes a request from the router. It is called on the router's
 // goroutines and never blocks.
 func (a *Agent) receive(r *router.Request) {
-	a.enqueue(incoming{r.Message, r.Connection, r.Settle})
+	a.enqueue(incoming{r.Message, r.Connection, r.Settle, r})
 }
 
 func (a *Agent) enqueue(r incoming) {
@@ -289,6 +291,14 @@ func (a *Agent) serve(r incoming) {
 		r.settle(settleRejected(err))
 		return
 	}
+	if r.origin != nil {
+		var refusal *amqp.Error
+		if req.send, refusal = r.origin.ReplyPath(req.ReplyTo); refusal != nil {
+			r.settle(settleRejected(refusal))
+			return
+		}
+		req.requester = r.origin.From
+	}
 	r.settle(amqp.StateAccepted)
 	if req.ReplyTo == "" {
 		return
@@ -332,5 +342,9 @@ func (a *Agent) replyAtPace(req *Request, resp *Response) {
 }
 
 func (a *Agent) reply(req *Request, resp *Response) {
+	if req.send != nil {
+		req.send(resp.Append(nil, req))
+		return
+	}
 	a.core.Send(req.ReplyTo, resp.Append(nil, req))
 }

@@ -96,7 +96,7 @@ func updateConnection(a *Agent, k *kind, req *Request) (any, error) {
 	}
 	found := &rows[0]
 	if hasAdmin {
-		if !a.mayClose(req.From) {
+		if !req.requester.CloseConnections {
 			return nil, errMayNot
 		}
 		switch scalarText(admin) {
@@ -122,11 +122,6 @@ func updateConnection(a *Agent, k *kind, req *Request) (any, error) {
 
 // errMayNot is for who has not got the right to something (MG 9).
 var errMayNot = &Error{StatusForbidden, "You are not allowed to perform this operation."}
-
-// mayClose reports whether the asker may close the connections of others.
-func (a *Agent) mayClose(from Asker) bool {
-	return a.may(from, func(r *router.Rights) bool { return r.AdminStatusUpdate })
-}
 
 // coreError gives the reply for a refusal by the router.
 func coreError(err error) *Error {

@@ -1,6 +1,8 @@
 package management
 
 import (
+	"cmp"
+	"fmt"
 	"strconv"
 	"strings"
 
@@ -40,26 +42,35 @@ func eventRows(a *Agent, _ Asker) table {
 	return &snapshot[router.Event]{all, eventColumns}
 }
 
-// noteChange remembers who has changed what.
-func (a *Agent) noteChange(op string, req *Request) {
+// describeRequest returns the operation, its object and its attributes, without secrets.
+func describeRequest(op string, req *Request) string {
 	var text []string
-	for _, word := range []string{strings.ToLower(op), short(req.text("type")), req.text("name"), req.text("identity")} {
+	for _, word := range []string{strings.ToLower(op), short(cmp.Or(req.text("type"), req.text("entityType"))), req.text("name"), req.text("identity")} {
 		if word != "" {
-			text = append(text, word)
+			text = append(text, string(appendLogged(nil, "", word)))
 		}
+	}
+	if to := req.text("to"); to != "" { // of MOVE
+		text = append(text, "to", string(appendLogged(nil, "", to)))
 	}
 	if body, _ := req.Body.(amqp.Map); len(body) > 0 {
 		text = append(text, string(appendLogged(nil, "", body)))
 	}
-	e := router.Failure{What: router.RequestedChange, Reason: strings.Join(text, " "), ConnectionID: req.From.Connection}
-	if who := a.core.Connections(req.From.Connection); req.From.Connection > 0 && len(who) > 0 {
-		e.Host, e.Container, e.User = who[0].Host, who[0].Container, who[0].User
-		if via := who[0].Role; via == router.RoleInterRouter || via == router.RoleEdge {
-			e.User = "" // the router's own
-			e.Container = "somebody at router " + home(req.ReplyTo, e.Container)
-		}
+	return strings.Join(text, " ")
+}
+
+// describeRequester names the sender of a request for the log.
+func describeRequester(req *Request) string {
+	who := req.requester
+	switch {
+	case req.From.Connection == 0:
+		return "the router itself"
+	case who.Forwarded && who.User == "":
+		return fmt.Sprintf("an unknown user of router %s [C%d]", home(req.ReplyTo, who.Container), req.From.Connection)
+	case who.Forwarded:
+		return fmt.Sprintf("user '%s' of router %s [C%d]", who.User, home(req.ReplyTo, who.Container), req.From.Connection)
 	}
-	a.core.NoteEvent(e)
+	return fmt.Sprintf("user '%s' at %s [C%d]", cmp.Or(who.User, "anonymous"), who.Host, req.From.Connection)
 }
 
 // short is the name of a type as people write it.

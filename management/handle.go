@@ -6,7 +6,6 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/config"
-	"qdrouter/router"
 )
 
 // The operations every agent knows; in a request their letter case is free.
@@ -34,29 +33,25 @@ func (a *Agent) Handle(req Request) Response {
 	op := strings.ToUpper(req.text("operation")) // MG 4.0: case is free, hyphens are not
 	k := a.coreTarget(&req, op)
 	a.logRequest(&req)
+	if req.requester == nil {
+		req.requester = a.requesterOf(req.From.Connection)
+	}
 	var resp Response
-	if !config.Looks(op) && !a.may(req.From, func(r *router.Rights) bool { return !r.ReadOnly }) {
-		resp = Response{Status: StatusForbidden, Description: errReadOnly.Description, Body: amqp.Map{}}
-	} else if k != nil {
+	switch e := authorize(req.requester, op); {
+	case e != nil:
+		resp = a.refuse(op, &req, e)
+	case req.requester.Confined():
+		resp = a.handleTenant(k, op, &req)
+	case k != nil:
 		resp = a.handleCore(k, op, &req)
-	} else {
+	default:
 		resp = a.handleStored(op, &req)
 	}
-	if resp.Status < 300 && changes(op) {
-		a.noteChange(op, &req)
+	if resp.Status < 300 {
+		a.audit(op, &req)
 	}
 	a.logResponse(&req, &resp)
 	return resp
-}
-
-// errReadOnly is for who may only look.
-var errReadOnly = &Error{StatusForbidden, "You may look, not change anything: allowManagementChanges of your group is no"}
-
-// may reports whether the connection on which a request has come has a right (MG 9). One that was sent on by
-// another router has come from there, and may do everything.
-func (a *Agent) may(from Asker, right func(*router.Rights) bool) bool {
-	rights := a.core.RightsOf(from.Connection)
-	return rights == nil || right(rights)
 }
 
 // coreTarget gives the core type a request is for, if it is for one: the type

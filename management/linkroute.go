@@ -118,7 +118,7 @@ func addressText(body map[string]any, name, title string) error {
 
 // createConnectionLinkRoute answers CREATE over the connection that is to serve the links (RT L23).
 func createConnectionLinkRoute(a *Agent, k *kind, req *Request) (any, error) {
-	if !a.may(req.From, func(r *router.Rights) bool { return r.DynamicLinkRoutes }) {
+	if !req.requester.RouteLinks {
 		return nil, errForbidden
 	}
 	if _, isMap := req.Body.(amqp.Map); !isMap {

@@ -27,7 +27,7 @@ func reconnectRows(a *Agent, _ Asker) table {
 // createReconnect answers CREATE. Unlike with other types of the core an attribute that there is not is a mistake:
 // without it the request would be for more clients than were meant.
 func createReconnect(a *Agent, k *kind, req *Request) (any, error) {
-	if !a.mayClose(req.From) {
+	if !req.requester.CloseConnections {
 		return nil, errMayNot
 	}
 	attrs, err := req.bodyMap(true)

@@ -5,6 +5,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/config"
+	"qdrouter/internal/access"
 )
 
 // A Request is one management request as its message carries it (MG 2.1).
@@ -16,6 +17,9 @@ type Request struct {
 	From          Asker
 
 	forQueue bool // the agent makes the request for an embedded queue
+
+	requester *access.Requester  // nil until Handle, unless the request came with one
+	send      func(reply []byte) // of a restricted requester; nil = Core.Send
 }
 
 // A Response is the outcome of a Request.

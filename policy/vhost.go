@@ -5,9 +5,12 @@ import (
 	"context"
 	"fmt"
 	"math"
+	"slices"
 
 	"qdrouter/address"
+	"qdrouter/amqp"
 	"qdrouter/config"
+	"qdrouter/internal/access"
 	"qdrouter/router"
 )
 
@@ -100,6 +103,9 @@ func newGroup(e *config.Entity, g *config.VhostGroup, maxMessageSize int64) *gro
 		WaypointLinks: g.Bool("allowWaypointLinks"), FallbackLinks: g.Bool("allowFallbackLinks"),
 		DynamicLinkRoutes: g.Bool("allowDynamicLinkRoutes"), AdminStatusUpdate: g.Bool("allowAdminStatusUpdate"),
 		ReadOnly: !g.Bool("allowManagementChanges"),
+	}
+	if g.Has("managementScope") {
+		made.rights.ManagementScope = amqp.Some(access.Scope(slices.Index(access.ScopeNames, g.Choice("managementScope"))))
 	}
 	return made
 }

@@ -16,6 +16,7 @@ const (
 	annotationClass   = "x-opt-qd.class"
 
 	annotationExchanges = "x-opt-qd.exchanges" // ours: for 1.19 it is the user's, and is passed on
+	annotationRequester = "x-opt-qd.requester" // likewise; the user who sent a management request (MG 9)
 )
 
 // annotations are what a message's annotations section holds: entries of the user and entries
@@ -27,6 +28,7 @@ type annotations struct {
 	stream  bool
 
 	to, ingress []byte
+	requester   []byte
 	hasIngress  bool
 	trace       amqp.Raw
 	hops        int // entries of trace
@@ -92,6 +94,8 @@ func (n *annotations) read(section amqp.Raw, strip bool) *amqp.Error {
 			}
 		case annotationStream:
 			n.stream = true
+		case annotationRequester:
+			n.requester, _ = stringText(v)
 		case annotationExchanges:
 			if k, ok := v.Int(); ok && k > 0 {
 				n.exchanges = int(min(k, maxExchanges))
@@ -107,7 +111,8 @@ func isRouterKey(key []byte) bool {
 		return false
 	}
 	switch string(key) {
-	case annotationPhase, annotationStream, annotationTo, annotationIngress, annotationTrace, annotationClass, annotationExchanges, annotationPrefix:
+	case annotationPhase, annotationStream, annotationTo, annotationIngress, annotationTrace, annotationClass, annotationExchanges,
+		annotationRequester, annotationPrefix:
 		return true
 	}
 	return false
@@ -178,6 +183,10 @@ func (n *annotations) annotated(b, to []byte, phase byte, node string) []byte {
 	b, count := n.appendUser(b)
 	if n.exchanges > 0 { // before what 1.19 knows: behind it, it would be lost there (IR 5.3)
 		b = amqp.AppendInt(amqp.AppendSymbol(b, annotationExchanges), int32(n.exchanges))
+		count++
+	}
+	if len(n.requester) > 0 {
+		b = amqp.AppendString(amqp.AppendSymbol(b, annotationRequester), n.requester)
 		count++
 	}
 	if phase != 0 {

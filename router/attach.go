@@ -39,7 +39,7 @@ func (e engine) RemoteAttach(l *amqp.Link, a *amqp.Attach) *amqp.Error {
 		k.in.skipped.Store(a.InitialDeliveryCount.V)
 	}
 	var denied *denial
-	if c.remote.Load().rights != nil {
+	if c.remote.Load().restricted() {
 		denied = e.out.admitLink(k, a)
 	}
 	e.in.b.post(event{kind: eventAttach, link: k, attach: a, denied: denied})
@@ -186,6 +186,7 @@ func (r *core) answerAttach(l *link, a *amqp.Attach, at *entry, refusal *amqp.Er
 		if s.remote.Load().tenant != "" && at.key.Class() == address.Mobile { // RT E43
 			l.in.template = []byte(at.key.Text())
 		}
+		l.in.auditName = l.conn.auditName(targetAddress(a))
 		if at.endpoint != nil {
 			l.in.capacity = at.endpoint.credit
 		}

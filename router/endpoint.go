@@ -5,13 +5,18 @@ import (
 
 	"qdrouter/address"
 	"qdrouter/amqp"
+	"qdrouter/internal/access"
 )
 
 // Request is a complete message that reached an in-process subscriber.
 type Request struct {
 	Message    []byte // the subscriber's own copy
 	Connection uint64 // it came in on; 0 = router-originated
-	settle     func(amqp.Raw)
+	// From is the sender as it was when the message arrived. Its connection may have ended since.
+	From *access.Requester
+
+	conn   *Conn
+	settle func(amqp.Raw)
 }
 
 // Settle ends the delivery with an outcome, once: amqp.StateAccepted or an encoded rejected
@@ -65,7 +70,7 @@ const askingRoom = 4 << 10
 func (c *reader) hand(l *leg, creditTo *inLink) (credited bool) {
 	m := l.m
 	l.sub.addr.ToContainer.Add(1)
-	q := &Request{Connection: c.o.ID}
+	q := &Request{Connection: c.o.ID, From: c.requester(m), conn: c.Conn}
 	if l.a.dist == Multicast || l.a.dist == Flood {
 		q.Message = m.copied()
 		l.sub.handler(q)
@@ -113,13 +118,21 @@ func (m *message) copied() []byte {
 
 // Send forwards a message that this router made, settled. To an address that nobody wants it
 // goes nowhere (RT X12).
-func (r *Router) Send(to string, msg []byte) {
-	key, ok := r.home.Key(to, '0')
+func (r *Router) Send(to string, msg []byte) { r.send(to, msg, nil) }
+
+// entryAt returns the entry of an address as a client writes it, or nil.
+func (r *Router) entryAt(written string) *entry {
+	key, ok := r.home.Key(written, '0')
 	if !ok {
-		return
+		return nil
 	}
-	a := r.lookup(key)
-	if a == nil {
+	return r.lookup(key)
+}
+
+// send is Send, restricted to a consumer on one connection unless only is nil.
+func (r *Router) send(to string, msg []byte, only *Conn) {
+	a := r.entryAt(to)
+	if a == nil || a.controlOnly {
 		return
 	}
 	b := r.newBatch()
@@ -134,7 +147,12 @@ func (r *Router) Send(to string, msg []byte) {
 	}
 	m.in.addr.Store(a)
 	f.subs = nil
-	legs := r.legs(m, a, &f, b.legs[:0])
+	legs := b.legs[:0]
+	if only == nil {
+		legs = r.legs(m, a, &f, legs)
+	} else if out := f.linkOf(only); out != nil {
+		legs = append(legs, leg{m: m, a: a, out: out})
+	}
 	for i := range legs {
 		r.sendCopy(&legs[i], nil, nil, b)
 	}

@@ -151,8 +151,8 @@ func (r *Router) noteRefused(l *link, a *amqp.Attach, e *amqp.Error, setting str
 	if e == errForbidden && c.o.Incoming {
 		reason += fmt.Sprintf(" (a router wants a link, and this listener has role %s)", c.o.Role)
 	}
-	if setting != "" {
-		reason += ": " + setting + " of " + c.remote.Load().rights.Group
+	if rights := c.remote.Load().rights; setting != "" && rights != nil {
+		reason += ": " + setting + " of " + rights.Group
 	}
 	if l.out != nil {
 		direction = "out"

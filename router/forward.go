@@ -570,6 +570,9 @@ func (r *Router) compose(m *message, out *outLink, o *op, b *batch) {
 		o.owned = m.owned
 		return
 	}
+	if m.in.auditName != nil {
+		m.notes.requester = m.in.auditName
+	}
 	if in := m.in; !strip && in.conn != nil && !in.anon && !m.onward && !m.sections.Present() { // the same for all of a client's link
 		if in.annotated == nil {
 			to, phase := m.sentTo()

@@ -74,6 +74,7 @@ type inLink struct {
 	runAddr   *entry
 	runTrack  *atomic.Int64
 	partial   *partial
+	auditName []byte                     // see Conn.auditName
 	annotated []byte                     // the annotations for other routers of what comes without any; nil until there is such a message
 	owed      uint32                     // credit not given back yet to a router
 	addresses map[string]*entry          // by "to", of an anonymous link

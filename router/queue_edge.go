@@ -2,6 +2,7 @@ package router
 
 import (
 	"slices"
+	"strings"
 
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
@@ -54,11 +55,34 @@ func (d *directory) applyUpdate(body any, from origin) {
 			rec, ok := queuelink.ParseRecord(text)
 			owner, _ := rec.Host.Names()
 			foreign := from.kind == originEdge && rec.Host != "" && owner != from.conn.ContainerID()
-			if ok && owner != d.r.opts.ID && !foreign { // an edge router speaks for its own brokers only
+			switch {
+			case !ok, owner == d.r.opts.ID, foreign: // an edge router speaks for its own brokers only
+			case i == 0 && from.kind == originEdge && !from.conn.mayHost(rec):
+				c := from.conn
+				d.r.NoteFailure(Failure{
+					What: LinkRefused, Reason: "an edge router may host only queues that are among the sources of " + c.remote.Load().rights.Group,
+					Where: c.where(), ConnectionID: c.o.ID, Host: c.o.Host, Container: c.ContainerID(), User: c.o.User, Address: rec.Name,
+				})
+			default:
 				d.set(rec, from, i == 0)
 			}
 		}
 	}
+}
+
+// mayHost reports whether policy lets an edge router announce a record. A queue's host receives the messages sent to
+// the queue, so the name must be among the edge router's sources.
+func (c *Conn) mayHost(rec queuelink.Record) bool {
+	rights := c.remote.Load().rights
+	switch {
+	case rights == nil, rec.Kind == queuelink.Online, rec.Kind == queuelink.External:
+		return true
+	case rec.Kind == queuelink.Template: // any name that it matches, in either spelling of its words
+		below := rec.Name + "/" + RandomName()
+		return rights.Sources.Has(below, c.o.User) || rights.Sources.Has(strings.ReplaceAll(below, ".", "/"), c.o.User) ||
+			rights.Sources.Has(strings.ReplaceAll(below, "/", "."), c.o.User)
+	}
+	return rights.Sources.Has(rec.Name, c.o.User)
 }
 
 // offerDirectory starts to copy the directory to an edge router that has asked for it.

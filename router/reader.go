@@ -404,9 +404,13 @@ func (c *reader) resolve(m *message, s *amqp.Sections) {
 		m.to = a
 		return
 	}
-	if in.rights != nil && !c.maySend(in.rights, string(to)) {
+	if c.remote.Load().restricted() && !c.maySend(string(to)) {
 		m.refusal = rejectTarget
 		return
+	}
+	auditName := c.auditName(string(to))
+	if auditName != nil {
+		m.notes.requester = auditName
 	}
 	key, ok := c.r.home.Key(string(to), '0'+phase)
 	if !ok {
@@ -436,7 +440,7 @@ func (c *reader) resolve(m *message, s *amqp.Sections) {
 		return
 	}
 	m.to = a
-	if phase == 0 {
+	if phase == 0 && auditName == nil {
 		if in.addresses == nil || len(in.addresses) >= 1024 {
 			in.addresses = make(map[string]*entry)
 		}

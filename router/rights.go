@@ -10,6 +10,7 @@ import (
 
 	"qdrouter/address"
 	"qdrouter/amqp"
+	"qdrouter/internal/access"
 	"qdrouter/internal/queuelink"
 )
 
@@ -26,6 +27,9 @@ type Rights struct {
 	DynamicSource, AnonymousSender, UserIDProxy, WaypointLinks, FallbackLinks bool
 	DynamicLinkRoutes, AdminStatusUpdate                                      bool // by management (MG 9)
 	ReadOnly                                                                  bool // by management it may only look
+
+	// ManagementScope, if not set, is the peer's own address space for a tenant, and the network for any other peer.
+	ManagementScope amqp.Opt[access.Scope]
 }
 
 // Grants are the addresses that an authentication service lets a user send to and receive from, each
@@ -154,21 +158,6 @@ func (e engine) left() {
 		e.o.ID, e.o.Host, sessions, e.out.places[0], e.out.places[1], d.Sessions.Load(), d.Senders.Load(), d.Receivers.Load(), d.Messages.Load())
 }
 
-// RightsOf returns what the peer of a connection may do; nil is everything, as it is for a connection that
-// is not there (MG 9).
-func (r *Router) RightsOf(connection uint64) *Rights {
-	r.connMu.Lock()
-	c := r.conns[connection]
-	r.connMu.Unlock()
-	if c != nil {
-		return c.remote.Load().rights
-	}
-	if v := r.visitors.get(connection); v != nil {
-		return v.a.Rights
-	}
-	return nil
-}
-
 // denySession notes that the peer had one session too many for our open, if its group is why. It has cost
 // it the connection (CFG R17).
 func (c *reader) denySession(e *amqp.Error) {
@@ -188,12 +177,18 @@ func (c *sender) place(ours amqp.Role) *int {
 	return &c.places[1]
 }
 
-// admitLink judges a link attached by a peer that has rights, and counts it if it may be. Here it is
+// admitLink judges a link attached by a restricted peer, and counts it if it may be. Here it is
 // seen in the order in which the peer attaches and detaches; the core may be behind.
 func (c *sender) admitLink(l *link, a *amqp.Attach) *denial {
 	p := c.remote.Load()
 	n := c.place(l.l.Role)
-	d := p.rights.judge(a, c.o.User, *n)
+	var d *denial
+	if p.rights != nil {
+		d = p.rights.judge(a, c.o.User, *n)
+	}
+	if d == nil {
+		d = c.judgeReserved(a)
+	}
 	if d == nil {
 		l.placed = true
 		*n++
@@ -234,21 +229,15 @@ func (c *reader) proxied(s *amqp.Sections, payload []byte) amqp.Raw {
 	return nil
 }
 
-// otherAgent reports whether an address leads to the management of another router, which would not know whose
-// requests these are.
-func otherAgent(to string) bool {
-	to = address.Plain(to)
-	return strings.HasSuffix(to, "/$management") && (strings.HasPrefix(to, "_topo/") || strings.HasPrefix(to, "_edge/"))
-}
-
-// maySend judges the address of a message that says itself where it goes (CFG P21). Tenants may find it
-// listed with their name before it.
-func (c *reader) maySend(r *Rights, to string) bool {
-	if r.ReadOnly && otherAgent(to) {
+// maySend judges the address of a restricted peer's message that names its own destination (CFG P21). A tenant's
+// targets may list the address with the tenant's name before it.
+func (c *Conn) maySend(to string) bool {
+	p := c.remote.Load()
+	if c.agentRefusal(to) != "" {
 		return false
 	}
-	tenant := c.remote.Load().tenant
-	return r.Targets.Has(to, c.o.User) || tenant != "" && r.Targets.Has(tenant.Full(address.Plain(to)), c.o.User)
+	r := p.rights
+	return r == nil || r.Targets.Has(to, c.o.User) || (p.tenant != "" && r.Targets.Has(p.tenant.Full(address.Plain(to)), c.o.User))
 }
 
 // refuseLong ends the connection of a peer whose message is longer than it may be: the message is
@@ -333,8 +322,6 @@ func (r *Rights) judge(a *amqp.Attach, user string, links int) *denial {
 		return &denial{errUnauthorized, "allowWaypointLinks", named, ".  Waypoint capability not permitted"}
 	case !r.FallbackLinks && slices.Contains(t.capabilities, capFallback):
 		return &denial{errUnauthorized, "allowFallbackLinks", named, ".  Fallback capability not permitted"}
-	case a.Role == amqp.RoleSender && r.ReadOnly && otherAgent(t.address):
-		return &denial{errUnauthorized, "allowManagementChanges", named, ".  Management of other routers not permitted"}
 	case !list.Has(t.address, user):
 		return &denial{errUnauthorized, lists, named, " based on link " + kind + " name"}
 	}

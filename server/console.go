@@ -4,8 +4,10 @@ import (
 	"context"
 	"net"
 
+	"qdrouter/address"
 	"qdrouter/amqp/sasl"
 	"qdrouter/config"
+	"qdrouter/internal/access"
 	"qdrouter/router"
 	"qdrouter/security"
 	"qdrouter/transport"
@@ -18,7 +20,7 @@ import (
 func (s *Server) newConsole(e *config.Entity, in *transport.Incoming) *console.Console {
 	look := &transport.Incoming{ // with all rights, as has who the router itself connects to (CFG P12)
 		Router:  s.router,
-		Options: router.ConnOptions{Role: router.RoleNormal, Listener: "console"},
+		Options: router.ConnOptions{Role: router.RoleNormal, Listener: "console", MultiTenant: true},
 		Limit:   defaultHandshake,
 		Log:     routerLog{s.logs},
 	}
@@ -42,16 +44,26 @@ func (s *Server) newConsole(e *config.Entity, in *transport.Incoming) *console.C
 			s.serving.Go(func() { by.Serve(far, nil) })
 			return near, nil
 		},
-		MayChange: func(container string) bool {
-			for _, c := range s.router.Connections() {
-				if c.Container == container {
-					r := s.router.RightsOf(c.ID)
-					return r == nil || !r.ReadOnly
-				}
-			}
-			return false
-		},
+		Permissions: s.consolePermissions,
 	})
+}
+
+// consolePermissions returns the management rights of the connection with a container id. The console polls other
+// routers on the user's behalf, so the scope is the network only if the user's targets include their agents.
+func (s *Server) consolePermissions(container string) access.Permissions {
+	for _, c := range s.router.Connections() {
+		if c.Container != container {
+			continue
+		}
+		rights := s.router.RightsOf(c.ID)
+		may := rights.Permissions(address.Space(c.Tenant))
+		anyRouter := "_topo/0/" + router.RandomName() + "/" + access.Agent
+		if may.Scope == access.Network && rights != nil && !rights.Targets.Has(anyRouter, c.User) && !rights.Targets.Has("amqp:/"+anyRouter, c.User) {
+			may.Scope = access.Router
+		}
+		return may
+	}
+	return access.Permissions{}
 }
 
 // A seat is the AMQP connection of a user at a browser: what is known of the browser's counts for it too.

@@ -26,12 +26,14 @@ func (s *Server) newSite(e *config.Entity, p listenerPlan, in *transport.Incomin
 	if in.TLS != nil {
 		o.Secure = in.Secure
 	}
-	if !e.Bool("console") {
-		site = web.New(o)
-		return site, site.Close
-	}
+	o.MultiTenant = e.Bool("multiTenant")
 	c := s.newConsole(e, in)
-	o.Console = c
+	if e.Bool("console") {
+		o.Console = c
+	}
+	if o.MultiTenant || in.RequireAuth {
+		o.Authorizer = c
+	}
 	site = web.New(o)
 	return site, func() {
 		c.Close() // or an answer might be waited for that comes from there

@@ -2,6 +2,7 @@ package web
 
 import (
 	"cmp"
+	"fmt"
 	"maps"
 	"net/http"
 	"slices"
@@ -13,33 +14,73 @@ import (
 	dto "github.com/prometheus/client_model/go"
 
 	"qdrouter/address"
+	"qdrouter/internal/access"
 	"qdrouter/router"
 )
 
 // Metrics of each link and connection come and go with clients, and there may be very many: only who asks for a family of them
 // gets it.
-var detailedFamilies = map[string]func(*router.Router) []Sample{
-	"address": func(r *router.Router) []Sample {
-		return (&addressBook{all: true}).samples(r.Addresses(), r.Links())
+var detailedFamilies = map[string]func(visible) []Sample{
+	"address": func(v visible) []Sample {
+		return (&addressBook{all: true}).samples(v.Addresses(), v.Links())
 	},
 	"connection": connectionSamples,
 	"link":       linkSamples,
+}
+
+// visible is the part of a router's tables that a client may see.
+type visible struct {
+	router *router.Router
+	may    access.Permissions
+}
+
+func (v visible) Connections() []router.ConnectionInfo {
+	return slices.DeleteFunc(v.router.Connections(), func(c router.ConnectionInfo) bool {
+		return v.may.Confined() && c.Tenant != string(v.may.Space)
+	})
+}
+
+func (v visible) Links() []router.LinkInfo {
+	if !v.may.Confined() {
+		return v.router.Links()
+	}
+	own := map[uint64]bool{}
+	for _, c := range v.Connections() {
+		own[c.ID] = true
+	}
+	return slices.DeleteFunc(v.router.Links(), func(l router.LinkInfo) bool { return !own[l.ConnectionID] })
+}
+
+func (v visible) Addresses() []router.AddressInfo {
+	return slices.DeleteFunc(v.router.Addresses(), func(a router.AddressInfo) bool {
+		name, _ := address.ProgramName(a.Key)
+		return v.may.Confined() && !v.may.Owns(name)
+	})
 }
 
 // mostDetailed is how many links or connections a scrape has, the oldest.
 const mostDetailed = 20_000
 
 // detailed answers /metrics/detailed?family=link&family=connection.
-func (m *Monitor) detailed(w http.ResponseWriter, r *http.Request) {
+func (s *Site) detailed(w http.ResponseWriter, r *http.Request) {
+	m := s.o.Monitor
+	v := visible{m.router, access.All}
+	if s.o.Authorizer != nil {
+		var ok bool
+		if v.may, ok = s.o.Authorizer.Authorize(w, r); !ok {
+			return
+		}
+	}
 	asked := slices.Compact(slices.Sorted(slices.Values(r.URL.Query()["family"])))
 	known := strings.Join(slices.Sorted(maps.Keys(detailedFamilies)), ", ")
 	if len(asked) == 0 || slices.ContainsFunc(asked, func(name string) bool { return detailedFamilies[name] == nil }) {
 		http.Error(w, "choose by ?family= one of "+known+", or several: ?family=link&family=connection", http.StatusBadRequest)
 		return
 	}
-	samples, err := ask(m, "detailed "+strings.Join(asked, " "), func() (all []Sample) {
+	question := fmt.Sprintf("detailed %q %q %q", asked, v.may.Scope, v.may.Space) // concurrent askers share the answer
+	samples, err := ask(m, question, func() (all []Sample) {
 		for _, name := range asked {
-			all = append(all, detailedFamilies[name](m.router)...)
+			all = append(all, detailedFamilies[name](v)...)
 		}
 		return all
 	})
@@ -69,7 +110,7 @@ func measured[T any](list []T, labels func(*T) [][2]string, measures []measure[T
 	return samples
 }
 
-func linkSamples(r *router.Router) []Sample {
+func linkSamples(r visible) []Sample {
 	containers := map[uint64]string{}
 	for _, c := range r.Connections() {
 		containers[c.ID] = c.Container
@@ -91,7 +132,7 @@ func linkSamples(r *router.Router) []Sample {
 	})
 }
 
-func connectionSamples(r *router.Router) []Sample {
+func connectionSamples(r visible) []Sample {
 	type sums struct{ in, out, unsettled, links uint64 }
 	of := map[uint64]sums{}
 	for _, l := range r.Links() {

@@ -131,8 +131,8 @@ func families(samples []Sample) (all []*dto.MetricFamily) {
 }
 
 // newMetrics makes the answer to a scrape: first the statistics, of one look at the router, then what the collectors
-// have (WEB 2.3, 2.7).
-func (m *Monitor) newMetrics() http.Handler {
+// have (WEB 2.3, 2.7). Without named, it leaves out the metrics whose labels name addresses, queues or brokers.
+func (m *Monitor) newMetrics(named bool) http.Handler {
 	more := prometheus.NewRegistry()
 	more.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	gather := prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) {
@@ -144,8 +144,10 @@ func (m *Monitor) newMetrics() http.Handler {
 		for i := range statistics {
 			all = append(all, statistics[i].family(&stats))
 		}
-		all = append(all, families(m.addresses.samples(m.router.Addresses(), m.router.Links()))...)
-		if m.Samples != nil {
+		if named {
+			all = append(all, families(m.addresses.samples(m.router.Addresses(), m.router.Links()))...)
+		}
+		if named && m.Samples != nil {
 			all = append(all, families(m.Samples())...)
 		}
 		others, err := more.Gather()

@@ -32,7 +32,7 @@ type Monitor struct {
 // NewMonitor makes a monitor. missing says what the router still lacks to be of use to clients, a line each.
 func NewMonitor(r *router.Router, missing func() []string) *Monitor {
 	m := &Monitor{router: r, missing: missing, limit: coreLimit, turn: make(chan struct{}, 1)}
-	m.metrics = m.newMetrics()
+	m.metrics = m.newMetrics(true)
 	return m
 }
 

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"qdrouter/internal/access"
 )
 
 // Limits of HTTP clients. What they hold while they use them up is some kilobytes each, and the server that accepts
@@ -36,6 +38,16 @@ type Options struct {
 	ErrorLog   *log.Logger // of what is wrong with the answers
 
 	Console Console // nil for none
+
+	// Authorizer, if not nil, judges requests for detailed metrics, which name users, hosts and addresses.
+	Authorizer Authorizer
+	// MultiTenant limits /metrics to the router's totals, without the addresses and queues of any tenant.
+	MultiTenant bool
+}
+
+// An Authorizer returns the management rights of a request's client. If it refuses the client, it writes the answer.
+type Authorizer interface {
+	Authorize(http.ResponseWriter, *http.Request) (may access.Permissions, ok bool)
 }
 
 // A Console is what is under /console/.
@@ -78,8 +90,12 @@ func New(o Options) *Site {
 		page("/readyz", http.HandlerFunc(o.Monitor.readyz))
 	}
 	if o.Metrics {
-		page("/metrics", o.Monitor.metrics)
-		pages.HandleFunc("/metrics/detailed", o.Monitor.detailed)
+		metrics := o.Monitor.metrics
+		if o.MultiTenant {
+			metrics = o.Monitor.newMetrics(false)
+		}
+		page("/metrics", metrics)
+		pages.HandleFunc("/metrics/detailed", s.detailed)
 	}
 	if o.Console != nil {
 		page("/console/", http.StripPrefix("/console", o.Console))

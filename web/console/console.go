@@ -18,6 +18,7 @@ import (
 	"sync"
 	"time"
 
+	"qdrouter/internal/access"
 	"qdrouter/management/client"
 )
 
@@ -33,8 +34,11 @@ type Options struct {
 	Browser func(*http.Request) net.Conn
 
 	// MayChange reports whether the user of an open connection, known by its container id, may do more by management
-	// than look.
+	// than look. It is used only if Permissions is nil.
 	MayChange func(container string) bool
+	// Permissions returns the management rights of that user. For a tenant, Connect with nil must put the connection in
+	// the address space that its open names as the host.
+	Permissions func(container string) access.Permissions
 
 	Anonymous, Passwords bool   // how users may log in
 	Host                 string // the name by which the listener is bound, if it is one
@@ -42,17 +46,18 @@ type Options struct {
 
 // A Console serves the page and its API on one listener.
 type Console struct {
-	o        Options
-	page     fs.FS // nil when the program was built without it
-	sessions sessions
-	observer *observer
-	api      http.Handler
+	o         Options
+	page      fs.FS // nil when the program was built without it
+	sessions  sessions
+	observers observerPool
+	api       http.Handler
 }
 
 // New makes a console, which Close ends.
 func New(o Options) *Console {
 	c := &Console{o: o, page: page()}
-	c.observer = newObserver(o.Router, func(ctx context.Context) (net.Conn, error) { return o.Connect(ctx, nil) })
+	c.observers.self, c.observers.byScope = o.Router, map[access.Permissions]*sharedObserver{}
+	c.observers.connect = func(ctx context.Context) (net.Conn, error) { return o.Connect(ctx, nil) }
 	api := http.NewServeMux()
 	api.HandleFunc("GET /api/session", c.getSession)
 	api.HandleFunc("POST /api/login", c.login)
@@ -71,10 +76,7 @@ func New(o Options) *Console {
 }
 
 // Close ends what was begun for users and waits for it.
-func (c *Console) Close() {
-	c.observer.close()
-	c.sessions.close()
-}
+func (c *Console) Close() { c.sessions.close() }
 
 // Built reports whether the program has the page. The API is there in any case.
 func Built() bool { return page() != nil }
@@ -181,9 +183,9 @@ func read(w http.ResponseWriter, r *http.Request, into any) bool {
 	return true
 }
 
-func (c *Console) getNetwork(w http.ResponseWriter, r *http.Request, _ *session) {
+func (c *Console) getNetwork(w http.ResponseWriter, r *http.Request, one *session) {
 	known, _ := strconv.ParseFloat(r.URL.Query().Get("after"), 64)
-	seen, err := c.observer.look(r.Context(), known)
+	seen, err := one.observer.look(r.Context(), known)
 	if err != nil {
 		fail(w, err)
 		return
@@ -221,7 +223,7 @@ func (v *view) packed() []byte {
 	return v.gzip
 }
 
-func (c *Console) getLinks(w http.ResponseWriter, r *http.Request, _ *session) {
+func (c *Console) getLinks(w http.ResponseWriter, r *http.Request, one *session) {
 	q := r.URL.Query()
-	answer(w, c.observer.links(q.Get("router"), q.Get("connection"), q.Get("address")))
+	answer(w, one.observer.links(q.Get("router"), q.Get("connection"), q.Get("address")))
 }

@@ -8,11 +8,13 @@ import (
 	"math/rand/v2"
 	"net"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
 	"qdrouter/address"
 	"qdrouter/config"
+	"qdrouter/internal/access"
 	"qdrouter/management/client"
 )
 
@@ -47,9 +49,10 @@ type view struct {
 	gzip  []byte
 }
 
-// An observer looks at all routers for all who watch. What it saw last of a router stays until the next look.
+// An observer polls the routers in one management scope for all its viewers. What it saw last of a router stays until the next look.
 type observer struct {
 	self    string
+	scope   access.Permissions // only Scope and Space are set
 	connect func(context.Context, *line) error
 
 	asked line // for those who may only look
@@ -67,15 +70,16 @@ type observer struct {
 	done    sync.WaitGroup
 }
 
-func newObserver(self string, connect func(context.Context) (net.Conn, error)) *observer {
-	o := &observer{self: self, routers: map[string]*seen{}, fresh: make(chan struct{})}
+func newObserver(self string, scope access.Permissions, connect func(context.Context) (net.Conn, error)) *observer {
+	o := &observer{self: self, scope: scope, routers: map[string]*seen{}, fresh: make(chan struct{})}
 	o.connect = func(ctx context.Context, l *line) error {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		if l.conn != nil && l.conn.Err() == nil {
 			return nil
 		}
-		conn, err := client.Dial(ctx, client.Options{Timeout: lookLimit, Product: productName, Connect: connect})
+		tenant := client.URL{Host: strings.TrimSuffix(string(scope.Space), "/")}
+		conn, err := client.Dial(ctx, client.Options{URL: tenant, Timeout: lookLimit, Product: productName, Connect: connect})
 		if err == nil {
 			l.conn, l.agents = conn, map[string]*client.Agent{}
 		}
@@ -99,7 +103,11 @@ func (o *observer) close() {
 func (o *observer) look(ctx context.Context, known float64) (*view, error) {
 	o.mu.Lock()
 	o.wanted = time.Now()
-	if !o.running && !o.closed {
+	if o.closed {
+		o.mu.Unlock()
+		return nil, errors.New("the session has ended")
+	}
+	if !o.running {
 		o.running, o.last, o.changed = true, nil, true
 		var running context.Context
 		running, o.stop = context.WithCancel(context.Background())
@@ -117,7 +125,7 @@ func (o *observer) look(ctx context.Context, known float64) (*view, error) {
 		o.mu.Lock()
 		defer o.mu.Unlock()
 		if o.last == nil {
-			return nil, errors.New("the router is stopping")
+			return nil, errors.New("the session has ended")
 		}
 		return o.last, nil
 	case <-ctx.Done():
@@ -251,7 +259,7 @@ func (o *observer) publish() {
 // agentOf is where the agent of a router is reached; "" is this one.
 func (o *observer) agentOf(id string) string {
 	if id == "" || id == o.self {
-		return "$management"
+		return localAgent(o.scope)
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -283,6 +291,9 @@ func (o *observer) with(ctx context.Context, l *line, id string, ask func(contex
 
 // network returns the interior routers, each with its neighbours. An edge router has to ask the one that it is connected to.
 func (o *observer) network(ctx context.Context, l *line) (map[string][]string, error) {
+	if o.scope.Scope != access.Network {
+		return nil, nil
+	}
 	uplink := ""
 	o.mu.Lock()
 	if self := o.routers[o.self]; self != nil {

@@ -7,12 +7,13 @@ import (
 	"testing"
 	"time"
 
+	"qdrouter/internal/access"
 	"qdrouter/management/client"
 )
 
 // Edge routers leave the picture and come back by their addresses alone, without a look at their interior router. Many take turns.
 func TestLostEdges(t *testing.T) {
-	o := newObserver("A", nil)
+	o := newObserver("A", access.All, nil)
 	for i := range maxEdges + 1 {
 		id := fmt.Sprint("E", i)
 		o.routers[id] = &seen{id: id, state: routerRow{Mode: "edge"}}

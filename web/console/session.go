@@ -2,10 +2,8 @@ package console
 
 import (
 	"context"
-	"crypto/rand"
 	"encoding/json"
 	"errors"
-	"net"
 	"net/http"
 	"strings"
 	"sync"
@@ -13,32 +11,48 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/config"
+	"qdrouter/internal/access"
 	"qdrouter/management/client"
 )
 
 const (
-	sessionIdle = 30 * time.Minute // a session that is not used for so long ends
-	maxSessions = 100              // the one that was idle longest makes room
-	loginLimit  = 15 * time.Second
 	replyLimit  = 10 * time.Second // of management, and for the outcome of a test message
 	arriveLimit = 5 * time.Second  // until a test message has come
 )
 
-// cookieName has the port in it, as browsers keep one set of cookies for all ports of a host.
-func cookieName(r *http.Request) string {
-	_, port, _ := net.SplitHostPort(r.Host)
-	return "qdrouter" + port
-}
-
 // A session is a user who has logged in.
 type session struct {
-	user      string // "" without a name
-	mayChange bool
+	user string // "" without a name
+	may  access.Permissions
+
+	observer *observer // polls what the user may see
+	leave    func()    // releases the observer
 
 	// Two connections, so that waiting for a message holds up nothing else.
 	manage, messages line
 
 	used time.Time // guarded by the lock of sessions
+}
+
+func (s *session) close() {
+	if s.leave != nil {
+		s.leave() // first, so that requests that wait for the observer return
+	}
+	s.manage.close()
+	s.messages.close()
+}
+
+// agentOf returns the address at which the user reaches a router's agent; "" is the console's own router.
+func (s *session) agentOf(router string) string {
+	if router == "" || router == s.observer.self {
+		return localAgent(s.may)
+	}
+	return s.observer.agentOf(router)
+}
+
+// relative returns an address as a tenant's client writes it. The console shows full addresses.
+func (s *session) relative(address string) string {
+	return strings.TrimPrefix(address, string(s.may.Space))
 }
 
 // A line is an AMQP connection that is used by one request at a time.
@@ -69,181 +83,6 @@ func (l *line) agent(ctx context.Context, address string) (*client.Agent, error)
 	return a, nil
 }
 
-// sessions are those of one console, by the token in their cookie.
-type sessions struct {
-	mu      sync.Mutex
-	byToken map[string]*session
-	ending  sync.WaitGroup
-	closed  bool
-}
-
-// add enters a session and returns its token; "" when the console is closed.
-func (s *sessions) add(new *session) string {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.closed {
-		return ""
-	}
-	if s.byToken == nil {
-		s.byToken = map[string]*session{}
-	}
-	s.expire()
-	if len(s.byToken) >= maxSessions {
-		oldest := ""
-		for token, one := range s.byToken {
-			if oldest == "" || one.used.Before(s.byToken[oldest].used) {
-				oldest = token
-			}
-		}
-		s.drop(oldest)
-	}
-	token := rand.Text()
-	new.used = time.Now()
-	s.byToken[token] = new
-	return token
-}
-
-func (s *sessions) get(r *http.Request) *session {
-	cookie, err := r.Cookie(cookieName(r))
-	if err != nil {
-		return nil
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.expire()
-	one := s.byToken[cookie.Value]
-	if one != nil {
-		one.used = time.Now()
-	}
-	return one
-}
-
-// expire ends the sessions that are idle, or have lost a connection.
-func (s *sessions) expire() {
-	for token, one := range s.byToken {
-		if time.Since(one.used) > sessionIdle || one.manage.conn.Err() != nil || one.messages.conn.Err() != nil {
-			s.drop(token)
-		}
-	}
-}
-
-// drop ends a session. Its connections close on goroutines of their own, as that takes a moment.
-func (s *sessions) drop(token string) {
-	one := s.byToken[token]
-	if one == nil {
-		return
-	}
-	delete(s.byToken, token)
-	s.ending.Go(one.manage.close)
-	s.ending.Go(one.messages.close)
-}
-
-func (s *sessions) close() {
-	s.mu.Lock()
-	s.closed = true
-	for token := range s.byToken {
-		s.drop(token)
-	}
-	s.mu.Unlock()
-	s.ending.Wait()
-}
-
-func (c *Console) getSession(w http.ResponseWriter, r *http.Request) {
-	one := c.sessions.get(r)
-	said := map[string]any{"router": c.o.Router, "open": one != nil, "passwords": c.o.Passwords, "anonymous": c.o.Anonymous && c.ownName(r)}
-	if one != nil {
-		said["user"], said["mayChange"] = one.user, one.mayChange
-	}
-	answer(w, said)
-}
-
-func (c *Console) login(w http.ResponseWriter, r *http.Request) {
-	var who struct{ User, Password string }
-	if !read(w, r, &who) {
-		return
-	}
-	if who.User == "" && !c.ownName(r) {
-		refuse(w, http.StatusForbidden, "without a password the console is open by the machine's address or own name only, not as "+r.Host)
-		return
-	}
-	ctx, cancel := context.WithTimeout(r.Context(), loginLimit)
-	defer cancel()
-	one := &session{user: who.User}
-	for _, l := range []*line{&one.manage, &one.messages} {
-		conn, err := c.dial(ctx, r, who.User, who.Password)
-		if err != nil {
-			one.manage.close()
-			refuse(w, http.StatusUnauthorized, loginFailure(err, who.User))
-			return
-		}
-		l.conn, l.agents = conn, map[string]*client.Agent{}
-	}
-	// Who may not ask the router may not see the console either.
-	if _, err := one.manage.agent(ctx, c.observer.agentOf("")); err != nil {
-		one.manage.close()
-		one.messages.close()
-		refuse(w, http.StatusForbidden, "you may not ask the router about itself: "+err.Error())
-		return
-	}
-	one.mayChange = c.o.MayChange(one.manage.conn.ContainerID())
-	token := c.sessions.add(one)
-	if token == "" {
-		one.manage.close()
-		one.messages.close()
-		refuse(w, http.StatusServiceUnavailable, "the router is stopping")
-		return
-	}
-	http.SetCookie(w, &http.Cookie{Name: cookieName(r), Value: token, Path: "/console/", HttpOnly: true, Secure: r.TLS != nil, SameSite: http.SameSiteStrictMode})
-	answer(w, struct{}{})
-}
-
-// loginFailure is why somebody cannot come in, as he is told.
-func loginFailure(err error, user string) string {
-	var refusal *amqp.Error
-	if user != "" && (errors.As(err, &refusal) && refusal.Condition == amqp.ErrCondUnauthorizedAccess || strings.Contains(err.Error(), "unauthorized")) {
-		return "The router does not know this user and password."
-	}
-	return err.Error()
-}
-
-// dial makes an AMQP connection of the user who sits at the browser.
-func (c *Console) dial(ctx context.Context, r *http.Request, user, password string) (*client.Conn, error) {
-	o := client.Options{Timeout: loginLimit, Product: productName, User: user, Password: password}
-	if user == "" {
-		o.Mechanisms = []string{"ANONYMOUS"}
-	}
-	browser := c.o.Browser(r)
-	o.Connect = func(ctx context.Context) (net.Conn, error) { return c.o.Connect(ctx, browser) }
-	conn, err := client.Dial(ctx, o)
-	if err == nil && user != "" && conn.Anonymous() { // or any name would do in place of the machine's own, see ownName
-		conn.Close()
-		return nil, errors.New("this listener takes no passwords")
-	}
-	return conn, err
-}
-
-func (c *Console) logout(w http.ResponseWriter, r *http.Request) {
-	if cookie, err := r.Cookie(cookieName(r)); err == nil {
-		c.sessions.mu.Lock()
-		c.sessions.drop(cookie.Value)
-		c.sessions.mu.Unlock()
-	}
-	http.SetCookie(w, &http.Cookie{Name: cookieName(r), Path: "/console/", MaxAge: -1})
-	answer(w, struct{}{})
-}
-
-// known serves those who have logged in.
-func (c *Console) known(serve func(http.ResponseWriter, *http.Request, *session)) http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		one := c.sessions.get(r)
-		if one == nil {
-			refuse(w, http.StatusUnauthorized, "log in first")
-			return
-		}
-		serve(w, r, one)
-	})
-}
-
 // manage runs one management operation as the user.
 func (c *Console) manage(w http.ResponseWriter, r *http.Request, one *session) {
 	var q struct {
@@ -263,22 +102,22 @@ func (c *Console) manage(w http.ResponseWriter, r *http.Request, one *session) {
 	q.Operation = strings.ToUpper(q.Operation)
 	ctx, cancel := context.WithTimeout(r.Context(), replyLimit)
 	defer cancel()
-	l := &one.manage
-	if !one.mayChange {
-		if !config.Looks(q.Operation) {
-			refuse(w, http.StatusForbidden, "you may look at the configuration, not change it")
-			return
-		}
-		// His own connection leads to this router alone: the observer looks for him.
-		l = &c.observer.asked
-		if err := c.observer.connect(ctx, l); err != nil {
+	l, address := &one.manage, one.agentOf(q.Router)
+	if !one.may.Change && !config.Looks(q.Operation) {
+		refuse(w, http.StatusForbidden, "you may look at the configuration, not change it")
+		return
+	}
+	if !one.may.Change && one.may.Scope == access.Network && address != localAgent(one.may) {
+		// Another router would not know that the user is read-only, so the user's own connection may not reach it.
+		l = &one.observer.asked
+		if err := one.observer.connect(ctx, l); err != nil {
 			fail(w, err)
 			return
 		}
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	agent, err := l.agent(ctx, c.observer.agentOf(q.Router))
+	agent, err := l.agent(ctx, address)
 	if err != nil {
 		fail(w, err)
 		return
@@ -348,6 +187,7 @@ func (c *Console) send(w http.ResponseWriter, r *http.Request, one *session) {
 	if !read(w, r, &q) {
 		return
 	}
+	q.Address = one.relative(q.Address)
 	m := amqp.Message{
 		Header:     &amqp.Header{Durable: q.Durable},
 		Properties: &amqp.Properties{To: amqp.Some(q.Address), CreationTime: amqp.Some(amqp.Timestamp(time.Now().UnixMilli()))},
@@ -401,7 +241,7 @@ func (c *Console) receive(w http.ResponseWriter, r *http.Request, one *session) 
 	l := &one.messages
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	encoded, err := l.conn.Receive(ctx, q.Address)
+	encoded, err := l.conn.Receive(ctx, one.relative(q.Address))
 	switch {
 	case err != nil:
 		fail(w, err)

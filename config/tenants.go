@@ -1,0 +1,130 @@
+package config
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"qdrouter/address"
+)
+
+// tenantCheck finds configurations in which tenants are not isolated from each other (CFG U2).
+type tenantCheck struct {
+	*Config
+	vhosts   *Vhosts            // nil without vhost policy
+	fallback string             // the default vhost, "" if it has no section
+	tenants  map[string]*Entity // by name, the section that introduces each
+	problems []*Problem
+}
+
+// sharedSpaces returns the warnings about tenants. vhosts is nil without vhost policy.
+func (c *Config) sharedSpaces(vhosts *Vhosts) []*Problem {
+	t := &tenantCheck{Config: c, vhosts: vhosts, tenants: map[string]*Entity{}}
+	if name := c.Policy().Str("defaultVhost"); vhosts != nil && vhosts.exact[name].host == name {
+		t.fallback = name
+	}
+	for _, e := range c.Of("listener") {
+		t.checkListener(e)
+	}
+	t.checkNesting()
+	for _, e := range slices.Concat(c.Of("queue"), c.Of("queueTemplate")) {
+		t.checkQueue(e)
+	}
+	return t.problems
+}
+
+func (t *tenantCheck) warn(e *Entity, attribute, format string, args ...any) *Problem {
+	p := e.Problem(attribute, "", fmt.Sprintf(format, args...))
+	t.problems = append(t.problems, p)
+	return p
+}
+
+func (t *tenantCheck) checkListener(e *Entity) {
+	name, role := e.Str("policyVhost"), e.Str("role")
+	multiTenant := e.Bool("multiTenant") && role != "inter-router" && role != "edge"
+	switch {
+	case name != "" && t.vhosts != nil && role != "inter-router":
+		t.checkPolicyVhost(e, name, multiTenant)
+	case !multiTenant:
+	case name != "":
+		t.tenants[name] = e
+	case t.vhosts == nil:
+		t.warn(e, "multiTenant", "any client can enter any tenant's address space by its host name; set policyVhost, or enable vhost policy")
+	default:
+		t.checkHostNames(e)
+	}
+}
+
+// checkPolicyVhost checks a listener whose vhost is fixed.
+func (t *tenantCheck) checkPolicyVhost(e *Entity, name string, multiTenant bool) {
+	host, found := t.vhosts.Find(name)
+	_, exact := t.vhosts.Host(name)
+	switch {
+	case !found && t.fallback != "":
+		text := "there is no vhost '%s', so its clients get the permissions of vhost '%s'"
+		if multiTenant {
+			text += " and share that vhost's address space with every other tenant without a vhost section"
+		}
+		t.warn(e, "policyVhost", text, name, t.fallback).Hint = nearest(name, slices.Sorted(maps.Keys(t.vhosts.exact)))
+	case !found, !multiTenant:
+	case !exact:
+		t.warn(e, "policyVhost", "'%s' shares the address space %s/ with every other name that matches that vhost; give it a vhost section of its own", name, host)
+	default:
+		t.tenants[host] = e
+	}
+}
+
+// checkHostNames checks a listener whose clients choose a vhost by the host name in their open.
+func (t *tenantCheck) checkHostNames(e *Entity) {
+	for _, v := range t.Of("vhost") {
+		switch host := v.Str("hostname"); {
+		case host == t.fallback:
+			t.warn(e, "multiTenant", "all host names without a vhost section share the address space %s/; set policyVhost, or an empty defaultVhost in the policy section", host)
+		case t.vhosts.patterns && strings.ContainsAny(host, "*#"):
+			t.warn(e, "multiTenant", "all host names that match the vhost '%s' share one address space; give each tenant a vhost section of its own", host)
+		default:
+			t.tenants[host] = v
+		}
+	}
+}
+
+// checkNesting finds a tenant whose name starts with all the words of another's. Prefixes and patterns treat '.' and '/'
+// alike, so the shorter name's templates, link routes and address settings apply to both tenants.
+func (t *tenantCheck) checkNesting() {
+	byWords := map[string]string{}
+	names := slices.Sorted(maps.Keys(t.tenants))
+	for _, name := range names {
+		byWords[strings.ReplaceAll(name, "/", ".")] = name
+	}
+	for _, name := range names {
+		words := strings.ReplaceAll(name, "/", ".") + "."
+		for i := range len(words) {
+			if outer, ok := byWords[words[:i]]; ok && words[i] == '.' && outer != name {
+				t.warn(t.tenants[name], "", "the address space of tenant '%s' overlaps that of tenant '%s'; rename one of them", name, outer)
+			}
+		}
+	}
+}
+
+// checkQueue finds a queue or template that sends a tenant's messages to another tenant.
+func (t *tenantCheck) checkQueue(e *Entity) {
+	name := e.Str("name")
+	if e.Type.Name == "queueTemplate" {
+		name = e.Str("prefix")
+	}
+	owner := t.tenantOf(name)
+	for _, attribute := range []string{"deadLetterAddress", "expiryAddress"} {
+		if other := t.tenantOf(e.Str(attribute)); owner != "" && other != "" && other != owner {
+			t.warn(e, attribute, "messages of tenant '%s' go to a queue of tenant '%s'", owner, other)
+		}
+	}
+}
+
+// tenantOf returns the tenant whose address space contains an address or prefix, or "".
+func (t *tenantCheck) tenantOf(full string) string {
+	if name, _, _ := strings.Cut(address.Plain(full), "/"); t.tenants[name] != nil {
+		return name
+	}
+	return ""
+}

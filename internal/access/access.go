@@ -1,0 +1,73 @@
+// Package access describes who makes a management request and what that client may do. The router determines both when
+// a connection opens, and they travel with each request, so they outlive the connection. The zero value of each type
+// permits nothing.
+package access
+
+import (
+	"strings"
+
+	"qdrouter/address"
+)
+
+// Scope is the part of the network that a client may see and change through management.
+type Scope uint8
+
+// The scopes, from the narrowest to the widest.
+const (
+	None    Scope = iota
+	Tenant        // the client's own address space, at the router that it is connected to
+	Router        // all of that router
+	Network       // every router whose agent the client may send to
+)
+
+// ScopeNames are the values of the managementScope setting, indexed by Scope.
+var ScopeNames = []string{"none", "tenant", "router", "network"}
+
+func (s Scope) String() string { return ScopeNames[s] }
+
+// Permissions are a client's management rights.
+type Permissions struct {
+	Scope Scope
+	Space address.Space // of the client's tenant; "" for a client that is not a tenant
+
+	Change           bool // operations other than READ, QUERY and GET-*
+	CloseConnections bool
+	RouteLinks       bool // create link routes for its own connection
+}
+
+// All are the permissions of a client that is subject to no policy and is not a tenant.
+var All = Permissions{Scope: Network, Change: true, CloseConnections: true, RouteLinks: true}
+
+// Confined reports whether the client sees only its own address space.
+func (p *Permissions) Confined() bool { return p.Scope == Tenant }
+
+// Owns reports whether a full address, prefix or pattern lies in the client's address space.
+func (p *Permissions) Owns(name string) bool {
+	return p.Space != "" && strings.HasPrefix(name, string(p.Space))
+}
+
+// A Requester is the sender of a management request.
+type Requester struct {
+	Permissions
+	User      string // "" if unknown
+	Host      string
+	Container string
+	// Forwarded is set for a request from a client of another router. Host and Container are then those of the
+	// neighbour that delivered it, and User is the name that the client's router reported.
+	Forwarded bool
+}
+
+// The addresses of a router's management agent.
+const (
+	Agent         = "$management"
+	InternalAgent = "$_management_internal"
+	// LocalAgent names the agent in every address space.
+	LocalAgent = "_local/" + Agent
+)
+
+// NamesAgent reports whether an address may lead to a management agent. It looks only at the end, because a link route
+// can remove any prefix.
+func NamesAgent(to string) bool {
+	to = strings.TrimRight(to, "./")
+	return strings.HasSuffix(to, Agent) || strings.HasSuffix(to, InternalAgent)
+}

@@ -1,0 +1,70 @@
+package management
+
+import (
+	"qdrouter/address"
+	"qdrouter/amqp"
+	"qdrouter/config"
+	"qdrouter/internal/access"
+	"qdrouter/router"
+)
+
+// requesterOf describes the client of a connection, for a request that does not say who sent it. The router refuses
+// everything to a connection that has ended.
+func (a *Agent) requesterOf(connection uint64) *access.Requester {
+	if connection == 0 {
+		return &access.Requester{Permissions: access.All}
+	}
+	who := &access.Requester{}
+	var space address.Space
+	if found := a.core.Connections(connection); len(found) > 0 {
+		c := &found[0]
+		who.Host, who.Container, who.Forwarded, space = c.Host, c.Container, c.Role.OfRouters(), address.Space(c.Tenant)
+		if !who.Forwarded {
+			who.User = c.User
+		}
+	}
+	who.Permissions = a.core.RightsOf(connection).Permissions(space)
+	return who
+}
+
+var (
+	errNoManagement = &Error{StatusForbidden, "Management is not permitted: managementScope of your group is none"}
+	errReadOnly     = &Error{StatusForbidden, "You may look, not change anything: allowManagementChanges of your group is no"}
+)
+
+// authorize returns why the requester may not use an operation at all, or nil (MG 9).
+func authorize(who *access.Requester, op string) *Error {
+	switch {
+	case who.Scope == access.None:
+		return errNoManagement
+	case !who.Change && !config.Looks(op):
+		return errReadOnly
+	}
+	return nil
+}
+
+// refuse answers a request that its sender may not make, and logs who made it.
+func (a *Agent) refuse(op string, req *Request, e *Error) Response {
+	a.infof("Refused %s for %s: %s", describeRequest(op, req), describeRequester(req), e.Description)
+	return Response{Status: e.Status, Description: e.Description, Body: amqp.Map{}}
+}
+
+// audit logs a request that changed something or read messages, and records a change as an event.
+func (a *Agent) audit(op string, req *Request) {
+	if config.Looks(op) || op == "CALLME" {
+		return
+	}
+	what := describeRequest(op, req)
+	a.infof("Performed %s for %s", what, describeRequester(req))
+	if !changes(op) {
+		return
+	}
+	who := req.requester
+	e := router.Failure{
+		What: router.RequestedChange, Reason: what, ConnectionID: req.From.Connection, Host: who.Host, Container: who.Container, User: who.User,
+	}
+	if who.Forwarded {
+		e.Container = "somebody at router " + home(req.ReplyTo, who.Container)
+	}
+	a.core.NoteEvent(e)
+}

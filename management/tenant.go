@@ -1,0 +1,245 @@
+package management
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"qdrouter/address"
+	"qdrouter/amqp"
+	"qdrouter/config"
+	"qdrouter/internal/access"
+)
+
+// This file confines a tenant to its own address space (MG 9). A type or operation that is not listed here is refused,
+// so a new one is closed to tenants until it gets a rule.
+
+// maxTenantEntities bounds the queues, and the address configurations, that a tenant may have when it creates another.
+const maxTenantEntities = 1000
+
+// A tenantRule says which entities of a type belong to a tenant, and how it may change them.
+type tenantRule struct {
+	owned   ownership
+	changes map[string]tenantCheck // by operation; a nil check allows any arguments
+}
+
+// An ownership returns the test for whether a row of a table belongs to the tenant.
+type ownership func(a *Agent, p *access.Permissions, rows table) func(row int) bool
+
+// A tenantCheck returns why a request's arguments reach beyond the tenant's space, or nil.
+type tenantCheck func(k *kind, req *Request) *Error
+
+var tenantRules = map[string]tenantRule{
+	"router":         {owned: everyRow}, // reduced to publicRouterAttributes
+	"connection":     {ownConnections, map[string]tenantCheck{opUpdate: checkTenantConnection}},
+	"router.link":    {owned: ownLinks},
+	"router.address": {owned: ownAddresses},
+	"queue": {namedIn("name"), map[string]tenantCheck{
+		opCreate: checkTenantQueue, opUpdate: checkTenantQueue, opDelete: nil,
+		"PURGE": nil, "BROWSE": nil, "RESUME-FLOW": nil, "MOVE": checkTenantMove,
+	}},
+	"router.config.address":   {namedIn("prefix", "pattern"), map[string]tenantCheck{opCreate: ownBody("prefix", "pattern"), opDelete: nil}},
+	"router.config.linkRoute": {owned: namedIn("prefix", "pattern")},
+	"router.config.autoLink":  {owned: namedIn("address")},
+	"router.config.exchange":  {owned: namedIn("address")},
+	// The table has only the routes of the requester's connection.
+	"router.connection.linkRoute": {everyRow, map[string]tenantCheck{opCreate: ownBody("pattern"), opDelete: nil}},
+}
+
+// publicRouterAttributes are those that tools need to name the router. The others count all tenants' traffic.
+var publicRouterAttributes = []string{"name", "identity", "type", "id", "area", "mode", "version"}
+
+// schemaOperations describe the agent, and reveal nothing about the router's state.
+var schemaOperations = []string{"GET-TYPES", "GET-OPERATIONS", "GET-ATTRIBUTES", "GET-ANNOTATIONS", "GET-SCHEMA", "GET-JSON-SCHEMA"}
+
+// handleTenant answers a confined requester. k is nil unless the request is for a core type.
+func (a *Agent) handleTenant(k *kind, op string, req *Request) Response {
+	if slices.Contains(schemaOperations, op) && !req.has("identity") && (!req.has("name") || req.text("name") == "self") {
+		return a.handleStored(op, req)
+	}
+	var rule tenantRule
+	if k != nil {
+		rule = tenantRules[k.Name]
+	}
+	check, changeable := rule.changes[op]
+	if rule.owned == nil || !(changeable || op == opQuery || op == opRead) {
+		return a.refuse(op, req, forbiddenToTenant(req, "This request"))
+	}
+	if check != nil {
+		if e := check(k, req); e != nil {
+			return a.refuse(op, req, e)
+		}
+	}
+	own := func(rows table) table { return a.ownRows(k, rule, &req.requester.Permissions, rows) }
+	switch op {
+	case opQuery:
+		list := k.rows
+		if k.coreRows != nil {
+			list = k.coreRows
+		}
+		view := *k
+		view.coreRows = func(a *Agent, from Asker) table { return own(list(a, from)) }
+		return a.handleCore(&view, op, req)
+	case opCreate:
+		if own(k.rows(a, req.From)).Len() >= maxTenantEntities {
+			return a.refuse(op, req, &Error{StatusForbidden, fmt.Sprintf("A tenant may have at most %d entities of type %s", maxTenantEntities, k.Name)})
+		}
+		return a.handleCore(k, op, req)
+	}
+	key, err := selector(req)
+	if err != nil {
+		return coreFailure(op, asError(err))
+	}
+	rows := own(a.having(k, req.From, key, req.text(key)))
+	row, ok := find(rows, key, req.text(key))
+	switch {
+	case !ok: // another tenant's entity looks like one that does not exist
+		return coreFailure(op, notFound("There is no %s '%s' in the address space %s", k.Name, req.text(key), req.requester.Space))
+	case op == opRead:
+		return succeeded(StatusOK, columnMap(k, rows, row))
+	}
+	return a.handleCore(k, op, req)
+}
+
+func forbiddenToTenant(req *Request, what string) *Error {
+	return &Error{StatusForbidden, fmt.Sprintf("%s is outside your address space %s (managementScope is tenant)", what, req.requester.Space)}
+}
+
+// ownRows returns the part of a table that a tenant may see.
+func (a *Agent) ownRows(k *kind, rule tenantRule, p *access.Permissions, rows table) table {
+	if k.Name == "router" {
+		rows = someColumns{rows, publicRouterAttributes}
+	}
+	owned, kept := rule.owned(a, p, rows), chosen{table: rows}
+	for i := range rows.Len() {
+		if owned(i) {
+			kept.index = append(kept.index, i)
+		}
+	}
+	return kept
+}
+
+// someColumns is a table whose other attributes are null.
+type someColumns struct {
+	table
+	names []string
+}
+
+func (s someColumns) Value(i int, attribute string) any { return s.Column(attribute)(i) }
+
+func (s someColumns) Column(attribute string) func(i int) any {
+	if !slices.Contains(s.names, attribute) {
+		return func(int) any { return nil }
+	}
+	return s.table.Column(attribute)
+}
+
+func everyRow(*Agent, *access.Permissions, table) func(int) bool {
+	return func(int) bool { return true }
+}
+
+// namedIn owns the rows in which one of the attributes is an address in the tenant's space.
+func namedIn(attributes ...string) ownership {
+	return func(_ *Agent, p *access.Permissions, rows table) func(int) bool {
+		return func(i int) bool {
+			return slices.ContainsFunc(attributes, func(name string) bool { return p.Owns(address.Plain(scalarText(rows.Value(i, name)))) })
+		}
+	}
+}
+
+func ownConnections(_ *Agent, p *access.Permissions, rows table) func(int) bool {
+	tenant := rows.Column("tenant")
+	return func(i int) bool { return tenant(i) == string(p.Space) }
+}
+
+func ownLinks(a *Agent, p *access.Permissions, rows table) func(int) bool {
+	own := map[any]bool{}
+	for _, c := range a.core.Connections() {
+		if c.Tenant == string(p.Space) {
+			own[numberOrNull(c.ID)] = true
+		}
+	}
+	connection := rows.Column("connectionId")
+	return func(i int) bool { return own[connection(i)] }
+}
+
+func ownAddresses(_ *Agent, p *access.Permissions, rows table) func(int) bool {
+	keys := rows.Column("key")
+	return func(i int) bool {
+		key := address.Key(scalarText(keys(i)))
+		return key.Synced() && key.Class() != address.Edge && p.Owns(key.Text())
+	}
+}
+
+// ownValue checks an argument that is an address, a prefix or a pattern. An absent or empty one names nothing.
+func ownValue(req *Request, name string, value any) *Error {
+	text := scalarText(value)
+	if value == nil || value == "" || (req.requester.Owns(text) && req.requester.Owns(address.Plain(text))) {
+		return nil
+	}
+	return forbiddenToTenant(req, fmt.Sprintf("The %s '%s'", name, text))
+}
+
+// checkBody calls check for every entry of the request's body, including repeated ones.
+func checkBody(req *Request, check func(name string, value any) *Error) *Error {
+	body, _ := req.Body.(amqp.Map)
+	for _, entry := range body {
+		name, _ := keyText(entry.Key)
+		if e := check(name, plain(entry.Value)); e != nil {
+			return e
+		}
+	}
+	return nil
+}
+
+// ownBody requires that these attributes of the body lie in the tenant's space.
+func ownBody(attributes ...string) tenantCheck {
+	return func(_ *kind, req *Request) *Error {
+		return checkBody(req, func(name string, value any) *Error {
+			if !slices.Contains(attributes, name) {
+				return nil
+			}
+			return ownValue(req, name, value)
+		})
+	}
+}
+
+// checkTenantConnection lets a tenant close its connections, but not write their frames to the router's log.
+func checkTenantConnection(_ *kind, req *Request) *Error {
+	return checkBody(req, func(name string, _ any) *Error {
+		if name == "enableProtocolTrace" {
+			return forbiddenToTenant(req, "The protocol trace")
+		}
+		return nil
+	})
+}
+
+// sharedQueueSettings draw on memory, disk or replication that all tenants share.
+var sharedQueueSettings = []string{"maxSize", "duplicateWindow", "generateQueueEvents"}
+
+func checkTenantQueue(k *kind, req *Request) *Error {
+	if strings.EqualFold(req.text("operation"), opCreate) {
+		if e := ownValue(req, "name", req.text("name")); e != nil {
+			return e
+		}
+	}
+	return checkBody(req, func(name string, value any) *Error {
+		switch {
+		case !slices.ContainsFunc(k.Attributes, func(a config.Attribute) bool { return a.Name == name }) && name != "name" && name != "type" && name != "identity":
+			return badRequest("A queue has no attribute '%s'", name) // it might be another spelling of one below
+		case slices.Contains(sharedQueueSettings, name):
+			return &Error{StatusForbidden, fmt.Sprintf("Only the router's operator may set %s (managementScope is tenant)", name)}
+		case name == "name", name == "deadLetterAddress", name == "expiryAddress":
+			return ownValue(req, name, value)
+		}
+		return nil
+	})
+}
+
+func checkTenantMove(k *kind, req *Request) *Error {
+	args, err := arguments(k, "MOVE", req)
+	if err != nil {
+		return asError(err)
+	}
+	return ownValue(req, "queue", args["to"])
+}

@@ -1,0 +1,163 @@
+package router
+
+import (
+	"cmp"
+
+	"qdrouter/address"
+	"qdrouter/amqp"
+	"qdrouter/internal/access"
+)
+
+// This file decides which management agents a client may reach, and where its replies may go (MG 9).
+
+// Permissions returns the management rights of a client in an address space. Nil rights are those of a client that is
+// subject to no policy.
+func (r *Rights) Permissions(space address.Space) access.Permissions {
+	p := access.All
+	if p.Space = space; space != "" {
+		p.Scope = access.Tenant
+	}
+	if r == nil {
+		return p
+	}
+	p.Change, p.CloseConnections, p.RouteLinks = !r.ReadOnly, r.AdminStatusUpdate, r.DynamicLinkRoutes
+	if r.ManagementScope.Set {
+		p.Scope = r.ManagementScope.V
+	}
+	if p.Scope == access.Tenant && space == "" {
+		p.Scope = access.None
+	}
+	return p
+}
+
+// noRights are those of a connection that has ended.
+var noRights = &Rights{Group: "a closed connection", ReadOnly: true, ManagementScope: amqp.Some(access.None)}
+
+// RightsOf returns what the peer of a connection may do (MG 9). Nil means that no policy applies to it. A connection
+// that does not exist may do nothing; number 0 is the router itself.
+func (r *Router) RightsOf(connection uint64) *Rights {
+	if connection == 0 {
+		return nil
+	}
+	r.connMu.Lock()
+	c := r.conns[connection]
+	r.connMu.Unlock()
+	if c != nil && c.remote.Load() != nobody {
+		return c.remote.Load().rights
+	}
+	if v := r.visitors.get(connection); v != nil {
+		return v.a.Rights
+	}
+	return noRights
+}
+
+// restricted reports whether the peer's links and addresses must be checked.
+func (p *remote) restricted() bool { return p.rights != nil || p.tenant != "" }
+
+// requester describes the sender of a message for a subscriber in this process.
+func (c *Conn) requester(m *message) *access.Requester {
+	p := c.remote.Load()
+	q := &access.Requester{Permissions: p.rights.Permissions(p.tenant), User: c.o.User, Host: c.o.Host, Container: p.container}
+	if c.o.Role.OfRouters() {
+		q.Forwarded, q.User = true, string(m.notes.requester)
+	}
+	return q
+}
+
+// auditName returns the user name that a client's messages to an address carry for the audit log of another router's
+// agent. It is nil for any other address, and for a router, whose messages already have the name.
+func (c *Conn) auditName(to string) []byte {
+	if c.o.Role.OfRouters() || !access.NamesAgent(to) {
+		return nil
+	}
+	return []byte(cmp.Or(c.o.User, "anonymous"))
+}
+
+// agentRefusal returns the setting that keeps the peer from sending to an address that names a management agent, or "".
+// Only this router's agent knows the peer's rights. Any other agent would act with the rights of the connection that
+// delivers the request, so only a peer with full rights may reach it.
+func (c *Conn) agentRefusal(to string) (setting string) {
+	if !access.NamesAgent(to) {
+		return ""
+	}
+	p := c.remote.Load()
+	may := p.rights.Permissions(p.tenant)
+	key, _ := c.r.home.Key(to, '0')
+	local := key == address.NewKey(address.Local, access.Agent) || key == address.NewKey(address.Local, access.InternalAgent) ||
+		(key == address.MobileKey('0', access.Agent) && p.tenant == "")
+	switch {
+	case may.Scope == access.None, !local && may.Scope != access.Network:
+		return "managementScope " + may.Scope.String()
+	case !local && !may.Change:
+		return "allowManagementChanges"
+	}
+	return ""
+}
+
+var errTenantAgent = &amqp.Error{
+	Condition:   amqp.ErrCondUnauthorizedAccess,
+	Description: "a tenant can manage only its own address space, at the address " + access.LocalAgent,
+}
+
+// judgeReserved refuses a restricted peer's link to an agent that it may not use, or from the routing protocol, whose
+// messages list the addresses of all users.
+func (c *Conn) judgeReserved(a *amqp.Attach) *denial {
+	to := terminusOf(a).address
+	if a.Role == amqp.RoleReceiver {
+		if at := c.r.entryAt(to); at != nil && at.controlOnly {
+			return &denial{errUnauthorized, "routing protocol addresses are not among the sources", "receiver link '" + to + "'", ".  Routing protocol not permitted"}
+		}
+		return nil
+	}
+	setting := c.agentRefusal(to)
+	if setting == "" {
+		return nil
+	}
+	d := &denial{errUnauthorized, setting, "sender link '" + to + "'", ".  Management not permitted: " + setting}
+	if p := c.remote.Load(); p.rights.Permissions(p.tenant).Scope == access.Tenant {
+		d.told = errTenantAgent
+	}
+	return d
+}
+
+var errReplyTo = &amqp.Error{
+	Condition:   amqp.ErrCondUnauthorizedAccess,
+	Description: "the reply-to address is not among your targets, and this connection has no receiver for it",
+}
+
+// ReplyPath returns the function that sends the reply to a request, or an error if the requester may not use the
+// address. The function is nil for a requester without restrictions, whose reply may be sent with [Router.Send].
+//
+// A reply is a message that the requester causes and partly writes. It is routed like the requester's own messages if
+// the address is among its targets. Otherwise it goes to the requester's own receiver and to no other consumer.
+func (q *Request) ReplyPath(to string) (send func(reply []byte), refusal *amqp.Error) {
+	c := q.conn
+	if c == nil || !c.remote.Load().restricted() {
+		return nil, nil
+	}
+	var only *Conn
+	if !c.maySend(to) {
+		only = c
+	}
+	if tenant := c.remote.Load().tenant; tenant != "" {
+		to = tenant.Full(address.Plain(to))
+	}
+	if a := c.r.entryAt(to); only != nil && a != nil {
+		if f := a.fwd.Load(); f.paths() > 0 && f.linkOf(c) == nil {
+			return nil, errReplyTo
+		}
+	}
+	return func(reply []byte) { c.r.send(to, reply, only) }, nil
+}
+
+// linkOf returns a consumer of the address on the connection, or nil.
+func (f *forwarding) linkOf(c *Conn) *outLink {
+	for _, chunk := range f.outs.chunks {
+		for _, out := range chunk {
+			if out.conn == c {
+				return out
+			}
+		}
+	}
+	return nil
+}

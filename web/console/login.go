@@ -1,0 +1,159 @@
+package console
+
+import (
+	"context"
+	"errors"
+	"net"
+	"net/http"
+	"strings"
+	"time"
+
+	"qdrouter/amqp"
+	"qdrouter/internal/access"
+	"qdrouter/management/client"
+)
+
+const loginLimit = 15 * time.Second
+
+// cookieName has the port in it, as browsers keep one set of cookies for all ports of a host.
+func cookieName(r *http.Request) string {
+	_, port, _ := net.SplitHostPort(r.Host)
+	return "qdrouter" + port
+}
+
+func (c *Console) getSession(w http.ResponseWriter, r *http.Request) {
+	one := c.sessions.get(r)
+	said := map[string]any{"router": c.o.Router, "open": one != nil, "passwords": c.o.Passwords, "anonymous": c.o.Anonymous && c.ownName(r)}
+	if one != nil {
+		said["user"], said["mayChange"], said["scope"] = one.user, one.may.Change, one.may.Scope.String()
+	}
+	answer(w, said)
+}
+
+func (c *Console) login(w http.ResponseWriter, r *http.Request) {
+	var who struct{ User, Password string }
+	if !read(w, r, &who) {
+		return
+	}
+	if who.User == "" && !c.ownName(r) {
+		refuse(w, http.StatusForbidden, "without a password the console is open by the machine's address or own name only, not as "+r.Host)
+		return
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), loginLimit)
+	defer cancel()
+	one := &session{user: who.User}
+	for _, l := range []*line{&one.manage, &one.messages} {
+		conn, err := c.dial(ctx, r, who.User, who.Password, "ANONYMOUS")
+		if err != nil {
+			one.close()
+			refuse(w, http.StatusUnauthorized, loginFailure(err, who.User))
+			return
+		}
+		l.conn, l.agents = conn, map[string]*client.Agent{}
+	}
+	var err error
+	if one.may, err = c.permissions(ctx, &one.manage); err != nil {
+		one.close()
+		refuse(w, http.StatusForbidden, err.Error())
+		return
+	}
+	one.observer, one.leave = c.observers.join(one.may)
+	token := c.sessions.add(one)
+	if token == "" {
+		one.close()
+		refuse(w, http.StatusServiceUnavailable, "the router is stopping")
+		return
+	}
+	http.SetCookie(w, &http.Cookie{Name: cookieName(r), Value: token, Path: "/console/", HttpOnly: true, Secure: r.TLS != nil, SameSite: http.SameSiteStrictMode})
+	answer(w, struct{}{})
+}
+
+// permissions returns the management rights of a user's connection. It fails unless the router lets the connection
+// attach to the agent, so the console shows nothing to a user whom management would refuse.
+func (c *Console) permissions(ctx context.Context, l *line) (access.Permissions, error) {
+	may := access.All
+	if c.o.Permissions != nil {
+		may = c.o.Permissions(l.conn.ContainerID())
+	} else {
+		may.Change = c.o.MayChange(l.conn.ContainerID())
+	}
+	if _, err := l.agent(ctx, localAgent(may)); err != nil {
+		return may, errors.New("you may not ask the router about itself: " + err.Error())
+	}
+	return may, nil
+}
+
+// localAgent is the address at which a client reaches the agent of its own router.
+func localAgent(may access.Permissions) string {
+	if may.Space != "" {
+		return access.LocalAgent
+	}
+	return access.Agent
+}
+
+// Authorize judges a request outside the console that reveals what management would. The client logs in with HTTP Basic
+// authentication, its TLS certificate, or anonymously, as far as the listener allows. If it is refused, Authorize has
+// written the answer.
+func (c *Console) Authorize(w http.ResponseWriter, r *http.Request) (may access.Permissions, ok bool) {
+	ctx, cancel := context.WithTimeout(r.Context(), loginLimit)
+	defer cancel()
+	user, password, _ := r.BasicAuth()
+	conn, err := c.dial(ctx, r, user, password, "EXTERNAL", "ANONYMOUS")
+	if err != nil {
+		w.Header().Set("WWW-Authenticate", `Basic realm="qdrouter"`)
+		http.Error(w, "log in as a user of this listener: "+loginFailure(err, user), http.StatusUnauthorized)
+		return may, false
+	}
+	defer conn.Close()
+	if may, err = c.permissions(ctx, &line{conn: conn, agents: map[string]*client.Agent{}}); err != nil {
+		http.Error(w, err.Error(), http.StatusForbidden)
+	}
+	return may, err == nil
+}
+
+// loginFailure is the reason that a refused user is given.
+func loginFailure(err error, user string) string {
+	var refusal *amqp.Error
+	if user != "" && ((errors.As(err, &refusal) && refusal.Condition == amqp.ErrCondUnauthorizedAccess) || strings.Contains(err.Error(), "unauthorized")) {
+		return "The router does not know this user and password."
+	}
+	return err.Error()
+}
+
+// dial opens an AMQP connection for the client of an HTTP request. Without a user name it tries the given mechanisms.
+func (c *Console) dial(ctx context.Context, r *http.Request, user, password string, withoutUser ...string) (*client.Conn, error) {
+	o := client.Options{Timeout: loginLimit, Product: productName, User: user, Password: password}
+	if user == "" {
+		o.Mechanisms = withoutUser
+	}
+	browser := c.o.Browser(r)
+	o.Connect = func(ctx context.Context) (net.Conn, error) { return c.o.Connect(ctx, browser) }
+	conn, err := client.Dial(ctx, o)
+	if err == nil && user != "" && conn.Anonymous() { // or any name would do in place of the machine's own, see ownName
+		conn.Close()
+		return nil, errors.New("this listener takes no passwords")
+	}
+	return conn, err
+}
+
+func (c *Console) logout(w http.ResponseWriter, r *http.Request) {
+	if cookie, err := r.Cookie(cookieName(r)); err == nil {
+		c.sessions.mu.Lock()
+		c.sessions.drop(cookie.Value)
+		c.sessions.mu.Unlock()
+	}
+	http.SetCookie(w, &http.Cookie{Name: cookieName(r), Path: "/console/", MaxAge: -1})
+	answer(w, struct{}{})
+}
+
+// known serves the users who have logged in.
+func (c *Console) known(serve func(http.ResponseWriter, *http.Request, *session)) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		one := c.sessions.get(r)
+		if one == nil {
+			refuse(w, http.StatusUnauthorized, "log in first")
+			return
+		}
+		serve(w, r, one)
+	})
+}
