@@ -82,6 +82,31 @@ func TestClusterOverTLS(t *testing.T) {
 	}
 }
 
+// /readyz answers at every member, and fails at one that is not in sync with a majority.
+func TestReadinessOfMembers(t *testing.T) {
+	t.Parallel()
+	members := fmt.Sprintf("members: A=127.0.0.1:%d,B=127.0.0.1:%d", freeport.Get(t), freeport.Get(t))
+	member := func(id string) *running {
+		return start(t, section("router", "id: "+id)+httpListener("web")+section("broker", "name: b1", "dataDir: "+t.TempDir())+
+			section("brokerCluster", "name: c1", members))
+	}
+	c := browser(t, nil)
+	answers := func(r *running, status int, text string) {
+		t.Helper()
+		eventually(t, fmt.Sprint("/readyz with ", status, " ", text), func() bool {
+			got, body, _ := r.get(c, "web", "http", "/readyz")
+			return got == status && strings.Contains(body, text)
+		})
+	}
+	a := member("A")
+	answers(a, 503, "member A of cluster c1 is STARTING: 1 of 2")
+	b := member("B")
+	answers(a, 200, "OK")
+	answers(b, 200, "OK")
+	b.end()
+	answers(a, 503, "member A of cluster c1 is STALLED")
+}
+
 // What a member has may be less than its cluster has accepted: no router has it alone until somebody says so.
 func TestMemberIsNotStartedAlone(t *testing.T) {
 	dir := t.TempDir()

@@ -63,7 +63,7 @@ func TestApplicationCertificateCannotActAsAMember(t *testing.T) {
 		defer nc.Close()
 		nc.SetDeadline(time.Now().Add(patience))
 		tc := secure(t, nc, who)
-		fmt.Fprintf(tc, `{"Name":"c1","Member":%q,"Want":%q,"Address":"127.0.0.1:1"}`+"\n", member, want)
+		fmt.Fprintf(tc, `{"Name":"c1","Member":%q,"Want":%q,"Address":%q}`+"\n", member, want, address)
 		answer, _ := io.ReadAll(tc)
 		return string(answer)
 	}

@@ -97,8 +97,8 @@ func (s *Server) missing() (missing []string) {
 		}
 	}
 	for _, m := range s.brokers {
-		if !m.link.connected() {
-			missing = append(missing, m.link.name+" is not connected")
+		if why := m.notReady(); why != "" {
+			missing = append(missing, why)
 		}
 	}
 	if uplinks > 0 && up == 0 {
