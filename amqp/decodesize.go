@@ -30,7 +30,7 @@ func checkExpansion(b []byte) error {
 	}
 	limit := decodeAllowance + decodeFactor*int64(len(b))
 	if size := valuesSize(b); size > limit {
-		return decodeErrorf("%d bytes would take %d bytes of memory when decoded; the limit for that length is %d", len(b), size, limit)
+		return errExpansion(len(b), size, limit)
 	}
 	return nil
 }
@@ -42,6 +42,23 @@ func DecodedSize(b []byte) (int64, error) {
 		return 0, err
 	}
 	return valuesSize(b), nil
+}
+
+// DecodeCompactMessage is DecodeMessage for a client's message of any size. It refuses one that would take more than its length
+// plus 1 MiB in memory, which allows long texts and data, and some tens of thousands of values.
+func DecodeCompactMessage(b []byte) (*Message, error) {
+	size, err := DecodedSize(b)
+	if err != nil {
+		return nil, err
+	}
+	if limit := decodeAllowance + int64(len(b)); size > limit {
+		return nil, errExpansion(len(b), size, limit)
+	}
+	return DecodeMessage(b)
+}
+
+func errExpansion(length int, size, limit int64) error {
+	return decodeErrorf("%d bytes would take %d bytes of memory when decoded; the limit for that length is %d", length, size, limit)
 }
 
 // valuesSize returns the decoded size of the checked values that fill b.

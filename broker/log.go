@@ -188,7 +188,7 @@ func (k *core) tellSources() {
 // heed does what a bridge asks for.
 func (l *inLink) heed(k *core, n *node, id amqp.Serial, settled bool, payload []byte) *amqp.Error {
 	var r request
-	m, err := amqp.DecodeMessage(payload)
+	m, err := amqp.DecodeCompactMessage(payload)
 	if err == nil {
 		body, _ := m.Body.([]byte)
 		err = json.Unmarshal(body, &r)

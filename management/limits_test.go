@@ -127,3 +127,8 @@ func BenchmarkLinearRequest(b *testing.B) {
 		})
 	}
 }
+
+func TestSchemaIndentIsLimited(t *testing.T) {
+	b := newBench(t, standaloneConf)
+	b.want(t, 400, "the limit is 32", nil, "operation=GET-JSON-SCHEMA", fmt.Sprint("indent=", maxIndent+1))
+}

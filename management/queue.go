@@ -1,7 +1,6 @@
 package management
 
 import (
-	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -11,7 +10,6 @@ import (
 	"qdrouter/broker"
 	"qdrouter/broker/queue"
 	"qdrouter/config"
-	"qdrouter/internal/safetext"
 )
 
 var longQueue = config.LongName("queue")
@@ -385,81 +383,4 @@ func resumeFlow(a *Agent, b *broker.Broker, q *queueRow, _ map[string]any) (any,
 		return nil, badRequest("%s", oneLine(err))
 	}
 	return nil, nil
-}
-
-// browseMost bounds what a BROWSE shows, and shownBody how much of a message's body.
-const (
-	browseMost = 1000
-	shownBody  = 1000
-)
-
-func browseQueue(a *Agent, b *broker.Broker, q *queueRow, args map[string]any) (any, error) {
-	count, from := 10, int64(0)
-	if n := most(args); n > 0 {
-		count = min(n, browseMost)
-	}
-	if n, ok := args["from"].(int64); ok {
-		from = n
-	}
-	messages, err := b.Browse(q.Definition.Name, queue.Seq(from), count)
-	if err != nil {
-		return nil, badRequest("%s", oneLine(err))
-	}
-	list := make(amqp.List, len(messages))
-	for i := range messages {
-		list[i] = a.shown(&messages[i])
-	}
-	return list, nil
-}
-
-// shown describes a message for people. Fields that it does not have are left out.
-func (a *Agent) shown(m *broker.Browsed) amqp.Map {
-	shown := amqp.Map{
-		{Key: "position", Value: int64(m.Seq)},
-		{Key: "size", Value: int64(m.Size)},
-		{Key: "ageSeconds", Value: int64(since(a.now(), m.Arrived))},
-		{Key: "durable", Value: m.Durable},
-		{Key: "priority", Value: int32(m.Priority)},
-		{Key: "deliveryCount", Value: int64(m.DeliveryCount)},
-	}
-	add := func(key string, value any) {
-		if value != nil && value != "" {
-			shown = append(shown, amqp.MapEntry{Key: key, Value: value})
-		}
-	}
-	message, err := amqp.DecodeMessage(m.Payload)
-	if err != nil {
-		add("error", fmt.Sprintf("it cannot be decoded: %v", err))
-		return shown
-	}
-	if p := message.Properties; p != nil {
-		add("messageId", p.MessageID)
-		add("correlationId", p.CorrelationID)
-		add("subject", p.Subject.V)
-		add("replyTo", p.ReplyTo.V)
-		add("contentType", string(p.ContentType))
-	}
-	if len(message.ApplicationProperties) > 0 {
-		add("applicationProperties", message.ApplicationProperties)
-	}
-	add("body", bodyText(message))
-	return shown
-}
-
-// bodyText is the beginning of a body.
-func bodyText(m *amqp.Message) string {
-	text := ""
-	switch body := m.Body.(type) {
-	case nil:
-	case []byte:
-		text = string(body)
-	case string:
-		text = body
-	default:
-		text = fmt.Sprint(plain(body))
-	}
-	if len(text) > shownBody {
-		text = safetext.Truncate(text, shownBody) + "..."
-	}
-	return safetext.Valid(text)
 }

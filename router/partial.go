@@ -120,7 +120,7 @@ func (c *reader) gather(in *inLink, p *partial, payload []byte, more bool) {
 	case !ready && len(p.buf) < annotationMax:
 		return
 	case !ready:
-		m.refusal = rejectInvalidMessage
+		m.refusal = rejectLongHead
 	case !in.anon && p.buf[0] != 0:
 		m.refusal = nil // there are no sections; such a stream is none of a router's business
 	}
@@ -269,6 +269,9 @@ func (m *message) mostWhole() int {
 	}
 	return 0
 }
+
+var rejectLongHead = amqp.Raw(amqp.AppendRejected(nil, &amqp.Error{Condition: amqp.ErrCondDecodeError,
+	Description: fmt.Sprintf("invalid message format: the sections that the router must read exceed %d bytes", annotationMax)}))
 
 // tooLong is the outcome of a message that must be complete before it goes on and has more octets
 // than that.

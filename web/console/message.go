@@ -14,7 +14,7 @@ const maxShown = 16 << 10
 
 // shown is a message as the page has it: its body as text as far as it is some.
 func shown(encoded []byte) map[string]any {
-	m, err := amqp.DecodeMessage(encoded)
+	m, err := amqp.DecodeCompactMessage(encoded)
 	if err != nil {
 		return map[string]any{"body": fmt.Sprintf("%d octets that are no message: %v", len(encoded), err)}
 	}

@@ -1,0 +1,102 @@
+package management
+
+import (
+	"fmt"
+
+	"qdrouter/amqp"
+	"qdrouter/broker"
+	"qdrouter/broker/queue"
+	"qdrouter/internal/safetext"
+)
+
+// Limits of BROWSE (docs/limits.md).
+const (
+	browseMost     = 1000     // messages
+	shownBody      = 1000     // bytes of each body
+	maxBrowseReply = 16 << 20 // bytes of memory of all the descriptions, whose properties are not truncated
+)
+
+// browseQueue describes waiting messages. It reads them one at a time, because each may be as large as its queue.
+func browseQueue(a *Agent, b *broker.Broker, q *queueRow, args map[string]any) (any, error) {
+	count, from := 10, queue.Seq(0)
+	if n := most(args); n > 0 {
+		count = min(n, browseMost)
+	}
+	if n, ok := args["from"].(int64); ok {
+		from = queue.Seq(n)
+	}
+	list, size := amqp.List{}, int64(0)
+	for len(list) < count {
+		next, err := b.Browse(q.Definition.Name, from, 1)
+		if err != nil {
+			return nil, badRequest("%s", oneLine(err))
+		}
+		if len(next) == 0 {
+			break
+		}
+		shown := a.shown(&next[0])
+		n, _ := amqp.DecodedSize((&amqp.Message{Body: shown}).Append(nil))
+		if size += n; size > maxBrowseReply {
+			return nil, badRequest("the properties of these messages exceed the limit of %d bytes for a reply; %d of them fit, so lower count",
+				maxBrowseReply, len(list))
+		}
+		list, from = append(list, shown), next[0].Seq+1
+	}
+	return list, nil
+}
+
+// shown describes a message for people. Fields that it does not have are left out.
+func (a *Agent) shown(m *broker.Browsed) amqp.Map {
+	shown := amqp.Map{
+		{Key: "position", Value: int64(m.Seq)},
+		{Key: "size", Value: int64(m.Size)},
+		{Key: "ageSeconds", Value: int64(since(a.now(), m.Arrived))},
+		{Key: "durable", Value: m.Durable},
+		{Key: "priority", Value: int32(m.Priority)},
+		{Key: "deliveryCount", Value: int64(m.DeliveryCount)},
+	}
+	add := func(key string, value any) {
+		if value != nil && value != "" {
+			shown = append(shown, amqp.MapEntry{Key: key, Value: value})
+		}
+	}
+	message, err := amqp.DecodeCompactMessage(m.Payload)
+	if err != nil {
+		add("error", fmt.Sprintf("it cannot be decoded: %v", err))
+		// The properties are of use even if the body has too many values.
+		s, _ := amqp.WalkMessage(m.Payload, amqp.DepthApplicationProperties, true)
+		if message, err = amqp.DecodeCompactMessage(m.Payload[:s.End]); err != nil {
+			return shown
+		}
+	}
+	if p := message.Properties; p != nil {
+		add("messageId", p.MessageID)
+		add("correlationId", p.CorrelationID)
+		add("subject", p.Subject.V)
+		add("replyTo", p.ReplyTo.V)
+		add("contentType", string(p.ContentType))
+	}
+	if len(message.ApplicationProperties) > 0 {
+		add("applicationProperties", message.ApplicationProperties)
+	}
+	add("body", bodyText(message))
+	return shown
+}
+
+// bodyText is the beginning of a body.
+func bodyText(m *amqp.Message) string {
+	text := ""
+	switch body := m.Body.(type) {
+	case nil:
+	case []byte:
+		text = string(body[:min(len(body), 2*shownBody)])
+	case string:
+		text = body
+	default:
+		text = fmt.Sprint(plain(body))
+	}
+	if len(text) > shownBody {
+		text = safetext.Truncate(text, shownBody) + "..."
+	}
+	return safetext.Valid(text)
+}

@@ -1,0 +1,62 @@
+package server
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"strings"
+	"testing"
+
+	goamqp "github.com/Azure/go-amqp"
+
+	"qdrouter/management/client"
+)
+
+func TestOversizedSASLFrameIsRefused(t *testing.T) {
+	r := start(t, section("listener", "name: l", "host: 127.0.0.1", "port: 0", "saslMechanisms: ANONYMOUS"))
+	nc := r.dialTo("l")
+	must(nc.Write([]byte("AMQP\x03\x01\x00\x00\x00\x00\x10\x01")))(t)
+	must(io.ReadAll(nc))(t)
+	r.logged("4097 bytes exceed the maximum frame size of 4096")
+}
+
+func TestBrowseIsLimited(t *testing.T) {
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	defer cancel()
+	r := start(t, section("listener", "name: l", "host: 127.0.0.1", "port: 0")+
+		section("queue", "name: many")+section("queue", "name: wide")+section("queue", "name: dense"))
+	session, agent := r.session(ctx, t), r.managementAgent()
+	fill := func(queue string, count int, m *goamqp.Message) {
+		sender := must(session.NewSender(ctx, queue, nil))(t)
+		for range count {
+			if err := sender.Send(ctx, m, nil); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	browse := func(queue string) (any, error) {
+		return agent.Invoke(ctx, "BROWSE", client.Map{{Key: "type", Value: "queue"}, {Key: "name", Value: queue}, {Key: "count", Value: "5000"}}, nil)
+	}
+
+	fill("many", 1001, &goamqp.Message{Value: strings.Repeat("x", 1001)})
+	if list := must(browse("many"))(t).([]any); len(list) != 1000 || !strings.Contains(fmt.Sprint(list[999]), strings.Repeat("x", 1000)+"...") {
+		t.Errorf("%d messages, want 1000 with truncated bodies", len(list))
+	}
+
+	fill("wide", 20, &goamqp.Message{ApplicationProperties: map[string]any{"p": make([]byte, 900_000)}, Value: "x"})
+	if _, err := browse("wide"); err == nil || !strings.Contains(err.Error(), "18 of them fit") {
+		t.Errorf("large properties: %v", err)
+	}
+
+	fill("dense", 1, &goamqp.Message{Properties: &goamqp.MessageProperties{Subject: new("flags")}, Value: make([]bool, 100_000)})
+	if got := fmt.Sprint(must(browse("dense"))(t)); !strings.Contains(got, "flags") || !strings.Contains(got, "bytes of memory when decoded") {
+		t.Errorf("a body of many values: %.300s", got)
+	}
+}
+
+func TestConsoleRequestsAreLimited(t *testing.T) {
+	v := start(t, section("listener", "name: web", "host: 127.0.0.1", "port: 0", "console: yes")).visit("web")
+	if status, answer := v.ask("login", `{"user": "`+strings.Repeat("x", 1<<20)+`"}`); status != 400 || !strings.Contains(answer, "too large") {
+		t.Errorf("a body of more than 1 MiB: %d %.200s", status, answer)
+	}
+}
