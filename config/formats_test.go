@@ -90,7 +90,7 @@ func TestYAML(t *testing.T) {
 		{name: "merge keys unfold", file: "listener:\n  openProperties:\n    a: &a {a: 1, b: 1, c: 1, d: 1, e: 1, f: 1, g: 1, h: 1}\n" +
 			"    b: &b {<<: [*a,*a,*a,*a,*a,*a,*a,*a,*a,*a]}\n    c: &c {<<: [*b,*b,*b,*b,*b,*b,*b,*b,*b,*b]}\n" +
 			"    d: &d {<<: [*c,*c,*c,*c,*c,*c,*c,*c,*c,*c]}\n    e: &e {<<: [*d,*d,*d,*d,*d,*d,*d,*d,*d,*d]}\n",
-			problems: []string{"4: the aliases unfold to too much"}},
+			problems: []string{"6: the aliases expand the file to more than 200558 values"}},
 		{name: "a merge key with text", file: "listener:\n  <<: x\n", problems: []string{"2: a merge key (<<) needs a map or a list of maps"}},
 		{name: "null is absent", file: "listener: {port: ~, host: h}", want: "listener(host=h)"},
 		{name: "syntax error", file: "router:\n  id: [\n", problems: []string{"2: did not find expected node content"}},
@@ -105,7 +105,7 @@ func TestYAML(t *testing.T) {
 		{name: "aliases unfold", file: "listener:\n  openProperties:\n    a: &a [1,1,1,1,1,1,1,1,1,1]\n" +
 			"    b: &b [*a,*a,*a,*a,*a,*a,*a,*a,*a,*a]\n    c: &c [*b,*b,*b,*b,*b,*b,*b,*b,*b,*b]\n" +
 			"    d: &d [*c,*c,*c,*c,*c,*c,*c,*c,*c,*c]\n    e: &e [*d,*d,*d,*d,*d,*d,*d,*d,*d,*d]\n    f: [*e,*e,*e,*e,*e,*e,*e,*e,*e,*e]\n",
-			problems: []string{"3: the aliases unfold to too much"}},
+			problems: []string{"3: the aliases expand the file to more than 200534 values"}},
 		{name: "lines", file: "listener:\n- port: 1\n  prot: 2\n- cost: x\n  metrics: 1\nlistner:\n- {}\n", problems: []string{
 			"3 listener.prot: ~listener: Unknown attribute 'prot' for '~listener'",
 			"4 listener.cost: ~listener: invalid literal for int() with base 10: 'x'",

@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 	"unicode/utf8"
+
+	"qdrouter/internal/safefile"
 )
 
 // Load reads and checks the configuration file at path and the files of its policyDir
@@ -65,7 +67,7 @@ func (e *FileError) Legacy() string { return e.Text }
 var errEmpty = errors.New("the file is empty")
 
 func readFile(path string) ([]byte, error) {
-	data, err := os.ReadFile(path)
+	data, err := safefile.ReadArgument(path, safefile.Large)
 	switch {
 	case err != nil:
 		var pathErr *os.PathError
@@ -461,7 +463,7 @@ func (l *loader) policyDir() {
 			continue
 		}
 		path := filepath.Join(dir, f.Name())
-		data, err := os.ReadFile(path)
+		data, err := safefile.Read(path, safefile.Large)
 		if err != nil {
 			l.refuse(policy, policy.Given, &AttrError{Type: policy.Type, Attr: "policyDir", Msg: err.Error()})
 			continue

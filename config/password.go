@@ -1,12 +1,12 @@
 package config
 
 import (
-	"bufio"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"strings"
+
+	"qdrouter/internal/safefile"
 )
 
 // PasswordKind tells whose password it is, for the prefixes differ (CFG S4).
@@ -57,14 +57,10 @@ var ErrNoVariable error = &passwordError{"Failed to find a password in the envir
 
 // readPassword reads the first line of a password file.
 func readPassword(path string) (string, error) {
-	f, err := os.Open(path)
+	data, err := safefile.Read(path, safefile.Small)
 	if err == nil {
-		defer f.Close()
-		var line string
-		line, err = bufio.NewReader(io.LimitReader(f, maxPassword)).ReadString('\n')
-		if err == nil || errors.Is(err, io.EOF) {
-			return strings.TrimRight(line, "\r\n"), nil
-		}
+		line, _, _ := strings.Cut(string(data[:min(len(data), maxPassword)]), "\n")
+		return strings.TrimRight(line, "\r"), nil
 	}
 	var pathErr *os.PathError
 	if errors.As(err, &pathErr) {

@@ -13,8 +13,12 @@ import (
 	"gopkg.in/yaml.v3"
 )
 
-// maxYAMLNodes bounds what aliases may unfold to.
-const maxYAMLNodes = 200_000
+// Aliases may expand a file to maxYAMLNodes nodes plus yamlNodesPerByte for each of its bytes. A file without aliases always
+// has fewer.
+const (
+	maxYAMLNodes     = 200_000
+	yamlNodesPerByte = 2
+)
 
 // readYAML reads the YAML format: a list of maps with one key, which is the name of
 // a section, or one map from such names to a section or a list of sections.
@@ -33,7 +37,7 @@ func readYAML(text string) ([]*section, *syntaxError) {
 		}
 		return nil, &syntaxError{line: second.Line, text: "a second document in the file"}
 	}
-	r := &yamlReader{}
+	r := &yamlReader{limit: maxYAMLNodes + yamlNodesPerByte*len(text)}
 	err := r.file(doc.Content[0])
 	return r.sections, err
 }
@@ -53,13 +57,14 @@ func yamlError(err error) *syntaxError {
 
 type yamlReader struct {
 	nodes    int // visited so far, those behind aliases each time
+	limit    int // of nodes
 	sections []*section
 }
 
 // enter counts a node and follows an alias.
 func (r *yamlReader) enter(n *yaml.Node, depth int) (*yaml.Node, *syntaxError) {
-	if r.nodes++; r.nodes > maxYAMLNodes {
-		return nil, errUnfold(n)
+	if r.nodes++; r.nodes > r.limit {
+		return nil, r.errExpansion(n)
 	}
 	if depth > maxNesting {
 		return nil, &syntaxError{line: n.Line, text: fmt.Sprintf("more than %d levels of nesting", maxNesting)}
@@ -70,8 +75,8 @@ func (r *yamlReader) enter(n *yaml.Node, depth int) (*yaml.Node, *syntaxError) {
 	return n, nil
 }
 
-func errUnfold(n *yaml.Node) *syntaxError {
-	return &syntaxError{line: n.Line, text: "the aliases unfold to too much"}
+func (r *yamlReader) errExpansion(n *yaml.Node) *syntaxError {
+	return &syntaxError{line: n.Line, text: fmt.Sprintf("the aliases expand the file to more than %d values", r.limit)}
 }
 
 func isNull(n *yaml.Node) bool { return n.Kind == yaml.ScalarNode && n.ShortTag() == "!!null" }
@@ -146,8 +151,8 @@ func (r *yamlReader) pairs(n *yaml.Node, depth int) (list []*yaml.Node, err *syn
 			if err != nil {
 				return nil, err
 			}
-			if r.nodes += len(more); r.nodes > maxYAMLNodes {
-				return nil, errUnfold(key)
+			if r.nodes += len(more); r.nodes > r.limit {
+				return nil, r.errExpansion(key)
 			}
 			list = append(list, more...)
 		}

@@ -55,11 +55,18 @@ func systemOpener() opener {
 	}
 }
 
+// errBlockDevice refuses a log that would overwrite a disk. Character devices, such as /dev/null and terminals, are allowed.
+var errBlockDevice = errors.New("is a block device")
+
 // openFile opens a log file. A named pipe that nobody reads yet is no reason to wait or to
 // fail: it is opened for reading too, which Linux allows at any time.
 func openFile(path string) (io.WriteCloser, error) {
-	flags := os.O_APPEND | os.O_CREATE | os.O_WRONLY
-	if info, err := os.Stat(path); err == nil && info.Mode()&os.ModeNamedPipe != 0 {
+	flags := os.O_APPEND | os.O_CREATE | os.O_WRONLY | syscall.O_NOCTTY
+	switch info, err := os.Stat(path); {
+	case err != nil:
+	case info.Mode().Type() == os.ModeDevice:
+		return nil, errBlockDevice
+	case info.Mode().Type() == os.ModeNamedPipe:
 		flags = os.O_RDWR
 	}
 	return os.OpenFile(path, flags, 0o640) // traces include message contents
@@ -82,6 +89,8 @@ func CheckOutput(path string) error {
 		err = syscall.Access(filepath.Dir(path), mayWrite|mayEnter)
 	case info.IsDir():
 		err = syscall.EISDIR
+	case info.Mode().Type() == os.ModeDevice:
+		err = errBlockDevice
 	default:
 		err = syscall.Access(path, mayWrite)
 	}

@@ -5,8 +5,8 @@ import (
 	"crypto/x509"
 	"encoding/json"
 	"fmt"
-	"os"
 
+	"qdrouter/internal/safefile"
 	"qdrouter/security/certs"
 )
 
@@ -27,7 +27,7 @@ func (p *Profile) User(c *x509.Certificate) (user string, unknown rune) {
 
 // ReadNames reads a uidNameMappingFile (CFG S16).
 func ReadNames(path string) (names map[string]string, err error) {
-	data, err := os.ReadFile(path)
+	data, err := safefile.Read(path, safefile.Small)
 	if err != nil {
 		return nil, err
 	}

@@ -15,6 +15,7 @@ import (
 	"unicode"
 
 	"qdrouter/amqp/sasl/proof"
+	"qdrouter/internal/safefile"
 )
 
 // newIterations are the rounds of the keys that we make: what RFC 7677 §4 advises for whom 4,096 are too
@@ -80,7 +81,7 @@ func RemoveUser(path, user string) error {
 // ListUsers returns the users of the file in its order, and of each whether anybody who reads the file knows
 // his password.
 func ListUsers(path string) (users []string, clear []bool, err error) {
-	data, err := os.ReadFile(path)
+	data, err := safefile.ReadArgument(path, safefile.Large)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -102,6 +103,9 @@ func ListUsers(path string) (users []string, clear []bool, err error) {
 func editUsers(path, user string, create bool, change func(old string) (string, error)) error {
 	if real, err := filepath.EvalSymlinks(path); err == nil {
 		path = real // the file is replaced, not what leads to it
+	}
+	if err := safefile.Check(path); err != nil {
+		return err
 	}
 	f, err := openLocked(path, create)
 	if err != nil {

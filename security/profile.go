@@ -12,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"qdrouter/internal/safefile"
 	"qdrouter/security/certs"
 )
 
@@ -105,7 +106,7 @@ func loadPair(s ProfileSettings) (tls.Certificate, error) {
 	if err != nil {
 		return tls.Certificate{}, &passwordError{err}
 	}
-	return certs.LoadPair(s.CertFile, s.PrivateKeyFile, password)
+	return certs.LoadRegularPair(s.CertFile, s.PrivateKeyFile, password)
 }
 
 // A passwordError is why there is no password for the key.
@@ -132,7 +133,7 @@ func loadAuthorities(path string) (all []*x509.Certificate, err error) {
 		files = filesIn(path)
 	}
 	for _, file := range files {
-		data, err := os.ReadFile(file)
+		data, err := safefile.Read(file, safefile.Small)
 		if err != nil {
 			return nil, err
 		}

@@ -10,6 +10,8 @@ import (
 	"path/filepath"
 	"strings"
 	"time"
+
+	"qdrouter/internal/safefile"
 )
 
 // EnvSASLPath is the environment variable that names the directory of the SASL
@@ -102,7 +104,7 @@ func findSASLConf(dir, name string) (path string, data []byte, err error) {
 	}
 	for _, d := range dirs {
 		path := filepath.Join(d, name+".conf")
-		data, err := os.ReadFile(path)
+		data, err := safefile.Read(path, safefile.Small)
 		switch {
 		case err == nil:
 			return path, data, nil

@@ -5,10 +5,11 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
-	"os"
 	"slices"
 	"strings"
 	"sync"
+
+	"qdrouter/internal/safefile"
 )
 
 // A table is one file of users as read.
@@ -123,7 +124,7 @@ func (f *file) load() (table, error) {
 		return f.table, nil
 	}
 	f.seen = look{}
-	data, err := os.ReadFile(f.path)
+	data, err := safefile.Read(f.path, safefile.Large)
 	if err != nil {
 		return table{}, err
 	}

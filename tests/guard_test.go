@@ -25,6 +25,7 @@ type rule struct {
 	imports []string // folders of this module
 	modules []string // of others
 	pure    bool     // has no net, reads no clock, starts no goroutine
+	shared  bool     // every folder may import it
 }
 
 // rules is the table of ARCHITECTURE.md.
@@ -33,7 +34,8 @@ var rules = []rule{
 	{folder: "amqp/sasl/proof", imports: []string{"amqp"}, modules: []string{"github.com/xdg-go/scram"}},
 	{folder: "router/linkstate", imports: []string{"address"}, pure: true},
 	{folder: "address", pure: true},
-	{folder: "internal/format", pure: true},
+	{folder: "internal/format", pure: true, shared: true},
+	{folder: "internal/safefile", shared: true},
 	{folder: "internal/smalldisk"},
 	{folder: "internal/access", imports: []string{"address"}, pure: true},
 	{folder: "internal/brokerconn", imports: []string{"address", "amqp"}},
@@ -139,7 +141,7 @@ func forbidden(r rule, imp string) string {
 		switch {
 		case !ok:
 			return "not in the table"
-		case to.folder == r.folder || to.folder == "internal/format" || slices.Contains(r.imports, to.folder):
+		case to.folder == r.folder || to.shared || slices.Contains(r.imports, to.folder):
 			return ""
 		}
 		return "the table has no arrow from " + r.folder + " to " + to.folder

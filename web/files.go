@@ -50,7 +50,7 @@ func (s files) open(name string) (*os.File, os.FileInfo) {
 	if s.root == "" {
 		return nil, nil
 	}
-	root, err := os.OpenRoot(s.root)
+	root, err := os.OpenRoot(s.root + "/") // with the slash, a pipe fails instead of blocking
 	if err != nil {
 		return nil, nil
 	}

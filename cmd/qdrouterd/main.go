@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"qdrouter/config"
+	"qdrouter/internal/safefile"
 	"qdrouter/logging"
 	"qdrouter/server"
 )
@@ -171,6 +172,14 @@ func (c *command) load() (cfg *config.Config, builtIn bool, err error) {
 	}
 	cfg, err = config.Load(path)
 	return cfg, false, err
+}
+
+// loadAgain is load for a running router, which must not wait for the pipe that it may have been started from.
+func (c *command) loadAgain() (cfg *config.Config, builtIn bool, err error) {
+	if err := safefile.Check(c.config); c.named && err != nil {
+		return &config.Config{}, false, err
+	}
+	return c.load()
 }
 
 func (c *command) serverOptions(logs *logging.Registry) server.Options {
@@ -330,7 +339,7 @@ func (c *command) run(report *os.File) int {
 // built-in configuration, which lets everybody in, is only for a router that started
 // with it.
 func (c *command) hangUp(srv *server.Server, logs *logging.Registry, startedBuiltIn bool) {
-	cfg, builtIn, err := c.load()
+	cfg, builtIn, err := c.loadAgain()
 	if builtIn && !startedBuiltIn {
 		err = fmt.Errorf("%s is gone", defaultConfig())
 	}

@@ -10,13 +10,13 @@ import (
 	"io/fs"
 	"math"
 	"net"
-	"os"
 	"slices"
 	"strings"
 	"time"
 
 	"qdrouter/amqp"
 	"qdrouter/amqp/sasl"
+	"qdrouter/internal/safefile"
 	"qdrouter/security"
 	"qdrouter/security/certs"
 )
@@ -28,7 +28,7 @@ func (o Options) tlsConfig() (*tls.Config, error) {
 	}
 	var roots *x509.CertPool // nil: the system's
 	if o.TrustFile != "" {
-		text, err := os.ReadFile(o.TrustFile)
+		text, err := safefile.ReadArgument(o.TrustFile, safefile.Small)
 		if err != nil {
 			return nil, err
 		}

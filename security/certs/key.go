@@ -14,24 +14,34 @@ import (
 	"errors"
 	"fmt"
 	"hash"
-	"os"
 	"strings"
 	"sync"
 
 	"github.com/youmark/pkcs8"
+
+	"qdrouter/internal/safefile"
 )
 
 // LoadPair reads a certificate with its chain, and its private key, which may be encrypted. With no file for
 // the key it is looked for beside the certificate. What is wrong with the key alone is a *KeyError.
 func LoadPair(certFile, keyFile, password string) (tls.Certificate, error) {
-	certPEM, err := os.ReadFile(certFile)
+	return loadPair(safefile.ReadArgument, certFile, keyFile, password)
+}
+
+// LoadRegularPair is LoadPair for a server, which must not wait for a pipe: it takes regular files only.
+func LoadRegularPair(certFile, keyFile, password string) (tls.Certificate, error) {
+	return loadPair(safefile.Read, certFile, keyFile, password)
+}
+
+func loadPair(read func(path string, limit int64) ([]byte, error), certFile, keyFile, password string) (tls.Certificate, error) {
+	certPEM, err := read(certFile, safefile.Small)
 	if err != nil {
 		return tls.Certificate{}, err
 	}
 	keyPEM := certPEM
 	if keyFile == "" {
 		keyFile = certFile
-	} else if keyPEM, err = os.ReadFile(keyFile); err != nil {
+	} else if keyPEM, err = read(keyFile, safefile.Small); err != nil {
 		return tls.Certificate{}, &KeyError{err}
 	}
 	if keyPEM, err = decryptKeys(keyPEM, password); err != nil {

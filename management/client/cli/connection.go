@@ -4,13 +4,13 @@ import (
 	"context"
 	"math"
 	"net"
-	"os"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/spf13/pflag"
 
+	"qdrouter/internal/safefile"
 	"qdrouter/management/client"
 )
 
@@ -118,7 +118,7 @@ func readPassword(password *string, file string) error {
 	if file == "" {
 		return nil
 	}
-	text, err := os.ReadFile(file)
+	text, err := safefile.ReadArgument(file, safefile.Small)
 	if err != nil {
 		return err
 	}
