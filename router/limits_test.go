@@ -29,24 +29,11 @@ func TestRoutedLinksAreCharged(t *testing.T) {
 	}
 }
 
-func TestOversizedAnnotationsAreRejected(t *testing.T) {
-	g, s, r := streamRig(t, 10)
-	m := (&amqp.Message{MessageAnnotations: amqp.Map{{Key: amqp.Symbol("x-opt-a"), Value: make([]byte, 2*annotationMax)}}, Body: "x"}).Append(nil)
-	x := s.start(&amqp.OutDelivery{})
-	x.more(m[:len(m)-1])
-	x.last(m[len(m)-1:])
-	g.run()
-	if said := strings.Join(x.sent.said, "; "); !strings.Contains(said, "exceed 1048576 bytes") || len(r.got) > 0 {
-		t.Errorf("outcome %q, %d deliveries", said, len(r.got))
-	}
-}
-
-func TestOversizedMessageToAMulticastExchangeIsRejected(t *testing.T) {
+func TestOversizedMessageToChainedExchangesIsRejected(t *testing.T) {
 	g := newRig(t, nil)
 	g.exchange(Exchange{Name: "ex", Address: "x"})
-	g.bind("ex", "#>a", "#>b")
-	g.receivers(1, "a", 10)
-	g.receivers(1, "b", 10)
+	g.exchange(Exchange{Name: "next", Address: "y"})
+	g.bind("ex", "#>y")
 	x := g.peer(nil).sender("x").start(&amqp.OutDelivery{})
 	x.more(amqp.AppendBinary([]byte{0, 0x53, amqp.CodeData}, make([]byte, wholeMax+1))[:wholeMax+1])
 	x.last(make([]byte, 8))
@@ -58,10 +45,11 @@ func TestOversizedMessageToAMulticastExchangeIsRejected(t *testing.T) {
 
 func TestReconnectsInProgressAreLimited(t *testing.T) {
 	g := newRig(t, nil)
+	for range 200 { // at one a second, no reconnect finishes
+		g.client("alice")
+	}
 	for i := range maxReconnects + 1 {
-		user := fmt.Sprint("user", i)
-		g.client(user).sender("q").p.w.fill(0) // it never reads the close
-		_, err := g.r.AddReconnect(Reconnect{Name: user, User: user, PerSecond: 1}, 0)
+		_, err := g.r.AddReconnect(Reconnect{Name: fmt.Sprint(i), User: "alice", PerSecond: 1}, 0)
 		if want := map[bool]error{true: ErrReconnects}[i == maxReconnects]; err != want {
 			t.Fatalf("reconnect %d: %v, want %v", i, err, want)
 		}

@@ -44,7 +44,7 @@ const (
 // What a Reconnect is refused for.
 var (
 	ErrPerSecond  = error(wireText("perSecond must be between 1 and 1000"))
-	ErrReconnects = error(wireText("There are too many that are not done yet"))
+	ErrReconnects = error(wireText("There are too many that are not done yet: at most 100 reconnects may be in progress"))
 )
 
 // reconnect is a Reconnect at work. It belongs to the core.

@@ -498,7 +498,8 @@ func TestStreamRefused(t *testing.T) {
 		want string
 	}{
 		{"no section", []byte("\x00\x53\x99"), `rejected amqp:decode-error "invalid message format" settled`},
-		{"sections without end", append([]byte("\x00\x53\x72\xd1\x00\x20\x00\x00\x00\x00\x00\x02"+sym("k")+"\xb1\x00\x1f\xff\x00"), make([]byte, 1100000)...), `rejected amqp:decode-error "invalid message format" settled`},
+		{"sections without end", append([]byte("\x00\x53\x72\xd1\x00\x20\x00\x00\x00\x00\x00\x02"+sym("k")+"\xb1\x00\x1f\xff\x00"), make([]byte, 1100000)...),
+			`rejected amqp:decode-error "invalid message format: the sections that the router must read exceed 1048576 bytes" settled`},
 		{"bad annotations", []byte("\x00\x53\x72" + mapOf(sym("x-opt-qd.to"), "\x43")), `rejected amqp:invalid-field "to-override not a valid string type" settled`},
 		{"looped", []byte("\x00\x53\x72" + mapOf(sym("x-opt-qd.trace"), listOf(str("0/A"), str("0/B")))), "released settled"},
 	}

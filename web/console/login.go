@@ -3,6 +3,7 @@ package console
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net"
 	"net/http"
 	"strings"
@@ -12,6 +13,10 @@ import (
 	"qdrouter/internal/access"
 	"qdrouter/management/client"
 )
+
+// maxCredentials is the size of the largest SASL frame that a listener takes. Longer credentials cannot succeed, and would cost
+// CPU time before any authentication.
+const maxCredentials = 16 << 10
 
 const loginLimit = 15 * time.Second
 
@@ -33,6 +38,10 @@ func (c *Console) getSession(w http.ResponseWriter, r *http.Request) {
 func (c *Console) login(w http.ResponseWriter, r *http.Request) {
 	var who struct{ User, Password string }
 	if !read(w, r, &who) {
+		return
+	}
+	if len(who.User)+len(who.Password) > maxCredentials {
+		refuse(w, http.StatusBadRequest, fmt.Sprintf("the user name and password together may have at most %d bytes", maxCredentials))
 		return
 	}
 	if who.User == "" && !c.ownName(r) {
