@@ -3,7 +3,6 @@ package management
 import (
 	"fmt"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"qdrouter/amqp"
@@ -40,14 +39,6 @@ type Options struct {
 // and how many there are.
 type ConnectionCounts struct{ Processed, Denied, Current int64 }
 
-// Bounds of what waits for the agent. Senders are slowed down by their credit,
-// which comes back when a request is taken; beyond these bounds, which take many
-// senders at once, a request is released unseen and its sender may try again.
-const (
-	maxQueued      = 8192
-	maxQueuedBytes = 64 << 20
-)
-
 // A page of a table of more rows than this is encoded beside the queue and at its
 // pace, by one of at most maxEncoders goroutines; when all are busy or wait, the
 // queue waits.
@@ -72,9 +63,8 @@ type Agent struct {
 	now         func() time.Time
 	kinds       []*kind
 
-	cancel   []func()      // end the subscriptions
-	queue    chan incoming // at most maxQueued; what does not fit is released
-	queued   atomic.Int64  // octets in queue
+	cancel   []func() // end the subscriptions
+	queue    requestQueue
 	encoders chan struct{} // holds a token for each encoder at work
 	pace     pace          // of the encoders
 	stop     chan struct{} // closed by Close, through closing
@@ -86,7 +76,7 @@ type Agent struct {
 	reloading     sync.Mutex     // taken before mu; guards file
 	started, file *config.Config // what the router was started with, and what was read last
 
-	mu       sync.Mutex // guards what follows; held while a request is handled
+	mu       watchedMutex // guards what follows; held while a request is handled
 	entities store
 	objects  map[*kind]*objects // of the core; built when first needed
 	ofFile   fileObjects
@@ -115,7 +105,7 @@ func New(o Options) (*Agent, error) {
 		policy:     o.Policy, connections: o.Connections,
 		now:      o.Now,
 		kinds:    newKinds(),
-		queue:    make(chan incoming, maxQueued),
+		queue:    requestQueue{ready: make(chan struct{}, 1)},
 		encoders: make(chan struct{}, maxEncoders),
 		pace:     pace{processor: o.Processor},
 		stop:     make(chan struct{}),
@@ -211,13 +201,8 @@ func (a *Agent) close() {
 	}
 	close(a.stop)
 	a.done.Wait()
-	for {
-		select {
-		case r := <-a.queue:
-			r.settle(amqp.StateReleased)
-		default:
-			return
-		}
+	for r, ok := a.queue.pop(); ok; r, ok = a.queue.pop() {
+		r.settle(amqp.StateReleased)
 	}
 }
 
@@ -237,16 +222,9 @@ func (a *Agent) receive(r *router.Request) {
 }
 
 func (a *Agent) enqueue(r incoming) {
-	size := int64(len(r.message))
-	if a.queued.Add(size) <= maxQueuedBytes {
-		select {
-		case a.queue <- r:
-			return
-		default:
-		}
+	for _, evicted := range a.queue.push(r) {
+		evicted.settle(amqp.StateReleased) // unseen, so its sender may try again
 	}
-	a.queued.Add(-size)
-	r.settle(amqp.StateReleased)
 }
 
 // run serves the queue until Close.
@@ -259,9 +237,10 @@ func (a *Agent) run() {
 		select {
 		case <-a.stop:
 			return
-		case r := <-a.queue:
-			a.queued.Add(-int64(len(r.message)))
-			a.serve(r)
+		case <-a.queue.ready:
+			if r, ok := a.queue.pop(); ok {
+				a.serve(r)
+			}
 			if !waiting {
 				expiry.Reset(readerGrace)
 				waiting = true
@@ -286,7 +265,19 @@ const logged = 50 * time.Millisecond
 // serve takes one message from the router: it is settled, and then, if it asks
 // for a reply, carried out (MG 2.2).
 func (a *Agent) serve(r incoming) {
+	memory := new(requestMemory)
+	if r.origin != nil {
+		memory.charge = r.origin.Charge
+	}
+	defer memory.release()
+	if err := memory.reserveDecoded(r.message); err != nil {
+		r.settle(settleRejected(err))
+		return
+	}
 	req, err := decodeRequest(r.message)
+	if err == nil {
+		err = checkEntries(&req)
+	}
 	if err != nil {
 		r.settle(settleRejected(err))
 		return
@@ -313,20 +304,22 @@ func (a *Agent) serve(r incoming) {
 		a.pace.worked(start, a.now())
 		select {
 		case a.encoders <- struct{}{}:
+			memory := memory.handOver()
 			a.done.Go(func() {
-				a.replyAtPace(&req, &resp)
+				defer memory.release()
+				a.replyAtPace(&req, &resp, memory)
 				<-a.encoders
 			})
 		case <-a.stop:
 		}
 		return
 	}
-	a.reply(&req, &resp)
+	a.reply(&req, &resp, memory)
 }
 
 // replyAtPace replies when it is time for more work of this kind, which is never
 // once the agent stops.
-func (a *Agent) replyAtPace(req *Request, resp *Response) {
+func (a *Agent) replyAtPace(req *Request, resp *Response, memory *requestMemory) {
 	if wait := a.pace.wait(a.now()); wait > 0 {
 		timer := time.NewTimer(wait)
 		defer timer.Stop()
@@ -337,14 +330,16 @@ func (a *Agent) replyAtPace(req *Request, resp *Response) {
 		}
 	}
 	start := a.now()
-	a.reply(req, resp)
+	a.reply(req, resp, memory)
 	a.pace.worked(start, a.now())
 }
 
-func (a *Agent) reply(req *Request, resp *Response) {
+func (a *Agent) reply(req *Request, resp *Response, memory *requestMemory) {
+	message := resp.append(nil, req, memory)
+	memory.release() // from here on, the router charges the connection that the reply waits for
 	if req.send != nil {
-		req.send(resp.Append(nil, req))
+		req.send(message)
 		return
 	}
-	a.core.Send(req.ReplyTo, resp.Append(nil, req))
+	a.core.Send(req.ReplyTo, message)
 }

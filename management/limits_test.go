@@ -24,14 +24,13 @@ func TestQueryLimitsItsAttributeNames(t *testing.T) {
 }
 
 // account stands for the requester's share of messageMemory.
-type account struct{ limit, charged, peak int64 }
+type account struct{ limit, charged int64 }
 
 func (a *account) charge(n int64) bool {
 	if a.charged+n > a.limit {
 		return false
 	}
 	a.charged += n
-	a.peak = max(a.peak, a.charged)
 	return true
 }
 
@@ -110,7 +109,7 @@ func BenchmarkLinearRequest(b *testing.B) {
 			for i := range entries {
 				body = append(body, amqp.MapEntry{Key: fmt.Sprint("key", i), Value: "value"})
 			}
-			message := encode("r", nil, props("operation=CREATE"), body)
+			message := encode("r", nil, props("operation=CREATE"), attrs("groups", body))
 			b.ReportAllocs()
 			for b.Loop() {
 				if err := new(requestMemory).reserveDecoded(message); err != nil {
@@ -131,4 +130,21 @@ func BenchmarkLinearRequest(b *testing.B) {
 func TestSchemaIndentIsLimited(t *testing.T) {
 	b := newBench(t, standaloneConf)
 	b.want(t, 400, "the limit is 32", nil, "operation=GET-JSON-SCHEMA", fmt.Sprint("indent=", maxIndent+1))
+}
+
+func TestRequestWithTooManyValuesIsRejected(t *testing.T) {
+	b := newBench(t, standaloneConf)
+	outcome := b.deliver(t, encode("r", nil, props("operation=READ"), make(amqp.List, maxDecoded/16)))
+	if want := "the request has too many values"; !strings.Contains(string(outcome), want) {
+		t.Errorf("outcome %q, want %q", outcome, want)
+	}
+	outcome = b.deliver(t, encode("r", nil, props("operation=READ"), make(amqp.Map, maxEntries+1)))
+	if want := "257 attributes; the limit is 256"; !strings.Contains(string(outcome), want) {
+		t.Errorf("outcome %q, want %q", outcome, want)
+	}
+	requester := account{limit: 1 << 20}
+	err := (&requestMemory{charge: requester.charge}).reserveDecoded(encode("r", nil, nil, make(amqp.List, 200_000)))
+	if err == nil || !strings.Contains(err.Error(), "messageMemory") || requester.charged != 0 {
+		t.Errorf("a request that the requester cannot pay for: %v, %d bytes charged", err, requester.charged)
+	}
 }

@@ -35,6 +35,13 @@ func (m *requestMemory) reserve(n int64) bool {
 // release returns everything.
 func (m *requestMemory) release() { m.reserve(-m.held) }
 
+// handOver moves what is held to a new requestMemory, for another goroutine.
+func (m *requestMemory) handOver() *requestMemory {
+	moved := *m
+	m.held = 0
+	return &moved
+}
+
 // reserveDecoded takes the memory for decoding a message. The error is an *amqp.Error.
 func (m *requestMemory) reserveDecoded(message []byte) error {
 	size, err := amqp.DecodedSize(message)
@@ -47,6 +54,19 @@ func (m *requestMemory) reserveDecoded(message []byte) error {
 	case !m.reserve(size):
 		return &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded, Description: fmt.Sprintf(
 			"the request would take %d bytes of memory when decoded, which is more than the router's messageMemory has free", size)}
+	}
+	return nil
+}
+
+// maxEntries limits the application properties of a request, and the attributes in its body. Each unknown one costs an error
+// with a suggestion. The largest entity type has fewer than a hundred attributes.
+const maxEntries = 256
+
+// checkEntries refuses a request that exceeds maxEntries. The error is an *amqp.Error.
+func checkEntries(req *Request) error {
+	if body, _ := req.Body.(amqp.Map); max(len(req.Properties), len(body)) > maxEntries {
+		return &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded, Description: fmt.Sprintf(
+			"the request has %d application properties and %d attributes; the limit is %d of each", len(req.Properties), len(body), maxEntries)}
 	}
 	return nil
 }

@@ -4,8 +4,10 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	goamqp "github.com/Azure/go-amqp"
 
@@ -58,5 +60,31 @@ func TestConsoleRequestsAreLimited(t *testing.T) {
 	v := start(t, section("listener", "name: web", "host: 127.0.0.1", "port: 0", "console: yes")).visit("web")
 	if status, answer := v.ask("login", `{"user": "`+strings.Repeat("x", 1<<20)+`"}`); status != 400 || !strings.Contains(answer, "too large") {
 		t.Errorf("a body of more than 1 MiB: %d %.200s", status, answer)
+	}
+	if status, answer := v.ask("login", `{"user": "`+strings.Repeat("x", 20_000)+`"}`); status != 400 || !strings.Contains(answer, "at most 16384 bytes") {
+		t.Errorf("a long user name: %d %.200s", status, answer)
+	}
+}
+
+// A request and its reply are charged to messageMemory, and nothing stays charged afterwards.
+func TestManagementIsChargedToMessageMemory(t *testing.T) {
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	defer cancel()
+	r := start(t, section("router", "mode: standalone", "id: R", "messageMemory: 4M")+section("listener", "name: l", "host: 127.0.0.1", "port: 0"))
+	session, agent := r.session(ctx, t), r.managementAgent()
+	for i := range 10 {
+		must(session.NewReceiver(ctx, fmt.Sprint(i, strings.Repeat("a", 10_000)), nil))(t)
+	}
+	if _, err := agent.Query(ctx, "router.link", slices.Repeat([]string{"owningAddr"}, 20), 0); err != nil {
+		t.Errorf("a reply of 2 MB: %v", err)
+	}
+	if _, err := agent.Query(ctx, "router.link", slices.Repeat([]string{"owningAddr"}, 100), 0); err == nil || !strings.Contains(err.Error(), "ask for fewer rows") {
+		t.Errorf("a reply of 10 MB: %v", err)
+	}
+	for r.router.Stats().MessageMemoryUsed != 0 {
+		if ctx.Err() != nil {
+			t.Fatalf("%d bytes stay charged", r.router.Stats().MessageMemoryUsed)
+		}
+		time.Sleep(time.Millisecond)
 	}
 }

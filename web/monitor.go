@@ -1,6 +1,7 @@
 package web
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net/http"
@@ -18,6 +19,8 @@ const coreLimit = 5 * time.Second
 // A Monitor tells of one router whether it lives, whether it is ready, and what it has done.
 type Monitor struct {
 	Samples func() []Sample // what else there is to tell; nil = nothing. It is set before the first request.
+	// Stalled says which other part of the router is stuck, nil if none is. It may be nil, and is set before the first request.
+	Stalled func() error
 
 	router    *router.Router
 	missing   func() []string
@@ -54,10 +57,16 @@ func ask[T any](m *Monitor, question string, f func() T) (answer T, err error) {
 	}
 }
 
-// alive asks the core whether it is.
+// alive returns why the core, or another part of the router, is stuck.
 func (m *Monitor) alive() error {
-	_, err := ask(m, "alive", func() bool { return true })
-	return err
+	type verdict struct{ stalled error }
+	v, err := ask(m, "alive", func() (v verdict) {
+		if m.Stalled != nil {
+			v.stalled = m.Stalled()
+		}
+		return v
+	})
+	return cmp.Or(err, v.stalled)
 }
 
 // healthz says whether the router works, and nothing of its neighbours: who does not get an OK will start it anew.

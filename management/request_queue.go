@@ -1,0 +1,154 @@
+package management
+
+import (
+	"slices"
+	"sync"
+
+	"qdrouter/amqp"
+)
+
+// Limits of the requests that wait for the agent. A sender is slowed down by its credit, which returns when a request is taken,
+// so reaching them takes many links.
+const (
+	maxQueued      = 8192
+	maxQueuedBytes = 64 << 20
+)
+
+// A requestQueue holds waiting requests and hands them out in turn: one for each connection that has any. A connection of
+// another router carries the requests of many clients, so within its turn its users take turns, and within theirs their reply
+// addresses. The requests of one client keep their order.
+type requestQueue struct {
+	ready chan struct{} // holds a token while a request may be waiting
+
+	mu   sync.Mutex
+	root lane
+}
+
+// A lane is a node of the queue's tree: the root, a connection, a user or a reply address. Only the last has requests of
+// its own. A lane exists while it has any.
+type lane struct {
+	key          laneKey
+	count, bytes int // of all requests below it
+
+	byKey    map[laneKey]*lane
+	turns    []*lane // the same lanes, the next to be served first
+	requests []incoming
+}
+
+// A laneKey names a connection, a user or a reply address.
+type laneKey struct {
+	connection uint64
+	name       string
+}
+
+// lanesOf returns the path to the lane of a request.
+func lanesOf(r *incoming) []laneKey {
+	var user, replyTo string
+	if r.origin != nil && r.origin.From != nil && r.origin.From.Forwarded {
+		user = r.origin.From.User
+		var p amqp.Properties
+		if s, err := amqp.WalkMessage(r.message, amqp.DepthProperties, true); err == nil {
+			if _, err := p.Decode(r.message[s.Properties.Start:s.Properties.End]); err == nil {
+				replyTo = p.ReplyTo.V
+			}
+		}
+	}
+	return []laneKey{{connection: r.connection}, {name: user}, {name: replyTo}}
+}
+
+// push adds a request. If the queue is full, it removes and returns the newest requests of the requester that has the most,
+// which may include r.
+func (q *requestQueue) push(r incoming) (evicted []incoming) {
+	path := lanesOf(&r)
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.root.add(r, path)
+	for q.root.count > maxQueued {
+		evicted = append(evicted, q.root.evict(func(l *lane) int { return l.count }))
+	}
+	for q.root.bytes > maxQueuedBytes {
+		evicted = append(evicted, q.root.evict(func(l *lane) int { return l.bytes }))
+	}
+	q.signal()
+	return evicted
+}
+
+// pop takes the request whose turn it is.
+func (q *requestQueue) pop() (r incoming, ok bool) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.root.count == 0 {
+		return incoming{}, false
+	}
+	r = q.root.next()
+	if q.root.count > 0 {
+		q.signal()
+	}
+	return r, true
+}
+
+func (q *requestQueue) signal() {
+	select {
+	case q.ready <- struct{}{}:
+	default:
+	}
+}
+
+func (l *lane) add(r incoming, path []laneKey) {
+	l.count, l.bytes = l.count+1, l.bytes+len(r.message)
+	if len(path) == 0 {
+		l.requests = append(l.requests, r)
+		return
+	}
+	child := l.byKey[path[0]]
+	if child == nil {
+		if l.byKey == nil {
+			l.byKey = map[laneKey]*lane{}
+		}
+		child = &lane{key: path[0]}
+		l.byKey[child.key] = child
+		l.turns = append(l.turns, child)
+	}
+	child.add(r, path[1:])
+}
+
+// next removes the oldest request of the lane whose turn it is, and sends that lane to the back.
+func (l *lane) next() (r incoming) {
+	if len(l.turns) == 0 {
+		r, l.requests[0] = l.requests[0], incoming{}
+		l.requests = l.requests[1:]
+	} else {
+		child := l.turns[0]
+		l.turns[0], l.turns = nil, l.turns[1:]
+		if r = child.next(); child.count > 0 {
+			l.turns = append(l.turns, child)
+		} else {
+			delete(l.byKey, child.key)
+		}
+	}
+	l.count, l.bytes = l.count-1, l.bytes-len(r.message)
+	return r
+}
+
+// evict removes the newest request of the heaviest lane. Among equals that is the one served last.
+func (l *lane) evict(weight func(*lane) int) (r incoming) {
+	if len(l.turns) == 0 {
+		last := len(l.requests) - 1
+		r = l.requests[last]
+		l.requests = slices.Delete(l.requests, last, last+1)
+	} else {
+		heaviest := 0
+		for i, child := range l.turns {
+			if weight(child) >= weight(l.turns[heaviest]) {
+				heaviest = i
+			}
+		}
+		child := l.turns[heaviest]
+		if r = child.evict(weight); child.count == 0 {
+			l.turns = slices.Delete(l.turns, heaviest, heaviest+1)
+			delete(l.byKey, child.key)
+		}
+	}
+	l.count, l.bytes = l.count-1, l.bytes-len(r.message)
+	return r
+}
