@@ -11,16 +11,29 @@ import (
 	"qdrouter/broker/queue"
 )
 
-// A file is compacted when it is longer than that, and most of it is free.
-const compactAbove = 32 << 20
-
 // carry puts what the journal says on balance into the file; last is the number of its last commit. Then the journal
 // can be written again.
 func (s *Store) carry(j *journal, last uint64) error {
 	if err := s.opt.Fault(StepCarry); err != nil {
 		return err
 	}
-	err := j.written(func(data []byte) error {
+	err := s.carryAtOnce(j, last)
+	if isNoSpace(err) {
+		if err = s.carryRemovals(j); err == nil {
+			err = s.carryAtOnce(j, last)
+		}
+	}
+	if err != nil {
+		return err
+	}
+	s.journals.Lock()
+	j.reset()
+	s.journals.Unlock()
+	return nil
+}
+
+func (s *Store) carryAtOnce(j *journal, last uint64) error {
+	return j.written(func(data []byte) error {
 		return s.file.update(func(tx *bbolt.Tx) error {
 			for id, qc := range j.changes {
 				c := carrier{store: s, tx: tx, queue: id, data: data}
@@ -36,27 +49,28 @@ func (s *Store) carry(j *journal, last uint64) error {
 			return tx.Bucket(bucketMeta).Put(keyJournal, binary.BigEndian.AppendUint64(nil, last))
 		})
 	})
-	if err != nil {
-		return err
-	}
-	s.journals.Lock()
-	j.reset()
-	s.journals.Unlock()
-	s.checkSpace()
-	return nil
 }
 
-// compact makes the file shorter if that is worth it.
-func (s *Store) compact() error {
-	size, live := s.file.usage()
-	if size < compactAbove || live > size/4 || s.Full() {
-		return nil
+// carryRemovals removes the journal's dequeued messages from the file in transactions that are small enough for a full
+// disk: each reuses the pages that the previous one freed. After a crash the replay repeats them without effect.
+func (s *Store) carryRemovals(j *journal) error {
+	s.exhausted.Add(1)
+	defer s.exhausted.Add(-1)
+	for id, qc := range j.changes {
+		slices.Sort(qc.gone)
+		for step := 256; len(qc.gone) > 0; {
+			some := qc.gone[:min(step, len(qc.gone))]
+			err := s.file.update(func(tx *bbolt.Tx) error { return (&carrier{store: s, tx: tx, queue: id}).remove(some) })
+			switch {
+			case err == nil:
+				qc.gone = qc.gone[len(some):]
+			case isNoSpace(err) && step > 1:
+				step /= 4
+			default:
+				return err
+			}
+		}
 	}
-	if err := s.file.compact(); err != nil {
-		return err
-	}
-	now, _ := s.file.usage()
-	s.opt.Logf("%s: the file had %d MiB, most of them free, and has %d now", s.dir, size>>20, now>>20)
 	return nil
 }
 

@@ -2,6 +2,7 @@ package store
 
 import (
 	"cmp"
+	"hash/crc32"
 	"slices"
 	"time"
 
@@ -23,21 +24,27 @@ type committer struct {
 	failed error                // the first error of the disk
 
 	salt   uint64
-	number uint64 // of the last commit
-	synced uint64 // and of the last that is on the disk
-	buffer []byte // of a commit, used again
+	salted bool     // the file had a salt when it was opened
+	state  runState // and this state
+	number uint64   // of the last commit
+	synced uint64   // and of the last that is on the disk
+	buffer []byte   // of a commit, used again
+
+	spilled    int64  // bytes of this commit that are written already
+	spilledSum uint32 // checksum of their frames
 
 	fileVersion   int // the format version recorded in the file
 	neededVersion int // the highest one that a commit has used
 
 	replicated uint64 // operations of this commit that were encoded elsewhere
 
-	since    time.Time     // the current journal has changes since then; zero = it has none
-	syncDue  time.Time     // when written commits are to be synced; zero = they are
-	checkDue time.Time     // when to look for room on a disk that was full
-	carrying bool          // a goroutine carries the other journal over
-	carried  chan error    // how that ended
-	awaiting []func(error) // told when it has
+	since      time.Time // the current journal has changes since then; zero = it has none
+	syncDue    time.Time // when written commits are to be synced; zero = they are
+	checkDue   time.Time // when to measure the disk
+	lastCommit time.Time
+	carrying   bool          // a goroutine carries the other journal over
+	carried    chan error    // how that ended
+	awaiting   []func(error) // told when it has
 }
 
 // run commits until the store is closed.
@@ -52,11 +59,13 @@ func (c *committer) run() {
 			return
 		}
 		if len(batches) > 0 {
-			start := time.Now()
-			if c.failed == nil {
+			c.lastCommit = time.Now()
+			var err error
+			batches, err = c.makeSpace(batches)
+			if c.fail(err); c.failed == nil {
 				c.fail(c.commit(batches))
 			}
-			s.count(batches, c.replicated, c.failed, time.Since(start))
+			s.count(batches, c.replicated, c.failed, time.Since(c.lastCommit))
 			c.replicated = 0
 			for _, b := range batches {
 				if b.checkpoint {
@@ -99,13 +108,8 @@ func (s *Store) take() (taken []batch, ended bool) {
 	defer s.mu.Unlock()
 	n, ops, size := 0, 0, 0
 	for n < len(s.waiting) && ops < maxOps && size < maxBytes {
-		for i := range s.waiting[n].ops {
-			if op := &s.waiting[n].ops[i]; op.Kind == queue.Enqueue {
-				size += len(op.Message.Payload)
-			}
-		}
 		ops += len(s.waiting[n].ops)
-		size += len(s.waiting[n].frames)
+		size += int(s.waiting[n].demand.journal)
 		n++
 	}
 	taken, s.waiting = s.waiting[:n:n], s.waiting[n:]
@@ -114,6 +118,9 @@ func (s *Store) take() (taken []batch, ended bool) {
 }
 
 func (s *Store) count(batches []batch, replicated uint64, err error, took time.Duration) {
+	for i := range batches {
+		s.queued.Add(-batches[i].demand.journal)
+	}
 	if err != nil {
 		return
 	}
@@ -127,23 +134,26 @@ func (s *Store) count(batches []batch, replicated uint64, err error, took time.D
 	}
 }
 
-// commit puts batches on the disk with one write and one sync.
+// commit puts batches on the disk with one sync, and with one write unless they are large.
 func (c *committer) commit(batches []batch) error {
 	s := c.store
-	if s.current.end.Load() >= journalSize || s.current.load >= journalLoad {
-		if err := c.turn(true); err != nil {
-			return err
-		}
-	}
+	c.spilled, c.spilledSum = 0, 0
 	b := append(c.buffer[:0], zeros[:commitHeader]...)
 	s.journals.Lock()
 	for _, batch := range batches {
 		b = c.keep(b, appendVersion(b, queue.Version(batch.ops)))
 		for i := range batch.ops {
-			b = c.append(b, &batch.ops[i])
+			b = c.spill(c.append(b, &batch.ops[i]))
 		}
-		b = c.appendFrames(b, batch.frames)
-		if batch.mark != nil {
+		if batch.frames != nil {
+			for frames, err := range batch.frames {
+				if c.fail(err); c.failed != nil {
+					break
+				}
+				b = c.appendFrames(b, frames)
+			}
+		}
+		if batch.mark != nil && c.failed == nil {
 			b = c.keep(b, appendMark(b, batch.mark))
 		}
 		for _, p := range batch.damaged {
@@ -161,18 +171,11 @@ func (c *committer) commit(batches []batch) error {
 	if c.since.IsZero() && (len(s.current.changes) > 0 || s.current.mark != nil) {
 		c.since = time.Now()
 	}
-	if len(b) == commitHeader {
+	if c.spilled == 0 && len(b) == commitHeader {
 		return nil
 	}
 	c.number++
-	b = seal(b, c.salt, c.number, c.synced)
-	if c.buffer = b; cap(b) > maxBytes/4 {
-		c.buffer = nil
-	}
-	if err := s.opt.Fault(StepWrite); err != nil {
-		return err
-	}
-	if err := s.current.write(b); err != nil {
+	if err := c.writeRest(b); err != nil {
 		return err
 	}
 	if s.opt.Interval == 0 && slices.ContainsFunc(batches, func(b batch) bool { return !b.lazy }) {
@@ -183,6 +186,72 @@ func (c *committer) commit(batches []batch) error {
 		c.syncDue = time.Now().Add(cmp.Or(s.opt.Interval, lazySync))
 	}
 	return s.opt.Fault(StepDone)
+}
+
+// spillSize is how much of a commit is buffered, so that a large message or transaction is not copied whole.
+const spillSize = 1 << 20
+
+// spill writes b to the journal if it is large, and returns the buffer for what follows. The caller holds the journals'
+// lock, which is released during the write.
+func (c *committer) spill(b []byte) []byte {
+	if len(b) < spillSize {
+		return b
+	}
+	c.store.journals.Unlock()
+	defer c.store.journals.Lock()
+	if c.failed == nil {
+		c.fail(c.writePart(b))
+	}
+	return b[:0]
+}
+
+// writePart writes the next bytes of a commit. The first part begins with the place for the header.
+func (c *committer) writePart(b []byte) error {
+	frames := b
+	if c.spilled == 0 {
+		frames = b[commitHeader:]
+	}
+	c.spilledSum = crc32.Update(c.spilledSum, castagnoli, frames)
+	err := c.write(b, c.spilled)
+	c.spilled += int64(len(b))
+	return err
+}
+
+// writeRest completes a commit with b. If parts are written already, the header comes last.
+func (c *committer) writeRest(b []byte) error {
+	j := c.store.current
+	if c.spilled == 0 {
+		c.buffer = seal(b, c.salt, c.number, c.synced)
+		if err := c.write(c.buffer, 0); err != nil {
+			return err
+		}
+		return j.advance(int64(len(c.buffer)))
+	}
+	c.buffer = b
+	if err := c.writePart(b); err != nil {
+		return err
+	}
+	padding := zeros[:-c.spilled&(page-1)]
+	header := make([]byte, commitHeader)
+	putHeader(header, c.salt, c.number, c.synced, c.spilled-commitHeader, c.spilledSum)
+	if err := c.write(padding, c.spilled); err != nil {
+		return err
+	}
+	if err := c.write(header, 0); err != nil {
+		return err
+	}
+	return j.advance(c.spilled + int64(len(padding)))
+}
+
+// write writes a part of a commit. Only a file system that does not honour preallocation lacks the space.
+func (c *committer) write(b []byte, offset int64) error {
+	s := c.store
+	return s.whenSpace(func() error {
+		if err := s.opt.Fault(StepWrite); err != nil {
+			return err
+		}
+		return s.current.writeAt(b, offset)
+	})
 }
 
 // sync has everything on the disk that was written.
@@ -215,6 +284,10 @@ func (c *committer) append(b []byte, op *queue.Op) []byte {
 		now.Stopped, now.StoppedCount = op.Stopped, op.StoppedCount
 		return c.keep(b, appendQueue(b, op.Queue, &now))
 	}
+	if isPieced(op) {
+		b = c.keep(b, appendHead(b, op.Queue, op.Seq, op.Message))
+		return appendPieces(b, op.Queue, op.Seq, op.Message.Payload, c.spill)
+	}
 	return c.keep(b, appendOp(b, op))
 }
 
@@ -224,7 +297,7 @@ func (c *committer) keep(b, longer []byte) []byte {
 		return longer
 	}
 	f, _, _ := cut(longer[len(b):])
-	c.fail(c.note(f, c.store.current, c.store.current.end.Load()+int64(len(b))))
+	c.fail(c.note(f, c.store.current, c.store.current.end.Load()+c.spilled+int64(len(b))))
 	return longer
 }
 
@@ -300,25 +373,24 @@ func (c *committer) upkeep(now time.Time) time.Duration {
 	if !c.syncDue.IsZero() && !now.Before(c.syncDue) {
 		c.fail(c.sync())
 	}
+	if !now.Before(c.checkDue) && c.failed == nil {
+		if c.checkDue = now.Add(checkEvery); c.carrying {
+			c.store.checkSpace()
+		} else {
+			c.tend(now)
+		}
+	}
 	if !c.since.IsZero() && now.Sub(c.since) >= carryAfter && !c.carrying {
 		c.fail(c.turn(true))
 	}
-	if c.store.Full() && now.After(c.checkDue) {
-		c.store.checkSpace()
-		c.checkDue = now.Add(time.Second)
+	due := c.checkDue
+	if !c.syncDue.IsZero() && c.syncDue.Before(due) {
+		due = c.syncDue
 	}
-	var due time.Duration
-	for _, t := range []struct {
-		is bool
-		at time.Time
-	}{
-		{!c.syncDue.IsZero(), c.syncDue}, {!c.since.IsZero() && !c.carrying, c.since.Add(carryAfter)}, {c.store.Full(), c.checkDue},
-	} {
-		if left := max(t.at.Sub(now), time.Microsecond); t.is && (due == 0 || left < due) {
-			due = left
-		}
+	if carry := c.since.Add(carryAfter); !c.since.IsZero() && !c.carrying && carry.Before(due) {
+		due = carry
 	}
-	return due
+	return max(due.Sub(now), time.Microsecond)
 }
 
 // turn takes the other journal, and has the one that was current until now carried over to the file, which is then made shorter
@@ -337,15 +409,22 @@ func (c *committer) turn(compact bool) error {
 	c.complete(s.current.changes)
 	s.current, s.other = s.other, s.current
 	s.journals.Unlock()
-	c.since, c.carrying = time.Time{}, true
-	go func(j *journal, last uint64) {
-		err := s.carry(j, last)
+	c.since = time.Time{}
+	j, last := s.other, c.number
+	c.background(func() error {
+		err := s.whenSpace(func() error { return s.carry(j, last) })
 		if err == nil && compact {
 			err = s.compact()
 		}
-		c.carried <- err
-	}(s.other, c.number)
+		return err
+	})
 	return nil
+}
+
+// background runs work on the file while commits continue. The previous work must have been settled.
+func (c *committer) background(work func() error) {
+	c.carrying = true
+	go func() { c.carried <- work() }()
 }
 
 // settle waits until nothing is carried over.
@@ -360,6 +439,7 @@ func (c *committer) settle() error {
 func (c *committer) settled(err error) error {
 	awaiting := c.awaiting
 	c.carrying, c.awaiting = false, nil
+	c.store.checkSpace()
 	for _, done := range awaiting {
 		done(err)
 	}
@@ -396,8 +476,12 @@ func (c *committer) close() error {
 	}
 	c.fail(c.settle())
 	if c.failed == nil {
-		c.fail(c.store.current.file.Truncate(0))
-		c.fail(c.store.other.file.Truncate(0))
+		c.fail(c.putState(stateClosed))
+	}
+	if c.failed == nil {
+		c.fail(c.store.current.clear())
+		c.fail(c.store.other.clear())
+		c.store.replenish() // the next start may find the disk full
 	}
 	err := c.store.release()
 	if c.failed != nil {

@@ -194,6 +194,9 @@ func damage(t *testing.T, path string, at int64, was, is byte) {
 func TestAnErrorOfTheDiskIsFinal(t *testing.T) {
 	for _, step := range []Step{StepWrite, StepSync, StepCarry} {
 		for _, broken := range []error{syscall.EIO, syscall.ENOSPC} {
+			if broken == syscall.ENOSPC && step != StepSync {
+				continue // see TestWritesWaitForSpace
+			}
 			t.Run(fmt.Sprintf("%s %v", step, broken), func(t *testing.T) {
 				dir := t.TempDir()
 				var fails atomic.Bool

@@ -19,7 +19,7 @@
 // The buckets of the file, in which numbers are big-endian so that keys are in the order of the queue:
 //
 //	meta     "format": version of this layout; "journal": last commit carried over; "salt": random, in each commit;
-//	         "mark": the last one of Replicate
+//	         "mark": the last one of Replicate; "state": whether the store was closed cleanly
 //	queues   queue id: definition, last sequence, flow state
 //	m+id     sequence: a message of that queue; the bucket's own number is the sum of the digests of all
 //	d+id     sequence: what has changed of a message since it came: delivery-count and annotations
@@ -41,6 +41,12 @@
 // Stores on several machines are equal when each gets the same operations by [Store.Replicate], or a [Store.Copy] and what
 // came after it.
 //
-// After the first error of the disk the store has failed: what waits and what follows is refused with that error, and
-// nothing is written again, since an fsync that succeeds says nothing of what an earlier one has lost.
+// # Disk space
+//
+// The journals and the file preallocate space, so consumers can drain queues on a disk without a free byte; see space.go. A
+// write that lacks space makes the store [Store.Full] and waits. A compaction that fails is logged and tried again later.
+//
+// After any other error of the disk, and after any failed fsync, the store has failed: what waits and what follows is
+// refused with that error, and nothing is written again, since an fsync that succeeds says nothing of what an earlier one
+// has lost.
 package store

@@ -7,10 +7,10 @@ import (
 	"hash/fnv"
 	"io"
 	"os"
-	"path/filepath"
 	"runtime/debug"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -25,6 +25,10 @@ type file struct {
 	path string
 	mu   sync.RWMutex // held for reading while db is used
 	db   *bbolt.DB
+
+	end, live atomic.Int64 // bytes up to the last page, and in pages that are in use
+	reserving sync.Mutex   // held while reserved changes
+	reserved  atomic.Int64 // disk space is allocated up to this offset
 }
 
 var (
@@ -51,7 +55,7 @@ func openFile(path string) (*file, error) {
 		})
 	}
 	if err == nil {
-		err = f.update(layOut)
+		err = f.prepare()
 	}
 	if err != nil {
 		if f.db != nil {
@@ -60,6 +64,23 @@ func openFile(path string) (*file, error) {
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}
 	return f, nil
+}
+
+// prepare lays out a new file. It checks an existing one without writing to it, since Open may yet refuse the directory.
+func (f *file) prepare() error {
+	isNew := false
+	err := f.view(func(tx *bbolt.Tx) error {
+		if name, _ := tx.Cursor().First(); name != nil {
+			return layOut(tx)
+		}
+		isNew = true
+		return nil
+	})
+	if isNew {
+		return f.update(layOut)
+	}
+	f.measure()
+	return err
 }
 
 func openBolt(path string) (*bbolt.DB, error) {
@@ -143,10 +164,10 @@ func checkLength(path string) error {
 		}
 	}
 	if size == 0 {
-		return errors.New("this is no bbolt file, or its start is damaged")
+		return damaged("this is no bbolt file, or its start is damaged")
 	}
 	if need := pages * size; uint64(info.Size()) < need {
-		return fmt.Errorf("the file was cut off: it has %d octets of at least %d", info.Size(), need)
+		return damaged("the file was cut off: it has %d octets of at least %d", info.Size(), need)
 	}
 	return nil
 }
@@ -157,7 +178,7 @@ func Guarded(f func() error) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
 		if p := recover(); p != nil {
-			err = fmt.Errorf("the file is damaged: %v", p)
+			err = damaged("the file is damaged: %v", p)
 		}
 	}()
 	return f()
@@ -172,13 +193,15 @@ func (f *file) view(read func(*bbolt.Tx) error) error {
 
 // update writes; one goroutine at a time does.
 func (f *file) update(write func(*bbolt.Tx) error) error {
+	defer f.measure()
 	return Guarded(func() error {
 		tx, err := f.db.Begin(true)
 		if err != nil {
 			return err
 		}
+		defer tx.Rollback() // also after a panic: an open transaction would block Close forever
 		if err := write(tx); err != nil {
-			return errors.Join(err, tx.Rollback())
+			return err
 		}
 		return tx.Commit()
 	})
@@ -208,53 +231,47 @@ func (f *file) letGo() {
 	}
 }
 
-// usage returns how long the file is, and how much of it is in use.
-func (f *file) usage() (size, live int64) {
-	f.mu.RLock()
-	defer f.mu.RUnlock()
-	info, err := os.Stat(f.path)
-	if err != nil {
-		return 0, 0
-	}
-	f.db.View(func(tx *bbolt.Tx) error {
-		live = tx.Size() // without what the file was made longer in advance
+// measure updates end and live. The goroutine that writes calls it.
+func (f *file) measure() {
+	_ = f.view(func(tx *bbolt.Tx) error { // it reads no page
+		st := f.db.Stats()
+		f.end.Store(tx.Size())
+		f.live.Store(max(0, tx.Size()-int64(st.FreePageN+st.PendingPageN)*page))
 		return nil
 	})
-	st := f.db.Stats()
-	return info.Size(), max(0, live-int64(st.FreePageN+st.PendingPageN)*page)
 }
 
-// compact makes the file as long as what is in it: it copies that to a new one, which takes the place of the old one.
-func (f *file) compact() error {
-	path := f.path + ".new"
-	db, err := openBolt(path)
-	if err != nil {
-		return err
+// usage returns how many bytes the pages of the file take, and how many of them are in use.
+func (f *file) usage() (size, live int64) { return f.end.Load(), f.live.Load() }
+
+// reserve allocates space for the file to take pending more bytes and still have margin behind its last page. Only half
+// of the free pages count, because a large record needs adjacent ones.
+func (f *file) reserve(pending, margin int64) error {
+	end, live := f.usage()
+	want := end + margin + max(0, pending-(end-live)/2)
+	if want <= f.reserved.Load() {
+		return nil
 	}
-	err = Guarded(func() error { return bbolt.Compact(db, f.db, maxBytes) })
+	f.reserving.Lock()
+	defer f.reserving.Unlock()
+	want += -want & (growth - 1)
+	err := preallocate(f.path, max(end, f.reserved.Load()), want)
 	if err == nil {
-		err = os.Rename(path, f.path)
+		f.reserved.Store(want)
 	}
-	if err == nil {
-		err = syncDir(filepath.Dir(path))
-	}
-	if err != nil {
-		return errors.Join(err, db.Close())
-	}
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	old := f.db
-	f.db = db
-	return old.Close()
+	return err
 }
 
-// syncDir has the names in a directory on the disk.
-func syncDir(dir string) error {
-	d, err := os.Open(dir)
-	if err != nil {
-		return err
+// trim frees the space that is more than margin behind the last page. No transaction may be writing.
+func (f *file) trim(margin int64) error {
+	f.reserving.Lock()
+	defer f.reserving.Unlock()
+	keep := f.end.Load() + margin
+	if allocatedAt(f.path) <= keep+2*growth && margin > 0 {
+		return nil
 	}
-	return errors.Join(d.Sync(), d.Close())
+	f.reserved.Store(min(f.reserved.Load(), keep))
+	return shrink(f.path, keep)
 }
 
 // A bucketName is the kind of its records and the id of their queue.

@@ -23,12 +23,14 @@ import (
 //	checksum of the above 4
 //	frames
 type journal struct {
-	file    *os.File
-	size    int64        // up to here the file has been written to; a sync has no length to change then
-	end     atomic.Int64 // where the next commit goes
-	changes changes
-	load    int    // messages that came or went, on balance
-	mark    []byte // the last one in it; nil = it has none
+	file     *os.File
+	size     int64        // up to here the file has been written to; a sync has no length to change then
+	end      atomic.Int64 // where the next commit goes
+	reserved int64        // disk space is allocated up to here
+	growth   atomic.Int64 // bytes that its commits may add to the file
+	changes  changes
+	load     int    // messages that came or went, on balance
+	mark     []byte // the last one in it; nil = it has none
 }
 
 const (
@@ -52,32 +54,77 @@ func openJournal(path string) (*journal, error) {
 
 // seal makes b, which has room for the header and then frames, the commit of that number: whole pages.
 func seal(b []byte, salt, number, synced uint64) []byte {
+	putHeader(b, salt, number, synced, int64(len(b)-commitHeader), crc32.Checksum(b[commitHeader:], castagnoli))
+	return append(b, zeros[:-len(b)&(page-1)]...)
+}
+
+func putHeader(b []byte, salt, number, synced uint64, length int64, sum uint32) {
 	binary.BigEndian.PutUint64(b, salt)
 	binary.BigEndian.PutUint64(b[8:], number)
 	binary.BigEndian.PutUint64(b[16:], synced)
-	binary.BigEndian.PutUint64(b[24:], uint64(len(b)-commitHeader))
-	binary.BigEndian.PutUint32(b[32:], crc32.Checksum(b[commitHeader:], castagnoli))
+	binary.BigEndian.PutUint64(b[24:], uint64(length))
+	binary.BigEndian.PutUint32(b[32:], sum)
 	binary.BigEndian.PutUint32(b[36:], crc32.Checksum(b[:36], castagnoli))
-	return append(b, zeros[:-len(b)&(page-1)]...)
+}
+
+// firstSalt returns the salt of the commit at the start of the journal, if there is one.
+func (j *journal) firstSalt() (uint64, bool) {
+	var header [commitHeader]byte
+	_, err := j.file.ReadAt(header[:], 0)
+	return binary.BigEndian.Uint64(header[:]), err == nil && binary.BigEndian.Uint32(header[36:]) == crc32.Checksum(header[:36], castagnoli)
 }
 
 var zeros [growth]byte
 
-// write appends a sealed commit.
-func (j *journal) write(commit []byte) error {
-	at := j.end.Load()
-	end := at + int64(len(commit))
-	if _, err := j.file.WriteAt(commit, at); err != nil {
-		return err
+// writeAt writes a part of the next commit, at that offset in the commit.
+func (j *journal) writeAt(part []byte, offset int64) error {
+	_, err := j.file.WriteAt(part, j.end.Load()+offset)
+	return err
+}
+
+// advance ends a commit of that length, in whole pages.
+func (j *journal) advance(length int64) error {
+	end := j.end.Add(length)
+	if end <= j.size {
+		return nil
 	}
-	if end > j.size {
-		if _, err := j.file.WriteAt(zeros[:], end); err != nil {
-			return err
-		}
-		j.size = end + growth
+	n, err := j.file.WriteAt(zeros[:min(growth, max(0, j.reserved-end))], end)
+	j.size = end + int64(n)
+	if isNoSpace(err) {
+		return nil // the zeros only make later syncs faster
 	}
-	j.end.Store(end)
-	return nil
+	return err
+}
+
+// reserve allocates disk space up to that offset.
+func (j *journal) reserve(end int64) error {
+	if end <= j.reserved {
+		return nil
+	}
+	end += -end & (growth - 1)
+	err := preallocate(j.file.Name(), j.reserved, end)
+	if err == nil {
+		j.reserved = end
+	}
+	return err
+}
+
+// trim frees the space behind keep, if the journal holds no commits.
+func (j *journal) trim(keep int64) error {
+	if keep += -keep & (growth - 1); j.end.Load() > 0 || max(j.size, j.reserved) <= keep {
+		return nil
+	}
+	j.size, j.reserved = min(j.size, keep), min(j.reserved, keep)
+	return shrink(j.file.Name(), keep)
+}
+
+// clear empties the journal's file.
+func (j *journal) clear() error {
+	if j.size == 0 {
+		return nil
+	}
+	j.size, j.reserved = 0, 0
+	return errors.Join(j.file.Truncate(0), j.sync())
 }
 
 // sync returns when everything written is on the disk.
@@ -94,6 +141,7 @@ func (j *journal) sync() error {
 func (j *journal) reset() {
 	j.changes, j.load, j.mark = changes{}, 0, nil
 	j.end.Store(0)
+	j.growth.Store(0)
 }
 
 // written gives f what was written since the last reset, all the whole file. They are valid until f returns.
@@ -108,7 +156,7 @@ func (j *journal) view(length int64, f func(data []byte) error) error {
 	if err != nil {
 		return os.NewSyscallError("mmap", err)
 	}
-	return errors.Join(f(data), syscall.Munmap(data))
+	return errors.Join(Guarded(func() error { return f(data) }), syscall.Munmap(data))
 }
 
 // payload reads the payload of the message whose frame is at that place.

@@ -2,7 +2,6 @@ package store
 
 import (
 	"bytes"
-	"crypto/rand"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -13,23 +12,16 @@ import (
 	"qdrouter/broker/queue"
 )
 
-// recover reads what the committer must know, and carries over what the journals have that is not in the file.
+// recover carries over what the journals have that is not in the file.
 func (c *committer) recover() error {
 	s := c.store
-	if err := c.readFile(); err != nil {
-		return fmt.Errorf("%s: %w", s.file.path, err)
-	}
 	s.current.reset()
 	s.other.reset()
-	err := s.current.all(func(a []byte) error {
+	return s.current.all(func(a []byte) error {
 		return s.other.all(func(b []byte) error {
 			return c.replay(commits(a, c.salt, c.number), commits(b, c.salt, c.number))
 		})
 	})
-	if err != nil {
-		return err
-	}
-	return s.compact()
 }
 
 // replay carries over the commits that the two journals have, those first that were written first. It ends before one
@@ -49,6 +41,9 @@ func (c *committer) replay(current, other []commit) error {
 	if len(current) > 0 && (len(other) == 0 || current[0].number < other[0].number) {
 		s.current, s.other = s.other, s.current
 		current, other = other, current
+	}
+	if err := c.refuseOutdatedFile(other); err != nil {
+		return err
 	}
 	for _, part := range []struct {
 		journal *journal
@@ -95,30 +90,17 @@ func (c *committer) replayOne(j *journal, cm commit) {
 
 // readFile reads the queues, and the number of the last commit that is in the file.
 func (c *committer) readFile() error {
-	err := c.store.file.update(func(tx *bbolt.Tx) error {
+	c.queues = map[queue.ID]*stored{}
+	c.store.queues = c.queues
+	return c.store.file.view(func(tx *bbolt.Tx) error {
 		meta := tx.Bucket(bucketMeta)
 		c.fileVersion, _ = fileVersion(meta.Get(keyFormat)) // openFile has checked it
 		if b := meta.Get(keyJournal); len(b) == 8 {
 			c.number = binary.BigEndian.Uint64(b)
 		}
+		c.synced = c.number
 		c.store.mark = bytes.Clone(meta.Get(keyMark))
-		salt := meta.Get(keySalt)
-		if len(salt) == 8 {
-			c.salt = binary.BigEndian.Uint64(salt)
-			return nil
-		}
-		salt = make([]byte, 8)
-		rand.Read(salt)
-		c.salt = binary.BigEndian.Uint64(salt)
-		return meta.Put(keySalt, salt)
-	})
-	if err != nil {
-		return err
-	}
-	c.synced = c.number
-	c.queues = map[queue.ID]*stored{}
-	c.store.queues = c.queues
-	return c.store.file.view(func(tx *bbolt.Tx) error {
+		c.readIdentity(meta)
 		return tx.Bucket(bucketQueues).ForEach(func(key, record []byte) error {
 			id := queue.ID(binary.BigEndian.Uint32(key))
 			b, err := contentOf(record, frameQueue, id, 0)

@@ -30,7 +30,9 @@ func lockDir(dir string) (*os.File, error) {
 		err = fmt.Errorf("%s is in use by %s", dir, holder(f))
 	}
 	if err == nil {
-		err = sign(f)
+		if err = sign(f); isNoSpace(err) {
+			err = nil // the text only improves an error message
+		}
 	}
 	if err != nil {
 		f.Close()

@@ -119,9 +119,22 @@ const (
 	knownFlags = 1<<iota - 1
 )
 
-// appendMessage appends the frames of a message. The content of the first is flags and priority; as varints delivery-count,
-// arrival and size; what the flags name; the payload.
+// appendMessage appends the frames of a message.
 func appendMessage(b []byte, q queue.ID, seq queue.Seq, m *queue.Message) []byte {
+	if b = appendHead(b, q, seq, m); len(m.Payload) <= pieceSize {
+		return b
+	}
+	return appendPieces(b, q, seq, m.Payload, func(b []byte) []byte { return b })
+}
+
+// isPieced reports whether op stores a message in pieces.
+func isPieced(op *queue.Op) bool {
+	return op.Kind == queue.Enqueue && op.Message.Durable && len(op.Message.Payload) > pieceSize
+}
+
+// appendHead appends the first frame of a message. Its content is flags and priority; as varints delivery-count,
+// arrival and size; what the flags name; the payload, unless that is in pieces.
+func appendHead(b []byte, q queue.ID, seq queue.Seq, m *queue.Message) []byte {
 	at := len(b)
 	b = begin(b, frameMessage, q, seq)
 	var flags byte
@@ -158,14 +171,17 @@ func appendMessage(b []byte, q queue.ID, seq queue.Seq, m *queue.Message) []byte
 		b = binary.BigEndian.AppendUint32(b, m.Format)
 	}
 	if flags&inPieces == 0 {
-		return finish(append(b, m.Payload...), at)
+		b = append(b, m.Payload...)
 	}
-	b = finish(b, at)
-	for i := 0; i*pieceSize < len(m.Payload); i++ {
+	return finish(b, at)
+}
+
+// appendPieces appends the frames with the pieces of a payload. After each, spill may write the buffer and empty it.
+func appendPieces(b []byte, q queue.ID, seq queue.Seq, payload []byte, spill func([]byte) []byte) []byte {
+	for i := 0; i*pieceSize < len(payload); i++ {
 		at := len(b)
-		b = begin(b, framePiece, q, seq)
-		b = binary.BigEndian.AppendUint32(b, uint32(i))
-		b = finish(append(b, m.Payload[i*pieceSize:min(len(m.Payload), (i+1)*pieceSize)]...), at)
+		b = binary.BigEndian.AppendUint32(begin(b, framePiece, q, seq), uint32(i))
+		b = spill(finish(append(b, payload[i*pieceSize:min(len(payload), (i+1)*pieceSize)]...), at))
 	}
 	return b
 }

@@ -6,9 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"iter"
 	"math"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"go.etcd.io/bbolt"
 
@@ -18,33 +20,61 @@ import (
 // AppendOps appends what must survive of ops, in the form that [Store.Replicate] of another store takes. It is not kept
 // there: it goes to the journal as it is. The encoding has the lowest version that can express ops; see [queue.Version].
 func AppendOps(b []byte, ops []queue.Op) []byte {
-	b = appendVersion(b, queue.Version(ops))
+	b = appendVersion(slices.Grow(b, int(demandOf(ops).journal)), queue.Version(ops))
 	for i := range ops {
-		op := &ops[i]
-		at := len(b)
-		switch op.Kind {
-		case queue.Declare, queue.Set:
-			k := frameDeclare
-			if op.Kind == queue.Set {
-				k = frameSet
-			}
-			text, err := json.Marshal(op.Definition)
-			if err != nil {
-				panic(err) // it has strings and numbers only
-			}
-			b = finish(append(begin(b, k, op.Queue, op.Seq), text...), at)
-		case queue.SetFlow:
-			b = begin(b, frameFlow, op.Queue, 0)
-			stopped := byte(0)
-			if op.Stopped {
-				stopped = 1
-			}
-			b = finish(binary.BigEndian.AppendUint64(append(b, stopped), op.StoppedCount), at)
-		default:
-			b = appendOp(b, op)
-		}
+		b = appendPortable(b, &ops[i])
 	}
 	return b
+}
+
+// EncodeOps yields what [AppendOps] would append, in chunks of whole frames of about 256 to 512 KiB. A chunk is valid
+// until the next one is requested.
+func EncodeOps(ops []queue.Op) iter.Seq[[]byte] {
+	return func(yield func([]byte) bool) {
+		wanted := true
+		spill := func(b []byte) []byte {
+			if len(b) < pieceSize {
+				return b
+			}
+			wanted = wanted && yield(b)
+			return b[:0]
+		}
+		b := appendVersion(make([]byte, 0, min(demandOf(ops).journal, 2*pieceSize)), queue.Version(ops))
+		for i := 0; i < len(ops) && wanted; i++ {
+			if op := &ops[i]; isPieced(op) {
+				b = appendPieces(appendHead(b, op.Queue, op.Seq, op.Message), op.Queue, op.Seq, op.Message.Payload, spill)
+			} else {
+				b = spill(appendPortable(b, op))
+			}
+		}
+		if wanted && len(b) > 0 {
+			yield(b)
+		}
+	}
+}
+
+// appendPortable appends an operation for another store, which derives the state of the queue from it.
+func appendPortable(b []byte, op *queue.Op) []byte {
+	at := len(b)
+	switch op.Kind {
+	case queue.Declare, queue.Set:
+		k := frameDeclare
+		if op.Kind == queue.Set {
+			k = frameSet
+		}
+		text, err := json.Marshal(op.Definition)
+		if err != nil {
+			panic(err) // it has strings and numbers only
+		}
+		return finish(append(begin(b, k, op.Queue, op.Seq), text...), at)
+	case queue.SetFlow:
+		stopped := byte(0)
+		if op.Stopped {
+			stopped = 1
+		}
+		return finish(binary.BigEndian.AppendUint64(append(begin(b, frameFlow, op.Queue, 0), stopped), op.StoppedCount), at)
+	}
+	return appendOp(b, op)
 }
 
 // appendOp appends an operation that says the same whatever the state of its queue is.
@@ -105,7 +135,7 @@ func (c *committer) appendFrames(b, frames []byte) []byte {
 		} else if f.kind() == frameVersion || c.queues[f.queue()] != nil {
 			b = c.keep(b, append(b, f...))
 		}
-		frames = rest
+		b, frames = c.spill(b), rest
 	}
 	return b
 }
@@ -117,7 +147,27 @@ func appendMark(b, mark []byte) []byte {
 // Replicate is Apply for operations as [AppendOps] has made them. With them mark is stored, which takes the place of the one
 // before: after a crash, either both are there or neither is.
 func (s *Store) Replicate(frames, mark []byte, done func(error)) {
-	s.enqueue(batch{frames: frames, mark: mark, done: done})
+	b := batch{frames: func(yield func([]byte, error) bool) { yield(frames, nil) }, mark: mark, done: done}
+	b.demand.addFrames(frames)
+	s.enqueue(b)
+}
+
+// ReplicateChunks is [Store.Replicate] for operations that are too large to hold in memory. Each chunk consists of whole
+// frames and may be overwritten by the next. chunks is read twice: once now, for [Check], and once during the commit. An
+// error of the first reading goes to done at once and leaves the store unchanged; one of the second fails the store.
+func (s *Store) ReplicateChunks(chunks iter.Seq2[[]byte, error], mark []byte, done func(error)) {
+	b := batch{frames: chunks, mark: mark, done: done}
+	for frames, err := range chunks {
+		if err == nil {
+			err = Check(frames)
+		}
+		if err != nil {
+			go done(err)
+			return
+		}
+		b.demand.addFrames(frames)
+	}
+	s.enqueue(b)
 }
 
 // Mark returns the last mark that was stored; nil = none.
@@ -218,25 +268,24 @@ func (s *Store) Copy(w io.Writer) (n int64, err error) {
 // Install makes the file at path, which a Copy has written, the store in dir in place of what is there. Nobody may have that
 // open. After a crash it is either the old or the new one.
 func Install(dir, path string) error {
-	if err := checkLength(path); err != nil {
-		return fmt.Errorf("%s: %w", path, err)
+	if length(path) <= 0 {
+		return damaged("%s: the copy is missing or empty", path)
 	}
-	err := Guarded(func() error {
-		db, err := openBolt(path)
-		if err != nil {
-			return err
-		}
-		return errors.Join(db.Update(func(tx *bbolt.Tx) error {
-			if err := layOut(tx); err != nil {
-				return err
-			}
-			return tx.Bucket(bucketMeta).Delete(keySalt) // what the journals here have is no part of it
-		}), db.Close())
+	if err := os.Chmod(path, 0o600); err != nil {
+		return err
+	}
+	f, err := openFile(path)
+	if err != nil {
+		return err
+	}
+	err = f.update(func(tx *bbolt.Tx) error {
+		return tx.Bucket(bucketMeta).Delete(keySalt) // what the journals here have is no part of it
 	})
+	err = errors.Join(err, f.close())
 	if err != nil {
 		return fmt.Errorf("%s: %w", path, err)
 	}
-	if err := os.Rename(path, filepath.Join(dir, "queues.db")); err != nil {
+	if err := os.Rename(path, filepath.Join(dir, fileName)); err != nil {
 		return err
 	}
 	return syncDir(dir)

@@ -2,14 +2,16 @@ package store
 
 import (
 	"math/bits"
-	"syscall"
+	"os"
+	"path/filepath"
 	"time"
 )
 
 // Stats are numbers for an operator. Counts are since Open.
 type Stats struct {
-	Size                   int64 // octets that the files have on the disk
-	Live                   int64 // octets of them that are in use, about
+	Size                   int64 // disk space of all files in the directory, in bytes
+	Live                   int64 // bytes of queues.db that are in use
+	Free, Reserve          int64 // bytes that are free on the disk, and that should stay free
 	Commits                uint64
 	Ops                    uint64        // committed: Ops/Commits share an fsync
 	Damaged                uint64        // records that were set aside or left out because their checksum was wrong
@@ -20,13 +22,37 @@ type Stats struct {
 
 // Stats returns how the store is doing.
 func (s *Store) Stats() Stats {
-	size, live := s.file.usage()
+	size := dirSize(s.dir)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	st := s.stats
-	st.Size, st.Live, st.Full = size, live, s.Full()
+	st.Size, st.Live, st.Full = size, s.file.live.Load(), s.Full()
+	st.Free, st.Reserve = s.available.Load(), s.opt.Reserve
 	st.LatencyP50, st.LatencyP99 = s.latency.quantile(0.5), s.latency.quantile(0.99)
 	return st
+}
+
+// dirSize returns the disk space of the files in dir and in its subdirectories, such as a Raft log. It descends only one
+// level, so that its work stays small when dir is shared with other data.
+func dirSize(dir string) int64 {
+	size, subdirs := filesSize(dir)
+	for _, sub := range subdirs {
+		n, _ := filesSize(sub)
+		size += n
+	}
+	return size
+}
+
+func filesSize(dir string) (size int64, subdirs []string) {
+	entries, _ := os.ReadDir(dir) // what is unreadable or just removed counts as empty
+	for _, e := range entries {
+		if e.IsDir() {
+			subdirs = append(subdirs, filepath.Join(dir, e.Name()))
+		} else if info, err := e.Info(); err == nil {
+			size += allocated(info)
+		}
+	}
+	return size, subdirs
 }
 
 // A latency counts durations by size: four classes from each power of two, in microseconds, to the next.
@@ -50,27 +76,4 @@ func (l *latency) quantile(q float64) time.Duration {
 		}
 	}
 	return 0
-}
-
-func free(dir string) (int64, error) {
-	var fs syscall.Statfs_t
-	err := syscall.Statfs(dir, &fs)
-	return int64(fs.Bavail) * fs.Bsize, err
-}
-
-// checkSpace looks how much the disk has left.
-func (s *Store) checkSpace() {
-	free, err := s.opt.Free(s.dir)
-	if err != nil {
-		return // it says nothing; the next write will
-	}
-	full := free < s.opt.Reserve
-	if s.full.Swap(full) == full {
-		return
-	}
-	if full {
-		s.opt.Logf("%s: %d MiB are free on the disk: no durable message is taken until there are %d", s.dir, free>>20, s.opt.Reserve>>20)
-	} else {
-		s.opt.Logf("%s: there is room on the disk again", s.dir)
-	}
 }

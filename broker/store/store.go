@@ -2,6 +2,8 @@ package store
 
 import (
 	"errors"
+	"fmt"
+	"iter"
 	"os"
 	"path/filepath"
 	"sync"
@@ -61,6 +63,9 @@ const (
 	StepCarry Step = "carry"
 )
 
+// StepCompact comes when a compacted copy is about to replace the file.
+const StepCompact Step = "compact"
+
 // Bounds of one commit. A batch is never divided, so a single one may exceed them.
 const (
 	maxOps   = 4096
@@ -78,12 +83,20 @@ type Store struct {
 	opt      Options
 	lock     *os.File
 	file     *file
-	full     atomic.Bool
 	declared atomic.Uint64 // changes of definitions
 	skipped  atomic.Int64  // see Skipped
 	wake     chan struct{} // holds one token when there is something new for the committer
+	quit     chan struct{} // closed by StopWaiting
+	quitOnce sync.Once
 	stopped  chan struct{} // closed by the committer at its end
 	closed   error         // what went wrong in closing; set before stopped is closed
+
+	full         atomic.Bool  // as checkSpace has decided
+	exhausted    atomic.Int32 // writes that wait for disk space
+	available    atomic.Int64 // free bytes on the disk
+	capacity     atomic.Int64 // bytes of messages that the disk can take; see Fits
+	queued       atomic.Int64 // bytes of the batches that are not committed yet
+	compactAfter time.Time    // no compaction before this; owned by the goroutine that writes the file
 
 	journals sync.RWMutex         // guards what changes of the journals say, the queues and the mark, against who reads them
 	current  *journal             // commits go there
@@ -102,7 +115,9 @@ type Store struct {
 // A batch is what one call of Apply or Replicate brought, or messages that were found damaged.
 type batch struct {
 	ops        []queue.Op
-	frames     []byte // see AppendOps
+	frames     iter.Seq2[[]byte, error] // chunks of whole frames; nil = none
+	demand     demand
+	ahead      bool // see commitAcknowledgements
 	mark       []byte
 	damaged    []place
 	lazy       bool // see ApplyLazily
@@ -118,13 +133,16 @@ type place struct {
 
 // Open opens the store in dir, and makes it if it is not there. Nobody else can open it until Close.
 func Open(dir string, o Options) (*Store, error) {
-	if err := os.MkdirAll(dir, 0o700); err != nil {
+	if err := makeDir(dir); err != nil {
 		return nil, err
 	}
-	s := &Store{dir: dir, opt: o.withDefaults(), wake: make(chan struct{}, 1), stopped: make(chan struct{})}
+	s := &Store{dir: dir, opt: o.withDefaults(), wake: make(chan struct{}, 1), quit: make(chan struct{}), stopped: make(chan struct{})}
 	c, err := s.open()
 	if err != nil {
 		s.release()
+		if errors.Is(err, ErrDamaged) && length(filepath.Join(dir, fileName)) > 0 {
+			err = fmt.Errorf("%w; to recover the readable messages, run: qdcluster store --salvage %s --into NEWDIR", err, dir)
+		}
 		return nil, err
 	}
 	go c.run()
@@ -135,20 +153,26 @@ func (s *Store) open() (c *committer, err error) {
 	if s.lock, err = lockDir(s.dir); err != nil {
 		return nil, err
 	}
-	if s.file, err = openFile(filepath.Join(s.dir, "queues.db")); err != nil {
+	if err := refuseVanishedFile(s.dir); err != nil {
 		return nil, err
 	}
-	if s.current, err = openJournal(filepath.Join(s.dir, "journal.0")); err != nil {
-		return nil, err
-	}
-	if s.other, err = openJournal(filepath.Join(s.dir, "journal.1")); err != nil {
+	if s.file, err = openFile(filepath.Join(s.dir, fileName)); err != nil {
 		return nil, err
 	}
 	c = &committer{store: s, carried: make(chan error, 1)}
+	if err := c.readFile(); err != nil {
+		return nil, fmt.Errorf("%s: %w", s.file.path, err)
+	}
+	if err := c.openJournals(); err != nil {
+		return nil, err
+	}
 	if err := c.recover(); err != nil {
 		return nil, err
 	}
-	s.checkSpace()
+	if err := c.markOpen(); err != nil {
+		return nil, err
+	}
+	s.replenish()
 	return c, nil
 }
 
@@ -173,13 +197,13 @@ func (s *Store) release() error {
 // the disk. The calls of done come from one goroutine, in the order of those of Apply; until then ops and what they
 // point to must not change. Apply itself does not wait. After Close there is only [ErrClosed].
 func (s *Store) Apply(ops []queue.Op, done func(error)) {
-	s.enqueue(batch{ops: ops, done: done})
+	s.enqueue(batch{ops: ops, demand: demandOf(ops), done: done})
 }
 
 // ApplyLazily is Apply for what nobody is promised. It is done when it is written, and so outlives the process; it is on the disk
 // with the next commit, or after lazySync.
 func (s *Store) ApplyLazily(ops []queue.Op, done func(error)) {
-	s.enqueue(batch{ops: ops, lazy: true, done: done})
+	s.enqueue(batch{ops: ops, demand: demandOf(ops), lazy: true, done: done})
 }
 
 const lazySync = 10 * time.Millisecond
@@ -190,6 +214,7 @@ func (s *Store) enqueue(b batch) {
 	ended := s.ended
 	if !ended {
 		s.waiting = append(s.waiting, b)
+		s.queued.Add(b.demand.journal)
 	}
 	s.mu.Unlock()
 	if ended {
@@ -206,12 +231,9 @@ func (s *Store) nudge() {
 	}
 }
 
-// Full reports whether less than the reserve is free on the disk. Whoever applies operations is to take no more durable
-// messages then; there is room to let those go that are here, and for what is under way.
-func (s *Store) Full() bool { return s.full.Load() }
-
 // Close commits what waits and lets go of the directory. It is called once.
 func (s *Store) Close() error {
+	s.StopWaiting()
 	s.mu.Lock()
 	s.closing = true
 	s.mu.Unlock()

@@ -17,9 +17,17 @@ const FormatVersion = queue.FormatVersion
 var (
 	// ErrNewer matches errors about intact data that only a newer release can read.
 	ErrNewer = format.ErrNewer
-	// ErrDamaged matches errors about data with a wrong checksum or structure.
+	// ErrDamaged matches errors about data with a wrong checksum or structure, and about files that are missing or
+	// contradict each other.
 	ErrDamaged = errors.New("damaged record")
 )
+
+// A damageError matches [ErrDamaged] and has its own text.
+type damageError struct{ error }
+
+func (damageError) Is(target error) bool { return target == ErrDamaged }
+
+func damaged(format string, args ...any) error { return damageError{fmt.Errorf(format, args...)} }
 
 // appendVersion appends the frame that precedes frames of that version. The first version has none.
 func appendVersion(b []byte, version int) []byte {
@@ -87,7 +95,7 @@ func refuseNewer(commits []commit) error {
 // fileVersion returns the version in meta/format, or why this release cannot read the file.
 func fileVersion(b []byte) (int, error) {
 	if len(b) != 4 || binary.BigEndian.Uint32(b) < format.First {
-		return 0, errors.New("this is a bbolt file, but not one of a broker")
+		return 0, damaged("this is a bbolt file, but not one of a broker")
 	}
 	version := binary.BigEndian.Uint32(b)
 	return int(version), format.Check("the file", uint64(version), FormatVersion)

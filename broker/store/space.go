@@ -1,0 +1,309 @@
+package store
+
+import (
+	"errors"
+	"os"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"qdrouter/broker/queue"
+)
+
+// The store allocates disk space before it needs it, so that another program that fills the disk cannot take it:
+//
+//   - Each journal owns journalReserve bytes, which it reuses. They are enough to keep recording acknowledgements.
+//   - The file owns fileReserve bytes behind its last page, for the pages that bbolt rewrites when messages are removed.
+//   - A commit is written only when its journal has space for it and the file has space for its messages.
+func (s *Store) journalReserve() int64 { return s.fileReserve() / 4 }
+func (s *Store) fileReserve() int64    { return max(min(s.opt.Reserve, defaultReserve)/8, 2<<20) }
+
+const (
+	checkEvery = time.Second            // how often the free space is measured
+	retryEvery = 100 * time.Millisecond // how often a write that lacks space is tried again, at most
+	trimAfter  = 5 * time.Second        // how long the store is idle before it returns surplus space
+)
+
+// isNoSpace reports whether err means that the disk or a quota is full. bbolt passes on only the text of some errors.
+func isNoSpace(err error) bool {
+	return err != nil && (strings.Contains(err.Error(), syscall.ENOSPC.Error()) || strings.Contains(err.Error(), syscall.EDQUOT.Error()))
+}
+
+func free(dir string) (int64, error) {
+	var fs syscall.Statfs_t
+	err := syscall.Statfs(dir, &fs)
+	return int64(fs.Bavail) * fs.Bsize, err
+}
+
+// allocated returns the disk space that a file occupies, which differs from its length.
+func allocated(info os.FileInfo) int64 { return info.Sys().(*syscall.Stat_t).Blocks * 512 }
+
+func allocatedAt(path string) int64 {
+	info, err := os.Stat(path)
+	if err != nil {
+		return 0
+	}
+	return allocated(info)
+}
+
+// preallocate gives the file at path disk space for the range from start to end, without changing its length. It does
+// nothing on file systems that cannot do so.
+func preallocate(path string, start, end int64) error {
+	missing := end - max(start, allocatedAt(path))
+	if missing <= 0 {
+		return nil
+	}
+	if available, err := free(path); err == nil && available < missing {
+		// A fallocate that fails may keep what it got, and so leave nothing for others.
+		return &os.PathError{Op: "allocate", Path: path, Err: syscall.ENOSPC}
+	}
+	f, err := os.OpenFile(path, os.O_WRONLY, 0)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	const keepSize = 1 // FALLOC_FL_KEEP_SIZE
+	for err = syscall.EINTR; errors.Is(err, syscall.EINTR); {
+		err = syscall.Fallocate(int(f.Fd()), keepSize, start, end-start)
+	}
+	if isNoSpace(err) {
+		return &os.PathError{Op: "allocate", Path: path, Err: err}
+	}
+	return nil // any other fault of the disk shows in the write
+}
+
+// shrink frees the disk space of a file behind length. The first truncation keeps preallocated space if it extends the file.
+func shrink(path string, length int64) error {
+	return errors.Join(os.Truncate(path, length), os.Truncate(path, length))
+}
+
+// A demand is an upper estimate of the bytes that operations add to a journal and to the file.
+type demand struct{ journal, file int64 }
+
+// add counts a frame. bbolt may leave part of a page unused behind each record.
+func (d *demand) add(k kind, size int) {
+	d.journal += int64(size)
+	if k != frameDequeue && k != frameDelete && k != frameFlow && k != frameAdvance {
+		d.file += int64(size + min(size, 2*page) + size/32)
+	}
+}
+
+func (d *demand) addFrames(frames []byte) {
+	for f, rest, ok := cut(frames); ok; f, rest, ok = cut(rest) {
+		d.add(f.kind(), len(f))
+	}
+}
+
+func demandOf(ops []queue.Op) (d demand) {
+	const overhead, definition = 72, 1024 // of a frame with all optional fields; of a usual definition as JSON
+	for i := range ops {
+		switch op := &ops[i]; op.Kind {
+		case queue.Enqueue:
+			if m := op.Message; m.Durable {
+				d.add(frameMessage, overhead*(1+len(m.Payload)/pieceSize)+len(m.Payload)+len(m.Annotations))
+			}
+		case queue.Redeliver, queue.Offer:
+			d.add(frameChange, overhead+len(op.Annotations))
+		case queue.Declare, queue.Set:
+			d.add(frameQueue, definition)
+		case queue.SetFlow:
+			d.add(frameFlow, definition)
+		default:
+			d.add(frameDequeue, headerSize+checksumSize)
+		}
+	}
+	return d
+}
+
+// Full reports whether the disk is short of space. The caller must accept no more durable messages then; there is still
+// space to remove messages, and for those in flight.
+func (s *Store) Full() bool { return s.full.Load() || s.exhausted.Load() > 0 }
+
+// Fits reports whether the disk has space for size more bytes of messages, besides those that wait to be committed. A
+// store that is not [Store.Full] may still lack the space for a large message or transaction.
+func (s *Store) Fits(size int64) bool { return s.queued.Load()+size <= s.capacity.Load() }
+
+// checkSpace measures the disk and decides whether the store is full. Space that the store's own files can reuse counts
+// as free, as long as the disk itself has a quarter of the reserve.
+func (s *Store) checkSpace() {
+	available, err := s.opt.Free(s.dir)
+	if err != nil {
+		return // the next write reports the fault
+	}
+	_, live := s.file.usage()
+	owned := allocatedAt(s.file.path) + allocatedAt(s.current.file.Name()) + allocatedAt(s.other.file.Name())
+	usable := available + max(0, owned-live-s.fileReserve()-2*s.journalReserve())
+	reserve := s.opt.Reserve
+	s.available.Store(available)
+	s.capacity.Store(min((usable-reserve/2)/2, available-reserve/8)) // a message is in a journal and in the file
+	full := usable < reserve || available < reserve/4
+	if s.full.Swap(full) == full {
+		return
+	}
+	if full {
+		s.opt.Logf("%s: the disk is full (%d MiB free, reserve %d MiB): durable messages are refused until consumers or an operator free space",
+			s.dir, available>>20, reserve>>20)
+	} else {
+		s.opt.Logf("%s: the disk has space again: durable messages are accepted", s.dir)
+	}
+}
+
+// reserve allocates the space for a commit of batches.
+func (c *committer) reserve(batches []batch) error {
+	s := c.store
+	var d demand
+	for i := range batches {
+		d.journal += batches[i].demand.journal + int64(len(batches[i].mark))
+		d.file += batches[i].demand.file
+	}
+	if d.journal == 0 {
+		return nil
+	}
+	d.journal += 2 * page // headers and padding
+	before := s.current.reserved + s.file.reserved.Load()
+	if err := s.current.reserve(s.current.end.Load() + d.journal); err != nil {
+		return err
+	}
+	// If the disk is full, messages in flight may use three quarters of the file's own reserve.
+	pending := d.file + s.current.growth.Load() + s.other.growth.Load()
+	err := s.file.reserve(pending, s.fileReserve())
+	if err != nil || s.current.reserved+s.file.reserved.Load() != before {
+		s.checkSpace()
+	}
+	if isNoSpace(err) && d.file == 0 {
+		return nil
+	} else if isNoSpace(err) {
+		err = s.file.reserve(pending, s.fileReserve()/4)
+	}
+	if err == nil {
+		s.current.growth.Add(d.file)
+	}
+	return err
+}
+
+// replenish allocates the reserves of the journals and the file, as far as the disk allows, and measures it.
+func (s *Store) replenish() {
+	_ = s.current.reserve(s.journalReserve()) // a shortage shows in checkSpace
+	_ = s.other.reserve(s.journalReserve())
+	_ = s.file.reserve(0, s.fileReserve())
+	s.checkSpace()
+}
+
+// makeSpace prepares a commit of batches. If only the first ones fit, it returns those and the others wait. If none fits,
+// it waits for space, unless the store is closing.
+func (c *committer) makeSpace(batches []batch) ([]batch, error) {
+	s := c.store
+	var stalled func()
+	for c.failed == nil {
+		if s.current.end.Load() >= journalSize || s.current.load >= journalLoad {
+			c.fail(c.turn(true))
+			continue
+		}
+		err := c.reserve(batches)
+		switch {
+		case !isNoSpace(err):
+			return batches, err
+		case s.current.end.Load() > 0: // an empty journal has its reserve, and the estimate for the file gets exact
+			c.fail(c.turn(true))
+		case c.carrying:
+			c.fail(c.settle())
+		case len(batches) > 1:
+			half := len(batches) / 2
+			s.mu.Lock()
+			s.waiting = slices.Concat(batches[half:], s.waiting)
+			s.mu.Unlock()
+			batches = batches[:half]
+		default:
+			if stalled == nil {
+				stalled = s.stall(err)
+				defer stalled()
+			}
+			if !s.pause(retryEvery) {
+				return batches, err
+			}
+			c.commitAcknowledgements()
+			c.upkeep(time.Now())
+		}
+	}
+	return batches, c.failed
+}
+
+// commitAcknowledgements writes the dequeues that wait behind a commit without space, because they may free the space
+// that it needs. Their batches keep their place in the order; a repeated dequeue has no effect.
+func (c *committer) commitAcknowledgements() {
+	s := c.store
+	var ops []queue.Op
+	s.mu.Lock()
+	for i := 0; i < len(s.waiting) && len(ops) < maxOps; i++ {
+		if b := &s.waiting[i]; !b.ahead && b.demand.file == 0 {
+			b.ahead = true
+			for _, op := range b.ops {
+				if op.Kind == queue.Dequeue && (op.Reason == queue.Taken || op.Reason == queue.Purged) {
+					ops = append(ops, op)
+				}
+			}
+		}
+	}
+	s.mu.Unlock()
+	for ops := range slices.Chunk(ops, maxOps) {
+		if ahead := []batch{{ops: ops, demand: demandOf(ops)}}; c.failed == nil && c.reserve(ahead) == nil {
+			c.fail(c.commit(ahead))
+		}
+	}
+}
+
+// whenSpace calls write until it ends otherwise than for lack of space, or the store is closing.
+func (s *Store) whenSpace(write func() error) error {
+	err := write()
+	if !isNoSpace(err) {
+		return err
+	}
+	defer s.stall(err)()
+	for wait := retryEvery; isNoSpace(err) && s.pause(wait); wait = min(2*wait, checkEvery) {
+		err = write()
+	}
+	return err
+}
+
+// stall makes the store full until the result is called.
+func (s *Store) stall(cause error) (resume func()) {
+	s.exhausted.Add(1)
+	s.opt.Logf("%s: writing waits for disk space: %v", s.dir, cause)
+	return func() { s.exhausted.Add(-1) }
+}
+
+// StopWaiting makes writes that lack disk space fail the store instead of waiting. [Store.Close] does so too; an owner that
+// must first wait for its own operations calls this earlier.
+func (s *Store) StopWaiting() { s.quitOnce.Do(func() { close(s.quit) }) }
+
+// pause waits for d, and returns false if the store is closing.
+func (s *Store) pause(d time.Duration) bool {
+	select {
+	case <-s.quit:
+		return false
+	case <-time.After(d):
+		return true
+	}
+}
+
+// tend keeps the disk use in bounds while nothing is being carried over.
+func (c *committer) tend(now time.Time) {
+	s := c.store
+	idle := now.Sub(c.lastCommit) >= trimAfter
+	journalKeep := int64(journalSize + 2*maxBytes) // what a busy journal reaches without a large batch
+	if idle || s.available.Load() < s.opt.Reserve/4 {
+		journalKeep = s.journalReserve()
+	}
+	err := errors.Join(s.current.trim(journalKeep), s.other.trim(journalKeep))
+	if c.since.IsZero() && (idle || s.Full()) {
+		err = errors.Join(err, s.file.trim(s.fileReserve()))
+	}
+	if err != nil {
+		s.opt.Logf("%s: unused space was not returned: %v", s.dir, err)
+	}
+	s.replenish()
+	if s.compactionDue() {
+		c.background(s.compact)
+	}
+}
