@@ -30,16 +30,6 @@ type listenerPlan struct {
 	warnings []string                 // what it will do otherwise than its section says
 }
 
-// notForBrokers are the attributes that cannot apply to a listener of role broker.
-var notForBrokers = []struct{ name, why string }{
-	{"cost", "it applies between routers"},
-	{"stripAnnotations", "the broker does not add or remove router annotations"},
-	{"messageLoggingComponents", "the broker does not log messages"},
-	{"healthz", "it needs an HTTP listener"},
-	{"metrics", "it needs an HTTP listener"},
-	{"websockets", "it needs an HTTP listener"},
-}
-
 func planListener(e *config.Entity, sasl *security.SASL, profiles *profiles) (listenerPlan, error) {
 	options, err := listenerOptions(e)
 	if err != nil {
@@ -65,14 +55,7 @@ func planListener(e *config.Entity, sasl *security.SASL, profiles *profiles) (li
 	if e.Has("trustedCertsFile") {
 		p.warnings = append(p.warnings, "attribute 'trustedCertsFile' is not used. Specify sslProfile caCertFile instead.")
 	}
-	if options.MultiTenant && options.Role.OfRouters() {
-		p.warnings = append(p.warnings, "attribute 'multiTenant' has no effect on connections of role "+options.Role.String())
-	}
-	for _, attr := range notForBrokers {
-		if e.Str("role") == "broker" && e.IsGiven(attr.name) {
-			p.warnings = append(p.warnings, fmt.Sprintf("attribute '%s' has no effect on a listener of role broker: %s", attr.name, attr.why))
-		}
-	}
+	p.warnings = append(p.warnings, unusedAttributes(e)...)
 	if why := portFault(e); why != "" {
 		p.warnings = append(p.warnings, "it cannot listen: "+why)
 	}
@@ -111,7 +94,7 @@ func connectorWarnings(mode router.Mode, e *config.Entity, profiles *profiles) (
 		warn("error", "%v: no attempt to connect succeeds before that", err)
 		password = "-" // it may come
 	}
-	for _, text := range connectorSecurity(e, password).Warnings() {
+	for _, text := range append(connectorSecurity(e, password).Warnings(), unusedAttributes(e)...) {
 		warn("warning", "%s", text)
 	}
 	if profile := profiles.follow(e.Str("sslProfile")); profile != nil {

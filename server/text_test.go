@@ -51,24 +51,26 @@ func TestPasswordsAreNotShown(t *testing.T) {
 	const password = "hunter2"
 	r := start(t, listenerL)
 	agent := r.managementAgent()
+	mock := newPeer(t).ln.Addr()
+	at := "@" + mock.String()
 	var shown strings.Builder
 	for i, tt := range []struct {
 		entityType, attr string
 		value            any
 		refused          bool
 	}{
-		{"tracing", "endpoint", "otel:" + password + "@127.0.0.1:1", true},
-		{"tracing", "endpoint", "http://otel:1/ " + password + "%@127.0.0.1:1", true},
-		{"tracing", "endpoint", "http://otel:" + password + "@127.0.0.1:1", false},
+		{"tracing", "endpoint", "otel:" + password + at, true},
+		{"tracing", "endpoint", "http://otel:1/ " + password + "%" + at, true},
+		{"tracing", "endpoint", "http://otel:" + password + at, false},
 		{"listener", "failoverUrls", "a:1, amqp://user:" + password + "@b:2", false},
 		{"listener", "failoverList", "user:" + password + "@[::1", true},
-		{"connector", "alternateUrls", "user:" + password + "@127.0.0.1:1", false},
+		{"connector", "alternateUrls", "user:" + password + at, false},
 		{"connector", "saslPassword", []any{password}, true},
 		{"connector", "saslPasword", password, true},
 	} {
 		attrs := client.Map{{Key: tt.attr, Value: tt.value}}
-		if tt.entityType != "tracing" {
-			attrs = append(attrs, client.Map{{Key: "host", Value: "127.0.0.1"}, {Key: "port", Value: "0"}}...)
+		if number, ok := map[string]string{"listener": "0", "connector": port(mock)}[tt.entityType]; ok {
+			attrs = append(attrs, client.Map{{Key: "host", Value: "127.0.0.1"}, {Key: "port", Value: number}}...)
 		}
 		reply, err := agent.Create(t.Context(), config.LongName(tt.entityType), fmt.Sprint("e", i), attrs)
 		if (err != nil) != tt.refused {
@@ -85,7 +87,7 @@ func TestPasswordsAreNotShown(t *testing.T) {
 			t.Errorf("the password is shown in %s", line)
 		}
 	}
-	for _, want := range []string{`"http://otel:*******@127.0.0.1:1/v1/traces"`, `"a:1, amqp://b:2"`} {
+	for _, want := range []string{"http://otel:*******" + at + "/v1/traces", `"a:1, amqp://b:2"`} {
 		if !strings.Contains(shown.String(), want) {
 			t.Errorf("no reply has %s", want)
 		}
@@ -104,7 +106,7 @@ func TestMaskedCollectorPassword(t *testing.T) {
 	set := func(endpoint string) error {
 		return r.SetTracing(entityOf(t, "tracing", map[string]any{"endpoint": endpoint}))
 	}
-	if err := set("http://otel:*******@127.0.0.1:1"); err == nil {
+	if err := set("http://otel:*******@" + newPeer(t).ln.Addr().String()); err == nil {
 		t.Error("the password was reused for another collector")
 	}
 	if err := set(r.Tracing().Endpoint); err != nil {
