@@ -2,6 +2,11 @@
 #
 #   kubectl apply -f kubernetes.yaml
 #
+# To manage it:
+#
+#   kubectl port-forward deployment/qdrouter 5673 &
+#   qdstat -b 127.0.0.1:5673 -c
+#
 # "make image" makes the image; name it as your registry does.
 apiVersion: v1
 kind: ConfigMap
@@ -13,23 +18,64 @@ data:
     router {
         mode: standalone
     }
-    # Everybody who reaches the port may send and receive: mind the network policy, or ask for passwords.
+    # Any pod that reaches this port may send and receive, but not use management.
     listener {
         name: clients
         host: 0.0.0.0
         port: 5672
         authenticatePeer: no
         saslMechanisms: ANONYMOUS
+        policyVhost: clients
     }
-    # Probes and metrics.
+    # Management, for kubectl port-forward.
+    listener {
+        name: management
+        host: 127.0.0.1
+        port: 5673
+        authenticatePeer: no
+        saslMechanisms: ANONYMOUS
+        policyVhost: operators
+    }
+    # Probes and /metrics need no login. /metrics/detailed names users and hosts, so it needs one, and no user is defined.
     listener {
         name: monitor
         host: 0.0.0.0
         port: 8080
         http: yes
         websockets: no
-        authenticatePeer: no
-        saslMechanisms: ANONYMOUS
+        authenticatePeer: yes
+        policyVhost: clients
+    }
+    policy {
+        enableVhostPolicy: yes
+    }
+    vhost {
+        hostname: clients
+        allowUnknownUser: yes
+        groups: {
+            "$default": {
+                "remoteHosts": "*",
+                "sources": "*",
+                "targets": "*",
+                "allowDynamicSource": true,
+                "allowAnonymousSender": true,
+                "allowUserIdProxy": true,
+                "managementScope": "none"
+            }
+        }
+    }
+    vhost {
+        hostname: operators
+        allowUnknownUser: yes
+        groups: {
+            "$default": {
+                "remoteHosts": "127.0.0.1",
+                "sources": "*",
+                "targets": "*",
+                "allowDynamicSource": true,
+                "allowAnonymousSender": true
+            }
+        }
     }
 ---
 apiVersion: v1

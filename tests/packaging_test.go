@@ -8,24 +8,30 @@ import (
 	"qdrouter/config"
 )
 
+// packagedConfiguration returns the router configuration in a file of packaging/.
+func packagedConfiguration(t *testing.T, path string) string {
+	t.Helper()
+	b, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	text := string(b)
+	if strings.HasSuffix(path, ".yaml") {
+		_, text, _ = strings.Cut(text, ": |\n")
+		text, _, _ = strings.Cut(text, "\n---")
+	}
+	return text
+}
+
 // What is installed with the packages, by Kubernetes and by Helm is a configuration without fault, and has the
 // listeners that the rest of it counts on.
 func TestPackagedConfigurations(t *testing.T) {
 	for path, ports := range map[string][]string{
 		"../packaging/qdrouterd.conf":   {"5672", "5673"},
-		"../packaging/kubernetes.yaml":  {"5672", "8080"},
-		"../packaging/helm/values.yaml": {"5672", "8080"},
+		"../packaging/kubernetes.yaml":  {"5672", "5673", "8080"},
+		"../packaging/helm/values.yaml": {"5672", "5673", "8080"},
 	} {
-		b, err := os.ReadFile(path)
-		if err != nil {
-			t.Fatal(err)
-		}
-		text := string(b)
-		if strings.HasSuffix(path, ".yaml") {
-			_, text, _ = strings.Cut(text, ": |\n")
-			text, _, _ = strings.Cut(text, "\n---")
-		}
-		cfg, err := config.Parse(path, config.FormatConf, []byte(text))
+		cfg, err := config.Parse(path, config.FormatConf, []byte(packagedConfiguration(t, path)))
 		if err != nil || len(cfg.Warnings) > 0 {
 			t.Errorf("%s: %v, warnings %v", path, err, cfg.Warnings)
 			continue

@@ -50,14 +50,14 @@ func TestImage(t *testing.T) {
 		t.Error("qdrouterd is linked dynamically")
 	}
 
-	clients, monitor := freeport.Get(t), freeport.Get(t)
-	m.run(fmt.Sprintf(`mkdir %s/etc; sed '1,/^config:/d; s/0\.0\.0\.0/127.0.0.1/; s/ 5672$/ %d/; s/ 8080$/ %d/' packaging/helm/values.yaml >%[1]s/etc/qdrouterd.conf`, dir, clients, monitor))
+	clients, management, monitor := freeport.Get(t), freeport.Get(t), freeport.Get(t)
+	m.run(fmt.Sprintf(`mkdir %s/etc; sed '1,/^config:/d; s/0\.0\.0\.0/127.0.0.1/; s/ 5672$/ %d/; s/ 5673$/ %d/; s/ 8080$/ %d/' packaging/helm/values.yaml >%[1]s/etc/qdrouterd.conf`, dir, clients, management, monitor))
 	entry := m.run(`buildah inspect --format '{{range .OCIv1.Config.Entrypoint}}{{.}} {{end}}' router`)
 	start(t, "buildah run --isolation chroot --cap-drop all --volume "+dir+"/etc:/etc/qpid-dispatch:ro router -- "+entry)
 	for _, probe := range []string{"healthz", "readyz", "metrics"} {
 		m.shows(fmt.Sprintf("curl -si 127.0.0.1:%d/%s", monitor, probe), "^HTTP/1.1 200")
 	}
-	m.run(fmt.Sprint("dist/bin/qdstat --doctor -b 127.0.0.1:", clients))
+	m.run(fmt.Sprint("dist/bin/qdstat --doctor -b 127.0.0.1:", management))
 }
 
 // The API server of Kubernetes takes the manifest and the chart, with no unknown field and under its strictest rules for pods.
