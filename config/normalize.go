@@ -403,6 +403,9 @@ func quote(s string) string {
 func nearest(s string, names []string) string {
 	best, bestDistance := "", len(s)/3+2
 	for _, name := range names {
+		if len(s)-len(name) >= bestDistance { // the distance is at least this, and is slow to compute for a huge s
+			continue
+		}
 		if d := distance(strings.ToLower(s), strings.ToLower(name)); d < bestDistance {
 			best, bestDistance = name, d
 		}

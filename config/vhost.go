@@ -270,15 +270,29 @@ func (c *vhostChecker) settings(e *Entity) string {
 // groupType describes the settings of a group.
 var groupType = TypeByName("vhostUserGroupSettings")
 
+// groupSettings are the names of the settings that a group may have.
+var groupSettings = func() (names []string) {
+	for _, a := range groupType.AllAttributes() {
+		if a.Name != "name" && a.Name != "identity" && a.Name != "type" {
+			names = append(names, a.Name)
+		}
+	}
+	return names
+}()
+
 // group returns what is wrong with the settings of a group, or "".
 func (c *vhostChecker) group(where string, group map[string]any) string {
 	for _, key := range slices.Sorted(maps.Keys(group)) {
 		value := group[key]
-		a := groupType.Attribute(key)
-		if a == nil || a.Name == "name" || a.Name == "identity" || a.Name == "type" {
-			c.warnings = append(c.warnings, Warning{Module: "POLICY", Level: "warning", Text: fmt.Sprintf("%s option '%s' is ignored.", where, key)})
+		if !slices.Contains(groupSettings, key) {
+			text := fmt.Sprintf("%s option '%s' is ignored.", where, key)
+			if hint := nearest(key, groupSettings); hint != "" {
+				text = fmt.Sprintf("%s option '%s' is ignored. (did you mean '%s'?)", where, key, hint)
+			}
+			c.warnings = append(c.warnings, Warning{Module: "POLICY", Level: "warning", Text: text})
 			continue
 		}
+		a := groupType.Attribute(key)
 		switch a.Type {
 		case Integer:
 			limit := int64(0)
