@@ -6,6 +6,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/config"
 	"qdrouter/internal/access"
+	"qdrouter/internal/safetext"
 )
 
 // A Request is one management request as its message carries it (MG 2.1).
@@ -66,20 +67,24 @@ func (r *Response) append(b []byte, req *Request, memory *requestMemory) []byte 
 		},
 		ApplicationProperties: amqp.Map{
 			{Key: "statusCode", Value: int32(r.Status)},
-			{Key: "statusDescription", Value: r.Description},
+			{Key: "statusDescription", Value: safetext.Valid(safetext.RedactURLs(r.Description))},
 		},
 		BodyKind: amqp.BodyNone,
 	}
 	b = append(m.Append(b), 0x00, 0x53, amqp.CodeValue)
+	body := len(b)
 	p, ok := r.Body.(*page)
 	if !ok {
-		return amqp.AppendValue(b, r.Body)
+		b = amqp.AppendValue(b, r.Body)
+		repairText(b[body:])
+		return b
 	}
 	reply, err := p.append(b, memory)
 	if err != nil {
 		refusal := coreFailure(opQuery, err)
 		return refusal.append(slices.Clip(b[:start]), req, memory)
 	}
+	repairText(reply[body:])
 	return reply
 }
 

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/safetext"
 )
 
 // What a Failure is of.
@@ -94,12 +95,10 @@ const maxFailures = 50
 // maxFailureText bounds each text of a failure, in octets: peers choose some.
 const maxFailureText = 256
 
-// shorten bounds the texts of a failure.
+// shorten bounds the texts of a failure, and masks the passwords of URLs in them.
 func (f *Failure) shorten() {
 	for _, text := range []*string{&f.Reason, &f.Where, &f.Host, &f.Container, &f.User, &f.Link, &f.Address} {
-		if len(*text) > maxFailureText {
-			*text = (*text)[:maxFailureText]
-		}
+		*text = safetext.Truncate(safetext.RedactURLs(*text), maxFailureText)
 	}
 }
 

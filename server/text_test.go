@@ -4,11 +4,14 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"testing"
+	"unicode/utf8"
 
 	goamqp "github.com/Azure/go-amqp"
 
+	"qdrouter/amqp"
 	"qdrouter/config"
 	"qdrouter/management/client"
 	"qdrouter/management/client/tool"
@@ -29,6 +32,29 @@ func (r *running) logText() string {
 		b.WriteString(e.Text + "\n")
 	}
 	return b.String()
+}
+
+func TestRepliesAreValidUTF8(t *testing.T) {
+	r := start(t, section("router", "defaultDistribution: unavailable")+listenerL)
+	session := r.session(t.Context(), t)
+	if _, err := session.NewSender(t.Context(), strings.Repeat("注文", 45), nil); err == nil {
+		t.Fatal("a link to an unavailable address was accepted")
+	}
+	must(r.dialTo("l").Write(amqp.AppendFrame(slices.Clone(amqp.HeaderAMQP[:]), amqp.FrameAMQP, 0, &amqp.Open{ContainerID: "bad\xffname"})))(t)
+	agent := r.managementAgent()
+	for entityType, want := range map[string]string{"router": "注文注文", "event": "注文注文", "connection": "bad?name"} {
+		var rows string
+		eventually(t, want+" in "+entityType, func() bool {
+			rows = ""
+			for row := range must(agent.Query(t.Context(), "org.apache.qpid.dispatch."+entityType, nil, 0))(t).All() {
+				rows += fmt.Sprint(row)
+			}
+			return strings.Contains(rows, want)
+		})
+		if !utf8.ValidString(rows) || strings.Contains(rows, "注?") || strings.Contains(rows, "文?") {
+			t.Errorf("the reply about %s has a broken character: %q", entityType, rows)
+		}
+	}
 }
 
 func TestClientTextInReportsAndLog(t *testing.T) {

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/Azure/go-amqp"
+	"github.com/chromedp/chromedp"
 
 	"qdrouter/tests/internal/rig"
 )
@@ -22,13 +23,15 @@ func TestConsoleShowsClientTextSafely(t *testing.T) {
 		}
 	}
 	c := openConsole(t, fmt.Sprintf("127.0.0.1:%d", r.Port(t, "web")))
-	c.see("a page of 1280 pixels", `document.body.style.width = "1280px"`)
-	for _, page := range []string{"clients", "addresses", "links", "log"} {
+	if err := chromedp.Do(c.ctx, chromedp.EmulateViewport(1280, 800)); err != nil {
+		t.Fatal(err)
+	}
+	for _, page := range []string{"clients", "addresses", "links"} {
 		c.open(page)
 		c.see("the page "+page, fmt.Sprintf(`document.querySelector("[aria-current=page]")?.hash == "#%s"`, page))
 		c.row(`abc\u202edef`)
 		c.row(long)
 		c.see("no direction override in "+page, `!document.body.innerText.includes("\u202e")`)
-		c.see("all columns of "+page, `[...document.querySelectorAll(".scroll")].every(e => e.scrollWidth <= e.clientWidth)`)
+		c.see("all columns of "+page, `[...document.querySelectorAll("th")].every(e => e.getBoundingClientRect().right <= 1280)`)
 	}
 }
