@@ -35,6 +35,7 @@ var rules = []rule{
 	{folder: "router/linkstate", imports: []string{"address"}, pure: true},
 	{folder: "address", pure: true},
 	{folder: "internal/format", pure: true, shared: true},
+	{folder: "internal/safetext", pure: true, shared: true},
 	{folder: "internal/safefile", shared: true},
 	{folder: "internal/smalldisk"},
 	{folder: "internal/access", imports: []string{"address"}, pure: true},
