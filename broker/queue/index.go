@@ -14,6 +14,7 @@ import (
 // packed.
 type index struct {
 	root   *block
+	recent *block // the leaf of the last insertion, where the next one usually goes; may be nil
 	leaves int
 	hand   Seq // where pack goes on
 	spare  *spare
@@ -172,9 +173,17 @@ func (x *index) waiting(from Seq) (first Seq, ok bool) {
 	return first, ok
 }
 
+// start returns the block from which to search for a message.
+func (x *index) start(s Seq) *block {
+	if x.recent != nil && x.recent.first == s&^(slots-1) {
+		return x.recent
+	}
+	return x.root
+}
+
 // find is the leaf of a message and its place there; the leaf is nil when there is no such message.
 func (x *index) find(s Seq) (b *block, place int) {
-	b = x.root
+	b = x.start(s)
 	if b == nil || !b.covers(s) {
 		return nil, 0
 	}
@@ -192,7 +201,11 @@ func (x *index) find(s Seq) (b *block, place int) {
 
 // insert puts a message in, which is not there yet. Most come behind all others.
 func (x *index) insert(s Seq, e entry) (*block, int) {
-	b := x.leaf(s)
+	b := x.start(s)
+	if b == nil || b != x.recent || !b.covers(s) {
+		b = x.leaf(s)
+		x.recent = b
+	}
 	slot := b.slot(s)
 	i := b.place(slot)
 	if b.placed&(1<<slot) == 0 {
@@ -259,6 +272,9 @@ func (x *index) delete(b *block, s Seq) {
 		return
 	}
 	x.leaves--
+	if x.recent == b {
+		x.recent = nil
+	}
 	for b != nil && b.has[all] == 0 {
 		parent := b.parent
 		if parent != nil {

@@ -100,9 +100,12 @@ func (s *State) forget(q *Queue) {
 // Apply changes the state as the operations say. They need not have been proposed here: those that another machine
 // decided, or that a store has kept, give the same state. It keeps payloads and definitions, and nothing else of ops.
 func (s *State) Apply(ops []Op) {
+	var q *Queue
 	for i := range ops {
 		op := &ops[i]
-		q := s.queues[op.Queue]
+		if q == nil || q.ID != op.Queue || q.gone {
+			q = s.queues[op.Queue]
+		}
 		if q == nil {
 			if op.Kind != Declare {
 				continue // deleted since

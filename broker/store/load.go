@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"slices"
 
 	"go.etcd.io/bbolt"
@@ -113,15 +114,18 @@ func (c *committer) readFile() error {
 	})
 }
 
-// loadBatch is how many operations Load gives at once.
-const loadBatch = 1024
+const (
+	loadBatch   = 1024    // operations that Load gives at once
+	loadBuffers = 8       // batches that the loader rotates
+	loadHead    = 1 << 16 // messages of a queue that get their payloads, at most; a queue keeps no more in memory
+)
 
 // Load gives apply, in batches, the operations that make the state that is in the file. It is called before the first
 // Apply, or after a [Store.Checkpoint]. Of what apply is given, payloads, annotations and definitions are its own; the rest is used again.
 // Payloads are left out when [Options.Memory] is used up: Read has them. A damaged message is set aside.
 func (s *Store) Load(apply func([]queue.Op) error) error {
-	l := loader{store: s, apply: apply, memory: s.opt.Memory, most: loadBatch}
-	err := l.load()
+	l := loader{store: s, apply: apply, memory: s.opt.Memory, most: loadBatch, headOnly: true}
+	err := l.loadAhead()
 	s.skipped.Store(int64(len(l.damaged)))
 	s.setAside(l.damaged)
 	return err
@@ -144,9 +148,41 @@ type loader struct {
 	most    int // operations that apply gets at once
 	damaged []place
 
-	ops      [loadBatch]queue.Op
-	messages [loadBatch]queue.Message
-	n        int
+	headOnly bool // only the first messages of each queue get their payloads
+	count    int  // messages of the current queue so far
+
+	// The buffers are a ring of batches. The one that is being filled runs from start to n.
+	ops      [loadBuffers * loadBatch]queue.Op
+	messages [loadBuffers * loadBatch]queue.Message
+	start, n int
+}
+
+// loadAhead is load with the file read in another goroutine, so that reading and applying overlap.
+func (l *loader) loadAhead() error {
+	apply := l.apply
+	ready := make(chan []queue.Op, loadBuffers-2) // one more is being filled, and one applied
+	refused := make(chan struct{})
+	l.apply = func(ops []queue.Op) error {
+		select {
+		case ready <- ops:
+			return nil
+		case <-refused:
+			return ErrClosed
+		}
+	}
+	read := make(chan error, 1)
+	go func() {
+		read <- l.load()
+		close(ready)
+	}()
+	for ops := range ready {
+		if err := apply(ops); err != nil {
+			close(refused)
+			<-read
+			return err
+		}
+	}
+	return <-read
 }
 
 func (l *loader) load() error {
@@ -162,19 +198,20 @@ func (l *loader) load() error {
 // add adds an operation, whose message, if it has one, is l.messages[l.n].
 func (l *loader) add(op queue.Op) error {
 	l.ops[l.n] = op
-	if l.n++; l.n < l.most {
+	if l.n++; l.n-l.start < l.most {
 		return nil
 	}
 	return l.flush()
 }
 
 func (l *loader) flush() error {
-	n := l.n
-	l.n = 0
-	if n == 0 {
+	ops := l.ops[l.start:l.n]
+	if len(ops) == 0 {
 		return nil
 	}
-	return l.apply(l.ops[:n])
+	l.start = (l.start + l.most) % (loadBuffers * l.most)
+	l.n = l.start
+	return l.apply(ops)
 }
 
 // queue loads one queue: its definition, its messages, and last its flow state, as it was left.
@@ -200,7 +237,9 @@ func (l *loader) queue(tx *bbolt.Tx, id queue.ID, record []byte) error {
 func (l *loader) contents(tx *bbolt.Tx, id queue.ID) error {
 	ids := newCursor(bucketOf(tx, recordID, id))
 	messages := newCursor(bucketOf(tx, frameMessage, id))
-	changes := bucketOf(tx, frameChange, id)
+	changes := newCursor(bucketOf(tx, frameChange, id))
+	seed := checksum(appendPrefix(nil, frameMessage, id, 0)[:prefixSize-8], nil)
+	l.count = 0
 	for messages.key != nil || ids.key != nil {
 		if messages.key == nil || ids.key != nil && bytes.Compare(ids.key, messages.key) < 0 {
 			if err := l.id(id, &ids); err != nil {
@@ -209,10 +248,10 @@ func (l *loader) contents(tx *bbolt.Tx, id queue.ID) error {
 			ids.next()
 			continue
 		}
-		if bytes.Equal(ids.key, messages.key) {
+		if ids.key != nil && bytes.Equal(ids.key, messages.key) {
 			ids.next() // the message itself says it
 		}
-		if err := l.message(tx, id, &messages, changes); err != nil {
+		if err := l.message(tx, id, seed, &messages, &changes); err != nil {
 			return err
 		}
 		messages.next()
@@ -247,18 +286,29 @@ func (l *loader) id(q queue.ID, at *cursor) error {
 	return l.add(queue.Op{Kind: queue.Remember, Queue: q, Message: m})
 }
 
-func (l *loader) message(tx *bbolt.Tx, q queue.ID, at *cursor, changes *bbolt.Bucket) error {
+// message loads the message at the cursor. seed is the checksum of the part of the prefix that precedes the key.
+func (l *loader) message(tx *bbolt.Tx, q queue.ID, seed uint32, at, changes *cursor) error {
 	m, seq := &l.messages[l.n], seqOf(at.key)
-	err := parseRecord(at.record, q, seq, m)
-	if err == nil && changes != nil {
-		if record := changes.Get(at.key); record != nil {
-			var b []byte
-			if b, err = contentOf(record, frameChange, q, seq); err == nil {
-				err = parseChange(b, m)
-			}
+	err := ErrDamaged
+	if r := at.record; len(r) >= checksumSize &&
+		binary.BigEndian.Uint32(r) == crc32.Update(crc32.Update(seed, castagnoli, at.key), castagnoli, r[checksumSize:]) {
+		err = parseMessage(r[checksumSize:], m)
+	}
+	for changes.key != nil && bytes.Compare(changes.key, at.key) < 0 {
+		changes.next()
+	}
+	if err == nil && changes.key != nil && bytes.Equal(changes.key, at.key) {
+		var b []byte
+		if b, err = contentOf(changes.record, frameChange, q, seq); err == nil {
+			err = parseChange(b, m)
 		}
 	}
-	if l.memory -= int64(m.Size); err == nil && l.memory >= 0 {
+	l.count++
+	wanted := err == nil && (l.count <= loadHead || !l.headOnly)
+	if wanted {
+		l.memory -= int64(m.Size)
+	}
+	if wanted && l.memory >= 0 {
 		m.Payload, err = payloadOf(m, func(i uint32) []byte { return pieceOf(tx, q, seq, i) }, q, seq)
 	} else {
 		m.Payload = nil
