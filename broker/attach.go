@@ -76,8 +76,13 @@ func (c *conn) maxMessageSize() uint64 {
 }
 
 // attachIn takes up a link on which the peer sends.
-func (s *session) attachIn(k *core, el *amqp.Link, a, r *amqp.Attach) *amqp.Error {
-	l := &inLink{s: s, e: el, id: s.c.nextLinkID()}
+func (s *session) attachIn(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal *amqp.Error) {
+	user := account{user: s.c.userOf(k, a)}
+	l := &inLink{s: s, e: el, id: s.c.nextLinkID(), own: user, record: user}
+	if refusal = s.c.chargeLink(k, &l.record, a, nil); refusal != nil {
+		return refusal
+	}
+	defer l.record.closeIfRefused(k, &refusal)
 	l.sender.Capacity = int64(s.c.capacity)
 	switch {
 	case a.Coordinator != nil:
@@ -88,7 +93,7 @@ func (s *session) attachIn(k *core, el *amqp.Link, a, r *amqp.Attach) *amqp.Erro
 	case a.Target.Dynamic || a.Target.Address.V != "":
 		t := queuelink.TargetInForce(a.Target)
 		r.Target = t
-		to, forClient := s.c.brokerAddress(k, t.Address.V)
+		to, forClient := s.c.brokerAddress(k, a)
 		if to.Client != "" {
 			if err := l.attachControl(k, to.Client); err != nil {
 				return err
@@ -96,7 +101,7 @@ func (s *session) attachIn(k *core, el *amqp.Link, a, r *amqp.Attach) *amqp.Erro
 			r.Properties = queuelink.Properties(k.host(), k.journalPosition())
 			break
 		}
-		n, err := s.c.terminus(k, to.Queue, forClient, t.Dynamic, t.DynamicNodeProperties)
+		n, err := s.c.terminus(k, &user, to.Queue, forClient, t.Dynamic, t.DynamicNodeProperties)
 		if err == nil {
 			err = passing(n.refuses(amqp.RoleSender, false), forClient)
 		}
@@ -128,7 +133,7 @@ func (s *session) attachIn(k *core, el *amqp.Link, a, r *amqp.Attach) *amqp.Erro
 }
 
 // attachOut takes up a link on which the peer receives.
-func (s *session) attachOut(k *core, el *amqp.Link, a, r *amqp.Attach) *amqp.Error {
+func (s *session) attachOut(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal *amqp.Error) {
 	if a.Source == nil {
 		return &amqp.Error{Condition: amqp.ErrCondInvalidField, Description: "the link has no source"}
 	}
@@ -148,8 +153,13 @@ func (s *session) attachOut(k *core, el *amqp.Link, a, r *amqp.Attach) *amqp.Err
 	if l.filter != nil {
 		l.consumer.Match = l.filter.match
 	}
-	from, forClient := s.c.brokerAddress(k, src.Address.V)
-	if l.n, err = s.c.terminus(k, from.Queue, forClient, src.Dynamic, src.DynamicNodeProperties); err != nil {
+	l.record.user = s.c.userOf(k, a)
+	if err = s.c.chargeLink(k, &l.record, a, l.filter); err != nil {
+		return err
+	}
+	defer l.record.closeIfRefused(k, &refusal)
+	from, forClient := s.c.brokerAddress(k, a)
+	if l.n, err = s.c.terminus(k, &l.record, from.Queue, forClient, src.Dynamic, src.DynamicNodeProperties); err != nil {
 		return err
 	}
 	l.made, l.forClient, l.waypoint = src.Dynamic, forClient, s.c.isWaypoint(a)
@@ -179,20 +189,17 @@ func (s *session) attachOut(k *core, el *amqp.Link, a, r *amqp.Attach) *amqp.Err
 var stateFailed = amqp.Raw(amqp.AppendModified(nil, true, false, nil))
 
 // terminus finds the node of one end of a link, or makes one for it.
-func (c *conn) terminus(k *core, address string, forClient, dynamic bool, properties amqp.Raw) (*node, *amqp.Error) {
+func (c *conn) terminus(k *core, creator *account, address string, forClient, dynamic bool, properties amqp.Raw) (*node, *amqp.Error) {
 	if forClient {
-		return k.findForClient(address)
+		return k.findForClient(address, creator)
 	}
 	if !dynamic {
-		return k.find(c.queueName(address))
-	}
-	if len(k.nodes) >= maxQueues {
-		return nil, &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded, Description: fmt.Sprintf("no dynamic node is made: there are %d queues", len(k.nodes))}
+		return k.find(c.queueName(address), creator)
 	}
 	d := k.opts.Dynamic
 	d.Durable, d.Lifetime = false, lifetime(properties)
 	d.Name = c.queueName(k.name(d.Name))
-	return k.declare(&d)
+	return k.createOnDemand(&d, nil, creator)
 }
 
 // name is one that nothing else has.

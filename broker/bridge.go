@@ -305,8 +305,8 @@ func (b *bridge) transfer(k *core, t *amqp.Transfer, payload []byte) {
 		return
 	}
 	if t.More || b.parts != nil {
-		if !k.mayKeep(&b.s.c.account, int64(len(b.parts)+len(payload))) {
-			b.retry(k, errMemory.Description)
+		if e := k.admit(&b.s.c.account, int64(len(b.parts)+len(payload))); e != nil {
+			b.retry(k, e.Description)
 			return
 		}
 		b.parts = append(b.parts, payload...)
@@ -498,8 +498,8 @@ func (b *bridge) take(k *core, a *arrival) error {
 		return err
 	}
 	if a.event.More {
-		if next.Size()+int64(len(b.partial))*8 > 2*k.opts.PeerMemory { // twice the longest transaction
-			return errors.New(errMemory.Description)
+		if limit := k.quotas.usage.MemoryLimit; (next.Size()+int64(len(b.partial))*8)/2 > limit { // twice the longest transaction
+			return fmt.Errorf("the broker has no memory left for a transaction of the source: raise maxMemory, which is %d bytes", limit)
 		}
 		b.batch, b.partial = next, append(b.partial, a.id)
 		b.allow(k)

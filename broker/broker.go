@@ -40,9 +40,10 @@ type Options struct {
 	MaxMessageSize uint64
 	// IdleTimeout ends connections of which nothing was heard for so long; 0 = never.
 	IdleTimeout time.Duration
-	// PeerMemory bounds, in octets, what all peers together have begun and not finished: messages that came in part,
-	// open transactions, links. 0 = 512 MiB.
+	// PeerMemory is the default of [Limits.Memory], in bytes; 0 = 512 MiB.
 	PeerMemory int64
+	// DefaultMemory, if not nil, returns a default that takes the place of PeerMemory and may change. It must not block.
+	DefaultMemory func() int64
 
 	// Dynamic is what nodes are that peers ask for without a name. Its Name goes before theirs; "" = "dynamic/".
 	Dynamic queue.Definition
@@ -122,6 +123,8 @@ func New(o Options) (*Broker, error) {
 	k.begun = time.Now()
 	k.state.Patience, k.state.Offers = portion, o.Store != nil
 	k.clock()
+	k.quotas = quotas{Limits: initialLimits, users: map[string]*userUsage{}, templates: map[string]int{}}
+	k.updateMemoryLimit()
 	k.born, k.run = k.now, rand.Uint32()
 	s := o.Store
 	if s == nil && o.Dir != "" {
@@ -177,6 +180,7 @@ func (b *Broker) refusal() *amqp.Error {
 func (b *Broker) load(s Store) error {
 	k := b.lock()
 	k.state.Memory = b.opts.Memory
+	k.updateMemoryLimit()
 	err := s.Load(func(ops []queue.Op) error {
 		k.state.Apply(ops)
 		return nil
@@ -245,7 +249,7 @@ type core struct {
 	run       uint32 // and events
 	names     uint64 // given to dynamic nodes
 	conns     map[*conn]struct{}
-	peers     int64 // octets charged to connections
+	quotas    quotas
 
 	discardReads discardReads
 
@@ -390,6 +394,8 @@ func (b *Broker) tick() {
 		for c := range k.conns {
 			k.keepAlive(c)
 		}
+		k.updateMemoryLimit()
+		k.classifyQueues()
 		k.heedDisk()
 		k.age()
 		k.expireTransactions()

@@ -89,7 +89,7 @@ func (c *conn) run() error {
 	if k.uplink == c {
 		k.uplink = nil
 	}
-	c.charge(k, -c.charged)
+	c.account.close(k)
 	if c.guard != nil {
 		c.guard.Leave()
 	}
@@ -262,23 +262,6 @@ func (c *conn) next(written []byte, err error) (out []byte, ok bool) {
 	return out, ok
 }
 
-// An account is the memory, in bytes, of what one client has started and not finished. A connection has one. The
-// router's connection carries many clients, so each of its links and each client with transactions has its own.
-type account struct{ charged int64 }
-
-func (a *account) charge(k *core, n int64) {
-	a.charged += n
-	k.peers += n
-}
-
-// mayKeep reports whether a client may have n more bytes. When most of the memory is in use, a heavy user gets none.
-func (k *core) mayKeep(a *account, n int64) bool {
-	most := k.opts.PeerMemory
-	return k.peers+n <= most*3/4 || k.peers+n <= most && a.charged+n <= most/32
-}
-
-var errMemory = &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded, Description: "the broker has no memory left for what its peers have begun and not finished"}
-
 // engine is how the AMQP engine reaches a connection. It is called by the reader, which has the broker's lock: there is
 // nothing for Lock and Unlock to do, and nothing that waits for Flush and Follow.
 type engine struct{ *conn }
@@ -305,6 +288,7 @@ func (e engine) RemoteOpen(o *amqp.Open) *amqp.Error {
 	e.e.Open()
 	if refusal == nil && e.supervisor != nil {
 		e.tenant = e.supervisor.Admitted(supervised{e.conn})
+		e.identify(e.core(), e.supervisor.QuotaUser())
 	}
 	if e.uplink {
 		e.core().uplink = e.conn
@@ -341,12 +325,17 @@ func (e engine) RemoteEnd(s *amqp.Session, end *amqp.End) {
 	s.Owner.(*session).lose(k, end.Error == nil)
 }
 
-// chargeLinks charges the peer with its sessions and links.
+// chargeLinks charges a direct client with its sessions and links. The router's links are charged to their users instead.
 func (e engine) chargeLinks() *amqp.Error {
+	if e.uplink {
+		return nil
+	}
 	k := e.core()
 	more := e.e.Kept - e.links
-	if more > 0 && !e.uplink && !k.mayKeep(&e.account, int64(more)) { // routers limit the links of their clients
-		return errMemory
+	if more > 0 {
+		if refusal := k.admit(&e.account, int64(more)); refusal != nil {
+			return refusal
+		}
 	}
 	e.links += more
 	e.charge(k, int64(more))

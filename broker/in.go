@@ -1,9 +1,7 @@
 package broker
 
 import (
-	"bytes"
 	"fmt"
-	"math"
 
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
@@ -26,16 +24,15 @@ type inLink struct {
 	client    *client // of a control link
 	declared  int     // open transactions, of a link to the coordinator
 	own       account // see payer
+	record    account // see chargeLink
 
 	id     uint64 // in management; 0 = not listed there
 	counts brokerconn.Counts
 
 	withheld []accept // until its credit was taken back
 
-	// The delivery that has come in part.
-	parts [][]byte
-	size  int // octets of those
-	state amqp.Raw
+	partial *partial // nil between deliveries
+	state   amqp.Raw // of the delivery that is arriving
 
 	// The first frame of the latest delivery decides these.
 	format   uint32
@@ -64,7 +61,7 @@ func (l *inLink) allow(k *core, echo bool) {
 	credit := l.sender.Credit()
 	if l.s.c.quiesced && !l.control {
 		credit = 0
-	} else if l.parts != nil && credit > 0 {
+	} else if l.partial != nil && credit > 0 {
 		credit-- // the budget counts a message when it is complete, the peer when it starts
 	}
 	l.s.c.touch(k)
@@ -92,55 +89,39 @@ func (e engine) Transfer(el *amqp.Link, t *amqp.Transfer, payload []byte) *amqp.
 		l.settled(k, 1)
 		return nil
 	}
-	if l.parts == nil {
+	if l.partial == nil {
 		l.format, l.inCredit = t.MessageFormat.V, l.n != nil && l.sender.InCredit()
 	}
 	if t.State != nil {
 		l.state = t.State.Clone()
 	}
-	size := uint64(l.size + len(payload))
-	if most := e.maxMessageSize(); most > 0 && size > most {
+	size := len(payload)
+	if l.partial != nil {
+		size += l.partial.size
+	}
+	if most := e.maxMessageSize(); most > 0 && uint64(size) > most {
 		l.end(k, &amqp.Error{Condition: amqp.ErrCondMessageSizeExceeded, Description: fmt.Sprintf("a message may have %d octets", most)})
 		return nil
 	}
-	if !t.More && l.parts == nil {
-		l.arrive(k, t, payload, false)
-		return nil
-	}
-	if size > math.MaxUint32 || !k.mayKeep(l.payer(), int64(len(payload))) {
-		l.end(k, errMemory)
-		return nil
-	}
-	l.parts = append(l.parts, bytes.Clone(payload))
-	l.size += len(payload)
-	l.payer().charge(k, int64(len(payload)))
-	if !t.More {
-		whole := l.join(k)
-		if !l.gone {
-			l.forgetPart(k)
-			l.arrive(k, t, whole, true)
+	if l.partial == nil {
+		if !t.More {
+			l.arrive(k, t, payload, nil)
+			return nil
 		}
+		l.partial = l.newPartial(k, payload)
+	}
+	p := l.partial
+	if l.gather(k, payload); t.More || l.gone {
+		return nil
+	}
+	if payload = nil; p.refusal == nil {
+		payload = p.whole(k)
+	}
+	if !l.gone {
+		l.forgetPart(k)
+		l.arrive(k, t, payload, p)
 	}
 	return nil
-}
-
-// longMessage is the size, in octets, from which on others do not wait while a message is put together.
-const longMessage = 256 << 10
-
-// join puts the parts of a message together. They are the reader's, so that it can let go of the lock meanwhile.
-func (l *inLink) join(k *core) []byte {
-	parts := l.parts
-	if l.size < longMessage {
-		return bytes.Join(parts, nil)
-	}
-	k.unlock()
-	defer k.Broker.lock()
-	return bytes.Join(parts, nil)
-}
-
-func (l *inLink) forgetPart(k *core) {
-	l.payer().charge(k, -int64(l.size))
-	l.parts, l.size = nil, 0
 }
 
 func (l *inLink) budget() *queue.Budget {
@@ -171,22 +152,25 @@ func (l *inLink) settled(k *core, n int64) {
 	}
 }
 
-// arrive takes in a whole message; own says that nobody else has the payload.
-func (l *inLink) arrive(k *core, t *amqp.Transfer, payload []byte, own bool) {
+// arrive takes in a whole message. p is nil if it had one frame, whose payload still belongs to the connection's reader.
+func (l *inLink) arrive(k *core, t *amqp.Transfer, payload []byte, p *partial) {
 	l.received(k)
 	l.counts.Delivery(t.Settled.V)
 	l.s.c.delivered = k.elapsed + 1
 	id := amqp.Serial(t.DeliveryID.V)
 	state := l.state
 	l.state = nil
-	if l.control {
+	own, dropped := p != nil, p != nil && p.refusal != nil
+	if l.control && !dropped {
 		l.command(k, id, t.Settled.V, payload)
 		return
 	}
 	tx, unknown := l.s.c.transactionOf(k, state)
 	n, refusal := l.n, (*amqp.Error)(nil)
-	if guard := l.s.c.guard; n == nil {
-		n, refusal = l.s.c.recipient(k, payload)
+	if guard := l.s.c.guard; dropped {
+		n, refusal = p.target, p.refusal
+	} else if n == nil {
+		n, refusal = l.recipient(k, payload)
 	} else if guard != nil {
 		refusal = guard.Message(payload, "")
 	}
@@ -260,6 +244,9 @@ func (n *node) enqueue(k *core, in *incoming) *amqp.Error {
 	if e := k.errStorage(n, &in.m); e != nil {
 		return e
 	}
+	if e := n.admitMessage(k, &in.m); e != nil {
+		return e
+	}
 	b := k.batchOf(n, in.m.Durable)
 	m := b.message()
 	*m = in.m
@@ -319,7 +306,8 @@ func errFull(n *node, v queue.Verdict) *amqp.Error {
 }
 
 // recipient is the node that a message to an anonymous terminus names.
-func (c *conn) recipient(k *core, payload []byte) (*node, *amqp.Error) {
+func (l *inLink) recipient(k *core, payload []byte) (*node, *amqp.Error) {
+	c := l.s.c
 	s, err := amqp.WalkMessage(payload, amqp.DepthProperties, true)
 	if err != nil {
 		return nil, asRefusal(err)
@@ -339,7 +327,7 @@ func (c *conn) recipient(k *core, payload []byte) (*node, *amqp.Error) {
 	if n := k.nodes[string(to)]; n != nil && c.tenant == "" {
 		return n, nil
 	}
-	return k.find(c.queueName(string(to)))
+	return k.find(c.queueName(string(to)), &l.own)
 }
 
 // accept adds the answer to a message; those in a row are one.
@@ -396,6 +384,7 @@ func (l *inLink) lose(k *core) {
 	l.gone = true
 	l.s.c.left(amqp.RoleSender)
 	l.forgetPart(k)
+	l.record.close(k)
 	l.budget().Detach(&l.sender)
 	if l.control {
 		l.rollBackAll(k)

@@ -121,7 +121,7 @@ func (b *Broker) Gone(name string) <-chan struct{} {
 func (b *Broker) SetTemplates(t []Template) {
 	k := b.lock()
 	defer k.unlock()
-	k.templates = queuelink.Templates[*Template]{}
+	k.templates, k.quotas.stale = queuelink.Templates[*Template]{}, true
 	for _, template := range slices.Backward(t) { // of equal prefixes the first counts
 		k.templates.Set(template.Prefix, &template)
 	}
@@ -210,6 +210,7 @@ func (b *Broker) Update(d queue.Definition) error {
 		if d.Role != was.Role {
 			return false, fmt.Errorf("%q is something else", d.Name)
 		}
+		n.stopMetering(k)
 		if d == *n.q.Definition {
 			return true, nil
 		}

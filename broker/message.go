@@ -43,6 +43,9 @@ func read(m *queue.Message, payload []byte, own bool, now int64, duplicates bool
 	m.NoExpiry = m.Expires == 0
 	d := s.DeliveryAnnotations
 	switch {
+	case d.Present() && own && d.End-d.Start < len(payload)/64: // the header moves instead of the body
+		copy(payload[d.End-d.Start:], payload[:d.Start])
+		m.Payload = payload[d.End-d.Start:]
 	case d.Present():
 		m.Payload = append(append(make([]byte, 0, len(payload)-(d.End-d.Start)), payload[:d.Start]...), payload[d.End:]...)
 	case own:

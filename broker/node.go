@@ -25,7 +25,11 @@ type node struct {
 
 	waypoints struct{ producers, consumers int } // links of the router itself, which are not clients
 
-	transactions int // open ones that use the queue, and keep it from deleting itself
+	transactions int              // open ones that use the queue, and keep it from deleting itself
+	uncommitted  map[string]int64 // bytes that they have sent to it, by user
+
+	onDemand     *onDemand // nil unless a client has created the queue
+	unclassified bool      // it was recovered or replicated, and may be a template's; see classifyQueues
 
 	producers int
 	budget    queue.Budget
@@ -59,14 +63,12 @@ type node struct {
 type Template struct {
 	Prefix     string
 	Definition queue.Definition // Name is left out
+	MaxQueues  int              // how many queues it may create; 0 = no limit
 	Unlisted   bool             // routers do not advertise it
 }
 
-// maxQueues bounds how many queues there can be that peers made by asking for them.
-const maxQueues = 100_000
-
 func (k *core) addNode(q *queue.Queue) *node {
-	n := &node{q: q, senders: map[*queue.Sender]*inLink{}, receivers: map[*outLink]struct{}{}, role: q.Definition.Role}
+	n := &node{q: q, senders: map[*queue.Sender]*inLink{}, receivers: map[*outLink]struct{}{}, role: q.Definition.Role, unclassified: true}
 	n.budget.Overcommit = true
 	k.nodes[q.Definition.Name] = n
 	if plain := address.Plain(q.Definition.Name); plain != q.Definition.Name {
@@ -85,6 +87,7 @@ func (k *core) addNode(q *queue.Queue) *node {
 
 // removeNode forgets the node of a queue that is deleted.
 func (k *core) removeNode(n *node) {
+	n.stopMetering(k)
 	if name := n.q.Definition.Name; k.nodes[name] == n {
 		delete(k.nodes, name)
 	}
@@ -140,6 +143,7 @@ func (n *node) attend(k *core) {
 	}
 	n.readDiscards(k)
 	n.retractOffers(k)
+	n.meter(k)
 	n.mayGo(k)
 	if !n.aging && n.ages() {
 		n.aging = true
@@ -158,6 +162,7 @@ func (n *node) stops(k *core) bool { return n.q.Stopped() || k.blocked(n) || n.l
 // changeRole ends the links that the queue has no use for any more, as another site has it from now on or has had it.
 func (n *node) changeRole(k *core) {
 	n.role = n.q.Definition.Role
+	k.quotas.stale = k.quotas.stale || n.unclassified
 	for _, l := range n.senders {
 		if e := n.refuses(amqp.RoleSender, false); e != nil {
 			l.end(k, passing(e, l.forClient))
@@ -266,7 +271,7 @@ func (n *node) discard(k *core, seq queue.Seq, m *queue.Message, r queue.Reason)
 		n.touch(k)
 		return
 	}
-	target, err := k.find(to)
+	target, err := k.find(to, nil)
 	if target == n {
 		err = &amqp.Error{Description: "it is in that queue already"}
 	} else if err == nil {
@@ -389,8 +394,8 @@ func (k *core) named(name string) *node {
 	return cmp.Or(k.nodes[name], k.nodes[plain], k.aliases[plain])
 }
 
-// find returns the node of an address, which a template may make.
-func (k *core) find(name string) (*node, *amqp.Error) {
+// find returns the node of an address, which a template may create. See createOnDemand for creator.
+func (k *core) find(name string, creator *account) (*node, *amqp.Error) {
 	if n := k.named(name); n != nil && n.dead(k) {
 		return nil, k.errFailed()
 	} else if n != nil {
@@ -400,12 +405,9 @@ func (k *core) find(name string) (*node, *amqp.Error) {
 	if !ok {
 		return nil, &amqp.Error{Condition: amqp.ErrCondNotFound, Description: fmt.Sprintf("there is no queue %q", name)}
 	}
-	if len(k.nodes) >= maxQueues {
-		return nil, &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded, Description: fmt.Sprintf("no queue %q is made: there are %d", name, len(k.nodes))}
-	}
 	d := t.Definition
 	d.Name = name
-	return k.declare(&d)
+	return k.createOnDemand(&d, t, creator)
 }
 
 // declare makes a queue. It can be used at once.
@@ -418,6 +420,7 @@ func (k *core) declare(d *queue.Definition) (*node, *amqp.Error) {
 		return nil, &amqp.Error{Condition: amqp.ErrCondPreconditionFailed, Description: err.Error()}
 	}
 	n := k.addNode(q)
+	n.unclassified = false
 	k.operate(n, d.Durable, func(b []queue.Op) []queue.Op { return append(b, ops...) })
 	if n.log != nil {
 		n.describe(k, k.state.All(), false)

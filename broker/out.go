@@ -15,6 +15,7 @@ type outLink struct {
 	n         *node
 	consumer  queue.Consumer
 	filter    *filter  // nil without a selector
+	record    account  // see chargeLink
 	outcome   amqp.Raw // of a message that the peer settles without one, or has when the link is lost
 	settles   bool     // what it sends is settled
 	unsettled int
@@ -186,7 +187,7 @@ func (e engine) LinkFlow(el *amqp.Link, f *amqp.Flow, _ uint32) {
 	case *inLink:
 		if f.DeliveryCount.Set && f.LinkCredit.Set && !l.gone {
 			count, credit := f.DeliveryCount.V, f.LinkCredit.V
-			if l.parts != nil { // the budget counts the message in progress when it is complete
+			if l.partial != nil { // the budget counts the message in progress when it is complete
 				count, credit = count-1, credit+1
 			}
 			l.budget().Heard(&l.sender, count, credit)
@@ -220,6 +221,7 @@ func (l *outLink) lose(k *core) {
 func (l *outLink) leave(k *core) {
 	l.gone = true
 	l.s.c.left(amqp.RoleReceiver)
+	l.record.close(k)
 	n := l.n
 	n.q.Detach(&l.consumer)
 	delete(n.receivers, l)

@@ -19,22 +19,27 @@ type incoming struct {
 
 // parking holds the parked messages of a queue, oldest first. They outlive their links, as enqueued messages do.
 type parking struct {
-	account
+	size     int64 // bytes; each message is charged to the user who sent it
 	messages []incoming
 }
 
 // parkOverhead is the memory that a parked message takes besides its payload, in bytes.
 const parkOverhead = 256
 
+func (p *parking) charge(k *core, a *incoming, size int64) {
+	p.size += size
+	k.quotas.add(a.l.own.user, size, 0)
+}
+
 // mustPark reports whether a message within credit has to wait for space, or behind others that do.
 func (n *node) mustPark() bool { return len(n.parked.messages) > 0 || n.q.Room() == 0 }
 
 func (n *node) park(k *core, a *incoming) *amqp.Error {
 	size := int64(a.m.Size) + parkOverhead
-	if !k.mayKeep(&n.parked.account, size) {
-		return errMemory
+	if e := k.admitWith(queueHeadroom, &account{user: a.l.own.user, charged: n.parked.size}, size); e != nil {
+		return e
 	}
-	n.parked.charge(k, size)
+	n.parked.charge(k, a, size)
 	n.parked.messages = append(n.parked.messages, *a)
 	n.touch(k)
 	return nil
@@ -54,7 +59,7 @@ func (n *node) unpark(k *core) {
 		if p.messages = p.messages[1:]; len(p.messages) == 0 {
 			p.messages = nil
 		}
-		p.charge(k, -int64(a.m.Size)-parkOverhead)
+		p.charge(k, &a, -int64(a.m.Size)-parkOverhead)
 		k.work++
 		if refusal == nil {
 			refusal = n.enqueue(k, &a)

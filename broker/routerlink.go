@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"cmp"
 	"fmt"
 
 	"qdrouter/address"
@@ -11,13 +12,35 @@ import (
 // host returns the name by which routers know the broker.
 func (k *core) host() queuelink.Host { return queuelink.NewHost(k.opts.Router, k.opts.Name) }
 
-// brokerAddress reads a terminus address. forClient reports that a router has attached the link for one of its clients
-// (QUEUE 3); any other address is the name of a queue.
-func (c *conn) brokerAddress(k *core, written string) (a queuelink.Address, forClient bool) {
-	if a, ok := queuelink.ParseAddress(written); ok && c.uplink && a.Host == k.host() {
-		return a, true
+// brokerAddress reads the address of a link's terminus. forClient reports that a router has attached the link for one of
+// its clients (QUEUE 3); any other address is the name of a queue. A dynamic terminus has no address: a link route would
+// pass on one that policy has not checked.
+func (c *conn) brokerAddress(k *core, a *amqp.Attach) (_ queuelink.Address, forClient bool) {
+	var written string
+	if s := a.Source; a.Role == amqp.RoleReceiver && s != nil && !s.Dynamic {
+		written = s.Address.V
+	} else if t := a.Target; a.Role == amqp.RoleSender && t != nil && !t.Dynamic {
+		written = t.Address.V
+	}
+	if to, ok := queuelink.ParseAddress(written); ok && c.uplink && to.Host == k.host() {
+		return to, true
 	}
 	return queuelink.Address{Queue: written}, false
+}
+
+// routedUser has the quotas of all clients that reach the broker without a broker link.
+const routedUser = "the clients of link routes and waypoints"
+
+// userOf returns whose quotas a new link uses. Only a router can attach a broker link, so only there is the property
+// trusted; a link route passes on whatever properties its client has set.
+func (c *conn) userOf(k *core, a *amqp.Attach) string {
+	if !c.uplink {
+		return c.user
+	}
+	if _, forClient := c.brokerAddress(k, a); forClient {
+		return cmp.Or(queuelink.ParseUser(a.Properties), routedUser)
+	}
+	return routedUser
 }
 
 // isWaypoint reports whether the link is one of the router's own for message-routed traffic.
@@ -26,12 +49,12 @@ func (c *conn) isWaypoint(a *amqp.Attach) bool {
 }
 
 // findForClient is find for a router's client, which reaches only what the router advertises.
-func (k *core) findForClient(name string) (*node, *amqp.Error) {
+func (k *core) findForClient(name string, creator *account) (*node, *amqp.Error) {
 	t, templated := k.templates.Match(address.Plain(name))
 	if n := k.named(name); (n == nil || !n.q.Definition.Waypoint) && (!templated || t.Unlisted) {
 		return nil, &amqp.Error{Condition: queuelink.Unavailable, Description: fmt.Sprintf("there is no queue %q", name)}
 	}
-	return k.find(name)
+	return k.find(name, creator)
 }
 
 // passing marks an error as temporary for a router's client, whose router then keeps the link and tries again.

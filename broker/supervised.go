@@ -102,7 +102,7 @@ func (s supervised) Quiesce() (idle bool) {
 	}
 	c.quiesced, idle = true, len(c.txns) == 0
 	c.eachLink(func(l *inLink) {
-		idle = idle && l.sender.Unsettled() == 0 && l.parts == nil
+		idle = idle && l.sender.Unsettled() == 0 && l.partial == nil
 		if !l.control && l.e.CreditOut() > 0 {
 			c.touch(k)
 			l.e.Allow(0, false)

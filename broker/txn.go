@@ -79,7 +79,7 @@ func (k *core) newTxn(id string, payer *account) *txn {
 
 // fail makes the transaction rollback-only, unless cause is nil. Its messages are dropped at once.
 func (t *txn) fail(k *core, cause *amqp.Error) {
-	if cause == nil || t.failure != nil {
+	if cause == nil || t.failure != nil || t.discharging {
 		return
 	}
 	t.failure = &amqp.Error{Condition: queuelink.Rollback, Description: cause.Description, Info: cause.Info}
@@ -87,6 +87,16 @@ func (t *txn) fail(k *core, cause *amqp.Error) {
 		t.charge(k, -int64(p.m.Size)-txnOverhead)
 	}
 	t.posts = nil
+	t.releaseSpace()
+}
+
+// releaseSpace stops counting the transaction's messages as uncommitted in their queues.
+func (t *txn) releaseSpace() {
+	for n, s := range t.shares {
+		if s.size > 0 {
+			n.addUncommitted(t.payer.user, -s.size)
+		}
+	}
 }
 
 func (t *txn) charge(k *core, n int64) {
@@ -117,6 +127,9 @@ func (t *txn) discharge(k *core, fail bool) (b *batch, err *amqp.Error) {
 	defer t.forget(k)
 	k.open--
 	t.charge(k, -t.size)
+	if t.failure == nil {
+		t.releaseSpace()
+	}
 	if !fail && t.failure != nil {
 		fail, err = true, t.failure
 	}

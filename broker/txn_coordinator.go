@@ -52,8 +52,11 @@ func (l *inLink) declare(k *core, id amqp.Serial) *amqp.Error {
 	if c.uplink { // each link to the coordinator is another client's
 		open = l.declared
 	}
-	if open >= queuelink.MaxTransactions || !k.mayKeep(l.payer(), txnOverhead) {
+	if open >= queuelink.MaxTransactions {
 		return &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded, Description: fmt.Sprintf("%d transactions are open on this connection", open)}
+	}
+	if e := k.admit(l.payer(), txnOverhead); e != nil {
+		return e
 	}
 	t := k.newTxn("txn-"+rand.Text(), l.payer()) // random, as the clients of a router share a connection
 	t.l = l

@@ -40,6 +40,7 @@ func (e engine) Discarded(state amqp.Raw) {
 
 // post makes a message part of a transaction.
 func (l *inLink) post(k *core, n *node, id amqp.Serial, settled bool, t *txn, payload []byte, own bool) *amqp.Error {
+	t.payer.identify(k, l.own.user)
 	if t.failure == nil { // otherwise the message has no effect, and the commit says why
 		if err := t.add(k, n, l.format, payload, own, l.inCredit); err != nil {
 			return err
@@ -65,17 +66,43 @@ func (t *txn) add(k *core, n *node, format uint32, payload []byte, own, inCredit
 	if n.q.Room() == 0 && !inCredit { // otherwise there may be space by the commit
 		return errFull(n, queue.FullCount)
 	}
-	if d, s := n.q.Definition, n.q.Stats(); d.MaxSize > 0 && !d.Ring && s.Size+int64(m.Size) > d.MaxSize {
-		return errFull(n, queue.FullSize)
+	if e := n.errUncommitted(t.payer.user, m.Size); e != nil {
+		return e
 	}
-	if !k.mayKeep(t.payer, int64(m.Size)+txnOverhead) {
-		return errMemory
+	if e := n.admitMessage(k, &m); e != nil {
+		return e
 	}
+	if e := k.admit(t.payer, int64(m.Size)+txnOverhead); e != nil {
+		return e
+	}
+	n.addUncommitted(t.payer.user, int64(m.Size))
 	t.charge(k, int64(m.Size)+txnOverhead)
 	t.posts = append(t.posts, &post{n, m})
 	s := t.share(n, m.Durable)
 	s.count, s.size, s.longest = s.count+1, s.size+int64(m.Size), max(s.longest, m.Size)
 	return nil
+}
+
+// errUncommitted returns why a user's transaction cannot send a message of that size to the queue, or nil. Only the user's
+// own uncommitted messages count against maxSize, so a transaction that never ends takes no space from others.
+func (n *node) errUncommitted(user string, size uint32) *amqp.Error {
+	d, uncommitted := n.q.Definition, n.uncommitted[user]
+	if d.MaxSize == 0 || d.Ring || n.q.Stats().Size+uncommitted+int64(size) <= d.MaxSize {
+		return nil
+	}
+	if uncommitted == 0 {
+		return errFull(n, queue.FullSize)
+	}
+	return errLimit(n, "maxsize", fmt.Sprintf("the queue %q is full (maxSize: %d bytes), counting the user's %d uncommitted bytes; commit more often", d.Name, d.MaxSize, uncommitted))
+}
+
+func (n *node) addUncommitted(user string, size int64) {
+	if n.uncommitted == nil {
+		n.uncommitted = map[string]int64{}
+	}
+	if n.uncommitted[user] += size; n.uncommitted[user] == 0 {
+		delete(n.uncommitted, user)
+	}
 }
 
 // enlist makes the outcomes of deliveries part of a transaction.
@@ -119,8 +146,9 @@ func (s *session) enlist(k *core, p *amqp.Disposition) {
 func (t *txn) enlist(k *core, at taking, d delivery, outcome amqp.Raw, settled bool) bool {
 	if d.txn != t {
 		t.work++
-		if !k.mayKeep(t.payer, txnOverhead) {
-			t.fail(k, errMemory)
+		t.payer.identify(k, d.l.record.user)
+		if e := k.admit(t.payer, txnOverhead); e != nil {
+			t.fail(k, e)
 			return false
 		}
 		t.charge(k, txnOverhead)

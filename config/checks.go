@@ -40,12 +40,15 @@ var least = map[string]map[string]int64{
 		"idleTimeoutSeconds": 0,
 		"linkCapacity":       0,
 	},
-	"broker":            {"defaultQueueLimit": 0, "defaultFlowStopThreshold": 0, "defaultFlowResumeThreshold": 0},
+	"broker": {
+		"defaultQueueLimit": 0, "defaultFlowStopThreshold": 0, "defaultFlowResumeThreshold": 0,
+		"maxMemory": 0, "maxMemoryPerUser": 0, "maxQueues": 0, "maxQueuesPerUser": 0,
+	},
 	"brokerCluster":     {"size": 1, "electionTimeout": 50, "watchdogInterval": 1},
 	"queue":             leastOfQueue,
 	"replicationSource": {"maxSize": 0},
 	"replicationBridge": {"ack": 1},
-	"queueTemplate":     leastOfQueue,
+	"queueTemplate":     leastOfTemplate(),
 	"console":           {"wsport": 0},
 	"reconnect":         {"perSecond": 1},
 	"policy":            {"maxMessageSize": 0},
@@ -55,6 +58,12 @@ var least = map[string]map[string]int64{
 var leastOfQueue = map[string]int64{
 	"maxCount": 0, "maxSize": 0, "flowStopCount": 0, "flowResumeCount": 0, "flowStopSize": 0, "flowResumeSize": 0,
 	"priorities": 1, "maxDeliveryAttempts": 0, "duplicateWindow": 0, "generateQueueEvents": 0,
+}
+
+func leastOfTemplate() map[string]int64 {
+	m := maps.Clone(leastOfQueue)
+	m["maxQueues"] = 0
+	return m
 }
 
 // maxPort is the largest TCP port.

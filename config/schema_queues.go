@@ -111,6 +111,8 @@ var templateTypes = []EntityType{
 				Description: "clients of every router reach these queues by their names, without further sections. no: they are reached only through a linkRoute or a listener of role broker"},
 			{Name: "lifetimePolicy", Type: Enum, Enum: lifetimes, Default: "manual", Create: true,
 				Description: "when such a queue deletes itself; manual: never"},
+			{Name: "maxQueues", Type: Integer, Default: int64(50_000), Create: true,
+				Description: "maximum number of queues that this template has created; 0: no limit"},
 		}, withoutColumns(queueSettings)),
 	},
 }

@@ -9,14 +9,13 @@ import (
 	"qdrouter/router"
 )
 
-// Names of the protocol: the address of coordinators for link routes (RT E36), and the property of
-// a dynamic node by which it is routed (RT E35). An address of ours is that of receivers without a
+// Names of the protocol: the address of coordinators for link routes (RT E36).
+// An address of ours is that of receivers without a
 // source, by which JMS ends a durable subscription (RT L12a).
 const (
-	coordinator    = "$coordinator"
-	subscription   = "$subscription"
-	dynamicAddress = "x-opt-qd.address"
-	management     = "$management"
+	coordinator  = "$coordinator"
+	subscription = "$subscription"
+	management   = "$management"
 )
 
 // wanted is what an attach asks for.
@@ -28,33 +27,19 @@ type wanted struct {
 
 // ask reads an attach (RT L12).
 func ask(a *amqp.Attach) (w wanted) {
-	address, dynamic, properties := amqp.Opt[string]{}, false, amqp.Raw(nil)
-	if a.Role == amqp.RoleReceiver {
-		w.d = out
-		if s := a.Source; s != nil {
-			address, dynamic, properties = s.Address, s.Dynamic, s.DynamicNodeProperties
-		} else {
-			w.address = subscription
-			return w
-		}
-	} else if a.Coordinator != nil {
-		w.address = coordinator
-		return w
-	} else if t := a.Target; t != nil {
-		address, dynamic, properties = t.Address, t.Dynamic, t.DynamicNodeProperties
+	switch {
+	case a.Role == amqp.RoleReceiver && a.Source == nil:
+		return wanted{d: out, address: subscription}
+	case a.Role == amqp.RoleReceiver:
+		w = wanted{out, a.Source.Address.V, a.Source.Dynamic}
+	case a.Coordinator != nil:
+		return wanted{address: coordinator}
+	case a.Target != nil:
+		w.address, w.dynamic = a.Target.Address.V, a.Target.Dynamic
 	}
-	if !dynamic {
-		w.address = address.V
-		return w
-	}
-	it, err := amqp.IterMap(properties)
-	if err != nil {
-		return w
-	}
-	key, value, ok := it.Next()
-	if name, isText := key.Text(); ok && isText && string(name) == dynamicAddress {
-		text, _ := value.Text()
-		w.address, w.dynamic = string(text), len(text) > 0
+	if w.dynamic {
+		w.address = router.DynamicAddress(a)
+		w.dynamic = w.address != ""
 	}
 	return w
 }

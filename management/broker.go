@@ -16,6 +16,7 @@ func createBroker(a *Agent, e *entity) error {
 	if err := a.server.CreateBroker(e.config); err != nil {
 		return internalError("dataDir of broker '%s': %s", e.config.Str("name"), oneLine(err))
 	}
+	a.setLimits(e.config)
 	a.restoreWaypoints(e.config.Str("name"))
 	return nil
 }
@@ -31,8 +32,8 @@ func (a *Agent) restoreWaypoints(name string) {
 	}
 }
 
-// updateBroker has nothing to tell the broker: its defaults count for queues that are made or changed from now on.
-func updateBroker(*Agent, *entity) error { return nil }
+// updateBroker applies new limits. New defaults count for queues that are created or changed from now on.
+func updateBroker(a *Agent, e *entity) error { return a.configureBroker(e.config, nil) }
 
 // deleteBroker closes a broker. What it has stored is there when it is made again; messages that it has in memory
 // alone keep it from going.
@@ -64,6 +65,7 @@ func refreshBroker(a *Agent, e *entity, attrs map[string]any) {
 		return // it is being made
 	}
 	i := b.Info()
+	addUsage(attrs, b.Usage())
 	attrs["state"], attrs["lastError"] = "running", nil
 	if away := b.Where(); away != nil {
 		attrs["state"], attrs["lastError"] = "following", away.Error()
@@ -130,45 +132,42 @@ func (a *Agent) dropRoutes(identity string) {
 	delete(a.templateRoutes, identity)
 }
 
-// setTemplates tells a broker what queues are like that are made when somebody asks for them, and has the router pass such
-// links on to it.
-func setTemplates(a *Agent, name string, without *entity, with ...*entity) error {
-	var templates []broker.Template
+// ownerOf returns the section of the broker with that name.
+func (a *Agent) ownerOf(name string) (*config.Entity, error) {
 	owner := a.entities.byIdentity["broker/"+name]
 	if owner == nil {
-		return badRequest("There is no broker '%s'", name)
+		return nil, badRequest("There is no broker '%s'", name)
 	}
-	all := with
-	for e := range a.entities.list.All() {
-		if e.kind.Name == "queueTemplate" && e != without {
-			all = append(all, e)
-		}
+	return owner.config, nil
+}
+
+// reconfigureBroker is configureBroker for a broker that has its entity.
+func (a *Agent) reconfigureBroker(name string, without *entity) error {
+	owner, err := a.ownerOf(name)
+	if err != nil {
+		return err
 	}
-	for _, e := range all {
-		if e.config.Str("broker") != name {
-			continue
-		}
-		d, err := config.QueueDefinition(e.config, owner.config)
-		if err != nil {
-			return badRequest("%s", oneLine(err))
-		}
-		templates = append(templates, broker.Template{Prefix: e.config.Str("prefix"), Definition: *d, Unlisted: !e.config.Bool("linkRoute")})
-	}
-	a.server.Broker(name).SetTemplates(templates)
-	return nil
+	return a.configureBroker(owner, without)
 }
 
 func createTemplate(a *Agent, e *entity) error {
-	if err := setTemplates(a, e.config.Str("broker"), nil, e); err != nil {
+	name := e.config.Str("broker")
+	owner, err := a.ownerOf(name)
+	if err != nil {
 		return err
 	}
+	t, err := templateOf(e.config, owner)
+	if err != nil {
+		return err
+	}
+	a.server.Broker(name).AddTemplate(t)
 	return a.addTemplateRoutes(e)
 }
 
 func deleteTemplate(a *Agent, e *entity) error {
 	a.dropRoutes(e.identity)
 	a.directory.AdvertiseTemplate(e.config.Str("broker"), e.config.Str("prefix"), false)
-	return setTemplates(a, e.config.Str("broker"), e)
+	return a.reconfigureBroker(e.config.Str("broker"), e)
 }
 
 func refused(p *config.Problem) error {
@@ -186,6 +185,7 @@ func (a *Agent) LoadQueues() error {
 		if err := a.server.CreateBroker(e.config); err != nil {
 			return refused(e.config.Problem("dataDir", "CError", oneLine(err)))
 		}
+		a.setLimits(e.config)
 	}
 	for _, e := range slices.Collect(a.entities.list.All()) {
 		if e.kind.Name == "queueTemplate" {

@@ -170,7 +170,7 @@ func recoverCluster(m *cluster.Member, id string) error {
 func (a *Agent) BrokerOpened(name string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if err := setTemplates(a, name, nil); err != nil {
+	if err := a.reconfigureBroker(name, nil); err != nil {
 		a.errorf("The broker %s has no queueTemplates: %s", name, oneLine(err))
 	}
 	a.applyFile(name)

@@ -86,6 +86,7 @@ func (a *Agent) openBroker(file *config.Config, c change) (*entity, error) {
 	if err := a.server.CreateBroker(c.after); err != nil {
 		return nil, fmt.Errorf("dataDir: %w", err)
 	}
+	a.setLimits(c.after)
 	return e, nil
 }
 
@@ -127,6 +128,9 @@ func (a *Agent) reloadBrokers(r *Reload, changes []change, opened []*entity) {
 			r.done(c)
 		}
 		a.entities.set(e, &changed)
+		if err := a.configureBroker(&changed, nil); err != nil {
+			a.failed(r, c, err)
+		}
 	}
 	for _, e := range opened {
 		a.add(e)

@@ -71,6 +71,7 @@ type remote struct {
 	container   string
 	properties  amqp.Map
 	vhost       string   // it belongs to
+	policyVhost string   // the same if a policy has admitted it, which the peer cannot make up; otherwise ""
 	rights      *Rights  // nil = all
 	denials     *Denials // with rights
 	maxSessions uint32   // that policy gives it; 0 = those of the listener

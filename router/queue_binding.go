@@ -304,15 +304,16 @@ func (c *sender) leaveDirect(l *link) {
 // farAttach returns the attach of a broker link.
 func (b *queueBinding) farAttach(host queuelink.Host) *amqp.Attach {
 	where := amqp.Some(queuelink.Address{Host: host, Queue: b.name}.String())
+	user := queuelink.UserProperties(b.near.conn.quotaUser())
 	if b.sends() {
-		return &amqp.Attach{Role: amqp.RoleSender, Source: &amqp.Source{}, Target: &amqp.Target{Address: where}}
+		return &amqp.Attach{Role: amqp.RoleSender, Source: &amqp.Source{}, Target: &amqp.Target{Address: where}, Properties: user}
 	}
 	source := &amqp.Source{}
 	if b.wishes != nil {
 		*source = *b.wishes
 	}
 	source.Address = where
-	return &amqp.Attach{Role: amqp.RoleReceiver, Source: source, Target: &amqp.Target{}}
+	return &amqp.Attach{Role: amqp.RoleReceiver, Source: source, Target: &amqp.Target{}, Properties: user}
 }
 
 // answer answers the attach, unless that is done. A relay passes on far, the answer that it has received.
@@ -469,5 +470,5 @@ func (r *core) relayToBroker(l *link, a *amqp.Attach, to queuelink.Address) {
 		b.template = q.template
 	}
 	b.leaveWaypoint()
-	b.attachBrokerLink(to.Host, &amqp.Attach{Role: a.Role, Source: b.asked.Source, Target: b.asked.Target})
+	b.attachBrokerLink(to.Host, &amqp.Attach{Role: a.Role, Source: b.asked.Source, Target: b.asked.Target, Properties: b.asked.Properties})
 }

@@ -109,6 +109,7 @@ func (e engine) admit(o *amqp.Open, said *remote) (ok bool) {
 		Incoming: c.o.Incoming, Role: c.o.Role, Vhost: c.o.PolicyVhost, Hostname: o.Hostname.V, Host: c.o.Host, User: c.o.User, Grants: c.o.Grants,
 	})
 	said.vhost, said.rights, said.denials, said.maxSessions = a.Vhost, a.Rights, a.Denials, a.MaxSessions
+	said.policyVhost = a.Vhost
 	e.in.leave = a.Leave
 	if !e.out.eng.OpenSent() {
 		e.out.limit(&a)
@@ -307,13 +308,15 @@ func (r *Rights) judge(a *amqp.Attach, user string, links int) *denial {
 		limit := "max" + strings.ToUpper(side[:1]) + side[1:] + "s"
 		return &denial{errTooManyLinks, fmt.Sprintf("%s %d", limit, most), side, " based on " + limit + " limit"}
 	}
-	switch {
+	switch routed := DynamicAddress(a); {
+	case routed != "" && !list.Has(routed, user):
+		return &denial{errUnauthorized, lists, side + " link '" + routed + "'", " based on dynamic " + kind + " address"}
 	case a.Role == amqp.RoleReceiver && t.dynamic:
 		if !r.DynamicSource {
 			return &denial{errUnauthorized, "allowDynamicSource", "receiver dynamic source", ","}
 		}
 		return nil
-	case a.Role == amqp.RoleSender && t.address == "":
+	case a.Role == amqp.RoleSender && (t.address == "" || (t.dynamic && !r.AnonymousSender)):
 		if !r.AnonymousSender {
 			return &denial{errUnauthorized, "allowAnonymousSender", "anonymous sender", ""}
 		}

@@ -124,6 +124,9 @@ func TestRights(t *testing.T) {
 		return &amqp.Attach{Role: amqp.RoleReceiver, Source: &amqp.Source{Address: amqp.Some(address), Capabilities: capabilities}}
 	}
 	dynamic := &amqp.Attach{Role: amqp.RoleReceiver, Source: &amqp.Source{Dynamic: true}}
+	routedBy := func(address string) amqp.Raw {
+		return amqp.AppendValue(nil, amqp.Map{{Key: amqp.Symbol("x-opt-qd.address"), Value: address}})
+	}
 	tests := []struct {
 		name   string
 		rights *Rights
@@ -143,6 +146,11 @@ func TestRights(t *testing.T) {
 		{"without the right", without(func(r *Rights) { r.AnonymousSender = false }), sender("", nil), 0, "allowAnonymousSender"},
 		{"a coordinator", without(func(r *Rights) { r.AnonymousSender = false }), &amqp.Attach{Role: amqp.RoleSender, Coordinator: new(amqp.Coordinator)}, 0, "allowAnonymousSender"},
 		{"a dynamic source", &all, dynamic, 0, ""},
+		{"routed by an allowed address", &all, &amqp.Attach{Role: amqp.RoleReceiver, Source: &amqp.Source{Dynamic: true, DynamicNodeProperties: routedBy("in.x")}}, 0, ""},
+		{"routed by another", &all, &amqp.Attach{Role: amqp.RoleReceiver, Source: &amqp.Source{Dynamic: true, DynamicNodeProperties: routedBy("out.x")}}, 0, "sources"},
+		{"a dynamic target routed by another", &all, &amqp.Attach{Target: &amqp.Target{Dynamic: true, DynamicNodeProperties: routedBy("in.x")}}, 0, "targets"},
+		{"a dynamic target with an allowed address", without(func(r *Rights) { r.AnonymousSender = false }),
+			&amqp.Attach{Target: &amqp.Target{Dynamic: true, Address: amqp.Some("out.x")}}, 0, "allowAnonymousSender"},
 		{"without the right", without(func(r *Rights) { r.DynamicSource = false }), dynamic, 0, "allowDynamicSource"},
 		{"a waypoint", &all, receiver("in", waypoint), 0, ""},
 		{"without the right", without(func(r *Rights) { r.WaypointLinks = false }), receiver("in", waypoint), 0, "allowWaypointLinks"},

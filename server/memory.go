@@ -35,6 +35,22 @@ func messageMemory(cfg *config.Config) int64 {
 		n, _ := config.ParseOctets(s) // checked with the configuration
 		return n
 	}
+	return min(availableMemory()/4, mostMemory)
+}
+
+// leastBrokerLimit keeps a small messageMemory from refusing ordinary transactions and large messages at a broker.
+const leastBrokerLimit = 128 << 20
+
+// defaultBrokerLimit returns the default of a broker's maxMemory, for a process that may use the available bytes.
+func defaultBrokerLimit(cfg *config.Config, available int64) int64 {
+	if available != math.MaxInt64 && cfg.Router().Str("messageMemory") == "" {
+		return available / 4
+	}
+	return min(available/4, max(messageMemory(cfg), leastBrokerLimit))
+}
+
+// availableMemory returns the memory of the machine or the limit of the container in bytes, or MaxInt64 if unknown.
+func availableMemory() int64 {
 	limit := memoryLimit(func(path string) string {
 		b, _ := os.ReadFile(path)
 		return string(b)
@@ -42,7 +58,7 @@ func messageMemory(cfg *config.Config) int64 {
 	if ram := int64(kibibytes("/proc/meminfo", "MemTotal:")) << 10; ram > 0 {
 		limit = min(limit, ram)
 	}
-	return min(limit/4, mostMemory)
+	return limit
 }
 
 // memoryLimit is the least limit of memory, in octets, of the control groups that the process is in.

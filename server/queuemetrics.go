@@ -36,6 +36,17 @@ var queueMetrics = []struct {
 	}},
 }
 
+// usageSamples are the metrics of a broker's limits.
+func usageSamples(name string, u broker.Usage) []web.Sample {
+	labels := [][2]string{{"broker", name}}
+	return []web.Sample{
+		{Name: "qdr_broker_memory_used_bytes", Help: "memory that counts against the broker's maxMemory", Labels: labels, Value: float64(u.Memory)},
+		{Name: "qdr_broker_memory_limit_bytes", Help: "the broker's maxMemory in force", Labels: labels, Value: float64(u.MemoryLimit)},
+		{Name: "qdr_broker_on_demand_queues", Help: "dynamic and template queues", Labels: labels, Value: float64(u.Queues)},
+		{Name: "qdr_broker_limit_refusals_total", Help: "requests refused at a limit on memory or on the number of queues", Counter: true, Labels: labels, Value: float64(u.Refusals)},
+	}
+}
+
 // queueSamples are the metrics of the brokers of this process.
 func (s *Server) queueSamples() (samples []web.Sample) {
 	brokers := map[string]*broker.Broker{}
@@ -58,6 +69,7 @@ func (s *Server) queueSamples() (samples []web.Sample) {
 		}
 		samples = append(samples, web.Sample{Name: "qdr_broker_failed", Help: "1 when the disk of the broker has failed",
 			Labels: [][2]string{{"broker", name}}, Value: failed})
+		samples = append(samples, usageSamples(name, brokers[name].Usage())...)
 		samples = append(samples, bridgeSamples(name, brokers[name])...)
 		for _, q := range brokers[name].Queues() {
 			if len(queues) < mostMeasured {

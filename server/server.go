@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"qdrouter/config"
@@ -46,6 +47,8 @@ type Server struct {
 	agent     *management.Agent
 	monitor   *web.Monitor
 	ready     chan struct{}
+
+	brokerLimit atomic.Int64 // the default of a broker's maxMemory
 
 	profiles *profiles
 	tracer   tracer
@@ -118,6 +121,7 @@ func (s *Server) apply() error {
 
 	s.logf(logging.Server, logging.Info, "Container Name: %s", rt.Str("id"))
 	distribution, _ := router.ParseDistribution(rt.Str("defaultDistribution"))
+	s.brokerLimit.Store(defaultBrokerLimit(s.cfg, availableMemory()))
 	s.router = router.New(router.Options{
 		ID:                  rt.Str("id"),
 		Area:                "0",
@@ -352,6 +356,7 @@ func (s *Server) Reload(cfg *config.Config) error {
 		s.warnOfEffect(cfg.Unimplemented)
 	}
 	s.gate.setLimit(connectionLimit(cfg))
+	s.brokerLimit.Store(defaultBrokerLimit(cfg, availableMemory()))
 	if octets := messageMemory(cfg); s.router.SetMessageMemory(octets) {
 		r.Done = append(r.Done, "router messageMemory changed to "+showSize(uint64(octets)>>10))
 	}

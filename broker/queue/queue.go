@@ -20,6 +20,7 @@ type Queue struct {
 	count     int64
 	size      int64
 	kept      int64 // octets of payloads in memory that a store has
+	resident  int64 // see Resident
 	settling  int64 // messages that are both acquired and leaving
 	stats     Stats
 
@@ -136,6 +137,9 @@ func (q *Queue) Propose(b []Op, m *Message) ([]Op, Verdict) {
 	q.insert(s, m, coming)
 	return q.Flow(append(b, Op{Kind: Enqueue, Queue: q.ID, Seq: s, Message: m})), OK
 }
+
+// CountRefusal counts a message that was refused for lack of space before it could be proposed.
+func (q *Queue) CountRefusal() { q.stats.Refused++ }
 
 // Remembers reports whether the duplicate window has an id, or a proposed message does.
 func (q *Queue) Remembers(id uint64) bool {
@@ -300,6 +304,7 @@ func (q *Queue) redeliver(s Seq, count uint32, annotations []byte) {
 }
 
 func (q *Queue) annotate(s Seq, annotations []byte) {
+	q.resident += int64(len(annotations) - len(q.annotations[s]))
 	if annotations == nil {
 		delete(q.annotations, s)
 		return
@@ -439,6 +444,7 @@ func (q *Queue) insert(s Seq, m *Message, st state) (*block, int) {
 	})
 	q.count++
 	q.size += int64(m.Size)
+	q.resident += q.Footprint(m)
 	q.load(b, i, m.Payload)
 	if m.Annotations != nil {
 		q.annotate(s, m.Annotations)
@@ -531,8 +537,9 @@ func (q *Queue) unsettle(e *entry) {
 
 func (q *Queue) drop(b *block, i int, s Seq) {
 	q.load(b, i, nil)
+	q.resident -= q.footprint(b.entries[i].state&durable != 0, b.entries[i].size)
 	if q.annotations != nil {
-		delete(q.annotations, s)
+		q.annotate(s, nil)
 	}
 	if q.formats != nil {
 		delete(q.formats, s)
@@ -600,6 +607,6 @@ func (q *Queue) ease(b *block, i int) {
 // clear gives back what a deleted queue has.
 func (q *Queue) clear() {
 	q.state.kept -= q.kept
-	q.index, q.count, q.size, q.kept = index{spare: q.index.spare}, 0, 0, 0
+	q.index, q.count, q.size, q.kept, q.resident = index{spare: q.index.spare}, 0, 0, 0, 0
 	q.annotations, q.formats, q.recent, q.underWay, q.returned = nil, nil, window{}, nil, returns{}
 }

@@ -26,6 +26,8 @@ type Supervisor interface {
 	Settings() Settings
 	// Admitted is called when the guard has accepted the client's open. It returns the address space of the client's tenant.
 	Admitted(Conn) address.Space
+	// QuotaUser returns the name under which the broker keeps the quotas of an admitted client.
+	QuotaUser() string
 	// NextLinkID returns the management identity of a new link.
 	NextLinkID() uint64
 }

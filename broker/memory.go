@@ -1,0 +1,202 @@
+package broker
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+
+	"qdrouter/amqp"
+	"qdrouter/broker/queue"
+)
+
+// Limits bound what clients can make a broker hold. Declared queues are bounded by their own definitions instead.
+type Limits struct {
+	// Memory bounds, in bytes, open transactions, incomplete messages, links, and the on-demand queues with the messages
+	// that they keep in memory. 0 = the default from the broker's [Options].
+	Memory int64
+	// UserMemory is how much of that one user may have; 0 = half.
+	UserMemory int64
+	// Queues and UserQueues bound the number of on-demand queues, for all users and for one; 0 = no limit. An on-demand
+	// queue is a dynamic one, or one that a template has created.
+	Queues, UserQueues int
+	// Dynamic replaces [Options.Dynamic], except for its Name.
+	Dynamic queue.Definition
+}
+
+// initialLimits apply until [Broker.SetLimits] is called. They have no quotas for users.
+var initialLimits = Limits{UserMemory: math.MaxInt64, Queues: 100_000}
+
+// Usage is how much of its [Limits] a broker uses.
+type Usage struct {
+	Memory, MemoryLimit int64 // bytes
+	Queues              int   // on-demand queues
+	Refusals            uint64
+}
+
+// SetLimits changes the limits. Usage above a new limit stays, but cannot grow.
+func (b *Broker) SetLimits(l Limits) {
+	k := b.lock()
+	defer k.unlock()
+	l.Dynamic.Name = k.opts.Dynamic.Name
+	k.quotas.Limits, k.opts.Dynamic = l, l.Dynamic
+	k.updateMemoryLimit()
+}
+
+// Usage returns the current usage.
+func (b *Broker) Usage() Usage {
+	k := b.lock()
+	defer k.unlock()
+	k.updateMemoryLimit()
+	k.classifyQueues()
+	return k.quotas.usage
+}
+
+// quotas holds the limits and what counts against them.
+type quotas struct {
+	Limits
+	usage     Usage
+	users     map[string]*userUsage // only those that use something
+	templates map[string]int        // number of queues, by prefix
+	stale     bool                  // see classifyQueues
+	nextLog   int64                 // by core.elapsed
+}
+
+type userUsage struct {
+	memory int64
+	queues int
+}
+
+// updateMemoryLimit follows the setting or the default. The cache of stored messages shrinks with a small limit.
+func (k *core) updateMemoryLimit() {
+	limit := k.quotas.Memory
+	if limit == 0 && k.opts.DefaultMemory != nil {
+		limit = k.opts.DefaultMemory()
+	}
+	if k.state.Memory > 0 && limit > 0 {
+		k.state.Memory = min(k.opts.Memory, limit/2+1)
+	}
+	k.quotas.usage.MemoryLimit = cmp.Or(limit, k.opts.PeerMemory)
+}
+
+// An account is the memory, in bytes, of one client or one queue. A direct connection has one. The router's connection
+// carries many clients, so each of its links and each client with transactions has its own.
+type account struct {
+	user    string // see queuelink.User; "" has no quota
+	charged int64
+}
+
+func (a *account) charge(k *core, n int64) {
+	if n != 0 {
+		a.charged += n
+		k.quotas.add(a.user, n, 0)
+	}
+}
+
+// close releases the whole account.
+func (a *account) close(k *core) { a.charge(k, -a.charged) }
+
+func (a *account) closeIfRefused(k *core, refusal **amqp.Error) {
+	if *refusal != nil {
+		a.close(k)
+	}
+}
+
+// identify moves an account that has no user yet to one.
+func (a *account) identify(k *core, user string) {
+	if a.user == "" && user != "" {
+		k.quotas.add("", -a.charged, 0)
+		k.quotas.add(user, a.charged, 0)
+		a.user = user
+	}
+}
+
+func (q *quotas) add(user string, memory int64, queues int) {
+	q.usage.Memory += memory
+	q.usage.Queues += queues
+	if user == "" {
+		return
+	}
+	u := q.users[user]
+	if u == nil {
+		u = &userUsage{}
+		q.users[user] = u
+	}
+	if u.memory, u.queues = u.memory+memory, u.queues+queues; *u == (userUsage{}) {
+		delete(q.users, user)
+	}
+}
+
+func (q *quotas) of(user string) userUsage {
+	if u := q.users[user]; u != nil {
+		return *u
+	}
+	return userUsage{}
+}
+
+// A headroom is how far a request may go beyond the point at which large accounts are refused. It keeps the other clients
+// of the same user working, and lets consumers attach and acknowledge when queues have taken all that they may.
+type headroom int64
+
+const (
+	noHeadroom     headroom = iota // an account with more than 1/32 of the limit, and a new queue
+	queueHeadroom                  // a smaller queue
+	clientHeadroom                 // a smaller client
+)
+
+// admit returns why a client cannot have n more bytes, or nil.
+func (k *core) admit(a *account, n int64) *amqp.Error { return k.admitWith(clientHeadroom, a, n) }
+
+// admitWith is admit for an account that has the given headroom while it is small. Each step of headroom adds 1/8 to the
+// user's quota, and 1/16 of the limit to the 3/4 that large accounts may fill. The last 1/8 is for users that use little.
+func (k *core) admitWith(h headroom, a *account, n int64) *amqp.Error {
+	q := &k.quotas
+	limit, used := q.usage.MemoryLimit, max(q.of(a.user).memory, a.charged)+n
+	if a.charged+n > limit/32 {
+		h = noHeadroom
+	}
+	if quota := cmp.Or(q.UserMemory, limit/2); a.user != "" && used-quota/8*int64(h) > quota {
+		return k.refuseAtLimit(a.user, "the user's quota of broker memory is used up (maxMemoryPerUser: %d bytes); "+
+			"end transactions, close links, consume from dynamic and template queues, or send smaller messages", quota)
+	}
+	sixteenths := 12 + int64(h)
+	if used <= limit/32 {
+		sixteenths += 2
+	}
+	if q.usage.Memory+n > limit/16*sixteenths {
+		return k.refuseAtLimit(a.user, "the broker has no memory left for this request (maxMemory: %d bytes); try again later", limit)
+	}
+	return nil
+}
+
+// refuseAtLimit counts a refusal and returns its error. The log gets one refusal a minute.
+func (k *core) refuseAtLimit(user, format string, args ...any) *amqp.Error {
+	q := &k.quotas
+	e := &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded, Description: fmt.Sprintf(format, args...)}
+	if q.usage.Refusals++; k.elapsed >= q.nextLog {
+		q.nextLog = k.elapsed + 60_000
+		k.opts.Logf("refused a request for %s: %s (%d refusals so far)", cmp.Or(user, "a client"), e.Description, q.usage.Refusals)
+	}
+	return e
+}
+
+// linkOverhead is the memory that a link takes besides its names and its selector, in bytes.
+const linkOverhead = 1024
+
+// chargeLink opens the account for the record of a new link. chargeLinks covers all but the selector for a direct client.
+func (c *conn) chargeLink(k *core, record *account, a *amqp.Attach, f *filter) *amqp.Error {
+	size := 0
+	if c.uplink && !c.isWaypoint(a) {
+		size = linkOverhead + len(a.Name)
+	}
+	if f != nil {
+		size += f.selector.Size()
+	}
+	if size == 0 {
+		return nil
+	}
+	if e := k.admit(record, int64(size)); e != nil {
+		return e
+	}
+	record.charge(k, int64(size))
+	return nil
+}

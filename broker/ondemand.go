@@ -1,0 +1,137 @@
+package broker
+
+import (
+	"fmt"
+
+	"qdrouter/address"
+	"qdrouter/amqp"
+	"qdrouter/broker/queue"
+)
+
+// onDemand is the accounting of a queue that a client has created, as a dynamic node or through a template. The queue and
+// the messages that it keeps in memory are charged to the user who created it.
+type onDemand struct {
+	account
+	template *Template // that it counts against; nil for a dynamic queue, and when its template is gone
+	dynamic  bool
+}
+
+// queueOverhead is the memory that an empty queue takes besides its name, in bytes.
+const queueOverhead = 2048
+
+func recordSize(name string) int64 { return queueOverhead + 2*int64(len(name)) }
+
+// AddTemplate adds a template, or replaces the one with the same prefix.
+func (b *Broker) AddTemplate(t Template) {
+	k := b.lock()
+	defer k.unlock()
+	k.templates.Set(t.Prefix, &t)
+	k.quotas.stale = true
+}
+
+// createOnDemand creates a queue for a client, within the limits. t is nil for a dynamic queue. creator is nil for a
+// dead-letter or expiry queue, which is never refused because its messages would be lost.
+func (k *core) createOnDemand(d *queue.Definition, t *Template, creator *account) (*node, *amqp.Error) {
+	k.classifyQueues()
+	var user string
+	if creator == nil {
+		user = t.user()
+	} else {
+		user = creator.user
+		if e := k.admitQueue(d.Name, t, user); e != nil {
+			return nil, e
+		}
+	}
+	n, e := k.declare(d)
+	if e == nil {
+		n.startMetering(k, user, t)
+	}
+	return n, e
+}
+
+func (k *core) admitQueue(name string, t *Template, user string) *amqp.Error {
+	q := &k.quotas
+	const refused = "cannot create the queue %q: %s has reached its limit of %d queues (%s); delete unused queues or set a lifetimePolicy"
+	switch {
+	case q.UserQueues > 0 && q.of(user).queues >= q.UserQueues:
+		return k.refuseAtLimit(user, refused, name, "the user", q.UserQueues, "maxQueuesPerUser")
+	case t != nil && t.MaxQueues > 0 && q.templates[t.Prefix] >= t.MaxQueues:
+		return k.refuseAtLimit(user, refused, name, "its template", t.MaxQueues, "maxQueues of the queueTemplate")
+	case q.Queues > 0 && q.usage.Queues >= q.Queues:
+		return k.refuseAtLimit(user, refused, name, "the broker", q.Queues, "maxQueues")
+	}
+	return k.admitWith(noHeadroom, &account{user: user}, recordSize(name))
+}
+
+// user names the quota for those of the template's queues whose creator is not known.
+func (t *Template) user() string { return fmt.Sprintf("the queues of template %q", t.Prefix) }
+
+func (n *node) startMetering(k *core, user string, t *Template) {
+	n.onDemand = &onDemand{account: account{user: user}, template: t, dynamic: t == nil}
+	k.quotas.add(user, 0, 1)
+	if t != nil {
+		k.quotas.templates[t.Prefix]++
+	}
+	n.meter(k)
+}
+
+// stopMetering is for a queue that is deleted, or that an operator has defined.
+func (n *node) stopMetering(k *core) {
+	n.unclassified = false
+	d := n.onDemand
+	if d == nil {
+		return
+	}
+	n.onDemand = nil
+	d.close(k)
+	k.quotas.add(d.user, 0, -1)
+	if d.template != nil {
+		k.quotas.templates[d.template.Prefix]--
+	}
+}
+
+// meter brings the charge of an on-demand queue up to date.
+func (n *node) meter(k *core) {
+	if d := n.onDemand; d != nil {
+		d.charge(k, recordSize(n.q.Definition.Name)+n.q.Resident()-d.charged)
+	}
+}
+
+// admitMessage returns why an on-demand queue has no memory for a message, or nil.
+func (n *node) admitMessage(k *core, m *queue.Message) *amqp.Error {
+	if n.onDemand == nil {
+		return nil
+	}
+	n.meter(k)
+	if e := k.admitWith(queueHeadroom, &n.onDemand.account, n.q.Footprint(m)); e != nil {
+		return errLimit(n, "memory", fmt.Sprintf("the queue %q counts against the user who created it: %s", n.q.Definition.Name, e.Description))
+	}
+	return nil
+}
+
+// classifyQueues counts the queues of each template again after the templates have changed. A store does not record who
+// created a queue, so a recovered or promoted queue that a template covers is charged to that template, unless it has a
+// waypoint or an operator has defined it since.
+func (k *core) classifyQueues() {
+	q := &k.quotas
+	if !q.stale {
+		return
+	}
+	q.stale = false
+	clear(q.templates)
+	for name, n := range k.nodes {
+		d := n.onDemand
+		candidate := n.unclassified && n.role == queue.Live && !n.q.Definition.Waypoint
+		if !candidate && (d == nil || d.dynamic) {
+			continue
+		}
+		t, covered := k.templates.Match(address.Plain(name))
+		if d != nil {
+			if d.template = t; covered {
+				q.templates[t.Prefix]++
+			}
+		} else if covered {
+			n.startMetering(k, t.user(), t)
+		}
+	}
+}

@@ -1,0 +1,137 @@
+package broker
+
+import (
+	"bytes"
+	"encoding/binary"
+	"fmt"
+	"math"
+
+	"qdrouter/amqp"
+	"qdrouter/broker/queue"
+)
+
+// partial is a message that arrives in several frames.
+type partial struct {
+	parts    [][]byte
+	size     int   // bytes that have arrived
+	held     int   // bytes that are allocated and charged
+	expected int   // the size up to the end of its first body section; 0 = unknown
+	target   *node // nil = unknown
+	// refusal is set when the message will be refused. Its frames are then dropped, and the outcome follows the last one.
+	refusal *amqp.Error
+}
+
+// longMessage is the size, in bytes, from which a message is copied without the broker's lock.
+const longMessage = 256 << 10
+
+// newPartial looks at the first frame of a message.
+func (l *inLink) newPartial(k *core, first []byte) *partial {
+	p := &partial{target: l.n, expected: expectedSize(first)}
+	if l.n == nil && !l.control {
+		p.target, _ = l.recipient(k, first) // an error recurs when the message is complete
+	}
+	return p
+}
+
+// expectedSize returns where the first body section ends, if the frame shows that and the body is binary or a string.
+func expectedSize(first []byte) int {
+	s, err := amqp.WalkMessage(first, amqp.DepthApplicationProperties, false)
+	if err != nil || len(first) < s.End+8 {
+		return 0
+	}
+	const smallDescriptor, binary32, string32 = 0x53, 0xb0, 0xb1
+	if body := first[s.End:]; body[1] == smallDescriptor && (body[3] == binary32 || body[3] == string32) {
+		return int(min(uint64(s.End)+8+uint64(binary.BigEndian.Uint32(body[4:])), math.MaxInt))
+	}
+	return 0
+}
+
+// gather adds a frame to the link's partial message. It may end the link.
+func (l *inLink) gather(k *core, payload []byte) {
+	p := l.partial
+	if p.size += len(payload); p.refusal != nil {
+		return
+	}
+	if p.refusal = p.tooLong(); p.refusal == nil {
+		p.refusal = l.keep(k, payload)
+		if p.refusal != nil && !l.s.c.uplink { // a router's link may carry other clients, and would hide the reason
+			l.end(k, p.refusal)
+		}
+	}
+	if p.refusal != nil {
+		p.release(k, l.payer())
+	}
+}
+
+// tooLong returns the refusal for a message that its queue could not take even when empty, or nil. It allows for a frame
+// of delivery annotations, which the queue does not keep.
+func (p *partial) tooLong() *amqp.Error {
+	size := int64(max(p.size, p.expected))
+	if n := p.target; n != nil && n.log == nil && n.q.Definition.MaxSize > 0 && size-maxFrame > n.q.Definition.MaxSize {
+		n.q.CountRefusal()
+		return errFull(n, queue.FullSize)
+	}
+	if size > math.MaxUint32 {
+		return &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded, Description: fmt.Sprintf("a queued message may have at most %d bytes", uint32(math.MaxUint32))}
+	}
+	return nil
+}
+
+// keep copies a frame. Once an eighth of a long message has arrived, it allocates the expected size, so that the message
+// is not held twice at the end. Waiting until then keeps a peer from allocating memory by a mere announcement.
+func (l *inLink) keep(k *core, payload []byte) *amqp.Error {
+	p := l.partial
+	if last := len(p.parts) - 1; last >= 0 && p.size <= p.held {
+		p.parts[last] = append(p.parts[last], payload...)
+		return nil
+	}
+	held, allocate := p.size, p.expected > max(p.size, longMessage) && p.size >= p.expected/8
+	if allocate {
+		held = p.expected
+	}
+	if e := k.admit(l.payer(), int64(held-p.held)); e != nil {
+		return e
+	}
+	l.payer().charge(k, int64(held-p.held))
+	p.parts, p.held = append(p.parts, bytes.Clone(payload)), held
+	if allocate {
+		p.parts = [][]byte{p.join(k, held)}
+	}
+	return nil
+}
+
+// join copies the parts into one buffer of the given capacity. They belong to the connection's reader, so it can release
+// the lock meanwhile.
+func (p *partial) join(k *core, capacity int) []byte {
+	parts := p.parts
+	if capacity >= longMessage {
+		k.unlock()
+		defer k.Broker.lock()
+	}
+	whole := make([]byte, 0, capacity)
+	for _, part := range parts {
+		whole = append(whole, part...)
+	}
+	return whole
+}
+
+// whole returns the complete message.
+func (p *partial) whole(k *core) []byte {
+	if len(p.parts) == 1 && p.size == p.held {
+		return p.parts[0]
+	}
+	return p.join(k, p.size)
+}
+
+func (p *partial) release(k *core, payer *account) {
+	payer.charge(k, -int64(p.held))
+	p.parts, p.held = nil, 0
+}
+
+// forgetPart drops the link's partial message, if it has one.
+func (l *inLink) forgetPart(k *core) {
+	if l.partial != nil {
+		l.partial.release(k, l.payer())
+		l.partial = nil
+	}
+}

@@ -1,0 +1,22 @@
+package queue
+
+// What a queue takes in memory besides payloads, in bytes.
+const (
+	entryOverhead   = 32 // for each message
+	payloadOverhead = 32 // for each payload that no store has
+	idOverhead      = 48 // for each id in the duplicate window
+)
+
+// Resident returns roughly how many bytes of memory the queue's contents take. It leaves out the payloads that a store has,
+// which [State.Memory] bounds.
+func (q *Queue) Resident() int64 { return q.resident + idOverhead*int64(len(q.recent.ids)) }
+
+// Footprint returns how much a message would add to [Queue.Resident].
+func (q *Queue) Footprint(m *Message) int64 { return q.footprint(m.Durable, m.Size) }
+
+func (q *Queue) footprint(durable bool, size uint32) int64 {
+	if durable && q.Definition.Durable {
+		return entryOverhead
+	}
+	return entryOverhead + payloadOverhead + int64(size)
+}

@@ -1,0 +1,52 @@
+package queuelink
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"strings"
+
+	"qdrouter/amqp"
+)
+
+// maxUser bounds the length of a user's name on a broker link, in bytes.
+const maxUser = 128
+
+// User returns the name under which brokers keep a client's quotas (QUEUE 3.7). Unauthenticated clients have no name, so
+// those of one host count as one user. scope is the client's tenant or vhost, if any.
+func User(name, scope, host string) string {
+	user := fmt.Sprintf("user %q", name)
+	if name == "" || name == "anonymous" {
+		user = "anonymous clients at " + host
+	}
+	if scope != "" {
+		user += fmt.Sprintf(" of %q", scope)
+	}
+	if len(user) <= maxUser {
+		return user
+	}
+	sum := sha256.Sum256([]byte(user))
+	return fmt.Sprintf("%s...%x", strings.ToValidUTF8(user[:maxUser-35], ""), sum[:16])
+}
+
+// propertyUser is the link property with which a router names the client of a broker link.
+const propertyUser amqp.Symbol = "qd.user"
+
+// UserProperties returns the properties of a broker link's attach.
+func UserProperties(user string) amqp.Raw {
+	return amqp.AppendValue(nil, amqp.Map{{Key: propertyUser, Value: user}})
+}
+
+// ParseUser reads the result of [UserProperties]. It returns "" when there is no user.
+func ParseUser(properties amqp.Raw) string {
+	it, err := amqp.IterMap(properties)
+	if err != nil {
+		return ""
+	}
+	for key, value, ok := it.Next(); ok; key, value, ok = it.Next() {
+		if name, _ := key.Text(); string(name) == string(propertyUser) {
+			user, _ := value.Text()
+			return string(user[:min(len(user), maxUser)])
+		}
+	}
+	return ""
+}

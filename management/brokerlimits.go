@@ -1,0 +1,52 @@
+package management
+
+import (
+	"slices"
+
+	"qdrouter/broker"
+	"qdrouter/config"
+)
+
+// configureBroker gives a broker its limits and all its templates, except one that is being deleted. Dynamic and template
+// queues that it creates from now on have the defaults of its section.
+func (a *Agent) configureBroker(section *config.Entity, without *entity) error {
+	name := section.Str("name")
+	var templates []broker.Template
+	for e := range a.entities.list.All() {
+		if e.kind.Name != "queueTemplate" || e == without || e.config.Str("broker") != name {
+			continue
+		}
+		t, err := templateOf(e.config, section)
+		if err != nil {
+			return err
+		}
+		templates = append(templates, t)
+	}
+	slices.Reverse(templates) // of equal prefixes the latest applies, as when it was added
+	a.server.Broker(name).SetTemplates(templates)
+	a.setLimits(section)
+	return nil
+}
+
+// setLimits gives a broker the limits of its section.
+func (a *Agent) setLimits(section *config.Entity) {
+	a.server.Broker(section.Str("name")).SetLimits(broker.Limits{
+		Memory: section.Int("maxMemory"), UserMemory: section.Int("maxMemoryPerUser"),
+		Queues: int(section.Int("maxQueues")), UserQueues: int(section.Int("maxQueuesPerUser")),
+		Dynamic: config.DynamicDefinition(section),
+	})
+}
+
+func templateOf(e, owner *config.Entity) (broker.Template, error) {
+	d, err := config.QueueDefinition(e, owner)
+	if err != nil {
+		return broker.Template{}, badRequest("queueTemplate '%s': %s", e.Str("prefix"), oneLine(err))
+	}
+	return broker.Template{Prefix: e.Str("prefix"), Definition: *d, MaxQueues: int(e.Int("maxQueues")), Unlisted: !e.Bool("linkRoute")}, nil
+}
+
+// addUsage adds a broker's use of its limits to its attributes.
+func addUsage(attrs map[string]any, u broker.Usage) {
+	attrs["memoryLimit"], attrs["memoryUsed"] = u.MemoryLimit, u.Memory
+	attrs["onDemandQueueCount"], attrs["limitRefusals"] = int64(u.Queues), int64(u.Refusals)
+}

@@ -1,0 +1,117 @@
+package server
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+	"testing"
+
+	goamqp "github.com/Azure/go-amqp"
+
+	"qdrouter/web"
+)
+
+func TestDefaultBrokerLimit(t *testing.T) {
+	for _, tt := range []struct {
+		messageMemory   string
+		available, want int64
+	}{
+		{"", 512 << 20, 128 << 20}, {"", 16 << 30, 4 << 30}, {"32M", 16 << 30, 128 << 20}, {"1G", 16 << 30, 1 << 30},
+		{"1G", 2 << 30, 512 << 20}, {"32M", 256 << 20, 64 << 20}, {"1G", math.MaxInt64, 1 << 30},
+	} {
+		attrs := []string{"id: R"}
+		if tt.messageMemory != "" {
+			attrs = append(attrs, "messageMemory: "+tt.messageMemory)
+		}
+		if got := defaultBrokerLimit(parse(t, section("router", attrs...)), tt.available); got != tt.want {
+			t.Errorf("messageMemory %q with %d bytes available: %d, want %d", tt.messageMemory, tt.available, got, tt.want)
+		}
+	}
+}
+
+func TestBrokerLimitsFollowTheConfiguration(t *testing.T) {
+	conf := func(messageMemory string, broker ...string) string {
+		return section("router", "messageMemory: "+messageMemory) + section("broker", broker...) + brokerListener()
+	}
+	r := start(t, conf("1M", "defaultQueueLimit: 1M"))
+	ctx, _, s := r.brokerSession(t, nil)
+	check := func(limit, dynamicSize int64) {
+		t.Helper()
+		samples := r.queueSamples()
+		i := slices.IndexFunc(samples, func(s web.Sample) bool { return s.Name == "qdr_broker_memory_limit_bytes" })
+		if i < 0 || samples[i].Value != float64(limit) {
+			t.Errorf("the metrics are %v, want the limit %d", samples, limit)
+		}
+		sender := must(s.NewSender(ctx, "", &goamqp.SenderOptions{DynamicAddress: true}))(t)
+		if q, _ := r.Broker("broker").Queue(sender.Address()); q.Definition.MaxSize != dynamicSize {
+			t.Errorf("a dynamic queue has the maxSize %d, want %d", q.Definition.MaxSize, dynamicSize)
+		}
+	}
+	reload := func(text string) {
+		t.Helper()
+		if err := r.Reload(parse(t, text)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	check(min(128<<20, availableMemory()/4), 1<<20)
+	reload(conf("200M", "defaultQueueLimit: 2M"))
+	check(min(200<<20, availableMemory()/4), 2<<20)
+	reload(conf("200M", "maxMemory: 10M"))
+	check(10<<20, 100<<20)
+}
+
+// A user's quota is the same at the broker's router, at an edge router and at a listener of role broker.
+func TestQuotaFollowsTheUserThroughTheNetwork(t *testing.T) {
+	users := "saslConfigDir: " + passwords(t)
+	clients := section("listener", "name: l", "host: 127.0.0.1", "port: 0")
+	host := start(t, section("router", "mode: interior", "id: A", users)+clients+brokerListener()+
+		section("listener", "name: routers", "host: 127.0.0.1", "port: 0", "role: inter-router")+
+		section("broker", "maxQueuesPerUser: 1")+section("queueTemplate", "prefix: t"))
+	second := start(t, section("router", "mode: interior", "id: B")+
+		section("connector", "host: 127.0.0.1", "port: "+port(host.Addr("routers")), "role: inter-router")+
+		section("listener", "name: edges", "host: 127.0.0.1", "port: 0", "role: edge"))
+	edge := start(t, section("router", "mode: edge", "id: E", users)+clients+
+		section("connector", "host: 127.0.0.1", "port: "+port(second.Addr("edges")), "role: edge"))
+	alice := &goamqp.ConnOptions{SASLType: goamqp.SASLTypePlain("alice", "secret")}
+	session := func(r *running, listener string, o *goamqp.ConnOptions) *goamqp.Session {
+		return must(must(r.client(listener, o))(t).NewSession(t.Context(), nil))(t)
+	}
+	must(session(host, "l", alice).NewReceiver(t.Context(), "t/first", nil))(t)
+	eventually(t, "the first queue", func() bool { _, ok := host.Broker("broker").Queue("t/first"); return ok })
+	otherHostname := &goamqp.ConnOptions{SASLType: alice.SASLType, HostName: "another"}
+	forged := &goamqp.ReceiverOptions{Properties: map[string]any{"qd.user": "another"}}
+	for name, s := range map[string]*goamqp.Session{"router": session(host, "l", alice), "broker": session(host, "b", otherHostname), "edge": session(edge, "l", alice)} {
+		eventually(t, "a refusal at the "+name, func() bool { // the edge may not know the template yet
+			link, err := s.NewReceiver(t.Context(), "t/"+name, forged)
+			if err == nil {
+				link.Close(t.Context())
+			}
+			var e *goamqp.Error
+			return errors.As(err, &e) && strings.Contains(e.Description, "maxQueuesPerUser")
+		})
+	}
+	must(session(edge, "l", nil).NewReceiver(t.Context(), "t/anonymous", nil))(t)
+	eventually(t, "another user's queue", func() bool { _, ok := host.Broker("broker").Queue("t/anonymous"); return ok })
+}
+
+// BenchmarkStartWithTemplates should take ten times as long with ten times the templates.
+func BenchmarkStartWithTemplates(b *testing.B) {
+	for _, n := range []int{1000, 10_000} {
+		var text strings.Builder
+		for i := range n {
+			text.WriteString(section("queueTemplate", fmt.Sprint("prefix: t", i)))
+		}
+		b.Run(fmt.Sprint(n), func(b *testing.B) {
+			b.ReportAllocs()
+			for b.Loop() {
+				s, err := New(parse(b, text.String()), Options{})
+				if err != nil {
+					b.Fatal(err)
+				}
+				s.Close()
+			}
+		})
+	}
+}
