@@ -7,13 +7,13 @@ import (
 	"crypto/x509/pkix"
 	"encoding/json"
 	"fmt"
-	"io"
 	"math/rand/v2"
 	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -25,28 +25,52 @@ import (
 	"qdrouter/security/certs/testca"
 )
 
-// TestClusterUnderRandomFaults is a checker in the manner of Jepsen, for as long as QDROUTER_CHECK says ("make check"). Three
-// routers that have a queue together, and a fourth one, are processes with network namespaces, disks and clocks of their own.
-// They are killed, ended, stopped, cut off from each other in one direction or both, their disks are filled and their clocks are set,
-// and they are removed and added, by a random schedule that QDROUTER_SEED repeats, while clients write down what they were told.
-// It needs no rights but those that Linux gives in a user namespace.
+// TestClusterUnderRandomFaults is a Jepsen-style checker that runs for as long as QDROUTER_CHECK says ("make check"). Three cluster
+// members and a fourth router run as processes, each with its own network namespace, disk and clock. They start as the previous
+// release and are upgraded under load. Then they suffer the [faults], on a random schedule that QDROUTER_SEED repeats. No accepted
+// message may be lost, and the cluster must recover without help whenever the faults end. It needs only a user namespace.
 func TestClusterUnderRandomFaults(t *testing.T) {
 	length, err := time.ParseDuration(os.Getenv("QDROUTER_CHECK"))
 	if err != nil {
 		t.Skip("QDROUTER_CHECK does not say how long")
 	}
-	check(t, func(s *site, l *ledger) {
-		for end := time.Now().Add(length); time.Now().Before(end) && !t.Failed(); {
-			var heal []func()
-			for range 1 + s.rand.IntN(2) {
-				heal = append(heal, s.fault())
-			}
-			s.lasts(12*time.Second, heal...)
-			if s.rand.IntN(3) > 0 { // else the next faults find the cluster as it is
-				s.goesOn(l)
+	chosen, upgrade := chosenFaults(t)
+	check(t, upgrade, func(s *site) {
+		end := time.Now().Add(length)
+		if upgrade {
+			s.rollingUpgrade()
+		}
+		for len(chosen) > 0 && time.Now().Before(end) && !t.Failed() {
+			s.rand.Shuffle(len(chosen), func(i, j int) { chosen[i], chosen[j] = chosen[j], chosen[i] })
+			for deck := chosen; len(deck) > 0 && time.Now().Before(end) && !t.Failed(); {
+				n := 1
+				if s.rand.IntN(2) == 0 && len(deck) > 1 && !deck[0].alone && !deck[1].alone {
+					n = 2
+				}
+				s.round(deck[:n]...)
+				deck = deck[n:]
 			}
 		}
 	})
+}
+
+// round injects faults together, and ends them after a random time.
+func (s *site) round(together ...fault) {
+	if together[0].alone {
+		s.recovers()
+	}
+	s.rounds++
+	var heal []func()
+	for _, f := range together {
+		s.logf("round %d: %s", s.rounds, f.name)
+		s.injected[f.name]++
+		heal = append(heal, f.inject(s))
+	}
+	s.lasts(12*time.Second, heal...)
+	s.logf("round %d: the faults have ended", s.rounds)
+	if s.rand.IntN(3) > 0 || together[0].alone || len(s.followUps) > 0 { // otherwise the next faults hit a cluster that is still recovering
+		s.recovers()
+	}
 }
 
 // The checker's network is divided 30 times, and each time a member is killed meanwhile.
@@ -55,7 +79,7 @@ func TestPartitionsWithKills(t *testing.T) {
 	if schedules == 0 {
 		t.Skip("TestRandomSchedules is the short form")
 	}
-	check(t, func(s *site, l *ledger) {
+	check(t, false, func(s *site) {
 		for range schedules {
 			var group [len(s.all)]int
 			for group[0] == group[1] && group[1] == group[2] {
@@ -65,31 +89,30 @@ func TestPartitionsWithKills(t *testing.T) {
 			}
 			mend := s.cut(func(from, to int) bool { return group[from] != group[to] })
 			m := s.all[s.rand.IntN(3)]
-			s.lasts(2*time.Second, func() { t.Logf("killed: %d", m.n); s.kill(m) })
+			s.lasts(2*time.Second, func() { s.logf("killed: %d", m.n); s.kill(m) })
 			s.lasts(time.Second, func() { s.start(m) })
 			s.lasts(time.Second, mend)
-			s.goesOn(l)
+			s.recovers()
 		}
 	})
 }
 
-// check has clients use a site during a schedule. Afterwards their ledger is to be in order, and the stores of all members equal.
-func check(t *testing.T, schedule func(*site, *ledger)) {
+// check runs a schedule while clients use a site, which starts as the previous release if old is set. Afterwards the clients' ledger
+// must be in order, and the stores of all members equal.
+func check(t *testing.T, old bool, schedule func(*site)) {
 	seed := chosenSeed()
 	if os.Getpid() != 1 {
-		inNamespaces(t, seed)
+		inNamespaces(t, seed, old)
 		return
 	}
 	t.Logf("QDROUTER_SEED=%d", seed)
-	s := newSite(t, rand.New(rand.NewPCG(seed, 0)))
-	l := newLedger()
-	l.far = true
-	finish := load(t, l, s.attach, 3, 3, 20)
-	s.goesOn(l)
-	schedule(s, l)
-	s.goesOn(l)
+	s := newSite(t, rand.New(rand.NewPCG(seed, 0)), old)
+	finish := load(t, s.ledger, s.attach, 3, 3, 20)
+	s.recovers()
+	schedule(s)
+	s.recovers()
 	finish()
-	t.Logf("%d copies came late", l.late)
+	s.logf("%d rounds: %v; %d copies came late", s.rounds, s.injected, s.ledger.late)
 
 	p, backlog := s.attach(amqp.RoleSender), newLedger() // so that there is something to compare
 	if p == nil {
@@ -102,9 +125,6 @@ func check(t *testing.T, schedule func(*site, *ledger)) {
 	s.qdcluster(s.all[0], "--all-stop")
 	for _, m := range s.all {
 		s.kill(m)
-		if log, _ := os.ReadFile(m.dir + ".log"); strings.Contains(string(log), "its data is not as it should be") {
-			t.Errorf("machine %d had something else than the others", m.n)
-		}
 	}
 	r := cleanAlike(t, s.all[0].dir, s.all[1].dir, s.all[2].dir)
 	if t.Logf("the stores:\n%v", r); r.Messages < backlog.count() {
@@ -122,35 +142,46 @@ func (s *site) lasts(most time.Duration, then ...func()) {
 
 // qdcluster returns what the tool says at a machine. It may fail, as all that is tried among faults.
 func (s *site) qdcluster(at *machine, args ...string) string {
-	ctx, cancel := context.WithTimeout(s.t.Context(), 10*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second) // also used after the test has failed
 	defer cancel()
 	tool := filepath.Join(filepath.Dir(os.Getenv("QDROUTER_PROGRAM")), "qdcluster")
 	out, _ := exec.CommandContext(ctx, tool, append(args, "--force", at.address())...).CombinedOutput()
 	if len(args) > 0 {
-		s.t.Logf("qdcluster %v at %d: %s", args, at.n, bytes.TrimSpace(out))
+		s.logf("qdcluster %v at %d: %s", args, at.n, bytes.TrimSpace(out))
 	}
 	return string(out)
 }
 
-// whole waits until each member says that it leads or follows. One that says to be removed is added.
+// state returns the state that a machine reports for its own member.
+func (s *site) state(m *machine) string {
+	return regexp.MustCompile(fmt.Sprintf(`ID=m%d \S+ STATUS=(\S+)|$`, m.n)).FindStringSubmatch(s.qdcluster(m))[1]
+}
+
+// whole waits until each member is the leader or has caught up. A member that the schedule has removed is added again.
 func (s *site) whole() {
 	s.t.Helper()
-	for end, ready := time.Now().Add(checkPatience), 0; ready < 3; {
-		s.revive()
-		ready = 0
+	s.await("all members to be ACTIVE or READY", func() bool {
+		ready := 0
 		for i, m := range s.all[:3] {
-			says := s.qdcluster(m)
-			switch own := regexp.MustCompile(fmt.Sprintf(`ID=m%d \S+ STATUS=(\S+)|$`, m.n)).FindStringSubmatch(says)[1]; {
-			case own == cluster.Active || own == cluster.Ready:
+			switch s.state(m) {
+			case cluster.Active, cluster.Ready:
 				ready++
-			case time.Now().After(end):
-				s.t.Fatalf("without a fault for %v, machine %d says\n%s%s", checkPatience, m.n, says, s.last(m))
-			case own == cluster.Removed:
-				s.qdcluster(s.all[(i+1+rand.IntN(2))%3], "--add", fmt.Sprint("m", m.n))
-				s.sh("rm -rf " + m.dir + "/_cluster.bak.*") // its disk is small
-			default:
-				time.Sleep(100 * time.Millisecond)
+			case cluster.Removed:
+				if m.mayResync {
+					s.qdcluster(s.all[(i+1+rand.IntN(2))%3], "--add", m.id())
+				}
 			}
+		}
+		return ready == 3
+	})
+	for _, m := range s.all[:3] {
+		if aside, _ := filepath.Glob(m.dir + "/_cluster.bak.*"); len(aside) > 0 {
+			if !m.mayResync {
+				s.t.Fatalf("machine %d has discarded its data, though it was neither damaged nor removed", m.n)
+			}
+			s.logf("machine %d has resynchronized", m.n)
+			m.mayResync = false
+			s.sh("rm -rf " + m.dir + "/_cluster.bak.*") // its disk is small
 		}
 	}
 }
@@ -165,10 +196,18 @@ func chosenSeed() uint64 {
 }
 
 // inNamespaces runs this test again as the first process of namespaces in which it may do what it likes.
-func inNamespaces(t *testing.T, seed uint64) {
-	program := buildWithClock(t)
+func inNamespaces(t *testing.T, seed uint64, old bool) {
+	program, previous := buildWithClock(t), ""
+	if old {
+		previous = buildPreviousRelease(t)
+	}
+	logs, err := os.MkdirTemp("", "qdrouter-check-")
+	if err != nil {
+		t.Fatal(err)
+	}
 	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^"+t.Name()+"$", "-test.v", "-test.timeout=0")
-	cmd.Env = append(os.Environ(), "QDROUTER_PROGRAM="+program, fmt.Sprint("QDROUTER_SEED=", seed), "TMPDIR="+t.TempDir())
+	cmd.Env = append(os.Environ(), "QDROUTER_PROGRAM="+program, "QDROUTER_PREVIOUS="+previous, "QDROUTER_LOGS="+logs,
+		fmt.Sprint("QDROUTER_SEED=", seed), "TMPDIR="+t.TempDir())
 	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
 	cmd.SysProcAttr = &syscall.SysProcAttr{
 		Cloneflags:  syscall.CLONE_NEWUSER | syscall.CLONE_NEWNET | syscall.CLONE_NEWNS | syscall.CLONE_NEWPID,
@@ -177,8 +216,23 @@ func inNamespaces(t *testing.T, seed uint64) {
 		Pdeathsig:   syscall.SIGKILL,
 	}
 	if err := cmd.Run(); err != nil {
-		t.Error(err)
+		t.Fatalf("%v\nThe routers' logs are in %s. To repeat the schedule, set QDROUTER_SEED=%d and keep the other settings.", err, logs, seed)
 	}
+	os.RemoveAll(logs)
+}
+
+// previousRelease is the commit from which a rolling upgrade must work.
+const previousRelease = "7557758"
+
+// buildPreviousRelease builds its qdrouterd from the git history.
+func buildPreviousRelease(t *testing.T) string {
+	t.Helper()
+	dir := t.TempDir()
+	script := `git -C .. archive -o "$1/source.tar" "$2" && cd "$1" && tar -xf source.tar && go build -buildvcs=false -o bin/ ./cmd/qdrouterd`
+	if out, err := exec.Command("sh", "-c", script, "sh", dir, previousRelease).CombinedOutput(); err != nil {
+		t.Fatalf("cannot build release %s, which needs the full git history: %v\n%s", previousRelease, err, out)
+	}
+	return filepath.Join(dir, "bin/qdrouterd")
 }
 
 // buildWithClock builds qdcluster, and qdrouterd with a clock that can be set: it is ahead by the seconds that the file $QDROUTER_CLOCK has.
@@ -247,27 +301,44 @@ func init() {
 	return program
 }
 
+// diskSize is the size of each machine's disk.
+const diskSize = "2g"
+
 // A site is four machines on one network: 1 to 3 have the queue together, 4 has clients only.
 type site struct {
 	t    *testing.T
 	rand *rand.Rand
 	dir  string
 	all  [4]*machine
+
+	ledger    *ledger // of the queue q
+	bulk      bulkLedger
+	followUps []func() // run when the faults of a round have ended
+	rounds    int
+	injected  map[string]int // by name of the fault
 }
 
 type machine struct {
-	n       int
-	dir     string // its disk
-	process *exec.Cmd
-	ended   chan struct{} // when the process has
-	logged  int64         // octets of its log that are from earlier processes
+	n         int
+	dir       string // its disk
+	process   *exec.Cmd
+	ended     chan struct{} // when the process has
+	program   string
+	mayResync bool // it was damaged or removed
 }
 
+func (m *machine) id() string      { return fmt.Sprint("m", m.n) }
+func (m *machine) log() string     { return filepath.Join(os.Getenv("QDROUTER_LOGS"), m.id()+".log") }
 func (m *machine) address() string { return fmt.Sprint("10.9.0.", m.n) }
 func (m *machine) clock() string   { return m.dir + ".clock" }
 
-func newSite(t *testing.T, r *rand.Rand) *site {
-	s := &site{t: t, rand: r, dir: t.TempDir()}
+func newSite(t *testing.T, r *rand.Rand, old bool) *site {
+	s := &site{t: t, rand: r, dir: t.TempDir(), ledger: newLedger(), injected: map[string]int{}}
+	s.ledger.far = true
+	program := os.Getenv("QDROUTER_PROGRAM")
+	if old {
+		program = os.Getenv("QDROUTER_PREVIOUS")
+	}
 	s.sh(`mount --make-rprivate /
 		mount -t proc proc /proc
 		mkdir -p /run/netns && mount -t tmpfs none /run/netns
@@ -280,7 +351,7 @@ func newSite(t *testing.T, r *rand.Rand) *site {
 	ca := testca.Authority(t, valid)
 	ca.Write(t, s.dir, "ca")
 	for i := range s.all {
-		m := &machine{n: i + 1, dir: filepath.Join(s.dir, fmt.Sprint(i+1))}
+		m := &machine{n: i + 1, dir: filepath.Join(s.dir, fmt.Sprint(i+1)), program: program}
 		s.all[i] = m
 		s.sh(fmt.Sprintf(`ip netns add m%[1]d
 			ip link add port%[1]d type veth peer name eth0 netns m%[1]d
@@ -288,7 +359,7 @@ func newSite(t *testing.T, r *rand.Rand) *site {
 			ip -n m%[1]d address add %[2]s/24 dev eth0
 			ip -n m%[1]d link set eth0 up
 			ip -n m%[1]d link set lo up
-			mkdir %[3]s && mount -t tmpfs -o size=2g none %[3]s`, m.n, m.address(), m.dir))
+			mkdir %[3]s && mount -t tmpfs -o size=%[4]s none %[3]s`, m.n, m.address(), m.dir, diskSize))
 		valid.Subject.CommonName = m.address()
 		cert, key := ca.Issue(t, valid).Write(t, s.dir, fmt.Sprint("m", m.n))
 		conf := fmt.Sprintf("router {\n mode: interior\n id: m%d\n}\n", m.n) +
@@ -300,7 +371,7 @@ func newSite(t *testing.T, r *rand.Rand) *site {
 			conf += "address {\n prefix: q\n waypoint: yes\n}\n"
 		} else {
 			conf += fmt.Sprintf("sslProfile {\n name: p\n caCertFile: %s/ca.pem\n certFile: %s\n privateKeyFile: %s\n}\n", s.dir, cert, key) +
-				fmt.Sprintf("broker {\n name: b1\n dataDir: %s\n}\nqueue {\n name: q\n}\n", m.dir) +
+				fmt.Sprintf("broker {\n name: b1\n dataDir: %s\n}\nqueue {\n name: q\n}\nqueue {\n name: %s\n maxSize: 0\n}\n", m.dir, bulkQueue) +
 				"brokerCluster {\n name: c1\n sslProfile: p\n members: m1=10.9.0.1:5770, m2=10.9.0.2:5770, m3=10.9.0.3:5770\n}\n"
 		}
 		if err := os.WriteFile(m.dir+".conf", []byte(conf), 0o600); err != nil {
@@ -308,9 +379,12 @@ func newSite(t *testing.T, r *rand.Rand) *site {
 		}
 	}
 	t.Cleanup(func() {
+		if t.Failed() {
+			s.explain()
+		}
 		for _, m := range s.all {
 			s.kill(m)
-			s.sh("umount " + m.dir)
+			s.sh("umount --lazy " + m.dir)
 		}
 	})
 	for _, m := range s.all {
@@ -335,15 +409,12 @@ func (s *site) start(m *machine) {
 			return
 		}
 	}
-	log, err := os.OpenFile(m.dir+".log", os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o600)
+	log, err := os.OpenFile(m.log(), os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o600)
 	if err != nil {
 		s.t.Fatal(err)
 	}
 	defer log.Close()
-	if m.logged, err = log.Seek(0, io.SeekEnd); err != nil {
-		s.t.Fatal(err)
-	}
-	m.process = exec.Command("ip", "netns", "exec", fmt.Sprint("m", m.n), os.Getenv("QDROUTER_PROGRAM"), "-c", m.dir+".conf")
+	m.process = exec.Command("ip", "netns", "exec", m.id(), m.program, "-c", m.dir+".conf")
 	m.process.Env = append(os.Environ(), "QDROUTER_CLOCK="+m.clock())
 	m.process.Stdout, m.process.Stderr = log, log
 	if err := m.process.Start(); err != nil {
@@ -368,87 +439,10 @@ func (s *site) end(m *machine) {
 	select {
 	case <-m.ended:
 	case <-time.After(checkPatience):
-		s.t.Fatalf("machine %d does not end: %s", m.n, s.last(m))
+		m.process.Process.Signal(syscall.SIGQUIT) // its log gets the stacks
+		<-m.ended
+		s.t.Fatalf("machine %d did not exit within %v of SIGTERM", m.n, checkPatience)
 	}
-}
-
-// fault does one thing to some machines, and returns what mends it.
-func (s *site) fault() (heal func()) {
-	order := s.rand.Perm(len(s.all))
-	some := order[:1+s.rand.IntN(2)]
-	switch s.rand.IntN(9) {
-	case 0:
-		if s.rand.IntN(4) == 0 {
-			some = order // all at once
-		}
-		s.t.Logf("killed: %v", numbers(some))
-		for _, i := range some {
-			s.kill(s.all[i])
-		}
-		return func() {
-			for _, i := range some {
-				s.start(s.all[i])
-			}
-		}
-	case 1:
-		s.t.Logf("stopped: %v", numbers(some))
-		for _, i := range some {
-			s.all[i].process.Process.Signal(syscall.SIGSTOP)
-		}
-		return func() {
-			for _, i := range some {
-				s.all[i].process.Process.Signal(syscall.SIGCONT)
-			}
-		}
-	case 2: // whole machines are cut off from all others
-		return s.cut(func(from, to int) bool { return order[0] == from || order[0] == to })
-	case 3: // two halves
-		half := map[int]bool{order[0]: true, order[1]: true}
-		return s.cut(func(from, to int) bool { return half[from] != half[to] })
-	case 4: // anything, in one direction
-		return s.cut(func(from, to int) bool { return s.rand.IntN(3) == 0 })
-	case 5:
-		ahead := s.rand.Int64N(60)
-		if s.rand.IntN(2) == 0 {
-			ahead = s.rand.Int64N(30 * 24 * 3600)
-		}
-		if s.rand.IntN(2) == 0 {
-			ahead = -ahead
-		}
-		s.t.Logf("clocks of %v set by %ds", numbers(some), ahead)
-		for _, i := range some {
-			if err := os.WriteFile(s.all[i].clock(), []byte(fmt.Sprint(ahead, "\n")), 0o600); err != nil {
-				s.t.Fatal(err)
-			}
-		}
-		return func() {}
-	case 6: // an operator is at work
-		s.qdcluster(s.all[s.rand.IntN(3)], []string{"--transfer", "--remove"}[s.rand.IntN(2)], fmt.Sprint("m", 1+s.rand.IntN(3)))
-		return func() {}
-	case 7: // in good order, whatever the others do by then
-		m := s.all[order[0]]
-		s.lasts(3*time.Second, func() { s.t.Logf("ended: %d", m.n); s.end(m) })
-		return func() { s.start(m) }
-	default:
-		left := max(0, s.rand.IntN(300)-100)
-		s.t.Logf("disks of %v full but for %d MiB", numbers(some), left)
-		for _, i := range some {
-			s.sh(fmt.Sprintf(`free=$(df -m --output=avail %[1]s | tail -1)
-				[ $free -le %[2]d ] || fallocate -l $((free - %[2]d))M %[1]s/ballast || : # the rest has just gone`, s.all[i].dir, left))
-		}
-		return func() {
-			for _, i := range some {
-				os.Remove(filepath.Join(s.all[i].dir, "ballast"))
-			}
-		}
-	}
-}
-
-func numbers(indices []int) (n []int) {
-	for _, i := range indices {
-		n = append(n, i+1)
-	}
-	return n
 }
 
 // cut has frames between some machines go to a place where nobody is. Each direction is one of its own.
@@ -463,7 +457,7 @@ func (s *site) cut(between func(from, to int) bool) (heal func()) {
 			}
 		}
 	}
-	s.t.Logf("cut:%s", list)
+	s.logf("cut:%s", list)
 	s.sh(script)
 	return func() { s.sh(mend) }
 }
@@ -490,47 +484,73 @@ func (c slow) Write(b []byte) (int, error) {
 
 const checkPatience = 2 * time.Minute
 
-// goesOn waits until messages come and go again after all faults, and then for all members.
-func (s *site) goesOn(l *ledger) {
+// logf logs with the time, in the format of the routers' logs.
+func (s *site) logf(format string, args ...any) {
 	s.t.Helper()
-	healed, accepted, settled := time.Now(), l.count(), l.done()
-	for l.count() < accepted+100 || l.done() < settled+100 {
-		s.revive()
-		if time.Since(healed) > checkPatience {
-			for _, m := range s.all {
-				s.t.Logf("machine %d: %s", m.n, s.last(m))
+	s.t.Log(time.Now().Format("15:04:05.000"), fmt.Sprintf(format, args...))
+}
+
+// await waits for a condition that must come true by itself, now that no fault is active. No router may exit meanwhile.
+func (s *site) await(what string, done func() bool) {
+	s.t.Helper()
+	for end := time.Now().Add(checkPatience); !done(); time.Sleep(50 * time.Millisecond) {
+		for _, m := range s.all {
+			select {
+			case <-m.ended:
+				s.t.Fatalf("round %d: the router of machine %d has exited by itself: %v", s.rounds, m.n, m.process.ProcessState)
+			default:
 			}
-			s.t.Fatalf("%d messages were accepted and %d settled within %v without a fault", l.count()-accepted, l.done()-settled, checkPatience)
 		}
-		time.Sleep(20 * time.Millisecond)
+		if time.Now().After(end) {
+			s.t.Fatalf("round %d: waited %v without a fault for %s", s.rounds, checkPatience, what)
+		}
 	}
-	s.t.Logf("%d messages accepted, %d to come; it goes on after %v", l.count(), l.open(), time.Since(healed).Round(10*time.Millisecond))
+}
+
+// flows waits until messages are accepted and consumed.
+func (s *site) flows() {
+	s.t.Helper()
+	l := s.ledger
+	start, accepted, settled := time.Now(), l.count(), l.done()
+	s.await("100 messages to be accepted", func() bool { return l.count() >= accepted+100 })
+	s.await("100 messages to be consumed", func() bool { return l.done() >= settled+100 })
+	s.logf("messages flow after %v; %d accepted, %d of them not consumed yet", time.Since(start).Round(10*time.Millisecond), l.count(), l.open())
+}
+
+// recovers requires that the cluster returns to full health.
+func (s *site) recovers() {
+	s.t.Helper()
+	for _, f := range s.followUps {
+		f()
+	}
+	s.followUps = nil
+	s.flows()
 	s.whole()
 }
 
-// revive starts machines again that have ended or failed, as an operator would do when their disks have room.
-func (s *site) revive() {
-	for _, m := range s.all {
-		select {
-		case <-m.ended:
-			s.t.Logf("machine %d has ended by itself: %s", m.n, s.last(m))
-			s.start(m)
-		default:
-			if log, _ := os.ReadFile(m.dir + ".log"); strings.Contains(string(log[m.logged:]), "has left the cluster") {
-				s.t.Logf("the member of machine %d has failed: %s", m.n, s.last(m))
-				s.kill(m)
-				s.start(m)
-			}
+// explain logs the state of the site after a failure.
+func (s *site) explain() {
+	var missing []uint64
+	s.ledger.mu.Lock()
+	for id, f := range s.ledger.messages {
+		if f.accepted && !f.taken {
+			missing = append(missing, id)
 		}
+	}
+	s.ledger.mu.Unlock()
+	slices.Sort(missing)
+	s.logf("failed in round %d; accepted and not received: %d messages of q %v, and %d of %s",
+		s.rounds, len(missing), missing[:min(len(missing), 20)], s.bulk.missing(), bulkQueue)
+	if err := s.bulk.lastError.Load(); err != nil {
+		s.logf("last error of a client of %s: %v", bulkQueue, *err)
+	}
+	for _, m := range s.all {
+		disk, _ := exec.Command("sh", "-c", `df -h "$0" | tail -1; du -sh "$0"/*`, m.dir).CombinedOutput()
+		log, _ := os.ReadFile(m.log())
+		lines := strings.Split(string(log), "\n")
+		lines = slices.DeleteFunc(lines, func(line string) bool { return !importantLine.MatchString(line) })
+		s.t.Logf("machine %d:\n%s%s%s", m.n, s.qdcluster(m), disk, strings.Join(lines[max(0, len(lines)-12):], "\n"))
 	}
 }
 
-// last is the end of a machine's log.
-func (s *site) last(m *machine) string {
-	log, err := os.ReadFile(m.dir + ".log")
-	if err != nil {
-		return err.Error()
-	}
-	lines := strings.Split(string(log), "\n")
-	return strings.Join(lines[max(0, len(lines)-12):], "\n")
-}
+var importantLine = regexp.MustCompile(`Cluster c1|Broker b1|\(critical\)|^panic|^fatal`)
