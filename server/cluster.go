@@ -207,6 +207,16 @@ func (s *Server) Cluster(name string) *cluster.Member {
 	return nil
 }
 
+// followsLeader reports whether a broker is clustered and another member is its leader.
+func (s *Server) followsLeader(broker string) bool {
+	m := s.Cluster(broker)
+	if m == nil {
+		return false
+	}
+	state := m.Status().State
+	return state == cluster.Ready || state == cluster.CatchUp
+}
+
 // leaveClusters hands over what this router leads, while it is there.
 func (s *Server) leaveClusters() {
 	s.mu.Lock()

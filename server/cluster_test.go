@@ -48,10 +48,11 @@ func TestClusterOverTLS(t *testing.T) {
 	})
 	eventually(t, "the queue at the leader", func() bool { _, there := routers[leader].Broker("b1").Queue("q"); return there })
 
-	for id := range routers {
+	for id, r := range routers {
 		if id == leader {
 			continue
 		}
+		eventually(t, "autolinks that are not reported as an outage, at "+id, func() bool { return len(r.autoLinks.List()) > 0 && len(r.outages()) == 0 })
 		eventually(t, "where the queues are, at "+id, func() bool { // members tell each other once a second
 			c, err := amqp.Dial(t.Context(), fmt.Sprintf("amqp://127.0.0.1:%d", queues[id]), nil)
 			if err == nil {

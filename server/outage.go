@@ -17,6 +17,9 @@ func (s *Server) outages() map[string]*router.Blocked {
 		var b *router.Blocked
 		switch al.Status {
 		case "inactive":
+			if s.followsLeader(al.ContainerID) {
+				continue // the leader's router has the autolinks that count
+			}
 			b = s.brokerDown(&al)
 		case "failed":
 			name := cmp.Or(al.ExternalAddress, al.Address)
