@@ -80,7 +80,7 @@ func (t *tenantCheck) checkHostNames(e *Entity) {
 	for _, v := range t.Of("vhost") {
 		switch host := v.Str("hostname"); {
 		case host == t.fallback:
-			t.warn(e, "multiTenant", "all host names without a vhost section share the address space %s/; set policyVhost, or an empty defaultVhost in the policy section", host)
+			t.warn(e, "multiTenant", "all host names without a vhost section share the address space %s/; set policyVhost, or remove the default vhost", host)
 		case t.vhosts.patterns && strings.ContainsAny(host, "*#"):
 			t.warn(e, "multiTenant", "all host names that match the vhost '%s' share one address space; give each tenant a vhost section of its own", host)
 		default:

@@ -1,6 +1,7 @@
 package management
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -57,13 +58,16 @@ func (a *Agent) handleTenant(k *kind, op string, req *Request) Response {
 	if slices.Contains(schemaOperations, op) && !req.has("identity") && (!req.has("name") || req.text("name") == "self") {
 		return a.handleStored(op, req)
 	}
+	if op == "GET-MGMT-NODES" { // tools ask before anything else
+		return succeeded(StatusOK, amqp.List{})
+	}
 	var rule tenantRule
 	if k != nil {
 		rule = tenantRules[k.Name]
 	}
 	check, changeable := rule.changes[op]
 	if rule.owned == nil || !(changeable || op == opQuery || op == opRead) {
-		return a.refuse(op, req, forbiddenToTenant(req, "This request"))
+		return a.refuse(op, req, forbiddenToTenant(req, strings.TrimSpace(op+" "+short(cmp.Or(req.text("type"), req.text("entityType"))))))
 	}
 	if check != nil {
 		if e := check(k, req); e != nil {

@@ -32,7 +32,8 @@ var byHand = map[string]string{
 // No page for users has a block of commands that no test runs.
 func TestEveryCommandHasATest(t *testing.T) {
 	// The pages whose sh blocks are run.
-	followed := []string{"README.md", "docs/clients.md", "docs/install.md", "docs/migration.md", "docs/migration-skupper.md", "docs/tutorial.md"}
+	followed := []string{"README.md", "docs/clients.md", "docs/install.md", "docs/migration.md", "docs/migration-skupper.md", "docs/tutorial.md",
+		"examples/tenants/README.md"}
 	for _, name := range guides {
 		followed = append(followed, "docs/"+name+".md")
 	}

@@ -3,6 +3,7 @@ package report
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -39,6 +40,12 @@ func Doctor(ctx context.Context, open Open, agent string, opts Options, out io.W
 	s, err := newSurvey(ctx, open, agent, opts)
 	if err != nil {
 		return false, err
+	}
+	if len(s.routers) > 0 { // checks that see nothing would all pass
+		_, err := s.routers[0].query("listener", []string{"name"}, 1)
+		if refused, ok := errors.AsType[*client.StatusError](err); ok && refused.Status == client.StatusForbidden {
+			return false, fmt.Errorf("--doctor needs management rights for the whole router: %w", err)
+		}
 	}
 	x := &examination{now: opts.Now(), waiting: map[string]reason{}}
 	for _, r := range s.silent {

@@ -16,7 +16,7 @@ func (p *printer) queues(frame bool) error {
 	if err != nil {
 		return err
 	}
-	brokers, err := p.query("broker", []string{"name", "state", "lastError"}, 0)
+	brokers, err := p.all("broker", "name", "state", "lastError") // hidden from tenants
 	if err != nil {
 		return err
 	}

@@ -1,0 +1,32 @@
+package tests
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"qdrouter/tests/internal/rig"
+)
+
+// The multi-tenant example passes --check --strict and prints the output that its README shows.
+func TestTenantsExample(t *testing.T) {
+	if rig.Foreign() {
+		t.Skip("the example is about the programs of this tree")
+	}
+	t.Parallel()
+	dir := t.TempDir()
+	page, conf := readPage(t, "examples/tenants/README.md"), readPage(t, "examples/tenants/qdrouterd.conf")
+	r := newReader(t)
+	r.useFreePorts(conf)
+	if err := os.WriteFile(filepath.Join(dir, "qdrouterd.conf"), []byte(r.reads(conf)), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for _, m := range listenerPort.FindAllStringSubmatch(r.reads(conf), -1) {
+		r.ports[m[1]] = true
+	}
+	r.instead["examples/tenants/"], r.instead["-o bin/"], r.instead["mktemp -d"] = dir+"/", "-o "+dir+"/", "mktemp -d -p "+dir
+	r.types(fmt.Sprintf("PATH=%q:$PATH", dir))
+	r.follows(page)
+	r.leaves()
+}
