@@ -9,7 +9,7 @@ var brokerTypes = []EntityType{
 		HeldBy:      HeldByConfig,
 		New:         true,
 		Section:     true,
-		Operations:  []string{"CREATE", "UPDATE", "DELETE"},
+		Operations:  []string{"CREATE", "UPDATE", "DELETE", "BACKUP", "BACKUP-READ", "BACKUP-CANCEL"},
 		Description: "a broker inside the router, which has queues; made in memory, with the name broker, when there is a queue and no broker",
 		Attributes: []Attribute{
 			{Name: "dataDir", Type: Path, Create: true,
@@ -63,5 +63,8 @@ var brokerTypes = []EntityType{
 			{Name: "corruptMessages", Type: Integer, Graph: true, Head: "corrupt", Format: Grouped, Counter: true,
 				Description: "messages that the disk gave back damaged; they were set aside"},
 		},
+		Arguments: map[string][]Attribute{"BACKUP": nil, "BACKUP-READ": backupArguments, "BACKUP-CANCEL": backupArguments},
 	},
 }
+
+var backupArguments = []Attribute{{Name: "backupId", Type: String, Required: true, Description: "the id that BACKUP returned"}}

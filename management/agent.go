@@ -73,6 +73,8 @@ type Agent struct {
 
 	moves chan move // queues that clients may use from now on, or not any more
 
+	backups backupSessions
+
 	reloading     sync.Mutex     // taken before mu; guards file
 	started, file *config.Config // what the router was started with, and what was read last
 

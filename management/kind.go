@@ -185,7 +185,7 @@ func newKinds() []*kind {
 			rows: eventRows, live: true,
 			coreOps: map[string]coreOp{opQuery: coreQuery, opRead: coreRead},
 		},
-		"broker":        {onCreate: createBroker, onUpdate: updateBroker, onDelete: deleteBroker, refresh: refreshBroker},
+		"broker":        {onCreate: createBroker, onUpdate: updateBroker, onDelete: deleteBroker, refresh: refreshBroker, custom: backupOperations()},
 		"brokerCluster": {refresh: refreshCluster},
 		"brokerMember": {
 			rows: memberRows, live: true,

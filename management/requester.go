@@ -51,7 +51,7 @@ func (a *Agent) refuse(op string, req *Request, e *Error) Response {
 
 // audit logs a request that changed something or read messages, and records a change as an event.
 func (a *Agent) audit(op string, req *Request) {
-	if config.Looks(op) || op == "CALLME" {
+	if config.Looks(op) || op == "CALLME" || op == opBackupRead || op == opBackupCancel { // a backup is logged at its start
 		return
 	}
 	what := describeRequest(op, req)

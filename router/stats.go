@@ -143,7 +143,23 @@ func memoryUsage() (virtual, resident uint64) {
 		pages[i], _ = strconv.ParseUint(s, 10, 64)
 	}
 	size := uint64(os.Getpagesize())
-	return pages[0] * size, pages[1] * size
+	virtual = pages[0] * size
+	return virtual - min(virtual, sharedMappings()), pages[1] * size
+}
+
+// sharedMappings returns the address space of read-only shared mappings. A broker's store maps far more than its file
+// has, which would hide the size of everything else.
+func sharedMappings() (size uint64) {
+	maps, _ := os.ReadFile("/proc/self/maps") // without it nothing is subtracted
+	for line := range strings.Lines(string(maps)) {
+		if addresses, _, shared := strings.Cut(line, " r--s "); shared {
+			from, to, _ := strings.Cut(addresses, "-")
+			start, _ := strconv.ParseUint(from, 16, 64)
+			end, _ := strconv.ParseUint(to, 16, 64)
+			size += end - start
+		}
+	}
+	return size
 }
 
 // ConnectionInfo is one row of the connection entity.

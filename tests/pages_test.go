@@ -312,7 +312,7 @@ func TestTutorial(t *testing.T) {
 // guides are the pages that TestGuides follows.
 var guides = []string{
 	"addresses", "authentication", "backup", "brokers", "clusters", "configuration", "console", "dead-letters", "edge",
-	"memory", "monitoring", "network", "policy", "queues", "reloading", "replication", "tls", "tools", "tracing",
+	"memory", "monitoring", "network", "policy", "queues", "reloading", "replication", "salvage", "tls", "tools", "tracing",
 	"transactions", "troubleshooting", "websocket",
 }
 

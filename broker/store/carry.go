@@ -17,8 +17,10 @@ func (s *Store) carry(j *journal, last uint64) error {
 	if err := s.opt.Fault(StepCarry); err != nil {
 		return err
 	}
+	s.yieldBackups(j.growth.Load())
 	err := s.carryAtOnce(j, last)
 	if isNoSpace(err) {
+		s.backups.refuse(errBackupSpace) // the file is about to have only a part of some commits
 		if err = s.carryRemovals(j); err == nil {
 			err = s.carryAtOnce(j, last)
 		}
@@ -26,6 +28,7 @@ func (s *Store) carry(j *journal, last uint64) error {
 	if err != nil {
 		return err
 	}
+	s.backups.refuse(nil)
 	s.journals.Lock()
 	j.reset()
 	s.journals.Unlock()

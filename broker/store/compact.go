@@ -19,7 +19,7 @@ const (
 func (s *Store) compactionDue() bool {
 	end, live := s.file.end.Load(), s.file.live.Load()
 	worthwhile := (end >= compactAbove && live <= end/4) || (s.available.Load() < s.opt.Reserve && end-live >= 1<<20 && live <= end/2)
-	if !worthwhile || time.Now().Before(s.compactAfter) {
+	if !worthwhile || time.Now().Before(s.compactAfter) || s.backups.active() {
 		return false
 	}
 	available, err := s.opt.Free(s.dir)
@@ -37,20 +37,22 @@ func compactedSize(live int64) int64 { return live + live/8 + 256<<10 }
 // compact replaces the file with a copy that has no free pages, if that is due. Compaction is optional: while the old
 // file is in place, a failure is only logged.
 func (s *Store) compact() error {
-	if !s.compactionDue() {
+	if !s.compactionDue() || !s.backups.pinned.TryLock() {
 		return nil
 	}
+	defer s.backups.pinned.Unlock()
 	f, before := s.file, s.file.end.Load()
 	if available, _ := s.opt.Free(s.dir); available < compactedSize(f.live.Load()) {
 		_ = f.trim(0) // the file has enough free pages to lend its reserve; if this fails, the copy does
 	}
-	db, err := f.copyCompacted(s.opt.Fault)
+	db, mapped, err := f.copyCompacted(s.opt.Fault)
 	if err != nil {
 		s.compactAfter = time.Now().Add(compactRetry)
 		s.opt.Logf("%s: compaction failed and is tried again later; no data is lost: %v", s.dir, err)
 		return nil
 	}
 	old := f.swap(db)
+	f.mapped = mapped
 	// Until the rename is durable, a power failure would bring back the old file, without the commits that follow.
 	if err := errors.Join(syncDir(filepath.Dir(f.path)), old.Close()); err != nil {
 		return fmt.Errorf("after compaction: %w", err)
@@ -61,10 +63,10 @@ func (s *Store) compact() error {
 }
 
 // copyCompacted writes a compact copy and renames it to the file's path. After an error the copy is gone.
-func (f *file) copyCompacted(fault func(Step) error) (db *bbolt.DB, err error) {
+func (f *file) copyCompacted(fault func(Step) error) (db *bbolt.DB, mapped int64, err error) {
 	path := f.path + ".new"
-	if db, err = openBolt(path); err != nil {
-		return nil, errors.Join(err, os.RemoveAll(path))
+	if db, mapped, err = openMapped(path); err != nil {
+		return nil, 0, errors.Join(err, os.RemoveAll(path))
 	}
 	err = Guarded(func() error { return bbolt.Compact(db, f.db, maxBytes) })
 	if err == nil {
@@ -74,9 +76,9 @@ func (f *file) copyCompacted(fault func(Step) error) (db *bbolt.DB, err error) {
 		err = os.Rename(path, f.path)
 	}
 	if err != nil {
-		return nil, errors.Join(err, db.Close(), os.Remove(path))
+		return nil, 0, errors.Join(err, db.Close(), os.Remove(path))
 	}
-	return db, nil
+	return db, mapped, nil
 }
 
 // swap makes db the file, and returns the previous one.

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"maps"
@@ -287,8 +288,11 @@ func TestAFlippedBitCostsOneMessage(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		at := strings.Index(string(b), "find-me!")
-		damage(t, path, int64(at), 'f', 'f'^1)
+		for at := range b { // freed pages may have copies
+			if bytes.HasPrefix(b[at:], []byte("find-me!")) {
+				damage(t, path, int64(at), 'f', 'f'^1)
+			}
+		}
 	}
 	flip(filepath.Join(dir, "queues.db"))
 	want := "1: 1=00000001/0 3=00000003/0\n"

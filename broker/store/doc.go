@@ -41,6 +41,11 @@
 // Stores on several machines are equal when each gets the same operations by [Store.Replicate], or a [Store.Copy] and what
 // came after it.
 //
+// # Backup and salvage
+//
+// [Store.Backup] streams the buckets of one read transaction, and [Restore] builds a new file from them. [Inspect] and
+// [Salvage] read the file and the journals without bbolt and never write to them; see salvage.go.
+//
 // # Disk space
 //
 // The journals and the file preallocate space, so consumers can drain queues on a disk without a free byte; see space.go. A

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"hash/fnv"
 	"io"
+	"math"
 	"os"
 	"runtime/debug"
 	"strings"
@@ -25,6 +26,8 @@ type file struct {
 	path string
 	mu   sync.RWMutex // held for reading while db is used
 	db   *bbolt.DB
+
+	mapped int64 // the length of db's mapping; owned by the goroutine that writes
 
 	end, live atomic.Int64 // bytes up to the last page, and in pages that are in use
 	reserving sync.Mutex   // held while reserved changes
@@ -50,7 +53,7 @@ func openFile(path string) (*file, error) {
 	err := Probe(path)
 	if err == nil {
 		err = Guarded(func() (err error) {
-			f.db, err = openBolt(path)
+			f.db, f.mapped, err = openMapped(path)
 			return err
 		})
 	}
@@ -83,13 +86,39 @@ func (f *file) prepare() error {
 	return err
 }
 
-func openBolt(path string) (*bbolt.DB, error) {
-	return bbolt.Open(path, 0o600, &bbolt.Options{
+func boltOptions() *bbolt.Options {
+	return &bbolt.Options{
 		Timeout:        time.Second, // the directory is locked: whoever has it is no store
 		NoFreelistSync: true,
 		FreelistType:   bbolt.FreelistMapType,
 		PageSize:       page,
-	})
+	}
+}
+
+func openBolt(path string) (*bbolt.DB, error) { return bbolt.Open(path, 0o600, boltOptions()) }
+
+// mapHeadroom is the address space reserved beyond the end of a store's file. It takes no memory.
+const mapHeadroom = min(256<<30, math.MaxInt/8)
+
+// openMapped opens a store's file with a mapping that is much longer than the file, and returns that length. bbolt
+// waits for all read transactions before it extends a mapping, so without headroom a backup would stall the store.
+func openMapped(path string) (db *bbolt.DB, mapped int64, err error) {
+	headroom := int64(mapHeadroom)
+	var limit syscall.Rlimit
+	if syscall.Getrlimit(syscall.RLIMIT_AS, &limit) == nil {
+		headroom = int64(min(mapHeadroom, limit.Cur/8))
+	}
+	for ; ; headroom /= 8 {
+		mapped = max(0, length(path)) + headroom
+		options := boltOptions()
+		options.InitialMmapSize = int(mapped)
+		if db, err = bbolt.Open(path, 0o600, options); err == nil {
+			db.AllocSize = 8 * page // else even an empty file is extended to 16 MiB
+		}
+		if !errors.Is(err, syscall.ENOMEM) || headroom == 0 {
+			return db, mapped, err
+		}
+	}
 }
 
 // Probe returns what is wrong with the pages of a bbolt file, if there is one. When bbolt opens it for writing, it reads them in a

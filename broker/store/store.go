@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"iter"
@@ -83,6 +84,7 @@ type Store struct {
 	opt      Options
 	lock     *os.File
 	file     *file
+	backups  backups
 	declared atomic.Uint64 // changes of definitions
 	skipped  atomic.Int64  // see Skipped
 	wake     chan struct{} // holds one token when there is something new for the committer
@@ -153,7 +155,7 @@ func (s *Store) open() (c *committer, err error) {
 	if s.lock, err = lockDir(s.dir); err != nil {
 		return nil, err
 	}
-	if err := refuseVanishedFile(s.dir); err != nil {
+	if err := cmp.Or(checkFinished(s.dir), refuseVanishedFile(s.dir)); err != nil {
 		return nil, err
 	}
 	if s.file, err = openFile(filepath.Join(s.dir, fileName)); err != nil {
@@ -178,6 +180,7 @@ func (s *Store) open() (c *committer, err error) {
 
 // release closes what is open.
 func (s *Store) release() error {
+	s.backups.refuse(ErrClosed)
 	var errs []error
 	for _, j := range []*journal{s.current, s.other} {
 		if j != nil {

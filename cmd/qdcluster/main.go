@@ -15,7 +15,8 @@ import (
 var version string
 
 func main() {
-	os.Exit(tool.Qdcluster(cli.Version(version), tool.Stores{Check: check, MarkClean: markClean}).Main(os.Args[1:], cli.OS()))
+	stores := tool.Stores{Check: check, MarkClean: markClean, Restore: restore, Salvage: salvage}
+	os.Exit(tool.Qdcluster(cli.Version(version), stores).Main(os.Args[1:], cli.OS()))
 }
 
 func check(out io.Writer, dir string) error {

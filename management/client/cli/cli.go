@@ -125,11 +125,16 @@ func (e UsageError) Error() string { return string(e) }
 // status is that of any error, and nothing more is printed.
 var ErrFound = errors.New("something is wrong")
 
+// ErrDataLost is the error of a command that has produced its result, and has reported that data is or may be lost. The
+// exit status is 3, and nothing more is printed.
+var ErrDataLost = errors.New("data is lost")
+
 // Exit statuses (MG 11.5).
 const (
 	exitOK    = 0
 	exitError = 1
 	exitUsage = 2
+	exitLost  = 3
 )
 
 // outputSize is the room for what is to be printed: a report may be some
@@ -205,6 +210,8 @@ func (c *Command) main(ctx context.Context, args []string, s Streams, out *bufio
 	case errors.As(err, &usage):
 		fmt.Fprintf(s.Err, "%s%s: error: %s\n", layout.usage(), c.Name, safetext.EscapeLines(safetext.RedactURLs(usage.Error())))
 		return exitUsage
+	case errors.Is(err, ErrDataLost):
+		return exitLost
 	case errors.Is(err, ErrFound):
 	case ctx.Err() != nil:
 		fmt.Fprintln(out)

@@ -162,9 +162,13 @@ func qdclusterPage(c *cli.Command) string {
 	r.section("DESCRIPTION")
 	r.paragraph(`qdcluster asks a router, any member of a brokerCluster, how the cluster is, and has it stop, add or remove members, or go
 on after a majority was lost. With "store" in place of a router it works on the dataDir of one that does not run. docs/cluster-operations.md says when to use which.`)
+	r.paragraph(`--backup writes a backup of a running broker, whether or not it is clustered. "store --restore" restores it, and
+"store --salvage" recovers the readable messages of a damaged store. --backup and --salvage exit with status 3 if they wrote their
+result but messages are, or may be, lost. See docs/backup.md.`)
 	commandOptions(r, c)
 	r.section("EXAMPLES")
-	r.verbatim("qdcluster 10.0.0.1\nqdcluster 10.0.0.1 --transfer Router.B\nqdcluster 10.0.0.3 --recover\nqdcluster store --check /var/lib/qdrouterd")
+	r.verbatim("qdcluster 10.0.0.1\nqdcluster 10.0.0.1 --transfer Router.B\nqdcluster 10.0.0.3 --recover\nqdcluster store --check /var/lib/qdrouterd\n" +
+		"qdcluster 10.0.0.1 --backup queues.backup\nqdcluster store --restore queues.backup --into /var/lib/qdrouterd")
 	toolEnd(r, "qdstat(8)", "qdrouterd.conf(5)")
 	return r.String()
 }

@@ -288,6 +288,9 @@ var operationTexts = []struct{ name, text string }{
 	{"STOP", "end the part of a member in its brokerCluster until its router is started again"},
 	{"STOP-ALL", "stop all members of the brokerCluster that this one belongs to, with the same messages in their stores"},
 	{"RECOVER", "make the member of the router that is asked the whole brokerCluster, with what it has, when a majority is lost for good"},
+	{"BACKUP", "start a [backup](../backup.md) of a broker's durable queues; returns backupId"},
+	{"BACKUP-READ", "the next bytes of the backup file in data, which may be empty; done is true after the last"},
+	{"BACKUP-CANCEL", "end a backup before it is done"},
 	{"PROFILE", "accepted, and of no effect"},
 	{"CALLME", "for tests of management"},
 }

@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"io"
 	"net"
 	"slices"
 	"strings"
@@ -49,9 +48,10 @@ func Qdcluster(version string, stores Stores) *cli.Command {
 	add := flags.String("add", "", "have the member `ID` join, which runs and is left out; ID=HOST:PORT if the configuration has not got it")
 	remove := flags.String("remove", "", "take the member `ID`, which is gone for good, out of the cluster")
 	revive := flags.Bool("recover", false, "make the member of the router that is asked the whole cluster, when a majority is lost for good")
-	check := flags.String("check", "", "with 'store': say what the dataDir `DIR` has, whose router does not run, and whether it is clean")
-	markClean := flags.String("mark-clean", "", "with 'store': make the dataDir `DIR` the one that a new cluster begins with")
-	cli.MarkAdded(flags, "transfer", "add", "remove", "recover", "check", "mark-clean")
+	backup := flags.String("backup", "", "write a backup of the running broker's durable queues to `FILE`; --force replaces an existing file")
+	broker := flags.String("broker", "", "with --backup: the `NAME` of the broker, if the router has several")
+	offline := addStoreFlags(flags)
+	cli.MarkAdded(flags, "transfer", "add", "remove", "recover", "backup", "broker")
 	options := connection.Flags()
 	return &cli.Command{
 		Name:      "qdcluster [router-addr | store]",
@@ -62,8 +62,11 @@ func Qdcluster(version string, stores Stores) *cli.Command {
 		Groups:    []cli.Group{{Flags: flags}, {Title: "Connection Options", Flags: options}},
 		Run: func(ctx context.Context, args []string, s cli.Streams) error {
 			t := &clusterTool{streams: s, force: *force, numeric: *numeric}
-			if *check != "" || *markClean != "" || len(args) > 0 && args[0] == "store" {
-				return t.store(stores, args, *check, *markClean)
+			if err := checkBackupFlags(flags, args); err != nil {
+				return err
+			}
+			if *offline != (storeFlags{}) || (len(args) > 0 && args[0] == "store") {
+				return t.store(stores, args, offline)
 			}
 			conn, address, err := dialRouter(ctx, &connection, options, args)
 			if err != nil {
@@ -73,6 +76,9 @@ func Qdcluster(version string, stores Stores) *cli.Command {
 			t.conn = conn
 			if t.agent, err = conn.Open(ctx, address); err != nil {
 				return err
+			}
+			if *backup != "" {
+				return t.backup(ctx, *backup, *broker)
 			}
 			if err := t.load(ctx); err != nil {
 				return err
@@ -99,30 +105,6 @@ func Qdcluster(version string, stores Stores) *cli.Command {
 			return nil
 		},
 	}
-}
-
-// Stores is what qdcluster does to the dataDir of a router that does not run. Each writes what there is to say. It is for the program
-// to fill, so that the other tools have no store in them.
-type Stores struct {
-	Check, MarkClean func(out io.Writer, dir string) error
-}
-
-// store is "qdcluster store".
-func (t *clusterTool) store(stores Stores, args []string, check, markClean string) (err error) {
-	switch {
-	case !slices.Equal(args, []string{"store"}) || (check == "") == (markClean == ""):
-		return cli.UsageError("Say 'qdcluster store --check DIR' or 'qdcluster store --mark-clean DIR', on the machine that has DIR")
-	case check != "":
-		err = stores.Check(t.streams.Out, check)
-	case !t.sure("The store in " + markClean + " will leave its cluster for good; what only other members have is not in it"):
-		return errCanceled
-	default:
-		err = stores.MarkClean(t.streams.Out, markClean)
-	}
-	if err != nil {
-		return client.Failf("StoreError", "%s", err)
-	}
-	return nil
 }
 
 // routerAddress says what tools take that are called as qpid-cluster was.

@@ -1,0 +1,272 @@
+package store
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"errors"
+	"io"
+	"sync"
+	"time"
+
+	"go.etcd.io/bbolt"
+
+	"qdrouter/broker/queue"
+	"qdrouter/internal/backupfile"
+)
+
+// A backup reads one bbolt transaction, however slow its client is, so it needs no copy on disk. Meanwhile the pages
+// that the store frees cannot be reused, and the file cannot be remapped or replaced. The store has priority: it cancels
+// its backups before they would make it wait or fill the disk.
+type backup struct {
+	out       io.Writer
+	startSize int64 // of the file
+
+	mu        sync.Mutex // held while tx is read; released during writes to out
+	tx        *bbolt.Tx
+	cancelled error
+}
+
+// backups are the running backups of a store.
+type backups struct {
+	pinned sync.RWMutex // read-locked by each backup; compaction takes it if it can
+
+	mu      sync.Mutex
+	running map[*backup]struct{}
+	refusal error
+}
+
+// Backup writes a backup of everything that was applied before the call. The store continues to work meanwhile.
+func (s *Store) Backup(ctx context.Context, h backupfile.Header, out io.Writer) error {
+	h.Created = time.Now()
+	if err := s.checkpointForBackup(ctx); err != nil {
+		return err
+	}
+	b := &backup{out: out}
+	b.startSize, h.EstimatedSize = s.file.usage()
+	if err := s.backups.begin(b, s.file); err != nil {
+		return err
+	}
+	defer s.backups.end(b)
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.cancelled != nil {
+		return b.cancelled
+	}
+	return Guarded(func() error { return b.copy(h, s.file) })
+}
+
+// checkpointForBackup is Checkpoint, but does not wait for disk space.
+func (s *Store) checkpointForBackup(ctx context.Context) error {
+	done := make(chan error, 1)
+	s.enqueue(batch{checkpoint: true, done: func(err error) { done <- err }})
+	for {
+		select {
+		case err := <-done:
+			return err
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-time.After(checkEvery):
+			if s.exhausted.Load() > 0 {
+				return errBackupSpace
+			}
+		}
+	}
+}
+
+// backupLetGo is how many bytes a backup reads before it releases the mapped pages, which count as resident memory.
+const backupLetGo = 64 << 20
+
+func (b *backup) copy(h backupfile.Header, f *file) (err error) {
+	if h.StoreVersion, err = fileVersion(b.tx.Bucket(bucketMeta).Get(keyFormat)); err != nil {
+		return err
+	}
+	var summary backupfile.Summary
+	w, mapped := backupfile.NewWriter(b, h), 0
+	err = b.tx.ForEach(func(name []byte, bucket *bbolt.Bucket) error {
+		w.Bucket(name, bucket.Sequence())
+		return bucket.ForEach(func(key, record []byte) error {
+			if bytes.Equal(name, bucketMeta) && !bytes.Equal(key, keyFormat) {
+				return nil // the other keys tie the file to its journals and its cluster
+			}
+			countRecord(&summary, name, key, record)
+			if mapped += len(record); mapped > backupLetGo {
+				f.letGo()
+				mapped = 0
+			}
+			return w.Record(key, record)
+		})
+	})
+	if err != nil {
+		return err
+	}
+	return w.Finish(summary)
+}
+
+// Write passes a chunk on. After an error the caller must not touch the transaction's pages.
+func (b *backup) Write(chunk []byte) (int, error) {
+	b.mu.Unlock()
+	n, err := b.out.Write(chunk)
+	b.mu.Lock()
+	return n, errors.Join(err, b.cancelled)
+}
+
+// countRecord verifies a record and adds it to the summary.
+func countRecord(s *backupfile.Summary, bucket, key, record []byte) {
+	if bytes.Equal(bucket, bucketQueues) {
+		if _, q, err := parseQueueRecord(key, record); err != nil {
+			s.Damaged++
+		} else if !isBookkeeping(&q.Definition) {
+			s.Queues++
+		}
+	} else if k, id, ok := parseBucketName(bucket); ok {
+		if _, ok := verifyRecord(k, id, key, record); !ok {
+			s.Damaged++
+		} else if k == frameMessage {
+			s.Messages++
+		}
+	}
+}
+
+// isBookkeeping reports whether a queue is hidden from operators, like the commit journal and the state of a bridge.
+func isBookkeeping(d *queue.Definition) bool {
+	return d.Role == queue.Bridging || d.Role == queue.Counting
+}
+
+// parseBucketName is the inverse of nameOf.
+func parseBucketName(name []byte) (k kind, id queue.ID, ok bool) {
+	if len(name) != len(bucketName{}) {
+		return 0, 0, false
+	}
+	k = kind(name[0])
+	return k, queue.ID(binary.BigEndian.Uint32(name[1:])), k == frameMessage || k == framePiece || k == frameChange || k == recordID
+}
+
+// parseQueueRecord decodes a record of the bucket "queues".
+func parseQueueRecord(key, record []byte) (queue.ID, *stored, error) {
+	if len(key) != 4 {
+		return 0, nil, ErrDamaged
+	}
+	id := queue.ID(binary.BigEndian.Uint32(key))
+	content, err := contentOf(record, frameQueue, id, 0)
+	if err != nil {
+		return id, nil, err
+	}
+	q, err := parseQueue(content)
+	return id, q, err
+}
+
+// A recordKey identifies a record of a queue.
+type recordKey struct {
+	seq   queue.Seq
+	piece uint32
+	kind  kind
+}
+
+// verifyRecord reports whether a record is intact and belongs under that key in the bucket of that kind and queue.
+func verifyRecord(k kind, id queue.ID, key, record []byte) (r recordKey, ok bool) {
+	size := 8
+	if k == framePiece {
+		size = 12
+	}
+	if len(key) != size {
+		return r, false
+	}
+	r = recordKey{seq: seqOf(key), kind: k}
+	content, err := contentOf(record, k, id, r.seq)
+	if k == framePiece {
+		r.piece = binary.BigEndian.Uint32(key[8:])
+		return r, err == nil && bytes.HasPrefix(content, key[8:])
+	}
+	return r, err == nil
+}
+
+func (all *backups) begin(b *backup, f *file) (err error) {
+	all.pinned.RLock()
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	if err = all.refusal; err == nil {
+		b.tx, err = f.db.Begin(false)
+	}
+	if err != nil {
+		all.pinned.RUnlock()
+		return err
+	}
+	if all.running == nil {
+		all.running = map[*backup]struct{}{}
+	}
+	all.running[b] = struct{}{}
+	return nil
+}
+
+// end releases a backup's transaction, unless that is done already.
+func (all *backups) end(b *backup) {
+	all.cancel(func(other *backup) error {
+		if other == b {
+			return io.EOF
+		}
+		return nil
+	})
+}
+
+// cancel ends the backups for which reason returns an error. It waits at most for one chunk to be read from the file.
+func (all *backups) cancel(reason func(*backup) error) {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	for b := range all.running {
+		why := reason(b)
+		if why == nil {
+			continue
+		}
+		b.mu.Lock()
+		b.cancelled = errors.Join(why, b.tx.Rollback())
+		b.mu.Unlock()
+		delete(all.running, b)
+		all.pinned.RUnlock()
+	}
+}
+
+// refuse cancels all backups and refuses new ones, until it is called with nil.
+func (all *backups) refuse(why error) {
+	all.mu.Lock()
+	all.refusal = why
+	all.mu.Unlock()
+	all.cancel(func(*backup) error { return why })
+}
+
+func (all *backups) active() bool {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	return len(all.running) > 0
+}
+
+const (
+	// backupGrowth is how much the file may grow during a backup while the disk is nearly full.
+	backupGrowth = 4 << 20
+	// carryGrowth is far more than one carry adds to the file, apart from the messages in its journal.
+	carryGrowth = 1 << 30
+)
+
+// yieldBackups cancels the backups that could harm a carry that adds incoming bytes to the file.
+func (s *Store) yieldBackups(incoming int64) {
+	s.backups.cancel(func(b *backup) error {
+		size, _ := s.file.usage()
+		available, err := s.opt.Free(s.dir)
+		switch {
+		case err != nil:
+			return err
+		case available < s.opt.Reserve/4 || (available < s.opt.Reserve+journalSize && size > b.startSize+backupGrowth):
+			return errBackupSpace
+		case size+incoming+carryGrowth > s.file.mapped:
+			return errOutgrown
+		}
+		return nil
+	})
+}
+
+var (
+	errBackupSpace = errors.New("the broker needs the remaining space on its disk: free some space, " +
+		"or repeat the backup while no messages are sent or consumed")
+	errOutgrown = errors.New("the store has outgrown the address space that it reserves for backups: " +
+		"restart the router without a limit on virtual memory, or repeat the backup while no messages are sent or consumed")
+)

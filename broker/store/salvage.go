@@ -1,0 +1,399 @@
+package store
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"qdrouter/broker/queue"
+	"qdrouter/internal/boltpage"
+	"qdrouter/internal/format"
+)
+
+// A SalvageReport says what [Salvage] recovered and what it could not.
+type SalvageReport struct {
+	Queues []SalvagedQueue // by name
+	Losses []string        // possible losses, other than the messages that Queues count
+	Notes  []string
+}
+
+// A SalvagedQueue is a queue of the new store.
+type SalvagedQueue struct {
+	Name          string
+	Messages      int
+	MaybeConsumed int  // of Messages: they may have left the queue before the damage
+	Lost          int  // messages that are known to be lost
+	MoreLost      bool // an unknown number of further messages may be lost
+}
+
+// Complete reports whether the new store has exactly the contents that the old one had before the damage.
+func (r *SalvageReport) Complete() bool {
+	return len(r.Losses) == 0 && !slices.ContainsFunc(r.Queues, func(q SalvagedQueue) bool {
+		return q.Lost > 0 || q.MoreLost || q.MaybeConsumed > 0
+	})
+}
+
+// Salvage copies what is readable of the store in from to a new store in dir, which must be empty or missing. It changes
+// nothing in from. The new store belongs to no cluster.
+func Salvage(from, dir string) (r SalvageReport, err error) {
+	if err := checkOutside(dir, from); err != nil {
+		return r, err
+	}
+	if err := checkVacant(dir); err != nil {
+		return r, err
+	}
+	err = survey(from, true, func(s *surveyor) error {
+		if r = s.finish(); len(r.Queues) == 0 && s.damage > 0 {
+			return fmt.Errorf("%s has no readable queue or message: restore a backup", from)
+		}
+		return build(dir, s.write)
+	})
+	return r, err
+}
+
+// Inspect verifies every record of the store in dir, and returns its contents and its mark as they would be after
+// [Open]. It changes nothing, so dir may be read-only. Where the number of damaged records is unknown, each damaged
+// place counts once.
+func Inspect(dir string) (c Contents, mark []byte, err error) {
+	err = survey(dir, false, func(s *surveyor) error {
+		s.finish()
+		for id, q := range s.queues {
+			if !isBookkeeping(&q.record.Definition) {
+				c.Queues++
+			}
+			c.Digest += digest(id, 0)
+			for seq := range q.messages {
+				c.Messages++
+				c.Digest += digest(id, seq)
+			}
+		}
+		c.Damaged, mark = s.damage, s.mark
+		return nil
+	})
+	return c, mark, err
+}
+
+// checkOutside returns an error if creating dir would change the directory from.
+func checkOutside(dir, from string) error {
+	source, err := os.Stat(from)
+	if err != nil {
+		return err
+	}
+	path, err := filepath.Abs(dir)
+	for ; err == nil && path != filepath.Dir(path); path = filepath.Dir(path) {
+		if info, err := os.Stat(path); err == nil && os.SameFile(info, source) {
+			return fmt.Errorf("the new store must be outside %s", from)
+		}
+	}
+	return err
+}
+
+// A surveyor reads a store without bbolt, and keeps the location of each intact record.
+type surveyor struct {
+	repair  bool          // also look for records that the tree or a complete commit does not lead to
+	file    boltpage.File // empty if queues.db is missing
+	sources []io.ReaderAt // the file, then the journals
+	queues  map[queue.ID]*surveyedQueue
+	report  SalvageReport
+	damage  int   // damaged places
+	newer   error // the first intact record of a newer release
+
+	// From the bucket "meta".
+	version    int
+	salt, mark []byte
+	state      runState
+	carried    uint64 // the last commit that the file contains
+
+	rootMissing  bool // buckets may be missing from the root
+	rootUnproven bool // the root may be an old one
+	unlisted     bool // queues may be missing from the bucket "queues"
+	incomplete   bool // changes to any queue may be missing
+
+	journalLoss string // why the last commits may be missing; "" = no reason is known
+}
+
+type surveyedQueue struct {
+	record    *stored // nil if the definition was not found
+	outdated  bool    // record is from a freed page
+	last      queue.Seq
+	messages  map[queue.Seq]location
+	others    map[recordKey]location // pieces and changes
+	ids       map[queue.Seq]uint64
+	lost      map[queue.Seq]bool
+	moreLost  bool
+	stateLost bool // changes or ids were damaged
+
+	repairState
+}
+
+// A location is where an intact record is.
+type location struct {
+	at        int64
+	size      uint32
+	checksum  uint32
+	source    uint8 // index of surveyor.sources
+	inPieces  bool
+	uncertain bool // the message may have been consumed
+}
+
+// survey reads the store in dir, and calls use while its files are open.
+func survey(dir string, repair bool, use func(*surveyor) error) error {
+	if err := cmp.Or(checkUnused(dir), checkFinished(dir)); err != nil {
+		return err
+	}
+	if _, err := os.ReadDir(dir); err != nil {
+		return err
+	} else if !Exists(dir) {
+		return fmt.Errorf("%s is not the dataDir of a broker: it has no %s", dir, fileName)
+	}
+	var files []boltpage.File
+	for _, name := range []string{fileName, journalNames[0], journalNames[1]} {
+		f, err := os.Open(filepath.Join(dir, name))
+		if errors.Is(err, fs.ErrNotExist) {
+			files = append(files, boltpage.File{In: new(bytes.Reader)})
+			continue
+		} else if err != nil {
+			return err
+		}
+		defer f.Close()
+		info, err := f.Stat()
+		if err != nil {
+			return err
+		}
+		files = append(files, boltpage.File{In: f, Size: info.Size()})
+	}
+	s := &surveyor{repair: repair, file: files[0], queues: map[queue.ID]*surveyedQueue{}, version: format.First}
+	for _, f := range files {
+		s.sources = append(s.sources, f)
+	}
+	s.readFile()
+	recent, old := s.readJournals(files[1:], missingJournals(dir))
+	if repair {
+		s.repairFile(old)
+	}
+	s.replay(recent)
+	if s.newer != nil {
+		return fmt.Errorf("%s: %w", dir, s.newer)
+	}
+	return use(s)
+}
+
+func (s *surveyor) queue(id queue.ID) *surveyedQueue {
+	q := s.queues[id]
+	if q == nil {
+		q = &surveyedQueue{
+			messages: map[queue.Seq]location{}, others: map[recordKey]location{}, ids: map[queue.Seq]uint64{}, lost: map[queue.Seq]bool{},
+		}
+		s.queues[id] = q
+	}
+	return q
+}
+
+// usable reports whether err is nil, and remembers it if it is about a newer format.
+func (s *surveyor) usable(err error) bool {
+	if s.newer == nil && errors.Is(err, ErrNewer) {
+		s.newer = err
+	}
+	return err == nil
+}
+
+// loseChanges notes that unknown changes are missing at this point: messages may be lost, and those present may have been
+// consumed.
+func (s *surveyor) loseChanges(format string, args ...any) {
+	s.damage++
+	s.incomplete = true
+	s.report.Losses = append(s.report.Losses, fmt.Sprintf(format, args...))
+	for _, q := range s.queues {
+		q.doubtAll()
+	}
+}
+
+func (q *surveyedQueue) doubtAll() {
+	for seq, l := range q.messages {
+		l.uncertain = true
+		q.messages[seq] = l
+	}
+}
+
+// read returns the record at l. A disk that is failing may not return the same bytes twice.
+func (s *surveyor) read(l location, k kind, id queue.ID, seq queue.Seq) (record, content []byte, err error) {
+	record = make([]byte, l.size)
+	s.sources[l.source].ReadAt(record, l.at)
+	if content, err = contentOf(record, k, id, seq); err != nil {
+		err = fmt.Errorf("a record that was intact cannot be read again; copy the directory to another disk and salvage the copy: %w", err)
+	}
+	return record, content, err
+}
+
+// pieceCount returns the number of pieces of a large message.
+func (s *surveyor) pieceCount(l location, id queue.ID, seq queue.Seq) uint32 {
+	var m queue.Message
+	if _, content, err := s.read(l, frameMessage, id, seq); err == nil {
+		parseMessage(content, &m)
+	}
+	return uint32((uint64(m.Size) + pieceSize - 1) / pieceSize)
+}
+
+// finish drops incomplete messages, gives every queue a definition with a name of its own, and returns the report.
+func (s *surveyor) finish() SalvageReport {
+	r := &s.report
+	names := map[string]bool{}
+	for _, id := range slices.Backward(slices.Sorted(maps.Keys(s.queues))) { // of two with one name, the newer keeps it
+		q := s.queues[id]
+		s.dropIncomplete(id, q)
+		if q.record == nil && len(q.messages) == 0 && len(q.lost) == 0 {
+			delete(s.queues, id)
+			continue
+		}
+		if q.record == nil {
+			q.record = &stored{Definition: queue.Definition{Name: fmt.Sprint("salvaged-", id), Durable: true, Priorities: 1, Waypoint: true}}
+			r.Losses = append(r.Losses, fmt.Sprintf("The name and settings of a queue are lost. Its messages are in the new queue %q.", q.record.Definition.Name))
+		} else if q.outdated {
+			r.Losses = append(r.Losses, fmt.Sprintf("Queue %q may have outdated settings, or may have been deleted.", q.record.Definition.Name))
+		}
+		d := &q.record.Definition
+		for names[d.Name] {
+			d.Name += fmt.Sprint("-salvaged-", id)
+		}
+		names[d.Name] = true
+		if isBookkeeping(d) {
+			continue
+		}
+		if q.stateLost {
+			r.Losses = append(r.Losses, fmt.Sprintf("Queue %q has lost delivery counts, annotations or duplicate ids.", d.Name))
+		}
+		row := SalvagedQueue{Name: d.Name, Messages: len(q.messages), Lost: len(q.lost), MoreLost: q.moreLost || s.incomplete}
+		for _, l := range q.messages {
+			if l.uncertain {
+				row.MaybeConsumed++
+			}
+		}
+		r.Queues = append(r.Queues, row)
+	}
+	if s.unlisted {
+		r.Losses = append(r.Losses, "The list of queues is damaged. Empty queues may be missing.")
+	}
+	slices.SortFunc(r.Queues, func(a, b SalvagedQueue) int { return cmp.Compare(a.Name, b.Name) })
+	return *r
+}
+
+// dropIncomplete counts large messages that lack a piece as lost, and forgets records without a message.
+func (s *surveyor) dropIncomplete(id queue.ID, q *surveyedQueue) {
+	for seq, l := range q.messages {
+		q.last = max(q.last, seq)
+		if !l.inPieces {
+			continue
+		}
+		for i := range s.pieceCount(l, id, seq) {
+			key := recordKey{seq, i, framePiece}
+			if _, ok := q.others[key]; ok {
+				continue
+			}
+			if spare, ok := q.spares[key]; ok && !q.reused {
+				q.others[key] = spare
+				continue
+			}
+			s.damage++
+			delete(q.messages, seq)
+			q.lost[seq] = true
+			break
+		}
+	}
+	maps.DeleteFunc(q.others, func(key recordKey, _ location) bool {
+		_, ok := q.messages[key.seq]
+		return !ok
+	})
+}
+
+// write fills a new store.
+func (s *surveyor) write(b *builder) error {
+	if err := putVersion(b.tx, s.version); err != nil {
+		return err
+	}
+	for _, id := range slices.Sorted(maps.Keys(s.queues)) {
+		q := s.queues[id]
+		q.record.Last = max(q.record.Last, q.last)
+		err := b.startBucket(bucketQueues, 0)
+		if err == nil {
+			err = cmp.Or(b.putQueue(id, *q.record), s.writeRecords(b, id, q))
+		}
+		if err == nil {
+			err = writeIDs(b, id, q)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (s *surveyor) writeRecords(b *builder, id queue.ID, q *surveyedQueue) error {
+	var sum uint64
+	keys := slices.AppendSeq(make([]recordKey, 0, len(q.others)+len(q.messages)), maps.Keys(q.others))
+	for seq := range q.messages {
+		keys = append(keys, recordKey{seq: seq, kind: frameMessage})
+		sum += digest(id, seq)
+	}
+	slices.SortFunc(keys, func(a, b recordKey) int {
+		return cmp.Or(cmp.Compare(a.kind, b.kind), cmp.Compare(a.seq, b.seq), cmp.Compare(a.piece, b.piece))
+	})
+	for i, r := range keys {
+		l, key, sequence := q.others[r], keyOf(r.seq), uint64(0)
+		switch r.kind {
+		case frameMessage:
+			l, sequence = q.messages[r.seq], sum
+		case framePiece:
+			key = pieceKey(r.seq, r.piece)
+		}
+		record, _, err := s.read(l, r.kind, id, r.seq)
+		if name := nameOf(r.kind, id); err == nil && (i == 0 || r.kind != keys[i-1].kind) {
+			err = b.startBucket(name[:], sequence)
+		}
+		if err == nil {
+			err = b.put(key, record)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// writeIDs writes the duplicate window. It leaves out the ids of lost messages, so that senders can repeat those.
+func writeIDs(b *builder, queueID queue.ID, q *surveyedQueue) error {
+	seqs := slices.DeleteFunc(slices.Sorted(maps.Keys(q.ids)), func(seq queue.Seq) bool { return q.lost[seq] })
+	seqs = seqs[max(0, len(seqs)-q.record.Definition.DuplicateWindow):]
+	if len(seqs) == 0 {
+		return nil
+	}
+	name := nameOf(recordID, queueID)
+	if err := b.startBucket(name[:], uint64(len(seqs))); err != nil {
+		return err
+	}
+	for _, seq := range seqs {
+		f := frame(appendID(nil, queueID, id{seq, q.ids[seq]}))
+		if err := b.put(f.key(), f.record()); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// locate returns the location of an intact record, unless it is a message that this release cannot use.
+func (s *surveyor) locate(k kind, record []byte, source uint8, at int64) (l location, m queue.Message, ok bool) {
+	l = location{at: at, size: uint32(len(record)), checksum: binary.BigEndian.Uint32(record), source: source}
+	if k != frameMessage {
+		return l, m, true
+	}
+	ok = s.usable(parseMessage(record[checksumSize:], &m))
+	l.inPieces = ok && record[checksumSize]&inPieces != 0
+	return l, m, ok
+}

@@ -1,0 +1,164 @@
+package store
+
+import (
+	"bytes"
+	"encoding/binary"
+	"math"
+
+	"qdrouter/broker/queue"
+	"qdrouter/internal/boltpage"
+)
+
+// A rootBucket is the content of a page that may be the root of the file.
+type rootBucket struct {
+	buckets map[string]boltpage.Bucket
+	meta    map[string][]byte
+	holes   int
+}
+
+func (s *surveyor) readRoot(b boltpage.Bucket) rootBucket {
+	r := rootBucket{buckets: map[string]boltpage.Bucket{}, meta: map[string][]byte{}}
+	hole := func([]byte) { r.holes++ }
+	s.file.Walk(b, func(item boltpage.Item) {
+		name := string(item.Key)
+		_, _, ofQueue := parseBucketName(item.Key)
+		_, repeated := r.buckets[name]
+		if item.Bucket == nil || repeated || !(ofQueue || name == string(bucketMeta) || name == string(bucketQueues) || name == string(bucketDamaged)) {
+			r.holes++
+			return
+		}
+		r.buckets[name] = *item.Bucket
+	}, hole)
+	s.file.Walk(r.buckets[string(bucketMeta)], func(item boltpage.Item) { r.meta[string(item.Key)] = item.Value }, hole)
+	return r
+}
+
+// carried returns the number of the last commit in the tree.
+func (r *rootBucket) carried() uint64 {
+	if b := r.meta[string(keyJournal)]; len(b) == 8 {
+		return binary.BigEndian.Uint64(b)
+	}
+	return 0
+}
+
+func (r *rootBucket) hasMeta() bool { return len(r.meta[string(keyFormat)]) == 4 }
+
+// chooseRoot returns the root that the newest meta page names. If that page or the root is damaged, it returns the most
+// recent root among all pages, which may be an old one.
+func (s *surveyor) chooseRoot() (best rootBucket) {
+	named := s.file.Roots()
+	if len(named) > 0 {
+		best = s.readRoot(named[0])
+	}
+	if len(named) == 2 && best.hasMeta() {
+		return best
+	}
+	s.rootUnproven = true
+	if !s.repair {
+		return best
+	}
+	for _, b := range s.file.FindRoots(bucketMeta) {
+		r := s.readRoot(b)
+		better := r.carried() > best.carried() || (r.carried() == best.carried() && len(r.buckets) > len(best.buckets))
+		if r.hasMeta() && (better || !best.hasMeta()) {
+			best = r
+			best.holes++ // it may be only a part of a root
+		}
+	}
+	return best
+}
+
+// maxPlausibleVersion tells a newer format from a damaged version number, which has no checksum.
+const maxPlausibleVersion = 100
+
+// readFile reads the records that the tree of queues.db leads to.
+func (s *surveyor) readFile() {
+	root := s.chooseRoot()
+	s.damage += root.holes
+	s.rootMissing = root.holes > 0 || !root.hasMeta()
+	s.salt, s.mark, s.carried = root.meta[string(keySalt)], root.meta[string(keyMark)], root.carried()
+	if state, ok := bytes.CutPrefix(root.meta[string(keyState)], s.salt); ok && len(state) == 1 {
+		s.state = runState(state[0])
+	}
+	if version, err := fileVersion(root.meta[string(keyFormat)]); version < maxPlausibleVersion && s.usable(err) {
+		s.version = version
+	} else {
+		s.damage++
+	}
+
+	damaged := func([]byte) { s.damage++; s.unlisted = true }
+	s.file.Walk(root.buckets[string(bucketQueues)], func(item boltpage.Item) {
+		if id, record, err := parseQueueRecord(item.Key, item.Value); s.usable(err) {
+			s.queue(id).record = record
+		} else {
+			damaged(nil)
+		}
+	}, damaged)
+
+	for name, b := range root.buckets {
+		if k, id, ok := parseBucketName([]byte(name)); ok {
+			if s.queue(id).record == nil {
+				damaged(nil)
+				s.rootMissing = true // the name of the bucket may be damaged instead
+			}
+			s.readBucket(k, id, b)
+		}
+	}
+}
+
+func (s *surveyor) readBucket(k kind, id queue.ID, b boltpage.Bucket) {
+	q := s.queue(id)
+	damageBefore, previous, open := s.damage, queue.Seq(0), false
+	hole := func(first []byte) {
+		s.damage++
+		if k == frameMessage && !open {
+			from := previous + 1
+			if len(first) == 8 {
+				from = max(from, seqOf(first))
+			}
+			q.gaps, open = append(q.gaps, gap{from, math.MaxUint64}), true
+		}
+	}
+	intact := 0
+	s.file.Walk(b, func(item boltpage.Item) {
+		key, ok := verifyRecord(k, id, item.Key, item.Value)
+		var l location
+		if ok {
+			l, _, ok = s.locate(k, item.Value, 0, item.At)
+		}
+		switch {
+		case !ok || (k == recordID && len(item.Value) != checksumSize+8):
+			hole(nil)
+			if k == frameMessage && key.seq != 0 {
+				q.unreadable = append(q.unreadable, key.seq)
+			}
+			return
+		case k == frameMessage:
+			if open {
+				q.gaps[len(q.gaps)-1].last = key.seq - 1
+			}
+			q.messages[key.seq], previous, open = l, key.seq, false
+		case k == recordID:
+			q.ids[key.seq] = binary.BigEndian.Uint64(item.Value[checksumSize:])
+		default:
+			q.others[key] = l
+		}
+		intact++
+	}, hole)
+
+	if intact == 0 && s.damage > damageBefore && k != frameMessage {
+		s.rootMissing = true // this may be a bucket of messages with a damaged name
+	}
+	switch k {
+	case frameChange, recordID:
+		q.stateLost = q.stateLost || s.damage > damageBefore
+	case frameMessage:
+		q.hasBucket, q.missingDigest = true, b.Sequence
+		for seq := range q.messages {
+			q.missingDigest -= digest(id, seq)
+		}
+		if q.missingDigest != 0 && len(q.gaps) == 0 {
+			s.damage++
+		}
+	}
+}

@@ -1,0 +1,243 @@
+package store
+
+import (
+	"encoding/binary"
+	"fmt"
+	"iter"
+	"maps"
+	"math"
+	"slices"
+
+	"qdrouter/broker/queue"
+	"qdrouter/internal/boltpage"
+)
+
+// Where the tree has a gap, its messages often still exist: in leaves below a destroyed branch, in freed pages or in old
+// commits. These are spares. Consumed messages linger in the same places, so a spare is certain only if the bucket's
+// digest, a sum over the sequence numbers of all its messages, proves which messages the gaps contained.
+
+// repairState is what a survey knows about the damage to a queue's bucket of messages.
+type repairState struct {
+	hasBucket     bool
+	missingDigest uint64      // the bucket's digest minus those of its intact messages
+	gaps          []gap       // in the order of the tree
+	unreadable    []queue.Seq // keys of damaged records
+	spares        map[recordKey]location
+	reused        bool // spares contradict other records: a deleted queue had the same id
+}
+
+// A gap is a range of sequence numbers in which messages may be missing.
+type gap struct{ first, last queue.Seq }
+
+const (
+	// guessedIDs is how many queue ids, from 1, are tried on records whose queue is unknown.
+	guessedIDs = 256
+	// maxGapSearch bounds the sequence numbers tried against a digest.
+	maxGapSearch = 1 << 26
+)
+
+// repairFile fills the gaps of the tree with spares, and determines what is lost.
+func (s *surveyor) repairFile(old []journalCommit) {
+	if s.damage == 0 && !s.rootUnproven {
+		return
+	}
+	if s.unlisted || s.rootUnproven {
+		s.findDefinitions(old)
+	}
+	if s.unlisted && s.rootMissing {
+		for id := range queue.ID(guessedIDs) {
+			s.queue(id + 1)
+		}
+	}
+	s.findSpares(old)
+	recovered := 0
+	for id, q := range s.queues {
+		before := len(q.messages)
+		s.fillGaps(id, q)
+		recovered += len(q.messages) - before
+	}
+	if recovered > 0 {
+		s.report.Notes = append(s.report.Notes, fmt.Sprintf("%d messages were found outside the intact part of queues.db.", recovered))
+	}
+}
+
+// findDefinitions looks for the latest definitions of queues that have none.
+func (s *surveyor) findDefinitions(old []journalCommit) {
+	offer := func(key, record []byte) {
+		id, found, err := parseQueueRecord(key, record)
+		if !s.usable(err) {
+			return
+		}
+		if q := s.queue(id); q.record == nil || (q.outdated && found.Last >= q.record.Last) {
+			q.record, q.outdated = found, true
+		}
+	}
+	s.file.Scan(func(item boltpage.Item) { offer(item.Key, item.Value) })
+	for _, cm := range old {
+		for f := range cm.intactFrames() {
+			if f.kind() == frameQueue {
+				offer(queueKey(f.queue()), f.record())
+			}
+		}
+	}
+}
+
+// findSpares collects the messages and pieces that exist anywhere and are not in the intact part of the tree.
+func (s *surveyor) findSpares(old []journalCommit) {
+	ids := slices.Sorted(maps.Keys(s.queues))
+	s.file.Scan(func(item boltpage.Item) {
+		k := frameMessage
+		if len(item.Key) == 12 {
+			k = framePiece
+		} else if len(item.Value) < checksumSize || parseMessage(item.Value[checksumSize:], new(queue.Message)) != nil {
+			return
+		}
+		for i, id := range ids { // only the checksum tells the queue of a record
+			if key, ok := verifyRecord(k, id, item.Key, item.Value); ok {
+				s.addSpare(id, key, item.Value, 0, item.At)
+				ids[0], ids[i] = id, ids[0] // its neighbours belong to the same queue
+				return
+			}
+		}
+	})
+	for _, cm := range old {
+		for f, at := range cm.intactFrames() {
+			if key, ok := f.recordKey(); ok && key.kind != frameChange && s.queues[f.queue()] != nil {
+				s.addSpare(f.queue(), key, f.record(), cm.source, at+headerSize)
+			}
+		}
+	}
+}
+
+func (s *surveyor) addSpare(id queue.ID, key recordKey, record []byte, source uint8, at int64) {
+	q := s.queues[id]
+	l, m, ok := s.locate(key.kind, record, source, at)
+	if !ok {
+		return
+	}
+	known, ok := q.others[key]
+	if key.kind == frameMessage {
+		known, ok = q.messages[key.seq]
+	}
+	if ok {
+		q.reused = q.reused || known.checksum != l.checksum
+		return
+	}
+	if known, ok = q.spares[key]; ok && known.checksum != l.checksum {
+		q.reused = true
+		var other queue.Message
+		if _, content, err := s.read(known, key.kind, id, key.seq); err == nil && parseMessage(content, &other) == nil && other.Arrived > m.Arrived {
+			return
+		}
+	}
+	if q.spares == nil {
+		q.spares = map[recordKey]location{}
+	}
+	q.spares[key] = l
+}
+
+func (s *surveyor) fillGaps(id queue.ID, q *surveyedQueue) {
+	last := queue.Seq(math.MaxUint64)
+	if q.record != nil && !q.outdated {
+		last = q.record.Last
+	}
+	if (!q.hasBucket && s.rootMissing && last > 0) || (q.missingDigest != 0 && len(q.gaps) == 0) {
+		q.gaps = []gap{{1, last}}
+		q.doubtAll()
+	}
+	var inGaps []queue.Seq
+	for key, l := range q.spares {
+		if key.kind != frameMessage {
+			continue
+		}
+		if key.seq > last && s.rootUnproven { // it arrived after this root was written
+			l.uncertain = true
+			q.messages[key.seq] = l
+		} else if key.seq > last {
+			q.reused = true
+		} else if q.inGap(key.seq) {
+			inGaps = append(inGaps, key.seq)
+		}
+	}
+	if len(q.gaps) == 0 {
+		return
+	}
+	missing, proven := q.proveMissing(id, last, inGaps)
+	if !proven {
+		missing, q.moreLost = append(inGaps, slices.DeleteFunc(q.unreadable, func(seq queue.Seq) bool { return !q.inGap(seq) })...), true
+	}
+	for _, seq := range missing {
+		if l, ok := q.spares[recordKey{seq: seq, kind: frameMessage}]; ok {
+			l.uncertain = !proven || q.reused
+			q.messages[seq] = l
+		} else if _, ok := q.messages[seq]; !ok {
+			q.lost[seq] = true
+		}
+	}
+}
+
+func (q *surveyedQueue) inGap(seq queue.Seq) bool {
+	_, found := slices.BinarySearchFunc(q.gaps, seq, func(g gap, seq queue.Seq) int {
+		if g.last < seq {
+			return -1
+		} else if g.first > seq {
+			return 1
+		}
+		return 0
+	})
+	return found
+}
+
+// proveMissing returns the messages that the gaps contained, if a likely guess matches the digest. Queues are mostly
+// consumed from the head, so each guess is the end of a list: of all numbers in the gaps, of those that left a trace,
+// or of the keys of damaged records.
+func (q *surveyedQueue) proveMissing(id queue.ID, last queue.Seq, spares []queue.Seq) (missing []queue.Seq, proven bool) {
+	if !q.hasBucket {
+		return nil, false
+	}
+	all := func(yield func(queue.Seq) bool) {
+		for _, g := range slices.Backward(q.gaps) {
+			for seq := min(g.last, last); seq >= max(g.first, 1); seq-- {
+				if !yield(seq) {
+					return
+				}
+			}
+		}
+	}
+	for _, guess := range []iter.Seq[queue.Seq]{all, descending(slices.Concat(spares, q.unreadable)), descending(q.unreadable)} {
+		n, rest := 0, q.missingDigest
+		for seq := range guess {
+			if rest == 0 || n == maxGapSearch {
+				break
+			}
+			n, rest = n+1, rest-digest(id, seq)
+		}
+		if rest != 0 {
+			continue
+		}
+		for seq := range guess {
+			if len(missing) == n {
+				break
+			}
+			missing = append(missing, seq)
+		}
+		return missing, true
+	}
+	return nil, false
+}
+
+func descending(seqs []queue.Seq) iter.Seq[queue.Seq] {
+	sorted := slices.Compact(slices.Sorted(slices.Values(seqs)))
+	slices.Reverse(sorted)
+	return slices.Values(sorted)
+}
+
+// recordKey returns the key under which the file stores the record of a frame, if it stores it.
+func (f frame) recordKey() (key recordKey, ok bool) {
+	key = recordKey{seq: f.seq(), kind: f.kind()}
+	if key.kind == framePiece && len(f.content()) >= 4 {
+		key.piece = binary.BigEndian.Uint32(f.content())
+		return key, true
+	}
+	return key, key.kind == frameMessage || key.kind == frameChange
+}
