@@ -62,6 +62,10 @@ var clusterTypes = []EntityType{
 				Description: "newest version of the cluster protocol that this member speaks"},
 			{Name: "commonProtocolVersion", Type: Integer, Graph: true,
 				Description: "highest version of the cluster protocol that all members speak; an absent member counts at its last known version"},
+			{Name: "pendingOperations", Type: Integer, Graph: true,
+				Description: "brokerMember operations that this router answered with the state begun, and that have not finished"},
+			{Name: "lastOperationError", Type: String,
+				Description: "why the last of those operations failed; absent if it succeeded"},
 		},
 	},
 	{

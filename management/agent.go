@@ -85,8 +85,9 @@ type Agent struct {
 	// What was made for queues: the addresses that are waypoints, and the identities of link routes by template.
 	waypoints      map[string]*waypoint
 	templateRoutes map[string][]string
-	leaving        map[string]bool  // brokers that go when their queues have drained
-	shadowed       map[string]*kind // by identity, objects of the core that 1.19 would have in its configuration too
+	leaving        map[string]bool      // brokers that go when their queues have drained
+	shadowed       map[string]*kind     // by identity, objects of the core that 1.19 would have in its configuration too
+	memberOps      map[string]memberOps // by cluster name
 	router         *entity
 	counters       map[string]int64 // next number, by type name
 	readers        readers

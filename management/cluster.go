@@ -1,6 +1,7 @@
 package management
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -26,6 +27,7 @@ func refreshCluster(a *Agent, e *entity, attrs map[string]any) {
 	attrs["clusterName"], attrs["memberID"], attrs["publishedURL"] = m.Name(), s.Member, orNull(s.URL)
 	attrs["clusterSize"], attrs["memberIDs"], attrs["lastContactMs"] = int64(len(s.Members)), strings.Join(s.Members, ";"), s.Contact.Milliseconds()
 	attrs["protocolVersion"], attrs["commonProtocolVersion"] = int64(s.Version), int64(m.CommonVersion())
+	attrs["pendingOperations"], attrs["lastOperationError"] = a.memberOps[m.Name()].pending, orNull(a.memberOps[m.Name()].lastError)
 }
 
 // A memberRow is a member of a cluster, with the last entry that a majority has.
@@ -86,20 +88,20 @@ func (a *Agent) eachCluster(f func(name string, m *cluster.Member)) {
 }
 
 // memberOp makes an operation of the members of clusters.
-func memberOp(do func(m *cluster.Member, id string) error) coreOp {
+func memberOp(do func(o cluster.Operator, id string) error) coreOp {
 	return func(a *Agent, k *kind, req *Request) (any, error) {
 		key, err := selector(req)
 		if err != nil {
 			return nil, err
 		}
-		var found []func() error
+		var found []memberAction
 		for _, row := range memberRows(a, Asker{}).(*snapshot[memberRow]).rows {
 			if row.identity() != req.text(key) && row.Member != req.text(key) {
 				continue
 			}
 			a.eachCluster(func(name string, m *cluster.Member) {
 				if name == row.cluster {
-					found = append(found, func() error { return do(m, row.Member) })
+					found = append(found, memberAction{name, func() error { return do(operatorOf(m, req), row.Member) }})
 				}
 			})
 		}
@@ -121,10 +123,10 @@ func addMember(a *Agent, k *kind, req *Request) (any, error) {
 		return nil, err
 	}
 	address, _ := args["address"].(string)
-	var found []func() error
+	var found []memberAction
 	a.eachCluster(func(name string, m *cluster.Member) {
 		if id, ok := strings.CutPrefix(req.text(key), name+"/"); ok || key == "name" {
-			found = append(found, func() error { return m.Add(id, address) })
+			found = append(found, memberAction{name, func() error { return operatorOf(m, req).Add(id, address) }})
 		}
 	})
 	if len(found) != 1 {
@@ -133,11 +135,27 @@ func addMember(a *Agent, k *kind, req *Request) (any, error) {
 	return a.begin(req, req.text(key), found[0])
 }
 
-// begin does something to a member. That may take as long as an election, and the agent has other things to do: then the answer
-// is that it has begun, and the log says if it fails.
-func (a *Agent) begin(req *Request, member string, do func() error) (any, error) {
+func operatorOf(m *cluster.Member, req *Request) cluster.Operator {
+	return m.As(cmp.Or(req.requester.User, "anonymous"))
+}
+
+// A memberAction is an operation on a member of a cluster, ready to run.
+type memberAction struct {
+	cluster string
+	run     func() error
+}
+
+// memberOps tracks the operations on one cluster that were answered with the state "begun".
+type memberOps struct {
+	pending   int64
+	lastError string // cleared when the next such operation begins
+}
+
+// begin runs an operation on a member. If it outlasts memberPatience, the reply has the state "begun", and the result appears later
+// in the attributes of the brokerCluster and in the log.
+func (a *Agent) begin(req *Request, member string, action memberAction) (any, error) {
 	op, done := req.text("operation"), make(chan error, 1)
-	go func() { done <- do() }()
+	go func() { done <- action.run() }()
 	select {
 	case err := <-done:
 		if err != nil {
@@ -146,10 +164,21 @@ func (a *Agent) begin(req *Request, member string, do func() error) (any, error)
 		return amqp.Map{{Key: "state", Value: "done"}}, nil
 	case <-time.After(memberPatience):
 	}
+	if a.memberOps == nil {
+		a.memberOps = map[string]memberOps{}
+	}
+	a.memberOps[action.cluster] = memberOps{pending: a.memberOps[action.cluster].pending + 1}
 	go func() {
-		if err := <-done; err != nil && !errors.Is(err, context.Canceled) {
-			a.errorf("%s of the member %s: %s", op, member, oneLine(err))
+		err := <-done
+		a.mu.Lock()
+		defer a.mu.Unlock()
+		ops := a.memberOps[action.cluster]
+		ops.pending--
+		if err != nil && !errors.Is(err, context.Canceled) {
+			ops.lastError = fmt.Sprintf("%s of the member %s: %s", op, member, oneLine(err))
+			a.errorf("%s", ops.lastError)
 		}
+		a.memberOps[action.cluster] = ops
 	}()
 	return amqp.Map{{Key: "state", Value: "begun"}}, nil
 }
@@ -157,14 +186,6 @@ func (a *Agent) begin(req *Request, member string, do func() error) (any, error)
 // memberPatience is how long an operation may keep the agent: one that ends the part of this router waits for the agent. It is longer
 // than members wait for one that does not answer, so that who asks hears why he is refused.
 const memberPatience = 1500 * time.Millisecond
-
-func recoverCluster(m *cluster.Member, id string) error {
-	if m.Status().Member != id {
-		return fmt.Errorf("only the member of the router that is asked can be recovered: ask that of %s", id)
-	}
-	_, err := m.Recover()
-	return err
-}
 
 // BrokerOpened puts a clustered broker into service when this router has become the leader.
 func (a *Agent) BrokerOpened(name string) {

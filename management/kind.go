@@ -191,12 +191,12 @@ func newKinds() []*kind {
 			rows: memberRows, live: true,
 			coreOps: map[string]coreOp{
 				opQuery: coreQuery, opRead: coreRead,
-				"TRANSFER": memberOp((*cluster.Member).Transfer),
+				"TRANSFER": memberOp(cluster.Operator.Transfer),
 				"ADD":      addMember,
-				"REMOVE":   memberOp((*cluster.Member).Remove),
-				"STOP":     memberOp((*cluster.Member).Stop),
-				"STOP-ALL": memberOp(func(m *cluster.Member, _ string) error { return m.StopAll() }),
-				"RECOVER":  memberOp(recoverCluster),
+				"REMOVE":   memberOp(cluster.Operator.Remove),
+				"STOP":     memberOp(cluster.Operator.Stop),
+				"STOP-ALL": memberOp(func(o cluster.Operator, _ string) error { return o.StopAll() }),
+				"RECOVER":  memberOp(cluster.Operator.Recover),
 			},
 		},
 		"queue": {

@@ -141,7 +141,9 @@ func (t *clusterTool) load(ctx context.Context) error {
 		m := clusterMember{text(0), text(1), text(2), text(3), text(4), text(5), text(6), 0, 0, 0}
 		m.behind, _ = row[7].(int64)
 		m.last, _ = row[8].(int64)
-		m.version, _ = row[9].(int64)
+		if i := table.Column("protocolVersion"); i >= 0 { // older routers do not have it
+			m.version, _ = row[i].(int64)
+		}
 		t.members = append(t.members, m)
 	}
 	if len(t.members) == 0 {
@@ -250,26 +252,65 @@ func (t *clusterTool) operate(ctx context.Context, op, warning, id string, state
 
 var errCanceled = client.Failf("ClusterError", "Operation canceled")
 
+// invoke requests an operation on a member, and returns when the router has carried it out.
 func (t *clusterTool) invoke(ctx context.Context, op, identity string, args client.Map) error {
-	_, err := t.agent.Invoke(ctx, op, args.With("type", config.LongName("brokerMember")).With("identity", identity), nil)
-	return err
+	reply, err := t.agent.Invoke(ctx, op, args.With("type", config.LongName("brokerMember")).With("identity", identity), nil)
+	if body, _ := reply.(client.Map); err != nil || body.Text("state") != "begun" {
+		return err
+	}
+	for end := time.Now().Add(memberLimit); time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
+		if pending, err := t.pending(ctx, identity); err != nil || !pending {
+			return err
+		}
+	}
+	return client.Failf("ClusterError", "%s of the member %s has not finished after %v; it may still take effect", op, identity, memberLimit)
 }
 
-// memberLimit is how long a member may take to do as it was told.
-const memberLimit = 30 * time.Second
+// pending reports whether an operation on a member's cluster is still running. Otherwise it returns the error of the last one.
+func (t *clusterTool) pending(ctx context.Context, identity string) (bool, error) {
+	table, err := t.agent.Query(ctx, config.LongName("brokerCluster"), nil, 0)
+	if err != nil || table.Column("pendingOperations") < 0 { // with an older router, only the member's state tells
+		return false, err
+	}
+	for row := range table.All() {
+		if !strings.HasPrefix(identity, fmt.Sprint(row[table.Column("name")], "/")) {
+			continue
+		}
+		if n, _ := row[table.Column("pendingOperations")].(int64); n > 0 {
+			return true, nil
+		}
+		if i := table.Column("lastOperationError"); i >= 0 && row[i] != nil {
+			return false, client.Failf("ClusterError", "%v", row[i])
+		}
+	}
+	return false, nil
+}
 
-// await returns when a member has one of these states. The router answers what takes long before it knows how that ends.
+// How long a member may take to reach a state, and to catch up.
+const (
+	memberLimit  = 30 * time.Second
+	catchUpLimit = time.Hour
+)
+
+// await returns when a member has one of these states.
 func (t *clusterTool) await(ctx context.Context, identity string, states ...string) error {
-	for end := time.Now().Add(memberLimit); ; time.Sleep(100 * time.Millisecond) {
+	for start, limit := time.Now(), memberLimit; ; time.Sleep(100 * time.Millisecond) {
 		if err := t.load(ctx); err != nil {
 			return err
 		}
 		m, _ := t.member(identity)
-		if slices.Contains(states, m.status) {
+		switch {
+		case slices.Contains(states, m.status):
 			return nil
-		}
-		if time.Now().After(end) {
-			return client.Failf("ClusterError", "The member %s is still %s; the log of the router may say why", identity, cmp.Or(m.status, "left out"))
+		case time.Since(start) < limit:
+		case m.status == "CATCH-UP" && limit == memberLimit && slices.Contains(states, "READY"):
+			limit = catchUpLimit
+			fmt.Fprintf(t.streams.Out, "The member %s is catching up. It continues if you interrupt this command.\n", m.id)
+			if err := t.streams.Flush(); err != nil {
+				return err
+			}
+		default:
+			return client.Failf("ClusterError", "The member %s is still %s: %s", identity, cmp.Or(m.status, "left out"), cmp.Or(m.reason, "see the log of its router"))
 		}
 	}
 }
@@ -289,7 +330,7 @@ func (t *clusterTool) add(ctx context.Context, member string) error {
 	if err := t.invoke(ctx, "ADD", identity, client.Map{{Key: "address", Value: address}}); err != nil {
 		return err
 	}
-	return t.await(ctx, identity, "CATCH-UP", "READY", "ACTIVE")
+	return t.await(ctx, identity, "READY", "ACTIVE")
 }
 
 // stopAll returns when no member that answers runs any more.
@@ -309,9 +350,18 @@ func (t *clusterTool) stopAll(ctx context.Context) error {
 			return err
 		}
 	}
+	margin := map[string]int{} // by cluster: silent members minus stopped ones
 	for _, m := range t.members {
-		if m.status == "SILENT" {
-			fmt.Fprintf(t.streams.Out, "The member %s does not answer: it is not known to have stopped.\n", m.id)
+		if m.status != "SILENT" {
+			margin[m.cluster]--
+			continue
+		}
+		margin[m.cluster]++
+		fmt.Fprintf(t.streams.Out, "The member %s does not answer: it is not known to have stopped.\n", m.id)
+	}
+	for name, silent := range margin {
+		if silent > 0 {
+			return client.Failf("ClusterError", "A majority of the cluster %s did not answer, and may still be running", name)
 		}
 	}
 	return nil
