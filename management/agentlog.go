@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"qdrouter/amqp"
 	"qdrouter/config"
@@ -48,6 +49,10 @@ func (a *Agent) logResponse(req *Request, resp *Response) {
 	}
 	if p, ok := resp.Body.(*page); ok {
 		a.debugf("Agent response: %d %s, rows %d to %d of %d, to %s", resp.Status, resp.Description, p.from, p.to, p.total, req.ReplyTo)
+		return
+	}
+	if strings.EqualFold(req.text("operation"), opBackupRead) { // the body has stored messages
+		a.debugf("Agent response: %d %s, to %s", resp.Status, resp.Description, req.ReplyTo)
 		return
 	}
 	a.debugf("Agent response: %d %s body=%s to %s", resp.Status, resp.Description, appendLogged(nil, "", resp.Body), req.ReplyTo)

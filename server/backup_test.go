@@ -226,8 +226,11 @@ func TestBackupNeedsFullRightsAndIsLoggedOnce(t *testing.T) {
 	r.logged("user 'boss'")
 	var lines []string
 	for _, e := range r.logs.Recent(0) {
-		if e.Module == "AGENT" && strings.Contains(strings.ToLower(e.Text), " backup") {
+		if strings.HasPrefix(e.Text, "Performed backup") {
 			lines = append(lines, e.Text)
+		}
+		if e.Module == "AGENT" && strings.Contains(e.Text, "qdrouter backup") {
+			t.Errorf("the log has the contents of the backup: %.200s", e.Text)
 		}
 	}
 	if len(lines) != 1 || !strings.Contains(lines[0], "'boss'") {
