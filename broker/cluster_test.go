@@ -595,10 +595,15 @@ func TestAllStopLeavesEqualStores(t *testing.T) {
 	found := map[string]bool{}
 	for id, m := range f.all {
 		f.state(id, cluster.Stopped)
-		alone := t.TempDir() // without journals and log
+		alone := t.TempDir() // with empty journals and no log
 		data, err := os.ReadFile(filepath.Join(m.dir, "queues.db"))
 		if err := errors.Join(err, os.WriteFile(filepath.Join(alone, "queues.db"), data, 0o600)); err != nil {
 			t.Fatal(err)
+		}
+		for _, journal := range []string{"journal.0", "journal.1"} {
+			if err := os.WriteFile(filepath.Join(alone, journal), nil, 0o600); err != nil {
+				t.Fatal(err)
+			}
 		}
 		s, err := store.Open(alone, store.Options{})
 		if err != nil {

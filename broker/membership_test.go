@@ -17,9 +17,8 @@ import (
 	"testing"
 	"time"
 
-	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
-
 	"qdrouter/broker/cluster"
+	"qdrouter/internal/raftlog"
 )
 
 // A member that is removed under load stays out, though it runs, until it is added. Nothing is removed that a majority needs.
@@ -99,9 +98,9 @@ func TestHalfADirectory(t *testing.T) {
 	f.sendOne(newLedger(), 1)
 	f.agree()
 	m := f.all[f.other(f.whole())]
-	for _, lost := range []string{"log.db", "snapshot.json", "queues.db"} {
+	for _, lost := range []string{"log.db", "log", "snapshot.json", "queues.db"} {
 		f.stop(m.id)
-		if err := os.Remove(filepath.Join(m.dir, lost)); err != nil {
+		if err := os.RemoveAll(filepath.Join(m.dir, lost)); err != nil {
 			t.Fatal(err)
 		}
 		f.divide(nil, []string{m.id})
@@ -111,6 +110,8 @@ func TestHalfADirectory(t *testing.T) {
 		}
 		f.divide()
 		f.whole()
+		joined := m.Status().Last
+		until(t, "entries in its new log", func() bool { return m.Status().Last > joined })
 	}
 	f.stop(m.id)
 	if r, err := cluster.MarkClean(m.dir); err != nil || r.Messages == 0 {
@@ -134,7 +135,7 @@ func TestFlippedBitInTheLog(t *testing.T) {
 		f.sendOne(l, 1)
 	}
 	flip := func(id string) {
-		file, err := os.OpenFile(filepath.Join(f.all[id].dir, "log.db"), os.O_RDWR, 0)
+		file, err := os.OpenFile(lastSegment(t, f.all[id].dir), os.O_RDWR, 0)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -159,6 +160,16 @@ func TestFlippedBitInTheLog(t *testing.T) {
 	f.whole()
 	f.stop(leader)
 	f.load(l, 0, 1)()
+}
+
+// lastSegment returns the path of the newest file of a member's Raft log.
+func lastSegment(t *testing.T, dir string) string {
+	t.Helper()
+	paths, _ := filepath.Glob(filepath.Join(dir, raftlog.SegmentDir, "*.seg"))
+	if len(paths) == 0 {
+		t.Fatalf("%s has no log segment", dir)
+	}
+	return paths[len(paths)-1]
 }
 
 // cleanAlike holds that stores were stopped together, and have the same.
@@ -244,13 +255,12 @@ func TestLastMemberKeepsWhatItHas(t *testing.T) {
 	f := newFleet(t, 2)
 	f.start()
 	m := f.all[f.whole()]
-	path := filepath.Join(m.dir, "log.db")
 	for range 5 {
 		f.sendOne(newLedger(), 1)
 	}
 	f.stop(m.id)
 	f.stop(f.other(m.id))
-	logs, err := raftboltdb.NewBoltStore(path)
+	logs, err := raftlog.Open(m.dir)
 	if err != nil || errors.Join(logs.DeleteRange(3, 1000), logs.Close()) != nil {
 		t.Fatal("the log cannot be cut", err)
 	}
@@ -261,6 +271,7 @@ func TestLastMemberKeepsWhatItHas(t *testing.T) {
 	}
 	f.sendOne(newLedger(), 100)
 	f.stop(m.id)
+	path := lastSegment(t, m.dir)
 	data, _ := os.ReadFile(path)
 	if err := os.WriteFile(path, bytes.ReplaceAll(data, []byte("xxxxxxxx"), []byte("xxxxxxxy")), 0o600); err != nil {
 		t.Fatal(err)

@@ -194,6 +194,7 @@ func clusterSamples(m *cluster.Member) []web.Sample {
 		{Name: "qdr_cluster_leads", Help: "1 while this member has the queues of the cluster", Labels: labels, Value: leads},
 		{Name: "qdr_cluster_stalled", Help: "1 while this member is not among a majority", Labels: labels, Value: stalled},
 		{Name: "qdr_cluster_members_ready", Help: "members that lead or follow, as this one knows them", Labels: labels, Value: float64(ready)},
+		{Name: "qdr_cluster_log_bytes", Help: "size of this member's Raft log on disk", Labels: labels, Value: float64(m.LogSize())},
 	}
 }
 

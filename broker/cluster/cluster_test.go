@@ -54,7 +54,8 @@ func TestDecide(t *testing.T) {
 
 // What a leader proposes takes effect from the first entry to the last without a gap, and only while it leads.
 func TestEntriesOfATerm(t *testing.T) {
-	s := &state{dir: t.TempDir(), fail: func(err error) { t.Error(err) }, changed: func() {}, applying: new(task)}
+	log := raft.NewInmemStore()
+	s := &state{dir: t.TempDir(), fail: func(err error) { t.Error(err) }, changed: func() {}, applying: new(task), getLog: log.GetLog}
 	s.open = func() (*store.Store, error) { return store.Open(s.dir, store.Options{Memory: 1 << 20}) }
 	if err := s.start(); err != nil {
 		t.Fatal(err)
@@ -67,7 +68,9 @@ func TestEntriesOfATerm(t *testing.T) {
 	apply := func(kind byte, office, number uint64, data []byte, want any) {
 		t.Helper()
 		index++
-		if got := s.Apply(&raft.Log{Index: index, Term: 1, Data: append(newEntry(kind, office, number, 0), data...)}); got != want {
+		l := &raft.Log{Index: index, Term: 1, Data: append(newEntry(kind, office, number, 0), data...)}
+		log.StoreLog(l)
+		if got := s.Apply(l); got != want {
 			t.Errorf("entry %d: %v, want %v", index, got, want)
 		}
 	}
@@ -115,18 +118,6 @@ func TestEntriesOfATerm(t *testing.T) {
 	})
 	if want := "first, in parts, last"; string(bytes.Join(got, []byte(", "))) != want {
 		t.Errorf("the store has %s, want %s", got, want)
-	}
-}
-
-// The log is kept for who was away, but not without an end, and never shorter than one batch may be.
-func TestKeptLog(t *testing.T) {
-	for _, test := range []struct {
-		entries, octets int64
-		want            uint64
-	}{{0, 0, 1024}, {10, 0, 1 << 18}, {100, 100 << 10, 1 << 18}, {100, 100 * 16 << 10, 16 << 10}, {5, 5 << 20, 1024}} {
-		if got := keptOf(test.entries, test.octets); got != test.want {
-			t.Errorf("of %d entries with %d octets %d are kept, want %d", test.entries, test.octets, got, test.want)
-		}
 	}
 }
 

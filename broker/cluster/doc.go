@@ -22,9 +22,10 @@
 //
 // The directory of a member holds, besides the files of its store,
 //
-//	log.db         the log, a bbolt file; each entry with a checksum
+//	log.db, log/   the Raft log and the votes; see package raftlog. A [trimmer] bounds its size
 //	snapshot.json  up to where the log may be cut, and who the members were then
 //	incoming.db    the store of another member, which takes the place of this one's
+//	members.json   the last known protocol version of each member; see [Version]
 //
 // # The start
 //

@@ -3,16 +3,29 @@ package cluster
 import (
 	"encoding/binary"
 	"encoding/json"
-	"errors"
+	"fmt"
+
+	"qdrouter/broker/store"
+	"qdrouter/internal/format"
 )
 
-// maxEntry is how many octets of operations an entry of the log has at most. Members get several at once.
-const maxEntry = 1 << 20
+// Format versions of what members store and exchange. Call [Member.RequireVersion] before writing a later one.
+const (
+	entryVersion    = 1
+	markVersion     = 1
+	snapshotVersion = 1
+)
+
+// maxEntry is the size at which an entry is closed. A larger batch is split into parts, so that neither the timeout of a
+// request nor a member's memory has to cover all of it.
+const maxEntry = 256 << 10
 
 // An entry of the log is its kind, the term of office that it was proposed in, its number in that, and operations:
 //
 //	kind 1, office 8, number 8   octets, big-endian
 //	operations                   see store.AppendOps
+//
+// This is version 1. An entry of a later version starts with entryVersioned and one byte of version.
 type entry []byte
 
 // Kinds of entries.
@@ -21,6 +34,8 @@ const (
 	entryPart  byte = 'p' // more of the same batch follows
 	entryWhole byte = 'w'
 	entryNotes byte = 'n' // has members compare what they have; of no term. The one before all stop has a shutdown id in place of operations
+
+	entryVersioned byte = 'v'
 )
 
 const entryHeader = 17
@@ -35,7 +50,30 @@ func (e entry) office() uint64 { return binary.BigEndian.Uint64(e[1:]) }
 func (e entry) number() uint64 { return binary.BigEndian.Uint64(e[9:]) }
 func (e entry) ops() []byte    { return e[entryHeader:] }
 
+// check returns an error unless this release can apply the entry.
+func (e entry) check() error {
+	if len(e) >= 2 && e.kind() == entryVersioned {
+		if err := format.Check("the entry", uint64(e[1]), entryVersion); err != nil {
+			return err
+		}
+	}
+	if len(e) == 0 {
+		return errLogDamaged // see [watched.GetLog]
+	}
+	switch e.kind() {
+	case entryOpen, entryPart, entryWhole, entryNotes:
+	default:
+		return format.Unknown("the entry", fmt.Sprintf("kind %#02x", e.kind()))
+	}
+	if len(e) < entryHeader {
+		return errLogDamaged
+	}
+	return nil
+}
+
 // A mark is how far the store of a member is. It is stored with the operations that it is about.
+//
+// Version 1 starts with the big-endian index, and so with a zero byte. A later version starts with its number.
 type mark struct {
 	Cluster string // random id of the cluster
 	Index   uint64 // of the last entry that took effect
@@ -56,14 +94,28 @@ func parseMark(b []byte) (m mark, err error) {
 	if b == nil {
 		return m, nil // a broker on its own had the store
 	}
-	if len(b) < 32 {
-		return m, errors.New("the store does not say how far it is")
+	if len(b) > 0 {
+		if err := format.Check("the store's position in the Raft log", uint64(b[0]), markVersion); err != nil {
+			return m, err
+		}
+	}
+	if len(b) < 32 || b[0] != 0 {
+		return m, fmt.Errorf("%w: its position in the Raft log is invalid", store.ErrDamaged)
 	}
 	for i, n := range []*uint64{&m.Index, &m.Term, &m.Office, &m.Number} {
 		*n = binary.BigEndian.Uint64(b[8*i:])
 	}
 	m.Cluster = string(b[32:])
 	return m, nil
+}
+
+// check returns an error if a log with that entry cannot also have the entry at the mark. Raft never replaces a committed
+// entry, so a majority has lost its data, or one of its members was restored from a backup.
+func (m *mark) check(index, term uint64) error {
+	if (index < m.Index && term > m.Term) || (index == m.Index && term != m.Term) {
+		return fmt.Errorf("%w: the store has applied entry %d of term %d, but the log has entry %d of term %d", errDiverged, m.Index, m.Term, index, term)
+	}
+	return nil
 }
 
 func text(v any) []byte {

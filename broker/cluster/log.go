@@ -1,91 +1,99 @@
 package cluster
 
 import (
-	"bytes"
-	"encoding/binary"
 	"errors"
 	"fmt"
-	"hash/crc32"
-	"time"
+	"os"
 
 	"github.com/hashicorp/raft"
-	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
-	"go.etcd.io/bbolt"
 
-	"qdrouter/broker/store"
+	"qdrouter/internal/raftlog"
 )
 
-// errLogDamaged is what an entry is that comes back from the disk otherwise than it was written.
-var errLogDamaged = errors.New("its log is damaged")
+// A logReader is a Raft log in the current or the previous format.
+type logReader interface {
+	GetLog(index uint64, l *raft.Log) error
+	LastIndex() (uint64, error)
+	Close() error
+}
 
-// errMisfit is what a directory is of which a file is missing, or from another time than the others.
-var errMisfit = errors.New("its files do not belong together")
+// noLog stands for a log that does not exist or cannot be opened.
+type noLog struct{}
 
-// needsCopy reports whether a member that has failed so is mended by a copy of what the others have.
-func needsCopy(err error) bool { return errors.Is(err, errLogDamaged) || errors.Is(err, errMisfit) }
+func (noLog) GetLog(uint64, *raft.Log) error { return raft.ErrLogNotFound }
+func (noLog) LastIndex() (uint64, error)     { return 0, nil }
+func (noLog) Close() error                   { return nil }
 
-// fits returns why the member must not take part in the log with what it has, or nil. By its log it could be elected while its
-// store lacks messages; and raft ends the process for a gap.
+// openLog opens the member's log, after creating or migrating it if necessary. The store is open.
+func (m *Member) openLog() (*raftlog.Log, error) {
+	log, err := raftlog.Open(m.opt.Dir)
+	switch {
+	case errors.Is(err, os.ErrNotExist): // the votes are lost too, so the member has to join as a new one
+		if err = os.RemoveAll(snapshots{m.state}.path()); err == nil {
+			err = raftlog.Create(m.opt.Dir, nil)
+		}
+	case errors.Is(err, raftlog.ErrOtherFormat):
+		err = m.migrateLog()
+	default:
+		return log, err
+	}
+	if err != nil {
+		return nil, err
+	}
+	return raftlog.Open(m.opt.Dir)
+}
+
+// openLogReadOnly opens the log in dir without creating, changing or migrating a file.
+func openLogReadOnly(dir string) (logReader, error) {
+	log, err := raftlog.OpenReadOnly(dir)
+	switch {
+	case errors.Is(err, os.ErrNotExist):
+		return noLog{}, nil
+	case errors.Is(err, raftlog.ErrOtherFormat):
+		return openBoltLog(dir)
+	}
+	return log, err
+}
+
+// keyCurrentTerm is where Raft stores its term.
+const keyCurrentTerm = "CurrentTerm"
+
+// fits returns an error if the member's files contradict each other. Its log could otherwise win an election while its store
+// lacks messages, and Raft panics at a gap.
 func (m *Member) fits() error {
 	at, err := snapshots{m.state}.read()
 	if err != nil {
-		return fmt.Errorf("%w: %w", errMisfit, err)
-	}
-	if at.Index > 0 && m.state.mark.Cluster == "" || m.state.mark.Index < at.Stored {
-		return fmt.Errorf("%w: queues.db is older than snapshot.json", errMisfit)
-	}
-	if m.lastEntry().Index > at.Index && m.logs.GetLog(at.Index+1, new(raft.Log)) == raft.ErrLogNotFound {
-		return fmt.Errorf("%w: snapshot.json is missing, or older than log.db", errMisfit)
-	}
-	return nil
-}
-
-// A checkedLog has each entry with a checksum, which neither raft nor bbolt give it. Without one, what a single disk has damaged
-// would be passed on to the other members.
-type checkedLog struct{ *raftboltdb.BoltStore }
-
-func openLog(path string) (c checkedLog, err error) {
-	if err := store.Probe(path); err != nil {
-		return c, fmt.Errorf("%w; without this file the member gets a copy from the others", err)
-	}
-	c.BoltStore, err = raftboltdb.New(raftboltdb.Options{Path: path, MsgpackUseNewTimeFormat: true,
-		BoltOptions: &bbolt.Options{Timeout: time.Second, NoFreelistSync: true, FreelistType: bbolt.FreelistMapType}})
-	return c, err
-}
-
-var castagnoli = crc32.MakeTable(crc32.Castagnoli)
-
-func checksum(l *raft.Log) []byte {
-	b := binary.BigEndian.AppendUint64(make([]byte, 0, 17), l.Index)
-	b = append(binary.BigEndian.AppendUint64(b, l.Term), byte(l.Type))
-	return binary.BigEndian.AppendUint32(b[:0], crc32.Update(crc32.Checksum(b, castagnoli), castagnoli, l.Data))
-}
-
-// StoreLog is raft's.
-func (c checkedLog) StoreLog(l *raft.Log) error { return c.StoreLogs([]*raft.Log{l}) }
-
-// StoreLogs is raft's.
-func (c checkedLog) StoreLogs(list []*raft.Log) error {
-	checked := make([]*raft.Log, len(list))
-	for i, l := range list {
-		own := *l
-		own.Extensions, checked[i] = checksum(l), &own
-	}
-	return c.BoltStore.StoreLogs(checked)
-}
-
-// GetLog is raft's. Entries that an earlier version has written have no checksum.
-func (c checkedLog) GetLog(index uint64, l *raft.Log) error {
-	*l = raft.Log{}
-	err := store.Guarded(func() error { return c.BoltStore.GetLog(index, l) })
-	if err == raft.ErrLogNotFound {
 		return err
 	}
-	if err != nil || l.Index != index || len(l.Extensions) > 0 && !bytes.Equal(l.Extensions, checksum(l)) {
-		return fmt.Errorf("%w at entry %d", errLogDamaged, index)
+	mark, last := m.state.mark, m.lastEntry()
+	if (at.Index > 0 && mark.Cluster == "") || mark.Index < at.Stored {
+		return fmt.Errorf("%w: queues.db is older than snapshot.json", errMisfit)
 	}
-	l.Extensions = nil
+	if last.Index > at.Index && m.logs.GetLog(at.Index+1, new(raft.Log)) == raft.ErrLogNotFound {
+		return fmt.Errorf("%w: snapshot.json is missing, or older than the Raft log", errMisfit)
+	}
+	if term, err := m.segments.Load().GetUint64([]byte(keyCurrentTerm)); err != nil || term < last.Term {
+		return fmt.Errorf("%w: log.db is older than the entries of the Raft log", errMisfit)
+	}
+	var applied raft.Log
+	if m.logs.GetLog(min(mark.Index, last.Index), &applied) == nil && applied.Term > mark.Term {
+		return mark.check(applied.Index, applied.Term)
+	}
 	return nil
+}
+
+// dropStale deletes the entries up to the snapshot, unless the log has the snapshot's last entry. They may be uncommitted entries
+// of a former leader, which Raft would keep and later send to other members.
+func (m *Member) dropStale(log raft.LogStore) error {
+	at, err := snapshots{m.state}.read()
+	if err != nil {
+		return err
+	}
+	var l raft.Log
+	if err := m.logs.GetLog(at.Index, &l); errors.Is(err, errLogDamaged) || (err == nil && l.Term == at.Term) {
+		return nil
+	}
+	return log.DeleteRange(0, at.Index)
 }
 
 // GetLog is raft's. A damaged entry that has taken effect is as one that was cut from the log: who lacks it gets a copy of the store.

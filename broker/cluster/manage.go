@@ -6,8 +6,6 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
 	"slices"
 	"time"
 
@@ -75,7 +73,8 @@ func (m *Member) Status() Status {
 	s.Version, s.Versions, s.RequiredVersion = Version, m.versions.all(), m.versions.required(s.Cluster)
 	opened := m.state.store.Load()
 	s.NoRoom = m.noRoom.Load()
-	s.Stored, s.Full = len(opened.Definitions()) > 0, opened.Full() || s.NoRoom
+	s.Stored = opened == nil || len(opened.Definitions()) > 0 // a store that cannot be opened may have queues
+	s.Full = s.NoRoom || (opened != nil && opened.Full())
 	s.Applied, s.Notes = m.state.index.Load(), m.state.lastNotes()
 	if log := m.log.Load(); log != nil {
 		s.Logged, s.Last = true, log.LastIndex()
@@ -187,7 +186,6 @@ func (m *Member) survey() {
 		}
 		m.seen = answers
 		m.mu.Unlock()
-		m.trim()
 		if differs(m.state.lastNotes(), answers, len(m.peers())) {
 			m.opt.Logf("member %s has other messages than the others", m.opt.Member)
 			m.renew()
@@ -275,7 +273,8 @@ func (m *Member) Recover() (index uint64, err error) {
 		only := raft.Configuration{Servers: []raft.Server{{ID: c.LocalID, Address: raft.ServerAddress(m.address())}}}
 		// Its address is all that is asked of the transport.
 		_, transport := raft.NewInmemTransport(raft.ServerAddress(m.address()))
-		if err := raft.RecoverCluster(c, m.state, m.logs, m.logs, snapshots{m.state}, transport, only); err != nil {
+		segments := m.segments.Load()
+		if err := raft.RecoverCluster(c, m.state, segments, segments, snapshots{m.state}, transport, only); err != nil {
 			return err
 		}
 		end, err := snapshots{m.state}.read()
@@ -312,50 +311,6 @@ func (m *Member) yield(log *raft.Raft) {
 			log.LeadershipTransfer().Error()
 		}
 	}()
-}
-
-// renew has this member get a copy of what the others have. What it had is set aside.
-func (m *Member) renew() {
-	m.operate(func() error {
-		id := m.clusterID()
-		defer m.state.id.Store(&id) // it must not begin another cluster
-		return m.beginAnew("its data is not as it should be")
-	})
-}
-
-// beginAnew sets aside what the member has, while it takes no part in the log.
-func (m *Member) beginAnew(since string) error {
-	if err := m.shut(); err != nil {
-		m.opt.Logf("member %s: %v", m.opt.Member, err)
-	}
-	aside, err := setAside(m.opt.Dir)
-	if err == nil {
-		m.opt.Logf("member %s begins anew, since %s; what it had is in %s", m.opt.Member, since, aside)
-		err = m.open()
-	}
-	if err != nil {
-		m.fail(err)
-	}
-	return err
-}
-
-// setAside moves what a member has to a folder of its own, _cluster.bak.0001 and so on.
-func setAside(dir string) (aside string, err error) {
-	for n := 1; ; n++ {
-		aside = filepath.Join(dir, fmt.Sprintf("_cluster.bak.%04d", n))
-		if err = os.Mkdir(aside, 0o700); !errors.Is(err, os.ErrExist) {
-			break
-		}
-	}
-	if err != nil {
-		return "", err
-	}
-	for _, name := range []string{"queues.db", "journal.0", "journal.1", "incoming.db", "log.db", "snapshot.json"} {
-		if e := os.Rename(filepath.Join(dir, name), filepath.Join(aside, name)); err == nil && !errors.Is(e, os.ErrNotExist) {
-			err = e
-		}
-	}
-	return aside, err
 }
 
 // operate does something while this member takes no part in the log.

@@ -5,8 +5,8 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"math"
 	"net"
-	"os"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -18,6 +18,8 @@ import (
 
 	"qdrouter/broker/queue"
 	"qdrouter/broker/store"
+	"qdrouter/internal/format"
+	"qdrouter/internal/raftlog"
 )
 
 // A Peer is a member as the configuration has it.
@@ -75,11 +77,13 @@ type Member struct {
 	invited   invitations
 	greetings greetings
 	repeats   throttle
-	logs      checkedLog
-	transport *raft.NetworkTransport    // set before log is
-	log       atomic.Pointer[raft.Raft] // nil until it is part of a cluster
-	joining   atomic.Bool               // it knows too little to say whether it has a vote
-	founder   atomic.Bool               // it has begun the cluster
+	logs      logReader
+	segments  atomic.Pointer[raftlog.Log] // logs, for writing; nil if it is not open
+	trimmer   *trimmer                    // runs while log is set
+	transport *raft.NetworkTransport      // set before log is
+	log       atomic.Pointer[raft.Raft]   // nil until it is part of a cluster
+	joining   atomic.Bool                 // it knows too little to say whether it has a vote
+	founder   atomic.Bool                 // it has begun the cluster
 
 	writing, applying task          // of its log and of its store
 	silent            atomic.Bool   // one of them takes too long
@@ -88,7 +92,6 @@ type Member struct {
 	hole              atomic.Uint64 // an entry of the log that is damaged and has taken effect; 0 = none
 	damaged           atomic.Bool   // one that has not is
 	noRoom            atomic.Bool   // the last entries found none on the disk
-	entries, octets   atomic.Int64  // that were written to the log
 
 	ctx     context.Context // ends when the member is to do nothing more of its own accord
 	stop    context.CancelFunc
@@ -146,10 +149,11 @@ func New(o Options) (*Member, error) {
 	m.net, m.hangUp = context.WithCancel(context.Background())
 	m.ctx, m.stop = context.WithCancel(m.net)
 	m.streams = &streams{m: m, came: make(chan net.Conn), open: map[net.Conn]struct{}{}}
-	m.state = &state{dir: o.Dir, fail: m.fail, applying: &m.applying, changed: func() { give(m.changed) },
-		open: func() (*store.Store, error) { return store.Open(o.Dir, o.Store) }}
-	if err := m.open(); err != nil {
-		return nil, err
+	m.state = m.newState(func() (*store.Store, error) { return store.Open(o.Dir, o.Store) })
+	if err := m.open(); needsCopy(err) || errors.Is(err, format.ErrNewer) || outOfSpace(err) {
+		m.fail(err) // the router still routes, and the other members serve the queues
+	} else if err != nil {
+		return nil, errors.Join(err, m.shut())
 	}
 	if id := m.shutdownID(); id != "" {
 		o.Logf("member %s: its store is clean, with the shutdown id %s", o.Member, id)
@@ -165,32 +169,43 @@ func New(o Options) (*Member, error) {
 	return m, nil
 }
 
-// open opens what the member has on its disk.
+func (m *Member) newState(open func() (*store.Store, error)) *state {
+	return &state{dir: m.opt.Dir, open: open, fail: m.fail, applying: &m.applying, makeRoom: m.makeRoom,
+		getLog:   func(index uint64, l *raft.Log) error { return m.logs.GetLog(index, l) },
+		changed:  func() { give(m.changed) },
+		restored: func() error { return nil }}
+}
+
+// open opens what the member has on its disk. It needs a shut even if it fails.
 func (m *Member) open() error {
-	if err := m.state.start(); err != nil {
-		return err
-	}
-	path := filepath.Join(m.opt.Dir, "log.db")
-	if info, err := os.Stat(path); errors.Is(err, os.ErrNotExist) || err == nil && info.Size() == 0 { // so are its votes: it has to join as a new one does
-		if err := os.RemoveAll(snapshots{m.state}.path()); err != nil {
-			return errors.Join(err, m.state.store.Load().Close())
-		}
-	}
-	logs, err := openLog(path)
-	if err != nil {
-		return errors.Join(fmt.Errorf("%s: %w", path, err), m.state.store.Load().Close())
-	}
-	m.logs = logs
+	m.logs = noLog{}
 	m.damaged.Store(false)
 	m.mu.Lock()
 	m.life, m.failed, m.why, m.seen = rand.Text(), nil, "it looks for the others", nil
 	m.founder.Store(false)
 	m.mu.Unlock()
+	if err := m.state.start(); err != nil {
+		return err
+	}
+	segments, err := m.openLog()
+	if err != nil {
+		return err
+	}
+	m.logs = segments
+	m.segments.Store(segments)
 	return nil
 }
 
 // shut closes it.
-func (m *Member) shut() error { return errors.Join(m.logs.Close(), m.state.store.Load().Close()) }
+func (m *Member) shut() error {
+	err := m.logs.Close()
+	m.logs = noLog{}
+	m.segments.Store(nil)
+	if opened := m.state.store.Load(); opened != nil {
+		err = errors.Join(err, opened.Close())
+	}
+	return err
+}
 
 // resume takes part in the log again, if the member has before, and is to.
 func (m *Member) resume() error {
@@ -201,7 +216,7 @@ func (m *Member) resume() error {
 		m.fail(err)
 		return nil
 	}
-	has, err := raft.HasExistingState(m.logs, m.logs, snapshots{m.state})
+	has, err := raft.HasExistingState(m.segments.Load(), m.segments.Load(), snapshots{m.state})
 	if err == nil && has {
 		err = m.begin()
 	}
@@ -219,6 +234,7 @@ func (m *Member) leave() error {
 	ended := log.Shutdown()
 	m.streams.cut() // raft would wait for a member that stands still, within a copy of the store for hours
 	err := ended.Error()
+	m.trimmer.stop()
 	m.transport.CloseStreams()
 	return err
 }
@@ -390,8 +406,8 @@ func (m *Member) settings() (*raft.Config, error) {
 	c.LocalID = raft.ServerID(m.opt.Member)
 	c.HeartbeatTimeout, c.ElectionTimeout, c.LeaderLeaseTimeout = m.opt.ElectionTimeout, m.opt.ElectionTimeout, m.opt.ElectionTimeout/2
 	c.CommitTimeout = 10 * time.Millisecond
-	c.MaxAppendEntries, c.BatchApplyCh = 16, true
-	c.TrailingLogs, c.SnapshotThreshold, c.SnapshotInterval = keptEntries, 1024, 5*time.Second
+	c.MaxAppendEntries, c.BatchApplyCh = maxAppend, true
+	c.TrailingLogs, c.SnapshotThreshold, c.SnapshotInterval = math.MaxUint64, 1024, 5*time.Second // see trimmer
 	c.NoSnapshotRestoreOnStart, c.ShutdownOnRemove = true, false
 	c.Logger = hclog.New(&hclog.LoggerOptions{Level: hclog.Error, DisableTime: true, Output: &logWriter{m: m}})
 	return c, raft.ValidateConfig(c)
@@ -403,25 +419,31 @@ func (m *Member) begin() error {
 	if err != nil {
 		return err
 	}
-	disk := &watched{LogStore: m.logs, StableStore: m.logs, m: m}
-	cache, err := raft.NewLogCache(64, disk)
+	segments := m.segments.Load()
+	m.trimmer = newTrimmer(m, segments)
+	disk := &watched{LogStore: segments, StableStore: segments, m: m, written: m.trimmer.written}
+	cache, err := raft.NewLogCache(2*maxAppend, disk)
 	if err != nil {
 		return err
 	}
-	transport := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-		MaxRPCsInFlight: 1, // raft's pipeline blocks for good when a request is refused while two more are on their way
-
-		Stream: m.streams.layer(), ServerAddressProvider: m, MaxPool: maxPool, Timeout: 10 * time.Second, Logger: c.Logger, MsgpackUseNewTimeFormat: true})
-	log, err := raft.NewRaft(c, m.state, cache, disk, snapshots{m.state}, m.redialer(transport))
+	m.state.restored = func() error { return m.dropStale(cache) }
+	if err := m.dropStale(segments); err != nil { // the process may have ended just before that
+		return err
+	}
+	network := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
+		MaxRPCsInFlight: pipelineDepth,
+		Stream:          m.streams.layer(), ServerAddressProvider: m, MaxPool: maxPool, Timeout: 10 * time.Second, Logger: c.Logger, MsgpackUseNewTimeFormat: true})
+	log, err := raft.NewRaft(c, m.state, cache, disk, snapshots{m.state}, transport{m.redialer(network)})
 	if err != nil {
-		return errors.Join(err, transport.Close())
+		return errors.Join(err, network.Close())
 	}
 	if list, err := (snapshots{m.state}).List(); err == nil && len(list) > 0 {
 		m.founder.Store(list[0].ID == founding)
 	}
 	m.setWhy("")
 	m.catchUp.reset()
-	m.transport = transport
+	m.transport = network
+	m.trimmer.start(log)
 	m.log.Store(log)
 	return nil
 }
@@ -436,6 +458,10 @@ func (w *logWriter) Write(b []byte) (int, error) {
 	line := strings.TrimSpace(strings.TrimPrefix(string(b), "[ERROR] "))
 	about, _, _ := strings.Cut(line, " backoff time=")
 	about, _, _ = strings.Cut(about, " error=")
+	if strings.Contains(line, errOldSnapshot.Error()) || strings.Contains(line, raft.ErrNothingNewToSnapshot.Error()) ||
+		strings.HasPrefix(line, "failed to pipeline") {
+		return len(b), nil // Raft tries again, and reports a cause that persists
+	}
 	if strings.HasPrefix(line, "failed to get log:") {
 		return len(b), nil // it was cut: the other member gets a copy of the store
 	}
@@ -493,7 +519,7 @@ func (m *Member) reign(log *raft.Raft) (end func()) {
 		}
 		office, ok := f.Response().(uint64)
 		if !ok {
-			m.fail(fmt.Errorf("%w: queues.db is newer than log.db", errMisfit)) // unless the store has failed, and said so
+			m.fail(fmt.Errorf("%w: queues.db is newer than the Raft log", errMisfit)) // unless the store has failed, and said so
 			return
 		}
 		s := m.state.store.Load() // it has all that there was before
@@ -548,7 +574,12 @@ func give(c chan struct{}) {
 func (m *Member) Changed() <-chan struct{} { return m.changed }
 
 // Definitions returns the durable queues that the store of this member has.
-func (m *Member) Definitions() []queue.Definition { return m.state.store.Load().Definitions() }
+func (m *Member) Definitions() []queue.Definition {
+	if opened := m.state.store.Load(); opened != nil {
+		return opened.Definitions()
+	}
+	return nil
+}
 
 // fail ends the part that this member has in the cluster: its disk cannot follow.
 func (m *Member) fail(err error) {
@@ -561,6 +592,7 @@ func (m *Member) fail(err error) {
 	if !first {
 		return
 	}
+	m.state.stopWaiting()
 	m.opt.Logf("member %s has left the cluster: %v", m.opt.Member, err)
 	// Its term has to end before the log does, which leaves unanswered what it is asked from then on.
 	go m.operate(func() error { return nil })
@@ -575,6 +607,7 @@ func (m *Member) failure() error {
 
 // Close ends the member. One that leads closes its broker first, and hands over if there is somebody to take it.
 func (m *Member) Close() error {
+	m.state.stopWaiting()
 	m.stop()
 	m.running.Wait()
 	log := m.log.Load()

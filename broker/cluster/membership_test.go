@@ -3,8 +3,6 @@ package cluster
 import (
 	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 
@@ -47,47 +45,16 @@ func TestWithoutALeader(t *testing.T) {
 // A store that is older than the snapshot lacks entries that raft would not give it again.
 func TestStoreOlderThanItsSnapshot(t *testing.T) {
 	t.Parallel()
-	err := offline(emptyDir(t), func(m *Member) error {
-		m.state.mark = mark{Cluster: "A", Index: 7}
-		at, _ := m.state.Snapshot()
-		to, _ := snapshots{m.state}.Create(1, 9, 1, raft.Configuration{}, 1, nil)
-		err := errors.Join(at.Persist(to), to.Close(), m.fits())
-		m.state.mark.Index = 6
-		if first, _ := m.firstUnapplied(); first != 7 || m.fits() == nil {
-			t.Errorf("it lacks entries from %d, want 7; against it speaks %v", first, m.fits())
-		}
-		return err
-	})
-	if err != nil {
+	m := openMember(t, t.TempDir())
+	m.state.mark = mark{Cluster: "A", Index: 7}
+	at, _ := m.state.Snapshot()
+	to, _ := snapshots{m.state}.Create(1, 9, 1, raft.Configuration{}, 1, nil)
+	if err := errors.Join(at.Persist(to), to.Close(), m.fits()); err != nil {
 		t.Error(err)
 	}
-}
-
-// emptyDir returns a directory with an empty store.
-func emptyDir(t *testing.T) string {
-	dir := t.TempDir()
-	if err := os.WriteFile(filepath.Join(dir, "queues.db"), nil, 0o600); err != nil {
-		t.Fatal(err)
-	}
-	return dir
-}
-
-// Pages of the log that a disk has lost are an error, while it is open and at the next start.
-func TestLostPagesOfTheLog(t *testing.T) {
-	t.Parallel()
-	dir := emptyDir(t)
-	err := offline(dir, func(m *Member) error {
-		f, err := os.OpenFile(filepath.Join(dir, "log.db"), os.O_WRONLY, 0)
-		if err != nil {
-			return err
-		}
-		defer f.Close()
-		page := os.Getpagesize()
-		f.WriteAt(make([]byte, 6*page), int64(2*page))
-		return m.logs.GetLog(2, new(raft.Log))
-	})
-	if _, next := Inspect(dir); !errors.Is(err, errLogDamaged) || !strings.Contains(fmt.Sprint(next), "damaged") {
-		t.Errorf("it is read with %v, and opened with %v", err, next)
+	m.state.mark.Index = 6
+	if first, _ := m.firstUnapplied(); first != 7 || m.fits() == nil {
+		t.Errorf("it lacks entries from %d, want 7; against it speaks %v", first, m.fits())
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"qdrouter/broker/store"
+	"qdrouter/internal/raftlog"
 )
 
 // A Report says what the directory of a member has that does not run.
@@ -86,7 +87,7 @@ func MarkClean(dir string) (r Report, err error) {
 		if r, err = m.report(); err != nil {
 			return err
 		}
-		for _, name := range []string{"log.db", "snapshot.json"} {
+		for _, name := range []string{raftlog.HeaderFile, raftlog.SegmentDir, "snapshot.json"} {
 			if err := os.RemoveAll(filepath.Join(dir, name)); err != nil {
 				return err
 			}
@@ -109,10 +110,13 @@ func offline(dir string, do func(*Member) error) error {
 		return fmt.Errorf("%s belongs to the user with the id %d: do this as that user, or its router may not be able to open the files afterwards", dir, owner)
 	}
 	m := &Member{opt: Options{Dir: dir}}
-	m.state = &state{dir: dir, fail: func(err error) { m.state.broken = err }, applying: &m.applying, changed: func() {},
-		open: func() (*store.Store, error) { return store.Open(dir, store.Options{}) }}
-	if err := m.open(); err != nil {
+	m.state = m.newState(func() (*store.Store, error) { return store.Open(dir, store.Options{}) })
+	m.state.fail = func(error) {} // state.broken has the error
+	if err := m.state.start(); err != nil {
 		return err
+	}
+	if m.logs, err = openLogReadOnly(dir); err != nil {
+		return errors.Join(fmt.Errorf("%w; to do without the log, move log.db away and try again", err), m.state.store.Load().Close())
 	}
 	return errors.Join(do(m), m.shut())
 }

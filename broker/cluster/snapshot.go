@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -9,6 +8,9 @@ import (
 	"path/filepath"
 
 	"github.com/hashicorp/raft"
+
+	"qdrouter/broker/store"
+	"qdrouter/internal/format"
 )
 
 // snapshots knows one snapshot, which is the store as it is: it is never older than what snapshot.json says of it.
@@ -36,9 +38,12 @@ func (s snapshots) read() (at snapshot, err error) {
 	if err != nil {
 		return at, err
 	}
-	if err := json.Unmarshal(b, &at); err != nil {
-		return at, fmt.Errorf("%s: %w", s.path(), err)
+	if err := format.UnmarshalJSON(s.path(), b, &at, snapshotVersion); errors.Is(err, format.ErrNewer) {
+		return snapshot{}, err
+	} else if err != nil {
+		return snapshot{}, fmt.Errorf("%w: %s: %w", errMisfit, s.path(), err)
 	}
+	at.Version = raft.SnapshotVersionMax // the key Version is the version of the file
 	return at, nil
 }
 
@@ -76,6 +81,7 @@ func (s snapshots) Open(string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	if err != nil {
 		return nil, nil, errors.Join(err, f.Close())
 	}
+	s.copied.Store(true)
 	return list[0], f, nil
 }
 
@@ -97,28 +103,53 @@ func (k *sink) ID() string { return k.meta.ID }
 // Write takes in the store of another member.
 func (k *sink) Write(b []byte) (n int, err error) {
 	if k.file == nil {
-		if k.file, err = os.Create(k.of.incoming() + ".part"); err != nil {
+		if err := k.of.applied.Load().check(k.meta.Index, k.meta.Term); err != nil {
+			k.of.fail(err) // quarantine the store instead of overwriting it: it has messages that the others have lost
+			return 0, err
+		}
+		if k.file, err = createFile(k.of.partial()); err != nil {
 			return 0, err
 		}
 	}
-	return k.file.Write(b)
+	for {
+		written, err := k.file.Write(b[n:])
+		if n += written; !outOfSpace(err) || !k.of.makeRoom() {
+			return n, err
+		}
+	}
 }
+
+// errOldSnapshot refuses a snapshot of our own store that would move snapshot.json back, to entries that may be deleted.
+var errOldSnapshot = errors.New("a later snapshot exists")
 
 // Close makes the snapshot the one that counts.
 func (k *sink) Close() error {
+	k.of.snapshotting.Lock()
+	defer k.of.snapshotting.Unlock()
 	if k.file != nil {
-		if err := errors.Join(k.file.Sync(), k.file.Close()); err != nil {
+		if err := k.accept(); err != nil {
+			os.Remove(k.file.Name())
 			return err
 		}
-		if err := os.Rename(k.file.Name(), k.of.incoming()); err != nil {
-			return err
-		}
+	} else if at, _ := k.of.read(); at.Index > k.meta.Index {
+		return errOldSnapshot
 	}
 	err := replaceFile(k.of.path(), text(snapshot{k.meta, min(k.stored, k.meta.Index)}))
 	if err != nil && k.file != nil {
 		k.of.fail(err) // the copy stays for its next start, and until then Open would give others an empty one
 	}
 	return err
+}
+
+// accept makes a received store the one to install, unless it is damaged.
+func (k *sink) accept() error {
+	if err := errors.Join(k.file.Sync(), k.file.Close()); err != nil {
+		return err
+	}
+	if err := store.Probe(k.file.Name()); err != nil {
+		return fmt.Errorf("the leader has sent an unusable snapshot: %w", err)
+	}
+	return os.Rename(k.file.Name(), k.of.incoming())
 }
 
 // Cancel forgets it.
@@ -129,9 +160,14 @@ func (k *sink) Cancel() error {
 	return errors.Join(k.file.Close(), os.Remove(k.file.Name()))
 }
 
+// createFile is os.Create for a file that only the router's user may read.
+func createFile(path string) (*os.File, error) {
+	return os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+}
+
 // replaceFile makes the file have that content, or leaves it as it is.
 func replaceFile(path string, content []byte) error {
-	f, err := os.Create(path + ".new")
+	f, err := createFile(path + ".new")
 	if err != nil {
 		return err
 	}

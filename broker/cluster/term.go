@@ -10,8 +10,14 @@ import (
 	"qdrouter/broker/store"
 )
 
-// inFlight is how many entries are on their way at once. While they are, the operations that come are put together.
-const inFlight = 4
+const (
+	// maxAppend is how many entries one request to a follower carries.
+	maxAppend = 16
+
+	// inFlight is how many entries wait for a majority at once; operations that arrive meanwhile share the next entry. It is below
+	// maxAppend, because a pipeline sends what does not fit into one request only after Raft's CommitTimeout.
+	inFlight = 12
+)
 
 // A Term is the time in which this member leads: the store of the broker that it opens then. Its methods are those of
 // [store.Store]; what was applied is done when a majority has it on their disks. After the first error nothing is applied
@@ -22,6 +28,7 @@ type Term struct {
 	log          *raft.Raft
 	office       uint64
 	ended        func() // is told of the first error
+	number       uint64 // of the last entry that propose has sent
 
 	wake   chan struct{} // holds a token when there is something to propose
 	flight chan proposal
@@ -38,9 +45,9 @@ type change struct {
 	done func(error)
 }
 
-// A proposal is entries that are on their way.
+// A proposal is an entry in flight, with the changes that it completes.
 type proposal struct {
-	entries []raft.ApplyFuture
+	entry   raft.ApplyFuture // nil if the changes have nothing to store
 	changes []change
 }
 
@@ -85,7 +92,7 @@ var errDamaged = errors.New("the store of this member is damaged, and those of o
 // Load is store.Store's.
 func (t *Term) Load(apply func([]queue.Op) error) error {
 	if err := t.Store.Load(apply); err != nil || t.Skipped() == 0 || len(t.member.peers()) == 1 {
-		return err
+		return t.checked(err)
 	}
 	t.member.yield(t.log)
 	return errDamaged
@@ -101,19 +108,25 @@ func (t *Term) Read(q queue.ID, seqs []queue.Seq, f func(queue.Seq, []byte)) err
 	})
 	if err == nil && damaged {
 		t.member.yield(t.log)
-		err = errDamaged
+		return errDamaged
+	}
+	return t.checked(err)
+}
+
+// checked takes the member out of the cluster if a read has met a damaged page, so that it resynchronizes.
+func (t *Term) checked(err error) error {
+	if errors.Is(err, store.ErrDamaged) && len(t.member.peers()) > 1 {
+		t.member.fail(err)
 	}
 	return err
 }
 
+// Fits is store.Store's. The messages need space in the log too.
+func (t *Term) Fits(size int64) bool { return t.Store.Fits(size + size/2) }
+
 // propose puts into entries what waits.
 func (t *Term) propose() {
 	defer close(t.flight)
-	number := uint64(0)
-	send := func(kind byte, ops []byte) raft.ApplyFuture {
-		number++
-		return t.log.Apply(append(newEntry(kind, t.office, number, len(ops)), ops...), 0)
-	}
 	var ops []byte
 	for range t.wake {
 		t.mu.Lock()
@@ -123,26 +136,19 @@ func (t *Term) propose() {
 		for len(waiting) > 0 {
 			ops = ops[:0]
 			n := 0
-			for ; n < len(waiting) && len(ops) < maxEntry; n++ {
-				size := len(ops)
-				if ops = store.AppendOps(ops, waiting[n].ops); len(ops) > maxEntry && size > 0 {
-					ops = ops[:size]
-					break
-				}
+			for ; n < len(waiting) && len(ops) < maxEntry && !isLarge(waiting[n].ops); n++ {
+				ops = store.AppendOps(ops, waiting[n].ops)
 			}
-			p := proposal{changes: waiting[:n:n]}
-			rest := ops
-			for ; len(rest) > maxEntry; rest = rest[maxEntry:] {
-				p.entries = append(p.entries, send(entryPart, rest[:maxEntry]))
+			switch {
+			case n == 0:
+				n = 1
+				t.proposeLarge(waiting[:n:n])
+			case len(ops) == 0:
+				t.flight <- proposal{changes: waiting[:n:n]}
+			default:
+				t.send(entryWhole, ops, waiting[:n:n])
 			}
-			if len(rest) > 0 {
-				p.entries = append(p.entries, send(entryWhole, rest))
-			}
-			t.flight <- p
 			waiting = waiting[n:]
-		}
-		if cap(ops) > 4*maxEntry {
-			ops = nil
 		}
 		if closing {
 			return
@@ -150,15 +156,41 @@ func (t *Term) propose() {
 	}
 }
 
+// isLarge reports whether the encoding of ops may exceed maxEntry.
+func isLarge(ops []queue.Op) bool {
+	const overhead = 64 // of most operations
+	size := 0
+	for i := range ops {
+		size += overhead + len(ops[i].Annotations)
+		if m := ops[i].Message; m != nil && m.Durable {
+			size += len(m.Payload) + len(m.Annotations)
+		}
+	}
+	return size > maxEntry
+}
+
+// proposeLarge encodes one change part by part, as fast as the parts are committed. An empty entry completes it.
+func (t *Term) proposeLarge(one []change) {
+	for part := range store.EncodeOps(one[0].ops) {
+		t.send(entryPart, part, nil)
+	}
+	t.send(entryWhole, nil, one)
+}
+
+func (t *Term) send(kind byte, ops []byte, changes []change) {
+	t.number++
+	t.flight <- proposal{t.log.Apply(append(newEntry(kind, t.office, t.number, len(ops)), ops...), 0), changes}
+}
+
 // answer says what became of the proposals, in their order.
 func (t *Term) answer() {
 	defer close(t.over)
 	var failed error
 	for p := range t.flight {
-		for _, e := range p.entries {
-			err := e.Error()
+		if p.entry != nil {
+			err := p.entry.Error()
 			if err == nil {
-				err, _ = e.Response().(error)
+				err, _ = p.entry.Response().(error)
 			}
 			if err != nil && failed == nil {
 				failed = err
@@ -168,5 +200,6 @@ func (t *Term) answer() {
 		for _, c := range p.changes {
 			c.done(failed)
 		}
+		clear(p.changes) // the slice is shared with later proposals, and would keep the messages in memory
 	}
 }

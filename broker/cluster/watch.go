@@ -3,14 +3,13 @@ package cluster
 import (
 	"errors"
 	"fmt"
-	"strings"
 	"sync/atomic"
 	"syscall"
 	"time"
 
 	"github.com/hashicorp/raft"
 
-	"qdrouter/broker/store"
+	"qdrouter/internal/format"
 )
 
 // errSilent is what the network is to a member whose disk does not answer, and what that tells others.
@@ -21,7 +20,10 @@ func (m *Member) errSilent() error {
 const whyStuck = "no majority stores what it sends, so nothing is accepted: look at the other members and their disks"
 
 // A task is something that may take too long. The zero value is none under way.
-type task struct{ since atomic.Pointer[time.Time] }
+type task struct {
+	since  atomic.Pointer[time.Time]
+	exempt atomic.Pointer[time.Time] // the task is not overdue before then
+}
 
 func (t *task) begin() {
 	now := time.Now()
@@ -30,9 +32,20 @@ func (t *task) begin() {
 
 func (t *task) end() { t.since.Store(nil) }
 
+// slowestDisk is the rate, in bytes per second, below which a disk that stores a large batch counts as hanging.
+const slowestDisk = 2 << 20
+
+// allow grants the time that a large batch may keep the disk busy. That also delays the writes after it.
+func (t *task) allow(bytes int64) {
+	until := time.Now().Add(time.Duration(bytes/slowestDisk) * time.Second)
+	if before := t.exempt.Load(); before == nil || until.After(*before) {
+		t.exempt.Store(&until)
+	}
+}
+
 func (t *task) overdue(limit time.Duration) bool {
-	since := t.since.Load()
-	return since != nil && time.Since(*since) > limit
+	since, exempt := t.since.Load(), t.exempt.Load()
+	return since != nil && time.Since(*since) > limit && (exempt == nil || time.Since(*exempt) > limit)
 }
 
 // progress is what was seen of the commits of a leader.
@@ -57,7 +70,8 @@ func (p *progress) stands(log *raft.Raft) time.Duration {
 type watched struct {
 	raft.LogStore
 	raft.StableStore
-	m *Member
+	m       *Member
+	written func(bytes int) // is called after each append
 }
 
 // StoreLog is raft's.
@@ -65,20 +79,38 @@ func (w *watched) StoreLog(l *raft.Log) error { return w.StoreLogs([]*raft.Log{l
 
 // StoreLogs is raft's.
 func (w *watched) StoreLogs(list []*raft.Log) error {
-	octets := 0
+	size := 0
 	for _, l := range list {
 		if l.Type == raft.LogCommand && len(l.Data) == 0 { // one that has just lost the lead may send it; see snapshotEntry
 			return errors.New("an entry only stands for another")
 		}
-		octets += len(l.Data)
+		err := w.m.state.applied.Load().check(l.Index, l.Term)
+		if l.Type > raft.LogConfiguration { // Raft would panic when it is committed
+			err = format.Unknown(fmt.Sprintf("entry %d of the Raft log", l.Index), fmt.Sprintf("type %d", l.Type))
+		}
+		if err != nil {
+			w.m.fail(err)
+			return err
+		}
+		size += len(l.Data)
 	}
-	w.m.entries.Add(int64(len(list)))
-	w.m.octets.Add(int64(octets))
+	w.awaitStore()
+	defer w.written(size)
 	w.m.writing.begin()
 	defer w.m.writing.end()
 	err := w.write(func() error { return w.LogStore.StoreLogs(list) })
 	w.m.noRoom.Store(err != nil) // any other error ends its part
 	return err
+}
+
+// maxUnapplied is how many bytes of entries may wait for a busy store. Raft holds them in memory.
+const maxUnapplied = 32 << 20
+
+// awaitStore applies backpressure to the leader while this member's store is slower than its log.
+func (w *watched) awaitStore() {
+	for w.m.applying.since.Load() != nil && w.m.segments.Load().Excess(maxUnapplied) > w.m.state.handed.Load() {
+		time.Sleep(5 * time.Millisecond)
+	}
 }
 
 // DeleteRange is raft's.
@@ -108,46 +140,16 @@ func (w *watched) write(do func() error) error {
 		err = w.m.opt.Fault()
 	}
 	if err == nil {
-		err = store.Guarded(do)
+		err = do()
 	}
-	// Where its file cannot grow, bbolt passes on the text of the error only.
-	if err != nil && !strings.Contains(err.Error(), syscall.ENOSPC.Error()) {
+	if err != nil && !outOfSpace(err) {
 		w.m.fail(err)
 	}
 	return err
 }
 
-// How much of the log is kept behind what the store has, for members that were away: about so many octets, but never fewer
-// entries than a single batch may take.
-const (
-	keptOctets  = 256 << 20
-	keptEntries = 1024
-	mostKept    = 1 << 18
-)
-
-// keptOf is how many entries of the log are kept that are on average as long as these.
-func keptOf(entries, octets int64) uint64 {
-	if entries == 0 {
-		return keptEntries
-	}
-	return uint64(min(max(keptOctets/max(octets/entries, 1), keptEntries), mostKept))
-}
-
-// trim has the log as long as it should be.
-func (m *Member) trim() {
-	log := m.log.Load()
-	kept := keptOf(m.entries.Load(), m.octets.Load())
-	if log == nil {
-		return
-	}
-	settings := log.ReloadableConfig()
-	if kept > settings.TrailingLogs/2 && kept < settings.TrailingLogs*2 {
-		return
-	}
-	settings.TrailingLogs = kept
-	if err := log.ReloadConfig(settings); err != nil {
-		m.opt.Logf("member %s: %v", m.opt.Member, err)
-	}
+func outOfSpace(err error) bool {
+	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
 }
 
 // watch has a member say nothing while its disk hangs. Its word that it leads would keep the others from electing somebody who

@@ -1,0 +1,142 @@
+package cluster
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"qdrouter/broker/store"
+	"qdrouter/internal/raftlog"
+)
+
+var (
+	errLogDamaged = raftlog.ErrDamaged
+	errMisfit     = errors.New("its files do not belong together")
+	errDiverged   = errors.New("its store contradicts the cluster's Raft log, as happens after a member was restored from a backup")
+	errNoRoom     = errors.New("its outdated store leaves no disk space for a snapshot")
+)
+
+// needsCopy reports whether a resync from the other members repairs a failure. Data of a newer release is not such a failure.
+func needsCopy(err error) bool {
+	for _, cause := range []error{errLogDamaged, store.ErrDamaged, errMisfit, errDiverged, errNoRoom} {
+		if errors.Is(err, cause) {
+			return true
+		}
+	}
+	return false
+}
+
+// renew quarantines the member's data, so that it gets a snapshot from the others.
+func (m *Member) renew() {
+	m.operate(func() error {
+		id := m.clusterID()
+		defer m.state.id.Store(&id) // it must not begin another cluster
+		return m.replaceData("its store is damaged or differs from the others", true)
+	})
+}
+
+// beginAnew quarantines the member's data, while it takes no part in the log.
+func (m *Member) beginAnew(reason string) error {
+	if failed := m.failure(); needsCopy(failed) {
+		return m.replaceData(failed.Error(), true)
+	}
+	return m.replaceData(reason, false)
+}
+
+// replaceData continues with an empty store and log. The old data is expendable if it is a faulty replica of this cluster's queues.
+func (m *Member) replaceData(reason string, expendable bool) error {
+	if err := m.shut(); err != nil {
+		m.opt.Logf("member %s: %v", m.opt.Member, err)
+	}
+	folder, err := quarantine(m.opt.Dir)
+	if err == nil {
+		m.opt.Logf("member %s resynchronizes because %s; its previous data is in %s", m.opt.Member, reason, folder)
+		if expendable {
+			m.markExpendable(folder)
+		}
+		err = m.open()
+		for outOfSpace(err) && m.deleteQuarantine() {
+			err = m.open()
+		}
+	}
+	if err != nil {
+		m.fail(err)
+	}
+	return err
+}
+
+const (
+	quarantinePrefix = "_cluster.bak."
+	expendableFile   = "expendable" // an empty file in a quarantine folder that the member may delete
+	maxExpendable    = 3
+)
+
+// quarantine moves a member's data to a new folder, whose number is higher than those of the others.
+func quarantine(dir string) (string, error) {
+	n := 0
+	for _, folder := range quarantines(dir) {
+		fmt.Sscanf(filepath.Base(folder), quarantinePrefix+"%d", &n)
+	}
+	folder := filepath.Join(dir, fmt.Sprintf("%s%04d", quarantinePrefix, n+1))
+	if err := os.Mkdir(folder, 0o700); err != nil {
+		return "", err
+	}
+	// After a crash in between, the log without its store is a reason to resync again.
+	for _, name := range []string{"incoming.db", "queues.db", "journal.0", "journal.1", raftlog.HeaderFile, raftlog.SegmentDir, "snapshot.json"} {
+		if err := os.Rename(filepath.Join(dir, name), filepath.Join(folder, name)); err != nil && !errors.Is(err, os.ErrNotExist) {
+			return folder, err
+		}
+	}
+	return folder, errors.Join(syncDir(folder), syncDir(dir))
+}
+
+// quarantines returns the quarantine folders in dir, oldest first.
+func quarantines(dir string) (folders []string) {
+	entries, _ := os.ReadDir(dir)
+	for _, e := range entries {
+		if is, _ := filepath.Match(quarantinePrefix+"[0-9][0-9][0-9][0-9]", e.Name()); is {
+			folders = append(folders, filepath.Join(dir, e.Name()))
+		}
+	}
+	return folders
+}
+
+func expendableQuarantines(dir string) (folders []string) {
+	for _, folder := range quarantines(dir) {
+		if _, err := os.Stat(filepath.Join(folder, expendableFile)); err == nil {
+			folders = append(folders, folder)
+		}
+	}
+	return folders
+}
+
+func (m *Member) markExpendable(folder string) {
+	if err := os.WriteFile(filepath.Join(folder, expendableFile), nil, 0o600); err != nil {
+		m.opt.Logf("member %s: %v", m.opt.Member, err)
+	}
+	for len(expendableQuarantines(m.opt.Dir)) > maxExpendable && m.deleteQuarantine() {
+	}
+}
+
+// deleteQuarantine deletes the oldest expendable quarantine folder, and reports whether it did.
+func (m *Member) deleteQuarantine() bool {
+	folders := expendableQuarantines(m.opt.Dir)
+	if len(folders) == 0 || os.RemoveAll(folders[0]) != nil {
+		return false
+	}
+	m.opt.Logf("member %s: deleted the quarantined data in %s to free disk space", m.opt.Member, folders[0])
+	return true
+}
+
+// makeRoom frees disk space for a snapshot that is being received, and reports whether it did. If only the member's own store is
+// in the way, the member resynchronizes without it.
+func (m *Member) makeRoom() bool {
+	if m.deleteQuarantine() {
+		return true
+	}
+	if info, err := os.Stat(filepath.Join(m.opt.Dir, "queues.db")); err == nil && info.Size() > raftlog.SegmentSize {
+		m.fail(errNoRoom)
+	}
+	return false
+}

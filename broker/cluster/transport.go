@@ -1,0 +1,95 @@
+package cluster
+
+import (
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+const (
+	// pipelineDepth is how many requests may wait for a follower's answer. The socket buffers bound their size.
+	pipelineDepth = 64
+
+	// idleRepeat is how often an idle leader repeats its commit index, which a restarted follower needs.
+	idleRepeat = 200 * time.Millisecond
+)
+
+// A transport corrects how Raft replicates to a follower that refuses entries.
+type transport struct{ *redialer }
+
+var errNotStored = errors.New("the follower could not store the entries")
+
+// AppendEntries implements raft.Transport. Raft takes any refusal for a log mismatch and steps back by one entry. A follower with a
+// full disk would soon be sent a snapshot, so its refusal is reported as an error instead.
+func (t transport) AppendEntries(id raft.ServerID, to raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+	err := t.redialer.AppendEntries(id, to, req, resp)
+	if err == nil && !resp.Success && !resp.NoRetryBackoff && resp.Term <= req.Term && resp.LastLog == req.PrevLogEntry {
+		return errNotStored
+	}
+	return err
+}
+
+// AppendEntriesPipeline implements raft.Transport.
+func (t transport) AppendEntriesPipeline(id raft.ServerID, to raft.ServerAddress) (raft.AppendPipeline, error) {
+	inner, err := t.redialer.AppendEntriesPipeline(id, to)
+	if err != nil {
+		return nil, err
+	}
+	return newPipeline(inner), nil
+}
+
+// A pipeline closes itself at the first refusal. Raft stops reading answers then, and its sender would wait forever for a free slot.
+type pipeline struct {
+	raft.AppendPipeline
+	answers    chan raft.AppendFuture
+	closed     chan struct{}
+	forwarding sync.WaitGroup
+
+	commit uint64 // in the last request
+	sent   time.Time
+}
+
+func newPipeline(inner raft.AppendPipeline) *pipeline {
+	p := &pipeline{AppendPipeline: inner, answers: make(chan raft.AppendFuture), closed: make(chan struct{})}
+	p.forwarding.Go(p.forward)
+	return p
+}
+
+func (p *pipeline) forward() {
+	defer p.AppendPipeline.Close()
+	for stored := true; stored; {
+		select {
+		case answer := <-p.AppendPipeline.Consumer():
+			stored = answer.Response().Success
+			select {
+			case p.answers <- answer:
+			case <-p.closed:
+				return
+			}
+		case <-p.closed:
+			return
+		}
+	}
+}
+
+// AppendEntries implements raft.AppendPipeline. It leaves out most requests that carry no news, which Raft makes every CommitTimeout.
+// Raft does not use the future.
+func (p *pipeline) AppendEntries(req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
+	if len(req.Entries) == 0 && req.LeaderCommitIndex == p.commit && time.Since(p.sent) < idleRepeat {
+		return nil, nil
+	}
+	p.commit, p.sent = req.LeaderCommitIndex, time.Now()
+	return p.AppendPipeline.AppendEntries(req, resp)
+}
+
+// Consumer implements raft.AppendPipeline.
+func (p *pipeline) Consumer() <-chan raft.AppendFuture { return p.answers }
+
+// Close implements raft.AppendPipeline. Raft calls it once.
+func (p *pipeline) Close() error {
+	close(p.closed)
+	p.forwarding.Wait()
+	return nil
+}

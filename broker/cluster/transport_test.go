@@ -1,0 +1,70 @@
+package cluster
+
+import (
+	"testing"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/raft"
+)
+
+// transportTo returns a leader's transport, and that of a follower whose requests the test answers.
+func transportTo(t *testing.T) (transport, *raft.NetworkTransport) {
+	var ends [2]*raft.NetworkTransport
+	for i := range ends {
+		var err error
+		ends[i], err = raft.NewTCPTransportWithConfig("127.0.0.1:0", nil, &raft.NetworkTransportConfig{
+			MaxRPCsInFlight: pipelineDepth, Timeout: time.Minute, Logger: hclog.NewNullLogger()})
+		noError(t, err)
+		t.Cleanup(func() { ends[i].Close() })
+	}
+	return transport{new(Member).redialer(ends[0])}, ends[1]
+}
+
+func requestAfter(index uint64) *raft.AppendEntriesRequest {
+	return &raft.AppendEntriesRequest{Term: 1, PrevLogEntry: index, Entries: []*raft.Log{{Index: index + 1, Term: 1}}}
+}
+
+func TestPipelineSendsAheadAndEndsAtARefusal(t *testing.T) {
+	t.Parallel()
+	leader, follower := transportTo(t)
+	p, err := leader.AppendEntriesPipeline("B", follower.LocalAddr())
+	noError(t, err)
+	defer p.Close()
+	send := func(index uint64) error {
+		_, err := p.AppendEntries(requestAfter(index), new(raft.AppendEntriesResponse))
+		return err
+	}
+	for index := range uint64(inFlight) {
+		noError(t, send(index))
+	}
+	rpc := <-follower.Consumer()
+	rpc.Respond(&raft.AppendEntriesResponse{Term: 1}, nil)
+	if (<-p.Consumer()).Response().Success {
+		t.Error("the refusal is reported as success")
+	}
+	for send(inFlight) == nil { // Raft reads no more answers; this must fail instead of blocking
+	}
+}
+
+func TestOnlyALogMismatchMakesRaftStepBack(t *testing.T) {
+	t.Parallel()
+	leader, follower := transportTo(t)
+	for _, tt := range []struct {
+		name   string
+		answer raft.AppendEntriesResponse
+		want   error
+	}{
+		{"full disk", raft.AppendEntriesResponse{Term: 1, LastLog: 7}, errNotStored},
+		{"mismatch", raft.AppendEntriesResponse{Term: 1, LastLog: 7, NoRetryBackoff: true}, nil},
+		{"later term", raft.AppendEntriesResponse{Term: 2, LastLog: 7}, nil},
+	} {
+		go func() {
+			rpc := <-follower.Consumer()
+			rpc.Respond(&tt.answer, nil)
+		}()
+		if err := leader.AppendEntries("B", follower.LocalAddr(), requestAfter(7), new(raft.AppendEntriesResponse)); err != tt.want {
+			t.Errorf("%s: %v, want %v", tt.name, err, tt.want)
+		}
+	}
+}

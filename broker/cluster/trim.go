@@ -1,0 +1,109 @@
+package cluster
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"qdrouter/internal/raftlog"
+)
+
+// maxLogSize is the most that a member keeps of applied entries. They let a member that was away catch up without a snapshot.
+const maxLogSize = 256 << 20
+
+// logBudget returns how many bytes of applied entries to keep: a quarter of the space that the queues could otherwise use. The
+// log therefore shrinks as the disk fills, before the broker has to refuse messages.
+func logBudget(size, free, reserve int64) int64 {
+	return min(max((size+free-reserve)/4, reserve/16), maxLogSize)
+}
+
+// A trimmer keeps the log within its budget. Raft's own compaction is turned off, because it counts entries instead of bytes.
+type trimmer struct {
+	m        *Member
+	segments *raftlog.Log
+	grown    atomic.Int64 // bytes appended since the last pass
+	wake     chan struct{}
+	stop     func() // ends the goroutine and waits for it
+}
+
+func newTrimmer(m *Member, segments *raftlog.Log) *trimmer {
+	return &trimmer{m: m, segments: segments, wake: make(chan struct{}, 1)}
+}
+
+// written is told of each append.
+func (t *trimmer) written(bytes int) {
+	if t.grown.Add(int64(bytes)) >= raftlog.SegmentSize {
+		give(t.wake)
+	}
+}
+
+func (t *trimmer) start(log *raft.Raft) {
+	ctx, cancel := context.WithCancel(context.Background())
+	done := make(chan struct{})
+	t.stop = func() { cancel(); <-done }
+	go func() {
+		defer close(done)
+		tick := time.NewTicker(time.Second)
+		defer tick.Stop()
+		for {
+			var err error
+			select {
+			case <-ctx.Done():
+				return
+			case <-t.wake:
+			case <-tick.C:
+				err = t.segments.Confirm()
+			}
+			if err == nil || outOfSpace(err) {
+				err = t.trim(log)
+			}
+			if err != nil && !outOfSpace(err) {
+				t.m.fail(err)
+			}
+		}
+	}()
+}
+
+// trim deletes the oldest segments, as far as a snapshot covers them.
+func (t *trimmer) trim(log *raft.Raft) error {
+	t.grown.Store(0)
+	disk := t.m.state.store.Load().Stats()
+	if disk.Free < 2*disk.Reserve {
+		t.m.deleteQuarantine()
+	}
+	if t.m.state.copied.Swap(false) && log.LastIndex() > 1 {
+		log.Snapshot() // a follower that has deleted the entries after the last snapshot could not continue from it
+	}
+	excess := min(t.segments.Excess(logBudget(t.segments.Size(), disk.Free, disk.Reserve)), log.AppliedIndex())
+	if excess == 0 {
+		return nil
+	}
+	covered, err := t.deleteCovered(excess) // first, because a snapshot needs space
+	if err != nil || covered >= min(excess, t.m.state.index.Load()) {
+		return err
+	}
+	if log.Snapshot().Error() != nil {
+		return nil // Raft has logged the reason, and the next pass tries again
+	}
+	_, err = t.deleteCovered(excess)
+	return err
+}
+
+// deleteCovered deletes the entries up to last that the snapshot covers, and returns the index of the snapshot.
+func (t *trimmer) deleteCovered(last uint64) (uint64, error) {
+	at, err := snapshots{t.m.state}.read()
+	if err != nil {
+		return 0, err
+	}
+	return at.Index, t.segments.DeleteRange(0, min(last, at.Index))
+}
+
+// LogSize returns the size of the member's Raft log in bytes.
+func (m *Member) LogSize() int64 {
+	if segments := m.segments.Load(); segments != nil {
+		return segments.Size()
+	}
+	return 0
+}

@@ -1,0 +1,9 @@
+package store
+
+// WholeFrames returns the length of the longest prefix of encoded operations that ends with a complete frame.
+func WholeFrames(b []byte) (n int) {
+	for f, rest, ok := cut(b); ok; f, rest, ok = cut(rest) {
+		n += len(f)
+	}
+	return n
+}

@@ -1,0 +1,309 @@
+package raftlog
+
+import (
+	"bufio"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"maps"
+	"math"
+	"os"
+	"path/filepath"
+	"slices"
+	"sort"
+	"sync"
+	"syscall"
+
+	"github.com/hashicorp/raft"
+)
+
+// A Log is an open Raft log. It is safe for concurrent use, and reads do not wait for the disk writes of appends.
+// It does not store the Extensions and AppendedAt of entries.
+type Log struct {
+	dir      string // of the segments
+	readOnly bool
+
+	// The locks are taken in this order.
+
+	writing sync.Mutex // serializes changes of the entries, and guards out
+	out     *bufio.Writer
+
+	headerMu   sync.Mutex
+	header     header
+	headerFile *os.File
+
+	mu          sync.RWMutex // a writer of these fields also holds writing
+	segments    []*segment
+	first, last uint64 // both 0 if the log is empty
+}
+
+func (l *Log) tail() *segment {
+	if len(l.segments) == 0 {
+		return nil
+	}
+	return l.segments[len(l.segments)-1]
+}
+
+// find returns the position of the segment that an index belongs to, or -1.
+func (l *Log) find(index uint64) int {
+	return sort.Search(len(l.segments), func(i int) bool { return l.segments[i].first > index }) - 1
+}
+
+// FirstIndex implements [raft.LogStore].
+func (l *Log) FirstIndex() (uint64, error) {
+	l.mu.RLock()
+	defer l.mu.RUnlock()
+	return l.first, nil
+}
+
+// LastIndex implements [raft.LogStore].
+func (l *Log) LastIndex() (uint64, error) {
+	l.mu.RLock()
+	defer l.mu.RUnlock()
+	return l.last, nil
+}
+
+// GetLog implements [raft.LogStore]. The error is [raft.ErrLogNotFound] or wraps [ErrDamaged].
+func (l *Log) GetLog(index uint64, entry *raft.Log) error {
+	l.mu.RLock()
+	defer l.mu.RUnlock()
+	if index == 0 || index < l.first || index > l.last {
+		return raft.ErrLogNotFound
+	}
+	i := l.find(index)
+	if i < 0 {
+		return damagedAt(index)
+	}
+	return l.segments[i].read(index, entry)
+}
+
+// StoreLog implements [raft.LogStore].
+func (l *Log) StoreLog(entry *raft.Log) error { return l.StoreLogs([]*raft.Log{entry}) }
+
+// StoreLogs implements [raft.LogStore]. Entries that leave a gap follow a snapshot, and replace the whole log.
+func (l *Log) StoreLogs(entries []*raft.Log) error {
+	if len(entries) == 0 {
+		return nil
+	}
+	l.writing.Lock()
+	defer l.writing.Unlock()
+	first := entries[0].Index
+	for i, e := range entries {
+		if e.Index <= l.last || e.Index != first+uint64(i) {
+			return fmt.Errorf("entry %d is out of order: the Raft log ends at entry %d", e.Index, l.last+uint64(i))
+		}
+	}
+	if l.last == 0 || first > l.last+1 {
+		if err := l.restartAt(first); err != nil {
+			return err
+		}
+	}
+	s := l.tail()
+	if l.last > 0 && (s == nil || s.next() != first) {
+		return damagedAt(l.last)
+	}
+	if s == nil || s.end() >= SegmentSize {
+		return l.appendSegment(entries)
+	}
+	bounds, size, err := s.write(l.out, entries)
+	if err != nil {
+		size = s.end()
+		if undo := s.truncate(size); undo != nil {
+			return fmt.Errorf("cannot undo a failed write (%v): %w", err, undo)
+		}
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	s.bounds, s.size = append(s.bounds, bounds...), size
+	l.last = s.next() - 1
+	return err
+}
+
+// restartAt empties the log, whose next entry has that index.
+func (l *Log) restartAt(index uint64) error {
+	if l.last > 0 {
+		if err := l.deletePrefix(l.last); err != nil {
+			return err
+		}
+	}
+	l.headerMu.Lock()
+	defer l.headerMu.Unlock()
+	return l.setHeader(header{First: index, Values: l.header.Values})
+}
+
+// appendSegment writes entries to a new segment.
+func (l *Log) appendSegment(entries []*raft.Log) error {
+	s := &segment{first: entries[0].Index}
+	var err error
+	if s.file, err = os.OpenFile(filepath.Join(l.dir, segmentName(s.first)), os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600); err != nil {
+		return err
+	}
+	s.scanned.Do(func() { s.bounds = []int64{0} })
+	bounds, size, err := s.write(l.out, entries)
+	if err == nil {
+		err = syncDir(l.dir)
+	}
+	if err != nil {
+		if undo := l.discard(s); undo != nil {
+			return fmt.Errorf("cannot undo a failed write (%v): %w", err, undo)
+		}
+		return err
+	}
+	s.bounds, s.size = append(s.bounds, bounds...), size
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.last == 0 {
+		l.first = s.first
+	}
+	l.segments, l.last = append(l.segments, s), s.next()-1
+	return nil
+}
+
+// DeleteRange implements [raft.LogStore]. The range must include the first or the last entry.
+func (l *Log) DeleteRange(from, to uint64) error {
+	l.writing.Lock()
+	defer l.writing.Unlock()
+	switch {
+	case l.last == 0 || from > to || from > l.last || to < l.first:
+		return nil
+	case from <= l.first:
+		return l.deletePrefix(min(to, l.last))
+	case to >= l.last:
+		return l.deleteSuffix(from)
+	}
+	return fmt.Errorf("cannot delete entries %d to %d from the middle of the Raft log", from, to)
+}
+
+func (l *Log) deletePrefix(to uint64) error {
+	l.headerMu.Lock()
+	defer l.headerMu.Unlock()
+	h := l.header
+	if h.First = to + 1; to == l.last {
+		h.Durable = 0
+	}
+	// A full copy-on-write file system refuses even the header. Deleting segments is then the way to get space.
+	if err := l.setHeader(h); err != nil && (to == l.last || !errors.Is(err, syscall.ENOSPC)) {
+		return err
+	}
+	return l.discard(l.detachBefore(to + 1)...)
+}
+
+// detachBefore makes index the first entry, and returns the segments that are no longer needed.
+func (l *Log) detachBefore(index uint64) (unused []*segment) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if index > l.last {
+		unused, l.segments, l.first, l.last = l.segments, nil, 0, 0
+		return unused
+	}
+	n := max(l.find(index), 0)
+	unused, l.segments, l.first = l.segments[:n], slices.Clone(l.segments[n:]), max(l.first, index)
+	return unused
+}
+
+func (l *Log) deleteSuffix(from uint64) error {
+	l.headerMu.Lock()
+	defer l.headerMu.Unlock()
+	i := l.find(from - 1)
+	if i < 0 {
+		return damagedAt(from - 1)
+	}
+	s := l.segments[i]
+	if s.scan(math.MaxUint64); s.next() < from {
+		return damagedAt(from - 1)
+	}
+	if err := l.setHeader(header{First: l.header.First, Durable: from - 1, Values: l.header.Values}); err != nil {
+		return err
+	}
+	l.mu.Lock()
+	unused := slices.Clone(l.segments[i+1:])
+	l.segments, l.last = l.segments[:i+1], from-1
+	s.bounds = s.bounds[:from-s.first+1]
+	s.size = s.end()
+	l.mu.Unlock()
+	for _, later := range slices.Backward(unused) { // one by one, so that a crash leaves no gap
+		if err := l.discard(later); err != nil {
+			return err
+		}
+	}
+	return s.truncate(s.size)
+}
+
+// Size returns the length of the log's files in bytes.
+func (l *Log) Size() int64 {
+	l.mu.RLock()
+	defer l.mu.RUnlock()
+	size := int64(headerSize)
+	for _, s := range l.segments {
+		size += s.size
+	}
+	return size
+}
+
+// Excess returns the last entry of the segments that can be deleted while at least keep bytes and the last segment remain.
+// It returns 0 if there are none.
+func (l *Log) Excess(keep int64) uint64 {
+	l.mu.RLock()
+	defer l.mu.RUnlock()
+	for i := len(l.segments) - 1; i > 0; i-- {
+		if keep -= l.segments[i].size; keep <= 0 {
+			return l.segments[i].first - 1
+		}
+	}
+	return 0
+}
+
+// Confirm records in the header that the current entries are durable. From then on, their loss is reported as damage.
+func (l *Log) Confirm() error {
+	l.headerMu.Lock()
+	defer l.headerMu.Unlock()
+	h := l.header
+	if h.Durable, _ = l.LastIndex(); h.Durable <= l.header.Durable {
+		return nil
+	}
+	return l.setHeader(h)
+}
+
+// setHeader is called with headerMu held.
+func (l *Log) setHeader(h header) error {
+	err := h.write(l.headerFile)
+	if err == nil {
+		l.header = h
+	}
+	return err
+}
+
+// Set implements [raft.StableStore].
+func (l *Log) Set(key, value []byte) error {
+	l.headerMu.Lock()
+	defer l.headerMu.Unlock()
+	h := l.header
+	h.Values = map[string][]byte{}
+	maps.Copy(h.Values, l.header.Values)
+	h.Values[string(key)] = slices.Clone(value)
+	return l.setHeader(h)
+}
+
+// Get implements [raft.StableStore].
+func (l *Log) Get(key []byte) ([]byte, error) {
+	l.headerMu.Lock()
+	defer l.headerMu.Unlock()
+	return l.header.Values[string(key)], nil
+}
+
+// SetUint64 implements [raft.StableStore].
+func (l *Log) SetUint64(key []byte, value uint64) error {
+	return l.Set(key, binary.BigEndian.AppendUint64(nil, value))
+}
+
+// GetUint64 implements [raft.StableStore].
+func (l *Log) GetUint64(key []byte) (uint64, error) {
+	b, _ := l.Get(key)
+	if len(b) == 0 {
+		return 0, nil
+	}
+	if len(b) != 8 {
+		return 0, fmt.Errorf("%w: %s is not a number", ErrDamaged, key)
+	}
+	return binary.BigEndian.Uint64(b), nil
+}
