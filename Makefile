@@ -31,7 +31,7 @@ NODE_CLIENTS := tests/clients/node
 NODE_STAMP   := $(NODE_CLIENTS)/node_modules/.package-lock.json
 
 .NOTPARALLEL:
-.PHONY: build console run test compile-tests lint unit system interop java fuzz fuzz-short clients python-client cpp-client rabbitmq chromium dist image test-packages test-monitoring docs demo soak check bench bench-queues profile clean
+.PHONY: build console run test compile-tests lint unit system interop java fuzz fuzz-short clients python-client cpp-client rabbitmq chromium dist image test-packages test-monitoring docs demo soak check bench bench-limits bench-queues profile clean
 
 # The web console needs npm. Without it, the programs are built without the console.
 build:
@@ -169,6 +169,10 @@ check:
 bench: build
 	$(GO) build -o bin/ ./tests/bench/amqpload
 	tests/bench/bench.py --router ours='$(CURDIR)/bin/qdrouterd -c {conf}' $(BENCH)
+
+# Each benchmark at a usual size and at ten times that (docs/limits.md).
+bench-limits:
+	$(GO) test -p 1 -run '^$$' -bench 'Linear|Growth' -benchmem ./config ./management ./router ./broker/selector
 
 # Debian's version of ActiveMQ, but from Maven, because Debian's build lacks AMQP.
 ACTIVEMQ := tests/interop/target/activemq-5.17

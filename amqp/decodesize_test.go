@@ -55,6 +55,14 @@ func TestDecodingRefusesValuesThatExpandTooMuch(t *testing.T) {
 	}
 }
 
+func TestArraysOfEmptyItemsAreLimited(t *testing.T) {
+	for _, count := range []int{maxEmptyElements, maxEmptyElements + 1} {
+		if _, _, err := DecodeValue(repeated([]byte{codeNull}, nil, count)); (err != nil) != (count > maxEmptyElements) {
+			t.Errorf("an array of %d nulls: error %v", count, err)
+		}
+	}
+}
+
 func TestDecodedSizeOfLargeOrdinaryValues(t *testing.T) {
 	const n = 100_000
 	for name, value := range map[string][]byte{

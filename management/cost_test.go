@@ -17,7 +17,7 @@ import (
 // serving thread stands for its steps. It does not depend on the machine's load, and its limit is far above linear work.
 const (
 	fixedBytes, bytesPerByte = 16 << 20, 200
-	fixedCPU, cpuPerByte     = 2 * time.Second, 20 * time.Microsecond
+	fixedCPU, cpuPerByte     = 2 * time.Second, 10 * time.Microsecond
 )
 
 func threadCPU(t *testing.T) time.Duration {

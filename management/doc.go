@@ -14,9 +14,10 @@
 //	router ──▶ queue ──▶ decode ──▶ Handle ──▶ encode ──▶ router
 //	           bounded              one at a time
 //
-// Requests are answered in the order they came, except that a page of a long
-// table is encoded beside the queue, at a pace that leaves the machine to the
-// messages, and may be overtaken.
+// Requesters take turns (see [requestQueue]). The requests of one client are
+// answered in the order they came, except that a page of a long table is encoded
+// beside the queue, at a pace that leaves the machine to the messages, and may be
+// overtaken. Decoded requests and replies are charged to the requester.
 //
 // # Entities
 //

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/access"
 )
 
 func TestQueryLimitsItsAttributeNames(t *testing.T) {
@@ -146,5 +147,17 @@ func TestRequestWithTooManyValuesIsRejected(t *testing.T) {
 	err := (&requestMemory{charge: requester.charge}).reserveDecoded(encode("r", nil, nil, make(amqp.List, 200_000)))
 	if err == nil || !strings.Contains(err.Error(), "messageMemory") || requester.charged != 0 {
 		t.Errorf("a request that the requester cannot pay for: %v, %d bytes charged", err, requester.charged)
+	}
+}
+
+func TestTenantEntitiesAreLimited(t *testing.T) {
+	b := newBench(t, standaloneConf)
+	tenant := &access.Requester{Permissions: access.Permissions{Scope: access.Tenant, Space: "acme/", Change: true}}
+	for i := range maxTenantEntities + 1 {
+		resp := b.Handle(Request{Properties: props("operation=CREATE", "type=router.config.address"),
+			Body: attrs("prefix", fmt.Sprint("acme/a", i)), requester: tenant})
+		if refused := strings.Contains(resp.Description, "at most 1000"); refused != (i == maxTenantEntities) || refused != (resp.Status >= 400) {
+			t.Fatalf("entity %d: %d %s", i, resp.Status, resp.Description)
+		}
 	}
 }

@@ -43,6 +43,14 @@ func TestOversizedMessageToChainedExchangesIsRejected(t *testing.T) {
 	}
 }
 
+// A message of that size would take too long. The limit is enforced by the code that the test above covers.
+func TestControlMessagesAreLimited(t *testing.T) {
+	m := message{in: &inLink{control: true}, fwd: &forwarding{}}
+	if most := m.mostWhole(); most != controlMax {
+		t.Errorf("a control message may have %d bytes, want %d", most, controlMax)
+	}
+}
+
 func TestReconnectsInProgressAreLimited(t *testing.T) {
 	g := newRig(t, nil)
 	for range 200 { // at one a second, no reconnect finishes

@@ -88,3 +88,48 @@ func TestManagementIsChargedToMessageMemory(t *testing.T) {
 		time.Sleep(time.Millisecond)
 	}
 }
+
+func TestConsoleTablesAreLimited(t *testing.T) {
+	var conf strings.Builder
+	for i := range 2001 {
+		conf.WriteString(section("address", fmt.Sprint("prefix: p", i)))
+	}
+	v := start(t, conf.String()+section("listener", "name: web", "host: 127.0.0.1", "port: 0", "console: yes")).visit("web")
+	v.ask("login", `{}`)
+	if status, answer := v.ask("manage", `{"operation": "QUERY", "type": "router.config.address"}`); strings.Count(answer, `"prefix"`) != 2000 {
+		t.Errorf("status %d with %d rows, want 2000: %.200s", status, strings.Count(answer, `"prefix"`), answer)
+	}
+}
+
+func TestQueueMetricsAreLimited(t *testing.T) {
+	conf := listenerL
+	for i := range mostMeasured + 1 {
+		conf += section("queue", fmt.Sprint("name: q", i))
+	}
+	queues := 0
+	for _, s := range start(t, conf).queueSamples() {
+		if s.Name == "qdr_queue_messages" {
+			queues++
+		}
+	}
+	if queues != mostMeasured {
+		t.Errorf("%d queues have metrics, want %d", queues, mostMeasured)
+	}
+}
+
+func TestConsoleSessionsAreLimited(t *testing.T) {
+	r := start(t, section("listener", "name: web", "host: 127.0.0.1", "port: 0", "console: yes"))
+	var visitors []*visitor
+	for range 101 {
+		v := r.visit("web")
+		if status, answer := v.ask("login", `{}`); status != 200 {
+			t.Fatalf("log-in: %d %s", status, answer)
+		}
+		visitors = append(visitors, v)
+	}
+	for i, want := range []string{`"open":false`, `"open":true`} {
+		if _, answer := visitors[i].ask("session", ""); !strings.Contains(answer, want) {
+			t.Errorf("session %d: %s, want %s", i, answer, want)
+		}
+	}
+}

@@ -44,3 +44,10 @@ func TestOversizedHeaderGets431(t *testing.T) {
 		<-ended
 	}
 }
+
+func TestDetailedMetricsAreLimited(t *testing.T) {
+	one := []measure[int]{{name: "one", value: func(*int) uint64 { return 1 }}}
+	if samples := measured(make([]int, mostDetailed+1), func(*int) [][2]string { return nil }, one); len(samples) != mostDetailed {
+		t.Errorf("%d samples, want %d", len(samples), mostDetailed)
+	}
+}
