@@ -72,6 +72,9 @@ func (r *core) newBinding(near *link, name string) *queueBinding {
 func (r *core) bindToQueue(l *link, a *amqp.Attach, name string) {
 	b := r.newBinding(l, name)
 	l.binding, b.asked = b, a.Clone()
+	l.conn.lock()
+	l.l.KeepCopies(routedCopies) // for the broker link and the attach
+	l.conn.unlock()
 	if l.out != nil {
 		b.wishes = wishesOf(queuelink.SourceInForce(b.asked.Source))
 	} else if l.conn.remote.Load().tenant != "" { // RT E43
