@@ -84,6 +84,9 @@ func (b *backup) copy(h backupfile.Header, f *file) (err error) {
 	var summary backupfile.Summary
 	w, mapped := backupfile.NewWriter(b, h), 0
 	err = b.tx.ForEach(func(name []byte, bucket *bbolt.Bucket) error {
+		if isSummaryBucket(name) {
+			return nil
+		}
 		w.Bucket(name, bucket.Sequence())
 		return bucket.ForEach(func(key, record []byte) error {
 			if bytes.Equal(name, bucketMeta) && !bytes.Equal(key, keyFormat) {

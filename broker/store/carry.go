@@ -3,6 +3,7 @@ package store
 import (
 	"bytes"
 	"encoding/binary"
+	"errors"
 	"maps"
 	"slices"
 
@@ -38,9 +39,12 @@ func (s *Store) carry(j *journal, last uint64) error {
 func (s *Store) carryAtOnce(j *journal, last uint64) error {
 	return j.written(func(data []byte) error {
 		return s.file.update(func(tx *bbolt.Tx) error {
+			if err := dropStaleSummaries(tx); err != nil {
+				return err
+			}
 			for id, qc := range j.changes {
 				c := carrier{store: s, tx: tx, queue: id, data: data}
-				if err := c.carry(qc); err != nil {
+				if err := c.summarized(func() error { return c.carry(qc) }); err != nil {
 					return err
 				}
 			}
@@ -49,7 +53,8 @@ func (s *Store) carryAtOnce(j *journal, last uint64) error {
 					return err
 				}
 			}
-			return tx.Bucket(bucketMeta).Put(keyJournal, binary.BigEndian.AppendUint64(nil, last))
+			meta, number := tx.Bucket(bucketMeta), binary.BigEndian.AppendUint64(nil, last)
+			return errors.Join(meta.Put(keyJournal, number), meta.Put(keySummarized, number))
 		})
 	})
 }
@@ -63,7 +68,10 @@ func (s *Store) carryRemovals(j *journal) error {
 		slices.Sort(qc.gone)
 		for step := 256; len(qc.gone) > 0; {
 			some := qc.gone[:min(step, len(qc.gone))]
-			err := s.file.update(func(tx *bbolt.Tx) error { return (&carrier{store: s, tx: tx, queue: id}).remove(some) })
+			err := s.file.update(func(tx *bbolt.Tx) error {
+				c := carrier{store: s, tx: tx, queue: id}
+				return c.summarized(func() error { return c.remove(some) })
+			})
 			switch {
 			case err == nil:
 				qc.gone = qc.gone[len(some):]
@@ -83,6 +91,8 @@ type carrier struct {
 	tx    *bbolt.Tx
 	queue queue.ID
 	data  []byte // the journal
+
+	summary summary // a buffer
 }
 
 func (c *carrier) carry(qc *queueChanges) error {
@@ -135,7 +145,7 @@ func (c *carrier) makeBucket(k kind) (*bbolt.Bucket, error) {
 }
 
 func (c *carrier) delete() error {
-	for _, k := range []kind{frameMessage, framePiece, frameChange, recordID} {
+	for _, k := range []kind{frameMessage, framePiece, frameChange, recordID, recordSummary} {
 		if err := c.deleteBucket(k); err != nil {
 			return err
 		}
@@ -158,6 +168,9 @@ func (c *carrier) add(all []added) error {
 	}
 	messages, err := c.makeBucket(frameMessage)
 	if err != nil {
+		return err
+	}
+	if err := c.summarizeAdditions(messages, all); err != nil {
 		return err
 	}
 	sum := messages.Sequence()
@@ -210,6 +223,9 @@ func (c *carrier) remove(gone []queue.Seq) error {
 		return nil
 	}
 	slices.Sort(gone)
+	if err := c.summarizeRemovals(gone); err != nil {
+		return err
+	}
 	sum, at := messages.Sequence(), messages.Cursor()
 	for _, seq := range gone {
 		key := keyOf(seq)
@@ -299,7 +315,7 @@ func (c *carrier) setAside(seq queue.Seq) error {
 	if err := c.putAside(seq, record); err != nil {
 		return err
 	}
-	if err := messages.Delete(keyOf(seq)); err != nil {
+	if err := errors.Join(messages.Delete(keyOf(seq)), c.summarizeRemovals([]queue.Seq{seq})); err != nil {
 		return err
 	}
 	return messages.SetSequence(messages.Sequence() - digest(c.queue, seq))

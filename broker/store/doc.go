@@ -19,12 +19,14 @@
 // The buckets of the file, in which numbers are big-endian so that keys are in the order of the queue:
 //
 //	meta     "format": version of this layout; "journal": last commit carried over; "salt": random, in each commit;
-//	         "mark": the last one of Replicate; "state": whether the store was closed cleanly
+//	         "mark": the last one of Replicate; "state": whether the store was closed cleanly;
+//	         "summarized": the last commit that the summaries cover
 //	queues   queue id: definition, last sequence, flow state
 //	m+id     sequence: a message of that queue; the bucket's own number is the sum of the digests of all
 //	d+id     sequence: what has changed of a message since it came: delivery-count and annotations
 //	c+id     sequence, number: a piece of a message above 256 KiB
 //	r+id     sequence: the id by which duplicates of a message are told, for as many as the queue remembers
+//	s+id     sequence: the summary of a block of messages, which makes Load faster; see summary.go
 //	damaged  queue id, sequence: messages whose checksum was wrong, as they were found
 //
 // Journals and file have the same records, and each record has a CRC-32C of what and where it is and what it says. One that

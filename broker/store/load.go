@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
+	"math"
 	"slices"
 
 	"go.etcd.io/bbolt"
@@ -148,8 +149,8 @@ type loader struct {
 	most    int // operations that apply gets at once
 	damaged []place
 
-	headOnly bool // only the first messages of each queue get their payloads
-	count    int  // messages of the current queue so far
+	headOnly bool    // only the first messages of each queue get their payloads
+	summary  summary // of the current block
 
 	// The buffers are a ring of batches. The one that is being filled runs from start to n.
 	ops      [loadBuffers * loadBatch]queue.Op
@@ -233,30 +234,43 @@ func (l *loader) queue(tx *bbolt.Tx, id queue.ID, record []byte) error {
 	return l.add(queue.Op{Kind: queue.SetFlow, Queue: id, Stopped: q.Stopped, StoppedCount: q.StoppedCount})
 }
 
+// A queueReader is the position of the loader in the buckets of one queue.
+type queueReader struct {
+	tx                                *bbolt.Tx
+	id                                queue.ID
+	messages, summaries, changes, ids cursor
+	seed                              uint32 // the checksum of the part of a message's prefix that precedes the key
+	count                             int    // of the messages so far
+}
+
 // contents loads the messages of a queue, and between them the ids of those that went.
 func (l *loader) contents(tx *bbolt.Tx, id queue.ID) error {
-	ids := newCursor(bucketOf(tx, recordID, id))
-	messages := newCursor(bucketOf(tx, frameMessage, id))
-	changes := newCursor(bucketOf(tx, frameChange, id))
-	seed := checksum(appendPrefix(nil, frameMessage, id, 0)[:prefixSize-8], nil)
-	l.count = 0
-	for messages.key != nil || ids.key != nil {
-		if messages.key == nil || ids.key != nil && bytes.Compare(ids.key, messages.key) < 0 {
-			if err := l.id(id, &ids); err != nil {
-				return err
+	r := &queueReader{tx: tx, id: id,
+		messages: newCursor(bucketOf(tx, frameMessage, id)), summaries: newCursor(summariesOf(tx, id)),
+		changes: newCursor(bucketOf(tx, frameChange, id)), ids: newCursor(bucketOf(tx, recordID, id)),
+		seed: checksum(appendPrefix(nil, frameMessage, id, 0)[:prefixSize-8], nil),
+	}
+	for r.messages.key != nil {
+		seq := seqOf(r.messages.key)
+		if record := r.summaries.take(blockOf(seq)); record != nil && !l.wantsPayload(r) {
+			if l.summary = l.summary.parse(record, id, blockOf(seq)); len(l.summary) > 0 {
+				if err := l.block(r); err != nil {
+					return err
+				}
+				r.messages.key, r.messages.record = r.messages.c.Seek(keyOf(blockOf(seq) + blockSpan))
+				continue
 			}
-			ids.next()
-			continue
 		}
-		if ids.key != nil && bytes.Equal(ids.key, messages.key) {
-			ids.next() // the message itself says it
-		}
-		if err := l.message(tx, id, seed, &messages, &changes); err != nil {
+		if err := l.record(r, seq); err != nil {
 			return err
 		}
-		messages.next()
+		r.messages.next()
 	}
-	return nil
+	return l.idsBefore(r, math.MaxUint64)
+}
+
+func (l *loader) wantsPayload(r *queueReader) bool {
+	return l.memory >= 0 && (r.count < loadHead || !l.headOnly)
 }
 
 // A cursor is at a record of a bucket; its key is nil at the end, or without a bucket.
@@ -275,53 +289,92 @@ func newCursor(b *bbolt.Bucket) (c cursor) {
 
 func (c *cursor) next() { c.key, c.record = c.c.Next() }
 
-func (l *loader) id(q queue.ID, at *cursor) error {
-	b, err := contentOf(at.record, recordID, q, seqOf(at.key))
-	if err != nil || len(b) != 8 {
-		l.store.damage("an id of queue %d is damaged and left out", q)
-		return nil
-	}
-	m := &l.messages[l.n]
-	*m = queue.Message{Duplicate: binary.BigEndian.Uint64(b)}
-	return l.add(queue.Op{Kind: queue.Remember, Queue: q, Message: m})
-}
-
-// message loads the message at the cursor. seed is the checksum of the part of the prefix that precedes the key.
-func (l *loader) message(tx *bbolt.Tx, q queue.ID, seed uint32, at, changes *cursor) error {
-	m, seq := &l.messages[l.n], seqOf(at.key)
-	err := ErrDamaged
-	if r := at.record; len(r) >= checksumSize &&
-		binary.BigEndian.Uint32(r) == crc32.Update(crc32.Update(seed, castagnoli, at.key), castagnoli, r[checksumSize:]) {
-		err = parseMessage(r[checksumSize:], m)
-	}
-	for changes.key != nil && bytes.Compare(changes.key, at.key) < 0 {
-		changes.next()
-	}
-	if err == nil && changes.key != nil && bytes.Equal(changes.key, at.key) {
-		var b []byte
-		if b, err = contentOf(changes.record, frameChange, q, seq); err == nil {
-			err = parseChange(b, m)
+// take moves the cursor past seq, and returns the record of seq if it came by that.
+func (c *cursor) take(seq queue.Seq) (record []byte) {
+	for ; c.key != nil && seqOf(c.key) <= seq; c.next() {
+		if seqOf(c.key) == seq {
+			record = c.record
 		}
 	}
-	l.count++
-	wanted := err == nil && (l.count <= loadHead || !l.headOnly)
+	return record
+}
+
+// idsBefore loads the ids that precede seq. The id of seq itself is in its message.
+func (l *loader) idsBefore(r *queueReader, seq queue.Seq) error {
+	for ; r.ids.key != nil && seqOf(r.ids.key) <= seq; r.ids.next() {
+		if seqOf(r.ids.key) == seq {
+			continue
+		}
+		b, err := contentOf(r.ids.record, recordID, r.id, seqOf(r.ids.key))
+		if err != nil || len(b) != 8 {
+			l.store.damage("an id of queue %d is damaged and left out", r.id)
+			continue
+		}
+		m := &l.messages[l.n]
+		*m = queue.Message{Duplicate: binary.BigEndian.Uint64(b)}
+		if err := l.add(queue.Op{Kind: queue.Remember, Queue: r.id, Message: m}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// block loads the messages that l.summary lists.
+func (l *loader) block(r *queueReader) error {
+	for i := range l.summary {
+		e := &l.summary[i]
+		if err := l.idsBefore(r, e.seq); err != nil {
+			return err
+		}
+		e.fill(&l.messages[l.n])
+		if err := l.message(r, e.seq, nil); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// record loads the message at the cursor.
+func (l *loader) record(r *queueReader, seq queue.Seq) error {
+	if err := l.idsBefore(r, seq); err != nil {
+		return err
+	}
+	m, record, err := &l.messages[l.n], r.messages.record, ErrDamaged
+	if len(record) >= checksumSize && // contentOf would allocate
+		binary.BigEndian.Uint32(record) == crc32.Update(crc32.Update(r.seed, castagnoli, r.messages.key), castagnoli, record[checksumSize:]) {
+		err = parseMessage(record[checksumSize:], m)
+	}
+	wanted := err == nil && l.wantsPayload(r)
 	if wanted {
 		l.memory -= int64(m.Size)
 	}
 	if wanted && l.memory >= 0 {
-		m.Payload, err = payloadOf(m, func(i uint32) []byte { return pieceOf(tx, q, seq, i) }, q, seq)
+		m.Payload, err = payloadOf(m, func(i uint32) []byte { return pieceOf(r.tx, r.id, seq, i) }, r.id, seq)
 	} else {
 		m.Payload = nil
 	}
-	if errors.Is(err, ErrNewer) {
+	return l.message(r, seq, err)
+}
+
+// message completes l.messages[l.n] with its last change and adds it. err is what went wrong in reading it.
+func (l *loader) message(r *queueReader, seq queue.Seq, err error) error {
+	m := &l.messages[l.n]
+	r.count++
+	if record := r.changes.take(seq); record != nil && err == nil {
+		var b []byte
+		if b, err = contentOf(record, frameChange, r.id, seq); err == nil {
+			err = parseChange(b, m)
+		}
+	}
+	switch {
+	case err == nil:
+		m.Annotations = bytes.Clone(m.Annotations)
+		return l.add(queue.Op{Kind: queue.Enqueue, Queue: r.id, Seq: seq, Message: m})
+	case errors.Is(err, ErrNewer):
 		return fmt.Errorf("%s: %w", l.store.file.path, err)
 	}
-	if err != nil {
-		l.damaged = append(l.damaged, place{q, seq})
-		return nil
-	}
-	m.Annotations = bytes.Clone(m.Annotations)
-	return l.add(queue.Op{Kind: queue.Enqueue, Queue: q, Seq: seq, Message: m})
+	l.damaged = append(l.damaged, place{r.id, seq})
+	return nil
 }
 
 func parseRecord(record []byte, q queue.ID, seq queue.Seq, m *queue.Message) error {

@@ -20,6 +20,9 @@ func (s *surveyor) readRoot(b boltpage.Bucket) rootBucket {
 	r := rootBucket{buckets: map[string]boltpage.Bucket{}, meta: map[string][]byte{}}
 	hole := func([]byte) { r.holes++ }
 	s.file.Walk(b, func(item boltpage.Item) {
+		if item.Bucket != nil && isSummaryBucket(item.Key) {
+			return
+		}
 		name := string(item.Key)
 		_, _, ofQueue := parseBucketName(item.Key)
 		_, repeated := r.buckets[name]

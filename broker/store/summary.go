@@ -1,0 +1,220 @@
+package store
+
+import (
+	"bytes"
+	"encoding/binary"
+	"slices"
+
+	"go.etcd.io/bbolt"
+
+	"qdrouter/broker/queue"
+)
+
+// A summary lists the messages of one block of sequence numbers without their payloads, in about 8 bytes each. With
+// summaries, Load need not read the records of a deep backlog, however large the messages are.
+//
+// Summaries are optional and derived from the records, so they have no format version. A summary that exists lists exactly
+// the messages of its block; a block without one is read record by record. Release 7557758 does not maintain them, so they
+// count only while two stamps match: keySummarized equals keyJournal, and the bucket's own number equals that of the messages.
+type summary []summaryEntry
+
+type summaryEntry struct {
+	seq                 queue.Seq
+	arrived, expires    int64
+	duplicate           uint64
+	size, deliveryCount uint32
+	priority            uint8
+}
+
+const (
+	recordSummary kind = 's' // in the file only; its sequence is the first of the block
+
+	blockSpan      = 1024
+	summarizeAfter = 4 * blockSpan // only blocks this far behind a queue's first message get a summary
+)
+
+var keySummarized = []byte("summarized")
+
+func blockOf(seq queue.Seq) queue.Seq { return seq &^ (blockSpan - 1) }
+
+// isSummaryBucket reports whether a bucket holds summaries, which backups and salvage leave out.
+func isSummaryBucket(name []byte) bool {
+	return len(name) == len(bucketName{}) && kind(name[0]) == recordSummary
+}
+
+func (e *summaryEntry) fill(m *queue.Message) {
+	*m = queue.Message{Durable: true, Size: e.size, DeliveryCount: e.deliveryCount, Priority: e.priority,
+		Arrived: e.arrived, Expires: e.expires, Duplicate: e.duplicate}
+}
+
+// record encodes the summary. Each entry is seven varints; sequence and times are relative to the previous entry.
+func (s summary) record(q queue.ID, block queue.Seq) []byte {
+	b := begin(make([]byte, 0, 64+8*len(s)), recordSummary, q, block)
+	previous := &summaryEntry{seq: block}
+	for i := range s {
+		e := &s[i]
+		for _, v := range [...]int64{int64(e.seq - previous.seq), e.arrived - previous.arrived, e.expires - previous.expires,
+			int64(e.duplicate), int64(e.size) - int64(previous.size), int64(e.deliveryCount), int64(e.priority)} {
+			b = binary.AppendVarint(b, v)
+		}
+		previous = e
+	}
+	return frame(finish(b, 0)).record()
+}
+
+// parse decodes a record into the memory of s. The result is empty if the record is missing or damaged.
+func (s summary) parse(record []byte, q queue.ID, block queue.Seq) summary {
+	s = s[:0]
+	b, err := contentOf(record, recordSummary, q, block)
+	if err != nil {
+		return s
+	}
+	for e := (summaryEntry{seq: block}); len(b) > 0; s = append(s, e) {
+		var v [7]int64
+		for i := range v {
+			n := 1
+			if len(b) > 0 && b[0] < 0x80 { // most values have one byte
+				v[i] = int64(b[0]>>1) ^ -int64(b[0]&1)
+			} else if v[i], n = binary.Varint(b); n <= 0 {
+				return s[:0]
+			}
+			b = b[n:]
+		}
+		e = summaryEntry{seq: e.seq + queue.Seq(v[0]), arrived: e.arrived + v[1], expires: e.expires + v[2],
+			duplicate: uint64(v[3]), size: e.size + uint32(v[4]), deliveryCount: uint32(v[5]), priority: uint8(v[6])}
+	}
+	return s
+}
+
+// summariesOf returns the summaries of a queue, or nil if it has none or they are out of date.
+func summariesOf(tx *bbolt.Tx, q queue.ID) *bbolt.Bucket {
+	summaries, messages := bucketOf(tx, recordSummary, q), bucketOf(tx, frameMessage, q)
+	if summaries == nil || messages == nil || summaries.Sequence() != messages.Sequence() || !summariesCurrent(tx) {
+		return nil
+	}
+	return summaries
+}
+
+func summariesCurrent(tx *bbolt.Tx) bool {
+	meta := tx.Bucket(bucketMeta)
+	return bytes.Equal(meta.Get(keySummarized), meta.Get(keyJournal))
+}
+
+// dropStaleSummaries deletes all summaries if another release has written the file last.
+func dropStaleSummaries(tx *bbolt.Tx) error {
+	if summariesCurrent(tx) {
+		return nil
+	}
+	prefix := []byte{byte(recordSummary)}
+	for name, _ := tx.Cursor().Seek(prefix); isSummaryBucket(name); name, _ = tx.Cursor().Seek(prefix) {
+		if err := tx.DeleteBucket(slices.Clone(name)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// summarized runs change, which changes the queue's messages and calls editSummary for them, and renews the stamp.
+func (c *carrier) summarized(change func() error) error {
+	if summariesOf(c.tx, c.queue) == nil {
+		if err := c.deleteBucket(recordSummary); err != nil {
+			return err
+		}
+	}
+	if err := change(); err != nil {
+		return err
+	}
+	if summaries := c.bucket(recordSummary); summaries != nil {
+		return summaries.SetSequence(c.bucket(frameMessage).Sequence())
+	}
+	return nil
+}
+
+// editSummary replaces the summary of a block with what edit makes of it. An empty summary stands for none.
+func (c *carrier) editSummary(block queue.Seq, edit func(summary) summary) error {
+	var record []byte
+	summaries := c.bucket(recordSummary)
+	if summaries != nil {
+		record = summaries.Get(keyOf(block))
+	}
+	c.summary = edit(c.summary.parse(record, c.queue, block))
+	if len(c.summary) == 0 && record == nil {
+		return nil
+	} else if len(c.summary) == 0 {
+		return summaries.Delete(keyOf(block))
+	}
+	summaries, err := c.makeBucket(recordSummary)
+	if err != nil {
+		return err
+	}
+	return summaries.Put(keyOf(block), c.summary.record(c.queue, block))
+}
+
+// summarizeRemovals takes messages out of their summaries. seqs is sorted.
+func (c *carrier) summarizeRemovals(seqs []queue.Seq) error {
+	for len(seqs) > 0 && c.bucket(recordSummary) != nil {
+		block := blockOf(seqs[0])
+		n, _ := slices.BinarySearch(seqs, block+blockSpan)
+		gone := seqs[:max(n, 1)]
+		err := c.editSummary(block, func(s summary) summary {
+			return slices.DeleteFunc(s, func(e summaryEntry) bool {
+				_, found := slices.BinarySearch(gone, e.seq)
+				return found
+			})
+		})
+		if err != nil {
+			return err
+		}
+		seqs = seqs[len(gone):]
+	}
+	return nil
+}
+
+// summarizeAdditions puts messages of the journal into their summaries. It is called before they are in the file.
+func (c *carrier) summarizeAdditions(messages *bbolt.Bucket, all []added) error {
+	first := all[0].seq
+	if key, _ := messages.Cursor().First(); key != nil {
+		first = min(first, seqOf(key))
+	}
+	if all[len(all)-1].seq-first < summarizeAfter && c.bucket(recordSummary) == nil {
+		return nil
+	}
+	for len(all) > 0 {
+		block, n := blockOf(all[0].seq), 1
+		for n < len(all) && blockOf(all[n].seq) == block {
+			n++
+		}
+		err := c.editSummary(block, func(s summary) summary {
+			if len(s) == 0 {
+				key, _ := messages.Cursor().Seek(keyOf(block))
+				if block < first+summarizeAfter || (key != nil && blockOf(seqOf(key)) == block) {
+					return s
+				}
+			}
+			return c.extend(s, all[:n])
+		})
+		if err != nil {
+			return err
+		}
+		all = all[n:]
+	}
+	return nil
+}
+
+// extend appends messages to a summary. It returns an empty one if they are out of order or have rare fields.
+func (c *carrier) extend(s summary, all []added) summary {
+	for _, a := range all {
+		if a.at == went {
+			continue
+		}
+		var m queue.Message
+		f, _, ok := cut(c.data[a.at:])
+		if !ok || !f.sound() || parseMessage(f.content(), &m) != nil || m.Annotations != nil || m.Format != 0 ||
+			(len(s) > 0 && a.seq <= s[len(s)-1].seq) {
+			return s[:0]
+		}
+		s = append(s, summaryEntry{seq: a.seq, arrived: m.Arrived, expires: m.Expires, duplicate: m.Duplicate,
+			size: m.Size, deliveryCount: m.DeliveryCount, priority: m.Priority})
+	}
+	return s
+}
