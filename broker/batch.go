@@ -280,6 +280,7 @@ func (b *Broker) applyCommitted() {
 			k.apply(c.b)
 			k.pause()
 		}
+		k.heedDisk()
 		k.unlock()
 		clear(done)
 		spare = done[:0]

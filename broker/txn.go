@@ -156,6 +156,9 @@ func (t *txn) discharge(k *core, fail bool) (b *batch, err *amqp.Error) {
 			fail, err = true, &amqp.Error{Condition: queuelink.Rollback, Description: fmt.Sprintf("the queue %q is at another site", n.q.Definition.Name)}
 		}
 	}
+	if e := t.errDisk(k); !fail && e != nil {
+		fail, err, e.Condition = true, e, queuelink.Rollback
+	}
 	switch {
 	case fail:
 	case t.long() && len(k.logs) == 0 && t.fits(): // the events of a batch are made at once, before a bridge can ask for anything

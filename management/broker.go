@@ -76,6 +76,9 @@ func refreshBroker(a *Agent, e *entity, attrs map[string]any) {
 	if i.Store.Failed != nil {
 		attrs["state"], attrs["lastError"] = "failed", i.Store.Failed.Error()
 	}
+	if c := a.server.Cluster(e.config.Str("name")); c != nil && b.Where() != nil {
+		i.Store = c.StoreStats() // a follower keeps the state following; its member reports a full or failed disk
+	}
 	attrs["queueCount"], attrs["connectionCount"], attrs["transactionsOpen"] = int64(i.Queues), int64(i.Connections), int64(i.Transactions)
 	attrs["storeSize"], attrs["commits"], attrs["commitOps"] = i.Store.Size, int64(i.Store.Commits), int64(i.Store.Ops)
 	attrs["storeLive"] = i.Store.Live

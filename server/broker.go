@@ -10,6 +10,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/broker"
 	"qdrouter/broker/cluster"
+	"qdrouter/broker/store"
 	"qdrouter/config"
 	"qdrouter/logging"
 	"qdrouter/router"
@@ -48,6 +49,10 @@ func (s *Server) CreateBroker(e *config.Entity) error {
 	}
 	if e.Str("sync") == "interval" {
 		o.Interval = syncInterval
+	}
+	if o.Dir != "" && !store.Exists(o.Dir) {
+		s.logf(logging.Container, logging.Warning,
+			"Broker %s: %s holds no store, so a new, empty one is created. If it should hold queues, check dataDir and that its volume is mounted", name, o.Dir)
 	}
 	for _, c := range s.cfg.Of("brokerCluster") {
 		if c.Str("broker") == name {

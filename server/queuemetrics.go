@@ -5,6 +5,8 @@ import (
 	"slices"
 
 	"qdrouter/broker"
+	"qdrouter/broker/cluster"
+	"qdrouter/broker/store"
 	"qdrouter/web"
 )
 
@@ -50,9 +52,11 @@ func usageSamples(name string, u broker.Usage) []web.Sample {
 // queueSamples are the metrics of the brokers of this process.
 func (s *Server) queueSamples() (samples []web.Sample) {
 	brokers := map[string]*broker.Broker{}
+	clusters := map[string]*cluster.Member{}
 	s.mu.Lock()
 	for name, m := range s.brokers {
 		brokers[name] = m.Broker // of a cluster it is another one later
+		clusters[name] = m.cluster
 		samples = append(samples, clusterSamples(m.cluster)...)
 	}
 	s.mu.Unlock()
@@ -63,8 +67,15 @@ func (s *Server) queueSamples() (samples []web.Sample) {
 	var queues []measured
 	names := slices.Sorted(maps.Keys(brokers))
 	for _, name := range names {
+		var stats store.Stats
+		if c := clusters[name]; c != nil {
+			stats = c.StoreStats() // a follower's broker has no store
+		} else {
+			stats = brokers[name].Info().Store
+		}
+		samples = append(samples, storeSamples(name, stats)...)
 		failed := 0.0
-		if brokers[name].Info().Store.Failed != nil {
+		if stats.Failed != nil {
 			failed = 1
 		}
 		samples = append(samples, web.Sample{Name: "qdr_broker_failed", Help: "1 when the disk of the broker has failed",

@@ -70,7 +70,7 @@ func makeDir(dir string) error {
 // refuseVanishedFile returns an error if dir has journals but no file. The file is always created first.
 func refuseVanishedFile(dir string) error {
 	n := length(filepath.Join(dir, fileName))
-	if n > 0 || !Exists(dir) || length(filepath.Join(dir, "log.db")) > 0 { // a cluster member resynchronizes
+	if n > 0 || !Exists(dir) {
 		return nil
 	}
 	what := "missing"

@@ -22,7 +22,7 @@ type Stats struct {
 
 // Stats returns how the store is doing.
 func (s *Store) Stats() Stats {
-	size := dirSize(s.dir)
+	size := dirSize(s.dir, 2) // down to the Raft log in a quarantined copy of a member's data
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	st := s.stats
@@ -32,27 +32,17 @@ func (s *Store) Stats() Stats {
 	return st
 }
 
-// dirSize returns the disk space of the files in dir and in its subdirectories, such as a Raft log. It descends only one
-// level, so that its work stays small when dir is shared with other data.
-func dirSize(dir string) int64 {
-	size, subdirs := filesSize(dir)
-	for _, sub := range subdirs {
-		n, _ := filesSize(sub)
-		size += n
-	}
-	return size
-}
-
-func filesSize(dir string) (size int64, subdirs []string) {
+// dirSize returns the disk space of the files in dir and in that many levels of subdirectories.
+func dirSize(dir string, levels int) (size int64) {
 	entries, _ := os.ReadDir(dir) // what is unreadable or just removed counts as empty
 	for _, e := range entries {
-		if e.IsDir() {
-			subdirs = append(subdirs, filepath.Join(dir, e.Name()))
+		if e.IsDir() && levels > 0 {
+			size += dirSize(filepath.Join(dir, e.Name()), levels-1)
 		} else if info, err := e.Info(); err == nil {
 			size += allocated(info)
 		}
 	}
-	return size, subdirs
+	return size
 }
 
 // A latency counts durations by size: four classes from each power of two, in microseconds, to the next.

@@ -65,6 +65,7 @@ func Doctor(ctx context.Context, open Open, agent string, opts Options, out io.W
 		{"listeners listen", newer, (*examination).listeners},
 		{"certificates hold for a month at least", newer, (*examination).certificates},
 		{"brokers have the queues of all autolinks", s.routers, (*examination).autoLinks},
+		{"brokers have disk space and can write", newer, (*examination).brokers},
 		{"all members of clusters lead or follow", newer, (*examination).clusters},
 		{"copies follow the queues of other sites", newer, (*examination).replication},
 		{"nothing was refused and no connection failed in the last 15 minutes", newer, (*examination).failures},

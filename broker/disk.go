@@ -1,0 +1,33 @@
+package broker
+
+import (
+	"fmt"
+
+	"qdrouter/amqp"
+)
+
+// A sizedStore knows whether its disk can take a large message, which Full alone does not tell.
+type sizedStore interface{ Fits(size int64) bool }
+
+// errDisk returns why the disk cannot take size more bytes for the queue of n, or nil.
+func (k *core) errDisk(n *node, size int64) *amqp.Error {
+	if s, ok := k.store.(sizedStore); !ok || s.Fits(size) {
+		return nil
+	}
+	return errLimit(n, "disk", fmt.Sprintf("the disk of the broker lacks the space for %d more bytes: consume messages or free disk space", size))
+}
+
+// errDisk returns why the disk cannot take the messages of the transaction, or nil.
+func (t *txn) errDisk(k *core) *amqp.Error {
+	var size int64
+	var target *node
+	for n, s := range t.shares {
+		if s.count > 0 && s.durable && n.q.Definition.Durable {
+			size, target = size+s.size, n
+		}
+	}
+	if target == nil {
+		return nil
+	}
+	return k.errDisk(target, size)
+}

@@ -1,0 +1,24 @@
+package report
+
+import "fmt"
+
+// brokers reports embedded brokers whose disk is full or has failed.
+func (x *examination) brokers(p *printer) error {
+	all, err := p.all("broker")
+	if err != nil {
+		return err
+	}
+	for b := range all.all() {
+		var problem string
+		switch b.text("state") {
+		case "full":
+			problem = "is full and refuses durable messages: consume its queues or free disk space"
+		case "failed":
+			problem = "has failed: " + b.text("lastError")
+		default:
+			continue
+		}
+		x.fail(p.router, fmt.Sprintf("Broker %s of router %s %s", b.text("name"), p.router, problem), "qdstat "+p.option()+" --queues")
+	}
+	return nil
+}
