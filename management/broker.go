@@ -190,6 +190,11 @@ func (a *Agent) LoadQueues() error {
 		}
 		a.setLimits(e.config)
 	}
+	for e := range a.entities.list.All() { // before their link routes, as the router reviews its address table for each
+		if e.kind.Name == "queueTemplate" && e.config.Bool("linkRoute") {
+			a.directory.AdvertiseTemplate(e.config.Str("broker"), e.config.Str("prefix"), true)
+		}
+	}
 	for _, e := range slices.Collect(a.entities.list.All()) {
 		if e.kind.Name == "queueTemplate" {
 			if err := createTemplate(a, e); err != nil {

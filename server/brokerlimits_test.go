@@ -96,21 +96,32 @@ func TestQuotaFollowsTheUserThroughTheNetwork(t *testing.T) {
 	eventually(t, "another user's queue", func() bool { _, ok := host.Broker("broker").Queue("t/anonymous"); return ok })
 }
 
+func startWithTemplates(t testing.TB, n int) {
+	var text strings.Builder
+	for i := range n {
+		text.WriteString(section("queueTemplate", fmt.Sprint("prefix: t", i)))
+	}
+	s, err := New(parse(t, text.String()), Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.Close()
+}
+
+func TestStartIsLinearInTemplates(t *testing.T) {
+	allocations := func(n int) float64 { return testing.AllocsPerRun(1, func() { startWithTemplates(t, n) }) }
+	if few, many := allocations(50), allocations(500); many > 15*few {
+		t.Errorf("%v allocations for 50 templates, and %v for 500", few, many)
+	}
+}
+
 // BenchmarkStartWithTemplates should take ten times as long with ten times the templates.
 func BenchmarkStartWithTemplates(b *testing.B) {
 	for _, n := range []int{1000, 10_000} {
-		var text strings.Builder
-		for i := range n {
-			text.WriteString(section("queueTemplate", fmt.Sprint("prefix: t", i)))
-		}
 		b.Run(fmt.Sprint(n), func(b *testing.B) {
 			b.ReportAllocs()
 			for b.Loop() {
-				s, err := New(parse(b, text.String()), Options{})
-				if err != nil {
-					b.Fatal(err)
-				}
-				s.Close()
+				startWithTemplates(b, n)
 			}
 		})
 	}
