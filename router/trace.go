@@ -342,6 +342,16 @@ func parseMessageLog(s string) messageLog {
 	return set
 }
 
+// UnknownMessageComponents returns the words of a messageLoggingComponents value that name no component.
+func UnknownMessageComponents(components string) (unknown []string) {
+	for word := range strings.SplitSeq(components, ",") {
+		if word = strings.TrimSpace(word); word != "" && word != "none" && parseMessageLog(word) == 0 {
+			unknown = append(unknown, word)
+		}
+	}
+	return unknown
+}
+
 // logMessage writes the line for a message received or sent, when it is wanted. payload is the
 // whole message, or as much of it as has arrived.
 func (c *Conn) logMessage(verb, link, source, target string, payload []byte, complete bool) {

@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"qdrouter/config"
+	"qdrouter/router"
 )
 
 // notForBrokers are the attributes that cannot apply to a listener of role broker.
@@ -37,6 +38,9 @@ func unusedAttributes(e *config.Entity) (warnings []string) {
 		}
 		return warnings
 	}
+	for _, word := range router.UnknownMessageComponents(e.Str("messageLoggingComponents")) {
+		warn(true, "messageLoggingComponents", "for '"+word+"': there is no such message component")
+	}
 	onRole := "on connections of role " + role
 	betweenRouters := role == "inter-router" || role == "edge"
 	warn(role != "inter-router" && e.Int("cost") != 1, "cost", onRole+": it applies to role inter-router")
@@ -51,7 +55,7 @@ func unusedAttributes(e *config.Entity) (warnings []string) {
 		return warnings
 	}
 	warn(betweenRouters && e.Bool("multiTenant"), "multiTenant", onRole)
-	warn(betweenRouters && e.Bool("console"), "console", "on a listener of role "+role+": no user can log in")
+	warn(role == "inter-router" && e.Bool("console"), "console", "on a listener of role inter-router: no user can log in")
 	warn(true, "broker", "on a listener of role "+role+": it needs role broker")
 	for _, attr := range []string{"healthz", "metrics", "websockets"} {
 		warn(!isHTTP(e) && e.Bool(attr), attr, "without http: yes")

@@ -115,8 +115,10 @@ var listenerCases = map[string]attributeCase{
 	"http":        {value: true, applied: func(x *socketTrial) bool { return x.status("/healthz") == http.StatusOK }},
 	"httpRootDir": {value: ".", applied: func(x *socketTrial) bool { return x.status("/doc.go") == http.StatusOK }},
 	"console": {value: true, applied: func(x *socketTrial) bool {
-		status, _ := x.r.visit(trialName).ask("login", "{}", "Content-Type", "application/json")
-		return status/100 == 2
+		user := x.r.visit(trialName)
+		user.ask("login", "{}", "Content-Type", "application/json")
+		_, answer := user.ask("manage", `{"router": "R", "operation": "QUERY", "type": "listener"}`, "Content-Type", "application/json")
+		return strings.Contains(answer, trialName)
 	}},
 }
 
@@ -247,10 +249,12 @@ func isTimeout(err error) bool {
 	return ok && timeout.Timeout()
 }
 
-// These attributes are unused because of another attribute, whatever the role.
+// These attributes are unused because of their value or another attribute, whatever the role.
 func TestAttributesUnusedInCombination(t *testing.T) {
 	for _, tt := range []struct{ entityType, attrs, unused string }{
 		{"listener", "http: yes\nwebsockets: no\nlinkCapacity: 5", "linkCapacity"},
+		{"listener", "messageLoggingComponents: to, subjct", "messageLoggingComponents"},
+		{"listener", "messageLoggingComponents: to, subject", ""},
 		{"connector", "saslUsername: alice", "saslUsername"},
 		{"connector", "saslPassword: secret", "saslPassword"},
 		{"connector", "verifyHostname: yes", "verifyHostname"},
