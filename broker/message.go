@@ -157,11 +157,23 @@ func annotated(old, added amqp.Raw) []byte {
 	more, _ := v.(amqp.Map)
 	v, _ = old.Value()
 	all, _ := v.(amqp.Map)
+	replaced := make(map[string]bool, len(more)) // both maps come from clients, so no search of one for each key of the other
+	for _, e := range more {
+		replaced[annotationKey(e.Key)] = true
+	}
 	merged := amqp.Map{}
 	for _, e := range all {
-		if _, replaced := more.Get(e.Key); !replaced {
+		if !replaced[annotationKey(e.Key)] {
 			merged = append(merged, e)
 		}
 	}
 	return amqp.AppendValue(nil, append(merged, more...))
+}
+
+// annotationKey is the same for equal keys. Some clients send strings in place of symbols.
+func annotationKey(key any) string {
+	if s, ok := key.(string); ok {
+		key = amqp.Symbol(s)
+	}
+	return string(amqp.AppendValue(nil, key))
 }
