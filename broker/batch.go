@@ -126,6 +126,7 @@ func (k *core) submit() bool {
 		k.record(k.slow)
 		b := k.slow
 		k.slow = k.spare()
+		k.progress.pending++
 		if done := func(err error) { k.commits.add(b, err) }; b.promises() {
 			k.store.Apply(b.ops, done)
 		} else {
@@ -272,6 +273,8 @@ func (b *Broker) applyCommitted() {
 		b.commits.done = spare
 		b.commits.mu.Unlock()
 		for _, c := range done {
+			k.progress.pending--
+			k.progress.finished = true
 			if c.err != nil {
 				k.fail(c.err)
 				k.abandon(c.b)

@@ -82,6 +82,7 @@ type Broker struct {
 	core core // had by lock
 
 	commits  commits
+	progress progress
 	more     chan struct{}  // holds a token when core.unfinished has something
 	stop     chan struct{}  // closed by Close
 	running  sync.WaitGroup // the broker's own goroutines
@@ -391,6 +392,7 @@ func (b *Broker) tick() {
 		}
 		k := b.lock()
 		k.ticks++
+		k.noteProgress()
 		for c := range k.conns {
 			k.keepAlive(c)
 		}

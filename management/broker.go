@@ -13,6 +13,7 @@ import (
 
 // createBroker opens a broker, and gives its stored queues their addresses.
 func createBroker(a *Agent, e *entity) error {
+	a.mu.unwatch()
 	if err := a.server.CreateBroker(e.config); err != nil {
 		return internalError("dataDir of broker '%s': %s", e.config.Str("name"), oneLine(err))
 	}
@@ -55,6 +56,7 @@ func deleteBroker(a *Agent, e *entity) error {
 	for _, b := range a.server.Broker(name).Bridges() {
 		a.dropRoutes(name + "/" + b.Definition.Name)
 	}
+	a.mu.unwatch()
 	return a.server.DeleteBroker(name)
 }
 

@@ -191,6 +191,7 @@ const memberPatience = 1500 * time.Millisecond
 func (a *Agent) BrokerOpened(name string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	a.mu.unwatch()
 	if err := a.reconfigureBroker(name, nil); err != nil {
 		a.errorf("The broker %s has no queueTemplates: %s", name, oneLine(err))
 	}

@@ -87,6 +87,9 @@ func (a *Agent) handleCore(k *kind, op string, req *Request) Response {
 		// Holes of 1.19, which never answered these (MG 3).
 		return coreFailure(op, notSupported("%s is not implemented for %s", op, k.LongName))
 	}
+	if k.Name == "queue" && !config.Looks(op) {
+		a.mu.unwatch()
+	}
 	body, err := run(a, k, req)
 	if err != nil {
 		e := asError(err)

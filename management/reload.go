@@ -123,6 +123,7 @@ func (a *Agent) Reload(file *config.Config) (Reload, error) {
 	if len(stored) > 0 {
 		a.entities.fileReadAt = a.now().UnixMilli()
 	}
+	a.mu.unwatch()
 	a.reloadStored(&r, stored)
 	a.removeBrokers(&r, brokers)
 	a.file = file

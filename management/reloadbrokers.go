@@ -83,6 +83,7 @@ func (a *Agent) openBroker(file *config.Config, c change) (*entity, error) {
 	if err != nil {
 		return nil, err
 	}
+	a.mu.unwatch()
 	if err := a.server.CreateBroker(c.after); err != nil {
 		return nil, fmt.Errorf("dataDir: %w", err)
 	}

@@ -145,7 +145,7 @@ func (s *Server) apply() error {
 	})
 	s.autoLinks = linkroute.NewAutoLinks(s.router)
 	s.monitor = web.NewMonitor(s.router, s.missing)
-	s.monitor.Samples = s.samples
+	s.monitor.Samples, s.monitor.Stalled = s.samples, s.stalled
 	s.router.SetProtocolTrace(s.logs.Enabled(logging.Protocol, logging.Trace))
 	s.announceRouter(rt)
 	if s.agent, err = s.newAgent(); err != nil {

@@ -2,9 +2,11 @@ package web
 
 import (
 	"bufio"
+	"errors"
 	"io"
 	"net"
 	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
 	"time"
@@ -49,5 +51,20 @@ func TestDetailedMetricsAreLimited(t *testing.T) {
 	one := []measure[int]{{name: "one", value: func(*int) uint64 { return 1 }}}
 	if samples := measured(make([]int, mostDetailed+1), func(*int) [][2]string { return nil }, one); len(samples) != mostDetailed {
 		t.Errorf("%d samples, want %d", len(samples), mostDetailed)
+	}
+}
+
+func TestProbesReportAStuckPart(t *testing.T) {
+	m := newMonitor(t)
+	m.limit = time.Minute
+	for _, stalled := range []error{errors.New("the broker b is stuck"), nil} {
+		m.Stalled = func() error { return stalled }
+		for _, probe := range []http.HandlerFunc{m.healthz, m.readyz} {
+			w := httptest.NewRecorder()
+			probe(w, nil)
+			if failed := w.Code == 503 && strings.Contains(w.Body.String(), "the broker b is stuck"); failed != (stalled != nil) {
+				t.Errorf("with %v: %d %s", stalled, w.Code, w.Body)
+			}
+		}
 	}
 }
