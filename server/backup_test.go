@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -206,6 +207,33 @@ func TestBackupOfAClusterAtAFollower(t *testing.T) {
 		leader, _ := startMembers(t, t.TempDir(), dir, t.TempDir())
 		return leader
 	})
+}
+
+// The check of a dataDir writes nothing, whether or not it is a member's.
+func TestCheckOfAStoreChangesNothing(t *testing.T) {
+	t.Parallel()
+	single, member := t.TempDir(), t.TempDir()
+	start(t, storedQueue(single)).end()
+	leader, _ := startMembers(t, member)
+	eventually(t, "the queue in the store", func() bool { return len(leader.Cluster("b1").Definitions()) == 2 }) // with the commit journal
+	leader.end()
+	for _, dir := range []string{single, member} {
+		list := func() (files []string) {
+			filepath.Walk(dir, func(path string, info os.FileInfo, _ error) error {
+				files = append(files, fmt.Sprint(path, info.Size(), info.ModTime()))
+				return nil
+			})
+			return files
+		}
+		os.Remove(filepath.Join(dir, "lock"))
+		before := list()
+		if r, err := cluster.Inspect(dir); err != nil || r.Queues != 1 || r.Damaged > 0 || (r.Last > 0) != (dir == member) {
+			t.Errorf("the check gives %v\n%v", err, r)
+		}
+		if after := list(); !slices.Equal(after, before) {
+			t.Errorf("the files were\n%q\nand are\n%q", before, after)
+		}
+	}
 }
 
 func TestBackupNeedsFullRightsAndIsLoggedOnce(t *testing.T) {

@@ -32,7 +32,7 @@ func (m *Member) awaitCurrentStore(ctx context.Context) (*store.Store, error) {
 	var leader *Status
 	for {
 		s, log := m.state.store.Load(), m.log.Load()
-		if log == nil {
+		if s == nil || log == nil {
 			status := m.Status()
 			return nil, fmt.Errorf("member %s is %s (%s): ask another member", status.Member, status.State, status.Why)
 		}
@@ -91,5 +91,5 @@ func (m *Member) hasApplied(log *raft.Raft, index uint64) bool {
 		return false
 	}
 	at, _ := snapshots{m.state}.read() // an unreadable snapshot proves nothing
-	return max(m.state.index.Load(), at.Index) >= index
+	return max(m.state.done.Load(), m.state.index.Load(), at.Index) >= index
 }

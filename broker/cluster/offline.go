@@ -56,13 +56,22 @@ func HasLog(dir string) bool {
 	return err == nil
 }
 
-// Inspect reads all that a directory has, and changes no more than each start does.
+// Inspect verifies the store and the log in a directory. It creates and changes nothing, so dir may be read-only.
 func Inspect(dir string) (r Report, err error) {
-	err = offline(dir, func(m *Member) error {
-		r, err = m.report()
-		return err
-	})
-	return r, err
+	contents, stored, err := store.Inspect(dir)
+	if err != nil {
+		return r, err
+	}
+	m := &Member{state: &state{dir: dir}}
+	if m.state.mark, err = parseMark(stored); err != nil {
+		return r, fmt.Errorf("%s: %w", dir, err)
+	}
+	m.state.publish()
+	if m.logs, err = openLogReadOnly(dir); err != nil {
+		return r, err
+	}
+	r, err = m.report(contents)
+	return r, errors.Join(err, m.logs.Close())
 }
 
 // MarkClean makes a directory one that a new cluster can begin with: its store gets all that its log has, and is part of no
@@ -84,7 +93,11 @@ func MarkClean(dir string) (r Report, err error) {
 		if err := errors.Join(m.state.broken, m.state.store.Load().Checkpoint()); err != nil {
 			return err
 		}
-		if r, err = m.report(); err != nil {
+		contents, err := m.state.store.Load().Verify()
+		if err != nil {
+			return err
+		}
+		if r, err = m.report(contents); err != nil {
 			return err
 		}
 		for _, name := range []string{raftlog.HeaderFile, raftlog.SegmentDir, "snapshot.json"} {
@@ -121,20 +134,20 @@ func offline(dir string, do func(*Member) error) error {
 	return errors.Join(do(m), m.shut())
 }
 
-func (m *Member) report() (r Report, err error) {
+func (m *Member) report(contents store.Contents) (r Report, err error) {
 	at, last := m.state.mark, m.lastEntry()
 	r = Report{Cluster: at.Cluster, Shutdown: m.shutdownID(), Applied: at.Index, Last: max(last.Index, at.Index), Term: max(last.Term, at.Term)}
 	first, err := m.firstUnapplied()
 	if err != nil {
 		return r, err
 	}
-	r.Contents, err = m.state.store.Load().Verify()
+	r.Contents = contents
 	for i := first; i <= last.Index; i++ {
 		if m.logs.GetLog(i, new(raft.Log)) != nil {
 			r.Damaged++
 		}
 	}
-	return r, err
+	return r, nil
 }
 
 // firstUnapplied returns from where on the log has what the store has not. Before its snapshot it may have gaps.

@@ -39,6 +39,7 @@ type state struct {
 	applied atomic.Pointer[mark]    // mark, as far as the store has it
 	index   atomic.Uint64           // mark.Index
 	handed  atomic.Uint64           // the last entry that ApplyBatch was given
+	done    atomic.Uint64           // the last entry of a batch that ApplyBatch has completed
 	id      atomic.Pointer[string]  // mark.Cluster
 	notes   atomic.Pointer[[]notes] // the last few
 	broken  error                   // the store lacks entries since this, and must get no later ones
@@ -68,6 +69,7 @@ func (s *state) start() error {
 	id := s.mark.Cluster
 	s.id.Store(&id)
 	s.parts, s.partBytes, s.broken = nil, 0, nil
+	s.done.Store(0)
 	s.notes.Store(nil)
 	s.changed()
 	return nil
@@ -113,6 +115,8 @@ func (s *state) ApplyBatch(logs []*raft.Log) []any {
 		for i := range answers {
 			answers[i] = s.broken
 		}
+	} else {
+		s.done.Store(logs[len(logs)-1].Index)
 	}
 	return answers
 }

@@ -25,7 +25,7 @@ func check(out io.Writer, dir string) error {
 		return err
 	}
 	if fmt.Fprint(out, r); r.Damaged > 0 {
-		return fmt.Errorf("%s has damaged records", dir)
+		return fmt.Errorf("%s is damaged; to recover the readable messages, run: qdcluster store --salvage %[1]s --into NEWDIR", dir)
 	}
 	return nil
 }
