@@ -33,6 +33,9 @@ var faults = []fault{
 	{name: "backlog", inject: (*site).fillWithBacklog},
 	{name: "large", inject: (*site).sendLargeMessages},
 	{name: "damage", inject: (*site).damagePage, alone: true},
+	{name: "backup", inject: (*site).takeBackups},
+	{name: "restore-member", inject: (*site).restoreMember, alone: true},
+	{name: "restore-cluster", inject: (*site).restoreCluster, alone: true},
 }
 
 // chosenFaults returns the faults that QDROUTER_FAULTS names, by default all, and whether the run starts with a rolling upgrade.
