@@ -228,7 +228,9 @@ func (x *index) widen(b *block, i int) {
 		b.entries = append(make([]entry, 0, c), b.entries...)
 	}
 	b.entries = b.entries[:n+1]
-	copy(b.entries[i+1:], b.entries[i:])
+	if i < n {
+		copy(b.entries[i+1:], b.entries[i:])
+	}
 	if b.payloads != nil {
 		b.payloads = append(b.payloads, nil)
 		copy(b.payloads[i+1:], b.payloads[i:])

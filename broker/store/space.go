@@ -136,7 +136,8 @@ func (s *Store) checkSpace() {
 	usable := available + max(0, owned-live-s.fileReserve()-2*s.journalReserve())
 	reserve := s.opt.Reserve
 	s.available.Store(available)
-	s.capacity.Store(min((usable-reserve/2)/2, available-reserve/8)) // a message is in a journal and in the file
+	// For a moment a message is in a Raft log, in a journal and in the file. Only the file can use its free pages.
+	s.capacity.Store(min((usable-reserve/2)/3, (available-reserve/8)/2))
 	full := usable < reserve || available < reserve/4
 	if s.full.Swap(full) == full {
 		return
