@@ -117,6 +117,9 @@ func (w *watched) GetLog(index uint64, l *raft.Log) error {
 	return nil
 }
 
+// isStandIn reports whether an entry is one that GetLog has returned in place of a damaged or deleted one.
+func isStandIn(l *raft.Log) bool { return l.Type == raft.LogCommand && len(l.Data) == 0 }
+
 // snapshotEntry gives a follower the term of the entry that its snapshot ends with. Once it has later ones, raft looks for that in
 // the log only: it would refuse what follows the snapshot, and be sent the same snapshot for ever. No store takes the empty entry.
 func (m *Member) snapshotEntry(index uint64, l *raft.Log) error {

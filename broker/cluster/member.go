@@ -430,10 +430,11 @@ func (m *Member) begin() error {
 	if err := m.dropStale(segments); err != nil { // the process may have ended just before that
 		return err
 	}
+	streams := m.streams.layer()
 	network := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		MaxRPCsInFlight: pipelineDepth,
-		Stream:          m.streams.layer(), ServerAddressProvider: m, MaxPool: maxPool, Timeout: 10 * time.Second, Logger: c.Logger, MsgpackUseNewTimeFormat: true})
-	log, err := raft.NewRaft(c, m.state, cache, disk, snapshots{m.state}, transport{m.redialer(network)})
+		Stream:          streams, ServerAddressProvider: m, MaxPool: maxPool, Timeout: 10 * time.Second, Logger: c.Logger, MsgpackUseNewTimeFormat: true})
+	log, err := raft.NewRaft(c, m.state, cache, disk, snapshots{m.state}, m.newTransport(streams.ctx, network))
 	if err != nil {
 		return errors.Join(err, network.Close())
 	}

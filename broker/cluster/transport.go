@@ -1,7 +1,10 @@
 package cluster
 
 import (
+	"bytes"
+	"context"
 	"errors"
+	"fmt"
 	"sync"
 	"time"
 
@@ -16,8 +19,58 @@ const (
 	idleRepeat = 200 * time.Millisecond
 )
 
-// A transport corrects how Raft replicates to a follower that refuses entries.
-type transport struct{ *redialer }
+// A transport corrects how Raft replicates to a follower that refuses entries, and checks what a leader sends.
+type transport struct {
+	*redialer
+	requests chan raft.RPC
+}
+
+// newTransport wraps a network that is open until ctx ends.
+func (m *Member) newTransport(ctx context.Context, network *raft.NetworkTransport) transport {
+	t := transport{m.redialer(network), make(chan raft.RPC)}
+	segments := m.segments.Load()
+	m.serving.Go(func() {
+		for {
+			select {
+			case <-ctx.Done():
+				return
+			case rpc := <-network.Consumer():
+				if err := checkOverlap(segments, rpc); err != nil {
+					m.fail(err)
+					rpc.Respond(new(raft.AppendEntriesResponse), err)
+					continue
+				}
+				select {
+				case <-ctx.Done():
+				case t.requests <- rpc:
+				}
+			}
+		}
+	})
+	return t
+}
+
+// Consumer implements raft.Transport.
+func (t transport) Consumer() <-chan raft.RPC { return t.requests }
+
+// checkOverlap returns an error if a request has an entry with the index and term of a stored one, but other contents. A member
+// that was restored from a backup has forgotten its vote, so a term can have had two leaders. Raft would take both entries as equal.
+func checkOverlap(log logReader, rpc raft.RPC) error {
+	req, ok := rpc.Command.(*raft.AppendEntriesRequest)
+	if !ok {
+		return nil
+	}
+	for _, l := range req.Entries {
+		var own raft.Log
+		if log.GetLog(l.Index, &own) != nil || own.Term != l.Term || isStandIn(l) {
+			return nil
+		}
+		if own.Type != l.Type || !bytes.Equal(own.Data, l.Data) {
+			return fmt.Errorf("%w: the leader has another entry %d of term %d", errDiverged, l.Index, l.Term)
+		}
+	}
+	return nil
+}
 
 var errNotStored = errors.New("the follower could not store the entries")
 

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"errors"
 	"testing"
 	"time"
 
@@ -18,7 +19,7 @@ func transportTo(t *testing.T) (transport, *raft.NetworkTransport) {
 		noError(t, err)
 		t.Cleanup(func() { ends[i].Close() })
 	}
-	return transport{new(Member).redialer(ends[0])}, ends[1]
+	return new(Member).newTransport(t.Context(), ends[0]), ends[1]
 }
 
 func requestAfter(index uint64) *raft.AppendEntriesRequest {
@@ -66,5 +67,27 @@ func TestOnlyALogMismatchMakesRaftStepBack(t *testing.T) {
 		if err := leader.AppendEntries("B", follower.LocalAddr(), requestAfter(7), new(raft.AppendEntriesResponse)); err != tt.want {
 			t.Errorf("%s: %v, want %v", tt.name, err, tt.want)
 		}
+	}
+}
+
+func TestSecondLeaderOfATermIsNoticed(t *testing.T) {
+	t.Parallel()
+	m := openMember(t, t.TempDir())
+	noError(t, m.segments.Load().StoreLog(&raft.Log{Index: 2, Term: 3, Data: []byte("ours")}))
+	leader, network := transportTo(t)
+	follower := m.newTransport(t.Context(), network)
+	send := func(term uint64, data string) error {
+		req := &raft.AppendEntriesRequest{Term: term, PrevLogEntry: 1, Entries: []*raft.Log{{Index: 2, Term: term, Data: []byte(data)}}}
+		return leader.NetworkTransport.AppendEntries("B", network.LocalAddr(), req, new(raft.AppendEntriesResponse))
+	}
+	go func() {
+		for range 2 {
+			rpc := <-follower.Consumer()
+			rpc.Respond(new(raft.AppendEntriesResponse), nil)
+		}
+	}()
+	noError(t, errors.Join(send(3, "ours"), send(4, "of a later term")))
+	if err := send(3, "theirs"); err == nil || !errors.Is(m.failure(), errDiverged) {
+		t.Errorf("the answer is %v, and the member's failure %v", err, m.failure())
 	}
 }

@@ -81,7 +81,7 @@ func (w *watched) StoreLog(l *raft.Log) error { return w.StoreLogs([]*raft.Log{l
 func (w *watched) StoreLogs(list []*raft.Log) error {
 	size := 0
 	for _, l := range list {
-		if l.Type == raft.LogCommand && len(l.Data) == 0 { // one that has just lost the lead may send it; see snapshotEntry
+		if isStandIn(l) { // one that has just lost the lead may send it; see snapshotEntry
 			return errors.New("an entry only stands for another")
 		}
 		err := w.m.state.applied.Load().check(l.Index, l.Term)
