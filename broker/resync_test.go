@@ -1,7 +1,6 @@
 package broker_test
 
 import (
-	"bytes"
 	"os"
 	"path/filepath"
 	"testing"
@@ -55,24 +54,39 @@ func TestStoreThatContradictsTheClusterIsReplaced(t *testing.T) {
 	until(t, "the two messages of the majority", func() bool { return f.depth() == 2 })
 }
 
-func TestMemberWithADamagedPageResynchronizes(t *testing.T) {
+func TestMemberWithDamagedPagesResynchronizes(t *testing.T) {
 	t.Parallel()
-	f := newFleet(t, 3)
-	f.start()
-	l := newLedger()
-	for range 5 {
-		f.sendOne(l, 2000)
+	for _, victim := range []string{"stopped member", "follower", "leader"} {
+		t.Run(victim, func(t *testing.T) {
+			t.Parallel()
+			f := newFleet(t, 3)
+			f.start()
+			l := newLedger()
+			for range 5 {
+				f.sendOne(l, 2000)
+			}
+			f.agree()
+			m := f.all[f.whole()]
+			if victim != "leader" {
+				m = f.all[f.other(m.id)]
+			}
+			if victim == "stopped member" {
+				f.stop(m.id)
+			}
+			file, err := os.OpenFile(filepath.Join(m.dir, "queues.db"), os.O_WRONLY, 0)
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer file.Close()
+			if _, err := file.WriteAt(make([]byte, 1<<20), 8192); err != nil { // all pages behind the two headers
+				t.Fatal(err)
+			}
+			if victim == "stopped member" {
+				f.start(m.id)
+			}
+			f.awaitResync(m.id)
+			until(t, "its leadership", func() bool { m.Transfer(m.id); return m.Status().State == cluster.Active })
+			f.load(l, 0, 1)()
+		})
 	}
-	f.agree()
-	m := f.all[f.other(f.whole())]
-	f.stop(m.id)
-	path := filepath.Join(m.dir, "queues.db")
-	data, _ := os.ReadFile(path)
-	if err := os.WriteFile(path, append(data[:8192], bytes.Repeat([]byte{0}, len(data)-8192)...), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	f.start(m.id)
-	f.awaitResync(m.id)
-	until(t, "its leadership", func() bool { m.Transfer(m.id); return m.Status().State == cluster.Active })
-	f.load(l, 0, 1)()
 }
