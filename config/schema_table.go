@@ -267,7 +267,7 @@ var routerTypes = []EntityType{
 			{Name: "trustedCertsFile", Type: Path, Create: true, DeprecationName: "trustedCerts",
 				Description: "no effect: use caCertFile of the sslProfile"},
 			{Name: "maxFrameSize", Type: Integer, Default: int64(16384), Create: true,
-				Description: "largest frame to accept, in octets; at least 512"},
+				Description: "largest frame to accept, in bytes; at least 512. With role broker the default is 65536"},
 			{Name: "maxSessions", Type: Integer, Default: int64(32768), Create: true,
 				Description: "number of sessions of a connection, up to 32768"},
 			{Name: "maxSessionFrames", Type: Integer, Create: true,

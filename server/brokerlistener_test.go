@@ -44,6 +44,14 @@ func (r *running) connectionOf(container string) (router.ConnectionInfo, bool) {
 	return router.ConnectionInfo{}, false
 }
 
+func TestBrokerListenerTakesLargeFramesByDefault(t *testing.T) {
+	nc := start(t, section("queue", "name: q")+brokerListener()).dialTo("b")
+	open(t, nc)
+	if o := readFrame(t, nc).(*amqp.Open); o.MaxFrameSize.V != 65536 {
+		t.Errorf("max-frame-size %d, want 65536", o.MaxFrameSize.V)
+	}
+}
+
 func TestBrokerListenerAppliesItsSettings(t *testing.T) {
 	r := start(t, section("queue", "name: q")+brokerListener("idleTimeoutSeconds: 1", "maxFrameSize: 1024", "maxSessions: 2",
 		"maxSessionFrames: 7", "linkCapacity: 5", "failoverUrls: other:1234", "openProperties: {\n\"site\": \"x\"\n}"))

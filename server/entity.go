@@ -24,6 +24,9 @@ const (
 	mostCost     = math.MaxInt32 // it travels as an int (RT E2)
 )
 
+// brokerFrameSize is the default maxFrameSize of a listener of role broker.
+const brokerFrameSize = 64 << 10
+
 // hostPort is how an entity's address stands in log lines.
 func hostPort(e *config.Entity) string { return e.Str("host") + ":" + e.Str("port") }
 
@@ -43,6 +46,9 @@ func connOptions(e *config.Entity) router.ConnOptions {
 		MessageLog:       e.Str("messageLoggingComponents"),
 		PolicyVhost:      e.Str("policyVhost"),
 		Protocol:         "amqp",
+	}
+	if e.Str("role") == "broker" && !e.IsGiven("maxFrameSize") {
+		o.MaxFrameSize = brokerFrameSize
 	}
 	if o.MaxSessions == 0 || o.MaxSessions > mostSessions {
 		o.MaxSessions = mostSessions
