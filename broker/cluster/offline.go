@@ -29,6 +29,8 @@ func (r Report) String() string {
 	var b strings.Builder
 	line := func(name string, value any) { fmt.Fprintf(&b, "%12s: %v\n", name, value) }
 	switch {
+	case r.Damaged > 0:
+		line("Store Status", "damaged")
 	case r.Cluster == "" && r.Queues == 0:
 		line("Store Status", "empty")
 	case r.Cluster == "":
