@@ -23,10 +23,11 @@ func TestOversizedSASLFrameIsRefused(t *testing.T) {
 }
 
 func TestBrowseIsLimited(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), 4*patience) // for more than a thousand round trips
 	defer cancel()
 	r := start(t, section("listener", "name: l", "host: 127.0.0.1", "port: 0")+
 		section("queue", "name: many")+section("queue", "name: wide")+section("queue", "name: dense"))
+	r.router.SetProtocolTrace(false) // tracing these frames would take most of the time
 	session, agent := r.session(ctx, t), r.managementAgent()
 	fill := func(queue string, count int, m *goamqp.Message) {
 		sender := must(session.NewSender(ctx, queue, nil))(t)
@@ -71,6 +72,7 @@ func TestManagementIsChargedToMessageMemory(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
 	r := start(t, section("router", "mode: standalone", "id: R", "messageMemory: 4M")+section("listener", "name: l", "host: 127.0.0.1", "port: 0"))
+	r.router.SetProtocolTrace(false) // tracing these frames would take most of the time
 	session, agent := r.session(ctx, t), r.managementAgent()
 	for i := range 10 {
 		must(session.NewReceiver(ctx, fmt.Sprint(i, strings.Repeat("a", 10_000)), nil))(t)
