@@ -159,6 +159,9 @@ func TestClusterCommands(t *testing.T) {
 			offline = append(offline, command)
 		case strings.Contains(command, "--doctor"): // which may tell of connectors that began before their peers
 			me.sees(command, `ok +all members of clusters`)
+		case strings.Contains(command, "=10.0.0.4:5770"): // the members connect to that address, where no router runs
+			me.instead["10.0.0.4:5770"] = fmt.Sprint("127.0.0.1:", freeport.Get(t))
+			me.sees(command+" <<< y", `Router.D has to run at 127.0.0.1`)
 		case strings.Contains(command, "--add"):
 			me.types("qdcluster 10.0.0.1 -f -s Router.C")
 			fallthrough

@@ -56,13 +56,15 @@ func linkRouteSections(routes ...string) (conf string) {
 // waitRoute waits until a router knows where links of these keys go.
 func (n *network) waitRoute(id string, keys ...string) {
 	n.t.Helper()
-	until(n.t, fmt.Sprintf("destinations of %q at %s", keys, id), func() bool {
-		known := map[string]bool{}
-		for _, a := range n.query(id, "router.address", "key", "remoteCount", "containerCount") {
-			known[fmt.Sprint(a["key"])] = rig.Number(a["remoteCount"])+rig.Number(a["containerCount"]) > 0
-		}
-		return !slices.ContainsFunc(keys, func(key string) bool { return !known[key] })
-	})
+	until(n.t, fmt.Sprintf("destinations of %q at %s", keys, id), func() bool { return n.knowsRoutes(id, keys...) })
+}
+
+func (n *network) knowsRoutes(id string, keys ...string) bool {
+	known := map[string]bool{}
+	for _, a := range n.query(id, "router.address", "key", "remoteCount", "containerCount") {
+		known[fmt.Sprint(a["key"])] = rig.Number(a["remoteCount"])+rig.Number(a["containerCount"]) > 0
+	}
+	return !slices.ContainsFunc(keys, func(key string) bool { return !known[key] })
 }
 
 func encoded(v any) amqp.Raw { return amqp.AppendValue(nil, v) }
@@ -615,6 +617,8 @@ func TestBrokerOfLinkRouteComesBack(t *testing.T) {
 		s := p.sender("lr.q")
 		s.awaitCredit(100)
 		b.away()
+		// Otherwise A may still know the old route below, and lose it afterwards.
+		until(t, "the route is gone", func() bool { return !n.knowsRoutes("A", "Clr") })
 		b.listen()
 		if d := s.detached(); !d.Closed || d.Error == nil || d.Error.Condition != "qd:routed-link-lost" {
 			t.Errorf("detached with %+v", d)
