@@ -218,7 +218,22 @@ func (n *node) suspend(k *core) (resume func()) {
 	}
 }
 
-// dispatch gives the consumers messages, one each in turn, until there are no more or nobody can take one.
+// Of more than fewConsumers, each gets its share of the waiting messages in a row, up to maxRun. The shares are the same
+// as with one message at a time, and settlements keep their ranges (QUEUE 3.8).
+const (
+	fewConsumers = 16
+	maxRun       = 32
+)
+
+// runLength is how many messages each consumer may get in its turn of the next round.
+func (n *node) runLength() int {
+	if len(n.hungry) <= fewConsumers {
+		return 1
+	}
+	return int(min(max(n.q.Available()/int64(len(n.hungry)), 1), maxRun))
+}
+
+// dispatch gives the consumers messages in turn, until there are no more or no consumer can take one.
 func (n *node) dispatch(k *core) {
 	if n.leaves != 0 || n.suspended > 0 {
 		return
@@ -227,15 +242,24 @@ func (n *node) dispatch(k *core) {
 		n.parted = false
 		n.hungry = slices.DeleteFunc(n.hungry, func(l *outLink) bool { return l.gone })
 	}
-	for idle := 0; len(n.hungry) > 0 && idle < len(n.hungry); {
+	run, turns := 1, 0 // turns that are left of a round
+	for idle := 0; len(n.hungry) > 0 && idle < len(n.hungry); turns-- {
+		if turns == 0 {
+			run, turns = n.runLength(), len(n.hungry)
+		}
 		if n.turn >= len(n.hungry) {
 			n.turn = 0
 		}
 		l := n.hungry[n.turn]
-		switch l.deliver(k) {
+		result := sent
+		for i := 0; i < run && result == sent; i++ {
+			if result = l.deliver(k); result == sent {
+				k.work += idle / 16 // asking many consumers with selectors is work too
+				idle = 0
+			}
+		}
+		switch result {
 		case sent:
-			k.work += idle / 16 // asking many consumers with selectors is work too
-			idle = 0
 			n.turn++
 		case nothing:
 			idle++

@@ -1,6 +1,8 @@
 package broker_test
 
 import (
+	"fmt"
+	"slices"
 	"testing"
 
 	"qdrouter/amqp"
@@ -188,6 +190,32 @@ func TestConsumersInTurn(t *testing.T) {
 		for range 10 {
 			want[*amqp.Transfer](c)
 		}
+	}
+}
+
+// Many consumers get equal shares of the messages that wait, each share in a row (QUEUE 3.8).
+func TestManyConsumersGetRuns(t *testing.T) {
+	const consumers, share = 20, 4
+	_, addr := start(t, broker.Options{}, queue.Definition{Name: "q"})
+	p := open(t, addr)
+	p.sender(0, "q")
+	for i := range uint32(consumers * share) {
+		p.put(0, i, nil, message("m"))
+	}
+	c := open(t, addr)
+	var flows []amqp.Performative
+	for h := range uint32(consumers) {
+		c.send(&amqp.Attach{Name: fmt.Sprint(h), Handle: h, Role: amqp.RoleReceiver, Source: from("q"), Target: &amqp.Target{}})
+		want[*amqp.Attach](c)
+		flows = append(flows, credit(h, 0, 100))
+	}
+	c.send(flows...) // in one write, so that all have credit before the first delivery
+	var handles []uint32
+	for range consumers * share {
+		handles = append(handles, want[*amqp.Transfer](c).Handle)
+	}
+	if runs := slices.Compact(slices.Clone(handles)); len(runs) != consumers || len(slices.Compact(slices.Sorted(slices.Values(runs)))) != consumers {
+		t.Errorf("the messages went to %v, want one run for each consumer", handles)
 	}
 }
 

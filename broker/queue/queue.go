@@ -77,6 +77,9 @@ func (q *Queue) Stats() Stats {
 	return s
 }
 
+// Available returns how many messages no consumer has acquired.
+func (q *Queue) Available() int64 { return q.count - q.stats.Acquired }
+
 // Stopped reports whether senders have to wait.
 func (q *Queue) Stopped() bool { return q.flow.stopped }
 
