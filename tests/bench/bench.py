@@ -89,7 +89,9 @@ class Net:
 
 
 # name: (routers in the chain, address, load arguments, message count); "down" and "up" are messages to an edge
-# router's clients and from them, with an interior router at the other end
+# router's clients and from them, with an interior router at the other end; "queue" makes the address an
+# embedded queue; "beside" measures while HEAVY loads another address
+HEAVY = '-senders 100 -receivers 100 -size 100 -count 1000000000 -deadline 60s'
 SCENARIOS = {
     'one-unsettled':   (1, 'q', '-senders 1 -receivers 1 -size 100', 400000),
     'one-presettled':  (1, 'q', '-senders 1 -receivers 1 -size 100 -presettled', 400000),
@@ -97,8 +99,22 @@ SCENARIOS = {
     'one-4x4':         (1, 'q', '-senders 4 -receivers 4 -size 100', 400000),
     'one-1k':          (1, 'q', '-senders 1 -receivers 1 -size 1024', 300000),
     'one-multicast10': (1, 'multicast.q', '-senders 1 -receivers 10 -multicast -size 100', 40000),
+    'one-16k':         (1, 'q', '-senders 1 -receivers 1 -size 16384', 80000),
+    'one-64k':         (1, 'q', '-senders 1 -receivers 1 -size 65536', 20000),
     'one-1MB':         (1, 'q', '-senders 1 -receivers 1 -size 1000000 -credit 20', 1500),
     'one-latency-2k':  (1, 'q', '-senders 1 -receivers 1 -size 100 -rate 2000', 10000),
+    'many-100x100':    (1, 'q', '-senders 100 -receivers 100 -size 100', 1000000),
+    'many-1000x1000':  (1, 'q', '-senders 1000 -receivers 1000 -size 100', 1000000),
+    'many-1000x1':     (1, 'q', '-senders 1000 -receivers 1 -size 100', 1000000),
+    'many-1x1000':     (1, 'q', '-senders 1 -receivers 1000 -size 100', 100000),
+    'many-100x100-c10': (1, 'q', '-senders 100 -receivers 100 -size 100 -credit 10', 300000),
+    'many-1000x1000-c10': (1, 'q', '-senders 1000 -receivers 1000 -size 100 -credit 10', 500000),
+    'many-1000x1-c10': (1, 'q', '-senders 1000 -receivers 1 -size 100 -credit 10', 300000),
+    'many-1x1000-c10': (1, 'q', '-senders 1 -receivers 1000 -size 100 -credit 10', 100000),
+    'many-quiet':      (1, 'quiet', 'beside -senders 1 -receivers 1 -size 100 -rate 200', 600),
+    'many-tls':        (1, 'q', '-tls -senders 100 -receivers 100 -size 100', 600000),
+    'many-two':        (2, 'q', '-senders 100 -receivers 100 -size 100', 600000),
+    'many-queue':      (1, 'q', 'queue -senders 100 -receivers 100 -size 100', 600000),
     'two-unsettled':   (2, 'q', '-senders 1 -receivers 1 -size 100', 300000),
     'two-4x4':         (2, 'q', '-senders 4 -receivers 4 -size 100', 300000),
     'two-1MB':         (2, 'q', '-senders 1 -receivers 1 -size 1000000 -credit 20', 1000),
@@ -134,9 +150,16 @@ def run(command, name, scale, extra):
     n, address, args, count = SCENARIOS[name]
     way = args.split()[0] if args[0] != '-' else ''
     args = args[len(way):]
-    net = Net(command, n, '-tls' in args, '-ws' in args, edge=way != '', extra=extra)
+    if way == 'queue':
+        extra += 'queue {\n    name: %s\n}\n' % address
+    net = Net(command, n, '-tls' in args, '-ws' in args, edge=way in ('up', 'down'), extra=extra)
+    heavy = None
     send, receive = (net.ports[-1], net.ports[0]) if way == 'up' else (net.ports[0], net.ports[-1])
     try:
+        if way == 'beside':
+            heavy = subprocess.Popen([LOAD, *HEAVY.split(), '127.0.0.1:%d' % send, 'q'], stdout=subprocess.DEVNULL)
+        if way in ('beside', 'queue'):
+            time.sleep(1)
         c0 = net.cpu()
         base = net.rss('VmRSS')
         count = max(200, int(count * scale))
@@ -155,6 +178,8 @@ def run(command, name, scale, extra):
             out['kib_per_link'] = (net.rss() - base) * 1024 / out['links']
         return out
     finally:
+        if heavy:
+            heavy.kill(); heavy.wait()
         net.close()
 
 
@@ -183,17 +208,17 @@ def main():
         for name, _ in routers:
             good = [r for r in res[name] if 'error' not in r and r.get('status', 'complete') == 'complete']
             if not good:
-                print('%-17s %-12s FAILED %s' % (sc, name, res[name][0].get('error') or json.dumps(res[name][0])), flush=True)
+                print('%-18s %-12s FAILED %s' % (sc, name, res[name][0].get('error') or json.dumps(res[name][0])), flush=True)
                 continue
             med = {k: statistics.median(r[k] for r in good) for k in good[0] if isinstance(good[0][k], (int, float))}
             table[sc][name] = med
             first = first or med
             if 'links_per_s' in med:
-                print('%-17s %-12s %8.0f links/s  cpu %6.1f us/link  %6.2f KiB/link  rss %5.0f MiB   x%.2f links/s, x%.2f KiB' % (
+                print('%-18s %-12s %8.0f links/s  cpu %6.1f us/link  %6.2f KiB/link  rss %5.0f MiB   x%.2f links/s, x%.2f KiB' % (
                     sc, name, med['links_per_s'], med['cpu_us'], med['kib_per_link'], med['rss'],
                     med['links_per_s'] / first['links_per_s'], med['kib_per_link'] / first['kib_per_link']), flush=True)
             else:
-                print('%-17s %-12s %8.0f msg/s %8.1f MB/s  cpu %7.2f us/msg  p50 %8.0f p99 %8.0f p99.9 %8.0f us  rss %5.0f MiB   x%.2f msg/s, x%.2f cpu, x%.2f p99  (%d/%d runs)' % (
+                print('%-18s %-12s %8.0f msg/s %8.1f MB/s  cpu %7.2f us/msg  p50 %8.0f p99 %8.0f p99.9 %8.0f us  rss %5.0f MiB   x%.2f msg/s, x%.2f cpu, x%.2f p99  (%d/%d runs)' % (
                     sc, name, med['msgs_per_s'], med['mb_per_s'], med['cpu_us'], med['latency_us_p50'], med['latency_us_p99'], med['latency_us_p999'], med['rss'],
                     med['msgs_per_s'] / first['msgs_per_s'], med['cpu_us'] / first['cpu_us'], med['latency_us_p99'] / max(1, first['latency_us_p99']), len(good), a.runs), flush=True)
     if a.tracing:
