@@ -632,9 +632,12 @@ func (l *Link) sendFrame(d *OutDelivery, first, last, aborted bool, p1, p2, p3 [
 	c.Out = b
 	s.nextOutgoingID++
 	if c.Trace != nil {
-		cp := t
-		cp.DeliveryTag = append([]byte(nil), t.DeliveryTag...)
-		c.Trace(true, s.channel, &cp, b[len(b)-(total-rest):])
+		// Decoded from the frame: a copy of t would move tag to the heap for every frame, traced or not.
+		body := b[start+FrameHeaderSize:]
+		traced := new(Transfer)
+		if n, err := traced.Decode(body); err == nil {
+			c.Trace(true, s.channel, traced, body[n:])
+		}
 	}
 	return rest
 }

@@ -21,6 +21,7 @@ type batch struct {
 	now     int64         // nanoseconds on the router's clock
 	second  uint32        // the same in whole seconds
 	passed  passed
+	writes  writePolicy
 
 	// Scratch of the reader that uses the batch.
 	messages []message
@@ -30,6 +31,8 @@ type batch struct {
 	legs     []leg
 	arena    []byte // rewritten annotations; valid until the read or the batch is done
 	scratch  work
+	gathered []gathered
+	probe    message // the start of a message that may become a stream
 
 	// parted says that a link of a session with routed links has gone and the core does not know
 	// yet: its detach goes on before anything that came after it (see engine.Follow).
@@ -420,7 +423,7 @@ func (b *batch) run() {
 		if len(snd.committing)+len(snd.lanes) > 0 {
 			snd.advance(b)
 		}
-		snd.flushAndUnlock(b)
+		snd.flushSoonAndUnlock(b)
 		clear(s.ops)
 		clear(s.ends)
 		clear(s.runs)

@@ -24,6 +24,7 @@ type Conn struct {
 	o              ConnOptions
 	routerCapacity uint32 // credit given on each link from another router
 	wire           Wire
+	shard          *shard
 	born           int64 // nanoseconds on the router's clock
 
 	messageLog  messageLog
@@ -95,6 +96,7 @@ func (r *Router) NewConn(o ConnOptions, w Wire) *Conn {
 	now := r.now()
 	c := &Conn{r: r, o: o, wire: w, born: now, messageLog: parseMessageLog(o.MessageLog), account: account{budget: &r.budget}, linkAccount: account{budget: &r.linkRoom}}
 	c.in.Conn, c.out.Conn = c, c
+	c.shard = &r.shards[r.nextShard.Add(1)%uint64(len(r.shards))]
 	c.remote.Store(nobody)
 	c.lastRead.Store(now)
 	c.lastWrite.Store(now)

@@ -110,7 +110,7 @@ func (c *reader) hand(l *leg, creditTo *inLink) (credited bool) {
 
 // copied is the payload where it can be kept.
 func (m *message) copied() []byte {
-	if m.owned && !m.pooled {
+	if m.owned {
 		return m.payload
 	}
 	return appendPieces(make([]byte, 0, len(m.payload)), m.payload)

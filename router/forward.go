@@ -301,8 +301,9 @@ func (r *Router) choose(m *message, a *entry, f *forwarding) (*outLink, *atomic.
 		}
 		return nil, nil
 	}
+	in.balanced++
 	if in.run > 0 && in.runTo != nil && in.runAddr == a {
-		if out := in.runTo; out.credit.Load() > 0 && out.load.Load() < out.capacity && !out.stalled.Load() {
+		if out := in.runTo; (in.backlogRun || (out.credit.Load() > 0 && out.load.Load() < out.capacity)) && !out.stalled.Load() {
 			in.run--
 			return out, in.runTrack
 		}
@@ -372,11 +373,31 @@ func (r *Router) choose(m *message, a *entry, f *forwarding) (*outLink, *atomic.
 			}
 		}
 	}
-	in.run, in.runTo, in.runAddr, in.runTrack = 0, best, a, track
+	in.run, in.backlogRun, in.runTo, in.runAddr, in.runTrack = 0, false, best, a, track
 	if eligible > 0 && (len(f.remotes) == 0 || n == 0 && len(f.remotes) == 1) {
 		in.run = max(1, min(maxRun, in.inRead/(4*eligible))) - 1
 	}
+	if n > fewConsumers && best != nil && len(f.remotes) == 0 {
+		in.lengthenRun(n, int(least), bestFits)
+	}
 	return best, track
+}
+
+// lengthenRun sends more deliveries in a row to the chosen one of many consumers, where that leaves the shares fair.
+// Settlements then keep their ranges, and fewer consumers are compared (RT F26c).
+func (in *inLink) lengthenRun(consumers, load int, eligible bool) {
+	// Each consumer would get this many of the read anyway.
+	if share := min(maxRun, in.inRead/consumers); share > 1 && in.balanced <= in.inRead-in.inRead%(share*consumers) {
+		in.run = max(in.run, share-1)
+	}
+	// The least loaded consumer has a backlog, so all have one.
+	run := min(maxRun, load/2)
+	if eligible {
+		run = min(run, int(in.runTo.capacity)-load)
+	}
+	if run > in.run+1 {
+		in.run, in.backlogRun = run-1, true
+	}
 }
 
 // How many consumers of an address are compared for one message, and how many are looked at when none
@@ -385,6 +406,9 @@ const (
 	weighLinks  = 128
 	searchLinks = 1024
 )
+
+// fewConsumers is up to how many consumers each read has enough messages for all, without runs by backlog (RT F26c).
+const fewConsumers = 16
 
 // maxRun bounds how many deliveries of one read follow each other to one consumer (RT F26a).
 const maxRun = 32

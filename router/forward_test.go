@@ -44,6 +44,7 @@ func TestBalancedFairness(t *testing.T) {
 		{"a thousand over two in one read", 1000, 2, 1000, false, 484, 32},
 		{"one over three", 1, 3, 1, true, 0, 1},
 		{"many receivers", 64, 50, 64, false, 1, 1},
+		{"many receivers, in runs of equal shares", 163, 50, 163, false, 3, 1},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -332,5 +333,40 @@ func TestManyConsumers(t *testing.T) {
 		if i == n/searchLinks {
 			t.Fatal("the free one is not found")
 		}
+	}
+}
+
+// Of many consumers that all have a backlog, each gets a short run of messages. An idle one gets a single message, and
+// before the others get any (RT F26c).
+func TestBalancedRunsOnlyAddToABacklog(t *testing.T) {
+	g := newRig(t, nil)
+	list := g.receivers(2*fewConsumers, "q", 1000)
+	s := g.peer(func(o *ConnOptions, _ *amqp.ConnConfig) { o.LinkCapacity = 5000 }).sender("q")
+	burst := func(messages int) (got []int) {
+		before := counts(list)
+		for range messages {
+			s.send("x")
+		}
+		g.run()
+		got = counts(list)
+		for i := range got {
+			got[i] -= before[i]
+		}
+		return got
+	}
+	if got := burst(len(list)); slices.Min(got) != 1 || slices.Max(got) != 1 {
+		t.Errorf("idle consumers got %v, want one each", got)
+	}
+	for range 19 * len(list) {
+		burst(1)
+	}
+	if got := burst(30); slices.Max(got) != 10 {
+		t.Errorf("consumers with 20 unsettled messages each got %v, want runs of 10", got)
+	}
+	for _, r := range list[29:] {
+		r.say(0, len(r.got)-1, amqp.StateAccepted, true)
+	}
+	if got := burst(6); !slices.Equal(got[29:], []int{2, 2, 2}) {
+		t.Errorf("with three idle consumers the spread is %v, want two for each of them", got)
 	}
 }

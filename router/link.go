@@ -66,20 +66,22 @@ type inLink struct {
 	rights   *Rights // that each message is held against, nil = none
 
 	// Owned by the reader.
-	inRead    int   // deliveries of the read being processed that are not yet routed
-	listed    bool  // in batch.links
-	contextAt int32 // where the last message had its traceparent, 0 = nowhere
-	run       int   // how many more may go to runTo without a new choice (RT F26a)
-	runTo     *outLink
-	runAddr   *entry
-	runTrack  *atomic.Int64
-	partial   *partial
-	auditName []byte                     // see Conn.auditName
-	annotated []byte                     // the annotations for other routers of what comes without any; nil until there is such a message
-	owed      uint32                     // credit not given back yet to a router
-	addresses map[string]*entry          // by "to", of an anonymous link
-	routes    map[string]*anonymousRoute // likewise, for queues
-	directory uint32                     // the version of the queue directory at which both were found
+	inRead     int   // deliveries of the read being processed that are not yet routed
+	balanced   int   // of these, for which one of several consumers has been chosen
+	listed     bool  // in batch.links
+	contextAt  int32 // where the last message had its traceparent, 0 = nowhere
+	run        int   // how many more may go to runTo without a new choice (RT F26a)
+	backlogRun bool  // the run adds to a backlog, so it needs no credit (RT F26c)
+	runTo      *outLink
+	runAddr    *entry
+	runTrack   *atomic.Int64
+	partial    *partial
+	auditName  []byte                     // see Conn.auditName
+	annotated  []byte                     // the annotations for other routers of what comes without any; nil until there is such a message
+	owed       uint32                     // credit not given back yet to a router
+	addresses  map[string]*entry          // by "to", of an anonymous link
+	routes     map[string]*anonymousRoute // likewise, for queues
+	directory  uint32                     // the version of the queue directory at which both were found
 
 	// Guarded by conn.mu.
 	first    *delivery // unsettled, the oldest

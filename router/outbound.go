@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/bufpool"
 )
 
 // transmit sends a copy, or what of it may go, and queues the rest. On a routed link it keeps its turn in
@@ -70,12 +71,21 @@ func (c *sender) transmitWhole(o *op, b *batch) {
 	}
 	it := item{copy: o.copy, settled: o.settled, format: o.format, state: o.state, data: o.parts[0], tag: tag, owes: o.in, at: o.at}
 	it.span, o.span = o.span, nil
-	if !o.owned || o.parts[1] != nil {
-		n := o.size()
-		data := make([]byte, 0, n+len(tag))
+	size := o.size()
+	contiguous := size == len(o.parts[0])
+	pooled := out.pair == nil && size >= bufpool.Min && size <= bufpool.Max
+	switch {
+	case o.owned && contiguous:
+	case pooled && contiguous && out.queue.n == 0:
+		c.sendThenHold(out, it, b)
+		return
+	case pooled:
+		it.fill(o.parts[:]...)
+	default:
+		data := make([]byte, 0, size+len(tag))
 		data = append(append(append(append(data, o.parts[0]...), o.parts[1]...), o.parts[2]...), tag...)
-		if it.data = data[:n:n]; tag != nil {
-			it.tag = data[n:]
+		if it.data = data[:size:size]; tag != nil {
+			it.tag = data[size:]
 		}
 	}
 	c.hold(out, it, b)
@@ -84,6 +94,37 @@ func (c *sender) transmitWhole(o *op, b *batch) {
 	}
 	c.drain(out, b)
 }
+
+// sendThenHold sends a message of several frames straight from borrowed bytes, and copies only the part that has to
+// wait. The link's queue is empty.
+func (c *sender) sendThenHold(out *outLink, it item, b *batch) {
+	it.data = slices.Clip(it.data)
+	c.hold(out, it, b)
+	c.drain(out, b)
+	if out.queue.n == 0 {
+		return
+	}
+	rest := out.queue.at(0)
+	rest.fill(rest.data)
+	c.charge(out, rest.size()-rest.kept)
+	rest.kept = rest.size()
+}
+
+// fill copies the parts of a message into a pooled buffer of the item.
+func (it *item) fill(parts ...[]byte) {
+	size := 0
+	for _, p := range parts {
+		size += len(p)
+	}
+	it.pooled = bufpool.Get(size)
+	it.data = it.pooled.B
+	for _, p := range parts {
+		it.data = append(it.data, p...)
+	}
+}
+
+// size is the memory of an item that has not been sent from since it got its data.
+func (it *item) size() int { return cap(it.data) + len(it.tag) + itemOctets }
 
 // takes reports whether a transfer may go out in the session now: the peer's window is open, and there is
 // room in front of the socket.
@@ -160,7 +201,7 @@ func (c *sender) hold(out *outLink, it item, b *batch) {
 	if it.span != nil {
 		it.span.waits(out, c.whyHeld(out), b.now)
 	}
-	it.kept = cap(it.data) + len(it.tag) + itemOctets
+	it.kept = it.size()
 	c.charge(out, it.kept)
 	if out.pair != nil {
 		c.enlist(out, &it)
@@ -181,6 +222,8 @@ func (c *sender) charge(out *outLink, n int) {
 // discharge notes that an item waits no more, whatever became of it.
 func (c *sender) discharge(out *outLink, it *item) {
 	c.charge(out, -it.kept)
+	it.pooled.Release()
+	it.pooled = nil
 	if it.span != nil {
 		it.span.letGo()
 	}
@@ -384,18 +427,19 @@ func (c *sender) start(out *outLink, it *item, od *amqp.OutDelivery, b *batch) (
 // item is one delivery in the queue of an out-link.
 type item struct {
 	copy    *copyState // nil when settled, or no longer of interest
-	settled bool       // goes out settled
-	waived  bool       // and did not come so
-	format  uint32
 	state   amqp.Raw
-	data    []byte // what is left to send of a complete message
-	tag     []byte // to be sent; nil = a new one
+	data    []byte          // what is left to send of a complete message
+	pooled  *bufpool.Buffer // that data is in, or nil
+	tag     []byte          // to be sent; nil = a new one
 	stream  *stream
-	span    *Span // nil = the message has none
-	started bool
+	span    *Span   // nil = the message has none
 	owes    *inLink // gets one credit when this leaves the queue
+	kept    int     // octets charged to the receiver's account
+	format  uint32
 	at      uint32
-	kept    int  // octets charged to the receiver's account
+	settled bool // goes out settled
+	waived  bool // and did not come so
+	started bool
 	listed  bool // in session.enlisted
 	old     bool // counted in queue.old
 	gap     bool // taken out of the queue; all else is zero

@@ -3,13 +3,14 @@ package router
 import (
 	"bytes"
 	"fmt"
-	"sync"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/bufpool"
 )
 
 // partial is a delivery of several frames that has not all arrived.
 type partial struct {
+	in      *inLink
 	id      amqp.Serial
 	settled bool
 	// settledAhead is set by a disposition of the sender before the last frame, which is acted
@@ -19,9 +20,9 @@ type partial struct {
 	since   int64 // when the first frame came, on the router's clock
 	format  uint32
 	state   amqp.Raw
-	tag     []byte // of a routed link, until it is passed on
-	buf     []byte // until it is routed
-	pooled  bool
+	tag     []byte          // of a routed link, until it is passed on
+	buf     []byte          // until it is routed
+	pooled  *bufpool.Buffer // that buf is in, or nil
 	d       *delivery
 	copies  []*stream // once it is forwarded as it arrives
 	discard bool      // nobody wants the rest
@@ -79,24 +80,19 @@ func (c *reader) takePart(in *inLink, p *partial, t *amqp.Transfer, payload []by
 // gather collects a message of several frames until it is complete or long enough to be
 // forwarded while it arrives (RT F59).
 func (c *reader) gather(in *inLink, p *partial, payload []byte, more bool) {
-	if len(p.buf)+len(payload) > cap(p.buf) && !c.makeRoom(in, p, len(payload), more) {
+	if !c.appendPart(in, p, payload, more) {
 		c.refusePart(in, p, c.partRefusal(in, p, len(payload)), more)
 		return
 	}
-	p.buf = append(p.buf, payload...)
 	if !more {
 		in.whole()
-		c.account.keep(-p.kept)
-		c.parts -= p.kept
-		p.kept = 0
 		m := c.b.message()
-		*m = p.message(in)
-		m.owned, m.pooled = !p.pooled, p.pooled
+		c.handOver(p, m)
 		c.parse(m)
-		if p.pooled { // copied where it has to wait; the buffer is ours again after that
+		if len(c.b.gathered) > 0 && (c.parts+gatherSize > spacious || c.r.budget.tight()) { // the next message needs a buffer
 			c.routeRead()
 			c.b.run()
-			p.free()
+			c.releaseGathered()
 		}
 		return
 	}
@@ -110,9 +106,11 @@ func (c *reader) gather(in *inLink, p *partial, payload []byte, more bool) {
 		return
 	}
 	p.walked = len(p.buf)
-	m := p.message(in)
+	m := &c.b.probe
+	defer func() { *m = message{} }()
+	*m = p.message(in)
 	m.part = true
-	ready := c.walk(&m, false)
+	ready := c.walk(m, false)
 	if ready && len(p.buf) < streamAt && !m.notes.stream {
 		return // a faulty one is refused when it is complete (FC U02)
 	}
@@ -128,11 +126,11 @@ func (c *reader) gather(in *inLink, p *partial, payload []byte, more bool) {
 	if p.most = m.mostWhole(); p.most > 0 {
 		return
 	}
-	if x := m.fwd.exchange; x != nil && !new(passage).readSubject(&m) && len(p.buf) < annotationMax {
+	if x := m.fwd.exchange; x != nil && !new(passage).readSubject(m) && len(p.buf) < annotationMax {
 		return
 	}
 	c.routeRead() // what came before on this link goes first
-	c.begin(p, &m)
+	c.begin(p, m)
 	c.b.run()
 	c.freePart(p)
 }
@@ -164,66 +162,6 @@ func (c *reader) passBeginning(in *inLink, p *partial, payload []byte, more bool
 	p.buf, p.tag = nil, nil
 }
 
-// wholePool has buffers in which messages are gathered up to streamAt.
-var wholePool = sync.Pool{New: func() any { b := make([]byte, 0, wholeRoom); return &b }}
-
-const wholeRoom = streamAt + 65536
-
-// spacious is up to how much a connection may hold of incomplete messages, in octets, to have
-// buffers for them that are larger than what is in them.
-const spacious = 1 << 20
-
-// makeRoom gives a part of a message a buffer with room for n octets more, if there is the memory.
-// The room at least doubles: append grows a long slice by a quarter.
-func (c *reader) makeRoom(in *inLink, p *partial, n int, more bool) bool {
-	if p.buf == nil && more && n >= 4096 && c.parts < spacious && c.takesPart(p, wholeRoom) {
-		p.buf, p.pooled = (*wholePool.Get().(*[]byte))[:0], true
-		c.keepPart(p)
-		return true
-	}
-	size := 2 * cap(p.buf)
-	if p.most > 0 && !in.control {
-		size = int(min(int64(size), int64(p.most), c.r.budget.partsMax(p)))
-	}
-	size = max(size, len(p.buf)+n)
-	if p.buf == nil {
-		size = 2*n + 64
-	}
-	if !in.control && !c.takesPart(p, size-p.kept) {
-		return false
-	}
-	buf := appendPieces(make([]byte, 0, size), p.buf)
-	p.free()
-	p.buf = buf
-	c.keepPart(p)
-	return true
-}
-
-// appendPieces is append in pieces. Copying megabytes of memory that was never touched takes tens
-// of milliseconds, in which a goroutine cannot be stopped; the collector waits for it, and with it
-// the processor that should look after the other connections.
-func appendPieces(b, p []byte) []byte {
-	for len(p) > 0 {
-		n := min(len(p), 64<<10)
-		b = append(b, p[:n]...)
-		p = p[n:]
-	}
-	return b
-}
-
-// keepPart charges the peer with the buffer that a part of a message is in.
-func (c *reader) keepPart(p *partial) {
-	n := cap(p.buf) - p.kept
-	p.kept += n
-	c.parts += n
-	c.account.keep(n)
-}
-
-// takesPart reports whether n octets more of messages that are not complete may be kept.
-func (c *reader) takesPart(p *partial, n int) bool {
-	return c.account.takes(n) && int64(c.parts+n) <= c.r.budget.partsMax(p)
-}
-
 // partRefusal is the outcome of a message that has no space for n more bytes. If even an idle router would refuse it, the client
 // is told so, because sending it again cannot help.
 func (c *reader) partRefusal(in *inLink, p *partial, n int) amqp.Raw {
@@ -238,20 +176,6 @@ func (c *reader) partRefusal(in *inLink, p *partial, n int) amqp.Raw {
 	}
 	c.r.noRoom()
 	return outcome
-}
-
-// freePart gives up the buffer that a part of a message is in.
-func (c *reader) freePart(p *partial) {
-	p.free()
-	c.keepPart(p)
-}
-
-func (p *partial) free() {
-	if p.pooled && cap(p.buf) <= streamAt+2*65536 {
-		b := p.buf[:0]
-		wholePool.Put(&b)
-	}
-	p.buf, p.pooled = nil, false
 }
 
 // mostWhole is how many octets a message may have that must be complete before it goes on (RT F62), 0 for

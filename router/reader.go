@@ -24,6 +24,12 @@ type reader struct {
 	more   bool   // the last transfer has more to follow
 	round  uint32 // counts the calls of routeRead that had messages
 
+	slot         readSlot
+	borrowed     *[readBufferSize]byte // between BorrowBuffer and ReturnBuffer
+	coalesce     bool                  // the shard was busy at BorrowBuffer
+	joining      inPlace
+	sparePartial *partial
+
 	tracing    *Tracing    // while the connection is read; nil = no message has a span
 	disallowed *Disallowed // policy has ended the connection
 	leave      func()      // tells policy that the connection does not count any more
@@ -70,16 +76,20 @@ const emptyFrame = 8
 // keeps nothing of buf. After an error the caller reads no more; what is to be told to the peer
 // is on its way and the socket is cut after it.
 func (c *Conn) Input(buf []byte) (n int, err error) {
+	c.in.b.writes = c.in.writePolicy()
 	n, err = c.out.eng.Input(buf)
+	c.in.leaveReadBuffer()
 	if n > emptyFrame {
 		c.lastNews.Store(c.in.b.now)
 	}
 	c.in.noteRest(len(buf)-n, n > 0)
 	c.in.routeRead()
 	c.in.carryOut()
+	c.in.releaseGathered()
 	if len(c.in.b.links) > 0 {
 		c.in.renewWindows()
 	}
+	c.in.b.writes = writeAtOnce
 	c.in.b.arena = c.in.b.arena[:0] // what was read and rewritten is out, or copied
 	if err != nil {
 		e, ok := err.(*amqp.Error)
@@ -103,6 +113,10 @@ func (c *Conn) Input(buf []byte) (n int, err error) {
 func (c *reader) carryOut() {
 	for {
 		if len(c.b.events) > 0 {
+			if c.b.parted { // decide waits for the core
+				c.shard.gate.yield(&c.slot)
+			}
+			c.b.writes = writeAtOnce // the core may have something for other routers
 			c.r.decide(c.b)
 		}
 		c.b.run()
@@ -180,7 +194,6 @@ type message struct {
 	settled bool
 	part    bool // the rest has to come
 	owned   bool // payload is in no read buffer
-	pooled  bool // payload came from wholePool
 	onward  bool // sent on to another address than it came for: notes say which
 	passed  bool // through an exchange, which makes it accepted (RT X5)
 	state   amqp.Raw
@@ -274,7 +287,8 @@ func (e engine) Transfer(l *amqp.Link, t *amqp.Transfer, payload []byte) *amqp.E
 			c.in.parse(m)
 			return nil
 		}
-		p = &partial{since: c.in.b.now, id: amqp.Serial(t.DeliveryID.V), format: t.MessageFormat.V, state: state, tag: tag}
+		p = c.in.newPartial()
+		*p = partial{in: in, since: c.in.b.now, id: amqp.Serial(t.DeliveryID.V), format: t.MessageFormat.V, state: state, tag: tag}
 		in.begin(p)
 	}
 	c.in.takePart(in, p, t, payload)
@@ -492,7 +506,7 @@ func (c *reader) routeRead() {
 	}
 	for _, in := range b.links {
 		in.inRead = 0
-		in.run = 0
+		in.run, in.balanced = 0, 0
 		in.runTo, in.runAddr, in.runTrack = nil, nil, nil
 	}
 	clear(b.messages)

@@ -2,6 +2,7 @@ package router
 
 import (
 	"errors"
+	"flag"
 	"fmt"
 	"io"
 	"runtime"
@@ -15,9 +16,14 @@ import (
 	"go.uber.org/goleak"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/bufpool"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	flag.Parse()
+	bufpool.Poison = flag.Lookup("test.bench").Value.String() == ""
+	goleak.VerifyTestMain(m)
+}
 
 // A rig is a router with peers joined to it in memory. In a conversation everything but the
 // core, and writes to a socket that is full, happens in the test's goroutine and in order:
@@ -30,6 +36,9 @@ type rig struct {
 	strip bool                // what the connections of a mill do with annotations
 	says  func(i int) []byte  // the i-th message of a mill's read; nil: all are alike
 	also  func() (moved bool) // moves what is beside the peers, if set
+
+	busy   bool // every read borrows a buffer and finds its shard busy
+	paused bool // the flushers wait for resume
 }
 
 // newRig starts a router; edit may change its options and config is its address configuration.
@@ -77,6 +86,7 @@ func (g *rig) run() {
 	for moved := true; moved; {
 		moved = false
 		g.core()
+		g.awaitFlushers()
 		for _, p := range g.peers {
 			if p.pump() {
 				moved = true
@@ -395,6 +405,26 @@ func (p *peer) hear(out []byte) {
 	}
 }
 
+// readOnce gives the router one read. A busy one comes in a borrowed buffer, which is overwritten afterwards.
+func readOnce(c *Conn, data []byte, busy bool) (used int, err error) {
+	if busy && len(data) <= readBufferSize {
+		buf := c.BorrowBuffer()
+		defer c.ReturnBuffer()
+		c.in.coalesce = true
+		data = buf[:copy(buf, data)]
+		defer clear(data)
+	}
+	c.Begin()
+	defer c.End()
+	return c.Input(data)
+}
+
+func (g *rig) awaitFlushers() {
+	for i := range g.r.shards {
+		eventually(g.t, "the flusher's end", func() bool { return g.paused || !g.r.shards[i].flusher.pending.Load() })
+	}
+}
+
 // feed is the router's reader.
 func (p *peer) feed() {
 	for len(p.in) > 0 && !p.done {
@@ -403,9 +433,7 @@ func (p *peer) feed() {
 			n = min(n, p.read)
 		}
 		for ; ; n = min(n+max(p.read, 1), len(p.in)) {
-			p.c.Begin()
-			used, err := p.c.Input(p.in[:n])
-			p.c.End()
+			used, err := readOnce(p.c, p.in[:n], p.g.busy)
 			p.in = p.in[used:]
 			if err != nil {
 				p.finish(err)

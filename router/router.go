@@ -59,6 +59,9 @@ type Router struct {
 	trimming atomic.Bool  // memory is being given back now
 	trimTook atomic.Int64 // nanoseconds, the last time
 
+	shards    []shard
+	nextShard atomic.Uint64
+
 	queue    eventQueue
 	coreDone chan struct{}
 	writers  sync.WaitGroup
@@ -134,6 +137,7 @@ func New(o Options) *Router {
 	r.core.open.init()
 	r.core.queues.init(&r.core)
 	r.queue.wake = make(chan struct{}, 1)
+	r.shards = newShards(r)
 	r.timers.init(r)
 	go r.runCore()
 	r.call((*core).startNet)
@@ -244,6 +248,9 @@ func (r *Router) Close() {
 		<-r.empty
 	}
 	r.timers.close()
+	for i := range r.shards {
+		r.shards[i].flusher.stop()
+	}
 	r.writers.Wait()
 	r.queue.mu.Lock()
 	r.queue.closed = true

@@ -21,6 +21,7 @@ type sender struct {
 	spare      []byte // the output buffer not in use
 	boxes      []*[]byte
 	writing    bool // somebody writes what was taken from eng.Out
+	flushDue   bool // the connection is in its flusher's list
 	inWrite    int  // octets of that
 	outKept    int  // octets of output charged to the account
 	dead       bool // the socket takes nothing any more

@@ -151,10 +151,8 @@ func (p *client) routerReads(seed uint64) {
 			if rng.IntN(2) == 0 {
 				n = len(buf)
 			}
-			p.c.Begin()
 			var used int
-			used, end = p.c.Input(buf[:n])
-			p.c.End()
+			used, end = readOnce(p.c, buf[:n], rng.IntN(2) == 0)
 			buf = buf[used:]
 			if used == 0 && n == len(buf) {
 				break

@@ -247,7 +247,7 @@ func (c *sender) vetoCommit(m *message, b *batch) {
 	if delete(s.foreign, request.ID); request.Fail {
 		return
 	}
-	m.payload, m.owned, m.pooled = queuelink.RollbackRequest(request.ID), true, false
+	m.payload, m.owned = queuelink.RollbackRequest(request.ID), true
 	if m.d != nil {
 		b.inState(m.d, rejection(queuelink.Rollback, foreignToQueue), true, false)
 		m.d = &delivery{id: m.id, at: b.second} // the coordinator's answer goes nowhere

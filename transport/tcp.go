@@ -1,12 +1,14 @@
 package transport
 
 import (
+	"cmp"
 	"io"
 	"net"
 	"runtime"
 	"syscall"
 	"unsafe"
 
+	"qdrouter/internal/bufpool"
 	"qdrouter/router"
 )
 
@@ -153,52 +155,72 @@ type waiter interface {
 // does not block, and returns syscall.EAGAIN when there is nothing. The readiness that the
 // runtime's poller reports is edge-triggered, so each wait comes after a read that found nothing.
 func readReady(raw waiter, read func(fd uintptr, p []byte) (int, error), c *router.Conn, rest []byte) error {
-	var box *[]byte
-	var slab []byte
-	n := 0
-	_, overTCP := raw.(syscall.RawConn) // not in a pipe
-	var end error
+	r := &readLoop{c: c, read: read, rest: rest}
+	_, r.overTCP = raw.(syscall.RawConn)
 	err := raw.Read(func(fd uintptr) bool {
-		for {
-			if box == nil {
-				box = slabs.Get().(*[]byte)
-				slab = *box
-				if len(rest) > len(slab) {
-					slab = make([]byte, 2*len(rest))
-				}
-				n = copy(slab, rest)
-				rest = nil
-				c.Begin()
-			}
-			if n == len(slab) {
-				slab = grown(slab)
-			}
-			m, err := read(fd, slab[n:])
-			if err == nil {
-				n += m
-				c.Begin()
-				var used int
-				if used, end = c.Input(slab[:n]); end == nil {
-					n = copy(slab, slab[used:n])
-					continue
-				}
-			} else if err != syscall.EAGAIN {
-				end = err
-			}
-			if end == nil && overTCP && (n > 0 || c.Unfinished()) {
-				acknowledge(fd)
-			}
-			c.End()
-			if n > 0 && end == nil {
-				rest = append([]byte(nil), slab[:n]...) // half a frame
-			}
-			slabs.Put(box)
-			box, slab = nil, nil // neither: whoever holds on to it keeps it from being collected
-			return end != nil
+		for r.takeTurn(fd) {
 		}
+		return r.end != nil
 	})
-	if end == nil {
-		end = err
+	return cmp.Or(r.end, err)
+}
+
+// readsPerTurn is how often a socket is read before the connection lets others have its buffer.
+const readsPerTurn = 4
+
+// A readLoop reads one connection. It holds a read buffer only while the socket has data.
+type readLoop struct {
+	c       *router.Conn
+	read    func(fd uintptr, p []byte) (int, error)
+	overTCP bool            // not in a pipe
+	rest    []byte          // an incomplete frame, between turns
+	pooled  *bufpool.Buffer // that rest is in, or nil
+	end     error
+}
+
+// takeTurn reads with one borrowed buffer, and reports whether it stopped for others' sake, with more to read.
+func (r *readLoop) takeTurn(fd uintptr) (again bool) {
+	c := r.c
+	buf := c.BorrowBuffer()
+	if len(r.rest) > len(buf) {
+		buf = make([]byte, 2*len(r.rest))
 	}
-	return end
+	n := copy(buf, r.rest)
+	r.pooled.Release()
+	r.rest, r.pooled = nil, nil
+	for reads := 1; r.end == nil && !again; reads++ {
+		if n == len(buf) {
+			buf = grown(buf)
+		}
+		m, err := r.read(fd, buf[n:])
+		if err != nil {
+			if err != syscall.EAGAIN {
+				r.end = err
+			}
+			break
+		}
+		c.Begin()
+		var used int
+		used, r.end = c.Input(buf[:n+m])
+		n = copy(buf, buf[used:n+m])
+		again = r.end == nil && reads%readsPerTurn == 0 && c.BufferWanted()
+	}
+	c.End()
+	if r.end == nil {
+		if !again && r.overTCP && (n > 0 || c.Unfinished()) {
+			acknowledge(fd)
+		}
+		r.keep(buf[:n])
+	}
+	c.ReturnBuffer()
+	return again
+}
+
+// keep copies an incomplete frame out of the read buffer.
+func (r *readLoop) keep(part []byte) {
+	if len(part) >= bufpool.Min && len(part) <= bufpool.Max {
+		r.pooled = bufpool.Get(len(part))
+		r.rest = r.pooled.B
+	}
+	r.rest = append(r.rest, part...)
 }

@@ -1,0 +1,154 @@
+package router
+
+import (
+	"runtime"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// With many active connections, each read yields only a message or two for each destination, and system calls take most
+// of the time. A busy shard therefore leaves small outputs to its flusher, which writes them after the other ready
+// connections have been read. A shard that is not busy writes at once, so latency at low rates is not affected.
+
+const (
+	// A shard is busy once it has read busyConnections different connections with no pause longer than burstGap.
+	busyConnections = 12
+	burstGap        = int64(5 * time.Microsecond)
+
+	// coalesceBelow is the size from which output is worth a write of its own.
+	coalesceBelow = 32 << 10
+)
+
+// A loadMeter tells whether a shard is busy. The lock of its readGate guards it.
+type loadMeter struct {
+	reading     int   // readers that have a buffer or wait for one
+	lastEnd     int64 // when one last finished
+	burst       uint64
+	connections int // read in this burst
+}
+
+// begin notes the start of a read and reports whether the shard is busy. The time that the flusher takes is no pause.
+func (m *loadMeter) begin(s *readSlot, now int64, flushing bool) (busy bool) {
+	if m.reading == 0 && !flushing && now-m.lastEnd > burstGap {
+		m.burst++
+		m.connections = 0
+	}
+	m.reading++
+	if s.burst != m.burst {
+		s.burst = m.burst
+		m.connections++
+	}
+	return m.connections > busyConnections
+}
+
+func (m *loadMeter) end(now int64) {
+	m.reading--
+	m.lastEnd = now
+}
+
+// A flusher writes the output that readers have left in its shard's connections.
+type flusher struct {
+	pending       atomic.Bool // it has been woken and has not finished; changed under mu
+	wake          chan struct{}
+	quit, stopped chan struct{}
+
+	mu    sync.Mutex
+	conns []*Conn
+}
+
+func (f *flusher) start(r *Router) {
+	f.wake, f.quit, f.stopped = make(chan struct{}, 1), make(chan struct{}), make(chan struct{})
+	go f.run(r)
+}
+
+// stop ends the flusher, when the router has no connections left.
+func (f *flusher) stop() {
+	close(f.quit)
+	<-f.stopped
+}
+
+func (f *flusher) add(c *Conn) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.conns = append(f.conns, c)
+	if !f.pending.Swap(true) {
+		f.wake <- struct{}{}
+	}
+}
+
+func (f *flusher) run(r *Router) {
+	defer close(f.stopped)
+	var conns []*Conn
+	for {
+		select {
+		case <-f.quit:
+			return
+		case <-f.wake:
+		}
+		for {
+			runtime.Gosched() // the readers that are ready add to the outputs first
+			if conns = f.take(conns); len(conns) == 0 {
+				break
+			}
+			b := r.newBatch()
+			for _, c := range conns {
+				s := c.lock()
+				s.flushDue = false
+				s.readyOut()
+				s.flushAndUnlock(b)
+			}
+			b.run()
+			b.done()
+			clear(conns)
+		}
+	}
+}
+
+// take returns the connections to write, and keeps spare for the next ones.
+func (f *flusher) take(spare []*Conn) (conns []*Conn) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	conns, f.conns = f.conns, spare[:0]
+	f.pending.Store(len(conns) > 0)
+	return conns
+}
+
+// A writePolicy says which writes of a batch may be left to a flusher.
+type writePolicy uint8
+
+const (
+	writeAtOnce     writePolicy = iota
+	coalesceClients             // for a read of another router, which may hold control traffic to pass on or answer
+	coalesceAll
+)
+
+// writePolicy is that of the messages that the connection's current read brings.
+func (c *reader) writePolicy() writePolicy {
+	switch {
+	case !c.coalesce:
+		return writeAtOnce
+	case c.o.Role.OfRouters():
+		return coalesceClients
+	}
+	return coalesceAll
+}
+
+// flushSoonAndUnlock is flushAndUnlock, unless the batch may leave the write to the flusher.
+func (c *sender) flushSoonAndUnlock(b *batch) {
+	mayWait := b.writes == coalesceAll || (b.writes == coalesceClients && !c.o.Role.OfRouters())
+	if !mayWait || c.writing || c.dead || c.cutWhenOut || len(c.eng.Out) >= coalesceBelow || len(c.eng.Urgent) > 0 || c.eng.CloseSent() {
+		c.flushAndUnlock(b)
+		return
+	}
+	if len(c.eng.Out) == 0 { // dispositions and flows are encoded at the write, and need no buffer until then
+		c.putBuffer(c.eng.Out)
+		c.eng.Out = nil
+	}
+	listed := c.flushDue
+	c.flushDue = true
+	c.unlock()
+	if !listed {
+		c.shard.flusher.add(c.Conn)
+	}
+}

@@ -1,0 +1,194 @@
+package router
+
+import (
+	"encoding/binary"
+	"unsafe"
+
+	"qdrouter/amqp"
+	"qdrouter/internal/bufpool"
+)
+
+// This file holds the frames of a message until it is routed. They are in one of three places, tried in this order:
+//
+//   - the read buffer, while they follow each other there and the read lasts. Nothing is charged.
+//   - a pooled buffer, for a message that starts with a large frame. Its capacity is charged to the sender's account.
+//   - an allocated buffer that grows by doubling, charged likewise.
+
+// gatherSize is the size of a pooled buffer: a message that becomes a stream, and the frame that makes it one.
+const gatherSize = streamAt + 65536
+
+// spacious is up to how many bytes of incomplete messages a connection may hold and still take pooled buffers, which
+// are larger than their contents.
+const spacious = 1 << 20
+
+// An inPlace is the one message whose frames are being joined in the read buffer.
+type inPlace struct {
+	in         *inLink // nil if there is none
+	start, end int     // of the message so far
+	frameEnd   int     // of its last frame, as it arrived
+}
+
+// A gathered is the pooled buffer of a complete message, which is in use until the batch has run.
+type gathered struct {
+	buffer *bufpool.Buffer
+	kept   int
+}
+
+// appendPart adds a frame's payload to a message, and reports false if there is no memory for it.
+func (c *reader) appendPart(in *inLink, p *partial, payload []byte, more bool) bool {
+	if c.joinInPlace(in, p, payload, more) {
+		return true
+	}
+	if (c.joining.in == in || len(p.buf)+len(payload) > cap(p.buf)) && !c.makeRoom(in, p, len(payload), more) {
+		return false
+	}
+	p.buf = append(p.buf, payload...)
+	return true
+}
+
+// joinInPlace leaves a first frame's payload in the read buffer, and moves that of a later frame over its frame header.
+// It reports false if the payload has to be copied out instead.
+func (c *reader) joinInPlace(in *inLink, p *partial, payload []byte, more bool) bool {
+	j := &c.joining
+	from, ok := c.offsetOf(payload)
+	switch {
+	case !ok:
+		return false
+	case j.in == nil && p.buf == nil && more && len(payload) >= bufpool.Min:
+		*j = inPlace{in: in, start: from, end: from + len(payload), frameEnd: from + len(payload)}
+	case j.in == in && j.frameEnd+amqp.FrameHeaderSize <= from &&
+		j.frameEnd+int(binary.BigEndian.Uint32(c.borrowed[j.frameEnd:])) == from+len(payload):
+		// This is the very next frame. Any frame in between may still be referred to, and must not be overwritten.
+		j.end += copy(c.borrowed[j.end:], payload)
+		j.frameEnd = from + len(payload)
+	default:
+		return false
+	}
+	p.buf = c.borrowed[j.start:j.end:j.end]
+	return true
+}
+
+// offsetOf returns where a payload starts in the borrowed read buffer, if it is there.
+func (c *reader) offsetOf(payload []byte) (offset int, ok bool) {
+	if c.borrowed == nil || len(payload) == 0 {
+		return 0, false
+	}
+	at := uintptr(unsafe.Pointer(&payload[0])) - uintptr(unsafe.Pointer(c.borrowed))
+	return int(at), at < readBufferSize
+}
+
+// leaveReadBuffer copies an incomplete message out of the read buffer, at the end of a read.
+func (c *reader) leaveReadBuffer() {
+	if in := c.joining.in; in != nil && !c.makeRoom(in, in.partial, 0, true) {
+		c.refusePart(in, in.partial, c.partRefusal(in, in.partial, 0), true)
+	}
+}
+
+// makeRoom moves a message to a buffer with room for n bytes more, if there is the memory. The room at least doubles:
+// append grows a long slice by a quarter.
+func (c *reader) makeRoom(in *inLink, p *partial, n int, more bool) bool {
+	need := len(p.buf) + n
+	first := p.buf == nil || c.joining.in == in
+	var pooled *bufpool.Buffer
+	var buf []byte
+	if first && (more || p.buf != nil) && need >= bufpool.Min && need <= gatherSize && c.parts < spacious && c.takesPart(p, gatherSize) {
+		pooled = bufpool.Get(gatherSize)
+		buf = pooled.B
+	} else {
+		size := 2 * cap(p.buf)
+		if p.most > 0 && !in.control {
+			size = int(min(int64(size), int64(p.most), c.r.budget.partsMax(p)))
+		}
+		size = max(size, need)
+		if p.buf == nil {
+			size = 2*n + 64
+		}
+		if !in.control && !c.takesPart(p, size-p.kept) {
+			return false
+		}
+		buf = make([]byte, 0, size)
+	}
+	buf = appendPieces(buf, p.buf)
+	c.dropBuffer(p)
+	p.buf, p.pooled = buf, pooled
+	c.keepPart(p)
+	return true
+}
+
+// appendPieces is append in pieces. Copying megabytes of memory that was never touched takes tens
+// of milliseconds, in which a goroutine cannot be stopped; the collector waits for it, and with it
+// the processor that should look after the other connections.
+func appendPieces(b, p []byte) []byte {
+	for len(p) > 0 {
+		n := min(len(p), 64<<10)
+		b = append(b, p[:n]...)
+		p = p[n:]
+	}
+	return b
+}
+
+// keepPart charges the peer with the buffer that a part of a message is in.
+func (c *reader) keepPart(p *partial) {
+	c.chargeParts(cap(p.buf) - p.kept)
+	p.kept = cap(p.buf)
+}
+
+func (c *reader) chargeParts(n int) {
+	c.parts += n
+	c.account.keep(n)
+}
+
+// takesPart reports whether n bytes more of incomplete messages may be kept.
+func (c *reader) takesPart(p *partial, n int) bool {
+	return c.account.takes(n) && int64(c.parts+n) <= c.r.budget.partsMax(p)
+}
+
+// freePart gives up the buffer that a part of a message is in.
+func (c *reader) freePart(p *partial) {
+	c.dropBuffer(p)
+	c.keepPart(p)
+}
+
+func (c *reader) dropBuffer(p *partial) {
+	if p.in == c.joining.in {
+		c.joining.in = nil
+	}
+	p.pooled.Release()
+	p.buf, p.pooled = nil, nil
+}
+
+// handOver gives a complete message's bytes to m, and reuses p. Unless m owns the bytes, they stay valid only until
+// releaseGathered or the end of the read.
+func (c *reader) handOver(p *partial, m *message) {
+	*m = p.message(p.in)
+	switch {
+	case c.joining.in == p.in:
+		c.joining.in = nil
+	case p.pooled != nil:
+		c.b.gathered = append(c.b.gathered, gathered{p.pooled, p.kept})
+	default:
+		m.owned = true
+		c.chargeParts(-p.kept)
+	}
+	*p = partial{}
+	c.sparePartial = p
+}
+
+// releaseGathered frees the buffers of complete messages. They must have been routed, and the batch run.
+func (c *reader) releaseGathered() {
+	for _, g := range c.b.gathered {
+		c.chargeParts(-g.kept)
+		g.buffer.Release()
+	}
+	clear(c.b.gathered)
+	c.b.gathered = c.b.gathered[:0]
+}
+
+// newPartial returns an empty partial.
+func (c *reader) newPartial() *partial {
+	p := c.sparePartial
+	if c.sparePartial = nil; p == nil {
+		p = new(partial)
+	}
+	return p
+}

@@ -1,0 +1,181 @@
+package router
+
+import (
+	"runtime"
+	"sync"
+	"time"
+)
+
+// Readers are divided into shards, one for every few CPUs, so that no lock or counter is shared by all of them. Each
+// shard bounds its read buffers (this file) and coalesces writes while it is busy (coalesce.go).
+const (
+	cpusPerShard  = 4
+	readersPerCPU = 4
+)
+
+// readBufferSize is how much is read from a socket at once.
+const readBufferSize = 128 << 10
+
+var readBuffers = sync.Pool{New: func() any { return new([readBufferSize]byte) }}
+
+type shard struct {
+	gate    readGate
+	flusher flusher
+	_       [64]byte // keeps neighbours off one cache line
+}
+
+func newShards(r *Router) []shard {
+	cpus := runtime.GOMAXPROCS(0)
+	shards := make([]shard, (cpus+cpusPerShard-1)/cpusPerShard)
+	for i := range shards {
+		shards[i].gate.limit = readersPerCPU * min(cpus, cpusPerShard)
+		shards[i].flusher.start(r)
+	}
+	return shards
+}
+
+// BorrowBuffer returns the buffer to read the connection's socket into, and waits if too many are in use. The router
+// may rearrange the part of it that Input consumes, and may delay the writes that Input causes until other ready
+// connections have been read. ReturnBuffer must follow before the caller waits for the socket.
+func (c *Conn) BorrowBuffer() []byte {
+	// Other routers must be heard in time, and one read of a broker serves many clients. Both are few.
+	urgent := c.o.Role == RoleInterRouter || c.o.Broker != ""
+	c.in.coalesce = c.shard.gate.enter(&c.in.slot, urgent, c.r.now(), c.shard.flusher.pending.Load())
+	c.in.borrowed = readBuffers.Get().(*[readBufferSize]byte)
+	return c.in.borrowed[:]
+}
+
+// ReturnBuffer gives back the buffer of BorrowBuffer.
+func (c *Conn) ReturnBuffer() {
+	readBuffers.Put(c.in.borrowed)
+	c.in.borrowed, c.in.coalesce = nil, false
+	c.shard.gate.leave(&c.in.slot, c.r.now())
+}
+
+// BufferWanted reports whether another connection is waiting for a buffer. A reader whose socket never runs dry then
+// returns its own and borrows again, which puts it at the end of the line.
+func (c *Conn) BufferWanted() bool {
+	g := &c.shard.gate
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.first != nil
+}
+
+// A readGate bounds the readers that hold a buffer and a batch. Without it, hundreds of readers wait for one connection's
+// lock, each with both.
+//
+// A reader may block on something else, such as the core or a log. So that it cannot stop all reading, a slot that has
+// been held for two periods of slotLease while others wait no longer counts.
+type readGate struct {
+	mu          sync.Mutex
+	limit       int
+	held        [2]int // slots taken in this period, and in the one before
+	period      uint64
+	first, last *readSlot // waiting, in order of arrival
+	timer       *time.Timer
+	timing      bool
+
+	load loadMeter
+}
+
+const slotLease = 10 * time.Millisecond
+
+// A readSlot is one reader's state at its gate. The gate's lock guards it.
+type readSlot struct {
+	counted bool
+	period  uint64
+	next    *readSlot
+	granted chan struct{}
+	burst   uint64 // of the loadMeter, in which the reader was last seen
+}
+
+// enter takes a slot and reports whether the shard is busy. An urgent reader neither waits nor counts.
+func (g *readGate) enter(s *readSlot, urgent bool, now int64, flushing bool) (busy bool) {
+	g.mu.Lock()
+	busy = g.load.begin(s, now, flushing)
+	switch {
+	case urgent:
+	case g.first == nil && g.hasRoom():
+		g.take(s)
+	default:
+		g.enqueue(s)
+		g.mu.Unlock()
+		<-s.granted
+		return busy
+	}
+	g.mu.Unlock()
+	return busy
+}
+
+func (g *readGate) leave(s *readSlot, now int64) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.load.end(now)
+	g.release(s)
+}
+
+// yield gives up a slot early, before a wait that may be long.
+func (g *readGate) yield(s *readSlot) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.release(s)
+}
+
+func (g *readGate) hasRoom() bool { return g.held[0]+g.held[1] < g.limit }
+
+func (g *readGate) take(s *readSlot) {
+	s.counted, s.period = true, g.period
+	g.held[0]++
+}
+
+func (g *readGate) release(s *readSlot) {
+	if age := g.period - s.period; s.counted && age < 2 {
+		g.held[age]--
+	}
+	s.counted = false
+	g.admit()
+}
+
+func (g *readGate) enqueue(s *readSlot) {
+	if s.granted == nil {
+		s.granted = make(chan struct{}, 1)
+	}
+	if g.first == nil {
+		g.first = s
+	} else {
+		g.last.next = s
+	}
+	g.last = s
+	if g.timing {
+		return
+	}
+	if g.timing = true; g.timer == nil {
+		g.timer = time.AfterFunc(slotLease, g.nextPeriod)
+	} else {
+		g.timer.Reset(slotLease)
+	}
+}
+
+// admit gives the free slots to waiting readers.
+func (g *readGate) admit() {
+	for g.first != nil && g.hasRoom() {
+		s := g.first
+		if g.first, s.next = s.next, nil; g.first == nil {
+			g.last = nil
+		}
+		g.take(s)
+		s.granted <- struct{}{}
+	}
+}
+
+// nextPeriod forgets the slots of the period before the last. It runs only while readers wait.
+func (g *readGate) nextPeriod() {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.period++
+	g.held = [2]int{0, g.held[0]}
+	g.admit()
+	if g.timing = g.first != nil; g.timing {
+		g.timer.Reset(slotLease)
+	}
+}
