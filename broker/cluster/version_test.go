@@ -11,6 +11,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"qdrouter/broker/queue"
 )
 
 func eventually(t *testing.T, what string, done func() bool) {
@@ -130,5 +132,12 @@ func TestVersionsFile(t *testing.T) {
 		if err := new(versions).load(path, t.Logf); !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("%s: got %v, want %s", content, err, want)
 		}
+	}
+}
+
+// A queue format is replicated only when all members speak the protocol version of the same number.
+func TestProtocolVersionCoversTheQueueFormat(t *testing.T) {
+	if Version < queue.FormatVersion {
+		t.Errorf("raise Version from %d to %d", Version, queue.FormatVersion)
 	}
 }
