@@ -107,8 +107,11 @@ func (s *site) sendBulk(ctx context.Context, next func() int) {
 					return err
 				}
 				outcome, err := receipt.Wait(ctx)
+				if err != nil {
+					return err
+				}
 				if _, accepted := outcome.(*goamqp.StateAccepted); !accepted {
-					return fmt.Errorf("a message of %d bytes has the outcome %T %+[2]v, error %w", size, outcome, err)
+					return fmt.Errorf("a message of %d bytes has the outcome %v", size, outcome)
 				}
 				s.bulk.note(id, true)
 				size = next()

@@ -29,6 +29,9 @@ func (m *Member) redialer(t *raft.NetworkTransport) *redialer {
 }
 
 func isDisconnect(err error) bool {
+	if wrapper, ok := err.(interface{ Cause() error }); ok { // raft's decoder has no Unwrap
+		err = wrapper.Cause()
+	}
 	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
 }
 
