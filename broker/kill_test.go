@@ -133,7 +133,9 @@ func consume(p *peer, l *ledger, enough func() bool) {
 			fresh = append(fresh, f.DeliveryID.V)
 		case *amqp.Disposition:
 			for i := f.First; i <= max(f.First, f.Last.V); i++ {
-				l.settle(came[i])
+				if string(f.State) == string(amqp.StateAccepted) { // a settlement without the outcome confirms nothing
+					l.settle(came[i])
+				}
 				delete(came, i)
 			}
 		}

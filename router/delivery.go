@@ -288,7 +288,7 @@ func (c *reader) settleAhead(s *session, first, last amqp.Serial, state amqp.Raw
 func (e engine) receiverSays(st *copyState, state amqp.Raw, code uint64, settled bool, run *settling) {
 	b := e.in.b
 	if st.orphan() && !settled && isTerminal(code) { // no sender is left to settle first
-		st.out.sess.s.Dispose(amqp.RoleSender, st.id, st.id, true, state)
+		st.out.sess.s.Dispose(amqp.RoleSender, st.id, st.id, true, nil)
 		b.touch(e.Conn)
 		settled = true
 	}
@@ -409,9 +409,7 @@ func (c *sender) senderEnded(e *senderEnd, b *batch) {
 		if !c.orphaned(st, b) {
 			return
 		}
-		if e.settled = true; st.terminal {
-			e.state = st.state
-		}
+		e.settled = true
 	}
 	if st.started && out.pair != nil && c.waits(out.sess, true) {
 		e := *e

@@ -372,6 +372,28 @@ func TestSenderGone(t *testing.T) {
 	}
 }
 
+// An outcome that reached no sender is settled without being confirmed, whether it came before or after the loss (RT F56).
+func TestOutcomeForALostSenderIsNotConfirmed(t *testing.T) {
+	for way, lose := range loseWays {
+		t.Run(way, func(t *testing.T) {
+			g := newRig(t, nil)
+			r := g.peer(nil).receiver("q", 2)
+			s := g.peer(nil).sender("q")
+			s.sendN(2)
+			g.run()
+			r.say(0, 0, amqp.StateAccepted, false)
+			lose(s)
+			g.run()
+			r.say(1, 1, amqp.StateAccepted, false)
+			for i, d := range r.got {
+				if len(d.said) != 1 || d.said[0] != stateText(nil)+" settled" {
+					t.Errorf("delivery %d: the receiver heard %q, want a settlement without a state", i, d.said)
+				}
+			}
+		})
+	}
+}
+
 // TestSettledInQueue: a sender settles what still waits for credit; it goes out settled, with the
 // sender's last word.
 func TestSettledInQueue(t *testing.T) {

@@ -7,6 +7,7 @@ import "qdrouter/amqp"
 //
 // When that link came from another router or from a queue, the sender has been told and may deliver the message again,
 // so the router settles the copy at once and forgets it. Any other orphan is settled when its receiver gives an outcome.
+// The settlement never repeats that outcome, because a receiver that settles second would take it for the sender's confirmation.
 
 func (st *copyState) orphan() bool { return st.silence == copyOrphaned }
 
