@@ -12,7 +12,7 @@
 # make check            inject random faults into a cluster, for CHECK
 # make fuzz             fuzz every decoder, for FUZZTIME each
 # make bench            benchmark the router; BENCH selects scenarios or adds other routers
-# make bench-queues     benchmark the queues against RabbitMQ and ActiveMQ
+# make bench-queues     benchmark the queues against RabbitMQ, Artemis and NATS JetStream
 # make profile          regenerate the CPU profile that "make build" optimizes with
 
 GO       ?= go
@@ -174,13 +174,10 @@ bench: build
 bench-limits:
 	$(GO) test -p 1 -run '^$$' -bench 'Linear|Growth' -benchmem ./config ./management ./router ./broker/selector
 
-# Debian's version of ActiveMQ, but from Maven, because Debian's build lacks AMQP.
-ACTIVEMQ := tests/interop/target/activemq-5.17
-
-bench-queues: build rabbitmq java
+# The part "compare" installs the other brokers in bin/peers, and leaves out those that it cannot install.
+bench-queues: build
 	$(GO) build -o bin/ ./tests/bench/amqpload
-	[ -d $(ACTIVEMQ) ] || mvn -q -B -f tests/interop/pom.xml -Dactivemq.version=5.17.2 dependency:copy-dependencies -DincludeScope=runtime -DoutputDirectory=$(CURDIR)/$(ACTIVEMQ)
-	tests/bench/queues.py --activemq $(ACTIVEMQ) $(BENCH)
+	tests/bench/queues.py $(BENCH)
 
 fuzz-short: FUZZTIME = 10s
 fuzz-short: fuzz

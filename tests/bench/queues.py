@@ -1,19 +1,19 @@
 #!/usr/bin/python3
-"""Measure the router's own queues beside RabbitMQ 3.10 and ActiveMQ 5.17, in alternating runs, and print the table.
+"""Measure the router's own queues and print the results.
 
-usage: queues.py [--runs 5] [--scale 1.0] [--activemq FOLDER] [--other QDROUTERD] [compare] [latency] [alone] [network] [cluster] [failover] [joining] [sites] [size]
+usage: queues.py [--runs 5] [--scale 1.0] [--other QDROUTERD] [compare] [latency] [alone] [network] [cluster] [failover] [joining] [sites] [size]
 
-"make bench-queues" builds what it needs. One sender and one receiver of 100 bytes at once: for the router through it to its
-broker and back, for the others straight. Then the router alone: one message at a time; a million waiting messages, a restart with
+"make bench-queues" builds what it needs. The part compare measures the queues beside other brokers; see peers.py.
+Then the router alone: one message at a time; a million waiting messages, a restart with
 them, 10,000 queues; a cluster of three, the death of its leader, a fourth member; a queue with a copy at a second site; what an idle
 queue and the code of the broker take. Without the name of a part, all are measured.
-FOLDER has the jars of ActiveMQ. A broker that is not installed is left out.
 """
-import argparse, base64, glob, hashlib, json, os, re, shutil, signal, socket, statistics, subprocess, tempfile, threading, time, urllib.request
+import argparse, json, os, re, shutil, signal, socket, statistics, subprocess, tempfile, threading, time, urllib.request
+
+import peers
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 BIN = os.path.join(HERE, '../../bin')
-RABBIT = '/usr/lib/rabbitmq/bin/rabbitmq-server'
 DIR = tempfile.mkdtemp(prefix='queues')
 running = []
 
@@ -22,9 +22,9 @@ def free_port():
     s = socket.socket(); s.bind(('127.0.0.1', 0)); p = s.getsockname()[1]; s.close(); return p
 
 
-def start(name, args, env=None):
+def start(name, args):
     log = open(os.path.join(DIR, name + '.log'), 'a')
-    p = subprocess.Popen(args, stdout=log, stderr=log, stdin=subprocess.DEVNULL, env=env, start_new_session=True)
+    p = subprocess.Popen(args, stdout=log, stderr=log, stdin=subprocess.DEVNULL, start_new_session=True)
     running.append(p)
     return p
 
@@ -84,42 +84,6 @@ def until(what, found):
     raise SystemExit('waited in vain for %s; see %s' % (what, DIR))
 
 
-def rabbit(queues):
-    port, dist, epmd, home = free_port(), free_port(), free_port(), os.path.join(DIR, 'rabbit')
-    os.mkdir(home)
-    salt = b'salt'
-    definitions = {
-        'vhosts': [{'name': '/'}],
-        'users': [{'name': 'guest', 'tags': '', 'hashing_algorithm': 'rabbit_password_hashing_sha256',
-                   'password_hash': base64.b64encode(salt + hashlib.sha256(salt + b'guest').digest()).decode()}],
-        'permissions': [{'user': 'guest', 'vhost': '/', 'configure': '.*', 'write': '.*', 'read': '.*'}],
-        'queues': [{'name': q, 'vhost': '/', 'durable': True, 'auto_delete': False, 'arguments': {}} for q in queues]}
-    files = {
-        'plugins': '[rabbitmq_amqp1_0].', 'env.conf': '', 'definitions.json': json.dumps(definitions),
-        'rabbitmq.conf': 'listeners.tcp.1 = 127.0.0.1:%d\namqp1_0.default_user = guest\nlog.file = false\nlog.console = true\n'
-                         'log.console.level = warning\nload_definitions = %s/definitions.json\n' % (port, home)}
-    for name, text in files.items():
-        with open(os.path.join(home, name), 'w') as f:
-            f.write(text)
-    start('epmd', ['epmd', '-port', str(epmd), '-address', '127.0.0.1'])
-    start('rabbit', [RABBIT], {
-        'PATH': os.environ['PATH'], 'LANG': 'C.UTF-8', 'HOME': home, 'ERL_EPMD_ADDRESS': '127.0.0.1', 'ERL_EPMD_PORT': str(epmd),
-        'RABBITMQ_DIST_PORT': str(dist), 'RABBITMQ_NODENAME': 'bench%d@localhost' % port, 'RABBITMQ_CONF_ENV_FILE': home + '/env.conf',
-        'RABBITMQ_MNESIA_BASE': home + '/mnesia', 'RABBITMQ_LOG_BASE': home + '/logs', 'RABBITMQ_PID_FILE': home + '/pid',
-        'RABBITMQ_CONFIG_FILE': home + '/rabbitmq.conf', 'RABBITMQ_ADVANCED_CONFIG_FILE': home + '/advanced.config',
-        'RABBITMQ_ENABLED_PLUGINS_FILE': home + '/plugins', 'RABBITMQ_ALLOW_INPUT': '1',
-        'RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS': '-noinput -kernel inet_dist_use_interface {127,0,0,1}'})
-    listens(port, 'RabbitMQ')
-    return port
-
-
-def activemq(jars):
-    port = free_port()
-    start('activemq', ['java', '-cp', os.path.join(jars, '*'), os.path.join(HERE, 'ActiveMQ.java'), str(port), os.path.join(DIR, 'activemq')])
-    listens(port, 'ActiveMQ')
-    return port
-
-
 def load(*args):
     r = subprocess.run([os.path.join(BIN, 'amqpload'), '-deadline', '60s', *map(str, args)], capture_output=True, text=True)
     try:
@@ -155,40 +119,7 @@ def resident(p, field='VmRSS'):
 
 
 def compare(a):
-    queues = ['durable', 'transient']
-    command, port = router('speed', queues, True)
-    start('speed', command)
-    listens(port, 'the router')
-    time.sleep(1)
-    # name: (port, before a queue's name, arguments, messages of a run: durable, transient)
-    brokers = {'ours': (port, '', [], 500000, 1000000)}
-    if os.path.exists(RABBIT):
-        brokers['RabbitMQ'] = (rabbit(queues), '/amq/queue/', ['-sasl'], 40000, 40000)
-    if a.activemq and glob.glob(os.path.join(a.activemq, 'activemq-amqp-*.jar')):
-        brokers['ActiveMQ'] = (activemq(a.activemq), '', ['-sasl'], 10000, 60000)
-    time.sleep(3)
-    rates, direct = {}, []
-    # RabbitMQ keeps the last messages of a queue back: with some more in each no run has to wait for those.
-    for port, prefix, args, _, _ in brokers.values():
-        for q in queues:
-            load(*args, '-durable', '-receivers', 0, '-count', 2000, '127.0.0.1:%d' % port, prefix + q)
-    for _ in range(a.runs):
-        direct.append(load('-direct', '-count', int(2000000 * a.scale))['msgs_per_s'])
-        for name, (port, prefix, args, durable, transient) in brokers.items():
-            for kind, count in ('durable', durable), ('transient', transient):
-                more = ['-durable'] if kind == 'durable' else []
-                out = load(*args, *more, '-count', int(count * a.scale), '127.0.0.1:%d' % port, prefix + kind)
-                if out:
-                    rates.setdefault(kind, {}).setdefault(name, []).append(out['msgs_per_s'])
-    print('messages/s, medians of %d runs (lowest to highest); amqpload -direct makes %.1f million' % (a.runs, statistics.median(direct) / 1e6))
-    print('%-10s' % '' + ''.join('%-34s' % n for n in brokers))
-    for kind, asked in ('durable', 10), ('transient', 20):
-        row = {n: statistics.median(r) for n, r in rates[kind].items()}
-        others = [v for n, v in row.items() if n != 'ours']
-        if 'ours' not in row:
-            continue
-        print('%-10s' % kind + ''.join('%-34s' % (figures(rates[kind][n]) if n in row else 'none complete') for n in brokers)
-              + ('%.1f times the better (asked: %d)' % (row['ours'] / max(others), asked) if others else 'alone'))
+    peers.compare(a.runs, a.scale)
 
 
 def latency(a):
@@ -374,7 +305,6 @@ def main():
     p = argparse.ArgumentParser()
     p.add_argument('--runs', type=int, default=5)
     p.add_argument('--scale', type=float, default=1.0, help='of the number of messages')
-    p.add_argument('--activemq', default='')
     p.add_argument('--other', default='', help='another qdrouterd, which the part network measures in alternating runs')
     p.add_argument('parts', nargs='*', default=list(parts))
     a = p.parse_args()

@@ -45,6 +45,7 @@ var (
 	rate       = flag.Float64("rate", 0, "messages a second over all senders; 0: as fast as credit allows")
 	recvAt     = flag.String("recv-at", "", "host:port for the receivers, when not the senders'")
 	credit     = flag.Int("credit", 1000, "link credit of a receiver")
+	unsettled  = flag.Int("unsettled", 0, "maximum number of unsettled messages of a sender; 0: limited by credit only")
 	direct     = flag.Bool("direct", false, "no router: the receiver listens and the sender connects to it")
 	useSASL    = flag.Bool("sasl", false, "log in with SASL ANONYMOUS, as brokers want it")
 	useTLS     = flag.Bool("tls", false, "speak TLS, whatever certificate the router shows")
@@ -84,6 +85,7 @@ type sender struct {
 	credit, count, window uint32
 	nextID                uint32 // next-outgoing-id: counts transfer frames, not deliveries
 	deliveryID            uint32
+	settled               uint32 // deliveries with an outcome; counted only with -unsettled
 	done                  bool
 }
 
@@ -125,6 +127,12 @@ func (s *sender) read(t *tally, settledAll, broken func()) {
 			f.next()
 			_, state, _ := f.next()
 			n := int64(last-first) + 1
+			if *unsettled > 0 {
+				s.mu.Lock()
+				s.settled += uint32(n)
+				s.cond.Broadcast()
+				s.mu.Unlock()
+			}
 			outcome := byte(0x24)
 			if len(state) > 2 {
 				outcome = state[2]
@@ -149,6 +157,14 @@ func (s *sender) read(t *tally, settledAll, broken func()) {
 			return
 		}
 	}
+}
+
+// allowance returns how many messages may be sent now. The caller holds s.mu.
+func (s *sender) allowance() int {
+	if *unsettled <= 0 || *presettled {
+		return int(s.credit)
+	}
+	return min(int(s.credit), *unsettled-int(s.deliveryID-s.settled))
 }
 
 // takeWindow takes one frame of the session window; when there is none, or much is waiting, it first
@@ -203,10 +219,10 @@ func (s *sender) run(n int, interval time.Duration, t *tally) {
 			}
 		}
 		s.mu.Lock()
-		for s.credit == 0 && !s.done {
+		for s.allowance() == 0 && !s.done {
 			s.cond.Wait()
 		}
-		room := min(int(s.credit), n-sent)
+		room := min(s.allowance(), n-sent)
 		if s.done {
 			s.mu.Unlock()
 			return
