@@ -102,6 +102,10 @@ func (s *session) attachIn(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal *
 			break
 		}
 		n, err := s.c.terminus(k, &user, to.Queue, forClient, t.Dynamic, t.DynamicNodeProperties)
+		if err != nil && err.Condition == amqp.ErrCondResourceLimitExceeded && forClient && isAnonymousSender(a) {
+			l.uncreated = to.Queue
+			break
+		}
 		if err == nil {
 			err = passing(n.refuses(amqp.RoleSender, false), forClient)
 		}

@@ -20,6 +20,7 @@ type inLink struct {
 	made    bool // its node was made for it
 
 	forClient bool    // a router attached it for one of its clients
+	uncreated string  // the queue of a broker link without n, which a limit kept from being created
 	waypoint  bool    // it is the router's own, for message-routed traffic
 	client    *client // of a control link
 	declared  int     // open transactions, of a link to the coordinator
@@ -307,6 +308,9 @@ func errFull(n *node, v queue.Verdict) *amqp.Error {
 
 // recipient is the node that a message to an anonymous terminus names.
 func (l *inLink) recipient(k *core, payload []byte) (*node, *amqp.Error) {
+	if l.uncreated != "" {
+		return k.findForClient(l.uncreated, &l.own)
+	}
 	c := l.s.c
 	s, err := amqp.WalkMessage(payload, amqp.DepthProperties, true)
 	if err != nil {

@@ -48,6 +48,10 @@ func (c *conn) isWaypoint(a *amqp.Attach) bool {
 	return c.uplink && a.DesiredCapabilities.HasSymbol(queuelink.Waypoint)
 }
 
+func isAnonymousSender(a *amqp.Attach) bool {
+	return a.Source != nil && a.Source.Capabilities.HasSymbol(queuelink.AnonymousSender)
+}
+
 // findForClient is find for a router's client, which reaches only what the router advertises.
 func (k *core) findForClient(name string, creator *account) (*node, *amqp.Error) {
 	t, templated := k.templates.Match(address.Plain(name))

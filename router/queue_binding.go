@@ -309,7 +309,11 @@ func (b *queueBinding) farAttach(host queuelink.Host) *amqp.Attach {
 	where := amqp.Some(queuelink.Address{Host: host, Queue: b.name}.String())
 	user := queuelink.UserProperties(b.near.conn.quotaUser())
 	if b.sends() {
-		return &amqp.Attach{Role: amqp.RoleSender, Source: &amqp.Source{}, Target: &amqp.Target{Address: where}, Properties: user}
+		source := &amqp.Source{}
+		if b.anonymous != nil {
+			source.Capabilities = amqp.AppendValue(nil, []amqp.Symbol{queuelink.AnonymousSender})
+		}
+		return &amqp.Attach{Role: amqp.RoleSender, Source: source, Target: &amqp.Target{Address: where}, Properties: user}
 	}
 	source := &amqp.Source{}
 	if b.wishes != nil {

@@ -78,19 +78,25 @@ func TestQuotaFollowsTheUserThroughTheNetwork(t *testing.T) {
 	session := func(r *running, listener string, o *goamqp.ConnOptions) *goamqp.Session {
 		return must(must(r.client(listener, o))(t).NewSession(t.Context(), nil))(t)
 	}
-	must(session(host, "l", alice).NewReceiver(t.Context(), "t/first", nil))(t)
-	eventually(t, "the first queue", func() bool { _, ok := host.Broker("broker").Queue("t/first"); return ok })
+	anonymous := must(session(edge, "l", alice).NewSender(t.Context(), "", nil))(t)
+	send := func(to string) error {
+		return anonymous.Send(t.Context(), &goamqp.Message{Properties: &goamqp.MessageProperties{To: &to}, Value: "m"}, nil)
+	}
+	eventually(t, "the first queue", func() bool { // only a router that knows the template forwards this message
+		send("t/first")
+		q, _ := host.Broker("broker").Queue("t/first")
+		return q.Count > 0
+	})
 	otherHostname := &goamqp.ConnOptions{SASLType: alice.SASLType, HostName: "another"}
 	forged := &goamqp.ReceiverOptions{Properties: map[string]any{"qd.user": "another"}}
 	for name, s := range map[string]*goamqp.Session{"router": session(host, "l", alice), "broker": session(host, "b", otherHostname), "edge": session(edge, "l", alice)} {
-		eventually(t, "a refusal at the "+name, func() bool { // the edge may not know the template yet
-			link, err := s.NewReceiver(t.Context(), "t/"+name, forged)
-			if err == nil {
-				link.Close(t.Context())
-			}
-			var e *goamqp.Error
-			return errors.As(err, &e) && strings.Contains(e.Description, "maxQueuesPerUser")
-		})
+		var e *goamqp.Error
+		if _, err := s.NewReceiver(t.Context(), "t/"+name, forged); !errors.As(err, &e) || !strings.Contains(e.Description, "maxQueuesPerUser") {
+			t.Errorf("a link at the %s got %v, want a refusal that names the limit", name, err)
+		}
+	}
+	if err := send("t/second"); err == nil || !strings.Contains(err.Error(), "maxQueuesPerUser") {
+		t.Errorf("a message on an anonymous link got %v, want a rejection that names the limit", err)
 	}
 	must(session(edge, "l", nil).NewReceiver(t.Context(), "t/anonymous", nil))(t)
 	eventually(t, "another user's queue", func() bool { _, ok := host.Broker("broker").Queue("t/anonymous"); return ok })

@@ -28,6 +28,10 @@ func User(name, scope, host string) string {
 	return fmt.Sprintf("%s...%x", strings.ToValidUTF8(user[:maxUser-35], ""), sum[:16])
 }
 
+// AnonymousSender is the source capability of a broker link for one address of an anonymous sender. A detach would not
+// reach that client, so a broker that cannot create the queue accepts the link and rejects its messages (QUEUE 3.5).
+const AnonymousSender amqp.Symbol = "qd.anonymous-sender"
+
 // propertyUser is the link property with which a router names the client of a broker link.
 const propertyUser amqp.Symbol = "qd.user"
 
