@@ -107,6 +107,9 @@ func (s *session) attachIn(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal *
 			break
 		}
 		if err == nil {
+			l.logPeer, err = s.c.admitToLog(n, a, forClient)
+		}
+		if err == nil {
 			err = passing(n.refuses(amqp.RoleSender, false), forClient)
 		}
 		if err != nil {
@@ -169,6 +172,9 @@ func (s *session) attachOut(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal 
 	l.made, l.forClient, l.waypoint = src.Dynamic, forClient, s.c.isWaypoint(a)
 	if src.Dynamic {
 		src.Address = amqp.Some(strings.TrimPrefix(l.n.q.Definition.Name, string(s.c.tenant)))
+	}
+	if l.logPeer, err = s.c.admitToLog(l.n, a, forClient); err != nil {
+		return err
 	}
 	l.consumer.Browse = src.DistributionMode == "copy"
 	if err = l.n.refuses(amqp.RoleReceiver, l.consumer.Browse && !forClient); err != nil { // a router's client browses the live queue

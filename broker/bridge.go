@@ -2,7 +2,6 @@ package broker
 
 import (
 	"bytes"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -12,6 +11,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
 	"qdrouter/broker/replica"
+	"qdrouter/internal/queuelink"
 )
 
 // A bridge brings the events of a log at another site, over links that it attaches itself by way of the broker's router. How far
@@ -42,6 +42,9 @@ type bridge struct {
 	asked  bool
 	heard  func(*core) // when it has come
 	resume bool        // an operator wants it to go on behind a gap
+
+	resyncing  bool // it was resumed or has asked for a resync, and the source has not started to answer
+	unreadable bool // its link has brought an event that it cannot read
 
 	stats BridgeStats
 }
@@ -77,9 +80,10 @@ type BridgeStats struct {
 
 // Patience of bridges, in milliseconds.
 const (
-	bridgeRetry = 1000 // between two tries to attach
-	gapPatience = 1000 // for a missing event; then those behind it are sent back, and come again in order
-	gapTries    = 3    // so often
+	bridgeRetry        = 1000 // between two tries to attach
+	gapPatience        = 1000 // for a missing event; then those behind it are sent back, and come again in order
+	gapTries           = 3    // so often
+	unreadablePatience = 2000 // until an event that cannot be read is fetched again
 )
 
 func newBridge(k *core, n *node) *bridge {
@@ -149,6 +153,14 @@ func (b *bridge) tend(k *core) {
 	if b.s == nil {
 		return
 	}
+	if idle := k.elapsed-b.moved > unreadablePatience; b.unreadable {
+		if idle {
+			b.detach(k) // this releases the event
+		}
+		return
+	} else if idle && b.stats.State == BridgeWaiting && len(b.ahead) == 0 && !b.asked && !b.wants() {
+		b.report(k, BridgeRunning, "") // the unreadable event has gone from the source
+	}
 	if b.wants() && !b.asked && k.elapsed-b.moved > gapPatience {
 		b.report(k, BridgeConnecting, "nothing answers at "+b.settings().Source)
 	}
@@ -168,7 +180,8 @@ func (b *bridge) attach(k *core) {
 	b.s = &session{c: c, e: es, free: map[*queue.Sender]*inLink{}, bridge: b}
 	es.Owner = b.s
 	b.expected, b.moved, b.missed = b.n.q.Next(), k.elapsed, 0
-	name, source := k.name(b.n.q.Definition.Name+"-"), b.settings().Source
+	k.names++
+	name, source := queuelink.BridgeLinkName(b.n.q.Definition.Name, k.born, k.names), b.settings().Source
 	b.in, b.out = es.NewLink(name, amqp.RoleReceiver), es.NewLink(name, amqp.RoleSender)
 	b.in.Owner, b.out.Owner = feed{b}, asking{b}
 	b.in.Attach(&amqp.Attach{Source: &amqp.Source{Address: amqp.Some(source), DefaultOutcome: amqp.StateReleased}, Target: &amqp.Target{}})
@@ -194,7 +207,7 @@ func (b *bridge) detach(k *core) {
 		return
 	}
 	s := b.s
-	b.s, b.in, b.out, b.asked = nil, nil, nil, false
+	b.s, b.in, b.out, b.asked, b.unreadable = nil, nil, nil, false, false
 	b.want.add(&b.sent)
 	b.sent = request{}
 	clear(b.ahead)
@@ -243,9 +256,7 @@ func (b *bridge) lose(k *core) {
 	}
 }
 
-func (b *bridge) wants() bool {
-	return b.want.Hello || b.want.Define || b.want.Sync || len(b.want.Take) > 0
-}
+func (b *bridge) wants() bool { return b.want.hasOperation() }
 
 // ask sends what the bridge wants, if the other site can take it.
 func (b *bridge) ask(k *core) {
@@ -254,15 +265,17 @@ func (b *bridge) ask(k *core) {
 	}
 	b.sent, b.want = b.want, request{}
 	b.sent.Origin, b.sent.Had = b.n.q.Definition.Feed.Origin, b.n.q.Last()-b.settings().Behind
-	text, err := json.Marshal(b.sent)
-	if err != nil {
-		panic(err) // it has strings, numbers and truth values only
+	if b.sent.Hello && b.stats.State == BridgeConnecting {
+		for _, q := range b.fed(k) {
+			if d := q.Definition; d.Role == queue.Copy && d.Feed.Queue != 0 {
+				b.sent.Replicas = append(b.sent.Replicas, d.Name)
+			}
+		}
 	}
 	b.s.c.touch(k)
-	m := amqp.Message{Header: &amqp.Header{Durable: true}, Body: text}
 	k.tags++
 	b.asked = true
-	b.out.Send(&amqp.OutDelivery{Tag: k.tags}, m.Append(nil), nil, nil)
+	b.out.Send(&amqp.OutDelivery{Tag: k.tags}, b.sent.message(), nil, nil)
 }
 
 // answered takes in what the other site says to a request.
@@ -273,7 +286,11 @@ func (b *bridge) answered(k *core, state amqp.Raw) {
 	}
 	b.asked = false
 	if code != amqp.CodeAccepted {
-		b.retry(k, "the other site does not do what it is asked for: is "+b.settings().Source+" a replicationSource?")
+		why := "the other site has refused a request: check that " + b.settings().Source + " is a replicationSource"
+		if e, _ := amqp.DecodeRejected(state); e != nil {
+			why = "the other site has refused a request: " + e.Description
+		}
+		b.retry(k, why)
 		return
 	}
 	b.sent = request{}
@@ -297,7 +314,7 @@ func (b *bridge) syncs() bool { return b.want.Sync || b.sent.Sync }
 
 // transfer takes in a frame of an event.
 func (b *bridge) transfer(k *core, t *amqp.Transfer, payload []byte) {
-	if b.s == nil {
+	if b.s == nil || b.unreadable {
 		return
 	}
 	if t.Aborted {
@@ -319,31 +336,28 @@ func (b *bridge) transfer(k *core, t *amqp.Transfer, payload []byte) {
 	b.unsettled++
 	id := amqp.Serial(t.DeliveryID.V)
 	e, err := parseEvent(payload)
-	if err != nil {
-		b.s.dispose(k, amqp.RoleReceiver, id, id, amqp.AppendRejected(nil, asRefusal(err)))
-		b.unsettled--
-		b.retry(k, "no router knows a way to a replicationSource "+b.settings().Source)
+	if err == nil {
+		b.arrive(k, id, e)
 		return
 	}
-	b.arrive(k, id, e)
+	if _, notOurs := parseRequest(payload); notOurs == nil { // it came back from an ordinary address or queue
+		b.s.dispose(k, amqp.RoleReceiver, id, id, amqp.AppendRejected(nil, errNotAllowed("a bridge takes only events")))
+		b.retry(k, "no router has a route to a replicationSource "+b.settings().Source)
+		return
+	}
+	// Any outcome but released could delete the message, so it stays unsettled until the link ends.
+	b.unreadable, b.moved = true, k.elapsed
+	if b.stats.State != BridgeGap {
+		b.report(k, BridgeWaiting, fmt.Sprintf("a message from %s cannot be read, and is left there: %v", b.settings().Source, err))
+	}
 }
 
-func parseEvent(payload []byte) (e replica.Event, err error) {
-	s, err := amqp.WalkMessage(payload, amqp.DepthAll, true)
+func parseEvent(payload []byte) (replica.Event, error) {
+	body, err := binaryBody(payload)
 	if err != nil {
-		return e, err
+		return replica.Event{}, err
 	}
-	body := amqp.Raw(payload[s.BodyRange.Start:s.BodyRange.End])
-	const head = 3 // the descriptor of data
-	if len(body) < head || body[2] != amqp.CodeData {
-		return e, errors.New("it has no data")
-	}
-	v, err := body[head:].Value()
-	if err != nil {
-		return e, err
-	}
-	data, _ := v.([]byte)
-	return replica.Parse(data)
+	return replica.Parse(body)
 }
 
 // arrive takes in an event.
@@ -381,6 +395,9 @@ func (b *bridge) step(k *core) {
 	delete(b.ahead, b.expected)
 	b.expected++
 	b.moved, b.missed = k.elapsed, 0
+	if b.resume && !b.syncs() { // the missing events have come after all
+		b.resume, b.resyncing = false, false
+	}
 }
 
 // adopt has the bridge follow the log that an event comes from, from there on.
@@ -466,7 +483,7 @@ func (b *bridge) advance(k *core) {
 		}
 		b.step(k)
 	}
-	if b.stats.State == BridgeWaiting {
+	if b.stats.State == BridgeWaiting && !b.unreadable {
 		b.report(k, BridgeRunning, "")
 	}
 }
@@ -520,6 +537,9 @@ func (b *bridge) take(k *core, a *arrival) error {
 	if b.follower.Lacks {
 		b.follower.Lacks, b.want.Define = false, true
 		b.ask(k)
+	}
+	if b.follower.Synced {
+		b.follower.Synced, b.resyncing = false, false
 	}
 	if b.follower.Needs {
 		b.follower.Needs, b.want.Sync = false, true
@@ -604,12 +624,12 @@ func (b *bridge) gap(k *core, why string) {
 	if !b.resume && (on == queue.GapStops || anew && on == queue.GapPassed) {
 		b.stats.State = BridgeGap
 		b.detach(k)
-		b.report(k, BridgeGap, why+"; RESUME has the copies made anew")
+		b.report(k, BridgeGap, why+"; qdreplicate --resume resyncs the replicas")
 		return
 	}
 	k.opts.Logf("bridge %s: %s; it goes on", b.n.q.Definition.Name, why)
 	resync := b.resume || on == queue.GapResynced
-	b.want.Define, b.want.Sync, b.resume = true, resync, false
+	b.want.Define, b.want.Sync, b.resume, b.resyncing = true, resync, false, resync
 	b.heard = func(k *core) {
 		if anew {
 			b.begin(k)

@@ -19,13 +19,14 @@ type inLink struct {
 	gone    bool
 	made    bool // its node was made for it
 
-	forClient bool    // a router attached it for one of its clients
-	uncreated string  // the queue of a broker link without n, which a limit kept from being created
-	waypoint  bool    // it is the router's own, for message-routed traffic
-	client    *client // of a control link
-	declared  int     // open transactions, of a link to the coordinator
-	own       account // see payer
-	record    account // see chargeLink
+	forClient bool     // a router attached it for one of its clients
+	uncreated string   // the queue of a broker link without n, which a limit kept from being created
+	waypoint  bool     // it is the router's own, for message-routed traffic
+	client    *client  // of a control link
+	declared  int      // open transactions, of a link to the coordinator
+	own       account  // see payer
+	record    account  // see chargeLink
+	logPeer   *logPeer // of a link to a replicationSource
 
 	id     uint64 // in management; 0 = not listed there
 	counts brokerconn.Counts
@@ -180,7 +181,7 @@ func (l *inLink) arrive(k *core, t *amqp.Transfer, payload []byte, p *partial) {
 	}
 	if refusal == nil {
 		if n.log != nil {
-			refusal = l.heed(k, n, id, t.Settled.V, payload)
+			refusal = l.heed(k, n, id, t.Settled.V, tx != nil || unknown != nil, payload)
 		} else if unknown != nil {
 			refusal = unknown
 		} else if tx != nil {

@@ -3,7 +3,7 @@ package broker
 import (
 	"crypto/rand"
 	"encoding/binary"
-	"encoding/json"
+	"errors"
 	"fmt"
 	"math"
 	"slices"
@@ -63,38 +63,6 @@ const (
 	scanPart  = 64 << 10
 )
 
-// A request is what a bridge may ask of the site that has the log. It is the body of a message to the log, as JSON.
-type request struct {
-	Hello  bool     `json:"hello,omitempty"`  // nothing but an answer
-	Define bool     `json:"define,omitempty"` // what the queues are
-	Sync   bool     `json:"sync,omitempty"`   // and what they have
-	Take   []string `json:"take,omitempty"`   // queues whose copies take their place
-
-	Next map[string]queue.Seq `json:"next,omitempty"` // of those copies: how far they are
-
-	Origin string    `json:"origin,omitempty"` // of the log that the bridge follows
-	Had    queue.Seq `json:"had,omitempty"`    // the last of its events
-}
-
-// add has r ask for what o asks for, too.
-func (r *request) add(o *request) {
-	r.Hello, r.Define, r.Sync = r.Hello || o.Hello, r.Define || o.Define, r.Sync || o.Sync
-	for _, name := range o.Take {
-		r.take(name, o.Next[name])
-	}
-}
-
-// take has r ask for the place of a queue. However late that is heard, next tells whether that was promoted since.
-func (r *request) take(name string, next queue.Seq) {
-	if r.Next == nil {
-		r.Next = map[string]queue.Seq{}
-	}
-	if r.Next[name] == 0 {
-		r.Take = append(r.Take, name)
-	}
-	r.Next[name] = max(r.Next[name], next)
-}
-
 // tells reports whether what happens to a queue is told to other sites.
 func (k *core) tells(q *queue.Queue) bool {
 	d := q.Definition
@@ -110,10 +78,12 @@ func (k *core) record(b *batch) {
 }
 
 // write puts what was recorded into the logs.
-func (k *core) write(b *batch) {
+func (k *core) write(b *batch) { k.writeTo(b, k.logs) }
+
+func (k *core) writeTo(b *batch, logs []*node) {
 	parts := k.recorder.Take()
 	for i, records := range parts {
-		for _, n := range k.logs {
+		for _, n := range logs {
 			q := n.q
 			e := replica.Event{Seq: q.Next(), Made: k.now, Origin: q.Definition.Feed.Origin, Run: k.run, More: i < len(parts)-1, Records: records}
 			m := b.message()
@@ -185,16 +155,26 @@ func (k *core) tellSources() {
 	}
 }
 
-// heed does what a bridge asks for.
-func (l *inLink) heed(k *core, n *node, id amqp.Serial, settled bool, payload []byte) *amqp.Error {
-	var r request
-	m, err := amqp.DecodeCompactMessage(payload)
-	if err == nil {
-		body, _ := m.Body.([]byte)
-		err = json.Unmarshal(body, &r)
+// heed carries out a bridge's request.
+func (l *inLink) heed(k *core, n *node, id amqp.Serial, settled, transactional bool, payload []byte) *amqp.Error {
+	peer := l.logPeer
+	if peer == nil { // an anonymous sender
+		peer = l.s.c.logPeer(nil)
+	}
+	if e := peer.authorize(n); e != nil {
+		return e
+	}
+	r, err := parseRequest(payload)
+	if err == nil && transactional {
+		err = errors.New("a request cannot be part of a transaction")
 	}
 	if err != nil {
-		return errNotAllowed("%q has the events of other queues: it takes no messages", n.q.Definition.Name)
+		return errRequest(n.q.Definition.Name, err)
+	}
+	if len(r.Take) > 0 {
+		if e := peer.mayTakeOver(k, n); e != nil {
+			return e
+		}
 	}
 	if d := n.q.Definition; r.Origin == d.Feed.Origin && r.Had > n.q.Last() {
 		k.opts.Logf("replicationSource %s begins anew: the other site has had events that it does not know of", d.Name)
@@ -207,13 +187,14 @@ func (l *inLink) heed(k *core, n *node, id amqp.Serial, settled bool, payload []
 	if r.Define || r.Sync {
 		n.describe(k, k.state.All(), r.Sync)
 	}
+	n.reportUnreplicated(k, r.Replicas)
 	for _, name := range r.Take {
 		switch t := k.nodes[name]; {
 		case t == nil || t.q.Definition.Events != queue.AllEvents || t.q.Succeeds(r.Next[name]):
 		case t.q.Definition.Role == queue.Former: // its copy may have heard that before it asked
 			k.operate(t, true, func(ops []queue.Op) []queue.Op { return t.q.SetRole(ops, queue.Former) })
 		default:
-			t.giveUp(k)
+			t.giveUp(k, fmt.Sprintf("%v, through replicationSource %s", peer.Origin, n.q.Definition.Name))
 		}
 	}
 	b := k.batchOf(n, true)
@@ -239,10 +220,34 @@ func (n *node) describe(k *core, queues []*queue.Queue, contents bool) {
 	k.write(k.batchOfLog())
 }
 
+// reportUnreplicated tells a log's bridge which of its replicas are no longer updated.
+func (n *node) reportUnreplicated(k *core, replicas []string) {
+	for _, name := range replicas {
+		if t := k.nodes[name]; name != "" && name[0] != 0 && (t == nil || t.q.Definition.Events == queue.NoEvents) {
+			k.recorder.NotReplicated(name)
+		}
+	}
+	k.writeTo(k.batchOfLog(), []*node{n})
+}
+
+// announceEvents tells the other sites that an update has turned a queue's replication on or off.
+func (n *node) announceEvents(k *core, was queue.Events) {
+	switch d := n.q.Definition; {
+	case len(k.logs) == 0 || d.Events == was:
+	case d.Events == queue.AllEvents:
+		k.logs[0].describe(k, []*queue.Queue{n.q}, true) // it may have a replica from earlier; all logs get this
+	case d.Events == queue.NoEvents && was == queue.AllEvents && d.Role == queue.Live:
+		k.opts.Logf("queue %q is no longer replicated: its replicas become stale", d.Name)
+		k.recorder.Define(n.q, false)
+		k.write(k.batchOfLog())
+	}
+}
+
 // giveUp has a copy elsewhere take the place of the queue, as soon as what is under way to and from its clients has come to its
 // end: so none of it comes twice.
-func (n *node) giveUp(k *core) {
+func (n *node) giveUp(k *core, requester string) {
 	if n.q.Definition.Role == queue.Live && n.leaves == 0 {
+		k.opts.Logf("queue %q: handing it over to another site, at the request of %s", n.q.Definition.Name, requester)
 		n.leaves = k.elapsed + leavePatience
 		k.leaving = append(k.leaving, n)
 		n.touch(k)
@@ -273,7 +278,7 @@ func (k *core) mayLeave() {
 func (n *node) leave(k *core) {
 	n.acceptWithheld(k)
 	n.leaves = 0
-	k.opts.Logf("queue %q: its copy at another site has taken its place; clients are refused here", n.q.Definition.Name)
+	k.opts.Logf("queue %q: the handover is complete; clients are refused here", n.q.Definition.Name)
 	k.operate(n, true, func(ops []queue.Op) []queue.Op { return n.q.SetRole(ops, queue.Former) })
 }
 

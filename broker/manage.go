@@ -18,6 +18,7 @@ type QueueInfo struct {
 	Definition queue.Definition
 	queue.Stats
 	Producers int
+	Replica   ReplicaState
 	// Undeliverable is how many messages were lost, since the queue that they were to go to was full or not there.
 	Undeliverable uint64
 	StoppedSince  int64 // milliseconds since 1970; 0 = its senders need not wait
@@ -61,7 +62,7 @@ func (b *Broker) Queues() []QueueInfo {
 	k = b.lock()
 	for _, n := range nodes {
 		if r := n.q.Definition.Role; r != queue.Bridging && r != queue.Counting && !n.q.Gone() {
-			list = append(list, n.info())
+			list = append(list, n.info(k))
 		}
 		k.work++
 		k.pause()
@@ -75,26 +76,27 @@ func (b *Broker) Queues() []QueueInfo {
 func (b *Broker) Queue(name string) (i QueueInfo, ok bool) {
 	k := b.lock()
 	defer k.unlock()
-	return k.nodes[name].listed()
+	return k.nodes[name].listed(k)
 }
 
 // QueueAt is Queue for an address as clients write it: "/orders" and "orders" name the same queue.
 func (b *Broker) QueueAt(address string) (i QueueInfo, ok bool) {
 	k := b.lock()
 	defer k.unlock()
-	return k.named(address).listed()
+	return k.named(address).listed(k)
 }
 
 // listed returns the queue's figures, unless there is no queue or it is internal.
-func (n *node) listed() (i QueueInfo, ok bool) {
+func (n *node) listed(k *core) (i QueueInfo, ok bool) {
 	if n == nil || n.role == queue.Bridging || n.role == queue.Counting {
 		return i, false
 	}
-	return n.info(), true
+	return n.info(k), true
 }
 
-func (n *node) info() QueueInfo {
+func (n *node) info(k *core) QueueInfo {
 	i := QueueInfo{Definition: *n.q.Definition, Stats: n.q.Stats(), Producers: n.producers, Undeliverable: n.undeliverable}
+	i.Replica = k.replicaState(n.q)
 	i.Producers -= n.waypoints.producers
 	i.Consumers -= n.waypoints.consumers
 	if i.FlowStopped {
@@ -223,9 +225,10 @@ func (b *Broker) Update(d queue.Definition) error {
 		if n.bridge != nil && (d.Bridge.Source != was.Bridge.Source || d.Bridge.Connector != was.Bridge.Connector) {
 			n.bridge.retry(k, "")
 		}
-		if was.Events != queue.AllEvents && n.q.Definition.Events == queue.AllEvents && len(k.logs) > 0 {
-			k.logs[0].describe(k, []*queue.Queue{n.q}, true) // it may have a copy from earlier times; all logs get that
+		if n.log != nil {
+			n.expelUnauthorized(k)
 		}
+		n.announceEvents(k, was.Events)
 		return done, err
 	})
 }

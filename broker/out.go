@@ -26,6 +26,7 @@ type outLink struct {
 	gone      bool
 	orderly   bool      // the peer has closed it without an error
 	made      bool      // its node was made for it
+	logPeer   *logPeer  // of a link from a replicationSource
 	forClient bool      // a router attached it for one of its clients
 	waypoint  bool      // it is the router's own, for message-routed traffic
 	back      queue.Seq // of the next message to be given back

@@ -11,37 +11,105 @@ import (
 type BridgeInfo struct {
 	Definition queue.Definition
 	BridgeStats
-	Copies int // queues that it keeps equal to those of the source, and that were not promoted
+	Copies    int  // its replicas that were not promoted
+	Promoting int  // those that wait for the source's handover
+	Syncing   bool // it is fetching the contents of queues, or is about to
+}
+
+// ReplicaState says whether a replica is up to date. It is empty for a queue that is not a replica.
+type ReplicaState string
+
+// The states of a replica.
+const (
+	ReplicaFollowing   ReplicaState = "following"
+	ReplicaSyncing     ReplicaState = "syncing"     // the contents of its queue are still arriving
+	ReplicaPromoting   ReplicaState = "promoting"   // it waits for the source's handover
+	ReplicaInterrupted ReplicaState = "interrupted" // its bridge is not running
+	ReplicaStale       ReplicaState = "stale"       // its queue is no longer replicated to it
+	ReplicaOrphaned    ReplicaState = "orphaned"    // its queue was deleted, and it is empty
+)
+
+// bridgeOf returns the bridge that feeds a queue or has fed it, or nil.
+func (k *core) bridgeOf(q *queue.Queue) *bridge {
+	if n := k.nodes[q.Definition.Feed.Bridge]; n != nil {
+		return n.bridge
+	}
+	return nil
+}
+
+func (k *core) replicaState(q *queue.Queue) ReplicaState {
+	d := q.Definition
+	if d.Role != queue.Copy {
+		return ""
+	}
+	b, ended := k.bridgeOf(q), d.Feed.Origin != "" && d.Feed.Queue == 0
+	switch {
+	case ended && d.Events == queue.AllEvents && q.Stats().Count == 0:
+		return ReplicaOrphaned
+	case ended || b == nil || d.Feed.Origin != b.n.q.Definition.Feed.Origin:
+		return ReplicaStale
+	case d.Claims:
+		return ReplicaPromoting
+	case b.stats.State != BridgeRunning:
+		return ReplicaInterrupted
+	case d.Until != 0 || b.resyncing:
+		return ReplicaSyncing
+	}
+	return ReplicaFollowing
 }
 
 // Bridges returns the bridges by name.
 func (b *Broker) Bridges() (list []BridgeInfo) {
 	k := b.lock()
 	defer k.unlock()
-	copies := map[string]int{}
-	for _, q := range k.state.All() {
-		if q.Definition.Role == queue.Copy {
-			copies[q.Definition.Feed.Bridge]++
+	all, index := k.state.All(), map[string]int{}
+	for _, q := range all {
+		if g := k.nodes[q.Definition.Name].bridge; g != nil {
+			i := BridgeInfo{Definition: *q.Definition, BridgeStats: g.stats, Syncing: g.resyncing || g.syncs()}
+			i.Unknown = g.follower.Unknown
+			index[q.Definition.Name], list = len(list), append(list, i)
 		}
 	}
-	for _, q := range k.state.All() {
-		if n := k.nodes[q.Definition.Name]; n.bridge != nil {
-			i := BridgeInfo{Definition: *q.Definition, BridgeStats: n.bridge.stats, Copies: copies[q.Definition.Name]}
-			i.Unknown = n.bridge.follower.Unknown
-			list = append(list, i)
+	for _, q := range all {
+		d := q.Definition
+		at, fed := index[d.Feed.Bridge]
+		if !fed {
+			continue
+		}
+		i := &list[at]
+		if d.Role == queue.Copy {
+			i.Copies++
+		}
+		if k.replicaState(q) == ReplicaPromoting {
+			i.Promoting++
+		}
+		if d.Until != 0 && d.Role != queue.Live && d.Feed.Origin == i.Definition.Feed.Origin {
+			i.Syncing = true
 		}
 	}
 	return list
 }
 
-// ResumeBridge has a bridge that has stopped go on: its copies are made anew from what the source has.
+// StaleReplicas counts the replicas in state [ReplicaStale], including those whose bridge was deleted.
+func (b *Broker) StaleReplicas() (count int) {
+	k := b.lock()
+	defer k.unlock()
+	for _, n := range k.nodes {
+		if k.replicaState(n.q) == ReplicaStale {
+			count++
+		}
+	}
+	return count
+}
+
+// ResumeBridge restarts a bridge that has stopped at a gap. Its replicas are resynced from the source.
 func (b *Broker) ResumeBridge(name string) error {
 	return b.about(name, func(k *core, n *node) error {
 		if n.bridge == nil {
-			return fmt.Errorf("%q is no bridge", name)
+			return fmt.Errorf("%q is not a bridge", name)
 		}
 		if n.bridge.stats.State == BridgeGap {
-			n.bridge.resume, n.bridge.next = true, 0
+			n.bridge.resume, n.bridge.resyncing, n.bridge.next = true, true, 0
 			n.bridge.report(k, BridgeConnecting, "")
 			n.bridge.tend(k)
 		}
@@ -49,9 +117,9 @@ func (b *Broker) ResumeBridge(name string) error {
 	})
 }
 
-// Promote has copies take the place of the queues that they are copies of: that one, or with the name of a bridge all of it.
-// While the bridge is up, the source gives them up first, and the last of what it had comes before clients do: then begun is
-// how many there are to come. Otherwise, and with force, clients may use them when Promote returns.
+// Promote makes a replica live, or all replicas of a bridge. While the bridge is running, the source hands the queues
+// over first, and begun counts the replicas that wait for that. Otherwise, and with force, they are live when Promote
+// returns. Without force, incomplete and stale replicas are left as they are, and the error names them.
 func (b *Broker) Promote(name string, force bool) (begun int, err error) {
 	err = b.about(name, func(k *core, n *node) error {
 		copies := []*node{n}
@@ -63,37 +131,40 @@ func (b *Broker) Promote(name string, force bool) (begun int, err error) {
 				}
 			}
 		} else if n.role == queue.Former && !force {
-			return fmt.Errorf("the queue %q has moved to another site: if that is gone for good, force has it live here as it was then", name)
+			return fmt.Errorf("the queue %q has moved to another site: if that site is lost permanently, --force makes the queue live here with its old contents", name)
 		} else if !n.role.Elsewhere() {
-			return fmt.Errorf("the queue %q is no copy: there is nothing to promote", name)
+			return fmt.Errorf("the queue %q is not a replica: there is nothing to promote", name)
 		}
 		for _, b := range k.bridges {
 			defer b.ask(k) // for all at once
 		}
 		var left error
 		for _, c := range copies {
-			feed := k.nodes[c.q.Definition.Feed.Bridge]
-			if !force && c.q.Definition.Until == 0 && feed != nil && feed.bridge != nil && feed.bridge.stats.State == BridgeRunning {
+			d, state, feed := c.q.Definition, k.replicaState(c.q), k.bridgeOf(c.q)
+			switch {
+			case force || state == ReplicaOrphaned:
+				c.promote(k)
+			case state == ReplicaStale:
+				left = errors.Join(left, fmt.Errorf("the replica %q is stale, because its queue is no longer replicated to it: --force promotes it as it is", d.Name))
+			case d.Until != 0:
+				left = errors.Join(left, fmt.Errorf("the replica %q is incomplete: --force promotes it as it is", d.Name))
+			case feed.stats.State == BridgeRunning:
 				begun++
 				k.operate(c, true, func(ops []queue.Op) []queue.Op { return c.q.Claim(ops, true) })
-				feed.bridge.want.take(c.q.Definition.Name, c.q.Next())
-				continue
+				feed.want.take(d.Name, c.q.Next())
+			default:
+				c.promote(k)
 			}
-			if d := c.q.Definition; d.Until != 0 && !force {
-				left = errors.Join(left, fmt.Errorf("the copy of %q is not whole yet: with force it is promoted as it is", d.Name))
-				continue
-			}
-			c.promote(k)
 		}
 		return left
 	})
 	return begun, err
 }
 
-// promote lets clients use a copy. The source hears of it when there is a way to it.
+// promote makes a replica live at once. The source is notified when it can be reached.
 func (n *node) promote(k *core) {
 	k.operate(n, true, func(ops []queue.Op) []queue.Op { return n.q.SetRole(n.q.Claim(ops, false), queue.Live) })
-	if feed := k.nodes[n.q.Definition.Feed.Bridge]; feed != nil && feed.bridge != nil {
-		feed.bridge.want.take(n.q.Definition.Name, n.q.Next())
+	if feed := k.bridgeOf(n.q); feed != nil {
+		feed.want.take(n.q.Definition.Name, n.q.Next())
 	}
 }

@@ -3,6 +3,7 @@ package config
 import (
 	"crypto/rand"
 	"slices"
+	"strings"
 
 	"qdrouter/broker/queue"
 )
@@ -17,6 +18,18 @@ func SourceDefinition(e, broker *Entity) (*queue.Definition, error) {
 	d := &queue.Definition{
 		Name: e.Str("name"), Durable: broker.Has("dataDir"), Waypoint: e.Bool("linkRoute"), Ring: e.Str("onBacklog") == "drop",
 		Role: queue.Log, Feed: queue.Feed{Origin: rand.Text()},
+		Access: queue.Access{User: e.Str("bridgeUser")},
+	}
+	routers := strings.Split(e.Str("bridgeRouter"), ",")
+	for i := range routers {
+		routers[i] = strings.TrimSpace(routers[i])
+	}
+	d.Access.Routers = strings.Join(routers, ",")
+	if e.Has("bridgeRouter") && slices.Contains(routers, "") {
+		return nil, attrErrorf(e.Type, "bridgeRouter", "a router id is empty")
+	}
+	if e.Has("bridgeUser") && d.Access.User == "" {
+		return nil, attrErrorf(e.Type, "bridgeUser", "the user name is empty")
 	}
 	l := queue.Limits{}
 	if n, ok := e.Attrs["maxSize"].(int64); ok {
@@ -26,6 +39,15 @@ func SourceDefinition(e, broker *Entity) (*queue.Definition, error) {
 		return nil, aboutAttribute(e, err)
 	}
 	return d, nil
+}
+
+// OpenSourceWarning returns the warning for a replicationSource that does not restrict who acts as its bridge, or "".
+func OpenSourceWarning(d *queue.Definition) string {
+	if d.Access.User != "anonymous" && d.Access != (queue.Access{}) {
+		return ""
+	}
+	return "any client that reaches this address can read the replicated messages and, while the bridge is away, consume the events " +
+		"and demote the queues: set bridgeUser to the user that the other site authenticates as or, in one network, bridgeRouter to its router's id"
 }
 
 // BridgeDefinition is what stands for a replicationBridge among the queues of its broker.

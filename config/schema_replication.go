@@ -16,6 +16,10 @@ var replicationTypes = []EntityType{
 				Description: "broker whose queues they are; needed only where there are several"},
 			{Name: "linkRoute", Type: Boolean, Wire: "boolean", Default: true, Create: true,
 				Description: "the router passes links to the address of its name on to the broker, without further sections. no: bridges reach it by linkRoute, by autoLinks or at a listener of role broker"},
+			{Name: "bridgeUser", Type: String, Wire: "string", Nullable: true, Create: true,
+				Description: "user that the bridge's connector authenticates as. With this or bridgeRouter, no other peer can receive the events or demote the queues"},
+			{Name: "bridgeRouter", Type: String, Wire: "string", Nullable: true, Create: true,
+				Description: "for sites in one network: id of the router that has the bridge, or the ids of a cluster's routers, separated by commas"},
 			{Name: "maxSize", Type: Integer, Wire: "long", Create: true, Amount: true,
 				Description: "octets of events that may wait for the bridge, also as 512M or 4G; 0: any number; the broker's defaultQueueLimit when absent"},
 			{Name: "onBacklog", Type: Enum, Enum: []string{"block", "drop"}, Wire: "string", Default: "block", Create: true,
@@ -57,11 +61,15 @@ var replicationTypes = []EntityType{
 			{Name: "initialSync", Type: Boolean, Wire: "boolean", Default: true, Create: true,
 				Description: "what the queues have before the bridge begins comes too"},
 			{Name: "state", Type: String, Wire: "string", Head: "state",
-				Description: "running; connecting: it does not reach the source; waiting: an event cannot take effect yet; gap: events are missing, and it has stopped"},
+				Description: "running; connecting: it does not reach the source; waiting: an event cannot be applied yet, or is of a newer release; gap: events are missing, and it has stopped"},
 			{Name: "reason", Type: String, Wire: "string", Nullable: true, Head: "reason",
 				Description: "why it is not running"},
 			{Name: "copies", Type: Integer, Wire: "ulong", Graph: true, Head: "copies", Format: Grouped,
 				Description: "queues that it keeps equal to those of the source"},
+			{Name: "promoting", Type: Integer, Wire: "ulong", Graph: true,
+				Description: "replicas that were promoted and wait for the other site's handover"},
+			{Name: "syncing", Type: Boolean, Wire: "boolean",
+				Description: "it is fetching the contents of queues, at its start or after a gap"},
 			{Name: "lagMilliseconds", Type: Integer, Wire: "ulong", Graph: true, Head: "lag ms", Format: Grouped,
 				Description: "milliseconds from what happened at the source until it had happened here, for the last event, by the clocks of both"},
 			{Name: "eventsApplied", Type: Integer, Wire: "ulong", Graph: true, Head: "applied", Format: Grouped, Counter: true,
@@ -81,5 +89,5 @@ var replicationTypes = []EntityType{
 
 // promoteArguments are those of PROMOTE.
 var promoteArguments = []Attribute{
-	{Name: "force", Type: Boolean, Description: "at once: without it the source gives its queue up first when the bridge is up, and the last messages come before clients do"},
+	{Name: "force", Type: Boolean, Description: "promote at once, even a replica that is incomplete or stale, or whose bridge has stopped. Without it, a running bridge first waits for the other site's handover"},
 }

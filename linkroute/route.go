@@ -1,6 +1,7 @@
 package linkroute
 
 import (
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -24,6 +25,9 @@ type LinkRoute struct {
 	AddExternalPrefix string // RT L14
 	DelExternalPrefix string
 
+	// With these, the route serves only the replication bridge of that name in that embedded broker.
+	Broker, Bridge string
+
 	Active bool // a connection that it leads to is open
 }
 
@@ -34,16 +38,18 @@ type LinkRoutes struct {
 	resumable bool
 
 	// Owned by the core.
-	spaces map[address.Key]*space
-	trees  [2]address.Patterns[[]*space] // by direction
-	list   router.Roster[*linkRoute]     // those of the configuration
-	byConn map[uint64][]*linkRoute       // those of connections
+	spaces  map[address.Key]*space
+	trees   [2]address.Patterns[[]*space] // by direction
+	list    router.Roster[*linkRoute]     // those of the configuration
+	byConn  map[uint64][]*linkRoute       // those of connections
+	bridges map[bridgeLink]*linkRoute
 }
 
 // NewLinkRoutes puts link routing into force, without any link route yet. resumable says that
 // termini may outlive their connection (RT E23).
 func NewLinkRoutes(r *router.Router, resumable bool) *LinkRoutes {
-	s := &LinkRoutes{r: r, resumable: resumable, spaces: make(map[address.Key]*space), byConn: make(map[uint64][]*linkRoute)}
+	s := &LinkRoutes{r: r, resumable: resumable, spaces: make(map[address.Key]*space), byConn: make(map[uint64][]*linkRoute),
+		bridges: make(map[bridgeLink]*linkRoute)}
 	r.SetLinkRouting(routing{s})
 	return s
 }
@@ -80,7 +86,12 @@ func (s *LinkRoutes) Add(cfg LinkRoute) (LinkRoute, error) {
 			err = router.ErrNameConflict
 			return
 		}
-		lr := s.add(k, cfg, address.RouteKey(d == in, pattern))
+		var lr *linkRoute
+		if cfg.Bridge != "" {
+			lr = s.addForBridge(k, cfg, d)
+		} else {
+			lr = s.add(k, cfg, address.RouteKey(d == in, pattern))
+		}
 		lr.watch = &router.Watch{Connection: cfg.Connection, Container: cfg.ContainerID, Opened: lr.opened, Closed: lr.closed}
 		s.list.Add(lr.ID, lr.Name, lr)
 		k.SetLinkRouteCount(s.list.Len())
@@ -150,6 +161,10 @@ func (s *LinkRoutes) drop(lr *linkRoute) {
 		lr.space.unserve(c)
 	}
 	lr.conns = nil
+	if lr.Bridge != "" {
+		maps.DeleteFunc(s.bridges, func(_ bridgeLink, other *linkRoute) bool { return other == lr })
+		return
+	}
 	sp := lr.space
 	if sp.holds--; sp.holds == 0 {
 		sp.table.Release()
@@ -239,7 +254,7 @@ func (lr *linkRoute) opened(c *router.Conn) {
 	lr.conns = append(lr.conns, c)
 	lr.log("Link Route Activated", c)
 	lr.space.serve(c)
-	lr.space.table.Serve(len(lr.space.conns))
+	lr.advertise()
 }
 
 func (lr *linkRoute) closed(c *router.Conn) {
@@ -250,7 +265,14 @@ func (lr *linkRoute) closed(c *router.Conn) {
 	lr.conns = slices.Delete(lr.conns, i, i+1)
 	lr.log("Link Route Deactivated", c)
 	lr.space.unserve(c)
-	lr.space.table.Serve(len(lr.space.conns))
+	lr.advertise()
+}
+
+// advertise tells the network how many connections serve the route, unless it is a bridge's.
+func (lr *linkRoute) advertise() {
+	if lr.Bridge == "" {
+		lr.space.table.Serve(len(lr.space.conns))
+	}
 }
 
 // log writes the line of RT L2.
@@ -360,6 +382,9 @@ func (s routing) Matches(sends bool, name string) (key address.Key, ok bool) {
 func (s routing) Route(q *router.LinkQuery) *router.RoutedLink {
 	a := q.Attach
 	w := ask(a)
+	if routed := s.routeBridge(q, w); routed != nil {
+		return routed
+	}
 	if w.address == "" || len(s.spaces) == 0 && !w.dynamic && q.Uplink == nil {
 		return nil
 	}

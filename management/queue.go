@@ -52,6 +52,8 @@ var queueColumns = columns[queueRow]{
 	"duplicateWindow":     func(q *queueRow) any { return int64(q.Definition.DuplicateWindow) },
 	"generateQueueEvents": func(q *queueRow) any { return int32(q.Definition.Events) },
 	"site":                func(q *queueRow) any { return config.Site(&q.Definition) },
+	"replicaState":        func(q *queueRow) any { return orNull(string(q.Replica)) },
+	"replicationBridge":   func(q *queueRow) any { return orNull(q.Definition.Feed.Bridge) },
 	"lifetimePolicy":      func(q *queueRow) any { return config.LifetimePolicy(q.Definition.Lifetime) },
 
 	"msgDepth":           func(q *queueRow) any { return uint64(q.Count) },
@@ -212,6 +214,9 @@ func createQueue(a *Agent, k *kind, req *Request) (any, error) {
 	}
 	if err := a.declareQueue(e); err != nil {
 		return nil, err
+	}
+	if e.Bool("durable") && !a.entity("broker/"+e.Str("broker")).config.Has("dataDir") {
+		a.warningf("The queue %s/%s is not durable: its broker has no dataDir", e.Str("broker"), e.Str("name"))
 	}
 	return queueMap(k, queueByIdentity(a, []string{e.Str("broker") + "/" + e.Str("name")}).(*snapshot[queueRow]).rows[0]), nil
 }

@@ -1,12 +1,15 @@
 package management
 
 import (
+	"fmt"
 	"slices"
+	"strconv"
 
 	"qdrouter/amqp"
 	"qdrouter/broker"
 	"qdrouter/broker/queue"
 	"qdrouter/config"
+	"qdrouter/linkroute"
 )
 
 var longSource, longBridge = config.LongName("replicationSource"), config.LongName("replicationBridge")
@@ -17,6 +20,8 @@ var sourceColumns = columns[queueRow]{
 	"type":          func(*queueRow) any { return longSource },
 	"broker":        func(q *queueRow) any { return q.broker },
 	"linkRoute":     func(q *queueRow) any { return q.Definition.Waypoint },
+	"bridgeUser":    func(q *queueRow) any { return orNull(q.Definition.Access.User) },
+	"bridgeRouter":  func(q *queueRow) any { return orNull(q.Definition.Access.Routers) },
 	"maxSize":       func(q *queueRow) any { return q.Definition.MaxSize },
 	"onBacklog":     func(q *queueRow) any { return config.OnBacklog(&q.Definition) },
 	"state":         sourceState,
@@ -56,6 +61,8 @@ var bridgeColumns = columns[bridgeRow]{
 	"state":             func(b *bridgeRow) any { return string(b.State) },
 	"reason":            func(b *bridgeRow) any { return orNull(b.Why) },
 	"copies":            func(b *bridgeRow) any { return uint64(b.Copies) },
+	"promoting":         func(b *bridgeRow) any { return uint64(b.Promoting) },
+	"syncing":           func(b *bridgeRow) any { return b.Syncing },
 	"lagMilliseconds":   func(b *bridgeRow) any { return uint64(b.Lag) },
 	"eventsApplied":     func(b *bridgeRow) any { return b.Applied },
 	"lastEvent":         func(b *bridgeRow) any { return uint64(b.Last) },
@@ -90,13 +97,26 @@ func createReplica(a *Agent, k *kind, req *Request) (any, error) {
 	if _, err := a.assignBroker(e); err != nil {
 		return nil, err
 	}
+	if away := a.server.Broker(e.Str("broker")).Where(); away != nil {
+		return nil, badRequest("%s", oneLine(away))
+	}
 	if a.hasReplica(e) {
 		return nil, badRequest("There is a %s '%s' already", k.Name, e.Str("name"))
 	}
 	if err := a.putReplica(e); err != nil {
 		return nil, err
 	}
+	if q, ok := a.server.Broker(e.Str("broker")).Queue(e.Str("name")); ok {
+		a.warnIfOpen(&q.Definition)
+	}
 	return a.readReplica(k, e)
+}
+
+// warnIfOpen warns about a source that is not in the file, and so was not checked with it.
+func (a *Agent) warnIfOpen(source *queue.Definition) {
+	if warning := config.OpenSourceWarning(source); warning != "" {
+		a.warningf("replicationSource %s: %s", source.Name, warning)
+	}
 }
 
 func (a *Agent) readReplica(k *kind, e *config.Entity) (any, error) {
@@ -122,6 +142,11 @@ func (a *Agent) putReplica(e *config.Entity) error {
 	if err != nil {
 		return badRequest("%s", oneLine(err))
 	}
+	if m := a.server.Cluster(e.Str("broker")); m != nil {
+		if err := m.RequireVersion(d.Version(), "a replicationSource with bridgeUser or bridgeRouter"); err != nil {
+			return badRequest("%s", oneLine(err))
+		}
+	}
 	put := b.Declare
 	if a.hasReplica(e) {
 		put = func(d ...queue.Definition) error { return b.Update(d[0]) }
@@ -137,28 +162,40 @@ func (a *Agent) putReplica(e *config.Entity) error {
 func (a *Agent) routeReplicas(name string) error {
 	b := a.server.Broker(name)
 	for _, q := range b.Queues() {
-		if d := q.Definition; d.Role == queue.Log && d.Waypoint {
-			if err := a.routeReplica(name+"/"+d.Name, d.Name, "containerId", name); err != nil {
+		if d, identity := q.Definition, name+"/"+q.Definition.Name; d.Role == queue.Log && d.Waypoint && a.templateRoutes[identity] == nil {
+			if err := a.addRoutes(identity, amqp.Map{{Key: "pattern", Value: d.Name}, {Key: "containerId", Value: name}}); err != nil {
 				return err
 			}
 		}
 	}
 	for _, i := range b.Bridges() {
-		if d := i.Definition; d.Bridge.Connector != "" {
-			if err := a.routeReplica(name+"/"+d.Name, d.Bridge.Source, "connection", d.Bridge.Connector); err != nil {
-				return err
-			}
+		if err := a.routeBridge(name, &i.Definition); err != nil {
+			return err
 		}
 	}
 	return nil
 }
 
-// routeReplica makes the link routes of one source or bridge, unless they are there.
-func (a *Agent) routeReplica(identity, address, by, where string) error {
-	if a.templateRoutes[identity] != nil {
+// routeBridge creates the link routes over a bridge's connector, unless they exist. They serve only that bridge, because
+// the other site gives the connector rights that clients must not borrow.
+func (a *Agent) routeBridge(broker string, d *queue.Definition) error {
+	identity := broker + "/" + d.Name
+	if d.Bridge.Connector == "" || a.templateRoutes[identity] != nil {
 		return nil
 	}
-	return a.addRoutes(identity, amqp.Map{{Key: "pattern", Value: address}, {Key: by, Value: where}})
+	for _, direction := range []string{"in", "out"} {
+		route, err := a.linkRoutes.Add(linkroute.LinkRoute{
+			Name: identity + "/" + direction, Pattern: d.Bridge.Source, Direction: direction, Connection: d.Bridge.Connector,
+			Broker: broker, Bridge: d.Name,
+		})
+		if err != nil {
+			return badRequest("%s", oneLine(err))
+		}
+		id := strconv.FormatUint(route.ID, 10)
+		a.created(a.kindOf("router.config.linkRoute"), amqp.Map{{Key: "identity", Value: id}, {Key: "name", Value: route.Name}})
+		a.templateRoutes[identity] = append(a.templateRoutes[identity], id)
+	}
+	return nil
 }
 
 func deleteReplica(a *Agent, k *kind, req *Request) (any, error) {
@@ -183,15 +220,36 @@ func (a *Agent) replicaOf(k *kind, req *Request) (name, owner string, err error)
 	return of("name"), of("broker"), nil
 }
 
+// bridgeInfo returns a broker's bridge of that name.
+func bridgeInfo(b *broker.Broker, name string) (broker.BridgeInfo, bool) {
+	for _, i := range b.Bridges() {
+		if i.Definition.Name == name {
+			return i, true
+		}
+	}
+	return broker.BridgeInfo{}, false
+}
+
 func resumeBridge(a *Agent, k *kind, req *Request) (any, error) {
 	name, owner, err := a.replicaOf(k, req)
-	if err == nil {
-		err = a.server.Broker(owner).ResumeBridge(name)
-	}
 	if err != nil {
 		return nil, badRequest("%s", oneLine(err))
 	}
+	b := a.server.Broker(owner)
+	if i, _ := bridgeInfo(b, name); i.State != broker.BridgeGap && !i.Syncing {
+		return nil, badRequest("There is nothing to resume: the bridge '%s' has not stopped at a gap; it is %s", name, bridgeStatus(&i))
+	}
+	if err := b.ResumeBridge(name); err != nil {
+		return nil, badRequest("%s", oneLine(err))
+	}
 	return nil, nil
+}
+
+func bridgeStatus(i *broker.BridgeInfo) string {
+	if i.Why == "" {
+		return string(i.State)
+	}
+	return fmt.Sprintf("%s (%s)", i.State, i.Why)
 }
 
 func promoteBridge(a *Agent, k *kind, req *Request) (any, error) {
@@ -203,16 +261,31 @@ func promoteBridge(a *Agent, k *kind, req *Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	return a.promote(a.server.Broker(owner), name, args)
+	b := a.server.Broker(owner)
+	if i, _ := bridgeInfo(b, name); i.Copies == 0 {
+		return nil, badRequest("There is nothing to promote: the bridge '%s' has no replicas; it is %s", name, bridgeStatus(&i))
+	}
+	return a.promote(b, name, name, args)
 }
 
 func promoteQueue(a *Agent, b *broker.Broker, q *queueRow, args map[string]any) (any, error) {
-	return a.promote(b, q.Definition.Name, args)
+	bridge := ""
+	if q.Definition.Role == queue.Copy {
+		bridge = q.Definition.Feed.Bridge
+	}
+	return a.promote(b, q.Definition.Name, bridge, args)
 }
 
-// promote lets clients use copies, and says whether they may do so already.
-func (a *Agent) promote(b *broker.Broker, name string, args map[string]any) (any, error) {
-	begun, err := b.Promote(name, args["force"] == true)
+// promote promotes a replica of a bridge, or all of them, and says whether clients can use them already.
+func (a *Agent) promote(b *broker.Broker, name, bridge string, args map[string]any) (any, error) {
+	force := args["force"] == true
+	if i, _ := bridgeInfo(b, bridge); !force && (i.State == broker.BridgeGap || i.State == broker.BridgeWaiting) {
+		return nil, badRequest("The bridge '%s' is %s, so its replicas lack changes. Let it catch up, or promote them as they are with --force", bridge, bridgeStatus(&i))
+	}
+	begun, err := b.Promote(name, force)
+	if err != nil && name == bridge {
+		return nil, badRequest("%s. Any other replicas of the bridge are promoted, or wait for the handover", oneLine(err))
+	}
 	if err != nil {
 		return nil, badRequest("%s", oneLine(err))
 	}

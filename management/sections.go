@@ -188,6 +188,9 @@ func (a *Agent) applyFile(name string) {
 			a.warningf("The %s %s/%s is in the store and not in the file. The store is kept: to remove it, run qdmanage delete --type %[1]s --name %[3]s",
 				t, name, missing)
 		}
+		if d := &stored[missing].Definition; d.Role == queue.Log {
+			a.warnIfOpen(d)
+		}
 	}
 	if clustered && !newer { // what the newer file has deleted must stay known
 		maps.Copy(digests, record.Digests)

@@ -30,6 +30,7 @@ type LinkQuery struct {
 	Tenant      address.Space // of its connection
 	InterRouter bool          // the peer is a router of the network
 	FromRouter  bool          // the peer is such a router, or an edge router
+	Broker      string        // the peer is the embedded broker of that name
 
 	// Reachable reports whether there is a way to a router.
 	Reachable func(router string) bool

@@ -260,7 +260,7 @@ func (r *core) routeLink(l *link, a *amqp.Attach, said Said) (done bool) {
 	}
 	q := &r.query // used again, so that other attaches cost no garbage
 	q.Attach, q.Container, q.Tenant, q.InterRouter = a, c.ContainerID(), c.remote.Load().tenant, c.o.Role == RoleInterRouter
-	q.Uplink, q.Said, q.FromRouter = r.edge.asked(c), said, c.o.Role.OfRouters()
+	q.Uplink, q.Said, q.FromRouter, q.Broker = r.edge.asked(c), said, c.o.Role.OfRouters(), c.o.Broker
 	d := r.routing.Route(q)
 	near := q.Attach
 	q.Attach, q.Uplink = nil, nil
@@ -276,6 +276,7 @@ func (r *core) routeLink(l *link, a *amqp.Attach, said Said) (done bool) {
 	x.far = half{x: x}
 	refusal := d.Refusal
 	if refusal == nil {
+		r.markOrigin(c, near, d)
 		refusal = x.begin(d)
 	}
 	if refusal == nil {

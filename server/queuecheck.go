@@ -8,8 +8,8 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// queueRemarks warns about queues that would lose messages, or that clients cannot tell apart. It reads names as the
-// broker does.
+// queueRemarks warns about queues that would lose messages, or that clients cannot tell apart, and about replication
+// sources that any client may use. It reads names as the broker does.
 func queueRemarks(cfg *config.Config) (remarks []*config.Problem) {
 	warn := func(e *config.Entity, attr, format string, args ...any) {
 		remarks = append(remarks, e.Problem(attr, "", e.Str("name")+": "+fmt.Sprintf(format, args...)))
@@ -42,6 +42,11 @@ func queueRemarks(cfg *config.Config) (remarks []*config.Problem) {
 			if _, templated := templates[broker].Match(plain); to != "" && !templated && queues[queueKey{broker, plain}] == nil {
 				warn(e, attr, "its broker has no queue '%s' in this file: without one, what is to go there is dropped", to)
 			}
+		}
+	}
+	for _, e := range cfg.Of("replicationSource") {
+		if d, err := config.SourceDefinition(e, brokers[e.Str("broker")]); err == nil && config.OpenSourceWarning(d) != "" {
+			warn(e, "name", "%s", config.OpenSourceWarning(d))
 		}
 	}
 	return remarks

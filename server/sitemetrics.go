@@ -18,6 +18,7 @@ var bridgeMetrics = []struct {
 		}
 		return 0
 	}},
+	{"qdr_replication_promoting", "replicas that wait for the other site's handover", false, func(b *broker.BridgeInfo) float64 { return float64(b.Promoting) }},
 	{"qdr_replication_lag_seconds", "time from what happened there until it had happened here, for the last event", false,
 		func(b *broker.BridgeInfo) float64 { return float64(b.Lag) / 1000 }},
 	{"qdr_replication_events_total", "events that have taken effect", true, func(b *broker.BridgeInfo) float64 { return float64(b.Applied) }},
@@ -26,8 +27,13 @@ var bridgeMetrics = []struct {
 }
 
 func bridgeSamples(name string, b *broker.Broker) (samples []web.Sample) {
-	for _, i := range b.Bridges() {
-		for _, m := range bridgeMetrics {
+	bridges := b.Bridges()
+	if stale := b.StaleReplicas(); stale > 0 || len(bridges) > 0 {
+		samples = append(samples, web.Sample{Name: "qdr_replication_stale_replicas", Help: "replicas whose queue is no longer replicated to them",
+			Labels: [][2]string{{"broker", name}}, Value: float64(stale)})
+	}
+	for _, m := range bridgeMetrics {
+		for _, i := range bridges {
 			samples = append(samples, web.Sample{Name: m.name, Help: m.help, Counter: m.counter,
 				Labels: [][2]string{{"broker", name}, {"bridge", i.Definition.Name}}, Value: m.value(&i)})
 		}

@@ -95,7 +95,8 @@ type Definition struct {
 	Role   Role   `json:",omitempty"`
 	Events Events `json:",omitempty"` // what its copies are told
 	Feed   Feed   `json:",omitzero"`
-	Bridge Bridge `json:",omitzero"` // of a Bridging one
+	Bridge Bridge `json:",omitzero"`           // of a Bridging one
+	Access Access `json:",omitzero" since:"2"` // of a Log
 
 	// Claims says of a Copy that it has asked for the place of its queue, and of a Live one that it has got it so, with all that was there.
 	Claims bool `json:",omitempty"`

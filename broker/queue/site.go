@@ -45,6 +45,12 @@ type Bridge struct {
 	Run       uint32 // that the last event had; 0 = not known
 }
 
+// Access names the bridge that may use a Log. With the zero value, any peer may.
+type Access struct {
+	User    string // that the bridge's connector authenticates as
+	Routers string // ids of the routers whose brokers may host the bridge, separated by commas
+}
+
 // OnGap says what a bridge does when events are missing.
 type OnGap uint8
 

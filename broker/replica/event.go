@@ -4,9 +4,12 @@ import (
 	"encoding/binary"
 	"encoding/json"
 	"errors"
+	"fmt"
+	"math"
 	"strings"
 
 	"qdrouter/broker/queue"
+	"qdrouter/internal/format"
 )
 
 const version = 2
@@ -26,10 +29,11 @@ const (
 
 // Flags of a kindDefine and of a kindContents.
 const (
-	isEmpty = 1 << iota // the queue has no messages
-	follows             // what it has comes next, as kindContents
-	isLast              // that was all
-	isNew               // the queue was just made: one before a restart may have had its id
+	isEmpty     = 1 << iota // the queue has no messages
+	follows                 // what it has comes next, as kindContents
+	isLast                  // that was all
+	isNew                   // the queue was just made: one before a restart may have had its id
+	recordFlags = 1<<iota - 1
 )
 
 // An Event is what a batch of operations has done to queues that have copies, or a part of that.
@@ -58,14 +62,21 @@ func (e *Event) Append(b []byte) []byte {
 // errForeign is what octets are that are no event.
 var errForeign = errors.New("this is no event of a queue")
 
-// Parse reads an event, which shares the memory of b.
+// Parse reads an event, which shares the memory of b. The error for an event of a newer release matches [format.ErrNewer].
 func Parse(b []byte) (e Event, err error) {
 	r := reader{b: b}
 	v := r.octet()
-	if v < 1 || v > version {
+	if v < 1 {
 		return e, errForeign
 	}
-	e.More = r.octet()&1 != 0
+	if err := format.Check("an event", uint64(v), version); err != nil {
+		return e, err
+	}
+	flags := r.octet()
+	if flags > 1 {
+		return e, unknown("flag", flags&^1)
+	}
+	e.More = flags != 0
 	e.Seq, e.Made, e.Origin = queue.Seq(r.uvarint()), int64(r.uvarint()), string(r.octets(r.uvarint()))
 	if v > 1 {
 		e.Run = uint32(r.uvarint())
@@ -75,6 +86,11 @@ func Parse(b []byte) (e Event, err error) {
 		return e, errForeign
 	}
 	return e, nil
+}
+
+// unknown is the error for a part of an event that only a newer release writes.
+func unknown(what string, value byte) error {
+	return format.Unknown("an event", fmt.Sprintf("%s 0x%02x", what, value))
 }
 
 // part is about how many octets an event has at most; one long message may exceed it. Events of that size go from router
@@ -179,7 +195,8 @@ func (r *Recorder) cut() {
 	r.b, r.about = nil, 0
 }
 
-// Define notes what a queue is, and with contents that [Recorder.Contents] will say what it has.
+// Define notes what a queue is, and with contents that [Recorder.Contents] will say what it has. A definition without
+// events tells the replicas that they are no longer updated.
 func (r *Recorder) Define(q *queue.Queue, contents bool) {
 	r.begin(q)
 	if contents {
@@ -187,6 +204,15 @@ func (r *Recorder) Define(q *queue.Queue, contents bool) {
 	} else {
 		r.define(q, 0)
 	}
+}
+
+// NotReplicated tells the replica of that name that no queue is replicated to it. Only a bridge that lists its replicas
+// in its requests understands this.
+func (r *Recorder) NotReplicated(name string) {
+	none := &queue.Queue{ID: math.MaxUint32, Definition: &queue.Definition{Name: name}}
+	r.about = 0
+	r.begin(none)
+	r.define(none, 0)
 }
 
 func (r *Recorder) define(q *queue.Queue, flags byte) {
@@ -234,8 +260,9 @@ func (r *Recorder) Take() [][]byte {
 
 // Flags of a message.
 const (
-	isDurable = 1 << iota
-	hasMore   // what few messages have
+	isDurable    = 1 << iota
+	hasMore      // what few messages have
+	messageFlags = 1<<iota - 1
 )
 
 func appendMessage(b []byte, seq queue.Seq, m *queue.Message) []byte {
@@ -267,8 +294,9 @@ func appendOptional(b, value []byte) []byte {
 
 // A reader takes values from the front of b. After one that is not there, bad is true and the others are zero.
 type reader struct {
-	b   []byte
-	bad bool
+	b            []byte
+	bad          bool
+	unknownFlags byte // of messages
 }
 
 func (r *reader) uvarint() uint64 {
@@ -314,6 +342,7 @@ func (r *reader) message(m *queue.Message) queue.Seq {
 	seq := queue.Seq(r.uvarint())
 	r.bad = r.bad || seq == 0 || seq > lastPlace
 	flags := r.octet()
+	r.unknownFlags |= flags &^ messageFlags
 	*m = queue.Message{Durable: flags&isDurable != 0, Priority: r.octet(), Arrived: int64(r.uvarint())}
 	if flags&hasMore != 0 {
 		m.DeliveryCount = uint32(r.uvarint())
@@ -364,7 +393,11 @@ func (b *Batch) Add(e *Event) error {
 		case kindDefine:
 			c.flags = r.octet()
 			c.id, c.seq, c.definition = queue.ID(r.uvarint()), queue.Seq(r.uvarint()), new(queue.Definition)
-			if json.Unmarshal(r.octets(r.uvarint()), c.definition) != nil || !sound(c.definition, name) {
+			err := json.Unmarshal(r.octets(r.uvarint()), c.definition)
+			if errors.Is(err, format.ErrNewer) {
+				return err
+			}
+			if err != nil || !sound(c.definition, name) {
 				return errForeign
 			}
 		case kindDelete:
@@ -375,8 +408,11 @@ func (b *Batch) Add(e *Event) error {
 		case kindDequeue:
 			c.seq, c.reason = queue.Seq(r.uvarint()), queue.Reason(r.octet())
 			c.to = c.seq + queue.Seq(r.uvarint()) - 1
-			if c.to < c.seq || c.reason > queue.Moved {
+			if c.to < c.seq {
 				return errForeign
+			}
+			if c.reason > queue.Moved {
+				return unknown("dequeue reason", byte(c.reason))
 			}
 		case kindChange:
 			c.seq, c.deliveryCount, c.annotations = queue.Seq(r.uvarint()), uint32(r.uvarint()), r.optional()
@@ -387,7 +423,13 @@ func (b *Batch) Add(e *Event) error {
 				b.message(&r)
 			}
 		default:
-			return errForeign
+			return unknown("record kind", byte(c.kind))
+		}
+		if extra := c.flags &^ recordFlags; extra != 0 {
+			return unknown("record flag", extra)
+		}
+		if r.unknownFlags != 0 {
+			return unknown("message flag", r.unknownFlags)
 		}
 		if c.seq > lastPlace || c.to > lastPlace {
 			return errForeign

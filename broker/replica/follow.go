@@ -25,7 +25,9 @@ type Follower struct {
 	// Lacks says that messages have come for a queue that is not here, or that a copy has become whole whose queue may have been
 	// given up meanwhile: the source has to say what that is.
 	Lacks bool
-	asked bool // it was said, and no queue was defined since
+	// Synced reports that the source has started to send the contents of a queue.
+	Synced bool
+	asked  bool // it was said, and no queue was defined since
 
 	Unknown uint64 // messages that were to go and were not there, or whose queue was not
 }
@@ -76,6 +78,9 @@ func vacates(q *queue.Queue, seqs []queue.Seq) bool {
 // mayFollow returns why a queue that is here cannot become what the one of its name at the source is.
 func (f *Follower) mayFollow(q *queue.Queue, r *record) error {
 	d, theirs := q.Definition, r.definition
+	if theirs.Events == queue.NoEvents {
+		return nil
+	}
 	if theirs.Events == queue.Enqueues {
 		switch {
 		case d.Role != queue.Live:
@@ -126,9 +131,16 @@ func (f *Follower) Apply(ops []queue.Op, b *Batch, origin string) []queue.Op {
 	var to target
 	for i := range b.records {
 		r := &b.records[i]
+		if r.kind == kindDefine && r.definition.Events == queue.NoEvents {
+			if to = f.target(r.queue, origin); to.q != nil {
+				ops = f.markStale(ops, to.q, queue.NoEvents)
+			}
+			to = target{}
+			continue
+		}
 		if r.kind == kindDefine {
 			ops = f.define(ops, r, origin)
-			to, f.asked = target{}, false
+			to, f.asked, f.Synced = target{}, false, f.Synced || r.flags&follows != 0
 		}
 		if to.q == nil || to.q.Definition.Name != r.queue {
 			to = f.target(r.queue, origin)
@@ -194,7 +206,7 @@ func (f *Follower) apply(ops []queue.Op, to target, r *record, b *Batch) []queue
 		}
 	case kindDelete:
 		if q.Definition.Role == queue.Copy {
-			ops = miss(purge(ops, q, 0, q.Next()), q, 0, 0)
+			ops = f.markStale(purge(ops, q, 0, q.Next()), q, q.Definition.Events)
 		}
 	case kindContents:
 		if q.Definition.Role != queue.Copy {
@@ -217,6 +229,19 @@ func (f *Follower) apply(ops []queue.Op, to target, r *record, b *Batch) []queue
 			ops = miss(ops, q, r.to, d.Until)
 		}
 	}
+	return ops
+}
+
+// markStale records that the source no longer reports on a replica's queue: the replica follows no queue id. The next
+// definition of that name recreates it.
+func (f *Follower) markStale(ops []queue.Op, q *queue.Queue, events queue.Events) []queue.Op {
+	d := *q.Definition
+	if d.Role != queue.Copy {
+		return ops
+	}
+	d.Events, d.Feed.Queue, d.Claims, d.Missing, d.Until = events, 0, false, 0, 0
+	f.Touch(q)
+	ops, _ = q.Set(ops, &d)
 	return ops
 }
 

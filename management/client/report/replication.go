@@ -44,7 +44,7 @@ func (p *printer) replication(frame bool) error {
 
 // copies are the queues that are not, or not only, this site's.
 func (p *printer) copies() (table, error) {
-	shown := columns("queue", "name broker site msgDepth byteDepth")
+	shown := columns("queue", "name broker site msgDepth byteDepth replicaState")
 	t := table{title: "Queues"}
 	for _, c := range shown {
 		t.heads = append(t.heads, c.head)
@@ -115,6 +115,20 @@ func (x *examination) replication(p *printer) error {
 	for b := range bridges.all() {
 		if state := b.text("state"); state != "running" {
 			x.fail(p.router, fmt.Sprintf("The copies of router %s do not follow their queues: bridge %s is %s: %s", p.router, b.text("name"), state, b.text("reason")), next)
+		}
+	}
+	queues, err := p.all("queue", "name", "replicaState")
+	if err != nil {
+		return err
+	}
+	for q := range queues.all() {
+		switch q.text("replicaState") {
+		case "stale":
+			x.fail(p.router, fmt.Sprintf("The replica %s of router %s is stale: its queue is no longer replicated to it. "+
+				"Set generateQueueEvents to 2 at the other site and check the bridge, or delete the replica", q.text("name"), p.router), next)
+		case "promoting":
+			x.fail(p.router, fmt.Sprintf("The promotion of %s at router %s waits for the other site. "+
+				"If that site is lost, run qdreplicate --promote %[1]s --force", q.text("name"), p.router), next)
 		}
 	}
 	sources, err := p.all("replicationSource")

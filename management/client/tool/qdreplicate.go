@@ -1,9 +1,12 @@
 package tool
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"qdrouter/config"
@@ -12,13 +15,15 @@ import (
 	"qdrouter/management/client/report"
 )
 
-// Qdreplicate returns the command that shows the copies of queues between sites, and promotes them.
+// Qdreplicate returns the command that shows the replicas of queues between sites, and promotes them.
 func Qdreplicate(version string) *cli.Command {
 	var connection cli.Connection
 	flags := cli.NewFlags()
-	promote := flags.String("promote", "", "let clients use the copy `NAME`, or all copies of the bridge of that name, in place of the queues they are copies of")
-	resume := flags.String("resume", "", "have the `BRIDGE` go on that has found a gap: the source says again what its queues have")
-	force := flags.BoolP("force", "f", false, "promote at once, without waiting for the last messages, and copies that are not whole too")
+	promote := flags.String("promote", "", "make the replica `NAME` live, or all replicas of the bridge of that name, and wait until clients can use them")
+	resume := flags.String("resume", "", "restart the `BRIDGE` that has stopped at a gap, and wait until its replicas are resynced")
+	force := flags.BoolP("force", "f", false, "promote at once, without the other site's handover, even incomplete or stale replicas")
+	wait := cli.Seconds(30)
+	flags.Var(&wait, "wait", "fail when --promote or --resume makes no progress for `SECS` seconds (default 30)")
 	options := connection.Flags()
 	return &cli.Command{
 		Name:      "qdreplicate [router-addr]",
@@ -28,6 +33,9 @@ func Qdreplicate(version string) *cli.Command {
 		Values:    connection.Values(),
 		Groups:    []cli.Group{{Flags: flags}, {Title: "Connection Options", Flags: options}},
 		Run: func(ctx context.Context, args []string, s cli.Streams) error {
+			if *promote != "" && *resume != "" {
+				return cli.UsageError("give --promote or --resume, not both")
+			}
 			conn, address, err := dialRouter(ctx, &connection, options, args)
 			if err != nil {
 				return err
@@ -41,11 +49,11 @@ func Qdreplicate(version string) *cli.Command {
 			if err != nil {
 				return err
 			}
+			site := &replicaSite{agent, s, wait.Duration()}
 			if *resume != "" {
-				_, err := agent.Invoke(ctx, "RESUME", named("replicationBridge", *resume), nil)
-				return err
+				return site.resume(ctx, *resume)
 			}
-			return promoteCopies(ctx, agent, *promote, *force, s)
+			return site.promote(ctx, *promote, *force)
 		},
 	}
 }
@@ -54,26 +62,174 @@ func named(entityType, name string) client.Map {
 	return client.Map{{Key: "type", Value: config.LongName(entityType)}, {Key: "name", Value: name}}
 }
 
-// promoteCopies promotes what has the name: a bridge or one queue.
-func promoteCopies(ctx context.Context, agent *client.Agent, name string, force bool, s cli.Streams) error {
-	bridges, err := agent.Query(ctx, config.LongName("replicationBridge"), []string{"name"}, 0)
+// A replicaSite is the router that has the bridges and their replicas.
+type replicaSite struct {
+	agent    *client.Agent
+	streams  cli.Streams
+	patience time.Duration // without progress
+}
+
+// An entityRow has an entity's attributes as text. Those without a value are absent.
+type entityRow map[string]string
+
+// query returns attributes of all entities of a type, or all their attributes if none is named.
+func (s *replicaSite) query(ctx context.Context, entityType string, attributes ...string) (rows []entityRow, err error) {
+	table, err := s.agent.Query(ctx, config.LongName(entityType), attributes, 0)
 	if err != nil {
+		return nil, err
+	}
+	for values := range table.All() {
+		row := entityRow{}
+		for i, v := range values {
+			if v != nil {
+				row[table.Names[i]] = fmt.Sprint(v)
+			}
+		}
+		rows = append(rows, row)
+	}
+	return rows, nil
+}
+
+// bridge returns the bridge of that name, or nil.
+func (s *replicaSite) bridge(ctx context.Context, name string) (entityRow, error) {
+	rows, err := s.query(ctx, "replicationBridge")
+	if i := slices.IndexFunc(rows, func(b entityRow) bool { return b["name"] == name }); i >= 0 {
+		return rows[i], nil
+	}
+	return nil, err
+}
+
+func (s *replicaSite) say(name, text string) error {
+	if _, err := fmt.Fprintf(s.streams.Out, "%s: %s\n", name, text); err != nil {
 		return err
 	}
-	entityType := "queue"
-	for row := range bridges.All() {
-		if row[0] == name {
-			entityType = "replicationBridge"
+	return s.streams.Flush()
+}
+
+// await polls until poll returns an empty status or an error. It prints the status when that changes, at most once a
+// second. A status that stays the same for too long is returned as stuck.
+func (s *replicaSite) await(ctx context.Context, name string, poll func() (status string, err error)) (stuck string, err error) {
+	const interval = 200 * time.Millisecond
+	last, shown, changed, printed := "", "", time.Now(), time.Now()
+	for {
+		status, err := poll()
+		if status == "" || err != nil {
+			return "", err
+		}
+		if status != last {
+			last, changed = status, time.Now()
+		} else if time.Since(changed) > s.patience {
+			return status, nil
+		}
+		if status != shown && time.Since(printed) >= time.Second {
+			shown, printed = status, time.Now()
+			if err := s.say(name, status); err != nil {
+				return "", err
+			}
+		}
+		select {
+		case <-ctx.Done():
+			return "", ctx.Err()
+		case <-time.After(interval):
 		}
 	}
-	answer, err := agent.Invoke(ctx, "PROMOTE", append(named(entityType, name), client.Entry{Key: "force", Value: force}), nil)
+}
+
+// promote promotes a bridge's replicas or one queue, and returns when clients can use them.
+func (s *replicaSite) promote(ctx context.Context, name string, force bool) error {
+	bridge, err := s.bridge(ctx, name)
 	if err != nil {
 		return err
 	}
-	text := "clients may use it now"
-	if m, _ := answer.(client.Map); m.Text("state") == "begun" {
-		text = "the other site gives it up; clients may use it when its last messages are here"
+	entityType, selected := "queue", func(q entityRow) bool { return q["name"] == name }
+	if bridge != nil {
+		entityType = "replicationBridge"
+		selected = func(q entityRow) bool { // an older router does not say which bridge feeds a queue
+			return q["broker"] == bridge["broker"] && cmp.Or(q["replicationBridge"], name) == name
+		}
 	}
-	_, err = fmt.Fprintf(s.Out, "%s: %s\n", name, text)
-	return err
+	answer, err := s.agent.Invoke(ctx, "PROMOTE", append(named(entityType, name), client.Entry{Key: "force", Value: force}), nil)
+	if err != nil {
+		return err
+	}
+	if m, _ := answer.(client.Map); m.Text("state") == "begun" {
+		if err := s.say(name, "the other site gives it up; waiting for its last messages"); err != nil {
+			return err
+		}
+		stuck, err := s.await(ctx, name, func() (string, error) { return s.handoverStatus(ctx, selected) })
+		if stuck != "" {
+			err = fmt.Errorf("the other site has not answered for %v (%s). %s", s.patience, stuck, forceHint)
+		}
+		if err != nil {
+			return fmt.Errorf("%s is not promoted: %w", name, err)
+		}
+	}
+	return s.say(name, "clients may use it now")
+}
+
+const forceHint = "The promotion stays pending, and completes if that site answers. If the site is lost, repeat the command with --force"
+
+// handoverStatus describes the selected queues that are not live yet, and returns "" if there are none.
+func (s *replicaSite) handoverStatus(ctx context.Context, selected func(entityRow) bool) (string, error) {
+	queues, err := s.query(ctx, "queue", "name", "broker", "site", "msgDepth", "replicaState", "replicationBridge")
+	if err != nil {
+		return "", err
+	}
+	if queues = slices.DeleteFunc(queues, func(q entityRow) bool { return !selected(q) }); len(queues) == 0 {
+		return "", errors.New("the router no longer has the replicas; if its cluster has changed leader, repeat the command there")
+	}
+	var waiting []string
+	for _, q := range queues {
+		if q["replicaState"] == "stale" {
+			return "", fmt.Errorf("the other site no longer replicates %s: --force promotes the replica as it is", q["name"])
+		}
+		if q["site"] == "copy" || q["site"] == "incomplete" {
+			waiting = append(waiting, fmt.Sprintf("%s (%s messages)", q["name"], q["msgDepth"]))
+		}
+	}
+	const mostNamed = 5
+	switch n := len(waiting); {
+	case n == 0:
+		return "", nil
+	case n > mostNamed:
+		waiting = append(waiting[:mostNamed], fmt.Sprintf("%d more", n-mostNamed))
+	}
+	return "waiting for the handover of " + strings.Join(waiting, ", "), nil
+}
+
+// resume restarts a bridge, and returns when it has resynced.
+func (s *replicaSite) resume(ctx context.Context, name string) error {
+	if _, err := s.agent.Invoke(ctx, "RESUME", named("replicationBridge", name), nil); err != nil {
+		return err
+	}
+	stuck, err := s.await(ctx, name, func() (string, error) {
+		b, err := s.bridge(ctx, name)
+		switch {
+		case err != nil:
+			return "", err
+		case b == nil:
+			return "", errors.New("the router no longer has the bridge")
+		case b["state"] == "gap":
+			return "", fmt.Errorf("the bridge has stopped again: %s", b["reason"])
+		case b["state"] != "running":
+			return "the bridge is " + bridgeStatus(b), nil
+		case b["syncing"] == "true":
+			return fmt.Sprintf("resyncing; %s events applied", b["eventsApplied"]), nil
+		}
+		return "", nil
+	})
+	if stuck != "" {
+		err = fmt.Errorf("no progress for %v (%s). The bridge keeps trying. If the other site is lost, run --promote %s --force", s.patience, stuck, name)
+	}
+	if err != nil {
+		return fmt.Errorf("%s is not resynced: %w", name, err)
+	}
+	return s.say(name, "resynced")
+}
+
+func bridgeStatus(b entityRow) string {
+	if b["reason"] == "" {
+		return b["state"]
+	}
+	return b["state"] + ": " + b["reason"]
 }

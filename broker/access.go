@@ -1,0 +1,91 @@
+package broker
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"qdrouter/amqp"
+	"qdrouter/broker/queue"
+	"qdrouter/internal/queuelink"
+)
+
+// A logPeer is the far end of a link to a replicationSource.
+type logPeer struct {
+	queuelink.Origin
+	conn   *conn
+	linkID string // shared by the two links of a bridge; "" for other links
+}
+
+// logPeer identifies the peer of a link. a is nil for an anonymous sender.
+func (c *conn) logPeer(a *amqp.Attach) *logPeer {
+	p := &logPeer{conn: c}
+	if visitor, ok := c.guard.(interface{ Origin() queuelink.Origin }); ok {
+		p.Origin = visitor.Origin()
+	}
+	if a != nil {
+		_, p.linkID = queuelink.ParseBridgeLinkName(a.Name)
+		if c.uplink {
+			p.Origin, _ = queuelink.CutOrigin(a.Properties)
+		}
+	}
+	return p
+}
+
+// admitToLog decides whether a link may attach to n. It returns the peer if n is a replicationSource.
+func (c *conn) admitToLog(n *node, a *amqp.Attach, forClient bool) (*logPeer, *amqp.Error) {
+	if n.log == nil {
+		return nil, nil
+	}
+	p := c.logPeer(a)
+	if forClient { // it came through the queue directory, which a bridge does not use
+		return nil, errNotTheBridge(n, "a queue client")
+	}
+	return p, p.authorize(n)
+}
+
+// authorize checks the peer against the bridgeUser and bridgeRouter of a source. A source without them admits any peer.
+func (p *logPeer) authorize(n *node) *amqp.Error {
+	switch access := n.q.Definition.Access; {
+	case access == queue.Access{}:
+		return nil
+	case p.Broker != "" && access.Routers != "" && slices.Contains(strings.Split(access.Routers, ","), p.Router):
+		return nil
+	case p.User != "" && p.User == access.User:
+		return nil
+	}
+	return errNotTheBridge(n, p.String())
+}
+
+// mayTakeOver decides whether the peer may have queues handed over. If the source does not name its bridge, that is
+// only the peer that is receiving its events. The peers of a broker without a router may do everything.
+func (p *logPeer) mayTakeOver(k *core, n *node) *amqp.Error {
+	if n.q.Definition.Access != (queue.Access{}) || k.opts.Router == "" {
+		return nil
+	}
+	for l := range n.receivers {
+		if r := l.logPeer; !l.consumer.Browse && ((r.conn == p.conn && r.Origin == p.Origin) || (r.linkID != "" && r.linkID == p.linkID)) {
+			return nil
+		}
+	}
+	return errNotTheBridge(n, p.String())
+}
+
+// expelUnauthorized detaches the links that a source's new settings do not admit.
+func (n *node) expelUnauthorized(k *core) {
+	for _, l := range n.senders {
+		if e := l.logPeer.authorize(n); e != nil {
+			l.end(k, e)
+		}
+	}
+	for l := range n.receivers {
+		if e := l.logPeer.authorize(n); e != nil {
+			l.end(k, e)
+		}
+	}
+}
+
+func errNotTheBridge(n *node, peer string) *amqp.Error {
+	return &amqp.Error{Condition: amqp.ErrCondUnauthorizedAccess,
+		Description: fmt.Sprintf("the replicationSource %q serves only its bridge, and not %s", n.q.Definition.Name, peer)}
+}

@@ -1,0 +1,96 @@
+package broker
+
+import (
+	"errors"
+	"fmt"
+
+	"qdrouter/amqp"
+	"qdrouter/broker/queue"
+	"qdrouter/internal/format"
+)
+
+// requestVersion is the highest version of a bridge's request that this release reads and writes. Version 1 has no
+// version field and no Replicas. Its readers ignore both, so a bridge can send version 2 to any source.
+const requestVersion = 2
+
+// A request is what a bridge asks of its replicationSource. It is the body of a message to the source, as JSON.
+type request struct {
+	Hello  bool     `json:"hello,omitempty"`  // only an answer
+	Define bool     `json:"define,omitempty"` // the definitions of the queues
+	Sync   bool     `json:"sync,omitempty"`   // and their contents
+	Take   []string `json:"take,omitempty"`   // queues to hand over to their replicas
+
+	Next map[string]queue.Seq `json:"next,omitempty"` // the next sequence of each of those replicas
+
+	Origin string    `json:"origin,omitempty"` // of the log that the bridge follows
+	Had    queue.Seq `json:"had,omitempty"`    // the last event that it has applied
+
+	// Replicas are the queues that the bridge follows. The source reports those that it no longer replicates.
+	Replicas []string `json:"replicas,omitempty" since:"2"`
+}
+
+// add merges the operations of o into r.
+func (r *request) add(o *request) {
+	r.Hello, r.Define, r.Sync = r.Hello || o.Hello, r.Define || o.Define, r.Sync || o.Sync
+	for _, name := range o.Take {
+		r.take(name, o.Next[name])
+	}
+}
+
+// take asks for the handover of a queue. next lets the source ignore a late request for a queue that was promoted since.
+func (r *request) take(name string, next queue.Seq) {
+	if r.Next == nil {
+		r.Next = map[string]queue.Seq{}
+	}
+	if r.Next[name] == 0 {
+		r.Take = append(r.Take, name)
+	}
+	r.Next[name] = max(r.Next[name], next)
+}
+
+func (r *request) hasOperation() bool { return r.Hello || r.Define || r.Sync || len(r.Take) > 0 }
+
+// message encodes the request in the lowest version that can express it.
+func (r *request) message() []byte {
+	text, err := format.MarshalJSON(r, format.Lowest(r))
+	if err != nil {
+		panic(err) // it has only strings, numbers and booleans
+	}
+	return (&amqp.Message{Header: &amqp.Header{Durable: true}, Body: text}).Append(nil)
+}
+
+// parseRequest reads a request from a message. It refuses an unknown version or operation.
+func parseRequest(payload []byte) (r request, err error) {
+	body, err := binaryBody(payload)
+	if err == nil {
+		err = format.UnmarshalJSON("the request", body, &r, requestVersion)
+	}
+	if err == nil && !r.hasOperation() {
+		err = errors.New("the request has no operation")
+	}
+	return r, err
+}
+
+// binaryBody returns the bytes of a message's first body section. Events are data sections, and requests AMQP values.
+func binaryBody(payload []byte) ([]byte, error) {
+	s, err := amqp.WalkMessage(payload, amqp.DepthAll, true)
+	if err != nil {
+		return nil, err
+	}
+	body := amqp.Raw(payload[s.BodyRange.Start:s.BodyRange.End])
+	const descriptor, vbin8, vbin32 = 3, 0xa0, 0xb0 // its length, and the constructors of binary
+	if len(body) <= descriptor || (body[descriptor] != vbin8 && body[descriptor] != vbin32) {
+		return nil, errors.New("the body of the message is not binary")
+	}
+	v, err := body[descriptor:].Value()
+	data, _ := v.([]byte)
+	return data, err
+}
+
+// errRequest is the refusal of a message to a replicationSource that is not a valid request.
+func errRequest(source string, err error) *amqp.Error {
+	if errors.Is(err, format.ErrNewer) {
+		return &amqp.Error{Condition: amqp.ErrCondNotImplemented, Description: fmt.Sprintf("the replicationSource %q cannot serve this bridge: %v", source, err)}
+	}
+	return errNotAllowed("%q is a replicationSource, which takes only the requests of its bridge: %v", source, err)
+}

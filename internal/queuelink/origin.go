@@ -1,0 +1,87 @@
+package queuelink
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+
+	"qdrouter/amqp"
+)
+
+// BridgeLinkName returns the name of both links of a replication bridge. started and n make it unique.
+func BridgeLinkName(bridge string, started int64, n uint64) string {
+	return fmt.Sprintf("%s-%011x-%d", bridge, started, n)
+}
+
+// Routers append "@" or "|" and a container id to the name of a routed link.
+var bridgeLinkName = regexp.MustCompile(`^(.*?)-([0-9a-f]{11}-[0-9]+)(?:[@|]|$)`)
+
+// ParseBridgeLinkName returns the bridge in a link name, and the id that its two links share. Both are empty for other
+// names. Any client can choose such a name, so it grants nothing.
+func ParseBridgeLinkName(name string) (bridge, id string) {
+	if m := bridgeLinkName.FindStringSubmatch(name); m != nil {
+		return m[1], m[2]
+	}
+	return "", ""
+}
+
+// An Origin says who attached a link. Routers write it, and a replicationSource decides by it. The zero value is an
+// unknown peer.
+type Origin struct {
+	Router     string // where the peer is connected; with Relayed, the router that passed the link on
+	Relayed    bool   // that router did not identify the peer
+	Connection uint64
+	Broker     string // the peer is this embedded broker of Router
+	User, Host string // of any other peer
+}
+
+// String names the peer in logs and errors.
+func (o Origin) String() string {
+	switch {
+	case o == Origin{}:
+		return "an unidentified peer"
+	case o.Relayed:
+		return fmt.Sprintf("an unidentified peer behind router %q", o.Router)
+	case o.Broker != "":
+		return fmt.Sprintf("broker %q of router %q", o.Broker, o.Router)
+	}
+	return fmt.Sprintf("user %q at %s (connection %d of router %q)", o.User, o.Host, o.Connection, o.Router)
+}
+
+const propertyOrigin amqp.Symbol = "qd.origin"
+
+// CutOrigin returns the origin in a link's properties, and the properties without it.
+func CutOrigin(properties amqp.Raw) (o Origin, rest amqp.Raw) {
+	if properties.IsNull() {
+		return o, properties
+	}
+	all := propertyMap(properties)
+	v, found := all.Get(propertyOrigin)
+	if !found {
+		return o, properties
+	}
+	if fields, _ := v.(amqp.List); len(fields) >= 6 {
+		o.Router, _ = fields[0].(string)
+		o.Relayed, _ = fields[1].(bool)
+		o.Connection, _ = fields[2].(uint64)
+		o.Broker, _ = fields[3].(string)
+		o.User, _ = fields[4].(string)
+		o.Host, _ = fields[5].(string)
+	}
+	if all = slices.DeleteFunc(all, func(e amqp.MapEntry) bool { return e.Key == any(propertyOrigin) }); len(all) == 0 {
+		return o, nil
+	}
+	return o, amqp.AppendValue(nil, all)
+}
+
+// AddTo returns link properties with the origin. Properties that cannot be decoded are dropped.
+func (o Origin) AddTo(properties amqp.Raw) amqp.Raw {
+	fields := amqp.List{o.Router, o.Relayed, o.Connection, o.Broker, o.User, o.Host}
+	return amqp.AppendValue(nil, append(propertyMap(properties), amqp.MapEntry{Key: propertyOrigin, Value: fields}))
+}
+
+func propertyMap(properties amqp.Raw) amqp.Map {
+	v, _ := properties.Value()
+	m, _ := v.(amqp.Map)
+	return m
+}
