@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"cmp"
 	"fmt"
 
 	"qdrouter/amqp"
@@ -282,8 +283,11 @@ func (k *core) errStorage(n *node, m *queue.Message) *amqp.Error {
 	if n.dead(k) {
 		return k.errFailed()
 	}
-	if !k.full || !m.Durable || !n.q.Definition.Durable {
+	if !m.Durable || !n.q.Definition.Durable {
 		return k.errBacklog(n)
+	}
+	if !k.full {
+		return cmp.Or(k.errDisk(n, int64(m.Size)), k.errBacklog(n))
 	}
 	return errLimit(n, "disk", "the disk of the broker is full: it takes no durable messages until there is room")
 }

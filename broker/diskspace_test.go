@@ -1,0 +1,42 @@
+package broker_test
+
+import (
+	"strings"
+	"testing"
+
+	"qdrouter/amqp"
+	"qdrouter/broker"
+	"qdrouter/broker/queue"
+	"qdrouter/broker/store"
+)
+
+// tightStore is not full, but has the space for 500 bytes only.
+type tightStore struct{ *store.Store }
+
+func (tightStore) Fits(size int64) bool { return size <= 500 }
+
+func TestWhatDoesNotFitOnTheDiskIsRefused(t *testing.T) {
+	s, err := store.Open(t.TempDir(), store.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	b, addr := start(t, broker.Options{Store: tightStore{s}}, queue.Definition{Name: "q", Durable: true})
+	refused := func(d *amqp.Disposition, want amqp.Symbol) {
+		t.Helper()
+		if e, err := amqp.DecodeRejected(d.State); err != nil || e.Condition != want || !strings.Contains(e.Description, "disk") {
+			t.Errorf("the outcome is %v, %v; want %s", e, err, want)
+		}
+	}
+	p, fitting := open(t, addr), durably(strings.Repeat("x", 300))
+	p.coordinator(0)
+	txn := p.declare(0, 0)
+	p.sender(1, "q")
+	refused(p.put(1, 1, nil, durably(strings.Repeat("x", 600))), amqp.ErrCondResourceLimitExceeded)
+	p.put(1, 2, within(txn, nil), fitting)
+	p.put(1, 3, within(txn, nil), fitting)
+	refused(p.put(0, 4, nil, discharge(txn, false)), "amqp:transaction:rollback")
+	p.put(1, 5, nil, fitting)
+	if q, _ := b.Queue("q"); q.Count != 1 {
+		t.Errorf("the queue has %d messages, want 1", q.Count)
+	}
+}
