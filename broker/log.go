@@ -181,6 +181,9 @@ func (l *inLink) heed(k *core, n *node, id amqp.Serial, settled, transactional b
 		k.redefine(n.q, func(d *queue.Definition) { d.Feed.Origin = rand.Text() })
 		r.Define = true
 	}
+	if r.Hello && r.Origin != "" && (r.Origin != n.q.Definition.Feed.Origin || (r.Had < n.q.Last() && n.q.Stats().Count == 0)) {
+		r.Define = true // one of the sites was restored; the bridge detects the gap only when it gets an event
+	}
 	if r.Sync { // those that have hardly begun would say all twice
 		n.log.scans = slices.DeleteFunc(n.log.scans, func(s scan) bool { return s.told <= 3*scanAhead })
 	}

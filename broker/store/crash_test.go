@@ -343,8 +343,8 @@ func TestAFileThatCannotBeUsedIsRefused(t *testing.T) {
 				return err
 			}
 			defer db.Close()
-			return db.Update(func(tx *bbolt.Tx) error { return tx.Bucket(bucketMeta).Put(keyFormat, []byte{0, 0, 0, 2}) })
-		}, "the file has format version 2, and this program reads up to version 1"},
+			return db.Update(func(tx *bbolt.Tx) error { return tx.Bucket(bucketMeta).Put(keyFormat, []byte{0, 0, 0, 99}) })
+		}, "the file has format version 99, and this program reads up to version"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
