@@ -2,7 +2,9 @@ package store
 
 import (
 	"errors"
+	"io/fs"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
@@ -118,15 +120,32 @@ func demandOf(ops []queue.Op) (d demand) {
 
 // Full reports whether the disk is short of space. The caller must accept no more durable messages then; there is still
 // space to remove messages, and for those in flight.
-func (s *Store) Full() bool { return s.full.Load() || s.exhausted.Load() > 0 }
+func (s *Store) Full() bool { return s.full.Load() || s.deleted.Load() || s.exhausted.Load() > 0 }
 
 // Fits reports whether the disk has space for size more bytes of messages, besides those that wait to be committed. A
 // store that is not [Store.Full] may still lack the space for a large message or transaction.
 func (s *Store) Fits(size int64) bool { return s.queued.Load()+size <= s.capacity.Load() }
 
+// checkPresence notices files that were deleted or moved while the store has them open. What it accepted then would be
+// gone after a restart. It counts as full rather than failed, so that consumers and a backup can still read the messages.
+func (s *Store) checkPresence() {
+	for _, name := range [...]string{fileName, journalNames[0], journalNames[1]} {
+		path := filepath.Join(s.dir, name)
+		if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
+			if !s.deleted.Swap(true) {
+				s.opt.Logf("%s has been deleted or moved: durable messages are refused. The stored messages will be lost at the next restart "+
+					"unless you consume them or take a backup (qdcluster --backup) now", path)
+			}
+			return
+		}
+	}
+	s.deleted.Store(false)
+}
+
 // checkSpace measures the disk and decides whether the store is full. Space that the store's own files can reuse counts
 // as free, as long as the disk itself has a quarter of the reserve.
 func (s *Store) checkSpace() {
+	s.checkPresence()
 	available, err := s.opt.Free(s.dir)
 	if err != nil {
 		return // the next write reports the fault

@@ -132,6 +132,20 @@ func TestAnIdleStoreFollowsTheDisk(t *testing.T) {
 	})
 }
 
+func TestAStoreWhoseFileIsDeletedTakesNoMoreMessages(t *testing.T) {
+	for _, name := range []string{fileName, journalNames[1]} {
+		dir := t.TempDir()
+		s := open(t, dir, Options{})
+		apply(t, s, declare(1, "q", true))
+		apply(t, s, enqueues(1, 5, 100)...)
+		if err := os.Remove(filepath.Join(dir, name)); err != nil {
+			t.Fatal(err)
+		}
+		await(t, "the refusal after "+name+" is deleted", s.Full)
+		wantMessages(t, s, 5)
+	}
+}
+
 func TestAcknowledgementsFreeTheSpaceForAWaitingCommit(t *testing.T) {
 	onSmallDisk(t, 64*mib, func(disk *smalldisk.Disk, s *Store) {
 		for i := range queue.Seq(20) {

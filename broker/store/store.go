@@ -93,6 +93,7 @@ type Store struct {
 	stopped  chan struct{} // closed by the committer at its end
 	closed   error         // what went wrong in closing; set before stopped is closed
 
+	deleted      atomic.Bool  // one of its files is no longer in the directory
 	full         atomic.Bool  // as checkSpace has decided
 	exhausted    atomic.Int32 // writes that wait for disk space
 	available    atomic.Int64 // free bytes on the disk

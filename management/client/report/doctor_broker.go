@@ -12,7 +12,7 @@ func (x *examination) brokers(p *printer) error {
 		var problem string
 		switch b.text("state") {
 		case "full":
-			problem = "is full and refuses durable messages: consume its queues or free disk space"
+			problem = "is full and refuses durable messages: consume its queues or free disk space; the log has the cause"
 		case "failed":
 			problem = "has failed: " + b.text("lastError")
 		default:
