@@ -406,9 +406,6 @@ func nearest(s string, names []string) string {
 		if len(s)-len(name) >= bestDistance { // the distance is at least this, and is slow to compute for a huge s
 			continue
 		}
-		if len(s)-len(name) >= bestDistance { // too far already; a request may have megabytes in s
-			continue
-		}
 		if d := distance(strings.ToLower(s), strings.ToLower(name)); d < bestDistance {
 			best, bestDistance = name, d
 		}

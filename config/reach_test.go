@@ -80,7 +80,8 @@ func TestUnadmitted(t *testing.T) {
 	for _, tt := range []struct{ file, want string }{
 		{"listener {\n}\n", ""},
 		{on + good + "listener {\n policyVhost: v\n}\nlistener {\n port: 1\n}\n", ""},
-		{good, "c.conf:1: vhost: vhosts hold nobody back"},
+		{good, "c.conf:1: vhost: vhost sections are ignored"},
+		{"policy {\n maxMessageSize: 100\n}\n", "policy maxMessageSize: it is ignored unless enableVhostPolicy is yes"},
 		{on + "listener {\n}\n", "c.conf:4: listener: every client is refused"},
 		{on + good + "listener {\n policyVhost: w\n}\n", "c.conf:11: listener policyVhost: every client is refused: there is no vhost 'w'"},
 		{"policy {\n enableVhostPolicy: yes\n defaultVhost: v\n}\n" + good + "listener {\n policyVhost: w\n}\n", "get the permissions of vhost 'v'"},

@@ -16,7 +16,7 @@ var policyTypes = []EntityType{
 			{Name: "maxConnections", Type: Integer, Default: int64(65535), Create: true, Head: "Maximum Concurrent Connections",
 				Description: "number of connections that clients may have to the router"},
 			{Name: "maxMessageSize", Type: Integer, Default: int64(0), Create: true, Head: "Maximum Message Size",
-				Description: "size of a message in octets, at most; 0: no limit"},
+				Description: "largest message in bytes, for vhosts that set no limit of their own; 0: no limit. It needs enableVhostPolicy"},
 			{Name: "enableVhostPolicy", Type: Boolean, Default: false, Create: true, Head: "Enable Vhost Policy",
 				Description: "admit only what the vhost sections allow"},
 			{Name: "enableVhostNamePatterns", Type: Boolean, Default: false, Create: true, Head: "Enable Vhost Name Patterns",

@@ -28,6 +28,7 @@ func (c *Config) sharedSpaces(vhosts *Vhosts) []*Problem {
 		t.checkListener(e)
 	}
 	t.checkNesting()
+	t.checkPlainListeners()
 	for _, e := range slices.Concat(c.Of("queue"), c.Of("queueTemplate")) {
 		t.checkQueue(e)
 	}
@@ -89,6 +90,32 @@ func (t *tenantCheck) checkHostNames(e *Entity) {
 	}
 }
 
+// checkPlainListeners finds a listener that looks like a tenant's but lacks multiTenant: other listeners have tenants, and
+// queues are configured under the name of its policyVhost.
+func (t *tenantCheck) checkPlainListeners() {
+	if len(t.tenants) == 0 {
+		return
+	}
+	spaces := map[string]bool{}
+	for _, e := range slices.Concat(t.Of("queue"), t.Of("queueTemplate")) {
+		space, _, _ := strings.Cut(queueOrPrefix(e), "/")
+		spaces[space] = true
+	}
+	for _, e := range t.Of("listener") {
+		role := e.Str("role")
+		if name := e.Str("policyVhost"); spaces[name] && !e.Bool("multiTenant") && (role == "normal" || role == "broker") {
+			t.warn(e, "policyVhost", "without multiTenant, the clients of '%s' are not confined to its address space and can reach other tenants", name)
+		}
+	}
+}
+
+func queueOrPrefix(e *Entity) string {
+	if e.Type.Name == "queueTemplate" {
+		return address.Plain(e.Str("prefix"))
+	}
+	return address.Plain(e.Str("name"))
+}
+
 // checkNesting finds a tenant whose name starts with all the words of another's. Prefixes and patterns treat '.' and '/'
 // alike, so the shorter name's templates, link routes and address settings apply to both tenants.
 func (t *tenantCheck) checkNesting() {
@@ -109,11 +136,7 @@ func (t *tenantCheck) checkNesting() {
 
 // checkQueue finds a queue or template that sends a tenant's messages to another tenant.
 func (t *tenantCheck) checkQueue(e *Entity) {
-	name := e.Str("name")
-	if e.Type.Name == "queueTemplate" {
-		name = e.Str("prefix")
-	}
-	owner := t.tenantOf(name)
+	owner := t.tenantOf(queueOrPrefix(e))
 	for _, attribute := range []string{"deadLetterAddress", "expiryAddress"} {
 		if other := t.tenantOf(e.Str(attribute)); owner != "" && other != "" && other != owner {
 			t.warn(e, attribute, "messages of tenant '%s' go to a queue of tenant '%s'", owner, other)

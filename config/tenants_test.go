@@ -28,6 +28,7 @@ func TestTenantsThatShareASpaceAreReported(t *testing.T) {
 		{"the operator's dead letters", two + "queue {\n name: acme/q\n deadLetterAddress: dead\n}\n", ""},
 
 		{"no vhost section", policy + vhost("acme") + vhost("$default") + tenant("acne"), "share that vhost's address space with every other tenant without a vhost section; did you mean 'acme'?"},
+		{"multiTenant forgotten", tenant("beta") + "listener {\n policyVhost: acme\n}\nqueue {\n name: acme/q\n}\n", "clients of 'acme' are not confined"},
 		{"a pattern", patterns + vhost("*.example") + tenant("a.example"), "shares the address space *.example/"},
 		{"host names without policy", byHost, "any client can enter any tenant's address space"},
 		{"unknown host names", policy + vhost("$default") + byHost, "share the address space $default/"},
@@ -49,9 +50,15 @@ func TestTenantsThatShareASpaceAreReported(t *testing.T) {
 	}
 }
 
-func TestUnknownManagementScopeIsRefused(t *testing.T) {
-	_, err := Parse("c.conf", FormatConf, []byte("vhost {\n hostname: v\n groups: {\n\"g\": {\"managementScope\": \"None\"}\n}\n}\n"))
-	if err == nil || !strings.Contains(err.Error(), "one of none, tenant, router, network") {
-		t.Errorf("got %v", err)
+// A mistake in the setting that restricts management must not leave the group with full rights.
+func TestMisspeltManagementScopeIsRefused(t *testing.T) {
+	for setting, want := range map[string]string{
+		`"managementScope": "None"`: "one of none, tenant, router, network",
+		`"managmentScope": "none"`:  "did you mean 'managementScope'?",
+	} {
+		_, err := Parse("c.conf", FormatConf, []byte("vhost {\n hostname: v\n groups: {\n\"g\": {"+setting+"}\n}\n}\n"))
+		if err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: got %v, want %q", setting, err, want)
+		}
 	}
 }

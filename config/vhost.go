@@ -99,7 +99,10 @@ func (c *Config) Unadmitted() (problems []*Problem) {
 	policy, all := c.Policy(), c.Of("vhost")
 	if !policy.Bool("enableVhostPolicy") {
 		if len(all) > 0 {
-			note(all[0], "", "vhosts hold nobody back before enableVhostPolicy of the policy section is yes")
+			note(all[0], "", "vhost sections are ignored unless enableVhostPolicy of the policy section is yes")
+		}
+		if policy.Int("maxMessageSize") > 0 {
+			note(policy, "maxMessageSize", "it is ignored unless enableVhostPolicy is yes")
 		}
 		return append(problems, c.sharedSpaces(nil)...)
 	}
@@ -286,7 +289,9 @@ func (c *vhostChecker) group(where string, group map[string]any) string {
 		value := group[key]
 		if !slices.Contains(groupSettings, key) {
 			text := fmt.Sprintf("%s option '%s' is ignored.", where, key)
-			if hint := nearest(key, groupSettings); hint != "" {
+			if hint := nearest(key, groupSettings); hint == "managementScope" { // ignoring it would grant full rights
+				return fmt.Sprintf("option '%s' is unknown. (did you mean '%s'?)", key, hint)
+			} else if hint != "" {
 				text = fmt.Sprintf("%s option '%s' is ignored. (did you mean '%s'?)", where, key, hint)
 			}
 			c.warnings = append(c.warnings, Warning{Module: "POLICY", Level: "warning", Text: text})

@@ -29,7 +29,7 @@ func (a *Agent) requesterOf(connection uint64) *access.Requester {
 
 var (
 	errNoManagement = &Error{StatusForbidden, "Management is not permitted: managementScope of your group is none"}
-	errReadOnly     = &Error{StatusForbidden, "You may look, not change anything: allowManagementChanges of your group is no"}
+	errReadOnly     = &Error{StatusForbidden, "Your access is read-only, without browsing or backups: allowManagementChanges of your group is no"}
 )
 
 // authorize returns why the requester may not use an operation at all, or nil (MG 9).

@@ -101,6 +101,9 @@ func (a *Agent) handleTenant(k *kind, op string, req *Request) Response {
 		return coreFailure(op, notFound("There is no %s '%s' in the address space %s", k.Name, req.text(key), req.requester.Space))
 	case op == opRead:
 		return succeeded(StatusOK, columnMap(k, rows, row))
+	case op == opDelete && k.Name == "queue" && a.hasOperatorSettings(rows, row): // recreating it would drop them
+		return a.refuse(op, req, &Error{StatusForbidden, "Only the router's operator may delete a queue that has one of these settings: " +
+			strings.Join(sharedQueueSettings, ", ")})
 	}
 	return a.handleCore(k, op, req)
 }
@@ -220,6 +223,13 @@ func checkTenantConnection(_ *kind, req *Request) *Error {
 
 // sharedQueueSettings draw on memory, disk or replication that all tenants share.
 var sharedQueueSettings = []string{"maxSize", "duplicateWindow", "generateQueueEvents"}
+
+// hasOperatorSettings reports whether a queue differs in sharedQueueSettings from one that a tenant creates.
+func (a *Agent) hasOperatorSettings(rows table, row int) bool {
+	owner := a.entities.byIdentity["broker/"+scalarText(rows.Value(row, "broker"))]
+	return owner == nil || rows.Value(row, "maxSize") != any(owner.config.Int("defaultQueueLimit")) ||
+		says(rows.Value(row, "duplicateWindow")) || says(rows.Value(row, "generateQueueEvents"))
+}
 
 func checkTenantQueue(k *kind, req *Request) *Error {
 	if strings.EqualFold(req.text("operation"), opCreate) {

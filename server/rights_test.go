@@ -273,7 +273,7 @@ func TestTenantManagesItsOwnSpace(t *testing.T) {
 		common := []string{"host: 127.0.0.1", "port: 0", "multiTenant: yes", "policyVhost: " + name}
 		return section("listener", append(common, "name: "+name)...) + section("listener", append(common, "name: "+name+"-web", "console: yes")...)
 	}
-	r := start(t, tenant("acme")+tenant("acme2")+section("queue", "name: acme/orders")+section("queue", "name: acme2/orders"))
+	r := start(t, tenant("acme")+tenant("acme2")+section("queue", "name: acme/orders", "maxSize: 1M")+section("queue", "name: acme2/orders"))
 	n := guardedNetwork{"A": r}
 	c, other := n.connect(t, "A", "acme"), n.connect(t, "A", "acme2")
 	for _, one := range []*guardedClient{c, other} {
@@ -316,6 +316,7 @@ func TestTenantManagesItsOwnSpace(t *testing.T) {
 		{request("UPDATE", "queue", "name", "acme/orders"), body{"deadLetterAddress": "beta/orders"}, 403, ""},
 		{request("UPDATE", "queue", "name", "acme/orders"), body{"maxSize": 0}, 403, "operator"},
 		{request("UPDATE", "queue", "name", "acme/orders"), body{"max-size": 0}, 400, ""},
+		{request("DELETE", "queue", "name", "acme/orders"), nil, 403, "operator"},
 		{request("PROMOTE", "queue", "name", "acme/orders"), nil, 403, ""},
 		{request("CREATE", "router.config.address"), body{"pattern": "#", "distribution": "multicast"}, 403, ""},
 		{request("CREATE", "router.config.address"), body{"prefix": "acme"}, 403, ""},

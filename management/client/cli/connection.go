@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"fmt"
 	"math"
 	"net"
 	"strconv"
@@ -74,6 +75,9 @@ func (c *Connection) Dial(ctx context.Context) (*client.Conn, string, error) {
 	opts, err := c.options()
 	if err != nil {
 		return nil, "", err
+	}
+	if strings.HasPrefix(opts.URL.Address, "_local/") && c.Router+c.EdgeRouter != "" {
+		return nil, "", fmt.Errorf("-r and -d cannot be combined with the address %s, which is at the router that you connect to", opts.URL.Address)
 	}
 	conn, err := client.Dial(ctx, opts)
 	return conn, opts.URL.AgentAddress(c.Router, c.EdgeRouter), err
