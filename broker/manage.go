@@ -97,8 +97,8 @@ func (n *node) listed(k *core) (i QueueInfo, ok bool) {
 func (n *node) info(k *core) QueueInfo {
 	i := QueueInfo{Definition: *n.q.Definition, Stats: n.q.Stats(), Producers: n.producers, Undeliverable: n.undeliverable}
 	i.Replica = k.replicaState(n.q)
-	i.Producers -= n.waypoints.producers
-	i.Consumers -= n.waypoints.consumers
+	i.Producers -= int(n.waypoints.producers)
+	i.Consumers -= int(n.waypoints.consumers)
 	if i.FlowStopped {
 		i.StoppedSince = n.since
 	}

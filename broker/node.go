@@ -12,30 +12,35 @@ import (
 
 // A node is a queue with the links to it.
 type node struct {
-	q          *queue.Queue
-	pending    int    // batches with the store that are about it
-	joined     *batch // the last of them
-	busy       bool   // in core.busy
-	aging      bool   // in core.aging
-	unfinished bool   // in core.unfinished
-	suspended  int    // by so many changes that its consumers must not see in part
-	loading    bool   // payloads are being read
+	q      *queue.Queue
+	joined *batch // the last of the pending batches
+
+	// The small fields are together because an idle queue may take 2 KB in all.
+	pending      int32      // batches with the store that are about it
+	transactions int32      // open ones that use the queue, and keep it from deleting itself
+	suspended    int32      // by so many changes that its consumers must not see in part
+	role         queue.Role // that clients know of
+	busy         bool       // in core.busy
+	aging        bool       // in core.aging
+	unfinished   bool       // in core.unfinished
+	loading      bool       // payloads are being read
+	unclassified bool       // it was recovered or replicated, and may be a template's; see classifyQueues
+	stopped      bool       // senders have been told to wait
+	parted       bool       // some consumers in hungry are gone
+	unclaimed    bool       // a consumer has left, so messages may be offered that no consumer waits for
 
 	gone chan struct{} // closed when the queue is deleted; nil = nobody waits for that
 
-	waypoints struct{ producers, consumers int } // links of the router itself, which are not clients
+	waypoints struct{ producers, consumers int32 } // links of the router itself, which are not clients
 
-	transactions int              // open ones that use the queue, and keep it from deleting itself
-	uncommitted  map[string]int64 // bytes that they have sent to it, by user
+	uncommitted map[string]int64 // bytes that open transactions have sent to it, by user
 
-	onDemand     *onDemand // nil unless a client has created the queue
-	unclassified bool      // it was recovered or replicated, and may be a template's; see classifyQueues
+	onDemand *onDemand // nil unless a client has created the queue
 
 	producers int
 	budget    queue.Budget
 	parked    parking
 	senders   map[*queue.Sender]*inLink
-	stopped   bool // senders have been told to wait
 	since     int64
 	withheld  []accept // of senders that cannot be told to wait by credit
 
@@ -46,14 +51,11 @@ type node struct {
 	receivers map[*outLink]struct{}
 	hungry    []*outLink // consumers with credit, and room in the output
 	turn      int        // whose turn it is among them
-	parted    bool       // some of them are gone
 	returning []*outLink // consumers that are gone, with messages still to be given back
-	unclaimed bool       // a consumer has left, so messages may be offered that no consumer waits for
 
 	pendingReturns []pendingReturn // one for each batch with the store that returns messages
 	first          queue.Seq       // of all messages on their way back; 0 = there are none
 
-	role   queue.Role  // that clients know of
 	leaves int64       // by core.elapsed, when it gives itself up for its copy at the latest; 0 = it does not
 	log    *journalist // of a log
 	bridge *bridge     // of a queue that stands for one
