@@ -147,15 +147,15 @@ func backUpUnderLoad(t *testing.T, host, asked *running, restart func(dir string
 	stop()
 
 	dir, summary := restoreBackup(t, path)
-	ctx, cancel := context.WithTimeout(t.Context(), 3*patience)
+	draining, cancel := context.WithTimeout(t.Context(), 3*patience)
 	defer cancel()
-	drain, err := restart(dir).session(ctx, t).NewReceiver(ctx, "q", &amqp.ReceiverOptions{Credit: int32(summary.Messages)})
+	drain, err := restart(dir).session(draining, t).NewReceiver(draining, "q", &amqp.ReceiverOptions{Credit: int32(summary.Messages)})
 	if err != nil {
 		t.Fatal(err)
 	}
 	got := map[string]bool{}
 	for range summary.Messages {
-		m, err := drain.Receive(ctx, nil)
+		m, err := drain.Receive(draining, nil)
 		if err != nil {
 			t.Fatalf("after %d of %d messages: %v", len(got), summary.Messages, err)
 		}

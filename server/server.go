@@ -153,13 +153,13 @@ func (s *Server) apply() error {
 	}
 	s.announcePolicy(s.cfg.Policy())
 	s.agent.LoadObjects()
-	if err := s.agent.LoadQueues(); err != nil {
-		return err
-	}
-	for _, e := range s.cfg.Of("sslProfile") {
+	for _, e := range s.cfg.Of("sslProfile") { // before the brokers, whose cluster members connect at once
 		if err := s.CreateProfile(e); err != nil {
 			return err
 		}
+	}
+	if err := s.agent.LoadQueues(); err != nil {
+		return err
 	}
 	for _, e := range s.cfg.Of("tracing") {
 		if err := s.SetTracing(e); err != nil {

@@ -39,7 +39,7 @@ func (m *Member) noteProblems(failures map[string]error) {
 		return !errors.As(err, new(refusal)) && !errors.Is(err, ErrTLS)
 	})
 	for id, err := range failures {
-		m.logRarely("peer "+id, "cannot connect to member %s: %v", id, err)
+		m.logRarely("peer "+id+": "+err.Error(), "cannot connect to member %s: %v", id, err)
 	}
 	m.problems.mu.Lock()
 	defer m.problems.mu.Unlock()
