@@ -194,8 +194,11 @@ func TestReplicationCommands(t *testing.T) {
 	second, me, page := startRouters(t, exampleCopy(t, "two-sites", nil), "a", "b")[1].Addr(t), newReader(t), readPage(t, "docs/site-failover.md")
 	me.instead["10.0.1.1"], me.instead["qdstat"] = second, "qdstat -b "+second
 	me.sees("qdstat --doctor && qdreplicate 10.0.1.1", `queue-a +site-b +copy`)
-	me.quoted(page, "qdreplicate 10.0.1.1 --resume from-a")
-	me.sees("qdstat --doctor && qdreplicate 10.0.1.1", `queue-a +site-b +copy`)
+	const resume = "qdreplicate 10.0.1.1 --resume from-a" // TestAGapIsTold runs it at a gap
+	if !strings.Contains(page, "`"+resume+"`") {
+		t.Errorf("the page does not have %q", resume)
+	}
+	me.sees(resume, `nothing to resume`)
 	for _, command := range indented(page) {
 		me.types(command)
 	}
