@@ -157,6 +157,15 @@ func (s *site) state(m *machine) string {
 	return regexp.MustCompile(fmt.Sprintf(`ID=m%d \S+ STATUS=(\S+)|$`, m.n)).FindStringSubmatch(s.qdcluster(m))[1]
 }
 
+// lackedSpaceForSnapshot reports whether, since the last call, the member has given up an outdated store to make room for
+// the leader's snapshot. That is how it recovers on a disk that cannot hold both.
+func (m *machine) lackedSpaceForSnapshot() bool {
+	log, _ := os.ReadFile(m.log())
+	before := m.spaceResyncs
+	m.spaceResyncs = strings.Count(string(log), "resynchronizes because its outdated store leaves no disk space")
+	return m.spaceResyncs > before
+}
+
 // whole waits until each member is the leader or has caught up. A member that the schedule has removed is added again.
 func (s *site) whole() {
 	s.t.Helper()
@@ -176,8 +185,8 @@ func (s *site) whole() {
 	})
 	for _, m := range s.all[:3] {
 		if aside, _ := filepath.Glob(m.dir + "/_cluster.bak.*"); len(aside) > 0 {
-			if !m.mayResync {
-				s.t.Fatalf("machine %d has discarded its data, though it was neither damaged nor removed", m.n)
+			if !m.lackedSpaceForSnapshot() && !m.mayResync {
+				s.t.Fatalf("machine %d has discarded its data, though it was neither damaged, removed nor out of space", m.n)
 			}
 			s.logf("machine %d has resynchronized", m.n)
 			m.mayResync = false
@@ -319,12 +328,13 @@ type site struct {
 }
 
 type machine struct {
-	n         int
-	dir       string // its disk
-	process   *exec.Cmd
-	ended     chan struct{} // when the process has
-	program   string
-	mayResync bool // it was damaged or removed
+	n            int
+	dir          string // its disk
+	process      *exec.Cmd
+	ended        chan struct{} // when the process has
+	program      string
+	mayResync    bool // it was damaged or removed
+	spaceResyncs int  // see lackedSpaceForSnapshot
 }
 
 func (m *machine) id() string      { return fmt.Sprint("m", m.n) }
