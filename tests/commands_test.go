@@ -147,7 +147,7 @@ func TestClusterCommands(t *testing.T) {
 	dir := exampleCopy(t, "cluster", nil)
 	routers, me := startRouters(t, dir, "a", "b", "c"), newReader(t)
 	page := readPage(t, "docs/cluster-operations.md") + readPage(t, "docs/cluster-recovery.md")
-	me.instead["10.0.0.1"] = routers[0].Addr(t)
+	me.instead["10.0.0.1"], me.instead["queues.backup"] = routers[0].Addr(t), filepath.Join(t.TempDir(), "queues.backup")
 	me.sees("qdcluster 10.0.0.1", `(?s)Status: ACTIVE(.*STATUS=(ACTIVE|READY)){3}`)
 	me.sees("qdcluster 10.0.0.1 -C", `ID=Router.C:`) // the routers know each other
 	me.instead["qdstat"] = "qdstat -b " + routers[0].Addr(t)
