@@ -438,7 +438,9 @@ func TestStoppedQueueStallsItsSendersOnly(t *testing.T) {
 			}
 			for _, r := range []*running{a, b} {
 				for _, l := range r.router.Links() {
-					if held := l.Undelivered + l.Unsettled; held > producers*capacity {
+					// go-amqp takes credit that is revoked while it sends for unlimited, until the next flow. One
+					// sender's link may then hold all of its messages, within the engine's overdraft.
+					if held := l.Undelivered + l.Unsettled; held > max(producers*capacity, each) {
 						t.Errorf("%d messages are under way on link %s", held, l.Name)
 					}
 				}
