@@ -23,6 +23,7 @@ import (
 	"qdrouter/broker/cluster"
 	"qdrouter/broker/queue"
 	"qdrouter/broker/store"
+	"qdrouter/internal/smalldisk"
 	"qdrouter/tests/freeport"
 )
 
@@ -51,6 +52,7 @@ type mate struct {
 	id, dir string
 	full    atomic.Bool                            // its disk is
 	fault   atomic.Pointer[func(store.Step) error] // hits its store, and with stepLog its log
+	disk    *smalldisk.Disk                        // if not nil, the file system of dir
 	*cluster.Member
 }
 
@@ -143,6 +145,9 @@ func (f *fleet) start(ids ...string) {
 			Dial: func(ctx context.Context, address string) (net.Conn, error) { return f.dial(ctx, id, address) },
 			Lead: func(ctx context.Context, s *cluster.Term) { f.lead(ctx, id, s) },
 			Store: store.Options{Fault: m.step, Free: func(string) (int64, error) {
+				if m.disk != nil {
+					return m.disk.Free(), nil
+				}
 				if m.full.Load() {
 					return 0, nil
 				}

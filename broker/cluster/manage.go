@@ -42,6 +42,9 @@ type Status struct {
 	Full      bool              // its disk nearly is
 	NoRoom    bool              `json:",omitempty"` // it is so full that the last entries were not stored
 
+	Capacity  *int64 `json:",omitempty"` // bytes of messages that its disk can still take; nil = its release does not report them
+	LiveBytes int64  `json:",omitempty"` // bytes of its store that are in use
+
 	Version         int            `json:",omitempty"` // newest protocol version that it speaks; 0 = not known
 	Versions        map[string]int `json:",omitempty"` // last known versions of the other members
 	RequiredVersion int            `json:",omitempty"` // see [Member.RequireVersion]
@@ -73,6 +76,10 @@ func (m *Member) Status() Status {
 	s.Version, s.Versions, s.RequiredVersion = Version, m.versions.all(), m.versions.required(s.Cluster)
 	opened := m.state.store.Load()
 	s.NoRoom = m.noRoom.Load()
+	if opened != nil {
+		s.NoRoom = s.NoRoom || opened.WaitsForSpace()
+		s.Capacity, s.LiveBytes = new(opened.Capacity()), opened.LiveBytes()
+	}
 	s.Stored = opened == nil || len(opened.Definitions()) > 0 // a store that cannot be opened may have queues
 	s.Full = s.NoRoom || (opened != nil && opened.Full())
 	s.Applied, s.Notes = m.state.index.Load(), m.state.lastNotes()
@@ -110,6 +117,8 @@ func (m *Member) Status() Status {
 			s.Why = whyStuck
 		case s.works() && s.Full:
 			s.Why = "its disk is nearly full"
+		case s.State == Active && m.space.full.Load():
+			s.Why = whyFollowersFull
 		}
 	}
 	if !s.works() {
@@ -173,9 +182,16 @@ const surveyEvery = time.Second
 func (m *Member) survey() {
 	tick := time.NewTicker(surveyEvery)
 	defer tick.Stop()
+	lastWritable := time.Now()
 	for {
 		answers := m.others()
 		m.learnVersions(answers)
+		m.updateQuorumSpace(answers)
+		if self := m.Status(); !self.NoRoom || !self.works() {
+			lastWritable = time.Now()
+		} else if time.Since(lastWritable) > outOfSpaceLimit && resyncFreesSpace(m.state.store.Load().Stats(), answers, len(m.peers())) {
+			m.fail(errNoRoom)
+		}
 		m.mu.Lock()
 		for _, was := range m.seen {
 			if !slices.ContainsFunc(answers, func(s *Status) bool { return s.Member == was.Member }) {
@@ -449,20 +465,6 @@ func (m *Member) outcome(f raft.Future) error {
 		return errors.New("no majority has stored this yet, and it may take effect later: look at the members and their disks")
 	case <-m.net.Done():
 		return context.Canceled
-	}
-}
-
-// heedDisk has another member lead when the disk of this one is nearly full: it would take no more messages, and others can.
-func (m *Member) heedDisk(log *raft.Raft) {
-	if log.State() != raft.Leader || !m.state.store.Load().Full() {
-		return
-	}
-	for _, s := range m.Members() {
-		if s.State == Ready && !s.Full {
-			m.opt.Logf("member %s: its disk is nearly full, and that of %s is not", m.opt.Member, s.Member)
-			log.LeadershipTransferToServer(raft.ServerID(s.Member), raft.ServerAddress(s.Address)).Error()
-			return
-		}
 	}
 }
 

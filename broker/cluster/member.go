@@ -77,6 +77,7 @@ type Member struct {
 	invited   invitations
 	greetings greetings
 	repeats   throttle
+	space     quorumSpace
 	logs      logReader
 	segments  atomic.Pointer[raftlog.Log] // logs, for writing; nil if it is not open
 	trimmer   *trimmer                    // runs while log is set
@@ -146,6 +147,7 @@ func New(o Options) (*Member, error) {
 	if err := m.versions.load(filepath.Join(o.Dir, versionsFile), o.Logf); err != nil {
 		return nil, err
 	}
+	m.space.limit.Store(unlimited)
 	m.net, m.hangUp = context.WithCancel(context.Background())
 	m.ctx, m.stop = context.WithCancel(m.net)
 	m.streams = &streams{m: m, came: make(chan net.Conn), open: map[net.Conn]struct{}{}}
@@ -180,6 +182,7 @@ func (m *Member) newState(open func() (*store.Store, error)) *state {
 func (m *Member) open() error {
 	m.logs = noLog{}
 	m.damaged.Store(false)
+	m.noRoom.Store(false)
 	m.mu.Lock()
 	m.life, m.failed, m.why, m.seen = rand.Text(), nil, "it looks for the others", nil
 	m.founder.Store(false)
@@ -235,6 +238,7 @@ func (m *Member) leave() error {
 	m.streams.cut() // raft would wait for a member that stands still, within a copy of the store for hours
 	err := ended.Error()
 	m.trimmer.stop()
+	m.releaseLogReserve()
 	m.transport.CloseStreams()
 	return err
 }
@@ -491,7 +495,7 @@ func (m *Member) govern(log *raft.Raft) (next operation, ok bool) {
 			leads = log.State() == raft.Leader
 		case <-promote.C:
 			m.seekVote(log)
-			m.heedDisk(log)
+			m.transferIfDiskFull(log)
 			m.passHole(log)
 			if log.State() == raft.Leader && time.Since(compared) > m.opt.Compare {
 				compared = time.Now()

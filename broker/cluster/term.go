@@ -43,6 +43,7 @@ type Term struct {
 type change struct {
 	ops  []queue.Op
 	done func(error)
+	size int64 // bytes of durable messages in ops
 }
 
 // A proposal is an entry in flight, with the changes that it completes.
@@ -63,7 +64,9 @@ func (t *Term) Apply(ops []queue.Op, done func(error)) {
 	t.mu.Lock()
 	closing := t.closing
 	if !closing {
-		t.waiting = append(t.waiting, change{ops, done})
+		size := durableSize(ops)
+		t.member.space.pending.Add(size)
+		t.waiting = append(t.waiting, change{ops, done, size})
 	}
 	t.mu.Unlock()
 	if closing {
@@ -121,8 +124,25 @@ func (t *Term) checked(err error) error {
 	return err
 }
 
-// Fits is store.Store's. The messages need space in the log too.
-func (t *Term) Fits(size int64) bool { return t.Store.Fits(size + size/2) }
+// Fits reports whether the leader and a majority have disk space for size more bytes of messages, in the store and in the log.
+func (t *Term) Fits(size int64) bool {
+	space := &t.member.space
+	size += size / 2
+	return t.Store.Fits(size+space.pending.Load()) && size <= space.remaining()
+}
+
+// Full reports whether the leader or a majority is short of disk space. The margin is for messages that senders already have credit for.
+func (t *Term) Full() bool {
+	space := &t.member.space
+	return t.Store.Full() || space.full.Load() || space.remaining() < t.Reserve()/8
+}
+
+// Stats returns the statistics of the leader's store, which counts as full while a majority is.
+func (t *Term) Stats() store.Stats {
+	stats := t.Store.Stats()
+	stats.Full = stats.Full || t.member.space.full.Load()
+	return stats
+}
 
 // propose puts into entries what waits.
 func (t *Term) propose() {
@@ -159,14 +179,18 @@ func (t *Term) propose() {
 // isLarge reports whether the encoding of ops may exceed maxEntry.
 func isLarge(ops []queue.Op) bool {
 	const overhead = 64 // of most operations
-	size := 0
+	return int64(overhead*len(ops))+durableSize(ops) > maxEntry
+}
+
+// durableSize returns the bytes of payloads and annotations that ops store.
+func durableSize(ops []queue.Op) (size int64) {
 	for i := range ops {
-		size += overhead + len(ops[i].Annotations)
+		size += int64(len(ops[i].Annotations))
 		if m := ops[i].Message; m != nil && m.Durable {
-			size += len(m.Payload) + len(m.Annotations)
+			size += int64(len(m.Payload) + len(m.Annotations))
 		}
 	}
-	return size > maxEntry
+	return size
 }
 
 // proposeLarge encodes one change part by part, as fast as the parts are committed. An empty entry completes it.
@@ -198,6 +222,7 @@ func (t *Term) answer() {
 			}
 		}
 		for _, c := range p.changes {
+			t.member.space.pending.Add(-c.size)
 			c.done(failed)
 		}
 		clear(p.changes) // the slice is shared with later proposals, and would keep the messages in memory

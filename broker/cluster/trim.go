@@ -34,6 +34,7 @@ func newTrimmer(m *Member, segments *raftlog.Log) *trimmer {
 
 // written is told of each append.
 func (t *trimmer) written(bytes int) {
+	t.m.space.appended.Add(int64(bytes))
 	if t.grown.Add(int64(bytes)) >= raftlog.SegmentSize {
 		give(t.wake)
 	}
@@ -73,6 +74,7 @@ func (t *trimmer) trim(log *raft.Raft) error {
 	if disk.Free < 2*disk.Reserve {
 		t.m.deleteQuarantine()
 	}
+	t.m.restoreLogReserve(disk)
 	if t.m.state.copied.Swap(false) && log.LastIndex() > 1 {
 		log.Snapshot() // a follower that has deleted the entries after the last snapshot could not continue from it
 	}

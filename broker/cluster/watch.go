@@ -95,10 +95,16 @@ func (w *watched) StoreLogs(list []*raft.Log) error {
 		size += len(l.Data)
 	}
 	w.awaitStore()
-	defer w.written(size)
 	w.m.writing.begin()
 	defer w.m.writing.end()
-	err := w.write(func() error { return w.LogStore.StoreLogs(list) })
+	store := func() error { return w.LogStore.StoreLogs(list) }
+	err := w.write(store)
+	if outOfSpace(err) && w.m.releaseLogReserve() {
+		err = w.write(store)
+	}
+	if err == nil {
+		w.written(size)
+	}
 	w.m.noRoom.Store(err != nil) // any other error ends its part
 	return err
 }
@@ -164,7 +170,7 @@ func (m *Member) watch() {
 			return
 		case <-tick.C:
 		}
-		silent := m.writing.overdue(m.opt.Watchdog) || m.applying.overdue(m.opt.Watchdog)
+		silent := m.writing.overdue(m.opt.Watchdog) || (m.applying.overdue(m.opt.Watchdog) && !m.followerWaitsForSpace())
 		if was := m.silent.Swap(silent); silent && !was {
 			m.opt.Logf("member %s: a write to its disk takes more than %v: it says nothing until that is done", m.opt.Member, m.opt.Watchdog)
 		}

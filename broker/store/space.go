@@ -124,7 +124,19 @@ func (s *Store) Full() bool { return s.full.Load() || s.deleted.Load() || s.exha
 
 // Fits reports whether the disk has space for size more bytes of messages, besides those that wait to be committed. A
 // store that is not [Store.Full] may still lack the space for a large message or transaction.
-func (s *Store) Fits(size int64) bool { return s.queued.Load()+size <= s.capacity.Load() }
+func (s *Store) Fits(size int64) bool { return size <= s.Capacity() }
+
+// Capacity returns the largest size that [Store.Fits]. It is negative if the disk is nearly full.
+func (s *Store) Capacity() int64 { return s.capacity.Load() - s.queued.Load() }
+
+// LiveBytes returns how much of queues.db is in use.
+func (s *Store) LiveBytes() int64 { return s.file.live.Load() }
+
+// Reserve returns the number of bytes that should stay free on the disk.
+func (s *Store) Reserve() int64 { return s.opt.Reserve }
+
+// WaitsForSpace reports whether a write is blocked because the disk is completely full.
+func (s *Store) WaitsForSpace() bool { return s.exhausted.Load() > 0 }
 
 // checkPresence notices files that were deleted or moved while the store has them open. What it accepted then would be
 // gone after a restart. It counts as full rather than failed, so that consumers and a backup can still read the messages.

@@ -240,6 +240,19 @@ func (l *Log) Size() int64 {
 	return size
 }
 
+// SizeAfter returns an upper bound of the bytes of the entries after index.
+func (l *Log) SizeAfter(index uint64) (size int64) {
+	l.mu.RLock()
+	defer l.mu.RUnlock()
+	if index >= l.last {
+		return 0
+	}
+	for _, s := range l.segments[max(l.find(index+1), 0):] {
+		size += s.size
+	}
+	return size
+}
+
 // Excess returns the last entry of the segments that can be deleted while at least keep bytes and the last segment remain.
 // It returns 0 if there are none.
 func (l *Log) Excess(keep int64) uint64 {

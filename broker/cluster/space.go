@@ -1,0 +1,154 @@
+package cluster
+
+import (
+	"math"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"qdrouter/broker/store"
+)
+
+// A quorumSpace limits the messages that a leader admits to those that a majority of the members can store. The leader's own
+// disk is not a sufficient limit: if the followers fill up first, no entry commits, not even the dequeues that would free space.
+//
+// Members report their capacity only once a second, so the limit is a position in the stream of appended bytes rather than a flag.
+type quorumSpace struct {
+	appended atomic.Int64 // bytes that this process has appended to its Raft log
+	pending  atomic.Int64 // message bytes that the leader has admitted and not committed yet
+	limit    atomic.Int64 // value of appended at which the followers of the best majority run out of capacity
+	full     atomic.Bool  // every majority includes a follower that reports a full disk
+}
+
+// remaining returns how many more bytes of messages a majority can store.
+func (q *quorumSpace) remaining() int64 { return q.limit.Load() - q.appended.Load() - q.pending.Load() }
+
+// unlimited is the capacity of a member whose release does not report one. It leaves room for additions.
+const unlimited = math.MaxInt64 / 2
+
+// update sets the limit from the statuses of the other members. unapplied returns the size of the log after an index.
+func (q *quorumSpace) update(others []*Status, members int, unapplied func(index uint64) int64) {
+	needed := members / 2 // followers that make a majority with the leader
+	if needed == 0 {
+		q.limit.Store(unlimited)
+		q.full.Store(false)
+		return
+	}
+	appended := q.appended.Load()
+	var capacities []int64
+	notFull := 0
+	for _, s := range others {
+		if !s.Votes || s.State == Failed || s.State == Stopped {
+			continue
+		}
+		capacity := int64(unlimited)
+		if s.Capacity != nil {
+			capacity = *s.Capacity - unapplied(s.Applied)
+		}
+		if s.Full {
+			capacity = min(capacity, 0)
+		} else {
+			notFull++
+		}
+		capacities = append(capacities, capacity)
+	}
+	if len(capacities) == 0 {
+		return // no new information, so the previous limit stays
+	}
+	slices.Sort(capacities)
+	needed = min(needed, len(capacities))
+	q.limit.Store(appended + capacities[len(capacities)-needed])
+	q.full.Store(notFull < needed)
+}
+
+const whyFollowersFull = "senders are paused because too few members have disk space: consume messages or free disk space on the full members"
+
+// updateQuorumSpace applies the statuses that the other members have just reported. Followers do so too, because they may be elected.
+func (m *Member) updateQuorumSpace(others []*Status) {
+	log, segments := m.log.Load(), m.segments.Load()
+	if log == nil || segments == nil {
+		return
+	}
+	voters := 0
+	for _, s := range servers(log) {
+		if s.Suffrage == raft.Voter {
+			voters++
+		}
+	}
+	wasFull := m.space.full.Load()
+	m.space.update(others, voters, segments.SizeAfter)
+	if m.space.full.Load() && !wasFull && log.State() == raft.Leader {
+		m.opt.Logf("member %s: %s", m.opt.Member, whyFollowersFull)
+	}
+}
+
+// transferIfDiskFull hands leadership to a member with free space when this leader's disk is nearly full.
+func (m *Member) transferIfDiskFull(log *raft.Raft) {
+	if log.State() != raft.Leader || !m.state.store.Load().Full() {
+		return
+	}
+	for _, s := range m.Members() {
+		if s.State == Ready && !s.Full {
+			m.opt.Logf("member %s: its disk is nearly full, and that of %s is not", m.opt.Member, s.Member)
+			log.LeadershipTransferToServer(raft.ServerID(s.Member), raft.ServerAddress(s.Address)).Error()
+			return
+		}
+	}
+}
+
+// outOfSpaceLimit is how long a follower may be unable to write before it considers a resync.
+const outOfSpaceLimit = 5 * time.Second
+
+// resyncFreesSpace reports whether a follower that cannot write should replace its data by a snapshot. The dequeues that would
+// free its disk are behind the entries that it cannot store, so it would otherwise wait until the leader has trimmed its log.
+// The other members must be a healthy majority, and a copy of the leader's store must fit comfortably.
+func resyncFreesSpace(own store.Stats, others []*Status, members int) bool {
+	healthy, fits := 0, false
+	for _, s := range others {
+		if s.InSync() && !s.Full {
+			healthy++
+		}
+		if s.State == Active && s.Capacity != nil {
+			fits = own.Size+own.Free >= 2*s.LiveBytes+own.Reserve
+		}
+	}
+	return fits && healthy > members/2
+}
+
+// logReserveFile occupies disk space that the Raft log takes over when another program has filled the disk, so that the log can
+// still record dequeues. The file has no content, and exists only while the member takes part in the cluster.
+const logReserveFile = "log.reserve"
+
+const maxLogReserve = 16 << 20
+
+func (m *Member) logReservePath() string { return filepath.Join(m.opt.Dir, logReserveFile) }
+
+// releaseLogReserve deletes the reserve, and reports whether there was one.
+func (m *Member) releaseLogReserve() bool { return os.Remove(m.logReservePath()) == nil }
+
+// restoreLogReserve creates the reserve if it is missing and the disk has space to spare.
+func (m *Member) restoreLogReserve(disk store.Stats) {
+	if disk.Free < disk.Reserve/2 {
+		return
+	}
+	f, err := os.OpenFile(m.logReservePath(), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if err != nil {
+		return // it exists, or the next pass tries again
+	}
+	defer f.Close()
+	if outOfSpace(syscall.Fallocate(int(f.Fd()), 0, 0, min(disk.Reserve/8, maxLogReserve))) { // without fallocate, the file stays empty
+		m.releaseLogReserve()
+	}
+}
+
+// followerWaitsForSpace reports whether this member is a follower whose store lacks disk space. Unlike a member with a hanging
+// disk it stays in contact with the others, which it needs for a resync.
+func (m *Member) followerWaitsForSpace() bool {
+	log, opened := m.log.Load(), m.state.store.Load()
+	return log != nil && log.State() == raft.Follower && opened != nil && opened.WaitsForSpace()
+}
