@@ -15,33 +15,32 @@ const (
 	annotationTrace   = "x-opt-qd.trace"
 	annotationClass   = "x-opt-qd.class"
 
-	annotationExchanges = "x-opt-qd.exchanges" // ours: for 1.19 it is the user's, and is passed on
-	annotationRequester = "x-opt-qd.requester" // likewise; the user who sent a management request (MG 9)
+	annotationExchanges = "x-opt-qd.exchanges" // These two are unknown to Qpid Dispatch 1.19, which forwards them as the user's.
+	annotationRequester = "x-opt-qd.requester" // the user who sent a management request (MG 9)
 )
 
-// annotations are what a message's annotations section holds: entries of the user and entries
-// of routers. The slices alias the message.
+// A Section is the parsed message-annotations section of a message: the user's entries and the routers'. Its slices alias the
+// message.
 type annotations struct {
-	section amqp.Raw // the whole map; nil without a section
-	user    int      // entries that are the user's
-	routers bool     // there are router entries, to be replaced or dropped
+	section amqp.Raw // the encoded map; nil if the message has no such section
+	user    int      // number of the user's entries
+	routers bool     // the section has router entries, which must be replaced or removed
 	stream  bool
 
 	to, ingress []byte
 	requester   []byte
 	hasIngress  bool
 	trace       amqp.Raw
-	hops        int // entries of trace
+	hops        int // length of the trace
 	phase       byte
-	exchanges   int // that have sent the message on, but for the first (RT X2)
+	exchanges   int // number of exchanges that have forwarded the message, not counting the first (RT X2)
 }
 
 func invalidAnnotations(text string) *amqp.Error {
 	return &amqp.Error{Condition: amqp.ErrCondInvalidField, Description: text}
 }
 
-// read takes in an annotations map. With strip the router entries are only noted as being
-// there (RT F81).
+// Parse reads an annotations map. With strip, it only notes that router entries are present (RT F81).
 func (n *annotations) read(section amqp.Raw, strip bool) *amqp.Error {
 	n.section = section
 	it, err := amqp.IterMap(section)
@@ -89,7 +88,7 @@ func (n *annotations) read(section amqp.Raw, strip bool) *amqp.Error {
 			}
 			n.trace = v
 		case annotationPhase:
-			if p, ok := v.Int(); ok && (p >= 0 && p <= 9 || p == address.FallbackPhase-'0') {
+			if p, ok := v.Int(); ok && ((p >= 0 && p <= 9) || p == address.FallbackPhase-'0') {
 				n.phase = byte(p)
 			}
 		case annotationStream:
@@ -104,8 +103,8 @@ func (n *annotations) read(section amqp.Raw, strip bool) *amqp.Error {
 	}
 }
 
-// isRouterKey reports whether an entry is a router's. Other keys of the prefix are the user's;
-// the last two are obsolete (RT F82).
+// isRouterKey reports whether an entry belongs to the routers. Other keys with the prefix are the user's. The class key and the
+// bare prefix are obsolete (RT F82).
 func isRouterKey(key []byte) bool {
 	if len(key) < len(annotationPrefix) || string(key[:len(annotationPrefix)]) != annotationPrefix {
 		return false
@@ -118,8 +117,7 @@ func isRouterKey(key []byte) bool {
 	return false
 }
 
-// symbolText returns the octets of a symbol, nil for other values. A key that is a string is the
-// user's, whatever it says (IR 5.3).
+// SymbolText returns the bytes of an encoded symbol, or nil for any other type. A key of type string is always the user's (IR 5.3).
 func symbolText(v amqp.Raw) []byte {
 	switch {
 	case len(v) >= 2 && v[0] == 0xa3:
@@ -130,6 +128,7 @@ func symbolText(v amqp.Raw) []byte {
 	return nil
 }
 
+// StringText returns the bytes of an encoded string, and whether v is one.
 func stringText(v amqp.Raw) ([]byte, bool) {
 	switch {
 	case len(v) >= 2 && v[0] == 0xa1:
@@ -140,7 +139,7 @@ func stringText(v amqp.Raw) ([]byte, bool) {
 	return nil, false
 }
 
-// appendUser appends the user's entries and returns how many they are.
+// appendUser appends the user's entries and returns their number.
 func (n *annotations) appendUser(b []byte) ([]byte, int) {
 	if n.section == nil {
 		return b, 0
@@ -162,8 +161,7 @@ func (n *annotations) appendUser(b []byte) ([]byte, int) {
 	}
 }
 
-// stripped appends the annotations section that a message leaves with when no router entries
-// may go out: none at all without user entries (RT F81).
+// AppendStripped appends the section without router entries. It appends nothing if there are no user entries (RT F81).
 func (n *annotations) stripped(b []byte) []byte {
 	if n.user == 0 {
 		return b
@@ -174,14 +172,13 @@ func (n *annotations) stripped(b []byte) []byte {
 	return amqp.EndMap(b, mark, count)
 }
 
-// annotated appends the annotations section with this router's entries: to is the address the
-// message was sent to, node is area and id of this router (RT F80); "" leaves ingress and trace to the next
-// one (RT F84).
+// AppendAnnotated appends the section with this router's entries (RT F80). to is the message's address, and node is the router's
+// "area/id". An empty node leaves ingress and trace to the next router (RT F84).
 func (n *annotations) annotated(b, to []byte, phase byte, node string) []byte {
 	b = append(b, 0, 0x53, amqp.CodeMessageAnnotations)
 	b, mark := amqp.BeginCompound(b)
 	b, count := n.appendUser(b)
-	if n.exchanges > 0 { // before what 1.19 knows: behind it, it would be lost there (IR 5.3)
+	if n.exchanges > 0 { // 1.19 drops unknown entries that follow its own (IR 5.3)
 		b = amqp.AppendInt(amqp.AppendSymbol(b, annotationExchanges), int32(n.exchanges))
 		count++
 	}
@@ -215,7 +212,7 @@ func (n *annotations) annotated(b, to []byte, phase byte, node string) []byte {
 	b, list := amqp.BeginCompound(b)
 	hops := 0
 	if n.trace != nil {
-		it, _ := amqp.IterList(n.trace) // read checked it
+		it, _ := amqp.IterList(n.trace) // Parse has validated it
 		for {
 			e, ok := it.Next()
 			if !ok {

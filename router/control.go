@@ -8,8 +8,8 @@ import (
 	"qdrouter/router/linkstate"
 )
 
-// decodeControl reads a message of the router control protocol (IR 2.3). Keys may be strings or
-// symbols, integers of any width; keys that are not known are ignored (IR 2.4).
+// Decode parses a message of the router control protocol (IR 2.3). Keys may be strings or symbols, and integers may have any width.
+// Unknown keys are ignored (IR 2.4).
 func decodeControl(msg []byte) (linkstate.Message, error) {
 	m, err := amqp.DecodeMessage(msg)
 	if err != nil {
@@ -18,7 +18,7 @@ func decodeControl(msg []byte) (linkstate.Message, error) {
 	op, _ := m.ApplicationProperties.Get(linkstate.KeyOpcode)
 	body, ok := m.Body.(amqp.Map)
 	if !ok {
-		return nil, fmt.Errorf("body of %v is no map", op)
+		return nil, fmt.Errorf("the body of %v is not a map", op)
 	}
 	d := controlBody{body: body}
 	var out linkstate.Message
@@ -83,11 +83,11 @@ func decodeControl(msg []byte) (linkstate.Message, error) {
 	return out, d.err
 }
 
-// errIgnored marks messages that are dropped without a word: of opcodes that are not known (IR 2.3),
-// and those about addresses that lack what they must have (IR 2.4).
+// ErrIgnored marks messages that are dropped silently: those with an unknown opcode (IR 2.3), and mobile-address messages that lack
+// a mandatory field (IR 2.4).
 var errIgnored = errors.New("ignored")
 
-// mobile reports whether a message is about addresses, and so has symbols as its keys.
+// isMobileAddressMessage reports whether m is a MAR or MAU. These use symbols as keys.
 func mobile(m linkstate.Message) bool {
 	switch m.(type) {
 	case *linkstate.MAR, *linkstate.MAU:
@@ -96,7 +96,7 @@ func mobile(m linkstate.Message) bool {
 	return false
 }
 
-// controlBody reads the values of a body and keeps the first thing that is missing.
+// A bodyReader reads the fields of a message body, and records the first mandatory field that is missing.
 type controlBody struct {
 	body      amqp.Map
 	malformed bool
@@ -131,7 +131,7 @@ func (d *controlBody) mustInt(key string) int64 {
 	return n
 }
 
-// list returns a list of strings: nil when it is absent, not nil when it is empty.
+// list returns a list of strings. It is nil only if the field is absent or malformed.
 func (d *controlBody) list(key string) []string {
 	v := d.value(key)
 	if v == nil {
@@ -157,6 +157,7 @@ func (d *controlBody) mustList(key string) []string {
 	return l
 }
 
+// asString returns the text of a string, symbol or binary, and "" for any other type.
 func text(v any) string {
 	switch v := v.(type) {
 	case string:
@@ -169,8 +170,7 @@ func text(v any) string {
 	return ""
 }
 
-// encodeControl writes a control message as 1.19 does, octet for octet (IR 2.1, 2.3, 2.16). node
-// is area and id of this router.
+// Encode returns a control message exactly as Qpid Dispatch 1.19 encodes it (IR 2.1, 2.3, 2.16). node is this router's "area/id".
 func encodeControl(to string, m linkstate.Message, node string) []byte {
 	w := controlWriter{symbols: mobile(m)}
 	b := &w.b
@@ -277,15 +277,15 @@ func encodeControl(to string, m linkstate.Message, node string) []byte {
 	return w.b
 }
 
-// controlWriter writes compounds in their 32-bit forms, as 1.19 does.
+// A compoundWriter encodes lists and maps in their 32-bit forms, as 1.19 does.
 type controlWriter struct {
 	b       []byte
-	symbols bool // keys are symbols and numbers long: MAR and MAU
+	symbols bool // keys are symbols and numbers are longs, as in MAR and MAU
 	open    []openCompound
 }
 
 type openCompound struct {
-	at    int // of the size field
+	at    int // offset of the size field
 	items uint32
 }
 

@@ -70,7 +70,7 @@ func (e *end) sendMany(n, size int, settled bool) (list []*sent) {
 	return list
 }
 
-const refusedForMemory = `rejected amqp:resource-limit-exceeded "the messages that wait in the router take all of its messageMemory" settled`
+const refusedForMemory = `rejected amqp:resource-limit-exceeded "queued messages have reached the router's messageMemory limit" settled`
 
 // TestMemoryCredit: when much waits for a consumer and memory is scarce, those who send to it get no
 // more credit until it has taken some; those who send to others notice nothing.
@@ -169,7 +169,7 @@ func TestMemoryOfParts(t *testing.T) {
 		p.more([]byte(plain(strings.Repeat("x", 30000))[:20000]))
 		parts = append(parts, p)
 	}
-	if n := int64(half.c.account.kept.Load()); n == 0 || n > g.r.budget.partsMax(&partial{}) {
+	if n := int64(half.c.account.kept.Load()); n == 0 || n > g.r.partialLimit(&partial{}) {
 		t.Errorf("%d octets are kept of messages that have come in part", n)
 	}
 	last := parts[len(parts)-1] // there was no room for it

@@ -2,8 +2,7 @@ package router
 
 import "fmt"
 
-// stuckAfter is the age at which a delivery counts as stuck, and the time without credit after
-// which a link counts as blocked, in seconds (RT S4, S5).
+// stuckAfter returns the age in seconds at which a delivery counts as stuck, and a link without credit as blocked (RT S4, S5).
 func (r *Router) stuckAfter() uint32 {
 	if r.opts.TestHooks {
 		return 3
@@ -11,8 +10,7 @@ func (r *Router) stuckAfter() uint32 {
 	return 10
 }
 
-// sweep counts stuck deliveries and finds blocked links. What has finished since is no longer
-// counted by the next sweep.
+// scanStuckDeliveries recounts the stuck deliveries of all links and finds blocked links.
 func (r *Router) sweep(now int64) {
 	before := uint32(max(0, now/1e9-int64(r.stuckAfter())))
 	links, _ := r.links.all()
@@ -25,7 +23,7 @@ func (r *Router) sweepLink(l *link, before uint32, now int64) {
 	c := l.conn
 	s := c.lock()
 	for l.age(before) {
-		c.unlock() // others may have waited for it
+		c.unlock() // lets waiting goroutines use the connection
 		c.lock()
 	}
 	was, without := l.counts.Stuck, false
@@ -49,8 +47,8 @@ func (r *Router) sweepLink(l *link, before uint32, now int64) {
 	}
 }
 
-// whose tells of a link what somebody on call looks for. It may be asked before the core has
-// decided about the link, which is when its address is written.
+// describeLink identifies a link and its peer for a log line. It uses the address of the attach, because the core may not have
+// resolved the link yet.
 func (c *sender) whose(l *link) string {
 	var address string
 	if l.in != nil {
@@ -61,6 +59,7 @@ func (c *sender) whose(l *link) string {
 	return fmt.Sprintf(": address=%s container=%s host=%s", address, c.ContainerID(), c.o.Host)
 }
 
+// updateBlocked sets whether the link counts as blocked, and logs when it becomes so. without is true if it has no credit now.
 func (c *sender) sweepBlocked(l *link, without bool, now int64) {
 	if !without || l.zeroAt == 0 || l.waypoint || l.far != nil { // a waypoint is often idle; a broker link mirrors its client's
 		l.blocked = false
@@ -74,13 +73,13 @@ func (c *sender) sweepBlocked(l *link, without bool, now int64) {
 	}
 }
 
-// Deliveries are in the order in which they came, so the old ones are the first. Those that a sweep has found
-// to be old are counted: the next looks only at what comes after them.
+// Deliveries are listed in order of arrival, so the old ones come first. A scan marks and counts them, and the next scan continues
+// after the last marked one.
 
-// sweepAtOnce is how many deliveries a sweep looks at before others may have the connection.
+// scanBatchSize is how many deliveries a scan visits before it releases the connection's lock.
 const sweepAtOnce = 500
 
-// age has the link find what of it has become old.
+// markOld marks the deliveries that arrived before a second on the router's clock. If more is true, the caller must call it again.
 func (l *link) age(before uint32) (more bool) {
 	if l.in != nil {
 		return l.in.age(before)
@@ -88,8 +87,6 @@ func (l *link) age(before uint32) (more bool) {
 	return l.out.age(before)
 }
 
-// age finds what has become old since: what came before that second. It reports whether there may be
-// more, and is to be called again then.
 func (out *outLink) age(before uint32) (more bool) {
 	if out.queue.age(before) {
 		return true
@@ -109,7 +106,6 @@ func (out *outLink) age(before uint32) (more bool) {
 	return true
 }
 
-// age does the same for what has come.
 func (in *inLink) age(before uint32) (more bool) {
 	d := in.first
 	if in.aged != nil {

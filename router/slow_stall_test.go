@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 
 	"qdrouter/amqp"
+	"qdrouter/router/internal/slowconsumer"
 )
 
 // waysToStand are the ways in which a consumer that has credit takes nothing. on makes it go on.
@@ -344,11 +345,11 @@ func TestSlowIsNoStanding(t *testing.T) {
 		slow.w.untaken.Store(int64(1000 - i))
 		slow.later(int64(i) * standAfter)
 	}
-	if r.out().stands {
+	if r.out().slowState() >= slowconsumer.Unwritable {
 		t.Error("a slow one counts as standing still")
 	}
 	slow.later(10 * standAfter)
-	if !r.out().stands {
+	if r.out().slowState() < slowconsumer.Unwritable {
 		t.Error("it does not count as standing still when it takes nothing any more")
 	}
 }

@@ -3,34 +3,11 @@ package router
 import (
 	"fmt"
 	"strings"
-	"time"
 
 	"qdrouter/amqp"
 )
 
-// traceFrame writes one frame to the PROTOCOL log (CFG G12).
-func (c *Conn) traceFrame(out bool, channel uint16, p amqp.Performative, payload []byte) {
-	arrow := "<-"
-	if out {
-		arrow = "->"
-	}
-	text := fmt.Sprintf("[C%d]:FRAME: %d %s ", c.o.ID, channel, arrow)
-	if p == nil {
-		text += "(EMPTY FRAME)"
-	} else {
-		text += performativeText(p)
-	}
-	if len(payload) > 0 {
-		shown := maskPasswords(payload[:min(len(payload), maxTraced+1)])
-		text += fmt.Sprintf(" (%d) %s", len(payload), printable(shown, maxTraced))
-	}
-	c.r.opts.Log.Log("PROTOCOL", Trace, text)
-}
-
-// maxTraced is how many octets of a payload are in the log.
-const maxTraced = 1024
-
-// printable shows octets, those that do not print as \xNN, up to max of them.
+// Quote returns up to max bytes of b in quotes, with unprintable bytes as \xNN.
 func printable(b []byte, max int) string {
 	var s strings.Builder
 	s.WriteByte('"')
@@ -49,7 +26,7 @@ func printable(b []byte, max int) string {
 	return s.String()
 }
 
-// traceText gathers the fields of a performative that are present.
+// A fieldList formats the fields of a performative that are present.
 type traceText struct {
 	b strings.Builder
 	n int
@@ -83,7 +60,7 @@ func (t *traceText) err(e *amqp.Error) {
 	}
 }
 
-// traceValue renders a value as Proton's traces do.
+// Value formats an AMQP value as Proton's traces do. It masks secrets in maps.
 func traceValue(v any) string {
 	switch v := v.(type) {
 	case nil:
@@ -94,7 +71,7 @@ func traceValue(v any) string {
 		return printable([]byte(v), 2047)
 	case amqp.Symbol:
 		for _, r := range v {
-			if !(r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || r == '-') {
+			if !((r >= 'a' && r <= 'z') || (r >= 'A' && r <= 'Z') || (r >= '0' && r <= '9') || r == '-') {
 				return ":" + printable([]byte(v), 2047)
 			}
 		}
@@ -189,6 +166,7 @@ func targetText(s *amqp.Target) string {
 	return "@target(41) [" + t.b.String() + "]"
 }
 
+// Performative formats a performative as Proton's traces do.
 func performativeText(p amqp.Performative) string {
 	var t traceText
 	name, code := "", 0
@@ -277,178 +255,4 @@ func performativeText(p amqp.Performative) string {
 		t.err(p.Error)
 	}
 	return fmt.Sprintf("@%s(%d) [%s]", name, code, t.b.String())
-}
-
-// SetTrace switches the frame trace of one connection, whatever the level of PROTOCOL (CFG G6).
-func (r *Router) SetTrace(id uint64, on bool) error {
-	r.connMu.Lock()
-	c := r.conns[id]
-	r.connMu.Unlock()
-	switch {
-	case c == nil && r.visitors.get(id) == nil:
-		return ErrNotFound
-	case c == nil && on:
-		return errVisitorTrace
-	case c == nil:
-		return nil
-	}
-	c.trace.Store(on)
-	return nil
-}
-
-// SetProtocolTrace switches the frame trace of all connections, those to come included.
-func (r *Router) SetProtocolTrace(on bool) {
-	if r.traceAll.Swap(on) == on {
-		return
-	}
-	for _, c := range r.allConns() {
-		c.trace.Store(on)
-	}
-}
-
-func (r *Router) traceNew(c *Conn) {
-	if r.traceAll.Load() {
-		c.trace.Store(true)
-		c.out.eng.Trace = c.traceFrame
-	}
-}
-
-// messageLog is which fields of a message a connection logs (CFG G13).
-type messageLog uint32
-
-// messageFields are the components in the order they are logged.
-var messageFields = [...]string{
-	"message-id", "user-id", "to", "subject", "reply-to", "correlation-id", "content-type",
-	"content-encoding", "absolute-expiry-time", "creation-time", "group-id", "group-sequence",
-	"reply-to-group-id", "app-properties",
-}
-
-// parseMessageLog reads messageLoggingComponents; words it does not know are ignored.
-func parseMessageLog(s string) messageLog {
-	var set messageLog
-	for _, word := range strings.Split(s, ",") {
-		switch word = strings.TrimSpace(word); word {
-		case "none":
-			return 0
-		case "all":
-			return 1<<len(messageFields) - 1
-		}
-		for i, name := range messageFields {
-			if name == word {
-				set |= 1 << i
-			}
-		}
-	}
-	return set
-}
-
-// UnknownMessageComponents returns the words of a messageLoggingComponents value that name no component.
-func UnknownMessageComponents(components string) (unknown []string) {
-	for word := range strings.SplitSeq(components, ",") {
-		if word = strings.TrimSpace(word); word != "" && word != "none" && parseMessageLog(word) == 0 {
-			unknown = append(unknown, word)
-		}
-	}
-	return unknown
-}
-
-// logMessage writes the line for a message received or sent, when it is wanted. payload is the
-// whole message, or as much of it as has arrived.
-func (c *Conn) logMessage(verb, link, source, target string, payload []byte, complete bool) {
-	if c.messageLog == 0 || !c.r.opts.Log.Enabled("MESSAGE", Trace) {
-		return
-	}
-	s, err := amqp.WalkMessage(payload, amqp.DepthApplicationProperties, complete)
-	if err != nil && err != amqp.ErrNeedMore { // of a head that is cut off the sections before that
-		return
-	}
-	c.r.logf("MESSAGE", Trace, "[C%d]: %s Message{%s} on link '%s' (%s -> %s)",
-		c.o.ID, verb, c.messageText(payload, &s), link, source, target)
-}
-
-func (c *Conn) messageText(payload []byte, s *amqp.Sections) string {
-	var p amqp.Properties
-	if s.Properties.Present() {
-		if _, err := p.Decode(payload[s.Properties.Start:s.Properties.End]); err != nil {
-			return ""
-		}
-	}
-	var parts []string
-	add := func(i int, v any) {
-		if c.messageLog&(1<<i) != 0 && v != nil {
-			parts = append(parts, messageFields[i]+"="+messageValue(v))
-		}
-	}
-	add(0, p.MessageID)
-	if p.UserID != nil {
-		add(1, p.UserID)
-	}
-	add(2, optString(p.To))
-	add(3, optString(p.Subject))
-	add(4, optString(p.ReplyTo))
-	add(5, p.CorrelationID)
-	if p.ContentType != "" {
-		add(6, p.ContentType)
-	}
-	if p.ContentEncoding != "" {
-		add(7, p.ContentEncoding)
-	}
-	if p.AbsoluteExpiryTime.Set {
-		add(8, p.AbsoluteExpiryTime.V)
-	}
-	if p.CreationTime.Set {
-		add(9, p.CreationTime.V)
-	}
-	add(10, optString(p.GroupID))
-	if p.GroupSequence.Set {
-		add(11, p.GroupSequence.V)
-	}
-	add(12, optString(p.ReplyToGroupID))
-	if s.ApplicationProperties.Present() {
-		if v, err := s.ApplicationProperties.Value(payload).Value(); err == nil {
-			add(13, v)
-		}
-	}
-	return strings.Join(parts, ", ")
-}
-
-func optString(o amqp.Opt[string]) any {
-	if !o.Set {
-		return nil
-	}
-	return o.V
-}
-
-// messageValue renders a value as the old router does.
-func messageValue(v any) string {
-	switch v := v.(type) {
-	case bool:
-		if v {
-			return "T"
-		}
-		return "F"
-	case string:
-		return printable([]byte(v), 2047)
-	case amqp.Symbol:
-		return ":" + printable([]byte(v), 2047)
-	case amqp.Timestamp:
-		return time.UnixMilli(int64(v)).Format(`"2006-01-02 15:04:05.000 -0700"`)
-	case []byte:
-		return "b" + printable(v, 2047)
-	case amqp.UUID:
-		return fmt.Sprintf("%x-%x-%x-%x-%x", v[0:4], v[4:6], v[6:8], v[8:10], v[10:])
-	case amqp.Map:
-		parts := make([]string, len(v))
-		for i, e := range v {
-			parts[i] = messageValue(e.Key) + "=" + messageValue(maskSecret(e))
-		}
-		return "{" + strings.Join(parts, ", ") + "}"
-	case amqp.List:
-		parts := make([]string, len(v))
-		for i, x := range v {
-			parts[i] = messageValue(x)
-		}
-		return "[" + strings.Join(parts, ", ") + "]"
-	}
-	return fmt.Sprint(v)
 }

@@ -1,0 +1,97 @@
+package router
+
+import (
+	"time"
+
+	"qdrouter/amqp"
+)
+
+// nextTick returns the connection's earliest deadline, or 0 if it has none.
+func (r *Router) nextTick(c *Conn) int64 {
+	at := sooner(c.lookAt.Load(), c.laneDue.Load())
+	if c.o.IdleTimeout > 0 {
+		awake := r.awake.Load()
+		at = sooner(at, max(c.lastRead.Load(), awake)+int64(c.o.IdleTimeout))
+		if since := c.frameSince.Load(); since != 0 {
+			at = sooner(at, max(since, awake)+frameIdles*int64(c.o.IdleTimeout))
+		}
+	}
+	if hb := c.heartbeat.Load(); hb > 0 {
+		at = sooner(at, c.lastWrite.Load()+hb)
+	}
+	return at
+}
+
+// tick handles the connection's deadlines, and returns the next one in nanoseconds on the router's clock.
+func (c *Conn) tick(now int64) (next int64) {
+	if c.expired.Load() != nil { // the close frame was not written in time
+		c.wire.Cut()
+		return 0
+	}
+	if why := c.silence(now); why != "" {
+		// Unread data means that this router is late, not the peer. The reader records the time before it empties the socket, so
+		// the timeout is checked again after the socket is found empty.
+		if c.wire.Unread() {
+			return now + int64(lateReader)
+		}
+		if why = c.silence(now); why != "" {
+			return c.timeOut(why, now)
+		}
+	}
+	if hb := c.heartbeat.Load(); hb > 0 && now-c.lastWrite.Load() >= hb {
+		b := c.r.newBatch()
+		s := c.lock()
+		if !s.writing && !s.dead && !s.eng.CloseSent() {
+			s.eng.Heartbeat()
+		}
+		c.lastWrite.Store(now)
+		s.flushAndUnlock(b)
+		b.run()
+		b.done()
+	}
+	c.lookAtStalls(now)
+	c.openLanes(now)
+	return c.r.nextTick(c)
+}
+
+// lateReaderGrace postpones the idle timeout of a connection whose socket has unread data.
+const lateReader = 100 * time.Millisecond
+
+// idleTimeoutReason returns why the connection has timed out, or "" if it has not (CFG L10). Time during which the router itself
+// was suspended does not count.
+func (c *Conn) silence(now int64) string {
+	idle := int64(c.o.IdleTimeout)
+	if idle == 0 {
+		return ""
+	}
+	awake := c.r.awake.Load()
+	if now-max(c.lastRead.Load(), awake) >= idle {
+		return "local-idle-timeout expired"
+	}
+	if since := c.frameSince.Load(); since != 0 && now-max(since, awake) >= frameIdles*idle {
+		return "frame not complete in time"
+	}
+	return ""
+}
+
+// frameIdleTimeouts is the number of idle timeouts within which a frame must be complete (CFG R33).
+const frameIdles = 10
+
+// closeTimedOut sends a close frame and drops the socket without waiting for the peer's reply (CFG L10). It returns the deadline
+// for writing that frame.
+func (c *Conn) timeOut(why string, now int64) (next int64) {
+	e := &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded, Description: why}
+	c.expired.Store(e)
+	b := c.r.newBatch()
+	s := c.lock()
+	s.eng.Close(e)
+	stuck := s.writing
+	s.cutWhenOut = true
+	s.flushAndUnlock(b)
+	b.run()
+	b.done()
+	if stuck {
+		c.wire.Cut()
+	}
+	return now + int64(closeWait)
+}
