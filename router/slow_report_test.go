@@ -1,0 +1,71 @@
+package router
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// slowConsumerEvents returns the addresses of the SlowConsumer events, with the number of events for each.
+func slowConsumerEvents(r *Router) map[string]uint64 {
+	counts := map[string]uint64{}
+	events, _ := r.Events()
+	for _, e := range events {
+		if e.What == SlowConsumer {
+			counts[e.Address] += e.Count
+		}
+	}
+	return counts
+}
+
+// Each delivery that the router releases on behalf of a blocked consumer is counted, and one event names the address.
+func TestReleasesForASlowConsumerAreReported(t *testing.T) {
+	g := newRig(t, nil)
+	slow := g.peer(nil)
+	slow.receiver("q", 1000)
+	slow.w.fill(0)
+	publisher := g.peer(nil).sender("q")
+	var all []*sent
+	for publisher.l.Credit() > 0 {
+		all = append(all, publisher.send(large))
+	}
+	g.run()
+	if n := g.r.Stats().SlowConsumerSettlements; n != 0 || len(slowConsumerEvents(g.r)) != 0 {
+		t.Fatalf("%d settlements and events %v before the consumer counts as slow", n, slowConsumerEvents(g.r))
+	}
+	slow.later(2 * giveUpAfter)
+	var released uint64
+	for _, d := range all {
+		if len(d.said) > 0 {
+			released++
+		}
+	}
+	if n := g.r.Stats().SlowConsumerSettlements; released == 0 || n != released {
+		t.Errorf("%d settlements were counted, and %d deliveries released", n, released)
+	}
+	if events := slowConsumerEvents(g.r); events["q"] != 1 {
+		t.Errorf("the events are %v, want one for q", events)
+	}
+}
+
+// So is each copy of a multicast that is settled without the outcome of an unresponsive consumer.
+func TestBypassedCopiesAreReported(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newRig(t, nil, sharedAddresses...)
+		g.peer(nil).receiver("all", 10000)
+		good := g.peer(nil).receiver("all", 10000)
+		all := publish(g.peer(nil).sender("all"), good, 1000, 1500*time.Millisecond, "all")
+		var settled uint64
+		for _, d := range all {
+			if len(d.said) > 0 {
+				settled++
+			}
+		}
+		if n := g.r.Stats().SlowConsumerSettlements; settled == 0 || n != settled {
+			t.Errorf("%d settlements were counted, and %d deliveries settled", n, settled)
+		}
+		if events := slowConsumerEvents(g.r); events["all"] != 1 {
+			t.Errorf("the events are %v, want one for all", events)
+		}
+	})
+}
