@@ -7,8 +7,8 @@ import (
 	"os"
 
 	"qdrouter/broker/cluster"
-	"qdrouter/management/client/cli"
-	"qdrouter/management/client/tool"
+	"qdrouter/internal/tools/cli"
+	"qdrouter/internal/tools/tool"
 )
 
 // version is set by the linker.

@@ -9,7 +9,7 @@ import (
 	"qdrouter/broker/cluster"
 	"qdrouter/broker/store"
 	"qdrouter/internal/backupfile"
-	"qdrouter/management/client/cli"
+	"qdrouter/internal/tools/cli"
 )
 
 func restore(out io.Writer, file, dir string) error {

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"qdrouter/management/client/cli"
+	"qdrouter/internal/tools/cli"
 )
 
 func run(args ...string) (status int, out, errs string) {

@@ -6,8 +6,8 @@ import (
 	"os"
 	"runtime"
 
-	"qdrouter/management/client/cli"
-	"qdrouter/management/client/tool"
+	"qdrouter/internal/tools/cli"
+	"qdrouter/internal/tools/tool"
 )
 
 // version is set by the linker.

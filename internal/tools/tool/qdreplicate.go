@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"qdrouter/config"
+	"qdrouter/internal/tools/cli"
+	"qdrouter/internal/tools/report"
 	"qdrouter/management/client"
-	"qdrouter/management/client/cli"
-	"qdrouter/management/client/report"
 )
 
 // Qdreplicate returns the command that shows the replicas of queues between sites, and promotes them.

@@ -5,9 +5,9 @@ import (
 	"time"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/tools/cli"
+	"qdrouter/internal/tools/report"
 	"qdrouter/management/client"
-	"qdrouter/management/client/cli"
-	"qdrouter/management/client/report"
 )
 
 // usualPause is between the draws of --top.

@@ -14,8 +14,8 @@ import (
 
 	"qdrouter/config"
 	"qdrouter/internal/backupfile"
+	"qdrouter/internal/tools/cli"
 	"qdrouter/management/client"
-	"qdrouter/management/client/cli"
 )
 
 // checkBackupFlags refuses the options that a backup would ignore, and --broker without a backup.

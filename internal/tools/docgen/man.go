@@ -5,8 +5,8 @@ import (
 	"strings"
 
 	"qdrouter/config"
-	"qdrouter/management/client/cli"
-	"qdrouter/management/client/tool"
+	"qdrouter/internal/tools/cli"
+	"qdrouter/internal/tools/tool"
 )
 
 // manPages returns the man pages by file name. usage is what qdrouterd prints for

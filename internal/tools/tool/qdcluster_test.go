@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"qdrouter/management/client/cli"
+	"qdrouter/internal/tools/cli"
 )
 
 // What is shown begins as qpid-cluster's output did, which scripts read.

@@ -12,8 +12,8 @@ import (
 
 	"golang.org/x/term"
 
+	"qdrouter/internal/tools/cli"
 	"qdrouter/management/client"
-	"qdrouter/management/client/cli"
 	"qdrouter/security"
 )
 

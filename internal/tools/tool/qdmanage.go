@@ -5,8 +5,8 @@ import (
 	"strings"
 
 	"qdrouter/config"
-	"qdrouter/management/client/cli"
-	"qdrouter/management/client/manage"
+	"qdrouter/internal/tools/cli"
+	"qdrouter/internal/tools/manage"
 )
 
 // Qdmanage returns the command that reads and changes the management entities

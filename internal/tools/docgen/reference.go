@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"qdrouter/config"
-	"qdrouter/management/client/report"
+	"qdrouter/internal/tools/report"
 )
 
 const generated = "*Generated from the schema by `make docs`. Do not edit.*\n"

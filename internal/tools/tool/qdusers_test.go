@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"qdrouter/management/client/cli"
+	"qdrouter/internal/tools/cli"
 )
 
 // What the command does to the file is the security package's; here is what it says, and that a password is never

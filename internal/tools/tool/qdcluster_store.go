@@ -10,8 +10,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"qdrouter/internal/backupfile"
+	"qdrouter/internal/tools/cli"
 	"qdrouter/management/client"
-	"qdrouter/management/client/cli"
 )
 
 // Stores are the operations on the dataDir of a stopped router. Each prints its own report. The program provides them, so

@@ -13,8 +13,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"qdrouter/config"
+	"qdrouter/internal/tools/cli"
 	"qdrouter/management/client"
-	"qdrouter/management/client/cli"
 )
 
 // A clusterTool is one run of qdcluster.

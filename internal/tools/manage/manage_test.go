@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	"qdrouter/internal/tools/cli"
 	"qdrouter/management/client"
-	"qdrouter/management/client/cli"
 )
 
 const prefix = "org.apache.qpid.dispatch."

@@ -1,6 +1,6 @@
 // Command docgen writes the reference pages of docs/reference and the man pages of
 // docs/man. They come from the schema in
-// package config, from the command lines in management/client/tool, and from what
+// package config, from the command lines in internal/tools/tool, and from what
 // qdrouterd prints for --help. Run it from the root of the repository, as "make
 // docs" does; a test fails when what it would write is not what is there.
 package main
