@@ -1,4 +1,5 @@
-// Command qdcluster shows the cluster that has a router's queues, and runs it, as qpid-cluster did that of the C++ broker.
+// Command qdcluster inspects and administers the cluster that replicates a router's queues, as qpid-cluster did for the Qpid C++
+// broker.
 package main
 
 import (
@@ -35,9 +36,9 @@ func markClean(out io.Writer, dir string) error {
 	switch {
 	case err != nil:
 	case r.Cluster == "":
-		fmt.Fprintln(out, "The store is clean already, and part of no cluster.")
+		fmt.Fprintln(out, "The store is already clean: it does not belong to a cluster.")
 	default:
-		fmt.Fprintf(out, "The store is clean, with %d messages: all up to entry %d. Start the other members with an empty dataDir.\n", r.Messages, r.Last)
+		fmt.Fprintf(out, "The store is clean, with %d messages, up to log entry %d. Start the other members with an empty dataDir.\n", r.Messages, r.Last)
 	}
 	return err
 }

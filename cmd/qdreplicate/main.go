@@ -1,4 +1,4 @@
-// Command qdreplicate shows the copies of queues between sites, and has one site take the place of another.
+// Command qdreplicate shows the replicas of queues between sites, and promotes them for a site failover.
 package main
 
 import (

@@ -12,16 +12,16 @@ import (
 	"syscall"
 )
 
-// A daemon is made of three processes that run this program with the same
+// Daemonizing takes three processes, which run this program with the same
 // arguments (CFG A20, A24):
 //
-//	parent   waits at the pipe, says what comes out of it, exits
+//	parent   waits on the status pipe, prints any error from it, exits
 //	leader   starts a session, then the daemon, exits
-//	daemon   has no terminal and, leading no session, gets none
+//	daemon   is not a session leader, so it cannot acquire a terminal
 //
-// The environment variable stageVar tells the last two who they are; descriptor
+// The environment variable stageVar gives the last two their role; descriptor
 // 3 is their end of the pipe. The daemon writes `ok` there once its configuration
-// is applied (CFG A16), or the reason why not.
+// is applied (CFG A16), or else the reason for the failure.
 const (
 	stageVar    = "QDROUTERD_DAEMON_STAGE"
 	stageLeader = "leader"
@@ -53,7 +53,7 @@ func (c *command) runDaemon() int {
 	return c.run(report)
 }
 
-// daemonParent starts the daemon and returns its exit status.
+// daemonParent starts the daemon, waits for its start-up result, and returns the parent's exit status.
 func (c *command) daemonParent() int {
 	r, w, err := os.Pipe()
 	if err != nil {
@@ -74,15 +74,15 @@ func (c *command) daemonParent() int {
 	case string(result) == "ok":
 		return 0
 	case len(result) == 0:
-		fmt.Fprintf(os.Stderr, "%s: the daemon ended before it had started\n", c.argv0)
+		fmt.Fprintf(os.Stderr, "%s: the daemon exited during start-up\n", c.argv0)
 		return 1
 	}
 	os.Stderr.Write(result)
 	return 1
 }
 
-// again starts this program anew as the given stage, with nothing open but the
-// null device and report.
+// spawnStage starts this program again as the given stage. The new process inherits only report; its standard streams are the null
+// device.
 func again(stage string, report *os.File, attr *syscall.SysProcAttr) error {
 	self, err := os.Executable()
 	if err != nil {
@@ -104,11 +104,11 @@ func again(stage string, report *os.File, attr *syscall.SysProcAttr) error {
 	if err := cmd.Wait(); !errors.As(err, new(*exec.ExitError)) {
 		return err
 	}
-	return nil // the leader has told its reason through the pipe
+	return nil // the leader has written its error to the pipe
 }
 
-// settle makes the process the daemon it is to be, in the order of CFG A20. The
-// pid file is written before the configuration is read and stays (CFG A21).
+// prepareDaemon sets the umask, working directory, pid file and user, in the order of CFG A20. The pid file is written before the
+// configuration is read, and is never removed (CFG A21).
 func (c *command) settle() error {
 	syscall.Umask(0o022) // CFG A23
 	for path, given := range map[*string]bool{&c.config: c.named, &c.pidfile: c.pidfile != ""} {
@@ -135,7 +135,7 @@ func (c *command) settle() error {
 	return nil
 }
 
-// become switches to the user and, where we may, to its groups (CFG A22).
+// switchUser sets the user ID and, when running as root, the user's groups (CFG A22).
 func become(name string) error {
 	u, err := user.Lookup(name)
 	if err != nil {

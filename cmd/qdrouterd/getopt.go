@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// An option of the command line.
+// An option is one command-line option of qdrouterd.
 type option struct {
 	short byte // 0: long form only
 	long  string
@@ -15,14 +15,12 @@ type option struct {
 	set   func(arg string)
 }
 
-// getopt reads arguments as getopt_long does (CFG 1.1): options and words in any
-// order, short options in bundles (-dT, -cFILE), long ones with `=` or a
-// separate argument and shortened as long as they stay unique. A word `--` ends
-// the options.
+// getopt parses arguments as getopt_long does (CFG 1.1), and returns those that are not options. Options and other words may come
+// in any order. Short options may be bundled (-dT, -cFILE). Long options take their value after `=` or as the next word, and may be
+// abbreviated to a unique prefix. `--` ends the options.
 //
-// Abbreviations are looked up among the options of 1.19 alone, so that adding an
-// option breaks nobody's script. An option with stop as its long name ends the
-// reading at once, as one that only prints something does.
+// Abbreviations match only the options of 1.19, so that a new option cannot break a script. Parsing ends at the first option whose
+// long name is in stop, such as --help.
 func getopt(args []string, options []option, stop ...string) (words []string, err error) {
 	for len(args) > 0 {
 		arg := args[0]
@@ -90,8 +88,7 @@ func findLong(name string, options []option) (*option, error) {
 	return nil, fmt.Errorf("%s", err)
 }
 
-// shortOptions reads a bundle and returns the last option in it, or the first
-// that stops.
+// parseShortOptions parses a bundle of short options. It returns the last one, or the first whose long name is in stop.
 func shortOptions(bundle string, args []string, options []option, stop []string) (*option, []string, error) {
 	var o *option
 	for i := range len(bundle) {

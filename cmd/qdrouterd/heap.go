@@ -8,13 +8,13 @@ import (
 )
 
 const (
-	smallHeap = 16 << 20 // octets of a heap whose garbage nobody minds
-	usualHeap = 4 << 20  // at which Go looks for garbage first, at 100 percent
+	smallHeap = 16 << 20 // bytes; a heap below this size is not worth collecting
+	usualHeap = 4 << 20  // bytes; Go's first collection at GOGC=100
 )
 
-// spareSmallHeap has Go look for garbage in a heap of smallHeap or more, unless the environment says when. Else
-// it looks at 4 MiB and each time the heap has doubled: while a crowd of clients comes, nearly all is in use, and
-// finding that out took a sixth of the router's time.
+// tuneGC defers garbage collection until the heap reaches smallHeap, unless GOGC is set. By default Go collects at 4 MiB and
+// whenever the heap has doubled. While many clients connect, almost all of the heap is live, and those collections took a sixth of
+// the router's CPU time.
 func spareSmallHeap() {
 	if os.Getenv("GOGC") == "" {
 		percent := collectAt(0)
@@ -23,29 +23,29 @@ func spareSmallHeap() {
 	}
 }
 
-// afterCollection sees to it that the percentage, which is percent now, suits what each collection leaves.
+// retuneAfterGC adjusts the GC percentage to the live heap after every collection. percent is the current setting.
 func afterCollection(percent int) {
-	type mark struct{ _ [32]byte } // garbage at once, so that it is found each time
+	type mark struct{ _ [32]byte } // unreachable at once, so the next collection runs its cleanup
 	runtime.AddCleanup(new(mark), func(percent int) {
 		live := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
 		metrics.Read(live)
 		next := collectAt(live[0].Value.Uint64())
-		if next != percent { // it stops everything for a moment
+		if next != percent { // SetGCPercent stops the world
 			debug.SetGCPercent(next)
 		}
 		afterCollection(next)
 	}, percent)
 }
 
-// collectAt returns the growth, in percent, after which to look for garbage when so many octets are in use: that
-// up to smallHeap, or the usual 100.
+// gcPercentFor returns the GC percentage for a heap with that many live bytes: enough to grow to smallHeap, and at least the
+// default of 100.
 func collectAt(live uint64) int {
-	const most = 100 * smallHeap / usualHeap // more would raise the size of the first time beyond smallHeap
+	const most = 100 * smallHeap / usualHeap // a higher value would delay the first collection beyond smallHeap
 	if live <= smallHeap*100/(100+most) {
 		return most
 	}
 	return int(max(100*smallHeap/live, 200) - 100)
 }
 
-// sampleNothing ends Go's sampling of allocations. Nobody can ask for that profile, and its table only grows.
+// disableMemProfile turns off allocation sampling. The router does not expose that profile, and its table only grows.
 func sampleNothing() { runtime.MemProfileRate = 0 }

@@ -1,5 +1,5 @@
-// Command qdrouterd is the router: it reads flags and a configuration file, runs
-// a server and turns its end into an exit code (CFG section 1).
+// Command qdrouterd is the router daemon. It parses the flags and the configuration file, runs a server, and maps the result to an
+// exit status (CFG section 1).
 package main
 
 import (
@@ -27,8 +27,7 @@ var (
 	sysconfdir = "/etc"
 )
 
-// builtin is the configuration of a router that was given none: for this machine
-// alone, since it lets everybody in.
+// builtinConfig is used when there is no configuration file. It listens on localhost only, because it admits any client.
 const builtin = `
 router {
     mode: standalone
@@ -39,25 +38,25 @@ listener {
 }
 `
 
-const hints = `No configuration file: a standalone router for this machine only.
-Stop it with Ctrl-C. In another terminal, look into it, or from its sources
-receive three messages and send them:
+const hints = `No configuration file: running a standalone router on localhost only.
+Stop it with Ctrl-C. In another terminal, inspect it, or send and receive
+three messages with the examples in the source tree:
 
   qdstat -b 127.0.0.1:5672 -g
   qdmanage -b 127.0.0.1:5672 query --type listener
   go run ./examples/go/receiver -url amqp://127.0.0.1:5672 -address hello -count 3 &
   go run ./examples/go/sender -url amqp://127.0.0.1:5672 -address hello -count 3
 
-Settings of your own: qdrouterd -c FILE, and to look for mistakes in it first,
-qdrouterd --check -c FILE.
+To use your own configuration, run qdrouterd -c FILE. To validate it first,
+run qdrouterd --check -c FILE.
 
 `
 
-// A command is what a command line asks for.
+// A command is a parsed command line.
 type command struct {
 	argv0         string
 	config        string
-	named         bool // config was given
+	named         bool // whether --config was given
 	daemon        bool
 	pidfile       string
 	user          string
@@ -70,7 +69,7 @@ type command struct {
 func (c *command) options() []option {
 	text := func(p *string) func(string) { return func(arg string) { *p = arg } }
 	flag := func(p *bool) func(string) { return func(string) { *p = true } }
-	var include string // where 1.19 had its Python code (CFG A2)
+	var include string // ignored: the directory of 1.19's Python code (CFG A2)
 	return []option{
 		{short: 'c', long: "config", arg: true, set: func(arg string) { c.config, c.named = arg, true }},
 		{short: 'I', long: "include", arg: true, set: text(&include)},
@@ -95,22 +94,22 @@ func usage(w io.Writer, argv0 string) {
   -d, --daemon                 Run in the background
   -P, --pidfile=PATH           With -d, write the process ID to PATH
   -U, --user=NAME              With -d, run as user NAME
-  -T, --test-hooks             Enable addresses that serve system tests
+  -T, --test-hooks             Enable the addresses used by system tests
   -v, --version                Print the version
   -h, --help                   Print this help
       --check                  Check the configuration, then exit
-      --strict                 With --check, fail of warnings too
+      --strict                 With --check, also fail on warnings
       --completion=SHELL       Print the completion script for SHELL: bash, zsh, fish
 
-On SIGHUP the router reads its configuration again, applies what can change while
-it runs, and reopens its log files.
+On SIGHUP the router reloads its configuration, applies the changes that need no
+restart, and reopens its log files.
 `, argv0, defaultConfig())
 }
 
 func defaultConfig() string { return filepath.Join(sysconfdir, "qpid-dispatch", "qdrouterd.conf") }
 
 func main() {
-	signal.Ignore(syscall.SIGPIPE) // a log reader that goes away does not end the router
+	signal.Ignore(syscall.SIGPIPE) // the router must survive the exit of its log reader
 	c := command{argv0: os.Args[0]}
 	words, err := getopt(os.Args[1:], c.options(), "version", "help")
 	switch {
@@ -146,8 +145,7 @@ func main() {
 	}
 }
 
-// versionText is the version stamped at build time, or what the Go tool knows of
-// the source.
+// versionText returns the version set by the linker, else the module version, else "dev".
 func versionText() string {
 	if version != "" {
 		return version
@@ -160,7 +158,8 @@ func versionText() string {
 	return "dev"
 }
 
-// load reads the configuration; builtIn says that there was no file to read.
+// loadConfig reads the configuration file. If none was named and the default file does not exist, it returns the built-in
+// configuration and sets builtIn.
 func (c *command) load() (cfg *config.Config, builtIn bool, err error) {
 	path := c.config
 	if !c.named {
@@ -174,7 +173,8 @@ func (c *command) load() (cfg *config.Config, builtIn bool, err error) {
 	return cfg, false, err
 }
 
-// loadAgain is load for a running router, which must not wait for the pipe that it may have been started from.
+// rereadConfig is loadConfig for a running router. It refuses a named file that is not a regular one, because reading a pipe again
+// could block.
 func (c *command) loadAgain() (cfg *config.Config, builtIn bool, err error) {
 	if err := safefile.Check(c.config); c.named && err != nil {
 		return &config.Config{}, false, err
@@ -190,8 +190,8 @@ func (c *command) serverOptions(logs *logging.Registry) server.Options {
 	}
 }
 
-// runCheck is --check: everything that start-up would refuse, and nothing done. With
-// --strict warnings count as errors.
+// runCheck implements --check: it reports the errors that would prevent start-up, without starting the router. With --strict,
+// warnings also make the exit status 1.
 func (c *command) runCheck() int {
 	cfg, builtIn, err := c.load()
 	warnings := len(cfg.Warnings)
@@ -225,9 +225,10 @@ func (c *command) runCheck() int {
 	return 0
 }
 
-// lastWords is how long the end of a start that failed may take to tell why.
+// failureReportTimeout limits how long a failed start-up may block while writing its reason.
 const lastWords = time.Second
 
+// pluralize returns "no errors", "1 error" or "2 errors".
 func count(n int, what string) string {
 	switch n {
 	case 0:
@@ -238,20 +239,19 @@ func count(n int, what string) string {
 	return fmt.Sprintf("%d %ss", n, what)
 }
 
-// run is the router's whole life. Failures of the start are told on report as
-// well as in the log (CFG A19). A report other than stderr is the daemon's pipe,
-// closed after `ok`.
+// run starts the router, serves until it stops, and returns the exit status. Start-up failures are written to report as well as to
+// the log (CFG A19). If report is not stderr it is the daemon's status pipe, which is closed after `ok` is written.
 func (c *command) run(report *os.File) int {
 	spareSmallHeap()
 	sampleNothing()
-	signal.Ignore(syscall.SIGHUP) // until attend: the configuration is about to be read anyway
+	signal.Ignore(syscall.SIGHUP) // until handleSignals runs; the configuration is about to be read anyway
 	logs := logging.New()
 	defer logs.Close()
 	fail := func(err error) int {
 		all := faults(err)
 		reason := all[0].Error()
 		var known interface{ Legacy() string }
-		if errors.As(err, &known) { // for scripts, which know it from 1.19
+		if errors.As(err, &known) { // scripts match 1.19's text
 			reason += " [" + known.Legacy() + "]"
 		}
 		for _, fault := range all[1:] {
@@ -259,7 +259,7 @@ func (c *command) run(report *os.File) int {
 		}
 		logs.Log(logging.Main, logging.Critical, "Router start-up failed: %s", reason)
 		logs.Flush(time.Second)
-		_ = report.SetWriteDeadline(time.Now().Add(lastWords)) // works for a pipe
+		_ = report.SetWriteDeadline(time.Now().Add(lastWords)) // takes effect only on a pipe
 		for _, fault := range all {
 			fmt.Fprintf(report, "%s: %v\n", c.argv0, fault)
 		}
@@ -279,25 +279,25 @@ func (c *command) run(report *os.File) int {
 	}
 	defer srv.Close()
 
-	// A shell without job control, as one that runs a script, has its background commands
-	// ignore SIGINT. We attend to it all the same, but could not die of it.
-	immune := signal.Ignored(syscall.SIGINT)
+	// A shell without job control, such as one that runs a script, starts background commands with SIGINT ignored. The router
+	// handles SIGINT anyway, but cannot then terminate by it.
+	sigintIgnored := signal.Ignored(syscall.SIGINT)
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	boss := takeSupervisor()
+	systemd := takeSupervisor()
 	stop := func() {
-		boss.tell(stateStopping)
+		systemd.tell(stateStopping)
 		cancel()
 	}
 	interrupted := attend(ctx, stop, func() {
 		select {
-		case <-srv.Ready(): // a supervisor must not hear of it earlier
+		case <-srv.Ready(): // the supervisor must not see RELOADING before the first READY
 		case <-ctx.Done():
 			return
 		}
-		boss.tell(stateReloading)
+		systemd.tell(stateReloading)
 		c.hangUp(srv, logs, builtIn)
-		boss.tell(stateReady)
+		systemd.tell(stateReady)
 	})
 	foreground := report == os.Stderr
 	if !foreground {
@@ -307,7 +307,7 @@ func (c *command) run(report *os.File) int {
 	go func() {
 		select {
 		case <-srv.Ready():
-			boss.tell(stateReady)
+			systemd.tell(stateReady)
 			if builtIn && foreground {
 				fmt.Print(hints)
 			}
@@ -318,11 +318,11 @@ func (c *command) run(report *os.File) int {
 	err = srv.Run(ctx)
 	cancel()
 	if err != nil {
-		return 1 // said in the log (CFG L4)
+		return 1 // already logged (CFG L4)
 	}
 	if <-interrupted {
-		// End as an unhandled SIGINT would, so that a shell sees 130 (CFG A12).
-		if immune {
+		// Terminate as an unhandled SIGINT would, so that a shell sees 130 (CFG A12).
+		if sigintIgnored {
 			return 130
 		}
 		logs.Close()
@@ -334,14 +334,12 @@ func (c *command) run(report *os.File) int {
 	return 0
 }
 
-// hangUp reads the configuration again and then opens the log files anew (CFG
-// A27). A configuration with faults changes nothing, nor does a file that is gone: the
-// built-in configuration, which lets everybody in, is only for a router that started
-// with it.
+// reload handles SIGHUP: it reloads the configuration and then reopens the log files (CFG A27). An invalid or missing file changes
+// nothing. In particular the built-in configuration, which admits any client, is only used by a router that started with it.
 func (c *command) hangUp(srv *server.Server, logs *logging.Registry, startedBuiltIn bool) {
 	cfg, builtIn, err := c.loadAgain()
 	if builtIn && !startedBuiltIn {
-		err = fmt.Errorf("%s is gone", defaultConfig())
+		err = fmt.Errorf("%s no longer exists", defaultConfig())
 	}
 	for _, w := range cfg.Warnings {
 		level, _ := logging.ParseLevel(w.Level)
@@ -360,7 +358,7 @@ func (c *command) hangUp(srv *server.Server, logs *logging.Registry, startedBuil
 	}
 }
 
-// faults takes joined errors apart.
+// flattenErrors returns the individual errors inside a joined error.
 func faults(err error) []error {
 	joined, ok := err.(interface{ Unwrap() []error })
 	if !ok {
@@ -373,21 +371,20 @@ func faults(err error) []error {
 	return all
 }
 
-// attend sees to signals until ctx ends: SIGHUP hangs up, the others cancel, also
-// while a hang-up takes its time over the names of hosts. The channel tells
-// whether it was SIGINT (CFG A12).
-func attend(ctx context.Context, cancel, hangUp func()) (interrupted <-chan bool) {
+// handleSignals handles signals until ctx ends. SIGHUP calls reload. The other signals call cancel, even while a reload is blocked
+// resolving host names. The returned channel reports whether the signal was SIGINT (CFG A12).
+func attend(ctx context.Context, cancel, reload func()) (interrupted <-chan bool) {
 	signals := make(chan os.Signal, 4)
 	signal.Notify(signals, syscall.SIGTERM, syscall.SIGQUIT, syscall.SIGINT, syscall.SIGHUP)
 	result := make(chan bool, 1)
-	again := make(chan struct{}, 1) // one token: what it reads is what the last SIGHUP meant
+	reloadPending := make(chan struct{}, 1) // SIGHUPs coalesce: one reload reads the latest file
 	go func() {
 		for {
 			select {
 			case <-ctx.Done():
 				return
-			case <-again:
-				hangUp()
+			case <-reloadPending:
+				reload()
 			}
 		}
 	}()
@@ -404,7 +401,7 @@ func attend(ctx context.Context, cancel, hangUp func()) (interrupted <-chan bool
 					return
 				}
 				select {
-				case again <- struct{}{}:
+				case reloadPending <- struct{}{}:
 				default:
 				}
 			}

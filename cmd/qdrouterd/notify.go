@@ -6,26 +6,25 @@ import (
 	"time"
 )
 
-// A supervisor is who started this program and wants to know how it is: systemd, for a unit of
-// Type=notify. It is the path of the socket on which it listens, "" for nobody.
+// A supervisor is the path of the socket on which systemd listens for the state of a Type=notify unit, or "" if there is none.
 type supervisor string
 
-// takeSupervisor is the supervisor of this process. What this process starts has none.
+// takeSupervisor returns the supervisor of this process, and unsets NOTIFY_SOCKET so that child processes do not inherit it.
 func takeSupervisor() supervisor {
 	const variable = "NOTIFY_SOCKET"
 	defer os.Unsetenv(variable)
 	return supervisor(os.Getenv(variable))
 }
 
-// States as sd_notify(3) has them.
+// States defined by sd_notify(3).
 const (
 	stateReady     = "READY=1"
 	stateReloading = "RELOADING=1"
 	stateStopping  = "STOPPING=1"
 )
 
-// tell sends a state. A supervisor that does not listen is as good as none, and one that does not read holds
-// nobody up for long.
+// notify sends a state to the supervisor. Errors are ignored, and a supervisor that does not read blocks the caller for at most a
+// second.
 func (s supervisor) tell(state string) {
 	if s == "" {
 		return

@@ -5,13 +5,12 @@ import (
 	"syscall"
 )
 
-// givenStderr is what stderr was at the start. Its descriptor is the same: it must not be
-// collected, which would close that.
+// originalStderr keeps the initial os.Stderr reachable. Its finalizer would otherwise close descriptor 2, which is still in use.
 var givenStderr = os.Stderr
 
-// ownStderr opens a pipe at stderr anew, so that it never blocks, for this process alone. The Go
-// runtime writes the traces of a panic there by itself, and a router that has panicked must end
-// though nobody reads them. What is no pipe, or not ours to open, stays as it is.
+// makeStderrNonblocking reopens stderr in non-blocking mode if it is a pipe, without affecting other processes that share the pipe.
+// The Go runtime writes panic traces directly to stderr, and a router that has panicked must exit even if the pipe is full. If the
+// pipe cannot be reopened, stderr is unchanged.
 func ownStderr() {
 	var st syscall.Stat_t
 	if err := syscall.Fstat(syscall.Stderr, &st); err != nil || st.Mode&syscall.S_IFMT != syscall.S_IFIFO {

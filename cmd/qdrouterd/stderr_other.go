@@ -2,5 +2,5 @@
 
 package main
 
-// ownStderr does nothing where a pipe cannot be opened anew.
+// makeStderrNonblocking does nothing on systems that cannot reopen a pipe through /proc.
 func ownStderr() {}

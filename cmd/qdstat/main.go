@@ -1,5 +1,4 @@
-// Command qdstat shows what a router, or every router of a network, is doing
-// (MG 13).
+// Command qdstat shows the status of a router, or of every router of a network (MG 13).
 package main
 
 import (
@@ -14,8 +13,8 @@ import (
 var version string
 
 func main() {
-	// The tool waits for the router or has the router wait. On one processor it
-	// spends a tenth less, and often it is the router's machine that it runs on.
+	// qdstat and the router take turns, so a second CPU gains nothing. One CPU costs a tenth less time, which matters because
+	// qdstat often runs on the router's host.
 	runtime.GOMAXPROCS(1)
 	os.Exit(command().Main(os.Args[1:], cli.OS()))
 }

@@ -1,5 +1,4 @@
-// Command qdusers adds, changes and removes those who may log in to a router, in the
-// file that the usersFile of its configuration names.
+// Command qdusers adds, changes and removes the users in a router's usersFile.
 package main
 
 import (

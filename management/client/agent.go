@@ -15,7 +15,7 @@ type Request struct {
 	Body       any // nil is sent as an empty map
 }
 
-// message returns the request as it is sent.
+// encode returns the request as an encoded AMQP message.
 func (r Request) message(id, replyTo string) []byte {
 	m := amqp.Message{
 		Properties:            &amqp.Properties{ReplyTo: amqp.Some(replyTo), CorrelationID: id},
@@ -32,26 +32,26 @@ func (r Request) message(id, replyTo string) []byte {
 type Reply struct {
 	Status      int // statusCode
 	Description string
-	Body        amqp.Raw // not decoded: of a long table most is not needed at once
+	Body        amqp.Raw // still encoded, so that a long table can be decoded lazily
 }
 
-// A Call sends a request to one agent and waits for the reply to it. The error
-// tells of the way there and back; a refusal is a Reply.
+// A Call sends a request to one agent and waits for the reply. It returns an error if the request or the reply is not delivered. A
+// refusal by the agent is a Reply with an error status.
 type Call func(ctx context.Context, r Request) (Reply, error)
 
-// An Agent is a management agent at the far end of a Call.
+// An Agent is a management agent that is reached through a Call.
 type Agent struct{ call Call }
 
 // NewAgent returns the agent behind call.
 func NewAgent(call Call) *Agent { return &Agent{call} }
 
-// A Selector names the entity that an operation is about; what is empty is not
-// sent. Of name and identity only the identity is sent (MG 11.4).
+// A Selector identifies the target entity of an operation. Empty fields are not sent. If both name and identity are set, only the
+// identity is sent (MG 11.4).
 type Selector struct {
 	Type, Name, Identity string
 
-	// A name or an identity that is empty is sent. It selects nothing, where none at
-	// all selects the agent itself.
+	// Named and Identified send the name or identity even if it is empty. An empty one matches no entity, whereas an absent one
+	// selects the agent itself.
 	Named, Identified bool
 }
 
@@ -77,7 +77,7 @@ func appendText(m Map, key, text string) Map {
 	return append(m, Entry{key, text})
 }
 
-// Create makes an entity and returns its attributes.
+// Create creates an entity and returns its attributes.
 func (a *Agent) Create(ctx context.Context, entityType, name string, attributes Map) (any, error) {
 	p := Selector{Type: entityType, Name: name}.properties("CREATE")
 	return a.expect(ctx, StatusCreated, Request{p, attributes})
@@ -88,12 +88,12 @@ func (a *Agent) Read(ctx context.Context, s Selector) (any, error) {
 	return a.expect(ctx, StatusOK, Request{Properties: s.properties("READ")})
 }
 
-// Update changes attributes of an entity and returns all it has then.
+// Update changes attributes of an entity and returns all its attributes.
 func (a *Agent) Update(ctx context.Context, s Selector, attributes Map) (any, error) {
 	return a.expect(ctx, StatusOK, Request{s.properties("UPDATE"), attributes})
 }
 
-// Delete removes an entity, on the conditions that its type knows.
+// Delete deletes an entity. conditions are type-specific arguments, sent as application properties.
 func (a *Agent) Delete(ctx context.Context, s Selector, conditions ...Entry) error {
 	_, err := a.expect(ctx, StatusNoContent, Request{Properties: append(s.properties("DELETE"), conditions...)})
 	return err
@@ -146,8 +146,7 @@ func (a *Agent) Routers(ctx context.Context) ([]string, error) {
 	return ids, nil
 }
 
-// Log returns the newest limit entries of the router's log, oldest first, each
-// of the six values of MG 4.11; 0 means all.
+// Log returns the newest limit entries of the router's log, oldest first; 0 means all. Each entry has the six values of MG 4.11.
 func (a *Agent) Log(ctx context.Context, limit int) ([][]any, error) {
 	p := nodeProperties("GET-LOG")
 	if limit != 0 {
@@ -172,9 +171,8 @@ func (a *Agent) Invoke(ctx context.Context, operation string, properties Map, bo
 	return a.expect(ctx, StatusOK, Request{p, body})
 }
 
-// A Table is the result of a query: rows of values under column names. Rows are
-// kept as they came and decoded when they are looked at, so that a table of many
-// thousand rows costs little more than its octets.
+// A Table is the result of a query: rows of values under column names. Rows stay encoded until they are iterated, so a table of
+// many thousand rows takes little more memory than its encoding.
 type Table struct {
 	Names []string
 	rows  []amqp.Raw // lists
@@ -183,12 +181,12 @@ type Table struct {
 // Len is the number of rows.
 func (t *Table) Len() int { return len(t.rows) }
 
-// All goes over the rows, each as long as Names. A row is good until the next.
+// All iterates over the rows, each as long as Names. The slice is reused: it is valid only until the next iteration.
 func (t *Table) All() iter.Seq[[]any] {
 	return func(yield func([]any) bool) {
 		row := make([]any, len(t.Names))
 		for _, encoded := range t.rows {
-			items, _ := amqp.IterList(encoded) // checked with the message it came in
+			items, _ := amqp.IterList(encoded) // validated with the enclosing message
 			for i := range row {
 				item, ok := items.Next()
 				if !ok {
@@ -204,8 +202,8 @@ func (t *Table) All() iter.Seq[[]any] {
 	}
 }
 
-// decode is plain of an encoded value. What was in its place before is taken
-// again if it is the same: most columns repeat themselves.
+// decodeCell converts an encoded value as fromAMQP does. It reuses before, the previous row's value, if that is equal: most columns
+// repeat, and this saves an allocation.
 func decode(item amqp.Raw, before any) any {
 	if text, ok := item.Text(); ok {
 		if s, ok := before.(string); ok && s == string(text) {
@@ -236,22 +234,21 @@ func (t *Table) Where(wanted func(row []any) bool) *Table {
 	return some
 }
 
-// Column is the place of an attribute in the rows, or -1.
+// Column returns the index of an attribute in the rows, or -1.
 func (t *Table) Column(name string) int { return slices.Index(t.Names, name) }
 
-// pageSize is the most rows asked for in one request. Old routers and clients
-// cannot take very large messages (MG 11.4).
+// pageSize is the maximum number of rows per request. Old routers and clients cannot handle very large messages (MG 11.4).
 const pageSize = 500
 
-// Query returns the named attributes, or all of them, of every entity of a type,
-// or of every type when it is empty. A limit above 0 ends the table after so many
-// rows. It asks page after page until one is short: entities that come and go
-// meanwhile may be missed or appear twice (MG 4.2).
+// Query returns the named attributes (all if none are named) of every entity of a type (of every type if entityType is empty). A
+// positive limit caps the number of rows. Query requests pages until one is short, so entities may be missed or appear twice if
+// some are created or deleted meanwhile (MG 4.2).
 func (a *Agent) Query(ctx context.Context, entityType string, attributes []string, limit int) (*Table, error) {
 	return a.query(ctx, entityType, attributes, limit, "")
 }
 
-// QueryWith is Query without the rows in which all attributes of any are 0, empty or null. Older routers give all rows.
+// QueryWith is like Query, but omits the rows in which all the attributes listed in any are 0, empty or null. Older routers return
+// all rows.
 func (a *Agent) QueryWith(ctx context.Context, entityType string, attributes []string, any ...string) (*Table, error) {
 	return a.query(ctx, entityType, attributes, 0, strings.Join(any, ","))
 }
@@ -284,13 +281,13 @@ func (a *Agent) query(ctx context.Context, entityType string, attributes []strin
 			table.Names = heading
 		}
 		table.rows = append(table.rows, rows...)
-		if len(rows) < count || limit > 0 && table.Len() >= limit {
+		if len(rows) < count || (limit > 0 && table.Len() >= limit) {
 			return table, nil
 		}
 	}
 }
 
-// pageOf takes the reply to a QUERY apart.
+// parsePage extracts the attribute names and the rows from the reply to a QUERY.
 func pageOf(body amqp.Raw) (heading []string, rows []amqp.Raw, err error) {
 	entries, err := amqp.IterMap(body)
 	if err != nil || body.IsNull() {
@@ -323,7 +320,7 @@ func nodeProperties(operation string) Map {
 	return Map{{"operation", operation}, {"type", "org.amqp.management"}, {"name", "self"}}
 }
 
-// expect calls the agent and takes any status but want for an error.
+// request calls the agent and returns the decoded body. Any status other than want is an error.
 func (a *Agent) expect(ctx context.Context, want int, r Request) (any, error) {
 	body, err := a.ask(ctx, want, r)
 	if err != nil {
@@ -336,7 +333,7 @@ func (a *Agent) expect(ctx context.Context, want int, r Request) (any, error) {
 	return plain(v), nil
 }
 
-// ask is expect that leaves the body as it came.
+// requestRaw is like request, but returns the body still encoded.
 func (a *Agent) ask(ctx context.Context, want int, r Request) (amqp.Raw, error) {
 	reply, err := a.call(ctx, r)
 	switch {

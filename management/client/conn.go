@@ -16,30 +16,30 @@ import (
 	"qdrouter/amqp/sasl"
 )
 
-// Options say which router to connect to, and as whom (MG 11.1).
+// Options select the router to connect to and the credentials (MG 11.1).
 type Options struct {
-	URL     URL           // its user and password are not looked at
-	Timeout time.Duration // limit of each step that waits; 0 means DefaultTimeout
+	URL     URL           // its user and password are ignored
+	Timeout time.Duration // limit for each blocking step; 0 means DefaultTimeout
 
-	// Connect makes the connection beneath TLS and SASL; nil means TCP to the URL's host.
+	// Connect opens the connection that carries TLS and SASL; nil means TCP to the URL's host.
 	Connect func(context.Context) (net.Conn, error)
 
-	Product string // what the connection says it is of; "" for nothing
+	Product string // the "product" connection property; "" omits it
 
 	// TLS, used when the URL's scheme is amqps. Files are in PEM format.
 	Certificate    string // file with the client's certificate, "" for none
 	Key            string // file with its private key
 	KeyPassword    string
-	TrustFile      string // file with trusted authorities, "" for the system's
+	TrustFile      string // file with trusted CAs, "" for the system's
 	SkipHostVerify bool   // do not compare the certificate with the host
 
 	// SASL. Without TLS and with all of these empty there is no SASL layer.
-	Mechanisms []string // those allowed, empty for all
+	Mechanisms []string // allowed mechanisms; empty allows all
 	User       string
 	Password   string
 }
 
-// DefaultTimeout is the limit of each step when Options give none.
+// DefaultTimeout is the limit for each step if Options.Timeout is 0.
 const DefaultTimeout = 60 * time.Second
 
 // A Conn is a connection to a router.
@@ -49,7 +49,7 @@ type Conn struct {
 	containerID string
 	wire        *wire
 	requests    uint64          // sent so far, over all links
-	addresses   map[string]bool // of the agents opened
+	addresses   map[string]bool // addresses of the agents opened so far
 }
 
 // Dial connects to a router. Connecting, TLS, SASL and the exchange of open
@@ -75,7 +75,8 @@ func Dial(ctx context.Context, opts Options) (*Conn, error) {
 			return advise(err, client)
 		}
 		if client == nil {
-			// A router that wants SASL has no word for those who come without (CFG R4).
+			// A router that requires SASL silently closes a connection without it (CFG R4). Connect again to learn which mechanisms
+			// it offers.
 			client = sasl.NewClient(nil)
 			if nc, _ := opts.reach(ctx, tlsConfig, client); nc != nil {
 				nc.Close()
@@ -95,23 +96,23 @@ func Dial(ctx context.Context, opts Options) (*Conn, error) {
 	return c, nil
 }
 
-// ContainerID is what the connection is known by at the router.
+// ContainerID returns the container-id by which the router knows this connection.
 func (c *Conn) ContainerID() string { return c.containerID }
 
-// Err is why the connection is over; nil while it is not.
+// Err returns the reason why the connection ended, or nil while it is open.
 func (c *Conn) Err() error {
 	c.wire.mu.Lock()
 	defer c.wire.mu.Unlock()
 	return c.wire.err
 }
 
-// Anonymous reports whether we have come in without proving who we are, as happens where the router asks for no password.
+// Anonymous reports whether the connection was admitted without authentication: with no SASL layer, or with ANONYMOUS.
 func (c *Conn) Anonymous() bool { return c.anonymous }
 
 // Close closes the connection and everything on it.
 func (c *Conn) Close() { c.wire.close() }
 
-// link is the pair of AMQP links that belongs to one agent.
+// An agentLinks is the pair of AMQP links to and from one agent.
 type link struct {
 	conn             *Conn
 	address          string
@@ -177,7 +178,7 @@ func (l *link) call(ctx context.Context, r Request) (Reply, error) {
 
 	var reply Reply
 	err = c.step(ctx, "Waiting for response", func(ctx context.Context) error {
-		for { // replies to requests given up before may come first
+		for { // late replies to abandoned requests may arrive first
 			message, err := c.wire.receive(ctx, l.receiver)
 			if err != nil {
 				return detached(err, "receiver %s from %s", receiver, l.receiver.address)
@@ -195,12 +196,11 @@ func (l *link) call(ctx context.Context, r Request) (Reply, error) {
 	return reply, err
 }
 
-// patience is how long a router of the network may leave us without credit before we
-// look whether there is such a router.
+// creditWait is how long a link to another router's agent may lack credit before the client checks that the router exists.
 const patience = time.Second
 
-// lookForRouter fails when the agent is that of a router that does not exist. A link
-// to one is attached like any other, and never gets credit.
+// checkRouterExists fails if the agent's address names a router that is not in the network. A link to such an address attaches
+// normally, but never gets credit.
 func (l *link) lookForRouter(ctx context.Context) error {
 	id, ok := routerOf(l.address)
 	if !ok {
@@ -209,7 +209,7 @@ func (l *link) lookForRouter(ctx context.Context) error {
 	short, cancel := context.WithTimeout(ctx, min(patience, l.conn.opts.Timeout/2))
 	defer cancel()
 	if l.conn.wire.credited(short, l.sender) != context.DeadlineExceeded {
-		return nil // what is wrong, if anything, the request will tell
+		return nil // the request itself will report any error
 	}
 	agent, err := l.conn.Open(ctx, "$management")
 	if err != nil {
@@ -219,12 +219,11 @@ func (l *link) lookForRouter(ctx context.Context) error {
 	if err != nil || slices.Contains(routers, id) {
 		return err
 	}
-	return &StatusError{StatusNotFound, fmt.Sprintf("no router %s in the network: there is %s", id, strings.Join(routers, ", "))}
+	return &StatusError{StatusNotFound, fmt.Sprintf("no router %s in the network; known routers: %s", id, strings.Join(routers, ", "))}
 }
 
-// step runs one step that waits, and limits it. An error it returns is told in
-// terms of the tools: a Failure, or the context's own error when the caller has
-// cancelled it.
+// runStep runs one blocking step with the connection's timeout. It returns any error as a Failure, or the context's error if the
+// caller has cancelled. doing names the step in a timeout error.
 func (c *Conn) step(ctx context.Context, doing string, f func(context.Context) error) error {
 	limited, cancel := context.WithTimeout(ctx, c.opts.Timeout)
 	defer cancel()
@@ -237,7 +236,7 @@ func (c *Conn) step(ctx context.Context, doing string, f func(context.Context) e
 		return nil
 	case ctx.Err() != nil:
 		return ctx.Err()
-	case limited.Err() != nil || errors.As(err, &netErr) && netErr.Timeout():
+	case limited.Err() != nil || (errors.As(err, &netErr) && netErr.Timeout()):
 		return Failf(timedOut, "Connection %s timed out: %s", c.opts.URL, doing)
 	case errors.As(err, &failure):
 		return err
@@ -247,7 +246,7 @@ func (c *Conn) step(ctx context.Context, doing string, f func(context.Context) e
 	return c.disconnected(err)
 }
 
-// disconnected says that there is no connection, and why.
+// disconnectedError wraps err as a failure to connect or a lost connection.
 func (c *Conn) disconnected(err error) error {
 	var refusal *amqp.Error
 	if errors.As(err, &refusal) {
@@ -256,8 +255,8 @@ func (c *Conn) disconnected(err error) error {
 	return Failf(connectionFailed, "Connection %s disconnected: %w", c.opts.URL, err)
 }
 
-// detached gives the router's refusal of a link the text of the tools, and
-// leaves every other error as it is. The format names the link.
+// wrapDetach converts the router's detach of a link to a LinkDetached failure, and returns any other error unchanged. format
+// describes the link.
 func detached(err error, format string, args ...any) error {
 	if ended, ok := err.(*ending); ok && ended.link {
 		return Failf(linkDetached, "%s %w", fmt.Sprintf(format, args...), err)
@@ -265,7 +264,7 @@ func detached(err error, format string, args ...any) error {
 	return err
 }
 
-// condition words an error condition as the old tools do.
+// formatCondition formats an AMQP error as 1.19's tools do.
 func condition(e *amqp.Error) string {
 	if e.Description == "" {
 		return fmt.Sprintf("Condition('%s')", e.Condition)
@@ -273,9 +272,8 @@ func condition(e *amqp.Error) string {
 	return fmt.Sprintf("Condition('%s', '%s')", e.Condition, e.Description)
 }
 
-// newUUID returns a random UUID as text. Container and link names have the
-// length of those of the old tools, so that the tables they appear in have the
-// same widths.
+// newUUID returns a random UUID as text. Container and link names are as long as those of 1.19's tools, so that the tables that
+// show them keep their column widths.
 func newUUID() string {
 	var b [16]byte
 	rand.Read(b[:])

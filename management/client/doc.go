@@ -1,13 +1,13 @@
-// Package client is the tools' side of the management protocol: it connects to
+// Package client is a client library for the management protocol: it connects to
 // a router, sends requests to a $management agent and waits for the replies
 // (MG 2, MG 11).
 //
 //	Dial ──▶ Conn ── Open(address) ──▶ Agent ── Query, Read, Create … ──▶ reply
 //
-// A [Conn] is one AMQP connection, on the engine of package amqp. An [Agent] stands
-// for one agent reached over it, by a sender to its address and a dynamic receiver. Under
-// an Agent lies a [Call], the one function that sends a request and waits for
-// its reply: a test puts its own there and needs no router.
+// A [Conn] is one AMQP connection, built on package amqp. An [Agent] represents one
+// management agent, reached by a sender to its address and a dynamic receiver. An
+// Agent makes every request through a [Call], so a test can supply its own Call and
+// needs no router.
 //
 // # Values
 //
@@ -16,15 +16,15 @@
 // Symbols, characters, UUIDs and binaries arrive as strings, timestamps as
 // milliseconds since the epoch.
 //
-// A Map has its entries in the order in which the router sent them, because the tools
-// print them so, and is sent in its own order. Of a reply only what is looked at is
-// decoded: of a long table that is not much.
+// A Map keeps its entries in the order in which the router sent them, because the tools
+// print them in that order, and is also sent in order. Replies are decoded lazily,
+// which saves most of the work for a long table.
 //
 // # Errors
 //
-// Every error has a class, the word the old tools print before its text: see
-// [Class]. Waiting is limited step by step (connect and open, attach, send, wait
-// for the reply), each to Options.Timeout, and also by the context given.
+// Every error has a class, the exception name that 1.19's tools print before its text:
+// see [Class]. Each step (connect and open, attach, send, wait for the reply) is
+// limited by Options.Timeout and by the caller's context.
 //
-// A Conn and its Agents are for one goroutine.
+// A Conn and its Agents are not safe for concurrent use.
 package client

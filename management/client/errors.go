@@ -15,7 +15,7 @@ type Failure struct {
 
 func (f *Failure) Error() string { return f.Err.Error() }
 
-// Unwrap gives the error without its class.
+// Unwrap returns the error without its class.
 func (f *Failure) Unwrap() error { return f.Err }
 
 // Failf returns a Failure of that class. The format is that of fmt.Errorf.
@@ -23,15 +23,14 @@ func Failf(kind, format string, args ...any) error {
 	return &Failure{kind, fmt.Errorf(format, args...)}
 }
 
-// Classes of the errors raised here (MG 11.5). Their spelling is that of the
-// exceptions of the old tools, which scripts look for.
+// Classes of this package's errors (MG 11.5). They are the exception names of 1.19's tools, which scripts match.
 const (
 	connectionFailed = "ConnectionException" // no connection, or lost; TLS and SASL failures too
 	connectionClosed = "ConnectionClosed"    // the router closed the connection
 	linkDetached     = "LinkDetached"        // the router refused or closed a link
 	sendFailed       = "SendException"       // the request was not accepted
 	timedOut         = "Timeout"
-	badCertificate   = "SSLException" // a file with certificates or a key is of no use
+	badCertificate   = "SSLException" // a certificate or key file is invalid
 	badValue         = "ValueError"
 )
 
@@ -43,7 +42,7 @@ type StatusError struct {
 
 func (e *StatusError) Error() string { return e.Description }
 
-// Class is the word of MG 8.1 for the status.
+// Class returns the exception name for the status (MG 8.1).
 func (e *StatusError) Class() string {
 	switch e.Status {
 	case StatusBadRequest:
@@ -75,7 +74,7 @@ const (
 	StatusNotImplemented      = 501
 )
 
-// Class is the word printed before the text of err (MG 11.5).
+// Class returns the exception name that the tools print before the text of err (MG 11.5).
 func Class(err error) string {
 	var failure *Failure
 	var status *StatusError

@@ -13,12 +13,11 @@ import (
 	"qdrouter/management/jsontext"
 )
 
-// OneLine as indentation puts everything on one line.
+// OneLine is the indentation that puts a whole document on one line.
 const OneLine = jsontext.OneLine
 
-// AppendJSON appends v, one of the values of this package, in the layout of
-// MG 12.2: entries in their order, ASCII only, and unless the indentation is
-// OneLine one entry to a line.
+// AppendJSON appends v, one of this package's values, in the layout of MG 12.2: map entries in order, ASCII only, and one entry per
+// line unless indent is OneLine.
 func AppendJSON(b []byte, v any, indent int) []byte {
 	return appendNested(b, v, indent, 1)
 }
@@ -50,7 +49,7 @@ func appendNested(b []byte, v any, indent, depth int) []byte {
 	panic(fmt.Sprintf("client: no JSON for %T", v))
 }
 
-// floatText writes a float so that it is recognisable as one.
+// floatText formats a float so that it cannot be mistaken for an integer.
 func floatText(v float64) string {
 	switch {
 	case math.IsNaN(v):
@@ -71,8 +70,7 @@ func floatText(v float64) string {
 	return text
 }
 
-// ParseJSON reads one JSON value and nothing after it. Maps keep the order of
-// their entries; of entries with the same key the last one counts.
+// ParseJSON parses exactly one JSON value. Maps keep the order of their entries; for a duplicate key, the last value wins.
 func ParseJSON(text []byte) (any, error) {
 	d := json.NewDecoder(strings.NewReader(string(text)))
 	d.UseNumber()
@@ -85,7 +83,7 @@ func ParseJSON(text []byte) (any, error) {
 		}
 	}
 	if err == io.EOF || err == io.ErrUnexpectedEOF {
-		err = errors.New("the text ends too early")
+		err = errors.New("unexpected end of JSON input")
 	}
 	return nil, err
 }

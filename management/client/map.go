@@ -54,7 +54,7 @@ func (m Map) index(key string) int {
 	return slices.IndexFunc(m, func(e Entry) bool { return e.Key == key })
 }
 
-// plain turns a decoded AMQP value into one of the package's values.
+// fromAMQP converts a decoded AMQP value to one of this package's value types.
 func plain(v any) any {
 	switch v := v.(type) {
 	case nil, bool, string, int64, float64:
@@ -102,8 +102,7 @@ func plainList(items []any) []any {
 	return list
 }
 
-// keyText is the text of a map key; keys that are not text occur in maps that
-// clients made, such as connection properties.
+// keyText converts a map key to a string. Other key types occur in maps that come from clients, such as connection properties.
 func keyText(key any) string {
 	switch key := plain(key).(type) {
 	case string:
@@ -117,8 +116,8 @@ func keyText(key any) string {
 	}
 }
 
-// Encode returns the encoding of one of the package's values, maps in their order.
-// It is for those who answer a [Call] themselves.
+// Encode returns the AMQP encoding of one of this package's values, keeping the order of maps. It is for code that implements a
+// [Call].
 func Encode(v any) amqp.Raw { return amqp.AppendValue(nil, ordered(v)) }
 
 func ordered(v any) any {

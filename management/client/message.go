@@ -18,7 +18,7 @@ func (c *Conn) Send(ctx context.Context, address string, message []byte) (outcom
 	return outcome, detached(err, "sender to %s", address)
 }
 
-// Receive takes one message from an address and accepts it. The message is nil when none has come before ctx ended.
+// Receive takes one message from an address and accepts it. The message is nil if none arrives before ctx's deadline.
 func (c *Conn) Receive(ctx context.Context, address string) (message []byte, err error) {
 	e, err := c.wire.attach(ctx, newUUID(), amqp.RoleReceiver, amqp.Source{Address: amqp.Some(address)}, amqp.Target{})
 	if err == nil {

@@ -44,9 +44,8 @@ func (o Options) tlsConfig() (*tls.Config, error) {
 	config := &tls.Config{
 		ServerName: o.URL.Host,
 		RootCAs:    roots,
-		// Go itself knows only all or nothing, and no longer takes the name of
-		// a host from the subject, where the certificates of old
-		// installations have it.
+		// crypto/tls cannot verify the chain without the host name, and ignores the subject's common name, on which the
+		// certificates of old installations rely. VerifyConnection does both checks instead.
 		InsecureSkipVerify: true,
 		VerifyConnection: func(s tls.ConnectionState) error {
 			err := certs.VerifyServer(s.PeerCertificates, roots)
@@ -77,7 +76,7 @@ func (o Options) usesSASL() bool {
 	return o.URL.Scheme == SchemeAMQPS || len(o.Mechanisms) > 0 || o.User != "" || o.Password != ""
 }
 
-// saslClient returns our half of the SASL exchange, nil if there is to be none.
+// saslClient returns the client side of the SASL exchange, or nil if SASL is not used.
 func (o Options) saslClient() *sasl.Client {
 	if !o.usesSASL() {
 		return nil
@@ -85,8 +84,8 @@ func (o Options) saslClient() *sasl.Client {
 	return sasl.NewClient(o.mechanisms())
 }
 
-// advise adds to the error of a connection what could be given for the mechanisms
-// that the router offers, if none of them could be used.
+// addMechanismHint extends a connection error with the mechanisms that the router offers and the options that they need, if the
+// client could use none of them.
 func advise(err error, client *sasl.Client) error {
 	if err == nil || client == nil || client.Mechanism() != "" || client.Offered() == nil {
 		return err
@@ -98,7 +97,7 @@ func advise(err error, client *sasl.Client) error {
 	var offers []string
 	for i, name := range client.Offered() {
 		offer := string(name)
-		// Several with a password come in a row: what they need is told behind the last.
+		// Consecutive mechanisms that need the same options share one hint, after the last of them.
 		if hint := means(name); i+1 == len(client.Offered()) || means(client.Offered()[i+1]) != hint {
 			offer += hint
 		}
@@ -110,7 +109,7 @@ func advise(err error, client *sasl.Client) error {
 	return fmt.Errorf("%w; the router offers %s", err, strings.Join(offers, ", "))
 }
 
-// means names the options that a mechanism needs.
+// optionsHint names the command-line options that a mechanism needs.
 func means(mechanism amqp.Symbol) string {
 	name := strings.ToUpper(string(mechanism))
 	switch {
@@ -124,8 +123,8 @@ func means(mechanism amqp.Symbol) string {
 	return ""
 }
 
-// mechanisms returns the SASL mechanisms that the options allow and have the means for, best first. Without a
-// certificate EXTERNAL is only for who names it.
+// mechanisms returns the SASL mechanisms that the options allow and have credentials for, best first. Without a certificate,
+// EXTERNAL is used only if it is named explicitly.
 func (o Options) mechanisms() []sasl.ClientMechanism {
 	named := slices.ContainsFunc(o.Mechanisms, func(m string) bool { return strings.EqualFold(m, sasl.External) })
 	return security.ClientMechanisms(security.ConnectorSettings{
@@ -137,10 +136,9 @@ func (o Options) mechanisms() []sasl.ClientMechanism {
 	})
 }
 
-// reach connects to a router and brings the connection to where the first AMQP frame
-// is due: through TLS if there is a config for it, and SASL if there is a client for
-// that. Each header waits for its answer: a router that wants another would close a
-// socket in which more than the header lies unread, and the answer be lost.
+// dialAndNegotiate connects to a router and returns the connection, ready for the first AMQP frame. It negotiates TLS if config is
+// set, and SASL if client is set. Protocol headers are not pipelined: a router that expects a different header would close the
+// socket with unread data, and the reset would discard its reply.
 func (o Options) reach(ctx context.Context, config *tls.Config, client *sasl.Client) (net.Conn, error) {
 	connect := o.Connect
 	if connect == nil {
@@ -172,8 +170,8 @@ func secure(ctx context.Context, nc net.Conn, config *tls.Config, client *sasl.C
 	if client != nil {
 		if err := exchangeHeaders(nc, amqp.HeaderSASL); err != nil {
 			if config != nil {
-				// In TLS 1.3 the router judges our certificate after our side of
-				// the handshake is done: its verdict arrives here.
+				// In TLS 1.3 the router verifies the client certificate after the client has finished its handshake, so a rejection
+				// arrives here.
 				err = sslFailure(err)
 			}
 			return nil, err
@@ -201,11 +199,11 @@ func exchangeHeaders(nc net.Conn, want amqp.ProtocolHeader) error {
 	return nil
 }
 
-// maxSASLFrame is the largest frame of the exchange that is read. The standard
-// promises 512 octets; a long list of mechanisms may be longer.
+// maxSASLFrame is the largest SASL frame that is accepted. The standard guarantees only 512 bytes, but a long list of mechanisms
+// may need more.
 const maxSASLFrame = 64 << 10
 
-// authenticate runs the SASL exchange. It reads no octet beyond the outcome.
+// authenticate runs the SASL exchange. It reads nothing beyond the outcome frame.
 func authenticate(nc net.Conn, client *sasl.Client) error {
 	for {
 		var head [8]byte
@@ -217,7 +215,7 @@ func authenticate(nc net.Conn, client *sasl.Client) error {
 			return err
 		}
 		if h.Type != amqp.FrameSASL || h.Size > maxSASLFrame {
-			return fmt.Errorf("unexpected frame in the SASL exchange: type %d, %d octets", h.Type, h.Size)
+			return fmt.Errorf("unexpected frame in the SASL exchange: type %d, %d bytes", h.Type, h.Size)
 		}
 		frame := make([]byte, h.Size)
 		if _, err := io.ReadFull(nc, frame[copy(frame, head[:]):]); err != nil {

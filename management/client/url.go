@@ -13,7 +13,7 @@ const (
 	SchemeAMQPS = "amqps" // TLS from the first byte
 )
 
-// A URL says where a router is and, if it has an address, which agent to ask.
+// A URL locates a router and, if it has an address, the agent to query.
 type URL struct {
 	Scheme   string // SchemeAMQP or SchemeAMQPS
 	User     string // decoded
@@ -32,7 +32,7 @@ func ParseURL(text string) (URL, error) {
 		u.Scheme = strings.ToLower(scheme)
 		rest = after
 	}
-	if u.Scheme == "tcp" { // what the old tools took for amqp
+	if u.Scheme == "tcp" { // 1.19's tools accept tcp as an alias
 		u.Scheme = SchemeAMQP
 	}
 	if u.Scheme != SchemeAMQP && u.Scheme != SchemeAMQPS {
@@ -80,7 +80,7 @@ func hidePassword(err error, path string) error {
 	return err
 }
 
-// splitHostPort takes a host, a host in brackets or neither, and a port or none.
+// splitHostPort splits host:port. Both parts are optional, and the host may be in brackets.
 func splitHostPort(text string) (host, port string, err error) {
 	after := text
 	if strings.HasPrefix(text, "[") {
@@ -103,7 +103,7 @@ func splitHostPort(text string) (host, port string, err error) {
 // portNumber resolves a number or the name of a service.
 func portNumber(text string) (string, error) {
 	switch text {
-	// Not every machine's table of services has these.
+	// Not every system's /etc/services lists amqp and amqps.
 	case SchemeAMQP:
 		return "5672", nil
 	case SchemeAMQPS:
@@ -122,10 +122,10 @@ func portNumber(text string) (string, error) {
 	return strconv.Itoa(n), nil
 }
 
-// HostPort is the address to dial.
+// HostPort returns the address to dial.
 func (u URL) HostPort() string { return net.JoinHostPort(u.Host, u.Port) }
 
-// String gives the URL without user and password, as it stands in messages.
+// String returns the URL without user and password, for use in messages.
 func (u URL) String() string {
 	text := u.Scheme + "://" + u.HostPort()
 	if u.Address != "" {
@@ -134,9 +134,8 @@ func (u URL) String() string {
 	return text
 }
 
-// AgentAddress is the address of the agent to ask: the URL's own, else that of
-// the router or edge router of that id, else that of whichever router answers
-// (MG 11.3).
+// AgentAddress returns the address of the agent to query: the URL's own address, else that of the given router or edge router, else
+// that of the connected router (MG 11.3).
 func (u URL) AgentAddress(router, edgeRouter string) string {
 	switch {
 	case u.Address != "":
@@ -149,7 +148,7 @@ func (u URL) AgentAddress(router, edgeRouter string) string {
 	return "$management"
 }
 
-// routerOf returns the id of the router whose agent has that address, _topo/AREA/ID/….
+// routerOf returns the ID in an agent address of the form _topo/AREA/ID/….
 func routerOf(address string) (id string, ok bool) {
 	parts := strings.Split(address, "/")
 	if len(parts) < 4 || parts[0] != "_topo" {

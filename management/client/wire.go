@@ -13,55 +13,54 @@ import (
 	"qdrouter/amqp"
 )
 
-// A wire is an AMQP connection for one who asks and waits. Package amqp decides what
-// is due, two goroutines carry octets, and the caller waits until what it needs is
-// there or its context ends. All its links are in one session.
+// A wire is an AMQP connection with a blocking API. Package amqp holds the protocol state, two goroutines read and write the
+// socket, and the caller blocks until its condition holds or its context ends. All links of a wire share one session.
 //
-// The router may begin sessions too, as it does where it expects a broker. They are
-// taken, and links that it attaches there are refused, but for those of autolinks: a
-// refusal would stand in their lastErr for good, so they wait until the tool is gone.
+// The router may also begin sessions, as it does on a listener for brokers. They are accepted, and the links that the router
+// attaches on them are refused. Autolinks are the exception: a refusal would stay in their lastError permanently, so their attach
+// is left unanswered.
 type wire struct {
 	rw      io.ReadWriteCloser
-	changed chan struct{} // holds one token when the router has been heard
-	wake    chan struct{} // holds one token when there may be something to write
+	changed chan struct{} // holds one token when input from the router has been processed
+	wake    chan struct{} // holds one token when there may be output to write
 	running sync.WaitGroup
 
 	mu        sync.Mutex // guards the rest
 	conn      *amqp.Conn
 	session   *amqp.Session
 	begun     bool          // the router has answered our begin
-	heartbeat time.Duration // how long the router may hear nothing, 0 = for ever
+	heartbeat time.Duration // the router's idle timeout; 0 means none
 	sent      amqp.Serial   // delivery-id of the newest request
-	outcome   amqp.Raw      // of it, nil until it is known
-	err       error         // why the connection is over
+	outcome   amqp.Raw      // outcome of the newest request; nil until it is known
+	err       error         // why the connection ended
 }
 
-// An end is our end of a link.
+// A localLink is the client's end of a link.
 type end struct {
 	link *amqp.Link
 
-	// Owned by the reader.
-	payload []byte // of the delivery that is arriving
-	last    int    // about the size of the one before: pages are much alike
+	// Owned by the read goroutine.
+	payload []byte // the bytes received so far of an incomplete delivery
+	last    int    // capacity for the next payload, from the previous one: pages are of similar size
 
-	// Guarded by the lock of the wire.
+	// Guarded by wire.mu.
 	attached bool
-	address  string // of the router's source, when we receive
+	address  string // the router's source address, for a receiver
 	arrived  []delivery
-	err      error // why the link is over
+	err      error // why the link ended
 }
 
-// A delivery is a message that nobody has taken yet.
+// A delivery is a received message that the caller has not yet taken.
 type delivery struct {
 	id      amqp.Serial
 	settled bool
 	message []byte
 }
 
-// An ending is how the router ended a link or the connection.
+// A remoteCloseError reports that the router closed a link or the connection.
 type ending struct {
-	link   bool
-	reason *amqp.Error // nil if it gave none
+	link   bool        // a link was closed, not the session or connection
+	reason *amqp.Error // nil if the router sent no error
 }
 
 func (e *ending) Error() string {
@@ -73,11 +72,11 @@ func (e *ending) Error() string {
 
 const (
 	maxFrameSize = 64 << 10
-	readSize     = 2 * maxFrameSize // octets read at once; any frame fits
+	readSize     = 2 * maxFrameSize // bytes per read; any frame fits
 )
 
-// newWire opens a connection over rw, which is beyond the exchange of headers, and
-// begins a session. opened waits for the router's answers.
+// newWire opens a connection over rw, on which protocol headers have been exchanged, and begins a session. awaitOpen waits for the
+// router's replies.
 func newWire(rw io.ReadWriteCloser, containerID, hostname, product string) *wire {
 	w := &wire{rw: rw, changed: make(chan struct{}, 1), wake: make(chan struct{}, 1)}
 	var properties amqp.Raw
@@ -90,23 +89,22 @@ func newWire(rw io.ReadWriteCloser, containerID, hostname, product string) *wire
 		Hostname:      hostname,
 		MaxFrameSize:  maxFrameSize,
 		ChannelMax:    math.MaxUint16,
-		SessionFrames: math.MaxInt32, // what comes is bounded by credit, one reply for each link
+		SessionFrames: math.MaxInt32, // input is bounded by credit: one reply per link
 	}, engine{w})
 	w.conn.Open()
-	w.session, _ = w.conn.Begin() // there is a channel for the first
+	w.session, _ = w.conn.Begin() // cannot fail: the first channel is free
 	w.running.Go(w.read)
 	w.running.Go(w.write)
 	return w
 }
 
-// opened waits until the router has answered.
+// awaitOpen waits until the router has answered the open and the begin.
 func (w *wire) opened(ctx context.Context) error {
 	return w.await(ctx, nil, func() bool { return w.begun })
 }
 
-// farewell is how long close waits for the close of a router that has answered.
-// Without that wait our own might be lost with the socket, and the router take us for
-// dead.
+// closeTimeout is how long close waits for the router's close frame. Without the wait, the client's own close frame could be lost
+// with the socket, and the router would report a failed connection.
 const farewell = time.Second
 
 // close closes the connection and waits for its goroutines.
@@ -121,7 +119,7 @@ func (w *wire) close() {
 	w.running.Wait()
 }
 
-// signal leaves a token in c, which holds one.
+// signal puts a token into c, which has capacity 1, without blocking.
 func signal(c chan struct{}) {
 	select {
 	case c <- struct{}{}:
@@ -129,9 +127,8 @@ func signal(c chan struct{}) {
 	}
 }
 
-// await waits until ready says so. It gives up when the link of e, which may be nil,
-// or the connection is over, or ctx ends. ready is called with the lock held and may
-// give the engine work.
+// await blocks until ready returns true. It fails if the connection or the link e, which may be nil, has ended, or if ctx ends.
+// ready is called with the lock held and may queue output.
 func (w *wire) await(ctx context.Context, e *end, ready func() bool) error {
 	for {
 		w.mu.Lock()
@@ -155,7 +152,7 @@ func (w *wire) await(ctx context.Context, e *end, ready func() bool) error {
 	}
 }
 
-// attach attaches a link. One on which we receive gets credit for one message.
+// attach attaches a link. A receiver grants credit for one message.
 func (w *wire) attach(ctx context.Context, name string, role amqp.Role, source amqp.Source, target amqp.Target) (*end, error) {
 	e := new(end)
 	w.mu.Lock()
@@ -169,7 +166,7 @@ func (w *wire) attach(ctx context.Context, name string, role amqp.Role, source a
 	return e, w.await(ctx, e, func() bool { return e.attached })
 }
 
-// credited waits until the router takes a message.
+// awaitCredit waits until the sender e has credit.
 func (w *wire) credited(ctx context.Context, e *end) error {
 	return w.await(ctx, e, func() bool { return e.link.Credit() > 0 })
 }
@@ -177,10 +174,10 @@ func (w *wire) credited(ctx context.Context, e *end) error {
 // send sends a message as credit and the session's window allow, and waits for its
 // outcome.
 func (w *wire) send(ctx context.Context, e *end, message []byte) (outcome amqp.Raw, err error) {
-	var d amqp.OutDelivery // never two at a time: any tag will do
+	var d amqp.OutDelivery // only one delivery is in flight, so any tag will do
 	started, sent := false, 0
 	err = w.await(ctx, e, func() bool {
-		if w.session.OutWindow() == 0 || !started && e.link.Credit() == 0 {
+		if w.session.OutWindow() == 0 || (!started && e.link.Credit() == 0) {
 			return false
 		}
 		first := !started
@@ -205,13 +202,13 @@ func (w *wire) send(ctx context.Context, e *end, message []byte) (outcome amqp.R
 	return outcome, err
 }
 
-// receive waits for a message, settles it and gives credit for the next. The router
-// learns of both before it sees whatever is sent later.
+// receive waits for a message, accepts it and grants credit for the next. The disposition and the flow reach the router before any
+// later request.
 func (w *wire) receive(ctx context.Context, e *end) (message []byte, err error) {
 	return w.take(ctx, e, 1)
 }
 
-// take is receive with credit for so many more.
+// receiveAndGrant is like receive, but grants the given amount of credit.
 func (w *wire) take(ctx context.Context, e *end, credit uint32) (message []byte, err error) {
 	err = w.await(ctx, e, func() bool {
 		if len(e.arrived) == 0 {
@@ -232,7 +229,7 @@ func (w *wire) take(ctx context.Context, e *end, credit uint32) (message []byte,
 	return message, err
 }
 
-// detach ends a link, unless the router has. What it sends meanwhile it keeps.
+// detach closes a link unless it is already detached. Messages that arrive afterwards are not accepted, so the router keeps them.
 func (w *wire) detach(e *end) {
 	w.mu.Lock()
 	if !e.link.LocalDetached() && w.err == nil {
@@ -242,7 +239,7 @@ func (w *wire) detach(e *end) {
 	signal(w.wake)
 }
 
-// over notes why the connection is over. The first reason stands.
+// fail records why the connection ended. Only the first reason is kept.
 func (w *wire) over(err error) {
 	w.mu.Lock()
 	if w.err == nil {
@@ -253,7 +250,7 @@ func (w *wire) over(err error) {
 	signal(w.wake)
 }
 
-// read feeds the engine until the connection is over.
+// readLoop feeds the protocol engine until the connection ends.
 func (w *wire) read() {
 	buf := make([]byte, 0, readSize)
 	for {
@@ -277,8 +274,8 @@ func (w *wire) read() {
 	}
 }
 
-// write writes what the engine has to say, and an empty frame when that was nothing
-// for half of the time that the router allows (part 2 §2.4.5).
+// writeLoop writes the protocol engine's output. It sends an empty frame after half of the router's idle timeout without output
+// (part 2 §2.4.5).
 func (w *wire) write() {
 	var out []byte
 	written := time.Now()
@@ -313,16 +310,16 @@ func (w *wire) write() {
 	}
 }
 
-// engine is how package amqp tells what the router did: an [amqp.Handler].
+// A frameHandler is the [amqp.Handler] that receives the router's frames.
 type engine struct{ *wire }
 
 func (g engine) Lock()   { g.mu.Lock() }
 func (g engine) Unlock() { g.mu.Unlock() }
 
-// Flush has nothing to do: each transfer is dealt with when it comes.
+// Flush does nothing: transfers are not batched.
 func (g engine) Flush() {}
 
-// Follow does nothing either.
+// Follow does nothing.
 func (g engine) Follow(*amqp.Session) {}
 
 func (g engine) RemoteOpen(o *amqp.Open) *amqp.Error {
@@ -335,8 +332,8 @@ func (g engine) RemoteBegin(s *amqp.Session, _ *amqp.Begin) *amqp.Error {
 	return nil
 }
 
-// RemoteAttach takes the answer to an attach of ours. One without a terminus is a
-// refusal, whose reason comes with a detach (part 2 §2.6.3).
+// RemoteAttach handles the reply to the client's attach, and refuses links that the router initiates. A reply without a terminus is
+// a refusal, whose reason follows in a detach (part 2 §2.6.3).
 func (g engine) RemoteAttach(l *amqp.Link, a *amqp.Attach) *amqp.Error {
 	e, ours := l.Owner.(*end)
 	switch {
@@ -352,18 +349,18 @@ func (g engine) RemoteAttach(l *amqp.Link, a *amqp.Attach) *amqp.Error {
 	return nil
 }
 
-// autoLinkPrefix begins the names that routers give to the links of autolinks (RT A3).
+// autoLinkPrefix starts the names that routers give to the links of autolinks (RT A3).
 const autoLinkPrefix = "qdlink."
 
-// Who waits for credit or a window looks at them himself.
+// LinkFlow and SessionFlow do nothing: await checks credit and windows after every read.
 func (g engine) LinkFlow(*amqp.Link, *amqp.Flow, uint32) {}
 func (g engine) SessionFlow(*amqp.Session)               {}
 
-// Transfer puts messages together.
+// Transfer reassembles messages from transfer frames.
 func (g engine) Transfer(l *amqp.Link, t *amqp.Transfer, payload []byte) *amqp.Error {
 	e, ours := l.Owner.(*end)
 	if !ours {
-		return nil // sent before it learnt that the link is refused
+		return nil // sent before the router saw the refusal of the link
 	}
 	if e.payload == nil {
 		e.payload = make([]byte, 0, max(e.last, len(payload)))
@@ -376,7 +373,7 @@ func (g engine) Transfer(l *amqp.Link, t *amqp.Transfer, payload []byte) *amqp.E
 	e.payload = nil
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if t.Aborted { // it has used up the credit all the same
+	if t.Aborted { // an aborted delivery still uses up its credit
 		l.Grant(1)
 		return nil
 	}
@@ -385,7 +382,7 @@ func (g engine) Transfer(l *amqp.Link, t *amqp.Transfer, payload []byte) *amqp.E
 	return nil
 }
 
-// Disposition learns the outcome of the newest request.
+// Disposition records the outcome of the newest request.
 func (g engine) Disposition(s *amqp.Session, d *amqp.Disposition) {
 	first, last := amqp.Serial(d.First), amqp.Serial(d.Last.Or(d.First))
 	if s != g.session || d.Role != amqp.RoleReceiver || g.sent.Before(first) || last.Before(g.sent) {
@@ -398,13 +395,13 @@ func (g engine) Disposition(s *amqp.Session, d *amqp.Disposition) {
 			s.Dispose(amqp.RoleSender, g.sent, g.sent, true, g.outcome)
 		}
 	default:
-		if d.Settled { // without a word on what became of it
+		if d.Settled { // settled without an outcome
 			g.outcome = amqp.StateAccepted
 		}
 	}
 }
 
-// LinkFailed learns that the engine gave up a link.
+// LinkFailed records that the protocol engine has closed a link because of an error.
 func (g engine) LinkFailed(l *amqp.Link, err *amqp.Error) {
 	if e, ours := l.Owner.(*end); ours {
 		e.err = &ending{link: true, reason: err}

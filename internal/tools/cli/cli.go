@@ -1,17 +1,17 @@
-// Package cli gives a cobra command the manners of the command lines of the old
-// tools, qdstat and qdmanage, which scripts count on (MG 11.1, 11.5, 12):
+// Package cli makes a cobra command behave like qdstat and qdmanage of Qpid
+// Dispatch 1.19, because scripts depend on that (MG 11.1, 11.5, 12):
 //
-//   - long options may be shortened to any prefix that only one option has;
-//   - options that the old tools did not have make no old abbreviation ambiguous;
+//   - a long option may be abbreviated to any unique prefix;
+//   - options added since 1.19 never make an existing abbreviation ambiguous;
 //   - options and arguments may come in any order, and where arguments are
-//     allowed an unknown option is one of them;
-//   - a mistake in the usage prints the usage and the mistake on stderr, in the
-//     old words, and exits with status 2;
+//     allowed an unknown option counts as an argument;
+//   - a usage error prints the usage and 1.19's error text on stderr, and
+//     exits with status 2;
 //   - any other error is one line "Class: text" on stdout and status 1;
 //   - an interrupt prints an empty line and exits with status 1.
 //
-// [Command.Main] does it in two steps: expand rewrites the command line into
-// exact options followed by "--" and the arguments, and cobra parses that.
+// [Command.Main] parses in two steps: normalizeArgs rewrites the command line as
+// full option names followed by "--" and the arguments, and cobra parses that.
 package cli
 
 import (
@@ -36,27 +36,27 @@ import (
 
 // A Group is a set of options that the help text shows together.
 type Group struct {
-	Title     string // empty: among the general options
+	Title     string // empty for general options
 	Intro     string
 	Exclusive bool           // at most one of them may be given
 	Flags     *pflag.FlagSet // in the order of the help text
 }
 
-// NewFlags returns an empty set that keeps the order in which flags are added.
-// The usage of a flag names its value in back quotes.
+// NewFlags returns an empty set that keeps the order in which flags are added. A flag's usage text names the flag's value in back
+// quotes.
 func NewFlags() *pflag.FlagSet {
 	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
 	flags.SortFlags = false
 	return flags
 }
 
-// added marks a flag that the old tools did not have: see the package comment.
+// addedAnnotation marks a flag that 1.19 does not have: see the package comment.
 const added = "added"
 
-// MarkAdded marks flags that the old tools did not have.
+// MarkAdded marks flags that 1.19 does not have, so that they do not compete for abbreviations.
 func MarkAdded(flags *pflag.FlagSet, names ...string) {
 	for _, name := range names {
-		// The only error is a flag that does not exist, which the help shows.
+		// SetAnnotation fails only for an unknown flag, a mistake that the help text would reveal.
 		_ = flags.SetAnnotation(name, added, nil)
 	}
 }
@@ -66,14 +66,14 @@ func isAdded(flag *pflag.Flag) bool {
 	return ok
 }
 
-// Streams are what a command reads and writes.
+// Streams are the standard input, output and error of a command.
 type Streams struct {
 	In       io.Reader
 	Out, Err io.Writer
-	Terminal bool                        // Out is one
-	Size     func() (columns, lines int) // of that terminal; nil where there is none
+	Terminal bool                        // whether Out is a terminal
+	Size     func() (columns, lines int) // returns the terminal's size; nil without a terminal
 
-	// Keys puts that terminal into raw mode until restore is called, and gives the keys that are pressed; nil where In is none.
+	// Keys puts the terminal into raw mode until restore is called, and returns the key presses. It is nil if In is not a terminal.
 	Keys func() (pressed <-chan byte, restore func())
 }
 
@@ -98,21 +98,21 @@ func (w escapingWriter) Write(p []byte) (int, error) {
 
 func (w escapingWriter) Flush() error { return w.out.Flush() }
 
-// A Command is one of the tools.
+// A Command is one of the command-line tools.
 type Command struct {
-	Name      string // as it stands in usage and errors
-	Intro     string // what the help text says after the usage
+	Name      string // as printed in the usage and in errors
+	Intro     string // help text that follows the usage
 	Version   string
-	Groups    []Group // the options, but for --help and --version
-	Arguments bool    // whether there may be arguments
+	Groups    []Group // all options except --help, --version and --completion
+	Arguments bool    // whether positional arguments are allowed
 	RawOutput bool    // Run writes terminal control sequences, and escapes untrusted text itself
 
-	// For completion in a shell: the values of options by the option's name, and
-	// those of the first argument. An option that is not here takes any value.
+	// Values and First are the candidates for shell completion: of option values by option name, and of the first argument. They do
+	// not restrict the values that are accepted.
 	Values map[string][]string
 	First  []string
 
-	// Run does the work. A UsageError counts as a mistake in the command line.
+	// Run executes the command. If it returns a UsageError, the usage is printed and the exit status is 2.
 	Run func(ctx context.Context, args []string, s Streams) error
 }
 
@@ -121,9 +121,9 @@ type UsageError string
 
 func (e UsageError) Error() string { return string(e) }
 
-// ErrFound is the error of a command that looked for something wrong, found it and has told of it. The exit
-// status is that of any error, and nothing more is printed.
-var ErrFound = errors.New("something is wrong")
+// ErrFound is returned by a command that has found a problem and has already reported it. The exit status is 1, and nothing more is
+// printed.
+var ErrFound = errors.New("a problem was found")
 
 // ErrDataLost is the error of a command that has produced its result, and has reported that data is or may be lost. The
 // exit status is 3, and nothing more is printed.
@@ -137,13 +137,11 @@ const (
 	exitLost  = 3
 )
 
-// outputSize is the room for what is to be printed: a report may be some
-// megabytes.
+// outputBufferSize is the size of the stdout buffer. A report may have several megabytes.
 const outputSize = 64 << 10
 
-// Main runs the command with the arguments after the program's name and returns
-// the exit status. Output that cannot be written is an error like any other, but
-// there is only stderr left to tell of it.
+// Main runs the command with the arguments that follow the program's name, and returns the exit status. A failure to write the
+// output is an error too, and is reported on stderr.
 func (c *Command) Main(args []string, s Streams) int {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
@@ -189,7 +187,7 @@ func (c *Command) main(ctx context.Context, args []string, s Streams, out *bufio
 
 	c.addCompletions(cmd)
 	if asksForCompletion(args) {
-		// Shells show the usage as it is.
+		// Shells show usage texts verbatim, so remove the back quotes.
 		cmd.Flags().VisitAll(func(flag *pflag.Flag) { _, flag.Usage = pflag.UnquoteUsage(flag) })
 		cmd.SetArgs(args)
 		if cmd.ExecuteContext(ctx) != nil {
@@ -221,8 +219,8 @@ func (c *Command) main(ctx context.Context, args []string, s Streams, out *bufio
 	return exitError
 }
 
-// allGroups are the options of the command, with those that every command has,
-// and where the value of --completion will be.
+// allGroups returns the command's options, preceded by those common to all commands, and the variable that receives the value of
+// --completion.
 func (c *Command) allGroups() (groups []Group, shell *string) {
 	general := NewFlags()
 	general.BoolP("help", "h", false, "show this help message and exit")
@@ -248,14 +246,14 @@ func OS() Streams {
 	return s
 }
 
-// keys is Streams.Keys of the process. Its reader ends with the process.
+// readKeys implements Streams.Keys for the process's stdin. Its goroutine runs until the process exits.
 func keys() (<-chan byte, func()) {
 	in := int(os.Stdin.Fd())
 	before, err := term.MakeRaw(in)
 	if err != nil {
 		return nil, func() {}
 	}
-	pressed := make(chan byte, 16) // more than that are dropped
+	pressed := make(chan byte, 16) // further key presses are dropped
 	go func() {
 		for r := bufio.NewReader(os.Stdin); ; {
 			key, err := r.ReadByte()
@@ -263,7 +261,7 @@ func keys() (<-chan byte, func()) {
 				return
 			}
 			if self, err := os.FindProcess(os.Getpid()); key == 'C'&0x1f && err == nil {
-				self.Signal(os.Interrupt) // as the terminal does otherwise
+				self.Signal(os.Interrupt) // raw mode disables the terminal's own Ctrl-C handling
 			}
 			select {
 			case pressed <- key:
@@ -274,8 +272,7 @@ func keys() (<-chan byte, func()) {
 	return pressed, func() { term.Restore(in, before) }
 }
 
-// Version is the text for --version: what the linker stamped, else what the Go
-// module system knows, else "dev".
+// Version returns the text for --version: the version set by the linker, else the module version, else "dev".
 func Version(stamped string) string {
 	if stamped != "" {
 		return stamped

@@ -10,12 +10,12 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// shells are those that --completion knows.
+// Shells are the values that --completion accepts.
 var shells = []string{"bash", "zsh", "fish"}
 
-// bashWords stands in for the one function of the package bash-completion that
-// cobra's script cannot do without. Bash parts words at = and :, it does not.
-const bashWords = `# Where the package bash-completion is missing, this does for it.
+// bashCompletionShim replaces the one function of the bash-completion package that cobra's script needs. Unlike bash, it does not
+// split words at = and :.
+const bashWords = `# Fallback for systems without the bash-completion package.
 if ! declare -F _get_comp_words_by_ref >/dev/null; then
 _get_comp_words_by_ref() {
     local line=${COMP_LINE:0:COMP_POINT}
@@ -30,8 +30,8 @@ fi
 
 `
 
-// printCompletion writes the script that makes a shell ask this program, by the
-// hidden argument of asksForCompletion, how a command line may go on.
+// WriteCompletionScript writes the completion script of cmd for a shell. The script gets its candidates by running the program with
+// a hidden argument: see IsCompletionRequest.
 func printCompletion(cmd *cobra.Command, shell string, out io.Writer) error {
 	switch shell {
 	case "bash":
@@ -47,23 +47,23 @@ func printCompletion(cmd *cobra.Command, shell string, out io.Writer) error {
 	return UsageError(fmt.Sprintf("argument --completion: invalid choice: %s (choose from '%s')", quote(shell), strings.Join(shells, "', '")))
 }
 
-// asksForCompletion tells whether a completion script runs the program. What
-// follows is an unfinished command line, which has no old manners to keep.
+// IsCompletionRequest reports whether a completion script is running the program. The remaining arguments are then an unfinished
+// command line, which goes to cobra unchanged.
 func asksForCompletion(args []string) bool {
 	return len(args) > 0 && (args[0] == cobra.ShellCompRequestCmd || args[0] == cobra.ShellCompNoDescRequestCmd)
 }
 
-// file marks a flag whose value is the name of a file.
+// fileAnnotation marks a flag whose value is a file name.
 const file = "file"
 
 func markFiles(flags *pflag.FlagSet, names ...string) {
 	for _, name := range names {
-		// The only error is a flag that does not exist, which the help shows.
+		// SetAnnotation fails only for an unknown flag, a mistake that the help text would reveal.
 		_ = flags.SetAnnotation(name, file, nil)
 	}
 }
 
-// addCompletions tells cobra the values of options and arguments.
+// addCompletions registers the candidates for option values and arguments with cobra.
 func (c *Command) addCompletions(cmd *cobra.Command) {
 	cmd.CompletionOptions.DisableDefaultCmd = true
 	cmd.ValidArgsFunction = func(_ *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
@@ -81,7 +81,7 @@ func (c *Command) addCompletions(cmd *cobra.Command) {
 		if flag.Name == "completion" {
 			values = slices.Clone(shells)
 		}
-		// The only errors are unknown flags and functions set twice.
+		// Registration fails only for an unknown flag or a duplicate.
 		_ = cmd.RegisterFlagCompletionFunc(flag.Name, cobra.FixedCompletions(values, cobra.ShellCompDirectiveNoFileComp))
 	})
 }

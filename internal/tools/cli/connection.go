@@ -15,10 +15,9 @@ import (
 	"qdrouter/management/client"
 )
 
-// A Connection holds the options of MG 11.1 and 11.3, which say where to
-// connect, as whom, and which agent to ask there.
+// A Connection holds the options that select the router, the credentials and the agent to query (MG 11.1, 11.3).
 type Connection struct {
-	Router     string // -r; its flag is the command's, see TargetFlags
+	Router     string // -r; the flag is added by TargetFlags
 	EdgeRouter string // -d
 
 	bus              string
@@ -42,42 +41,41 @@ func (c *Connection) Flags() *pflag.FlagSet {
 	f := NewFlags()
 	c.timeout = 5
 	f.StringVarP(&c.bus, "bus", "b", defaultBus, "`URL` of the router to connect to (default 0.0.0.0)")
-	f.VarP(&c.timeout, "timeout", "t", "give up when a step takes longer than `SECS` seconds (default 5)")
+	f.VarP(&c.timeout, "timeout", "t", "time out when a step takes longer than `SECS` seconds (default 5)")
 	f.StringVar(&c.certificate, "ssl-certificate", "", "client certificate, from the PEM file `CERT`")
 	f.StringVar(&c.key, "ssl-key", "", "private key of the client certificate, from the PEM file `KEY`")
 	f.StringVar(&c.trustFile, "ssl-trustfile", "", "trusted certificate authorities, from the PEM file `TRUSTED-CA-DB`")
 	f.StringVar(&c.keyPassword, "ssl-password", "", "`PASSWORD` of the private key")
 	f.StringVar(&c.keyPasswordFile, "ssl-password-file", "", "read the password of the private key from `SSL-PASSWORD-FILE`")
-	f.StringVar(&c.mechanisms, "sasl-mechanisms", "", "use none but these `SASL-MECHANISMS`, separated by blanks")
+	f.StringVar(&c.mechanisms, "sasl-mechanisms", "", "allow only these `SASL-MECHANISMS`, separated by spaces")
 	f.StringVar(&c.user, "sasl-username", "", "authenticate as `SASL-USERNAME`")
 	f.StringVar(&c.userPassword, "sasl-password", "", "authenticate with `SASL-PASSWORD`")
-	f.StringVar(&c.userPasswordFile, "sasl-password-file", "", "read the password to authenticate with from `SASL-PASSWORD-FILE`")
+	f.StringVar(&c.userPasswordFile, "sasl-password-file", "", "read the SASL password from `SASL-PASSWORD-FILE`")
 	f.BoolVar(&c.skipHostVerify, "ssl-disable-peer-name-verify", false,
-		"do not check that the router's certificate is for the host of the URL. INSECURE: not for use in production")
+		"do not verify that the router's certificate matches the host name in the URL. INSECURE: not for use in production")
 	markFiles(f, "ssl-certificate", "ssl-key", "ssl-trustfile", "ssl-password-file", "sasl-password-file")
 	return f
 }
 
-// Values are those of the options of which a shell can complete them.
+// Values returns the shell completion candidates of the connection options.
 func (c *Connection) Values() map[string][]string {
 	return map[string][]string{"sasl-mechanisms": {"ANONYMOUS", "EXTERNAL", "PLAIN"}}
 }
 
-// TargetFlags adds the options for the router to ask.
+// TargetFlags adds the options that select the router to query.
 func (c *Connection) TargetFlags(f *pflag.FlagSet) {
-	f.StringVarP(&c.Router, "router", "r", "", "ask the router `ROUTER-ID`")
-	f.StringVarP(&c.EdgeRouter, "edge-router", "d", "", "ask the edge router `EDGE-ROUTER-ID`")
+	f.StringVarP(&c.Router, "router", "r", "", "query the router `ROUTER-ID`")
+	f.StringVarP(&c.EdgeRouter, "edge-router", "d", "", "query the edge router `EDGE-ROUTER-ID`")
 }
 
-// Dial connects to the router and returns the connection with the address of
-// the agent to ask.
+// Dial connects to the router, and returns the connection and the address of the agent to query.
 func (c *Connection) Dial(ctx context.Context) (*client.Conn, string, error) {
 	opts, err := c.options()
 	if err != nil {
 		return nil, "", err
 	}
 	if strings.HasPrefix(opts.URL.Address, "_local/") && c.Router+c.EdgeRouter != "" {
-		return nil, "", fmt.Errorf("-r and -d cannot be combined with the address %s, which is at the router that you connect to", opts.URL.Address)
+		return nil, "", fmt.Errorf("-r and -d cannot be combined with the address %s, which is local to the connected router", opts.URL.Address)
 	}
 	conn, err := client.Dial(ctx, opts)
 	return conn, opts.URL.AgentAddress(c.Router, c.EdgeRouter), err
@@ -89,7 +87,7 @@ func (c *Connection) options() (client.Options, error) {
 		return client.Options{}, err
 	}
 	if u.Scheme == client.SchemeAMQP && (c.certificate != "" || c.trustFile != "") {
-		// The port stays that of the scheme in the URL.
+		// The default port is still that of the URL's original scheme.
 		u.Scheme = client.SchemeAMQPS
 	}
 	opts := client.Options{
@@ -117,7 +115,7 @@ func first(a, b string) string {
 	return b
 }
 
-// readPassword replaces a password by the text of a file, if there is one.
+// readPassword replaces password with the contents of file, unless file is "".
 func readPassword(password *string, file string) error {
 	if file == "" {
 		return nil
@@ -130,7 +128,7 @@ func readPassword(password *string, file string) error {
 	return nil
 }
 
-// Seconds is a flag value that is a time in seconds.
+// Seconds is a flag value that is a duration in seconds.
 type Seconds float64
 
 // Set implements pflag.Value.
@@ -146,10 +144,10 @@ func (s *Seconds) Set(text string) error {
 // String implements pflag.Value.
 func (s *Seconds) String() string { return strconv.FormatFloat(float64(*s), 'g', -1, 64) }
 
-// Type is what messages call the value.
+// Type returns the name of the value's type for error messages.
 func (s *Seconds) Type() string { return "float" }
 
-// Duration cuts what is too long for a time.Duration, infinity included.
+// Duration converts s, capping values that would overflow a time.Duration, including infinity.
 func (s *Seconds) Duration() time.Duration {
 	const longest = 1e9
 	return time.Duration(min(float64(*s), longest) * float64(time.Second))
@@ -168,10 +166,10 @@ func (n *Number) Set(text string) error {
 // String implements pflag.Value.
 func (n *Number) String() string { return strconv.Itoa(int(*n)) }
 
-// Type is what messages call the value.
+// Type returns the name of the value's type for error messages.
 func (n *Number) Type() string { return "int" }
 
-// Bus is where -b leads, without user and password; "" when it was not given.
+// Bus returns the URL given with -b without its credentials, or "" if -b was not given.
 func (c *Connection) Bus() string {
 	u, err := client.ParseURL(c.bus)
 	if err != nil || c.bus == defaultBus {

@@ -10,30 +10,30 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// A word is one word of the command line as the options see it.
+// A token is one classified word of the command line.
 type word struct {
 	text  string
-	flag  *pflag.Flag // the option it stands for, or nil
-	name  string      // how the option was written, for messages
-	value string      // what is attached to the option
-	has   bool        // whether something is attached
+	flag  *pflag.Flag // the option that the word names, or nil
+	name  string      // the option as typed, for error messages
+	value string      // the value attached to the option, as in --name=value or -nvalue
+	has   bool
 	kind  wordKind
 }
 
 type wordKind uint8
 
 const (
-	argument wordKind = iota // may also be the value of an option before it
+	argument wordKind = iota // may also be the value of the preceding option
 	option
-	unknown    // looks like an option and is none
+	unknown    // looks like an option, but matches none
 	terminator // the first "--"
 )
 
-// negativeNumber matches words that start like an option and are a value.
+// negativeNumber matches words that start like an option but are values.
 var negativeNumber = regexp.MustCompile(`^-(\d+|\d*\.\d+)$`)
 
-// expand rewrites a command line into exact options, "--" and the arguments. It
-// stops at --help and --version, which make the rest irrelevant.
+// normalizeArgs rewrites a command line as full option names, "--" and the arguments. It stops at --help and --version, which make
+// the rest irrelevant.
 func expand(groups []Group, arguments bool, args []string) ([]string, error) {
 	words, err := classify(groups, args)
 	if err != nil {
@@ -50,7 +50,7 @@ func expand(groups []Group, arguments bool, args []string) ([]string, error) {
 			continue
 		}
 		for takesNoValue(w.flag) && w.has {
-			// Short options in one word: -lv.
+			// Bundled short options, as in -lv.
 			next := lookupShort(groups, w.value)
 			if strings.HasPrefix(w.name, "--") || next == nil {
 				return nil, UsageError(fmt.Sprintf("argument %s: ignored explicit argument %s", display(w.flag), quote(w.value)))
@@ -87,7 +87,7 @@ func expand(groups []Group, arguments bool, args []string) ([]string, error) {
 	return append(append(exact, "--"), rest...), nil
 }
 
-// classify decides for each word alone whether it is an option, and which.
+// classifyArgs determines for each word, regardless of its neighbours, which option it names, if any.
 func classify(groups []Group, args []string) ([]word, error) {
 	words := make([]word, len(args))
 	for i, text := range args {
@@ -138,8 +138,7 @@ func classifyWord(groups []Group, text string) (word, error) {
 	return w, nil
 }
 
-// take notes that an option was given, unless it may not stand beside one seen
-// before.
+// recordOption appends flag to seen. It fails if seen contains another option of the same exclusive group.
 func take(groups []Group, seen []*pflag.Flag, flag *pflag.Flag) ([]*pflag.Flag, error) {
 	for _, g := range groups {
 		if !g.Exclusive || g.Flags.Lookup(flag.Name) == nil {
@@ -154,7 +153,7 @@ func take(groups []Group, seen []*pflag.Flag, flag *pflag.Flag) ([]*pflag.Flag, 
 	return append(seen, flag), nil
 }
 
-// flags yields every flag, group by group.
+// allFlags yields every flag, group by group.
 func flags(groups []Group) func(func(*pflag.Flag) bool) {
 	return func(yield func(*pflag.Flag) bool) {
 		for _, g := range groups {
@@ -173,8 +172,8 @@ func members(set *pflag.FlagSet) []*pflag.Flag {
 	return list
 }
 
-// lookupLong returns the flag of that name, or else those whose names start with
-// it. New flags take no abbreviation from the old ones.
+// lookupLong returns the flag with that name, or else the flags whose names start with it. Flags added since 1.19 match a prefix
+// only if no older flag does.
 func lookupLong(groups []Group, name string) []*pflag.Flag {
 	var old, added []*pflag.Flag
 	for flag := range flags(groups) {
@@ -194,7 +193,7 @@ func lookupLong(groups []Group, name string) []*pflag.Flag {
 	return old
 }
 
-// lookupShort returns the flag whose short form text starts with.
+// lookupShort returns the flag whose shorthand is the first letter of text.
 func lookupShort(groups []Group, text string) *pflag.Flag {
 	for flag := range flags(groups) {
 		if flag.Shorthand != "" && strings.HasPrefix(text, flag.Shorthand) {
@@ -206,7 +205,7 @@ func lookupShort(groups []Group, text string) *pflag.Flag {
 
 func takesNoValue(flag *pflag.Flag) bool { return flag.NoOptDefVal != "" }
 
-// display names a flag as messages do: -b/--bus.
+// displayName formats a flag's names for error messages: -b/--bus.
 func display(flag *pflag.Flag) string {
 	if flag.Shorthand != "" {
 		return "-" + flag.Shorthand + "/--" + flag.Name
@@ -214,8 +213,7 @@ func display(flag *pflag.Flag) string {
 	return "--" + flag.Name
 }
 
-// flagError words an error of pflag as the old tools do. After expand the only
-// one left is a value of the wrong type.
+// flagError converts a pflag error to 1.19's wording. After normalizeArgs, the only possible error is a value of the wrong type.
 func flagError(err error) error {
 	var invalid *pflag.InvalidValueError
 	if !errors.As(err, &invalid) {
@@ -225,5 +223,5 @@ func flagError(err error) error {
 	return UsageError(fmt.Sprintf("argument %s: invalid %s value: %s", display(flag), flag.Value.Type(), quote(invalid.GetValue())))
 }
 
-// quote puts text in the quotes of the old messages.
+// quote quotes text as 1.19's error messages do.
 func quote(text string) string { return "'" + strings.ReplaceAll(text, "'", `\'`) + "'" }

@@ -7,7 +7,7 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// A layout prints usage and help in the columns of the old tools.
+// A helpLayout formats the usage and the help text in the columns that 1.19 uses.
 type layout struct {
 	name   string
 	intro  string
@@ -19,7 +19,7 @@ const (
 	helpColumn = 24 // where the explanation of an option starts
 )
 
-// usage is the summary of the options, with its final newline.
+// usage returns the synopsis, including its final newline.
 func (l layout) usage() string {
 	const prefix = "usage: "
 	indent := strings.Repeat(" ", len(prefix)+len(l.name)+1)
@@ -37,14 +37,14 @@ func (l layout) usage() string {
 	return b.String()
 }
 
-// An Option is what a document says of one option.
+// An Option describes one option for generated documentation.
 type Option struct {
 	Short, Long string // without hyphens; Short may be empty
-	Value       string // the name of its value, or nothing
+	Value       string // the name of the option's value; empty if it takes none
 	Usage       string
 }
 
-// A Section is a set of options in a document.
+// A Section is a set of options in generated documentation.
 type Section struct {
 	Title, Intro string // empty for the general options
 	Options      []Option
@@ -75,13 +75,13 @@ func (c *Command) Sections() []Section {
 	return sections
 }
 
-// Usage is the summary that stands before a mistake in the usage.
+// Usage returns the synopsis that is printed before a usage error.
 func (c *Command) Usage() string {
 	groups, _ := c.allGroups()
 	return layout{name: c.Name, groups: groups}.usage()
 }
 
-// parts are the pieces of the usage that are not broken over lines.
+// usageParts returns the pieces of the synopsis. Lines break only between them.
 func (l layout) parts() []string {
 	var parts []string
 	for _, g := range l.groups {
@@ -108,7 +108,7 @@ func (l layout) parts() []string {
 	return parts
 }
 
-// withValue adds the name of a flag's value to one of the flag's own names.
+// withValue appends the placeholder for the flag's value, if it takes one, to name.
 func withValue(name string, flag *pflag.Flag) string {
 	if takesNoValue(flag) {
 		return name
@@ -117,7 +117,7 @@ func withValue(name string, flag *pflag.Flag) string {
 	return name + " " + value
 }
 
-// help is the text of --help.
+// help returns the text of --help.
 func (l layout) help() string {
 	var b strings.Builder
 	b.WriteString(l.usage())

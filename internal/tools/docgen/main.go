@@ -1,8 +1,6 @@
-// Command docgen writes the reference pages of docs/reference and the man pages of
-// docs/man. They come from the schema in
-// package config, from the command lines in internal/tools/tool, and from what
-// qdrouterd prints for --help. Run it from the root of the repository, as "make
-// docs" does; a test fails when what it would write is not what is there.
+// Command docgen generates the reference pages in docs/reference and the man pages in docs/man. Its sources are the schema in
+// package config, the commands in internal/tools/tool, and the output of qdrouterd --help. Run it from the root of the repository,
+// as "make docs" does. A test fails if the committed files are out of date.
 package main
 
 import (
@@ -19,10 +17,10 @@ func main() {
 	}
 }
 
-// folders are those whose files all come from here.
+// generatedDirs are the directories that contain only generated files.
 var folders = []string{"docs/reference", "docs/man"}
 
-// write replaces the folders below root.
+// writeDocs replaces the generated directories below root.
 func write(root string) error {
 	files, err := generate(root)
 	if err != nil {

@@ -23,11 +23,11 @@ func manPages(usage string) map[string]string {
 	}
 }
 
-// A routerOption is an option of qdrouterd as its usage has it.
+// A routerOption is one option in the usage text of qdrouterd.
 type routerOption struct{ term, text string }
 
-// routerOptions reads the usage of qdrouterd: an option to a line, the text two
-// blanks or more behind it, or at the end of lines of its own.
+// routerOptions parses the usage text of qdrouterd. Each option starts a line, and its description may continue on the following
+// lines.
 func routerOptions(usage string) []routerOption {
 	var options []routerOption
 	for line := range strings.Lines(usage) {
@@ -51,26 +51,26 @@ func qdrouterdPage(usage string) string {
 	r.section("SYNOPSIS")
 	r.paragraph("qdrouterd [OPTIONS]")
 	r.section("DESCRIPTION")
-	r.paragraph(`Programs connect to the router, send messages to an address and receive from one; the router
-passes each message on to whoever receives from its address, with its settlement. It stores messages only for
+	r.paragraph(`Clients connect to the router to send messages to an address or to receive from one. The router
+forwards each message to the consumers of its address, and relays settlement end to end. It stores messages only for
 addresses that have a queue.`)
-	r.paragraph(`Without a configuration file it runs as a standalone router for this machine only.`)
+	r.paragraph(`Without a configuration file it runs as a standalone router that listens on localhost only.`)
 	r.section("OPTIONS")
 	for _, o := range routerOptions(usage) {
 		r.item(o.term, sentence(o.text)+".")
 	}
 	r.section("SIGNALS")
-	r.item("SIGTERM, SIGQUIT, SIGINT", "End the router.")
-	r.item("SIGHUP", `Read the configuration again and apply what can change while the router runs: listeners, connectors,
+	r.item("SIGTERM, SIGQUIT, SIGINT", "Stop the router.")
+	r.item("SIGHUP", `Reload the configuration and apply the changes that need no restart: listeners, connectors,
 addresses, link routes, autolinks, exchanges, bindings, brokers, queues, replication, TLS profiles, policy, vhosts, tracing,
-log settings and messageMemory. A warning names what cannot.
-Log files are opened anew.`)
+log settings and messageMemory. A warning names any change that needs a restart.
+Log files are reopened.`)
 	r.section("EXIT STATUS")
-	r.item("0", "The router was ended by SIGTERM or SIGQUIT, or what was asked for was printed.")
-	r.item("1", "The command line or the configuration is wrong, or the router could not start.")
-	r.paragraph("After SIGINT it ends as an unhandled SIGINT would end it.")
+	r.item("0", "The router was stopped by SIGTERM or SIGQUIT, or the requested information was printed.")
+	r.item("1", "The command line or the configuration is invalid, or the router could not start.")
+	r.paragraph("After SIGINT the router shuts down and then terminates by that signal, which a shell reports as status 130.")
 	r.section("FILES")
-	r.item("/etc/qpid-dispatch/qdrouterd.conf", "The configuration when --config names none. See qdrouterd.conf(5).")
+	r.item("/etc/qpid-dispatch/qdrouterd.conf", "The default configuration file. See qdrouterd.conf(5).")
 	seeAlso(r, "qdrouterd.conf(5)", "qdstat(8)", "qdmanage(8)")
 	return r.String()
 }
@@ -80,7 +80,7 @@ func seeAlso(r *roff, pages ...string) {
 	r.paragraph(strings.Join(pages, ", "))
 }
 
-// commandOptions adds the usage and the options of one of the tools.
+// commandOptions adds the OPTIONS section of a tool.
 func commandOptions(r *roff, c *cli.Command) {
 	for _, s := range c.Sections() {
 		if s.Title == "" {
@@ -102,29 +102,30 @@ func commandOptions(r *roff, c *cli.Command) {
 			r.item(term, sentence(o.Usage)+".")
 		}
 	}
-	r.paragraph("Long options may be shortened as long as only one begins so.")
+	r.paragraph("A long option may be abbreviated to any unique prefix.")
 }
 
+// toolFooter adds the EXIT STATUS and SEE ALSO sections of a tool that connects to a router.
 func toolEnd(r *roff, see ...string) {
 	r.section("EXIT STATUS")
-	r.item("0", "Done.")
-	r.item("1", "The router could not be reached or has refused; standard output says why. Also after an interrupt.")
-	r.item("2", "The command line is wrong; standard error says how.")
+	r.item("0", "Success.")
+	r.item("1", "The router was unreachable or refused the request; the reason is on standard output. Also after an interrupt.")
+	r.item("2", "Usage error; the reason is on standard error.")
 	seeAlso(r, see...)
 }
 
 func qdstatPage(c *cli.Command) string {
-	r := newRoff("qdstat", "8", "show what a router is doing")
+	r := newRoff("qdstat", "8", "show the status of a router")
 	r.section("SYNOPSIS")
 	r.verbatim(c.Usage())
 	r.section("DESCRIPTION")
-	r.paragraph(`qdstat asks the management agent of a router and prints tables: of its connections, links, addresses and
-so on. docs/tools.md explains the columns.`)
+	r.paragraph(`qdstat queries the management agent of a router and prints tables of its connections, links, addresses and
+other entities. docs/tools.md explains the columns.`)
 	commandOptions(r, c)
 	r.section("JSON")
-	r.paragraph(`--json prints a map: "version", 1; "date"; "report", the name of the option; and "routers", a list with a map
-for each router, which has its "id" and under the name of the report what the tables show, with the attributes of the
-management entities as keys. Under --watch each document is one line, and an entity has the rates of its counters under
+	r.paragraph(`--json prints a map with the keys "version" (1), "date", "report" (the name of the option) and "routers", a list
+with one map per router. That map has the router's "id" and the report's entities, with their management attributes
+as keys. With --watch each document is one line, and each entity has the rates of its counters under
 "perSecond".`)
 	r.section("EXAMPLES")
 	r.verbatim("qdstat -b 127.0.0.1:5672 -c\nqdstat -l --watch 2\nqdstat --all-routers -a --json")
@@ -156,12 +157,12 @@ qdmanage move --name orders to=archive`)
 }
 
 func qdclusterPage(c *cli.Command) string {
-	r := newRoff("qdcluster", "8", "show and run a cluster of queues")
+	r := newRoff("qdcluster", "8", "inspect and administer a broker cluster")
 	r.section("SYNOPSIS")
 	r.verbatim(c.Usage())
 	r.section("DESCRIPTION")
-	r.paragraph(`qdcluster asks a router, any member of a brokerCluster, how the cluster is, and has it stop, add or remove members, or go
-on after a majority was lost. With "store" in place of a router it works on the dataDir of one that does not run. docs/cluster-operations.md says when to use which.`)
+	r.paragraph(`qdcluster connects to any member of a brokerCluster to show the cluster's status, to stop, add or remove members, or to
+recover from the loss of a majority. With "store" in place of a router address it works on the dataDir of a stopped router. See docs/cluster-operations.md.`)
 	r.paragraph(`--backup writes a backup of a running broker, whether or not it is clustered. "store --restore" restores it, and
 "store --salvage" recovers the readable messages of a damaged store. --backup and --salvage exit with status 3 if they wrote their
 result but messages are, or may be, lost. See docs/backup.md.`)
@@ -174,12 +175,12 @@ result but messages are, or may be, lost. See docs/backup.md.`)
 }
 
 func qdreplicatePage(c *cli.Command) string {
-	r := newRoff("qdreplicate", "8", "show the copies of queues between sites, and promote them")
+	r := newRoff("qdreplicate", "8", "show and promote the replicas of queues between sites")
 	r.section("SYNOPSIS")
 	r.verbatim(c.Usage())
 	r.section("DESCRIPTION")
-	r.paragraph(`qdreplicate asks a router which of its queues have copies at another site or are copies, and how far these are, and has
-copies take the place of their queues. docs/site-failover.md says when.`)
+	r.paragraph(`qdreplicate shows which queues of a router are replicated to or from another site, and their replication lag. For a site
+failover, it promotes replicas to live queues. See docs/site-failover.md.`)
 	commandOptions(r, c)
 	r.section("EXAMPLES")
 	r.verbatim("qdreplicate 10.0.1.1\nqdreplicate 10.0.1.1 --promote from-a\nqdreplicate 10.0.1.1 --resume from-a")
@@ -188,25 +189,25 @@ copies take the place of their queues. docs/site-failover.md says when.`)
 }
 
 func qdusersPage(c *cli.Command) string {
-	r := newRoff("qdusers", "8", "say who may log in to a router")
+	r := newRoff("qdusers", "8", "manage the users that may log in to a router")
 	r.section("SYNOPSIS")
 	r.verbatim(c.Usage())
 	r.section("DESCRIPTION")
-	r.paragraph(`qdusers edits the file that usersFile in the section router of qdrouterd.conf names. The file has no
-passwords but what they are checked with, by PLAIN and by SCRAM with SHA-1, SHA-256 and SHA-512. A change holds for the next who
-logs in; the router needs no restart.`)
+	r.paragraph(`qdusers edits the file named by usersFile in the router section of qdrouterd.conf. The file stores verifiers,
+not passwords, for PLAIN and for SCRAM with SHA-1, SHA-256 and SHA-512. A change applies from the next
+login; the router needs no restart.`)
 	r.section("OPERATIONS")
-	r.item("add USER", "Add a user. Makes the file if there is none.")
-	r.item("change USER", "Give a user another password.")
-	r.item("remove USER", "Remove a user. His connections stay.")
-	r.item("list", "Show the names.")
+	r.item("add USER", "Add a user. Creates the file if it does not exist.")
+	r.item("change USER", "Change a user's password.")
+	r.item("remove USER", "Remove a user. The user's existing connections stay open.")
+	r.item("list", "List the user names.")
 	commandOptions(r, c)
 	r.section("EXAMPLES")
 	r.verbatim("qdusers add alice\nqdusers -f users change alice < password")
 	r.section("EXIT STATUS")
-	r.item("0", "Done.")
-	r.item("1", "The file is as it was; standard output says why.")
-	r.item("2", "The command line is wrong; standard error says how.")
+	r.item("0", "Success.")
+	r.item("1", "The operation failed and the file is unchanged; the reason is on standard output.")
+	r.item("2", "Usage error; the reason is on standard error.")
 	seeAlso(r, "qdrouterd.conf(5)", "qdrouterd(8)")
 	return r.String()
 }
@@ -214,14 +215,14 @@ logs in; the router needs no restart.`)
 func confPage() string {
 	r := newRoff("qdrouterd.conf", "5", "configuration of qdrouterd")
 	r.section("DESCRIPTION")
-	r.paragraph(`The file is a list of sections. A section is a name and attributes in braces, each on a line of its own. A hash
-sign begins a comment. A value may be a JSON map or list.`)
+	r.paragraph(`The file is a list of sections. A section is a name followed by attributes in braces, one attribute per line. A hash
+sign starts a comment. A value may be a JSON map or list.`)
 	r.verbatim(`listener {
     host: 127.0.0.1
     port: 5672   # the default
 }`)
 	r.paragraph(`A file whose name ends in .json, .yaml or .yml has the same sections in that format.
-qdrouterd --check looks for mistakes without running the router.`)
+qdrouterd --check validates the file without starting the router.`)
 	r.section("SECTIONS")
 	for _, t := range config.Types() {
 		if !t.Section && t.Kind != config.KindEmbedded {
@@ -236,7 +237,7 @@ qdrouterd --check looks for mistakes without running the router.`)
 			text += " Deprecated."
 		}
 		if t.Kind == config.KindEmbedded {
-			text += " Not a section, but the value of a group in the map groups of a vhost."
+			text += " Not a section: it is the value of an entry in a vhost's groups map."
 		}
 		r.paragraph(text)
 		for _, a := range t.AllAttributes() {
@@ -249,8 +250,7 @@ qdrouterd --check looks for mistakes without running the router.`)
 	return r.String()
 }
 
-// inFile tells whether an attribute is a setting: the others are set by the
-// router.
+// isSetting reports whether an attribute can be set in the configuration file. The router sets all others.
 func inFile(t *config.EntityType, a config.Attribute) bool {
 	switch {
 	case a.Name == "type" || a.Name == "identity":
@@ -279,7 +279,7 @@ func attributeText(a config.Attribute) string {
 		notes = append(notes, "deprecated")
 	}
 	if a.DeprecationName != "" {
-		notes = append(notes, "once "+a.DeprecationName)
+		notes = append(notes, "formerly "+a.DeprecationName)
 	}
 	return fmt.Sprintf("%s (%s).", sentence(a.Description), strings.Join(notes, "; "))
 }

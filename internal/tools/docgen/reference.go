@@ -30,7 +30,7 @@ func link(t *config.EntityType) string {
 	return fmt.Sprintf("[%s](%s)", t.ShortName(), pageName(t))
 }
 
-// kinds names the kinds of types in the order of the index.
+// kinds lists the kinds of entity types with their headings, in the order of the index.
 var kinds = []struct {
 	kind  config.Kind
 	title string
@@ -38,16 +38,16 @@ var kinds = []struct {
 	{config.KindConfiguration, "Configuration"},
 	{config.KindOperational, "State of the running router"},
 	{config.KindEmbedded, "Parts of other entities"},
-	{config.KindManagement, "Management itself"},
-	{config.KindTest, "For tests of management"},
-	{config.KindBase, "Types that others inherit from"},
+	{config.KindManagement, "Management agent"},
+	{config.KindTest, "Test types"},
+	{config.KindBase, "Base types"},
 }
 
 func index() string {
 	var b strings.Builder
 	b.WriteString("# Reference\n\n" + generated + `
-Every type of entity that qdrouterd has, in its configuration file or by management, with every attribute. What can be
-asked of them is in [operations](operations.md), what qdstat prints for programs in [json](json.md); how to use it all is in [the manual](../../README.md#documentation).
+Every entity type of qdrouterd, with all attributes, as used in the configuration file and in management requests. See also the management
+[operations](operations.md), the [JSON output](json.md) of qdstat, and [the manual](../../README.md#documentation).
 `)
 	for _, k := range kinds {
 		fmt.Fprintf(&b, "\n## %s\n\n", k.title)
@@ -84,10 +84,10 @@ func page(t *config.EntityType) string {
 		fmt.Fprintf(&b, "- [Operations](operations.md): %s\n", strings.Join(slices.Concat(t.Operations, t.Unannounced), ", "))
 	}
 	if t.Singleton {
-		b.WriteString("- There is exactly one, or none\n")
+		b.WriteString("- At most one instance\n")
 	}
 	if t.Deprecated {
-		b.WriteString("- Deprecated: accepted, and of no use any more\n")
+		b.WriteString("- Deprecated: accepted, but has no effect\n")
 	}
 	b.WriteString(`
 ## Attributes
@@ -104,8 +104,8 @@ func page(t *config.EntityType) string {
 			a.Name, typeText(a), defaultText(a), yes(a.Required), yes(a.Create), live(t, a), cell(meaning(a))+deprecated(a))
 	}
 	b.WriteString(`
-*at CREATE*: may be given when the entity is made. *live change*: *yes* means by UPDATE; *anew* means that the entity is
-deleted and created again while the router runs; *no* means that management cannot change it, although a
+*at CREATE*: the attribute may be set when the entity is created. *live change*: *yes* means by UPDATE; *recreate* means by
+deleting the entity and creating it again while the router runs; *no* means that management cannot change it, although a
 [reload](../reloading.md) may.
 `)
 	if len(t.Arguments) > 0 {
@@ -133,10 +133,10 @@ deleted and created again while the router runs; *no* means that management cann
 	return b.String()
 }
 
-// sentence begins with a capital letter.
+// capitalize upper-cases the first letter of text.
 func sentence(text string) string { return strings.ToUpper(text[:1]) + text[1:] }
 
-// cell is text that may stand in a table.
+// escapeCell escapes text for a Markdown table cell.
 func cell(text string) string { return strings.NewReplacer("|", `\|`, "*", `\*`).Replace(text) }
 
 func yes(b bool) string {
@@ -165,7 +165,7 @@ func defaultText(a config.Attribute) string {
 	return fmt.Sprintf("`%v`", a.Default)
 }
 
-// live says how an attribute is changed while the router runs.
+// liveChange returns the "live change" column: how an attribute can be changed while the router runs.
 func live(t *config.EntityType, a config.Attribute) string {
 	recreatable := a.Create && t.Allows("CREATE") && t.Allows("DELETE")
 	switch {
@@ -174,22 +174,22 @@ func live(t *config.EntityType, a config.Attribute) string {
 	case a.Name == "type":
 		return "no"
 	case recreatable:
-		return "anew"
+		return "recreate"
 	}
 	return "no"
 }
 
-// meaning is the description with what else there is to know.
+// describeAttribute returns an attribute's description, followed by notes on its schema flags.
 func meaning(a config.Attribute) string {
 	text := a.Description
 	if a.Unique {
-		text += "; no two entities have the same"
+		text += "; must be unique"
 	}
 	if a.New {
 		text += "; not in Qpid Dispatch 1.19"
 	}
 	if a.Hidden {
-		text += "; never shown, in logs and management alike"
+		text += "; hidden in logs and management replies"
 	}
 	if a.DeprecationName != "" {
 		text += ". Older name, still accepted: `" + a.DeprecationName + "`"
@@ -204,44 +204,44 @@ func deprecated(a config.Attribute) string {
 	return ""
 }
 
-// madeKeys explains the keys of the JSON document that are no entities.
+// derivedKeys describes the keys of the JSON document that do not hold entities.
 var madeKeys = map[string]string{
-	"recentFailures": "what was refused or has failed lately, the newest first: time, count, what, reason, and of where, connectionId, host, container, user, linkName, linkDir and address those that apply",
-	"memory":         "a map: memoryUsage of the router in octets, and pools, a list of [allocator](allocator.md)",
-	"vhostGroups":    "a list: vhost, group, and the settings that hold, as in [vhostUserGroupSettings](vhostUserGroupSettings.md)",
+	"recentFailures": "recent refusals and failures, newest first: time, count, what, reason and, if they apply, where, connectionId, host, container, user, linkName, linkDir and address",
+	"memory":         "a map: memoryUsage of the router in bytes, and pools, a list of [allocator](allocator.md)",
+	"vhostGroups":    "a list: vhost, group, and the effective settings, as in [vhostUserGroupSettings](vhostUserGroupSettings.md)",
 	"log":            "a list: date, module, level, text, file, line",
 }
 
-// networkKeys are those of the reports that are about several routers at once; they stand beside version, date and report.
+// networkKeys documents the reports that cover several routers. Their keys are at the top level, beside version, date and report.
 const networkKeys = `
-These reports have no routers, as they are about several at once:
+These reports cover several routers at once. They have the following keys in place of routers:
 
 | report | keys |
 | --- | --- |
-| why | address; reasons, the cause first: code, text, router, connection, next; links, those of clients; notKnown, a list of texts |
+| why | address; reasons, root cause first: code, text, router, connection, next; links, the clients' links; notKnown, a list of texts |
 | doctor | ok; findings: status (fail, unknown or ok), router, text, next |
-| events | events, the newest last: router and the attributes of an [event](event.md); forgotten, how many older ones made room; fromLog, the routers whose log stands in for events; notKnown |
-| top | addresses and clients, the busiest first: name, in and out a second, undeliveredCount, unsettledCount, senders, receivers, zeroCreditSeconds of the worst, router of a client |
-| trace | address; from, where messages set out; distribution; routes: to, cost, hops with the router and its roundTripMicroseconds, receivers; sent, what became of the test message; notKnown |
+| events | events, oldest first: router and the attributes of an [event](event.md); forgotten, the number of older events that were discarded; fromLog, the routers whose log is shown in place of events; notKnown |
+| top | addresses and clients, busiest first: name, in and out (messages per second), undeliveredCount, unsettledCount, senders, receivers, zeroCreditSeconds (the highest), router (clients only) |
+| trace | address; from, the starting router; distribution; routes: to, cost, hops with the router and its roundTripMicroseconds, receivers; sent, the outcome of the test message; notKnown |
 `
 
 func jsonPage() string {
 	var b strings.Builder
 	b.WriteString("# The JSON document of qdstat\n\n" + generated + `
-` + "`qdstat --json`" + ` prints one document. These keys stay as they are; new ones may come.
+` + "`qdstat --json`" + ` prints one document. These keys are stable; new ones may be added.
 
 | key | value |
 | --- | --- |
-| ` + "`version`" + ` | 1; another number when a key goes or changes its meaning |
-| ` + "`date`" + ` | when the router was asked, in UTC |
-| ` + "`report`" + ` | the name of the report, as its option |
+| ` + "`version`" + ` | 1; incremented when a key is removed or changes its meaning |
+| ` + "`date`" + ` | the time of the query, in UTC |
+| ` + "`report`" + ` | the name of the report's option |
 | ` + "`routers`" + ` | a list: one map for each router, with its id and the keys below |
 
-An entity has all attributes that the router tells, under the names of the schema and null where there is no value; secrets
-are left out. Links and addresses have besides addressClass, addressText and addressPhase, which are their address key taken
-apart, and routers of the network have lost, true of one that there is no way to. Under --watch each document is one line, and
-entities have the rates of their counters, per second since the document before, in the map perSecond. When a router cannot be
-asked there is no document, but a line that says why and exit status 1.
+An entity has all attributes that the router reports, under their schema names, with null for a missing value. Secrets
+are omitted. Links and addresses also have addressClass, addressText and addressPhase, the parts of their address key.
+Router nodes also have lost, which is true if there is no route to the router. With --watch each document is one line, and
+entities have the map perSecond, with the rates of their counters since the previous document. If a router cannot be
+queried, qdstat prints an error line in place of the document and exits with status 1.
 
 | report | key | value |
 | --- | --- | --- |
@@ -261,48 +261,48 @@ asked there is no document, but a line that says why and exit status 1.
 	return b.String() + networkKeys
 }
 
-// operationTexts says what the operations do.
+// operationTexts describes each management operation.
 var operationTexts = []struct{ name, text string }{
-	{"CREATE", "make an entity with the attributes of the body; answers 201 and all its attributes"},
-	{"READ", "the attributes of one entity, found by name or identity"},
-	{"UPDATE", "change the attributes of the body, leave the others; answers all attributes; null takes a value away"},
-	{"DELETE", "remove an entity; answers 204"},
-	{"QUERY", "the attributes named in attributeNames, or all, of the entities of entityType, or of all types; offset and count page through them"},
-	{"GET-TYPES", "the types with the types they inherit from"},
-	{"GET-ATTRIBUTES", "the types with their attributes"},
-	{"GET-OPERATIONS", "the types with their operations"},
-	{"GET-ANNOTATIONS", "the types with their annotations; there are none"},
-	{"GET-MGMT-NODES", "the addresses of the agents of all interior routers of the network"},
-	{"GET-SCHEMA", "the schema as a map"},
-	{"GET-JSON-SCHEMA", "the schema as JSON text"},
-	{"GET-LOG", "the newest log entries, at most limit of them"},
-	{"PURGE", "remove messages from a queue, the oldest first; answers how many: purged"},
-	{"MOVE", "move messages to the end of another queue; answers how many: moved"},
-	{"BROWSE", "the messages of a queue with their properties and the beginning of their bodies; they stay"},
-	{"RESUME-FLOW", "let the senders of a queue go on before it has emptied"},
-	{"PROMOTE", "let clients use the copy of a queue of another site, or all those of a replicationBridge, in place of what they are copies of; answers the state: done, or begun while the last messages come"},
-	{"RESUME", "have a replicationBridge go on that has found a gap: the source says again what its queues have"},
-	{"TRANSFER", "have a member of a brokerCluster lead"},
-	{"ADD", "have a member join its brokerCluster that runs and is left out; what it has is set aside"},
-	{"REMOVE", "take a member that is gone for good out of its brokerCluster"},
-	{"STOP", "end the part of a member in its brokerCluster until its router is started again"},
-	{"STOP-ALL", "stop all members of the brokerCluster that this one belongs to, with the same messages in their stores"},
-	{"RECOVER", "make the member of the router that is asked the whole brokerCluster, with what it has, when a majority is lost for good"},
+	{"CREATE", "create an entity with the attributes in the body; returns 201 and all its attributes"},
+	{"READ", "return the attributes of one entity, selected by name or identity"},
+	{"UPDATE", "change only the attributes in the body, where null clears a value; returns all attributes"},
+	{"DELETE", "delete an entity; returns 204"},
+	{"QUERY", "return the attributes in attributeNames (default: all) of the entities of entityType (default: all types); offset and count select a page"},
+	{"GET-TYPES", "list the types and their base types"},
+	{"GET-ATTRIBUTES", "list the types and their attributes"},
+	{"GET-OPERATIONS", "list the types and their operations"},
+	{"GET-ANNOTATIONS", "list the types and their annotations, which are always empty"},
+	{"GET-MGMT-NODES", "list the agent addresses of all interior routers in the network"},
+	{"GET-SCHEMA", "return the schema as a map"},
+	{"GET-JSON-SCHEMA", "return the schema as JSON text"},
+	{"GET-LOG", "return the newest log entries, up to limit"},
+	{"PURGE", "remove messages from a queue, oldest first; returns the count in purged"},
+	{"MOVE", "move messages to the end of another queue; returns the count in moved"},
+	{"BROWSE", "return the properties and the start of the body of a queue's messages, without consuming them"},
+	{"RESUME-FLOW", "resume the paused senders of a queue without waiting for it to empty"},
+	{"PROMOTE", "make the replica of another site's queue live, or all replicas of a replicationBridge; returns state: done, or begun while the last messages are in flight"},
+	{"RESUME", "restart a replicationBridge that has stopped at a gap; its replicas are resynced from the source"},
+	{"TRANSFER", "transfer the leadership of a brokerCluster to a member"},
+	{"ADD", "add a running member to its brokerCluster; its current data is moved to a backup directory"},
+	{"REMOVE", "remove a permanently lost member from its brokerCluster"},
+	{"STOP", "stop a member of a brokerCluster until its router is restarted"},
+	{"STOP-ALL", "stop all members of this member's brokerCluster, leaving the same messages in all their stores"},
+	{"RECOVER", "after the permanent loss of a majority, form a new brokerCluster from this router's member and its data alone"},
 	{"BACKUP", "start a [backup](../backup.md) of a broker's durable queues; returns backupId"},
-	{"BACKUP-READ", "the next bytes of the backup file in data, which may be empty; done is true after the last"},
-	{"BACKUP-CANCEL", "end a backup before it is done"},
-	{"PROFILE", "accepted, and of no effect"},
-	{"CALLME", "for tests of management"},
+	{"BACKUP-READ", "return the next bytes of the backup file in data, which may be empty; done is true at the end"},
+	{"BACKUP-CANCEL", "cancel an unfinished backup"},
+	{"PROFILE", "accepted, but has no effect"},
+	{"CALLME", "used by management tests"},
 }
 
 func operations() string {
 	var b strings.Builder
 	b.WriteString("# Operations\n\n" + generated + `
-A request is a message to the address ` + "`$management`" + `, with the operation's name, and the type, name or identity of the
-entity it is about, in its application properties. The reply goes to its reply-to, with statusCode and statusDescription in
+A request is a message to the address ` + "`$management`" + `. Its application properties hold the operation's name and the type, name or
+identity of the target entity. The reply goes to the request's reply-to address, with statusCode and statusDescription in
 its application properties. ` + "`qdmanage OPERATION`" + ` sends any of them.
 
-| operation | what it does | types that have it |
+| operation | what it does | supported by |
 | --- | --- | --- |
 `)
 	for _, op := range operationTexts {
@@ -317,12 +317,12 @@ its application properties. ` + "`qdmanage OPERATION`" + ` sends any of them.
 	b.WriteString(`
 | status | meaning |
 | --- | --- |
-| 200, 201, 204 | done: answered, created, deleted |
-| 400 | the request is wrong; the description says which attribute and why |
-| 401, 403 | not for you; never allowed |
+| 200, 201, 204 | success: OK, created, deleted |
+| 400 | invalid request; the description names the attribute and the reason |
+| 401, 403 | not authorized; forbidden |
 | 404 | no such entity, type or attribute |
-| 500 | the request failed; the description says why |
-| 501 | no such operation, or not for this type |
+| 500 | the request failed; the description gives the reason |
+| 501 | unknown operation, or not supported by this type |
 `)
 	return b.String()
 }

@@ -1,8 +1,8 @@
-// Package manage carries out the operations of qdmanage (MG 12): it turns
+// Package manage runs the operations of qdmanage (MG 12): it turns
 // arguments and JSON into requests and prints the replies as JSON.
 //
-// A [Task] is read from the command line before there is a connection, so that
-// mistakes show at once, and then run against an agent:
+// A [Task] is parsed from the command line before connecting, so that usage
+// errors are reported immediately, and is then run against an agent:
 //
 //	Parse(args, Options) ──▶ Task ── Run(ctx, agent, in, out)
 package manage
@@ -20,7 +20,7 @@ import (
 	"qdrouter/management/client"
 )
 
-// Operations are the operations that every agent has; the help text names them.
+// Operations are the operations that every agent supports. The help text lists them.
 var Operations = []string{
 	"QUERY", "CREATE", "READ", "UPDATE", "DELETE",
 	"GET-TYPES", "GET-OPERATIONS", "GET-ATTRIBUTES", "GET-ANNOTATIONS",
@@ -31,7 +31,7 @@ var Operations = []string{
 // (MG 12.1).
 type Options struct {
 	Type, Name, Identity string
-	Named, Identified    bool // whether --name and --identity were given: an empty one counts
+	Named, Identified    bool // whether --name and --identity were given, even if empty
 	Indent               int  // of the JSON printed; -1 for one line
 	Stdin                bool
 	Body, Properties     string // JSON or plain text; "" for none
@@ -44,7 +44,7 @@ type Task struct {
 	args      []string
 }
 
-// Parse takes an operation and its arguments. The error is a cli.UsageError.
+// Parse builds a Task from an operation and its arguments. Any error is a cli.UsageError.
 func Parse(args []string, opts Options) (*Task, error) {
 	if len(args) == 0 {
 		return nil, cli.UsageError("No operation specified")
@@ -73,7 +73,7 @@ func Parse(args []string, opts Options) (*Task, error) {
 	return t, nil
 }
 
-// Own are the operations that one type has alone, in the order of the schema.
+// Own returns the operations that are specific to an entity type, in schema order.
 func Own() (operations []string) {
 	for _, t := range config.Types() {
 		for _, op := range t.Operations {
@@ -85,7 +85,7 @@ func Own() (operations []string) {
 	return operations
 }
 
-// onlyTypeWith returns the type that has an operation of its own, "" when that is not one.
+// defaultTypeFor returns the first entity type that defines a non-standard operation, or "" if none does.
 func onlyTypeWith(operation string) string {
 	for _, t := range config.Types() {
 		if _, ok := t.Arguments[operation]; ok && !slices.Contains(Operations, operation) {
@@ -95,7 +95,7 @@ func onlyTypeWith(operation string) string {
 	return ""
 }
 
-// arguments reports whether the schema says what the operation takes beside the entity it is for.
+// hasSchemaArguments reports whether the schema declares arguments for the operation on the task's entity type.
 func (t *Task) arguments() bool {
 	entityType := config.TypeByName(t.opts.Type)
 	if entityType == nil {
@@ -105,7 +105,7 @@ func (t *Task) arguments() bool {
 	return ok
 }
 
-// withArguments runs such an operation.
+// runWithSchemaArguments validates the arguments against the schema and runs the operation.
 func (t *Task) withArguments(ctx context.Context, agent *client.Agent) ([]byte, error) {
 	given := map[string]any{}
 	for _, arg := range t.args {
@@ -127,8 +127,8 @@ func (t *Task) withArguments(ctx context.Context, agent *client.Agent) ([]byte, 
 	return t.invoke(ctx, agent, properties)
 }
 
-// Run carries the task out. What it prints to out is complete or nothing; notes
-// tells how far a list of requests came before one failed.
+// Run executes the task. It prints the complete result to out, or nothing on failure. If one request of a list fails, it reports on
+// notes how many had succeeded.
 func (t *Task) Run(ctx context.Context, agent *client.Agent, in io.Reader, out, notes io.Writer) error {
 	result, err := t.result(ctx, agent, in, notes)
 	if err != nil || result == nil {
@@ -138,7 +138,7 @@ func (t *Task) Run(ctx context.Context, agent *client.Agent, in io.Reader, out, 
 	return err
 }
 
-// result returns the text to print, or nil for nothing.
+// execute sends the task's requests and returns the text to print, or nil if there is none.
 func (t *Task) result(ctx context.Context, agent *client.Agent, in io.Reader, notes io.Writer) ([]byte, error) {
 	operation := strings.ToUpper(t.operation)
 	if t.arguments() {
@@ -163,7 +163,7 @@ func (t *Task) result(ctx context.Context, agent *client.Agent, in io.Reader, no
 	case "GET-TYPES", "GET-ATTRIBUTES", "GET-OPERATIONS", "GET-ANNOTATIONS":
 		entityType := t.opts.Type
 		if entityType == "" && len(t.args) > 0 {
-			entityType = t.args[0] // sent as it is (MG 12.3)
+			entityType = t.args[0] // the short name is not expanded (MG 12.3)
 		}
 		return t.json(agent.Get(ctx, operation, entityType))
 	case "GET-MGMT-NODES":
@@ -172,7 +172,7 @@ func (t *Task) result(ctx context.Context, agent *client.Agent, in io.Reader, no
 	return t.custom(ctx, agent)
 }
 
-// json lays out the body of a reply, unless there was an error.
+// formatJSON formats the body of a reply as JSON. It passes a non-nil err through.
 func (t *Task) json(body any, err error) ([]byte, error) {
 	if err != nil {
 		return nil, err
@@ -180,8 +180,7 @@ func (t *Task) json(body any, err error) ([]byte, error) {
 	return client.AppendJSON(nil, body, t.opts.Indent), nil
 }
 
-// selector names the entity by the options and, where they are silent, by the
-// attributes.
+// selectorFor selects the entity by the options, falling back to attributes for those that are not set.
 func (t *Task) selector(attributes client.Map) client.Selector {
 	s := client.Selector{Type: t.opts.Type, Name: t.opts.Name, Identity: t.opts.Identity}
 	for key, field := range map[string]*string{"type": &s.Type, "name": &s.Name, "identity": &s.Identity} {
@@ -192,7 +191,7 @@ func (t *Task) selector(attributes client.Map) client.Selector {
 	return s
 }
 
-// selected names the entity by the options alone.
+// optionSelector selects the entity by the options alone.
 func (t *Task) selected() client.Selector {
 	return client.Selector{
 		Type: t.opts.Type, Name: t.opts.Name, Identity: t.opts.Identity,
@@ -200,7 +199,7 @@ func (t *Task) selected() client.Selector {
 	}
 }
 
-// query prints the entities without the attributes they do not have.
+// query returns the entities as JSON, omitting null attributes.
 func (t *Task) query(ctx context.Context, agent *client.Agent) ([]byte, error) {
 	table, err := agent.Query(ctx, t.opts.Type, t.args, 0)
 	if err != nil {
@@ -219,9 +218,8 @@ func (t *Task) query(ctx context.Context, agent *client.Agent) ([]byte, error) {
 	return t.json(entities, nil)
 }
 
-// each makes one request for the attributes in the arguments, or for each map on
-// standard input (MG 12.5). A failure ends it; done is the word for what was
-// achieved until then.
+// requestEach makes one request with the attributes in the arguments, or one for each map on standard input (MG 12.5). It stops at
+// the first failure. done is the verb for the progress note, such as "created".
 func (t *Task) each(in io.Reader, notes io.Writer, done string, request func(client.Map) (any, error)) ([]byte, error) {
 	if !t.opts.Stdin {
 		attributes, err := parseAttributes(t.args, t.opts.Type)
@@ -261,7 +259,7 @@ func (t *Task) each(in io.Reader, notes io.Writer, done string, request func(cli
 	return nil, client.Failf("ValueError", "stdin is not a JSON map or list")
 }
 
-// expandType expands the attribute type.
+// expandType replaces a short name in the "type" attribute with the full name.
 func expandType(attributes client.Map) client.Map {
 	if name := attributes.Text("type"); name != "" {
 		return attributes.With("type", longType(name))
@@ -269,8 +267,8 @@ func expandType(attributes client.Map) client.Map {
 	return attributes
 }
 
-// custom runs an operation that qdmanage knows nothing about. The arguments and
-// --properties become application properties; the options win over both.
+// runCustom runs an operation that qdmanage does not know. The arguments and --properties become application properties; --type,
+// --name and --identity override both.
 func (t *Task) custom(ctx context.Context, agent *client.Agent) ([]byte, error) {
 	properties, err := parseAttributes(t.args, t.opts.Type)
 	if err != nil {
@@ -292,7 +290,7 @@ func (t *Task) custom(ctx context.Context, agent *client.Agent) ([]byte, error) 
 	return t.invoke(ctx, agent, properties)
 }
 
-// invoke runs an operation for the entity that the options name, and lays out its reply.
+// invoke runs an operation on the entity that the options select, and formats its reply.
 func (t *Task) invoke(ctx context.Context, agent *client.Agent, properties client.Map) ([]byte, error) {
 	for _, e := range []struct {
 		key, value string

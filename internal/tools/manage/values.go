@@ -7,8 +7,7 @@ import (
 	"qdrouter/management/client"
 )
 
-// longType expands the name of an entity type (MG 12.3). A name with a dot is
-// left alone, and so is the empty one.
+// longType expands the short name of an entity type (MG 12.3). An empty name, or one with a dot, is returned unchanged.
 func longType(name string) string {
 	switch {
 	case name == "" || strings.Contains(name, "."):
@@ -21,8 +20,8 @@ func longType(name string) string {
 	return config.Prefix + "." + name
 }
 
-// parseAttributes reads arguments of the form ATTR=VALUE or ATTR (MG 12.4). The
-// type, if known, says which attributes are integers.
+// parseAttributes parses arguments of the form ATTR=VALUE or ATTR (MG 12.4). The entity type, if given, determines which attributes
+// are integers.
 func parseAttributes(args []string, typeName string) (client.Map, error) {
 	attributes := client.Map{}
 	for _, arg := range args {
@@ -67,8 +66,7 @@ func parseValueOf(name, text, typeName string) (any, error) {
 	return n, nil
 }
 
-// withBooleans turns the words for booleans into booleans, as updates do
-// (MG 12.4).
+// coerceBooleans converts yes, no, on, off, true and false to booleans, as 1.19 does for UPDATE (MG 12.4).
 func withBooleans(attributes client.Map) client.Map {
 	for i, e := range attributes {
 		switch e.Value {
@@ -81,8 +79,8 @@ func withBooleans(attributes client.Map) client.Map {
 	return attributes
 }
 
-// jsonOrText reads the value of --body or --properties: JSON, or plain text when
-// it does not look like an attempt at JSON.
+// jsonOrText parses the value of --body or --properties as JSON. Invalid JSON without quotes, braces or brackets is taken as plain
+// text.
 func jsonOrText(text string) (any, error) {
 	v, err := client.ParseJSON([]byte(text))
 	if err == nil {

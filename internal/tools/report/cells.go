@@ -12,8 +12,7 @@ import (
 	"qdrouter/management/client"
 )
 
-// text is a value as a cell shows it: nothing for null, True and False, numbers
-// in decimal, lists and maps in the notation of the old tools.
+// text formats a value for a cell as 1.19 does: "" for null, a string unquoted, and anything else as a Python literal.
 func text(v any) string {
 	switch v := v.(type) {
 	case nil:
@@ -24,7 +23,7 @@ func text(v any) string {
 	return literal(v)
 }
 
-// literal writes a value as a list or map shows it, strings in quotes.
+// pythonLiteral formats a value as Python's repr does, with strings in quotes.
 func literal(v any) string {
 	switch v := v.(type) {
 	case nil:
@@ -57,8 +56,7 @@ func literal(v any) string {
 	return fmt.Sprint(v)
 }
 
-// quoted puts text in single quotes, or in double quotes when that saves
-// escaping.
+// pythonQuote puts s in single quotes, or in double quotes if that avoids escaping.
 func quoted(s string) string {
 	quote := '\''
 	if strings.Contains(s, "'") && !strings.Contains(s, `"`) {
@@ -87,7 +85,7 @@ func quoted(s string) string {
 	return b.String()
 }
 
-// number returns an integer value; ok is false when v is none.
+// number converts v to an integer; ok is false if v is not numeric.
 func number(v any) (n int64, ok bool) {
 	switch v := v.(type) {
 	case int64:
@@ -105,7 +103,7 @@ func number(v any) (n int64, ok bool) {
 	return 0, false
 }
 
-// plainNumber is a number without any decoration, "None" for null.
+// plainNumber formats a number without separators, or "None" for null.
 func plainNumber(v any) string {
 	if u, ok := v.(uint64); ok {
 		return strconv.FormatUint(u, 10)
@@ -119,7 +117,7 @@ func plainNumber(v any) string {
 	return text(v)
 }
 
-// count is a number, nothing for null.
+// formatCount formats a number without separators, or "" for null.
 func count(v any) string {
 	if v == nil {
 		return ""
@@ -127,7 +125,7 @@ func count(v any) string {
 	return plainNumber(v)
 }
 
-// thousands is a number in groups of three digits, nothing for null.
+// formatThousands formats a number with thousands separators, or "" for null.
 func thousands(v any) string {
 	digits := count(v)
 	sign := ""
@@ -144,7 +142,7 @@ func thousands(v any) string {
 	return sign + b.String()
 }
 
-// longTime is a number of seconds as DDD:HH:MM:SS, "-" for null.
+// formatDays formats seconds as DDD:HH:MM:SS, or "-" for null.
 func longTime(v any) string {
 	s, ok := number(v)
 	if !ok {
@@ -154,13 +152,12 @@ func longTime(v any) string {
 	return fmt.Sprintf("%03d:%02d:%02d:%02d", s/day, s%day/3600, s%3600/60, s%60)
 }
 
-// shortTime is a number of seconds as HH:MM:SS within a day.
+// formatClock formats seconds as HH:MM:SS, modulo one day.
 func shortTime(seconds int64) string {
 	return time.Unix(seconds, 0).UTC().Format(time.TimeOnly)
 }
 
-// binarySize is a number of octets in the largest unit that leaves a number of
-// 1 or more.
+// binarySize formats a number of bytes in the largest binary unit that gives at least 1.
 func binarySize(n int64) string {
 	if n < 1024 {
 		return strconv.FormatInt(n, 10)
@@ -181,7 +178,7 @@ func binarySize(n int64) string {
 	return fmt.Sprintf("%.0f %s", f, units[i])
 }
 
-// octets is binarySize, nothing when there is no number or 0.
+// formatBytes formats v as binarySize does, or returns "" unless v is a positive number.
 func octets(v any) string {
 	n, _ := number(v)
 	if n <= 0 {
@@ -190,7 +187,7 @@ func octets(v any) string {
 	return binarySize(n)
 }
 
-// An address is the key of a row of the address table, taken apart (MG 13.3).
+// An address is the parsed key of a row of the address table (MG 13.3).
 type address struct{ class, text, phase string }
 
 func parseAddress(v any) address {

@@ -6,10 +6,9 @@ import (
 	"slices"
 )
 
-// clients is --clients, which the old tool did not have: whose link it is that
-// nothing moves on. It is -l and -c in one, and fits into 80 columns: links between
-// routers are left out, all that tells of what went well, and unless more is asked for
-// the port of the client and the greater part of a name made at random.
+// printClients implements --clients, which 1.19 lacks. It joins -l and -c to show which client owns a stalled link. To fit into 80
+// columns it omits inter-router links and the counters of successful deliveries. Without --verbose or --csv it also omits the
+// client's port and abbreviates long container-ids.
 func (p *printer) clients(frame bool) error {
 	conns, err := p.query("connection", []string{"identity", "host", "container"}, 0)
 	if err != nil {
@@ -59,7 +58,7 @@ func (p *printer) clients(frame bool) error {
 				return shortened(of(r).container)
 			}})...), -1)
 
-	// The worst first. Of equals the receiver: it holds what its sender waits for.
+	// Most congested first. In a tie the receiver comes first, because it is the cause of its sender's wait.
 	var weights [][]int64
 	for link := range own.all() {
 		var w []int64
@@ -77,8 +76,7 @@ func (p *printer) clients(frame bool) error {
 	return nil
 }
 
-// shortened cuts the end off names that were made at random, which are longer than any
-// that tells something.
+// abbreviate truncates a long name. Names of that length are usually random and carry no information.
 func shortened(name string) string {
 	const enough = 24
 	if runes := []rune(name); len(runes) > enough {
@@ -87,7 +85,7 @@ func shortened(name string) string {
 	return name
 }
 
-// age is a number of seconds in the unit that says enough.
+// formatAge formats seconds in the largest unit that gives at least 2.
 func age(seconds int64) string {
 	const minute, hour, day = 60, 3600, 24 * 3600
 	switch {

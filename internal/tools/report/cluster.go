@@ -6,7 +6,7 @@ import (
 	"slices"
 )
 
-// cluster is --cluster.
+// printCluster implements --cluster.
 func (p *printer) cluster(frame bool) error {
 	shown := p.layout("brokerMember", "name cluster status behind protocolVersion address url reason")
 	members, err := p.ask("brokerMember", shown)
@@ -17,14 +17,14 @@ func (p *printer) cluster(frame bool) error {
 		return err
 	}
 	if members.Len() == 0 {
-		fmt.Fprintln(p.out, "Cluster\nThis router is not part of one")
+		fmt.Fprintln(p.out, "Cluster\nThis router is not part of a cluster")
 		return nil
 	}
 	p.print(members.table("Cluster", shown, 0))
 	return nil
 }
 
-// clusters finds the reason that the address is a queue of a cluster which no member leads, or whose leader cannot store.
+// addClusterReasons adds a reason if the address is a queue of a cluster that has no leader, or whose leader cannot store messages.
 func (q *inquest) clusters(p *printer) error {
 	clusters, err := p.all("brokerCluster")
 	if err != nil || clusters.Len() == 0 {
@@ -48,22 +48,23 @@ func (q *inquest) clusters(p *printer) error {
 	for c := range clusters.all() {
 		if serves[c.text("broker")] && !led[c.text("name")] {
 			q.reasons = append(q.reasons, reason{code: "no-leader", router: p.router, option: p.option(), text: fmt.Sprintf(
-				"No member of the cluster %s has the queue; that of router %s is %s: %s", c.text("name"), p.router, c.text("status"), c.text("reason"))})
+				"The cluster %s has no leader to serve the queue; the member at router %s is %s: %s", c.text("name"), p.router, c.text("status"), c.text("reason"))})
 		}
 		if serves[c.text("broker")] && c.text("status") == "ACTIVE" && c.text("reason") != "" {
 			q.reasons = append(q.reasons, reason{code: "not-stored", router: p.router, option: p.option(), text: fmt.Sprintf(
-				"The member of router %s leads the cluster %s, but %s", p.router, c.text("name"), c.text("reason"))})
+				"The member at router %s is the leader of the cluster %s, but %s", p.router, c.text("name"), c.text("reason"))})
 		}
 	}
 	return nil
 }
 
-// works reports whether a member with that status leads or follows.
+// isLeaderOrFollower reports whether a member with that status takes part in its cluster.
 func works(status string) bool {
 	return status == "ACTIVE" || status == "READY" || status == "CATCH-UP"
 }
 
-// clusters tells of members that do neither or have no room, once each: the next one that is lost may stop the queues.
+// checkClusters reports, once each, the members that are neither leader nor follower, or that report a problem such as a full disk.
+// Losing one more member may make the queues unavailable.
 func (x *examination) clusters(p *printer) error {
 	members, err := p.all("brokerMember")
 	if err != nil {

@@ -17,31 +17,31 @@ import (
 // A finding is one line of --doctor.
 type finding struct {
 	status string // fail, unknown, ok
-	router string // "" for the network
+	router string // "" if the finding concerns the whole network
 	text   string
-	next   string // the command to type
+	next   string // the suggested next step, usually a command
 }
 
-// An examination collects findings; the worst kinds come first.
+// A healthCheck collects the findings of --doctor.
 type examination struct {
 	now      time.Time
 	findings []finding
-	waiting  map[string]reason // by address, the one that explains those of other routers
+	waiting  map[string]reason // by address: the most specific reason that any router reports
 }
 
-// lately is how old a refusal or failure may be to be a finding.
+// recentWindow is the maximum age of a refusal or failure that counts as a finding.
 const lately = 15 * time.Minute
 
-// enoughAddresses is how many addresses are told of one by one.
+// maxBlockedAddresses is how many blocked addresses are reported individually.
 const enoughAddresses = 10
 
-// Doctor looks for what is wrong anywhere in the network. It returns whether nothing is.
-func Doctor(ctx context.Context, open Open, agent string, opts Options, out io.Writer) (well bool, err error) {
+// Doctor runs the health checks of --doctor on the whole network, and reports whether all passed.
+func Doctor(ctx context.Context, open Open, agent string, opts Options, out io.Writer) (healthy bool, err error) {
 	s, err := newSurvey(ctx, open, agent, opts)
 	if err != nil {
 		return false, err
 	}
-	if len(s.routers) > 0 { // checks that see nothing would all pass
+	if len(s.routers) > 0 { // without management rights the checks would see nothing, and all pass
 		_, err := s.routers[0].query("listener", []string{"name"}, 1)
 		if refused, ok := errors.AsType[*client.StatusError](err); ok && refused.Status == client.StatusForbidden {
 			return false, fmt.Errorf("--doctor needs management rights for the whole router: %w", err)
@@ -49,67 +49,67 @@ func Doctor(ctx context.Context, open Open, agent string, opts Options, out io.W
 	}
 	x := &examination{now: opts.Now(), waiting: map[string]reason{}}
 	for _, r := range s.silent {
-		x.fail("", "Router "+r.id+" is out of reach: "+r.why, "qdstat -n")
+		x.fail("", "Router "+r.id+" is unreachable: "+r.why, "qdstat -n")
 	}
 	newer, older := x.byAge(s.routers)
 	s.routers = slices.Concat(newer, older)
-	mute := map[*printer]bool{} // are not waited for again
+	failed := map[*printer]bool{} // routers that did not answer are not queried again
 	for _, check := range []struct {
-		well string
-		ask  []*printer
-		look func(x *examination, p *printer) error
+		okText  string
+		routers []*printer
+		run     func(x *examination, p *printer) error
 	}{
-		{"no two routers have one id", newer, (*examination).twins},
+		{"router ids are unique", newer, (*examination).twins},
 		{"no edge router is lost", newer, func(x *examination, p *printer) error { return x.edges(p, s.routers) }},
 		{"connectors are connected", s.routers, (*examination).connectors},
-		{"listeners listen", newer, (*examination).listeners},
-		{"certificates hold for a month at least", newer, (*examination).certificates},
-		{"brokers have the queues of all autolinks", s.routers, (*examination).autoLinks},
+		{"listeners are listening", newer, (*examination).listeners},
+		{"certificates are valid for at least 30 days", newer, (*examination).certificates},
+		{"brokers accept all autolinks", s.routers, (*examination).autoLinks},
 		{"brokers have disk space and can write", newer, (*examination).brokers},
-		{"all members of clusters lead or follow", newer, (*examination).clusters},
-		{"copies follow the queues of other sites", newer, (*examination).replication},
-		{"nothing was refused and no connection failed in the last 15 minutes", newer, (*examination).failures},
-		{"there is memory for messages", newer, (*examination).memory},
-		{"no messages wait", newer, (*examination).addresses},
+		{"all cluster members are leaders or followers", newer, (*examination).clusters},
+		{"copies follow their source queues at other sites", newer, (*examination).replication},
+		{"no refusals or failed connections in the last 15 minutes", newer, (*examination).failures},
+		{"message memory is below 75% of its limit", newer, (*examination).memory},
+		{"no address is blocked", newer, (*examination).addresses},
 	} {
-		if len(check.ask) == 0 {
+		if len(check.routers) == 0 {
 			continue
 		}
 		before := len(x.findings)
-		for _, p := range check.ask {
-			if mute[p] {
+		for _, p := range check.routers {
+			if failed[p] {
 				continue
 			}
-			if err := check.look(x, p); err != nil {
-				mute[p] = true
+			if err := check.run(x, p); err != nil {
+				failed[p] = true
 				x.fail(p.router, fmt.Sprintf("Router %s does not answer: %s", p.router, err), "qdstat -n")
 			}
 		}
 		x.tellWaiting()
-		if len(check.ask) < len(s.routers) {
-			check.well += " (older routers aside)"
+		if len(check.routers) < len(s.routers) {
+			check.okText += " (older routers not checked)"
 		}
 		if len(x.findings) == before {
-			x.findings = append(x.findings, finding{status: "ok", text: check.well})
+			x.findings = append(x.findings, finding{status: "ok", text: check.okText})
 		}
 	}
 	for _, p := range older {
 		x.findings = append(x.findings, finding{"unknown", p.router, fmt.Sprintf(
-			"Router %s is older: it tells of its connectors and autolinks, and not what it refused, which messages wait or when certificates end", p.router),
+			"Router %s is an older version: it reports connectors and autolinks, but not refusals, blocked addresses or certificate expiry", p.router),
 			"qdstat " + p.option() + " --clients"})
 	}
 	ids := make([]string, len(s.routers))
 	for i, p := range s.routers {
 		ids[i] = p.router
 	}
-	x.findings = append(x.findings, finding{status: "ok", text: "asked: " + strings.Join(ids, ", ")})
+	x.findings = append(x.findings, finding{status: "ok", text: "routers checked: " + strings.Join(ids, ", ")})
 	rank := []string{"fail", "unknown", "ok"}
 	slices.SortStableFunc(x.findings, func(a, b finding) int {
 		return cmp.Compare(slices.Index(rank, a.status), slices.Index(rank, b.status))
 	})
-	well = x.findings[0].status != "fail"
+	healthy = x.findings[0].status != "fail"
 	if opts.JSON {
-		return well, x.document(well, opts, out)
+		return healthy, x.document(healthy, opts, out)
 	}
 	for _, f := range x.findings {
 		fmt.Fprintf(out, "%-8s%s\n", strings.ReplaceAll(f.status, "fail", "FAIL"), visible(f.text))
@@ -117,10 +117,11 @@ func Doctor(ctx context.Context, open Open, agent string, opts Options, out io.W
 			fmt.Fprintf(out, "        next: %s\n", visible(opts.command(f.next)))
 		}
 	}
-	return well, nil
+	return healthy, nil
 }
 
-// byAge sets apart the routers that tell less, those of 1.19 and before, and leaves out who does not answer.
+// splitByVersion separates the routers of 1.19 and earlier, which report less, from newer ones. A router that does not answer
+// becomes a finding and is in neither list.
 func (x *examination) byAge(routers []*printer) (newer, older []*printer) {
 	for _, p := range routers {
 		all, err := p.all("router")
@@ -143,7 +144,7 @@ func (x *examination) fail(router, text, next string) {
 	}
 }
 
-// recent are the failures of a router that are not old.
+// failuresInWindow returns the failures of a router that are newer than recentWindow.
 func (x *examination) recent(p *printer) ([]client.Map, error) {
 	all, err := p.recentFailures()
 	var some []client.Map
@@ -160,16 +161,16 @@ func (x *examination) twins(p *printer) error {
 	failures, err := x.recent(p)
 	for _, f := range failures {
 		if f.Text("what") == "router id twice" {
-			// It comes first: it is why routers are out of reach, or do not answer.
-			twins := finding{"fail", p.router, capital(f.Text("reason")), "qdstat " + p.option() + " --failures"}
-			x.findings = slices.Insert(x.findings, 0, twins)
+			// Listed first, because a duplicate id is the cause of unreachable or unresponsive routers.
+			duplicate := finding{"fail", p.router, capital(f.Text("reason")), "qdstat " + p.option() + " --failures"}
+			x.findings = slices.Insert(x.findings, 0, duplicate)
 		}
 	}
 	return err
 }
 
-// edges tells of edge routers that went lately without closing their connections, and are not back anywhere.
-func (x *examination) edges(p *printer, there []*printer) error {
+// checkEdges reports edge routers that recently disappeared without closing their connections, and are not among present.
+func (x *examination) edges(p *printer, present []*printer) error {
 	events, err := p.all("event", "time", "what", "reason", "container")
 	if err != nil {
 		return err
@@ -177,7 +178,7 @@ func (x *examination) edges(p *printer, there []*printer) error {
 	for e := range events.all() {
 		at, _ := time.Parse(time.RFC3339, e.text("time"))
 		if e.text("what") == "router lost" && strings.HasPrefix(e.text("reason"), "edge router ") && x.now.Sub(at) < lately &&
-			!slices.ContainsFunc(there, func(r *printer) bool { return r.router == e.text("container") }) {
+			!slices.ContainsFunc(present, func(r *printer) bool { return r.router == e.text("container") }) {
 			x.fail(p.router, "Router "+p.router+" has lost "+e.text("reason"), "qdstat "+p.option()+" --events")
 		}
 	}
@@ -203,7 +204,7 @@ func (x *examination) connectors(p *printer) error {
 	return x.uplinks(p)
 }
 
-// listeners tells of what a listener suffers from itself. What befell one connection is among the failures.
+// checkListeners reports errors of the listeners themselves. Errors of single connections are left to checkFailures.
 func (x *examination) listeners(p *printer) error {
 	all, err := p.all("listener")
 	if err != nil {
@@ -237,12 +238,12 @@ func (x *examination) certificates(p *printer) error {
 		if days < 0 {
 			text = fmt.Sprintf("The certificate %s of router %s (sslProfile %s) has expired", profile.text("certFile"), p.router, profile.text("name"))
 		}
-		x.fail(p.router, text, "replace the file; new connections use it at once")
+		x.fail(p.router, text, "replace the file; new connections use it immediately")
 	}
 	return nil
 }
 
-// autoLinks tells of those that the broker refused. Where it is not connected, that is told of its connector.
+// checkAutoLinks reports autolinks that the broker refused. A broker that is not connected is left to checkConnectors.
 func (x *examination) autoLinks(p *printer) error {
 	all, err := p.all("router.config.autoLink")
 	if err != nil {
@@ -259,8 +260,8 @@ func (x *examination) autoLinks(p *printer) error {
 	return nil
 }
 
-// uplinks tells of connections to interior routers that are there and of no use, as those refuse what an edge router
-// needs (EDGE 5.6): the connector itself is connected. However long ago it was, it holds while the connection does.
+// checkUplinks reports edge connections that are open but unusable, because the interior router refuses the edge links (EDGE 5.6).
+// The connector's status does not show this. The refusal counts for as long as the connection lasts, regardless of recentWindow.
 func (x *examination) uplinks(p *printer) error {
 	failures, err := p.recentFailures()
 	if err != nil {
@@ -284,7 +285,7 @@ func (x *examination) uplinks(p *printer) error {
 	return nil
 }
 
-// failures tells of what has happened to peers. What keeps happening to connectors is told of them.
+// checkFailures reports recent refusals and failures of peers. Connector failures and duplicate ids have their own checks.
 func (x *examination) failures(p *printer) error {
 	failures, err := x.recent(p)
 	for _, f := range failures {
@@ -308,7 +309,7 @@ func (x *examination) addresses(p *printer) error {
 		r, ok := p.reasonOf(a, peers)
 		name := parseAddress(a.get("name")).text
 		if r.code == "no-consumer" && parseAddress(a.get("name")).phase != "0" {
-			continue // what comes out of a queue waits in it, which is what it is for
+			continue // messages waiting in a queue for a consumer are normal
 		}
 		if known, there := x.waiting[name]; ok && (!there || r.rank() < known.rank()) {
 			x.waiting[name] = r
@@ -317,21 +318,21 @@ func (x *examination) addresses(p *printer) error {
 	return nil
 }
 
-// tellWaiting makes findings of the addresses whose messages wait, once all routers have told.
+// reportBlocked turns the blocked addresses into findings. It is called after all routers have been checked.
 func (x *examination) tellWaiting() {
 	names := slices.Sorted(maps.Keys(x.waiting))
 	for i, name := range names {
 		if i == enoughAddresses {
-			x.fail("", fmt.Sprintf("Messages for %d more addresses wait", len(names)-i), "qdstat --all-routers --clients")
+			x.fail("", fmt.Sprintf("%d more addresses are blocked", len(names)-i), "qdstat --all-routers --clients")
 			break
 		}
 		r := x.waiting[name]
-		x.fail(r.router, fmt.Sprintf("Messages for %s wait: %s", name, r.text), "qdstat --why "+shellWord(name))
+		x.fail(r.router, fmt.Sprintf("Address %s is blocked: %s", name, r.text), "qdstat --why "+shellWord(name))
 	}
 	clear(x.waiting)
 }
 
-// memory tells of a router that refuses messages, or soon will.
+// checkMemory reports a router that uses three quarters or more of its messageMemory.
 func (x *examination) memory(p *printer) error {
 	all, err := p.all("router")
 	if err != nil {
@@ -339,15 +340,15 @@ func (x *examination) memory(p *printer) error {
 	}
 	used, _ := number(all.first().get("messageMemoryUsed"))
 	if limit, ok := number(all.first().get("messageMemoryLimit")); ok && limit > 0 && used >= limit/4*3 {
-		x.fail(p.router, fmt.Sprintf("Messages that wait at router %s use %d of %d octets of messageMemory", p.router, used, limit), "qdstat "+p.option()+" --clients")
+		x.fail(p.router, fmt.Sprintf("Buffered messages at router %s use %d of %d bytes of messageMemory", p.router, used, limit), "qdstat "+p.option()+" --clients")
 	}
 	return nil
 }
 
-// failureText says of one of the recentFailures who it befell and why.
+// failureText describes an entry of recentFailures: the peer, the address and the reason.
 func failureText(f client.Map) string {
 	who := person{f.Text("host"), f.Text("container"), f.Text("user")}
-	thing, happened, _ := strings.Cut(f.Text("what"), " ") // link refused, connection failed
+	thing, happened, _ := strings.Cut(f.Text("what"), " ") // such as "link refused" or "connection failed"
 	text := capital(thing)
 	if who != (person{}) {
 		text += " of " + who.String()
@@ -363,7 +364,7 @@ func failureText(f client.Map) string {
 	return text
 }
 
-// capital begins a sentence.
+// capitalize upper-cases the first letter of text.
 func capital(text string) string {
 	if text == "" {
 		return ""
@@ -371,10 +372,10 @@ func capital(text string) string {
 	return strings.ToUpper(text[:1]) + text[1:]
 }
 
-func (x *examination) document(well bool, opts Options, out io.Writer) error {
+func (x *examination) document(healthy bool, opts Options, out io.Writer) error {
 	list := []any{}
 	for _, f := range x.findings {
 		list = append(list, client.Map{{Key: "status", Value: f.status}, {Key: "router", Value: f.router}, {Key: "text", Value: f.text}, {Key: "next", Value: opts.command(f.next)}})
 	}
-	return writeDocument(Screen{Out: out}, "doctor", opts, client.Map{{Key: "ok", Value: well}, {Key: "findings", Value: list}})
+	return writeDocument(Screen{Out: out}, "doctor", opts, client.Map{{Key: "ok", Value: healthy}, {Key: "findings", Value: list}})
 }

@@ -2,7 +2,7 @@ package report
 
 import "fmt"
 
-// brokers reports embedded brokers whose disk is full or has failed.
+// checkBrokers reports embedded brokers whose disk is full or has failed.
 func (x *examination) brokers(p *printer) error {
 	all, err := p.all("broker")
 	if err != nil {

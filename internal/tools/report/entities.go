@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// general is -g (MG 13.4).
+// printGeneral implements -g (MG 13.4).
 func (p *printer) general(frame bool) error {
 	routers, err := p.query("router", nil, 0)
 	if err != nil {
@@ -34,7 +34,7 @@ func (p *printer) general(frame bool) error {
 	return nil
 }
 
-// connections is -c (MG 13.5).
+// printConnections implements -c (MG 13.5).
 func (p *printer) connections(frame bool) error {
 	shown := p.layout("connection",
 		"identity host container role protocol dir security authentication tenant lastDlvSeconds uptimeSeconds", peerColumns...)
@@ -49,7 +49,7 @@ func (p *printer) connections(frame bool) error {
 	return nil
 }
 
-// edges is -e (MG 13.6).
+// printEdges implements -e (MG 13.6).
 func (p *printer) edges(frame bool) error {
 	active := column{head: "active", reads: "active", cell: func(r row) string {
 		if r.is("active") {
@@ -79,7 +79,7 @@ func (p *printer) edges(frame bool) error {
 	return nil
 }
 
-// peerColumns say who is at the other end of a connection.
+// peerColumns describe the security and identity of a connection's peer.
 var peerColumns = []column{
 	{head: "security", reads: "isEncrypted sasl sslProto sslCipher", cell: security},
 	{head: "authentication", reads: "isAuthenticated sasl user", cell: authentication},
@@ -115,7 +115,7 @@ func authentication(conn row) string {
 	return mechanism
 }
 
-// links is -l (MG 13.7).
+// printLinks implements -l (MG 13.7).
 func (p *printer) links(frame bool) error {
 	order := "linkType linkDir connectionId identity peer class addr phs capacity priority undeliveredCount unsettledCount " +
 		"deliveryCount presettledCount droppedPresettledCount acceptedCount rejectedCount releasedCount modifiedCount delay " +
@@ -129,7 +129,7 @@ func (p *printer) links(frame bool) error {
 			b, _ := number(r.get("deliveriesDelayed10Sec"))
 			return plainNumber(a + b)
 		}},
-		// Not with routers that do not know the delays either.
+		// The rate column is omitted for routers that lack the delay counters.
 		column{head: "rate", reads: "deliveriesDelayed1Sec settleRate", cell: func(r row) string { return r.text("settleRate") }},
 		column{head: "blkd", reads: "creditAvailable zeroCreditSeconds", cell: func(r row) string {
 			if n, _ := number(r.get("zeroCreditSeconds")); n > 0 {
@@ -157,7 +157,7 @@ func addressColumns(key string) []column {
 	}
 }
 
-// nodes is -n (MG 13.8).
+// printNodes implements -n (MG 13.8).
 func (p *printer) nodes(frame bool) error {
 	nodes, err := p.query("router.node", nil, p.opts.Limit)
 	if err != nil {
@@ -210,11 +210,11 @@ func (p *printer) nodes(frame bool) error {
 	return nil
 }
 
-// lost reports whether a router of the network is out of reach: it is remembered for a minute, and is no
-// neighbour nor behind one (MG 7.14).
+// isLost reports whether a router node is unreachable: it has neither a link nor a next hop. Such a node stays listed for a minute
+// (MG 7.14).
 func (r row) lost() bool { return r.get("nextHop") == nil && r.get("routerLink") == nil }
 
-// names shows a list of names.
+// formatNames formats a list of names as a Python list of strings.
 func names(v any) string {
 	list, _ := v.([]any)
 	all := make([]any, len(list))
@@ -224,7 +224,7 @@ func names(v any) string {
 	return literal(all)
 }
 
-// addresses is -a (MG 13.9).
+// printAddresses implements -a (MG 13.9).
 func (p *printer) addresses(frame bool) error {
 	order := "class addr phs distribution pri local remoteCount deliveriesIngress deliveriesEgress deliveriesTransit fallback"
 	if p.opts.Verbose {
@@ -261,7 +261,7 @@ func (p *printer) addresses(frame bool) error {
 	return nil
 }
 
-// autoLinks is --autolinks (MG 13.10).
+// printAutoLinks implements --autolinks (MG 13.10).
 func (p *printer) autoLinks(frame bool) error {
 	shown := p.layout("router.config.autoLink", "address direction phase externalAddress linkRef operStatus lastError")
 	links, err := p.ask("router.config.autoLink", shown)
@@ -279,7 +279,7 @@ func (p *printer) autoLinks(frame bool) error {
 	return nil
 }
 
-// linkRoutes is --linkroutes (MG 13.10).
+// printLinkRoutes implements --linkroutes (MG 13.10).
 func (p *printer) linkRoutes(frame bool) error {
 	routes, err := p.query("router.config.linkRoute", []string{
 		"prefix", "direction", "distribution", "operStatus", "pattern", "addExternalPrefix", "delExternalPrefix",
@@ -316,7 +316,7 @@ func (p *printer) linkRoutes(frame bool) error {
 	return nil
 }
 
-// memory is -m (MG 13.11).
+// printMemory implements -m (MG 13.11).
 func (p *printer) memory(frame bool) error {
 	pools, err := p.query("allocator", nil, 0)
 	if err != nil {
@@ -353,8 +353,7 @@ func (p *printer) memory(frame bool) error {
 
 	summary := table{title: "\nMemory Summary", heads: []string{"VmSize", "Pooled"}}
 	cells := []string{"-", binarySize(pooled)}
-	// Not every platform tells the router how much memory it uses, and not every
-	// router tells us: that is no reason to fail.
+	// Memory usage is not available on every platform or from every router, so its absence is not an error.
 	if routers, err := p.query("router", nil, 0); err == nil {
 		r := routers.first()
 		if n, ok := number(r.get("memoryUsage")); ok {

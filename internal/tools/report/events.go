@@ -13,27 +13,27 @@ import (
 	"qdrouter/management/client"
 )
 
-// A happening is one line of --events.
+// An event is one line of --events.
 type happening struct {
 	router string
 	time   time.Time
 	what   string
 	text   string
-	object client.Map // all that the router tells
+	object client.Map // all attributes, for the JSON document
 }
 
-// A chronicle is what routers tell of what has happened, and how far they have told it.
+// An eventFeed polls routers for events, and remembers its position in each router's history.
 type chronicle struct {
 	*survey
-	news      []happening // since they were asked before, the newest last
-	forgotten int64       // events, by all routers
-	older     []string    // routers without events, whose log stands in for them
-	lastEvent map[string]int64
-	lastLine  map[string]string // of an older router's log
-	day       string            // of the line before
+	news      []happening       // events since the previous poll, oldest first
+	forgotten int64             // number of events that the routers have discarded
+	older     []string          // routers without events, whose log is shown instead
+	lastEvent map[string]int64  // by router: the id of the newest event seen
+	lastLine  map[string]string // by older router: the newest log line seen
+	day       string            // date of the last line printed
 }
 
-// chosen readies a survey of one router or, if the options say so, of the network.
+// surveyTargets returns a survey of the whole network with --all-routers, and otherwise of one router.
 func chosen(ctx context.Context, open Open, agent string, opts Options) (*survey, error) {
 	if opts.AllRouters {
 		return newSurvey(ctx, open, agent, opts)
@@ -41,8 +41,7 @@ func chosen(ctx context.Context, open Open, agent string, opts Options) (*survey
 	return one(ctx, open, agent, opts)
 }
 
-// Events shows what has happened lately, the newest last, and then every so often what has happened since, unless the
-// screen is to be drawn only once.
+// Events shows recent events, oldest first. If s.Every is positive, it keeps polling at that interval and appends new events.
 func Events(ctx context.Context, open Open, agent string, opts Options, s Screen) error {
 	asked, err := chosen(ctx, open, agent, opts)
 	if err != nil {
@@ -75,7 +74,7 @@ func Events(ctx context.Context, open Open, agent string, opts Options, s Screen
 	}
 }
 
-// read asks for what is new.
+// poll fetches the new events of all routers.
 func (c *chronicle) read() error {
 	c.news, c.older, c.forgotten = nil, nil, 0
 	for _, p := range c.routers {
@@ -90,7 +89,6 @@ func (c *chronicle) read() error {
 	return nil
 }
 
-// ask asks one router.
 func (c *chronicle) ask(p *printer) error {
 	own, err := p.query("router", []string{"eventsForgotten"}, 0)
 	if err != nil {
@@ -109,7 +107,7 @@ func (c *chronicle) ask(p *printer) error {
 	return err
 }
 
-// take takes in what is new among the events of a router.
+// addEvents records the events of a router that are new, except those caused by this tool's own connection.
 func (c *chronicle) take(events *rows, router string) {
 	last := c.lastEvent[router]
 	for e := range events.all() {
@@ -126,7 +124,7 @@ func (c *chronicle) take(events *rows, router string) {
 	}
 }
 
-// eventText says who took part in an event, what it was about and why it happened.
+// eventText describes an event: the peer, the address and the reason.
 func (c *chronicle) eventText(e row) string {
 	var parts []string
 	who := person{e.text("host"), e.text("container"), e.text("user")}
@@ -135,7 +133,7 @@ func (c *chronicle) eventText(e row) string {
 	}
 	a := e.text("address")
 	does := map[string]string{"in": "sending to ", "out": "receiving from "}[e.text("linkDir")]
-	if a == "" { // or a link to no address in particular
+	if a == "" { // not a link, or an anonymous link
 		does, _, _ = strings.Cut(does, " ")
 	}
 	if does+a != "" {
@@ -154,14 +152,14 @@ func (c *chronicle) eventText(e row) string {
 	return text
 }
 
-// takeLog has the log of an older router stand in for its events: but for links that come and go, and for what was said
-// of this tool.
+// addLogLines substitutes an older router's log for its events. It skips debug and trace lines, lines about links, and lines about
+// this tool's own connection.
 func (c *chronicle) takeLog(p *printer) error {
 	entries, err := p.agent.Log(p.ctx, 0)
 	if err != nil {
 		return err
 	}
-	ours := "\x00" // [Cn], in no line until it is known
+	ours := "\x00" // the [Cn] tag of this tool's connection; the initial value matches no line
 	for _, e := range entries {
 		if len(e) >= 6 && c.opts.Self != "" && strings.Contains(text(e[2]), "container_id="+c.opts.Self) {
 			ours, _, _ = strings.Cut(text(e[2]), "]")
@@ -195,7 +193,7 @@ func (c *chronicle) takeLog(p *printer) error {
 	return nil
 }
 
-// alike makes one of lines that follow each other and differ in no more than the time and the number of the connection.
+// collapseRepeats merges consecutive lines that differ only in their time and connection number.
 func alike(lines []happening) (some []happening) {
 	without := func(h happening) string {
 		if _, rest, ok := strings.Cut(h.text, "] "); ok && strings.HasPrefix(h.text, "[C") {
@@ -249,13 +247,13 @@ func (c *chronicle) print(s Screen, first bool) {
 	}
 	var notes []string
 	if c.forgotten > 0 {
-		notes = append(notes, fmt.Sprintf("%d older events are forgotten.", c.forgotten))
+		notes = append(notes, fmt.Sprintf("%d older events were discarded.", c.forgotten))
 	}
 	for _, id := range c.older {
-		notes = append(notes, fmt.Sprintf("Router %s is older and has no events: these are the latest lines of its log.", id))
+		notes = append(notes, fmt.Sprintf("Router %s is an older version without events: its latest log lines are shown instead.", id))
 	}
 	for _, r := range c.silent {
-		notes = append(notes, fmt.Sprintf("Router %s was not asked: %s.", r.id, r.why))
+		notes = append(notes, fmt.Sprintf("Router %s was not queried: %s.", r.id, r.why))
 	}
 	for i, note := range notes {
 		if i == 0 {
@@ -265,9 +263,9 @@ func (c *chronicle) print(s Screen, first bool) {
 	}
 }
 
-// hanging writes a text behind a head, and on a terminal its further lines below it.
+// printHanging prints head followed by text. On a terminal, it wraps text with a hanging indent.
 func hanging(s Screen, head, text string) {
-	const narrowest = 24 // columns worth to be filled
+	const narrowest = 24 // do not wrap into fewer columns than this
 	indent := utf8.RuneCountInString(head)
 	columns, _ := s.size()
 	room := columns - indent
@@ -300,7 +298,7 @@ func (c *chronicle) csv(out io.Writer) {
 	}
 }
 
-// document is the answer for programs, one line for each look where there are several.
+// writeJSON writes the events of one poll as a JSON document.
 func (c *chronicle) document(s Screen) error {
 	events, older, unasked := []any{}, []any{}, []any{}
 	for _, h := range c.news {
@@ -310,7 +308,7 @@ func (c *chronicle) document(s Screen) error {
 		older = append(older, id)
 	}
 	for _, r := range c.silent {
-		unasked = append(unasked, fmt.Sprintf("router %s was not asked: %s", r.id, r.why))
+		unasked = append(unasked, fmt.Sprintf("router %s was not queried: %s", r.id, r.why))
 	}
 	return writeDocument(s, "events", c.opts, client.Map{
 		{Key: "events", Value: events}, {Key: "forgotten", Value: c.forgotten}, {Key: "fromLog", Value: older}, {Key: "notKnown", Value: unasked},

@@ -8,9 +8,8 @@ import (
 	"qdrouter/management/client"
 )
 
-// failures is --failures, which the old tool did not have: what newer routers tell
-// of refusals and failures, by lastErr where there is an entity to ask, and by
-// recentFailures of the router where there is none any more.
+// printFailures implements --failures, which 1.19 lacks. It shows the lastError of listeners and connectors, and the router's
+// recentFailures for connections and links, whose entities no longer exist.
 func (p *printer) failures(frame bool) error {
 	routers, err := p.query("router", nil, 0)
 	if err != nil {
@@ -27,15 +26,14 @@ func (p *printer) failures(frame bool) error {
 	p.failureTable("Refused and Failed Connections", "connect", recent)
 	p.failureTable("Refused Links", "link", recent)
 	p.failureTable("Refused Messages", "messages", recent)
-	p.failureTable("Routers of One Id", "router", recent)
+	p.failureTable("Duplicate Router IDs", "router", recent)
 	return nil
 }
 
 // failureCounts are the router's counters that only --failures shows.
 const failureCounts = "linksRefused connectionsRefused connectionsFailed"
 
-// recentFailures is what the router remembers of refusals and failures, the
-// newest first; empty when it does not tell.
+// recentFailures returns the router's recent refusals and failures, newest first. It is empty for an older router.
 func (p *printer) recentFailures() ([]any, error) {
 	routers, err := p.query("router", nil, 0)
 	if err != nil {
@@ -45,8 +43,7 @@ func (p *printer) recentFailures() ([]any, error) {
 	return append([]any{}, list...), nil
 }
 
-// failureTable shows the recent failures whose kind begins with a word, if there
-// are any.
+// printFailureTable prints the recent failures whose "what" starts with the given prefix, if there are any.
 func (p *printer) failureTable(title, what string, recent []any) {
 	keys := []string{"time", "count", "what", "where", "connectionId", "host", "container", "user"}
 	heads := []string{"time", "count", "what", "where", "conn id", "host", "container", "user"}
@@ -73,7 +70,7 @@ func (p *printer) failureTable(title, what string, recent []any) {
 	}
 }
 
-// endpoints shows listeners and connectors: why there is no connection.
+// printEndpoints prints the listeners and connectors with their last errors.
 func (p *printer) endpoints() error {
 	if err := p.endpointTable("Listeners", "listener", "name host port role"); err != nil {
 		return err
@@ -91,7 +88,7 @@ func (p *printer) endpointTable(title, entityType, order string, own ...column) 
 	endpoints, err := p.query(entityType, nil, p.opts.Limit)
 	var refused *client.StatusError
 	if errors.As(err, &refused) {
-		return nil // no right to see them
+		return nil // the user is not allowed to see them
 	}
 	if err != nil || endpoints.Len() == 0 {
 		return err

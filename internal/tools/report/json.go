@@ -10,19 +10,16 @@ import (
 	"qdrouter/management/client"
 )
 
-// documentVersion changes when a key of the document goes or gets another
-// meaning. New keys do not change it.
+// documentVersion is incremented when a key of the JSON document is removed or changes its meaning. New keys do not change it.
 const documentVersion = 1
 
-// A section is one key of what the JSON document says of a router.
+// A section is one per-router key of the JSON document, with the function that builds its value.
 type section struct {
 	Key
 	make func(p *printer) (any, error)
 }
 
-// Keys are the keys, besides id, that the JSON document of the report has for each
-// router, with the schema name of the entities there, or nothing where an entry is
-// made by qdstat.
+// Keys returns the per-router keys of the report's JSON document, other than "id".
 func (r Report) Keys() []Key {
 	keys := make([]Key, len(r.sections))
 	for i, s := range r.sections {
@@ -31,19 +28,19 @@ func (r Report) Keys() []Key {
 	return keys
 }
 
-// A Key is one key of what the JSON document says of a router.
+// A Key is one per-router key of the JSON document.
 type Key struct {
 	Name       string
-	EntityType string // schema name, "" for none
+	EntityType string // schema name; "" if the value is built by qdstat
 	Single     bool   // a map or null, not a list of maps
 }
 
-// list is the section with an array of the entities of a type.
+// listSection returns a section that lists the entities of a type.
 func list(key, entityType string) section {
 	return section{Key{key, entityType, false}, func(p *printer) (any, error) { return p.entities(entityType, p.opts.Limit, nil) }}
 }
 
-// permitted is s, or null where the router refuses it.
+// nullIfRefused wraps s so that its value is null if the router refuses the query.
 func permitted(s section) section {
 	return section{s.Key, func(p *printer) (any, error) {
 		v, err := s.make(p)
@@ -55,7 +52,7 @@ func permitted(s section) section {
 	}}
 }
 
-// single is the section with the one entity of a type.
+// singleSection returns a section for a type that has one entity.
 func single(key, entityType string) section {
 	return section{Key{key, entityType, true}, func(p *printer) (any, error) {
 		all, err := p.entities(entityType, 1, nil)
@@ -66,7 +63,7 @@ func single(key, entityType string) section {
 	}}
 }
 
-// The sections by report (MG 13 has none of this). Their names are promised.
+// The sections of the JSON documents, which 1.19 (MG 13) lacks. Their key names are a stable interface.
 var (
 	routerSection      = single("router", "router")
 	connectionsSection = list("connections", "connection")
@@ -95,8 +92,7 @@ var (
 	}}
 )
 
-// document writes what agents say as one JSON document, or nothing when one of
-// them cannot be asked.
+// writeJSON writes the report for all nodes as one JSON document. It writes nothing if any query fails.
 func (r Report) document(ctx context.Context, open Open, nodes []string, p *printer) error {
 	routers := []any{}
 	date := p.opts.Now().UTC()
@@ -149,8 +145,7 @@ func (r Report) sectionsOf(p *printer, id string) (any, error) {
 	return of, nil
 }
 
-// entities returns the entities of a type, with every attribute that the router
-// gives; nil accepts all of them.
+// entities returns the entities of a type that accept selects, with all attributes. A nil accept selects every entity.
 func (p *printer) entities(entityType string, limit int, accept func(row) bool) ([]any, error) {
 	all, err := p.query(entityType, nil, limit)
 	if err != nil {
@@ -165,9 +160,8 @@ func (p *printer) entities(entityType string, limit int, accept func(row) bool) 
 	return objects, nil
 }
 
-// object is an entity with its attributes in the router's order, then what the
-// tables make of them, then the rates of its counters under perSecond. Secrets
-// are left out.
+// jsonObject returns an entity's attributes in the router's order, then the derived keys, then the rates of its counters under
+// perSecond. Secrets are omitted.
 func (r row) object() client.Map {
 	t := config.TypeByName(r.rows.entityType)
 	object := make(client.Map, 0, len(r.values)+4)
@@ -212,8 +206,8 @@ func (p *printer) memoryObject() (any, error) {
 	return client.Map{{Key: "memoryUsage", Value: used}, {Key: "pools", Value: pools}}, nil
 }
 
-// groupObjects are the user groups of all vhosts with the settings that hold:
-// their own, else the defaults of the router's schema.
+// groupObjects returns the user groups of all vhosts with their effective settings: their own, else the defaults of the router's
+// schema.
 func (p *printer) groupObjects() (any, error) {
 	vhosts, err := p.query("vhost", nil, p.opts.Limit)
 	if err != nil {

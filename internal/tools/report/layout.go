@@ -10,13 +10,13 @@ import (
 // A column shows one value of each entity.
 type column struct {
 	head   string
-	reads  string // attributes, separated by blanks: the column is left out when the router does not know the first
-	always bool   // but not this one
+	reads  string // space-separated attributes; the column is omitted if the router lacks the first
+	always bool   // show the column even if the router lacks the attribute
 	cell   func(row) string
 }
 
-// columns are those that order says: attributes of a type as the schema shows them, by name, and the
-// report's own, by heading. They are the old tool's columns in its order.
+// selectColumns returns the columns named in order, which follows 1.19's layout. Each name is the heading of a column in own, or
+// else an attribute of the entity type.
 func columns(entityType, order string, own ...column) []column {
 	t := config.TypeByName(entityType)
 	var all []column
@@ -30,13 +30,13 @@ func columns(entityType, order string, own ...column) []column {
 	return all
 }
 
-// layout is columns, and behind them what the old tool did not know: all new attributes that have a
-// heading in the schema, and under --watch the rates of the counters.
+// tableColumns returns selectColumns followed by the columns that 1.19 lacks: all new attributes that have a heading in the schema,
+// and with --watch the rates of the counters.
 func (p *printer) layout(entityType, order string, own ...column) []column {
 	return slices.Concat(columns(entityType, order, own...), added(entityType, order), p.rateColumns(entityType))
 }
 
-// added are the new attributes that have a heading and no place in order.
+// addedColumns returns the columns of the new attributes that have a heading and are not in order.
 func added(entityType, order string) []column {
 	t := config.TypeByName(entityType)
 	var all []column
@@ -48,7 +48,7 @@ func added(entityType, order string) []column {
 	return all
 }
 
-// attribute is the column of an attribute.
+// attributeColumn returns the column that formats an attribute as the schema specifies.
 func attribute(t *config.EntityType, a *config.Attribute) column {
 	head := a.Head
 	if head == "" {
@@ -63,14 +63,13 @@ func attribute(t *config.EntityType, a *config.Attribute) column {
 	case a.Format == config.Octets:
 		show = octets
 	case a.Type == config.Integer && t.HeldBy == config.HeldByConfig:
-		show = plainNumber // None for what is not set
+		show = plainNumber // shows None for an unset value
 	}
 	return column{head: head, reads: a.Name, cell: func(r row) string { return show(r.get(a.Name)) }}
 }
 
-// ask queries for what the columns read. Types that the router's core answers for are asked for no
-// more than that: 1.19 has 128 numbers in some columns, and does not mind names that it does not know
-// (MG 4.2).
+// queryColumns queries the attributes that the columns read. For types held by the router core it requests only those: some
+// attributes of 1.19 hold 128 numbers, and 1.19 ignores unknown names (MG 4.2). For other types it requests all attributes.
 func (p *printer) ask(entityType string, columns []column) (*rows, error) {
 	var names []string
 	if config.TypeByName(entityType).HeldBy == config.HeldByCore {
@@ -86,14 +85,13 @@ func (p *printer) ask(entityType string, columns []column) (*rows, error) {
 	return p.query(entityType, names, p.opts.Limit)
 }
 
-// known reports whether the router can fill a column.
+// canFill reports whether the router returned the attribute that a column needs.
 func (r *rows) known(c column) bool {
 	first, _, _ := strings.Cut(c.reads, " ")
 	return c.always || first == "" || r.has(first)
 }
 
-// table shows the entities in columns, sorted by the column of index sortBy, or
-// as they come if it is negative.
+// table builds a table of the entities, sorted by the column with index sortBy, or in the router's order if sortBy is negative.
 func (r *rows) table(title string, columns []column, sortBy int) table {
 	t := table{title: title}
 	columns = slices.DeleteFunc(columns, func(c column) bool { return !r.known(c) })
@@ -114,7 +112,7 @@ func (r *rows) table(title string, columns []column, sortBy int) table {
 	return t
 }
 
-// list shows the first entity in two columns, with a row for each of what would be columns in a table.
+// attributeTable builds a name and value table of the first entity, with one row for each of columns.
 func (r *rows) list(title string, columns []column) table {
 	t := table{title: title, heads: []string{"attr", "value"}}
 	first := r.first()
@@ -129,7 +127,7 @@ func (r *rows) list(title string, columns []column) table {
 	return t
 }
 
-// lacks reports whether an entity has no value for a column of numbers.
+// lacksNumber reports whether c is a numeric column for which the entity has no value.
 func (r row) lacks(c column) bool {
 	name, _, _ := strings.Cut(c.reads, " ")
 	a := config.TypeByName(r.rows.entityType).Column(name)

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// log is --log (MG 13.14).
+// printLog implements --log (MG 13.14).
 func (p *printer) log(bool) error {
 	entries, err := p.agent.Log(p.ctx, max(p.opts.Limit, 0))
 	if err != nil {
@@ -21,8 +21,7 @@ func (p *printer) log(bool) error {
 	return nil
 }
 
-// everything is --all-entities (MG 13.2). The groups of vhosts are wide and are
-// shown on demand only.
+// printAllEntities implements --all-entities (MG 13.2). It omits the vhost groups, whose table is very wide.
 func (p *printer) everything(frame bool) error {
 	if err := p.frame(frame); err != nil {
 		return err

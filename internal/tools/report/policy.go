@@ -6,7 +6,7 @@ import (
 	"qdrouter/management/client"
 )
 
-// policy is -p (MG 13.12).
+// printPolicy implements -p (MG 13.12).
 func (p *printer) policy(frame bool) error {
 	policies, err := p.query("policy", nil, 0)
 	if err != nil {
@@ -32,7 +32,7 @@ func (p *printer) policy(frame bool) error {
 	return nil
 }
 
-// vhosts is --vhosts (MG 13.13).
+// printVhosts implements --vhosts (MG 13.13).
 func (p *printer) vhosts(bool) error {
 	vhosts, err := p.query("vhost", nil, 0)
 	if err != nil {
@@ -66,7 +66,7 @@ var (
 	groupTexts = []string{"users", "remoteHosts", "sources", "targets", "sourcePattern", "targetPattern"}
 )
 
-// groupDefaults are attributes of user groups as the router's schema has them.
+// groupDefaults holds the attribute definitions of user groups from the router's schema.
 type groupDefaults struct{ attributes client.Map }
 
 func (p *printer) groupDefaults() (groupDefaults, error) {
@@ -75,7 +75,7 @@ func (p *printer) groupDefaults() (groupDefaults, error) {
 	return groupDefaults{schema.Map("entityTypes").Map("vhostUserGroupSettings").Map("attributes")}, err
 }
 
-// setting is a setting of a group: its own, else the default if there is one.
+// setting returns a group's own value of a setting, else the default if there is one.
 func (d groupDefaults) setting(group client.Map, name string) (any, bool) {
 	if v, ok := group.Get(name); ok {
 		return v, true
@@ -83,8 +83,7 @@ func (d groupDefaults) setting(group client.Map, name string) (any, bool) {
 	return d.attributes.Map(name).Get("default")
 }
 
-// vhostGroups is --vhostgroups (MG 13.13). The defaults are those of the
-// router's schema.
+// printVhostGroups implements --vhostgroups (MG 13.13). The defaults come from the router's schema.
 func (p *printer) vhostGroups(bool) error {
 	vhosts, err := p.query("vhost", nil, 0)
 	if err != nil {
@@ -138,7 +137,7 @@ func (p *printer) vhostGroups(bool) error {
 	return nil
 }
 
-// settingText shows a setting of a group, or absent when there is none.
+// settingText formats a setting of a group, or returns absent if it has no value.
 func settingText(setting func(client.Map, string) (any, bool), group client.Map, name string, show func(any) string, absent string) string {
 	if v, ok := setting(group, name); ok {
 		return show(v)
@@ -146,7 +145,7 @@ func settingText(setting func(client.Map, string) (any, bool), group client.Map,
 	return absent
 }
 
-// vhostStats is --vhoststats (MG 13.13).
+// printVhostStats implements --vhoststats (MG 13.13).
 func (p *printer) vhostStats(bool) error {
 	stats, err := p.query("vhostStats", nil, 0)
 	if err != nil {

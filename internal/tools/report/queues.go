@@ -2,7 +2,7 @@ package report
 
 import "fmt"
 
-// queues is --queues.
+// printQueues implements --queues.
 func (p *printer) queues(frame bool) error {
 	shown := p.layout("queue", "name broker msgDepth byteDepth unsettled oldestAgeSeconds producerCount consumerCount "+
 		"msgTotalEnqueues msgTotalDequeues deadLettered stopped flowStoppedCount",
@@ -28,7 +28,7 @@ func (p *printer) queues(frame bool) error {
 		case "failed":
 			fmt.Fprintf(p.out, "Broker %s has failed: %s\n", p.line(b.text("name")), p.line(b.text("lastError")))
 		case "following":
-			fmt.Fprintf(p.out, "Elsewhere: %s\n", p.line(b.text("lastError")))
+			fmt.Fprintf(p.out, "Not the leader: %s\n", p.line(b.text("lastError")))
 		case "full":
 			fmt.Fprintf(p.out, "The disk of broker %s is nearly full: it refuses durable messages\n", p.line(b.text("name")))
 		}

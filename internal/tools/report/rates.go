@@ -7,11 +7,10 @@ import (
 	"qdrouter/config"
 )
 
-// A counterKey says whose counter it is.
+// A counterKey identifies one counter of one entity.
 type counterKey struct{ router, entityType, identity, attribute string }
 
-// rates remembers the counters of one draw until the next. A nil rates knows
-// none.
+// rates remembers the counters of one draw until the next. A nil *rates is valid and yields no rates.
 type rates struct {
 	before, now     map[counterKey]int64
 	beforeAt, nowAt time.Time
@@ -23,8 +22,7 @@ func (r *rates) begin(at time.Time) {
 	r.beforeAt, r.nowAt = r.nowAt, at
 }
 
-// perSecond notes a counter and tells how fast it grew since the draw before. It
-// cannot when the counter was not there then, or has started anew.
+// perSecond records a counter and returns its rate since the previous draw. ok is false if the counter is new or has been reset.
 func (r *rates) perSecond(key counterKey, value any) (rate float64, ok bool) {
 	n, isNumber := number(value)
 	if r == nil || !isNumber {
@@ -39,7 +37,7 @@ func (r *rates) perSecond(key counterKey, value any) (rate float64, ok bool) {
 	return float64(n-before) / elapsed, true
 }
 
-// perSecond is the rate of one counter of an entity.
+// perSecond returns the rate of one counter of an entity.
 func (r row) perSecond(attribute string) (rate float64, ok bool) {
 	identity := r.text("identity")
 	if identity == "" {
@@ -48,7 +46,7 @@ func (r row) perSecond(attribute string) (rate float64, ok bool) {
 	return r.rows.rates.perSecond(counterKey{r.rows.router, r.rows.entityType, identity, attribute}, r.get(attribute))
 }
 
-// rateText shows the rate of one counter, "-" when it is unknown.
+// rateText formats the rate of one counter, or "-" if it is unknown.
 func (r row) rateText(attribute string) string {
 	rate, ok := r.perSecond(attribute)
 	if !ok {
@@ -73,8 +71,8 @@ func (p *printer) rateColumns(entityType string) []column {
 	return columns
 }
 
-// rateCell is the cell that --watch adds to a row about one attribute: nothing
-// when there is no --watch or the attribute is no counter.
+// rateCell returns the cell that --watch adds to the row of an attribute. It is nil without --watch, or if the attribute is not a
+// counter.
 func (r row) rateCell(attribute string) []string {
 	if r.rows.rates == nil {
 		return nil

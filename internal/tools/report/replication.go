@@ -4,7 +4,7 @@ import (
 	"fmt"
 )
 
-// replication is --replication: who tells other sites of queues, who follows those of others, and what the queues are to them.
+// printReplication implements --replication: the router's replication sources, its bridges, and its replicated queues.
 func (p *printer) replication(frame bool) error {
 	sources, bridges := p.layout("replicationSource", "name state events lagSeconds"), p.layout("replicationBridge", "name source state copies lagMilliseconds reason")
 	var tables []table
@@ -31,7 +31,7 @@ func (p *printer) replication(frame bool) error {
 		return err
 	}
 	if len(tables) == 0 {
-		fmt.Fprintln(p.out, "Replication\nNo queues of this router have copies at other sites, or are copies")
+		fmt.Fprintln(p.out, "Replication\nNo queue of this router is replicated to or from another site")
 	}
 	for i, t := range tables {
 		if i > 0 {
@@ -42,7 +42,7 @@ func (p *printer) replication(frame bool) error {
 	return nil
 }
 
-// copies are the queues that are not, or not only, this site's.
+// replicatedQueues returns the table of the queues that are replicated to or from another site.
 func (p *printer) copies() (table, error) {
 	shown := columns("queue", "name broker site msgDepth byteDepth replicaState")
 	t := table{title: "Queues"}
@@ -54,7 +54,7 @@ func (p *printer) copies() (table, error) {
 		return t, err
 	}
 	for q := range all.all() {
-		if site := q.text("site"); site == "log" || site == "live" && q.text("generateQueueEvents") == "0" {
+		if site := q.text("site"); site == "log" || (site == "live" && q.text("generateQueueEvents") == "0") {
 			continue
 		}
 		cells := make([]string, len(shown))
@@ -66,7 +66,7 @@ func (p *printer) copies() (table, error) {
 	return t, nil
 }
 
-// sites tells what another site has to do with the queue of an address.
+// addReplicationReasons adds a reason if site replication makes the address's queue unavailable or blocks its senders.
 func (q *inquest) sites(p *printer) {
 	queues, err := p.all("queue", "name", "site", "flowStopped", "generateQueueEvents")
 	if err != nil || !queues.has("site") {
@@ -79,11 +79,11 @@ func (q *inquest) sites(p *printer) {
 		r := reason{code: "copy", router: p.router, option: p.option()}
 		switch site := row.text("site"); {
 		case site == "copy" || site == "incomplete":
-			r.text = fmt.Sprintf("The queue of router %s is a copy: clients may use it when it is promoted", p.router)
+			r.text = fmt.Sprintf("The queue at router %s is a replica: clients can use it only after it is promoted", p.router)
 		case site == "former":
-			r.text = fmt.Sprintf("The queue of router %s has moved to another site, where its copy was promoted", p.router)
+			r.text = fmt.Sprintf("The queue at router %s has moved to another site, where its replica was promoted", p.router)
 		case site == "live" && row.text("generateQueueEvents") != "0" && p.blocks():
-			r.code, r.text = "other-site", fmt.Sprintf("Senders wait for another site, which does not fetch what happens to the queue of router %s", p.router)
+			r.code, r.text = "other-site", fmt.Sprintf("Senders are blocked because another site is not fetching the replication events of the queue at router %s", p.router)
 		default:
 			continue
 		}
@@ -91,7 +91,7 @@ func (q *inquest) sites(p *printer) {
 	}
 }
 
-// blocks reports whether a site that follows the queues of a router has their senders wait.
+// replicationBlocked reports whether one of the router's replication sources is applying backpressure to senders.
 func (p *printer) blocks() bool {
 	sources, err := p.all("replicationSource", "state")
 	if err != nil {
@@ -105,7 +105,8 @@ func (p *printer) blocks() bool {
 	return false
 }
 
-// replication tells of bridges that do not run, and of sites that nobody follows any more.
+// checkReplication reports bridges that are not running, replicas that are stale or stuck in promotion, and sources whose events
+// are not fetched.
 func (x *examination) replication(p *printer) error {
 	next := "qdstat " + p.option() + " --replication"
 	bridges, err := p.all("replicationBridge")
@@ -114,7 +115,7 @@ func (x *examination) replication(p *printer) error {
 	}
 	for b := range bridges.all() {
 		if state := b.text("state"); state != "running" {
-			x.fail(p.router, fmt.Sprintf("The copies of router %s do not follow their queues: bridge %s is %s: %s", p.router, b.text("name"), state, b.text("reason")), next)
+			x.fail(p.router, fmt.Sprintf("The replicas at router %s are not being updated: bridge %s is %s: %s", p.router, b.text("name"), state, b.text("reason")), next)
 		}
 	}
 	queues, err := p.all("queue", "name", "replicaState")
@@ -138,9 +139,9 @@ func (x *examination) replication(p *printer) error {
 	for s := range sources.all() {
 		switch s.text("state") {
 		case "blocked":
-			x.fail(p.router, fmt.Sprintf("Senders to queues of router %s wait, since the other site does not fetch the events of %s", p.router, s.text("name")), next)
+			x.fail(p.router, fmt.Sprintf("Senders to the queues of router %s are blocked because the other site is not fetching the events of %s", p.router, s.text("name")), next)
 		case "waiting":
-			x.fail(p.router, fmt.Sprintf("No other site follows the queues of router %s: no bridge is at %s, where %s events wait", p.router, s.text("name"), text(s.get("events"))), next)
+			x.fail(p.router, fmt.Sprintf("No other site replicates the queues of router %s: no bridge is attached to %s, where %s events are waiting", p.router, s.text("name"), text(s.get("events"))), next)
 		}
 	}
 	return nil

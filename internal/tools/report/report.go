@@ -1,9 +1,9 @@
-// Package report makes the reports of qdstat (MG 13). It asks agents through
-// package client and writes text; it knows no connection.
+// Package report produces the reports of qdstat (MG 13). It queries agents through package client and writes text; the caller owns
+// the connection.
 //
-// The output is that of the old tool to the letter, since scripts cut it into
-// columns: [Reports] lists what there is. Apart from that there are the JSON
-// document of [Options], for programs, and [Report.Watch].
+// [Reports] lists the tabular reports. Those that Qpid Dispatch 1.19 has print exactly its output, because scripts parse the
+// columns. [Options] can select a JSON document instead, and [Report.Watch] refreshes a report. [Why], [Doctor], [Events], [Top]
+// and [Trace] diagnose a whole network.
 package report
 
 import (
@@ -16,15 +16,15 @@ import (
 	"qdrouter/management/client"
 )
 
-// A Report is one of the things that can be shown.
+// A Report is one of the displays of qdstat.
 type Report struct {
-	Name  string // of its option
-	Short string // one letter, or none
-	Usage string // explanation of the option
-	Added bool   // the old tool did not have it
+	Name  string // the long option
+	Short string // the short option, or ""
+	Usage string // the option's help text
+	Added bool   // not in 1.19
 
 	show     func(p *printer, frame bool) error
-	sections []section // of the JSON document
+	sections []section // keys of the JSON document
 }
 
 // Reports lists the reports in the order of the help text; the first is the
@@ -50,11 +50,11 @@ var Reports = []Report{
 		sections: []section{autoLinksSection}},
 	{Name: "linkroutes", Usage: "show link routes", show: (*printer).linkRoutes,
 		sections: []section{linkRoutesSection}},
-	{Name: "queues", Usage: "show the queues of the router's own brokers", Added: true, show: (*printer).queues,
+	{Name: "queues", Usage: "show the queues of the router's embedded brokers", Added: true, show: (*printer).queues,
 		sections: []section{queuesSection, brokersSection}},
-	{Name: "cluster", Usage: "show the members that have the router's queues together", Added: true, show: (*printer).cluster,
+	{Name: "cluster", Usage: "show the members of the router's broker clusters", Added: true, show: (*printer).cluster,
 		sections: []section{clustersSection, membersSection}},
-	{Name: "replication", Usage: "show the copies of queues between sites, and how far they are", Added: true, show: (*printer).replication,
+	{Name: "replication", Usage: "show the replication of queues between sites, and its lag", Added: true, show: (*printer).replication,
 		sections: []section{sourcesSection, bridgesSection, queuesSection}},
 	{Name: "vhosts", Usage: "show vhosts", show: (*printer).vhosts,
 		sections: []section{vhostsSection}},
@@ -64,9 +64,9 @@ var Reports = []Report{
 		sections: []section{vhostStatsSection}},
 	{Name: "log", Usage: "show recent log entries", show: (*printer).log,
 		sections: []section{logSection}},
-	{Name: "failures", Usage: "show what was refused or has failed, and why", Added: true, show: (*printer).failures,
+	{Name: "failures", Usage: "show recent refusals and failures, with their reasons", Added: true, show: (*printer).failures,
 		sections: []section{routerSection, listenersSection, connectorsSection, failuresSection}},
-	{Name: "clients", Usage: "show the links of clients, who they are, and what waits there; the worst first", Added: true,
+	{Name: "clients", Usage: "show client links with their hosts and backlogs, most congested first", Added: true,
 		show: (*printer).clients, sections: []section{connectionsSection, linksSection}},
 	{Name: "all-entities", Usage: "show all entities; may be combined with --all-routers", show: (*printer).everything, sections: []section{
 		linksSection, addressesSection, connectionsSection, listenersSection, connectorsSection, autoLinksSection,
@@ -74,20 +74,21 @@ var Reports = []Report{
 	}},
 }
 
-// Options say how to show a report.
+// Options control how a report is shown.
 type Options struct {
-	AllRouters bool // of every router of the network, if there are several
-	Limit      int  // rows asked for; 0 or less means all
+	AllRouters bool // report on every router of the network
+	Limit      int  // maximum number of rows; 0 or less means all
 	CSV        bool
-	JSON       bool // one document in place of text; see document
+	JSON       bool // print one JSON document in place of tables
 	Verbose    bool // more columns in some reports
-	Compact    bool // a very long cell does not widen its column; always so in reports that the old tool did not have
+	Compact    bool // a very long cell does not widen its column; always set for reports that 1.19 lacks
 	Now        func() time.Time
-	Self       string // container-id of who asks, who is no client to show
-	Bus        string // his -b, if he gave one
+	Self       string // the tool's own container-id, which is hidden from lists of clients
+	Bus        string // the value of -b, if given
 }
 
-// command has a command that is proposed go to the network that was asked: another may have a router and a connection of the same name.
+// withBus adds the user's -b option to a suggested command. Without it, the command could reach another network that has a router
+// and a connection of the same name.
 func (o Options) command(next string) string {
 	if tool, args, _ := strings.Cut(next, " "); o.Bus != "" && strings.HasPrefix(tool, "qd") {
 		return tool + " -b " + o.Bus + " " + args
@@ -111,7 +112,7 @@ func (r Report) Run(ctx context.Context, open Open, address string, opts Options
 	return r.run(ctx, open, address, opts, nil, out)
 }
 
-// run shows the report once, with rates unless they are nil.
+// run shows the report once. rates is nil without --watch.
 func (r Report) run(ctx context.Context, open Open, address string, opts Options, rates *rates, out io.Writer) error {
 	agent, err := open(ctx, address)
 	if err != nil {
@@ -158,13 +159,13 @@ func nodeID(node string) string {
 	return parts[3]
 }
 
-// A printer asks one agent and prints what it is told. Its methods named after
-// reports print the frame first when they are told to.
+// A routerView queries one router's agent and prints its reports. The frame parameter of its print methods selects whether the date
+// and the router's id are printed first.
 type printer struct {
-	ctx    context.Context // of the one run that the printer is for
+	ctx    context.Context // the context of the run that created this view
 	agent  *client.Agent
-	router string // whose agent it is, when several are asked
-	edge   bool   // it is one at the edge of the network
+	router string // the router's id; may be empty if only one router is queried
+	edge   bool   // whether the router is an edge router
 	opts   Options
 	rates  *rates // nil without --watch
 	out    io.Writer
@@ -179,7 +180,7 @@ func (p *printer) print(t table) {
 	layout(p.out)
 }
 
-// line makes untrusted text safe to print outside a table. With --csv, a spreadsheet splits such a line into cells too.
+// safeLine escapes untrusted text for printing outside a table. With --csv, a spreadsheet splits such a line into cells too.
 func (p *printer) line(text string) string {
 	text = visible(text)
 	if !p.opts.CSV {
@@ -203,7 +204,7 @@ func (p *printer) printDate() {
 	fmt.Fprintf(p.out, "%s UTC\n", now.Format(layout))
 }
 
-// frame prints the date and the router's id (MG 13.2).
+// printFrame prints the date and the router's id if wanted is set (MG 13.2).
 func (p *printer) frame(wanted bool) error {
 	if !wanted {
 		return nil
@@ -224,9 +225,9 @@ func (p *printer) frame(wanted bool) error {
 type rows struct {
 	*client.Table
 	columns    map[string]int
-	router     string // the printer's
+	router     string // id of the router that returned the rows
 	entityType string // schema name
-	rates      *rates // the printer's
+	rates      *rates // nil without --watch
 }
 
 // A row is one entity.
@@ -247,7 +248,7 @@ func (p *printer) query(entityType string, attributes []string, limit int) (*row
 	return r, nil
 }
 
-// has reports whether the router knows an attribute: older ones know fewer.
+// has reports whether the router returned an attribute. Older routers lack some.
 func (r *rows) has(name string) bool {
 	_, ok := r.columns[name]
 	return ok
@@ -263,7 +264,7 @@ func (r *rows) all() func(func(row) bool) {
 	}
 }
 
-// first returns the first entity, or one without values.
+// first returns the first entity, or an empty row if there is none.
 func (r *rows) first() row {
 	for first := range r.all() {
 		return first
@@ -271,7 +272,7 @@ func (r *rows) first() row {
 	return row{rows: &rows{}}
 }
 
-// get returns the value of an attribute, nil when it has none.
+// get returns the value of an attribute, or nil if it is null or absent.
 func (r row) get(name string) any {
 	i, ok := r.rows.columns[name]
 	if !ok {

@@ -9,15 +9,15 @@ import (
 	"qdrouter/management/client"
 )
 
-// A survey asks all routers of a network, those at its edge too, for reports that tell what is wrong and not where to
-// look. A router that does not answer is part of the answer.
+// A survey is the set of routers that a diagnostic report queries, including edge routers. An unreachable router is part of the
+// result, not an error.
 type survey struct {
 	opts    Options
 	routers []*printer
 	silent  []silence
 }
 
-// silence is a router that could not be asked.
+// An unreachableRouter is a router that could not be queried, with the reason.
 type silence struct{ id, why string }
 
 // newSurvey finds the routers of the network that the agent at address belongs to.
@@ -46,7 +46,7 @@ func newSurvey(ctx context.Context, open Open, address string, opts Options) (*s
 	for _, node := range nodes {
 		id := nodeID(node)
 		if lost[id] {
-			s.silent = append(s.silent, silence{id, "no way leads to it; it has ended, or its connections to other routers have"})
+			s.silent = append(s.silent, silence{id, "it has stopped or lost all its inter-router connections"})
 			continue
 		}
 		s.add(ctx, open, &printer{router: id}, strings.TrimPrefix(node, "amqp:/"))
@@ -54,7 +54,7 @@ func newSurvey(ctx context.Context, open Open, address string, opts Options) (*s
 	return s, s.addEdges(ctx, open)
 }
 
-// one is a survey of the router alone whose agent is at address.
+// surveyOne returns a survey of only the router whose agent is at address.
 func one(ctx context.Context, open Open, address string, opts Options) (*survey, error) {
 	s := &survey{opts: opts}
 	agent, err := open(ctx, address)
@@ -71,8 +71,8 @@ func one(ctx context.Context, open Open, address string, opts Options) (*survey,
 	return s, nil
 }
 
-// start returns the router whose agent is at address or, when that is an edge router with a connection to the network,
-// the interior router there: it knows the others.
+// startingRouter returns the router whose agent is at address. For an edge router with an active uplink it returns the interior
+// router instead, which knows the topology.
 func (s *survey) start(ctx context.Context, open Open, address string) (*printer, error) {
 	alone, err := one(ctx, open, address, s.opts)
 	if err != nil {
@@ -93,12 +93,12 @@ func (s *survey) start(ctx context.Context, open Open, address string) (*printer
 		if beyond, err := one(ctx, open, "_topo/0/"+c.text("container")+"/$management", s.opts); err == nil {
 			return beyond.routers[0], nil
 		}
-		s.silent = append(s.silent, silence{c.text("container"), "it does not let edge routers ask it, nor those behind it"})
+		s.silent = append(s.silent, silence{c.text("container"), "it does not allow edge routers to query it or the routers behind it"})
 	}
 	return here, nil
 }
 
-// add asks a router for its agent.
+// addRouter opens a router's agent and adds the router to the survey, or records it as unreachable.
 func (s *survey) add(ctx context.Context, open Open, p *printer, address string) {
 	agent, err := open(ctx, address)
 	if err != nil {
@@ -118,7 +118,7 @@ func (s *survey) addEdges(ctx context.Context, open Open) error {
 		}
 		peers, err := p.all("connection", "role", "dir", "container")
 		if err != nil {
-			continue // it is told of when it is asked for more
+			continue // a later query reports the failure
 		}
 		for c := range peers.all() {
 			if c.text("role") == "edge" && c.text("dir") == "in" {
@@ -133,7 +133,7 @@ func (s *survey) addEdges(ctx context.Context, open Open) error {
 	return ctx.Err()
 }
 
-// option is that of the tools for asking the router.
+// targetOption returns the -r or -d option that selects the router in a suggested command.
 func (p *printer) option() string {
 	if p.edge {
 		return "-d " + shellWord(p.router)
@@ -141,8 +141,8 @@ func (p *printer) option() string {
 	return "-r " + shellWord(p.router)
 }
 
-// all returns the entities of a type with these attributes, or with all when none are named; no entities where the
-// router does not know the type or does not let us see them.
+// queryIfAllowed returns the entities of a type with the named attributes, or with all if none are named. The result is empty if
+// the router refuses the query, because it does not know the type or the user may not see it.
 func (p *printer) all(entityType string, attributes ...string) (*rows, error) {
 	found, err := p.query(entityType, attributes, 0)
 	var refused *client.StatusError
@@ -152,7 +152,7 @@ func (p *printer) all(entityType string, attributes ...string) (*rows, error) {
 	return found, err
 }
 
-// A person is who has a connection, as far as is known.
+// A peerIdentity identifies the peer of a connection. Any field may be empty.
 type person struct{ host, container, user string }
 
 func (w person) String() string {
@@ -162,7 +162,7 @@ func (w person) String() string {
 	}
 	switch {
 	case name == "" && user == "":
-		name = "somebody"
+		name = "a client"
 	case name == "":
 		name = "user " + user
 	case user != "":
@@ -174,7 +174,7 @@ func (w person) String() string {
 	return name
 }
 
-// label names somebody, without the greater part of a name made at random unless more is asked for.
+// peerLabel describes a peer. Without --verbose, a long container-id is abbreviated.
 func (o Options) label(who person) string {
 	if !o.Verbose {
 		who.container = shortened(who.container)
@@ -182,14 +182,14 @@ func (o Options) label(who person) string {
 	return who.String()
 }
 
-// A peer is who is at the other end of a connection.
+// A peer is the remote end of a connection.
 type peer struct {
 	person
-	router bool // of the network, or at its edge
+	router bool // an interior or edge router
 	broker bool
 }
 
-// peers are who has the connections of a router, by identity.
+// peers returns the peers of a router's connections, by connection identity.
 func (p *printer) peers() (map[string]peer, error) {
 	conns, err := p.all("connection", "identity", "host", "container", "user", "role")
 	if err != nil {

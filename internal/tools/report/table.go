@@ -11,29 +11,27 @@ import (
 	"qdrouter/internal/safetext"
 )
 
-// A table is one report: a title, and rows under headings. Rows may be shorter
-// than the heading.
+// A table is a title, headings and rows. A row may have fewer cells than there are headings.
 //
-// The cells of all rows stand one behind the other in one text. A table may have
-// hundreds of thousands, most of them of an octet or two: a string for each would
-// take ten times the room.
+// All cells are concatenated in one byte slice. A table may have hundreds of thousands of cells, mostly of one or two bytes, and a
+// string for each would take ten times the memory.
 type table struct {
 	title   string
 	heads   []string
 	compact bool // see Options.Compact
 
 	text   []byte
-	ends   []uint32 // of each cell, in text
-	rows   []span   // in the order to show them
-	widths []int    // of the longest cell of each column, in runes
+	ends   []uint32 // end offset in text of each cell
+	rows   []span   // in display order
+	widths []int    // width in runes of the longest cell of each column
 }
 
-// A span is the cells of a row, in the ends of its table.
+// A span is the range of a row's cells in table.ends.
 type span struct{ first, after uint32 }
 
-// grow makes room for rows of as many cells as there are headings.
+// grow reserves capacity for that many full rows.
 func (t *table) grow(rows int) {
-	const usual = 5 // octets in a cell
+	const usual = 5 // typical bytes per cell
 	cells := rows * len(t.heads)
 	t.rows = slices.Grow(t.rows, rows)
 	t.ends = slices.Grow(t.ends, cells)
@@ -55,8 +53,8 @@ func (t *table) add(cells ...string) {
 	t.rows = append(t.rows, span{first, uint32(len(t.ends))})
 }
 
-// visible escapes control and format characters as in a quoted string. Clients choose their names, and must not be
-// able to control the terminal, reorder a line or forge rows.
+// escapeInvisible escapes control and format characters as in a quoted string. Clients choose their names, and must not be able to
+// control the terminal, reorder a line or forge rows.
 func visible(text string) string {
 	if utf8.ValidString(text) && !strings.ContainsFunc(text, safetext.Invisible) {
 		return text
@@ -65,7 +63,7 @@ func visible(text string) string {
 	return text[1 : len(text)-1]
 }
 
-// cell is the text of a row in a column, nothing where the row is shorter.
+// cell returns the text of a row in a column, or nil if the row is too short.
 func (t *table) cell(r span, column int) []byte {
 	i := r.first + uint32(column)
 	switch {
@@ -77,13 +75,12 @@ func (t *table) cell(r span, column int) []byte {
 	return t.text[t.ends[i-1]:t.ends[i]]
 }
 
-// sort puts the rows in the order of a column, and leaves equal ones as they are.
+// sort sorts the rows by a column. The sort is stable.
 func (t *table) sort(column int) {
 	slices.SortStableFunc(t.rows, func(a, b span) int { return bytes.Compare(t.cell(a, column), t.cell(b, column)) })
 }
 
-// order puts the rows in another order. compare is told two of them by the order in
-// which they were added.
+// sortByIndex sorts the rows with compare, which receives the indexes that two rows had before the sort.
 func (t *table) order(compare func(a, b int) int) {
 	places := make([]int, len(t.rows))
 	for i := range places {
@@ -115,8 +112,7 @@ func (t *table) width(column int) int {
 	return width
 }
 
-// classic lays the table out in columns (MG 13.3). Without rows there is only
-// the title.
+// writeText writes the table in aligned columns (MG 13.3). A table without rows is only its title.
 func (t *table) classic(out io.Writer) {
 	io.WriteString(out, t.title+"\n")
 	if len(t.rows) == 0 {
@@ -154,7 +150,7 @@ func (t *table) classic(out io.Writer) {
 	}
 }
 
-// csv lays the table out as comma-separated values (MG 13.3).
+// writeCSV writes the table as comma-separated values (MG 13.3).
 func (t *table) csv(out io.Writer) {
 	io.WriteString(out, t.title+"\n")
 	if len(t.rows) == 0 {

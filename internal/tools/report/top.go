@@ -15,16 +15,16 @@ import (
 	"qdrouter/management/client"
 )
 
-// A flow is what passes at an address, or to and from a client, and what does not.
+// A traffic holds the message rates and backlog of one address or client.
 type flow struct {
 	name, router       string
-	in, out            float64 // messages a second, as the router sees them
+	in, out            float64 // messages per second, from the router's point of view
 	waiting, unsettled int64
 	senders, receivers int
-	blocked            int64 // seconds that the longest of its senders has been without credit
+	blocked            int64 // the longest time, in seconds, that one of its senders has had no credit
 }
 
-// add takes in a link whose count grew by so much a second.
+// addLink adds a link with the given delivery rate.
 func (f *flow) add(l row, perSecond float64) {
 	blocked, _ := number(l.get("zeroCreditSeconds"))
 	waiting, _ := number(l.get("undeliveredCount"))
@@ -41,34 +41,34 @@ func (f *flow) add(l row, perSecond float64) {
 	f.unsettled += unsettled
 }
 
-// busier puts the busiest first, then those on whom the most waits.
+// compareBusiest orders by message rate, then by backlog, then by time without credit, highest first.
 func busier(a, b *flow) int {
 	return cmp.Or(cmp.Compare(b.in+b.out, a.in+a.out), cmp.Compare(b.waiting+b.unsettled, a.waiting+a.unsettled),
 		cmp.Compare(b.blocked, a.blocked), cmp.Compare(a.name, b.name))
 }
 
-// A ranking is who sends and receives the most. It asks each router for a few attributes of its links alone.
+// A topView is the state of --top. To keep polling cheap, it requests only a few link attributes from each router.
 type ranking struct {
 	*survey
-	clients map[string]map[string]peer // by router and connection
-	counts  map[string]map[string]int64
-	at      map[string]time.Time
+	clients map[string]map[string]peer  // by router and connection
+	counts  map[string]map[string]int64 // by router and link: deliveryCount at the last sample
+	at      map[string]time.Time        // by router: time of the last sample
 
-	addresses, peers []*flow // as of the last look
+	addresses, peers []*flow // as of the last sample
 	links            int
 
 	keys  <-chan byte          // nil without a keyboard
-	order func(a, b *flow) int // one of orders, or nil
+	order func(a, b *flow) int // one of sortKeys, or nil
 }
 
-// betweenCounts is how long rates are measured that are shown once.
+// firstSampleInterval is the time between the first two samples, over which the first rates are measured.
 const betweenCounts = time.Second
 
-// rest is how many times as long as a look the pause behind it is at least: a router with very many links has other things to
-// do than to count them.
+// pauseFactor is the minimum ratio of the pause after a sample to the time that the sample took. It limits the load on a router
+// with very many links.
 const rest = 20
 
-// Top shows which addresses and clients have the most messages just now, again and again on a terminal.
+// Top shows the addresses and clients with the highest message rates. If s.Every is positive, it refreshes at that interval.
 func Top(ctx context.Context, open Open, agent string, opts Options, s Screen) error {
 	asked, err := chosen(ctx, open, agent, opts)
 	if err != nil {
@@ -109,7 +109,7 @@ func Top(ctx context.Context, open Open, agent string, opts Options, s Screen) e
 	}
 }
 
-// orders are what keys sort by before the rates do, which any other key leaves it to.
+// sortKeys maps a key press to a primary sort order. Any other key restores the order by rate.
 var orders = map[byte]func(a, b *flow) int{
 	'u': func(a, b *flow) int { return cmp.Compare(b.waiting+b.unsettled, a.waiting+a.unsettled) },
 	'b': func(a, b *flow) int { return cmp.Compare(b.blocked, a.blocked) },
@@ -118,7 +118,7 @@ var orders = map[byte]func(a, b *flow) int{
 
 const keysHelp = "sort by: r rate  u undel+unsett  b blkd  n name    q quits"
 
-// draw shows the last look.
+// draw shows the last sample.
 func (r *ranking) draw(s Screen) error {
 	for _, flows := range [][]*flow{r.addresses, r.peers} {
 		if slices.SortFunc(flows, busier); r.order != nil {
@@ -141,7 +141,7 @@ func (r *ranking) draw(s Screen) error {
 	return err
 }
 
-// look counts again.
+// sample reads the link counters of all routers and recomputes the rates.
 func (r *ranking) look() error {
 	addresses, peers := map[string]*flow{}, map[string]*flow{}
 	r.links = 0
@@ -155,7 +155,7 @@ func (r *ranking) look() error {
 	return nil
 }
 
-// ask counts what passes at one router.
+// sampleRouter adds one router's links to the traffic of their addresses and clients.
 func (r *ranking) ask(p *printer, addresses, peers map[string]*flow) error {
 	links, err := p.all("router.link", "identity", "linkType", "linkDir", "connectionId", "owningAddr", "deliveryCount",
 		"undeliveredCount", "unsettledCount", "zeroCreditSeconds")
@@ -177,13 +177,13 @@ func (r *ranking) ask(p *printer, addresses, peers map[string]*flow) error {
 			if r.clients[p.router], err = p.peers(); err != nil {
 				return err
 			}
-			if who, known = r.clients[p.router][connection]; !known { // it has just gone
+			if who, known = r.clients[p.router][connection]; !known { // the connection has just closed
 				who = peer{}
 				r.clients[p.router][connection] = who
 			}
 		}
-		if r.opts.Self != "" && who.container == r.opts.Self || who.router && len(r.routers) > 1 {
-			continue // another router tells of its own clients
+		if (r.opts.Self != "" && who.container == r.opts.Self) || (who.router && len(r.routers) > 1) {
+			continue // skip this tool, and routers that report their own clients
 		}
 		if who.host == "in-process" && !who.broker {
 			continue // the web console
@@ -192,17 +192,17 @@ func (r *ranking) ask(p *printer, addresses, peers map[string]*flow) error {
 		count, _ := number(l.get("deliveryCount"))
 		counts[id] = count
 		perSecond := 0.0
-		if before != nil && elapsed > 0 { // a link that was not there began with 0
+		if before != nil && elapsed > 0 { // a new link counts from 0
 			perSecond = max(float64(count-before[id])/elapsed, 0)
 		}
 		named(peers, p.router+" "+connection, r.opts.label(who.person), p.router).add(l, perSecond)
 		a := parseAddress(l.get("owningAddr"))
 		if a == (address{}) && l.text("linkDir") == "in" {
-			a = address{class: "mobile", text: "(named in each message)"}
+			a = address{class: "mobile", text: "(anonymous senders)"}
 		}
 		if a.class == "mobile" {
 			if who.broker {
-				perSecond = 0 // the clients' messages are counted where they come in and leave
+				perSecond = 0 // these messages are already counted on the clients' links
 			}
 			named(addresses, a.text, a.text, "").add(l, perSecond)
 		}
@@ -210,6 +210,7 @@ func (r *ranking) ask(p *printer, addresses, peers map[string]*flow) error {
 	return nil
 }
 
+// trafficFor returns the entry for key, creating it if necessary.
 func named(flows map[string]*flow, key, name, router string) *flow {
 	f := flows[key]
 	if f == nil {
@@ -219,14 +220,14 @@ func named(flows map[string]*flow, key, name, router string) *flow {
 	return f
 }
 
-// usualRows is how many addresses and clients are shown where there is no terminal to fill.
+// defaultRows is how many addresses and clients are shown if there is no terminal to fill.
 const usualRows = 10
 
 func (r *ranking) print(out io.Writer, s Screen) {
 	columns, lines := s.size()
 	rows := usualRows
 	if lines > 0 && s.Every > 0 {
-		const others = 7 // the headings, the keys, and the last line, which stays empty
+		const others = 7 // lines for the headings, the key help and a final empty line
 		rows = max((lines-others)/2, 1)
 	}
 	if r.opts.Limit > 0 {
@@ -254,16 +255,16 @@ func (r *ranking) print(out io.Writer, s Screen) {
 	}
 }
 
-// A board is one of the tables of --top.
+// A topTable is one of the two tables of --top.
 type board struct {
 	title   string
 	flows   []*flow
-	routers bool // tell which
+	routers bool // prefix each name with its router
 }
 
 var boardHeads = []string{"in/s", "out/s", "undel", "unsett", "send", "recv", "blkd"}
 
-// cells are what a row has behind the name.
+// cells returns the columns that follow the name.
 func (f *flow) cells() []string {
 	blocked := "-"
 	if f.blocked > 0 {
@@ -280,7 +281,7 @@ func (b *board) csv(out io.Writer, rows int) {
 	t.csv(out)
 }
 
-// print writes the first rows, the names cut so that a line fits into so many columns; 0 is any number.
+// print writes the first rows, truncating names so that a line fits into columns; 0 means no limit.
 func (b *board) print(out io.Writer, columns, rows int) {
 	shown := b.flows[:min(rows, len(b.flows))]
 	names := make([]string, len(shown))
@@ -332,7 +333,7 @@ func (b *board) print(out io.Writer, columns, rows int) {
 	}
 }
 
-// rateOf is a number of messages a second as it is read best.
+// formatRate formats a rate with one decimal below 10, and as an integer otherwise.
 func rateOf(perSecond float64) string {
 	if perSecond > 0 && perSecond < 9.95 {
 		return strconv.FormatFloat(perSecond, 'f', 1, 64)

@@ -13,11 +13,11 @@ import (
 	"qdrouter/management/client"
 )
 
-// A Sender sends one test message to an address and returns what became of it.
+// A Sender sends one test message to an address and returns its outcome.
 type Sender func(ctx context.Context, address string) (outcome string, err error)
 
-// ways says over which neighbour each router reaches each other one, and at which cost to the end. An edge router has but
-// one way, under "".
+// A routingTables holds, by router and destination, the next hop and the cost of the whole path. An edge router has only its
+// uplink, under the destination "".
 type ways map[string]map[string]step
 
 type step struct {
@@ -25,27 +25,26 @@ type step struct {
 	cost int64
 }
 
-// A route is how messages get from one router to another.
+// A route is the path of messages from one router to another.
 type route struct {
 	to      string
-	hops    []string // the first router and the last included; nil when there is no way
+	hops    []string // includes the first and the last router; nil if there is no route
 	cost    int64
-	clients []end // who receives there
+	clients []end // the receivers at the destination
 }
 
-// A tracing is what is known of the way to an address.
+// A traceResult holds the routes to the receivers of an address.
 type tracing struct {
 	opts                        Options
 	address, from, distribution string
 	routes                      []route
-	took                        map[string]time.Duration // by router, there and back
-	sent                        string                   // what became of the test message, "" without one
+	took                        map[string]time.Duration // by router
+	sent                        string                   // description of the test message's outcome; "" if none was requested
 	unasked                     []string
 }
 
-// Trace shows the way of messages for an address, router by router, from the one whose agent it asks to those who receive.
-// Nothing is sent to them unless send is given. How long each hop takes is measured with messages to the routers' agents,
-// which go the same way.
+// Trace shows the routes, router by router, from the router at agent to the receivers of an address. It sends them a test message
+// only if send is not nil. Round-trip times are measured with requests to each router's agent, which take the same routes.
 func Trace(ctx context.Context, open Open, agent, address string, opts Options, send Sender, out io.Writer) error {
 	first, err := one(ctx, open, agent, opts)
 	if err != nil {
@@ -57,7 +56,7 @@ func Trace(ctx context.Context, open Open, agent, address string, opts Options, 
 	}
 	t := &tracing{opts: opts, address: address, from: first.routers[0].router, took: map[string]time.Duration{}}
 	for _, r := range s.silent {
-		t.unasked = append(t.unasked, fmt.Sprintf("router %s was not asked: %s", r.id, r.why))
+		t.unasked = append(t.unasked, fmt.Sprintf("router %s was not queried: %s", r.id, r.why))
 	}
 	q, w := newInquest(address, s), ways{}
 	for _, p := range s.routers {
@@ -81,10 +80,10 @@ func Trace(ctx context.Context, open Open, agent, address string, opts Options, 
 	return nil
 }
 
-// ask learns which way a router sends messages, how it chooses for the address, and how far away it is.
+// queryRouter records a router's next hops, its distribution for the address, and its round-trip time.
 func (t *tracing) ask(p *printer, w ways) error {
 	w[p.router] = map[string]step{}
-	if p.edge { // all that is not there goes by its uplink, and comes back by it
+	if p.edge { // all traffic to and from other routers uses the uplink
 		peers, err := p.all("connection", "role", "dir", "active", "container")
 		if err != nil {
 			return err
@@ -120,10 +119,10 @@ func (t *tracing) ask(p *printer, w ways) error {
 			}
 		}
 	}
-	const tries = 3 // the quickest is not that of a moment when something else was to be done
+	const tries = 3 // the minimum filters out moments when the router was busy
 	for range tries {
 		start := time.Now()
-		if _, err := p.agent.Nodes(p.ctx); err != nil { // what costs a router the least
+		if _, err := p.agent.Nodes(p.ctx); err != nil { // the cheapest request for a router
 			return err
 		}
 		if took := time.Since(start); t.took[p.router] == 0 || took < t.took[p.router] {
@@ -133,7 +132,7 @@ func (t *tracing) ask(p *printer, w ways) error {
 	return nil
 }
 
-// way is how messages get from one router to another, nil when there is no way, and at which cost.
+// path returns the routers from one router to another, and the cost. hops is nil if there is no route.
 func (w ways) way(from, to string) (hops []string, cost int64) {
 	if from == to {
 		return []string{from}, 0
@@ -150,9 +149,9 @@ func (w ways) way(from, to string) (hops []string, cost int64) {
 		}
 		return append(hops, to), cost
 	}
-	cost = w[from][to].cost // of the whole way
+	cost = w[from][to].cost // the cost of the whole path
 	for at := from; at != to; at = w[at][to].next {
-		if w[at][to].next == "" || slices.Contains(hops, at) { // while the network changes there may be a circle
+		if w[at][to].next == "" || slices.Contains(hops, at) { // there may be a loop while the topology changes
 			return nil, 0
 		}
 		hops = append(hops, at)
@@ -160,7 +159,7 @@ func (w ways) way(from, to string) (hops []string, cost int64) {
 	return append(hops, to), cost
 }
 
-// routes are those from a router to all that have receivers, the cheapest first.
+// routes returns the routes from a router to every router with receivers, cheapest first.
 func (w ways) routes(from string, ends []end) []route {
 	var all []route
 	for _, e := range ends {
@@ -180,23 +179,23 @@ func (w ways) routes(from string, ends []end) []route {
 	return all
 }
 
-// send sends one message to the address and finds out who has got it.
+// sendTestMessage sends one message to the address, and identifies its receivers by comparing delivery counts.
 func (t *tracing) send(ctx context.Context, s *survey, before *inquest, send Sender) {
 	start := time.Now()
 	outcome, err := send(ctx, t.address)
 	took := time.Since(start)
 	switch {
 	case errors.Is(err, context.DeadlineExceeded):
-		t.sent = "The test message was not taken: there is no credit for it, as qdstat --why " + t.address + " explains"
+		t.sent = "The test message was not delivered: there is no credit for it; run qdstat --why " + t.address + " for the cause"
 		return
 	case err != nil:
-		t.sent = "The test message was not taken: " + err.Error()
+		t.sent = "The test message was not delivered: " + err.Error()
 		return
 	}
 	t.sent = fmt.Sprintf("The test message was %s after %s", outcome, milliseconds(took))
 	after := newInquest(t.address, s)
 	for _, p := range s.routers {
-		_ = after.ask(p) // who does not answer now has been told of
+		_ = after.ask(p) // the first round of queries has reported unresponsive routers
 	}
 	var got []string
 	grown := int64(0)
@@ -212,7 +211,7 @@ func (t *tracing) send(ctx context.Context, s *survey, before *inquest, send Sen
 	case t.distribution == "multicast" || grown == 1:
 		t.sent += ", by " + strings.Join(got, ", ")
 	default:
-		t.sent += "; others sent too, so it is not known who has got it"
+		t.sent += "; its receiver is unknown, because other clients were also sending"
 	}
 }
 
@@ -220,10 +219,10 @@ func milliseconds(d time.Duration) string {
 	return fmt.Sprintf("%.1f ms", float64(d.Microseconds())/1000)
 }
 
-// choices say who gets a message, by distribution.
+// distributionTexts explains which receiver gets a message, by distribution.
 var choices = map[string]string{
-	"balanced":  "Each message goes to one of them: who has the least to do for what the way costs",
-	"closest":   "Each message goes to one of them: where the way costs the least",
+	"balanced":  "Each message goes to one of them: the least loaded, weighted by route cost",
+	"closest":   "Each message goes to one of them: the one with the lowest route cost",
 	"multicast": "Each message goes to all of them",
 }
 
@@ -235,7 +234,7 @@ func (t *tracing) print(out io.Writer) {
 	}
 	switch {
 	case receivers == 0:
-		line("%s: nobody receives from it.", t.address)
+		line("%s: no receiver is attached.", t.address)
 		line("Next: %s", t.opts.command("qdstat --why "+shellWord(t.address)))
 	case receivers == 1:
 		line("%s: one receiver, seen from router %s.", t.address, t.from)
@@ -248,14 +247,14 @@ func (t *tracing) print(out io.Writer) {
 	for _, r := range t.routes {
 		fmt.Fprintln(out)
 		if r.hops == nil {
-			line("To router %s: no way leads there.", r.to)
+			line("To router %s: no route.", r.to)
 		} else {
 			line("To router %s, cost %d", r.to, r.cost)
 		}
 		for i, hop := range r.hops {
 			took := ""
 			if d := t.took[hop]; d > 0 {
-				took = milliseconds(d) + " there and back"
+				took = milliseconds(d) + " round trip"
 			}
 			line("  %d  %-16s  %s", i+1, hop, took)
 		}
@@ -273,7 +272,7 @@ func (t *tracing) print(out io.Writer) {
 		line("%s.", t.sent)
 	} else if receivers > 0 {
 		fmt.Fprintln(out)
-		line("Nothing was sent to them; --send sends one test message.")
+		line("No message was sent; --send sends one test message.")
 	}
 	for _, text := range t.unasked {
 		line("Not known: %s.", text)

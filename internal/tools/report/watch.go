@@ -9,19 +9,19 @@ import (
 	"qdrouter/management/client"
 )
 
-// A Screen is where Watch draws.
+// A Screen is the output of a report that refreshes.
 type Screen struct {
-	Every    time.Duration // between the starts of two draws; 0 = only one for reports that ask for what is new
+	Every    time.Duration // refresh interval; for Events and Top, 0 means draw once
 	Out      io.Writer
-	Flush    func() error // shows what was written to Out
-	Terminal bool         // draw over what is there
-	// Size gives the columns and lines that the terminal has now; nil where there is none.
+	Flush    func() error // flushes Out
+	Terminal bool         // clear the screen before each draw
+	// Size returns the current size of the terminal; nil without a terminal.
 	Size func() (columns, lines int)
-	// Keys puts the terminal into raw mode until restore is called; nil where there is no keyboard.
+	// Keys puts the terminal into raw mode until restore is called; nil without a keyboard.
 	Keys func() (pressed <-chan byte, restore func())
 }
 
-// size is that of the terminal, 0 where there is none.
+// size returns the size of the terminal, or zeros without one.
 func (s *Screen) size() (columns, lines int) {
 	if s.Size == nil {
 		return 0, 0
@@ -33,11 +33,9 @@ func (s *Screen) size() (columns, lines int) {
 // (ECMA-48: CUP, ED).
 const clearScreen = "\x1b[H\x1b[J"
 
-// Watch shows the report again and again, with the rate at which each counter
-// grew since the draw before, until ctx ends or a draw fails. A draw is written at
-// once; one that takes longer than Every delays the next. Off a terminal, reports
-// follow each other with an empty line between them, and JSON documents are one
-// line each.
+// Watch redraws the report, with each counter's rate since the previous draw, until ctx ends or a draw fails. Each draw is written
+// in one piece; one that takes longer than Every delays the next. Without a terminal, reports are separated by an empty line, and
+// JSON documents are one line each.
 func (r Report) Watch(ctx context.Context, open Open, address string, opts Options, s Screen) error {
 	agents := make(map[string]*client.Agent)
 	reuse := func(ctx context.Context, address string) (*client.Agent, error) {

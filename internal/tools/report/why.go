@@ -11,35 +11,35 @@ import (
 	"qdrouter/management/client"
 )
 
-// A reason says why messages for an address wait: blockedReason of a router, or what is worked out here
-// from what it counts.
+// A reason explains why messages for an address are blocked. It is a router's blockedReason, or is inferred from the router's
+// counters.
 type reason struct {
 	code, text, router, connection string
 
-	option string // of the tools, to ask that router
-	relay  bool   // the connection is to another router, which knows more
+	option string // the -r or -d option that selects the router
+	relay  bool   // the connection leads to another router, which knows the real cause
 }
 
-// blame orders reasons: the first that there is explains the others. Those with a connection come before
-// those of the same code without one.
+// reasonOrder lists the reason codes from root cause to symptom: the first one present explains the others.
 var blame = []string{
 	"no-leader", "not-stored", "broker-down", "other-site", "unsettled", "no-credit", "not-reading", "draining", "refused", "path-lost", "memory", "copy", "no-consumer", "no-sender",
 }
 
+// rank returns the reason's sort key; the lowest is the root cause.
 func (r reason) rank() int {
 	rank := 2 * slices.Index(blame, r.code)
-	if r.code == "unsettled" && r.connection == "" || r.relay {
-		return 2 * len(blame) // it is passed on: who has it now is told by another router
+	if (r.code == "unsettled" && r.connection == "") || r.relay {
+		return 2 * len(blame) // the messages were forwarded, and another router names the consumer
 	}
 	return rank
 }
 
-// next is the command that helps, "" when none does.
+// nextStep returns the command to suggest, or "" if there is none.
 func (r reason) next() string {
 	switch {
 	case r.relay:
 	case r.connection != "" && r.code != "refused":
-		return fmt.Sprintf("qdmanage %s update --type connection --id %s adminStatus=deleted   (cuts that connection; its messages go to others)", r.option, r.connection)
+		return fmt.Sprintf("qdmanage %s update --type connection --id %s adminStatus=deleted   (closes that connection; its messages go to other consumers)", r.option, r.connection)
 	case r.code == "broker-down" || r.code == "refused":
 		return fmt.Sprintf("qdstat %s --failures", r.option)
 	case r.code == "other-site" || r.code == "copy":
@@ -52,29 +52,29 @@ func (r reason) next() string {
 	return ""
 }
 
-// An inquest is what all routers know of one address.
+// A diagnosis collects the state of one address from all routers.
 type inquest struct {
 	address string
-	asked   []string // the routers
+	asked   []string // ids of the routers in the survey
 	reasons []reason
 	ends    []end
-	unasked []string // what could not be found out
+	unasked []string // notes on routers whose state is unknown or incomplete
 	waiting int64    // messages in queues of the address that no consumer holds
 }
 
-// An end is a link of a program that sends to the address or receives from it.
+// A clientLink is a link on which a client sends to the address or receives from it.
 type end struct {
 	router, dir, link                       string
 	count                                   int64 // deliveries
 	undelivered, unsettled, credit, blocked int64
 	stuck                                   int64 // unsettled for more than ten seconds
 	who                                     person
-	connection, option                      string // to name it in a command
+	connection, option                      string // for suggested commands: the connection's id, and the -r or -d option
 	broker                                  bool   // the peer is a broker or a router, not a client
 }
 
-// Why tells why nothing arrives at an address: its first line is the cause, and who it is. It asks all routers
-// of the network.
+// Why explains why messages for an address are not delivered. It queries all routers of the network. The first line of output names
+// the root cause and the client responsible.
 func Why(ctx context.Context, open Open, agent, address string, opts Options, out io.Writer) error {
 	s, err := newSurvey(ctx, open, agent, opts)
 	if err != nil {
@@ -82,7 +82,7 @@ func Why(ctx context.Context, open Open, agent, address string, opts Options, ou
 	}
 	q := newInquest(address, s)
 	for _, r := range s.silent {
-		q.unasked = append(q.unasked, fmt.Sprintf("router %s was not asked: %s", r.id, r.why))
+		q.unasked = append(q.unasked, fmt.Sprintf("router %s was not queried: %s", r.id, r.why))
 	}
 	for _, p := range s.routers {
 		if err := q.ask(p); err != nil {
@@ -105,7 +105,7 @@ func newInquest(address string, s *survey) *inquest {
 	return q
 }
 
-// ask learns what one router knows.
+// queryRouter adds one router's links and reasons to the diagnosis.
 func (q *inquest) ask(p *printer) error {
 	peers, err := p.peers()
 	if err != nil {
@@ -120,7 +120,7 @@ func (q *inquest) ask(p *printer) error {
 	if err != nil {
 		return err
 	}
-	tells := addresses.has("blockedReason")
+	reportsReasons := addresses.has("blockedReason")
 	for a := range addresses.all() {
 		if at := parseAddress(a.get("name")); at.class == "mobile" && at.text == q.address {
 			q.take(a, p, peers)
@@ -139,10 +139,10 @@ func (q *inquest) ask(p *printer) error {
 		e.stuck, _ = number(l.get("deliveriesStuck"))
 		e.credit, _ = number(l.get("creditAvailable"))
 		e.blocked, _ = number(l.get("zeroCreditSeconds"))
-		if !who.router || !slices.Contains(q.asked, who.container) { // which tells of the clients themselves
+		if !who.router || !slices.Contains(q.asked, who.container) { // a router in the survey reports its own clients
 			q.ends = append(q.ends, e)
 		}
-		if tells {
+		if reportsReasons {
 			q.take(l, p, peers)
 		} else if r, ok := e.suspicion(l.text("connectionId")); ok {
 			r.option, r.relay = p.option(), who.router
@@ -154,8 +154,8 @@ func (q *inquest) ask(p *printer) error {
 	if err := q.clusters(p); err != nil {
 		return err
 	}
-	if !tells {
-		q.unasked = append(q.unasked, fmt.Sprintf("router %s is older: its part is worked out from its counters, and it does not tell of refusals", p.router))
+	if !reportsReasons {
+		q.unasked = append(q.unasked, fmt.Sprintf("router %s is an older version: its state is inferred from its counters, and it does not report refusals", p.router))
 		return nil
 	}
 	failures, err := p.recentFailures()
@@ -170,14 +170,14 @@ func (q *inquest) ask(p *printer) error {
 	return nil
 }
 
-// take takes in the blockedReason of an entity.
+// addBlockedReason records the blockedReason of an entity, if it has one.
 func (q *inquest) take(r row, p *printer, peers map[string]peer) {
 	if why, ok := p.reasonOf(r, peers); ok {
 		q.reasons = append(q.reasons, why)
 	}
 }
 
-// reasonOf reads the blockedReason of an entity, which is null when nothing waits.
+// blockedReason parses the blockedReason attribute of an entity, which is null unless messages are blocked.
 func (p *printer) reasonOf(r row, peers map[string]peer) (reason, bool) {
 	m, ok := r.get("blockedReason").(client.Map)
 	if !ok {
@@ -191,16 +191,16 @@ func (p *printer) reasonOf(r row, peers map[string]peer) (reason, bool) {
 	return why, true
 }
 
-// suspicion is the reason that the counters of an older router point to.
+// inferReason derives a reason from the link counters of an older router, which has no blockedReason.
 func (e end) suspicion(connection string) (reason, bool) {
 	r := reason{router: e.router, connection: connection}
 	switch {
 	case e.dir == "in":
 		return r, false
 	case e.undelivered > 0 && e.credit == 0 && e.unsettled == 0:
-		r.code, r.text = "no-credit", fmt.Sprintf("Consumer %s gives no credit; %d messages wait for it", e.who, e.undelivered)
+		r.code, r.text = "no-credit", fmt.Sprintf("Consumer %s grants no credit; %d messages are waiting for it", e.who, e.undelivered)
 	case e.undelivered > 0 || e.unsettled >= 250:
-		r.code, r.text = "unsettled", fmt.Sprintf("Consumer %s has not settled %d messages; %d wait behind them", e.who, e.unsettled, e.undelivered)
+		r.code, r.text = "unsettled", fmt.Sprintf("Consumer %s has not settled %d messages; %d more are waiting", e.who, e.unsettled, e.undelivered)
 	case e.stuck > 0:
 		r.code, r.text = "unsettled", fmt.Sprintf("Consumer %s has not settled %d messages for more than ten seconds", e.who, e.stuck)
 	default:
@@ -209,7 +209,8 @@ func (e end) suspicion(connection string) (reason, bool) {
 	return r, true
 }
 
-// conclude puts the cause first, and finds one where no router has told of any.
+// rankReasons sorts the reasons, root cause first, and removes duplicates. If no router reported a reason, it checks for missing
+// senders or receivers.
 func (q *inquest) conclude() {
 	senders, receivers := 0, 0
 	for _, e := range q.ends {
@@ -223,11 +224,11 @@ func (q *inquest) conclude() {
 	switch {
 	case len(q.reasons) > 0:
 	case len(q.ends) == 0:
-		q.reasons = append(q.reasons, reason{code: "no-sender", text: "Nobody sends to " + q.address + " and nobody receives from it"})
+		q.reasons = append(q.reasons, reason{code: "no-sender", text: "No sender or receiver is attached to " + q.address})
 	case senders == 0:
-		q.reasons = append(q.reasons, reason{code: "no-sender", text: "Nobody sends to " + q.address})
+		q.reasons = append(q.reasons, reason{code: "no-sender", text: "No sender is attached to " + q.address})
 	case receivers == 0:
-		q.reasons = append(q.reasons, reason{code: "no-consumer", text: "Nobody receives from " + q.address})
+		q.reasons = append(q.reasons, reason{code: "no-consumer", text: "No receiver is attached to " + q.address})
 	}
 	slices.SortStableFunc(q.reasons, func(a, b reason) int { return cmp.Compare(a.rank(), b.rank()) })
 	var seen []string
@@ -251,9 +252,9 @@ func (q *inquest) print(p *printer) {
 		}
 	}
 	if len(q.reasons) == 0 && held > 0 {
-		line("%s: nothing waits in the routers; its receivers have yet to settle %d of its messages.", q.address, held)
+		line("%s: no messages are waiting in the routers; its receivers have yet to settle %d of its messages.", q.address, held)
 	} else if len(q.reasons) == 0 {
-		line("%s: nothing waits; who receives from it gets what is sent.", q.address)
+		line("%s: no messages are waiting; delivery is not blocked.", q.address)
 	}
 	for i, r := range q.reasons {
 		at := ""
@@ -272,16 +273,16 @@ func (q *inquest) print(p *printer) {
 		line("Also: %s%s.", r.text, at)
 	}
 	if len(q.ends) > 0 {
-		t := table{title: "\nWho Sends and Receives", heads: []string{"router", "does", "waiting", "unsettled", "credit", "no credit for", "client"}}
+		t := table{title: "\nSenders and Receivers", heads: []string{"router", "role", "waiting", "unsettled", "credit", "no credit for", "client"}}
 		for _, e := range q.ends {
-			does, since := "receives", "-"
+			role, since := "receiver", "-"
 			if e.dir == "in" {
-				does = "sends"
+				role = "sender"
 			}
 			if e.credit == 0 && e.blocked > 0 {
 				since = age(e.blocked)
 			}
-			t.add(e.router, does, fmt.Sprint(e.undelivered), fmt.Sprint(e.unsettled), fmt.Sprint(e.credit), since, e.who.String())
+			t.add(e.router, role, fmt.Sprint(e.undelivered), fmt.Sprint(e.unsettled), fmt.Sprint(e.credit), since, e.who.String())
 		}
 		p.print(t)
 	}
@@ -293,7 +294,6 @@ func (q *inquest) print(p *printer) {
 	}
 }
 
-// document is the answer for programs.
 func (q *inquest) document(opts Options, out io.Writer) error {
 	reasons, ends, unasked := []any{}, []any{}, []any{}
 	for _, r := range q.reasons {
@@ -316,7 +316,7 @@ func (q *inquest) document(opts Options, out io.Writer) error {
 	})
 }
 
-// writeDocument writes a JSON document that is about the whole network, on one line when others are to follow.
+// writeDocument writes the JSON document of a network-wide report. It uses one line if the report refreshes.
 func writeDocument(s Screen, name string, opts Options, of client.Map) error {
 	head := client.Map{
 		{Key: "version", Value: int64(documentVersion)},

@@ -8,7 +8,7 @@ import (
 // embeddedHost is the host of a router's connection to its embedded broker.
 const embeddedHost = "in-process"
 
-// backlog adds up the messages that wait in a router's queues for the address.
+// addQueueBacklog counts the messages that wait for a consumer in a router's queues for the address.
 func (q *inquest) backlog(p *printer) {
 	queues, err := p.all("queue", "name", "msgDepth", "unsettled", "site")
 	if err != nil {
@@ -23,14 +23,14 @@ func (q *inquest) backlog(p *printer) {
 	}
 }
 
-// blameConsumers explains a backlog in a queue. Its messages wait there and not in a router, so no router reports them.
+// explainBacklog adds reasons for a backlog in a queue. Its messages wait in the broker, so no blockedReason reports them.
 func (q *inquest) blameConsumers() {
 	if q.waiting == 0 {
 		return
 	}
 	consumers := slices.DeleteFunc(slices.Clone(q.ends), func(e end) bool { return e.dir != "out" || e.broker })
 	if len(consumers) == 0 {
-		q.reasons = append(q.reasons, reason{code: "no-consumer", text: fmt.Sprintf("The queue %s has no consumer; %d messages wait in it", q.address, q.waiting)})
+		q.reasons = append(q.reasons, reason{code: "no-consumer", text: fmt.Sprintf("The queue %s has no consumer; %d messages are waiting in it", q.address, q.waiting)})
 	}
 	if slices.ContainsFunc(consumers, func(e end) bool { return e.credit > 0 || e.blocked == 0 }) {
 		return
@@ -38,7 +38,7 @@ func (q *inquest) blameConsumers() {
 	for _, e := range consumers {
 		q.reasons = append(q.reasons, reason{
 			code: "no-credit", router: e.router, connection: e.connection, option: e.option,
-			text: fmt.Sprintf("Consumer %s has given no credit for %s; %d messages wait in the queue", e.who, age(e.blocked), q.waiting),
+			text: fmt.Sprintf("Consumer %s has granted no credit for %s; %d messages are waiting in the queue", e.who, age(e.blocked), q.waiting),
 		})
 	}
 }

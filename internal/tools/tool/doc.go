@@ -1,3 +1,3 @@
-// Package tool has the command lines of qdstat and qdmanage, for the programs and
-// for what documents them.
+// Package tool defines the commands qdstat, qdmanage, qdcluster, qdreplicate and qdusers. The programs in cmd/ run them, and docgen
+// generates their man pages from them.
 package tool

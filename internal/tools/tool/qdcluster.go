@@ -22,32 +22,33 @@ type clusterTool struct {
 	conn    *client.Conn
 	agent   *client.Agent
 	streams cli.Streams
-	force   bool // no questions
-	numeric bool // no names of hosts
+	force   bool // skip confirmation prompts
+	numeric bool // do not resolve host names
 	members []clusterMember
 }
 
-// A clusterMember is one of the rows that the router has of its cluster.
+// A clusterMember is one brokerMember entity of the router.
 type clusterMember struct {
 	id, identity, cluster, status, reason, url, router string
 	behind, last, version                              int64
 }
 
-// Qdcluster returns the command that shows and runs a cluster. Its first options and its output are those of qpid-cluster.
+// Qdcluster returns the command that inspects and administers a broker cluster. Its output and its short options follow
+// qpid-cluster.
 func Qdcluster(version string, stores Stores) *cli.Command {
 	var connection cli.Connection
 	flags := cli.NewFlags()
 	all := flags.BoolP("all-connections", "C", false, "View client connections to all cluster members")
 	of := flags.StringP("connections", "c", "", "View client connections to specified member, `ID`")
 	drop := flags.StringP("del-connection", "d", "", "Disconnect a client connection, from `HOST:PORT`")
-	stop := flags.StringP("stop", "s", "", "Stop one member of the cluster by its `ID`: it has no part until its router is started again")
+	stop := flags.StringP("stop", "s", "", "Stop one member of the cluster by its `ID`, until its router is restarted")
 	stopAll := flags.BoolP("all-stop", "k", false, "Shut down the whole cluster")
 	force := flags.BoolP("force", "f", false, "Suppress the 'are-you-sure?' prompt")
 	numeric := flags.BoolP("numeric", "n", false, "Don't resolve names")
-	transfer := flags.String("transfer", "", "have the member `ID` lead")
-	add := flags.String("add", "", "have the member `ID` join, which runs and is left out; ID=HOST:PORT if the configuration has not got it")
-	remove := flags.String("remove", "", "take the member `ID`, which is gone for good, out of the cluster")
-	revive := flags.Bool("recover", false, "make the member of the router that is asked the whole cluster, when a majority is lost for good")
+	transfer := flags.String("transfer", "", "transfer leadership to the member `ID`")
+	add := flags.String("add", "", "add the running member `ID` to the cluster; use ID=HOST:PORT if it is not in the configuration")
+	remove := flags.String("remove", "", "remove the permanently lost member `ID` from the cluster")
+	revive := flags.Bool("recover", false, "after the permanent loss of a majority, form a new cluster from this router's member alone")
 	backup := flags.String("backup", "", "write a backup of the running broker's durable queues to `FILE`; --force replaces an existing file")
 	broker := flags.String("broker", "", "with --backup: the `NAME` of the broker, if the router has several")
 	offline := addStoreFlags(flags)
@@ -91,7 +92,7 @@ func Qdcluster(version string, stores Stores) *cli.Command {
 			case *transfer != "":
 				return t.operate(ctx, "TRANSFER", "", *transfer, "ACTIVE")
 			case *remove != "":
-				return t.operate(ctx, "REMOVE", "The member "+*remove+" will count for no majority any more", *remove, "", "REMOVED")
+				return t.operate(ctx, "REMOVE", "The member "+*remove+" will no longer count towards a majority", *remove, "", "REMOVED")
 			case *add != "":
 				return t.add(ctx, *add)
 			case *revive:
@@ -107,10 +108,10 @@ func Qdcluster(version string, stores Stores) *cli.Command {
 	}
 }
 
-// routerAddress says what tools take that are called as qpid-cluster was.
+// routerAddressHelp describes the router argument of the tools that follow qpid-cluster's syntax.
 const routerAddress = "router-addr is in the form: [username/password@] hostname | ip-address [:<port>]"
 
-// dialRouter connects to the router that the arguments name, or the options.
+// dialRouter connects to the router given as the argument, or else by the connection options.
 func dialRouter(ctx context.Context, connection *cli.Connection, options *pflag.FlagSet, args []string) (*client.Conn, string, error) {
 	if len(args) > 1 {
 		return nil, "", cli.UsageError("Unexpected arguments: " + strings.Join(args[1:], " "))
@@ -128,7 +129,7 @@ func dialRouter(ctx context.Context, connection *cli.Connection, options *pflag.
 	return connection.Dial(ctx)
 }
 
-// load asks the router for the members.
+// loadMembers refreshes t.members from the router.
 func (t *clusterTool) load(ctx context.Context) error {
 	columns := []string{"name", "identity", "cluster", "status", "reason", "url", "router", "behind", "lastIndex", "protocolVersion"}
 	table, err := t.agent.Query(ctx, config.LongName("brokerMember"), columns, 0)
@@ -204,7 +205,7 @@ func protocolVersions(members []clusterMember) (oldest, newest int64) {
 	return oldest, newest
 }
 
-// sure asks whether to go on.
+// confirm prints a warning and reports whether the user wants to continue. It does not prompt with --force or without a warning.
 func (t *clusterTool) sure(warning string) bool {
 	if t.force || warning == "" {
 		return true
@@ -218,14 +219,14 @@ func (t *clusterTool) sure(warning string) bool {
 	return answer == "Y" || answer == "YES"
 }
 
-// member returns the one with that id, or with that identity where the router is part of several clusters.
+// findMember looks a member up by id or by identity. The identity is needed if the id occurs in several clusters.
 func (t *clusterTool) member(id string) (found clusterMember, err error) {
 	for _, m := range t.members {
 		if m.id != id && m.identity != id {
 			continue
 		}
 		if found.id != "" {
-			return found, client.Failf("ClusterError", "%s is a member of several clusters: say %s or %s", id, found.identity, m.identity)
+			return found, client.Failf("ClusterError", "%s is a member of several clusters: specify %s or %s", id, found.identity, m.identity)
 		}
 		found = m
 	}
@@ -235,7 +236,8 @@ func (t *clusterTool) member(id string) (found clusterMember, err error) {
 	return found, nil
 }
 
-// operate has the router do something to a member, and returns when that has one of these states; "" = it is no member.
+// runOperation asks for confirmation, invokes op on a member, and waits until the member is in one of states. The state "" means
+// that it is no longer a member.
 func (t *clusterTool) operate(ctx context.Context, op, warning, id string, states ...string) error {
 	m, err := t.member(id)
 	if err != nil {
@@ -266,10 +268,11 @@ func (t *clusterTool) invoke(ctx context.Context, op, identity string, args clie
 	return client.Failf("ClusterError", "%s of the member %s has not finished after %v; it may still take effect", op, identity, memberLimit)
 }
 
-// pending reports whether an operation on a member's cluster is still running. Otherwise it returns the error of the last one.
+// operationPending reports whether an operation on a member's cluster is still running. If none is, it returns the error of the
+// last operation.
 func (t *clusterTool) pending(ctx context.Context, identity string) (bool, error) {
 	table, err := t.agent.Query(ctx, config.LongName("brokerCluster"), nil, 0)
-	if err != nil || table.Column("pendingOperations") < 0 { // with an older router, only the member's state tells
+	if err != nil || table.Column("pendingOperations") < 0 { // an older router reports only the member's state
 		return false, err
 	}
 	for row := range table.All() {
@@ -286,13 +289,13 @@ func (t *clusterTool) pending(ctx context.Context, identity string) (bool, error
 	return false, nil
 }
 
-// How long a member may take to reach a state, and to catch up.
+// Timeouts for a member to reach a state, and to catch up with the leader.
 const (
 	memberLimit  = 30 * time.Second
 	catchUpLimit = time.Hour
 )
 
-// await returns when a member has one of these states.
+// awaitState polls until a member is in one of states.
 func (t *clusterTool) await(ctx context.Context, identity string, states ...string) error {
 	for start, limit := time.Now(), memberLimit; ; time.Sleep(100 * time.Millisecond) {
 		if err := t.load(ctx); err != nil {
@@ -310,21 +313,21 @@ func (t *clusterTool) await(ctx context.Context, identity string, states ...stri
 				return err
 			}
 		default:
-			return client.Failf("ClusterError", "The member %s is still %s: %s", identity, cmp.Or(m.status, "left out"), cmp.Or(m.reason, "see the log of its router"))
+			return client.Failf("ClusterError", "The member %s is still %s: %s", identity, cmp.Or(m.status, "not in the cluster"), cmp.Or(m.reason, "see the log of its router"))
 		}
 	}
 }
 
-// add has the member join that is given as [CLUSTER/]ID[=HOST:PORT].
+// addMember adds the member given as [CLUSTER/]ID[=HOST:PORT] to its cluster.
 func (t *clusterTool) add(ctx context.Context, member string) error {
 	id, address, _ := strings.Cut(member, "=")
 	identity, name := id, t.members[0].cluster
 	if !slices.ContainsFunc(t.members, func(m clusterMember) bool { return strings.HasPrefix(id, m.cluster+"/") }) {
 		if identity = name + "/" + id; t.members[len(t.members)-1].cluster != name {
-			return client.Failf("ClusterError", "The router is part of several clusters: say which, as in %s", identity)
+			return client.Failf("ClusterError", "The router is part of several clusters: specify one, as in %s", identity)
 		}
 	}
-	if !t.sure("The member " + id + " will set aside what it has, and get the queues of this cluster") {
+	if !t.sure("The member " + id + " will move its current data to a backup directory and receive the queues of this cluster") {
 		return errCanceled
 	}
 	if err := t.invoke(ctx, "ADD", identity, client.Map{{Key: "address", Value: address}}); err != nil {
@@ -333,7 +336,7 @@ func (t *clusterTool) add(ctx context.Context, member string) error {
 	return t.await(ctx, identity, "READY", "ACTIVE")
 }
 
-// stopAll returns when no member that answers runs any more.
+// stopAll stops every cluster of the router, and waits until all reachable members have stopped.
 func (t *clusterTool) stopAll(ctx context.Context) error {
 	if !t.sure("This command will shut down the entire cluster") {
 		return errCanceled
@@ -357,7 +360,7 @@ func (t *clusterTool) stopAll(ctx context.Context) error {
 			continue
 		}
 		margin[m.cluster]++
-		fmt.Fprintf(t.streams.Out, "The member %s does not answer: it is not known to have stopped.\n", m.id)
+		fmt.Fprintf(t.streams.Out, "The member %s does not answer: it may still be running.\n", m.id)
 	}
 	for name, silent := range margin {
 		if silent > 0 {
@@ -367,6 +370,7 @@ func (t *clusterTool) stopAll(ctx context.Context) error {
 	return nil
 }
 
+// recoverCluster forms a new cluster from the router's own member. If the router has several, it prefers a stalled one.
 func (t *clusterTool) recover(ctx context.Context) error {
 	table, err := t.agent.Query(ctx, config.LongName("router"), []string{"id"}, 1)
 	if err != nil {
@@ -378,18 +382,18 @@ func (t *clusterTool) recover(ctx context.Context) error {
 	}
 	own := slices.DeleteFunc(slices.Clone(t.members), func(m clusterMember) bool { return m.router != self })
 	if len(own) == 0 {
-		return client.Failf("ClusterError", "The router %s has no member", self)
+		return client.Failf("ClusterError", "The router %s hosts no cluster member", self)
 	}
 	m := own[max(0, slices.IndexFunc(own, func(m clusterMember) bool { return m.status == "STALLED" }))]
-	if err := t.operate(ctx, "RECOVER", "The member "+m.id+" goes on alone with what it has; what only others have is lost, and they have to begin anew", m.identity, "ACTIVE"); err != nil {
+	if err := t.operate(ctx, "RECOVER", "The member "+m.id+" will continue alone with its own data; data stored only on other members is lost, and those members must resync", m.identity, "ACTIVE"); err != nil {
 		return err
 	}
-	fmt.Fprintf(t.streams.Out, "The member %s is the cluster from now on. It has the log up to entry %d; later ones, if others had any, are lost.\n", m.id, m.last)
+	fmt.Fprintf(t.streams.Out, "The member %s is now the only member of the cluster. Its log ends at entry %d; any later entries on other members are lost.\n", m.id, m.last)
 	return nil
 }
 
-// connections shows the clients of the routers of members, or disconnects the one from that address. A router that cannot be asked
-// keeps it from none of the others.
+// listOrDropConnections lists the clients of the wanted members' routers or, if drop is set, disconnects the client with that
+// address. An unreachable router is an error, but the other routers are still queried.
 func (t *clusterTool) connections(ctx context.Context, wanted func(*clusterMember) bool, drop string) (failed error) {
 	found := false
 	for _, m := range t.members {
@@ -402,7 +406,7 @@ func (t *clusterTool) connections(ctx context.Context, wanted func(*clusterMembe
 			table, err = agent.Query(ctx, config.LongName("connection"), []string{"host", "identity", "role", "dir"}, 0)
 		}
 		if err != nil {
-			failed = client.Failf("ClusterError", "The router %s of the member %s cannot be asked: %s", m.router, m.id, err)
+			failed = client.Failf("ClusterError", "Cannot query the router %s of the member %s: %s", m.router, m.id, err)
 			continue
 		}
 		if drop == "" {
@@ -412,7 +416,7 @@ func (t *clusterTool) connections(ctx context.Context, wanted func(*clusterMembe
 		for row := range table.All() {
 			host, _ := row[0].(string)
 			switch {
-			case row[2] != "normal" && row[2] != "broker" || row[3] != "in":
+			case (row[2] != "normal" && row[2] != "broker") || row[3] != "in":
 			case drop == "":
 				fmt.Fprintf(t.streams.Out, "    %s\n", t.resolved(host))
 			case host == drop || t.resolved(host) == drop:
@@ -431,7 +435,7 @@ func (t *clusterTool) connections(ctx context.Context, wanted func(*clusterMembe
 	return client.Failf("ClusterError", "No matching member found")
 }
 
-// resolved is an address with the name of its host.
+// resolveHost replaces the IP address in host:port with its host name, unless --numeric is set or the lookup fails.
 func (t *clusterTool) resolved(address string) string {
 	host, port, err := net.SplitHostPort(address)
 	if t.numeric || err != nil {

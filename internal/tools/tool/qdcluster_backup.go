@@ -37,7 +37,7 @@ func checkBackupFlags(flags *pflag.FlagSet, args []string) (err error) {
 	return err
 }
 
-// backup is "qdcluster --backup".
+// backup implements "qdcluster --backup".
 func (t *clusterTool) backup(ctx context.Context, path, name string) error {
 	name, err := t.chooseBroker(ctx, name)
 	if err != nil {
@@ -122,7 +122,7 @@ func (s *backupStream) start() error {
 	return err
 }
 
-// backupRetry is the pause after a reply without data, which leaves the agent to other clients.
+// backupRetry is the pause after a reply without data. It leaves the agent free for other clients.
 const backupRetry = 20 * time.Millisecond
 
 func (s *backupStream) Read(b []byte) (int, error) {
@@ -154,7 +154,7 @@ func (s *backupStream) cancel() {
 	}
 }
 
-// A progress counts the bytes of a backup and reports them on standard error: in place on a terminal, else line by line.
+// A progress counts the bytes of a backup and reports them on standard error: in place on a terminal, otherwise line by line.
 type progress struct {
 	streams     cli.Streams
 	done, total int64

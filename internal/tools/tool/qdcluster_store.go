@@ -28,7 +28,7 @@ type storeFlags struct{ check, markClean, restore, salvage, into string }
 func addStoreFlags(flags *pflag.FlagSet) *storeFlags {
 	f := new(storeFlags)
 	flags.StringVar(&f.check, "check", "", "with 'store': verify the dataDir `DIR` of a stopped router, or a backup file, and report its contents")
-	flags.StringVar(&f.markClean, "mark-clean", "", "with 'store': make the dataDir `DIR` the one that a new cluster begins with")
+	flags.StringVar(&f.markClean, "mark-clean", "", "with 'store': detach the dataDir `DIR` from its cluster, so that it can bootstrap a new one")
 	flags.StringVar(&f.restore, "restore", "", "with 'store' and --into: restore the backup `FILE`")
 	flags.StringVar(&f.salvage, "salvage", "", "with 'store' and --into: copy the readable messages of the damaged dataDir `DIR`, and report what is lost")
 	flags.StringVar(&f.into, "into", "", "the new dataDir `DIR` for --restore or --salvage, which must be empty or missing")
@@ -36,7 +36,7 @@ func addStoreFlags(flags *pflag.FlagSet) *storeFlags {
 	return f
 }
 
-// store is "qdcluster store".
+// runStore implements "qdcluster store".
 func (t *clusterTool) store(stores Stores, args []string, f *storeFlags) (err error) {
 	actions := slices.DeleteFunc([]string{f.check, f.markClean, f.restore, f.salvage}, func(value string) bool { return value == "" })
 	out := t.streams.Out
@@ -53,7 +53,7 @@ func (t *clusterTool) store(stores Stores, args []string, f *storeFlags) (err er
 		err = checkBackup(out, f.check)
 	case f.check != "":
 		err = stores.Check(out, f.check)
-	case !t.sure("The store in " + f.markClean + " will leave its cluster for good; what only other members have is not in it"):
+	case !t.sure("The store in " + f.markClean + " will leave its cluster permanently; data stored only on other members will be missing from it"):
 		return errCanceled
 	default:
 		err = stores.MarkClean(out, f.markClean)

@@ -16,7 +16,7 @@ func Qdmanage(version string) *cli.Command {
 	var options manage.Options
 
 	common := cli.NewFlags()
-	common.CountP("verbose", "v", "accepted, and of no effect")
+	common.CountP("verbose", "v", "accepted for compatibility; has no effect")
 
 	flags := cli.NewFlags()
 	connection.TargetFlags(flags)
@@ -26,9 +26,9 @@ func Qdmanage(version string) *cli.Command {
 	flags.StringVar(&options.Identity, "identity", "", "`ID`, the identity of the entity")
 	flags.Var(&indent, "indent", "indent JSON by `INDENT` columns, -1 for one line (default 2)")
 	flags.BoolVar(&options.Stdin, "stdin", false, "read attributes from standard input: a JSON map or a list of maps")
-	flags.StringVar(&options.Body, "body", "", "send `BODY`, a JSON value, with an operation that is not a standard one")
+	flags.StringVar(&options.Body, "body", "", "send `BODY`, a JSON value, with a non-standard operation")
 	flags.StringVar(&options.Properties, "properties", "",
-		"send `PROPERTIES`, a JSON map, as application properties of an operation that is not a standard one")
+		"send `PROPERTIES`, a JSON map, as the application properties of a non-standard operation")
 
 	values := connection.Values()
 	for _, t := range config.Types() {
@@ -39,7 +39,7 @@ func Qdmanage(version string) *cli.Command {
 	return &cli.Command{
 		Name: "qdmanage <operation>",
 		Intro: "Standard operations: " + strings.Join(manage.Operations, ", ") + ". For clusters, queues and replication: " + strings.Join(manage.Own(), ", ") +
-			". GET-OPERATIONS tells which others there are.",
+			". GET-OPERATIONS lists all operations.",
 		Version:   version,
 		Arguments: true,
 		First:     strings.Fields(strings.ToLower(strings.Join(append(manage.Own(), manage.Operations...), " "))),

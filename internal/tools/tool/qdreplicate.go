@@ -21,7 +21,7 @@ func Qdreplicate(version string) *cli.Command {
 	flags := cli.NewFlags()
 	promote := flags.String("promote", "", "make the replica `NAME` live, or all replicas of the bridge of that name, and wait until clients can use them")
 	resume := flags.String("resume", "", "restart the `BRIDGE` that has stopped at a gap, and wait until its replicas are resynced")
-	force := flags.BoolP("force", "f", false, "promote at once, without the other site's handover, even incomplete or stale replicas")
+	force := flags.BoolP("force", "f", false, "promote immediately, without a handover from the other site, even if replicas are incomplete or stale")
 	wait := cli.Seconds(30)
 	flags.Var(&wait, "wait", "fail when --promote or --resume makes no progress for `SECS` seconds (default 30)")
 	options := connection.Flags()
@@ -34,7 +34,7 @@ func Qdreplicate(version string) *cli.Command {
 		Groups:    []cli.Group{{Flags: flags}, {Title: "Connection Options", Flags: options}},
 		Run: func(ctx context.Context, args []string, s cli.Streams) error {
 			if *promote != "" && *resume != "" {
-				return cli.UsageError("give --promote or --resume, not both")
+				return cli.UsageError("--promote cannot be combined with --resume")
 			}
 			conn, address, err := dialRouter(ctx, &connection, options, args)
 			if err != nil {
@@ -58,18 +58,19 @@ func Qdreplicate(version string) *cli.Command {
 	}
 }
 
+// entityProperties returns the request properties that select an entity by type and name.
 func named(entityType, name string) client.Map {
 	return client.Map{{Key: "type", Value: config.LongName(entityType)}, {Key: "name", Value: name}}
 }
 
-// A replicaSite is the router that has the bridges and their replicas.
+// A replicaSite is the router that hosts the bridges and their replicas.
 type replicaSite struct {
 	agent    *client.Agent
 	streams  cli.Streams
-	patience time.Duration // without progress
+	patience time.Duration // the longest wait without progress
 }
 
-// An entityRow has an entity's attributes as text. Those without a value are absent.
+// An entityRow holds an entity's attributes as text. Null attributes are absent.
 type entityRow map[string]string
 
 // query returns attributes of all entities of a type, or all their attributes if none is named.
@@ -106,8 +107,8 @@ func (s *replicaSite) say(name, text string) error {
 	return s.streams.Flush()
 }
 
-// await polls until poll returns an empty status or an error. It prints the status when that changes, at most once a
-// second. A status that stays the same for too long is returned as stuck.
+// awaitProgress calls poll until it returns an empty status or an error. It prints the status when it changes, at most once a
+// second. A status that stays the same for longer than the stall timeout is returned as stuck.
 func (s *replicaSite) await(ctx context.Context, name string, poll func() (status string, err error)) (stuck string, err error) {
 	const interval = 200 * time.Millisecond
 	last, shown, changed, printed := "", "", time.Now(), time.Now()
@@ -144,7 +145,7 @@ func (s *replicaSite) promote(ctx context.Context, name string, force bool) erro
 	entityType, selected := "queue", func(q entityRow) bool { return q["name"] == name }
 	if bridge != nil {
 		entityType = "replicationBridge"
-		selected = func(q entityRow) bool { // an older router does not say which bridge feeds a queue
+		selected = func(q entityRow) bool { // an older router does not report which bridge feeds a queue
 			return q["broker"] == bridge["broker"] && cmp.Or(q["replicationBridge"], name) == name
 		}
 	}
@@ -153,7 +154,7 @@ func (s *replicaSite) promote(ctx context.Context, name string, force bool) erro
 		return err
 	}
 	if m, _ := answer.(client.Map); m.Text("state") == "begun" {
-		if err := s.say(name, "the other site gives it up; waiting for its last messages"); err != nil {
+		if err := s.say(name, "the other site is handing over; waiting for its last messages"); err != nil {
 			return err
 		}
 		stuck, err := s.await(ctx, name, func() (string, error) { return s.handoverStatus(ctx, selected) })

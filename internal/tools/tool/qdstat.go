@@ -10,11 +10,10 @@ import (
 	"qdrouter/management/client"
 )
 
-// usualPause is between the draws of --top.
+// defaultTopInterval is the refresh interval of --top on a terminal.
 const usualPause = 2 * time.Second
 
-// Qdstat returns the command that shows what a router, or every router of a
-// network, is doing (MG 13).
+// Qdstat returns the command that shows the status of a router, or of every router of a network (MG 13).
 func Qdstat(version string) *cli.Command {
 	var connection cli.Connection
 	options := report.Options{Now: time.Now}
@@ -31,11 +30,11 @@ func Qdstat(version string) *cli.Command {
 		}
 	}
 
-	why := display.String("why", "", "tell why nothing arrives at `ADDRESS`: who holds its messages; asks all routers")
-	doctor := display.Bool("doctor", false, "look for what is wrong in the whole network; the exit status is 1 when something is")
-	events := display.Bool("events", false, "show what has happened lately: who came and went, was refused or failed, and what was changed")
-	top := display.Bool("top", false, "show who sends and receives the most just now; on a terminal until interrupted")
-	trace := display.String("trace", "", "show the way of messages for `ADDRESS`, router by router, and how long it takes; see --send")
+	why := display.String("why", "", "explain why messages for `ADDRESS` are not delivered; queries all routers")
+	doctor := display.Bool("doctor", false, "run health checks on the whole network; the exit status is 1 if one fails")
+	events := display.Bool("events", false, "show recent events: connections, refusals, failures and configuration changes")
+	top := display.Bool("top", false, "show the busiest addresses and clients; on a terminal, refresh until interrupted")
+	trace := display.String("trace", "", "show the routes and round-trip times to the receivers of `ADDRESS`; see --send")
 	cli.MarkAdded(display, "why", "doctor", "events", "top", "trace")
 
 	target := cli.NewFlags()
@@ -44,13 +43,13 @@ func Qdstat(version string) *cli.Command {
 
 	output := cli.NewFlags()
 	var limit cli.Number
-	output.Var(&limit, "limit", "ask for at most `LIMIT` rows (0 or absent: all)")
+	output.Var(&limit, "limit", "request at most `LIMIT` rows (0 or absent: all)")
 	output.BoolVar(&options.CSV, "csv", false, "print tables as comma-separated values")
 
 	output.BoolVar(&options.JSON, "json", false, "print one JSON document, with every attribute, instead of tables")
 	var watch cli.Seconds
-	output.Var(&watch, "watch", "show the report again every `SECONDS` seconds, with rates, until interrupted")
-	send := output.Bool("send", false, "with --trace: send one test message to the address, which its receivers get")
+	output.Var(&watch, "watch", "refresh the report every `SECONDS` seconds, with rates, until interrupted")
+	send := output.Bool("send", false, "with --trace: send one test message to the address; it is delivered like any other")
 	cli.MarkAdded(output, "json", "watch", "send")
 
 	return &cli.Command{
@@ -61,7 +60,7 @@ func Qdstat(version string) *cli.Command {
 		Groups: []cli.Group{
 			{Flags: common},
 			{Title: "Display", Intro: "Choose what to show.", Exclusive: true, Flags: display},
-			{Title: "Target", Intro: "Choose the router to ask. The default is the one connected to.", Exclusive: true, Flags: target},
+			{Title: "Target", Intro: "Choose the router to query. The default is the connected router.", Exclusive: true, Flags: target},
 			{Flags: output},
 			{Title: "Connection Options", Flags: connection.Flags()},
 		},
@@ -76,7 +75,7 @@ func Qdstat(version string) *cli.Command {
 			case display.Changed("trace") && *trace == "":
 				return cli.UsageError("argument --trace: the address is empty")
 			case *send && (connection.Router != "" || connection.EdgeRouter != ""):
-				return cli.UsageError("argument --send: not allowed with arguments -r and -d: the message sets out from the router connected to")
+				return cli.UsageError("argument --send: not allowed with arguments -r and -d: the message is sent from the connected router")
 			case *send && *trace == "":
 				return cli.UsageError("argument --send: only with argument --trace")
 			case display.Changed("why") && *why == "":
@@ -131,10 +130,10 @@ func Qdstat(version string) *cli.Command {
 	}
 }
 
-// testPatience is how long a test message may wait for credit and for what becomes of it.
+// testMessageTimeout limits the wait for credit and for the outcome of the test message.
 const testPatience = 5 * time.Second
 
-// sendTest sends a message to an address that says what it is.
+// sendTestMessage sends the test message of --trace --send to an address, and returns its outcome as text.
 func sendTest(ctx context.Context, conn *client.Conn, address string) (outcome string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, testPatience)
 	defer cancel()
@@ -154,5 +153,5 @@ func sendTest(ctx context.Context, conn *client.Conn, address string) (outcome s
 	case amqp.CodeReleased:
 		return "released", nil
 	}
-	return "given back as modified", nil
+	return "returned as modified", nil
 }

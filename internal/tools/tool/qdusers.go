@@ -17,20 +17,20 @@ import (
 	"qdrouter/security"
 )
 
-// usersFile is the file of Qdusers when none is named.
+// defaultUsersFile is the file that qdusers edits without --file.
 const usersFile = "/etc/qpid-dispatch/users"
 
 var userVerbs = []string{"add", "change", "remove", "list"}
 
-// Qdusers returns the command that edits the usersFile of a router. It asks no router: what it has changed
-// holds for who logs in next.
+// Qdusers returns the command that edits the usersFile of a router. It does not contact the router: a change applies from the next
+// login.
 func Qdusers(version string) *cli.Command {
 	flags := cli.NewFlags()
-	path := flags.StringP("file", "f", usersFile, "the users are in `FILE` (default "+usersFile+")")
+	path := flags.StringP("file", "f", usersFile, "the users `FILE` (default "+usersFile+")")
 	return &cli.Command{
 		Name: "qdusers <operation> [user]",
-		Intro: "Operations: " + strings.Join(userVerbs, ", ") + `. The password for add and change is asked for; where standard input is no
-terminal, it is the first line of that.`,
+		Intro: "Operations: " + strings.Join(userVerbs, ", ") + `. add and change prompt for the password. If standard input is not a
+terminal, they read the password from its first line.`,
 		Version:   version,
 		Arguments: true,
 		First:     userVerbs,
@@ -41,7 +41,7 @@ terminal, it is the first line of that.`,
 			case len(args) == 0:
 				return cli.UsageError("No operation specified")
 			case !slices.Contains(userVerbs, args[0]):
-				return cli.UsageError(fmt.Sprintf("No operation %s: there are %s", args[0], strings.Join(userVerbs, ", ")))
+				return cli.UsageError(fmt.Sprintf("Unknown operation %s: choose from %s", args[0], strings.Join(userVerbs, ", ")))
 			case args[0] == "list":
 				want = 1
 			}
@@ -82,7 +82,7 @@ func listUsers(path string, out io.Writer) error {
 	}
 	for i, user := range users {
 		if clear[i] {
-			user += "  (the file has the password itself: change it)"
+			user += "  (password stored in plain text: change it)"
 		}
 		fmt.Fprintln(out, user)
 	}
@@ -92,12 +92,12 @@ func listUsers(path string, out io.Writer) error {
 	return nil
 }
 
-// askPassword reads a password twice from a terminal, which does not show it, or a line of anything else.
+// readNewPassword prompts twice for a password, without echo, if stdin is a terminal. Otherwise it reads one line.
 func askPassword(user string, s cli.Streams) (string, error) {
 	var password string
 	if f, ok := s.In.(*os.File); ok && term.IsTerminal(int(f.Fd())) {
 		var typed [2]string
-		for i, prompt := range []string{"Password for " + user + ": ", "Again: "} {
+		for i, prompt := range []string{"Password for " + user + ": ", "Repeat the password: "} {
 			fmt.Fprint(s.Err, prompt)
 			b, err := term.ReadPassword(int(f.Fd()))
 			fmt.Fprintln(s.Err)
@@ -107,7 +107,7 @@ func askPassword(user string, s cli.Streams) (string, error) {
 			typed[i] = string(b)
 		}
 		if typed[0] != typed[1] {
-			return "", errors.New("these were two passwords")
+			return "", errors.New("the passwords do not match")
 		}
 		password = typed[0]
 	} else {
