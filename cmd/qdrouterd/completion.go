@@ -131,7 +131,7 @@ func fishScript(options []option) string {
 // about is the option's line of the usage.
 func (o option) about() string {
 	var text strings.Builder
-	usage(&text, "qdrouterd")
+	printUsage(&text, "qdrouterd")
 	for line := range strings.Lines(text.String()) {
 		line = strings.TrimSpace(line)
 		for _, end := range []string{" ", "="} {

@@ -40,14 +40,14 @@ func (c *command) runDaemon() int {
 		return 1
 	}
 	if stage == stageLeader {
-		if err := again(stageDaemon, report, nil); err != nil {
+		if err := spawnStage(stageDaemon, report, nil); err != nil {
 			return fail(err)
 		}
 		return 0
 	}
 	os.Unsetenv(stageVar)
 	syscall.CloseOnExec(reportFD)
-	if err := c.settle(); err != nil {
+	if err := c.prepareDaemon(); err != nil {
 		return fail(err)
 	}
 	return c.run(report)
@@ -60,7 +60,7 @@ func (c *command) daemonParent() int {
 		fmt.Fprintf(os.Stderr, "%s: %v\n", c.argv0, err)
 		return 1
 	}
-	err = again(stageLeader, w, &syscall.SysProcAttr{Setsid: true})
+	err = spawnStage(stageLeader, w, &syscall.SysProcAttr{Setsid: true})
 	w.Close()
 	if err != nil {
 		fmt.Fprintf(os.Stderr, "%s: %v\n", c.argv0, err)
@@ -83,7 +83,7 @@ func (c *command) daemonParent() int {
 
 // spawnStage starts this program again as the given stage. The new process inherits only report; its standard streams are the null
 // device.
-func again(stage string, report *os.File, attr *syscall.SysProcAttr) error {
+func spawnStage(stage string, report *os.File, attr *syscall.SysProcAttr) error {
 	self, err := os.Executable()
 	if err != nil {
 		return err
@@ -109,9 +109,9 @@ func again(stage string, report *os.File, attr *syscall.SysProcAttr) error {
 
 // prepareDaemon sets the umask, working directory, pid file and user, in the order of CFG A20. The pid file is written before the
 // configuration is read, and is never removed (CFG A21).
-func (c *command) settle() error {
+func (c *command) prepareDaemon() error {
 	syscall.Umask(0o022) // CFG A23
-	for path, given := range map[*string]bool{&c.config: c.named, &c.pidfile: c.pidfile != ""} {
+	for path, given := range map[*string]bool{&c.config: c.configGiven, &c.pidfile: c.pidfile != ""} {
 		if !given {
 			continue
 		}
@@ -130,13 +130,13 @@ func (c *command) settle() error {
 		}
 	}
 	if c.user != "" {
-		return become(c.user)
+		return switchUser(c.user)
 	}
 	return nil
 }
 
 // switchUser sets the user ID and, when running as root, the user's groups (CFG A22).
-func become(name string) error {
+func switchUser(name string) error {
 	u, err := user.Lookup(name)
 	if err != nil {
 		return fmt.Errorf("Can't look up user %s: %w", name, err) //lint:ignore ST1005 text of 1.19

@@ -11,7 +11,7 @@ type option struct {
 	short byte // 0: long form only
 	long  string
 	arg   bool // takes an argument
-	new   bool // not in 1.19; see getopt
+	added bool // not in 1.19; see getopt
 	set   func(arg string)
 }
 
@@ -30,9 +30,9 @@ func getopt(args []string, options []option, stop ...string) (words []string, er
 		case arg == "--":
 			return append(words, args...), nil
 		case strings.HasPrefix(arg, "--"):
-			o, args, err = longOption(arg[2:], args, options)
+			o, args, err = parseLongOption(arg[2:], args, options)
 		case len(arg) > 1 && arg[0] == '-':
-			o, args, err = shortOptions(arg[1:], args, options, stop)
+			o, args, err = parseShortOptions(arg[1:], args, options, stop)
 		default:
 			words = append(words, arg)
 			continue
@@ -47,7 +47,7 @@ func getopt(args []string, options []option, stop ...string) (words []string, er
 	return words, nil
 }
 
-func longOption(text string, args []string, options []option) (*option, []string, error) {
+func parseLongOption(text string, args []string, options []option) (*option, []string, error) {
 	name, value, given := strings.Cut(text, "=")
 	o, err := findLong(name, options)
 	switch {
@@ -71,7 +71,7 @@ func findLong(name string, options []option) (*option, error) {
 		if o.long == name {
 			return o, nil
 		}
-		if !o.new && strings.HasPrefix(o.long, name) {
+		if !o.added && strings.HasPrefix(o.long, name) {
 			found = append(found, o)
 		}
 	}
@@ -89,7 +89,7 @@ func findLong(name string, options []option) (*option, error) {
 }
 
 // parseShortOptions parses a bundle of short options. It returns the last one, or the first whose long name is in stop.
-func shortOptions(bundle string, args []string, options []option, stop []string) (*option, []string, error) {
+func parseShortOptions(bundle string, args []string, options []option, stop []string) (*option, []string, error) {
 	var o *option
 	for i := range len(bundle) {
 		n := slices.IndexFunc(options, func(o option) bool { return o.short == bundle[i] && o.short != 0 })

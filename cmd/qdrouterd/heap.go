@@ -8,39 +8,39 @@ import (
 )
 
 const (
-	smallHeap = 16 << 20 // bytes; a heap below this size is not worth collecting
-	usualHeap = 4 << 20  // bytes; Go's first collection at GOGC=100
+	smallHeap      = 16 << 20 // bytes; a heap below this size is not worth collecting
+	defaultMinHeap = 4 << 20  // bytes; Go's first collection at GOGC=100
 )
 
 // tuneGC defers garbage collection until the heap reaches smallHeap, unless GOGC is set. By default Go collects at 4 MiB and
 // whenever the heap has doubled. While many clients connect, almost all of the heap is live, and those collections took a sixth of
 // the router's CPU time.
-func spareSmallHeap() {
+func tuneGC() {
 	if os.Getenv("GOGC") == "" {
-		percent := collectAt(0)
+		percent := gcPercentFor(0)
 		debug.SetGCPercent(percent)
-		afterCollection(percent)
+		retuneAfterGC(percent)
 	}
 }
 
 // retuneAfterGC adjusts the GC percentage to the live heap after every collection. percent is the current setting.
-func afterCollection(percent int) {
+func retuneAfterGC(percent int) {
 	type mark struct{ _ [32]byte } // unreachable at once, so the next collection runs its cleanup
 	runtime.AddCleanup(new(mark), func(percent int) {
 		live := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
 		metrics.Read(live)
-		next := collectAt(live[0].Value.Uint64())
+		next := gcPercentFor(live[0].Value.Uint64())
 		if next != percent { // SetGCPercent stops the world
 			debug.SetGCPercent(next)
 		}
-		afterCollection(next)
+		retuneAfterGC(next)
 	}, percent)
 }
 
 // gcPercentFor returns the GC percentage for a heap with that many live bytes: enough to grow to smallHeap, and at least the
 // default of 100.
-func collectAt(live uint64) int {
-	const most = 100 * smallHeap / usualHeap // a higher value would delay the first collection beyond smallHeap
+func gcPercentFor(live uint64) int {
+	const most = 100 * smallHeap / defaultMinHeap // a higher value would delay the first collection beyond smallHeap
 	if live <= smallHeap*100/(100+most) {
 		return most
 	}
@@ -48,4 +48,4 @@ func collectAt(live uint64) int {
 }
 
 // disableMemProfile turns off allocation sampling. The router does not expose that profile, and its table only grows.
-func sampleNothing() { runtime.MemProfileRate = 0 }
+func disableMemProfile() { runtime.MemProfileRate = 0 }

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-func TestCollectAt(t *testing.T) {
+func TestGCPercentFor(t *testing.T) {
 	tests := []struct {
 		live uint64
 		want int
@@ -21,7 +21,7 @@ func TestCollectAt(t *testing.T) {
 		{1 << 40, 100},
 	}
 	for _, tt := range tests {
-		if got := collectAt(tt.live); got != tt.want {
+		if got := gcPercentFor(tt.live); got != tt.want {
 			t.Errorf("collectAt(%d MiB) = %d, want %d", tt.live>>20, got, tt.want)
 		}
 	}
@@ -31,7 +31,7 @@ func TestCollectAt(t *testing.T) {
 func TestLargeHeapIsCollectedAsUsual(t *testing.T) {
 	defer debug.SetGCPercent(100)
 	t.Setenv("GOGC", "")
-	spareSmallHeap()
+	tuneGC()
 	percentBecomes(t, 400)
 	used := make([]byte, 2*smallHeap)
 	runtime.GC()

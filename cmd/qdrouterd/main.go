@@ -28,7 +28,7 @@ var (
 )
 
 // builtinConfig is used when there is no configuration file. It listens on localhost only, because it admits any client.
-const builtin = `
+const builtinConfig = `
 router {
     mode: standalone
 }
@@ -38,7 +38,7 @@ listener {
 }
 `
 
-const hints = `No configuration file: running a standalone router on localhost only.
+const firstRunHints = `No configuration file: running a standalone router on localhost only.
 Stop it with Ctrl-C. In another terminal, inspect it, or send and receive
 three messages with the examples in the source tree:
 
@@ -56,7 +56,7 @@ run qdrouterd --check -c FILE.
 type command struct {
 	argv0         string
 	config        string
-	named         bool // whether --config was given
+	configGiven   bool // whether --config was given
 	daemon        bool
 	pidfile       string
 	user          string
@@ -71,7 +71,7 @@ func (c *command) options() []option {
 	flag := func(p *bool) func(string) { return func(string) { *p = true } }
 	var include string // ignored: the directory of 1.19's Python code (CFG A2)
 	return []option{
-		{short: 'c', long: "config", arg: true, set: func(arg string) { c.config, c.named = arg, true }},
+		{short: 'c', long: "config", arg: true, set: func(arg string) { c.config, c.configGiven = arg, true }},
 		{short: 'I', long: "include", arg: true, set: text(&include)},
 		{short: 'd', long: "daemon", set: flag(&c.daemon)},
 		{short: 'P', long: "pidfile", arg: true, set: text(&c.pidfile)},
@@ -79,13 +79,13 @@ func (c *command) options() []option {
 		{short: 'T', long: "test-hooks", set: flag(&c.testHooks)},
 		{short: 'v', long: "version", set: flag(&c.version)},
 		{short: 'h', long: "help", set: flag(&c.help)},
-		{long: "check", new: true, set: flag(&c.check)},
-		{long: "strict", new: true, set: flag(&c.strict)},
-		{long: "completion", arg: true, new: true, set: text(&c.completion)},
+		{long: "check", added: true, set: flag(&c.check)},
+		{long: "strict", added: true, set: flag(&c.strict)},
+		{long: "completion", arg: true, added: true, set: text(&c.completion)},
 	}
 }
 
-func usage(w io.Writer, argv0 string) {
+func printUsage(w io.Writer, argv0 string) {
 	fmt.Fprintf(w, `Usage: %s [OPTIONS]
 
   -c, --config=PATH            Read the configuration from PATH
@@ -115,10 +115,10 @@ func main() {
 	switch {
 	case err != nil:
 		fmt.Fprintf(os.Stderr, "%s: %v\n", c.argv0, err)
-		usage(os.Stdout, c.argv0)
+		printUsage(os.Stdout, c.argv0)
 		os.Exit(1)
 	case c.help:
-		usage(os.Stdout, c.argv0)
+		printUsage(os.Stdout, c.argv0)
 		return
 	case c.version:
 		fmt.Println(versionText())
@@ -133,14 +133,14 @@ func main() {
 		return
 	case len(words) > 0:
 		fmt.Fprintf(os.Stderr, "Unexpected arguments: %s\n\n", strings.Join(words, " "))
-		usage(os.Stdout, c.argv0)
+		printUsage(os.Stdout, c.argv0)
 		os.Exit(1)
 	case c.check:
 		os.Exit(c.runCheck())
 	case c.daemon:
 		os.Exit(c.runDaemon())
 	default:
-		ownStderr()
+		makeStderrNonblocking()
 		os.Exit(c.run(os.Stderr))
 	}
 }
@@ -160,12 +160,12 @@ func versionText() string {
 
 // loadConfig reads the configuration file. If none was named and the default file does not exist, it returns the built-in
 // configuration and sets builtIn.
-func (c *command) load() (cfg *config.Config, builtIn bool, err error) {
+func (c *command) loadConfig() (cfg *config.Config, builtIn bool, err error) {
 	path := c.config
-	if !c.named {
+	if !c.configGiven {
 		path = defaultConfig()
 		if _, err := os.Stat(path); errors.Is(err, os.ErrNotExist) {
-			cfg, err := config.Parse("built-in configuration", config.FormatConf, []byte(builtin))
+			cfg, err := config.Parse("built-in configuration", config.FormatConf, []byte(builtinConfig))
 			return cfg, true, err
 		}
 	}
@@ -175,11 +175,11 @@ func (c *command) load() (cfg *config.Config, builtIn bool, err error) {
 
 // rereadConfig is loadConfig for a running router. It refuses a named file that is not a regular one, because reading a pipe again
 // could block.
-func (c *command) loadAgain() (cfg *config.Config, builtIn bool, err error) {
-	if err := safefile.Check(c.config); c.named && err != nil {
+func (c *command) rereadConfig() (cfg *config.Config, builtIn bool, err error) {
+	if err := safefile.Check(c.config); c.configGiven && err != nil {
 		return &config.Config{}, false, err
 	}
-	return c.load()
+	return c.loadConfig()
 }
 
 func (c *command) serverOptions(logs *logging.Registry) server.Options {
@@ -193,7 +193,7 @@ func (c *command) serverOptions(logs *logging.Registry) server.Options {
 // runCheck implements --check: it reports the errors that would prevent start-up, without starting the router. With --strict,
 // warnings also make the exit status 1.
 func (c *command) runCheck() int {
-	cfg, builtIn, err := c.load()
+	cfg, builtIn, err := c.loadConfig()
 	warnings := len(cfg.Warnings)
 	for _, w := range cfg.Warnings {
 		fmt.Fprintf(os.Stderr, "warning: %s\n", w)
@@ -203,11 +203,11 @@ func (c *command) runCheck() int {
 		remarks, err = server.Check(cfg)
 	}
 	if err != nil {
-		all := faults(err)
+		all := flattenErrors(err)
 		for _, fault := range all {
 			fmt.Fprintf(os.Stderr, "error: %v\n", fault)
 		}
-		fmt.Printf("%s: %s, %s\n", cfg.Path, count(len(all), "error"), count(warnings, "warning"))
+		fmt.Printf("%s: %s, %s\n", cfg.Path, pluralize(len(all), "error"), pluralize(warnings, "warning"))
 		return 1
 	}
 	for _, r := range remarks {
@@ -217,7 +217,7 @@ func (c *command) runCheck() int {
 	if builtIn {
 		fmt.Printf("%s does not exist: the built-in configuration would be used\n", defaultConfig())
 	} else {
-		fmt.Printf("%s: no errors, %s\n", cfg.Path, count(warnings, "warning"))
+		fmt.Printf("%s: no errors, %s\n", cfg.Path, pluralize(warnings, "warning"))
 	}
 	if c.strict && warnings > 0 {
 		return 1
@@ -226,10 +226,10 @@ func (c *command) runCheck() int {
 }
 
 // failureReportTimeout limits how long a failed start-up may block while writing its reason.
-const lastWords = time.Second
+const failureReportTimeout = time.Second
 
 // pluralize returns "no errors", "1 error" or "2 errors".
-func count(n int, what string) string {
+func pluralize(n int, what string) string {
 	switch n {
 	case 0:
 		return "no " + what + "s"
@@ -242,13 +242,13 @@ func count(n int, what string) string {
 // run starts the router, serves until it stops, and returns the exit status. Start-up failures are written to report as well as to
 // the log (CFG A19). If report is not stderr it is the daemon's status pipe, which is closed after `ok` is written.
 func (c *command) run(report *os.File) int {
-	spareSmallHeap()
-	sampleNothing()
+	tuneGC()
+	disableMemProfile()
 	signal.Ignore(syscall.SIGHUP) // until handleSignals runs; the configuration is about to be read anyway
 	logs := logging.New()
 	defer logs.Close()
 	fail := func(err error) int {
-		all := faults(err)
+		all := flattenErrors(err)
 		reason := all[0].Error()
 		var known interface{ Legacy() string }
 		if errors.As(err, &known) { // scripts match 1.19's text
@@ -259,13 +259,13 @@ func (c *command) run(report *os.File) int {
 		}
 		logs.Log(logging.Main, logging.Critical, "Router start-up failed: %s", reason)
 		logs.Flush(time.Second)
-		_ = report.SetWriteDeadline(time.Now().Add(lastWords)) // takes effect only on a pipe
+		_ = report.SetWriteDeadline(time.Now().Add(failureReportTimeout)) // takes effect only on a pipe
 		for _, fault := range all {
 			fmt.Fprintf(report, "%s: %v\n", c.argv0, fault)
 		}
 		return 1
 	}
-	cfg, builtIn, err := c.load()
+	cfg, builtIn, err := c.loadConfig()
 	for _, w := range cfg.Warnings {
 		level, _ := logging.ParseLevel(w.Level)
 		logs.Log(w.Module, level, "%s", w)
@@ -286,18 +286,18 @@ func (c *command) run(report *os.File) int {
 	defer cancel()
 	systemd := takeSupervisor()
 	stop := func() {
-		systemd.tell(stateStopping)
+		systemd.notify(stateStopping)
 		cancel()
 	}
-	interrupted := attend(ctx, stop, func() {
+	interrupted := handleSignals(ctx, stop, func() {
 		select {
 		case <-srv.Ready(): // the supervisor must not see RELOADING before the first READY
 		case <-ctx.Done():
 			return
 		}
-		systemd.tell(stateReloading)
-		c.hangUp(srv, logs, builtIn)
-		systemd.tell(stateReady)
+		systemd.notify(stateReloading)
+		c.reload(srv, logs, builtIn)
+		systemd.notify(stateReady)
 	})
 	foreground := report == os.Stderr
 	if !foreground {
@@ -307,9 +307,9 @@ func (c *command) run(report *os.File) int {
 	go func() {
 		select {
 		case <-srv.Ready():
-			systemd.tell(stateReady)
+			systemd.notify(stateReady)
 			if builtIn && foreground {
-				fmt.Print(hints)
+				fmt.Print(firstRunHints)
 			}
 		case <-ctx.Done():
 		}
@@ -336,8 +336,8 @@ func (c *command) run(report *os.File) int {
 
 // reload handles SIGHUP: it reloads the configuration and then reopens the log files (CFG A27). An invalid or missing file changes
 // nothing. In particular the built-in configuration, which admits any client, is only used by a router that started with it.
-func (c *command) hangUp(srv *server.Server, logs *logging.Registry, startedBuiltIn bool) {
-	cfg, builtIn, err := c.loadAgain()
+func (c *command) reload(srv *server.Server, logs *logging.Registry, startedBuiltIn bool) {
+	cfg, builtIn, err := c.rereadConfig()
 	if builtIn && !startedBuiltIn {
 		err = fmt.Errorf("%s no longer exists", defaultConfig())
 	}
@@ -349,7 +349,7 @@ func (c *command) hangUp(srv *server.Server, logs *logging.Registry, startedBuil
 		err = srv.Reload(cfg)
 	}
 	if err != nil {
-		for _, fault := range faults(err) {
+		for _, fault := range flattenErrors(err) {
 			logs.Log(logging.Main, logging.Error, "Configuration not changed: %v", fault)
 		}
 	}
@@ -359,21 +359,21 @@ func (c *command) hangUp(srv *server.Server, logs *logging.Registry, startedBuil
 }
 
 // flattenErrors returns the individual errors inside a joined error.
-func faults(err error) []error {
+func flattenErrors(err error) []error {
 	joined, ok := err.(interface{ Unwrap() []error })
 	if !ok {
 		return []error{err}
 	}
 	var all []error
 	for _, err := range joined.Unwrap() {
-		all = append(all, faults(err)...)
+		all = append(all, flattenErrors(err)...)
 	}
 	return all
 }
 
 // handleSignals handles signals until ctx ends. SIGHUP calls reload. The other signals call cancel, even while a reload is blocked
 // resolving host names. The returned channel reports whether the signal was SIGINT (CFG A12).
-func attend(ctx context.Context, cancel, reload func()) (interrupted <-chan bool) {
+func handleSignals(ctx context.Context, cancel, reload func()) (interrupted <-chan bool) {
 	signals := make(chan os.Signal, 4)
 	signal.Notify(signals, syscall.SIGTERM, syscall.SIGQUIT, syscall.SIGINT, syscall.SIGHUP)
 	result := make(chan bool, 1)

@@ -22,9 +22,9 @@ import (
 // configuration.
 var binary, etc string
 
-// patience is how long a test waits for what must come; it is long because
+// testTimeout is how long a test waits for what must come; it is long because
 // machines are slow, and no test waits for it in vain.
-const patience = 30 * time.Second
+const testTimeout = 30 * time.Second
 
 func TestMain(m *testing.M) {
 	dir, err := os.MkdirTemp("", "qdrouterd")
@@ -43,8 +43,8 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-// write makes a file in a directory of the test's own.
-func write(t *testing.T, name, text string) string {
+// writeTempFile makes a file in a directory of the test's own.
+func writeTempFile(t *testing.T, name, text string) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), name)
 	if err := os.WriteFile(path, []byte(text), 0o644); err != nil {
@@ -53,10 +53,10 @@ func write(t *testing.T, name, text string) string {
 	return path
 }
 
-// finish runs the program to its end.
-func finish(t *testing.T, args ...string) (stdout, stderr string, code int) {
+// runToExit runs the program to its end.
+func runToExit(t *testing.T, args ...string) (stdout, stderr string, code int) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	var out, errOut bytes.Buffer
 	cmd := exec.CommandContext(ctx, binary, args...)
@@ -110,11 +110,11 @@ func startCommand(t *testing.T, cmd *exec.Cmd) *proc {
 	return p
 }
 
-// until reads the log up to a line that matches and returns its submatches.
-func (p *proc) until(pattern string) []string {
+// awaitLog reads the log up to a line that matches and returns its submatches.
+func (p *proc) awaitLog(pattern string) []string {
 	p.t.Helper()
 	re := regexp.MustCompile(pattern)
-	timeout := time.After(patience)
+	timeout := time.After(testTimeout)
 	for {
 		select {
 		case line, ok := <-p.lines:
@@ -134,7 +134,7 @@ func (p *proc) until(pattern string) []string {
 // wait returns how the process ended.
 func (p *proc) wait() *os.ProcessState {
 	p.t.Helper()
-	kill := time.AfterFunc(patience, func() { _ = p.cmd.Process.Kill() })
+	kill := time.AfterFunc(testTimeout, func() { _ = p.cmd.Process.Kill() })
 	defer kill.Stop()
 	for line := range p.lines {
 		p.seen = append(p.seen, line)
@@ -169,7 +169,7 @@ func TestCommandLine(t *testing.T) {
 		{[]string{"-T", "a", "b"}, 1, `^Usage: `, `^Unexpected arguments: a b\n\n$`},
 	}
 	for _, tt := range tests {
-		stdout, stderr, code := finish(t, tt.args...)
+		stdout, stderr, code := runToExit(t, tt.args...)
 		if code != tt.code || !regexp.MustCompile(tt.stdout).MatchString(stdout) || !regexp.MustCompile(tt.stderr).MatchString(stderr) {
 			t.Errorf("%q: status %d, stdout %q, stderr %q; want %d, %q, %q", tt.args, code, stdout, stderr, tt.code, tt.stdout, tt.stderr)
 		}
@@ -183,20 +183,20 @@ func TestBadConfiguration(t *testing.T) {
 		{"missing", filepath.Join(dir, "none.conf"), "Not found: Configuration file could not be opened"},
 		{"directory", dir, ""},
 		{"no name", "", "Not found: Configuration file could not be opened"}, // as of a script's empty variable
-		{"empty", write(t, "e.conf", ""), "Configuration: Configuration file was empty"},
-		{"unknown section", write(t, "s.conf", "bogus {\n}\n"), "Exception: Cannot load configuration file"},
-		{"unknown attribute", write(t, "a.conf", "router {\n bogus: 1\n}\n"), "Unknown attribute 'bogus'"},
-		{"bad id", write(t, "i.conf", "router {\n id: abc\\bdef\n}\n"), "AttributeError"},
-		{"long id", write(t, "l.conf", "router {\n id: "+strings.Repeat("X", 128)+"\n}\n"), "exceeds the maximum allowed length"},
-		{"dir and direction", write(t, "d.conf", "linkRoute {\n prefix: a\n containerId: b\n direction: in\n dir: in\n}\n"),
+		{"empty", writeTempFile(t, "e.conf", ""), "Configuration: Configuration file was empty"},
+		{"unknown section", writeTempFile(t, "s.conf", "bogus {\n}\n"), "Exception: Cannot load configuration file"},
+		{"unknown attribute", writeTempFile(t, "a.conf", "router {\n bogus: 1\n}\n"), "Unknown attribute 'bogus'"},
+		{"bad id", writeTempFile(t, "i.conf", "router {\n id: abc\\bdef\n}\n"), "AttributeError"},
+		{"long id", writeTempFile(t, "l.conf", "router {\n id: "+strings.Repeat("X", 128)+"\n}\n"), "exceeds the maximum allowed length"},
+		{"dir and direction", writeTempFile(t, "d.conf", "linkRoute {\n prefix: a\n containerId: b\n direction: in\n dir: in\n}\n"),
 			"org.apache.qpid.dispatch.router.config.linkRoute: Both 'dir' and 'direction' cannot be specified for entity 'linkRoute'"},
-		{"log file", write(t, "f.conf", "log {\n module: DEFAULT\n outputFile: "+dir+"/no/such/dir\n}\n"), "CError"},
-		{"unknown plugin", write(t, "p.conf", "listener {\n port: 0\n saslPlugin: x\n}\n"), "Cannot find sasl plugin x"},
-		{"vhost policy", write(t, "v.conf", "vhost {\n hostname: v\n groups: {\n \"g\": {\"remoteHosts\": \"::2-::1\"}\n }\n}\n"), "PolicyError: Policy 'v' is invalid:"},
+		{"log file", writeTempFile(t, "f.conf", "log {\n module: DEFAULT\n outputFile: "+dir+"/no/such/dir\n}\n"), "CError"},
+		{"unknown plugin", writeTempFile(t, "p.conf", "listener {\n port: 0\n saslPlugin: x\n}\n"), "Cannot find sasl plugin x"},
+		{"vhost policy", writeTempFile(t, "v.conf", "vhost {\n hostname: v\n groups: {\n \"g\": {\"remoteHosts\": \"::2-::1\"}\n }\n}\n"), "PolicyError: Policy 'v' is invalid:"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			_, stderr, code := finish(t, "-c", tt.path)
+			_, stderr, code := runToExit(t, "-c", tt.path)
 			if code != 1 {
 				t.Errorf("status %d, want 1", code)
 			}
@@ -212,8 +212,8 @@ func TestBadConfiguration(t *testing.T) {
 	}
 }
 
-// remarkable starts, and not as somebody wanted it.
-const remarkable = onFreePort + "autoLink {\n address: a\n connection: brokr\n direction: in\n}\n" +
+// configWithWarnings starts, and not as somebody wanted it.
+const configWithWarnings = onFreePort + "autoLink {\n address: a\n connection: brokr\n direction: in\n}\n" +
 	"address {\n prefix: a\n}\naddress {\n prefix: a\n}\n" + "connector {\n port: 1\n saslMechanisms: ANONOYMOUS ANONYMOUS\n}\n"
 
 func TestCheck(t *testing.T) {
@@ -225,8 +225,8 @@ func TestCheck(t *testing.T) {
 	}{
 		{"good", onFreePort, nil, 0, "no errors", ""},
 		{"bad", "listener {\n bogus: 1\n}\n", nil, 1, "c.conf: 1 error, no warnings\n", "c.conf:2: listener bogus: there is no such attribute"},
-		{"warnings are counted", remarkable, nil, 0, "c.conf: no errors, 3 warnings\n", "warning: "},
-		{"warnings count", remarkable, []string{"--strict"}, 1, "c.conf: no errors, 3 warnings\n", "c.conf:11: autoLink connection: there is no listener or connector 'brokr'"},
+		{"warnings are counted", configWithWarnings, nil, 0, "c.conf: no errors, 3 warnings\n", "warning: "},
+		{"warnings count", configWithWarnings, []string{"--strict"}, 1, "c.conf: no errors, 3 warnings\n", "c.conf:11: autoLink connection: there is no listener or connector 'brokr'"},
 		{"nothing to warn of", onFreePort, []string{"--strict"}, 0, "no errors, no warnings", ""},
 		{"each fault once", "listener {\n port: 0\n requireSsl: yes\n}\n", nil, 0, "no errors, 1 warning", "would refuse every connection"},
 		{"one port twice", "listener {\n host: 0.0.0.0\n}\nlistener {\n host: 127.0.0.1\n port: 5672\n}\n", nil, 0, "1 warning", "c.conf:6: listener port: 127.0.0.1:5672: it cannot listen: the listener on 0.0.0.0:amqp"},
@@ -237,13 +237,13 @@ func TestCheck(t *testing.T) {
 		{"policy", "vhost {\n hostname: v\n groups: {\n \"g\": {\"remoteHosts\": \"::2-::1\"}\n }\n}\n", nil, 1, "", "c.conf:1: vhost: Policy 'v' is invalid:"},
 	}
 	for _, tt := range tests {
-		args := append([]string{"--check", "-c", write(t, "c.conf", tt.conf)}, tt.args...)
-		stdout, stderr, code := finish(t, args...)
+		args := append([]string{"--check", "-c", writeTempFile(t, "c.conf", tt.conf)}, tt.args...)
+		stdout, stderr, code := runToExit(t, args...)
 		if code != tt.code || !strings.Contains(stdout, tt.stdout) || !strings.Contains(stderr, tt.stderr) || strings.Contains(stderr, "MAIN") {
 			t.Errorf("%s: status %d, stdout %q, stderr %q; want %d, %q, %q", tt.name, code, stdout, stderr, tt.code, tt.stdout, tt.stderr)
 		}
 	}
-	stdout, _, code := finish(t, "--check")
+	stdout, _, code := runToExit(t, "--check")
 	if code != 0 || !strings.Contains(stdout, "built-in") {
 		t.Errorf("without a file: status %d, stdout %q", code, stdout)
 	}
@@ -261,12 +261,12 @@ func TestSignals(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.signal.String(), func(t *testing.T) {
-			p := start(t, "-c", write(t, "c.conf", onFreePort))
-			p.until(`SERVER \(notice\) Operational, 4 Threads Running \(process ID ` + strconv.Itoa(p.cmd.Process.Pid) + `\)`)
-			p.until(`SERVER \(notice\) Listening on 127\.0\.0\.1:\d+ \(l\)`)
+			p := start(t, "-c", writeTempFile(t, "c.conf", onFreePort))
+			p.awaitLog(`SERVER \(notice\) Operational, 4 Threads Running \(process ID ` + strconv.Itoa(p.cmd.Process.Pid) + `\)`)
+			p.awaitLog(`SERVER \(notice\) Listening on 127\.0\.0\.1:\d+ \(l\)`)
 			p.signal(syscall.SIGHUP) // must not disturb
 			p.signal(tt.signal)
-			p.until(`SERVER \(notice\) Shut Down`)
+			p.awaitLog(`SERVER \(notice\) Shut Down`)
 			if got := p.wait().String(); got != tt.status {
 				t.Errorf("ended with %s, want %s", got, tt.status)
 			}
@@ -292,12 +292,12 @@ func TestUnreadLog(t *testing.T) {
 				}
 			}
 			server := filepath.Join(t.TempDir(), "server.log")
-			cmd := exec.Command(binary, "-c", write(t, "c.conf", onFreePort+"log {\n module: SERVER\n outputFile: "+server+"\n}\n"))
+			cmd := exec.Command(binary, "-c", writeTempFile(t, "c.conf", onFreePort+"log {\n module: SERVER\n outputFile: "+server+"\n}\n"))
 			cmd.Stderr = w
 			if err := cmd.Start(); err != nil {
 				t.Fatal(err)
 			}
-			kill := time.AfterFunc(patience, func() { _ = cmd.Process.Kill() })
+			kill := time.AfterFunc(testTimeout, func() { _ = cmd.Process.Kill() })
 			defer kill.Stop()
 			eventually(t, "the router listens", func() bool {
 				log, _ := os.ReadFile(server)
@@ -329,7 +329,7 @@ func TestHangupDuringTheStart(t *testing.T) {
 		t.Fatal(err)
 	}
 	file.Close()
-	p.until("Listening on")
+	p.awaitLog("Listening on")
 	p.signal(syscall.SIGTERM)
 	if got := p.wait().String(); got != "exit status 0" {
 		t.Errorf("ended with %s", got)
@@ -339,10 +339,10 @@ func TestHangupDuringTheStart(t *testing.T) {
 // CFG A12: a background command of a script is started with SIGINT ignored. It stops of one all
 // the same, with the status that a shell gives.
 func TestInterruptIgnoredAtStart(t *testing.T) {
-	p := startCommand(t, exec.Command("/bin/sh", "-c", `trap "" INT; exec "$0" "$@"`, binary, "-c", write(t, "c.conf", onFreePort)))
-	p.until(`Listening on`)
+	p := startCommand(t, exec.Command("/bin/sh", "-c", `trap "" INT; exec "$0" "$@"`, binary, "-c", writeTempFile(t, "c.conf", onFreePort)))
+	p.awaitLog(`Listening on`)
 	p.signal(syscall.SIGINT)
-	p.until(`SERVER \(notice\) Shut Down`)
+	p.awaitLog(`SERVER \(notice\) Shut Down`)
 	if got := p.wait().String(); got != "exit status 130" {
 		t.Errorf("ended with %s, want exit status 130", got)
 	}
@@ -352,8 +352,8 @@ func TestInterruptIgnoredAtStart(t *testing.T) {
 func TestHangupReopensLogFiles(t *testing.T) {
 	dir := t.TempDir()
 	file := filepath.Join(dir, "log")
-	p := start(t, "-c", write(t, "c.conf", onFreePort+"log {\n module: POLICY\n enable: info+\n outputFile: "+file+"\n}\n"))
-	p.until("Listening on")
+	p := start(t, "-c", writeTempFile(t, "c.conf", onFreePort+"log {\n module: POLICY\n enable: info+\n outputFile: "+file+"\n}\n"))
+	p.awaitLog("Listening on")
 	if err := os.Rename(file, file+".1"); err != nil {
 		t.Fatal(err)
 	}
@@ -369,9 +369,9 @@ func TestHangupReopensLogFiles(t *testing.T) {
 // SIGHUP reads the configuration again; one with faults changes nothing, and the
 // log names them all.
 func TestHangupReadsTheConfiguration(t *testing.T) {
-	path := write(t, "c.conf", onFreePort)
+	path := writeTempFile(t, "c.conf", onFreePort)
 	p := start(t, "-c", path)
-	p.until("Listening on")
+	p.awaitLog("Listening on")
 	rewrite := func(text string) {
 		t.Helper()
 		if err := os.WriteFile(path, []byte(text), 0o644); err != nil {
@@ -381,16 +381,16 @@ func TestHangupReadsTheConfiguration(t *testing.T) {
 	}
 	more := onFreePort + "listener {\n name: more\n host: 127.0.0.1\n port: 0\n}\n"
 	rewrite(more)
-	p.until(`SERVER \(notice\) Listening on 127\.0\.0\.1:\d+ \(more\)`)
-	p.until(`SERVER \(notice\) Configuration read again: listener/127\.0\.0\.1:0:more created`)
+	p.awaitLog(`SERVER \(notice\) Listening on 127\.0\.0\.1:\d+ \(more\)`)
+	p.awaitLog(`SERVER \(notice\) Configuration read again: listener/127\.0\.0\.1:0:more created`)
 
 	rewrite(more + "listener {\n nonsense: 1\n}\nlog {\n module: NONSENSE\n}\n")
-	p.until(`MAIN \(error\) Configuration not changed: .*nonsense`)
-	p.until(`MAIN \(error\) Configuration not changed: .*NONSENSE`)
+	p.awaitLog(`MAIN \(error\) Configuration not changed: .*nonsense`)
+	p.awaitLog(`MAIN \(error\) Configuration not changed: .*NONSENSE`)
 
 	rewrite(strings.Replace(onFreePort, "id: T", "id: T\n metadata: new", 1))
-	p.until(`SERVER \(notice\) Configuration read again: listener/127\.0\.0\.1:0:more deleted`)
-	p.until(`SERVER \(warning\) Not changed before a restart: router metadata`)
+	p.awaitLog(`SERVER \(notice\) Configuration read again: listener/127\.0\.0\.1:0:more deleted`)
+	p.awaitLog(`SERVER \(warning\) Not changed before a restart: router metadata`)
 	p.signal(syscall.SIGTERM)
 	p.wait()
 }
@@ -407,12 +407,12 @@ func TestHangupWithoutTheFile(t *testing.T) {
 		t.Fatal(err)
 	}
 	p := start(t)
-	p.until("Listening on")
+	p.awaitLog("Listening on")
 	if err := os.Remove(path); err != nil {
 		t.Fatal(err)
 	}
 	p.signal(syscall.SIGHUP)
-	p.until(`Configuration (not changed: ` + regexp.QuoteMeta(path) + ` is gone|read again)`)
+	p.awaitLog(`Configuration (not changed: ` + regexp.QuoteMeta(path) + ` is gone|read again)`)
 	if last := p.seen[len(p.seen)-1]; !strings.Contains(last, "MAIN (error) Configuration not changed") {
 		t.Errorf("logged %q", last)
 	}
@@ -422,7 +422,7 @@ func TestHangupWithoutTheFile(t *testing.T) {
 
 func eventually(t *testing.T, what string, ok func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(patience); !ok(); time.Sleep(5 * time.Millisecond) {
+	for deadline := time.Now().Add(testTimeout); !ok(); time.Sleep(5 * time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatalf("never: %s", what)
 		}
@@ -440,18 +440,18 @@ func TestPortConflict(t *testing.T) {
 	conflict := fmt.Sprintf("listener {\n host: 127.0.0.1\n port: %d\n}\n", port)
 	where := fmt.Sprintf(`127\.0\.0\.1:%d`, port)
 
-	p := start(t, "-c", write(t, "c.conf", conflict))
-	p.until(`SERVER \(error\) Listener error on ` + where + `: Address already in use - listen on ` + where + ` \(proton:io\)`)
-	p.until(`SERVER \(critical\) Shutting down, required listener failed ` + where)
+	p := start(t, "-c", writeTempFile(t, "c.conf", conflict))
+	p.awaitLog(`SERVER \(error\) Listener error on ` + where + `: Address already in use - listen on ` + where + ` \(proton:io\)`)
+	p.awaitLog(`SERVER \(critical\) Shutting down, required listener failed ` + where)
 	if got := p.wait().ExitCode(); got != 1 {
 		t.Errorf("status %d, want 1", got)
 	}
 
-	second := start(t, "-c", write(t, "c.conf", onFreePort+conflict))
-	second.until(`Listening on`)
-	second.until(`Listener error on ` + where)
+	second := start(t, "-c", writeTempFile(t, "c.conf", onFreePort+conflict))
+	second.awaitLog(`Listening on`)
+	second.awaitLog(`Listener error on ` + where)
 	taken.Close()
-	second.until(`Listening on ` + where) // tried again
+	second.awaitLog(`Listening on ` + where) // tried again
 	second.signal(syscall.SIGTERM)
 	if got := second.wait().ExitCode(); got != 0 {
 		t.Errorf("second listener in conflict: status %d, want 0", got)
@@ -461,8 +461,8 @@ func TestPortConflict(t *testing.T) {
 // A connector makes no listener required, and a name that cannot be resolved
 // stops nothing.
 func TestUnresolvableConnector(t *testing.T) {
-	p := start(t, "-c", write(t, "c.conf", onFreePort+"connector {\n host: unresolvable.invalid\n port: amqp\n}\n"))
-	p.until(`SERVER \(info\) \[C1\] Connection to unresolvable\.invalid:amqp failed: \S+`)
+	p := start(t, "-c", writeTempFile(t, "c.conf", onFreePort+"connector {\n host: unresolvable.invalid\n port: amqp\n}\n"))
+	p.awaitLog(`SERVER \(info\) \[C1\] Connection to unresolvable\.invalid:amqp failed: \S+`)
 	p.signal(syscall.SIGTERM)
 	if got := p.wait().ExitCode(); got != 0 {
 		t.Errorf("status %d, want 0", got)
@@ -477,7 +477,7 @@ func TestDaemon(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(dir, "c.conf"), []byte(conf), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, binary, "-d", "-c", "c.conf", "-P", "pid") // relative paths
 	cmd.Dir = dir
@@ -542,7 +542,7 @@ func sessionOf(stat string) int {
 
 // CFG A16, A19, A22: the parent tells why the daemon did not start.
 func TestDaemonFailures(t *testing.T) {
-	good := write(t, "c.conf", onFreePort)
+	good := writeTempFile(t, "c.conf", onFreePort)
 	tests := []struct {
 		name string
 		args []string
@@ -553,14 +553,14 @@ func TestDaemonFailures(t *testing.T) {
 		{"user", []string{"-c", good, "-U", "nobody-has-this-name"}, "nobody-has-this-name"},
 	}
 	for _, tt := range tests {
-		stdout, stderr, code := finish(t, append([]string{"-d"}, tt.args...)...)
+		stdout, stderr, code := runToExit(t, append([]string{"-d"}, tt.args...)...)
 		if code != 1 || stdout != "" || !strings.HasPrefix(stderr, binary+": ") || !strings.Contains(stderr, tt.want) {
 			t.Errorf("%s: status %d, stdout %q, stderr %q, want 1 and %q", tt.name, code, stdout, stderr, tt.want)
 		}
 	}
 	// The pid file is written before the configuration is read, and stays.
 	pidfile := filepath.Join(t.TempDir(), "pid")
-	finish(t, "-d", "-c", "/nonexistent/c.conf", "-P", pidfile)
+	runToExit(t, "-d", "-c", "/nonexistent/c.conf", "-P", pidfile)
 	if _, err := os.Stat(pidfile); err != nil {
 		t.Errorf("no pid file after a failed start: %v (CFG A21)", err)
 	}
@@ -571,7 +571,7 @@ func TestBuiltInConfiguration(t *testing.T) {
 	old := sysconfdir
 	sysconfdir = t.TempDir()
 	defer func() { sysconfdir = old }()
-	cfg, builtIn, err := new(command).load()
+	cfg, builtIn, err := new(command).loadConfig()
 	if err != nil || !builtIn {
 		t.Fatalf("built in %v, error %v", builtIn, err)
 	}
@@ -582,7 +582,7 @@ func TestBuiltInConfiguration(t *testing.T) {
 	if mode := cfg.Router().Str("mode"); mode != "standalone" {
 		t.Errorf("mode %s", mode)
 	}
-	if _, builtIn, err := (&command{config: "/nonexistent", named: true}).load(); builtIn || err == nil {
+	if _, builtIn, err := (&command{config: "/nonexistent", configGiven: true}).loadConfig(); builtIn || err == nil {
 		t.Errorf("a missing file that was named: built in %v, error %v", builtIn, err)
 	}
 }

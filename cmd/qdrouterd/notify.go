@@ -25,7 +25,7 @@ const (
 
 // notify sends a state to the supervisor. Errors are ignored, and a supervisor that does not read blocks the caller for at most a
 // second.
-func (s supervisor) tell(state string) {
+func (s supervisor) notify(state string) {
 	if s == "" {
 		return
 	}

@@ -11,7 +11,7 @@ import (
 )
 
 // A supervisor hears that the router is ready when it listens, and of each reload and the end.
-func TestSupervisorIsTold(t *testing.T) {
+func TestSupervisorIsNotified(t *testing.T) {
 	dir, err := os.MkdirTemp("", "notify") // t.TempDir is too long for a socket's name
 	if err != nil {
 		t.Fatal(err)
@@ -25,18 +25,18 @@ func TestSupervisorIsTold(t *testing.T) {
 	defer socket.Close()
 	expect := func(want string) {
 		t.Helper()
-		_ = socket.SetReadDeadline(time.Now().Add(patience))
+		_ = socket.SetReadDeadline(time.Now().Add(testTimeout))
 		b := make([]byte, 100)
 		n, err := socket.Read(b)
 		if got := string(b[:n]); err != nil || got != want {
 			t.Fatalf("told %q, %v; want %q", got, err, want)
 		}
 	}
-	cmd := exec.Command(binary, "-c", write(t, "c.conf", onFreePort))
+	cmd := exec.Command(binary, "-c", writeTempFile(t, "c.conf", onFreePort))
 	cmd.Env = append(os.Environ(), "NOTIFY_SOCKET="+path)
 	p := startCommand(t, cmd)
 	expect("READY=1")
-	addr := p.until(`Listening on (127\.0\.0\.1:\d+)`)[1]
+	addr := p.awaitLog(`Listening on (127\.0\.0\.1:\d+)`)[1]
 	conn, err := net.Dial("tcp", addr)
 	if err != nil {
 		t.Fatal(err)

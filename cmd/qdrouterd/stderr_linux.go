@@ -6,12 +6,12 @@ import (
 )
 
 // originalStderr keeps the initial os.Stderr reachable. Its finalizer would otherwise close descriptor 2, which is still in use.
-var givenStderr = os.Stderr
+var originalStderr = os.Stderr
 
 // makeStderrNonblocking reopens stderr in non-blocking mode if it is a pipe, without affecting other processes that share the pipe.
 // The Go runtime writes panic traces directly to stderr, and a router that has panicked must exit even if the pipe is full. If the
 // pipe cannot be reopened, stderr is unchanged.
-func ownStderr() {
+func makeStderrNonblocking() {
 	var st syscall.Stat_t
 	if err := syscall.Fstat(syscall.Stderr, &st); err != nil || st.Mode&syscall.S_IFMT != syscall.S_IFIFO {
 		return
@@ -22,6 +22,6 @@ func ownStderr() {
 	}
 	defer syscall.Close(fd)
 	if err := syscall.Dup3(fd, syscall.Stderr, 0); err == nil {
-		os.Stderr = os.NewFile(uintptr(syscall.Stderr), givenStderr.Name())
+		os.Stderr = os.NewFile(uintptr(syscall.Stderr), originalStderr.Name())
 	}
 }

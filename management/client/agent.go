@@ -16,11 +16,11 @@ type Request struct {
 }
 
 // encode returns the request as an encoded AMQP message.
-func (r Request) message(id, replyTo string) []byte {
+func (r Request) encode(id, replyTo string) []byte {
 	m := amqp.Message{
 		Properties:            &amqp.Properties{ReplyTo: amqp.Some(replyTo), CorrelationID: id},
-		ApplicationProperties: ordered(r.Properties).(amqp.Map),
-		Body:                  ordered(r.Body),
+		ApplicationProperties: toAMQP(r.Properties).(amqp.Map),
+		Body:                  toAMQP(r.Body),
 	}
 	if r.Body == nil {
 		m.Body = amqp.Map{}
@@ -80,22 +80,22 @@ func appendText(m Map, key, text string) Map {
 // Create creates an entity and returns its attributes.
 func (a *Agent) Create(ctx context.Context, entityType, name string, attributes Map) (any, error) {
 	p := Selector{Type: entityType, Name: name}.properties("CREATE")
-	return a.expect(ctx, StatusCreated, Request{p, attributes})
+	return a.request(ctx, StatusCreated, Request{p, attributes})
 }
 
 // Read returns the attributes of an entity.
 func (a *Agent) Read(ctx context.Context, s Selector) (any, error) {
-	return a.expect(ctx, StatusOK, Request{Properties: s.properties("READ")})
+	return a.request(ctx, StatusOK, Request{Properties: s.properties("READ")})
 }
 
 // Update changes attributes of an entity and returns all its attributes.
 func (a *Agent) Update(ctx context.Context, s Selector, attributes Map) (any, error) {
-	return a.expect(ctx, StatusOK, Request{s.properties("UPDATE"), attributes})
+	return a.request(ctx, StatusOK, Request{s.properties("UPDATE"), attributes})
 }
 
 // Delete deletes an entity. conditions are type-specific arguments, sent as application properties.
 func (a *Agent) Delete(ctx context.Context, s Selector, conditions ...Entry) error {
-	_, err := a.expect(ctx, StatusNoContent, Request{Properties: append(s.properties("DELETE"), conditions...)})
+	_, err := a.request(ctx, StatusNoContent, Request{Properties: append(s.properties("DELETE"), conditions...)})
 	return err
 }
 
@@ -103,7 +103,7 @@ func (a *Agent) Delete(ctx context.Context, s Selector, conditions ...Entry) err
 // restricted to an entity type.
 func (a *Agent) Get(ctx context.Context, operation, entityType string) (any, error) {
 	p := appendText(nodeProperties(operation), "entityType", entityType)
-	return a.expect(ctx, StatusOK, Request{Properties: p})
+	return a.request(ctx, StatusOK, Request{Properties: p})
 }
 
 // Nodes returns the addresses of the agents of all routers of the network, or
@@ -152,7 +152,7 @@ func (a *Agent) Log(ctx context.Context, limit int) ([][]any, error) {
 	if limit != 0 {
 		p = append(p, Entry{"limit", int64(limit)})
 	}
-	body, err := a.expect(ctx, StatusOK, Request{Properties: p})
+	body, err := a.request(ctx, StatusOK, Request{Properties: p})
 	if err != nil {
 		return nil, err
 	}
@@ -168,7 +168,7 @@ func (a *Agent) Log(ctx context.Context, limit int) ([][]any, error) {
 // body of the reply.
 func (a *Agent) Invoke(ctx context.Context, operation string, properties Map, body any) (any, error) {
 	p := slices.Clone(properties).With("operation", operation)
-	return a.expect(ctx, StatusOK, Request{p, body})
+	return a.request(ctx, StatusOK, Request{p, body})
 }
 
 // A Table is the result of a query: rows of values under column names. Rows stay encoded until they are iterated, so a table of
@@ -193,7 +193,7 @@ func (t *Table) All() iter.Seq[[]any] {
 					row[i] = nil
 					continue
 				}
-				row[i] = decode(item, row[i])
+				row[i] = decodeCell(item, row[i])
 			}
 			if !yield(row) {
 				return
@@ -204,7 +204,7 @@ func (t *Table) All() iter.Seq[[]any] {
 
 // decodeCell converts an encoded value as fromAMQP does. It reuses before, the previous row's value, if that is equal: most columns
 // repeat, and this saves an allocation.
-func decode(item amqp.Raw, before any) any {
+func decodeCell(item amqp.Raw, before any) any {
 	if text, ok := item.Text(); ok {
 		if s, ok := before.(string); ok && s == string(text) {
 			return before
@@ -218,7 +218,7 @@ func decode(item amqp.Raw, before any) any {
 		return n
 	}
 	v, _ := item.Value()
-	return plain(v)
+	return fromAMQP(v)
 }
 
 // Where returns the table of the rows that wanted accepts.
@@ -269,11 +269,11 @@ func (a *Agent) query(ctx context.Context, entityType string, attributes []strin
 			p = append(p, Entry{"withAny", withAny})
 		}
 		p = append(p, Entry{"offset", int64(table.Len())}, Entry{"count", int64(count)})
-		body, err := a.ask(ctx, StatusOK, Request{p, Map{{"attributeNames", names}}})
+		body, err := a.requestRaw(ctx, StatusOK, Request{p, Map{{"attributeNames", names}}})
 		if err != nil {
 			return nil, err
 		}
-		heading, rows, err := pageOf(body)
+		heading, rows, err := parsePage(body)
 		if err != nil {
 			return nil, err
 		}
@@ -288,10 +288,10 @@ func (a *Agent) query(ctx context.Context, entityType string, attributes []strin
 }
 
 // parsePage extracts the attribute names and the rows from the reply to a QUERY.
-func pageOf(body amqp.Raw) (heading []string, rows []amqp.Raw, err error) {
+func parsePage(body amqp.Raw) (heading []string, rows []amqp.Raw, err error) {
 	entries, err := amqp.IterMap(body)
 	if err != nil || body.IsNull() {
-		return nil, nil, Failf(badValue, "reply to QUERY has no map in its body")
+		return nil, nil, Failf(classBadValue, "reply to QUERY has no map in its body")
 	}
 	for key, value, ok := entries.Next(); ok; key, value, ok = entries.Next() {
 		name, _ := key.Text()
@@ -321,20 +321,20 @@ func nodeProperties(operation string) Map {
 }
 
 // request calls the agent and returns the decoded body. Any status other than want is an error.
-func (a *Agent) expect(ctx context.Context, want int, r Request) (any, error) {
-	body, err := a.ask(ctx, want, r)
+func (a *Agent) request(ctx context.Context, want int, r Request) (any, error) {
+	body, err := a.requestRaw(ctx, want, r)
 	if err != nil {
 		return nil, err
 	}
 	v, err := body.Value()
 	if err != nil {
-		return nil, Failf(badValue, "reply: %w", err)
+		return nil, Failf(classBadValue, "reply: %w", err)
 	}
-	return plain(v), nil
+	return fromAMQP(v), nil
 }
 
 // requestRaw is like request, but returns the body still encoded.
-func (a *Agent) ask(ctx context.Context, want int, r Request) (amqp.Raw, error) {
+func (a *Agent) requestRaw(ctx context.Context, want int, r Request) (amqp.Raw, error) {
 	reply, err := a.call(ctx, r)
 	switch {
 	case err != nil:
@@ -342,7 +342,7 @@ func (a *Agent) ask(ctx context.Context, want int, r Request) (amqp.Raw, error) 
 	case reply.Status == want:
 		return reply.Body, nil
 	case reply.Status >= 200 && reply.Status <= 299:
-		return nil, Failf(badValue, "Response was %d but expected %d: %s", reply.Status, want, reply.Description)
+		return nil, Failf(classBadValue, "Response was %d but expected %d: %s", reply.Status, want, reply.Description)
 	}
 	return nil, &StatusError{reply.Status, reply.Description}
 }

@@ -63,26 +63,26 @@ func Dial(ctx context.Context, opts Options) (*Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	err = c.step(ctx, "Opening connection", func(ctx context.Context) error {
+	err = c.runStep(ctx, "Opening connection", func(ctx context.Context) error {
 		client := opts.saslClient()
-		nc, err := opts.reach(ctx, tlsConfig, client)
+		nc, err := opts.dialAndNegotiate(ctx, tlsConfig, client)
 		if err == nil {
 			c.anonymous = client == nil || client.Mechanism() == sasl.Anonymous
 			c.wire = newWire(nc, c.containerID, opts.URL.Host, opts.Product)
-			err = c.wire.opened(ctx)
+			err = c.wire.awaitOpen(ctx)
 		}
 		if !errors.Is(err, io.EOF) {
-			return advise(err, client)
+			return addMechanismHint(err, client)
 		}
 		if client == nil {
 			// A router that requires SASL silently closes a connection without it (CFG R4). Connect again to learn which mechanisms
 			// it offers.
 			client = sasl.NewClient(nil)
-			if nc, _ := opts.reach(ctx, tlsConfig, client); nc != nil {
+			if nc, _ := opts.dialAndNegotiate(ctx, tlsConfig, client); nc != nil {
 				nc.Close()
 			}
 			if client.Offered() != nil {
-				return advise(errors.New("authentication is required"), client)
+				return addMechanismHint(errors.New("authentication is required"), client)
 			}
 		}
 		return fmt.Errorf("the router closed the connection: %w", err)
@@ -113,31 +113,31 @@ func (c *Conn) Anonymous() bool { return c.anonymous }
 func (c *Conn) Close() { c.wire.close() }
 
 // An agentLinks is the pair of AMQP links to and from one agent.
-type link struct {
+type agentLinks struct {
 	conn             *Conn
 	address          string
-	sender, receiver *end
+	sender, receiver *localLink
 }
 
 // Open attaches the links to the agent at address.
 func (c *Conn) Open(ctx context.Context, address string) (*Agent, error) {
-	l := &link{conn: c, address: address}
+	l := &agentLinks{conn: c, address: address}
 	name := c.containerID + "-" + address
 	if c.addresses[address] {
 		name += "-" + newUUID() // the plain name is taken
 	}
 	c.addresses[address] = true
-	err := c.step(ctx, "Opening link "+name, func(ctx context.Context) (err error) {
+	err := c.runStep(ctx, "Opening link "+name, func(ctx context.Context) (err error) {
 		l.sender, err = c.wire.attach(ctx, name, amqp.RoleSender, amqp.Source{}, amqp.Target{Address: amqp.Some(address)})
-		return detached(err, "sender %s to %s", name, address)
+		return wrapDetach(err, "sender %s to %s", name, address)
 	})
 	if err != nil {
 		return nil, err
 	}
 	name = c.containerID + "-" + newUUID()
-	err = c.step(ctx, "Opening link "+name, func(ctx context.Context) (err error) {
+	err = c.runStep(ctx, "Opening link "+name, func(ctx context.Context) (err error) {
 		l.receiver, err = c.wire.attach(ctx, name, amqp.RoleReceiver, amqp.Source{Dynamic: true}, amqp.Target{})
-		return detached(err, "receiver %s from a dynamic source", name)
+		return wrapDetach(err, "receiver %s from a dynamic source", name)
 	})
 	if err != nil {
 		return nil, err
@@ -146,29 +146,29 @@ func (c *Conn) Open(ctx context.Context, address string) (*Agent, error) {
 }
 
 // call implements Call.
-func (l *link) call(ctx context.Context, r Request) (Reply, error) {
+func (l *agentLinks) call(ctx context.Context, r Request) (Reply, error) {
 	c := l.conn
 	c.requests++
 	id := strconv.FormatUint(c.requests, 10)
 	sender, receiver := l.sender.link.Name, l.receiver.link.Name
-	request := r.message(id, l.receiver.address)
-	if err := l.lookForRouter(ctx); err != nil {
+	request := r.encode(id, l.receiver.address)
+	if err := l.checkRouterExists(ctx); err != nil {
 		return Reply{}, err
 	}
 
-	err := c.step(ctx, "Sending on sender "+sender, func(ctx context.Context) error {
+	err := c.runStep(ctx, "Sending on sender "+sender, func(ctx context.Context) error {
 		outcome, err := c.wire.send(ctx, l.sender, request)
 		if err != nil {
-			return detached(err, "sender %s to %s", sender, l.address)
+			return wrapDetach(err, "sender %s to %s", sender, l.address)
 		}
 		switch code, _ := amqp.StateCode(outcome); code {
 		case amqp.CodeRejected:
 			if reason, _ := amqp.DecodeRejected(outcome); reason != nil {
-				return Failf(sendFailed, "REJECTED: %s", condition(reason))
+				return Failf(classSendFailed, "REJECTED: %s", formatCondition(reason))
 			}
-			return Failf(sendFailed, "REJECTED")
+			return Failf(classSendFailed, "REJECTED")
 		case amqp.CodeReleased:
-			return Failf(sendFailed, "RELEASED")
+			return Failf(classSendFailed, "RELEASED")
 		}
 		return nil
 	})
@@ -177,15 +177,15 @@ func (l *link) call(ctx context.Context, r Request) (Reply, error) {
 	}
 
 	var reply Reply
-	err = c.step(ctx, "Waiting for response", func(ctx context.Context) error {
+	err = c.runStep(ctx, "Waiting for response", func(ctx context.Context) error {
 		for { // late replies to abandoned requests may arrive first
 			message, err := c.wire.receive(ctx, l.receiver)
 			if err != nil {
-				return detached(err, "receiver %s from %s", receiver, l.receiver.address)
+				return wrapDetach(err, "receiver %s from %s", receiver, l.receiver.address)
 			}
 			got, correlation, err := decodeReply(message)
 			if err != nil {
-				return Failf(badValue, "reply: %w", err)
+				return Failf(classBadValue, "reply: %w", err)
 			}
 			if correlation == id {
 				reply = got
@@ -197,18 +197,18 @@ func (l *link) call(ctx context.Context, r Request) (Reply, error) {
 }
 
 // creditWait is how long a link to another router's agent may lack credit before the client checks that the router exists.
-const patience = time.Second
+const creditWait = time.Second
 
 // checkRouterExists fails if the agent's address names a router that is not in the network. A link to such an address attaches
 // normally, but never gets credit.
-func (l *link) lookForRouter(ctx context.Context) error {
+func (l *agentLinks) checkRouterExists(ctx context.Context) error {
 	id, ok := routerOf(l.address)
 	if !ok {
 		return nil
 	}
-	short, cancel := context.WithTimeout(ctx, min(patience, l.conn.opts.Timeout/2))
+	short, cancel := context.WithTimeout(ctx, min(creditWait, l.conn.opts.Timeout/2))
 	defer cancel()
-	if l.conn.wire.credited(short, l.sender) != context.DeadlineExceeded {
+	if l.conn.wire.awaitCredit(short, l.sender) != context.DeadlineExceeded {
 		return nil // the request itself will report any error
 	}
 	agent, err := l.conn.Open(ctx, "$management")
@@ -224,12 +224,12 @@ func (l *link) lookForRouter(ctx context.Context) error {
 
 // runStep runs one blocking step with the connection's timeout. It returns any error as a Failure, or the context's error if the
 // caller has cancelled. doing names the step in a timeout error.
-func (c *Conn) step(ctx context.Context, doing string, f func(context.Context) error) error {
+func (c *Conn) runStep(ctx context.Context, doing string, f func(context.Context) error) error {
 	limited, cancel := context.WithTimeout(ctx, c.opts.Timeout)
 	defer cancel()
 	err := f(limited)
 	var failure *Failure
-	var ended *ending
+	var ended *remoteCloseError
 	var netErr net.Error
 	switch {
 	case err == nil:
@@ -237,35 +237,35 @@ func (c *Conn) step(ctx context.Context, doing string, f func(context.Context) e
 	case ctx.Err() != nil:
 		return ctx.Err()
 	case limited.Err() != nil || (errors.As(err, &netErr) && netErr.Timeout()):
-		return Failf(timedOut, "Connection %s timed out: %s", c.opts.URL, doing)
+		return Failf(classTimeout, "Connection %s timed out: %s", c.opts.URL, doing)
 	case errors.As(err, &failure):
 		return err
 	case errors.As(err, &ended) && ended.reason != nil:
-		return Failf(connectionClosed, "Connection %s %w", c.opts.URL.Host, err)
+		return Failf(classConnectionClosed, "Connection %s %w", c.opts.URL.Host, err)
 	}
-	return c.disconnected(err)
+	return c.disconnectedError(err)
 }
 
 // disconnectedError wraps err as a failure to connect or a lost connection.
-func (c *Conn) disconnected(err error) error {
+func (c *Conn) disconnectedError(err error) error {
 	var refusal *amqp.Error
 	if errors.As(err, &refusal) {
-		err = errors.New(condition(refusal))
+		err = errors.New(formatCondition(refusal))
 	}
-	return Failf(connectionFailed, "Connection %s disconnected: %w", c.opts.URL, err)
+	return Failf(classConnectionFailed, "Connection %s disconnected: %w", c.opts.URL, err)
 }
 
 // wrapDetach converts the router's detach of a link to a LinkDetached failure, and returns any other error unchanged. format
 // describes the link.
-func detached(err error, format string, args ...any) error {
-	if ended, ok := err.(*ending); ok && ended.link {
-		return Failf(linkDetached, "%s %w", fmt.Sprintf(format, args...), err)
+func wrapDetach(err error, format string, args ...any) error {
+	if ended, ok := err.(*remoteCloseError); ok && ended.link {
+		return Failf(classLinkDetached, "%s %w", fmt.Sprintf(format, args...), err)
 	}
 	return err
 }
 
 // formatCondition formats an AMQP error as 1.19's tools do.
-func condition(e *amqp.Error) string {
+func formatCondition(e *amqp.Error) string {
 	if e.Description == "" {
 		return fmt.Sprintf("Condition('%s')", e.Condition)
 	}

@@ -73,7 +73,7 @@ func TestOpenNamesHostAndContainer(t *testing.T) {
 }
 
 // MG 11.5: class and text of what can go wrong under way.
-func TestFailuresOnTheWay(t *testing.T) {
+func TestRequestFailures(t *testing.T) {
 	for _, tt := range []struct {
 		address string
 		timeout time.Duration

@@ -25,13 +25,13 @@ func Failf(kind, format string, args ...any) error {
 
 // Classes of this package's errors (MG 11.5). They are the exception names of 1.19's tools, which scripts match.
 const (
-	connectionFailed = "ConnectionException" // no connection, or lost; TLS and SASL failures too
-	connectionClosed = "ConnectionClosed"    // the router closed the connection
-	linkDetached     = "LinkDetached"        // the router refused or closed a link
-	sendFailed       = "SendException"       // the request was not accepted
-	timedOut         = "Timeout"
-	badCertificate   = "SSLException" // a certificate or key file is invalid
-	badValue         = "ValueError"
+	classConnectionFailed = "ConnectionException" // no connection, or lost; TLS and SASL failures too
+	classConnectionClosed = "ConnectionClosed"    // the router closed the connection
+	classLinkDetached     = "LinkDetached"        // the router refused or closed a link
+	classSendFailed       = "SendException"       // the request was not accepted
+	classTimeout          = "Timeout"
+	classBadCertificate   = "SSLException" // a certificate or key file is invalid
+	classBadValue         = "ValueError"
 )
 
 // A StatusError is the refusal of a request by the agent.
@@ -84,7 +84,7 @@ func Class(err error) string {
 	case errors.As(err, &failure):
 		return failure.Kind
 	case errors.Is(err, context.DeadlineExceeded):
-		return timedOut
+		return classTimeout
 	case errors.Is(err, fs.ErrNotExist):
 		return "FileNotFoundError"
 	case errors.Is(err, fs.ErrPermission):

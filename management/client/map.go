@@ -55,7 +55,7 @@ func (m Map) index(key string) int {
 }
 
 // fromAMQP converts a decoded AMQP value to one of this package's value types.
-func plain(v any) any {
+func fromAMQP(v any) any {
 	switch v := v.(type) {
 	case nil, bool, string, int64, float64:
 		return v
@@ -72,17 +72,17 @@ func plain(v any) any {
 	case amqp.UUID:
 		return fmt.Sprintf("%x-%x-%x-%x-%x", v[0:4], v[4:6], v[6:8], v[8:10], v[10:])
 	case amqp.List:
-		return plainList(v)
+		return listFromAMQP(v)
 	case amqp.Array:
-		return plainList(v.Items)
+		return listFromAMQP(v.Items)
 	case amqp.Map:
 		m := make(Map, 0, len(v))
 		for _, e := range v {
-			m = append(m, Entry{keyText(e.Key), plain(e.Value)})
+			m = append(m, Entry{keyText(e.Key), fromAMQP(e.Value)})
 		}
 		return m
 	case amqp.Described:
-		return plain(v.Value)
+		return fromAMQP(v.Value)
 	case uint64:
 		if v > math.MaxInt64 {
 			return v
@@ -94,17 +94,17 @@ func plain(v any) any {
 	return fmt.Sprint(v)
 }
 
-func plainList(items []any) []any {
+func listFromAMQP(items []any) []any {
 	list := make([]any, len(items))
 	for i, item := range items {
-		list[i] = plain(item)
+		list[i] = fromAMQP(item)
 	}
 	return list
 }
 
 // keyText converts a map key to a string. Other key types occur in maps that come from clients, such as connection properties.
 func keyText(key any) string {
-	switch key := plain(key).(type) {
+	switch key := fromAMQP(key).(type) {
 	case string:
 		return key
 	case bool:
@@ -118,20 +118,20 @@ func keyText(key any) string {
 
 // Encode returns the AMQP encoding of one of this package's values, keeping the order of maps. It is for code that implements a
 // [Call].
-func Encode(v any) amqp.Raw { return amqp.AppendValue(nil, ordered(v)) }
+func Encode(v any) amqp.Raw { return amqp.AppendValue(nil, toAMQP(v)) }
 
-func ordered(v any) any {
+func toAMQP(v any) any {
 	switch v := v.(type) {
 	case Map:
 		m := make(amqp.Map, len(v))
 		for i, e := range v {
-			m[i] = amqp.MapEntry{Key: e.Key, Value: ordered(e.Value)}
+			m[i] = amqp.MapEntry{Key: e.Key, Value: toAMQP(e.Value)}
 		}
 		return m
 	case []any:
 		list := make(amqp.List, len(v))
 		for i, item := range v {
-			list[i] = ordered(item)
+			list[i] = toAMQP(item)
 		}
 		return list
 	}

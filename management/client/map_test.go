@@ -8,7 +8,7 @@ import (
 	"qdrouter/amqp"
 )
 
-func TestPlain(t *testing.T) {
+func TestFromAMQP(t *testing.T) {
 	for _, tt := range []struct{ in, want any }{
 		{nil, nil},
 		{true, true},
@@ -35,7 +35,7 @@ func TestPlain(t *testing.T) {
 			Map{{"z", int64(1)}, {"a", nil}, {"5", true}}},
 		{amqp.Described{Descriptor: uint64(1), Value: int8(2)}, int64(2)},
 	} {
-		if got := plain(tt.in); !reflect.DeepEqual(got, tt.want) {
+		if got := fromAMQP(tt.in); !reflect.DeepEqual(got, tt.want) {
 			t.Errorf("plain(%#v) = %#v, want %#v", tt.in, got, tt.want)
 		}
 	}
@@ -45,7 +45,7 @@ func TestPlain(t *testing.T) {
 func TestEncode(t *testing.T) {
 	in := Map{{"m", Map{{"x", int64(1)}, {"a", 2.5}}}, {"l", []any{Map{}, nil}}, {"s", "t"}}
 	v, err := Encode(in).Value()
-	if got := plain(v); err != nil || !reflect.DeepEqual(got, in) {
+	if got := fromAMQP(v); err != nil || !reflect.DeepEqual(got, in) {
 		t.Errorf("%v arrives as %v, %v", in, got, err)
 	}
 }

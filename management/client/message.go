@@ -15,18 +15,18 @@ func (c *Conn) Send(ctx context.Context, address string, message []byte) (outcom
 		outcome, err = c.wire.send(ctx, e, message)
 	}
 	c.wire.detach(e)
-	return outcome, detached(err, "sender to %s", address)
+	return outcome, wrapDetach(err, "sender to %s", address)
 }
 
 // Receive takes one message from an address and accepts it. The message is nil if none arrives before ctx's deadline.
 func (c *Conn) Receive(ctx context.Context, address string) (message []byte, err error) {
 	e, err := c.wire.attach(ctx, newUUID(), amqp.RoleReceiver, amqp.Source{Address: amqp.Some(address)}, amqp.Target{})
 	if err == nil {
-		message, err = c.wire.take(ctx, e, 0)
+		message, err = c.wire.receiveAndGrant(ctx, e, 0)
 	}
 	c.wire.detach(e)
 	if errors.Is(err, context.DeadlineExceeded) {
 		return nil, nil
 	}
-	return message, detached(err, "receiver from %s", address)
+	return message, wrapDetach(err, "receiver from %s", address)
 }

@@ -34,7 +34,7 @@ func (o Options) tlsConfig() (*tls.Config, error) {
 		}
 		list, err := certs.ParseAll(text)
 		if err != nil {
-			return nil, Failf(badCertificate, "%s: %w", o.TrustFile, err)
+			return nil, Failf(classBadCertificate, "%s: %w", o.TrustFile, err)
 		}
 		roots = x509.NewCertPool()
 		for _, c := range list {
@@ -64,7 +64,7 @@ func (o Options) tlsConfig() (*tls.Config, error) {
 			if _, missing := errors.AsType[*fs.PathError](err); missing {
 				return nil, err
 			}
-			return nil, Failf(badCertificate, "%w", err)
+			return nil, Failf(classBadCertificate, "%w", err)
 		}
 		config.Certificates = []tls.Certificate{certificate}
 	}
@@ -86,19 +86,19 @@ func (o Options) saslClient() *sasl.Client {
 
 // addMechanismHint extends a connection error with the mechanisms that the router offers and the options that they need, if the
 // client could use none of them.
-func advise(err error, client *sasl.Client) error {
+func addMechanismHint(err error, client *sasl.Client) error {
 	if err == nil || client == nil || client.Mechanism() != "" || client.Offered() == nil {
 		return err
 	}
 	var refusal *amqp.Error
 	if errors.As(err, &refusal) {
-		err = errors.New(condition(refusal))
+		err = errors.New(formatCondition(refusal))
 	}
 	var offers []string
 	for i, name := range client.Offered() {
 		offer := string(name)
 		// Consecutive mechanisms that need the same options share one hint, after the last of them.
-		if hint := means(name); i+1 == len(client.Offered()) || means(client.Offered()[i+1]) != hint {
+		if hint := optionsHint(name); i+1 == len(client.Offered()) || optionsHint(client.Offered()[i+1]) != hint {
 			offer += hint
 		}
 		offers = append(offers, offer)
@@ -110,7 +110,7 @@ func advise(err error, client *sasl.Client) error {
 }
 
 // optionsHint names the command-line options that a mechanism needs.
-func means(mechanism amqp.Symbol) string {
+func optionsHint(mechanism amqp.Symbol) string {
 	name := strings.ToUpper(string(mechanism))
 	switch {
 	case name == sasl.Anonymous:
@@ -139,7 +139,7 @@ func (o Options) mechanisms() []sasl.ClientMechanism {
 // dialAndNegotiate connects to a router and returns the connection, ready for the first AMQP frame. It negotiates TLS if config is
 // set, and SASL if client is set. Protocol headers are not pipelined: a router that expects a different header would close the
 // socket with unread data, and the reset would discard its reply.
-func (o Options) reach(ctx context.Context, config *tls.Config, client *sasl.Client) (net.Conn, error) {
+func (o Options) dialAndNegotiate(ctx context.Context, config *tls.Config, client *sasl.Client) (net.Conn, error) {
 	connect := o.Connect
 	if connect == nil {
 		connect = func(ctx context.Context) (net.Conn, error) {
@@ -152,14 +152,14 @@ func (o Options) reach(ctx context.Context, config *tls.Config, client *sasl.Cli
 	}
 	stop := context.AfterFunc(ctx, func() { raw.SetDeadline(time.Unix(1, 0)) })
 	defer stop()
-	nc, err := secure(ctx, raw, config, client)
+	nc, err := negotiateLayers(ctx, raw, config, client)
 	if err != nil {
 		raw.Close()
 	}
 	return nc, err
 }
 
-func secure(ctx context.Context, nc net.Conn, config *tls.Config, client *sasl.Client) (net.Conn, error) {
+func negotiateLayers(ctx context.Context, nc net.Conn, config *tls.Config, client *sasl.Client) (net.Conn, error) {
 	if config != nil {
 		tc := tls.Client(nc, config)
 		if err := tc.HandshakeContext(ctx); err != nil {

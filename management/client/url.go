@@ -36,7 +36,7 @@ func ParseURL(text string) (URL, error) {
 		u.Scheme = SchemeAMQP
 	}
 	if u.Scheme != SchemeAMQP && u.Scheme != SchemeAMQPS {
-		return URL{}, Failf(badValue, "unknown scheme %q in URL", u.Scheme)
+		return URL{}, Failf(classBadValue, "unknown scheme %q in URL", u.Scheme)
 	}
 	authority, path := rest, ""
 	if i := strings.IndexByte(rest, '/'); i >= 0 {
@@ -50,10 +50,10 @@ func ParseURL(text string) (URL, error) {
 		user, password, _ := strings.Cut(authority[:i], ":")
 		var err error
 		if u.User, err = url.PathUnescape(user); err != nil {
-			return URL{}, Failf(badValue, "user in URL: %w", err)
+			return URL{}, Failf(classBadValue, "user in URL: %w", err)
 		}
 		if u.Password, err = url.PathUnescape(password); err != nil {
-			return URL{}, Failf(badValue, "password in URL: invalid percent-encoding")
+			return URL{}, Failf(classBadValue, "password in URL: invalid percent-encoding")
 		}
 	}
 
@@ -75,7 +75,7 @@ func ParseURL(text string) (URL, error) {
 // the start of a password that contains a slash.
 func hidePassword(err error, path string) error {
 	if err != nil && strings.Contains(path, "@") {
-		return Failf(badValue, "invalid host or port in URL: write a / in the user name or password as %%2F")
+		return Failf(classBadValue, "invalid host or port in URL: write a / in the user name or password as %%2F")
 	}
 	return err
 }
@@ -86,16 +86,16 @@ func splitHostPort(text string) (host, port string, err error) {
 	if strings.HasPrefix(text, "[") {
 		var ok bool
 		if host, after, ok = strings.Cut(text[1:], "]"); !ok {
-			return "", "", Failf(badValue, "missing ] in host %q", text)
+			return "", "", Failf(classBadValue, "missing ] in host %q", text)
 		}
 		if after != "" && after[0] != ':' {
-			return "", "", Failf(badValue, "%q after the host", after)
+			return "", "", Failf(classBadValue, "%q after the host", after)
 		}
 		return host, strings.TrimPrefix(after, ":"), nil
 	}
 	host, port, _ = strings.Cut(text, ":")
 	if strings.Contains(port, ":") {
-		return "", "", Failf(badValue, "IPv6 address %q needs brackets", text)
+		return "", "", Failf(classBadValue, "IPv6 address %q needs brackets", text)
 	}
 	return host, port, nil
 }
@@ -111,13 +111,13 @@ func portNumber(text string) (string, error) {
 	}
 	if n, err := strconv.Atoi(text); err == nil {
 		if n < 0 || n > 65535 {
-			return "", Failf(badValue, "port %d is out of range", n)
+			return "", Failf(classBadValue, "port %d is out of range", n)
 		}
 		return strconv.Itoa(n), nil
 	}
 	n, err := net.LookupPort("tcp", text)
 	if err != nil {
-		return "", Failf(badValue, "Not a valid port number or service name: '%s'", text)
+		return "", Failf(classBadValue, "Not a valid port number or service name: '%s'", text)
 	}
 	return strconv.Itoa(n), nil
 }

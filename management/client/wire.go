@@ -25,23 +25,23 @@ type wire struct {
 	wake    chan struct{} // holds one token when there may be output to write
 	running sync.WaitGroup
 
-	mu        sync.Mutex // guards the rest
-	conn      *amqp.Conn
-	session   *amqp.Session
-	begun     bool          // the router has answered our begin
-	heartbeat time.Duration // the router's idle timeout; 0 means none
-	sent      amqp.Serial   // delivery-id of the newest request
-	outcome   amqp.Raw      // outcome of the newest request; nil until it is known
-	err       error         // why the connection ended
+	mu          sync.Mutex // guards the rest
+	conn        *amqp.Conn
+	session     *amqp.Session
+	begun       bool          // the router has answered our begin
+	idleTimeout time.Duration // the router's idle timeout; 0 means none
+	lastID      amqp.Serial   // delivery-id of the newest request
+	outcome     amqp.Raw      // outcome of the newest request; nil until it is known
+	err         error         // why the connection ended
 }
 
 // A localLink is the client's end of a link.
-type end struct {
+type localLink struct {
 	link *amqp.Link
 
 	// Owned by the read goroutine.
-	payload []byte // the bytes received so far of an incomplete delivery
-	last    int    // capacity for the next payload, from the previous one: pages are of similar size
+	payload  []byte // the bytes received so far of an incomplete delivery
+	sizeHint int    // capacity for the next payload, from the previous one: pages are of similar size
 
 	// Guarded by wire.mu.
 	attached bool
@@ -58,16 +58,16 @@ type delivery struct {
 }
 
 // A remoteCloseError reports that the router closed a link or the connection.
-type ending struct {
+type remoteCloseError struct {
 	link   bool        // a link was closed, not the session or connection
 	reason *amqp.Error // nil if the router sent no error
 }
 
-func (e *ending) Error() string {
+func (e *remoteCloseError) Error() string {
 	if e.reason == nil {
 		return "closed by peer"
 	}
-	return "closed due to: " + condition(e.reason)
+	return "closed due to: " + formatCondition(e.reason)
 }
 
 const (
@@ -90,29 +90,29 @@ func newWire(rw io.ReadWriteCloser, containerID, hostname, product string) *wire
 		MaxFrameSize:  maxFrameSize,
 		ChannelMax:    math.MaxUint16,
 		SessionFrames: math.MaxInt32, // input is bounded by credit: one reply per link
-	}, engine{w})
+	}, frameHandler{w})
 	w.conn.Open()
 	w.session, _ = w.conn.Begin() // cannot fail: the first channel is free
-	w.running.Go(w.read)
-	w.running.Go(w.write)
+	w.running.Go(w.readLoop)
+	w.running.Go(w.writeLoop)
 	return w
 }
 
 // awaitOpen waits until the router has answered the open and the begin.
-func (w *wire) opened(ctx context.Context) error {
+func (w *wire) awaitOpen(ctx context.Context) error {
 	return w.await(ctx, nil, func() bool { return w.begun })
 }
 
 // closeTimeout is how long close waits for the router's close frame. Without the wait, the client's own close frame could be lost
 // with the socket, and the router would report a failed connection.
-const farewell = time.Second
+const closeTimeout = time.Second
 
 // close closes the connection and waits for its goroutines.
 func (w *wire) close() {
 	w.mu.Lock()
 	w.conn.Close(nil)
 	w.mu.Unlock()
-	ctx, cancel := context.WithTimeout(context.Background(), farewell)
+	ctx, cancel := context.WithTimeout(context.Background(), closeTimeout)
 	defer cancel()
 	w.await(ctx, nil, func() bool { return !w.conn.OpenReceived() })
 	w.rw.Close()
@@ -129,7 +129,7 @@ func signal(c chan struct{}) {
 
 // await blocks until ready returns true. It fails if the connection or the link e, which may be nil, has ended, or if ctx ends.
 // ready is called with the lock held and may queue output.
-func (w *wire) await(ctx context.Context, e *end, ready func() bool) error {
+func (w *wire) await(ctx context.Context, e *localLink, ready func() bool) error {
 	for {
 		w.mu.Lock()
 		done, err := ready(), w.err
@@ -153,8 +153,8 @@ func (w *wire) await(ctx context.Context, e *end, ready func() bool) error {
 }
 
 // attach attaches a link. A receiver grants credit for one message.
-func (w *wire) attach(ctx context.Context, name string, role amqp.Role, source amqp.Source, target amqp.Target) (*end, error) {
-	e := new(end)
+func (w *wire) attach(ctx context.Context, name string, role amqp.Role, source amqp.Source, target amqp.Target) (*localLink, error) {
+	e := new(localLink)
 	w.mu.Lock()
 	e.link = w.session.NewLink(name, role)
 	e.link.Owner = e
@@ -167,13 +167,13 @@ func (w *wire) attach(ctx context.Context, name string, role amqp.Role, source a
 }
 
 // awaitCredit waits until the sender e has credit.
-func (w *wire) credited(ctx context.Context, e *end) error {
+func (w *wire) awaitCredit(ctx context.Context, e *localLink) error {
 	return w.await(ctx, e, func() bool { return e.link.Credit() > 0 })
 }
 
 // send sends a message as credit and the session's window allow, and waits for its
 // outcome.
-func (w *wire) send(ctx context.Context, e *end, message []byte) (outcome amqp.Raw, err error) {
+func (w *wire) send(ctx context.Context, e *localLink, message []byte) (outcome amqp.Raw, err error) {
 	var d amqp.OutDelivery // only one delivery is in flight, so any tag will do
 	started, sent := false, 0
 	err = w.await(ctx, e, func() bool {
@@ -183,7 +183,7 @@ func (w *wire) send(ctx context.Context, e *end, message []byte) (outcome amqp.R
 		first := !started
 		if first {
 			started = true
-			w.sent, w.outcome = e.link.Start(&d), nil
+			w.lastID, w.outcome = e.link.Start(&d), nil
 		}
 		n, _ := e.link.SendFrames(&d, first, true, message[sent:], math.MaxInt32)
 		sent += n
@@ -204,12 +204,12 @@ func (w *wire) send(ctx context.Context, e *end, message []byte) (outcome amqp.R
 
 // receive waits for a message, accepts it and grants credit for the next. The disposition and the flow reach the router before any
 // later request.
-func (w *wire) receive(ctx context.Context, e *end) (message []byte, err error) {
-	return w.take(ctx, e, 1)
+func (w *wire) receive(ctx context.Context, e *localLink) (message []byte, err error) {
+	return w.receiveAndGrant(ctx, e, 1)
 }
 
 // receiveAndGrant is like receive, but grants the given amount of credit.
-func (w *wire) take(ctx context.Context, e *end, credit uint32) (message []byte, err error) {
+func (w *wire) receiveAndGrant(ctx context.Context, e *localLink, credit uint32) (message []byte, err error) {
 	err = w.await(ctx, e, func() bool {
 		if len(e.arrived) == 0 {
 			return false
@@ -230,7 +230,7 @@ func (w *wire) take(ctx context.Context, e *end, credit uint32) (message []byte,
 }
 
 // detach closes a link unless it is already detached. Messages that arrive afterwards are not accepted, so the router keeps them.
-func (w *wire) detach(e *end) {
+func (w *wire) detach(e *localLink) {
 	w.mu.Lock()
 	if !e.link.LocalDetached() && w.err == nil {
 		e.link.Detach(true, nil)
@@ -240,7 +240,7 @@ func (w *wire) detach(e *end) {
 }
 
 // fail records why the connection ended. Only the first reason is kept.
-func (w *wire) over(err error) {
+func (w *wire) fail(err error) {
 	w.mu.Lock()
 	if w.err == nil {
 		w.err = err
@@ -251,7 +251,7 @@ func (w *wire) over(err error) {
 }
 
 // readLoop feeds the protocol engine until the connection ends.
-func (w *wire) read() {
+func (w *wire) readLoop() {
 	buf := make([]byte, 0, readSize)
 	for {
 		n, err := w.rw.Read(buf[len(buf):cap(buf)])
@@ -266,7 +266,7 @@ func (w *wire) read() {
 			err = refusal
 		}
 		if err != nil {
-			w.over(err)
+			w.fail(err)
 			return
 		}
 		signal(w.changed)
@@ -276,7 +276,7 @@ func (w *wire) read() {
 
 // writeLoop writes the protocol engine's output. It sends an empty frame after half of the router's idle timeout without output
 // (part 2 §2.4.5).
-func (w *wire) write() {
+func (w *wire) writeLoop() {
 	var out []byte
 	written := time.Now()
 	for {
@@ -284,11 +284,11 @@ func (w *wire) write() {
 		w.conn.Prepare()
 		out, w.conn.Out = w.conn.Out, out[:0]
 		last := w.conn.CloseSent() || w.err != nil
-		silence := w.heartbeat / 2
+		silence := w.idleTimeout / 2
 		w.mu.Unlock()
 		if len(out) > 0 {
 			if _, err := w.rw.Write(out); err != nil {
-				w.over(err)
+				w.fail(err)
 				return
 			}
 			written = time.Now()
@@ -311,31 +311,31 @@ func (w *wire) write() {
 }
 
 // A frameHandler is the [amqp.Handler] that receives the router's frames.
-type engine struct{ *wire }
+type frameHandler struct{ *wire }
 
-func (g engine) Lock()   { g.mu.Lock() }
-func (g engine) Unlock() { g.mu.Unlock() }
+func (g frameHandler) Lock()   { g.mu.Lock() }
+func (g frameHandler) Unlock() { g.mu.Unlock() }
 
 // Flush does nothing: transfers are not batched.
-func (g engine) Flush() {}
+func (g frameHandler) Flush() {}
 
 // Follow does nothing.
-func (g engine) Follow(*amqp.Session) {}
+func (g frameHandler) Follow(*amqp.Session) {}
 
-func (g engine) RemoteOpen(o *amqp.Open) *amqp.Error {
-	g.heartbeat = time.Duration(o.IdleTimeout.V) * time.Millisecond
+func (g frameHandler) RemoteOpen(o *amqp.Open) *amqp.Error {
+	g.idleTimeout = time.Duration(o.IdleTimeout.V) * time.Millisecond
 	return nil
 }
 
-func (g engine) RemoteBegin(s *amqp.Session, _ *amqp.Begin) *amqp.Error {
+func (g frameHandler) RemoteBegin(s *amqp.Session, _ *amqp.Begin) *amqp.Error {
 	g.begun = g.begun || s == g.session
 	return nil
 }
 
 // RemoteAttach handles the reply to the client's attach, and refuses links that the router initiates. A reply without a terminus is
 // a refusal, whose reason follows in a detach (part 2 §2.6.3).
-func (g engine) RemoteAttach(l *amqp.Link, a *amqp.Attach) *amqp.Error {
-	e, ours := l.Owner.(*end)
+func (g frameHandler) RemoteAttach(l *amqp.Link, a *amqp.Attach) *amqp.Error {
+	e, ours := l.Owner.(*localLink)
 	switch {
 	case strings.HasPrefix(l.Name, autoLinkPrefix):
 	case !ours:
@@ -353,17 +353,17 @@ func (g engine) RemoteAttach(l *amqp.Link, a *amqp.Attach) *amqp.Error {
 const autoLinkPrefix = "qdlink."
 
 // LinkFlow and SessionFlow do nothing: await checks credit and windows after every read.
-func (g engine) LinkFlow(*amqp.Link, *amqp.Flow, uint32) {}
-func (g engine) SessionFlow(*amqp.Session)               {}
+func (g frameHandler) LinkFlow(*amqp.Link, *amqp.Flow, uint32) {}
+func (g frameHandler) SessionFlow(*amqp.Session)               {}
 
 // Transfer reassembles messages from transfer frames.
-func (g engine) Transfer(l *amqp.Link, t *amqp.Transfer, payload []byte) *amqp.Error {
-	e, ours := l.Owner.(*end)
+func (g frameHandler) Transfer(l *amqp.Link, t *amqp.Transfer, payload []byte) *amqp.Error {
+	e, ours := l.Owner.(*localLink)
 	if !ours {
 		return nil // sent before the router saw the refusal of the link
 	}
 	if e.payload == nil {
-		e.payload = make([]byte, 0, max(e.last, len(payload)))
+		e.payload = make([]byte, 0, max(e.sizeHint, len(payload)))
 	}
 	e.payload = append(e.payload, payload...)
 	if t.More && !t.Aborted {
@@ -377,22 +377,22 @@ func (g engine) Transfer(l *amqp.Link, t *amqp.Transfer, payload []byte) *amqp.E
 		l.Grant(1)
 		return nil
 	}
-	e.last = len(d.message) + len(d.message)/16
+	e.sizeHint = len(d.message) + len(d.message)/16
 	e.arrived = append(e.arrived, d)
 	return nil
 }
 
 // Disposition records the outcome of the newest request.
-func (g engine) Disposition(s *amqp.Session, d *amqp.Disposition) {
+func (g frameHandler) Disposition(s *amqp.Session, d *amqp.Disposition) {
 	first, last := amqp.Serial(d.First), amqp.Serial(d.Last.Or(d.First))
-	if s != g.session || d.Role != amqp.RoleReceiver || g.sent.Before(first) || last.Before(g.sent) {
+	if s != g.session || d.Role != amqp.RoleReceiver || g.lastID.Before(first) || last.Before(g.lastID) {
 		return
 	}
 	switch code, _ := amqp.StateCode(d.State); code {
 	case amqp.CodeAccepted, amqp.CodeRejected, amqp.CodeReleased, amqp.CodeModified:
 		g.outcome = d.State.Clone()
 		if !d.Settled {
-			s.Dispose(amqp.RoleSender, g.sent, g.sent, true, g.outcome)
+			s.Dispose(amqp.RoleSender, g.lastID, g.lastID, true, g.outcome)
 		}
 	default:
 		if d.Settled { // settled without an outcome
@@ -402,27 +402,27 @@ func (g engine) Disposition(s *amqp.Session, d *amqp.Disposition) {
 }
 
 // LinkFailed records that the protocol engine has closed a link because of an error.
-func (g engine) LinkFailed(l *amqp.Link, err *amqp.Error) {
-	if e, ours := l.Owner.(*end); ours {
-		e.err = &ending{link: true, reason: err}
+func (g frameHandler) LinkFailed(l *amqp.Link, err *amqp.Error) {
+	if e, ours := l.Owner.(*localLink); ours {
+		e.err = &remoteCloseError{link: true, reason: err}
 	}
 }
 
-func (g engine) RemoteDetach(l *amqp.Link, d *amqp.Detach) {
-	if e, ours := l.Owner.(*end); ours {
-		e.err = &ending{link: true, reason: d.Error.Clone()}
+func (g frameHandler) RemoteDetach(l *amqp.Link, d *amqp.Detach) {
+	if e, ours := l.Owner.(*localLink); ours {
+		e.err = &remoteCloseError{link: true, reason: d.Error.Clone()}
 	}
 	l.Detach(d.Closed, nil)
 }
 
-func (g engine) RemoteEnd(s *amqp.Session, e *amqp.End) {
+func (g frameHandler) RemoteEnd(s *amqp.Session, e *amqp.End) {
 	if s == g.session && g.err == nil {
-		g.err = fmt.Errorf("session %v", &ending{reason: e.Error})
+		g.err = fmt.Errorf("session %v", &remoteCloseError{reason: e.Error})
 	}
 }
 
-func (g engine) RemoteClose(c *amqp.Close) {
+func (g frameHandler) RemoteClose(c *amqp.Close) {
 	if g.err == nil {
-		g.err = &ending{reason: c.Error.Clone()}
+		g.err = &remoteCloseError{reason: c.Error.Clone()}
 	}
 }

@@ -11,7 +11,7 @@ import (
 // Where a router expects brokers it begins sessions and attaches links to whoever
 // connects. A tool works there as anywhere, and refuses what it is not: a link to a
 // container. That of an autolink waits.
-func TestTakenForAContainer(t *testing.T) {
+func TestRouterInitiatedLinks(t *testing.T) {
 	p := startPeer(t, &peer{links: []string{"qdlink.aBc", "routed", "qdlink.dEf", "another"}})
 	conn := dial(t, Options{URL: p.url(SchemeAMQP), Timeout: long})
 	agent, err := conn.Open(context.Background(), "$management")

@@ -51,18 +51,18 @@ func NewFlags() *pflag.FlagSet {
 }
 
 // addedAnnotation marks a flag that 1.19 does not have: see the package comment.
-const added = "added"
+const addedAnnotation = "added"
 
 // MarkAdded marks flags that 1.19 does not have, so that they do not compete for abbreviations.
 func MarkAdded(flags *pflag.FlagSet, names ...string) {
 	for _, name := range names {
 		// SetAnnotation fails only for an unknown flag, a mistake that the help text would reveal.
-		_ = flags.SetAnnotation(name, added, nil)
+		_ = flags.SetAnnotation(name, addedAnnotation, nil)
 	}
 }
 
 func isAdded(flag *pflag.Flag) bool {
-	_, ok := flag.Annotations[added]
+	_, ok := flag.Annotations[addedAnnotation]
 	return ok
 }
 
@@ -131,26 +131,26 @@ var ErrDataLost = errors.New("data is lost")
 
 // Exit statuses (MG 11.5).
 const (
-	exitOK    = 0
-	exitError = 1
-	exitUsage = 2
-	exitLost  = 3
+	exitOK       = 0
+	exitError    = 1
+	exitUsage    = 2
+	exitDataLost = 3
 )
 
 // outputBufferSize is the size of the stdout buffer. A report may have several megabytes.
-const outputSize = 64 << 10
+const outputBufferSize = 64 << 10
 
 // Main runs the command with the arguments that follow the program's name, and returns the exit status. A failure to write the
 // output is an error too, and is reported on stderr.
 func (c *Command) Main(args []string, s Streams) int {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
-	out := bufio.NewWriterSize(s.Out, outputSize)
+	out := bufio.NewWriterSize(s.Out, outputBufferSize)
 	s.Out = escapingWriter{out}
 	if c.RawOutput {
 		s.Out = out
 	}
-	status := c.main(ctx, args, s, out)
+	status := c.execute(ctx, args, s, out)
 	if err := out.Flush(); err != nil {
 		fmt.Fprintf(s.Err, "%s: %s\n", client.Class(err), err)
 		return exitError
@@ -158,9 +158,9 @@ func (c *Command) Main(args []string, s Streams) int {
 	return status
 }
 
-func (c *Command) main(ctx context.Context, args []string, s Streams, out *bufio.Writer) int {
+func (c *Command) execute(ctx context.Context, args []string, s Streams, out *bufio.Writer) int {
 	groups, shell := c.allGroups()
-	layout := layout{name: c.Name, intro: c.Intro, groups: groups}
+	layout := helpLayout{name: c.Name, intro: c.Intro, groups: groups}
 
 	cmd := &cobra.Command{
 		Use:           c.Name,
@@ -170,7 +170,7 @@ func (c *Command) main(ctx context.Context, args []string, s Streams, out *bufio
 		SilenceUsage:  true,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if cmd.Flag("completion").Changed {
-				return printCompletion(cmd, *shell, out)
+				return WriteCompletionScript(cmd, *shell, out)
 			}
 			return c.Run(cmd.Context(), args, s)
 		},
@@ -186,7 +186,7 @@ func (c *Command) main(ctx context.Context, args []string, s Streams, out *bufio
 	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return flagError(err) })
 
 	c.addCompletions(cmd)
-	if asksForCompletion(args) {
+	if IsCompletionRequest(args) {
 		// Shells show usage texts verbatim, so remove the back quotes.
 		cmd.Flags().VisitAll(func(flag *pflag.Flag) { _, flag.Usage = pflag.UnquoteUsage(flag) })
 		cmd.SetArgs(args)
@@ -195,7 +195,7 @@ func (c *Command) main(ctx context.Context, args []string, s Streams, out *bufio
 		}
 		return exitOK
 	}
-	exact, err := expand(layout.groups, c.Arguments, args)
+	exact, err := normalizeArgs(layout.groups, c.Arguments, args)
 	if err == nil {
 		cmd.SetArgs(exact)
 		err = cmd.ExecuteContext(ctx)
@@ -209,7 +209,7 @@ func (c *Command) main(ctx context.Context, args []string, s Streams, out *bufio
 		fmt.Fprintf(s.Err, "%s%s: error: %s\n", layout.usage(), c.Name, safetext.EscapeLines(safetext.RedactURLs(usage.Error())))
 		return exitUsage
 	case errors.Is(err, ErrDataLost):
-		return exitLost
+		return exitDataLost
 	case errors.Is(err, ErrFound):
 	case ctx.Err() != nil:
 		fmt.Fprintln(out)
@@ -225,7 +225,7 @@ func (c *Command) allGroups() (groups []Group, shell *string) {
 	general := NewFlags()
 	general.BoolP("help", "h", false, "show this help message and exit")
 	general.Bool("version", false, "show the version of this program and exit")
-	shell = general.String("completion", "", "print the completion script for `SHELL`: "+strings.Join(shells, ", "))
+	shell = general.String("completion", "", "print the completion script for `SHELL`: "+strings.Join(Shells, ", "))
 	MarkAdded(general, "completion")
 	return slices.Concat([]Group{{Flags: general}}, c.Groups), shell
 }
@@ -240,14 +240,14 @@ func OS() Streams {
 			return columns, lines
 		}
 		if term.IsTerminal(int(os.Stdin.Fd())) {
-			s.Keys = keys
+			s.Keys = readKeys
 		}
 	}
 	return s
 }
 
 // readKeys implements Streams.Keys for the process's stdin. Its goroutine runs until the process exits.
-func keys() (<-chan byte, func()) {
+func readKeys() (<-chan byte, func()) {
 	in := int(os.Stdin.Fd())
 	before, err := term.MakeRaw(in)
 	if err != nil {

@@ -35,7 +35,7 @@ func testGroups() []Group {
 	return []Group{{Flags: general}, {Title: "Kind", Exclusive: true, Flags: kind}, {Title: "Other", Flags: other}}
 }
 
-func TestExpand(t *testing.T) {
+func TestNormalizeArgs(t *testing.T) {
 	for _, tt := range []struct{ args, want string }{
 		{"", "--"},
 		{"-b x", "--bus=x --"},
@@ -66,7 +66,7 @@ func TestExpand(t *testing.T) {
 		{"-b x --version --indent", "--bus=x --version"},
 		{"--stdin create", "--stdin -- create"},
 	} {
-		got, err := expand(testGroups(), true, strings.Fields(tt.args))
+		got, err := normalizeArgs(testGroups(), true, strings.Fields(tt.args))
 		if err != nil || strings.Join(got, " ") != tt.want {
 			t.Errorf("%s: %q, %v; want %q", tt.args, strings.Join(got, " "), err, tt.want)
 		}
@@ -84,7 +84,7 @@ func TestNewOptionsLeaveAbbreviations(t *testing.T) {
 		"--conf":     "--conflict --",
 		"--conflict": "--conflict --",
 	} {
-		got, err := expand(groups, true, []string{args})
+		got, err := normalizeArgs(groups, true, []string{args})
 		if err != nil || strings.Join(got, " ") != want {
 			t.Errorf("%s: %q, %v; want %q", args, strings.Join(got, " "), err, want)
 		}
@@ -92,14 +92,14 @@ func TestNewOptionsLeaveAbbreviations(t *testing.T) {
 }
 
 // A word with a blank in it is no option, even if it starts like one.
-func TestExpandTakesWordsWithBlanksForArguments(t *testing.T) {
-	got, err := expand(testGroups(), true, []string{"--name", "-x y", "-a b", ""})
+func TestWordWithSpaceIsAnArgument(t *testing.T) {
+	got, err := normalizeArgs(testGroups(), true, []string{"--name", "-x y", "-a b", ""})
 	if want := []string{"--name=-x y", "--", "-a b", ""}; err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("%q, %v; want %q", got, err, want)
 	}
 }
 
-func TestExpandRefuses(t *testing.T) {
+func TestNormalizeArgsErrors(t *testing.T) {
 	for _, tt := range []struct{ args, want string }{
 		{"-b", "argument -b/--bus: expected one argument"},
 		{"--name --stdin", "argument --name: expected one argument"},
@@ -113,13 +113,13 @@ func TestExpandRefuses(t *testing.T) {
 		{"-c --all-entities", "argument --all-entities: not allowed with argument -c/--connections"},
 		{"-gc", "argument -c/--connections: not allowed with argument -g/--general"},
 	} {
-		_, err := expand(testGroups(), true, strings.Fields(tt.args))
+		_, err := normalizeArgs(testGroups(), true, strings.Fields(tt.args))
 		var usage UsageError
 		if !errors.As(err, &usage) || err.Error() != tt.want {
 			t.Errorf("%s: %v, want %s", tt.args, err, tt.want)
 		}
 	}
-	_, err := expand(testGroups(), false, []string{"a", "-v", "--x", "c"})
+	_, err := normalizeArgs(testGroups(), false, []string{"a", "-v", "--x", "c"})
 	if want := "unrecognized arguments: a --x c"; err == nil || err.Error() != want {
 		t.Errorf("without arguments: %v, want %s", err, want)
 	}

@@ -11,11 +11,11 @@ import (
 )
 
 // Shells are the values that --completion accepts.
-var shells = []string{"bash", "zsh", "fish"}
+var Shells = []string{"bash", "zsh", "fish"}
 
 // bashCompletionShim replaces the one function of the bash-completion package that cobra's script needs. Unlike bash, it does not
 // split words at = and :.
-const bashWords = `# Fallback for systems without the bash-completion package.
+const bashCompletionShim = `# Fallback for systems without the bash-completion package.
 if ! declare -F _get_comp_words_by_ref >/dev/null; then
 _get_comp_words_by_ref() {
     local line=${COMP_LINE:0:COMP_POINT}
@@ -32,10 +32,10 @@ fi
 
 // WriteCompletionScript writes the completion script of cmd for a shell. The script gets its candidates by running the program with
 // a hidden argument: see IsCompletionRequest.
-func printCompletion(cmd *cobra.Command, shell string, out io.Writer) error {
+func WriteCompletionScript(cmd *cobra.Command, shell string, out io.Writer) error {
 	switch shell {
 	case "bash":
-		if _, err := io.WriteString(out, bashWords); err != nil {
+		if _, err := io.WriteString(out, bashCompletionShim); err != nil {
 			return err
 		}
 		return cmd.GenBashCompletionV2(out, true)
@@ -44,22 +44,22 @@ func printCompletion(cmd *cobra.Command, shell string, out io.Writer) error {
 	case "fish":
 		return cmd.GenFishCompletion(out, true)
 	}
-	return UsageError(fmt.Sprintf("argument --completion: invalid choice: %s (choose from '%s')", quote(shell), strings.Join(shells, "', '")))
+	return UsageError(fmt.Sprintf("argument --completion: invalid choice: %s (choose from '%s')", quote(shell), strings.Join(Shells, "', '")))
 }
 
 // IsCompletionRequest reports whether a completion script is running the program. The remaining arguments are then an unfinished
 // command line, which goes to cobra unchanged.
-func asksForCompletion(args []string) bool {
+func IsCompletionRequest(args []string) bool {
 	return len(args) > 0 && (args[0] == cobra.ShellCompRequestCmd || args[0] == cobra.ShellCompNoDescRequestCmd)
 }
 
 // fileAnnotation marks a flag whose value is a file name.
-const file = "file"
+const fileAnnotation = "file"
 
 func markFiles(flags *pflag.FlagSet, names ...string) {
 	for _, name := range names {
 		// SetAnnotation fails only for an unknown flag, a mistake that the help text would reveal.
-		_ = flags.SetAnnotation(name, file, nil)
+		_ = flags.SetAnnotation(name, fileAnnotation, nil)
 	}
 }
 
@@ -73,13 +73,13 @@ func (c *Command) addCompletions(cmd *cobra.Command) {
 		return c.First, cobra.ShellCompDirectiveNoFileComp
 	}
 	cmd.Flags().VisitAll(func(flag *pflag.Flag) {
-		_, isFile := flag.Annotations[file]
+		_, isFile := flag.Annotations[fileAnnotation]
 		if isFile || takesNoValue(flag) {
 			return
 		}
 		values := c.Values[flag.Name]
 		if flag.Name == "completion" {
-			values = slices.Clone(shells)
+			values = slices.Clone(Shells)
 		}
 		// Registration fails only for an unknown flag or a duplicate.
 		_ = cmd.RegisterFlagCompletionFunc(flag.Name, cobra.FixedCompletions(values, cobra.ShellCompDirectiveNoFileComp))

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func completed(args ...string) (status int, out, errs string) {
+func runCompletion(args ...string) (status int, out, errs string) {
 	c := &Command{
 		Name: "tool", Version: "1", Arguments: true, First: []string{"QUERY", "READ"},
 		Values: map[string][]string{"name": {"alpha", "beta"}},
@@ -30,7 +30,7 @@ func TestCompletion(t *testing.T) {
 		{[]string{"--completion", ""}, "bash zsh fish :4"},
 		{[]string{"--ssl-password-f"}, "--ssl-password-file :4"},
 	} {
-		status, out, _ := completed(append([]string{"__complete"}, tt.args...)...)
+		status, out, _ := runCompletion(append([]string{"__complete"}, tt.args...)...)
 		var got []string
 		for line := range strings.Lines(out) {
 			word, _, _ := strings.Cut(strings.TrimSpace(line), "\t")
@@ -44,7 +44,7 @@ func TestCompletion(t *testing.T) {
 
 // Descriptions are text: the quotes that mark the name of a value are not shown.
 func TestCompletionDescribes(t *testing.T) {
-	_, out, _ := completed("__complete", "--ssl-password-f")
+	_, out, _ := runCompletion("__complete", "--ssl-password-f")
 	if _, text, _ := strings.Cut(out, "\t"); text == "" || strings.Contains(out, "`") {
 		t.Errorf("described as %q", out)
 	}
@@ -56,7 +56,7 @@ func TestBashWithoutItsCompletionPackage(t *testing.T) {
 	if err != nil {
 		t.Fatal("no bash, which the project's own scripts need")
 	}
-	_, script, _ := completed("--completion", "bash")
+	_, script, _ := runCompletion("--completion", "bash")
 	for line, want := range map[string]string{
 		"tool --na":     "--name",
 		"tool --name=b": "beta",
@@ -83,8 +83,8 @@ echo "${COMPREPLY[@]}"
 }
 
 func TestCompletionScripts(t *testing.T) {
-	for _, shell := range shells {
-		status, out, errs := completed("--completion", shell)
+	for _, shell := range Shells {
+		status, out, errs := runCompletion("--completion", shell)
 		if status != 0 || !strings.Contains(out, "tool") || errs != "" {
 			t.Errorf("%s: status %d, stderr %q, stdout %q", shell, status, errs, out)
 		}
@@ -97,7 +97,7 @@ func TestCompletionScripts(t *testing.T) {
 			t.Errorf("%s -n: %v\n%s", shell, err, said)
 		}
 	}
-	status, _, errs := completed("--completion=csh")
+	status, _, errs := runCompletion("--completion=csh")
 	if want := "tool: error: argument --completion: invalid choice: 'csh' (choose from 'bash', 'zsh', 'fish')\n"; status != 2 || !strings.HasSuffix(errs, want) {
 		t.Errorf("csh: status %d, stderr %q; want 2, %q", status, errs, want)
 	}

@@ -70,7 +70,7 @@ func (c *Connection) TargetFlags(f *pflag.FlagSet) {
 
 // Dial connects to the router, and returns the connection and the address of the agent to query.
 func (c *Connection) Dial(ctx context.Context) (*client.Conn, string, error) {
-	opts, err := c.options()
+	opts, err := c.clientOptions()
 	if err != nil {
 		return nil, "", err
 	}
@@ -81,7 +81,7 @@ func (c *Connection) Dial(ctx context.Context) (*client.Conn, string, error) {
 	return conn, opts.URL.AgentAddress(c.Router, c.EdgeRouter), err
 }
 
-func (c *Connection) options() (client.Options, error) {
+func (c *Connection) clientOptions() (client.Options, error) {
 	u, err := client.ParseURL(c.bus)
 	if err != nil {
 		return client.Options{}, err
@@ -99,8 +99,8 @@ func (c *Connection) options() (client.Options, error) {
 		TrustFile:      c.trustFile,
 		SkipHostVerify: c.skipHostVerify,
 		Mechanisms:     strings.Fields(c.mechanisms),
-		User:           first(c.user, u.User),
-		Password:       first(c.userPassword, u.Password),
+		User:           firstNonEmpty(c.user, u.User),
+		Password:       firstNonEmpty(c.userPassword, u.Password),
 	}
 	if err := readPassword(&opts.KeyPassword, c.keyPasswordFile); err != nil {
 		return client.Options{}, err
@@ -108,7 +108,7 @@ func (c *Connection) options() (client.Options, error) {
 	return opts, readPassword(&opts.Password, c.userPasswordFile)
 }
 
-func first(a, b string) string {
+func firstNonEmpty(a, b string) string {
 	if a != "" {
 		return a
 	}

@@ -45,7 +45,7 @@ func TestConnectionOptions(t *testing.T) {
 		if err := c.Flags().Parse(tt.args); err != nil {
 			t.Fatal(err)
 		}
-		got, err := c.options()
+		got, err := c.clientOptions()
 		if got.Mechanisms != nil && len(got.Mechanisms) == 0 {
 			got.Mechanisms = nil
 		}
@@ -65,7 +65,7 @@ func TestConnectionOptionsRefused(t *testing.T) {
 		if err := c.Flags().Parse([]string{tt.arg}); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := c.options(); err == nil || client.Class(err) != tt.class {
+		if _, err := c.clientOptions(); err == nil || client.Class(err) != tt.class {
 			t.Errorf("%s: %v, want class %s", tt.arg, err, tt.class)
 		}
 	}

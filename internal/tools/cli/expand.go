@@ -11,22 +11,22 @@ import (
 )
 
 // A token is one classified word of the command line.
-type word struct {
-	text  string
-	flag  *pflag.Flag // the option that the word names, or nil
-	name  string      // the option as typed, for error messages
-	value string      // the value attached to the option, as in --name=value or -nvalue
-	has   bool
-	kind  wordKind
+type token struct {
+	text     string
+	flag     *pflag.Flag // the option that the word names, or nil
+	name     string      // the option as typed, for error messages
+	value    string      // the value attached to the option, as in --name=value or -nvalue
+	hasValue bool
+	kind     tokenKind
 }
 
-type wordKind uint8
+type tokenKind uint8
 
 const (
-	argument wordKind = iota // may also be the value of the preceding option
-	option
-	unknown    // looks like an option, but matches none
-	terminator // the first "--"
+	tokenArgument tokenKind = iota // may also be the value of the preceding option
+	tokenOption
+	tokenUnknown    // looks like an option, but matches none
+	tokenTerminator // the first "--"
 )
 
 // negativeNumber matches words that start like an option but are values.
@@ -34,8 +34,8 @@ var negativeNumber = regexp.MustCompile(`^-(\d+|\d*\.\d+)$`)
 
 // normalizeArgs rewrites a command line as full option names, "--" and the arguments. It stops at --help and --version, which make
 // the rest irrelevant.
-func expand(groups []Group, arguments bool, args []string) ([]string, error) {
-	words, err := classify(groups, args)
+func normalizeArgs(groups []Group, arguments bool, args []string) ([]string, error) {
+	words, err := classifyArgs(groups, args)
 	if err != nil {
 		return nil, err
 	}
@@ -43,27 +43,27 @@ func expand(groups []Group, arguments bool, args []string) ([]string, error) {
 	var seen []*pflag.Flag
 	for i := 0; i < len(words); i++ {
 		w := words[i]
-		if w.kind != option {
-			if w.kind != terminator {
+		if w.kind != tokenOption {
+			if w.kind != tokenTerminator {
 				rest = append(rest, w.text)
 			}
 			continue
 		}
-		for takesNoValue(w.flag) && w.has {
+		for takesNoValue(w.flag) && w.hasValue {
 			// Bundled short options, as in -lv.
 			next := lookupShort(groups, w.value)
 			if strings.HasPrefix(w.name, "--") || next == nil {
-				return nil, UsageError(fmt.Sprintf("argument %s: ignored explicit argument %s", display(w.flag), quote(w.value)))
+				return nil, UsageError(fmt.Sprintf("argument %s: ignored explicit argument %s", displayName(w.flag), quote(w.value)))
 			}
-			if seen, err = take(groups, seen, w.flag); err != nil {
+			if seen, err = recordOption(groups, seen, w.flag); err != nil {
 				return nil, err
 			}
 			exact = append(exact, "--"+w.flag.Name)
 			w.flag, w.name = next, "-"+next.Shorthand
 			w.value = w.value[1:]
-			w.has = w.value != ""
+			w.hasValue = w.value != ""
 		}
-		if seen, err = take(groups, seen, w.flag); err != nil {
+		if seen, err = recordOption(groups, seen, w.flag); err != nil {
 			return nil, err
 		}
 		switch {
@@ -73,11 +73,11 @@ func expand(groups []Group, arguments bool, args []string) ([]string, error) {
 				return exact, nil
 			}
 			continue
-		case !w.has && i+1 < len(words) && words[i+1].kind == argument:
+		case !w.hasValue && i+1 < len(words) && words[i+1].kind == tokenArgument:
 			i++
 			w.value = words[i].text
-		case !w.has:
-			return nil, UsageError(fmt.Sprintf("argument %s: expected one argument", display(w.flag)))
+		case !w.hasValue:
+			return nil, UsageError(fmt.Sprintf("argument %s: expected one argument", displayName(w.flag)))
 		}
 		exact = append(exact, "--"+w.flag.Name+"="+w.value)
 	}
@@ -88,18 +88,18 @@ func expand(groups []Group, arguments bool, args []string) ([]string, error) {
 }
 
 // classifyArgs determines for each word, regardless of its neighbours, which option it names, if any.
-func classify(groups []Group, args []string) ([]word, error) {
-	words := make([]word, len(args))
+func classifyArgs(groups []Group, args []string) ([]token, error) {
+	words := make([]token, len(args))
 	for i, text := range args {
 		words[i].text = text
 		if text == "--" {
-			words[i].kind = terminator
+			words[i].kind = tokenTerminator
 			for j := i + 1; j < len(args); j++ {
 				words[j].text = args[j]
 			}
 			return words, nil
 		}
-		w, err := classifyWord(groups, text)
+		w, err := classifyArg(groups, text)
 		if err != nil {
 			return nil, err
 		}
@@ -108,8 +108,8 @@ func classify(groups []Group, args []string) ([]word, error) {
 	return words, nil
 }
 
-func classifyWord(groups []Group, text string) (word, error) {
-	w := word{text: text}
+func classifyArg(groups []Group, text string) (token, error) {
+	w := token{text: text}
 	if len(text) < 2 || text[0] != '-' {
 		return w, nil
 	}
@@ -131,22 +131,22 @@ func classifyWord(groups []Group, text string) (word, error) {
 		}
 		return w, UsageError(fmt.Sprintf("ambiguous option: %s could match %s", text, strings.Join(names, ", ")))
 	case len(matches) == 1:
-		return word{text, matches[0], name, value, has, option}, nil
+		return token{text, matches[0], name, value, has, tokenOption}, nil
 	case !negativeNumber.MatchString(text) && !strings.Contains(text, " "):
-		w.kind = unknown
+		w.kind = tokenUnknown
 	}
 	return w, nil
 }
 
 // recordOption appends flag to seen. It fails if seen contains another option of the same exclusive group.
-func take(groups []Group, seen []*pflag.Flag, flag *pflag.Flag) ([]*pflag.Flag, error) {
+func recordOption(groups []Group, seen []*pflag.Flag, flag *pflag.Flag) ([]*pflag.Flag, error) {
 	for _, g := range groups {
 		if !g.Exclusive || g.Flags.Lookup(flag.Name) == nil {
 			continue
 		}
-		for _, other := range members(g.Flags) {
+		for _, other := range flagsOf(g.Flags) {
 			if other != flag && slices.Contains(seen, other) {
-				return nil, UsageError(fmt.Sprintf("argument %s: not allowed with argument %s", display(flag), display(other)))
+				return nil, UsageError(fmt.Sprintf("argument %s: not allowed with argument %s", displayName(flag), displayName(other)))
 			}
 		}
 	}
@@ -154,10 +154,10 @@ func take(groups []Group, seen []*pflag.Flag, flag *pflag.Flag) ([]*pflag.Flag, 
 }
 
 // allFlags yields every flag, group by group.
-func flags(groups []Group) func(func(*pflag.Flag) bool) {
+func allFlags(groups []Group) func(func(*pflag.Flag) bool) {
 	return func(yield func(*pflag.Flag) bool) {
 		for _, g := range groups {
-			for _, flag := range members(g.Flags) {
+			for _, flag := range flagsOf(g.Flags) {
 				if !yield(flag) {
 					return
 				}
@@ -166,7 +166,7 @@ func flags(groups []Group) func(func(*pflag.Flag) bool) {
 	}
 }
 
-func members(set *pflag.FlagSet) []*pflag.Flag {
+func flagsOf(set *pflag.FlagSet) []*pflag.Flag {
 	var list []*pflag.Flag
 	set.VisitAll(func(flag *pflag.Flag) { list = append(list, flag) })
 	return list
@@ -176,7 +176,7 @@ func members(set *pflag.FlagSet) []*pflag.Flag {
 // only if no older flag does.
 func lookupLong(groups []Group, name string) []*pflag.Flag {
 	var old, added []*pflag.Flag
-	for flag := range flags(groups) {
+	for flag := range allFlags(groups) {
 		switch {
 		case flag.Name == name:
 			return []*pflag.Flag{flag}
@@ -195,7 +195,7 @@ func lookupLong(groups []Group, name string) []*pflag.Flag {
 
 // lookupShort returns the flag whose shorthand is the first letter of text.
 func lookupShort(groups []Group, text string) *pflag.Flag {
-	for flag := range flags(groups) {
+	for flag := range allFlags(groups) {
 		if flag.Shorthand != "" && strings.HasPrefix(text, flag.Shorthand) {
 			return flag
 		}
@@ -206,7 +206,7 @@ func lookupShort(groups []Group, text string) *pflag.Flag {
 func takesNoValue(flag *pflag.Flag) bool { return flag.NoOptDefVal != "" }
 
 // displayName formats a flag's names for error messages: -b/--bus.
-func display(flag *pflag.Flag) string {
+func displayName(flag *pflag.Flag) string {
 	if flag.Shorthand != "" {
 		return "-" + flag.Shorthand + "/--" + flag.Name
 	}
@@ -220,7 +220,7 @@ func flagError(err error) error {
 		return UsageError(err.Error())
 	}
 	flag := invalid.GetFlag()
-	return UsageError(fmt.Sprintf("argument %s: invalid %s value: %s", display(flag), flag.Value.Type(), quote(invalid.GetValue())))
+	return UsageError(fmt.Sprintf("argument %s: invalid %s value: %s", displayName(flag), flag.Value.Type(), quote(invalid.GetValue())))
 }
 
 // quote quotes text as 1.19's error messages do.

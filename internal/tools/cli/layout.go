@@ -8,7 +8,7 @@ import (
 )
 
 // A helpLayout formats the usage and the help text in the columns that 1.19 uses.
-type layout struct {
+type helpLayout struct {
 	name   string
 	intro  string
 	groups []Group
@@ -20,12 +20,12 @@ const (
 )
 
 // usage returns the synopsis, including its final newline.
-func (l layout) usage() string {
+func (l helpLayout) usage() string {
 	const prefix = "usage: "
 	indent := strings.Repeat(" ", len(prefix)+len(l.name)+1)
 	var b strings.Builder
 	line := prefix + l.name
-	for i, part := range l.parts() {
+	for i, part := range l.usageParts() {
 		if len(line)+1+len(part) > textWidth && i > 0 {
 			b.WriteString(line + "\n")
 			line = indent + part
@@ -63,7 +63,7 @@ func (c *Command) Sections() []Section {
 				sections = append(sections, Section{Title: g.Title, Intro: g.Intro})
 			}
 			s := &sections[len(sections)-1]
-			for _, flag := range members(g.Flags) {
+			for _, flag := range flagsOf(g.Flags) {
 				value, usage := pflag.UnquoteUsage(flag)
 				if takesNoValue(flag) {
 					value = ""
@@ -78,15 +78,15 @@ func (c *Command) Sections() []Section {
 // Usage returns the synopsis that is printed before a usage error.
 func (c *Command) Usage() string {
 	groups, _ := c.allGroups()
-	return layout{name: c.Name, groups: groups}.usage()
+	return helpLayout{name: c.Name, groups: groups}.usage()
 }
 
 // usageParts returns the pieces of the synopsis. Lines break only between them.
-func (l layout) parts() []string {
+func (l helpLayout) usageParts() []string {
 	var parts []string
 	for _, g := range l.groups {
 		var group []string
-		for _, flag := range members(g.Flags) {
+		for _, flag := range flagsOf(g.Flags) {
 			name := "--" + flag.Name
 			if flag.Shorthand != "" {
 				name = "-" + flag.Shorthand
@@ -118,7 +118,7 @@ func withValue(name string, flag *pflag.Flag) string {
 }
 
 // help returns the text of --help.
-func (l layout) help() string {
+func (l helpLayout) help() string {
 	var b strings.Builder
 	b.WriteString(l.usage())
 	if l.intro != "" {
@@ -146,7 +146,7 @@ func (l layout) help() string {
 }
 
 func writeFlags(b *strings.Builder, set *pflag.FlagSet) {
-	for _, flag := range members(set) {
+	for _, flag := range flagsOf(set) {
 		left := "  " + withValue("--"+flag.Name, flag)
 		if flag.Shorthand != "" {
 			left = "  " + withValue("-"+flag.Shorthand, flag) + "," + left[1:]

@@ -11,22 +11,22 @@ import (
 )
 
 func main() {
-	if err := write("."); err != nil {
+	if err := writeDocs("."); err != nil {
 		fmt.Fprintln(os.Stderr, "docgen:", err)
 		os.Exit(1)
 	}
 }
 
 // generatedDirs are the directories that contain only generated files.
-var folders = []string{"docs/reference", "docs/man"}
+var generatedDirs = []string{"docs/reference", "docs/man"}
 
 // writeDocs replaces the generated directories below root.
-func write(root string) error {
+func writeDocs(root string) error {
 	files, err := generate(root)
 	if err != nil {
 		return err
 	}
-	for _, folder := range folders {
+	for _, folder := range generatedDirs {
 		if err := os.RemoveAll(filepath.Join(root, folder)); err != nil {
 			return err
 		}
@@ -51,7 +51,7 @@ func generate(root string) (map[string]string, error) {
 	if err != nil {
 		return nil, fmt.Errorf("qdrouterd --help: %w", err)
 	}
-	files := reference()
+	files := referencePages()
 	for name, page := range manPages(string(usage)) {
 		files["docs/man/"+name] = page
 	}

@@ -23,7 +23,7 @@ func TestDocumentsAreUpToDate(t *testing.T) {
 			t.Errorf("%s is not up to date (%v): run make docs", name, err)
 		}
 	}
-	for _, folder := range folders {
+	for _, folder := range generatedDirs {
 		present, err := filepath.Glob(filepath.Join(root, folder, "*"))
 		if err != nil {
 			t.Fatal(err)
@@ -37,7 +37,7 @@ func TestDocumentsAreUpToDate(t *testing.T) {
 }
 
 func TestEveryAttributeHasARow(t *testing.T) {
-	pages := reference()
+	pages := referencePages()
 	for _, typ := range config.Types() {
 		page := pages["docs/reference/"+pageName(typ)]
 		for _, a := range typ.AllAttributes() {
@@ -55,7 +55,7 @@ func TestEveryAttributeHasARow(t *testing.T) {
 }
 
 func TestEveryOperationHasARow(t *testing.T) {
-	page := operations()
+	page := operationsPage()
 	for _, typ := range config.Types() {
 		for _, op := range typ.Operations {
 			if !strings.Contains(page, "\n| "+op+" |") {

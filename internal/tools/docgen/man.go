@@ -57,7 +57,7 @@ addresses that have a queue.`)
 	r.paragraph(`Without a configuration file it runs as a standalone router that listens on localhost only.`)
 	r.section("OPTIONS")
 	for _, o := range routerOptions(usage) {
-		r.item(o.term, sentence(o.text)+".")
+		r.item(o.term, capitalize(o.text)+".")
 	}
 	r.section("SIGNALS")
 	r.item("SIGTERM, SIGQUIT, SIGINT", "Stop the router.")
@@ -99,14 +99,14 @@ func commandOptions(r *roff, c *cli.Command) {
 			if o.Value != "" {
 				term += " " + o.Value
 			}
-			r.item(term, sentence(o.Usage)+".")
+			r.item(term, capitalize(o.Usage)+".")
 		}
 	}
 	r.paragraph("A long option may be abbreviated to any unique prefix.")
 }
 
 // toolFooter adds the EXIT STATUS and SEE ALSO sections of a tool that connects to a router.
-func toolEnd(r *roff, see ...string) {
+func toolFooter(r *roff, see ...string) {
 	r.section("EXIT STATUS")
 	r.item("0", "Success.")
 	r.item("1", "The router was unreachable or refused the request; the reason is on standard output. Also after an interrupt.")
@@ -129,7 +129,7 @@ as keys. With --watch each document is one line, and each entity has the rates o
 "perSecond".`)
 	r.section("EXAMPLES")
 	r.verbatim("qdstat -b 127.0.0.1:5672 -c\nqdstat -l --watch 2\nqdstat --all-routers -a --json")
-	toolEnd(r, "qdmanage(8)", "qdrouterd(8)")
+	toolFooter(r, "qdmanage(8)", "qdrouterd(8)")
 	return r.String()
 }
 
@@ -142,7 +142,7 @@ func qdmanagePage(c *cli.Command) string {
 given as NAME=VALUE arguments or, with --stdin, as a JSON map or a list of maps.`)
 	r.section("OPERATIONS")
 	for _, op := range operationTexts {
-		r.item(op.name, sentence(op.text)+".")
+		r.item(op.name, capitalize(op.text)+".")
 	}
 	commandOptions(r, c)
 	r.section("EXAMPLES")
@@ -152,7 +152,7 @@ qdmanage update --type log --name log/SERVER enable=debug+
 qdmanage update --type connection --identity 7 adminStatus=deleted
 qdmanage browse --name orders count=3
 qdmanage move --name orders to=archive`)
-	toolEnd(r, "qdstat(8)", "qdrouterd.conf(5)")
+	toolFooter(r, "qdstat(8)", "qdrouterd.conf(5)")
 	return r.String()
 }
 
@@ -170,7 +170,7 @@ result but messages are, or may be, lost. See docs/backup.md.`)
 	r.section("EXAMPLES")
 	r.verbatim("qdcluster 10.0.0.1\nqdcluster 10.0.0.1 --transfer Router.B\nqdcluster 10.0.0.3 --recover\nqdcluster store --check /var/lib/qdrouterd\n" +
 		"qdcluster 10.0.0.1 --backup queues.backup\nqdcluster store --restore queues.backup --into /var/lib/qdrouterd")
-	toolEnd(r, "qdstat(8)", "qdrouterd.conf(5)")
+	toolFooter(r, "qdstat(8)", "qdrouterd.conf(5)")
 	return r.String()
 }
 
@@ -184,7 +184,7 @@ failover, it promotes replicas to live queues. See docs/site-failover.md.`)
 	commandOptions(r, c)
 	r.section("EXAMPLES")
 	r.verbatim("qdreplicate 10.0.1.1\nqdreplicate 10.0.1.1 --promote from-a\nqdreplicate 10.0.1.1 --resume from-a")
-	toolEnd(r, "qdstat(8)", "qdrouterd.conf(5)")
+	toolFooter(r, "qdstat(8)", "qdrouterd.conf(5)")
 	return r.String()
 }
 
@@ -229,7 +229,7 @@ qdrouterd --check validates the file without starting the router.`)
 			continue
 		}
 		r.subsection(t.ShortName())
-		text := sentence(t.Description) + "."
+		text := capitalize(t.Description) + "."
 		if t.Singleton {
 			text += " At most one."
 		}
@@ -241,7 +241,7 @@ qdrouterd --check validates the file without starting the router.`)
 		}
 		r.paragraph(text)
 		for _, a := range t.AllAttributes() {
-			if inFile(t, a) {
+			if isSetting(t, a) {
 				r.item(a.Name, attributeText(a))
 			}
 		}
@@ -251,7 +251,7 @@ qdrouterd --check validates the file without starting the router.`)
 }
 
 // isSetting reports whether an attribute can be set in the configuration file. The router sets all others.
-func inFile(t *config.EntityType, a config.Attribute) bool {
+func isSetting(t *config.EntityType, a config.Attribute) bool {
 	switch {
 	case a.Name == "type" || a.Name == "identity":
 		return false
@@ -281,5 +281,5 @@ func attributeText(a config.Attribute) string {
 	if a.DeprecationName != "" {
 		notes = append(notes, "formerly "+a.DeprecationName)
 	}
-	return fmt.Sprintf("%s (%s).", sentence(a.Description), strings.Join(notes, "; "))
+	return fmt.Sprintf("%s (%s).", capitalize(a.Description), strings.Join(notes, "; "))
 }

@@ -9,24 +9,24 @@ import (
 	"qdrouter/internal/tools/report"
 )
 
-const generated = "*Generated from the schema by `make docs`. Do not edit.*\n"
+const generatedNotice = "*Generated from the schema by `make docs`. Do not edit.*\n"
 
-// reference returns the pages of docs/reference.
-func reference() map[string]string {
+// referencePages returns the pages of docs/reference.
+func referencePages() map[string]string {
 	pages := map[string]string{
-		"docs/reference/README.md":     index(),
-		"docs/reference/operations.md": operations(),
+		"docs/reference/README.md":     indexPage(),
+		"docs/reference/operations.md": operationsPage(),
 		"docs/reference/json.md":       jsonPage(),
 	}
 	for _, t := range config.Types() {
-		pages["docs/reference/"+pageName(t)] = page(t)
+		pages["docs/reference/"+pageName(t)] = entityPage(t)
 	}
 	return pages
 }
 
 func pageName(t *config.EntityType) string { return t.ShortName() + ".md" }
 
-func link(t *config.EntityType) string {
+func pageLink(t *config.EntityType) string {
 	return fmt.Sprintf("[%s](%s)", t.ShortName(), pageName(t))
 }
 
@@ -43,9 +43,9 @@ var kinds = []struct {
 	{config.KindBase, "Base types"},
 }
 
-func index() string {
+func indexPage() string {
 	var b strings.Builder
-	b.WriteString("# Reference\n\n" + generated + `
+	b.WriteString("# Reference\n\n" + generatedNotice + `
 Every entity type of qdrouterd, with all attributes, as used in the configuration file and in management requests. See also the management
 [operations](operations.md), the [JSON output](json.md) of qdstat, and [the manual](../../README.md#documentation).
 `)
@@ -53,16 +53,16 @@ Every entity type of qdrouterd, with all attributes, as used in the configuratio
 		fmt.Fprintf(&b, "\n## %s\n\n", k.title)
 		for _, t := range config.Types() {
 			if t.Kind == k.kind {
-				fmt.Fprintf(&b, "- %s: %s\n", link(t), t.Description)
+				fmt.Fprintf(&b, "- %s: %s\n", pageLink(t), t.Description)
 			}
 		}
 	}
 	return b.String()
 }
 
-func page(t *config.EntityType) string {
+func entityPage(t *config.EntityType) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "# %s\n\n%s\n%s.\n\n", t.ShortName(), generated, sentence(t.Description))
+	fmt.Fprintf(&b, "# %s\n\n%s\n%s.\n\n", t.ShortName(), generatedNotice, capitalize(t.Description))
 	fmt.Fprintf(&b, "- Type: `%s`\n", t.LongName)
 	switch {
 	case t.Section:
@@ -73,7 +73,7 @@ func page(t *config.EntityType) string {
 	if len(t.Bases) > 0 {
 		var bases []string
 		for _, name := range t.Bases {
-			bases = append(bases, link(config.TypeByName(name)))
+			bases = append(bases, pageLink(config.TypeByName(name)))
 		}
 		fmt.Fprintf(&b, "- Inherits from: %s\n", strings.Join(bases, ", "))
 	}
@@ -101,7 +101,7 @@ func page(t *config.EntityType) string {
 	}
 	for _, a := range attributes {
 		fmt.Fprintf(&b, "| `%s` | %s | %s | %s | %s | %s | %s |\n",
-			a.Name, typeText(a), defaultText(a), yes(a.Required), yes(a.Create), live(t, a), cell(meaning(a))+deprecated(a))
+			a.Name, typeText(a), defaultText(a), yesNo(a.Required), yesNo(a.Create), liveChange(t, a), escapeCell(describeAttribute(a))+deprecationNote(a))
 	}
 	b.WriteString(`
 *at CREATE*: the attribute may be set when the entity is created. *live change*: *yes* means by UPDATE; *recreate* means by
@@ -112,7 +112,7 @@ deleting the entity and creating it again while the router runs; *no* means that
 		b.WriteString("\n## Arguments of operations\n\n| operation | argument | meaning |\n| --- | --- | --- |\n")
 		for _, op := range t.Operations {
 			for _, a := range t.Arguments[op] {
-				fmt.Fprintf(&b, "| %s | `%s` | %s: %s |\n", op, a.Name, typeText(a), cell(a.Description))
+				fmt.Fprintf(&b, "| %s | `%s` | %s: %s |\n", op, a.Name, typeText(a), escapeCell(a.Description))
 			}
 		}
 	}
@@ -124,7 +124,7 @@ deleting the entity and creating it again while the router runs; *no* means that
 | --- | --- | --- |
 `)
 		for _, c := range t.Columns {
-			fmt.Fprintf(&b, "| `%s` | %s | %s |\n", c.Name, c.Type, yes(c.Nullable))
+			fmt.Fprintf(&b, "| `%s` | %s | %s |\n", c.Name, c.Type, yesNo(c.Nullable))
 		}
 		for _, a := range t.Unlisted {
 			fmt.Fprintf(&b, "\n`%s`: %s.\n", a.Name, a.Description)
@@ -134,12 +134,12 @@ deleting the entity and creating it again while the router runs; *no* means that
 }
 
 // capitalize upper-cases the first letter of text.
-func sentence(text string) string { return strings.ToUpper(text[:1]) + text[1:] }
+func capitalize(text string) string { return strings.ToUpper(text[:1]) + text[1:] }
 
 // escapeCell escapes text for a Markdown table cell.
-func cell(text string) string { return strings.NewReplacer("|", `\|`, "*", `\*`).Replace(text) }
+func escapeCell(text string) string { return strings.NewReplacer("|", `\|`, "*", `\*`).Replace(text) }
 
-func yes(b bool) string {
+func yesNo(b bool) string {
 	if b {
 		return "yes"
 	}
@@ -166,7 +166,7 @@ func defaultText(a config.Attribute) string {
 }
 
 // liveChange returns the "live change" column: how an attribute can be changed while the router runs.
-func live(t *config.EntityType, a config.Attribute) string {
+func liveChange(t *config.EntityType, a config.Attribute) string {
 	recreatable := a.Create && t.Allows("CREATE") && t.Allows("DELETE")
 	switch {
 	case a.Update && (t.Allows("UPDATE") || !recreatable):
@@ -180,7 +180,7 @@ func live(t *config.EntityType, a config.Attribute) string {
 }
 
 // describeAttribute returns an attribute's description, followed by notes on its schema flags.
-func meaning(a config.Attribute) string {
+func describeAttribute(a config.Attribute) string {
 	text := a.Description
 	if a.Unique {
 		text += "; must be unique"
@@ -197,7 +197,7 @@ func meaning(a config.Attribute) string {
 	return text
 }
 
-func deprecated(a config.Attribute) string {
+func deprecationNote(a config.Attribute) string {
 	if a.Deprecated {
 		return ". **Deprecated**"
 	}
@@ -205,7 +205,7 @@ func deprecated(a config.Attribute) string {
 }
 
 // derivedKeys describes the keys of the JSON document that do not hold entities.
-var madeKeys = map[string]string{
+var derivedKeys = map[string]string{
 	"recentFailures": "recent refusals and failures, newest first: time, count, what, reason and, if they apply, where, connectionId, host, container, user, linkName, linkDir and address",
 	"memory":         "a map: memoryUsage of the router in bytes, and pools, a list of [allocator](allocator.md)",
 	"vhostGroups":    "a list: vhost, group, and the effective settings, as in [vhostUserGroupSettings](vhostUserGroupSettings.md)",
@@ -227,7 +227,7 @@ These reports cover several routers at once. They have the following keys in pla
 
 func jsonPage() string {
 	var b strings.Builder
-	b.WriteString("# The JSON document of qdstat\n\n" + generated + `
+	b.WriteString("# The JSON document of qdstat\n\n" + generatedNotice + `
 ` + "`qdstat --json`" + ` prints one document. These keys are stable; new ones may be added.
 
 | key | value |
@@ -248,11 +248,11 @@ queried, qdstat prints an error line in place of the document and exits with sta
 `)
 	for _, r := range report.Reports {
 		for _, k := range r.Keys() {
-			value := madeKeys[k.Name]
+			value := derivedKeys[k.Name]
 			if t := config.TypeByName(k.EntityType); k.EntityType != "" {
-				value = "a list of " + link(t)
+				value = "a list of " + pageLink(t)
 				if k.Single {
-					value = "the " + link(t)
+					value = "the " + pageLink(t)
 				}
 			}
 			fmt.Fprintf(&b, "| `--%s` | `%s` | %s |\n", r.Name, k.Name, value)
@@ -295,9 +295,9 @@ var operationTexts = []struct{ name, text string }{
 	{"CALLME", "used by management tests"},
 }
 
-func operations() string {
+func operationsPage() string {
 	var b strings.Builder
-	b.WriteString("# Operations\n\n" + generated + `
+	b.WriteString("# Operations\n\n" + generatedNotice + `
 A request is a message to the address ` + "`$management`" + `. Its application properties hold the operation's name and the type, name or
 identity of the target entity. The reply goes to the request's reply-to address, with statusCode and statusDescription in
 its application properties. ` + "`qdmanage OPERATION`" + ` sends any of them.
@@ -309,7 +309,7 @@ its application properties. ` + "`qdmanage OPERATION`" + ` sends any of them.
 		var having []string
 		for _, t := range config.Types() {
 			if t.Kind != config.KindBase && t.Allows(op.name) {
-				having = append(having, link(t))
+				having = append(having, pageLink(t))
 			}
 		}
 		fmt.Fprintf(&b, "| %s | %s | %s |\n", op.name, op.text, strings.Join(having, ", "))

@@ -51,11 +51,11 @@ func Parse(args []string, opts Options) (*Task, error) {
 	}
 	operation := strings.ToUpper(args[0])
 	if opts.Type == "" {
-		opts.Type = onlyTypeWith(operation)
+		opts.Type = defaultTypeFor(operation)
 	}
 	opts.Type = longType(opts.Type)
 	t := &Task{opts, args[0], args[1:]}
-	if t.arguments() {
+	if t.hasSchemaArguments() {
 		return t, nil
 	}
 	allowed := len(t.args)
@@ -86,7 +86,7 @@ func Own() (operations []string) {
 }
 
 // defaultTypeFor returns the first entity type that defines a non-standard operation, or "" if none does.
-func onlyTypeWith(operation string) string {
+func defaultTypeFor(operation string) string {
 	for _, t := range config.Types() {
 		if _, ok := t.Arguments[operation]; ok && !slices.Contains(Operations, operation) {
 			return t.Name
@@ -96,7 +96,7 @@ func onlyTypeWith(operation string) string {
 }
 
 // hasSchemaArguments reports whether the schema declares arguments for the operation on the task's entity type.
-func (t *Task) arguments() bool {
+func (t *Task) hasSchemaArguments() bool {
 	entityType := config.TypeByName(t.opts.Type)
 	if entityType == nil {
 		return false
@@ -106,7 +106,7 @@ func (t *Task) arguments() bool {
 }
 
 // runWithSchemaArguments validates the arguments against the schema and runs the operation.
-func (t *Task) withArguments(ctx context.Context, agent *client.Agent) ([]byte, error) {
+func (t *Task) runWithSchemaArguments(ctx context.Context, agent *client.Agent) ([]byte, error) {
 	given := map[string]any{}
 	for _, arg := range t.args {
 		name, text, _ := strings.Cut(arg, "=")
@@ -122,7 +122,7 @@ func (t *Task) withArguments(ctx context.Context, agent *client.Agent) ([]byte, 
 		properties = append(properties, client.Entry{Key: name, Value: args[name]})
 	}
 	if operation == "DELETE" {
-		return nil, agent.Delete(ctx, t.selected(), properties...)
+		return nil, agent.Delete(ctx, t.optionSelector(), properties...)
 	}
 	return t.invoke(ctx, agent, properties)
 }
@@ -130,7 +130,7 @@ func (t *Task) withArguments(ctx context.Context, agent *client.Agent) ([]byte, 
 // Run executes the task. It prints the complete result to out, or nothing on failure. If one request of a list fails, it reports on
 // notes how many had succeeded.
 func (t *Task) Run(ctx context.Context, agent *client.Agent, in io.Reader, out, notes io.Writer) error {
-	result, err := t.result(ctx, agent, in, notes)
+	result, err := t.execute(ctx, agent, in, notes)
 	if err != nil || result == nil {
 		return err
 	}
@@ -139,41 +139,41 @@ func (t *Task) Run(ctx context.Context, agent *client.Agent, in io.Reader, out, 
 }
 
 // execute sends the task's requests and returns the text to print, or nil if there is none.
-func (t *Task) result(ctx context.Context, agent *client.Agent, in io.Reader, notes io.Writer) ([]byte, error) {
+func (t *Task) execute(ctx context.Context, agent *client.Agent, in io.Reader, notes io.Writer) ([]byte, error) {
 	operation := strings.ToUpper(t.operation)
-	if t.arguments() {
-		return t.withArguments(ctx, agent)
+	if t.hasSchemaArguments() {
+		return t.runWithSchemaArguments(ctx, agent)
 	}
 	switch operation {
 	case "QUERY":
 		return t.query(ctx, agent)
 	case "CREATE":
-		return t.each(in, notes, "created", func(attributes client.Map) (any, error) {
-			s := t.selector(attributes)
+		return t.requestEach(in, notes, "created", func(attributes client.Map) (any, error) {
+			s := t.selectorFor(attributes)
 			return agent.Create(ctx, s.Type, s.Name, attributes)
 		})
 	case "UPDATE":
-		return t.each(in, notes, "updated", func(attributes client.Map) (any, error) {
-			return agent.Update(ctx, t.selector(attributes), withBooleans(attributes))
+		return t.requestEach(in, notes, "updated", func(attributes client.Map) (any, error) {
+			return agent.Update(ctx, t.selectorFor(attributes), coerceBooleans(attributes))
 		})
 	case "READ":
-		return t.json(agent.Read(ctx, t.selected()))
+		return t.formatJSON(agent.Read(ctx, t.optionSelector()))
 	case "DELETE":
-		return nil, agent.Delete(ctx, t.selected())
+		return nil, agent.Delete(ctx, t.optionSelector())
 	case "GET-TYPES", "GET-ATTRIBUTES", "GET-OPERATIONS", "GET-ANNOTATIONS":
 		entityType := t.opts.Type
 		if entityType == "" && len(t.args) > 0 {
 			entityType = t.args[0] // the short name is not expanded (MG 12.3)
 		}
-		return t.json(agent.Get(ctx, operation, entityType))
+		return t.formatJSON(agent.Get(ctx, operation, entityType))
 	case "GET-MGMT-NODES":
-		return t.json(agent.Get(ctx, operation, ""))
+		return t.formatJSON(agent.Get(ctx, operation, ""))
 	}
-	return t.custom(ctx, agent)
+	return t.runCustom(ctx, agent)
 }
 
 // formatJSON formats the body of a reply as JSON. It passes a non-nil err through.
-func (t *Task) json(body any, err error) ([]byte, error) {
+func (t *Task) formatJSON(body any, err error) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
@@ -181,7 +181,7 @@ func (t *Task) json(body any, err error) ([]byte, error) {
 }
 
 // selectorFor selects the entity by the options, falling back to attributes for those that are not set.
-func (t *Task) selector(attributes client.Map) client.Selector {
+func (t *Task) selectorFor(attributes client.Map) client.Selector {
 	s := client.Selector{Type: t.opts.Type, Name: t.opts.Name, Identity: t.opts.Identity}
 	for key, field := range map[string]*string{"type": &s.Type, "name": &s.Name, "identity": &s.Identity} {
 		if *field == "" {
@@ -192,7 +192,7 @@ func (t *Task) selector(attributes client.Map) client.Selector {
 }
 
 // optionSelector selects the entity by the options alone.
-func (t *Task) selected() client.Selector {
+func (t *Task) optionSelector() client.Selector {
 	return client.Selector{
 		Type: t.opts.Type, Name: t.opts.Name, Identity: t.opts.Identity,
 		Named: t.opts.Named, Identified: t.opts.Identified,
@@ -215,18 +215,18 @@ func (t *Task) query(ctx context.Context, agent *client.Agent) ([]byte, error) {
 		}
 		entities = append(entities, entity)
 	}
-	return t.json(entities, nil)
+	return t.formatJSON(entities, nil)
 }
 
 // requestEach makes one request with the attributes in the arguments, or one for each map on standard input (MG 12.5). It stops at
 // the first failure. done is the verb for the progress note, such as "created".
-func (t *Task) each(in io.Reader, notes io.Writer, done string, request func(client.Map) (any, error)) ([]byte, error) {
+func (t *Task) requestEach(in io.Reader, notes io.Writer, done string, request func(client.Map) (any, error)) ([]byte, error) {
 	if !t.opts.Stdin {
 		attributes, err := parseAttributes(t.args, t.opts.Type)
 		if err != nil {
 			return nil, err
 		}
-		return t.json(request(expandType(attributes)))
+		return t.formatJSON(request(expandType(attributes)))
 	}
 	text, err := io.ReadAll(in)
 	if err != nil {
@@ -238,7 +238,7 @@ func (t *Task) each(in io.Reader, notes io.Writer, done string, request func(cli
 	}
 	switch input := input.(type) {
 	case client.Map:
-		return t.json(request(expandType(input)))
+		return t.formatJSON(request(expandType(input)))
 	case []any:
 		results := make([]any, len(input))
 		for i, item := range input {
@@ -254,7 +254,7 @@ func (t *Task) each(in io.Reader, notes io.Writer, done string, request func(cli
 				return nil, err
 			}
 		}
-		return t.json(results, nil)
+		return t.formatJSON(results, nil)
 	}
 	return nil, client.Failf("ValueError", "stdin is not a JSON map or list")
 }
@@ -269,7 +269,7 @@ func expandType(attributes client.Map) client.Map {
 
 // runCustom runs an operation that qdmanage does not know. The arguments and --properties become application properties; --type,
 // --name and --identity override both.
-func (t *Task) custom(ctx context.Context, agent *client.Agent) ([]byte, error) {
+func (t *Task) runCustom(ctx context.Context, agent *client.Agent) ([]byte, error) {
 	properties, err := parseAttributes(t.args, t.opts.Type)
 	if err != nil {
 		return nil, err
@@ -333,5 +333,5 @@ func (t *Task) invoke(ctx context.Context, agent *client.Agent, properties clien
 			return nil, nil
 		}
 	}
-	return t.json(reply, nil)
+	return t.formatJSON(reply, nil)
 }

@@ -182,7 +182,7 @@ func TestOperations(t *testing.T) {
 	}
 }
 
-func TestMistakes(t *testing.T) {
+func TestErrors(t *testing.T) {
 	for _, tt := range []struct {
 		opts  Options
 		args  []string

@@ -29,7 +29,7 @@ func parseAttributes(args []string, typeName string) (client.Map, error) {
 		var value any // null, which removes the attribute
 		if ok {
 			var err error
-			if value, err = parseValueOf(name, text, typeName); err != nil {
+			if value, err = parseAttributeValue(name, text, typeName); err != nil {
 				return nil, err
 			}
 		}
@@ -38,7 +38,7 @@ func parseAttributes(args []string, typeName string) (client.Map, error) {
 	return attributes, nil
 }
 
-func parseValueOf(name, text, typeName string) (any, error) {
+func parseAttributeValue(name, text, typeName string) (any, error) {
 	switch text {
 	case "true":
 		return true, nil
@@ -67,7 +67,7 @@ func parseValueOf(name, text, typeName string) (any, error) {
 }
 
 // coerceBooleans converts yes, no, on, off, true and false to booleans, as 1.19 does for UPDATE (MG 12.4).
-func withBooleans(attributes client.Map) client.Map {
+func coerceBooleans(attributes client.Map) client.Map {
 	for i, e := range attributes {
 		switch e.Value {
 		case "yes", "true", "on":

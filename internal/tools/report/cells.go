@@ -20,11 +20,11 @@ func text(v any) string {
 	case string:
 		return v
 	}
-	return literal(v)
+	return pythonLiteral(v)
 }
 
 // pythonLiteral formats a value as Python's repr does, with strings in quotes.
-func literal(v any) string {
+func pythonLiteral(v any) string {
 	switch v := v.(type) {
 	case nil:
 		return "None"
@@ -34,7 +34,7 @@ func literal(v any) string {
 		}
 		return "False"
 	case string:
-		return quoted(v)
+		return pythonQuote(v)
 	case float64:
 		if v == math.Trunc(v) && math.Abs(v) < 1e16 {
 			return strconv.FormatFloat(v, 'f', 1, 64)
@@ -43,13 +43,13 @@ func literal(v any) string {
 	case []any:
 		items := make([]string, len(v))
 		for i, item := range v {
-			items[i] = literal(item)
+			items[i] = pythonLiteral(item)
 		}
 		return "[" + strings.Join(items, ", ") + "]"
 	case client.Map:
 		items := make([]string, len(v))
 		for i, e := range v {
-			items[i] = quoted(e.Key) + ": " + literal(e.Value)
+			items[i] = pythonQuote(e.Key) + ": " + pythonLiteral(e.Value)
 		}
 		return "{" + strings.Join(items, ", ") + "}"
 	}
@@ -57,7 +57,7 @@ func literal(v any) string {
 }
 
 // pythonQuote puts s in single quotes, or in double quotes if that avoids escaping.
-func quoted(s string) string {
+func pythonQuote(s string) string {
 	quote := '\''
 	if strings.Contains(s, "'") && !strings.Contains(s, `"`) {
 		quote = '"'
@@ -118,7 +118,7 @@ func plainNumber(v any) string {
 }
 
 // formatCount formats a number without separators, or "" for null.
-func count(v any) string {
+func formatCount(v any) string {
 	if v == nil {
 		return ""
 	}
@@ -126,8 +126,8 @@ func count(v any) string {
 }
 
 // formatThousands formats a number with thousands separators, or "" for null.
-func thousands(v any) string {
-	digits := count(v)
+func formatThousands(v any) string {
+	digits := formatCount(v)
 	sign := ""
 	if strings.HasPrefix(digits, "-") {
 		sign, digits = "-", digits[1:]
@@ -143,7 +143,7 @@ func thousands(v any) string {
 }
 
 // formatDays formats seconds as DDD:HH:MM:SS, or "-" for null.
-func longTime(v any) string {
+func formatDays(v any) string {
 	s, ok := number(v)
 	if !ok {
 		return "-"
@@ -153,7 +153,7 @@ func longTime(v any) string {
 }
 
 // formatClock formats seconds as HH:MM:SS, modulo one day.
-func shortTime(seconds int64) string {
+func formatClock(seconds int64) string {
 	return time.Unix(seconds, 0).UTC().Format(time.TimeOnly)
 }
 
@@ -179,7 +179,7 @@ func binarySize(n int64) string {
 }
 
 // formatBytes formats v as binarySize does, or returns "" unless v is a positive number.
-func octets(v any) string {
+func formatBytes(v any) string {
 	n, _ := number(v)
 	if n <= 0 {
 		return ""

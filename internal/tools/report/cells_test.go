@@ -27,16 +27,16 @@ func TestCells(t *testing.T) {
 		{"plain number of a boolean", plainNumber(true), "1"},
 		{"plain number of text", plainNumber("unlimited"), "unlimited"},
 		{"plain number of null", plainNumber(nil), "None"},
-		{"count of null", count(nil), ""},
-		{"thousands", thousands(int64(999)) + " " + thousands(int64(1000)) + " " + thousands(int64(1234567)), "999 1,000 1,234,567"},
-		{"thousands of null", thousands(nil), ""},
-		{"thousands below zero", thousands(int64(-123)) + " " + thousands(int64(-1234)), "-123 -1,234"},
+		{"count of null", formatCount(nil), ""},
+		{"thousands", formatThousands(int64(999)) + " " + formatThousands(int64(1000)) + " " + formatThousands(int64(1234567)), "999 1,000 1,234,567"},
+		{"thousands of null", formatThousands(nil), ""},
+		{"thousands below zero", formatThousands(int64(-123)) + " " + formatThousands(int64(-1234)), "-123 -1,234"},
 
-		{"long time", longTime(int64(93784)), "001:02:03:04"},
-		{"long time of a thousand days", longTime(int64(86400 * 1000)), "1000:00:00:00"},
-		{"long time of null", longTime(nil), "-"},
-		{"short time", shortTime(3725), "01:02:05"},
-		{"short time wraps at a day", shortTime(86401), "00:00:01"},
+		{"long time", formatDays(int64(93784)), "001:02:03:04"},
+		{"long time of a thousand days", formatDays(int64(86400 * 1000)), "1000:00:00:00"},
+		{"long time of null", formatDays(nil), "-"},
+		{"short time", formatClock(3725), "01:02:05"},
+		{"short time wraps at a day", formatClock(86401), "00:00:01"},
 
 		{"bytes", binarySize(1023), "1023"},
 		{"KiB", binarySize(1024), "1.00 KiB"},
@@ -93,20 +93,20 @@ func TestTable(t *testing.T) {
 		"  ===============\n" +
 		"  é         \n" +
 		"  long  x   \"q\"\n"
-	if got := text(ragged.classic); got != classic {
+	if got := text(ragged.writeText); got != classic {
 		t.Errorf("classic:\n%s\nwant\n%s", got, classic)
 	}
 	const csv = "T\n\"a\",\"b\"\"\",\"c\"\n\"é\",\n\"long\",\"x\",\"\"\"q\"\"\"\n"
-	if got := text(ragged.csv); got != csv {
+	if got := text(ragged.writeCSV); got != csv {
 		t.Errorf("CSV:\n%s\nwant\n%s", got, csv)
 	}
 	bad := table{title: "T", heads: []string{"a"}}
 	bad.add("x\n  y\x1b[2J")
-	if got, want := text(bad.classic), "T\n  a\n  ===============\n  x\\n  y\\x1b[2J\n"; got != want {
+	if got, want := text(bad.writeText), "T\n  a\n  ===============\n  x\\n  y\\x1b[2J\n"; got != want {
 		t.Errorf("a name with control characters:\n%q, want\n%q", got, want)
 	}
 	empty := table{title: "T", heads: []string{"a"}}
-	if classic, csv := text(empty.classic), text(empty.csv); classic != "T\n" || csv != "T\n" {
+	if classic, csv := text(empty.writeText), text(empty.writeCSV); classic != "T\n" || csv != "T\n" {
 		t.Errorf("without rows: %q and %q, want the title alone", classic, csv)
 	}
 }

@@ -9,7 +9,7 @@ import (
 // printClients implements --clients, which 1.19 lacks. It joins -l and -c to show which client owns a stalled link. To fit into 80
 // columns it omits inter-router links and the counters of successful deliveries. Without --verbose or --csv it also omits the
 // client's port and abbreviates long container-ids.
-func (p *printer) clients(frame bool) error {
+func (p *routerView) printClients(frame bool) error {
 	conns, err := p.query("connection", []string{"identity", "host", "container"}, 0)
 	if err != nil {
 		return err
@@ -21,7 +21,7 @@ func (p *printer) clients(frame bool) error {
 	if err != nil {
 		return err
 	}
-	if err := p.frame(frame); err != nil {
+	if err := p.printFrame(frame); err != nil {
 		return err
 	}
 	type client struct{ host, container string }
@@ -41,12 +41,12 @@ func (p *printer) clients(frame bool) error {
 		link := row{links, values}
 		return link.text("linkType") == "endpoint" && (p.opts.Self == "" || of(link).container != p.opts.Self)
 	})
-	t := own.table("Links of Clients", columns("router.link",
+	t := own.table("Links of Clients", selectColumns("router.link",
 		"id linkDir addr undeliveredCount unsettledCount deliveriesStuck blkd host container", append(addressColumns("owningAddr"),
 			column{head: "id", reads: "connectionId", cell: func(r row) string { return r.text("connectionId") }},
 			column{head: "blkd", reads: "zeroCreditSeconds", cell: func(r row) string {
 				if n, _ := number(r.get("zeroCreditSeconds")); n > 0 {
-					return age(n)
+					return formatAge(n)
 				}
 				return "-"
 			}},
@@ -55,7 +55,7 @@ func (p *printer) clients(frame bool) error {
 				if whole {
 					return of(r).container
 				}
-				return shortened(of(r).container)
+				return abbreviate(of(r).container)
 			}})...), -1)
 
 	// Most congested first. In a tie the receiver comes first, because it is the cause of its sender's wait.
@@ -71,13 +71,13 @@ func (p *printer) clients(frame bool) error {
 		}
 		weights = append(weights, w)
 	}
-	t.order(func(a, b int) int { return slices.Compare(weights[a], weights[b]) })
-	p.print(t)
+	t.sortByIndex(func(a, b int) int { return slices.Compare(weights[a], weights[b]) })
+	p.printTable(t)
 	return nil
 }
 
 // abbreviate truncates a long name. Names of that length are usually random and carry no information.
-func shortened(name string) string {
+func abbreviate(name string) string {
 	const enough = 24
 	if runes := []rune(name); len(runes) > enough {
 		return string(runes[:8]) + "…"
@@ -86,7 +86,7 @@ func shortened(name string) string {
 }
 
 // formatAge formats seconds in the largest unit that gives at least 2.
-func age(seconds int64) string {
+func formatAge(seconds int64) string {
 	const minute, hour, day = 60, 3600, 24 * 3600
 	switch {
 	case seconds < 2*minute:

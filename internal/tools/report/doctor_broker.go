@@ -3,8 +3,8 @@ package report
 import "fmt"
 
 // checkBrokers reports embedded brokers whose disk is full or has failed.
-func (x *examination) brokers(p *printer) error {
-	all, err := p.all("broker")
+func (x *healthCheck) checkBrokers(p *routerView) error {
+	all, err := p.queryIfAllowed("broker")
 	if err != nil {
 		return err
 	}
@@ -18,7 +18,7 @@ func (x *examination) brokers(p *printer) error {
 		default:
 			continue
 		}
-		x.fail(p.router, fmt.Sprintf("Broker %s of router %s %s", b.text("name"), p.router, problem), "qdstat "+p.option()+" --queues")
+		x.fail(p.router, fmt.Sprintf("Broker %s of router %s %s", b.text("name"), p.router, problem), "qdstat "+p.targetOption()+" --queues")
 	}
 	return nil
 }

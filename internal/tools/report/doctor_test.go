@@ -10,7 +10,7 @@ import (
 
 // EDGE 5.6: an edge router has a connection to an interior router that refuses it, and --doctor says so for as long as it
 // lasts. What became of connections before is of no interest.
-func TestDoctorTellsOfRefusedEdges(t *testing.T) {
+func TestDoctorReportsRefusedEdges(t *testing.T) {
 	v, err := client.ParseJSON([]byte(`{
 		"operations": {"GET-MGMT-NODES": []},
 		"router": {"attributeNames": ["id", "mode", "recentFailures"], "results": [["E", "interior", [

@@ -8,12 +8,12 @@ import (
 )
 
 // printGeneral implements -g (MG 13.4).
-func (p *printer) general(frame bool) error {
+func (p *routerView) printGeneral(frame bool) error {
 	routers, err := p.query("router", nil, 0)
 	if err != nil {
 		return err
 	}
-	if err := p.frame(frame); err != nil {
+	if err := p.printFrame(frame); err != nil {
 		return err
 	}
 	waiting := column{head: "Memory of Waiting Messages", reads: "messageMemoryUsed messageMemoryLimit", cell: func(r row) string {
@@ -22,48 +22,48 @@ func (p *printer) general(frame bool) error {
 		return binarySize(used) + " of " + binarySize(limit)
 	}}
 	const memory = "residentMemoryUsage"
-	p.print(routers.list("Router Statistics", slices.Concat(
-		columns("router", "version mode id workerThreads uptimeSeconds "+memory),
+	p.printTable(routers.attributeTable("Router Statistics", slices.Concat(
+		selectColumns("router", "version mode id workerThreads uptimeSeconds "+memory),
 		[]column{waiting},
-		columns("router", "memoryUsage area linkRouteCount autoLinkCount linkCount nodeCount addrCount connectionCount "+
+		selectColumns("router", "memoryUsage area linkRouteCount autoLinkCount linkCount nodeCount addrCount connectionCount "+
 			"presettledDeliveries droppedPresettledDeliveries acceptedDeliveries rejectedDeliveries releasedDeliveries "+
 			"modifiedDeliveries deliveriesDelayed1Sec deliveriesDelayed10Sec deliveriesStuck deliveriesRedirectedToFallback "+
 			"linksBlocked deliveriesIngress deliveriesEgress deliveriesTransit deliveriesIngressRouteContainer "+
 			"deliveriesEgressRouteContainer"),
-		added("router", memory+" "+failureCounts))))
+		addedColumns("router", memory+" "+failureCounts))))
 	return nil
 }
 
 // printConnections implements -c (MG 13.5).
-func (p *printer) connections(frame bool) error {
-	shown := p.layout("connection",
+func (p *routerView) printConnections(frame bool) error {
+	shown := p.tableColumns("connection",
 		"identity host container role protocol dir security authentication tenant lastDlvSeconds uptimeSeconds", peerColumns...)
-	conns, err := p.ask("connection", shown)
+	conns, err := p.queryColumns("connection", shown)
 	if err != nil {
 		return err
 	}
-	if err := p.frame(frame); err != nil {
+	if err := p.printFrame(frame); err != nil {
 		return err
 	}
-	p.print(conns.table("Connections", shown, -1))
+	p.printTable(conns.table("Connections", shown, -1))
 	return nil
 }
 
 // printEdges implements -e (MG 13.6).
-func (p *printer) edges(frame bool) error {
+func (p *routerView) printEdges(frame bool) error {
 	active := column{head: "active", reads: "active", cell: func(r row) string {
-		if r.is("active") {
+		if r.isTrue("active") {
 			return "yes"
 		}
 		return "no"
 	}}
-	shown := p.layout("connection", "identity host container role dir security authentication tenant active",
+	shown := p.tableColumns("connection", "identity host container role dir security authentication tenant active",
 		append(slices.Clone(peerColumns), active)...)
-	conns, err := p.ask("connection", shown)
+	conns, err := p.queryColumns("connection", shown)
 	if err != nil {
 		return err
 	}
-	if err := p.frame(frame); err != nil {
+	if err := p.printFrame(frame); err != nil {
 		return err
 	}
 	if conns.Len() == 0 {
@@ -75,20 +75,20 @@ func (p *printer) edges(frame bool) error {
 	if edges.Len() == 0 {
 		return nil
 	}
-	p.print(edges.table("Connections", shown, -1))
+	p.printTable(edges.table("Connections", shown, -1))
 	return nil
 }
 
 // peerColumns describe the security and identity of a connection's peer.
 var peerColumns = []column{
-	{head: "security", reads: "isEncrypted sasl sslProto sslCipher", cell: security},
-	{head: "authentication", reads: "isAuthenticated sasl user", cell: authentication},
+	{head: "security", reads: "isEncrypted sasl sslProto sslCipher", cell: securityCell},
+	{head: "authentication", reads: "isAuthenticated sasl user", cell: authenticationCell},
 	{head: "tenant", reads: "tenant", cell: func(r row) string { return strings.TrimSuffix(r.text("tenant"), "/") }},
 }
 
-func security(conn row) string {
+func securityCell(conn row) string {
 	switch {
-	case !conn.is("isEncrypted"):
+	case !conn.isTrue("isEncrypted"):
 		return "no-security"
 	case conn.text("sasl") == "GSSAPI":
 		return "Kerberos"
@@ -96,8 +96,8 @@ func security(conn row) string {
 	return plainNumber(conn.get("sslProto")) + "(" + plainNumber(conn.get("sslCipher")) + ")"
 }
 
-func authentication(conn row) string {
-	if !conn.is("isAuthenticated") {
+func authenticationCell(conn row) string {
+	if !conn.isTrue("isAuthenticated") {
 		return "no-auth"
 	}
 	mechanism := conn.text("sasl")
@@ -116,14 +116,14 @@ func authentication(conn row) string {
 }
 
 // printLinks implements -l (MG 13.7).
-func (p *printer) links(frame bool) error {
+func (p *routerView) printLinks(frame bool) error {
 	order := "linkType linkDir connectionId identity peer class addr phs capacity priority undeliveredCount unsettledCount " +
 		"deliveryCount presettledCount droppedPresettledCount acceptedCount rejectedCount releasedCount modifiedCount delay " +
 		"rate deliveriesStuck creditAvailable blkd"
 	if p.opts.Verbose {
 		order += " adminStatus operStatus linkName"
 	}
-	shown := p.layout("router.link", order, append(addressColumns("owningAddr"),
+	shown := p.tableColumns("router.link", order, append(addressColumns("owningAddr"),
 		column{head: "delay", reads: "deliveriesDelayed1Sec deliveriesDelayed10Sec", cell: func(r row) string {
 			a, _ := number(r.get("deliveriesDelayed1Sec"))
 			b, _ := number(r.get("deliveriesDelayed10Sec"))
@@ -133,18 +133,18 @@ func (p *printer) links(frame bool) error {
 		column{head: "rate", reads: "deliveriesDelayed1Sec settleRate", cell: func(r row) string { return r.text("settleRate") }},
 		column{head: "blkd", reads: "creditAvailable zeroCreditSeconds", cell: func(r row) string {
 			if n, _ := number(r.get("zeroCreditSeconds")); n > 0 {
-				return shortTime(n)
+				return formatClock(n)
 			}
 			return "-"
 		}})...)
-	links, err := p.ask("router.link", shown)
+	links, err := p.queryColumns("router.link", shown)
 	if err != nil {
 		return err
 	}
-	if err := p.frame(frame); err != nil {
+	if err := p.printFrame(frame); err != nil {
 		return err
 	}
-	p.print(links.table("Router Links", shown, -1))
+	p.printTable(links.table("Router Links", shown, -1))
 	return nil
 }
 
@@ -158,12 +158,12 @@ func addressColumns(key string) []column {
 }
 
 // printNodes implements -n (MG 13.8).
-func (p *printer) nodes(frame bool) error {
+func (p *routerView) printNodes(frame bool) error {
 	nodes, err := p.query("router.node", nil, p.opts.Limit)
 	if err != nil {
 		return err
 	}
-	if err := p.frame(frame); err != nil {
+	if err := p.printFrame(frame); err != nil {
 		return err
 	}
 	if nodes.Len() == 0 {
@@ -183,10 +183,10 @@ func (p *printer) nodes(frame bool) error {
 	if p.opts.Verbose {
 		order += " protocolVersion cost neighbors valid-origins"
 	}
-	p.print(nodes.table(title, p.layout("router.node", order,
+	p.printTable(nodes.table(title, p.tableColumns("router.node", order,
 		column{head: "next-hop", cell: func(r row) string {
 			switch {
-			case r.lost():
+			case r.isLost():
 				return "(lost)"
 			case r.get("nextHop") == nil:
 				return "-"
@@ -194,7 +194,7 @@ func (p *printer) nodes(frame bool) error {
 			return r.text("nextHop")
 		}},
 		column{head: "link", cell: func(r row) string {
-			if r.get("nextHop") != nil || r.lost() {
+			if r.get("nextHop") != nil || r.isLost() {
 				return "-"
 			}
 			return plainNumber(r.get("routerLink"))
@@ -203,91 +203,91 @@ func (p *printer) nodes(frame bool) error {
 			if n, _ := number(r.get("cost")); n == 0 {
 				return ""
 			}
-			return count(r.get("cost"))
+			return formatCount(r.get("cost"))
 		}},
-		column{head: "neighbors", cell: func(r row) string { return names(r.get("linkState")) }},
-		column{head: "valid-origins", cell: func(r row) string { return names(r.get("validOrigins")) }}), 0))
+		column{head: "neighbors", cell: func(r row) string { return formatNames(r.get("linkState")) }},
+		column{head: "valid-origins", cell: func(r row) string { return formatNames(r.get("validOrigins")) }}), 0))
 	return nil
 }
 
 // isLost reports whether a router node is unreachable: it has neither a link nor a next hop. Such a node stays listed for a minute
 // (MG 7.14).
-func (r row) lost() bool { return r.get("nextHop") == nil && r.get("routerLink") == nil }
+func (r row) isLost() bool { return r.get("nextHop") == nil && r.get("routerLink") == nil }
 
 // formatNames formats a list of names as a Python list of strings.
-func names(v any) string {
+func formatNames(v any) string {
 	list, _ := v.([]any)
 	all := make([]any, len(list))
 	for i, item := range list {
 		all[i] = text(item)
 	}
-	return literal(all)
+	return pythonLiteral(all)
 }
 
 // printAddresses implements -a (MG 13.9).
-func (p *printer) addresses(frame bool) error {
+func (p *routerView) printAddresses(frame bool) error {
 	order := "class addr phs distribution pri local remoteCount deliveriesIngress deliveriesEgress deliveriesTransit fallback"
 	if p.opts.Verbose {
 		order = "class addr phs distribution pri inProcess local remoteCount deliveriesIngress deliveriesEgress deliveriesTransit " +
 			"fallback deliveriesToContainer deliveriesFromContainer"
 	}
-	shown := p.layout("router.address", order, append(addressColumns("name"),
+	shown := p.tableColumns("router.address", order, append(addressColumns("name"),
 		column{head: "pri", reads: "priority", cell: func(r row) string {
 			if n, ok := number(r.get("priority")); !ok || n < 0 {
 				return "-"
 			}
-			return count(r.get("priority"))
+			return formatCount(r.get("priority"))
 		}},
 		column{head: "local", reads: "name containerCount subscriberCount", cell: func(r row) string {
 			if strings.HasPrefix(parseAddress(r.get("name")).class, "link-") {
-				return thousands(r.get("containerCount"))
+				return formatThousands(r.get("containerCount"))
 			}
-			return thousands(r.get("subscriberCount"))
+			return formatThousands(r.get("subscriberCount"))
 		}},
 		column{head: "fallback", reads: "deliveriesRedirectedToFallback", always: true, cell: func(r row) string {
 			if n := r.get("deliveriesRedirectedToFallback"); n != nil {
-				return thousands(n)
+				return formatThousands(n)
 			}
 			return "-"
 		}})...)
-	addresses, err := p.ask("router.address", shown)
+	addresses, err := p.queryColumns("router.address", shown)
 	if err != nil {
 		return err
 	}
-	if err := p.frame(frame); err != nil {
+	if err := p.printFrame(frame); err != nil {
 		return err
 	}
-	p.print(addresses.table("Router Addresses", shown, 1))
+	p.printTable(addresses.table("Router Addresses", shown, 1))
 	return nil
 }
 
 // printAutoLinks implements --autolinks (MG 13.10).
-func (p *printer) autoLinks(frame bool) error {
-	shown := p.layout("router.config.autoLink", "address direction phase externalAddress linkRef operStatus lastError")
-	links, err := p.ask("router.config.autoLink", shown)
+func (p *routerView) printAutoLinks(frame bool) error {
+	shown := p.tableColumns("router.config.autoLink", "address direction phase externalAddress linkRef operStatus lastError")
+	links, err := p.queryColumns("router.config.autoLink", shown)
 	if err != nil {
 		return err
 	}
-	if err := p.frame(frame); err != nil {
+	if err := p.printFrame(frame); err != nil {
 		return err
 	}
 	if links.Len() == 0 {
 		fmt.Fprintln(p.out, "AutoLinks\nNo AutoLinks found")
 		return nil
 	}
-	p.print(links.table("AutoLinks", shown, 0))
+	p.printTable(links.table("AutoLinks", shown, 0))
 	return nil
 }
 
 // printLinkRoutes implements --linkroutes (MG 13.10).
-func (p *printer) linkRoutes(frame bool) error {
+func (p *routerView) printLinkRoutes(frame bool) error {
 	routes, err := p.query("router.config.linkRoute", []string{
 		"prefix", "direction", "distribution", "operStatus", "pattern", "addExternalPrefix", "delExternalPrefix",
 	}, p.opts.Limit)
 	if err != nil {
 		return err
 	}
-	if err := p.frame(frame); err != nil {
+	if err := p.printFrame(frame); err != nil {
 		return err
 	}
 	if routes.Len() == 0 {
@@ -312,17 +312,17 @@ func (p *printer) linkRoutes(frame bool) error {
 		t.heads = append(t.heads, "add-ext-prefix", "del-ext-prefix")
 	}
 	t.sort(0)
-	p.print(t)
+	p.printTable(t)
 	return nil
 }
 
 // printMemory implements -m (MG 13.11).
-func (p *printer) memory(frame bool) error {
+func (p *routerView) printMemory(frame bool) error {
 	pools, err := p.query("allocator", nil, 0)
 	if err != nil {
 		return err
 	}
-	if err := p.frame(frame); err != nil {
+	if err := p.printFrame(frame); err != nil {
 		return err
 	}
 	var pooled int64
@@ -337,7 +337,7 @@ func (p *printer) memory(frame bool) error {
 		fmt.Fprintln(p.out, "No memory statistics available")
 		return nil
 	}
-	p.print(pools.table("Memory Pools", p.layout("allocator",
+	p.printTable(pools.table("Memory Pools", p.tableColumns("allocator",
 		"type typeSize transferBatchSize localFreeListMax totalAllocFromHeap heldByThreads batchesRebalancedToThreads "+
 			"batchesRebalancedToGlobal",
 		column{head: "type", cell: func(r row) string {
@@ -364,6 +364,6 @@ func (p *printer) memory(frame bool) error {
 		}
 	}
 	summary.add(cells...)
-	p.print(summary)
+	p.printTable(summary)
 	return nil
 }

@@ -14,7 +14,7 @@ import (
 )
 
 // An event is one line of --events.
-type happening struct {
+type event struct {
 	router string
 	time   time.Time
 	what   string
@@ -23,9 +23,9 @@ type happening struct {
 }
 
 // An eventFeed polls routers for events, and remembers its position in each router's history.
-type chronicle struct {
+type eventFeed struct {
 	*survey
-	news      []happening       // events since the previous poll, oldest first
+	events    []event           // events since the previous poll, oldest first
 	forgotten int64             // number of events that the routers have discarded
 	older     []string          // routers without events, whose log is shown instead
 	lastEvent map[string]int64  // by router: the id of the newest event seen
@@ -34,29 +34,29 @@ type chronicle struct {
 }
 
 // surveyTargets returns a survey of the whole network with --all-routers, and otherwise of one router.
-func chosen(ctx context.Context, open Open, agent string, opts Options) (*survey, error) {
+func surveyTargets(ctx context.Context, open Open, agent string, opts Options) (*survey, error) {
 	if opts.AllRouters {
 		return newSurvey(ctx, open, agent, opts)
 	}
-	return one(ctx, open, agent, opts)
+	return surveyOne(ctx, open, agent, opts)
 }
 
 // Events shows recent events, oldest first. If s.Every is positive, it keeps polling at that interval and appends new events.
 func Events(ctx context.Context, open Open, agent string, opts Options, s Screen) error {
-	asked, err := chosen(ctx, open, agent, opts)
+	asked, err := surveyTargets(ctx, open, agent, opts)
 	if err != nil {
 		return err
 	}
-	c := &chronicle{survey: asked, lastEvent: map[string]int64{}, lastLine: map[string]string{}, day: opts.Now().UTC().Format(time.DateOnly)}
+	c := &eventFeed{survey: asked, lastEvent: map[string]int64{}, lastLine: map[string]string{}, day: opts.Now().UTC().Format(time.DateOnly)}
 	for first := true; ; first = false {
-		if err := c.read(); err != nil {
+		if err := c.poll(); err != nil {
 			return err
 		}
 		switch {
 		case opts.JSON:
-			err = c.document(s)
+			err = c.writeJSON(s)
 		case opts.CSV:
-			c.csv(s.Out)
+			c.writeCSV(s.Out)
 		default:
 			c.print(s, first)
 		}
@@ -75,40 +75,40 @@ func Events(ctx context.Context, open Open, agent string, opts Options, s Screen
 }
 
 // poll fetches the new events of all routers.
-func (c *chronicle) read() error {
-	c.news, c.older, c.forgotten = nil, nil, 0
+func (c *eventFeed) poll() error {
+	c.events, c.older, c.forgotten = nil, nil, 0
 	for _, p := range c.routers {
-		if err := c.ask(p); err != nil && len(c.routers) == 1 {
+		if err := c.pollRouter(p); err != nil && len(c.routers) == 1 {
 			return err
 		}
 	}
-	slices.SortStableFunc(c.news, func(a, b happening) int { return a.time.Compare(b.time) })
-	if n := c.opts.Limit; n > 0 && len(c.news) > n {
-		c.news = c.news[len(c.news)-n:]
+	slices.SortStableFunc(c.events, func(a, b event) int { return a.time.Compare(b.time) })
+	if n := c.opts.Limit; n > 0 && len(c.events) > n {
+		c.events = c.events[len(c.events)-n:]
 	}
 	return nil
 }
 
-func (c *chronicle) ask(p *printer) error {
+func (c *eventFeed) pollRouter(p *routerView) error {
 	own, err := p.query("router", []string{"eventsForgotten"}, 0)
 	if err != nil {
 		return err
 	}
 	if !own.has("eventsForgotten") {
 		c.older = append(c.older, p.router)
-		return c.takeLog(p)
+		return c.addLogLines(p)
 	}
 	n, _ := number(own.first().get("eventsForgotten"))
 	c.forgotten += n
 	events, err := p.query("event", nil, 0)
 	if err == nil {
-		c.take(events, p.router)
+		c.addEvents(events, p.router)
 	}
 	return err
 }
 
 // addEvents records the events of a router that are new, except those caused by this tool's own connection.
-func (c *chronicle) take(events *rows, router string) {
+func (c *eventFeed) addEvents(events *rows, router string) {
 	last := c.lastEvent[router]
 	for e := range events.all() {
 		id, _ := strconv.ParseInt(e.text("identity"), 10, 64)
@@ -120,16 +120,16 @@ func (c *chronicle) take(events *rows, router string) {
 			continue
 		}
 		at, _ := time.Parse(time.RFC3339, e.text("time"))
-		c.news = append(c.news, happening{router, at, e.text("what"), c.eventText(e), e.object()})
+		c.events = append(c.events, event{router, at, e.text("what"), c.eventText(e), e.jsonObject()})
 	}
 }
 
 // eventText describes an event: the peer, the address and the reason.
-func (c *chronicle) eventText(e row) string {
+func (c *eventFeed) eventText(e row) string {
 	var parts []string
-	who := person{e.text("host"), e.text("container"), e.text("user")}
-	if who != (person{}) {
-		parts = append(parts, c.opts.label(who))
+	who := peerIdentity{e.text("host"), e.text("container"), e.text("user")}
+	if who != (peerIdentity{}) {
+		parts = append(parts, c.opts.peerLabel(who))
 	}
 	a := e.text("address")
 	does := map[string]string{"in": "sending to ", "out": "receiving from "}[e.text("linkDir")]
@@ -154,7 +154,7 @@ func (c *chronicle) eventText(e row) string {
 
 // addLogLines substitutes an older router's log for its events. It skips debug and trace lines, lines about links, and lines about
 // this tool's own connection.
-func (c *chronicle) takeLog(p *printer) error {
+func (c *eventFeed) addLogLines(p *routerView) error {
 	entries, err := p.agent.Log(p.ctx, 0)
 	if err != nil {
 		return err
@@ -166,7 +166,7 @@ func (c *chronicle) takeLog(p *printer) error {
 			ours += "]"
 		}
 	}
-	var lines []happening
+	var lines []event
 	for _, e := range entries {
 		if len(e) < 6 || text(e[1]) == "debug" || text(e[1]) == "trace" || strings.Contains(text(e[2]), ours) ||
 			strings.Contains(text(e[2]), "][L") {
@@ -175,11 +175,11 @@ func (c *chronicle) takeLog(p *printer) error {
 		seconds, _ := number(e[5])
 		at := time.Unix(seconds, 0).UTC()
 		what := strings.ToLower(text(e[0]) + " " + text(e[1]))
-		lines = append(lines, happening{p.router, at, what, text(e[2]), client.Map{
+		lines = append(lines, event{p.router, at, what, text(e[2]), client.Map{
 			{Key: "time", Value: at.Format(time.RFC3339)}, {Key: "what", Value: what}, {Key: "reason", Value: e[2]},
 		}})
 	}
-	key := func(h happening) string { return h.time.String() + h.text }
+	key := func(h event) string { return h.time.String() + h.text }
 	for i, h := range slices.Backward(lines) {
 		if key(h) == c.lastLine[p.router] {
 			lines = lines[i+1:]
@@ -189,13 +189,13 @@ func (c *chronicle) takeLog(p *printer) error {
 	if len(lines) > 0 {
 		c.lastLine[p.router] = key(lines[len(lines)-1])
 	}
-	c.news = append(c.news, alike(lines)...)
+	c.events = append(c.events, collapseRepeats(lines)...)
 	return nil
 }
 
 // collapseRepeats merges consecutive lines that differ only in their time and connection number.
-func alike(lines []happening) (some []happening) {
-	without := func(h happening) string {
+func collapseRepeats(lines []event) (some []event) {
+	without := func(h event) string {
 		if _, rest, ok := strings.Cut(h.text, "] "); ok && strings.HasPrefix(h.text, "[C") {
 			return h.what + rest
 		}
@@ -214,12 +214,12 @@ func alike(lines []happening) (some []happening) {
 	return some
 }
 
-func (c *chronicle) print(s Screen, first bool) {
+func (c *eventFeed) print(s Screen, first bool) {
 	several := len(c.routers) > 1
 	if first {
-		(&printer{opts: c.opts, out: s.Out}).printDate()
+		(&routerView{opts: c.opts, out: s.Out}).printDate()
 		if !several {
-			fmt.Fprintln(s.Out, visible(c.routers[0].router))
+			fmt.Fprintln(s.Out, escapeInvisible(c.routers[0].router))
 		}
 		fmt.Fprintln(s.Out, "\nEvents")
 	}
@@ -227,7 +227,7 @@ func (c *chronicle) print(s Screen, first bool) {
 	for _, p := range c.routers {
 		names = max(names, utf8.RuneCountInString(p.router))
 	}
-	for _, h := range c.news {
+	for _, h := range c.events {
 		at := h.time.UTC()
 		if day := at.Format(time.DateOnly); day != c.day {
 			fmt.Fprintln(s.Out, day)
@@ -235,14 +235,14 @@ func (c *chronicle) print(s Screen, first bool) {
 		}
 		head := "  " + at.Format(time.TimeOnly) + "  "
 		if several {
-			head += fmt.Sprintf("%-*s  ", names, visible(h.router))
+			head += fmt.Sprintf("%-*s  ", names, escapeInvisible(h.router))
 		}
-		hanging(s, head+fmt.Sprintf("%-18s  ", h.what), visible(h.text))
+		printHanging(s, head+fmt.Sprintf("%-18s  ", h.what), escapeInvisible(h.text))
 	}
 	if !first {
 		return
 	}
-	if len(c.news) == 0 {
+	if len(c.events) == 0 {
 		fmt.Fprintln(s.Out, "  none yet")
 	}
 	var notes []string
@@ -252,19 +252,19 @@ func (c *chronicle) print(s Screen, first bool) {
 	for _, id := range c.older {
 		notes = append(notes, fmt.Sprintf("Router %s is an older version without events: its latest log lines are shown instead.", id))
 	}
-	for _, r := range c.silent {
-		notes = append(notes, fmt.Sprintf("Router %s was not queried: %s.", r.id, r.why))
+	for _, r := range c.unreachable {
+		notes = append(notes, fmt.Sprintf("Router %s was not queried: %s.", r.id, r.reason))
 	}
 	for i, note := range notes {
 		if i == 0 {
 			fmt.Fprintln(s.Out)
 		}
-		hanging(s, "", visible(note))
+		printHanging(s, "", escapeInvisible(note))
 	}
 }
 
 // printHanging prints head followed by text. On a terminal, it wraps text with a hanging indent.
-func hanging(s Screen, head, text string) {
+func printHanging(s Screen, head, text string) {
 	const narrowest = 24 // do not wrap into fewer columns than this
 	indent := utf8.RuneCountInString(head)
 	columns, _ := s.size()
@@ -288,27 +288,27 @@ func hanging(s Screen, head, text string) {
 	fmt.Fprintln(s.Out, head+text)
 }
 
-func (c *chronicle) csv(out io.Writer) {
+func (c *eventFeed) writeCSV(out io.Writer) {
 	t := table{title: "Events", heads: []string{"time", "router", "what", "who and why"}}
-	for _, h := range c.news {
+	for _, h := range c.events {
 		t.add(h.time.UTC().Format(time.RFC3339), h.router, h.what, h.text)
 	}
 	if len(t.rows) > 0 {
-		t.csv(out)
+		t.writeCSV(out)
 	}
 }
 
 // writeJSON writes the events of one poll as a JSON document.
-func (c *chronicle) document(s Screen) error {
+func (c *eventFeed) writeJSON(s Screen) error {
 	events, older, unasked := []any{}, []any{}, []any{}
-	for _, h := range c.news {
+	for _, h := range c.events {
 		events = append(events, append(client.Map{{Key: "router", Value: h.router}}, h.object...))
 	}
 	for _, id := range c.older {
 		older = append(older, id)
 	}
-	for _, r := range c.silent {
-		unasked = append(unasked, fmt.Sprintf("router %s was not queried: %s", r.id, r.why))
+	for _, r := range c.unreachable {
+		unasked = append(unasked, fmt.Sprintf("router %s was not queried: %s", r.id, r.reason))
 	}
 	return writeDocument(s, "events", c.opts, client.Map{
 		{Key: "events", Value: events}, {Key: "forgotten", Value: c.forgotten}, {Key: "fromLog", Value: older}, {Key: "notKnown", Value: unasked},

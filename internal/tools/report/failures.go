@@ -10,23 +10,23 @@ import (
 
 // printFailures implements --failures, which 1.19 lacks. It shows the lastError of listeners and connectors, and the router's
 // recentFailures for connections and links, whose entities no longer exist.
-func (p *printer) failures(frame bool) error {
+func (p *routerView) printFailures(frame bool) error {
 	routers, err := p.query("router", nil, 0)
 	if err != nil {
 		return err
 	}
-	if err := p.frame(frame); err != nil {
+	if err := p.printFrame(frame); err != nil {
 		return err
 	}
-	p.print(routers.list("Refused and Failed", columns("router", failureCounts)))
-	if err := p.endpoints(); err != nil {
+	p.printTable(routers.attributeTable("Refused and Failed", selectColumns("router", failureCounts)))
+	if err := p.printEndpoints(); err != nil {
 		return err
 	}
 	recent, _ := routers.first().get("recentFailures").([]any)
-	p.failureTable("Refused and Failed Connections", "connect", recent)
-	p.failureTable("Refused Links", "link", recent)
-	p.failureTable("Refused Messages", "messages", recent)
-	p.failureTable("Duplicate Router IDs", "router", recent)
+	p.printFailureTable("Refused and Failed Connections", "connect", recent)
+	p.printFailureTable("Refused Links", "link", recent)
+	p.printFailureTable("Refused Messages", "messages", recent)
+	p.printFailureTable("Duplicate Router IDs", "router", recent)
 	return nil
 }
 
@@ -34,7 +34,7 @@ func (p *printer) failures(frame bool) error {
 const failureCounts = "linksRefused connectionsRefused connectionsFailed"
 
 // recentFailures returns the router's recent refusals and failures, newest first. It is empty for an older router.
-func (p *printer) recentFailures() ([]any, error) {
+func (p *routerView) recentFailures() ([]any, error) {
 	routers, err := p.query("router", nil, 0)
 	if err != nil {
 		return nil, err
@@ -44,7 +44,7 @@ func (p *printer) recentFailures() ([]any, error) {
 }
 
 // printFailureTable prints the recent failures whose "what" starts with the given prefix, if there are any.
-func (p *printer) failureTable(title, what string, recent []any) {
+func (p *routerView) printFailureTable(title, what string, recent []any) {
 	keys := []string{"time", "count", "what", "where", "connectionId", "host", "container", "user"}
 	heads := []string{"time", "count", "what", "where", "conn id", "host", "container", "user"}
 	if what == "link" {
@@ -66,16 +66,16 @@ func (p *printer) failureTable(title, what string, recent []any) {
 		t.add(cells...)
 	}
 	if len(t.rows) > 0 {
-		p.print(t)
+		p.printTable(t)
 	}
 }
 
 // printEndpoints prints the listeners and connectors with their last errors.
-func (p *printer) endpoints() error {
-	if err := p.endpointTable("Listeners", "listener", "name host port role"); err != nil {
+func (p *routerView) printEndpoints() error {
+	if err := p.printEndpointTable("Listeners", "listener", "name host port role"); err != nil {
 		return err
 	}
-	return p.endpointTable("Connectors", "connector", "name host port role connectionStatus attempts failures lastErr",
+	return p.printEndpointTable("Connectors", "connector", "name host port role connectionStatus attempts failures lastErr",
 		column{head: "lastErr", cell: func(r row) string {
 			if r.rows.has("lastError") {
 				return r.text("lastError")
@@ -84,7 +84,7 @@ func (p *printer) endpoints() error {
 		}})
 }
 
-func (p *printer) endpointTable(title, entityType, order string, own ...column) error {
+func (p *routerView) printEndpointTable(title, entityType, order string, own ...column) error {
 	endpoints, err := p.query(entityType, nil, p.opts.Limit)
 	var refused *client.StatusError
 	if errors.As(err, &refused) {
@@ -94,6 +94,6 @@ func (p *printer) endpointTable(title, entityType, order string, own ...column) 
 		return err
 	}
 	io.WriteString(p.out, "\n")
-	p.print(endpoints.table(title, p.layout(entityType, order, own...), -1))
+	p.printTable(endpoints.table(title, p.tableColumns(entityType, order, own...), -1))
 	return nil
 }

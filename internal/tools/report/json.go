@@ -16,7 +16,7 @@ const documentVersion = 1
 // A section is one per-router key of the JSON document, with the function that builds its value.
 type section struct {
 	Key
-	make func(p *printer) (any, error)
+	build func(p *routerView) (any, error)
 }
 
 // Keys returns the per-router keys of the report's JSON document, other than "id".
@@ -36,14 +36,14 @@ type Key struct {
 }
 
 // listSection returns a section that lists the entities of a type.
-func list(key, entityType string) section {
-	return section{Key{key, entityType, false}, func(p *printer) (any, error) { return p.entities(entityType, p.opts.Limit, nil) }}
+func listSection(key, entityType string) section {
+	return section{Key{key, entityType, false}, func(p *routerView) (any, error) { return p.entities(entityType, p.opts.Limit, nil) }}
 }
 
 // nullIfRefused wraps s so that its value is null if the router refuses the query.
-func permitted(s section) section {
-	return section{s.Key, func(p *printer) (any, error) {
-		v, err := s.make(p)
+func nullIfRefused(s section) section {
+	return section{s.Key, func(p *routerView) (any, error) {
+		v, err := s.build(p)
 		var refused *client.StatusError
 		if errors.As(err, &refused) {
 			return nil, nil
@@ -53,8 +53,8 @@ func permitted(s section) section {
 }
 
 // singleSection returns a section for a type that has one entity.
-func single(key, entityType string) section {
-	return section{Key{key, entityType, true}, func(p *printer) (any, error) {
+func singleSection(key, entityType string) section {
+	return section{Key{key, entityType, true}, func(p *routerView) (any, error) {
 		all, err := p.entities(entityType, 1, nil)
 		if err != nil || len(all) == 0 {
 			return nil, err
@@ -65,35 +65,35 @@ func single(key, entityType string) section {
 
 // The sections of the JSON documents, which 1.19 (MG 13) lacks. Their key names are a stable interface.
 var (
-	routerSection      = single("router", "router")
-	connectionsSection = list("connections", "connection")
-	connectorsSection  = permitted(list("connectors", "connector"))
-	listenersSection   = permitted(list("listeners", "listener"))
-	failuresSection    = section{Key{Name: "recentFailures"}, func(p *printer) (any, error) { return p.recentFailures() }}
-	linksSection       = list("links", "router.link")
-	nodesSection       = list("nodes", "router.node")
-	addressesSection   = list("addresses", "router.address")
-	queuesSection      = list("queues", "queue")
-	brokersSection     = list("brokers", "broker")
-	clustersSection    = list("clusters", "brokerCluster")
-	membersSection     = list("members", "brokerMember")
-	sourcesSection     = list("replicationSources", "replicationSource")
-	bridgesSection     = list("replicationBridges", "replicationBridge")
-	autoLinksSection   = list("autoLinks", "router.config.autoLink")
-	linkRoutesSection  = list("linkRoutes", "router.config.linkRoute")
-	policySection      = single("policy", "policy")
-	vhostsSection      = list("vhosts", "vhost")
-	vhostStatsSection  = list("vhostStats", "vhostStats")
-	memorySection      = section{Key{Name: "memory", Single: true}, (*printer).memoryObject}
-	groupsSection      = section{Key{Name: "vhostGroups"}, (*printer).groupObjects}
-	logSection         = section{Key{Name: "log"}, (*printer).logObjects}
-	edgesSection       = section{Key{Name: "edgeConnections", EntityType: "connection"}, func(p *printer) (any, error) {
+	routerSection      = singleSection("router", "router")
+	connectionsSection = listSection("connections", "connection")
+	connectorsSection  = nullIfRefused(listSection("connectors", "connector"))
+	listenersSection   = nullIfRefused(listSection("listeners", "listener"))
+	failuresSection    = section{Key{Name: "recentFailures"}, func(p *routerView) (any, error) { return p.recentFailures() }}
+	linksSection       = listSection("links", "router.link")
+	nodesSection       = listSection("nodes", "router.node")
+	addressesSection   = listSection("addresses", "router.address")
+	queuesSection      = listSection("queues", "queue")
+	brokersSection     = listSection("brokers", "broker")
+	clustersSection    = listSection("clusters", "brokerCluster")
+	membersSection     = listSection("members", "brokerMember")
+	sourcesSection     = listSection("replicationSources", "replicationSource")
+	bridgesSection     = listSection("replicationBridges", "replicationBridge")
+	autoLinksSection   = listSection("autoLinks", "router.config.autoLink")
+	linkRoutesSection  = listSection("linkRoutes", "router.config.linkRoute")
+	policySection      = singleSection("policy", "policy")
+	vhostsSection      = listSection("vhosts", "vhost")
+	vhostStatsSection  = listSection("vhostStats", "vhostStats")
+	memorySection      = section{Key{Name: "memory", Single: true}, (*routerView).memoryObject}
+	groupsSection      = section{Key{Name: "vhostGroups"}, (*routerView).groupObjects}
+	logSection         = section{Key{Name: "log"}, (*routerView).logObjects}
+	edgesSection       = section{Key{Name: "edgeConnections", EntityType: "connection"}, func(p *routerView) (any, error) {
 		return p.entities("connection", p.opts.Limit, func(conn row) bool { return conn.text("role") == "edge" })
 	}}
 )
 
 // writeJSON writes the report for all nodes as one JSON document. It writes nothing if any query fails.
-func (r Report) document(ctx context.Context, open Open, nodes []string, p *printer) error {
+func (r Report) writeJSON(ctx context.Context, open Open, nodes []string, p *routerView) error {
 	routers := []any{}
 	date := p.opts.Now().UTC()
 	if len(nodes) == 0 {
@@ -101,7 +101,7 @@ func (r Report) document(ctx context.Context, open Open, nodes []string, p *prin
 		if err != nil {
 			return err
 		}
-		of, err := r.sectionsOf(p, info.first().text("id"))
+		of, err := r.routerObject(p, info.first().text("id"))
 		if err != nil {
 			return err
 		}
@@ -113,7 +113,7 @@ func (r Report) document(ctx context.Context, open Open, nodes []string, p *prin
 			return err
 		}
 		p.agent, p.router = agent, nodeID(node)
-		of, err := r.sectionsOf(p, p.router)
+		of, err := r.routerObject(p, p.router)
 		if err != nil {
 			return err
 		}
@@ -133,10 +133,10 @@ func (r Report) document(ctx context.Context, open Open, nodes []string, p *prin
 	return err
 }
 
-func (r Report) sectionsOf(p *printer, id string) (any, error) {
+func (r Report) routerObject(p *routerView, id string) (any, error) {
 	of := client.Map{{Key: "id", Value: id}}
 	for _, s := range r.sections {
-		v, err := s.make(p)
+		v, err := s.build(p)
 		if err != nil {
 			return nil, err
 		}
@@ -146,7 +146,7 @@ func (r Report) sectionsOf(p *printer, id string) (any, error) {
 }
 
 // entities returns the entities of a type that accept selects, with all attributes. A nil accept selects every entity.
-func (p *printer) entities(entityType string, limit int, accept func(row) bool) ([]any, error) {
+func (p *routerView) entities(entityType string, limit int, accept func(row) bool) ([]any, error) {
 	all, err := p.query(entityType, nil, limit)
 	if err != nil {
 		return nil, err
@@ -154,7 +154,7 @@ func (p *printer) entities(entityType string, limit int, accept func(row) bool) 
 	objects := []any{}
 	for entity := range all.all() {
 		if accept == nil || accept(entity) {
-			objects = append(objects, entity.object())
+			objects = append(objects, entity.jsonObject())
 		}
 	}
 	return objects, nil
@@ -162,7 +162,7 @@ func (p *printer) entities(entityType string, limit int, accept func(row) bool) 
 
 // jsonObject returns an entity's attributes in the router's order, then the derived keys, then the rates of its counters under
 // perSecond. Secrets are omitted.
-func (r row) object() client.Map {
+func (r row) jsonObject() client.Map {
 	t := config.TypeByName(r.rows.entityType)
 	object := make(client.Map, 0, len(r.values)+4)
 	for i, name := range r.rows.Names {
@@ -177,7 +177,7 @@ func (r row) object() client.Map {
 		object = object.With("addressClass", a.class).With("addressText", a.text).With("addressPhase", a.phase)
 	}
 	if r.rows.entityType == "router.node" {
-		object = object.With("lost", r.lost())
+		object = object.With("lost", r.isLost())
 	}
 	var perSecond client.Map
 	for _, a := range t.Attributes {
@@ -194,7 +194,7 @@ func (r row) object() client.Map {
 	return object
 }
 
-func (p *printer) memoryObject() (any, error) {
+func (p *routerView) memoryObject() (any, error) {
 	pools, err := p.entities("allocator", 0, nil)
 	if err != nil {
 		return nil, err
@@ -208,7 +208,7 @@ func (p *printer) memoryObject() (any, error) {
 
 // groupObjects returns the user groups of all vhosts with their effective settings: their own, else the defaults of the router's
 // schema.
-func (p *printer) groupObjects() (any, error) {
+func (p *routerView) groupObjects() (any, error) {
 	vhosts, err := p.query("vhost", nil, p.opts.Limit)
 	if err != nil {
 		return nil, err
@@ -234,7 +234,7 @@ func (p *printer) groupObjects() (any, error) {
 	return groups, nil
 }
 
-func (p *printer) logObjects() (any, error) {
+func (p *routerView) logObjects() (any, error) {
 	entries, err := p.agent.Log(p.ctx, max(p.opts.Limit, 0))
 	if err != nil {
 		return nil, err

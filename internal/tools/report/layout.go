@@ -17,14 +17,14 @@ type column struct {
 
 // selectColumns returns the columns named in order, which follows 1.19's layout. Each name is the heading of a column in own, or
 // else an attribute of the entity type.
-func columns(entityType, order string, own ...column) []column {
+func selectColumns(entityType, order string, own ...column) []column {
 	t := config.TypeByName(entityType)
 	var all []column
 	for _, name := range strings.Fields(order) {
 		if i := slices.IndexFunc(own, func(c column) bool { return c.head == name }); i >= 0 {
 			all = append(all, own[i])
 		} else {
-			all = append(all, attribute(t, t.Column(name)))
+			all = append(all, attributeColumn(t, t.Column(name)))
 		}
 	}
 	return all
@@ -32,24 +32,24 @@ func columns(entityType, order string, own ...column) []column {
 
 // tableColumns returns selectColumns followed by the columns that 1.19 lacks: all new attributes that have a heading in the schema,
 // and with --watch the rates of the counters.
-func (p *printer) layout(entityType, order string, own ...column) []column {
-	return slices.Concat(columns(entityType, order, own...), added(entityType, order), p.rateColumns(entityType))
+func (p *routerView) tableColumns(entityType, order string, own ...column) []column {
+	return slices.Concat(selectColumns(entityType, order, own...), addedColumns(entityType, order), p.rateColumns(entityType))
 }
 
 // addedColumns returns the columns of the new attributes that have a heading and are not in order.
-func added(entityType, order string) []column {
+func addedColumns(entityType, order string) []column {
 	t := config.TypeByName(entityType)
 	var all []column
 	for i := range t.Attributes {
 		if a := &t.Attributes[i]; a.New && a.Head != "" && !slices.Contains(strings.Fields(order), a.Name) {
-			all = append(all, attribute(t, a))
+			all = append(all, attributeColumn(t, a))
 		}
 	}
 	return all
 }
 
 // attributeColumn returns the column that formats an attribute as the schema specifies.
-func attribute(t *config.EntityType, a *config.Attribute) column {
+func attributeColumn(t *config.EntityType, a *config.Attribute) column {
 	head := a.Head
 	if head == "" {
 		head = a.Name
@@ -57,11 +57,11 @@ func attribute(t *config.EntityType, a *config.Attribute) column {
 	show := text
 	switch {
 	case a.Format == config.Grouped:
-		show = thousands
+		show = formatThousands
 	case a.Format == config.Duration:
-		show = longTime
+		show = formatDays
 	case a.Format == config.Octets:
-		show = octets
+		show = formatBytes
 	case a.Type == config.Integer && t.HeldBy == config.HeldByConfig:
 		show = plainNumber // shows None for an unset value
 	}
@@ -70,7 +70,7 @@ func attribute(t *config.EntityType, a *config.Attribute) column {
 
 // queryColumns queries the attributes that the columns read. For types held by the router core it requests only those: some
 // attributes of 1.19 hold 128 numbers, and 1.19 ignores unknown names (MG 4.2). For other types it requests all attributes.
-func (p *printer) ask(entityType string, columns []column) (*rows, error) {
+func (p *routerView) queryColumns(entityType string, columns []column) (*rows, error) {
 	var names []string
 	if config.TypeByName(entityType).HeldBy == config.HeldByCore {
 		for _, c := range columns {
@@ -86,7 +86,7 @@ func (p *printer) ask(entityType string, columns []column) (*rows, error) {
 }
 
 // canFill reports whether the router returned the attribute that a column needs.
-func (r *rows) known(c column) bool {
+func (r *rows) canFill(c column) bool {
 	first, _, _ := strings.Cut(c.reads, " ")
 	return c.always || first == "" || r.has(first)
 }
@@ -94,7 +94,7 @@ func (r *rows) known(c column) bool {
 // table builds a table of the entities, sorted by the column with index sortBy, or in the router's order if sortBy is negative.
 func (r *rows) table(title string, columns []column, sortBy int) table {
 	t := table{title: title}
-	columns = slices.DeleteFunc(columns, func(c column) bool { return !r.known(c) })
+	columns = slices.DeleteFunc(columns, func(c column) bool { return !r.canFill(c) })
 	for _, c := range columns {
 		t.heads = append(t.heads, c.head)
 	}
@@ -113,11 +113,11 @@ func (r *rows) table(title string, columns []column, sortBy int) table {
 }
 
 // attributeTable builds a name and value table of the first entity, with one row for each of columns.
-func (r *rows) list(title string, columns []column) table {
+func (r *rows) attributeTable(title string, columns []column) table {
 	t := table{title: title, heads: []string{"attr", "value"}}
 	first := r.first()
 	for _, c := range columns {
-		if r.known(c) && !first.lacks(c) {
+		if r.canFill(c) && !first.lacksNumber(c) {
 			t.add(append([]string{c.head, c.cell(first)}, first.rateCell(c.reads)...)...)
 		}
 	}
@@ -128,7 +128,7 @@ func (r *rows) list(title string, columns []column) table {
 }
 
 // lacksNumber reports whether c is a numeric column for which the entity has no value.
-func (r row) lacks(c column) bool {
+func (r row) lacksNumber(c column) bool {
 	name, _, _ := strings.Cut(c.reads, " ")
 	a := config.TypeByName(r.rows.entityType).Column(name)
 	return a != nil && a.Type == config.Integer && (r.get(name) == nil || c.cell(r) == "")

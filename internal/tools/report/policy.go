@@ -7,15 +7,15 @@ import (
 )
 
 // printPolicy implements -p (MG 13.12).
-func (p *printer) policy(frame bool) error {
+func (p *routerView) printPolicy(frame bool) error {
 	policies, err := p.query("policy", nil, 0)
 	if err != nil {
 		return err
 	}
-	if err := p.frame(frame); err != nil {
+	if err := p.printFrame(frame); err != nil {
 		return err
 	}
-	texts := columns("policy", "policyDir defaultVhost")
+	texts := selectColumns("policy", "policyDir defaultVhost")
 	for i, c := range texts {
 		texts[i].cell = func(r row) string {
 			if s := c.cell(r); s != "" {
@@ -24,16 +24,16 @@ func (p *printer) policy(frame bool) error {
 			return "(nil)"
 		}
 	}
-	p.print(policies.list("Policy Configuration", append(
-		columns("policy", "maxConnections maxMessageSize enableVhostPolicy enableVhostNamePatterns"), texts...)))
-	p.print(policies.list("\nPolicy Status", append(
-		columns("policy", "connectionsProcessed connectionsDenied connectionsCurrent linksDenied maxMessageSizeDenied totalDenials"),
-		added("policy", "")...)))
+	p.printTable(policies.attributeTable("Policy Configuration", append(
+		selectColumns("policy", "maxConnections maxMessageSize enableVhostPolicy enableVhostNamePatterns"), texts...)))
+	p.printTable(policies.attributeTable("\nPolicy Status", append(
+		selectColumns("policy", "connectionsProcessed connectionsDenied connectionsCurrent linksDenied maxMessageSizeDenied totalDenials"),
+		addedColumns("policy", "")...)))
 	return nil
 }
 
 // printVhosts implements --vhosts (MG 13.13).
-func (p *printer) vhosts(bool) error {
+func (p *routerView) printVhosts(bool) error {
 	vhosts, err := p.query("vhost", nil, 0)
 	if err != nil {
 		return err
@@ -42,7 +42,7 @@ func (p *printer) vhosts(bool) error {
 		fmt.Fprintln(p.out, "No Vhosts")
 		return nil
 	}
-	p.print(vhosts.table("Vhosts", p.layout("vhost",
+	p.printTable(vhosts.table("Vhosts", p.tableColumns("vhost",
 		"hostname maxConnections maxMessageSize maxConnectionsPerUser maxConnectionsPerHost allowUnknownUser groups",
 		column{head: "groups", cell: func(r row) string { return plainNumber(int64(len(groupsOf(r)))) }}), -1))
 	return nil
@@ -69,7 +69,7 @@ var (
 // groupDefaults holds the attribute definitions of user groups from the router's schema.
 type groupDefaults struct{ attributes client.Map }
 
-func (p *printer) groupDefaults() (groupDefaults, error) {
+func (p *routerView) groupDefaults() (groupDefaults, error) {
 	body, err := p.agent.Get(p.ctx, "GET-SCHEMA", "")
 	schema, _ := body.(client.Map)
 	return groupDefaults{schema.Map("entityTypes").Map("vhostUserGroupSettings").Map("attributes")}, err
@@ -84,7 +84,7 @@ func (d groupDefaults) setting(group client.Map, name string) (any, bool) {
 }
 
 // printVhostGroups implements --vhostgroups (MG 13.13). The defaults come from the router's schema.
-func (p *printer) vhostGroups(bool) error {
+func (p *routerView) printVhostGroups(bool) error {
 	vhosts, err := p.query("vhost", nil, 0)
 	if err != nil {
 		return err
@@ -130,9 +130,9 @@ func (p *printer) vhostGroups(bool) error {
 			details = append(details, detail)
 		}
 	}
-	p.print(summary)
+	p.printTable(summary)
 	for _, detail := range details {
-		p.print(detail)
+		p.printTable(detail)
 	}
 	return nil
 }
@@ -146,7 +146,7 @@ func settingText(setting func(client.Map, string) (any, bool), group client.Map,
 }
 
 // printVhostStats implements --vhoststats (MG 13.13).
-func (p *printer) vhostStats(bool) error {
+func (p *routerView) printVhostStats(bool) error {
 	stats, err := p.query("vhostStats", nil, 0)
 	if err != nil {
 		return err
@@ -155,7 +155,7 @@ func (p *printer) vhostStats(bool) error {
 		fmt.Fprintln(p.out, "No Vhost Stats")
 		return nil
 	}
-	p.print(stats.table("Vhost Stats", p.layout("vhostStats", "hostname connectionsApproved connectionsDenied connectionsCurrent "+
+	p.printTable(stats.table("Vhost Stats", p.tableColumns("vhostStats", "hostname connectionsApproved connectionsDenied connectionsCurrent "+
 		"sessionDenied senderDenied receiverDenied maxMessageSizeDenied"), -1))
 
 	users := table{title: "\nVhost User Stats", heads: []string{"vhost", "user", "remote hosts"}}
@@ -165,6 +165,6 @@ func (p *printer) vhostStats(bool) error {
 			users.add(r.text("hostname"), e.Key, text(e.Value))
 		}
 	}
-	p.print(users)
+	p.printTable(users)
 	return nil
 }

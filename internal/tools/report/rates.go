@@ -56,7 +56,7 @@ func (r row) rateText(attribute string) string {
 }
 
 // rateColumns are the columns that --watch adds to a table of these entities.
-func (p *printer) rateColumns(entityType string) []column {
+func (p *routerView) rateColumns(entityType string) []column {
 	if p.rates == nil {
 		return nil
 	}
@@ -64,7 +64,7 @@ func (p *printer) rateColumns(entityType string) []column {
 	var columns []column
 	for i := range t.Attributes {
 		if a := &t.Attributes[i]; a.Counter {
-			c := attribute(t, a)
+			c := attributeColumn(t, a)
 			columns = append(columns, column{head: c.head + "/s", reads: a.Name, cell: func(r row) string { return r.rateText(a.Name) }})
 		}
 	}

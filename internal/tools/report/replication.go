@@ -5,14 +5,14 @@ import (
 )
 
 // printReplication implements --replication: the router's replication sources, its bridges, and its replicated queues.
-func (p *printer) replication(frame bool) error {
-	sources, bridges := p.layout("replicationSource", "name state events lagSeconds"), p.layout("replicationBridge", "name source state copies lagMilliseconds reason")
+func (p *routerView) printReplication(frame bool) error {
+	sources, bridges := p.tableColumns("replicationSource", "name state events lagSeconds"), p.tableColumns("replicationBridge", "name source state copies lagMilliseconds reason")
 	var tables []table
 	for _, part := range []struct {
 		title, entityType string
 		shown             []column
 	}{{"Events for Other Sites", "replicationSource", sources}, {"Bridges from Other Sites", "replicationBridge", bridges}} {
-		rows, err := p.ask(part.entityType, part.shown)
+		rows, err := p.queryColumns(part.entityType, part.shown)
 		if err != nil {
 			return err
 		}
@@ -20,14 +20,14 @@ func (p *printer) replication(frame bool) error {
 			tables = append(tables, rows.table(part.title, part.shown, 0))
 		}
 	}
-	copies, err := p.copies()
+	copies, err := p.replicatedQueues()
 	if err != nil {
 		return err
 	}
 	if len(copies.rows) > 0 {
 		tables = append(tables, copies)
 	}
-	if err := p.frame(frame); err != nil {
+	if err := p.printFrame(frame); err != nil {
 		return err
 	}
 	if len(tables) == 0 {
@@ -37,19 +37,19 @@ func (p *printer) replication(frame bool) error {
 		if i > 0 {
 			fmt.Fprintln(p.out)
 		}
-		p.print(t)
+		p.printTable(t)
 	}
 	return nil
 }
 
 // replicatedQueues returns the table of the queues that are replicated to or from another site.
-func (p *printer) copies() (table, error) {
-	shown := columns("queue", "name broker site msgDepth byteDepth replicaState")
+func (p *routerView) replicatedQueues() (table, error) {
+	shown := selectColumns("queue", "name broker site msgDepth byteDepth replicaState")
 	t := table{title: "Queues"}
 	for _, c := range shown {
 		t.heads = append(t.heads, c.head)
 	}
-	all, err := p.ask("queue", append(shown, column{reads: "generateQueueEvents"}))
+	all, err := p.queryColumns("queue", append(shown, column{reads: "generateQueueEvents"}))
 	if err != nil || !all.has("site") {
 		return t, err
 	}
@@ -67,8 +67,8 @@ func (p *printer) copies() (table, error) {
 }
 
 // addReplicationReasons adds a reason if site replication makes the address's queue unavailable or blocks its senders.
-func (q *inquest) sites(p *printer) {
-	queues, err := p.all("queue", "name", "site", "flowStopped", "generateQueueEvents")
+func (q *diagnosis) addReplicationReasons(p *routerView) {
+	queues, err := p.queryIfAllowed("queue", "name", "site", "flowStopped", "generateQueueEvents")
 	if err != nil || !queues.has("site") {
 		return // an older router has no such queues
 	}
@@ -76,13 +76,13 @@ func (q *inquest) sites(p *printer) {
 		if row.text("name") != q.address {
 			continue
 		}
-		r := reason{code: "copy", router: p.router, option: p.option()}
+		r := reason{code: "copy", router: p.router, option: p.targetOption()}
 		switch site := row.text("site"); {
 		case site == "copy" || site == "incomplete":
 			r.text = fmt.Sprintf("The queue at router %s is a replica: clients can use it only after it is promoted", p.router)
 		case site == "former":
 			r.text = fmt.Sprintf("The queue at router %s has moved to another site, where its replica was promoted", p.router)
-		case site == "live" && row.text("generateQueueEvents") != "0" && p.blocks():
+		case site == "live" && row.text("generateQueueEvents") != "0" && p.replicationBlocked():
 			r.code, r.text = "other-site", fmt.Sprintf("Senders are blocked because another site is not fetching the replication events of the queue at router %s", p.router)
 		default:
 			continue
@@ -92,8 +92,8 @@ func (q *inquest) sites(p *printer) {
 }
 
 // replicationBlocked reports whether one of the router's replication sources is applying backpressure to senders.
-func (p *printer) blocks() bool {
-	sources, err := p.all("replicationSource", "state")
+func (p *routerView) replicationBlocked() bool {
+	sources, err := p.queryIfAllowed("replicationSource", "state")
 	if err != nil {
 		return false
 	}
@@ -107,9 +107,9 @@ func (p *printer) blocks() bool {
 
 // checkReplication reports bridges that are not running, replicas that are stale or stuck in promotion, and sources whose events
 // are not fetched.
-func (x *examination) replication(p *printer) error {
-	next := "qdstat " + p.option() + " --replication"
-	bridges, err := p.all("replicationBridge")
+func (x *healthCheck) checkReplication(p *routerView) error {
+	next := "qdstat " + p.targetOption() + " --replication"
+	bridges, err := p.queryIfAllowed("replicationBridge")
 	if err != nil {
 		return err
 	}
@@ -118,7 +118,7 @@ func (x *examination) replication(p *printer) error {
 			x.fail(p.router, fmt.Sprintf("The replicas at router %s are not being updated: bridge %s is %s: %s", p.router, b.text("name"), state, b.text("reason")), next)
 		}
 	}
-	queues, err := p.all("queue", "name", "replicaState")
+	queues, err := p.queryIfAllowed("queue", "name", "replicaState")
 	if err != nil {
 		return err
 	}
@@ -132,7 +132,7 @@ func (x *examination) replication(p *printer) error {
 				"If that site is lost, run qdreplicate --promote %[1]s --force", q.text("name"), p.router), next)
 		}
 	}
-	sources, err := p.all("replicationSource")
+	sources, err := p.queryIfAllowed("replicationSource")
 	if err != nil {
 		return err
 	}

@@ -23,52 +23,52 @@ type Report struct {
 	Usage string // the option's help text
 	Added bool   // not in 1.19
 
-	show     func(p *printer, frame bool) error
+	show     func(p *routerView, frame bool) error
 	sections []section // keys of the JSON document
 }
 
 // Reports lists the reports in the order of the help text; the first is the
 // default.
 var Reports = []Report{
-	{Name: "general", Short: "g", Usage: "show general router statistics", show: (*printer).general,
+	{Name: "general", Short: "g", Usage: "show general router statistics", show: (*routerView).printGeneral,
 		sections: []section{routerSection}},
-	{Name: "connections", Short: "c", Usage: "show connections", show: (*printer).connections,
+	{Name: "connections", Short: "c", Usage: "show connections", show: (*routerView).printConnections,
 		sections: []section{connectionsSection, listenersSection, connectorsSection, failuresSection}},
-	{Name: "links", Short: "l", Usage: "show router links", show: (*printer).links,
+	{Name: "links", Short: "l", Usage: "show router links", show: (*routerView).printLinks,
 		sections: []section{linksSection, failuresSection}},
-	{Name: "nodes", Short: "n", Usage: "show the routers of the network", show: (*printer).nodes,
+	{Name: "nodes", Short: "n", Usage: "show the routers of the network", show: (*routerView).printNodes,
 		sections: []section{nodesSection}},
-	{Name: "edge", Short: "e", Usage: "show edge connections", show: (*printer).edges,
+	{Name: "edge", Short: "e", Usage: "show edge connections", show: (*routerView).printEdges,
 		sections: []section{edgesSection}},
-	{Name: "address", Short: "a", Usage: "show router addresses", show: (*printer).addresses,
+	{Name: "address", Short: "a", Usage: "show router addresses", show: (*routerView).printAddresses,
 		sections: []section{addressesSection}},
-	{Name: "memory", Short: "m", Usage: "show memory statistics", show: (*printer).memory,
+	{Name: "memory", Short: "m", Usage: "show memory statistics", show: (*routerView).printMemory,
 		sections: []section{memorySection}},
-	{Name: "policy", Short: "p", Usage: "show policy settings and statistics", show: (*printer).policy,
+	{Name: "policy", Short: "p", Usage: "show policy settings and statistics", show: (*routerView).printPolicy,
 		sections: []section{policySection}},
-	{Name: "autolinks", Usage: "show auto links", show: (*printer).autoLinks,
+	{Name: "autolinks", Usage: "show auto links", show: (*routerView).printAutoLinks,
 		sections: []section{autoLinksSection}},
-	{Name: "linkroutes", Usage: "show link routes", show: (*printer).linkRoutes,
+	{Name: "linkroutes", Usage: "show link routes", show: (*routerView).printLinkRoutes,
 		sections: []section{linkRoutesSection}},
-	{Name: "queues", Usage: "show the queues of the router's embedded brokers", Added: true, show: (*printer).queues,
+	{Name: "queues", Usage: "show the queues of the router's embedded brokers", Added: true, show: (*routerView).printQueues,
 		sections: []section{queuesSection, brokersSection}},
-	{Name: "cluster", Usage: "show the members of the router's broker clusters", Added: true, show: (*printer).cluster,
+	{Name: "cluster", Usage: "show the members of the router's broker clusters", Added: true, show: (*routerView).printCluster,
 		sections: []section{clustersSection, membersSection}},
-	{Name: "replication", Usage: "show the replication of queues between sites, and its lag", Added: true, show: (*printer).replication,
+	{Name: "replication", Usage: "show the replication of queues between sites, and its lag", Added: true, show: (*routerView).printReplication,
 		sections: []section{sourcesSection, bridgesSection, queuesSection}},
-	{Name: "vhosts", Usage: "show vhosts", show: (*printer).vhosts,
+	{Name: "vhosts", Usage: "show vhosts", show: (*routerView).printVhosts,
 		sections: []section{vhostsSection}},
-	{Name: "vhostgroups", Usage: "show the user groups of vhosts", show: (*printer).vhostGroups,
+	{Name: "vhostgroups", Usage: "show the user groups of vhosts", show: (*routerView).printVhostGroups,
 		sections: []section{groupsSection}},
-	{Name: "vhoststats", Usage: "show vhost statistics", show: (*printer).vhostStats,
+	{Name: "vhoststats", Usage: "show vhost statistics", show: (*routerView).printVhostStats,
 		sections: []section{vhostStatsSection}},
-	{Name: "log", Usage: "show recent log entries", show: (*printer).log,
+	{Name: "log", Usage: "show recent log entries", show: (*routerView).printLog,
 		sections: []section{logSection}},
-	{Name: "failures", Usage: "show recent refusals and failures, with their reasons", Added: true, show: (*printer).failures,
+	{Name: "failures", Usage: "show recent refusals and failures, with their reasons", Added: true, show: (*routerView).printFailures,
 		sections: []section{routerSection, listenersSection, connectorsSection, failuresSection}},
 	{Name: "clients", Usage: "show client links with their hosts and backlogs, most congested first", Added: true,
-		show: (*printer).clients, sections: []section{connectionsSection, linksSection}},
-	{Name: "all-entities", Usage: "show all entities; may be combined with --all-routers", show: (*printer).everything, sections: []section{
+		show: (*routerView).printClients, sections: []section{connectionsSection, linksSection}},
+	{Name: "all-entities", Usage: "show all entities; may be combined with --all-routers", show: (*routerView).printAllEntities, sections: []section{
 		linksSection, addressesSection, connectionsSection, listenersSection, connectorsSection, autoLinksSection,
 		linkRoutesSection, routerSection, memorySection, policySection, vhostsSection, vhostStatsSection,
 	}},
@@ -89,15 +89,15 @@ type Options struct {
 
 // withBus adds the user's -b option to a suggested command. Without it, the command could reach another network that has a router
 // and a connection of the same name.
-func (o Options) command(next string) string {
+func (o Options) withBus(next string) string {
 	if tool, args, _ := strings.Cut(next, " "); o.Bus != "" && strings.HasPrefix(tool, "qd") {
 		return tool + " -b " + o.Bus + " " + args
 	}
 	return next
 }
 
-// shellWord quotes a name for a command that will be pasted into a shell: any client can make up an address.
-func shellWord(name string) string {
+// shellQuote quotes a name for a command that will be pasted into a shell: any client can make up an address.
+func shellQuote(name string) string {
 	if name != "" && strings.Trim(name, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_-./:@,+") == "" {
 		return name
 	}
@@ -123,12 +123,12 @@ func (r Report) run(ctx context.Context, open Open, address string, opts Options
 		return err
 	}
 	opts.Compact = opts.Compact || r.Added
-	p := &printer{ctx: ctx, agent: agent, opts: opts, rates: rates, out: out}
+	p := &routerView{ctx: ctx, agent: agent, opts: opts, rates: rates, out: out}
 	if !opts.AllRouters || len(nodes) < 2 {
 		nodes = nil
 	}
 	if opts.JSON {
-		return r.document(ctx, open, nodes, p)
+		return r.writeJSON(ctx, open, nodes, p)
 	}
 	if nodes == nil {
 		return r.show(p, true)
@@ -140,7 +140,7 @@ func (r Report) run(ctx context.Context, open Open, address string, opts Options
 			return err
 		}
 		p.router = nodeID(node)
-		fmt.Fprintf(out, "Router  %s\n\n", p.line(p.router))
+		fmt.Fprintf(out, "Router  %s\n\n", p.safeLine(p.router))
 		if err := r.show(p, false); err != nil {
 			return err
 		}
@@ -161,7 +161,7 @@ func nodeID(node string) string {
 
 // A routerView queries one router's agent and prints its reports. The frame parameter of its print methods selects whether the date
 // and the router's id are printed first.
-type printer struct {
+type routerView struct {
 	ctx    context.Context // the context of the run that created this view
 	agent  *client.Agent
 	router string // the router's id; may be empty if only one router is queried
@@ -171,18 +171,18 @@ type printer struct {
 	out    io.Writer
 }
 
-func (p *printer) print(t table) {
+func (p *routerView) printTable(t table) {
 	t.compact = p.opts.Compact
-	layout := t.classic
+	layout := t.writeText
 	if p.opts.CSV {
-		layout = t.csv
+		layout = t.writeCSV
 	}
 	layout(p.out)
 }
 
 // safeLine escapes untrusted text for printing outside a table. With --csv, a spreadsheet splits such a line into cells too.
-func (p *printer) line(text string) string {
-	text = visible(text)
+func (p *routerView) safeLine(text string) string {
+	text = escapeInvisible(text)
 	if !p.opts.CSV {
 		return text
 	}
@@ -195,7 +195,7 @@ func (p *printer) line(text string) string {
 	return strings.Join(cells, ",")
 }
 
-func (p *printer) printDate() {
+func (p *routerView) printDate() {
 	now := p.opts.Now().UTC()
 	layout := "2006-01-02 15:04:05.000000"
 	if now.Nanosecond() < int(time.Microsecond) {
@@ -205,7 +205,7 @@ func (p *printer) printDate() {
 }
 
 // printFrame prints the date and the router's id if wanted is set (MG 13.2).
-func (p *printer) frame(wanted bool) error {
+func (p *routerView) printFrame(wanted bool) error {
 	if !wanted {
 		return nil
 	}
@@ -215,7 +215,7 @@ func (p *printer) frame(wanted bool) error {
 		return err
 	}
 	for r := range routers.all() {
-		fmt.Fprintln(p.out, p.line(text(r.get("id"))))
+		fmt.Fprintln(p.out, p.safeLine(text(r.get("id"))))
 	}
 	fmt.Fprintln(p.out)
 	return nil
@@ -236,7 +236,7 @@ type row struct {
 	values []any
 }
 
-func (p *printer) query(entityType string, attributes []string, limit int) (*rows, error) {
+func (p *routerView) query(entityType string, attributes []string, limit int) (*rows, error) {
 	t, err := p.agent.Query(p.ctx, "org.apache.qpid.dispatch."+entityType, attributes, limit)
 	if err != nil {
 		return nil, err
@@ -283,7 +283,7 @@ func (r row) get(name string) any {
 
 func (r row) text(name string) string { return text(r.get(name)) }
 
-func (r row) is(name string) bool {
+func (r row) isTrue(name string) bool {
 	v, _ := r.get(name).(bool)
 	return v
 }

@@ -12,18 +12,18 @@ import (
 // A survey is the set of routers that a diagnostic report queries, including edge routers. An unreachable router is part of the
 // result, not an error.
 type survey struct {
-	opts    Options
-	routers []*printer
-	silent  []silence
+	opts        Options
+	routers     []*routerView
+	unreachable []unreachableRouter
 }
 
 // An unreachableRouter is a router that could not be queried, with the reason.
-type silence struct{ id, why string }
+type unreachableRouter struct{ id, reason string }
 
 // newSurvey finds the routers of the network that the agent at address belongs to.
 func newSurvey(ctx context.Context, open Open, address string, opts Options) (*survey, error) {
 	s := &survey{opts: opts}
-	here, err := s.start(ctx, open, address)
+	here, err := s.startingRouter(ctx, open, address)
 	if err != nil {
 		return nil, err
 	}
@@ -41,27 +41,27 @@ func newSurvey(ctx context.Context, open Open, address string, opts Options) (*s
 	}
 	lost := map[string]bool{}
 	for node := range known.all() {
-		lost[node.text("id")] = node.lost()
+		lost[node.text("id")] = node.isLost()
 	}
 	for _, node := range nodes {
 		id := nodeID(node)
 		if lost[id] {
-			s.silent = append(s.silent, silence{id, "it has stopped or lost all its inter-router connections"})
+			s.unreachable = append(s.unreachable, unreachableRouter{id, "it has stopped or lost all its inter-router connections"})
 			continue
 		}
-		s.add(ctx, open, &printer{router: id}, strings.TrimPrefix(node, "amqp:/"))
+		s.addRouter(ctx, open, &routerView{router: id}, strings.TrimPrefix(node, "amqp:/"))
 	}
 	return s, s.addEdges(ctx, open)
 }
 
 // surveyOne returns a survey of only the router whose agent is at address.
-func one(ctx context.Context, open Open, address string, opts Options) (*survey, error) {
+func surveyOne(ctx context.Context, open Open, address string, opts Options) (*survey, error) {
 	s := &survey{opts: opts}
 	agent, err := open(ctx, address)
 	if err != nil {
 		return nil, err
 	}
-	p := &printer{ctx: ctx, agent: agent, opts: opts}
+	p := &routerView{ctx: ctx, agent: agent, opts: opts}
 	own, err := p.query("router", nil, 0)
 	if err != nil {
 		return nil, err
@@ -73,8 +73,8 @@ func one(ctx context.Context, open Open, address string, opts Options) (*survey,
 
 // startingRouter returns the router whose agent is at address. For an edge router with an active uplink it returns the interior
 // router instead, which knows the topology.
-func (s *survey) start(ctx context.Context, open Open, address string) (*printer, error) {
-	alone, err := one(ctx, open, address, s.opts)
+func (s *survey) startingRouter(ctx context.Context, open Open, address string) (*routerView, error) {
+	alone, err := surveyOne(ctx, open, address, s.opts)
 	if err != nil {
 		return nil, err
 	}
@@ -82,27 +82,27 @@ func (s *survey) start(ctx context.Context, open Open, address string) (*printer
 	if !here.edge {
 		return here, nil
 	}
-	uplinks, err := here.all("connection", "role", "dir", "active", "container")
+	uplinks, err := here.queryIfAllowed("connection", "role", "dir", "active", "container")
 	if err != nil {
 		return nil, err
 	}
 	for c := range uplinks.all() {
-		if c.text("role") != "edge" || c.text("dir") != "out" || !c.is("active") {
+		if c.text("role") != "edge" || c.text("dir") != "out" || !c.isTrue("active") {
 			continue
 		}
-		if beyond, err := one(ctx, open, "_topo/0/"+c.text("container")+"/$management", s.opts); err == nil {
+		if beyond, err := surveyOne(ctx, open, "_topo/0/"+c.text("container")+"/$management", s.opts); err == nil {
 			return beyond.routers[0], nil
 		}
-		s.silent = append(s.silent, silence{c.text("container"), "it does not allow edge routers to query it or the routers behind it"})
+		s.unreachable = append(s.unreachable, unreachableRouter{c.text("container"), "it does not allow edge routers to query it or the routers behind it"})
 	}
 	return here, nil
 }
 
 // addRouter opens a router's agent and adds the router to the survey, or records it as unreachable.
-func (s *survey) add(ctx context.Context, open Open, p *printer, address string) {
+func (s *survey) addRouter(ctx context.Context, open Open, p *routerView, address string) {
 	agent, err := open(ctx, address)
 	if err != nil {
-		s.silent = append(s.silent, silence{p.router, "it does not answer: " + err.Error()})
+		s.unreachable = append(s.unreachable, unreachableRouter{p.router, "it does not answer: " + err.Error()})
 		return
 	}
 	p.ctx, p.agent, p.opts = ctx, agent, s.opts
@@ -116,7 +116,7 @@ func (s *survey) addEdges(ctx context.Context, open Open) error {
 		if p.edge {
 			continue
 		}
-		peers, err := p.all("connection", "role", "dir", "container")
+		peers, err := p.queryIfAllowed("connection", "role", "dir", "container")
 		if err != nil {
 			continue // a later query reports the failure
 		}
@@ -128,22 +128,22 @@ func (s *survey) addEdges(ctx context.Context, open Open) error {
 	}
 	slices.Sort(ids)
 	for _, id := range slices.Compact(ids) {
-		s.add(ctx, open, &printer{router: id, edge: true}, "_edge/"+id+"/$management")
+		s.addRouter(ctx, open, &routerView{router: id, edge: true}, "_edge/"+id+"/$management")
 	}
 	return ctx.Err()
 }
 
 // targetOption returns the -r or -d option that selects the router in a suggested command.
-func (p *printer) option() string {
+func (p *routerView) targetOption() string {
 	if p.edge {
-		return "-d " + shellWord(p.router)
+		return "-d " + shellQuote(p.router)
 	}
-	return "-r " + shellWord(p.router)
+	return "-r " + shellQuote(p.router)
 }
 
 // queryIfAllowed returns the entities of a type with the named attributes, or with all if none are named. The result is empty if
 // the router refuses the query, because it does not know the type or the user may not see it.
-func (p *printer) all(entityType string, attributes ...string) (*rows, error) {
+func (p *routerView) queryIfAllowed(entityType string, attributes ...string) (*rows, error) {
 	found, err := p.query(entityType, attributes, 0)
 	var refused *client.StatusError
 	if errors.As(err, &refused) {
@@ -153,9 +153,9 @@ func (p *printer) all(entityType string, attributes ...string) (*rows, error) {
 }
 
 // A peerIdentity identifies the peer of a connection. Any field may be empty.
-type person struct{ host, container, user string }
+type peerIdentity struct{ host, container, user string }
 
-func (w person) String() string {
+func (w peerIdentity) String() string {
 	name, user := w.container, w.user
 	if user == "anonymous" {
 		user = ""
@@ -175,30 +175,30 @@ func (w person) String() string {
 }
 
 // peerLabel describes a peer. Without --verbose, a long container-id is abbreviated.
-func (o Options) label(who person) string {
+func (o Options) peerLabel(who peerIdentity) string {
 	if !o.Verbose {
-		who.container = shortened(who.container)
+		who.container = abbreviate(who.container)
 	}
 	return who.String()
 }
 
 // A peer is the remote end of a connection.
 type peer struct {
-	person
+	peerIdentity
 	router bool // an interior or edge router
 	broker bool
 }
 
 // peers returns the peers of a router's connections, by connection identity.
-func (p *printer) peers() (map[string]peer, error) {
-	conns, err := p.all("connection", "identity", "host", "container", "user", "role")
+func (p *routerView) peers() (map[string]peer, error) {
+	conns, err := p.queryIfAllowed("connection", "identity", "host", "container", "user", "role")
 	if err != nil {
 		return nil, err
 	}
 	all := map[string]peer{}
 	for c := range conns.all() {
 		role := c.text("role")
-		all[c.text("identity")] = peer{person{c.text("host"), c.text("container"), c.text("user")}, role == "edge" || role == "inter-router", role == "route-container"}
+		all[c.text("identity")] = peer{peerIdentity{c.text("host"), c.text("container"), c.text("user")}, role == "edge" || role == "inter-router", role == "route-container"}
 	}
 	return all, nil
 }

@@ -45,7 +45,7 @@ func (t *table) add(cells ...string) {
 		if i == len(t.widths) {
 			t.widths = append(t.widths, 0)
 		}
-		cell = visible(cell)
+		cell = escapeInvisible(cell)
 		t.widths[i] = max(t.widths[i], utf8.RuneCountInString(cell))
 		t.text = append(t.text, cell...)
 		t.ends = append(t.ends, uint32(len(t.text)))
@@ -55,11 +55,11 @@ func (t *table) add(cells ...string) {
 
 // escapeInvisible escapes control and format characters as in a quoted string. Clients choose their names, and must not be able to
 // control the terminal, reorder a line or forge rows.
-func visible(text string) string {
+func escapeInvisible(text string) string {
 	if utf8.ValidString(text) && !strings.ContainsFunc(text, safetext.Invisible) {
 		return text
 	}
-	text = quoted(text)
+	text = pythonQuote(text)
 	return text[1 : len(text)-1]
 }
 
@@ -81,7 +81,7 @@ func (t *table) sort(column int) {
 }
 
 // sortByIndex sorts the rows with compare, which receives the indexes that two rows had before the sort.
-func (t *table) order(compare func(a, b int) int) {
+func (t *table) sortByIndex(compare func(a, b int) int) {
 	places := make([]int, len(t.rows))
 	for i := range places {
 		places[i] = i
@@ -113,7 +113,7 @@ func (t *table) width(column int) int {
 }
 
 // writeText writes the table in aligned columns (MG 13.3). A table without rows is only its title.
-func (t *table) classic(out io.Writer) {
+func (t *table) writeText(out io.Writer) {
 	io.WriteString(out, t.title+"\n")
 	if len(t.rows) == 0 {
 		return
@@ -151,7 +151,7 @@ func (t *table) classic(out io.Writer) {
 }
 
 // writeCSV writes the table as comma-separated values (MG 13.3).
-func (t *table) csv(out io.Writer) {
+func (t *table) writeCSV(out io.Writer) {
 	io.WriteString(out, t.title+"\n")
 	if len(t.rows) == 0 {
 		return

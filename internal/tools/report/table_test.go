@@ -13,12 +13,12 @@ func TestCSVNeutralizesFormulas(t *testing.T) {
 		table := table{title: "T", heads: []string{"h"}}
 		table.add(cell)
 		var out strings.Builder
-		if table.csv(&out); out.String() != "T\n\"h\"\n"+want+"\n" {
+		if table.writeCSV(&out); out.String() != "T\n\"h\"\n"+want+"\n" {
 			t.Errorf("%q is written as %q, want %s", cell, out.String(), want)
 		}
 	}
-	p := printer{opts: Options{CSV: true}}
-	if got, want := p.line(`id=a,=1+2,"=3",-4`), `id=a,'=1+2,'"=3",-4`; got != want {
+	p := routerView{opts: Options{CSV: true}}
+	if got, want := p.safeLine(`id=a,=1+2,"=3",-4`), `id=a,'=1+2,'"=3",-4`; got != want {
 		t.Errorf("a log line is written as %s, want %s", got, want)
 	}
 }
@@ -27,7 +27,7 @@ func TestTablesEscapeInvisibleCharacters(t *testing.T) {
 	table := table{title: "T", heads: []string{"h"}}
 	table.add("abc\u202edef\u200b\u3164注")
 	var out strings.Builder
-	if table.classic(&out); !strings.HasSuffix(out.String(), `  abc\u202edef\u200b\u3164注`+"\n") {
+	if table.writeText(&out); !strings.HasSuffix(out.String(), `  abc\u202edef\u200b\u3164注`+"\n") {
 		t.Errorf("got %q", out.String())
 	}
 }
@@ -39,7 +39,7 @@ func TestLongCellWidensOnlyItsRow(t *testing.T) {
 		table.add("short", "1")
 		table.add(long, "2")
 		var out strings.Builder
-		table.classic(&out)
+		table.writeText(&out)
 		if want := "\n  short" + strings.Repeat(" ", padding) + "1\n  " + long + "  2\n"; !strings.HasSuffix(out.String(), want) {
 			t.Errorf("compact=%v: got\n%s", compact, out.String())
 		}

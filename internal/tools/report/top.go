@@ -16,16 +16,16 @@ import (
 )
 
 // A traffic holds the message rates and backlog of one address or client.
-type flow struct {
-	name, router       string
-	in, out            float64 // messages per second, from the router's point of view
-	waiting, unsettled int64
-	senders, receivers int
-	blocked            int64 // the longest time, in seconds, that one of its senders has had no credit
+type traffic struct {
+	name, router           string
+	in, out                float64 // messages per second, from the router's point of view
+	undelivered, unsettled int64
+	senders, receivers     int
+	blocked                int64 // the longest time, in seconds, that one of its senders has had no credit
 }
 
 // addLink adds a link with the given delivery rate.
-func (f *flow) add(l row, perSecond float64) {
+func (f *traffic) addLink(l row, perSecond float64) {
 	blocked, _ := number(l.get("zeroCreditSeconds"))
 	waiting, _ := number(l.get("undeliveredCount"))
 	unsettled, _ := number(l.get("unsettledCount"))
@@ -37,45 +37,45 @@ func (f *flow) add(l row, perSecond float64) {
 	}
 	f.out += perSecond
 	f.receivers++
-	f.waiting += waiting
+	f.undelivered += waiting
 	f.unsettled += unsettled
 }
 
 // compareBusiest orders by message rate, then by backlog, then by time without credit, highest first.
-func busier(a, b *flow) int {
-	return cmp.Or(cmp.Compare(b.in+b.out, a.in+a.out), cmp.Compare(b.waiting+b.unsettled, a.waiting+a.unsettled),
+func compareBusiest(a, b *traffic) int {
+	return cmp.Or(cmp.Compare(b.in+b.out, a.in+a.out), cmp.Compare(b.undelivered+b.unsettled, a.undelivered+a.unsettled),
 		cmp.Compare(b.blocked, a.blocked), cmp.Compare(a.name, b.name))
 }
 
 // A topView is the state of --top. To keep polling cheap, it requests only a few link attributes from each router.
-type ranking struct {
+type topView struct {
 	*survey
-	clients map[string]map[string]peer  // by router and connection
-	counts  map[string]map[string]int64 // by router and link: deliveryCount at the last sample
-	at      map[string]time.Time        // by router: time of the last sample
+	clients   map[string]map[string]peer  // by router and connection
+	counts    map[string]map[string]int64 // by router and link: deliveryCount at the last sample
+	sampledAt map[string]time.Time        // by router: time of the last sample
 
-	addresses, peers []*flow // as of the last sample
+	addresses, peers []*traffic // as of the last sample
 	links            int
 
-	keys  <-chan byte          // nil without a keyboard
-	order func(a, b *flow) int // one of sortKeys, or nil
+	keys  <-chan byte             // nil without a keyboard
+	order func(a, b *traffic) int // one of sortKeys, or nil
 }
 
 // firstSampleInterval is the time between the first two samples, over which the first rates are measured.
-const betweenCounts = time.Second
+const firstSampleInterval = time.Second
 
 // pauseFactor is the minimum ratio of the pause after a sample to the time that the sample took. It limits the load on a router
 // with very many links.
-const rest = 20
+const pauseFactor = 20
 
 // Top shows the addresses and clients with the highest message rates. If s.Every is positive, it refreshes at that interval.
 func Top(ctx context.Context, open Open, agent string, opts Options, s Screen) error {
-	asked, err := chosen(ctx, open, agent, opts)
+	asked, err := surveyTargets(ctx, open, agent, opts)
 	if err != nil {
 		return err
 	}
-	r := &ranking{survey: asked, clients: map[string]map[string]peer{}, counts: map[string]map[string]int64{}, at: map[string]time.Time{}}
-	if err := r.look(); err != nil {
+	r := &topView{survey: asked, clients: map[string]map[string]peer{}, counts: map[string]map[string]int64{}, sampledAt: map[string]time.Time{}}
+	if err := r.sample(); err != nil {
 		return err
 	}
 	if s.Keys != nil && s.Every > 0 && !opts.JSON && !opts.CSV {
@@ -83,7 +83,7 @@ func Top(ctx context.Context, open Open, agent string, opts Options, s Screen) e
 		r.keys, restore = s.Keys()
 		defer restore()
 	}
-	next := time.After(betweenCounts)
+	next := time.After(firstSampleInterval)
 	for {
 		select {
 		case <-ctx.Done():
@@ -92,13 +92,13 @@ func Top(ctx context.Context, open Open, agent string, opts Options, s Screen) e
 			if key == 'q' {
 				return nil
 			}
-			r.order = orders[key]
+			r.order = sortKeys[key]
 		case <-next:
 			start := time.Now()
-			if err := r.look(); err != nil {
+			if err := r.sample(); err != nil {
 				return err
 			}
-			next = time.After(max(s.Every, rest*time.Since(start)))
+			next = time.After(max(s.Every, pauseFactor*time.Since(start)))
 		}
 		if err := r.draw(s); err != nil || s.Every <= 0 {
 			return err
@@ -110,23 +110,23 @@ func Top(ctx context.Context, open Open, agent string, opts Options, s Screen) e
 }
 
 // sortKeys maps a key press to a primary sort order. Any other key restores the order by rate.
-var orders = map[byte]func(a, b *flow) int{
-	'u': func(a, b *flow) int { return cmp.Compare(b.waiting+b.unsettled, a.waiting+a.unsettled) },
-	'b': func(a, b *flow) int { return cmp.Compare(b.blocked, a.blocked) },
-	'n': func(a, b *flow) int { return cmp.Compare(a.name, b.name) },
+var sortKeys = map[byte]func(a, b *traffic) int{
+	'u': func(a, b *traffic) int { return cmp.Compare(b.undelivered+b.unsettled, a.undelivered+a.unsettled) },
+	'b': func(a, b *traffic) int { return cmp.Compare(b.blocked, a.blocked) },
+	'n': func(a, b *traffic) int { return cmp.Compare(a.name, b.name) },
 }
 
 const keysHelp = "sort by: r rate  u undel+unsett  b blkd  n name    q quits"
 
 // draw shows the last sample.
-func (r *ranking) draw(s Screen) error {
-	for _, flows := range [][]*flow{r.addresses, r.peers} {
-		if slices.SortFunc(flows, busier); r.order != nil {
+func (r *topView) draw(s Screen) error {
+	for _, flows := range [][]*traffic{r.addresses, r.peers} {
+		if slices.SortFunc(flows, compareBusiest); r.order != nil {
 			slices.SortStableFunc(flows, r.order)
 		}
 	}
 	if r.opts.JSON {
-		return r.document(Screen{Out: s.Out, Every: s.Every})
+		return r.writeJSON(Screen{Out: s.Out, Every: s.Every})
 	}
 	var b strings.Builder
 	if s.Terminal && s.Every > 0 {
@@ -142,11 +142,11 @@ func (r *ranking) draw(s Screen) error {
 }
 
 // sample reads the link counters of all routers and recomputes the rates.
-func (r *ranking) look() error {
-	addresses, peers := map[string]*flow{}, map[string]*flow{}
+func (r *topView) sample() error {
+	addresses, peers := map[string]*traffic{}, map[string]*traffic{}
 	r.links = 0
 	for _, p := range r.routers {
-		if err := r.ask(p, addresses, peers); err != nil && len(r.routers) == 1 {
+		if err := r.sampleRouter(p, addresses, peers); err != nil && len(r.routers) == 1 {
 			return err
 		}
 	}
@@ -156,16 +156,16 @@ func (r *ranking) look() error {
 }
 
 // sampleRouter adds one router's links to the traffic of their addresses and clients.
-func (r *ranking) ask(p *printer, addresses, peers map[string]*flow) error {
-	links, err := p.all("router.link", "identity", "linkType", "linkDir", "connectionId", "owningAddr", "deliveryCount",
+func (r *topView) sampleRouter(p *routerView, addresses, peers map[string]*traffic) error {
+	links, err := p.queryIfAllowed("router.link", "identity", "linkType", "linkDir", "connectionId", "owningAddr", "deliveryCount",
 		"undeliveredCount", "unsettledCount", "zeroCreditSeconds")
 	if err != nil {
 		return err
 	}
 	now := r.opts.Now()
-	elapsed := now.Sub(r.at[p.router]).Seconds()
+	elapsed := now.Sub(r.sampledAt[p.router]).Seconds()
 	before, counts := r.counts[p.router], make(map[string]int64, links.Len())
-	r.counts[p.router], r.at[p.router] = counts, now
+	r.counts[p.router], r.sampledAt[p.router] = counts, now
 	r.links += links.Len()
 	for l := range links.all() {
 		if l.text("linkType") != "endpoint" {
@@ -195,7 +195,7 @@ func (r *ranking) ask(p *printer, addresses, peers map[string]*flow) error {
 		if before != nil && elapsed > 0 { // a new link counts from 0
 			perSecond = max(float64(count-before[id])/elapsed, 0)
 		}
-		named(peers, p.router+" "+connection, r.opts.label(who.person), p.router).add(l, perSecond)
+		trafficFor(peers, p.router+" "+connection, r.opts.peerLabel(who.peerIdentity), p.router).addLink(l, perSecond)
 		a := parseAddress(l.get("owningAddr"))
 		if a == (address{}) && l.text("linkDir") == "in" {
 			a = address{class: "mobile", text: "(anonymous senders)"}
@@ -204,28 +204,28 @@ func (r *ranking) ask(p *printer, addresses, peers map[string]*flow) error {
 			if who.broker {
 				perSecond = 0 // these messages are already counted on the clients' links
 			}
-			named(addresses, a.text, a.text, "").add(l, perSecond)
+			trafficFor(addresses, a.text, a.text, "").addLink(l, perSecond)
 		}
 	}
 	return nil
 }
 
 // trafficFor returns the entry for key, creating it if necessary.
-func named(flows map[string]*flow, key, name, router string) *flow {
+func trafficFor(flows map[string]*traffic, key, name, router string) *traffic {
 	f := flows[key]
 	if f == nil {
-		f = &flow{name: name, router: router}
+		f = &traffic{name: name, router: router}
 		flows[key] = f
 	}
 	return f
 }
 
 // defaultRows is how many addresses and clients are shown if there is no terminal to fill.
-const usualRows = 10
+const defaultRows = 10
 
-func (r *ranking) print(out io.Writer, s Screen) {
+func (r *topView) print(out io.Writer, s Screen) {
 	columns, lines := s.size()
-	rows := usualRows
+	rows := defaultRows
 	if lines > 0 && s.Every > 0 {
 		const others = 7 // lines for the headings, the key help and a final empty line
 		rows = max((lines-others)/2, 1)
@@ -233,10 +233,10 @@ func (r *ranking) print(out io.Writer, s Screen) {
 	if r.opts.Limit > 0 {
 		rows = r.opts.Limit
 	}
-	boards := []board{{title: "address", flows: r.addresses}, {title: "client", flows: r.peers, routers: len(r.routers) > 1}}
+	boards := []topTable{{title: "address", entries: r.addresses}, {title: "client", entries: r.peers, showRouter: len(r.routers) > 1}}
 	if r.opts.CSV {
 		for _, b := range boards {
-			b.csv(out, rows)
+			b.writeCSV(out, rows)
 		}
 		return
 	}
@@ -249,51 +249,51 @@ func (r *ranking) print(out io.Writer, s Screen) {
 	if len(r.routers) > 1 {
 		where = fmt.Sprintf("%d routers", len(r.routers))
 	}
-	fmt.Fprintf(out, "%s  %s  in %s/s  out %s/s  %s links\n", r.opts.Now().UTC().Format(time.TimeOnly), visible(where), rateOf(in), rateOf(left), thousands(int64(r.links)))
+	fmt.Fprintf(out, "%s  %s  in %s/s  out %s/s  %s links\n", r.opts.Now().UTC().Format(time.TimeOnly), escapeInvisible(where), formatRate(in), formatRate(left), formatThousands(int64(r.links)))
 	for _, b := range boards {
 		b.print(out, columns, rows)
 	}
 }
 
 // A topTable is one of the two tables of --top.
-type board struct {
-	title   string
-	flows   []*flow
-	routers bool // prefix each name with its router
+type topTable struct {
+	title      string
+	entries    []*traffic
+	showRouter bool // prefix each name with its router
 }
 
-var boardHeads = []string{"in/s", "out/s", "undel", "unsett", "send", "recv", "blkd"}
+var topHeads = []string{"in/s", "out/s", "undel", "unsett", "send", "recv", "blkd"}
 
 // cells returns the columns that follow the name.
-func (f *flow) cells() []string {
+func (f *traffic) cells() []string {
 	blocked := "-"
 	if f.blocked > 0 {
-		blocked = age(f.blocked)
+		blocked = formatAge(f.blocked)
 	}
-	return []string{rateOf(f.in), rateOf(f.out), thousands(f.waiting), thousands(f.unsettled), strconv.Itoa(f.senders), strconv.Itoa(f.receivers), blocked}
+	return []string{formatRate(f.in), formatRate(f.out), formatThousands(f.undelivered), formatThousands(f.unsettled), strconv.Itoa(f.senders), strconv.Itoa(f.receivers), blocked}
 }
 
-func (b *board) csv(out io.Writer, rows int) {
-	t := table{title: capital(b.title), heads: append([]string{b.title, "router"}, boardHeads...)}
-	for _, f := range b.flows[:min(rows, len(b.flows))] {
+func (b *topTable) writeCSV(out io.Writer, rows int) {
+	t := table{title: capitalize(b.title), heads: append([]string{b.title, "router"}, topHeads...)}
+	for _, f := range b.entries[:min(rows, len(b.entries))] {
 		t.add(append([]string{f.name, f.router}, f.cells()...)...)
 	}
-	t.csv(out)
+	t.writeCSV(out)
 }
 
 // print writes the first rows, truncating names so that a line fits into columns; 0 means no limit.
-func (b *board) print(out io.Writer, columns, rows int) {
-	shown := b.flows[:min(rows, len(b.flows))]
+func (b *topTable) print(out io.Writer, columns, rows int) {
+	shown := b.entries[:min(rows, len(b.entries))]
 	names := make([]string, len(shown))
 	cells := make([][]string, len(shown))
-	widths := make([]int, len(boardHeads))
-	for i, head := range boardHeads {
+	widths := make([]int, len(topHeads))
+	for i, head := range topHeads {
 		widths[i] = max(len(head), 5)
 	}
 	longest := len(b.title)
 	for i, f := range shown {
-		names[i] = visible(f.name)
-		if b.routers {
+		names[i] = escapeInvisible(f.name)
+		if b.showRouter {
 			names[i] = f.router + ": " + names[i]
 		}
 		longest = max(longest, utf8.RuneCountInString(names[i]))
@@ -321,28 +321,28 @@ func (b *board) print(out io.Writer, columns, rows int) {
 		fmt.Fprintln(out, text.String())
 	}
 	fmt.Fprintln(out)
-	line(b.title, boardHeads)
+	line(b.title, topHeads)
 	for i, name := range names {
 		line(name, cells[i])
 	}
-	if len(b.flows) == 0 {
+	if len(b.entries) == 0 {
 		fmt.Fprintln(out, "none")
 	}
-	if more := len(b.flows) - len(shown); more > 0 && columns == 0 {
-		fmt.Fprintf(out, "and %s more\n", thousands(int64(more)))
+	if more := len(b.entries) - len(shown); more > 0 && columns == 0 {
+		fmt.Fprintf(out, "and %s more\n", formatThousands(int64(more)))
 	}
 }
 
 // formatRate formats a rate with one decimal below 10, and as an integer otherwise.
-func rateOf(perSecond float64) string {
+func formatRate(perSecond float64) string {
 	if perSecond > 0 && perSecond < 9.95 {
 		return strconv.FormatFloat(perSecond, 'f', 1, 64)
 	}
-	return thousands(int64(perSecond + 0.5))
+	return formatThousands(int64(perSecond + 0.5))
 }
 
-func (r *ranking) document(s Screen) error {
-	list := func(flows []*flow, router bool) []any {
+func (r *topView) writeJSON(s Screen) error {
+	list := func(flows []*traffic, router bool) []any {
 		all := []any{}
 		if r.opts.Limit > 0 {
 			flows = flows[:min(r.opts.Limit, len(flows))]
@@ -350,7 +350,7 @@ func (r *ranking) document(s Screen) error {
 		for _, f := range flows {
 			m := client.Map{
 				{Key: "name", Value: f.name}, {Key: "in", Value: f.in}, {Key: "out", Value: f.out},
-				{Key: "undeliveredCount", Value: f.waiting}, {Key: "unsettledCount", Value: f.unsettled},
+				{Key: "undeliveredCount", Value: f.undelivered}, {Key: "unsettledCount", Value: f.unsettled},
 				{Key: "senders", Value: int64(f.senders)}, {Key: "receivers", Value: int64(f.receivers)}, {Key: "zeroCreditSeconds", Value: f.blocked},
 			}
 			if router {

@@ -18,11 +18,11 @@ type Sender func(ctx context.Context, address string) (outcome string, err error
 
 // A routingTables holds, by router and destination, the next hop and the cost of the whole path. An edge router has only its
 // uplink, under the destination "".
-type ways map[string]map[string]step
+type routingTables map[string]map[string]nextHop
 
-type step struct {
-	next string
-	cost int64
+type nextHop struct {
+	router string
+	cost   int64
 }
 
 // A route is the path of messages from one router to another.
@@ -30,23 +30,23 @@ type route struct {
 	to      string
 	hops    []string // includes the first and the last router; nil if there is no route
 	cost    int64
-	clients []end // the receivers at the destination
+	clients []clientLink // the receivers at the destination
 }
 
 // A traceResult holds the routes to the receivers of an address.
-type tracing struct {
+type traceResult struct {
 	opts                        Options
 	address, from, distribution string
 	routes                      []route
-	took                        map[string]time.Duration // by router
+	roundTrip                   map[string]time.Duration // by router
 	sent                        string                   // description of the test message's outcome; "" if none was requested
-	unasked                     []string
+	notKnown                    []string
 }
 
 // Trace shows the routes, router by router, from the router at agent to the receivers of an address. It sends them a test message
 // only if send is not nil. Round-trip times are measured with requests to each router's agent, which take the same routes.
 func Trace(ctx context.Context, open Open, agent, address string, opts Options, send Sender, out io.Writer) error {
-	first, err := one(ctx, open, agent, opts)
+	first, err := surveyOne(ctx, open, agent, opts)
 	if err != nil {
 		return err
 	}
@@ -54,47 +54,47 @@ func Trace(ctx context.Context, open Open, agent, address string, opts Options, 
 	if err != nil {
 		return err
 	}
-	t := &tracing{opts: opts, address: address, from: first.routers[0].router, took: map[string]time.Duration{}}
-	for _, r := range s.silent {
-		t.unasked = append(t.unasked, fmt.Sprintf("router %s was not queried: %s", r.id, r.why))
+	t := &traceResult{opts: opts, address: address, from: first.routers[0].router, roundTrip: map[string]time.Duration{}}
+	for _, r := range s.unreachable {
+		t.notKnown = append(t.notKnown, fmt.Sprintf("router %s was not queried: %s", r.id, r.reason))
 	}
-	q, w := newInquest(address, s), ways{}
+	q, w := newDiagnosis(address, s), routingTables{}
 	for _, p := range s.routers {
-		if err := cmp.Or(q.ask(p), t.ask(p, w)); err != nil {
-			t.unasked = append(t.unasked, fmt.Sprintf("router %s did not answer: %s", p.router, err))
+		if err := cmp.Or(q.queryRouter(p), t.queryRouter(p, w)); err != nil {
+			t.notKnown = append(t.notKnown, fmt.Sprintf("router %s did not answer: %s", p.router, err))
 		}
 	}
-	t.unasked = append(t.unasked, q.unasked...)
-	t.routes = w.routes(t.from, q.ends)
+	t.notKnown = append(t.notKnown, q.notKnown...)
+	t.routes = w.routes(t.from, q.links)
 	switch {
 	case send == nil:
 	case len(t.routes) == 0:
 		t.sent = "The test message was not sent"
 	default:
-		t.send(ctx, s, q, send)
+		t.sendTestMessage(ctx, s, q, send)
 	}
 	if opts.JSON {
-		return t.document(out)
+		return t.writeJSON(out)
 	}
 	t.print(out)
 	return nil
 }
 
 // queryRouter records a router's next hops, its distribution for the address, and its round-trip time.
-func (t *tracing) ask(p *printer, w ways) error {
-	w[p.router] = map[string]step{}
+func (t *traceResult) queryRouter(p *routerView, w routingTables) error {
+	w[p.router] = map[string]nextHop{}
 	if p.edge { // all traffic to and from other routers uses the uplink
-		peers, err := p.all("connection", "role", "dir", "active", "container")
+		peers, err := p.queryIfAllowed("connection", "role", "dir", "active", "container")
 		if err != nil {
 			return err
 		}
 		for c := range peers.all() {
-			if c.text("role") == "edge" && c.text("dir") == "out" && c.is("active") {
-				w[p.router][""] = step{next: c.text("container")}
+			if c.text("role") == "edge" && c.text("dir") == "out" && c.isTrue("active") {
+				w[p.router][""] = nextHop{router: c.text("container")}
 			}
 		}
 	} else {
-		nodes, err := p.all("router.node")
+		nodes, err := p.queryIfAllowed("router.node")
 		if err != nil {
 			return err
 		}
@@ -102,14 +102,14 @@ func (t *tracing) ask(p *printer, w ways) error {
 			id := n.text("id")
 			cost, _ := number(n.get("cost"))
 			if next := n.text("nextHop"); next != "" && next != "(self)" {
-				w[p.router][id] = step{next, cost}
-			} else if id != p.router && !n.lost() {
-				w[p.router][id] = step{id, cost}
+				w[p.router][id] = nextHop{next, cost}
+			} else if id != p.router && !n.isLost() {
+				w[p.router][id] = nextHop{id, cost}
 			}
 		}
 	}
 	if t.distribution == "" {
-		addresses, err := p.all("router.address", "name", "distribution")
+		addresses, err := p.queryIfAllowed("router.address", "name", "distribution")
 		if err != nil {
 			return err
 		}
@@ -125,33 +125,33 @@ func (t *tracing) ask(p *printer, w ways) error {
 		if _, err := p.agent.Nodes(p.ctx); err != nil { // the cheapest request for a router
 			return err
 		}
-		if took := time.Since(start); t.took[p.router] == 0 || took < t.took[p.router] {
-			t.took[p.router] = took
+		if took := time.Since(start); t.roundTrip[p.router] == 0 || took < t.roundTrip[p.router] {
+			t.roundTrip[p.router] = took
 		}
 	}
 	return nil
 }
 
 // path returns the routers from one router to another, and the cost. hops is nil if there is no route.
-func (w ways) way(from, to string) (hops []string, cost int64) {
+func (w routingTables) path(from, to string) (hops []string, cost int64) {
 	if from == to {
 		return []string{from}, 0
 	}
 	if up, atEdge := w[from][""]; atEdge {
-		if hops, cost = w.way(up.next, to); hops == nil {
+		if hops, cost = w.path(up.router, to); hops == nil {
 			return nil, 0
 		}
 		return append([]string{from}, hops...), cost
 	}
 	if up, atEdge := w[to][""]; atEdge {
-		if hops, cost = w.way(from, up.next); hops == nil {
+		if hops, cost = w.path(from, up.router); hops == nil {
 			return nil, 0
 		}
 		return append(hops, to), cost
 	}
 	cost = w[from][to].cost // the cost of the whole path
-	for at := from; at != to; at = w[at][to].next {
-		if w[at][to].next == "" || slices.Contains(hops, at) { // there may be a loop while the topology changes
+	for at := from; at != to; at = w[at][to].router {
+		if w[at][to].router == "" || slices.Contains(hops, at) { // there may be a loop while the topology changes
 			return nil, 0
 		}
 		hops = append(hops, at)
@@ -160,7 +160,7 @@ func (w ways) way(from, to string) (hops []string, cost int64) {
 }
 
 // routes returns the routes from a router to every router with receivers, cheapest first.
-func (w ways) routes(from string, ends []end) []route {
+func (w routingTables) routes(from string, ends []clientLink) []route {
 	var all []route
 	for _, e := range ends {
 		if e.dir != "out" {
@@ -170,7 +170,7 @@ func (w ways) routes(from string, ends []end) []route {
 		if i < 0 {
 			i = len(all)
 			r := route{to: e.router}
-			r.hops, r.cost = w.way(from, e.router)
+			r.hops, r.cost = w.path(from, e.router)
 			all = append(all, r)
 		}
 		all[i].clients = append(all[i].clients, e)
@@ -180,7 +180,7 @@ func (w ways) routes(from string, ends []end) []route {
 }
 
 // sendTestMessage sends one message to the address, and identifies its receivers by comparing delivery counts.
-func (t *tracing) send(ctx context.Context, s *survey, before *inquest, send Sender) {
+func (t *traceResult) sendTestMessage(ctx context.Context, s *survey, before *diagnosis, send Sender) {
 	start := time.Now()
 	outcome, err := send(ctx, t.address)
 	took := time.Since(start)
@@ -193,17 +193,17 @@ func (t *tracing) send(ctx context.Context, s *survey, before *inquest, send Sen
 		return
 	}
 	t.sent = fmt.Sprintf("The test message was %s after %s", outcome, milliseconds(took))
-	after := newInquest(t.address, s)
+	after := newDiagnosis(t.address, s)
 	for _, p := range s.routers {
-		_ = after.ask(p) // the first round of queries has reported unresponsive routers
+		_ = after.queryRouter(p) // the first round of queries has reported unresponsive routers
 	}
 	var got []string
 	grown := int64(0)
-	for _, e := range after.ends {
-		i := slices.IndexFunc(before.ends, func(b end) bool { return b.router == e.router && b.link == e.link })
-		if e.dir == "out" && i >= 0 && e.count > before.ends[i].count {
-			grown += e.count - before.ends[i].count
-			got = append(got, fmt.Sprintf("%s (router %s)", t.opts.label(e.who), e.router))
+	for _, e := range after.links {
+		i := slices.IndexFunc(before.links, func(b clientLink) bool { return b.router == e.router && b.link == e.link })
+		if e.dir == "out" && i >= 0 && e.count > before.links[i].count {
+			grown += e.count - before.links[i].count
+			got = append(got, fmt.Sprintf("%s (router %s)", t.opts.peerLabel(e.peer), e.router))
 		}
 	}
 	switch {
@@ -220,14 +220,14 @@ func milliseconds(d time.Duration) string {
 }
 
 // distributionTexts explains which receiver gets a message, by distribution.
-var choices = map[string]string{
+var distributionTexts = map[string]string{
 	"balanced":  "Each message goes to one of them: the least loaded, weighted by route cost",
 	"closest":   "Each message goes to one of them: the one with the lowest route cost",
 	"multicast": "Each message goes to all of them",
 }
 
-func (t *tracing) print(out io.Writer) {
-	line := func(format string, args ...any) { fmt.Fprintln(out, visible(fmt.Sprintf(format, args...))) }
+func (t *traceResult) print(out io.Writer) {
+	line := func(format string, args ...any) { fmt.Fprintln(out, escapeInvisible(fmt.Sprintf(format, args...))) }
 	receivers := 0
 	for _, r := range t.routes {
 		receivers += len(r.clients)
@@ -235,12 +235,12 @@ func (t *tracing) print(out io.Writer) {
 	switch {
 	case receivers == 0:
 		line("%s: no receiver is attached.", t.address)
-		line("Next: %s", t.opts.command("qdstat --why "+shellWord(t.address)))
+		line("Next: %s", t.opts.withBus("qdstat --why "+shellQuote(t.address)))
 	case receivers == 1:
 		line("%s: one receiver, seen from router %s.", t.address, t.from)
 	default:
 		line("%s: %d receivers, seen from router %s.", t.address, receivers, t.from)
-		if how := choices[t.distribution]; how != "" {
+		if how := distributionTexts[t.distribution]; how != "" {
 			line("%s.", how)
 		}
 	}
@@ -253,7 +253,7 @@ func (t *tracing) print(out io.Writer) {
 		}
 		for i, hop := range r.hops {
 			took := ""
-			if d := t.took[hop]; d > 0 {
+			if d := t.roundTrip[hop]; d > 0 {
 				took = milliseconds(d) + " round trip"
 			}
 			line("  %d  %-16s  %s", i+1, hop, took)
@@ -264,7 +264,7 @@ func (t *tracing) print(out io.Writer) {
 				line("     and %d more", len(r.clients)-i)
 				break
 			}
-			line("     %s", t.opts.label(e.who))
+			line("     %s", t.opts.peerLabel(e.peer))
 		}
 	}
 	if t.sent != "" {
@@ -274,24 +274,24 @@ func (t *tracing) print(out io.Writer) {
 		fmt.Fprintln(out)
 		line("No message was sent; --send sends one test message.")
 	}
-	for _, text := range t.unasked {
+	for _, text := range t.notKnown {
 		line("Not known: %s.", text)
 	}
 }
 
-func (t *tracing) document(out io.Writer) error {
+func (t *traceResult) writeJSON(out io.Writer) error {
 	routes, unasked := []any{}, []any{}
 	for _, r := range t.routes {
 		hops, clients := []any{}, []any{}
 		for _, hop := range r.hops {
-			hops = append(hops, client.Map{{Key: "router", Value: hop}, {Key: "roundTripMicroseconds", Value: t.took[hop].Microseconds()}})
+			hops = append(hops, client.Map{{Key: "router", Value: hop}, {Key: "roundTripMicroseconds", Value: t.roundTrip[hop].Microseconds()}})
 		}
 		for _, e := range r.clients {
-			clients = append(clients, client.Map{{Key: "host", Value: e.who.host}, {Key: "container", Value: e.who.container}, {Key: "user", Value: e.who.user}})
+			clients = append(clients, client.Map{{Key: "host", Value: e.peer.host}, {Key: "container", Value: e.peer.container}, {Key: "user", Value: e.peer.user}})
 		}
 		routes = append(routes, client.Map{{Key: "to", Value: r.to}, {Key: "cost", Value: r.cost}, {Key: "hops", Value: hops}, {Key: "receivers", Value: clients}})
 	}
-	for _, text := range t.unasked {
+	for _, text := range t.notKnown {
 		unasked = append(unasked, text)
 	}
 	return writeDocument(Screen{Out: out}, "trace", t.opts, client.Map{

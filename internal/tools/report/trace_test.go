@@ -6,15 +6,15 @@ import (
 	"testing"
 )
 
-// TestWays: a message goes from neighbour to neighbour as each router says; edge routers know but the one above them.
-func TestWays(t *testing.T) {
-	w := ways{
+// TestPaths: a message goes from neighbour to neighbour as each router says; edge routers know but the one above them.
+func TestPaths(t *testing.T) {
+	w := routingTables{
 		"A":  {"B": {"B", 1}, "C": {"B", 3}},
 		"B":  {"A": {"A", 1}, "C": {"C", 2}, "D": {"C", 1}},
 		"C":  {"A": {"B", 3}, "B": {"B", 2}, "D": {"B", 1}},
-		"E1": {"": {next: "A"}},
-		"E2": {"": {next: "C"}},
-		"E3": {"": {next: "gone"}},
+		"E1": {"": {router: "A"}},
+		"E2": {"": {router: "C"}},
+		"E3": {"": {router: "gone"}},
 	}
 	for _, tt := range []struct{ from, to, want string }{
 		{"A", "A", "A 0"},
@@ -26,7 +26,7 @@ func TestWays(t *testing.T) {
 		{"A", "E3", "0"},
 		{"B", "D", "0"}, // sent in a circle while the network changes
 	} {
-		hops, cost := w.way(tt.from, tt.to)
+		hops, cost := w.path(tt.from, tt.to)
 		if got := strings.TrimSpace(fmt.Sprint(strings.Join(hops, " "), " ", cost)); got != tt.want {
 			t.Errorf("from %s to %s it goes %q, want %q", tt.from, tt.to, got, tt.want)
 		}

@@ -117,7 +117,7 @@ func TestWatchGeneral(t *testing.T) {
 }
 
 // A counter that has become smaller belongs to a router that started anew.
-func TestWatchKnowsNoNegativeRate(t *testing.T) {
+func TestWatchShowsNoNegativeRate(t *testing.T) {
 	f := newFakeRouter(t, "full.json")
 	draws, _ := watch(t, f, "general", Options{}, false, grow(f, "router", "acceptedDeliveries", 0, -10))
 	if want := "  Accepted Count                   69            -\n"; len(draws) != 3 || !strings.Contains(draws[2], want) {

@@ -14,28 +14,28 @@ func TestFirstReasonExplainsTheOthers(t *testing.T) {
 	tests := []struct {
 		name    string
 		reasons []reason
-		ends    []end
+		ends    []clientLink
 		want    string // code and connection of the first
 	}{
 		{"who has it before who passed it on", []reason{passedOn, here}, nil, "unsettled 7"},
 		{"broker down before nobody receives", []reason{{code: "no-consumer"}, {code: "broker-down"}}, nil, "broker-down "},
 		{"refused receiver before nobody receives", []reason{{code: "no-consumer"}, {code: "refused"}}, nil, "refused "},
-		{"receivers only", nil, []end{{dir: "out"}}, "no-sender "},
-		{"senders only, to an older router", nil, []end{{dir: "in"}}, "no-consumer "},
+		{"receivers only", nil, []clientLink{{dir: "out"}}, "no-sender "},
+		{"senders only, to an older router", nil, []clientLink{{dir: "in"}}, "no-consumer "},
 		{"nobody", nil, nil, "no-sender "},
 	}
 	for _, tt := range tests {
-		q := inquest{address: "a", reasons: tt.reasons, ends: tt.ends}
-		q.conclude()
+		q := diagnosis{address: "a", reasons: tt.reasons, links: tt.ends}
+		q.rankReasons()
 		if got := q.reasons[0].code + " " + q.reasons[0].connection; got != tt.want {
 			t.Errorf("%s: first is %q, want %q", tt.name, got, tt.want)
 		}
 	}
 }
 
-// TestOlderRoutersAreSaidToKnowLess: --why and --doctor work with routers that have no blockedReason, and
+// TestOlderRoutersAreFlagged: --why and --doctor work with routers that have no blockedReason, and
 // say what those cannot tell.
-func TestOlderRoutersAreSaidToKnowLess(t *testing.T) {
+func TestOlderRoutersAreFlagged(t *testing.T) {
 	opts := Options{Now: func() time.Time { return time.Unix(1.8e9, 0) }}
 	var why, doctor strings.Builder
 	if err := Why(t.Context(), newFakeRouter(t, "old.json").open, "$management", "elsewhere", opts, &why); err != nil {
@@ -52,9 +52,9 @@ func TestOlderRoutersAreSaidToKnowLess(t *testing.T) {
 	}
 }
 
-// TestPeopleAreNamedByWhatIsKnown: who is refused early has told little of himself.
-func TestPeopleAreNamedByWhatIsKnown(t *testing.T) {
-	for want, who := range map[string]person{
+// TestPeerIdentityString: who is refused early has told little of himself.
+func TestPeerIdentityString(t *testing.T) {
+	for want, who := range map[string]peerIdentity{
 		"shop at h:1":             {"h:1", "shop", "anonymous"},
 		"shop (user anna) at h:1": {"h:1", "shop", "anna"},
 		"user anna at h:1":        {"h:1", "", "anna"},
@@ -68,7 +68,7 @@ func TestPeopleAreNamedByWhatIsKnown(t *testing.T) {
 }
 
 // A consumer at an older router that has credit left and settles nothing is named once that router has counted its messages as stuck.
-func TestHolderAtAnOlderRouter(t *testing.T) {
+func TestStuckConsumerAtAnOlderRouter(t *testing.T) {
 	for stuck, want := range map[string]string{"0": "yet to settle 30", "30": "Consumer billing at h:1 has not settled 30 messages"} {
 		f := fakeOf(t, `{
 			"operations": {"GET-MGMT-NODES": []},

@@ -30,7 +30,7 @@ type clusterTool struct {
 // A clusterMember is one brokerMember entity of the router.
 type clusterMember struct {
 	id, identity, cluster, status, reason, url, router string
-	behind, last, version                              int64
+	behind, lastIndex, version                         int64
 }
 
 // Qdcluster returns the command that inspects and administers a broker cluster. Its output and its short options follow
@@ -56,7 +56,7 @@ func Qdcluster(version string, stores Stores) *cli.Command {
 	options := connection.Flags()
 	return &cli.Command{
 		Name:      "qdcluster [router-addr | store]",
-		Intro:     routerAddress,
+		Intro:     routerAddressHelp,
 		Version:   version,
 		Arguments: true,
 		Values:    connection.Values(),
@@ -67,7 +67,7 @@ func Qdcluster(version string, stores Stores) *cli.Command {
 				return err
 			}
 			if *offline != (storeFlags{}) || (len(args) > 0 && args[0] == "store") {
-				return t.store(stores, args, offline)
+				return t.runStore(stores, args, offline)
 			}
 			conn, address, err := dialRouter(ctx, &connection, options, args)
 			if err != nil {
@@ -81,35 +81,35 @@ func Qdcluster(version string, stores Stores) *cli.Command {
 			if *backup != "" {
 				return t.backup(ctx, *backup, *broker)
 			}
-			if err := t.load(ctx); err != nil {
+			if err := t.loadMembers(ctx); err != nil {
 				return err
 			}
 			switch {
 			case *stop != "":
-				return t.operate(ctx, "STOP", "This command will stop the member "+*stop, *stop, "STOPPED", "FAILED")
+				return t.runOperation(ctx, "STOP", "This command will stop the member "+*stop, *stop, "STOPPED", "FAILED")
 			case *stopAll:
 				return t.stopAll(ctx)
 			case *transfer != "":
-				return t.operate(ctx, "TRANSFER", "", *transfer, "ACTIVE")
+				return t.runOperation(ctx, "TRANSFER", "", *transfer, "ACTIVE")
 			case *remove != "":
-				return t.operate(ctx, "REMOVE", "The member "+*remove+" will no longer count towards a majority", *remove, "", "REMOVED")
+				return t.runOperation(ctx, "REMOVE", "The member "+*remove+" will no longer count towards a majority", *remove, "", "REMOVED")
 			case *add != "":
-				return t.add(ctx, *add)
+				return t.addMember(ctx, *add)
 			case *revive:
-				return t.recover(ctx)
+				return t.recoverCluster(ctx)
 			case *drop != "":
-				return t.connections(ctx, func(*clusterMember) bool { return true }, *drop)
+				return t.listOrDropConnections(ctx, func(*clusterMember) bool { return true }, *drop)
 			case *all, *of != "":
-				return t.connections(ctx, func(m *clusterMember) bool { return *all || m.id == *of }, "")
+				return t.listOrDropConnections(ctx, func(m *clusterMember) bool { return *all || m.id == *of }, "")
 			}
-			t.show()
+			t.printStatus()
 			return nil
 		},
 	}
 }
 
 // routerAddressHelp describes the router argument of the tools that follow qpid-cluster's syntax.
-const routerAddress = "router-addr is in the form: [username/password@] hostname | ip-address [:<port>]"
+const routerAddressHelp = "router-addr is in the form: [username/password@] hostname | ip-address [:<port>]"
 
 // dialRouter connects to the router given as the argument, or else by the connection options.
 func dialRouter(ctx context.Context, connection *cli.Connection, options *pflag.FlagSet, args []string) (*client.Conn, string, error) {
@@ -130,7 +130,7 @@ func dialRouter(ctx context.Context, connection *cli.Connection, options *pflag.
 }
 
 // loadMembers refreshes t.members from the router.
-func (t *clusterTool) load(ctx context.Context) error {
+func (t *clusterTool) loadMembers(ctx context.Context) error {
 	columns := []string{"name", "identity", "cluster", "status", "reason", "url", "router", "behind", "lastIndex", "protocolVersion"}
 	table, err := t.agent.Query(ctx, config.LongName("brokerMember"), columns, 0)
 	if err != nil {
@@ -141,7 +141,7 @@ func (t *clusterTool) load(ctx context.Context) error {
 		text := func(i int) string { s, _ := row[i].(string); return s }
 		m := clusterMember{text(0), text(1), text(2), text(3), text(4), text(5), text(6), 0, 0, 0}
 		m.behind, _ = row[7].(int64)
-		m.last, _ = row[8].(int64)
+		m.lastIndex, _ = row[8].(int64)
 		if i := table.Column("protocolVersion"); i >= 0 { // older routers do not have it
 			m.version, _ = row[i].(int64)
 		}
@@ -153,7 +153,7 @@ func (t *clusterTool) load(ctx context.Context) error {
 	return nil
 }
 
-func (t *clusterTool) show() {
+func (t *clusterTool) printStatus() {
 	out := t.streams.Out
 	clusters := map[string][]clusterMember{}
 	var names []string
@@ -206,7 +206,7 @@ func protocolVersions(members []clusterMember) (oldest, newest int64) {
 }
 
 // confirm prints a warning and reports whether the user wants to continue. It does not prompt with --force or without a warning.
-func (t *clusterTool) sure(warning string) bool {
+func (t *clusterTool) confirm(warning string) bool {
 	if t.force || warning == "" {
 		return true
 	}
@@ -220,7 +220,7 @@ func (t *clusterTool) sure(warning string) bool {
 }
 
 // findMember looks a member up by id or by identity. The identity is needed if the id occurs in several clusters.
-func (t *clusterTool) member(id string) (found clusterMember, err error) {
+func (t *clusterTool) findMember(id string) (found clusterMember, err error) {
 	for _, m := range t.members {
 		if m.id != id && m.identity != id {
 			continue
@@ -238,18 +238,18 @@ func (t *clusterTool) member(id string) (found clusterMember, err error) {
 
 // runOperation asks for confirmation, invokes op on a member, and waits until the member is in one of states. The state "" means
 // that it is no longer a member.
-func (t *clusterTool) operate(ctx context.Context, op, warning, id string, states ...string) error {
-	m, err := t.member(id)
+func (t *clusterTool) runOperation(ctx context.Context, op, warning, id string, states ...string) error {
+	m, err := t.findMember(id)
 	if err != nil {
 		return err
 	}
-	if !t.sure(warning) {
+	if !t.confirm(warning) {
 		return errCanceled
 	}
 	if err := t.invoke(ctx, op, m.identity, nil); err != nil {
 		return err
 	}
-	return t.await(ctx, m.identity, states...)
+	return t.awaitState(ctx, m.identity, states...)
 }
 
 var errCanceled = client.Failf("ClusterError", "Operation canceled")
@@ -260,17 +260,17 @@ func (t *clusterTool) invoke(ctx context.Context, op, identity string, args clie
 	if body, _ := reply.(client.Map); err != nil || body.Text("state") != "begun" {
 		return err
 	}
-	for end := time.Now().Add(memberLimit); time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
-		if pending, err := t.pending(ctx, identity); err != nil || !pending {
+	for end := time.Now().Add(memberTimeout); time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
+		if pending, err := t.operationPending(ctx, identity); err != nil || !pending {
 			return err
 		}
 	}
-	return client.Failf("ClusterError", "%s of the member %s has not finished after %v; it may still take effect", op, identity, memberLimit)
+	return client.Failf("ClusterError", "%s of the member %s has not finished after %v; it may still take effect", op, identity, memberTimeout)
 }
 
 // operationPending reports whether an operation on a member's cluster is still running. If none is, it returns the error of the
 // last operation.
-func (t *clusterTool) pending(ctx context.Context, identity string) (bool, error) {
+func (t *clusterTool) operationPending(ctx context.Context, identity string) (bool, error) {
 	table, err := t.agent.Query(ctx, config.LongName("brokerCluster"), nil, 0)
 	if err != nil || table.Column("pendingOperations") < 0 { // an older router reports only the member's state
 		return false, err
@@ -291,23 +291,23 @@ func (t *clusterTool) pending(ctx context.Context, identity string) (bool, error
 
 // Timeouts for a member to reach a state, and to catch up with the leader.
 const (
-	memberLimit  = 30 * time.Second
-	catchUpLimit = time.Hour
+	memberTimeout  = 30 * time.Second
+	catchUpTimeout = time.Hour
 )
 
 // awaitState polls until a member is in one of states.
-func (t *clusterTool) await(ctx context.Context, identity string, states ...string) error {
-	for start, limit := time.Now(), memberLimit; ; time.Sleep(100 * time.Millisecond) {
-		if err := t.load(ctx); err != nil {
+func (t *clusterTool) awaitState(ctx context.Context, identity string, states ...string) error {
+	for start, limit := time.Now(), memberTimeout; ; time.Sleep(100 * time.Millisecond) {
+		if err := t.loadMembers(ctx); err != nil {
 			return err
 		}
-		m, _ := t.member(identity)
+		m, _ := t.findMember(identity)
 		switch {
 		case slices.Contains(states, m.status):
 			return nil
 		case time.Since(start) < limit:
-		case m.status == "CATCH-UP" && limit == memberLimit && slices.Contains(states, "READY"):
-			limit = catchUpLimit
+		case m.status == "CATCH-UP" && limit == memberTimeout && slices.Contains(states, "READY"):
+			limit = catchUpTimeout
 			fmt.Fprintf(t.streams.Out, "The member %s is catching up. It continues if you interrupt this command.\n", m.id)
 			if err := t.streams.Flush(); err != nil {
 				return err
@@ -319,7 +319,7 @@ func (t *clusterTool) await(ctx context.Context, identity string, states ...stri
 }
 
 // addMember adds the member given as [CLUSTER/]ID[=HOST:PORT] to its cluster.
-func (t *clusterTool) add(ctx context.Context, member string) error {
+func (t *clusterTool) addMember(ctx context.Context, member string) error {
 	id, address, _ := strings.Cut(member, "=")
 	identity, name := id, t.members[0].cluster
 	if !slices.ContainsFunc(t.members, func(m clusterMember) bool { return strings.HasPrefix(id, m.cluster+"/") }) {
@@ -327,18 +327,18 @@ func (t *clusterTool) add(ctx context.Context, member string) error {
 			return client.Failf("ClusterError", "The router is part of several clusters: specify one, as in %s", identity)
 		}
 	}
-	if !t.sure("The member " + id + " will move its current data to a backup directory and receive the queues of this cluster") {
+	if !t.confirm("The member " + id + " will move its current data to a backup directory and receive the queues of this cluster") {
 		return errCanceled
 	}
 	if err := t.invoke(ctx, "ADD", identity, client.Map{{Key: "address", Value: address}}); err != nil {
 		return err
 	}
-	return t.await(ctx, identity, "READY", "ACTIVE")
+	return t.awaitState(ctx, identity, "READY", "ACTIVE")
 }
 
 // stopAll stops every cluster of the router, and waits until all reachable members have stopped.
 func (t *clusterTool) stopAll(ctx context.Context) error {
-	if !t.sure("This command will shut down the entire cluster") {
+	if !t.confirm("This command will shut down the entire cluster") {
 		return errCanceled
 	}
 	asked := map[string]bool{}
@@ -349,7 +349,7 @@ func (t *clusterTool) stopAll(ctx context.Context) error {
 				return err
 			}
 		}
-		if err := t.await(ctx, m.identity, "STOPPED", "FAILED", "SILENT", ""); err != nil {
+		if err := t.awaitState(ctx, m.identity, "STOPPED", "FAILED", "SILENT", ""); err != nil {
 			return err
 		}
 	}
@@ -371,7 +371,7 @@ func (t *clusterTool) stopAll(ctx context.Context) error {
 }
 
 // recoverCluster forms a new cluster from the router's own member. If the router has several, it prefers a stalled one.
-func (t *clusterTool) recover(ctx context.Context) error {
+func (t *clusterTool) recoverCluster(ctx context.Context) error {
 	table, err := t.agent.Query(ctx, config.LongName("router"), []string{"id"}, 1)
 	if err != nil {
 		return err
@@ -385,16 +385,16 @@ func (t *clusterTool) recover(ctx context.Context) error {
 		return client.Failf("ClusterError", "The router %s hosts no cluster member", self)
 	}
 	m := own[max(0, slices.IndexFunc(own, func(m clusterMember) bool { return m.status == "STALLED" }))]
-	if err := t.operate(ctx, "RECOVER", "The member "+m.id+" will continue alone with its own data; data stored only on other members is lost, and those members must resync", m.identity, "ACTIVE"); err != nil {
+	if err := t.runOperation(ctx, "RECOVER", "The member "+m.id+" will continue alone with its own data; data stored only on other members is lost, and those members must resync", m.identity, "ACTIVE"); err != nil {
 		return err
 	}
-	fmt.Fprintf(t.streams.Out, "The member %s is now the only member of the cluster. Its log ends at entry %d; any later entries on other members are lost.\n", m.id, m.last)
+	fmt.Fprintf(t.streams.Out, "The member %s is now the only member of the cluster. Its log ends at entry %d; any later entries on other members are lost.\n", m.id, m.lastIndex)
 	return nil
 }
 
 // listOrDropConnections lists the clients of the wanted members' routers or, if drop is set, disconnects the client with that
 // address. An unreachable router is an error, but the other routers are still queried.
-func (t *clusterTool) connections(ctx context.Context, wanted func(*clusterMember) bool, drop string) (failed error) {
+func (t *clusterTool) listOrDropConnections(ctx context.Context, wanted func(*clusterMember) bool, drop string) (failed error) {
 	found := false
 	for _, m := range t.members {
 		if !wanted(&m) || m.router == "" || m.status == "SILENT" {
@@ -418,8 +418,8 @@ func (t *clusterTool) connections(ctx context.Context, wanted func(*clusterMembe
 			switch {
 			case (row[2] != "normal" && row[2] != "broker") || row[3] != "in":
 			case drop == "":
-				fmt.Fprintf(t.streams.Out, "    %s\n", t.resolved(host))
-			case host == drop || t.resolved(host) == drop:
+				fmt.Fprintf(t.streams.Out, "    %s\n", t.resolveHost(host))
+			case host == drop || t.resolveHost(host) == drop:
 				id, _ := row[1].(string)
 				_, err := agent.Update(ctx, client.Selector{Type: config.LongName("connection"), Identity: id}, client.Map{{Key: "adminStatus", Value: "deleted"}})
 				return err
@@ -436,7 +436,7 @@ func (t *clusterTool) connections(ctx context.Context, wanted func(*clusterMembe
 }
 
 // resolveHost replaces the IP address in host:port with its host name, unless --numeric is set or the lookup fails.
-func (t *clusterTool) resolved(address string) string {
+func (t *clusterTool) resolveHost(address string) string {
 	host, port, err := net.SplitHostPort(address)
 	if t.numeric || err != nil {
 		return address

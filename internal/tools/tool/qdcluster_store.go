@@ -37,7 +37,7 @@ func addStoreFlags(flags *pflag.FlagSet) *storeFlags {
 }
 
 // runStore implements "qdcluster store".
-func (t *clusterTool) store(stores Stores, args []string, f *storeFlags) (err error) {
+func (t *clusterTool) runStore(stores Stores, args []string, f *storeFlags) (err error) {
 	actions := slices.DeleteFunc([]string{f.check, f.markClean, f.restore, f.salvage}, func(value string) bool { return value == "" })
 	out := t.streams.Out
 	switch {
@@ -53,7 +53,7 @@ func (t *clusterTool) store(stores Stores, args []string, f *storeFlags) (err er
 		err = checkBackup(out, f.check)
 	case f.check != "":
 		err = stores.Check(out, f.check)
-	case !t.sure("The store in " + f.markClean + " will leave its cluster permanently; data stored only on other members will be missing from it"):
+	case !t.confirm("The store in " + f.markClean + " will leave its cluster permanently; data stored only on other members will be missing from it"):
 		return errCanceled
 	default:
 		err = stores.MarkClean(out, f.markClean)

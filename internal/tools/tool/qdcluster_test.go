@@ -8,14 +8,14 @@ import (
 )
 
 // What is shown begins as qpid-cluster's output did, which scripts read.
-func TestQdclusterShows(t *testing.T) {
+func TestQdclusterStatusOutput(t *testing.T) {
 	var out strings.Builder
 	tool := clusterTool{streams: cli.Streams{Out: &out}, members: []clusterMember{
 		{id: "n1", cluster: "c1", status: "ACTIVE", url: "amqp:tcp:10.0.0.1:5672"},
 		{id: "n2", cluster: "c1", status: "CATCH-UP", url: "amqp:tcp:10.0.0.2:5672", behind: 7},
 		{id: "n3", cluster: "c1", status: "SILENT"},
 	}}
-	tool.show()
+	tool.printStatus()
 	const want = `  Cluster Name: c1
 Cluster Status: ACTIVE
   Cluster Size: 3
@@ -29,11 +29,11 @@ Cluster Status: ACTIVE
 }
 
 // Nothing is stopped without a yes.
-func TestQdclusterAsks(t *testing.T) {
+func TestQdclusterAsksForConfirmation(t *testing.T) {
 	for answer, want := range map[string]bool{"y\n": true, "yes\n": true, "\n": false, "": false, "n\n": false, "maybe\n": false} {
 		var out strings.Builder
 		tool := clusterTool{streams: cli.Streams{In: strings.NewReader(answer), Out: &out}}
-		if got := tool.sure("Sure"); got != want || !strings.HasPrefix(out.String(), "Warning: Sure. Are you sure? [N]: ") {
+		if got := tool.confirm("Sure"); got != want || !strings.HasPrefix(out.String(), "Warning: Sure. Are you sure? [N]: ") {
 			t.Errorf("%q after %q means %v", answer, out.String(), got)
 		}
 	}
@@ -44,7 +44,7 @@ func TestQdclusterShowsVersionsDuringAnUpgrade(t *testing.T) {
 	tool := clusterTool{streams: cli.Streams{Out: &out}, members: []clusterMember{
 		{id: "n1", status: "ACTIVE", version: 2}, {id: "n2", status: "READY", version: 1}, {id: "n3", status: "SILENT"},
 	}}
-	tool.show()
+	tool.printStatus()
 	for _, want := range []string{"Protocol: 1, until all members are upgraded to 2\n", "ACTIVE PROTOCOL=2\n", "READY PROTOCOL=1\n", "SILENT\n"} {
 		if !strings.Contains(out.String(), want) {
 			t.Errorf("%q is missing in\n%s", want, out.String())

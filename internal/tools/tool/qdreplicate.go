@@ -27,7 +27,7 @@ func Qdreplicate(version string) *cli.Command {
 	options := connection.Flags()
 	return &cli.Command{
 		Name:      "qdreplicate [router-addr]",
-		Intro:     routerAddress,
+		Intro:     routerAddressHelp,
 		Version:   version,
 		Arguments: true,
 		Values:    connection.Values(),
@@ -59,15 +59,15 @@ func Qdreplicate(version string) *cli.Command {
 }
 
 // entityProperties returns the request properties that select an entity by type and name.
-func named(entityType, name string) client.Map {
+func entityProperties(entityType, name string) client.Map {
 	return client.Map{{Key: "type", Value: config.LongName(entityType)}, {Key: "name", Value: name}}
 }
 
 // A replicaSite is the router that hosts the bridges and their replicas.
 type replicaSite struct {
-	agent    *client.Agent
-	streams  cli.Streams
-	patience time.Duration // the longest wait without progress
+	agent        *client.Agent
+	streams      cli.Streams
+	stallTimeout time.Duration // the longest wait without progress
 }
 
 // An entityRow holds an entity's attributes as text. Null attributes are absent.
@@ -91,8 +91,8 @@ func (s *replicaSite) query(ctx context.Context, entityType string, attributes .
 	return rows, nil
 }
 
-// bridge returns the bridge of that name, or nil.
-func (s *replicaSite) bridge(ctx context.Context, name string) (entityRow, error) {
+// findBridge returns the bridge of that name, or nil.
+func (s *replicaSite) findBridge(ctx context.Context, name string) (entityRow, error) {
 	rows, err := s.query(ctx, "replicationBridge")
 	if i := slices.IndexFunc(rows, func(b entityRow) bool { return b["name"] == name }); i >= 0 {
 		return rows[i], nil
@@ -100,7 +100,7 @@ func (s *replicaSite) bridge(ctx context.Context, name string) (entityRow, error
 	return nil, err
 }
 
-func (s *replicaSite) say(name, text string) error {
+func (s *replicaSite) printStatus(name, text string) error {
 	if _, err := fmt.Fprintf(s.streams.Out, "%s: %s\n", name, text); err != nil {
 		return err
 	}
@@ -109,7 +109,7 @@ func (s *replicaSite) say(name, text string) error {
 
 // awaitProgress calls poll until it returns an empty status or an error. It prints the status when it changes, at most once a
 // second. A status that stays the same for longer than the stall timeout is returned as stuck.
-func (s *replicaSite) await(ctx context.Context, name string, poll func() (status string, err error)) (stuck string, err error) {
+func (s *replicaSite) awaitProgress(ctx context.Context, name string, poll func() (status string, err error)) (stuck string, err error) {
 	const interval = 200 * time.Millisecond
 	last, shown, changed, printed := "", "", time.Now(), time.Now()
 	for {
@@ -119,12 +119,12 @@ func (s *replicaSite) await(ctx context.Context, name string, poll func() (statu
 		}
 		if status != last {
 			last, changed = status, time.Now()
-		} else if time.Since(changed) > s.patience {
+		} else if time.Since(changed) > s.stallTimeout {
 			return status, nil
 		}
 		if status != shown && time.Since(printed) >= time.Second {
 			shown, printed = status, time.Now()
-			if err := s.say(name, status); err != nil {
+			if err := s.printStatus(name, status); err != nil {
 				return "", err
 			}
 		}
@@ -138,7 +138,7 @@ func (s *replicaSite) await(ctx context.Context, name string, poll func() (statu
 
 // promote promotes a bridge's replicas or one queue, and returns when clients can use them.
 func (s *replicaSite) promote(ctx context.Context, name string, force bool) error {
-	bridge, err := s.bridge(ctx, name)
+	bridge, err := s.findBridge(ctx, name)
 	if err != nil {
 		return err
 	}
@@ -149,23 +149,23 @@ func (s *replicaSite) promote(ctx context.Context, name string, force bool) erro
 			return q["broker"] == bridge["broker"] && cmp.Or(q["replicationBridge"], name) == name
 		}
 	}
-	answer, err := s.agent.Invoke(ctx, "PROMOTE", append(named(entityType, name), client.Entry{Key: "force", Value: force}), nil)
+	answer, err := s.agent.Invoke(ctx, "PROMOTE", append(entityProperties(entityType, name), client.Entry{Key: "force", Value: force}), nil)
 	if err != nil {
 		return err
 	}
 	if m, _ := answer.(client.Map); m.Text("state") == "begun" {
-		if err := s.say(name, "the other site is handing over; waiting for its last messages"); err != nil {
+		if err := s.printStatus(name, "the other site is handing over; waiting for its last messages"); err != nil {
 			return err
 		}
-		stuck, err := s.await(ctx, name, func() (string, error) { return s.handoverStatus(ctx, selected) })
+		stuck, err := s.awaitProgress(ctx, name, func() (string, error) { return s.handoverStatus(ctx, selected) })
 		if stuck != "" {
-			err = fmt.Errorf("the other site has not answered for %v (%s). %s", s.patience, stuck, forceHint)
+			err = fmt.Errorf("the other site has not answered for %v (%s). %s", s.stallTimeout, stuck, forceHint)
 		}
 		if err != nil {
 			return fmt.Errorf("%s is not promoted: %w", name, err)
 		}
 	}
-	return s.say(name, "clients may use it now")
+	return s.printStatus(name, "clients may use it now")
 }
 
 const forceHint = "The promotion stays pending, and completes if that site answers. If the site is lost, repeat the command with --force"
@@ -200,11 +200,11 @@ func (s *replicaSite) handoverStatus(ctx context.Context, selected func(entityRo
 
 // resume restarts a bridge, and returns when it has resynced.
 func (s *replicaSite) resume(ctx context.Context, name string) error {
-	if _, err := s.agent.Invoke(ctx, "RESUME", named("replicationBridge", name), nil); err != nil {
+	if _, err := s.agent.Invoke(ctx, "RESUME", entityProperties("replicationBridge", name), nil); err != nil {
 		return err
 	}
-	stuck, err := s.await(ctx, name, func() (string, error) {
-		b, err := s.bridge(ctx, name)
+	stuck, err := s.awaitProgress(ctx, name, func() (string, error) {
+		b, err := s.findBridge(ctx, name)
 		switch {
 		case err != nil:
 			return "", err
@@ -220,12 +220,12 @@ func (s *replicaSite) resume(ctx context.Context, name string) error {
 		return "", nil
 	})
 	if stuck != "" {
-		err = fmt.Errorf("no progress for %v (%s). The bridge keeps trying. If the other site is lost, run --promote %s --force", s.patience, stuck, name)
+		err = fmt.Errorf("no progress for %v (%s). The bridge keeps trying. If the other site is lost, run --promote %s --force", s.stallTimeout, stuck, name)
 	}
 	if err != nil {
 		return fmt.Errorf("%s is not resynced: %w", name, err)
 	}
-	return s.say(name, "resynced")
+	return s.printStatus(name, "resynced")
 }
 
 func bridgeStatus(b entityRow) string {

@@ -11,7 +11,7 @@ import (
 )
 
 // defaultTopInterval is the refresh interval of --top on a terminal.
-const usualPause = 2 * time.Second
+const defaultTopInterval = 2 * time.Second
 
 // Qdstat returns the command that shows the status of a router, or of every router of a network (MG 13).
 func Qdstat(version string) *cli.Command {
@@ -102,7 +102,7 @@ func Qdstat(version string) *cli.Command {
 			case *trace != "":
 				var sender report.Sender
 				if *send {
-					sender = func(ctx context.Context, address string) (string, error) { return sendTest(ctx, conn, address) }
+					sender = func(ctx context.Context, address string) (string, error) { return sendTestMessage(ctx, conn, address) }
 				}
 				return report.Trace(ctx, conn.Open, address, *trace, options, sender, s.Out)
 			case *doctor:
@@ -118,7 +118,7 @@ func Qdstat(version string) *cli.Command {
 				return report.Events(ctx, conn.Open, address, options, screen)
 			case *top:
 				if s.Size != nil && !output.Changed("watch") && !options.JSON {
-					screen.Every = usualPause
+					screen.Every = defaultTopInterval
 				}
 				return report.Top(ctx, conn.Open, address, options, screen)
 			}
@@ -131,11 +131,11 @@ func Qdstat(version string) *cli.Command {
 }
 
 // testMessageTimeout limits the wait for credit and for the outcome of the test message.
-const testPatience = 5 * time.Second
+const testMessageTimeout = 5 * time.Second
 
 // sendTestMessage sends the test message of --trace --send to an address, and returns its outcome as text.
-func sendTest(ctx context.Context, conn *client.Conn, address string) (outcome string, err error) {
-	ctx, cancel := context.WithTimeout(ctx, testPatience)
+func sendTestMessage(ctx context.Context, conn *client.Conn, address string) (outcome string, err error) {
+	ctx, cancel := context.WithTimeout(ctx, testMessageTimeout)
 	defer cancel()
 	m := amqp.Message{Properties: &amqp.Properties{To: amqp.Some(address), Subject: amqp.Some("qdstat --trace")}, Body: "a test message of qdstat --trace"}
 	state, err := conn.Send(ctx, address, m.Append(nil))

@@ -18,30 +18,30 @@ import (
 )
 
 // defaultUsersFile is the file that qdusers edits without --file.
-const usersFile = "/etc/qpid-dispatch/users"
+const defaultUsersFile = "/etc/qpid-dispatch/users"
 
-var userVerbs = []string{"add", "change", "remove", "list"}
+var userOperations = []string{"add", "change", "remove", "list"}
 
-// Qdusers returns the command that edits the usersFile of a router. It does not contact the router: a change applies from the next
+// Qdusers returns the command that edits the defaultUsersFile of a router. It does not contact the router: a change applies from the next
 // login.
 func Qdusers(version string) *cli.Command {
 	flags := cli.NewFlags()
-	path := flags.StringP("file", "f", usersFile, "the users `FILE` (default "+usersFile+")")
+	path := flags.StringP("file", "f", defaultUsersFile, "the users `FILE` (default "+defaultUsersFile+")")
 	return &cli.Command{
 		Name: "qdusers <operation> [user]",
-		Intro: "Operations: " + strings.Join(userVerbs, ", ") + `. add and change prompt for the password. If standard input is not a
+		Intro: "Operations: " + strings.Join(userOperations, ", ") + `. add and change prompt for the password. If standard input is not a
 terminal, they read the password from its first line.`,
 		Version:   version,
 		Arguments: true,
-		First:     userVerbs,
+		First:     userOperations,
 		Groups:    []cli.Group{{Flags: flags}},
 		Run: func(_ context.Context, args []string, s cli.Streams) error {
 			want := 2
 			switch {
 			case len(args) == 0:
 				return cli.UsageError("No operation specified")
-			case !slices.Contains(userVerbs, args[0]):
-				return cli.UsageError(fmt.Sprintf("Unknown operation %s: choose from %s", args[0], strings.Join(userVerbs, ", ")))
+			case !slices.Contains(userOperations, args[0]):
+				return cli.UsageError(fmt.Sprintf("Unknown operation %s: choose from %s", args[0], strings.Join(userOperations, ", ")))
 			case args[0] == "list":
 				want = 1
 			}
@@ -65,7 +65,7 @@ func editUser(path, verb, user string, s cli.Streams) error {
 	if verb == "remove" {
 		return security.RemoveUser(path, user)
 	}
-	password, err := askPassword(user, s)
+	password, err := readNewPassword(user, s)
 	switch {
 	case err != nil:
 		return err
@@ -93,7 +93,7 @@ func listUsers(path string, out io.Writer) error {
 }
 
 // readNewPassword prompts twice for a password, without echo, if stdin is a terminal. Otherwise it reads one line.
-func askPassword(user string, s cli.Streams) (string, error) {
+func readNewPassword(user string, s cli.Streams) (string, error) {
 	var password string
 	if f, ok := s.In.(*os.File); ok && term.IsTerminal(int(f.Fd())) {
 		var typed [2]string
