@@ -16,7 +16,6 @@ import (
 	"time"
 
 	"qdrouter/config"
-	"qdrouter/internal/safefile"
 	"qdrouter/logging"
 	"qdrouter/server"
 )
@@ -173,15 +172,6 @@ func (c *command) loadConfig() (cfg *config.Config, builtIn bool, err error) {
 	return cfg, false, err
 }
 
-// rereadConfig is loadConfig for a running router. It refuses a named file that is not a regular one, because reading a pipe again
-// could block.
-func (c *command) rereadConfig() (cfg *config.Config, builtIn bool, err error) {
-	if err := safefile.Check(c.config); c.configGiven && err != nil {
-		return &config.Config{}, false, err
-	}
-	return c.loadConfig()
-}
-
 func (c *command) serverOptions(logs *logging.Registry) server.Options {
 	return server.Options{
 		Version:   versionText(),
@@ -190,54 +180,8 @@ func (c *command) serverOptions(logs *logging.Registry) server.Options {
 	}
 }
 
-// runCheck implements --check: it reports the errors that would prevent start-up, without starting the router. With --strict,
-// warnings also make the exit status 1.
-func (c *command) runCheck() int {
-	cfg, builtIn, err := c.loadConfig()
-	warnings := len(cfg.Warnings)
-	for _, w := range cfg.Warnings {
-		fmt.Fprintf(os.Stderr, "warning: %s\n", w)
-	}
-	var remarks []*config.Problem
-	if err == nil {
-		remarks, err = server.Check(cfg)
-	}
-	if err != nil {
-		all := flattenErrors(err)
-		for _, fault := range all {
-			fmt.Fprintf(os.Stderr, "error: %v\n", fault)
-		}
-		fmt.Printf("%s: %s, %s\n", cfg.Path, pluralize(len(all), "error"), pluralize(warnings, "warning"))
-		return 1
-	}
-	for _, r := range remarks {
-		fmt.Fprintf(os.Stderr, "warning: %v\n", r)
-	}
-	warnings += len(remarks)
-	if builtIn {
-		fmt.Printf("%s does not exist: the built-in configuration would be used\n", defaultConfig())
-	} else {
-		fmt.Printf("%s: no errors, %s\n", cfg.Path, pluralize(warnings, "warning"))
-	}
-	if c.strict && warnings > 0 {
-		return 1
-	}
-	return 0
-}
-
 // failureReportTimeout limits how long a failed start-up may block while writing its reason.
 const failureReportTimeout = time.Second
-
-// pluralize returns "no errors", "1 error" or "2 errors".
-func pluralize(n int, what string) string {
-	switch n {
-	case 0:
-		return "no " + what + "s"
-	case 1:
-		return "1 " + what
-	}
-	return fmt.Sprintf("%d %ss", n, what)
-}
 
 // run starts the router, serves until it stops, and returns the exit status. Start-up failures are written to report as well as to
 // the log (CFG A19). If report is not stderr it is the daemon's status pipe, which is closed after `ok` is written.
@@ -334,30 +278,6 @@ func (c *command) run(report *os.File) int {
 	return 0
 }
 
-// reload handles SIGHUP: it reloads the configuration and then reopens the log files (CFG A27). An invalid or missing file changes
-// nothing. In particular the built-in configuration, which admits any client, is only used by a router that started with it.
-func (c *command) reload(srv *server.Server, logs *logging.Registry, startedBuiltIn bool) {
-	cfg, builtIn, err := c.rereadConfig()
-	if builtIn && !startedBuiltIn {
-		err = fmt.Errorf("%s no longer exists", defaultConfig())
-	}
-	for _, w := range cfg.Warnings {
-		level, _ := logging.ParseLevel(w.Level)
-		logs.Log(w.Module, level, "%s", w)
-	}
-	if err == nil {
-		err = srv.Reload(cfg)
-	}
-	if err != nil {
-		for _, fault := range flattenErrors(err) {
-			logs.Log(logging.Main, logging.Error, "Configuration not changed: %v", fault)
-		}
-	}
-	if err := logs.Reopen(); err != nil {
-		logs.Log(logging.Main, logging.Error, "Reopening log files: %v", err)
-	}
-}
-
 // flattenErrors returns the individual errors inside a joined error.
 func flattenErrors(err error) []error {
 	joined, ok := err.(interface{ Unwrap() []error })
@@ -369,43 +289,4 @@ func flattenErrors(err error) []error {
 		all = append(all, flattenErrors(err)...)
 	}
 	return all
-}
-
-// handleSignals handles signals until ctx ends. SIGHUP calls reload. The other signals call cancel, even while a reload is blocked
-// resolving host names. The returned channel reports whether the signal was SIGINT (CFG A12).
-func handleSignals(ctx context.Context, cancel, reload func()) (interrupted <-chan bool) {
-	signals := make(chan os.Signal, 4)
-	signal.Notify(signals, syscall.SIGTERM, syscall.SIGQUIT, syscall.SIGINT, syscall.SIGHUP)
-	result := make(chan bool, 1)
-	reloadPending := make(chan struct{}, 1) // SIGHUPs coalesce: one reload reads the latest file
-	go func() {
-		for {
-			select {
-			case <-ctx.Done():
-				return
-			case <-reloadPending:
-				reload()
-			}
-		}
-	}()
-	go func() {
-		for {
-			select {
-			case <-ctx.Done():
-				result <- false
-				return
-			case s := <-signals:
-				if s != syscall.SIGHUP {
-					result <- s == syscall.SIGINT
-					cancel()
-					return
-				}
-				select {
-				case reloadPending <- struct{}{}:
-				default:
-				}
-			}
-		}
-	}()
-	return result
 }

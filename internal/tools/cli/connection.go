@@ -3,11 +3,8 @@ package cli
 import (
 	"context"
 	"fmt"
-	"math"
 	"net"
-	"strconv"
 	"strings"
-	"time"
 
 	"github.com/spf13/pflag"
 
@@ -127,47 +124,6 @@ func readPassword(password *string, file string) error {
 	*password = strings.TrimSpace(string(text))
 	return nil
 }
-
-// Seconds is a flag value that is a duration in seconds.
-type Seconds float64
-
-// Set implements pflag.Value.
-func (s *Seconds) Set(text string) error {
-	v, err := strconv.ParseFloat(strings.TrimSpace(text), 64)
-	if err == nil && math.IsNaN(v) {
-		return strconv.ErrRange
-	}
-	*s = Seconds(v)
-	return err
-}
-
-// String implements pflag.Value.
-func (s *Seconds) String() string { return strconv.FormatFloat(float64(*s), 'g', -1, 64) }
-
-// Type returns the name of the value's type for error messages.
-func (s *Seconds) Type() string { return "float" }
-
-// Duration converts s, capping values that would overflow a time.Duration, including infinity.
-func (s *Seconds) Duration() time.Duration {
-	const longest = 1e9
-	return time.Duration(min(float64(*s), longest) * float64(time.Second))
-}
-
-// A Number is a flag value that is a decimal integer.
-type Number int
-
-// Set implements pflag.Value.
-func (n *Number) Set(text string) error {
-	v, err := strconv.Atoi(strings.TrimSpace(text))
-	*n = Number(v)
-	return err
-}
-
-// String implements pflag.Value.
-func (n *Number) String() string { return strconv.Itoa(int(*n)) }
-
-// Type returns the name of the value's type for error messages.
-func (n *Number) Type() string { return "int" }
 
 // Bus returns the URL given with -b without its credentials, or "" if -b was not given.
 func (c *Connection) Bus() string {

@@ -20,20 +20,3 @@ func (p *routerView) printLog(bool) error {
 	}
 	return nil
 }
-
-// printAllEntities implements --all-entities (MG 13.2). It omits the vhost groups, whose table is very wide.
-func (p *routerView) printAllEntities(frame bool) error {
-	if err := p.printFrame(frame); err != nil {
-		return err
-	}
-	for _, show := range []func(*routerView, bool) error{
-		(*routerView).printLinks, (*routerView).printAddresses, (*routerView).printConnections, (*routerView).printAutoLinks, (*routerView).printLinkRoutes,
-		(*routerView).printGeneral, (*routerView).printMemory, (*routerView).printPolicy, (*routerView).printVhosts, (*routerView).printVhostStats,
-	} {
-		if err := show(p, false); err != nil {
-			return err
-		}
-		fmt.Fprintln(p.out)
-	}
-	return nil
-}

@@ -2,11 +2,8 @@ package report
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"strings"
-
-	"qdrouter/management/client"
 )
 
 // A survey is the set of routers that a diagnostic report queries, including edge routers. An unreachable router is part of the
@@ -139,66 +136,4 @@ func (p *routerView) targetOption() string {
 		return "-d " + shellQuote(p.router)
 	}
 	return "-r " + shellQuote(p.router)
-}
-
-// queryIfAllowed returns the entities of a type with the named attributes, or with all if none are named. The result is empty if
-// the router refuses the query, because it does not know the type or the user may not see it.
-func (p *routerView) queryIfAllowed(entityType string, attributes ...string) (*rows, error) {
-	found, err := p.query(entityType, attributes, 0)
-	var refused *client.StatusError
-	if errors.As(err, &refused) {
-		return &rows{Table: &client.Table{}, router: p.router, entityType: entityType}, nil
-	}
-	return found, err
-}
-
-// A peerIdentity identifies the peer of a connection. Any field may be empty.
-type peerIdentity struct{ host, container, user string }
-
-func (w peerIdentity) String() string {
-	name, user := w.container, w.user
-	if user == "anonymous" {
-		user = ""
-	}
-	switch {
-	case name == "" && user == "":
-		name = "a client"
-	case name == "":
-		name = "user " + user
-	case user != "":
-		name += " (user " + user + ")"
-	}
-	if w.host != "" {
-		name += " at " + w.host
-	}
-	return name
-}
-
-// peerLabel describes a peer. Without --verbose, a long container-id is abbreviated.
-func (o Options) peerLabel(who peerIdentity) string {
-	if !o.Verbose {
-		who.container = abbreviate(who.container)
-	}
-	return who.String()
-}
-
-// A peer is the remote end of a connection.
-type peer struct {
-	peerIdentity
-	router bool // an interior or edge router
-	broker bool
-}
-
-// peers returns the peers of a router's connections, by connection identity.
-func (p *routerView) peers() (map[string]peer, error) {
-	conns, err := p.queryIfAllowed("connection", "identity", "host", "container", "user", "role")
-	if err != nil {
-		return nil, err
-	}
-	all := map[string]peer{}
-	for c := range conns.all() {
-		role := c.text("role")
-		all[c.text("identity")] = peer{peerIdentity{c.text("host"), c.text("container"), c.text("user")}, role == "edge" || role == "inter-router", role == "route-container"}
-	}
-	return all, nil
 }

@@ -315,18 +315,3 @@ func (q *diagnosis) writeJSON(opts Options, out io.Writer) error {
 		{Key: "address", Value: q.address}, {Key: "reasons", Value: reasons}, {Key: "links", Value: ends}, {Key: "notKnown", Value: unasked},
 	})
 }
-
-// writeDocument writes the JSON document of a network-wide report. It uses one line if the report refreshes.
-func writeDocument(s Screen, name string, opts Options, of client.Map) error {
-	head := client.Map{
-		{Key: "version", Value: int64(documentVersion)},
-		{Key: "date", Value: opts.Now().UTC().Format("2006-01-02T15:04:05.000000Z07:00")},
-		{Key: "report", Value: name},
-	}
-	indent := 2
-	if s.Every > 0 {
-		indent = client.OneLine
-	}
-	_, err := s.Out.Write(append(client.AppendJSON(nil, append(head, of...), indent), '\n'))
-	return err
-}

@@ -1,0 +1,55 @@
+package main
+
+import (
+	"fmt"
+	"os"
+
+	"qdrouter/config"
+	"qdrouter/server"
+)
+
+// runCheck implements --check: it reports the errors that would prevent start-up, without starting the router. With --strict,
+// warnings also make the exit status 1.
+func (c *command) runCheck() int {
+	cfg, builtIn, err := c.loadConfig()
+	warnings := len(cfg.Warnings)
+	for _, w := range cfg.Warnings {
+		fmt.Fprintf(os.Stderr, "warning: %s\n", w)
+	}
+	var remarks []*config.Problem
+	if err == nil {
+		remarks, err = server.Check(cfg)
+	}
+	if err != nil {
+		all := flattenErrors(err)
+		for _, fault := range all {
+			fmt.Fprintf(os.Stderr, "error: %v\n", fault)
+		}
+		fmt.Printf("%s: %s, %s\n", cfg.Path, pluralize(len(all), "error"), pluralize(warnings, "warning"))
+		return 1
+	}
+	for _, r := range remarks {
+		fmt.Fprintf(os.Stderr, "warning: %v\n", r)
+	}
+	warnings += len(remarks)
+	if builtIn {
+		fmt.Printf("%s does not exist: the built-in configuration would be used\n", defaultConfig())
+	} else {
+		fmt.Printf("%s: no errors, %s\n", cfg.Path, pluralize(warnings, "warning"))
+	}
+	if c.strict && warnings > 0 {
+		return 1
+	}
+	return 0
+}
+
+// pluralize returns "no errors", "1 error" or "2 errors".
+func pluralize(n int, what string) string {
+	switch n {
+	case 0:
+		return "no " + what + "s"
+	case 1:
+		return "1 " + what
+	}
+	return fmt.Sprintf("%d %ss", n, what)
+}

@@ -1,0 +1,52 @@
+package report
+
+// A peerIdentity identifies the peer of a connection. Any field may be empty.
+type peerIdentity struct{ host, container, user string }
+
+func (w peerIdentity) String() string {
+	name, user := w.container, w.user
+	if user == "anonymous" {
+		user = ""
+	}
+	switch {
+	case name == "" && user == "":
+		name = "a client"
+	case name == "":
+		name = "user " + user
+	case user != "":
+		name += " (user " + user + ")"
+	}
+	if w.host != "" {
+		name += " at " + w.host
+	}
+	return name
+}
+
+// peerLabel describes a peer. Without --verbose, a long container-id is abbreviated.
+func (o Options) peerLabel(who peerIdentity) string {
+	if !o.Verbose {
+		who.container = abbreviate(who.container)
+	}
+	return who.String()
+}
+
+// A peer is the remote end of a connection.
+type peer struct {
+	peerIdentity
+	router bool // an interior or edge router
+	broker bool
+}
+
+// peers returns the peers of a router's connections, by connection identity.
+func (p *routerView) peers() (map[string]peer, error) {
+	conns, err := p.queryIfAllowed("connection", "identity", "host", "container", "user", "role")
+	if err != nil {
+		return nil, err
+	}
+	all := map[string]peer{}
+	for c := range conns.all() {
+		role := c.text("role")
+		all[c.text("identity")] = peer{peerIdentity{c.text("host"), c.text("container"), c.text("user")}, role == "edge" || role == "inter-router", role == "route-container"}
+	}
+	return all, nil
+}

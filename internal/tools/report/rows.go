@@ -1,0 +1,85 @@
+package report
+
+import (
+	"errors"
+
+	"qdrouter/management/client"
+)
+
+// rows is the result of a query.
+type rows struct {
+	*client.Table
+	columns    map[string]int
+	router     string // id of the router that returned the rows
+	entityType string // schema name
+	rates      *rates // nil without --watch
+}
+
+// A row is one entity.
+type row struct {
+	rows   *rows
+	values []any
+}
+
+func (p *routerView) query(entityType string, attributes []string, limit int) (*rows, error) {
+	t, err := p.agent.Query(p.ctx, "org.apache.qpid.dispatch."+entityType, attributes, limit)
+	if err != nil {
+		return nil, err
+	}
+	r := &rows{t, make(map[string]int), p.router, entityType, p.rates}
+	for i, name := range t.Names {
+		r.columns[name] = i
+	}
+	return r, nil
+}
+
+// has reports whether the router returned an attribute. Older routers lack some.
+func (r *rows) has(name string) bool {
+	_, ok := r.columns[name]
+	return ok
+}
+
+func (r *rows) all() func(func(row) bool) {
+	return func(yield func(row) bool) {
+		for values := range r.All() {
+			if !yield(row{r, values}) {
+				return
+			}
+		}
+	}
+}
+
+// first returns the first entity, or an empty row if there is none.
+func (r *rows) first() row {
+	for first := range r.all() {
+		return first
+	}
+	return row{rows: &rows{}}
+}
+
+// get returns the value of an attribute, or nil if it is null or absent.
+func (r row) get(name string) any {
+	i, ok := r.rows.columns[name]
+	if !ok {
+		return nil
+	}
+	return r.values[i]
+}
+
+func (r row) text(name string) string { return text(r.get(name)) }
+
+func (r row) isTrue(name string) bool {
+	v, _ := r.get(name).(bool)
+	return v
+}
+
+// queryIfAllowed returns the entities of a type with the named attributes, or with all if none are named. The result is empty if
+// the router refuses the query, because it does not know the type or the user may not see it.
+func (p *routerView) queryIfAllowed(entityType string, attributes ...string) (*rows, error) {
+	found, err := p.query(entityType, attributes, 0)
+	var refused *client.StatusError
+	if errors.As(err, &refused) {
+		return &rows{Table: &client.Table{}, router: p.router, entityType: entityType}, nil
+	}
+	return found, err
+}

@@ -1,0 +1,128 @@
+package client
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"qdrouter/amqp"
+)
+
+// A frameHandler is the [amqp.Handler] that receives the router's frames.
+type frameHandler struct{ *wire }
+
+func (g frameHandler) Lock() { g.mu.Lock() }
+
+func (g frameHandler) Unlock() { g.mu.Unlock() }
+
+// Flush does nothing: transfers are not batched.
+func (g frameHandler) Flush() {}
+
+// Follow does nothing.
+func (g frameHandler) Follow(*amqp.Session) {}
+
+func (g frameHandler) RemoteOpen(o *amqp.Open) *amqp.Error {
+	g.idleTimeout = time.Duration(o.IdleTimeout.V) * time.Millisecond
+	return nil
+}
+
+func (g frameHandler) RemoteBegin(s *amqp.Session, _ *amqp.Begin) *amqp.Error {
+	g.begun = g.begun || s == g.session
+	return nil
+}
+
+// RemoteAttach handles the reply to the client's attach, and refuses links that the router initiates. A reply without a terminus is
+// a refusal, whose reason follows in a detach (part 2 §2.6.3).
+func (g frameHandler) RemoteAttach(l *amqp.Link, a *amqp.Attach) *amqp.Error {
+	e, ours := l.Owner.(*localLink)
+	switch {
+	case strings.HasPrefix(l.Name, autoLinkPrefix):
+	case !ours:
+		l.Attach(&amqp.Attach{})
+		l.Detach(true, &amqp.Error{Condition: amqp.ErrCondNotFound, Description: "a management tool has no nodes"})
+	case l.Role == amqp.RoleSender:
+		e.attached = a.Target != nil
+	case a.Source != nil:
+		e.attached, e.address = true, a.Source.Address.V
+	}
+	return nil
+}
+
+// autoLinkPrefix starts the names that routers give to the links of autolinks (RT A3).
+const autoLinkPrefix = "qdlink."
+
+// LinkFlow and SessionFlow do nothing: await checks credit and windows after every read.
+func (g frameHandler) LinkFlow(*amqp.Link, *amqp.Flow, uint32) {}
+
+func (g frameHandler) SessionFlow(*amqp.Session) {}
+
+// Transfer reassembles messages from transfer frames.
+func (g frameHandler) Transfer(l *amqp.Link, t *amqp.Transfer, payload []byte) *amqp.Error {
+	e, ours := l.Owner.(*localLink)
+	if !ours {
+		return nil // sent before the router saw the refusal of the link
+	}
+	if e.payload == nil {
+		e.payload = make([]byte, 0, max(e.sizeHint, len(payload)))
+	}
+	e.payload = append(e.payload, payload...)
+	if t.More && !t.Aborted {
+		return nil
+	}
+	d := delivery{id: amqp.Serial(t.DeliveryID.V), settled: t.Settled.V, message: e.payload}
+	e.payload = nil
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if t.Aborted { // an aborted delivery still uses up its credit
+		l.Grant(1)
+		return nil
+	}
+	e.sizeHint = len(d.message) + len(d.message)/16
+	e.arrived = append(e.arrived, d)
+	return nil
+}
+
+// Disposition records the outcome of the newest request.
+func (g frameHandler) Disposition(s *amqp.Session, d *amqp.Disposition) {
+	first, last := amqp.Serial(d.First), amqp.Serial(d.Last.Or(d.First))
+	if s != g.session || d.Role != amqp.RoleReceiver || g.lastID.Before(first) || last.Before(g.lastID) {
+		return
+	}
+	switch code, _ := amqp.StateCode(d.State); code {
+	case amqp.CodeAccepted, amqp.CodeRejected, amqp.CodeReleased, amqp.CodeModified:
+		g.outcome = d.State.Clone()
+		if !d.Settled {
+			s.Dispose(amqp.RoleSender, g.lastID, g.lastID, true, g.outcome)
+		}
+	default:
+		if d.Settled { // settled without an outcome
+			g.outcome = amqp.StateAccepted
+		}
+	}
+}
+
+// LinkFailed records that the protocol engine has closed a link because of an error.
+func (g frameHandler) LinkFailed(l *amqp.Link, err *amqp.Error) {
+	if e, ours := l.Owner.(*localLink); ours {
+		e.err = &remoteCloseError{link: true, reason: err}
+	}
+}
+
+func (g frameHandler) RemoteDetach(l *amqp.Link, d *amqp.Detach) {
+	if e, ours := l.Owner.(*localLink); ours {
+		e.err = &remoteCloseError{link: true, reason: d.Error.Clone()}
+	}
+	l.Detach(d.Closed, nil)
+}
+
+func (g frameHandler) RemoteEnd(s *amqp.Session, e *amqp.End) {
+	if s == g.session && g.err == nil {
+		g.err = fmt.Errorf("session %v", &remoteCloseError{reason: e.Error})
+	}
+}
+
+func (g frameHandler) RemoteClose(c *amqp.Close) {
+	if g.err == nil {
+		g.err = &remoteCloseError{reason: c.Error.Clone()}
+	}
+}
