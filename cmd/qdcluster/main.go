@@ -25,7 +25,8 @@ func check(out io.Writer, dir string) error {
 	if err != nil {
 		return err
 	}
-	if fmt.Fprint(out, r); r.Damaged > 0 {
+	fmt.Fprint(out, r)
+	if r.Damaged > 0 {
 		return fmt.Errorf("%s is damaged; to recover the readable messages, run: qdcluster store --salvage %[1]s --into NEWDIR", dir)
 	}
 	return nil

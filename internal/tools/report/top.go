@@ -121,7 +121,8 @@ const keysHelp = "sort by: r rate  u undel+unsett  b blkd  n name    q quits"
 // draw shows the last sample.
 func (r *topView) draw(s Screen) error {
 	for _, flows := range [][]*traffic{r.addresses, r.peers} {
-		if slices.SortFunc(flows, compareBusiest); r.order != nil {
+		slices.SortFunc(flows, compareBusiest)
+		if r.order != nil {
 			slices.SortStableFunc(flows, r.order)
 		}
 	}
@@ -174,7 +175,8 @@ func (r *topView) sampleRouter(p *routerView, addresses, peers map[string]*traff
 		connection := l.text("connectionId")
 		who, known := r.clients[p.router][connection]
 		if !known {
-			if r.clients[p.router], err = p.peers(); err != nil {
+			r.clients[p.router], err = p.peers()
+			if err != nil {
 				return err
 			}
 			if who, known = r.clients[p.router][connection]; !known { // the connection has just closed

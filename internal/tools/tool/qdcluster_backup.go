@@ -136,7 +136,8 @@ func (s *backupStream) Read(b []byte) (int, error) {
 			return 0, err
 		}
 		done, _ := reply.Get("done")
-		if s.unread, s.done = reply.Text("data"), done == true; s.unread == "" && !s.done {
+		s.unread, s.done = reply.Text("data"), done == true
+		if s.unread == "" && !s.done {
 			time.Sleep(backupRetry)
 		}
 	}

@@ -99,7 +99,8 @@ func (t *clusterTool) addMember(ctx context.Context, member string) error {
 	id, address, _ := strings.Cut(member, "=")
 	identity, name := id, t.members[0].cluster
 	if !slices.ContainsFunc(t.members, func(m clusterMember) bool { return strings.HasPrefix(id, m.cluster+"/") }) {
-		if identity = name + "/" + id; t.members[len(t.members)-1].cluster != name {
+		identity = name + "/" + id
+		if t.members[len(t.members)-1].cluster != name {
 			return client.Failf("ClusterError", "The router is part of several clusters: specify one, as in %s", identity)
 		}
 	}
