@@ -2,134 +2,77 @@ package main
 
 import (
 	"fmt"
+	"os"
 	"slices"
 	"strings"
+
+	"github.com/spf13/cobra"
+
+	"qdrouter/internal/tools/cli"
 )
 
-// shells are those that --completion knows.
-var shells = []string{"bash", "zsh", "fish"}
+// completionCommand describes the options to cobra, which qdrouterd uses only for
+// shell completion. getopt parses the real command line, to keep 1.19's errors.
+func completionCommand(options []option) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:               "qdrouterd",
+		Run:               func(*cobra.Command, []string) {},
+		ValidArgsFunction: cobra.NoFileCompletions,
+		CompletionOptions: cobra.CompletionOptions{DisableDefaultCmd: true},
+	}
+	cmd.Flags().SortFlags = false
+	for _, o := range options {
+		short := ""
+		if o.short != 0 {
+			short = string(o.short)
+		}
+		if o.arg {
+			cmd.Flags().StringP(o.long, short, "", o.description())
+		} else {
+			cmd.Flags().BoolP(o.long, short, false, o.description())
+		}
+	}
+	// Registration fails only for an unknown flag or a duplicate. The values of the
+	// remaining options are file names, which is cobra's default.
+	_ = cmd.RegisterFlagCompletionFunc("completion", cobra.FixedCompletions(cli.Shells, cobra.ShellCompDirectiveNoFileComp))
+	_ = cmd.RegisterFlagCompletionFunc("user", completeUsers)
+	return cmd
+}
 
-// completionScript returns the script that makes a shell complete the options of
-// qdrouterd, and file names after --config, --include and --pidfile.
+// completionScript returns the completion script for a shell.
 func completionScript(shell string, options []option) (string, error) {
-	i := slices.Index(shells, shell)
-	if i < 0 {
-		return "", fmt.Errorf("no completion for %q: choose from %s", shell, strings.Join(shells, ", "))
+	if !slices.Contains(cli.Shells, shell) {
+		return "", fmt.Errorf("no completion for %q: choose from %s", shell, strings.Join(cli.Shells, ", "))
 	}
-	return []func([]option) string{bashScript, zshScript, fishScript}[i](options), nil
+	var script strings.Builder
+	err := cli.WriteCompletionScript(completionCommand(options), shell, &script)
+	return script.String(), err
 }
 
-// values says what may follow an option: "file", "user", words between blanks, or
-// nothing.
-func (o option) values() string {
-	switch o.long {
-	case "config", "include", "pidfile":
-		return "file"
-	case "user":
-		return "user"
-	case "completion":
-		return strings.Join(shells, " ")
+// runCompletionRequest prints the candidates that a completion script asks for,
+// and returns the exit status.
+func runCompletionRequest(args []string, options []option) int {
+	cmd := completionCommand(options)
+	cmd.SetArgs(args)
+	if cmd.Execute() != nil {
+		return 1
 	}
-	return ""
+	return 0
 }
 
-func bashScript(options []option) string {
-	var b strings.Builder
-	b.WriteString(`# bash completion for qdrouterd
-_qdrouterd() {
-    local cur=${COMP_WORDS[COMP_CWORD]} prev=
-    [ "$COMP_CWORD" -gt 0 ] && prev=${COMP_WORDS[COMP_CWORD-1]}
-    # --config=FILE arrives as three words.
-    if [ "$cur" = "=" ]; then
-        cur=
-    elif [ "$prev" = "=" ] && [ "$COMP_CWORD" -gt 1 ]; then
-        prev=${COMP_WORDS[COMP_CWORD-2]}
-    fi
-    case $prev in
-`)
-	var words []string
-	for _, o := range options {
-		words = append(words, "--"+o.long)
-		if o.short != 0 {
-			words = append(words, "-"+string(o.short))
-		}
-		if !o.arg {
-			continue
-		}
-		pattern := "--" + o.long
-		if o.short != 0 {
-			pattern += "|-" + string(o.short)
-		}
-		complete := `-W "` + o.values() + `"`
-		switch o.values() {
-		case "file":
-			complete = "-f"
-		case "user":
-			complete = "-u"
-		}
-		fmt.Fprintf(&b, "    %s) mapfile -t COMPREPLY < <(compgen %s -- \"$cur\"); return ;;\n", pattern, complete)
-	}
-	fmt.Fprintf(&b, `    esac
-    mapfile -t COMPREPLY < <(compgen -W "%s" -- "$cur")
-}
-complete -o filenames -F _qdrouterd qdrouterd
-`, strings.Join(words, " "))
-	return b.String()
-}
-
-func zshScript(options []option) string {
-	var b strings.Builder
-	b.WriteString("#compdef qdrouterd\ncompdef _qdrouterd qdrouterd\n\n_qdrouterd() {\n_arguments -s")
-	for _, o := range options {
-		action := ""
-		if o.arg {
-			switch o.values() {
-			case "file":
-				action = ":file:_files"
-			case "user":
-				action = ":user:_users"
-			default:
-				action = ":" + o.long + ":(" + o.values() + ")"
-			}
-		}
-		equals := ""
-		if o.arg {
-			equals = "="
-		}
-		fmt.Fprintf(&b, " \\\n    '--%s%s[%s]%s'", o.long, equals, o.about(), action)
-		if o.short != 0 {
-			fmt.Fprintf(&b, " \\\n    '-%c[%s]%s'", o.short, o.about(), action)
+// completeUsers offers the names of the local accounts.
+func completeUsers(*cobra.Command, []string, string) (names []string, _ cobra.ShellCompDirective) {
+	passwd, _ := os.ReadFile("/etc/passwd") // if it is unreadable there are no candidates
+	for line := range strings.Lines(string(passwd)) {
+		if name, _, ok := strings.Cut(line, ":"); ok {
+			names = append(names, name)
 		}
 	}
-	// From a folder of functions the file is the function; when it is sourced, it defines it.
-	b.WriteString("\n}\n\nif [ \"$funcstack[1]\" = _qdrouterd ]; then\n    _qdrouterd\nfi\n")
-	return b.String()
+	return names, cobra.ShellCompDirectiveNoFileComp
 }
 
-func fishScript(options []option) string {
-	var b strings.Builder
-	b.WriteString("# fish completion for qdrouterd\ncomplete -c qdrouterd -f\n")
-	for _, o := range options {
-		fmt.Fprintf(&b, "complete -c qdrouterd -l %s", o.long)
-		if o.short != 0 {
-			fmt.Fprintf(&b, " -s %c", o.short)
-		}
-		switch values := o.values(); {
-		case !o.arg:
-		case values == "file":
-			b.WriteString(" -r -F")
-		case values == "user":
-			b.WriteString(" -x -a '(__fish_complete_users)'")
-		default:
-			fmt.Fprintf(&b, " -x -a '%s'", values)
-		}
-		fmt.Fprintf(&b, " -d '%s'\n", o.about())
-	}
-	return b.String()
-}
-
-// about is the option's line of the usage.
-func (o option) about() string {
+// description returns the option's text from the usage, or its name if it has none.
+func (o option) description() string {
 	var text strings.Builder
 	printUsage(&text, "qdrouterd")
 	for line := range strings.Lines(text.String()) {

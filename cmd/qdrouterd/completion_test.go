@@ -2,58 +2,72 @@ package main
 
 import (
 	"os/exec"
+	"path/filepath"
 	"strings"
 	"testing"
+
+	"qdrouter/internal/tools/cli"
 )
 
 func TestCompletionScripts(t *testing.T) {
-	options := new(command).options()
-	for _, shell := range shells {
-		script, err := completionScript(shell, options)
-		if err != nil {
-			t.Fatal(err)
-		}
-		for _, o := range options {
-			if !strings.Contains(script, o.long) {
-				t.Errorf("%s: no option %s", shell, o.long)
-			}
-			if shell != "bash" && !strings.Contains(script, o.about()) || o.about() == o.long {
-				t.Errorf("%s: option %s is not explained", shell, o.long)
-			}
+	for _, shell := range cli.Shells {
+		script, stderr, code := runToExit(t, "--completion", shell)
+		if code != 0 || !strings.Contains(script, "qdrouterd") {
+			t.Fatalf("%s: status %d, stderr %q, stdout %q", shell, code, stderr, script)
 		}
 		if _, err := exec.LookPath(shell); err != nil {
 			continue
 		}
 		check := exec.Command(shell, "-n")
 		check.Stdin = strings.NewReader(script)
-		if said, err := check.CombinedOutput(); err != nil {
-			t.Errorf("%s -n: %v\n%s", shell, err, said)
+		if out, err := check.CombinedOutput(); err != nil {
+			t.Errorf("%s -n: %v\n%s", shell, err, out)
 		}
 	}
-	if _, err := completionScript("csh", options); err == nil {
-		t.Error("csh: no error")
+	if _, stderr, code := runToExit(t, "--completion=csh"); code != 1 || !strings.Contains(stderr, `no completion for "csh"`) {
+		t.Errorf("csh: status %d, stderr %q; want 1 and an error", code, stderr)
 	}
 }
 
-// What bash is offered for the last of some words.
-func TestBashCompletes(t *testing.T) {
-	script, err := completionScript("bash", new(command).options())
-	if err != nil {
-		t.Fatal(err)
+func TestCompletionDescribesEveryOption(t *testing.T) {
+	candidates, _, _ := runToExit(t, "__complete", "--")
+	for _, o := range new(command).options() {
+		if o.description() == o.long || !strings.Contains(candidates, "--"+o.long+"\t"+o.description()+"\n") {
+			t.Errorf("option %s is missing or not described in:\n%s", o.long, candidates)
+		}
 	}
-	for _, tt := range []struct{ words, want string }{
+}
+
+// The script leaves file names to the shell if the directive is 0, cobra's default.
+func TestCompletionOffersFiles(t *testing.T) {
+	for _, option := range []string{"-c", "--config", "--include", "--pidfile"} {
+		if out, _, _ := runToExit(t, "__complete", option, "main_t"); out != ":0\n" {
+			t.Errorf("%s: %q, want only the default directive", option, out)
+		}
+	}
+	if script, _, _ := runToExit(t, "--completion=bash"); !strings.Contains(script, "complete -o default") {
+		t.Error("the bash script does not fall back to file names")
+	}
+}
+
+// The bash script, run against the real program, completes the last word of a line.
+func TestBashCompletes(t *testing.T) {
+	script, _, _ := runToExit(t, "--completion=bash")
+	for _, tt := range []struct{ line, want string }{
 		{"qdrouterd --c", "--config --check --completion"},
 		{"qdrouterd --completion z", "zsh"},
-		{"qdrouterd --completion = f", "fish"},
+		{"qdrouterd --completion=f", "fish"},
 		{"qdrouterd -d --pid", "--pidfile"},
-		{"qdrouterd -c main_t", "main_test.go"},
+		{"qdrouterd -U root", "root"},
 	} {
-		words := strings.Fields(tt.words)
-		cmd := exec.Command("bash", append([]string{"-c", script + `
-COMP_WORDS=("$@"); COMP_CWORD=$(($# - 1)); _qdrouterd; echo "${COMPREPLY[*]}"`, "bash"}, words...)...)
-		out, err := cmd.CombinedOutput()
+		// COMP_TYPE 37 is menu completion, for which the script omits descriptions.
+		cmd := exec.Command("bash", "--norc", "--noprofile", "-c", script+`
+PATH=$2:$PATH COMP_LINE=$1 COMP_POINT=${#1} COMP_TYPE=37
+__start_qdrouterd
+echo "${COMPREPLY[*]}"`, "bash", tt.line, filepath.Dir(binary))
+		out, err := cmd.Output()
 		if got := strings.TrimSpace(string(out)); err != nil || got != tt.want {
-			t.Errorf("%s: %q, %v; want %q", tt.words, got, err, tt.want)
+			t.Errorf("%s: %q, %v; want %q", tt.line, got, err, tt.want)
 		}
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"qdrouter/config"
+	"qdrouter/internal/tools/cli"
 	"qdrouter/logging"
 	"qdrouter/server"
 )
@@ -110,6 +111,9 @@ func defaultConfig() string { return filepath.Join(sysconfdir, "qpid-dispatch", 
 func main() {
 	signal.Ignore(syscall.SIGPIPE) // the router must survive the exit of its log reader
 	c := command{argv0: os.Args[0]}
+	if cli.IsCompletionRequest(os.Args[1:]) {
+		os.Exit(runCompletionRequest(os.Args[1:], c.options()))
+	}
 	words, err := getopt(os.Args[1:], c.options(), "version", "help")
 	switch {
 	case err != nil:
