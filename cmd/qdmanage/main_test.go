@@ -53,8 +53,7 @@ func TestHelpAndVersion(t *testing.T) {
 	}
 }
 
-// -r and -d may stand together here, unlike in qdstat (MG 11.3), and an error
-// before the request is one line on stdout.
+// Unlike qdstat, qdmanage accepts -r together with -d (MG 11.3). An error before the request is one line on stdout.
 func TestErrorsGoToStdout(t *testing.T) {
 	status, out, errs := run("-b", "host:nosuchservice", "-r", "A", "query", "-d", "B", "--unknown")
 	if want := "ValueError: Not a valid port number or service name: 'nosuchservice'\n"; status != 1 || out != want || errs != "" {

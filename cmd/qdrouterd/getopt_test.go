@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// CFG A1 to A10: what getopt_long makes of a command line.
+// CFG A1 to A10: command lines are parsed as getopt_long parses them.
 func TestGetopt(t *testing.T) {
 	tests := []struct{ args, want, err string }{
 		{"", "", ""},
@@ -16,7 +16,7 @@ func TestGetopt(t *testing.T) {
 		{"--config=a", "config=a", ""},
 		{"--config=", "config=", ""},
 		{"--conf a", "config=a", ""},
-		{"--c a", "config=a", ""}, // though --check begins with it too
+		{"--c a", "config=a", ""}, // although --check has the same prefix
 		{"--i=lib", "include=lib", ""},
 		{"-c a -c b", "config=a config=b", ""},
 		{"-dT", "daemon= test-hooks=", ""},

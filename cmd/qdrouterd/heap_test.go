@@ -27,7 +27,7 @@ func TestGCPercentFor(t *testing.T) {
 	}
 }
 
-// TestLargeHeapIsCollectedAsUsual: what a small heap is spared does not make a large one larger.
+// The GC tuning for small heaps must not let a large heap grow further than usual.
 func TestLargeHeapIsCollectedAsUsual(t *testing.T) {
 	defer debug.SetGCPercent(100)
 	t.Setenv("GOGC", "")

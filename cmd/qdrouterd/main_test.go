@@ -18,12 +18,11 @@ import (
 	"time"
 )
 
-// binary is the program under test, built once, and etc the place of its default
-// configuration.
+// binary is the program under test, built once. etc is the directory of its default configuration.
 var binary, etc string
 
-// testTimeout is how long a test waits for what must come; it is long because
-// machines are slow, and no test waits for it in vain.
+// testTimeout limits waits for events that must happen. It is long because test machines can be slow, and a passing test never
+// reaches it.
 const testTimeout = 30 * time.Second
 
 func TestMain(m *testing.M) {
@@ -43,7 +42,7 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-// writeTempFile makes a file in a directory of the test's own.
+// writeTempFile creates a file in a temporary directory of the test.
 func writeTempFile(t *testing.T, name, text string) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), name)
@@ -53,7 +52,7 @@ func writeTempFile(t *testing.T, name, text string) string {
 	return path
 }
 
-// runToExit runs the program to its end.
+// runToExit runs the program and waits for it to exit.
 func runToExit(t *testing.T, args ...string) (stdout, stderr string, code int) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
@@ -110,7 +109,7 @@ func startCommand(t *testing.T, cmd *exec.Cmd) *proc {
 	return p
 }
 
-// awaitLog reads the log up to a line that matches and returns its submatches.
+// awaitLog reads the log until a line matches, and returns the submatches.
 func (p *proc) awaitLog(pattern string) []string {
 	p.t.Helper()
 	re := regexp.MustCompile(pattern)
@@ -150,7 +149,7 @@ func (p *proc) signal(s os.Signal) {
 	}
 }
 
-// onFreePort is a configuration with one listener on a port of the system's choice.
+// onFreePort is a configuration with one listener on a port that the system chooses.
 const onFreePort = "router {\n id: T\n}\nlistener {\n host: 127.0.0.1\n port: 0\n name: l\n}\n"
 
 // CFG A7 to A10, A15.
@@ -176,13 +175,13 @@ func TestCommandLine(t *testing.T) {
 	}
 }
 
-// CFG A13, A18, A19: status 1, and the reason twice.
+// CFG A13, A18, A19: the exit status is 1, and the reason is both logged and printed.
 func TestBadConfiguration(t *testing.T) {
 	dir := t.TempDir()
 	tests := []struct{ name, path, reason string }{
 		{"missing", filepath.Join(dir, "none.conf"), "Not found: Configuration file could not be opened"},
 		{"directory", dir, ""},
-		{"no name", "", "Not found: Configuration file could not be opened"}, // as of a script's empty variable
+		{"no name", "", "Not found: Configuration file could not be opened"}, // as from an unset variable in a script
 		{"empty", writeTempFile(t, "e.conf", ""), "Configuration: Configuration file was empty"},
 		{"unknown section", writeTempFile(t, "s.conf", "bogus {\n}\n"), "Exception: Cannot load configuration file"},
 		{"unknown attribute", writeTempFile(t, "a.conf", "router {\n bogus: 1\n}\n"), "Unknown attribute 'bogus'"},
@@ -212,7 +211,7 @@ func TestBadConfiguration(t *testing.T) {
 	}
 }
 
-// configWithWarnings starts, and not as somebody wanted it.
+// configWithWarnings is valid, but has likely mistakes that --check warns about.
 const configWithWarnings = onFreePort + "autoLink {\n address: a\n connection: brokr\n direction: in\n}\n" +
 	"address {\n prefix: a\n}\naddress {\n prefix: a\n}\n" + "connector {\n port: 1\n saslMechanisms: ANONOYMOUS ANONYMOUS\n}\n"
 
@@ -274,8 +273,8 @@ func TestSignals(t *testing.T) {
 	}
 }
 
-// A router whose log nobody reads serves, ends when it is told to, and ends of a fatal signal,
-// which has the Go runtime write traces there as a panic does.
+// A router whose stderr pipe is full still serves clients, stops on request, and exits on a fatal signal. That signal makes the Go
+// runtime write stack traces to stderr, as a panic does.
 func TestUnreadLog(t *testing.T) {
 	for signal, status := range map[syscall.Signal]string{syscall.SIGTERM: "exit status 0", syscall.SIGABRT: "exit status 2"} {
 		t.Run(signal.String(), func(t *testing.T) {
@@ -312,8 +311,7 @@ func TestUnreadLog(t *testing.T) {
 	}
 }
 
-// The pid file is there before the configuration is read (CFG A21), so that who
-// rotates logs may be early.
+// The pid file exists before the configuration is read (CFG A21), so log rotation may send SIGHUP during start-up.
 func TestHangupDuringTheStart(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "c.conf")
 	if err := syscall.Mkfifo(path, 0o600); err != nil {
@@ -336,8 +334,8 @@ func TestHangupDuringTheStart(t *testing.T) {
 	}
 }
 
-// CFG A12: a background command of a script is started with SIGINT ignored. It stops of one all
-// the same, with the status that a shell gives.
+// CFG A12: a script starts background commands with SIGINT ignored. The router still stops on SIGINT, with the status that a shell
+// would report.
 func TestInterruptIgnoredAtStart(t *testing.T) {
 	p := startCommand(t, exec.Command("/bin/sh", "-c", `trap "" INT; exec "$0" "$@"`, binary, "-c", writeTempFile(t, "c.conf", onFreePort)))
 	p.awaitLog(`Listening on`)
@@ -348,7 +346,7 @@ func TestInterruptIgnoredAtStart(t *testing.T) {
 	}
 }
 
-// CFG A27: log files are opened anew, for rotation.
+// CFG A27: log files are reopened, for rotation.
 func TestHangupReopensLogFiles(t *testing.T) {
 	dir := t.TempDir()
 	file := filepath.Join(dir, "log")
@@ -366,8 +364,7 @@ func TestHangupReopensLogFiles(t *testing.T) {
 	p.wait()
 }
 
-// SIGHUP reads the configuration again; one with faults changes nothing, and the
-// log names them all.
+// SIGHUP reloads the configuration. An invalid one changes nothing, and all its errors are logged.
 func TestHangupReadsTheConfiguration(t *testing.T) {
 	path := writeTempFile(t, "c.conf", onFreePort)
 	p := start(t, "-c", path)
@@ -395,8 +392,7 @@ func TestHangupReadsTheConfiguration(t *testing.T) {
 	p.wait()
 }
 
-// Once there was a file, the built-in configuration never takes its place: it lets
-// everybody in.
+// A router that started with a file never falls back to the built-in configuration, which admits any client.
 func TestHangupWithoutTheFile(t *testing.T) {
 	path := filepath.Join(etc, "qpid-dispatch", "qdrouterd.conf")
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
@@ -412,7 +408,7 @@ func TestHangupWithoutTheFile(t *testing.T) {
 		t.Fatal(err)
 	}
 	p.signal(syscall.SIGHUP)
-	p.awaitLog(`Configuration (not changed: ` + regexp.QuoteMeta(path) + ` is gone|read again)`)
+	p.awaitLog(`Configuration (not changed: ` + regexp.QuoteMeta(path) + ` no longer exists|read again)`)
 	if last := p.seen[len(p.seen)-1]; !strings.Contains(last, "MAIN (error) Configuration not changed") {
 		t.Errorf("logged %q", last)
 	}
@@ -458,8 +454,7 @@ func TestPortConflict(t *testing.T) {
 	}
 }
 
-// A connector makes no listener required, and a name that cannot be resolved
-// stops nothing.
+// With a connector, no listener is required to bind. A host name that cannot be resolved does not stop the router.
 func TestUnresolvableConnector(t *testing.T) {
 	p := start(t, "-c", writeTempFile(t, "c.conf", onFreePort+"connector {\n host: unresolvable.invalid\n port: amqp\n}\n"))
 	p.awaitLog(`SERVER \(info\) \[C1\] Connection to unresolvable\.invalid:amqp failed: \S+`)
@@ -540,7 +535,7 @@ func sessionOf(stat string) int {
 	return 0
 }
 
-// CFG A16, A19, A22: the parent tells why the daemon did not start.
+// CFG A16, A19, A22: the parent reports why the daemon did not start.
 func TestDaemonFailures(t *testing.T) {
 	good := writeTempFile(t, "c.conf", onFreePort)
 	tests := []struct {
@@ -566,7 +561,7 @@ func TestDaemonFailures(t *testing.T) {
 	}
 }
 
-// Without -c and with no file at the default place: for this machine alone.
+// Without -c and without a default file, the router listens on localhost only.
 func TestBuiltInConfiguration(t *testing.T) {
 	old := sysconfdir
 	sysconfdir = t.TempDir()

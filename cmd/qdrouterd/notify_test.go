@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// A supervisor hears that the router is ready when it listens, and of each reload and the end.
+// The supervisor is notified when the router is listening, at each reload, and when it stops.
 func TestSupervisorIsNotified(t *testing.T) {
 	dir, err := os.MkdirTemp("", "notify") // t.TempDir is too long for a socket's name
 	if err != nil {

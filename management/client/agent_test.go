@@ -37,8 +37,8 @@ func page(first, end int) Reply {
 	return Reply{Status: StatusOK, Body: Encode(Map{{"attributeNames", []any{"n"}}, {"results", rows}})}
 }
 
-// MG 11.4: pages of at most 500 until one is short or the limit is reached. The
-// old tools ask for rows again when a limit is no multiple of 500; we do not.
+// MG 11.4: pages have at most 500 rows, and are requested until one is short or the limit is reached. 1.19's tools request some
+// rows twice if the limit is not a multiple of 500; this client does not.
 func TestQueryPages(t *testing.T) {
 	for _, tt := range []struct {
 		name        string

@@ -65,14 +65,13 @@ func TestOpenNamesHostAndContainer(t *testing.T) {
 	if open.Hostname.V != "127.0.0.1" {
 		t.Errorf("hostname %q, want that of the URL", open.Hostname.V)
 	}
-	// Tables have the widths of those of the old tools only if the names in
-	// them have.
+	// Tables keep 1.19's column widths only if these names have the same length.
 	if !regexp.MustCompile(`^[0-9a-f]{8}-([0-9a-f]{4}-){3}[0-9a-f]{12}$`).MatchString(open.ContainerID) {
 		t.Errorf("container-id %q is no UUID", open.ContainerID)
 	}
 }
 
-// MG 11.5: class and text of what can go wrong under way.
+// MG 11.5: the class and text of each error that a request can meet.
 func TestRequestFailures(t *testing.T) {
 	for _, tt := range []struct {
 		address string
@@ -81,7 +80,7 @@ func TestRequestFailures(t *testing.T) {
 	}{
 		{"refused", long, "LinkDetached: sender UUID-refused to refused closed due to: Condition('amqp:not-found', 'no such node')"},
 		{"nocredit", short, "Timeout: Connection URL timed out: Sending on sender UUID-nocredit"},
-		// On a very busy machine it is the sending that takes too long.
+		// On a very busy machine, the send step times out first.
 		{"silent", short, "Timeout: Connection URL timed out: "},
 		{"reject", long, "SendException: REJECTED: Condition('amqp:decode-error', 'junk')"},
 		{"release", long, "SendException: RELEASED"},
@@ -218,7 +217,7 @@ func TestSASL(t *testing.T) {
 	}
 }
 
-// A router that knows no SASL answers with its own header.
+// A router without SASL replies with its own protocol header.
 func TestSASLRefused(t *testing.T) {
 	p := startPeer(t, &peer{})
 	_, err := Dial(context.Background(), Options{URL: p.url(SchemeAMQP), Timeout: long, User: "u"})

@@ -48,9 +48,9 @@ func TestParseJSON(t *testing.T) {
 		}
 	}
 	for text, want := range map[string]string{
-		``:                      "ends too early",
-		`{"a": `:                "ends too early",
-		`[1, 2`:                 "ends too early",
+		``:                      "unexpected end of JSON input",
+		`{"a": `:                "unexpected end of JSON input",
+		`[1, 2`:                 "unexpected end of JSON input",
 		`{} {}`:                 "more than one value",
 		`{a}`:                   "invalid character",
 		`36893488147419103232`:  "out of range",

@@ -41,7 +41,7 @@ func TestFromAMQP(t *testing.T) {
 	}
 }
 
-// What is sent arrives as it was, the entries of maps in their order.
+// Values survive a round trip, with map entries in order.
 func TestEncode(t *testing.T) {
 	in := Map{{"m", Map{{"x", int64(1)}, {"a", 2.5}}}, {"l", []any{Map{}, nil}}, {"s", "t"}}
 	v, err := Encode(in).Value()

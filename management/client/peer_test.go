@@ -30,12 +30,11 @@ type peer struct {
 	t        *testing.T
 	listener net.Listener
 	tls      *tls.Config
-	offer    sasl.Offer // nil: no SASL layer is taken part in
+	offer    sasl.Offer // nil: the peer does not support SASL
 	body     amqp.Map   // of every answer
 	idle     uint32     // idle-time-out announced, in milliseconds
 
-	// For a client that is taken for a container, the links that are attached to it,
-	// in a session of the peer's own.
+	// Links that the peer attaches to the client in its own session, as a router does for a broker.
 	links []string
 
 	opens   chan *amqp.Open   // as received
@@ -285,7 +284,7 @@ func (s *peerSession) transfer(channel uint16, t *amqp.Transfer, payload []byte)
 	if err != nil || s.addresses[t.Handle] != "$management" {
 		return err
 	}
-	// First one that is not finished, and one that nobody waits for.
+	// First send an aborted delivery and an unsolicited reply.
 	s.pending = append(s.pending, nil, s.reply("stale"), s.reply(request.Properties.CorrelationID))
 	return s.deliver(channel)
 }

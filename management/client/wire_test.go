@@ -8,9 +8,8 @@ import (
 	"qdrouter/amqp"
 )
 
-// Where a router expects brokers it begins sessions and attaches links to whoever
-// connects. A tool works there as anywhere, and refuses what it is not: a link to a
-// container. That of an autolink waits.
+// On a listener for brokers, the router begins sessions and attaches links to every peer. The client works there too. It refuses
+// those links, but leaves the attach of an autolink unanswered.
 func TestRouterInitiatedLinks(t *testing.T) {
 	p := startPeer(t, &peer{links: []string{"qdlink.aBc", "routed", "qdlink.dEf", "another"}})
 	conn := dial(t, Options{URL: p.url(SchemeAMQP), Timeout: long})
@@ -40,9 +39,8 @@ func TestRouterInitiatedLinks(t *testing.T) {
 	}
 }
 
-// A router may close a connection from which it has not heard for its idle timeout
-// (AMQP 1.0 part 2 §2.4.5); between two reports a tool has nothing to ask, however much it
-// hears.
+// A router may close a connection that is silent for its idle timeout (AMQP 1.0 part 2 §2.4.5). Between two reports a tool sends
+// no requests, so it must send heartbeats, however many frames it receives.
 func TestHeartbeats(t *testing.T) {
 	p := startPeer(t, &peer{idle: 100})
 	dial(t, Options{URL: p.url(SchemeAMQP), Timeout: long})

@@ -73,7 +73,7 @@ func TestNormalizeArgs(t *testing.T) {
 	}
 }
 
-// Options that the old tools did not have leave abbreviations as they were.
+// Options added since 1.19 do not change the meaning of existing abbreviations.
 func TestNewOptionsLeaveAbbreviations(t *testing.T) {
 	added := NewFlags()
 	added.Bool("conflict", false, "begins as --connections does")
@@ -91,7 +91,7 @@ func TestNewOptionsLeaveAbbreviations(t *testing.T) {
 	}
 }
 
-// A word with a blank in it is no option, even if it starts like one.
+// A word that contains a space is not an option, even if it starts like one.
 func TestWordWithSpaceIsAnArgument(t *testing.T) {
 	got, err := normalizeArgs(testGroups(), true, []string{"--name", "-x y", "-a b", ""})
 	if want := []string{"--name=-x y", "--", "-a b", ""}; err != nil || !reflect.DeepEqual(got, want) {
@@ -125,7 +125,7 @@ func TestNormalizeArgsErrors(t *testing.T) {
 	}
 }
 
-// runMain runs a command with the options of testGroups whose work is run.
+// runMain runs a command that has the options of testGroups and run as its Run function.
 func runMain(t *testing.T, arguments bool, run func(args []string) error, args ...string) (status int, out, errs string) {
 	t.Helper()
 	groups := testGroups()
@@ -182,7 +182,7 @@ func TestMain(t *testing.T) {
 	}
 }
 
-// A script must learn that a full disk has half a report.
+// A script must be able to detect that a full disk has truncated a report.
 func TestOutputThatCannotBeWrittenIsAnError(t *testing.T) {
 	full, err := os.OpenFile("/dev/full", os.O_WRONLY, 0)
 	if err != nil {

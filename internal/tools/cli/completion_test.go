@@ -20,7 +20,7 @@ func runCompletion(args ...string) (status int, out, errs string) {
 func TestCompletion(t *testing.T) {
 	for _, tt := range []struct {
 		args []string
-		want string // lines, without descriptions; the script picks among them
+		want string // candidates without descriptions; the script filters them by prefix
 	}{
 		{[]string{""}, "QUERY READ :4"},
 		{[]string{"QU"}, "QUERY READ :4"},
@@ -42,7 +42,7 @@ func TestCompletion(t *testing.T) {
 	}
 }
 
-// Descriptions are text: the quotes that mark the name of a value are not shown.
+// Descriptions do not show the back quotes that mark the name of a value.
 func TestCompletionDescribes(t *testing.T) {
 	_, out, _ := runCompletion("__complete", "--ssl-password-f")
 	if _, text, _ := strings.Cut(out, "\t"); text == "" || strings.Contains(out, "`") {
@@ -50,7 +50,7 @@ func TestCompletionDescribes(t *testing.T) {
 	}
 }
 
-// A shell has what the script needs, or gets it from the script.
+// The bash script works without the bash-completion package.
 func TestBashWithoutItsCompletionPackage(t *testing.T) {
 	bash, err := exec.LookPath("bash")
 	if err != nil {
@@ -74,7 +74,7 @@ COMP_LINE=$1 COMP_POINT=${#1} COMP_TYPE=9
 __start_tool
 echo "${COMPREPLY[@]}"
 `, "bash", line)
-		cmd.Env = []string{} // no function comes from outside
+		cmd.Env = []string{} // do not inherit exported shell functions
 		out, err := cmd.Output()
 		if got := strings.TrimSpace(string(out)); err != nil || got != want {
 			t.Errorf("%q: %q, %v; want %q", line, got, err, want)

@@ -11,7 +11,7 @@ import (
 
 const root = "../../.."
 
-// The files in the repository are what docgen writes.
+// The committed files match docgen's output.
 func TestDocumentsAreUpToDate(t *testing.T) {
 	files, err := generate(root)
 	if err != nil {
@@ -79,7 +79,7 @@ func TestRoffEscapes(t *testing.T) {
 	}
 }
 
-// Options of the usage are found with their arguments and all their lines.
+// Options are parsed from the usage with their arguments and continuation lines.
 func TestRouterOptions(t *testing.T) {
 	got := routerOptions("Usage: qdrouterd [OPTIONS]\n\n  -c, --config=PATH            Read it from PATH\n" +
 		"                               (default /x)\n  -d, --daemon                 Run\n      --check                  Check\n")

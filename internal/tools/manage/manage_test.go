@@ -13,7 +13,7 @@ import (
 
 const prefix = "org.apache.qpid.dispatch."
 
-// A router answers requests in order and keeps them.
+// A router is a fake agent that answers requests in order and records them.
 type router struct {
 	requests []client.Request
 	replies  []client.Reply
@@ -29,7 +29,7 @@ func (r *router) call(_ context.Context, request client.Request) (client.Reply, 
 	return reply, nil
 }
 
-// run carries out one command line.
+// run executes one command line.
 func (r *router) run(t *testing.T, opts Options, stdin string, args ...string) (out, notes string, err error) {
 	t.Helper()
 	task, err := Parse(args, opts)
@@ -194,7 +194,7 @@ func TestErrors(t *testing.T) {
 		{Options{Type: "dummy"}, []string{"create", "=x"}, "", "ValidationError: Unknown attribute '' for '" + prefix + "dummy'"},
 		{Options{Type: "nosuch"}, []string{"update", "a=x"}, "", "ValidationError: No such entity type '" + prefix + "nosuch'"},
 		{Options{Stdin: true}, []string{"create"}, "5", "ValueError: stdin is not a JSON map or list"},
-		{Options{Stdin: true}, []string{"create"}, "{", "JSONDecodeError: stdin: the text ends too early"},
+		{Options{Stdin: true}, []string{"create"}, "{", "JSONDecodeError: stdin: unexpected end of JSON input"},
 		{Options{Body: "{bad"}, []string{"op"}, "", "ValueError: Invalid JSON '{bad': invalid character 'b'"},
 		{Options{Properties: "[1]"}, []string{"op"}, "", "ValueError: --properties is not a JSON map"},
 	} {
@@ -231,8 +231,8 @@ func TestUsage(t *testing.T) {
 	}
 }
 
-// MG 12.5: a list on stdin is printed after all succeeded; at a failure only the
-// error is, and notes say how far it came.
+// MG 12.5: the results of a list on stdin are printed after all requests have succeeded. On a failure only the error is printed,
+// and a note reports the progress.
 func TestListOnStdin(t *testing.T) {
 	const list = `[{"name": "a"}, {"name": "b"}, {"name": "c"}, {"name": "d"}]`
 	opts := Options{Indent: client.OneLine, Stdin: true}

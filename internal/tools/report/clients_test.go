@@ -7,9 +7,8 @@ import (
 	"qdrouter/management/client"
 )
 
-// --clients says on one line of at most 80 columns which client a link is of, the one
-// that others wait for first. Links between routers and those of the tool itself are
-// left out.
+// --clients shows each link and its client on one line of at most 80 columns, the most congested first. Inter-router links and the
+// tool's own links are omitted.
 func TestClients(t *testing.T) {
 	v, err := client.ParseJSON([]byte(`{
 		"operations": {"GET-MGMT-NODES": []},

@@ -8,8 +8,8 @@ import (
 	"qdrouter/management/client"
 )
 
-// EDGE 5.6: an edge router has a connection to an interior router that refuses it, and --doctor says so for as long as it
-// lasts. What became of connections before is of no interest.
+// EDGE 5.6: --doctor reports an edge connection that the interior router refuses, for as long as the connection lasts. Refusals on
+// earlier connections are ignored.
 func TestDoctorReportsRefusedEdges(t *testing.T) {
 	v, err := client.ParseJSON([]byte(`{
 		"operations": {"GET-MGMT-NODES": []},
@@ -35,7 +35,7 @@ func TestDoctorReportsRefusedEdges(t *testing.T) {
 	}
 }
 
-// The next command can be pasted into a shell, whatever a client has called its address.
+// The suggested command is safe to paste into a shell, whatever address a client has chosen.
 func TestDoctorQuotesAddresses(t *testing.T) {
 	v, err := client.ParseJSON([]byte(`{
 		"operations": {"GET-MGMT-NODES": []},

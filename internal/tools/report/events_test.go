@@ -32,8 +32,8 @@ func fakeOf(t *testing.T, tables string) *fakeRouter {
 
 func atThree() time.Time { return time.Date(2026, 12, 3, 3, 1, 0, 0, time.UTC) }
 
-// TestEvents: a line says when, what, who, about what and why. On a terminal it goes on below itself, and what happens
-// later comes on lines of its own, once.
+// Each line has the time, the kind of event, the peer, the address and the reason. On a terminal it wraps with a hanging indent.
+// Later events are appended, once each.
 func TestEvents(t *testing.T) {
 	f := fakeOf(t, eventTables)
 	var out strings.Builder
@@ -63,7 +63,7 @@ Events
                                 secret: amqp:unauthorized-access: no (12 times)
   03:00:03  connection opened   7f4e3c1a… at 10.0.0.9:2
 
-12 older events are forgotten.
+12 older events were discarded.
   03:00:09  router lost         B: no way leads to it
 `
 	if !errors.Is(err, stop) || out.String() != want {
@@ -71,7 +71,7 @@ Events
 	}
 }
 
-// TestEventsOfOlderRouters: their log stands in, and that is said.
+// The log of an older router is shown in place of events, with a note.
 func TestEventsOfOlderRouters(t *testing.T) {
 	f := fakeOf(t, `{
 		"operations": {"GET-MGMT-NODES": [], "GET-LOG": [
@@ -86,7 +86,7 @@ func TestEventsOfOlderRouters(t *testing.T) {
 	if err := Events(context.Background(), f.open, "$management", Options{Now: atThree}, Screen{Out: &out}); err != nil {
 		t.Fatal(err)
 	}
-	if !strings.Contains(out.String(), "  router_core info    [C7] Connection Closed (2 times)\n\nRouter old is older and has no events") {
+	if !strings.Contains(out.String(), "  router_core info    [C7] Connection Closed (2 times)\n\nRouter old is an older version without events") {
 		t.Errorf("got\n%s", &out)
 	}
 }

@@ -10,7 +10,7 @@ import (
 	"qdrouter/management/client"
 )
 
-// The golden files are the promise of docs/tools.md that keys stay.
+// The golden files enforce the promise in docs/tools.md that keys are stable.
 func TestJSONDocument(t *testing.T) {
 	defer setLocal(time.UTC)()
 	for _, tt := range []struct {
@@ -38,8 +38,8 @@ func TestJSONDocument(t *testing.T) {
 	}
 }
 
-// withFailures is the router of a file that also knows why things failed. The
-// files themselves are the tables of the old router, which does not.
+// withFailures returns the fake router of a file, extended with the failure attributes. The files hold the tables of a 1.19 router,
+// which lacks them.
 func withFailures(t *testing.T, file string) *fakeRouter {
 	t.Helper()
 	f := newFakeRouter(t, file)
@@ -116,8 +116,7 @@ func recentlyFailed() []any {
 	}
 }
 
-// Secrets that the agent shows to those who may read them are not for logs and
-// dashboards.
+// Secrets are omitted even if the agent returns them, because the JSON ends up in logs and dashboards.
 func TestJSONHasNoSecrets(t *testing.T) {
 	out := run(t, withFailures(t, "full.json"), "connections", Options{JSON: true})
 	if !strings.Contains(out, "FAILED") || strings.Contains(out, "secret") {
@@ -125,8 +124,7 @@ func TestJSONHasNoSecrets(t *testing.T) {
 	}
 }
 
-// Why something was refused or has failed is in a report of its own. Those that the
-// old tool had print what they printed, with -v too, whatever newer routers tell.
+// Refusals and failures have their own report. The reports of 1.19 are unchanged by the newer attributes, also with -v.
 func TestFailuresHaveAReportOfTheirOwn(t *testing.T) {
 	for _, report := range []string{"general", "links", "connections", "all-entities"} {
 		for _, opts := range []Options{{}, {Verbose: true}} {
@@ -177,7 +175,7 @@ Refused Links
   ================================================================================================================================
   2026-11-29T18:26:04Z  1      link refused         7        10.0.0.8:40  c          joe   in   q     s     amqp:not-found: no q
 
-Routers of One Id
+Duplicate Router IDs
   time                  count  what             where  conn id  host  container  user  reason
   ================================================================================================================
   2026-11-29T18:26:03Z  1      router id twice                        C                two routers have the id C

@@ -8,7 +8,7 @@ import (
 	"qdrouter/management/client"
 )
 
-// --why and --doctor say when another site is the reason.
+// --why and --doctor report problems that site replication causes.
 func TestOtherSitesAreReasons(t *testing.T) {
 	f := withFailures(t, "full.json")
 	f.tables = f.tables.With("queue", client.Map{
@@ -23,9 +23,9 @@ func TestOtherSitesAreReasons(t *testing.T) {
 	})
 	opts := Options{Now: func() time.Time { return time.Unix(1.8e9, 0) }}
 	for address, want := range map[string]string{
-		"orders": "orders: Senders wait for another site, which does not fetch what happens to the queue of router ",
-		"mirror": " is a copy: clients may use it when it is promoted",
-		"gone":   " has moved to another site, where its copy was promoted",
+		"orders": "orders: Senders are blocked because another site is not fetching the replication events of the queue at router ",
+		"mirror": " is a replica: clients can use it only after it is promoted",
+		"gone":   " has moved to another site, where its replica was promoted",
 	} {
 		var out strings.Builder
 		if err := Why(t.Context(), f.open, "$management", address, opts, &out); err != nil {
@@ -39,7 +39,7 @@ func TestOtherSitesAreReasons(t *testing.T) {
 	if _, err := Doctor(t.Context(), f.open, "$management", opts, &out); err != nil {
 		t.Fatal(err)
 	}
-	for _, want := range []string{"since the other site does not fetch the events of events-of-a", "bridge from-b is gap: 3 events are missing"} {
+	for _, want := range []string{"because the other site is not fetching the events of events-of-a", "bridge from-b is gap: 3 events are missing"} {
 		if !strings.Contains(out.String(), want) {
 			t.Errorf("--doctor does not say %q:\n%s", want, &out)
 		}

@@ -105,8 +105,8 @@ func run(t *testing.T, f *fakeRouter, name string, opts Options) string {
 	return out.String()
 }
 
-// The golden files are what the old tool prints from the same tables, but for
-// the date and for --log --all-routers, where it fails.
+// The golden files are the output of 1.19's qdstat for the same tables, except for the date and for --log --all-routers, on which
+// it fails.
 func TestReportsPrintWhatTheOldToolPrints(t *testing.T) {
 	defer setLocal(time.UTC)()
 	variants := []struct {
@@ -219,7 +219,7 @@ func keep(f *fakeRouter, entityType string, n int) {
 	table.With("results", results.([]any)[:n])
 }
 
-// A failure in the middle leaves what was printed before it.
+// Output that was printed before an error is kept.
 func TestErrorAfterOutput(t *testing.T) {
 	f := newFakeRouter(t, "full.json")
 	f.tables = slices.DeleteFunc(f.tables, func(e client.Entry) bool { return e.Key == "connection" })

@@ -200,7 +200,7 @@ func (r *topView) sampleRouter(p *routerView, addresses, peers map[string]*traff
 		trafficFor(peers, p.router+" "+connection, r.opts.peerLabel(who.peerIdentity), p.router).addLink(l, perSecond)
 		a := parseAddress(l.get("owningAddr"))
 		if a == (address{}) && l.text("linkDir") == "in" {
-			a = address{class: "mobile", text: "(anonymous senders)"}
+			a = address{class: "mobile", text: "(named in each message)"}
 		}
 		if a.class == "mobile" {
 			if who.broker {

@@ -28,8 +28,8 @@ const topTables = `{
 	]}
 }`
 
-// TestTop: the busiest come first, then who holds others up. What goes by way of a broker is counted once, and a long name
-// gives way to the numbers.
+// Rows are sorted by rate, then by backlog. Messages that pass through a broker are counted once, and a long name is truncated to
+// fit the numbers.
 func TestTop(t *testing.T) {
 	now := atThree()
 	looks := 0
@@ -63,7 +63,7 @@ shop at 10.0.0.2:1            2,000     0     0      0     2     0   90s
 	}
 }
 
-// Keys sort at once, and the terminal is left as it was.
+// A key press re-sorts immediately, and the terminal mode is restored on exit.
 func TestTopByKeys(t *testing.T) {
 	open := func(context.Context, string) (*client.Agent, error) {
 		return client.NewAgent(fakeOf(t, strings.ReplaceAll(topTables, "COUNT", "1")).call), nil

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// TestPaths: a message goes from neighbour to neighbour as each router says; edge routers know but the one above them.
+// A path follows each router's next hop. An edge router knows only its uplink.
 func TestPaths(t *testing.T) {
 	w := routingTables{
 		"A":  {"B": {"B", 1}, "C": {"B", 3}},
@@ -24,7 +24,7 @@ func TestPaths(t *testing.T) {
 		{"C", "E1", "C B A E1 3"},
 		{"A", "nobody", "0"},
 		{"A", "E3", "0"},
-		{"B", "D", "0"}, // sent in a circle while the network changes
+		{"B", "D", "0"}, // a routing loop while the topology changes
 	} {
 		hops, cost := w.path(tt.from, tt.to)
 		if got := strings.TrimSpace(fmt.Sprint(strings.Join(hops, " "), " ", cost)); got != tt.want {

@@ -75,7 +75,7 @@ func cellsUnder(t *testing.T, text, head string) []string {
 func TestWatchShowsRates(t *testing.T) {
 	f := newFakeRouter(t, "full.json")
 	keep(f, "router.link", 2)
-	// cellsUnder counts octets.
+	// cellsUnder counts bytes.
 	results, _ := f.tables.Map("router.link").Get("results")
 	results.([]any)[1].([]any)[6] = "Ltemp.a"
 	draws, err := watch(t, f, "links", Options{}, false, grow(f, "router.link", "deliveryCount", 0, 5))
@@ -116,7 +116,7 @@ func TestWatchGeneral(t *testing.T) {
 	}
 }
 
-// A counter that has become smaller belongs to a router that started anew.
+// A counter that has decreased belongs to a restarted router.
 func TestWatchShowsNoNegativeRate(t *testing.T) {
 	f := newFakeRouter(t, "full.json")
 	draws, _ := watch(t, f, "general", Options{}, false, grow(f, "router", "acceptedDeliveries", 0, -10))
@@ -125,8 +125,7 @@ func TestWatchShowsNoNegativeRate(t *testing.T) {
 	}
 }
 
-// Under --watch a document is one line, and has the rates of counters that moved
-// or stood still.
+// With --watch a document is one line, and has the rates of both changed and unchanged counters.
 func TestWatchJSON(t *testing.T) {
 	f := newFakeRouter(t, "full.json")
 	draws, _ := watch(t, f, "links", Options{JSON: true}, true, grow(f, "router.link", "deliveryCount", 0, 5))
@@ -144,7 +143,7 @@ func TestWatchJSON(t *testing.T) {
 	}
 }
 
-// A failure ends it, as it ends a report.
+// An error ends --watch, as it ends a single report.
 func TestWatchEndsWithAnError(t *testing.T) {
 	f := newFakeRouter(t, "full.json")
 	draws, err := watch(t, f, "general", Options{}, false, func() { f.tables = nil })

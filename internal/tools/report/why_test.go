@@ -8,7 +8,7 @@ import (
 	"qdrouter/management/client"
 )
 
-// TestFirstReasonExplainsTheOthers: routers tell what they see, and the one that sees who it is comes first.
+// Each router reports its own view. The reason that names the responsible client comes first.
 func TestFirstReasonExplainsTheOthers(t *testing.T) {
 	here, passedOn := reason{code: "unsettled", router: "C", connection: "7"}, reason{code: "unsettled", text: "sent to router C", router: "C"}
 	tests := []struct {
@@ -33,32 +33,31 @@ func TestFirstReasonExplainsTheOthers(t *testing.T) {
 	}
 }
 
-// TestOlderRoutersAreFlagged: --why and --doctor work with routers that have no blockedReason, and
-// say what those cannot tell.
+// --why and --doctor work with routers that have no blockedReason, and state what is unknown about them.
 func TestOlderRoutersAreFlagged(t *testing.T) {
 	opts := Options{Now: func() time.Time { return time.Unix(1.8e9, 0) }}
 	var why, doctor strings.Builder
 	if err := Why(t.Context(), newFakeRouter(t, "old.json").open, "$management", "elsewhere", opts, &why); err != nil {
 		t.Fatal(err)
 	}
-	if !strings.HasPrefix(why.String(), "elsewhere: Nobody sends to elsewhere and nobody receives from it.\n") || !strings.Contains(why.String(), "is older") {
+	if !strings.HasPrefix(why.String(), "elsewhere: No sender or receiver is attached to elsewhere.\n") || !strings.Contains(why.String(), "is an older version") {
 		t.Errorf("--why says\n%s", &why)
 	}
 	if _, err := Doctor(t.Context(), newFakeRouter(t, "old.json").open, "$management", opts, &doctor); err != nil {
 		t.Fatal(err)
 	}
-	if !strings.Contains(doctor.String(), "is older") || strings.Contains(doctor.String(), "nothing was refused") {
+	if !strings.Contains(doctor.String(), "is an older version") || strings.Contains(doctor.String(), "no refusals or failed connections") {
 		t.Errorf("--doctor says\n%s", &doctor)
 	}
 }
 
-// TestPeerIdentityString: who is refused early has told little of himself.
+// A peer that is refused early has only a partial identity.
 func TestPeerIdentityString(t *testing.T) {
 	for want, who := range map[string]peerIdentity{
 		"shop at h:1":             {"h:1", "shop", "anonymous"},
 		"shop (user anna) at h:1": {"h:1", "shop", "anna"},
 		"user anna at h:1":        {"h:1", "", "anna"},
-		"somebody at h:1":         {"h:1", "", ""},
+		"a client at h:1":         {"h:1", "", ""},
 		"shop (user anna)":        {"", "shop", "anna"},
 	} {
 		if got := who.String(); got != want {
@@ -67,7 +66,7 @@ func TestPeerIdentityString(t *testing.T) {
 	}
 }
 
-// A consumer at an older router that has credit left and settles nothing is named once that router has counted its messages as stuck.
+// At an older router, a consumer that has credit but settles nothing is named once the router counts its deliveries as stuck.
 func TestStuckConsumerAtAnOlderRouter(t *testing.T) {
 	for stuck, want := range map[string]string{"0": "yet to settle 30", "30": "Consumer billing at h:1 has not settled 30 messages"} {
 		f := fakeOf(t, `{
@@ -96,7 +95,7 @@ func TestLeaderThatCannotStore(t *testing.T) {
 		t.Fatal(err)
 	}
 	f := &fakeRouter{tables: v.(client.Map)}
-	for address, want := range map[string]string{"q": "q: The member of router A leads the cluster c1, but no majority stores", "well": "well: Nobody"} {
+	for address, want := range map[string]string{"q": "q: The member at router A is the leader of the cluster c1, but no majority stores", "well": "well: No sender or receiver"} {
 		var out strings.Builder
 		if err := Why(t.Context(), f.open, "$management", address, Options{Now: time.Now}, &out); err != nil || !strings.HasPrefix(out.String(), want) {
 			t.Errorf("%v, want %q first:\n%s", err, want, &out)

@@ -7,7 +7,7 @@ import (
 	"qdrouter/internal/tools/cli"
 )
 
-// What is shown begins as qpid-cluster's output did, which scripts read.
+// The status starts like qpid-cluster's output, which scripts parse.
 func TestQdclusterStatusOutput(t *testing.T) {
 	var out strings.Builder
 	tool := clusterTool{streams: cli.Streams{Out: &out}, members: []clusterMember{
@@ -28,7 +28,7 @@ Cluster Status: ACTIVE
 	}
 }
 
-// Nothing is stopped without a yes.
+// Nothing is stopped without confirmation.
 func TestQdclusterAsksForConfirmation(t *testing.T) {
 	for answer, want := range map[string]bool{"y\n": true, "yes\n": true, "\n": false, "": false, "n\n": false, "maybe\n": false} {
 		var out strings.Builder

@@ -9,8 +9,7 @@ import (
 	"qdrouter/internal/tools/cli"
 )
 
-// What the command does to the file is the security package's; here is what it says, and that a password is never
-// part of that.
+// Package security tests the changes to the file. This test checks the command's output, which must never contain a password.
 func TestQdusers(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "users")
 	for _, tt := range []struct {
@@ -29,7 +28,7 @@ func TestQdusers(t *testing.T) {
 		{"remove alice", "", 1, "there is no such user", ""},
 		{"remove", "", 2, "", "No user specified"},
 		{"", "", 2, "", "No operation specified"},
-		{"delete alice", "", 2, "", "No operation delete: there are add, change, remove, list"},
+		{"delete alice", "", 2, "", "Unknown operation delete: choose from add, change, remove, list"},
 		{"list alice", "", 2, "", "Unexpected arguments: alice"},
 	} {
 		var out, errs strings.Builder
