@@ -10,11 +10,11 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// RemoteAttach makes the router's half of a link the peer attached; the core decides about it.
+// RemoteAttach creates the router's half of a link that the peer attached, and passes the attach to the core.
 func (e engine) RemoteAttach(l *amqp.Link, a *amqp.Attach) *amqp.Error {
 	c := e.Conn
 	sess := l.Session.Owner.(*session)
-	switch k := l.Owner.(type) { // the answer to our own attach
+	switch k := l.Owner.(type) { // the reply to the router's own attach
 	case *inLink:
 		k.skipped.Store(a.InitialDeliveryCount.V)
 		if k.own != nil {
@@ -46,8 +46,7 @@ func (e engine) RemoteAttach(l *amqp.Link, a *amqp.Attach) *amqp.Error {
 	return e.out.chargeLinks()
 }
 
-// attach carries out what the judge says of a link that a peer attached, and that policy has denied if
-// it has.
+// handleAttach refuses, routes or serves a link that a peer attached. denied is non-nil if policy has denied the link.
 func (r *core) attach(l *link, a *amqp.Attach, denied *denial) {
 	if denied != nil {
 		if s := l.conn.lock(); s.dead || l.l.Session.Ended() {
@@ -81,11 +80,11 @@ func (r *core) attach(l *link, a *amqp.Attach, denied *denial) {
 }
 
 var (
-	errWrongWay = &amqp.Error{Description: "the address does not take such links"} // which the peer is not told (RT X9)
+	errWrongWay = &amqp.Error{Description: "the address does not take such links"} // not sent to the peer (RT X9)
 	errOwnFrame = &amqp.Error{Condition: amqp.ErrCondFrameSizeTooSmall, Description: "The answer to the attach does not fit into a frame of the peer"}
 )
 
-// tempSource is what the name of a dynamic source at this router begins with (RT E33).
+// tempSourcePrefix starts the name of every dynamic source at this router (RT E33).
 const tempSource = "temp."
 
 const nameAlphabet = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+_"
@@ -104,7 +103,7 @@ func (c *Conn) applicant() applicant {
 	return applicant{role: c.o.Role, joined: c.near != nil && c.near.control.Load() != nil, tenant: c.remote.Load().tenant}
 }
 
-// attachPlain carries out what the judge says of a link that is neither routed nor one between routers.
+// attachEndpoint handles the attach of a link that is neither routed nor between routers.
 func (r *core) attachPlain(l *link, a *amqp.Attach) {
 	p := l.conn.applicant()
 	if a.Coordinator != nil && l.in != nil && l.conn.servesClients() && r.queues.inUse.Load() {
@@ -112,7 +111,8 @@ func (r *core) attachPlain(l *link, a *amqp.Attach) {
 		return
 	}
 	v := r.judge.attach(a, &p)
-	if l.adoptable = v.key != "" && v.key.Class() == address.Mobile && isQueueClient(l, a); l.adoptable {
+	l.adoptable = v.key != "" && v.key.Class() == address.Mobile && isQueueClient(l, a)
+	if l.adoptable {
 		if r.queues.inUse.Load() && r.queues.lookup(v.key.Text()) != nil {
 			r.bindToQueue(l, a, v.key.Text())
 			return
@@ -142,8 +142,8 @@ func (r *core) attachPlain(l *link, a *amqp.Attach) {
 	r.answerAttach(l, a, at, v.refusal)
 }
 
-// answerAttach answers an attach and puts the link into service, at an entry or, when that is nil, as an
-// anonymous sender's; or it refuses it.
+// answerAttach replies to an attach. Unless refusal is set, it puts the link into service at the address at, or as an anonymous
+// sender if at is nil.
 func (r *core) answerAttach(l *link, a *amqp.Attach, at *entry, refusal *amqp.Error) {
 	s := l.conn.lock()
 	if s.dead || l.l.Session.Ended() {
@@ -152,7 +152,7 @@ func (r *core) answerAttach(l *link, a *amqp.Attach, at *entry, refusal *amqp.Er
 		return
 	}
 	reply := r.answer(a)
-	if refusal == nil && !l.l.TakesAnswer(reply) { // it would end the connection
+	if refusal == nil && !l.l.TakesAnswer(reply) { // an oversized reply would end the connection
 		refusal = errOwnFrame
 	}
 	if refusal != nil {
@@ -169,7 +169,7 @@ func (r *core) answerAttach(l *link, a *amqp.Attach, at *entry, refusal *amqp.Er
 	l.l.Attach(reply)
 	s.name(l, a)
 	switch {
-	case l.closed: // detached meanwhile; its event follows
+	case l.closed: // detached meanwhile; the detach event follows
 		s.unlock()
 		r.discardAddress(at)
 		return
@@ -221,10 +221,10 @@ func (r *core) attachRouter(l *link, a *amqp.Attach, capability amqp.Symbol) {
 	}
 }
 
-// relay readies an in-link for messages that say themselves where they go (RT E32).
+// startAnonymous puts into service an incoming link whose messages carry their own address (RT E32).
 func (c *sender) relay(in *inLink) {
 	in.anon, in.up = true, true
-	if in.edge != nil { // what many clients send, mostly with its address in the annotations
+	if in.edge != nil { // carries many clients' messages, mostly addressed in the annotations
 		in.router = true
 		c.grant(in, in.conn.routerCapacity)
 		return
@@ -234,7 +234,7 @@ func (c *sender) relay(in *inLink) {
 		c.grant(in, in.capacity)
 		return
 	}
-	c.grant(in, in.portion()) // until it is seen to whom it sends
+	c.grant(in, in.portion()) // only a portion until its destinations are known
 	in.pending = in.capacity - in.portion()
 	c.awaitRoom(in)
 }
@@ -253,7 +253,7 @@ func targetAddress(a *amqp.Attach) string {
 	return a.Target.Address.V
 }
 
-// routerAnswer is our attach for that of another router: a copy with expiry session-end (IR 1.6).
+// routerAttachReply returns the reply to another router's attach: a copy with expiry policy session-end (IR 1.6).
 func (r *core) routerAnswer(a *amqp.Attach) *amqp.Attach {
 	reply := r.answer(a)
 	reply.SndSettleMode.V = amqp.SndSettleModeMixed
@@ -266,21 +266,21 @@ func (r *core) routerAnswer(a *amqp.Attach) *amqp.Attach {
 	return reply
 }
 
-// discardAddress removes an entry that was made for a link which did not come to be.
+// discardAddress removes an entry, if unused, that was created for a link that did not attach. a may be nil.
 func (r *core) discardAddress(a *entry) {
 	if a != nil {
 		r.dropIfUnused(a)
 	}
 }
 
-// reply is room for the answer to an attach, which is encoded at once.
+// attachReplyBuffer is reusable storage for the reply to an attach, which is encoded at once.
 type reply struct {
 	attach amqp.Attach
 	source amqp.Source
 	target amqp.Target
 }
 
-// answer is our attach for the peer's (RT E13, E14, E16), good until the next one.
+// attachReply returns the router's reply to the peer's attach (RT E13, E14, E16). It is valid until the next call.
 func (r *core) answer(a *amqp.Attach) *amqp.Attach {
 	reply := &r.reply.attach
 	*reply = amqp.Attach{
@@ -318,7 +318,7 @@ func settleModeFor(a *amqp.Attach) amqp.Opt[uint8] {
 	return amqp.Some(amqp.SndSettleModeMixed)
 }
 
-// turnAway refuses a link and unlocks. A setting of the peer's group may be why.
+// refuseAndUnlock refuses a link, reports the refusal and unlocks s. setting names the policy setting that caused it, if any.
 func (r *core) turnAway(s *sender, l *link, a *amqp.Attach, e *amqp.Error, setting string) {
 	r.refuse(s, l, a, e)
 	s.unlock()
@@ -326,7 +326,7 @@ func (r *core) turnAway(s *sender, l *link, a *amqp.Attach, e *amqp.Error, setti
 	r.dropLink(l)
 }
 
-// refuse answers an attach with one whose terminus is not there, and detaches at once (RT E18).
+// sendRefusal replies to an attach with a null terminus and detaches at once (RT E18).
 func (r *core) refuse(s *sender, l *link, a *amqp.Attach, e *amqp.Error) {
 	own := *a
 	if l.in != nil {
@@ -363,15 +363,15 @@ func (r *Router) logAttach(l *link, a *amqp.Attach) {
 	r.logf("ROUTER_CORE", level, "[C%d][L%d] Link attached: dir=%s source={%s} target={%s}", l.conn.o.ID, l.id, dir, source, target)
 }
 
-// logLevel is the level of the lines that say that a link has come or gone. Of those that every tool
-// makes, and of the twenty and more between two routers, they say nothing that is not said of the connection,
-// unless the peer gave a reason (CFG G15).
-func (l *link) logLevel(said *amqp.Error) Level {
+// logLevel returns the level at which the link's attach and detach are logged. The links that every management tool attaches, and
+// the twenty or more between two routers, add nothing to the connection's log line. They are logged at debug level unless the peer
+// gave an error (CFG G15).
+func (l *link) logLevel(peerErr *amqp.Error) Level {
 	if l.isBrokerLink() {
-		return Debug // the client's link has the line
+		return Debug // the client's link is logged instead
 	}
 	if l.near != nil {
-		if said != nil && l.kind == linkControl {
+		if peerErr != nil && l.kind == linkControl {
 			return Info
 		}
 		return Debug
@@ -382,7 +382,7 @@ func (l *link) logLevel(said *amqp.Error) Level {
 	} else {
 		a = l.out.addr
 	}
-	if a == nil || said != nil {
+	if a == nil || peerErr != nil {
 		return Info
 	}
 	if a.key.Text() == "$management" || a.dynamicSource() {
@@ -412,7 +412,7 @@ func terminusText(address amqp.Opt[string], expiry amqp.Symbol) string {
 	return s + " expire:" + short
 }
 
-// What an attach is refused with (RT 1.4).
+// Errors with which an attach is refused (RT 1.4).
 var (
 	errNotFound      = &amqp.Error{Condition: amqp.ErrCondNotFound, Description: "Node not found"}
 	errNoRoute       = &amqp.Error{Condition: "qd:no-route-to-dest", Description: "No route to the destination node"}
@@ -422,31 +422,30 @@ var (
 	errRole      = &amqp.Error{Condition: "qd:connection-role", Description: "Link attach forbidden on inter-router connection"}
 )
 
-// A judge decides what becomes of an attach, and does nothing about it. The same attach of the same
-// applicant gets the same verdict as long as the configuration is the same.
+// An attachResolver decides how to handle an attach, without side effects. With the same configuration, the same attach from the
+// same attachPeer gets the same decision.
 type judge struct {
 	home    address.Home
-	usual   Distribution                     // where nothing is configured
+	usual   Distribution                     // for addresses with no configuration
 	config  func(text string) *AddressConfig // the best match, nil for none (RT F4)
 	newName func() string                    // for dynamic nodes
 }
 
-// An applicant is whoever attaches, as far as it counts.
+// attachPeer holds the properties of a connection that affect an attach.
 type applicant struct {
 	role   Role
-	joined bool // it is a router, and its control link is up
+	joined bool // the peer is a router whose control link is up
 	tenant address.Space
 }
 
-// A verdict says what becomes of an attach: it is refused, or bound to an entry of the address table, or
-// to none, when messages on the link say themselves where they go.
+// An attachDecision refuses a link, binds it to an entry of the address table, or, with an empty key, makes it anonymous.
 type verdict struct {
 	refusal  *amqp.Error
 	key      address.Key  // of the entry; "" = none
-	dist     Distribution // of the entry, if it is new
-	priority int32        // likewise, -1 = none
-	known    bool         // there must be an entry already (RT E31)
-	node     string       // the address of a dynamic node, made now
+	dist     Distribution // for a new entry
+	priority int32        // for a new entry; -1 = none
+	known    bool         // the entry must exist already (RT E31)
+	node     string       // the generated address of a dynamic node
 }
 
 func refused(e *amqp.Error) verdict { return verdict{refusal: e} }
@@ -469,8 +468,8 @@ func terminusOf(a *amqp.Attach) (t terminus) {
 	return t
 }
 
-// between returns the capability that makes a link one between routers, "" for others, and what speaks
-// against it on this connection (RT E24, E25, IR 1.9).
+// routerCapability returns the capability that marks an inter-router link, or "" for other links. It returns an error if this
+// connection does not allow the link (RT E24, E25, IR 1.9).
 func (p *applicant) between(capabilities []amqp.Symbol, interior bool) (amqp.Symbol, *amqp.Error) {
 	for _, s := range capabilities {
 		if s == capRouter || s == capRouterData {
@@ -486,12 +485,12 @@ func (p *applicant) between(capabilities []amqp.Symbol, interior bool) (amqp.Sym
 	return "", nil
 }
 
-// attach judges a link that is neither routed nor one between routers (RT E17).
+// resolve decides on a link that is neither routed nor between routers (RT E17).
 func (j *judge) attach(a *amqp.Attach, p *applicant) verdict {
 	t := terminusOf(a)
 	receiver := a.Role == amqp.RoleReceiver
 	switch {
-	case t.address != "" && (p.role == RoleInterRouter || p.role == RoleEdge && j.home.Edge): // RT L12b
+	case t.address != "" && (p.role == RoleInterRouter || (p.role == RoleEdge && j.home.Edge)): // RT L12b
 		return refused(errNoRoute)
 	case a.Coordinator != nil: // RT E21
 		return refused(errNoCoordinator)
@@ -511,10 +510,10 @@ func (j *judge) attach(a *amqp.Attach, p *applicant) verdict {
 	return j.bind(&t, p, receiver)
 }
 
-// bind finds the entry for the address of a terminus (RT F4 to F6, E19, E30, E31).
+// resolveAddress finds the table key and settings for the address of a terminus (RT F4 to F6, E19, E30, E31).
 func (j *judge) bind(t *terminus, p *applicant, receiver bool) verdict {
 	key, ok := j.home.Key(t.address, '0')
-	if !ok || receiver && (key.Class() == address.Router || key.Class() == address.Edge || key == address.Beyond) { // RT E20
+	if !ok || (receiver && (key.Class() == address.Router || key.Class() == address.Edge || key == address.Beyond)) { // RT E20
 		return refused(errNoRoute)
 	}
 	text := address.Plain(t.address)
@@ -567,11 +566,11 @@ func waypointPhase(capabilities []amqp.Symbol, receiver bool) (byte, bool) {
 	return 0, false
 }
 
-// capWaypoint is that of a waypoint's links, with a phase behind it or none (RT E37).
+// capWaypoint is the capability of a waypoint's links. It may have a phase as a suffix (RT E37).
 const capWaypoint = "qd.waypoint"
 
-// isFallback reports whether the peer attached a link as one of the fallback (RT F44, F45). That of
-// an anonymous sender cannot be.
+// isFallback reports whether the peer attached a link with the fallback capability (RT F44, F45). An anonymous sender cannot have
+// it.
 func isFallback(a *amqp.Attach) bool {
 	t := terminusOf(a)
 	return (a.Role == amqp.RoleReceiver || t.address != "") && slices.Contains(t.capabilities, capFallback)

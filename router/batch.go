@@ -7,26 +7,26 @@ import (
 	"qdrouter/amqp"
 )
 
-// No two connections are ever locked at a time, or they could wait for each other. So who is at work on one
-// notes in a batch what that owes to others: copies to send, settlements, credit.
+// A batch collects the work that handling one connection causes on other connections: copies to send, dispositions and credit. It
+// exists because no goroutine may lock two connections at once, which could deadlock.
 //
-// A batch belongs to one goroutine, which takes it with newBatch, adds to it (op, outcome, credit and the like, with
-// or without a lock), has run do it all when it holds none, and gives it back with done. run locks each connection
-// once; what is owed because of that is added to the same batch.
+// A batch belongs to one goroutine. That goroutine gets it from newBatch, adds work with or without a lock held, calls run with no
+// lock held, and returns it with release. run locks each connection once for all its pending work; any work that results is added
+// to the same batch.
 type batch struct {
 	work    []work
 	used    int
-	pending []int         // indexes into work that have something to do
-	many    map[*Conn]int // indexes into work by connection, once there are many
+	pending []int         // indexes into work of the connections that run must visit
+	many    map[*Conn]int // indexes into work; used only above fewConnections
 	now     int64         // nanoseconds on the router's clock
-	second  uint32        // the same in whole seconds
+	second  uint32        // now, in whole seconds
 	passed  passed
 	writes  writePolicy
 
-	// Scratch of the reader that uses the batch.
+	// Scratch space of the reader that uses the batch.
 	messages []message
-	ordered  bool      // some of them came on routed links
-	events   []event   // for the core; what they hold may alias the read buffer
+	ordered  bool      // messages includes some from routed links
+	events   []event   // for the core; they may alias the read buffer
 	links    []*inLink // with messages in this read
 	legs     []leg
 	arena    []byte // rewritten annotations; valid until the read or the batch is done
@@ -34,14 +34,13 @@ type batch struct {
 	gathered []gathered
 	probe    message // the start of a message that may become a stream
 
-	// parted says that a link of a session with routed links has gone and the core does not know
-	// yet: its detach goes on before anything that came after it (see engine.Follow).
+	// detachPending reports that a link has detached in a session with routed links and the core has not yet handled it. The detach
+	// must be forwarded before any later frame (see frameHandler.Follow).
 	parted bool
 }
 
-// work is what is to be done on one connection. What a peer on a routed link has sent is done in
-// the order in which it was added, whatever its kind; credit and windows of the router's own come
-// last.
+// connWork is a batch's pending work for one connection. Transfers, dispositions and routed link events are performed in the order
+// in which they were added, as routed links require. The router's own credit and window updates come last.
 type work struct {
 	c       *Conn
 	queued  bool // in batch.pending
@@ -54,14 +53,14 @@ type work struct {
 	resumes []*session
 }
 
-// passed is how many deliveries of an address have passed since run last began. All readers share its counters:
-// if each delivery took them from another processor, that would cost more than the choice of a consumer.
+// addressCounts accumulates the delivery counts of one address within a batch. All readers share the address's counters, and
+// updating them for each delivery would cost more in cache misses than choosing a consumer.
 type passed struct {
 	a                        *entry
 	ingress, egress, transit uint64
 }
 
-// counts returns what counts the deliveries of an address.
+// countsFor returns the accumulator for an address, after flushing that of the previous address.
 func (b *batch) counts(a *entry) *passed {
 	if b.passed.a != a {
 		b.count()
@@ -70,7 +69,7 @@ func (b *batch) counts(a *entry) *passed {
 	return &b.passed
 }
 
-// count adds what has passed to the counters of the address.
+// flushCounts adds the accumulated counts to the counters of their address.
 func (b *batch) count() {
 	if p := &b.passed; p.a != nil {
 		p.a.Ingress.Add(p.ingress)
@@ -90,13 +89,13 @@ const (
 	workKinds
 )
 
-// stretch is work of one kind in a row: the next n in its list.
+// A workSegment stands for the next n elements of one of the lists in connWork.
 type stretch struct {
 	kind workKind
 	n    int
 }
 
-// next readies w for one more of a kind, which comes behind all there is.
+// recordOrder notes that an element of kind k is about to be appended to w.
 func (w *work) next(k workKind) {
 	if n := len(w.order); n > 0 && w.order[n-1].kind == k {
 		w.order[n-1].n++
@@ -109,55 +108,56 @@ type opKind uint8
 
 const (
 	opMessage opKind = iota // a complete message
-	opStream                // the first octets of a stream
-	opChunk                 // more of a stream
+	opStream                // the first bytes of a stream
+	opChunk                 // a later part of a stream
 )
 
-// op is a copy of a message, or a part of one, on its way to an out-link.
+// An outTransfer is a copy of a message, or a part of one, to be sent on an outgoing link.
 type op struct {
 	kind    opKind
 	settled bool
-	owned   bool // parts[0] may be kept; it is in no read buffer
+	owned   bool // parts[0] is not in a read buffer and may be retained
 	last    bool // opStream, opChunk: the message ends here
 	aborted bool
 	out     *outLink
 	copy    *copyState // nil when settled
-	in      *inLink    // gets credit back when a settled one has left
+	in      *inLink    // regains one credit when this presettled copy has been sent
 	format  uint32
-	at      uint32
-	entered int32 // index of the router where it entered the network, of one for a client; 0 = here
+	at      uint32 // second of arrival, on the router's clock
+	entered int32  // for a copy to a client, the index of its ingress router; 0 = this router
 	state   amqp.Raw
-	parts   [3][]byte // of a routed link, the last one is the delivery tag
+	parts   [3][]byte // on a routed link, the last part is the delivery tag
 	stream  *stream
-	via     *brokerLink // that counts it
-	span    *Span       // nil = the message has none
+	via     *brokerLink // the broker link that counts this transfer
+	span    *Span       // nil if the message is not traced
 }
 
 func (o *op) size() int { return len(o.parts[0]) + len(o.parts[1]) + len(o.parts[2]) }
 
-// inRun is a state of deliveries first..last that came in on a session.
+// An inDisposition is a new state for the deliveries first..last that were received on a session.
 type inRun struct {
 	sess        *session
 	first, last amqp.Serial
 	state       amqp.Raw
 	settled     bool
-	noPath      bool // nobody wanted them: credit is withheld (RT E47)
+	noPath      bool // the address has no consumer, so credit is withheld (RT E47)
 }
 
+// An inCredit is credit to be returned to the sender on an incoming link.
 type inCredit struct {
 	in     *inLink
 	n      uint32
 	noPath bool
-	lost   bool                  // the deliveries are to be counted as dropped
-	silent amqp.Opt[amqp.Serial] // in place of all that: the id of a delivery that waits for silent consumers
+	lost   bool                  // count the deliveries as dropped
+	silent amqp.Opt[amqp.Serial] // if set, no credit: report that this delivery waits for unresponsive consumers
 }
 
-// senderEnd is the sender's word on a delivery, for the receiver of a copy (RT F70, F71).
+// A senderDisposition is the sender's disposition of a delivery, to be passed to the receiver of one copy (RT F70, F71).
 type senderEnd struct {
 	copy    *copyState
 	state   amqp.Raw
 	settled bool
-	orphan  bool // in place of both: the sender's link has ended
+	orphan  bool // the sender's link has ended; state and settled are unused
 }
 
 var batches = sync.Pool{New: func() any { return new(batch) }}
@@ -168,6 +168,7 @@ func (r *Router) newBatch() *batch {
 	return b
 }
 
+// release returns the batch to the pool.
 func (b *batch) done() {
 	if cap(b.messages) > 8192 || cap(b.arena) > 1<<20 || len(b.work) > 1024 {
 		return // grown by a rare load: leave it to the collector
@@ -182,13 +183,13 @@ func (b *batch) done() {
 	batches.Put(b)
 }
 
-// at sets the time at which all that is done with the batch is done.
+// setTime sets the timestamp used for all work in the batch.
 func (b *batch) at(now int64) { b.now, b.second = now, uint32(now/1e9) }
 
-// to returns what is to be done on a connection, for more to be added. run will visit it.
+// workFor returns the pending work for a connection and schedules the connection for run.
 func (b *batch) to(c *Conn) *work {
 	i := int(c.slot.Load())
-	if i >= b.used || b.work[i].c != c { // else it is where it was last time, in any batch
+	if i >= b.used || b.work[i].c != c { // the hint is stale or comes from another batch
 		i = b.find(c)
 	}
 	w := &b.work[i]
@@ -199,6 +200,7 @@ func (b *batch) to(c *Conn) *work {
 	return w
 }
 
+// findOrAddWork returns the index of a connection in b.work, adding it if necessary.
 func (b *batch) find(c *Conn) int {
 	i := b.used
 	if b.used <= fewConnections {
@@ -225,10 +227,10 @@ func (b *batch) find(c *Conn) int {
 	return i
 }
 
-// fewConnections is up to how many connections looking through them beats a map.
+// fewConnections is the number of connections up to which a linear search beats a map.
 const fewConnections = 16
 
-// remember enters work into the map; the first to come there brings all before it.
+// indexWork adds b.work[i] to the map. The first call also adds all earlier elements.
 func (b *batch) remember(i int) {
 	if b.many == nil {
 		b.many = make(map[*Conn]int)
@@ -241,8 +243,8 @@ func (b *batch) remember(i int) {
 	b.many[b.work[i].c] = i
 }
 
-// op returns a new op for a connection, all zero: a complete message, whose fields are to be set at once. It is
-// written where it stays, as a copy of so many octets would cost more than what is done with it.
+// addTransfer appends a zeroed outTransfer for a connection; the caller must fill it in at once. It is built in place because
+// copying so large a struct would cost more than processing it.
 func (b *batch) op(c *Conn) *op {
 	w := b.to(c)
 	w.next(workOps)
@@ -254,21 +256,21 @@ func (b *batch) op(c *Conn) *op {
 	return &w.ops[len(w.ops)-1]
 }
 
-// message returns a new one of this read, of which nothing is set.
+// addMessage appends a zeroed message to those of the current read.
 func (b *batch) message() *message {
 	n := len(b.messages)
 	if n < cap(b.messages) {
-		b.messages = b.messages[:n+1] // what has been routed was cleared
+		b.messages = b.messages[:n+1] // routeBuffered cleared the element
 	} else {
 		b.messages = append(b.messages, message{})
 	}
 	return &b.messages[n]
 }
 
-// post adds what the core is to decide once the read is done.
+// post queues an event, which the core handles at the end of the read.
 func (b *batch) post(ev event) { b.events = append(b.events, ev) }
 
-// busy reports whether run has more to do than to write.
+// hasWork reports whether run has anything to do besides flushing output.
 func (b *batch) busy() bool {
 	for _, i := range b.pending {
 		if w := &b.work[i]; len(w.ops)+len(w.ends)+len(w.runs)+len(w.credits)+len(w.words)+len(w.resumes) > 0 {
@@ -278,10 +280,10 @@ func (b *batch) busy() bool {
 	return false
 }
 
-// touch makes run visit a connection, to write what is in its output.
+// scheduleFlush makes run visit a connection and write its output.
 func (b *batch) touch(c *Conn) { b.to(c) }
 
-// inState adds a state of one incoming delivery.
+// addInDisposition queues a disposition for the sender of d. It extends the previous range where possible.
 func (b *batch) inState(d *delivery, state amqp.Raw, settled, noPath bool) {
 	if d.in == nil {
 		return
@@ -303,7 +305,7 @@ func sameRaw(a, b amqp.Raw) bool {
 	return len(a) == len(b) && (len(a) == 0 || &a[0] == &b[0])
 }
 
-// credit returns credit to a sender.
+// returnCredit queues one credit for a sender. With noPath the credit is withheld instead.
 func (b *batch) credit(in *inLink, noPath bool) {
 	w := b.to(in.conn)
 	if n := len(w.credits); n > 0 && w.credits[n-1] == (inCredit{in: in, n: w.credits[n-1].n, noPath: noPath}) {
@@ -313,7 +315,7 @@ func (b *batch) credit(in *inLink, noPath bool) {
 	w.credits = append(w.credits, inCredit{in: in, n: 1, noPath: noPath})
 }
 
-// lost returns the credit of a settled delivery that could be sent to nobody.
+// dropPresettled counts a presettled delivery that reached no consumer as dropped, and returns its credit.
 func (b *batch) lost(in *inLink) {
 	w := b.to(in.conn)
 	w.credits = append(w.credits, inCredit{in: in, n: 1, lost: true})
@@ -325,12 +327,14 @@ func (b *batch) end(c *Conn, e senderEnd) {
 	w.ends = append(w.ends, e)
 }
 
+// resumeSession queues the reopening of a session's incoming window.
 func (b *batch) resume(s *session) {
 	w := b.to(s.conn)
 	w.resumes = append(w.resumes, s)
 }
 
-// outcome passes on what became of one copy. settled is the copy's end; state may be nil.
+// reportOutcome passes the state of one copy to the delivery's sender. state may be nil. The sender of a multicast gets only the
+// combined outcome of all copies.
 func (b *batch) outcome(st *copyState, state amqp.Raw, settled bool) {
 	d := st.d
 	if st.alone() {
@@ -344,7 +348,7 @@ func (b *batch) outcome(st *copyState, state amqp.Raw, settled bool) {
 	decided := false
 	if !st.terminal {
 		if strengthOf(state) == strengthNone && !settled {
-			return // not terminal: a multicast has no use for it (RT F37)
+			return // a multicast ignores non-terminal states (RT F37)
 		}
 		st.terminal = true
 		decided = m.decide(state)
@@ -352,18 +356,18 @@ func (b *batch) outcome(st *copyState, state amqp.Raw, settled bool) {
 	if decided && (!settled || m.unsettled.Load() > 1) {
 		b.inState(d, strengthState[m.worst.Load()], false, false)
 	}
-	if settled && m.unsettled.Add(-1) == 0 { // before this is done, d is ours too
+	if settled && m.unsettled.Add(-1) == 0 { // d cannot be recycled before the last copy is settled
 		b.inState(d, strengthState[m.worst.Load()], true, false)
 	}
 }
 
-// run does all there is to do, and what comes of that. No connection may be locked.
+// run performs all pending work, including any that results from it. No connection may be locked.
 func (b *batch) run() {
 	b.count()
 	for len(b.pending) > 0 {
 		i := b.pending[len(b.pending)-1]
 		b.pending = b.pending[:len(b.pending)-1]
-		// What this causes on the same connection goes into fresh lists.
+		// Swap in empty lists, because this work may add more for the same connection.
 		s := &b.scratch
 		w := &b.work[i]
 		c := w.c
@@ -433,5 +437,5 @@ func (b *batch) run() {
 	}
 }
 
-// now is the time since the router started, in nanoseconds; it only grows.
+// now returns the router's monotonic clock: nanoseconds since its start, never 0.
 func (r *Router) now() int64 { return int64(time.Since(r.start)) + 1 }

@@ -28,7 +28,7 @@ type loadMeter struct {
 	connections int // read in this burst
 }
 
-// begin notes the start of a read and reports whether the shard is busy. The time that the flusher takes is no pause.
+// begin notes the start of a read and reports whether the shard is busy. Time spent in the flusher does not count as a pause.
 func (m *loadMeter) begin(s *readSlot, now int64, flushing bool) (busy bool) {
 	if m.reading == 0 && !flushing && now-m.lastEnd > burstGap {
 		m.burst++
@@ -123,7 +123,7 @@ const (
 	coalesceAll
 )
 
-// writePolicy is that of the messages that the connection's current read brings.
+// writePolicy returns the policy for the writes that the connection's current read causes.
 func (c *reader) writePolicy() writePolicy {
 	switch {
 	case !c.coalesce:

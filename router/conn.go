@@ -14,11 +14,10 @@ import (
 	"qdrouter/internal/safetext"
 )
 
-// Conn is one connection, from the AMQP header on. Its owner in package transport feeds it what
-// the socket brings and is told nothing back but when to stop.
+// Conn is one AMQP connection, from the end of the protocol header exchange. Its owner in package transport passes it the bytes
+// read from the socket, and learns only when to stop reading.
 //
-// Input, Done and Opened's callback belong to the owner's reader goroutine; the rest may be
-// called from any.
+// Input, Done and the Opened callback run on the owner's reader goroutine. The other methods may be called from any goroutine.
 type Conn struct {
 	r              *Router
 	o              ConnOptions
@@ -28,70 +27,68 @@ type Conn struct {
 	born           int64 // nanoseconds on the router's clock
 
 	messageLog  messageLog
-	linkAccount account // of its sessions and links
-	account     account // of what waits for the peer, and of what it has sent in part
+	linkAccount account // charged for the connection's sessions and links
+	account     account // charged for data queued for the peer and for the peer's incomplete messages
 
-	slot       atomic.Int32 // where batches usually keep this connection's work
+	slot       atomic.Int32 // hint: the index in batch.work where this connection was last found
 	lastRead   atomic.Int64 // nanoseconds on the router's clock
-	lastNews   atomic.Int64 // likewise, when more came than a frame to keep the connection
+	lastNews   atomic.Int64 // like lastRead, but ignores reads of a lone heartbeat frame
 	lastWrite  atomic.Int64
-	trace      atomic.Bool                // frames are wanted in the log
-	heartbeat  atomic.Int64               // nanoseconds between frames that the peer wants at the least, 0 = none
-	frameSince atomic.Int64               // since when a frame is here in part, 0 = it is not
-	expired    atomic.Pointer[amqp.Error] // why time ended the connection
+	trace      atomic.Bool                // log every frame
+	heartbeat  atomic.Int64               // longest allowed gap between outgoing frames, in nanoseconds; 0 = no limit
+	frameSince atomic.Int64               // when the incomplete incoming frame started; 0 = there is none
+	expired    atomic.Pointer[amqp.Error] // the timeout or limit that made the router end the connection
 	killed     atomic.Bool
-	seenOff    atomic.Bool  // it was closed for its client to connect again
-	lookAt     atomic.Int64 // when lookAtStalls has something to do, 0 = never
-	laneDue    atomic.Int64 // when openLanes has something to do, 0 = never
+	seenOff    atomic.Bool  // closed so that the client reconnects
+	lookAt     atomic.Int64 // when checkSlowConsumers must run next; 0 = never
+	laneDue    atomic.Int64 // when expireLaneWaits must run next; 0 = never
 
-	remote atomic.Pointer[remote] // nobody until its open is in
+	remote atomic.Pointer[remote] // peerBeforeOpen until the peer's open is accepted
 
-	// windowed says that sessions have an incoming window of a configured size. It is fixed before the first
-	// of them.
+	// fixedWindow reports that sessions have an incoming window of a configured size. It is set before the first session begins.
 	windowed bool
 
-	in reader // of the goroutine that reads the connection
+	in reader // owned by the goroutine that reads the connection
 
 	mu  sync.Mutex
-	out sender // had by lock
+	out sender // guarded by mu; obtained through lock
 
 	near *neighbour // of an inter-router connection; owned by the core
-	told tracking   // what an edge router is told; owned by the core
+	told tracking   // the addresses reported to an edge router; owned by the core
 
 	anonymous anonymousBindings // owned by the core
 
 	timer timerEntry // owned by Router.timers
 
 	// Owned by the timer goroutine.
-	keptThen int64 // on the account when the budget was last found full
-	stands   int   // how often in a row nothing had been taken off it
+	keptThen int64 // the account's balance when the memory budget was last found full
+	stands   int   // consecutive checks at which that balance had not fallen
 }
 
-// remote is what the other end of a connection has said in its open. It does not change.
+// remotePeer holds the contents of the peer's open frame and the policy that applies to the peer. It is immutable.
 type remote struct {
 	container   string
 	properties  amqp.Map
-	vhost       string   // it belongs to
-	policyVhost string   // the same if a policy has admitted it, which the peer cannot make up; otherwise ""
-	rights      *Rights  // nil = all
-	denials     *Denials // with rights
-	maxSessions uint32   // that policy gives it; 0 = those of the listener
+	vhost       string
+	policyVhost string   // vhost if a policy admitted the peer, otherwise ""; the peer cannot forge it
+	rights      *Rights  // nil = unrestricted
+	denials     *Denials // set together with rights
+	maxSessions uint32   // limit from policy; 0 = the listener's limit
 	tenant      address.Space
-	cost        uint32 // the larger of both ends' (RT E3)
-	streams     bool   // it offers links for streams (IR 1.4)
+	cost        uint32 // the larger of the two ends' costs (RT E3)
+	streams     bool   // the peer offers streaming links (IR 1.4)
 }
 
-// nobody is the peer before its open.
+// peerBeforeOpen is the value of Conn.remote until the peer's open is accepted.
 var nobody = new(remote)
 
-// maxSessions is the most that a connection may have (CFG 3.2).
+// maxSessions is the upper bound on the sessions of one connection (CFG 3.2).
 const maxSessions = 32768
 
-// linkCapacity is the credit window of an in-link where the configuration gives none.
+// linkCapacity is the default credit window of an incoming link.
 const linkCapacity = 250
 
-// NewConn adds a connection whose AMQP header exchange is over. An outgoing one sends its open
-// at once (CFG L9).
+// NewConn adds a connection that has completed the AMQP header exchange. An outgoing connection sends its open at once (CFG L9).
 func (r *Router) NewConn(o ConnOptions, w Wire) *Conn {
 	now := r.now()
 	c := &Conn{r: r, o: o, wire: w, born: now, messageLog: parseMessageLog(o.MessageLog), account: account{budget: &r.budget}, linkAccount: account{budget: &r.linkRoom}}
@@ -103,7 +100,7 @@ func (r *Router) NewConn(o ConnOptions, w Wire) *Conn {
 	c.routerCapacity = o.LinkCapacity
 	if o.LinkCapacity == 0 {
 		c.o.LinkCapacity, c.routerCapacity = linkCapacity, routerCapacity
-		if o.Role == RoleEdge { // one link of an edge router is for all its clients of an address
+		if o.Role == RoleEdge { // one link of an edge router carries all its clients of an address
 			c.o.LinkCapacity = routerCapacity
 		}
 	}
@@ -133,7 +130,7 @@ func (r *Router) NewConn(o ConnOptions, w Wire) *Conn {
 
 var openCapabilities = amqp.Raw(amqp.AppendValue(nil, []amqp.Symbol{"ANONYMOUS-RELAY", capStreaming}))
 
-// openProperties are those of RT E2, in its order.
+// openProperties returns the properties of the router's open frame, in the order of RT E2.
 func (r *Router) openProperties(o *ConnOptions) amqp.Raw {
 	m := amqp.Map{
 		{Key: amqp.Symbol("product"), Value: "qpid-dispatch-router"},
@@ -166,8 +163,8 @@ func (c *Conn) Start() {
 	b.done()
 }
 
-// Close closes the connection in good order with an error, or none, and cuts it when the peer
-// has answered or the transport gives up.
+// Close sends a close frame with the error e, which may be nil. The socket is cut when the peer has answered or the transport times
+// out.
 func (c *Conn) Close(e *amqp.Error) {
 	b := c.r.newBatch()
 	s := c.lock()
@@ -179,14 +176,14 @@ func (c *Conn) Close(e *amqp.Error) {
 	b.done()
 }
 
-// Disallowed tells why policy has ended the connection, when it was opened or later, nil when it has not.
-// It belongs to the reader.
+// Disallowed returns the reason why policy ended the connection, at its open or later, or nil. Only the reader goroutine may call
+// it.
 func (c *Conn) Disallowed() *Disallowed { return c.in.disallowed }
 
-// SeenOff reports whether the router has ended the connection for its client to connect again.
+// SeenOff reports whether the router closed the connection so that the client reconnects.
 func (c *Conn) SeenOff() bool { return c.seenOff.Load() }
 
-// Error returns what ended the connection, nil when nothing did or the peer closed without one.
+// Error returns the error that ended the connection. It is nil while the connection is open and after a close without an error.
 func (c *Conn) Error() *amqp.Error {
 	if c.in.failed != nil {
 		return c.in.failed
@@ -194,13 +191,13 @@ func (c *Conn) Error() *amqp.Error {
 	return c.expired.Load()
 }
 
-// Number returns the n of [Cn].
+// Number returns the connection's number, which log lines show as [Cn].
 func (c *Conn) Number() uint64 { return c.o.ID }
 
-// HasOpened reports whether the peer's open has come and been accepted.
+// HasOpened reports whether the peer's open has been accepted.
 func (c *Conn) HasOpened() bool { return c.remote.Load() != nobody }
 
-// Done tells that the socket is gone. All links are lost with it (RT 2.9).
+// Done reports to the router that the socket is closed. All links of the connection are lost (RT 2.9).
 func (c *Conn) Done() {
 	if c.in.ended {
 		return
@@ -208,7 +205,7 @@ func (c *Conn) Done() {
 	c.in.ended = true
 	c.Begin()
 	snd := c.lock()
-	for snd.writing { // the last words; the owner has bounded how long they may take
+	for snd.writing { // wait for the final write, on which the owner has set a deadline
 		snd.writerGone = make(chan struct{})
 		gone := snd.writerGone
 		snd.unlock()
@@ -227,7 +224,7 @@ func (c *Conn) Done() {
 	snd.linkAccount.keep(-int(snd.linkAccount.kept.Load()))
 	snd.waiting, snd.waited, snd.lanes, snd.committing, snd.watched, snd.heeded, snd.free = nil, nil, nil, nil, nil, nil, nil
 	snd.unlock()
-	c.r.timers.remove(c) // nothing wakes a dead connection any more
+	c.r.timers.remove(c) // a dead connection sets no further timers
 	c.in.carryOut()
 	c.End()
 	c.r.removeConn(c, c.HasOpened())
@@ -238,32 +235,33 @@ func (e engine) RemoteOpen(o *amqp.Open) *amqp.Error {
 	c := e.Conn
 	o = o.Clone()
 	c.out.eng.Remote = o
-	said := &remote{container: o.ContainerID, cost: max(c.o.Cost, 1), streams: slices.Contains(o.OfferedCapabilities.Symbols(), capStreaming)}
+	peer := &remote{container: o.ContainerID, cost: max(c.o.Cost, 1), streams: slices.Contains(o.OfferedCapabilities.Symbols(), capStreaming)}
 	if v, err := o.Properties.Value(); err == nil {
-		said.properties, _ = v.(amqp.Map)
+		peer.properties, _ = v.(amqp.Map)
 	}
 	if c.o.Role.OfRouters() {
-		for _, p := range said.properties {
+		for _, p := range peer.properties {
 			key, ok := p.Key.(amqp.Symbol)
 			if !ok {
-				break // what follows is not read (IR 1.4)
+				break // later properties are ignored (IR 1.4)
 			}
 			n, isInt := p.Value.(int32)
 			switch {
 			case key == "qd.inter-router-cost" && isInt && n > 0:
-				said.cost = max(said.cost, uint32(n))
+				peer.cost = max(peer.cost, uint32(n))
 			case key == "qd.annotations-version" && isInt:
 				c.r.logf("ROUTER", Debug, "Remote router annotations version: %d", n)
 			}
 		}
 	}
-	if !e.admit(o, said) {
+	if !e.admit(o, peer) {
 		return nil
 	}
-	said.vhost = cmp.Or(said.vhost, c.o.PolicyVhost, o.Hostname.V)
-	if c.o.MultiTenant && !c.o.Role.OfRouters() { // what routers send is for many
+	peer.vhost = cmp.Or(peer.vhost, c.o.PolicyVhost, o.Hostname.V)
+	if c.o.MultiTenant && !c.o.Role.OfRouters() { // a router connection carries the traffic of many tenants
 		var err error
-		if said.tenant, err = address.NewSpace(said.vhost); err != nil { // CFG U2, SEC 7.2
+		peer.tenant, err = address.NewSpace(peer.vhost)
+		if err != nil { // CFG U2, SEC 7.2
 			return &amqp.Error{Condition: amqp.ErrCondInvalidField, Description: err.Error()}
 		}
 	}
@@ -278,16 +276,16 @@ func (e engine) RemoteOpen(o *amqp.Open) *amqp.Error {
 		c.out.readyOut()
 		c.out.eng.Open()
 	}
-	c.remote.Store(said)
+	c.remote.Store(peer)
 	c.r.NoteEvent(c.peer(ConnectionOpened, ""))
 	c.in.b.touch(c)
 	c.in.b.post(event{kind: eventCall, call: func(r *core) { r.connOpened(c) }})
 	if c.o.Role == RoleInterRouter && c.r.opts.Mode == Interior {
 		c.in.b.post(event{kind: eventCall, call: func(r *core) { r.openNeighbour(c) }})
 	}
-	text := func() string { return c.openedText(said) }
+	text := func() string { return c.openedText(peer) }
 	if c.o.Opened != nil {
-		c.o.Opened(o, text) // which may log that the connection came
+		c.o.Opened(o, text) // the callback may log the new connection
 	}
 	if c.r.opts.Log.Enabled("ROUTER_CORE", Info) {
 		c.r.logf("ROUTER_CORE", Info, "[C%d] %s", c.o.ID, text())
@@ -295,7 +293,7 @@ func (e engine) RemoteOpen(o *amqp.Open) *amqp.Error {
 	return nil
 }
 
-// openedText is the text of CFG G14 for an opened connection.
+// openedText returns the log text for an opened connection (CFG G14).
 func (c *Conn) openedText(p *remote) string {
 	dir, encrypted, auth, user := "out", "no", "no", "(null)"
 	if c.o.Incoming {
@@ -314,7 +312,7 @@ func (c *Conn) openedText(p *remote) string {
 		dir, c.o.Host, p.tenant, encrypted, auth, user, p.container, propsText(p.properties))
 }
 
-// propsMax bounds what the log has of a peer's properties, in octets.
+// maxLoggedProperties limits the text of a peer's properties in the log, in bytes.
 const propsMax = 4096
 
 func propsText(m amqp.Map) string {
@@ -336,7 +334,7 @@ func propsText(m amqp.Map) string {
 
 func (e engine) RemoteClose(cl *amqp.Close) {
 	c := e.Conn
-	e.left() // before the peer can know that its close is here
+	e.left() // before the peer can see that its close has arrived
 	if cl.Error != nil {
 		ce := *cl.Error
 		c.in.failed = &amqp.Error{Condition: ce.Condition, Description: ce.Description}

@@ -7,7 +7,7 @@ import (
 	"qdrouter/amqp"
 )
 
-// credit gives the sender n credit, or keeps it while nobody wants its messages or there is no room for them.
+// returnCredit gives the sender n credit. It holds the credit back while the address has no consumer or memory is scarce.
 func (c *sender) credit(in *inLink, n uint32) {
 	switch n = in.repay(n); {
 	case n == 0 || in.closed || in.router || in.pair != nil: // RT L26
@@ -23,21 +23,21 @@ func (c *sender) credit(in *inLink, n uint32) {
 	}
 }
 
+// grantCredit gives the sender n credit unconditionally.
 func (c *sender) grant(in *inLink, n uint32) {
 	in.l.Grant(n)
 	in.zeroAt, in.blocked = 0, false
 }
 
-// spent notes since when whoever sends on the link is without credit, if he is.
+// noteZeroCredit records the time at which the sending end of the link ran out of credit, if it has.
 func (l *link) spent(credit uint32, now int64) {
 	if l.zeroAt == 0 && credit == 0 {
 		l.zeroAt = now
 	}
 }
 
-// replenish gives a router its credit back for the deliveries that have begun (RT E46), whatever
-// becomes of them. On data links it does so for a quarter of the credit at a time: a flow wakes the
-// other router, and it is far from needing it.
+// replenishRouterCredit returns to another router the credit for deliveries that have started, whatever their outcome (RT E46). On
+// data links it waits until a quarter of the window is owed: each flow wakes the other router, which still has plenty of credit.
 func (c *reader) replenish(in *inLink) {
 	if in.kind != linkControl && in.owed < c.routerCapacity/4 {
 		return
@@ -51,18 +51,18 @@ func (c *reader) replenish(in *inLink) {
 	in.owed = 0
 }
 
-// withhold handles n credit of deliveries that found no path on a targeted link: the
-// sender is drained and the credit kept until somebody wants the address (RT E47). A peer that
-// ended a session for it is not drained again.
+// withholdCredit handles the credit of n deliveries that found no route on a link with a target. The sender is drained, and the
+// credit is held until the address has a consumer (RT E47). A peer that once ended a session in response to a drain is not drained
+// again.
 func (c *sender) withhold(in *inLink, n uint32) {
-	if a := in.addr.Load(); in.closed || a == nil || in.edge != nil || in.direct != nil || !in.withheld && !a.withholds(in) { // RT E48
+	if a := in.addr.Load(); in.closed || a == nil || in.edge != nil || in.direct != nil || (!in.withheld && !a.withholds(in)) { // RT E48
 		c.credit(in, n)
 		return
 	}
 	in.pending += in.repay(n)
 	if !in.withheld {
 		in.withheld = true
-		if in.conn.out.undrained { // what it has is used up by what it sends again
+		if in.conn.out.undrained { // the sender uses up its remaining credit by resending
 			return
 		}
 		in.l.Draining = true
@@ -70,12 +70,12 @@ func (c *sender) withhold(in *inLink, n uint32) {
 	}
 }
 
-// reopen gives the sender the credit that was held back.
+// releaseWithheldCredit gives the sender the credit that was held back.
 func (c *sender) reopen(in *inLink) {
 	if c.leaving {
 		return
 	}
-	in.withheld = false // and in no list any more
+	in.withheld = false // the caller has removed it from the waiting list
 	in.l.Draining = false
 	n := in.pending
 	in.pending = 0
@@ -84,22 +84,20 @@ func (c *sender) reopen(in *inLink) {
 	}
 }
 
-// waitingLinks are the links whose senders' credit is held back until somebody wants the messages of
-// an address (RT E44, E47). Only these are visited when somebody does: a consumer that comes and goes
-// costs the others nothing.
+// waitingLinks lists the links whose credit is withheld until their address has a consumer (RT E44, E47). Only these links are
+// visited when a consumer attaches, so consumers that come and go cost the other senders nothing.
 type waitingLinks struct {
-	mu    sync.Mutex // taken within those of connections
+	mu    sync.Mutex // may be taken while a connection is locked, never the reverse
 	links []*inLink
 }
 
-// withholds puts a link among those that wait, and reports whether it has to: not when there is
-// somebody now. The core makes an address reachable before it takes links out, so that none is left
-// behind.
+// waitIfUnreachable adds a link to the waiting list and returns true, unless the address is reachable by now. The core makes an
+// address reachable before it empties the list, so no link is left behind.
 func (a *entry) withholds(in *inLink) bool {
 	w := &a.waiting
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if a.reachable() || !in.fallback && a.deliverable() {
+	if a.reachable() || (!in.fallback && a.deliverable()) {
 		return false
 	}
 	w.links = append(w.links, in)
@@ -107,7 +105,7 @@ func (a *entry) withholds(in *inLink) bool {
 	return true
 }
 
-// take takes out up to n links and reports whether there are more.
+// take removes up to n links and reports whether more remain.
 func (w *waitingLinks) take(n int) (links []*inLink, more bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -117,13 +115,14 @@ func (w *waitingLinks) take(n int) (links []*inLink, more bool) {
 		in.waits = 0
 	}
 	clear(w.links[rest:])
-	if w.links = w.links[:rest]; rest == 0 {
+	w.links = w.links[:rest]
+	if rest == 0 {
 		w.links = nil
 	}
 	return links, rest > 0
 }
 
-// remove takes out a link that goes, if it is there.
+// remove removes a link if it is listed.
 func (w *waitingLinks) remove(in *inLink) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -137,7 +136,7 @@ func (w *waitingLinks) remove(in *inLink) {
 	w.links, in.waits = w.links[:last], 0
 }
 
-// crowded reports whether what comes on the link would only wait with much else.
+// congested reports whether memory is scarce and the link's messages would only add to a large backlog.
 func (in *inLink) crowded() bool {
 	if !in.conn.r.budget.tight() {
 		return false
@@ -151,7 +150,7 @@ func (in *inLink) crowded() bool {
 	return last != nil && last.holdsMuch()
 }
 
-// crowded reports whether much waits for each of those who take the deliveries. Of many it asks some.
+// congested reports whether every destination has a large backlog. It samples at most maxComparedLinks local consumers.
 func (f *forwarding) crowded() bool {
 	if len(f.subs) > 0 {
 		return false
@@ -177,6 +176,7 @@ func (f *forwarding) crowded() bool {
 	return some
 }
 
+// waitForMemory puts the link on the list that grantMemoryWaiters serves.
 func (c *sender) awaitRoom(in *inLink) {
 	if in.poor {
 		return
@@ -189,11 +189,11 @@ func (c *sender) awaitRoom(in *inLink) {
 	r.tendMemory()
 }
 
-// portion is how much of its credit a link gets at a time while memory is scarce.
+// creditPortion is the credit that a link gets at a time while memory is scarce.
 func (in *inLink) portion() uint32 { return max(1, in.capacity/16) }
 
-// giveRoom gives credit to senders who wait for it and whose messages have room now: a little to
-// each, as long as memory is scarce.
+// grantMemoryWaiters gives credit to senders that wait for memory and are no longer congested. While memory is scarce, each gets
+// only one portion.
 func (r *Router) giveRoom() {
 	m := &r.memory
 	m.mu.Lock()
@@ -221,7 +221,8 @@ func (r *Router) giveRoom() {
 			in.pending -= n
 			s.grant(in, n)
 			b.touch(c)
-			if in.poor = in.pending > 0; in.poor {
+			in.poor = in.pending > 0
+			if in.poor {
 				still = append(still, in)
 			}
 		}
@@ -235,7 +236,7 @@ func (r *Router) giveRoom() {
 	m.mu.Unlock()
 }
 
-// LinkFlow takes in credit for what we send, or a sender's word that it has drained.
+// LinkFlow handles a flow frame: credit from a receiver, or a sender's report that it has drained.
 func (e engine) LinkFlow(l *amqp.Link, f *amqp.Flow, drained uint32) {
 	switch k := l.Owner.(type) {
 	case *outLink:
@@ -281,8 +282,7 @@ func (e engine) LinkFlow(l *amqp.Link, f *amqp.Flow, drained uint32) {
 	}
 }
 
-// drained gives back what credit is left, as the peer's drain asks; when there is none it
-// is told all the same (RT E50).
+// answerDrain uses up the remaining credit, as the peer's drain asks. The peer gets a flow even if no credit is left (RT E50).
 func (c *sender) drained(out *outLink, now int64) {
 	out.l.Drained()
 	out.drained = true

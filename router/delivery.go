@@ -7,55 +7,56 @@ import (
 	"qdrouter/amqp"
 )
 
-// delivery is one unsettled delivery between the in-link it came on and the out-links that its
-// copies went to. The in side holds it in session.in, each copy in a queue or in session.out;
-// the side that lets go last leaves it to be used again or to the garbage collector.
+// A delivery is an unsettled delivery that the router has received and forwards as one or more copies. The incoming side holds it
+// in session.in. The outgoing side holds each copy in a link queue or in session.out. Once both sides have let go of it, it is
+// recycled or garbage collected.
 //
-// Its way: the in-link enters it, before anybody can answer; the out-link enters the copy when that begins to leave,
-// and lets it leave when the receiver has settled it; the batch takes the outcome back, and applyRun ends it.
+// Life cycle: recordArrival registers it before any receiver can answer. outLink.addUnsettled registers a copy when sending starts,
+// and removeUnsettled drops the copy when the receiver settles. A batch carries the outcome back, and applyInDisposition settles
+// the delivery.
 //
-// One of a single copy has two cache lines, which go from processor to processor with it.
+// A delivery with a single copy fills two cache lines, which move between CPUs as it is handled.
 type delivery struct {
-	in *inLink // nil when this router made the message
+	in *inLink // nil if this router created the message
 
 	// Guarded by the in-link's connection.
-	prev, next *delivery // unsettled on the same link
+	prev, next *delivery // list of the link's unsettled deliveries
 	id         amqp.Serial
 	at         uint32 // second of arrival, on the router's clock
-	told       bool   // a word of the sender may be on its way to receivers: never used again
-	old        bool   // counted in inLink.old
-	traced     bool   // in sender.spans
-	spread     bool   // a multicast, whose copies are in many
-	advanced   bool   // its sender has had the credit for it
+	told       bool   // a sender's disposition may be in flight to the receivers, so never recycle
+	old        bool   // counted in inLink.oldCount
+	traced     bool   // in lockedConn.spans
+	spread     bool   // the copies are in multicast, not in single
+	advanced   bool   // its credit was granted in advance
 	arriving   *arriving
 
-	many *multicast // kept to be used again
+	many *multicast // retained when the delivery is recycled
 	one  [1]copyState
 }
 
-// arriving is what has been decided of a delivery while it still comes in. It is nil when all of that is here.
+// deferredSettlement records a settlement that occurred while the delivery was still arriving. delivery.arriving is nil once the
+// message is complete.
 type arriving struct {
-	decided   bool // by the receivers, who have settled it
-	senderEnd bool // its sender has settled it
+	decided   bool
+	senderEnd bool
 	state     amqp.Raw
 }
 
-// copyState is what is known of one copy of a delivery. It is guarded by the connection of its out-link; out
-// itself is written by the in-link's reader before the copy is posted.
+// deliveryCopy is the state of one copy of a delivery. The connection of its outgoing link guards it, except that the incoming
+// link's reader sets out before it hands the copy over.
 type copyState struct {
 	d          *delivery
 	out        *outLink
-	prev, next *copyState    // unsettled on the same link
+	prev, next *copyState    // list of the link's unsettled copies
 	track      *atomic.Int64 // counts this copy while it is unsettled (RT F25)
 	state      amqp.Raw
-	id         amqp.Serial // on the outgoing session; until it is started, the place in the queue of the link
+	id         amqp.Serial // delivery id on the outgoing session; until started, the position in the link's queue
 	started    bool
-	terminal   bool // the receiver has decided
-	old        bool // counted in outLink.old
+	terminal   bool // the receiver has sent an outcome
+	old        bool // counted in outLink.oldCount
 	silence    copySilence
 }
 
-// copies returns what is known of each.
 func (d *delivery) copies() []copyState {
 	if d.spread {
 		return d.many.copies
@@ -63,21 +64,21 @@ func (d *delivery) copies() []copyState {
 	return d.one[:]
 }
 
-// alone reports whether there are no other copies: it is no multicast.
+// isUnicast reports whether st is the copy of a delivery that is not a multicast.
 func (st *copyState) alone() bool { return st == &st.d.one[0] }
 
-// multicast is the sum over the copies of one delivery (RT F36). The sender may hear only one outcome, so fanOut says
-// how many copies there will be before the first is on its way, decide takes in the outcome of each, and the last one
-// to be settled settles the delivery.
+// multicast combines the outcomes of the copies of one delivery, because the sender gets only one outcome (RT F36). initMulticast
+// fixes the number of copies before the first is sent, addOutcome records the outcome of each, and the last copy to be settled
+// settles the delivery.
 type multicast struct {
 	copies []copyState
-	// Each starts at the number of copies, before the first of them is posted.
+	// Both start at the number of copies, before the first copy is handed over.
 	undecided, unsettled atomic.Int32
-	silent               atomic.Int32  // unsettled ones with silent consumers
-	worst                atomic.Uint32 // the strongest outcome so far, by strength
+	silent               atomic.Int32  // unsettled copies whose consumers are unresponsive
+	worst                atomic.Uint32 // a strength constant
 }
 
-// fanOut readies d for a copy on each of these ways.
+// initMulticast gives d one copy for each destination.
 func (d *delivery) fanOut(legs []leg) {
 	n := len(legs)
 	if d.many == nil {
@@ -99,10 +100,10 @@ func (d *delivery) fanOut(legs []leg) {
 	m.unsettled.Store(int32(n))
 }
 
-// freeMax bounds the deliveries that a connection keeps for use again.
+// maxFreeDeliveries limits the deliveries that a connection keeps for reuse.
 const freeMax = 2048
 
-// recycle keeps a delivery that neither side knows any more.
+// recycleDelivery keeps for reuse a delivery to which neither side refers any more.
 func (c *sender) recycle(d *delivery) {
 	if d.told || len(c.free) >= freeMax {
 		return
@@ -116,11 +117,10 @@ func (c *sender) recycle(d *delivery) {
 	c.free = append(c.free, d)
 }
 
-// What is unsettled is in the table of its session, by its id, and in the list of its link: one that
-// goes finds its own, and does not look at those of all others. The lists are guarded by the
-// connection's mutex, as the tables are.
+// An unsettled delivery is both in its session's table, by id, and in its link's list. The list lets a closing link find its
+// deliveries without scanning those of the whole session. The connection's mutex guards both.
 
-// enter notes an unsettled copy that has begun to leave under that id.
+// addUnsettled registers an unsettled copy whose transfer has started with this delivery id.
 func (out *outLink) enter(id amqp.Serial, st *copyState) {
 	st.id, st.started = id, true
 	if st.prev = out.last; st.prev == nil {
@@ -134,7 +134,7 @@ func (out *outLink) enter(id amqp.Serial, st *copyState) {
 	out.sess.out.Put(id, st)
 }
 
-// leave forgets an unsettled copy that has left.
+// removeUnsettled unregisters a copy that addUnsettled registered.
 func (out *outLink) leave(st *copyState) {
 	if st.silence != copyAwaited {
 		st.endSilence()
@@ -161,8 +161,7 @@ func (out *outLink) leave(st *copyState) {
 	out.sess.out.Take(st.id)
 }
 
-// leave forgets an unsettled delivery that has come, which arrive has entered. state is what became of it, nil when nobody
-// has said.
+// removeUnsettled unregisters a delivery that recordArrival registered. state is its outcome, or nil if it has none.
 func (in *inLink) leave(d *delivery, state amqp.Raw) {
 	if d.traced {
 		in.conn.out.endSpan(d, state)
@@ -193,8 +192,8 @@ func (in *inLink) leave(d *delivery, state amqp.Raw) {
 	in.sess.in.Take(d.id)
 }
 
-// Disposition takes in the peer's word on deliveries: as receiver on those we sent, as sender
-// on those it sent.
+// Disposition handles a disposition frame, in which the peer acts either as receiver of the router's deliveries or as sender of its
+// own.
 func (e engine) Disposition(s *amqp.Session, d *amqp.Disposition) {
 	sess, _ := s.Owner.(*session)
 	if sess == nil {
@@ -203,7 +202,7 @@ func (e engine) Disposition(s *amqp.Session, d *amqp.Disposition) {
 	state, code := relayed(d.State)
 	first := amqp.Serial(d.First)
 	last := amqp.Serial(d.Last.Or(d.First))
-	looks := 0
+	touched := 0
 	if d.Role == amqp.RoleReceiver {
 		sess.heardAt = e.in.b.now
 		var verbatim amqp.Raw // a queue counts a failed delivery only when the consumer says so
@@ -213,11 +212,11 @@ func (e engine) Disposition(s *amqp.Session, d *amqp.Disposition) {
 		} else if code == amqp.CodeTransactionalState && e.servesClients() {
 			ack = e.out.parseAcknowledgement(state, d.Settled)
 		}
-		tell := func(first, last amqp.Serial) (latest amqp.Serial, some bool) {
+		apply := func(first, last amqp.Serial) (latest amqp.Serial, found bool) {
 			var run settling
 			for id, st, ok := sess.out.Next(first, last); ok; id, st, ok = sess.out.Next(id+1, last) {
-				latest, some = id, true
-				looks++
+				latest, found = id, true
+				touched++
 				state, code := state, code
 				if verbatim != nil && st.fromQueue() {
 					state = verbatim
@@ -230,49 +229,48 @@ func (e engine) Disposition(s *amqp.Session, d *amqp.Disposition) {
 				e.receiverSays(st, state, code, d.Settled, &run)
 			}
 			e.out.settled(&run, e.in.b.second)
-			return latest, some
+			return latest, found
 		}
 		if d.Settled {
-			tell(first, last)
+			apply(first, last)
 		} else {
-			sess.outSaid.say(first, last, state, isTerminal(code), tell)
-			if !sess.bearsOut.bears(looks, sess.out.Len(), sess.s.NextOutgoingID()) {
+			sess.outSaid.say(first, last, state, isTerminal(code), apply)
+			if !sess.bearsOut.bears(touched, sess.out.Len(), sess.s.NextOutgoingID()) {
 				e.endSession(s, errManyWords)
 			}
 		}
-		if ack != nil && ack.t != nil && looks <= int(last.Diff(first)) && sess.forgotten.overlaps(first, last) {
+		if ack != nil && ack.t != nil && touched <= int(last.Diff(first)) && sess.forgotten.overlaps(first, last) {
 			ack.t.fail(lostDelivery)
 		}
 		return
 	}
-	tell := func(first, last amqp.Serial) (latest amqp.Serial, some bool) {
+	apply := func(first, last amqp.Serial) (latest amqp.Serial, found bool) {
 		for id, x, ok := sess.in.Next(first, last); ok; id, x, ok = sess.in.Next(id+1, last) {
 			e.senderSays(x, state, d.Settled)
-			latest, some = id, true
-			looks++
+			latest, found = id, true
+			touched++
 		}
-		return latest, some
+		return latest, found
 	}
 	if d.Settled {
-		tell(first, last)
+		apply(first, last)
 		e.in.settleAhead(sess, first, last, state)
 	} else {
-		sess.inSaid.say(first, last, state, false, tell)
-		if !sess.bearsIn.bears(looks, sess.in.Len(), sess.s.NextIncomingID()) {
+		sess.inSaid.say(first, last, state, false, apply)
+		if !sess.bearsIn.bears(touched, sess.in.Len(), sess.s.NextIncomingID()) {
 			e.endSession(s, errManyWords)
 		}
 	}
 }
 
-// endSession ends a session whose peer asks too much.
+// endSession closes the links of a session and ends it with an error.
 func (e engine) endSession(s *amqp.Session, err *amqp.Error) {
 	e.loseSession(s)
 	s.End(err)
 	e.in.b.touch(e.Conn)
 }
 
-// settleAhead notes that the sender has settled deliveries of which only a part is here, and
-// which are not routed yet (RT F67).
+// settlePartials records that the sender has settled deliveries that are incomplete and not yet routed (RT F67).
 func (c *reader) settleAhead(s *session, first, last amqp.Serial, state amqp.Raw) {
 	for id, p, ok := s.begun.Next(first, last); ok; id, p, ok = s.begun.Next(id+1, last) {
 		if p.d == nil {
@@ -284,7 +282,7 @@ func (c *reader) settleAhead(s *session, first, last amqp.Serial, state amqp.Raw
 	}
 }
 
-// receiverSays handles one delivery of a receiver's disposition (RT F70, F76).
+// handleReceiverDisposition applies a receiver's disposition to one copy (RT F70, F76).
 func (e engine) receiverSays(st *copyState, state amqp.Raw, code uint64, settled bool, run *settling) {
 	b := e.in.b
 	if st.orphan() && !settled && isTerminal(code) { // no sender is left to settle first
@@ -298,7 +296,7 @@ func (e engine) receiverSays(st *copyState, state amqp.Raw, code uint64, settled
 	}
 	if st.alone() {
 		switch {
-		case st.terminal: // final: nothing later counts but settlement
+		case st.terminal: // the outcome is final; only settlement can follow
 			state = st.state
 			code, _ = amqp.StateCode(state)
 			if !settled {
@@ -323,8 +321,8 @@ func (e engine) receiverSays(st *copyState, state amqp.Raw, code uint64, settled
 	b.outcome(st, state, true)
 }
 
-// settling is copies in a row that left on the same way and come to the same end. What others look at when they
-// choose a link changes once for all of them.
+// A settleRun is a series of settled copies with the same link, in-flight counter and outcome. The counters that other goroutines
+// read for balancing are updated once for the whole run.
 type settling struct {
 	out   *outLink
 	track *atomic.Int64
@@ -332,8 +330,7 @@ type settling struct {
 	n     uint32
 }
 
-// settle takes a copy off the books that has left, and that one of the two ends has settled. With settled the
-// caller ends the row.
+// settleCopy unregisters a sent copy that either end has settled, and adds it to run. The caller must end with flushSettleRun.
 func (c *sender) settle(run *settling, st *copyState, code uint64, now uint32) {
 	out := st.out
 	if run.out != out || run.track != st.track || run.code != code {
@@ -351,13 +348,14 @@ func (c *sender) settle(run *settling, st *copyState, code uint64, now uint32) {
 	}
 }
 
-// came counts n messages by their outcome.
+// countOutcome counts n messages with the outcome code.
 func (a *entry) came(code, n uint64) {
 	if i := code - amqp.CodeAccepted; i < uint64(len(a.Outcomes)) {
 		a.Outcomes[i].Add(n)
 	}
 }
 
+// flushSettleRun applies a run to the load and the statistics of its link.
 func (c *sender) settled(run *settling, now uint32) {
 	if run.n == 0 {
 		return
@@ -373,7 +371,7 @@ func (c *sender) settled(run *settling, now uint32) {
 	c.rest(run.out)
 }
 
-// senderSays handles one delivery of a sender's disposition (RT F71).
+// handleSenderDisposition applies a sender's disposition to one delivery (RT F71).
 func (e engine) senderSays(d *delivery, state amqp.Raw, settled bool) {
 	if d.arriving != nil && settled {
 		d.arriving.senderEnd, d.arriving.state = true, state // acted on when the message is complete (RT F67)
@@ -388,7 +386,7 @@ func (e engine) senderSays(d *delivery, state amqp.Raw, settled bool) {
 	e.tellCopies(d, state, settled)
 }
 
-// tellCopies passes the sender's word on a delivery on to its receivers.
+// forwardSenderDisposition queues the sender's disposition for the receiver of each copy.
 func (e engine) tellCopies(d *delivery, state amqp.Raw, settled bool) {
 	copies := d.copies()
 	for i := range copies {
@@ -398,14 +396,15 @@ func (e engine) tellCopies(d *delivery, state amqp.Raw, settled bool) {
 	}
 }
 
-// senderEnded carries out the sender's word on a copy, on the connection of its out-link.
+// applySenderDisposition passes the sender's disposition to the receiver of one copy. c is the connection of the copy's outgoing
+// link.
 func (c *sender) senderEnded(e *senderEnd, b *batch) {
 	st := e.copy
 	out := st.out
 	if out.closed {
 		return
 	}
-	if e.orphan || (e.settled && e.state == nil && st.d.in.far != nil) { // a queue settles with an outcome, a router on the way without
+	if e.orphan || (e.settled && e.state == nil && st.d.in.far != nil) { // a queue settles with an outcome; an intermediate router settles without one
 		if !c.orphaned(st, b) {
 			return
 		}
@@ -419,7 +418,7 @@ func (c *sender) senderEnded(e *senderEnd, b *batch) {
 	if !st.started {
 		if it := out.queue.find(uint32(st.id)); it != nil && it.copy == st {
 			if e.state != nil {
-				it.state = e.state // goes with the transfer (RT F38, F72)
+				it.state = e.state // sent with the transfer (RT F38, F72)
 			}
 			if e.settled {
 				st.untrack()
@@ -451,7 +450,7 @@ func (c *sender) senderEnded(e *senderEnd, b *batch) {
 	c.settled(&run, b.second)
 }
 
-// applyRun tells the sender what became of deliveries first..last, and returns its credit.
+// applyInDisposition sends the state of deliveries first..last to their sender, and returns the credit of those that it settles.
 func (c *sender) applyRun(r *inRun, b *batch) {
 	s := r.sess
 	if c.dead || s.s.Ended() {
@@ -464,17 +463,17 @@ func (c *sender) applyRun(r *inRun, b *batch) {
 	}
 	code, _ := amqp.StateCode(r.state)
 	now := b.second
-	var in *inLink // of the last ones settled
+	var in *inLink // link of the deliveries counted in settled
 	var settled uint32
-	start, n := r.first, 0 // deliveries of the current stretch
+	start, n := r.first, 0 // the range for the next disposition frame
 	for id := r.first; ; id++ {
 		d := s.in.Get(id)
-		tell := d != nil
+		report := d != nil
 		if d != nil && r.settled {
 			if d.arriving != nil {
 				d.arriving.decided, d.arriving.state = true, r.state
 				s.s.Dispose(amqp.RoleReceiver, id, id, false, r.state) // RT F57
-				tell = false
+				report = false
 			} else {
 				k := d.in
 				k.leave(d, r.state)
@@ -488,13 +487,13 @@ func (c *sender) applyRun(r *inRun, b *batch) {
 				c.recycle(d)
 			}
 		}
-		if tell {
+		if report {
 			if n == 0 {
 				start = id
 			}
 			n++
 		}
-		if (!tell || id == r.last) && n > 0 {
+		if (!report || id == r.last) && n > 0 {
 			s.s.Dispose(amqp.RoleReceiver, start, start+amqp.Serial(n-1), r.settled, r.state)
 			n = 0
 		}
@@ -505,7 +504,7 @@ func (c *sender) applyRun(r *inRun, b *batch) {
 	c.ended(in, settled, code, now, r.noPath)
 }
 
-// ended counts n deliveries that the router has settled, and returns their credit.
+// finishSettled counts n deliveries that the router has settled, and returns or withholds their credit.
 func (c *sender) ended(in *inLink, n uint32, code uint64, now uint32, noPath bool) {
 	if n == 0 {
 		return
@@ -518,78 +517,77 @@ func (c *sender) ended(in *inLink, n uint32, code uint64, now uint32, noPath boo
 	}
 }
 
-// said is what the peer has said last, without settling them, of deliveries in a row. To say it again
-// changes nothing, and must not cost a look at each of them: a frame of thirty octets may name a hundred
-// thousand. The zero value is nothing.
+// dispositionCache remembers the peer's latest unsettled disposition of a range of deliveries. Repeating it changes nothing, and
+// must not cost a visit to each delivery: one 30-byte frame can cover 100,000. The zero value is empty.
 type said struct {
 	first amqp.Serial
-	n     uint32 // ids from the first on
+	n     uint32 // length of the range
 	state amqp.Raw
-	final bool // nothing that is said later counts (RT F76)
+	final bool // state is an outcome, so later states are ignored (RT F76)
 }
 
-// say has tell go through what of first..last may not have heard that state yet. tell returns the last
-// delivery that it found.
-func (s *said) say(first, last amqp.Serial, state amqp.Raw, final bool, tell func(first, last amqp.Serial) (latest amqp.Serial, some bool)) {
+// applyUncached calls apply for the parts of first..last that may not have this state yet. apply returns the last delivery that it
+// found.
+func (s *said) say(first, last amqp.Serial, state amqp.Raw, final bool, apply func(first, last amqp.Serial) (latest amqp.Serial, found bool)) {
 	next := s.first + amqp.Serial(s.n)
 	known := s.n > 0 && s.n < 1<<30 && (s.final || !final && bytes.Equal(s.state, state))
 	if !known || next.Before(first) || (last + 1).Before(s.first) {
-		if latest, some := tell(first, last); some {
+		if latest, found := apply(first, last); found {
 			*s = said{first, uint32(latest-first) + 1, state, final}
 		}
 		return
 	}
-	more := s.final == final // else what is told now is not as final as the rest
+	more := s.final == final // a non-final state must not extend a final range
 	if first.Before(s.first) {
-		tell(first, s.first-1)
+		apply(first, s.first-1)
 		if more {
 			s.first, s.n = first, s.n+uint32(s.first-first)
 		}
 	}
 	if !last.Before(next) {
-		if latest, some := tell(next, last); some && more {
+		if latest, found := apply(next, last); found && more {
 			s.n = uint32(latest-s.first) + 1
 		}
 	}
 }
 
-// enter notes a new delivery, which has heard nothing.
+// invalidate empties the cache if a new delivery has an id within the cached range.
 func (s *said) enter(id amqp.Serial) {
 	if uint32(id-s.first) < s.n {
 		*s = said{}
 	}
 }
 
-// A patience bounds what the peer may have looked at by words that settle nothing. A frame of thirty octets
-// may name a hundred thousand deliveries, and the next one give them another state. For each delivery it has
-// a few such words, which is more than any client needs; frames that name few deliveries are free.
+// dispositionLimit caps the work that a peer can cause with dispositions that do not settle: one 30-byte frame can cover 100,000
+// deliveries, and the next can give them another state. Each delivery allows updatesPerDelivery such updates, which is more than
+// any client needs. Frames that touch few deliveries are not counted.
 type patience struct {
 	left int
-	next amqp.Serial // the transfer-id up to which there is some
+	next amqp.Serial // the transfer id up to which updates have been credited
 	some bool
 }
 
 const (
 	wordsEach = 16
-	wordsFree = 64 // deliveries that any frame may name
+	wordsFree = 64 // a frame that touches at most this many deliveries is not counted
 )
 
-// bears reports whether the peer may say something of that many of its unsettled deliveries once more. next
-// is the id of the next transfer.
-func (p *patience) bears(looks, unsettled int, next amqp.Serial) bool {
-	if looks <= wordsFree {
+// allow charges a disposition for the deliveries that it touched, and reports whether the peer is within its limit. next is the id of
+// the session's next transfer.
+func (p *patience) bears(touched, unsettled int, next amqp.Serial) bool {
+	if touched <= wordsFree {
 		return true
 	}
 	if !p.some {
 		p.left, p.some = wordsEach*unsettled, true
 	}
-	p.left = min(p.left+wordsEach*int(uint32(next-p.next)), wordsEach*unsettled) - looks
+	p.left = min(p.left+wordsEach*int(uint32(next-p.next)), wordsEach*unsettled) - touched
 	p.next = next
 	return p.left >= 0
 }
 
 var errManyWords = &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded,
-	Description: "many deliveries are given one state after another, and never settled"}
+	Description: "too many dispositions change the state of deliveries without settling them"}
 
 // Outcomes of a multicast by strength, weakest first (RT F36).
 const (
@@ -620,7 +618,7 @@ func strengthOf(state amqp.Raw) uint32 {
 	return strengthNone
 }
 
-// decide adds the outcome of one copy and reports whether it was the last.
+// addOutcome records the outcome of one copy and reports whether all copies now have one.
 func (m *multicast) decide(state amqp.Raw) bool {
 	s := strengthOf(state)
 	for {
@@ -636,8 +634,8 @@ func isTerminal(code uint64) bool {
 	return code >= amqp.CodeAccepted && code <= amqp.CodeModified
 }
 
-// relayed returns a state as it goes on to the other side (RT F72 to F74). The result shares no
-// memory with the input.
+// relayedState returns a delivery state as it is forwarded to the other side (RT F72 to F74). The result shares no memory with the
+// input.
 func relayed(state amqp.Raw) (out amqp.Raw, code uint64) {
 	if state == nil {
 		return nil, 0

@@ -8,17 +8,17 @@ import (
 	"qdrouter/amqp"
 )
 
-// A leg is one way on which a message goes.
+// A leg is one destination of a message: an outgoing link or an in-process subscriber.
 type leg struct {
-	m     *message // what goes there: an exchange sends another one than came
+	m     *message // the message to send; an exchange replaces the one received
 	a     *entry   // nil on a routed link
 	out   *outLink
-	sub   *subscriber   // in this process; there is no out then
-	copy  *copyState    // of a multicast
-	track *atomic.Int64 // counts what is under way there (RT F25)
+	sub   *subscriber   // set instead of out for an in-process subscriber
+	copy  *copyState    // set for an unsettled multicast
+	track *atomic.Int64 // counts the unsettled deliveries towards the neighbour (RT F25)
 }
 
-// route sends a complete message to where its address says, or gives its sender the outcome.
+// routeMessage forwards a complete message to its destinations. If it has none, the router settles or drops it.
 func (c *reader) route(m *message) {
 	legs := c.plan(m, c.b.legs[:0])
 	if m.span != nil {
@@ -34,17 +34,17 @@ func (c *reader) route(m *message) {
 		c.b.inState(m.d, amqp.StateAccepted, true, false)
 	}
 	if len(legs) > len(c.b.legs) {
-		c.b.legs = legs // to be cleared after the read
+		c.b.legs = legs // keep the grown slice; routeBuffered clears it
 	}
 }
 
-// plan lists the ways on which a message goes on, be all of it here or not: to those who take the
-// deliveries of its address, by way of an exchange maybe, or else to the fallback (RT F43).
+// planLegs appends the destinations of a message, which may be incomplete: the consumers of its address, the bindings of an
+// exchange, or else the fallback (RT F43).
 func (c *reader) plan(m *message, legs []leg) []leg {
 	a, f := m.to, m.fwd
 	switch {
 	case m.refusal != nil:
-		if m.in.pair != nil { // its receiver will see nothing of it
+		if m.in.pair != nil { // the receiver will not see it, so its credit is unused
 			c.b.unused(m.in)
 		}
 		return legs
@@ -52,10 +52,10 @@ func (c *reader) plan(m *message, legs []leg) []leg {
 		return append(legs, leg{m: m, out: m.in.pair.out})
 	case m.via != nil:
 		return append(legs, leg{m: m, out: m.via.out})
-	case a == nil: // nobody knows it
+	case a == nil: // unknown address
 		return legs
 	case a.dist == Multicast && c.r.isDuplicate(m, a):
-		return legs // released, the weakest outcome there is: it takes nothing from those of the others
+		return legs // released is the weakest outcome, so it cannot override those of the other copies
 	case f.exchange == nil:
 		legs = c.r.legs(m, a, f, legs)
 	case f.paths() == 0:
@@ -79,8 +79,8 @@ func (c *reader) plan(m *message, legs []leg) []leg {
 	return legs
 }
 
-// legs adds the ways to those who take the deliveries of a: to everyone, or to the one consumer chosen, which
-// may be the link to the next router towards one that has consumers.
+// distribute appends the destinations that the distribution of a selects: all consumers, or a single one. A destination may be the
+// link to the next hop towards a router with consumers.
 func (r *Router) legs(m *message, a *entry, f *forwarding, legs []leg) []leg {
 	switch {
 	case a.dist == Multicast || a.dist == Flood:
@@ -102,8 +102,8 @@ func (r *Router) legs(m *message, a *entry, f *forwarding, legs []leg) []leg {
 	return append(legs, leg{m: m, a: a, out: out, track: track})
 }
 
-// fanOut adds the ways to every consumer of a multicast address. Their number is known before the first
-// copy is posted, so no early answer can look like the last.
+// appendMulticastLegs appends a destination for every consumer of a multicast address. Their number is fixed before the first
+// copy is handed over, so an early outcome cannot be mistaken for the last.
 func (r *Router) fanOut(m *message, a *entry, f *forwarding, legs []leg) []leg {
 	start := len(legs)
 	for _, chunk := range f.outs.chunks {
@@ -114,7 +114,7 @@ func (r *Router) fanOut(m *message, a *entry, f *forwarding, legs []leg) []leg {
 			legs = append(legs, leg{m: m, a: a, out: out})
 		}
 	}
-	if len(f.remotes) > 0 && !a.controlOnly && a.dist != Flood && !m.tooFar(r) { // an advertisement goes on when the core has taken it in
+	if len(f.remotes) > 0 && !a.controlOnly && a.dist != Flood && !m.tooFar(r) { // the core forwards an advertisement itself, after processing it
 		legs = r.nextHops(m, a, f, legs, start)
 	}
 	if m.in.beyond != nil && a != m.in.beyond {
@@ -129,9 +129,9 @@ func (r *Router) fanOut(m *message, a *entry, f *forwarding, legs []leg) []leg {
 	return legs
 }
 
-// send sends a message on its ways. Of one that is not complete p has the rest, which follows on each.
+// sendCopies sends a message to each destination. p is non-nil for a message of several frames that is streamed.
 func (c *reader) send(m *message, legs []leg, p *partial) {
-	var creditTo *inLink // of a settled one: when the first copy has left
+	var creditTo *inLink // for a presettled message: regains its credit when the first copy has been sent
 	if m.d == nil && m.in.pair == nil && (m.via == nil || m.in.anon) {
 		creditTo = m.in
 	}
@@ -168,14 +168,14 @@ func (c *reader) countIngress(in *inLink, a *entry) {
 	}
 }
 
-// A loss is what the sender hears of a message that nobody gets.
+// A routingFailure describes how the router disposes of a message that has no destination.
 type loss struct {
 	outcome amqp.Raw
-	noPath  bool // nobody wants it: credit is withheld (RT F41, E47, E48)
-	dropped bool // it was settled, and there are consumers who cannot be reached now (RT E49)
+	noPath  bool // the address has no consumer, so credit is withheld (RT F41, E47, E48)
+	dropped bool // there are consumers but none is reachable now; a presettled message counts as dropped (RT E49)
 }
 
-// countLoss counts the outcome of a message that nobody gets.
+// countFailure counts the outcome of an unsettled message that has no destination.
 func (m *message) countLoss() {
 	if m.to != nil && m.d != nil {
 		code, _ := amqp.StateCode(m.loss().outcome)
@@ -184,14 +184,14 @@ func (m *message) countLoss() {
 }
 
 func (m *message) loss() loss {
-	if m.refusal != nil { // by validation: its credit comes back at once (RT E46)
+	if m.refusal != nil { // an invalid message: its credit is returned at once (RT E46)
 		return loss{outcome: m.refusal}
 	}
 	wanted := m.wanted()
 	return loss{amqp.StateReleased, !wanted && !m.in.anon, wanted}
 }
 
-// lose releases, rejects or drops a message.
+// settleUnroutable releases, rejects or drops a message that has no destination.
 func (c *reader) lose(in *inLink, d *delivery, l loss) {
 	switch {
 	case d != nil:
@@ -203,14 +203,14 @@ func (c *reader) lose(in *inLink, d *delivery, l loss) {
 	}
 }
 
-// nearest returns the consumer of this router whose turn it is, nil when there is none.
+// nextLocalConsumer picks a local consumer round robin, or returns nil if there is none.
 func (m *message) nearest(a *entry, f *forwarding) (out *outLink) {
 	n := f.outs.len()
 	if n == 0 {
 		return nil
 	}
 	first, looked := int(a.next.Add(1))%n, 0
-	for i := range min(n, searchLinks) { // one that takes it now, if there is one near
+	for i := range min(n, searchLinks) { // prefer a link that is not stalled, if one is among the next few
 		next := f.outs.at((first + i) % n)
 		switch {
 		case next.conn == m.back:
@@ -227,7 +227,7 @@ func (m *message) nearest(a *entry, f *forwarding) (out *outLink) {
 	return out
 }
 
-// linkTo returns the link to a neighbour that m takes: by its priority, or the control link.
+// linkTo returns the link that carries m to a neighbour: the control link, or the data link for its priority.
 func (m *message) linkTo(via *neighbour, a *entry) *outLink {
 	if m.in.control {
 		return via.control.Load()
@@ -235,7 +235,7 @@ func (m *message) linkTo(via *neighbour, a *entry) *outLink {
 	return via.dataLink(m.priority(a))
 }
 
-// priority is the address's where it has one, else the header's (RT F87, F88).
+// priority returns the address's priority if it has one, otherwise that of the message header (RT F87, F88).
 func (m *message) priority(a *entry) int {
 	if a.priority >= 0 {
 		return int(a.priority)
@@ -249,8 +249,8 @@ func (m *message) priority(a *entry) int {
 	return defaultPriority
 }
 
-// tooFar reports whether a control message has come too far to be passed on. The limit is wider
-// than that of data (RT E57), as the radius may be just what it is about to correct.
+// exceedsHopLimit reports whether a control message has travelled too far to be forwarded. The limit is higher than for data (RT
+// E57), because the message may be about to correct the network radius itself.
 func (m *message) tooFar(r *Router) bool {
 	return m.in.control && m.notes.hops > 2*r.radius()+4
 }
@@ -288,11 +288,12 @@ func (r *Router) closestRemote(m *message, a *entry, f *forwarding) *outLink {
 	return nil
 }
 
-// choose picks the consumer of a balanced address, and what counts the deliveries under way there: the one with the fewest deliveries that are
-// undelivered or unsettled (RT F21, F24; of many it compares some, F26b), where a remote router's count is what is under way to
-// its next hop plus the cost (F22). Within one read it may stay on its choice for a run, so that
-// settlements keep their ranges (RT F26a), but not where costs are to be weighed message by
-// message.
+// chooseBalanced picks the consumer of a balanced address, and returns the in-flight counter if that consumer is remote. It picks
+// the link with the fewest undelivered and unsettled deliveries (RT F21, F24), comparing only a sample of many links (F26b). The
+// load of a remote router is the number of deliveries in flight to its next hop plus the path cost (F22).
+//
+// Within one read it may keep its choice for a run of messages, so that dispositions cover ranges (RT F26a). It does not do so
+// where costs have to be compared for each message.
 func (r *Router) choose(m *message, a *entry, f *forwarding) (*outLink, *atomic.Int64) {
 	in := m.in
 	if f.outs.len() == 1 && len(f.remotes) == 0 {
@@ -316,9 +317,9 @@ func (r *Router) choose(m *message, a *entry, f *forwarding) (*outLink, *atomic.
 	eligible := 0
 	if n > 0 {
 		k := int(a.next.Load()) % n
-		looked, most := 0, min(n, searchLinks)
+		looked, limit := 0, min(n, searchLinks)
 		var chunk []*outLink // from the k-th on
-		for looked < most && (looked < weighLinks || !bestFits) {
+		for looked < limit && (looked < weighLinks || !bestFits) {
 			if len(chunk) == 0 {
 				if k == n {
 					k = 0
@@ -337,7 +338,7 @@ func (r *Router) choose(m *message, a *entry, f *forwarding) (*outLink, *atomic.
 			if fits {
 				eligible++
 			}
-			if best == nil || fits && !bestFits || fits == bestFits && int64(load) < least {
+			if best == nil || (fits && !bestFits) || (fits == bestFits && int64(load) < least) {
 				best, least, bestFits = out, int64(load), fits
 				if load == 0 && fits {
 					idle = true
@@ -346,9 +347,9 @@ func (r *Router) choose(m *message, a *entry, f *forwarding) (*outLink, *atomic.
 			}
 		}
 		if idle || looked < n { // RT F26, F26b
-			a.next.Store(uint32(k)) // n is the first again
+			a.next.Store(uint32(k)) // n wraps around to the first link
 		}
-		eligible += n - looked // those not looked at count as eligible
+		eligible += n - looked // links that were not examined count as eligible
 	}
 	if !idle {
 		origin := m.origin(r)
@@ -361,20 +362,20 @@ func (r *Router) choose(m *message, a *entry, f *forwarding) (*outLink, *atomic.
 			if out == nil {
 				continue
 			}
-			under := a.underWay(rt.via)
-			load := under.Load()
+			inFlight := a.underWay(rt.via)
+			load := inFlight.Load()
 			fits := load < int64(out.capacity) && !out.stalled.Load()
 			if fits {
 				eligible++
 			}
 			load += int64(rt.cost)
-			if best == nil || fits && !bestFits || fits == bestFits && load < least {
-				best, track, least, bestFits = out, under, load, fits
+			if best == nil || (fits && !bestFits) || (fits == bestFits && load < least) {
+				best, track, least, bestFits = out, inFlight, load, fits
 			}
 		}
 	}
 	in.run, in.backlogRun, in.runTo, in.runAddr, in.runTrack = 0, false, best, a, track
-	if eligible > 0 && (len(f.remotes) == 0 || n == 0 && len(f.remotes) == 1) {
+	if eligible > 0 && (len(f.remotes) == 0 || (n == 0 && len(f.remotes) == 1)) {
 		in.run = max(1, min(maxRun, in.inRead/(4*eligible))) - 1
 	}
 	if n > fewConsumers && best != nil && len(f.remotes) == 0 {
@@ -400,20 +401,20 @@ func (in *inLink) lengthenRun(consumers, load int, eligible bool) {
 	}
 }
 
-// How many consumers of an address are compared for one message, and how many are looked at when none
-// of these can take it now (RT F26b).
+// For one message, maxComparedLinks consumers are compared. If none of them is eligible, the search continues up to
+// maxSearchedLinks (RT F26b).
 const (
 	weighLinks  = 128
 	searchLinks = 1024
 )
 
-// fewConsumers is up to how many consumers each read has enough messages for all, without runs by backlog (RT F26c).
+// fewConsumers is the number of consumers up to which a read has enough messages for all, so runs are not lengthened (RT F26c).
 const fewConsumers = 16
 
-// maxRun bounds how many deliveries of one read follow each other to one consumer (RT F26a).
+// maxRun limits the consecutive deliveries of one read that go to the same consumer (RT F26a).
 const maxRun = 32
 
-// underWay counts the unsettled deliveries of the address to a neighbour.
+// inFlightTo returns the counter of the address's unsettled deliveries to a neighbour.
 func (a *entry) underWay(via *neighbour) *atomic.Int64 {
 	index := via.index.Load()
 	if v, ok := a.outstanding.Load(index); ok {
@@ -423,8 +424,7 @@ func (a *entry) underWay(via *neighbour) *atomic.Int64 {
 	return v.(*atomic.Int64)
 }
 
-// origin is the index of the router where m entered the network, 0 for this one or one that is
-// not known (RT F23).
+// ingressRouter returns the index of the router where m entered the network: 0 for this router or an unknown one (RT F23).
 func (m *message) origin(r *Router) int {
 	if !m.notes.hasIngress {
 		return 0
@@ -433,8 +433,8 @@ func (m *message) origin(r *Router) int {
 	return i
 }
 
-// sendCopy gives a copy of a message, or the beginning of a stream, to the connection that it goes out on. A
-// settled one gives credit back to creditTo when it has left.
+// sendCopy queues in b a copy of a message, or the start of a stream, for the destination's connection. A presettled copy returns
+// one credit to creditTo when it has been sent.
 func (r *Router) sendCopy(l *leg, s *stream, creditTo *inLink, b *batch) {
 	m, a, out := l.m, l.a, l.out
 	out.load.Add(1)
@@ -467,7 +467,7 @@ func (r *Router) sendCopy(l *leg, s *stream, creditTo *inLink, b *batch) {
 	case m.via != nil:
 		r.composeDirect(m, o, b)
 		return
-	case a == nil: // RT 3.7: as it came
+	case a == nil: // a routed link forwards the message unchanged (RT 3.7)
 		o.owned = m.owned
 		o.parts[0], o.parts[2] = m.payload, m.tag
 		return
@@ -487,8 +487,7 @@ func (r *Router) sendCopy(l *leg, s *stream, creditTo *inLink, b *batch) {
 	r.compose(m, out, o, b)
 }
 
-// nextHops adds the ways of a multicast to other routers: one for each next hop towards those with
-// consumers (RT F31 to F34). Its legs begin at start.
+// appendNextHops appends one destination for each next hop towards the routers that have consumers of a multicast (RT F31 to F34).
 func (r *Router) nextHops(m *message, a *entry, f *forwarding, legs []leg, start int) []leg {
 	first := len(legs)
 	origin := 0
@@ -504,7 +503,7 @@ func (r *Router) nextHops(m *message, a *entry, f *forwarding, legs []leg, start
 next:
 	for _, n := range f.remotes {
 		rt := n.route.Load()
-		if rt.via == nil || a.dist == Multicast && !rt.origins.Has(origin) {
+		if rt.via == nil || (a.dist == Multicast && !rt.origins.Has(origin)) {
 			continue
 		}
 		out := m.linkTo(rt.via, a)
@@ -524,8 +523,8 @@ next:
 	return legs
 }
 
-// isDuplicate reports whether m is a multicast that came round another way than from its origin by
-// the shortest path, as routers of 1.19 send where there is more than one (IR 3.4, 5.6).
+// isDuplicate reports whether m is a multicast that did not arrive by the shortest path from its origin. Routers of 1.19 send such
+// duplicates where there is more than one path (IR 3.4, 5.6).
 func (r *Router) isDuplicate(m *message, a *entry) bool {
 	near := m.in.near
 	if a.dist != Multicast || near == nil || m.in.control || !m.notes.hasIngress {
@@ -547,7 +546,7 @@ func (r *Router) isDuplicate(m *message, a *entry) bool {
 	return inbound > 0 && inbound != via.index
 }
 
-// passed reports whether the trace names a router.
+// traceContains reports whether the trace annotation lists a router.
 func (n *annotations) passed(entry []byte) bool {
 	it, err := amqp.IterList(n.trace)
 	if err != nil {
@@ -564,7 +563,7 @@ func (n *annotations) passed(entry []byte) bool {
 	}
 }
 
-// wanted reports whether there is somebody to take the message, be it the fallback.
+// hasConsumer reports whether the message has a possible destination, including the fallback.
 func (m *message) wanted() bool {
 	if m.in.pair != nil {
 		return m.refusal == nil
@@ -572,8 +571,8 @@ func (m *message) wanted() bool {
 	return m.via != nil || m.fwd.paths() > 0 || m.fallback() != nil
 }
 
-// fallback returns the way to the fallback when the message may take it and somebody is there. A
-// multicast that came round is taken care of elsewhere.
+// usableFallback returns the address's fallback if it is reachable and the message may use it, otherwise nil. A duplicate multicast
+// may not, because another copy is delivered.
 func (m *message) fallback() *hop {
 	h := m.fwd.fallback
 	if h == nil || m.in.fallback || !h.addr.reachable() || m.in.conn.r.isDuplicate(m, m.to) {
@@ -582,10 +581,10 @@ func (m *message) fallback() *hop {
 	return h
 }
 
-// sendOn makes copies of the message tell that they are for h.
+// redirectTo makes the annotations of the message's copies name h as their address.
 func (m *message) sendOn(h *hop) { m.onward, m.notes.to, m.notes.phase = true, h.to, h.phase }
 
-// compose fills in the parts of a copy of m for an out-link: as it came, or with another
+// composeCopy fills in the parts of a copy of m for an outgoing link: either the unchanged message, or the message with a rewritten
 // annotations section.
 func (r *Router) compose(m *message, out *outLink, o *op, b *batch) {
 	strip := out.conn.o.StripOut
@@ -597,7 +596,7 @@ func (r *Router) compose(m *message, out *outLink, o *op, b *batch) {
 	if m.in.auditName != nil {
 		m.notes.requester = m.in.auditName
 	}
-	if in := m.in; !strip && in.conn != nil && !in.anon && !m.onward && !m.sections.Present() { // the same for all of a client's link
+	if in := m.in; !strip && in.conn != nil && !in.anon && !m.onward && !m.sections.Present() { // identical for every such message of the link
 		if in.annotated == nil {
 			to, phase := m.sentTo()
 			in.annotated = m.notes.annotated(nil, to, phase, r.node)
@@ -619,7 +618,7 @@ func (r *Router) compose(m *message, out *outLink, o *op, b *batch) {
 	o.parts[0], o.parts[1], o.parts[2] = m.payload[:head], b.arena[start:len(b.arena):len(b.arena)], m.payload[tail:]
 }
 
-// sentTo is what x-opt-qd.to and x-opt-qd.phase of an outgoing copy say (RT F1, F2).
+// outgoingAddress returns the x-opt-qd.to and x-opt-qd.phase of an outgoing copy (RT F1, F2).
 func (m *message) sentTo() (to []byte, phase byte) {
 	if m.onward {
 		return m.notes.to, m.notes.phase
@@ -637,5 +636,5 @@ func (m *message) sentTo() (to []byte, phase byte) {
 	if a != nil && a.key.Class() == address.Mobile && m.in.conn.remote.Load().tenant != "" {
 		return []byte(a.key.Text()), phase // RT E43
 	}
-	return m.notes.to, phase // without it the message's own "to" says it
+	return m.notes.to, phase // if nil, the message's own "to" field applies
 }

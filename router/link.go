@@ -11,40 +11,40 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// link is what an in-link and an out-link have in common.
+// link is the part common to inLink and outLink.
 type link struct {
-	in  *inLink // the whole of it: one of these two
+	in  *inLink // the enclosing link: exactly one of in and out is set
 	out *outLink
 
 	id       uint64
 	conn     *Conn
 	sess     *session
 	l        *amqp.Link
-	near     *neighbour  // the router at the other end, if it is one
-	own      *Link       // set when the router attached it for an owner
+	near     *neighbour  // the router at the other end; nil for an endpoint
+	own      *Link       // set if the router attached the link on behalf of an owner
 	pair     *pair       // set on a routed link, before any credit
 	far      *brokerLink // set on a broker link, before any credit
 	source   string      // for log lines
-	attached uint32      // second
+	attached uint32      // on the router's clock, in seconds
 	priority uint32
 	kind     linkKind
 	fallback bool // of a fallback destination (RT F44, F45)
 
 	// Owned by the core.
 	binding   *queueBinding // of a client's link to a queue, or of a relayed broker link
-	adoptable bool          // a client's link, which moves to a queue that appears under its address
+	adoptable bool          // a client's link that moves to a queue if one is created at its address
 	waypoint  bool          // the router's own link to the waypoint of one of its queues
 	bound     bool
 	removed   bool
 
 	// Guarded by conn.mu.
-	direct  *directEnd     // set while its credit comes from the other end of broker links
+	direct  *directEnd     // set while the link's credit comes from the other end of broker links
 	host    queuelink.Host // of a routed link that leads to an embedded broker
-	closed  bool           // set by close
-	placed  bool           // it counts for what its peer may have
+	closed  bool           // set by markClosed
+	placed  bool           // counts towards the peer's link limits
 	blocked bool
 	up      bool
-	zeroAt  int64 // since when whoever sends has no credit, in nanoseconds; 0 = there is some
+	zeroAt  int64 // since when the sending end has had no credit, in nanoseconds; 0 = it has credit
 	counts  linkCounts
 }
 
@@ -53,60 +53,60 @@ type inLink struct {
 	link
 	capacity uint32
 	addr     atomic.Pointer[entry]   // nil = anonymous, set by the core before any credit
-	behind   atomic.Pointer[account] // where a message of it waited last, while memory was scarce
+	behind   atomic.Pointer[account] // the account that last queued a message of this link while memory was scarce
 	anon     bool
-	toQueues bool   // an anonymous link of a client, whose messages may be for queues
-	router   bool   // it brings what another router has for everybody: credit comes back on receipt (RT E46)
-	edge     *Conn  // its own, when there is an edge router at one end: nothing goes back there (RT F50)
-	beyond   *entry // takes what nobody at this edge router does (IR 6.5), nil elsewhere
-	control  bool   // its control link
-	template []byte // x-opt-qd.to of what comes in here: the target as attached
-	limit    int    // octets that a message may have
+	toQueues bool   // a client's anonymous link, whose messages may be addressed to queues
+	router   bool   // carries another router's traffic for many addresses; credit is returned on receipt (RT E46)
+	edge     *Conn  // conn if it is an edge connection, else nil; messages are never sent back on it (RT F50)
+	beyond   *entry // on an edge router, takes messages that have no local consumer (IR 6.5); nil elsewhere
+	control  bool   // another router's control link
+	template []byte // the target as attached; becomes x-opt-qd.to of incoming messages
+	limit    int    // in bytes
 	depth    amqp.Depth
-	rights   *Rights // that each message is held against, nil = none
+	rights   *Rights // checked for each message; nil = unrestricted
 
 	// Owned by the reader.
-	inRead     int   // deliveries of the read being processed that are not yet routed
-	balanced   int   // of these, for which one of several consumers has been chosen
+	inRead     int   // deliveries of this link in the read being routed
+	balanced   int   // how many of inRead have been balanced across several consumers so far
 	listed     bool  // in batch.links
-	contextAt  int32 // where the last message had its traceparent, 0 = nowhere
-	run        int   // how many more may go to runTo without a new choice (RT F26a)
+	contextAt  int32 // offset of the traceparent in the last message; 0 = it had none
+	run        int   // how many more deliveries may go to runTo without a new choice (RT F26a)
 	backlogRun bool  // the run adds to a backlog, so it needs no credit (RT F26c)
 	runTo      *outLink
 	runAddr    *entry
 	runTrack   *atomic.Int64
 	partial    *partial
 	auditName  []byte                     // see Conn.auditName
-	annotated  []byte                     // the annotations for other routers of what comes without any; nil until there is such a message
-	owed       uint32                     // credit not given back yet to a router
-	addresses  map[string]*entry          // by "to", of an anonymous link
-	routes     map[string]*anonymousRoute // likewise, for queues
-	directory  uint32                     // the version of the queue directory at which both were found
+	annotated  []byte                     // cached router annotations for messages that have none; nil until first needed
+	owed       uint32                     // credit not yet returned to a router
+	addresses  map[string]*entry          // cache of an anonymous link, keyed by "to"
+	routes     map[string]*anonymousRoute // cache of routes to queues, keyed by "to"
+	directory  uint32                     // the queue directory version for which both caches are valid
 
 	// Guarded by conn.mu.
-	first    *delivery // unsettled, the oldest
+	first    *delivery // list of unsettled deliveries, oldest first
 	last     *delivery
-	aged     *delivery // the last that is known to be old
-	old      int       // how many are
+	aged     *delivery // the newest delivery known to be old
+	old      int       // number of deliveries known to be old
 	pending  uint32    // credit held back until the address is reachable
-	advanced uint32    // credit that it has had already, of deliveries that have just ended
-	withheld bool      // in entry.waiting, or being taken out of there
-	poor     bool      // in memoryKeeper.poor: there is credit pending until there is room
+	advanced uint32    // credit already granted in advance for deliveries that have just been settled
+	withheld bool      // in addressEntry.waiting, or being removed from it
+	poor     bool      // on the memory keeper's list; pendingCredit is granted when memory allows
 
-	skipped   atomic.Uint32 // its delivery-count beyond counts.Deliveries: the initial one, aborted deliveries, drained credit
-	ahead     atomic.Int32  // unsettled deliveries whose credit it has had
-	settledTo atomic.Int64  // the id of a delivery that the router has settled lately, plus one; 0 = none yet
+	skipped   atomic.Uint32 // delivery-count minus counts.Deliveries: the initial count, aborted deliveries, drained credit
+	ahead     atomic.Int32  // unsettled deliveries whose credit was granted in advance
+	settledTo atomic.Int64  // the id of a delivery that the router settled recently, plus one; 0 = none yet
 
-	waits int // place in entry.waiting plus one, guarded by its mutex; 0 = not there
+	waits int // index in addressEntry.waiting plus one, guarded by that list's mutex; 0 = not listed
 }
 
-// outLink is a link on which we send.
+// outLink is a link on which the router sends.
 type outLink struct {
 	link
 	target string // for log lines
 
-	// The choice reads these of many links, so they stand together. load counts undelivered and
-	// unsettled deliveries; it is reserved when the link is chosen and given back once.
+	// Balancing reads these fields of many links, so they are adjacent. load counts undelivered and unsettled deliveries. It is
+	// incremented when the link is chosen and decremented exactly once for each delivery.
 	capacity int32
 	load     atomic.Int32
 	credit   atomic.Int32 // a copy of the link credit
@@ -116,27 +116,27 @@ type outLink struct {
 
 	// Guarded by conn.mu.
 	addr    *entry
-	first   *copyState // unsettled, the oldest
+	first   *copyState // list of unsettled copies, oldest first
 	last    *copyState
-	aged    *copyState // the last that is known to be old
-	old     int        // how many are, beside those in the queue
+	aged    *copyState // the newest copy known to be old
+	old     int        // number of sent copies known to be old; the queue counts its own
 	queue   queue
-	from    []uint64 // deliveries by the router where they entered the network; those of this one are the rest
+	from    []uint64 // delivery counts by index of the ingress router; the remainder entered here
 	drained bool     // the peer's latest drain has been answered
-	waiting bool     // in Conn.waiting
-	taken   bool     // a streaming link with a message that has not all come
-	idle    bool     // in neighbour.streams
+	waiting bool     // in lockedConn.blockedLinks
+	taken   bool     // a streaming link whose current message is still arriving
+	idle    bool     // in streamLinks.idle
 	stuck   bool     // counted in lane.stuck
-	beats   bool     // for an edge router's heartbeats
+	beats   bool     // carries an edge router's heartbeats
 
-	credited func(*core) // called when there is credit, where the core itself sends
+	credited func(*core) // called when credit arrives on a link on which the core itself sends
 
 	// Owned by the core.
-	place  int          // in the consumers of its address
-	wishes *amqp.Source // of an adoptable link, see wishesOf
+	place  int          // index among the consumers of its address
+	wishes *amqp.Source // the source that an adoptable link requested, kept for binding it to a queue
 }
 
-// linkKind is what a link to another router is for.
+// linkKind is the purpose of a link: to an endpoint, or one of the kinds of link between routers.
 type linkKind uint8
 
 // String is the link's type as management shows it (RT 6.1).
@@ -152,7 +152,7 @@ func (k linkKind) String() string {
 	return "inter-router"
 }
 
-// newLink makes the router's half of a link and enters it among those of the router.
+// newLink creates the router's half of a link and adds it to the link registry.
 func (r *Router) newLink(sess *session, l *amqp.Link, now int64) *link {
 	c := sess.conn
 	var made *link
@@ -174,7 +174,7 @@ func (r *Router) newLink(sess *session, l *amqp.Link, now int64) *link {
 	return made
 }
 
-// maxMessageSize is what our attach says of it (RT E16).
+// maxMessageSize returns the max-message-size for the router's attach, 0 for no limit (RT E16).
 func (l *link) maxMessageSize() uint64 {
 	if l.in == nil || l.in.limit == math.MaxInt {
 		return 0
@@ -182,7 +182,7 @@ func (l *link) maxMessageSize() uint64 {
 	return uint64(l.in.limit)
 }
 
-// name notes the addresses of a link's termini, for log lines.
+// recordTermini records the source and target addresses of a link for log lines. It takes the connection's lock.
 func (l *link) name(a *amqp.Attach) {
 	s := l.conn.lock()
 	s.name(l, a)
@@ -196,8 +196,8 @@ func (c *sender) name(l *link, a *amqp.Attach) {
 	}
 }
 
-// close takes a link out of service. What counts towards the limits of its peer is counted by place and
-// here, so that it cannot drift (SEC 6.2).
+// markClosed takes a link out of service. The count of the peer's links is decremented only here, so that it cannot drift (SEC
+// 6.2).
 func (c *sender) close(l *link) {
 	l.closed = true
 	if l.placed {
@@ -206,15 +206,15 @@ func (c *sender) close(l *link) {
 	}
 }
 
-// closeOut takes a link out of service: what is queued goes back released, what was sent and is
-// unsettled modified (RT 2.9, F54). One step under the lock, so that no copy can slip in after.
+// closeOut takes an outgoing link out of service. Queued deliveries are released, and sent but unsettled ones are settled as
+// modified (RT 2.9, F54). It is one step under the lock, so that no copy can be queued afterwards.
 func (c *sender) closeOut(out *outLink, b *batch) {
 	if out.closed {
 		return
 	}
 	c.close(&out.link)
 	out.credit.Store(0)
-	if out.direct != nil { // first, so that the queue does not offer it what goes back
+	if out.direct != nil { // first, so that the broker does not offer this link the released messages
 		c.offerCredit(out, b)
 	}
 	for it := range out.queue.all() {
@@ -254,7 +254,7 @@ func (c *sender) closeOut(out *outLink, b *batch) {
 		c.unstick(out)
 		delete(out.sess.commits, out)
 		c.unline(out, b)
-		b.touch(c.Conn) // for what waited behind it
+		b.touch(c.Conn) // lane entries may have been waiting behind this link
 	}
 	out.counts.Undelivered = 0
 	for out.first != nil {
@@ -263,7 +263,7 @@ func (c *sender) closeOut(out *outLink, b *batch) {
 		out.unload(st)
 		state := stateModifiedFailed
 		if st.terminal && st.alone() {
-			state = st.state // decided already, only not settled
+			state = st.state // the receiver sent an outcome but did not settle
 		} else if st.fromQueue() {
 			if state = c.abandonedOutcome(st); state == nil {
 				continue
@@ -273,8 +273,8 @@ func (c *sender) closeOut(out *outLink, b *batch) {
 	}
 }
 
-// closeIn takes an in-link out of service. What it sent stays with the receivers; a message
-// still arriving is aborted (RT F40, F56).
+// closeIn takes an incoming link out of service. Its complete messages stay with their receivers; a message that is still arriving
+// is aborted (RT F40, F56).
 func (e engine) closeIn(in *inLink) {
 	if in.closed {
 		return
@@ -293,7 +293,7 @@ func (e engine) closeIn(in *inLink) {
 	e.out.orphanAll(in, e.in.b)
 }
 
-// loseSession takes all links of a session out of service without a detach.
+// closeSessionLinks takes all links of a session out of service without a detach.
 func (e engine) loseSession(s *amqp.Session) {
 	sess, _ := s.Owner.(*session)
 	if sess == nil {
@@ -315,7 +315,7 @@ func (e engine) loseSession(s *amqp.Session) {
 	sess.begun.Reset()
 }
 
-// lossText begins the log line of a link that goes with its session or connection (RT S2).
+// linkLossText returns the start of the log line for a link that ends with its session or connection (RT S2).
 func (c *sender) lossText() string {
 	if c.dead {
 		return "Link closed due to connection loss"
@@ -337,7 +337,7 @@ func (e engine) LinkFailed(l *amqp.Link, err *amqp.Error) {
 	e.r.logf("ROUTER_CORE", Info, "[C%d] link %q detached: %v", e.o.ID, l.Name, err)
 }
 
-// RemoteDetach takes a link out of service at once; the core answers.
+// RemoteDetach takes a link out of service at once. The core sends the reply.
 func (e engine) RemoteDetach(l *amqp.Link, d *amqp.Detach) {
 	e.in.b.parted = e.in.b.parted || l.Session.Ordered
 	switch k := l.Owner.(type) {
@@ -352,7 +352,7 @@ func (e engine) RemoteDetach(l *amqp.Link, d *amqp.Detach) {
 	}
 }
 
-// unload takes one delivery off what is under way on the link, once for each.
+// releaseLoad subtracts one delivery from the link's load. It must be called exactly once for each delivery; st may be nil.
 func (out *outLink) unload(st *copyState) {
 	out.load.Add(-1)
 	if st != nil {
@@ -360,7 +360,7 @@ func (out *outLink) unload(st *copyState) {
 	}
 }
 
-// untrack takes a copy off the count of what is unsettled on its way to a router (RT F25).
+// releaseInFlight subtracts the copy from the count of unsettled deliveries towards a neighbour (RT F25).
 func (st *copyState) untrack() {
 	if st.track != nil {
 		st.track.Add(-1)
@@ -368,7 +368,7 @@ func (st *copyState) untrack() {
 	}
 }
 
-// countFrom counts a delivery that entered the network at another router.
+// countIngressRouter counts a delivery that entered the network at another router.
 func (out *outLink) countFrom(router int) {
 	if more := router + 1 - len(out.from); more > 0 {
 		out.from = append(out.from, make([]uint64, more)...)
@@ -376,7 +376,7 @@ func (out *outLink) countFrom(router int) {
 	out.from[router]++
 }
 
-// linkCounts is what a link counts.
+// linkCounts holds the statistics of a link.
 type linkCounts struct {
 	LinkCounts
 	rate settleRate
@@ -388,6 +388,7 @@ type settleRate struct {
 	buckets [6]uint32
 }
 
+// advance moves the window to now and clears the buckets that it passes.
 func (s *settleRate) advance(now uint32) {
 	for n := 0; s.second != now && n < len(s.buckets); n++ {
 		s.second++
@@ -417,7 +418,7 @@ func (s *settleRate) perSecond(now uint32) uint32 {
 	return sum / uint32(len(s.buckets)-1)
 }
 
-// count notes n deliveries that have come to an end.
+// countOutcome counts n deliveries that were settled with the outcome code.
 func (k *linkCounts) count(code uint64, n, now uint32) {
 	switch code {
 	case amqp.CodeAccepted:
@@ -433,7 +434,7 @@ func (k *linkCounts) count(code uint64, n, now uint32) {
 	}
 }
 
-// countSettled notes one finished delivery that came settled.
+// countPresettled counts one presettled delivery, as dropped unless wanted is set.
 func (k *linkCounts) countSettled(wanted bool, now uint32) {
 	k.Presettled++
 	if wanted {
@@ -443,7 +444,7 @@ func (k *linkCounts) countSettled(wanted bool, now uint32) {
 	}
 }
 
-// delay notes how many seconds a delivery took.
+// countDelay counts a delivery as delayed if it took more than 1 or 10 seconds.
 func (k *linkCounts) delay(waited uint32) {
 	if waited > 10 {
 		k.Delayed10Sec++
@@ -457,17 +458,16 @@ const (
 	linkControl
 	linkData
 	linkStream
-	linkDownlink // to an edge router, for what is sent to itself (IR 6.2)
+	linkDownlink // to an edge router, for messages addressed to that router (IR 6.2)
 )
 
-// links has the links that there are, and what those that are gone have counted, in parts: who wants to
-// see all of a hundred thousand holds up few of those who attach and detach meanwhile. The lock of a part
-// is taken within those of connections, never around them.
+// linkRegistry holds all live links and the total counts of those that have ended. It is sharded so that listing 100,000 links
+// blocks few concurrent attaches and detaches. A shard's lock may be taken while a connection is locked, never the reverse.
 type links [64]linkPart
 
 type linkPart struct {
 	mu   sync.Mutex
-	here []*link // by id
+	here []*link // sorted by id
 	gone RouterStats
 }
 
@@ -488,13 +488,13 @@ func (t *links) add(l *link) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	i := len(p.here)
-	for i > 0 && p.here[i-1].id > l.id { // who came at the same time was faster
+	for i > 0 && p.here[i-1].id > l.id { // a concurrent attach with a higher id got here first
 		i--
 	}
 	p.here = slices.Insert(p.here, i, l)
 }
 
-// drop forgets a link that came to nothing.
+// discard removes a link that never went into service.
 func (t *links) drop(l *link) {
 	p := t.part(l.id)
 	p.mu.Lock()
@@ -502,7 +502,7 @@ func (t *links) drop(l *link) {
 	p.remove(l)
 }
 
-// retire forgets a link that is gone and keeps its counts.
+// retire removes a link that has ended and adds its counts to the totals.
 func (t *links) retire(l *link, k *linkCounts) {
 	p := t.part(l.id)
 	p.mu.Lock()
@@ -511,7 +511,7 @@ func (t *links) retire(l *link, k *linkCounts) {
 	p.remove(l)
 }
 
-// all returns the links there are, in no order, and the counts of those that have been.
+// all returns the live links, unordered, and the total counts of the ended ones.
 func (t *links) all() (list []*link, gone RouterStats) {
 	for i := range t {
 		p := &t[i]
@@ -524,7 +524,7 @@ func (t *links) all() (list []*link, gone RouterStats) {
 	return list, gone
 }
 
-// those returns the links of these identities, as far as there are any.
+// lookup returns the links with these ids, skipping any that do not exist.
 func (t *links) those(ids []uint64) (list []*link) {
 	for _, id := range ids {
 		p := t.part(id)
@@ -537,7 +537,7 @@ func (t *links) those(ids []uint64) (list []*link) {
 	return list
 }
 
-// shrink makes the tables as large as what is in them.
+// shrink frees the unused capacity of the shards.
 func (t *links) shrink() {
 	for i := range t {
 		p := &t[i]

@@ -8,8 +8,8 @@ import (
 	"qdrouter/internal/bufpool"
 )
 
-// transmit sends a copy, or what of it may go, and queues the rest. On a routed link it keeps its turn in
-// the session.
+// transmit sends as much of a copy as flow control allows and queues the rest. On a routed link it preserves the order of the
+// session.
 func (c *sender) transmit(o *op, b *batch) {
 	if o.entered != 0 {
 		o.out.countFrom(int(o.entered))
@@ -31,7 +31,7 @@ func (c *sender) transmit(o *op, b *batch) {
 	if o.via != nil {
 		c.arrivedDirect(o.out, b)
 	}
-	if o.span != nil { // nothing of it waits
+	if o.span != nil { // the span was not passed on to a queue
 		o.span.letGo()
 	}
 }
@@ -39,7 +39,7 @@ func (c *sender) transmit(o *op, b *batch) {
 // transmitWhole is transmit for a complete message.
 func (c *sender) transmitWhole(o *op, b *batch) {
 	out := o.out
-	if out.closed || out.pair != nil && out.pair.ending != nil || c.dead {
+	if out.closed || (out.pair != nil && out.pair.ending != nil) || c.dead {
 		c.undeliverable(o.copy, o.in, o.settled, out, amqp.StateReleased, b)
 		return
 	}
@@ -51,7 +51,7 @@ func (c *sender) transmitWhole(o *op, b *batch) {
 		c.logMessage("Sent", out.l.Name, out.source, out.target, slices.Concat(o.parts[:]...), true)
 	}
 	if out.queue.n == 0 && out.l.Credit() > 0 && out.l.Fits(o.size()) && c.takes(out.sess) &&
-		(out.pair == nil || out.up && !c.mustCommitLater(out)) {
+		(out.pair == nil || (out.up && !c.mustCommitLater(out))) {
 		c.tags++
 		id := out.l.Send(&amqp.OutDelivery{
 			Tag: c.tags, RawTag: tag, Format: o.format, Settled: o.settled || out.settles, State: o.state,
@@ -95,8 +95,8 @@ func (c *sender) transmitWhole(o *op, b *batch) {
 	c.drain(out, b)
 }
 
-// sendThenHold sends a message of several frames straight from borrowed bytes, and copies only the part that has to
-// wait. The link's queue is empty.
+// sendThenEnqueue sends a message of several frames straight from borrowed bytes, and copies only the part that has to wait. The
+// link's queue must be empty.
 func (c *sender) sendThenHold(out *outLink, it item, b *batch) {
 	it.data = slices.Clip(it.data)
 	c.hold(out, it, b)
@@ -110,7 +110,7 @@ func (c *sender) sendThenHold(out *outLink, it item, b *batch) {
 	rest.kept = rest.size()
 }
 
-// fill copies the parts of a message into a pooled buffer of the item.
+// copyToPooled copies the parts of a message into a pooled buffer, which becomes it.data.
 func (it *item) fill(parts ...[]byte) {
 	size := 0
 	for _, p := range parts {
@@ -123,15 +123,14 @@ func (it *item) fill(parts ...[]byte) {
 	}
 }
 
-// size is the memory of an item that has not been sent from since it got its data.
+// size returns the memory that the entry uses. It is valid only until part of data has been sent.
 func (it *item) size() int { return cap(it.data) + len(it.tag) + itemOctets }
 
-// takes reports whether a transfer may go out in the session now: the peer's window is open, and there is
-// room in front of the socket.
+// canTransfer reports whether the session can send a transfer now: the peer's window is open and the output buffer has space.
 func (c *sender) takes(s *session) bool { return s.s.OutWindow() > 0 && len(c.eng.Out) < outputRoom }
 
-// sent accounts for a delivery that has completely left.
-func (c *sender) sent(out *outLink, st *copyState, settled bool, owes *inLink, at uint32, b *batch) {
+// finishSend accounts for a delivery whose last frame has been encoded.
+func (c *sender) sent(out *outLink, st *copyState, settled bool, creditTo *inLink, at uint32, b *batch) {
 	out.counts.Deliveries++
 	c.counts.LastDelivery = b.now
 	switch {
@@ -139,8 +138,8 @@ func (c *sender) sent(out *outLink, st *copyState, settled bool, owes *inLink, a
 		out.unload(st)
 		out.counts.countSettled(true, b.second)
 		out.counts.delay(b.second - at)
-		if owes != nil {
-			b.credit(owes, false)
+		if creditTo != nil {
+			b.credit(creditTo, false)
 		}
 	case st != nil && out.settles: // RT F75
 		out.unload(st)
@@ -152,12 +151,11 @@ func (c *sender) sent(out *outLink, st *copyState, settled bool, owes *inLink, a
 	}
 }
 
-// undeliverable gives a copy up that nothing of was sent: its link has gone (RT 2.9), or there is
-// no memory for it to wait in.
-func (c *sender) undeliverable(st *copyState, owes *inLink, settled bool, out *outLink, outcome amqp.Raw, b *batch) {
+// abandonCopy settles or drops a copy that cannot be sent, because its link has closed (RT 2.9) or there is no memory to queue it.
+func (c *sender) undeliverable(st *copyState, creditTo *inLink, settled bool, out *outLink, outcome amqp.Raw, b *batch) {
 	out.unload(st)
-	if owes != nil {
-		b.credit(owes, false)
+	if creditTo != nil {
+		b.credit(creditTo, false)
 	}
 	if settled {
 		out.counts.DroppedPresettled++
@@ -169,22 +167,23 @@ func (c *sender) undeliverable(st *copyState, owes *inLink, settled bool, out *o
 	}
 }
 
-// hold queues an item. Settled deliveries that wait keep their sender's credit, so that a
-// consumer that is merely behind slows its senders down; once the link has stalled they do not, and
-// overload drops the older ones (RT F93). So it does at once with those that hold nobody's credit:
-// further copies of a multicast, messages of this router, and those of others, which get their credit
-// back on receipt (RT E46).
+// enqueue appends a delivery to the link's queue.
+//
+// A queued presettled delivery holds its sender's credit, so a consumer that is merely behind applies backpressure. Once the link
+// has stalled, the credit is returned and overload drops the older deliveries (RT F93). Overload applies from the start to
+// deliveries that hold no credit: further copies of a multicast, this router's own messages, and those from other routers, which
+// regain their credit on receipt (RT E46).
 func (c *sender) hold(out *outLink, it item, b *batch) {
 	if c.spares(out) && it.waivable() {
 		it.waive(b)
 	}
 	if it.settled && out.pair == nil && out.direct == nil { // RT L30
-		most := int(out.capacity)
+		limit := int(out.capacity)
 		switch {
 		case it.owes != nil && it.owes.router:
 			it.owes = nil
 			if !out.stalled.Load() {
-				most = max(most, overloadRouters)
+				limit = max(limit, overloadRouters)
 			}
 		case it.owes != nil && out.stalled.Load():
 			b.credit(it.owes, false)
@@ -194,7 +193,7 @@ func (c *sender) hold(out *outLink, it item, b *batch) {
 			if !out.watched {
 				c.watch(out, b.now+stallAfter)
 			}
-		} else if c.overloaded(out, most) {
+		} else if c.overloaded(out, limit) {
 			c.dropOverload(out, b)
 		}
 	}
@@ -210,16 +209,16 @@ func (c *sender) hold(out *outLink, it item, b *batch) {
 	out.counts.Undelivered++
 }
 
-// itemOctets is about what an item and its delivery take besides the message.
+// queuedOverhead approximates the bytes that a queuedDelivery and its delivery use besides the message.
 const itemOctets = 256
 
-// charge notes that n octets more wait in the link's queue, or less.
+// chargeQueued adds n, which may be negative, to the bytes charged for the link's queue.
 func (c *sender) charge(out *outLink, n int) {
 	out.octets += n
 	c.account.keep(n)
 }
 
-// discharge notes that an item waits no more, whatever became of it.
+// releaseQueued frees the memory charge, buffer and span of a delivery that leaves the queue for any reason.
 func (c *sender) discharge(out *outLink, it *item) {
 	c.charge(out, -it.kept)
 	it.pooled.Release()
@@ -229,7 +228,7 @@ func (c *sender) discharge(out *outLink, it *item) {
 	}
 }
 
-// popQueue takes the item at the head out of a link's queue.
+// popQueue removes the delivery at the head of a link's queue.
 func (c *sender) popQueue(out *outLink) {
 	it := out.queue.at(0)
 	c.discharge(out, it)
@@ -242,7 +241,7 @@ func (c *sender) popQueue(out *outLink) {
 	c.rest(out)
 }
 
-// rest notes that a streaming link has become idle, if it has.
+// markIfIdle makes a streaming link available for reuse if it has nothing arriving, queued or unsettled.
 func (c *sender) rest(out *outLink) {
 	if out.kind != linkStream || out.taken || out.idle || out.closed || out.queue.n > 0 || out.counts.Unsettled > 0 {
 		return
@@ -252,7 +251,8 @@ func (c *sender) rest(out *outLink) {
 	l.idle = append(l.idle, out)
 }
 
-// dropOverload drops all queued settled deliveries but one that is half sent at the head.
+// dropOverload drops the queued presettled deliveries, except the one at the head. Multicast copies that were settled on the
+// consumer's behalf are dropped only once the link is abandoned.
 func (c *sender) dropOverload(out *outLink, b *batch) {
 	head := true
 	c.weed(out, b, func(it *item) bool {
@@ -263,8 +263,8 @@ func (c *sender) dropOverload(out *outLink, b *batch) {
 	out.swept = out.queue.len()
 }
 
-// weed takes out of a link's queue what unwanted says, of which nothing may have been sent, and returns
-// how many deliveries that were. Settled ones are dropped, others go back released.
+// removeQueuedIf removes the queued deliveries for which unwanted returns true, and returns their number. unwanted must not select
+// a delivery that has started. Presettled deliveries are dropped; the others are released.
 func (c *sender) weed(out *outLink, b *batch, unwanted func(*item) bool) (n int) {
 	old := out.queue
 	out.queue = queue{}
@@ -274,7 +274,7 @@ func (c *sender) weed(out *outLink, b *batch, unwanted func(*item) bool) (n int)
 			continue
 		}
 		if s := it.stream; s != nil {
-			s.dead = true // what still comes of it is dropped
+			s.dead = true // later chunks are dropped
 			c.drop(s, b)
 		}
 		n++
@@ -288,7 +288,8 @@ func (c *sender) weed(out *outLink, b *batch, unwanted func(*item) bool) (n int)
 	return n
 }
 
-// drain sends from the head of a link's queue what credit, session window and output allow.
+// sendQueued sends from the head of a link's queue as far as credit, session window and output space allow. It then answers a
+// pending drain, and registers the link as blocked if it has to wait for window or space.
 func (c *sender) drain(out *outLink, b *batch) {
 	if out.pair != nil && !out.up { // the far end is not attached yet (RT L7)
 		return
@@ -309,17 +310,17 @@ func (c *sender) drain(out *outLink, b *batch) {
 	open := c.takes(out.sess)
 	if open || out.sess.s.NextOutgoingID() != first {
 		out.heldUp, out.stands, out.forsaken = 0, false, false
-		if open && credit > 0 || out.sess.s.NextOutgoingID() != first {
+		if (open && credit > 0) || out.sess.s.NextOutgoingID() != first {
 			out.stalled.Store(false)
 		}
 	}
 	out.credit.Store(int32(min(credit, 1<<30)))
-	complete := out.pair == nil // no more can come for the credit that is left
+	complete := out.pair == nil // no further message can arrive to use the remaining credit
 	if out.direct != nil {
 		c.offerCredit(out, b)
 		complete = out.direct.exhausted()
 	}
-	if out.l.Drain && !out.drained && (out.queue.n == 0 || credit == 0 && !out.queue.at(0).started) && (complete || credit == 0) {
+	if out.l.Drain && !out.drained && (out.queue.n == 0 || (credit == 0 && !out.queue.at(0).started)) && (complete || credit == 0) {
 		c.drained(out, b.now)
 	}
 	if out.queue.n == 0 {
@@ -335,10 +336,10 @@ func (c *sender) drain(out *outLink, b *batch) {
 			if out.direct != nil && out.direct.consumer {
 				c.watch(out, b.now+stallAfter)
 			}
-			return // the peer's flow comes back to this
+			return // LinkFlow calls sendQueued again
 		}
 		if head.stream != nil && len(head.stream.chunks) == 0 && !head.stream.ended && !head.stream.aborted {
-			return // more of the message has to come
+			return // wait for more of the message
 		}
 		if out.pair == nil {
 			if out.heldUp == 0 {
@@ -359,7 +360,7 @@ func (c *sender) drain(out *outLink, b *batch) {
 	}
 }
 
-// unstick notes that the link does not wait for room in its session's lane, or does no more.
+// unblockLane records that the link no longer blocks its session's lane.
 func (c *sender) unstick(out *outLink) {
 	if out.stuck {
 		out.stuck = false
@@ -367,7 +368,7 @@ func (c *sender) unstick(out *outLink) {
 	}
 }
 
-// sendHead sends what may go of the item at the head of a queue and reports whether it is done.
+// sendHead sends as much as possible of the delivery at the head of a queue, and reports whether it is finished.
 func (c *sender) sendHead(out *outLink, it *item, b *batch) bool {
 	if it.stream != nil && it.stream.aborted {
 		c.abortItem(out, it, b)
@@ -404,7 +405,8 @@ func (c *sender) sendHead(out *outLink, it *item, b *batch) bool {
 	return true
 }
 
-// start begins the delivery of an item, if it has not begun. A frame of it must follow at once.
+// startDelivery fills in od and starts the delivery unless it has started already. If it returns true, the first frame must follow
+// at once.
 func (c *sender) start(out *outLink, it *item, od *amqp.OutDelivery, b *batch) (first bool) {
 	*od = amqp.OutDelivery{Format: it.format, Settled: it.settled || out.settles, State: it.state}
 	if it.started {
@@ -424,47 +426,46 @@ func (c *sender) start(out *outLink, it *item, od *amqp.OutDelivery, b *batch) (
 	return true
 }
 
-// item is one delivery in the queue of an out-link.
+// A queuedDelivery is one delivery in the queue of an outgoing link.
 type item struct {
-	copy    *copyState // nil when settled, or no longer of interest
+	copy    *copyState // nil if settled
 	state   amqp.Raw
-	data    []byte          // what is left to send of a complete message
-	pooled  *bufpool.Buffer // that data is in, or nil
-	tag     []byte          // to be sent; nil = a new one
+	data    []byte          // the unsent rest of a complete message
+	pooled  *bufpool.Buffer // holds data, or nil
+	tag     []byte          // nil = generate one
 	stream  *stream
-	span    *Span   // nil = the message has none
-	owes    *inLink // gets one credit when this leaves the queue
-	kept    int     // octets charged to the receiver's account
+	span    *Span   // nil if the message is not traced
+	owes    *inLink // regains one credit when this delivery leaves the queue
+	kept    int     // bytes charged to the receiver's account
 	format  uint32
 	at      uint32
-	settled bool // goes out settled
-	waived  bool // and did not come so
+	settled bool // is sent settled
+	waived  bool // arrived unsettled; the router settled it on the consumer's behalf (RT F36a)
 	started bool
-	listed  bool // in session.enlisted
-	old     bool // counted in queue.old
-	gap     bool // taken out of the queue; all else is zero
+	listed  bool // counted in session.enlisted
+	old     bool // counted in linkQueue.oldCount
+	gap     bool // removed from the queue; all other fields are zero
 }
 
-// queue is a FIFO of items in a ring. An item is found by its place, which its delivery and its stream
-// know, and can be taken out of the middle: there it leaves a gap, never at the head. Gaps are closed
-// when they are half of all.
+// linkQueue is a FIFO ring of deliveries. A deliveryCopy or stream finds its entry by position. Removing an entry from the middle
+// leaves a gap; the head is never a gap. The ring is compacted when more than half of it is gaps.
 type queue struct {
 	ring []item
 	head int
-	n    int // items and gaps
+	n    int // entries and gaps
 	gaps int
-	base uint32 // the place of the head
-	old  int    // items that are known to be old
-	aged int    // places from the head on that have been looked at for them
+	base uint32 // position of the head
+	old  int    // entries known to be old
+	aged int    // slots from the head that markOld has checked
 }
 
-// len returns how many items there are. n is 0 when that is.
+// len returns the number of entries. It is 0 exactly when n is 0.
 func (q *queue) len() int { return q.n - q.gaps }
 
-// at returns the i-th from the head, which may be a gap unless i is 0.
+// at returns the i-th slot from the head, which may be a gap unless i is 0.
 func (q *queue) at(i int) *item { return &q.ring[(q.head+i)&(len(q.ring)-1)] }
 
-// all returns the items from the head on. What is changed in them stays.
+// all iterates over the entries from the head. They may be modified in place.
 func (q *queue) all() iter.Seq[*item] {
 	return func(yield func(*item) bool) {
 		for i := range q.n {
@@ -475,7 +476,8 @@ func (q *queue) all() iter.Seq[*item] {
 	}
 }
 
-// age finds items that have become old, as that of a link does.
+// markOld marks the entries that arrived before the given second. It checks a bounded number, and reports whether it stopped at
+// that bound.
 func (q *queue) age(before uint32) (more bool) {
 	for range sweepAtOnce {
 		if q.aged == q.n {
@@ -502,7 +504,7 @@ func (q *queue) push(it item) {
 		q.ring, q.head = ring, 0
 	}
 	it.put(q.base + uint32(q.n))
-	if it.old { // from another ring, where it was behind others that are
+	if it.old { // moved from another ring, where all entries before it were old too
 		q.old++
 		q.aged = q.n + 1
 	}
@@ -510,7 +512,7 @@ func (q *queue) push(it item) {
 	q.n++
 }
 
-// put tells those who look for an item where it is.
+// setPosition stores the entry's position in the copy and the stream that refer to it.
 func (it *item) put(place uint32) {
 	if it.copy != nil && !it.started {
 		it.copy.id = amqp.Serial(place)
@@ -520,7 +522,7 @@ func (it *item) put(place uint32) {
 	}
 }
 
-// find returns what is at a place, nil when nothing is.
+// find returns the entry at a position, or nil.
 func (q *queue) find(place uint32) *item {
 	if i := place - q.base; i < uint32(q.n) {
 		if it := q.at(int(i)); !it.gap {
@@ -530,7 +532,7 @@ func (q *queue) find(place uint32) *item {
 	return nil
 }
 
-// pop takes the item at the head out.
+// pop removes the head entry and any gaps behind it.
 func (q *queue) pop() {
 	q.drop()
 	for q.n > 0 && q.at(0).gap {
@@ -543,6 +545,7 @@ func (q *queue) pop() {
 	q.close()
 }
 
+// advanceHead discards the slot at the head.
 func (q *queue) drop() {
 	if q.ring[q.head].old {
 		q.old--
@@ -554,7 +557,7 @@ func (q *queue) drop() {
 	q.n--
 }
 
-// remove takes out an item that is in the queue, wherever it is.
+// remove removes an entry from any position in the queue.
 func (q *queue) remove(it *item) {
 	if it == q.at(0) {
 		q.pop()
@@ -568,7 +571,7 @@ func (q *queue) remove(it *item) {
 	q.close()
 }
 
-// close closes the gaps if there are too many.
+// compact rebuilds the ring if it has too many gaps.
 func (q *queue) close() {
 	if q.gaps <= 32 || q.gaps <= q.n/2 {
 		return

@@ -8,54 +8,55 @@ import (
 	"qdrouter/internal/bufpool"
 )
 
-// partial is a delivery of several frames that has not all arrived.
+// A partialDelivery is an incoming delivery of several frames whose last frame has not arrived.
 type partial struct {
 	in      *inLink
 	id      amqp.Serial
 	settled bool
-	// settledAhead is set by a disposition of the sender before the last frame, which is acted
-	// on when the message is complete (RT F67).
+	// settledEarly is set if the sender settles with a disposition before the last frame. It takes effect when the message is
+	// complete (RT F67).
 	settledAhead bool
 
-	since   int64 // when the first frame came, on the router's clock
+	since   int64 // arrival of the first frame, on the router's clock
 	format  uint32
 	state   amqp.Raw
-	tag     []byte          // of a routed link, until it is passed on
-	buf     []byte          // until it is routed
-	pooled  *bufpool.Buffer // that buf is in, or nil
+	tag     []byte          // on a routed link, until it is forwarded
+	buf     []byte          // the payload so far, until the message is routed
+	pooled  *bufpool.Buffer // holds buf, or nil
 	d       *delivery
-	copies  []*stream // once it is forwarded as it arrives
-	discard bool      // nobody wants the rest
-	loss    loss      // of a discarded one
-	most    int       // octets it may have when it is kept until complete (RT F62), 0 = it is not
-	kept    int       // octets charged to the connection's account
-	walked  int       // octets of buf at which the sections were last looked for
-	size    int       // octets that have come
+	copies  []*stream // set once the message is streamed
+	discard bool      // the message has no destination; drop its remaining frames
+	loss    loss      // set with discard
+	most    int       // size limit if it must be complete before it is forwarded (RT F62); otherwise 0
+	kept    int       // bytes charged to the connection's account
+	walked  int       // length of buf at the last attempt to parse the sections
+	size    int       // bytes received so far
 
-	enlisted *transaction // that counts it as work
+	enlisted *transaction // the transaction that counts it as work
 }
 
-// message is what has come of it.
+// message returns the part received so far as a message.
 func (p *partial) message(in *inLink) message {
 	return message{in: in, id: p.id, settled: p.settled, format: p.format, state: p.state, payload: p.buf, tag: p.tag, since: p.since}
 }
 
-// begin has the first frame of a delivery that has more of them.
+// beginPartial registers a delivery whose first frame is not its last.
 func (in *inLink) begin(p *partial) {
 	in.partial = p
 	in.sess.begun.Put(p.id, p)
 }
 
-// whole has the last frame of that delivery.
+// endPartial unregisters the link's partial delivery after its last frame or an abort.
 func (in *inLink) whole() {
 	in.sess.begun.Take(in.partial.id)
 	in.partial = nil
 }
 
-// takePart takes in one frame of a delivery that has several.
+// handlePartialFrame handles one frame of a delivery that has several.
 func (c *reader) takePart(in *inLink, p *partial, t *amqp.Transfer, payload []byte) {
 	p.settled = p.settledAhead || t.Settled.V
-	if p.size += len(payload); p.size > longAt && !in.sess.wide {
+	p.size += len(payload)
+	if p.size > longAt && !in.sess.wide {
 		c.openWindow(in.sess)
 	}
 	switch {
@@ -77,8 +78,7 @@ func (c *reader) takePart(in *inLink, p *partial, t *amqp.Transfer, payload []by
 	}
 }
 
-// gather collects a message of several frames until it is complete or long enough to be
-// forwarded while it arrives (RT F59).
+// bufferFrame buffers the frames of a message until it is complete or long enough to be streamed (RT F59).
 func (c *reader) gather(in *inLink, p *partial, payload []byte, more bool) {
 	if !c.appendPart(in, p, payload, more) {
 		c.refusePart(in, p, c.partRefusal(in, p, len(payload)), more)
@@ -112,7 +112,7 @@ func (c *reader) gather(in *inLink, p *partial, payload []byte, more bool) {
 	m.part = true
 	ready := c.walk(m, false)
 	if ready && len(p.buf) < streamAt && !m.notes.stream {
-		return // a faulty one is refused when it is complete (FC U02)
+		return // an invalid message is refused once it is complete (FC U02)
 	}
 	switch {
 	case !ready && len(p.buf) < annotationMax:
@@ -120,22 +120,23 @@ func (c *reader) gather(in *inLink, p *partial, payload []byte, more bool) {
 	case !ready:
 		m.refusal = rejectLongHead
 	case !in.anon && p.buf[0] != 0:
-		m.refusal = nil // there are no sections; such a stream is none of a router's business
+		m.refusal = nil // the payload has no sections; the router streams it as it is
 	}
 	m.find()
-	if p.most = m.mostWhole(); p.most > 0 {
+	p.most = m.mostWhole()
+	if p.most > 0 {
 		return
 	}
 	if x := m.fwd.exchange; x != nil && !new(passage).readSubject(m) && len(p.buf) < annotationMax {
 		return
 	}
-	c.routeRead() // what came before on this link goes first
+	c.routeRead() // earlier messages of this link go first
 	c.begin(p, m)
 	c.b.run()
 	c.freePart(p)
 }
 
-// passBeginning passes a message of several frames on, as soon as its header is here (RT F59).
+// startRoutedStream starts to forward a message of several frames on a routed link, as soon as its header has arrived (RT F59).
 func (c *reader) passBeginning(in *inLink, p *partial, payload []byte, more bool) {
 	if p.buf != nil {
 		p.buf = append(p.buf, payload...)
@@ -151,10 +152,10 @@ func (c *reader) passBeginning(in *inLink, p *partial, payload []byte, more bool
 			p.buf, p.tag = append([]byte(nil), payload...), append([]byte{}, p.tag...)
 		}
 		return
-	case err != nil && (!more || payload[0] == 0): // else there are no sections, and it is none of a router's business
+	case err != nil && (!more || payload[0] == 0): // a payload with no sections is streamed as it is
 		refusal = rejectInvalidMessage
 	}
-	c.routeRead() // what came before on this link goes first
+	c.routeRead() // earlier messages of this link go first
 	m := p.message(in)
 	m.payload, m.owned, m.part, m.refusal = payload, p.buf != nil, more, refusal
 	m.find()
@@ -162,29 +163,29 @@ func (c *reader) passBeginning(in *inLink, p *partial, payload []byte, more bool
 	p.buf, p.tag = nil, nil
 }
 
-// partRefusal is the outcome of a message that has no space for n more bytes. If even an idle router would refuse it, the client
-// is told so, because sending it again cannot help.
+// noMemoryOutcome returns the outcome for a message that has no space for n more bytes. If even an idle router would refuse the
+// message, the outcome says so, because resending cannot help.
 func (c *reader) partRefusal(in *inLink, p *partial, n int) amqp.Raw {
-	outcome, size, most := memoryRefusal(in), len(p.buf)+n, c.r.budget.partsMax(p)
+	outcome, size, limit := memoryRefusal(in), len(p.buf)+n, c.r.budget.partsMax(p)
 	switch {
 	case p.most == 0 || !bytes.Equal(outcome, rejectNoMemory):
 	case size > p.most:
 		return tooLong(p.most)
-	case int64(size) > most:
+	case int64(size) > limit:
 		return amqp.AppendRejected(nil, &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded, Description: fmt.Sprintf(
-			"a message to this address is held until it is complete, and the router's messageMemory allows %d bytes for that", most)})
+			"a message to this address is held until it is complete, and the router's messageMemory allows %d bytes for that", limit)})
 	}
 	c.r.noRoom()
 	return outcome
 }
 
-// mostWhole is how many octets a message may have that must be complete before it goes on (RT F62), 0 for
-// those that need not be.
+// bufferedSizeLimit returns the size limit of a message that must be complete before it is forwarded (RT F62), or 0 if it may be
+// streamed.
 func (m *message) mostWhole() int {
 	switch f := m.fwd; {
 	case f.exchange != nil && f.exchange.whole():
 		return wholeMax
-	case m.in.control: // there are no streaming links for them
+	case m.in.control: // control messages have no streaming links
 		return controlMax
 	case len(f.subs) > 0:
 		return requestMax
@@ -197,17 +198,16 @@ func (m *message) mostWhole() int {
 var rejectLongHead = amqp.Raw(amqp.AppendRejected(nil, &amqp.Error{Condition: amqp.ErrCondDecodeError,
 	Description: fmt.Sprintf("invalid message format: the sections that the router must read exceed %d bytes", annotationMax)}))
 
-// tooLong is the outcome of a message that must be complete before it goes on and has more octets
-// than that.
-func tooLong(most int) amqp.Raw {
+// rejectTooLong returns the outcome for a message that exceeds its bufferedSizeLimit.
+func tooLong(limit int) amqp.Raw {
 	return amqp.AppendRejected(nil, &amqp.Error{
 		Condition:   amqp.ErrCondMessageSizeExceeded,
-		Description: fmt.Sprintf("Message size exceeded: at most %d octets are taken for this address", most)})
+		Description: fmt.Sprintf("Message size exceeded: this address accepts at most %d bytes", limit)})
 }
 
-// refusePart gives up on a message that is not complete and would take too much memory.
+// refusePartial refuses a message that would take too much memory, and discards its remaining frames.
 func (c *reader) refusePart(in *inLink, p *partial, outcome amqp.Raw, more bool) {
-	c.routeRead() // what came before on this link goes first
+	c.routeRead() // earlier messages of this link go first
 	m := p.message(in)
 	m.part, m.refusal = more, outcome
 	m.find()
@@ -215,7 +215,7 @@ func (c *reader) refusePart(in *inLink, p *partial, outcome amqp.Raw, more bool)
 	c.freePart(p)
 }
 
-// begin routes a message of several frames; m has what there is of it.
+// routePartial routes a message of several frames. m holds the part received so far.
 func (c *reader) begin(p *partial, m *message) {
 	b, in := c.b, m.in
 	if c.tracing != nil {
@@ -245,7 +245,7 @@ func (c *reader) begin(p *partial, m *message) {
 		}
 		return
 	}
-	if m.passed && m.d != nil { // the sender hears of it at the end
+	if m.passed && m.d != nil { // the sender gets the outcome after the last frame
 		c.lock()
 		m.d.arriving.decided, m.d.arriving.state = true, amqp.StateAccepted
 		c.unlock()
@@ -256,8 +256,8 @@ func (c *reader) begin(p *partial, m *message) {
 	c.send(m, legs, p)
 }
 
-// streamTo begins the stream of a message on one of its ways. To another router it gets a link of its
-// own, so that it holds up nobody (RT F60).
+// newStream creates the stream for one destination. A stream to another router gets a dedicated link, so that it blocks no other
+// message (RT F60).
 func (c *reader) streamTo(l *leg, p *partial) *stream {
 	if l.out.ownStreams(l.a) {
 		if own := l.out.conn.streamLink(l.out.near); own != nil {
@@ -269,7 +269,7 @@ func (c *reader) streamTo(l *leg, p *partial) *stream {
 	return s
 }
 
-// ownStreams reports whether a stream to address a gets a link of its own (IR 1.8).
+// needsStreamLink reports whether a stream to address a gets a dedicated link instead of out (IR 1.8).
 func (out *outLink) ownStreams(a *entry) bool {
 	offered := out.conn.remote.Load().streams
 	if out.near != nil {
@@ -278,7 +278,7 @@ func (out *outLink) ownStreams(a *entry) bool {
 	return offered && a != nil && out.conn.o.Role == RoleEdge
 }
 
-// continueStream passes one more frame on.
+// continueStream forwards one more frame to each copy.
 func (c *reader) continueStream(in *inLink, p *partial, t *amqp.Transfer, payload []byte) {
 	b := c.b
 	if t.Aborted {
@@ -309,13 +309,13 @@ func (c *reader) abortStream(p *partial) {
 	}
 }
 
-// forgetDelivery takes an aborted delivery off the books; its credit goes back.
+// forgetAborted unregisters an aborted delivery and returns its credit.
 func (c *reader) forgetDelivery(in *inLink, p *partial) {
 	if p.d == nil {
 		if p.copies == nil {
 			c.b.credit(in, false)
 		}
-		return // a settled stream's credit comes back from where it was queued
+		return // a presettled stream's credit is returned by the link that queued it
 	}
 	c.lock()
 	if in.sess.in.Get(p.id) == p.d {
@@ -325,7 +325,7 @@ func (c *reader) forgetDelivery(in *inLink, p *partial) {
 	c.b.credit(in, false)
 }
 
-// endArriving acts on what was decided while the message was still coming in (RT F57, F67).
+// applyDeferredSettlement acts on a settlement that occurred while the message was still arriving (RT F57, F67).
 func (c *reader) endArriving(p *partial) {
 	d := p.d
 	if d == nil {
@@ -338,7 +338,7 @@ func (c *reader) endArriving(p *partial) {
 	if senderEnd && d.in.sess.in.Get(d.id) == d {
 		d.in.leave(d, was.state)
 		s.credit(d.in, 1)
-		if p.settled { // a settled one after all
+		if p.settled { // a later frame made it presettled
 			d.in.counts.countSettled(true, c.b.second)
 		}
 	}
@@ -354,7 +354,7 @@ func (c *reader) endArriving(p *partial) {
 	}
 }
 
-// endDiscard gives the outcome of a message whose rest nobody wanted.
+// finishDiscard settles a discarded message after its last frame.
 func (c *reader) endDiscard(in *inLink, p *partial, aborted bool) {
 	if aborted {
 		c.forgetDelivery(in, p)

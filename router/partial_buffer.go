@@ -14,21 +14,21 @@ import (
 //   - a pooled buffer, for a message that starts with a large frame. Its capacity is charged to the sender's account.
 //   - an allocated buffer that grows by doubling, charged likewise.
 
-// gatherSize is the size of a pooled buffer: a message that becomes a stream, and the frame that makes it one.
+// pooledPartialSize is the size of a pooled buffer. It fits a message at the streaming threshold plus the frame that crosses it.
 const gatherSize = streamAt + 65536
 
-// spacious is up to how many bytes of incomplete messages a connection may hold and still take pooled buffers, which
-// are larger than their contents.
+// pooledPartialLimit is the size of incomplete messages up to which a connection still takes pooled buffers, which are larger than
+// their contents.
 const spacious = 1 << 20
 
-// An inPlace is the one message whose frames are being joined in the read buffer.
+// An inPlaceMessage is the one message whose frames are being joined in the read buffer.
 type inPlace struct {
 	in         *inLink // nil if there is none
 	start, end int     // of the message so far
 	frameEnd   int     // of its last frame, as it arrived
 }
 
-// A gathered is the pooled buffer of a complete message, which is in use until the batch has run.
+// A retainedBuffer is the pooled buffer of a complete message, which is in use until the batch has run.
 type gathered struct {
 	buffer *bufpool.Buffer
 	kept   int
@@ -84,8 +84,8 @@ func (c *reader) leaveReadBuffer() {
 	}
 }
 
-// makeRoom moves a message to a buffer with room for n bytes more, if there is the memory. The room at least doubles:
-// append grows a long slice by a quarter.
+// growBuffer moves a message to a buffer with space for n more bytes, and reports false if there is no memory. It doubles the
+// capacity, within the message's limits, because append grows a long slice by only a quarter.
 func (c *reader) makeRoom(in *inLink, p *partial, n int, more bool) bool {
 	need := len(p.buf) + n
 	first := p.buf == nil || c.joining.in == in
@@ -115,9 +115,8 @@ func (c *reader) makeRoom(in *inLink, p *partial, n int, more bool) bool {
 	return true
 }
 
-// appendPieces is append in pieces. Copying megabytes of memory that was never touched takes tens
-// of milliseconds, in which a goroutine cannot be stopped; the collector waits for it, and with it
-// the processor that should look after the other connections.
+// appendPieces is append in 64 KiB steps. Copying megabytes into untouched memory takes tens of milliseconds, during which the
+// goroutine cannot be preempted. The garbage collector would wait for it, and so would the other connections.
 func appendPieces(b, p []byte) []byte {
 	for len(p) > 0 {
 		n := min(len(p), 64<<10)
@@ -127,7 +126,7 @@ func appendPieces(b, p []byte) []byte {
 	return b
 }
 
-// keepPart charges the peer with the buffer that a part of a message is in.
+// chargeBuffer updates the peer's charge to the current capacity of p's buffer.
 func (c *reader) keepPart(p *partial) {
 	c.chargeParts(cap(p.buf) - p.kept)
 	p.kept = cap(p.buf)
@@ -138,12 +137,12 @@ func (c *reader) chargeParts(n int) {
 	c.account.keep(n)
 }
 
-// takesPart reports whether n bytes more of incomplete messages may be kept.
+// canChargePartial reports whether the connection may hold n more bytes of incomplete messages.
 func (c *reader) takesPart(p *partial, n int) bool {
 	return c.account.takes(n) && int64(c.parts+n) <= c.r.budget.partsMax(p)
 }
 
-// freePart gives up the buffer that a part of a message is in.
+// freePartial frees p's buffer and its charge.
 func (c *reader) freePart(p *partial) {
 	c.dropBuffer(p)
 	c.keepPart(p)
@@ -157,8 +156,8 @@ func (c *reader) dropBuffer(p *partial) {
 	p.buf, p.pooled = nil, nil
 }
 
-// handOver gives a complete message's bytes to m, and reuses p. Unless m owns the bytes, they stay valid only until
-// releaseGathered or the end of the read.
+// moveToMessage transfers a complete message's bytes to m, and keeps p for reuse. Unless m owns the bytes, they stay valid only
+// until releaseRetained or the end of the read.
 func (c *reader) handOver(p *partial, m *message) {
 	*m = p.message(p.in)
 	switch {
@@ -174,7 +173,7 @@ func (c *reader) handOver(p *partial, m *message) {
 	c.sparePartial = p
 }
 
-// releaseGathered frees the buffers of complete messages. They must have been routed, and the batch run.
+// releaseRetained frees the buffers of complete messages. They must have been routed, and the batch run.
 func (c *reader) releaseGathered() {
 	for _, g := range c.b.gathered {
 		c.chargeParts(-g.kept)
@@ -187,7 +186,8 @@ func (c *reader) releaseGathered() {
 // newPartial returns an empty partial.
 func (c *reader) newPartial() *partial {
 	p := c.sparePartial
-	if c.sparePartial = nil; p == nil {
+	c.sparePartial = nil
+	if p == nil {
 		p = new(partial)
 	}
 	return p

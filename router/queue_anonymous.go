@@ -17,10 +17,10 @@ type anonymousRoute struct {
 	target *entry
 	used   atomic.Uint32 // the reader's round in which it last chose the route
 	closed atomic.Bool
-	swept  uint32 // used, as the last sweep found it; owned by the core
+	swept  uint32 // used plus one, as of the last sweep; owned by the core
 }
 
-// anonymousBindings are those of one connection. The core owns them.
+// anonymousBindings holds the queue bindings of one connection's anonymous senders. The core owns it.
 type anonymousBindings struct {
 	byLink map[*link]map[string]*queueBinding
 	count  int
@@ -28,13 +28,13 @@ type anonymousBindings struct {
 }
 
 const (
-	// anonymousIdle is how long a binding stays without messages, at least.
+	// anonymousIdle is the minimum time for which an unused binding is kept.
 	anonymousIdle = 5 * time.Second
-	// maxAnonymous is how many bindings a connection has before idle ones end early.
+	// maxAnonymous is the number of bindings of a connection at which idle ones are closed early.
 	maxAnonymous = 1024
 )
 
-// cachedRoute returns the route that an anonymous link has for an address as written, or nil.
+// cachedRoute returns the cached route of an anonymous link for an address as the client wrote it, or nil.
 func (c *reader) cachedRoute(in *inLink, to []byte) *anonymousRoute {
 	if version := c.r.core.queues.version.Load(); version != in.directory {
 		in.directory, in.addresses, in.routes = version, nil, nil
@@ -65,7 +65,8 @@ func (c *reader) findRoute(in *inLink, to []byte, key address.Key) (route *anony
 	return route
 }
 
-// bindAnonymous returns the route of an anonymous link to a queue. The link's reader waits for it, in the given round.
+// bindAnonymous returns the route of an anonymous link to a queue, and creates its binding if necessary. round is the current round
+// of the link's reader, which waits for the result.
 func (r *core) bindAnonymous(l *link, name string, round uint32) *anonymousRoute {
 	if q := r.queues.lookup(name); q == nil || q.shared() || l.removed {
 		return nil
@@ -93,7 +94,8 @@ func (r *core) bindAnonymous(l *link, name string, round uint32) *anonymousRoute
 
 func (s *anonymousBindings) remove(b *queueBinding) {
 	drop(s.byLink, b.near, b.name)
-	if s.count--; s.count == 0 && s.sweep != nil {
+	s.count--
+	if s.count == 0 && s.sweep != nil {
 		s.sweep.Stop()
 		s.sweep = nil
 	}
@@ -108,7 +110,7 @@ func (s *anonymousBindings) sweepLater(r *core) {
 		s.closeIdle(func(route *anonymousRoute) bool { return route.used.Load()+1 == route.swept })
 		for _, bindings := range s.byLink {
 			for _, b := range bindings {
-				b.anonymous.swept = b.anonymous.used.Load() + 1 // never 0, as before the first sweep
+				b.anonymous.swept = b.anonymous.used.Load() + 1 // never 0, the value before the first sweep
 			}
 		}
 		s.sweepLater(r)
@@ -123,8 +125,8 @@ func (s *anonymousBindings) closeIdle(unused func(*anonymousRoute) bool) {
 	}
 }
 
-// closeIfIdle closes an unused binding with nothing in flight, so that a later one cannot overtake its messages. The
-// reader marks a route as used before it reads closed, and this sets closed before it looks at the mark. So a reader
+// closeIfIdle closes a binding that is unused and has nothing in flight, so that a later binding cannot overtake its messages. The
+// reader marks a route as used before it reads closed, and closeIfIdle sets closed before it reads the mark. A reader therefore
 // never holds a route that closes.
 func (b *queueBinding) closeIfIdle(unused func(*anonymousRoute) bool) {
 	route := b.anonymous

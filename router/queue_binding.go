@@ -11,25 +11,25 @@ import (
 )
 
 // A queueBinding connects a client's link to a queue (QUEUE 3). It keeps one broker link for each shard that is online, and
-// outlives them: the client's link stays attached through failovers and restarts. When the queue is deleted or shares
-// its name with something external, the binding moves the link to the waypoint, and later back.
+// outlives them: the client's link stays attached through failovers and restarts. When the queue is deleted or shares its name with
+// an external destination, the binding moves the link to the waypoint, and later back.
 //
-// A relay is a binding at a router on the way. It has one broker link and ends with it.
+// A relay is a binding at an intermediate router. It has one broker link and ends with it.
 //
 // The core owns bindings.
 type queueBinding struct {
 	r     *core
-	near  *link
+	near  *link  // the client's link; for a relay, the link from the previous router
 	name  string // of the queue
 	entry *entry // held for the statistics of the address; nil for a relay of a control link
 
-	asked  *amqp.Attach // until it is answered
-	wishes *amqp.Source // of a consumer: filter, distribution mode and default outcome; may be nil
+	asked  *amqp.Attach // nil once it has been answered
+	wishes *amqp.Source // a consumer's filter, distribution mode and default outcome; may be nil
 
 	links    []*brokerLink
 	retry    *Timer
-	pause    time.Duration // before the last retry
-	template bool          // a template has served the name
+	pause    time.Duration // the most recent retry delay
+	template bool          // a queue template has served the name
 	waypoint bool          // the link is bound to the address table
 	closed   bool
 
@@ -37,24 +37,24 @@ type queueBinding struct {
 	anonymous *anonymousRoute // set for one address of an anonymous sender
 }
 
-// The pauses between attempts to attach a broker link.
+// The range of the exponential backoff between attempts to attach a broker link.
 const (
 	firstRetry = 20 * time.Millisecond
 	lastRetry  = 2 * time.Second
 )
 
-// servesClients reports whether the peer of a connection is a client as far as queues and transactions go.
+// servesClients reports whether queues and transactions treat the peer as a client: it is neither a router nor an embedded broker.
 func (c *Conn) servesClients() bool { return !c.o.Role.OfRouters() && c.o.Broker == "" }
 
-// isQueueClient reports whether a link belongs at the queue if its address has one. A client that asks for a phase or
-// for the fallback plays the part of a broker itself.
+// isQueueClient reports whether a link is bound to the queue at its address, if there is one. A client that asks for a phase or for
+// the fallback acts as a broker itself, and is not.
 func isQueueClient(l *link, a *amqp.Attach) bool {
 	t := terminusOf(a)
 	_, phased := waypointPhase(t.capabilities, l.out != nil)
 	return l.conn.servesClients() && t.address != "" && !t.dynamic && !phased && !l.fallback
 }
 
-// wishesOf returns the parts of a source that a queue would apply, or nil when it has none of them.
+// queueSourceOptions returns the fields of a source that a queue applies, or nil if none is set.
 func wishesOf(s *amqp.Source) *amqp.Source {
 	if s.Filter.IsNull() && s.DistributionMode != "copy" && s.DefaultOutcome.IsNull() {
 		return nil
@@ -68,7 +68,7 @@ func (r *core) newBinding(near *link, name string) *queueBinding {
 	return b
 }
 
-// bindToQueue serves an attach to an address that the directory has.
+// bindToQueue handles an attach to an address that is in the queue directory.
 func (r *core) bindToQueue(l *link, a *amqp.Attach, name string) {
 	b := r.newBinding(l, name)
 	l.binding, b.asked = b, a.Clone()
@@ -85,7 +85,7 @@ func (r *core) bindToQueue(l *link, a *amqp.Attach, name string) {
 	b.review()
 }
 
-// adopt binds the links that attached to a name before it was known as a queue, and returns how many.
+// adoptLinks binds the links that attached to a name before it was known as a queue, and returns their number.
 func (d *directory) adopt(name string) (count int) {
 	if d.lookup(name) == nil {
 		return 0
@@ -123,7 +123,7 @@ func (d *directory) adopt(name string) (count int) {
 
 func (b *queueBinding) sends() bool { return b.near.in != nil }
 
-// selective reports whether the link browses or has a selector. The waypoint cannot serve it.
+// isSelective reports whether the link browses or has a selector, which the waypoint does not support.
 func (b *queueBinding) selective() bool {
 	if b.wishes == nil {
 		return false
@@ -132,7 +132,7 @@ func (b *queueBinding) selective() bool {
 	return selector != "" || b.wishes.DistributionMode == "copy"
 }
 
-// review brings the binding in line with the directory.
+// reconcile updates the binding to match the directory: it uses broker links or the waypoint, or fails the link.
 func (b *queueBinding) review() {
 	d := &b.r.queues
 	if b.closed {
@@ -166,7 +166,7 @@ func (b *queueBinding) review() {
 	}
 }
 
-// holdEntry returns the entry of the queue's address that has the statistics of the link, and keeps it in the table.
+// holdEntry returns the address entry that has the link's statistics, and pins it in the table until releaseEntry.
 func (b *queueBinding) holdEntry() *entry {
 	phase, egress := b.r.phases(b.name)
 	if !b.sends() && !b.template {
@@ -217,10 +217,10 @@ func (b *queueBinding) useBrokerLinks(hosts []queuelink.Host) {
 	}
 }
 
-// leaveWaypoint takes the link off the address table, so that its credit comes from broker links.
+// leaveWaypoint removes the link from the address table, so that its credit comes from broker links.
 func (b *queueBinding) leaveWaypoint() {
 	r, l := b.r, b.near
-	var a *entry // that management shows for the link
+	var a *entry // the address that management shows for the link
 	if b.name != "" {
 		if held := b.holdEntry(); b.relay == "" {
 			a = held
@@ -254,7 +254,8 @@ func (b *queueBinding) leaveWaypoint() {
 	if !l.bound {
 		return
 	}
-	if l.bound = false; l.in != nil {
+	l.bound = false
+	if l.in != nil {
 		r.removeIn(was, l.in)
 	} else {
 		r.removeOut(was, l.out)
@@ -273,7 +274,8 @@ func (b *queueBinding) useWaypoint() {
 	if l.bound { // it was adopted, and may be at the wrong phase
 		b.leaveWaypoint()
 	}
-	if b.answer(nil); b.closed {
+	b.answer(nil)
+	if b.closed {
 		return
 	}
 	a := b.holdEntry()
@@ -296,7 +298,7 @@ func (b *queueBinding) useWaypoint() {
 	r.touch(l.conn)
 }
 
-// leaveDirect ends the state that a client's link has while it uses broker links.
+// clearDirect removes the state that a client's link has while it uses broker links.
 func (c *sender) leaveDirect(l *link) {
 	if d := l.direct; d != nil && d.consumer && d.entry != nil {
 		d.entry.directConsumers.Add(-1)
@@ -304,7 +306,7 @@ func (c *sender) leaveDirect(l *link) {
 	l.direct = nil
 }
 
-// farAttach returns the attach of a broker link.
+// brokerAttach returns the attach frame for a broker link to host.
 func (b *queueBinding) farAttach(host queuelink.Host) *amqp.Attach {
 	where := amqp.Some(queuelink.Address{Host: host, Queue: b.name}.String())
 	user := queuelink.UserProperties(b.near.conn.quotaUser())
@@ -323,7 +325,8 @@ func (b *queueBinding) farAttach(host queuelink.Host) *amqp.Attach {
 	return &amqp.Attach{Role: amqp.RoleReceiver, Source: source, Target: &amqp.Target{}, Properties: user}
 }
 
-// answer answers the attach, unless that is done. A relay passes on far, the answer that it has received.
+// replyToAttach replies to the pending attach, if there is one. A relay passes on the termini of far, the reply that it has
+// received.
 func (b *queueBinding) answer(far *amqp.Attach) {
 	a, l, r := b.asked, b.near, b.r
 	if a == nil {
@@ -337,14 +340,14 @@ func (b *queueBinding) answer(far *amqp.Attach) {
 		reply.Target = queuelink.TargetInForce(a.Target)
 	default:
 		reply.Source = queuelink.SourceInForce(a.Source)
-		reply.RcvSettleMode.V = a.RcvSettleMode.Or(amqp.RcvSettleModeFirst) // the queue settles what the receiver has decided
+		reply.RcvSettleMode.V = a.RcvSettleMode.Or(amqp.RcvSettleModeFirst) // the queue settles once the receiver has sent its outcome
 		reply.SndSettleMode.V = a.SndSettleMode.Or(amqp.SndSettleModeMixed)
 	}
 	reply.MaxMessageSize.V = l.maxMessageSize()
 	fits := true
 	r.locked(l.conn, func(s *sender, work *batch) {
 		if s.dead || l.l.Session.Ended() || l.closed {
-			return // the event that says so follows
+			return // the event for the link's end follows
 		}
 		if fits = l.l.TakesAnswer(reply); !fits {
 			return
@@ -386,7 +389,7 @@ func (b *queueBinding) linkFailed(err *amqp.Error) {
 	}
 }
 
-// outlasts reports whether the client's link stays attached when a broker link ends with err.
+// survives reports whether the client's link stays attached when a broker link ends with err.
 func (b *queueBinding) outlasts(err *amqp.Error) bool {
 	switch err.Condition {
 	case amqp.ErrCondResourceDeleted:
@@ -421,7 +424,7 @@ func (b *queueBinding) fail(err *amqp.Error) {
 	r.unbind(l, "Link detached", nil)
 }
 
-// close ends the binding. Its client's link has ended, or an anonymous sender has no more use for it.
+// close ends the binding, after the client's link has ended or an anonymous sender has stopped using it.
 func (b *queueBinding) close() {
 	if b.closed {
 		return
@@ -440,7 +443,8 @@ func (b *queueBinding) close() {
 		l.conn.anonymous.remove(b)
 	} else {
 		r.locked(l.conn, func(s *sender, _ *batch) {
-			if s.leaveDirect(l); b.asked != nil && !s.dead && !l.l.Session.Ended() { // our detach must follow an attach
+			s.leaveDirect(l)
+			if b.asked != nil && !s.dead && !l.l.Session.Ended() { // our detach must follow an attach
 				r.refuse(s, l, b.asked, nil)
 			}
 		})
@@ -448,7 +452,7 @@ func (b *queueBinding) close() {
 	b.releaseEntry()
 }
 
-// locked runs f with a connection locked, and then what f has added to the batch.
+// withConnLocked calls f with a connection locked, then runs the work that f added to the batch.
 func (r *core) locked(c *Conn, f func(*sender, *batch)) {
 	b := r.newBatch()
 	s := c.lock()
@@ -460,7 +464,7 @@ func (r *core) locked(c *Conn, f func(*sender, *batch)) {
 	b.done()
 }
 
-// relayToBroker passes a broker link on that another router has attached.
+// relayToBroker extends a broker link that another router has attached by one hop towards its broker.
 func (r *core) relayToBroker(l *link, a *amqp.Attach, to queuelink.Address) {
 	b := r.newBinding(l, to.Queue)
 	l.binding, b.relay, b.asked = b, to.Host, a.Clone()

@@ -21,10 +21,10 @@ type brokerLink struct {
 	in    *inLink
 	out   *outLink
 
-	// Both ends count deliveries from zero. offer is the count up to which out has credit, with offerDrain.
+	// Both ends count deliveries from zero. offer holds the count up to which out has credit, and the offerDrain flag.
 	offer   atomic.Uint64
-	arrived uint32 // guarded by out's connection
-	routed  uint32 // guarded by in's connection
+	arrived uint32 // deliveries that have reached out; guarded by out's connection
+	routed  uint32 // deliveries that in has routed here; guarded by in's connection
 
 	// Owned by the core.
 	binding *queueBinding
@@ -65,7 +65,7 @@ func (b *queueBinding) attachBrokerLink(host queuelink.Host, a *amqp.Attach) {
 	b.updateNear()
 }
 
-// attachToBroker attaches a link of the router's own in a session that belongs to the client's session near.
+// attachToBroker attaches a router-owned link, in the session that is dedicated to the client's session near.
 func (r *core) attachToBroker(to *Conn, near *session, a *amqp.Attach, owner LinkOwner) (*Link, *amqp.Error) {
 	a.Name = brokerLinkPrefix + RandomName()
 	var chosen *session
@@ -85,9 +85,9 @@ func (r *core) attachToBroker(to *Conn, near *session, a *amqp.Attach, owner Lin
 	return nil, errNoRoute
 }
 
-// brokerSession returns the session for one more broker link of a client's session. Each client session gets its own,
-// so that a client which stops reading a large message blocks no other. Half of the channels are left to the peer;
-// beyond that, clients share a session.
+// brokerSession returns the session for one more broker link of a client's session. Each client session gets its own, so that a
+// client which stops reading a large message blocks no other. Half of the channels are left to the peer; beyond that, clients share
+// a session.
 func (c *sender) brokerSession(near *session) (*session, error) {
 	s := c.brokerSessions[near]
 	if s == nil || s.s.Ended() || !s.s.Room() {
@@ -107,25 +107,27 @@ func (c *sender) brokerSession(near *session) (*session, error) {
 	return s, nil
 }
 
-// releaseSession ends a session of brokerSession with its last link.
+// releaseSession undoes brokerSession, and ends a dedicated session after its last link.
 func (r *core) releaseSession(sess *session) {
 	r.locked(sess.conn, func(s *sender, _ *batch) {
 		if sess.client == nil {
 			return
 		}
-		if sess.brokerLinks--; sess.brokerLinks > 0 {
+		sess.brokerLinks--
+		if sess.brokerLinks > 0 {
 			return
 		}
 		if s.brokerSessions[sess.client] == sess {
 			delete(s.brokerSessions, sess.client)
 		}
-		if sess.client = nil; !s.dead && !sess.s.Ended() {
+		sess.client = nil
+		if !s.dead && !sess.s.Ended() {
 			sess.s.End(nil)
 		}
 	})
 }
 
-// updateNear tells the client's link which broker links it has.
+// publishLinks gives the data plane the binding's current list of usable broker links.
 func (b *queueBinding) updateNear() {
 	var usable []*brokerLink
 	for _, x := range b.links {
@@ -168,7 +170,7 @@ func (x *brokerLink) Detached(_ bool, err *amqp.Error) { x.abandon(cmp.Or(err, e
 // Lost implements LinkOwner.
 func (x *brokerLink) Lost(bool) { x.abandon(errLinkLost) }
 
-// abandon ends the link at once, whatever is in flight on it.
+// abandon ends the link at once, even if deliveries are in flight.
 func (x *brokerLink) abandon(err *amqp.Error) {
 	b, retired := x.binding, x.retired
 	x.failure = err
@@ -180,7 +182,7 @@ func (x *brokerLink) abandon(err *amqp.Error) {
 	b.r.resumeCommits(b.near.conn)
 }
 
-// takeOut stops new deliveries on the link.
+// stopNewDeliveries marks the link as retired and removes it from its binding.
 func (x *brokerLink) takeOut() {
 	if x.retired {
 		return
@@ -194,7 +196,7 @@ func (x *brokerLink) takeOut() {
 	}
 }
 
-// retire detaches the link once what is in flight has arrived and, if the client is still there, is settled.
+// retire detaches the link once its in-flight deliveries have arrived and, if the client is still attached, are settled.
 func (x *brokerLink) retire() {
 	x.takeOut()
 	x.detachWhenIdle(time.Millisecond)
@@ -210,6 +212,7 @@ func (x *brokerLink) detachWhenIdle(pause time.Duration) {
 	}
 }
 
+// idle reports whether the link can be detached without losing a delivery or an outcome.
 func (x *brokerLink) idle() bool {
 	clientGone := x.binding.near.removed
 	if clientGone && !x.binding.sends() {
@@ -226,8 +229,8 @@ func (x *brokerLink) idle() bool {
 	return x.arrived == routed && x.out.queue.n == 0 && (clientGone || x.out.first == nil)
 }
 
-// detach sends our detach. It has no error: the deliveries that a client has seen have their outcomes already, and the
-// broker must not count the others as failed.
+// detach sends the router's detach. It carries no error: the deliveries that a client has seen already have their outcomes, and the
+// broker must not count the unseen ones as failed.
 func (x *brokerLink) detach() {
 	if x.ended {
 		return

@@ -12,8 +12,8 @@ import (
 	"qdrouter/router/linkstate"
 )
 
-// The queue directory lists the embedded brokers of the network with their queues and templates (QUEUE 2). Interior
-// routers flood its records as mobile addresses, and copy them to and from their edge routers (queue_edge.go).
+// A queueDirectory lists the embedded brokers of the network with their queues and templates (QUEUE 2). Interior routers flood its
+// records as mobile addresses, and copy them to and from their edge routers (queue_edge.go).
 //
 // The core owns the directory. Readers only ask whether a name is in it, for anonymous senders.
 type directory struct {
@@ -30,7 +30,7 @@ type directory struct {
 	controls map[*controlLink]struct{}
 	stale    map[queuelink.Host]*Timer // hosts with stale records, and when these are purged
 
-	// Work that the next review does.
+	// Pending work for the next call of reconcile.
 	changed    map[string]struct{}
 	changedAll bool
 	reviewDue  bool
@@ -41,16 +41,16 @@ type queueInfo struct {
 	records  []queuelink.Record
 	template bool
 	suspect  *Timer // runs while an unexplained destination of the name waits to count as external
-	suspects bool   // that timer has run out
+	suspects bool   // externalTimer has expired
 }
 
-// A recordState says why the directory has a record.
+// A recordState holds the origins from which the directory has a record.
 type recordState struct {
 	origins    []origin
 	advertised bool // to the other interior routers
 }
 
-// An origin is one source of a record.
+// A recordOrigin is one source of a record.
 type origin struct {
 	kind originKind
 	node *node
@@ -61,7 +61,7 @@ type originKind uint8
 
 const (
 	originLocal    originKind = iota
-	originInferred            // concluded from what other routers advertise; they draw the same conclusion
+	originInferred            // inferred from other routers' advertisements; those routers infer the same
 	originNode
 	originEdge
 	originUplink
@@ -71,7 +71,7 @@ const (
 )
 
 const (
-	// staleGrace is how long a host that is online again has to advertise its queues again.
+	// staleGrace is the time that a host has to advertise its queues again after it comes back online.
 	staleGrace = 5 * time.Second
 	// staleLifetime is how long a stale record stays when no link uses it.
 	staleLifetime = 10 * time.Minute
@@ -83,8 +83,8 @@ func (d *directory) init(r *core) {
 	d.bindings, d.stale, d.changed = map[string]map[*queueBinding]struct{}{}, map[queuelink.Host]*Timer{}, map[string]struct{}{}
 }
 
-// AdvertiseQueue tells the network what a broker of this router has under a name: a queue of one of the kinds Live,
-// Draining and Standby, or with kind 0 nothing.
+// AdvertiseQueue advertises a queue of one of this router's brokers to the network. kind is Live, Draining or Standby; 0 withdraws
+// the queue.
 func (r *Router) AdvertiseQueue(broker, name string, kind queuelink.Kind) {
 	rec := queuelink.Record{Kind: kind, Host: queuelink.NewHost(r.opts.ID, broker), Name: address.Plain(name)}
 	r.call(func(r *core) {
@@ -99,7 +99,7 @@ func (r *Router) AdvertiseQueue(broker, name string, kind queuelink.Kind) {
 	})
 }
 
-// AdvertiseTemplate tells the network that a broker of this router has a queue template, or has it no longer.
+// AdvertiseTemplate advertises or withdraws a queue template of one of this router's brokers.
 func (r *Router) AdvertiseTemplate(broker, prefix string, has bool) {
 	rec := queuelink.Record{Kind: queuelink.Template, Host: queuelink.NewHost(r.opts.ID, broker), Name: queuelink.TemplatePrefix(prefix)}
 	r.call(func(r *core) { r.queues.set(rec, origin{}, has) })
@@ -110,8 +110,8 @@ func (d *directory) brokerChanged(c *Conn, open bool) {
 	d.set(queuelink.Record{Kind: queuelink.Online, Host: queuelink.NewHost(d.r.opts.ID, c.o.Broker)}, origin{conn: c}, open)
 }
 
-// learn takes in an address that another router advertises or withdraws, and reports whether it belongs to the
-// directory. Such an address stays out of the address table.
+// learnAddress handles an address that another router advertises or withdraws, and reports whether it belongs to the directory.
+// Such an address stays out of the address table.
 func (d *directory) learn(key address.Key, n *node, has bool) bool {
 	if key.Class().LinkRoute() {
 		return queuelink.Reserved(key.Text()) // for routers without a directory
@@ -125,7 +125,7 @@ func (d *directory) learn(key address.Key, n *node, has bool) bool {
 	return true
 }
 
-// set adds one origin of a record, or removes it.
+// setOrigin adds or removes one origin of a record. A record exists as long as it has an origin.
 func (d *directory) set(rec queuelink.Record, from origin, has bool) {
 	s := d.records[rec]
 	if known := s != nil && slices.Contains(s.origins, from); known == has {
@@ -151,7 +151,7 @@ func (d *directory) set(rec queuelink.Record, from origin, has bool) {
 	d.recordChanged(rec)
 }
 
-// lose handles the loss of an origin. Its hosts go offline, and their queues become stale.
+// originLost handles the loss of an origin. Its hosts go offline, and their queues become stale.
 func (d *directory) lose(from origin) {
 	for rec, s := range d.records {
 		if !slices.Contains(s.origins, from) {
@@ -197,6 +197,7 @@ func (d *directory) purge(host queuelink.Host, all bool) {
 	}
 }
 
+// hostChanged shortens the life of a host's stale records to staleGrace once the host is reachable again.
 func (d *directory) hostChanged(host queuelink.Host) {
 	if d.stale[host] != nil && d.route(host) != nil {
 		d.purgeAfter(host, staleGrace, true)
@@ -220,7 +221,7 @@ func (d *directory) infoOf(rec queuelink.Record) *queueInfo {
 	return d.queues[rec.Name]
 }
 
-// index files a record under its name, or takes it out.
+// indexRecord adds a record to the index by name, or removes it.
 func (d *directory) index(rec queuelink.Record, has bool) {
 	if rec.Kind == queuelink.Online {
 		return
@@ -275,7 +276,7 @@ func (d *directory) advertise(rec queuelink.Record, s *recordState) {
 	}
 }
 
-// recordChanged schedules what follows from a change of a record.
+// recordChanged notifies the edge routers of a changed record and schedules the reconciliation of the affected links.
 func (d *directory) recordChanged(rec queuelink.Record) {
 	d.version.Add(1)
 	d.r.tellEdges(rec)
@@ -298,7 +299,7 @@ func (d *directory) scheduleReview() {
 	}
 }
 
-// review brings the links of clients in line with the directory.
+// reconcile updates the clients' links to match the directory.
 func (d *directory) review() {
 	names, all := d.changed, d.changedAll
 	d.changed, d.changedAll, d.reviewDue = map[string]struct{}{}, false, false
@@ -325,7 +326,7 @@ func (d *directory) review() {
 	d.reviewNames(slices.Collect(maps.Keys(names)))
 }
 
-// reviewNames reviews some names at a time, so that other work gets its turn in the core.
+// reconcileNames reconciles a limited number of names per event, so that it does not block the core.
 func (d *directory) reviewNames(names []string) {
 	for work := 0; len(names) > 0 && work < straysAtOnce; names = names[1:] {
 		for b := range d.bindings[names[0]] {
@@ -373,7 +374,7 @@ func (q *queueInfo) shared() bool {
 	return slices.ContainsFunc(q.records, func(rec queuelink.Record) bool { return rec.Kind == queuelink.External })
 }
 
-// hosts returns the online hosts to which a sender or a receiver of the queue is connected.
+// onlineHosts returns the reachable hosts to which a sender or a receiver of the queue must be connected.
 func (d *directory) hosts(q *queueInfo, sender bool) (hosts []queuelink.Host) {
 	for _, rec := range q.records {
 		usable := rec.Kind == queuelink.Live || rec.Kind == queuelink.Template || (rec.Kind == queuelink.Draining && !sender)

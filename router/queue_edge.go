@@ -8,9 +8,9 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// An edge router keeps a copy of the queue directory, and reports its own brokers to its interior router (QUEUE 2.3).
-// Both directions use links that every edge router has: changes come down on the address tracking link and go up as
-// requests on the lookup link.
+// An edge router keeps a replica of the queue directory, and reports its own brokers to its interior router (QUEUE 2.3). Both
+// directions use links that every edge router has: changes come down on the address tracking link and go up as requests on the
+// lookup link.
 
 // capDirectory is the link capability with which an edge router asks for the directory, and an interior router offers it.
 const capDirectory amqp.Symbol = "qd.queue-directory"
@@ -19,14 +19,14 @@ var directoryCapability = amqp.Raw(amqp.AppendSymbol(nil, capDirectory))
 
 const (
 	directoryOpcode = 2        // of a request on the lookup link
-	updateSize      = 48 << 10 // bytes of records in one message, about
+	updateSize      = 48 << 10 // approximate bytes of records in one message
 )
 
-// dueRecords are those whose state a peer has still to be told. A record that changes twice is told once, so the set is
-// bounded by the directory.
+// pendingRecords is the set of records whose state has not yet been sent to a peer. A record that changes twice is sent once, so
+// the set is bounded by the directory.
 type dueRecords map[queuelink.Record]struct{}
 
-// take removes some records and returns them with the message body that tells their state.
+// takeUpdate removes up to one message's worth of records, and returns them with the message body that reports their state.
 func (due dueRecords) take(has func(queuelink.Record) bool) (taken []queuelink.Record, body amqp.List) {
 	added, removed, size := amqp.List{}, amqp.List{}, 0
 	for rec := range due {
@@ -38,14 +38,15 @@ func (due dueRecords) take(has func(queuelink.Record) bool) (taken []queuelink.R
 		} else {
 			removed = append(removed, text)
 		}
-		if size += len(text); size > updateSize {
+		size += len(text)
+		if size > updateSize {
 			break
 		}
 	}
 	return taken, amqp.List{added, removed}
 }
 
-// applyUpdate takes in the body of a message with directory changes. It ignores any other body.
+// applyUpdate applies the body of a message with directory changes. It ignores any other body.
 func (d *directory) applyUpdate(body any, from origin) {
 	lists, _ := body.(amqp.List)
 	for i, list := range lists[:min(len(lists), 2)] {
@@ -56,7 +57,7 @@ func (d *directory) applyUpdate(body any, from origin) {
 			owner, _ := rec.Host.Names()
 			foreign := from.kind == originEdge && rec.Host != "" && owner != from.conn.ContainerID()
 			switch {
-			case !ok, owner == d.r.opts.ID, foreign: // an edge router speaks for its own brokers only
+			case !ok, owner == d.r.opts.ID, foreign: // an edge router may announce only its own brokers
 			case i == 0 && from.kind == originEdge && !from.conn.mayHost(rec):
 				c := from.conn
 				d.r.NoteFailure(Failure{
@@ -77,7 +78,7 @@ func (c *Conn) mayHost(rec queuelink.Record) bool {
 	switch {
 	case rights == nil, rec.Kind == queuelink.Online, rec.Kind == queuelink.External:
 		return true
-	case rec.Kind == queuelink.Template: // any name that it matches, in either spelling of its words
+	case rec.Kind == queuelink.Template: // test a name that the template matches, with either separator
 		below := rec.Name + "/" + RandomName()
 		return rights.Sources.Has(below, c.o.User) || rights.Sources.Has(strings.ReplaceAll(below, ".", "/"), c.o.User) ||
 			rights.Sources.Has(strings.ReplaceAll(below, "/", "."), c.o.User)
@@ -93,22 +94,23 @@ func (r *core) offerDirectory(c *Conn) {
 	}
 }
 
-// tellEdges notes that the edge routers of this interior router have to be told of a record.
+// notifyEdgesOfRecord schedules a record to be sent to the edge routers of this interior router.
 func (r *core) tellEdges(rec queuelink.Record) {
 	if r.edge != nil {
 		return
 	}
 	for c := range r.open.routers {
 		if t := &c.told; t.records != nil {
-			if t.records[rec] = struct{}{}; len(t.records) == 1 {
+			t.records[rec] = struct{}{}
+			if len(t.records) == 1 {
 				r.post(event{kind: eventCall, call: func(r *core) { r.tell(t) }})
 			}
 		}
 	}
 }
 
-// tellRecords sends the records that are due to an edge router, in at most free messages, and returns how
-// many more may be sent.
+// sendRecordsToEdge sends an edge router its pending records, in at most free messages, and returns how many more messages may be
+// sent.
 func (r *core) tellRecords(t *tracking, free int, b *batch) int {
 	visible := func(rec queuelink.Record) bool {
 		s := r.queues.records[rec]
@@ -141,7 +143,7 @@ func (r *core) receiveRecords(q *Request) bool {
 	return true
 }
 
-// edgeDirectory is an edge router's side of the exchange on its active connection.
+// edgeDirectory is an edge router's state for reporting its records on its active connection.
 type edgeDirectory struct {
 	due     dueRecords // nil when the interior router has no directory
 	sending bool
@@ -150,7 +152,7 @@ type edgeDirectory struct {
 // startDirectory handles the interior router's answer on the tracking link.
 func (e *edge) startDirectory(a *amqp.Attach) {
 	d := &e.r.queues
-	if !a.OfferedCapabilities.HasSymbol(capDirectory) { // it has only the waypoints to offer
+	if !a.OfferedCapabilities.HasSymbol(capDirectory) { // the interior router has no directory and offers only the waypoints
 		for host := range d.stale {
 			d.purge(host, true)
 		}
@@ -164,7 +166,7 @@ func (e *edge) startDirectory(a *amqp.Attach) {
 	}
 }
 
-// recordChanged notes that the interior router has to be told of one of this router's records.
+// recordChanged schedules one of this router's records to be sent to the interior router.
 func (e *edge) recordChanged(rec queuelink.Record) {
 	x := e.directory
 	if x == nil {
@@ -177,9 +179,10 @@ func (e *edge) recordChanged(rec queuelink.Record) {
 	}
 }
 
-// sendRecords sends the records that are due, one request at a time so that they take effect in order.
+// sendRecords sends the pending records, one request at a time so that they take effect in order.
 func (e *edge) sendRecords(x *edgeDirectory) {
-	if x.sending = e.directory == x && len(x.due) > 0; !x.sending {
+	x.sending = e.directory == x && len(x.due) > 0
+	if !x.sending {
 		return
 	}
 	taken, body := x.due.take(func(rec queuelink.Record) bool {

@@ -8,14 +8,14 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// A queue's name may also lead to something that has no broker links: autolinks to an external broker, an exchange, or a
-// shard at a router without a directory. Clients of such a name use the waypoint, which reaches all of them (QUEUE 4).
+// A queue's name may also lead to a destination that has no broker links: autolinks to an external broker, an exchange, or a shard
+// at a router without a directory. Clients of such a name use the waypoint, which reaches all of them (QUEUE 4).
 
-// suspectFor is how long an unexplained consumer of a queue's ingress address must stay before it counts as external.
-// Clients that attached before the queue existed look the same until their routers have moved them.
+// externalGrace is how long an unexplained consumer of a queue's ingress address must stay before it counts as external. Clients
+// that attached before the queue existed look the same until their routers have moved them.
 const suspectFor = 2 * time.Second
 
-// phases returns the phases of a queue's waypoint.
+// waypointPhases returns the phase digits of a queue's waypoint.
 func (r *core) phases(name string) (ingress, egress byte) {
 	if cfg := r.configFor(name); cfg != nil && cfg.IngressPhase != cfg.EgressPhase {
 		return '0' + byte(cfg.IngressPhase), '0' + byte(cfg.EgressPhase)
@@ -29,9 +29,9 @@ const (
 	joinDelay  = 2 * time.Second
 )
 
-// delaysWaypoint reports whether a queue's waypoint must wait before it feeds an egress address that has got its first
-// consumer. A router that is joining may offer a browser there, or a consumer with a selector, which it is about to move
-// to the queue. The waypoint would consume messages for them.
+// delaysWaypoint reports whether a queue's waypoint must wait before it feeds an egress address that has just gained its first
+// consumer. A router that is joining may offer a browser there, or a consumer with a selector, which it is about to move to the
+// queue. The waypoint would consume messages for them.
 func (d *directory) delaysWaypoint(a *entry) bool {
 	if len(d.queues) == 0 || a.key.Class() != address.Mobile {
 		return false

@@ -17,24 +17,24 @@ type directEnd struct {
 
 	consumer  bool // the link delivers from a queue towards a client
 	relay     bool // the client is at another router
-	anonymous bool // the messages come from an anonymous sender, whose credit is the router's
+	anonymous bool // the messages come from an anonymous sender, which gets its credit from the router
 
-	renew  bool // the next pass of credit follows a new request of the receiver
-	choked bool // too many bytes wait in the link
+	renew  bool // the next offer follows a new request from the receiver
+	choked bool // too many bytes are queued in the link
 	paused bool // the router is about to close the connection
 
 	defaultOutcome amqp.Raw     // of a consumer's source
-	control        *controlLink // the link is one
+	control        *controlLink // set if the link is a control link
 }
 
 const (
 	offerDrain = 1 << 32
 	maxOffer   = 1 << 30
-	// brokerWindow is the credit that an embedded broker gives a sender at most.
+	// brokerWindow is the most credit that an embedded broker gives a sender.
 	brokerWindow = 250
 )
 
-// publish tells the in-link of a new limit.
+// publishOffer sets the limit and the drain flag, and notifies the incoming link if they changed.
 func (x *brokerLink) publish(limit uint32, drain bool, b *batch) {
 	offer := uint64(limit)
 	if drain {
@@ -45,7 +45,7 @@ func (x *brokerLink) publish(limit uint32, drain bool, b *batch) {
 	}
 }
 
-// available returns the credit that the in-link has not used yet.
+// availableCredit returns the offered credit that the incoming link has not used yet.
 func (x *brokerLink) available() uint32 {
 	return uint32(max(int32(uint32(x.offer.Load())-x.routed), 0))
 }
@@ -62,8 +62,8 @@ func (c *sender) refreshDirect(l *link, b *batch) {
 	}
 }
 
-// offerCredit offers the credit of an out-link that its queue does not need to the links that feed it. Each shard gets
-// all of it, so that a consumer never waits at an empty one; returnUnsent gives the surplus back.
+// offerCredit offers the credit that an outgoing link's queue does not need to the links that feed it. Each shard gets all of it,
+// so that a consumer never waits at an empty shard; returnUnsent gives the surplus back.
 func (c *sender) offerCredit(out *outLink, b *batch) {
 	d := out.direct
 	if d.anonymous {
@@ -103,7 +103,7 @@ func (d *directEnd) exhausted() bool {
 	return !d.attaching && !d.choked
 }
 
-// updateCredit gives the peer of an in-link the credit that is on offer, no more and no less.
+// updateCredit sets the credit of an incoming link to exactly the credit on offer.
 func (c *sender) updateCredit(in *inLink) {
 	if in.closed || in.withheld {
 		return
@@ -132,7 +132,7 @@ func (c *sender) updateCredit(in *inLink) {
 	}
 }
 
-// senderDrained passes on that a broker has given n credit back.
+// senderDrained reports to the outgoing link that a broker has drained n credit.
 func (c *sender) senderDrained(in *inLink, n uint32, b *batch) {
 	if x := in.far; x != nil {
 		x.routed += n
@@ -141,7 +141,7 @@ func (c *sender) senderDrained(in *inLink, n uint32, b *batch) {
 	c.updateCredit(in)
 }
 
-// directSays carries out a word between the two ends of a broker link.
+// applyOfferEvent handles an event from the other end of a broker link: a new offer, or drained credit.
 func (c *sender) directSays(w *linkWord, b *batch) {
 	if w.kind == wordOffer {
 		if w.in.direct != nil {
@@ -155,14 +155,15 @@ func (c *sender) directSays(w *linkWord, b *batch) {
 	}
 }
 
-// arrivedDirect follows the transmission of a delivery that came through a broker link. Usually the credit is as it was.
+// afterDirectTransmit updates the offers after a delivery has come through a broker link. That is needed only with several shards
+// or a pending drain.
 func (c *sender) arrivedDirect(out *outLink, b *batch) {
 	if d := out.direct; d != nil && out.up && !out.closed && (len(d.links) > 1 || (out.l.Drain && !out.drained)) {
 		c.drain(out, b)
 	}
 }
 
-// steer chooses the broker link of a message, and enlists the message in its transaction.
+// assignBrokerLink chooses the broker link of a message, and enlists the message in its transaction.
 func (c *sender) steer(m *message, b *batch) {
 	d := m.in.direct
 	if m.route != nil {
@@ -186,8 +187,8 @@ func (c *sender) steer(m *message, b *batch) {
 	}
 }
 
-// choose returns the broker link for the next message, or nil. A transaction stays with its broker. Other messages are
-// balanced over the shards by load and cost, as on a balanced address (RT F22).
+// chooseLink returns the broker link for the next message, or nil. A transaction stays with its broker. Other messages are balanced
+// over the shards by load and cost, as on a balanced address (RT F22).
 func (d *directEnd) choose(t *transaction) (best *brokerLink) {
 	if len(d.links) == 1 {
 		return d.links[0]
@@ -238,8 +239,8 @@ func (r *Router) composeDirect(m *message, o *op, b *batch) {
 	o.parts[0], o.parts[1], o.parts[2] = m.payload[:m.sections.Start], b.arena[start:len(b.arena):len(b.arena)], m.payload[m.sections.End:]
 }
 
-// returnUnsent gives messages back to their queue that have waited for a consumer without credit: they were in flight
-// when it revoked the credit, or another shard has used it. It returns when to look again, 0 = never.
+// returnUnsent releases messages to their queue that have waited for a consumer without credit. They were in flight when it revoked
+// the credit, or another shard has used it. It returns the time of the next check, or 0 for none.
 func (c *sender) returnUnsent(out *outLink, now int64, b *batch) (next int64) {
 	if !out.direct.consumer || out.zeroAt == 0 {
 		return 0

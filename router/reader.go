@@ -8,21 +8,21 @@ import (
 	"qdrouter/amqp"
 )
 
-// reader is what only the goroutine that reads a connection may touch, and what it does.
+// connReader holds the state that only the connection's reader goroutine may use.
 //
-// Messages that come together leave together: to lock and write a destination for each of them would cost more than
-// all the rest. So Input has the engine go through all that was read, and Transfer only gathers its messages. Then
-// routeRead books them and chooses who gets them, and carryOut visits each destination once. What may not be
-// overtaken, on routed links, has Follow do that earlier.
+// Messages that arrive together are forwarded together, because locking and writing to a destination for each message would cost
+// more than everything else. Input runs the engine over all bytes read, while Transfer only collects the messages. routeBuffered
+// then registers them and chooses their destinations, and runBatch visits each destination once. Follow does this early where
+// routed links require it to preserve order.
 type reader struct {
 	*Conn
 	b      *batch
 	failed *amqp.Error
-	closed bool // the peer's close came, or ours went
-	ended  bool
-	parts  int    // octets of messages that have come in part
-	more   bool   // the last transfer has more to follow
-	round  uint32 // counts the calls of routeRead that had messages
+	closed bool   // a close frame was received or sent
+	ended  bool   // Done was called
+	parts  int    // bytes held for incomplete messages
+	more   bool   // the last transfer frame had the more flag
+	round  uint32 // counts the calls of routeBuffered that had messages
 
 	slot         readSlot
 	borrowed     *[readBufferSize]byte // between BorrowBuffer and ReturnBuffer
@@ -30,13 +30,13 @@ type reader struct {
 	joining      inPlace
 	sparePartial *partial
 
-	tracing    *Tracing    // while the connection is read; nil = no message has a span
+	tracing    *Tracing    // snapshot for the current read; nil = tracing is off
 	disallowed *Disallowed // policy has ended the connection
-	leave      func()      // tells policy that the connection does not count any more
+	leave      func()      // removes the connection from the policy's counts
 }
 
-// Begin readies the connection for a burst of Input calls; End follows when the socket has no
-// more for now. Between them the reader holds buffers that an idle connection gives back.
+// Begin prepares the connection for a burst of Input calls. End must follow when the socket has no more data for now. Between the
+// two, the reader holds buffers that an idle connection does not need.
 func (c *Conn) Begin() {
 	if c.in.b == nil {
 		c.in.b = c.r.newBatch()
@@ -55,7 +55,7 @@ func (c *Conn) Begin() {
 	}
 }
 
-// End gives back what Begin took.
+// End releases the buffers that Begin acquired.
 func (c *Conn) End() {
 	if c.in.b != nil {
 		c.in.b.done()
@@ -63,18 +63,17 @@ func (c *Conn) End() {
 	}
 }
 
-// Unfinished reports, to who reads the connection, whether the message that came last has not come whole.
+// Unfinished reports whether the most recent message is incomplete. Only the reader goroutine may call it.
 func (c *Conn) Unfinished() bool { return c.in.more }
 
-// ErrClosed is what Input returns after the peer's close, when all is over in good order.
+// ErrClosed is returned by Input after the peer's close frame.
 var ErrClosed = errors.New("connection closed")
 
-// emptyFrame is how long a frame is that only keeps the connection, in octets.
+// emptyFrameSize is the size of a heartbeat frame, in bytes.
 const emptyFrame = 8
 
-// Input takes in the whole frames at the start of buf and returns how many octets they had. It
-// keeps nothing of buf. After an error the caller reads no more; what is to be told to the peer
-// is on its way and the socket is cut after it.
+// Input processes the complete frames at the start of buf and returns their total size. It does not retain buf. After an error the
+// caller must stop reading; the router sends any close frame and then cuts the socket.
 func (c *Conn) Input(buf []byte) (n int, err error) {
 	c.in.b.writes = c.in.writePolicy()
 	n, err = c.out.eng.Input(buf)
@@ -90,7 +89,7 @@ func (c *Conn) Input(buf []byte) (n int, err error) {
 		c.in.renewWindows()
 	}
 	c.in.b.writes = writeAtOnce
-	c.in.b.arena = c.in.b.arena[:0] // what was read and rewritten is out, or copied
+	c.in.b.arena = c.in.b.arena[:0] // the rewritten annotations have been sent or copied
 	if err != nil {
 		e, ok := err.(*amqp.Error)
 		if !ok {
@@ -108,15 +107,15 @@ func (c *Conn) Input(buf []byte) (n int, err error) {
 	return n, nil
 }
 
-// carryOut does what this read owes to others. The core decides first, so that its answers leave in the same
-// writes; some of it the core is to know only when others have been told something (postOut).
+// runBatch performs the work and the core events that this read has caused. Events go first, so that the core's replies share the
+// same writes. It loops because running the batch can add events, which the core must see only after that work.
 func (c *reader) carryOut() {
 	for {
 		if len(c.b.events) > 0 {
-			if c.b.parted { // decide waits for the core
+			if c.b.parted { // the reader is about to wait for the core
 				c.shard.gate.yield(&c.slot)
 			}
-			c.b.writes = writeAtOnce // the core may have something for other routers
+			c.b.writes = writeAtOnce // the core may have output for other routers
 			c.r.decide(c.b)
 		}
 		c.b.run()
@@ -126,8 +125,8 @@ func (c *reader) carryOut() {
 	}
 }
 
-// noteRest notes since when a frame is incomplete: rest octets of one are here, the first of
-// them only now when whole frames were before them.
+// notePartialFrame records when the incomplete frame at the end of the input started. rest is its size so far. first reports that
+// complete frames preceded it, so it started in this read.
 func (c *reader) noteRest(rest int, first bool) {
 	since := c.frameSince.Load()
 	switch {
@@ -138,8 +137,8 @@ func (c *reader) noteRest(rest int, first bool) {
 	}
 }
 
-// Fail closes the connection with an error of the layer below the AMQP engine, for the peer to
-// read. It belongs to the reader.
+// Fail closes the connection and sends the peer an error from the layer below the AMQP engine. Only the reader goroutine may call
+// it.
 func (c *Conn) Fail(e *amqp.Error) {
 	c.Begin()
 	c.in.fail(e)
@@ -155,13 +154,13 @@ func (c *reader) fail(e *amqp.Error) {
 	c.b.run()
 }
 
-// engine is how the AMQP engine reaches the connection.
+// frameHandler implements the callbacks through which the AMQP engine passes frames to the router.
 type engine struct{ *Conn }
 
 func (e engine) Lock()   { e.mu.Lock() }
 func (e engine) Unlock() { e.mu.Unlock() }
 
-// Flush routes what has been read so far. Answers that wait to be written can wait on.
+// Flush routes the messages read so far. It does not write if only replies are pending.
 func (e engine) Flush() {
 	e.in.routeRead()
 	if e.in.b.busy() {
@@ -169,15 +168,15 @@ func (e engine) Flush() {
 	}
 }
 
-// Follow sees that what is read next goes on behind what came before it on routed links: complete
-// messages that were gathered, and detaches, which the core passes on.
+// Follow makes the next frame follow everything that preceded it on routed links: buffered complete messages, and detaches, which
+// the core forwards.
 func (e engine) Follow(*amqp.Session) {
 	b := e.in.b
 	if b.ordered {
 		e.in.routeRead()
 	}
 	if b.parted {
-		b.run() // what came before it is told first
+		b.run() // work from before the detach goes first
 		if len(b.events) > 0 {
 			e.in.carryOut()
 		}
@@ -185,43 +184,44 @@ func (e engine) Follow(*amqp.Session) {
 	}
 }
 
-// message is a delivery that its reader has not routed yet: all of it, or as much as is needed for that. It is filled
-// by parse, when it has come; by find and arrive, under the lock, once the read is over; and is gone after route.
+// A message is a received delivery that has not been routed yet. It may be incomplete, if enough has arrived to route it.
+// parseMessage fills it in on arrival, and lookUpForwarding and recordArrival complete it under the lock at the end of the read. It
+// is invalid after routeMessage.
 type message struct {
 	in      *inLink
 	id      amqp.Serial
 	format  uint32
 	settled bool
-	part    bool // the rest has to come
-	owned   bool // payload is in no read buffer
-	onward  bool // sent on to another address than it came for: notes say which
-	passed  bool // through an exchange, which makes it accepted (RT X5)
+	part    bool // more frames will follow
+	owned   bool // payload is not in a read buffer
+	onward  bool // forwarded to another address than it was sent to; notes has that address
+	passed  bool // went through an exchange, so the router accepts it (RT X5)
 	state   amqp.Raw
 	payload []byte
-	since   int64    // when its first frame came, on the router's clock; 0 = now
-	span    *Span    // nil = it has none
-	tag     []byte   // of a routed link: it goes on with it
-	refusal amqp.Raw // rejected without being routed
+	since   int64    // arrival of the first frame, on the router's clock; 0 = now
+	span    *Span    // nil if the message is not traced
+	tag     []byte   // on a routed link, the delivery tag to forward
+	refusal amqp.Raw // if set, the outcome of a message that is refused without being routed
 	d       *delivery
-	to      *entry // nil = nobody knows it
+	to      *entry // nil = unknown address
 	fwd     *forwarding
 
 	route    *anonymousRoute // of an anonymous message to a queue
-	via      *brokerLink     // on which it goes, or came
-	enlisted *transaction    // that counts it as work
+	via      *brokerLink     // the broker link on which it leaves or arrived
+	enlisted *transaction    // the transaction that counts it as work
 
-	// back is the connection on which it may not go out, nil when there is none: what an edge router has brought
-	// is not for its own clients, and what it has got is not for others (RT F50). Copies of an exchange begin there.
+	// excludedConn is the connection on which the message must not be sent, or nil. A message never returns over the edge
+	// connection on which it arrived (RT F50). The copies that an exchange makes are new messages in this respect.
 	back *Conn
 
-	// What parse has found, but for messages of routed links.
+	// Results of parseMessage; not set on routed links.
 	header   amqp.Range
 	sections amqp.Range // of the message annotations
 	insertAt int        // where annotations belong when there are none
 	notes    annotations
 }
 
-// find looks up who takes the message. On an anonymous link m.to is known already.
+// lookUpForwarding sets the message's address and forwarding set. On an anonymous link m.to is already set.
 func (m *message) find() {
 	if !m.in.anon {
 		m.to = m.in.addr.Load()
@@ -238,10 +238,10 @@ func (m *message) find() {
 	}
 }
 
-// maxBatch bounds the messages that are parsed before they are routed.
+// maxBatchMessages limits the messages that are parsed before they are routed.
 const maxBatch = 1024
 
-// Transfer takes in one frame of a delivery. It runs in the reader, without the lock.
+// Transfer handles one transfer frame. It runs on the reader goroutine, without the lock.
 func (e engine) Transfer(l *amqp.Link, t *amqp.Transfer, payload []byte) *amqp.Error {
 	c := e.Conn
 	in, ok := l.Owner.(*inLink)
@@ -250,7 +250,7 @@ func (e engine) Transfer(l *amqp.Link, t *amqp.Transfer, payload []byte) *amqp.E
 	}
 	c.in.more = t.More
 	in.sess.frameSize += (len(payload) - in.sess.frameSize) >> 3
-	if p := in.partial; len(payload) > in.limit || p != nil && p.size+len(payload) > in.limit {
+	if p := in.partial; len(payload) > in.limit || (p != nil && p.size+len(payload) > in.limit) {
 		c.in.refuseLong(in, t)
 		return nil
 	}
@@ -263,7 +263,7 @@ func (e engine) Transfer(l *amqp.Link, t *amqp.Transfer, payload []byte) *amqp.E
 	if in.pair == nil {
 		tag = nil
 	} else if tag == nil {
-		tag = []byte{} // RT F86: the sender's, even so
+		tag = []byte{} // forward the sender's tag even if it is empty (RT F86)
 	}
 	if in.pair != nil {
 		if c.in.b.parted || p != nil || t.More {
@@ -295,7 +295,7 @@ func (e engine) Transfer(l *amqp.Link, t *amqp.Transfer, payload []byte) *amqp.E
 	return nil
 }
 
-// parse finds what routing needs of a complete message. It is routed with the others of this read.
+// parseMessage extracts the routing information of a complete message, which is routed later with the rest of the read.
 func (c *reader) parse(m *message) {
 	if m.in.pair != nil {
 		m.refusal = fault(m.tag, m.payload)
@@ -314,12 +314,12 @@ func (c *reader) parse(m *message) {
 	}
 }
 
-// repeats takes over what was found of the message before, if both begin with the same octets and these say all that
-// routing needs. Between routers most do, and to walk their annotations is a fifth of a router's work.
+// reuseParse copies the parse results of the previous message, if both have the same prefix and that prefix determines the route.
+// Between routers most messages do, and parsing their annotations would be a fifth of a router's work.
 func (m *message) repeats(before *message) bool {
 	in := m.in
 	if !before.sections.Present() || before.in != in || before.refusal != nil || in.depth != amqp.DepthMessageAnnotations ||
-		in.anon && before.notes.to == nil || !bytes.HasPrefix(m.payload, before.payload[:before.sections.End]) {
+		(in.anon && before.notes.to == nil) || !bytes.HasPrefix(m.payload, before.payload[:before.sections.End]) {
 		return false
 	}
 	m.header, m.sections, m.insertAt, m.notes, m.to = before.header, before.sections, before.insertAt, before.notes, before.to
@@ -327,7 +327,7 @@ func (m *message) repeats(before *message) bool {
 	return true
 }
 
-// fault returns what is wrong with a message, as far as routed links care (RT E54, E62).
+// validateRouted returns the rejection for an invalid message on a routed link, or nil (RT E54, E62).
 func fault(tag, payload []byte) amqp.Raw {
 	if len(tag) > amqp.MaxTag {
 		return rejectTag
@@ -341,8 +341,8 @@ func fault(tag, payload []byte) amqp.Raw {
 	return nil
 }
 
-// walk looks at a message as far as it is here. It reports false when more of it is needed;
-// what is wrong with it is in m.refusal.
+// parseSections parses the sections that routing needs, and reports false if more of the message must arrive first. If the message
+// is invalid, it sets m.refusal.
 func (c *reader) walk(m *message, complete bool) bool {
 	if !m.in.anon && amqp.BeginsBehind(m.payload, m.in.depth) {
 		return true
@@ -356,7 +356,8 @@ func (c *reader) walk(m *message, complete bool) bool {
 		return true
 	}
 	if m.in.rights != nil && !m.in.rights.UserIDProxy {
-		if m.refusal = c.proxied(&s, m.payload); m.refusal != nil {
+		m.refusal = c.proxied(&s, m.payload)
+		if m.refusal != nil {
 			return true
 		}
 	}
@@ -365,7 +366,7 @@ func (c *reader) walk(m *message, complete bool) bool {
 	if m.sections.Present() {
 		if e := m.notes.read(m.sections.Value(m.payload), c.o.StripIn); e != nil { // RT E56
 			m.refusal = amqp.AppendRejected(nil, e)
-			if complete || len(m.payload) >= streamAt || m.notes.stream { // else it comes here again
+			if complete || len(m.payload) >= streamAt || m.notes.stream { // otherwise it is parsed again later, and logged then
 				c.r.logf("ROUTER", Warning, "[C%d][L%d] Message rejected - invalid MA section: %s", c.o.ID, m.in.id, e.Description) // CFG R30
 			}
 			return true
@@ -389,7 +390,7 @@ func (c *reader) walk(m *message, complete bool) bool {
 	return true
 }
 
-// resolve finds the address of a message on an anonymous link (RT F2, E58, E60).
+// resolveAnonymous finds the address of a message on an anonymous link (RT F2, E58, E60).
 func (c *reader) resolve(m *message, s *amqp.Sections) {
 	to, phase := m.notes.to, m.notes.phase
 	if to == nil {
@@ -409,7 +410,8 @@ func (c *reader) resolve(m *message, s *amqp.Sections) {
 	}
 	in := m.in
 	if in.toQueues && phase == 0 {
-		if m.route = c.cachedRoute(in, to); m.route != nil {
+		m.route = c.cachedRoute(in, to)
+		if m.route != nil {
 			m.to = m.route.target
 			return
 		}
@@ -438,7 +440,8 @@ func (c *reader) resolve(m *message, s *amqp.Sections) {
 		}
 	}
 	if in.toQueues && phase == 0 {
-		if m.route = c.findRoute(in, to, key); m.route != nil {
+		m.route = c.findRoute(in, to, key)
+		if m.route != nil {
 			m.to = m.route.target
 			return
 		}
@@ -471,8 +474,8 @@ var rejectNoAddress = amqp.Raw(amqp.AppendRejected(nil, &amqp.Error{
 var rejectUnavailable = amqp.Raw(amqp.AppendRejected(nil, &amqp.Error{
 	Condition: amqp.ErrCondNotFound, Description: "Deliveries cannot be sent to an unavailable address"}))
 
-// routeRead routes the messages gathered so far. The unsettled ones are entered in their
-// sessions first, under one lock, so that no answer can come before its record.
+// routeBuffered routes the messages collected so far. It first registers all unsettled ones under one lock, so that no disposition
+// can arrive for an unregistered delivery.
 func (c *reader) routeRead() {
 	b := c.b
 	if len(b.messages) == 0 {
@@ -491,7 +494,7 @@ func (c *reader) routeRead() {
 	c.round++
 	for _, in := range b.links {
 		in.spent(in.l.CreditOut(), b.now)
-		if in.direct != nil && in.l.Overdrawn() { // a peer that takes revoked credit for endless needs a flow
+		if in.direct != nil && in.l.Overdrawn() { // a peer that mistakes revoked credit for unlimited credit needs a flow
 			s.updateCredit(in)
 			b.touch(c.Conn)
 		}
@@ -514,8 +517,8 @@ func (c *reader) routeRead() {
 	b.messages, b.legs, b.ordered = b.messages[:0], b.legs[:0], false
 }
 
-// arrive books a message that has come, or begun to. An unsettled one is entered in its session: no
-// answer can come before that.
+// recordArrival counts a message that has arrived or started to arrive. It registers an unsettled one in its session and link,
+// which must happen before any copy is sent.
 func (c *sender) arrive(m *message, b *batch) {
 	in := m.in
 	c.counts.LastDelivery = b.now
@@ -538,7 +541,8 @@ func (c *sender) arrive(m *message, b *batch) {
 	if m.part {
 		d.arriving = new(arriving)
 	}
-	if d.prev = in.last; d.prev == nil {
+	d.prev = in.last
+	if d.prev == nil {
 		in.first = d
 	} else {
 		d.prev.next = d

@@ -52,8 +52,8 @@ func (c *Conn) ReturnBuffer() {
 	c.shard.gate.leave(&c.in.slot, c.r.now())
 }
 
-// BufferWanted reports whether another connection is waiting for a buffer. A reader whose socket never runs dry then
-// returns its own and borrows again, which puts it at the end of the line.
+// BufferWanted reports whether another connection is waiting for a buffer. A reader whose socket never runs dry then returns its
+// buffer and borrows again, which puts it at the end of the queue.
 func (c *Conn) BufferWanted() bool {
 	g := &c.shard.gate
 	g.mu.Lock()
@@ -86,7 +86,7 @@ type readSlot struct {
 	period  uint64
 	next    *readSlot
 	granted chan struct{}
-	burst   uint64 // of the loadMeter, in which the reader was last seen
+	burst   uint64 // the loadMeter burst in which the reader was last seen
 }
 
 // enter takes a slot and reports whether the shard is busy. An urgent reader neither waits nor counts.
@@ -114,7 +114,7 @@ func (g *readGate) leave(s *readSlot, now int64) {
 	g.release(s)
 }
 
-// yield gives up a slot early, before a wait that may be long.
+// yield releases a slot early, before a wait that may be long.
 func (g *readGate) yield(s *readSlot) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -149,7 +149,8 @@ func (g *readGate) enqueue(s *readSlot) {
 	if g.timing {
 		return
 	}
-	if g.timing = true; g.timer == nil {
+	g.timing = true
+	if g.timer == nil {
 		g.timer = time.AfterFunc(slotLease, g.nextPeriod)
 	} else {
 		g.timer.Reset(slotLease)
@@ -160,7 +161,8 @@ func (g *readGate) enqueue(s *readSlot) {
 func (g *readGate) admit() {
 	for g.first != nil && g.hasRoom() {
 		s := g.first
-		if g.first, s.next = s.next, nil; g.first == nil {
+		g.first, s.next = s.next, nil
+		if g.first == nil {
 			g.last = nil
 		}
 		g.take(s)
@@ -175,7 +177,8 @@ func (g *readGate) nextPeriod() {
 	g.period++
 	g.held = [2]int{0, g.held[0]}
 	g.admit()
-	if g.timing = g.first != nil; g.timing {
+	g.timing = g.first != nil
+	if g.timing {
 		g.timer.Reset(slotLease)
 	}
 }

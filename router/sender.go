@@ -8,49 +8,48 @@ import (
 	"qdrouter/amqp"
 )
 
-// sender is what anybody may touch who holds the connection's lock, and what is done with it.
+// lockedConn holds the state that the connection's lock guards. Conn.lock returns it.
 //
-// Whoever has something for the peer sends it himself, from his own goroutine: no other has to be woken. He gets a
-// sender from lock, readies the output with readyOut, has transmit and the like encode into it, and ends with
-// flushAndUnlock, which writes. Who only changes something ends with unlock, and has a batch touch the connection if
-// there is something to write.
+// A goroutine that has output for the peer sends it directly, so no other goroutine needs to be woken. It calls lock, then
+// ensureOutputBuffer, encodes with transmit or a similar method, and ends with flushAndUnlock. A goroutine that ends with unlock
+// instead must call batch.scheduleFlush if it has produced output.
 type sender struct {
 	*Conn
 	eng        *amqp.Conn
 	counts     ConnectionCounts
-	spare      []byte // the output buffer not in use
-	boxes      []*[]byte
-	writing    bool // somebody writes what was taken from eng.Out
-	flushDue   bool // the connection is in its flusher's list
-	inWrite    int  // octets of that
-	outKept    int  // octets of output charged to the account
-	dead       bool // the socket takes nothing any more
-	cutWhenOut bool // cut the socket once all output is written
-	tags       uint64
+	spare      []byte    // the output buffer not in use
+	boxes      []*[]byte // empty pointers for putBuffer; see outputBuffers
+	writing    bool      // a goroutine is writing a buffer taken from eng.Out
+	flushDue   bool      // the connection is in its flusher's list
+	inWrite    int       // size of the buffer being written
+	outKept    int       // bytes of output charged to the account
+	dead       bool      // the socket accepts no more output
+	cutWhenOut bool      // cut the socket once all output is written
+	tags       uint64    // the last delivery tag generated
 	free       []*delivery
-	spans      map[*delivery]*Span        // of unsettled deliveries that came
-	waiting    []*outLink                 // with a queue that waits for output room or session window
-	waited     []*outLink                 // room for those to come, empty
-	lanes      []*session                 // with something in their lanes
-	committing []*outLink                 // to coordinators, with nothing to wait for any more
-	own        [sessionClasses][]*session // those not ended, and maybe some that are
-	lone       []*session                 // of links in a session of their own
+	spans      map[*delivery]*Span        // trace spans of unsettled incoming deliveries
+	waiting    []*outLink                 // links whose queue waits for output space or session window
+	waited     []*outLink                 // an empty slice, swapped with blockedLinks to avoid allocation
+	lanes      []*session                 // sessions whose lane has waiting entries
+	committing []*outLink                 // links to coordinators whose commit no longer has to wait
+	own        [sessionClasses][]*session // sessions that the router began; may include ended ones
+	lone       []*session                 // sessions dedicated to a single link
 	streams    streamLinks                // to another router
-	places     [2]int                     // links of the peer: those on which it sends, and on which it receives
-	leaving    bool                       // its senders get no more credit
-	undrained  bool                       // the peer ended a session when it was told to drain a link
-	watched    []*outLink                 // of which to see whether they have stalled
-	heeded     []*outLink                 // and whether they are silent
-	untaken    int                        // octets that the peer's system had not taken when they were looked at last
-	tookAt     int64                      // when that was last seen to change
-	orderly    bool                       // the links that are closing now were closed by the peer, without an error
-	writerGone chan struct{}              // closed at the end of a write; made by Done
+	places     [2]int                     // the peer's links that count towards its limits: senders, then receivers
+	leaving    bool                       // the peer's senders get no more credit
+	undrained  bool                       // the peer ended a session when asked to drain a link
+	watched    []*outLink                 // links to check for a stall
+	heeded     []*outLink                 // links to check for an unresponsive consumer
+	untaken    int                        // bytes in the socket that the peer's host had not accepted at the last check
+	tookAt     int64                      // when unackedBytes was last seen to change
+	orderly    bool                       // set while links close because the peer closed them without an error
+	writerGone chan struct{}              // closed at the end of a write; created by Done
 
-	brokerSessions map[*session]*session // by the client session that each is for
+	brokerSessions map[*session]*session // keyed by the client session that each serves
 	transactions   *transactions         // nil until the peer uses one
 }
 
-// lock gives what the connection's lock guards. At most one connection's is held at a time.
+// lock locks the connection and returns the guarded state. A goroutine holds at most one connection's lock at a time.
 func (c *Conn) lock() *sender {
 	c.mu.Lock()
 	return &c.out
@@ -58,8 +57,8 @@ func (c *Conn) lock() *sender {
 
 func (c *Conn) unlock() { c.mu.Unlock() }
 
-// flushAndUnlock writes the output, unless somebody is writing already; it unlocks. What the
-// freed room lets go, and what that owes, goes into b.
+// flushAndUnlock writes the output, unless another goroutine is already writing, and unlocks. It then fills the freed space from
+// the link queues; the work that this causes on other connections is added to b.
 func (c *sender) flushAndUnlock(b *batch) {
 	if c.writing || c.dead {
 		cut := c.writing && !c.keepsOutput()
@@ -72,7 +71,7 @@ func (c *sender) flushAndUnlock(b *batch) {
 	for {
 		c.eng.Prepare()
 		out, urgent := c.eng.Out, len(c.eng.Urgent) > 0
-		if urgent { // came during the last write
+		if urgent { // added during the previous write
 			out, c.eng.Urgent = c.eng.Urgent, nil
 		}
 		if len(out) == 0 {
@@ -122,7 +121,7 @@ func (c *sender) flushAndUnlock(b *batch) {
 	}
 }
 
-// takeBack keeps a written buffer for what comes next.
+// reuseBuffer keeps a fully written buffer for later output.
 func (c *sender) takeBack(out []byte) {
 	switch {
 	case c.eng.Out == nil:
@@ -134,8 +133,8 @@ func (c *sender) takeBack(out []byte) {
 	}
 }
 
-// write is the writer goroutine: it lives until what the socket did not take at once, and what
-// came since, is written. With pieces, what is urgent goes between them.
+// writeBlocking is the writer goroutine. It writes out[n:], which the socket did not accept at once, and then flushes later output.
+// If pieces is set, urgent frames are interleaved with out.
 func (c *Conn) write(out []byte, n int, pieces bool) {
 	defer c.r.writers.Done()
 	var err error
@@ -157,7 +156,7 @@ func (c *Conn) write(out []byte, n int, pieces bool) {
 		if pieces {
 			s.eng.OutWritten()
 		}
-		s.drainWaiting(b) // as long as it counts as writing, so that what is urgent goes first
+		s.drainWaiting(b) // writing is still set, so urgent frames go first
 		if pieces {
 			s.eng.PrepareUrgent()
 		}
@@ -168,11 +167,11 @@ func (c *Conn) write(out []byte, n int, pieces bool) {
 	b.done()
 }
 
-// pieceOctets is after how much what is urgent has its turn.
+// writePieceSize is the number of bytes written between two checks for urgent frames.
 const pieceOctets = 16 << 10
 
-// writePieces writes the rest of out, from n on, and between frames of it what is urgent: another
-// router takes a neighbour for lost that it does not hear in time, however slow the line.
+// writePieces writes out[n:] and inserts urgent frames at frame boundaries. Another router declares a neighbour lost if it does not
+// hear from it in time, however slow the network is.
 func (c *Conn) writePieces(out []byte, n int) error {
 	end := 0 // of a frame
 	for n < len(out) {
@@ -198,20 +197,21 @@ func (c *Conn) writePieces(out []byte, n int) error {
 	return nil
 }
 
-// overtake lets messages of the router protocol, and heartbeats, pass what is being written; the caller ends it.
+// beginOvertake lets routing protocol messages and heartbeats bypass the output being written. If it returns true, the caller must
+// call eng.EndOvertake.
 func (c *sender) overtake(out *outLink) bool {
 	// Transfers of one session must keep their order, so the other links of the heartbeats' session hold these back.
 	urgent := out.kind == linkControl || out.beats
 	return (urgent || out.sess.beats) && c.eng.Overtake(out.sess.s, urgent && c.writing)
 }
 
-// outputMax bounds what waits for a peer that does not read while it makes us answer: transfers
-// stop at outputRoom and outcomes with the session window, which is not renewed before it can be
-// told, but attaches and ends have to be answered. Beyond it the peer is cut off.
+// maxOutputBytes limits the output buffered for a peer that provokes replies but does not read. Transfers stop at outputHighWater,
+// and dispositions are bounded by the session window, which is not renewed until a flow can be written. But attaches and ends must
+// be answered. Beyond the limit the connection is cut.
 const outputMax = 32 << 20
 
-// chargeOutput charges the peer with output that it does not read, beyond what transfers may take,
-// and returns how much more that is than before.
+// chargeOutput charges the peer's account for unread output that exceeds the normal backlog of transfers. It returns the change in
+// the charge.
 func (c *sender) chargeOutput() (more int) {
 	kept := c.inWrite + len(c.eng.Out)
 	if kept <= 4*outputRoom {
@@ -223,7 +223,8 @@ func (c *sender) chargeOutput() (more int) {
 	return more
 }
 
-// keepsOutput reports whether a peer that does not read may go on to make us answer.
+// checkOutputLimit reports whether the unread output is within its limits. If not, it records the error and the caller must cut the
+// connection.
 func (c *sender) keepsOutput() bool {
 	if len(c.eng.Out) <= outputRoom && c.outKept == 0 {
 		return true
@@ -232,11 +233,11 @@ func (c *sender) keepsOutput() bool {
 		return true
 	}
 	c.expired.CompareAndSwap(nil, &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded,
-		Description: fmt.Sprintf("the peer does not read: %d octets wait to be written", c.outKept)})
+		Description: fmt.Sprintf("the peer does not read: %d bytes are waiting to be written", c.outKept)})
 	return false
 }
 
-// notWriting ends a write, and tells Done when that waits for it.
+// endWrite marks the end of a write and wakes Done if it is waiting.
 func (c *sender) notWriting() {
 	c.writing, c.inWrite = false, 0
 	if c.outKept != 0 {
@@ -248,14 +249,14 @@ func (c *sender) notWriting() {
 	}
 }
 
-// buffers are output buffers not in use: idle connections have none. The boxes they come in
-// stay with the connection meanwhile, so that taking and giving back allocates nothing.
+// outputBuffers pools output buffers, so that idle connections hold none. A connection keeps the emptied *[]byte in boxes, so that
+// getting and putting a buffer allocates nothing.
 var buffers = sync.Pool{}
 
-// bufferMax keeps a rare large buffer from staying in the pool.
+// maxPooledBuffer keeps rare large buffers out of the pool.
 const bufferMax = 1 << 20
 
-// putBuffer gives a buffer back.
+// putBuffer returns an output buffer to the pool.
 func (c *sender) putBuffer(b []byte) {
 	if cap(b) < 4096 || cap(b) > bufferMax {
 		return
@@ -271,7 +272,7 @@ func (c *sender) putBuffer(b []byte) {
 	buffers.Put(box)
 }
 
-// readyOut gives the engine a buffer to encode into.
+// ensureOutputBuffer gives the engine a buffer to encode into.
 func (c *sender) readyOut() {
 	if c.eng.Out != nil {
 		return
@@ -289,7 +290,7 @@ func (c *sender) readyOut() {
 	}
 }
 
-// drainWaiting sends what waited for room in the output or in a session window.
+// resumeBlockedLinks sends the deliveries that were waiting for output space or session window.
 func (c *sender) drainWaiting(b *batch) {
 	list := c.waiting
 	c.waiting, c.waited = c.waited, nil
@@ -306,7 +307,8 @@ func (c *sender) drainWaiting(b *batch) {
 	c.advance(b)
 }
 
-// advance does what has its turn in the sessions of the connection.
+// advanceLanes sends the commits that no longer have to wait, then runs the entries of each lane in order until the lane blocks
+// again.
 func (c *sender) advance(b *batch) {
 	for len(c.committing) > 0 {
 		list := c.committing
@@ -327,10 +329,11 @@ func (c *sender) advance(b *batch) {
 		l := &s.lane
 		l.moving = true
 		n := 0
-		for n < len(l.turns) && (l.stuck == 0 && !s.s.AbortWaits() || c.dead || s.s.Ended()) {
+		for n < len(l.turns) && ((l.stuck == 0 && !s.s.AbortWaits()) || c.dead || s.s.Ended()) {
 			t := l.turns[n]
 			l.turns[n] = nil
-			if n++; t.passes {
+			n++
+			if t.passes {
 				l.passes--
 			}
 			if t.do != nil {
@@ -341,7 +344,8 @@ func (c *sender) advance(b *batch) {
 		if n > 0 || l.stuck == 0 {
 			l.open, l.since = false, b.now
 		}
-		if l.turns = l.turns[n:]; len(l.turns) == 0 && !l.open {
+		l.turns = l.turns[n:]
+		if len(l.turns) == 0 && !l.open {
 			l.turns, l.listed = nil, false
 			continue
 		}

@@ -14,48 +14,47 @@ type session struct {
 	in   amqp.Unsettled[*delivery]  // received, by incoming delivery id
 	out  amqp.Unsettled[*copyState] // sent, by outgoing delivery id
 
-	inSaid            said     // of deliveries received
-	outSaid           said     // of those sent
-	bearsIn, bearsOut patience // with what it says of them
-	heardAt           int64    // when the peer last gave credit or told of a delivery that it was sent
+	inSaid            said     // for received deliveries
+	outSaid           said     // for sent deliveries
+	bearsIn, bearsOut patience // limit the peer's unsettled dispositions
+	heardAt           int64    // when the peer last gave credit or sent a disposition as receiver
 
-	begun amqp.Unsettled[*partial] // received in part; owned by the reader
+	begun amqp.Unsettled[*partial] // incomplete incoming deliveries; owned by the reader
 
-	endError *amqp.Error // of the peer's end; guarded by the connection's mutex
+	endError *amqp.Error // from the peer's end frame
 
-	// held is how many octets of streams that came in here wait in out-links anywhere. Beyond holdAt
-	// the incoming window is closed, at half of that it opens again.
+	// streamBacklog is the number of bytes of this session's incoming streams that are buffered in outgoing links. Above
+	// backlogLimit the incoming window is closed; at half of that it reopens.
 	held    atomic.Int64
-	longest atomic.Int64 // octets that have come of the longest stream since nothing waited
+	longest atomic.Int64 // bytes received of the longest stream since the backlog was last empty
 	holding atomic.Bool  // written with the mutex held, together with s.Hold
 
 	// frameSize is a running mean of the payload of incoming transfers, kept by the reader.
 	frameSize int
-	wide      bool // its window has no end: see openWindow; the reader's
+	wide      bool // see liftWindow; owned by the reader
 
 	// Guarded by the connection's mutex; see lane.
 	lane     lane
-	enlisted map[*session]int      // deliveries of transactions in the queues of its links, by the session they came in on
-	commits  map[*outLink]struct{} // to coordinators, with something that waits for these
+	enlisted map[*session]int      // queued transactional deliveries, counted by the session on which they arrived
+	commits  map[*outLink]struct{} // links to coordinators that wait for the enlisted deliveries
 
-	beats  bool        // it has the link for an edge router's heartbeats; guarded by the connection's mutex
-	feeds  int         // links from another router so far; guarded by the connection's mutex
-	shared atomic.Bool // there are several of them: 1.19 has all its streams in one session
-	routed atomic.Bool // it has routed links, of which a blocked one must not hold the others
+	beats  bool        // has the link for an edge router's heartbeats
+	feeds  int         // incoming links that another router has attached so far
+	shared atomic.Bool // routerLinks > 1: 1.19 sends all its streams in one session
+	routed atomic.Bool // has routed links, so one blocked link must not block the others
 
 	// Guarded by the connection's mutex.
-	client      *session // the client's session whose broker links this one has
+	client      *session // the client's session whose broker links this session carries
 	brokerLinks int
 	forgotten   idRange // deliveries from queues that the router has settled because their broker link was lost
 
-	// Of far halves of routed links: the session of the near halves that has this one to itself.
+	// For the far halves of routed links: the session of the near halves to which this session is dedicated.
 	serves sessionKey
-	// Of near halves: sessions that their far halves share with others. Owned by the core.
+	// For the near halves: the sessions that their far halves share with other links. Owned by the core.
 	shares []sessionKey
 }
 
-// newSession makes the router's half of a session. What window it has where none is configured (RT E9)
-// is told at openWindow.
+// newSession creates the router's half of a session. liftWindow explains the window that it gets if none is configured (RT E9).
 func (c *sender) newSession(s *amqp.Session) *session {
 	sess := &session{conn: c.Conn, s: s, frameSize: 256, wide: c.o.Role == RoleInterRouter} // routers may be far apart
 	s.Owner = sess
@@ -71,14 +70,14 @@ func (c *sender) newSession(s *amqp.Session) *session {
 }
 
 func (e engine) RemoteBegin(s *amqp.Session, _ *amqp.Begin) *amqp.Error {
-	if s.Owner == nil { // else begun by this end
+	if s.Owner == nil { // otherwise the router began it
 		e.out.newSession(s)
 	}
 	e.in.b.touch(e.Conn)
 	return e.out.chargeLinks()
 }
 
-// SessionFlow sends what waited for the session window.
+// SessionFlow sends the deliveries that were waiting for the session window.
 func (e engine) SessionFlow(*amqp.Session) {
 	if len(e.out.waiting)+len(e.out.lanes) > 0 {
 		e.out.readyOut()
@@ -102,28 +101,27 @@ func (e engine) RemoteEnd(s *amqp.Session, end *amqp.End) {
 	e.in.b.touch(e.Conn)
 }
 
-// Bounds of what one session may have waiting of streamed messages, in octets, and of its incoming
-// window.
+// Limits on stream backlogs, session windows and buffered messages. Sizes are in bytes.
 const (
-	heldHigh      = 1 << 20  // at least
-	heldMax       = 32 << 20 // at most, when one message is as long
-	heldShared    = 64 << 20 // of a router that has one session for the messages of many
-	windowOctets  = 4 << 20
-	windowMin     = 256
-	windowMax     = 2048
-	windowFirst   = 24 << 20  // of the first one
-	longAt        = 2 << 20   // octets of a message whose sender has a window without end
-	streamAt      = 131072    // octets of a message that make it a stream (RT F59)
-	annotationMax = 1 << 20   // octets within which the sections before the body must end
-	wholeMax      = 32 << 20  // octets of a message that must be complete before it goes on
-	requestMax    = 8 << 20   // of one for this process: a request to management
-	controlMax    = 1 << 30   // of one from another router: it may list all addresses of the network
-	outputRoom    = 256 << 10 // octets encoded ahead of the socket
+	heldHigh      = 1 << 20   // lower bound of backlogLimit
+	heldMax       = 32 << 20  // upper bound, reached when one message is this long
+	heldShared    = 64 << 20  // for a router that sends many streams in one session
+	windowOctets  = 4 << 20   // target size of the incoming window
+	windowMin     = 256       // frames
+	windowMax     = 2048      // frames
+	windowFirst   = 24 << 20  // size of a session's first window
+	longAt        = 2 << 20   // a longer message gives its session an unlimited window
+	streamAt      = 131072    // a message of this size is streamed (RT F59)
+	annotationMax = 1 << 20   // the sections before the body must end within this size
+	wholeMax      = 32 << 20  // for a message that must be complete before it is forwarded
+	requestMax    = 8 << 20   // for a message to this process, such as a management request
+	controlMax    = 1 << 30   // for a routing protocol message, which may list every address of the network
+	outputRoom    = 256 << 10 // encoding of transfers pauses when this much output is unwritten
 )
 
-// holdAt is how much may wait of what came in on the session before its window is held. It is as much as there
-// is of the longest stream: so a sender is stopped a few times within a message, not a few times for each
-// megabyte, and one message that nobody takes does not stop the links beside it.
+// backlogLimit returns the stream backlog above which the session's window is closed. It grows with the longest stream, so that a
+// sender is paused a few times per message rather than per megabyte, and one blocked message does not stop the session's other
+// links.
 func (s *session) holdAt() int64 {
 	switch {
 	case s.routed.Load():
@@ -136,8 +134,8 @@ func (s *session) holdAt() int64 {
 	return min(max(heldHigh, s.longest.Load()), heldMax)
 }
 
-// renewWindows sends flows for the sessions whose window the peer has half used up, and holds
-// them where too much of their streams waits (RT F63). Routers have their credit back too.
+// renewWindows sends a flow for each session whose window is half used, and closes the window of those with too large a stream
+// backlog (RT F63). It also returns credit to other routers.
 func (c *reader) renewWindows() {
 	for i, in := range c.b.links {
 		s := in.sess
@@ -152,7 +150,7 @@ func (c *reader) renewWindows() {
 			s.s.FlowDue()
 			c.unlock()
 			c.b.touch(c.Conn)
-			if s.held.Load() <= s.holdAt()/2 { // drained meanwhile: nobody else will resume it
+			if s.held.Load() <= s.holdAt()/2 { // the backlog shrank meanwhile, and no other goroutine will reopen the window
 				c.b.resume(s)
 			}
 		case s.s.WindowLow():
@@ -174,11 +172,11 @@ func (c *reader) renewWindows() {
 	c.b.run()
 }
 
-// openWindow gives a session that brings a long message a window without end. One of some megabytes keeps
-// what is under way in the processor's caches: messages of 1 MB cost a third more without it. But some
-// clients, those with Proton, move all that is left of a message each time the window opens. So the
-// first one has room for most messages, though no more: what comes at once waits for its turn. And who
-// has sent a long one meets no end any more.
+// liftWindow gives an unlimited window to a session that carries a long message.
+//
+// A window of a few megabytes keeps in-flight data in the CPU caches: 1 MB messages cost a third more without it. But Proton
+// clients move the whole unsent rest of a message each time the window opens. So the first window fits most messages, though no
+// more, because a burst has to be buffered. A session that has sent a long message is no longer limited.
 func (c *reader) openWindow(s *session) {
 	s.wide = true
 	if c.windowed {
@@ -191,12 +189,12 @@ func (c *reader) openWindow(s *session) {
 	c.b.touch(c.Conn)
 }
 
-// holdOn looks after a session that is held and still brings something: what was under way, or a
-// peer that does not care.
+// enforceClosedWindow handles transfers on a session whose window is closed. They were either in flight already or come from a peer
+// that ignores the window. The session is ended if its backlog is excessive and memory is exhausted.
 func (c *reader) holdOn(s *session, held int64) {
 	c.lock()
 	if held > heldMax && c.r.budget.full() && !s.s.Ended() {
-		c.r.logf("ROUTER_CORE", Warning, "[C%d] Session ended: %d octets of it wait for receivers that do not take them", c.o.ID, held)
+		c.r.logf("ROUTER_CORE", Warning, "[C%d] Session ended: memory is exhausted and %d bytes from the session are waiting for slow receivers", c.o.ID, held)
 		engine{c.Conn}.endSession(s.s, errHeldWindow)
 	} else if s.s.HoldPassed() {
 		s.s.FlowDue()
@@ -205,33 +203,32 @@ func (c *reader) holdOn(s *session, held int64) {
 	c.unlock()
 }
 
-// errHeldWindow ends a session whose peer went on when it was told not to.
+// errClosedWindow ends a session whose peer kept sending after its window was closed.
 var errHeldWindow = &amqp.Error{Condition: amqp.ErrCondWindowViolation,
-	Description: "more came than there is memory for, on a session whose window was closed"}
+	Description: "the peer kept sending after the session window was closed, and the router has no memory for the data"}
 
-// A lane keeps what goes out in a session with routed links in order while there is no room for the
-// transfer whose turn it is: the peer's window is closed, or the socket takes nothing. What comes
-// after it waits here, whatever it is. A delivery that only its own link holds up, because its
-// receiver gives no credit, waits in the queue of that link and lets the others by.
+// A lane preserves the order of the frames that a session with routed links sends, while the next transfer is blocked by the peer's
+// window or a full socket. Every later frame waits in the lane. A delivery that only lacks link credit waits in its link's queue
+// instead, and does not block the session.
 //
-// Dispositions and flows need no such room. A peer that waits for one may never make room unless it
-// gets it, so that in the end they pass: after laneWait without a step, or when there are laneMax.
+// Dispositions and flows need no window. A peer may not open its window until it gets one of them, so they eventually bypass the
+// blocked transfers: after laneWait without progress, or when more than laneMax of them wait.
 type lane struct {
-	stuck  int // out-links whose next transfer waits for room
+	stuck  int // outgoing links whose next transfer waits for window or output space
 	turns  []*turn
-	passes int   // how many of turns need no room
-	open   bool  // these pass, until there is room again
-	moving bool  // the one whose turn it is is being done
-	listed bool  // in Conn.lanes
-	since  int64 // when the last step was, in nanoseconds on the router's clock
+	passes int   // entries that need no window
+	open   bool  // such entries bypass the lane until transfers move again
+	moving bool  // an entry is being run, and must not be queued again
+	listed bool  // in lockedConn.lanes
+	since  int64 // time of the last progress, in nanoseconds on the router's clock
 }
 
-// turn is one thing that waits in a lane.
+// A laneEntry is one deferred action in a lane.
 type turn struct {
-	do     func(b *batch) // nil = done already
-	passes bool           // it needs no room
-	op     *op            // a piece of a message
-	id     amqp.Serial    // of its delivery, or of an earlier one on the link when it is settled
+	do     func(b *batch) // nil = already done
+	passes bool           // a disposition or flow, which needs no window
+	op     *op            // set if the entry is a message or part of one
+	id     amqp.Serial    // incoming id of the delivery; if presettled, that of an earlier delivery on the link
 }
 
 const (
@@ -239,14 +236,13 @@ const (
 	laneMax  = 4096
 )
 
-// waits reports whether what is to go out in the session now has to wait for its turn. passes says
-// that it needs no room.
+// mustWaitInLane reports whether the session's next frame has to wait in the lane. passes is true for a frame that needs no window.
 func (c *sender) waits(s *session, passes bool) bool {
 	l := &s.lane
 	return (l.stuck > 0 || len(l.turns) > 0 || s.s.AbortWaits()) && !l.moving && !(passes && l.open) && !c.dead && !s.s.Ended()
 }
 
-// line puts something behind all that waits.
+// appendToLane adds an entry at the end of the session's lane.
 func (c *sender) line(s *session, b *batch, t *turn) {
 	l := &s.lane
 	if !l.listed {
@@ -258,16 +254,17 @@ func (c *sender) line(s *session, b *batch, t *turn) {
 	}
 	l.turns = append(l.turns, t)
 	if t.passes {
-		if l.passes++; l.passes > laneMax {
+		l.passes++
+		if l.passes > laneMax {
 			c.pass(s, b)
 		}
 	}
 }
 
-// lineUp has a piece of a message on a routed link wait for its turn.
+// deferTransfer puts a message on a routed link, or a part of one, into the lane.
 func (c *sender) lineUp(o *op, b *batch) {
 	cp, out, n := *o, o.out, len(o.parts[0])
-	o.span = nil // it goes with the copy
+	o.span = nil // cp takes over the span
 	if !o.owned {
 		data := append(append(make([]byte, 0, n+len(o.parts[2])), o.parts[0]...), o.parts[2]...)
 		cp.parts[0], cp.owned = data[:n:n], true
@@ -289,7 +286,7 @@ func (c *sender) lineUp(o *op, b *batch) {
 	}
 	t.do = func(b *batch) {
 		c.charge(out, -kept)
-		if !out.closed { // else all of this is off its books, and the order in which it goes back is the queue's
+		if !out.closed { // otherwise closing the link has reset these counts
 			out.pair.lined = out.pair.lined[1:]
 			if cp.kind != opChunk {
 				out.counts.Undelivered--
@@ -304,8 +301,7 @@ func (c *sender) lineUp(o *op, b *batch) {
 	c.line(out.sess, b, t)
 }
 
-// linedUp returns the beginning of a delivery that waits in the lane, nil if it does not. Ids on one
-// link ascend.
+// findInLane returns the first transfer of a delivery that waits in the lane, or nil. It relies on ids ascending within a link.
 func (c *sender) linedUp(out *outLink, st *copyState) *op {
 	if out.pair == nil {
 		return nil
@@ -319,7 +315,7 @@ func (c *sender) linedUp(out *outLink, st *copyState) *op {
 	return nil
 }
 
-// unline gives back what waits of a link that is closed.
+// releaseLaneEntries runs the lane entries of a closed link at once, which releases their deliveries.
 func (c *sender) unline(out *outLink, b *batch) {
 	for _, t := range out.pair.lined {
 		do := t.do
@@ -329,7 +325,7 @@ func (c *sender) unline(out *outLink, b *batch) {
 	out.pair.lined = nil
 }
 
-// pass lets dispositions and flows by.
+// bypassLane sends the lane's dispositions and flows ahead of its blocked transfers.
 func (c *sender) pass(s *session, b *batch) {
 	l := &s.lane
 	l.open, l.moving, l.passes = true, true, 0
@@ -345,7 +341,7 @@ func (c *sender) pass(s *session, b *batch) {
 	l.turns, l.moving = kept, false
 }
 
-// openLanes lets dispositions and flows by where nothing has moved for laneWait.
+// expireLaneWaits calls bypassLane for each lane that has made no progress for laneWait.
 func (c *Conn) openLanes(now int64) {
 	if due := c.laneDue.Load(); due == 0 || now < due {
 		return
@@ -369,10 +365,10 @@ func (c *Conn) openLanes(now int64) {
 	b.done()
 }
 
-// A delivery in a transaction that waits for credit of its own link is overtaken by others, but not by
-// the commit: what goes to a coordinator waits until no such delivery of the same session is left.
+// A transactional delivery that waits for link credit may be overtaken by other deliveries, but not by the commit. Messages to a
+// coordinator therefore wait until no such delivery from the same session is queued.
 
-// enlist counts an item that is part of a transaction.
+// enlistQueued counts a queued delivery if it is part of a transaction.
 func (c *sender) enlist(out *outLink, it *item) {
 	if code, _ := amqp.StateCode(it.state); it.state == nil || code != amqp.CodeTransactionalState {
 		return
@@ -385,7 +381,7 @@ func (c *sender) enlist(out *outLink, it *item) {
 	it.listed = true
 }
 
-// delist takes such an item off the count when it has left the queue, and lets the commit go.
+// delistQueued uncounts a transactional delivery that has left the queue. After the last one, the waiting commits may be sent.
 func (c *sender) delist(out *outLink) {
 	s, from := out.sess, out.pair.in.sess
 	if s.enlisted[from]--; s.enlisted[from] > 0 {
@@ -398,7 +394,7 @@ func (c *sender) delist(out *outLink) {
 	s.commits = nil
 }
 
-// mustCommitLater reports whether what goes out on the link is to wait for deliveries on others.
+// mustDeferCommit reports whether out leads to a coordinator and must wait for transactional deliveries on other links.
 func (c *sender) mustCommitLater(out *outLink) bool {
 	return out.pair != nil && out.pair.commits && out.sess.enlisted[out.pair.in.sess] > 0
 }

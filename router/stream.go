@@ -7,33 +7,32 @@ import (
 	"qdrouter/amqp"
 )
 
-// stream is one copy of a message that is forwarded while it arrives (RT 2.10). It is guarded
-// by the connection of its out-link.
+// A stream is one copy of a message that is forwarded while it is still arriving (RT 2.10). The connection of its outgoing link
+// guards it.
 type stream struct {
 	out     *outLink
-	source  *session // whose incoming window the waiting octets count against
+	source  *session // the session whose incoming window the buffered bytes count against
 	chunks  []chunk
-	held    int
-	counted int    // octets of these that count against the source: the latest
-	shared  bool   // the message is a multicast
-	settled bool   // and came as such
-	place   uint32 // in the queue of the link, while it is there
-	ended   bool   // all of it is here
+	held    int // bytes in chunks
+	counted int // the newest of the buffered bytes, which count against source
+	shared  bool
+	settled bool   // the message arrived presettled
+	place   uint32 // in the link's queue, while the stream is queued
+	ended   bool   // the last chunk has arrived
 	aborted bool
-	dead    bool // the out-link is gone: what still comes is dropped
+	dead    bool // this copy was abandoned; later chunks are dropped
 }
 
-// chunk is payload that waits for an out-link.
+// A chunk is buffered payload of a stream.
 type chunk struct {
 	data []byte
 	pool bool // data came from chunkPool
 }
 
-// chunkPool has buffers for pieces of streams.
+// chunkPool holds the buffers of chunks.
 var chunkPool = sync.Pool{New: func() any { b := make([]byte, 0, 16384); return &b }}
 
-// keep copies a piece of a stream to what waits of it: behind the last piece if there is room, so that
-// frames of a few octets do not take a buffer each.
+// appendCopy buffers a copy of p. It extends the last chunk if possible, so that tiny frames do not take a buffer each.
 func (s *stream) keep(p []byte) {
 	if n := len(s.chunks); n > 0 {
 		if k := &s.chunks[n-1]; k.pool && len(p) <= cap(k.data)-len(k.data) {
@@ -62,7 +61,7 @@ func (k *chunk) free() {
 	k.data = nil
 }
 
-// release notes that the first n octets of what waits of a stream no longer do.
+// releaseStreamBytes accounts for the first n buffered bytes of a stream having been sent or dropped.
 func (c *sender) release(s *stream, n int, b *batch) {
 	s.held -= n
 	c.charge(s.out, -n)
@@ -76,14 +75,14 @@ func (c *sender) release(s *stream, n int, b *batch) {
 	}
 }
 
-// letGo notes that n octets less of streams that came in on the session hold it.
+// reduceBacklog subtracts n bytes from the session's stream backlog, and reopens its window at half the limit.
 func (s *session) letGo(n int, b *batch) {
 	if n > 0 && s.held.Add(int64(-n)) <= s.holdAt()/2 && s.holding.Load() {
 		b.resume(s)
 	}
 }
 
-// drop forgets what waits of a stream.
+// dropChunks discards the buffered payload of a stream.
 func (c *sender) drop(s *stream, b *batch) {
 	c.release(s, s.held, b)
 	for i := range s.chunks {
@@ -92,7 +91,7 @@ func (c *sender) drop(s *stream, b *batch) {
 	s.chunks = nil
 }
 
-// transmitStream takes in the first or a later piece of a stream.
+// transmitStream sends or buffers one piece of a stream.
 func (c *sender) transmitStream(o *op, b *batch) {
 	out, s := o.out, o.stream
 	if o.last || o.aborted {
@@ -104,7 +103,7 @@ func (c *sender) transmitStream(o *op, b *batch) {
 	}
 	if out.closed || c.dead {
 		s.dead = true
-		if o.kind == opStream { // else what is queued of it is seen off with the link
+		if o.kind == opStream { // otherwise closeOut handles the queued delivery
 			c.undeliverable(o.copy, o.in, o.settled, out, amqp.StateReleased, b)
 		}
 		return
@@ -157,15 +156,15 @@ func (c *sender) transmitStream(o *op, b *batch) {
 	c.drain(out, b)
 }
 
-// sendDirect encodes a piece of a stream straight from the read buffer when it is its turn. It
-// takes what has gone off o.parts and reports whether nothing is left to be done.
+// sendUnbuffered encodes a piece of a stream straight from the read buffer, if the stream is at the head of the queue and has
+// nothing buffered. It removes the sent bytes from o.parts and reports whether all were sent.
 func (c *sender) sendDirect(out *outLink, o *op, b *batch) bool {
 	s := o.stream
-	if out.queue.n == 0 || out.pair != nil && !out.up {
+	if out.queue.n == 0 || (out.pair != nil && !out.up) {
 		return false
 	}
 	head := out.queue.at(0)
-	if head.stream != s || len(s.chunks) != 0 || !head.started && out.l.Credit() == 0 ||
+	if head.stream != s || len(s.chunks) != 0 || (!head.started && out.l.Credit() == 0) ||
 		!c.takes(out.sess) {
 		return false
 	}
@@ -199,7 +198,7 @@ func (c *sender) sendDirect(out *outLink, o *op, b *batch) bool {
 	return true
 }
 
-// sendChunks sends what waits of a stream and reports whether its end has gone.
+// sendChunks sends the buffered chunks of a stream and reports whether its last frame has been sent.
 func (c *sender) sendChunks(out *outLink, it *item, od *amqp.OutDelivery, first bool, b *batch) bool {
 	s := it.stream
 	for len(s.chunks) > 0 {
@@ -226,10 +225,9 @@ func (c *sender) sendChunks(out *outLink, it *item, od *amqp.OutDelivery, first 
 	return began
 }
 
-// abortItem ends a stream whose sender gave it up: nothing is seen of one that had not begun
-// (RT F66).
+// abortQueued ends a stream that its sender aborted. If it had not started, the receiver sees nothing of it (RT F66).
 func (c *sender) abortItem(out *outLink, it *item, b *batch) {
-	if it.copy != nil || it.settled { // else given back when the receiver settled
+	if it.copy != nil || it.settled { // otherwise the load was released when the receiver settled
 		out.unload(it.copy)
 	}
 	c.drop(it.stream, b)
@@ -265,10 +263,10 @@ func (c *sender) dropAborted(out *outLink, s *stream, b *batch) {
 	out.counts.Undelivered--
 }
 
-// giveUp ends one copy of a message that still arrives. Its receiver sees an aborted delivery if it has
-// seen anything; the others go on.
+// abandonStream ends one copy of a message that is still arriving. If it has started, its receiver sees an aborted delivery. The
+// other copies continue.
 func (c *sender) giveUp(out *outLink, s *stream, b *batch) {
-	s.dead = true // what still comes of it is dropped
+	s.dead = true // later chunks are dropped
 	c.drop(s, b)
 	it := out.queue.find(s.place)
 	gone := *it
@@ -286,36 +284,35 @@ func (c *sender) giveUp(out *outLink, s *stream, b *batch) {
 	if gone.settled {
 		out.counts.Presettled++
 	}
-	if gone.copy != nil || gone.settled { // else the receiver has settled it
+	if gone.copy != nil || gone.settled { // otherwise the receiver has settled it
 		c.undeliverable(gone.copy, gone.owes, gone.settled, out, amqp.StateReleased, b)
 	}
 	c.drain(out, b)
 }
 
-// streamLinks are the links to another router that this end makes for messages which are forwarded
-// while they arrive (RT F60, IR 1.8). Each has a session of its own, as the other router closes the
-// window of one when a message of it waits too long; where the peer allows only a few sessions, some
-// share one. Guarded by the connection's mutex.
+// streamLinks is the pool of links to another router that this router attaches for streamed messages (RT F60, IR 1.8). Each link
+// has its own session, because the other router closes a session's window when a message from it is blocked. If the peer allows
+// only a few sessions, some links share one. The connection's mutex guards the pool.
 type streamLinks struct {
-	idle   []*outLink // nothing of theirs is queued or unsettled; the longest idle first
+	idle   []*outLink // links with nothing queued or unsettled, longest idle first
 	shared *session
 }
 
-// remove forgets an idle link.
+// remove removes a link from the idle list.
 func (l *streamLinks) remove(out *outLink) {
 	if i := slices.Index(l.idle, out); i >= 0 {
 		l.idle = slices.Delete(l.idle, i, i+1)
 	}
 }
 
-// take returns an idle link, nil when there is none. One whose window has been closed waits for its
-// peer: there may be settled messages on it that nobody takes.
+// take returns an idle link, or nil. It skips links whose session window the peer has closed: presettled messages from them may
+// still be blocked at the peer.
 func (l *streamLinks) take() *outLink {
 	for range min(len(l.idle), 8) {
 		out := l.idle[0]
 		l.idle = l.idle[1:]
 		switch {
-		case out.closed: // the core has not come to it
+		case out.closed: // the core has not removed it yet
 		case out.sess.s.OutHeld():
 			l.idle = append(l.idle, out)
 		default:
@@ -325,8 +322,8 @@ func (l *streamLinks) take() *outLink {
 	return nil
 }
 
-// streamLink returns a link to another router for one streamed message; near is nil with an edge router at one
-// end. No connection may be locked.
+// acquireStreamLink returns a link to another router for one streamed message, or nil. near is nil on an edge connection. No
+// connection may be locked.
 func (c *Conn) streamLink(near *neighbour) *outLink {
 	s := c.lock()
 	defer s.unlock()
@@ -345,8 +342,8 @@ func (c *Conn) streamLink(near *neighbour) *outLink {
 	return out
 }
 
-// streamSession returns the session for a new streaming link, nil when there can be none. Half of the
-// sessions that a connection may have are left to the peer, which makes such links too.
+// streamSession returns the session for a new streaming link, or nil if none can be begun. Half of the connection's channels are
+// left to the peer, which attaches such links too.
 func (c *sender) streamSession() *session {
 	own := c.eng.FreeChannels() > c.eng.Channels()/2
 	if l := &c.streams; !own && l.shared != nil && !l.shared.s.Ended() {
@@ -362,8 +359,8 @@ func (c *sender) streamSession() *session {
 	return sess
 }
 
-// idleStreams is how many idle streaming links a connection keeps; a sweep closes ten at most of
-// those beyond (IR 1.8).
+// maxIdleStreamLinks is the number of idle streaming links that a connection keeps. Each sweep closes at most ten of the excess (IR
+// 1.8).
 const idleStreams = 128
 
 func (r *core) scrubStreams() {

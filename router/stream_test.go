@@ -482,7 +482,7 @@ func TestStreamForSubscriber(t *testing.T) {
 	x.more(m)
 	x.last(m)
 	g.run()
-	wantSaid(t, []*sent{x.sent}, `rejected amqp:link:message-size-exceeded "Message size exceeded: at most 8388608 octets are taken for this address" settled`)
+	wantSaid(t, []*sent{x.sent}, `rejected amqp:link:message-size-exceeded "Message size exceeded: this address accepts at most 8388608 bytes" settled`)
 	s.wantCredit(t, 250, false)
 	if len(took) != 1 {
 		t.Error("it was handed over")

@@ -23,7 +23,7 @@ type controlLink struct {
 	pending map[amqp.Serial]*discharge // commands without an answer
 }
 
-// controlLink returns the connection's control link to a host, attached now if necessary, or nil when there is no route.
+// controlLink returns the connection's control link to a host, and attaches it if necessary. It returns nil if there is no route.
 func (x *coordinator) controlLink(host queuelink.Host) *controlLink {
 	r := x.r
 	if c := x.all.controls[host]; c != nil {
@@ -62,7 +62,7 @@ func (c *controlLink) send(d *discharge, command *queuelink.Command) {
 	b.done()
 }
 
-// settled is called, with the link's connection locked, when a command has its outcome.
+// commandSettled is called, with the link's connection locked, when a command has its outcome.
 func (c *controlLink) settled(id amqp.Serial, state amqp.Raw) {
 	c.r.post(event{kind: eventCall, call: func(*core) {
 		if d := c.pending[id]; d != nil {

@@ -43,7 +43,7 @@ func (r *core) attachCoordinator(l *link, a *amqp.Attach) {
 			s.unlock()
 			x.all.coordinators++
 		},
-		// Requests that came before the detach are in the core's queue already.
+		// Requests that arrived before the detach are already in the core's queue.
 		ended: func(r *core, _ *link) { r.post(event{kind: eventCall, call: func(*core) { x.close() }}) },
 	}
 	r.store(inbox)
@@ -52,8 +52,8 @@ func (r *core) attachCoordinator(l *link, a *amqp.Attach) {
 	r.answerAttach(l, &own, inbox, nil)
 }
 
-// takeOverCoordinator replaces a routed link to an embedded broker's coordinator by the router's own coordinator. Only
-// that one sees all the work of a transaction.
+// takeOverCoordinator replaces a routed link to an embedded broker's coordinator with the router's own coordinator, which alone
+// sees all the work of a transaction.
 func (x *chain) takeOverCoordinator() {
 	near := x.near.link.link
 	x.far.link.Detach(true, nil)
@@ -67,6 +67,7 @@ func (x *chain) takeOverCoordinator() {
 	x.r.touch(near.conn)
 }
 
+// handleRequest handles a declare or a discharge from the client.
 func (x *coordinator) handle(q *Request) {
 	req := &coordinatorRequest{Request: q}
 	x.requests = append(x.requests, req)
@@ -99,6 +100,7 @@ func (x *coordinator) handle(q *Request) {
 	x.startDischarge(t, req, request.Fail)
 }
 
+// answerRequest records the answer to a request, and sends all answers that no earlier request holds back.
 func (x *coordinator) answer(req *coordinatorRequest, state amqp.Raw) {
 	req.answer = state
 	for len(x.requests) > 0 && x.requests[0].answer != nil {
@@ -111,7 +113,7 @@ func (x *coordinator) answer(req *coordinatorRequest, state amqp.Raw) {
 	}
 }
 
-// detach ends the link in place of the answers that are outstanding.
+// detach ends the link with an error instead of answering the outstanding requests.
 func (x *coordinator) detach(err *amqp.Error) {
 	l := x.link
 	if l.removed {

@@ -11,7 +11,7 @@ import (
 // router holds it and forwards it after the commit (QUEUE 5.4).
 type deferredMessage struct {
 	in      *inLink // stands for the client's link, which may be gone by then
-	needs   *entry  // of a dynamic address, which must still have its consumer
+	needs   *entry  // the entry of a dynamic address, which must still have its consumer at the commit
 	address string
 	format  uint32
 	payload []byte
@@ -33,7 +33,8 @@ func (c *sender) deferMessage(t *transaction, m *message) {
 	size := len(m.payload) + 4*itemOctets
 	key, _ := c.r.home.Key(x.address, '0')
 	if key != "" && isDynamic(key) {
-		if x.needs = m.to; !m.wanted() {
+		x.needs = m.to
+		if !m.wanted() {
 			t.fail("%q has no consumer", x.address)
 			return
 		}
@@ -51,7 +52,7 @@ func (c *sender) deferMessage(t *transaction, m *message) {
 	t.deferred = append(t.deferred, x)
 }
 
-// checkDeferred returns why the deferred messages of a transaction cannot be delivered, or nil.
+// checkDeferred returns the reason why the deferred messages of a transaction cannot be delivered, or nil.
 func (t *transaction) checkDeferred() *amqp.Error {
 	for _, x := range t.deferred {
 		if x.needs != nil && !x.needs.deliverable() {

@@ -14,12 +14,12 @@ import (
 type discharge struct {
 	x       *coordinator
 	t       *transaction
-	request *coordinatorRequest // nil when the client has gone
+	request *coordinatorRequest // nil if the client has detached
 	fail    bool                // the client asked for a rollback
 	state   dischargeState
 
 	since   queuelink.Position // of the broker's journal before the commit
-	control *controlLink       // on which an answer is awaited
+	control *controlLink       // the link on which an answer is awaited
 	asked   []queuelink.Host   // brokers whose journal does not have the answer
 	retry   *Timer
 	expiry  *Timer
@@ -28,7 +28,7 @@ type discharge struct {
 type dischargeState uint8
 
 const (
-	dischargeWaiting    dischargeState = iota // for its links to attach; nothing has been sent
+	dischargeWaiting    dischargeState = iota // waits for its links to attach; nothing has been sent
 	dischargeAborting                         // the abort is sent
 	dischargeCommitting                       // the commit is sent
 	dischargeResolving                        // the answer to the commit was lost
@@ -110,7 +110,7 @@ func (d *discharge) advance() {
 	}
 }
 
-// rolledBack notes why the transaction cannot commit, unless there is a reason already, and returns the reason.
+// markRolledBack records why the transaction cannot commit, unless it already has a reason, and returns the reason.
 func (d *discharge) rolledBack(format string, args ...any) *amqp.Error {
 	d.x.conn.lock()
 	defer d.x.conn.unlock()
@@ -120,7 +120,7 @@ func (d *discharge) rolledBack(format string, args ...any) *amqp.Error {
 	return d.t.failure
 }
 
-// answered handles the broker's answer. state is nil when the control link was lost.
+// handleAnswer handles the broker's answer. state is nil if the control link was lost.
 func (d *discharge) answered(from *controlLink, state amqp.Raw) {
 	d.control = nil
 	code, _ := amqp.StateCode(state)

@@ -14,7 +14,7 @@ import (
 // The router declares the transactions of its own clients (QUEUE 5). All their work passes through it, so it binds each
 // transaction to the first broker that it touches, counts the work, and fails the transaction when a piece is refused.
 
-// transactions are those of one connection. The connection's lock guards the maps.
+// connTransactions holds the transactions of one connection. The connection's lock guards open and foreign.
 type transactions struct {
 	client string // the key under which brokers know the connection
 	open   map[string]*transaction
@@ -29,7 +29,8 @@ type transactions struct {
 	discharges   map[*discharge]struct{}
 }
 
-// A transaction is guarded by the lock of its connection. Once it is discharging, only the core changes it.
+// A transaction is a local transaction that the router has declared for a client. The connection's lock guards it. Once it is
+// discharging, only the core changes it.
 type transaction struct {
 	id          string
 	coordinator *coordinator
@@ -37,14 +38,15 @@ type transaction struct {
 	failure     *amqp.Error // why it can only roll back
 
 	host  queuelink.Host // empty until it touches a broker
-	queue string         // the first that it touched, to find the broker's successor
+	queue string         // the first queue that it touched; used to find the broker's successor
 	work  uint64         // transfers and acknowledgements that went to the broker
-	links []*brokerLink  // that carried them
+	links []*brokerLink  // the links that carried the work
 
 	deferred []*deferredMessage
-	kept     int // bytes charged to the connection for them
+	kept     int // bytes charged to the connection for the deferred messages
 }
 
+// fail marks the transaction as rollback-only, unless it has already failed or is being discharged.
 func (t *transaction) fail(format string, args ...any) {
 	if t.failure == nil && !t.discharging {
 		t.failure = &amqp.Error{Condition: queuelink.Rollback, Description: fmt.Sprintf(format, args...)}
@@ -64,7 +66,8 @@ func (c *sender) needTransactions() *transactions {
 // findTransaction returns the connection's transaction with an id, or nil. ofRouter reports whether the id is of the
 // kind that routers declare.
 func (c *sender) findTransaction(id string) (t *transaction, ofRouter bool) {
-	if _, ofRouter = queuelink.ClientOf(id); c.transactions != nil {
+	_, ofRouter = queuelink.ClientOf(id)
+	if c.transactions != nil {
 		t = c.transactions.open[id]
 	}
 	return t, ofRouter
@@ -125,8 +128,8 @@ func (c *sender) enlistTransfer(t *transaction, m *message, toQueue bool, b *bat
 		return
 	}
 	if t.failure != nil || (m.via == nil && m.in.host == "") {
-		// The message goes no further for now. Accepted in a transaction promises nothing until the commit, which reports
-		// a failure once instead of for every message.
+		// The message is not forwarded now. An accepted state in a transaction promises nothing until the commit, which reports a
+		// failure once instead of for every message.
 		m.via, m.refusal = nil, queuelink.State(t.id, amqp.StateAccepted)
 		return
 	}
@@ -153,7 +156,7 @@ func (c *sender) addWork(t *transaction, host queuelink.Host, via *brokerLink, b
 	}
 }
 
-// withdrawTransfer takes a message out of its transaction that the sender has aborted.
+// withdrawTransfer removes a message that its sender has aborted from its transaction.
 func (c *reader) withdrawTransfer(p *partial) {
 	if t := p.enlisted; t != nil {
 		c.lock()
@@ -208,7 +211,8 @@ func (c *sender) enlistAcknowledgement(a *acknowledgement, st *copyState, b *bat
 	case host != "" && st.orphan():
 		t.fail(lostDelivery)
 	case host != "":
-		if c.addWork(t, host, via, b); t.failure == nil {
+		c.addWork(t, host, via, b)
+		if t.failure == nil {
 			return a.state
 		}
 	case st.out.pair == nil && st.out.addr != nil && st.out.addr.volatile():
@@ -234,7 +238,7 @@ func (c *sender) failForeign(id string) {
 	}
 }
 
-// vetoCommit turns the commit of such a transaction into a rollback, and tells the client so.
+// vetoCommit turns the commit of a transaction that failForeign has marked into a rollback, and rejects the client's request.
 func (c *sender) vetoCommit(m *message, b *batch) {
 	s := c.transactions
 	if m.part || m.refusal != nil || (len(s.foreign) == 0 && !s.allForeign) {
@@ -244,17 +248,18 @@ func (c *sender) vetoCommit(m *message, b *batch) {
 	if _, failed := s.foreign[request.ID]; err != nil || request.Declare || !(failed || s.allForeign) {
 		return
 	}
-	if delete(s.foreign, request.ID); request.Fail {
+	delete(s.foreign, request.ID)
+	if request.Fail {
 		return
 	}
 	m.payload, m.owned = queuelink.RollbackRequest(request.ID), true
 	if m.d != nil {
 		b.inState(m.d, rejection(queuelink.Rollback, foreignToQueue), true, false)
-		m.d = &delivery{id: m.id, at: b.second} // the coordinator's answer goes nowhere
+		m.d = &delivery{id: m.id, at: b.second} // the coordinator's answer is discarded
 	}
 }
 
-// volatile reports whether the consumers of an address keep nothing: it is multicast, or dynamic.
+// isVolatile reports whether an address is multicast or dynamic, so that no broker stores its messages.
 func (a *entry) volatile() bool { return a.dist == Multicast || isDynamic(a.key) }
 
 func isDynamic(key address.Key) bool {
@@ -274,7 +279,7 @@ func (m *message) address() string {
 	return string(to)
 }
 
-// volatile reports whether a message is for a volatile address.
+// isVolatile reports whether the message's address is multicast or dynamic.
 func (m *message) volatile() bool {
 	if m.to != nil && (m.to != m.in.beyond || !m.in.anon) {
 		return m.to.volatile()
