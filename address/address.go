@@ -14,16 +14,15 @@ const (
 	Area        Class = 'A'
 	Edge        Class = 'H'
 
-	// Of link routes: a prefix or a pattern, for links of senders or of receivers.
+	// Link routes: a prefix or a pattern, for incoming or outgoing links.
 	PrefixIn   Class = 'C'
 	PrefixOut  Class = 'D'
 	PatternIn  Class = 'E'
 	PatternOut Class = 'F'
 )
 
-// Plain takes the decoration off an address: scheme, host, one leading slash and one
-// trailing dot or slash (RT E40). Without a slash behind the host there is no address behind it
-// either, and all of it is one: ActiveMQ calls its topics topic://news.
+// Plain strips the scheme, the host, one leading slash and one trailing dot or slash from an address (RT E40). If no slash follows
+// the host, the whole text is the address: ActiveMQ names its topics topic://news.
 func Plain(s string) string {
 	if i := strings.IndexByte(s, ':'); i > 0 && i+1 < len(s) && s[i+1] == '/' && strings.IndexByte(s[:i], '/') < 0 {
 		if rest, found := strings.CutPrefix(s[i+1:], "//"); !found {
@@ -39,14 +38,14 @@ func Plain(s string) string {
 	return s
 }
 
-// An Key names one entry of the address table as management shows it: class letter, for
-// mobile addresses a phase digit, then the address (RT E41).
+// A Key names one entry of the address table, as management shows it: the class letter, a phase digit for mobile addresses, then
+// the address (RT E41).
 type Key string
 
 // Class returns the kind of address that the key is for.
 func (k Key) Class() Class { return Class(k[0]) }
 
-// Text returns the address as patterns see it.
+// Text returns the address without class and phase, which is the text that patterns match.
 func (k Key) Text() string {
 	if k.Class() == Mobile {
 		return string(k[2:])
@@ -54,8 +53,8 @@ func (k Key) Text() string {
 	return string(k[1:])
 }
 
-// ProgramName returns the name by which programs know the address that a router's table has under key. The addresses of tools, and
-// those that are gone with their link, have none.
+// ProgramName returns the address that applications use for a key of a router's address table. ok is false for the addresses of
+// management tools and for temporary addresses.
 func ProgramName(key string) (name string, ok bool) {
 	if len(key) < 3 || Key(key).Class() != Mobile || key[2] == '$' || strings.HasPrefix(key[2:], "_$") {
 		return "", false
@@ -66,16 +65,16 @@ func ProgramName(key string) (name string, ok bool) {
 // LinkRoute reports whether keys of the class are those of link routes.
 func (c Class) LinkRoute() bool { return PrefixIn <= c && c <= PatternOut }
 
-// Synced reports whether routers tell each other who has consumers of the address (IR 2.17).
+// Synced reports whether routers advertise their consumers of the address to each other (IR 2.17).
 func (k Key) Synced() bool {
-	if len(k) < 2 || !k.Class().LinkRoute() && k.Class() != Mobile && k.Class() != Edge {
+	if len(k) < 2 || (!k.Class().LinkRoute() && k.Class() != Mobile && k.Class() != Edge) {
 		return false
 	}
 	return k.Class() != Mobile || len(k) > 2
 }
 
-// RouteKey returns the key of the addresses of a link route, for links of senders (in) or of
-// receivers. A pattern whose only wildcard is "#" at its end is a prefix (RT E41, IR 4).
+// RouteKey returns the key of a link route, for the links of senders (in) or of receivers. A pattern whose only wildcard is a
+// trailing "#" is a prefix (RT E41, IR 4).
 func RouteKey(in bool, p Pattern) Key {
 	prefix, pattern := PrefixIn, PatternIn
 	if !in {
@@ -88,7 +87,7 @@ func RouteKey(in bool, p Pattern) Key {
 	return NewKey(pattern, string(p))
 }
 
-// Route returns the pattern of a link route's key. ok is false for a key of anything else.
+// Route returns the direction and pattern of a link route's key. ok is false for any other key.
 func (k Key) Route() (in bool, p Pattern, ok bool) {
 	if len(k) < 2 || !k.Class().LinkRoute() {
 		return false, "", false
@@ -110,21 +109,21 @@ func MobileKey(phase byte, text string) Key {
 	return Key([]byte{byte(Mobile), phase}) + Key(text)
 }
 
-// FallbackPhase stands in the key of a fallback entry where others have the digit of a phase. On
-// the wire it is 22, the difference to '0' (RT F17).
+// FallbackPhase replaces the phase digit in the key of a fallback entry. On the wire it is 22, its distance from '0' (RT F17).
 const FallbackPhase = 'F'
 
-// Beyond is the key, at an edge router, of all that is not: it is reached by way of an interior router (IR 4.4).
+// Beyond is the key under which an edge router files all addresses of other routers. It reaches them through its interior router
+// (IR 4.4).
 const Beyond Key = "L_edge"
 
-// Home is the router that addresses are read at.
+// Home identifies the local router, relative to which addresses are resolved.
 type Home struct {
 	ID   string
 	Area string
-	Edge bool // it is an edge router
+	Edge bool // the router is an edge router
 }
 
-// Own returns how other routers, and their clients, write the address of something at this router.
+// Own returns the network-wide address of a name that is local to this router.
 func (h *Home) Own(name string) string {
 	if h.Edge {
 		return "amqp:/_edge/" + h.ID + "/" + name
@@ -132,7 +131,7 @@ func (h *Home) Own(name string) string {
 	return "amqp:/_topo/" + h.Area + "/" + h.ID + "/" + name
 }
 
-// Key returns the key of an address as written by a client. ok is false when it names nothing.
+// Key returns the key of an address as a client wrote it. ok is false if the address is empty or incomplete.
 func (h *Home) Key(written string, phase byte) (key Key, ok bool) {
 	a := Plain(written)
 	if a == "" {

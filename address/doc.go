@@ -1,5 +1,4 @@
-// Package address has what addresses mean: the key under which the address table knows one, the
-// patterns that the configuration writes for many, and the topics that an exchange goes by. What the
-// configuration says of addresses is judged here and nowhere else: for a file, for requests to the
-// management agent and for the core, which cannot differ then.
+// Package address defines the meaning of addresses: their keys in the address table, the patterns that the configuration uses to
+// match them, and the topics by which an exchange routes. Address settings are validated only here, so the configuration file, the
+// management agent and the core cannot disagree.
 package address

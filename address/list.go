@@ -5,40 +5,39 @@ import (
 	"strings"
 )
 
-// UserToken stands for the name of the user in an item of a list.
+// UserToken is replaced by the user's name in an item of a list.
 const UserToken = "${user}"
 
-// What is wrong with an item of a list (CFG P19, P20).
+// Errors for an invalid item of a list (CFG P19, P20).
 const (
 	ErrUsers     = Fault("contains multiple user subtitution tokens")
 	ErrUserPlace = Fault("may contain match pattern '${user}' as a prefix or a suffix only.")
 )
 
-// A List has the addresses that users may use, as the configuration writes them. They are compared with
-// what stands in an attach or a message. It does not change, and serves all users: nothing is made for
-// each of them.
+// A List holds the addresses that a policy allows, as the configuration writes them. They are compared with the address in an
+// attach or a message. A List is immutable and is shared by all users, so it allocates nothing per user.
 type List struct {
-	exact  map[string]struct{}
-	begin  []begin // what addresses may begin with, sorted
-	around []around
+	exact     map[string]struct{}
+	prefixes  []prefixItem // sorted
+	userItems []userItem
 
-	// Patterns, and what comes before or behind the user's name in others.
-	patterns, before, behind Patterns[struct{}]
+	// Plain patterns, patterns that precede the user's name, and patterns that follow it.
+	patterns, beforeUser, afterUser Patterns[struct{}]
 }
 
-// begin is what an address may begin with.
-type begin struct {
-	text  string
-	above int // the longest other one that text begins with, -1 if there is none
+// A prefixItem matches the addresses that start with text.
+type prefixItem struct {
+	text   string
+	parent int // index of the longest other prefixItem that text starts with; -1 = none
 }
 
-// around is an item with the user's name in it.
-type around struct {
-	before, behind string
-	open           bool // more may follow
+// A userItem is an item that contains the user's name.
+type userItem struct {
+	before, after string
+	wildcard      bool // the item ends with "*"
 }
 
-// CheckItem judges an item of NewList.
+// CheckItem validates an item for NewList.
 func CheckItem(item string) error {
 	if strings.Count(item, UserToken) > 1 {
 		return ErrUsers
@@ -46,7 +45,7 @@ func CheckItem(item string) error {
 	return nil
 }
 
-// CheckPatternItem judges an item of NewPatternList.
+// CheckPatternItem validates an item for NewPatternList.
 func CheckPatternItem(item string) error {
 	before, behind, found := strings.Cut(item, UserToken)
 	switch {
@@ -60,8 +59,8 @@ func CheckPatternItem(item string) error {
 
 func isSeparator(c byte) bool { return c == '.' || c == '/' }
 
-// NewList makes a list of addresses (CFG P19): "*" at the end of one stands for anything, and the user's
-// name may be anywhere. What CheckItem refuses is left out.
+// NewList returns a list of addresses (CFG P19). A trailing "*" matches any suffix, and UserToken may appear anywhere. Items that
+// CheckItem rejects are skipped.
 func NewList(items []string) *List {
 	l := &List{exact: map[string]struct{}{}}
 	var begins []string
@@ -73,7 +72,7 @@ func NewList(items []string) *List {
 		before, behind, owned := strings.Cut(text, UserToken)
 		switch {
 		case owned:
-			l.around = append(l.around, around{before, behind, open})
+			l.userItems = append(l.userItems, userItem{before, behind, open})
 		case open:
 			begins = append(begins, text)
 		default:
@@ -82,13 +81,13 @@ func NewList(items []string) *List {
 	}
 	slices.Sort(begins)
 	for i, text := range slices.Compact(begins) {
-		l.begin = append(l.begin, begin{text, l.above(i-1, text)})
+		l.prefixes = append(l.prefixes, prefixItem{text, l.longestPrefix(i-1, text)})
 	}
 	return l
 }
 
-// NewPatternList makes a list of patterns (CFG P20), which may begin or end with the user's name. What
-// CheckPatternItem refuses is left out.
+// NewPatternList returns a list of patterns (CFG P20), which may start or end with UserToken. Items that CheckPatternItem rejects
+// are skipped.
 func NewPatternList(items []string) *List {
 	l := &List{}
 	for _, item := range items {
@@ -100,65 +99,67 @@ func NewPatternList(items []string) *List {
 		case !owned:
 			l.patterns.Add(Pattern(item), struct{}{})
 		case before == "":
-			l.behind.Add(Pattern(behind), struct{}{})
+			l.afterUser.Add(Pattern(behind), struct{}{})
 		default:
-			l.before.Add(Pattern(before), struct{}{})
+			l.beforeUser.Add(Pattern(before), struct{}{})
 		}
 	}
 	return l
 }
 
-// Has reports whether a user may use an address. An item that is open at its front, as "a*" and "*/b" are,
-// does not open the way to others by the scheme that they may be written with: "amqp:/secret" is
-// "secret", so one of both must be in the list as it stands, or both in some way.
+// Has reports whether a user may use an address.
+//
+// A wildcard must not grant access by matching a scheme: "a*" and "*/b" could match "amqp:/secret" and "amqp:/b", which mean
+// "secret" and "b". So an address with a scheme is allowed only if an item spells out the scheme, or if the address matches both
+// with and without it.
 func (l *List) Has(address, user string) bool {
 	if l == nil || address == "" {
 		return false
 	}
 	colon := strings.IndexByte(address, ':')
 	if colon < 0 {
-		return l.has(address, user, 0)
+		return l.matchItems(address, user, 0)
 	}
-	if l.has(address, user, colon+1) {
+	if l.matchItems(address, user, colon+1) {
 		return true
 	}
 	plain := Plain(address)
-	return l.has(address, user, 0) && (plain == address || l.has(plain, user, 0))
+	return l.matchItems(address, user, 0) && (plain == address || l.matchItems(plain, user, 0))
 }
 
-// has looks for an item that has the address. The first octets of it, as many as literal says, must stand
-// in the item.
-func (l *List) has(address, user string, literal int) bool {
+// matchItems reports whether an item matches the address. The first literal bytes of the address must be matched literally, not by
+// a wildcard.
+func (l *List) matchItems(address, user string, literal int) bool {
 	if _, ok := l.exact[address]; ok {
 		return true
 	}
-	i, found := slices.BinarySearchFunc(l.begin, address, func(b begin, address string) int { return strings.Compare(b.text, address) })
+	i, found := slices.BinarySearchFunc(l.prefixes, address, func(b prefixItem, address string) int { return strings.Compare(b.text, address) })
 	if found {
 		return true
 	}
-	if i = l.above(i-1, address); i >= 0 && len(l.begin[i].text) >= literal {
+	if i = l.longestPrefix(i-1, address); i >= 0 && len(l.prefixes[i].text) >= literal {
 		return true
 	}
 	if user != "" {
-		for i := range l.around {
-			if a := &l.around[i]; len(a.before) >= literal && a.has(address, user) {
+		for i := range l.userItems {
+			if a := &l.userItems[i]; len(a.before) >= literal && a.match(address, user) {
 				return true
 			}
 		}
 	}
-	return l.matches(address, user, literal)
+	return l.matchPatterns(address, user, literal)
 }
 
-// above returns the longest of l.begin that text begins with, -1 if there is none. i is the last that sorts before
-// text: whatever sorts between the two begins as text does.
-func (l *List) above(i int, text string) int {
-	for i >= 0 && !strings.HasPrefix(text, l.begin[i].text) {
-		i = l.begin[i].above
+// longestPrefix returns the index of the longest prefixItem that text starts with, or -1. i is the last item that sorts before
+// text. Every prefix of text is also a prefix of that item, so the search follows its parents.
+func (l *List) longestPrefix(i int, text string) int {
+	for i >= 0 && !strings.HasPrefix(text, l.prefixes[i].text) {
+		i = l.prefixes[i].parent
 	}
 	return i
 }
 
-func (a *around) has(address, user string) bool {
+func (a *userItem) match(address, user string) bool {
 	rest, ok := strings.CutPrefix(address, a.before)
 	if !ok {
 		return false
@@ -166,13 +167,14 @@ func (a *around) has(address, user string) bool {
 	if rest, ok = strings.CutPrefix(rest, user); !ok {
 		return false
 	}
-	return rest == a.behind || a.open && strings.HasPrefix(rest, a.behind)
+	return rest == a.after || (a.wildcard && strings.HasPrefix(rest, a.after))
 }
 
-// matches looks for a pattern. A scheme is its first token, and then has to be that of the pattern.
-func (l *List) matches(address, user string, literal int) bool {
+// matchPatterns reports whether a pattern matches the address. If literal is positive, the first token is a scheme and must be
+// matched exactly.
+func (l *List) matchPatterns(address, user string, literal int) bool {
 	if literal > 0 {
-		return l.patterns.matchBelow(address)
+		return l.patterns.matchWithExactFirst(address)
 	}
 	if _, ok := l.patterns.Match(address); ok {
 		return true
@@ -181,12 +183,12 @@ func (l *List) matches(address, user string, literal int) bool {
 		return false
 	}
 	if rest, ok := strings.CutPrefix(address, user); ok && (rest == "" || isSeparator(rest[0])) {
-		if _, ok := l.behind.Match(rest); ok {
+		if _, ok := l.afterUser.Match(rest); ok {
 			return true
 		}
 	}
 	if rest, ok := strings.CutSuffix(address, user); ok && rest != "" && isSeparator(rest[len(rest)-1]) {
-		if _, ok := l.before.Match(rest); ok {
+		if _, ok := l.beforeUser.Match(rest); ok {
 			return true
 		}
 	}

@@ -2,15 +2,14 @@ package address
 
 import "strings"
 
-// separators are what tokens are split at. At the ends of a text they have no meaning.
+// separators delimit tokens. They are ignored at both ends of a text.
 const separators = "./"
 
-// A Pattern stands for all addresses of its tokens, of which "*" is any one and "#" any number
-// (RT F9).
+// A Pattern matches addresses token by token. "*" matches one token and "#" any number (RT F9).
 type Pattern string
 
-// ParsePattern returns the pattern that the configuration gives as such, or as a prefix P, which is
-// P/# (RT F8).
+// ParsePattern returns the pattern for a configured prefix or pattern, exactly one of which must be set. The prefix P means P/# (RT
+// F8).
 func ParsePattern(prefix, pattern string) (Pattern, error) {
 	switch {
 	case prefix == "" && pattern == "":
@@ -27,12 +26,12 @@ func ParsePattern(prefix, pattern string) (Pattern, error) {
 	return Pattern(Trim(pattern)), nil
 }
 
-// Trim takes the separators off both ends of a prefix or pattern.
+// Trim removes the separators from both ends of a prefix or pattern.
 func Trim(s string) string { return strings.Trim(s, separators) }
 
-// Patterns maps address patterns to values. Tokens are split at '.' and '/'; '*' stands for
-// exactly one token, '#' for any number of them. The best match is decided token by token from
-// the left: exact, then '*', then '#' (RT F9, F10). Nobody may change it while others use it.
+// Patterns maps address patterns to values. Tokens are split at '.' and '/'; '*' stands for exactly one token, '#' for any number
+// of them. The best match is decided token by token from the left: exact, then '*', then '#' (RT F9, F10). It must not be modified
+// concurrently with any other use.
 type Patterns[T any] struct {
 	root patternNode[T]
 }
@@ -49,7 +48,7 @@ func splitTokens(s string) []string {
 	return strings.FieldsFunc(s, func(r rune) bool { return r == '.' || r == '/' })
 }
 
-func (p Pattern) normal() []string { return normalPattern(splitTokens(string(p))) }
+func (p Pattern) normalTokens() []string { return normalPattern(splitTokens(string(p))) }
 
 // normalPattern puts wildcards into their normal order: "#.*" becomes "*.#" and "#.#" becomes
 // "#" (RT F11).
@@ -73,7 +72,8 @@ func normalPattern(tokens []string) []string {
 	return out
 }
 
-func (n *patternNode[T]) step(token string, create bool) *patternNode[T] {
+// child returns the child node for a token. If there is none, it adds one if create is set and otherwise returns nil.
+func (n *patternNode[T]) child(token string, create bool) *patternNode[T] {
 	var next *patternNode[T]
 	switch token {
 	case "*":
@@ -104,8 +104,8 @@ func (n *patternNode[T]) step(token string, create bool) *patternNode[T] {
 // Add records v for a pattern and reports false when the pattern has a value already.
 func (p *Patterns[T]) Add(pattern Pattern, v T) bool {
 	n := &p.root
-	for _, t := range pattern.normal() {
-		n = n.step(t, true)
+	for _, t := range pattern.normalTokens() {
+		n = n.child(t, true)
 	}
 	if n.set {
 		return false
@@ -114,39 +114,39 @@ func (p *Patterns[T]) Add(pattern Pattern, v T) bool {
 	return true
 }
 
-// Get returns the value of a pattern itself.
+// Get returns the value stored for exactly this pattern.
 func (p *Patterns[T]) Get(pattern Pattern) (v T, ok bool) {
 	n := &p.root
-	for _, t := range pattern.normal() {
-		if n = n.step(t, false); n == nil {
+	for _, t := range pattern.normalTokens() {
+		if n = n.child(t, false); n == nil {
 			return v, false
 		}
 	}
 	return n.value, n.set
 }
 
-// Set records v for a pattern in place of the value it has.
+// Set stores v for a pattern, replacing any existing value.
 func (p *Patterns[T]) Set(pattern Pattern, v T) {
 	if !p.Add(pattern, v) {
 		n := &p.root
-		for _, t := range pattern.normal() {
-			n = n.step(t, false)
+		for _, t := range pattern.normalTokens() {
+			n = n.child(t, false)
 		}
 		n.value = v
 	}
 }
 
-// Remove forgets a pattern.
+// Remove deletes a pattern.
 func (p *Patterns[T]) Remove(pattern Pattern) {
-	p.root.remove(pattern.normal())
+	p.root.remove(pattern.normalTokens())
 }
 
-// remove forgets the pattern below n and reports whether n is of no use any more.
+// remove deletes the pattern below n and reports whether n is now empty.
 func (n *patternNode[T]) remove(tokens []string) (empty bool) {
 	if len(tokens) == 0 {
 		var zero T
 		n.value, n.set = zero, false
-	} else if next := n.step(tokens[0], false); next != nil && next.remove(tokens[1:]) {
+	} else if next := n.child(tokens[0], false); next != nil && next.remove(tokens[1:]) {
 		switch tokens[0] {
 		case "*":
 			n.star = nil
@@ -161,7 +161,7 @@ func (n *patternNode[T]) remove(tokens []string) (empty bool) {
 
 // Match returns the value of the best pattern for an address.
 func (p *Patterns[T]) Match(address string) (v T, ok bool) {
-	var m matching[T]
+	var m patternSearch[T]
 	n := m.find(&p.root, strings.TrimLeft(address, separators))
 	if n == nil {
 		return v, false
@@ -169,15 +169,15 @@ func (p *Patterns[T]) Match(address string) (v T, ok bool) {
 	return n.value, true
 }
 
-// matchBelow reports whether an address has a pattern whose first token is its own.
-func (p *Patterns[T]) matchBelow(address string) bool {
+// matchWithExactFirst reports whether a pattern matches the address without using a wildcard for its first token.
+func (p *Patterns[T]) matchWithExactFirst(address string) bool {
 	first, rest := cutToken(strings.TrimLeft(address, separators))
 	n := p.root.exact[first]
-	var m matching[T]
+	var m patternSearch[T]
 	return n != nil && m.find(n, rest) != nil
 }
 
-// cutToken splits the first token off a text that does not begin with a separator, nor does the rest.
+// cutToken splits off the first token. text must not start with a separator, and rest never does.
 func cutToken(text string) (token, rest string) {
 	for i := range len(text) {
 		if isSeparator(text[i]) {
@@ -187,15 +187,15 @@ func cutToken(text string) (token, rest string) {
 	return text, ""
 }
 
-// matching is one search. vain remembers of nodes below a '#' with how many octets left they were
-// last tried in vain: such a node is reached again from every other place of an earlier '#', and
-// without that an address of many tokens and a pattern of several '#' cost more than anybody has.
-type matching[T any] struct {
-	vain map[*patternNode[T]]int
+// patternSearch is the state of one search. For each '#' node, failed records the longest remainder, in bytes, that did not match.
+// Such a node is reached again for every possible length of an earlier '#'. Without this memo, a long address and a pattern with
+// several '#' would take exponential time.
+type patternSearch[T any] struct {
+	failed map[*patternNode[T]]int
 }
 
-// find returns the best pattern below n for what is left of the address.
-func (m *matching[T]) find(n *patternNode[T], left string) *patternNode[T] {
+// find returns the node of the best pattern below n for left, the rest of the address, or nil.
+func (m *patternSearch[T]) find(n *patternNode[T], left string) *patternNode[T] {
 	if left == "" {
 		if n.set {
 			return n
@@ -219,8 +219,8 @@ func (m *matching[T]) find(n *patternNode[T], left string) *patternNode[T] {
 	if n.hash == nil {
 		return nil
 	}
-	// What was tried with as much left, or more, need not be tried again.
-	tried, again := m.vain[n.hash]
+	// Remainders of at most the recorded length have failed already.
+	tried, again := m.failed[n.hash]
 	for rest = left; !again || len(rest) > tried; _, rest = cutToken(rest) {
 		if found := m.find(n.hash, rest); found != nil {
 			return found
@@ -229,9 +229,9 @@ func (m *matching[T]) find(n *patternNode[T], left string) *patternNode[T] {
 			break
 		}
 	}
-	if m.vain == nil {
-		m.vain = make(map[*patternNode[T]]int)
+	if m.failed == nil {
+		m.failed = make(map[*patternNode[T]]int)
 	}
-	m.vain[n.hash] = max(tried, len(left))
+	m.failed[n.hash] = max(tried, len(left))
 	return nil
 }

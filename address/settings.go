@@ -1,7 +1,6 @@
 package address
 
-// Fault is what the configuration of an address is refused with. Operators and scripts see the text
-// as it is (MG 8.2, RT F8 to F13).
+// Fault is an error in the configuration of an address. Operators and scripts see its text unchanged (MG 8.2, RT F8 to F13).
 type Fault string
 
 func (f Fault) Error() string { return string(f) }
@@ -19,16 +18,16 @@ const (
 	ErrAutoLinkAddress = Fault("autoLink address must be one of the network, not of a single router")
 )
 
-// Settings are what the configuration says of all addresses of a prefix or pattern (RT 2.2, 2.3).
+// Settings are the configuration of all addresses that match a prefix or pattern (RT 2.2, 2.3).
 type Settings struct {
-	Prefix, Pattern           string // one of them
+	Prefix, Pattern           string // exactly one is set
 	IngressPhase, EgressPhase int    // 0..9
-	Waypoint                  bool   // said to be one, whatever the phases are
+	Waypoint                  bool   // configured as a waypoint, whatever the phases are
 	Priority                  int    // 0..9, -1 = none
 	Fallback                  bool
 }
 
-// Check judges settings, and returns the pattern that they are for (MG 7.5).
+// Check validates the settings and returns their pattern (MG 7.5).
 func (s *Settings) Check() (Pattern, error) {
 	p, err := ParsePattern(s.Prefix, s.Pattern)
 	switch {
@@ -44,15 +43,15 @@ func (s *Settings) Check() (Pattern, error) {
 	return p, nil
 }
 
-// IsPhase reports whether an address can have that phase (RT F15).
+// IsPhase reports whether n is a valid phase (RT F15).
 func IsPhase(n int) bool { return 0 <= n && n <= 9 }
 
-// CheckAutoLink judges the address and the phase of an autolink (RT A1).
+// CheckAutoLink validates the address and the phase of an autolink (RT A1).
 func CheckAutoLink(written string, phase int) error {
 	if !IsPhase(phase) {
 		return ErrAutoLinkPhase
 	}
-	var anywhere Home // whose router it is makes no difference
+	var anywhere Home // the router's identity does not affect the result
 	if key, ok := anywhere.Key(written, '0'); !ok || key.Class() != Mobile {
 		return ErrAutoLinkAddress
 	}

@@ -5,43 +5,42 @@ import (
 	"strings"
 )
 
-// Temporary is what the address of a dynamic target begins with. Unlike that of a dynamic source it
-// names no router (RT E34).
+// Temporary is the prefix of the address of a dynamic target. Unlike the address of a dynamic source, it names no router (RT E34).
 const Temporary = "_$temp."
 
-// A Space is what the addresses of one tenant begin with for everybody else: its name and a slash. Who is
-// no tenant has none, "" (CFG U1).
+// A Space is the prefix that a tenant's addresses have outside the tenant: its name and a slash. It is empty for a connection
+// without a tenant (CFG U1).
 type Space string
 
-// nameMax bounds the name of a tenant, which is in the key of each of its addresses. It has room for a host's.
-const nameMax = 255
+// maxTenantName limits the name of a tenant, which is part of each of its keys. A host name fits.
+const maxTenantName = 255
 
-// NewSpace returns the space of the tenant of that name, none for "" (CFG U2). A name is refused when other
-// routers would read the addresses in its space as something else.
+// NewSpace returns the space of the named tenant, or the empty space for "" (CFG U2). It refuses a name that would make other
+// routers misread the tenant's addresses.
 func NewSpace(name string) (Space, error) {
 	s := Space(name + "/")
 	switch {
 	case name == "":
 		return "", nil
-	case len(name) > nameMax:
-		return "", fmt.Errorf("the name of a tenant has at most %d characters, this one has %d", nameMax, len(name))
-	case everywhere(string(s)) || Plain(string(s)+"x") != string(s)+"x":
-		return "", fmt.Errorf("%q cannot be the name of a tenant: its addresses would be others", name)
+	case len(name) > maxTenantName:
+		return "", fmt.Errorf("the tenant name is too long: it has %d characters, and the limit is %d", len(name), maxTenantName)
+	case isGlobal(string(s)) || Plain(string(s)+"x") != string(s)+"x":
+		return "", fmt.Errorf("%q cannot be the name of a tenant: as an address prefix it is reserved or would be rewritten", name)
 	}
 	return s, nil
 }
 
-// Full returns the address for everybody of what somebody in the space calls plain, an address without
-// decoration. What a router has made up, and what is at a certain router, has the same name in all spaces
-// (CFG U3).
+// Full returns the network-wide form of plain, an address that a client of the tenant uses, after [Plain]. Generated addresses and
+// those of a particular router are the same in all spaces (CFG U3).
 func (s Space) Full(plain string) string {
-	if s == "" || everywhere(plain) {
+	if s == "" || isGlobal(plain) {
 		return plain
 	}
 	return string(s) + plain
 }
 
-func everywhere(plain string) bool {
+// isGlobal reports whether an address is the same in all spaces.
+func isGlobal(plain string) bool {
 	if plain == "" || plain[0] != '_' {
 		return false
 	}

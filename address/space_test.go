@@ -33,9 +33,9 @@ func TestNameOfTenant(t *testing.T) {
 		ok   bool
 	}{
 		{"acme", true}, {"0.0.0.0", true}, {"localhost:5672", true}, {"[::1]:5672", true}, {"*.example.com/a", true}, {"$default", true},
-		{"example.com.", true}, {"_mine", true}, {strings.Repeat("n", nameMax), true},
+		{"example.com.", true}, {"_mine", true}, {strings.Repeat("n", maxTenantName), true},
 		{"_local", false}, {"_topo", false}, {"_topo/0/B", false}, {"_edge", false}, {"_$temp.x", false}, {"/acme", false},
-		{"amqp:", false}, {"amqp://host", false}, {strings.Repeat("n", nameMax+1), false},
+		{"amqp:", false}, {"amqp://host", false}, {strings.Repeat("n", maxTenantName+1), false},
 	} {
 		s, err := NewSpace(tt.name)
 		if (err == nil) != tt.ok {

@@ -9,9 +9,8 @@ import (
 // MatchMethod is how an exchange reads subjects and binding keys (RT X1).
 type MatchMethod uint8
 
-// The methods. Of AMQP, tokens are split at '.', '*' stands for one token and '#' for any number of
-// them; of MQTT they are split at '/', '+' stands for one and '#', as the last token alone, for any
-// number.
+// The methods. With MatchAMQP, tokens are split at '.'; '*' matches one token and '#' any number. With MatchMQTT, tokens are split
+// at '/'; '+' matches one token and '#', which must be the last token, any number.
 const (
 	MatchAMQP MatchMethod = iota
 	MatchMQTT
@@ -23,12 +22,12 @@ var matchMethods = [...]struct {
 	one       string
 }{{"amqp", '.', "*"}, {"mqtt", '/', "+"}}
 
-// AnyTokens stands for any number of tokens, with both methods.
+// AnyTokens matches any number of tokens, with both methods.
 const AnyTokens = "#"
 
 func (m MatchMethod) String() string { return matchMethods[m].name }
 
-// ParseMatchMethod returns the method of that configuration spelling.
+// ParseMatchMethod returns the method that has this name in the configuration.
 func ParseMatchMethod(s string) (MatchMethod, bool) {
 	for i, m := range matchMethods {
 		if m.name == s {
@@ -38,8 +37,8 @@ func ParseMatchMethod(s string) (MatchMethod, bool) {
 	return 0, false
 }
 
-// next cuts the first token off a text of tokens. Separators at the start do not count, nor does
-// one at the end; between two others there is an empty token. more is false at the end.
+// nextToken splits off the first token of text. A trailing separator is ignored, and two adjacent separators enclose an empty
+// token. more is false if no token is left.
 func nextToken(text []byte, separator byte) (token, rest []byte, more bool) {
 	if len(text) == 0 {
 		return nil, nil, false
@@ -70,8 +69,7 @@ func (m MatchMethod) tokens(key string) (list []string) {
 	}
 }
 
-// Valid reports whether a text can be a binding key: there is a token, and '#' is the last one where
-// the method asks for it.
+// Valid reports whether key is a valid binding key: it has at least one token, and with MatchMQTT '#' is only the last.
 func (m MatchMethod) Valid(key string) bool {
 	tokens := m.tokens(key)
 	if m == MatchMQTT && len(tokens) > 0 && strings.Contains(key, AnyTokens) {
@@ -84,11 +82,11 @@ func (m MatchMethod) Valid(key string) bool {
 	return len(tokens) > 0
 }
 
-// Topics finds all binding keys that match a subject. It is built once and then only read. Values
-// are small numbers of the caller's.
+// Topics finds all binding keys that match a subject. It is built once and then only read. The values are small integers chosen by
+// the caller.
 //
-// A search goes through the subject once and keeps the set of nodes that what it has seen may lead
-// to, so it takes at most the tokens times the nodes, whatever the keys are.
+// A search passes over the subject once and tracks the set of nodes that the tokens so far can reach. Its cost is therefore at most
+// tokens times nodes, whatever the keys are.
 type Topics struct {
 	method MatchMethod
 	nodes  []topicNode // 0 is the root
@@ -96,13 +94,13 @@ type Topics struct {
 
 type topicNode struct {
 	exact  map[string]int32
-	one    int32 // the node behind a token of any text; 0 = none
-	any    int32 // the node behind any number of tokens; 0 = none
-	loops  bool  // is itself such a node
+	one    int32 // the child for the single-token wildcard; 0 = none
+	any    int32 // the child for '#'; 0 = none
+	loops  bool  // this node is such a '#' child
 	values []int32
 }
 
-// NewTopics returns a set without any key.
+// NewTopics returns an empty set of binding keys.
 func NewTopics(method MatchMethod) *Topics {
 	return &Topics{method: method, nodes: make([]topicNode, 1)}
 }
@@ -145,10 +143,10 @@ func (t *Topics) Add(key string, value int32) {
 	n.values = append(n.values, value)
 }
 
-// topicSearch is the memory of a search, to be used again.
+// topicSearch is the reusable state of a search.
 type topicSearch struct {
 	now, next []int32
-	seen      []uint32 // by node: the step that last had it in next
+	seen      []uint32 // for each node, the last step that added it to next
 	step      uint32
 }
 
@@ -160,8 +158,8 @@ func (t *Topics) Match(subject []byte, found []int32) []int32 {
 	if len(s.seen) < len(t.nodes) {
 		s.seen, s.step = make([]uint32, len(t.nodes)), 0
 	}
-	s.begin()
-	s.enter(t, 0)
+	s.nextStep()
+	s.addNode(t, 0)
 	rest := t.method.trim(subject)
 	for {
 		s.now, s.next = s.next, s.now[:0]
@@ -170,17 +168,17 @@ func (t *Topics) Match(subject []byte, found []int32) []int32 {
 		if token, rest, more = nextToken(rest, matchMethods[t.method].separator); !more {
 			break
 		}
-		s.begin()
+		s.nextStep()
 		for _, i := range s.now {
 			n := &t.nodes[i]
 			if n.loops {
-				s.enter(t, i)
+				s.addNode(t, i)
 			}
 			if next, ok := n.exact[string(token)]; ok {
-				s.enter(t, next)
+				s.addNode(t, next)
 			}
 			if n.one != 0 {
-				s.enter(t, n.one)
+				s.addNode(t, n.one)
 			}
 		}
 	}
@@ -191,21 +189,22 @@ func (t *Topics) Match(subject []byte, found []int32) []int32 {
 	return found
 }
 
-func (s *topicSearch) begin() {
-	if s.step++; s.step == 0 {
+func (s *topicSearch) nextStep() {
+	s.step++
+	if s.step == 0 {
 		clear(s.seen)
 		s.step = 1
 	}
 }
 
-// enter adds a node to the next set, and the one behind no tokens at all with it.
-func (s *topicSearch) enter(t *Topics, i int32) {
+// addNode adds a node to the next set, together with its '#' child, which can match zero tokens.
+func (s *topicSearch) addNode(t *Topics, i int32) {
 	if s.seen[i] == s.step {
 		return
 	}
 	s.seen[i] = s.step
 	s.next = append(s.next, i)
 	if next := t.nodes[i].any; next != 0 {
-		s.enter(t, next)
+		s.addNode(t, next)
 	}
 }

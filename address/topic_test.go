@@ -141,8 +141,8 @@ func TestHostileTopics(t *testing.T) {
 // larger tree comes after a smaller one.
 func TestTopicSearchMemory(t *testing.T) {
 	s := &topicSearch{seen: []uint32{0, 1, 1<<32 - 1}, step: 1<<32 - 2}
-	s.begin()
-	if s.begin(); s.step != 1 || !slices.Equal(s.seen, []uint32{0, 0, 0}) {
+	s.nextStep()
+	if s.nextStep(); s.step != 1 || !slices.Equal(s.seen, []uint32{0, 0, 0}) {
 		t.Errorf("step %d, seen %v", s.step, s.seen)
 	}
 	for n := 1; n < 200; n += 50 {

@@ -9,67 +9,66 @@ import (
 	"qdrouter/router"
 )
 
-// Admit judges who opens a connection: it is what the router asks (router.Options).
+// Admit decides whether a connection may open, and with which rights. The router calls it through router.Options.
 func (p *Policy) Admit(o *router.Opening) router.Admission {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	switch {
 	case !p.enabled, o.Role == router.RoleInterRouter, !o.Incoming && (o.Vhost == "" || o.Role == router.RoleEdge): // CFG P12, EDGE 5.5
-		return router.Admission{Rights: p.granted(o.Grants), Denials: &p.denials}
+		return router.Admission{Rights: p.rightsFromGrants(o.Grants), Denials: &p.denials}
 	case o.Incoming:
 		return p.admitClient(o)
 	}
 	return p.admitServer(o)
 }
 
-// admitServer gives the rights of what a connector connects to (CFG P24).
+// admitServer returns the rights of the peer of a connector (CFG P24).
 func (p *Policy) admitServer(o *router.Opening) router.Admission {
-	v := p.find(o.Vhost)
-	if v == nil || v.rules.out == nil {
+	v := p.findVhost(o.Vhost)
+	if v == nil || v.rules.connector == nil {
 		return router.Admission{Refused: fmt.Sprintf("there is no group '%s' of a vhost '%s'", groupConnector, o.Vhost)}
 	}
-	return router.Admission{Vhost: v.name, Rights: v.rules.out.rights, Denials: &v.denials}
+	return router.Admission{Vhost: v.name, Rights: v.rules.connector.rights, Denials: &v.denials}
 }
 
-// admitClient judges a client (CFG P4 to P11).
+// admitClient applies the vhost's rules and limits to an incoming connection (CFG P4 to P11).
 func (p *Policy) admitClient(o *router.Opening) router.Admission {
 	name := cmp.Or(o.Vhost, o.Hostname)
-	v := p.find(name)
+	v := p.findVhost(name)
 	if v == nil {
 		return router.Admission{Refused: fmt.Sprintf("No policy defined for vhost '%s'", name)}
 	}
 	m := &member{vhost: v, user: o.User, host: hostOf(o.Host), from: o.Host}
 	g := v.rules.groupOf(o.User)
-	if why := v.refuses(g, m); why != "" {
+	if why := v.refusalReason(g, m); why != "" {
 		v.denied++
 		return router.Admission{Vhost: v.name, Refused: why}
 	}
-	v.enter(m)
+	v.addMember(m)
 	rights := g.rights
 	if o.Grants != nil {
-		rights = g.with(o.Grants)
+		rights = g.rightsWithGrants(o.Grants)
 	}
 	return router.Admission{
-		Vhost: v.name, Rights: rights, Denials: &v.denials, Leave: func() { p.leave(m) },
+		Vhost: v.name, Rights: rights, Denials: &v.denials, Leave: func() { p.removeMember(m) },
 		MaxFrameSize: g.frameSize, MaxSessions: g.sessions, SessionWindow: g.window,
 	}
 }
 
-// find returns the vhost that a name stands for, the default one for others, nil if there is none (CFG P5).
-func (p *Policy) find(name string) *vhost {
+// findVhost returns the vhost that matches a name, else the default vhost, else nil (CFG P5).
+func (p *Policy) findVhost(name string) *vhost {
 	if host, ok := p.names.Find(name); ok {
 		return p.vhosts[host]
 	}
 	return p.vhosts[p.defaultVhost]
 }
 
-// refuses says why a connection may not come, with the names of all limits that are in its way; "" if it
-// may (CFG P7, P9, P10).
-func (v *vhost) refuses(g *group, m *member) string {
+// refusalReason returns why a connection is refused, naming every limit that it exceeds, or "" if it is admitted (CFG P7, P9, P10).
+func (v *vhost) refusalReason(g *group, m *member) string {
 	switch {
 	case g == nil:
 		return fmt.Sprintf("User is in no group of vhost '%s', whose allowUnknownUser is false", v.name)
-	case !g.hosts.has(m.host):
+	case !g.hosts.contains(m.host):
 		return fmt.Sprintf("User is not allowed to connect from this network host: remoteHosts of %s", g.name)
 	}
 	var why []string
@@ -78,45 +77,46 @@ func (v *vhost) refuses(g *group, m *member) string {
 			why = append(why, fmt.Sprintf("Connection denied by %s limit: %s %d of %s", what, setting, most, whose))
 		}
 	}
-	limit(v.current, v.rules.most, "application connection", "maxConnections", "vhost '"+v.name+"'")
+	limit(v.current, v.rules.maxConnections, "application connection", "maxConnections", "vhost '"+v.name+"'")
 	limit(int64(len(v.byUser[m.user])), g.perUser, "application per user", "maxConnectionsPerUser", g.name)
 	limit(int64(len(v.byHost[m.host])), g.perHost, "application per host", "maxConnectionsPerHost", g.name)
 	return strings.Join(why, "; ")
 }
 
-// enter and leave count a connection, there and nowhere else.
-func (v *vhost) enter(m *member) {
+// addMember counts a connection. Only addMember and removeMember change the counts of open connections.
+func (v *vhost) addMember(m *member) {
 	v.approved++
 	v.current++
-	put(v.byUser, m.user, m)
-	put(v.byHost, m.host, m)
+	addToSet(v.byUser, m.user, m)
+	addToSet(v.byHost, m.host, m)
 }
 
-func (p *Policy) leave(m *member) {
+func (p *Policy) removeMember(m *member) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	m.vhost.current--
-	drop(m.vhost.byUser, m.user, m)
-	drop(m.vhost.byHost, m.host, m)
+	removeFromSet(m.vhost.byUser, m.user, m)
+	removeFromSet(m.vhost.byHost, m.host, m)
 }
 
-// put and drop add to one of the sets in a map and take out of it. There are no empty sets.
-func put[K comparable](sets map[K]map[*member]struct{}, key K, m *member) {
+// addToSet adds m to the set under key. removeFromSet deletes a set that becomes empty.
+func addToSet[K comparable](sets map[K]map[*member]struct{}, key K, m *member) {
 	if sets[key] == nil {
 		sets[key] = map[*member]struct{}{}
 	}
 	sets[key][m] = struct{}{}
 }
 
-func drop[K comparable](sets map[K]map[*member]struct{}, key K, m *member) {
-	if delete(sets[key], m); len(sets[key]) == 0 {
+func removeFromSet[K comparable](sets map[K]map[*member]struct{}, key K, m *member) {
+	delete(sets[key], m)
+	if len(sets[key]) == 0 {
 		delete(sets, key)
 	}
 }
 
-// granted are the rights of a user of whom only an authentication service knows something (CFG V7); nil
-// if it said nothing.
-func (p *Policy) granted(g *router.Grants) *router.Rights {
+// rightsFromGrants returns the rights of a user to whom only the grants of an authentication service apply (CFG V7). It returns nil
+// if there are none.
+func (p *Policy) rightsFromGrants(g *router.Grants) *router.Rights {
 	if g == nil {
 		return nil
 	}
@@ -127,15 +127,15 @@ func (p *Policy) granted(g *router.Grants) *router.Rights {
 	}
 }
 
-// with has the addresses that an authentication service hands out take the place of the group's, but not of
-// its patterns (SEC 5.7).
-func (g *group) with(grants *router.Grants) *router.Rights {
+// rightsWithGrants returns the group's rights with its address lists replaced by the grants of an authentication service. The
+// group's patterns are kept (SEC 5.7).
+func (g *group) rightsWithGrants(grants *router.Grants) *router.Rights {
 	r := *g.rights
-	r.DynamicSource, r.AnonymousSender = true, true // whatever the group says (CFG V7)
-	if !g.patternIn {
+	r.DynamicSource, r.AnonymousSender = true, true // regardless of the group's settings (CFG V7)
+	if !g.sourcesArePatterns {
 		r.Sources = address.NewList(grants.Receive)
 	}
-	if !g.patternOut {
+	if !g.targetsArePatterns {
 		r.Targets = address.NewList(grants.Send)
 	}
 	return &r

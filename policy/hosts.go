@@ -8,37 +8,37 @@ import (
 	"strings"
 )
 
-// hosts are the addresses that the members of a group may connect from (CFG P9).
-type hosts struct {
+// A hostSet holds the IP addresses from which the members of a group may connect (CFG P9).
+type hostSet struct {
 	all    bool
-	ranges []addrRange // sorted, and apart from each other
+	ranges []addrRange // sorted and disjoint
 }
 
 type addrRange struct{ low, high netip.Addr }
 
-// has reports whether an address is among them. IPv4 and IPv6 are never equal.
-func (h *hosts) has(a netip.Addr) bool {
+// contains reports whether a is in the set. An IPv4 address never matches an IPv6 range, or the reverse.
+func (h *hostSet) contains(a netip.Addr) bool {
 	if h.all {
 		return true
 	}
 	i, found := slices.BinarySearchFunc(h.ranges, a, func(r addrRange, a netip.Addr) int { return r.low.Compare(a) })
-	return found || i > 0 && a.BitLen() == h.ranges[i-1].high.BitLen() && a.Compare(h.ranges[i-1].high) <= 0
+	return found || (i > 0 && a.BitLen() == h.ranges[i-1].high.BitLen() && a.Compare(h.ranges[i-1].high) <= 0)
 }
 
-// A Lookup finds the addresses of a host.
+// A Lookup resolves a host name.
 type Lookup func(ctx context.Context, name string) ([]netip.Addr, error)
 
-// parseHosts reads the items of remoteHosts: "*", an address, a range of them, a network, or a name, whose
-// addresses are those that it has now.
-func parseHosts(ctx context.Context, lookup Lookup, items []string) (*hosts, error) {
-	h := &hosts{}
+// parseHosts parses the items of remoteHosts: "*", an IP address, an address range, a network, or a host name. A name is resolved
+// once, now.
+func parseHosts(ctx context.Context, lookup Lookup, items []string) (*hostSet, error) {
+	h := &hostSet{}
 	for _, item := range items {
 		if item == "*" {
 			h.all = true
 			continue
 		}
 		if network, err := netip.ParsePrefix(item); err == nil {
-			h.ranges = append(h.ranges, addrRange{network.Masked().Addr(), last(network)})
+			h.ranges = append(h.ranges, addrRange{network.Masked().Addr(), lastAddr(network)})
 			continue
 		}
 		if a, err := netip.ParseAddr(item); err == nil {
@@ -47,11 +47,11 @@ func parseHosts(ctx context.Context, lookup Lookup, items []string) (*hosts, err
 		}
 		if first, second, isRange := strings.Cut(item, "-"); isRange {
 			low, err := netip.ParseAddr(strings.TrimSpace(first))
-			if err == nil { // else it is the name of a host
+			if err == nil { // otherwise it is a host name with a hyphen
 				high, err := netip.ParseAddr(strings.TrimSpace(second))
 				low, high = low.Unmap(), high.Unmap()
 				if err != nil || low.BitLen() != high.BitLen() || high.Less(low) {
-					return nil, fmt.Errorf("'%s' is no range of addresses", item)
+					return nil, fmt.Errorf("'%s' is not a valid address range", item)
 				}
 				h.ranges = append(h.ranges, addrRange{low, high})
 				continue
@@ -59,7 +59,7 @@ func parseHosts(ctx context.Context, lookup Lookup, items []string) (*hosts, err
 		}
 		found, err := lookup(ctx, item)
 		if err != nil || len(found) == 0 {
-			return nil, fmt.Errorf("'%s' is no address, and no host of that name is known", item)
+			return nil, fmt.Errorf("'%s' is not an IP address or a known host name", item)
 		}
 		for _, a := range found {
 			h.ranges = append(h.ranges, addrRange{a.Unmap(), a.Unmap()})
@@ -80,8 +80,8 @@ func parseHosts(ctx context.Context, lookup Lookup, items []string) (*hosts, err
 	return h, nil
 }
 
-// last returns the highest address of a network.
-func last(network netip.Prefix) netip.Addr {
+// lastAddr returns the highest address of a network.
+func lastAddr(network netip.Prefix) netip.Addr {
 	b := network.Masked().Addr().AsSlice()
 	for bit := network.Bits(); bit < len(b)*8; bit++ {
 		b[bit/8] |= 0x80 >> (bit % 8)
@@ -90,7 +90,7 @@ func last(network netip.Prefix) netip.Addr {
 	return a
 }
 
-// hostOf returns the address of a peer that the router writes as host:port, without brackets (CFG L18).
+// hostOf returns the IP address in host:port, which the router writes without brackets (CFG L18).
 func hostOf(hostPort string) netip.Addr {
 	i := strings.LastIndexByte(hostPort, ':')
 	if i < 0 {

@@ -16,23 +16,23 @@ import (
 	"qdrouter/router"
 )
 
-// A Policy judges the connections of one router. Its methods may be called from any goroutine.
+// A Policy admits or refuses the connections of one router. Its methods may be called from any goroutine.
 type Policy struct {
 	log    router.Logger
 	lookup Lookup
 
-	denials router.Denials // of all
+	denials router.Denials // totals over all vhosts
 
-	mu sync.Mutex // guards what follows; nothing is waited for with it
+	mu sync.Mutex // guards the fields below; never held while blocking
 	settings
 	names  *config.Vhosts
 	vhosts map[string]*vhost // by hostname
 }
 
-// settings are what the policy section says.
+// settings are the attributes of the policy section.
 type settings struct {
-	enabled        bool // the vhosts count
-	patterns       bool // their names are patterns
+	enabled        bool // vhost policy is enforced
+	patterns       bool // vhost names are patterns
 	defaultVhost   string
 	maxMessageSize int64
 }
@@ -44,7 +44,7 @@ func settingsOf(section *config.Entity) settings {
 	}
 }
 
-// A vhost outlives its rules: it knows who is connected.
+// A vhost holds the open connections and counters of a virtual host, which survive a change of its rules.
 type vhost struct {
 	name    string
 	rules   *rules
@@ -60,14 +60,14 @@ type member struct {
 	vhost *vhost
 	user  string
 	host  netip.Addr
-	from  string // with its port
+	from  string // host and port
 }
 
-// lookupLimit bounds how long a change of vhosts waits for the names of hosts.
-const lookupLimit = 10 * time.Second
+// lookupTimeout limits the time that a change of vhosts spends resolving host names.
+const lookupTimeout = 10 * time.Second
 
-// New makes the policy of a configuration; log may be nil. The error joins a *config.Problem for each vhost
-// with hosts that nobody knows.
+// New returns the policy of a configuration; log may be nil. The error joins a *config.Problem for each vhost with a host name that
+// cannot be resolved.
 func New(cfg *config.Config, log router.Logger) (*Policy, error) {
 	p := &Policy{log: log, lookup: lookupHost, names: config.NewVhosts(false), vhosts: map[string]*vhost{}}
 	commit, err := p.Change(cfg.Policy(), nil, cfg.Of("vhost"))
@@ -82,40 +82,39 @@ func lookupHost(ctx context.Context, name string) ([]netip.Addr, error) {
 	return net.DefaultResolver.LookupNetIP(ctx, "ip", name)
 }
 
-// Change makes ready that some vhosts go and others come, with the same hostname or another, and that the
-// policy section is another one if it is not nil. commit puts it into force, all at once; there may be no
-// other change in between. With an error, which joins a *config.Problem for each vhost that is refused,
-// nothing has changed.
+// Change prepares to remove the vhosts in gone, to add those in come, and to replace the policy section unless section is nil. A
+// vhost is updated by listing its hostname in both. commit applies all of this at once; no other change may happen in between. On
+// error nothing has changed, and the error joins a *config.Problem for each refused vhost.
 func (p *Policy) Change(section *config.Entity, gone, come []*config.Entity) (commit func(), err error) {
 	p.mu.Lock()
 	is, names := p.settings, p.names
 	if section != nil {
 		is = settingsOf(section)
 	}
-	if is.patterns != p.patterns || is.maxMessageSize != p.maxMessageSize { // which is in all rules
-		gone, come = p.all(gone, come)
+	if is.patterns != p.patterns || is.maxMessageSize != p.maxMessageSize { // these settings affect every vhost
+		gone, come = p.includeUnchanged(gone, come)
 	}
 	if is.patterns != p.patterns {
 		names = config.NewVhosts(is.patterns)
 	}
 	p.mu.Unlock()
 
-	ctx, cancel := context.WithTimeout(context.Background(), lookupLimit)
+	ctx, cancel := context.WithTimeout(context.Background(), lookupTimeout)
 	defer cancel()
 	var errs []error
 	made := make([]*rules, 0, len(come))
 	for _, e := range come {
 		r, err := p.compile(ctx, e, is.maxMessageSize)
 		if err != nil {
-			errs = append(errs, refused(e, err))
+			errs = append(errs, policyProblem(e, err))
 			continue
 		}
 		made = append(made, r)
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if len(errs) == 0 { // the names are tried out, and put back
-		rename(names, gone, come, &errs)()
+	if len(errs) == 0 { // check the names for conflicts, then undo
+		updateNames(names, gone, come, &errs)()
 	}
 	if len(errs) > 0 {
 		return nil, errors.Join(errs...)
@@ -124,13 +123,13 @@ func (p *Policy) Change(section *config.Entity, gone, come []*config.Entity) (co
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		p.settings, p.names = is, names
-		rename(names, gone, come, new([]error)) // of none
-		p.replace(gone, made)
+		updateNames(names, gone, come, new([]error)) // cannot fail: checked above
+		p.replaceRules(gone, made)
 	}, nil
 }
 
-// all adds those vhosts to a change that would stay as they are.
-func (p *Policy) all(gone, come []*config.Entity) (allGone, allCome []*config.Entity) {
+// includeUnchanged extends a change so that it also rebuilds every vhost that it did not mention.
+func (p *Policy) includeUnchanged(gone, come []*config.Entity) (allGone, allCome []*config.Entity) {
 	goes := map[string]bool{}
 	for _, e := range gone {
 		goes[e.Str("hostname")] = true
@@ -151,17 +150,20 @@ func (p *Policy) compile(ctx context.Context, e *config.Entity, maxMessageSize i
 	}
 	for _, w := range warnings {
 		if e.File != "" {
-			break // said when the file was read
+			break // already logged when the file was read
 		}
 		p.logf(router.Warning, "%s", w.Text)
 	}
 	return compile(ctx, p.lookup, e, maxMessageSize)
 }
 
-func refused(e *config.Entity, why error) error { return e.Problem("", "PolicyError", why.Error()) }
+func policyProblem(e *config.Entity, why error) error {
+	return e.Problem("", "PolicyError", why.Error())
+}
 
-// rename gives the names of some vhosts to others, and returns what takes that back.
-func rename(names *config.Vhosts, gone, come []*config.Entity, errs *[]error) (undo func()) {
+// updateNames removes the names of gone and adds those of come, appending conflicts to errs. It returns a function that undoes
+// this.
+func updateNames(names *config.Vhosts, gone, come []*config.Entity, errs *[]error) (undo func()) {
 	var removed, added []*config.Entity
 	for _, e := range gone {
 		if host, ok := names.Host(e.Str("hostname")); ok && host == e.Str("hostname") {
@@ -171,7 +173,7 @@ func rename(names *config.Vhosts, gone, come []*config.Entity, errs *[]error) (u
 	}
 	for _, e := range come {
 		if err := names.Add(e); err != nil {
-			*errs = append(*errs, refused(e, err))
+			*errs = append(*errs, policyProblem(e, err))
 			continue
 		}
 		added = append(added, e)
@@ -181,13 +183,13 @@ func rename(names *config.Vhosts, gone, come []*config.Entity, errs *[]error) (u
 			names.Remove(e)
 		}
 		for _, e := range removed {
-			_ = names.Add(e) // as it was
+			_ = names.Add(e) // cannot fail: it was present before
 		}
 	}
 }
 
-// replace has new rules take the place of those of vhosts that go.
-func (p *Policy) replace(gone []*config.Entity, made []*rules) {
+// replaceRules deletes the vhosts in gone and installs the new rules. A vhost that is in both keeps its connections and counters.
+func (p *Policy) replaceRules(gone []*config.Entity, made []*rules) {
 	was := map[string]*vhost{}
 	for _, e := range gone {
 		host := e.Str("hostname")
@@ -217,12 +219,11 @@ func (p *Policy) logf(level router.Level, format string, args ...any) {
 type Stats struct {
 	Vhost                                         string
 	Approved, Denied, Current                     int64               // connections
-	ByUser, ByHost                                map[string][]string // host and port of those that are open
+	ByUser, ByHost                                map[string][]string // host and port of each open connection
 	Sessions, Senders, Receivers, MaxMessageSizes int64               // denied
 }
 
-// Denied returns how much was denied of what connections asked for after they had been admitted, whatever
-// their vhost.
+// Denied returns the numbers of sessions, links and messages that were denied to admitted connections, over all vhosts.
 func (p *Policy) Denied() (sessions, links, messages int64) {
 	d := &p.denials
 	return d.Sessions.Load(), d.Senders.Load() + d.Receivers.Load(), d.Messages.Load()

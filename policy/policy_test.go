@@ -364,7 +364,7 @@ func TestHostNames(t *testing.T) {
 	}
 	var in []string
 	for _, a := range []string{"9.255.255.255", "10.0.0.0", "10.0.0.1", "10.0.0.2", "10.0.0.4", "10.0.0.5", "10.0.0.7", "10.0.0.8", "::7", "::8", "::"} {
-		if h.has(netip.MustParseAddr(a)) {
+		if h.contains(netip.MustParseAddr(a)) {
 			in = append(in, a)
 		}
 	}

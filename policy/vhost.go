@@ -14,17 +14,17 @@ import (
 	"qdrouter/router"
 )
 
-// rules are what a vhost says, ready for use. They do not change.
+// rules are the compiled, immutable settings of a vhost.
 type rules struct {
-	entity  *config.Entity
-	most    int64 // connections
-	byUser  map[string]*group
-	all     *group // of which everybody is a member
-	unknown *group // for who is in none
-	out     *group // for the connections of connectors
+	entity         *config.Entity
+	maxConnections int64
+	byUser         map[string]*group
+	wildcard       *group // the group that lists the user "*"
+	unknown        *group // the group for users who are in no other group
+	connector      *group // the group for the connections of connectors
 }
 
-// Names of groups with a meaning of their own (CFG P7, P24).
+// Group names with a special meaning (CFG P7, P24).
 const (
 	groupDefault   = "$default"
 	groupConnector = "$connector"
@@ -32,32 +32,33 @@ const (
 
 // A group has the settings of some users of a vhost.
 type group struct {
-	name             string // with the vhost's
-	hosts            *hosts
+	name             string // for messages; includes the vhost's name
+	hosts            *hostSet
 	perUser, perHost int64 // connections
 
-	frameSize, sessions, window uint32
-	rights                      *router.Rights
-	patternIn, patternOut       bool // its sources and its targets are patterns
+	frameSize, sessions, window            uint32
+	rights                                 *router.Rights
+	sourcesArePatterns, targetsArePatterns bool // the sources and the targets, respectively, are patterns
 }
 
-// compile makes the rules of a vhost that config.CheckVhost finds good. Only names of hosts that nobody
-// knows are wrong with it then.
+// compile builds the rules of a vhost that has passed config.CheckVhost. It fails only on an item of remoteHosts that cannot be
+// parsed or resolved.
 func compile(ctx context.Context, lookup Lookup, e *config.Entity, maxMessageSize int64) (*rules, error) {
-	r := &rules{entity: e, most: e.Int("maxConnections"), byUser: map[string]*group{}}
+	r := &rules{entity: e, maxConnections: e.Int("maxConnections"), byUser: map[string]*group{}}
 	if e.Has("maxMessageSize") {
 		maxMessageSize = e.Int("maxMessageSize")
 	}
 	for _, g := range e.VhostGroups() {
 		made := newGroup(e, &g, maxMessageSize)
 		var err error
-		if made.hosts, err = parseHosts(ctx, lookup, g.List("remoteHosts")); err != nil {
+		made.hosts, err = parseHosts(ctx, lookup, g.List("remoteHosts"))
+		if err != nil {
 			return nil, config.PolicyError(fmt.Sprintf("Policy '%s' is invalid: Policy vhost '%s' user group '%s' option 'remoteHosts' has error: %v",
 				e.Str("hostname"), e.Str("hostname"), g.Name, err))
 		}
 		for _, user := range g.List("users") {
 			if user == "*" {
-				r.all = made
+				r.wildcard = made
 			} else {
 				r.byUser[user] = made
 			}
@@ -66,7 +67,7 @@ func compile(ctx context.Context, lookup Lookup, e *config.Entity, maxMessageSiz
 		case g.Name == groupDefault && e.Bool("allowUnknownUser"):
 			r.unknown = made
 		case g.Name == groupConnector:
-			r.out = made
+			r.connector = made
 		}
 	}
 	return r, nil
@@ -87,7 +88,7 @@ func newGroup(e *config.Entity, g *config.VhostGroup, maxMessageSize int64) *gro
 		name:    fmt.Sprintf("group '%s' of vhost '%s'", g.Name, e.Str("hostname")),
 		perUser: own("maxConnectionsPerUser"), perHost: own("maxConnectionsPerHost"),
 		frameSize: number("maxFrameSize"), sessions: number("maxSessions"), window: number("maxSessionWindow"),
-		patternIn: g.Has("sourcePattern"), patternOut: g.Has("targetPattern"),
+		sourcesArePatterns: g.Has("sourcePattern"), targetsArePatterns: g.Has("targetPattern"),
 	}
 	list := func(plain, pattern string) *address.List {
 		if g.Has(pattern) {
@@ -110,10 +111,10 @@ func newGroup(e *config.Entity, g *config.VhostGroup, maxMessageSize int64) *gro
 	return made
 }
 
-// groupOf returns the group of a user, nil when he has none (CFG P7). Nobody is called "" (CFG P8).
+// groupOf returns the group of a user, or nil (CFG P7). The empty user name matches no listed user (CFG P8).
 func (r *rules) groupOf(user string) *group {
 	if user != "" && r.byUser[user] != nil {
 		return r.byUser[user]
 	}
-	return cmp.Or(r.all, r.unknown)
+	return cmp.Or(r.wildcard, r.unknown)
 }

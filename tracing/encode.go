@@ -14,7 +14,7 @@ import (
 	"qdrouter/router"
 )
 
-// Numbers of the fields of OTLP 1, each behind the name of its message.
+// Field numbers of OTLP 1. Each name is the message type followed by the field.
 const (
 	requestResourceSpans, resourceSpansResource, resourceSpansScopeSpans = 1, 1, 2
 	resourceAttributes, scopeName, scopeVersion                          = 1, 1, 2
@@ -28,108 +28,111 @@ const (
 	pairKey, pairValue, valueText, valueInt = 1, 2, 1, 3
 )
 
-// Values of OTLP 1.
+// Enum and flag values of OTLP 1.
 const (
-	kindInternal = 1
-	codeError    = 2
-	flags        = 0x01 | 0x100 | 0x200 // it is sampled, and its parent is known to be another program's
+	kindInternal       = 1
+	codeError          = 2
+	sampledRemoteFlags = 0x01 | 0x100 | 0x200 // sampled, and the parent is known to be remote
 )
 
-// An encoder makes OTLP of spans. To have the message types do it would cost a router as much as 1,000 messages for each
-// 100 that are traced.
+// An encoder encodes spans as OTLP by hand. With the generated protobuf types, 100 traced messages would cost the router as much as
+// forwarding 1,000.
 type encoder struct {
-	resource []byte // with its field
+	resource []byte // encoded, including its field tag
 	scope    []byte
-	room     []byte // for the next request, if there is some
+	spare    []byte // reusable buffer for the next request; may be nil
 }
 
 func newEncoder(o Options) encoder {
-	about := pairs(o.Environ("OTEL_RESOURCE_ATTRIBUTES"))
+	about := parsePairs(o.Environ("OTEL_RESOURCE_ATTRIBUTES"))
 	about["service.name"] = cmp.Or(o.Environ("OTEL_SERVICE_NAME"), about["service.name"], "qdrouter")
 	about["service.instance.id"], about["service.version"] = o.Router, o.Version
 	return encoder{
-		resource: message(nil, resourceSpansResource, func(b []byte) []byte {
-			for _, pair := range sorted(about) {
-				b = textPair(b, resourceAttributes, pair[0], pair[1])
+		resource: appendMessage(nil, resourceSpansResource, func(b []byte) []byte {
+			for _, pair := range sortedPairs(about) {
+				b = appendStringAttribute(b, resourceAttributes, pair[0], pair[1])
 			}
 			return b
 		}),
-		scope: message(nil, scopeSpansScope, func(b []byte) []byte {
-			return text(text(b, scopeName, "qdrouter"), scopeVersion, o.Version)
+		scope: appendMessage(nil, scopeSpansScope, func(b []byte) []byte {
+			return appendString(appendString(b, scopeName, "qdrouter"), scopeVersion, o.Version)
 		}),
 	}
 }
 
-// request is an ExportTraceServiceRequest.
-func (e *encoder) request(spans []*router.Span) []byte {
-	room := slices.Grow(e.room[:0], 512+288*len(spans))
-	e.room = nil
-	return message(room, requestResourceSpans, func(b []byte) []byte {
-		return message(append(b, e.resource...), resourceSpansScopeSpans, func(b []byte) []byte {
+// encodeRequest returns an ExportTraceServiceRequest for the spans.
+func (e *encoder) encodeRequest(spans []*router.Span) []byte {
+	buf := slices.Grow(e.spare[:0], 512+288*len(spans))
+	e.spare = nil
+	return appendMessage(buf, requestResourceSpans, func(b []byte) []byte {
+		return appendMessage(append(b, e.resource...), resourceSpansScopeSpans, func(b []byte) []byte {
 			b = append(b, e.scope...)
-			var story []byte
+			var details []byte
 			for i, s := range spans {
-				if i == 0 || !sameStory(s, spans[i-1]) {
-					story = appendStory(story[:0], s)
+				if i == 0 || !sameDetails(s, spans[i-1]) {
+					details = appendDetails(details[:0], s)
 				}
-				b = message(b, scopeSpansSpans, func(b []byte) []byte { return append(appendSpan(b, s), story...) })
+				b = appendMessage(b, scopeSpansSpans, func(b []byte) []byte { return append(appendIdentity(b, s), details...) })
 			}
 			return b
 		})
 	})
 }
 
-var ofAllSpans = textPair(textPair(nil, spanAttributes, "messaging.system", "amqp"), spanAttributes, "messaging.operation.name", "forward")
+var commonAttributes = appendStringAttribute(appendStringAttribute(nil, spanAttributes, "messaging.system", "amqp"), spanAttributes, "messaging.operation.name", "forward")
 
-// appendSpan appends what no two spans have in common.
-func appendSpan(b []byte, s *router.Span) []byte {
-	b = octets(b, spanTraceID, s.Trace[:])
-	b = octets(b, spanID, binary.BigEndian.AppendUint64(nil, max(1, rand.Uint64())))
-	b = wholeText(b, spanTraceState, s.State)
-	b = octets(b, spanParentID, s.Parent[:])
-	b = when(b, spanStart, s.Start)
-	return when(b, spanEnd, s.Start.Add(s.Took))
+// appendIdentity appends the fields that are unique to a span: its ids and times.
+func appendIdentity(b []byte, s *router.Span) []byte {
+	b = appendBytes(b, spanTraceID, s.Trace[:])
+	b = appendBytes(b, spanID, binary.BigEndian.AppendUint64(nil, max(1, rand.Uint64())))
+	b = appendFullString(b, spanTraceState, s.State)
+	b = appendBytes(b, spanParentID, s.Parent[:])
+	b = appendTime(b, spanStart, s.Start)
+	return appendTime(b, spanEnd, s.Start.Add(s.Took))
 }
 
-// sameStory reports whether appendStory gives the same for both, as it does for most that follow each other.
-func sameStory(a, b *router.Span) bool {
+// sameDetails reports whether appendDetails gives the same bytes for both spans, as it does for most consecutive ones.
+func sameDetails(a, b *router.Span) bool {
 	return a.Address == b.Address && a.Hop == b.Hop && a.Copies == b.Copies && slices.Equal(a.To, b.To) &&
 		a.Outcome == b.Outcome && a.Reason == b.Reason && len(a.Waits)+len(b.Waits) == 0
 }
 
-// appendStory appends the rest, with the names of OpenTelemetry's conventions for messaging where there are some.
-func appendStory(b []byte, s *router.Span) []byte {
-	b = text(b, spanName, "forward "+s.Address)
-	b = number(b, spanKind, kindInternal)
-	b = append(b, ofAllSpans...)
-	b = textPair(b, spanAttributes, "messaging.destination.name", s.Address)
+// appendDetails appends the remaining fields of a span. Attributes follow OpenTelemetry's messaging conventions where those define
+// a name.
+func appendDetails(b []byte, s *router.Span) []byte {
+	b = appendString(b, spanName, "forward "+s.Address)
+	b = appendVarint(b, spanKind, kindInternal)
+	b = append(b, commonAttributes...)
+	b = appendStringAttribute(b, spanAttributes, "messaging.destination.name", s.Address)
 	if s.Hop > 0 {
-		b = numberPair(b, spanAttributes, "qdrouter.hop", int64(s.Hop))
+		b = appendIntAttribute(b, spanAttributes, "qdrouter.hop", int64(s.Hop))
 	}
 	if len(s.To) > 0 {
-		b = textPair(b, spanAttributes, "qdrouter.to", strings.Join(s.To, ", "))
+		b = appendStringAttribute(b, spanAttributes, "qdrouter.to", strings.Join(s.To, ", "))
 	}
 	if s.Copies > 1 {
-		b = numberPair(b, spanAttributes, "qdrouter.copies", int64(s.Copies))
+		b = appendIntAttribute(b, spanAttributes, "qdrouter.copies", int64(s.Copies))
 	}
 	if s.Outcome != "" {
-		b = textPair(b, spanAttributes, "qdrouter.outcome", s.Outcome)
+		b = appendStringAttribute(b, spanAttributes, "qdrouter.outcome", s.Outcome)
 	}
 	for _, w := range s.Waits {
-		b = message(b, spanEvents, func(b []byte) []byte {
-			b = text(when(b, eventTime, s.Start.Add(w.After)), eventName, "wait: "+w.Why)
-			b = textPair(b, eventAttributes, "qdrouter.for", w.For)
-			return numberPair(b, eventAttributes, "qdrouter.milliseconds", int64(w.Took/time.Millisecond))
+		b = appendMessage(b, spanEvents, func(b []byte) []byte {
+			b = appendString(appendTime(b, eventTime, s.Start.Add(w.After)), eventName, "wait: "+w.Why)
+			b = appendStringAttribute(b, eventAttributes, "qdrouter.for", w.For)
+			return appendIntAttribute(b, eventAttributes, "qdrouter.milliseconds", int64(w.Took/time.Millisecond))
 		})
 	}
 	if s.Outcome == "rejected" {
-		b = message(b, spanStatus, func(b []byte) []byte { return number(text(b, statusMessage, s.Reason), statusCode, codeError) })
+		b = appendMessage(b, spanStatus, func(b []byte) []byte {
+			return appendVarint(appendString(b, statusMessage, s.Reason), statusCode, codeError)
+		})
 	}
-	return protowire.AppendFixed32(protowire.AppendTag(b, spanFlags, protowire.Fixed32Type), flags)
+	return protowire.AppendFixed32(protowire.AppendTag(b, spanFlags, protowire.Fixed32Type), sampledRemoteFlags)
 }
 
-// message appends a field that is a message: what add appends.
-func message(b []byte, field protowire.Number, add func([]byte) []byte) []byte {
+// appendMessage appends a field of message type, whose contents add appends.
+func appendMessage(b []byte, field protowire.Number, add func([]byte) []byte) []byte {
 	b = protowire.AppendTag(b, field, protowire.BytesType)
 	start := len(b)
 	b = add(b)
@@ -137,53 +140,53 @@ func message(b []byte, field protowire.Number, add func([]byte) []byte) []byte {
 	return slices.Insert(b, start, protowire.AppendVarint(length[:0], uint64(len(b)-start))...)
 }
 
-func octets(b []byte, field protowire.Number, value []byte) []byte {
+func appendBytes(b []byte, field protowire.Number, value []byte) []byte {
 	return protowire.AppendBytes(protowire.AppendTag(b, field, protowire.BytesType), value)
 }
 
-// longest is how many octets of a text are sent: peers give themselves and their addresses any name.
-const longest = 256
+// maxStringLen limits the bytes of a string in a span, because peers choose their own names and addresses.
+const maxStringLen = 256
 
-// text appends a string, which has to be UTF-8.
-func text(b []byte, field protowire.Number, value string) []byte {
-	return wholeText(b, field, safetext.Truncate(value, longest))
+// appendString appends a string field, truncated to maxStringLen and made valid UTF-8, as protobuf requires.
+func appendString(b []byte, field protowire.Number, value string) []byte {
+	return appendFullString(b, field, safetext.Truncate(value, maxStringLen))
 }
 
-// wholeText is text for a value that is bounded already.
-func wholeText(b []byte, field protowire.Number, value string) []byte {
+// appendFullString is appendString without truncation, for a value that is already bounded.
+func appendFullString(b []byte, field protowire.Number, value string) []byte {
 	return protowire.AppendString(protowire.AppendTag(b, field, protowire.BytesType), safetext.Valid(value))
 }
 
-func number(b []byte, field protowire.Number, value int64) []byte {
+func appendVarint(b []byte, field protowire.Number, value int64) []byte {
 	return protowire.AppendVarint(protowire.AppendTag(b, field, protowire.VarintType), uint64(value))
 }
 
-func when(b []byte, field protowire.Number, at time.Time) []byte {
+func appendTime(b []byte, field protowire.Number, at time.Time) []byte {
 	return protowire.AppendFixed64(protowire.AppendTag(b, field, protowire.Fixed64Type), uint64(at.UnixNano()))
 }
 
-func textPair(b []byte, field protowire.Number, key, value string) []byte {
-	return message(b, field, func(b []byte) []byte {
-		return message(text(b, pairKey, key), pairValue, func(b []byte) []byte { return text(b, valueText, value) })
+func appendStringAttribute(b []byte, field protowire.Number, key, value string) []byte {
+	return appendMessage(b, field, func(b []byte) []byte {
+		return appendMessage(appendString(b, pairKey, key), pairValue, func(b []byte) []byte { return appendString(b, valueText, value) })
 	})
 }
 
-func numberPair(b []byte, field protowire.Number, key string, value int64) []byte {
-	return message(b, field, func(b []byte) []byte {
-		return message(text(b, pairKey, key), pairValue, func(b []byte) []byte { return number(b, valueInt, value) })
+func appendIntAttribute(b []byte, field protowire.Number, key string, value int64) []byte {
+	return appendMessage(b, field, func(b []byte) []byte {
+		return appendMessage(appendString(b, pairKey, key), pairValue, func(b []byte) []byte { return appendVarint(b, valueInt, value) })
 	})
 }
 
-// refusedSpans reads how many spans a collector did not want, in an ExportTraceServiceResponse.
-func refusedSpans(answer []byte) uint64 {
+// rejectedSpanCount returns the number of rejected spans in an ExportTraceServiceResponse.
+func rejectedSpanCount(answer []byte) uint64 {
 	const partialSuccess, rejectedSpans = 1, 1
-	partial, _ := protowire.ConsumeBytes(valueOf(answer, partialSuccess))
-	count, _ := protowire.ConsumeVarint(valueOf(partial, rejectedSpans))
+	partial, _ := protowire.ConsumeBytes(findField(answer, partialSuccess))
+	count, _ := protowire.ConsumeVarint(findField(partial, rejectedSpans))
 	return count
 }
 
-// valueOf finds a field of a message; nil if it is not there.
-func valueOf(b []byte, field protowire.Number) []byte {
+// findField returns the encoded message from the value of a field onwards, or nil if the field is absent.
+func findField(b []byte, field protowire.Number) []byte {
 	for {
 		number, kind, n := protowire.ConsumeTag(b)
 		if n < 0 {

@@ -1,7 +1,7 @@
-// Package tracing sends what a router tells of traced messages to an OpenTelemetry collector, by OTLP over HTTP.
+// Package tracing exports a router's message spans to an OpenTelemetry collector, with OTLP over HTTP.
 //
-// An Exporter takes spans without ever waiting. One goroutine sends them, some at a time; while the collector is slow or gone they
-// wait in a queue of a fixed length, and what does not fit is dropped and counted.
+// An Exporter accepts spans without blocking. One goroutine sends them in batches. While the collector is slow or unreachable,
+// spans wait in a bounded queue; those that do not fit are dropped and counted.
 package tracing
 
 import (
@@ -27,59 +27,59 @@ import (
 )
 
 const (
-	mostQueued  = 8192
-	mostAtOnce  = 2048
-	gatherFor   = time.Second      // the first span of a batch waits so long for others
-	sendLimit   = 10 * time.Second // what OTLP has for an attempt
-	firstPause  = time.Second      // after a failure; each further one is twice as long, up to
-	longestWait = 30 * time.Second
-	lastWords   = 500 * time.Millisecond // for what is queued at the end
+	maxQueued         = 8192
+	maxBatch          = 2048
+	defaultBatchDelay = time.Second      // how long the first span of a batch waits for more
+	sendTimeout       = 10 * time.Second // OTLP's default timeout for one attempt
+	initialBackoff    = time.Second      // after a failure; doubles up to maxBackoff
+	maxBackoff        = 30 * time.Second
+	closeTimeout      = 500 * time.Millisecond // for sending the queued spans at Close
 )
 
-// Options say where spans go.
+// Options configure an Exporter.
 type Options struct {
-	// Endpoint is the URL of the collector; "" is what the environment says. See [Endpoint].
+	// Endpoint is the URL of the collector. If it is empty, the environment decides; see [Endpoint].
 	Endpoint string
-	// TLS gives the settings of the next connection, for https. nil: the system's.
+	// TLS returns the configuration for the next https connection. If it is nil, the system's defaults apply.
 	TLS func(host string) (*tls.Config, error)
-	// Router and Version are those of the router.
+	// Router and Version are the router's id and version.
 	Router, Version string
-	// Environ gives a variable of the environment, of which the standard ones count: OTEL_SERVICE_NAME and the like.
+	// Environ returns an environment variable. The standard OTEL_* variables, such as OTEL_SERVICE_NAME, are honoured.
 	Environ func(string) string
 	// Previous is the exporter that this one replaces, or nil. It supplies the password if Endpoint has a masked one.
 	Previous *Exporter
-	// Note is told when the collector is lost, and with nil when it is there again.
+	// Note is called with the error when exporting starts to fail, and with nil when it recovers.
 	Note func(error)
 
-	gather, pause time.Duration // gatherFor and firstPause but in tests
+	batchDelay, backoff time.Duration // tests override defaultBatchDelay and initialBackoff
 }
 
 // An Exporter sends spans to one collector.
 type Exporter struct {
-	o        Options
-	url      string
-	header   http.Header
-	encoder  encoder
-	client   http.Client
-	some     chan struct{}   // holds a token when there is a span
-	many     chan struct{}   // and when there are enough for a request
-	ctx      context.Context // ends with Close
-	stop     context.CancelFunc
-	done     chan struct{}
-	sent     atomic.Uint64
-	dropped  atomic.Uint64
-	failure  atomic.Pointer[string]
-	stopping sync.Once
+	o         Options
+	url       string
+	header    http.Header
+	encoder   encoder
+	client    http.Client
+	nonEmpty  chan struct{}   // holds a token when the queue has a span
+	batchFull chan struct{}   // holds a token when the queue has a full batch
+	ctx       context.Context // cancelled by Close
+	stop      context.CancelFunc
+	done      chan struct{}
+	sent      atomic.Uint64
+	dropped   atomic.Uint64
+	failure   atomic.Pointer[string]
+	stopping  sync.Once
 
 	mu    sync.Mutex // guards queue
 	queue []*router.Span
 }
 
-// A Status is what became of the spans so far.
+// A Status holds the counters of an Exporter.
 type Status struct {
 	Endpoint      string // with its password masked
 	Sent, Dropped uint64
-	LastError     string // "" since an attempt succeeded
+	LastError     string // empty if the last attempt succeeded
 }
 
 // New starts an exporter.
@@ -92,26 +92,26 @@ func New(o Options) (*Exporter, error) {
 		return nil, err
 	}
 	o.Previous = nil // do not keep a chain of exporters alive
-	e := &Exporter{o: o, url: address, some: make(chan struct{}, 1), many: make(chan struct{}, 1), done: make(chan struct{}), header: http.Header{}}
+	e := &Exporter{o: o, url: address, nonEmpty: make(chan struct{}, 1), batchFull: make(chan struct{}, 1), done: make(chan struct{}), header: http.Header{}}
 	headers := cmp.Or(o.Environ("OTEL_EXPORTER_OTLP_TRACES_HEADERS"), o.Environ("OTEL_EXPORTER_OTLP_HEADERS"))
-	for key, value := range pairs(headers) {
+	for key, value := range parsePairs(headers) {
 		e.header.Set(key, value)
 	}
 	e.header.Set("Content-Type", "application/x-protobuf")
 	e.encoder = newEncoder(o)
-	e.o.gather, e.o.pause = cmp.Or(o.gather, gatherFor), cmp.Or(o.pause, firstPause)
+	e.o.batchDelay, e.o.backoff = cmp.Or(o.batchDelay, defaultBatchDelay), cmp.Or(o.backoff, initialBackoff)
 	t := &http.Transport{Proxy: http.ProxyFromEnvironment, MaxIdleConns: 1, IdleConnTimeout: time.Minute}
 	if o.TLS != nil {
 		t.DialTLSContext = e.dialTLS
 	}
-	e.client = http.Client{Transport: t, Timeout: sendLimit}
+	e.client = http.Client{Transport: t, Timeout: sendTimeout}
 	e.ctx, e.stop = context.WithCancel(context.Background())
 	go e.run()
 	return e, nil
 }
 
-// Endpoint is the URL to which spans go: that of the configuration or else of the environment, as OpenTelemetry has it. Where it
-// has no path, it gets that of OTLP.
+// Endpoint returns the URL to which spans are sent: the configured one, or else the one that OpenTelemetry's environment variables
+// select. A URL without a path gets OTLP's default path.
 func Endpoint(configured string, environ func(string) string) (string, error) {
 	text, exact := configured, false
 	if text == "" {
@@ -120,8 +120,8 @@ func Endpoint(configured string, environ func(string) string) (string, error) {
 		text = cmp.Or(text, environ("OTEL_EXPORTER_OTLP_ENDPOINT"), "http://localhost:4318")
 	}
 	u, err := url.Parse(text)
-	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" {
-		return "", fmt.Errorf("%q is no URL as http://host:4318", safetext.RedactURL(text))
+	if err != nil || (u.Scheme != "http" && u.Scheme != "https") || u.Host == "" {
+		return "", fmt.Errorf("%q is not a URL of the form http://host:4318", safetext.RedactURL(text))
 	}
 	if !exact && (u.Path == "" || u.Path == "/" || configured == "") {
 		u = u.JoinPath("v1/traces")
@@ -146,8 +146,8 @@ func restorePassword(address string, previous *Exporter) (string, error) {
 	return "", fmt.Errorf("the password in the endpoint is the placeholder %s: give the real password", safetext.Mask)
 }
 
-// pairs reads key=value,key=value, whose values may be escaped as in URLs.
-func pairs(text string) map[string]string {
+// parsePairs parses key=value,key=value. The values may be percent-encoded.
+func parsePairs(text string) map[string]string {
 	m := map[string]string{}
 	for pair := range strings.SplitSeq(text, ",") {
 		key, value, ok := strings.Cut(pair, "=")
@@ -172,20 +172,20 @@ func (e *Exporter) dialTLS(ctx context.Context, network, address string) (net.Co
 	return (&tls.Dialer{Config: settings}).DialContext(ctx, network, address)
 }
 
-// Take takes a span for good. It never waits, and wakes the goroutine that sends only once for many.
+// Take queues a span and takes ownership of it. It never blocks, and wakes the sending goroutine at most twice per batch.
 func (e *Exporter) Take(s *router.Span) {
 	e.mu.Lock()
 	n := len(e.queue) + 1
-	if n <= mostQueued {
+	if n <= maxQueued {
 		e.queue = append(e.queue, s)
 	}
 	e.mu.Unlock()
 	switch n {
 	case 1:
-		signal(e.some)
-	case mostAtOnce:
-		signal(e.many)
-	case mostQueued + 1:
+		signal(e.nonEmpty)
+	case maxBatch:
+		signal(e.batchFull)
+	case maxQueued + 1:
 		e.dropped.Add(1)
 	}
 }
@@ -193,11 +193,11 @@ func (e *Exporter) Take(s *router.Span) {
 func signal(c chan struct{}) {
 	select {
 	case c <- struct{}{}:
-	default: // it is known
+	default: // already signalled
 	}
 }
 
-// Status tells how it goes.
+// Status returns the exporter's counters and its last error.
 func (e *Exporter) Status() Status {
 	s := Status{Endpoint: safetext.RedactURLs(e.url), Sent: e.sent.Load(), Dropped: e.dropped.Load()}
 	if why := e.failure.Load(); why != nil {
@@ -206,7 +206,7 @@ func (e *Exporter) Status() Status {
 	return s
 }
 
-// Close sends what is queued, if the collector takes it at once, and ends the exporter.
+// Close makes a brief attempt to send the queued spans, and stops the exporter.
 func (e *Exporter) Close() {
 	e.stopping.Do(e.stop)
 	<-e.done
@@ -216,37 +216,37 @@ func (e *Exporter) run() {
 	defer close(e.done)
 	defer e.client.CloseIdleConnections()
 	for e.ctx.Err() == nil {
-		for spans := range slices.Chunk(e.gather(), mostAtOnce) {
+		for spans := range slices.Chunk(e.waitForBatch(), maxBatch) {
 			e.send(e.ctx, spans)
 		}
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), lastWords)
+	ctx, cancel := context.WithTimeout(context.Background(), closeTimeout)
 	defer cancel()
-	for spans := range slices.Chunk(e.take(), mostAtOnce) {
+	for spans := range slices.Chunk(e.takeQueued(), maxBatch) {
 		e.send(ctx, spans)
 	}
 }
 
-// gather waits for the first span, and then for others to go with it. It gives none when the exporter is to end.
-func (e *Exporter) gather() []*router.Span {
+// waitForBatch waits for a span and then for a full batch or the batch delay. It returns nil when the exporter is closing.
+func (e *Exporter) waitForBatch() []*router.Span {
 	select {
-	case <-e.some:
+	case <-e.nonEmpty:
 	case <-e.ctx.Done():
 		return nil
 	}
-	enough := time.NewTimer(e.o.gather)
+	enough := time.NewTimer(e.o.batchDelay)
 	defer enough.Stop()
 	select {
-	case <-e.many:
+	case <-e.batchFull:
 	case <-enough.C:
 	case <-e.ctx.Done():
 		return nil
 	}
-	return e.take()
+	return e.takeQueued()
 }
 
-// take empties the queue.
-func (e *Exporter) take() []*router.Span {
+// takeQueued empties the queue and returns its spans.
+func (e *Exporter) takeQueued() []*router.Span {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	list := e.queue
@@ -254,26 +254,26 @@ func (e *Exporter) take() []*router.Span {
 	return list
 }
 
-// send sends spans, over and over until the collector has them, does not want them, or there is no more time.
+// send sends spans, and retries until the collector accepts or rejects them or ctx ends.
 func (e *Exporter) send(ctx context.Context, spans []*router.Span) {
-	body := e.encoder.request(spans)
+	body := e.encoder.encodeRequest(spans)
 	for _, s := range spans {
 		s.Release()
 	}
-	for pause := e.o.pause; ; pause = min(2*pause, longestWait) {
+	for pause := e.o.backoff; ; pause = min(2*pause, maxBackoff) {
 		refused, again, err := e.post(ctx, body)
 		refused = min(refused, uint64(len(spans)))
 		if err == nil {
 			e.sent.Add(uint64(len(spans)) - refused)
 			e.dropped.Add(refused)
-			e.encoder.room = body // the collector has read it
+			e.encoder.spare = body // safe to reuse: the collector has read it
 			if e.failure.Swap(nil) != nil {
 				e.o.Note(nil)
 			}
 			return
 		}
 		if e.ctx.Err() == nil {
-			e.fail(err)
+			e.recordFailure(err)
 		}
 		if !again {
 			e.dropped.Add(uint64(len(spans)))
@@ -288,16 +288,16 @@ func (e *Exporter) send(ctx context.Context, spans []*router.Span) {
 	}
 }
 
-// fail notes what is wrong, and says it once.
-func (e *Exporter) fail(err error) {
+// recordFailure stores the error, and calls Note only for the first of consecutive failures.
+func (e *Exporter) recordFailure(err error) {
 	why := err.Error()
 	if e.failure.Swap(&why) == nil {
 		e.o.Note(err)
 	}
 }
 
-// post makes one attempt. again says that the next one may succeed; refused is how many spans the collector did not want
-// of those it took.
+// post makes one attempt. again reports that a retry may succeed. refused is the number of spans that the collector rejected in a
+// partial success.
 func (e *Exporter) post(ctx context.Context, body []byte) (refused uint64, again bool, err error) {
 	r, err := http.NewRequestWithContext(ctx, http.MethodPost, e.url, bytes.NewReader(body))
 	if err != nil {
@@ -308,7 +308,7 @@ func (e *Exporter) post(ctx context.Context, body []byte) (refused uint64, again
 	if err != nil {
 		var in *url.Error
 		if errors.As(err, &in) {
-			err = in.Err // the rest is known
+			err = in.Err // the method and URL add nothing
 		}
 		if strings.Contains(err.Error(), "invalid header field") { // it quotes the header, which may be a credential
 			err = errors.New("a header in OTEL_EXPORTER_OTLP_HEADERS or OTEL_EXPORTER_OTLP_TRACES_HEADERS is invalid: use name=value,name=value")
@@ -316,18 +316,18 @@ func (e *Exporter) post(ctx context.Context, body []byte) (refused uint64, again
 		return 0, true, err
 	}
 	defer answer.Body.Close()
-	said, _ := io.ReadAll(io.LimitReader(answer.Body, 64<<10))
+	response, _ := io.ReadAll(io.LimitReader(answer.Body, 64<<10))
 	switch answer.StatusCode {
 	case http.StatusOK, http.StatusAccepted, http.StatusNoContent:
-		return refusedSpans(said), false, nil
+		return rejectedSpanCount(response), false, nil
 	case http.StatusTooManyRequests, http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout:
 		again = true
 	}
 	return 0, again, fmt.Errorf("the collector answers %s", answer.Status)
 }
 
-// sorted gives pairs in the order of their keys.
-func sorted(m map[string]string) (list [][2]string) {
+// sortedPairs returns the entries of m in key order.
+func sortedPairs(m map[string]string) (list [][2]string) {
 	for _, key := range slices.Sorted(maps.Keys(m)) {
 		list = append(list, [2]string{key, m[key]})
 	}

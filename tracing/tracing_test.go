@@ -50,7 +50,7 @@ func newReceiver(t *testing.T, statuses ...int) *receiver {
 }
 
 func start(t *testing.T, o Options, environ map[string]string) *Exporter {
-	o.Router, o.Version, o.gather, o.pause = "A", "1.0", time.Millisecond, time.Millisecond
+	o.Router, o.Version, o.batchDelay, o.backoff = "A", "1.0", time.Millisecond, time.Millisecond
 	o.Environ = func(name string) string { return environ[name] }
 	if o.Note == nil {
 		o.Note = func(error) {}
@@ -132,11 +132,11 @@ func TestCollectorThatHangs(t *testing.T) {
 	defer hanging.Close()
 	defer close(release)
 	e := start(t, Options{Endpoint: hanging.URL}, nil)
-	const all = 5 * mostQueued
+	const all = 5 * maxQueued
 	for range all { // would never return if it waited
 		e.Take(&router.Span{Address: "a"})
 	}
-	if s := e.Status(); s.Sent != 0 || s.Dropped < all-2*mostQueued {
+	if s := e.Status(); s.Sent != 0 || s.Dropped < all-2*maxQueued {
 		t.Errorf("%+v of %d", s, all)
 	}
 	e.Close() // in spite of it
@@ -208,7 +208,7 @@ func TestTextsOfPeers(t *testing.T) {
 	e := newEncoder(Options{Environ: func(string) string { return "" }})
 	s := &router.Span{Address: strings.Repeat("ä", 1000), Outcome: "rejected", Reason: "\xff", Copies: 1, To: []string{"\xfe"}}
 	s.State = "\xfd"
-	body := e.request([]*router.Span{s})
+	body := e.encodeRequest([]*router.Span{s})
 	if err := proto.Unmarshal(body, &collector.ExportTraceServiceRequest{}); err != nil || len(body) > 2000 {
 		t.Errorf("%d octets, %v", len(body), err)
 	}
@@ -223,21 +223,21 @@ func TestRefusedSpans(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := refusedSpans(b); got != want {
+		if got := rejectedSpanCount(b); got != want {
 			t.Errorf("%v: %d refused, want %d", answer, got, want)
 		}
 	}
-	if got := refusedSpans([]byte("<html>")); got != 0 {
+	if got := rejectedSpanCount([]byte("<html>")); got != 0 {
 		t.Errorf("no answer of OTLP: %d refused", got)
 	}
 }
 
 func BenchmarkEncode(b *testing.B) {
 	e := newEncoder(Options{Environ: func(string) string { return "" }})
-	spans := slices.Repeat([]*router.Span{{Address: "orders", Copies: 1, To: []string{"consumer"}, Outcome: "accepted"}}, mostAtOnce)
+	spans := slices.Repeat([]*router.Span{{Address: "orders", Copies: 1, To: []string{"consumer"}, Outcome: "accepted"}}, maxBatch)
 	b.ReportAllocs()
 	for b.Loop() {
-		e.request(spans)
+		e.encodeRequest(spans)
 	}
 	b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N*len(spans)), "ns/span")
 }
@@ -248,7 +248,7 @@ func TestStories(t *testing.T) {
 		{Outcome: "rejected", Reason: "no"}, {Waits: []router.Wait{{For: "c"}}}}
 	for i, a := range spans {
 		for _, b := range spans[:i] {
-			if want := slices.Equal(appendStory(nil, a), appendStory(nil, b)); sameStory(a, b) != want {
+			if want := slices.Equal(appendDetails(nil, a), appendDetails(nil, b)); sameDetails(a, b) != want {
 				t.Errorf("%+v and %+v: the same is not %v", a, b, want)
 			}
 		}
