@@ -1,7 +1,6 @@
 package router
 
 import (
-	"bytes"
 	"sync/atomic"
 
 	"qdrouter/address"
@@ -102,33 +101,6 @@ func (r *Router) legs(m *message, a *entry, f *forwarding, legs []leg) []leg {
 	return append(legs, leg{m: m, a: a, out: out, track: track})
 }
 
-// appendMulticastLegs appends a destination for every consumer of a multicast address. Their number is fixed before the first
-// copy is handed over, so an early outcome cannot be mistaken for the last.
-func (r *Router) fanOut(m *message, a *entry, f *forwarding, legs []leg) []leg {
-	start := len(legs)
-	for _, chunk := range f.outs.chunks {
-		for _, out := range chunk {
-			if out.conn == m.back {
-				continue
-			}
-			legs = append(legs, leg{m: m, a: a, out: out})
-		}
-	}
-	if len(f.remotes) > 0 && !a.controlOnly && a.dist != Flood && !m.tooFar(r) { // the core forwards an advertisement itself, after processing it
-		legs = r.nextHops(m, a, f, legs, start)
-	}
-	if m.in.beyond != nil && a != m.in.beyond {
-		legs = m.ascend(a, legs, start)
-	}
-	for _, s := range f.subs {
-		legs = append(legs, leg{m: m, a: a, sub: s})
-	}
-	if m.d != nil && len(legs) > start {
-		m.d.fanOut(legs[start:])
-	}
-	return legs
-}
-
 // sendCopies sends a message to each destination. p is non-nil for a message of several frames that is streamed.
 func (c *reader) send(m *message, legs []leg, p *partial) {
 	var creditTo *inLink // for a presettled message: regains its credit when the first copy has been sent
@@ -203,30 +175,6 @@ func (c *reader) lose(in *inLink, d *delivery, l loss) {
 	}
 }
 
-// nextLocalConsumer picks a local consumer round robin, or returns nil if there is none.
-func (m *message) nearest(a *entry, f *forwarding) (out *outLink) {
-	n := f.outs.len()
-	if n == 0 {
-		return nil
-	}
-	first, looked := int(a.next.Add(1))%n, 0
-	for i := range min(n, searchLinks) { // prefer a link that is not stalled, if one is among the next few
-		next := f.outs.at((first + i) % n)
-		switch {
-		case next.conn == m.back:
-			continue
-		case !next.stalled.Load():
-			return next
-		case out == nil:
-			out = next
-		}
-		if looked++; looked == 8 {
-			return out
-		}
-	}
-	return out
-}
-
 // linkTo returns the link that carries m to a neighbour: the control link, or the data link for its priority.
 func (m *message) linkTo(via *neighbour, a *entry) *outLink {
 	if m.in.control {
@@ -253,175 +201,6 @@ func (m *message) priority(a *entry) int {
 // E57), because the message may be about to correct the network radius itself.
 func (m *message) tooFar(r *Router) bool {
 	return m.in.control && m.notes.hops > 2*r.radius()+4
-}
-
-// closestRemote rotates over the cheapest of the routers that have consumers (RT F28).
-func (r *Router) closestRemote(m *message, a *entry, f *forwarding) *outLink {
-	if m.tooFar(r) {
-		return nil
-	}
-	least, count := int32(0), 0
-	for _, n := range f.remotes {
-		rt := n.route.Load()
-		if rt.via == nil {
-			continue
-		}
-		switch {
-		case count == 0 || rt.cost < least:
-			least, count = rt.cost, 1
-		case rt.cost == least:
-			count++
-		}
-	}
-	if count == 0 {
-		return nil
-	}
-	k := int(a.next.Add(1)) % count
-	for _, n := range f.remotes {
-		if rt := n.route.Load(); rt.via != nil && rt.cost == least {
-			if k == 0 {
-				return m.linkTo(rt.via, a)
-			}
-			k--
-		}
-	}
-	return nil
-}
-
-// chooseBalanced picks the consumer of a balanced address, and returns the in-flight counter if that consumer is remote. It picks
-// the link with the fewest undelivered and unsettled deliveries (RT F21, F24), comparing only a sample of many links (F26b). The
-// load of a remote router is the number of deliveries in flight to its next hop plus the path cost (F22).
-//
-// Within one read it may keep its choice for a run of messages, so that dispositions cover ranges (RT F26a). It does not do so
-// where costs have to be compared for each message.
-func (r *Router) choose(m *message, a *entry, f *forwarding) (*outLink, *atomic.Int64) {
-	in := m.in
-	if f.outs.len() == 1 && len(f.remotes) == 0 {
-		if out := f.outs.at(0); out.conn != m.back {
-			return out, nil
-		}
-		return nil, nil
-	}
-	in.balanced++
-	if in.run > 0 && in.runTo != nil && in.runAddr == a {
-		if out := in.runTo; (in.backlogRun || (out.credit.Load() > 0 && out.load.Load() < out.capacity)) && !out.stalled.Load() {
-			in.run--
-			return out, in.runTrack
-		}
-	}
-	n := f.outs.len()
-	var best *outLink
-	var track *atomic.Int64
-	var least int64
-	bestFits, idle := false, false
-	eligible := 0
-	if n > 0 {
-		k := int(a.next.Load()) % n
-		looked, limit := 0, min(n, searchLinks)
-		var chunk []*outLink // from the k-th on
-		for looked < limit && (looked < weighLinks || !bestFits) {
-			if len(chunk) == 0 {
-				if k == n {
-					k = 0
-				}
-				chunk = f.outs.from(k)
-			}
-			out := chunk[0]
-			chunk = chunk[1:]
-			k++
-			looked++
-			if out.conn == m.back {
-				continue
-			}
-			load := out.load.Load()
-			fits := load < out.capacity && !out.stalled.Load()
-			if fits {
-				eligible++
-			}
-			if best == nil || (fits && !bestFits) || (fits == bestFits && int64(load) < least) {
-				best, least, bestFits = out, int64(load), fits
-				if load == 0 && fits {
-					idle = true
-					break
-				}
-			}
-		}
-		if idle || looked < n { // RT F26, F26b
-			a.next.Store(uint32(k)) // n wraps around to the first link
-		}
-		eligible += n - looked // links that were not examined count as eligible
-	}
-	if !idle {
-		origin := m.origin(r)
-		for _, n := range f.remotes {
-			rt := n.route.Load()
-			if rt.via == nil || !rt.origins.Has(origin) {
-				continue
-			}
-			out := m.linkTo(rt.via, a)
-			if out == nil {
-				continue
-			}
-			inFlight := a.underWay(rt.via)
-			load := inFlight.Load()
-			fits := load < int64(out.capacity) && !out.stalled.Load()
-			if fits {
-				eligible++
-			}
-			load += int64(rt.cost)
-			if best == nil || (fits && !bestFits) || (fits == bestFits && load < least) {
-				best, track, least, bestFits = out, inFlight, load, fits
-			}
-		}
-	}
-	in.run, in.backlogRun, in.runTo, in.runAddr, in.runTrack = 0, false, best, a, track
-	if eligible > 0 && (len(f.remotes) == 0 || (n == 0 && len(f.remotes) == 1)) {
-		in.run = max(1, min(maxRun, in.inRead/(4*eligible))) - 1
-	}
-	if n > fewConsumers && best != nil && len(f.remotes) == 0 {
-		in.lengthenRun(n, int(least), bestFits)
-	}
-	return best, track
-}
-
-// lengthenRun sends more deliveries in a row to the chosen one of many consumers, where that leaves the shares fair.
-// Settlements then keep their ranges, and fewer consumers are compared (RT F26c).
-func (in *inLink) lengthenRun(consumers, load int, eligible bool) {
-	// Each consumer would get this many of the read anyway.
-	if share := min(maxRun, in.inRead/consumers); share > 1 && in.balanced <= in.inRead-in.inRead%(share*consumers) {
-		in.run = max(in.run, share-1)
-	}
-	// The least loaded consumer has a backlog, so all have one.
-	run := min(maxRun, load/2)
-	if eligible {
-		run = min(run, int(in.runTo.capacity)-load)
-	}
-	if run > in.run+1 {
-		in.run, in.backlogRun = run-1, true
-	}
-}
-
-// For one message, maxComparedLinks consumers are compared. If none of them is eligible, the search continues up to
-// maxSearchedLinks (RT F26b).
-const (
-	weighLinks  = 128
-	searchLinks = 1024
-)
-
-// fewConsumers is the number of consumers up to which a read has enough messages for all, so runs are not lengthened (RT F26c).
-const fewConsumers = 16
-
-// maxRun limits the consecutive deliveries of one read that go to the same consumer (RT F26a).
-const maxRun = 32
-
-// inFlightTo returns the counter of the address's unsettled deliveries to a neighbour.
-func (a *entry) underWay(via *neighbour) *atomic.Int64 {
-	index := via.index.Load()
-	if v, ok := a.outstanding.Load(index); ok {
-		return v.(*atomic.Int64)
-	}
-	v, _ := a.outstanding.LoadOrStore(index, new(atomic.Int64))
-	return v.(*atomic.Int64)
 }
 
 // ingressRouter returns the index of the router where m entered the network: 0 for this router or an unknown one (RT F23).
@@ -485,82 +264,6 @@ func (r *Router) sendCopy(l *leg, s *stream, creditTo *inLink, b *batch) {
 		b.counts(a).transit++
 	}
 	r.compose(m, out, o, b)
-}
-
-// appendNextHops appends one destination for each next hop towards the routers that have consumers of a multicast (RT F31 to F34).
-func (r *Router) nextHops(m *message, a *entry, f *forwarding, legs []leg, start int) []leg {
-	first := len(legs)
-	origin := 0
-	if a.dist == Multicast && m.notes.hasIngress {
-		var ok bool
-		if origin, ok = r.originOf(m.notes.ingress); !ok {
-			return legs // RT F33
-		}
-	}
-	if m.notes.hops > 0 && m.notes.passed([]byte(r.node)) {
-		return legs
-	}
-next:
-	for _, n := range f.remotes {
-		rt := n.route.Load()
-		if rt.via == nil || (a.dist == Multicast && !rt.origins.Has(origin)) {
-			continue
-		}
-		out := m.linkTo(rt.via, a)
-		if out == nil {
-			continue
-		}
-		for i := range legs[first:] {
-			if legs[first+i].out.conn == out.conn {
-				continue next
-			}
-		}
-		if id := rt.via.id.Load(); id != nil && m.notes.hops > 0 && m.notes.passed([]byte(r.opts.Area+"/"+*id)) {
-			continue
-		}
-		legs = append(legs, leg{m: m, a: a, out: out})
-	}
-	return legs
-}
-
-// isDuplicate reports whether m is a multicast that did not arrive by the shortest path from its origin. Routers of 1.19 send such
-// duplicates where there is more than one path (IR 3.4, 5.6).
-func (r *Router) isDuplicate(m *message, a *entry) bool {
-	near := m.in.near
-	if a.dist != Multicast || near == nil || m.in.control || !m.notes.hasIngress {
-		return false
-	}
-	if m.notes.hops > 1 && m.notes.passed([]byte(r.node)) {
-		return true
-	}
-	id := near.id.Load()
-	if id == nil {
-		return false
-	}
-	nodes := *r.nodesView.Load()
-	origin, via := nodes[string(routerID(m.notes.ingress))], nodes[*id]
-	if origin == nil || via == nil {
-		return false
-	}
-	inbound := origin.route.Load().info.Inbound
-	return inbound > 0 && inbound != via.index
-}
-
-// traceContains reports whether the trace annotation lists a router.
-func (n *annotations) passed(entry []byte) bool {
-	it, err := amqp.IterList(n.trace)
-	if err != nil {
-		return false
-	}
-	for {
-		e, ok := it.Next()
-		if !ok {
-			return false
-		}
-		if t, _ := stringText(e); bytes.Equal(t, entry) {
-			return true
-		}
-	}
 }
 
 // hasConsumer reports whether the message has a possible destination, including the fallback.

@@ -1,10 +1,7 @@
 package router
 
 import (
-	"cmp"
 	"math"
-	"slices"
-	"sync"
 	"sync/atomic"
 
 	"qdrouter/amqp"
@@ -138,6 +135,14 @@ type outLink struct {
 
 // linkKind is the purpose of a link: to an endpoint, or one of the kinds of link between routers.
 type linkKind uint8
+
+const (
+	linkEndpoint linkKind = iota
+	linkControl
+	linkData
+	linkStream
+	linkDownlink // to an edge router, for messages addressed to that router (IR 6.2)
+)
 
 // String is the link's type as management shows it (RT 6.1).
 func (k linkKind) String() string {
@@ -365,184 +370,5 @@ func (st *copyState) untrack() {
 	if st.track != nil {
 		st.track.Add(-1)
 		st.track = nil
-	}
-}
-
-// countIngressRouter counts a delivery that entered the network at another router.
-func (out *outLink) countFrom(router int) {
-	if more := router + 1 - len(out.from); more > 0 {
-		out.from = append(out.from, make([]uint64, more)...)
-	}
-	out.from[router]++
-}
-
-// linkCounts holds the statistics of a link.
-type linkCounts struct {
-	LinkCounts
-	rate settleRate
-}
-
-// settleRate counts settlements per second over the last five whole seconds (RT 6.1).
-type settleRate struct {
-	second  uint32
-	buckets [6]uint32
-}
-
-// advance moves the window to now and clears the buckets that it passes.
-func (s *settleRate) advance(now uint32) {
-	for n := 0; s.second != now && n < len(s.buckets); n++ {
-		s.second++
-		if now-s.second >= uint32(len(s.buckets)) {
-			s.second = now - uint32(len(s.buckets)) + 1
-		}
-		s.buckets[s.second%uint32(len(s.buckets))] = 0
-	}
-	s.second = now
-}
-
-func (s *settleRate) add(n, now uint32) {
-	if s.second != now {
-		s.advance(now)
-	}
-	s.buckets[now%uint32(len(s.buckets))] += n
-}
-
-func (s *settleRate) perSecond(now uint32) uint32 {
-	s.advance(now)
-	var sum uint32
-	for i, n := range s.buckets {
-		if uint32(i) != now%uint32(len(s.buckets)) {
-			sum += n
-		}
-	}
-	return sum / uint32(len(s.buckets)-1)
-}
-
-// countOutcome counts n deliveries that were settled with the outcome code.
-func (k *linkCounts) count(code uint64, n, now uint32) {
-	switch code {
-	case amqp.CodeAccepted:
-		k.Accepted += uint64(n)
-		k.rate.add(n, now)
-	case amqp.CodeRejected:
-		k.Rejected += uint64(n)
-		k.rate.add(n, now)
-	case amqp.CodeReleased:
-		k.Released += uint64(n)
-	case amqp.CodeModified:
-		k.Modified += uint64(n)
-	}
-}
-
-// countPresettled counts one presettled delivery, as dropped unless wanted is set.
-func (k *linkCounts) countSettled(wanted bool, now uint32) {
-	k.Presettled++
-	if wanted {
-		k.rate.add(1, now)
-	} else {
-		k.DroppedPresettled++
-	}
-}
-
-// countDelay counts a delivery as delayed if it took more than 1 or 10 seconds.
-func (k *linkCounts) delay(waited uint32) {
-	if waited > 10 {
-		k.Delayed10Sec++
-	} else if waited > 1 {
-		k.Delayed1Sec++
-	}
-}
-
-const (
-	linkEndpoint linkKind = iota
-	linkControl
-	linkData
-	linkStream
-	linkDownlink // to an edge router, for messages addressed to that router (IR 6.2)
-)
-
-// linkRegistry holds all live links and the total counts of those that have ended. It is sharded so that listing 100,000 links
-// blocks few concurrent attaches and detaches. A shard's lock may be taken while a connection is locked, never the reverse.
-type links [64]linkPart
-
-type linkPart struct {
-	mu   sync.Mutex
-	here []*link // sorted by id
-	gone RouterStats
-}
-
-func (t *links) part(id uint64) *linkPart { return &t[id%uint64(len(t))] }
-
-func (p *linkPart) find(id uint64) (i int, here bool) {
-	return slices.BinarySearchFunc(p.here, id, func(l *link, id uint64) int { return cmp.Compare(l.id, id) })
-}
-
-func (p *linkPart) remove(l *link) {
-	if i, here := p.find(l.id); here {
-		p.here = slices.Delete(p.here, i, i+1)
-	}
-}
-
-func (t *links) add(l *link) {
-	p := t.part(l.id)
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	i := len(p.here)
-	for i > 0 && p.here[i-1].id > l.id { // a concurrent attach with a higher id got here first
-		i--
-	}
-	p.here = slices.Insert(p.here, i, l)
-}
-
-// discard removes a link that never went into service.
-func (t *links) drop(l *link) {
-	p := t.part(l.id)
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.remove(l)
-}
-
-// retire removes a link that has ended and adds its counts to the totals.
-func (t *links) retire(l *link, k *linkCounts) {
-	p := t.part(l.id)
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.gone.add(l, k)
-	p.remove(l)
-}
-
-// all returns the live links, unordered, and the total counts of the ended ones.
-func (t *links) all() (list []*link, gone RouterStats) {
-	for i := range t {
-		p := &t[i]
-		p.mu.Lock()
-		list = append(list, p.here...)
-		g := p.gone
-		p.mu.Unlock()
-		gone.sum(&g)
-	}
-	return list, gone
-}
-
-// lookup returns the links with these ids, skipping any that do not exist.
-func (t *links) those(ids []uint64) (list []*link) {
-	for _, id := range ids {
-		p := t.part(id)
-		p.mu.Lock()
-		if i, here := p.find(id); here {
-			list = append(list, p.here[i])
-		}
-		p.mu.Unlock()
-	}
-	return list
-}
-
-// shrink frees the unused capacity of the shards.
-func (t *links) shrink() {
-	for i := range t {
-		p := &t[i]
-		p.mu.Lock()
-		p.here = slices.Clone(p.here)
-		p.mu.Unlock()
 	}
 }

@@ -1,0 +1,172 @@
+package router
+
+import (
+	"slices"
+
+	"qdrouter/address"
+	"qdrouter/amqp"
+)
+
+// Errors with which an attach is refused (RT 1.4).
+var (
+	errNotFound      = &amqp.Error{Condition: amqp.ErrCondNotFound, Description: "Node not found"}
+	errNoRoute       = &amqp.Error{Condition: "qd:no-route-to-dest", Description: "No route to the destination node"}
+	errNoCoordinator = &amqp.Error{Condition: amqp.ErrCondPreconditionFailed,
+		Description: "The router can't coordinate transactions by itself, a linkRoute to a coordinator must be configured to use transactions."}
+	errForbidden = &amqp.Error{Condition: "qd:forbidden", Description: "Connectivity to the node is forbidden"}
+	errRole      = &amqp.Error{Condition: "qd:connection-role", Description: "Link attach forbidden on inter-router connection"}
+)
+
+// An attachResolver decides how to handle an attach, without side effects. With the same configuration, the same attach from the
+// same attachPeer gets the same decision.
+type judge struct {
+	home    address.Home
+	usual   Distribution                     // for addresses with no configuration
+	config  func(text string) *AddressConfig // the best match, nil for none (RT F4)
+	newName func() string                    // for dynamic nodes
+}
+
+// attachPeer holds the properties of a connection that affect an attach.
+type applicant struct {
+	role   Role
+	joined bool // the peer is a router whose control link is up
+	tenant address.Space
+}
+
+// An attachDecision refuses a link, binds it to an entry of the address table, or, with an empty key, makes it anonymous.
+type verdict struct {
+	refusal  *amqp.Error
+	key      address.Key  // of the entry; "" = none
+	dist     Distribution // for a new entry
+	priority int32        // for a new entry; -1 = none
+	known    bool         // the entry must exist already (RT E31)
+	node     string       // the generated address of a dynamic node
+}
+
+func refused(e *amqp.Error) verdict { return verdict{refusal: e} }
+
+// terminus is the end of a link that is at the router: the target of a peer's sender, the source of
+// its receiver.
+type terminus struct {
+	address      string
+	dynamic      bool
+	capabilities []amqp.Symbol
+}
+
+func terminusOf(a *amqp.Attach) (t terminus) {
+	switch {
+	case a.Role == amqp.RoleReceiver && a.Source != nil:
+		return terminus{a.Source.Address.V, a.Source.Dynamic, a.Source.Capabilities.Symbols()}
+	case a.Role == amqp.RoleSender && a.Target != nil:
+		return terminus{a.Target.Address.V, a.Target.Dynamic, a.Target.Capabilities.Symbols()}
+	}
+	return t
+}
+
+// routerCapability returns the capability that marks an inter-router link, or "" for other links. It returns an error if this
+// connection does not allow the link (RT E24, E25, IR 1.9).
+func (p *applicant) between(capabilities []amqp.Symbol, interior bool) (amqp.Symbol, *amqp.Error) {
+	for _, s := range capabilities {
+		if s == capRouter || s == capRouterData {
+			if p.role != RoleInterRouter || !interior {
+				return "", errForbidden
+			}
+			return s, nil
+		}
+	}
+	if p.role == RoleInterRouter && !p.joined {
+		return "", errRole
+	}
+	return "", nil
+}
+
+// resolve decides on a link that is neither routed nor between routers (RT E17).
+func (j *judge) attach(a *amqp.Attach, p *applicant) verdict {
+	t := terminusOf(a)
+	receiver := a.Role == amqp.RoleReceiver
+	switch {
+	case t.address != "" && (p.role == RoleInterRouter || (p.role == RoleEdge && j.home.Edge)): // RT L12b
+		return refused(errNoRoute)
+	case a.Coordinator != nil: // RT E21
+		return refused(errNoCoordinator)
+	case receiver && p.role == RoleEdge && t.address != "" && slices.Contains(t.capabilities, capDownlink): // IR 6.2
+		return verdict{key: address.NewKey(address.Edge, t.address), dist: Balanced, priority: -1}
+	case t.dynamic && receiver: // RT E33
+		name := tempSource + j.newName()
+		return verdict{key: address.NewKey(address.Local, name), dist: Balanced, priority: -1, node: j.home.Own(name)}
+	case t.dynamic: // RT E34
+		name := address.Temporary + j.newName()
+		return verdict{key: address.MobileKey('0', name), dist: Balanced, priority: -1, node: "amqp:/" + name}
+	case t.address == "" && receiver:
+		return refused(errNoRoute)
+	case t.address == "": // RT E32
+		return verdict{}
+	}
+	return j.bind(&t, p, receiver)
+}
+
+// resolveAddress finds the table key and settings for the address of a terminus (RT F4 to F6, E19, E30, E31).
+func (j *judge) bind(t *terminus, p *applicant, receiver bool) verdict {
+	key, ok := j.home.Key(t.address, '0')
+	if !ok || (receiver && (key.Class() == address.Router || key.Class() == address.Edge || key == address.Beyond)) { // RT E20
+		return refused(errNoRoute)
+	}
+	text := address.Plain(t.address)
+	mobile := key.Class() == address.Mobile
+	if mobile {
+		text = p.tenant.Full(text) // RT E43
+	}
+	v := verdict{key: key, dist: j.usual, priority: -1}
+	phase := byte(0)
+	if cfg := j.config(text); cfg != nil {
+		v.dist, v.priority = cfg.Distribution, int32(cfg.Priority)
+		phase = byte(cfg.IngressPhase)
+		if receiver {
+			phase = byte(cfg.EgressPhase)
+		}
+	}
+	if n, ok := waypointPhase(t.capabilities, receiver); ok {
+		phase = n
+	}
+	phase += '0'
+	if (receiver || p.role == RoleEdge) && mobile && slices.Contains(t.capabilities, capFallback) {
+		phase = address.FallbackPhase // IR 4.3
+		if v.dist != Unavailable {
+			v.dist = Balanced // RT F42
+		}
+	}
+	if mobile && (phase != '0' || p.tenant != "") {
+		v.key = address.MobileKey(phase, text)
+	}
+	_, fixed := fixedDistribution(key)
+	v.known = v.dist == Unavailable && !fixed
+	return v
+}
+
+// waypointPhase returns the phase that a waypoint capability asks for (RT E37).
+func waypointPhase(capabilities []amqp.Symbol, receiver bool) (byte, bool) {
+	for _, s := range capabilities {
+		n := byte(1)
+		if s != capWaypoint {
+			if len(s) != len(capWaypoint)+2 || s[:len(capWaypoint)+1] != capWaypoint+"." || s[len(capWaypoint)+1] < '1' || s[len(capWaypoint)+1] > '9' {
+				continue
+			}
+			n = s[len(capWaypoint)+1] - '0'
+		}
+		if receiver {
+			n--
+		}
+		return n, true
+	}
+	return 0, false
+}
+
+// capWaypoint is the capability of a waypoint's links. It may have a phase as a suffix (RT E37).
+const capWaypoint = "qd.waypoint"
+
+// isFallback reports whether the peer attached a link with the fallback capability (RT F44, F45). An anonymous sender cannot have
+// it.
+func isFallback(a *amqp.Attach) bool {
+	t := terminusOf(a)
+	return (a.Role == amqp.RoleReceiver || t.address != "") && slices.Contains(t.capabilities, capFallback)
+}

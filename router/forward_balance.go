@@ -1,0 +1,196 @@
+package router
+
+import "sync/atomic"
+
+// nextLocalConsumer picks a local consumer round robin, or returns nil if there is none.
+func (m *message) nearest(a *entry, f *forwarding) (out *outLink) {
+	n := f.outs.len()
+	if n == 0 {
+		return nil
+	}
+	first, looked := int(a.next.Add(1))%n, 0
+	for i := range min(n, searchLinks) { // prefer a link that is not stalled, if one is among the next few
+		next := f.outs.at((first + i) % n)
+		switch {
+		case next.conn == m.back:
+			continue
+		case !next.stalled.Load():
+			return next
+		case out == nil:
+			out = next
+		}
+		if looked++; looked == 8 {
+			return out
+		}
+	}
+	return out
+}
+
+// closestRemote rotates over the cheapest of the routers that have consumers (RT F28).
+func (r *Router) closestRemote(m *message, a *entry, f *forwarding) *outLink {
+	if m.tooFar(r) {
+		return nil
+	}
+	least, count := int32(0), 0
+	for _, n := range f.remotes {
+		rt := n.route.Load()
+		if rt.via == nil {
+			continue
+		}
+		switch {
+		case count == 0 || rt.cost < least:
+			least, count = rt.cost, 1
+		case rt.cost == least:
+			count++
+		}
+	}
+	if count == 0 {
+		return nil
+	}
+	k := int(a.next.Add(1)) % count
+	for _, n := range f.remotes {
+		if rt := n.route.Load(); rt.via != nil && rt.cost == least {
+			if k == 0 {
+				return m.linkTo(rt.via, a)
+			}
+			k--
+		}
+	}
+	return nil
+}
+
+// chooseBalanced picks the consumer of a balanced address, and returns the in-flight counter if that consumer is remote. It picks
+// the link with the fewest undelivered and unsettled deliveries (RT F21, F24), comparing only a sample of many links (F26b). The
+// load of a remote router is the number of deliveries in flight to its next hop plus the path cost (F22).
+//
+// Within one read it may keep its choice for a run of messages, so that dispositions cover ranges (RT F26a). It does not do so
+// where costs have to be compared for each message.
+func (r *Router) choose(m *message, a *entry, f *forwarding) (*outLink, *atomic.Int64) {
+	in := m.in
+	if f.outs.len() == 1 && len(f.remotes) == 0 {
+		if out := f.outs.at(0); out.conn != m.back {
+			return out, nil
+		}
+		return nil, nil
+	}
+	in.balanced++
+	if in.run > 0 && in.runTo != nil && in.runAddr == a {
+		if out := in.runTo; (in.backlogRun || (out.credit.Load() > 0 && out.load.Load() < out.capacity)) && !out.stalled.Load() {
+			in.run--
+			return out, in.runTrack
+		}
+	}
+	n := f.outs.len()
+	var best *outLink
+	var track *atomic.Int64
+	var least int64
+	bestFits, idle := false, false
+	eligible := 0
+	if n > 0 {
+		k := int(a.next.Load()) % n
+		looked, limit := 0, min(n, searchLinks)
+		var chunk []*outLink // from the k-th on
+		for looked < limit && (looked < weighLinks || !bestFits) {
+			if len(chunk) == 0 {
+				if k == n {
+					k = 0
+				}
+				chunk = f.outs.from(k)
+			}
+			out := chunk[0]
+			chunk = chunk[1:]
+			k++
+			looked++
+			if out.conn == m.back {
+				continue
+			}
+			load := out.load.Load()
+			fits := load < out.capacity && !out.stalled.Load()
+			if fits {
+				eligible++
+			}
+			if best == nil || (fits && !bestFits) || (fits == bestFits && int64(load) < least) {
+				best, least, bestFits = out, int64(load), fits
+				if load == 0 && fits {
+					idle = true
+					break
+				}
+			}
+		}
+		if idle || looked < n { // RT F26, F26b
+			a.next.Store(uint32(k)) // n wraps around to the first link
+		}
+		eligible += n - looked // links that were not examined count as eligible
+	}
+	if !idle {
+		origin := m.origin(r)
+		for _, n := range f.remotes {
+			rt := n.route.Load()
+			if rt.via == nil || !rt.origins.Has(origin) {
+				continue
+			}
+			out := m.linkTo(rt.via, a)
+			if out == nil {
+				continue
+			}
+			inFlight := a.underWay(rt.via)
+			load := inFlight.Load()
+			fits := load < int64(out.capacity) && !out.stalled.Load()
+			if fits {
+				eligible++
+			}
+			load += int64(rt.cost)
+			if best == nil || (fits && !bestFits) || (fits == bestFits && load < least) {
+				best, track, least, bestFits = out, inFlight, load, fits
+			}
+		}
+	}
+	in.run, in.backlogRun, in.runTo, in.runAddr, in.runTrack = 0, false, best, a, track
+	if eligible > 0 && (len(f.remotes) == 0 || (n == 0 && len(f.remotes) == 1)) {
+		in.run = max(1, min(maxRun, in.inRead/(4*eligible))) - 1
+	}
+	if n > fewConsumers && best != nil && len(f.remotes) == 0 {
+		in.lengthenRun(n, int(least), bestFits)
+	}
+	return best, track
+}
+
+// lengthenRun sends more deliveries in a row to the chosen one of many consumers, where that leaves the shares fair.
+// Settlements then keep their ranges, and fewer consumers are compared (RT F26c).
+func (in *inLink) lengthenRun(consumers, load int, eligible bool) {
+	// Each consumer would get this many of the read anyway.
+	if share := min(maxRun, in.inRead/consumers); share > 1 && in.balanced <= in.inRead-in.inRead%(share*consumers) {
+		in.run = max(in.run, share-1)
+	}
+	// The least loaded consumer has a backlog, so all have one.
+	run := min(maxRun, load/2)
+	if eligible {
+		run = min(run, int(in.runTo.capacity)-load)
+	}
+	if run > in.run+1 {
+		in.run, in.backlogRun = run-1, true
+	}
+}
+
+// For one message, maxComparedLinks consumers are compared. If none of them is eligible, the search continues up to
+// maxSearchedLinks (RT F26b).
+const (
+	weighLinks  = 128
+	searchLinks = 1024
+)
+
+// fewConsumers is the number of consumers up to which a read has enough messages for all, so runs are not lengthened (RT F26c).
+const fewConsumers = 16
+
+// maxRun limits the consecutive deliveries of one read that go to the same consumer (RT F26a).
+const maxRun = 32
+
+// inFlightTo returns the counter of the address's unsettled deliveries to a neighbour.
+func (a *entry) underWay(via *neighbour) *atomic.Int64 {
+	index := via.index.Load()
+	if v, ok := a.outstanding.Load(index); ok {
+		return v.(*atomic.Int64)
+	}
+	v, _ := a.outstanding.LoadOrStore(index, new(atomic.Int64))
+	return v.(*atomic.Int64)
+}

@@ -1,0 +1,241 @@
+package router
+
+import (
+	"bytes"
+
+	"qdrouter/address"
+	"qdrouter/amqp"
+)
+
+// A message is a received delivery that has not been routed yet. It may be incomplete, if enough has arrived to route it.
+// parseMessage fills it in on arrival, and lookUpForwarding and recordArrival complete it under the lock at the end of the read. It
+// is invalid after routeMessage.
+type message struct {
+	in      *inLink
+	id      amqp.Serial
+	format  uint32
+	settled bool
+	part    bool // more frames will follow
+	owned   bool // payload is not in a read buffer
+	onward  bool // forwarded to another address than it was sent to; notes has that address
+	passed  bool // went through an exchange, so the router accepts it (RT X5)
+	state   amqp.Raw
+	payload []byte
+	since   int64    // arrival of the first frame, on the router's clock; 0 = now
+	span    *Span    // nil if the message is not traced
+	tag     []byte   // on a routed link, the delivery tag to forward
+	refusal amqp.Raw // if set, the outcome of a message that is refused without being routed
+	d       *delivery
+	to      *entry // nil = unknown address
+	fwd     *forwarding
+
+	route    *anonymousRoute // of an anonymous message to a queue
+	via      *brokerLink     // the broker link on which it leaves or arrived
+	enlisted *transaction    // the transaction that counts it as work
+
+	// excludedConn is the connection on which the message must not be sent, or nil. A message never returns over the edge
+	// connection on which it arrived (RT F50). The copies that an exchange makes are new messages in this respect.
+	back *Conn
+
+	// Results of parseMessage; not set on routed links.
+	header   amqp.Range
+	sections amqp.Range // of the message annotations
+	insertAt int        // where annotations belong when there are none
+	notes    annotations
+}
+
+// lookUpForwarding sets the message's address and forwarding set. On an anonymous link m.to is already set.
+func (m *message) find() {
+	if !m.in.anon {
+		m.to = m.in.addr.Load()
+	}
+	m.fwd, m.back = noForwarding, m.in.edge
+	if m.route != nil {
+		return
+	}
+	if m.to != nil && m.refusal == nil && (!m.to.controlOnly || m.in.control) {
+		m.fwd = m.to.fwd.Load()
+	}
+	if m.in.beyond != nil && m.refusal == nil && m.fwd.paths() == 0 {
+		m.sendBeyond()
+	}
+}
+
+// parseMessage extracts the routing information of a complete message, which is routed later with the rest of the read.
+func (c *reader) parse(m *message) {
+	if m.in.pair != nil {
+		m.refusal = fault(m.tag, m.payload)
+	} else if n := len(c.b.messages); n < 2 || !m.repeats(&c.b.messages[n-2]) {
+		c.walk(m, true)
+	}
+	if c.tracing != nil {
+		c.beginSpan(m)
+	}
+	if c.messageLog != 0 {
+		c.logMessage("Received", m.in.l.Name, m.in.source, string(m.in.template), m.payload, true)
+	}
+	if len(c.b.messages) >= maxBatch {
+		c.routeRead()
+		c.b.run()
+	}
+}
+
+// reuseParse copies the parse results of the previous message, if both have the same prefix and that prefix determines the route.
+// Between routers most messages do, and parsing their annotations would be a fifth of a router's work.
+func (m *message) repeats(before *message) bool {
+	in := m.in
+	if !before.sections.Present() || before.in != in || before.refusal != nil || in.depth != amqp.DepthMessageAnnotations ||
+		(in.anon && before.notes.to == nil) || !bytes.HasPrefix(m.payload, before.payload[:before.sections.End]) {
+		return false
+	}
+	m.header, m.sections, m.insertAt, m.notes, m.to = before.header, before.sections, before.insertAt, before.notes, before.to
+	m.route = before.route
+	return true
+}
+
+// validateRouted returns the rejection for an invalid message on a routed link, or nil (RT E54, E62).
+func fault(tag, payload []byte) amqp.Raw {
+	if len(tag) > amqp.MaxTag {
+		return rejectTag
+	}
+	if amqp.BeginsBehind(payload, amqp.DepthHeader) {
+		return nil
+	}
+	if _, err := amqp.WalkMessage(payload, amqp.DepthHeader, true); err != nil {
+		return rejectInvalidMessage
+	}
+	return nil
+}
+
+// parseSections parses the sections that routing needs, and reports false if more of the message must arrive first. If the message
+// is invalid, it sets m.refusal.
+func (c *reader) walk(m *message, complete bool) bool {
+	if !m.in.anon && amqp.BeginsBehind(m.payload, m.in.depth) {
+		return true
+	}
+	s, err := amqp.WalkMessage(m.payload, m.in.depth, complete)
+	if err == amqp.ErrNeedMore {
+		return false
+	}
+	if err != nil { // RT E54
+		m.refusal = rejectInvalidMessage
+		return true
+	}
+	if m.in.rights != nil && !m.in.rights.UserIDProxy {
+		m.refusal = c.proxied(&s, m.payload)
+		if m.refusal != nil {
+			return true
+		}
+	}
+	m.header, m.sections = s.Header, s.MessageAnnotations
+	m.insertAt = max(s.Header.End, s.DeliveryAnnotations.End)
+	if m.sections.Present() {
+		if e := m.notes.read(m.sections.Value(m.payload), c.o.StripIn); e != nil { // RT E56
+			m.refusal = amqp.AppendRejected(nil, e)
+			if complete || len(m.payload) >= streamAt || m.notes.stream { // otherwise it is parsed again later, and logged then
+				c.r.logf("ROUTER", Warning, "[C%d][L%d] Message rejected - invalid MA section: %s", c.o.ID, m.in.id, e.Description) // CFG R30
+			}
+			return true
+		}
+		if m.notes.hops > c.r.radius()+1 && !m.in.control { // RT E57
+			m.refusal = amqp.StateReleased
+			return true
+		}
+	}
+	if m.in.anon {
+		if m.in.router && m.notes.to == nil {
+			if s, err = amqp.WalkMessage(m.payload, amqp.DepthProperties, complete); err == amqp.ErrNeedMore {
+				return false
+			} else if err != nil {
+				m.refusal = rejectInvalidMessage
+				return true
+			}
+		}
+		c.resolve(m, &s)
+	}
+	return true
+}
+
+// resolveAnonymous finds the address of a message on an anonymous link (RT F2, E58, E60).
+func (c *reader) resolve(m *message, s *amqp.Sections) {
+	to, phase := m.notes.to, m.notes.phase
+	if to == nil {
+		var ok bool
+		var err error
+		if to, ok, err = s.To(m.payload); err != nil {
+			m.refusal = rejectInvalidMessage
+			return
+		} else if !ok {
+			to = nil
+		}
+		phase = 0
+	}
+	if len(to) == 0 {
+		m.refusal = rejectNoAddress
+		return
+	}
+	in := m.in
+	if in.toQueues && phase == 0 {
+		m.route = c.cachedRoute(in, to)
+		if m.route != nil {
+			m.to = m.route.target
+			return
+		}
+	}
+	if a := in.addresses[string(to)]; a != nil && phase == 0 && !a.gone.Load() {
+		m.to = a
+		return
+	}
+	if c.remote.Load().restricted() && !c.maySend(string(to)) {
+		m.refusal = rejectTarget
+		return
+	}
+	auditName := c.auditName(string(to))
+	if auditName != nil {
+		m.notes.requester = auditName
+	}
+	key, ok := c.r.home.Key(string(to), '0'+phase)
+	if !ok {
+		m.refusal = rejectNoAddress
+		return
+	}
+	if tenant := c.remote.Load().tenant; key.Class() == address.Mobile && tenant != "" {
+		key = address.MobileKey('0'+phase, tenant.Full(key.Text()))
+		if in.beyond != nil {
+			m.notes.to = []byte(key.Text()) // EDGE 2.7
+		}
+	}
+	if in.toQueues && phase == 0 {
+		m.route = c.findRoute(in, to, key)
+		if m.route != nil {
+			m.to = m.route.target
+			return
+		}
+	}
+	a := c.r.lookup(key)
+	if a != nil && a.endpoint != nil {
+		return
+	}
+	if a == nil {
+		if !m.in.router && c.r.distributionOf(key) == Unavailable { // RT E61
+			m.refusal = rejectUnavailable
+		}
+		return
+	}
+	m.to = a
+	if phase == 0 && auditName == nil {
+		if in.addresses == nil || len(in.addresses) >= 1024 {
+			in.addresses = make(map[string]*entry)
+		}
+		in.addresses[string(to)] = a
+	}
+}
+
+var rejectInvalidMessage = amqp.Raw(amqp.AppendRejected(nil, &amqp.Error{
+	Condition: amqp.ErrCondDecodeError, Description: "invalid message format"}))
+
+var rejectNoAddress = amqp.Raw(amqp.AppendRejected(nil, &amqp.Error{
+	Condition: amqp.ErrCondPreconditionFailed, Description: "Routing failure: no address present"}))
+
+var rejectUnavailable = amqp.Raw(amqp.AppendRejected(nil, &amqp.Error{
+	Condition: amqp.ErrCondNotFound, Description: "Deliveries cannot be sent to an unavailable address"}))

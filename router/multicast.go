@@ -1,0 +1,184 @@
+package router
+
+import (
+	"bytes"
+	"sync/atomic"
+
+	"qdrouter/amqp"
+)
+
+// multicast combines the outcomes of the copies of one delivery, because the sender gets only one outcome (RT F36). initMulticast
+// fixes the number of copies before the first is sent, addOutcome records the outcome of each, and the last copy to be settled
+// settles the delivery.
+type multicast struct {
+	copies []copyState
+	// Both start at the number of copies, before the first copy is handed over.
+	undecided, unsettled atomic.Int32
+	silent               atomic.Int32  // unsettled copies whose consumers are unresponsive
+	worst                atomic.Uint32 // a strength constant
+}
+
+// initMulticast gives d one copy for each destination.
+func (d *delivery) fanOut(legs []leg) {
+	n := len(legs)
+	if d.many == nil {
+		d.many = new(multicast)
+	}
+	d.spread = true
+	m := d.many
+	if cap(m.copies) < n {
+		m.copies = make([]copyState, n)
+	} else {
+		m.copies = m.copies[:n]
+	}
+	for i := range legs {
+		m.copies[i].d = d
+		legs[i].copy = &m.copies[i]
+	}
+	m.worst.Store(strengthNone)
+	m.undecided.Store(int32(n))
+	m.unsettled.Store(int32(n))
+}
+
+// Outcomes of a multicast by strength, weakest first (RT F36).
+const (
+	strengthNone uint32 = iota
+	strengthReleased
+	strengthModified
+	strengthAccepted
+	strengthRejected
+)
+
+var (
+	stateModifiedFailed = amqp.Raw(amqp.AppendModified(nil, true, false, nil))
+	statePlainRejected  = amqp.Raw(amqp.AppendRejected(nil, nil))
+	strengthState       = [...]amqp.Raw{nil, amqp.StateReleased, stateModifiedFailed, amqp.StateAccepted, statePlainRejected}
+)
+
+func strengthOf(state amqp.Raw) uint32 {
+	switch code, _ := amqp.StateCode(state); code {
+	case amqp.CodeReleased:
+		return strengthReleased
+	case amqp.CodeModified:
+		return strengthModified
+	case amqp.CodeAccepted:
+		return strengthAccepted
+	case amqp.CodeRejected, amqp.CodeDeclared: // a declared state has no meaning here (RT F37)
+		return strengthRejected
+	}
+	return strengthNone
+}
+
+// addOutcome records the outcome of one copy and reports whether all copies now have one.
+func (m *multicast) decide(state amqp.Raw) bool {
+	s := strengthOf(state)
+	for {
+		w := m.worst.Load()
+		if s <= w || m.worst.CompareAndSwap(w, s) {
+			return m.undecided.Add(-1) == 0
+		}
+	}
+}
+
+// appendMulticastLegs appends a destination for every consumer of a multicast address. Their number is fixed before the first
+// copy is handed over, so an early outcome cannot be mistaken for the last.
+func (r *Router) fanOut(m *message, a *entry, f *forwarding, legs []leg) []leg {
+	start := len(legs)
+	for _, chunk := range f.outs.chunks {
+		for _, out := range chunk {
+			if out.conn == m.back {
+				continue
+			}
+			legs = append(legs, leg{m: m, a: a, out: out})
+		}
+	}
+	if len(f.remotes) > 0 && !a.controlOnly && a.dist != Flood && !m.tooFar(r) { // the core forwards an advertisement itself, after processing it
+		legs = r.nextHops(m, a, f, legs, start)
+	}
+	if m.in.beyond != nil && a != m.in.beyond {
+		legs = m.ascend(a, legs, start)
+	}
+	for _, s := range f.subs {
+		legs = append(legs, leg{m: m, a: a, sub: s})
+	}
+	if m.d != nil && len(legs) > start {
+		m.d.fanOut(legs[start:])
+	}
+	return legs
+}
+
+// appendNextHops appends one destination for each next hop towards the routers that have consumers of a multicast (RT F31 to F34).
+func (r *Router) nextHops(m *message, a *entry, f *forwarding, legs []leg, start int) []leg {
+	first := len(legs)
+	origin := 0
+	if a.dist == Multicast && m.notes.hasIngress {
+		var ok bool
+		if origin, ok = r.originOf(m.notes.ingress); !ok {
+			return legs // RT F33
+		}
+	}
+	if m.notes.hops > 0 && m.notes.passed([]byte(r.node)) {
+		return legs
+	}
+next:
+	for _, n := range f.remotes {
+		rt := n.route.Load()
+		if rt.via == nil || (a.dist == Multicast && !rt.origins.Has(origin)) {
+			continue
+		}
+		out := m.linkTo(rt.via, a)
+		if out == nil {
+			continue
+		}
+		for i := range legs[first:] {
+			if legs[first+i].out.conn == out.conn {
+				continue next
+			}
+		}
+		if id := rt.via.id.Load(); id != nil && m.notes.hops > 0 && m.notes.passed([]byte(r.opts.Area+"/"+*id)) {
+			continue
+		}
+		legs = append(legs, leg{m: m, a: a, out: out})
+	}
+	return legs
+}
+
+// isDuplicate reports whether m is a multicast that did not arrive by the shortest path from its origin. Routers of 1.19 send such
+// duplicates where there is more than one path (IR 3.4, 5.6).
+func (r *Router) isDuplicate(m *message, a *entry) bool {
+	near := m.in.near
+	if a.dist != Multicast || near == nil || m.in.control || !m.notes.hasIngress {
+		return false
+	}
+	if m.notes.hops > 1 && m.notes.passed([]byte(r.node)) {
+		return true
+	}
+	id := near.id.Load()
+	if id == nil {
+		return false
+	}
+	nodes := *r.nodesView.Load()
+	origin, via := nodes[string(routerID(m.notes.ingress))], nodes[*id]
+	if origin == nil || via == nil {
+		return false
+	}
+	inbound := origin.route.Load().info.Inbound
+	return inbound > 0 && inbound != via.index
+}
+
+// traceContains reports whether the trace annotation lists a router.
+func (n *annotations) passed(entry []byte) bool {
+	it, err := amqp.IterList(n.trace)
+	if err != nil {
+		return false
+	}
+	for {
+		e, ok := it.Next()
+		if !ok {
+			return false
+		}
+		if t, _ := stringText(e); bytes.Equal(t, entry) {
+			return true
+		}
+	}
+}

@@ -1,0 +1,105 @@
+package router
+
+import (
+	"slices"
+
+	"qdrouter/amqp"
+)
+
+// streamLinks is the pool of links to another router that this router attaches for streamed messages (RT F60, IR 1.8). Each link
+// has its own session, because the other router closes a session's window when a message from it is blocked. If the peer allows
+// only a few sessions, some links share one. The connection's mutex guards the pool.
+type streamLinks struct {
+	idle   []*outLink // links with nothing queued or unsettled, longest idle first
+	shared *session
+}
+
+// remove removes a link from the idle list.
+func (l *streamLinks) remove(out *outLink) {
+	if i := slices.Index(l.idle, out); i >= 0 {
+		l.idle = slices.Delete(l.idle, i, i+1)
+	}
+}
+
+// take returns an idle link, or nil. It skips links whose session window the peer has closed: presettled messages from them may
+// still be blocked at the peer.
+func (l *streamLinks) take() *outLink {
+	for range min(len(l.idle), 8) {
+		out := l.idle[0]
+		l.idle = l.idle[1:]
+		switch {
+		case out.closed: // the core has not removed it yet
+		case out.sess.s.OutHeld():
+			l.idle = append(l.idle, out)
+		default:
+			return out
+		}
+	}
+	return nil
+}
+
+// acquireStreamLink returns a link to another router for one streamed message, or nil. near is nil on an edge connection. No
+// connection may be locked.
+func (c *Conn) streamLink(near *neighbour) *outLink {
+	s := c.lock()
+	defer s.unlock()
+	if s.dead {
+		return nil
+	}
+	out := s.streams.take()
+	if out == nil {
+		sess := s.streamSession()
+		if sess == nil {
+			return nil
+		}
+		out = s.attachRouterLink(near, sess, amqp.RoleSender, linkStream)
+	}
+	out.taken, out.idle = true, false
+	return out
+}
+
+// streamSession returns the session for a new streaming link, or nil if none can be begun. Half of the connection's channels are
+// left to the peer, which attaches such links too.
+func (c *sender) streamSession() *session {
+	own := c.eng.FreeChannels() > c.eng.Channels()/2
+	if l := &c.streams; !own && l.shared != nil && !l.shared.s.Ended() {
+		return l.shared
+	}
+	sess, err := c.begin()
+	if err != nil {
+		return nil
+	}
+	if !own {
+		c.streams.shared = sess
+	}
+	return sess
+}
+
+// maxIdleStreamLinks is the number of idle streaming links that a connection keeps. Each sweep closes at most ten of the excess (IR
+// 1.8).
+const idleStreams = 128
+
+func (r *core) scrubStreams() {
+	keep := idleStreams
+	if r.opts.TestHooks {
+		keep = 2
+	}
+	for c := range r.open.routers {
+		b := r.newBatch()
+		snd := c.lock()
+		for l, n := &snd.streams, 0; n < 10 && len(l.idle) > keep; n++ {
+			out := l.idle[0]
+			l.idle = l.idle[1:]
+			snd.closeOut(out, b)
+			out.l.Detach(true, nil) // RT E67
+			if out.sess != l.shared {
+				out.sess.s.End(nil)
+			}
+			r.post(event{kind: eventLost, link: &out.link, lost: "Link detached"})
+		}
+		snd.unlock()
+		b.touch(c)
+		b.run()
+		b.done()
+	}
+}
