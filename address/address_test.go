@@ -49,8 +49,8 @@ func TestHomeKey(t *testing.T) {
 	tests := []struct {
 		written string
 		phase   byte
-		edge    bool // read at an edge router
-		want    Key  // "" = names nothing
+		edge    bool // resolved at an edge router
+		want    Key  // "" = invalid
 	}{
 		{"x", '0', false, "M0x"},
 		{"x", '3', false, "M3x"},
@@ -107,12 +107,12 @@ func TestKeyText(t *testing.T) {
 	}
 }
 
-// RT E41: the key of a pattern, which is a prefix when "#" at its end is all there is of wildcards.
+// A pattern whose only wildcard is a trailing "#" has the key of a prefix (RT E41).
 func TestRouteKey(t *testing.T) {
 	for _, tt := range []struct {
 		pattern Pattern
 		in, out Key
-		back    Pattern // the pattern that other routers make of the key, "" = the same
+		back    Pattern // the pattern that other routers derive from the key; "" = the same
 	}{
 		{"a.b/#", "Ca.b", "Da.b", ""},
 		{"a.b.#", "Ca.b", "Da.b", "a.b/#"},

@@ -2,8 +2,8 @@ package address
 
 import "testing"
 
-// FuzzAddress reads whatever comes as an address and as a pattern. Nothing panics, a key tells what
-// it was made of, and what was parsed once is parsed again as the same.
+// FuzzAddress parses arbitrary text as an address and as a pattern. Nothing panics, a key yields the text that it was built from,
+// and parsing is idempotent.
 func FuzzAddress(f *testing.F) {
 	for _, s := range []string{"", "a", "/a.b/", "amqp://h:1/a/", "_topo/0/S/x", "_topo/all/all/x", "_edge/R/", "_local/x", "topic://news", "a/#", "#", "a.*.#", "./", "a#"} {
 		f.Add(s)

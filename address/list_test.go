@@ -7,7 +7,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// What a vhost's lists admit (CFG P19).
+// The addresses that a vhost's lists allow (CFG P19).
 func TestList(t *testing.T) {
 	tests := []struct {
 		items, address, user string
@@ -32,11 +32,11 @@ func TestList(t *testing.T) {
 		{"q.${user}", "q.joe", "jo", false},
 		{"q.${user}.in", "q.joe.in", "joe", true},
 		{"q.${user}.*", "q.joe.x", "joe", true},
-		{"q.${user}", "q.joes", "joe*", false}, // a name is no pattern
-		{"${user}*", "secret", "", false},      // whoever has no name has nothing by it
+		{"q.${user}", "q.joes", "joe*", false}, // a user name is not a pattern
+		{"${user}*", "secret", "", false},      // an empty user name matches nothing
 		{"${user}${user}", "joejoe", "joe", false},
 
-		// A scheme before an address does not change whose it is.
+		// A scheme in front of an address does not change who may use it.
 		{"amqp:/x", "amqp:/x", "u", true},
 		{"x", "amqp:/x", "u", false},
 		{"a*", "amqp:/secret", "u", false},
@@ -55,7 +55,7 @@ func TestList(t *testing.T) {
 	}
 }
 
-// Each item admits what it admits alone, whatever others there are.
+// A list allows exactly the addresses that its items allow individually.
 func TestListIsItsItems(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		items := rapid.SliceOf(rapid.StringMatching(`[ab:]{0,4}\*?`)).Draw(t, "items")
@@ -70,7 +70,7 @@ func TestListIsItsItems(t *testing.T) {
 	})
 }
 
-// What its patterns admit (CFG P20).
+// The addresses that a vhost's patterns allow (CFG P20).
 func TestPatternList(t *testing.T) {
 	tests := []struct {
 		items, address, user string

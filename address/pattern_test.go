@@ -110,9 +110,8 @@ func TestPatternConflicts(t *testing.T) {
 	}
 }
 
-// slowRank tells how well a pattern covers an address, nil when it does not: for each token of
-// the pattern 0 for an exact one, 1 for '*', 2 and what it swallows for '#', then -1 for the end.
-// The smaller rank, by its first difference, is the better match.
+// slowRank ranks a pattern's match of an address, or returns nil if it does not match. Each token of the pattern adds 0 if exact, 1
+// for '*', or 2 and the number of tokens consumed for '#'; the end adds -1. The lexicographically smaller rank is the better match.
 func slowRank(pattern, address []string) []int {
 	switch {
 	case len(pattern) == 0 && len(address) == 0:
@@ -150,8 +149,7 @@ func slowBest(list [][]string, address []string) (best []string) {
 	return best
 }
 
-// TestPatternsAgainstAll: the tree finds what trying every pattern finds, whatever was added and
-// removed before (RT F9 to F11).
+// The tree finds the same match as trying every pattern, after any additions and removals (RT F9 to F11).
 func TestPatternsAgainstAll(t *testing.T) {
 	token := rapid.SampledFrom([]string{"a", "b", "*", "#"})
 	plain := rapid.SampledFrom([]string{"a", "b", "c"})
@@ -187,8 +185,7 @@ func TestPatternsAgainstAll(t *testing.T) {
 	})
 }
 
-// TestNormalPatternMeansTheSame: putting a pattern into its normal form changes nothing of what
-// it covers.
+// A pattern's normal form matches the same addresses.
 func TestNormalPatternMeansTheSame(t *testing.T) {
 	token := rapid.SampledFrom([]string{"a", "b", "*", "#"})
 	plain := rapid.SampledFrom([]string{"a", "b"})
@@ -209,7 +206,7 @@ func TestNormalPatternMeansTheSame(t *testing.T) {
 	})
 }
 
-// TestManyHashes: an address of many tokens that no pattern covers is turned down at once.
+// A long address that matches no pattern is rejected quickly.
 func TestManyHashes(t *testing.T) {
 	var p Patterns[int]
 	p.Add("a/#/b/#/c/#/d/#/e/#/f", 1)
@@ -227,7 +224,7 @@ func TestManyHashes(t *testing.T) {
 	}
 }
 
-// TestParsePattern: what a prefix and a pattern stand for, and what is refused (RT F8, F13).
+// The meaning of a prefix and of a pattern, and the invalid ones (RT F8, F13).
 func TestParsePattern(t *testing.T) {
 	for _, tt := range []struct {
 		prefix, pattern string

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// CFG U1, U3: the addresses of a tenant are its own, but for those that name a router or were made by one.
+// A tenant's addresses are private, except those that name a router or that a router generated (CFG U1, U3).
 func TestSpace(t *testing.T) {
 	acme, err := NewSpace("acme")
 	if err != nil {
@@ -25,7 +25,7 @@ func TestSpace(t *testing.T) {
 	}
 }
 
-// CFG U2: whatever names a tenant, each router reads the addresses in its space alike.
+// For every accepted tenant name, all routers read the tenant's addresses in the same way (CFG U2).
 func TestNameOfTenant(t *testing.T) {
 	home := Home{ID: "A", Area: "0"}
 	for _, tt := range []struct {

@@ -57,7 +57,7 @@ func TestTopics(t *testing.T) {
 	}
 }
 
-// TestBindingKeys: what can be a binding key (RT X1).
+// Valid and invalid binding keys (RT X1).
 func TestBindingKeys(t *testing.T) {
 	for key, valid := range map[string][2]bool{
 		"#": {true, true}, "a": {true, true}, "a.b/c": {true, true}, "": {false, false},
@@ -90,7 +90,7 @@ func slowMatch(key, subject []string, one string) bool {
 	return slowMatch(key[1:], subject[1:], one)
 }
 
-// TestTopicsAgainstAll: a search finds what trying every key finds, each once (RT X1, X7).
+// A search finds the same keys as trying each one, without duplicates (RT X1, X7).
 func TestTopicsAgainstAll(t *testing.T) {
 	plain := rapid.SampledFrom([]string{"a", "b", "c", "*", "+"})
 	rapid.Check(t, func(t *rapid.T) {
@@ -107,7 +107,7 @@ func TestTopicsAgainstAll(t *testing.T) {
 				want = append(want, int32(i))
 			}
 		}
-		for range 2 { // the memory of a search is used again
+		for range 2 { // the second search reuses the first one's state
 			got := topics.Match([]byte(strings.Join(subject, separator)), nil)
 			slices.Sort(got)
 			if !slices.Equal(got, want) {
@@ -117,8 +117,7 @@ func TestTopicsAgainstAll(t *testing.T) {
 	})
 }
 
-// TestHostileTopics: keys and subjects made to take long do not: the work is the tokens times the
-// nodes, however many ways through there are.
+// Worst-case keys and subjects are fast: the work is tokens times nodes, however many paths match.
 func TestHostileTopics(t *testing.T) {
 	topics := NewTopics(MatchAMQP)
 	for i := range 20 {
@@ -137,8 +136,7 @@ func TestHostileTopics(t *testing.T) {
 	}
 }
 
-// TestTopicSearchMemory: the marks of a search hold when their number starts over, and when a
-// larger tree comes after a smaller one.
+// The marks of a search stay correct when the step counter wraps, and when a larger tree follows a smaller one.
 func TestTopicSearchMemory(t *testing.T) {
 	s := &topicSearch{seen: []uint32{0, 1, 1<<32 - 1}, step: 1<<32 - 2}
 	s.nextStep()

@@ -14,7 +14,7 @@ import (
 	"qdrouter/router"
 )
 
-// parse reads a configuration in JSON, in which vhosts are short.
+// parse reads a configuration in JSON, which is more compact for vhosts.
 func parse(t testing.TB, file string) *config.Config {
 	t.Helper()
 	c, err := config.Parse("test.json", config.FormatJSON, []byte(file))
@@ -37,12 +37,12 @@ func newPolicy(t testing.TB, settings string, vhosts ...string) *Policy {
 	return p
 }
 
-// vhost is one for a change.
+// vhost returns a vhost entity for Change.
 func vhostOf(t testing.TB, text string) *config.Entity {
 	return parse(t, `[["vhost", {`+text+`}]]`).Of("vhost")[0]
 }
 
-// client is the opening of a client from a host; its port tells it from others.
+// client returns the opening of a client from a host. Its port distinguishes it from others.
 func client(user, host string) *router.Opening {
 	return &router.Opening{Incoming: true, User: user, Host: host, Hostname: "v"}
 }
@@ -84,7 +84,7 @@ func TestVhostOfName(t *testing.T) {
 	}
 }
 
-// Which group a user is in, and from where he may come (CFG P7 to P9).
+// The group of a user, and the hosts from which the user may connect (CFG P7 to P9).
 func TestGroupOfUser(t *testing.T) {
 	const vhost = `"hostname": "v", "allowUnknownUser": true, "groups": {
 		"staff": {"users": ["ann", "C=DE,O=Example"], "remoteHosts": "10.0.0.0/8, 192.168.0.5-192.168.0.9,::1"},
@@ -127,7 +127,7 @@ func TestGroupOfUser(t *testing.T) {
 	}
 }
 
-// Each limit refuses by its name, and what has left does not count (CFG P10, P25, P26).
+// A refusal names the limit, and closed connections do not count (CFG P10, P25, P26).
 func TestConnectionLimits(t *testing.T) {
 	p := newPolicy(t, "", `"hostname": "v", "maxConnections": 4, "maxConnectionsPerUser": 2, "maxConnectionsPerHost": 3, "groups": {
 		"all": {"users": "*", "remoteHosts": "*"}, "more": {"users": "ann", "remoteHosts": "*", "maxConnectionsPerUser": 3}}`)
@@ -170,7 +170,7 @@ func TestConnectionLimits(t *testing.T) {
 	}
 }
 
-// What a group says becomes rights, once for all its members (CFG 7.1, P22).
+// A group's settings become one set of rights, shared by all its members (CFG 7.1, P22).
 func TestRightsOfGroup(t *testing.T) {
 	p := newPolicy(t, `, "maxMessageSize": 100`,
 		`"hostname": "v", "groups": {
@@ -194,9 +194,9 @@ func TestRightsOfGroup(t *testing.T) {
 	}
 }
 
-// Who is under no vhost policy (CFG P12, P24, EDGE 5.5), and what an authentication service adds (CFG V7, SEC
-// 5.3, 5.7).
-func TestOthersThanClients(t *testing.T) {
+// The connections that are exempt from vhost policy (CFG P12, P24, EDGE 5.5), and the grants of an authentication service (CFG V7,
+// SEC 5.3, 5.7).
+func TestExemptConnectionsAndGrants(t *testing.T) {
 	vhosts := []string{`"hostname": "v", "groups": {"$connector": {"sources": "s"}, "ptn": {"users": "ann", "remoteHosts": "*", "sourcePattern": "p", "targets": "t", "maxSenders": 7}}`,
 		`"hostname": "w", "groups": {}`}
 	p := newPolicy(t, "", vhosts...)
@@ -253,8 +253,8 @@ func TestOthersThanClients(t *testing.T) {
 	}
 }
 
-// A change is in force for who comes next; who is there keeps what he has, and counts (CFG P11, P27, P28).
-// Nothing changes when a part of it is refused.
+// A change applies to new connections. Existing ones keep their rights and still count (CFG P11, P27, P28). If any part of a change
+// is refused, nothing changes.
 func TestChange(t *testing.T) {
 	const before = `"hostname": "v", "aliases": "a", "maxConnections": 9, ` + everybody
 	p := newPolicy(t, `, "defaultVhost": ""`, before)
@@ -311,7 +311,7 @@ func TestChange(t *testing.T) {
 	}
 }
 
-// The policy section holds from the next connection on too (CFG P5, P22).
+// A change of the policy section also applies from the next connection (CFG P5, P22).
 func TestChangeSettings(t *testing.T) {
 	p := newPolicy(t, `, "defaultVhost": ""`, `"hostname": "*.com", `+everybody)
 	o := client("x", "10.0.0.1:1")
@@ -337,7 +337,7 @@ func TestChangeSettings(t *testing.T) {
 	}
 }
 
-// With patterns a vhost can be updated (SEC 6.3), and two that are the same cannot be (CFG P5).
+// With name patterns a vhost can be updated (SEC 6.3), and two equivalent patterns conflict (CFG P5).
 func TestChangePatterns(t *testing.T) {
 	const one = `"hostname": "#.com", ` + everybody
 	p := newPolicy(t, `, "enableVhostNamePatterns": true`, one)
@@ -350,7 +350,7 @@ func TestChangePatterns(t *testing.T) {
 	}
 }
 
-// Names in remoteHosts stand for the addresses that they have when the vhost comes (CFG P9).
+// Names in remoteHosts are resolved when the vhost is created or updated (CFG P9).
 func TestHostNames(t *testing.T) {
 	lookup := func(_ context.Context, name string) ([]netip.Addr, error) {
 		if name != "two" {
@@ -378,7 +378,7 @@ func TestHostNames(t *testing.T) {
 	}
 }
 
-// BenchmarkAdmit is what a client that comes and goes costs.
+// BenchmarkAdmit measures admitting and removing one client.
 func BenchmarkAdmit(b *testing.B) {
 	p := newPolicy(b, "", `"hostname": "v", `+everybody)
 	o := client("x", "10.0.0.1:1")

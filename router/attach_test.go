@@ -10,7 +10,7 @@ import (
 	"qdrouter/amqp"
 )
 
-// TestRefusals: what an attach is refused with, and in which form (RT E18 to E32).
+// Each invalid attach is refused with its error, in the form of RT E18 to E32.
 func TestRefusals(t *testing.T) {
 	source := func(address string, capabilities ...string) *amqp.Source {
 		s := &amqp.Source{Address: amqp.Opt[string]{V: address, Set: address != ""}}
@@ -54,14 +54,14 @@ func TestRefusals(t *testing.T) {
 				t.Errorf("%d links, %d addresses are left", s.LinkCount, s.AddrCount)
 			}
 			if tt.conn == RoleNormal {
-				p.sender("x") // the session goes on
+				p.sender("x") // the session is still usable
 			}
 		})
 	}
 }
 
-// TestAttachAnswer: settlement modes are the router's, termini are echoed, what the router does
-// not do is not promised (RT E13, E14, E16).
+// The reply has the router's settlement modes, echoes the termini, and promises nothing that the router does not do (RT E13, E14,
+// E16).
 func TestAttachAnswer(t *testing.T) {
 	p := newRig(t, nil).peer(nil)
 	properties := amqp.Raw(amqp.AppendValue(nil, amqp.Map{{Key: amqp.Symbol("a"), Value: "b"}}))
@@ -87,8 +87,7 @@ func TestAttachAnswer(t *testing.T) {
 	}
 }
 
-// TestDynamicReceiver: the router makes the address, known on this router only and gone with its
-// last link (RT E33).
+// The router generates an address that is local to it and is removed with its last link (RT E33).
 func TestDynamicReceiver(t *testing.T) {
 	for mode, form := range map[Mode]string{Standalone: `^amqp:/_topo/0/R/temp\.[a-zA-Z0-9+_]{15}$`, Edge: `^amqp:/_edge/R/temp\.[a-zA-Z0-9+_]{15}$`} {
 		g := newRig(t, func(o *Options) { o.Mode, o.DefaultDistribution = mode, Multicast })
@@ -125,8 +124,7 @@ func TestDynamicReceiver(t *testing.T) {
 	}
 }
 
-// TestDynamicSender: the router makes a mobile address; the sender gets credit with the first
-// receiver (RT E34).
+// The router generates a mobile address. The sender gets credit when the first receiver attaches (RT E34).
 func TestDynamicSender(t *testing.T) {
 	g := newRig(t, func(o *Options) { o.DefaultDistribution = Unavailable })
 	a, b := g.peer(nil), g.peer(nil)
@@ -147,7 +145,7 @@ func TestDynamicSender(t *testing.T) {
 	}
 }
 
-// TestWaypoints: producers and consumers of the phases of an address (RT F15, F18, E37).
+// Producers and consumers attach to the phases of an address (RT F15, F18, E37).
 func TestWaypoints(t *testing.T) {
 	g := newRig(t, nil, AddressConfig{Prefix: "w", IngressPhase: 0, EgressPhase: 1, Priority: -1})
 	a, b := g.peer(nil), g.peer(nil)
@@ -181,8 +179,7 @@ func TestWaypoints(t *testing.T) {
 	}
 }
 
-// TestTenant: mobile addresses of a tenant have its name before them, on links as in messages
-// (RT E43).
+// A tenant's mobile addresses are prefixed with its name, both on links and in messages (RT E43).
 func TestTenant(t *testing.T) {
 	g := newRig(t, nil)
 	tenant := func(o *ConnOptions, cfg *amqp.ConnConfig) { o.MultiTenant, cfg.Hostname = true, "acme" }
@@ -205,8 +202,8 @@ func TestTenant(t *testing.T) {
 	}
 }
 
-// TestTenantByVhost: a tenant is who the listener says, if it says so, else who the peer says (CFG U2, P4); routers
-// are none. A name that would make its addresses others is refused.
+// The listener's vhost names the tenant, or else the peer's hostname does (CFG U2, P4). Routers have no tenant. A name that would
+// change the meaning of the tenant's addresses is refused.
 func TestTenantByVhost(t *testing.T) {
 	g := newRig(t, nil)
 	for _, tt := range []struct {
@@ -234,8 +231,8 @@ func TestTenantByVhost(t *testing.T) {
 	}
 }
 
-// TestTenantOnward: what x-opt-qd.to says of a tenant's message is the address for everybody, also when the message
-// came with one. Other routers go by it (RT E43).
+// The x-opt-qd.to of a tenant's message is the network-wide address, even if the message arrived with one, because other routers
+// route by it (RT E43).
 func TestTenantOnward(t *testing.T) {
 	g := newRig(t, nil)
 	open := func(o *ConnOptions, cfg *amqp.ConnConfig) { o.StripIn, o.StripOut = false, false }
@@ -254,7 +251,7 @@ func TestTenantOnward(t *testing.T) {
 	}
 }
 
-// TestTenantDynamic: who knows the address of a dynamic target reaches it, in whatever space (CFG U3).
+// The address of a dynamic target is reachable from every tenant (CFG U3).
 func TestTenantDynamic(t *testing.T) {
 	g := newRig(t, nil)
 	tenant := func(o *ConnOptions, cfg *amqp.ConnConfig) { o.MultiTenant, cfg.Hostname = true, "acme" }
@@ -273,9 +270,8 @@ func TestTenantDynamic(t *testing.T) {
 	}
 }
 
-// TestUnchanged: header, annotations, properties, body and footer go through as they came;
-// priority and ttl are nothing to a standalone router (RT F79, F91). Without stripping, router
-// annotations are written anew (RT F80).
+// Header, annotations, properties, body and footer are forwarded unchanged, and a standalone router ignores priority and ttl (RT
+// F79, F91). Without stripping, router annotations are rewritten (RT F80).
 func TestUnchanged(t *testing.T) {
 	m := (&amqp.Header{Durable: true, Priority: amqp.Some(uint8(9)), TTL: amqp.Some(uint32(1)), DeliveryCount: 3}).Append(nil)
 	m = append(m, 0, 0x53, amqp.CodeDeliveryAnnotations)
@@ -324,7 +320,7 @@ func TestUnchanged(t *testing.T) {
 		if len(r.got) != 2 {
 			t.Errorf("%s: got %d messages", tt.name, len(r.got))
 		}
-		if !tt.stripOut { // of an anonymous sender's message the properties tell the address
+		if !tt.stripOut { // an anonymous sender's message has its address in the properties
 			to, annotation := "elsewhere", ""
 			if !tt.stripIn {
 				to, annotation = "other", sym("x-opt-qd.to")+str("other")
@@ -339,7 +335,7 @@ func TestUnchanged(t *testing.T) {
 	}
 }
 
-// What becomes of an attach (RT E17 to E21, E30 to E43).
+// The decision for each kind of attach (RT E17 to E21, E30 to E43).
 func TestJudge(t *testing.T) {
 	configs := map[string]*AddressConfig{
 		"queue/a":  {Distribution: Closest, EgressPhase: 1, Priority: 7},
@@ -389,7 +385,7 @@ func TestJudge(t *testing.T) {
 	}
 }
 
-// Links between routers are for routers (RT E24, E25, IR 1.9).
+// Only routers may attach inter-router links (RT E24, E25, IR 1.9).
 func TestJudgeRouters(t *testing.T) {
 	tests := []struct {
 		name     string

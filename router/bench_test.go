@@ -9,14 +9,14 @@ import (
 	"qdrouter/amqp"
 )
 
-// readMessages is how many messages one read brings in the benchmarks.
+// readMessages is the number of messages in one read of the benchmarks.
 const readMessages = 64
 
 // millAddress is too long for a string on the stack.
 const millAddress = "examples/an-address-of-more-than-thirty-two-octets"
 
-// A mill sends messages through a router in rounds without a client's work in between: the frames
-// of a read are made once, and only the ids in them change.
+// A mill is a load generator that sends messages through a router in rounds, without any client work in between. The frames of a
+// read are encoded once, and only their ids change.
 type mill struct {
 	senders   []*millEnd
 	receivers []*millEnd
@@ -27,13 +27,13 @@ type mill struct {
 type millEnd struct {
 	p    *peer
 	buf  []byte
-	ids  []int // offsets of what counts deliveries in buf
+	ids  []int // offsets of the delivery counters in buf
 	next uint32
 	got  uint32 // deliveries since the last disposition
 }
 
-// newMill joins senders to receivers of one address. address is what senders attach to, to stands
-// in the properties of their messages.
+// newMill connects senders to the receivers of one address. The senders attach to address, and their messages have to in their
+// properties.
 func newMill(t testing.TB, g *rig, senders, receivers int, address, to string, settled bool, size int) *mill {
 	m := &mill{settled: settled}
 	wide := func(o *ConnOptions, cfg *amqp.ConnConfig) { o.StripOut, o.StripIn = g.strip, g.strip }
@@ -71,13 +71,13 @@ func newMill(t testing.TB, g *rig, senders, receivers int, address, to string, s
 			}
 		}
 		x.p.w.sink = x.count
-		x.p.done = true // the rig has nothing to do with it until the end
+		x.p.done = true // the rig must not pump it until the end
 		t.Cleanup(func() { x.p.done = false })
 	}
 	return m
 }
 
-// count takes in what the router wrote, and counts the transfers in it.
+// count counts the transfers in the router's output.
 func (x *millEnd) count(p []byte) {
 	for len(p) > 0 {
 		if p[10] == amqp.CodeTransfer {
@@ -107,7 +107,7 @@ func (x *millEnd) renumber() {
 	}
 }
 
-// round is one read of every sender, and the answers to what came of it.
+// round performs one read of every sender, and then the receivers' replies.
 func (m *mill) round(t testing.TB) {
 	for _, x := range m.senders {
 		x.renumber()
@@ -146,7 +146,7 @@ var mills = []struct {
 	{name: "50x50", senders: 50, receivers: 50, address: millAddress},
 }
 
-// underPolicy has the peers of a rig held to rights, if on.
+// underPolicy applies policy rights to the peers of a rig, if on is set.
 func underPolicy(on bool) func(*Options) {
 	list := address.NewList([]string{"other", "amqp:/" + millAddress, "examples/*", "${user}.*"})
 	rights := &Rights{Sources: list, Targets: list, AnonymousSender: true, MaxMessageSize: 1 << 20}
@@ -175,7 +175,7 @@ func BenchmarkForward(b *testing.B) {
 	}
 }
 
-// BenchmarkTraced is what spans cost. The messages have the properties of traced ones, of which 1 in 64 is sampled.
+// BenchmarkTraced measures the cost of spans. All messages have trace properties, and 1 in 64 is sampled.
 func BenchmarkTraced(b *testing.B) {
 	for _, tt := range []struct {
 		name          string
@@ -207,7 +207,7 @@ func BenchmarkTraced(b *testing.B) {
 	}
 }
 
-// TestNoAllocations: in steady state forwarding allocates nothing (design: garbage).
+// Forwarding allocates nothing in the steady state (design: garbage).
 func TestNoAllocations(t *testing.T) {
 	if underRace {
 		t.Skip("pools forget under the race detector")
@@ -227,7 +227,7 @@ func TestNoAllocations(t *testing.T) {
 	}
 }
 
-// TestLongRead: a reader whose socket never runs dry does not gather what it has done with.
+// A reader whose socket never runs dry does not accumulate data that it has finished with.
 func TestLongRead(t *testing.T) {
 	g := newRig(t, nil)
 	m := newMill(t, g, 1, 1, millAddress, "", true, 100)
@@ -240,15 +240,14 @@ func TestLongRead(t *testing.T) {
 	}
 	b := x.p.c.in.b
 	if n := cap(b.arena); n > 1<<16 {
-		t.Errorf("%d octets of annotations are kept", n)
+		t.Errorf("%d bytes of annotations are kept", n)
 	}
 	if len(b.messages) != 0 || len(b.links) != 0 || len(b.pending) != 0 {
 		t.Errorf("%d messages, %d links, %d pending", len(b.messages), len(b.links), len(b.pending))
 	}
 }
 
-// BenchmarkAttach is a client that connects and attaches 20 receivers, each at an address of its own, in
-// one read.
+// BenchmarkAttach measures a client that connects and, in one read, attaches 20 receivers to different addresses.
 func BenchmarkAttach(b *testing.B) {
 	const links = 20
 	g := newRig(b, func(o *Options) { o.Log = quietLog{} })
@@ -283,7 +282,7 @@ func BenchmarkAttach(b *testing.B) {
 	}
 }
 
-// quietLog is one in which nobody looks at anything.
+// quietLog is a logger with every level disabled.
 type quietLog struct{}
 
 func (quietLog) Enabled(string, Level) bool { return false }

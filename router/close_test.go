@@ -10,8 +10,7 @@ import (
 	"qdrouter/amqp"
 )
 
-// TestRouterClose: every connection is told and every goroutine ends; who comes later is turned
-// away at once.
+// Close notifies every connection and ends every goroutine. Later connections are refused at once.
 func TestRouterClose(t *testing.T) {
 	g := newRig(t, nil)
 	a, b := g.peer(nil), g.peer(nil)
@@ -37,7 +36,7 @@ func TestRouterClose(t *testing.T) {
 			t.Error("a connection is left")
 		}
 	}
-	for range 2 { // Close must not be confused by those who come and go after it
+	for range 2 { // connections that start and end after Close must not confuse it
 		w := newWire()
 		c := g.r.NewConn(connOptions(g), w)
 		if !w.cut {
@@ -55,7 +54,7 @@ func TestRouterClose(t *testing.T) {
 	}
 }
 
-// TestRouterCloseCuts: a peer that answers nothing is cut.
+// Close cuts a peer that does not answer.
 func TestRouterCloseCuts(t *testing.T) {
 	g := newRig(t, nil)
 	a := g.peer(nil)
@@ -70,8 +69,7 @@ func TestRouterCloseCuts(t *testing.T) {
 	<-done
 }
 
-// TestConnectionLost: whatever state a connection is in when its socket goes, nothing is left of
-// it.
+// A connection leaves nothing behind, whatever its state when the socket is lost.
 func TestConnectionLost(t *testing.T) {
 	states := map[string]func(g *rig, p *peer){
 		"open":               func(g *rig, p *peer) {},
@@ -136,7 +134,7 @@ func TestConnectionLost(t *testing.T) {
 				}
 				g.run()
 				if !p.done {
-					p.die() // a full or broken socket says nothing of the cut
+					p.die() // a full or broken socket does not report the cut
 				}
 				g.core()
 				s := g.r.Stats()
@@ -148,7 +146,7 @@ func TestConnectionLost(t *testing.T) {
 	}
 }
 
-// TestKill: a connection is cut without a word (RT E6); some must not be.
+// Kill cuts a connection without a close frame (RT E6). Some connections must not be killed.
 func TestKill(t *testing.T) {
 	g := newRig(t, nil)
 	a := g.peer(nil)
@@ -160,7 +158,7 @@ func TestKill(t *testing.T) {
 		t.Errorf("a router's connection: %v", err)
 	}
 	edge := g.peer(func(o *ConnOptions, _ *amqp.ConnConfig) { o.Role = RoleEdge })
-	for _, p := range []*peer{a, edge} { // an edge router comes back, with the rights that it has now
+	for _, p := range []*peer{a, edge} { // an edge router reconnects, and gets its current rights
 		if err := g.r.KillConnection(p.c.Number(), 7); err != nil {
 			t.Error(err)
 		}
@@ -177,14 +175,13 @@ func TestKill(t *testing.T) {
 	}
 }
 
-// TestLateWake: a connection that is gone is not woken again, though others still had something
-// for it when it went.
+// A connection that has ended is not woken again, even if other connections still had work for it.
 func TestLateWake(t *testing.T) {
 	g := newRig(t, nil)
 	a, b := g.peer(nil), g.peer(nil)
 	b.receiver("q", 0)
 	s := a.sender("q")
-	s.sendSettled("1") // waits, and is to be looked at in a while
+	s.sendSettled("1") // is queued, which schedules a stall check
 	g.run()
 	g.r.timers.mu.Lock()
 	if b.c.timer.index == 0 {
@@ -201,8 +198,7 @@ func TestLateWake(t *testing.T) {
 	s.wantCredit(t, 250, false)
 }
 
-// TestPeerThatDoesNotRead: a peer that makes the router answer and never reads is cut off before
-// it has filled the router's memory; what others send it meanwhile stops much earlier.
+// A peer that provokes replies and never reads is cut off before it fills the router's memory. Messages to it stop much earlier.
 func TestPeerThatDoesNotRead(t *testing.T) {
 	floods := map[string]func(p *peer, i uint32){
 		"attaches": func(p *peer, i uint32) {
@@ -211,7 +207,7 @@ func TestPeerThatDoesNotRead(t *testing.T) {
 				Source: &amqp.Source{Address: amqp.Some(name + strings.Repeat("x", 10000))}})
 			p.eng.Out = amqp.AppendFrame(p.eng.Out, 0, 0, &amqp.Detach{Handle: 100, Closed: true})
 		},
-		"outcomes": func(p *peer, i uint32) { // of messages that are rejected and released in turn; its window ends it
+		"outcomes": func(p *peer, i uint32) { // of messages that are alternately rejected and released; the session window bounds them
 			for n := range uint32(100) {
 				to := []string{"", "nobody"}[n%2]
 				p.eng.Out = amqp.AppendTransferFrame(p.eng.Out, 0, &amqp.Transfer{Handle: 0, DeliveryID: amqp.Some(100*i + n), DeliveryTag: []byte{1}}, addressed(to, ""))
@@ -242,7 +238,7 @@ func TestPeerThatDoesNotRead(t *testing.T) {
 				}
 			}
 			if !b.done || most > outputMax+1<<20 {
-				t.Fatalf("done %v after %d octets of output", b.done, most)
+				t.Fatalf("done %v after %d bytes of output", b.done, most)
 			}
 			g.run()
 			s.wantCredit(t, 250, false)

@@ -121,7 +121,7 @@ func TestBusyRouterSendsHeartbeatsWithoutTheFlusher(t *testing.T) {
 	}
 }
 
-// A consumer that takes nothing stalls, and goes on later, as it does when every write is immediate (RT F93).
+// A consumer that does not read stalls and later resumes, as it does when every write is immediate (RT F93).
 func TestBusyRouterIsolatesSlowConsumers(t *testing.T) {
 	for _, way := range waysToStand {
 		t.Run(way.name, func(t *testing.T) {
@@ -152,7 +152,7 @@ func TestBusyRouterIsolatesSlowConsumers(t *testing.T) {
 	}
 }
 
-// What another router sends, or the core decides, reaches other routers without a flusher.
+// Output that another router or the core causes reaches other routers without a flusher.
 func TestControlTrafficIsNeverDelayed(t *testing.T) {
 	for _, tt := range []struct {
 		from, to Role

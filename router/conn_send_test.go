@@ -8,8 +8,8 @@ import (
 	"qdrouter/router/linkstate"
 )
 
-// TestUrgentBetweenRouters: on a slow line to another router the router protocol, settlements and credit
-// do not wait until the messages before them have gone, and nothing of the messages is mixed up.
+// On a slow connection to another router, routing protocol messages, settlements and credit overtake earlier messages without
+// corrupting them.
 func TestUrgentBetweenRouters(t *testing.T) {
 	g := newRig(t, lastingNeighbours)
 	a, fromA := g.routerPeer("A")
@@ -24,7 +24,7 @@ func TestUrgentBetweenRouters(t *testing.T) {
 	r := g.peer(nil).receiver("here", 10)
 	here := back.transfer(&amqp.OutDelivery{}, addressed("here", "x"))
 	g.run()
-	control := a.ends[0] // where the router's own messages come
+	control := a.ends[0] // receives the router's own messages
 	hellos := func() (n int) {
 		for _, d := range control.got {
 			if bytes.Contains(d.payload, []byte(linkstate.OpcodeHello)) {
@@ -42,7 +42,7 @@ func TestUrgentBetweenRouters(t *testing.T) {
 		sender.send(string(octetPattern(16000)))
 	}
 	g.run()
-	a.w.more(2 * outputRoom) // beyond what was ready when the line became slow
+	a.w.more(2 * outputRoom) // more than was encoded when the connection became slow
 	a.settleWriter()
 	g.run()
 	r.say(0, 0, amqp.StateAccepted, true)
@@ -54,7 +54,7 @@ func TestUrgentBetweenRouters(t *testing.T) {
 	heard := 0
 	for hellos() < was+3 || len(here.said) == 0 {
 		if heard += 1000; heard > 3*pieceOctets {
-			t.Fatalf("after %d octets the neighbour has got %d of 3 messages and heard %q", heard, hellos()-was, here.said)
+			t.Fatalf("after %d bytes the neighbour has got %d of 3 messages and heard %q", heard, hellos()-was, here.said)
 		}
 		a.w.more(1000)
 		a.settleWriter()
@@ -71,7 +71,7 @@ func TestUrgentBetweenRouters(t *testing.T) {
 	}
 	for i, d := range data.got {
 		if !d.whole || len(d.payload) < 16000 {
-			t.Errorf("message %d has %d octets", i, len(d.payload))
+			t.Errorf("message %d has %d bytes", i, len(d.payload))
 		}
 	}
 }

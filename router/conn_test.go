@@ -10,7 +10,7 @@ import (
 	"qdrouter/amqp"
 )
 
-// TestOpen: what the router says of itself, and in which order (RT 1.1, E2).
+// The router's open has these fields and properties, in this order (RT 1.1, E2).
 func TestOpen(t *testing.T) {
 	tests := []struct {
 		name string
@@ -49,7 +49,7 @@ func TestOpen(t *testing.T) {
 	}
 }
 
-// TestOutgoing: a connection of the router's own opens first, and names the host it wants.
+// An outgoing connection sends its open first, with the hostname that it wants.
 func TestOutgoing(t *testing.T) {
 	g := newRig(t, nil)
 	w := newWire()
@@ -79,8 +79,7 @@ func TestOutgoing(t *testing.T) {
 	c.Done()
 }
 
-// TestBeyondCredit: what a sender sends beyond its credit, as RabbitMQ does, is taken, and made up for
-// by the credit that comes back (CFG R25).
+// Deliveries beyond the link credit, which RabbitMQ sends, are accepted and deducted from the returned credit (CFG R25).
 func TestBeyondCredit(t *testing.T) {
 	g := newRig(t, nil)
 	a := g.peer(func(o *ConnOptions, _ *amqp.ConnConfig) { o.LinkCapacity = 10 })
@@ -110,13 +109,13 @@ func (e *end) sendAnyway(body string) {
 	e.l.SendFrames(d, true, true, plain(body), 1<<20)
 }
 
-// TestOverrun: who sends without end and without credit loses the link, and nothing else (CFG R25).
+// A sender that keeps sending without credit loses that link and nothing else (CFG R25).
 func TestOverrun(t *testing.T) {
 	g := newRig(t, nil)
 	a := g.peer(func(o *ConnOptions, _ *amqp.ConnConfig) { o.LinkCapacity = 3 })
 	r := g.peer(nil).receiver("q", 100)
 	s, other := a.sender("q"), a.sender("q")
-	const most = 3 + 4*3 + 50 // that are taken
+	const most = 3 + 4*3 + 50 // deliveries that the router takes
 	for range most + 2 {
 		s.sendAnyway("x")
 	}
@@ -133,13 +132,13 @@ func TestOverrun(t *testing.T) {
 	if n := len(g.links()); n != 2 {
 		t.Errorf("%d links are left, want 2", n)
 	}
-	r.say(0, most-1, amqp.StateAccepted, true) // nobody is there to hear it
+	r.say(0, most-1, amqp.StateAccepted, true) // the sender's link is gone
 	if n := r.out().load.Load(); n != 0 {
 		t.Errorf("load %d is left", n)
 	}
 }
 
-// TestHeartbeatOfBadLines: a heartbeat of an edge router may be as late as the idle time-out lets everything be (EDGE 6.2).
+// An edge router's heartbeat may be as late as the idle timeout allows (EDGE 6.2).
 func TestHeartbeatOfBadLines(t *testing.T) {
 	for _, tt := range []struct {
 		role  Role
@@ -159,8 +158,8 @@ func TestHeartbeatOfBadLines(t *testing.T) {
 	}
 }
 
-// TestHeartbeatBehindMessages: an edge router that brings messages lives, though its heartbeats may be far behind them on
-// a slow line. Frames that only keep the connection are no sign of that (EDGE 6.5).
+// An edge router that delivers messages is alive, even if its heartbeats are queued far behind them on a slow network. Empty frames
+// are no such evidence (EDGE 6.5).
 func TestHeartbeatBehindMessages(t *testing.T) {
 	for _, tt := range []struct {
 		name   string
@@ -180,7 +179,7 @@ func TestHeartbeatBehindMessages(t *testing.T) {
 		g.run()
 		ago := g.r.now() - 100e9
 		p.c.lastNews.Store(ago)
-		tt.brings(p, s) // first: the router looks at any time
+		tt.brings(p, s) // first, because the router may check at any time
 		g.run()
 		g.r.beatMu.Lock()
 		g.r.beats[p.c.o.ID] = heard{ago, p.c.beatLimit()}
@@ -191,8 +190,8 @@ func TestHeartbeatBehindMessages(t *testing.T) {
 	}
 }
 
-// TestHeartbeatEndpoint: senders to the endpoint have its connection watched, receivers and
-// anonymous messages do not get there (RT X9, X10).
+// A sender to the heartbeat endpoint has its connection monitored. Receivers and anonymous messages cannot reach the endpoint (RT
+// X9, X10).
 func TestHeartbeatEndpoint(t *testing.T) {
 	g := newRig(t, nil)
 	a := g.peer(nil)
@@ -233,7 +232,7 @@ func TestHeartbeatEndpoint(t *testing.T) {
 	}
 }
 
-// TestPropsText: of many or long properties the log has the first, and what it has is all that is made.
+// Only the start of many or long properties is logged, and the rest is not even formatted.
 func TestPropsText(t *testing.T) {
 	if got := propsText(amqp.Map{{Key: amqp.Symbol("a"), Value: "x"}, {Key: amqp.Symbol("b"), Value: int32(1)}}); got != `{:a="x", :b=1}` {
 		t.Errorf("two properties are %s", got)
@@ -247,6 +246,6 @@ func TestPropsText(t *testing.T) {
 		t.Errorf("%v allocations", n)
 	}
 	if len(got) > propsMax+10 || !strings.HasSuffix(got, "...}") {
-		t.Errorf("%d octets, at the end %q", len(got), got[len(got)-20:])
+		t.Errorf("%d bytes, at the end %q", len(got), got[len(got)-20:])
 	}
 }

@@ -9,9 +9,8 @@ import (
 	"qdrouter/amqp"
 )
 
-// TestCostBesideMany: one operation beside ten times as much of everything may cost a little more, not ten
-// times. Octets allocated are counted: they are the same on any machine, and who copies or lists what there is
-// allocates for it.
+// With ten times as many objects, one operation may cost a little more, but not ten times as much. The test counts allocated bytes:
+// they are the same on any machine, and code that copies or lists all objects has to allocate.
 func TestCostBesideMany(t *testing.T) {
 	exchange := func(g *rig) {
 		if _, err := g.r.AddExchange(Exchange{Name: "x", Address: "x", Method: address.MatchAMQP}); err != nil {
@@ -34,7 +33,7 @@ func TestCostBesideMany(t *testing.T) {
 	}
 	tests := []struct {
 		name string
-		// make makes n of something and returns the operation beside them.
+		// make creates n objects and returns the operation to measure.
 		make func(g *rig, n int) func(i int)
 	}{
 		{"a consumer comes and goes", func(g *rig, n int) func(int) {
@@ -91,7 +90,7 @@ func TestCostBesideMany(t *testing.T) {
 				do := tt.make(g, n)
 				const times = 100
 				var before, after runtime.MemStats
-				do(0) // what is made once
+				do(0) // warm up one-time allocations
 				runtime.ReadMemStats(&before)
 				for i := range times {
 					do(i + 1)
@@ -100,14 +99,14 @@ func TestCostBesideMany(t *testing.T) {
 				return (after.TotalAlloc - before.TotalAlloc) / times
 			}
 			if few, many := cost(300), cost(3000); many > 3*few+1000 {
-				t.Errorf("%d octets beside 300, %d beside 3000", few, many)
+				t.Errorf("%d bytes beside 300, %d beside 3000", few, many)
 			}
 		})
 	}
 }
 
-// TestManyWords: who gives many deliveries one state after another, without settling them, has a few words for
-// each. Then its session ends.
+// A peer that keeps changing the state of many deliveries without settling them is allowed a few updates for each. Then its session
+// is ended.
 func TestManyWords(t *testing.T) {
 	for _, role := range []amqp.Role{amqp.RoleReceiver, amqp.RoleSender} {
 		t.Run(fmt.Sprint(role), func(t *testing.T) {

@@ -27,9 +27,8 @@ func (e *end) wantCredit(t *testing.T, credit uint32, drain bool) {
 	}
 }
 
-// TestInitialCredit: a sender gets the capacity of its connection at attach when somebody takes
-// its messages or it is anonymous, and otherwise no flow at all until somebody does (RT E44,
-// E45).
+// A sender gets its connection's link capacity at attach if it is anonymous or its address has a consumer. Otherwise it gets no
+// flow until a consumer attaches (RT E44, E45).
 func TestInitialCredit(t *testing.T) {
 	g := newRig(t, nil, AddressConfig{Prefix: "multi", Distribution: Multicast, Priority: -1})
 	a, b := g.peer(func(o *ConnOptions, _ *amqp.ConnConfig) { o.LinkCapacity = 7 }), g.peer(nil)
@@ -59,8 +58,7 @@ func TestInitialCredit(t *testing.T) {
 	cancel()
 }
 
-// TestCreditReturns: an unsettled delivery keeps its credit until it is settled, a settled one
-// until it has left (RT E46).
+// An unsettled delivery holds its credit until it is settled, and a presettled one until it is sent (RT E46).
 func TestCreditReturns(t *testing.T) {
 	g := newRig(t, nil)
 	a, b := g.peer(nil), g.peer(nil)
@@ -94,8 +92,8 @@ func TestCreditReturns(t *testing.T) {
 	s.wantCredit(t, 250, false)
 }
 
-// TestCreditWithheld: when the last consumer has gone the next delivery is released, the sender
-// drained and its credit held back until there is a consumer again (RT E47, E51).
+// After the last consumer has detached, the next delivery is released, and the sender is drained and gets no credit until there is
+// a consumer again (RT E47, E51).
 func TestCreditWithheld(t *testing.T) {
 	for _, settled := range []bool{false, true} {
 		g := newRig(t, nil)
@@ -109,7 +107,7 @@ func TestCreditWithheld(t *testing.T) {
 		x := s.transfer(&amqp.OutDelivery{Settled: settled}, plain("1"))
 		g.run()
 		s.wantCredit(t, 249, true)
-		y := s.transfer(&amqp.OutDelivery{Settled: settled}, plain("2")) // before it takes notice of the drain
+		y := s.transfer(&amqp.OutDelivery{Settled: settled}, plain("2")) // before the sender sees the drain
 		g.run()
 		s.wantCredit(t, 248, true)
 		if !settled {
@@ -139,9 +137,8 @@ func TestCreditWithheld(t *testing.T) {
 	}
 }
 
-// TestSessionEndedByDrain: a peer that answers a drain by ending the session with an error, as RabbitMQ 3.10
-// does, is not told to drain again. It may use up what credit it has; the rest is kept until
-// there is a consumer.
+// A peer that answers a drain by ending the session with an error, as RabbitMQ 3.10 does, is not drained again. It may use its
+// remaining credit; the rest is withheld until there is a consumer.
 func TestSessionEndedByDrain(t *testing.T) {
 	g := newRig(t, nil)
 	a, b := g.peer(nil), g.peer(nil)
@@ -170,8 +167,7 @@ func TestSessionEndedByDrain(t *testing.T) {
 	s.wantCredit(t, 250, false)
 }
 
-// TestReopenedBeforeDrained: a consumer comes back while the drain is on its way to the sender;
-// no credit is lost.
+// No credit is lost if a consumer returns while the drain is in flight to the sender.
 func TestReopenedBeforeDrained(t *testing.T) {
 	g := newRig(t, nil)
 	a, b := g.peer(nil), g.peer(nil)
@@ -191,8 +187,7 @@ func TestReopenedBeforeDrained(t *testing.T) {
 	wantBodies(t, r, "2")
 }
 
-// TestAnonymousCredit: an anonymous sender keeps its credit whatever becomes of its messages
-// (RT E48, E58, F41).
+// An anonymous sender keeps its credit whatever the outcome of its messages (RT E48, E58, F41).
 func TestAnonymousCredit(t *testing.T) {
 	g := newRig(t, nil)
 	a := g.peer(nil)
@@ -210,8 +205,7 @@ func TestAnonymousCredit(t *testing.T) {
 	s.wantCredit(t, 250, false)
 }
 
-// TestUnavailable: messages and links to what the configuration makes unavailable (RT E19, E30,
-// E60).
+// Messages and links to an address that is configured as unavailable are refused (RT E19, E30, E60).
 func TestUnavailable(t *testing.T) {
 	g := newRig(t, func(o *Options) { o.DefaultDistribution = Unavailable },
 		AddressConfig{Prefix: "q", Priority: -1})
@@ -234,13 +228,13 @@ func TestUnavailable(t *testing.T) {
 	x = s.transfer(&amqp.OutDelivery{}, addressed("q", "1"))
 	g.run()
 	wantSaid(t, []*sent{x}, "released settled")
-	cancel := g.r.Subscribe("x", false, func(q *Request) { q.Settle(amqp.StateAccepted) }) // an entry that is there
+	cancel := g.r.Subscribe("x", false, func(q *Request) { q.Settle(amqp.StateAccepted) }) // an existing entry
 	defer cancel()
 	a.sender("x").wantCredit(t, 250, false)
 }
 
-// TestDrain: a receiver that drains gets what its credit covers, then the flow that gives the
-// rest back; afterwards the link works as before (RT E50).
+// A receiver that drains gets the messages that its credit covers, then a flow that uses up the rest. Afterwards the link works as
+// before (RT E50).
 func TestDrain(t *testing.T) {
 	tests := []struct {
 		name           string
@@ -291,7 +285,7 @@ func TestDrain(t *testing.T) {
 	}
 }
 
-// TestDrainAtAttach: credit and drain may come before the router has answered the attach.
+// Credit and drain may arrive before the router has answered the attach.
 func TestDrainAtAttach(t *testing.T) {
 	g := newRig(t, nil)
 	b := g.peer(nil)
@@ -304,7 +298,7 @@ func TestDrainAtAttach(t *testing.T) {
 	}
 }
 
-// TestLessCredit: a receiver may take credit back (RT E53).
+// A receiver may revoke credit (RT E53).
 func TestLessCredit(t *testing.T) {
 	g := newRig(t, nil)
 	a, b := g.peer(nil), g.peer(nil)
@@ -326,7 +320,7 @@ func TestLessCredit(t *testing.T) {
 	}
 }
 
-// TestEcho: a flow that asks for an answer gets one, for the link or the session (RT E52).
+// A flow with echo set is answered, for a link or a session (RT E52).
 func TestEcho(t *testing.T) {
 	g := newRig(t, nil)
 	a := g.peer(nil)
@@ -347,8 +341,8 @@ func TestEcho(t *testing.T) {
 	}
 }
 
-// TestWaitingSenders: senders get their credit when somebody wants their messages, be they more than
-// the core visits at once, and a consumer that comes back visits only those who have to be told.
+// Waiting senders get credit when a consumer attaches, even if there are more than the core visits in one step. A consumer that
+// returns visits only the senders that wait.
 func TestWaitingSenders(t *testing.T) {
 	g := newRig(t, nil)
 	const n = 2*reopenAtOnce + 10

@@ -16,7 +16,7 @@ import (
 	"qdrouter/amqp"
 )
 
-// TestRelayed: what of a state goes on to the other side (RT F72 to F74).
+// The parts of a delivery state that are forwarded to the other side (RT F72 to F74).
 func TestRelayed(t *testing.T) {
 	rejected := amqp.AppendRejected(nil, &amqp.Error{Condition: "app:bad", Description: "no good",
 		Info: amqp.AppendValue(nil, amqp.Map{{Key: amqp.Symbol("a"), Value: int32(1)}})})
@@ -53,7 +53,7 @@ func TestRelayed(t *testing.T) {
 	}
 }
 
-// TestTerminalStates: the four outcomes end a delivery, nothing else does.
+// Only the four outcomes are terminal states.
 func TestTerminalStates(t *testing.T) {
 	for code := uint64(0); code < 0x40; code++ {
 		want := code == amqp.CodeAccepted || code == amqp.CodeRejected || code == amqp.CodeReleased || code == amqp.CodeModified
@@ -69,8 +69,8 @@ var (
 	stateReceived = amqp.Raw(amqp.AppendReceived(nil, amqp.Received{SectionNumber: 1}))
 )
 
-// TestMulticastStrength: the outcome of a multicast is the strongest of its copies', in whatever
-// order they come (RT F36); a declared state counts as rejected (RT F37).
+// The outcome of a multicast is the strongest of its copies' outcomes, in any order (RT F36). A declared state counts as rejected
+// (RT F37).
 func TestMulticastStrength(t *testing.T) {
 	order := []struct {
 		state amqp.Raw
@@ -116,7 +116,7 @@ func (e *end) sendN(n int) (list []*sent) {
 	return list
 }
 
-// loseWays are the ways in which a link can go.
+// loseWays are the ways in which a link can end.
 var loseWays = map[string]func(*end){
 	"detach": (*end).close,
 	"end":    func(e *end) { e.l.Session.End(nil); e.p.g.run() },
@@ -125,8 +125,8 @@ var loseWays = map[string]func(*end){
 	"kill":   func(e *end) { e.p.g.r.KillConnection(e.p.c.Number(), 0); e.p.g.run() },
 }
 
-// TestReceiverGone: what was sent and is unsettled comes back modified, what was not, released;
-// exactly (RT F54, S1). What was decided keeps its outcome.
+// When a receiver's link ends, exactly the sent and unsettled deliveries are modified, and the unsent ones released (RT F54, S1). A
+// delivery that has an outcome keeps it.
 func TestReceiverGone(t *testing.T) {
 	for way, lose := range loseWays {
 		t.Run(way, func(t *testing.T) {
@@ -174,8 +174,7 @@ func (g *rig) wantNoAddress(t *testing.T, key string) {
 	}
 }
 
-// TestReceiverGoneWithFullSocket: what is encoded counts as sent, written or not (architecture:
-// released or modified when a link dies).
+// An encoded delivery counts as sent, whether or not it was written (architecture: released or modified when a link dies).
 func TestReceiverGoneWithFullSocket(t *testing.T) {
 	for _, room := range []int{0, 1, 30, 100} {
 		g := newRig(t, nil)
@@ -194,8 +193,7 @@ func TestReceiverGoneWithFullSocket(t *testing.T) {
 	}
 }
 
-// TestPartlySent: a message of which only a part has gone counts as not sent (RT 2.9, Q18),
-// also when the receiver asked for settled deliveries.
+// A partly sent message counts as not sent (RT 2.9, Q18), even if the receiver asked for settled deliveries.
 func TestPartlySent(t *testing.T) {
 	for _, mode := range []uint8{amqp.SndSettleModeMixed, amqp.SndSettleModeSettled} {
 		for way, lose := range loseWays {
@@ -225,8 +223,7 @@ func TestPartlySent(t *testing.T) {
 	}
 }
 
-// TestSettlingReceiver: a receiver that asked for settled deliveries gets them so; the sender
-// learns that they were accepted (RT F75).
+// A receiver that asked for settled deliveries gets them settled, and the sender gets the outcome accepted (RT F75).
 func TestSettlingReceiver(t *testing.T) {
 	g := newRig(t, nil)
 	a, b := g.peer(nil), g.peer(nil)
@@ -253,8 +250,8 @@ func TestSettlingReceiver(t *testing.T) {
 	}
 }
 
-// TestStatesRelayed: states and settlement go separately in both directions (RT F70, F71), a
-// terminal state is final, and what changes nothing makes no frame (RT F76).
+// States and settlement are forwarded separately in both directions (RT F70, F71). A terminal state is final, and a disposition
+// that changes nothing is not forwarded (RT F76).
 func TestStatesRelayed(t *testing.T) {
 	private := amqp.Raw(amqp.AppendValue(nil, amqp.Described{Descriptor: uint64(999), Value: amqp.List{"x"}}))
 	type word struct {
@@ -265,7 +262,7 @@ func TestStatesRelayed(t *testing.T) {
 	tests := []struct {
 		name     string
 		words    []word
-		sender   []string // what the sender hears
+		sender   []string // the dispositions that the sender gets
 		receiver []string
 	}{
 		{"receiver settles", []word{{"r", amqp.StateAccepted, true}}, []string{"accepted settled"}, nil},
@@ -320,7 +317,7 @@ func TestStatesRelayed(t *testing.T) {
 	}
 }
 
-// TestStateOnTransfer: a state that comes with a delivery goes out with it (RT F72).
+// A state in a transfer is forwarded with the transfer (RT F72).
 func TestStateOnTransfer(t *testing.T) {
 	private := amqp.Raw(amqp.AppendValue(nil, amqp.Described{Descriptor: uint64(999), Value: amqp.List{"x"}}))
 	g := newRig(t, nil)
@@ -342,8 +339,7 @@ func TestStateOnTransfer(t *testing.T) {
 	}
 }
 
-// TestSenderGone: what a lost sender sent stays with the receiver, who may still settle it; it
-// is told nothing (RT F56).
+// The messages of a lost sender stay with the receiver, which is not notified and may still settle them (RT F56).
 func TestSenderGone(t *testing.T) {
 	for way, lose := range loseWays {
 		t.Run(way, func(t *testing.T) {
@@ -394,8 +390,7 @@ func TestOutcomeForALostSenderIsNotConfirmed(t *testing.T) {
 	}
 }
 
-// TestSettledInQueue: a sender settles what still waits for credit; it goes out settled, with the
-// sender's last word.
+// If a sender settles a delivery that still waits for credit, it is sent settled, with the sender's last state.
 func TestSettledInQueue(t *testing.T) {
 	g := newRig(t, nil)
 	a, b := g.peer(nil), g.peer(nil)
@@ -419,8 +414,7 @@ func TestSettledInQueue(t *testing.T) {
 	}
 }
 
-// TestDispositionRanges: a disposition covers what it covers, whatever else is in its range, and
-// the sender's link hears of it in as few frames as can be (RT F78).
+// A disposition applies to the existing deliveries in its range, and reaches the sender in as few frames as possible (RT F78).
 func TestDispositionRanges(t *testing.T) {
 	g := newRig(t, nil)
 	a, b := g.peer(nil), g.peer(nil)
@@ -434,9 +428,9 @@ func TestDispositionRanges(t *testing.T) {
 		g.run()
 	}
 	say(4, 5, amqp.StateReleased)
-	say(0, 0xffffffff/2, amqp.StateAccepted) // most of them are nothing
+	say(0, 0xffffffff/2, amqp.StateAccepted) // most of these ids do not exist
 	say(0, 100, stateRejected)               // again
-	say(7, 3, stateRejected)                 // nothing is in there
+	say(7, 3, stateRejected)                 // an empty range
 	wantSaid(t, list[4:6], "released settled")
 	wantSaid(t, append(list[:4:4], list[6:]...), "accepted settled")
 	s.wantCredit(t, 250, false)
@@ -448,9 +442,8 @@ func TestDispositionRanges(t *testing.T) {
 	}
 }
 
-// TestSenderSpeaksOfWhatEnds: the sender's word on a delivery is on its way to the receiver's
-// connection when the receiver settles it and the sender's side makes use of its record again
-// (architecture: both ends settle at once).
+// The sender's disposition is still on its way to the receiver's connection when the receiver settles the delivery, which would
+// allow it to be recycled (architecture: both ends settle at once).
 func TestSenderSpeaksOfWhatEnds(t *testing.T) {
 	for _, settled := range []bool{false, true} {
 		g := newRig(t, nil)
@@ -462,7 +455,7 @@ func TestSenderSpeaksOfWhatEnds(t *testing.T) {
 		a.c.Begin()
 		a.c.lock()
 		engine{a.c}.Disposition(s.in().sess.s, &amqp.Disposition{Role: amqp.RoleSender, First: uint32(x.id), Settled: settled, State: stateReceived})
-		a.c.unlock() // the word is in the reader's batch
+		a.c.unlock() // the disposition is in the reader's batch
 		r.say(0, 0, amqp.StateAccepted, true)
 		a.c.in.b.run()
 		a.c.End()
@@ -480,8 +473,7 @@ func TestSenderSpeaksOfWhatEnds(t *testing.T) {
 	}
 }
 
-// TestTrackedOnce: what is counted as under way to another router is off the count when it has
-// been settled or has gone, by whatever end and wherever it was (RT F25).
+// A delivery in flight to another router is uncounted exactly once, whichever end settles or loses it and wherever it is (RT F25).
 func TestTrackedOnce(t *testing.T) {
 	ends := map[string]func(s, r *end, x *sent){
 		"settled":            func(s, r *end, x *sent) { r.say(0, 0, amqp.StateAccepted, true) },
@@ -499,7 +491,7 @@ func TestTrackedOnce(t *testing.T) {
 			g.run()
 			var track atomic.Int64
 			track.Store(1)
-			s.in().sess.in.Get(x.id).one[0].track = &track // as if it were for a router beyond
+			s.in().sess.in.Get(x.id).one[0].track = &track // as if it were for a remote router
 			if name == "settled" && credit == 0 {
 				r.grant(1)
 			}
@@ -511,8 +503,8 @@ func TestTrackedOnce(t *testing.T) {
 	}
 }
 
-// TestMixedFrames: messages of two links of a session arrive mixed, so that later ones are whole
-// first; each has its outcome, and the credit comes back (AMQP 1.0 part 2 §2.6.14).
+// The frames of two links of a session are interleaved, so later messages complete first. Each gets its outcome, and the credit is
+// returned (AMQP 1.0 part 2 §2.6.14).
 func TestMixedFrames(t *testing.T) {
 	g := newRig(t, nil)
 	p := g.peer(nil)
@@ -544,8 +536,7 @@ func TestMixedFrames(t *testing.T) {
 	}
 }
 
-// TestSaid: a peer that repeats itself is understood as if each delivery were looked at each time,
-// whatever comes and goes meanwhile.
+// The disposition cache gives the same result as visiting every delivery each time, while deliveries come and go.
 func TestSaid(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		base := amqp.Serial(rapid.SampledFrom([]uint32{0, 1<<32 - 20}).Draw(t, "base"))
@@ -588,8 +579,7 @@ func TestSaid(t *testing.T) {
 	})
 }
 
-// TestSaidAgain: what a receiver or a sender repeats costs no look at the deliveries, and what is new in
-// it is heard.
+// A repeated disposition from a receiver or a sender visits no deliveries, but any new part of it takes effect.
 func TestSaidAgain(t *testing.T) {
 	g := newRig(t, nil)
 	a, b := g.peer(nil), g.peer(nil)
@@ -607,7 +597,7 @@ func TestSaidAgain(t *testing.T) {
 	out := r.out()
 	c := out.conn.lock()
 	for st := out.first; st != nil; st = st.next {
-		st.state = nil // who is looked at again is told again
+		st.state = nil // a delivery that is visited again would be reported again
 	}
 	c.unlock()
 	say(100, received(1))
@@ -629,10 +619,10 @@ func TestSaidAgain(t *testing.T) {
 	}
 }
 
-// TestDeliverySize: a delivery of one copy has two cache lines. A third costs each message a few percent, as
-// another processor has had it last.
+// A delivery with one copy fits in two cache lines. A third would cost each message a few percent, because another CPU has used it
+// last.
 func TestDeliverySize(t *testing.T) {
 	if size := unsafe.Sizeof(delivery{}); size > 128 {
-		t.Errorf("%d octets, want 128", size)
+		t.Errorf("%d bytes, want 128", size)
 	}
 }

@@ -47,9 +47,9 @@ func (g *rig) keys() (keys []string) {
 	return keys
 }
 
-// TestFallback: what the primary consumers of an address cannot take goes to the fallback, and is
-// counted as redirected, not as egress (RT F42, F43, F45). Either of them gives senders credit (RT
-// E44, E45), and the lack of both takes it away (RT E47). Capabilities may come in an array (E38).
+// Messages that the primary consumers cannot take go to the fallback, and count as redirected, not as egress (RT F42, F43, F45).
+// Either kind of consumer gives senders credit (RT E44, E45), and with neither it is withheld (RT E47). Capabilities may be an
+// array (E38).
 func TestFallback(t *testing.T) {
 	for name, capability := range map[string]amqp.Raw{"symbol": oneSymbol, "array": manySymbols} {
 		t.Run(name, func(t *testing.T) {
@@ -112,8 +112,8 @@ func TestFallback(t *testing.T) {
 	}
 }
 
-// TestFallbackSender: what comes back from the fallback goes to the primary consumers alone, and
-// without them is released (RT F44); its sender has credit as soon as the fallback is there (RT A16).
+// Messages from the fallback's sender go only to the primary consumers, and are released if there are none (RT F44). That sender
+// has credit as soon as the fallback is attached (RT A16).
 func TestFallbackSender(t *testing.T) {
 	g := newRig(t, nil, withFallback())
 	a, b := g.peer(nil), g.peer(nil)
@@ -134,7 +134,7 @@ func TestFallbackSender(t *testing.T) {
 	if x := g.r.Stats(); x.DroppedPresettled != 1 || x.Ingress != 0 {
 		t.Errorf("router: %+v", x)
 	}
-	direct := b.receiver("dest.x", 100) // the fallback is there already: the primary is what opens
+	direct := b.receiver("dest.x", 100) // the fallback is already attached, so the primary consumer releases the credit
 	s.wantCredit(t, 250, false)
 	s.send("back")
 	g.run()
@@ -148,8 +148,8 @@ func TestFallbackSender(t *testing.T) {
 	}
 }
 
-// TestFallbackEntry: the entry of the fallback stands as long as its owner or somebody on it (RT
-// F7), and they find each other in whatever order they come. Other phases have none (RT F42).
+// The fallback's entry exists as long as its primary entry or one of its own links does (RT F7), and the two are connected in
+// whichever order they are created. Other phases have no fallback (RT F42).
 func TestFallbackEntry(t *testing.T) {
 	g := newRig(t, nil, withFallback(), AddressConfig{Pattern: "way", EgressPhase: 1, Priority: -1})
 	before := len(g.keys())
@@ -187,8 +187,7 @@ func TestFallbackEntry(t *testing.T) {
 	want("local", "Ldest.x")
 }
 
-// TestFallbackAnnotations: a redirected message tells its address and the phase 22, by which it is
-// found again as one for the fallback (RT F17, IR 4.3).
+// A redirected message is annotated with its address and phase 22, which identify it as one for the fallback (RT F17, IR 4.3).
 func TestFallbackAnnotations(t *testing.T) {
 	g := newRig(t, nil, withFallback())
 	a := g.peer(nil)
@@ -214,8 +213,8 @@ func TestFallbackAnnotations(t *testing.T) {
 	}
 }
 
-// TestFallbackAnonymous: a message by address takes the fallback as well when somebody is attached
-// to the address; an address that nobody has is unknown (RT F3).
+// An anonymous sender's message uses the fallback too, if a link is attached to the address. An address with no links is unknown
+// (RT F3).
 func TestFallbackAnonymous(t *testing.T) {
 	g := newRig(t, nil, withFallback())
 	a, b := g.peer(nil), g.peer(nil)
@@ -230,8 +229,7 @@ func TestFallbackAnonymous(t *testing.T) {
 	wantBodies(t, store, "known")
 }
 
-// TestFallbackStream: a message that is forwarded as it arrives takes the fallback too, and goes
-// nowhere when that is gone (RT F43, F59).
+// A streamed message uses the fallback too, and has no destination once the fallback has detached (RT F43, F59).
 func TestFallbackStream(t *testing.T) {
 	for _, settled := range []bool{false, true} {
 		g := newRig(t, nil, withFallback())
@@ -248,7 +246,7 @@ func TestFallbackStream(t *testing.T) {
 		x.last(message[200000:])
 		g.run()
 		if !bytes.Equal(store.got[0].payload, message) {
-			t.Errorf("settled %v: %d octets of %d", settled, len(store.got[0].payload), len(message))
+			t.Errorf("settled %v: %d bytes of %d", settled, len(store.got[0].payload), len(message))
 		}
 		if !settled {
 			store.say(0, 0, stateRejected, true)
@@ -275,8 +273,7 @@ func TestFallbackStream(t *testing.T) {
 	}
 }
 
-// TestFallbackAcrossUplink: the fallback of an address may be beyond an edge router's connection, the consumers too, and
-// its senders on either side (IR 6.3, EDGE 3.4).
+// The fallback, the consumers and the senders of an address may each be on either side of an edge connection (IR 6.3, EDGE 3.4).
 func TestFallbackAcrossUplink(t *testing.T) {
 	for _, way := range []struct{ name, sender, primary, fallback string }{
 		{"the fallback beyond", "E", "E", "A"},

@@ -8,7 +8,7 @@ import (
 	"qdrouter/amqp"
 )
 
-// counts is how many deliveries each end has got.
+// counts returns the number of deliveries that each end has received.
 func counts(ends []*end) (n []int) {
 	for _, e := range ends {
 		n = append(n, len(e.got))
@@ -23,16 +23,15 @@ func (g *rig) receivers(n int, address string, credit uint32) (list []*end) {
 	return list
 }
 
-// TestBalancedFairness: how a balanced address spreads what one sender sends (RT F21, F26,
-// F26a), whatever settles meanwhile.
+// A balanced address spreads one sender's messages fairly, however they are settled meanwhile (RT F21, F26, F26a).
 func TestBalancedFairness(t *testing.T) {
 	tests := []struct {
 		name         string
 		messages     int
 		receivers    int
-		read         int // messages that one read of the router brings
+		read         int // messages in one read of the router
 		settle       bool
-		least, apart int // every receiver gets at least so many; any two differ by so many at most
+		least, apart int // the minimum for each receiver, and the largest difference between two
 	}{
 		{"nine over three, one at a time", 9, 3, 1, true, 3, 0},
 		{"nine over three, one at a time, none settled", 9, 3, 1, false, 3, 0},
@@ -71,8 +70,8 @@ func TestBalancedFairness(t *testing.T) {
 	}
 }
 
-// TestBalancedTakesTheLeastLoaded: the lowest sum of undelivered and unsettled wins, credit or
-// not; ties go to the first (RT F21, F27).
+// The consumer with the fewest undelivered and unsettled deliveries wins, with or without credit. Ties go to the first (RT F21,
+// F27).
 func TestBalancedTakesTheLeastLoaded(t *testing.T) {
 	g := newRig(t, nil)
 	a := g.peer(nil)
@@ -96,8 +95,7 @@ func TestBalancedTakesTheLeastLoaded(t *testing.T) {
 	}
 }
 
-// TestBalancedWithoutEligible: when every consumer is at its capacity the least loaded takes it,
-// and nothing is released (RT F24).
+// If every consumer is at its capacity, the least loaded one gets the message, and nothing is released (RT F24).
 func TestBalancedWithoutEligible(t *testing.T) {
 	g := newRig(t, nil)
 	a := g.peer(func(o *ConnOptions, _ *amqp.ConnConfig) { o.LinkCapacity = 100 })
@@ -116,8 +114,7 @@ func TestBalancedWithoutEligible(t *testing.T) {
 	}
 }
 
-// TestEligibleBeforeLessLoaded: a consumer at its capacity comes after any that is not, however
-// much those have (RT F21).
+// A consumer at its capacity ranks below any that is not, whatever their loads (RT F21).
 func TestEligibleBeforeLessLoaded(t *testing.T) {
 	g := newRig(t, nil)
 	a := g.peer(nil)
@@ -135,8 +132,7 @@ func TestEligibleBeforeLessLoaded(t *testing.T) {
 	}
 }
 
-// TestRunsKeepToTheirAddress: a run of one read (RT F26a) belongs to one address, though an
-// anonymous link sends to many.
+// A run within one read (RT F26a) applies to one address, even if an anonymous link sends to many.
 func TestRunsKeepToTheirAddress(t *testing.T) {
 	g := newRig(t, nil)
 	a := g.peer(nil)
@@ -158,7 +154,7 @@ func TestRunsKeepToTheirAddress(t *testing.T) {
 	}
 }
 
-// TestRunsEndWithTheRead: a run does not go on in the next read, and not beyond credit.
+// A run does not continue into the next read, or beyond the consumer's credit.
 func TestRunsEndWithTheRead(t *testing.T) {
 	g := newRig(t, nil)
 	a := g.peer(nil)
@@ -175,8 +171,7 @@ func TestRunsEndWithTheRead(t *testing.T) {
 	}
 }
 
-// TestClosest: local consumers take turns, one delivery each, with no regard to credit (RT F28,
-// F29); a subscriber in this process comes before them.
+// Local consumers take turns, one delivery each, regardless of credit (RT F28, F29). An in-process subscriber takes precedence.
 func TestClosest(t *testing.T) {
 	g := newRig(t, nil, AddressConfig{Prefix: "close", Distribution: Closest, Priority: -1})
 	a := g.peer(nil)
@@ -210,8 +205,7 @@ func TestClosest(t *testing.T) {
 	}
 }
 
-// TestOwnMessages: a client that sends to an address and receives from it gets its own (RT F51),
-// in order, on one connection as on two.
+// A client that sends to an address and receives from it gets its own messages in order (RT F51), on one connection or two.
 func TestOwnMessages(t *testing.T) {
 	g := newRig(t, nil)
 	a := g.peer(nil)
@@ -228,8 +222,7 @@ func TestOwnMessages(t *testing.T) {
 	}
 }
 
-// TestOrder: deliveries of a link reach a consumer in the order they came, whether they go at
-// once, wait, or are too large for a frame (RT F61).
+// A link's deliveries reach a consumer in order, whether they are sent at once, are queued, or need several frames (RT F61).
 func TestOrder(t *testing.T) {
 	g := newRig(t, nil)
 	a := g.peer(func(o *ConnOptions, _ *amqp.ConnConfig) { o.LinkCapacity = 1000 })
@@ -271,8 +264,7 @@ func TestOrder(t *testing.T) {
 	}
 }
 
-// TestRouterOriginated: messages of the router itself go out settled, to one consumer, and to
-// nowhere when nobody wants them (RT X11, X12).
+// The router's own messages are sent settled to one consumer, and are dropped if there is none (RT X11, X12).
 func TestRouterOriginated(t *testing.T) {
 	g := newRig(t, nil, AddressConfig{Prefix: "multi", Distribution: Multicast, Priority: -1})
 	a := g.peer(nil)
@@ -294,8 +286,8 @@ func TestRouterOriginated(t *testing.T) {
 	}
 }
 
-// TestManyConsumers: a message looks at some of many consumers, and the next one at others: all get
-// their share, and one that is free is found among those that are not (RT F26b).
+// Each message compares a different sample of many consumers. All get their share, and a free one is found among the full ones (RT
+// F26b).
 func TestManyConsumers(t *testing.T) {
 	const n = 4 * searchLinks
 	r, a := &Router{}, &entry{dist: Balanced, priority: -1}

@@ -7,8 +7,8 @@ import (
 	"qdrouter/amqp"
 )
 
-// FuzzInput feeds a connection that has links, deliveries under way in both directions and a
-// session with whatever comes. It must not panic, and nothing must be left of it.
+// FuzzInput feeds arbitrary bytes to a connection that has a session, links, and deliveries in flight in both directions. The
+// router must not panic, and the connection must leave nothing behind.
 func FuzzInput(f *testing.F) {
 	frame := func(p amqp.Performative, payload ...byte) []byte {
 		b := append(p.Append(nil), payload...)

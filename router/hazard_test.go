@@ -11,17 +11,17 @@ import (
 	"qdrouter/amqp"
 )
 
-// The tests of this file force the orders of events that the architecture names as hazards of two
-// planes. TestStress looks for those that nobody thought of.
+// These tests force the races between the control plane and the data plane that the architecture lists as hazards. TestStress looks
+// for unknown ones.
 
-// pause lets other goroutines come as far as they can.
+// pause lets other goroutines run as far as they can.
 func pause() {
 	for range 1000 {
 		runtime.Gosched()
 	}
 }
 
-// TestLinkGoneBeforeThePost: a delivery is posted to a link that has gone after it was chosen.
+// A link closes after it was chosen for a delivery and before the delivery reaches it.
 func TestLinkGoneBeforeThePost(t *testing.T) {
 	for _, length := range []int{10, 200000} {
 		for _, settled := range []bool{false, true} {
@@ -45,12 +45,12 @@ func TestLinkGoneBeforeThePost(t *testing.T) {
 			g.run()
 			if !settled {
 				if said := x.said; len(said) == 0 || said[len(said)-1] != "released settled" {
-					t.Errorf("%d octets: the sender heard %q", length, said)
+					t.Errorf("%d bytes: the sender heard %q", length, said)
 				}
 			}
 			s.wantCredit(t, 250, false)
 			if n := out.load.Load(); n != 0 || s.in().sess.held.Load() != 0 {
-				t.Errorf("%d octets: load %d, held %d", length, n, s.in().sess.held.Load())
+				t.Errorf("%d bytes: load %d, held %d", length, n, s.in().sess.held.Load())
 			}
 			if len(r.got) != 0 {
 				t.Errorf("it was delivered: %+v", r.got)
@@ -59,8 +59,7 @@ func TestLinkGoneBeforeThePost(t *testing.T) {
 	}
 }
 
-// TestConsumerArrivesWhileWithholding: a delivery has found nobody, and before its credit is
-// withheld there is a consumer.
+// A delivery finds no consumer, and one attaches before its credit is withheld.
 func TestConsumerArrivesWhileWithholding(t *testing.T) {
 	g := newRig(t, nil)
 	a, b := g.peer(nil), g.peer(nil)
@@ -85,8 +84,8 @@ func TestConsumerArrivesWhileWithholding(t *testing.T) {
 	}
 }
 
-// TestConsumerArrivesBeforeReopening: the core has published the first consumer, and waits for
-// the lock to give withheld credit, when a delivery's credit is about to be withheld.
+// A delivery's credit is about to be withheld while the core, having published the first consumer, waits for the lock to release
+// withheld credit.
 func TestConsumerArrivesBeforeReopening(t *testing.T) {
 	g := newRig(t, nil)
 	a, b := g.peer(nil), g.peer(nil)
@@ -109,7 +108,7 @@ func TestConsumerArrivesBeforeReopening(t *testing.T) {
 	go func() { defer close(fed); b.feed() }()
 	eventually(t, "the consumer", func() bool { return in.addr.Load().reachable() })
 	pause()
-	in.conn.out.withhold(in, 1) // by the outcome of a delivery before
+	in.conn.out.withhold(in, 1) // because of an earlier delivery's outcome
 	a.c.unlock()
 	<-fed
 	g.run()
@@ -119,8 +118,8 @@ func TestConsumerArrivesBeforeReopening(t *testing.T) {
 	s.wantCredit(t, before+1, false)
 }
 
-// eager makes a peer settle each delivery while the router is still writing it: no settlement
-// can come sooner. It may do so without settling, to be settled by the test.
+// eager makes a peer answer each delivery while the router is still writing it, which is the earliest possible moment. It may send
+// the outcome unsettled, for the test to settle.
 func (p *peer) eager(state amqp.Raw, settled bool) {
 	told := 0
 	p.w.sink = func([]byte) {}
@@ -142,8 +141,7 @@ func (p *peer) eager(state amqp.Raw, settled bool) {
 	}
 }
 
-// TestSettlementAtOnce: settlements that arrive before the write of the transfer has returned
-// find the record of their delivery.
+// A settlement that arrives before the write of its transfer has returned finds the delivery registered.
 func TestSettlementAtOnce(t *testing.T) {
 	for _, length := range []int{10, 20000, 300000} {
 		g := newRig(t, nil)
@@ -159,18 +157,18 @@ func TestSettlementAtOnce(t *testing.T) {
 		g.run()
 		for _, x := range all {
 			if n := len(x.said); n == 0 || x.said[n-1] != `rejected app:bad "no good" settled` {
-				t.Fatalf("%d octets: the sender heard %q", length, x.said)
+				t.Fatalf("%d bytes: the sender heard %q", length, x.said)
 			}
 		}
 		s.wantCredit(t, 250, false)
 		if n := r.out().load.Load(); n != 0 || r.info().Unsettled != 0 || len(r.bodies()) != 20 {
-			t.Errorf("%d octets: load %d, %d unsettled, %d received", length, n, r.info().Unsettled, len(r.bodies()))
+			t.Errorf("%d bytes: load %d, %d unsettled, %d received", length, n, r.info().Unsettled, len(r.bodies()))
 		}
 	}
 }
 
-// TestMulticastSettlementAtOnce: the outcome waits for the last copy, though the first is settled
-// before the others are posted; each order of the strengths gives the strongest.
+// The outcome of a multicast waits for the last copy, even if the first is settled before the others are sent. Every order gives
+// the strongest outcome.
 func TestMulticastSettlementAtOnce(t *testing.T) {
 	states := []amqp.Raw{amqp.StateReleased, stateModified, amqp.StateAccepted, stateRejected}
 	for mask := range 16 {
@@ -196,15 +194,14 @@ func TestMulticastSettlementAtOnce(t *testing.T) {
 				r.say(0, 0, states[i], true)
 			}
 			if n := len(x.said); n == 0 || x.said[n-1] != "rejected settled" || n > 2 {
-				t.Errorf("mask %b, %d octets: the sender heard %q", mask, length, x.said)
+				t.Errorf("mask %b, %d bytes: the sender heard %q", mask, length, x.said)
 			}
 			s.wantCredit(t, 250, false)
 		}
 	}
 }
 
-// TestBothEndsSettle: sender and receiver settle a delivery at once, each with its word still on
-// the way when the other's arrives.
+// Sender and receiver settle a delivery at the same time, and their dispositions cross.
 func TestBothEndsSettle(t *testing.T) {
 	for _, cfg := range []AddressConfig{{Prefix: "x", Priority: -1}, {Prefix: "q", Distribution: Multicast, Priority: -1}} {
 		for _, first := range []string{"sender", "receiver"} {
@@ -247,8 +244,7 @@ func TestBothEndsSettle(t *testing.T) {
 	}
 }
 
-// TestMulticastDecidedAndSettled: one copy is decided and another settled at once, whichever is
-// noted first.
+// One copy gets its outcome while another is settled, in either order.
 func TestMulticastDecidedAndSettled(t *testing.T) {
 	for order := range 2 {
 		g := newRig(t, nil, multi)
@@ -268,7 +264,7 @@ func TestMulticastDecidedAndSettled(t *testing.T) {
 			p.c.in.b = nil
 			return batch
 		}
-		// The second decides the delivery, and before that is told the first settles.
+		// The second copy completes the outcome, and the first is settled before that is reported.
 		batches := []*batch{say(list[1], amqp.StateReleased, true), say(list[0], nil, true)}
 		if order == 1 {
 			slices.Reverse(batches)
@@ -285,8 +281,8 @@ func TestMulticastDecidedAndSettled(t *testing.T) {
 	}
 }
 
-// TestWritersOfFullSockets: two connections send to each other while both sockets are full, and
-// neither waits for the other (architecture: two connections wait for each other).
+// Two connections send to each other while both sockets are full, and neither waits for the other (architecture: two connections
+// wait for each other).
 func TestWritersOfFullSockets(t *testing.T) {
 	g := newRig(t, nil)
 	a, b := g.peer(nil), g.peer(nil)
@@ -312,8 +308,8 @@ func TestWritersOfFullSockets(t *testing.T) {
 	wantSaid(t, all, "accepted settled")
 }
 
-// TestHoldWhileDrained: what a session has waiting drains away just as its reader decides to hold
-// the session's window; it must not stay held with nobody to resume it.
+// A session's stream backlog empties just as its reader decides to close the window. The window must not stay closed with no
+// goroutine to reopen it.
 func TestHoldWhileDrained(t *testing.T) {
 	g := newRig(t, nil)
 	a := g.peer(nil)
@@ -325,13 +321,13 @@ func TestHoldWhileDrained(t *testing.T) {
 	defer c.End()
 	c.in.b.links = append(c.in.b.links, in)
 	sess.held.Store(heldHigh + 1)
-	c.lock() // by somebody who drains a link of this connection
+	c.lock() // as a goroutine that sends on a link of this connection does
 	done := make(chan struct{})
 	go func() { c.in.renewWindows(); close(done) }()
 	pause()
 	sess.held.Store(0)
 	b := g.r.newBatch()
-	if sess.holding.Load() { // as stream.release has it
+	if sess.holding.Load() { // as in releaseStreamBytes
 		b.resume(sess)
 	}
 	if len(b.pending) > 0 { // and batch.run, which got the lock first
@@ -347,8 +343,8 @@ func TestHoldWhileDrained(t *testing.T) {
 	}
 }
 
-// TestHerd: readers that choose at the same time do not all take the same consumer (architecture:
-// readers herd onto the same least-loaded consumer).
+// Readers that choose at the same time do not all pick the same consumer (architecture: readers herd onto the same least-loaded
+// consumer).
 func TestHerd(t *testing.T) {
 	const senders, messages = 8, 100
 	g := newRig(t, nil)
@@ -386,8 +382,8 @@ func TestHerd(t *testing.T) {
 	}
 }
 
-// TestCoreBusy: a reader that finds the core busy leaves what it met to it, in a form that
-// outlives the read, and is not kept waiting; and nobody forgets it.
+// A reader that finds the core busy does not wait. It queues its events in a form that outlives the read, and they are handled
+// later.
 func TestCoreBusy(t *testing.T) {
 	g := newRig(t, nil)
 	a, b := g.peer(nil), g.peer(nil)
@@ -399,7 +395,7 @@ func TestCoreBusy(t *testing.T) {
 		p.in = append(p.in, p.eng.Out...)
 		p.eng.Out = p.eng.Out[:0]
 		read := p.in
-		p.feed() // would wait for ever if it waited
+		p.feed() // would hang if the reader waited for the core
 		for i := range read {
 			read[i] = 0xff
 		}
@@ -411,8 +407,7 @@ func TestCoreBusy(t *testing.T) {
 	}
 }
 
-// TestCoreForOneAnother: events of readers that find another at the core are handled when it has
-// done, by whoever it is.
+// Events from readers that find another reader running the core are handled once that reader has finished.
 func TestCoreForOneAnother(t *testing.T) {
 	g := newRig(t, nil)
 	const conns, links = 8, 50

@@ -74,7 +74,7 @@ func BenchmarkLinearSessions(b *testing.B) {
 	benchmarkClient(b, "sessions", 3000, func(p *peer, _ int) { p.begin() })
 }
 
-// benchmarkClient measures a client that adds the usual number of something, or ten times that, and then disconnects.
+// benchmarkClient measures a client that creates the usual number of links or sessions, or ten times that, and then disconnects.
 func benchmarkClient(b *testing.B, unit string, usual int, add func(p *peer, i int)) {
 	for _, n := range []int{usual, 10 * usual} {
 		b.Run(fmt.Sprint(unit, "=", n), func(b *testing.B) {

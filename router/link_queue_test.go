@@ -7,8 +7,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// TestQueue: a queue keeps its order through growth, wraps and removals, what is in it is found by its
-// place, and gaps take no more than items do.
+// A queue keeps its order through growth, wraparound and removals. Entries are found by position, and gaps take no more space than
+// entries.
 func TestQueue(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		q := queue{base: rapid.SampledFrom([]uint32{0, 1<<32 - 50}).Draw(t, "base")}
@@ -60,7 +60,7 @@ func TestQueue(t *testing.T) {
 	})
 }
 
-// TestLongQueueIsGivenBack: a ring that a rare load has made large goes when it is empty.
+// A ring that a rare load has enlarged is freed when it is empty.
 func TestLongQueueIsGivenBack(t *testing.T) {
 	var q queue
 	for range 5000 {

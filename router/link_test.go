@@ -8,8 +8,7 @@ import (
 	"qdrouter/amqp"
 )
 
-// TestSettleRate: settlements per second over the last five whole seconds, the running one not
-// among them (RT 6.1).
+// The settle rate covers the last five whole seconds, without the current one (RT 6.1).
 func TestSettleRate(t *testing.T) {
 	var s settleRate
 	add := func(second uint32, n int) {
@@ -31,7 +30,7 @@ func TestSettleRate(t *testing.T) {
 	add(3, 6)
 	want(4, 12)
 	want(5, 12)
-	want(6, 2) // second 0 has left
+	want(6, 2) // second 0 has left the window
 	want(7, 1)
 	want(9, 0)
 	want(1000000, 0)
@@ -42,7 +41,7 @@ func TestSettleRate(t *testing.T) {
 	want(4294967295, 0)
 }
 
-// TestSettleRateAgainstBooks: the buckets agree with a list of all settlements.
+// The buckets agree with a list of all settlements.
 func TestSettleRateAgainstBooks(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var s settleRate
@@ -65,7 +64,7 @@ func TestSettleRateAgainstBooks(t *testing.T) {
 	})
 }
 
-// TestDelayClasses: more than 1 and at most 10 s, more than 10 s (RT 6.1).
+// The delay classes are 1 to 10 s and more than 10 s (RT 6.1).
 func TestDelayClasses(t *testing.T) {
 	var k linkCounts
 	for _, waited := range []uint32{0, 1, 2, 10, 11, 1000} {
@@ -76,8 +75,7 @@ func TestDelayClasses(t *testing.T) {
 	}
 }
 
-// TestLinksCountOnce: a link is among those that there are or among those that have been, whoever looks
-// while it goes.
+// A link is counted exactly once, as live or as ended, even by a reader that runs while it ends.
 func TestLinksCountOnce(t *testing.T) {
 	var all links
 	conn := &Conn{}

@@ -11,8 +11,7 @@ import (
 
 var multi = AddressConfig{Prefix: "multi", Distribution: Multicast, Priority: -1}
 
-// TestMulticastOutcome: the sender hears one outcome, the strongest, when every copy has one,
-// and settlement when every copy is settled (RT F35 to F37).
+// The sender gets one outcome, the strongest, when every copy has one, and settlement when every copy is settled (RT F35 to F37).
 func TestMulticastOutcome(t *testing.T) {
 	declared := amqp.Raw(amqp.AppendValue(nil, amqp.Described{Descriptor: uint64(0x33), Value: amqp.List{[]byte{1}}}))
 	private := amqp.Raw(amqp.AppendValue(nil, amqp.Described{Descriptor: uint64(999), Value: amqp.List{}}))
@@ -72,8 +71,7 @@ func TestMulticastOutcome(t *testing.T) {
 	}
 }
 
-// TestMulticastReceiverGone: a receiver that goes counts as released for a copy that was not
-// sent and as modified for one that was (RT F39).
+// A lost receiver counts as released for an unsent copy and as modified for a sent one (RT F39).
 func TestMulticastReceiverGone(t *testing.T) {
 	for way, lose := range loseWays {
 		for _, tt := range []struct {
@@ -101,7 +99,7 @@ func TestMulticastReceiverGone(t *testing.T) {
 	}
 }
 
-// TestMulticastSenderGone: its copies are settled towards the receivers, modified (RT F40).
+// The copies of a lost sender are settled towards the receivers as modified (RT F40).
 func TestMulticastSenderGone(t *testing.T) {
 	for way, lose := range loseWays {
 		t.Run(way, func(t *testing.T) {
@@ -129,8 +127,7 @@ func TestMulticastSenderGone(t *testing.T) {
 	}
 }
 
-// TestMulticastSenderSettles: the sender's word and settlement reach every copy, sent or not
-// (RT F38, F71).
+// The sender's state and settlement reach every copy, sent or not (RT F38, F71).
 func TestMulticastSenderSettles(t *testing.T) {
 	g := newRig(t, nil, multi)
 	a := g.peer(nil)
@@ -147,7 +144,7 @@ func TestMulticastSenderSettles(t *testing.T) {
 	s.wantCredit(t, 250, false)
 }
 
-// TestMulticastSettled: one copy each, one credit, whoever is slow (RT F31, E46).
+// A presettled multicast gives each consumer one copy and returns one credit, whichever consumer is slow (RT F31, E46).
 func TestMulticastSettled(t *testing.T) {
 	g := newRig(t, nil, multi)
 	a := g.peer(nil)
@@ -175,7 +172,7 @@ func TestMulticastSettled(t *testing.T) {
 	}
 }
 
-// TestMulticastInside: a subscriber in this process has accepted what it was given.
+// An in-process subscriber counts as having accepted its copy.
 func TestMulticastInside(t *testing.T) {
 	g := newRig(t, nil, multi)
 	a := g.peer(nil)
@@ -183,7 +180,7 @@ func TestMulticastInside(t *testing.T) {
 	s := a.sender("multi")
 	x := s.send("1")
 	g.run()
-	if i := g.addressInfo("M0multi"); i.Distribution != Closest { // as the first that bound it asked
+	if i := g.addressInfo("M0multi"); i.Distribution != Closest { // as requested by the first to bind it
 		t.Errorf("distribution %v", i.Distribution)
 	}
 	cancel()
@@ -199,8 +196,7 @@ func TestMulticastInside(t *testing.T) {
 	wantSaid(t, []*sent{x}, "accepted settled")
 }
 
-// TestMulticastLarge: a message of many frames goes to every receiver whole, the slow and the
-// fast, and is settled once.
+// A message of many frames reaches every receiver intact, slow or fast, and is settled once.
 func TestMulticastLarge(t *testing.T) {
 	g := newRig(t, nil, multi)
 	a := g.peer(nil)
@@ -225,6 +221,6 @@ func TestMulticastLarge(t *testing.T) {
 	wantSaid(t, list, "accepted settled")
 	s.wantCredit(t, 250, false)
 	if n := s.in().sess.held.Load(); n != 0 {
-		t.Errorf("%d octets are held", n)
+		t.Errorf("%d bytes are held", n)
 	}
 }

@@ -51,7 +51,7 @@ func TestGateBoundsReadersAndAdmitsThemInOrder(t *testing.T) {
 		x.want(t, 0, 1, 2)
 		x.gate.yield(&x.slots[0])
 		x.want(t, 0, 1, 2, 3)
-		x.gate.leave(&x.slots[0], 0) // it has given its slot up already
+		x.gate.leave(&x.slots[0], 0) // it has already released its slot
 		x.want(t, 0, 1, 2, 3)
 		x.gate.leave(&x.slots[2], 0)
 		x.want(t, 0, 1, 2, 3, 4)

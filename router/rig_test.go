@@ -25,17 +25,16 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// A rig is a router with peers joined to it in memory. In a conversation everything but the
-// core, and writes to a socket that is full, happens in the test's goroutine and in order:
-// peers act, then run carries frames to and fro until nothing moves any more.
+// A rig is a router with peers connected to it in memory. Everything except the core and writes to a full socket runs in order on
+// the test's goroutine: the peers act, then run exchanges frames until none are left.
 type rig struct {
 	t     testing.TB
 	r     *Router
 	log   *testLog
 	peers []*peer
-	strip bool                // what the connections of a mill do with annotations
-	says  func(i int) []byte  // the i-th message of a mill's read; nil: all are alike
-	also  func() (moved bool) // moves what is beside the peers, if set
+	strip bool                // the connections of a mill strip annotations
+	says  func(i int) []byte  // returns the i-th message of a mill's read; nil = all are alike
+	also  func() (moved bool) // if set, pumps traffic other than the peers'
 
 	busy   bool // every read borrows a buffer and finds its shard busy
 	paused bool // the flushers wait for resume
@@ -58,30 +57,30 @@ func newRig(t testing.TB, edit func(*Options), config ...AddressConfig) *rig {
 	return g
 }
 
-// close cuts all peers and ends the router. All that was kept must have been given back then.
+// close cuts all peers, stops the router, and checks that all memory charges have been released.
 func (g *rig) close() {
 	for _, p := range g.peers {
 		p.die()
 	}
 	g.r.Close()
 	if n := g.r.budget.kept.Load(); n != 0 {
-		g.t.Errorf("%d octets of the budget are not given back", n)
+		g.t.Errorf("%d bytes of the budget are not given back", n)
 	}
 	for _, p := range g.peers {
 		if n := p.c.account.kept.Load(); n != 0 {
-			g.t.Errorf("%d octets are still charged to [C%d]", n, p.c.o.ID)
+			g.t.Errorf("%d bytes are still charged to [C%d]", n, p.c.o.ID)
 		}
 	}
 }
 
-// core waits until the core has done and written all there is for it to do.
+// core waits until the core has handled its pending events and written their output.
 func (g *rig) core() {
-	for range 2 { // what one batch of events wrote is out when the next one begins
+	for range 2 { // the output of one batch of events is written before the next starts
 		g.r.call(func(*core) {})
 	}
 }
 
-// run carries frames until nothing moves.
+// run exchanges frames until none are left.
 func (g *rig) run() {
 	for moved := true; moved; {
 		moved = false
@@ -103,7 +102,7 @@ func eventually(t testing.TB, what string, ok func() bool) {
 	t.Helper()
 	for end := time.Now().Add(20 * time.Second); !ok(); {
 		if time.Now().After(end) {
-			t.Fatalf("not in time: %s", what)
+			t.Fatalf("timed out waiting for: %s", what)
 		}
 		runtime.Gosched()
 	}
@@ -141,15 +140,15 @@ type wire struct {
 	mu      sync.Mutex
 	cond    *sync.Cond
 	out     []byte // written by the router, not yet taken by the peer
-	room    int    // octets it takes before it is full; -1 = no end to them
-	once    int    // what one TryWrite takes at most; 0 = all
-	err     error  // what writing fails with
+	room    int    // bytes that it accepts before it is full; -1 = unlimited
+	once    int    // limit for one TryWrite; 0 = unlimited
+	err     error  // the error that writes return
 	cut     bool
-	unread  atomic.Bool    // something of the peer's was not read yet
-	untaken atomic.Int64   // what the peer's system has not taken
+	unread  atomic.Bool    // data from the peer is waiting to be read
+	untaken atomic.Int64   // bytes that the peer's host has not accepted
 	hook    func(p []byte) // called by TryWrite, without locks
-	sink    func(p []byte) // takes what is written, if set
-	ready   chan struct{}  // holds one token when there is something new
+	sink    func(p []byte) // if set, receives the output instead of out
+	ready   chan struct{}  // holds a token when there is new output or a cut
 }
 
 func newWire() *wire {
@@ -226,14 +225,14 @@ func (w *wire) Cut() {
 	w.mu.Unlock()
 }
 
-// fill lets the wire take n octets more and then be full; open ends that.
+// fill makes the wire full after n more bytes, until open is called.
 func (w *wire) fill(n int) {
 	w.mu.Lock()
 	w.room = n
 	w.mu.Unlock()
 }
 
-// more lets the wire take n octets more.
+// more lets the wire accept n more bytes.
 func (w *wire) more(n int) {
 	w.mu.Lock()
 	w.room += n
@@ -248,7 +247,7 @@ func (w *wire) open() {
 	w.mu.Unlock()
 }
 
-// take returns what the router has written since.
+// take returns the router's output since the last call.
 func (w *wire) take() (out []byte, cut bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -273,21 +272,21 @@ type peer struct {
 	s   *amqp.Session // the first one
 
 	in       []byte // for the router, left over from the last read
-	half     []byte // of a frame of the router
-	read     int    // octets of one read of the router; 0 = all there is
+	half     []byte // an incomplete frame from the router
+	read     int    // bytes in one read of the router; 0 = unlimited
 	holdWin  bool   // do not renew the session's incoming window
 	holdEnd  bool   // do not answer detaches
 	done     bool
-	err      error // what the router's reading ended with
+	err      error // the error that ended the router's reader
 	closed   *amqp.Close
 	ended    int // sessions that the router ended
 	endError *amqp.Error
 	ends     []*end
-	asked    []*end     // those that the router attached, in order
-	onAttach func(*end) // answers these, if set
+	asked    []*end     // links that the router attached, in order
+	onAttach func(*end) // if set, answers the router's attaches
 	sent     map[deliveryKey]*sent
 	got      map[deliveryKey]*got
-	unstable error // the engine's complaint about the router
+	unstable error // a protocol violation by the router, as the peer's engine reports it
 }
 
 // An end is a peer's half of a link.
@@ -298,7 +297,7 @@ type end struct {
 	detach *amqp.Detach
 	flows  []amqp.Flow // of the router, for this link
 	got    []*got
-	taken  int // of these, accepted by accept
+	taken  int // how many of got accept has accepted
 }
 
 // deliveryKey names a delivery of one direction of a connection.
@@ -307,13 +306,13 @@ type deliveryKey struct {
 	id amqp.Serial
 }
 
-// sent is a delivery of a sending peer and what the router said of it.
+// sent is a delivery of a sending peer, with the dispositions that the router sent for it.
 type sent struct {
 	id   amqp.Serial
 	said []string
 }
 
-// got is a delivery that a receiving peer has, in whole or in part.
+// got is a delivery that a peer has received, completely or in part.
 type got struct {
 	id      amqp.Serial
 	tag     string
@@ -324,7 +323,7 @@ type got struct {
 	state   amqp.Raw
 	whole   bool
 	aborted bool
-	said    []string // the sender's word, passed on
+	said    []string // the sender's dispositions, as forwarded
 }
 
 func connOptions(g *rig) ConnOptions {
@@ -360,7 +359,7 @@ func (p *peer) begin() *amqp.Session {
 	return s
 }
 
-// pump gives the router what the peer has to say, and the peer what the router wrote.
+// pump passes the peer's output to the router, and the router's output to the peer.
 func (p *peer) pump() (moved bool) {
 	if p.done {
 		return false
@@ -385,7 +384,7 @@ func (p *peer) pump() (moved bool) {
 	return moved
 }
 
-// hear gives octets of the router to the peer's engine, which keeps it to the standard.
+// hear passes the router's output to the peer's engine, which checks it against the standard.
 func (p *peer) hear(out []byte) {
 	p.half = append(p.half, out...)
 	n, err := p.eng.Input(p.half)
@@ -425,7 +424,7 @@ func (g *rig) awaitFlushers() {
 	}
 }
 
-// feed is the router's reader.
+// feed acts as the router's reader, and passes it the peer's pending output.
 func (p *peer) feed() {
 	for len(p.in) > 0 && !p.done {
 		n := len(p.in)
@@ -460,7 +459,7 @@ func settleWriter(t testing.TB, c *Conn, w *wire) {
 	})
 }
 
-// finish is the end of the router's reader, as package transport has it.
+// finish ends the router's reader, as package transport does.
 func (p *peer) finish(err error) {
 	p.err = err
 	if err == io.EOF && p.c.Error() == nil {
@@ -474,14 +473,14 @@ func (p *peer) finish(err error) {
 	}
 }
 
-// die is the peer's socket going away.
+// die simulates the loss of the peer's socket.
 func (p *peer) die() {
 	if !p.done {
 		p.finish(errors.New("connection reset"))
 	}
 }
 
-// gone says whether the router has seen the end of the connection. Any goroutine may ask.
+// gone reports whether the router has seen the end of the connection. Any goroutine may call it.
 func (p *peer) gone() bool {
 	s := p.c.lock()
 	defer s.unlock()
@@ -577,7 +576,7 @@ func (p *peer) RemoteClose(cl *amqp.Close) {
 	p.closed = &cp
 }
 
-// stateText shows a delivery state as tests write it.
+// stateText formats a delivery state for comparison in tests.
 func stateText(state amqp.Raw) string {
 	if state == nil {
 		return "nothing"
@@ -614,7 +613,7 @@ func stateText(state amqp.Raw) string {
 	return traceValue(v)
 }
 
-// attach attaches a link of the first session; a is all but name, handle and role.
+// attach attaches a link in the first session. It fills in the name, handle and role of a.
 func (p *peer) attach(role amqp.Role, a amqp.Attach) *end {
 	return p.attachOn(p.s, role, a)
 }
@@ -675,13 +674,13 @@ func plain(body string) []byte {
 	return amqp.AppendBinary([]byte{0, 0x53, amqp.CodeData}, []byte(body))
 }
 
-// addressed is a message for an anonymous link.
+// addressed returns a message for an anonymous link.
 func addressed(to, body string) []byte {
 	p := amqp.Properties{To: amqp.Some(to)}
 	return append(p.Append(nil), plain(body)...)
 }
 
-// bodyOf is the text of a message made by plain.
+// bodyOf returns the text of a message that plain created.
 func bodyOf(m []byte) string {
 	s, err := amqp.WalkMessage(m, amqp.DepthAll, true)
 	if err != nil || s.Body < 0 {
@@ -694,7 +693,7 @@ func bodyOf(m []byte) string {
 	return fmt.Sprintf("%q", m)
 }
 
-// send starts an unsettled delivery of a message with that body. Nothing moves until run.
+// send starts an unsettled delivery of a message with that body. The router does not see it until run.
 func (e *end) send(body string) *sent { return e.transfer(&amqp.OutDelivery{}, plain(body)) }
 
 func (e *end) sendSettled(body string) *sent {
@@ -708,7 +707,7 @@ func (e *end) transfer(d *amqp.OutDelivery, payload []byte) *sent {
 	return st.sent
 }
 
-// A sending is a delivery of which more is to come.
+// A sending is an outgoing delivery that is not yet complete.
 type sending struct {
 	*sent
 	e     *end
@@ -726,20 +725,20 @@ func (e *end) start(d *amqp.OutDelivery) *sending {
 	return &sending{sent: x, e: e, d: d}
 }
 
-// some sends what the session window takes of the payload and returns how much that was.
+// some sends as much of the payload as the session window allows, and returns its length.
 func (s *sending) some(payload []byte, last bool) int {
 	n, began := s.e.l.SendFrames(s.d, !s.begun, last, payload, 1<<30)
 	s.begun = s.begun || began
 	return n
 }
 
-// frames sends all of the payload; what moves is what it takes to open the session window.
+// frames sends the whole payload, and runs the rig whenever the session window has to be reopened.
 func (s *sending) frames(payload []byte, last bool) {
 	s.e.p.g.t.Helper()
 	for n := s.some(payload, last); n < len(payload); n = s.some(payload, last) {
 		payload = payload[n:]
 		if s.e.p.g.run(); s.e.p.s.OutWindow() == 0 {
-			s.e.p.g.t.Fatalf("the session window is closed to %d octets", len(payload))
+			s.e.p.g.t.Fatalf("the session window is closed to %d bytes", len(payload))
 		}
 	}
 }
@@ -748,7 +747,7 @@ func (s *sending) more(payload []byte) { s.e.p.g.t.Helper(); s.frames(payload, f
 func (s *sending) last(payload []byte) { s.e.p.g.t.Helper(); s.frames(payload, true) }
 func (s *sending) abort()              { s.e.l.Abort(s.d) }
 
-// bodies lists what an end has got so far: bodies of complete messages.
+// bodies returns the bodies of the complete messages that the end has received.
 func (e *end) bodies() (list []string) {
 	for _, d := range e.got {
 		if d.whole {
@@ -758,7 +757,7 @@ func (e *end) bodies() (list []string) {
 	return list
 }
 
-// say tells the router the state of deliveries from the i-th to the j-th that this end got.
+// say sends a disposition for the end's received deliveries i to j.
 func (e *end) say(i, j int, state amqp.Raw, settled bool) {
 	for _, d := range e.got[i : j+1] {
 		e.l.Session.Dispose(amqp.RoleReceiver, d.id, d.id, settled, state)
@@ -766,13 +765,13 @@ func (e *end) say(i, j int, state amqp.Raw, settled bool) {
 	e.p.g.run()
 }
 
-// say tells the router the sender's state of a delivery.
+// say sends the sender's disposition for a delivery.
 func (s *sent) say(p *peer, state amqp.Raw, settled bool) {
 	p.s.Dispose(amqp.RoleSender, s.id, s.id, settled, state)
 	p.g.run()
 }
 
-// wantSaid checks what the router said of deliveries, in order.
+// wantSaid checks the dispositions that the router sent for each delivery, in order.
 func wantSaid(t *testing.T, list []*sent, want ...string) {
 	t.Helper()
 	for i, x := range list {
@@ -789,7 +788,7 @@ func wantBodies(t *testing.T, e *end, want ...string) {
 	}
 }
 
-// link returns the router's half of a link that the peer sends on.
+// in returns the router's half of a link that the peer sends on.
 func (e *end) in() *inLink {
 	for _, x := range e.p.g.links() {
 		if x.in != nil && x.in.conn == e.p.c && x.in.l.Name == e.l.Name {

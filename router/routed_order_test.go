@@ -11,10 +11,10 @@ import (
 	"qdrouter/amqp"
 )
 
-// A listener writes down what goes one way on a connection, so that the two ends of a routed
-// conversation can be compared: what was said of which link or delivery, in order.
+// A listener records the frames in one direction of a connection, in order and by link or delivery, so that the two ends of routed
+// links can be compared.
 type listener struct {
-	out   bool // hears what the peer says, not what it is told
+	out   bool // records the frames that the peer sends, not those that it receives
 	links map[uint32]string
 	lines []string
 }
@@ -54,8 +54,7 @@ func (l *listener) hear(out bool, _ uint16, p amqp.Performative, payload []byte)
 	}
 }
 
-// A mix is a peer that does everything at once in one session with routed links, and the peer at
-// the other ends of them.
+// A mix is a peer that performs every kind of operation in one session with routed links, together with the peer at their far ends.
 type mix struct {
 	t          *testing.T
 	from, to   *peer
@@ -68,7 +67,7 @@ type mix struct {
 	n          int
 }
 
-// newMix attaches the links. what it is the client that mixes, or the container.
+// newMix attaches the links. Either the client or the container performs the operations.
 func newMix(t *testing.T, client, container *peer, reverse bool) *mix {
 	x := &mix{t: t, from: client, to: container,
 		said: &listener{out: true, links: make(map[uint32]string)}, told: &listener{links: make(map[uint32]string)}}
@@ -117,7 +116,7 @@ func (x *mix) mark() []byte {
 	return plain(fmt.Sprintf("#%d;", x.n))
 }
 
-// mixed are the things that a mix does.
+// mixed are the operations of a mix.
 var mixed = []struct {
 	name string
 	do   func(x *mix, rng *rand.Rand)
@@ -173,7 +172,7 @@ var mixed = []struct {
 	}},
 }
 
-// check compares what one peer has said with what the other was told.
+// check compares the frames that one peer sent with those that the other received.
 func (x *mix) check(what string) {
 	x.t.Helper()
 	if !slices.Equal(x.said.lines, x.told.lines) {
@@ -196,8 +195,8 @@ func side(a, b []string) string {
 	return s.String()
 }
 
-// TestRoutedOrder: whatever a peer does in one session with routed links arrives in that order, by
-// one read or many, whether the far end has room for it at once or not.
+// Everything that a peer sends in one session with routed links arrives in order, in one read or many, whether or not the far end
+// can take it at once.
 func TestRoutedOrder(t *testing.T) {
 	for _, reverse := range []bool{false, true} {
 		who := map[bool]string{false: "client", true: "container"}[reverse]
@@ -220,7 +219,7 @@ func TestRoutedOrder(t *testing.T) {
 	}
 }
 
-// mingle does anything, in bursts.
+// mingle performs random operations in bursts.
 func (x *mix) mingle(rng *rand.Rand) {
 	for range 6 {
 		for range 10 {
@@ -230,7 +229,7 @@ func (x *mix) mingle(rng *rand.Rand) {
 	}
 }
 
-// checkMingled is check where transfers may have had to wait: their settlement may go with them (RT F38).
+// checkMingled is check for transfers that may have been queued, whose settlement may then travel with them (RT F38).
 func (x *mix) checkMingled() {
 	x.t.Helper()
 	for _, l := range []*listener{x.said, x.told} {
@@ -239,8 +238,7 @@ func (x *mix) checkMingled() {
 	x.check("the order")
 }
 
-// TestRoutedOrderWithoutRoom: so it does when the far end's window closes again and again, when its
-// socket takes nothing for a while, and when the reads end anywhere.
+// The order also holds when the far end's window keeps closing, its socket blocks for a while, and the reads end anywhere.
 func TestRoutedOrderWithoutRoom(t *testing.T) {
 	obstacles := []struct {
 		name    string
@@ -328,7 +326,7 @@ func routedTwice(t *testing.T, edit func(*ConnOptions, *amqp.ConnConfig)) (clien
 	return client, container
 }
 
-// TestRoutedOrderOverTwoRouters: nor does a second router on the way change the order.
+// A second router on the path does not change the order.
 func TestRoutedOrderOverTwoRouters(t *testing.T) {
 	for _, frames := range []uint32{0, 3} {
 		for _, reverse := range []bool{false, true} {
@@ -348,8 +346,8 @@ func TestRoutedOrderOverTwoRouters(t *testing.T) {
 	}
 }
 
-// TestRoutedAnswersPass: a peer that makes no room until it has its answers gets them in the end, and
-// at once when too many of them wait; a transfer still has to wait.
+// A peer that keeps its window closed until it has its dispositions and flows gets them eventually, and at once if too many wait. A
+// transfer still has to wait.
 func TestRoutedAnswersPass(t *testing.T) {
 	_, client, container := routedWith(t, func(_ *ConnOptions, cfg *amqp.ConnConfig) { cfg.SessionFrames = 1 })
 	x := newMix(t, client, container, false)
@@ -397,7 +395,7 @@ func TestRoutedAnswersPass(t *testing.T) {
 	x.check("all that was said, in any order")
 }
 
-// routeCommits is routeTo that has coordinators at the container too.
+// routeCommits is routeTo that also routes coordinator links to the container.
 type routeCommits struct{ routeTo }
 
 func (r routeCommits) Route(q *LinkQuery) *RoutedLink {
@@ -410,8 +408,8 @@ func (r routeCommits) Route(q *LinkQuery) *RoutedLink {
 		Answer: func(far *amqp.Attach) *amqp.Attach { return far.Clone() }}
 }
 
-// TestRoutedCommitWaits: a receiver that took its credit back lets others by, but what was sent to it in
-// a transaction is there before the commit; or the link is gone, and with it the delivery.
+// Other deliveries may overtake those for a receiver that revoked its credit, but the commit of their transaction may not. It waits
+// until they are sent or their link ends.
 func TestRoutedCommitWaits(t *testing.T) {
 	for _, how := range []string{"credit", "detach"} {
 		t.Run(how, func(t *testing.T) {
@@ -426,7 +424,7 @@ func TestRoutedCommitWaits(t *testing.T) {
 			coordinator := client.attach(amqp.RoleSender, amqp.Attach{Source: &amqp.Source{}, Coordinator: &amqp.Coordinator{}})
 			g.run()
 			farCoordinator := container.asked[2]
-			far.l.Choked = true // it takes back what it gave
+			far.l.Choked = true // the receiver revokes its credit
 			far.l.FlowDue()
 			g.run()
 			state := amqp.Raw(amqp.AppendValue(nil, amqp.Described{Descriptor: uint64(amqp.CodeTransactionalState), Value: amqp.List{[]byte("txn")}}))

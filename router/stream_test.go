@@ -12,7 +12,7 @@ import (
 	"qdrouter/router/linkstate"
 )
 
-// octetPattern is n octets in which a piece that is missing, doubled or moved shows.
+// octetPattern returns n bytes in which a missing, repeated or moved piece can be detected.
 func octetPattern(n int) []byte {
 	b := make([]byte, n)
 	for i := range b {
@@ -21,7 +21,7 @@ func octetPattern(n int) []byte {
 	return b
 }
 
-// bigMessage is a message of one data section with n octets.
+// bigMessage returns a message with one data section of n bytes.
 func bigMessage(n int) []byte {
 	return amqp.AppendBinary([]byte{0, 0x53, amqp.CodeData}, octetPattern(n))
 }
@@ -34,8 +34,7 @@ func streamRig(t *testing.T, credit uint32) (g *rig, s, r *end) {
 	return g, a.sender("q"), r
 }
 
-// TestStreamBegins: a message is forwarded while it arrives from 131072 octets on, and a shorter
-// one when it is complete (RT F59).
+// A message is streamed from 131,072 bytes on. A shorter one is forwarded when it is complete (RT F59).
 func TestStreamBegins(t *testing.T) {
 	g, s, r := streamRig(t, 10)
 	m := bigMessage(300000)
@@ -43,7 +42,7 @@ func TestStreamBegins(t *testing.T) {
 	x.more(m[:131071])
 	g.run()
 	if len(r.got) != 0 {
-		t.Fatalf("%d octets came out", len(r.got[0].payload))
+		t.Fatalf("%d bytes came out", len(r.got[0].payload))
 	}
 	x.more(m[131071:131072])
 	g.run()
@@ -53,12 +52,12 @@ func TestStreamBegins(t *testing.T) {
 	x.more(m[131072:200000])
 	g.run()
 	if len(r.got[0].payload) != 200000 {
-		t.Errorf("%d octets came out, want 200000", len(r.got[0].payload))
+		t.Errorf("%d bytes came out, want 200000", len(r.got[0].payload))
 	}
 	x.last(m[200000:])
 	g.run()
 	if d := r.got[0]; !d.whole || !bytes.Equal(d.payload, m) {
-		t.Errorf("whole %v, %d octets", d.whole, len(d.payload))
+		t.Errorf("whole %v, %d bytes", d.whole, len(d.payload))
 	}
 	wantSaid(t, []*sent{x.sent})
 	r.say(0, 0, amqp.StateAccepted, true)
@@ -74,8 +73,7 @@ func TestStreamBegins(t *testing.T) {
 	}
 }
 
-// TestStreamMarked: a message that another router marked as a stream is forwarded from its first
-// frame on (RT F59), unless annotations are stripped.
+// A message that another router marked as a stream is forwarded from its first frame (RT F59), unless annotations are stripped.
 func TestStreamMarked(t *testing.T) {
 	marked := []byte("\x00\x53\x72" + mapOf(sym("x-opt-qd.stream"), "\x54\x01"))
 	marked = append(marked, plain("body")...)
@@ -96,8 +94,7 @@ func TestStreamMarked(t *testing.T) {
 	}
 }
 
-// TestStreamSizes: messages of all kinds of sizes, cut into all kinds of frames, through wires
-// that take all kinds of portions, arrive as they were.
+// Messages arrive intact for all combinations of message, frame and write sizes.
 func TestStreamSizes(t *testing.T) {
 	for _, strip := range []bool{true, false} {
 		for _, frame := range []uint32{512, 1000, 16384, 100000} {
@@ -132,8 +129,7 @@ func TestStreamSizes(t *testing.T) {
 	}
 }
 
-// TestStreamWaits: while a stream is at the head of a link the deliveries after it wait, of
-// whatever sender; other links do not (RT F61).
+// A stream at the head of a link's queue blocks the later deliveries of any sender on that link, but not other links (RT F61).
 func TestStreamWaits(t *testing.T) {
 	g, s, r := streamRig(t, 10)
 	a, b := s.p, r.p
@@ -159,8 +155,8 @@ func TestStreamWaits(t *testing.T) {
 	wantSaid(t, []*sent{x.sent, y}, "accepted settled")
 }
 
-// TestStreamBackPressure: what waits of streams is bounded by the sender's session window, which
-// opens again when the receiver goes on (RT F63). A message is stopped once, not at each megabyte.
+// The sender's session window bounds the stream backlog, and reopens when the receiver resumes (RT F63). A message is paused once,
+// not at each megabyte.
 func TestStreamBackPressure(t *testing.T) {
 	g := newRig(t, nil)
 	a := g.peer(nil)
@@ -189,7 +185,7 @@ func TestStreamBackPressure(t *testing.T) {
 		t.Fatal("the sender was never stopped")
 	}
 	if bound := int64(heldMax + windowOctets + 1<<20); most > bound || most < heldMax {
-		t.Errorf("%d octets waited, bound %d", most, bound)
+		t.Errorf("%d bytes waited, bound %d", most, bound)
 	}
 	if !sess.holding.Load() || !sess.s.Hold {
 		t.Errorf("holding %v, Hold %v", sess.holding.Load(), sess.s.Hold)
@@ -205,7 +201,7 @@ func TestStreamBackPressure(t *testing.T) {
 		}
 	}
 	if d := r.got[0]; !d.whole || !bytes.Equal(d.payload, m) {
-		t.Fatalf("%d of %d octets came, %d were fed; held %d", len(d.payload), len(m), fed, sess.held.Load())
+		t.Fatalf("%d of %d bytes came, %d were fed; held %d", len(d.payload), len(m), fed, sess.held.Load())
 	}
 	if sess.held.Load() != 0 || sess.holding.Load() || sess.s.Hold {
 		t.Errorf("after all: held %d, holding %v, Hold %v", sess.held.Load(), sess.holding.Load(), sess.s.Hold)
@@ -214,12 +210,12 @@ func TestStreamBackPressure(t *testing.T) {
 	wantSaid(t, []*sent{x.sent}, "accepted settled")
 }
 
-// TestSessionWindow: a client that sends messages of a megabyte has a window of a few, which does not stop
-// it, and one that sends a long one has none any more.
+// A client that sends 1 MB messages has a window of a few megabytes, which does not stop it. After a long message its window is
+// unlimited.
 func TestSessionWindow(t *testing.T) {
 	g := newRig(t, nil)
 	r := g.peer(nil).receiver("q", 1000)
-	a := g.peer(func(o *ConnOptions, _ *amqp.ConnConfig) { o.MaxFrameSize = 1 << 20 }) // for a first window that soon ends
+	a := g.peer(func(o *ConnOptions, _ *amqp.ConnConfig) { o.MaxFrameSize = 1 << 20 }) // so that the first window is soon used up
 	s := a.sender("q")
 	least := a.s.OutWindow()
 	send := func(octets int) {
@@ -250,8 +246,8 @@ func TestSessionWindow(t *testing.T) {
 	}
 }
 
-// TestStreamAborted: receivers that got frames get the abort, others see nothing and keep their
-// credit; the delivery has no outcome and later ones are not affected (RT F66).
+// Receivers that got frames of an aborted message get the abort; the others see nothing and keep their credit. The delivery has no
+// outcome, and later ones are not affected (RT F66).
 func TestStreamAborted(t *testing.T) {
 	for way, abort := range map[string]func(*sending){
 		"abort":  func(x *sending) { x.abort(); x.e.p.g.run() },
@@ -308,8 +304,7 @@ func TestStreamAborted(t *testing.T) {
 	}
 }
 
-// TestStreamToNobody: a long message that nobody takes is read to its end and then released, or
-// dropped, and the sender drained (RT F69, E47).
+// A long message with no consumer is read to its end and then released or dropped, and the sender is drained (RT F69, E47).
 func TestStreamToNobody(t *testing.T) {
 	for _, settled := range []bool{false, true} {
 		g, s, r := streamRig(t, 1)
@@ -325,9 +320,9 @@ func TestStreamToNobody(t *testing.T) {
 			t.Errorf("counts %+v", i)
 		}
 		if n := s.in().sess.held.Load(); n != 0 {
-			t.Errorf("%d octets are held", n)
+			t.Errorf("%d bytes are held", n)
 		}
-		y := s.start(&amqp.OutDelivery{Settled: settled}) // and given up
+		y := s.start(&amqp.OutDelivery{Settled: settled}) // to be aborted
 		y.more(m[:200000])
 		y.abort()
 		g.run()
@@ -342,8 +337,8 @@ func TestStreamToNobody(t *testing.T) {
 	}
 }
 
-// TestStreamReceiverGone: its message counts as released, though parts of it were sent; the rest
-// is read and dropped, and settlement follows the last frame (RT 2.9, F57).
+// If its receiver is lost, a partly sent stream counts as released. The rest is read and dropped, and settlement follows the last
+// frame (RT 2.9, F57).
 func TestStreamReceiverGone(t *testing.T) {
 	for way, lose := range loseWays {
 		for _, settled := range []bool{false, true} {
@@ -371,7 +366,7 @@ func TestStreamReceiverGone(t *testing.T) {
 					wantSaid(t, []*sent{x.sent}, "released", "released settled")
 				}
 				if n := s.in().sess.held.Load(); n != 0 || out.load.Load() != 0 {
-					t.Errorf("%d octets are held, load %d", n, out.load.Load())
+					t.Errorf("%d bytes are held, load %d", n, out.load.Load())
 				}
 				r = g.peer(nil).receiver("q", 10)
 				s.wantCredit(t, 250, false)
@@ -383,8 +378,8 @@ func TestStreamReceiverGone(t *testing.T) {
 	}
 }
 
-// TestStreamSettledOnTheWay: a receiver may decide before the end; the state goes on at once,
-// settlement after the last frame (RT F57).
+// A receiver may send its outcome before the message ends. The state is forwarded at once, and settlement after the last frame (RT
+// F57).
 func TestStreamSettledOnTheWay(t *testing.T) {
 	g, s, r := streamRig(t, 10)
 	m := bigMessage(400000)
@@ -413,8 +408,8 @@ func TestStreamSettledOnTheWay(t *testing.T) {
 	}
 }
 
-// TestStreamSettledLate: a delivery that its sender settles while it arrives, by a later frame
-// or by disposition, is settled when it is complete (RT F67).
+// A delivery that its sender settles while it is arriving, in a later frame or by disposition, is settled when it is complete (RT
+// F67).
 func TestStreamSettledLate(t *testing.T) {
 	for _, way := range []string{"frame", "disposition"} {
 		for _, length := range []int{3000, 200000} {
@@ -437,7 +432,7 @@ func TestStreamSettledLate(t *testing.T) {
 				g.run()
 				d := r.got[0]
 				if !d.whole || !bytes.Equal(d.payload, m) {
-					t.Fatalf("got %d octets, whole %v", len(d.payload), d.whole)
+					t.Fatalf("got %d bytes, whole %v", len(d.payload), d.whole)
 				}
 				if !d.settled && !slices.Equal(d.said, []string{"nothing settled"}) {
 					t.Errorf("the receiver's delivery is not settled: %v %q", d.settled, d.said)
@@ -454,7 +449,7 @@ func TestStreamSettledLate(t *testing.T) {
 	}
 }
 
-// TestStreamForSubscriber: consumers in this process get whole messages only (RT F62).
+// In-process subscribers get only complete messages (RT F62).
 func TestStreamForSubscriber(t *testing.T) {
 	g := newRig(t, nil)
 	a := g.peer(nil)
@@ -478,7 +473,7 @@ func TestStreamForSubscriber(t *testing.T) {
 	g.run()
 	wantSaid(t, []*sent{x.sent}, "accepted settled")
 
-	x = s.start(&amqp.OutDelivery{}) // beyond all measure
+	x = s.start(&amqp.OutDelivery{}) // over the size limit
 	x.more(m)
 	x.last(m)
 	g.run()
@@ -489,8 +484,8 @@ func TestStreamForSubscriber(t *testing.T) {
 	}
 }
 
-// TestStreamRefused: what is wrong with a long message is found when its sections are there, and
-// the sender hears it at the end (RT 1.9).
+// An invalid long message is detected when its sections have arrived, and the sender gets the outcome after the last frame (RT
+// 1.9).
 func TestStreamRefused(t *testing.T) {
 	tests := []struct {
 		name string
@@ -535,8 +530,7 @@ func TestStreamRefused(t *testing.T) {
 	}
 }
 
-// TestManyStreams: streams of one sender to several receivers, and of several senders to one,
-// all at a time.
+// Concurrent streams from one sender to several receivers, and from several senders to one.
 func TestManyStreams(t *testing.T) {
 	g := newRig(t, nil)
 	m := bigMessage(1 << 20)
@@ -563,7 +557,7 @@ func TestManyStreams(t *testing.T) {
 		}
 		for _, d := range r.got {
 			if !d.whole || !bytes.Equal(d.payload, m) {
-				t.Errorf("whole %v, %d octets", d.whole, len(d.payload))
+				t.Errorf("whole %v, %d bytes", d.whole, len(d.payload))
 			}
 		}
 		r.say(0, 2, amqp.StateAccepted, true)
@@ -571,13 +565,12 @@ func TestManyStreams(t *testing.T) {
 	for _, x := range all {
 		wantSaid(t, []*sent{x.sent}, "accepted settled")
 		if n := x.e.in().sess.held.Load(); n != 0 {
-			t.Errorf("%d octets are held", n)
+			t.Errorf("%d bytes are held", n)
 		}
 	}
 }
 
-// TestStreamToBrokenSocket: the receiver's socket breaks in the middle of a stream; its sender is
-// told, and nothing is given back twice.
+// If the receiver's socket breaks in the middle of a stream, the sender is notified and nothing is released twice.
 func TestStreamToBrokenSocket(t *testing.T) {
 	for _, settled := range []bool{false, true} {
 		g, s, r := streamRig(t, 10)
@@ -603,7 +596,7 @@ func TestStreamToBrokenSocket(t *testing.T) {
 			t.Errorf("settled %v: load %d is left", settled, n)
 		}
 		if n := s.in().sess.held.Load(); n != 0 {
-			t.Errorf("%d octets are held", n)
+			t.Errorf("%d bytes are held", n)
 		}
 		g.peer(nil).receiver("q", 10)
 		s.wantCredit(t, 250, false)
@@ -611,9 +604,8 @@ func TestStreamToBrokenSocket(t *testing.T) {
 	}
 }
 
-// TestStreamingLinkReturns: a link that a stream has for itself goes back to its pool when the
-// stream has arrived and is settled, or was given up, once, and without the locks of two connections
-// at a time.
+// A streaming link returns to its pool exactly once, when its stream is complete and settled or was aborted, and without two
+// connections being locked at a time.
 func TestStreamingLinkReturns(t *testing.T) {
 	ways := map[string]func(*sending){
 		"last":   func(x *sending) { x.last([]byte("x")) },
@@ -631,7 +623,7 @@ func TestStreamingLinkReturns(t *testing.T) {
 			out := r.out()
 			near := &neighbour{c: b.c}
 			b.c.remote.Store(&remote{streams: true})
-			out.kind, out.near = linkStream, near // as of a connection to another router
+			out.kind, out.near = linkStream, near // as on a connection to another router
 			out.conn.out.rest(out)
 			defer func() { out.kind, out.near = linkEndpoint, nil }()
 			x := s.start(&amqp.OutDelivery{})
@@ -668,8 +660,7 @@ func TestStreamingLinkReturns(t *testing.T) {
 	}
 }
 
-// TestStalledStreamAlone: a long message that nobody takes does not stop the links beside it, but
-// further ones of its kind do not pile up.
+// One blocked long message does not stop the session's other links, but further ones do not pile up.
 func TestStalledStreamAlone(t *testing.T) {
 	g := newRig(t, nil)
 	a := g.peer(nil)
@@ -678,7 +669,7 @@ func TestStalledStreamAlone(t *testing.T) {
 	s, free := a.sender("stalled"), a.sender("free")
 	s.start(&amqp.OutDelivery{}).last(bigMessage(8 << 20))
 	g.run()
-	for range 500 { // more frames than a window that was closed has
+	for range 500 { // more frames than a closed window allows
 		free.sendSettled("free")
 		g.run()
 	}
@@ -699,12 +690,11 @@ func TestStalledStreamAlone(t *testing.T) {
 		x.last(nil)
 	}
 	if held := sess.held.Load(); a.s.OutWindow() != 0 || held > 8<<20+2*windowOctets {
-		t.Errorf("%d octets wait, the window is %d", held, a.s.OutWindow())
+		t.Errorf("%d bytes wait, the window is %d", held, a.s.OutWindow())
 	}
 }
 
-// TestDeafSender: a peer that goes on behind a window that was closed is borne with as long as there
-// is room for what it sends, and then its session ends.
+// A peer that ignores a closed window is tolerated as long as there is memory for its data. Then its session is ended.
 func TestDeafSender(t *testing.T) {
 	g := newRig(t, nil)
 	a := g.peer(nil)
@@ -732,7 +722,7 @@ func TestDeafSender(t *testing.T) {
 		t.Errorf("%d sessions ended, %v", a.ended, a.endError)
 	}
 	if n := g.r.budget.kept.Load(); n != 0 {
-		t.Errorf("%d octets wait", n)
+		t.Errorf("%d bytes wait", n)
 	}
 	s = a.attachOn(a.begin(), amqp.RoleSender, amqp.Attach{Source: &amqp.Source{}, Target: target("q")})
 	g.run()
@@ -741,21 +731,20 @@ func TestDeafSender(t *testing.T) {
 	}
 }
 
-// TestSmallPieces: a stream in frames of a few octets waits in as few buffers as one in long frames.
+// A stream in tiny frames is buffered in as few chunks as one in large frames.
 func TestSmallPieces(t *testing.T) {
 	s := &stream{}
 	for range 40000 {
 		s.keep([]byte("x"))
 	}
 	if n := len(s.chunks); n != 3 {
-		t.Errorf("40000 octets wait in %d buffers", n)
+		t.Errorf("40000 bytes wait in %d buffers", n)
 	}
 }
 
-// TestStreamSessions: each stream to another router has a session of its own, so that one that waits
-// there holds no other; where the peer allows few sessions, half are left to it and the rest of the
-// streams share one. A link is closed only when nothing of it is unsettled, and used again before that
-// only when it is idle (IR 1.8).
+// Each stream to another router has its own session, so a blocked one blocks no other. If the peer allows few sessions, half are
+// left to it and the remaining streams share one. A link is closed only when it has nothing unsettled, and is reused only when it
+// is idle (IR 1.8).
 func TestStreamSessions(t *testing.T) {
 	g := newRig(t, func(o *Options) { lastingNeighbours(o); o.TestHooks = true })
 	a, fromA := g.routerPeerOffering("A", []amqp.Symbol{"ANONYMOUS-RELAY", "qd.streaming-links"})

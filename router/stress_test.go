@@ -16,7 +16,7 @@ import (
 	"qdrouter/amqp"
 )
 
-// A world is a router and clients that do as they like, each from goroutines of its own.
+// A world is a router and clients that act at random, each on its own goroutines.
 type world struct {
 	t        *testing.T
 	r        *Router
@@ -24,20 +24,20 @@ type world struct {
 	rec      map[uint64]*record // by number of the message
 	next     uint64
 	settling bool       // some receivers want settled deliveries
-	gone     []weakLink // what the router must have forgotten in the end
+	gone     []weakLink // links that the router must have freed by the end
 	wg       sync.WaitGroup
 }
 
-// record is the life of one message.
+// record is the history of one message.
 type record struct {
 	n         uint64
 	multicast bool
 	settled   bool
-	lost      bool // its sender's link or connection went, or gave it up
+	lost      bool // its sender aborted it, or lost its link or connection
 	selfMade  bool // the sender settled it
 	outcomes  []uint64
 	got       int                  // complete deliveries
-	ends      map[*clientLink]bool // that have it
+	ends      map[*clientLink]bool // the links that received it
 	decided   map[uint64]bool      // states that receivers gave it
 }
 
@@ -72,7 +72,7 @@ type client struct {
 	fault error
 
 	toRouter []byte
-	wake     chan struct{} // there is something in toRouter, or dead
+	wake     chan struct{} // signalled when toRouter has data or the client is dead
 }
 
 type clientLink struct {
@@ -117,7 +117,7 @@ func (w *world) client(seed uint64) *client {
 	return p
 }
 
-// flush hands the router what the engine has to say. The lock is held.
+// flush passes the engine's output to the router. The lock is held.
 func (p *client) flush() {
 	p.eng.Prepare()
 	p.toRouter = append(p.toRouter, p.eng.Out...)
@@ -225,7 +225,7 @@ func (p *client) SessionFlow(s *amqp.Session) {
 	}
 }
 
-// Transfer takes in a delivery: the first octets of each body tell its number.
+// Transfer receives a delivery. The first bytes of each body are its number.
 func (p *client) Transfer(l *amqp.Link, t *amqp.Transfer, payload []byte) *amqp.Error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -241,7 +241,7 @@ func (p *client) Transfer(l *amqp.Link, t *amqp.Transfer, payload []byte) *amqp.
 	body := bodyOf(k.part)
 	k.part = nil
 	if len(body) < 8 {
-		p.fault = fmt.Errorf("a body of %d octets came", len(body))
+		p.fault = fmt.Errorf("a body of %d bytes came", len(body))
 		return nil
 	}
 	n := binary.BigEndian.Uint64([]byte(body))
@@ -337,7 +337,7 @@ func (k *clientLink) send() {
 	k.goOn()
 }
 
-// goOn sends what the session window takes of a message in progress.
+// goOn sends as much of a message in progress as the session window allows.
 func (k *clientLink) goOn() {
 	if k.cur == nil || k.closed || k.p.dead {
 		return
@@ -356,7 +356,7 @@ func (k *clientLink) abandon() {
 	}
 }
 
-// settle gives n of the deliveries that a receiver holds a state, most of them for good.
+// settle gives a state to n of a receiver's unsettled deliveries, and settles most of them.
 func (k *clientLink) settle(n int, accept bool) {
 	p, rng := k.p, k.p.rng
 	for ; n > 0 && len(k.open) > 0; n-- {
@@ -410,7 +410,7 @@ func (p *client) act() {
 				k.send()
 			}
 		}
-	case n < 47: // the sender settles, or speaks
+	case n < 47: // the sender sends a disposition, settled or not
 		if k := p.any(amqp.RoleSender); k != nil && k.capable && len(p.sent) > 0 {
 			for id, x := range p.sent {
 				if rng.IntN(2) == 0 {
@@ -424,7 +424,7 @@ func (p *client) act() {
 				break
 			}
 		}
-	case n < 49: // and gives up what it is in the middle of
+	case n < 49: // the sender aborts its message in progress
 		if k := p.any(amqp.RoleSender); k != nil && k.cur != nil && k.begun {
 			p.w.mu.Lock()
 			k.abandon()
@@ -461,7 +461,7 @@ func (p *client) any(role amqp.Role) *clientLink {
 	return list[p.rng.IntN(len(list))]
 }
 
-// detach ends a link. What it sent and is not settled is lost to it.
+// detach ends a link. Its unsettled deliveries count as lost.
 func (p *client) detach(k *clientLink) {
 	k.closed = true
 	k.open = nil
@@ -470,7 +470,7 @@ func (p *client) detach(k *clientLink) {
 		k.abandon()
 		for _, x := range p.sent {
 			if len(x.outcomes) == 0 {
-				x.lost = true // of this link or another: the test does not tell
+				x.lost = true // of this link or another: the test does not distinguish
 			}
 		}
 		p.w.mu.Unlock()
@@ -478,7 +478,7 @@ func (p *client) detach(k *clientLink) {
 	k.l.Detach(true, nil)
 }
 
-// die is the end of the client, in whatever state it is.
+// die ends the client, whatever its state.
 func (p *client) die() {
 	p.mu.Lock()
 	p.dead = true
@@ -507,7 +507,7 @@ func (p *client) live(steps int) {
 	}
 }
 
-// calm makes a client take and accept everything, and reports whether it waits for nothing.
+// calm makes a client receive and accept everything, and reports whether it has nothing outstanding.
 func (p *client) calm() bool {
 	p.wire.open()
 	p.mu.Lock()
@@ -543,10 +543,9 @@ func (p *client) calm() bool {
 	return quiet
 }
 
-// TestStress: clients attach, send, settle, drain, detach, stop reading and die in random ways.
-// Afterwards every delivery of a sender that still lives has exactly one outcome, and one that
-// fits; no message came twice; credit is where it should be, counters add up, and of what is
-// gone nothing is left.
+// Clients attach, send, settle, drain, detach, stop reading and die at random. Afterwards every delivery of a surviving sender has
+// exactly one plausible outcome, no message was delivered twice, credit and counters add up, and the dead clients have left nothing
+// behind.
 func TestStress(t *testing.T) {
 	leaks := goleak.IgnoreCurrent()
 	seeds := 6
@@ -643,7 +642,7 @@ func stress(t *testing.T, seed uint64) {
 	w.forgotten(base)
 }
 
-// quiesce waits until what is under way on live links is through.
+// quiesce waits until no delivery is in flight on a live link.
 func (w *world) quiesce(stay []*client) {
 	for end := time.Now().Add(10 * time.Second); time.Now().Before(end); {
 		busy := false
@@ -684,9 +683,9 @@ func (w *world) check(stay []*client) {
 			continue
 		}
 		switch code := x.outcomes[0]; code {
-		case amqp.CodeReleased, amqp.CodeModified: // or its receiver went
+		case amqp.CodeReleased, amqp.CodeModified: // or its receiver was lost
 		case amqp.CodeAccepted:
-			if x.got == 0 && !w.settling { // else the receiver that wanted it settled has gone before it came
+			if x.got == 0 && !w.settling { // otherwise a receiver of settled deliveries may have been lost before it arrived
 				t.Errorf("message %d was accepted by nobody", x.n)
 			}
 		default:
@@ -734,7 +733,7 @@ func (w *world) check(stay []*client) {
 	}
 }
 
-// forgotten checks that nothing is left of clients that are gone.
+// forgotten checks that the router retains nothing of the clients that have ended.
 func (w *world) forgotten(base RouterStats) {
 	t := w.t
 	links, _ := w.r.links.all()
@@ -752,7 +751,7 @@ func (w *world) forgotten(base RouterStats) {
 	if out := s.Accepted + s.Rejected + s.Released + s.Modified + s.Presettled; out > s.Ingress {
 		t.Errorf("%d outcomes of %d deliveries", out, s.Ingress)
 	}
-	for range 5 { // pools forget with the second
+	for range 5 { // a sync.Pool is emptied by the second collection
 		runtime.GC()
 		w.gone = slices.DeleteFunc(w.gone, func(x weakLink) bool { return x.gone() })
 	}

@@ -20,7 +20,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// A receiver is a small collector: what it was sent comes out of got.
+// A receiver is a minimal collector, which passes the requests that it receives to got.
 type receiver struct {
 	*httptest.Server
 	got     chan *collector.ExportTraceServiceRequest
@@ -83,7 +83,7 @@ func attributes(list []*common.KeyValue) (texts []string) {
 	return texts
 }
 
-// A collector gets all that the router tells of a message.
+// A collector receives every field of a span.
 func TestSpanAsOTLP(t *testing.T) {
 	r := newReceiver(t)
 	e := start(t, Options{Endpoint: r.URL}, map[string]string{
@@ -119,7 +119,7 @@ func TestSpanAsOTLP(t *testing.T) {
 	}
 }
 
-// What comes while the collector does not answer waits up to a bound, and whoever hands it over never does.
+// While the collector does not answer, spans are queued up to a bound, and Take never blocks.
 func TestCollectorThatHangs(t *testing.T) {
 	release := make(chan struct{})
 	hanging := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
@@ -133,19 +133,19 @@ func TestCollectorThatHangs(t *testing.T) {
 	defer close(release)
 	e := start(t, Options{Endpoint: hanging.URL}, nil)
 	const all = 5 * maxQueued
-	for range all { // would never return if it waited
+	for range all { // would hang if Take blocked
 		e.Take(&router.Span{Address: "a"})
 	}
 	if s := e.Status(); s.Sent != 0 || s.Dropped < all-2*maxQueued {
 		t.Errorf("%+v of %d", s, all)
 	}
-	e.Close() // in spite of it
+	e.Close() // must return although the collector hangs
 	if s := e.Status(); s.Dropped != all {
 		t.Errorf("at the end %+v, want %d dropped", s, all)
 	}
 }
 
-// A collector that is away for a while gets what it has missed; what it does not want is not offered again.
+// After an outage the collector receives the spans that it missed. Spans that it rejected are not resent.
 func TestCollectorThatComesBack(t *testing.T) {
 	tests := []struct {
 		name     string
@@ -177,7 +177,7 @@ func TestCollectorThatComesBack(t *testing.T) {
 	}
 }
 
-// Where spans go is said by the configuration or else, as for all that OpenTelemetry has, by the environment.
+// The endpoint comes from the configuration, or else from OpenTelemetry's standard environment variables.
 func TestEndpoint(t *testing.T) {
 	const general, own = "OTEL_EXPORTER_OTLP_ENDPOINT", "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT"
 	tests := []struct {
@@ -203,8 +203,8 @@ func TestEndpoint(t *testing.T) {
 	}
 }
 
-// The texts of peers are cut and made UTF-8, or nothing could be encoded.
-func TestTextsOfPeers(t *testing.T) {
+// Strings from peers are truncated and made valid UTF-8, which protobuf requires.
+func TestPeerStringsAreSanitized(t *testing.T) {
 	e := newEncoder(Options{Environ: func(string) string { return "" }})
 	s := &router.Span{Address: strings.Repeat("ä", 1000), Outcome: "rejected", Reason: "\xff", Copies: 1, To: []string{"\xfe"}}
 	s.State = "\xfd"
@@ -214,7 +214,7 @@ func TestTextsOfPeers(t *testing.T) {
 	}
 }
 
-// What the collector did not want is in its answer.
+// The collector's response has the number of rejected spans.
 func TestRefusedSpans(t *testing.T) {
 	for want, answer := range map[uint64]*collector.ExportTraceServiceResponse{
 		0: {}, 3: {PartialSuccess: &collector.ExportTracePartialSuccess{RejectedSpans: 3, ErrorMessage: "no"}},
@@ -242,8 +242,8 @@ func BenchmarkEncode(b *testing.B) {
 	b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N*len(spans)), "ns/span")
 }
 
-// TestStories: a span is given the encoding of the one before only where its own would be the same.
-func TestStories(t *testing.T) {
+// A span reuses the encoded details of the previous one only if its own would be identical.
+func TestSharedDetails(t *testing.T) {
 	spans := []*router.Span{{}, {}, {Address: "a"}, {Hop: 1}, {Copies: 2}, {To: []string{"c"}}, {Outcome: "rejected"},
 		{Outcome: "rejected", Reason: "no"}, {Waits: []router.Wait{{For: "c"}}}}
 	for i, a := range spans {
