@@ -89,7 +89,8 @@ func (c *sender) recycle(d *delivery) {
 // addUnsettled registers an unsettled copy whose transfer has started with this delivery id.
 func (out *outLink) enter(id amqp.Serial, st *copyState) {
 	st.id, st.started = id, true
-	if st.prev = out.last; st.prev == nil {
+	st.prev = out.last
+	if st.prev == nil {
 		out.first = st
 	} else {
 		st.prev.next = st

@@ -83,7 +83,8 @@ func (c *sender) transmitWhole(o *op, b *batch) {
 	default:
 		data := make([]byte, 0, size+len(tag))
 		data = append(append(append(append(data, o.parts[0]...), o.parts[1]...), o.parts[2]...), tag...)
-		if it.data = data[:size:size]; tag != nil {
+		it.data = data[:size:size]
+		if tag != nil {
 			it.tag = data[size:]
 		}
 	}

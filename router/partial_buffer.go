@@ -12,7 +12,7 @@ import (
 //
 //   - the read buffer, while they follow each other there and the read lasts. Nothing is charged.
 //   - a pooled buffer, for a message that starts with a large frame. Its capacity is charged to the sender's account.
-//   - an allocated buffer that grows by doubling, charged likewise.
+//   - an allocated buffer that grows by doubling. Its capacity is charged in the same way.
 
 // pooledPartialSize is the size of a pooled buffer. It fits a message at the streaming threshold plus the frame that crosses it.
 const gatherSize = streamAt + 65536
