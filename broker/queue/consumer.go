@@ -1,63 +1,63 @@
 package queue
 
-// A Consumer takes messages of a queue, or looks at them. It gets those that wait by priority, then as they came.
+// A Consumer takes or browses the messages of a queue. It gets the available messages by priority level, then in arrival order.
 //
-// One with Match tests each message once, and again when it came back after another consumer had it.
+// A consumer with Match tests each message once, and again if another consumer has released it since.
 type Consumer struct {
-	Browse bool                // it leaves the messages where they are, and sees each once
-	Match  func(*Message) bool // nil takes all; the message is valid during the call
+	Browse bool                // the consumer sees each message once, and leaves it in the queue
+	Match  func(*Message) bool // nil matches all messages; the message is only valid during the call
 
-	queue   *Queue
-	at      int                 // in queue.consumers
-	cursors *[priorities]cursor // nil while there is nothing to remember
-	caught  uint64              // the returned messages that it knows of
-	notHere map[Seq]struct{}
-	pruned  int // how many there were in notHere after those that are gone were taken out
+	queue       *Queue
+	position    int                 // index in queue.consumers
+	cursors     *[priorities]cursor // by priority; nil for a consumer that never skips a message
+	returnsRead uint64              // how far the consumer has read queue.returnLog
+	notHere     map[Seq]struct{}    // messages that it has returned as undeliverable-here
+	pruned      int                 // size of notHere after dequeued messages were last pruned from it
 
 	awaits, proposed bool // see Awaits
 }
 
-// A cursor is how far a consumer is with the messages of a priority: of those before at, it has still to see the ones
-// in again.
+// A cursor is a consumer's position among the messages of one priority. The consumer has seen all messages before next, except
+// those in revisit.
 type cursor struct {
-	at    Seq
-	again seqHeap
+	next    Seq
+	revisit seqHeap
 }
 
-// Attach lets c have messages.
+// Attach adds a consumer to the queue.
 func (q *Queue) Attach(c *Consumer) {
-	c.queue, c.at = q, len(q.consumers)
+	c.queue, c.position = q, len(q.consumers)
 	q.consumers = append(q.consumers, c)
 	if c.Browse || c.Match != nil {
-		c.remember()
+		c.resetCursors()
 	}
 }
 
-// Detach ends that. What c has acquired is still to be released or removed.
+// Detach removes a consumer. The caller must still release or remove the messages that it has acquired.
 func (q *Queue) Detach(c *Consumer) {
 	if c.queue != q {
 		return
 	}
 	last := len(q.consumers) - 1
-	q.consumers[c.at], q.consumers[last].at = q.consumers[last], c.at
+	q.consumers[c.position], q.consumers[last].position = q.consumers[last], c.position
 	q.consumers[last] = nil
 	q.consumers = q.consumers[:last]
 	if c.cursors != nil && !c.Browse {
-		q.returned.readers--
+		q.returnLog.readers--
 	}
 	c.queue, c.cursors, c.notHere = nil, nil, nil
 }
 
-// remember gives c cursors, at the start.
-func (c *Consumer) remember() {
+// resetCursors gives c cursors that point at the start of the queue.
+func (c *Consumer) resetCursors() {
 	if c.cursors == nil && !c.Browse {
-		c.queue.returned.readers++
+		c.queue.returnLog.readers++
 	}
 	c.cursors = &[priorities]cursor{}
-	c.caught = c.queue.returned.end()
+	c.returnsRead = c.queue.returnLog.end()
 }
 
-// exclude keeps a message from c.
+// exclude keeps c from getting message s again.
 func (c *Consumer) exclude(s Seq) {
 	if c.queue == nil {
 		return
@@ -65,7 +65,7 @@ func (c *Consumer) exclude(s Seq) {
 	if c.notHere == nil {
 		c.notHere = map[Seq]struct{}{}
 		if c.cursors == nil {
-			c.remember()
+			c.resetCursors()
 		}
 	}
 	if len(c.notHere) > 2*c.pruned+64 {
@@ -79,9 +79,9 @@ func (c *Consumer) exclude(s Seq) {
 	c.notHere[s] = struct{}{}
 }
 
-// Next acquires the next message that c may have; one that browses only sees it. There is none also when it is not
-// in memory: then Missing is to be asked. Nor is there while c awaits an offer.
-// When the state is tired it may have to be asked again.
+// Next acquires the next message for c; a browser only sees it. Next also returns false in three cases in which the caller must act
+// and try again: the payload is not in memory (see Missing), the message must be offered first (see Awaits), or the work budget is
+// used up (see [State.Tired]).
 func (c *Consumer) Next() (Seq, Message, bool) {
 	q := c.queue
 	c.awaits = false
@@ -91,28 +91,28 @@ func (c *Consumer) Next() (Seq, Message, bool) {
 	c.catchUp()
 	for !q.state.Tired() {
 		s, priority, ok := c.candidate()
-		if !ok || q.holds(s, priority) {
+		if !ok || q.isHeld(s, priority) {
 			return 0, Message{}, false
 		}
 		b, i := q.index.find(s)
 		if b.payload(i) == nil && b.entries[i].size > 0 {
 			return 0, Message{}, false
 		}
-		takes := c.takes(b, i, s)
+		takes := c.matches(b, i, s)
 		if st := b.entries[i].state; takes && q.Offers() && st&offered == 0 && !c.Browse {
 			c.awaits, c.proposed = true, st&offering != 0
 			return 0, Message{}, false
 		}
 		if c.cursors != nil {
-			c.cursors[priority].pass(s)
+			c.cursors[priority].markSeen(s)
 		}
 		switch {
 		case !takes:
-			q.state.passed++
-			q.ease(b, i)
+			q.state.skipped++
+			q.maybeEvict(b, i)
 		case c.Browse:
-			m := q.message(b, i, s)
-			q.ease(b, i)
+			m := q.messageAt(b, i, s)
+			q.maybeEvict(b, i)
 			return s, m, true
 		default:
 			return s, q.acquire(b, i, s), true
@@ -121,27 +121,27 @@ func (c *Consumer) Next() (Seq, Message, bool) {
 	return 0, Message{}, false
 }
 
-func (c *Consumer) takes(b *block, i int, s Seq) bool {
+func (c *Consumer) matches(b *block, i int, s Seq) bool {
 	if _, excluded := c.notHere[s]; excluded {
 		return false
 	}
 	if c.Match == nil {
 		return true
 	}
-	m := &c.queue.state.tested
-	*m = c.queue.message(b, i, s)
+	m := &c.queue.state.matchArg
+	*m = c.queue.messageAt(b, i, s)
 	ok := c.Match(m)
 	*m = Message{}
 	return ok
 }
 
-// candidate is the first message that waits and that c has not seen.
+// candidate returns the first available message, in delivery order, that c has not seen.
 func (c *Consumer) candidate() (s Seq, priority int, ok bool) {
 	root := c.queue.index.root
 	if root == nil {
 		return 0, 0, false
 	}
-	low, high := c.queue.Definition.levels()
+	low, high := c.queue.Definition.priorityRange()
 	for p := priorities - 1; p >= 0; p-- {
 		if ok && min(max(p, low), high) != min(max(priority, low), high) {
 			break
@@ -149,54 +149,55 @@ func (c *Consumer) candidate() (s Seq, priority int, ok bool) {
 		if root.has[p] == 0 {
 			continue
 		}
-		if first, there := c.first(p); there && (!ok || first < s) {
+		if first, there := c.firstUnseen(p); there && (!ok || first < s) {
 			s, priority, ok = first, p, true
 		}
 	}
 	return s, priority, ok
 }
 
-// first is the first message of a priority that waits and that c has not seen.
-func (c *Consumer) first(priority int) (Seq, bool) {
+// firstUnseen returns the first available message of one priority that c has not seen.
+func (c *Consumer) firstUnseen(priority int) (Seq, bool) {
 	index := &c.queue.index
 	if c.cursors == nil {
 		return index.next(priority, 0)
 	}
 	k := &c.cursors[priority]
-	for len(k.again) > 0 {
-		if b, i := index.find(k.again[0]); b != nil && b.entries[i].waits() {
-			return k.again[0], true
+	for len(k.revisit) > 0 {
+		if b, i := index.find(k.revisit[0]); b != nil && b.entries[i].available() {
+			return k.revisit[0], true
 		}
-		k.again.pop()
+		k.revisit.pop()
 	}
-	return index.next(priority, k.at)
+	return index.next(priority, k.next)
 }
 
-// pass notes that the first message has been seen.
-func (k *cursor) pass(s Seq) {
-	if len(k.again) == 0 {
-		k.at = s + 1
+// markSeen moves the cursor past s, which firstUnseen has returned.
+func (k *cursor) markSeen(s Seq) {
+	if len(k.revisit) == 0 {
+		k.next = s + 1
 		return
 	}
-	for len(k.again) > 0 && k.again[0] == s {
-		k.again.pop()
+	for len(k.revisit) > 0 && k.revisit[0] == s {
+		k.revisit.pop()
 	}
 }
 
-// levels are the priorities up to which, and from which on, all are the same level (AMQP 1.0 part 3 §3.2.1).
-func (d *Definition) levels() (low, high int) {
+// priorityRange returns the range of distinct priorities. Priorities below low are treated as low, and those above high as high
+// (AMQP 1.0 part 3 §3.2.1).
+func (d *Definition) priorityRange() (low, high int) {
 	n := min(max(1, d.Priorities), priorities)
 	return 5 - (n+1)/2, 4 + n/2
 }
 
 // level returns the level that a priority belongs to.
 func (d *Definition) level(priority int) int {
-	low, high := d.levels()
+	low, high := d.priorityRange()
 	return min(max(priority, low), high)
 }
 
-// Missing appends the messages that c is to have next and whose payloads only the store has, looking at most at so
-// many. When they were read and given to Load, Next goes on. It can be asked ahead of need.
+// Missing appends those of c's next most messages whose payloads are only in the store. Once the caller has passed the payloads to
+// [Queue.Load], Next can continue. Missing may be called in advance, to prefetch.
 func (c *Consumer) Missing(b []Seq, most int) []Seq {
 	if c.queue == nil || c.queue.gone {
 		return b
@@ -212,18 +213,18 @@ func (c *Consumer) Missing(b []Seq, most int) []Seq {
 	return b
 }
 
-// returns is which messages came back, for the consumers that have passed them.
-type returns struct {
-	readers int // consumers that have to know
-	from    uint64
+// A returnLog lists the messages that became available again, for the consumers whose cursors have passed them.
+type returnLog struct {
+	readers int    // consumers that read the log
+	from    uint64 // position of seqs[0] in the log
 	seqs    []Seq
 }
 
-func (r *returns) end() uint64 { return r.from + uint64(len(r.seqs)) }
+func (r *returnLog) end() uint64 { return r.from + uint64(len(r.seqs)) }
 
-// add notes that a message came back. Who does not look for long starts again: then there are more messages to tell of
-// than there are in the queue.
-func (r *returns) add(q *Queue, s Seq) {
+// add records that a message is available again. The log is trimmed to about twice the queue's depth; a consumer that falls further
+// behind restarts from the head of the queue.
+func (r *returnLog) add(q *Queue, s Seq) {
 	if r.readers == 0 {
 		return
 	}
@@ -231,7 +232,7 @@ func (r *returns) add(q *Queue, s Seq) {
 		known := r.end()
 		for _, c := range q.consumers {
 			if c.cursors != nil && !c.Browse {
-				known = min(known, c.caught)
+				known = min(known, c.returnsRead)
 			}
 		}
 		if most := max(1024, 2*int(q.count)); r.end()-known > uint64(most) {
@@ -245,33 +246,33 @@ func (r *returns) add(q *Queue, s Seq) {
 	r.seqs = append(r.seqs, s)
 }
 
-// catchUp learns which of the messages that c has passed came back.
+// catchUp reads the return log, and queues the returned messages that c has passed for another visit.
 func (c *Consumer) catchUp() {
-	r := &c.queue.returned
-	if c.cursors == nil || c.Browse || c.caught == r.end() {
+	r := &c.queue.returnLog
+	if c.cursors == nil || c.Browse || c.returnsRead == r.end() {
 		return
 	}
-	if c.caught < r.from {
-		c.remember()
+	if c.returnsRead < r.from {
+		c.resetCursors()
 		return
 	}
-	for _, s := range r.seqs[c.caught-r.from:] {
+	for _, s := range r.seqs[c.returnsRead-r.from:] {
 		b, i := c.queue.index.find(s)
 		if b == nil {
 			continue
 		}
-		if k := &c.cursors[b.entries[i].priority]; s < k.at {
-			if len(k.again) > 2*int(c.queue.count)+64 {
-				c.remember()
+		if k := &c.cursors[b.entries[i].priority]; s < k.next {
+			if len(k.revisit) > 2*int(c.queue.count)+64 {
+				c.resetCursors()
 				return
 			}
-			k.again.push(s)
+			k.revisit.push(s)
 		}
 	}
-	c.caught = r.end()
+	c.returnsRead = r.end()
 }
 
-// seqHeap has the lowest first.
+// seqHeap is a min-heap.
 type seqHeap []Seq
 
 func (h *seqHeap) push(s Seq) {

@@ -1,11 +1,14 @@
-// Package queue decides what queues do: which messages they have and in which order, who may take them, and
-// when their senders have to slow down.
+// Package queue implements the logic of queues: message order, the choice of messages for consumers, limits, and flow control for
+// senders.
 //
-// State changes by operations alone. An [Op] says what has become of one message or queue, with every value that
-// was decided: it holds no choice, so that whoever applies the same operations in the same order has the same
-// state: memory, a file read again, another machine. A batch of them takes effect as a whole; a transaction is one.
+// State changes only through operations. An [Op] describes one change to a message or queue, including every value that was
+// decided. Applying the same operations in the same order therefore gives the same state, whether in memory, on recovery from a
+// store, or on another cluster member. A batch of operations takes effect atomically; a transaction is one batch.
 //
-// What must not outlive the process is no operation: consumers, which of them has a message, and credit.
+// An operation is first proposed, which reserves its effect on limits, and later applied, typically once a store has committed it.
+// A message is available when its Enqueue is applied and it is neither acquired by a consumer nor being dequeued.
 //
-// Nothing here has a clock, a goroutine, a lock or a file. Times are milliseconds since 1970, told by the caller.
+// State that does not survive a restart is not expressed as operations: consumers, acquired messages, and credit.
+//
+// The package uses no clock, goroutine, lock or file. The caller passes times as Unix milliseconds.
 package queue

@@ -5,47 +5,45 @@ import (
 	"math/bits"
 )
 
-// An index has the messages of a queue by their sequence numbers. It is a tree of blocks with 64 slots each: the
-// slots of a leaf are messages, those of others are blocks one level below. Each block knows which of its slots
-// lead to a message that waits, by priority, so that the next one after any place is found in as many steps as the
-// tree has levels: three for 262,144 messages.
+// An index holds the messages of a queue by sequence number. It is a radix tree of blocks with 64 slots each: the slots of a leaf
+// are messages, and those of an inner block are its children. Each block has a bitmap, for each priority, of the slots that lead to
+// an available message. Finding the next message after any position thus takes one step per level: three for 262,144 messages.
 //
-// Old messages may stay while millions pass by them: a block without messages goes, and a leaf with few of them is
-// packed.
+// Old messages may stay while millions of newer ones pass through, so empty blocks are freed and sparse leaves are compacted.
 type index struct {
-	root   *block
-	recent *block // the leaf of the last insertion, where the next one usually goes; may be nil
-	leaves int
-	hand   Seq // where pack goes on
-	spare  *spare
+	root        *block
+	recent      *block // the leaf of the last insertion, which usually takes the next one too; may be nil
+	leaves      int
+	compactFrom Seq // where compactNextLeaf continues
+	pool        *blockPool
 }
 
-// entry is what the index keeps of a message: 24 octets, no pointer.
+// An entry is the metadata of one message. It takes 24 bytes and has no pointers.
 type entry struct {
-	expires     int64
-	size        uint32
-	failed      uint32 // the delivery-count
-	arrivedLow  uint32
-	arrivedHigh uint16
-	priority    uint8
-	state       state
+	expires       int64
+	size          uint32
+	deliveryCount uint32 // the delivery-count
+	arrivedLow    uint32
+	arrivedHigh   uint16
+	priority      uint8
+	state         entryState
 }
 
-// state is why a message does not wait for a consumer; it waits in state 0.
-type state uint8
+// entryState is a set of flags. A message is available unless enqueuing, acquired or dequeuing is set.
+type entryState uint8
 
 const (
-	coming   state = 1 << iota // its Enqueue was proposed and not applied yet
-	acquired                   // a consumer has it
-	leaving                    // its Dequeue was proposed and not applied yet
-	durable                    // no reason, but a property of the message
-	returned                   // another: a consumer had it and gave it back
-	offering                   // another: its Offer was proposed
-	offered                    // and applied
-	noExpiry                   // another: see Message.NoExpiry
+	enqueuing entryState = 1 << iota // its Enqueue is proposed and not applied yet
+	acquired                         // a consumer has it
+	dequeuing                        // its Dequeue is proposed and not applied yet
+	durable                          // see Message.Durable
+	returned                         // see Message.Returned
+	offering                         // its Offer is proposed or applied
+	offered                          // its Offer is applied
+	noExpiry                         // see Message.NoExpiry
 )
 
-func (e *entry) waits() bool { return e.state&(coming|acquired|leaving) == 0 }
+func (e *entry) available() bool { return e.state&(enqueuing|acquired|dequeuing) == 0 }
 
 func (e *entry) arrived() int64 { return int64(e.arrivedHigh)<<32 | int64(e.arrivedLow) }
 
@@ -53,34 +51,34 @@ const (
 	slots      = 64
 	slotBits   = 6
 	priorities = 10
-	all        = priorities // the set of the messages in any state
+	anyState   = priorities // index in block.has of the set of messages in any state
 	never      = math.MaxInt64
 )
 
 type block struct {
 	parent  *block
-	first   Seq                    // of those it can have
+	first   Seq                    // the lowest sequence number that the block covers
 	shift   uint8                  // a slot spans 1<<shift sequence numbers; 0 is a leaf
-	has     [priorities + 1]uint64 // the slots with messages that wait, by priority, and with any
-	soonest int64                  // none that waits expires before
+	has     [priorities + 1]uint64 // bitmaps of the slots with available messages, by priority, and with any message
+	soonest int64                  // no available message in the block expires earlier
 
-	blocks []*block // by slot
+	children []*block // of an inner block, by slot
 
-	// Of a leaf, without gaps: those of the slots in placed.
-	placed   uint64
-	entries  []entry
-	payloads [][]byte // nil when none is in memory
-	loaded   int      // payloads that are not nil
+	// Only in a leaf. entries and payloads have one element for each bit that is set in allocated.
+	allocated uint64
+	entries   []entry
+	payloads  [][]byte // nil if no payload is in memory
+	loaded    int      // number of payloads that are not nil
 }
 
 func (b *block) slot(s Seq) int { return int(s>>b.shift) & (slots - 1) }
 
 func (b *block) covers(s Seq) bool { return s>>b.shift>>slotBits == b.first>>b.shift>>slotBits }
 
-// place is where a slot of a leaf is in entries.
-func (b *block) place(slot int) int { return bits.OnesCount64(b.placed & (1<<slot - 1)) }
+// entryIndex returns the index in entries of a leaf's slot.
+func (b *block) entryIndex(slot int) int { return bits.OnesCount64(b.allocated & (1<<slot - 1)) }
 
-// add notes that message s is in one of the sets, from its leaf up.
+// add adds message s to one of the sets in has, from its leaf up to the root.
 func (b *block) add(set int, s Seq) {
 	for ; b != nil; b = b.parent {
 		was := b.has[set]
@@ -100,14 +98,14 @@ func (b *block) remove(set int, s Seq) {
 	}
 }
 
-// expires notes when a message that waits does.
-func (b *block) expires(at int64) {
+// noteExpiry lowers soonest, from b up to the root, for an available message that expires at the given time.
+func (b *block) noteExpiry(at int64) {
 	for ; b != nil && at < b.soonest; b = b.parent {
 		b.soonest = at
 	}
 }
 
-// next is the first message of a set at from or behind it.
+// next returns the first message of a set whose sequence number is at least from.
 func (b *block) next(set int, from Seq) (Seq, bool) {
 	there := b.has[set]
 	if from > b.first {
@@ -121,28 +119,28 @@ func (b *block) next(set int, from Seq) (Seq, bool) {
 		if b.shift == 0 {
 			return b.first + Seq(slot), true
 		}
-		if s, ok := b.blocks[slot].next(set, from); ok {
+		if s, ok := b.children[slot].next(set, from); ok {
 			return s, true
 		}
 	}
 	return 0, false
 }
 
-// expired is the first message found that waits and should not any more. Where there is none, soonest becomes exact:
-// messages that left did not change it.
-func (b *block) expired(now int64) (Seq, bool) {
+// findExpired returns an available message that has expired. If there is none, it makes soonest exact again, since removing a
+// message does not update it.
+func (b *block) findExpired(now int64) (Seq, bool) {
 	if b.soonest > now {
 		return 0, false
 	}
 	soonest := int64(never)
-	for there := b.has[all]; there != 0; there &= there - 1 {
+	for there := b.has[anyState]; there != 0; there &= there - 1 {
 		slot := bits.TrailingZeros64(there)
 		if b.shift > 0 {
-			if s, ok := b.blocks[slot].expired(now); ok {
+			if s, ok := b.children[slot].findExpired(now); ok {
 				return s, true
 			}
-			soonest = min(soonest, b.blocks[slot].soonest)
-		} else if e := &b.entries[b.place(slot)]; e.waits() && e.expires != 0 {
+			soonest = min(soonest, b.children[slot].soonest)
+		} else if e := &b.entries[b.entryIndex(slot)]; e.available() && e.expires != 0 {
 			if e.expires <= now {
 				return b.first + Seq(slot), true
 			}
@@ -160,8 +158,8 @@ func (x *index) next(set int, from Seq) (Seq, bool) {
 	return x.root.next(set, from)
 }
 
-// waiting is the first message of any priority that waits, at from or behind it.
-func (x *index) waiting(from Seq) (first Seq, ok bool) {
+// nextAvailable returns the first available message of any priority whose sequence number is at least from.
+func (x *index) nextAvailable(from Seq) (first Seq, ok bool) {
 	for p := range priorities {
 		if x.root == nil || x.root.has[p] == 0 {
 			continue
@@ -173,52 +171,52 @@ func (x *index) waiting(from Seq) (first Seq, ok bool) {
 	return first, ok
 }
 
-// start returns the block from which to search for a message.
-func (x *index) start(s Seq) *block {
+// searchRoot returns the block from which to search for a message.
+func (x *index) searchRoot(s Seq) *block {
 	if x.recent != nil && x.recent.first == s&^(slots-1) {
 		return x.recent
 	}
 	return x.root
 }
 
-// find is the leaf of a message and its place there; the leaf is nil when there is no such message.
+// find returns the leaf of a message and its index in the leaf's entries. The leaf is nil if there is no such message.
 func (x *index) find(s Seq) (b *block, place int) {
-	b = x.start(s)
+	b = x.searchRoot(s)
 	if b == nil || !b.covers(s) {
 		return nil, 0
 	}
 	for b.shift > 0 {
-		if b = b.blocks[b.slot(s)]; b == nil {
+		if b = b.children[b.slot(s)]; b == nil {
 			return nil, 0
 		}
 	}
 	slot := b.slot(s)
-	if b.has[all]&(1<<slot) == 0 {
+	if b.has[anyState]&(1<<slot) == 0 {
 		return nil, 0
 	}
-	return b, b.place(slot)
+	return b, b.entryIndex(slot)
 }
 
-// insert puts a message in, which is not there yet. Most come behind all others.
+// insert adds a message that is not in the index yet. The common case is the highest sequence number so far.
 func (x *index) insert(s Seq, e entry) (*block, int) {
-	b := x.start(s)
+	b := x.searchRoot(s)
 	if b == nil || b != x.recent || !b.covers(s) {
-		b = x.leaf(s)
+		b = x.leafFor(s)
 		x.recent = b
 	}
 	slot := b.slot(s)
-	i := b.place(slot)
-	if b.placed&(1<<slot) == 0 {
-		x.widen(b, i)
-		b.placed |= 1 << slot
+	i := b.entryIndex(slot)
+	if b.allocated&(1<<slot) == 0 {
+		x.insertGap(b, i)
+		b.allocated |= 1 << slot
 	}
 	b.entries[i] = e
-	b.add(all, s)
+	b.add(anyState, s)
 	return b, i
 }
 
-// widen makes a place in a leaf.
-func (x *index) widen(b *block, i int) {
+// insertGap makes space at index i of a leaf's entries and payloads.
+func (x *index) insertGap(b *block, i int) {
 	n := len(b.entries)
 	if n == cap(b.entries) {
 		c := min(max(4, 4*n), slots)
@@ -238,21 +236,22 @@ func (x *index) widen(b *block, i int) {
 	}
 }
 
-// load puts a payload into memory, or with nil gives it up.
-func (x *index) load(b *block, i int, payload []byte) {
+// setPayload puts a payload in memory, or with nil drops it.
+func (x *index) setPayload(b *block, i int, payload []byte) {
 	if payload == nil {
 		if b.payloads == nil || b.payloads[i] == nil {
 			return
 		}
 		b.payloads[i] = nil
-		if b.loaded--; b.loaded == 0 && cap(b.payloads) == slots {
-			x.spare.putPayloads(b.payloads)
+		b.loaded--
+		if b.loaded == 0 && cap(b.payloads) == slots {
+			x.pool.putPayloads(b.payloads)
 			b.payloads = nil
 		}
 		return
 	}
 	if b.payloads == nil {
-		b.payloads = x.spare.takePayloads(len(b.entries), cap(b.entries))
+		b.payloads = x.pool.takePayloads(len(b.entries), cap(b.entries))
 	}
 	if b.payloads[i] == nil {
 		b.loaded++
@@ -267,57 +266,57 @@ func (b *block) payload(i int) []byte {
 	return b.payloads[i]
 }
 
-// delete takes a message out, which neither waits nor has a payload any more, with the blocks that it leaves empty.
+// delete removes a message, and the blocks that become empty. The message must be unavailable and have no payload.
 func (x *index) delete(b *block, s Seq) {
-	b.remove(all, s)
-	if b.has[all] != 0 {
+	b.remove(anyState, s)
+	if b.has[anyState] != 0 {
 		return
 	}
 	x.leaves--
 	if x.recent == b {
 		x.recent = nil
 	}
-	for b != nil && b.has[all] == 0 {
+	for b != nil && b.has[anyState] == 0 {
 		parent := b.parent
 		if parent != nil {
-			parent.blocks[parent.slot(b.first)] = nil
+			parent.children[parent.slot(b.first)] = nil
 		} else {
 			x.root = nil
 		}
-		x.spare.put(b)
+		x.pool.put(b)
 		b = parent
 	}
-	for r := x.root; r != nil && r.shift > 0 && r.has[all]&(r.has[all]-1) == 0; r = x.root {
-		x.root = r.blocks[bits.TrailingZeros64(r.has[all])]
+	for r := x.root; r != nil && r.shift > 0 && r.has[anyState]&(r.has[anyState]-1) == 0; r = x.root {
+		x.root = r.children[bits.TrailingZeros64(r.has[anyState])]
 		x.root.parent = nil
-		r.blocks[r.slot(x.root.first)] = nil
+		r.children[r.slot(x.root.first)] = nil
 		clear(r.has[:])
-		x.spare.put(r)
+		x.pool.put(r)
 	}
 }
 
-// leaf is the block for a message, made when it is not there.
-func (x *index) leaf(s Seq) *block {
+// leafFor returns the leaf for a message, and creates it if needed.
+func (x *index) leafFor(s Seq) *block {
 	if x.root == nil {
 		x.leaves++
-		x.root = x.spare.take(s, 0)
+		x.root = x.pool.take(s, 0)
 		return x.root
 	}
 	for !x.root.covers(s) {
 		old := x.root
-		x.root = x.spare.take(old.first, old.shift+slotBits)
-		x.root.adopt(old)
+		x.root = x.pool.take(old.first, old.shift+slotBits)
+		x.root.adoptChild(old)
 	}
 	b := x.root
 	for b.shift > 0 {
-		below := b.blocks[b.slot(s)]
+		below := b.children[b.slot(s)]
 		if below == nil {
-			below = x.spare.take(s, b.shift-slotBits)
+			below = x.pool.take(s, b.shift-slotBits)
 			below.parent = b
-			b.blocks[b.slot(s)] = below
+			b.children[b.slot(s)] = below
 			if below.shift == 0 {
 				x.leaves++
-				x.pack()
+				x.compactNextLeaf()
 			}
 		}
 		b = below
@@ -325,10 +324,10 @@ func (x *index) leaf(s Seq) *block {
 	return b
 }
 
-// adopt puts a block below b, which is empty.
-func (b *block) adopt(below *block) {
+// adoptChild makes below the only child of the empty block b.
+func (b *block) adoptChild(below *block) {
 	slot := b.slot(below.first)
-	b.blocks[slot] = below
+	b.children[slot] = below
 	below.parent = b
 	for set, there := range below.has {
 		if there != 0 {
@@ -338,20 +337,20 @@ func (b *block) adopt(below *block) {
 	b.soonest = below.soonest
 }
 
-// pack looks at one leaf each time a new one is made, in turn, and gives back what it does not need. So the places
-// of messages that are gone never take much more than those of the messages that are there.
-func (x *index) pack() {
+// compactNextLeaf shrinks the next leaf, in rotation, if it is sparse. It runs whenever a leaf is created, so the entries of
+// deleted messages never take much more memory than those of the remaining ones.
+func (x *index) compactNextLeaf() {
 	if x.leaves < 16 {
 		return
 	}
-	s, ok := x.next(all, x.hand)
+	s, ok := x.next(anyState, x.compactFrom)
 	if !ok {
-		x.hand = 0
+		x.compactFrom = 0
 		return
 	}
 	b, _ := x.find(s)
-	x.hand = b.first + slots
-	n := bits.OnesCount64(b.has[all])
+	x.compactFrom = b.first + slots
+	n := bits.OnesCount64(b.has[anyState])
 	if 4*n > cap(b.entries) {
 		return
 	}
@@ -360,26 +359,25 @@ func (x *index) pack() {
 	if b.payloads != nil {
 		payloads = make([][]byte, 0, n)
 	}
-	for there := b.has[all]; there != 0; there &= there - 1 {
-		i := b.place(bits.TrailingZeros64(there))
+	for there := b.has[anyState]; there != 0; there &= there - 1 {
+		i := b.entryIndex(bits.TrailingZeros64(there))
 		entries = append(entries, b.entries[i])
 		if payloads != nil {
 			payloads = append(payloads, b.payloads[i])
 		}
 	}
-	b.placed, b.entries, b.payloads = b.has[all], entries, payloads
+	b.allocated, b.entries, b.payloads = b.has[anyState], entries, payloads
 }
 
-// spare keeps blocks that queues gave back, for the next to need one: a queue that is always nearly empty, or always
-// as full, allocates nothing.
-type spare struct {
+// A blockPool holds freed blocks for reuse by all queues, so that a queue with a steady depth allocates nothing.
+type blockPool struct {
 	leaves, inner []*block
 	payloads      [][][]byte
 }
 
-const maxSpare = 64
+const maxPooled = 64
 
-func (p *spare) take(s Seq, shift uint8) *block {
+func (p *blockPool) take(s Seq, shift uint8) *block {
 	from := &p.leaves
 	if shift > 0 {
 		from = &p.inner
@@ -391,7 +389,7 @@ func (p *spare) take(s Seq, shift uint8) *block {
 	} else {
 		b = &block{}
 		if shift > 0 {
-			b.blocks = make([]*block, slots)
+			b.children = make([]*block, slots)
 		}
 	}
 	b.shift, b.soonest = shift, never
@@ -399,20 +397,20 @@ func (p *spare) take(s Seq, shift uint8) *block {
 	return b
 }
 
-// put takes a block back, which is empty.
-func (p *spare) put(b *block) {
+// put returns an empty block to the pool.
+func (p *blockPool) put(b *block) {
 	b.parent = nil
 	to := &p.inner
 	if b.shift == 0 {
-		b.placed, b.entries, b.payloads = 0, b.entries[:0], b.payloads[:0]
+		b.allocated, b.entries, b.payloads = 0, b.entries[:0], b.payloads[:0]
 		to = &p.leaves
 	}
-	if len(*to) < maxSpare {
+	if len(*to) < maxPooled {
 		*to = append(*to, b)
 	}
 }
 
-func (p *spare) takePayloads(n, most int) [][]byte {
+func (p *blockPool) takePayloads(n, most int) [][]byte {
 	if k := len(p.payloads); k > 0 && most == slots {
 		b := p.payloads[k-1]
 		p.payloads = p.payloads[:k-1]
@@ -421,9 +419,9 @@ func (p *spare) takePayloads(n, most int) [][]byte {
 	return make([][]byte, n, most)
 }
 
-// putPayloads takes back payloads that are all nil.
-func (p *spare) putPayloads(b [][]byte) {
-	if cap(b) == slots && len(p.payloads) < maxSpare {
+// putPayloads returns a slice to the pool. All its elements must be nil.
+func (p *blockPool) putPayloads(b [][]byte) {
+	if cap(b) == slots && len(p.payloads) < maxPooled {
 		p.payloads = append(p.payloads, b)
 	}
 }

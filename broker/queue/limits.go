@@ -2,17 +2,17 @@ package queue
 
 import "fmt"
 
-// Defaults is what a broker gives to queues that say nothing of their limits.
+// Defaults are the broker's values for the limits that a queue does not set.
 type Defaults struct {
-	QueueLimit int64 // octets: the MaxSize
-	FlowStop   int64 // per cent of each maximum at which senders stop; 0 = they do not
-	FlowResume int64 // and go on
+	QueueLimit int64 // the default MaxSize, in bytes
+	FlowStop   int64 // percentage of each maximum above which senders are stopped; 0 = never
+	FlowResume int64 // percentage of each maximum below which senders resume
 }
 
-// StandardDefaults are those of a broker that was told no others.
+// StandardDefaults apply to a broker that configures no defaults.
 var StandardDefaults = Defaults{QueueLimit: 104857600, FlowStop: 80, FlowResume: 70}
 
-// Check refuses defaults that make no sense, with the name of the attribute.
+// Check validates the defaults. The error names the attribute.
 func (d Defaults) Check() error {
 	switch {
 	case d.QueueLimit < 0:
@@ -25,25 +25,24 @@ func (d Defaults) Check() error {
 	return nil
 }
 
-// Limits is what somebody wants the limits of a queue to be. nil is not given, which is not the same as 0: that turns
-// a limit off.
+// Limits are the limits of a queue as configured. nil means not set, whereas 0 turns a limit off.
 type Limits struct {
 	MaxCount, FlowStopCount, FlowResumeCount *int64 // messages
-	MaxSize, FlowStopSize, FlowResumeSize    *int64 // octets
+	MaxSize, FlowStopSize, FlowResumeSize    *int64 // bytes
 }
 
-// Resolve writes the limits into d, whose Ring is set already. What is not given comes from the defaults; a ring, which
-// never fills up, has flow thresholds only if they are given. It refuses what contradicts itself, with the name of the
-// attribute, and returns the names of those that mean nothing because there is no value at which senders stop.
+// Resolve writes the limits into d, whose Ring must already be set. Limits that are not set come from the defaults. A ring queue
+// never fills up, so it has flow thresholds only if they are set explicitly. Contradictory limits are an error that names the
+// attribute. ignored lists the resume thresholds that have no effect because there is no stop threshold.
 func (l Limits) Resolve(d *Definition, def Defaults) (ignored []string, err error) {
 	if d.Ring {
 		def.FlowStop = 0
 	}
 	for _, k := range []struct {
 		unit              string
-		most, stop, below *int64 // as given
+		most, stop, below *int64 // as configured
 		unlimited         int64
-		max, at, resume   *int64 // as they become
+		max, at, resume   *int64 // as resolved
 	}{
 		{"Count", l.MaxCount, l.FlowStopCount, l.FlowResumeCount, 0, &d.MaxCount, &d.FlowStopCount, &d.FlowResumeCount},
 		{"Size", l.MaxSize, l.FlowStopSize, l.FlowResumeSize, def.QueueLimit, &d.MaxSize, &d.FlowStopSize, &d.FlowResumeSize},
@@ -53,8 +52,8 @@ func (l Limits) Resolve(d *Definition, def Defaults) (ignored []string, err erro
 				return nil, fmt.Errorf("%s%s: %d is below 0", [...]string{"max", "flowStop", "flowResume"}[i], k.unit, *v)
 			}
 		}
-		*k.max = or(k.most, k.unlimited)
-		*k.at = or(k.stop, percent(*k.max, def.FlowStop, 50))
+		*k.max = valueOr(k.most, k.unlimited)
+		*k.at = valueOr(k.stop, percent(*k.max, def.FlowStop, 50))
 		switch {
 		case *k.max > 0 && *k.at > *k.max:
 			return nil, fmt.Errorf("flowStop%s: %d is more than max%s, which is %d", k.unit, *k.at, k.unit, *k.max)
@@ -67,23 +66,23 @@ func (l Limits) Resolve(d *Definition, def Defaults) (ignored []string, err erro
 		case k.below != nil && *k.below > *k.at:
 			return nil, fmt.Errorf("flowResume%s: %d is more than flowStop%s, which is %d", k.unit, *k.below, k.unit, *k.at)
 		}
-		*k.resume = min(or(k.below, percent(*k.max, def.FlowResume, 0)), *k.at)
+		*k.resume = min(valueOr(k.below, percent(*k.max, def.FlowResume, 0)), *k.at)
 		if *k.resume == 0 {
 			*k.resume = *k.at
 		}
 	}
 	if d.Ring && d.MaxCount == 0 && d.MaxSize == 0 {
-		return nil, fmt.Errorf("maxCount: a ring queue needs a maximum, this or maxSize")
+		return nil, fmt.Errorf("maxCount: a ring queue needs maxCount or maxSize")
 	}
 	return ignored, nil
 }
 
-func or(v *int64, otherwise int64) int64 {
+func valueOr(v *int64, otherwise int64) int64 {
 	if v == nil {
 		return otherwise
 	}
 	return *v
 }
 
-// percent is p per cent of n; with 50 more hundredths it is rounded half up, with none it is cut off. Any n will do.
+// percent returns p percent of n without overflow. With more = 50 it rounds half up, and with 0 it rounds down.
 func percent(n, p, more int64) int64 { return n/100*p + (n%100*p+more)/100 }

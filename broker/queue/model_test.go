@@ -362,7 +362,7 @@ func (t *trial) restart() {
 // stored is the state as a store tells it.
 func (t *trial) stored() []Op {
 	p := &t.plain
-	log := []Op{{Kind: Declare, Queue: t.q.ID, Seq: t.q.following, Definition: t.q.Definition}}
+	log := []Op{{Kind: Declare, Queue: t.q.ID, Seq: t.q.nextSeq, Definition: t.q.Definition}}
 	for _, m := range p.messages {
 		copied := m.m
 		copied.Duplicate = 0
@@ -378,13 +378,13 @@ func (t *trial) stored() []Op {
 func digest(s *State) string {
 	var b strings.Builder
 	for _, q := range s.All() {
-		fmt.Fprintf(&b, "%d %+v next %d, %d messages, %d octets, flow %+v\n", q.ID, *q.Definition, q.following, q.count, q.size, q.flow)
-		for seq, ok := q.index.next(all, 0); ok; seq, ok = q.index.next(all, seq+1) {
+		fmt.Fprintf(&b, "%d %+v next %d, %d messages, %d octets, flow %+v\n", q.ID, *q.Definition, q.nextSeq, q.count, q.size, q.flow)
+		for seq, ok := q.index.next(anyState, 0); ok; seq, ok = q.index.next(anyState, seq+1) {
 			m, _ := q.Get(seq)
 			m.Payload, m.Returned = nil, false // neither is known after a restart
 			fmt.Fprintf(&b, "  %d %+v\n", seq, m)
 		}
-		ids := slices.SortedFunc(slices.Values(q.recent.ids), cmp.Compare[uint64])
+		ids := slices.SortedFunc(slices.Values(q.duplicates.ids), cmp.Compare[uint64])
 		fmt.Fprintf(&b, "  ids %v\n", slices.Compact(ids))
 	}
 	return b.String()
@@ -454,7 +454,7 @@ func TestQueueIsLikeAPlainOne(t *testing.T) {
 			x.apply()
 		}
 	}
-	if i := x.q.index; x.s.kept != 0 || x.q.kept != 0 || i.root != nil || i.leaves != 0 || len(x.q.annotations) > 0 {
-		t.Errorf("an empty queue keeps %d octets, %+v, %v", x.s.kept, i, x.q.annotations)
+	if i := x.q.index; x.s.cached != 0 || x.q.cached != 0 || i.root != nil || i.leaves != 0 || len(x.q.annotations) > 0 {
+		t.Errorf("an empty queue keeps %d octets, %+v, %v", x.s.cached, i, x.q.annotations)
 	}
 }

@@ -1,43 +1,43 @@
 package queue
 
-// ID is the number of a queue in its broker. It is never used again.
+// ID identifies a queue within its broker. It is never reused.
 type ID uint32
 
-// Seq is the place of a message in its queue, from 1. It is never used again, so a message that is given back
-// returns to its place.
+// Seq is the sequence number of a message in its queue, starting at 1. It is never reused, so a released message returns to its
+// original position.
 type Seq uint64
 
 // Kind says what an operation does.
 type Kind uint8
 
-// The kinds of operations, and the fields each uses beyond Queue.
+// The kinds of operations, and the fields that each uses besides Queue.
 const (
-	Declare   Kind = iota + 1 // Definition, Seq: of its next message
-	Delete                    // with all its messages
-	Set                       // Definition, in place of the former one
+	Declare   Kind = iota + 1 // Definition, and Seq of the queue's next message
+	Delete                    // deletes the queue with all its messages
+	Set                       // Definition, which replaces the previous one
 	Enqueue                   // Seq, Message
 	Dequeue                   // Seq, Reason
-	Redeliver                 // Seq, DeliveryCount, Annotations: what they are from now on
-	SetFlow                   // Stopped, StoppedCount: what they are from now on
-	Remember                  // Message.Duplicate, as if a message with it had come and gone
-	Advance                   // Seq: the next message comes behind it
+	Redeliver                 // Seq, and the new DeliveryCount and Annotations
+	SetFlow                   // the new Stopped and StoppedCount
+	Remember                  // adds Message.Duplicate to the duplicate window
+	Advance                   // Seq: the next message gets a higher number
 	Offer                     // Seq, DeliveryCount, Annotations: a Redeliver for stores only; see [Queue.Offers]
 )
 
-// Reason is why a message left its queue.
+// Reason is why a message was dequeued.
 type Reason uint8
 
 // The reasons of a Dequeue.
 const (
 	Taken        Reason = iota // accepted by a consumer
-	Expired                    // its time to live was over
-	Displaced                  // by a newer one, of a ring queue
-	DeadLettered               // rejected, or delivered too often; it went to the dead-letter address if there is one
-	Purged                     // by an operator
-	Moved                      // by an operator, to another queue
+	Expired                    // its TTL has passed
+	Displaced                  // dropped by a ring queue to make space for a newer message
+	DeadLettered               // rejected, or delivered too often; moved to the dead-letter address if there is one
+	Purged                     // removed by an operator
+	Moved                      // moved to another queue by an operator
 )
 
-// An Op is one change of state. Only the fields that its Kind names mean anything.
+// An Op is one change of state. Only the fields listed for its Kind are meaningful.
 type Op struct {
 	Kind          Kind
 	Reason        Reason
@@ -51,71 +51,71 @@ type Op struct {
 	Definition    *Definition
 }
 
-// A Message is what a queue keeps of one.
+// A Message is a queued message with its metadata.
 type Message struct {
-	// Payload is the message as it came, without its delivery annotations. It is nil in what a store loads when
-	// the store is to be asked for it.
+	// Payload is the encoded message as it arrived, without its delivery annotations. It is nil if it has to be read from the
+	// store.
 	Payload       []byte
-	Size          uint32 // octets of the payload
-	DeliveryCount uint32 // deliveries that failed, those before it came here included
-	Priority      uint8  // 0..9; 4 when the message does not say
+	Size          uint32 // length of the payload in bytes
+	DeliveryCount uint32 // failed deliveries, including those before the message arrived here
+	Priority      uint8  // 0..9; 4 if the message has no priority
 	Durable       bool
-	Returned      bool   // a consumer had it before; not known any more after a restart
+	Returned      bool   // a consumer has acquired it before; not stored
 	NoExpiry      bool   // the payload is known to state no ttl and no absolute-expiry-time; not stored
 	Format        uint32 // message-format of its transfer
-	Expires       int64  // milliseconds since 1970; 0 = never
-	Arrived       int64  // milliseconds since 1970
-	Duplicate     uint64 // hash of the id that tells duplicates; 0 = none
-	Annotations   []byte // encoded map of what outcomes have added to the payload's message annotations, or changed; nil = nothing
+	Expires       int64  // Unix milliseconds; 0 = never
+	Arrived       int64  // Unix milliseconds
+	Duplicate     uint64 // hash of the id for duplicate detection; 0 = none
+	Annotations   []byte // encoded map of the message annotations that outcomes have added or changed; nil = none
 }
 
-// A Definition is what a queue is told to be. Every number is resolved: defaults in per cent are worked out
-// before.
+// A Definition is the configuration of a queue. All its numbers are absolute: percentage defaults are already resolved.
 type Definition struct {
 	Name                string
-	Durable             bool  // its durable messages outlive the broker's process
-	MaxCount            int64 // messages; 0 = any number
-	MaxSize             int64 // octets; 0 = any number
-	Ring                bool  // at its limit the oldest message goes, not the newest
+	Durable             bool  // its durable messages survive a restart
+	MaxCount            int64 // messages; 0 = no limit
+	MaxSize             int64 // bytes; 0 = no limit
+	Ring                bool  // at its limit, the queue drops the oldest message instead of refusing the new one
 	Refusal             Refusal
-	ByOutcome           bool  // senders are stopped by outcomes that do not come, not by credit
-	FlowStopCount       int64 // senders stop above it; 0 = off
-	FlowResumeCount     int64 // and go on below it
-	FlowStopSize        int64 // octets; 0 = off
-	FlowResumeSize      int64
-	Priorities          int // levels, 1..10
+	ByOutcome           bool  // flow control stops senders by delaying outcomes instead of revoking credit
+	FlowStopCount       int64 // senders are stopped above this many messages; 0 = off
+	FlowResumeCount     int64 // senders resume below this many messages
+	FlowStopSize        int64 // senders are stopped above this many bytes; 0 = off
+	FlowResumeSize      int64 // senders resume below this many bytes
+	Priorities          int   // number of priority levels, 1..10
 	DeadLetterAddress   string
 	ExpiryAddress       string
-	MaxDeliveryAttempts uint32 // 0 = any number
-	DuplicateWindow     int    // ids remembered; 0 = none
+	MaxDeliveryAttempts uint32 // 0 = no limit
+	DuplicateWindow     int    // how many message ids are remembered; 0 = none
 	Lifetime            Lifetime
-	Waypoint            bool // the router it belongs to stores what is sent to the address of its name here
+	Waypoint            bool // the hosting router sends messages for the address of the queue's name to the queue
 
-	// What it is to other sites.
+	// Replication between sites.
 	Role   Role   `json:",omitempty"`
-	Events Events `json:",omitempty"` // what its copies are told
+	Events Events `json:",omitempty"` // the changes that are replicated
 	Feed   Feed   `json:",omitzero"`
-	Bridge Bridge `json:",omitzero"`           // of a Bridging one
-	Access Access `json:",omitzero" since:"2"` // of a Log
+	Bridge Bridge `json:",omitzero"`           // only for the role Bridging
+	Access Access `json:",omitzero" since:"2"` // only for the role Log
 
-	// Claims says of a Copy that it has asked for the place of its queue, and of a Live one that it has got it so, with all that was there.
+	// Claims, in a Copy, means that the replica has requested the handover of its queue. In a Live queue, it means that the queue
+	// became live through such a handover, and so has all the source's messages.
 	Claims bool `json:",omitempty"`
 
-	// What the source had between these places when it began to tell is still to come; both 0 = nothing.
+	// Missing and Until bound the sequence numbers [Missing, Until) that a sync has yet to bring from the source; both 0 = none.
 	Missing, Until Seq `json:",omitempty"`
-	// Came is, of a Counting one, from where up to where messages between those places have come all the same: between two gaps.
-	// It is a pointer so that definitions can be compared.
+	// Came lists, for a Counting queue, the ranges within [Missing, Until) whose messages have already arrived, between two gaps.
+	// It is a pointer so that definitions can be compared with ==.
 	Came *[][2]Seq `json:",omitempty"`
 }
 
-// Refusal is what the sender of a message is told for which there is no room.
+// Refusal is the outcome for a message that exceeds a queue's limit.
 type Refusal uint8
 
 // The refusals (AMQP 1.0 part 3 §3.4).
 const (
-	Reject  Refusal = iota // with the reason
-	Release                // it may be sent again, here or elsewhere
-	Modify                 // likewise, and it counts as a delivery that failed
+	Reject  Refusal = iota // rejected, with an error
+	Release                // released: the sender may retry, here or elsewhere
+	Modify                 // modified: the sender may retry, and counts a failed delivery
 )
 
 // Lifetime says when a queue deletes itself (AMQP 1.0 part 3 §3.5.10 to §3.5.13).
@@ -123,7 +123,7 @@ type Lifetime uint8
 
 // The lifetimes.
 const (
-	Manual Lifetime = iota // it is deleted by request only
+	Manual Lifetime = iota // deleted only on request
 	WithLink
 	WithoutLinks
 	WithoutMessages

@@ -4,16 +4,16 @@ package queue
 // not know about yet.
 func (s *Sender) InCredit() bool { return s.reserved > 0 }
 
-// issued is the credit that all senders hold.
-func (g *Budget) issued() int64 { return g.reserved - g.taken }
+// issued returns the credit that all senders currently hold.
+func (g *Budget) issued() int64 { return g.reserved - g.revoked }
 
-// overcommit is Balance for a budget with Overcommit whose queue is not stopped. Active senders share the free space
-// equally, whatever the others hold. Any other sender gets a share of the space that is not promised yet. Each gets at
-// least one credit while the queue has space.
-func (g *Budget) overcommit(b []*Sender, room, now int64) []*Sender {
+// balanceOvercommitted is Balance for a budget with Overcommit whose queue is not stopped. Active senders share the free space
+// equally, regardless of the credit that other senders hold. Any other sender gets a share of the space that no credit covers yet.
+// Each gets at least one credit while the queue has space.
+func (g *Budget) balanceOvercommitted(b []*Sender, room, now int64) []*Sender {
 	g.full = room <= 0
-	if now-g.looked >= idleCredit {
-		g.looked = now
+	if now-g.lastIdleCheck >= idleCreditTimeout {
+		g.lastIdleCheck = now
 		b = g.trimIdle(b, room, now)
 	}
 	for n := g.waiting.len(); n > 0 && !g.full; n-- {
@@ -23,7 +23,7 @@ func (g *Budget) overcommit(b []*Sender, room, now int64) []*Sender {
 			share = room / g.active
 		}
 		s.window = min(max(1, share), s.Capacity)
-		b = g.give(b, s, s.wants(), now)
+		b = g.addCredit(b, s, s.creditWanted(), now)
 	}
 	return b
 }
@@ -32,20 +32,20 @@ func (g *Budget) overcommit(b []*Sender, room, now int64) []*Sender {
 func (g *Budget) trimIdle(b []*Sender, room, now int64) []*Sender {
 	excess := g.issued()-int64(len(g.senders)) > room
 	for _, s := range g.senders {
-		if now-s.since < idleCredit {
+		if now-s.lastChange < idleCreditTimeout {
 			continue
 		}
 		g.setActive(s, false)
-		if now-s.since >= noAnswer {
-			s.asked = 0
-			g.tell(s, s.limit, s.credit())
+		if now-s.lastChange >= revokeTimeout {
+			s.unconfirmed = 0
+			g.setLimit(s, s.limit, s.credit())
 		}
 		switch {
 		case g.full:
 			b = g.revoke(b, s, now)
 		case excess && s.credit() > 1:
-			s.window, s.since = 1, now
-			g.tell(s, s.deliveryCount+1, s.reserved)
+			s.window, s.lastChange = 1, now
+			g.setLimit(s, s.deliveryCount+1, s.reserved)
 			b = append(b, s)
 		}
 	}

@@ -18,14 +18,14 @@ func TestOvercommitTrimsIdleSenders(t *testing.T) {
 		if s.Credit() < room/2 {
 			t.Fatalf("sender %d has %d credits", i, s.Credit())
 		}
-		now += 2 * idleCredit
+		now += 2 * idleCreditTimeout
 		g.Balance(nil, room, false, now)
 		if most := int64(room + i + 1); g.issued() > most {
 			t.Fatalf("%d credits are issued, want at most %d", g.issued(), most)
 		}
 	}
 	for _, space := range []int64{0, 1} {
-		now += 2 * idleCredit
+		now += 2 * idleCreditTimeout
 		g.Balance(nil, space, false, now)
 		for i := range senders {
 			if got := int64(senders[i].Credit()); got != space {

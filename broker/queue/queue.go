@@ -6,71 +6,73 @@ import (
 	"math"
 )
 
-// A Queue is messages in the order in which they came, and who may have them. Its depth and flow state are those
-// that hold once everything proposed is applied.
+// A Queue holds messages in arrival order, and the consumers that take them. Its depth and flow state already include the effect of
+// proposed operations that are not applied yet.
 type Queue struct {
 	ID         ID
-	Definition *Definition // not changed in place; [Queue.Set] gives it another
+	Definition *Definition // never modified in place; [Queue.Set] replaces it
 
-	state     *State
-	gone      bool
-	index     index
-	following Seq // of the next message
-	newest    Seq // that ever waited
-	count     int64
-	size      int64
-	kept      int64 // octets of payloads in memory that a store has
-	resident  int64 // see Resident
-	settling  int64 // messages that are both acquired and leaving
-	stats     Stats
+	state       *State
+	gone        bool
+	index       index
+	nextSeq     Seq
+	lastApplied Seq // the highest sequence number whose Enqueue was applied
+	count       int64
+	size        int64
+	cached      int64 // bytes of stored payloads that are cached in memory
+	resident    int64 // see Resident
+	settling    int64 // messages that are both acquired and being dequeued
+	stats       Stats
 
-	// Decisions that are under way are in force already; when they are applied they say nothing new.
-	flow     flow
-	deciding int
-	setting  int
+	// Changes to flow and Definition take effect when they are proposed. The counters below are the numbers of proposed SetFlow and
+	// Set operations, so that applying those does not undo a later proposal.
+	flow           flowState
+	pendingFlowOps int
+	pendingSetOps  int
 
-	annotations map[Seq][]byte // of the few messages that have other ones than they came with
-	formats     map[Seq]uint32 // of the few that are not in the standard's format, 0
-	recent      window
-	underWay    map[uint64]struct{} // ids of messages that were proposed; nil without a window
+	annotations map[Seq][]byte // only for the few messages whose annotations an outcome has changed
+	formats     map[Seq]uint32 // only for the few messages whose message-format is not 0
+	duplicates  duplicateWindow
+	proposedIDs map[uint64]struct{} // duplicate ids of proposed messages; nil without a duplicate window
 
 	consumers []*Consumer
-	returned  returns
-	barrier   Seq   // see Hold
-	heldLevel int   // priority level of the message at barrier
-	offers    []Seq // that may be unclaimed
+	returnLog returnLog
+	heldFrom  Seq   // see Hold
+	heldLevel int   // priority level of the message at heldFrom
+	offers    []Seq // offered messages that may not have been acquired; see Unclaimed
 }
 
-// flow is whether senders have to wait, and how often that began.
-type flow struct {
+// flowState says whether senders are stopped, and how many times they have been.
+type flowState struct {
 	stopped bool
 	count   uint64
 }
 
-// Stats is what has happened to a queue since the process started, but for FlowStoppedCount, and what is in it.
+// Stats is the depth of a queue and its counters. The counters start at 0 when the process starts, except FlowStoppedCount, which
+// is stored.
 type Stats struct {
-	Count, Size      int64 // messages, octets
-	Acquired         int64 // of them, by consumers
+	Count, Size      int64 // messages, bytes
+	Acquired         int64 // messages that consumers have acquired
 	Enqueued         uint64
 	EnqueuedSize     uint64
 	Dequeued         [Moved + 1]uint64 // by reason
 	DequeuedSize     uint64
 	Acquires         uint64
 	Releases         uint64
-	Refused          uint64 // there was no room
+	Refused          uint64 // messages refused at a limit
 	Duplicates       uint64
 	Consumers        int
 	FlowStopped      bool
 	FlowStoppedCount uint64
-	Oldest           int64 // when the first message came; 0 without any
+	Oldest           int64 // arrival time of the first message; 0 if the queue is empty
 }
 
-// Stats returns the figures of now.
+// Stats returns the queue's current statistics.
 func (q *Queue) Stats() Stats {
 	s := q.stats
 	s.Count, s.Size, s.Consumers = q.count, q.size, len(q.consumers)
 	s.FlowStopped, s.FlowStoppedCount = q.flow.stopped, q.flow.count
-	if first, ok := q.index.next(all, 0); ok {
+	if first, ok := q.index.next(anyState, 0); ok {
 		b, i := q.index.find(first)
 		s.Oldest = b.entries[i].arrived()
 	}
@@ -80,16 +82,16 @@ func (q *Queue) Stats() Stats {
 // Available returns how many messages no consumer has acquired.
 func (q *Queue) Available() int64 { return q.count - q.stats.Acquired }
 
-// Stopped reports whether senders have to wait.
+// Stopped reports whether flow control has stopped the senders.
 func (q *Queue) Stopped() bool { return q.flow.stopped }
 
-// Gone reports whether the queue is deleted, or about to be.
+// Gone reports whether the queue is deleted, or its deletion is proposed.
 func (q *Queue) Gone() bool { return q.gone }
 
-// Last is the highest place that a message has had.
-func (q *Queue) Last() Seq { return q.following - 1 }
+// Last returns the highest sequence number used so far.
+func (q *Queue) Last() Seq { return q.nextSeq - 1 }
 
-// Room is how many messages fit; those that are under way have their place.
+// Room returns how many more messages MaxCount allows. Proposed messages count as enqueued.
 func (q *Queue) Room() int64 {
 	if q.Definition.MaxCount == 0 || q.Definition.Ring {
 		return math.MaxInt64
@@ -97,20 +99,20 @@ func (q *Queue) Room() int64 {
 	return max(0, q.Definition.MaxCount-q.count)
 }
 
-// Verdict is what a queue says to a new message.
+// Verdict is a queue's response to a new message.
 type Verdict uint8
 
-// The verdicts. Only after OK there are operations to apply.
+// The verdicts. Only OK comes with operations to apply.
 const (
 	OK        Verdict = iota
-	FullCount         // it has as many messages as it may have
-	FullSize          // as many octets, or the message alone is too long
-	Duplicate         // it had the message before: accept it when everything proposed until now is applied
-	Gone              // it was deleted
+	FullCount         // the queue is at MaxCount
+	FullSize          // the message would exceed MaxSize
+	Duplicate         // the id is in the duplicate window: accept the message once all operations proposed so far are applied
+	Gone              // the queue was deleted
 )
 
-// Propose appends the operations that put a message behind all others. The message must not change until they are
-// applied; after that only its Payload and Annotations are still in use.
+// Propose appends the operations that enqueue a message at the end of the queue. The message must not change until they are
+// applied; after that, only its Payload and Annotations are still referenced.
 func (q *Queue) Propose(b []Op, m *Message) ([]Op, Verdict) {
 	d := q.Definition
 	if q.gone {
@@ -122,69 +124,69 @@ func (q *Queue) Propose(b []Op, m *Message) ([]Op, Verdict) {
 			return b, Duplicate
 		}
 	}
-	if full := d.full(q.count, q.size, m.Size); full != OK {
-		if !d.Ring || d.full(0, 0, m.Size) != OK {
+	if full := d.checkLimits(q.count, q.size, m.Size); full != OK {
+		if !d.Ring || d.checkLimits(0, 0, m.Size) != OK {
 			q.stats.Refused++
 			return b, full
 		}
 		b = q.displace(b, m.Size)
 	}
-	s := q.following
-	q.following++
+	s := q.nextSeq
+	q.nextSeq++
 	if d.DuplicateWindow > 0 && m.Duplicate != 0 {
-		if q.underWay == nil {
-			q.underWay = map[uint64]struct{}{}
+		if q.proposedIDs == nil {
+			q.proposedIDs = map[uint64]struct{}{}
 		}
-		q.underWay[m.Duplicate] = struct{}{}
+		q.proposedIDs[m.Duplicate] = struct{}{}
 	}
-	q.insert(s, m, coming)
+	q.insert(s, m, enqueuing)
 	return q.Flow(append(b, Op{Kind: Enqueue, Queue: q.ID, Seq: s, Message: m})), OK
 }
 
 // CountRefusal counts a message that was refused for lack of space before it could be proposed.
 func (q *Queue) CountRefusal() { q.stats.Refused++ }
 
-// Remembers reports whether the duplicate window has an id, or a proposed message does.
+// Remembers reports whether an id is in the duplicate window, or belongs to a proposed message.
 func (q *Queue) Remembers(id uint64) bool {
-	_, proposed := q.underWay[id]
-	return proposed || q.recent.has(id)
+	_, proposed := q.proposedIDs[id]
+	return proposed || q.duplicates.has(id)
 }
 
-// Fits says whether there is room for count more messages that have size octets together, and of which none is longer than longest.
+// Fits checks whether the queue has space for count more messages of size bytes in total. longest is the size of the largest.
 func (q *Queue) Fits(count, size int64, longest uint32) Verdict {
 	switch d := q.Definition; {
 	case q.gone:
 		return Gone
 	case d.Ring:
-		return d.full(0, 0, longest)
+		return d.checkLimits(0, 0, longest)
 	default:
-		return d.full(q.count+count-1, q.size+size, 0)
+		return d.checkLimits(q.count+count-1, q.size+size, 0)
 	}
 }
 
-// Reserve counts messages as there that are still to be proposed, so that others do not take their room. Each is taken off
-// again, by negative numbers, before it is proposed.
+// Reserve sets space aside for messages that will be proposed later, so that other messages cannot take it. Before proposing each
+// of them, the caller returns its space by passing negative numbers.
 func (q *Queue) Reserve(count, size int64) {
 	q.count += count
 	q.size += size
 }
 
-// displace makes room for size octets in a ring: the oldest messages go, even those that a consumer has, since else
-// one that stands still would keep the newest out.
+// displace makes space for size bytes in a ring queue by dropping the oldest messages. That includes acquired messages, because a
+// stalled consumer would otherwise keep new messages out.
 func (q *Queue) displace(b []Op, size uint32) []Op {
-	for s, ok := q.index.next(all, 0); ok && q.Definition.full(q.count, q.size, size) != OK; s, ok = q.index.next(all, s+1) {
+	for s, ok := q.index.next(anyState, 0); ok && q.Definition.checkLimits(q.count, q.size, size) != OK; s, ok = q.index.next(anyState, s+1) {
 		b = q.Remove(b, s, Displaced)
 	}
 	return b
 }
 
-// Trim appends the operations by which the oldest messages of a ring go that have no place under d, which it is about to get:
-// at most so many. It is done when there are none.
+// Trim appends operations that drop the oldest messages of a ring queue until it fits its new definition d. It drops no more than
+// most messages; done reports that the queue fits.
 func (q *Queue) Trim(b []Op, d *Definition, most int) (_ []Op, done bool) {
 	if !d.Ring || q.gone {
 		return b, true
 	}
-	for s, ok := q.index.next(all, 0); ok && d.full(q.count-1, q.size, 0) != OK; s, ok = q.index.next(all, s+1) {
+	for s, ok := q.index.next(anyState, 0); ok && d.checkLimits(q.count-1, q.size, 0) != OK; s, ok = q.index.next(anyState, s+1) {
 		if most--; most < 0 {
 			return b, false
 		}
@@ -193,10 +195,10 @@ func (q *Queue) Trim(b []Op, d *Definition, most int) (_ []Op, done bool) {
 	return b, true
 }
 
-// Flow appends the operation that stops senders or lets them go on, if the depth of the queue asks for one. The other
-// methods do so themselves; it is to be called when a store has told its state, as there are fewer messages then.
+// Flow appends the operation that stops or resumes the senders, if the queue's depth calls for one. The other methods call it
+// themselves. Call it after recovery from a store, when the transient messages have gone.
 func (q *Queue) Flow(b []Op) []Op {
-	stopped := q.Definition.stops(q.flow.stopped, q.count, q.size)
+	stopped := q.Definition.shouldStop(q.flow.stopped, q.count, q.size)
 	if stopped == q.flow.stopped {
 		return b
 	}
@@ -204,70 +206,70 @@ func (q *Queue) Flow(b []Op) []Op {
 	if stopped {
 		q.flow.count++
 	}
-	q.deciding++
+	q.pendingFlowOps++
 	return append(b, Op{Kind: SetFlow, Queue: q.ID, Stopped: stopped, StoppedCount: q.flow.count})
 }
 
-// Resume appends the operation that lets stopped senders go on before the queue has emptied as far as it should. The next
-// message above a stop value stops them again.
+// Resume appends the operation that resumes stopped senders although the queue is not below its resume thresholds yet. The next
+// message above a stop threshold stops them again.
 func (q *Queue) Resume(b []Op) []Op {
 	if !q.flow.stopped {
 		return b
 	}
 	q.flow.stopped = false
-	q.deciding++
+	q.pendingFlowOps++
 	return append(b, Op{Kind: SetFlow, Queue: q.ID, StoppedCount: q.flow.count})
 }
 
-func (q *Queue) setFlow(stopped bool, count uint64) {
-	if q.deciding > 0 {
-		q.deciding--
+func (q *Queue) applySetFlow(stopped bool, count uint64) {
+	if q.pendingFlowOps > 0 {
+		q.pendingFlowOps--
 		return
 	}
-	q.flow = flow{stopped, count}
+	q.flow = flowState{stopped, count}
 }
 
 func (q *Queue) withdrawFlow(stopped bool) {
-	q.deciding--
+	q.pendingFlowOps--
 	q.flow.stopped = !stopped
 	if stopped {
 		q.flow.count--
 	}
 }
 
-// Set appends the operations that give the queue another definition, which is in force at once.
+// Set appends the operations that replace the queue's definition. The new definition takes effect at once.
 func (q *Queue) Set(b []Op, d *Definition) ([]Op, error) {
 	if q.gone {
 		return b, errors.New("the queue is deleted")
 	}
 	if d.Name != q.Definition.Name {
-		return b, errors.New("name: a queue keeps its name")
+		return b, errors.New("name: a queue cannot be renamed")
 	}
 	if d.Durable != q.Definition.Durable {
-		return b, errors.New("durable: a queue stays durable or not")
+		return b, errors.New("durable: the durability of a queue cannot be changed")
 	}
 	q.Definition = d
-	q.setting++
+	q.pendingSetOps++
 	return q.Flow(append(b, Op{Kind: Set, Queue: q.ID, Definition: d})), nil
 }
 
-func (q *Queue) set(d *Definition) {
-	q.recent.resize(d.DuplicateWindow)
-	if q.setting > 0 {
-		q.setting--
+func (q *Queue) applySet(d *Definition) {
+	q.duplicates.resize(d.DuplicateWindow)
+	if q.pendingSetOps > 0 {
+		q.pendingSetOps--
 		return
 	}
 	q.Definition = d
 }
 
-// Remove appends the operations that take a message away for good. There are none when it is gone already, as when
-// a ring queue displaced what a consumer had.
+// Remove appends the operations that dequeue a message permanently. It appends nothing if the message is already gone, as when a
+// ring queue has dropped a message that a consumer had acquired.
 func (q *Queue) Remove(b []Op, s Seq, r Reason) []Op {
 	blk, i := q.index.find(s)
-	if blk == nil || q.gone || blk.entries[i].state&leaving != 0 {
+	if blk == nil || q.gone || blk.entries[i].state&dequeuing != 0 {
 		return b
 	}
-	q.hide(blk, i, s, leaving)
+	q.makeUnavailable(blk, i, s, dequeuing)
 	if blk.entries[i].state&acquired != 0 {
 		q.settling++
 	}
@@ -276,16 +278,15 @@ func (q *Queue) Remove(b []Op, s Seq, r Reason) []Op {
 	return q.Flow(append(b, Op{Kind: Dequeue, Queue: q.ID, Seq: s, Reason: r}))
 }
 
-// Modify appends the operation that changes what a message says of its deliveries: failed counts one more, and
-// annotations, unless nil, take the place of its Annotations. The consumer has the message until it is
-// released, which is to be when the operation is applied. When it has failed as often as it may, there is no operation:
-// exhausted says that it is to go to the dead-letter address.
+// Modify appends the operation that updates a message after a delivery: failed increments its delivery count, and annotations,
+// unless nil, replace its Annotations. The message stays acquired; the caller releases it when the operation is applied. If the
+// message has reached MaxDeliveryAttempts, Modify appends nothing and reports exhausted: the caller must dead-letter it.
 func (q *Queue) Modify(b []Op, s Seq, failed bool, annotations []byte) (_ []Op, exhausted bool) {
 	blk, i := q.index.find(s)
-	if blk == nil || q.gone || blk.entries[i].state&leaving != 0 {
+	if blk == nil || q.gone || blk.entries[i].state&dequeuing != 0 {
 		return b, false
 	}
-	count := blk.entries[i].failed
+	count := blk.entries[i].deliveryCount
 	if failed && count < math.MaxUint32 {
 		count++
 	}
@@ -298,15 +299,15 @@ func (q *Queue) Modify(b []Op, s Seq, failed bool, annotations []byte) (_ []Op, 
 	return append(b, Op{Kind: Redeliver, Queue: q.ID, Seq: s, DeliveryCount: count, Annotations: annotations}), false
 }
 
-func (q *Queue) redeliver(s Seq, count uint32, annotations []byte) {
+func (q *Queue) applyRedeliver(s Seq, count uint32, annotations []byte) {
 	if b, i := q.index.find(s); b != nil {
-		b.entries[i].failed = count
+		b.entries[i].deliveryCount = count
 		b.entries[i].state &^= offering | offered
-		q.annotate(s, annotations)
+		q.setAnnotations(s, annotations)
 	}
 }
 
-func (q *Queue) annotate(s Seq, annotations []byte) {
+func (q *Queue) setAnnotations(s Seq, annotations []byte) {
 	q.resident += int64(len(annotations) - len(q.annotations[s]))
 	if annotations == nil {
 		delete(q.annotations, s)
@@ -318,32 +319,32 @@ func (q *Queue) annotate(s Seq, annotations []byte) {
 	q.annotations[s] = annotations
 }
 
-// Acquire takes one message out of the reach of consumers, for whoever moves it elsewhere. It fails when the message
-// does not wait. As from a consumer, it is removed or released later.
+// Acquire hides a message from consumers, for a caller that moves it elsewhere. It fails if the message is not available. The
+// caller must remove or release the message later, as a consumer does.
 func (q *Queue) Acquire(s Seq) (Message, bool) {
 	b, i := q.index.find(s)
-	if b == nil || q.gone || !b.entries[i].waits() {
+	if b == nil || q.gone || !b.entries[i].available() {
 		return Message{}, false
 	}
 	return q.acquire(b, i, s), true
 }
 
 func (q *Queue) acquire(b *block, i int, s Seq) Message {
-	m := q.message(b, i, s)
-	q.hide(b, i, s, acquired)
+	m := q.messageAt(b, i, s)
+	q.makeUnavailable(b, i, s, acquired)
 	q.stats.Acquired++
 	q.stats.Acquires++
-	q.ease(b, i)
+	q.maybeEvict(b, i)
 	return m
 }
 
-// Release puts a message that was acquired back in its place. With notHere, c does not get it again.
+// Release makes an acquired message available again at its original position. With notHere, c does not get it again.
 func (q *Queue) Release(s Seq, c *Consumer, notHere bool) {
 	b, i := q.index.find(s)
 	if b == nil || b.entries[i].state&acquired == 0 {
-		return // it went meanwhile
+		return // it was dequeued meanwhile
 	}
-	q.unsettle(&b.entries[i])
+	q.uncountSettling(&b.entries[i])
 	b.entries[i].state &^= acquired
 	q.stats.Acquired--
 	q.stats.Releases++
@@ -353,13 +354,14 @@ func (q *Queue) Release(s Seq, c *Consumer, notHere bool) {
 			c.exclude(s)
 		}
 	}
-	q.show(b, i, s)
-	q.returned.add(q, s)
-	q.ease(b, i)
+	q.makeAvailable(b, i, s)
+	q.returnLog.add(q, s)
+	q.maybeEvict(b, i)
 }
 
-// Hold keeps the messages from s on, in the order of delivery, from consumers while s is on its way back; 0 ends that.
-func (q *Queue) Hold(s Seq) { q.barrier, q.heldLevel = s, q.levelOf(s) }
+// Hold withholds message s, and the messages after it in delivery order, from consumers while s is being requeued. Hold(0) lifts
+// the hold.
+func (q *Queue) Hold(s Seq) { q.heldFrom, q.heldLevel = s, q.levelOf(s) }
 
 // Precedes reports whether message a is delivered before message b: by priority level, then by arrival.
 func (q *Queue) Precedes(a, b Seq) bool {
@@ -369,13 +371,13 @@ func (q *Queue) Precedes(a, b Seq) bool {
 	return a < b
 }
 
-// holds reports whether a message is behind the hold.
-func (q *Queue) holds(s Seq, priority int) bool {
-	if q.barrier == 0 {
+// isHeld reports whether the hold covers a message.
+func (q *Queue) isHeld(s Seq, priority int) bool {
+	if q.heldFrom == 0 {
 		return false
 	}
 	level := q.Definition.level(priority)
-	return level < q.heldLevel || level == q.heldLevel && s >= q.barrier
+	return level < q.heldLevel || (level == q.heldLevel && s >= q.heldFrom)
 }
 
 // levelOf returns the priority level of a message. One that is gone has the level of the default priority.
@@ -386,39 +388,38 @@ func (q *Queue) levelOf(s Seq) int {
 	return q.Definition.level(4)
 }
 
-// Held reports whether messages are kept from consumers.
-func (q *Queue) Held() bool { return q.barrier > 0 }
+// Held reports whether a hold is in place; see [Queue.Hold].
+func (q *Queue) Held() bool { return q.heldFrom > 0 }
 
-// Get returns a message, in whatever state. Its Payload is nil when only the store has it.
+// Get returns a message in any state. Its Payload is nil if only the store has it.
 func (q *Queue) Get(s Seq) (Message, bool) {
 	b, i := q.index.find(s)
 	if b == nil {
 		return Message{}, false
 	}
-	return q.message(b, i, s), true
+	return q.messageAt(b, i, s), true
 }
 
-// Waiting yields the messages that no consumer has, from a place on, as they came. The caller may change the queue
-// meanwhile.
+// Waiting yields the available messages in arrival order, starting at from. The caller may change the queue during the iteration.
 func (q *Queue) Waiting(from Seq) iter.Seq2[Seq, Message] {
 	return func(yield func(Seq, Message) bool) {
-		for s, ok := q.index.waiting(from); ok; s, ok = q.index.waiting(s + 1) {
-			if b, i := q.index.find(s); !yield(s, q.message(b, i, s)) {
+		for s, ok := q.index.nextAvailable(from); ok; s, ok = q.index.nextAvailable(s + 1) {
+			if b, i := q.index.find(s); !yield(s, q.messageAt(b, i, s)) {
 				return
 			}
 		}
 	}
 }
 
-// Expired returns a message that waits and whose time to live is over: it is to be removed.
+// Expired returns an available message whose TTL has passed, for the caller to remove.
 func (q *Queue) Expired(now int64) (Seq, bool) {
 	if q.index.root == nil || q.gone {
 		return 0, false
 	}
-	return q.index.root.expired(now)
+	return q.index.root.findExpired(now)
 }
 
-// NextExpiry is when to ask for expired messages: none expires before. It is 0 when none that waits ever does.
+// NextExpiry returns when to call Expired next: no available message expires earlier. It returns 0 if none of them expires.
 func (q *Queue) NextExpiry() int64 {
 	if q.index.root == nil || q.index.root.soonest == never {
 		return 0
@@ -429,12 +430,12 @@ func (q *Queue) NextExpiry() int64 {
 // Load gives a message the payload that a store has read.
 func (q *Queue) Load(s Seq, payload []byte) {
 	if b, i := q.index.find(s); b != nil {
-		q.load(b, i, payload)
+		q.setPayload(b, i, payload)
 	}
 }
 
-// insert puts a message in, in that state or, with 0, as it is to wait.
-func (q *Queue) insert(s Seq, m *Message, st state) (*block, int) {
+// insert adds a message to the index in state st, and counts it. It does not make the message available.
+func (q *Queue) insert(s Seq, m *Message, st entryState) (*block, int) {
 	if m.Durable {
 		st |= durable
 	}
@@ -442,15 +443,15 @@ func (q *Queue) insert(s Seq, m *Message, st state) (*block, int) {
 		st |= noExpiry
 	}
 	b, i := q.index.insert(s, entry{
-		expires: m.Expires, size: m.Size, failed: m.DeliveryCount, priority: min(m.Priority, priorities-1), state: st,
+		expires: m.Expires, size: m.Size, deliveryCount: m.DeliveryCount, priority: min(m.Priority, priorities-1), state: st,
 		arrivedLow: uint32(m.Arrived), arrivedHigh: uint16(m.Arrived >> 32),
 	})
 	q.count++
 	q.size += int64(m.Size)
 	q.resident += q.Footprint(m)
-	q.load(b, i, m.Payload)
+	q.setPayload(b, i, m.Payload)
 	if m.Annotations != nil {
-		q.annotate(s, m.Annotations)
+		q.setAnnotations(s, m.Annotations)
 	}
 	if m.Format != 0 {
 		if q.formats == nil {
@@ -461,54 +462,54 @@ func (q *Queue) insert(s Seq, m *Message, st state) (*block, int) {
 	return b, i
 }
 
-// deep is how many messages a queue has from which on new ones wait on the disk only, however short: those take much more memory
-// than they have octets, and are read back many at a time.
-const deep = 1 << 16
+// maxCachedDepth is the queue depth beyond which the payloads of new durable messages are kept only on disk. Short payloads take
+// much more memory than their length, and can be read back many at a time.
+const maxCachedDepth = 1 << 16
 
-// enqueue is an Enqueue that is applied: from now on the message waits.
-func (q *Queue) enqueue(s Seq, m *Message) {
+// applyEnqueue applies an Enqueue, which makes the message available.
+func (q *Queue) applyEnqueue(s Seq, m *Message) {
 	b, i := q.index.find(s)
 	if b == nil {
-		b, i = q.insert(s, m, coming)
-		q.following = max(q.following, s+1)
+		b, i = q.insert(s, m, enqueuing)
+		q.nextSeq = max(q.nextSeq, s+1)
 	}
-	b.entries[i].state &^= coming
+	b.entries[i].state &^= enqueuing
 	if m.Duplicate != 0 {
-		delete(q.underWay, m.Duplicate)
-		q.recent.add(m.Duplicate)
+		delete(q.proposedIDs, m.Duplicate)
+		q.duplicates.add(m.Duplicate)
 	}
 	q.stats.Enqueued++
 	q.stats.EnqueuedSize += uint64(m.Size)
-	q.show(b, i, s)
-	if s < q.newest {
-		q.returned.add(q, s) // consumers may have passed its place
+	q.makeAvailable(b, i, s)
+	if s < q.lastApplied {
+		q.returnLog.add(q, s) // consumers may already have passed its position
 	}
-	q.newest = max(q.newest, s)
-	if q.count > deep && q.state.Memory > 0 && m.Durable && q.Definition.Durable {
-		q.load(b, i, nil)
+	q.lastApplied = max(q.lastApplied, s)
+	if q.count > maxCachedDepth && q.state.Memory > 0 && m.Durable && q.Definition.Durable {
+		q.setPayload(b, i, nil)
 	}
-	q.ease(b, i)
+	q.maybeEvict(b, i)
 }
 
 func (q *Queue) withdrawEnqueue(s Seq, m *Message) {
 	if b, i := q.index.find(s); b != nil {
-		delete(q.underWay, m.Duplicate)
+		delete(q.proposedIDs, m.Duplicate)
 		q.count--
 		q.size -= int64(m.Size)
-		q.drop(b, i, s)
+		q.deleteEntry(b, i, s)
 	}
 }
 
-// dequeue is a Dequeue that is applied: the message is gone.
-func (q *Queue) dequeue(s Seq, r Reason) {
+// applyDequeue applies a Dequeue, which deletes the message.
+func (q *Queue) applyDequeue(s Seq, r Reason) {
 	b, i := q.index.find(s)
 	if b == nil {
 		return
 	}
 	e := &b.entries[i]
-	q.unsettle(e)
-	if e.state&leaving == 0 {
-		q.hide(b, i, s, leaving)
+	q.uncountSettling(e)
+	if e.state&dequeuing == 0 {
+		q.makeUnavailable(b, i, s, dequeuing)
 		q.count--
 		q.size -= int64(e.size)
 	}
@@ -517,32 +518,32 @@ func (q *Queue) dequeue(s Seq, r Reason) {
 	}
 	q.stats.Dequeued[r]++
 	q.stats.DequeuedSize += uint64(e.size)
-	q.drop(b, i, s)
+	q.deleteEntry(b, i, s)
 }
 
 func (q *Queue) withdrawDequeue(s Seq) {
 	if b, i := q.index.find(s); b != nil {
 		e := &b.entries[i]
-		q.unsettle(e)
-		e.state &^= leaving
+		q.uncountSettling(e)
+		e.state &^= dequeuing
 		q.count++
 		q.size += int64(e.size)
-		q.show(b, i, s)
+		q.makeAvailable(b, i, s)
 	}
 }
 
-// unsettle is called before a message ceases to be acquired or leaving.
-func (q *Queue) unsettle(e *entry) {
-	if e.state&(acquired|leaving) == acquired|leaving {
+// uncountSettling must be called before a message's acquired or dequeuing flag is cleared.
+func (q *Queue) uncountSettling(e *entry) {
+	if e.state&(acquired|dequeuing) == acquired|dequeuing {
 		q.settling--
 	}
 }
 
-func (q *Queue) drop(b *block, i int, s Seq) {
-	q.load(b, i, nil)
+func (q *Queue) deleteEntry(b *block, i int, s Seq) {
+	q.setPayload(b, i, nil)
 	q.resident -= q.footprint(b.entries[i].state&durable != 0, b.entries[i].size)
 	if q.annotations != nil {
-		q.annotate(s, nil)
+		q.setAnnotations(s, nil)
 	}
 	if q.formats != nil {
 		delete(q.formats, s)
@@ -550,29 +551,29 @@ func (q *Queue) drop(b *block, i int, s Seq) {
 	q.index.delete(b, s)
 }
 
-// hide gives a message a reason not to wait.
-func (q *Queue) hide(b *block, i int, s Seq, why state) {
+// makeUnavailable sets a state flag that hides the message from consumers.
+func (q *Queue) makeUnavailable(b *block, i int, s Seq, why entryState) {
 	e := &b.entries[i]
-	if e.waits() {
+	if e.available() {
 		b.remove(int(e.priority), s)
 	}
 	e.state |= why
 }
 
-// show lets a message wait if nothing is against it any more.
-func (q *Queue) show(b *block, i int, s Seq) {
-	if e := &b.entries[i]; e.waits() {
+// makeAvailable shows a message to consumers, unless a state flag still hides it.
+func (q *Queue) makeAvailable(b *block, i int, s Seq) {
+	if e := &b.entries[i]; e.available() {
 		b.add(int(e.priority), s)
 		if e.expires != 0 {
-			b.expires(e.expires)
+			b.noteExpiry(e.expires)
 		}
 	}
 }
 
-func (q *Queue) message(b *block, i int, s Seq) Message {
+func (q *Queue) messageAt(b *block, i int, s Seq) Message {
 	e := &b.entries[i]
 	m := Message{
-		Payload: b.payload(i), Size: e.size, DeliveryCount: e.failed, Priority: e.priority, Durable: e.state&durable != 0,
+		Payload: b.payload(i), Size: e.size, DeliveryCount: e.deliveryCount, Priority: e.priority, Durable: e.state&durable != 0,
 		Expires: e.expires, Arrived: e.arrived(), Returned: e.state&returned != 0, Format: q.formats[s],
 		NoExpiry: e.state&noExpiry != 0,
 	}
@@ -582,34 +583,34 @@ func (q *Queue) message(b *block, i int, s Seq) Message {
 	return m
 }
 
-// load puts a payload into memory, or with nil gives it up.
-func (q *Queue) load(b *block, i int, payload []byte) {
+// setPayload puts a payload in memory, or with nil evicts it, and updates the cache accounting.
+func (q *Queue) setPayload(b *block, i int, payload []byte) {
 	if e := &b.entries[i]; e.state&durable != 0 && q.Definition.Durable {
 		n := int64(e.size)
 		if b.payload(i) != nil {
-			q.kept -= n
-			q.state.kept -= n
+			q.cached -= n
+			q.state.cached -= n
 		}
 		if payload != nil {
-			q.kept += n
-			q.state.kept += n
+			q.cached += n
+			q.state.cached += n
 		}
 	}
-	q.index.load(b, i, payload)
+	q.index.setPayload(b, i, payload)
 }
 
-// ease gives up a payload that a store has, when the queue has more of them in memory than all queues leave free.
-// So one alone has half, and there is always room for one more.
-func (q *Queue) ease(b *block, i int) {
+// maybeEvict evicts a stored payload if this queue caches more bytes than all queues together leave free. One queue alone thus gets
+// half of the cache, and there is always space for another queue.
+func (q *Queue) maybeEvict(b *block, i int) {
 	most := q.state.Memory
-	if most > 0 && q.kept > most-q.state.kept && b.entries[i].state&durable != 0 && q.Definition.Durable {
-		q.load(b, i, nil)
+	if most > 0 && q.cached > most-q.state.cached && b.entries[i].state&durable != 0 && q.Definition.Durable {
+		q.setPayload(b, i, nil)
 	}
 }
 
-// clear gives back what a deleted queue has.
+// clear frees the memory of a deleted queue.
 func (q *Queue) clear() {
-	q.state.kept -= q.kept
-	q.index, q.count, q.size, q.kept, q.resident = index{spare: q.index.spare}, 0, 0, 0, 0
-	q.annotations, q.formats, q.recent, q.underWay, q.returned = nil, nil, window{}, nil, returns{}
+	q.state.cached -= q.cached
+	q.index, q.count, q.size, q.cached, q.resident = index{pool: q.index.pool}, 0, 0, 0, 0
+	q.annotations, q.formats, q.duplicates, q.proposedIDs, q.returnLog = nil, nil, duplicateWindow{}, nil, returnLog{}
 }

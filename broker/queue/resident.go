@@ -1,15 +1,15 @@
 package queue
 
-// What a queue takes in memory besides payloads, in bytes.
+// The memory that a queue takes besides payloads, in bytes.
 const (
 	entryOverhead   = 32 // for each message
-	payloadOverhead = 32 // for each payload that no store has
+	payloadOverhead = 32 // for each payload that is not stored
 	idOverhead      = 48 // for each id in the duplicate window
 )
 
-// Resident returns roughly how many bytes of memory the queue's contents take. It leaves out the payloads that a store has,
-// which [State.Memory] bounds.
-func (q *Queue) Resident() int64 { return q.resident + idOverhead*int64(len(q.recent.ids)) }
+// Resident returns roughly how many bytes of memory the queue's contents take. It excludes stored payloads, which [State.Memory]
+// bounds.
+func (q *Queue) Resident() int64 { return q.resident + idOverhead*int64(len(q.duplicates.ids)) }
 
 // Footprint returns how much a message would add to [Queue.Resident].
 func (q *Queue) Footprint(m *Message) int64 { return q.footprint(m.Durable, m.Size) }

@@ -1,108 +1,107 @@
 package queue
 
-// Role says what a queue is to other sites.
+// Role is the part that a queue plays in replication between sites.
 type Role uint8
 
-// The roles. Clients may send to a queue that is Live and receive from it; with any other they may browse at most.
+// The roles. Clients may send to and receive from a Live queue; any other they may at most browse.
 const (
 	Live     Role = iota
-	Copy          // it has what the queue of its name at another site has
-	Former        // it was Live until a copy at another site took its place
-	Log           // it has the events of other queues, for one bridge
-	Bridging      // it has no messages: its sequence is that of the last event that a bridge has brought
-	Counting      // likewise, of the last message that a bridge has brought for one queue
+	Copy          // a replica of the queue with the same name at another site
+	Former        // it was Live until it was handed over to a replica at another site
+	Log           // a replication log: it holds the events of other queues, for one bridge
+	Bridging      // it has no messages; its sequence number is that of the last event that a bridge has applied
+	Counting      // it has no messages; its sequence number is that of the last message that a bridge has brought for one queue
 )
 
 // Elsewhere reports whether the queue is live at another site.
 func (r Role) Elsewhere() bool { return r == Copy || r == Former }
 
-// Events are the changes of a queue that its copies are told.
+// Events selects which changes of a queue are replicated.
 type Events uint8
 
 // The events.
 const (
 	NoEvents  Events = iota
-	Enqueues         // messages that come: the copy keeps them until somebody takes them there
-	AllEvents        // and what becomes of them: the copy is what the queue is
+	Enqueues         // only enqueues: the other site keeps the messages until they are consumed there
+	AllEvents        // all changes: the replica mirrors the queue
 )
 
-// A Feed says which queue of which log the sequence numbers are of that a queue has from elsewhere. A Log has its own
-// Origin, a random id.
+// A Feed identifies the source queue, and its log, whose sequence numbers a replicated queue uses. In a Log, Origin is the log's
+// own random id.
 type Feed struct {
-	Bridge string // name of the queue that is Bridging; it stays when a copy has become Live
+	Bridge string // name of the Bridging queue; it is kept when a replica becomes Live
 	Origin string
 	Queue  ID
 }
 
-// A Bridge is how the events of a log come here.
+// A Bridge is the configuration and position of a bridge, which fetches the events of a log at another site.
 type Bridge struct {
 	Source    string // address of the log
-	Connector string // that the log is behind; "" = the router network has it
-	Ack       int    // events that are settled together
+	Connector string // the connector that leads to the log; "" = the log is in this router network
+	Ack       int    // how many events are settled together
 	OnGap     OnGap
-	Sync      bool   // what a queue has already when the bridge begins comes too
-	Behind    Seq    // the sequence of the log is that much behind this queue's
-	Run       uint32 // that the last event had; 0 = not known
+	Sync      bool   // also copy the messages that the queues already have when the bridge starts
+	Behind    Seq    // this queue's sequence number minus the log's
+	Run       uint32 // the run id of the last applied event; 0 = unknown
 }
 
 // Access names the bridge that may use a Log. With the zero value, any peer may.
 type Access struct {
-	User    string // that the bridge's connector authenticates as
+	User    string // the user that the bridge's connector authenticates as
 	Routers string // ids of the routers whose brokers may host the bridge, separated by commas
 }
 
 // OnGap says what a bridge does when events are missing.
 type OnGap uint8
 
-// What it does.
+// The gap policies.
 const (
-	GapStops    OnGap = iota // until an operator says how to go on
-	GapPassed                // the copies go on without them
-	GapResynced              // the source says again what its queues have
+	GapStops    OnGap = iota // stop until an operator resumes the bridge
+	GapPassed                // continue without the missing events
+	GapResynced              // fetch the contents of the queues again
 )
 
-// promoted is how far the messages of a queue that has become Live are behind those that it had as a copy: what was
-// under way from its source has its place before them.
-const promoted = 1 << 40
+// promotionGap is how far a replica's sequence number jumps when it is promoted. Messages still in flight from its source then sort
+// before the new ones.
+const promotionGap = 1 << 40
 
-// Succeeds reports whether the queue was promoted later than the one at another site whose next message gets that place.
-func (q *Queue) Succeeds(next Seq) bool { return q.following > next+promoted/2 }
+// Succeeds reports whether the queue was promoted later than a queue at another site whose next sequence number is next.
+func (q *Queue) Succeeds(next Seq) bool { return q.nextSeq > next+promotionGap/2 }
 
-// Next is the place that the next message gets.
-func (q *Queue) Next() Seq { return q.following }
+// Next returns the sequence number that the next message gets.
+func (q *Queue) Next() Seq { return q.nextSeq }
 
-// From returns the first message at that place or behind it, in whatever state.
-func (q *Queue) From(s Seq) (Seq, bool) { return q.index.next(all, s) }
+// From returns the first message, in any state, whose sequence number is at least s.
+func (q *Queue) From(s Seq) (Seq, bool) { return q.index.next(anyState, s) }
 
-// Leaving reports whether the message is about to go.
+// Leaving reports whether the message is dequeued, or its Dequeue is proposed.
 func (q *Queue) Leaving(s Seq) bool {
 	b, i := q.index.find(s)
-	return b == nil || b.entries[i].state&leaving != 0
+	return b == nil || b.entries[i].state&dequeuing != 0
 }
 
-// Place appends the operations that put a message where another queue has it, whatever the limits say. There are none when
-// it is there already.
+// Place appends the operations that enqueue a message at sequence number s, ignoring the limits. It appends nothing if s is in use.
 func (q *Queue) Place(b []Op, s Seq, m *Message) []Op {
 	if there, _ := q.index.find(s); there != nil || q.gone {
 		return b
 	}
-	q.following = max(q.following, s+1)
-	q.insert(s, m, coming)
+	q.nextSeq = max(q.nextSeq, s+1)
+	q.insert(s, m, enqueuing)
 	return q.Flow(append(b, Op{Kind: Enqueue, Queue: q.ID, Seq: s, Message: m}))
 }
 
-// Advance appends the operation after which messages come behind s.
+// Advance appends the operation that makes later messages get sequence numbers above s.
 func (q *Queue) Advance(b []Op, s Seq) []Op {
-	q.following = max(q.following, s+1)
+	q.nextSeq = max(q.nextSeq, s+1)
 	return append(b, Op{Kind: Advance, Queue: q.ID, Seq: s})
 }
 
-// SetRole appends the operations that make the queue something else to other sites. What becomes Live has room for what
-// is still under way to the copy that it was.
+// SetRole appends the operations that change the queue's role. A replica that becomes Live skips a range of sequence numbers, to
+// leave space for the messages still in flight from its source.
 func (q *Queue) SetRole(b []Op, r Role) []Op {
 	d := *q.Definition
 	if d.Role == Copy && r == Live {
-		b = q.Advance(b, q.following+promoted)
+		b = q.Advance(b, q.nextSeq+promotionGap)
 	}
 	d.Role = r
 	b, _ = q.Set(b, &d)
@@ -118,14 +117,14 @@ func (q *Queue) Claim(b []Op, claims bool) []Op {
 	return b
 }
 
-// Full reports whether a message of that size does not fit, and none goes for it.
+// Full reports whether a message of that size exceeds a limit. A ring queue is never full.
 func (q *Queue) Full(size uint32) bool {
-	return !q.Definition.Ring && q.Definition.full(q.count, q.size, size) != OK
+	return !q.Definition.Ring && q.Definition.checkLimits(q.count, q.size, size) != OK
 }
 
-// Ease gives up the payload of a message that was read back and is not wanted any more, if there are many in memory.
+// Ease evicts the payload of a message that was read from the store and is no longer needed, if the cache is over its limit.
 func (q *Queue) Ease(s Seq) {
 	if b, i := q.index.find(s); b != nil {
-		q.ease(b, i)
+		q.maybeEvict(b, i)
 	}
 }

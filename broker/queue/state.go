@@ -6,48 +6,48 @@ import (
 	"slices"
 )
 
-// A State is all queues of one broker. It is changed by [State.Apply]; what proposes operations, here and on a
-// [Queue], only notes that they are under way, so that limits hold while earlier ones are being written down.
-// Operations are applied in the order in which they were proposed, each once, or else withdrawn at once.
+// A State holds all queues of one broker. [State.Apply] changes it. The methods that propose operations, here and on a [Queue],
+// only mark them as pending, so that limits are enforced while earlier operations are being stored. Operations must be applied once
+// each, in the order in which they were proposed, or else withdrawn at once.
 //
 // The zero value has no queues.
 type State struct {
-	// Memory is how many octets of payloads may stay in memory of those that a store has, about: of more, only what
-	// consumers are about to have. 0 = all of them. It is set before there are queues.
+	// Memory is roughly how many bytes of stored payloads are cached in memory; 0 = all of them. Beyond that, only payloads that
+	// consumers are about to get are loaded. It must be set before there are queues.
 	Memory int64
 
-	// Patience is how many messages consumers may pass over before they have to be asked again, 0 = any number. See Tired.
+	// Patience is how many messages consumers may skip between two calls of Refresh; 0 = no limit. See Tired.
 	Patience int
 
-	// Offers has durable queues note what consumers get, before they do. See [Queue.Offers].
+	// Offers makes durable queues record each delivery before the consumer gets it. See [Queue.Offers].
 	Offers bool
 
-	passed int // since Refresh
-	queues map[ID]*Queue
-	names  map[string]*Queue
-	last   ID
-	kept   int64 // octets of payloads in memory that a store has
-	spare  spare
-	tested Message  // what a consumer is asked about
-	sorted []*Queue // by name; nil when it has to be made again
+	skipped  int // messages skipped since Refresh
+	queues   map[ID]*Queue
+	names    map[string]*Queue
+	lastID   ID
+	cached   int64 // bytes of stored payloads that are cached in memory
+	pool     blockPool
+	matchArg Message  // the argument of Consumer.Match, reused to avoid an allocation
+	sorted   []*Queue // by name; nil if it has to be rebuilt
 }
 
-// Refresh has consumers begin again to count the messages that they pass over.
-func (s *State) Refresh() { s.passed = 0 }
+// Refresh resets the count of messages that consumers have skipped.
+func (s *State) Refresh() { s.skipped = 0 }
 
-// Spend counts the work of a [Consumer.Match] as if consumers had passed over that many messages.
-func (s *State) Spend(messages int) { s.passed += messages }
+// Spend counts the work of a [Consumer.Match] as if consumers had skipped that many messages.
+func (s *State) Spend(messages int) { s.skipped += messages }
 
-// Tired reports whether they have passed over so many since that [Consumer.Next] finds nothing before the next Refresh.
-func (s *State) Tired() bool { return s.Patience > 0 && s.passed >= s.Patience }
+// Tired reports whether consumers have skipped Patience messages. [Consumer.Next] then finds nothing until the next Refresh.
+func (s *State) Tired() bool { return s.Patience > 0 && s.skipped >= s.Patience }
 
 // Queue returns the queue of that name, or nil.
 func (s *State) Queue(name string) *Queue { return s.names[name] }
 
-// ByID returns the queue with that number, or nil.
+// ByID returns the queue with that id, or nil.
 func (s *State) ByID(id ID) *Queue { return s.queues[id] }
 
-// All returns the queues by name. The slice is the state's.
+// All returns the queues, sorted by name. The caller must not modify the slice.
 func (s *State) All() []*Queue {
 	if s.sorted == nil {
 		for _, q := range s.names {
@@ -58,38 +58,38 @@ func (s *State) All() []*Queue {
 	return s.sorted
 }
 
-// Declare proposes a queue. It takes messages at once; whoever asked for it is answered when that is applied.
+// Declare proposes a new queue. The queue takes messages at once, but its creation should be confirmed only once the operation is
+// applied.
 func (s *State) Declare(b []Op, d *Definition) ([]Op, *Queue, error) {
 	if s.names[d.Name] != nil {
-		return b, nil, fmt.Errorf("there is a queue %q already", d.Name)
+		return b, nil, fmt.Errorf("the queue %q already exists", d.Name)
 	}
-	q := s.add(s.last+1, d)
+	q := s.add(s.lastID+1, d)
 	return append(b, Op{Kind: Declare, Queue: q.ID, Seq: 1, Definition: d}), q, nil
 }
 
-// Delete proposes to delete the queue with its messages. From now on it has no name, and nothing can be proposed
-// to it.
+// Delete proposes to delete the queue with its messages. Its name is free at once, and it accepts no more proposals.
 func (s *State) Delete(b []Op, q *Queue) []Op {
 	if q.gone {
 		return b
 	}
-	s.forget(q)
+	s.markDeleted(q)
 	return append(b, Op{Kind: Delete, Queue: q.ID})
 }
 
 func (s *State) add(id ID, d *Definition) *Queue {
-	q := &Queue{ID: id, Definition: d, state: s, following: 1}
-	q.index.spare = &s.spare
+	q := &Queue{ID: id, Definition: d, state: s, nextSeq: 1}
+	q.index.pool = &s.pool
 	if s.queues == nil {
 		s.queues, s.names = map[ID]*Queue{}, map[string]*Queue{}
 	}
 	s.queues[id], s.names[d.Name] = q, q
-	s.last = max(s.last, id)
+	s.lastID = max(s.lastID, id)
 	s.sorted = nil
 	return q
 }
 
-func (s *State) forget(q *Queue) {
+func (s *State) markDeleted(q *Queue) {
 	q.gone = true
 	if s.names[q.Definition.Name] == q {
 		delete(s.names, q.Definition.Name)
@@ -97,8 +97,8 @@ func (s *State) forget(q *Queue) {
 	}
 }
 
-// Apply changes the state as the operations say. They need not have been proposed here: those that another machine
-// decided, or that a store has kept, give the same state. It keeps payloads and definitions, and nothing else of ops.
+// Apply applies operations to the state. They need not have been proposed here: operations from another cluster member or from a
+// store give the same state. Apply retains the payloads and definitions in ops, and nothing else.
 func (s *State) Apply(ops []Op) {
 	var q *Queue
 	for i := range ops {
@@ -108,43 +108,42 @@ func (s *State) Apply(ops []Op) {
 		}
 		if q == nil {
 			if op.Kind != Declare {
-				continue // deleted since
+				continue // the queue was deleted since
 			}
 			q = s.add(op.Queue, op.Definition)
 		}
 		switch op.Kind {
 		case Declare:
-			q.following = max(q.following, op.Seq)
-			q.recent.resize(op.Definition.DuplicateWindow)
+			q.nextSeq = max(q.nextSeq, op.Seq)
+			q.duplicates.resize(op.Definition.DuplicateWindow)
 		case Delete:
-			s.forget(q)
+			s.markDeleted(q)
 			delete(s.queues, q.ID)
 			q.clear()
 		case Set:
-			q.set(op.Definition)
+			q.applySet(op.Definition)
 		case Enqueue:
-			q.enqueue(op.Seq, op.Message)
+			q.applyEnqueue(op.Seq, op.Message)
 		case Dequeue:
-			q.dequeue(op.Seq, op.Reason)
+			q.applyDequeue(op.Seq, op.Reason)
 		case Redeliver:
-			q.redeliver(op.Seq, op.DeliveryCount, op.Annotations)
+			q.applyRedeliver(op.Seq, op.DeliveryCount, op.Annotations)
 		case Offer:
 			if b, i := q.index.find(op.Seq); b != nil {
 				b.entries[i].state |= offering | offered
 			}
 		case SetFlow:
-			q.setFlow(op.Stopped, op.StoppedCount)
+			q.applySetFlow(op.Stopped, op.StoppedCount)
 		case Remember:
-			q.recent.add(op.Message.Duplicate)
+			q.duplicates.add(op.Message.Duplicate)
 		case Advance:
-			q.following = max(q.following, op.Seq+1)
+			q.nextSeq = max(q.nextSeq, op.Seq+1)
 		}
 	}
 }
 
-// Abandon is for operations that were proposed and will not be applied, since a store that was to keep them has failed:
-// messages that were to come do not, those that were to go stay. What else they say stands. Unlike with Withdraw, more may
-// have been proposed since.
+// Abandon handles proposed operations that the store has failed to commit. It undoes enqueues and dequeues, ignores redeliveries,
+// and applies the rest. Unlike with Withdraw, other operations may have been proposed since.
 func (s *State) Abandon(ops []Op) {
 	for i := range ops {
 		op := &ops[i]
@@ -162,7 +161,7 @@ func (s *State) Abandon(ops []Op) {
 	}
 }
 
-// Withdraw takes back what was proposed last, for messages only: nothing was proposed since.
+// Withdraw undoes the most recently proposed enqueues, dequeues and flow changes. Nothing else may have been proposed since.
 func (s *State) Withdraw(ops []Op) {
 	for i := len(ops) - 1; i >= 0; i-- {
 		op := &ops[i]
@@ -173,7 +172,7 @@ func (s *State) Withdraw(ops []Op) {
 		switch op.Kind {
 		case Enqueue:
 			q.withdrawEnqueue(op.Seq, op.Message)
-			q.following = op.Seq
+			q.nextSeq = op.Seq
 		case Dequeue:
 			q.withdrawDequeue(op.Seq)
 		case SetFlow:

@@ -1,20 +1,20 @@
-// Package replica makes queues what those of another site are.
+// Package replica replicates queues to another site.
 //
-// What a batch of operations does to queues that have copies elsewhere is an event. The source puts it into a queue, the log, in
-// the same batch ([Recorder]): so there is an event for everything that has happened and for nothing else, in that order. A
-// bridge brings the events of a log, and a [Follower] says which operations make the copies the same. They are stored together with
-// how far the bridge is; an event that comes again after that has been had.
+// An event describes the changes that one batch of operations makes to replicated queues. The source enqueues the event in a queue,
+// the log, as part of the same batch ([Recorder]). The log therefore has exactly the changes that happened, in order. A bridge
+// fetches the events, and a [Follower] turns them into operations on the replicas. Those are stored together with the bridge's
+// position, so a redelivered event is recognized as a duplicate.
 //
-// A message has the same sequence number at both sites. So an event names what it is about exactly, and may be about messages
-// that are there or gone already.
+// A message has the same sequence number at both sites. An event thus identifies its messages exactly, and can safely refer to
+// messages that the replica already has, or no longer has.
 //
-// An event is, in varints unless it says otherwise,
+// An event is encoded as follows, in varints unless stated otherwise:
 //
-//	version 1 octet, flags 1 octet   1 = the next event is part of the same batch
-//	sequence, time                   its place in the log; milliseconds since 1970
-//	length, origin                   random id of the log
-//	run                              random id of the broker that made it, another each time that starts; not in version 1
-//	records                          see kind
+//	version 1 byte, flags 1 byte   flag 1 = the next event is part of the same batch
+//	sequence, time                 its sequence number in the log; Unix milliseconds
+//	length, origin                 random id of the log
+//	run                            random id of the broker process that created it; not in version 1
+//	records                        see recordKind
 //
-// Nothing here has a clock, a goroutine, a lock or a connection.
+// The package uses no clock, goroutine, lock or connection.
 package replica

@@ -14,40 +14,40 @@ import (
 
 const version = 2
 
-// A kind is that of a record. All but kindQueue are about the queue that the last one of that kind named.
-type kind byte
+// A recordKind is the first byte of a record. A kindQueue record names the queue that the following records apply to.
+type recordKind byte
 
 const (
-	kindQueue    kind = 'q' // length, name
-	kindDefine   kind = 'n' // flags 1 octet, id at the source, next sequence, length, definition as JSON
-	kindDelete   kind = 'x'
-	kindEnqueue  kind = 'm' // a message
-	kindDequeue  kind = '-' // sequence, reason, how many in a row
-	kindChange   kind = 'd' // sequence, delivery-count, 1 + length of annotations or 0, annotations
-	kindContents kind = 'c' // flags 1 octet, from, to, how many, messages: all that are at these places
+	kindQueue    recordKind = 'q' // length, name
+	kindDefine   recordKind = 'n' // flags 1 byte, id at the source, next sequence, length, definition as JSON
+	kindDelete   recordKind = 'x'
+	kindEnqueue  recordKind = 'm' // a message
+	kindDequeue  recordKind = '-' // first sequence, reason, number of consecutive messages
+	kindChange   recordKind = 'd' // sequence, delivery-count, 1 + length of annotations or 0, annotations
+	kindContents recordKind = 'c' // flags 1 byte, from, to, count, messages: all messages in [from, to)
 )
 
-// Flags of a kindDefine and of a kindContents.
+// Flags of kindDefine and kindContents records.
 const (
-	isEmpty     = 1 << iota // the queue has no messages
-	follows                 // what it has comes next, as kindContents
-	isLast                  // that was all
-	isNew                   // the queue was just made: one before a restart may have had its id
-	recordFlags = 1<<iota - 1
+	flagEmpty          = 1 << iota // the queue has no messages
+	flagContentsFollow             // the queue's contents follow, as kindContents records
+	flagLast                       // this is the last kindContents record of the queue
+	flagNew                        // the queue was just created; before a restart, another queue may have had its id
+	recordFlags        = 1<<iota - 1
 )
 
-// An Event is what a batch of operations has done to queues that have copies, or a part of that.
+// An Event describes the changes that a batch of operations has made to replicated queues, or a part of them.
 type Event struct {
-	Seq    queue.Seq // its place in the log
-	Made   int64     // milliseconds since 1970
-	Origin string    // whose log it is
-	Run    uint32    // tells it from one that had its place before the source was set back; 0 = not known
+	Seq    queue.Seq // its sequence number in the log
+	Made   int64     // creation time, in Unix milliseconds
+	Origin string    // the id of the log
+	Run    uint32    // distinguishes it from an event with the same Seq before the source was restored; 0 = unknown
 	More   bool      // the next event is part of the same batch
 
-	Records []byte // of a Recorder
+	Records []byte // from [Recorder.Take]
 }
 
-// Append appends the event as the log is to have it.
+// Append appends the encoded event to b.
 func (e *Event) Append(b []byte) []byte {
 	more := byte(0)
 	if e.More {
@@ -59,55 +59,55 @@ func (e *Event) Append(b []byte) []byte {
 	return append(binary.AppendUvarint(b, uint64(e.Run)), e.Records...)
 }
 
-// errForeign is what octets are that are no event.
-var errForeign = errors.New("this is no event of a queue")
+// errMalformed is the error for bytes that are not a valid event.
+var errMalformed = errors.New("not a valid replication event")
 
 // Parse reads an event, which shares the memory of b. The error for an event of a newer release matches [format.ErrNewer].
 func Parse(b []byte) (e Event, err error) {
 	r := reader{b: b}
-	v := r.octet()
+	v := r.readByte()
 	if v < 1 {
-		return e, errForeign
+		return e, errMalformed
 	}
 	if err := format.Check("an event", uint64(v), version); err != nil {
 		return e, err
 	}
-	flags := r.octet()
+	flags := r.readByte()
 	if flags > 1 {
-		return e, unknown("flag", flags&^1)
+		return e, errUnknown("flag", flags&^1)
 	}
 	e.More = flags != 0
-	e.Seq, e.Made, e.Origin = queue.Seq(r.uvarint()), int64(r.uvarint()), string(r.octets(r.uvarint()))
+	e.Seq, e.Made, e.Origin = queue.Seq(r.uvarint()), int64(r.uvarint()), string(r.readBytes(r.uvarint()))
 	if v > 1 {
 		e.Run = uint32(r.uvarint())
 	}
 	e.Records = r.b
 	if r.bad {
-		return e, errForeign
+		return e, errMalformed
 	}
 	return e, nil
 }
 
-// unknown is the error for a part of an event that only a newer release writes.
-func unknown(what string, value byte) error {
+// errUnknown returns the error for a part of an event that only a newer release writes.
+func errUnknown(what string, value byte) error {
 	return format.Unknown("an event", fmt.Sprintf("%s 0x%02x", what, value))
 }
 
-// part is about how many octets an event has at most; one long message may exceed it. Events of that size go from router
-// to router whole.
-const part = 96 << 10
+// maxEventBytes is roughly the largest size of an event; one long message may exceed it. Routers forward a message of that size in
+// one piece.
+const maxEventBytes = 96 << 10
 
-// A Recorder makes events of operations.
+// A Recorder encodes operations as the records of events.
 type Recorder struct {
-	parts [][]byte // records
-	b     []byte   // of the part that is being made
-	about queue.ID // the queue that the last records are about; 0 = none
-	run   int      // where the count of a dequeue is that may go on; 0 = there is none
-	last  queue.Seq
-	count uint64
+	parts     [][]byte  // the records of each finished event
+	b         []byte    // the records of the current event
+	queueID   queue.ID  // the queue of the latest records; 0 = none
+	runOffset int       // offset in b for the count of a dequeue record that can still be extended; 0 = none
+	runLast   queue.Seq // the last message of that record
+	runCount  uint64    // its number of messages
 }
 
-// Record notes what ops do to the queues of s that have copies.
+// Record records the changes that ops make to the replicated queues of s.
 func (r *Recorder) Record(s *queue.State, ops []queue.Op) {
 	var q *queue.Queue
 	for i := range ops {
@@ -117,36 +117,36 @@ func (r *Recorder) Record(s *queue.State, ops []queue.Op) {
 				continue
 			}
 		}
-		if told(q.Definition, op) {
+		if isReplicated(q.Definition, op) {
 			r.add(q, op)
 		}
 	}
 }
 
-// told reports whether the copies of a queue are to know of an operation.
-func told(d *queue.Definition, op *queue.Op) bool {
+// isReplicated reports whether an operation on a queue with definition d is sent to its replicas.
+func isReplicated(d *queue.Definition, op *queue.Op) bool {
 	switch {
-	case d.Events == queue.NoEvents || d.Role != queue.Live && d.Role != queue.Former:
+	case d.Events == queue.NoEvents || (d.Role != queue.Live && d.Role != queue.Former):
 		return false
 	case op.Kind == queue.Enqueue || op.Kind == queue.Declare || op.Kind == queue.Set:
 		return true
-	case d.Role == queue.Former && (op.Kind == queue.Delete || op.Kind == queue.Dequeue && (op.Reason == queue.Purged || op.Reason == queue.Moved)):
-		return false // an operator tidies up here; the messages are the other site's
+	case d.Role == queue.Former && (op.Kind == queue.Delete || (op.Kind == queue.Dequeue && (op.Reason == queue.Purged || op.Reason == queue.Moved))):
+		return false // an operator is cleaning up this site; the messages now belong to the other one
 	}
 	return d.Events == queue.AllEvents && (op.Kind == queue.Dequeue || op.Kind == queue.Redeliver || op.Kind == queue.Delete)
 }
 
 func (r *Recorder) add(q *queue.Queue, op *queue.Op) {
 	if op.Kind == queue.Dequeue {
-		r.dequeue(q, op)
+		r.addDequeue(q, op)
 		return
 	}
-	r.begin(q)
+	r.beginRecord(q)
 	switch op.Kind {
 	case queue.Declare:
-		r.define(q, isNew)
+		r.addDefinition(q, flagNew)
 	case queue.Set:
-		r.define(q, 0)
+		r.addDefinition(q, 0)
 	case queue.Delete:
 		r.b = append(r.b, byte(kindDelete))
 	case queue.Enqueue:
@@ -157,84 +157,83 @@ func (r *Recorder) add(q *queue.Queue, op *queue.Op) {
 	}
 }
 
-// begin readies r for a record about q.
-func (r *Recorder) begin(q *queue.Queue) {
+// beginRecord prepares for a record about q. It starts a new event if the current one is full.
+func (r *Recorder) beginRecord(q *queue.Queue) {
 	r.endRun()
-	if len(r.b) >= part {
-		r.cut()
+	if len(r.b) >= maxEventBytes {
+		r.finishEvent()
 	}
-	if r.about != q.ID {
-		r.about = q.ID
+	if r.queueID != q.ID {
+		r.queueID = q.ID
 		r.b = binary.AppendUvarint(append(r.b, byte(kindQueue)), uint64(len(q.Definition.Name)))
 		r.b = append(r.b, q.Definition.Name...)
 	}
 }
 
-// dequeue has those that go in a row take one record.
-func (r *Recorder) dequeue(q *queue.Queue, op *queue.Op) {
-	if r.run > 0 && r.about == q.ID && op.Seq == r.last+1 && queue.Reason(r.b[r.run-1]) == op.Reason {
-		r.last++
-		r.count++
+// addDequeue records a dequeue. Consecutive messages with the same reason share one record.
+func (r *Recorder) addDequeue(q *queue.Queue, op *queue.Op) {
+	if r.runOffset > 0 && r.queueID == q.ID && op.Seq == r.runLast+1 && queue.Reason(r.b[r.runOffset-1]) == op.Reason {
+		r.runLast++
+		r.runCount++
 		return
 	}
-	r.begin(q)
+	r.beginRecord(q)
 	r.b = binary.AppendUvarint(append(r.b, byte(kindDequeue)), uint64(op.Seq))
 	r.b = append(r.b, byte(op.Reason))
-	r.run, r.last, r.count = len(r.b), op.Seq, 1
+	r.runOffset, r.runLast, r.runCount = len(r.b), op.Seq, 1
 }
 
 func (r *Recorder) endRun() {
-	if r.run > 0 {
-		r.b = binary.AppendUvarint(r.b, r.count)
-		r.run = 0
+	if r.runOffset > 0 {
+		r.b = binary.AppendUvarint(r.b, r.runCount)
+		r.runOffset = 0
 	}
 }
 
-func (r *Recorder) cut() {
+func (r *Recorder) finishEvent() {
 	r.parts = append(r.parts, r.b)
-	r.b, r.about = nil, 0
+	r.b, r.queueID = nil, 0
 }
 
-// Define notes what a queue is, and with contents that [Recorder.Contents] will say what it has. A definition without
-// events tells the replicas that they are no longer updated.
+// Define records the definition of a queue. With contents, it announces that [Recorder.Contents] will follow. A definition with
+// NoEvents marks the replicas as no longer updated.
 func (r *Recorder) Define(q *queue.Queue, contents bool) {
-	r.begin(q)
+	r.beginRecord(q)
 	if contents {
-		r.define(q, follows)
+		r.addDefinition(q, flagContentsFollow)
 	} else {
-		r.define(q, 0)
+		r.addDefinition(q, 0)
 	}
 }
 
-// NotReplicated tells the replica of that name that no queue is replicated to it. Only a bridge that lists its replicas
-// in its requests understands this.
+// NotReplicated records that no queue is replicated to the replica of that name. Only a bridge that lists its replicas in its
+// requests understands this.
 func (r *Recorder) NotReplicated(name string) {
 	none := &queue.Queue{ID: math.MaxUint32, Definition: &queue.Definition{Name: name}}
-	r.about = 0
-	r.begin(none)
-	r.define(none, 0)
+	r.queueID = 0
+	r.beginRecord(none)
+	r.addDefinition(none, 0)
 }
 
-func (r *Recorder) define(q *queue.Queue, flags byte) {
+func (r *Recorder) addDefinition(q *queue.Queue, flags byte) {
 	if _, some := q.From(0); !some {
-		flags |= isEmpty
+		flags |= flagEmpty
 	}
 	text, err := json.Marshal(q.Definition)
 	if err != nil {
-		panic(err) // it has strings and numbers only
+		panic(err) // a definition has only strings and numbers
 	}
 	r.b = binary.AppendUvarint(append(r.b, byte(kindDefine), flags), uint64(q.ID))
 	r.b = binary.AppendUvarint(r.b, uint64(q.Next()))
 	r.b = append(binary.AppendUvarint(r.b, uint64(len(text))), text...)
 }
 
-// Contents notes all messages that a queue has from one place up to another. It is called with one range after the other, up
-// to the end of the queue.
+// Contents records all messages of a queue in the range [from, to). Call it for consecutive ranges, up to the end of the queue.
 func (r *Recorder) Contents(q *queue.Queue, from, to queue.Seq, seqs []queue.Seq, messages []queue.Message) {
-	r.begin(q)
+	r.beginRecord(q)
 	flags := byte(0)
 	if to == q.Next() {
-		flags = isLast
+		flags = flagLast
 	}
 	r.b = binary.AppendUvarint(append(r.b, byte(kindContents), flags), uint64(from))
 	r.b = binary.AppendUvarint(binary.AppendUvarint(r.b, uint64(to)), uint64(len(seqs)))
@@ -243,15 +242,14 @@ func (r *Recorder) Contents(q *queue.Queue, from, to queue.Seq, seqs []queue.Seq
 	}
 }
 
-// Take returns what was recorded, as the records of one event or several that belong together. They are valid until more is
-// recorded.
+// Take returns the records so far, as one slice for each event of the batch. They are valid until more is recorded.
 func (r *Recorder) Take() [][]byte {
 	r.endRun()
 	if len(r.b) > 0 {
-		r.cut()
+		r.finishEvent()
 	}
 	parts := r.parts
-	if len(parts) > 0 && cap(parts[0]) <= 2*part {
+	if len(parts) > 0 && cap(parts[0]) <= 2*maxEventBytes {
 		r.b = parts[0][:0]
 	}
 	r.parts = r.parts[:0]
@@ -260,22 +258,22 @@ func (r *Recorder) Take() [][]byte {
 
 // Flags of a message.
 const (
-	isDurable    = 1 << iota
-	hasMore      // what few messages have
+	flagDurable  = 1 << iota
+	flagExtended // the rarely used fields are present
 	messageFlags = 1<<iota - 1
 )
 
 func appendMessage(b []byte, seq queue.Seq, m *queue.Message) []byte {
 	flags := byte(0)
 	if m.Durable {
-		flags = isDurable
+		flags = flagDurable
 	}
 	if m.Expires != 0 || m.Duplicate != 0 || m.Format != 0 || m.Annotations != nil || m.DeliveryCount != 0 {
-		flags |= hasMore
+		flags |= flagExtended
 	}
 	b = append(binary.AppendUvarint(b, uint64(seq)), flags, m.Priority)
 	b = binary.AppendUvarint(b, uint64(m.Arrived))
-	if flags&hasMore != 0 {
+	if flags&flagExtended != 0 {
 		b = binary.AppendUvarint(b, uint64(m.DeliveryCount))
 		b = binary.AppendUvarint(b, uint64(m.Expires))
 		b = binary.AppendUvarint(b, m.Duplicate)
@@ -292,11 +290,11 @@ func appendOptional(b, value []byte) []byte {
 	return append(binary.AppendUvarint(b, uint64(len(value))+1), value...)
 }
 
-// A reader takes values from the front of b. After one that is not there, bad is true and the others are zero.
+// A reader decodes values from the front of b. After a truncated value, bad is true and all further values are zero.
 type reader struct {
 	b            []byte
 	bad          bool
-	unknownFlags byte // of messages
+	unknownFlags byte // message flags that this release does not know
 }
 
 func (r *reader) uvarint() uint64 {
@@ -309,7 +307,7 @@ func (r *reader) uvarint() uint64 {
 	return v
 }
 
-func (r *reader) octet() byte {
+func (r *reader) readByte() byte {
 	if len(r.b) == 0 {
 		r.bad = true
 		return 0
@@ -319,7 +317,7 @@ func (r *reader) octet() byte {
 	return v
 }
 
-func (r *reader) octets(n uint64) []byte {
+func (r *reader) readBytes(n uint64) []byte {
 	if n > uint64(len(r.b)) {
 		r.bad, r.b = true, nil
 		return nil
@@ -334,134 +332,134 @@ func (r *reader) optional() []byte {
 	if n == 0 {
 		return nil
 	}
-	return append([]byte{}, r.octets(n-1)...)
+	return append([]byte{}, r.readBytes(n-1)...)
 }
 
-// message reads one whose payload and annotations are a copy.
+// message decodes a message. Its payload and annotations are copied.
 func (r *reader) message(m *queue.Message) queue.Seq {
 	seq := queue.Seq(r.uvarint())
-	r.bad = r.bad || seq == 0 || seq > lastPlace
-	flags := r.octet()
+	r.bad = r.bad || seq == 0 || seq > maxSeq
+	flags := r.readByte()
 	r.unknownFlags |= flags &^ messageFlags
-	*m = queue.Message{Durable: flags&isDurable != 0, Priority: r.octet(), Arrived: int64(r.uvarint())}
-	if flags&hasMore != 0 {
+	*m = queue.Message{Durable: flags&flagDurable != 0, Priority: r.readByte(), Arrived: int64(r.uvarint())}
+	if flags&flagExtended != 0 {
 		m.DeliveryCount = uint32(r.uvarint())
 		m.Expires, m.Duplicate, m.Format = int64(r.uvarint()), r.uvarint(), uint32(r.uvarint())
 		m.Annotations = r.optional()
 	}
-	payload := r.octets(r.uvarint())
+	payload := r.readBytes(r.uvarint())
 	m.Payload, m.Size = append(make([]byte, 0, len(payload)), payload...), uint32(len(payload))
 	return seq
 }
 
-// A record is one thing that an event says.
+// A record is one decoded change in an event.
 type record struct {
-	kind          kind
+	kind          recordKind
 	flags         byte
 	queue         string
 	id            queue.ID
 	definition    *queue.Definition
-	seq, to       queue.Seq // kindDequeue: the first and the last; kindDefine: seq is that of the next message
+	seq, to       queue.Seq // kindDequeue: the first and last message; kindDefine: seq is the next message; kindContents: the range
 	reason        queue.Reason
 	deliveryCount uint32
 	annotations   []byte
-	first, end    int // which of the batch's messages
+	first, end    int // its range in Batch.messages
 }
 
-// A Batch is what events say that belong together.
+// A Batch holds the decoded records of the events of one source batch.
 type Batch struct {
-	records  []record
-	messages []queue.Message
-	seqs     []queue.Seq // of the messages
-	octets   int64       // of the events
+	records     []record
+	messages    []queue.Message
+	seqs        []queue.Seq // the sequence number of each message
+	encodedSize int64       // encoded size of the records
 }
 
-// Add takes in what an event says. After an error the batch is of no use.
+// Add decodes the records of an event. After an error, the batch must not be used.
 func (b *Batch) Add(e *Event) error {
 	r := reader{b: e.Records}
-	b.octets += int64(len(e.Records))
+	b.encodedSize += int64(len(e.Records))
 	var name string
 	for len(r.b) > 0 && !r.bad {
-		c := record{kind: kind(r.octet()), queue: name, first: len(b.messages)}
+		c := record{kind: recordKind(r.readByte()), queue: name, first: len(b.messages)}
 		switch c.kind {
 		case kindQueue:
-			name = string(r.octets(r.uvarint()))
-			if strings.HasPrefix(name, "\x00") { // see Follower.counting
-				return errForeign
+			name = string(r.readBytes(r.uvarint()))
+			if strings.HasPrefix(name, "\x00") { // reserved; see Follower.counterName
+				return errMalformed
 			}
 			continue
 		case kindDefine:
-			c.flags = r.octet()
+			c.flags = r.readByte()
 			c.id, c.seq, c.definition = queue.ID(r.uvarint()), queue.Seq(r.uvarint()), new(queue.Definition)
-			err := json.Unmarshal(r.octets(r.uvarint()), c.definition)
+			err := json.Unmarshal(r.readBytes(r.uvarint()), c.definition)
 			if errors.Is(err, format.ErrNewer) {
 				return err
 			}
-			if err != nil || !sound(c.definition, name) {
-				return errForeign
+			if err != nil || !validDefinition(c.definition, name) {
+				return errMalformed
 			}
 		case kindDelete:
 		case kindEnqueue:
-			for b.message(&r); len(r.b) > 0 && kind(r.b[0]) == kindEnqueue; b.message(&r) { // those in a row are one record here
-				r.octet()
+			for b.readMessage(&r); len(r.b) > 0 && recordKind(r.b[0]) == kindEnqueue; b.readMessage(&r) { // consecutive enqueues become one record
+				r.readByte()
 			}
 		case kindDequeue:
-			c.seq, c.reason = queue.Seq(r.uvarint()), queue.Reason(r.octet())
+			c.seq, c.reason = queue.Seq(r.uvarint()), queue.Reason(r.readByte())
 			c.to = c.seq + queue.Seq(r.uvarint()) - 1
 			if c.to < c.seq {
-				return errForeign
+				return errMalformed
 			}
 			if c.reason > queue.Moved {
-				return unknown("dequeue reason", byte(c.reason))
+				return errUnknown("dequeue reason", byte(c.reason))
 			}
 		case kindChange:
 			c.seq, c.deliveryCount, c.annotations = queue.Seq(r.uvarint()), uint32(r.uvarint()), r.optional()
 		case kindContents:
-			c.flags = r.octet()
+			c.flags = r.readByte()
 			c.seq, c.to = queue.Seq(r.uvarint()), queue.Seq(r.uvarint())
 			for n := r.uvarint(); n > 0 && !r.bad; n-- {
-				b.message(&r)
+				b.readMessage(&r)
 			}
 		default:
-			return unknown("record kind", byte(c.kind))
+			return errUnknown("record kind", byte(c.kind))
 		}
 		if extra := c.flags &^ recordFlags; extra != 0 {
-			return unknown("record flag", extra)
+			return errUnknown("record flag", extra)
 		}
 		if r.unknownFlags != 0 {
-			return unknown("message flag", r.unknownFlags)
+			return errUnknown("message flag", r.unknownFlags)
 		}
-		if c.seq > lastPlace || c.to > lastPlace {
-			return errForeign
+		if c.seq > maxSeq || c.to > maxSeq {
+			return errMalformed
 		}
 		c.end = len(b.messages)
 		b.records = append(b.records, c)
 	}
 	if r.bad {
-		return errForeign
+		return errMalformed
 	}
 	return nil
 }
 
-// Reset empties a batch whose operations have taken effect, so that its memory serves another.
+// Reset empties a batch for reuse, once its operations are applied.
 func (b *Batch) Reset() {
 	clear(b.records)
 	clear(b.messages)
 	*b = Batch{records: b.records[:0], messages: b.messages[:0], seqs: b.seqs[:0]}
 }
 
-// lastPlace is further than any queue gets, and far from where numbers begin again.
-const lastPlace = 1 << 62
+// maxSeq is higher than any real sequence number, and far from overflow.
+const maxSeq = 1 << 62
 
-// sound reports whether a source can have a queue of that name with that definition.
-func sound(d *queue.Definition, name string) bool {
+// validDefinition reports whether a source can have a queue of that name with that definition.
+func validDefinition(d *queue.Definition, name string) bool {
 	return d.Name == name && name != "" && d.Refusal <= queue.Modify && d.Priorities >= 0 && d.Priorities <= 10 && d.DuplicateWindow >= 0
 }
 
-// Size is about how many octets of memory the batch takes.
-func (b *Batch) Size() int64 { return b.octets + 128*int64(len(b.records)+len(b.messages)) }
+// Size returns roughly how many bytes of memory the batch takes.
+func (b *Batch) Size() int64 { return b.encodedSize + 128*int64(len(b.records)+len(b.messages)) }
 
-func (b *Batch) message(r *reader) {
+func (b *Batch) readMessage(r *reader) {
 	b.messages = append(b.messages, queue.Message{})
 	b.seqs = append(b.seqs, r.message(&b.messages[len(b.messages)-1]))
 }

@@ -7,37 +7,37 @@ import (
 	"qdrouter/broker/queue"
 )
 
-// A Follower makes queues of State what those of the log are that a bridge follows.
+// A Follower turns the events that one bridge receives into operations on the queues of State.
 type Follower struct {
 	State  *queue.State
-	Bridge *queue.Queue // that stands for the bridge
+	Bridge *queue.Queue // the queue that holds the bridge's settings and position
 
-	// Ours reports whether that is the origin of a log which tells other sites of the queues here, and Told whether they know all
-	// that these logs have, or are sure to and cannot be waited for.
+	// Ours reports whether origin is the id of a log at this site. Told reports whether the other sites have received all events of
+	// those logs, or are certain to and must not be waited for.
 	Ours func(origin string) bool
 	Told func() bool
 
-	// Touch is called for each queue that operations are about.
+	// Touch is called for each queue that the operations affect.
 	Touch func(*queue.Queue)
 
-	// Needs says that queues have to be told what they have at the source, and nobody is about to.
+	// Needs reports that a queue needs a sync, and the source has not announced one.
 	Needs bool
-	// Lacks says that messages have come for a queue that is not here, or that a copy has become whole whose queue may have been
-	// given up meanwhile: the source has to say what that is.
+	// Lacks reports that the bridge must ask the source for its definitions. Either messages have arrived for an unknown queue, or
+	// a replica has finished its sync and its queue may have been handed over meanwhile.
 	Lacks bool
 	// Synced reports that the source has started to send the contents of a queue.
-	Synced bool
-	asked  bool // it was said, and no queue was defined since
+	Synced              bool
+	askedForDefinitions bool // Lacks was set for an unknown queue, and no definition has arrived since
 
-	Unknown uint64 // messages that were to go and were not there, or whose queue was not
+	Unknown uint64 // dequeues of messages that were not in the replica, and records for unknown queues
 }
 
-func (f *Follower) name() string { return f.Bridge.Definition.Name }
+func (f *Follower) bridgeName() string { return f.Bridge.Definition.Name }
 
-// counting is the name of the queue that counts what the bridge has brought for another one.
-func (f *Follower) counting(name string) string { return "\x00" + f.name() + "/" + name }
+// counterName returns the name of the Counting queue that tracks the messages that the bridge has brought for a queue.
+func (f *Follower) counterName(name string) string { return "\x00" + f.bridgeName() + "/" + name }
 
-// Fits returns why a batch cannot be applied as things are, nil when it can. It may be asked again.
+// Fits returns why a batch cannot be applied now, or nil. The caller may try again later.
 func (f *Follower) Fits(b *Batch) error {
 	for i := range b.records {
 		r := &b.records[i]
@@ -46,24 +46,24 @@ func (f *Follower) Fits(b *Batch) error {
 			continue
 		}
 		if r.kind == kindDefine {
-			if err := f.mayFollow(q, r); err != nil {
+			if err := f.checkCanFollow(q, r); err != nil {
 				return fmt.Errorf("queue %q: %w", r.queue, err)
 			}
 		}
 		if r.kind == kindEnqueue && q.Definition.Role == queue.Live && q.Definition.Feed.Bridge == "" &&
 			slices.ContainsFunc(b.messages[r.first:r.end], func(m queue.Message) bool { return q.Full(m.Size) }) {
-			return fmt.Errorf("queue %q is full here", r.queue)
+			return fmt.Errorf("queue %q is full at this site", r.queue)
 		}
-		if r.kind == kindEnqueue && q.Definition.Role == queue.Copy && vacates(q, b.seqs[r.first:r.end]) {
-			return fmt.Errorf("queue %q: a message comes back whose place is not free yet", r.queue)
+		if r.kind == kindEnqueue && q.Definition.Role == queue.Copy && anyDequeuing(q, b.seqs[r.first:r.end]) {
+			return fmt.Errorf("queue %q: a message has arrived whose sequence number is not free yet", r.queue)
 		}
 	}
 	return nil
 }
 
-// vacates reports whether a message is about to go from one of these places. A sync takes from a former queue what the other site
-// has not got yet, and that comes back when it has.
-func vacates(q *queue.Queue, seqs []queue.Seq) bool {
+// anyDequeuing reports whether one of seqs belongs to a message whose Dequeue is not applied yet. A sync removes from a former
+// queue the messages that the other site has not received yet, and they return once it has.
+func anyDequeuing(q *queue.Queue, seqs []queue.Seq) bool {
 	for _, s := range seqs {
 		if s >= q.Next() {
 			continue
@@ -75,8 +75,8 @@ func vacates(q *queue.Queue, seqs []queue.Seq) bool {
 	return false
 }
 
-// mayFollow returns why a queue that is here cannot become what the one of its name at the source is.
-func (f *Follower) mayFollow(q *queue.Queue, r *record) error {
+// checkCanFollow returns why the local queue q cannot be fed from the source's queue of the same name, or nil.
+func (f *Follower) checkCanFollow(q *queue.Queue, r *record) error {
 	d, theirs := q.Definition, r.definition
 	if theirs.Events == queue.NoEvents {
 		return nil
@@ -84,31 +84,31 @@ func (f *Follower) mayFollow(q *queue.Queue, r *record) error {
 	if theirs.Events == queue.Enqueues {
 		switch {
 		case d.Role != queue.Live:
-			return fmt.Errorf("it is no queue for clients here, as one that only gets messages has to be")
+			return fmt.Errorf("it is not a live queue at this site, which generateQueueEvents 1 at the source requires")
 		case d.Events != queue.NoEvents:
-			return fmt.Errorf("its messages would go in circles: it has generateQueueEvents here too")
+			return fmt.Errorf("its messages would be replicated in a loop: it has generateQueueEvents at this site too")
 		}
 		return nil
 	}
 	switch {
 	case theirs.Role == queue.Former:
 		return nil
-	case d.Role == queue.Live && f.descends(q, theirs) && !q.Succeeds(r.seq):
-		return fmt.Errorf("the copy at the other site was promoted, and this one has not heard of that yet")
-	case d.Feed.Bridge == f.name() && d.Role != queue.Former:
+	case d.Role == queue.Live && f.wasReplicaOf(q, theirs) && !q.Succeeds(r.seq):
+		return fmt.Errorf("the replica at the other site was promoted, and this site has not received the handover request yet")
+	case d.Feed.Bridge == f.bridgeName() && d.Role != queue.Former:
 		return nil
 	}
 	switch d.Role {
 	case queue.Live:
 		if q.Stats().Count > 0 || d.Events != queue.NoEvents {
-			return fmt.Errorf("both sites have it for clients: delete it here, or promote one of both")
+			return fmt.Errorf("it is live at both sites: delete it here, or promote one of the two")
 		}
 	case queue.Former:
-		if hadAll := theirs.Claims && f.descends(q, theirs); !hadAll && !f.Told() {
-			return fmt.Errorf("the other site has not got all of its messages yet: if the bridge there says so too, delete the queue here")
+		if hadAll := theirs.Claims && f.wasReplicaOf(q, theirs); !hadAll && !f.Told() {
+			return fmt.Errorf("the other site has not received all of its messages yet: if the bridge there reports the same, delete the queue here")
 		}
-		if q.Stats().Count > 0 && !f.descends(q, theirs) {
-			return fmt.Errorf("it has messages that the queue which has taken its place never had: move or purge them")
+		if q.Stats().Count > 0 && !f.wasReplicaOf(q, theirs) {
+			return fmt.Errorf("it has messages that the queue which replaced it never had: move or purge them")
 		}
 	default:
 		return fmt.Errorf("it follows another bridge, %s", d.Feed.Bridge)
@@ -116,14 +116,15 @@ func (f *Follower) mayFollow(q *queue.Queue, r *record) error {
 	return nil
 }
 
-// descends reports whether a queue elsewhere was a copy of q: then the same places have the same messages.
-func (f *Follower) descends(q *queue.Queue, theirs *queue.Definition) bool {
+// wasReplicaOf reports whether the remote queue theirs was a replica of q. If so, sequence numbers identify the same messages in
+// both.
+func (f *Follower) wasReplicaOf(q *queue.Queue, theirs *queue.Definition) bool {
 	return theirs.Feed.Queue == q.ID && f.Ours(theirs.Feed.Origin)
 }
 
-// Apply appends the operations that a batch asks for. It fits.
+// Apply appends the operations for a batch that [Follower.Fits] has accepted.
 func (f *Follower) Apply(ops []queue.Op, b *Batch, origin string) []queue.Op {
-	if f.Bridge.Definition.Durable { // it will know after a restart that it had them, so they do not come again
+	if f.Bridge.Definition.Durable { // the bridge's position survives a restart, so the source will not send these messages again
 		for i := range b.messages {
 			b.messages[i].Durable = true
 		}
@@ -132,61 +133,62 @@ func (f *Follower) Apply(ops []queue.Op, b *Batch, origin string) []queue.Op {
 	for i := range b.records {
 		r := &b.records[i]
 		if r.kind == kindDefine && r.definition.Events == queue.NoEvents {
-			if to = f.target(r.queue, origin); to.q != nil {
+			if to = f.findTarget(r.queue, origin); to.q != nil {
 				ops = f.markStale(ops, to.q, queue.NoEvents)
 			}
 			to = target{}
 			continue
 		}
 		if r.kind == kindDefine {
-			ops = f.define(ops, r, origin)
-			to, f.asked, f.Synced = target{}, false, f.Synced || r.flags&follows != 0
+			ops = f.applyDefine(ops, r, origin)
+			to, f.askedForDefinitions, f.Synced = target{}, false, f.Synced || r.flags&flagContentsFollow != 0
 		}
 		if to.q == nil || to.q.Definition.Name != r.queue {
-			to = f.target(r.queue, origin)
+			to = f.findTarget(r.queue, origin)
 		}
 		if to.q == nil {
 			f.Unknown += uint64(max(1, r.end-r.first))
-			if r.kind == kindEnqueue && !f.asked {
-				f.Lacks, f.asked = true, true
+			if r.kind == kindEnqueue && !f.askedForDefinitions {
+				f.Lacks, f.askedForDefinitions = true, true
 			}
 			continue
 		}
 		f.Touch(to.q)
-		ops = f.apply(ops, to, r, b)
+		ops = f.applyRecord(ops, to, r, b)
 	}
 	return ops
 }
 
-// A target is a queue that a record is about.
+// A target is the local queue that a record applies to.
 type target struct {
-	q     *queue.Queue
-	count *queue.Queue // that of a queue which only gets messages; nil of others
+	q       *queue.Queue
+	counter *queue.Queue // its Counting queue if only enqueues are replicated to it, and otherwise nil
 }
 
-func (f *Follower) target(name, origin string) target {
+// findTarget returns the target of the records about a queue. Its q is nil if the bridge does not feed that queue from this log.
+func (f *Follower) findTarget(name, origin string) target {
 	q := f.State.Queue(name)
 	if q == nil {
 		return target{}
 	}
-	if feed := q.Definition.Feed; feed.Bridge == f.name() && feed.Origin == origin && feed.Queue != 0 {
+	if feed := q.Definition.Feed; feed.Bridge == f.bridgeName() && feed.Origin == origin && feed.Queue != 0 {
 		return target{q: q}
 	}
-	if count := f.State.Queue(f.counting(name)); count != nil && count.Definition.Feed.Origin == origin && q.Definition.Role == queue.Live {
+	if count := f.State.Queue(f.counterName(name)); count != nil && count.Definition.Feed.Origin == origin && q.Definition.Role == queue.Live {
 		f.Touch(count)
 		return target{q, count}
 	}
 	return target{}
 }
 
-func (f *Follower) apply(ops []queue.Op, to target, r *record, b *Batch) []queue.Op {
+func (f *Follower) applyRecord(ops []queue.Op, to target, r *record, b *Batch) []queue.Op {
 	q := to.q
-	if to.count != nil {
-		return f.add(ops, to, r, b)
+	if to.counter != nil {
+		return f.applyEnqueueOnly(ops, to, r, b)
 	}
 	switch r.kind {
 	case kindDefine:
-		if q.Definition.Role == queue.Copy && r.seq > q.Next() { // when it is promoted, that is from there
+		if q.Definition.Role == queue.Copy && r.seq > q.Next() { // a promotion continues from the source's sequence number
 			ops = q.Advance(ops, r.seq-1)
 		}
 	case kindEnqueue:
@@ -206,27 +208,27 @@ func (f *Follower) apply(ops []queue.Op, to target, r *record, b *Batch) []queue
 		}
 	case kindDelete:
 		if q.Definition.Role == queue.Copy {
-			ops = f.markStale(purge(ops, q, 0, q.Next()), q, q.Definition.Events)
+			ops = f.markStale(purgeRange(ops, q, 0, q.Next()), q, q.Definition.Events)
 		}
 	case kindContents:
 		if q.Definition.Role != queue.Copy {
-			break // it has a life of its own by now
+			break // it was promoted, and no longer follows the source
 		}
 		from := r.seq
 		for i := r.first; i < r.end; i++ {
-			ops = purge(ops, q, from, b.seqs[i])
+			ops = purgeRange(ops, q, from, b.seqs[i])
 			ops = q.Place(ops, b.seqs[i], &b.messages[i])
 			from = b.seqs[i] + 1
 		}
-		ops = purge(ops, q, from, r.to)
+		ops = purgeRange(ops, q, from, r.to)
 		switch d := q.Definition; {
 		case d.Missing == 0:
-		case r.seq > d.Missing && f.Bridge.Definition.Bridge.OnGap != queue.GapPassed: // a part before this one was lost
-		case r.flags&isLast != 0:
-			ops = miss(ops, q, 0, 0)
+		case r.seq > d.Missing && f.Bridge.Definition.Bridge.OnGap != queue.GapPassed: // an earlier part of the sync was lost
+		case r.flags&flagLast != 0:
+			ops = setMissing(ops, q, 0, 0)
 			f.Lacks = f.Lacks || d.Claims
 		case r.to > d.Missing:
-			ops = miss(ops, q, r.to, d.Until)
+			ops = setMissing(ops, q, r.to, d.Until)
 		}
 	}
 	return ops
@@ -245,21 +247,21 @@ func (f *Follower) markStale(ops []queue.Op, q *queue.Queue, events queue.Events
 	return ops
 }
 
-// add puts messages into a queue that only gets them, each once.
-func (f *Follower) add(ops []queue.Op, to target, r *record, b *Batch) []queue.Op {
-	had := to.count.Definition
+// applyEnqueueOnly applies a record to a queue that receives only enqueues. Its Counting queue filters out duplicates.
+func (f *Follower) applyEnqueueOnly(ops []queue.Op, to target, r *record, b *Batch) []queue.Op {
+	had := to.counter.Definition
 	if r.kind == kindContents && r.seq > had.Missing {
-		return ops // the rest of a sync whose beginning has not come
+		return ops // the rest of a sync whose start was not received
 	}
 	for i := r.first; i < r.end; i++ {
 		seq := b.seqs[i]
-		if r.kind == kindContents && !lacks(had, seq) || r.kind != kindContents && seq < max(to.count.Next(), had.Missing) {
+		if (r.kind == kindContents && !isMissing(had, seq)) || (r.kind != kindContents && seq < max(to.counter.Next(), had.Missing)) {
 			continue
 		}
 		if r.kind != kindContents {
-			ops = f.came(ops, to.count, seq)
+			ops = f.countArrival(ops, to.counter, seq)
 		}
-		b.messages[i].Duplicate = 0 // it is told by its place
+		b.messages[i].Duplicate = 0 // duplicates are detected by sequence number instead
 		if to.q.Definition.Ring {
 			ops, _ = to.q.Propose(ops, &b.messages[i])
 		} else {
@@ -267,41 +269,42 @@ func (f *Follower) add(ops []queue.Op, to target, r *record, b *Batch) []queue.O
 		}
 	}
 	switch {
-	case r.kind == kindDefine && r.flags&isEmpty != 0 && r.seq > to.count.Next():
-		ops = to.count.Advance(ops, r.seq-1)
+	case r.kind == kindDefine && r.flags&flagEmpty != 0 && r.seq > to.counter.Next():
+		ops = to.counter.Advance(ops, r.seq-1)
 	case r.kind != kindContents || had.Until == 0:
-	case r.flags&isLast != 0 || r.to >= had.Until:
-		ops = miss(to.count.Advance(ops, max(had.Until, to.count.Next())-1), to.count, 0, 0)
+	case r.flags&flagLast != 0 || r.to >= had.Until:
+		ops = setMissing(to.counter.Advance(ops, max(had.Until, to.counter.Next())-1), to.counter, 0, 0)
 	case r.to > had.Missing:
-		ops = miss(ops, to.count, r.to, had.Until)
+		ops = setMissing(ops, to.counter, r.to, had.Until)
 	}
 	return ops
 }
 
-// came counts a message that an event has brought, as events will bring all behind it.
-func (f *Follower) came(ops []queue.Op, count *queue.Queue, seq queue.Seq) []queue.Op {
+// countArrival records in the Counting queue that an event has brought message seq. Events will bring all later messages too.
+func (f *Follower) countArrival(ops []queue.Op, count *queue.Queue, seq queue.Seq) []queue.Op {
 	had, next, b := count.Definition, count.Next(), &f.Bridge.Definition.Bridge
 	switch {
 	case seq < had.Until:
-		ops = miss(ops, count, had.Missing, seq)
+		ops = setMissing(ops, count, had.Missing, seq)
 	case seq > next && b.OnGap != queue.GapPassed && (next > 1 || b.Sync):
-		ops = missAlso(ops, count, seq) // they were in a gap
+		ops = extendMissing(ops, count, seq) // the messages in between were lost in a gap
 	}
 	return count.Advance(ops, seq)
 }
 
-// miss appends the operation that says what is still to come.
-func miss(ops []queue.Op, q *queue.Queue, from, until queue.Seq) []queue.Op {
+// setMissing appends the operation that sets the range of messages that a sync has yet to bring.
+func setMissing(ops []queue.Op, q *queue.Queue, from, until queue.Seq) []queue.Op {
 	d := *q.Definition
-	if d.Missing, d.Until = from, until; until == 0 {
+	d.Missing, d.Until = from, until
+	if until == 0 {
 		d.Came = nil
 	}
 	ops, _ = q.Set(ops, &d)
 	return ops
 }
 
-// missAlso adds to what is still to come all from the last message that was counted up to a place.
-func missAlso(ops []queue.Op, count *queue.Queue, until queue.Seq) []queue.Op {
+// extendMissing adds the messages from the last counted one up to until to the range that a sync has yet to bring.
+func extendMissing(ops []queue.Op, count *queue.Queue, until queue.Seq) []queue.Op {
 	d, next := *count.Definition, count.Next()
 	switch {
 	case until <= max(next, d.Until):
@@ -320,64 +323,65 @@ func missAlso(ops []queue.Op, count *queue.Queue, until queue.Seq) []queue.Op {
 	return ops
 }
 
-// lacks reports whether the message at a place is among those that are still to come.
-func lacks(d *queue.Definition, s queue.Seq) bool {
+// isMissing reports whether message s is among those that a sync has yet to bring.
+func isMissing(d *queue.Definition, s queue.Seq) bool {
 	return d.Missing <= s && s < d.Until &&
 		(d.Came == nil || !slices.ContainsFunc(*d.Came, func(c [2]queue.Seq) bool { return c[0] <= s && s < c[1] }))
 }
 
-// purge appends the operations that remove the messages from one place up to another.
-func purge(ops []queue.Op, q *queue.Queue, from, to queue.Seq) []queue.Op {
+// purgeRange appends the operations that remove the messages in [from, to).
+func purgeRange(ops []queue.Op, q *queue.Queue, from, to queue.Seq) []queue.Op {
 	for s, ok := q.From(from); ok && s < to; s, ok = q.From(s + 1) {
 		ops = q.Remove(ops, s, queue.Purged)
 	}
 	return ops
 }
 
-// define makes a queue what can follow the one at the source.
-func (f *Follower) define(ops []queue.Op, r *record, origin string) []queue.Op {
-	theirs, feed := r.definition, queue.Feed{Bridge: f.name(), Origin: origin, Queue: r.id}
+// applyDefine creates or updates the local queue so that it can follow the source's queue, or completes its promotion.
+func (f *Follower) applyDefine(ops []queue.Op, r *record, origin string) []queue.Op {
+	theirs, feed := r.definition, queue.Feed{Bridge: f.bridgeName(), Origin: origin, Queue: r.id}
 	q := f.State.Queue(r.queue)
 	if theirs.Events == queue.Enqueues {
 		if q == nil {
-			d := f.ours(theirs)
+			d := f.localDefinition(theirs)
 			d.Events, d.Role, d.Feed = queue.NoEvents, queue.Live, queue.Feed{}
 			if f.Bridge.Definition.Bridge.Connector == "" {
-				d.Waypoint = false // in the same network its address leads to the one at the source
+				d.Waypoint = false // within one router network, the address leads to the source's queue
 			}
 			ops, q, _ = f.State.Declare(ops, d)
 			f.Touch(q)
 		}
-		return f.count(ops, r, feed)
+		return f.ensureCounter(ops, r, feed)
 	}
 	if q == nil {
 		if theirs.Role == queue.Former {
 			return ops
 		}
-		d := f.ours(theirs)
+		d := f.localDefinition(theirs)
 		d.Role, d.Feed = queue.Copy, feed
-		d.Missing, d.Until = f.missing(r, 1)
+		d.Missing, d.Until = f.missingRange(r, 1)
 		ops, q, _ = f.State.Declare(ops, d)
 		f.Touch(q)
 		return ops
 	}
 	d := *q.Definition
 	switch {
-	case d.Role == queue.Live && d.Feed.Bridge == f.name() && (d.Feed != feed || r.flags&isNew != 0):
-		d.Feed.Queue = 0 // it is promoted, and was no copy of that one: the same places have other messages
+	case d.Role == queue.Live && d.Feed.Bridge == f.bridgeName() && (d.Feed != feed || r.flags&flagNew != 0):
+		d.Feed.Queue = 0 // it was promoted and is no replica of this source queue, so their sequence numbers are unrelated
 		f.Touch(q)
 		ops, _ = q.Set(ops, &d)
 		return ops
 	case theirs.Role == queue.Former:
-		if d.Role == queue.Copy && d.Feed == feed && d.Claims && d.Until == 0 { // else it has gone to a third site, or more is to come
+		if d.Role == queue.Copy && d.Feed == feed && d.Claims && d.Until == 0 { // otherwise the queue was handed over to a third site, or the sync is incomplete
 			f.Touch(q)
 			return q.SetRole(ops, queue.Live)
 		}
 		return ops
-	case d.Role == queue.Live && d.Feed.Bridge == f.name():
-		return ops // it is promoted
-	case d.Role == queue.Copy && d.Feed == feed && r.flags&isNew == 0:
-		if d = like(d, theirs); r.flags&follows != 0 && d.Missing == 0 {
+	case d.Role == queue.Live && d.Feed.Bridge == f.bridgeName():
+		return ops // it was promoted
+	case d.Role == queue.Copy && d.Feed == feed && r.flags&flagNew == 0:
+		d = withSourceSettings(d, theirs)
+		if r.flags&flagContentsFollow != 0 && d.Missing == 0 {
 			d.Missing, d.Until = 1, r.seq
 		}
 		if d != *q.Definition {
@@ -387,21 +391,21 @@ func (f *Follower) define(ops []queue.Op, r *record, origin string) []queue.Op {
 		return ops
 	}
 	_, some := q.From(0)
-	stale := d.Role == queue.Copy || some && (!f.descends(q, theirs) || r.flags&isEmpty != 0)
-	d = like(d, theirs)
+	stale := d.Role == queue.Copy || (some && (!f.wasReplicaOf(q, theirs) || r.flags&flagEmpty != 0))
+	d = withSourceSettings(d, theirs)
 	d.Role, d.Feed, d.Claims = queue.Copy, feed, false
-	d.Missing, d.Until = f.missing(r, 1)
+	d.Missing, d.Until = f.missingRange(r, 1)
 	f.Touch(q)
 	ops, _ = q.Set(ops, &d)
-	if stale { // to purge it would not do: a place is taken until that is stored, and the next event may want it
+	if stale { // recreate it: a purge would keep sequence numbers in use until it is stored, and the next event may need them
 		ops, q, _ = f.State.Declare(f.State.Delete(ops, q), &d)
 		f.Touch(q)
 	}
 	return ops
 }
 
-// ours is what a queue is to be here that the source has.
-func (f *Follower) ours(theirs *queue.Definition) *queue.Definition {
+// localDefinition returns the definition for a new local queue that follows the source's queue.
+func (f *Follower) localDefinition(theirs *queue.Definition) *queue.Definition {
 	d := *theirs
 	d.Durable = f.Bridge.Definition.Durable
 	d.Lifetime = queue.Manual
@@ -409,31 +413,32 @@ func (f *Follower) ours(theirs *queue.Definition) *queue.Definition {
 	return &d
 }
 
-// like is d with the attributes of the queue at the source, but for those that are a matter of each site.
-func like(d queue.Definition, theirs *queue.Definition) queue.Definition {
+// withSourceSettings returns d with the settings of the source's queue, except for those that each site sets itself.
+func withSourceSettings(d queue.Definition, theirs *queue.Definition) queue.Definition {
 	n := *theirs
 	n.Durable, n.Lifetime, n.Waypoint = d.Durable, d.Lifetime, d.Waypoint
 	n.Role, n.Feed, n.Claims, n.Missing, n.Until = d.Role, d.Feed, d.Claims, d.Missing, d.Until
 	return n
 }
 
-// missing is what is to come of a queue that the bridge has not followed before; all from a place on, if anything.
-func (f *Follower) missing(r *record, from queue.Seq) (queue.Seq, queue.Seq) {
-	if r.flags&isEmpty != 0 || !f.Bridge.Definition.Bridge.Sync && r.flags&follows == 0 || from >= r.seq {
+// missingRange returns the range, starting at from, that a sync has to bring for the queue that r defines; 0, 0 if there is none.
+// It sets Needs if the source has not announced that sync.
+func (f *Follower) missingRange(r *record, from queue.Seq) (queue.Seq, queue.Seq) {
+	if r.flags&flagEmpty != 0 || (!f.Bridge.Definition.Bridge.Sync && r.flags&flagContentsFollow == 0) || from >= r.seq {
 		return 0, 0
 	}
-	f.Needs = f.Needs || r.flags&follows == 0
+	f.Needs = f.Needs || r.flags&flagContentsFollow == 0
 	return from, r.seq
 }
 
-// count makes the queue that counts what comes for another one, from the start when that is not the one it was.
-func (f *Follower) count(ops []queue.Op, r *record, feed queue.Feed) []queue.Op {
-	name := f.counting(r.queue)
+// ensureCounter creates the Counting queue for an enqueue-only queue. It recreates it if the source's queue is a different one now.
+func (f *Follower) ensureCounter(ops []queue.Op, r *record, feed queue.Feed) []queue.Op {
+	name := f.counterName(r.queue)
 	was := f.State.Queue(name)
-	if was != nil && was.Definition.Feed == feed && r.flags&isNew == 0 {
-		if _, until := f.missing(r, was.Next()); r.flags&follows != 0 && until > 0 {
+	if was != nil && was.Definition.Feed == feed && r.flags&flagNew == 0 {
+		if _, until := f.missingRange(r, was.Next()); r.flags&flagContentsFollow != 0 && until > 0 {
 			f.Touch(was)
-			ops = missAlso(ops, was, until)
+			ops = extendMissing(ops, was, until)
 		}
 		return ops
 	}
@@ -442,7 +447,7 @@ func (f *Follower) count(ops []queue.Op, r *record, feed queue.Feed) []queue.Op 
 		ops = f.State.Delete(ops, was)
 	}
 	d := &queue.Definition{Name: name, Durable: f.Bridge.Definition.Durable, Role: queue.Counting, Feed: feed}
-	d.Missing, d.Until = f.missing(r, 1)
+	d.Missing, d.Until = f.missingRange(r, 1)
 	ops, now, _ := f.State.Declare(ops, d)
 	f.Touch(now)
 	return ops

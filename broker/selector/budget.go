@@ -14,8 +14,7 @@ func (s *Selector) spend(steps int) bool {
 	return s.steps <= s.budget
 }
 
-// Cost returns the steps that the latest match took, and its budget. A match that exceeds its budget stops early and
-// does not take the message.
+// Cost returns the steps that the latest match took, and its budget. A match that exceeds its budget stops early and fails.
 func (s *Selector) Cost() (steps, budget int) { return s.steps, s.budget }
 
 // Size returns roughly how many bytes of memory the selector takes.

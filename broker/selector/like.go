@@ -40,7 +40,7 @@ func (s *Selector) like(text []byte, pattern []patternToken) bool {
 				if p == len(pattern)-1 {
 					return bytes.HasSuffix(text[i:], t.literal)
 				}
-				at := s.index(text[i:], t.literal)
+				at := s.indexWithinBudget(text[i:], t.literal)
 				if at < 0 {
 					return false
 				}
@@ -74,8 +74,8 @@ func (s *Selector) matchToken(text []byte, t *patternToken) (n int, ok bool) {
 	return len(t.literal), bytes.HasPrefix(text, t.literal)
 }
 
-// index is bytes.Index within the step budget. A long literal costs more for each byte, as it does in the worst case.
-func (s *Selector) index(text, literal []byte) int {
+// indexWithinBudget is bytes.Index within the step budget. A long literal costs more for each byte, as it does in the worst case.
+func (s *Selector) indexWithinBudget(text, literal []byte) int {
 	weight := 1 + len(literal)/256
 	affordable := (s.budget - s.steps + 1) / weight * bytesPerStep
 	at := bytes.Index(text[:min(len(text), affordable+bytesPerStep)], literal)

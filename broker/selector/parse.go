@@ -11,12 +11,12 @@ import (
 )
 
 const (
-	maxLength = 16 << 10 // octets
-	maxDepth  = 100      // parentheses and signs within each other
+	maxLength = 16 << 10 // bytes
+	maxDepth  = 100      // nesting of parentheses and unary operators
 	tokenSize = 256      // bytes of memory that a parsed token takes, roughly
 )
 
-// node is an operation; with op "" it is a value, with "name" an identifier.
+// A node is an operator with its operands in the syntax tree. With op "" it is a literal, and with "name" an identifier.
 type node struct {
 	op      string
 	args    []*node
@@ -27,7 +27,7 @@ type node struct {
 
 // An Error says what is wrong with a selector, and where.
 type Error struct {
-	Position int // characters before it
+	Position int // number of characters before the error
 	Problem  string
 }
 
@@ -35,11 +35,11 @@ func (e *Error) Error() string {
 	return fmt.Sprintf("selector, character %d: %s", e.Position+1, e.Problem)
 }
 
-// token is a word or sign as it stands in the text. Those of keywords are in capitals.
+// A token is a lexical element as written in the selector, except that keywords are in upper case.
 type token struct {
 	text string
-	kind byte // n: name, q: quoted name, k: keyword, s: string, 0: number, o: sign, e: end
-	at   int  // octets before it
+	kind byte // n: name, q: quoted name, k: keyword, s: string, 0: number, o: operator, e: end
+	at   int  // byte offset
 }
 
 func (t token) String() string {
@@ -51,18 +51,18 @@ func (t token) String() string {
 
 type parser struct {
 	text  string
-	tok   token // under way
-	end   int   // behind it
+	tok   token // the current token
+	end   int   // the offset after the current token
 	depth int
 	s     *Selector
-	names map[string]int // index in s.names
+	names map[string]int // index in s.identifiers
 }
 
-// Parse reads a selector. The error is an *Error.
+// Parse parses a selector. The error is an *Error.
 func Parse(text string) (s *Selector, err error) {
 	p := &parser{text: text, s: &Selector{size: len(text), properties: map[string]int{}}, names: map[string]int{}}
 	if len(text) > maxLength {
-		return nil, &Error{0, fmt.Sprintf("it has %d octets, more than %d", len(text), maxLength)}
+		return nil, &Error{0, fmt.Sprintf("it is %d bytes long, and the limit is %d", len(text), maxLength)}
 	}
 	defer func() {
 		if e := recover(); e != nil {
@@ -73,25 +73,25 @@ func Parse(text string) (s *Selector, err error) {
 			s, err = nil, wrong
 		}
 	}()
-	p.next()
+	p.nextToken()
 	start := p.tok.at
-	p.s.root = p.or()
+	p.s.root = p.parseOr()
 	if p.tok.kind != 'e' {
 		p.fail(p.tok.at, "%v where AND, OR or the end should be", p.tok)
 	}
-	p.require(isBool, start, p.s.root)
+	p.requireKind(kindBool, start, p.s.root)
 	return p.s, nil
 }
 
-// fail ends the parsing.
+// fail aborts parsing with a panic that Parse recovers.
 func (p *parser) fail(at int, format string, args ...any) {
 	panic(&Error{utf8.RuneCountInString(p.text[:at]), fmt.Sprintf(format, args...)})
 }
 
 var keywords = map[string]bool{"AND": true, "OR": true, "NOT": true, "BETWEEN": true, "LIKE": true, "ESCAPE": true, "IN": true, "IS": true, "NULL": true, "TRUE": true, "FALSE": true}
 
-// next reads a token.
-func (p *parser) next() {
+// nextToken scans the next token into p.tok.
+func (p *parser) nextToken() {
 	rest := strings.TrimLeft(p.text[p.end:], " \t\r\n\f")
 	at := len(p.text) - len(rest)
 	n, kind := 0, byte('o')
@@ -103,7 +103,7 @@ func (p *parser) next() {
 		kind, n = 's', p.quotedLength(rest, at, "string")
 	case first == '"':
 		kind, n = 'q', p.quotedLength(rest, at, "quoted name")
-	case first >= '0' && first <= '9' || first == '.' && len(rest) > 1 && rest[1] >= '0' && rest[1] <= '9':
+	case (first >= '0' && first <= '9') || (first == '.' && len(rest) > 1 && rest[1] >= '0' && rest[1] <= '9'):
 		kind, n = '0', numberLength(rest)
 	case startsName(first):
 		kind, n = 'n', len(rest)
@@ -115,7 +115,7 @@ func (p *parser) next() {
 	case strings.ContainsRune("=<>+-*/(),", first):
 		n = 1
 	default:
-		p.fail(at, "%q means nothing here", first)
+		p.fail(at, "unexpected character %q", first)
 	}
 	p.tok, p.end = token{rest[:n], kind, at}, at+n
 	p.s.size += tokenSize
@@ -136,7 +136,7 @@ func (p *parser) quotedLength(s string, at int, what string) int {
 	for n := 1; ; n++ {
 		i := strings.IndexByte(s[n:], s[0])
 		if i < 0 {
-			p.fail(at, "the %s has no end", what)
+			p.fail(at, "the %s has no closing quote", what)
 		}
 		if n += i + 1; n == len(s) || s[n] != s[0] {
 			return n
@@ -146,7 +146,7 @@ func (p *parser) quotedLength(s string, at int, what string) int {
 
 func unquote(s string) string { return strings.ReplaceAll(s[1:len(s)-1], s[:1]+s[:1], s[:1]) }
 
-// numberLength is that of the number at the start, with its exponent and suffix.
+// numberLength returns the length of the number at the start of s, with its exponent and suffix.
 func numberLength(s string) int {
 	hex := strings.HasPrefix(s, "0x") || strings.HasPrefix(s, "0X")
 	n := 0
@@ -161,128 +161,129 @@ func numberLength(s string) int {
 	return n
 }
 
-// take steps over a keyword or sign if it is the next token.
-func (p *parser) take(text string) bool {
-	if p.tok.text != text || p.tok.kind != 'k' && p.tok.kind != 'o' {
+// accept consumes the current token if it is the given keyword or operator.
+func (p *parser) accept(text string) bool {
+	if p.tok.text != text || (p.tok.kind != 'k' && p.tok.kind != 'o') {
 		return false
 	}
-	p.next()
+	p.nextToken()
 	return true
 }
 
-func (p *parser) need(text string) {
-	if !p.take(text) {
+func (p *parser) expect(text string) {
+	if !p.accept(text) {
 		p.fail(p.tok.at, "%v where %s should be", p.tok, text)
 	}
 }
 
-func (p *parser) or() *node {
+func (p *parser) parseOr() *node {
 	at := p.tok.at
-	l := p.and()
-	for p.take("OR") {
-		l = &node{op: "OR", args: []*node{p.require(isBool, at, l), p.typed(isBool, p.and)}}
+	l := p.parseAnd()
+	for p.accept("OR") {
+		l = &node{op: "OR", args: []*node{p.requireKind(kindBool, at, l), p.parseTyped(kindBool, p.parseAnd)}}
 	}
 	return l
 }
 
-func (p *parser) and() *node {
+func (p *parser) parseAnd() *node {
 	at := p.tok.at
-	l := p.not()
-	for p.take("AND") {
-		l = &node{op: "AND", args: []*node{p.require(isBool, at, l), p.typed(isBool, p.not)}}
+	l := p.parseNot()
+	for p.accept("AND") {
+		l = &node{op: "AND", args: []*node{p.requireKind(kindBool, at, l), p.parseTyped(kindBool, p.parseNot)}}
 	}
 	return l
 }
 
-func (p *parser) not() *node {
-	if p.take("NOT") {
-		p.deeper()
-		n := &node{op: "NOT", args: []*node{p.typed(isBool, p.not)}}
+func (p *parser) parseNot() *node {
+	if p.accept("NOT") {
+		p.enterNested()
+		n := &node{op: "NOT", args: []*node{p.parseTyped(kindBool, p.parseNot)}}
 		p.depth--
 		return n
 	}
-	return p.test()
+	return p.parseComparison()
 }
 
-func (p *parser) deeper() {
-	if p.depth++; p.depth > maxDepth {
-		p.fail(p.tok.at, "more than %d expressions within each other", maxDepth)
+func (p *parser) enterNested() {
+	p.depth++
+	if p.depth > maxDepth {
+		p.fail(p.tok.at, "more than %d nested expressions", maxDepth)
 	}
 }
 
-func (p *parser) test() *node {
-	l := p.sum()
+func (p *parser) parseComparison() *node {
+	l := p.parseSum()
 	at := p.tok.at
 	for _, op := range []string{"=", "<>"} {
-		if p.take(op) {
-			return &node{op: op, args: []*node{l, p.sum()}}
+		if p.accept(op) {
+			return &node{op: op, args: []*node{l, p.parseSum()}}
 		}
 	}
 	for _, op := range []string{"<=", ">=", "<", ">"} {
-		if p.take(op) {
-			return p.ordering(op, at, l, p.sum())
+		if p.accept(op) {
+			return p.newOrdering(op, at, l, p.parseSum())
 		}
 	}
-	if p.take("IS") {
-		not := p.take("NOT")
-		p.need("NULL")
-		return negated(not, &node{op: "IS NULL", args: []*node{l}})
+	if p.accept("IS") {
+		not := p.accept("NOT")
+		p.expect("NULL")
+		return negateIf(not, &node{op: "IS NULL", args: []*node{l}})
 	}
-	not := p.take("NOT")
+	not := p.accept("NOT")
 	switch {
-	case p.take("BETWEEN"):
-		low := p.sum()
-		p.need("AND")
-		high := p.sum()
-		return negated(not, &node{op: "AND", args: []*node{p.ordering(">=", at, l, low), p.ordering("<=", at, l, high)}})
-	case p.take("IN"):
-		return negated(not, p.in(l))
-	case p.take("LIKE"):
-		return negated(not, &node{op: "LIKE", args: []*node{l}, pattern: p.pattern()})
+	case p.accept("BETWEEN"):
+		low := p.parseSum()
+		p.expect("AND")
+		high := p.parseSum()
+		return negateIf(not, &node{op: "AND", args: []*node{p.newOrdering(">=", at, l, low), p.newOrdering("<=", at, l, high)}})
+	case p.accept("IN"):
+		return negateIf(not, p.parseIn(l))
+	case p.accept("LIKE"):
+		return negateIf(not, &node{op: "LIKE", args: []*node{l}, pattern: p.parsePattern()})
 	case not:
 		p.fail(p.tok.at, "%v where BETWEEN, IN or LIKE should be", p.tok)
 	}
 	return l
 }
 
-func negated(not bool, n *node) *node {
+func negateIf(not bool, n *node) *node {
 	if not {
 		return &node{op: "NOT", args: []*node{n}}
 	}
 	return n
 }
 
-func (p *parser) in(l *node) *node {
+func (p *parser) parseIn(l *node) *node {
 	n := &node{op: "IN", args: []*node{l}}
-	p.need("(")
+	p.expect("(")
 	for {
 		at := p.tok.at
-		v := p.sign()
+		v := p.parseUnary()
 		if v.op != "" {
-			p.fail(at, "IN needs values, no expressions")
+			p.fail(at, "IN needs literal values, not expressions")
 		}
 		n.args = append(n.args, v)
-		if !p.take(",") {
-			p.need(")")
+		if !p.accept(",") {
+			p.expect(")")
 			return n
 		}
 	}
 }
 
-func (p *parser) str() string {
+func (p *parser) parseString() string {
 	if p.tok.kind != 's' {
 		p.fail(p.tok.at, "%v where a string should be", p.tok)
 	}
 	s := unquote(p.tok.text)
-	p.next()
+	p.nextToken()
 	return s
 }
 
-func (p *parser) pattern() (pattern []patternToken) {
-	text, escape := p.str(), rune(-1)
-	if p.take("ESCAPE") {
+func (p *parser) parsePattern() (pattern []patternToken) {
+	text, escape := p.parseString(), rune(-1)
+	if p.accept("ESCAPE") {
 		at := p.tok.at
-		s := p.str()
+		s := p.parseString()
 		if utf8.RuneCountInString(s) != 1 {
 			p.fail(at, "ESCAPE needs one character")
 		}
@@ -304,88 +305,88 @@ func (p *parser) pattern() (pattern []patternToken) {
 	return pattern
 }
 
-func (p *parser) sum() *node {
+func (p *parser) parseSum() *node {
 	at := p.tok.at
-	l := p.product()
+	l := p.parseProduct()
 	for p.tok.kind == 'o' && (p.tok.text == "+" || p.tok.text == "-") {
 		op := p.tok.text
-		p.next()
-		l = &node{op: op, args: []*node{p.require(isExact, at, l), p.typed(isExact, p.product)}}
+		p.nextToken()
+		l = &node{op: op, args: []*node{p.requireKind(kindInt, at, l), p.parseTyped(kindInt, p.parseProduct)}}
 	}
 	return l
 }
 
-func (p *parser) product() *node {
+func (p *parser) parseProduct() *node {
 	at := p.tok.at
-	l := p.sign()
+	l := p.parseUnary()
 	for p.tok.kind == 'o' && (p.tok.text == "*" || p.tok.text == "/") {
 		op := p.tok.text
-		p.next()
-		l = &node{op: op, args: []*node{p.require(isExact, at, l), p.typed(isExact, p.sign)}}
+		p.nextToken()
+		l = &node{op: op, args: []*node{p.requireKind(kindInt, at, l), p.parseTyped(kindInt, p.parseUnary)}}
 	}
 	return l
 }
 
-func (p *parser) sign() *node {
-	p.deeper()
+func (p *parser) parseUnary() *node {
+	p.enterNested()
 	defer func() { p.depth-- }()
-	if p.take("+") {
-		return p.sign()
+	if p.accept("+") {
+		return p.parseUnary()
 	}
-	if p.take("-") {
-		if p.tok.kind == '0' { // the lowest exact number has no positive twin
-			return p.number("-")
+	if p.accept("-") {
+		if p.tok.kind == '0' { // the lowest integer has no positive counterpart
+			return p.parseNumber("-")
 		}
-		return &node{op: "negate", args: []*node{p.typed(isExact, p.sign)}}
+		return &node{op: "negate", args: []*node{p.parseTyped(kindInt, p.parseUnary)}}
 	}
-	return p.primary()
+	return p.parsePrimary()
 }
 
-func (p *parser) primary() *node {
+func (p *parser) parsePrimary() *node {
 	switch {
 	case p.tok.kind == '0':
-		return p.number("")
+		return p.parseNumber("")
 	case p.tok.kind == 's':
-		return &node{value: text(p.str())}
+		return &node{value: text(p.parseString())}
 	case p.tok.kind == 'n' || p.tok.kind == 'q':
-		n := &node{op: "name", name: p.identifier()}
-		p.next()
+		n := &node{op: "name", name: p.resolveIdentifier()}
+		p.nextToken()
 		return n
-	case p.take("TRUE"):
+	case p.accept("TRUE"):
 		return &node{value: boolean(true)}
-	case p.take("FALSE"):
+	case p.accept("FALSE"):
 		return &node{value: boolean(false)}
-	case p.take("("):
-		n := p.or()
-		p.need(")")
+	case p.accept("("):
+		n := p.parseOr()
+		p.expect(")")
 		return n
 	}
 	p.fail(p.tok.at, "%v where a value should be", p.tok)
 	return nil
 }
 
-// number reads one as Java writes it.
-func (p *parser) number(sign string) *node {
+// parseNumber parses a numeric literal in Java's syntax.
+func (p *parser) parseNumber(sign string) *node {
 	s := p.tok.text
 	at := p.tok.at
-	p.next()
+	p.nextToken()
 	if !strings.Contains(s, "_") {
 		if n, err := strconv.ParseInt(sign+strings.TrimRight(s, "lL"), 0, 64); err == nil {
 			return &node{value: number(n)}
 		}
 		if hex := strings.ContainsAny(s, "xX"); !hex && strings.ContainsAny(s, ".eEfFdD") {
 			if f, err := strconv.ParseFloat(sign+strings.TrimRight(s, "fFdD"), 64); err == nil {
-				return &node{value: value{kind: isApprox, approx: f}}
+				return &node{value: value{kind: kindFloat, real: f}}
 			}
 		}
 	}
-	p.fail(at, "%q is no number, or too large", s)
+	p.fail(at, "%q is not a valid number, or is too large", s)
 	return nil
 }
 
-// identifier returns the index of the current token's name in the selector's list. A quoted name that is not a field is
-// an application property, whatever its prefix.
-func (p *parser) identifier() int {
+// resolveIdentifier returns the index of the current token's name in the selector's identifiers. A quoted name that is not a field
+// is an application property, whatever its prefix.
+func (p *parser) resolveIdentifier() int {
 	text, quoted := p.tok.text, p.tok.kind == 'q'
 	if quoted {
 		text = unquote(text)
@@ -393,11 +394,11 @@ func (p *parser) identifier() int {
 	if i, ok := p.names[text]; ok {
 		return i
 	}
-	index := len(p.s.names)
+	index := len(p.s.identifiers)
 	p.names[text] = index
 	n, known := fields[text]
-	if !known && !quoted && (strings.HasPrefix(text, "amqp.") || strings.HasPrefix(text, "JMS") && !strings.HasPrefix(text, "JMS_") && !strings.HasPrefix(text, "JMSX")) {
-		p.fail(p.tok.at, "%s is no field of a message", text)
+	if !known && !quoted && (strings.HasPrefix(text, "amqp.") || (strings.HasPrefix(text, "JMS") && !strings.HasPrefix(text, "JMS_") && !strings.HasPrefix(text, "JMSX"))) {
+		p.fail(p.tok.at, "%s is not a message field", text)
 	}
 	n.text = text
 	need := amqp.DepthHeader
@@ -408,7 +409,7 @@ func (p *parser) identifier() int {
 		need = amqp.DepthProperties
 	}
 	p.s.depth = max(p.s.depth, need)
-	p.s.names = append(p.s.names, n)
+	p.s.identifiers = append(p.s.identifiers, n)
 	if n.section != application {
 		p.s.fields = append(p.s.fields, index)
 	}

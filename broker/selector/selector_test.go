@@ -49,8 +49,8 @@ func TestSelectorsAreTrueFalseOrUnknown(t *testing.T) {
 		}
 		taken := s.Match(m, 2)
 		got := "unknown"
-		if v := s.eval(s.root); v.kind == isBool {
-			got = map[bool]string{true: "true", false: "false"}[v.is]
+		if v := s.eval(s.root); v.kind == kindBool {
+			got = map[bool]string{true: "true", false: "false"}[v.truth]
 		}
 		if got != tt.want || taken != (tt.want == "true") {
 			t.Errorf("%s is %s, taken %v; want %s", tt.text, got, taken, tt.want)
@@ -63,9 +63,9 @@ func TestWrongSelectorsAreRefusedWithThePlace(t *testing.T) {
 		{"", "character 1: the end"}, {"colour =", "character 9: the end"}, {"= 'red'", `character 1: "="`}, {"ö = 'red", "character 5: the string"},
 		{"hot)", `character 4: ")"`}, {"(hot", "character 5: the end"}, {"colour IN 'red'", "character 11:"}, {"colour IN ('red'", "character 17:"},
 		{"colour NOT 'red'", "character 12:"}, {"colour # 5", "character 8:"}, {"5a = 5", "character 1:"}, {"99999999999999999999 = 1", "character 1:"},
-		{"a LIKE 'x!' ESCAPE '!'", "escape"}, {"a LIKE 'x' ESCAPE '!!'", "one character"}, {"a IN (b)", "character 7:"}, {"JMSNothing = 1", "no field"},
-		{strings.Repeat("(", 1000), "within each other"}, {strings.Repeat("NOT ", 1000) + "a", "within each other"}, {strings.Repeat("-", 1000) + "a", "within each other"},
-		{strings.Repeat("a OR ", 5000) + "a", "octets"},
+		{"a LIKE 'x!' ESCAPE '!'", "escape"}, {"a LIKE 'x' ESCAPE '!!'", "one character"}, {"a IN (b)", "character 7:"}, {"JMSNothing = 1", "not a message field"},
+		{strings.Repeat("(", 1000), "nested expressions"}, {strings.Repeat("NOT ", 1000) + "a", "nested expressions"}, {strings.Repeat("-", 1000) + "a", "nested expressions"},
+		{strings.Repeat("a OR ", 5000) + "a", "bytes long"},
 	} {
 		if _, err := Parse(tt.text); err == nil || !strings.Contains(err.Error(), tt.want) {
 			t.Errorf("%.40q: error %v, want %q", tt.text, err, tt.want)

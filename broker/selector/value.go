@@ -9,42 +9,42 @@ import (
 	"qdrouter/amqp"
 )
 
-// A value is unknown, or of one kind.
+// A value is the result of an expression. kind says which field holds it.
 type value struct {
-	kind   kind
-	is     bool
-	id     bool // the text is a string id, which has several spellings
-	exact  int64
-	approx float64
-	text   []byte
+	kind    kind
+	truth   bool
+	isID    bool // the text is a string id, which has several spellings
+	integer int64
+	real    float64
+	text    []byte
 }
 
 type kind uint8
 
 const (
-	unknown kind = iota
-	isBool
-	isExact
-	isApprox
-	isText
+	kindUnknown kind = iota
+	kindBool
+	kindInt
+	kindFloat
+	kindText
 )
 
-func boolean(b bool) value  { return value{kind: isBool, is: b} }
-func number(n int64) value  { return value{kind: isExact, exact: n} }
-func text(s string) value   { return value{kind: isText, text: []byte(s)} }
-func (v value) isNum() bool { return v.kind == isExact || v.kind == isApprox }
+func boolean(b bool) value  { return value{kind: kindBool, truth: b} }
+func number(n int64) value  { return value{kind: kindInt, integer: n} }
+func text(s string) value   { return value{kind: kindText, text: []byte(s)} }
+func (v value) isNum() bool { return v.kind == kindInt || v.kind == kindFloat }
 
 func (v value) float() float64 {
-	if v.kind == isExact {
-		return float64(v.exact)
+	if v.kind == kindInt {
+		return float64(v.integer)
 	}
-	return v.approx
+	return v.real
 }
 
-// decode sees a value as selectors do; what they have no kind for is unknown.
+// decode converts an AMQP value to a selector value. A type that selectors do not support is unknown.
 func decode(r amqp.Raw) value {
 	if t, ok := r.Text(); ok {
-		return value{kind: isText, text: t}
+		return value{kind: kindText, text: t}
 	}
 	if n, ok := r.Int(); ok {
 		return number(n)
@@ -53,17 +53,17 @@ func decode(r amqp.Raw) value {
 	case bool:
 		return boolean(v)
 	case float32:
-		return value{kind: isApprox, approx: float64(v)}
+		return value{kind: kindFloat, real: float64(v)}
 	case float64:
-		return value{kind: isApprox, approx: v}
+		return value{kind: kindFloat, real: v}
 	case uint64:
-		return value{kind: isApprox, approx: float64(v)}
+		return value{kind: kindFloat, real: float64(v)}
 	case amqp.Timestamp:
 		return number(int64(v))
 	case amqp.UUID:
 		return text(fmt.Sprintf("%x-%x-%x-%x-%x", v[:4], v[4:6], v[6:8], v[8:10], v[10:]))
 	case []byte:
-		return value{kind: isText, text: v}
+		return value{kind: kindText, text: v}
 	}
 	return value{}
 }
@@ -78,33 +78,33 @@ func scalar(r amqp.Raw) any {
 	return v
 }
 
-// see is a value that is no id, as a name has it.
-func (a as) see(v value) value {
+// apply converts a value that is not a message id or correlation id.
+func (a conversion) apply(v value) value {
 	switch {
-	case a == mode && v.is:
+	case a == asDeliveryMode && v.truth:
 		return text("PERSISTENT")
-	case a == mode:
+	case a == asDeliveryMode:
 		return text("NON_PERSISTENT")
-	case a == again:
-		return boolean(v.exact > 0)
-	case a == millis:
-		return number(max(0, v.exact))
-	case a == next:
-		return number(v.exact + 1)
+	case a == asRedelivered:
+		return boolean(v.integer > 0)
+	case a == asTimeOrZero:
+		return number(max(0, v.integer))
+	case a == asCountPlusOne:
+		return number(v.integer + 1)
 	}
 	return v
 }
 
-// id is a field as a name has it. Ids that are no strings, and those of messages without the prefix that Jakarta
-// Messaging asks for, are written as Qpid JMS shows them.
-func (a as) id(r amqp.Raw) value {
+// decodeField decodes and converts a field. Ids that are not strings, and message ids without the prefix that Jakarta Messaging
+// requires, are written as Qpid JMS shows them.
+func (a conversion) decodeField(r amqp.Raw) value {
 	v := decode(r)
-	if a != messageID && a != relationID {
-		return a.see(v)
+	if a != asMessageID && a != asCorrelationID {
+		return a.apply(v)
 	}
 	switch raw := scalar(r).(type) {
 	case string:
-		if a == messageID && !bytes.HasPrefix(v.text, []byte("ID:")) {
+		if a == asMessageID && !bytes.HasPrefix(v.text, []byte("ID:")) {
 			return text(noPrefix + raw)
 		}
 		for _, prefix := range idPrefixes {
@@ -112,7 +112,7 @@ func (a as) id(r amqp.Raw) value {
 				v = text(stringPrefix + raw)
 			}
 		}
-		v.id = true
+		v.isID = true
 	case uint64:
 		return text(fmt.Sprint("ID:AMQP_ULONG:", raw))
 	case amqp.UUID:
@@ -139,16 +139,16 @@ func wireID(id []byte) []byte {
 	return bytes.TrimPrefix(id, []byte(noPrefix))
 }
 
-// spelledAs reports whether v is a string id that other names, as it is on the wire or as a JMS application sets it.
+// spelledAs reports whether v is a string id and other is the same id, as it is on the wire or as a JMS application sets it.
 func (v value) spelledAs(other value) bool {
-	if !v.id {
+	if !v.isID {
 		return false
 	}
 	wire := wireID(v.text)
 	return bytes.Equal(wire, other.text) || bytes.Equal(wire, wireID(other.text))
 }
 
-// eval works out a node for the message whose values the names have.
+// eval evaluates a node with the current values of the identifiers.
 func (s *Selector) eval(n *node) value {
 	if !s.spend(1) {
 		return value{}
@@ -157,42 +157,42 @@ func (s *Selector) eval(n *node) value {
 	case "":
 		return n.value
 	case "name":
-		return s.names[n.name].value
+		return s.identifiers[n.name].value
 	case "AND", "OR":
-		// The first operand that is false, or for OR true, decides; else one that is unknown does.
+		// A false operand decides AND, and a true one decides OR. Otherwise, an unknown operand makes the result unknown.
 		l := s.eval(n.args[0])
-		if l.kind == isBool && l.is == (n.op == "OR") {
+		if l.kind == kindBool && l.truth == (n.op == "OR") {
 			return l
 		}
 		r := s.eval(n.args[1])
 		switch {
-		case r.kind == isBool && r.is == (n.op == "OR"):
+		case r.kind == kindBool && r.truth == (n.op == "OR"):
 			return r
-		case l.kind != isBool || r.kind != isBool:
+		case l.kind != kindBool || r.kind != kindBool:
 			return value{}
 		}
 		return r
 	case "NOT":
 		v := s.eval(n.args[0])
-		if v.kind != isBool {
+		if v.kind != kindBool {
 			return value{}
 		}
-		return boolean(!v.is)
+		return boolean(!v.truth)
 	case "IS NULL":
-		return boolean(s.eval(n.args[0]).kind == unknown)
+		return boolean(s.eval(n.args[0]).kind == kindUnknown)
 	case "LIKE":
 		v := s.eval(n.args[0])
-		if v.kind == unknown {
+		if v.kind == kindUnknown {
 			return v
 		}
-		return boolean(v.kind == isText && s.like(v.text, n.pattern))
+		return boolean(v.kind == kindText && s.like(v.text, n.pattern))
 	case "IN":
 		v := s.eval(n.args[0])
-		if v.kind == unknown {
+		if v.kind == kindUnknown {
 			return v
 		}
 		for _, a := range n.args[1:] {
-			if s.compare("=", v, a.value).is {
+			if s.compare("=", v, a.value).truth {
 				return boolean(true)
 			}
 		}
@@ -205,27 +205,27 @@ func (s *Selector) eval(n *node) value {
 	return s.compare(n.op, s.eval(n.args[0]), s.eval(n.args[1]))
 }
 
-// compare is unknown with what is unknown, and false for what is not alike.
+// compare evaluates a comparison. The result is unknown if an operand is unknown, and false if their types differ.
 func (s *Selector) compare(op string, a, b value) value {
 	s.spend(1 + min(len(a.text), len(b.text))/bytesPerStep)
 	var c int
 	switch {
-	case a.kind == unknown || b.kind == unknown:
+	case a.kind == kindUnknown || b.kind == kindUnknown:
 		return value{}
-	case a.kind == isText && b.kind == isText:
+	case a.kind == kindText && b.kind == kindText:
 		if !a.spelledAs(b) && !b.spelledAs(a) {
 			c = bytes.Compare(a.text, b.text)
 		}
-	case a.kind == isBool && b.kind == isBool && (op == "=" || op == "<>"):
-		if a.is != b.is {
+	case a.kind == kindBool && b.kind == kindBool && (op == "=" || op == "<>"):
+		if a.truth != b.truth {
 			c = 1
 		}
-	case a.kind == isExact && b.kind == isExact:
-		c = cmp.Compare(a.exact, b.exact)
+	case a.kind == kindInt && b.kind == kindInt:
+		c = cmp.Compare(a.integer, b.integer)
 	case a.isNum() && b.isNum():
 		x, y := a.float(), b.float()
 		if x != x || y != y {
-			return boolean(op == "<>") // not a number
+			return boolean(op == "<>") // NaN
 		}
 		c = cmp.Compare(x, y)
 	default:
@@ -246,24 +246,25 @@ func (s *Selector) compare(op string, a, b value) value {
 	return boolean(c >= 0)
 }
 
-// arithmetic is exact for exact numbers, and unknown for what is no number or divided by 0.
+// arithmetic evaluates a binary operator, in integers if both operands are integers. The result is unknown if an operand is not a
+// number, and for an integer division by 0.
 func arithmetic(op string, a, b value) value {
 	if !a.isNum() || !b.isNum() {
 		return value{}
 	}
-	if a.kind == isExact && b.kind == isExact {
+	if a.kind == kindInt && b.kind == kindInt {
 		switch op {
 		case "+":
-			return number(a.exact + b.exact)
+			return number(a.integer + b.integer)
 		case "-":
-			return number(a.exact - b.exact)
+			return number(a.integer - b.integer)
 		case "*":
-			return number(a.exact * b.exact)
+			return number(a.integer * b.integer)
 		}
-		if b.exact == 0 {
+		if b.integer == 0 {
 			return value{}
 		}
-		return number(a.exact / b.exact)
+		return number(a.integer / b.integer)
 	}
 	x, y := a.float(), b.float()
 	switch op {
@@ -276,5 +277,5 @@ func arithmetic(op string, a, b value) value {
 	default:
 		x /= y
 	}
-	return value{kind: isApprox, approx: x}
+	return value{kind: kindFloat, real: x}
 }
