@@ -10,7 +10,7 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// A logPeer is the far end of a link to a replicationSource.
+// A logPeer is the remote end of a link to a replicationSource.
 type logPeer struct {
 	queuelink.Origin
 	conn   *conn
@@ -32,7 +32,7 @@ func (c *conn) logPeer(a *amqp.Attach) *logPeer {
 	return p
 }
 
-// admitToLog decides whether a link may attach to n. It returns the peer if n is a replicationSource.
+// admitToLog decides whether a link may attach to n. It returns the link's peer if n is a replicationSource, and nil otherwise.
 func (c *conn) admitToLog(n *node, a *amqp.Attach, forClient bool) (*logPeer, *amqp.Error) {
 	if n.log == nil {
 		return nil, nil
@@ -57,8 +57,8 @@ func (p *logPeer) authorize(n *node) *amqp.Error {
 	return errNotTheBridge(n, p.String())
 }
 
-// mayTakeOver decides whether the peer may have queues handed over. If the source does not name its bridge, that is
-// only the peer that is receiving its events. The peers of a broker without a router may do everything.
+// authorizeHandover decides whether the peer may request the handover of queues. If the source does not name its bridge, only the
+// peer that is receiving its events may. A broker without a router allows any peer.
 func (p *logPeer) mayTakeOver(k *core, n *node) *amqp.Error {
 	if n.q.Definition.Access != (queue.Access{}) || k.opts.Router == "" {
 		return nil

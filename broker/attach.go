@@ -9,7 +9,7 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// RemoteAttach answers a peer's attach. A refusal is an attach without the broker's end, and then a detach that says why
+// RemoteAttach answers a peer's attach. A refusal is an attach without the broker's terminus, followed by a detach with the error
 // (AMQP 1.0 part 2 §2.6.3).
 func (e engine) RemoteAttach(el *amqp.Link, a *amqp.Attach) *amqp.Error {
 	k := e.core()
@@ -35,7 +35,7 @@ func (e engine) RemoteAttach(el *amqp.Link, a *amqp.Attach) *amqp.Error {
 	case denial != nil:
 		refusal = denial
 	case !el.TakesAnswer(r):
-		refusal = &amqp.Error{Condition: amqp.ErrCondFrameSizeTooSmall, Description: "the answer does not fit a frame of the peer"}
+		refusal = &amqp.Error{Condition: amqp.ErrCondFrameSizeTooSmall, Description: "the attach response does not fit the peer's max-frame-size"}
 	case el.Role == amqp.RoleReceiver:
 		refusal = s.attachIn(k, el, a, r)
 	default:
@@ -56,26 +56,26 @@ func (e engine) RemoteAttach(el *amqp.Link, a *amqp.Attach) *amqp.Error {
 	return e.chargeLinks()
 }
 
-// left tells the peer's guard that a link is gone.
+// notifyGuardDetach reports the end of a link to the connection's guard. peers is the peer's role on that link.
 func (c *conn) left(peers amqp.Role) {
 	if c.guard != nil {
 		c.guard.Detach(peers)
 	}
 }
 
-// maxMessageSize is how many octets a message of the peer may have; 0 = any number.
+// maxMessageSize returns the size limit for the peer's messages, in bytes; 0 = no limit.
 func (c *conn) maxMessageSize() uint64 {
 	most := c.b.opts.MaxMessageSize
 	if c.guard == nil {
 		return most
 	}
-	if theirs := c.guard.MaxMessageSize(); most == 0 || theirs > 0 && theirs < most {
+	if theirs := c.guard.MaxMessageSize(); most == 0 || (theirs > 0 && theirs < most) {
 		return theirs
 	}
 	return most
 }
 
-// attachIn takes up a link on which the peer sends.
+// attachIn attaches a link on which the peer sends. a is the peer's attach, and r the response to complete.
 func (s *session) attachIn(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal *amqp.Error) {
 	user := account{user: s.c.userOf(k, a)}
 	l := &inLink{s: s, e: el, id: s.c.nextLinkID(), own: user, record: user}
@@ -139,7 +139,7 @@ func (s *session) attachIn(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal *
 	return nil
 }
 
-// attachOut takes up a link on which the peer receives.
+// attachOut attaches a link on which the peer receives. a is the peer's attach, and r the response to complete.
 func (s *session) attachOut(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal *amqp.Error) {
 	if a.Source == nil {
 		return &amqp.Error{Condition: amqp.ErrCondInvalidField, Description: "the link has no source"}
@@ -181,7 +181,7 @@ func (s *session) attachOut(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal 
 		return passing(err, forClient)
 	}
 	if l.n.log != nil && src.DefaultOutcome == nil {
-		l.outcome = amqp.StateReleased // to fail is nothing that an event could be blamed for
+		l.outcome = amqp.StateReleased // a lost link must not count as a failed delivery of an event
 	}
 	r.Source = src
 	if l.waypoint {
@@ -195,10 +195,10 @@ func (s *session) attachOut(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal 
 	return nil
 }
 
-// stateFailed is the outcome of a message that a consumer had when it was lost.
+// stateFailed is the outcome modified with delivery-failed. It is the default outcome of a consumer's link.
 var stateFailed = amqp.Raw(amqp.AppendModified(nil, true, false, nil))
 
-// terminus finds the node of one end of a link, or makes one for it.
+// resolveTerminus returns the queue for a link's source or target. It creates a dynamic queue, or one that a template covers.
 func (c *conn) terminus(k *core, creator *account, address string, forClient, dynamic bool, properties amqp.Raw) (*node, *amqp.Error) {
 	if forClient {
 		return k.findForClient(address, creator)
@@ -212,13 +212,13 @@ func (c *conn) terminus(k *core, creator *account, address string, forClient, dy
 	return k.createOnDemand(&d, nil, creator)
 }
 
-// name is one that nothing else has.
+// uniqueName generates a name that starts with prefix and that no other queue has.
 func (k *core) name(prefix string) string {
 	k.names++
 	return fmt.Sprintf("%s%x-%d", prefix, k.born, k.names)
 }
 
-// lifetime reads the lifetime-policy of dynamic-node-properties (AMQP 1.0 part 3 §3.5.10).
+// parseLifetime reads the lifetime-policy of dynamic-node-properties (AMQP 1.0 part 3 §3.5.10).
 func lifetime(properties amqp.Raw) queue.Lifetime {
 	it, err := amqp.IterMap(properties)
 	if err != nil {
@@ -257,7 +257,7 @@ func (e engine) RemoteDetach(el *amqp.Link, d *amqp.Detach) {
 	e.chargeLinks()
 }
 
-// LinkFailed forgets a link that the engine has detached, since its peer sent without credit.
+// LinkFailed releases a link that the engine has detached because its peer sent without credit.
 func (e engine) LinkFailed(el *amqp.Link, _ *amqp.Error) {
 	k := e.core()
 	e.touch(k)

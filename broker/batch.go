@@ -9,52 +9,52 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// A batch is operations that take effect together, and what is to be done when they have.
+// A batch is a set of queue operations that take effect atomically, and the actions that follow once they have.
 type batch struct {
 	ops      []queue.Op
-	nodes    []*node // that ops are about, of a batch for the store
+	nodes    []*node // the queues that ops affect; only set for a store batch
 	messages []queue.Message
 	accepts  []accept
 	settles  []settle
 	returns  []back
-	then     []func(error) // told whether it took effect
+	then     []func(error) // called with nil once the batch is applied, or with the store's error
 }
 
-// accept is the answer to messages of a sender, first to last.
+// A pendingAccept is the outcome that a sender is due for the deliveries first to last.
 type accept struct {
 	l           *inLink
-	n           *node // where they are
+	n           *node // the queue whose flow control may delay the outcome; nil = none
 	first, last amqp.Serial
-	state       amqp.Raw
+	state       amqp.Raw // nil for presettled deliveries, which only return credit
 }
 
-// settle is the answer to a consumer that wants one to its outcome.
+// A pendingSettle is the settlement that a consumer is due after it has sent an outcome without settling.
 type settle struct {
 	s     *session
 	id    amqp.Serial
 	state amqp.Raw
 }
 
-// back is a message that goes back to its queue.
+// A returnedMessage is an acquired message that becomes available again.
 type back struct {
 	n       *node
 	seq     queue.Seq
-	from    *queue.Consumer // that had it; nil = none
-	notHere bool
+	from    *queue.Consumer // the consumer that had it; nil = none
+	notHere bool            // undeliverable-here: that consumer must not get it again
 }
 
 func (b *batch) empty() bool {
 	return len(b.ops)+len(b.accepts)+len(b.settles)+len(b.returns)+len(b.then) == 0
 }
 
-// promises reports whether anybody will rely on the batch being on the disk. Nobody does when messages go whose consumers have
-// settled them without waiting for an answer.
+// needsSync reports whether a peer or caller waits for the batch to be on disk. None does if the batch only dequeues messages that
+// their consumers have already settled.
 func (b *batch) promises() bool {
 	return len(b.accepts)+len(b.settles)+len(b.returns)+len(b.then) > 0 ||
 		slices.ContainsFunc(b.ops, func(op queue.Op) bool { return op.Kind != queue.Dequeue })
 }
 
-// message makes room for one that lives as long as the batch. Those given out stay where they are.
+// newMessage allocates a message that lives as long as the batch. Pointers returned earlier stay valid.
 func (b *batch) message() *queue.Message {
 	if len(b.messages) == cap(b.messages) {
 		b.messages = make([]queue.Message, 0, min(max(8, 2*cap(b.messages)), 1024))
@@ -63,7 +63,7 @@ func (b *batch) message() *queue.Message {
 	return &b.messages[len(b.messages)-1]
 }
 
-// reset readies a batch that took effect for the next.
+// reset empties a finished batch for reuse.
 func (b *batch) reset() {
 	clear(b.ops)
 	clear(b.nodes)
@@ -76,17 +76,17 @@ func (b *batch) reset() {
 	b.settles, b.returns, b.then = b.settles[:0], b.returns[:0], b.then[:0]
 }
 
-// batchOf returns the batch for what is about to be done to a queue. What need not survive takes effect at once, unless
-// something that must is under way for the same queue: the order of operations is that in which they were proposed.
+// batchFor returns the batch for the next operation on a queue. A transient operation goes into memoryBatch, unless the queue is
+// replicated or has a pending store batch: operations must be applied in the order in which they were proposed.
 func (k *core) batchOf(n *node, durable bool) *batch {
-	if k.store == nil || !(durable && n.q.Definition.Durable) && n.pending == 0 && !k.tells(n.q) {
+	if k.store == nil || (!(durable && n.q.Definition.Durable) && n.pending == 0 && !k.tells(n.q)) {
 		return k.fast
 	}
 	k.join(n)
 	return k.slow
 }
 
-// join notes that the batch for the store has something about n.
+// joinStoreBatch records that the current store batch affects n.
 func (k *core) join(n *node) {
 	if n.joined != k.slow {
 		n.joined = k.slow
@@ -95,19 +95,19 @@ func (k *core) join(n *node) {
 	}
 }
 
-// leave notes that the batch is no longer under way.
+// releaseNodes records in the batch's nodes that it is no longer pending.
 func (b *batch) leave(k *core) {
 	for _, n := range b.nodes {
 		n.pending--
 		n.returned(b)
-		if n.joined == b { // which is used again
+		if n.joined == b { // the batch will be reused
 			n.joined = nil
 		}
 		n.touch(k)
 	}
 }
 
-// operate has propose append operations about n.
+// proposeOps calls propose to append operations on n to the right batch, and returns that batch.
 func (k *core) operate(n *node, durable bool, propose func([]queue.Op) []queue.Op) *batch {
 	b := k.batchOf(n, durable)
 	b.ops = propose(b.ops)
@@ -115,7 +115,7 @@ func (k *core) operate(n *node, durable bool, propose func([]queue.Op) []queue.O
 	return b
 }
 
-// submit hands on what was collected, and reports whether anything was.
+// submitBatches sends storeBatch to the store and applies memoryBatch. It reports whether there was anything to submit.
 func (k *core) submit() bool {
 	slow := !k.slow.empty() && k.gathering == 0
 	if k.fast.empty() && !slow {
@@ -130,7 +130,7 @@ func (k *core) submit() bool {
 		if done := func(err error) { k.commits.add(b, err) }; b.promises() {
 			k.store.Apply(b.ops, done)
 		} else {
-			k.store.ApplyLazily(b.ops, done) // the next sender would wait for its sync
+			k.store.ApplyLazily(b.ops, done) // a sync now would only delay the next sender's commit
 		}
 	}
 	if b := k.fast; !b.empty() {
@@ -143,7 +143,7 @@ func (k *core) submit() bool {
 	return true
 }
 
-// spare is a batch that is empty.
+// newBatch returns an empty batch, reusing one if possible.
 func (k *core) spare() *batch {
 	if n := len(k.batches); n > 0 {
 		b := k.batches[n-1]
@@ -153,7 +153,8 @@ func (k *core) spare() *batch {
 	return &batch{}
 }
 
-// apply lets a batch take effect. Within a long one others have their turn, but for the consumers of its queues.
+// applyBatch applies a batch's operations and sends its outcomes. A long batch yields the lock at intervals; dispatch from its
+// queues is suspended meanwhile, so consumers never see part of it.
 func (k *core) apply(b *batch) {
 	long := len(b.ops)+len(b.returns) > mostSent
 	if long {
@@ -196,10 +197,10 @@ func (k *core) putBack(b *batch) {
 	}
 }
 
-// abandon is apply for a batch that the store did not take. What it has of queues in memory is undone, so that these go on
-// as if nobody had asked: a transaction with durable queues takes effect nowhere.
+// abandonBatch handles a batch that the store has failed to commit. Its enqueues and dequeues are undone, also in transient queues,
+// so a transaction that involves a durable queue takes effect nowhere. Senders get a rejection.
 func (k *core) abandon(b *batch) {
-	if k.opts.Store != nil { // nobody is told anything: whoever has the queues now decides what became of it
+	if k.opts.Store != nil { // in a cluster, peers get no outcome: only the new leader knows whether the batch was committed
 		for _, f := range b.then {
 			f(k.failed)
 		}
@@ -233,9 +234,9 @@ func (k *core) abandon(b *batch) {
 	k.putBack(b)
 }
 
-// commits is what the store has done and the broker has not heard of yet.
+// A commitQueue holds the store's results until applyCommitted takes them.
 type commits struct {
-	wake chan struct{} // holds a token when there is something
+	wake chan struct{} // signals that done is not empty
 
 	mu   sync.Mutex
 	done []commit
@@ -257,8 +258,8 @@ func (c *commits) add(b *batch, err error) {
 	}
 }
 
-// applyCommitted lets batches take effect that are on disk, all that there are under one holding of the lock, while the
-// store writes the next.
+// applyCommitted applies committed batches until the broker closes. It takes all finished batches at once, while the store writes
+// the next ones.
 func (b *Broker) applyCommitted() {
 	var spare []commit
 	for {
@@ -290,20 +291,20 @@ func (b *Broker) applyCommitted() {
 	}
 }
 
-// fail ends the durable queues: after an error of the disk nobody can know what is on it. Their links are detached, and what
-// was not accepted is its senders' still. Queues in memory go on.
+// failStore makes the durable queues unusable, because the contents of the disk are unknown after an error. Their links are
+// detached, and senders stay responsible for the messages that were not accepted. Transient queues keep working.
 func (k *core) fail(err error) {
 	if k.failed != nil {
 		return
 	}
 	k.failed = err
-	if k.opts.Store != nil { // the queues go on elsewhere
+	if k.opts.Store != nil { // in a cluster, another member takes over the queues
 		for c := range k.conns {
 			k.closeConn(c, &amqp.Error{Condition: amqp.ErrCondConnectionForced, Description: "the queues of the broker have moved: " + err.Error()})
 		}
 		return
 	}
-	k.opts.Logf("broker %s: its durable queues take and give no more messages, since its store failed: %v", k.opts.Name, err)
+	k.opts.Logf("broker %s: its store failed, so its durable queues no longer accept or deliver messages: %v", k.opts.Name, err)
 	for _, n := range k.nodes {
 		if n.dead(k) {
 			n.unpark(k)
@@ -312,7 +313,7 @@ func (k *core) fail(err error) {
 	}
 }
 
-// dead reports whether nobody knows any more what the queue has, since the store failed.
+// storeFailed reports whether the queue is durable and the store has failed, so that its contents are unknown.
 func (n *node) dead(k *core) bool { return k.failed != nil && n.q.Definition.Durable }
 
 func (k *core) errFailed() *amqp.Error {

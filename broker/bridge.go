@@ -14,76 +14,77 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// A bridge brings the events of a log at another site, over links that it attaches itself by way of the broker's router. How far
-// it is, is the sequence of its queue, which is stored with what the events do: so one that comes again is known.
+// A bridge consumes the events of a replication log at another site and applies them to the local replicas. It attaches its own
+// links through the hosting router. Its position in the log is the sequence number of its own (empty) queue. That number is stored
+// in the same batch as the effects of each event, so a redelivered event is recognized as a duplicate.
 type bridge struct {
 	n        *node
 	follower replica.Follower
 
-	s    *session   // nil while it has no links
-	in   *amqp.Link // on which events come
-	out  *amqp.Link // on which it asks for something
-	next int64      // when to try again, by core.elapsed
+	s    *session   // nil while the bridge has no links
+	in   *amqp.Link // receives events
+	out  *amqp.Link // sends requests
+	next int64      // core.elapsed of the next attempt to attach
 
-	// The events that are here and not applied.
-	ahead     map[queue.Seq]arrival // by their place here
-	expected  queue.Seq
-	batch     replica.Batch // of those that belong together, and have not all come
-	partial   []amqp.Serial // deliveries of that
-	parts     []byte        // of a delivery that has come in part
-	moved     int64         // when the last one was applied, or the links came
-	missed    int           // times that what is ahead was sent back since
+	// Events that have arrived and are not settled yet.
+	ahead     map[queue.Seq]arrival // events that cannot be applied yet, by local sequence number
+	expected  queue.Seq             // local sequence number of the next event to apply
+	batch     replica.Batch         // the events so far of a source batch that spans several
+	partial   []amqp.Serial         // the delivery ids of the events in batch
+	parts     []byte                // the frames so far of a multi-frame event
+	moved     int64                 // core.elapsed when an event was last applied, or the links were attached
+	missed    int                   // how often the buffered events were released since an event was last applied
 	unsettled int
-	applying  int           // deliveries whose effect is on its way to the disk
-	done      []amqp.Serial // and those where it is there
+	applying  int           // deliveries whose effects the store has not committed yet
+	done      []amqp.Serial // deliveries that are ready to be settled
 
-	want   request // to be asked for
-	sent   request // and what was: the answer is still to come
-	asked  bool
-	heard  func(*core) // when it has come
-	resume bool        // an operator wants it to go on behind a gap
+	want   request     // operations still to be requested
+	sent   request     // the request in flight
+	asked  bool        // sentRequest has no outcome yet
+	heard  func(*core) // called when the source accepts that request
+	resume bool        // an operator has asked to continue after a gap
 
-	resyncing  bool // it was resumed or has asked for a resync, and the source has not started to answer
-	unreadable bool // its link has brought an event that it cannot read
+	resyncing  bool // the bridge was resumed or has asked for a resync, and the source has not started to answer
+	unreadable bool // the link has delivered an event that this release cannot read
 
 	stats BridgeStats
 }
 
-// arrival is an event that has come before others.
+// A receivedEvent is an event with the id of its delivery.
 type arrival struct {
 	id    amqp.Serial
 	event replica.Event
 }
 
-// BridgeState is how a bridge is, in a word that does not change.
+// BridgeState is the state of a bridge. Its values are stable, so programs may compare them.
 type BridgeState string
 
 // The states of a bridge.
 const (
-	BridgeConnecting BridgeState = "connecting" // it has no link to the log, or no answer from there
+	BridgeConnecting BridgeState = "connecting" // no link to the source, or no answer from it
 	BridgeRunning    BridgeState = "running"
 	BridgeWaiting    BridgeState = "waiting" // an event cannot be applied yet
-	BridgeGap        BridgeState = "gap"     // events are missing, and an operator has to say how to go on
+	BridgeGap        BridgeState = "gap"     // events are missing, and an operator must resume the bridge
 )
 
-// BridgeStats is what an operator may know of a bridge. Counts are since the process started.
+// BridgeStats is the status of a bridge. Its counters start at 0 when the process starts.
 type BridgeStats struct {
 	State      BridgeState
-	Why        string // it is not running
+	Why        string // why the bridge is not running
 	Applied    uint64 // events
-	Duplicates uint64 // that came again and were dropped
+	Duplicates uint64 // redelivered events that were dropped
 	Gaps       uint64
-	Unknown    uint64    // messages that were to go and were not there
-	Last       queue.Seq // the last event that was applied, by its place in the log
-	Lag        int64     // milliseconds from when that had happened until it was applied here
+	Unknown    uint64    // dequeues of messages that were not in the replica, and records for unknown queues
+	Last       queue.Seq // the source's sequence number of the last applied event
+	Lag        int64     // milliseconds from that event's creation until it was applied here
 }
 
-// Patience of bridges, in milliseconds.
+// Timeouts of bridges, in milliseconds.
 const (
-	bridgeRetry        = 1000 // between two tries to attach
-	gapPatience        = 1000 // for a missing event; then those behind it are sent back, and come again in order
-	gapTries           = 3    // so often
-	unreadablePatience = 2000 // until an event that cannot be read is fetched again
+	bridgeRetry        = 1000 // between two attempts to attach
+	gapPatience        = 1000 // for a missing event; the buffered events are then released, so that all are redelivered in order
+	gapTries           = 3    // number of such redeliveries before a gap is declared
+	unreadablePatience = 2000 // until an unreadable event is fetched again
 )
 
 func newBridge(k *core, n *node) *bridge {
@@ -99,8 +100,8 @@ func newBridge(k *core, n *node) *bridge {
 	return b
 }
 
-// forced reports whether a copy was promoted without its source. The bridge of that site may be waiting for this one then, so
-// this one must not wait for it: what it lacks is safe in a log that drops nothing.
+// hasForcedPromotion reports whether one of the bridge's replicas was promoted without a handover. The other site's bridge may then
+// be waiting for this one, so this one must not wait for it. The events that it lacks are safe in a log that drops nothing.
 func (b *bridge) forced(k *core) bool {
 	return slices.ContainsFunc(k.state.All(), func(q *queue.Queue) bool {
 		d := q.Definition
@@ -108,7 +109,8 @@ func (b *bridge) forced(k *core) bool {
 	})
 }
 
-// follows has the batch that is being made be about a queue, which may be new.
+// joinReplicationBatch records that the replication batch affects q. It creates the node of a queue that is new, or that replaces a
+// deleted one of the same name.
 func (k *core) follows(q *queue.Queue) {
 	n := k.nodes[q.Definition.Name]
 	if n == nil || n.q != q {
@@ -126,21 +128,21 @@ func (k *core) follows(q *queue.Queue) {
 
 func (b *bridge) settings() *queue.Bridge { return &b.n.q.Definition.Bridge }
 
-// window is how many events may be here and not settled.
+// window is the maximum number of unsettled events.
 func (b *bridge) window() int { return 4 * max(1, b.settings().Ack) }
 
-// A feed is the owner of the link on which events come, asking that of the other one.
+// An eventLink owns a bridge's receiving link, and a requestLink its sending link.
 type (
 	feed   struct{ *bridge }
 	asking struct{ *bridge }
 )
 
-// ownLink is the owner of a link that the broker attaches itself.
+// A brokerInitiatedLink is the owner of a link that the broker attaches itself.
 type ownLink interface {
 	refused(*core, *amqp.Error)
 }
 
-// tend does what is due: it attaches the links, tries again what had to wait, and sees that nothing is missing.
+// poll does the bridge's periodic work: it attaches the links, retries events that had to wait, and checks for gaps.
 func (b *bridge) tend(k *core) {
 	if b.s == nil {
 		if k.uplink != nil && k.elapsed >= b.next && (b.stats.State != BridgeGap || len(b.want.Take) > 0) {
@@ -159,16 +161,17 @@ func (b *bridge) tend(k *core) {
 		}
 		return
 	} else if idle && b.stats.State == BridgeWaiting && len(b.ahead) == 0 && !b.asked && !b.wants() {
-		b.report(k, BridgeRunning, "") // the unreadable event has gone from the source
+		b.report(k, BridgeRunning, "") // the unreadable event was removed at the source
 	}
 	if b.wants() && !b.asked && k.elapsed-b.moved > gapPatience {
-		b.report(k, BridgeConnecting, "nothing answers at "+b.settings().Source)
+		b.report(k, BridgeConnecting, "no response from "+b.settings().Source)
 	}
 	if len(b.ahead) > 0 && b.stats.State == BridgeRunning && !b.asked && k.elapsed-b.moved > gapPatience {
 		b.missing(k)
 	}
 }
 
+// attach begins a session with the bridge's two links, and prepares the first request.
 func (b *bridge) attach(k *core) {
 	c := k.uplink
 	c.touch(k)
@@ -187,13 +190,13 @@ func (b *bridge) attach(k *core) {
 	b.in.Attach(&amqp.Attach{Source: &amqp.Source{Address: amqp.Some(source), DefaultOutcome: amqp.StateReleased}, Target: &amqp.Target{}})
 	b.out.Attach(&amqp.Attach{Source: &amqp.Source{}, Target: &amqp.Target{Address: amqp.Some(source)}})
 	b.in.Grant(uint32(b.window()))
-	b.want.Hello = true // where no log is at the address, the question comes back to us
+	b.want.Hello = true // if the address is not a replicationSource, this request comes back on the event link
 	for _, q := range k.state.All() {
-		if d := q.Definition; (d.Role == queue.Live || d.Role == queue.Copy && d.Claims) && d.Feed.Bridge == b.n.q.Definition.Name {
-			b.want.take(d.Name, q.Next()) // the old one may not have heard of that yet
+		if d := q.Definition; (d.Role == queue.Live || (d.Role == queue.Copy && d.Claims)) && d.Feed.Bridge == b.n.q.Definition.Name {
+			b.want.take(d.Name, q.Next()) // the source may not know of the promotion yet
 		}
 		if d := q.Definition; d.Until != 0 && d.Feed.Bridge == b.n.q.Definition.Name {
-			b.want.Sync = true // the source may have forgotten, or not have known
+			b.want.Sync = true // the source may have lost the earlier request, or never received it
 		}
 	}
 	if b.n.q.Definition.Feed.Origin == "" {
@@ -201,7 +204,7 @@ func (b *bridge) attach(k *core) {
 	}
 }
 
-// detach gives up the links. What came and was not settled comes again.
+// detach ends the bridge's session. The source will redeliver the unsettled events.
 func (b *bridge) detach(k *core) {
 	if b.s == nil {
 		return
@@ -212,7 +215,7 @@ func (b *bridge) detach(k *core) {
 	b.sent = request{}
 	clear(b.ahead)
 	b.batch, b.partial, b.parts, b.done, b.unsettled, b.applying = replica.Batch{}, nil, nil, nil, 0, 0
-	if b.heard != nil { // it did not hear
+	if b.heard != nil { // the request that recovers from a gap was not answered, so repeat it
 		b.heard, b.resume = nil, true
 	}
 	b.next = k.elapsed + bridgeRetry
@@ -222,7 +225,7 @@ func (b *bridge) detach(k *core) {
 	}
 }
 
-// retry gives the links up for a while.
+// retryLater detaches the links until bridgeRetryDelay has passed.
 func (b *bridge) retry(k *core, why string) {
 	b.detach(k)
 	b.next = k.elapsed + bridgeRetry
@@ -231,7 +234,7 @@ func (b *bridge) retry(k *core, why string) {
 	}
 }
 
-// report notes how the bridge is, and tells the log when that has changed for the worse.
+// setState sets the bridge's state, and logs the reason if it is a new one.
 func (b *bridge) report(k *core, s BridgeState, why string) {
 	if why != "" && why != b.stats.Why {
 		k.opts.Logf("bridge %s: %s: %s", b.n.q.Definition.Name, s, why)
@@ -239,16 +242,16 @@ func (b *bridge) report(k *core, s BridgeState, why string) {
 	b.stats.State, b.stats.Why = s, why
 }
 
-// refused is for a link that the other end has ended, or not begun.
+// remoteDetached handles a link that the peer has refused or detached.
 func (b *bridge) refused(k *core, e *amqp.Error) {
-	why := "the link to " + b.settings().Source + " was ended"
+	why := "the link to " + b.settings().Source + " was detached"
 	if e != nil {
 		why += fmt.Sprintf(": %s: %s", e.Condition, e.Description)
 	}
 	b.retry(k, why)
 }
 
-// lose is for a link that is gone with its session or connection.
+// cleanUp handles a link that has ended with its session or connection.
 func (b *bridge) lose(k *core) {
 	if b.s != nil {
 		b.retry(k, "the connection to the router was lost")
@@ -258,7 +261,7 @@ func (b *bridge) lose(k *core) {
 
 func (b *bridge) wants() bool { return b.want.hasOperation() }
 
-// ask sends what the bridge wants, if the other site can take it.
+// sendRequest sends the pending request, if the link has credit and no request is in flight.
 func (b *bridge) ask(k *core) {
 	if b.s == nil || b.asked || b.out.Credit() == 0 || !b.wants() {
 		return
@@ -278,7 +281,7 @@ func (b *bridge) ask(k *core) {
 	b.out.Send(&amqp.OutDelivery{Tag: k.tags}, b.sent.message(), nil, nil)
 }
 
-// answered takes in what the other site says to a request.
+// handleRequestOutcome handles the source's outcome for the request in flight.
 func (b *bridge) answered(k *core, state amqp.Raw) {
 	code, _ := amqp.StateCode(state)
 	if !b.asked || code < amqp.CodeAccepted || code > amqp.CodeModified {
@@ -294,7 +297,7 @@ func (b *bridge) answered(k *core, state amqp.Raw) {
 		return
 	}
 	b.sent = request{}
-	if b.stats.State == BridgeGap { // it has only come to tell of queues that were promoted
+	if b.stats.State == BridgeGap { // the bridge attached only to report promoted queues
 		b.detach(k)
 		return
 	}
@@ -309,10 +312,10 @@ func (b *bridge) answered(k *core, state amqp.Raw) {
 	b.ask(k)
 }
 
-// syncs reports whether the other site is still to hear that it is to say what its queues have.
+// syncRequested reports whether a request for the queues' contents is pending or in flight.
 func (b *bridge) syncs() bool { return b.want.Sync || b.sent.Sync }
 
-// transfer takes in a frame of an event.
+// handleTransfer handles one frame of an event.
 func (b *bridge) transfer(k *core, t *amqp.Transfer, payload []byte) {
 	if b.s == nil || b.unreadable {
 		return
@@ -340,7 +343,7 @@ func (b *bridge) transfer(k *core, t *amqp.Transfer, payload []byte) {
 		b.arrive(k, id, e)
 		return
 	}
-	if _, notOurs := parseRequest(payload); notOurs == nil { // it came back from an ordinary address or queue
+	if _, notOurs := parseRequest(payload); notOurs == nil { // the bridge's own request came back from an ordinary address or queue
 		b.s.dispose(k, amqp.RoleReceiver, id, id, amqp.AppendRejected(nil, errNotAllowed("a bridge takes only events")))
 		b.retry(k, "no router has a route to a replicationSource "+b.settings().Source)
 		return
@@ -360,7 +363,7 @@ func parseEvent(payload []byte) (replica.Event, error) {
 	return replica.Parse(body)
 }
 
-// arrive takes in an event.
+// handleEvent applies an event if it is the next one, drops it if it is a duplicate, and buffers it otherwise.
 func (b *bridge) arrive(k *core, id amqp.Serial, e replica.Event) {
 	d := b.n.q.Definition
 	if d.Feed.Origin == "" && !b.syncs() {
@@ -390,7 +393,7 @@ func (b *bridge) arrive(k *core, id amqp.Serial, e replica.Event) {
 	b.advance(k)
 }
 
-// step notes that the event was taken that was expected.
+// advanceExpected moves on to the next event after the expected one was applied.
 func (b *bridge) step(k *core) {
 	delete(b.ahead, b.expected)
 	b.expected++
@@ -400,7 +403,7 @@ func (b *bridge) step(k *core) {
 	}
 }
 
-// adopt has the bridge follow the log that an event comes from, from there on.
+// adoptLog makes the bridge follow the log that e comes from, starting at e.
 func (b *bridge) adopt(k *core, e *replica.Event) {
 	if b.sameRun(e) {
 		for _, q := range b.fed(k) {
@@ -415,19 +418,19 @@ func (b *bridge) adopt(k *core, e *replica.Event) {
 	b.expected = b.n.q.Next()
 }
 
-// sameRun reports whether the broker that made the last event has made this one, and was not started in between. Whichever log it
-// comes from, the same places have the same messages then.
+// sameRun reports whether e comes from the same broker process as the last applied event. If so, sequence numbers identify the same
+// messages, even when e is from a different log.
 func (b *bridge) sameRun(e *replica.Event) bool { return e.Run != 0 && e.Run == b.settings().Run }
 
-// disown is for a source that has another event in the place of our last: it was set back, and has come as far again. What is here
-// counts as of another log from now on.
+// invalidateOrigin handles a source that has a different event at the sequence number last applied here: the source was restored
+// from older data and has since reached that number again. Changing the stored origin makes it count as a different log.
 func (b *bridge) disown(k *core) {
 	for _, q := range append(b.fed(k), b.n.q) {
 		k.redefine(q, func(d *queue.Definition) { d.Feed.Origin += " as it was" })
 	}
 }
 
-// fed returns the queues whose places are those of the log that the bridge follows.
+// fedQueues returns the queues that the bridge feeds from the log that it currently follows.
 func (b *bridge) fed(k *core) []*queue.Queue {
 	d := b.n.q.Definition
 	return slices.DeleteFunc(slices.Clone(k.state.All()), func(q *queue.Queue) bool {
@@ -435,7 +438,7 @@ func (b *bridge) fed(k *core) []*queue.Queue {
 	})
 }
 
-// redefine changes the definition of a queue, in the batch that events are in.
+// redefine changes the definition of a queue, in the replication batch.
 func (k *core) redefine(q *queue.Queue, change func(*queue.Definition)) {
 	d, b := *q.Definition, k.batchOfLog()
 	change(&d)
@@ -443,7 +446,7 @@ func (k *core) redefine(q *queue.Queue, change func(*queue.Definition)) {
 	b.ops, _ = q.Set(b.ops, &d)
 }
 
-// first is the event that is the next, or would be if none were missing.
+// firstBuffered returns the buffered event with the lowest sequence number.
 func (b *bridge) first() (at queue.Seq, a arrival, ok bool) {
 	if len(b.ahead) == 0 {
 		return 0, a, false
@@ -452,7 +455,7 @@ func (b *bridge) first() (at queue.Seq, a arrival, ok bool) {
 	return at, b.ahead[at], true
 }
 
-// advance applies the events that can be.
+// applyBuffered applies the buffered events that are next in sequence.
 func (b *bridge) advance(k *core) {
 	if b.s == nil || len(b.ahead) == 0 {
 		return
@@ -460,14 +463,14 @@ func (b *bridge) advance(k *core) {
 	origin := b.n.q.Definition.Feed.Origin
 	if _, a, _ := b.first(); origin == "" {
 		if b.syncs() {
-			return // until the other site has heard that
+			return // wait until the source has accepted the sync request
 		}
 		b.begin(k)
 	} else if a.event.Origin != origin {
-		why := "the source has begun anew: it has lost its queues or has an older disk, or another one has its address; " +
-			"what waits there in queues with generateQueueEvents 1 may come twice"
+		why := "the source's log has restarted: the source has lost its queues or was restored from an older disk, or another source has its address; " +
+			"messages that are still in its queues with generateQueueEvents 1 may be duplicated"
 		if b.sameRun(&a.event) {
-			why = "the source has begun anew: it is another replicationSource of the same broker"
+			why = "the source's log has restarted: it is another replicationSource of the same broker"
 		}
 		b.gap(k, why)
 		return
@@ -488,7 +491,7 @@ func (b *bridge) advance(k *core) {
 	}
 }
 
-// begin gives the events their places once it is known where the log begins for us.
+// startAtFirstBuffered adopts the log of the first buffered event, and gives the buffered events their local sequence numbers.
 func (b *bridge) begin(k *core) {
 	_, a, _ := b.first()
 	b.adopt(k, &a.event)
@@ -499,10 +502,11 @@ func (b *bridge) begin(k *core) {
 	}
 }
 
-// spareEvents has batches that are empty. "make bench-queues BENCH=sites" shows what they save.
+// eventBatchPool holds empty batches. "make bench-queues BENCH=sites" shows what it saves.
 var spareEvents = sync.Pool{New: func() any { return new(replica.Batch) }}
 
-// take applies an event, or keeps it for those that belong to it.
+// applyEvent proposes the operations of an event. An event that the next one continues is kept until its batch is complete. After
+// an error, the caller retries the event later.
 func (b *bridge) take(k *core, a *arrival) error {
 	if k.full && b.n.q.Definition.Durable {
 		return errors.New("the disk of the broker is full")
@@ -564,8 +568,8 @@ func (b *bridge) take(k *core, a *arrival) error {
 	return nil
 }
 
-// finish notes that deliveries can be settled, and settles as many at once as the bridge is to, or what there is when no more
-// is on its way.
+// acknowledge marks deliveries as ready to settle. They are settled in ranges of up to the bridge's Ack setting, once that many are
+// ready or no more are being applied.
 func (b *bridge) finish(k *core, ids ...amqp.Serial) {
 	b.done = append(b.done, ids...)
 	if most := max(1, b.settings().Ack); len(b.done) < most && b.applying > 0 {
@@ -587,7 +591,7 @@ func (b *bridge) finish(k *core, ids ...amqp.Serial) {
 	b.allow(k)
 }
 
-// allow gives credit for as many events as may come.
+// replenishCredit tops up the event link's credit once half of it is used.
 func (b *bridge) allow(k *core) {
 	left := b.window() - b.unsettled + len(b.partial)
 	if int(b.in.CreditOut()) <= left/2 {
@@ -596,9 +600,11 @@ func (b *bridge) allow(k *core) {
 	}
 }
 
-// missing sends back what came before an event that is missing, so that all come again in order; or finds that it is gone.
+// handleMissingEvent releases the buffered events, so that the source redelivers all events in order. After maxGapRetries attempts
+// it declares a gap.
 func (b *bridge) missing(k *core) {
-	if b.missed++; b.missed > gapTries {
+	b.missed++
+	if b.missed > gapTries {
 		at, _, _ := b.first()
 		b.gap(k, fmt.Sprintf("%d events are missing", at-b.expected))
 		return
@@ -612,22 +618,22 @@ func (b *bridge) missing(k *core) {
 	b.allow(k)
 }
 
-// gap does what is to be done about events that are missing.
+// handleGap applies the bridge's gap policy: it stops the bridge, skips the missing events, or asks for a resync.
 func (b *bridge) gap(k *core, why string) {
 	if b.asked || b.want.Sync || b.want.Define || len(b.want.Take) > 0 {
-		return // it is being done, or the source is to hear of something first
+		return // recovery is in progress, or another request must reach the source first
 	}
 	_, a, _ := b.first()
 	anew := a.event.Origin != b.n.q.Definition.Feed.Origin
 	b.stats.Gaps++
 	on := b.settings().OnGap
-	if !b.resume && (on == queue.GapStops || anew && on == queue.GapPassed) {
+	if !b.resume && (on == queue.GapStops || (anew && on == queue.GapPassed)) {
 		b.stats.State = BridgeGap
 		b.detach(k)
 		b.report(k, BridgeGap, why+"; qdreplicate --resume resyncs the replicas")
 		return
 	}
-	k.opts.Logf("bridge %s: %s; it goes on", b.n.q.Definition.Name, why)
+	k.opts.Logf("bridge %s: %s; the bridge continues", b.n.q.Definition.Name, why)
 	resync := b.resume || on == queue.GapResynced
 	b.want.Define, b.want.Sync, b.resume, b.resyncing = true, resync, false, resync
 	b.heard = func(k *core) {
@@ -637,7 +643,7 @@ func (b *bridge) gap(k *core, why string) {
 			k.operate(b.n, true, func(ops []queue.Op) []queue.Op { return b.n.q.Advance(ops, at-1) })
 			b.expected = at
 			for _, q := range b.fed(k) {
-				if d := q.Definition; resync && d.Role == queue.Copy && d.Claims { // it is not to be live before it has what was lost
+				if d := q.Definition; resync && d.Role == queue.Copy && d.Claims { // the replica must not become live before it has the lost messages
 					k.redefine(q, func(d *queue.Definition) { d.Missing, d.Until = 1, q.Next() })
 				}
 			}

@@ -17,52 +17,51 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// Options say what a broker is. Only Name is needed.
+// Options configure a broker. Only Name is required.
 type Options struct {
-	Name string // its container id
-	// Router is the id of the router that joins the broker. With it, the broker serves the links that routers attach for
-	// their clients (docs/spec/queues.md).
+	Name string // AMQP container id
+	// Router is the id of the router that hosts the broker. If it is set, the broker serves the links that routers attach on behalf
+	// of their clients (docs/spec/queues.md).
 	Router string
 
-	// Dir is where durable queues are kept. Without it nothing outlives the process.
+	// Dir is the data directory for durable queues. Without it, all queues are lost when the process exits.
 	Dir string
-	// Store, if not nil, is where durable queues are kept instead. It is closed with the broker. All messages to durable queues
-	// are stored there, whatever they say of themselves, and so is that a consumer gets one.
+	// Store, if not nil, replaces the store in Dir, and is closed with the broker. It receives every message sent to a durable
+	// queue, even one that is not marked durable, and records each delivery before the consumer gets it.
 	Store Store
-	// Interval, if not 0, lets messages be accepted before they are on disk, at most that long.
+	// Interval, if not 0, lets the broker accept messages before they are synced to disk, and bounds the delay of the sync.
 	Interval time.Duration
-	// Memory is how many octets of messages that are on disk stay in memory too; 0 = 64 MiB.
+	// Memory is how many bytes of stored messages are also cached in memory; 0 = 64 MiB.
 	Memory int64
 
-	// LinkCapacity is how many unsettled deliveries a sender may have under way; 0 = 250.
+	// LinkCapacity is how many unsettled deliveries a sender may have in flight; 0 = 250.
 	LinkCapacity uint32
-	// MaxMessageSize in octets; 0 = what its queue takes.
+	// MaxMessageSize is the largest message in bytes; 0 = only the queue's limits apply.
 	MaxMessageSize uint64
-	// IdleTimeout ends connections of which nothing was heard for so long; 0 = never.
+	// IdleTimeout closes a connection that has received no frame for this long; 0 = never.
 	IdleTimeout time.Duration
 	// PeerMemory is the default of [Limits.Memory], in bytes; 0 = 512 MiB.
 	PeerMemory int64
-	// DefaultMemory, if not nil, returns a default that takes the place of PeerMemory and may change. It must not block.
+	// DefaultMemory, if not nil, replaces PeerMemory by a default that may change over time. It must not block.
 	DefaultMemory func() int64
 
-	// Dynamic is what nodes are that peers ask for without a name. Its Name goes before theirs; "" = "dynamic/".
+	// Dynamic is the definition of dynamic queues. Its Name is the prefix of their generated names; "" = "dynamic/".
 	Dynamic queue.Definition
 
-	// Fault and Free, if not nil, are those of [store.Options]: tests have disks with them that fail or are full.
+	// Fault and Free are passed to [store.Options]. Tests use them to simulate a failing or full disk.
 	Fault func(store.Step) error
 	Free  func(dir string) (int64, error)
 
-	// Logf, if not nil, is told what an operator should know.
+	// Logf, if not nil, receives log lines for the operator.
 	Logf func(format string, args ...any)
-	// Flow, if not nil, is told when a queue stops its senders, and when they may go on. It must not wait for anything,
-	// nor call the broker.
+	// Flow, if not nil, is called when flow control stops or resumes a queue's senders. It must not block or call the broker.
 	Flow func(queue string, stopped bool)
-	// Moved, if not nil, is told when another site has a queue from now on that clients have used here, or the other way round.
-	// It must not wait either.
+	// Moved, if not nil, is called when a queue's replication role may have changed, as when it is handed over to another site or
+	// promoted here. It must not block or call the broker.
 	Moved func(queue string)
 }
 
-// A Store keeps what must survive, as [store.Store] does, whose methods say what each is for.
+// A Store persists the operations on durable queues. [store.Store] documents the methods.
 type Store interface {
 	Apply(ops []queue.Op, done func(error))
 	ApplyLazily(ops []queue.Op, done func(error))
@@ -73,24 +72,24 @@ type Store interface {
 	Close() error
 }
 
-// A Broker has queues and serves connections.
+// A Broker hosts queues and serves AMQP connections.
 type Broker struct {
 	opts      Options
 	elsewhere func() (host string, port uint16, why error) // see Elsewhere
 
 	mu   sync.Mutex
-	core core // had by lock
+	core core // access it through lock
 
 	commits  commits
 	progress progress
-	more     chan struct{}  // holds a token when core.unfinished has something
+	more     chan struct{}  // signals that core.deferredNodes is not empty
 	stop     chan struct{}  // closed by Close
 	running  sync.WaitGroup // the broker's own goroutines
-	serving  sync.WaitGroup // connections, and whoever writes for them
+	serving  sync.WaitGroup // connections and their writers
 	closeOne sync.Once
 }
 
-// New starts a broker, with the queues that its directory has.
+// New starts a broker and recovers the queues in its store.
 func New(o Options) (*Broker, error) {
 	if o.Name == "" {
 		return nil, errors.New("a broker needs a name")
@@ -146,8 +145,8 @@ func New(o Options) (*Broker, error) {
 	return b, nil
 }
 
-// Elsewhere returns what stands for a broker while its queues are elsewhere: it has none, and whoever wants something of it
-// is told where they are: in words, and clients that connect by host and port too, "" when that is not known.
+// Elsewhere returns a placeholder for a broker whose queues are hosted by another cluster member. It has no queues, and refuses
+// every request with the error that where returns. A client that connects is redirected to host and port, unless host is "".
 func Elsewhere(name string, where func() (host string, port uint16, why error)) *Broker {
 	b := &Broker{opts: Options{Name: name, Logf: func(string, ...any) {}}, elsewhere: where}
 	b.core.Broker, b.core.closed, b.core.nodes, b.core.conns = b, true, map[string]*node{}, map[*conn]struct{}{}
@@ -155,7 +154,7 @@ func Elsewhere(name string, where func() (host string, port uint16, why error)) 
 	return b
 }
 
-// Where returns why the broker has no queues here, nil when it has them.
+// Where returns an error that says where the queues are hosted, or nil if this broker hosts them.
 func (b *Broker) Where() error {
 	if b.elsewhere == nil {
 		return nil
@@ -164,7 +163,7 @@ func (b *Broker) Where() error {
 	return why
 }
 
-// refusal is what peers are told that come while the broker is closed.
+// closedError returns the error for a peer that connects to a closed broker or a placeholder.
 func (b *Broker) refusal() *amqp.Error {
 	if b.elsewhere == nil {
 		return errStopped
@@ -177,7 +176,7 @@ func (b *Broker) refusal() *amqp.Error {
 		{Key: amqp.Symbol("hostname"), Value: host}, {Key: amqp.Symbol("network-host"), Value: host}, {Key: amqp.Symbol("port"), Value: port}})}
 }
 
-// load takes in what a store has.
+// recoverFrom loads the queues of a store and starts to use it. It closes the store if loading fails.
 func (b *Broker) load(s Store) error {
 	k := b.lock()
 	k.state.Memory = b.opts.Memory
@@ -202,7 +201,8 @@ func (b *Broker) load(s Store) error {
 	return nil
 }
 
-// Close ends all connections, with a word to the peers, and closes the store behind what they were promised.
+// Close sends a close frame on every connection and waits for the connections to end. It then closes the store, which first commits
+// its pending batches.
 func (b *Broker) Close() (err error) {
 	b.closeOne.Do(func() {
 		k := b.lock()
@@ -226,53 +226,53 @@ func (b *Broker) Close() (err error) {
 
 var errStopped = &amqp.Error{Condition: amqp.ErrCondConnectionForced, Description: "the broker is stopped"}
 
-// core is what the broker's lock guards. Who holds it works off what he has begun by unlock.
+// core is the state that the broker's lock guards. Work that the lock holder schedules in it is completed by unlock.
 type core struct {
 	*Broker
 	state  queue.State
 	store  Store // nil = memory only
-	failed error // of the store: durable queues are dead
-	full   bool  // senders to durable queues wait until there is room on the disk
+	failed error // the store's first error; once it is set, durable queues are unusable
+	full   bool  // senders to durable queues get no credit until the disk has space
 	closed bool
 
 	nodes     map[string]*node
-	logs      []*node // queues with the events of others
-	leaving   []*node // queues that are being given up for their copies
+	logs      []*node // the queues of replicationSources
+	leaving   []*node // queues that are being handed over to their replicas
 	recorder  replica.Recorder
 	bridges   []*bridge
-	uplink    *conn // to the router that the broker belongs to; nil = none
+	uplink    *conn // the connection to the hosting router; nil = none
 	templates queuelink.Templates[*Template]
-	aliases   map[string]*node // by name without decoration, where that differs from the name
+	aliases   map[string]*node // queues by address.Plain(name), where that differs from the name
 	clients   clients
-	tags      uint64
-	open      int    // transactions
-	born      int64  // makes names differ from those of earlier processes
-	run       uint32 // and events
-	names     uint64 // given to dynamic nodes
+	tags      uint64 // the last delivery tag used
+	open      int
+	born      int64  // Unix milliseconds; makes generated names differ from those of earlier processes
+	run       uint32 // random; distinguishes this process's replication events from those of earlier ones
+	names     uint64 // counter for the names of dynamic queues and bridge links
 	conns     map[*conn]struct{}
 	quotas    quotas
 
 	discardReads discardReads
 
 	begun     time.Time
-	now       int64   // milliseconds since 1970, when the lock was taken; clocks are set, so what messages say is all it is for
-	elapsed   int64   // milliseconds since the broker began
-	ticks     int64   // of tickEvery; none passes while the process is stopped
-	work      int     // messages that were worked on since the lock was taken, about
-	whole     bool    // what is being done is not to be interrupted: pause does nothing
-	fast      *batch  // collected, to be applied at once
-	slow      *batch  // collected, for the store
-	gathering int     // transactions that are being put into slow: it stays here until they are whole
-	busy      []*node // to be looked after before the lock is released
-	aging     []*node // for which time may do something
-	// unfinished are those that had more to do than there was time for.
+	now       int64   // Unix milliseconds when the lock was taken; can jump, so it is used only for timestamps and expiry
+	elapsed   int64   // monotonic milliseconds since startTime, when the lock was taken
+	ticks     int64   // ticker runs so far; does not advance while the process is suspended
+	work      int     // roughly how many messages were processed since the lock was taken
+	whole     bool    // the current operation must not be interrupted, so maybeYield does nothing
+	fast      *batch  // collects operations that are applied without waiting for the store
+	slow      *batch  // collects operations that are applied once the store has committed them
+	gathering int     // transactions that are still being added to storeBatch, which is not submitted meanwhile
+	busy      []*node // nodes to service before the lock is released
+	aging     []*node // nodes that the ticker checks; see node.needsTicks
+	// deferredNodes have work left over from an earlier turn; see runDeferred.
 	unfinished []*node
-	batches    []*batch        // to be used again
-	changed    []*queue.Sender // room for those whose credit has changed
-	dirty      []*conn         // that may have something to write
+	batches    []*batch        // empty batches for reuse
+	changed    []*queue.Sender // reusable buffer for the result of Budget.Balance
+	dirty      []*conn         // connections that may have output to write
 }
 
-// lock gives what the lock guards.
+// lock takes the broker's lock, reads the clock and resets the work counters.
 func (b *Broker) lock() *core {
 	b.mu.Lock()
 	b.core.clock()
@@ -281,14 +281,14 @@ func (b *Broker) lock() *core {
 	return &b.core
 }
 
-// portion is how many messages are worked on, about, before others have their turn: a fraction of a millisecond.
+// workQuantum is roughly how many messages are processed before the lock is yielded. That takes a fraction of a millisecond.
 const portion = 500
 
-// due reports whether it is time for others to have their turn.
+// shouldYield reports whether the lock holder has used up its work quantum and may be interrupted.
 func (k *core) due() bool { return k.work >= portion && !k.whole }
 
-// pause lets others have their turn when that is due. The caller finds anything changed then, and that what he had collected has
-// taken effect.
+// maybeYield releases and retakes the lock if the work quantum is used up. After a yield, the batches collected so far have been
+// submitted, and any state may have changed.
 func (k *core) pause() {
 	if k.due() {
 		k.unlock()
@@ -296,7 +296,7 @@ func (k *core) pause() {
 	}
 }
 
-// again has the node attended to once others had their turn.
+// deferService has the node serviced again after other goroutines have had a chance to take the lock.
 func (n *node) again(k *core) {
 	if n.unfinished {
 		return
@@ -309,7 +309,7 @@ func (n *node) again(k *core) {
 	}
 }
 
-// goOn attends to nodes that were left unfinished.
+// runDeferred services the deferred nodes until the broker closes.
 func (b *Broker) goOn() {
 	for {
 		select {
@@ -318,7 +318,7 @@ func (b *Broker) goOn() {
 		case <-b.more:
 		}
 		k := b.lock()
-		for range len(k.unfinished) { // each gets a whole portion, so that a busy one starves no other
+		for range len(k.unfinished) { // each node gets a whole work quantum, so a busy one cannot starve the rest
 			n := k.unfinished[0]
 			k.unfinished[0], k.unfinished = nil, k.unfinished[1:]
 			n.unfinished = false
@@ -335,8 +335,7 @@ func (k *core) clock() {
 	k.now, k.elapsed = now.UnixMilli(), now.Sub(k.begun).Milliseconds()
 }
 
-// unlock lets what was collected take effect, as far as it can at once, and writes what came of it after the lock is
-// released.
+// unlock submits the collected batches, services the scheduled nodes, releases the lock, and then writes the resulting output.
 func (k *core) unlock() {
 	var few [4]output
 	for _, o := range k.release(few[:0]) {
@@ -344,7 +343,7 @@ func (k *core) unlock() {
 	}
 }
 
-// release is unlock for who writes by himself: it appends what there is to write.
+// unlockAndTakeOutput is unlock for a caller that does the writing itself. It appends the pending writes to outputs.
 func (k *core) release(outputs []output) []output {
 	k.whole = true
 	for k.submit() || len(k.busy) > 0 {
@@ -371,16 +370,16 @@ func (k *core) release(outputs []output) []output {
 	return outputs
 }
 
-// output is what the holder of a connection's turn is to write.
+// A pendingWrite is output that was taken from a connection. Its holder is the connection's only writer and must write it.
 type output struct {
 	conn   *conn
 	octets []byte
 }
 
-// tickEvery is how often the broker looks for what time has done.
+// tickInterval is the period of the broker's timer checks.
 const tickEvery = 250 * time.Millisecond
 
-// tick does what has to happen though no peer says anything.
+// runTicker does the periodic work until the broker closes: heartbeats, timeouts, expiry and disk space checks.
 func (b *Broker) tick() {
 	t := time.NewTicker(tickEvery)
 	defer t.Stop()
@@ -408,14 +407,16 @@ func (b *Broker) tick() {
 	}
 }
 
-// age has nodes looked after for which it is time, and forgets those for which time does nothing.
+// checkTimedNodes schedules the nodes that have an expired message, a handover in progress or credit to rebalance. It drops the
+// nodes that no longer need ticks from the list.
 func (k *core) age() {
 	for i := 0; i < len(k.aging); {
 		n := k.aging[i]
-		if next := n.q.NextExpiry(); next != 0 && next <= k.now || n.leaves != 0 || n.budget.Waits() {
+		if next := n.q.NextExpiry(); (next != 0 && next <= k.now) || n.leaves != 0 || n.budget.Waits() {
 			n.touch(k)
 		}
-		if n.aging = n.ages(); n.aging {
+		n.aging = n.ages()
+		if n.aging {
 			i++
 		} else {
 			last := len(k.aging) - 1
@@ -427,7 +428,7 @@ func (k *core) age() {
 	}
 }
 
-// heedDisk has senders to durable queues wait while the disk has no room, and go on when it has.
+// checkDiskSpace pauses or resumes the senders to durable queues when the disk becomes full or has space again.
 func (k *core) heedDisk() {
 	if k.store == nil || k.store.Full() == k.full {
 		return
@@ -442,27 +443,29 @@ func (k *core) heedDisk() {
 	}
 }
 
-// A Guard judges one peer. It is asked with the broker's lock held, and waits for nobody. Its errors are for the peer.
+// A Guard enforces policy for one peer. It is called with the broker's lock held and must not block. Its errors are sent to the
+// peer.
 type Guard interface {
 	Open(theirs *amqp.Open, ours *amqp.ConnConfig) *amqp.Error // an error ends the connection
-	Leave()                                                    // the connection has ended, whatever Open said
+	Leave()                                                    // the connection has ended; called even if Open refused it
 
 	Attach(*amqp.Attach) *amqp.Error // an error refuses the link
-	Detach(peers amqp.Role)          // a link that was not refused is gone
+	Detach(peers amqp.Role)          // a link that Attach admitted has ended; the role is the peer's
 
-	MaxMessageSize() uint64                        // octets; 0 = any number
-	Message(payload []byte, to string) *amqp.Error // to is where it says to go; "" = its link says that
+	MaxMessageSize() uint64                        // bytes; 0 = no limit
+	Message(payload []byte, to string) *amqp.Error // to is the message's address on an anonymous link, and "" otherwise
 }
 
-// Serve runs a connection until it ends, which closes nc. The peer begins with the protocol header; one that wants SASL is
-// let in as anonymous, since who it is was asked before or does not matter. What it may do is for guard to say; nil lets it do
-// everything. When ctx ends, the peer is told so. The error is what ended the connection, nil when that was in good order.
+// Serve runs a connection until it ends, and closes nc. The peer must start with a protocol header. A peer that asks for SASL is
+// admitted as anonymous, so the caller must authenticate it beforehand if that matters. guard decides what the peer may do; nil
+// allows everything. When ctx ends, the broker sends a close frame. Serve returns the error that ended the connection, or nil after
+// an orderly close.
 func (b *Broker) Serve(ctx context.Context, nc net.Conn, guard Guard) error {
 	return b.serve(ctx, nc, guard, false)
 }
 
-// Join is Serve for the connection to the router that the broker belongs to: it may do everything, and bridges reach other
-// sites by it.
+// Join is Serve for the connection to the hosting router. No policy applies to that connection, and bridges use it to reach other
+// sites.
 func (b *Broker) Join(ctx context.Context, nc net.Conn) error {
 	b.storeJournal()
 	return b.serve(ctx, nc, nil, true)
@@ -487,7 +490,7 @@ func (b *Broker) serve(ctx context.Context, nc net.Conn, guard Guard, uplink boo
 		return ctx.Err()
 	}
 	if err != nil {
-		return fmt.Errorf("before AMQP began: %w", err)
+		return fmt.Errorf("AMQP handshake failed: %w", err)
 	}
 	c := newConn(b, nc, guard)
 	c.uplink = uplink

@@ -9,14 +9,14 @@ import (
 // Any number of messages can expire or be rejected at once. They are discarded no faster than the store commits, so the
 // memory in use does not depend on their number.
 
-// discards is the progress of one queue.
+// discardState is the progress of discarding in one queue.
 type discards struct {
 	unread   []unreadMessage // acquired, and waiting for their payloads
 	reading  bool            // the queue is in discardReads.waiting, or one of its reads is in flight
-	expiring int             // portions of expired messages that the store has not committed yet
+	expiring int             // batches of expired messages that the store has not committed yet
 }
 
-// An unreadMessage is to move to another queue, and its payload is on disk only.
+// An unreadMessage must move to another queue, but its payload is only on disk.
 type unreadMessage struct {
 	seq    queue.Seq
 	reason queue.Reason
@@ -29,16 +29,16 @@ type discardReads struct {
 }
 
 const (
-	maxExpiring     = 16       // portions, for one queue
+	maxExpiring     = 16       // pending batches of expired messages, for one queue
 	maxDiscardReads = 16 << 20 // bytes
-	// What a read and each of its messages take besides payloads, in bytes.
+	// The memory that a read, and each of its messages, takes besides payloads, in bytes.
 	readOverhead, readMessageOverhead = 32 << 10, 512
 )
 
-// behind reports whether expiry has to wait for the store.
+// backlogged reports whether expiry has to wait for the store.
 func (d *discards) behind() bool { return d.expiring >= maxExpiring || len(d.unread) >= operated }
 
-// expire discards one portion of the messages whose TTL has passed. The source site decides that for a replica.
+// expire discards messages whose TTL has passed, up to one work quantum. A replica expires nothing: its source site does.
 func (n *node) expire(k *core) {
 	if next := n.q.NextExpiry(); next == 0 || next > k.now || n.dead(k) || n.role != queue.Live {
 		return
@@ -58,7 +58,7 @@ func (n *node) expire(k *core) {
 	}
 }
 
-// expireLater schedules the next portion, and counts this one until it is committed.
+// expireLater defers the rest of the expiry, and counts the current batch until it is committed.
 func (n *node) expireLater(k *core) {
 	n.again(k)
 	if n.joined == k.slow {
@@ -105,7 +105,8 @@ func (n *node) startDiscardRead(k *core) {
 	n.read(k, seqs, func(k *core, seq queue.Seq, payload []byte) {
 		if m, ok := n.q.Get(seq); payload == nil {
 			n.loaded(k, seq, nil)
-		} else if m.Payload = payload; ok {
+		} else if ok {
+			m.Payload = payload
 			n.discard(k, seq, &m, reasons[seq])
 		}
 	}, func() {

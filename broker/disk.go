@@ -6,7 +6,7 @@ import (
 	"qdrouter/amqp"
 )
 
-// A sizedStore knows whether its disk can take a large message, which Full alone does not tell.
+// A sizedStore can check whether its disk has space for a large message, which Full alone does not show.
 type sizedStore interface{ Fits(size int64) bool }
 
 // errDisk returns why the disk cannot take size more bytes for the queue of n, or nil.

@@ -1,20 +1,25 @@
-// Package broker is a broker for AMQP 1.0: queues that keep messages until somebody takes them, behind connections that
-// it is given. It is a container as any other: a router reaches it with links, and so do clients.
+// Package broker is an AMQP 1.0 message broker. It stores messages in queues until consumers take them, and serves the connections
+// that its caller passes in. It is an ordinary AMQP container: routers and clients both attach links to it.
 //
 //	b, err := broker.New(broker.Options{Name: "b1"})
 //	err = b.Declare(queue.Definition{Name: "orders", MaxCount: 1000})
 //	err = b.Serve(ctx, nc, nil) // until the connection ends
 //
-// What queues do is decided by package queue, what outlives the process is kept by package store. This package is what
-// lies between them and the peers: links, credit, settlement, transactions.
+// Package queue holds the queue logic, and package store makes it durable. This package connects them to the peers: it handles
+// links, credit, settlement and transactions.
 //
-// # Who may do what
+// # Locking
 //
-// One lock guards all queues, links and the AMQP engines of all connections. [Broker.lock] gives the core, whose methods,
-// and those of what it leads to, are for who holds it. While it is held, operations are collected and output is encoded;
-// unlock hands the operations on, gives consumers what there is, and writes the output after the lock is released. The
-// reader of a connection holds it once for all that it has read.
+// One lock guards all queues, all links and the AMQP engines of all connections. [Broker.lock] returns the core, so a function that
+// takes a *core must be called with the lock held. While the lock is held, queue operations are collected in batches and output is
+// encoded. core.unlock submits the batches, dispatches messages to consumers, releases the lock and then writes the output. A
+// connection's reader takes the lock once for many frames.
 //
-// Nobody who holds the lock waits: not for a peer that does not read, whose output stays with its connection and is
-// bounded, and not for the store, which calls back.
+// Code that holds the lock never blocks. Output for a peer that does not read is buffered on its connection, up to a limit, and the
+// store reports its commits through a callback. Long operations release the lock at intervals (core.maybeYield).
+//
+// # Replication between sites
+//
+// A replication log is the queue behind a replicationSource: it holds the changes to replicated queues, as events. A bridge at the
+// other site consumes those events and applies them to its replicas. See the files replication_*.go and package replica.
 package broker

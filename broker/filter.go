@@ -17,7 +17,7 @@ type filter struct {
 	failure  *amqp.Error // set once a message has exceeded the selector's step budget; it ends the link
 }
 
-// stepsPerMessage is how many selector steps take about as long as passing over one message.
+// stepsPerMessage is how many selector steps take about as long as skipping one message.
 const stepsPerMessage = 64
 
 // newFilter returns the filter for the selector in a source's filter set, or nil when every message matches. An empty

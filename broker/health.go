@@ -8,17 +8,17 @@ import (
 
 // progress records when the broker was last seen to work, so that Stalled needs no lock.
 type progress struct {
-	// Values of core.elapsed.
-	locked atomic.Int64 // the ticker had the broker's lock
-	stored atomic.Int64 // the store had finished a batch, or was not expected to
+	// Times, as values of core.elapsed.
+	locked atomic.Int64 // when the ticker last got the broker's lock
+	stored atomic.Int64 // when the store last finished a batch, or was not expected to
 
 	// Guarded by the broker's lock.
-	pending  int  // batches in the store
-	finished bool // one has come back since the last tick
+	pending  int  // batches that the store has not finished
+	finished bool // the store has finished a batch since the last tick
 }
 
 // noteProgress runs at each tick. Waiting for disk space is not a stall. Neither is waiting for a cluster's quorum, which the
-// member handles by giving up its leadership.
+// member handles by stepping down as leader.
 func (k *core) noteProgress() {
 	p := &k.progress
 	p.locked.Store(k.elapsed)
@@ -28,8 +28,8 @@ func (k *core) noteProgress() {
 	p.finished = false
 }
 
-// Stalled returns an error if the broker has made no progress for longer than limit: one operation holds its lock, or its disk
-// does not finish a commit. It never blocks. A broker that is closed or stands for queues elsewhere is not stalled.
+// Stalled returns an error if the broker has made no progress for longer than limit: one operation holds its lock, or its disk does
+// not finish a commit. It never blocks. A closed broker, or a placeholder from [Elsewhere], is not stalled.
 func (b *Broker) Stalled(limit time.Duration) error {
 	if b.elsewhere != nil {
 		return nil

@@ -9,37 +9,36 @@ import (
 	"qdrouter/internal/brokerconn"
 )
 
-// inLink is a link on which the peer sends: to a queue, to whatever each message says, or to the coordinator of
-// transactions.
+// An inLink is a link on which the peer sends: to one queue, to the address in each message, or to the transaction coordinator.
 type inLink struct {
 	s       *session
 	e       *amqp.Link
-	n       *node        // nil of an anonymous terminus and of a coordinator
-	control bool         // it leads to the coordinator
-	sender  queue.Sender // its credit; that of n's budget if there is one
+	n       *node        // nil for an anonymous link and for a coordinator link
+	control bool         // a link to the coordinator, or a router's control link
+	sender  queue.Sender // the link's credit, within the budget that the budget method returns
 	gone    bool
-	made    bool // its node was made for it
+	made    bool // the link created its dynamic queue
 
 	forClient bool     // a router attached it for one of its clients
 	uncreated string   // the queue of a broker link without n, which a limit kept from being created
-	waypoint  bool     // it is the router's own, for message-routed traffic
-	client    *client  // of a control link
-	declared  int      // open transactions, of a link to the coordinator
+	waypoint  bool     // the router's own link for message-routed traffic
+	client    *client  // nil unless this is a router's control link
+	declared  int      // open transactions that were declared on this link
 	own       account  // see payer
 	record    account  // see chargeLink
-	logPeer   *logPeer // of a link to a replicationSource
+	logPeer   *logPeer // nil unless the link leads to a replicationSource
 
-	id     uint64 // in management; 0 = not listed there
+	id     uint64 // management identity; 0 = not listed
 	counts brokerconn.Counts
 
-	withheld []accept // until its credit was taken back
+	withheld []accept // accepts delayed by flow control until the link's credit is revoked
 
 	partial *partial // nil between deliveries
-	state   amqp.Raw // of the delivery that is arriving
+	state   amqp.Raw // delivery state of the message that is arriving
 
 	// The first frame of the latest delivery decides these.
 	format   uint32
-	inCredit bool // of a queue's budget
+	inCredit bool // the delivery is covered by credit from its queue's budget
 }
 
 // payer returns the account for the link's incomplete messages and transactions.
@@ -50,7 +49,8 @@ func (l *inLink) payer() *account {
 	return &l.s.c.account
 }
 
-// grant gives credit where no queue has a say: what is unsettled bounds it.
+// grantUnboundCredit issues credit to the session's links that have no queue. Only their unsettled deliveries limit it. It does
+// nothing if l has a queue.
 func (l *inLink) grant(k *core) {
 	if l.n == nil && !l.gone {
 		for _, s := range l.s.budget.Balance(nil, 1<<62, false, k.elapsed) {
@@ -59,7 +59,7 @@ func (l *inLink) grant(k *core) {
 	}
 }
 
-// allow tells the peer the link's credit. With echo, it asks for an answer.
+// sendCredit sends a flow with the link's credit. With echo, the flow asks the peer to reply.
 func (l *inLink) allow(k *core, echo bool) {
 	credit := l.sender.Credit()
 	if l.s.c.quiesced && !l.control {
@@ -71,7 +71,7 @@ func (l *inLink) allow(k *core, echo bool) {
 	l.e.Allow(credit, echo)
 }
 
-// Transfer takes in a frame of a message.
+// Transfer handles one frame of an incoming message.
 func (e engine) Transfer(el *amqp.Link, t *amqp.Transfer, payload []byte) *amqp.Error {
 	k := e.core()
 	if el.Session.WindowLow() {
@@ -103,7 +103,7 @@ func (e engine) Transfer(el *amqp.Link, t *amqp.Transfer, payload []byte) *amqp.
 		size += l.partial.size
 	}
 	if most := e.maxMessageSize(); most > 0 && uint64(size) > most {
-		l.end(k, &amqp.Error{Condition: amqp.ErrCondMessageSizeExceeded, Description: fmt.Sprintf("a message may have %d octets", most)})
+		l.end(k, &amqp.Error{Condition: amqp.ErrCondMessageSizeExceeded, Description: fmt.Sprintf("the message exceeds the maximum message size of %d bytes", most)})
 		return nil
 	}
 	if l.partial == nil {
@@ -114,10 +114,12 @@ func (e engine) Transfer(el *amqp.Link, t *amqp.Transfer, payload []byte) *amqp.
 		l.partial = l.newPartial(k, payload)
 	}
 	p := l.partial
-	if l.gather(k, payload); t.More || l.gone {
+	l.gather(k, payload)
+	if t.More || l.gone {
 		return nil
 	}
-	if payload = nil; p.refusal == nil {
+	payload = nil
+	if p.refusal == nil {
 		payload = p.whole(k)
 	}
 	if !l.gone {
@@ -142,7 +144,7 @@ func (l *inLink) received(k *core) {
 	}
 }
 
-// settled notes that the peer may send n messages more, if there is room.
+// returnCredit records that n deliveries are settled, so the peer can get credit for as many again if there is space.
 func (l *inLink) settled(k *core, n int64) {
 	if l.gone {
 		return
@@ -155,7 +157,7 @@ func (l *inLink) settled(k *core, n int64) {
 	}
 }
 
-// arrive takes in a whole message. p is nil if it had one frame, whose payload still belongs to the connection's reader.
+// handleMessage processes a complete message. p is nil if it had one frame, whose payload still belongs to the connection's reader.
 func (l *inLink) arrive(k *core, t *amqp.Transfer, payload []byte, p *partial) {
 	l.received(k)
 	l.counts.Delivery(t.Settled.V)
@@ -201,10 +203,10 @@ func (l *inLink) arrive(k *core, t *amqp.Transfer, payload []byte, p *partial) {
 	}
 }
 
-// refusals are the outcomes that need no reason.
+// limitOutcomes maps the limit policies other than reject to their outcomes.
 var refusals = [...]amqp.Raw{queue.Release: amqp.StateReleased, queue.Modify: stateFailed}
 
-// decline refuses a message for n, which may be nil. At a limit, the queue's limit policy selects the outcome.
+// refuseByPolicy refuses a message for n, which may be nil. At a limit, the queue's limit policy selects the outcome.
 func (l *inLink) decline(k *core, n *node, id amqp.Serial, settled bool, e *amqp.Error) {
 	if n != nil && e.Condition == amqp.ErrCondResourceLimitExceeded && n.q.Definition.Refusal != queue.Reject {
 		l.giveBack(k, id, settled, refusals[n.q.Definition.Refusal])
@@ -213,12 +215,11 @@ func (l *inLink) decline(k *core, n *node, id amqp.Serial, settled bool, e *amqp
 	l.refuse(k, id, settled, e)
 }
 
-// refuse rejects a message.
 func (l *inLink) refuse(k *core, id amqp.Serial, settled bool, e *amqp.Error) {
 	l.giveBack(k, id, settled, amqp.AppendRejected(nil, e))
 }
 
-// giveBack leaves a message to its sender. One that came settled is lost to it anyway.
+// settleUnaccepted settles a message that the broker does not keep. A presettled message is dropped without an outcome.
 func (l *inLink) giveBack(k *core, id amqp.Serial, settled bool, outcome amqp.Raw) {
 	if !settled {
 		l.counts.Outcome(outcome, 1)
@@ -227,7 +228,8 @@ func (l *inLink) giveBack(k *core, id amqp.Serial, settled bool, outcome amqp.Ra
 	l.settled(k, 1)
 }
 
-// put enqueues a message, or parks it if it is within credit and the queue is full.
+// enqueueOrPark enqueues a message, or parks it if it is within credit and the queue is full. own reports that payload need not be
+// copied.
 func (l *inLink) put(k *core, n *node, id amqp.Serial, settled bool, payload []byte, own bool) *amqp.Error {
 	a := incoming{l: l, id: id, settled: settled}
 	if err := read(&a.m, payload, own, k.now, n.q.Definition.DuplicateWindow > 0); err != nil {
@@ -241,7 +243,7 @@ func (l *inLink) put(k *core, n *node, id amqp.Serial, settled bool, payload []b
 	return n.enqueue(k, &a)
 }
 
-// enqueue proposes a message to the queue, and has it accepted when it is there.
+// enqueue proposes a message to the queue. The sender gets the outcome accepted when the batch is applied.
 func (n *node) enqueue(k *core, in *incoming) *amqp.Error {
 	in.m.Durable = in.m.Durable || k.keepsAll(n)
 	if e := k.errStorage(n, &in.m); e != nil {
@@ -267,9 +269,9 @@ func (n *node) enqueue(k *core, in *incoming) *amqp.Error {
 	return nil
 }
 
-// keepsAll reports whether all messages to the queue are stored, whatever they say of themselves: other machines or sites have
-// them too.
-func (k *core) keepsAll(n *node) bool { return k.opts.Store != nil || k.store != nil && k.tells(n.q) }
+// forcesDurable reports whether every message for the queue is stored, even one that is not marked durable. That is so in a
+// cluster, and for a queue that is replicated to another site.
+func (k *core) keepsAll(n *node) bool { return k.opts.Store != nil || (k.store != nil && k.tells(n.q)) }
 
 func asRefusal(err error) *amqp.Error {
 	if e, ok := err.(*amqp.Error); ok {
@@ -278,7 +280,7 @@ func asRefusal(err error) *amqp.Error {
 	return &amqp.Error{Condition: amqp.ErrCondDecodeError, Description: err.Error()}
 }
 
-// errStorage is why a message cannot be kept, whatever its queue says; nil = the disk has room, and so have the logs.
+// errStorage returns why the store or a replication log cannot take a message, or nil. It does not check the queue's limits.
 func (k *core) errStorage(n *node, m *queue.Message) *amqp.Error {
 	if n.dead(k) {
 		return k.errFailed()
@@ -289,29 +291,30 @@ func (k *core) errStorage(n *node, m *queue.Message) *amqp.Error {
 	if !k.full {
 		return cmp.Or(k.errDisk(n, int64(m.Size)), k.errBacklog(n))
 	}
-	return errLimit(n, "disk", "the disk of the broker is full: it takes no durable messages until there is room")
+	return errLimit(n, "disk", "the disk of the broker is full: durable messages are refused until space is freed")
 }
 
-// errLimit refuses a message for what there is no room. info says the reason to programs, as RabbitMQ does.
+// errLimit returns the error for a message that exceeds a limit. Its info map gives the reason to programs, as RabbitMQ does.
 func errLimit(n *node, reason, text string) *amqp.Error {
 	return &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded, Description: text,
 		Info: amqp.AppendValue(nil, amqp.Map{{Key: amqp.Symbol("queue"), Value: n.q.Definition.Name}, {Key: amqp.Symbol("reason"), Value: reason}})}
 }
 
-// errFull is why a queue does not take a message.
+// errFull converts a queue's refusal into an error for the sender.
 func errFull(n *node, v queue.Verdict) *amqp.Error {
 	d := n.q.Definition
-	reason, text := "maxlen", fmt.Sprintf("the queue %q has as many messages as it may have: %d", d.Name, d.MaxCount)
+	reason, text := "maxlen", fmt.Sprintf("the queue %q is full (maxCount: %d messages)", d.Name, d.MaxCount)
 	switch v {
 	case queue.Gone:
 		return &amqp.Error{Condition: amqp.ErrCondResourceDeleted, Description: fmt.Sprintf("the queue %q was deleted", d.Name)}
 	case queue.FullSize:
-		reason, text = "maxsize", fmt.Sprintf("the queue %q may have %d octets", d.Name, d.MaxSize)
+		reason, text = "maxsize", fmt.Sprintf("the queue %q has no space for the message (maxSize: %d bytes)", d.Name, d.MaxSize)
 	}
 	return errLimit(n, reason, text)
 }
 
-// recipient is the node that a message to an anonymous terminus names.
+// resolveRecipient returns the queue for a message on a link that has none: uncreatedQueue if that is set, or else the queue that
+// the message's to field names.
 func (l *inLink) recipient(k *core, payload []byte) (*node, *amqp.Error) {
 	if l.uncreated != "" {
 		return k.findForClient(l.uncreated, &l.own)
@@ -326,7 +329,7 @@ func (l *inLink) recipient(k *core, payload []byte) (*node, *amqp.Error) {
 		return nil, asRefusal(err)
 	}
 	if !ok {
-		return nil, &amqp.Error{Condition: amqp.ErrCondPreconditionFailed, Description: "neither the link nor the message says which queue it is for"}
+		return nil, &amqp.Error{Condition: amqp.ErrCondPreconditionFailed, Description: "the message has no address: set the link's target or the message's to field"}
 	}
 	if c.guard != nil {
 		if e := c.guard.Message(payload, string(to)); e != nil {
@@ -339,7 +342,7 @@ func (l *inLink) recipient(k *core, payload []byte) (*node, *amqp.Error) {
 	return k.find(c.queueName(string(to)), &l.own)
 }
 
-// accept adds the answer to a message; those in a row are one.
+// addAccept adds an outcome to the batch, and merges it with the previous one if their deliveries are consecutive.
 func (b *batch) accept(a accept) {
 	if i := len(b.accepts) - 1; i >= 0 {
 		last := &b.accepts[i]
@@ -351,8 +354,8 @@ func (b *batch) accept(a accept) {
 	b.accepts = append(b.accepts, a)
 }
 
-// answer accepts messages that are where they belong. While the queue is stopped, a sender waits for that until its credit
-// was taken back, and one whose credit does not follow the depth until it goes on.
+// sendOrWithhold sends the outcome, unless flow control has stopped the queue. A sender with credit then waits for it until that
+// credit is revoked. A sender that credit does not stop (an anonymous link, or a ByOutcome queue) waits until flow resumes.
 func (a *accept) answer(k *core) {
 	l, n := a.l, a.n
 	switch {
@@ -368,7 +371,7 @@ func (a *accept) answer(k *core) {
 	a.say(k)
 }
 
-// acceptWithheld gives the answers for which the sender had to wait.
+// sendWithheld sends the outcomes that flow control has delayed.
 func (l *inLink) acceptWithheld(k *core) {
 	withheld := l.withheld
 	l.withheld = nil
@@ -385,7 +388,7 @@ func (a *accept) say(k *core) {
 	a.l.settled(k, int64(a.last-a.first)+1)
 }
 
-// lose forgets the link; nothing more comes.
+// cleanUp releases the state of a link that has ended, and rolls back the transactions that depend on it.
 func (l *inLink) lose(k *core) {
 	if l.gone {
 		return
@@ -411,9 +414,9 @@ func (l *inLink) lose(k *core) {
 	}
 }
 
-// end detaches the link with a reason.
+// detachWithError closes the link from the broker's side.
 func (l *inLink) end(k *core, e *amqp.Error) {
-	if t, _ := l.s.c.transactionOf(k, l.state); t != nil { // of the message that has arrived in part
+	if t, _ := l.s.c.transactionOf(k, l.state); t != nil { // the transaction of a partly received message
 		t.fail(k, e)
 		defer t.resume(k)
 	}

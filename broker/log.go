@@ -14,21 +14,21 @@ import (
 	"qdrouter/broker/replica"
 )
 
-// A journalist is what a node has besides its queue when that is a log: what it still has to say of queues that a bridge has
-// asked for.
+// A replicationLog is the extra state of a node whose queue holds the events of a replicationSource. It tracks the scans that copy
+// the contents of queues into the log when a bridge asks for a sync.
 type journalist struct {
 	scans   []scan
-	loading bool
-	parts   []queue.Seq // the events of scans that the bridge has not settled
-	lingers bool        // see linger
+	loading bool        // payloads are being read for the first scan
+	parts   []queue.Seq // events written by scans that the bridge has not settled
+	lingers bool        // dispatch is delayed; see eventLinger
 }
 
-// linger is how long events are gathered for a bridge that has just had all there were. One by one, each would cost a write to the
-// socket, a commit at the other site, an answer and a commit here: more than its messages do. One that comes alone goes at once, and
-// so does a backlog.
+// eventLinger is how long events are collected after the bridge has caught up. Sent one by one, each would cost a socket write, a
+// commit at the other site, a disposition and a commit here, which is more than its messages cost. A single event after a pause is
+// sent at once, and so is a backlog.
 const linger = 5 * time.Millisecond
 
-// dispatchEvents is dispatch for a log.
+// dispatchEvents is dispatch for a replication log.
 func (n *node) dispatchEvents(k *core) {
 	g, before := n.log, n.q.Stats()
 	if most := n.q.Definition.MaxSize; g.lingers && len(g.scans) == 0 && (most == 0 || before.Size < most/16) {
@@ -44,32 +44,33 @@ func (n *node) dispatchEvents(k *core) {
 	time.AfterFunc(linger, func() {
 		k := b.lock()
 		defer k.unlock()
-		if g.lingers = false; !k.closed {
+		g.lingers = false
+		if !k.closed {
 			n.touch(k)
 		}
 	})
 }
 
-// A scan is how far the contents of a queue are in the log.
+// A syncScan is the progress of copying one queue's contents into the log.
 type scan struct {
 	name string
-	at   queue.Seq
-	told int // events
+	at   queue.Seq // the next message to copy
+	told int       // events written so far
 }
 
-// Bounds of scans: events of theirs that may wait for the bridge, and octets of messages in one.
+// Limits of sync scans.
 const (
-	scanAhead = 20
-	scanPart  = 64 << 10
+	scanAhead = 20       // events that may wait for the bridge
+	scanPart  = 64 << 10 // bytes of messages in one event
 )
 
-// tells reports whether what happens to a queue is told to other sites.
+// replicates reports whether changes to the queue are written to the replication logs.
 func (k *core) tells(q *queue.Queue) bool {
 	d := q.Definition
 	return len(k.logs) > 0 && d.Events != queue.NoEvents && (d.Role == queue.Live || d.Role == queue.Former)
 }
 
-// record puts what a batch does to queues with copies into the logs, with the batch.
+// recordEvents adds the events for a batch's changes to replicated queues to that same batch.
 func (k *core) record(b *batch) {
 	if len(k.logs) > 0 {
 		k.recorder.Record(&k.state, b.ops)
@@ -77,7 +78,7 @@ func (k *core) record(b *batch) {
 	}
 }
 
-// write puts what was recorded into the logs.
+// writeEvents enqueues the recorder's pending events in all replication logs.
 func (k *core) write(b *batch) { k.writeTo(b, k.logs) }
 
 func (k *core) writeTo(b *batch, logs []*node) {
@@ -104,7 +105,7 @@ func (k *core) writeTo(b *batch, logs []*node) {
 	}
 }
 
-// eventMessage is the message that an event goes as: a durable one, whose body are its octets.
+// eventMessage encodes an event as a durable AMQP message with one data section.
 func eventMessage(e *replica.Event) []byte {
 	header := amqp.Header{Durable: true}
 	b := header.Append(make([]byte, 0, len(e.Records)+len(e.Origin)+64))
@@ -115,7 +116,7 @@ func eventMessage(e *replica.Event) []byte {
 	return b
 }
 
-// batchOfLog is the batch in which something is written to the logs that nothing else goes with.
+// replicationBatch returns the batch for replication changes that do not accompany a client's operation.
 func (k *core) batchOfLog() *batch {
 	if k.store != nil {
 		return k.slow
@@ -123,7 +124,7 @@ func (k *core) batchOfLog() *batch {
 	return k.fast
 }
 
-// blocked reports whether the senders of a queue have to wait for a bridge that is too far behind.
+// blockedByReplication reports whether the senders of a queue have to wait for a bridge that is too far behind.
 func (k *core) blocked(n *node) bool {
 	if !k.tells(n.q) {
 		return false
@@ -136,17 +137,18 @@ func (k *core) blocked(n *node) bool {
 	return false
 }
 
-// errBacklog is why a queue takes no message, even of a sender that had credit before it was blocked; nil = the logs have room.
+// errBacklog returns an error if the queue is replicated and a replication log is full. It also refuses senders that got their
+// credit before the queue was blocked.
 func (k *core) errBacklog(n *node) *amqp.Error {
 	for _, l := range k.logs {
 		if d := l.q.Definition; l.q.Full(1) && k.tells(n.q) {
-			return errLimit(n, "backlog", fmt.Sprintf("the other site is too far behind: the replicationSource %q may have %d octets", d.Name, d.MaxSize))
+			return errLimit(n, "backlog", fmt.Sprintf("the other site is too far behind: the replicationSource %q has reached its limit of %d bytes", d.Name, d.MaxSize))
 		}
 	}
 	return nil
 }
 
-// tellSources has the queues looked after that wait for a log, or do no more.
+// scheduleReplicatedQueues schedules all replicated queues, after a log has started or stopped blocking their senders.
 func (k *core) tellSources() {
 	for _, n := range k.nodes {
 		if k.tells(n.q) {
@@ -155,7 +157,7 @@ func (k *core) tellSources() {
 	}
 }
 
-// heed carries out a bridge's request.
+// handleBridgeRequest authorizes and carries out a bridge's request to the replicationSource n.
 func (l *inLink) heed(k *core, n *node, id amqp.Serial, settled, transactional bool, payload []byte) *amqp.Error {
 	peer := l.logPeer
 	if peer == nil { // an anonymous sender
@@ -177,14 +179,14 @@ func (l *inLink) heed(k *core, n *node, id amqp.Serial, settled, transactional b
 		}
 	}
 	if d := n.q.Definition; r.Origin == d.Feed.Origin && r.Had > n.q.Last() {
-		k.opts.Logf("replicationSource %s begins anew: the other site has had events that it does not know of", d.Name)
+		k.opts.Logf("replicationSource %s restarts its log: the other site has applied events that this site does not have", d.Name)
 		k.redefine(n.q, func(d *queue.Definition) { d.Feed.Origin = rand.Text() })
 		r.Define = true
 	}
 	if r.Hello && r.Origin != "" && (r.Origin != n.q.Definition.Feed.Origin || (r.Had < n.q.Last() && n.q.Stats().Count == 0)) {
 		r.Define = true // one of the sites was restored; the bridge detects the gap only when it gets an event
 	}
-	if r.Sync { // those that have hardly begun would say all twice
+	if r.Sync { // drop the scans that have barely started, since the new ones repeat them
 		n.log.scans = slices.DeleteFunc(n.log.scans, func(s scan) bool { return s.told <= 3*scanAhead })
 	}
 	if r.Define || r.Sync {
@@ -194,7 +196,7 @@ func (l *inLink) heed(k *core, n *node, id amqp.Serial, settled, transactional b
 	for _, name := range r.Take {
 		switch t := k.nodes[name]; {
 		case t == nil || t.q.Definition.Events != queue.AllEvents || t.q.Succeeds(r.Next[name]):
-		case t.q.Definition.Role == queue.Former: // its copy may have heard that before it asked
+		case t.q.Definition.Role == queue.Former: // announce the handover again: the replica may have seen it before it asked
 			k.operate(t, true, func(ops []queue.Op) []queue.Op { return t.q.SetRole(ops, queue.Former) })
 		default:
 			t.giveUp(k, fmt.Sprintf("%v, through replicationSource %s", peer.Origin, n.q.Definition.Name))
@@ -210,7 +212,8 @@ func (l *inLink) heed(k *core, n *node, id amqp.Serial, settled, transactional b
 	return nil
 }
 
-// describe has a log say what queues are, and with contents what they have.
+// announceQueues writes the definitions of the replicated queues among queues to all logs. With contents, it also starts to copy
+// their messages.
 func (n *node) describe(k *core, queues []*queue.Queue, contents bool) {
 	for _, q := range queues {
 		if k.tells(q) {
@@ -246,8 +249,8 @@ func (n *node) announceEvents(k *core, was queue.Events) {
 	}
 }
 
-// giveUp has a copy elsewhere take the place of the queue, as soon as what is under way to and from its clients has come to its
-// end: so none of it comes twice.
+// startHandover starts to hand the queue over to its replica. The handover completes once the deliveries in flight to and from its
+// clients are settled, so that none of them is duplicated.
 func (n *node) giveUp(k *core, requester string) {
 	if n.q.Definition.Role == queue.Live && n.leaves == 0 {
 		k.opts.Logf("queue %q: handing it over to another site, at the request of %s", n.q.Definition.Name, requester)
@@ -257,17 +260,17 @@ func (n *node) giveUp(k *core, requester string) {
 	}
 }
 
-// leavePatience is how many milliseconds clients have to settle what they have of a queue that leaves.
+// handoverTimeout is how many milliseconds clients have to settle their deliveries during a handover.
 const leavePatience = 5000
 
-// mayLeave gives queues up when nothing is under way any more, or it takes too long. All that leave do so together:
-// one may have the dead letters of another.
+// tryCompleteHandovers completes the handovers once no deliveries are in flight, or their deadlines have passed. They all complete
+// together, because one queue may be the dead-letter queue of another.
 func (k *core) mayLeave() {
 	busy := func(n *node) bool {
 		return (n.q.Stats().Acquired > 0 || n.pending > 0 || n.budget.Reserved() > 0) && k.elapsed < n.leaves
 	}
 	if i := slices.IndexFunc(k.leaving, busy); i >= 0 {
-		k.leaving[0], k.leaving[i] = k.leaving[i], k.leaving[0] // the others find it at once
+		k.leaving[0], k.leaving[i] = k.leaving[i], k.leaving[0] // so that the next call finds it at once
 		return
 	}
 	for _, n := range k.leaving {
@@ -285,8 +288,8 @@ func (n *node) leave(k *core) {
 	k.operate(n, true, func(ops []queue.Op) []queue.Op { return n.q.SetRole(ops, queue.Former) })
 }
 
-// scan puts more of what queues have into the log, while the bridge keeps up. It never takes so much of a log that others have no
-// room there.
+// continueSync copies more queue contents into the log, as long as the bridge keeps up. It pauses while the log is over a quarter
+// full, to leave space for live events.
 func (n *node) scan(k *core) {
 	part, room := scanPart, int64(math.MaxInt64)
 	if most := n.q.Definition.MaxSize; most > 0 {
@@ -294,7 +297,7 @@ func (n *node) scan(k *core) {
 	}
 	for g := n.log; len(g.scans) > 0 && !g.loading; {
 		g.parts = slices.DeleteFunc(g.parts, n.q.Leaving)
-		waiting := 0 // octets
+		waiting := 0 // bytes
 		for _, seq := range g.parts {
 			m, _ := n.q.Get(seq)
 			waiting += int(m.Size)
@@ -317,7 +320,7 @@ func (n *node) scan(k *core) {
 				break
 			}
 			if q.Leaving(seq) {
-				continue // the copy is told of that before or after this, and needs to know no more
+				continue // a dequeue event reports it, before or after this one
 			}
 			m, _ := q.Get(seq)
 			if m.Payload == nil && m.Size > 0 {
@@ -338,7 +341,8 @@ func (n *node) scan(k *core) {
 			q.Ease(seq)
 		}
 		s.told++
-		if s.at = to; to == q.Next() {
+		s.at = to
+		if to == q.Next() {
 			g.scans = g.scans[1:]
 		}
 	}
@@ -348,25 +352,26 @@ func errNotAllowed(format string, args ...any) *amqp.Error {
 	return &amqp.Error{Condition: amqp.ErrCondNotAllowed, Description: fmt.Sprintf(format, args...)}
 }
 
-// refuses returns why clients may not send to the queue, or receive from it, as it is to other sites. They may always look.
+// checkRole returns why the queue's replication role does not allow a link on which the peer has the given role, or nil. Browsing
+// is allowed on every queue except internal ones.
 func (n *node) refuses(role amqp.Role, browse bool) *amqp.Error {
 	d := n.q.Definition
 	switch {
 	case d.Role == queue.Live:
 		return nil
 	case d.Role == queue.Bridging || d.Role == queue.Counting:
-		return errNotAllowed("%q is a bridge to another site, and takes messages from there only", d.Name)
+		return errNotAllowed("%q is a bridge to another site: clients cannot use it", d.Name)
 	case d.Role == queue.Log && role == amqp.RoleSender, browse:
 		return nil
 	case d.Role == queue.Log:
 		for l := range n.receivers {
 			if !l.consumer.Browse {
-				return &amqp.Error{Condition: amqp.ErrCondResourceLocked, Description: fmt.Sprintf("%q has events for one bridge, which is there already", d.Name)}
+				return &amqp.Error{Condition: amqp.ErrCondResourceLocked, Description: fmt.Sprintf("the replicationSource %q serves one bridge, which is already attached", d.Name)}
 			}
 		}
 		return nil
 	case d.Role == queue.Former:
-		return errNotAllowed("the queue %q has moved to another site, where its copy was promoted", d.Name)
+		return errNotAllowed("the queue %q has moved to another site, where its replica was promoted", d.Name)
 	}
-	return errNotAllowed("the queue %q is a copy of the one at another site: clients may use it when it is promoted", d.Name)
+	return errNotAllowed("the queue %q is a replica of a queue at another site: clients can use it once it is promoted", d.Name)
 }

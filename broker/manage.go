@@ -13,30 +13,30 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// QueueInfo is what an operator may know of a queue.
+// QueueInfo is the definition and statistics of a queue, for management.
 type QueueInfo struct {
 	Definition queue.Definition
 	queue.Stats
 	Producers int
 	Replica   ReplicaState
-	// Undeliverable is how many messages were lost, since the queue that they were to go to was full or not there.
+	// Undeliverable is how many messages were lost because their dead-letter or expiry queue was full or did not exist.
 	Undeliverable uint64
-	StoppedSince  int64 // milliseconds since 1970; 0 = its senders need not wait
+	StoppedSince  int64 // Unix milliseconds at which flow control stopped the senders; 0 = not stopped
 }
 
-// Info is what an operator may know of a broker.
+// Info is the statistics of a broker, for management.
 type Info struct {
 	Store                             store.Stats
 	Queues, Connections, Transactions int
 }
 
-// Browsed is a message in its place.
+// Browsed is a message with its sequence number in the queue.
 type Browsed struct {
 	Seq queue.Seq
 	queue.Message
 }
 
-// Info returns the figures of now.
+// Info returns the broker's current statistics.
 func (b *Broker) Info() Info {
 	k := b.lock()
 	i := Info{Queues: len(k.nodes), Connections: len(k.conns), Transactions: k.open}
@@ -53,7 +53,7 @@ func (b *Broker) Info() Info {
 	return i
 }
 
-// Queues returns all queues by name.
+// Queues returns all queues except internal ones, sorted by name.
 func (b *Broker) Queues() []QueueInfo {
 	k := b.lock()
 	nodes := slices.AppendSeq(make([]*node, 0, len(k.nodes)), maps.Values(k.nodes))
@@ -72,7 +72,7 @@ func (b *Broker) Queues() []QueueInfo {
 	return list
 }
 
-// Queue returns one queue; ok is false when there is none of that name.
+// Queue returns the queue with the given name; ok is false if there is none.
 func (b *Broker) Queue(name string) (i QueueInfo, ok bool) {
 	k := b.lock()
 	defer k.unlock()
@@ -86,7 +86,7 @@ func (b *Broker) QueueAt(address string) (i QueueInfo, ok bool) {
 	return k.named(address).listed(k)
 }
 
-// listed returns the queue's figures, unless there is no queue or it is internal.
+// publicInfo returns the queue's statistics. ok is false if n is nil or an internal queue.
 func (n *node) listed(k *core) (i QueueInfo, ok bool) {
 	if n == nil || n.role == queue.Bridging || n.role == queue.Counting {
 		return i, false
@@ -105,7 +105,8 @@ func (n *node) info(k *core) QueueInfo {
 	return i
 }
 
-// Gone returns a channel that is closed when the queue is deleted or the broker closes, or when there is none.
+// Gone returns a channel that is closed when the queue is deleted or the broker closes. If there is no such queue, the channel is
+// already closed.
 func (b *Broker) Gone(name string) <-chan struct{} {
 	k := b.lock()
 	defer k.unlock()
@@ -119,17 +120,18 @@ func (b *Broker) Gone(name string) <-chan struct{} {
 	return n.gone
 }
 
-// SetTemplates says which queues are made when they are asked for. A prefix matches whole words, and the longest match wins.
+// SetTemplates replaces the templates by which queues are created on first use. A prefix matches whole words, and the longest match
+// wins.
 func (b *Broker) SetTemplates(t []Template) {
 	k := b.lock()
 	defer k.unlock()
 	k.templates, k.quotas.stale = queuelink.Templates[*Template]{}, true
-	for _, template := range slices.Backward(t) { // of equal prefixes the first counts
+	for _, template := range slices.Backward(t) { // of equal prefixes, the first one wins
 		k.templates.Set(template.Prefix, &template)
 	}
 }
 
-// do has f propose something about queues, and waits until that has taken effect.
+// execute calls f with the lock held, and waits until the operations that it has proposed are applied.
 func (b *Broker) do(f func(*core) error) error {
 	if err := b.Where(); err != nil {
 		return err
@@ -154,14 +156,14 @@ func (b *Broker) do(f func(*core) error) error {
 		}
 		return err
 	case <-time.After(diskLimit):
-		return fmt.Errorf("the disk of the broker has not answered for %v; it is done when it does", diskLimit)
+		return fmt.Errorf("the disk of the broker has not answered for %v; the request will take effect when it does", diskLimit)
 	}
 }
 
-// diskLimit is how long an operator waits for a disk that stands still.
+// diskTimeout is how long a management request waits for the store.
 const diskLimit = 5 * time.Second
 
-// about is do for one queue.
+// executeOnQueue is execute for one queue, which must exist and be usable.
 func (b *Broker) about(name string, f func(*core, *node) error) error {
 	return b.do(func(k *core) error {
 		n := k.nodes[name]
@@ -175,16 +177,16 @@ func (b *Broker) about(name string, f func(*core, *node) error) error {
 	})
 }
 
-// Declare makes queues, all or, when there is one of a name already, none.
+// Declare creates queues. If one of the names is in use, it creates none.
 func (b *Broker) Declare(definitions ...queue.Definition) error {
 	return b.do(func(k *core) error {
 		names := make(map[string]bool, len(definitions))
 		for _, d := range definitions {
 			if k.nodes[d.Name] != nil {
-				return fmt.Errorf("there is a queue %q already", d.Name)
+				return fmt.Errorf("the queue %q already exists", d.Name)
 			}
 			if names[d.Name] {
-				return fmt.Errorf("queue %q is there twice", d.Name)
+				return fmt.Errorf("the queue %q is listed twice", d.Name)
 			}
 			if k.failed != nil && d.Durable {
 				return k.errFailed()
@@ -200,17 +202,17 @@ func (b *Broker) Declare(definitions ...queue.Definition) error {
 	})
 }
 
-// Update gives a queue another definition. It keeps its messages, and stays durable or not.
+// Update changes the definition of a queue. The queue keeps its messages, and its durability cannot change.
 func (b *Broker) Update(d queue.Definition) error {
 	return b.inPortions(d.Name, func(k *core, n *node) (done bool, err error) {
-		was := n.q.Definition // it stays what it is to other sites
+		was := n.q.Definition // an update keeps the replication state
 		d.Feed, d.Missing, d.Until, d.Claims = was.Feed, was.Missing, was.Until, was.Claims
 		d.Bridge.Behind, d.Bridge.Run = was.Bridge.Behind, was.Bridge.Run
 		if d.Role == queue.Live {
 			d.Role = was.Role
 		}
 		if d.Role != was.Role {
-			return false, fmt.Errorf("%q is something else", d.Name)
+			return false, fmt.Errorf("cannot update %q: the name belongs to a different kind of entity", d.Name)
 		}
 		n.stopMetering(k)
 		if d == *n.q.Definition {
@@ -233,11 +235,11 @@ func (b *Broker) Update(d queue.Definition) error {
 	})
 }
 
-// operated is how many messages an operator's request is about before others have their turn. Each portion is stored before the
-// next begins.
+// chunkMessages is how many messages a bulk operation handles before it releases the lock. A management request waits for each
+// chunk to be stored before it starts the next.
 const operated = 4 * portion
 
-// inPortions is about for what may take long: f is called until it is done.
+// executeInChunks is executeOnQueue for a long operation: it calls f until f is done or fails.
 func (b *Broker) inPortions(name string, f func(*core, *node) (done bool, err error)) error {
 	for {
 		done := false
@@ -251,7 +253,7 @@ func (b *Broker) inPortions(name string, f func(*core, *node) (done bool, err er
 	}
 }
 
-// Delete takes a queue away with its messages. With ifEmpty it must have none, with ifUnused no links.
+// Delete deletes a queue and its messages. With ifEmpty the queue must have no messages, and with ifUnused no links.
 func (b *Broker) Delete(name string, ifEmpty, ifUnused bool) error {
 	return b.about(name, func(k *core, n *node) error {
 		if s := n.q.Stats(); ifEmpty && s.Count > 0 {
@@ -265,7 +267,8 @@ func (b *Broker) Delete(name string, ifEmpty, ifUnused bool) error {
 	})
 }
 
-// Purge removes messages that no consumer has, the oldest first, at most so many; 0 = all that are there. It returns how many.
+// Purge removes up to most messages that no consumer has acquired, oldest first, and returns their number. With most = 0 it removes
+// all that were in the queue at the start.
 func (b *Broker) Purge(name string, most int) (count int, err error) {
 	last := queue.Seq(0)
 	err = b.inPortions(name, func(k *core, n *node) (done bool, err error) {
@@ -294,16 +297,16 @@ func (b *Broker) Purge(name string, most int) (count int, err error) {
 }
 
 func errCopy(name string) error {
-	return fmt.Errorf("the queue %q is a copy: its messages go when they do at the other site, until it is promoted", name)
+	return fmt.Errorf("the queue %q is a replica: until it is promoted, its messages can only be removed at the source site", name)
 }
 
-// Move puts messages that no consumer has at the end of another queue, the oldest first, at most so many; 0 = all that are there. It
-// stops when that queue is full, and returns how many it were.
+// Move moves up to most messages that no consumer has acquired to the end of another queue, oldest first, and returns their number.
+// With most = 0 it moves all that were in the queue at the start. It stops with an error when the target is full.
 func (b *Broker) Move(from, to string, most int) (count int, err error) {
 	last := queue.Seq(0)
 	for more := true; more && err == nil; {
 		var missing []queue.Seq
-		size := 0 // octets of those
+		size := 0 // bytes of the missing payloads
 		more = false
 		err = b.about(from, func(k *core, n *node) error {
 			target := k.named(to)
@@ -311,11 +314,11 @@ func (b *Broker) Move(from, to string, most int) (count int, err error) {
 			case target == nil:
 				return fmt.Errorf("there is no queue %q", to)
 			case target == n:
-				return fmt.Errorf("the messages are in %q already", to)
+				return fmt.Errorf("cannot move messages from %q to the same queue", to)
 			case n.role == queue.Copy:
 				return errCopy(from)
 			case target.role != queue.Live:
-				return fmt.Errorf("%q is no live queue: it takes no messages at this site", to)
+				return fmt.Errorf("%q is not a live queue: it accepts no messages at this site", to)
 			case target.dead(k):
 				return k.errFailed()
 			}
@@ -339,7 +342,7 @@ func (b *Broker) Move(from, to string, most int) (count int, err error) {
 					continue
 				}
 				if len(missing) > 0 {
-					break // they are to stay in order
+					break // load the earlier payloads first, to keep the order
 				}
 				if !n.move(k, target, seq, &m) {
 					return fmt.Errorf("the queue %q is full", to)
@@ -357,7 +360,7 @@ func (b *Broker) Move(from, to string, most int) (count int, err error) {
 	return count, err
 }
 
-// readBack has the payloads of messages in memory again.
+// loadPayloads reads the payloads of messages from the store into memory, and removes the messages that are damaged.
 func (b *Broker) readBack(name string, seqs []queue.Seq) error {
 	k := b.lock()
 	n, s := k.nodes[name], k.store
@@ -376,7 +379,7 @@ func (b *Broker) readBack(name string, seqs []queue.Seq) error {
 	})
 }
 
-// move puts a message at the end of another queue, if there is room.
+// moveMessage proposes to move a message to the end of another queue. It reports false if that queue refuses it.
 func (n *node) move(k *core, target *node, seq queue.Seq, m *queue.Message) bool {
 	b := k.moving(n, target, m.Durable)
 	moved := b.message()
@@ -384,7 +387,8 @@ func (n *node) move(k *core, target *node, seq queue.Seq, m *queue.Message) bool
 	moved.Arrived, moved.Duplicate = k.now, 0
 	moved.Durable = m.Durable || k.keepsAll(target)
 	ops, v := target.q.Propose(b.ops, moved)
-	if b.ops = ops; v != queue.OK {
+	b.ops = ops
+	if v != queue.OK {
 		return false
 	}
 	b.ops = n.q.Remove(b.ops, seq, queue.Moved)
@@ -393,7 +397,8 @@ func (n *node) move(k *core, target *node, seq queue.Seq, m *queue.Message) bool
 	return true
 }
 
-// Browse returns messages that no consumer has, from a place on, at most so many. Those that are only on disk are read.
+// Browse returns up to most messages that no consumer has acquired, starting at the sequence number from. Payloads that are not in
+// memory are read from the store.
 func (b *Broker) Browse(name string, from queue.Seq, most int) (list []Browsed, err error) {
 	k := b.lock()
 	n, s := k.nodes[name], k.store
@@ -427,8 +432,8 @@ func (b *Broker) Browse(name string, from queue.Seq, most int) (list []Browsed, 
 	return list, err
 }
 
-// ResumeFlow lets the senders of a queue go on although it has not emptied as far as it should, once: the next message
-// above the limit stops them again.
+// ResumeFlow resumes a queue's stopped senders although the queue is not below its resume threshold yet. The next message above the
+// stop threshold stops them again.
 func (b *Broker) ResumeFlow(name string) error {
 	return b.about(name, func(k *core, n *node) error {
 		if !n.q.Stopped() {

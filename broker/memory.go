@@ -9,12 +9,12 @@ import (
 	"qdrouter/broker/queue"
 )
 
-// Limits bound what clients can make a broker hold. Declared queues are bounded by their own definitions instead.
+// Limits bound the memory and queues that clients can use. Declared queues are bounded by their own definitions instead.
 type Limits struct {
 	// Memory bounds, in bytes, open transactions, incomplete messages, links, and the on-demand queues with the messages
 	// that they keep in memory. 0 = the default from the broker's [Options].
 	Memory int64
-	// UserMemory is how much of that one user may have; 0 = half.
+	// UserMemory is how much of Memory one user may have; 0 = half.
 	UserMemory int64
 	// Queues and UserQueues bound the number of on-demand queues, for all users and for one; 0 = no limit. An on-demand
 	// queue is a dynamic one, or one that a template has created.
@@ -51,14 +51,14 @@ func (b *Broker) Usage() Usage {
 	return k.quotas.usage
 }
 
-// quotas holds the limits and what counts against them.
+// quotas holds the limits and the usage that counts against them.
 type quotas struct {
 	Limits
 	usage     Usage
-	users     map[string]*userUsage // only those that use something
+	users     map[string]*userUsage // only users with some usage
 	templates map[string]int        // number of queues, by prefix
-	stale     bool                  // see classifyQueues
-	nextLog   int64                 // by core.elapsed
+	stale     bool                  // the templates or roles have changed; see classifyQueues
+	nextLog   int64                 // core.elapsed from which the next refusal is logged
 }
 
 type userUsage struct {
@@ -66,7 +66,7 @@ type userUsage struct {
 	queues int
 }
 
-// updateMemoryLimit follows the setting or the default. The cache of stored messages shrinks with a small limit.
+// updateMemoryLimit recomputes the limit from the setting or the default. A small limit also shrinks the cache of stored messages.
 func (k *core) updateMemoryLimit() {
 	limit := k.quotas.Memory
 	if limit == 0 && k.opts.DefaultMemory != nil {
@@ -101,7 +101,7 @@ func (a *account) closeIfRefused(k *core, refusal **amqp.Error) {
 	}
 }
 
-// identify moves an account that has no user yet to one.
+// assignUser moves an account that has no user yet, with its charges, to the given user.
 func (a *account) identify(k *core, user string) {
 	if a.user == "" && user != "" {
 		k.quotas.add("", -a.charged, 0)
@@ -121,7 +121,8 @@ func (q *quotas) add(user string, memory int64, queues int) {
 		u = &userUsage{}
 		q.users[user] = u
 	}
-	if u.memory, u.queues = u.memory+memory, u.queues+queues; *u == (userUsage{}) {
+	u.memory, u.queues = u.memory+memory, u.queues+queues
+	if *u == (userUsage{}) {
 		delete(q.users, user)
 	}
 }
@@ -143,11 +144,11 @@ const (
 	clientHeadroom                 // a smaller client
 )
 
-// admit returns why a client cannot have n more bytes, or nil.
+// checkMemory returns why a client cannot have n more bytes, or nil. It does not charge them.
 func (k *core) admit(a *account, n int64) *amqp.Error { return k.admitWith(clientHeadroom, a, n) }
 
-// admitWith is admit for an account that has the given headroom while it is small. Each step of headroom adds 1/8 to the
-// user's quota, and 1/16 of the limit to the 3/4 that large accounts may fill. The last 1/8 is for users that use little.
+// checkMemoryWith is checkMemory for an account that has the given headroom while it is small. Each step of headroom adds 1/8 to
+// the user's quota, and 1/16 of the limit to the 3/4 that large accounts may fill. The last 1/8 is for users that use little.
 func (k *core) admitWith(h headroom, a *account, n int64) *amqp.Error {
 	q := &k.quotas
 	limit, used := q.usage.MemoryLimit, max(q.of(a.user).memory, a.charged)+n
@@ -172,7 +173,8 @@ func (k *core) admitWith(h headroom, a *account, n int64) *amqp.Error {
 func (k *core) refuseAtLimit(user, format string, args ...any) *amqp.Error {
 	q := &k.quotas
 	e := &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded, Description: fmt.Sprintf(format, args...)}
-	if q.usage.Refusals++; k.elapsed >= q.nextLog {
+	q.usage.Refusals++
+	if k.elapsed >= q.nextLog {
 		q.nextLog = k.elapsed + 60_000
 		k.opts.Logf("refused a request for %s: %s (%d refusals so far)", cmp.Or(user, "a client"), e.Description, q.usage.Refusals)
 	}
@@ -182,7 +184,8 @@ func (k *core) refuseAtLimit(user, format string, args ...any) *amqp.Error {
 // linkOverhead is the memory that a link takes besides its names and its selector, in bytes.
 const linkOverhead = 1024
 
-// chargeLink opens the account for the record of a new link. chargeLinks covers all but the selector for a direct client.
+// chargeLink charges the memory of a new link to record. For a direct client it charges only the selector, because chargeLinks
+// covers the rest.
 func (c *conn) chargeLink(k *core, record *account, a *amqp.Attach, f *filter) *amqp.Error {
 	size := 0
 	if c.uplink && !c.isWaypoint(a) {

@@ -8,8 +8,8 @@ import (
 	"qdrouter/broker/queue"
 )
 
-// read fills m from a message as it came, without its delivery annotations, which were for us. payload is copied unless it
-// is our own.
+// parseMessage fills m from an encoded message. It drops the delivery annotations, which are meant for this hop only. payload is
+// copied unless own is set. With duplicates, it also computes the id for duplicate detection.
 func read(m *queue.Message, payload []byte, own bool, now int64, duplicates bool) error {
 	depth := amqp.DepthProperties
 	if duplicates {
@@ -79,10 +79,10 @@ func readProperties(m *queue.Message, properties amqp.Raw, duplicates bool) erro
 	return nil
 }
 
-// duplicateProperty is the application property that tells duplicates, where message-id is not to.
+// duplicateProperty is the application property that overrides message-id for duplicate detection.
 const duplicateProperty = "x-opt-qd-duplicate-id"
 
-// propertyOf is the value that a map has for a name, or nil.
+// lookupProperty returns the value of a name in an encoded map, or nil.
 func propertyOf(properties amqp.Raw, name string) amqp.Raw {
 	it, err := amqp.IterMap(properties)
 	if err != nil {
@@ -96,13 +96,15 @@ func propertyOf(properties amqp.Raw, name string) amqp.Raw {
 	return nil
 }
 
-// duplicateID is the same for the same id after years, and for no other that anybody can make up.
+// duplicateID hashes a message id. The result is stored, so it must not change between releases, and the hash is cryptographic so
+// that clients cannot easily construct collisions. It is never 0.
 func duplicateID(id amqp.Raw) uint64 {
 	sum := sha256.Sum256(id)
 	return max(1, binary.BigEndian.Uint64(sum[:]))
 }
 
-// parts returns the message as it is delivered: as it arrived, unless its header, annotations or expiry have changed.
+// deliveryParts returns the bytes of a message to deliver, in three consecutive parts. They are the bytes that arrived, except for
+// a header, annotations or expiry time that have changed since.
 func parts(m *queue.Message, now int64) (p [3][]byte) {
 	p[0] = m.Payload
 	unchanged := !m.Returned && m.DeliveryCount == 0 && m.Annotations == nil
@@ -151,13 +153,13 @@ func parts(m *queue.Message, now int64) (p [3][]byte) {
 	return p
 }
 
-// annotated is message annotations with those of an outcome in place of older ones (AMQP 1.0 part 3 §3.4.5).
+// mergeAnnotations encodes the message annotations old, with those of an outcome added or replacing them (AMQP 1.0 part 3 §3.4.5).
 func annotated(old, added amqp.Raw) []byte {
 	v, _ := added.Value()
 	more, _ := v.(amqp.Map)
 	v, _ = old.Value()
 	all, _ := v.(amqp.Map)
-	replaced := make(map[string]bool, len(more)) // both maps come from clients, so no search of one for each key of the other
+	replaced := make(map[string]bool, len(more)) // clients control the size of both maps, so avoid a quadratic search
 	for _, e := range more {
 		replaced[annotationKey(e.Key)] = true
 	}
@@ -170,7 +172,7 @@ func annotated(old, added amqp.Raw) []byte {
 	return amqp.AppendValue(nil, append(merged, more...))
 }
 
-// annotationKey is the same for equal keys. Some clients send strings in place of symbols.
+// annotationKey returns a string that is the same for equal keys. Some clients send strings in place of symbols.
 func annotationKey(key any) string {
 	if s, ok := key.(string); ok {
 		key = amqp.Symbol(s)

@@ -10,28 +10,28 @@ import (
 	"qdrouter/broker/queue"
 )
 
-// A node is a queue with the links to it.
+// A node is a queue together with its links and delivery state.
 type node struct {
 	q      *queue.Queue
-	joined *batch // the last of the pending batches
+	joined *batch // the latest store batch that involves this queue, while it is pending
 
 	// The small fields are together because an idle queue may take 2 KB in all.
-	pending      int32      // batches with the store that are about it
-	transactions int32      // open ones that use the queue, and keep it from deleting itself
-	suspended    int32      // by so many changes that its consumers must not see in part
-	role         queue.Role // that clients know of
-	busy         bool       // in core.busy
-	aging        bool       // in core.aging
-	unfinished   bool       // in core.unfinished
-	loading      bool       // payloads are being read
+	pending      int32      // uncommitted store batches that involve this queue
+	transactions int32      // open transactions that use the queue; they keep it from deleting itself
+	suspended    int32      // operations in progress whose partial effect consumers must not see
+	role         queue.Role // the role that the links reflect; applyRoleChange updates it from the definition
+	busy         bool       // in core.scheduledNodes
+	aging        bool       // in core.timedNodes
+	unfinished   bool       // in core.deferredNodes
+	loading      bool       // payloads are being read for consumers
 	unclassified bool       // it was recovered or replicated, and may be a template's; see classifyQueues
-	stopped      bool       // senders have been told to wait
-	parted       bool       // some consumers in hungry are gone
-	unclaimed    bool       // a consumer has left, so messages may be offered that no consumer waits for
+	stopped      bool       // flow control has stopped the senders
+	parted       bool       // readyConsumers may contain detached links
+	unclaimed    bool       // a consumer has detached, so offered messages may have no consumer
 
-	gone chan struct{} // closed when the queue is deleted; nil = nobody waits for that
+	gone chan struct{} // closed when the queue is deleted; nil until Broker.Gone is called
 
-	waypoints struct{ producers, consumers int32 } // links of the router itself, which are not clients
+	waypoints struct{ producers, consumers int32 } // the router's own links, which do not count as clients
 
 	uncommitted map[string]int64 // bytes that open transactions have sent to it, by user
 
@@ -41,24 +41,24 @@ type node struct {
 	budget    queue.Budget
 	parked    parking
 	senders   map[*queue.Sender]*inLink
-	since     int64
-	withheld  []accept // of senders that cannot be told to wait by credit
+	since     int64    // Unix milliseconds at which flowStopped last changed
+	withheld  []accept // accepts delayed by flow control, for senders that credit cannot stop
 
 	discards      discards
-	undeliverable uint64 // messages that were to go to another queue, which did not take them
-	told          int64  // when the log was told of that last
+	undeliverable uint64 // messages lost because the dead-letter or expiry queue refused them
+	told          int64  // core.elapsed when such a loss was last logged
 
 	receivers map[*outLink]struct{}
-	hungry    []*outLink // consumers with credit, and room in the output
-	turn      int        // whose turn it is among them
-	returning []*outLink // consumers that are gone, with messages still to be given back
+	hungry    []*outLink // consumers with credit and space in their connection's output
+	turn      int        // round-robin index into readyConsumers
+	returning []*outLink // detached consumers whose unsettled messages are still to be requeued
 
-	pendingReturns []pendingReturn // one for each batch with the store that returns messages
-	first          queue.Seq       // of all messages on their way back; 0 = there are none
+	pendingReturns []pendingReturn // one for each pending store batch that requeues messages
+	first          queue.Seq       // the first message, in delivery order, that is being requeued; 0 = none
 
-	leaves int64       // by core.elapsed, when it gives itself up for its copy at the latest; 0 = it does not
-	log    *journalist // of a log
-	bridge *bridge     // of a queue that stands for one
+	leaves int64       // core.elapsed by which the queue is handed over to its replica; 0 = no handover
+	log    *journalist // nil unless the role is queue.Log
+	bridge *bridge     // nil unless the role is queue.Bridging
 }
 
 // A Template defines the queues that are created on first use for the addresses that match Prefix.
@@ -87,7 +87,7 @@ func (k *core) addNode(q *queue.Queue) *node {
 	return n
 }
 
-// removeNode forgets the node of a queue that is deleted.
+// removeNode unregisters the node of a deleted queue.
 func (k *core) removeNode(n *node) {
 	n.stopMetering(k)
 	if name := n.q.Definition.Name; k.nodes[name] == n {
@@ -106,7 +106,7 @@ func (k *core) removeNode(n *node) {
 	}
 }
 
-// touch has unlock look after the node.
+// schedule has the node serviced before the lock is released.
 func (n *node) touch(k *core) {
 	if !n.busy {
 		n.busy = true
@@ -114,7 +114,8 @@ func (n *node) touch(k *core) {
 	}
 }
 
-// attend tells senders what the queue has room for, and gives consumers what it has.
+// service brings the node up to date after any change: it applies flow control, expires messages, issues credit to senders,
+// dispatches messages to consumers, and deletes the queue if its lifetime policy says so.
 func (n *node) attend(k *core) {
 	if n.leaves != 0 {
 		k.mayLeave()
@@ -153,15 +154,17 @@ func (n *node) attend(k *core) {
 	}
 }
 
-// ages reports whether time may do something: messages expire, idle senders' credit goes to others.
+// needsTicks reports whether the node has timed work: message expiry, a handover deadline, or credit to rebalance.
 func (n *node) ages() bool {
-	return !n.q.Gone() && (n.role == queue.Live && n.q.NextExpiry() != 0 || n.leaves != 0 || n.budget.Waits())
+	return !n.q.Gone() && ((n.role == queue.Live && n.q.NextExpiry() != 0) || n.leaves != 0 || n.budget.Waits())
 }
 
-// stops reports whether the queue has its senders wait: for its own sake, or for a bridge that is too far behind.
+// mustStopSenders reports whether senders have to wait: the queue is above its flow threshold, a replication log is backlogged, or
+// a handover is in progress.
 func (n *node) stops(k *core) bool { return n.q.Stopped() || k.blocked(n) || n.leaves != 0 }
 
-// changeRole ends the links that the queue has no use for any more, as another site has it from now on or has had it.
+// applyRoleChange adopts the role in the queue's definition after a handover or promotion, and detaches the links that the new role
+// does not allow.
 func (n *node) changeRole(k *core) {
 	n.role = n.q.Definition.Role
 	k.quotas.stale = k.quotas.stale || n.unclassified
@@ -178,10 +181,10 @@ func (n *node) changeRole(k *core) {
 	k.opts.Moved(n.q.Definition.Name)
 }
 
-// balance gives and takes credit.
+// balanceCredit issues and revokes the credit of the queue's senders.
 func (n *node) balance(k *core) {
 	d := n.q.Definition
-	stopped := n.stopped && !d.ByOutcome && n.log == nil || k.full && d.Durable // what is sent to a log stays nowhere
+	stopped := (n.stopped && !d.ByOutcome && n.log == nil) || (k.full && d.Durable) // requests to a replication log take no space
 	k.changed = n.budget.Balance(k.changed[:0], n.q.Room()-int64(len(n.parked.messages)), stopped, k.elapsed)
 	for _, s := range k.changed {
 		l := n.senders[s]
@@ -192,7 +195,7 @@ func (n *node) balance(k *core) {
 	}
 }
 
-// withhold keeps an accept until the queue goes on, unless its sender leaves before.
+// withhold delays an accept until flow control resumes. Accepts for detached senders may be dropped.
 func (n *node) withhold(a *accept) {
 	if len(n.withheld) == cap(n.withheld) {
 		n.withheld = slices.DeleteFunc(n.withheld, func(a accept) bool { return a.l.gone })
@@ -211,7 +214,7 @@ func (n *node) acceptWithheld(k *core) {
 	}
 }
 
-// suspend has the queue give its consumers nothing until resume is called.
+// suspend stops dispatch to the queue's consumers until resume is called.
 func (n *node) suspend(k *core) (resume func()) {
 	n.suspended++
 	return func() {
@@ -220,8 +223,8 @@ func (n *node) suspend(k *core) (resume func()) {
 	}
 }
 
-// Of more than fewConsumers, each gets its share of the waiting messages in a row, up to maxRun. The shares are the same
-// as with one message at a time, and settlements keep their ranges (QUEUE 3.8).
+// With more than fewConsumers ready, each gets its share of the available messages consecutively, up to maxRun. The shares are the
+// same as with one message at a time, and settlements keep their ranges (QUEUE 3.8).
 const (
 	fewConsumers = 16
 	maxRun       = 32
@@ -235,7 +238,7 @@ func (n *node) runLength() int {
 	return int(min(max(n.q.Available()/int64(len(n.hungry)), 1), maxRun))
 }
 
-// dispatch gives the consumers messages in turn, until there are no more or no consumer can take one.
+// dispatch delivers messages to the ready consumers round-robin, until no messages are left or no consumer can take one.
 func (n *node) dispatch(k *core) {
 	if n.leaves != 0 || n.suspended > 0 {
 		return
@@ -244,7 +247,7 @@ func (n *node) dispatch(k *core) {
 		n.parted = false
 		n.hungry = slices.DeleteFunc(n.hungry, func(l *outLink) bool { return l.gone })
 	}
-	run, turns := 1, 0 // turns that are left of a round
+	run, turns := 1, 0 // turns counts down the current round
 	for idle := 0; len(n.hungry) > 0 && idle < len(n.hungry); turns-- {
 		if turns == 0 {
 			run, turns = n.runLength(), len(n.hungry)
@@ -256,7 +259,7 @@ func (n *node) dispatch(k *core) {
 		result := sent
 		for i := 0; i < run && result == sent; i++ {
 			if result = l.deliver(k); result == sent {
-				k.work += idle / 16 // asking many consumers with selectors is work too
+				k.work += idle / 16 // polling many consumers with selectors counts as work
 				idle = 0
 			}
 		}
@@ -277,10 +280,11 @@ func (n *node) dispatch(k *core) {
 	}
 }
 
-// discard takes a message that is acquired out of the queue, to where its definition says for that reason.
+// discard removes an acquired message from the queue. Depending on the reason, it moves the message to the dead-letter or expiry
+// address, if the queue has one.
 func (n *node) discard(k *core, seq queue.Seq, m *queue.Message, r queue.Reason) {
 	k.work++
-	if n.role.Elsewhere() { // the other site says what becomes of it
+	if n.role.Elsewhere() { // the site that has the live queue decides what happens to the message
 		n.q.Release(seq, nil, false)
 		return
 	}
@@ -299,7 +303,7 @@ func (n *node) discard(k *core, seq queue.Seq, m *queue.Message, r queue.Reason)
 	}
 	target, err := k.find(to, nil)
 	if target == n {
-		err = &amqp.Error{Description: "it is in that queue already"}
+		err = &amqp.Error{Description: "a queue cannot be its own dead-letter or expiry queue"}
 	} else if err == nil {
 		err = target.refuses(amqp.RoleSender, false)
 	}
@@ -322,19 +326,20 @@ func (n *node) discard(k *core, seq queue.Seq, m *queue.Message, r queue.Reason)
 	n.touch(k)
 }
 
-// dropped counts a message that is lost, since the queue it is to go to does not take it. The log has it once a minute.
+// countUndeliverable counts a message that is lost because its dead-letter or expiry queue refused it. It logs at most one such
+// loss a minute.
 func (n *node) dropped(k *core, to string, why *amqp.Error) {
 	n.undeliverable++
 	if n.told != 0 && k.elapsed-n.told < 60_000 {
 		return
 	}
 	n.told = k.elapsed
-	k.opts.Logf("queue %q: a message is lost that was to go to %q: %s; %d until now", n.q.Definition.Name, to, why.Description, n.undeliverable)
+	k.opts.Logf("queue %q: a message is lost because it could not be moved to %q: %s (%d lost so far)", n.q.Definition.Name, to, why.Description, n.undeliverable)
 }
 
-// moving returns a batch for operations on two queues that take effect together.
+// batchForMove is batchFor for an atomic change to two queues.
 func (k *core) moving(a, b *node, durable bool) *batch {
-	if k.store == nil || !(durable && (a.q.Definition.Durable || b.q.Definition.Durable)) && a.pending == 0 && b.pending == 0 && !k.tells(a.q) && !k.tells(b.q) {
+	if k.store == nil || (!(durable && (a.q.Definition.Durable || b.q.Definition.Durable)) && a.pending == 0 && b.pending == 0 && !k.tells(a.q) && !k.tells(b.q)) {
 		return k.fast
 	}
 	k.join(a)
@@ -342,6 +347,7 @@ func (k *core) moving(a, b *node, durable bool) *batch {
 	return k.slow
 }
 
+// removeMessage proposes to dequeue a message, and returns the batch that does so.
 func (n *node) remove(k *core, seq queue.Seq, durable bool, r queue.Reason) *batch {
 	b := k.batchOf(n, durable)
 	b.ops = n.q.Remove(b.ops, seq, r)
@@ -349,7 +355,8 @@ func (n *node) remove(k *core, seq queue.Seq, durable bool, r queue.Reason) *bat
 	return b
 }
 
-// read has the store read payloads, and then calls f for each that it has, and then, with the lock held.
+// readPayloads reads payloads from the store in a new goroutine. With the lock held, it calls f for each result, and finally then.
+// After a read error it fails the store and calls neither.
 func (n *node) read(k *core, seqs []queue.Seq, f func(*core, queue.Seq, []byte), then func()) {
 	b, id, st := k.Broker, n.q.ID, k.store
 	b.running.Go(func() {
@@ -373,10 +380,10 @@ func (n *node) read(k *core, seqs []queue.Seq, f func(*core, queue.Seq, []byte),
 	})
 }
 
-// readAhead is how many octets of payloads are read back at once, or one that is longer.
+// readAheadBytes bounds the payloads that are read from the store at once. A single message may exceed it.
 const readAhead = 4 << 20
 
-// ahead is as many of the messages as are to be read back at once.
+// limitReadAhead returns the longest prefix of seqs that fits in readAheadBytes, and at least one message.
 func (n *node) ahead(seqs []queue.Seq) []queue.Seq {
 	size := 0
 	for i, seq := range seqs {
@@ -388,7 +395,7 @@ func (n *node) ahead(seqs []queue.Seq) []queue.Seq {
 	return seqs
 }
 
-// load brings payloads back that consumers are to have next.
+// prefetch starts to read the payloads that the consumer needs next. It reports whether a read is in flight.
 func (n *node) load(k *core, l *outLink) (coming bool) {
 	if k.store == nil {
 		return false
@@ -405,22 +412,22 @@ func (n *node) load(k *core, l *outLink) (coming bool) {
 	return true
 }
 
-// loaded takes in a payload that the store has read.
+// restorePayload gives a message the payload that the store has read. A nil payload removes the message.
 func (n *node) loaded(k *core, seq queue.Seq, payload []byte) {
 	if payload == nil {
-		n.remove(k, seq, true, queue.Purged) // it is damaged, and set aside
+		n.remove(k, seq, true, queue.Purged) // the store found it damaged and has quarantined it
 		return
 	}
 	n.q.Load(seq, payload)
 }
 
-// named returns the queue that an address names, or nil. As at a router, "/orders" and "orders" are the same address.
+// lookup returns the queue that an address names, or nil. As at a router, "/orders" and "orders" are the same address.
 func (k *core) named(name string) *node {
 	plain := address.Plain(name)
 	return cmp.Or(k.nodes[name], k.nodes[plain], k.aliases[plain])
 }
 
-// find returns the node of an address, which a template may create. See createOnDemand for creator.
+// findOrCreate returns the node of an address, and creates it if a template matches. See createOnDemand for creator.
 func (k *core) find(name string, creator *account) (*node, *amqp.Error) {
 	if n := k.named(name); n != nil && n.dead(k) {
 		return nil, k.errFailed()
@@ -436,7 +443,7 @@ func (k *core) find(name string, creator *account) (*node, *amqp.Error) {
 	return k.createOnDemand(&d, t, creator)
 }
 
-// declare makes a queue. It can be used at once.
+// declare creates a queue. It can be used at once, before the store has committed it.
 func (k *core) declare(d *queue.Definition) (*node, *amqp.Error) {
 	if k.failed != nil && d.Durable {
 		return nil, k.errFailed()
@@ -454,14 +461,14 @@ func (k *core) declare(d *queue.Definition) (*node, *amqp.Error) {
 	return n, nil
 }
 
-// delete takes a node away, with its links.
+// delete deletes the queue and detaches its links.
 func (n *node) delete(k *core) {
 	k.operate(n, n.q.Definition.Durable, func(b []queue.Op) []queue.Op { return k.state.Delete(b, n.q) })
 	k.removeNode(n)
 	n.deleted(k)
 }
 
-// deleted tells all who have to do with the queue that it is gone.
+// notifyDeleted releases everything that waits on a deleted queue, and detaches its links.
 func (n *node) deleted(k *core) {
 	n.tellGone()
 	n.unpark(k)
@@ -469,7 +476,7 @@ func (n *node) deleted(k *core) {
 	n.endLinks(k, &amqp.Error{Condition: amqp.ErrCondResourceDeleted, Description: fmt.Sprintf("the queue %q was deleted", n.q.Definition.Name)})
 }
 
-// tellGone tells those who wait for the end of the queue.
+// signalGone closes the channel that [Broker.Gone] has returned.
 func (n *node) tellGone() {
 	if n.gone != nil {
 		close(n.gone)
@@ -477,7 +484,7 @@ func (n *node) tellGone() {
 	}
 }
 
-// endLinks detaches the links of the node with a reason.
+// detachLinks detaches all links of the node with an error, without yielding the lock.
 func (n *node) endLinks(k *core, reason *amqp.Error) {
 	defer func(before bool) { k.whole = before }(k.whole)
 	k.whole = true
@@ -489,19 +496,20 @@ func (n *node) endLinks(k *core, reason *amqp.Error) {
 	}
 }
 
-// A closer is a link of either direction.
+// A linkOwner is the broker's state for an AMQP link of either direction.
 type closer interface {
-	lose(*core) // forgets it, and gives back what it had
+	lose(*core) // the link has ended: unregister it and release what it holds
 }
 
-// left deletes the node behind the link that it was made for, if it is not to last longer.
+// deleteWithCreator deletes a dynamic queue with the delete-on-close policy when the link that created it ends. made reports
+// whether the ending link is that one.
 func (n *node) left(k *core, made bool) {
 	if made && n.q.Definition.Lifetime == queue.WithLink && !n.q.Gone() {
 		n.delete(k)
 	}
 }
 
-// mayGo deletes the node when its lifetime is over (AMQP 1.0 part 3 §3.5.10 to §3.5.13).
+// applyLifetimePolicy deletes the queue if its lifetime is over (AMQP 1.0 part 3 §3.5.10 to §3.5.13).
 func (n *node) mayGo(k *core) {
 	if n.q.Gone() || n.dead(k) || n.role != queue.Live || n.suspended > 0 || n.transactions > 0 {
 		return
@@ -513,7 +521,7 @@ func (n *node) mayGo(k *core) {
 		over = links == 0
 	case queue.WithoutMessages:
 		s := n.q.Stats()
-		over = s.Count == 0 && (s.Enqueued > 0 || links == 0) // it need not wait for messages that nobody may send
+		over = s.Count == 0 && (s.Enqueued > 0 || links == 0) // without links, no first message can arrive
 	case queue.WithoutLinksOrMessages:
 		over = links == 0 && n.q.Stats().Count == 0
 	}

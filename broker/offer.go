@@ -2,7 +2,7 @@ package broker
 
 import "qdrouter/broker/queue"
 
-// credit is for how many messages those consumers wait that take any, up to what is offered at once.
+// offerCredit returns the total credit of the ready consumers that neither browse nor have a selector, up to queue.MostOffered.
 func (n *node) credit() (sum int) {
 	for _, l := range n.hungry {
 		if !l.gone && !l.consumer.Browse && l.consumer.Match == nil {
@@ -14,7 +14,8 @@ func (n *node) credit() (sum int) {
 
 func (l *outLink) credit() int { return int(min(l.e.Credit(), queue.MostOffered)) }
 
-// offer has it written down which messages the consumer is about to get, and reports whether it waits for that.
+// proposeOffers records in the store which messages the consumer is about to get; see [queue.Queue.Offers]. It reports whether the
+// consumer has to wait for an offer to be committed.
 func (l *outLink) offer(k *core) bool {
 	awaits, proposed := l.consumer.Awaits()
 	if awaits && (!proposed || l.credited) {
@@ -32,7 +33,7 @@ func (l *outLink) offer(k *core) bool {
 	return awaits
 }
 
-// offerComing adds the offers of new messages that consumers wait for.
+// offerNewMessages adds offers for the batch's own new messages if consumers have credit for them, which saves a commit.
 func (b *batch) offerComing() {
 	for _, n := range b.nodes {
 		if n.q.Offers() {
@@ -41,8 +42,8 @@ func (b *batch) offerComing() {
 	}
 }
 
-// retractOffers takes back the offers of messages that were never sent, once the last consumer has left. A new leader
-// would count them as failed deliveries.
+// retractOffers withdraws the offers of messages that were never sent, once the last consumer has detached. A new leader would
+// count them as failed deliveries.
 func (n *node) retractOffers(k *core) {
 	if !n.unclaimed || n.pending > 0 || k.closed {
 		return

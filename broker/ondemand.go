@@ -12,7 +12,7 @@ import (
 // the messages that it keeps in memory are charged to the user who created it.
 type onDemand struct {
 	account
-	template *Template // that it counts against; nil for a dynamic queue, and when its template is gone
+	template *Template // the template whose limit it counts against; nil for a dynamic queue, or if the template was deleted
 	dynamic  bool
 }
 
@@ -63,7 +63,7 @@ func (k *core) admitQueue(name string, t *Template, user string) *amqp.Error {
 	return k.admitWith(noHeadroom, &account{user: user}, recordSize(name))
 }
 
-// user names the quota for those of the template's queues whose creator is not known.
+// quotaUser returns the pseudo-user that is charged for the template's queues whose creator is unknown.
 func (t *Template) user() string { return fmt.Sprintf("the queues of template %q", t.Prefix) }
 
 func (n *node) startMetering(k *core, user string, t *Template) {
@@ -75,7 +75,7 @@ func (n *node) startMetering(k *core, user string, t *Template) {
 	n.meter(k)
 }
 
-// stopMetering is for a queue that is deleted, or that an operator has defined.
+// stopMetering releases the charges of a queue that is deleted, or that an operator has defined explicitly.
 func (n *node) stopMetering(k *core) {
 	n.unclassified = false
 	d := n.onDemand
@@ -90,7 +90,7 @@ func (n *node) stopMetering(k *core) {
 	}
 }
 
-// meter brings the charge of an on-demand queue up to date.
+// updateCharge brings the memory charge of an on-demand queue up to date.
 func (n *node) meter(k *core) {
 	if d := n.onDemand; d != nil {
 		d.charge(k, recordSize(n.q.Definition.Name)+n.q.Resident()-d.charged)
@@ -127,7 +127,8 @@ func (k *core) classifyQueues() {
 		}
 		t, covered := k.templates.Match(address.Plain(name))
 		if d != nil {
-			if d.template = t; covered {
+			d.template = t
+			if covered {
 				q.templates[t.Prefix]++
 			}
 		} else if covered {

@@ -8,7 +8,7 @@ import (
 	"qdrouter/internal/brokerconn"
 )
 
-// outLink is a link on which the peer receives from a queue.
+// An outLink is a link on which the peer receives from a queue.
 type outLink struct {
 	s         *session
 	e         *amqp.Link
@@ -16,33 +16,33 @@ type outLink struct {
 	consumer  queue.Consumer
 	filter    *filter  // nil without a selector
 	record    account  // see chargeLink
-	outcome   amqp.Raw // of a message that the peer settles without one, or has when the link is lost
-	settles   bool     // what it sends is settled
+	outcome   amqp.Raw // applies if the peer settles without an outcome, or the link ends first
+	settles   bool     // deliveries are sent settled
 	unsettled int
-	oldest    amqp.Serial // none that is unsettled was before
-	hungry    bool        // in node.hungry
-	starved   bool        // waits for the output or the session's window
-	credited  bool        // since messages were offered to it last
+	oldest    amqp.Serial // no unsettled delivery of the link has a lower id
+	hungry    bool        // in node.readyConsumers
+	starved   bool        // waits for space in the connection's output or the session's window
+	credited  bool        // a flow has arrived since messages were last offered to the link
 	gone      bool
-	orderly   bool      // the peer has closed it without an error
-	made      bool      // its node was made for it
-	logPeer   *logPeer  // of a link from a replicationSource
+	orderly   bool      // the peer has closed the link without an error
+	made      bool      // the link created its dynamic queue
+	logPeer   *logPeer  // nil unless the link comes from a replicationSource
 	forClient bool      // a router attached it for one of its clients
-	waypoint  bool      // it is the router's own, for message-routed traffic
-	back      queue.Seq // of the next message to be given back
+	waypoint  bool      // the router's own link for message-routed traffic
+	back      queue.Seq // after the link has ended, the next message to requeue
 
-	id     uint64 // in management; 0 = not listed there
+	id     uint64 // management identity; 0 = not listed
 	counts brokerconn.Counts
 
-	// The delivery that has gone in part.
+	// The multi-frame delivery in progress.
 	sending bool
-	begun   bool
+	begun   bool // its first frame was sent
 	current amqp.OutDelivery
-	rest    [3][]byte
+	rest    [3][]byte // see deliveryParts
 	after   delivery
 }
 
-// want has the queue think of the link when it has messages.
+// markReady adds the link to its queue's ready consumers if it can send, and schedules the queue.
 func (l *outLink) want(k *core) {
 	if !l.hungry && !l.starved && !l.gone && (l.e.Credit() > 0 || l.sending) {
 		l.hungry = true
@@ -51,21 +51,21 @@ func (l *outLink) want(k *core) {
 	l.n.touch(k)
 }
 
-// given says what came of offering a consumer a message.
+// A deliverResult is the result of one call of outLink.deliver.
 type given uint8
 
 const (
 	sent       given = iota
-	nothing          // there is none for it
-	full             // it has no credit, or no room
-	unfinished       // it has to be asked again
+	nothing          // no message is available for this consumer
+	full             // the consumer has no credit, or no space in its output
+	unfinished       // the work budget is used up; try again after yielding the lock
 )
 
-// mostSent is how much work there may have been for a message still to be sent before others have their turn: more than comes of
-// one read.
+// maxDispatchWork is the amount of work after which dispatch is deferred until the lock has been yielded. It is more than one read
+// from a socket can cause, so the messages of one read are normally delivered at once.
 const mostSent = 8 * portion
 
-// deliver sends one message on the link, or what there is room for.
+// deliver sends the consumer's next message, or as much of it as the output has space for.
 func (l *outLink) deliver(k *core) given {
 	if l.gone {
 		return full
@@ -135,7 +135,7 @@ func (l *outLink) deliver(k *core) given {
 	return l.goOn(k)
 }
 
-// goOn sends more of a long message.
+// continueDelivery sends more frames of a long message.
 func (l *outLink) goOn(k *core) given {
 	l.s.c.touch(k)
 	for i := range l.rest {
@@ -147,7 +147,7 @@ func (l *outLink) goOn(k *core) given {
 		l.begun = l.begun || began
 		l.rest[i] = l.rest[i][n:]
 		if len(l.rest[i]) > 0 || !began {
-			return sent // it is asked again, and finds what there is no room in
+			return sent // the next call of deliver finds out whether the output or the window is full
 		}
 	}
 	l.sending, l.rest = false, [3][]byte{}
@@ -157,6 +157,7 @@ func (l *outLink) goOn(k *core) given {
 	return sent
 }
 
+// finishSend removes a message that was sent settled, or tracks it until its outcome arrives.
 func (l *outLink) sentAll(k *core, id amqp.Serial, d delivery) {
 	if l.settles {
 		l.taken(k, d)
@@ -173,14 +174,14 @@ func (l *outLink) enter(id amqp.Serial, d delivery) {
 	l.s.out.Put(id, d)
 }
 
-// taken removes a message that was sent settled.
+// removePresettled dequeues a message that was sent settled, unless the consumer only browses.
 func (l *outLink) taken(k *core, d delivery) {
 	if !l.consumer.Browse {
 		l.n.remove(k, d.seq, d.durable, queue.Taken)
 	}
 }
 
-// LinkFlow takes in a consumer's credit, or a sender's word on its own.
+// LinkFlow handles a flow frame: a consumer's new credit, or a sender's report of its own state.
 func (e engine) LinkFlow(el *amqp.Link, f *amqp.Flow, _ uint32) {
 	k := e.core()
 	e.touch(k)
@@ -203,14 +204,14 @@ func (e engine) LinkFlow(el *amqp.Link, f *amqp.Flow, _ uint32) {
 		l.credited = true
 		l.want(k)
 		if f.Drain && el.Credit() == 0 {
-			el.FlowDue() // there was none to give back; the peer waits for a word
+			el.FlowDue() // there is no credit to drain, but the peer still waits for a flow
 		}
 	case asking:
 		l.ask(k)
 	}
 }
 
-// lose gives back what the consumer has: it may have seen any of it.
+// cleanUp detaches the consumer of a link that has ended, and gives its unsettled deliveries their default outcome.
 func (l *outLink) lose(k *core) {
 	if !l.gone {
 		l.leave(k)
@@ -218,7 +219,8 @@ func (l *outLink) lose(k *core) {
 	}
 }
 
-// leave takes the consumer away from its node. What it has is still to be given back.
+// detachConsumer removes the consumer from its queue. The caller must then call requeueUnsettled; until then, the messages behind
+// the link's unsettled ones are held back.
 func (l *outLink) leave(k *core) {
 	l.gone = true
 	l.s.c.left(amqp.RoleReceiver)
@@ -242,7 +244,8 @@ func (l *outLink) leave(k *core) {
 	}
 }
 
-// giveBack returns what the link had and what others of the session had that are gone too, the oldest first.
+// requeueUnsettled gives the link's unsettled deliveries their default outcome, oldest first. Deliveries of other ended links of
+// the session are handled in the same pass, which keeps them in order. It may yield the lock.
 func (l *outLink) giveBack(k *core) {
 	for next := l.oldest; l.unsettled > 0; {
 		id, d, ok := l.s.out.Next(next, next+1<<31-1)
@@ -274,7 +277,7 @@ func (l *outLink) giveBack(k *core) {
 	n.touch(k)
 }
 
-// end detaches the link with a reason.
+// detachWithError closes the link from the broker's side.
 func (l *outLink) end(k *core, e *amqp.Error) {
 	l.lose(k)
 	l.s.c.touch(k)

@@ -9,7 +9,7 @@ import (
 // message that arrives within its sender's credit at a queue that is at maxCount is parked: it stays in memory, without
 // an outcome, until there is space. No credit is issued meanwhile.
 
-// incoming is a message from a sender that is not in its queue yet.
+// An incomingMessage has arrived from a sender and is not in its queue yet.
 type incoming struct {
 	l       *inLink
 	id      amqp.Serial
@@ -17,7 +17,7 @@ type incoming struct {
 	m       queue.Message
 }
 
-// parking holds the parked messages of a queue, oldest first. They outlive their links, as enqueued messages do.
+// parkedMessages holds the parked messages of a queue, oldest first. They outlive their links, as enqueued messages do.
 type parking struct {
 	size     int64 // bytes; each message is charged to the user who sent it
 	messages []incoming
@@ -31,7 +31,7 @@ func (p *parking) charge(k *core, a *incoming, size int64) {
 	k.quotas.add(a.l.own.user, size, 0)
 }
 
-// mustPark reports whether a message within credit has to wait for space, or behind others that do.
+// mustPark reports whether a message within credit has to wait for space, or behind other parked messages.
 func (n *node) mustPark() bool { return len(n.parked.messages) > 0 || n.q.Room() == 0 }
 
 func (n *node) park(k *core, a *incoming) *amqp.Error {
@@ -51,12 +51,13 @@ func (n *node) unpark(k *core) {
 	p := &n.parked
 	for len(p.messages) > 0 {
 		refusal := n.closedToSenders(k)
-		if refusal == nil && (n.q.Room() == 0 || k.full && n.q.Definition.Durable || k.blocked(n)) {
+		if refusal == nil && (n.q.Room() == 0 || (k.full && n.q.Definition.Durable) || k.blocked(n)) {
 			return
 		}
 		a := p.messages[0]
 		p.messages[0] = incoming{}
-		if p.messages = p.messages[1:]; len(p.messages) == 0 {
+		p.messages = p.messages[1:]
+		if len(p.messages) == 0 {
 			p.messages = nil
 		}
 		p.charge(k, &a, -int64(a.m.Size)-parkOverhead)

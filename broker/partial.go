@@ -10,13 +10,13 @@ import (
 	"qdrouter/broker/queue"
 )
 
-// partial is a message that arrives in several frames.
+// A partialMessage is a message that is arriving in several frames.
 type partial struct {
 	parts    [][]byte
 	size     int   // bytes that have arrived
 	held     int   // bytes that are allocated and charged
 	expected int   // the size up to the end of its first body section; 0 = unknown
-	target   *node // nil = unknown
+	target   *node // the queue that it is for; nil = unknown
 	// refusal is set when the message will be refused. Its frames are then dropped, and the outcome follows the last one.
 	refusal *amqp.Error
 }
@@ -24,7 +24,7 @@ type partial struct {
 // longMessage is the size, in bytes, from which a message is copied without the broker's lock.
 const longMessage = 256 << 10
 
-// newPartial looks at the first frame of a message.
+// newPartial starts a partial message, and reads its size and target from the first frame if it can.
 func (l *inLink) newPartial(k *core, first []byte) *partial {
 	p := &partial{target: l.n, expected: expectedSize(first)}
 	if l.n == nil && !l.control {
@@ -46,13 +46,15 @@ func expectedSize(first []byte) int {
 	return 0
 }
 
-// gather adds a frame to the link's partial message. It may end the link.
+// addFrame adds a frame to the link's partial message. It may detach the link.
 func (l *inLink) gather(k *core, payload []byte) {
 	p := l.partial
-	if p.size += len(payload); p.refusal != nil {
+	p.size += len(payload)
+	if p.refusal != nil {
 		return
 	}
-	if p.refusal = p.tooLong(); p.refusal == nil {
+	p.refusal = p.tooLong()
+	if p.refusal == nil {
 		p.refusal = l.keep(k, payload)
 		if p.refusal != nil && !l.s.c.uplink { // a router's link may carry other clients, and would hide the reason
 			l.end(k, p.refusal)
@@ -63,8 +65,8 @@ func (l *inLink) gather(k *core, payload []byte) {
 	}
 }
 
-// tooLong returns the refusal for a message that its queue could not take even when empty, or nil. It allows for a frame
-// of delivery annotations, which the queue does not keep.
+// checkSize returns the refusal for a message that its queue could not take even when empty, or nil. It allows for a frame of
+// delivery annotations, which the queue does not keep.
 func (p *partial) tooLong() *amqp.Error {
 	size := int64(max(p.size, p.expected))
 	if n := p.target; n != nil && n.log == nil && n.q.Definition.MaxSize > 0 && size-maxFrame > n.q.Definition.MaxSize {
@@ -77,8 +79,8 @@ func (p *partial) tooLong() *amqp.Error {
 	return nil
 }
 
-// keep copies a frame. Once an eighth of a long message has arrived, it allocates the expected size, so that the message
-// is not held twice at the end. Waiting until then keeps a peer from allocating memory by a mere announcement.
+// bufferFrame copies a frame and charges its memory. Once an eighth of a long message has arrived, it allocates the expected size,
+// so that the message is not held twice at the end. Waiting until then keeps a peer from allocating memory by a mere announcement.
 func (l *inLink) keep(k *core, payload []byte) *amqp.Error {
 	p := l.partial
 	if last := len(p.parts) - 1; last >= 0 && p.size <= p.held {
@@ -100,8 +102,8 @@ func (l *inLink) keep(k *core, payload []byte) *amqp.Error {
 	return nil
 }
 
-// join copies the parts into one buffer of the given capacity. They belong to the connection's reader, so it can release
-// the lock meanwhile.
+// concat copies the parts into one buffer of the given capacity. Only the connection's reader uses the parts, so the lock is
+// released while a long message is copied.
 func (p *partial) join(k *core, capacity int) []byte {
 	parts := p.parts
 	if capacity >= longMessage {
@@ -115,7 +117,7 @@ func (p *partial) join(k *core, capacity int) []byte {
 	return whole
 }
 
-// whole returns the complete message.
+// assemble returns the complete message. It may release the lock.
 func (p *partial) whole(k *core) []byte {
 	if len(p.parts) == 1 && p.size == p.held {
 		return p.parts[0]
@@ -128,7 +130,7 @@ func (p *partial) release(k *core, payer *account) {
 	p.parts, p.held = nil, 0
 }
 
-// forgetPart drops the link's partial message, if it has one.
+// dropPartial drops the link's partial message, if it has one.
 func (l *inLink) forgetPart(k *core) {
 	if l.partial != nil {
 		l.partial.release(k, l.payer())

@@ -13,23 +13,23 @@ import (
 // version field and no Replicas. Its readers ignore both, so a bridge can send version 2 to any source.
 const requestVersion = 2
 
-// A request is what a bridge asks of its replicationSource. It is the body of a message to the source, as JSON.
+// A bridgeRequest is a request from a bridge to its replicationSource. It is sent as JSON in the body of a message.
 type request struct {
-	Hello  bool     `json:"hello,omitempty"`  // only an answer
-	Define bool     `json:"define,omitempty"` // the definitions of the queues
-	Sync   bool     `json:"sync,omitempty"`   // and their contents
+	Hello  bool     `json:"hello,omitempty"`  // asks only for an outcome, which shows that the source is reachable
+	Define bool     `json:"define,omitempty"` // asks for the definitions of the queues
+	Sync   bool     `json:"sync,omitempty"`   // asks for the definitions and contents of the queues
 	Take   []string `json:"take,omitempty"`   // queues to hand over to their replicas
 
-	Next map[string]queue.Seq `json:"next,omitempty"` // the next sequence of each of those replicas
+	Next map[string]queue.Seq `json:"next,omitempty"` // the next sequence number of each replica in Take
 
-	Origin string    `json:"origin,omitempty"` // of the log that the bridge follows
-	Had    queue.Seq `json:"had,omitempty"`    // the last event that it has applied
+	Origin string    `json:"origin,omitempty"` // the id of the log that the bridge follows
+	Had    queue.Seq `json:"had,omitempty"`    // the last event that the bridge has applied
 
 	// Replicas are the queues that the bridge follows. The source reports those that it no longer replicates.
 	Replicas []string `json:"replicas,omitempty" since:"2"`
 }
 
-// add merges the operations of o into r.
+// merge adds the operations of o to r.
 func (r *request) add(o *request) {
 	r.Hello, r.Define, r.Sync = r.Hello || o.Hello, r.Define || o.Define, r.Sync || o.Sync
 	for _, name := range o.Take {
@@ -37,7 +37,7 @@ func (r *request) add(o *request) {
 	}
 }
 
-// take asks for the handover of a queue. next lets the source ignore a late request for a queue that was promoted since.
+// addHandover asks for the handover of a queue. next lets the source ignore a late request for a queue that was promoted since.
 func (r *request) take(name string, next queue.Seq) {
 	if r.Next == nil {
 		r.Next = map[string]queue.Seq{}
@@ -50,7 +50,7 @@ func (r *request) take(name string, next queue.Seq) {
 
 func (r *request) hasOperation() bool { return r.Hello || r.Define || r.Sync || len(r.Take) > 0 }
 
-// message encodes the request in the lowest version that can express it.
+// encode returns the request as an AMQP message, in the lowest version that can express it.
 func (r *request) message() []byte {
 	text, err := format.MarshalJSON(r, format.Lowest(r))
 	if err != nil {
@@ -78,7 +78,7 @@ func binaryBody(payload []byte) ([]byte, error) {
 		return nil, err
 	}
 	body := amqp.Raw(payload[s.BodyRange.Start:s.BodyRange.End])
-	const descriptor, vbin8, vbin32 = 3, 0xa0, 0xb0 // its length, and the constructors of binary
+	const descriptor, vbin8, vbin32 = 3, 0xa0, 0xb0 // the length of the descriptor, and the constructors of binary
 	if len(body) <= descriptor || (body[descriptor] != vbin8 && body[descriptor] != vbin32) {
 		return nil, errors.New("the body of the message is not binary")
 	}

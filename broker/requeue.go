@@ -7,7 +7,7 @@ import (
 	"qdrouter/broker/queue"
 )
 
-// A pendingReturn is the first message, in queue order, that a batch for the store returns to its queue.
+// A pendingReturn records the first message, in delivery order, that a store batch returns to its queue.
 type pendingReturn struct {
 	b     *batch
 	first queue.Seq
@@ -31,7 +31,7 @@ func (d *delivery) requeue(k *core, m *amqp.Modified) *batch {
 	var annotations []byte
 	if !m.MessageAnnotations.IsNull() {
 		if old, ok := n.q.Get(d.seq); ok {
-			annotations = annotated(old.Annotations, m.MessageAnnotations) // its payload may be on the disk only
+			annotations = annotated(old.Annotations, m.MessageAnnotations) // merge with the payload's annotations later: it may be only on disk
 		}
 	}
 	b := k.fast // a message that has not changed does not wait for the store
@@ -62,7 +62,7 @@ func (n *node) returnWith(k *core, b *batch, r back) {
 	n.holdFrom(r.seq)
 }
 
-// returned lifts the hold for the messages that a batch has returned.
+// finishReturns lifts the hold for the messages that a batch has returned.
 func (n *node) returned(b *batch) {
 	if len(n.pendingReturns) > 0 {
 		n.pendingReturns = slices.DeleteFunc(n.pendingReturns, func(p pendingReturn) bool { return p.b == b })
@@ -78,7 +78,7 @@ func (n *node) holdFrom(seq queue.Seq) {
 	}
 }
 
-// hold sets the hold at the first message that is on its way back to the queue, or lifts it.
+// updateHold sets the hold at the first message that is being requeued, or lifts it if there is none.
 func (n *node) hold() {
 	n.first = 0
 	n.q.Hold(0)
@@ -90,8 +90,8 @@ func (n *node) hold() {
 	}
 }
 
-// pauseReturning is pause in a run of messages that return to the queue. Consumers get nothing meanwhile, since newer
-// messages would overtake the rest of the run.
+// yieldSuspended is maybeYield for use while a run of messages is requeued. Dispatch is suspended meanwhile, because newer messages
+// would overtake the rest of the run.
 func (n *node) pauseReturning(k *core) {
 	if k.due() {
 		defer n.suspend(k)()

@@ -28,11 +28,11 @@ func (c *conn) brokerAddress(k *core, a *amqp.Attach) (_ queuelink.Address, forC
 	return queuelink.Address{Queue: written}, false
 }
 
-// routedUser has the quotas of all clients that reach the broker without a broker link.
+// routedUser is the pseudo-user that is charged for all clients that reach the broker without a broker link.
 const routedUser = "the clients of link routes and waypoints"
 
-// userOf returns whose quotas a new link uses. Only a router can attach a broker link, so only there is the property
-// trusted; a link route passes on whatever properties its client has set.
+// userOf returns the user whose quotas a new link uses. Only a router can attach a broker link, so the user property is trusted
+// only there; a link route passes on whatever properties its client has set.
 func (c *conn) userOf(k *core, a *amqp.Attach) string {
 	if !c.uplink {
 		return c.user
@@ -52,7 +52,7 @@ func isAnonymousSender(a *amqp.Attach) bool {
 	return a.Source != nil && a.Source.Capabilities.HasSymbol(queuelink.AnonymousSender)
 }
 
-// findForClient is find for a router's client, which reaches only what the router advertises.
+// findForClient is findOrCreate for a router's client, which reaches only the queues and templates that the router advertises.
 func (k *core) findForClient(name string, creator *account) (*node, *amqp.Error) {
 	t, templated := k.templates.Match(address.Plain(name))
 	if n := k.named(name); (n == nil || !n.q.Definition.Waypoint) && (!templated || t.Unlisted) {
@@ -61,7 +61,7 @@ func (k *core) findForClient(name string, creator *account) (*node, *amqp.Error)
 	return k.find(name, creator)
 }
 
-// passing marks an error as temporary for a router's client, whose router then keeps the link and tries again.
+// asTemporary marks an error as temporary for a router's client, whose router then keeps the link and tries again.
 func passing(e *amqp.Error, forClient bool) *amqp.Error {
 	if e == nil || !forClient {
 		return e

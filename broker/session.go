@@ -11,25 +11,25 @@ import (
 type session struct {
 	c      *conn
 	e      *amqp.Session
-	out    amqp.Unsettled[delivery] // what the peer has and did not settle
-	closed []*outLink               // that wait for the peer's window
-	bridge *bridge                  // whose own it is; nil = the peer's
+	out    amqp.Unsettled[delivery] // deliveries that the peer has not settled
+	closed []*outLink               // links that wait for the peer's incoming window to open
+	bridge *bridge                  // the bridge that began the session; nil if the peer did
 
-	// The credit of links that lead to no queue.
+	// Credit for the links that have no queue: anonymous, coordinator and control links.
 	budget queue.Budget
 	free   map[*queue.Sender]*inLink
 }
 
-// delivery is a message that a consumer has.
+// A delivery is a message that was sent to a consumer and has no final outcome yet.
 type delivery struct {
 	l          *outLink // nil = none
 	seq        queue.Seq
 	durable    bool
-	rolledBack bool // a transaction had its outcome, and rolled back
-	txn        *txn // that its outcome belongs to
+	rolledBack bool // its outcome was part of a transaction that rolled back
+	txn        *txn // the transaction that its outcome belongs to; nil = none
 }
 
-// dispose tells the peer the outcome of deliveries, and settles them.
+// settle sends a disposition that settles the deliveries first to last with the given state.
 func (s *session) dispose(k *core, role amqp.Role, first, last amqp.Serial, state amqp.Raw) {
 	if s.c.ended || s.e.Ended() {
 		return
@@ -38,8 +38,8 @@ func (s *session) dispose(k *core, role amqp.Role, first, last amqp.Serial, stat
 	s.e.Dispose(role, first, last, true, state)
 }
 
-// lose gives back what the links of a session had: first the transactions, then the consumers, all in one pass.
-// orderly reports that the peer has ended it without an error.
+// cleanUp releases the links of a session that has ended. Incoming links come first, which rolls back their transactions. The
+// consumers' messages are then requeued in one pass. orderly reports that the peer has ended the session without an error.
 func (s *session) lose(k *core, orderly bool) {
 	// A router reports the failures of its clients by outcomes. When its connection ends, it is stopping or failing over.
 	orderly = orderly || s.c.uplink
@@ -72,8 +72,8 @@ func (s *session) lose(k *core, orderly bool) {
 	}
 }
 
-// Disposition takes in what the peer says of deliveries. What it says as a sender is of no interest: a message is
-// settled with its outcome.
+// Disposition handles the outcomes that a consumer sends. A sender's dispositions are ignored, because the broker settles each
+// incoming message when it sends the outcome.
 func (e engine) Disposition(es *amqp.Session, d *amqp.Disposition) {
 	if d.Role == amqp.RoleSender {
 		return
@@ -91,12 +91,12 @@ func (e engine) Disposition(es *amqp.Session, d *amqp.Disposition) {
 		return
 	}
 	if !terminal && !d.Settled {
-		return // received: the message is on its way
+		return // the state received is not an outcome
 	}
 	first, last := amqp.Serial(d.First), amqp.Serial(d.Last.Or(d.First))
 	said := d.State
 	if !d.Settled {
-		said = said.Clone() // for the answer
+		said = said.Clone() // the settlement repeats it after the frame is gone
 	}
 	for {
 		id, sent, ok := s.out.Next(first, last)
@@ -130,8 +130,8 @@ func (e engine) Disposition(es *amqp.Session, d *amqp.Disposition) {
 	}
 }
 
-// fetch reads a message back that its outcome may make a dead letter, so that it moves in the batch that is answered for. Others
-// have their turn meanwhile.
+// loadForDeadLetter reads the payload from the store if the outcome may dead-letter the message. The move is then part of the batch
+// that the consumer's settlement waits for. The lock is released during the read.
 func (d *delivery) fetch(k *core, outcome amqp.Raw) {
 	n := d.l.n
 	if n.q.Definition.DeadLetterAddress == "" || d.l.consumer.Browse || k.whole {
@@ -140,7 +140,7 @@ func (d *delivery) fetch(k *core, outcome amqp.Raw) {
 	m, ok := n.q.Get(d.seq)
 	code, _ := amqp.StateCode(outcome)
 	most := n.q.Definition.MaxDeliveryAttempts
-	dies := code == amqp.CodeRejected || code == amqp.CodeModified && most > 0 && m.DeliveryCount >= most-1
+	dies := code == amqp.CodeRejected || (code == amqp.CodeModified && most > 0 && m.DeliveryCount >= most-1)
 	if !ok || !dies || m.Payload != nil || m.Size == 0 {
 		return
 	}
@@ -155,8 +155,8 @@ func (d *delivery) fetch(k *core, outcome amqp.Raw) {
 	n.loaded(k, d.seq, payload)
 }
 
-// finish does to the message what its outcome says (AMQP 1.0 part 3 §3.4); the answer, if one is wanted, goes when that
-// is sure.
+// applyOutcome removes, requeues or dead-letters the message (AMQP 1.0 part 3 §3.4). If answer is not nil, the delivery is settled
+// once that change is applied.
 func (d *delivery) finish(k *core, outcome amqp.Raw, answer *settle) {
 	k.work++
 	n := d.l.n

@@ -7,13 +7,13 @@ import (
 	"qdrouter/broker/queue"
 )
 
-// BridgeInfo is what an operator may know of a bridge.
+// BridgeInfo is the definition and status of a bridge, for management.
 type BridgeInfo struct {
 	Definition queue.Definition
 	BridgeStats
-	Copies    int  // its replicas that were not promoted
-	Promoting int  // those that wait for the source's handover
-	Syncing   bool // it is fetching the contents of queues, or is about to
+	Copies    int  // replicas that have not been promoted
+	Promoting int  // replicas that wait for the source's handover
+	Syncing   bool // the bridge is fetching the contents of queues, or is about to
 }
 
 // ReplicaState says whether a replica is up to date. It is empty for a queue that is not a replica.
@@ -58,7 +58,7 @@ func (k *core) replicaState(q *queue.Queue) ReplicaState {
 	return ReplicaFollowing
 }
 
-// Bridges returns the bridges by name.
+// Bridges returns all bridges, sorted by name.
 func (b *Broker) Bridges() (list []BridgeInfo) {
 	k := b.lock()
 	defer k.unlock()
@@ -136,7 +136,7 @@ func (b *Broker) Promote(name string, force bool) (begun int, err error) {
 			return fmt.Errorf("the queue %q is not a replica: there is nothing to promote", name)
 		}
 		for _, b := range k.bridges {
-			defer b.ask(k) // for all at once
+			defer b.ask(k) // one request covers all the replicas
 		}
 		var left error
 		for _, c := range copies {

@@ -9,7 +9,7 @@ import (
 	"qdrouter/internal/brokerconn"
 )
 
-// settings returns what applies to the connection: its listener's settings, or else the broker's options.
+// settings returns the connection's settings: those of its listener, or else the broker's options.
 func (c *conn) settings() brokerconn.Settings {
 	s := brokerconn.Settings{MaxFrameSize: maxFrame, MaxSessions: 32768, IdleTimeout: c.b.opts.IdleTimeout}
 	if c.supervisor != nil {
@@ -21,7 +21,7 @@ func (c *conn) settings() brokerconn.Settings {
 	return s
 }
 
-// connConfig returns what the broker's open says.
+// connConfig returns the parameters of the broker's open frame.
 func connConfig(name string, s *brokerconn.Settings) amqp.ConnConfig {
 	return amqp.ConnConfig{
 		ContainerID: name, MaxFrameSize: s.MaxFrameSize, ChannelMax: uint16(s.MaxSessions - 1), HandleMax: 65535,
@@ -60,7 +60,7 @@ func (c *conn) eachLink(in func(*inLink), out func(*outLink)) {
 	})
 }
 
-// supervised is a connection as its supervisor sees it.
+// supervisedConn is the view of a connection that its brokerconn.Supervisor gets.
 type supervised struct{ c *conn }
 
 func (s supervised) Links() (list []brokerconn.Link) {
@@ -119,7 +119,8 @@ func (s supervised) Close(e *amqp.Error) {
 	if s.c.ended {
 		return
 	}
-	if s.c.dismissed = true; e == nil {
+	s.c.dismissed = true
+	if e == nil {
 		s.c.cut()
 	} else {
 		k.closeConn(s.c, e)

@@ -10,15 +10,14 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// A txn is a transaction that was declared (AMQP 1.0 part 4). What belongs to it takes effect when it is discharged, as
-// one batch.
+// A txn is an open transaction (AMQP 1.0 part 4). Its work takes effect as one batch when it commits.
 type txn struct {
 	id     string
-	l      *inLink // to the coordinator, if the broker declared it; the transaction ends with that link
-	client *client // if a router declared it
+	l      *inLink // the coordinator link, if the broker declared it; the transaction ends with that link
+	client *client // the client, if a router declared it
 	payer  *account
 
-	failure     *amqp.Error // why it can only roll back
+	failure     *amqp.Error // why it is rollback-only; nil = it can commit
 	work        uint64      // transfers and acknowledgements that have arrived for it
 	pending     *commitRequest
 	discharging bool
@@ -29,15 +28,15 @@ type txn struct {
 	size   int64 // bytes charged to payer
 }
 
-// A share is what a transaction has for one queue.
+// A txnQueue sums up a transaction's work on one queue.
 type share struct {
-	count, size int64 // of its posts: messages, octets
+	count, size int64 // number and bytes of the messages sent to the queue
 	longest     uint32
-	durable     bool // some of what is posted or taken is
-	reserved    bool // the queue keeps room for them
+	durable     bool // a message that was sent or acknowledged is durable
+	reserved    bool // the queue has reserved space for the messages
 }
 
-// share notes that the transaction is about a message of n.
+// useQueue records that the transaction sends or acknowledges a message of n.
 func (t *txn) share(n *node, durable bool) *share {
 	s := t.shares[n]
 	if s == nil {
@@ -49,22 +48,23 @@ func (t *txn) share(n *node, durable bool) *share {
 	return s
 }
 
-// post is a message that is to be in its queue.
+// A txnMessage is a message that is enqueued in n when the transaction commits.
 type post struct {
 	n *node
 	m queue.Message
 }
 
-// taking is a delivery to the peer; taken is what becomes of it.
+// A deliveryKey identifies a delivery to a consumer.
 type taking struct {
 	s  *session
 	id amqp.Serial
 }
 
+// A txnAck is the outcome that a delivery gets when the transaction commits.
 type taken struct {
 	delivery
 	outcome amqp.Raw
-	settled bool // the peer has forgotten it
+	settled bool // the consumer has already settled the delivery
 }
 
 // txnOverhead is the memory that a transaction, or one piece of work in it, takes besides messages, in bytes.
@@ -104,11 +104,11 @@ func (t *txn) charge(k *core, n int64) {
 	t.payer.charge(k, n)
 }
 
-// long reports whether the transaction is more work than others should wait for.
+// isLarge reports whether discharging the transaction takes more than one work quantum.
 func (t *txn) long() bool { return len(t.posts)+len(t.taken) > portion }
 
-// prepare returns what the transaction has taken, as it came, and of a long one room for its operations. Others have their turn
-// meanwhile.
+// prepareDischarge returns the acknowledged deliveries in the order of their ids. For the commit of a large transaction it also
+// allocates a buffer for the operations. For a large transaction, the lock is released meanwhile.
 func (t *txn) prepare(k *core, fail bool) (deliveries []taking, room []queue.Op) {
 	if t.long() && !k.whole {
 		k.unlock()
@@ -120,8 +120,8 @@ func (t *txn) prepare(k *core, fail bool) (deliveries []taking, room []queue.Op)
 	return slices.SortedFunc(maps.Keys(t.taken), func(a, b taking) int { return int(a.id.Diff(b.id)) }), room
 }
 
-// discharge commits the transaction, or rolls it back. When its messages do not all fit, it is rolled back, and the error
-// says why. The batch is where its answer belongs. A commit takes effect as a whole.
+// discharge commits the transaction atomically, or with fail rolls it back. A commit that is not possible, as when the messages do
+// not all fit, becomes a rollback, and the error says why. The caller adds its response to the returned batch.
 func (t *txn) discharge(k *core, fail bool) (b *batch, err *amqp.Error) {
 	t.discharging = true
 	defer t.forget(k)
@@ -161,7 +161,7 @@ func (t *txn) discharge(k *core, fail bool) (b *batch, err *amqp.Error) {
 	}
 	switch {
 	case fail:
-	case t.long() && len(k.logs) == 0 && t.fits(): // the events of a batch are made at once, before a bridge can ask for anything
+	case t.long() && len(k.logs) == 0 && t.fits(): // with replication there is no yielding: a bridge's request must not come between the operations and their events
 		b = t.commitInTurns(k, deliveries, room)
 		t.record(k, b)
 		return b, nil
@@ -186,7 +186,7 @@ func (t *txn) discharge(k *core, fail bool) (b *batch, err *amqp.Error) {
 	return k.fast, err
 }
 
-// forget removes a discharged transaction from its owner and its queues.
+// unregister removes a discharged transaction from its owner and its queues.
 func (t *txn) forget(k *core) {
 	for n := range t.shares {
 		n.transactions--
@@ -200,7 +200,7 @@ func (t *txn) forget(k *core) {
 	t.l.declared--
 }
 
-// fits reports whether there is room for all posts, even if none of them is a duplicate.
+// fits reports whether the queues have space for all the transaction's messages, even if none is a duplicate.
 func (t *txn) fits() bool {
 	for n, s := range t.shares {
 		if s.count > 0 && n.q.Fits(s.count, s.size, s.longest) != queue.OK {
@@ -210,7 +210,7 @@ func (t *txn) fits() bool {
 	return true
 }
 
-// propose proposes all posts, or none.
+// proposeMessages proposes all the transaction's messages to their queues, or none.
 func (t *txn) propose(k *core, b *batch) *amqp.Error {
 	start := len(b.ops)
 	for _, p := range t.posts {
@@ -227,8 +227,8 @@ func (t *txn) propose(k *core, b *batch) *amqp.Error {
 	return nil
 }
 
-// commitInTurns commits a transaction that fits, and lets others have their turn meanwhile. It is a whole all the same: its
-// queues keep room for it and give their consumers nothing, and the store gets it in one batch, with what others add to that.
+// commitLarge commits a large transaction that fits, and yields the lock at intervals. The commit is still atomic: its queues
+// reserve space and suspend dispatch, and the store batch is not submitted until the whole transaction is in it.
 func (t *txn) commitInTurns(k *core, deliveries []taking, room []queue.Op) *batch {
 	if b := t.batch(k); b == k.slow {
 		b.ops = append(room, b.ops...)
@@ -237,7 +237,8 @@ func (t *txn) commitInTurns(k *core, deliveries []taking, room []queue.Op) *batc
 	}
 	for n, s := range t.shares {
 		defer n.suspend(k)()
-		if s.reserved = !n.q.Definition.Ring; s.reserved {
+		s.reserved = !n.q.Definition.Ring
+		if s.reserved {
 			n.q.Reserve(s.count, s.size)
 		}
 	}
@@ -250,7 +251,7 @@ func (t *txn) commitInTurns(k *core, deliveries []taking, room []queue.Op) *batc
 		}
 		var v queue.Verdict
 		switch b.ops, v = q.Propose(b.ops, &p.m); v {
-		case queue.FullCount, queue.FullSize: // the limit was lowered since, too late
+		case queue.FullCount, queue.FullSize: // the limit was lowered after the commit had started
 			b.ops = q.Place(b.ops, q.Next(), &p.m)
 		case queue.Duplicate:
 			b.ops = q.Flow(b.ops)
@@ -263,11 +264,11 @@ func (t *txn) commitInTurns(k *core, deliveries []taking, room []queue.Op) *batc
 	return t.batch(k)
 }
 
-// finish gives a delivery the outcome that it has in the transaction, or with fail takes that back.
+// finishAck applies the outcome that a delivery has in the transaction, or with fail rolls it back.
 func (t *txn) finish(k *core, at taking, fail bool) {
 	d := t.taken[at]
 	if !d.settled {
-		if fail && !d.l.gone { // the peer has it still, and says again what becomes of it
+		if fail && !d.l.gone { // the consumer still holds the delivery, and will send another outcome
 			d.txn, d.rolledBack = nil, true
 			at.s.out.Put(at.id, d.delivery)
 			return
@@ -286,7 +287,7 @@ func (t *txn) finish(k *core, at taking, fail bool) {
 	}
 }
 
-// batch is the one for all that the transaction is about.
+// selectBatch returns the one batch for all the transaction's queues: the store batch if any of them needs it.
 func (t *txn) batch(k *core) *batch {
 	for n, s := range t.shares {
 		if k.batchOf(n, s.durable) == k.slow {

@@ -9,20 +9,20 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// A client is a connection at some router of the network, whose transactions that router has declared (QUEUE 5). Their
-// work arrives on broker links, and their commit or abort on the client's control link.
+// A txnClient is a connection at some router of the network, whose transactions that router has declared (QUEUE 5). Their work
+// arrives on broker links, and their commit or abort on the client's control link.
 type client struct {
 	key string
 	account
 	txns    map[string]*txn
 	control *inLink
-	expires int64 // by core.elapsed: when its transactions roll back if it still has no control link
+	expires int64 // core.elapsed at which its transactions roll back if it still has no control link
 }
 
-// clients holds the clients that have a control link or an open transaction.
+// txnClients holds the clients that have a control link or an open transaction.
 type clients struct {
 	byKey   map[string]*client
-	waiting map[*client]struct{} // without a control link, or with a commit that waits for work
+	waiting map[*client]struct{} // clients without a control link, or with a commit that waits for work
 
 	// Transactions that rolled back while work may still be in flight, in two generations. Late work must not start
 	// them again.
@@ -33,8 +33,8 @@ type clients struct {
 type commitRequest struct {
 	link    *inLink
 	id      amqp.Serial
-	work    uint64
-	expires int64 // by core.elapsed
+	work    uint64 // how many transfers and acknowledgements the transaction has in all
+	expires int64  // core.elapsed at which the commit fails unless more work arrives
 }
 
 const (
@@ -46,6 +46,7 @@ const (
 	abortedGeneration = 4096
 )
 
+// clientFor returns the client with that key, and creates it if it is new.
 func (k *core) client(key string) *client {
 	c := k.clients.byKey[key]
 	if c == nil {
@@ -55,6 +56,7 @@ func (k *core) client(key string) *client {
 	return c
 }
 
+// watch has expireTransactions check the client's timeouts.
 func (s *clients) watch(c *client) {
 	if s.waiting == nil {
 		s.waiting = map[*client]struct{}{}
@@ -119,7 +121,7 @@ func (l *inLink) attachControl(k *core, key string) *amqp.Error {
 	return nil
 }
 
-// detach rolls back the transactions of a client that has lost its control link, or never attached one.
+// loseControlLink rolls back the transactions of a client that has lost its control link, or never attached one.
 func (c *client) detach(k *core) {
 	c.control, c.expires = nil, k.elapsed+workTimeout
 	for _, t := range slices.Collect(maps.Values(c.txns)) {
@@ -131,7 +133,7 @@ func (c *client) detach(k *core) {
 	k.clients.dropIfIdle(c)
 }
 
-// clientCommand handles a message on a control link.
+// handleClientCommand handles a message on a control link.
 func (l *inLink) clientCommand(k *core, id amqp.Serial, payload []byte) {
 	command, err := queuelink.ParseCommand(payload)
 	if key, _ := queuelink.ClientOf(command.ID); err == nil && key != l.client.key {
@@ -165,7 +167,7 @@ func (l *inLink) clientCommand(k *core, id amqp.Serial, payload []byte) {
 	}
 }
 
-// resume carries out a pending commit once all its work has arrived, or the transaction has failed.
+// tryCommit carries out a pending commit once all its work has arrived, or the transaction has failed.
 func (t *txn) resume(k *core) {
 	p := t.pending
 	if p == nil || t.discharging {

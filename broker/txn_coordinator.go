@@ -10,7 +10,7 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// command handles a message to the broker's own coordinator, or on a router's control link.
+// handleTxnCommand handles a message to the broker's own coordinator, or on a router's control link.
 func (l *inLink) command(k *core, id amqp.Serial, settled bool, payload []byte) {
 	if l.client != nil {
 		l.clientCommand(k, id, payload)
@@ -49,7 +49,7 @@ func (l *inLink) failByDetach(k *core, err *amqp.Error) bool {
 func (l *inLink) declare(k *core, id amqp.Serial) *amqp.Error {
 	c := l.s.c
 	open := len(c.txns)
-	if c.uplink { // each link to the coordinator is another client's
+	if c.uplink { // each coordinator link belongs to a different client
 		open = l.declared
 	}
 	if open >= queuelink.MaxTransactions {

@@ -49,7 +49,7 @@ func (k *core) journalPosition() queuelink.Position {
 	return queuelink.NewPosition(q.Definition.Feed.Origin, uint64(q.Next()))
 }
 
-// record adds the journal entry of a router's transaction to the batch that commits it.
+// addJournalEntry adds the journal entry of a router's transaction to the batch that commits it.
 func (t *txn) record(k *core, b *batch) {
 	if t.client != nil {
 		k.appendToJournal(b, duplicateID([]byte(t.id)))
@@ -65,7 +65,7 @@ func (k *core) appendToJournal(b *batch, id uint64) {
 	b.ops = q.Remove(b.ops, seq, queue.Taken)
 }
 
-// resolve tells a router whether a transaction has committed. The answer follows a write to the journal, so it comes
+// resolveInDoubt reports to a router whether a transaction has committed. The answer follows a write to the journal, so it comes
 // after every earlier commit is stored, and a deposed leader cannot give it.
 func (l *inLink) resolve(k *core, id amqp.Serial, c *queuelink.Command) {
 	n := k.nodes[journalName]

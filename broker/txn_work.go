@@ -38,7 +38,7 @@ func (e engine) Discarded(state amqp.Raw) {
 	}
 }
 
-// post makes a message part of a transaction.
+// sendInTxn adds a message to a transaction, and accepts it provisionally.
 func (l *inLink) post(k *core, n *node, id amqp.Serial, settled bool, t *txn, payload []byte, own bool) *amqp.Error {
 	t.payer.identify(k, l.own.user)
 	if t.failure == nil { // otherwise the message has no effect, and the commit says why
@@ -54,6 +54,7 @@ func (l *inLink) post(k *core, n *node, id amqp.Serial, settled bool, t *txn, pa
 	return nil
 }
 
+// addMessage checks a message against the limits, and keeps it for the commit.
 func (t *txn) add(k *core, n *node, format uint32, payload []byte, own, inCredit bool) *amqp.Error {
 	var m queue.Message
 	if err := read(&m, payload, own, k.now, n.q.Definition.DuplicateWindow > 0); err != nil {
@@ -83,8 +84,8 @@ func (t *txn) add(k *core, n *node, format uint32, payload []byte, own, inCredit
 	return nil
 }
 
-// errUncommitted returns why a user's transaction cannot send a message of that size to the queue, or nil. Only the user's
-// own uncommitted messages count against maxSize, so a transaction that never ends takes no space from others.
+// errUncommitted returns why a user's transaction cannot send a message of that size to the queue, or nil. Only the user's own
+// uncommitted messages count against maxSize, so a transaction that never ends takes no space from other users.
 func (n *node) errUncommitted(user string, size uint32) *amqp.Error {
 	d, uncommitted := n.q.Definition, n.uncommitted[user]
 	if d.MaxSize == 0 || d.Ring || n.q.Stats().Size+uncommitted+int64(size) <= d.MaxSize {
@@ -100,12 +101,13 @@ func (n *node) addUncommitted(user string, size int64) {
 	if n.uncommitted == nil {
 		n.uncommitted = map[string]int64{}
 	}
-	if n.uncommitted[user] += size; n.uncommitted[user] == 0 {
+	n.uncommitted[user] += size
+	if n.uncommitted[user] == 0 {
 		delete(n.uncommitted, user)
 	}
 }
 
-// enlist makes the outcomes of deliveries part of a transaction.
+// ackInTxn adds the outcomes in a transactional disposition to their transaction.
 func (s *session) enlist(k *core, p *amqp.Disposition) {
 	name, outcome := queuelink.ParseState(p.State)
 	_, ofRouter := queuelink.ClientOf(name)
@@ -142,7 +144,7 @@ func (s *session) enlist(k *core, p *amqp.Disposition) {
 	}
 }
 
-// enlist adds the outcome of one delivery. If there is no memory for it, it fails the transaction and reports false.
+// addAck adds the outcome of one delivery. If there is no memory for it, it fails the transaction and reports false.
 func (t *txn) enlist(k *core, at taking, d delivery, outcome amqp.Raw, settled bool) bool {
 	if d.txn != t {
 		t.work++
