@@ -31,3 +31,18 @@ func (t *txn) errDisk(k *core) *amqp.Error {
 	}
 	return k.errDisk(target, size)
 }
+
+// checkDiskSpace pauses or resumes the senders to durable queues when the disk becomes full or has space again.
+func (k *core) heedDisk() {
+	if k.store == nil || k.store.Full() == k.full {
+		return
+	}
+	k.full = !k.full
+	for _, n := range k.nodes {
+		if n.q.Definition.Durable {
+			n.touch(k)
+		}
+		k.work++
+		k.pause()
+	}
+}

@@ -19,3 +19,38 @@ func (d *Definition) shouldStop(stopped bool, count, size int64) bool {
 	}
 	return (d.FlowStopCount > 0 && count >= max(1, d.FlowResumeCount)) || (d.FlowStopSize > 0 && size >= max(1, d.FlowResumeSize))
 }
+
+// flowState says whether senders are stopped, and how many times they have been.
+type flowState struct {
+	stopped bool
+	count   uint64
+}
+
+// Stopped reports whether flow control has stopped the senders.
+func (q *Queue) Stopped() bool { return q.flow.stopped }
+
+// Flow appends the operation that stops or resumes the senders, if the queue's depth calls for one. The other methods call it
+// themselves. Call it after recovery from a store, when the transient messages have gone.
+func (q *Queue) Flow(b []Op) []Op {
+	stopped := q.Definition.shouldStop(q.flow.stopped, q.count, q.size)
+	if stopped == q.flow.stopped {
+		return b
+	}
+	q.flow.stopped = stopped
+	if stopped {
+		q.flow.count++
+	}
+	q.pendingFlowOps++
+	return append(b, Op{Kind: SetFlow, Queue: q.ID, Stopped: stopped, StoppedCount: q.flow.count})
+}
+
+// Resume appends the operation that resumes stopped senders although the queue is not below its resume thresholds yet. The next
+// message above a stop threshold stops them again.
+func (q *Queue) Resume(b []Op) []Op {
+	if !q.flow.stopped {
+		return b
+	}
+	q.flow.stopped = false
+	q.pendingFlowOps++
+	return append(b, Op{Kind: SetFlow, Queue: q.ID, StoppedCount: q.flow.count})
+}

@@ -42,12 +42,6 @@ type Queue struct {
 	offers    []Seq // offered messages that may not have been acquired; see Unclaimed
 }
 
-// flowState says whether senders are stopped, and how many times they have been.
-type flowState struct {
-	stopped bool
-	count   uint64
-}
-
 // Stats is the depth of a queue and its counters. The counters start at 0 when the process starts, except FlowStoppedCount, which
 // is stored.
 type Stats struct {
@@ -81,9 +75,6 @@ func (q *Queue) Stats() Stats {
 
 // Available returns how many messages no consumer has acquired.
 func (q *Queue) Available() int64 { return q.count - q.stats.Acquired }
-
-// Stopped reports whether flow control has stopped the senders.
-func (q *Queue) Stopped() bool { return q.flow.stopped }
 
 // Gone reports whether the queue is deleted, or its deletion is proposed.
 func (q *Queue) Gone() bool { return q.gone }
@@ -195,48 +186,6 @@ func (q *Queue) Trim(b []Op, d *Definition, most int) (_ []Op, done bool) {
 	return b, true
 }
 
-// Flow appends the operation that stops or resumes the senders, if the queue's depth calls for one. The other methods call it
-// themselves. Call it after recovery from a store, when the transient messages have gone.
-func (q *Queue) Flow(b []Op) []Op {
-	stopped := q.Definition.shouldStop(q.flow.stopped, q.count, q.size)
-	if stopped == q.flow.stopped {
-		return b
-	}
-	q.flow.stopped = stopped
-	if stopped {
-		q.flow.count++
-	}
-	q.pendingFlowOps++
-	return append(b, Op{Kind: SetFlow, Queue: q.ID, Stopped: stopped, StoppedCount: q.flow.count})
-}
-
-// Resume appends the operation that resumes stopped senders although the queue is not below its resume thresholds yet. The next
-// message above a stop threshold stops them again.
-func (q *Queue) Resume(b []Op) []Op {
-	if !q.flow.stopped {
-		return b
-	}
-	q.flow.stopped = false
-	q.pendingFlowOps++
-	return append(b, Op{Kind: SetFlow, Queue: q.ID, StoppedCount: q.flow.count})
-}
-
-func (q *Queue) applySetFlow(stopped bool, count uint64) {
-	if q.pendingFlowOps > 0 {
-		q.pendingFlowOps--
-		return
-	}
-	q.flow = flowState{stopped, count}
-}
-
-func (q *Queue) withdrawFlow(stopped bool) {
-	q.pendingFlowOps--
-	q.flow.stopped = !stopped
-	if stopped {
-		q.flow.count--
-	}
-}
-
 // Set appends the operations that replace the queue's definition. The new definition takes effect at once.
 func (q *Queue) Set(b []Op, d *Definition) ([]Op, error) {
 	if q.gone {
@@ -251,15 +200,6 @@ func (q *Queue) Set(b []Op, d *Definition) ([]Op, error) {
 	q.Definition = d
 	q.pendingSetOps++
 	return q.Flow(append(b, Op{Kind: Set, Queue: q.ID, Definition: d})), nil
-}
-
-func (q *Queue) applySet(d *Definition) {
-	q.duplicates.resize(d.DuplicateWindow)
-	if q.pendingSetOps > 0 {
-		q.pendingSetOps--
-		return
-	}
-	q.Definition = d
 }
 
 // Remove appends the operations that dequeue a message permanently. It appends nothing if the message is already gone, as when a
@@ -299,14 +239,6 @@ func (q *Queue) Modify(b []Op, s Seq, failed bool, annotations []byte) (_ []Op, 
 	return append(b, Op{Kind: Redeliver, Queue: q.ID, Seq: s, DeliveryCount: count, Annotations: annotations}), false
 }
 
-func (q *Queue) applyRedeliver(s Seq, count uint32, annotations []byte) {
-	if b, i := q.index.find(s); b != nil {
-		b.entries[i].deliveryCount = count
-		b.entries[i].state &^= offering | offered
-		q.setAnnotations(s, annotations)
-	}
-}
-
 func (q *Queue) setAnnotations(s Seq, annotations []byte) {
 	q.resident += int64(len(annotations) - len(q.annotations[s]))
 	if annotations == nil {
@@ -318,78 +250,6 @@ func (q *Queue) setAnnotations(s Seq, annotations []byte) {
 	}
 	q.annotations[s] = annotations
 }
-
-// Acquire hides a message from consumers, for a caller that moves it elsewhere. It fails if the message is not available. The
-// caller must remove or release the message later, as a consumer does.
-func (q *Queue) Acquire(s Seq) (Message, bool) {
-	b, i := q.index.find(s)
-	if b == nil || q.gone || !b.entries[i].available() {
-		return Message{}, false
-	}
-	return q.acquire(b, i, s), true
-}
-
-func (q *Queue) acquire(b *block, i int, s Seq) Message {
-	m := q.messageAt(b, i, s)
-	q.makeUnavailable(b, i, s, acquired)
-	q.stats.Acquired++
-	q.stats.Acquires++
-	q.maybeEvict(b, i)
-	return m
-}
-
-// Release makes an acquired message available again at its original position. With notHere, c does not get it again.
-func (q *Queue) Release(s Seq, c *Consumer, notHere bool) {
-	b, i := q.index.find(s)
-	if b == nil || b.entries[i].state&acquired == 0 {
-		return // it was dequeued meanwhile
-	}
-	q.uncountSettling(&b.entries[i])
-	b.entries[i].state &^= acquired
-	q.stats.Acquired--
-	q.stats.Releases++
-	if c != nil {
-		b.entries[i].state |= returned
-		if notHere {
-			c.exclude(s)
-		}
-	}
-	q.makeAvailable(b, i, s)
-	q.returnLog.add(q, s)
-	q.maybeEvict(b, i)
-}
-
-// Hold withholds message s, and the messages after it in delivery order, from consumers while s is being requeued. Hold(0) lifts
-// the hold.
-func (q *Queue) Hold(s Seq) { q.heldFrom, q.heldLevel = s, q.levelOf(s) }
-
-// Precedes reports whether message a is delivered before message b: by priority level, then by arrival.
-func (q *Queue) Precedes(a, b Seq) bool {
-	if x, y := q.levelOf(a), q.levelOf(b); x != y {
-		return x > y
-	}
-	return a < b
-}
-
-// isHeld reports whether the hold covers a message.
-func (q *Queue) isHeld(s Seq, priority int) bool {
-	if q.heldFrom == 0 {
-		return false
-	}
-	level := q.Definition.level(priority)
-	return level < q.heldLevel || (level == q.heldLevel && s >= q.heldFrom)
-}
-
-// levelOf returns the priority level of a message. One that is gone has the level of the default priority.
-func (q *Queue) levelOf(s Seq) int {
-	if b, i := q.index.find(s); b != nil {
-		return q.Definition.level(int(b.entries[i].priority))
-	}
-	return q.Definition.level(4)
-}
-
-// Held reports whether a hold is in place; see [Queue.Hold].
-func (q *Queue) Held() bool { return q.heldFrom > 0 }
 
 // Get returns a message in any state. Its Payload is nil if only the store has it.
 func (q *Queue) Get(s Seq) (Message, bool) {
@@ -427,13 +287,6 @@ func (q *Queue) NextExpiry() int64 {
 	return q.index.root.soonest
 }
 
-// Load gives a message the payload that a store has read.
-func (q *Queue) Load(s Seq, payload []byte) {
-	if b, i := q.index.find(s); b != nil {
-		q.setPayload(b, i, payload)
-	}
-}
-
 // insert adds a message to the index in state st, and counts it. It does not make the message available.
 func (q *Queue) insert(s Seq, m *Message, st entryState) (*block, int) {
 	if m.Durable {
@@ -460,76 +313,6 @@ func (q *Queue) insert(s Seq, m *Message, st entryState) (*block, int) {
 		q.formats[s] = m.Format
 	}
 	return b, i
-}
-
-// maxCachedDepth is the queue depth beyond which the payloads of new durable messages are kept only on disk. Short payloads take
-// much more memory than their length, and can be read back many at a time.
-const maxCachedDepth = 1 << 16
-
-// applyEnqueue applies an Enqueue, which makes the message available.
-func (q *Queue) applyEnqueue(s Seq, m *Message) {
-	b, i := q.index.find(s)
-	if b == nil {
-		b, i = q.insert(s, m, enqueuing)
-		q.nextSeq = max(q.nextSeq, s+1)
-	}
-	b.entries[i].state &^= enqueuing
-	if m.Duplicate != 0 {
-		delete(q.proposedIDs, m.Duplicate)
-		q.duplicates.add(m.Duplicate)
-	}
-	q.stats.Enqueued++
-	q.stats.EnqueuedSize += uint64(m.Size)
-	q.makeAvailable(b, i, s)
-	if s < q.lastApplied {
-		q.returnLog.add(q, s) // consumers may already have passed its position
-	}
-	q.lastApplied = max(q.lastApplied, s)
-	if q.count > maxCachedDepth && q.state.Memory > 0 && m.Durable && q.Definition.Durable {
-		q.setPayload(b, i, nil)
-	}
-	q.maybeEvict(b, i)
-}
-
-func (q *Queue) withdrawEnqueue(s Seq, m *Message) {
-	if b, i := q.index.find(s); b != nil {
-		delete(q.proposedIDs, m.Duplicate)
-		q.count--
-		q.size -= int64(m.Size)
-		q.deleteEntry(b, i, s)
-	}
-}
-
-// applyDequeue applies a Dequeue, which deletes the message.
-func (q *Queue) applyDequeue(s Seq, r Reason) {
-	b, i := q.index.find(s)
-	if b == nil {
-		return
-	}
-	e := &b.entries[i]
-	q.uncountSettling(e)
-	if e.state&dequeuing == 0 {
-		q.makeUnavailable(b, i, s, dequeuing)
-		q.count--
-		q.size -= int64(e.size)
-	}
-	if e.state&acquired != 0 {
-		q.stats.Acquired--
-	}
-	q.stats.Dequeued[r]++
-	q.stats.DequeuedSize += uint64(e.size)
-	q.deleteEntry(b, i, s)
-}
-
-func (q *Queue) withdrawDequeue(s Seq) {
-	if b, i := q.index.find(s); b != nil {
-		e := &b.entries[i]
-		q.uncountSettling(e)
-		e.state &^= dequeuing
-		q.count++
-		q.size += int64(e.size)
-		q.makeAvailable(b, i, s)
-	}
 }
 
 // uncountSettling must be called before a message's acquired or dequeuing flag is cleared.
@@ -581,31 +364,6 @@ func (q *Queue) messageAt(b *block, i int, s Seq) Message {
 		m.Annotations = q.annotations[s]
 	}
 	return m
-}
-
-// setPayload puts a payload in memory, or with nil evicts it, and updates the cache accounting.
-func (q *Queue) setPayload(b *block, i int, payload []byte) {
-	if e := &b.entries[i]; e.state&durable != 0 && q.Definition.Durable {
-		n := int64(e.size)
-		if b.payload(i) != nil {
-			q.cached -= n
-			q.state.cached -= n
-		}
-		if payload != nil {
-			q.cached += n
-			q.state.cached += n
-		}
-	}
-	q.index.setPayload(b, i, payload)
-}
-
-// maybeEvict evicts a stored payload if this queue caches more bytes than all queues together leave free. One queue alone thus gets
-// half of the cache, and there is always space for another queue.
-func (q *Queue) maybeEvict(b *block, i int) {
-	most := q.state.Memory
-	if most > 0 && q.cached > most-q.state.cached && b.entries[i].state&durable != 0 && q.Definition.Durable {
-		q.setPayload(b, i, nil)
-	}
 }
 
 // clear frees the memory of a deleted queue.

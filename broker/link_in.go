@@ -1,7 +1,6 @@
 package broker
 
 import (
-	"cmp"
 	"fmt"
 
 	"qdrouter/amqp"
@@ -203,116 +202,6 @@ func (l *inLink) arrive(k *core, t *amqp.Transfer, payload []byte, p *partial) {
 	}
 }
 
-// limitOutcomes maps the limit policies other than reject to their outcomes.
-var refusals = [...]amqp.Raw{queue.Release: amqp.StateReleased, queue.Modify: stateFailed}
-
-// refuseByPolicy refuses a message for n, which may be nil. At a limit, the queue's limit policy selects the outcome.
-func (l *inLink) decline(k *core, n *node, id amqp.Serial, settled bool, e *amqp.Error) {
-	if n != nil && e.Condition == amqp.ErrCondResourceLimitExceeded && n.q.Definition.Refusal != queue.Reject {
-		l.giveBack(k, id, settled, refusals[n.q.Definition.Refusal])
-		return
-	}
-	l.refuse(k, id, settled, e)
-}
-
-func (l *inLink) refuse(k *core, id amqp.Serial, settled bool, e *amqp.Error) {
-	l.giveBack(k, id, settled, amqp.AppendRejected(nil, e))
-}
-
-// settleUnaccepted settles a message that the broker does not keep. A presettled message is dropped without an outcome.
-func (l *inLink) giveBack(k *core, id amqp.Serial, settled bool, outcome amqp.Raw) {
-	if !settled {
-		l.counts.Outcome(outcome, 1)
-		l.s.dispose(k, amqp.RoleReceiver, id, id, outcome)
-	}
-	l.settled(k, 1)
-}
-
-// enqueueOrPark enqueues a message, or parks it if it is within credit and the queue is full. own reports that payload need not be
-// copied.
-func (l *inLink) put(k *core, n *node, id amqp.Serial, settled bool, payload []byte, own bool) *amqp.Error {
-	a := incoming{l: l, id: id, settled: settled}
-	if err := read(&a.m, payload, own, k.now, n.q.Definition.DuplicateWindow > 0); err != nil {
-		return asRefusal(err)
-	}
-	a.m.Format = l.format
-	n.unpark(k)
-	if l.inCredit && n.mustPark() {
-		return n.park(k, &a)
-	}
-	return n.enqueue(k, &a)
-}
-
-// enqueue proposes a message to the queue. The sender gets the outcome accepted when the batch is applied.
-func (n *node) enqueue(k *core, in *incoming) *amqp.Error {
-	in.m.Durable = in.m.Durable || k.keepsAll(n)
-	if e := k.errStorage(n, &in.m); e != nil {
-		return e
-	}
-	if e := n.admitMessage(k, &in.m); e != nil {
-		return e
-	}
-	b := k.batchOf(n, in.m.Durable)
-	m := b.message()
-	*m = in.m
-	var v queue.Verdict
-	b.ops, v = n.q.Propose(b.ops, m)
-	n.touch(k)
-	if v != queue.OK && v != queue.Duplicate {
-		return errFull(n, v)
-	}
-	a := accept{l: in.l, n: n, first: in.id, last: in.id, state: amqp.StateAccepted}
-	if in.settled {
-		a.state = nil
-	}
-	b.accept(a)
-	return nil
-}
-
-// forcesDurable reports whether every message for the queue is stored, even one that is not marked durable. That is so in a
-// cluster, and for a queue that is replicated to another site.
-func (k *core) keepsAll(n *node) bool { return k.opts.Store != nil || (k.store != nil && k.tells(n.q)) }
-
-func asRefusal(err error) *amqp.Error {
-	if e, ok := err.(*amqp.Error); ok {
-		return e
-	}
-	return &amqp.Error{Condition: amqp.ErrCondDecodeError, Description: err.Error()}
-}
-
-// errStorage returns why the store or a replication log cannot take a message, or nil. It does not check the queue's limits.
-func (k *core) errStorage(n *node, m *queue.Message) *amqp.Error {
-	if n.dead(k) {
-		return k.errFailed()
-	}
-	if !m.Durable || !n.q.Definition.Durable {
-		return k.errBacklog(n)
-	}
-	if !k.full {
-		return cmp.Or(k.errDisk(n, int64(m.Size)), k.errBacklog(n))
-	}
-	return errLimit(n, "disk", "the disk of the broker is full: durable messages are refused until space is freed")
-}
-
-// errLimit returns the error for a message that exceeds a limit. Its info map gives the reason to programs, as RabbitMQ does.
-func errLimit(n *node, reason, text string) *amqp.Error {
-	return &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded, Description: text,
-		Info: amqp.AppendValue(nil, amqp.Map{{Key: amqp.Symbol("queue"), Value: n.q.Definition.Name}, {Key: amqp.Symbol("reason"), Value: reason}})}
-}
-
-// errFull converts a queue's refusal into an error for the sender.
-func errFull(n *node, v queue.Verdict) *amqp.Error {
-	d := n.q.Definition
-	reason, text := "maxlen", fmt.Sprintf("the queue %q is full (maxCount: %d messages)", d.Name, d.MaxCount)
-	switch v {
-	case queue.Gone:
-		return &amqp.Error{Condition: amqp.ErrCondResourceDeleted, Description: fmt.Sprintf("the queue %q was deleted", d.Name)}
-	case queue.FullSize:
-		reason, text = "maxsize", fmt.Sprintf("the queue %q has no space for the message (maxSize: %d bytes)", d.Name, d.MaxSize)
-	}
-	return errLimit(n, reason, text)
-}
-
 // resolveRecipient returns the queue for a message on a link that has none: uncreatedQueue if that is set, or else the queue that
 // the message's to field names.
 func (l *inLink) recipient(k *core, payload []byte) (*node, *amqp.Error) {
@@ -340,52 +229,6 @@ func (l *inLink) recipient(k *core, payload []byte) (*node, *amqp.Error) {
 		return n, nil
 	}
 	return k.find(c.queueName(string(to)), &l.own)
-}
-
-// addAccept adds an outcome to the batch, and merges it with the previous one if their deliveries are consecutive.
-func (b *batch) accept(a accept) {
-	if i := len(b.accepts) - 1; i >= 0 {
-		last := &b.accepts[i]
-		if last.l == a.l && last.n == a.n && last.last+1 == a.first && len(last.state) == len(a.state) && (len(a.state) == 0 || &last.state[0] == &a.state[0]) {
-			last.last = a.last
-			return
-		}
-	}
-	b.accepts = append(b.accepts, a)
-}
-
-// sendOrWithhold sends the outcome, unless flow control has stopped the queue. A sender with credit then waits for it until that
-// credit is revoked. A sender that credit does not stop (an anonymous link, or a ByOutcome queue) waits until flow resumes.
-func (a *accept) answer(k *core) {
-	l, n := a.l, a.n
-	switch {
-	case n == nil || n.log != nil || !n.stops(k) || l.gone:
-	case l.n == nil || n.q.Definition.ByOutcome:
-		n.withhold(a)
-		return
-	case l.sender.Credit() > 0:
-		l.withheld = append(l.withheld, *a)
-		return
-	}
-	l.acceptWithheld(k)
-	a.say(k)
-}
-
-// sendWithheld sends the outcomes that flow control has delayed.
-func (l *inLink) acceptWithheld(k *core) {
-	withheld := l.withheld
-	l.withheld = nil
-	for i := range withheld {
-		withheld[i].say(k)
-	}
-}
-
-func (a *accept) say(k *core) {
-	if a.state != nil {
-		a.l.counts.Outcome(a.state, uint64(a.last-a.first)+1)
-		a.l.s.dispose(k, amqp.RoleReceiver, a.first, a.last, a.state)
-	}
-	a.l.settled(k, int64(a.last-a.first)+1)
 }
 
 // cleanUp releases the state of a link that has ended, and rolls back the transactions that depend on it.

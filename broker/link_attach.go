@@ -265,3 +265,8 @@ func (e engine) LinkFailed(el *amqp.Link, _ *amqp.Error) {
 		l.lose(k)
 	}
 }
+
+// A linkOwner is the broker's state for an AMQP link of either direction.
+type closer interface {
+	lose(*core) // the link has ended: unregister it and release what it holds
+}

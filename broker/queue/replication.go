@@ -121,10 +121,3 @@ func (q *Queue) Claim(b []Op, claims bool) []Op {
 func (q *Queue) Full(size uint32) bool {
 	return !q.Definition.Ring && q.Definition.checkLimits(q.count, q.size, size) != OK
 }
-
-// Ease evicts the payload of a message that was read from the store and is no longer needed, if the cache is over its limit.
-func (q *Queue) Ease(s Seq) {
-	if b, i := q.index.find(s); b != nil {
-		q.maybeEvict(b, i)
-	}
-}

@@ -168,3 +168,26 @@ func (n *node) promote(k *core) {
 		feed.want.take(n.q.Definition.Name, n.q.Next())
 	}
 }
+
+// BridgeState is the state of a bridge. Its values are stable, so programs may compare them.
+type BridgeState string
+
+// The states of a bridge.
+const (
+	BridgeConnecting BridgeState = "connecting" // no link to the source, or no answer from it
+	BridgeRunning    BridgeState = "running"
+	BridgeWaiting    BridgeState = "waiting" // an event cannot be applied yet
+	BridgeGap        BridgeState = "gap"     // events are missing, and an operator must resume the bridge
+)
+
+// BridgeStats is the status of a bridge. Its counters start at 0 when the process starts.
+type BridgeStats struct {
+	State      BridgeState
+	Why        string // why the bridge is not running
+	Applied    uint64 // events
+	Duplicates uint64 // redelivered events that were dropped
+	Gaps       uint64
+	Unknown    uint64    // dequeues of messages that were not in the replica, and records for unknown queues
+	Last       queue.Seq // the source's sequence number of the last applied event
+	Lag        int64     // milliseconds from that event's creation until it was applied here
+}

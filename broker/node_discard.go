@@ -3,6 +3,7 @@ package broker
 import (
 	"slices"
 
+	"qdrouter/amqp"
 	"qdrouter/broker/queue"
 )
 
@@ -116,4 +117,61 @@ func (n *node) startDiscardRead(k *core) {
 			d.reading = false
 		})
 	})
+}
+
+// discard removes an acquired message from the queue. Depending on the reason, it moves the message to the dead-letter or expiry
+// address, if the queue has one.
+func (n *node) discard(k *core, seq queue.Seq, m *queue.Message, r queue.Reason) {
+	k.work++
+	if n.role.Elsewhere() { // the site that has the live queue decides what happens to the message
+		n.q.Release(seq, nil, false)
+		return
+	}
+	to := n.q.Definition.DeadLetterAddress
+	if r == queue.Expired {
+		to = n.q.Definition.ExpiryAddress
+	}
+	if to == "" {
+		n.remove(k, seq, m.Durable, r)
+		return
+	}
+	if m.Payload == nil && m.Size > 0 {
+		n.discards.unread = append(n.discards.unread, unreadMessage{seq, r})
+		n.touch(k)
+		return
+	}
+	target, err := k.find(to, nil)
+	if target == n {
+		err = &amqp.Error{Description: "a queue cannot be its own dead-letter or expiry queue"}
+	} else if err == nil {
+		err = target.refuses(amqp.RoleSender, false)
+	}
+	if err != nil {
+		n.dropped(k, to, err)
+		n.remove(k, seq, m.Durable, r)
+		return
+	}
+	b := k.moving(n, target, m.Durable)
+	moved := b.message()
+	*moved = *m
+	moved.Expires, moved.Arrived, moved.Duplicate = 0, k.now, 0
+	moved.Durable = m.Durable || k.keepsAll(target)
+	var v queue.Verdict
+	if b.ops, v = target.q.Propose(b.ops, moved); v != queue.OK {
+		n.dropped(k, to, errFull(target, v))
+	}
+	b.ops = n.q.Remove(b.ops, seq, r)
+	target.touch(k)
+	n.touch(k)
+}
+
+// countUndeliverable counts a message that is lost because its dead-letter or expiry queue refused it. It logs at most one such
+// loss a minute.
+func (n *node) dropped(k *core, to string, why *amqp.Error) {
+	n.undeliverable++
+	if n.told != 0 && k.elapsed-n.told < 60_000 {
+		return
+	}
+	n.told = k.elapsed
+	k.opts.Logf("queue %q: a message is lost because it could not be moved to %q: %s (%d lost so far)", n.q.Definition.Name, to, why.Description, n.undeliverable)
 }

@@ -5,7 +5,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"math"
 	"slices"
 	"time"
 
@@ -50,19 +49,6 @@ func (n *node) dispatchEvents(k *core) {
 		}
 	})
 }
-
-// A syncScan is the progress of copying one queue's contents into the log.
-type scan struct {
-	name string
-	at   queue.Seq // the next message to copy
-	told int       // events written so far
-}
-
-// Limits of sync scans.
-const (
-	scanAhead = 20       // events that may wait for the bridge
-	scanPart  = 64 << 10 // bytes of messages in one event
-)
 
 // replicates reports whether changes to the queue are written to the replication logs.
 func (k *core) tells(q *queue.Queue) bool {
@@ -247,131 +233,4 @@ func (n *node) announceEvents(k *core, was queue.Events) {
 		k.recorder.Define(n.q, false)
 		k.write(k.batchOfLog())
 	}
-}
-
-// startHandover starts to hand the queue over to its replica. The handover completes once the deliveries in flight to and from its
-// clients are settled, so that none of them is duplicated.
-func (n *node) giveUp(k *core, requester string) {
-	if n.q.Definition.Role == queue.Live && n.leaves == 0 {
-		k.opts.Logf("queue %q: handing it over to another site, at the request of %s", n.q.Definition.Name, requester)
-		n.leaves = k.elapsed + leavePatience
-		k.leaving = append(k.leaving, n)
-		n.touch(k)
-	}
-}
-
-// handoverTimeout is how many milliseconds clients have to settle their deliveries during a handover.
-const leavePatience = 5000
-
-// tryCompleteHandovers completes the handovers once no deliveries are in flight, or their deadlines have passed. They all complete
-// together, because one queue may be the dead-letter queue of another.
-func (k *core) mayLeave() {
-	busy := func(n *node) bool {
-		return (n.q.Stats().Acquired > 0 || n.pending > 0 || n.budget.Reserved() > 0) && k.elapsed < n.leaves
-	}
-	if i := slices.IndexFunc(k.leaving, busy); i >= 0 {
-		k.leaving[0], k.leaving[i] = k.leaving[i], k.leaving[0] // so that the next call finds it at once
-		return
-	}
-	for _, n := range k.leaving {
-		if !n.dead(k) && !n.q.Gone() {
-			n.leave(k)
-		}
-	}
-	k.leaving = nil
-}
-
-func (n *node) leave(k *core) {
-	n.acceptWithheld(k)
-	n.leaves = 0
-	k.opts.Logf("queue %q: the handover is complete; clients are refused here", n.q.Definition.Name)
-	k.operate(n, true, func(ops []queue.Op) []queue.Op { return n.q.SetRole(ops, queue.Former) })
-}
-
-// continueSync copies more queue contents into the log, as long as the bridge keeps up. It pauses while the log is over a quarter
-// full, to leave space for live events.
-func (n *node) scan(k *core) {
-	part, room := scanPart, int64(math.MaxInt64)
-	if most := n.q.Definition.MaxSize; most > 0 {
-		part, room = int(min(scanPart, most/16)), most/4
-	}
-	for g := n.log; len(g.scans) > 0 && !g.loading; {
-		g.parts = slices.DeleteFunc(g.parts, n.q.Leaving)
-		waiting := 0 // bytes
-		for _, seq := range g.parts {
-			m, _ := n.q.Get(seq)
-			waiting += int(m.Size)
-		}
-		if len(g.parts) >= scanAhead || waiting > scanAhead*scanPart || n.q.Stats().Size > room {
-			return
-		}
-		s := &g.scans[0]
-		of := k.nodes[s.name]
-		if of == nil || !k.tells(of.q) {
-			g.scans = g.scans[1:]
-			continue
-		}
-		q, size, to := of.q, 0, of.q.Next()
-		var seqs, missing []queue.Seq
-		var messages []queue.Message
-		for seq, ok := q.From(s.at); ok; seq, ok = q.From(seq + 1) {
-			if size >= part {
-				to = seq
-				break
-			}
-			if q.Leaving(seq) {
-				continue // a dequeue event reports it, before or after this one
-			}
-			m, _ := q.Get(seq)
-			if m.Payload == nil && m.Size > 0 {
-				missing = append(missing, seq)
-			}
-			size += int(m.Size)
-			seqs, messages = append(seqs, seq), append(messages, m)
-		}
-		if len(missing) > 0 {
-			g.loading = true
-			of.read(k, missing, of.loaded, func() { g.loading = false; n.touch(k) })
-			return
-		}
-		k.recorder.Contents(q, s.at, to, seqs, messages)
-		k.write(k.batchOfLog())
-		g.parts = append(g.parts, n.q.Last())
-		for _, seq := range seqs {
-			q.Ease(seq)
-		}
-		s.told++
-		s.at = to
-		if to == q.Next() {
-			g.scans = g.scans[1:]
-		}
-	}
-}
-
-func errNotAllowed(format string, args ...any) *amqp.Error {
-	return &amqp.Error{Condition: amqp.ErrCondNotAllowed, Description: fmt.Sprintf(format, args...)}
-}
-
-// checkRole returns why the queue's replication role does not allow a link on which the peer has the given role, or nil. Browsing
-// is allowed on every queue except internal ones.
-func (n *node) refuses(role amqp.Role, browse bool) *amqp.Error {
-	d := n.q.Definition
-	switch {
-	case d.Role == queue.Live:
-		return nil
-	case d.Role == queue.Bridging || d.Role == queue.Counting:
-		return errNotAllowed("%q is a bridge to another site: clients cannot use it", d.Name)
-	case d.Role == queue.Log && role == amqp.RoleSender, browse:
-		return nil
-	case d.Role == queue.Log:
-		for l := range n.receivers {
-			if !l.consumer.Browse {
-				return &amqp.Error{Condition: amqp.ErrCondResourceLocked, Description: fmt.Sprintf("the replicationSource %q serves one bridge, which is already attached", d.Name)}
-			}
-		}
-		return nil
-	case d.Role == queue.Former:
-		return errNotAllowed("the queue %q has moved to another site, where its replica was promoted", d.Name)
-	}
-	return errNotAllowed("the queue %q is a replica of a queue at another site: clients can use it once it is promoted", d.Name)
 }

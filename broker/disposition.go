@@ -1,0 +1,134 @@
+package broker
+
+import (
+	"qdrouter/amqp"
+	"qdrouter/broker/queue"
+)
+
+// A delivery is a message that was sent to a consumer and has no final outcome yet.
+type delivery struct {
+	l          *outLink // nil = none
+	seq        queue.Seq
+	durable    bool
+	rolledBack bool // its outcome was part of a transaction that rolled back
+	txn        *txn // the transaction that its outcome belongs to; nil = none
+}
+
+// Disposition handles the outcomes that a consumer sends. A sender's dispositions are ignored, because the broker settles each
+// incoming message when it sends the outcome.
+func (e engine) Disposition(es *amqp.Session, d *amqp.Disposition) {
+	if d.Role == amqp.RoleSender {
+		return
+	}
+	k := e.core()
+	s := es.Owner.(*session)
+	if s.bridge != nil {
+		s.bridge.answered(k, d.State)
+		return
+	}
+	code, terminal := amqp.StateCode(d.State)
+	terminal = terminal && code >= amqp.CodeAccepted && code <= amqp.CodeModified
+	if code == amqp.CodeTransactionalState {
+		s.enlist(k, d)
+		return
+	}
+	if !terminal && !d.Settled {
+		return // the state received is not an outcome
+	}
+	first, last := amqp.Serial(d.First), amqp.Serial(d.Last.Or(d.First))
+	said := d.State
+	if !d.Settled {
+		said = said.Clone() // the settlement repeats it after the frame is gone
+	}
+	for {
+		id, sent, ok := s.out.Next(first, last)
+		if !ok {
+			return
+		}
+		s.out.Take(id)
+		outcome := said
+		if !terminal {
+			outcome = sent.l.outcome
+		}
+		sent.leaveTxn(taking{s, id})
+		var answer *settle
+		if !d.Settled {
+			answer = &settle{s: s, id: id, state: outcome}
+		}
+		sent.l.unsettled--
+		if answer != nil {
+			sent.fetch(k, outcome)
+		}
+		sent.finish(k, outcome, answer)
+		if id == last {
+			return
+		}
+		if code == amqp.CodeAccepted || code == amqp.CodeRejected {
+			k.pause()
+		} else {
+			sent.l.n.pauseReturning(k)
+		}
+		first = id + 1
+	}
+}
+
+// loadForDeadLetter reads the payload from the store if the outcome may dead-letter the message. The move is then part of the batch
+// that the consumer's settlement waits for. The lock is released during the read.
+func (d *delivery) fetch(k *core, outcome amqp.Raw) {
+	n := d.l.n
+	if n.q.Definition.DeadLetterAddress == "" || d.l.consumer.Browse || k.whole {
+		return
+	}
+	m, ok := n.q.Get(d.seq)
+	code, _ := amqp.StateCode(outcome)
+	most := n.q.Definition.MaxDeliveryAttempts
+	dies := code == amqp.CodeRejected || (code == amqp.CodeModified && most > 0 && m.DeliveryCount >= most-1)
+	if !ok || !dies || m.Payload != nil || m.Size == 0 {
+		return
+	}
+	k.unlock()
+	var payload []byte
+	err := k.store.Read(n.q.ID, []queue.Seq{d.seq}, func(_ queue.Seq, read []byte) { payload = read })
+	k.Broker.lock()
+	if err != nil {
+		k.fail(err)
+		return
+	}
+	n.loaded(k, d.seq, payload)
+}
+
+// applyOutcome removes, requeues or dead-letters the message (AMQP 1.0 part 3 §3.4). If answer is not nil, the delivery is settled
+// once that change is applied.
+func (d *delivery) finish(k *core, outcome amqp.Raw, answer *settle) {
+	k.work++
+	n := d.l.n
+	d.l.counts.Outcome(outcome, 1)
+	b := k.fast
+	switch code, _ := amqp.StateCode(outcome); {
+	case d.l.consumer.Browse:
+	case code == amqp.CodeAccepted:
+		b = n.remove(k, d.seq, d.durable, queue.Taken)
+	case code == amqp.CodeReleased:
+		b = d.requeue(k, &amqp.Modified{})
+	case code == amqp.CodeRejected:
+		b = k.batchOf(n, d.durable)
+		d.discard(k, queue.DeadLettered)
+	default:
+		m, err := amqp.DecodeModified(outcome)
+		if err != nil {
+			m = amqp.Modified{DeliveryFailed: true}
+		}
+		b = d.requeue(k, &m)
+	}
+	if answer != nil {
+		answer.state = outcome
+		b.settles = append(b.settles, *answer)
+	}
+	n.touch(k)
+}
+
+func (d *delivery) discard(k *core, r queue.Reason) {
+	if m, ok := d.l.n.q.Get(d.seq); ok {
+		d.l.n.discard(k, d.seq, &m, r)
+	}
+}

@@ -1,0 +1,94 @@
+package broker
+
+import (
+	"cmp"
+	"fmt"
+
+	"qdrouter/amqp"
+	"qdrouter/broker/queue"
+)
+
+// enqueueOrPark enqueues a message, or parks it if it is within credit and the queue is full. own reports that payload need not be
+// copied.
+func (l *inLink) put(k *core, n *node, id amqp.Serial, settled bool, payload []byte, own bool) *amqp.Error {
+	a := incoming{l: l, id: id, settled: settled}
+	if err := read(&a.m, payload, own, k.now, n.q.Definition.DuplicateWindow > 0); err != nil {
+		return asRefusal(err)
+	}
+	a.m.Format = l.format
+	n.unpark(k)
+	if l.inCredit && n.mustPark() {
+		return n.park(k, &a)
+	}
+	return n.enqueue(k, &a)
+}
+
+// enqueue proposes a message to the queue. The sender gets the outcome accepted when the batch is applied.
+func (n *node) enqueue(k *core, in *incoming) *amqp.Error {
+	in.m.Durable = in.m.Durable || k.keepsAll(n)
+	if e := k.errStorage(n, &in.m); e != nil {
+		return e
+	}
+	if e := n.admitMessage(k, &in.m); e != nil {
+		return e
+	}
+	b := k.batchOf(n, in.m.Durable)
+	m := b.message()
+	*m = in.m
+	var v queue.Verdict
+	b.ops, v = n.q.Propose(b.ops, m)
+	n.touch(k)
+	if v != queue.OK && v != queue.Duplicate {
+		return errFull(n, v)
+	}
+	a := accept{l: in.l, n: n, first: in.id, last: in.id, state: amqp.StateAccepted}
+	if in.settled {
+		a.state = nil
+	}
+	b.accept(a)
+	return nil
+}
+
+// forcesDurable reports whether every message for the queue is stored, even one that is not marked durable. That is so in a
+// cluster, and for a queue that is replicated to another site.
+func (k *core) keepsAll(n *node) bool { return k.opts.Store != nil || (k.store != nil && k.tells(n.q)) }
+
+func asRefusal(err error) *amqp.Error {
+	if e, ok := err.(*amqp.Error); ok {
+		return e
+	}
+	return &amqp.Error{Condition: amqp.ErrCondDecodeError, Description: err.Error()}
+}
+
+// errStorage returns why the store or a replication log cannot take a message, or nil. It does not check the queue's limits.
+func (k *core) errStorage(n *node, m *queue.Message) *amqp.Error {
+	if n.dead(k) {
+		return k.errFailed()
+	}
+	if !m.Durable || !n.q.Definition.Durable {
+		return k.errBacklog(n)
+	}
+	if !k.full {
+		return cmp.Or(k.errDisk(n, int64(m.Size)), k.errBacklog(n))
+	}
+	return errLimit(n, "disk", "the disk of the broker is full: durable messages are refused until space is freed")
+}
+
+// errLimit returns the error for a message that exceeds a limit. Its info map gives the reason to programs, as RabbitMQ does.
+func errLimit(n *node, reason, text string) *amqp.Error {
+	return &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded, Description: text,
+		Info: amqp.AppendValue(nil, amqp.Map{{Key: amqp.Symbol("queue"), Value: n.q.Definition.Name}, {Key: amqp.Symbol("reason"), Value: reason}})}
+}
+
+// errFull converts a queue's refusal into an error for the sender.
+func errFull(n *node, v queue.Verdict) *amqp.Error {
+	d := n.q.Definition
+	reason, text := "maxlen", fmt.Sprintf("the queue %q is full (maxCount: %d messages)", d.Name, d.MaxCount)
+	switch v {
+	case queue.Gone:
+		return &amqp.Error{Condition: amqp.ErrCondResourceDeleted, Description: fmt.Sprintf("the queue %q was deleted", d.Name)}
+	case queue.FullSize:
+		reason, text = "maxsize", fmt.Sprintf("the queue %q has no space for the message (maxSize: %d bytes)", d.Name, d.MaxSize)
+	}
+	return errLimit(n, reason, text)
+}

@@ -1,0 +1,111 @@
+package broker
+
+import (
+	"maps"
+	"slices"
+	"strings"
+
+	"qdrouter/broker/queue"
+	"qdrouter/broker/store"
+)
+
+// QueueInfo is the definition and statistics of a queue, for management.
+type QueueInfo struct {
+	Definition queue.Definition
+	queue.Stats
+	Producers int
+	Replica   ReplicaState
+	// Undeliverable is how many messages were lost because their dead-letter or expiry queue was full or did not exist.
+	Undeliverable uint64
+	StoppedSince  int64 // Unix milliseconds at which flow control stopped the senders; 0 = not stopped
+}
+
+// Info is the statistics of a broker, for management.
+type Info struct {
+	Store                             store.Stats
+	Queues, Connections, Transactions int
+}
+
+// Info returns the broker's current statistics.
+func (b *Broker) Info() Info {
+	k := b.lock()
+	i := Info{Queues: len(k.nodes), Connections: len(k.conns), Transactions: k.open}
+	for _, hidden := range []string{journalName, appliedName} {
+		if k.nodes[hidden] != nil {
+			i.Queues--
+		}
+	}
+	s := k.store
+	k.unlock()
+	if s != nil {
+		i.Store = s.Stats()
+	}
+	return i
+}
+
+// Queues returns all queues except internal ones, sorted by name.
+func (b *Broker) Queues() []QueueInfo {
+	k := b.lock()
+	nodes := slices.AppendSeq(make([]*node, 0, len(k.nodes)), maps.Values(k.nodes))
+	k.unlock()
+	list := make([]QueueInfo, 0, len(nodes))
+	k = b.lock()
+	for _, n := range nodes {
+		if r := n.q.Definition.Role; r != queue.Bridging && r != queue.Counting && !n.q.Gone() {
+			list = append(list, n.info(k))
+		}
+		k.work++
+		k.pause()
+	}
+	k.unlock()
+	slices.SortFunc(list, func(a, b QueueInfo) int { return strings.Compare(a.Definition.Name, b.Definition.Name) })
+	return list
+}
+
+// Queue returns the queue with the given name; ok is false if there is none.
+func (b *Broker) Queue(name string) (i QueueInfo, ok bool) {
+	k := b.lock()
+	defer k.unlock()
+	return k.nodes[name].listed(k)
+}
+
+// QueueAt is Queue for an address as clients write it: "/orders" and "orders" name the same queue.
+func (b *Broker) QueueAt(address string) (i QueueInfo, ok bool) {
+	k := b.lock()
+	defer k.unlock()
+	return k.named(address).listed(k)
+}
+
+// publicInfo returns the queue's statistics. ok is false if n is nil or an internal queue.
+func (n *node) listed(k *core) (i QueueInfo, ok bool) {
+	if n == nil || n.role == queue.Bridging || n.role == queue.Counting {
+		return i, false
+	}
+	return n.info(k), true
+}
+
+func (n *node) info(k *core) QueueInfo {
+	i := QueueInfo{Definition: *n.q.Definition, Stats: n.q.Stats(), Producers: n.producers, Undeliverable: n.undeliverable}
+	i.Replica = k.replicaState(n.q)
+	i.Producers -= int(n.waypoints.producers)
+	i.Consumers -= int(n.waypoints.consumers)
+	if i.FlowStopped {
+		i.StoppedSince = n.since
+	}
+	return i
+}
+
+// Gone returns a channel that is closed when the queue is deleted or the broker closes. If there is no such queue, the channel is
+// already closed.
+func (b *Broker) Gone(name string) <-chan struct{} {
+	k := b.lock()
+	defer k.unlock()
+	n := k.nodes[name]
+	if n == nil {
+		n = &node{gone: make(chan struct{})}
+		close(n.gone)
+	} else if n.gone == nil {
+		n.gone = make(chan struct{})
+	}
+	return n.gone
+}

@@ -1,0 +1,160 @@
+package broker
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"qdrouter/address"
+	"qdrouter/amqp"
+	"qdrouter/broker/queue"
+)
+
+// A Template defines the queues that are created on first use for the addresses that match Prefix.
+type Template struct {
+	Prefix     string
+	Definition queue.Definition // Name is left out
+	MaxQueues  int              // how many queues it may create; 0 = no limit
+	Unlisted   bool             // routers do not advertise it
+}
+
+func (k *core) addNode(q *queue.Queue) *node {
+	n := &node{q: q, senders: map[*queue.Sender]*inLink{}, receivers: map[*outLink]struct{}{}, role: q.Definition.Role, unclassified: true}
+	n.budget.Overcommit = true
+	k.nodes[q.Definition.Name] = n
+	if plain := address.Plain(q.Definition.Name); plain != q.Definition.Name {
+		k.aliases[plain] = n
+	}
+	switch n.role {
+	case queue.Log:
+		n.log = &journalist{}
+		k.logs = append(k.logs, n)
+	case queue.Bridging:
+		n.bridge = newBridge(k, n)
+		k.bridges = append(k.bridges, n.bridge)
+	}
+	return n
+}
+
+// removeNode unregisters the node of a deleted queue.
+func (k *core) removeNode(n *node) {
+	n.stopMetering(k)
+	if name := n.q.Definition.Name; k.nodes[name] == n {
+		delete(k.nodes, name)
+	}
+	if plain := address.Plain(n.q.Definition.Name); k.aliases[plain] == n {
+		delete(k.aliases, plain)
+	}
+	if i := slices.Index(k.logs, n); i >= 0 {
+		k.logs = slices.Delete(k.logs, i, i+1)
+		k.tellSources()
+	}
+	if b := n.bridge; b != nil {
+		k.bridges = slices.DeleteFunc(k.bridges, func(o *bridge) bool { return o == b })
+		b.detach(k)
+	}
+}
+
+// lookup returns the queue that an address names, or nil. As at a router, "/orders" and "orders" are the same address.
+func (k *core) named(name string) *node {
+	plain := address.Plain(name)
+	return cmp.Or(k.nodes[name], k.nodes[plain], k.aliases[plain])
+}
+
+// findOrCreate returns the node of an address, and creates it if a template matches. See createOnDemand for creator.
+func (k *core) find(name string, creator *account) (*node, *amqp.Error) {
+	if n := k.named(name); n != nil && n.dead(k) {
+		return nil, k.errFailed()
+	} else if n != nil {
+		return n, nil
+	}
+	t, ok := k.templates.Match(address.Plain(name))
+	if !ok {
+		return nil, &amqp.Error{Condition: amqp.ErrCondNotFound, Description: fmt.Sprintf("there is no queue %q", name)}
+	}
+	d := t.Definition
+	d.Name = name
+	return k.createOnDemand(&d, t, creator)
+}
+
+// declare creates a queue. It can be used at once, before the store has committed it.
+func (k *core) declare(d *queue.Definition) (*node, *amqp.Error) {
+	if k.failed != nil && d.Durable {
+		return nil, k.errFailed()
+	}
+	ops, q, err := k.state.Declare(nil, d)
+	if err != nil {
+		return nil, &amqp.Error{Condition: amqp.ErrCondPreconditionFailed, Description: err.Error()}
+	}
+	n := k.addNode(q)
+	n.unclassified = false
+	k.operate(n, d.Durable, func(b []queue.Op) []queue.Op { return append(b, ops...) })
+	if n.log != nil {
+		n.describe(k, k.state.All(), false)
+	}
+	return n, nil
+}
+
+// delete deletes the queue and detaches its links.
+func (n *node) delete(k *core) {
+	k.operate(n, n.q.Definition.Durable, func(b []queue.Op) []queue.Op { return k.state.Delete(b, n.q) })
+	k.removeNode(n)
+	n.deleted(k)
+}
+
+// notifyDeleted releases everything that waits on a deleted queue, and detaches its links.
+func (n *node) deleted(k *core) {
+	n.tellGone()
+	n.unpark(k)
+	n.acceptWithheld(k)
+	n.endLinks(k, &amqp.Error{Condition: amqp.ErrCondResourceDeleted, Description: fmt.Sprintf("the queue %q was deleted", n.q.Definition.Name)})
+}
+
+// signalGone closes the channel that [Broker.Gone] has returned.
+func (n *node) tellGone() {
+	if n.gone != nil {
+		close(n.gone)
+		n.gone = nil
+	}
+}
+
+// detachLinks detaches all links of the node with an error, without yielding the lock.
+func (n *node) endLinks(k *core, reason *amqp.Error) {
+	defer func(before bool) { k.whole = before }(k.whole)
+	k.whole = true
+	for _, l := range n.senders {
+		l.end(k, reason)
+	}
+	for l := range n.receivers {
+		l.end(k, reason)
+	}
+}
+
+// deleteWithCreator deletes a dynamic queue with the delete-on-close policy when the link that created it ends. made reports
+// whether the ending link is that one.
+func (n *node) left(k *core, made bool) {
+	if made && n.q.Definition.Lifetime == queue.WithLink && !n.q.Gone() {
+		n.delete(k)
+	}
+}
+
+// applyLifetimePolicy deletes the queue if its lifetime is over (AMQP 1.0 part 3 §3.5.10 to §3.5.13).
+func (n *node) mayGo(k *core) {
+	if n.q.Gone() || n.dead(k) || n.role != queue.Live || n.suspended > 0 || n.transactions > 0 {
+		return
+	}
+	links := n.producers + len(n.receivers)
+	over := false
+	switch n.q.Definition.Lifetime {
+	case queue.WithoutLinks:
+		over = links == 0
+	case queue.WithoutMessages:
+		s := n.q.Stats()
+		over = s.Count == 0 && (s.Enqueued > 0 || links == 0) // without links, no first message can arrive
+	case queue.WithoutLinksOrMessages:
+		over = links == 0 && n.q.Stats().Count == 0
+	}
+	if over {
+		n.delete(k)
+	}
+}

@@ -1,0 +1,63 @@
+package broker
+
+import (
+	"time"
+
+	"qdrouter/broker/queue"
+	"qdrouter/broker/store"
+)
+
+// Options configure a broker. Only Name is required.
+type Options struct {
+	Name string // AMQP container id
+	// Router is the id of the router that hosts the broker. If it is set, the broker serves the links that routers attach on behalf
+	// of their clients (docs/spec/queues.md).
+	Router string
+
+	// Dir is the data directory for durable queues. Without it, all queues are lost when the process exits.
+	Dir string
+	// Store, if not nil, replaces the store in Dir, and is closed with the broker. It receives every message sent to a durable
+	// queue, even one that is not marked durable, and records each delivery before the consumer gets it.
+	Store Store
+	// Interval, if not 0, lets the broker accept messages before they are synced to disk, and bounds the delay of the sync.
+	Interval time.Duration
+	// Memory is how many bytes of stored messages are also cached in memory; 0 = 64 MiB.
+	Memory int64
+
+	// LinkCapacity is how many unsettled deliveries a sender may have in flight; 0 = 250.
+	LinkCapacity uint32
+	// MaxMessageSize is the largest message in bytes; 0 = only the queue's limits apply.
+	MaxMessageSize uint64
+	// IdleTimeout closes a connection that has received no frame for this long; 0 = never.
+	IdleTimeout time.Duration
+	// PeerMemory is the default of [Limits.Memory], in bytes; 0 = 512 MiB.
+	PeerMemory int64
+	// DefaultMemory, if not nil, replaces PeerMemory by a default that may change over time. It must not block.
+	DefaultMemory func() int64
+
+	// Dynamic is the definition of dynamic queues. Its Name is the prefix of their generated names; "" = "dynamic/".
+	Dynamic queue.Definition
+
+	// Fault and Free are passed to [store.Options]. Tests use them to simulate a failing or full disk.
+	Fault func(store.Step) error
+	Free  func(dir string) (int64, error)
+
+	// Logf, if not nil, receives log lines for the operator.
+	Logf func(format string, args ...any)
+	// Flow, if not nil, is called when flow control stops or resumes a queue's senders. It must not block or call the broker.
+	Flow func(queue string, stopped bool)
+	// Moved, if not nil, is called when a queue's replication role may have changed, as when it is handed over to another site or
+	// promoted here. It must not block or call the broker.
+	Moved func(queue string)
+}
+
+// A Store persists the operations on durable queues. [store.Store] documents the methods.
+type Store interface {
+	Apply(ops []queue.Op, done func(error))
+	ApplyLazily(ops []queue.Op, done func(error))
+	Load(apply func([]queue.Op) error) error
+	Read(q queue.ID, seqs []queue.Seq, f func(queue.Seq, []byte)) error
+	Full() bool
+	Stats() store.Stats
+	Close() error
+}

@@ -1,0 +1,73 @@
+package queue
+
+// Acquire hides a message from consumers, for a caller that moves it elsewhere. It fails if the message is not available. The
+// caller must remove or release the message later, as a consumer does.
+func (q *Queue) Acquire(s Seq) (Message, bool) {
+	b, i := q.index.find(s)
+	if b == nil || q.gone || !b.entries[i].available() {
+		return Message{}, false
+	}
+	return q.acquire(b, i, s), true
+}
+
+func (q *Queue) acquire(b *block, i int, s Seq) Message {
+	m := q.messageAt(b, i, s)
+	q.makeUnavailable(b, i, s, acquired)
+	q.stats.Acquired++
+	q.stats.Acquires++
+	q.maybeEvict(b, i)
+	return m
+}
+
+// Release makes an acquired message available again at its original position. With notHere, c does not get it again.
+func (q *Queue) Release(s Seq, c *Consumer, notHere bool) {
+	b, i := q.index.find(s)
+	if b == nil || b.entries[i].state&acquired == 0 {
+		return // it was dequeued meanwhile
+	}
+	q.uncountSettling(&b.entries[i])
+	b.entries[i].state &^= acquired
+	q.stats.Acquired--
+	q.stats.Releases++
+	if c != nil {
+		b.entries[i].state |= returned
+		if notHere {
+			c.exclude(s)
+		}
+	}
+	q.makeAvailable(b, i, s)
+	q.returnLog.add(q, s)
+	q.maybeEvict(b, i)
+}
+
+// Hold withholds message s, and the messages after it in delivery order, from consumers while s is being requeued. Hold(0) lifts
+// the hold.
+func (q *Queue) Hold(s Seq) { q.heldFrom, q.heldLevel = s, q.levelOf(s) }
+
+// Precedes reports whether message a is delivered before message b: by priority level, then by arrival.
+func (q *Queue) Precedes(a, b Seq) bool {
+	if x, y := q.levelOf(a), q.levelOf(b); x != y {
+		return x > y
+	}
+	return a < b
+}
+
+// isHeld reports whether the hold covers a message.
+func (q *Queue) isHeld(s Seq, priority int) bool {
+	if q.heldFrom == 0 {
+		return false
+	}
+	level := q.Definition.level(priority)
+	return level < q.heldLevel || (level == q.heldLevel && s >= q.heldFrom)
+}
+
+// levelOf returns the priority level of a message. One that is gone has the level of the default priority.
+func (q *Queue) levelOf(s Seq) int {
+	if b, i := q.index.find(s); b != nil {
+		return q.Definition.level(int(b.entries[i].priority))
+	}
+	return q.Definition.level(4)
+}
+
+// Held reports whether a hold is in place; see [Queue.Hold].
+func (q *Queue) Held() bool { return q.heldFrom > 0 }

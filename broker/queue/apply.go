@@ -1,0 +1,100 @@
+package queue
+
+func (q *Queue) applySetFlow(stopped bool, count uint64) {
+	if q.pendingFlowOps > 0 {
+		q.pendingFlowOps--
+		return
+	}
+	q.flow = flowState{stopped, count}
+}
+
+func (q *Queue) withdrawFlow(stopped bool) {
+	q.pendingFlowOps--
+	q.flow.stopped = !stopped
+	if stopped {
+		q.flow.count--
+	}
+}
+
+func (q *Queue) applySet(d *Definition) {
+	q.duplicates.resize(d.DuplicateWindow)
+	if q.pendingSetOps > 0 {
+		q.pendingSetOps--
+		return
+	}
+	q.Definition = d
+}
+
+func (q *Queue) applyRedeliver(s Seq, count uint32, annotations []byte) {
+	if b, i := q.index.find(s); b != nil {
+		b.entries[i].deliveryCount = count
+		b.entries[i].state &^= offering | offered
+		q.setAnnotations(s, annotations)
+	}
+}
+
+// applyEnqueue applies an Enqueue, which makes the message available.
+func (q *Queue) applyEnqueue(s Seq, m *Message) {
+	b, i := q.index.find(s)
+	if b == nil {
+		b, i = q.insert(s, m, enqueuing)
+		q.nextSeq = max(q.nextSeq, s+1)
+	}
+	b.entries[i].state &^= enqueuing
+	if m.Duplicate != 0 {
+		delete(q.proposedIDs, m.Duplicate)
+		q.duplicates.add(m.Duplicate)
+	}
+	q.stats.Enqueued++
+	q.stats.EnqueuedSize += uint64(m.Size)
+	q.makeAvailable(b, i, s)
+	if s < q.lastApplied {
+		q.returnLog.add(q, s) // consumers may already have passed its position
+	}
+	q.lastApplied = max(q.lastApplied, s)
+	if q.count > maxCachedDepth && q.state.Memory > 0 && m.Durable && q.Definition.Durable {
+		q.setPayload(b, i, nil)
+	}
+	q.maybeEvict(b, i)
+}
+
+func (q *Queue) withdrawEnqueue(s Seq, m *Message) {
+	if b, i := q.index.find(s); b != nil {
+		delete(q.proposedIDs, m.Duplicate)
+		q.count--
+		q.size -= int64(m.Size)
+		q.deleteEntry(b, i, s)
+	}
+}
+
+// applyDequeue applies a Dequeue, which deletes the message.
+func (q *Queue) applyDequeue(s Seq, r Reason) {
+	b, i := q.index.find(s)
+	if b == nil {
+		return
+	}
+	e := &b.entries[i]
+	q.uncountSettling(e)
+	if e.state&dequeuing == 0 {
+		q.makeUnavailable(b, i, s, dequeuing)
+		q.count--
+		q.size -= int64(e.size)
+	}
+	if e.state&acquired != 0 {
+		q.stats.Acquired--
+	}
+	q.stats.Dequeued[r]++
+	q.stats.DequeuedSize += uint64(e.size)
+	q.deleteEntry(b, i, s)
+}
+
+func (q *Queue) withdrawDequeue(s Seq) {
+	if b, i := q.index.find(s); b != nil {
+		e := &b.entries[i]
+		q.uncountSettling(e)
+		e.state &^= dequeuing
+		q.count++
+		q.size += int64(e.size)
+		q.makeAvailable(b, i, s)
+	}
+}

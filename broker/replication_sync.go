@@ -1,0 +1,81 @@
+package broker
+
+import (
+	"math"
+	"slices"
+
+	"qdrouter/broker/queue"
+)
+
+// A syncScan is the progress of copying one queue's contents into the log.
+type scan struct {
+	name string
+	at   queue.Seq // the next message to copy
+	told int       // events written so far
+}
+
+// Limits of sync scans.
+const (
+	scanAhead = 20       // events that may wait for the bridge
+	scanPart  = 64 << 10 // bytes of messages in one event
+)
+
+// continueSync copies more queue contents into the log, as long as the bridge keeps up. It pauses while the log is over a quarter
+// full, to leave space for live events.
+func (n *node) scan(k *core) {
+	part, room := scanPart, int64(math.MaxInt64)
+	if most := n.q.Definition.MaxSize; most > 0 {
+		part, room = int(min(scanPart, most/16)), most/4
+	}
+	for g := n.log; len(g.scans) > 0 && !g.loading; {
+		g.parts = slices.DeleteFunc(g.parts, n.q.Leaving)
+		waiting := 0 // bytes
+		for _, seq := range g.parts {
+			m, _ := n.q.Get(seq)
+			waiting += int(m.Size)
+		}
+		if len(g.parts) >= scanAhead || waiting > scanAhead*scanPart || n.q.Stats().Size > room {
+			return
+		}
+		s := &g.scans[0]
+		of := k.nodes[s.name]
+		if of == nil || !k.tells(of.q) {
+			g.scans = g.scans[1:]
+			continue
+		}
+		q, size, to := of.q, 0, of.q.Next()
+		var seqs, missing []queue.Seq
+		var messages []queue.Message
+		for seq, ok := q.From(s.at); ok; seq, ok = q.From(seq + 1) {
+			if size >= part {
+				to = seq
+				break
+			}
+			if q.Leaving(seq) {
+				continue // a dequeue event reports it, before or after this one
+			}
+			m, _ := q.Get(seq)
+			if m.Payload == nil && m.Size > 0 {
+				missing = append(missing, seq)
+			}
+			size += int(m.Size)
+			seqs, messages = append(seqs, seq), append(messages, m)
+		}
+		if len(missing) > 0 {
+			g.loading = true
+			of.read(k, missing, of.loaded, func() { g.loading = false; n.touch(k) })
+			return
+		}
+		k.recorder.Contents(q, s.at, to, seqs, messages)
+		k.write(k.batchOfLog())
+		g.parts = append(g.parts, n.q.Last())
+		for _, seq := range seqs {
+			q.Ease(seq)
+		}
+		s.told++
+		s.at = to
+		if to == q.Next() {
+			g.scans = g.scans[1:]
+		}
+	}
+}
