@@ -12,7 +12,7 @@ import (
 	"qdrouter/broker/queue"
 )
 
-// start runs a broker with these queues, on TCP, until the test ends.
+// start runs a broker with the given queues on a TCP port until the test ends.
 func start(t *testing.T, o broker.Options, queues ...queue.Definition) (*broker.Broker, string) {
 	t.Helper()
 	o.Name = "b1"
@@ -52,7 +52,7 @@ func start(t *testing.T, o broker.Options, queues ...queue.Definition) (*broker.
 
 func dial(t *testing.T, addr string) (context.Context, *amqp.Session) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute) // longer than all that a test waits for
+	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute) // longer than any wait in a test
 	t.Cleanup(cancel)
 	c, err := amqp.Dial(ctx, "amqp://"+addr, nil)
 	if err != nil {
@@ -75,7 +75,7 @@ func until(t *testing.T, what string, ok func() bool) {
 	}
 }
 
-// What is sent waits, comes in order, short and long, and is gone when it was accepted; with a store too.
+// Short and long messages are queued, delivered in order, and removed once accepted, with and without a store.
 func TestSendAndReceive(t *testing.T) {
 	for name, dir := range map[string]string{"memory": "", "store": t.TempDir()} {
 		t.Run(name, func(t *testing.T) {

@@ -14,8 +14,8 @@ import (
 	"qdrouter/broker/queue"
 )
 
-// crowd has clients send numbered messages to q as fast as they may until the context ends, each with at most so many that
-// are not accepted yet. It returns a function that waits for them, and says how many messages were accepted.
+// startSenders starts one client for each capacity. Each sends numbered messages to q as fast as it may until the context ends,
+// with at most that many unsettled. The returned function waits for the clients, and returns how many messages were accepted.
 func crowd(t *testing.T, ctx context.Context, addr string, capacities ...int) (accepted func() int) {
 	t.Helper()
 	var all sync.WaitGroup
@@ -47,8 +47,8 @@ func crowd(t *testing.T, ctx context.Context, addr string, capacities ...int) (a
 	}
 }
 
-// Senders whose credit is taken back wait, go on when the queue has emptied, and have nothing refused, lost or doubled: the
-// depth is never above the limit by more than what they had under way (the example of flow control: 100, 50 and 15).
+// Senders whose credit is revoked wait, and resume when the queue has drained. No message is refused, lost or duplicated. The depth
+// never exceeds the threshold by more than the messages in flight (the flow control example: 100, 50 and 15).
 func TestSendersWaitAndGoOn(t *testing.T) {
 	for i := range scale(5, 1000) {
 		cycles := 5
@@ -105,13 +105,12 @@ func stopAndGo(t *testing.T, cycles int) {
 	until(t, "the last messages", func() bool { q, _ := b.Queue("q"); return q.Acquired == 0 })
 	q, _ := b.Queue("q")
 	take(q.Count)
-	if len(seen) < sum || len(seen) > sum+50+15 || q.Refused != 0 { // those under way at the end may have come
+	if len(seen) < sum || len(seen) > sum+50+15 || q.Refused != 0 { // the messages in flight at the end may have arrived
 		t.Fatalf("%d came, %d were accepted, %d refused", len(seen), sum, q.Refused)
 	}
 }
 
-// A limit by count is kept by credit: with many senders and a slow consumer nothing is refused, and the depth is never
-// above it.
+// Credit enforces maxCount: with many senders and a slow consumer, no message is refused and the depth never exceeds the limit.
 func TestLimitByCountRefusesNothing(t *testing.T) {
 	const most = 100
 	b, addr := start(t, broker.Options{}, queue.Definition{Name: "q", MaxCount: most})

@@ -22,8 +22,8 @@ func durably(body any) []byte {
 	return (&amqp.Message{Header: &amqp.Header{Durable: true}, Body: body}).Append(nil)
 }
 
-// While the disk is full no durable message is taken, and who sends them has no credit; everything else goes on, and they
-// do when there is room.
+// While the disk is full, durable messages are refused and their senders get no credit. Other traffic continues, and those senders
+// resume when there is space.
 func TestFullDisk(t *testing.T) {
 	var free atomic.Int64
 	_, addr := start(t, broker.Options{Dir: t.TempDir(), Free: func(string) (int64, error) { return free.Load(), nil }},
@@ -55,8 +55,8 @@ func TestFullDisk(t *testing.T) {
 	}
 }
 
-// An error of the disk ends the links of durable queues with the reason, and refuses others. Connections stay, and queues in
-// memory go on with all that they had.
+// A disk error detaches the links of durable queues with the reason, and new ones are refused. Connections stay open, and transient
+// queues keep their messages.
 func TestFailedDiskEndsDurableQueues(t *testing.T) {
 	var fails atomic.Bool
 	b, addr := start(t, broker.Options{Dir: t.TempDir(), Fault: func(store.Step) error {
@@ -141,11 +141,11 @@ func TestFailedDiskEndsDurableQueues(t *testing.T) {
 	}
 }
 
-// While the disk stands still, durable messages wait for their accepts and operators are told. Everything else goes on, and so
-// do they when the disk does.
+// While the disk is stalled, the outcomes of durable messages are delayed and management requests report it. Other traffic
+// continues, and the durable messages are accepted once the disk recovers.
 func TestDiskThatStandsStill(t *testing.T) {
 	t.Parallel()
-	disk := make(chan struct{}) // closed while it works
+	disk := make(chan struct{}) // closed while the disk works
 	close(disk)
 	var mu sync.Mutex
 	b, addr := start(t, broker.Options{Dir: t.TempDir(), Fault: func(s store.Step) error {
@@ -179,7 +179,7 @@ func TestDiskThatStandsStill(t *testing.T) {
 	}
 }
 
-// Messages that need no disk do not overtake those that wait for it.
+// Transient messages do not overtake durable ones that wait for the disk.
 func TestOrderOfDurableAndOtherMessages(t *testing.T) {
 	_, addr := start(t, broker.Options{Dir: t.TempDir()}, queue.Definition{Name: "q", Durable: true}, queue.Definition{Name: "other", Durable: true})
 	p, c := open(t, addr), open(t, addr)
@@ -207,7 +207,7 @@ func TestOrderOfDurableAndOtherMessages(t *testing.T) {
 	}
 }
 
-// Senders that were stopped stay so over a restart, until the queue is as empty as it should be.
+// Stopped senders stay stopped after a restart, until the queue is below its resume threshold.
 func TestFlowStateSurvivesRestart(t *testing.T) {
 	o := broker.Options{Dir: t.TempDir()}
 	b, addr := start(t, o, queue.Definition{Name: "q", Durable: true, FlowStopCount: 4, FlowResumeCount: 2})
@@ -230,7 +230,7 @@ func TestFlowStateSurvivesRestart(t *testing.T) {
 	}
 }
 
-// Durable messages of any length wait on the disk, when there is no memory for them, and come back in order.
+// Durable messages of any length are kept only on disk when the cache is full, and are read back in order.
 func TestLongMessagesWaitOnDisk(t *testing.T) {
 	_, addr := start(t, broker.Options{Dir: t.TempDir(), Memory: 1 << 20}, queue.Definition{Name: "q", Durable: true})
 	ctx, s := dial(t, addr)
@@ -267,7 +267,7 @@ func TestLongMessagesWaitOnDisk(t *testing.T) {
 	}
 }
 
-// Who sends one durable message at a time waits for one write and one sync each: less than two fsyncs take.
+// A sender of one durable message at a time waits for one write and one sync each, which takes less time than two fsyncs.
 func TestOneSyncForEachMessage(t *testing.T) {
 	var syncs atomic.Int64
 	o := broker.Options{Dir: t.TempDir(), Fault: func(s store.Step) error {
@@ -289,7 +289,7 @@ func TestOneSyncForEachMessage(t *testing.T) {
 	}
 }
 
-// AMQP 1.0 part 3 §3.4.5: a message keeps its annotations beside those of outcomes, also when it is on the disk only.
+// AMQP 1.0 part 3 §3.4.5: a message keeps its own annotations alongside those of outcomes, also when it is only on disk.
 func TestAnnotationsOfAMessageOnDisk(t *testing.T) {
 	_, addr := start(t, broker.Options{Dir: t.TempDir(), Memory: 1}, queue.Definition{Name: "q", Durable: true})
 	note := func(key amqp.Symbol) amqp.Map { return amqp.Map{{Key: key, Value: true}} }
@@ -307,12 +307,12 @@ func TestAnnotationsOfAMessageOnDisk(t *testing.T) {
 	}
 }
 
-// An idle queue takes 2 KB at most, with all that the broker and its store have of it.
+// An idle queue takes at most 2 KB, in the broker and its store together.
 func TestMemoryOfIdleQueues(t *testing.T) {
 	const n = 10_000
 	heap := func() int64 {
 		runtime.GC()
-		runtime.GC() // what is in pools is garbage only now
+		runtime.GC() // pooled objects become garbage only in the second cycle
 		var m runtime.MemStats
 		runtime.ReadMemStats(&m)
 		return int64(m.HeapAlloc)
@@ -323,7 +323,7 @@ func TestMemoryOfIdleQueues(t *testing.T) {
 	for i := range n {
 		queues = append(queues, queue.Definition{Name: strconv.Itoa(i), Durable: true})
 	}
-	for ; len(queues) > 0; queues = queues[500:] { // for all at once a busy machine takes longer than Declare waits
+	for ; len(queues) > 0; queues = queues[500:] { // on a busy machine, declaring all at once would time out
 		succeed(t, b.Declare(queues[:500]...))
 	}
 	each := int64(0)
@@ -331,7 +331,7 @@ func TestMemoryOfIdleQueues(t *testing.T) {
 	until(t, "2 KB a queue", func() bool { each = (heap() - before) / n; return each <= 2000 }) // the store needs more while it writes its file
 }
 
-// Only an outcome that is answered waits for a sync. One that is not has its sync later.
+// An outcome is synced at once only if the consumer waits for its settlement. Otherwise it is synced later.
 func TestOutcomesAndSyncs(t *testing.T) {
 	steps := make(chan store.Step, 100)
 	_, addr := start(t, broker.Options{Dir: t.TempDir(), Fault: func(s store.Step) error {
@@ -354,11 +354,11 @@ func TestOutcomesAndSyncs(t *testing.T) {
 	}
 }
 
-// A rejection is answered, or its transaction, when the dead letter is stored, also if the message has to be read back for that.
+// A rejection, or its transaction, is confirmed only when the dead letter is stored, even if the payload has to be read from disk.
 func TestDeadLetterIsStoredBeforeTheAnswer(t *testing.T) {
 	t.Parallel()
 	b, addr := start(t, broker.Options{Dir: t.TempDir(), Memory: 1, Fault: func(store.Step) error {
-		time.Sleep(10 * time.Millisecond) // an answer that does not wait for the disk is first
+		time.Sleep(10 * time.Millisecond) // a settlement that did not wait for the disk would arrive first
 		return nil
 	}}, queue.Definition{Name: "q", Durable: true, DeadLetterAddress: "dead"}, queue.Definition{Name: "dead", Durable: true})
 	stored := func(want uint64) {

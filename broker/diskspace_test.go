@@ -10,7 +10,7 @@ import (
 	"qdrouter/broker/store"
 )
 
-// tightStore is not full, but has the space for 500 bytes only.
+// tightStore is not full, but has space for only 500 bytes.
 type tightStore struct{ *store.Store }
 
 func (tightStore) Fits(size int64) bool { return size <= 500 }

@@ -1,13 +1,13 @@
 package broker
 
-// AtRest reports whether no queue has more to do than there was time for.
+// AtRest reports whether no queue has deferred work.
 func (b *Broker) AtRest() bool {
 	k := b.lock()
 	defer k.unlock()
 	return len(k.unfinished) == 0
 }
 
-// HurryLeaving has the time be over that the clients of a queue have when it leaves.
+// ExpireHandover makes the deadline of a queue's handover pass.
 func (b *Broker) HurryLeaving(name string) {
 	k := b.lock()
 	defer k.unlock()
@@ -15,7 +15,7 @@ func (b *Broker) HurryLeaving(name string) {
 	n.leaves = min(n.leaves, 1)
 }
 
-// HurryGap has a bridge wait no longer for events that are missing.
+// ExpireGapTimeout makes a bridge stop waiting for missing events.
 func (b *Broker) HurryGap(name string) {
 	k := b.lock()
 	defer k.unlock()

@@ -10,8 +10,8 @@ import (
 	"qdrouter/broker/queue"
 )
 
-// Above the limit senders have their credit taken back, and get it again when the queue has emptied as far as it should.
-// One that attaches meanwhile gets none.
+// Above the stop threshold, the senders' credit is revoked. They get new credit below the resume threshold. A sender that attaches
+// in between gets none.
 func TestFlowStopTakesCreditBack(t *testing.T) {
 	b, addr := start(t, broker.Options{LinkCapacity: 8}, queue.Definition{Name: "q", FlowStopCount: 4, FlowResumeCount: 2})
 	p := open(t, addr)
@@ -44,7 +44,7 @@ func TestFlowStopTakesCreditBack(t *testing.T) {
 	late.flow(func(f *amqp.Flow) bool { return f.Handle.Set && f.LinkCredit.V > 0 })
 }
 
-// A sender whose credit does not follow one queue is held by its accepts: they come when the queue goes on.
+// An anonymous sender's credit does not depend on one queue, so it is paused by delaying its outcomes until flow resumes.
 func TestAnonymousSenderWaitsForItsAccept(t *testing.T) {
 	b, addr := start(t, broker.Options{}, queue.Definition{Name: "q", FlowStopCount: 1, FlowResumeCount: 1, MaxCount: 3}, queue.Definition{Name: "other"})
 	p := open(t, addr)
@@ -73,7 +73,7 @@ func TestAnonymousSenderWaitsForItsAccept(t *testing.T) {
 	}
 }
 
-// With flowMode completion senders keep their credit, and are held by their accepts.
+// With flowMode completion, senders keep their credit and are paused by delayed outcomes.
 func TestSendersAreStoppedByOutcomes(t *testing.T) {
 	b, addr := start(t, broker.Options{LinkCapacity: 5}, queue.Definition{Name: "q", FlowStopCount: 2, FlowResumeCount: 1, ByOutcome: true})
 	p := open(t, addr)
@@ -95,7 +95,7 @@ func TestSendersAreStoppedByOutcomes(t *testing.T) {
 	}
 }
 
-// What a sender is told of a full queue is for the queue to say.
+// The queue's limit policy selects the outcome that a sender gets from a full queue.
 func TestOutcomeOfFullQueue(t *testing.T) {
 	for refusal, want := range map[queue.Refusal]uint64{queue.Reject: amqp.CodeRejected, queue.Release: amqp.CodeReleased, queue.Modify: amqp.CodeModified} {
 		b, addr := start(t, broker.Options{}, queue.Definition{Name: "q", MaxSize: 10, Refusal: refusal})
@@ -111,7 +111,7 @@ func TestOutcomeOfFullQueue(t *testing.T) {
 	}
 }
 
-// coordinator attaches a link to the coordinator of transactions.
+// coordinator attaches a link to the transaction coordinator.
 func (p *peer) coordinator(handle uint32) {
 	p.t.Helper()
 	p.send(&amqp.Attach{Name: "control", Handle: handle, Source: &amqp.Source{}, Coordinator: &amqp.Coordinator{}, InitialDeliveryCount: amqp.Some[uint32](0)})
@@ -139,8 +139,8 @@ func within(txn []byte, outcome any) amqp.Raw {
 	return amqp.AppendValue(nil, amqp.Described{Descriptor: uint64(amqp.CodeTransactionalState), Value: amqp.List{txn, outcome}})
 }
 
-// What is sent and settled in a transaction takes effect when it is committed, over several queues, and not at all when it
-// is rolled back or its link is lost.
+// A transaction's sends and acknowledgements, across several queues, take effect when it commits. None takes effect if it rolls
+// back or its link is lost.
 func TestTransactions(t *testing.T) {
 	for _, dir := range []string{"", "store"} {
 		for _, settled := range []bool{false, true} {
@@ -163,7 +163,7 @@ func TestTransactions(t *testing.T) {
 					tr := want[*amqp.Transfer](p)
 					p.send(&amqp.Disposition{Role: amqp.RoleReceiver, First: tr.DeliveryID.V, Settled: settled, State: within(txn, amqp.StateAccepted)})
 					count := func(name string) int64 { q, _ := b.Queue(name); return q.Count }
-					p.put(1, 4, nil, discharge(other, false)) // shows that all is taken in
+					p.put(1, 4, nil, discharge(other, false)) // a round trip, so all earlier frames are processed
 					if count("in") != 1 || count("out") != 0 || b.Info().Transactions != 1 {
 						t.Fatalf("before the end: %d in, %d out, %d open", count("in"), count("out"), b.Info().Transactions)
 					}
@@ -194,7 +194,7 @@ func TestTransactions(t *testing.T) {
 	}
 }
 
-// Errors of transactions are those of AMQP 1.0 part 4 §4.5.8, and a connection may not declare without end.
+// Transaction errors are those of AMQP 1.0 part 4 §4.5.8, and the open transactions of a connection are limited.
 func TestTransactionErrors(t *testing.T) {
 	_, addr := start(t, broker.Options{}, queue.Definition{Name: "q", MaxCount: 1})
 	p := open(t, addr)
@@ -224,7 +224,7 @@ func TestTransactionErrors(t *testing.T) {
 	t.Error("nobody minds")
 }
 
-// A transaction whose queue was filled by others is rolled back as a whole, and its client is told why.
+// A transaction whose queue was filled by other senders is rolled back as a whole, and its client gets the reason.
 func TestCommitToQueueThatFilledUp(t *testing.T) {
 	b, addr := start(t, broker.Options{Dir: t.TempDir()}, queue.Definition{Name: "a", Durable: true}, queue.Definition{Name: "b", Durable: true, MaxCount: 1})
 	to := func(name string) []byte {
@@ -259,7 +259,7 @@ func TestCommitToQueueThatFilledUp(t *testing.T) {
 	}
 }
 
-// A sender in a transaction has its accept when a stopped queue goes on, and its message is there after the commit.
+// A transactional send to a stopped queue is accepted when flow resumes, and the message is enqueued by the commit.
 func TestTransactionWaitsForAStoppedQueue(t *testing.T) {
 	b, addr := start(t, broker.Options{}, queue.Definition{Name: "q", FlowStopCount: 1, FlowResumeCount: 1})
 	fill(t, b, addr, "q", 2, message("m"))
@@ -269,7 +269,7 @@ func TestTransactionWaitsForAStoppedQueue(t *testing.T) {
 	p.sender(1, "")
 	p.transfer(&amqp.Transfer{Handle: 1, DeliveryID: amqp.Some[uint32](1), DeliveryTag: []byte{1}, State: within(txn, nil)},
 		(&amqp.Message{Properties: &amqp.Properties{To: amqp.Some("q")}, Body: "m"}).Append(nil))
-	p.declare(0, 2) // is answered first
+	p.declare(0, 2) // its response arrives first
 	b.Purge("q", 0)
 	if d := want[*amqp.Disposition](p); d.First != 1 || string(d.State) != string(within(txn, amqp.StateAccepted)) {
 		t.Errorf("then %+v", d)

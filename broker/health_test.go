@@ -45,7 +45,7 @@ func TestStalledDisk(t *testing.T) {
 			time.Sleep(2 * time.Minute)
 			wantStall(t, b, time.Minute, "") // idle
 
-			b.Declare(queue.Definition{Name: "q", Durable: true}) // gives up waiting for the disk
+			b.Declare(queue.Definition{Name: "q", Durable: true}) // times out waiting for the disk
 			wantStall(t, b, time.Minute, "")                      // slow
 			time.Sleep(time.Minute)
 			wantStall(t, b, time.Minute, want)

@@ -14,7 +14,7 @@ import (
 	"qdrouter/broker/queue"
 )
 
-// heap is what is in use, in octets.
+// heap returns the bytes of heap in use.
 func heap() uint64 {
 	runtime.GC()
 	var m runtime.MemStats
@@ -22,7 +22,7 @@ func heap() uint64 {
 	return m.HeapAlloc
 }
 
-// A consumer that gives credit and reads nothing holds up nobody, and what waits for its socket is bounded.
+// A consumer that issues credit and does not read blocks no other client, and its pending output is bounded.
 func TestPeerThatDoesNotRead(t *testing.T) {
 	b, addr := start(t, broker.Options{}, queue.Definition{Name: "q"}, queue.Definition{Name: "other"})
 	stuck := open(t, addr)
@@ -43,7 +43,7 @@ func TestPeerThatDoesNotRead(t *testing.T) {
 	until(t, "its messages to be back", func() bool { q, _ := b.Queue("q"); return q.Acquired == 0 })
 }
 
-// Who leaves with thousands of messages unsettled leaves them in their places, and links that come and go leave nothing.
+// A consumer that disconnects with thousands of unsettled messages leaves them in order, and detached links leak nothing.
 func TestComingAndGoing(t *testing.T) {
 	b, addr := start(t, broker.Options{}, queue.Definition{Name: "q"})
 	p := open(t, addr)
@@ -77,7 +77,7 @@ func TestComingAndGoing(t *testing.T) {
 	}
 }
 
-// What peers begin and do not finish is bounded for all of them together, and who has much is told no.
+// The memory for incomplete messages is bounded across all peers, and a peer that uses much of it is refused.
 func TestUnfinishedMessagesAreBounded(t *testing.T) {
 	b, addr := start(t, broker.Options{PeerMemory: 8 << 20}, queue.Definition{Name: "q"})
 	greedy := open(t, addr)
@@ -112,7 +112,7 @@ func TestUnfinishedMessagesAreBounded(t *testing.T) {
 	}
 }
 
-// Settling twice, or what never was, changes nothing.
+// Settling a delivery twice, or one that does not exist, changes nothing.
 func TestSettledTwice(t *testing.T) {
 	b, addr := start(t, broker.Options{}, queue.Definition{Name: "q"})
 	p := open(t, addr)
@@ -136,7 +136,7 @@ func TestSettledTwice(t *testing.T) {
 	}
 }
 
-// FuzzInput gives a broker whatever octets behind a good start. It neither fails nor stands still.
+// FuzzInput sends arbitrary bytes after a valid handshake. The broker must neither crash nor hang.
 func FuzzInput(f *testing.F) {
 	attach := func(a *amqp.Attach) []byte { return amqp.AppendFrame(nil, 0, 0, a) }
 	in := attach(&amqp.Attach{Name: "i", Source: &amqp.Source{}, Target: &amqp.Target{Address: amqp.Some("q")}, InitialDeliveryCount: amqp.Some[uint32](0)})
@@ -188,7 +188,7 @@ func FuzzInput(f *testing.F) {
 	})
 }
 
-// A peer hears from the broker as often as it asked for, and one that says nothing itself is closed with the reason.
+// The broker sends heartbeats as often as the peer asks, and closes a silent peer's connection with the reason.
 func TestSilentPeerIsClosed(t *testing.T) {
 	t.Parallel()
 	_, addr := start(t, broker.Options{IdleTimeout: time.Second})

@@ -19,8 +19,8 @@ import (
 	"qdrouter/broker/queue"
 )
 
-// TestProcess is no test but the broker that TestKilledUnderLoad kills: a process with a directory of its own. It ends
-// with its input.
+// TestProcess is not a test: it is the broker process that TestKilledUnderLoad kills. It has its own directory, and exits when its
+// standard input ends.
 func TestProcess(t *testing.T) {
 	dir := os.Getenv("QDROUTER_BROKER_DIR")
 	if dir == "" {
@@ -36,7 +36,7 @@ func TestProcess(t *testing.T) {
 	io.Copy(io.Discard, os.Stdin)
 }
 
-// startProcess starts a broker in a process, and returns how to kill it.
+// startProcess starts a broker in a new process, and returns a function that kills it.
 func startProcess(t *testing.T, dir string) (addr string, kill func()) {
 	t.Helper()
 	cmd := exec.Command(os.Args[0], "-test.run=^TestProcess$")
@@ -108,8 +108,8 @@ func produce(p *peer, l *ledger, window int) {
 	}
 }
 
-// consume accepts what comes, as much as was read at once, and has the broker answer, until the connection is lost or
-// enough says so.
+// consume accepts the messages of each read and waits for the broker to settle them, until the connection is lost or enough returns
+// true.
 func consume(p *peer, l *ledger, enough func() bool) {
 	came := map[uint32]uint64{}
 	var fresh []uint32
@@ -157,8 +157,7 @@ func consume(p *peer, l *ledger, enough func() bool) {
 	}
 }
 
-// A broker that is killed under load loses nothing that it has accepted, and nothing comes back that it has let be
-// settled.
+// A broker that is killed under load loses no accepted message, and redelivers none whose settlement it has confirmed.
 func TestKilledUnderLoad(t *testing.T) {
 	kills := scale(5, 200)
 	dir, l := t.TempDir(), newLedger()
@@ -170,13 +169,13 @@ func TestKilledUnderLoad(t *testing.T) {
 			in.sender(0, "q")
 			clients.Go(func() { produce(in, l, 100) })
 		}
-		for range (kills - 1 - i) % 3 { // without consumers, messages wait for the next
+		for range (kills - 1 - i) % 3 { // without consumers, the messages wait for the next process
 			out := open(t, addr)
 			out.receiver(0, from("q"))
 			out.send(credit(0, 0, 100))
 			clients.Go(func() { consume(out, l, func() bool { return false }) })
 		}
-		time.Sleep(rand.N(200 * time.Millisecond)) // anywhere in what it does
+		time.Sleep(rand.N(200 * time.Millisecond)) // kill it at a random point
 		kill()
 		clients.Wait()
 	}

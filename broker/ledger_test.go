@@ -6,23 +6,23 @@ import (
 	"sync/atomic"
 )
 
-// A ledger says whether messages were lost or came back. Those who send write down what was accepted; those who receive
-// what came, what they are about to accept, and what the broker has answered for. Each id is sent once.
+// A ledger detects lost and duplicated messages. Senders record which messages were accepted. Receivers record which arrived, which
+// they are about to accept, and which the broker has settled. Each id is sent once.
 //
-// A message that was accepted has to come until its receiver accepts it. From then on until the answer it may come again
-// or not, and after the answer it must not: where routers are between, a copy may still be on its way through one that stood
-// still, but nobody answers for that.
+// An accepted message must be delivered until its receiver accepts it. Between then and the broker's settlement it may be
+// redelivered, and afterwards it must not be. With routers in between, a duplicate may still arrive through one that was stalled,
+// but the broker does not settle that one.
 type ledger struct {
-	far      bool              // routers are between
-	counts   map[uint64]uint32 // if not nil: the delivery-count that each came with, never the same twice
-	late     int               // copies that came after the answer
-	refused  atomic.Int64      // messages with another outcome than accepted
+	far      bool              // there are routers between the clients and the broker
+	counts   map[uint64]uint32 // if not nil, the delivery-count of each message's last delivery, which must not repeat
+	late     int               // duplicates that arrived after the settlement
+	refused  atomic.Int64      // messages with an outcome other than accepted
 	mu       sync.Mutex
 	last     uint64
 	messages map[uint64]fate
-	accepted int // by the broker
-	left     int // of them, what has to come
-	answered int // outcomes of receivers
+	accepted int // messages that the broker has accepted
+	left     int // accepted messages that must still be delivered
+	answered int // receiver outcomes that the broker has settled
 	wrong    []string
 }
 
@@ -30,7 +30,7 @@ type fate struct{ accepted, taken, settled bool }
 
 func newLedger() *ledger { return &ledger{messages: map[uint64]fate{}} }
 
-// id returns one that was not sent yet.
+// id returns an unused message id.
 func (l *ledger) id() uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -38,13 +38,13 @@ func (l *ledger) id() uint64 {
 	return l.last
 }
 
-// accept notes that the broker has answered for a message that was sent.
+// accept records that the broker has accepted a message.
 func (l *ledger) accept(id uint64) { l.note(id, fate{accepted: true}) }
 
-// take notes that the receiver is about to accept a message.
+// take records that the receiver is about to accept a message.
 func (l *ledger) take(id uint64) { l.note(id, fate{taken: true}) }
 
-// settle notes that the broker has answered for the receiver's outcome.
+// settle records that the broker has settled the receiver's outcome.
 func (l *ledger) settle(id uint64) { l.note(id, fate{settled: true}) }
 
 func (l *ledger) note(id uint64, now fate) {
@@ -70,7 +70,7 @@ func (l *ledger) note(id uint64, now fate) {
 	}
 }
 
-// receive notes that a message came.
+// receive records the delivery of a message.
 func (l *ledger) receive(id uint64, count uint32) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -89,21 +89,21 @@ func (l *ledger) receive(id uint64, count uint32) {
 	}
 }
 
-// count returns how many were accepted.
+// count returns how many messages the broker has accepted.
 func (l *ledger) count() int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.accepted
 }
 
-// done returns for how many outcomes of receivers the broker has answered.
+// done returns how many receiver outcomes the broker has settled.
 func (l *ledger) done() int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.answered
 }
 
-// open returns how many messages have to come still.
+// open returns how many messages must still be delivered.
 func (l *ledger) open() int {
 	l.mu.Lock()
 	defer l.mu.Unlock()

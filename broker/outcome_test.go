@@ -10,16 +10,16 @@ import (
 	"qdrouter/broker/queue"
 )
 
-// Each outcome does to the message what AMQP 1.0 part 3 §3.4 says: the next consumer gets it again in its place, with its
-// delivery-count, or never.
+// Each outcome has the effect of AMQP 1.0 part 3 §3.4: the message is either removed, or redelivered in its original position with
+// the right delivery-count.
 func TestOutcomes(t *testing.T) {
 	annotations := amqp.Raw(amqp.AppendValue(nil, amqp.Map{{Key: amqp.Symbol("x-opt-why"), Value: "tired"}}))
 	failure := &amqp.Error{Condition: amqp.ErrCondInternalError}
 	for _, tt := range []struct {
 		name  string
 		state amqp.Raw
-		end   func(*peer) // in place of a state
-		next  string      // what the next consumer gets first
+		end   func(*peer) // runs instead of sending a state
+		next  string      // the first message that the next consumer gets
 		count uint32
 		dead  int64
 	}{
@@ -73,7 +73,7 @@ func TestOutcomes(t *testing.T) {
 	}
 }
 
-// A message that this consumer cannot have goes to another, and not back.
+// An undeliverable-here message goes to another consumer, and never back to the same one.
 func TestUndeliverableHere(t *testing.T) {
 	_, addr := start(t, broker.Options{}, queue.Definition{Name: "q"})
 	p := open(t, addr)
@@ -102,7 +102,7 @@ func TestUndeliverableHere(t *testing.T) {
 	}
 }
 
-// A message that fails as often as it may goes to the dead-letter address.
+// A message that reaches maxDeliveryAttempts moves to the dead-letter address.
 func TestMaxDeliveryAttempts(t *testing.T) {
 	b, addr := start(t, broker.Options{}, queue.Definition{Name: "q", DeadLetterAddress: "dead", MaxDeliveryAttempts: 3}, queue.Definition{Name: "dead"})
 	p := open(t, addr)
@@ -123,7 +123,7 @@ func TestMaxDeliveryAttempts(t *testing.T) {
 	}
 }
 
-// A message whose time is over goes to the expiry address, and nobody gets it before.
+// An expired message moves to the expiry address, and is not delivered from its original queue.
 func TestTimeToLive(t *testing.T) {
 	b, addr := start(t, broker.Options{}, queue.Definition{Name: "q", ExpiryAddress: "late"}, queue.Definition{Name: "late"})
 	p := open(t, addr)
@@ -141,7 +141,8 @@ func TestTimeToLive(t *testing.T) {
 	}
 }
 
-// A browser sees every message and takes none, and the answer says so. Drained, it is told that there is no more.
+// A browser sees every message and removes none, and the attach response confirms the mode. A drain completes at the end of the
+// queue.
 func TestBrowse(t *testing.T) {
 	b, addr := start(t, broker.Options{}, queue.Definition{Name: "q"})
 	p := open(t, addr)
@@ -171,7 +172,7 @@ func TestBrowse(t *testing.T) {
 	}
 }
 
-// Several consumers get messages in turn.
+// Several consumers get messages round-robin.
 func TestConsumersInTurn(t *testing.T) {
 	_, addr := start(t, broker.Options{}, queue.Definition{Name: "q"})
 	consumers := make([]*peer, 3)
@@ -193,7 +194,7 @@ func TestConsumersInTurn(t *testing.T) {
 	}
 }
 
-// Many consumers get equal shares of the messages that wait, each share in a row (QUEUE 3.8).
+// Many consumers get equal shares of the available messages, each share as one run (QUEUE 3.8).
 func TestManyConsumersGetRuns(t *testing.T) {
 	const consumers, share = 20, 4
 	_, addr := start(t, broker.Options{}, queue.Definition{Name: "q"})
@@ -219,7 +220,7 @@ func TestManyConsumersGetRuns(t *testing.T) {
 	}
 }
 
-// Who attaches to what there is not, or without an end, is told why.
+// An attach to a missing queue, or without a terminus, is refused with the reason.
 func TestRefusedAttaches(t *testing.T) {
 	_, addr := start(t, broker.Options{}, queue.Definition{Name: "q"})
 	p := open(t, addr)
@@ -246,7 +247,7 @@ func TestRefusedAttaches(t *testing.T) {
 func TestDynamicNodes(t *testing.T) {
 	for _, tt := range []struct {
 		policy        uint64
-		link, message bool // it is there behind the link, and behind the link and its last message
+		link, message bool // whether the queue exists after the link ends, and after its last message is consumed too
 	}{
 		{0, false, false},
 		{amqp.CodeDeleteOnClose, false, false},
@@ -278,7 +279,7 @@ func TestDynamicNodes(t *testing.T) {
 	}
 }
 
-// A consumer with a selector gets what it selects, and is told that the selector is in force; a wrong one is refused.
+// A consumer with a selector gets only matching messages, and the attach response confirms the selector. An invalid one is refused.
 func TestSelector(t *testing.T) {
 	_, addr := start(t, broker.Options{}, queue.Definition{Name: "q"})
 	p := open(t, addr)
@@ -311,8 +312,8 @@ func TestSelector(t *testing.T) {
 	}
 }
 
-// The message-format of a transfer is kept with the message (AMQP 1.0 part 2 §2.7.5), and one that came back says that the next
-// consumer is not its first (part 3 §3.2.1).
+// The message-format of a transfer is kept with the message (AMQP 1.0 part 2 §2.7.5), and a redelivered message has first-acquirer
+// cleared (part 3 §3.2.1).
 func TestFormatAndFirstAcquirer(t *testing.T) {
 	const format = 0x80013700
 	o := broker.Options{Dir: t.TempDir()}
@@ -338,7 +339,7 @@ func TestFormatAndFirstAcquirer(t *testing.T) {
 	}
 }
 
-// Of messages with the same id one is kept; the application property x-opt-qd-duplicate-id stands for message-id.
+// Only one of several messages with the same id is kept. The application property x-opt-qd-duplicate-id overrides message-id.
 func TestDuplicates(t *testing.T) {
 	b, addr := start(t, broker.Options{}, queue.Definition{Name: "q", DuplicateWindow: 10})
 	p := open(t, addr)

@@ -12,7 +12,7 @@ import (
 	"qdrouter/amqp"
 )
 
-// scale is how often a test does what it does: full times with QDROUTER_FULL=1.
+// scale returns the number of repetitions for a test: full with QDROUTER_FULL=1, and otherwise short.
 func scale(short, full int) int {
 	if os.Getenv("QDROUTER_FULL") == "1" {
 		return full
@@ -111,8 +111,7 @@ func (p *peer) next() (amqp.Performative, []byte, error) {
 	return f, body[n:], err
 }
 
-// want takes a frame of that kind; the next that is no flow, unless flows are
-// wanted, must be it.
+// want reads the next frame, which must be of type P. It skips flow frames unless P is a flow.
 func want[P amqp.Performative](p *peer) P {
 	p.t.Helper()
 	f, _ := wantPayload[P](p)
@@ -135,7 +134,7 @@ func wantPayload[P amqp.Performative](p *peer) (P, []byte) {
 	}
 }
 
-// flow reads until a flow is as wanted.
+// flow reads frames until a flow satisfies wanted.
 func (p *peer) flow(wanted func(*amqp.Flow) bool) {
 	p.t.Helper()
 	for {
@@ -151,7 +150,7 @@ func (p *peer) flow(wanted func(*amqp.Flow) bool) {
 
 func message(body any) []byte { return (&amqp.Message{Body: body}).Append(nil) }
 
-// credit gives some, behind so many deliveries.
+// credit returns a flow that grants n credits at the delivery-count count.
 func credit(handle, count, n uint32) *amqp.Flow {
 	return &amqp.Flow{IncomingWindow: 1000, OutgoingWindow: 1000, Handle: amqp.Some(handle), DeliveryCount: amqp.Some(count), LinkCredit: amqp.Some(n)}
 }
@@ -190,7 +189,7 @@ func (p *peer) settle(tr *amqp.Transfer, state amqp.Raw) {
 	p.send(&amqp.Disposition{Role: amqp.RoleReceiver, First: tr.DeliveryID.V, Settled: true, State: state})
 }
 
-// text is the body of a message, and what its header says of deliveries.
+// text returns the body and the delivery-count of a message.
 func text(t *testing.T, payload []byte) (body any, count uint32) {
 	t.Helper()
 	m, err := amqp.DecodeMessage(payload)

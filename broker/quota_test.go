@@ -78,7 +78,7 @@ func (r *routerPeer) link(user, name string) uint32 {
 	return r.handles
 }
 
-// frames sends a message, or with more its beginning.
+// frames sends a message, or with more its first part.
 func (r *routerPeer) frames(handle uint32, state amqp.Raw, payload []byte, more bool) {
 	r.t.Helper()
 	for len(payload) > 0 {
@@ -88,7 +88,7 @@ func (r *routerPeer) frames(handle uint32, state amqp.Raw, payload []byte, more 
 	}
 }
 
-// deliver sends a message or its end, and returns the error of a rejection.
+// deliver sends a message or its last part, and returns the error of a rejection.
 func (r *routerPeer) deliver(handle uint32, state amqp.Raw, payload []byte) *amqp.Error {
 	r.t.Helper()
 	r.frames(handle, state, payload, false)

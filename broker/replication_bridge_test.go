@@ -20,7 +20,7 @@ import (
 	"qdrouter/broker/store"
 )
 
-// fillEach sends durable messages with these ids, one at a time: each is an event of its own.
+// fillEach sends durable messages with the ids first to last, one at a time, so that each is a separate event.
 func fillEach(t *testing.T, addr, name string, first, last uint64) {
 	t.Helper()
 	p := open(t, addr)
@@ -35,7 +35,7 @@ func fillEach(t *testing.T, addr, name string, first, last uint64) {
 
 func bridgeState(b *broker.Broker) broker.BridgeStats { return b.Bridges()[0].BridgeStats }
 
-// Events are settled when their effect is on the disk and not before, at most as many at once as the bridge was told.
+// A bridge settles events only once their effects are on disk, in ranges no longer than its Ack setting.
 func TestEventsAreSettledWhenTheyAreStored(t *testing.T) {
 	source, addr := start(t, broker.Options{}, logQueue(false), queue.Definition{Name: "queue-a", Events: queue.AllEvents})
 	fillEach(t, addr, "queue-a", 1, 120)
@@ -69,7 +69,7 @@ func TestEventsAreSettledWhenTheyAreStored(t *testing.T) {
 		p.send(&amqp.Attach{Name: a.Name, Handle: a.Handle, Role: !a.Role, Source: a.Source, Target: a.Target, InitialDeliveryCount: amqp.Some[uint32](0)})
 	}
 	p.send(credit(1, 0, 10))
-	asked := want[*amqp.Transfer](p) // what the queues have already
+	asked := want[*amqp.Transfer](p) // the request for the queues' existing contents
 	p.settle(asked, amqp.StateAccepted)
 
 	held := make(chan struct{})
@@ -82,7 +82,7 @@ func TestEventsAreSettledWhenTheyAreStored(t *testing.T) {
 	ask := credit(1, 1, 10)
 	ask.Echo = true
 	p.send(ask)
-	for { // whatever the bridge had to say of the events would come before the answer
+	for { // a disposition for the events would arrive before this response
 		f, _, err := p.next()
 		if err != nil {
 			t.Fatal(err)
@@ -108,7 +108,7 @@ func TestEventsAreSettledWhenTheyAreStored(t *testing.T) {
 	}
 }
 
-// The old broker warned of all these; ours refuses them, with the reason.
+// The old broker only warned about these uses of a replica. This one refuses them, with the reason.
 func TestWhoMayNotTouchACopyIsRefused(t *testing.T) {
 	_, backup, addr, backupAddr, _ := twoSites(t, broker.Options{}, broker.Options{})
 	fillEach(t, addr, "queue-a", 1, 1)
@@ -140,7 +140,7 @@ func TestWhoMayNotTouchACopyIsRefused(t *testing.T) {
 		t.Error("the log takes a message")
 	}
 	p = open(t, backupAddr)
-	p.sender(0, "") // for any address
+	p.sender(0, "") // anonymous
 	if d := p.put(0, 0, nil, (&amqp.Message{Properties: &amqp.Properties{To: amqp.Some("queue-a")}, Body: "x"}).Append(nil)); string(d.State) == string(amqp.StateAccepted) {
 		t.Error("the copy takes a message")
 	}
@@ -169,7 +169,7 @@ func TestWhoMayNotTouchACopyIsRefused(t *testing.T) {
 	fillEach(t, backupAddr, "queue-a", 2, 3)
 }
 
-// Events are missing: the bridge does what it was told, and says so. When it goes on, the copy is right again.
+// When events are missing, the bridge follows its gap policy and reports the gap. Once it resumes, the replica is correct again.
 func TestGaps(t *testing.T) {
 	for _, on := range []queue.OnGap{queue.GapStops, queue.GapPassed, queue.GapResynced} {
 		t.Run([]string{"stop", "continue", "resync"}[on], func(t *testing.T) {
@@ -210,8 +210,8 @@ func TestGaps(t *testing.T) {
 	}
 }
 
-// The other site is away for long. What waits for it is bounded: senders wait too, or the oldest events go and the copy is made
-// anew.
+// The backlog for an unreachable site is bounded: either senders are paused, or the oldest events are dropped and the replica is
+// resynced.
 func TestBacklogs(t *testing.T) {
 	for _, drop := range []bool{false, true} {
 		t.Run(map[bool]string{false: "block", true: "drop"}[drop], func(t *testing.T) {
@@ -232,7 +232,7 @@ func TestBacklogs(t *testing.T) {
 				t.Fatal(err)
 			}
 			l.hold(true)
-			idle := open(t, addr) // it hears what all senders do
+			idle := open(t, addr) // it gets the same flow frames as all senders
 			idle.sender(0, "queue-a")
 			idle.flow(func(f *amqp.Flow) bool { return f.LinkCredit.V > 0 })
 			ctx, session := dial(t, addr)
@@ -256,7 +256,7 @@ func TestBacklogs(t *testing.T) {
 			}()
 			log := func() broker.QueueInfo { q, _ := source.Queue("replication-queue"); return q }
 			if drop {
-				for i := range uint64(scale(100, 36_000)) { // an hour of ten a second
+				for i := range uint64(scale(100, 36_000)) { // one hour at ten messages a second
 					until(t, "events to go", func() bool { return log().Dequeued[queue.Displaced] > i })
 					if n := log().Size; n > most {
 						t.Fatalf("%d octets of events wait, and %d may", n, most)
@@ -278,7 +278,7 @@ func TestBacklogs(t *testing.T) {
 	}
 }
 
-// A bridge is told what a queue has while a message is about to go, and of that first: the copy does not have it again.
+// A sync runs while a message's dequeue is pending, and the dequeue event comes first. The sync must not restore the message.
 func TestACopyIsMadeAnewWhileMessagesGo(t *testing.T) {
 	var held atomic.Bool
 	commits := make(chan struct{})
@@ -320,8 +320,7 @@ func TestACopyIsMadeAnewWhileMessagesGo(t *testing.T) {
 	equal(t, source, backup, "queue-a")
 }
 
-// The machine of the copy dies when an event is on its disk and its source does not know: the event comes again, and is
-// dropped.
+// The replica's host crashes after it has stored an event and before the source has its outcome. The redelivered event is dropped.
 func TestACrashBetweenCommitAndAccept(t *testing.T) {
 	source, addr := start(t, broker.Options{}, logQueue(false), queue.Definition{Name: "queue-a", Events: queue.AllEvents})
 	dir, after := t.TempDir(), t.TempDir()
@@ -344,7 +343,7 @@ func TestACrashBetweenCommitAndAccept(t *testing.T) {
 	arm.Store(true)
 	fillEach(t, addr, "queue-a", 11, 20)
 	until(t, "the crash", crashed.Load)
-	for _, name := range []string{"queues.db", "journal.0", "journal.1"} { // what the disk has at that moment
+	for _, name := range []string{"queues.db", "journal.0", "journal.1"} { // a snapshot of the disk at that moment
 		b, err := os.ReadFile(filepath.Join(dir, name))
 		if err == nil {
 			err = os.WriteFile(filepath.Join(after, name), b, 0o600)
@@ -358,14 +357,14 @@ func TestACrashBetweenCommitAndAccept(t *testing.T) {
 	again, _ := start(t, broker.Options{Dir: after})
 	second := &line{t: t, from: joined(again, t), to: to}
 	second.run()
-	caughtUp(t, source, again) // the copy may be equal before anything has come again
+	caughtUp(t, source, again) // the replica may be equal before any event is redelivered
 	equal(t, source, again, "queue-a")
 	if s := bridgeState(again); s.Duplicates == 0 || s.Gaps > 0 || s.Unknown > 0 {
 		t.Errorf("the bridge has %+v, want duplicates and nothing else", s)
 	}
 }
 
-// While the disk of the copy is full, events wait at their source, and the bridge says why.
+// While the replica's disk is full, events wait at the source, and the bridge reports why.
 func TestAFullDiskHoldsABridge(t *testing.T) {
 	var full atomic.Bool
 	full.Store(true)
@@ -387,7 +386,7 @@ func TestAFullDiskHoldsABridge(t *testing.T) {
 	equal(t, source, backup, "queue-a")
 }
 
-// A copy on a disk has all its messages after a restart, also those that its source has in memory only.
+// A durable replica has all its messages after a restart, including those that its source keeps only in memory.
 func TestACopyStoresWhatIsNotDurable(t *testing.T) {
 	dir := t.TempDir()
 	source, backup, addr, _, l := twoSites(t, broker.Options{}, broker.Options{Dir: dir})

@@ -23,14 +23,14 @@ func succeed(t *testing.T, err error) {
 	}
 }
 
-// lineTo lets the bridge of a broker reach the log at an address.
+// bridgePathTo connects the bridge of a broker to the replicationSource at an address.
 func lineTo(t *testing.T, b *broker.Broker, addr string) *line {
 	l := &line{t: t, from: joined(b, t), to: func() (net.Conn, error) { return net.Dial("tcp", addr) }}
 	l.run()
 	return l
 }
 
-// caughtUp waits until the bridge runs, and has all that there is to tell.
+// caughtUp waits until the bridge is running and has applied all events.
 func caughtUp(t *testing.T, source, backup *broker.Broker) {
 	t.Helper()
 	until(t, "the bridge to catch up", func() bool {
@@ -38,7 +38,8 @@ func caughtUp(t *testing.T, source, backup *broker.Broker) {
 	})
 }
 
-// away holds a line, and waits until the source knows: till then it gives events to the bridge, which cannot be purged.
+// disconnectBridge takes the path down and waits until the source has noticed. Until then it sends events to the bridge, and those
+// cannot be purged.
 func away(t *testing.T, source *broker.Broker, l *line) {
 	t.Helper()
 	l.hold(true)
@@ -110,7 +111,7 @@ func promote(t *testing.T, b *broker.Broker, name string, force bool) {
 	succeed(t, err)
 }
 
-// Each site is lost in turn, with messages that the other has not got, and comes back.
+// Each site fails in turn, with messages that the other has not received, and then recovers.
 func TestSitesAreLostInTurn(t *testing.T) {
 	t.Parallel()
 	other := logQueue(false)
@@ -207,7 +208,7 @@ func TestQueuesLeaveTogether(t *testing.T) {
 	}
 }
 
-// What the consumer has is at the other site then, even if that was its last attempt.
+// The consumer's unsettled message ends up at the other site, even if that was its last delivery attempt.
 func TestASilentConsumerDoesNotKeepAQueue(t *testing.T) {
 	t.Parallel()
 	source, backup, addr, _, _ := twoSites(t, broker.Options{}, broker.Options{})
@@ -419,7 +420,7 @@ func TestASiteThatHasBegunAnewGivesItsQueuesUp(t *testing.T) {
 	}
 }
 
-// Of two copies, only the one that was promoted takes the place of the queue. The other one can later.
+// Of two replicas, only the promoted one replaces the queue. The other can be promoted later.
 func TestThreeSites(t *testing.T) {
 	t.Parallel()
 	log, bridge := logQueue(false), bridgeQueue(false)
@@ -441,7 +442,7 @@ func TestThreeSites(t *testing.T) {
 	becomes(t, third, "queue-a", queue.Live)
 }
 
-// Two sites swap their queues at once, while each has events that the other has not had.
+// Two sites swap their queues at the same time, while each has events that the other has not received.
 func TestSitesSwapQueues(t *testing.T) {
 	t.Parallel()
 	log, queueC := logQueue(false), queueA
@@ -465,7 +466,7 @@ func TestSitesSwapQueues(t *testing.T) {
 	}
 }
 
-// A promotion is not forgotten with a source that fails before it has given its queue up.
+// A promotion request survives a source that fails before it has handed its queue over.
 func TestPromotionOutlivesTheSource(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -477,7 +478,7 @@ func TestPromotionOutlivesTheSource(t *testing.T) {
 		return nil
 	}}, broker.Options{})
 	fillEach(t, addr, "queue-a", 1, 1)
-	p := open(t, addr) // which the source waits for
+	p := open(t, addr) // the handover waits for this client
 	p.receiver(0, from("queue-a"))
 	p.send(credit(0, 0, 1))
 	want[*amqp.Transfer](p)
@@ -493,7 +494,7 @@ func TestPromotionOutlivesTheSource(t *testing.T) {
 	becomes(t, backup, "queue-a", queue.Live)
 }
 
-// Credit that senders have when the backlog stops them does not let it grow beyond its limit by more than a message.
+// Credit that senders hold when the backlog stops them cannot take the backlog more than one message over its limit.
 func TestBacklogIsALimit(t *testing.T) {
 	t.Parallel()
 	log := logQueue(false)
@@ -517,7 +518,7 @@ func TestBacklogIsALimit(t *testing.T) {
 	}
 }
 
-// Each site takes the other for lost, and both go on with both queues.
+// Each site assumes that the other has failed, and both continue with both queues.
 func TestSitesPromoteByForceAtOnce(t *testing.T) {
 	t.Parallel()
 	log, queueC := logQueue(false), queueA
@@ -547,7 +548,7 @@ func TestSitesPromoteByForceAtOnce(t *testing.T) {
 	}
 }
 
-// The source has an older disk, and is further than the bridge when that comes, which has been started again too.
+// The source is restored from an older disk, and has passed the bridge's position by the time the restarted bridge connects.
 func TestASourceFromEarlierTimesIsNoticedWhenItIsAhead(t *testing.T) {
 	t.Parallel()
 	o := broker.Options{Dir: t.TempDir()}
@@ -596,7 +597,7 @@ func TestALogThatIsMadeAnewBringsNoMessageTwice(t *testing.T) {
 	}
 }
 
-// A bridge that has not made sure of a gap yet counts as running.
+// A bridge that has not confirmed a gap yet counts as running.
 func TestAPromotionWaitsForWhatWasInAGap(t *testing.T) {
 	t.Parallel()
 	source, backup, addr, _, l := twoSites(t, broker.Options{}, broker.Options{})

@@ -20,12 +20,12 @@ import (
 	"qdrouter/broker/queue"
 )
 
-// A line joins a broker that has a bridge to another one, as a network does that passes links on: it copies what each says to
-// the other. It can be cut and comes back.
+// A bridgePath connects a broker that has a bridge to another broker, as a link route does, by copying bytes in both directions. It
+// can be cut, and then reconnects.
 type line struct {
 	t    *testing.T
-	from func() (net.Conn, error) // to the broker with the bridge, as its router has it
-	to   func() (net.Conn, error) // to the one with the log
+	from func() (net.Conn, error) // dials the broker with the bridge, as its router does
+	to   func() (net.Conn, error) // dials the broker with the replicationSource
 
 	mu    sync.Mutex
 	conns []net.Conn
@@ -52,7 +52,7 @@ func joined(b *broker.Broker, t *testing.T) func() (net.Conn, error) {
 	}
 }
 
-// run keeps the line up until the test ends.
+// run keeps the path connected until the test ends.
 func (l *line) run() {
 	var running sync.WaitGroup
 	running.Go(func() {
@@ -66,7 +66,7 @@ func (l *line) run() {
 	})
 }
 
-// once joins both until one of them is gone.
+// relayOnce connects the two brokers until one side closes.
 func (l *line) once() {
 	l.mu.Lock()
 	down := l.down
@@ -85,7 +85,7 @@ func (l *line) once() {
 		defer nc.Close()
 		ends[i], readers[i] = nc, bufio.NewReader(nc)
 		l.mu.Lock()
-		down := l.down // since it was looked at
+		down := l.down // it may have changed since the last check
 		l.conns = append(l.conns, nc)
 		l.mu.Unlock()
 		if down {
@@ -115,7 +115,7 @@ func (l *line) once() {
 	l.mu.Unlock()
 }
 
-// cut cuts the line where it is.
+// cut drops the current connection.
 func (l *line) cut() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -124,7 +124,7 @@ func (l *line) cut() {
 	}
 }
 
-// hold cuts the line and keeps it so, or lets it come back.
+// hold takes the path down and keeps it down, or lets it reconnect.
 func (l *line) hold(down bool) {
 	l.mu.Lock()
 	l.down = down
@@ -134,7 +134,7 @@ func (l *line) hold(down bool) {
 	}
 }
 
-// twoSites starts a broker with queue-a and queue-b, whose events go to a log, and one with a bridge to it.
+// twoSites starts a source broker that replicates queue-a and queue-b, and a backup broker with a bridge to it.
 func twoSites(t *testing.T, here, there broker.Options) (source, backup *broker.Broker, sourceAddr, backupAddr string, l *line) {
 	t.Helper()
 	source, sourceAddr = start(t, here, logQueue(here.Dir != ""),
@@ -155,7 +155,7 @@ func bridgeQueue(durable bool) queue.Definition {
 		Bridge: queue.Bridge{Source: "replication-queue", Ack: 50, Sync: true}}
 }
 
-// depth is how many messages a queue has, -1 when there is none.
+// depth returns the number of messages in a queue, or -1 if the queue does not exist.
 func depth(b *broker.Broker, name string) int64 {
 	q, ok := b.Queue(name)
 	if !ok {
@@ -164,7 +164,7 @@ func depth(b *broker.Broker, name string) int64 {
 	return q.Count
 }
 
-// What happens at the source happens to the copy; a queue that only gets messages keeps them.
+// A replica mirrors every change at the source. A queue that receives only enqueues keeps its messages.
 func TestACopyFollowsItsQueue(t *testing.T) {
 	for name, dirs := range map[string][2]string{"memory": {}, "stores": {t.TempDir(), t.TempDir()}} {
 		t.Run(name, func(t *testing.T) {
@@ -192,7 +192,7 @@ func TestACopyFollowsItsQueue(t *testing.T) {
 	}
 }
 
-// equal waits until two queues have the same messages in the same places, and tells where they do not.
+// equal waits until two queues have the same messages with the same sequence numbers, and reports any difference.
 func equal(t *testing.T, a, b *broker.Broker, name string) {
 	t.Helper()
 	differ := ""
@@ -234,7 +234,7 @@ func difference(t *testing.T, a, b *broker.Broker, name string) string {
 	}
 }
 
-// pausing is a connection that writes nothing while it is paused.
+// pausingConn is a connection whose writes wait while it is paused.
 type pausing struct {
 	net.Conn
 	paused *atomic.Bool
@@ -247,13 +247,13 @@ func (c pausing) Write(b []byte) (int, error) {
 	return c.Conn.Write(b)
 }
 
-// The line is cut again and again while messages come and go. In the end the copy is what its queue is, and the queue that only
-// gets messages has each once, in order.
+// The connection between the sites is cut repeatedly under load. In the end, the replica equals its queue, and the enqueue-only
+// queue has each message once, in order.
 func TestCutLines(t *testing.T) {
 	t.Parallel()
 	cuts, events := scale(8, 200), uint64(scale(40_000, 1_000_000))
 	source, backup, addr, _, l := twoSites(t, broker.Options{Dir: t.TempDir()}, broker.Options{Dir: t.TempDir()})
-	caughtUp(t, source, backup) // a message that goes during the first sync may count as unknown
+	caughtUp(t, source, backup) // a message that is consumed during the first sync may count as unknown
 	ledgers := map[string]*ledger{"queue-a": newLedger(), "queue-b": newLedger()}
 	var clients sync.WaitGroup
 	var ends []*peer
@@ -284,10 +284,10 @@ func TestCutLines(t *testing.T) {
 	for i := range uint64(cuts) {
 		at := (events*i + rand.N(events)) / uint64(cuts)
 		until(t, "more events", func() bool { return count() >= at })
-		applied := bridgeState(backup).Applied // a line that is down already cannot be cut
+		applied := bridgeState(backup).Applied // a path that is already down cannot be cut
 		until(t, "events on the line", func() bool {
 			s := bridgeState(backup)
-			paused.Store(s.State != broker.BridgeRunning) // or millions more are made meanwhile
+			paused.Store(s.State != broker.BridgeRunning) // otherwise millions more messages are sent meanwhile
 			return s.State == broker.BridgeRunning && s.Applied > applied
 		})
 		l.cut()
@@ -328,14 +328,13 @@ func TestCutLines(t *testing.T) {
 	if s.Gaps != 0 || s.Unknown != 0 {
 		t.Errorf("the bridge has %+v, want no gaps and nothing unknown", s.BridgeStats)
 	}
-	if cuts >= 200 && s.Duplicates == 0 { // a few may all miss
+	if cuts >= 200 && s.Duplicates == 0 { // with few cuts, none may cause a redelivery
 		t.Error("no cut has hit an event that was stored and not settled")
 	}
 	t.Logf("%d events with %d cuts; %d events came again and were dropped", count(), cuts, s.Duplicates)
 }
 
-// A queue that has messages already, short and long, most of them only on the disk, has them all in the copy that is made of it
-// while more come and go.
+// The first sync copies a queue's existing short and long messages, most of which are only on disk, while traffic continues.
 func TestACopyBeginsWithWhatThereIs(t *testing.T) {
 	source, addr := start(t, broker.Options{Dir: t.TempDir(), Memory: 10_000}, queue.Definition{Name: "queue-a", Durable: true})
 	ctx, s := dial(t, addr)

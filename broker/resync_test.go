@@ -78,7 +78,7 @@ func TestMemberWithDamagedPagesResynchronizes(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer file.Close()
-			if _, err := file.WriteAt(make([]byte, 1<<20), 8192); err != nil { // all pages behind the two headers
+			if _, err := file.WriteAt(make([]byte, 1<<20), 8192); err != nil { // all pages after the two headers
 				t.Fatal(err)
 			}
 			if victim == "stopped member" {

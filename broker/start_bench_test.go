@@ -37,7 +37,7 @@ func backlog(b *testing.B, count, size int) string {
 	return dir
 }
 
-// lent is the store of a cluster member, which stays open when the leader's broker closes.
+// borrowedStore is the store of a cluster member, which stays open when the leader's broker closes.
 type lent struct{ *store.Store }
 
 func (lent) Close() error { return nil }

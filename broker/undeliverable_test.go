@@ -11,7 +11,7 @@ import (
 	"qdrouter/broker/queue"
 )
 
-// What was to go to a dead-letter or expiry address and cannot is counted, and the log names the address.
+// A message that cannot be moved to its dead-letter or expiry address is counted, and the log names the address.
 func TestLostDeadLettersAreTold(t *testing.T) {
 	var mu sync.Mutex
 	log := ""

@@ -10,7 +10,7 @@ import (
 	"qdrouter/broker/queue"
 )
 
-// fill puts n messages into a queue of a broker that gives as much credit, and waits for them.
+// fill sends n messages to a queue and waits until they are enqueued. The broker must issue at least n credits.
 func fill(t *testing.T, b *broker.Broker, addr, name string, n int, payload []byte) {
 	t.Helper()
 	p := open(t, addr)
@@ -43,7 +43,7 @@ func takeAll(t *testing.T, addr string, n int) *peer {
 	return p
 }
 
-// Whatever one client or operator does with many messages at once, others have their turn before it is done.
+// A bulk operation of one client or operator yields the lock, so that other clients are served before it finishes.
 func TestOthersHaveTheirTurn(t *testing.T) {
 	const n = 20_000
 	part := func(i int64) bool { return i > 0 && i < n }
@@ -63,8 +63,8 @@ func TestOthersHaveTheirTurn(t *testing.T) {
 	for _, tt := range []struct {
 		name   string
 		ttl    amqp.Opt[uint32]
-		do     func(t *testing.T, b *broker.Broker, addr string) func() // with a full queue; it returns what is watched
-		partly func(broker.QueueInfo) bool                              // others see that it is under way
+		do     func(t *testing.T, b *broker.Broker, addr string) func() // runs with a full queue, and returns the operation to watch
+		partly func(broker.QueueInfo) bool                              // reports that the operation is visibly in progress
 		left   int64
 	}{
 		{"a consumer leaves", amqp.Opt[uint32]{}, func(t *testing.T, _ *broker.Broker, addr string) func() {
@@ -85,7 +85,7 @@ func TestOthersHaveTheirTurn(t *testing.T) {
 			t.Parallel()
 			b, addr := start(t, broker.Options{LinkCapacity: n}, queue.Definition{Name: "dead"})
 			seen := false
-			for end := time.Now().Add(time.Minute); !seen; { // on a busy machine nobody may look in time
+			for end := time.Now().Add(time.Minute); !seen; { // on a busy machine, the check may miss the operation
 				if time.Now().After(end) {
 					t.Fatal("nobody saw it under way")
 				}
@@ -103,14 +103,14 @@ func TestOthersHaveTheirTurn(t *testing.T) {
 	}
 }
 
-// Others have their turn while a long transaction is committed. It is one write to the disk all the same, it has its room from the
-// start, and no consumer gets anything of it before all is there.
+// The commit of a large transaction yields the lock. It is still one write to the disk, its space is reserved from the start, and
+// no consumer gets any of its messages before all are enqueued.
 func TestLongTransaction(t *testing.T) {
 	n := scale(10_000, 300_000)
 	for name, dir := range map[string]string{"memory": "", "store": t.TempDir()} {
 		t.Run(name, func(t *testing.T) {
 			b, addr := start(t, broker.Options{Dir: dir, LinkCapacity: uint32(n)})
-			until(t, "a look while it is under way", func() (seen bool) { // on a busy machine nobody may look in time
+			until(t, "a check while the commit is in progress", func() (seen bool) { // on a busy machine, the check may miss the commit
 				b.Declare(queue.Definition{Name: "q", Durable: true}, queue.Definition{Name: "to", Durable: true})
 				defer b.Delete("q", false, false)
 				defer b.Delete("to", false, false)
@@ -128,7 +128,7 @@ func TestLongTransaction(t *testing.T) {
 					frames = amqp.AppendTransferFrame(frames, 0, &amqp.Transfer{Handle: 2, DeliveryID: amqp.Some(i + 1), DeliveryTag: []byte{0}, Settled: amqp.Some(true), State: state}, body(1))
 				}
 				p.nc.Write(frames)
-				p.declare(1, uint32(n+1)) // shows that all is taken in
+				p.declare(1, uint32(n+1)) // a round trip, so all earlier frames are processed
 				before, longest := b.Info().Store.Commits, time.Duration(0)
 				p.transfer(&amqp.Transfer{Handle: 1, DeliveryID: amqp.Some(uint32(n + 2)), DeliveryTag: []byte{0}}, discharge(txn, false))
 				until(t, "the commit", func() bool {
@@ -155,7 +155,7 @@ func TestLongTransaction(t *testing.T) {
 	}
 }
 
-// What a consumer that is gone had returns to its place before others get what came after it, however much it is.
+// The messages of a lost consumer, however many, are requeued before other consumers get later ones.
 func TestManyReturnInOrder(t *testing.T) {
 	const n = 40_000
 	b, addr := start(t, broker.Options{LinkCapacity: 2 * n}, queue.Definition{Name: "q"})
@@ -187,7 +187,7 @@ func TestManyReturnInOrder(t *testing.T) {
 	}
 }
 
-// A selector finds the one message of many that it is for, and who drains is told of the end only then.
+// A selector finds its one match in a long queue, and a drain completes only after that.
 func TestSelectorOverLongQueue(t *testing.T) {
 	const n = 5000
 	b, addr := start(t, broker.Options{LinkCapacity: n}, queue.Definition{Name: "q"})
@@ -220,7 +220,7 @@ func TestSelectorOverLongQueue(t *testing.T) {
 	p.flow(func(f *amqp.Flow) bool { return f.Handle == amqp.Some[uint32](1) && f.LinkCredit.V == 0 })
 }
 
-// Thousands of consumers that wait for messages cost nothing while there are none, and each gets what comes.
+// Thousands of idle consumers cost nothing while the queue is empty, and each gets a message when they arrive.
 func TestManyIdleConsumers(t *testing.T) {
 	t.Parallel()
 	const n = 6000

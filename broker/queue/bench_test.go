@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// backlog is a queue with n messages of 100 octets, as a store tells them: without payloads.
+// backlog returns a queue with n messages of 100 bytes, as a store loads them: without payloads.
 func backlog(tb testing.TB, n int) (*State, *Queue) {
 	s := &State{}
 	b, q, err := s.Declare(nil, &Definition{Name: "q", Durable: true})
@@ -38,7 +38,7 @@ func TestMemoryOfQueues(t *testing.T) {
 		t.Errorf("a million messages whose payloads are on disk take %d octets", n)
 	}
 	runtime.KeepAlive(s)
-	for seq := range Seq(1e6) { // one of 64 stays
+	for seq := range Seq(1e6) { // one in 64 stays
 		if seq%64 > 0 {
 			s.Apply(q.Remove(nil, seq, Taken))
 		}
@@ -70,7 +70,7 @@ func TestMemoryOfQueues(t *testing.T) {
 	runtime.KeepAlive(idle)
 }
 
-// Short messages take no more memory than is meant for payloads, although each needs more than it has octets.
+// Short messages stay within the payload memory limit, although each takes more memory than its length.
 func TestMemoryOfShortPayloads(t *testing.T) {
 	before := heap()
 	s := &State{Memory: 16 << 20}
@@ -86,7 +86,7 @@ func TestMemoryOfShortPayloads(t *testing.T) {
 	runtime.KeepAlive(s)
 }
 
-// BenchmarkPassing is a message that comes, is taken and goes, beside others that wait.
+// BenchmarkPassing enqueues, acquires and dequeues one message, next to a backlog.
 func BenchmarkPassing(b *testing.B) {
 	for _, n := range []int{0, 1000, 1000000} {
 		b.Run(fmt.Sprint(n), func(b *testing.B) {
@@ -111,7 +111,7 @@ func BenchmarkPassing(b *testing.B) {
 	}
 }
 
-// BenchmarkReturning is a message that comes back into the middle, with consumers that take none.
+// BenchmarkReturning releases a message into the middle of a queue, whose other consumers match nothing.
 func BenchmarkReturning(b *testing.B) {
 	for _, n := range []int{1000, 1000000} {
 		for _, others := range []int{0, 100} {

@@ -5,20 +5,20 @@ import (
 	"testing"
 )
 
-// peer is a client at the far end of a link that takes time.
+// peer is a sending client at the far end of a link with latency.
 type peer struct {
 	Sender
-	count, limit uint32   // as it knows them
-	in           []uint32 // limits on their way to it, 0 where there is none
-	out          []bool   // what is on its way from it: messages, and flows that answer
+	count, limit uint32   // as the peer knows them
+	in           []uint32 // limits in flight to the peer; 0 = none
+	out          []bool   // frames in flight from the peer: messages, and flows that reply
 	said         []uint32 // the limits in those flows
-	answers      bool     // it heeds echo
-	busy         bool     // it sends all it may
+	answers      bool     // the peer replies to echo
+	busy         bool     // the peer uses all its credit
 	sent         int
 }
 
-// market is peers, a queue and the budget between them, in virtual time.
-type market struct {
+// creditSim simulates peers, a queue and its budget in virtual time.
+type creditSim struct {
 	*testing.T
 	*rig
 	rand  *rand.Rand
@@ -28,13 +28,13 @@ type market struct {
 	c     Consumer
 }
 
-func newMarket(t *testing.T, seed uint64, d Definition) *market {
-	m := &market{T: t, rig: newRig(t, d), rand: rand.New(rand.NewPCG(seed, 0)), now: 1}
+func newCreditSim(t *testing.T, seed uint64, d Definition) *creditSim {
+	m := &creditSim{T: t, rig: newRig(t, d), rand: rand.New(rand.NewPCG(seed, 0)), now: 1}
 	m.q.Attach(&m.c)
 	return m
 }
 
-func (m *market) join(capacity int64, busy bool) *peer {
+func (m *creditSim) join(capacity int64, busy bool) *peer {
 	p := &peer{Sender: Sender{Capacity: capacity}, answers: m.rand.IntN(4) > 0, busy: busy}
 	p.count = m.rand.Uint32()
 	p.limit = p.count
@@ -43,8 +43,8 @@ func (m *market) join(capacity int64, busy bool) *peer {
 	return p
 }
 
-// step lets some of what is on its way arrive, and the consumer take so many messages.
-func (m *market) step(take int) {
+// step delivers some of the frames in flight, and has the consumer take the given number of messages.
+func (m *creditSim) step(take int) {
 	m.now += int64(m.rand.IntN(3))
 	for _, p := range m.peers {
 		for len(p.in) > 0 && m.rand.IntN(3) > 0 {
@@ -89,9 +89,9 @@ func (m *market) step(take int) {
 	}
 }
 
-func TestCreditNeverExceedsWhatFits(t *testing.T) {
+func TestCreditNeverExceedsFreeSpace(t *testing.T) {
 	for seed := range uint64(20) {
-		m := newMarket(t, seed, Definition{MaxCount: 100, FlowStopCount: int64(seed % 2 * 80), FlowResumeCount: 70})
+		m := newCreditSim(t, seed, Definition{MaxCount: 100, FlowStopCount: int64(seed % 2 * 80), FlowResumeCount: 70})
 		for range 20 {
 			m.join(50, true)
 		}
@@ -108,7 +108,7 @@ func TestCreditNeverExceedsWhatFits(t *testing.T) {
 
 func TestStoppedQueueGetsNoMoreThanItsSendersCapacities(t *testing.T) {
 	for seed := range uint64(100) {
-		m := newMarket(t, seed, Definition{FlowStopCount: 100, FlowResumeCount: 50})
+		m := newCreditSim(t, seed, Definition{FlowStopCount: 100, FlowResumeCount: 50})
 		a, b := m.join(50, true), m.join(15, true)
 		for cycle := range 10 {
 			for range 300 {
@@ -124,8 +124,8 @@ func TestStoppedQueueGetsNoMoreThanItsSendersCapacities(t *testing.T) {
 	}
 }
 
-func TestIdleSendersGiveWay(t *testing.T) {
-	m := newMarket(t, 1, Definition{MaxCount: 10})
+func TestIdleSendersLoseTheirCredit(t *testing.T) {
+	m := newCreditSim(t, 1, Definition{MaxCount: 10})
 	for range 10 {
 		m.join(10, false)
 	}

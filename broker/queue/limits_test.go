@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-func TestLimitsComeFromWhatIsGivenAndThePercentages(t *testing.T) {
+func TestLimitsAreResolvedFromSettingsAndDefaults(t *testing.T) {
 	n := func(v int64) *int64 { return &v }
 	book := Defaults{QueueLimit: 10000, FlowStop: 90, FlowResume: 75}
 	off := Defaults{QueueLimit: 10000}

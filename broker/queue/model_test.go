@@ -11,7 +11,7 @@ import (
 	"testing"
 )
 
-// plainQueue does what a queue is to do in the most obvious way: one slice, looked through from the start each time.
+// plainQueue is the reference model of a queue: one slice, searched from the start each time.
 type plainQueue struct {
 	d            Definition
 	window       int // ids remembered
@@ -24,7 +24,7 @@ type plainQueue struct {
 type plainMessage struct {
 	seq     Seq
 	m       Message
-	applied bool // its Enqueue
+	applied bool // its Enqueue is applied
 	leaving bool
 	holder  *plainConsumer
 	notFor  []*plainConsumer
@@ -32,8 +32,8 @@ type plainMessage struct {
 
 type plainConsumer struct {
 	Consumer
-	want byte            // the only first octet of a payload that it takes; 0 takes all
-	at   [priorities]Seq // a browser's place
+	want byte            // the first payload byte that it matches; 0 matches all
+	at   [priorities]Seq // a browser's position
 	has  []Seq
 }
 
@@ -46,7 +46,7 @@ func (p *plainQueue) depth() (count, size int64) {
 	return count, size
 }
 
-// changed follows the rule of the old broker's book word by word.
+// changed updates the flow state exactly as the old broker's manual describes it.
 func (p *plainQueue) changed() {
 	count, size := p.depth()
 	d := p.d
@@ -73,7 +73,7 @@ func (p *plainQueue) level(priority uint8) int {
 	return min(max(int(priority), 5-(n+1)/2), 4+n/2)
 }
 
-// next is what c is to get.
+// next returns the message that c must get next.
 func (p *plainQueue) next(c *plainConsumer) *plainMessage {
 	var best *plainMessage
 	for _, m := range p.messages {
@@ -88,8 +88,8 @@ func (p *plainQueue) next(c *plainConsumer) *plainMessage {
 	return best
 }
 
-// trial is a queue beside a plain one, under the same random operations.
-type trial struct {
+// modelRun applies the same random operations to a queue and to the model.
+type modelRun struct {
 	*testing.T
 	r         *rand.Rand
 	s         *State
@@ -101,12 +101,12 @@ type trial struct {
 	steps     int
 }
 
-func (t *trial) fail(format string, args ...any) {
+func (t *modelRun) fail(format string, args ...any) {
 	t.Helper()
 	t.Fatalf("step %d: %s", t.steps, fmt.Sprintf(format, args...))
 }
 
-func (t *trial) definition() *Definition {
+func (t *modelRun) definition() *Definition {
 	d := &Definition{Name: "q", Durable: true, Priorities: 1 + t.r.IntN(10), MaxDeliveryAttempts: uint32(t.r.IntN(2) * 3), DuplicateWindow: t.r.IntN(3) * 20}
 	n := func(most int64) *int64 {
 		v := t.r.Int64N(most)
@@ -120,8 +120,8 @@ func (t *trial) definition() *Definition {
 	return d
 }
 
-// propose notes a batch as under way, or withdraws it at once.
-func (t *trial) propose(b []Op) {
+// propose adds a batch to the pending ones, or withdraws it at once.
+func (t *modelRun) propose(b []Op) {
 	if len(b) > 0 {
 		t.pending = append(t.pending, b)
 	}
@@ -130,7 +130,7 @@ func (t *trial) propose(b []Op) {
 	}
 }
 
-func (t *trial) apply() {
+func (t *modelRun) apply() {
 	b := t.pending[0]
 	t.pending = t.pending[1:]
 	t.s.Apply(b)
@@ -154,7 +154,7 @@ func (t *trial) apply() {
 	}
 }
 
-func (t *trial) put() {
+func (t *modelRun) put() {
 	payload := []byte("abcdefghijklmnopqrstuvwxyz")[t.r.IntN(5):]
 	payload = payload[:1+t.r.IntN(20)]
 	m := &Message{Payload: payload, Size: uint32(len(payload)), Priority: uint8(t.r.IntN(10)), Durable: t.r.IntN(3) > 0, Arrived: int64(t.steps) + 1<<40}
@@ -184,7 +184,7 @@ func (t *trial) put() {
 	if got != OK {
 		return
 	}
-	if t.r.IntN(10) == 0 { // as a transaction that does not come about
+	if t.r.IntN(10) == 0 { // like a transaction that fails to commit
 		t.s.Withdraw(b)
 		return
 	}
@@ -202,7 +202,7 @@ func (t *trial) put() {
 	t.propose(b)
 }
 
-func (t *trial) next(c *plainConsumer) {
+func (t *modelRun) next(c *plainConsumer) {
 	s, m, ok := c.Next()
 	for !ok {
 		missing := c.Missing(nil, 1+t.r.IntN(5))
@@ -230,7 +230,7 @@ func (t *trial) next(c *plainConsumer) {
 }
 
 // settle ends one delivery of a consumer.
-func (t *trial) settle(c *plainConsumer) {
+func (t *modelRun) settle(c *plainConsumer) {
 	if len(c.has) == 0 {
 		return
 	}
@@ -269,7 +269,7 @@ func (t *trial) settle(c *plainConsumer) {
 	}
 }
 
-func (t *trial) release(c *plainConsumer, s Seq, notHere bool) {
+func (t *modelRun) release(c *plainConsumer, s Seq, notHere bool) {
 	t.q.Release(s, &c.Consumer, notHere)
 	if m := t.plain.find(s); m != nil {
 		m.holder = nil
@@ -279,7 +279,7 @@ func (t *trial) release(c *plainConsumer, s Seq, notHere bool) {
 	}
 }
 
-func (t *trial) remove(s Seq, r Reason) {
+func (t *modelRun) remove(s Seq, r Reason) {
 	b := t.q.Remove(nil, s, r)
 	m := t.plain.find(s)
 	if gone := m == nil || m.leaving; gone != (len(b) == 0) {
@@ -296,7 +296,7 @@ func (t *trial) remove(s Seq, r Reason) {
 	t.propose(b)
 }
 
-func (t *trial) expire() {
+func (t *modelRun) expire() {
 	now := int64(t.steps)
 	for s, ok := t.q.Expired(now); ok; s, ok = t.q.Expired(now) {
 		if m := t.plain.find(s); m == nil || !m.applied || m.leaving || m.holder != nil || m.m.Expires == 0 || m.m.Expires > now {
@@ -315,7 +315,7 @@ func (t *trial) expire() {
 	}
 }
 
-func (t *trial) attach() {
+func (t *modelRun) attach() {
 	c := &plainConsumer{}
 	switch t.r.IntN(3) {
 	case 0:
@@ -328,7 +328,7 @@ func (t *trial) attach() {
 	t.consumers = append(t.consumers, c)
 }
 
-func (t *trial) detach(c *plainConsumer) {
+func (t *modelRun) detach(c *plainConsumer) {
 	t.q.Detach(&c.Consumer)
 	for _, s := range c.has {
 		t.release(c, s, false)
@@ -336,8 +336,8 @@ func (t *trial) detach(c *plainConsumer) {
 	t.consumers = slices.DeleteFunc(t.consumers, func(o *plainConsumer) bool { return o == c })
 }
 
-// restart goes on with a second state, that had the same operations or, as from a store, only what they came to.
-func (t *trial) restart() {
+// restart continues with a new state, built from the same operations or, as from a store, from their result.
+func (t *modelRun) restart() {
 	for len(t.pending) > 0 {
 		t.apply()
 	}
@@ -359,8 +359,8 @@ func (t *trial) restart() {
 	t.s, t.q, t.log = s, s.Queue("q"), t.stored()
 }
 
-// stored is the state as a store tells it.
-func (t *trial) stored() []Op {
+// stored returns the state as the operations that a store would load.
+func (t *modelRun) stored() []Op {
 	p := &t.plain
 	log := []Op{{Kind: Declare, Queue: t.q.ID, Seq: t.q.nextSeq, Definition: t.q.Definition}}
 	for _, m := range p.messages {
@@ -374,7 +374,7 @@ func (t *trial) stored() []Op {
 	return append(log, Op{Kind: SetFlow, Queue: t.q.ID, Stopped: p.stopped, StoppedCount: p.stoppedCount})
 }
 
-// digest is all of a state that outlives a process.
+// digest describes the part of a state that survives a restart.
 func digest(s *State) string {
 	var b strings.Builder
 	for _, q := range s.All() {
@@ -390,7 +390,7 @@ func digest(s *State) string {
 	return b.String()
 }
 
-// TestQueueIsLikeAPlainOne takes QUEUE_STEPS random operations, or a few.
+// TestQueueIsLikeAPlainOne compares a queue with the model for QUEUE_STEPS random operations, or a few by default.
 func TestQueueIsLikeAPlainOne(t *testing.T) {
 	steps := 30000
 	if n, err := strconv.Atoi(os.Getenv("QUEUE_STEPS")); err == nil {
@@ -401,7 +401,7 @@ func TestQueueIsLikeAPlainOne(t *testing.T) {
 		seed = n
 	}
 	t.Logf("QUEUE_SEED=%d", seed)
-	x := &trial{T: t, r: rand.New(rand.NewPCG(seed, 0)), s: &State{Memory: 1000}}
+	x := &modelRun{T: t, r: rand.New(rand.NewPCG(seed, 0)), s: &State{Memory: 1000}}
 	d := x.definition()
 	x.plain.d, x.plain.window = *d, d.DuplicateWindow
 	b, q, err := x.s.Declare(nil, d)

@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// New messages are offered in the commit that stores them, as far as the credit goes that older ones leave.
-func TestComingMessagesAreOfferedWithinCredit(t *testing.T) {
+// New messages are offered in the commit that stores them, as far as credit remains after the older ones.
+func TestNewMessagesAreOfferedWithinCredit(t *testing.T) {
 	s := State{Offers: true}
 	ops, q, _ := s.Declare(nil, &Definition{Name: "q", Durable: true})
 	var c Consumer
@@ -28,7 +28,7 @@ func TestComingMessagesAreOfferedWithinCredit(t *testing.T) {
 	}
 	commit(ops, 2, 5, 1, 2)
 	first, _, _ := c.Next()
-	commit(q.Remove(nil, first, Taken), 3, 3, 3, 4) // 2 still waits
+	commit(q.Remove(nil, first, Taken), 3, 3, 3, 4) // 2 is still available
 	commit(nil, 1, 4)
 	for _, want := range []Seq{2, 3, 4, 0} {
 		if got, _, _ := c.Next(); got != want {

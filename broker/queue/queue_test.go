@@ -41,7 +41,7 @@ func (r *rig) put(names ...string) (v Verdict) {
 
 func (r *rig) remove(s Seq, why Reason) { r.s.Apply(r.q.Remove(nil, s, why)) }
 
-// take is what c gets, up to n messages.
+// take returns up to n messages that c gets.
 func (r *rig) take(c *Consumer, n int) (names []string, seqs []Seq) {
 	for range n {
 		s, m, ok := c.Next()
@@ -133,7 +133,7 @@ func TestEachConsumerTestsAMessageOnce(t *testing.T) {
 	}
 }
 
-func TestSendersStopAboveOneValueAndGoOnBelowTheOther(t *testing.T) {
+func TestSendersStopAndResumeAtTheirThresholds(t *testing.T) {
 	r := newRig(t, Definition{MaxCount: 1000, FlowStopCount: 900, FlowResumeCount: 500})
 	c := &Consumer{}
 	r.q.Attach(c)

@@ -12,14 +12,14 @@ import (
 	"qdrouter/broker/queue"
 )
 
-// A site has queues, and a log if others follow it.
+// A site has queues, and a log if another site follows it.
 type site struct {
 	*testing.T
-	state  queue.State
-	log    [][]byte
-	origin string
-	rec    Recorder
-	told   int // events that the other site has
+	state    queue.State
+	log      [][]byte
+	origin   string
+	rec      Recorder
+	received int // events that the other site has received
 }
 
 func (s *site) declare(d queue.Definition) *queue.Queue {
@@ -32,7 +32,7 @@ func (s *site) declare(d queue.Definition) *queue.Queue {
 	return q
 }
 
-// commit applies operations, and has the log say what they do.
+// commit applies operations, and writes their events to the log.
 func (s *site) commit(ops []queue.Op) {
 	s.rec.Record(&s.state, ops)
 	s.write()
@@ -47,7 +47,7 @@ func (s *site) write() {
 	}
 }
 
-// sync has the log say all that a queue has, some messages at a time.
+// sync writes all messages of a queue to the log, step at a time.
 func (s *site) sync(q *queue.Queue, step int) {
 	s.rec.Define(q, true)
 	for from := queue.Seq(0); from < q.Next(); {
@@ -68,13 +68,13 @@ func (s *site) sync(q *queue.Queue, step int) {
 	}
 }
 
-// follower has the site follow a log.
+// follower makes the site follow a log.
 func (s *site) follower(name string) *Follower {
 	return &Follower{State: &s.state, Bridge: s.declare(queue.Definition{Name: name, Role: queue.Bridging}), Touch: func(*queue.Queue) {},
 		Ours: func(origin string) bool { return origin == s.origin }}
 }
 
-// follow brings what the log has from a place on. What the follower had is left out.
+// follow applies the source's events starting at from, and skips those that the follower already has.
 func (f *Follower) follow(t *testing.T, s, source *site, from int) error {
 	var b Batch
 	for _, text := range source.log[from:] {
@@ -95,13 +95,13 @@ func (f *Follower) follow(t *testing.T, s, source *site, from int) error {
 			return err
 		}
 		s.commit(f.Bridge.Advance(f.Apply(nil, &b, e.Origin), e.Seq))
-		source.told = int(e.Seq)
+		source.received = int(e.Seq)
 		b = Batch{}
 	}
 	return nil
 }
 
-// contents is what a queue has, one message a line; places says with their places.
+// contents lists a queue's messages, one a line; with places, it includes their sequence numbers.
 func contents(q *queue.Queue, places bool) string {
 	var b strings.Builder
 	for seq, ok := q.From(0); ok; seq, ok = q.From(seq + 1) {
@@ -114,7 +114,7 @@ func contents(q *queue.Queue, places bool) string {
 	return b.String()
 }
 
-// change does something at random to a queue, as clients do: it appends the operations.
+// change appends the operations of a random client action on a queue.
 func change(r *rand.Rand, q *queue.Queue, ops []queue.Op, n int) []queue.Op {
 	first, some := q.From(0)
 	if some && r.IntN(3) == 0 {
@@ -139,9 +139,8 @@ func change(r *rand.Rand, q *queue.Queue, ops []queue.Op, n int) []queue.Op {
 	return ops
 }
 
-// Whatever happens to a queue, and however often events come again, its copy is the same; one that only gets messages has
-// each once.
-func TestCopiesAreEqual(t *testing.T) {
+// After any changes and any redelivery of events, a replica equals its queue, and an enqueue-only queue has each message once.
+func TestReplicasMatchTheirQueues(t *testing.T) {
 	for seed := range uint64(8) {
 		r := rand.New(rand.NewPCG(seed, 1))
 		here, there := &site{T: t, origin: "here"}, &site{T: t}
@@ -164,7 +163,7 @@ func TestCopiesAreEqual(t *testing.T) {
 			}
 			here.commit(ops)
 			if r.IntN(20) == 0 {
-				if err := f.follow(t, there, here, max(0, here.told-r.IntN(100))); err != nil {
+				if err := f.follow(t, there, here, max(0, here.received-r.IntN(100))); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -184,8 +183,8 @@ func TestCopiesAreEqual(t *testing.T) {
 	}
 }
 
-// A copy that missed events is right again when it is told what the queue has, while that changes.
-func TestContentsMakeACopyRight(t *testing.T) {
+// A sync repairs a replica that missed events, even while the queue changes.
+func TestSyncRepairsAReplica(t *testing.T) {
 	r := rand.New(rand.NewPCG(7, 1))
 	here, there := &site{T: t, origin: "here"}, &site{T: t}
 	a, b := here.declare(queue.Definition{Name: "a", Events: queue.AllEvents}), here.declare(queue.Definition{Name: "b", Events: queue.Enqueues})
@@ -201,13 +200,13 @@ func TestContentsMakeACopyRight(t *testing.T) {
 	if err := f.follow(t, there, here, 0); err != nil {
 		t.Fatal(err)
 	}
-	run(500) // is lost
+	run(500) // these events are lost
 	for i := range 100 {
 		ops, _ := b.Propose(nil, &queue.Message{Payload: fmt.Appendf(nil, "lost-%d", i)})
 		here.commit(ops)
 	}
 	lost := len(here.log)
-	run(50)                                            // by which the gap is found
+	run(50)                                            // these reveal the gap
 	here.rec.Contents(b, b.Next(), b.Next(), nil, nil) // the end of an earlier sync
 	here.sync(b, 7)
 	here.sync(a, 7)
@@ -230,18 +229,18 @@ func TestContentsMakeACopyRight(t *testing.T) {
 	}
 }
 
-// When a copy takes the place of its queue, what was under way still comes, to its place, and the other queue becomes the
-// copy; and back.
-func TestQueuesChangePlaces(t *testing.T) {
+// When a replica is promoted, the messages in flight still arrive in their original positions, and the former queue becomes the
+// replica. Then the roles are swapped back.
+func TestQueueAndReplicaSwapRoles(t *testing.T) {
 	r := rand.New(rand.NewPCG(3, 1))
 	east, west := &site{T: t, origin: "east"}, &site{T: t, origin: "west"}
 	fromEast, fromWest := west.follower("from east"), east.follower("from west")
-	fromEast.Told = func() bool { return west.told == len(west.log) }
-	fromWest.Told = func() bool { return east.told == len(east.log) }
+	fromEast.Told = func() bool { return west.received == len(west.log) }
+	fromWest.Told = func() bool { return east.received == len(east.log) }
 	east.declare(queue.Definition{Name: "q", Events: queue.AllEvents})
 	sites := []struct {
 		s *site
-		f *Follower // of the other site's log
+		f *Follower // follows the other site's log
 	}{{east, fromWest}, {west, fromEast}}
 	n := 0
 	run := func(q *queue.Queue) {
@@ -260,21 +259,21 @@ func TestQueuesChangePlaces(t *testing.T) {
 		if got, want := contents(other.s.state.Queue("q"), true), contents(q, true); got != want {
 			t.Fatalf("turn %d: the copy has\n%s\nwant\n%s", turn, got, want)
 		}
-		run(q) // it dies with events that nobody has
+		run(q) // the site fails with events that the other has not received
 		copied := other.s.state.Queue("q")
 		other.s.commit(copied.SetRole(nil, queue.Live))
 		other.s.sync(copied, 100)
-		if err := live.f.follow(t, live.s, other.s, other.s.told); err == nil {
+		if err := live.f.follow(t, live.s, other.s, other.s.received); err == nil {
 			t.Fatalf("turn %d: a queue with messages that the other site has not got becomes a copy", turn)
 		}
-		live.s.commit(q.SetRole(nil, queue.Former)) // it is back, and hears of that
+		live.s.commit(q.SetRole(nil, queue.Former)) // the site is back, and learns of the promotion
 		if err := other.f.follow(t, other.s, live.s, 0); err != nil {
 			t.Fatal(err)
 		}
 		if got, want := contents(copied, true), contents(q, true); got != want {
 			t.Fatalf("turn %d: the one that was promoted has\n%s\nwant\n%s", turn, got, want)
 		}
-		if err := live.f.follow(t, live.s, other.s, other.s.told); err != nil {
+		if err := live.f.follow(t, live.s, other.s, other.s.received); err != nil {
 			t.Fatal(err)
 		}
 		if q.Definition.Role != queue.Copy {
@@ -284,7 +283,7 @@ func TestQueuesChangePlaces(t *testing.T) {
 	}
 }
 
-// Whatever an event says, it is refused or applied, and consumers can use what it has made.
+// Any event is either refused or applied, and consumers can use the resulting queues.
 func FuzzEvents(f *testing.F) {
 	define := func(name, text string) []byte {
 		return fmt.Appendf(nil, "q%c%sn\x00\x01\x01%c%s", len(name), name, len(text), text)
@@ -326,7 +325,7 @@ func (f *Follower) mustFollow(s, source *site, from int) {
 	}
 }
 
-func TestAMessageWaitsForItsPlace(t *testing.T) {
+func TestMessageWaitsUntilItsSequenceNumberIsFree(t *testing.T) {
 	here, there := &site{T: t, origin: "here"}, &site{T: t}
 	q, f := here.declare(queue.Definition{Name: "q", Events: queue.AllEvents}), there.follower("bridge")
 	f.mustFollow(there, here, 0)
@@ -344,7 +343,7 @@ func TestAMessageWaitsForItsPlace(t *testing.T) {
 	}
 }
 
-// Events are lost again and again before a sync has come to its end.
+// Events are lost repeatedly before a sync has finished.
 func TestGapsWithinASync(t *testing.T) {
 	for _, events := range []queue.Events{queue.Enqueues, queue.AllEvents} {
 		for seed := range uint64(50) {
@@ -357,7 +356,7 @@ func TestGapsWithinASync(t *testing.T) {
 				here.put(q, 1+r.IntN(5))
 				here.sync(q, 2)
 			}
-			for i := here.told; i < len(here.log); i += 1 + r.IntN(3) {
+			for i := here.received; i < len(here.log); i += 1 + r.IntN(3) {
 				f.mustFollow(there, &site{log: here.log[:i+1]}, i)
 			}
 			lost := len(here.log)
@@ -371,7 +370,7 @@ func TestGapsWithinASync(t *testing.T) {
 	}
 }
 
-func TestACopyIsNotWholeWithoutAPartOfItsSync(t *testing.T) {
+func TestReplicaIsIncompleteAfterALostSyncEvent(t *testing.T) {
 	here, there := &site{T: t, origin: "here"}, &site{T: t}
 	q, f := here.declare(queue.Definition{Name: "q", Events: queue.AllEvents}), there.follower("bridge")
 	here.put(q, 3)
@@ -402,7 +401,7 @@ func TestAMessageWithinASyncComesOnce(t *testing.T) {
 	}
 }
 
-func TestACopyHasTheAttributesOfItsQueue(t *testing.T) {
+func TestReplicaHasTheAttributesOfItsQueue(t *testing.T) {
 	here, there := &site{T: t, origin: "here"}, &site{T: t}
 	q, f := here.declare(queue.Definition{Name: "q", Durable: true, Events: queue.AllEvents}), there.follower("bridge")
 	d := *q.Definition
@@ -415,7 +414,7 @@ func TestACopyHasTheAttributesOfItsQueue(t *testing.T) {
 	}
 }
 
-func TestWhatIsLeftOfADeletedQueue(t *testing.T) {
+func TestReplicaOfADeletedQueue(t *testing.T) {
 	for role, want := range map[queue.Role]int64{queue.Live: 0, queue.Former: 2} {
 		here, there := &site{T: t, origin: "here"}, &site{T: t}
 		q, f := here.declare(queue.Definition{Name: "q", Events: queue.AllEvents}), there.follower("bridge")
@@ -430,7 +429,7 @@ func TestWhatIsLeftOfADeletedQueue(t *testing.T) {
 	}
 }
 
-// What waits in the log of an earlier version is understood; what a later one has made is not guessed at.
+// Events of an earlier format version are understood, and those of a later one are refused.
 func TestVersionsOfEvents(t *testing.T) {
 	first := []byte{1, 1, 7, 9, 1, 'o', 'r'}
 	if e, err := Parse(first); err != nil || !e.More || e.Seq != 7 || e.Origin != "o" || e.Run != 0 || string(e.Records) != "r" {

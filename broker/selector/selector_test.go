@@ -58,7 +58,7 @@ func TestSelectorsAreTrueFalseOrUnknown(t *testing.T) {
 	}
 }
 
-func TestWrongSelectorsAreRefusedWithThePlace(t *testing.T) {
+func TestSyntaxErrorsGiveThePosition(t *testing.T) {
 	for _, tt := range []struct{ text, want string }{
 		{"", "character 1: the end"}, {"colour =", "character 9: the end"}, {"= 'red'", `character 1: "="`}, {"ö = 'red", "character 5: the string"},
 		{"hot)", `character 4: ")"`}, {"(hot", "character 5: the end"}, {"colour IN 'red'", "character 11:"}, {"colour IN ('red'", "character 17:"},
