@@ -8,7 +8,7 @@ func (b *Broker) AtRest() bool {
 }
 
 // ExpireHandover makes the deadline of a queue's handover pass.
-func (b *Broker) HurryLeaving(name string) {
+func (b *Broker) ExpireHandover(name string) {
 	k := b.lock()
 	defer k.unlock()
 	n := k.nodes[name]
@@ -16,7 +16,7 @@ func (b *Broker) HurryLeaving(name string) {
 }
 
 // ExpireGapTimeout makes a bridge stop waiting for missing events.
-func (b *Broker) HurryGap(name string) {
+func (b *Broker) ExpireGapTimeout(name string) {
 	k := b.lock()
 	defer k.unlock()
 	if g := k.nodes[name].bridge; len(g.ahead) > 0 {

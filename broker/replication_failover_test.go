@@ -223,7 +223,7 @@ func TestASilentConsumerDoesNotKeepAQueue(t *testing.T) {
 	want[*amqp.Transfer](p)
 	promote(t, backup, "bridge", false)
 	until(t, "the queue to lose its patience", func() bool {
-		source.HurryLeaving("queue-a")
+		source.ExpireHandover("queue-a")
 		q, _ := backup.Queue("queue-a")
 		return q.Definition.Role == queue.Live
 	})
@@ -614,7 +614,7 @@ func TestAPromotionWaitsForWhatWasInAGap(t *testing.T) {
 	caughtUp(t, source, backup)
 	promote(t, backup, "bridge", false)
 	until(t, "the gap", func() bool {
-		backup.HurryGap("bridge")
+		backup.ExpireGapTimeout("bridge")
 		return bridgeState(backup).Gaps > 0
 	})
 	becomes(t, backup, "queue-a", queue.Live)
