@@ -36,9 +36,9 @@ func (e engine) Disposition(es *amqp.Session, d *amqp.Disposition) {
 		return // the state received is not an outcome
 	}
 	first, last := amqp.Serial(d.First), amqp.Serial(d.Last.Or(d.First))
-	said := d.State
+	state := d.State
 	if !d.Settled {
-		said = said.Clone() // the settlement repeats it after the frame is gone
+		state = state.Clone() // the settlement repeats it after the frame is gone
 	}
 	for {
 		id, sent, ok := s.out.Next(first, last)
@@ -46,7 +46,7 @@ func (e engine) Disposition(es *amqp.Session, d *amqp.Disposition) {
 			return
 		}
 		s.out.Take(id)
-		outcome := said
+		outcome := state
 		if !terminal {
 			outcome = sent.l.outcome
 		}
@@ -82,8 +82,8 @@ func (d *delivery) fetch(k *core, outcome amqp.Raw) {
 	m, ok := n.q.Get(d.seq)
 	code, _ := amqp.StateCode(outcome)
 	most := n.q.Definition.MaxDeliveryAttempts
-	dies := code == amqp.CodeRejected || (code == amqp.CodeModified && most > 0 && m.DeliveryCount >= most-1)
-	if !ok || !dies || m.Payload != nil || m.Size == 0 {
+	deadLetters := code == amqp.CodeRejected || (code == amqp.CodeModified && most > 0 && m.DeliveryCount >= most-1)
+	if !ok || !deadLetters || m.Payload != nil || m.Size == 0 {
 		return
 	}
 	k.unlock()

@@ -56,10 +56,10 @@ func (e engine) RemoteAttach(el *amqp.Link, a *amqp.Attach) *amqp.Error {
 	return e.chargeLinks()
 }
 
-// notifyGuardDetach reports the end of a link to the connection's guard. peers is the peer's role on that link.
-func (c *conn) left(peers amqp.Role) {
+// notifyGuardDetach reports the end of a link to the connection's guard.
+func (c *conn) left(peerRole amqp.Role) {
 	if c.guard != nil {
-		c.guard.Detach(peers)
+		c.guard.Detach(peerRole)
 	}
 }
 

@@ -79,10 +79,10 @@ func (b *bridge) gap(k *core, why string) {
 		return // recovery is in progress, or another request must reach the source first
 	}
 	_, a, _ := b.first()
-	anew := a.event.Origin != b.n.q.Definition.Feed.Origin
+	logRestarted := a.event.Origin != b.n.q.Definition.Feed.Origin
 	b.stats.Gaps++
 	on := b.settings().OnGap
-	if !b.resume && (on == queue.GapStops || (anew && on == queue.GapPassed)) {
+	if !b.resume && (on == queue.GapStops || (logRestarted && on == queue.GapPassed)) {
 		b.stats.State = BridgeGap
 		b.detach(k)
 		b.report(k, BridgeGap, why+"; qdreplicate --resume resyncs the replicas")
@@ -92,7 +92,7 @@ func (b *bridge) gap(k *core, why string) {
 	resync := b.resume || on == queue.GapResynced
 	b.want.Define, b.want.Sync, b.resume, b.resyncing = true, resync, false, resync
 	b.heard = func(k *core) {
-		if anew {
+		if logRestarted {
 			b.begin(k)
 		} else if at, _, ok := b.first(); ok && at > b.expected {
 			k.operate(b.n, true, func(ops []queue.Op) []queue.Op { return b.n.q.Advance(ops, at-1) })
