@@ -6,7 +6,7 @@ import (
 	"qdrouter/amqp"
 )
 
-// A sizedStore knows whether its disk can take a large message, which Full alone does not tell.
+// A sizedStore can check whether its disk has space for a large message, which Full alone does not show.
 type sizedStore interface{ Fits(size int64) bool }
 
 // errDisk returns why the disk cannot take size more bytes for the queue of n, or nil.
@@ -30,4 +30,19 @@ func (t *txn) errDisk(k *core) *amqp.Error {
 		return nil
 	}
 	return k.errDisk(target, size)
+}
+
+// checkDiskSpace pauses or resumes the senders to durable queues when the disk becomes full or has space again.
+func (k *core) heedDisk() {
+	if k.store == nil || k.store.Full() == k.full {
+		return
+	}
+	k.full = !k.full
+	for _, n := range k.nodes {
+		if n.q.Definition.Durable {
+			n.touch(k)
+		}
+		k.work++
+		k.pause()
+	}
 }

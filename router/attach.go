@@ -2,7 +2,6 @@ package router
 
 import (
 	"crypto/rand"
-	"slices"
 	"strings"
 
 	"qdrouter/address"
@@ -10,11 +9,11 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// RemoteAttach makes the router's half of a link the peer attached; the core decides about it.
+// RemoteAttach creates the router's half of a link that the peer attached, and passes the attach to the core.
 func (e engine) RemoteAttach(l *amqp.Link, a *amqp.Attach) *amqp.Error {
 	c := e.Conn
 	sess := l.Session.Owner.(*session)
-	switch k := l.Owner.(type) { // the answer to our own attach
+	switch k := l.Owner.(type) { // the reply to the router's own attach
 	case *inLink:
 		k.skipped.Store(a.InitialDeliveryCount.V)
 		if k.own != nil {
@@ -46,8 +45,7 @@ func (e engine) RemoteAttach(l *amqp.Link, a *amqp.Attach) *amqp.Error {
 	return e.out.chargeLinks()
 }
 
-// attach carries out what the judge says of a link that a peer attached, and that policy has denied if
-// it has.
+// handleAttach refuses, routes or serves a link that a peer attached. denied is non-nil if policy has denied the link.
 func (r *core) attach(l *link, a *amqp.Attach, denied *denial) {
 	if denied != nil {
 		if s := l.conn.lock(); s.dead || l.l.Session.Ended() {
@@ -81,11 +79,11 @@ func (r *core) attach(l *link, a *amqp.Attach, denied *denial) {
 }
 
 var (
-	errWrongWay = &amqp.Error{Description: "the address does not take such links"} // which the peer is not told (RT X9)
+	errWrongWay = &amqp.Error{Description: "the address does not take such links"} // not sent to the peer (RT X9)
 	errOwnFrame = &amqp.Error{Condition: amqp.ErrCondFrameSizeTooSmall, Description: "The answer to the attach does not fit into a frame of the peer"}
 )
 
-// tempSource is what the name of a dynamic source at this router begins with (RT E33).
+// tempSourcePrefix starts the name of every dynamic source at this router (RT E33).
 const tempSource = "temp."
 
 const nameAlphabet = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+_"
@@ -104,7 +102,7 @@ func (c *Conn) applicant() applicant {
 	return applicant{role: c.o.Role, joined: c.near != nil && c.near.control.Load() != nil, tenant: c.remote.Load().tenant}
 }
 
-// attachPlain carries out what the judge says of a link that is neither routed nor one between routers.
+// attachEndpoint handles the attach of a link that is neither routed nor between routers.
 func (r *core) attachPlain(l *link, a *amqp.Attach) {
 	p := l.conn.applicant()
 	if a.Coordinator != nil && l.in != nil && l.conn.servesClients() && r.queues.inUse.Load() {
@@ -112,7 +110,8 @@ func (r *core) attachPlain(l *link, a *amqp.Attach) {
 		return
 	}
 	v := r.judge.attach(a, &p)
-	if l.adoptable = v.key != "" && v.key.Class() == address.Mobile && isQueueClient(l, a); l.adoptable {
+	l.adoptable = v.key != "" && v.key.Class() == address.Mobile && isQueueClient(l, a)
+	if l.adoptable {
 		if r.queues.inUse.Load() && r.queues.lookup(v.key.Text()) != nil {
 			r.bindToQueue(l, a, v.key.Text())
 			return
@@ -142,8 +141,8 @@ func (r *core) attachPlain(l *link, a *amqp.Attach) {
 	r.answerAttach(l, a, at, v.refusal)
 }
 
-// answerAttach answers an attach and puts the link into service, at an entry or, when that is nil, as an
-// anonymous sender's; or it refuses it.
+// answerAttach replies to an attach. Unless refusal is set, it puts the link into service at the address at, or as an anonymous
+// sender if at is nil.
 func (r *core) answerAttach(l *link, a *amqp.Attach, at *entry, refusal *amqp.Error) {
 	s := l.conn.lock()
 	if s.dead || l.l.Session.Ended() {
@@ -152,7 +151,7 @@ func (r *core) answerAttach(l *link, a *amqp.Attach, at *entry, refusal *amqp.Er
 		return
 	}
 	reply := r.answer(a)
-	if refusal == nil && !l.l.TakesAnswer(reply) { // it would end the connection
+	if refusal == nil && !l.l.TakesAnswer(reply) { // an oversized reply would end the connection
 		refusal = errOwnFrame
 	}
 	if refusal != nil {
@@ -169,7 +168,7 @@ func (r *core) answerAttach(l *link, a *amqp.Attach, at *entry, refusal *amqp.Er
 	l.l.Attach(reply)
 	s.name(l, a)
 	switch {
-	case l.closed: // detached meanwhile; its event follows
+	case l.closed: // detached meanwhile; the detach event follows
 		s.unlock()
 		r.discardAddress(at)
 		return
@@ -221,10 +220,10 @@ func (r *core) attachRouter(l *link, a *amqp.Attach, capability amqp.Symbol) {
 	}
 }
 
-// relay readies an in-link for messages that say themselves where they go (RT E32).
+// startAnonymous puts into service an incoming link whose messages carry their own address (RT E32).
 func (c *sender) relay(in *inLink) {
 	in.anon, in.up = true, true
-	if in.edge != nil { // what many clients send, mostly with its address in the annotations
+	if in.edge != nil { // carries many clients' messages, mostly addressed in the annotations
 		in.router = true
 		c.grant(in, in.conn.routerCapacity)
 		return
@@ -234,7 +233,7 @@ func (c *sender) relay(in *inLink) {
 		c.grant(in, in.capacity)
 		return
 	}
-	c.grant(in, in.portion()) // until it is seen to whom it sends
+	c.grant(in, in.portion()) // only a portion until its destinations are known
 	in.pending = in.capacity - in.portion()
 	c.awaitRoom(in)
 }
@@ -253,7 +252,7 @@ func targetAddress(a *amqp.Attach) string {
 	return a.Target.Address.V
 }
 
-// routerAnswer is our attach for that of another router: a copy with expiry session-end (IR 1.6).
+// routerAttachReply returns the reply to another router's attach: a copy with expiry policy session-end (IR 1.6).
 func (r *core) routerAnswer(a *amqp.Attach) *amqp.Attach {
 	reply := r.answer(a)
 	reply.SndSettleMode.V = amqp.SndSettleModeMixed
@@ -266,21 +265,21 @@ func (r *core) routerAnswer(a *amqp.Attach) *amqp.Attach {
 	return reply
 }
 
-// discardAddress removes an entry that was made for a link which did not come to be.
+// discardAddress removes an entry, if unused, that was created for a link that did not attach. a may be nil.
 func (r *core) discardAddress(a *entry) {
 	if a != nil {
 		r.dropIfUnused(a)
 	}
 }
 
-// reply is room for the answer to an attach, which is encoded at once.
+// attachReplyBuffer is reusable storage for the reply to an attach, which is encoded at once.
 type reply struct {
 	attach amqp.Attach
 	source amqp.Source
 	target amqp.Target
 }
 
-// answer is our attach for the peer's (RT E13, E14, E16), good until the next one.
+// attachReply returns the router's reply to the peer's attach (RT E13, E14, E16). It is valid until the next call.
 func (r *core) answer(a *amqp.Attach) *amqp.Attach {
 	reply := &r.reply.attach
 	*reply = amqp.Attach{
@@ -318,7 +317,7 @@ func settleModeFor(a *amqp.Attach) amqp.Opt[uint8] {
 	return amqp.Some(amqp.SndSettleModeMixed)
 }
 
-// turnAway refuses a link and unlocks. A setting of the peer's group may be why.
+// refuseAndUnlock refuses a link, reports the refusal and unlocks s. setting names the policy setting that caused it, if any.
 func (r *core) turnAway(s *sender, l *link, a *amqp.Attach, e *amqp.Error, setting string) {
 	r.refuse(s, l, a, e)
 	s.unlock()
@@ -326,7 +325,7 @@ func (r *core) turnAway(s *sender, l *link, a *amqp.Attach, e *amqp.Error, setti
 	r.dropLink(l)
 }
 
-// refuse answers an attach with one whose terminus is not there, and detaches at once (RT E18).
+// sendRefusal replies to an attach with a null terminus and detaches at once (RT E18).
 func (r *core) refuse(s *sender, l *link, a *amqp.Attach, e *amqp.Error) {
 	own := *a
 	if l.in != nil {
@@ -363,15 +362,15 @@ func (r *Router) logAttach(l *link, a *amqp.Attach) {
 	r.logf("ROUTER_CORE", level, "[C%d][L%d] Link attached: dir=%s source={%s} target={%s}", l.conn.o.ID, l.id, dir, source, target)
 }
 
-// logLevel is the level of the lines that say that a link has come or gone. Of those that every tool
-// makes, and of the twenty and more between two routers, they say nothing that is not said of the connection,
-// unless the peer gave a reason (CFG G15).
-func (l *link) logLevel(said *amqp.Error) Level {
+// logLevel returns the level at which the link's attach and detach are logged. The links that every management tool attaches, and
+// the twenty or more between two routers, add nothing to the connection's log line. They are logged at debug level unless the peer
+// gave an error (CFG G15).
+func (l *link) logLevel(peerErr *amqp.Error) Level {
 	if l.isBrokerLink() {
-		return Debug // the client's link has the line
+		return Debug // the client's link is logged instead
 	}
 	if l.near != nil {
-		if said != nil && l.kind == linkControl {
+		if peerErr != nil && l.kind == linkControl {
 			return Info
 		}
 		return Debug
@@ -382,7 +381,7 @@ func (l *link) logLevel(said *amqp.Error) Level {
 	} else {
 		a = l.out.addr
 	}
-	if a == nil || said != nil {
+	if a == nil || peerErr != nil {
 		return Info
 	}
 	if a.key.Text() == "$management" || a.dynamicSource() {
@@ -410,169 +409,4 @@ func terminusText(address amqp.Opt[string], expiry amqp.Symbol) string {
 		short = "never"
 	}
 	return s + " expire:" + short
-}
-
-// What an attach is refused with (RT 1.4).
-var (
-	errNotFound      = &amqp.Error{Condition: amqp.ErrCondNotFound, Description: "Node not found"}
-	errNoRoute       = &amqp.Error{Condition: "qd:no-route-to-dest", Description: "No route to the destination node"}
-	errNoCoordinator = &amqp.Error{Condition: amqp.ErrCondPreconditionFailed,
-		Description: "The router can't coordinate transactions by itself, a linkRoute to a coordinator must be configured to use transactions."}
-	errForbidden = &amqp.Error{Condition: "qd:forbidden", Description: "Connectivity to the node is forbidden"}
-	errRole      = &amqp.Error{Condition: "qd:connection-role", Description: "Link attach forbidden on inter-router connection"}
-)
-
-// A judge decides what becomes of an attach, and does nothing about it. The same attach of the same
-// applicant gets the same verdict as long as the configuration is the same.
-type judge struct {
-	home    address.Home
-	usual   Distribution                     // where nothing is configured
-	config  func(text string) *AddressConfig // the best match, nil for none (RT F4)
-	newName func() string                    // for dynamic nodes
-}
-
-// An applicant is whoever attaches, as far as it counts.
-type applicant struct {
-	role   Role
-	joined bool // it is a router, and its control link is up
-	tenant address.Space
-}
-
-// A verdict says what becomes of an attach: it is refused, or bound to an entry of the address table, or
-// to none, when messages on the link say themselves where they go.
-type verdict struct {
-	refusal  *amqp.Error
-	key      address.Key  // of the entry; "" = none
-	dist     Distribution // of the entry, if it is new
-	priority int32        // likewise, -1 = none
-	known    bool         // there must be an entry already (RT E31)
-	node     string       // the address of a dynamic node, made now
-}
-
-func refused(e *amqp.Error) verdict { return verdict{refusal: e} }
-
-// terminus is the end of a link that is at the router: the target of a peer's sender, the source of
-// its receiver.
-type terminus struct {
-	address      string
-	dynamic      bool
-	capabilities []amqp.Symbol
-}
-
-func terminusOf(a *amqp.Attach) (t terminus) {
-	switch {
-	case a.Role == amqp.RoleReceiver && a.Source != nil:
-		return terminus{a.Source.Address.V, a.Source.Dynamic, a.Source.Capabilities.Symbols()}
-	case a.Role == amqp.RoleSender && a.Target != nil:
-		return terminus{a.Target.Address.V, a.Target.Dynamic, a.Target.Capabilities.Symbols()}
-	}
-	return t
-}
-
-// between returns the capability that makes a link one between routers, "" for others, and what speaks
-// against it on this connection (RT E24, E25, IR 1.9).
-func (p *applicant) between(capabilities []amqp.Symbol, interior bool) (amqp.Symbol, *amqp.Error) {
-	for _, s := range capabilities {
-		if s == capRouter || s == capRouterData {
-			if p.role != RoleInterRouter || !interior {
-				return "", errForbidden
-			}
-			return s, nil
-		}
-	}
-	if p.role == RoleInterRouter && !p.joined {
-		return "", errRole
-	}
-	return "", nil
-}
-
-// attach judges a link that is neither routed nor one between routers (RT E17).
-func (j *judge) attach(a *amqp.Attach, p *applicant) verdict {
-	t := terminusOf(a)
-	receiver := a.Role == amqp.RoleReceiver
-	switch {
-	case t.address != "" && (p.role == RoleInterRouter || p.role == RoleEdge && j.home.Edge): // RT L12b
-		return refused(errNoRoute)
-	case a.Coordinator != nil: // RT E21
-		return refused(errNoCoordinator)
-	case receiver && p.role == RoleEdge && t.address != "" && slices.Contains(t.capabilities, capDownlink): // IR 6.2
-		return verdict{key: address.NewKey(address.Edge, t.address), dist: Balanced, priority: -1}
-	case t.dynamic && receiver: // RT E33
-		name := tempSource + j.newName()
-		return verdict{key: address.NewKey(address.Local, name), dist: Balanced, priority: -1, node: j.home.Own(name)}
-	case t.dynamic: // RT E34
-		name := address.Temporary + j.newName()
-		return verdict{key: address.MobileKey('0', name), dist: Balanced, priority: -1, node: "amqp:/" + name}
-	case t.address == "" && receiver:
-		return refused(errNoRoute)
-	case t.address == "": // RT E32
-		return verdict{}
-	}
-	return j.bind(&t, p, receiver)
-}
-
-// bind finds the entry for the address of a terminus (RT F4 to F6, E19, E30, E31).
-func (j *judge) bind(t *terminus, p *applicant, receiver bool) verdict {
-	key, ok := j.home.Key(t.address, '0')
-	if !ok || receiver && (key.Class() == address.Router || key.Class() == address.Edge || key == address.Beyond) { // RT E20
-		return refused(errNoRoute)
-	}
-	text := address.Plain(t.address)
-	mobile := key.Class() == address.Mobile
-	if mobile {
-		text = p.tenant.Full(text) // RT E43
-	}
-	v := verdict{key: key, dist: j.usual, priority: -1}
-	phase := byte(0)
-	if cfg := j.config(text); cfg != nil {
-		v.dist, v.priority = cfg.Distribution, int32(cfg.Priority)
-		phase = byte(cfg.IngressPhase)
-		if receiver {
-			phase = byte(cfg.EgressPhase)
-		}
-	}
-	if n, ok := waypointPhase(t.capabilities, receiver); ok {
-		phase = n
-	}
-	phase += '0'
-	if (receiver || p.role == RoleEdge) && mobile && slices.Contains(t.capabilities, capFallback) {
-		phase = address.FallbackPhase // IR 4.3
-		if v.dist != Unavailable {
-			v.dist = Balanced // RT F42
-		}
-	}
-	if mobile && (phase != '0' || p.tenant != "") {
-		v.key = address.MobileKey(phase, text)
-	}
-	_, fixed := fixedDistribution(key)
-	v.known = v.dist == Unavailable && !fixed
-	return v
-}
-
-// waypointPhase returns the phase that a waypoint capability asks for (RT E37).
-func waypointPhase(capabilities []amqp.Symbol, receiver bool) (byte, bool) {
-	for _, s := range capabilities {
-		n := byte(1)
-		if s != capWaypoint {
-			if len(s) != len(capWaypoint)+2 || s[:len(capWaypoint)+1] != capWaypoint+"." || s[len(capWaypoint)+1] < '1' || s[len(capWaypoint)+1] > '9' {
-				continue
-			}
-			n = s[len(capWaypoint)+1] - '0'
-		}
-		if receiver {
-			n--
-		}
-		return n, true
-	}
-	return 0, false
-}
-
-// capWaypoint is that of a waypoint's links, with a phase behind it or none (RT E37).
-const capWaypoint = "qd.waypoint"
-
-// isFallback reports whether the peer attached a link as one of the fallback (RT F44, F45). That of
-// an anonymous sender cannot be.
-func isFallback(a *amqp.Attach) bool {
-	t := terminusOf(a)
-	return (a.Role == amqp.RoleReceiver || t.address != "") && slices.Contains(t.capabilities, capFallback)
 }

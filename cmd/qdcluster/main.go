@@ -1,4 +1,5 @@
-// Command qdcluster shows the cluster that has a router's queues, and runs it, as qpid-cluster did that of the C++ broker.
+// Command qdcluster inspects and administers the cluster that replicates a router's queues, as qpid-cluster did for the Qpid C++
+// broker.
 package main
 
 import (
@@ -7,8 +8,8 @@ import (
 	"os"
 
 	"qdrouter/broker/cluster"
-	"qdrouter/management/client/cli"
-	"qdrouter/management/client/tool"
+	"qdrouter/internal/tools/cli"
+	"qdrouter/internal/tools/tool"
 )
 
 // version is set by the linker.
@@ -24,7 +25,8 @@ func check(out io.Writer, dir string) error {
 	if err != nil {
 		return err
 	}
-	if fmt.Fprint(out, r); r.Damaged > 0 {
+	fmt.Fprint(out, r)
+	if r.Damaged > 0 {
 		return fmt.Errorf("%s is damaged; to recover the readable messages, run: qdcluster store --salvage %[1]s --into NEWDIR", dir)
 	}
 	return nil
@@ -35,9 +37,9 @@ func markClean(out io.Writer, dir string) error {
 	switch {
 	case err != nil:
 	case r.Cluster == "":
-		fmt.Fprintln(out, "The store is clean already, and part of no cluster.")
+		fmt.Fprintln(out, "The store is already clean: it does not belong to a cluster.")
 	default:
-		fmt.Fprintf(out, "The store is clean, with %d messages: all up to entry %d. Start the other members with an empty dataDir.\n", r.Messages, r.Last)
+		fmt.Fprintf(out, "The store is clean, with %d messages, up to log entry %d. Start the other members with an empty dataDir.\n", r.Messages, r.Last)
 	}
 	return err
 }

@@ -1,11 +1,11 @@
-// Command qdreplicate shows the copies of queues between sites, and has one site take the place of another.
+// Command qdreplicate shows the replicas of queues between sites, and promotes them for a site failover.
 package main
 
 import (
 	"os"
 
-	"qdrouter/management/client/cli"
-	"qdrouter/management/client/tool"
+	"qdrouter/internal/tools/cli"
+	"qdrouter/internal/tools/tool"
 )
 
 // version is set by the linker.

@@ -1,5 +1,5 @@
-// Command qdrouterd is the router: it reads flags and a configuration file, runs
-// a server and turns its end into an exit code (CFG section 1).
+// Command qdrouterd is the router daemon. It parses the flags and the configuration file, runs a server, and maps the result to an
+// exit status (CFG section 1).
 package main
 
 import (
@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"qdrouter/config"
-	"qdrouter/internal/safefile"
+	"qdrouter/internal/tools/cli"
 	"qdrouter/logging"
 	"qdrouter/server"
 )
@@ -27,9 +27,8 @@ var (
 	sysconfdir = "/etc"
 )
 
-// builtin is the configuration of a router that was given none: for this machine
-// alone, since it lets everybody in.
-const builtin = `
+// builtinConfig is used when there is no configuration file. It listens on localhost only, because it admits any client.
+const builtinConfig = `
 router {
     mode: standalone
 }
@@ -39,25 +38,25 @@ listener {
 }
 `
 
-const hints = `No configuration file: a standalone router for this machine only.
-Stop it with Ctrl-C. In another terminal, look into it, or from its sources
-receive three messages and send them:
+const firstRunHints = `No configuration file: running a standalone router on localhost only.
+Stop it with Ctrl-C. In another terminal, inspect it, or send and receive
+three messages with the examples in the source tree:
 
   qdstat -b 127.0.0.1:5672 -g
   qdmanage -b 127.0.0.1:5672 query --type listener
   go run ./examples/go/receiver -url amqp://127.0.0.1:5672 -address hello -count 3 &
   go run ./examples/go/sender -url amqp://127.0.0.1:5672 -address hello -count 3
 
-Settings of your own: qdrouterd -c FILE, and to look for mistakes in it first,
-qdrouterd --check -c FILE.
+To use your own configuration, run qdrouterd -c FILE. To validate it first,
+run qdrouterd --check -c FILE.
 
 `
 
-// A command is what a command line asks for.
+// A command is a parsed command line.
 type command struct {
 	argv0         string
 	config        string
-	named         bool // config was given
+	configGiven   bool // whether --config was given
 	daemon        bool
 	pidfile       string
 	user          string
@@ -70,9 +69,9 @@ type command struct {
 func (c *command) options() []option {
 	text := func(p *string) func(string) { return func(arg string) { *p = arg } }
 	flag := func(p *bool) func(string) { return func(string) { *p = true } }
-	var include string // where 1.19 had its Python code (CFG A2)
+	var include string // ignored: the directory of 1.19's Python code (CFG A2)
 	return []option{
-		{short: 'c', long: "config", arg: true, set: func(arg string) { c.config, c.named = arg, true }},
+		{short: 'c', long: "config", arg: true, set: func(arg string) { c.config, c.configGiven = arg, true }},
 		{short: 'I', long: "include", arg: true, set: text(&include)},
 		{short: 'd', long: "daemon", set: flag(&c.daemon)},
 		{short: 'P', long: "pidfile", arg: true, set: text(&c.pidfile)},
@@ -80,13 +79,13 @@ func (c *command) options() []option {
 		{short: 'T', long: "test-hooks", set: flag(&c.testHooks)},
 		{short: 'v', long: "version", set: flag(&c.version)},
 		{short: 'h', long: "help", set: flag(&c.help)},
-		{long: "check", new: true, set: flag(&c.check)},
-		{long: "strict", new: true, set: flag(&c.strict)},
-		{long: "completion", arg: true, new: true, set: text(&c.completion)},
+		{long: "check", added: true, set: flag(&c.check)},
+		{long: "strict", added: true, set: flag(&c.strict)},
+		{long: "completion", arg: true, added: true, set: text(&c.completion)},
 	}
 }
 
-func usage(w io.Writer, argv0 string) {
+func printUsage(w io.Writer, argv0 string) {
 	fmt.Fprintf(w, `Usage: %s [OPTIONS]
 
   -c, --config=PATH            Read the configuration from PATH
@@ -95,31 +94,34 @@ func usage(w io.Writer, argv0 string) {
   -d, --daemon                 Run in the background
   -P, --pidfile=PATH           With -d, write the process ID to PATH
   -U, --user=NAME              With -d, run as user NAME
-  -T, --test-hooks             Enable addresses that serve system tests
+  -T, --test-hooks             Enable the addresses used by system tests
   -v, --version                Print the version
   -h, --help                   Print this help
       --check                  Check the configuration, then exit
-      --strict                 With --check, fail of warnings too
+      --strict                 With --check, also fail on warnings
       --completion=SHELL       Print the completion script for SHELL: bash, zsh, fish
 
-On SIGHUP the router reads its configuration again, applies what can change while
-it runs, and reopens its log files.
+On SIGHUP the router reloads its configuration, applies the changes that need no
+restart, and reopens its log files.
 `, argv0, defaultConfig())
 }
 
 func defaultConfig() string { return filepath.Join(sysconfdir, "qpid-dispatch", "qdrouterd.conf") }
 
 func main() {
-	signal.Ignore(syscall.SIGPIPE) // a log reader that goes away does not end the router
+	signal.Ignore(syscall.SIGPIPE) // the router must survive the exit of its log reader
 	c := command{argv0: os.Args[0]}
+	if cli.IsCompletionRequest(os.Args[1:]) {
+		os.Exit(runCompletionRequest(os.Args[1:], c.options()))
+	}
 	words, err := getopt(os.Args[1:], c.options(), "version", "help")
 	switch {
 	case err != nil:
 		fmt.Fprintf(os.Stderr, "%s: %v\n", c.argv0, err)
-		usage(os.Stdout, c.argv0)
+		printUsage(os.Stdout, c.argv0)
 		os.Exit(1)
 	case c.help:
-		usage(os.Stdout, c.argv0)
+		printUsage(os.Stdout, c.argv0)
 		return
 	case c.version:
 		fmt.Println(versionText())
@@ -134,20 +136,19 @@ func main() {
 		return
 	case len(words) > 0:
 		fmt.Fprintf(os.Stderr, "Unexpected arguments: %s\n\n", strings.Join(words, " "))
-		usage(os.Stdout, c.argv0)
+		printUsage(os.Stdout, c.argv0)
 		os.Exit(1)
 	case c.check:
 		os.Exit(c.runCheck())
 	case c.daemon:
 		os.Exit(c.runDaemon())
 	default:
-		ownStderr()
+		makeStderrNonblocking()
 		os.Exit(c.run(os.Stderr))
 	}
 }
 
-// versionText is the version stamped at build time, or what the Go tool knows of
-// the source.
+// versionText returns the version set by the linker, else the module version, else "dev".
 func versionText() string {
 	if version != "" {
 		return version
@@ -160,26 +161,19 @@ func versionText() string {
 	return "dev"
 }
 
-// load reads the configuration; builtIn says that there was no file to read.
-func (c *command) load() (cfg *config.Config, builtIn bool, err error) {
+// loadConfig reads the configuration file. If none was named and the default file does not exist, it returns the built-in
+// configuration and sets builtIn.
+func (c *command) loadConfig() (cfg *config.Config, builtIn bool, err error) {
 	path := c.config
-	if !c.named {
+	if !c.configGiven {
 		path = defaultConfig()
 		if _, err := os.Stat(path); errors.Is(err, os.ErrNotExist) {
-			cfg, err := config.Parse("built-in configuration", config.FormatConf, []byte(builtin))
+			cfg, err := config.Parse("built-in configuration", config.FormatConf, []byte(builtinConfig))
 			return cfg, true, err
 		}
 	}
 	cfg, err = config.Load(path)
 	return cfg, false, err
-}
-
-// loadAgain is load for a running router, which must not wait for the pipe that it may have been started from.
-func (c *command) loadAgain() (cfg *config.Config, builtIn bool, err error) {
-	if err := safefile.Check(c.config); c.named && err != nil {
-		return &config.Config{}, false, err
-	}
-	return c.load()
 }
 
 func (c *command) serverOptions(logs *logging.Registry) server.Options {
@@ -190,68 +184,22 @@ func (c *command) serverOptions(logs *logging.Registry) server.Options {
 	}
 }
 
-// runCheck is --check: everything that start-up would refuse, and nothing done. With
-// --strict warnings count as errors.
-func (c *command) runCheck() int {
-	cfg, builtIn, err := c.load()
-	warnings := len(cfg.Warnings)
-	for _, w := range cfg.Warnings {
-		fmt.Fprintf(os.Stderr, "warning: %s\n", w)
-	}
-	var remarks []*config.Problem
-	if err == nil {
-		remarks, err = server.Check(cfg)
-	}
-	if err != nil {
-		all := faults(err)
-		for _, fault := range all {
-			fmt.Fprintf(os.Stderr, "error: %v\n", fault)
-		}
-		fmt.Printf("%s: %s, %s\n", cfg.Path, count(len(all), "error"), count(warnings, "warning"))
-		return 1
-	}
-	for _, r := range remarks {
-		fmt.Fprintf(os.Stderr, "warning: %v\n", r)
-	}
-	warnings += len(remarks)
-	if builtIn {
-		fmt.Printf("%s does not exist: the built-in configuration would be used\n", defaultConfig())
-	} else {
-		fmt.Printf("%s: no errors, %s\n", cfg.Path, count(warnings, "warning"))
-	}
-	if c.strict && warnings > 0 {
-		return 1
-	}
-	return 0
-}
+// failureReportTimeout limits how long a failed start-up may block while writing its reason.
+const failureReportTimeout = time.Second
 
-// lastWords is how long the end of a start that failed may take to tell why.
-const lastWords = time.Second
-
-func count(n int, what string) string {
-	switch n {
-	case 0:
-		return "no " + what + "s"
-	case 1:
-		return "1 " + what
-	}
-	return fmt.Sprintf("%d %ss", n, what)
-}
-
-// run is the router's whole life. Failures of the start are told on report as
-// well as in the log (CFG A19). A report other than stderr is the daemon's pipe,
-// closed after `ok`.
+// run starts the router, serves until it stops, and returns the exit status. Start-up failures are written to report as well as to
+// the log (CFG A19). If report is not stderr it is the daemon's status pipe, which is closed after `ok` is written.
 func (c *command) run(report *os.File) int {
-	spareSmallHeap()
-	sampleNothing()
-	signal.Ignore(syscall.SIGHUP) // until attend: the configuration is about to be read anyway
+	tuneGC()
+	disableMemProfile()
+	signal.Ignore(syscall.SIGHUP) // until handleSignals runs; the configuration is about to be read anyway
 	logs := logging.New()
 	defer logs.Close()
 	fail := func(err error) int {
-		all := faults(err)
+		all := flattenErrors(err)
 		reason := all[0].Error()
 		var known interface{ Legacy() string }
-		if errors.As(err, &known) { // for scripts, which know it from 1.19
+		if errors.As(err, &known) { // scripts match 1.19's text
 			reason += " [" + known.Legacy() + "]"
 		}
 		for _, fault := range all[1:] {
@@ -259,13 +207,13 @@ func (c *command) run(report *os.File) int {
 		}
 		logs.Log(logging.Main, logging.Critical, "Router start-up failed: %s", reason)
 		logs.Flush(time.Second)
-		_ = report.SetWriteDeadline(time.Now().Add(lastWords)) // works for a pipe
+		_ = report.SetWriteDeadline(time.Now().Add(failureReportTimeout)) // takes effect only on a pipe
 		for _, fault := range all {
 			fmt.Fprintf(report, "%s: %v\n", c.argv0, fault)
 		}
 		return 1
 	}
-	cfg, builtIn, err := c.load()
+	cfg, builtIn, err := c.loadConfig()
 	for _, w := range cfg.Warnings {
 		level, _ := logging.ParseLevel(w.Level)
 		logs.Log(w.Module, level, "%s", w)
@@ -279,25 +227,25 @@ func (c *command) run(report *os.File) int {
 	}
 	defer srv.Close()
 
-	// A shell without job control, as one that runs a script, has its background commands
-	// ignore SIGINT. We attend to it all the same, but could not die of it.
-	immune := signal.Ignored(syscall.SIGINT)
+	// A shell without job control, such as one that runs a script, starts background commands with SIGINT ignored. The router
+	// handles SIGINT anyway, but cannot then terminate by it.
+	sigintIgnored := signal.Ignored(syscall.SIGINT)
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	boss := takeSupervisor()
+	systemd := takeSupervisor()
 	stop := func() {
-		boss.tell(stateStopping)
+		systemd.notify(stateStopping)
 		cancel()
 	}
-	interrupted := attend(ctx, stop, func() {
+	interrupted := handleSignals(ctx, stop, func() {
 		select {
-		case <-srv.Ready(): // a supervisor must not hear of it earlier
+		case <-srv.Ready(): // the supervisor must not see RELOADING before the first READY
 		case <-ctx.Done():
 			return
 		}
-		boss.tell(stateReloading)
-		c.hangUp(srv, logs, builtIn)
-		boss.tell(stateReady)
+		systemd.notify(stateReloading)
+		c.reload(srv, logs, builtIn)
+		systemd.notify(stateReady)
 	})
 	foreground := report == os.Stderr
 	if !foreground {
@@ -307,9 +255,9 @@ func (c *command) run(report *os.File) int {
 	go func() {
 		select {
 		case <-srv.Ready():
-			boss.tell(stateReady)
+			systemd.notify(stateReady)
 			if builtIn && foreground {
-				fmt.Print(hints)
+				fmt.Print(firstRunHints)
 			}
 		case <-ctx.Done():
 		}
@@ -318,11 +266,11 @@ func (c *command) run(report *os.File) int {
 	err = srv.Run(ctx)
 	cancel()
 	if err != nil {
-		return 1 // said in the log (CFG L4)
+		return 1 // already logged (CFG L4)
 	}
 	if <-interrupted {
-		// End as an unhandled SIGINT would, so that a shell sees 130 (CFG A12).
-		if immune {
+		// Terminate as an unhandled SIGINT would, so that a shell sees 130 (CFG A12).
+		if sigintIgnored {
 			return 130
 		}
 		logs.Close()
@@ -334,81 +282,15 @@ func (c *command) run(report *os.File) int {
 	return 0
 }
 
-// hangUp reads the configuration again and then opens the log files anew (CFG
-// A27). A configuration with faults changes nothing, nor does a file that is gone: the
-// built-in configuration, which lets everybody in, is only for a router that started
-// with it.
-func (c *command) hangUp(srv *server.Server, logs *logging.Registry, startedBuiltIn bool) {
-	cfg, builtIn, err := c.loadAgain()
-	if builtIn && !startedBuiltIn {
-		err = fmt.Errorf("%s is gone", defaultConfig())
-	}
-	for _, w := range cfg.Warnings {
-		level, _ := logging.ParseLevel(w.Level)
-		logs.Log(w.Module, level, "%s", w)
-	}
-	if err == nil {
-		err = srv.Reload(cfg)
-	}
-	if err != nil {
-		for _, fault := range faults(err) {
-			logs.Log(logging.Main, logging.Error, "Configuration not changed: %v", fault)
-		}
-	}
-	if err := logs.Reopen(); err != nil {
-		logs.Log(logging.Main, logging.Error, "Reopening log files: %v", err)
-	}
-}
-
-// faults takes joined errors apart.
-func faults(err error) []error {
+// flattenErrors returns the individual errors inside a joined error.
+func flattenErrors(err error) []error {
 	joined, ok := err.(interface{ Unwrap() []error })
 	if !ok {
 		return []error{err}
 	}
 	var all []error
 	for _, err := range joined.Unwrap() {
-		all = append(all, faults(err)...)
+		all = append(all, flattenErrors(err)...)
 	}
 	return all
-}
-
-// attend sees to signals until ctx ends: SIGHUP hangs up, the others cancel, also
-// while a hang-up takes its time over the names of hosts. The channel tells
-// whether it was SIGINT (CFG A12).
-func attend(ctx context.Context, cancel, hangUp func()) (interrupted <-chan bool) {
-	signals := make(chan os.Signal, 4)
-	signal.Notify(signals, syscall.SIGTERM, syscall.SIGQUIT, syscall.SIGINT, syscall.SIGHUP)
-	result := make(chan bool, 1)
-	again := make(chan struct{}, 1) // one token: what it reads is what the last SIGHUP meant
-	go func() {
-		for {
-			select {
-			case <-ctx.Done():
-				return
-			case <-again:
-				hangUp()
-			}
-		}
-	}()
-	go func() {
-		for {
-			select {
-			case <-ctx.Done():
-				result <- false
-				return
-			case s := <-signals:
-				if s != syscall.SIGHUP {
-					result <- s == syscall.SIGINT
-					cancel()
-					return
-				}
-				select {
-				case again <- struct{}{}:
-				default:
-				}
-			}
-		}
-	}()
-	return result
 }

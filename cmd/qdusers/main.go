@@ -1,12 +1,11 @@
-// Command qdusers adds, changes and removes those who may log in to a router, in the
-// file that the usersFile of its configuration names.
+// Command qdusers adds, changes and removes the users in a router's usersFile.
 package main
 
 import (
 	"os"
 
-	"qdrouter/management/client/cli"
-	"qdrouter/management/client/tool"
+	"qdrouter/internal/tools/cli"
+	"qdrouter/internal/tools/tool"
 )
 
 // version is set by the linker.

@@ -16,30 +16,30 @@ import (
 	"qdrouter/amqp/sasl"
 )
 
-// Options say which router to connect to, and as whom (MG 11.1).
+// Options select the router to connect to and the credentials (MG 11.1).
 type Options struct {
-	URL     URL           // its user and password are not looked at
-	Timeout time.Duration // limit of each step that waits; 0 means DefaultTimeout
+	URL     URL           // its user and password are ignored
+	Timeout time.Duration // limit for each blocking step; 0 means DefaultTimeout
 
-	// Connect makes the connection beneath TLS and SASL; nil means TCP to the URL's host.
+	// Connect opens the connection that carries TLS and SASL; nil means TCP to the URL's host.
 	Connect func(context.Context) (net.Conn, error)
 
-	Product string // what the connection says it is of; "" for nothing
+	Product string // the "product" connection property; "" omits it
 
 	// TLS, used when the URL's scheme is amqps. Files are in PEM format.
 	Certificate    string // file with the client's certificate, "" for none
 	Key            string // file with its private key
 	KeyPassword    string
-	TrustFile      string // file with trusted authorities, "" for the system's
+	TrustFile      string // file with trusted CAs, "" for the system's
 	SkipHostVerify bool   // do not compare the certificate with the host
 
 	// SASL. Without TLS and with all of these empty there is no SASL layer.
-	Mechanisms []string // those allowed, empty for all
+	Mechanisms []string // allowed mechanisms; empty allows all
 	User       string
 	Password   string
 }
 
-// DefaultTimeout is the limit of each step when Options give none.
+// DefaultTimeout is the limit for each step if Options.Timeout is 0.
 const DefaultTimeout = 60 * time.Second
 
 // A Conn is a connection to a router.
@@ -49,7 +49,7 @@ type Conn struct {
 	containerID string
 	wire        *wire
 	requests    uint64          // sent so far, over all links
-	addresses   map[string]bool // of the agents opened
+	addresses   map[string]bool // addresses of the agents opened so far
 }
 
 // Dial connects to a router. Connecting, TLS, SASL and the exchange of open
@@ -63,25 +63,26 @@ func Dial(ctx context.Context, opts Options) (*Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	err = c.step(ctx, "Opening connection", func(ctx context.Context) error {
+	err = c.runStep(ctx, "Opening connection", func(ctx context.Context) error {
 		client := opts.saslClient()
-		nc, err := opts.reach(ctx, tlsConfig, client)
+		nc, err := opts.dialAndNegotiate(ctx, tlsConfig, client)
 		if err == nil {
 			c.anonymous = client == nil || client.Mechanism() == sasl.Anonymous
 			c.wire = newWire(nc, c.containerID, opts.URL.Host, opts.Product)
-			err = c.wire.opened(ctx)
+			err = c.wire.awaitOpen(ctx)
 		}
 		if !errors.Is(err, io.EOF) {
-			return advise(err, client)
+			return addMechanismHint(err, client)
 		}
 		if client == nil {
-			// A router that wants SASL has no word for those who come without (CFG R4).
+			// A router that requires SASL silently closes a connection without it (CFG R4). Connect again to learn which mechanisms
+			// it offers.
 			client = sasl.NewClient(nil)
-			if nc, _ := opts.reach(ctx, tlsConfig, client); nc != nil {
+			if nc, _ := opts.dialAndNegotiate(ctx, tlsConfig, client); nc != nil {
 				nc.Close()
 			}
 			if client.Offered() != nil {
-				return advise(errors.New("authentication is required"), client)
+				return addMechanismHint(errors.New("authentication is required"), client)
 			}
 		}
 		return fmt.Errorf("the router closed the connection: %w", err)
@@ -95,48 +96,48 @@ func Dial(ctx context.Context, opts Options) (*Conn, error) {
 	return c, nil
 }
 
-// ContainerID is what the connection is known by at the router.
+// ContainerID returns the container-id by which the router knows this connection.
 func (c *Conn) ContainerID() string { return c.containerID }
 
-// Err is why the connection is over; nil while it is not.
+// Err returns the reason why the connection ended, or nil while it is open.
 func (c *Conn) Err() error {
 	c.wire.mu.Lock()
 	defer c.wire.mu.Unlock()
 	return c.wire.err
 }
 
-// Anonymous reports whether we have come in without proving who we are, as happens where the router asks for no password.
+// Anonymous reports whether the connection was admitted without authentication: with no SASL layer, or with ANONYMOUS.
 func (c *Conn) Anonymous() bool { return c.anonymous }
 
 // Close closes the connection and everything on it.
 func (c *Conn) Close() { c.wire.close() }
 
-// link is the pair of AMQP links that belongs to one agent.
-type link struct {
+// An agentLinks is the pair of AMQP links to and from one agent.
+type agentLinks struct {
 	conn             *Conn
 	address          string
-	sender, receiver *end
+	sender, receiver *localLink
 }
 
 // Open attaches the links to the agent at address.
 func (c *Conn) Open(ctx context.Context, address string) (*Agent, error) {
-	l := &link{conn: c, address: address}
+	l := &agentLinks{conn: c, address: address}
 	name := c.containerID + "-" + address
 	if c.addresses[address] {
 		name += "-" + newUUID() // the plain name is taken
 	}
 	c.addresses[address] = true
-	err := c.step(ctx, "Opening link "+name, func(ctx context.Context) (err error) {
+	err := c.runStep(ctx, "Opening link "+name, func(ctx context.Context) (err error) {
 		l.sender, err = c.wire.attach(ctx, name, amqp.RoleSender, amqp.Source{}, amqp.Target{Address: amqp.Some(address)})
-		return detached(err, "sender %s to %s", name, address)
+		return wrapDetach(err, "sender %s to %s", name, address)
 	})
 	if err != nil {
 		return nil, err
 	}
 	name = c.containerID + "-" + newUUID()
-	err = c.step(ctx, "Opening link "+name, func(ctx context.Context) (err error) {
+	err = c.runStep(ctx, "Opening link "+name, func(ctx context.Context) (err error) {
 		l.receiver, err = c.wire.attach(ctx, name, amqp.RoleReceiver, amqp.Source{Dynamic: true}, amqp.Target{})
-		return detached(err, "receiver %s from a dynamic source", name)
+		return wrapDetach(err, "receiver %s from a dynamic source", name)
 	})
 	if err != nil {
 		return nil, err
@@ -145,29 +146,29 @@ func (c *Conn) Open(ctx context.Context, address string) (*Agent, error) {
 }
 
 // call implements Call.
-func (l *link) call(ctx context.Context, r Request) (Reply, error) {
+func (l *agentLinks) call(ctx context.Context, r Request) (Reply, error) {
 	c := l.conn
 	c.requests++
 	id := strconv.FormatUint(c.requests, 10)
 	sender, receiver := l.sender.link.Name, l.receiver.link.Name
-	request := r.message(id, l.receiver.address)
-	if err := l.lookForRouter(ctx); err != nil {
+	request := r.encode(id, l.receiver.address)
+	if err := l.checkRouterExists(ctx); err != nil {
 		return Reply{}, err
 	}
 
-	err := c.step(ctx, "Sending on sender "+sender, func(ctx context.Context) error {
+	err := c.runStep(ctx, "Sending on sender "+sender, func(ctx context.Context) error {
 		outcome, err := c.wire.send(ctx, l.sender, request)
 		if err != nil {
-			return detached(err, "sender %s to %s", sender, l.address)
+			return wrapDetach(err, "sender %s to %s", sender, l.address)
 		}
 		switch code, _ := amqp.StateCode(outcome); code {
 		case amqp.CodeRejected:
 			if reason, _ := amqp.DecodeRejected(outcome); reason != nil {
-				return Failf(sendFailed, "REJECTED: %s", condition(reason))
+				return Failf(classSendFailed, "REJECTED: %s", formatCondition(reason))
 			}
-			return Failf(sendFailed, "REJECTED")
+			return Failf(classSendFailed, "REJECTED")
 		case amqp.CodeReleased:
-			return Failf(sendFailed, "RELEASED")
+			return Failf(classSendFailed, "RELEASED")
 		}
 		return nil
 	})
@@ -176,15 +177,15 @@ func (l *link) call(ctx context.Context, r Request) (Reply, error) {
 	}
 
 	var reply Reply
-	err = c.step(ctx, "Waiting for response", func(ctx context.Context) error {
-		for { // replies to requests given up before may come first
+	err = c.runStep(ctx, "Waiting for response", func(ctx context.Context) error {
+		for { // late replies to abandoned requests may arrive first
 			message, err := c.wire.receive(ctx, l.receiver)
 			if err != nil {
-				return detached(err, "receiver %s from %s", receiver, l.receiver.address)
+				return wrapDetach(err, "receiver %s from %s", receiver, l.receiver.address)
 			}
 			got, correlation, err := decodeReply(message)
 			if err != nil {
-				return Failf(badValue, "reply: %w", err)
+				return Failf(classBadValue, "reply: %w", err)
 			}
 			if correlation == id {
 				reply = got
@@ -195,21 +196,20 @@ func (l *link) call(ctx context.Context, r Request) (Reply, error) {
 	return reply, err
 }
 
-// patience is how long a router of the network may leave us without credit before we
-// look whether there is such a router.
-const patience = time.Second
+// creditWait is how long a link to another router's agent may lack credit before the client checks that the router exists.
+const creditWait = time.Second
 
-// lookForRouter fails when the agent is that of a router that does not exist. A link
-// to one is attached like any other, and never gets credit.
-func (l *link) lookForRouter(ctx context.Context) error {
+// checkRouterExists fails if the agent's address names a router that is not in the network. A link to such an address attaches
+// normally, but never gets credit.
+func (l *agentLinks) checkRouterExists(ctx context.Context) error {
 	id, ok := routerOf(l.address)
 	if !ok {
 		return nil
 	}
-	short, cancel := context.WithTimeout(ctx, min(patience, l.conn.opts.Timeout/2))
+	short, cancel := context.WithTimeout(ctx, min(creditWait, l.conn.opts.Timeout/2))
 	defer cancel()
-	if l.conn.wire.credited(short, l.sender) != context.DeadlineExceeded {
-		return nil // what is wrong, if anything, the request will tell
+	if l.conn.wire.awaitCredit(short, l.sender) != context.DeadlineExceeded {
+		return nil // the request itself will report any error
 	}
 	agent, err := l.conn.Open(ctx, "$management")
 	if err != nil {
@@ -219,63 +219,61 @@ func (l *link) lookForRouter(ctx context.Context) error {
 	if err != nil || slices.Contains(routers, id) {
 		return err
 	}
-	return &StatusError{StatusNotFound, fmt.Sprintf("no router %s in the network: there is %s", id, strings.Join(routers, ", "))}
+	return &StatusError{StatusNotFound, fmt.Sprintf("no router %s in the network; known routers: %s", id, strings.Join(routers, ", "))}
 }
 
-// step runs one step that waits, and limits it. An error it returns is told in
-// terms of the tools: a Failure, or the context's own error when the caller has
-// cancelled it.
-func (c *Conn) step(ctx context.Context, doing string, f func(context.Context) error) error {
+// runStep runs one blocking step with the connection's timeout. It returns any error as a Failure, or the context's error if the
+// caller has cancelled. doing names the step in a timeout error.
+func (c *Conn) runStep(ctx context.Context, doing string, f func(context.Context) error) error {
 	limited, cancel := context.WithTimeout(ctx, c.opts.Timeout)
 	defer cancel()
 	err := f(limited)
 	var failure *Failure
-	var ended *ending
+	var ended *remoteCloseError
 	var netErr net.Error
 	switch {
 	case err == nil:
 		return nil
 	case ctx.Err() != nil:
 		return ctx.Err()
-	case limited.Err() != nil || errors.As(err, &netErr) && netErr.Timeout():
-		return Failf(timedOut, "Connection %s timed out: %s", c.opts.URL, doing)
+	case limited.Err() != nil || (errors.As(err, &netErr) && netErr.Timeout()):
+		return Failf(classTimeout, "Connection %s timed out: %s", c.opts.URL, doing)
 	case errors.As(err, &failure):
 		return err
 	case errors.As(err, &ended) && ended.reason != nil:
-		return Failf(connectionClosed, "Connection %s %w", c.opts.URL.Host, err)
+		return Failf(classConnectionClosed, "Connection %s %w", c.opts.URL.Host, err)
 	}
-	return c.disconnected(err)
+	return c.disconnectedError(err)
 }
 
-// disconnected says that there is no connection, and why.
-func (c *Conn) disconnected(err error) error {
+// disconnectedError wraps err as a failure to connect or a lost connection.
+func (c *Conn) disconnectedError(err error) error {
 	var refusal *amqp.Error
 	if errors.As(err, &refusal) {
-		err = errors.New(condition(refusal))
+		err = errors.New(formatCondition(refusal))
 	}
-	return Failf(connectionFailed, "Connection %s disconnected: %w", c.opts.URL, err)
+	return Failf(classConnectionFailed, "Connection %s disconnected: %w", c.opts.URL, err)
 }
 
-// detached gives the router's refusal of a link the text of the tools, and
-// leaves every other error as it is. The format names the link.
-func detached(err error, format string, args ...any) error {
-	if ended, ok := err.(*ending); ok && ended.link {
-		return Failf(linkDetached, "%s %w", fmt.Sprintf(format, args...), err)
+// wrapDetach converts the router's detach of a link to a LinkDetached failure, and returns any other error unchanged. format
+// describes the link.
+func wrapDetach(err error, format string, args ...any) error {
+	if ended, ok := err.(*remoteCloseError); ok && ended.link {
+		return Failf(classLinkDetached, "%s %w", fmt.Sprintf(format, args...), err)
 	}
 	return err
 }
 
-// condition words an error condition as the old tools do.
-func condition(e *amqp.Error) string {
+// formatCondition formats an AMQP error as 1.19's tools do.
+func formatCondition(e *amqp.Error) string {
 	if e.Description == "" {
 		return fmt.Sprintf("Condition('%s')", e.Condition)
 	}
 	return fmt.Sprintf("Condition('%s', '%s')", e.Condition, e.Description)
 }
 
-// newUUID returns a random UUID as text. Container and link names have the
-// length of those of the old tools, so that the tables they appear in have the
-// same widths.
+// newUUID returns a random UUID as text. Container and link names are as long as those of 1.19's tools, so that the tables that
+// show them keep their column widths.
 func newUUID() string {
 	var b [16]byte
 	rand.Read(b[:])

@@ -13,7 +13,7 @@ const (
 	SchemeAMQPS = "amqps" // TLS from the first byte
 )
 
-// A URL says where a router is and, if it has an address, which agent to ask.
+// A URL locates a router and, if it has an address, the agent to query.
 type URL struct {
 	Scheme   string // SchemeAMQP or SchemeAMQPS
 	User     string // decoded
@@ -32,11 +32,11 @@ func ParseURL(text string) (URL, error) {
 		u.Scheme = strings.ToLower(scheme)
 		rest = after
 	}
-	if u.Scheme == "tcp" { // what the old tools took for amqp
+	if u.Scheme == "tcp" { // 1.19's tools accept tcp as an alias
 		u.Scheme = SchemeAMQP
 	}
 	if u.Scheme != SchemeAMQP && u.Scheme != SchemeAMQPS {
-		return URL{}, Failf(badValue, "unknown scheme %q in URL", u.Scheme)
+		return URL{}, Failf(classBadValue, "unknown scheme %q in URL", u.Scheme)
 	}
 	authority, path := rest, ""
 	if i := strings.IndexByte(rest, '/'); i >= 0 {
@@ -50,10 +50,10 @@ func ParseURL(text string) (URL, error) {
 		user, password, _ := strings.Cut(authority[:i], ":")
 		var err error
 		if u.User, err = url.PathUnescape(user); err != nil {
-			return URL{}, Failf(badValue, "user in URL: %w", err)
+			return URL{}, Failf(classBadValue, "user in URL: %w", err)
 		}
 		if u.Password, err = url.PathUnescape(password); err != nil {
-			return URL{}, Failf(badValue, "password in URL: invalid percent-encoding")
+			return URL{}, Failf(classBadValue, "password in URL: invalid percent-encoding")
 		}
 	}
 
@@ -75,27 +75,27 @@ func ParseURL(text string) (URL, error) {
 // the start of a password that contains a slash.
 func hidePassword(err error, path string) error {
 	if err != nil && strings.Contains(path, "@") {
-		return Failf(badValue, "invalid host or port in URL: write a / in the user name or password as %%2F")
+		return Failf(classBadValue, "invalid host or port in URL: write a / in the user name or password as %%2F")
 	}
 	return err
 }
 
-// splitHostPort takes a host, a host in brackets or neither, and a port or none.
+// splitHostPort splits host:port. Both parts are optional, and the host may be in brackets.
 func splitHostPort(text string) (host, port string, err error) {
 	after := text
 	if strings.HasPrefix(text, "[") {
 		var ok bool
 		if host, after, ok = strings.Cut(text[1:], "]"); !ok {
-			return "", "", Failf(badValue, "missing ] in host %q", text)
+			return "", "", Failf(classBadValue, "missing ] in host %q", text)
 		}
 		if after != "" && after[0] != ':' {
-			return "", "", Failf(badValue, "%q after the host", after)
+			return "", "", Failf(classBadValue, "%q after the host", after)
 		}
 		return host, strings.TrimPrefix(after, ":"), nil
 	}
 	host, port, _ = strings.Cut(text, ":")
 	if strings.Contains(port, ":") {
-		return "", "", Failf(badValue, "IPv6 address %q needs brackets", text)
+		return "", "", Failf(classBadValue, "IPv6 address %q needs brackets", text)
 	}
 	return host, port, nil
 }
@@ -103,7 +103,7 @@ func splitHostPort(text string) (host, port string, err error) {
 // portNumber resolves a number or the name of a service.
 func portNumber(text string) (string, error) {
 	switch text {
-	// Not every machine's table of services has these.
+	// Not every system's /etc/services lists amqp and amqps.
 	case SchemeAMQP:
 		return "5672", nil
 	case SchemeAMQPS:
@@ -111,21 +111,21 @@ func portNumber(text string) (string, error) {
 	}
 	if n, err := strconv.Atoi(text); err == nil {
 		if n < 0 || n > 65535 {
-			return "", Failf(badValue, "port %d is out of range", n)
+			return "", Failf(classBadValue, "port %d is out of range", n)
 		}
 		return strconv.Itoa(n), nil
 	}
 	n, err := net.LookupPort("tcp", text)
 	if err != nil {
-		return "", Failf(badValue, "Not a valid port number or service name: '%s'", text)
+		return "", Failf(classBadValue, "Not a valid port number or service name: '%s'", text)
 	}
 	return strconv.Itoa(n), nil
 }
 
-// HostPort is the address to dial.
+// HostPort returns the address to dial.
 func (u URL) HostPort() string { return net.JoinHostPort(u.Host, u.Port) }
 
-// String gives the URL without user and password, as it stands in messages.
+// String returns the URL without user and password, for use in messages.
 func (u URL) String() string {
 	text := u.Scheme + "://" + u.HostPort()
 	if u.Address != "" {
@@ -134,9 +134,8 @@ func (u URL) String() string {
 	return text
 }
 
-// AgentAddress is the address of the agent to ask: the URL's own, else that of
-// the router or edge router of that id, else that of whichever router answers
-// (MG 11.3).
+// AgentAddress returns the address of the agent to query: the URL's own address, else that of the given router or edge router, else
+// that of the connected router (MG 11.3).
 func (u URL) AgentAddress(router, edgeRouter string) string {
 	switch {
 	case u.Address != "":
@@ -149,7 +148,7 @@ func (u URL) AgentAddress(router, edgeRouter string) string {
 	return "$management"
 }
 
-// routerOf returns the id of the router whose agent has that address, _topo/AREA/ID/….
+// routerOf returns the ID in an agent address of the form _topo/AREA/ID/….
 func routerOf(address string) (id string, ok bool) {
 	parts := strings.Split(address, "/")
 	if len(parts) < 4 || parts[0] != "_topo" {

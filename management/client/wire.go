@@ -3,81 +3,78 @@ package client
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"math"
-	"strings"
 	"sync"
 	"time"
 
 	"qdrouter/amqp"
 )
 
-// A wire is an AMQP connection for one who asks and waits. Package amqp decides what
-// is due, two goroutines carry octets, and the caller waits until what it needs is
-// there or its context ends. All its links are in one session.
+// A wire is an AMQP connection with a blocking API. Package amqp holds the protocol state, two goroutines read and write the
+// socket, and the caller blocks until its condition holds or its context ends. All links of a wire share one session.
 //
-// The router may begin sessions too, as it does where it expects a broker. They are
-// taken, and links that it attaches there are refused, but for those of autolinks: a
-// refusal would stand in their lastErr for good, so they wait until the tool is gone.
+// The router may also begin sessions, as it does on a listener for brokers. They are accepted, and the links that the router
+// attaches on them are refused. Autolinks are the exception: a refusal would stay in their lastError permanently, so their attach
+// is left unanswered.
 type wire struct {
 	rw      io.ReadWriteCloser
-	changed chan struct{} // holds one token when the router has been heard
-	wake    chan struct{} // holds one token when there may be something to write
+	changed chan struct{} // holds one token when input from the router has been processed
+	wake    chan struct{} // holds one token when there may be output to write
 	running sync.WaitGroup
 
-	mu        sync.Mutex // guards the rest
-	conn      *amqp.Conn
-	session   *amqp.Session
-	begun     bool          // the router has answered our begin
-	heartbeat time.Duration // how long the router may hear nothing, 0 = for ever
-	sent      amqp.Serial   // delivery-id of the newest request
-	outcome   amqp.Raw      // of it, nil until it is known
-	err       error         // why the connection is over
+	mu          sync.Mutex // guards the rest
+	conn        *amqp.Conn
+	session     *amqp.Session
+	begun       bool          // the router has answered our begin
+	idleTimeout time.Duration // the router's idle timeout; 0 means none
+	lastID      amqp.Serial   // delivery-id of the newest request
+	outcome     amqp.Raw      // outcome of the newest request; nil until it is known
+	err         error         // why the connection ended
 }
 
-// An end is our end of a link.
-type end struct {
+// A localLink is the client's end of a link.
+type localLink struct {
 	link *amqp.Link
 
-	// Owned by the reader.
-	payload []byte // of the delivery that is arriving
-	last    int    // about the size of the one before: pages are much alike
+	// Owned by the read goroutine.
+	payload  []byte // the bytes received so far of an incomplete delivery
+	sizeHint int    // capacity for the next payload, from the previous one: pages are of similar size
 
-	// Guarded by the lock of the wire.
+	// Guarded by wire.mu.
 	attached bool
-	address  string // of the router's source, when we receive
+	address  string // the router's source address, for a receiver
 	arrived  []delivery
-	err      error // why the link is over
+	err      error // why the link ended
 }
 
-// A delivery is a message that nobody has taken yet.
+// A delivery is a received message that the caller has not yet taken.
 type delivery struct {
 	id      amqp.Serial
 	settled bool
 	message []byte
 }
 
-// An ending is how the router ended a link or the connection.
-type ending struct {
-	link   bool
-	reason *amqp.Error // nil if it gave none
+// A remoteCloseError reports that the router closed a link or the connection.
+type remoteCloseError struct {
+	link   bool        // a link was closed, not the session or connection
+	reason *amqp.Error // nil if the router sent no error
 }
 
-func (e *ending) Error() string {
+func (e *remoteCloseError) Error() string {
 	if e.reason == nil {
 		return "closed by peer"
 	}
-	return "closed due to: " + condition(e.reason)
+	return "closed due to: " + formatCondition(e.reason)
 }
 
 const (
 	maxFrameSize = 64 << 10
-	readSize     = 2 * maxFrameSize // octets read at once; any frame fits
+	readSize     = 2 * maxFrameSize // bytes per read; any frame fits
 )
 
-// newWire opens a connection over rw, which is beyond the exchange of headers, and
-// begins a session. opened waits for the router's answers.
+// newWire opens a connection over rw, on which protocol headers have been exchanged, and begins a session. awaitOpen waits for the
+// router's replies.
 func newWire(rw io.ReadWriteCloser, containerID, hostname, product string) *wire {
 	w := &wire{rw: rw, changed: make(chan struct{}, 1), wake: make(chan struct{}, 1)}
 	var properties amqp.Raw
@@ -90,38 +87,37 @@ func newWire(rw io.ReadWriteCloser, containerID, hostname, product string) *wire
 		Hostname:      hostname,
 		MaxFrameSize:  maxFrameSize,
 		ChannelMax:    math.MaxUint16,
-		SessionFrames: math.MaxInt32, // what comes is bounded by credit, one reply for each link
-	}, engine{w})
+		SessionFrames: math.MaxInt32, // input is bounded by credit: one reply per link
+	}, frameHandler{w})
 	w.conn.Open()
-	w.session, _ = w.conn.Begin() // there is a channel for the first
-	w.running.Go(w.read)
-	w.running.Go(w.write)
+	w.session, _ = w.conn.Begin() // cannot fail: the first channel is free
+	w.running.Go(w.readLoop)
+	w.running.Go(w.writeLoop)
 	return w
 }
 
-// opened waits until the router has answered.
-func (w *wire) opened(ctx context.Context) error {
+// awaitOpen waits until the router has answered the open and the begin.
+func (w *wire) awaitOpen(ctx context.Context) error {
 	return w.await(ctx, nil, func() bool { return w.begun })
 }
 
-// farewell is how long close waits for the close of a router that has answered.
-// Without that wait our own might be lost with the socket, and the router take us for
-// dead.
-const farewell = time.Second
+// closeTimeout is how long close waits for the router's close frame. Without the wait, the client's own close frame could be lost
+// with the socket, and the router would report a failed connection.
+const closeTimeout = time.Second
 
 // close closes the connection and waits for its goroutines.
 func (w *wire) close() {
 	w.mu.Lock()
 	w.conn.Close(nil)
 	w.mu.Unlock()
-	ctx, cancel := context.WithTimeout(context.Background(), farewell)
+	ctx, cancel := context.WithTimeout(context.Background(), closeTimeout)
 	defer cancel()
 	w.await(ctx, nil, func() bool { return !w.conn.OpenReceived() })
 	w.rw.Close()
 	w.running.Wait()
 }
 
-// signal leaves a token in c, which holds one.
+// signal puts a token into c, which has capacity 1, without blocking.
 func signal(c chan struct{}) {
 	select {
 	case c <- struct{}{}:
@@ -129,10 +125,9 @@ func signal(c chan struct{}) {
 	}
 }
 
-// await waits until ready says so. It gives up when the link of e, which may be nil,
-// or the connection is over, or ctx ends. ready is called with the lock held and may
-// give the engine work.
-func (w *wire) await(ctx context.Context, e *end, ready func() bool) error {
+// await blocks until ready returns true. It fails if the connection or the link e, which may be nil, has ended, or if ctx ends.
+// ready is called with the lock held and may queue output.
+func (w *wire) await(ctx context.Context, e *localLink, ready func() bool) error {
 	for {
 		w.mu.Lock()
 		done, err := ready(), w.err
@@ -155,9 +150,9 @@ func (w *wire) await(ctx context.Context, e *end, ready func() bool) error {
 	}
 }
 
-// attach attaches a link. One on which we receive gets credit for one message.
-func (w *wire) attach(ctx context.Context, name string, role amqp.Role, source amqp.Source, target amqp.Target) (*end, error) {
-	e := new(end)
+// attach attaches a link. A receiver grants credit for one message.
+func (w *wire) attach(ctx context.Context, name string, role amqp.Role, source amqp.Source, target amqp.Target) (*localLink, error) {
+	e := new(localLink)
 	w.mu.Lock()
 	e.link = w.session.NewLink(name, role)
 	e.link.Owner = e
@@ -169,24 +164,24 @@ func (w *wire) attach(ctx context.Context, name string, role amqp.Role, source a
 	return e, w.await(ctx, e, func() bool { return e.attached })
 }
 
-// credited waits until the router takes a message.
-func (w *wire) credited(ctx context.Context, e *end) error {
+// awaitCredit waits until the sender e has credit.
+func (w *wire) awaitCredit(ctx context.Context, e *localLink) error {
 	return w.await(ctx, e, func() bool { return e.link.Credit() > 0 })
 }
 
 // send sends a message as credit and the session's window allow, and waits for its
 // outcome.
-func (w *wire) send(ctx context.Context, e *end, message []byte) (outcome amqp.Raw, err error) {
-	var d amqp.OutDelivery // never two at a time: any tag will do
+func (w *wire) send(ctx context.Context, e *localLink, message []byte) (outcome amqp.Raw, err error) {
+	var d amqp.OutDelivery // only one delivery is in flight, so any tag will do
 	started, sent := false, 0
 	err = w.await(ctx, e, func() bool {
-		if w.session.OutWindow() == 0 || !started && e.link.Credit() == 0 {
+		if w.session.OutWindow() == 0 || (!started && e.link.Credit() == 0) {
 			return false
 		}
 		first := !started
 		if first {
 			started = true
-			w.sent, w.outcome = e.link.Start(&d), nil
+			w.lastID, w.outcome = e.link.Start(&d), nil
 		}
 		n, _ := e.link.SendFrames(&d, first, true, message[sent:], math.MaxInt32)
 		sent += n
@@ -205,14 +200,14 @@ func (w *wire) send(ctx context.Context, e *end, message []byte) (outcome amqp.R
 	return outcome, err
 }
 
-// receive waits for a message, settles it and gives credit for the next. The router
-// learns of both before it sees whatever is sent later.
-func (w *wire) receive(ctx context.Context, e *end) (message []byte, err error) {
-	return w.take(ctx, e, 1)
+// receive waits for a message, accepts it and grants credit for the next. The disposition and the flow reach the router before any
+// later request.
+func (w *wire) receive(ctx context.Context, e *localLink) (message []byte, err error) {
+	return w.receiveAndGrant(ctx, e, 1)
 }
 
-// take is receive with credit for so many more.
-func (w *wire) take(ctx context.Context, e *end, credit uint32) (message []byte, err error) {
+// receiveAndGrant is like receive, but grants the given amount of credit.
+func (w *wire) receiveAndGrant(ctx context.Context, e *localLink, credit uint32) (message []byte, err error) {
 	err = w.await(ctx, e, func() bool {
 		if len(e.arrived) == 0 {
 			return false
@@ -232,8 +227,8 @@ func (w *wire) take(ctx context.Context, e *end, credit uint32) (message []byte,
 	return message, err
 }
 
-// detach ends a link, unless the router has. What it sends meanwhile it keeps.
-func (w *wire) detach(e *end) {
+// detach closes a link unless it is already detached. Messages that arrive afterwards are not accepted, so the router keeps them.
+func (w *wire) detach(e *localLink) {
 	w.mu.Lock()
 	if !e.link.LocalDetached() && w.err == nil {
 		e.link.Detach(true, nil)
@@ -242,8 +237,8 @@ func (w *wire) detach(e *end) {
 	signal(w.wake)
 }
 
-// over notes why the connection is over. The first reason stands.
-func (w *wire) over(err error) {
+// fail records why the connection ended. Only the first reason is kept.
+func (w *wire) fail(err error) {
 	w.mu.Lock()
 	if w.err == nil {
 		w.err = err
@@ -253,8 +248,8 @@ func (w *wire) over(err error) {
 	signal(w.wake)
 }
 
-// read feeds the engine until the connection is over.
-func (w *wire) read() {
+// readLoop feeds the protocol engine until the connection ends.
+func (w *wire) readLoop() {
 	buf := make([]byte, 0, readSize)
 	for {
 		n, err := w.rw.Read(buf[len(buf):cap(buf)])
@@ -269,7 +264,7 @@ func (w *wire) read() {
 			err = refusal
 		}
 		if err != nil {
-			w.over(err)
+			w.fail(err)
 			return
 		}
 		signal(w.changed)
@@ -277,9 +272,9 @@ func (w *wire) read() {
 	}
 }
 
-// write writes what the engine has to say, and an empty frame when that was nothing
-// for half of the time that the router allows (part 2 §2.4.5).
-func (w *wire) write() {
+// writeLoop writes the protocol engine's output. It sends an empty frame after half of the router's idle timeout without output
+// (part 2 §2.4.5).
+func (w *wire) writeLoop() {
 	var out []byte
 	written := time.Now()
 	for {
@@ -287,11 +282,11 @@ func (w *wire) write() {
 		w.conn.Prepare()
 		out, w.conn.Out = w.conn.Out, out[:0]
 		last := w.conn.CloseSent() || w.err != nil
-		silence := w.heartbeat / 2
+		silence := w.idleTimeout / 2
 		w.mu.Unlock()
 		if len(out) > 0 {
 			if _, err := w.rw.Write(out); err != nil {
-				w.over(err)
+				w.fail(err)
 				return
 			}
 			written = time.Now()
@@ -310,122 +305,5 @@ func (w *wire) write() {
 			w.conn.Heartbeat()
 			w.mu.Unlock()
 		}
-	}
-}
-
-// engine is how package amqp tells what the router did: an [amqp.Handler].
-type engine struct{ *wire }
-
-func (g engine) Lock()   { g.mu.Lock() }
-func (g engine) Unlock() { g.mu.Unlock() }
-
-// Flush has nothing to do: each transfer is dealt with when it comes.
-func (g engine) Flush() {}
-
-// Follow does nothing either.
-func (g engine) Follow(*amqp.Session) {}
-
-func (g engine) RemoteOpen(o *amqp.Open) *amqp.Error {
-	g.heartbeat = time.Duration(o.IdleTimeout.V) * time.Millisecond
-	return nil
-}
-
-func (g engine) RemoteBegin(s *amqp.Session, _ *amqp.Begin) *amqp.Error {
-	g.begun = g.begun || s == g.session
-	return nil
-}
-
-// RemoteAttach takes the answer to an attach of ours. One without a terminus is a
-// refusal, whose reason comes with a detach (part 2 §2.6.3).
-func (g engine) RemoteAttach(l *amqp.Link, a *amqp.Attach) *amqp.Error {
-	e, ours := l.Owner.(*end)
-	switch {
-	case strings.HasPrefix(l.Name, autoLinkPrefix):
-	case !ours:
-		l.Attach(&amqp.Attach{})
-		l.Detach(true, &amqp.Error{Condition: amqp.ErrCondNotFound, Description: "a management tool has no nodes"})
-	case l.Role == amqp.RoleSender:
-		e.attached = a.Target != nil
-	case a.Source != nil:
-		e.attached, e.address = true, a.Source.Address.V
-	}
-	return nil
-}
-
-// autoLinkPrefix begins the names that routers give to the links of autolinks (RT A3).
-const autoLinkPrefix = "qdlink."
-
-// Who waits for credit or a window looks at them himself.
-func (g engine) LinkFlow(*amqp.Link, *amqp.Flow, uint32) {}
-func (g engine) SessionFlow(*amqp.Session)               {}
-
-// Transfer puts messages together.
-func (g engine) Transfer(l *amqp.Link, t *amqp.Transfer, payload []byte) *amqp.Error {
-	e, ours := l.Owner.(*end)
-	if !ours {
-		return nil // sent before it learnt that the link is refused
-	}
-	if e.payload == nil {
-		e.payload = make([]byte, 0, max(e.last, len(payload)))
-	}
-	e.payload = append(e.payload, payload...)
-	if t.More && !t.Aborted {
-		return nil
-	}
-	d := delivery{id: amqp.Serial(t.DeliveryID.V), settled: t.Settled.V, message: e.payload}
-	e.payload = nil
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if t.Aborted { // it has used up the credit all the same
-		l.Grant(1)
-		return nil
-	}
-	e.last = len(d.message) + len(d.message)/16
-	e.arrived = append(e.arrived, d)
-	return nil
-}
-
-// Disposition learns the outcome of the newest request.
-func (g engine) Disposition(s *amqp.Session, d *amqp.Disposition) {
-	first, last := amqp.Serial(d.First), amqp.Serial(d.Last.Or(d.First))
-	if s != g.session || d.Role != amqp.RoleReceiver || g.sent.Before(first) || last.Before(g.sent) {
-		return
-	}
-	switch code, _ := amqp.StateCode(d.State); code {
-	case amqp.CodeAccepted, amqp.CodeRejected, amqp.CodeReleased, amqp.CodeModified:
-		g.outcome = d.State.Clone()
-		if !d.Settled {
-			s.Dispose(amqp.RoleSender, g.sent, g.sent, true, g.outcome)
-		}
-	default:
-		if d.Settled { // without a word on what became of it
-			g.outcome = amqp.StateAccepted
-		}
-	}
-}
-
-// LinkFailed learns that the engine gave up a link.
-func (g engine) LinkFailed(l *amqp.Link, err *amqp.Error) {
-	if e, ours := l.Owner.(*end); ours {
-		e.err = &ending{link: true, reason: err}
-	}
-}
-
-func (g engine) RemoteDetach(l *amqp.Link, d *amqp.Detach) {
-	if e, ours := l.Owner.(*end); ours {
-		e.err = &ending{link: true, reason: d.Error.Clone()}
-	}
-	l.Detach(d.Closed, nil)
-}
-
-func (g engine) RemoteEnd(s *amqp.Session, e *amqp.End) {
-	if s == g.session && g.err == nil {
-		g.err = fmt.Errorf("session %v", &ending{reason: e.Error})
-	}
-}
-
-func (g engine) RemoteClose(c *amqp.Close) {
-	if g.err == nil {
-		g.err = &ending{reason: c.Error.Clone()}
 	}
 }

@@ -1,0 +1,272 @@
+package broker
+
+import (
+	"fmt"
+	"strings"
+
+	"qdrouter/amqp"
+	"qdrouter/broker/queue"
+	"qdrouter/internal/queuelink"
+)
+
+// RemoteAttach answers a peer's attach. A refusal is an attach without the broker's terminus, followed by a detach with the error
+// (AMQP 1.0 part 2 §2.6.3).
+func (e engine) RemoteAttach(el *amqp.Link, a *amqp.Attach) *amqp.Error {
+	k := e.core()
+	e.touch(k)
+	s := el.Session.Owner.(*session)
+	if _, ours := el.Owner.(ownLink); ours {
+		return e.chargeLinks()
+	}
+	r := &amqp.Attach{SndSettleMode: a.SndSettleMode, Source: a.Source, Target: a.Target, Coordinator: a.Coordinator}
+	if el.Role == amqp.RoleSender { // as a receiver, the broker always settles first
+		r.RcvSettleMode = a.RcvSettleMode
+	}
+	r.MaxMessageSize.V = e.maxMessageSize()
+	r.MaxMessageSize.Set = r.MaxMessageSize.V > 0
+	if e.uplink && k.opts.Router != "" {
+		r.Properties = queuelink.Properties(k.host(), nil)
+	}
+	var denial, refusal *amqp.Error
+	if e.guard != nil {
+		denial = e.guard.Attach(a)
+	}
+	switch {
+	case denial != nil:
+		refusal = denial
+	case !el.TakesAnswer(r):
+		refusal = &amqp.Error{Condition: amqp.ErrCondFrameSizeTooSmall, Description: "the attach response does not fit the peer's max-frame-size"}
+	case el.Role == amqp.RoleReceiver:
+		refusal = s.attachIn(k, el, a, r)
+	default:
+		refusal = s.attachOut(k, el, a, r)
+	}
+	if refusal != nil {
+		if el.Role == amqp.RoleReceiver {
+			r.Target, r.Coordinator = nil, nil
+		} else {
+			r.Source = nil
+		}
+		el.Attach(r)
+		el.Detach(true, refusal)
+		if denial == nil {
+			e.left(a.Role)
+		}
+	}
+	return e.chargeLinks()
+}
+
+// notifyGuardDetach reports the end of a link to the connection's guard.
+func (c *conn) left(peerRole amqp.Role) {
+	if c.guard != nil {
+		c.guard.Detach(peerRole)
+	}
+}
+
+// maxMessageSize returns the size limit for the peer's messages, in bytes; 0 = no limit.
+func (c *conn) maxMessageSize() uint64 {
+	most := c.b.opts.MaxMessageSize
+	if c.guard == nil {
+		return most
+	}
+	if theirs := c.guard.MaxMessageSize(); most == 0 || (theirs > 0 && theirs < most) {
+		return theirs
+	}
+	return most
+}
+
+// attachIn attaches a link on which the peer sends. a is the peer's attach, and r the response to complete.
+func (s *session) attachIn(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal *amqp.Error) {
+	user := account{user: s.c.userOf(k, a)}
+	l := &inLink{s: s, e: el, id: s.c.nextLinkID(), own: user, record: user}
+	if refusal = s.c.chargeLink(k, &l.record, a, nil); refusal != nil {
+		return refusal
+	}
+	defer l.record.closeIfRefused(k, &refusal)
+	l.sender.Capacity = int64(s.c.capacity)
+	switch {
+	case a.Coordinator != nil:
+		l.control = true
+		r.Coordinator = &amqp.Coordinator{Capabilities: queuelink.CoordinatorCapabilities}
+	case a.Target == nil:
+		return &amqp.Error{Condition: amqp.ErrCondInvalidField, Description: "the link has no target"}
+	case a.Target.Dynamic || a.Target.Address.V != "":
+		t := queuelink.TargetInForce(a.Target)
+		r.Target = t
+		to, forClient := s.c.brokerAddress(k, a)
+		if to.Client != "" {
+			if err := l.attachControl(k, to.Client); err != nil {
+				return err
+			}
+			r.Properties = queuelink.Properties(k.host(), k.journalPosition())
+			break
+		}
+		n, err := s.c.terminus(k, &user, to.Queue, forClient, t.Dynamic, t.DynamicNodeProperties)
+		if err != nil && err.Condition == amqp.ErrCondResourceLimitExceeded && forClient && isAnonymousSender(a) {
+			l.uncreated = to.Queue
+			break
+		}
+		if err == nil {
+			l.logPeer, err = s.c.admitToLog(n, a, forClient)
+		}
+		if err == nil {
+			err = passing(n.refuses(amqp.RoleSender, false), forClient)
+		}
+		if err != nil {
+			return err
+		}
+		l.n, l.made, l.forClient, l.waypoint = n, t.Dynamic, forClient, s.c.isWaypoint(a)
+		if t.Dynamic {
+			t.Address = amqp.Some(strings.TrimPrefix(n.q.Definition.Name, string(s.c.tenant)))
+		}
+	default:
+		r.Target = queuelink.TargetInForce(a.Target)
+	}
+	el.Owner = l
+	el.Attach(r)
+	l.budget().Attach(&l.sender, a.InitialDeliveryCount.V, k.elapsed)
+	if l.n == nil {
+		s.free[&l.sender] = l
+		l.grant(k)
+		return nil
+	}
+	l.n.senders[&l.sender] = l
+	l.n.producers++
+	if l.waypoint {
+		l.n.waypoints.producers++
+	}
+	l.n.touch(k)
+	return nil
+}
+
+// attachOut attaches a link on which the peer receives. a is the peer's attach, and r the response to complete.
+func (s *session) attachOut(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal *amqp.Error) {
+	if a.Source == nil {
+		return &amqp.Error{Condition: amqp.ErrCondInvalidField, Description: "the link has no source"}
+	}
+	src := queuelink.SourceInForce(a.Source)
+	if !src.Dynamic && src.Address.V == "" {
+		return &amqp.Error{Condition: amqp.ErrCondInvalidField, Description: "the source has no address"}
+	}
+	l := &outLink{s: s, e: el, id: s.c.nextLinkID(), outcome: src.DefaultOutcome.Clone()}
+	if l.outcome == nil {
+		l.outcome = stateFailed
+	}
+	l.settles = a.SndSettleMode.Set && a.SndSettleMode.V == amqp.SndSettleModeSettled
+	var err *amqp.Error
+	if l.filter, err = newFilter(&k.state, src.Filter); err != nil {
+		return err
+	}
+	if l.filter != nil {
+		l.consumer.Match = l.filter.match
+	}
+	l.record.user = s.c.userOf(k, a)
+	if err = s.c.chargeLink(k, &l.record, a, l.filter); err != nil {
+		return err
+	}
+	defer l.record.closeIfRefused(k, &refusal)
+	from, forClient := s.c.brokerAddress(k, a)
+	if l.n, err = s.c.terminus(k, &l.record, from.Queue, forClient, src.Dynamic, src.DynamicNodeProperties); err != nil {
+		return err
+	}
+	l.made, l.forClient, l.waypoint = src.Dynamic, forClient, s.c.isWaypoint(a)
+	if src.Dynamic {
+		src.Address = amqp.Some(strings.TrimPrefix(l.n.q.Definition.Name, string(s.c.tenant)))
+	}
+	if l.logPeer, err = s.c.admitToLog(l.n, a, forClient); err != nil {
+		return err
+	}
+	l.consumer.Browse = src.DistributionMode == "copy"
+	if err = l.n.refuses(amqp.RoleReceiver, l.consumer.Browse && !forClient); err != nil { // a router's client browses the live queue
+		return passing(err, forClient)
+	}
+	if l.n.log != nil && src.DefaultOutcome == nil {
+		l.outcome = amqp.StateReleased // a lost link must not count as a failed delivery of an event
+	}
+	r.Source = src
+	if l.waypoint {
+		l.n.waypoints.consumers++
+	}
+	el.Owner = l
+	el.Attach(r)
+	l.n.q.Attach(&l.consumer)
+	l.n.receivers[l] = struct{}{}
+	l.n.touch(k)
+	return nil
+}
+
+// stateFailed is the outcome modified with delivery-failed. It is the default outcome of a consumer's link.
+var stateFailed = amqp.Raw(amqp.AppendModified(nil, true, false, nil))
+
+// resolveTerminus returns the queue for a link's source or target. It creates a dynamic queue, or one that a template covers.
+func (c *conn) terminus(k *core, creator *account, address string, forClient, dynamic bool, properties amqp.Raw) (*node, *amqp.Error) {
+	if forClient {
+		return k.findForClient(address, creator)
+	}
+	if !dynamic {
+		return k.find(c.queueName(address), creator)
+	}
+	d := k.opts.Dynamic
+	d.Durable, d.Lifetime = false, lifetime(properties)
+	d.Name = c.queueName(k.name(d.Name))
+	return k.createOnDemand(&d, nil, creator)
+}
+
+// uniqueName generates a name that starts with prefix and that no other queue has.
+func (k *core) name(prefix string) string {
+	k.names++
+	return fmt.Sprintf("%s%x-%d", prefix, k.born, k.names)
+}
+
+// parseLifetime reads the lifetime-policy of dynamic-node-properties (AMQP 1.0 part 3 §3.5.10).
+func lifetime(properties amqp.Raw) queue.Lifetime {
+	it, err := amqp.IterMap(properties)
+	if err != nil {
+		return queue.WithLink
+	}
+	for key, value, ok := it.Next(); ok; key, value, ok = it.Next() {
+		if name, _ := key.Text(); string(name) != "lifetime-policy" {
+			continue
+		}
+		switch code, _ := amqp.StateCode(value); code {
+		case amqp.CodeDeleteOnNoLinks:
+			return queue.WithoutLinks
+		case amqp.CodeDeleteOnNoMessages:
+			return queue.WithoutMessages
+		case amqp.CodeDeleteOnNoLinksOrMessages:
+			return queue.WithoutLinksOrMessages
+		}
+	}
+	return queue.WithLink
+}
+
+// RemoteDetach answers a peer's detach.
+func (e engine) RemoteDetach(el *amqp.Link, d *amqp.Detach) {
+	k := e.core()
+	e.touch(k)
+	if own, ok := el.Owner.(ownLink); ok {
+		own.refused(k, d.Error)
+	}
+	if l, ok := el.Owner.(*outLink); ok && !l.gone {
+		l.orderly = d.Error == nil
+	}
+	if l, ok := el.Owner.(closer); ok {
+		l.lose(k)
+	}
+	el.Detach(d.Closed, nil)
+	e.chargeLinks()
+}
+
+// LinkFailed releases a link that the engine has detached because its peer sent without credit.
+func (e engine) LinkFailed(el *amqp.Link, _ *amqp.Error) {
+	k := e.core()
+	e.touch(k)
+	if l, ok := el.Owner.(closer); ok {
+		l.lose(k)
+	}
+}
+
+// A linkOwner is the broker's state for an AMQP link of either direction.
+type closer interface {
+	lose(*core) // the link has ended: unregister it and release what it holds
+}

@@ -1,0 +1,70 @@
+package broker
+
+import (
+	"cmp"
+	"fmt"
+
+	"qdrouter/address"
+	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
+)
+
+// host returns the name by which routers know the broker.
+func (k *core) host() queuelink.Host { return queuelink.NewHost(k.opts.Router, k.opts.Name) }
+
+// brokerAddress reads the address of a link's terminus. forClient reports that a router has attached the link for one of
+// its clients (QUEUE 3); any other address is the name of a queue. A dynamic terminus has no address: a link route would
+// pass on one that policy has not checked.
+func (c *conn) brokerAddress(k *core, a *amqp.Attach) (_ queuelink.Address, forClient bool) {
+	var written string
+	if s := a.Source; a.Role == amqp.RoleReceiver && s != nil && !s.Dynamic {
+		written = s.Address.V
+	} else if t := a.Target; a.Role == amqp.RoleSender && t != nil && !t.Dynamic {
+		written = t.Address.V
+	}
+	if to, ok := queuelink.ParseAddress(written); ok && c.uplink && to.Host == k.host() {
+		return to, true
+	}
+	return queuelink.Address{Queue: written}, false
+}
+
+// routedUser is the pseudo-user that is charged for all clients that reach the broker without a broker link.
+const routedUser = "the clients of link routes and waypoints"
+
+// userOf returns the user whose quotas a new link uses. Only a router can attach a broker link, so the user property is trusted
+// only there; a link route passes on whatever properties its client has set.
+func (c *conn) userOf(k *core, a *amqp.Attach) string {
+	if !c.uplink {
+		return c.user
+	}
+	if _, forClient := c.brokerAddress(k, a); forClient {
+		return cmp.Or(queuelink.ParseUser(a.Properties), routedUser)
+	}
+	return routedUser
+}
+
+// isWaypoint reports whether the link is one of the router's own for message-routed traffic.
+func (c *conn) isWaypoint(a *amqp.Attach) bool {
+	return c.uplink && a.DesiredCapabilities.HasSymbol(queuelink.Waypoint)
+}
+
+func isAnonymousSender(a *amqp.Attach) bool {
+	return a.Source != nil && a.Source.Capabilities.HasSymbol(queuelink.AnonymousSender)
+}
+
+// findForClient is findOrCreate for a router's client, which reaches only the queues and templates that the router advertises.
+func (k *core) findForClient(name string, creator *account) (*node, *amqp.Error) {
+	t, templated := k.templates.Match(address.Plain(name))
+	if n := k.named(name); (n == nil || !n.q.Definition.Waypoint) && (!templated || t.Unlisted) {
+		return nil, &amqp.Error{Condition: queuelink.Unavailable, Description: fmt.Sprintf("there is no queue %q", name)}
+	}
+	return k.find(name, creator)
+}
+
+// asTemporary marks an error as temporary for a router's client, whose router then keeps the link and tries again.
+func passing(e *amqp.Error, forClient bool) *amqp.Error {
+	if e == nil || !forClient {
+		return e
+	}
+	return &amqp.Error{Condition: queuelink.Unavailable, Description: e.Description}
+}

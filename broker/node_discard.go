@@ -1,0 +1,177 @@
+package broker
+
+import (
+	"slices"
+
+	"qdrouter/amqp"
+	"qdrouter/broker/queue"
+)
+
+// Any number of messages can expire or be rejected at once. They are discarded no faster than the store commits, so the
+// memory in use does not depend on their number.
+
+// discardState is the progress of discarding in one queue.
+type discards struct {
+	unread   []unreadMessage // acquired, and waiting for their payloads
+	reading  bool            // the queue is in discardReads.waiting, or one of its reads is in flight
+	expiring int             // batches of expired messages that the store has not committed yet
+}
+
+// An unreadMessage must move to another queue, but its payload is only on disk.
+type unreadMessage struct {
+	seq    queue.Seq
+	reason queue.Reason
+}
+
+// discardReads schedules the reads of all queues.
+type discardReads struct {
+	waiting  []*node
+	inFlight int // bytes, from the start of a read until its messages are stored in their new queues
+}
+
+const (
+	maxExpiring     = 16       // pending batches of expired messages, for one queue
+	maxDiscardReads = 16 << 20 // bytes
+	// The memory that a read, and each of its messages, takes besides payloads, in bytes.
+	readOverhead, readMessageOverhead = 32 << 10, 512
+)
+
+// backlogged reports whether expiry has to wait for the store.
+func (d *discards) behind() bool { return d.expiring >= maxExpiring || len(d.unread) >= operated }
+
+// expire discards messages whose TTL has passed, up to one work quantum. A replica expires nothing: its source site does.
+func (n *node) expire(k *core) {
+	if next := n.q.NextExpiry(); next == 0 || next > k.now || n.dead(k) || n.role != queue.Live {
+		return
+	}
+	for !n.discards.behind() {
+		seq, ok := n.q.Expired(k.now)
+		if !ok {
+			return
+		}
+		if k.work >= portion {
+			n.expireLater(k)
+			return
+		}
+		if m, ok := n.q.Acquire(seq); ok {
+			n.discard(k, seq, &m, queue.Expired)
+		}
+	}
+}
+
+// expireLater defers the rest of the expiry, and counts the current batch until it is committed.
+func (n *node) expireLater(k *core) {
+	n.again(k)
+	if n.joined == k.slow {
+		n.discards.expiring++
+		k.slow.then = append(k.slow.then, func(error) { n.discards.expiring-- })
+	}
+}
+
+// readDiscards starts reads for the queue's unread messages, and for those of queues that have waited longer.
+func (n *node) readDiscards(k *core) {
+	all := &k.discardReads
+	if len(n.discards.unread) > 0 && !n.discards.reading {
+		n.discards.reading = true
+		all.waiting = append(all.waiting, n)
+	}
+	for len(all.waiting) > 0 && all.inFlight < maxDiscardReads {
+		next := all.waiting[0]
+		all.waiting[0], all.waiting = nil, all.waiting[1:]
+		next.startDiscardRead(k)
+	}
+}
+
+// startDiscardRead reads the oldest unread messages and discards them.
+func (n *node) startDiscardRead(k *core) {
+	d := &n.discards
+	if n.q.Gone() || n.dead(k) || k.closed {
+		d.unread, d.reading = nil, false
+		return
+	}
+	var seqs []queue.Seq
+	reasons, size := map[queue.Seq]queue.Reason{}, readOverhead
+	for len(d.unread) > 0 && len(seqs) < operated && size < readAhead {
+		u := d.unread[0]
+		m, _ := n.q.Get(u.seq)
+		seqs, reasons[u.seq] = append(seqs, u.seq), u.reason
+		size += int(m.Size) + readMessageOverhead
+		d.unread = d.unread[1:]
+	}
+	if len(d.unread) == 0 {
+		d.unread = nil
+	}
+	slices.Sort(seqs)
+	k.discardReads.inFlight += size
+	n.read(k, seqs, func(k *core, seq queue.Seq, payload []byte) {
+		if m, ok := n.q.Get(seq); payload == nil {
+			n.loaded(k, seq, nil)
+		} else if ok {
+			m.Payload = payload
+			n.discard(k, seq, &m, reasons[seq])
+		}
+	}, func() {
+		b := k.batchOf(n, true)
+		b.then = append(b.then, func(error) {
+			k.discardReads.inFlight -= size
+			d.reading = false
+		})
+	})
+}
+
+// discard removes an acquired message from the queue. Depending on the reason, it moves the message to the dead-letter or expiry
+// address, if the queue has one.
+func (n *node) discard(k *core, seq queue.Seq, m *queue.Message, r queue.Reason) {
+	k.work++
+	if n.role.Elsewhere() { // the site that has the live queue decides what happens to the message
+		n.q.Release(seq, nil, false)
+		return
+	}
+	to := n.q.Definition.DeadLetterAddress
+	if r == queue.Expired {
+		to = n.q.Definition.ExpiryAddress
+	}
+	if to == "" {
+		n.remove(k, seq, m.Durable, r)
+		return
+	}
+	if m.Payload == nil && m.Size > 0 {
+		n.discards.unread = append(n.discards.unread, unreadMessage{seq, r})
+		n.touch(k)
+		return
+	}
+	target, err := k.find(to, nil)
+	if target == n {
+		err = &amqp.Error{Description: "a queue cannot be its own dead-letter or expiry queue"}
+	} else if err == nil {
+		err = target.refuses(amqp.RoleSender, false)
+	}
+	if err != nil {
+		n.dropped(k, to, err)
+		n.remove(k, seq, m.Durable, r)
+		return
+	}
+	b := k.moving(n, target, m.Durable)
+	moved := b.message()
+	*moved = *m
+	moved.Expires, moved.Arrived, moved.Duplicate = 0, k.now, 0
+	moved.Durable = m.Durable || k.keepsAll(target)
+	var v queue.Verdict
+	if b.ops, v = target.q.Propose(b.ops, moved); v != queue.OK {
+		n.dropped(k, to, errFull(target, v))
+	}
+	b.ops = n.q.Remove(b.ops, seq, r)
+	target.touch(k)
+	n.touch(k)
+}
+
+// countUndeliverable counts a message that is lost because its dead-letter or expiry queue refused it. It logs at most one such
+// loss a minute.
+func (n *node) dropped(k *core, to string, why *amqp.Error) {
+	n.undeliverable++
+	if n.told != 0 && k.elapsed-n.told < 60_000 {
+		return
+	}
+	n.told = k.elapsed
+	k.opts.Logf("queue %q: a message is lost because it could not be moved to %q: %s (%d lost so far)", n.q.Definition.Name, to, why.Description, n.undeliverable)
+}

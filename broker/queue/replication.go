@@ -1,0 +1,123 @@
+package queue
+
+// Role is the part that a queue plays in replication between sites.
+type Role uint8
+
+// The roles. Clients may send to and receive from a Live queue; any other they may at most browse.
+const (
+	Live     Role = iota
+	Copy          // a replica of the queue with the same name at another site
+	Former        // it was Live until it was handed over to a replica at another site
+	Log           // a replication log: it holds the events of other queues, for one bridge
+	Bridging      // it has no messages; its sequence number is that of the last event that a bridge has applied
+	Counting      // it has no messages; its sequence number is that of the last message that a bridge has brought for one queue
+)
+
+// Elsewhere reports whether the queue is live at another site.
+func (r Role) Elsewhere() bool { return r == Copy || r == Former }
+
+// Events selects which changes of a queue are replicated.
+type Events uint8
+
+// The events.
+const (
+	NoEvents  Events = iota
+	Enqueues         // only enqueues: the other site keeps the messages until they are consumed there
+	AllEvents        // all changes: the replica mirrors the queue
+)
+
+// A Feed identifies the source queue, and its log, whose sequence numbers a replicated queue uses. In a Log, Origin is the log's
+// own random id.
+type Feed struct {
+	Bridge string // name of the Bridging queue; it is kept when a replica becomes Live
+	Origin string
+	Queue  ID
+}
+
+// A Bridge is the configuration and position of a bridge, which fetches the events of a log at another site.
+type Bridge struct {
+	Source    string // address of the log
+	Connector string // the connector that leads to the log; "" = the log is in this router network
+	Ack       int    // how many events are settled together
+	OnGap     OnGap
+	Sync      bool   // also copy the messages that the queues already have when the bridge starts
+	Behind    Seq    // this queue's sequence number minus the log's
+	Run       uint32 // the run id of the last applied event; 0 = unknown
+}
+
+// Access names the bridge that may use a Log. With the zero value, any peer may.
+type Access struct {
+	User    string // the user that the bridge's connector authenticates as
+	Routers string // ids of the routers whose brokers may host the bridge, separated by commas
+}
+
+// OnGap says what a bridge does when events are missing.
+type OnGap uint8
+
+// The gap policies.
+const (
+	GapStops    OnGap = iota // stop until an operator resumes the bridge
+	GapPassed                // continue without the missing events
+	GapResynced              // fetch the contents of the queues again
+)
+
+// promotionGap is how far a replica's sequence number jumps when it is promoted. Messages still in flight from its source then sort
+// before the new ones.
+const promotionGap = 1 << 40
+
+// Succeeds reports whether the queue was promoted later than a queue at another site whose next sequence number is next.
+func (q *Queue) Succeeds(next Seq) bool { return q.nextSeq > next+promotionGap/2 }
+
+// Next returns the sequence number that the next message gets.
+func (q *Queue) Next() Seq { return q.nextSeq }
+
+// From returns the first message, in any state, whose sequence number is at least s.
+func (q *Queue) From(s Seq) (Seq, bool) { return q.index.next(anyState, s) }
+
+// Leaving reports whether the message is dequeued, or its Dequeue is proposed.
+func (q *Queue) Leaving(s Seq) bool {
+	b, i := q.index.find(s)
+	return b == nil || b.entries[i].state&dequeuing != 0
+}
+
+// Place appends the operations that enqueue a message at sequence number s, ignoring the limits. It appends nothing if s is in use.
+func (q *Queue) Place(b []Op, s Seq, m *Message) []Op {
+	if there, _ := q.index.find(s); there != nil || q.gone {
+		return b
+	}
+	q.nextSeq = max(q.nextSeq, s+1)
+	q.insert(s, m, enqueuing)
+	return q.Flow(append(b, Op{Kind: Enqueue, Queue: q.ID, Seq: s, Message: m}))
+}
+
+// Advance appends the operation that makes later messages get sequence numbers above s.
+func (q *Queue) Advance(b []Op, s Seq) []Op {
+	q.nextSeq = max(q.nextSeq, s+1)
+	return append(b, Op{Kind: Advance, Queue: q.ID, Seq: s})
+}
+
+// SetRole appends the operations that change the queue's role. A replica that becomes Live skips a range of sequence numbers, to
+// leave space for the messages still in flight from its source.
+func (q *Queue) SetRole(b []Op, r Role) []Op {
+	d := *q.Definition
+	if d.Role == Copy && r == Live {
+		b = q.Advance(b, q.nextSeq+promotionGap)
+	}
+	d.Role = r
+	b, _ = q.Set(b, &d)
+	return b
+}
+
+// Claim appends the operations that set [Definition.Claims].
+func (q *Queue) Claim(b []Op, claims bool) []Op {
+	if d := *q.Definition; d.Claims != claims {
+		d.Claims = claims
+		b, _ = q.Set(b, &d)
+	}
+	return b
+}
+
+// Full reports whether a message of that size exceeds a limit. A ring queue is never full.
+func (q *Queue) Full(size uint32) bool {
+	return !q.Definition.Ring && q.Definition.checkLimits(q.count, q.size, size) != OK
+}

@@ -1,0 +1,193 @@
+package broker
+
+import (
+	"errors"
+	"fmt"
+
+	"qdrouter/broker/queue"
+)
+
+// BridgeInfo is the definition and status of a bridge, for management.
+type BridgeInfo struct {
+	Definition queue.Definition
+	BridgeStats
+	Copies    int  // replicas that have not been promoted
+	Promoting int  // replicas that wait for the source's handover
+	Syncing   bool // the bridge is fetching the contents of queues, or is about to
+}
+
+// ReplicaState says whether a replica is up to date. It is empty for a queue that is not a replica.
+type ReplicaState string
+
+// The states of a replica.
+const (
+	ReplicaFollowing   ReplicaState = "following"
+	ReplicaSyncing     ReplicaState = "syncing"     // the contents of its queue are still arriving
+	ReplicaPromoting   ReplicaState = "promoting"   // it waits for the source's handover
+	ReplicaInterrupted ReplicaState = "interrupted" // its bridge is not running
+	ReplicaStale       ReplicaState = "stale"       // its queue is no longer replicated to it
+	ReplicaOrphaned    ReplicaState = "orphaned"    // its queue was deleted, and it is empty
+)
+
+// bridgeOf returns the bridge that feeds a queue or has fed it, or nil.
+func (k *core) bridgeOf(q *queue.Queue) *bridge {
+	if n := k.nodes[q.Definition.Feed.Bridge]; n != nil {
+		return n.bridge
+	}
+	return nil
+}
+
+func (k *core) replicaState(q *queue.Queue) ReplicaState {
+	d := q.Definition
+	if d.Role != queue.Copy {
+		return ""
+	}
+	b, ended := k.bridgeOf(q), d.Feed.Origin != "" && d.Feed.Queue == 0
+	switch {
+	case ended && d.Events == queue.AllEvents && q.Stats().Count == 0:
+		return ReplicaOrphaned
+	case ended || b == nil || d.Feed.Origin != b.n.q.Definition.Feed.Origin:
+		return ReplicaStale
+	case d.Claims:
+		return ReplicaPromoting
+	case b.stats.State != BridgeRunning:
+		return ReplicaInterrupted
+	case d.Until != 0 || b.resyncing:
+		return ReplicaSyncing
+	}
+	return ReplicaFollowing
+}
+
+// Bridges returns all bridges, sorted by name.
+func (b *Broker) Bridges() (list []BridgeInfo) {
+	k := b.lock()
+	defer k.unlock()
+	all, index := k.state.All(), map[string]int{}
+	for _, q := range all {
+		if g := k.nodes[q.Definition.Name].bridge; g != nil {
+			i := BridgeInfo{Definition: *q.Definition, BridgeStats: g.stats, Syncing: g.resyncing || g.syncs()}
+			i.Unknown = g.follower.Unknown
+			index[q.Definition.Name], list = len(list), append(list, i)
+		}
+	}
+	for _, q := range all {
+		d := q.Definition
+		at, fed := index[d.Feed.Bridge]
+		if !fed {
+			continue
+		}
+		i := &list[at]
+		if d.Role == queue.Copy {
+			i.Copies++
+		}
+		if k.replicaState(q) == ReplicaPromoting {
+			i.Promoting++
+		}
+		if d.Until != 0 && d.Role != queue.Live && d.Feed.Origin == i.Definition.Feed.Origin {
+			i.Syncing = true
+		}
+	}
+	return list
+}
+
+// StaleReplicas counts the replicas in state [ReplicaStale], including those whose bridge was deleted.
+func (b *Broker) StaleReplicas() (count int) {
+	k := b.lock()
+	defer k.unlock()
+	for _, n := range k.nodes {
+		if k.replicaState(n.q) == ReplicaStale {
+			count++
+		}
+	}
+	return count
+}
+
+// ResumeBridge restarts a bridge that has stopped at a gap. Its replicas are resynced from the source.
+func (b *Broker) ResumeBridge(name string) error {
+	return b.about(name, func(k *core, n *node) error {
+		if n.bridge == nil {
+			return fmt.Errorf("%q is not a bridge", name)
+		}
+		if n.bridge.stats.State == BridgeGap {
+			n.bridge.resume, n.bridge.resyncing, n.bridge.next = true, true, 0
+			n.bridge.report(k, BridgeConnecting, "")
+			n.bridge.tend(k)
+		}
+		return nil
+	})
+}
+
+// Promote makes a replica live, or all replicas of a bridge. While the bridge is running, the source hands the queues
+// over first, and begun counts the replicas that wait for that. Otherwise, and with force, they are live when Promote
+// returns. Without force, incomplete and stale replicas are left as they are, and the error names them.
+func (b *Broker) Promote(name string, force bool) (begun int, err error) {
+	err = b.about(name, func(k *core, n *node) error {
+		copies := []*node{n}
+		if n.bridge != nil {
+			copies = nil
+			for _, q := range k.state.All() {
+				if d := q.Definition; d.Role == queue.Copy && d.Feed.Bridge == name {
+					copies = append(copies, k.nodes[d.Name])
+				}
+			}
+		} else if n.role == queue.Former && !force {
+			return fmt.Errorf("the queue %q has moved to another site: if that site is lost permanently, --force makes the queue live here with its old contents", name)
+		} else if !n.role.Elsewhere() {
+			return fmt.Errorf("the queue %q is not a replica: there is nothing to promote", name)
+		}
+		for _, b := range k.bridges {
+			defer b.ask(k) // one request covers all the replicas
+		}
+		var left error
+		for _, c := range copies {
+			d, state, feed := c.q.Definition, k.replicaState(c.q), k.bridgeOf(c.q)
+			switch {
+			case force || state == ReplicaOrphaned:
+				c.promote(k)
+			case state == ReplicaStale:
+				left = errors.Join(left, fmt.Errorf("the replica %q is stale, because its queue is no longer replicated to it: --force promotes it as it is", d.Name))
+			case d.Until != 0:
+				left = errors.Join(left, fmt.Errorf("the replica %q is incomplete: --force promotes it as it is", d.Name))
+			case feed.stats.State == BridgeRunning:
+				begun++
+				k.operate(c, true, func(ops []queue.Op) []queue.Op { return c.q.Claim(ops, true) })
+				feed.want.take(d.Name, c.q.Next())
+			default:
+				c.promote(k)
+			}
+		}
+		return left
+	})
+	return begun, err
+}
+
+// promote makes a replica live at once. The source is notified when it can be reached.
+func (n *node) promote(k *core) {
+	k.operate(n, true, func(ops []queue.Op) []queue.Op { return n.q.SetRole(n.q.Claim(ops, false), queue.Live) })
+	if feed := k.bridgeOf(n.q); feed != nil {
+		feed.want.take(n.q.Definition.Name, n.q.Next())
+	}
+}
+
+// BridgeState is the state of a bridge. Its values are stable, so programs may compare them.
+type BridgeState string
+
+// The states of a bridge.
+const (
+	BridgeConnecting BridgeState = "connecting" // no link to the source, or no answer from it
+	BridgeRunning    BridgeState = "running"
+	BridgeWaiting    BridgeState = "waiting" // an event cannot be applied yet
+	BridgeGap        BridgeState = "gap"     // events are missing, and an operator must resume the bridge
+)
+
+// BridgeStats is the status of a bridge. Its counters start at 0 when the process starts.
+type BridgeStats struct {
+	State      BridgeState
+	Why        string // why the bridge is not running
+	Applied    uint64 // events
+	Duplicates uint64 // redelivered events that were dropped
+	Gaps       uint64
+	Unknown    uint64    // dequeues of messages that were not in the replica, and records for unknown queues
+	Last       queue.Seq // the source's sequence number of the last applied event
+	Lag        int64     // milliseconds from that event's creation until it was applied here
+}

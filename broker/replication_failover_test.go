@@ -1,0 +1,635 @@
+package broker_test
+
+import (
+	"bytes"
+	"fmt"
+	"net"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"testing"
+
+	"qdrouter/amqp"
+	"qdrouter/broker"
+	"qdrouter/broker/queue"
+	"qdrouter/broker/replica"
+	"qdrouter/broker/store"
+)
+
+func succeed(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// bridgePathTo connects the bridge of a broker to the replicationSource at an address.
+func lineTo(t *testing.T, b *broker.Broker, addr string) *line {
+	l := &line{t: t, from: joined(b, t), to: func() (net.Conn, error) { return net.Dial("tcp", addr) }}
+	l.run()
+	return l
+}
+
+// caughtUp waits until the bridge is running and has applied all events.
+func caughtUp(t *testing.T, source, backup *broker.Broker) {
+	t.Helper()
+	until(t, "the bridge to catch up", func() bool {
+		return bridgeState(backup).State == broker.BridgeRunning && depth(source, "replication-queue") == 0
+	})
+}
+
+// disconnectBridge takes the path down and waits until the source has noticed. Until then it sends events to the bridge, and those
+// cannot be purged.
+func away(t *testing.T, source *broker.Broker, l *line) {
+	t.Helper()
+	l.hold(true)
+	until(t, "the bridge to be gone", func() bool { return unused(source, "replication-queue") })
+}
+
+func unused(b *broker.Broker, name string) bool {
+	q, _ := b.Queue(name)
+	return q.Producers == 0 && q.Consumers == 0
+}
+
+var (
+	queueA = queue.Definition{Name: "queue-a", Events: queue.AllEvents}
+	queueB = queue.Definition{Name: "queue-b", Events: queue.Enqueues}
+)
+
+func TestACopyFollowsAQueueThatIsMadeAnew(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	source, backup, addr, backupAddr, l := twoSites(t, broker.Options{}, broker.Options{Dir: dir})
+	fillEach(t, addr, "queue-a", 1, 5)
+	caughtUp(t, source, backup)
+	p, look := open(t, backupAddr), from("queue-a")
+	look.DistributionMode = "copy"
+	p.receiver(0, look)
+	l.hold(true)
+	succeed(t, source.Delete("queue-a", false, false))
+	succeed(t, source.Declare(queueA))
+	fillEach(t, addr, "queue-a", 6, 8)
+	l.hold(false)
+	equal(t, source, backup, "queue-a")
+	want[*amqp.Detach](p)
+	l.hold(true)
+	backup.Close()
+	again, _ := start(t, broker.Options{Dir: dir})
+	equal(t, source, again, "queue-a")
+}
+
+func TestCopiesFollowQueuesInMemoryOverARestart(t *testing.T) {
+	t.Parallel()
+	o := broker.Options{Dir: t.TempDir()}
+	source, addr := start(t, o, logQueue(true), queueA, queueB)
+	backup, _ := start(t, broker.Options{}, bridgeQueue(false))
+	l := lineTo(t, backup, addr)
+	fillEach(t, addr, "queue-a", 1, 3)
+	fillEach(t, addr, "queue-b", 1, 3)
+	caughtUp(t, source, backup)
+	l.hold(true)
+	source.Close()
+	source, addr = start(t, o, queueA, queueB)
+	lineTo(t, backup, addr)
+	fillEach(t, addr, "queue-a", 4, 5)
+	fillEach(t, addr, "queue-b", 4, 5)
+	until(t, "all of queue-b", func() bool { return depth(backup, "queue-b") == 5 })
+	equal(t, source, backup, "queue-a")
+}
+
+func becomes(t *testing.T, b *broker.Broker, name string, r queue.Role) {
+	t.Helper()
+	until(t, fmt.Sprint(name, " to have role ", r), func() bool {
+		q, ok := b.Queue(name)
+		return ok && q.Definition.Role == r && q.Definition.Until == 0
+	})
+}
+
+func promote(t *testing.T, b *broker.Broker, name string, force bool) {
+	t.Helper()
+	_, err := b.Promote(name, force)
+	succeed(t, err)
+}
+
+// Each site fails in turn, with messages that the other has not received, and then recovers.
+func TestSitesAreLostInTurn(t *testing.T) {
+	t.Parallel()
+	other := logQueue(false)
+	other.Feed.Origin = "other"
+	live, liveAddr := start(t, broker.Options{}, logQueue(false), bridgeQueue(false), queueA)
+	spare, spareAddr := start(t, broker.Options{}, other, bridgeQueue(false))
+	lines := []*line{lineTo(t, spare, liveAddr), lineTo(t, live, spareAddr)}
+	caughtUp(t, live, spare)
+	promote(t, spare, "bridge", false)
+	for turn := range uint64(2) {
+		live, liveAddr, spare, spareAddr = spare, spareAddr, live, liveAddr
+		becomes(t, spare, "queue-a", queue.Copy)
+		caughtUp(t, live, spare)
+		for _, l := range lines {
+			l.hold(true)
+		}
+		d := queueA
+		d.MaxCount = int64(100 + turn)
+		succeed(t, live.Update(d))
+		fillEach(t, liveAddr, "queue-a", 4*turn+1, 4*turn+2)
+		promote(t, spare, "bridge", true)
+		fillEach(t, spareAddr, "queue-a", 4*turn+3, 4*turn+4)
+		for _, l := range lines {
+			l.hold(false)
+		}
+		becomes(t, live, "queue-a", queue.Copy)
+		becomes(t, spare, "queue-a", queue.Live)
+		equal(t, spare, live, "queue-a")
+		if got, want := depth(spare, "queue-a"), int64(4*turn+4); got != want {
+			t.Fatalf("turn %d: %d messages, want %d", turn, got, want)
+		}
+	}
+}
+
+func TestOperatorsDoNotSpoilTheOtherSite(t *testing.T) {
+	t.Parallel()
+	source, backup, addr, _, _ := twoSites(t, broker.Options{}, broker.Options{})
+	fillEach(t, addr, "queue-a", 1, 5)
+	fillEach(t, addr, "queue-b", 1, 5)
+	caughtUp(t, source, backup)
+	for _, way := range [][2]string{{"queue-b", "queue-a"}, {"queue-b", "bridge"}, {"queue-a", "queue-b"}} {
+		if _, err := backup.Move(way[0], way[1], 1); err == nil {
+			t.Errorf("a message is moved from %s to %s", way[0], way[1])
+		}
+	}
+	if _, err := backup.Purge("queue-a", 1); err == nil {
+		t.Error("a copy is purged")
+	}
+	if _, err := source.Move("queue-b", "replication-queue", 1); err == nil {
+		t.Error("a message is moved into the log")
+	}
+}
+
+func TestAFormerQueueIsEmptiedAlone(t *testing.T) {
+	t.Parallel()
+	source, backup, addr, _, _ := twoSites(t, broker.Options{}, broker.Options{})
+	fillEach(t, addr, "queue-a", 1, 5)
+	caughtUp(t, source, backup)
+	promote(t, backup, "bridge", false)
+	becomes(t, backup, "queue-a", queue.Live)
+	_, err := source.Move("queue-a", "queue-b", 1)
+	succeed(t, err)
+	_, err = source.Purge("queue-a", 0)
+	succeed(t, err)
+	caughtUp(t, source, backup)
+	if n := depth(backup, "queue-a"); n != 5 {
+		t.Errorf("the live queue has %d messages, want 5", n)
+	}
+}
+
+func TestQueuesLeaveTogether(t *testing.T) {
+	t.Parallel()
+	d := queueA
+	d.DeadLetterAddress = "dead"
+	source, addr := start(t, broker.Options{}, logQueue(false), d, queue.Definition{Name: "dead", Events: queue.AllEvents})
+	backup, _ := start(t, broker.Options{}, bridgeQueue(false))
+	lineTo(t, backup, addr)
+	fillEach(t, addr, "queue-a", 1, 1)
+	caughtUp(t, source, backup)
+	p := open(t, addr)
+	p.receiver(0, from("queue-a"))
+	p.send(credit(0, 0, 1))
+	tr := want[*amqp.Transfer](p)
+	sends := open(t, addr)
+	sends.sender(0, "queue-a")
+	sends.flow(func(f *amqp.Flow) bool { return f.LinkCredit.V > 0 })
+	promote(t, backup, "bridge", false)
+	sends.flow(func(f *amqp.Flow) bool { return f.LinkCredit.V == 0 })
+	sends.nc.Close()
+	p.settle(tr, amqp.AppendRejected(nil, nil))
+	becomes(t, backup, "queue-a", queue.Live)
+	if n := depth(backup, "dead"); n != 1 {
+		t.Errorf("%d dead letters, want 1", n)
+	}
+}
+
+// The consumer's unsettled message ends up at the other site, even if that was its last delivery attempt.
+func TestASilentConsumerDoesNotKeepAQueue(t *testing.T) {
+	t.Parallel()
+	source, backup, addr, _, _ := twoSites(t, broker.Options{}, broker.Options{})
+	d := queueA
+	d.MaxDeliveryAttempts = 1
+	succeed(t, source.Update(d))
+	fillEach(t, addr, "queue-a", 1, 1)
+	caughtUp(t, source, backup)
+	p := open(t, addr)
+	p.receiver(0, from("queue-a"))
+	p.send(credit(0, 0, 1))
+	want[*amqp.Transfer](p)
+	promote(t, backup, "bridge", false)
+	until(t, "the queue to lose its patience", func() bool {
+		source.ExpireHandover("queue-a")
+		q, _ := backup.Queue("queue-a")
+		return q.Definition.Role == queue.Live
+	})
+	caughtUp(t, source, backup)
+	if n := depth(backup, "queue-a"); n != 1 {
+		t.Errorf("%d messages, want 1", n)
+	}
+}
+
+func TestNothingIsCommittedToAQueueThatHasLeft(t *testing.T) {
+	t.Parallel()
+	source, backup, addr, _, _ := twoSites(t, broker.Options{}, broker.Options{})
+	caughtUp(t, source, backup)
+	p := open(t, addr)
+	p.coordinator(0)
+	txn := p.declare(0, 0)
+	p.sender(1, "")
+	p.put(1, 1, within(txn, nil), (&amqp.Message{Properties: &amqp.Properties{To: amqp.Some("queue-a")}, Body: "x"}).Append(nil))
+	promote(t, backup, "bridge", false)
+	becomes(t, source, "queue-a", queue.Former)
+	if d := p.put(0, 2, nil, discharge(txn, false)); string(d.State) == string(amqp.StateAccepted) {
+		t.Error("the transaction is committed")
+	}
+}
+
+var syncRequest = message([]byte(`{"sync":true}`))
+
+func TestASyncBringsNoMessageTwice(t *testing.T) {
+	t.Parallel()
+	source, addr := start(t, broker.Options{}, queueB)
+	fillEach(t, addr, "queue-b", 1, 5)
+	succeed(t, source.Declare(logQueue(false)))
+	backup, _ := start(t, broker.Options{}, bridgeQueue(false))
+	lineTo(t, backup, addr)
+	caughtUp(t, source, backup)
+	p := open(t, addr)
+	p.sender(0, "replication-queue")
+	p.sender(1, "queue-b")
+	p.put(0, 0, nil, syncRequest)
+	caughtUp(t, source, backup)
+	if n := depth(backup, "queue-b"); n != 5 {
+		t.Errorf("%d messages behind a second sync, want 5", n)
+	}
+	both := amqp.AppendTransferFrame(nil, 0, &amqp.Transfer{Handle: 1, DeliveryID: amqp.Some[uint32](1), DeliveryTag: []byte{1}}, body(6))
+	p.nc.Write(amqp.AppendTransferFrame(both, 0, &amqp.Transfer{DeliveryID: amqp.Some[uint32](2), DeliveryTag: []byte{2}}, syncRequest))
+	want[*amqp.Disposition](p)
+	caughtUp(t, source, backup)
+	if n := depth(backup, "queue-b"); n != 6 {
+		t.Errorf("%d messages behind one that came with the request, want 6", n)
+	}
+}
+
+func TestAQueueThatIsOlderThanTheLogHasACopy(t *testing.T) {
+	t.Parallel()
+	source, addr := start(t, broker.Options{}, queueA)
+	fillEach(t, addr, "queue-a", 1, 5)
+	succeed(t, source.Declare(logQueue(false)))
+	fillEach(t, addr, "queue-a", 6, 7)
+	d := bridgeQueue(false)
+	d.Bridge.Sync = false
+	backup, _ := start(t, broker.Options{}, d)
+	lineTo(t, backup, addr)
+	caughtUp(t, source, backup)
+	if n := depth(backup, "queue-a"); n != 2 {
+		t.Errorf("%d messages, want 2", n)
+	}
+}
+
+func TestACopyThatWasDeletedComesAgain(t *testing.T) {
+	t.Parallel()
+	source, backup, addr, _, _ := twoSites(t, broker.Options{}, broker.Options{})
+	for i := range uint64(3) {
+		fillEach(t, addr, "queue-a", i, i)
+		equal(t, source, backup, "queue-a")
+		caughtUp(t, source, backup)
+		succeed(t, backup.Delete("queue-a", false, false))
+	}
+}
+
+func TestACopyHearsWhatHappenedWithoutEvents(t *testing.T) {
+	t.Parallel()
+	source, backup, addr, _, _ := twoSites(t, broker.Options{}, broker.Options{})
+	fillEach(t, addr, "queue-a", 1, 3)
+	caughtUp(t, source, backup)
+	succeed(t, source.Update(queue.Definition{Name: "queue-a"}))
+	fillEach(t, addr, "queue-a", 4, 5)
+	_, err := source.Purge("queue-a", 1)
+	succeed(t, err)
+	succeed(t, source.Update(queueA))
+	equal(t, source, backup, "queue-a")
+}
+
+func TestContentsAreToldAmongOtherEvents(t *testing.T) {
+	t.Parallel()
+	source, addr := start(t, broker.Options{}, logQueue(false), queueA)
+	fillEach(t, addr, "queue-a", 1, 30)
+	before := depth(source, "replication-queue")
+	p := open(t, addr)
+	p.sender(0, "replication-queue")
+	p.put(0, 0, nil, syncRequest)
+	if n := depth(source, "replication-queue") - before; n != 2 {
+		t.Errorf("%d events more, want what the queue is and what it has", n)
+	}
+}
+
+func TestWhatIsMovedToAQueueWithACopyIsStored(t *testing.T) {
+	t.Parallel()
+	o, d := broker.Options{Dir: t.TempDir()}, queueA
+	d.Durable = true
+	source, addr := start(t, o, logQueue(true), d, queue.Definition{Name: "q", ExpiryAddress: "queue-a"})
+	p := open(t, addr)
+	p.sender(0, "q")
+	p.put(0, 0, nil, message("moved"))
+	_, err := source.Move("q", "queue-a", 0)
+	succeed(t, err)
+	p.put(0, 1, nil, (&amqp.Message{Header: &amqp.Header{TTL: amqp.Some[uint32](0)}, Body: "expired"}).Append(nil))
+	until(t, "both", func() bool { return depth(source, "queue-a") == 2 })
+	p.nc.Close()
+	source.Close()
+	if again, _ := start(t, o); depth(again, "queue-a") != 2 {
+		t.Errorf("%d messages behind a restart, want 2", depth(again, "queue-a"))
+	}
+}
+
+func TestAFormerQueueIsPromotedByForce(t *testing.T) {
+	t.Parallel()
+	source, addr := start(t, broker.Options{}, logQueue(false), queueA)
+	p := open(t, addr)
+	p.sender(0, "replication-queue")
+	p.put(0, 0, nil, message([]byte(`{"take":["queue-a"]}`)))
+	becomes(t, source, "queue-a", queue.Former)
+	if _, err := source.Promote("queue-a", false); err == nil {
+		t.Error("it is promoted without force")
+	}
+	promote(t, source, "queue-a", true)
+	fillEach(t, addr, "queue-a", 1, 1)
+}
+
+func TestABatchWithoutAnEndIsBounded(t *testing.T) {
+	t.Parallel()
+	_, addr := start(t, broker.Options{}, queue.Definition{Name: "replication-queue"})
+	p := open(t, addr)
+	p.sender(0, "replication-queue")
+	for i := range uint32(20) {
+		e := replica.Event{Seq: queue.Seq(i + 1), Origin: "x", More: true, Records: bytes.Repeat([]byte("x"), 1000)}
+		p.put(0, i, nil, amqp.AppendValue([]byte{0, 0x53, amqp.CodeData}, e.Append(nil)))
+	}
+	var refused atomic.Bool
+	d := bridgeQueue(false)
+	d.Bridge.Sync, d.Bridge.Ack = false, 1
+	backup, _ := start(t, broker.Options{PeerMemory: 1 << 19, Logf: func(format string, args ...any) {
+		if strings.Contains(fmt.Sprintf(format, args...), "no memory left") {
+			refused.Store(true)
+		}
+	}}, d)
+	lineTo(t, backup, addr)
+	until(t, "the bridge to take no more", refused.Load)
+}
+
+func TestASourceFromEarlierTimesIsNoticed(t *testing.T) {
+	t.Parallel()
+	source, backup, addr, _, l := twoSites(t, broker.Options{}, broker.Options{})
+	fillEach(t, addr, "queue-a", 1, 10)
+	caughtUp(t, source, backup)
+	l.hold(true)
+	source, addr = start(t, broker.Options{}, logQueue(false), queueA)
+	fillEach(t, addr, "queue-a", 11, 12)
+	lineTo(t, backup, addr)
+	until(t, "the gap", func() bool { return bridgeState(backup).State == broker.BridgeGap })
+	succeed(t, backup.ResumeBridge("bridge"))
+	equal(t, source, backup, "queue-a")
+}
+
+func TestASiteThatHasBegunAnewGivesItsQueuesUp(t *testing.T) {
+	t.Parallel()
+	source, backup, addr, _, l := twoSites(t, broker.Options{}, broker.Options{})
+	fillEach(t, addr, "queue-a", 1, 5)
+	caughtUp(t, source, backup)
+	l.hold(true)
+	other := logQueue(false)
+	other.Feed.Origin = "other"
+	source, addr = start(t, broker.Options{}, other, queueA)
+	fillEach(t, addr, "queue-a", 6, 7)
+	_, err := source.Purge("queue-a", 0)
+	succeed(t, err)
+	lineTo(t, backup, addr)
+	until(t, "the gap", func() bool { return bridgeState(backup).State == broker.BridgeGap })
+	promote(t, backup, "bridge", false)
+	becomes(t, source, "queue-a", queue.Former)
+	succeed(t, backup.ResumeBridge("bridge"))
+	caughtUp(t, source, backup)
+	if n := depth(backup, "queue-a"); n != 5 {
+		t.Errorf("the promoted queue has %d messages, want 5", n)
+	}
+}
+
+// Of two replicas, only the promoted one replaces the queue. The other can be promoted later.
+func TestThreeSites(t *testing.T) {
+	t.Parallel()
+	log, bridge := logQueue(false), bridgeQueue(false)
+	log.Name, log.Feed.Origin, bridge.Bridge.Source = "third", "third", "third"
+	source, addr := start(t, broker.Options{}, logQueue(false), log, queueA)
+	second, _ := start(t, broker.Options{}, bridgeQueue(false))
+	third, _ := start(t, broker.Options{}, bridge)
+	for _, b := range []*broker.Broker{second, third} {
+		lineTo(t, b, addr)
+		caughtUp(t, source, b)
+	}
+	promote(t, second, "bridge", false)
+	becomes(t, second, "queue-a", queue.Live)
+	until(t, "the third site to hear of it", func() bool { return depth(source, "third") == 0 })
+	if q, _ := third.Queue("queue-a"); q.Definition.Role != queue.Copy {
+		t.Fatal("the queue is live at two sites")
+	}
+	promote(t, third, "bridge", false)
+	becomes(t, third, "queue-a", queue.Live)
+}
+
+// Two sites swap their queues at the same time, while each has events that the other has not received.
+func TestSitesSwapQueues(t *testing.T) {
+	t.Parallel()
+	log, queueC := logQueue(false), queueA
+	log.Feed.Origin, queueC.Name = "other", "queue-c"
+	a, addrA := start(t, broker.Options{Dir: t.TempDir()}, logQueue(false), bridgeQueue(false), queueA)
+	c, addrC := start(t, broker.Options{Dir: t.TempDir()}, log, bridgeQueue(false), queueC)
+	lineTo(t, c, addrA)
+	lineTo(t, a, addrC)
+	fillEach(t, addrA, "queue-a", 1, 2)
+	for range 4 {
+		caughtUp(t, a, c)
+		caughtUp(t, c, a)
+		promote(t, a, "queue-c", false)
+		promote(t, c, "queue-a", false)
+		becomes(t, a, "queue-a", queue.Copy)
+		becomes(t, c, "queue-c", queue.Copy)
+		a, c = c, a
+	}
+	if equal(t, a, c, "queue-a"); depth(a, "queue-a") != 2 {
+		t.Errorf("%d messages are left of 2", depth(a, "queue-a"))
+	}
+}
+
+// A promotion request survives a source that fails before it has handed its queue over.
+func TestPromotionOutlivesTheSource(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	var fails atomic.Bool
+	source, backup, addr, _, l := twoSites(t, broker.Options{Dir: dir, Fault: func(s store.Step) error {
+		if s == store.StepWrite && fails.Load() {
+			return syscall.EIO
+		}
+		return nil
+	}}, broker.Options{})
+	fillEach(t, addr, "queue-a", 1, 1)
+	p := open(t, addr) // the handover waits for this client
+	p.receiver(0, from("queue-a"))
+	p.send(credit(0, 0, 1))
+	want[*amqp.Transfer](p)
+	caughtUp(t, source, backup)
+	promote(t, backup, "bridge", false)
+	fillEach(t, addr, "queue-b", 1, 3)
+	caughtUp(t, source, backup)
+	fails.Store(true)
+	l.hold(true)
+	source.Close()
+	_, addr = start(t, broker.Options{Dir: dir})
+	lineTo(t, backup, addr)
+	becomes(t, backup, "queue-a", queue.Live)
+}
+
+// Credit that senders hold when the backlog stops them cannot take the backlog more than one message over its limit.
+func TestBacklogIsALimit(t *testing.T) {
+	t.Parallel()
+	log := logQueue(false)
+	log.MaxSize = 10_000
+	source, addr := start(t, broker.Options{}, log, queueA)
+	p, long := open(t, addr), message(strings.Repeat("x", 4000))
+	p.coordinator(0)
+	txn := p.declare(0, 0)
+	p.sender(1, "queue-a")
+	p.put(1, 1, within(txn, nil), long)
+	for i := range uint32(5) {
+		if d := p.put(1, 2+i, nil, long); bytes.Contains(d.State, []byte("too far behind")) != (i >= 3) {
+			t.Errorf("message %d is answered by %q", i, d.State)
+		}
+	}
+	if d := p.put(0, 7, nil, discharge(txn, false)); !bytes.Contains(d.State, []byte("too far behind")) {
+		t.Errorf("the commit is answered by %q", d.State)
+	}
+	if n := depth(source, "queue-a"); n != 3 {
+		t.Errorf("%d messages were taken", n)
+	}
+}
+
+// Each site assumes that the other has failed, and both continue with both queues.
+func TestSitesPromoteByForceAtOnce(t *testing.T) {
+	t.Parallel()
+	log, queueC := logQueue(false), queueA
+	log.Feed.Origin, queueC.Name = "other", "queue-c"
+	a, addrA := start(t, broker.Options{Dir: t.TempDir()}, logQueue(false), bridgeQueue(false), queueA)
+	c, addrC := start(t, broker.Options{Dir: t.TempDir()}, log, bridgeQueue(false), queueC)
+	toA, toC := lineTo(t, c, addrA), lineTo(t, a, addrC)
+	fillEach(t, addrA, "queue-a", 1, 2)
+	fillEach(t, addrC, "queue-c", 1, 2)
+	caughtUp(t, a, c)
+	caughtUp(t, c, a)
+	away(t, a, toA)
+	away(t, c, toC)
+	promote(t, a, "bridge", true)
+	promote(t, c, "bridge", true)
+	names := []string{"queue-a", "queue-c"}
+	for _, name := range names {
+		fillEach(t, addrA, name, 3, 4)
+		fillEach(t, addrC, name, 5, 6)
+	}
+	toA.hold(false)
+	toC.hold(false)
+	becomes(t, a, "queue-a", queue.Copy)
+	becomes(t, c, "queue-c", queue.Copy)
+	for _, name := range names {
+		until(t, "all of "+name, func() bool { return depth(a, name) == 6 && difference(t, a, c, name) == "" })
+	}
+}
+
+// The source is restored from an older disk, and has passed the bridge's position by the time the restarted bridge connects.
+func TestASourceFromEarlierTimesIsNoticedWhenItIsAhead(t *testing.T) {
+	t.Parallel()
+	o := broker.Options{Dir: t.TempDir()}
+	source, backup, addr, _, l := twoSites(t, broker.Options{}, o)
+	fillEach(t, addr, "queue-a", 1, 3)
+	fillEach(t, addr, "queue-b", 1, 3)
+	caughtUp(t, source, backup)
+	l.hold(true)
+	backup.Close()
+	backup, _ = start(t, o)
+	succeed(t, backup.Update(bridgeQueue(true)))
+	source, addr = start(t, broker.Options{}, logQueue(false), queueA, queueB)
+	fillEach(t, addr, "queue-a", 11, 30)
+	fillEach(t, addr, "queue-b", 11, 15)
+	lineTo(t, backup, addr)
+	until(t, "the gap", func() bool { return bridgeState(backup).State == broker.BridgeGap })
+	if n := depth(backup, "queue-a"); n != 3 {
+		t.Errorf("the copy has %d messages behind a gap, want 3", n)
+	}
+	succeed(t, backup.ResumeBridge("bridge"))
+	equal(t, source, backup, "queue-a")
+	caughtUp(t, source, backup)
+	if n := depth(backup, "queue-b"); n != 8 {
+		t.Errorf("queue-b has %d messages, want 8", n)
+	}
+}
+
+func TestALogThatIsMadeAnewBringsNoMessageTwice(t *testing.T) {
+	t.Parallel()
+	source, backup, addr, _, l := twoSites(t, broker.Options{}, broker.Options{})
+	fillEach(t, addr, "queue-b", 1, 3)
+	caughtUp(t, source, backup)
+	away(t, source, l)
+	succeed(t, source.Delete("replication-queue", false, false))
+	fillEach(t, addr, "queue-b", 4, 5)
+	other := logQueue(false)
+	other.Feed.Origin = "other"
+	succeed(t, source.Declare(other))
+	fillEach(t, addr, "queue-b", 6, 7)
+	l.hold(false)
+	until(t, "the gap", func() bool { return bridgeState(backup).State == broker.BridgeGap })
+	succeed(t, backup.ResumeBridge("bridge"))
+	caughtUp(t, source, backup)
+	if n := depth(backup, "queue-b"); n != 7 {
+		t.Errorf("%d messages, want 7", n)
+	}
+}
+
+// A bridge that has not confirmed a gap yet counts as running.
+func TestAPromotionWaitsForWhatWasInAGap(t *testing.T) {
+	t.Parallel()
+	source, backup, addr, _, l := twoSites(t, broker.Options{}, broker.Options{})
+	d := bridgeQueue(false)
+	d.Bridge.OnGap = queue.GapResynced
+	succeed(t, backup.Update(d))
+	caughtUp(t, source, backup)
+	away(t, source, l)
+	until(t, "the bridge to know", func() bool { return bridgeState(backup).State == broker.BridgeConnecting })
+	fillEach(t, addr, "queue-a", 1, 5)
+	_, err := source.Purge("replication-queue", 0)
+	succeed(t, err)
+	l.hold(false)
+	caughtUp(t, source, backup)
+	promote(t, backup, "bridge", false)
+	until(t, "the gap", func() bool {
+		backup.ExpireGapTimeout("bridge")
+		return bridgeState(backup).Gaps > 0
+	})
+	becomes(t, backup, "queue-a", queue.Live)
+	if n := depth(backup, "queue-a"); n != 5 {
+		t.Errorf("%d messages, want 5", n)
+	}
+}
+
+func TestAnIncompleteCopyHoldsNoOtherBack(t *testing.T) {
+	t.Parallel()
+	feed := queue.Feed{Bridge: "bridge"}
+	b, _ := start(t, broker.Options{}, bridgeQueue(false),
+		queue.Definition{Name: "a", Role: queue.Copy, Feed: feed, Missing: 1, Until: 2}, queue.Definition{Name: "b", Role: queue.Copy, Feed: feed})
+	if _, err := b.Promote("bridge", false); err == nil {
+		t.Error("nothing is said of the incomplete one")
+	}
+	becomes(t, b, "b", queue.Live)
+}

@@ -1,0 +1,135 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"strings"
+
+	"github.com/spf13/pflag"
+
+	"qdrouter/internal/safefile"
+	"qdrouter/management/client"
+)
+
+// A Connection holds the options that select the router, the credentials and the agent to query (MG 11.1, 11.3).
+type Connection struct {
+	Router     string // -r; the flag is added by TargetFlags
+	EdgeRouter string // -d
+
+	bus              string
+	timeout          Seconds
+	certificate      string
+	key              string
+	trustFile        string
+	keyPassword      string
+	keyPasswordFile  string
+	skipHostVerify   bool
+	mechanisms       string
+	user             string
+	userPassword     string
+	userPasswordFile string
+}
+
+const defaultBus = "0.0.0.0"
+
+// Flags returns the connection options.
+func (c *Connection) Flags() *pflag.FlagSet {
+	f := NewFlags()
+	c.timeout = 5
+	f.StringVarP(&c.bus, "bus", "b", defaultBus, "`URL` of the router to connect to (default 0.0.0.0)")
+	f.VarP(&c.timeout, "timeout", "t", "time out when a step takes longer than `SECS` seconds (default 5)")
+	f.StringVar(&c.certificate, "ssl-certificate", "", "client certificate, from the PEM file `CERT`")
+	f.StringVar(&c.key, "ssl-key", "", "private key of the client certificate, from the PEM file `KEY`")
+	f.StringVar(&c.trustFile, "ssl-trustfile", "", "trusted certificate authorities, from the PEM file `TRUSTED-CA-DB`")
+	f.StringVar(&c.keyPassword, "ssl-password", "", "`PASSWORD` of the private key")
+	f.StringVar(&c.keyPasswordFile, "ssl-password-file", "", "read the password of the private key from `SSL-PASSWORD-FILE`")
+	f.StringVar(&c.mechanisms, "sasl-mechanisms", "", "allow only these `SASL-MECHANISMS`, separated by spaces")
+	f.StringVar(&c.user, "sasl-username", "", "authenticate as `SASL-USERNAME`")
+	f.StringVar(&c.userPassword, "sasl-password", "", "authenticate with `SASL-PASSWORD`")
+	f.StringVar(&c.userPasswordFile, "sasl-password-file", "", "read the SASL password from `SASL-PASSWORD-FILE`")
+	f.BoolVar(&c.skipHostVerify, "ssl-disable-peer-name-verify", false,
+		"do not verify that the router's certificate matches the host name in the URL. INSECURE: not for use in production")
+	markFiles(f, "ssl-certificate", "ssl-key", "ssl-trustfile", "ssl-password-file", "sasl-password-file")
+	return f
+}
+
+// Values returns the shell completion candidates of the connection options.
+func (c *Connection) Values() map[string][]string {
+	return map[string][]string{"sasl-mechanisms": {"ANONYMOUS", "EXTERNAL", "PLAIN"}}
+}
+
+// TargetFlags adds the options that select the router to query.
+func (c *Connection) TargetFlags(f *pflag.FlagSet) {
+	f.StringVarP(&c.Router, "router", "r", "", "query the router `ROUTER-ID`")
+	f.StringVarP(&c.EdgeRouter, "edge-router", "d", "", "query the edge router `EDGE-ROUTER-ID`")
+}
+
+// Dial connects to the router, and returns the connection and the address of the agent to query.
+func (c *Connection) Dial(ctx context.Context) (*client.Conn, string, error) {
+	opts, err := c.clientOptions()
+	if err != nil {
+		return nil, "", err
+	}
+	if strings.HasPrefix(opts.URL.Address, "_local/") && c.Router+c.EdgeRouter != "" {
+		return nil, "", fmt.Errorf("-r and -d cannot be combined with the address %s, which is local to the connected router", opts.URL.Address)
+	}
+	conn, err := client.Dial(ctx, opts)
+	return conn, opts.URL.AgentAddress(c.Router, c.EdgeRouter), err
+}
+
+func (c *Connection) clientOptions() (client.Options, error) {
+	u, err := client.ParseURL(c.bus)
+	if err != nil {
+		return client.Options{}, err
+	}
+	if u.Scheme == client.SchemeAMQP && (c.certificate != "" || c.trustFile != "") {
+		// The default port is still that of the URL's original scheme.
+		u.Scheme = client.SchemeAMQPS
+	}
+	opts := client.Options{
+		URL:            u,
+		Timeout:        c.timeout.Duration(),
+		Certificate:    c.certificate,
+		Key:            c.key,
+		KeyPassword:    c.keyPassword,
+		TrustFile:      c.trustFile,
+		SkipHostVerify: c.skipHostVerify,
+		Mechanisms:     strings.Fields(c.mechanisms),
+		User:           firstNonEmpty(c.user, u.User),
+		Password:       firstNonEmpty(c.userPassword, u.Password),
+	}
+	if err := readPassword(&opts.KeyPassword, c.keyPasswordFile); err != nil {
+		return client.Options{}, err
+	}
+	return opts, readPassword(&opts.Password, c.userPasswordFile)
+}
+
+func firstNonEmpty(a, b string) string {
+	if a != "" {
+		return a
+	}
+	return b
+}
+
+// readPassword replaces password with the contents of file, unless file is "".
+func readPassword(password *string, file string) error {
+	if file == "" {
+		return nil
+	}
+	text, err := safefile.ReadArgument(file, safefile.Small)
+	if err != nil {
+		return err
+	}
+	*password = strings.TrimSpace(string(text))
+	return nil
+}
+
+// Bus returns the URL given with -b without its credentials, or "" if -b was not given.
+func (c *Connection) Bus() string {
+	u, err := client.ParseURL(c.bus)
+	if err != nil || c.bus == defaultBus {
+		return ""
+	}
+	return strings.TrimPrefix(u.Scheme+"://", client.SchemeAMQP+"://") + net.JoinHostPort(u.Host, u.Port)
+}

@@ -1,0 +1,223 @@
+package report
+
+import (
+	"fmt"
+	"math"
+	"strconv"
+	"strings"
+	"time"
+	"unicode"
+
+	"qdrouter/internal/safetext"
+	"qdrouter/management/client"
+)
+
+// text formats a value for a cell as 1.19 does: "" for null, a string unquoted, and anything else as a Python literal.
+func text(v any) string {
+	switch v := v.(type) {
+	case nil:
+		return ""
+	case string:
+		return v
+	}
+	return pythonLiteral(v)
+}
+
+// pythonLiteral formats a value as Python's repr does, with strings in quotes.
+func pythonLiteral(v any) string {
+	switch v := v.(type) {
+	case nil:
+		return "None"
+	case bool:
+		if v {
+			return "True"
+		}
+		return "False"
+	case string:
+		return pythonQuote(v)
+	case float64:
+		if v == math.Trunc(v) && math.Abs(v) < 1e16 {
+			return strconv.FormatFloat(v, 'f', 1, 64)
+		}
+		return strconv.FormatFloat(v, 'g', -1, 64)
+	case []any:
+		items := make([]string, len(v))
+		for i, item := range v {
+			items[i] = pythonLiteral(item)
+		}
+		return "[" + strings.Join(items, ", ") + "]"
+	case client.Map:
+		items := make([]string, len(v))
+		for i, e := range v {
+			items[i] = pythonQuote(e.Key) + ": " + pythonLiteral(e.Value)
+		}
+		return "{" + strings.Join(items, ", ") + "}"
+	}
+	return fmt.Sprint(v)
+}
+
+// pythonQuote puts s in single quotes, or in double quotes if that avoids escaping.
+func pythonQuote(s string) string {
+	quote := '\''
+	if strings.Contains(s, "'") && !strings.Contains(s, `"`) {
+		quote = '"'
+	}
+	var b strings.Builder
+	b.WriteRune(quote)
+	for _, r := range s {
+		switch {
+		case r == quote || r == '\\':
+			b.WriteRune('\\')
+			b.WriteRune(r)
+		case r == '\n':
+			b.WriteString(`\n`)
+		case r == '\r':
+			b.WriteString(`\r`)
+		case r == '\t':
+			b.WriteString(`\t`)
+		case unicode.IsPrint(r) && !safetext.Invisible(r):
+			b.WriteRune(r)
+		default:
+			b.WriteString(safetext.EscapeRune(r))
+		}
+	}
+	b.WriteRune(quote)
+	return b.String()
+}
+
+// number converts v to an integer; ok is false if v is not numeric.
+func number(v any) (n int64, ok bool) {
+	switch v := v.(type) {
+	case int64:
+		return v, true
+	case uint64:
+		return int64(min(v, math.MaxInt64)), true
+	case float64:
+		return int64(v), true
+	case bool:
+		if v {
+			return 1, true
+		}
+		return 0, true
+	}
+	return 0, false
+}
+
+// plainNumber formats a number without separators, or "None" for null.
+func plainNumber(v any) string {
+	if u, ok := v.(uint64); ok {
+		return strconv.FormatUint(u, 10)
+	}
+	if n, ok := number(v); ok {
+		return strconv.FormatInt(n, 10)
+	}
+	if v == nil {
+		return "None"
+	}
+	return text(v)
+}
+
+// formatCount formats a number without separators, or "" for null.
+func formatCount(v any) string {
+	if v == nil {
+		return ""
+	}
+	return plainNumber(v)
+}
+
+// formatThousands formats a number with thousands separators, or "" for null.
+func formatThousands(v any) string {
+	digits := formatCount(v)
+	sign := ""
+	if strings.HasPrefix(digits, "-") {
+		sign, digits = "-", digits[1:]
+	}
+	var b strings.Builder
+	for i, d := range digits {
+		if i > 0 && (len(digits)-i)%3 == 0 {
+			b.WriteByte(',')
+		}
+		b.WriteRune(d)
+	}
+	return sign + b.String()
+}
+
+// formatDays formats seconds as DDD:HH:MM:SS, or "-" for null.
+func formatDays(v any) string {
+	s, ok := number(v)
+	if !ok {
+		return "-"
+	}
+	const day = 24 * 3600
+	return fmt.Sprintf("%03d:%02d:%02d:%02d", s/day, s%day/3600, s%3600/60, s%60)
+}
+
+// formatClock formats seconds as HH:MM:SS, modulo one day.
+func formatClock(seconds int64) string {
+	return time.Unix(seconds, 0).UTC().Format(time.TimeOnly)
+}
+
+// binarySize formats a number of bytes in the largest binary unit that gives at least 1.
+func binarySize(n int64) string {
+	if n < 1024 {
+		return strconv.FormatInt(n, 10)
+	}
+	units := []string{"KiB", "MiB", "GiB", "TiB", "PiB"}
+	f := float64(n)
+	i := -1
+	for f >= 1024 && i < len(units)-1 {
+		f /= 1024
+		i++
+	}
+	switch {
+	case f < 10:
+		return fmt.Sprintf("%.2f %s", f, units[i])
+	case f < 100:
+		return fmt.Sprintf("%.1f %s", f, units[i])
+	}
+	return fmt.Sprintf("%.0f %s", f, units[i])
+}
+
+// formatBytes formats v as binarySize does, or returns "" unless v is a positive number.
+func formatBytes(v any) string {
+	n, _ := number(v)
+	if n <= 0 {
+		return ""
+	}
+	return binarySize(n)
+}
+
+// An address is the parsed key of a row of the address table (MG 13.3).
+type address struct{ class, text, phase string }
+
+func parseAddress(v any) address {
+	key, _ := v.(string)
+	if key == "" {
+		return address{}
+	}
+	a := address{text: key[1:]}
+	switch key[0] {
+	case 'M':
+		a.class = "mobile"
+		if len(key) > 1 {
+			a.phase, a.text = key[1:2], key[2:]
+		}
+	case 'R':
+		a.class = "router"
+	case 'A':
+		a.class = "area"
+	case 'L':
+		a.class = "local"
+	case 'T':
+		a.class = "topo"
+	case 'C', 'E':
+		a.class = "link-in"
+	case 'D', 'F':
+		a.class = "link-out"
+	case 'H':
+		a.class = "edge"
+	default:
+		a.class = "unknown: " + key[:1]
+	}
+	return a
+}

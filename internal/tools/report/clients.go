@@ -1,0 +1,100 @@
+package report
+
+import (
+	"fmt"
+	"net"
+	"slices"
+)
+
+// printClients implements --clients, which 1.19 lacks. It joins -l and -c to show which client owns a stalled link. To fit into 80
+// columns it omits inter-router links and the counters of successful deliveries. Without --verbose or --csv it also omits the
+// client's port and abbreviates long container-ids.
+func (p *routerView) printClients(frame bool) error {
+	conns, err := p.query("connection", []string{"identity", "host", "container"}, 0)
+	if err != nil {
+		return err
+	}
+	links, err := p.query("router.link", []string{
+		"linkType", "linkDir", "connectionId", "owningAddr", "undeliveredCount", "unsettledCount", "deliveriesStuck",
+		"creditAvailable", "zeroCreditSeconds",
+	}, p.opts.Limit)
+	if err != nil {
+		return err
+	}
+	if err := p.printFrame(frame); err != nil {
+		return err
+	}
+	type client struct{ host, container string }
+	clients := make(map[string]client)
+	whole := p.opts.Verbose || p.opts.CSV
+	for c := range conns.all() {
+		x := client{c.text("host"), c.text("container")}
+		if machine, _, err := net.SplitHostPort(x.host); err == nil && !whole {
+			x.host = machine
+		}
+		clients[c.text("identity")] = x
+	}
+	of := func(link row) client { return clients[link.text("connectionId")] }
+
+	own := *links
+	own.Table = links.Where(func(values []any) bool {
+		link := row{links, values}
+		return link.text("linkType") == "endpoint" && (p.opts.Self == "" || of(link).container != p.opts.Self)
+	})
+	t := own.table("Links of Clients", selectColumns("router.link",
+		"id linkDir addr undeliveredCount unsettledCount deliveriesStuck blkd host container", append(addressColumns("owningAddr"),
+			column{head: "id", reads: "connectionId", cell: func(r row) string { return r.text("connectionId") }},
+			column{head: "blkd", reads: "zeroCreditSeconds", cell: func(r row) string {
+				if n, _ := number(r.get("zeroCreditSeconds")); n > 0 {
+					return formatAge(n)
+				}
+				return "-"
+			}},
+			column{head: "host", cell: func(r row) string { return of(r).host }},
+			column{head: "container", cell: func(r row) string {
+				if whole {
+					return of(r).container
+				}
+				return abbreviate(of(r).container)
+			}})...), -1)
+
+	// Most congested first. In a tie the receiver comes first, because it is the cause of its sender's wait.
+	var weights [][]int64
+	for link := range own.all() {
+		var w []int64
+		for _, name := range []string{"deliveriesStuck", "undeliveredCount", "zeroCreditSeconds", "unsettledCount"} {
+			n, _ := number(link.get(name))
+			w = append(w, -n)
+		}
+		if link.text("linkDir") == "in" {
+			w = append(w, 1)
+		}
+		weights = append(weights, w)
+	}
+	t.sortByIndex(func(a, b int) int { return slices.Compare(weights[a], weights[b]) })
+	p.printTable(t)
+	return nil
+}
+
+// abbreviate truncates a long name. Names of that length are usually random and carry no information.
+func abbreviate(name string) string {
+	const enough = 24
+	if runes := []rune(name); len(runes) > enough {
+		return string(runes[:8]) + "…"
+	}
+	return name
+}
+
+// formatAge formats seconds in the largest unit that gives at least 2.
+func formatAge(seconds int64) string {
+	const minute, hour, day = 60, 3600, 24 * 3600
+	switch {
+	case seconds < 2*minute:
+		return fmt.Sprintf("%ds", seconds)
+	case seconds < 2*hour:
+		return fmt.Sprintf("%dm", seconds/minute)
+	case seconds < 2*day:
+		return fmt.Sprintf("%dh", seconds/hour)
+	}
+	return fmt.Sprintf("%dd", seconds/day)
+}

@@ -1,0 +1,148 @@
+package report
+
+import (
+	"fmt"
+)
+
+// printReplication implements --replication: the router's replication sources, its bridges, and its replicated queues.
+func (p *routerView) printReplication(frame bool) error {
+	sources, bridges := p.tableColumns("replicationSource", "name state events lagSeconds"), p.tableColumns("replicationBridge", "name source state copies lagMilliseconds reason")
+	var tables []table
+	for _, part := range []struct {
+		title, entityType string
+		shown             []column
+	}{{"Events for Other Sites", "replicationSource", sources}, {"Bridges from Other Sites", "replicationBridge", bridges}} {
+		rows, err := p.queryColumns(part.entityType, part.shown)
+		if err != nil {
+			return err
+		}
+		if rows.Len() > 0 {
+			tables = append(tables, rows.table(part.title, part.shown, 0))
+		}
+	}
+	copies, err := p.replicatedQueues()
+	if err != nil {
+		return err
+	}
+	if len(copies.rows) > 0 {
+		tables = append(tables, copies)
+	}
+	if err := p.printFrame(frame); err != nil {
+		return err
+	}
+	if len(tables) == 0 {
+		fmt.Fprintln(p.out, "Replication\nNo queue of this router is replicated to or from another site")
+	}
+	for i, t := range tables {
+		if i > 0 {
+			fmt.Fprintln(p.out)
+		}
+		p.printTable(t)
+	}
+	return nil
+}
+
+// replicatedQueues returns the table of the queues that are replicated to or from another site.
+func (p *routerView) replicatedQueues() (table, error) {
+	shown := selectColumns("queue", "name broker site msgDepth byteDepth replicaState")
+	t := table{title: "Queues"}
+	for _, c := range shown {
+		t.heads = append(t.heads, c.head)
+	}
+	all, err := p.queryColumns("queue", append(shown, column{reads: "generateQueueEvents"}))
+	if err != nil || !all.has("site") {
+		return t, err
+	}
+	for q := range all.all() {
+		if site := q.text("site"); site == "log" || (site == "live" && q.text("generateQueueEvents") == "0") {
+			continue
+		}
+		cells := make([]string, len(shown))
+		for i, c := range shown {
+			cells[i] = c.cell(q)
+		}
+		t.add(cells...)
+	}
+	return t, nil
+}
+
+// addReplicationReasons adds a reason if site replication makes the address's queue unavailable or blocks its senders.
+func (q *diagnosis) addReplicationReasons(p *routerView) {
+	queues, err := p.queryIfAllowed("queue", "name", "site", "flowStopped", "generateQueueEvents")
+	if err != nil || !queues.has("site") {
+		return // an older router has no such queues
+	}
+	for row := range queues.all() {
+		if row.text("name") != q.address {
+			continue
+		}
+		r := reason{code: "copy", router: p.router, option: p.targetOption()}
+		switch site := row.text("site"); {
+		case site == "copy" || site == "incomplete":
+			r.text = fmt.Sprintf("The queue at router %s is a replica: clients can use it only after it is promoted", p.router)
+		case site == "former":
+			r.text = fmt.Sprintf("The queue at router %s has moved to another site, where its replica was promoted", p.router)
+		case site == "live" && row.text("generateQueueEvents") != "0" && p.replicationBlocked():
+			r.code, r.text = "other-site", fmt.Sprintf("Senders are blocked because another site is not fetching the replication events of the queue at router %s", p.router)
+		default:
+			continue
+		}
+		q.reasons = append(q.reasons, r)
+	}
+}
+
+// replicationBlocked reports whether one of the router's replication sources is applying backpressure to senders.
+func (p *routerView) replicationBlocked() bool {
+	sources, err := p.queryIfAllowed("replicationSource", "state")
+	if err != nil {
+		return false
+	}
+	for s := range sources.all() {
+		if s.text("state") == "blocked" {
+			return true
+		}
+	}
+	return false
+}
+
+// checkReplication reports bridges that are not running, replicas that are stale or stuck in promotion, and sources whose events
+// are not fetched.
+func (x *healthCheck) checkReplication(p *routerView) error {
+	next := "qdstat " + p.targetOption() + " --replication"
+	bridges, err := p.queryIfAllowed("replicationBridge")
+	if err != nil {
+		return err
+	}
+	for b := range bridges.all() {
+		if state := b.text("state"); state != "running" {
+			x.fail(p.router, fmt.Sprintf("The replicas at router %s are not being updated: bridge %s is %s: %s", p.router, b.text("name"), state, b.text("reason")), next)
+		}
+	}
+	queues, err := p.queryIfAllowed("queue", "name", "replicaState")
+	if err != nil {
+		return err
+	}
+	for q := range queues.all() {
+		switch q.text("replicaState") {
+		case "stale":
+			x.fail(p.router, fmt.Sprintf("The replica %s of router %s is stale: its queue is no longer replicated to it. "+
+				"Set generateQueueEvents to 2 at the other site and check the bridge, or delete the replica", q.text("name"), p.router), next)
+		case "promoting":
+			x.fail(p.router, fmt.Sprintf("The promotion of %s at router %s waits for the other site. "+
+				"If that site is lost, run qdreplicate --promote %[1]s --force", q.text("name"), p.router), next)
+		}
+	}
+	sources, err := p.queryIfAllowed("replicationSource")
+	if err != nil {
+		return err
+	}
+	for s := range sources.all() {
+		switch s.text("state") {
+		case "blocked":
+			x.fail(p.router, fmt.Sprintf("Senders to the queues of router %s are blocked because the other site is not fetching the events of %s", p.router, s.text("name")), next)
+		case "waiting":
+			x.fail(p.router, fmt.Sprintf("No other site replicates the queues of router %s: no bridge is attached to %s, where %s events are waiting", p.router, s.text("name"), text(s.get("events"))), next)
+		}
+	}
+	return nil
+}

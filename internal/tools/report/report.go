@@ -1,0 +1,222 @@
+// Package report produces the reports of qdstat (MG 13). It queries agents through package client and writes text; the caller owns
+// the connection.
+//
+// [Reports] lists the tabular reports. Those that Qpid Dispatch 1.19 has print exactly its output, because scripts parse the
+// columns. [Options] can select a JSON document instead, and [Report.Watch] refreshes a report. [Why], [Doctor], [Events], [Top]
+// and [Trace] diagnose a whole network.
+package report
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"qdrouter/management/client"
+)
+
+// A Report is one of the displays of qdstat.
+type Report struct {
+	Name  string // the long option
+	Short string // the short option, or ""
+	Usage string // the option's help text
+	Added bool   // not in 1.19
+
+	show     func(p *routerView, frame bool) error
+	sections []section // keys of the JSON document
+}
+
+// Reports lists the reports in the order of the help text; the first is the
+// default.
+var Reports = []Report{
+	{Name: "general", Short: "g", Usage: "show general router statistics", show: (*routerView).printGeneral,
+		sections: []section{routerSection}},
+	{Name: "connections", Short: "c", Usage: "show connections", show: (*routerView).printConnections,
+		sections: []section{connectionsSection, listenersSection, connectorsSection, failuresSection}},
+	{Name: "links", Short: "l", Usage: "show router links", show: (*routerView).printLinks,
+		sections: []section{linksSection, failuresSection}},
+	{Name: "nodes", Short: "n", Usage: "show the routers of the network", show: (*routerView).printNodes,
+		sections: []section{nodesSection}},
+	{Name: "edge", Short: "e", Usage: "show edge connections", show: (*routerView).printEdges,
+		sections: []section{edgesSection}},
+	{Name: "address", Short: "a", Usage: "show router addresses", show: (*routerView).printAddresses,
+		sections: []section{addressesSection}},
+	{Name: "memory", Short: "m", Usage: "show memory statistics", show: (*routerView).printMemory,
+		sections: []section{memorySection}},
+	{Name: "policy", Short: "p", Usage: "show policy settings and statistics", show: (*routerView).printPolicy,
+		sections: []section{policySection}},
+	{Name: "autolinks", Usage: "show auto links", show: (*routerView).printAutoLinks,
+		sections: []section{autoLinksSection}},
+	{Name: "linkroutes", Usage: "show link routes", show: (*routerView).printLinkRoutes,
+		sections: []section{linkRoutesSection}},
+	{Name: "queues", Usage: "show the queues of the router's embedded brokers", Added: true, show: (*routerView).printQueues,
+		sections: []section{queuesSection, brokersSection}},
+	{Name: "cluster", Usage: "show the members of the router's broker clusters", Added: true, show: (*routerView).printCluster,
+		sections: []section{clustersSection, membersSection}},
+	{Name: "replication", Usage: "show the replication of queues between sites, and its lag", Added: true, show: (*routerView).printReplication,
+		sections: []section{sourcesSection, bridgesSection, queuesSection}},
+	{Name: "vhosts", Usage: "show vhosts", show: (*routerView).printVhosts,
+		sections: []section{vhostsSection}},
+	{Name: "vhostgroups", Usage: "show the user groups of vhosts", show: (*routerView).printVhostGroups,
+		sections: []section{groupsSection}},
+	{Name: "vhoststats", Usage: "show vhost statistics", show: (*routerView).printVhostStats,
+		sections: []section{vhostStatsSection}},
+	{Name: "log", Usage: "show recent log entries", show: (*routerView).printLog,
+		sections: []section{logSection}},
+	{Name: "failures", Usage: "show recent refusals and failures, with their reasons", Added: true, show: (*routerView).printFailures,
+		sections: []section{routerSection, listenersSection, connectorsSection, failuresSection}},
+	{Name: "clients", Usage: "show client links with their hosts and backlogs, most congested first", Added: true,
+		show: (*routerView).printClients, sections: []section{connectionsSection, linksSection}},
+	{Name: "all-entities", Usage: "show all entities; may be combined with --all-routers", show: (*routerView).printAllEntities, sections: []section{
+		linksSection, addressesSection, connectionsSection, listenersSection, connectorsSection, autoLinksSection,
+		linkRoutesSection, routerSection, memorySection, policySection, vhostsSection, vhostStatsSection,
+	}},
+}
+
+// Options control how a report is shown.
+type Options struct {
+	AllRouters bool // report on every router of the network
+	Limit      int  // maximum number of rows; 0 or less means all
+	CSV        bool
+	JSON       bool // print one JSON document in place of tables
+	Verbose    bool // more columns in some reports
+	Compact    bool // a very long cell does not widen its column; always set for reports that 1.19 lacks
+	Now        func() time.Time
+	Self       string // the tool's own container-id, which is hidden from lists of clients
+	Bus        string // the value of -b, if given
+}
+
+// withBus adds the user's -b option to a suggested command. Without it, the command could reach another network that has a router
+// and a connection of the same name.
+func (o Options) withBus(next string) string {
+	if tool, args, _ := strings.Cut(next, " "); o.Bus != "" && strings.HasPrefix(tool, "qd") {
+		return tool + " -b " + o.Bus + " " + args
+	}
+	return next
+}
+
+// shellQuote quotes a name for a command that will be pasted into a shell: any client can make up an address.
+func shellQuote(name string) string {
+	if name != "" && strings.Trim(name, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_-./:@,+") == "" {
+		return name
+	}
+	return "'" + strings.ReplaceAll(name, "'", `'\''`) + "'"
+}
+
+// Open returns the agent at an address.
+type Open func(ctx context.Context, address string) (*client.Agent, error)
+
+// Run writes a report about the router whose agent is at address.
+func (r Report) Run(ctx context.Context, open Open, address string, opts Options, out io.Writer) error {
+	return r.run(ctx, open, address, opts, nil, out)
+}
+
+// run shows the report once. rates is nil without --watch.
+func (r Report) run(ctx context.Context, open Open, address string, opts Options, rates *rates, out io.Writer) error {
+	agent, err := open(ctx, address)
+	if err != nil {
+		return err
+	}
+	nodes, err := agent.Nodes(ctx)
+	if err != nil {
+		return err
+	}
+	opts.Compact = opts.Compact || r.Added
+	p := &routerView{ctx: ctx, agent: agent, opts: opts, rates: rates, out: out}
+	if !opts.AllRouters || len(nodes) < 2 {
+		nodes = nil
+	}
+	if opts.JSON {
+		return r.writeJSON(ctx, open, nodes, p)
+	}
+	if nodes == nil {
+		return r.show(p, true)
+	}
+	p.printDate()
+	for _, node := range nodes {
+		p.agent, err = open(ctx, strings.TrimPrefix(node, "amqp:/"))
+		if err != nil {
+			return err
+		}
+		p.router = nodeID(node)
+		fmt.Fprintf(out, "Router  %s\n\n", p.safeLine(p.router))
+		if err := r.show(p, false); err != nil {
+			return err
+		}
+		fmt.Fprintln(out)
+	}
+	return nil
+}
+
+// nodeID takes the router's id from the address of its agent,
+// amqp:/_topo/<area>/<id>/$management.
+func nodeID(node string) string {
+	parts := strings.Split(node, "/")
+	if len(parts) < 4 {
+		return node
+	}
+	return parts[3]
+}
+
+// A routerView queries one router's agent and prints its reports. The frame parameter of its print methods selects whether the date
+// and the router's id are printed first.
+type routerView struct {
+	ctx    context.Context // the context of the run that created this view
+	agent  *client.Agent
+	router string // the router's id; may be empty if only one router is queried
+	edge   bool   // whether the router is an edge router
+	opts   Options
+	rates  *rates // nil without --watch
+	out    io.Writer
+}
+
+func (p *routerView) printTable(t table) {
+	t.compact = p.opts.Compact
+	layout := t.writeText
+	if p.opts.CSV {
+		layout = t.writeCSV
+	}
+	layout(p.out)
+}
+
+// safeLine escapes untrusted text for printing outside a table. With --csv, a spreadsheet splits such a line into cells too.
+func (p *routerView) safeLine(text string) string {
+	text = escapeInvisible(text)
+	if !p.opts.CSV {
+		return text
+	}
+	cells := strings.Split(text, ",")
+	for i, cell := range cells {
+		if isFormula([]byte(cell)) {
+			cells[i] = "'" + cell
+		}
+	}
+	return strings.Join(cells, ",")
+}
+
+func (p *routerView) printDate() {
+	now := p.opts.Now().UTC()
+	layout := "2006-01-02 15:04:05.000000"
+	if now.Nanosecond() < int(time.Microsecond) {
+		layout = time.DateTime
+	}
+	fmt.Fprintf(p.out, "%s UTC\n", now.Format(layout))
+}
+
+// printFrame prints the date and the router's id if wanted is set (MG 13.2).
+func (p *routerView) printFrame(wanted bool) error {
+	if !wanted {
+		return nil
+	}
+	p.printDate()
+	routers, err := p.query("router", nil, 0)
+	if err != nil {
+		return err
+	}
+	for r := range routers.all() {
+		fmt.Fprintln(p.out, p.safeLine(text(r.get("id"))))
+	}
+	fmt.Fprintln(p.out)
+	return nil
+}

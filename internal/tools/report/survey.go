@@ -1,0 +1,139 @@
+package report
+
+import (
+	"context"
+	"slices"
+	"strings"
+)
+
+// A survey is the set of routers that a diagnostic report queries, including edge routers. An unreachable router is part of the
+// result, not an error.
+type survey struct {
+	opts        Options
+	routers     []*routerView
+	unreachable []unreachableRouter
+}
+
+// An unreachableRouter is a router that could not be queried, with the reason.
+type unreachableRouter struct{ id, reason string }
+
+// newSurvey finds the routers of the network that the agent at address belongs to.
+func newSurvey(ctx context.Context, open Open, address string, opts Options) (*survey, error) {
+	s := &survey{opts: opts}
+	here, err := s.startingRouter(ctx, open, address)
+	if err != nil {
+		return nil, err
+	}
+	nodes, err := here.agent.Nodes(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if len(nodes) < 2 {
+		s.routers = append(s.routers, here)
+		return s, s.addEdges(ctx, open)
+	}
+	known, err := here.query("router.node", nil, 0)
+	if err != nil {
+		return nil, err
+	}
+	lost := map[string]bool{}
+	for node := range known.all() {
+		lost[node.text("id")] = node.isLost()
+	}
+	for _, node := range nodes {
+		id := nodeID(node)
+		if lost[id] {
+			s.unreachable = append(s.unreachable, unreachableRouter{id, "it has stopped or lost all its inter-router connections"})
+			continue
+		}
+		s.addRouter(ctx, open, &routerView{router: id}, strings.TrimPrefix(node, "amqp:/"))
+	}
+	return s, s.addEdges(ctx, open)
+}
+
+// surveyOne returns a survey of only the router whose agent is at address.
+func surveyOne(ctx context.Context, open Open, address string, opts Options) (*survey, error) {
+	s := &survey{opts: opts}
+	agent, err := open(ctx, address)
+	if err != nil {
+		return nil, err
+	}
+	p := &routerView{ctx: ctx, agent: agent, opts: opts}
+	own, err := p.query("router", nil, 0)
+	if err != nil {
+		return nil, err
+	}
+	p.router, p.edge = own.first().text("id"), own.first().text("mode") == "edge"
+	s.routers = append(s.routers, p)
+	return s, nil
+}
+
+// startingRouter returns the router whose agent is at address. For an edge router with an active uplink it returns the interior
+// router instead, which knows the topology.
+func (s *survey) startingRouter(ctx context.Context, open Open, address string) (*routerView, error) {
+	alone, err := surveyOne(ctx, open, address, s.opts)
+	if err != nil {
+		return nil, err
+	}
+	here := alone.routers[0]
+	if !here.edge {
+		return here, nil
+	}
+	uplinks, err := here.queryIfAllowed("connection", "role", "dir", "active", "container")
+	if err != nil {
+		return nil, err
+	}
+	for c := range uplinks.all() {
+		if c.text("role") != "edge" || c.text("dir") != "out" || !c.isTrue("active") {
+			continue
+		}
+		if beyond, err := surveyOne(ctx, open, "_topo/0/"+c.text("container")+"/$management", s.opts); err == nil {
+			return beyond.routers[0], nil
+		}
+		s.unreachable = append(s.unreachable, unreachableRouter{c.text("container"), "it does not allow edge routers to query it or the routers behind it"})
+	}
+	return here, nil
+}
+
+// addRouter opens a router's agent and adds the router to the survey, or records it as unreachable.
+func (s *survey) addRouter(ctx context.Context, open Open, p *routerView, address string) {
+	agent, err := open(ctx, address)
+	if err != nil {
+		s.unreachable = append(s.unreachable, unreachableRouter{p.router, "it does not answer: " + err.Error()})
+		return
+	}
+	p.ctx, p.agent, p.opts = ctx, agent, s.opts
+	s.routers = append(s.routers, p)
+}
+
+// addEdges finds the edge routers that are connected to the interior ones.
+func (s *survey) addEdges(ctx context.Context, open Open) error {
+	var ids []string
+	for _, p := range s.routers {
+		if p.edge {
+			continue
+		}
+		peers, err := p.queryIfAllowed("connection", "role", "dir", "container")
+		if err != nil {
+			continue // a later query reports the failure
+		}
+		for c := range peers.all() {
+			if c.text("role") == "edge" && c.text("dir") == "in" {
+				ids = append(ids, c.text("container"))
+			}
+		}
+	}
+	slices.Sort(ids)
+	for _, id := range slices.Compact(ids) {
+		s.addRouter(ctx, open, &routerView{router: id, edge: true}, "_edge/"+id+"/$management")
+	}
+	return ctx.Err()
+}
+
+// targetOption returns the -r or -d option that selects the router in a suggested command.
+func (p *routerView) targetOption() string {
+	if p.edge {
+		return "-d " + shellQuote(p.router)
+	}
+	return "-r " + shellQuote(p.router)
+}

@@ -1,0 +1,104 @@
+package report
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"qdrouter/management/client"
+)
+
+// Each router reports its own view. The reason that names the responsible client comes first.
+func TestFirstReasonExplainsTheOthers(t *testing.T) {
+	here, passedOn := reason{code: "unsettled", router: "C", connection: "7"}, reason{code: "unsettled", text: "sent to router C", router: "C"}
+	tests := []struct {
+		name    string
+		reasons []reason
+		ends    []clientLink
+		want    string // code and connection of the first
+	}{
+		{"who has it before who passed it on", []reason{passedOn, here}, nil, "unsettled 7"},
+		{"broker down before nobody receives", []reason{{code: "no-consumer"}, {code: "broker-down"}}, nil, "broker-down "},
+		{"refused receiver before nobody receives", []reason{{code: "no-consumer"}, {code: "refused"}}, nil, "refused "},
+		{"receivers only", nil, []clientLink{{dir: "out"}}, "no-sender "},
+		{"senders only, to an older router", nil, []clientLink{{dir: "in"}}, "no-consumer "},
+		{"nobody", nil, nil, "no-sender "},
+	}
+	for _, tt := range tests {
+		q := diagnosis{address: "a", reasons: tt.reasons, links: tt.ends}
+		q.rankReasons()
+		if got := q.reasons[0].code + " " + q.reasons[0].connection; got != tt.want {
+			t.Errorf("%s: first is %q, want %q", tt.name, got, tt.want)
+		}
+	}
+}
+
+// --why and --doctor work with routers that have no blockedReason, and state what is unknown about them.
+func TestOlderRoutersAreFlagged(t *testing.T) {
+	opts := Options{Now: func() time.Time { return time.Unix(1.8e9, 0) }}
+	var why, doctor strings.Builder
+	if err := Why(t.Context(), newFakeRouter(t, "old.json").open, "$management", "elsewhere", opts, &why); err != nil {
+		t.Fatal(err)
+	}
+	if !strings.HasPrefix(why.String(), "elsewhere: No sender or receiver is attached to elsewhere.\n") || !strings.Contains(why.String(), "is an older version") {
+		t.Errorf("--why says\n%s", &why)
+	}
+	if _, err := Doctor(t.Context(), newFakeRouter(t, "old.json").open, "$management", opts, &doctor); err != nil {
+		t.Fatal(err)
+	}
+	if !strings.Contains(doctor.String(), "is an older version") || strings.Contains(doctor.String(), "no refusals or failed connections") {
+		t.Errorf("--doctor says\n%s", &doctor)
+	}
+}
+
+// A peer that is refused early has only a partial identity.
+func TestPeerIdentityString(t *testing.T) {
+	for want, who := range map[string]peerIdentity{
+		"shop at h:1":             {"h:1", "shop", "anonymous"},
+		"shop (user anna) at h:1": {"h:1", "shop", "anna"},
+		"user anna at h:1":        {"h:1", "", "anna"},
+		"a client at h:1":         {"h:1", "", ""},
+		"shop (user anna)":        {"", "shop", "anna"},
+	} {
+		if got := who.String(); got != want {
+			t.Errorf("%+v is called %q, want %q", who, got, want)
+		}
+	}
+}
+
+// At an older router, a consumer that has credit but settles nothing is named once the router counts its deliveries as stuck.
+func TestStuckConsumerAtAnOlderRouter(t *testing.T) {
+	for stuck, want := range map[string]string{"0": "yet to settle 30", "30": "Consumer billing at h:1 has not settled 30 messages"} {
+		f := fakeOf(t, `{
+			"operations": {"GET-MGMT-NODES": []},
+			"router": {"attributeNames": ["id", "mode"], "results": [["A", "standalone"]]},
+			"connection": {"attributeNames": ["identity", "host", "container"], "results": [["1", "h:1", "billing"]]},
+			"router.link": {"attributeNames": ["linkType", "linkDir", "connectionId", "owningAddr", "unsettledCount", "deliveriesStuck"],
+				"results": [["endpoint", "in", "1", "M0q", 30, 0], ["endpoint", "out", "1", "M0q", 30, `+stuck+`]]}}`)
+		var out strings.Builder
+		if err := Why(t.Context(), f.open, "$management", "q", Options{Now: atThree}, &out); err != nil || !strings.Contains(out.String(), want) {
+			t.Errorf("%v, want %q in\n%s", err, want, &out)
+		}
+	}
+}
+
+// A leader that cannot store is the reason for its own queues, and for no other address.
+func TestLeaderThatCannotStore(t *testing.T) {
+	v, err := client.ParseJSON([]byte(`{
+		"operations": {"GET-MGMT-NODES": []},
+		"router": {"attributeNames": ["id", "mode"], "results": [["A", "interior"]]},
+		"router.config.autoLink": {"attributeNames": ["address", "containerId"], "results": [["q", "b1"], ["well", "b2"]]},
+		"brokerMember": {"attributeNames": ["cluster", "status"], "results": [["c1", "ACTIVE"], ["c2", "ACTIVE"]]},
+		"brokerCluster": {"attributeNames": ["name", "broker", "status", "reason"], "results": [["c1", "b1", "ACTIVE", "no majority stores"], ["c2", "b2", "ACTIVE", null]]}
+	}`))
+	if err != nil {
+		t.Fatal(err)
+	}
+	f := &fakeRouter{tables: v.(client.Map)}
+	for address, want := range map[string]string{"q": "q: The member at router A is the leader of the cluster c1, but no majority stores", "well": "well: No sender or receiver"} {
+		var out strings.Builder
+		if err := Why(t.Context(), f.open, "$management", address, Options{Now: time.Now}, &out); err != nil || !strings.HasPrefix(out.String(), want) {
+			t.Errorf("%v, want %q first:\n%s", err, want, &out)
+		}
+	}
+}

@@ -1,0 +1,322 @@
+package router
+
+import (
+	"errors"
+
+	"qdrouter/amqp"
+)
+
+// connReader holds the state that only the connection's reader goroutine may use.
+//
+// Messages that arrive together are forwarded together, because locking and writing to a destination for each message would cost
+// more than everything else. Input runs the engine over all bytes read, while Transfer only collects the messages. routeBuffered
+// then registers them and chooses their destinations, and runBatch visits each destination once. Follow does this early where
+// routed links require it to preserve order.
+type reader struct {
+	*Conn
+	b      *batch
+	failed *amqp.Error
+	closed bool   // a close frame was received or sent
+	ended  bool   // Done was called
+	parts  int    // bytes held for incomplete messages
+	more   bool   // the last transfer frame had the more flag
+	round  uint32 // counts the calls of routeBuffered that had messages
+
+	slot         readSlot
+	borrowed     *[readBufferSize]byte // between BorrowBuffer and ReturnBuffer
+	coalesce     bool                  // the shard was busy at BorrowBuffer
+	joining      inPlace
+	sparePartial *partial
+
+	tracing    *Tracing    // snapshot for the current read; nil = tracing is off
+	disallowed *Disallowed // policy has ended the connection
+	leave      func()      // removes the connection from the policy's counts
+}
+
+// Begin prepares the connection for a burst of Input calls. End must follow when the socket has no more data for now. Between the
+// two, the reader holds buffers that an idle connection does not need.
+func (c *Conn) Begin() {
+	if c.in.b == nil {
+		c.in.b = c.r.newBatch()
+	} else {
+		c.in.b.at(c.r.now())
+	}
+	c.lastRead.Store(c.in.b.now)
+	c.in.tracing = c.r.tracing.Load()
+	if want := c.trace.Load(); want != (c.out.eng.Trace != nil) {
+		s := c.lock()
+		s.eng.Trace = nil
+		if want {
+			s.eng.Trace = c.traceFrame
+		}
+		s.unlock()
+	}
+}
+
+// End releases the buffers that Begin acquired.
+func (c *Conn) End() {
+	if c.in.b != nil {
+		c.in.b.done()
+		c.in.b = nil
+	}
+}
+
+// Unfinished reports whether the most recent message is incomplete. Only the reader goroutine may call it.
+func (c *Conn) Unfinished() bool { return c.in.more }
+
+// ErrClosed is returned by Input after the peer's close frame.
+var ErrClosed = errors.New("connection closed")
+
+// emptyFrameSize is the size of a heartbeat frame, in bytes.
+const emptyFrame = 8
+
+// Input processes the complete frames at the start of buf and returns their total size. It does not retain buf. After an error the
+// caller must stop reading; the router sends any close frame and then cuts the socket.
+func (c *Conn) Input(buf []byte) (n int, err error) {
+	c.in.b.writes = c.in.writePolicy()
+	n, err = c.out.eng.Input(buf)
+	c.in.leaveReadBuffer()
+	if n > emptyFrame {
+		c.lastNews.Store(c.in.b.now)
+	}
+	c.in.noteRest(len(buf)-n, n > 0)
+	c.in.routeRead()
+	c.in.carryOut()
+	c.in.releaseGathered()
+	if len(c.in.b.links) > 0 {
+		c.in.renewWindows()
+	}
+	c.in.b.writes = writeAtOnce
+	c.in.b.arena = c.in.b.arena[:0] // the rewritten annotations have been sent or copied
+	if err != nil {
+		e, ok := err.(*amqp.Error)
+		if !ok {
+			e = &amqp.Error{Condition: amqp.ErrCondInternalError, Description: err.Error()}
+		}
+		if c.out.eng.Beyond {
+			c.in.denySession(e)
+		}
+		c.in.fail(e)
+		return n, e
+	}
+	if c.in.closed {
+		return n, ErrClosed
+	}
+	return n, nil
+}
+
+// runBatch performs the work and the core events that this read has caused. Events go first, so that the core's replies share the
+// same writes. It loops because running the batch can add events, which the core must see only after that work.
+func (c *reader) carryOut() {
+	for {
+		if len(c.b.events) > 0 {
+			if c.b.parted { // the reader is about to wait for the core
+				c.shard.gate.yield(&c.slot)
+			}
+			c.b.writes = writeAtOnce // the core may have output for other routers
+			c.r.decide(c.b)
+		}
+		c.b.run()
+		if len(c.b.events) == 0 {
+			return
+		}
+	}
+}
+
+// notePartialFrame records when the incomplete frame at the end of the input started. rest is its size so far. first reports that
+// complete frames preceded it, so it started in this read.
+func (c *reader) noteRest(rest int, first bool) {
+	since := c.frameSince.Load()
+	switch {
+	case rest == 0 && since != 0:
+		c.frameSince.Store(0)
+	case rest > 0 && (first || since == 0):
+		c.frameSince.Store(c.b.now)
+	}
+}
+
+// Fail closes the connection and sends the peer an error from the layer below the AMQP engine. Only the reader goroutine may call
+// it.
+func (c *Conn) Fail(e *amqp.Error) {
+	c.Begin()
+	c.in.fail(e)
+	c.End()
+}
+
+func (c *reader) fail(e *amqp.Error) {
+	c.failed = e
+	s := c.lock()
+	s.eng.Close(e)
+	s.cutWhenOut = true
+	s.flushAndUnlock(c.b)
+	c.b.run()
+}
+
+// frameHandler implements the callbacks through which the AMQP engine passes frames to the router.
+type engine struct{ *Conn }
+
+func (e engine) Lock()   { e.mu.Lock() }
+func (e engine) Unlock() { e.mu.Unlock() }
+
+// Flush routes the messages read so far. It does not write if only replies are pending.
+func (e engine) Flush() {
+	e.in.routeRead()
+	if e.in.b.busy() {
+		e.in.b.run()
+	}
+}
+
+// Follow makes the next frame follow everything that preceded it on routed links: buffered complete messages, and detaches, which
+// the core forwards.
+func (e engine) Follow(*amqp.Session) {
+	b := e.in.b
+	if b.ordered {
+		e.in.routeRead()
+	}
+	if b.parted {
+		b.run() // work from before the detach goes first
+		if len(b.events) > 0 {
+			e.in.carryOut()
+		}
+		b.parted = false
+	}
+}
+
+// maxBatchMessages limits the messages that are parsed before they are routed.
+const maxBatch = 1024
+
+// Transfer handles one transfer frame. It runs on the reader goroutine, without the lock.
+func (e engine) Transfer(l *amqp.Link, t *amqp.Transfer, payload []byte) *amqp.Error {
+	c := e.Conn
+	in, ok := l.Owner.(*inLink)
+	if !ok {
+		return &amqp.Error{Condition: amqp.ErrCondIllegalState, Description: "transfer on a link that is not attached"}
+	}
+	c.in.more = t.More
+	in.sess.frameSize += (len(payload) - in.sess.frameSize) >> 3
+	if p := in.partial; len(payload) > in.limit || (p != nil && p.size+len(payload) > in.limit) {
+		c.in.refuseLong(in, t)
+		return nil
+	}
+	if !in.listed {
+		in.listed = true
+		c.in.b.links = append(c.in.b.links, in)
+	}
+	p := in.partial
+	tag := t.DeliveryTag
+	if in.pair == nil {
+		tag = nil
+	} else if tag == nil {
+		tag = []byte{} // forward the sender's tag even if it is empty (RT F86)
+	}
+	if in.pair != nil {
+		if c.in.b.parted || p != nil || t.More {
+			e.Follow(l.Session)
+		}
+		c.in.b.ordered = true
+	}
+	if p == nil {
+		state, _ := relayed(t.State) // RT F72, F73
+		if in.router {
+			in.owed++
+		}
+		if t.Aborted {
+			c.in.b.unsent(in)
+			return nil
+		}
+		if !t.More {
+			m := c.in.b.message()
+			m.in, m.id, m.settled = in, amqp.Serial(t.DeliveryID.V), t.Settled.V
+			m.format, m.state, m.payload, m.tag = t.MessageFormat.V, state, payload, tag
+			c.in.parse(m)
+			return nil
+		}
+		p = c.in.newPartial()
+		*p = partial{in: in, since: c.in.b.now, id: amqp.Serial(t.DeliveryID.V), format: t.MessageFormat.V, state: state, tag: tag}
+		in.begin(p)
+	}
+	c.in.takePart(in, p, t, payload)
+	return nil
+}
+
+// routeBuffered routes the messages collected so far. It first registers all unsettled ones under one lock, so that no disposition
+// can arrive for an unregistered delivery.
+func (c *reader) routeRead() {
+	b := c.b
+	if len(b.messages) == 0 {
+		return
+	}
+	s := c.lock()
+	for i := range b.messages {
+		m := &b.messages[i]
+		m.find()
+		m.in.inRead++
+		s.arrive(m, b)
+		if s.transactions != nil && m.in.pair != nil && m.in.pair.commits {
+			s.vetoCommit(m, b)
+		}
+	}
+	c.round++
+	for _, in := range b.links {
+		in.spent(in.l.CreditOut(), b.now)
+		if in.direct != nil && in.l.Overdrawn() { // a peer that mistakes revoked credit for unlimited credit needs a flow
+			s.updateCredit(in)
+			b.touch(c.Conn)
+		}
+	}
+	s.unlock()
+	for i := range b.messages {
+		m := &b.messages[i]
+		c.route(m)
+		if m.span != nil {
+			m.span.letGo()
+		}
+	}
+	for _, in := range b.links {
+		in.inRead = 0
+		in.run, in.balanced = 0, 0
+		in.runTo, in.runAddr, in.runTrack = nil, nil, nil
+	}
+	clear(b.messages)
+	clear(b.legs)
+	b.messages, b.legs, b.ordered = b.messages[:0], b.legs[:0], false
+}
+
+// recordArrival counts a message that has arrived or started to arrive. It registers an unsettled one in its session and link,
+// which must happen before any copy is sent.
+func (c *sender) arrive(m *message, b *batch) {
+	in := m.in
+	c.counts.LastDelivery = b.now
+	in.counts.Deliveries++
+	if in.direct != nil || m.route != nil || m.state != nil {
+		c.steer(m, b)
+	}
+	if m.settled {
+		in.counts.countSettled(m.wanted(), b.second)
+		return
+	}
+	var d *delivery
+	if n := len(c.free); n > 0 {
+		d = c.free[n-1]
+		c.free = c.free[:n-1]
+	} else {
+		d = new(delivery)
+	}
+	d.in, d.id, d.at = in, m.id, b.second
+	if m.part {
+		d.arriving = new(arriving)
+	}
+	d.prev = in.last
+	if d.prev == nil {
+		in.first = d
+	} else {
+		d.prev.next = d
+	}
+	in.last, m.d = d, d
+	if m.span != nil {
+		c.follow(d, m.span)
+	}
+	in.counts.Unsettled++
+	in.sess.inSaid.enter(d.id)
+	in.sess.in.Put(d.id, d)
+}
