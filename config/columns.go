@@ -5,8 +5,8 @@ import (
 	"strings"
 )
 
-// columnOrder has the columns of 1.19's rows in its order (MG 4.2). It is complete: what 1.19 lacks
-// comes behind them, in the order of the schema.
+// columnOrder lists the columns of 1.19's rows in 1.19's order (MG 4.2). Do not extend it: newer columns follow these, in schema
+// order.
 var columnOrder = map[string]string{
 	"router": "name identity id type mode area version metadata addrCount linkCount nodeCount linkRouteCount autoLinkCount " +
 		"connectionCount presettledDeliveries droppedPresettledDeliveries acceptedDeliveries rejectedDeliveries " +
@@ -34,8 +34,8 @@ var columnOrder = map[string]string{
 	"router.connection.linkRoute": "name identity type pattern direction containerId",
 }
 
-// Column returns the attribute that a column of the type's rows shows, or one of a report, by its
-// name there. That is not always one of 1.19's schema. nil when there is none.
+// Column returns the attribute behind the named column of a row or report, or nil. The attribute may be an Unlisted one, which
+// 1.19's schema lacks.
 func (t *EntityType) Column(name string) *Attribute {
 	for _, attributes := range [][]Attribute{t.Unlisted, t.all} {
 		for i := range attributes {

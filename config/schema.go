@@ -8,13 +8,13 @@ import (
 	"qdrouter/internal/safetext"
 )
 
-// Prefix is what stands before the dot of every long type name.
+// Prefix is the namespace of fully qualified (long) type names.
 const Prefix = "org.apache.qpid.dispatch"
 
 // AttrType is the schema type of an attribute.
 type AttrType string
 
-// The schema types. Path and EntityID are strings with a hint for people.
+// The schema types. Path and EntityID are strings; the distinct type is only a hint for readers.
 const (
 	String     AttrType = "string"
 	Path       AttrType = "path"
@@ -32,9 +32,9 @@ type Attribute struct {
 	Name            string
 	Type            AttrType
 	Enum            []string   // the tags of an Enum, in index order
-	NewTags         []string   // those that 1.19 has not; no index stands for them
-	Wire            string     // AMQP type in the rows of the router's core: "string", "uint", "list<ulong>"...; "": not there
-	Nullable        bool       // may be null there
+	NewTags         []string   // Enum tags that 1.19 lacks; they cannot be given by index
+	Wire            string     // AMQP type in the router core's rows: "string", "uint", "list<ulong>"...; "" if it is not a column
+	Nullable        bool       // the column may be null
 	Default         any        // string, int64 or bool; nil when there is none
 	Required        bool       // an entity without it is refused
 	Unique          bool       // no two entities may have the same value
@@ -42,13 +42,13 @@ type Attribute struct {
 	Update          bool       // may be given in UPDATE
 	Graph           bool       // a number worth plotting over time
 	Hidden          bool       // a secret: see Mask
-	Amount          bool       // octets, which may be given as 512M or 4G too
-	New             bool       // not in 1.19; read-only ones are listed by default all the same
-	Deprecated      bool       // accepted, and of no use any more
+	Amount          bool       // a size in bytes, which may have a suffix such as 512M or 4G
+	New             bool       // not in 1.19; if read-only, it is still listed by default
+	Deprecated      bool       // accepted but obsolete
 	DeprecationName string     // an older name still accepted on input (CFG B30)
-	Head            string     // heading in the tables of qdstat, if not the name; a new attribute without one is not in them
-	Format          CellFormat // how it looks there
-	Counter         bool       // only grows: qdstat --watch shows by how much
+	Head            string     // qdstat column heading, if not the name; qdstat omits a new attribute that has none
+	Format          CellFormat // how qdstat formats the value
+	Counter         bool       // monotonic; qdstat --watch shows the increase
 	Description     string
 }
 
@@ -58,9 +58,9 @@ type CellFormat uint8
 // The formats (MG 13.3).
 const (
 	Plain    CellFormat = iota
-	Grouped             // a number with its thousands set apart
+	Grouped             // a number with thousands separators
 	Duration            // seconds as DDD:HH:MM:SS
-	Octets              // a number of octets in a unit that suits it
+	Octets              // a size in bytes, scaled to a suitable unit
 )
 
 // Column is one value of a row that the router core reports for an entity.
@@ -73,8 +73,8 @@ type Column struct {
 // Holder says which half of the agent answers for a type (MG 3).
 type Holder string
 
-// The holders. HeldByBoth is the router entity: its counters come from the core
-// by QUERY, its settings from the configuration.
+// The holders. HeldByBoth is for the router entity: QUERY returns its counters from the core, and its settings come from the
+// configuration.
 const (
 	HeldByNone   Holder = "none" // has no instances
 	HeldByConfig Holder = "config-agent"
@@ -83,7 +83,7 @@ const (
 	Forbidden    Holder = "forbidden" // every request answers 403
 )
 
-// Kind sorts the entity types by what they are for.
+// Kind classifies entity types by purpose.
 type Kind string
 
 // The kinds of entity types.
@@ -102,19 +102,19 @@ type EntityType struct {
 	LongName    string   // Prefix + "." + Name
 	Extends     string   // schema name of the type it inherits from; "" for entity
 	Bases       []string // long names of all types it inherits from, nearest first
-	Operations  []string // what may be asked of it: its own first, then inherited
+	Operations  []string // supported operations: the type's own first, then inherited ones
 	Attributes  []Attribute
-	Unlisted    []Attribute // columns of its rows that 1.19's schema does not have, or not so
-	Unannounced []string    // operations that may be asked of it though GET-OPERATIONS has only those of 1.19
+	Unlisted    []Attribute // columns that 1.19's schema omits or declares differently
+	Unannounced []string    // supported operations that GET-OPERATIONS omits, to match 1.19
 	Kind        Kind
 	HeldBy      Holder
-	Section     bool // may stand in a configuration file, under ShortName
+	Section     bool // may appear in a configuration file, under ShortName
 	Singleton   bool
 	Deprecated  bool
 	New         bool // not in 1.19
 	Description string
-	Arguments   map[string][]Attribute // what operations of its own take beside the entity they are for, by operation
-	Columns     []Column               // types the core answers for: columns of a row, in default order; made from the attributes
+	Arguments   map[string][]Attribute // arguments of the type's own operations, by operation name
+	Columns     []Column               // for types that the core reports: the columns in default order, derived from the attributes
 
 	all []Attribute // see AllAttributes
 }
@@ -139,7 +139,7 @@ func (t *EntityType) Attribute(name string) *Attribute {
 	return nil
 }
 
-// Lookup returns the attribute that has this name, or once had it, or nil.
+// Lookup returns the attribute with the given current or deprecated name, or nil.
 func (t *EntityType) Lookup(name string) *Attribute {
 	if a := t.Attribute(name); a != nil {
 		return a
@@ -163,7 +163,7 @@ func (t *EntityType) Is(name string) bool {
 	return t.LongName == long || slices.Contains(t.Bases, long)
 }
 
-// Allows reports whether the operation, in upper case, may be asked of the type.
+// Allows reports whether the type supports the operation, which must be in upper case.
 func (t *EntityType) Allows(operation string) bool {
 	return slices.Contains(t.Operations, operation) || slices.Contains(t.Unannounced, operation)
 }
@@ -175,12 +175,12 @@ func Types() []*EntityType { return types }
 // TypeByName returns the type of that schema name or long name, or nil.
 func TypeByName(name string) *EntityType { return typesByName[LongName(name)] }
 
-// Looks reports whether a management operation changes nothing. Its name is in upper case.
+// Looks reports whether a management operation is read-only. The name must be in upper case.
 func Looks(operation string) bool {
 	return operation == "READ" || operation == "QUERY" || strings.HasPrefix(operation, "GET-")
 }
 
-// LongName puts Prefix before a name that does not have it yet.
+// LongName qualifies name with Prefix, unless it is already qualified.
 func LongName(name string) string {
 	if strings.HasPrefix(name, Prefix+".") {
 		return name
@@ -188,8 +188,7 @@ func LongName(name string) string {
 	return Prefix + "." + name
 }
 
-// typeBySection returns the type that a section of a configuration file makes, or
-// nil. The name is in camel case (CFG B14, B15).
+// typeBySection returns the entity type of a configuration file section, or nil. The name is in camel case (CFG B14, B15).
 func typeBySection(section string) *EntityType {
 	t := TypeByName(section)
 	if t == nil {
@@ -244,11 +243,11 @@ func indexTypes(types []*EntityType) map[string]*EntityType {
 	return m
 }
 
-// Mask stands in place of every secret that has a value, in logs and in what management replies, even
-// where the value only names a file or variable. Sent back, it means the secret there is.
+// Mask replaces the value of every secret in logs and management replies, even if the value only names a file or variable. In a
+// request it means "keep the current secret".
 const Mask = safetext.Mask
 
-// Masked gives the values of a type's attributes as they may be shown.
+// Masked returns a copy of attrs that is safe to show: secrets are replaced by Mask and credentials in URLs are redacted.
 func (t *EntityType) Masked(attrs map[string]any) map[string]any {
 	shown := maps.Clone(attrs)
 	for i := range t.Attributes {
@@ -262,7 +261,7 @@ func (t *EntityType) Masked(attrs map[string]any) map[string]any {
 	return shown
 }
 
-// KeepSecrets gives e the secrets of old, the same entity before, where it has their mask.
+// KeepSecrets replaces each Mask in e by the secret from old, the previous version of the entity.
 func (e *Entity) KeepSecrets(old *Entity) {
 	for i := range e.Type.Attributes {
 		if a := &e.Type.Attributes[i]; a.Hidden && e.Attrs[a.Name] == Mask && old.Has(a.Name) {
@@ -271,7 +270,7 @@ func (e *Entity) KeepSecrets(old *Entity) {
 	}
 }
 
-// IsSecret reports whether an attribute of that name holds a secret, in whatever entity.
+// IsSecret reports whether any entity type has a secret attribute with this name.
 func IsSecret(name string) bool { return secrets[name] }
 
 var secrets = secretNames(types)

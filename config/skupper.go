@@ -5,10 +5,10 @@ import (
 	"slices"
 )
 
-// skupper-router left the family after 1.19. What it has in its files since then is either of no effect here, or
-// something that must not be left out in silence (CFG B34).
+// skupper-router forked from Qpid Dispatch after 1.19. Each setting that it has added since is either ignored with a warning or,
+// where ignoring it would be unsafe, refused (CFG B34).
 var (
-	// idle attributes by section, and idle sections.
+	// skupperIgnored lists the ignored attributes by section. A nil list means that the whole section is ignored.
 	skupperIdle = map[string][]string{
 		"router":     {"vanId", "unreachableHoldoffSeconds", "dataConnectionCount", "dropTcpConnections"},
 		"sslProfile": {"ordinal", "oldestValidOrdinal"},
@@ -18,33 +18,34 @@ var (
 	skupperLogs = []string{"FLOW_LOG", "ADDRESS_WATCH", "HTTP1_OBSERVER", "HTTP2_OBSERVER", "HTTP2_DECODER"}
 
 	skupperRoles = map[any]string{
-		"inter-edge":    "an edge router connects to interior routers only, with 'edge'",
-		"inter-network": "all routers that are connected are one network, with 'inter-router'",
+		"inter-edge":    "an edge router can connect only to interior routers; use role 'edge'",
+		"inter-network": "all connected routers form one network; use role 'inter-router'",
 	}
 )
 
-const noProxies = "connectors do not go through HTTP proxies"
+const noProxies = "connectors cannot use HTTP proxies"
 
-// skupper takes out of a section what is skupper-router's own, and tells. It reports whether the section is to go on.
+// stripSkupper removes skupper-router settings from a section, with a warning or an error for each. It reports whether to keep the
+// section.
 func (t *translator) skupper(s *section) bool {
-	idle := func(what string) { t.warnf("%s is of skupper-router and has no effect here", what) }
+	ignore := func(what string) { t.warnf("%s is specific to skupper-router and is ignored", what) }
 	refuse := func(line int, attr, why string) {
-		t.errorf(s, line, attr, "this is of skupper-router; here %s", why)
+		t.errorf(s, line, attr, "this skupper-router setting is not supported: %s", why)
 	}
 	attrs, known := skupperIdle[s.name]
 	if known && attrs == nil {
-		idle("Entity '" + s.name + "'")
+		ignore("Entity '" + s.name + "'")
 		return false
 	}
 	for _, name := range attrs {
 		if s.take(name) != nil {
-			idle(fmt.Sprintf("Attribute '%s' of entity '%s'", name, s.name))
+			ignore(fmt.Sprintf("Attribute '%s' of entity '%s'", name, s.name))
 		}
 	}
 	switch s.name {
 	case "log":
 		if a := s.get("module"); a != nil && slices.Contains(skupperLogs, fmt.Sprint(a.value)) {
-			idle(fmt.Sprintf("Log module '%v'", a.value))
+			ignore(fmt.Sprintf("Log module '%v'", a.value))
 			return false
 		}
 	case "proxyProfile":
