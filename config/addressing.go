@@ -6,12 +6,12 @@ import (
 	"qdrouter/address"
 )
 
-// An addressingChecker finds the faults of address, linkRoute, autoLink, exchange
-// and binding sections that make 1.19 drop the section and go on (CFG D1 to D6).
+// An addressingChecker finds the errors in address, linkRoute, autoLink, exchange and binding sections for which 1.19 drops the
+// section and continues (CFG D1 to D6).
 type addressingChecker struct {
-	patterns  address.Patterns[bool] // of addresses so far
-	exchanges map[string]bool        // their names and their addresses
-	addresses map[string]bool
+	patterns  address.Patterns[bool] // address patterns seen so far
+	exchanges map[string]bool        // exchange names seen so far
+	addresses map[string]bool        // exchange addresses seen so far
 	bindings  map[[4]string]bool
 	warnings  []Warning
 }
@@ -24,47 +24,47 @@ func newAddressingChecker() *addressingChecker {
 	}
 }
 
-// keep reports whether the entity is good; if not it adds a warning.
+// keep reports whether the entity is valid. If it is not, keep records a warning with the entity's file and line.
 func (c *addressingChecker) keep(e *Entity) bool {
 	before := len(c.warnings)
-	good := c.judge(e)
+	good := c.check(e)
 	for i := range c.warnings[before:] {
 		c.warnings[before+i].Place = fmt.Sprintf("%s:%d", e.File, e.Line)
 	}
 	return good
 }
 
-func (c *addressingChecker) judge(e *Entity) bool {
+func (c *addressingChecker) check(e *Entity) bool {
 	var reason string
 	switch e.Type.Name {
 	case "router.config.address":
-		return c.addressGood(e)
+		return c.checkAddress(e)
 	case "router.config.linkRoute":
 		_, err := address.ParsePattern(e.Str("prefix"), e.Str("pattern"))
-		return c.accept(e, "link route", err) && c.oneSelector(e)
+		return c.accept(e, "link route", err) && c.checkOneSelector(e)
 	case "router.config.autoLink":
-		return c.oneSelector(e) && c.accept(e, "", address.CheckAutoLink(e.Str("address"), int(e.Int("phase"))))
+		return c.checkOneSelector(e) && c.accept(e, "", address.CheckAutoLink(e.Str("address"), int(e.Int("phase"))))
 	case "router.config.exchange":
-		reason = c.exchangeFault(e)
+		reason = c.checkExchange(e)
 	case "router.config.binding":
-		reason = c.bindingFault(e)
+		reason = c.checkBinding(e)
 	}
 	return reason == "" || c.refuse(e, reason)
 }
 
-// refuse says why an entity cannot be made (CFG D6).
+// refuse records why an entity cannot be created (CFG D6), and returns false.
 func (c *addressingChecker) refuse(e *Entity, reason string) bool {
 	return c.warn("AGENT", "error", "Error performing CREATE of %s: %s", e.Type.LongName, reason)
 }
 
-// warn returns false: the entity is dropped.
+// warn records a warning. It returns false, so that a check can return its result to drop the entity.
 func (c *addressingChecker) warn(module, level, format string, args ...any) bool {
 	c.warnings = append(c.warnings, Warning{Module: module, Level: level, Text: fmt.Sprintf(format, args...)})
 	return false
 }
 
-// accept reports whether there is no fault. Of some, the log of 1.19 speaks in other words than its
-// management (CFG D1, D2).
+// accept reports whether fault is nil, and otherwise records a warning. For some errors, 1.19's log text differs from its
+// management reply (CFG D1, D2).
 func (c *addressingChecker) accept(e *Entity, what string, fault error) bool {
 	switch fault {
 	case nil:
@@ -86,19 +86,19 @@ func (c *addressingChecker) accept(e *Entity, what string, fault error) bool {
 	return c.refuse(e, fault.Error())
 }
 
-// oneSelector refuses connection together with containerId; 1.19 speaks of a
-// linkRoute for autoLinks too (CFG D2, D3).
-func (c *addressingChecker) oneSelector(e *Entity) bool {
+// checkOneSelector refuses an entity that sets both connection and containerId. 1.19's text says linkRoute even for an autoLink
+// (CFG D2, D3).
+func (c *addressingChecker) checkOneSelector(e *Entity) bool {
 	if !e.Has("connection") || !e.Has("containerId") {
 		return true
 	}
 	return c.warn("ROUTER_CORE", "error", "Error configuring linkRoute: Both connection and containerId cannot be specified. Specify only one")
 }
 
-// addressGood judges an address, of which no other may have the same pattern.
-func (c *addressingChecker) addressGood(e *Entity) bool {
+// checkAddress reports whether an address section is valid and its pattern is not a duplicate.
+func (c *addressingChecker) checkAddress(e *Entity) bool {
 	if e.Int("priority") < 0 {
-		e.Attrs["priority"] = int64(-1) // any negative one is none (CFG D1)
+		e.Attrs["priority"] = int64(-1) // any negative priority means unset (CFG D1)
 	}
 	settings := AddressSettings(e)
 	pattern, err := settings.Check()
@@ -108,9 +108,9 @@ func (c *addressingChecker) addressGood(e *Entity) bool {
 	return c.patterns.Add(pattern, true) || c.warn("ERROR", "error", "Already exists: Duplicate pattern '%s' not added to parse tree", pattern)
 }
 
-// AddressSettings returns what a router.config.address says, to be judged by Check. Without phases
-// a waypoint has 0 and 1, any other address 0 and 0; one phase alone leaves the other at -1, which
-// is refused (RT F15, MG 7.5).
+// AddressSettings returns the settings of a router.config.address, which the caller validates with Check. By default a waypoint has
+// phases 0 and 1, and any other address 0 and 0. Setting only one phase leaves the other at -1, which Check refuses (RT F15, MG
+// 7.5).
 func AddressSettings(e *Entity) address.Settings {
 	number := func(name string) int {
 		if !e.Has(name) {
@@ -130,10 +130,11 @@ func AddressSettings(e *Entity) address.Settings {
 	return s
 }
 
-// exchangePhases is what is wrong with a phase of an exchange or binding (RT 5.1).
-const exchangePhases = "phase must be in the range 0-9"
+// badPhaseText is the error for an exchange or binding phase that is out of range (RT 5.1).
+const badPhaseText = "phase must be in the range 0-9"
 
-func (c *addressingChecker) exchangeFault(e *Entity) string {
+// checkExchange returns the reason why an exchange is invalid, or records it and returns "".
+func (c *addressingChecker) checkExchange(e *Entity) string {
 	name, at := e.Str("name"), e.Str("address")
 	switch {
 	case name == "":
@@ -143,19 +144,20 @@ func (c *addressingChecker) exchangeFault(e *Entity) string {
 	case c.exchanges[name]:
 		return "duplicate exchange name"
 	case !address.IsPhase(int(e.Int("phase"))), !address.IsPhase(int(e.Int("alternatePhase"))):
-		return exchangePhases
+		return badPhaseText
 	}
 	c.exchanges[name], c.addresses[at] = true, true
 	return ""
 }
 
-func (c *addressingChecker) bindingFault(e *Entity) string {
+// checkBinding returns the reason why a binding is invalid, or records it and returns "".
+func (c *addressingChecker) checkBinding(e *Entity) string {
 	exchange := e.Str("exchangeName")
 	if !c.exchanges[exchange] {
 		return "Named exchange does not exist"
 	}
 	if !address.IsPhase(int(e.Int("nextHopPhase"))) {
-		return exchangePhases
+		return badPhaseText
 	}
 	key := "#"
 	if e.Has("bindingKey") {

@@ -6,8 +6,8 @@ import (
 	"slices"
 )
 
-// ParseArguments converts what an operation of the type is given beside the entity it is for. One that it does not know is
-// refused: without it the operation might do more than was meant. The error joins an *AttrError for each fault.
+// ParseArguments validates and converts the arguments of an operation. An unknown argument is refused, because ignoring it could
+// make the operation do more than intended. The error joins one *AttrError for each problem.
 func (t *EntityType) ParseArguments(operation string, given map[string]any) (map[string]any, error) {
 	args := map[string]any{}
 	rest := maps.Clone(given)
@@ -38,7 +38,7 @@ func (t *EntityType) ParseArguments(operation string, given map[string]any) (map
 		for _, a := range t.Arguments[operation] {
 			known = append(known, a.Name)
 		}
-		err.Hint = nearest(name, known)
+		err.Hint = closestName(name, known)
 		errs = append(errs, err)
 	}
 	return args, errors.Join(errs...)

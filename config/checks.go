@@ -11,10 +11,9 @@ import (
 	"qdrouter/internal/safetext"
 )
 
-// least gives the smallest legal value of integer attributes (CFG B24). Absent ones
-// are unlimited, or judged elsewhere: phases and priorities (CFG D1 to D5), vhost
-// limits (CFG 7.1).
-var least = map[string]map[string]int64{
+// minimums holds the smallest legal value of integer attributes, by type and name (CFG B24). Attributes that are not listed have no
+// minimum or are checked elsewhere: phases and priorities (CFG D1 to D5), and vhost limits (CFG 7.1).
+var minimums = map[string]map[string]int64{
 	"router": {
 		"helloIntervalSeconds":  1,
 		"helloMaxAgeSeconds":    1,
@@ -45,23 +44,23 @@ var least = map[string]map[string]int64{
 		"maxMemory": 0, "maxMemoryPerUser": 0, "maxQueues": 0, "maxQueuesPerUser": 0,
 	},
 	"brokerCluster":     {"size": 1, "electionTimeout": 50, "watchdogInterval": 1},
-	"queue":             leastOfQueue,
+	"queue":             queueMinimums,
 	"replicationSource": {"maxSize": 0},
 	"replicationBridge": {"ack": 1},
-	"queueTemplate":     leastOfTemplate(),
+	"queueTemplate":     templateMinimums(),
 	"console":           {"wsport": 0},
 	"reconnect":         {"perSecond": 1},
 	"policy":            {"maxMessageSize": 0},
 	"tracing":           {"share": 1},
 }
 
-var leastOfQueue = map[string]int64{
+var queueMinimums = map[string]int64{
 	"maxCount": 0, "maxSize": 0, "flowStopCount": 0, "flowResumeCount": 0, "flowStopSize": 0, "flowResumeSize": 0,
 	"priorities": 1, "maxDeliveryAttempts": 0, "duplicateWindow": 0, "generateQueueEvents": 0,
 }
 
-func leastOfTemplate() map[string]int64 {
-	m := maps.Clone(leastOfQueue)
+func templateMinimums() map[string]int64 {
+	m := maps.Clone(queueMinimums)
 	m["maxQueues"] = 0
 	return m
 }
@@ -69,10 +68,10 @@ func leastOfTemplate() map[string]int64 {
 // maxPort is the largest TCP port.
 const maxPort = 65535
 
-// sane returns why a value makes no sense, or "" (CFG B24, L6).
-func sane(t *EntityType, name string, value any) string {
+// checkRange returns why a value is out of range for its attribute, or "" (CFG B24, L6).
+func checkRange(t *EntityType, name string, value any) string {
 	if n, ok := value.(int64); ok {
-		if low, ok := least[t.Name][name]; ok && n < low {
+		if low, ok := minimums[t.Name][name]; ok && n < low {
 			return fmt.Sprintf("Invalid value for '%s': %d is below the minimum %d", name, n, low)
 		}
 	}
@@ -89,8 +88,8 @@ func sane(t *EntityType, name string, value any) string {
 	return ""
 }
 
-// checkEntity checks what concerns several attributes of one entity or the inside of
-// one. The errors are *AttrError.
+// checkEntity checks the rules that span several attributes of one entity, and the syntax of structured values. The errors are
+// *AttrError.
 func checkEntity(e *Entity) []error {
 	switch e.Type.Name {
 	case "router":
@@ -120,21 +119,20 @@ func checkEntity(e *Entity) []error {
 
 func checkTracing(e *Entity) (errs []error) {
 	if n := e.Int("share"); n > 100 {
-		errs = append(errs, attrErrorf(e.Type, "share", "Invalid value for 'share': %d per cent are more than all", n))
+		errs = append(errs, attrErrorf(e.Type, "share", "Invalid value for 'share': %d is above the maximum of 100 percent", n))
 	}
 	if text := e.Str("endpoint"); text != "" {
-		if u, err := url.Parse(text); err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" {
-			errs = append(errs, attrErrorf(e.Type, "endpoint", "Invalid value for 'endpoint': '%s' is no URL as http://host:4318", safetext.RedactURL(text)))
+		if u, err := url.Parse(text); err != nil || (u.Scheme != "http" && u.Scheme != "https") || u.Host == "" {
+			errs = append(errs, attrErrorf(e.Type, "endpoint", "Invalid value for 'endpoint': '%s' is not a URL such as http://host:4318", safetext.RedactURL(text)))
 		}
 	}
 	return errs
 }
 
-// maxUIDFormat is the greatest number of letters of a uidFormat (CFG S15).
+// maxUIDFormat is the maximum length of a uidFormat (CFG S15).
 const maxUIDFormat = 7
 
-// reservedProperties may not be among the openProperties, nor may keys with these
-// prefixes (CFG L8).
+// The keys and key prefixes that openProperties must not use (CFG L8).
 var (
 	reservedProperties = []string{"product", "version", "failover-server-list", "network-host", "port"}
 	reservedPrefixes   = []string{"qd.", "x-opt-qd."}
@@ -168,9 +166,8 @@ type FailoverURL struct {
 	Port   string // number or service name
 }
 
-// ParseFailoverURLs reads a list of [scheme://]host[:port] (CFG L16). White space
-// anywhere is ignored, the default of the port is 5672, and an IPv6 address may
-// stand in brackets, which are dropped.
+// ParseFailoverURLs parses a comma-separated list of [scheme://]host[:port] (CFG L16). All white space is ignored, the port
+// defaults to 5672, and the brackets around an IPv6 address are removed.
 func ParseFailoverURLs(list string) ([]FailoverURL, error) {
 	list = strings.Join(strings.Fields(list), "")
 	var urls []FailoverURL
@@ -184,7 +181,7 @@ func ParseFailoverURLs(list string) ([]FailoverURL, error) {
 		}
 		if inner, bracket := strings.CutPrefix(rest, "["); bracket {
 			if u.Host, rest, ok = strings.Cut(inner, "]"); !ok {
-				return nil, fmt.Errorf("no ] in failover item %q", item)
+				return nil, fmt.Errorf("missing ] in failover item %q", item)
 			}
 		} else {
 			u.Host, rest, ok = strings.Cut(rest, ":")
@@ -198,7 +195,7 @@ func ParseFailoverURLs(list string) ([]FailoverURL, error) {
 		if port, ok := strings.CutPrefix(rest, ":"); ok {
 			u.Port = port
 		} else if rest != "" {
-			return nil, fmt.Errorf("%q behind the address in failover item %q", rest, item)
+			return nil, fmt.Errorf("unexpected %q after the address in failover item %q", rest, item)
 		}
 		urls = append(urls, u)
 	}
@@ -232,12 +229,12 @@ func checkFailoverURLs(e *Entity, attr string) []error {
 	return nil
 }
 
-// checkAlternateURLs also refuses a place that asks for TLS and would be reached without (CFG L15a).
+// checkAlternateURLs checks the syntax of alternateUrls, and refuses an amqps URL on a connector without TLS (CFG L15a).
 func checkAlternateURLs(e *Entity) []error {
 	urls, _ := ParseFailoverURLs(e.Str("alternateUrls"))
 	for _, u := range urls {
 		if strings.EqualFold(u.Scheme, "amqps") && e.Str("sslProfile") == "" {
-			return []error{attrErrorf(e.Type, "alternateUrls", "amqps://%s needs an sslProfile of the connector", u.Host)}
+			return []error{attrErrorf(e.Type, "alternateUrls", "amqps://%s requires the connector to have an sslProfile", u.Host)}
 		}
 	}
 	return checkFailoverURLs(e, "alternateUrls")

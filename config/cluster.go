@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// A ClusterMember is one of those that a brokerCluster names.
+// A ClusterMember is one entry in the members attribute of a brokerCluster.
 type ClusterMember struct{ ID, Address string }
 
 // ParseMembers reads the members of a brokerCluster: id=host:port, separated by commas.
@@ -18,10 +18,10 @@ func ParseMembers(list string) (members []ClusterMember, err error) {
 		id, address, ok := strings.Cut(item, "=")
 		host, port := splitAddress(address)
 		if !ok || id == "" || host == "" || port == "" {
-			return nil, fmt.Errorf("'%s' is not like n1=host:port", item)
+			return nil, fmt.Errorf("'%s' does not have the form id=host:port", item)
 		}
 		if seen[id] || seen[address] {
-			return nil, fmt.Errorf("'%s' has an id or an address that another member has", item)
+			return nil, fmt.Errorf("'%s' repeats the id or address of another member", item)
 		}
 		seen[id], seen[address] = true, true
 		members = append(members, ClusterMember{id, address})
@@ -29,17 +29,17 @@ func ParseMembers(list string) (members []ClusterMember, err error) {
 	return members, nil
 }
 
-// splitAddress returns the host, without the brackets that an IPv6 address has, and the port.
+// splitAddress splits host:port and removes the brackets of an IPv6 address. It returns empty strings if address is malformed.
 func splitAddress(address string) (host, port string) {
 	i := strings.LastIndex(address, ":")
-	if i < 0 || strings.Contains(address[:i], ":") && !strings.HasPrefix(address, "[") {
+	if i < 0 || (strings.Contains(address[:i], ":") && !strings.HasPrefix(address, "[")) {
 		return "", ""
 	}
 	return strings.Trim(address[:i], "[]"), address[i+1:]
 }
 
-// clusters checks the clusters of a file, whose members are called as their routers when they do not say.
-func (l *loader) clusters(entities []*Entity, faulty map[string]bool) {
+// checkClusters validates the brokerCluster sections, and defaults each member id to the router id.
+func (l *loader) checkClusters(entities []*Entity, faulty map[string]bool) {
 	var id string
 	brokers, profiles, clustered := map[string]*Entity{}, map[string]bool{}, map[string]bool{}
 	for _, e := range entities {
@@ -59,30 +59,30 @@ func (l *loader) clusters(entities []*Entity, faulty map[string]bool) {
 		if !e.Has("member") {
 			e.Attrs["member"] = id
 		}
-		l.refuse(e, e.Given, checkMembers(e))
+		l.addProblems(e, e.Given, checkMembers(e))
 		if b := brokers[e.Str("broker")]; b != nil && !b.Has("dataDir") {
-			l.refuse(e, e.Given, attrErrorf(e.Type, "broker", "the broker '%s' has no dataDir: the members of a cluster keep its queues on their disks", e.Str("broker")))
+			l.addProblems(e, e.Given, attrErrorf(e.Type, "broker", "the broker '%s' has no dataDir: set one, because cluster members store the queues on disk", e.Str("broker")))
 		}
 		if clustered[e.Str("broker")] {
-			l.refuse(e, e.Given, attrErrorf(e.Type, "broker", "the broker '%s' is part of another cluster", e.Str("broker")))
+			l.addProblems(e, e.Given, attrErrorf(e.Type, "broker", "the broker '%s' is already part of another cluster", e.Str("broker")))
 		}
 		clustered[e.Str("broker")] = true
 		if name := e.Str("announce"); name != "" && !faulty["listener"] && !slices.ContainsFunc(entities, func(l *Entity) bool {
 			return l.Type.Name == "listener" && l.Str("name") == name && l.Str("role") != "broker"
 		}) {
-			l.refuse(e, e.Given, attrErrorf(e.Type, "announce", "there is no listener '%s' that leads to the router", name))
+			l.addProblems(e, e.Given, attrErrorf(e.Type, "announce", "there is no listener '%s' with a role other than broker", name))
 		}
 		if name := e.Str("sslProfile"); name != "" && !profiles[name] && !faulty["sslProfile"] {
-			l.refuse(e, e.Given, attrErrorf(e.Type, "sslProfile", "Cannot find sslProfile '%s'", name))
+			l.addProblems(e, e.Given, attrErrorf(e.Type, "sslProfile", "Cannot find sslProfile '%s'", name))
 		}
-		if text := openClusterPort(e, entities); text != "" {
+		if text := clusterAuthWarning(e, entities); text != "" {
 			l.warn(e, Warning{Module: "AGENT", Level: "warning", Text: fmt.Sprintf("brokerCluster '%s': %s", e.Str("name"), text)})
 		}
 	}
 }
 
-// openClusterPort returns a warning if a client that has to authenticate at a listener could pass for a member, or "".
-func openClusterPort(cluster *Entity, entities []*Entity) string {
+// clusterAuthWarning returns a warning if a client that has to authenticate at a listener could impersonate a member, or "".
+func clusterAuthWarning(cluster *Entity, entities []*Entity) string {
 	caOf := map[string]string{}
 	for _, e := range entities {
 		if e.Type.Name == "sslProfile" && e.Has("caCertFile") {
@@ -105,7 +105,7 @@ func openClusterPort(cluster *Entity, entities []*Entity) string {
 	return ""
 }
 
-// checkMembers finds what is wrong with the members of a cluster.
+// checkMembers validates the members, member, size and listen attributes of a brokerCluster.
 func checkMembers(e *Entity) error {
 	members, err := ParseMembers(e.Str("members"))
 	if err != nil {
@@ -114,26 +114,26 @@ func checkMembers(e *Entity) error {
 	found := false
 	for _, m := range members {
 		found = found || m.ID == e.Str("member")
-		if !e.Has("sslProfile") && !onLoopback(m.Address) {
-			return attrErrorf(e.Type, "members", "%s is on another machine: give an sslProfile, so that nobody else can read the messages or be a member", m.ID)
+		if !e.Has("sslProfile") && !isLoopback(m.Address) {
+			return attrErrorf(e.Type, "members", "member %s is on another machine: set sslProfile to encrypt cluster traffic and authenticate the members", m.ID)
 		}
 	}
 	if !found {
 		return attrErrorf(e.Type, "member", "'%s' is not among the members %s", e.Str("member"), e.Str("members"))
 	}
 	if n := e.Int("size"); n > int64(len(members)) {
-		return attrErrorf(e.Type, "size", "%d members are to be there, and %d are named", n, len(members))
+		return attrErrorf(e.Type, "size", "size is %d, but members lists only %d", n, len(members))
 	} else if e.Has("size") && n <= int64(len(members)/2) {
-		return attrErrorf(e.Type, "size", "%d of %d members are no majority: others could begin a second cluster", n, len(members))
+		return attrErrorf(e.Type, "size", "%d of %d members is not a majority, so the other members could bootstrap a second cluster", n, len(members))
 	}
-	if e.Has("listen") && !e.Has("sslProfile") && !onLoopback(e.Str("listen")) {
-		return attrErrorf(e.Type, "listen", "other machines can reach %s: give an sslProfile, so that nobody else can read the messages or be a member", e.Str("listen"))
+	if e.Has("listen") && !e.Has("sslProfile") && !isLoopback(e.Str("listen")) {
+		return attrErrorf(e.Type, "listen", "other machines can reach %s: set sslProfile to encrypt cluster traffic and authenticate the members", e.Str("listen"))
 	}
 	return nil
 }
 
-func onLoopback(address string) bool {
+func isLoopback(address string) bool {
 	host, _ := splitAddress(address)
 	ip, err := netip.ParseAddr(host)
-	return host == "localhost" || err == nil && ip.IsLoopback()
+	return host == "localhost" || (err == nil && ip.IsLoopback())
 }

@@ -8,8 +8,7 @@ import (
 	"qdrouter/internal/safetext"
 )
 
-// The forms of a line of the conf format (CFG B3, B4, B9), after comments and outer
-// white space are gone.
+// The forms of a line in the conf format (CFG B3, B4, B9), after comments and surrounding white space are removed.
 var (
 	sectionLine = regexp.MustCompile(`^([\pL\pN_-]+)[ \t]*\{$`)
 	mapLine     = regexp.MustCompile(`^(\$*[\pL\pN_-]+)[ \t]*:[ \t]*\{$`)
@@ -18,47 +17,46 @@ var (
 	quotedLine  = regexp.MustCompile(`^"[^"]*"[ \t]*:[ \t]*[^ \t{]`)
 )
 
-// opens reports whether a line may be the head of a section or a map. Few are, and a file may have a hundred
-// thousand lines: the forms are looked at only where they may fit.
-func opens(line string) bool { return strings.HasSuffix(line, "{") }
+// endsWithBrace reports whether a line can open a section or a map. It is a cheap filter before the regular expressions, because a
+// file may have a hundred thousand lines.
+func endsWithBrace(line string) bool { return strings.HasSuffix(line, "{") }
 
-// keyOf returns what stands before the colon of a line.
+// keyOf returns the text before the first colon of a line.
 func keyOf(line string) string {
 	key, _, _ := strings.Cut(line, ":")
 	return strings.TrimRight(key, " \t")
 }
 
-// hashKeys are the keys, as written, whose values keep # and end at a blank (CFG B6).
+// hashKeys are the keys, as written, whose values may contain # and end at the first space or tab (CFG B6).
 var hashKeys = map[string]bool{"pattern": true, "bindingKey": true, "hostname": true}
 
-// jsonKeys are the keys, in camel case, whose values are JSON (CFG B9). 1.19 knows them
-// only as they stand here, and takes JSON under open-properties with a warning (CFG B11).
+// jsonKeys are the keys, in camel case, whose values are JSON (CFG B9). 1.19 recognizes only this spelling, and accepts JSON under
+// open-properties with a warning (CFG B11).
 var jsonKeys = map[string]bool{"groups": true, "openProperties": true}
 
-// A confReader reads the conf format, line by line, and goes on after an error so
-// that all of them are reported.
+// A confReader parses the conf format line by line. It continues after an error, so that all errors are reported.
 type confReader struct {
 	text  string
 	lines []string
-	next  int // index of the next line, which is the number of the current one
+	next  int // index of the next line, which is also the 1-based number of the current line
 	start int // where the next line starts in text
 
 	sections []*section
-	remarks  []remark
+	warnings []lineWarning
 	errors   []*syntaxError
 
-	incomplete bool // a section may be missing: what should have opened it was not understood
+	incomplete bool // a section may be missing, because its opening line was not understood
 }
 
 // readConf reads the conf format (CFG B2 to B11).
 func readConf(text string) *confReader {
 	r := &confReader{text: text, lines: strings.Split(text, "\n")}
-	r.file()
+	r.readFile()
 	return r
 }
 
-// current is the section being read, or nil.
-func (r *confReader) current() *section {
+// currentSection is the section being read, or nil.
+func (r *confReader) currentSection() *section {
 	if len(r.sections) == 0 {
 		return nil
 	}
@@ -67,38 +65,38 @@ func (r *confReader) current() *section {
 
 func (r *confReader) errorf(line int, attr, format string, args ...any) {
 	err := &syntaxError{line: line, attr: attr, text: fmt.Sprintf(format, args...)}
-	if s := r.current(); s != nil && attr != "" {
+	if s := r.currentSection(); s != nil && attr != "" {
 		err.section = s.name
 	}
 	r.errors = append(r.errors, err)
 }
 
-// secretLine is a line with a password, in whatever form: no message shows it.
+// secretLine matches a line that contains a password, even if the line is malformed.
 var secretLine = regexp.MustCompile(`(?i)^(.*?password[^ \t:=]*[ \t]*[:=]?[ \t]*).*$`)
 
 // leadingName is the attribute name at the start of a line, with the separator after it.
 var leadingName = regexp.MustCompile(`^([\w-]+)[ \t]*[:=]?[ \t]*`)
 
-// shown returns a line of the file without its secrets.
-func shown(line string) string {
+// redactLine masks the secrets in a line of the file, so that it can appear in a message.
+func redactLine(line string) string {
 	if m := leadingName.FindStringSubmatch(line); m != nil && safetext.IsSecretName(m[1]) {
 		return m[0] + Mask
 	}
 	return safetext.RedactURLs(secretLine.ReplaceAllString(line, "${1}"+Mask))
 }
 
-// invalid reports a line that fits no form (CFG B11).
-func (r *confReader) invalid(line, why string) {
+// invalidLine reports a line that matches none of the forms (CFG B11).
+func (r *confReader) invalidLine(line, why string) {
 	r.warnInvalid(line)
-	r.errorf(r.next, "", "%s: %s", why, shown(line))
+	r.errorf(r.next, "", "%s: %s", why, redactLine(line))
 }
 
 func (r *confReader) warnInvalid(line string) {
-	r.remarks = append(r.remarks, remark{r.next, fmt.Sprintf("Invalid config file syntax (line %d):\n>>> %s", r.next, shown(line))})
+	r.warnings = append(r.warnings, lineWarning{r.next, fmt.Sprintf("Invalid config file syntax (line %d):\n>>> %s", r.next, redactLine(line))})
 }
 
-// line returns the next line that is neither blank nor a comment, trimmed (CFG B2).
-func (r *confReader) line() (string, bool) {
+// nextLine returns the next line that is neither blank nor a comment, trimmed (CFG B2).
+func (r *confReader) nextLine() (string, bool) {
 	for r.next < len(r.lines) {
 		line := r.lines[r.next]
 		r.start += len(line) + 1
@@ -111,70 +109,70 @@ func (r *confReader) line() (string, bool) {
 	return "", false
 }
 
-// back makes line return the current line again.
-func (r *confReader) back() {
+// unreadLine makes nextLine return the current line again.
+func (r *confReader) unreadLine() {
 	r.next--
 	r.start -= len(r.lines[r.next]) + 1
 }
 
-// uncomment cuts a line at the first #, wherever it stands (CFG B5).
-func uncomment(line string) string {
+// stripComment cuts a line at the first #, even inside a value (CFG B5).
+func stripComment(line string) string {
 	line, _, _ = strings.Cut(line, "#")
 	return strings.TrimSpace(line)
 }
 
-// file reads the top level: sections.
-func (r *confReader) file() {
-	lost := false // behind an error, up to the next section or closing brace
+// readFile reads the top level of the file, which is a list of sections.
+func (r *confReader) readFile() {
+	skipping := false // after an error, until the next section or closing brace
 	for {
-		full, ok := r.line()
+		full, ok := r.nextLine()
 		if !ok {
 			return
 		}
-		line := uncomment(full)
+		line := stripComment(full)
 		m := sectionLine.FindStringSubmatch(line)
 		switch {
 		case m != nil:
-			lost = false
-			r.section(m[1])
-		case line == "}" && lost:
-			lost = false
+			skipping = false
+			r.readSection(m[1])
+		case line == "}" && skipping:
+			skipping = false
 		case line == "}":
-			r.errorf(r.next, "", `"}" that closes nothing`)
-		case lost:
+			r.errorf(r.next, "", `unmatched "}"`)
+		case skipping:
 		case itemLine.MatchString(line), mapLine.MatchString(line):
-			lost, r.incomplete = true, true
-			r.errorf(r.next, "", "attribute outside of a section: %s", shown(full))
+			skipping, r.incomplete = true, true
+			r.errorf(r.next, "", "attribute outside of a section: %s", redactLine(full))
 		default:
-			lost, r.incomplete = true, true
-			r.invalid(full, `neither "NAME {" nor "}"`)
+			skipping, r.incomplete = true, true
+			r.invalidLine(full, `expected "NAME {" or "}"`)
 		}
 	}
 }
 
-// section reads the attributes of a section up to its closing brace.
-func (r *confReader) section(name string) {
+// readSection reads the attributes of a section up to its closing brace.
+func (r *confReader) readSection(name string) {
 	s := &section{name: camelCase(name), line: r.next}
 	r.sections = append(r.sections, s)
 	for {
-		full, ok := r.line()
+		full, ok := r.nextLine()
 		if !ok {
 			r.errorf(s.line, "", `section %q has no closing "}"`, name)
 			return
 		}
-		line := uncomment(full)
+		line := stripComment(full)
 		switch {
 		case line == "}":
 			return
-		case opens(line) && sectionLine.MatchString(line):
+		case endsWithBrace(line) && sectionLine.MatchString(line):
 			r.errorf(r.next, "", `section inside of section %q of line %d, which has no closing "}": %s`, name, s.line, full)
-			r.back()
+			r.unreadLine()
 			return
 		case full[0] == '"' && quotedLine.MatchString(full):
-			r.quoted(s, full)
+			r.readQuotedAttribute(s, full)
 		default:
 			at := r.next
-			if key, value, ok := r.attribute(full, false); ok {
+			if key, value, ok := r.readAttribute(full, false); ok {
 				s.add(camelCase(key), value, at)
 			} else {
 				s.addBroken(camelCase(key))
@@ -183,61 +181,60 @@ func (r *confReader) section(name string) {
 	}
 }
 
-// quoted reads a line such as "id": "A", which 1.19 takes with a warning (CFG B11).
-func (r *confReader) quoted(s *section, line string) {
+// readQuotedAttribute reads a line such as "id": "A", which 1.19 accepts with a warning (CFG B11).
+func (r *confReader) readQuotedAttribute(s *section, line string) {
 	j := &jsonReader{text: line + "}", line: r.next, lax: true}
-	err := j.members(1, func(key string, at int, v any) { s.add(camelCase(key), v, at) })
+	err := j.readMembers(1, func(key string, at int, v any) { s.add(camelCase(key), v, at) })
 	if err == nil && j.peek() != 0 {
 		err = j.unexpected("the end of the line")
 	}
 	if err != nil {
-		r.invalid(line, err.text)
+		r.invalidLine(line, err.text)
 		return
 	}
 	r.warnInvalid(line)
 }
 
-// attribute reads the attribute that starts with the current line. In groups that
-// are written without quotes the value may be absent and a comma behind it is
-// dropped (CFG B10). With !ok the fault is reported, and key may be known.
-func (r *confReader) attribute(full string, unquoted bool) (key string, value any, ok bool) {
+// readAttribute reads the attribute that starts on the current line. Inside groups written without quotes, the value may be absent
+// and a trailing comma is dropped (CFG B10). If ok is false, the error has been recorded and key may still be set.
+func (r *confReader) readAttribute(full string, unquoted bool) (key string, value any, ok bool) {
 	if hashKeys[keyOf(full)] {
 		if m := itemLine.FindStringSubmatch(full); m != nil {
 			raw := m[2]
 			if end := strings.IndexAny(raw, " \t"); end >= 0 {
 				raw = raw[:end]
 			}
-			return r.scalar(m[1], raw, unquoted)
+			return r.decodeScalar(m[1], raw, unquoted)
 		}
 	}
-	line := uncomment(full)
-	if opens(line) && mapLine.MatchString(line) {
+	line := stripComment(full)
+	if endsWithBrace(line) && mapLine.MatchString(line) {
 		key := keyOf(line)
-		if !unquoted && (key == "openProperties" || jsonKeys[camelCase(key)] && r.jsonAhead()) {
-			value, ok := r.json(key)
+		if !unquoted && (key == "openProperties" || (jsonKeys[camelCase(key)] && r.jsonAhead())) {
+			value, ok := r.readJSONMap(key)
 			return key, value, ok
 		}
-		return key, r.nested(key, unquoted || camelCase(key) == "groups", 1), true
+		return key, r.readMap(key, unquoted || camelCase(key) == "groups", 1), true
 	}
 	if m := itemLine.FindStringSubmatch(line); m != nil {
 		if n := len(line); n < len(full) && full[n] == '#' {
-			r.remarks = append(r.remarks, remark{r.next, fmt.Sprintf("Value of attribute '%s' is cut at '#'", m[1])})
+			r.warnings = append(r.warnings, lineWarning{r.next, fmt.Sprintf("Value of attribute '%s' is cut at '#'", m[1])})
 		}
-		return r.scalar(m[1], m[2], unquoted)
+		return r.decodeScalar(m[1], m[2], unquoted)
 	}
 	if m := emptyLine.FindStringSubmatch(line); m != nil {
 		if unquoted {
 			return m[1], "", true
 		}
-		r.invalid(full, "attribute without a value")
+		r.invalidLine(full, "attribute without a value")
 		return m[1], nil, false
 	}
-	r.invalid(full, `neither "KEY: VALUE" nor "KEY: {" nor "}"`)
+	r.invalidLine(full, `expected "KEY: VALUE", "KEY: {" or "}"`)
 	return "", nil, false
 }
 
-// scalar decodes a value (CFG B7).
-func (r *confReader) scalar(key, raw string, unquoted bool) (string, any, bool) {
+// decodeScalar decodes a value (CFG B7).
+func (r *confReader) decodeScalar(key, raw string, unquoted bool) (string, any, bool) {
 	if unquoted {
 		raw = strings.TrimSpace(strings.TrimSuffix(raw, ","))
 	}
@@ -249,27 +246,27 @@ func (r *confReader) scalar(key, raw string, unquoted bool) (string, any, bool) 
 	return key, value, true
 }
 
-// nested reads the entries of a map up to its closing brace.
-func (r *confReader) nested(name string, unquoted bool, depth int) map[string]any {
+// readMap reads the entries of a map up to its closing brace.
+func (r *confReader) readMap(name string, unquoted bool, depth int) map[string]any {
 	start := r.next
 	m := map[string]any{}
 	for {
-		full, ok := r.line()
+		full, ok := r.nextLine()
 		if !ok {
 			r.errorf(start, "", `map %q has no closing "}"`, name)
 			return m
 		}
-		line := uncomment(full)
-		if line == "}" || unquoted && line == "}," {
+		line := stripComment(full)
+		if line == "}" || (unquoted && line == "},") {
 			return m
 		}
 		if sub := mapLine.FindStringSubmatch(line); sub != nil {
 			if depth == maxNesting {
 				r.errorf(r.next, "", "more than %d levels of nesting", maxNesting)
 			} else {
-				m[sub[1]] = r.nested(sub[1], unquoted, depth+1)
+				m[sub[1]] = r.readMap(sub[1], unquoted, depth+1)
 			}
-		} else if key, value, ok := r.attribute(full, unquoted); ok {
+		} else if key, value, ok := r.readAttribute(full, unquoted); ok {
 			m[key] = value
 		}
 	}
@@ -279,17 +276,17 @@ func (r *confReader) nested(name string, unquoted bool, depth int) map[string]an
 // with a quote or a closing brace (CFG B10).
 func (r *confReader) jsonAhead() bool {
 	here := *r
-	line, ok := r.line()
+	line, ok := r.nextLine()
 	*r = here
 	return !ok || line[0] == '"' || line[0] == '}'
 }
 
-// json reads a JSON map whose opening brace ends the current line (CFG B9).
-func (r *confReader) json(key string) (map[string]any, bool) {
+// readJSONMap reads a JSON map whose opening brace ends the current line (CFG B9).
+func (r *confReader) readJSONMap(key string) (map[string]any, bool) {
 	start := r.next
 	j := &jsonReader{text: r.text, pos: r.start, line: r.next + 1, lax: true}
 	m := map[string]any{}
-	if err := j.members(1, func(key string, _ int, v any) { m[key] = v }); err != nil {
+	if err := j.readMembers(1, func(key string, _ int, v any) { m[key] = v }); err != nil {
 		r.errorf(err.line, key, "%s", err.text)
 		r.skipJSON()
 		return nil, false
@@ -299,24 +296,23 @@ func (r *confReader) json(key string) (map[string]any, bool) {
 		r.next++
 	}
 	rest, _, _ := strings.Cut(j.text[j.pos:], "\n")
-	rest = strings.TrimSpace(strings.TrimPrefix(uncomment(rest), ","))
+	rest = strings.TrimSpace(strings.TrimPrefix(stripComment(rest), ","))
 	if rest != "" {
-		r.errorf(r.next, key, `text behind the "}" that closes the map of line %d: %s`, start, rest)
+		r.errorf(r.next, key, `unexpected text after the "}" that closes the map of line %d: %s`, start, rest)
 		return nil, false
 	}
 	return m, true
 }
 
-// skipJSON goes behind a broken JSON block: to the brace that pairs with its first
-// one or, if there is none, to the next section.
+// skipJSON skips a malformed JSON block, up to its matching closing brace or, if there is none, to the next section.
 func (r *confReader) skipJSON() {
 	for depth := 1; depth > 0; {
-		line, ok := r.line()
+		line, ok := r.nextLine()
 		if !ok {
 			return
 		}
-		if sectionLine.MatchString(uncomment(line)) {
-			r.back()
+		if sectionLine.MatchString(stripComment(line)) {
+			r.unreadLine()
 			return
 		}
 		inString := false

@@ -4,18 +4,16 @@ package config
 type Config struct {
 	Path string
 
-	// Entities stand in file order; router and policy are added at the end when the
-	// file lacks them (CFG B26), and then the vhosts of policyDir. Those that 1.19
-	// drops with a warning (CFG D1 to D5) are not among them. The router has an id, a
-	// random one if need be.
+	// Entities are in file order, followed by a default router and policy if the file lacks them (CFG B26), and then by the vhosts
+	// of loadPolicyDir. Sections that 1.19 drops with a warning (CFG D1 to D5) are omitted. The router always has an id, which may be
+	// random.
 	Entities []*Entity
 
 	// Warnings are the log events that reading the file causes, in order.
 	Warnings []Warning
 
-	// Unimplemented names, each once, what the file asks for and this router has not
-	// learnt yet: a section ("linkRoute"), or a section and a setting ("listener
-	// http", "connector role edge").
+	// Unimplemented lists the features that the file uses and this router does not implement, without duplicates. An item is a
+	// section ("console"), or a section and a setting ("listener http").
 	Unimplemented []string
 }
 
@@ -24,10 +22,10 @@ type Warning struct {
 	Module string
 	Level  string
 	Text   string
-	Place  string // FILE:LINE of the section it is about, or ""
+	Place  string // FILE:LINE of the section concerned, or ""
 }
 
-// String returns the text with its place, if that is known.
+// String returns the text, prefixed with Place if that is set.
 func (w Warning) String() string {
 	if w.Place == "" {
 		return w.Text
@@ -60,7 +58,7 @@ func (c *Config) first(typeName string) *Entity {
 	return nil
 }
 
-// Of returns the entities of the type of that schema name, in order.
+// Of returns the entities whose type has the given schema name, in order.
 func (c *Config) Of(typeName string) []*Entity {
 	var of []*Entity
 	for _, e := range c.Entities {

@@ -3,10 +3,10 @@
 //
 // # Schema
 //
-// Types lists the 29 entity types with their attributes and operations (MG
+// Types lists the entity types with their attributes and operations (MG
 // section 5, MG 6). It is the only place where an attribute is defined: the file
-// reader, the management agent and the tools all look here. So the columns of a
-// row and the tables of qdstat follow from it too.
+// reader, the management agent and the tools all use it. The columns of a
+// management row and the tables of qdstat are derived from it too.
 //
 // # Files
 //
@@ -20,13 +20,13 @@
 //	       }
 //
 // A YAML file may also be one map from section name to the attributes of one
-// section or to a list of them. Then the order inside a list is kept, and the
-// sections of one name stand where the name stands.
+// section or to a list of them. The order within each list is kept, and the
+// lists follow the order of their keys.
 //
-// From there on all formats share one road: names that older releases used are
+// After parsing, all formats are handled alike: names from older releases are
 // translated (CFG B30, B31), values are converted to the types of the schema
-// (CFG B18 to B25), and the rules over several entities are checked (CFG B26 to
-// B29). Everything wrong with a file is reported in one error, each problem with
+// (CFG B18 to B25), and the rules that span entities are checked (CFG B26 to
+// B29). All problems in a file are reported in one error, each with
 // its file, line, section and attribute.
 //
 // # Values
@@ -34,6 +34,6 @@
 // The attributes of an Entity have the Go types string (string, path, entityId,
 // enum), int64 (integer), bool (boolean), map[string]any (map, properties) and
 // []any (list). Inside a map or a list the values are nil, string, int64, float64,
-// bool, map[string]any and []any. An Entity is not changed after it was made and
+// bool, map[string]any and []any. An Entity is immutable once it is built and
 // may be read from any goroutine.
 package config

@@ -1,19 +1,18 @@
 package config
 
-// An Entity is one section of a configuration file, or what a CREATE request
-// asks for, after it was checked against its type.
+// An Entity is a configuration file section, or the body of a CREATE request, that has been validated against its type.
 type Entity struct {
 	Type *EntityType
 
-	// Attrs holds the values by current attribute name, defaults included. What has
-	// neither a value nor a default is absent.
+	// Attrs holds the values by current attribute name, including defaults. An attribute with neither a value nor a default is
+	// absent.
 	Attrs map[string]any
-	// Given has the attributes of Attrs that were set, under whatever name, and not filled
-	// in, with the line of the file; 0 when they came by request.
+	// Given maps each attribute that was set explicitly, under its current or deprecated name, to its line in the file. The line is
+	// 0 if the attribute came from a request.
 	Given map[string]int
 
-	File string // where the section stands; "" when it was filled in or came by request
-	Line int    // of its first line, counted from 1
+	File string // file that contains the section; "" for a default section or a request
+	Line int    // first line of the section, starting at 1
 }
 
 // Str returns the value of a string attribute, or "".
@@ -34,7 +33,7 @@ func (e *Entity) IsGiven(name string) bool { _, ok := e.Given[name]; return ok }
 // Has reports whether the attribute has a value, its own or a default.
 func (e *Entity) Has(name string) bool { _, ok := e.Attrs[name]; return ok }
 
-// HasBroker reports whether the entity is one that names its broker.
+// HasBroker reports whether the entity belongs to a broker, which its broker attribute names.
 func (e *Entity) HasBroker() bool {
-	return e.replicates() || e.Type.Name == "queue" || e.Type.Name == "queueTemplate" || e.Type.Name == "brokerCluster" || e.Type.Name == "listener" && e.Str("role") == "broker"
+	return e.isReplication() || e.Type.Name == "queue" || e.Type.Name == "queueTemplate" || e.Type.Name == "brokerCluster" || (e.Type.Name == "listener" && e.Str("role") == "broker")
 }

@@ -9,7 +9,7 @@ import (
 	"unicode/utf8"
 )
 
-// maxRouterID is the greatest length of a router's id in characters (CFG B29).
+// maxRouterID is the maximum length of a router id, in characters (CFG B29).
 const maxRouterID = 127
 
 // checkRouterID refuses an id that is too long or holds white space, control or
@@ -29,16 +29,14 @@ func checkRouterID(e *Entity) []error {
 	return nil
 }
 
-// randomRouterID makes an id for a router without one: its mode and 15 random
-// characters (CFG 3.1).
+// randomRouterID generates an id for a router that has none: its mode and 15 random characters (CFG 3.1).
 func randomRouterID(mode string) string {
 	return strings.ToUpper(mode[:1]) + mode[1:] + "_" + rand.Text()[:15]
 }
 
-// Identity returns the identity of an entity and the name it goes by (MG 5): its own
-// or, when it has none, the one that is made for it; "" where the rule says null.
-// Counter yields the next number of the types that are numbered; it is not called
-// for others.
+// Identity returns the identity and the name of an entity (MG 5). If the entity has no name, Identity generates one, or returns ""
+// where the rule calls for null. The counter function returns the next number for types with numeric identities, and is not called
+// for other types.
 func Identity(e *Entity, counter func() int64) (identity, name string) {
 	short := e.Type.ShortName()
 	name = e.Str("name")
@@ -46,7 +44,7 @@ func Identity(e *Entity, counter func() int64) (identity, name string) {
 	case "management":
 		return "self", "self"
 	case "policy":
-		return "policy/None", "policy/None" // as 1.19 has it
+		return "policy/None", "policy/None" // as in 1.19
 	case "tracing":
 		return "tracing", "tracing"
 	case "router":

@@ -12,26 +12,25 @@ import (
 // needs more than three.
 const maxNesting = 64
 
-// A syntaxError is a place where a file cannot be read.
+// A syntaxError is a parse error at one line of a file.
 type syntaxError struct {
 	line    int
-	section string // in which it is, when that is known
+	section string // enclosing section, if known
 	attr    string
 	text    string
-	plain   string // see Problem
+	plain   string // see Problem.Plain
 }
 
 func (e *syntaxError) Error() string { return e.text }
 
-// A jsonReader reads JSON text and knows in which line it is.
+// A jsonReader parses JSON text and tracks the line number.
 //
-// In lax mode, for the JSON blocks inside the conf format (CFG B9), a comment from
-// # to the end of the line counts as white space, and a comma may stand before a
-// closing bracket.
+// Lax mode is for the JSON blocks inside the conf format (CFG B9). It treats a comment from # to the end of the line as white
+// space, and allows a trailing comma before a closing bracket.
 type jsonReader struct {
 	text string
-	pos  int // of the next octet
-	line int // in which pos is, from 1
+	pos  int // offset of the next byte
+	line int // line that contains pos, starting at 1
 	lax  bool
 }
 
@@ -39,7 +38,7 @@ func (r *jsonReader) errorf(format string, args ...any) *syntaxError {
 	return &syntaxError{line: r.line, text: fmt.Sprintf(format, args...)}
 }
 
-// peek skips white space and returns the next octet, or 0 at the end.
+// peek skips white space and returns the next byte, or 0 at the end.
 func (r *jsonReader) peek() byte {
 	for r.pos < len(r.text) {
 		switch c := r.text[r.pos]; {
@@ -61,13 +60,13 @@ func (r *jsonReader) peek() byte {
 	return 0
 }
 
-// unexpected describes what stands where something else should.
+// unexpected returns an error that says what was expected and what was found.
 func (r *jsonReader) unexpected(want string) *syntaxError {
 	if r.peek() == 0 {
-		return r.errorf("end of text where %s should be", want)
+		return r.errorf("expected %s, found the end of the text", want)
 	}
 	c, _ := utf8.DecodeRuneInString(r.text[r.pos:])
-	return r.errorf("%q where %s should be", c, want)
+	return r.errorf("expected %s, found %q", want, c)
 }
 
 func (r *jsonReader) expect(c byte, want string) *syntaxError {
@@ -78,27 +77,27 @@ func (r *jsonReader) expect(c byte, want string) *syntaxError {
 	return nil
 }
 
-// value reads one value: nil, bool, int64, float64, string, []any or
+// readValue reads one value: nil, bool, int64, float64, string, []any or
 // map[string]any.
-func (r *jsonReader) value(depth int) (any, *syntaxError) {
+func (r *jsonReader) readValue(depth int) (any, *syntaxError) {
 	if depth > maxNesting {
 		return nil, r.errorf("more than %d levels of nesting", maxNesting)
 	}
 	switch c := r.peek(); c {
 	case '{':
 		m := map[string]any{}
-		err := r.object(depth, func(key string, _ int, v any) { m[key] = v })
+		err := r.readObject(depth, func(key string, _ int, v any) { m[key] = v })
 		return m, err
 	case '[':
 		list := []any{}
-		err := r.array(func() *syntaxError {
-			v, err := r.value(depth + 1)
+		err := r.readArray(func() *syntaxError {
+			v, err := r.readValue(depth + 1)
 			list = append(list, v)
 			return err
 		})
 		return list, err
 	case '"':
-		return r.string()
+		return r.readString()
 	case 't', 'f', 'n':
 		for word, v := range map[string]any{"true": true, "false": false, "null": nil} {
 			if strings.HasPrefix(r.text[r.pos:], word) {
@@ -107,34 +106,34 @@ func (r *jsonReader) value(depth int) (any, *syntaxError) {
 			}
 		}
 	case '-', '0', '1', '2', '3', '4', '5', '6', '7', '8', '9':
-		return r.number()
+		return r.readNumber()
 	}
 	return nil, r.unexpected("a JSON value")
 }
 
-// object reads a map and calls member for each entry; line is that of the key.
-func (r *jsonReader) object(depth int, member func(key string, line int, v any)) *syntaxError {
+// readObject reads a map and calls member for each entry; line is that of the key.
+func (r *jsonReader) readObject(depth int, member func(key string, line int, v any)) *syntaxError {
 	if err := r.expect('{', `"{"`); err != nil {
 		return err
 	}
-	return r.members(depth, member)
+	return r.readMembers(depth, member)
 }
 
-// members is object for a map whose opening brace was read.
-func (r *jsonReader) members(depth int, member func(key string, line int, v any)) *syntaxError {
-	return r.items('}', func() *syntaxError {
+// readMembers is like readObject, for a map whose opening brace has been read.
+func (r *jsonReader) readMembers(depth int, member func(key string, line int, v any)) *syntaxError {
+	return r.readItems('}', func() *syntaxError {
 		if r.peek() != '"' {
-			return r.errorf("Expecting property name enclosed in double quotes: %v", r.unexpected("it"))
+			return r.errorf("Expecting property name enclosed in double quotes: %v", r.unexpected("a name"))
 		}
 		line := r.line
-		key, err := r.string()
+		key, err := r.readString()
 		if err != nil {
 			return err
 		}
 		if err := r.expect(':', `":"`); err != nil {
 			return err
 		}
-		v, err := r.value(depth + 1)
+		v, err := r.readValue(depth + 1)
 		if err != nil {
 			return err
 		}
@@ -143,16 +142,16 @@ func (r *jsonReader) members(depth int, member func(key string, line int, v any)
 	})
 }
 
-// array reads a list; item reads one element.
-func (r *jsonReader) array(item func() *syntaxError) *syntaxError {
+// readArray reads a list; item reads one element.
+func (r *jsonReader) readArray(item func() *syntaxError) *syntaxError {
 	if err := r.expect('[', `"["`); err != nil {
 		return err
 	}
-	return r.items(']', item)
+	return r.readItems(']', item)
 }
 
-// items reads items separated by commas up to the closing bracket.
-func (r *jsonReader) items(closing byte, item func() *syntaxError) *syntaxError {
+// readItems reads items separated by commas up to the closing bracket.
+func (r *jsonReader) readItems(closing byte, item func() *syntaxError) *syntaxError {
 	want := fmt.Sprintf(`"," or "%c"`, closing)
 	if r.peek() == closing {
 		r.pos++
@@ -178,8 +177,8 @@ func (r *jsonReader) items(closing byte, item func() *syntaxError) *syntaxError 
 	}
 }
 
-// string reads a string, quotes included.
-func (r *jsonReader) string() (string, *syntaxError) {
+// readString reads a string, quotes included.
+func (r *jsonReader) readString() (string, *syntaxError) {
 	start := r.pos + 1
 	for i := start; i < len(r.text); i++ {
 		switch r.text[i] {
@@ -199,8 +198,8 @@ func (r *jsonReader) string() (string, *syntaxError) {
 	return "", r.errorf("string without closing quote")
 }
 
-// number reads a number: int64 when it is whole and fits, else float64.
-func (r *jsonReader) number() (any, *syntaxError) {
+// readNumber reads a number: int64 when it is whole and fits, else float64.
+func (r *jsonReader) readNumber() (any, *syntaxError) {
 	digits := func(i int) int {
 		for i < len(r.text) && '0' <= r.text[i] && r.text[i] <= '9' {
 			i++
@@ -215,7 +214,7 @@ func (r *jsonReader) number() (any, *syntaxError) {
 	}
 	first := i
 	i = digits(i)
-	ok := i == first+1 || i > first && r.text[first] != '0'
+	ok := i == first+1 || (i > first && r.text[first] != '0')
 	whole := true
 	if at(i, ".") {
 		whole = false
@@ -292,18 +291,18 @@ func unescape(s string) (string, error) {
 		case 't':
 			b = append(b, '\t')
 		case 'u':
-			r, ok := hex4(s[i+1:])
+			r, ok := parseHex4(s[i+1:])
 			if !ok {
 				return "", fmt.Errorf(`\u without four hexadecimal digits`)
 			}
 			i += 4
 			if 0xD800 <= r && r < 0xDC00 && strings.HasPrefix(s[i+1:], `\u`) {
-				if low, ok := hex4(s[i+3:]); ok && 0xDC00 <= low && low < 0xE000 {
+				if low, ok := parseHex4(s[i+3:]); ok && 0xDC00 <= low && low < 0xE000 {
 					r = 0x10000 + (r-0xD800)<<10 + (low - 0xDC00)
 					i += 6
 				}
 			}
-			b = utf8.AppendRune(b, r) // half of a pair becomes U+FFFD
+			b = utf8.AppendRune(b, r) // an unpaired surrogate becomes U+FFFD
 		default:
 			c, _ := utf8.DecodeRuneInString(s[i:])
 			return "", fmt.Errorf(`unknown escape \%c; write \\ for a backslash`, c)
@@ -312,7 +311,7 @@ func unescape(s string) (string, error) {
 	return string(b), nil
 }
 
-func hex4(s string) (rune, bool) {
+func parseHex4(s string) (rune, bool) {
 	if len(s) < 4 || strings.ContainsAny(s[:4], "+-_") {
 		return 0, false
 	}
@@ -331,10 +330,10 @@ func readJSON(text string) ([]*section, *syntaxError) {
 	}
 	r := &jsonReader{text: strings.Join(lines, "\n"), line: 1}
 	var sections []*section
-	err := r.array(func() *syntaxError {
+	err := r.readArray(func() *syntaxError {
 		s := &section{}
 		part := 0
-		err := r.array(func() *syntaxError {
+		err := r.readArray(func() *syntaxError {
 			part++
 			switch part {
 			case 1:
@@ -342,14 +341,14 @@ func readJSON(text string) ([]*section, *syntaxError) {
 					return r.unexpected("the name of a section in double quotes")
 				}
 				s.line = r.line
-				name, err := r.string()
+				name, err := r.readString()
 				s.name = camelCase(name)
 				return err
 			case 2:
 				if r.peek() != '{' {
 					return r.unexpected(`"{"`)
 				}
-				return r.object(1, func(key string, line int, v any) {
+				return r.readObject(1, func(key string, line int, v any) {
 					s.add(camelCase(key), v, line)
 				})
 			}

@@ -13,13 +13,11 @@ import (
 	"qdrouter/internal/safefile"
 )
 
-// Load reads and checks the configuration file at path and the files of its policyDir
-// (CFG A25).
+// Load reads and validates the configuration file at path and the files in its loadPolicyDir (CFG A25).
 //
-// The Config is never nil: with an error it holds Path and the Warnings up to the
-// error, which are to be logged all the same. The text of the error has a line for
-// each problem, with the place first. The error is a *FileError
-// when there is nothing to read, else a *LoadError.
+// The Config is never nil. On error it holds Path and the Warnings collected so far, which the caller should still log. The error
+// text has one line for each problem, starting with its location. The error is a *FileError if the file is unreadable or empty, and
+// otherwise a *LoadError.
 func Load(path string) (*Config, error) {
 	l := &loader{config: &Config{Path: path}}
 	data, err := readFile(path)
@@ -27,7 +25,7 @@ func Load(path string) (*Config, error) {
 		return l.config, err
 	}
 	l.parse(path, FormatOf(path), data)
-	l.policyDir()
+	l.loadPolicyDir()
 	return l.finish()
 }
 
@@ -50,18 +48,18 @@ func FormatOf(path string) Format {
 	return FormatConf
 }
 
-// A FileError tells that a configuration file has no contents (CFG A18).
+// A FileError reports that a configuration file is unreadable or empty (CFG A18).
 type FileError struct {
 	Path string
-	Text string // in the words of 1.19
-	Err  error  // why
+	Text string // 1.19's wording
+	Err  error  // the cause
 }
 
 func (e *FileError) Error() string { return e.Path + ": " + e.Err.Error() }
 
 func (e *FileError) Unwrap() error { return e.Err }
 
-// Legacy returns the reason as 1.19 gives it.
+// Legacy returns the error in 1.19's wording.
 func (e *FileError) Legacy() string { return e.Text }
 
 var errEmpty = errors.New("the file is empty")
@@ -84,19 +82,19 @@ func readFile(path string) ([]byte, error) {
 	return data, nil
 }
 
-// A Problem is one thing that is wrong with a configuration file.
+// A Problem is one error or warning about a configuration file.
 type Problem struct {
 	File    string
-	Line    int    // 0 when the problem is not at one place
+	Line    int    // 0 if the problem has no single location
 	Section string // short type name, or "" outside of sections
-	Attr    string // or "" when the problem is not one attribute
-	Kind    string // what 1.19 calls the error if it finds it while applying the section: "AttributeError", …
-	Text    string // in the words of 1.19 where it has some
-	Plain   string // the same for people, or "" when Text will do
-	Hint    string // a name that may have been meant, or ""
+	Attr    string // "" if the problem is not specific to one attribute
+	Kind    string // 1.19's exception class, such as "AttributeError", if 1.19 finds the error only while applying the section
+	Text    string // 1.19's wording, if it has one
+	Plain   string // clearer wording for people, or "" to use Text
+	Hint    string // suggested spelling, or ""
 }
 
-// Error returns where the problem is, and then what.
+// Error returns the location of the problem followed by its description.
 func (p *Problem) Error() string {
 	var b strings.Builder
 	b.WriteString(p.File)
@@ -121,16 +119,16 @@ func (p *Problem) Error() string {
 	return b.String()
 }
 
-// A LoadError tells everything that is wrong with a configuration file.
+// A LoadError lists all problems in a configuration file.
 type LoadError struct {
 	Path     string
-	Problems []*Problem // at least one; those that 1.19 would meet first stand first
+	Problems []*Problem // at least one, in the order in which 1.19 would find them
 }
 
 // Error returns a line for each problem.
 func (e *LoadError) Error() string { return errors.Join(e.Unwrap()...).Error() }
 
-// Legacy returns the first problem as 1.19 gives it as reason (CFG A19), which scripts look for.
+// Legacy returns the first problem in 1.19's wording (CFG A19), which scripts match.
 func (e *LoadError) Legacy() string {
 	first := e.Problems[0]
 	if first.Kind == "" {
@@ -148,7 +146,7 @@ func (e *LoadError) Unwrap() []error {
 	return errs
 }
 
-// Problem returns one of the entity, or of an attribute of it.
+// Problem returns a Problem located at an attribute of the entity, or at its section if attr is "" or was not set.
 func (e *Entity) Problem(attr, kind, text string) *Problem {
 	p := &Problem{File: e.File, Line: e.Line, Section: e.Type.ShortName(), Attr: attr, Kind: kind, Text: text}
 	if line := e.Given[attr]; line > 0 {
@@ -157,13 +155,13 @@ func (e *Entity) Problem(attr, kind, text string) *Problem {
 	return p
 }
 
-// A loader collects what one configuration file brings.
+// A loader collects the entities, warnings and problems of one configuration file.
 type loader struct {
 	config   *Config
 	problems []*Problem
 }
 
-// warn notes what there is to say of an entity.
+// warn records warnings, located at the entity's section.
 func (l *loader) warn(e *Entity, warnings ...Warning) {
 	for _, w := range warnings {
 		w.Place = fmt.Sprintf("%s:%d", e.File, e.Line)
@@ -171,33 +169,32 @@ func (l *loader) warn(e *Entity, warnings ...Warning) {
 	}
 }
 
-// A remark is what there is to say of a line that is read all the same.
-type remark struct {
+// A lineWarning is a warning about a line that is accepted anyway.
+type lineWarning struct {
 	line int
 	text string
 }
 
-func (l *loader) remarks(file string, remarks ...remark) {
+func (l *loader) addLineWarnings(file string, remarks ...lineWarning) {
 	for _, r := range remarks {
 		l.warn(&Entity{File: file, Line: r.line}, Warning{Module: "AGENT", Level: "warning", Text: r.text})
 	}
 }
 
-func (l *loader) syntax(file string, errs ...*syntaxError) {
+func (l *loader) addSyntaxErrors(file string, errs ...*syntaxError) {
 	for _, e := range errs {
 		l.problems = append(l.problems, &Problem{File: file, Line: e.line, Section: e.section, Attr: e.attr, Text: e.text, Plain: e.plain})
 	}
 }
 
-// refuse adds the *AttrErrors that err joins as problems of an entity. Lines are
-// those of its attributes as they were given.
-func (l *loader) refuse(e *Entity, lines map[string]int, err error) {
+// addProblems records each error that err joins as a problem of the entity. The lines map gives the line of each attribute.
+func (l *loader) addProblems(e *Entity, lines map[string]int, err error) {
 	if err == nil {
 		return
 	}
 	if joined, ok := err.(interface{ Unwrap() []error }); ok {
 		for _, err := range joined.Unwrap() {
-			l.refuse(e, lines, err)
+			l.addProblems(e, lines, err)
 		}
 		return
 	}
@@ -212,7 +209,7 @@ func (l *loader) refuse(e *Entity, lines map[string]int, err error) {
 	l.problems = append(l.problems, p)
 }
 
-// finish returns the Config, or what is wrong.
+// finish returns the Config and, if there were problems, a *LoadError.
 func (l *loader) finish() (*Config, error) {
 	if len(l.problems) == 0 {
 		l.config.Unimplemented = unimplemented(l.config.Entities)
@@ -232,9 +229,9 @@ func btoi(b bool) int {
 	return 0
 }
 
-// read turns the text of a file into sections with today's names. With !complete the
-// file may have sections that could not be read; the fault is reported.
-func (l *loader) read(file string, format Format, data []byte) (sections []*section, complete bool) {
+// readSections parses a file into sections and translates obsolete names. If complete is false, an error has been recorded and some
+// sections may be missing.
+func (l *loader) readSections(file string, format Format, data []byte) (sections []*section, complete bool) {
 	data = bytes.TrimPrefix(data, []byte("\uFEFF")) // CFG B11a
 	data = bytes.ReplaceAll(data, []byte("\r\n"), []byte("\n"))
 	data = bytes.ReplaceAll(data, []byte("\r"), []byte("\n"))
@@ -246,7 +243,7 @@ func (l *loader) read(file string, format Format, data []byte) (sections []*sect
 			}
 			line++
 		}
-		l.syntax(file, &syntaxError{line: line, text: "invalid UTF-8"})
+		l.addSyntaxErrors(file, &syntaxError{line: line, text: "invalid UTF-8"})
 		return nil, false
 	}
 	complete = true
@@ -258,24 +255,24 @@ func (l *loader) read(file string, format Format, data []byte) (sections []*sect
 		sections, err = readYAML(string(data))
 	default:
 		r := readConf(string(data))
-		l.remarks(file, r.remarks...)
-		l.syntax(file, r.errors...)
+		l.addLineWarnings(file, r.warnings...)
+		l.addSyntaxErrors(file, r.errors...)
 		sections, complete = r.sections, !r.incomplete
 	}
 	if err != nil {
-		l.syntax(file, err)
-		complete = false // these two formats are read up to the first fault
+		l.addSyntaxErrors(file, err)
+		complete = false // JSON and YAML parsing stops at the first error
 	}
 	t := translate(sections)
-	l.remarks(file, t.remarks...)
-	l.syntax(file, t.errors...)
+	l.addLineWarnings(file, t.warnings...)
+	l.addSyntaxErrors(file, t.errors...)
 	return t.out, complete
 }
 
-// entities reads a file and makes entities of its sections; the faulty ones become
-// problems. Faulty names the types of which some are missing for that.
-func (l *loader) entities(file string, format Format, data []byte) (good []*Entity, faulty map[string]bool) {
-	sections, complete := l.read(file, format, data)
+// readEntities parses a file and converts its sections to entities. An invalid section is recorded as a problem, and its type is
+// marked in faulty so that later checks do not report the entity as missing.
+func (l *loader) readEntities(file string, format Format, data []byte) (good []*Entity, faulty map[string]bool) {
+	sections, complete := l.readSections(file, format, data)
 	faulty = map[string]bool{}
 	if !complete {
 		for _, t := range types {
@@ -290,7 +287,7 @@ func (l *loader) entities(file string, format Format, data []byte) (good []*Enti
 		}
 		e, warnings, err := Normalize(t, s.values())
 		for _, text := range warnings {
-			l.remarks(file, remark{s.line, text})
+			l.addLineWarnings(file, lineWarning{s.line, text})
 		}
 		e.File, e.Line = file, s.line
 		for _, a := range s.attrs {
@@ -302,11 +299,11 @@ func (l *loader) entities(file string, format Format, data []byte) (good []*Enti
 			err = errors.Join(err, unknownAttribute(t, "type"))
 		}
 		if err != nil || s.broken != nil {
-			lines := map[string]int{} // as they were written
+			lines := map[string]int{} // keyed by the names as written
 			for _, a := range s.attrs {
 				lines[a.name] = a.line
 			}
-			l.refuse(e, lines, withoutMissing(err, s.broken))
+			l.addProblems(e, lines, withoutMissing(err, s.broken))
 			faulty[t.Name] = true
 			continue
 		}
@@ -315,8 +312,7 @@ func (l *loader) entities(file string, format Format, data []byte) (good []*Enti
 	return good, faulty
 }
 
-// withoutMissing takes out of err what only follows from attributes that could not be
-// read.
+// withoutMissing removes from err the "missing attribute" errors for attributes that are present but could not be parsed.
 func withoutMissing(err error, broken map[string]bool) error {
 	joined, ok := err.(interface{ Unwrap() []error })
 	if !ok {
@@ -332,24 +328,24 @@ func unknownSection(file string, s *section) *Problem {
 	p := &Problem{File: file, Line: s.line, Section: s.name}
 	if t := TypeByName(s.name); t != nil {
 		p.Text = fmt.Sprintf("Entity type '%s' cannot be configured in a file", t.LongName)
-		p.Plain = "it cannot be configured in a file"
+		p.Plain = "this entity type cannot be configured in a file"
 		return p
 	}
 	p.Text = fmt.Sprintf("No such entity type '%s'", LongName(s.name)) // CFG B17
-	p.Plain = "there is no such section"
+	p.Plain = "unknown section"
 	var known []string
 	for _, t := range types {
 		if t.Section {
 			known = append(known, t.ShortName())
 		}
 	}
-	p.Hint = nearest(s.name, known)
+	p.Hint = closestName(s.name, known)
 	return p
 }
 
-// addMissing adds the entities that every router has (CFG B26) unless the file has a
-// faulty one. A router without an id gets a random one.
-func addMissing(entities []*Entity, faulty map[string]bool) []*Entity {
+// addDefaultEntities adds the router and policy entities if they are absent (CFG B26), unless the file has an invalid one. A router
+// without an id gets a random id.
+func addDefaultEntities(entities []*Entity, faulty map[string]bool) []*Entity {
 	for _, name := range []string{"router", "policy"} {
 		i := slices.IndexFunc(entities, func(e *Entity) bool { return e.Type.Name == name })
 		if i < 0 && !faulty[name] {
@@ -365,10 +361,10 @@ func addMissing(entities []*Entity, faulty map[string]bool) []*Entity {
 }
 
 func (l *loader) parse(file string, format Format, data []byte) {
-	entities, faulty := l.entities(file, format, data)
-	entities = l.assignBrokers(addMissing(entities, faulty), faulty)
-	l.clusters(entities, faulty)
-	l.cross(entities, faulty)
+	entities, faulty := l.readEntities(file, format, data)
+	entities = l.assignBrokers(addDefaultEntities(entities, faulty), faulty)
+	l.checkClusters(entities, faulty)
+	l.checkAcrossEntities(entities, faulty)
 	for _, e := range entities {
 		switch {
 		case e.Type.Name == "console": // CFG D7
@@ -378,10 +374,10 @@ func (l *loader) parse(file string, format Format, data []byte) {
 				Text: "Attribute authService of entity authServicePlugin has been deprecated. Use host and port instead."})
 		}
 	}
-	addressing, vhosts := newAddressingChecker(), vhostsOf(entities)
+	addressing, vhosts := newAddressingChecker(), newVhostsFor(entities)
 	for _, e := range entities {
 		if e.Type.Name == "vhost" {
-			l.vhost(vhosts, e)
+			l.addVhost(vhosts, e)
 		}
 		if addressing.keep(e) {
 			l.config.Entities = append(l.config.Entities, e)
@@ -390,30 +386,31 @@ func (l *loader) parse(file string, format Format, data []byte) {
 	l.config.Warnings = append(l.config.Warnings, addressing.warnings...)
 }
 
-// vhostsOf returns room for the vhosts of a configuration.
-func vhostsOf(entities []*Entity) *Vhosts {
+// newVhostsFor returns an empty Vhosts that matches patterns if the policy among entities enables them.
+func newVhostsFor(entities []*Entity) *Vhosts {
 	return NewVhosts(slices.ContainsFunc(entities, func(e *Entity) bool { return e.Type.Name == "policy" && e.Bool("enableVhostNamePatterns") }))
 }
 
-func (l *loader) vhost(vhosts *Vhosts, e *Entity) {
+// addVhost validates a vhost and adds it to vhosts.
+func (l *loader) addVhost(vhosts *Vhosts, e *Entity) {
 	warnings, err := CheckVhost(e)
 	l.warn(e, warnings...)
 	if err == nil {
 		err = vhosts.Add(e)
 	}
 	if err != nil {
-		l.refuse(e, nil, &AttrError{Type: e.Type, Kind: "PolicyError", Msg: err.Error()})
+		l.addProblems(e, nil, &AttrError{Type: e.Type, Kind: "PolicyError", Msg: err.Error()})
 	}
 }
 
-// cross checks the rules over several entities (CFG B26 to B28) and the references
-// that 1.19 cannot do without. Of the faulty types some entities are not here.
-func (l *loader) cross(entities []*Entity, faulty map[string]bool) {
+// checkAcrossEntities checks the rules that span entities (CFG B26 to B28) and the references that 1.19 requires to exist. It skips
+// references to faulty types, whose entities may be missing.
+func (l *loader) checkAcrossEntities(entities []*Entity, faulty map[string]bool) {
 	names := NewNames()
 	var router *Entity
 	have := map[string]bool{} // by type and name
 	for _, e := range entities {
-		l.refuse(e, e.Given, errors.Join(names.check(e)...))
+		l.addProblems(e, e.Given, errors.Join(names.checkUnique(e)...))
 		names.Add(e)
 		if router == nil && e.Type.Name == "router" {
 			router = e
@@ -422,25 +419,25 @@ func (l *loader) cross(entities []*Entity, faulty map[string]bool) {
 	}
 	for _, e := range entities {
 		if router != nil {
-			l.refuse(e, e.Given, errors.Join(checkRole(router, e)...))
+			l.addProblems(e, e.Given, errors.Join(checkRole(router, e)...))
 		}
 		switch e.Type.Name {
 		case "listener":
 			if name := e.Str("saslPlugin"); name != "" && !have["authServicePlugin/"+name] && !faulty["authServicePlugin"] {
-				l.refuse(e, e.Given, &AttrError{Type: e.Type, Attr: "saslPlugin", Kind: "CError",
+				l.addProblems(e, e.Given, &AttrError{Type: e.Type, Attr: "saslPlugin", Kind: "CError",
 					Msg: "Run Time: Cannot find sasl plugin " + name})
 			}
 		case "authServicePlugin", "tracing":
 			if name := e.Str("sslProfile"); name != "" && !have["sslProfile/"+name] && !faulty["sslProfile"] {
-				l.refuse(e, e.Given, attrErrorf(e.Type, "sslProfile", "Cannot find sslProfile '%s'", name)) // CFG 6
+				l.addProblems(e, e.Given, attrErrorf(e.Type, "sslProfile", "Cannot find sslProfile '%s'", name)) // CFG 6
 			}
 		}
 	}
 }
 
-// policyDir adds the vhosts of the JSON files in policyDir. Their other sections are
-// checked and then ignored (CFG B13).
-func (l *loader) policyDir() {
+// loadPolicyDir adds the vhosts from the JSON files in loadPolicyDir. Other sections in those files are validated and then ignored (CFG
+// B13).
+func (l *loader) loadPolicyDir() {
 	policy := l.config.Policy()
 	if policy == nil || policy.Str("policyDir") == "" {
 		return
@@ -448,13 +445,13 @@ func (l *loader) policyDir() {
 	dir := policy.Str("policyDir")
 	files, err := os.ReadDir(dir)
 	if err != nil {
-		l.refuse(policy, policy.Given, &AttrError{Type: policy.Type, Attr: "policyDir", Kind: "FileNotFoundError", Msg: err.Error()})
+		l.addProblems(policy, policy.Given, &AttrError{Type: policy.Type, Attr: "policyDir", Kind: "FileNotFoundError", Msg: err.Error()})
 		return
 	}
-	vhosts, names := vhostsOf(l.config.Entities), NewNames()
+	vhosts, names := newVhostsFor(l.config.Entities), NewNames()
 	for _, e := range l.config.Entities {
 		if e.Type.Name == "vhost" {
-			_ = vhosts.Add(e) // judged before
+			_ = vhosts.Add(e) // already validated
 		}
 		names.Add(e)
 	}
@@ -465,17 +462,17 @@ func (l *loader) policyDir() {
 		path := filepath.Join(dir, f.Name())
 		data, err := safefile.Read(path, safefile.Large)
 		if err != nil {
-			l.refuse(policy, policy.Given, &AttrError{Type: policy.Type, Attr: "policyDir", Msg: err.Error()})
+			l.addProblems(policy, policy.Given, &AttrError{Type: policy.Type, Attr: "policyDir", Msg: err.Error()})
 			continue
 		}
-		entities, _ := l.entities(path, FormatJSON, data)
+		entities, _ := l.readEntities(path, FormatJSON, data)
 		for _, e := range entities {
 			if e.Type.Name != "vhost" {
 				continue
 			}
-			l.refuse(e, e.Given, errors.Join(names.check(e)...))
+			l.addProblems(e, e.Given, errors.Join(names.checkUnique(e)...))
 			names.Add(e)
-			l.vhost(vhosts, e)
+			l.addVhost(vhosts, e)
 			l.config.Entities = append(l.config.Entities, e)
 		}
 	}

@@ -33,21 +33,21 @@ func TestLoadErrors(t *testing.T) {
 		{"role", "a.conf", "router {\n mode: standalone\n}\nlistener {\n role: inter-router\n}",
 			"$/a.conf:5: listener role: role='standalone' not allowed to connect to or accept connections from other routers.",
 			cannotLoad + "a.conf: role='standalone' not allowed to connect to or accept connections from other routers."},
-		{"unknown section", "a.json", `[["listner", {}]]`, "$/a.json:1: listner: there is no such section; did you mean 'listener'?",
+		{"unknown section", "a.json", `[["listner", {}]]`, "$/a.json:1: listner: unknown section; did you mean 'listener'?",
 			cannotLoad + "a.json: No such entity type 'org.apache.qpid.dispatch.listner'"},
-		{"unknown attribute", "a.yaml", "listener:\n  prot: 1\n", "$/a.yaml:2: listener prot: there is no such attribute; did you mean 'port'?",
+		{"unknown attribute", "a.yaml", "listener:\n  prot: 1\n", "$/a.yaml:2: listener prot: unknown attribute; did you mean 'port'?",
 			cannotLoad + "a.yaml: org.apache.qpid.dispatch.listener: Unknown attribute 'prot' for 'org.apache.qpid.dispatch.listener'"},
-		{"syntax", "a.conf", "}", "$/a.conf:1: \"}\" that closes nothing", cannotLoad + "a.conf: \"}\" that closes nothing"},
+		{"syntax", "a.conf", "}", "$/a.conf:1: unmatched \"}\"", cannotLoad + "a.conf: unmatched \"}\""},
 		{"dir and direction (B30)", "a.conf", "linkRoute {\n prefix: a\n dir: in\n direction: in\n}",
 			"$/a.conf:3: linkRoute dir: Both 'dir' and 'direction' cannot be specified for entity 'linkRoute'",
 			cannotLoad + "a.conf: org.apache.qpid.dispatch.router.config.linkRoute: Both 'dir' and 'direction' cannot be specified for entity 'linkRoute'"},
 		{"router id", "a.conf", "router {\n id: a b\n}", "$/a.conf:2: router id: Router id attribute containing character ' ' in id 'a b' is disallowed.",
 			"AttributeError: Router id attribute containing character ' ' in id 'a b' is disallowed."},
-		{"yes or no", "a.conf", "listener {\n http: maybe\n}", "$/a.conf:2: listener http: 'maybe' is neither yes nor no",
+		{"yes or no", "a.conf", "listener {\n http: maybe\n}", "$/a.conf:2: listener http: 'maybe' is not a boolean; use yes or no",
 			cannotLoad + "a.conf: org.apache.qpid.dispatch.listener: Invalid Boolean value ''maybe''"},
-		{"one of several", "a.conf", "address {\n prefix: a\n distribution: most\n}", "$/a.conf:3: address distribution: 'most' is none of multicast, closest, balanced, unavailable",
+		{"one of several", "a.conf", "address {\n prefix: a\n distribution: most\n}", "$/a.conf:3: address distribution: 'most' is not one of multicast, closest, balanced, unavailable",
 			cannotLoad + "a.conf: org.apache.qpid.dispatch.router.config.address: Invalid value for enum['multicast', 'closest', 'balanced', 'unavailable']: 'most'"},
-		{"missing", "a.conf", "sslProfile {\n}", "$/a.conf:1: sslProfile name: it is required",
+		{"missing", "a.conf", "sslProfile {\n}", "$/a.conf:1: sslProfile name: this attribute is required",
 			cannotLoad + "a.conf: org.apache.qpid.dispatch.sslProfile: Missing required attribute 'name'"},
 		{"what the file is refused for comes before what is found later", "a.conf", "router {\n id: a b\n}\nlistener {\n cost: x\n}",
 			"$/a.conf:5: listener cost: 'x' is not a whole number\n$/a.conf:2: router id: Router id attribute containing character ' ' in id 'a b' is disallowed.",
@@ -56,7 +56,7 @@ func TestLoadErrors(t *testing.T) {
 			"FileNotFoundError: open $/none: no such file or directory"},
 		{"no password is shown", "a.conf", "saslPassword: secret\nconnector {\n saslPassword secret\n}",
 			"$/a.conf:1: attribute outside of a section: saslPassword: *******\n" +
-				"$/a.conf:3: neither \"KEY: VALUE\" nor \"KEY: {\" nor \"}\": saslPassword *******",
+				"$/a.conf:3: expected \"KEY: VALUE\", \"KEY: {\" or \"}\": saslPassword *******",
 			cannotLoad + "a.conf: attribute outside of a section: saslPassword: *******"},
 	}
 	for _, tt := range tests {
@@ -195,7 +195,7 @@ address {
 	}
 }
 
-// Files in policyDir bring vhosts; their other sections are checked and ignored
+// Files in loadPolicyDir bring vhosts; their other sections are checked and ignored
 // (CFG A25, B13).
 func TestPolicyDir(t *testing.T) {
 	dir := t.TempDir()
@@ -220,7 +220,7 @@ func TestPolicyDir(t *testing.T) {
 	write(t, dir, "p/c.json", "[[\n\"vhost\", {\"hostname\": \"main\"}]]")
 	write(t, dir, "p/d.json", "[")
 	_, err = Load(path)
-	want := dir + "/p/d.json:1: end of text where \"[\" should be\n" +
+	want := dir + "/p/d.json:1: expected \"[\", found the end of the text\n" +
 		dir + "/p/c.json:2: vhost: adding vhost/main of line 2 duplicates unique attribute 'name' from existing vhost/main of line 4"
 	if err == nil || err.Error() != want {
 		t.Errorf("with two bad files:\n got %v\nwant %s", err, want)

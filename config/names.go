@@ -6,41 +6,39 @@ import (
 	"maps"
 )
 
-// Names knows the entities that exist by what a new one must not have in common with them (CFG B26
-// to B28, MG 6.5): singletons, names and identities that are unique over all types, and the router,
-// whose mode allows only some roles.
+// Names indexes the existing entities, to detect conflicts with a new one (CFG B26 to B28, MG 6.5): a second singleton, a name or
+// identity that is already used by an entity of any type, or a role that the router's mode does not allow.
 //
-// Callers leave out the entities whose names do not count: those of the router core, once the router
-// runs.
+// Once the router is running, callers do not add the entities of the router core, whose names need not be unique across types.
 type Names struct {
 	router     *Entity
 	singletons map[*EntityType]*Entity
 	names      map[string]*Entity
 }
 
-// NewNames returns those of no entity.
+// NewNames returns an empty index.
 func NewNames() *Names {
 	return &Names{singletons: map[*EntityType]*Entity{}, names: map[string]*Entity{}}
 }
 
-// Clone returns a copy that changes by itself.
+// Clone returns an independent copy.
 func (n *Names) Clone() *Names {
 	return &Names{router: n.router, singletons: maps.Clone(n.singletons), names: maps.Clone(n.names)}
 }
 
-// Check tells what stands against adding e. The error joins one *AttrError for each problem.
+// Check returns the conflicts that adding e would cause. The error joins one *AttrError for each.
 func (n *Names) Check(e *Entity) error {
-	errs := n.check(e)
+	errs := n.checkUnique(e)
 	if n.router != nil {
 		errs = append(errs, checkRole(n.router, e)...)
 	}
 	return errors.Join(errs...)
 }
 
-// unique returns what no other entity may be called by: its name, or the identity
-// which becomes its name (CFG B27); "" when that gets a fresh number.
-func unique(e *Entity) string {
-	if e.Type.Name == "queue" || e.replicates() { // its name is an address, and each broker has its own
+// uniqueName returns the name that no other entity may have: the name of e, or else the identity that becomes its name (CFG B27).
+// It returns "" if that identity is a newly assigned number.
+func uniqueName(e *Entity) string {
+	if e.Type.Name == "queue" || e.isReplication() { // the name is an address, and is unique only within its broker
 		return "queue " + queueIdentity(e)
 	}
 	if e.Has("name") {
@@ -54,7 +52,7 @@ func unique(e *Entity) string {
 	return name
 }
 
-// Add adds an entity. Of several of one name the first counts.
+// Add adds an entity. If its name is already taken, the earlier entity keeps it.
 func (n *Names) Add(e *Entity) {
 	if n.router == nil && e.Type.Name == "router" {
 		n.router = e
@@ -62,7 +60,7 @@ func (n *Names) Add(e *Entity) {
 	if e.Type.Singleton && n.singletons[e.Type] == nil {
 		n.singletons[e.Type] = e
 	}
-	if name := unique(e); name != "" && n.names[name] == nil {
+	if name := uniqueName(e); name != "" && n.names[name] == nil {
 		n.names[name] = e
 	}
 }
@@ -72,18 +70,18 @@ func (n *Names) Remove(e *Entity) {
 	if n.singletons[e.Type] == e {
 		delete(n.singletons, e.Type)
 	}
-	if name := unique(e); n.names[name] == e {
+	if name := uniqueName(e); n.names[name] == e {
 		delete(n.names, name)
 	}
 }
 
-// check returns what its name and type have against adding e, as *AttrError.
-func (n *Names) check(e *Entity) []error {
+// checkUnique returns an *AttrError if e duplicates a singleton or a name.
+func (n *Names) checkUnique(e *Entity) []error {
 	if first := n.singletons[e.Type]; first != nil {
 		return []error{&AttrError{Type: e.Type,
 			Msg: fmt.Sprintf("Adding %s singleton %s when %s already exists", e.Type.LongName, describe(e), describe(first))}}
 	}
-	name := unique(e)
+	name := uniqueName(e)
 	first := n.names[name]
 	if name == "" || first == nil {
 		return nil
@@ -96,12 +94,12 @@ func (n *Names) check(e *Entity) []error {
 	return []error{err}
 }
 
-// describe names an entity in a text, with its place in a file.
+// describe names an entity for an error message, with its line number if it has one.
 func describe(e *Entity) string {
 	text := e.Type.ShortName()
 	if e.Has("name") {
 		text += " '" + e.Str("name") + "'"
-	} else if name := unique(e); name != "" {
+	} else if name := uniqueName(e); name != "" {
 		text = name
 	}
 	if e.Line > 0 {
@@ -110,8 +108,7 @@ func describe(e *Entity) string {
 	return text
 }
 
-// checkRole tells whether the router may have a listener or connector of that role
-// (CFG B28).
+// checkRole returns an error if the router's mode does not allow the role of a listener or connector (CFG B28).
 func checkRole(router, e *Entity) []error {
 	if e.Type.Name != "listener" && e.Type.Name != "connector" {
 		return nil

@@ -11,14 +11,14 @@ import (
 	"strings"
 )
 
-// An AttrError tells what is wrong with an entity or one of its attributes.
+// An AttrError reports an invalid entity or attribute.
 type AttrError struct {
 	Type  *EntityType
-	Attr  string // as it was given, or "" when the error is about the entity
-	Msg   string // in the words of 1.19 where it has some
-	Plain string // the same for people, or "" when Msg will do
-	Hint  string // a name that may have been meant, or ""
-	Kind  string // see Problem
+	Attr  string // the name as given, or "" if the error is about the whole entity
+	Msg   string // 1.19's wording, if it has one
+	Plain string // clearer wording for people, or "" to use Msg
+	Hint  string // suggested spelling, or ""
+	Kind  string // see Problem.Kind
 
 	missing bool // a required attribute was not given
 }
@@ -30,23 +30,20 @@ func (e *AttrError) Error() string {
 	return e.Msg
 }
 
-// attrErrorf makes an error whose text starts with the type, as those of the schema
-// do (CFG B25).
+// attrErrorf returns an error whose text starts with the type name, like 1.19's schema errors (CFG B25).
 func attrErrorf(t *EntityType, attr, format string, args ...any) *AttrError {
 	return &AttrError{Type: t, Attr: attr, Msg: t.LongName + ": " + fmt.Sprintf(format, args...)}
 }
 
-// Normalize makes an entity of type t from attributes as they were given: in a
-// configuration file, or in the body of a CREATE request. It fills in defaults
-// and converts values (MG 6.1, 6.2; CFG B18 to B25), accepts the older names of
-// attributes (CFG B30), and refuses numbers that make no sense (CFG B24).
+// Normalize builds an entity of type t from the attributes in a configuration file or in the body of a CREATE request. It fills in
+// defaults and converts values (MG 6.1, 6.2; CFG B18 to B25), accepts deprecated attribute names (CFG B30), and refuses numbers
+// that are out of range (CFG B24).
 //
-// Values may be of any scalar Go type, named ones included, map[string]any or
-// []any; nil counts as absent. An attribute type must name t, identity is left
-// out: neither is kept. The map itself is left alone.
+// Values may be of any scalar Go type, including named types, or map[string]any or []any; nil counts as absent. The attribute type,
+// if present, must name t. Neither type nor identity is stored in the entity. Normalize does not modify attrs.
 //
-// The warnings are texts for the log, module AGENT. The error joins one *AttrError
-// for each problem; the entity then holds what is right.
+// The warnings are log texts for module AGENT. The error joins one *AttrError for each problem; the entity then holds the valid
+// attributes.
 func Normalize(t *EntityType, attrs map[string]any) (e *Entity, warnings []string, err error) {
 	var errs []error
 	e = &Entity{Type: t, Attrs: map[string]any{}, Given: map[string]int{}}
@@ -74,16 +71,16 @@ func Normalize(t *EntityType, attrs map[string]any) (e *Entity, warnings []strin
 		switch {
 		case a.Name == "identity":
 		case a.Name == "type":
-			if name, err := toString(plain(value)); value != nil && (err != "" || LongName(name) != t.LongName) {
+			if name, err := toString(toBasicType(value)); value != nil && (err != "" || LongName(name) != t.LongName) {
 				errs = append(errs, attrErrorf(t, "type", "Attribute 'type' has fixed value '%s' but given '%v'", t.LongName, value))
 			}
 		case value != nil:
 			v, msg := coerce(a, value)
 			plainly := ""
 			if msg != "" {
-				plainly = a.wants(value)
+				plainly = a.plainTypeError(value)
 			} else {
-				msg = sane(t, a.Name, v)
+				msg = checkRange(t, a.Name, v)
 			}
 			if msg != "" {
 				err := attrErrorf(t, given, "%s", msg)
@@ -97,7 +94,7 @@ func Normalize(t *EntityType, attrs map[string]any) (e *Entity, warnings []strin
 			e.Attrs[a.Name], _ = coerce(a, a.Default)
 		case a.Required, a.Name == "name" && nameRequired(t):
 			err := attrErrorf(t, a.Name, "Missing required attribute '%s'", a.Name)
-			err.missing, err.Plain = true, "it is required"
+			err.missing, err.Plain = true, "this attribute is required"
 			errs = append(errs, err)
 		}
 	}
@@ -121,7 +118,7 @@ func Normalize(t *EntityType, attrs map[string]any) (e *Entity, warnings []strin
 	return e, warnings, errors.Join(errs...)
 }
 
-// defaultLog is what the log module DEFAULT has where nothing is set (MG 7.4).
+// defaultLog holds the default settings of the log module DEFAULT (MG 7.4).
 var defaultLog = map[string]any{
 	"enable":           "info+",
 	"includeTimestamp": true,
@@ -129,26 +126,24 @@ var defaultLog = map[string]any{
 	"outputFile":       "stderr",
 }
 
-// nameRequired reports whether entities of the type are of no use without a name
-// (CFG B27, CFG D4).
+// nameRequired reports whether entities of the type must have a name (CFG B27, CFG D4).
 func nameRequired(t *EntityType) bool {
 	return t.Name == "sslProfile" || t.Name == "authServicePlugin" || t.Name == "queue" || t.Name == "replicationSource" || t.Name == "replicationBridge" || t.Name == "brokerCluster"
 }
 
 func unknownAttribute(t *EntityType, name string) *AttrError {
 	err := attrErrorf(t, name, "Unknown attribute '%s' for '%s'", name, t.LongName)
-	err.Plain = "there is no such attribute"
+	err.Plain = "unknown attribute"
 	var known []string
 	for _, a := range t.AllAttributes() {
 		known = append(known, a.Name)
 	}
-	err.Hint = nearest(name, known)
+	err.Hint = closestName(name, known)
 	return err
 }
 
-// CheckCreate tells whether a CREATE request may set these attributes: each must
-// be known, by its current or older name, and have the Create flag (MG 4.3). The
-// error joins one *AttrError for each that may not.
+// CheckCreate checks that a CREATE request may set these attributes: each must be known, by its current or deprecated name, and
+// have the Create flag (MG 4.3). The error joins one *AttrError for each attribute that fails.
 func CheckCreate(t *EntityType, attrs map[string]any) error {
 	var errs []error
 	for _, name := range slices.Sorted(maps.Keys(attrs)) {
@@ -161,8 +156,8 @@ func CheckCreate(t *EntityType, attrs map[string]any) error {
 	return errors.Join(errs...)
 }
 
-// CheckUpdate is CheckCreate for an UPDATE of the entity old (MG 4.4). Its present
-// values, identity and type left aside, may always be given.
+// CheckUpdate is like CheckCreate, for an UPDATE of the entity old (MG 4.4). A request may always repeat the current value of an
+// attribute other than identity and type.
 func CheckUpdate(old *Entity, changes map[string]any) error {
 	t := old.Type
 	var errs []error
@@ -182,23 +177,22 @@ func CheckUpdate(old *Entity, changes map[string]any) error {
 	return errors.Join(errs...)
 }
 
-// Tag gives the tag of an enumeration that a value stands for, which may be an
-// index into it (MG 6.2); "" when it stands for none.
+// Tag returns the enum tag that a value denotes, either by name or by index (MG 6.2), or "" if there is none.
 func (a *Attribute) Tag(value any) string {
-	tag, _ := toEnum(a, plain(value))
+	tag, _ := toEnum(a, toBasicType(value))
 	return tag
 }
 
-// coerce converts a value to the type of the attribute; msg tells why it cannot.
+// coerce converts a value to the type of the attribute. On failure, msg is the reason.
 func coerce(a *Attribute, value any) (v any, msg string) {
-	value = plain(value)
+	value = toBasicType(value)
 	switch a.Type {
 	case String, Path, EntityID:
 		return toString(value)
 	case Integer:
 		n, msg := toInt(value)
 		if text, ok := value.(string); ok && msg != "" && a.Amount {
-			return parseAmount(text)
+			return parseSize(text)
 		}
 		return n, msg
 	case Boolean:
@@ -230,8 +224,9 @@ func coerce(a *Attribute, value any) (v any, msg string) {
 	panic("config: attribute " + a.Name + " has no type")
 }
 
-// wants says in plain words why a value does not fit the attribute; "" when what coerce says is plain.
-func (a *Attribute) wants(value any) string {
+// plainTypeError explains why a value has the wrong type, more clearly than 1.19's wording. It returns "" if the message from
+// coerce is already clear.
+func (a *Attribute) plainTypeError(value any) string {
 	switch a.Type {
 	case Integer:
 		if a.Amount {
@@ -239,16 +234,16 @@ func (a *Attribute) wants(value any) string {
 		}
 		return fmt.Sprintf("'%v' is not a whole number", value)
 	case Boolean:
-		return fmt.Sprintf("'%v' is neither yes nor no", value)
+		return fmt.Sprintf("'%v' is not a boolean; use yes or no", value)
 	case Enum:
-		return fmt.Sprintf("'%v' is none of %s", value, strings.Join(slices.Concat(a.Enum, a.NewTags), ", "))
+		return fmt.Sprintf("'%v' is not one of %s", value, strings.Join(slices.Concat(a.Enum, a.NewTags), ", "))
 	}
 	return ""
 }
 
-// plain reduces a value to nil, bool, int64, float64, string, []any or
-// map[string]any. Another value stays as it is.
-func plain(value any) any {
+// toBasicType converts a value to nil, bool, int64, float64, string, []any or map[string]any. A value that fits none of these is
+// returned unchanged.
+func toBasicType(value any) any {
 	switch value.(type) {
 	case nil, bool, int64, float64, string:
 		return value
@@ -271,13 +266,13 @@ func plain(value any) any {
 	case rv.Kind() == reflect.Map && rv.Type().Key().Kind() == reflect.String:
 		m := make(map[string]any, rv.Len())
 		for it := rv.MapRange(); it.Next(); {
-			m[it.Key().String()] = plain(it.Value().Interface())
+			m[it.Key().String()] = toBasicType(it.Value().Interface())
 		}
 		return m
 	case rv.Kind() == reflect.Slice && rv.Type().Elem().Kind() != reflect.Uint8:
 		list := make([]any, rv.Len())
 		for i := range list {
-			list[i] = plain(rv.Index(i).Interface())
+			list[i] = toBasicType(rv.Index(i).Interface())
 		}
 		return list
 	}
@@ -296,11 +291,11 @@ func toString(value any) (s string, msg string) {
 	case float64:
 		return strconv.FormatFloat(v, 'g', -1, 64), ""
 	case map[string]any:
-		return "", "Invalid value: a map where text should be"
+		return "", "Invalid value: expected text, found a map"
 	case []any:
-		return "", "Invalid value: a list where text should be"
+		return "", "Invalid value: expected text, found a list"
 	}
-	return "", fmt.Sprintf("Invalid value of type %T where text should be", value)
+	return "", fmt.Sprintf("Invalid value: expected text, found type %T", value)
 }
 
 // toInt converts a number or its text (CFG B19).
@@ -324,16 +319,15 @@ func toInt(value any) (n int64, msg string) {
 	return 0, fmt.Sprintf("invalid literal for int() with base 10: '%v'", value)
 }
 
-// ParseInt reads a number as the text of an attribute may give it: an optional
-// sign and decimal digits with single underscores between them, blanks around. The
-// message tells why it cannot, in the words of 1.19.
+// ParseInt parses an integer attribute: an optional sign and decimal digits, with single underscores between digits and white space
+// around them. On failure, msg is the reason in 1.19's wording.
 func ParseInt(text string) (n int64, msg string) {
 	s := strings.TrimSpace(text)
 	digits := strings.TrimLeft(s, "+-")
 	ok := len(s)-len(digits) <= 1 && digits != "" && digits[0] != '_' && digits[len(digits)-1] != '_' &&
 		!strings.Contains(digits, "__") && !strings.ContainsFunc(digits, func(r rune) bool { return r != '_' && (r < '0' || r > '9') })
 	if !ok {
-		return 0, fmt.Sprintf("invalid literal for int() with base 10: %s", quote(text))
+		return 0, fmt.Sprintf("invalid literal for int() with base 10: %s", pythonQuote(text))
 	}
 	n, err := strconv.ParseInt(strings.ReplaceAll(s, "_", ""), 10, 64)
 	if err != nil {
@@ -342,7 +336,7 @@ func ParseInt(text string) (n int64, msg string) {
 	return n, ""
 }
 
-// toBool takes a word, or the truth of anything else (CFG B18).
+// toBool converts a word such as yes or off. Any other type is true unless it is zero or empty (CFG B18).
 func toBool(value any) (b bool, msg string) {
 	switch v := value.(type) {
 	case bool:
@@ -362,12 +356,12 @@ func toBool(value any) (b bool, msg string) {
 		case "no", "false", "off":
 			return false, ""
 		}
-		return false, fmt.Sprintf("Invalid Boolean value '%s'", quote(v))
+		return false, fmt.Sprintf("Invalid Boolean value '%s'", pythonQuote(v))
 	}
 	return false, fmt.Sprintf("Invalid Boolean value '%v'", value)
 }
 
-// toEnum takes a tag or its index (CFG B20).
+// toEnum converts an enum tag or its index to the tag (CFG B20).
 func toEnum(a *Attribute, value any) (tag string, msg string) {
 	tags := a.Enum
 	if s, ok := value.(string); ok && (slices.Contains(tags, s) || slices.Contains(a.NewTags, s)) {
@@ -378,44 +372,43 @@ func toEnum(a *Attribute, value any) (tag string, msg string) {
 	}
 	text := fmt.Sprint(value)
 	if s, ok := value.(string); ok {
-		text = quote(s)
+		text = pythonQuote(s)
 	}
 	quoted := make([]string, len(tags))
 	for i, tag := range tags {
-		quoted[i] = quote(tag)
+		quoted[i] = pythonQuote(tag)
 	}
 	return "", fmt.Sprintf("Invalid value for enum[%s]: %s", strings.Join(quoted, ", "), text)
 }
 
-// escapes are those of Python, in whose texts the values of 1.19 stand.
-var escapes = strings.NewReplacer(`\`, `\\`, "\t", `\t`, "\n", `\n`, "\r", `\r`)
+// pythonEscapes escapes a string as Python's repr does, which 1.19 uses for the values in its errors.
+var pythonEscapes = strings.NewReplacer(`\`, `\\`, "\t", `\t`, "\n", `\n`, "\r", `\r`)
 
-// quote puts text between quotes as the texts of 1.19 do.
-func quote(s string) string {
-	s = escapes.Replace(s)
+// pythonQuote quotes s as 1.19's errors do.
+func pythonQuote(s string) string {
+	s = pythonEscapes.Replace(s)
 	if strings.Contains(s, "'") && !strings.Contains(s, `"`) {
 		return `"` + s + `"`
 	}
 	return "'" + strings.ReplaceAll(s, "'", `\'`) + "'"
 }
 
-// nearest returns the name that looks most like s, or "" when none comes close.
-func nearest(s string, names []string) string {
+// closestName returns the name that is most similar to s, or "" if none is close.
+func closestName(s string, names []string) string {
 	best, bestDistance := "", len(s)/3+2
 	for _, name := range names {
 		if len(s)-len(name) >= bestDistance { // the distance is at least this, and is slow to compute for a huge s
 			continue
 		}
-		if d := distance(strings.ToLower(s), strings.ToLower(name)); d < bestDistance {
+		if d := editDistance(strings.ToLower(s), strings.ToLower(name)); d < bestDistance {
 			best, bestDistance = name, d
 		}
 	}
 	return best
 }
 
-// distance is the number of octets to insert, delete, replace or swap with a
-// neighbour to get from a to b.
-func distance(a, b string) int {
+// editDistance returns the number of byte insertions, deletions, replacements and adjacent swaps that turn a into b.
+func editDistance(a, b string) int {
 	before, last, row := make([]int, len(b)+1), make([]int, len(b)+1), make([]int, len(b)+1)
 	for j := range last {
 		last[j] = j

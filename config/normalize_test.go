@@ -56,8 +56,8 @@ func TestCoerce(t *testing.T) {
 		{"router", "metadata", false, "false", ""},
 		{"router", "metadata", 1.5, "1.5", ""},
 		{"router", "metadata", float32(0.5), "0.5", ""},
-		{"router", "metadata", []any{"a"}, nil, "Invalid value: a list where text should be"},
-		{"router", "metadata", []byte("a"), nil, "Invalid value of type []uint8 where text should be"},
+		{"router", "metadata", []any{"a"}, nil, "Invalid value: expected text, found a list"},
+		{"router", "metadata", []byte("a"), nil, "Invalid value: expected text, found type []uint8"},
 		{"vhost", "groups", map[symbol]map[string]int{"g": {"maxSenders": 5}}, map[string]any{"g": map[string]any{"maxSenders": int64(5)}}, ""},
 		{"vhost", "groups", []any{}, nil, "Attribute 'groups' must be a map"},
 		{"listener", "openProperties", map[string]any{"a": []string{"b"}}, map[string]any{"a": []any{"b"}}, ""},
@@ -228,7 +228,7 @@ func TestNearest(t *testing.T) {
 		{"authenticate-peer", "authenticatePeer"}, {"maxframesize", "maxFrameSize"}, {"xyzzy", ""}, {"", ""},
 	}
 	for _, tt := range tests {
-		if got := nearest(tt.name, names); got != tt.want {
+		if got := closestName(tt.name, names); got != tt.want {
 			t.Errorf("nearest(%q) = %q, want %q", tt.name, got, tt.want)
 		}
 	}

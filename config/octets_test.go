@@ -16,10 +16,10 @@ func TestParseOctets(t *testing.T) {
 		{"1023K", 0, "1023K is below the minimum 1M"},
 		{"0", 0, "0 is below the minimum 1M"},
 		{"-1G", 0, "-1G is below the minimum 1M"},
-		{"M", 0, "'M' is no amount of memory such as 512M or 2G"},
-		{"", 0, "'' is no amount of memory such as 512M or 2G"},
-		{"512MB", 0, "'512MB' is no amount of memory such as 512M or 2G"},
-		{"9000000T", 0, "'9000000T' is no amount of memory such as 512M or 2G"},
+		{"M", 0, "'M' is not a size such as 512M or 2G"},
+		{"", 0, "'' is not a size such as 512M or 2G"},
+		{"512MB", 0, "'512MB' is not a size such as 512M or 2G"},
+		{"9000000T", 0, "'9000000T' is not a size such as 512M or 2G"},
 	}
 	for _, tt := range tests {
 		if n, msg := ParseOctets(tt.text); n != tt.want || msg != tt.msg {

@@ -8,13 +8,13 @@ import (
 	"strings"
 )
 
-// A translator turns the sections of releases before 1.19 into those of 1.19
-// (CFG B31). Names that 1.19 itself still knows are left to Normalize.
+// A translator converts the sections of releases before 1.19 to those of 1.19 (CFG B31). Deprecated names that 1.19 still accepts
+// are left to Normalize.
 type translator struct {
-	out     []*section
-	line    int // of the section at hand
-	remarks []remark
-	errors  []*syntaxError
+	out      []*section
+	line     int // first line of the current section
+	warnings []lineWarning
+	errors   []*syntaxError
 }
 
 func translate(sections []*section) *translator {
@@ -25,58 +25,58 @@ func translate(sections []*section) *translator {
 			containers = append(containers, s)
 			continue
 		}
-		t.section(s)
+		t.translateSection(s)
 	}
 	for _, s := range containers {
-		t.container(s)
+		t.mergeContainer(s)
 	}
 	return t
 }
 
-func (t *translator) section(s *section) {
+func (t *translator) translateSection(s *section) {
 	t.line = s.line
-	if !t.skupper(s) {
+	if !t.stripSkupper(s) {
 		return
 	}
 	switch s.name {
 	case "router":
-		t.rename(s, "routerId", "id")
-		t.ignore(s, "mobileAddrMaxAge")
+		t.renameAttr(s, "routerId", "id")
+		t.ignoreAttr(s, "mobileAddrMaxAge")
 	case "listener":
-		t.address(s)
-		t.role(s)
-		t.requirePeerAuth(s)
-		t.allowUnsecured(s)
-		t.ignore(s, "allowNoSasl")
-		t.inlineProfile(s)
+		t.translateAddr(s)
+		t.translateRole(s)
+		t.translateRequirePeerAuth(s)
+		t.translateAllowUnsecured(s)
+		t.ignoreAttr(s, "allowNoSasl")
+		t.extractProfile(s)
 	case "connector":
-		t.address(s)
-		t.role(s)
-		t.rename(s, "socketAddressFamily", "protocolFamily")
-		t.inlineProfile(s)
+		t.translateAddr(s)
+		t.translateRole(s)
+		t.renameAttr(s, "socketAddressFamily", "protocolFamily")
+		t.extractProfile(s)
 	case "linkRoute", "autoLink":
-		t.rename(s, "containerID", "containerId")
+		t.renameAttr(s, "containerID", "containerId")
 	case "policy":
-		t.policy(s)
+		t.translatePolicy(s)
 	case "log":
-		if a := s.get("module"); a != nil && slices.Contains(goneModules, fmt.Sprint(a.value)) {
+		if a := s.get("module"); a != nil && slices.Contains(removedLogModules, fmt.Sprint(a.value)) {
 			t.warnf("Value '%v' of attribute 'module' of entity 'log' is no longer part of the schema; treated as a module without events", a.value)
 			return
 		}
 	case "fixedAddress":
-		s = t.fixedAddress(s)
+		s = t.translateFixedAddress(s)
 	case "linkRoutePattern":
-		t.linkRoutePattern(s)
+		t.translateLinkRoutePattern(s)
 		return
 	case "waypoint":
-		t.goneSection(s, "absent")
+		t.warnRemovedSection(s, "absent")
 		return
 	case "policyRuleset":
 		t.errorf(s, s.line, "", "Entity 'policyRuleset' is no longer part of the schema; write a 'vhost', whose structure is different")
 		return
 	case "tcpListener", "tcpConnector", "listenerAddress", "httpListener", "httpConnector":
 		t.errorf(s, s.line, "", "No such entity type '%s'", LongName(s.name)) // CFG B17
-		t.errors[len(t.errors)-1].plain = "only AMQP is routed; the TCP and HTTP adaptors of releases up to 1.18, and of skupper-router, are not here"
+		t.errors[len(t.errors)-1].plain = "only AMQP is supported; the TCP and HTTP adaptors of skupper-router and of releases up to 1.18 are not available"
 		return
 	}
 	if s != nil {
@@ -84,32 +84,32 @@ func (t *translator) section(s *section) {
 	}
 }
 
-// goneModules are log modules of older releases.
-var goneModules = []string{"CONFIG", "DISPATCH", "TCP_ADAPTOR", "HTTP_ADAPTOR"}
+// removedLogModules are the log modules that only older releases had.
+var removedLogModules = []string{"CONFIG", "DISPATCH", "TCP_ADAPTOR", "HTTP_ADAPTOR"}
 
 func (t *translator) warnf(format string, args ...any) {
-	t.remarks = append(t.remarks, remark{t.line, fmt.Sprintf(format, args...)})
+	t.warnings = append(t.warnings, lineWarning{t.line, fmt.Sprintf(format, args...)})
 }
 
 func (t *translator) errorf(s *section, line int, attr, format string, args ...any) {
 	t.errors = append(t.errors, &syntaxError{line: line, section: s.name, attr: attr, text: fmt.Sprintf(format, args...)})
 }
 
-func (t *translator) goneAttr(s *section, attr, as string) {
+func (t *translator) warnRemovedAttr(s *section, attr, as string) {
 	t.warnf("Attribute '%s' of entity '%s' is no longer part of the schema; treated as %s", attr, s.name, as)
 }
 
-func (t *translator) goneSection(s *section, as string) {
+func (t *translator) warnRemovedSection(s *section, as string) {
 	t.warnf("Entity '%s' is no longer part of the schema; treated as %s", s.name, as)
 }
 
-// rename gives the attribute its new name; having both is an error.
-func (t *translator) rename(s *section, old, name string) {
+// renameAttr gives an attribute its new name. Setting both names is an error.
+func (t *translator) renameAttr(s *section, old, name string) {
 	a := s.take(old)
 	if a == nil || a.value == nil {
 		return
 	}
-	t.goneAttr(s, old, "'"+name+"'")
+	t.warnRemovedAttr(s, old, "'"+name+"'")
 	if s.get(name) != nil {
 		t.errorf(s, a.line, old, "%s: Both '%s' and '%s' cannot be specified for entity '%s'", LongName(s.name), old, name, s.name)
 		return
@@ -117,19 +117,19 @@ func (t *translator) rename(s *section, old, name string) {
 	s.add(name, a.value, a.line)
 }
 
-func (t *translator) ignore(s *section, attr string) {
+func (t *translator) ignoreAttr(s *section, attr string) {
 	if s.take(attr) != nil {
-		t.goneAttr(s, attr, "absent")
+		t.warnRemovedAttr(s, attr, "absent")
 	}
 }
 
-// boolean takes an attribute that is a boolean.
-func (t *translator) boolean(s *section, attr string) (value, ok bool) {
+// takeBool removes a boolean attribute and returns its value. ok is false if it is absent or invalid.
+func (t *translator) takeBool(s *section, attr string) (value, ok bool) {
 	a := s.take(attr)
 	if a == nil || a.value == nil {
 		return false, false
 	}
-	value, msg := toBool(plain(a.value))
+	value, msg := toBool(toBasicType(a.value))
 	if msg != "" {
 		t.errorf(s, a.line, attr, "%s: %s", LongName(s.name), msg)
 		return false, false
@@ -137,13 +137,13 @@ func (t *translator) boolean(s *section, attr string) (value, ok bool) {
 	return value, true
 }
 
-// address translates addr to host. With both, the one that is not 127.0.0.1 counts.
-func (t *translator) address(s *section) {
+// translateAddr translates addr to host. If both are set, the one that is not 127.0.0.1 wins.
+func (t *translator) translateAddr(s *section) {
 	a := s.take("addr")
 	if a == nil || a.value == nil {
 		return
 	}
-	t.goneAttr(s, "addr", "'host'")
+	t.warnRemovedAttr(s, "addr", "'host'")
 	host := s.get("host")
 	switch {
 	case host == nil:
@@ -156,7 +156,7 @@ func (t *translator) address(s *section) {
 	s.add("host", a.value, a.line)
 }
 
-func (t *translator) role(s *section) {
+func (t *translator) translateRole(s *section) {
 	for old, name := range map[string]string{"on-demand": "route-container", "edge-uplink": "edge"} {
 		if a := s.get("role"); a != nil && a.value == old {
 			t.warnf("Value '%s' of attribute 'role' of entity '%s' is no longer part of the schema; treated as '%s'", old, s.name, name)
@@ -165,47 +165,46 @@ func (t *translator) role(s *section) {
 	}
 }
 
-func (t *translator) requirePeerAuth(s *section) {
-	value, ok := t.boolean(s, "requirePeerAuth")
+func (t *translator) translateRequirePeerAuth(s *section) {
+	value, ok := t.takeBool(s, "requirePeerAuth")
 	if !ok {
 		return
 	}
-	t.goneAttr(s, "requirePeerAuth", "'authenticatePeer'")
+	t.warnRemovedAttr(s, "requirePeerAuth", "'authenticatePeer'")
 	if value {
 		s.add("authenticatePeer", true, s.line)
 	}
 }
 
-func (t *translator) allowUnsecured(s *section) {
-	value, ok := t.boolean(s, "allowUnsecured")
+func (t *translator) translateAllowUnsecured(s *section) {
+	value, ok := t.takeBool(s, "allowUnsecured")
 	if !ok {
 		return
 	}
 	if value {
-		t.goneAttr(s, "allowUnsecured", "absent")
+		t.warnRemovedAttr(s, "allowUnsecured", "absent")
 		return
 	}
-	t.goneAttr(s, "allowUnsecured", "'requireEncryption: yes', with an sslProfile also 'requireSsl: yes'")
+	t.warnRemovedAttr(s, "allowUnsecured", "'requireEncryption: yes', with an sslProfile also 'requireSsl: yes'")
 	s.add("requireEncryption", true, s.line)
 	if s.get("sslProfile") != nil || slices.ContainsFunc(profileAttrs, func(a string) bool { return s.get(a) != nil }) {
 		s.add("requireSsl", true, s.line)
 	}
 }
 
-// profileAttrs are the attributes of an sslProfile that once stood in listeners and
-// connectors.
+// profileAttrs are the sslProfile attributes that older releases set directly in listeners and connectors.
 var profileAttrs = []string{"certDb", "certFile", "keyFile", "password", "passwordFile", "uidFormat", "displayNameFile"}
 
-// inlineProfile moves them to an sslProfile of their own.
-func (t *translator) inlineProfile(s *section) {
+// extractProfile moves the profileAttrs of a listener or connector to a new sslProfile.
+func (t *translator) extractProfile(s *section) {
 	profile := &section{name: "sslProfile", line: s.line}
 	for _, name := range profileAttrs {
 		if a := s.take(name); a != nil {
 			profile.attrs = append(profile.attrs, *a)
 			if s.get("sslProfile") != nil {
-				t.goneAttr(s, name, "absent, because there is an 'sslProfile'")
+				t.warnRemovedAttr(s, name, "absent, because there is an 'sslProfile'")
 			} else {
-				t.goneAttr(s, name, "an sslProfile of this "+s.name)
+				t.warnRemovedAttr(s, name, "an sslProfile of this "+s.name)
 			}
 		}
 	}
@@ -218,22 +217,22 @@ func (t *translator) inlineProfile(s *section) {
 	t.out = append(t.out, profile)
 }
 
-// policy translates the attributes of releases up to 0.6.1.
-func (t *translator) policy(s *section) {
+// translatePolicy translates the attributes of releases up to 0.6.1.
+func (t *translator) translatePolicy(s *section) {
 	if a := s.get("maximumConnections"); a != nil {
-		if n, msg := toInt(plain(a.value)); msg == "" && n == 0 {
+		if n, msg := toInt(toBasicType(a.value)); msg == "" && n == 0 {
 			a.value = int64(math.MaxInt32) // 0 meant no limit
 		}
 	}
-	t.rename(s, "maximumConnections", "maxConnections")
-	t.rename(s, "policyFolder", "policyDir")
-	t.rename(s, "enableAccessRules", "enableVhostPolicy")
-	enabled, given := t.boolean(s, "defaultApplicationEnabled")
+	t.renameAttr(s, "maximumConnections", "maxConnections")
+	t.renameAttr(s, "policyFolder", "policyDir")
+	t.renameAttr(s, "enableAccessRules", "enableVhostPolicy")
+	enabled, given := t.takeBool(s, "defaultApplicationEnabled")
 	if given {
-		t.goneAttr(s, "defaultApplicationEnabled", "part of 'defaultVhost'")
+		t.warnRemovedAttr(s, "defaultApplicationEnabled", "part of 'defaultVhost'")
 	}
 	if s.get("defaultApplication") != nil {
-		t.rename(s, "defaultApplication", "defaultVhost")
+		t.renameAttr(s, "defaultApplication", "defaultVhost")
 		if a := s.get("defaultVhost"); !enabled && a != nil {
 			a.value = ""
 		}
@@ -242,8 +241,7 @@ func (t *translator) policy(s *section) {
 	}
 }
 
-// containerAttrs are the attributes of a container section and what a router calls
-// them.
+// containerAttrs maps the attributes of the obsolete container section to those of the router section.
 var containerAttrs = map[string]string{
 	"containerName":  "id",
 	"workerThreads":  "workerThreads",
@@ -252,10 +250,10 @@ var containerAttrs = map[string]string{
 	"debugDump":      "debugDumpFile",
 }
 
-// container gives the router what it does not set itself.
-func (t *translator) container(s *section) {
+// mergeContainer copies the attributes of a container section to the router section, unless the router section sets them.
+func (t *translator) mergeContainer(s *section) {
 	t.line = s.line
-	t.goneSection(s, "attributes of 'router'")
+	t.warnRemovedSection(s, "attributes of 'router'")
 	i := slices.IndexFunc(t.out, func(s *section) bool { return s.name == "router" })
 	if i < 0 {
 		i = len(t.out)
@@ -276,8 +274,8 @@ func (t *translator) container(s *section) {
 	}
 }
 
-// fixedAddress returns the address section in place of s, or nil.
-func (t *translator) fixedAddress(s *section) *section {
+// translateFixedAddress returns the address section that replaces s, or nil.
+func (t *translator) translateFixedAddress(s *section) *section {
 	word := func(attr, absent string) string {
 		if a := s.get(attr); a != nil && a.value != nil {
 			return fmt.Sprint(a.value)
@@ -295,7 +293,7 @@ func (t *translator) fixedAddress(s *section) *section {
 		}
 	}
 	if s.get("phase") != nil || word("prefix", "") == "/" {
-		t.goneSection(s, "absent, because it has a phase or is for all addresses")
+		t.warnRemovedSection(s, "absent, because it has a phase or is for all addresses")
 		return nil
 	}
 	distribution := ""
@@ -307,19 +305,19 @@ func (t *translator) fixedAddress(s *section) *section {
 	case fanout == "single" && bias == "spread":
 		distribution = "balanced"
 	case fanout != "single":
-		t.errorf(s, s.get("fanout").line, "fanout", "%s: Invalid value for enum['multiple', 'single']: %s", LongName(s.name), quote(fanout))
+		t.errorf(s, s.get("fanout").line, "fanout", "%s: Invalid value for enum['multiple', 'single']: %s", LongName(s.name), pythonQuote(fanout))
 		return nil
 	default:
-		t.errorf(s, s.get("bias").line, "bias", "%s: Invalid value for enum['closest', 'spread']: %s", LongName(s.name), quote(bias))
+		t.errorf(s, s.get("bias").line, "bias", "%s: Invalid value for enum['closest', 'spread']: %s", LongName(s.name), pythonQuote(bias))
 		return nil
 	}
-	t.goneSection(s, fmt.Sprintf("'address' with distribution '%s'", distribution))
+	t.warnRemovedSection(s, fmt.Sprintf("'address' with distribution '%s'", distribution))
 	out.add("distribution", distribution, s.line)
 	return out
 }
 
-// linkRoutePattern adds a linkRoute for each direction.
-func (t *translator) linkRoutePattern(s *section) {
+// translateLinkRoutePattern adds a linkRoute for each direction.
+func (t *translator) translateLinkRoutePattern(s *section) {
 	out := section{name: "linkRoute", line: s.line}
 	directions := []string{"in", "out"}
 	for _, a := range s.attrs {
@@ -334,14 +332,14 @@ func (t *translator) linkRoutePattern(s *section) {
 			case "in", "out":
 				directions = []string{dir}
 			default:
-				t.errorf(s, a.line, "dir", "%s: Invalid value for enum['in', 'out', 'both']: %s", LongName(s.name), quote(dir))
+				t.errorf(s, a.line, "dir", "%s: Invalid value for enum['in', 'out', 'both']: %s", LongName(s.name), pythonQuote(dir))
 				return
 			}
 		default:
 			t.errorf(s, a.line, a.name, "%s: Unknown attribute '%s' for '%s'", LongName(s.name), a.name, LongName(s.name))
 		}
 	}
-	t.goneSection(s, "one 'linkRoute' for each direction")
+	t.warnRemovedSection(s, "one 'linkRoute' for each direction")
 	for _, dir := range directions {
 		route := section{name: out.name, line: out.line, attrs: slices.Clone(out.attrs)}
 		if name := route.get("name"); name != nil && len(directions) == 2 {

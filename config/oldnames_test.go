@@ -152,7 +152,7 @@ func TestOldNames(t *testing.T) {
 
 // What skupper-router has and 1.19 has not (CFG B34).
 func TestSkupperNames(t *testing.T) {
-	const idle = " is of skupper-router and has no effect here"
+	const idle = " is specific to skupper-router and is ignored"
 	for _, tt := range []fileTest{
 		{name: "without effect", file: "router {\n id: A\n vanId: v\n dataConnectionCount: 4\n}\nsite {\n provider: p\n}\nnetwork {\n networkId: n\n}\n" +
 			"sslProfile {\n name: p\n ordinal: 3\n}\nlog {\n module: FLOW_LOG\n enable: info+\n}",
@@ -161,10 +161,10 @@ func TestSkupperNames(t *testing.T) {
 				"AGENT (warning) Entity 'site'" + idle, "AGENT (warning) Entity 'network'" + idle,
 				"AGENT (warning) Attribute 'ordinal' of entity 'sslProfile'" + idle, "AGENT (warning) Log module 'FLOW_LOG'" + idle}},
 		{name: "missed by its users", file: "proxyProfile {\n name: p\n host: h\n}\nconnector {\n role: inter-edge\n proxyProfile: p\n}\nlistener {\n role: inter-network\n}\nlistenerAddress {\n}",
-			problems: []string{"1 proxyProfile: this is of skupper-router; here connectors do not go through HTTP proxies",
-				"7 connector.proxyProfile: this is of skupper-router; here connectors do not go through HTTP proxies",
-				"6 connector.role: this is of skupper-router; here an edge router connects to interior routers only, with 'edge'",
-				"10 listener.role: this is of skupper-router; here all routers that are connected are one network, with 'inter-router'",
+			problems: []string{"1 proxyProfile: this skupper-router setting is not supported: connectors cannot use HTTP proxies",
+				"7 connector.proxyProfile: this skupper-router setting is not supported: connectors cannot use HTTP proxies",
+				"6 connector.role: this skupper-router setting is not supported: an edge router can connect only to interior routers; use role 'edge'",
+				"10 listener.role: this skupper-router setting is not supported: all connected routers form one network; use role 'inter-router'",
 				"12 listenerAddress: No such entity type '~listenerAddress'"}},
 	} {
 		tt.run(t, FormatConf)

@@ -9,24 +9,23 @@ import (
 	"qdrouter/internal/safefile"
 )
 
-// PasswordKind tells whose password it is, for the prefixes differ (CFG S4).
+// PasswordKind identifies the entity that a password belongs to, which determines the prefixes it may have (CFG S4).
 type PasswordKind int
 
 // The kinds of passwords.
 const (
 	SSLProfilePassword PasswordKind = iota
-	ConnectorPassword               // here "literal:" is no prefix
+	ConnectorPassword               // "literal:" is not a prefix for this kind
 )
 
-// maxPassword is how many octets of a password file count (CFG S4).
+// maxPassword is the number of bytes that are read from a password file (CFG S4).
 const maxPassword = 199
 
-// ResolvePassword returns the password that a configured value stands for: itself,
-// or what env:NAME, file:PATH, pass:TEXT or literal:TEXT name (CFG S4, S6). The
-// error does not tell the value, except for the name of a variable or a file.
+// ResolvePassword returns the password for a configured value, which is env:NAME, file:PATH, pass:TEXT, literal:TEXT or the
+// password itself (CFG S4, S6). The error reveals no more than the name of a variable or file.
 func ResolvePassword(kind PasswordKind, value string) (password string, warnings []Warning, err error) {
 	if value == Mask {
-		return "", nil, &passwordError{"the password is " + Mask + ", which is what management shows in place of one"}
+		return "", nil, &passwordError{"the password is " + Mask + ", the placeholder that management shows for secrets; set the real password"}
 	}
 	if name, ok := strings.CutPrefix(value, "env:"); ok {
 		name = strings.TrimLeft(name, " ")
@@ -47,12 +46,12 @@ func ResolvePassword(kind PasswordKind, value string) (password string, warnings
 	return value, []Warning{{Module: "CONN_MGR", Level: "warning", Text: "It is unsafe to provide plain text passwords in the config file"}}, nil
 }
 
-// A passwordError has the text of 1.19.
+// A passwordError keeps 1.19's wording and capitalization.
 type passwordError struct{ text string }
 
 func (e *passwordError) Error() string { return e.text }
 
-// ErrNoVariable tells that a password is to come from a variable that is not there.
+// ErrNoVariable reports that the environment variable of an env: password is not set.
 var ErrNoVariable error = &passwordError{"Failed to find a password in the environment variable"}
 
 // readPassword reads the first line of a password file.
@@ -66,13 +65,13 @@ func readPassword(path string) (string, error) {
 	if errors.As(err, &pathErr) {
 		err = pathErr.Err
 	}
-	why := err.Error() // of the system, whose texts C begins with a capital
+	why := err.Error() // capitalized below, to match C's strerror
 	return "", &passwordError{fmt.Sprintf("Unable to open password file %s, error: %s", path, strings.ToUpper(why[:1])+why[1:])}
 }
 
-// Password returns the resolved password of an sslProfile or a connector, "" when it
-// has none (CFG S4 to S6). A file may come, go and change while the router runs; a variable may not. The
-// warnings are to be logged by who uses the password.
+// Password returns the resolved password of an sslProfile or connector, or "" if it has none (CFG S4 to S6). A password file may be
+// created, removed or changed while the router runs; an environment variable cannot. The caller that uses the password should log
+// the warnings.
 func (e *Entity) Password() (password string, warnings []Warning, err error) {
 	switch {
 	case e.Type.Name == "connector" && e.Has("saslPassword"):
@@ -88,7 +87,7 @@ func (e *Entity) Password() (password string, warnings []Warning, err error) {
 	return "", nil, nil
 }
 
-// PasswordFile is the file that the password of an sslProfile is in, "" when it is elsewhere.
+// PasswordFile returns the file that contains the password of an sslProfile, or "" if the password is not in a file.
 func (e *Entity) PasswordFile() string {
 	if e.Has("password") {
 		file, _ := strings.CutPrefix(e.Str("password"), "file:")
@@ -110,7 +109,7 @@ func (e *Entity) passwordAttr() string {
 	return "passwordFile"
 }
 
-// CheckPassword returns what is wrong with the password, nil if nothing is.
+// CheckPassword returns a Problem if the password cannot be resolved, and otherwise nil.
 func (e *Entity) CheckPassword() *Problem {
 	if _, _, err := e.Password(); err != nil {
 		return e.Problem(e.passwordAttr(), "CError", err.Error())

@@ -9,37 +9,38 @@ import (
 	"qdrouter/broker/queue"
 )
 
-// BrokerName is what a broker is called that does not say.
+// BrokerName is the default name of a broker.
 const BrokerName = "broker"
 
-// AssignBroker finds the broker that a queue, a queueTemplate, a brokerCluster or a listener of role broker is for, and has the entity name
-// it: where there is one broker, that is meant. When there is none at all, both results are nil.
+// AssignBroker returns the broker that an entity belongs to (see [Entity.HasBroker]) and sets the entity's broker attribute. If the
+// entity names no broker and there is exactly one, that one is used. If it names none and there is none, both results are nil.
 func AssignBroker(e *Entity, brokers []*Entity) (*Entity, error) {
 	if len(brokers) == 0 && !e.Has("broker") {
 		return nil, nil
 	}
 	names := make([]string, len(brokers))
 	for i, b := range brokers {
-		if names[i] = b.Str("name"); names[i] == e.Str("broker") || len(brokers) == 1 && !e.Has("broker") {
+		if names[i] = b.Str("name"); names[i] == e.Str("broker") || (len(brokers) == 1 && !e.Has("broker")) {
 			e.Attrs["broker"] = names[i]
 			return b, nil
 		}
 	}
 	if !e.Has("broker") {
-		return nil, attrErrorf(e.Type, "broker", "there are several brokers: say which of %s", strings.Join(names, ", "))
+		return nil, attrErrorf(e.Type, "broker", "there are several brokers: set broker to one of %s", strings.Join(names, ", "))
 	}
 	err := attrErrorf(e.Type, "broker", "there is no broker '%s'", e.Str("broker"))
-	err.Hint = nearest(e.Str("broker"), names)
+	err.Hint = closestName(e.Str("broker"), names)
 	return nil, err
 }
 
-// NewBroker returns the broker that there is when nobody has asked for one: it stores nothing on a disk.
+// NewBroker returns the in-memory broker that is created when none is configured.
 func NewBroker() *Entity {
 	e, _, _ := Normalize(TypeByName("broker"), nil)
 	return e
 }
 
-// assignBrokers gives everything its broker. Without a broker section there is one for those that need it.
+// assignBrokers assigns each entity its broker and validates it against that broker's defaults. It adds the default broker if one
+// is needed and the file has none.
 func (l *loader) assignBrokers(entities []*Entity, faulty map[string]bool) []*Entity {
 	var brokers []*Entity
 	for _, e := range entities {
@@ -67,14 +68,14 @@ func (l *loader) assignBrokers(entities []*Entity, faulty map[string]bool) []*En
 				_, err = SourceDefinition(e, broker)
 			}
 		}
-		l.refuse(e, e.Given, err)
+		l.addProblems(e, e.Given, err)
 	}
 	return entities
 }
 
-// QueueDefinition works out what a queue of the broker is to be, or one of a queueTemplate but for its name: what is not
-// given follows from the broker's settings, where 0 is a value like any other. The error is an *AttrError for the
-// first setting that contradicts another.
+// QueueDefinition returns the definition of a queue, or the unnamed definition of a queueTemplate. Unset attributes take the
+// broker's defaults; an explicit 0 does not count as unset. The error is an *AttrError for the first setting that conflicts with
+// another.
 func QueueDefinition(e, broker *Entity) (*queue.Definition, error) {
 	d := &queue.Definition{
 		Name:                e.Str("name"),
@@ -86,7 +87,7 @@ func QueueDefinition(e, broker *Entity) (*queue.Definition, error) {
 		ExpiryAddress:       e.Str("expiryAddress"),
 		MaxDeliveryAttempts: uint32(e.Int("maxDeliveryAttempts")),
 		DuplicateWindow:     int(e.Int("duplicateWindow")),
-		Lifetime:            queue.Lifetime(slices.Index(lifetimes, e.Str("lifetimePolicy"))),
+		Lifetime:            queue.Lifetime(slices.Index(lifetimePolicies, e.Str("lifetimePolicy"))),
 		Waypoint:            e.Bool("waypoint"),
 		Events:              queue.Events(e.Int("generateQueueEvents")),
 	}
@@ -94,7 +95,7 @@ func QueueDefinition(e, broker *Entity) (*queue.Definition, error) {
 		d.Refusal = queue.Refusal(slices.Index(limitPolicies, e.Str("limitPolicy")))
 	}
 	if e.Has("durable") {
-		d.Durable = d.Durable && e.Bool("durable") // without a dataDir it is in memory
+		d.Durable = d.Durable && e.Bool("durable") // a broker without a dataDir has only in-memory queues
 	}
 	given := func(name string) *int64 {
 		if n, ok := e.Attrs[name].(int64); ok {
@@ -106,44 +107,44 @@ func QueueDefinition(e, broker *Entity) (*queue.Definition, error) {
 		MaxCount: given("maxCount"), FlowStopCount: given("flowStopCount"), FlowResumeCount: given("flowResumeCount"),
 		MaxSize: given("maxSize"), FlowStopSize: given("flowStopSize"), FlowResumeSize: given("flowResumeSize"),
 	}
-	ignored, err := limits.Resolve(d, defaultsOf(broker))
+	ignored, err := limits.Resolve(d, queueDefaults(broker))
 	if err != nil {
-		return nil, aboutAttribute(e, err)
+		return nil, toAttrError(e, err)
 	}
 	if len(ignored) > 0 {
-		return nil, attrErrorf(e.Type, ignored[0], "its senders never stop: give %s too", strings.Replace(ignored[0], "Resume", "Stop", 1))
+		return nil, attrErrorf(e.Type, ignored[0], "a resume threshold has no effect without a stop threshold: set %s too", strings.Replace(ignored[0], "Resume", "Stop", 1))
 	}
 	return d, nil
 }
 
-func defaultsOf(broker *Entity) queue.Defaults {
+func queueDefaults(broker *Entity) queue.Defaults {
 	return queue.Defaults{QueueLimit: broker.Int("defaultQueueLimit"), FlowStop: broker.Int("defaultFlowStopThreshold"),
 		FlowResume: broker.Int("defaultFlowResumeThreshold")}
 }
 
-// aboutAttribute takes the name of the attribute from the start of an error's text.
-func aboutAttribute(e *Entity, err error) *AttrError {
+// toAttrError converts an error whose text has the form "attribute: reason".
+func toAttrError(e *Entity, err error) *AttrError {
 	attr, text, _ := strings.Cut(err.Error(), ": ")
 	about := attrErrorf(e.Type, attr, "'%s': %s", attr, text)
 	about.Plain = text
 	return about
 }
 
-// checkBroker refuses thresholds that no queue could have.
+// checkBroker refuses default thresholds that would be invalid for every queue.
 func checkBroker(e *Entity) []error {
-	if err := defaultsOf(e).Check(); err != nil {
-		return []error{aboutAttribute(e, err)}
+	if err := queueDefaults(e).Check(); err != nil {
+		return []error{toAttrError(e, err)}
 	}
 	return nil
 }
 
-// checkQueue refuses what cannot be said of a queue, whatever its broker.
+// checkQueue checks the settings of a queue or template that do not depend on its broker.
 func checkQueue(e *Entity) (errs []error) {
 	if levels := e.Int("priorities"); levels > 10 {
-		errs = append(errs, attrErrorf(e.Type, "priorities", "%d is above 10, the number of priorities there are", levels))
+		errs = append(errs, attrErrorf(e.Type, "priorities", "%d is above the maximum of 10 priority levels", levels))
 	}
 	if n := e.Int("generateQueueEvents"); n > int64(queue.AllEvents) {
-		errs = append(errs, attrErrorf(e.Type, "generateQueueEvents", "%d is none of 0, 1 and 2", n))
+		errs = append(errs, attrErrorf(e.Type, "generateQueueEvents", "%d is not 0, 1 or 2", n))
 	}
 	if e.Type.Name != "queue" || !e.Bool("waypoint") || !e.Has("name") {
 		return errs
@@ -156,13 +157,13 @@ func checkQueue(e *Entity) (errs []error) {
 	return errs
 }
 
-// queueIdentity tells a queue from all others of the router.
+// queueIdentity returns "broker/name", which is unique within the router.
 func queueIdentity(e *Entity) string { return fmt.Sprintf("%s/%s", e.Str("broker"), e.Str("name")) }
 
-// LifetimePolicy is how the schema calls a lifetime.
-func LifetimePolicy(l queue.Lifetime) string { return lifetimes[l] }
+// LifetimePolicy returns the value of the lifetimePolicy attribute for l.
+func LifetimePolicy(l queue.Lifetime) string { return lifetimePolicies[l] }
 
-// LimitPolicy and FlowMode are how the schema calls what a queue does at its limit, and how it stops its senders.
+// LimitPolicy returns the value of the limitPolicy attribute for d.
 func LimitPolicy(d *queue.Definition) string {
 	if d.Ring {
 		return "ring"
@@ -170,7 +171,7 @@ func LimitPolicy(d *queue.Definition) string {
 	return limitPolicies[d.Refusal]
 }
 
-// FlowMode: see LimitPolicy.
+// FlowMode returns the value of the flowMode attribute for d.
 func FlowMode(d *queue.Definition) string {
 	if d.ByOutcome {
 		return "completion"
@@ -178,8 +179,8 @@ func FlowMode(d *queue.Definition) string {
 	return "credit"
 }
 
-// QueueEntity is QueueDefinition the other way round. Given is what does not follow from the rest: a threshold that stands
-// where the limit puts it moves with the limit when that is changed.
+// QueueEntity is the inverse of QueueDefinition. A threshold that equals its derived default is not marked as Given, so it follows
+// the limit when the limit is updated.
 func QueueEntity(d *queue.Definition, broker *Entity) *Entity {
 	attrs := map[string]any{
 		"name": d.Name, "broker": broker.Str("name"), "waypoint": d.Waypoint, "durable": d.Durable, "maxCount": d.MaxCount,
@@ -196,12 +197,12 @@ func QueueEntity(d *queue.Definition, broker *Entity) *Entity {
 	}
 	t := TypeByName("queue")
 	e, _, _ := Normalize(t, attrs)
-	e.Attrs["maxSize"], e.Attrs["lifetimePolicy"] = d.MaxSize, lifetimes[d.Lifetime]
+	e.Attrs["maxSize"], e.Attrs["lifetimePolicy"] = d.MaxSize, lifetimePolicies[d.Lifetime]
 	for _, threshold := range []struct {
 		name  string
 		value int64
 		of    func(*queue.Definition) int64
-	}{ // a resume value follows from the stop value
+	}{ // stop thresholds first, because the resume thresholds derive from them
 		{"flowStopCount", d.FlowStopCount, func(d *queue.Definition) int64 { return d.FlowStopCount }},
 		{"flowStopSize", d.FlowStopSize, func(d *queue.Definition) int64 { return d.FlowStopSize }},
 		{"flowResumeCount", d.FlowResumeCount, func(d *queue.Definition) int64 { return d.FlowResumeCount }},

@@ -13,7 +13,7 @@ func TestQueuesFindTheirBroker(t *testing.T) {
 		{name: "two brokers", file: "broker {\n name: b1\n}\nbroker {\n name: b2\n}\nqueue {\n name: q\n broker: b1\n}\nqueue {\n name: q\n broker: b2\n}",
 			want: "broker(name=b1) broker(name=b2) queue(broker=b1 name=q) queue(broker=b2 name=q)"},
 		{name: "not said which", file: "broker {\n name: b1\n}\nbroker {\n name: b2\n}\nqueue {\n name: q\n}",
-			problems: []string{"7 queue.broker: ~queue: there are several brokers: say which of b1, b2"}},
+			problems: []string{"7 queue.broker: ~queue: there are several brokers: set broker to one of b1, b2"}},
 		{name: "unknown", file: "broker {\n name: orders\n}\nqueueTemplate {\n prefix: t\n broker: order\n}\nlistener {\n role: broker\n broker: x\n}",
 			problems: []string{"6 queueTemplate.broker: ~queueTemplate: there is no broker 'order'", "10 listener.broker: ~listener: there is no broker 'x'"}},
 		{name: "twice", file: "queue {\n name: q\n}\nqueue {\n name: q\n broker: broker\n}",
@@ -33,7 +33,7 @@ func TestFlowThresholds(t *testing.T) {
 		{"", "", "0/0 of 0, 83886080/73400320 of 104857600"},
 		{"", "maxSize=10000", "0/0 of 0, 8000/7000 of 10000"},
 		{"defaultQueueLimit=1G", "flowStopSize=10K flowResumeSize=1_000", "0/0 of 0, 10240/1000 of 1073741824"},
-		{"", "maxSize=10X", "~queue: '10X' is no amount of memory such as 512M or 2G"},
+		{"", "maxSize=10X", "~queue: '10X' is not a size such as 512M or 2G"},
 		{"defaultFlowStopThreshold=90 defaultFlowResumeThreshold=75", "maxSize=10000", "0/0 of 0, 9000/7500 of 10000"},
 		{"", "maxCount=1000 flowStopCount=900 flowResumeCount=500 maxSize=0", "900/500 of 1000, 0/0 of 0"},
 		{"", "maxCount=1001 maxSize=3", "801/700 of 1001, 2/2 of 3"}, // 800.8, 700.7; 2.4, 2.1
@@ -45,11 +45,11 @@ func TestFlowThresholds(t *testing.T) {
 		{"", "maxCount=10 limitPolicy=ring", "0/0 of 10, 0/0 of 104857600"},
 		{"", "maxCount=1000 flowStopCount=1001", "~queue: 'flowStopCount': 1001 is more than maxCount, which is 1000"},
 		{"", "maxCount=1000 flowResumeCount=801", "~queue: 'flowResumeCount': 801 is more than flowStopCount, which is 800"},
-		{"", "flowResumeCount=5", "~queue: its senders never stop: give flowStopCount too"},
+		{"", "flowResumeCount=5", "~queue: a resume threshold has no effect without a stop threshold: set flowStopCount too"},
 		{"", "maxCount=10 limitPolicy=ring flowStopCount=5", "5/5 of 10, 0/0 of 104857600"},
 		{"defaultFlowStopThreshold=101", "", "~broker: 'defaultFlowStopThreshold': 101 is not in 0..100 per cent"},
 		{"defaultFlowResumeThreshold=81", "", "~broker: 'defaultFlowResumeThreshold': 81 is not between 0 and defaultFlowStopThreshold, which is 80"},
-		{"", "priorities=11", "~queue: 11 is above 10, the number of priorities there are"},
+		{"", "priorities=11", "~queue: 11 is above the maximum of 10 priority levels"},
 		{"", "priorities=0", "~queue: Invalid value for 'priorities': 0 is below the minimum 1"},
 	}
 	for _, tt := range tests {

@@ -6,11 +6,11 @@ import (
 	"slices"
 )
 
-// mostSuggestions is for how many unknown names another one is looked for.
-const mostSuggestions = 20
+// maxSuggestions limits the number of unknown names for which a spelling suggestion is computed.
+const maxSuggestions = 20
 
-// Unreached finds the autoLinks, linkRoutes and replicationBridges that lead to no connection of this file. That is no error: a
-// listener or connector may be created later. What several have in common is said once.
+// Unreached returns warnings for the autoLinks, linkRoutes and replicationBridges that refer to no usable listener or connector in
+// this file. They are not errors, because a listener or connector may be created later. Identical warnings are merged.
 func (c *Config) Unreached() []*Problem {
 	roles := map[string]string{} // of listeners and connectors, by name
 	for _, e := range c.Entities {
@@ -18,15 +18,15 @@ func (c *Config) Unreached() []*Problem {
 			roles[e.Str("name")] = e.Str("role")
 		}
 	}
-	said := map[string]*Problem{}
-	others := map[*Problem]int{}
+	byText := map[string]*Problem{}
+	repeats := map[*Problem]int{}
 	var order []*Problem
 	for _, e := range c.Entities {
 		attribute := "connection"
 		switch t := e.Type.Name; {
 		case t == "replicationBridge" && e.Has("connector"):
 			attribute = "connector"
-		case t != "router.config.autoLink" && t != "router.config.linkRoute" || e.Has("containerId"):
+		case (t != "router.config.autoLink" && t != "router.config.linkRoute") || e.Has("containerId"):
 			continue
 		}
 		name := e.Str(attribute)
@@ -34,28 +34,28 @@ func (c *Config) Unreached() []*Problem {
 		text := ""
 		switch {
 		case name == "":
-			text = "neither connection nor containerId is given: it leads nowhere"
+			text = "neither connection nor containerId is set, so the section is never activated"
 		case known && role != "route-container":
-			text = fmt.Sprintf("'%s' has role %s, not route-container: it leads nowhere", name, role)
+			text = fmt.Sprintf("'%s' has role %s, not route-container, so the section is never activated", name, role)
 		case !known:
 			text = fmt.Sprintf("there is no listener or connector '%s'", name)
 		default:
 			continue
 		}
-		if p := said[text]; p != nil {
-			others[p]++
+		if p := byText[text]; p != nil {
+			repeats[p]++
 			continue
 		}
 		p := e.Problem(attribute, "", text)
-		if name != "" && !known && len(order) < mostSuggestions {
-			p.Hint = nearest(name, slices.Sorted(maps.Keys(roles)))
+		if name != "" && !known && len(order) < maxSuggestions {
+			p.Hint = closestName(name, slices.Sorted(maps.Keys(roles)))
 		}
-		said[text] = p
+		byText[text] = p
 		order = append(order, p)
 	}
 	for _, p := range order {
-		if n := others[p]; n > 0 {
-			p.Text += fmt.Sprintf(", and so with %d more", n)
+		if n := repeats[p]; n > 0 {
+			p.Text += fmt.Sprintf(" (and %d more like it)", n)
 		}
 	}
 	return order

@@ -60,9 +60,9 @@ broker {
 		got = append(got, p.Error())
 	}
 	want := []string{
-		"c.conf:16: autoLink connection: there is no listener or connector 'brokr', and so with 1 more; did you mean 'broker'?",
-		"c.conf:23: linkRoute connection: neither connection nor containerId is given: it leads nowhere",
-		"c.conf:30: linkRoute connection: 'clients' has role normal, not route-container: it leads nowhere",
+		"c.conf:16: autoLink connection: there is no listener or connector 'brokr' (and 1 more like it); did you mean 'broker'?",
+		"c.conf:23: linkRoute connection: neither connection nor containerId is set, so the section is never activated",
+		"c.conf:30: linkRoute connection: 'clients' has role normal, not route-container, so the section is never activated",
 		"c.conf:40: replicationBridge connector: there is no listener or connector 'site'",
 	}
 	if strings.Join(got, "\n") != strings.Join(want, "\n") {
@@ -81,18 +81,18 @@ func TestUnadmitted(t *testing.T) {
 		{"listener {\n}\n", ""},
 		{on + good + "listener {\n policyVhost: v\n}\nlistener {\n port: 1\n}\n", ""},
 		{good, "c.conf:1: vhost: vhost sections are ignored"},
-		{"policy {\n maxMessageSize: 100\n}\n", "policy maxMessageSize: it is ignored unless enableVhostPolicy is yes"},
+		{"policy {\n maxMessageSize: 100\n}\n", "policy maxMessageSize: this limit is ignored unless enableVhostPolicy is yes"},
 		{on + "listener {\n}\n", "c.conf:4: listener: every client is refused"},
-		{on + good + "listener {\n policyVhost: w\n}\n", "c.conf:11: listener policyVhost: every client is refused: there is no vhost 'w'"},
+		{on + good + "listener {\n policyVhost: w\n}\n", "c.conf:11: listener policyVhost: every client is refused: neither the vhost 'w'"},
 		{"policy {\n enableVhostPolicy: yes\n defaultVhost: v\n}\n" + good + "listener {\n policyVhost: w\n}\n", "get the permissions of vhost 'v'"},
 		{on + good + "connector {\n policyVhost: v\n}\n", "c.conf:11: connector policyVhost: every connection is refused: there is no group '$connector'"},
 		{on + group("$connector", `"sources": "a"`) + "connector {\n policyVhost: v\n}\n", ""},
-		{on + group("g", `"remoteHosts": "*"`), "c.conf:6: vhost groups: 'g' is for nobody: it has no users"},
-		{on + group("$default", `"remoteHosts": "*"`), "allowUnknownUser of the vhost is no"},
-		{on + group("g", `"users": "a"`), "'g' lets nobody in: it has no remoteHosts"},
-		{on + group("g", `"users": "a", "remoteHosts": "*", "sources": "a.#"`), "patterns belong in sourcePattern"},
-		{on + group("g", `"users": "a", "remoteHosts": "*", "targets": "a*b"`), "patterns belong in targetPattern"},
-		{on + group("g", `"users": "a", "remoteHosts": "*", "targets": "${USER}"`), "only ${user} is replaced"},
+		{on + group("g", `"remoteHosts": "*"`), "c.conf:6: vhost groups: 'g' applies to no client: it has no users"},
+		{on + group("$default", `"remoteHosts": "*"`), "the vhost's allowUnknownUser is no"},
+		{on + group("g", `"users": "a"`), "'g' admits no client: it has no remoteHosts"},
+		{on + group("g", `"users": "a", "remoteHosts": "*", "sources": "a.#"`), "put patterns in sourcePattern"},
+		{on + group("g", `"users": "a", "remoteHosts": "*", "targets": "a*b"`), "put patterns in targetPattern"},
+		{on + group("g", `"users": "a", "remoteHosts": "*", "targets": "${USER}"`), "only ${user} is substituted"},
 	} {
 		c, err := Parse("c.conf", FormatConf, []byte(tt.file))
 		if err != nil {

@@ -8,12 +8,12 @@ import (
 	"qdrouter/broker/queue"
 )
 
-// replicates reports whether the entity is a part of the replication between sites that a broker has.
-func (e *Entity) replicates() bool {
+// isReplication reports whether the entity is a replicationSource or a replicationBridge.
+func (e *Entity) isReplication() bool {
 	return e.Type.Name == "replicationSource" || e.Type.Name == "replicationBridge"
 }
 
-// SourceDefinition works out what the queue of a replicationSource is to be. The error is an *AttrError.
+// SourceDefinition returns the definition of a replicationSource's event queue. The error is an *AttrError.
 func SourceDefinition(e, broker *Entity) (*queue.Definition, error) {
 	d := &queue.Definition{
 		Name: e.Str("name"), Durable: broker.Has("dataDir"), Waypoint: e.Bool("linkRoute"), Ring: e.Str("onBacklog") == "drop",
@@ -35,36 +35,36 @@ func SourceDefinition(e, broker *Entity) (*queue.Definition, error) {
 	if n, ok := e.Attrs["maxSize"].(int64); ok {
 		l.MaxSize = &n
 	}
-	if _, err := l.Resolve(d, defaultsOf(broker)); err != nil {
-		return nil, aboutAttribute(e, err)
+	if _, err := l.Resolve(d, queueDefaults(broker)); err != nil {
+		return nil, toAttrError(e, err)
 	}
 	return d, nil
 }
 
-// OpenSourceWarning returns the warning for a replicationSource that does not restrict who acts as its bridge, or "".
+// OpenSourceWarning returns a warning if a replicationSource lets any client act as its bridge, or "".
 func OpenSourceWarning(d *queue.Definition) string {
 	if d.Access.User != "anonymous" && d.Access != (queue.Access{}) {
 		return ""
 	}
-	return "any client that reaches this address can read the replicated messages and, while the bridge is away, consume the events " +
+	return "any client that reaches this address can read the replicated messages and, while the bridge is disconnected, consume the events " +
 		"and demote the queues: set bridgeUser to the user that the other site authenticates as or, in one network, bridgeRouter to its router's id"
 }
 
-// BridgeDefinition is what stands for a replicationBridge among the queues of its broker.
+// BridgeDefinition returns the definition under which a broker stores a replicationBridge, alongside its queues.
 func BridgeDefinition(e, broker *Entity) *queue.Definition {
 	return &queue.Definition{Name: e.Str("name"), Durable: broker.Has("dataDir"), Role: queue.Bridging, Bridge: queue.Bridge{
 		Source: e.Str("source"), Connector: e.Str("connector"), Ack: int(e.Int("ack")), Sync: e.Bool("initialSync"),
-		OnGap: queue.OnGap(slices.Index(onGap, e.Str("onGap"))),
+		OnGap: queue.OnGap(slices.Index(onGapValues, e.Str("onGap"))),
 	}}
 }
 
-// onGap has the values of that attribute in the order of [queue.OnGap].
-var onGap = []string{"stop", "continue", "resync"}
+// onGapValues lists the values of the onGapValues attribute in the order of [queue.OnGap].
+var onGapValues = []string{"stop", "continue", "resync"}
 
-// OnGap is how the schema calls what a bridge does at a gap.
-func OnGap(g queue.OnGap) string { return onGap[g] }
+// OnGap returns the value of the onGapValues attribute for g.
+func OnGap(g queue.OnGap) string { return onGapValues[g] }
 
-// OnBacklog is how the schema calls what happens when too many events wait.
+// OnBacklog returns the value of the onBacklog attribute for d.
 func OnBacklog(d *queue.Definition) string {
 	if d.Ring {
 		return "drop"
@@ -72,7 +72,7 @@ func OnBacklog(d *queue.Definition) string {
 	return "block"
 }
 
-// Site is how the schema calls what a queue is to other sites.
+// Site returns the value of the site attribute for d: the queue's role in replication.
 func Site(d *queue.Definition) string {
 	if d.Role == queue.Copy && d.Until != 0 {
 		return "incomplete"

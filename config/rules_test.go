@@ -43,7 +43,7 @@ func TestCrossRules(t *testing.T) {
 			problems: []string{"2 router.mode: ~router: Invalid value for enum['standalone', 'interior', 'edge']: 'x'"}},
 
 		{name: "no follow-up of a section that was not understood", file: "router { id: A\n mode: interior\n}\nlistener {\n role: inter-router\n saslPlugin: p\n}",
-			problems: []string{`1: neither "NAME {" nor "}": router { id: A`},
+			problems: []string{`1: expected "NAME {" or "}": router { id: A`},
 			warnings: []string{"AGENT (warning) Invalid config file syntax (line 1):\n>>> router { id: A"}},
 		{name: "router id too long (B29)", file: "router {\n id: " + strings.Repeat("é", 128) + "\n}",
 			problems: []string{"2 router.id: Router ID \"" + strings.Repeat("é", 128) + "\" exceeds the maximum allowed length (127 characters)"}},
@@ -61,7 +61,7 @@ func TestCrossRules(t *testing.T) {
 		{name: "alternate list without host (L15a)", file: "connector {\n alternateUrls: a, :5\n}",
 			problems: []string{`2 connector.alternateUrls: Unable to create connector, bad failover list: no network host in failover item ":5"`}},
 		{name: "alternate with TLS and no profile (L15a)", file: "connector {\n alternateUrls: a, amqps://b:5671\n}",
-			problems: []string{`2 connector.alternateUrls: ~connector: amqps://b needs an sslProfile of the connector`}},
+			problems: []string{`2 connector.alternateUrls: ~connector: amqps://b requires the connector to have an sslProfile`}},
 		{name: "failover list without host (L16)", file: "listener {\n failoverUrls: a, amqp://:5\n}",
 			problems: []string{`2 listener.failoverUrls: Unable to create listener, bad failover list: no network host in failover item "amqp://:5"`}},
 		{name: "unknown saslPlugin", file: "listener {\n saslPlugin: p\n}", problems: []string{"2 listener.saslPlugin: Run Time: Cannot find sasl plugin p"}},
@@ -310,9 +310,9 @@ func TestParseFailoverURLs(t *testing.T) {
 		{"", nil, `no network host in failover item ""`},
 		{"a,,b", nil, `no network host in failover item ""`},
 		{"amqp://", nil, `no network host in failover item "amqp://"`},
-		{"[::1", nil, `no ] in failover item "[::1"`},
+		{"[::1", nil, `missing ] in failover item "[::1"`},
 		{"[]:1", nil, `no network host in failover item "[]:1"`},
-		{"[::1]x", nil, `"x" behind the address in failover item "[::1]x"`},
+		{"[::1]x", nil, `unexpected "x" after the address in failover item "[::1]x"`},
 	}
 	for _, tt := range tests {
 		got, err := ParseFailoverURLs(tt.list)

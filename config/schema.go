@@ -131,9 +131,9 @@ func (t *EntityType) Attribute(name string) *Attribute {
 			return &t.Attributes[i]
 		}
 	}
-	for i := range entityType.Attributes {
-		if entityType.Attributes[i].Name == name {
-			return &entityType.Attributes[i]
+	for i := range baseEntityType.Attributes {
+		if baseEntityType.Attributes[i].Name == name {
+			return &baseEntityType.Attributes[i]
 		}
 	}
 	return nil
@@ -201,13 +201,13 @@ func typeBySection(section string) *EntityType {
 }
 
 var (
-	types       = linkTypes(schemaTable)
-	typesByName = indexTypes(types)
-	entityType  = typesByName[Prefix+".entity"]
+	types          = resolveTypes(schemaTable)
+	typesByName    = indexTypes(types)
+	baseEntityType = typesByName[Prefix+".entity"]
 )
 
-// linkTypes completes the table: long names, bases and inherited operations.
-func linkTypes(table []EntityType) []*EntityType {
+// resolveTypes completes the table: long names, bases and inherited operations.
+func resolveTypes(table []EntityType) []*EntityType {
 	byName := make(map[string]*EntityType, len(table))
 	for i := range table {
 		byName[table[i].Name] = &table[i]

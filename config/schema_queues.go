@@ -19,7 +19,7 @@ var queueTypes = []EntityType{
 			{Name: "waypoint", Type: Boolean, Wire: "boolean", Default: true, Create: true, Update: true,
 				Description: "whether to create a waypoint automatically, so that clients of every router can reach the queue by name. If false, it is reachable only through an autoLink, a linkRoute or a listener with role broker"},
 		}, queueSettings, []Attribute{
-			{Name: "lifetimePolicy", Type: Enum, Enum: lifetimes, Wire: "string", Default: "manual",
+			{Name: "lifetimePolicy", Type: Enum, Enum: lifetimePolicies, Wire: "string", Default: "manual",
 				Description: "when the queue is deleted automatically. manual: never. Only template queues and dynamic queues have other policies"},
 			{Name: "site", Type: String, Wire: "string", Head: "site",
 				Description: "role in replication between sites. live: serves clients; copy: a replica of another site's queue, until PROMOTE; incomplete: a replica that has not yet received all messages; former: demoted after another site's replica was promoted, and refuses clients; log: the event log of a replicationSource"},
@@ -113,7 +113,7 @@ var templateTypes = []EntityType{
 				Description: "name of the broker that hosts the queues. Required if the router has several brokers"},
 			{Name: "linkRoute", Type: Boolean, Default: true, Create: true,
 				Description: "whether to create a link route for the prefix automatically, so that clients of every router can reach the queues by name. If false, they are reachable only through a linkRoute or a listener with role broker"},
-			{Name: "lifetimePolicy", Type: Enum, Enum: lifetimes, Default: "manual", Create: true,
+			{Name: "lifetimePolicy", Type: Enum, Enum: lifetimePolicies, Default: "manual", Create: true,
 				Description: "when the queues are deleted automatically. manual: never"},
 			{Name: "maxQueues", Type: Integer, Default: int64(50_000), Create: true,
 				Description: "maximum number of queues created from this template. 0 means no limit"},
@@ -124,8 +124,8 @@ var templateTypes = []EntityType{
 // limitPolicies lists the values of limitPolicy. The first three are in the order of queue.Refusal.
 var limitPolicies = []string{"reject", "release", "modify", "ring"}
 
-// lifetimes lists manual and then the lifetime policies of AMQP 1.0 part 3 §3.5.10 to §3.5.13.
-var lifetimes = []string{"manual", "delete-on-close", "delete-on-no-links", "delete-on-no-messages", "delete-on-no-links-or-messages"}
+// lifetimePolicies lists manual and then the lifetime policies of AMQP 1.0 part 3 §3.5.10 to §3.5.13.
+var lifetimePolicies = []string{"manual", "delete-on-close", "delete-on-no-links", "delete-on-no-messages", "delete-on-no-links-or-messages"}
 
 // queueSettings are the attributes that queue and queueTemplate share. An unset limit or threshold takes a default, so unset
 // differs from 0.

@@ -56,7 +56,7 @@ var replicationTypes = []EntityType{
 				Description: "name of a connector with role route-container to a router at the other site. If not set, both sites must be in the same router network"},
 			{Name: "ack", Type: Integer, Wire: "long", Default: int64(50), Create: true,
 				Description: "number of stored events to acknowledge in one batch. Up to four batches may be in flight"},
-			{Name: "onGap", Type: Enum, Enum: onGap, Wire: "string", Default: "stop", Create: true,
+			{Name: "onGap", Type: Enum, Enum: onGapValues, Wire: "string", Default: "stop", Create: true,
 				Description: "behaviour when events are missing. stop: wait for RESUME; continue: skip the missing events; resync: fetch the contents of the queues again"},
 			{Name: "initialSync", Type: Boolean, Wire: "boolean", Default: true, Create: true,
 				Description: "whether to also replicate the messages that were in the queues before the bridge started"},

@@ -67,13 +67,13 @@ func TestSchemaIsSound(t *testing.T) {
 				}
 			}
 		}
-		for attr := range least[name] {
+		for attr := range minimums[name] {
 			if a := et.Attribute(attr); a == nil || a.Type != Integer {
 				t.Errorf("least value of %s.%s, which is no integer attribute", name, attr)
 			}
 		}
 	}
-	for _, l := range later {
+	for _, l := range unimplementedFeatures {
 		if TypeByName(l.typeName) == nil {
 			t.Errorf("unimplemented type %s does not exist", l.typeName)
 		}

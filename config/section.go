@@ -10,11 +10,10 @@ type section struct {
 	name   string
 	line   int
 	attrs  []attr
-	broken map[string]bool // attributes that could not be read; the fault is reported
+	broken map[string]bool // attributes that could not be parsed; their errors are already recorded
 }
 
-// An attr is one attribute of a section. Of several with one name the last one
-// counts (CFG B16).
+// An attr is one attribute of a section. If a name is repeated, the last one wins (CFG B16).
 type attr struct {
 	name  string
 	value any // see Normalize
@@ -32,7 +31,7 @@ func (s *section) addBroken(name string) {
 	s.broken[name] = true
 }
 
-// get returns the attribute of that name that counts, or nil.
+// get returns the last attribute with the given name, or nil.
 func (s *section) get(name string) *attr {
 	for i := len(s.attrs) - 1; i >= 0; i-- {
 		if s.attrs[i].name == name {
@@ -42,7 +41,7 @@ func (s *section) get(name string) *attr {
 	return nil
 }
 
-// take removes the attribute and returns what counted, or nil.
+// take removes all attributes with the given name and returns the last one, or nil.
 func (s *section) take(name string) *attr {
 	var taken *attr
 	rest := s.attrs[:0:0]
@@ -57,7 +56,7 @@ func (s *section) take(name string) *attr {
 	return taken
 }
 
-// values returns the attributes as Normalize takes them.
+// values returns the attributes in the form that Normalize accepts.
 func (s *section) values() map[string]any {
 	m := make(map[string]any, len(s.attrs))
 	for _, a := range s.attrs {
@@ -66,11 +65,11 @@ func (s *section) values() map[string]any {
 	return m
 }
 
-// camelCase joins the words of a section's or an attribute's name (CFG B14): each
-// word after a separator gets a capital first letter and small other letters.
+// camelCase joins the words of a section or attribute name (CFG B14). Each word after a separator is capitalized and otherwise
+// lower-cased.
 func camelCase(name string) string {
 	words := strings.FieldsFunc(name, isSeparator)
-	if len(words) == 0 || len(words) == 1 && len(words[0]) == len(name) {
+	if len(words) == 0 || (len(words) == 1 && len(words[0]) == len(name)) {
 		return name
 	}
 	if isSeparator(rune(name[0])) {

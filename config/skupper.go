@@ -9,13 +9,13 @@ import (
 // where ignoring it would be unsafe, refused (CFG B34).
 var (
 	// skupperIgnored lists the ignored attributes by section. A nil list means that the whole section is ignored.
-	skupperIdle = map[string][]string{
+	skupperIgnored = map[string][]string{
 		"router":     {"vanId", "unreachableHoldoffSeconds", "dataConnectionCount", "dropTcpConnections"},
 		"sslProfile": {"ordinal", "oldestValidOrdinal"},
 		"site":       nil,
 		"network":    nil,
 	}
-	skupperLogs = []string{"FLOW_LOG", "ADDRESS_WATCH", "HTTP1_OBSERVER", "HTTP2_OBSERVER", "HTTP2_DECODER"}
+	skupperLogModules = []string{"FLOW_LOG", "ADDRESS_WATCH", "HTTP1_OBSERVER", "HTTP2_OBSERVER", "HTTP2_DECODER"}
 
 	skupperRoles = map[any]string{
 		"inter-edge":    "an edge router can connect only to interior routers; use role 'edge'",
@@ -27,12 +27,12 @@ const noProxies = "connectors cannot use HTTP proxies"
 
 // stripSkupper removes skupper-router settings from a section, with a warning or an error for each. It reports whether to keep the
 // section.
-func (t *translator) skupper(s *section) bool {
+func (t *translator) stripSkupper(s *section) bool {
 	ignore := func(what string) { t.warnf("%s is specific to skupper-router and is ignored", what) }
 	refuse := func(line int, attr, why string) {
 		t.errorf(s, line, attr, "this skupper-router setting is not supported: %s", why)
 	}
-	attrs, known := skupperIdle[s.name]
+	attrs, known := skupperIgnored[s.name]
 	if known && attrs == nil {
 		ignore("Entity '" + s.name + "'")
 		return false
@@ -44,7 +44,7 @@ func (t *translator) skupper(s *section) bool {
 	}
 	switch s.name {
 	case "log":
-		if a := s.get("module"); a != nil && slices.Contains(skupperLogs, fmt.Sprint(a.value)) {
+		if a := s.get("module"); a != nil && slices.Contains(skupperLogModules, fmt.Sprint(a.value)) {
 			ignore(fmt.Sprintf("Log module '%v'", a.value))
 			return false
 		}

@@ -12,17 +12,17 @@ import (
 // tenantCheck finds configurations in which tenants are not isolated from each other (CFG U2).
 type tenantCheck struct {
 	*Config
-	vhosts   *Vhosts            // nil without vhost policy
-	fallback string             // the default vhost, "" if it has no section
-	tenants  map[string]*Entity // by name, the section that introduces each
-	problems []*Problem
+	vhosts       *Vhosts            // nil without vhost policy
+	defaultVhost string             // the default vhost, "" if it has no section
+	tenants      map[string]*Entity // by name, the section that introduces each
+	problems     []*Problem
 }
 
-// sharedSpaces returns the warnings about tenants. vhosts is nil without vhost policy.
-func (c *Config) sharedSpaces(vhosts *Vhosts) []*Problem {
+// tenantWarnings returns the warnings about tenant isolation. vhosts is nil without vhost policy.
+func (c *Config) tenantWarnings(vhosts *Vhosts) []*Problem {
 	t := &tenantCheck{Config: c, vhosts: vhosts, tenants: map[string]*Entity{}}
 	if name := c.Policy().Str("defaultVhost"); vhosts != nil && vhosts.exact[name].host == name {
-		t.fallback = name
+		t.defaultVhost = name
 	}
 	for _, e := range c.Of("listener") {
 		t.checkListener(e)
@@ -62,12 +62,12 @@ func (t *tenantCheck) checkPolicyVhost(e *Entity, name string, multiTenant bool)
 	host, found := t.vhosts.Find(name)
 	_, exact := t.vhosts.Host(name)
 	switch {
-	case !found && t.fallback != "":
+	case !found && t.defaultVhost != "":
 		text := "there is no vhost '%s', so its clients get the permissions of vhost '%s'"
 		if multiTenant {
 			text += " and share that vhost's address space with every other tenant without a vhost section"
 		}
-		t.warn(e, "policyVhost", text, name, t.fallback).Hint = nearest(name, slices.Sorted(maps.Keys(t.vhosts.exact)))
+		t.warn(e, "policyVhost", text, name, t.defaultVhost).Hint = closestName(name, slices.Sorted(maps.Keys(t.vhosts.exact)))
 	case !found, !multiTenant:
 	case !exact:
 		t.warn(e, "policyVhost", "'%s' shares the address space %s/ with every other name that matches that vhost; give it a vhost section of its own", name, host)
@@ -80,7 +80,7 @@ func (t *tenantCheck) checkPolicyVhost(e *Entity, name string, multiTenant bool)
 func (t *tenantCheck) checkHostNames(e *Entity) {
 	for _, v := range t.Of("vhost") {
 		switch host := v.Str("hostname"); {
-		case host == t.fallback:
+		case host == t.defaultVhost:
 			t.warn(e, "multiTenant", "all host names without a vhost section share the address space %s/; set policyVhost, or remove the default vhost", host)
 		case t.vhosts.patterns && strings.ContainsAny(host, "*#"):
 			t.warn(e, "multiTenant", "all host names that match the vhost '%s' share one address space; give each tenant a vhost section of its own", host)

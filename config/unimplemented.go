@@ -1,8 +1,8 @@
 package config
 
-// later tells what a file may ask for and the router does not do yet. A line goes
-// when its function comes. Listeners and connectors that serve nobody for it are not here: they say so themselves.
-var later = []struct {
+// unimplementedFeatures lists the settings that a file may contain and the router does not implement. Unusable listeners and
+// connectors are not listed, because they log their own errors.
+var unimplementedFeatures = []struct {
 	typeName string
 	what     string               // the setting, "" for the whole section
 	asked    func(e *Entity) bool // nil for the whole section
@@ -10,10 +10,10 @@ var later = []struct {
 	{"console", "", nil},
 }
 
-// unimplemented lists what the entities ask for in vain: "console".
+// unimplemented returns the names of the unimplemented features that the entities use, such as "console".
 func unimplemented(entities []*Entity) []string {
 	var names []string
-	for _, l := range later {
+	for _, l := range unimplementedFeatures {
 		seen := map[string]bool{}
 		for _, e := range entities {
 			if e.Type.Name != l.typeName || l.asked != nil && !l.asked(e) {

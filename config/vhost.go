@@ -13,32 +13,32 @@ import (
 // maxVhostConnections bounds the connection limits of vhosts and groups (CFG 7.1).
 const maxVhostConnections = 65535
 
-// A PolicyError is what a vhost is refused with, in the words of 1.19 (CFG P2).
+// A PolicyError is the reason why a vhost is refused, in 1.19's wording (CFG P2).
 type PolicyError string
 
 func (e PolicyError) Error() string { return string(e) }
 
 func policyErrorf(format string, args ...any) error { return PolicyError(fmt.Sprintf(format, args...)) }
 
-// Vhosts knows the vhosts that exist by their names, and finds the one that a name stands for (CFG P5).
+// Vhosts indexes vhosts by host name and alias, and resolves a virtual host name to its vhost (CFG P5).
 type Vhosts struct {
 	patterns bool
 	exact    map[string]vhostName
-	tree     address.Patterns[vhostName] // with patterns
+	tree     address.Patterns[vhostName] // used only if patterns is set
 }
 
-// vhostName is what a name or alias stands for.
+// A vhostName is the vhost that a host name or alias resolves to.
 type vhostName struct {
 	host  string
 	alias bool
 }
 
-// NewVhosts returns those of none. Their names may be patterns.
+// NewVhosts returns an empty index. If patterns is set, vhost names are wildcard patterns.
 func NewVhosts(patterns bool) *Vhosts {
 	return &Vhosts{patterns: patterns, exact: map[string]vhostName{}}
 }
 
-// Find returns the hostname of the vhost that a name stands for.
+// Find returns the hostname of the vhost that matches name.
 func (v *Vhosts) Find(name string) (host string, ok bool) {
 	if v.patterns {
 		n, ok := v.tree.Match(name)
@@ -90,8 +90,8 @@ func (v *Vhosts) remove(names []string) {
 	}
 }
 
-// Unadmitted finds what the vhosts of this file refuse or admit otherwise than somebody who wrote them may think. That is
-// no error: a vhost may be created later.
+// Unadmitted returns warnings about vhost policy that probably admits or refuses other clients than its author intended. They are
+// not errors, because a vhost may be created later.
 func (c *Config) Unadmitted() (problems []*Problem) {
 	note := func(e *Entity, attr, format string, args ...any) {
 		problems = append(problems, e.Problem(attr, "", fmt.Sprintf(format, args...)))
@@ -102,52 +102,52 @@ func (c *Config) Unadmitted() (problems []*Problem) {
 			note(all[0], "", "vhost sections are ignored unless enableVhostPolicy of the policy section is yes")
 		}
 		if policy.Int("maxMessageSize") > 0 {
-			note(policy, "maxMessageSize", "it is ignored unless enableVhostPolicy is yes")
+			note(policy, "maxMessageSize", "this limit is ignored unless enableVhostPolicy is yes")
 		}
-		return append(problems, c.sharedSpaces(nil)...)
+		return append(problems, c.tenantWarnings(nil)...)
 	}
-	vhosts, byName := vhostsOf(c.Entities), map[string]*Entity{}
+	vhosts, byName := newVhostsFor(c.Entities), map[string]*Entity{}
 	for _, e := range all {
 		if vhosts.Add(e) == nil {
 			byName[e.Str("hostname")] = e
 		}
 		for _, g := range e.VhostGroups() {
-			for _, text := range g.inVain(e.Bool("allowUnknownUser")) {
+			for _, text := range g.ineffectiveSettings(e.Bool("allowUnknownUser")) {
 				note(e, "groups", "'%s' %s", g.Name, text)
 			}
 		}
 	}
 	find := func(name string) *Entity { host, _ := vhosts.Find(name); return byName[host] }
-	usual := byName[policy.Str("defaultVhost")]
+	defaultVhost := byName[policy.Str("defaultVhost")]
 	for _, e := range c.Entities {
 		name, role := e.Str("policyVhost"), e.Str("role")
 		switch {
-		case e.Type.Name == "listener" && role != "inter-router" && usual == nil && (len(all) == 0 || name != "" && find(name) == nil):
+		case e.Type.Name == "listener" && role != "inter-router" && defaultVhost == nil && (len(all) == 0 || (name != "" && find(name) == nil)):
 			if name == "" {
 				note(e, "", "every client is refused: enableVhostPolicy is yes, and there is no vhost")
 			} else {
-				note(e, "policyVhost", "every client is refused: there is no vhost '%s', nor the defaultVhost '%s'", name, policy.Str("defaultVhost"))
+				note(e, "policyVhost", "every client is refused: neither the vhost '%s' nor the defaultVhost '%s' exists", name, policy.Str("defaultVhost"))
 			}
 		case e.Type.Name == "connector" && role != "inter-router" && role != "edge" && name != "":
-			v := cmp.Or(find(name), usual)
+			v := cmp.Or(find(name), defaultVhost)
 			if v == nil || v.Map("groups")["$connector"] == nil {
-				note(e, "policyVhost", "every connection is refused: there is no group '$connector' of a vhost '%s'", name)
+				note(e, "policyVhost", "every connection is refused: there is no group '$connector' in vhost '%s'", name)
 			}
 		}
 	}
-	return append(problems, c.sharedSpaces(vhosts)...)
+	return append(problems, c.tenantWarnings(vhosts)...)
 }
 
-// Aliases returns the further names of a vhost.
-func (e *Entity) Aliases() []string { return listOf(e.Attrs["aliases"], ", ") }
+// Aliases returns the alternative host names of a vhost.
+func (e *Entity) Aliases() []string { return splitList(e.Attrs["aliases"], ", ") }
 
-// A VhostGroup is one user group of a vhost. What it does not say has the default of the schema.
+// A VhostGroup is one user group of a vhost. Unset settings take the schema's defaults.
 type VhostGroup struct {
 	Name  string
 	attrs map[string]any
 }
 
-// VhostGroups returns the groups of a vhost that CheckVhost finds good, by name.
+// VhostGroups returns the groups of a vhost, sorted by name. The vhost must have passed CheckVhost.
 func (e *Entity) VhostGroups() []VhostGroup {
 	var list []VhostGroup
 	groups := e.Map("groups")
@@ -165,55 +165,55 @@ func (g *VhostGroup) value(name string) any {
 	return groupType.Attribute(name).Default
 }
 
-// Has reports whether the group says something of its own.
+// Has reports whether the group sets the setting explicitly.
 func (g *VhostGroup) Has(name string) bool { return g.attrs[name] != nil }
 
-// Int returns a number.
+// Int returns the value of an integer setting.
 func (g *VhostGroup) Int(name string) int64 { n, _ := toInt(g.value(name)); return n }
 
-// Bool returns a permission.
+// Bool returns the value of a boolean setting.
 func (g *VhostGroup) Bool(name string) bool { b, _ := toBool(g.value(name)); return b }
 
-// Choice returns one of the values of an enumeration.
+// Choice returns the value of an enum setting.
 func (g *VhostGroup) Choice(name string) string { s, _ := g.value(name).(string); return s }
 
-// List returns the items of a list of users, hosts or addresses. Those that were given as a list are whole,
-// commas and all (CFG P29).
-func (g *VhostGroup) List(name string) []string { return listOf(g.value(name), ",") }
+// List returns the items of a list of users, hosts or addresses. If the value is a list and not a string, its items are not split
+// at commas (CFG P29).
+func (g *VhostGroup) List(name string) []string { return splitList(g.value(name), ",") }
 
-// inVain finds what in a group means less than it seems to.
-func (g *VhostGroup) inVain(unknownUsers bool) (texts []string) {
+// ineffectiveSettings returns a warning for each setting of the group that does not have the effect that it suggests.
+func (g *VhostGroup) ineffectiveSettings(unknownUsers bool) (texts []string) {
 	note := func(format string, args ...any) { texts = append(texts, fmt.Sprintf(format, args...)) }
-	nobody := len(g.List("users")) == 0
+	noUsers := len(g.List("users")) == 0
 	switch {
 	case g.Name == "$connector":
-	case nobody && g.Name != "$default":
-		note("is for nobody: it has no users")
-	case nobody && !unknownUsers:
-		note("is for nobody: it has no users, and allowUnknownUser of the vhost is no")
+	case noUsers && g.Name != "$default":
+		note("applies to no client: it has no users")
+	case noUsers && !unknownUsers:
+		note("applies to no client: it has no users, and the vhost's allowUnknownUser is no")
 	case len(g.List("remoteHosts")) == 0:
-		note("lets nobody in: it has no remoteHosts")
+		note("admits no client: it has no remoteHosts")
 	}
 	for _, plain := range []string{"source", "target"} {
 		for _, item := range g.List(plain + "s") {
 			if strings.ContainsRune(item[:len(item)-1], '*') || strings.HasSuffix(item, "#") {
-				note("%ss: '%s' is no pattern, only a '*' at its end counts; patterns belong in %sPattern", plain, item, plain)
+				note("%ss: '%s' is not treated as a pattern, because only a trailing '*' is a wildcard; put patterns in %sPattern", plain, item, plain)
 			}
 		}
 		for _, item := range slices.Concat(g.List(plain+"s"), g.List(plain+"Pattern")) {
 			if strings.Contains(strings.Replace(item, address.UserToken, "", 1), "${") {
-				note("%s '%s' stands for itself: only %s is replaced", plain, item, address.UserToken)
+				note("%s '%s' is matched literally: only %s is substituted", plain, item, address.UserToken)
 			}
 		}
 	}
 	return texts
 }
 
-// CheckVhost finds what is wrong with a vhost by itself, remoteHosts aside: they need the network (CFG 7.1,
-// P1, P2, P19, P20). The error is a PolicyError.
+// CheckVhost validates one vhost in isolation (CFG 7.1, P1, P2, P19, P20). It skips remoteHosts, which needs name resolution. The
+// error is a PolicyError.
 func CheckVhost(e *Entity) ([]Warning, error) {
 	var c vhostChecker
-	if reason := c.settings(e); reason != "" {
+	if reason := c.checkSettings(e); reason != "" {
 		return c.warnings, policyErrorf("Policy '%s' is invalid: %s", e.Str("hostname"), reason)
 	}
 	return c.warnings, nil
@@ -221,15 +221,16 @@ func CheckVhost(e *Entity) ([]Warning, error) {
 
 type vhostChecker struct{ warnings []Warning }
 
-func (c *vhostChecker) settings(e *Entity) string {
+// checkSettings returns the reason why a vhost is invalid, or "".
+func (c *vhostChecker) checkSettings(e *Entity) string {
 	host := e.Str("hostname")
 	for _, limit := range []string{"maxConnections", "maxConnectionsPerUser", "maxConnectionsPerHost"} {
-		if msg := inRange(e.Attrs[limit], maxVhostConnections); msg != "" {
+		if msg := checkLimit(e.Attrs[limit], maxVhostConnections); msg != "" {
 			return fmt.Sprintf("Policy vhost '%s' option '%s' has error '%s'.", host, limit, msg)
 		}
 	}
 	if e.Has("maxMessageSize") {
-		if msg := inRange(e.Attrs["maxMessageSize"], 0); msg != "" {
+		if msg := checkLimit(e.Attrs["maxMessageSize"], 0); msg != "" {
 			return fmt.Sprintf("Policy vhost '%s' option 'maxMessageSize' has error '%s'.", host, msg)
 		}
 	}
@@ -252,10 +253,10 @@ func (c *vhostChecker) settings(e *Entity) string {
 		if !ok {
 			return where + " must be a map"
 		}
-		if msg := c.group(where, group); msg != "" {
+		if msg := c.checkGroup(where, group); msg != "" {
 			return where + " " + msg
 		}
-		users := listOf(group["users"], ",")
+		users := splitList(group["users"], ",")
 		slices.Sort(users)
 		for _, user := range slices.Compact(users) {
 			if other, ok := groupOf[user]; ok {
@@ -283,13 +284,13 @@ var groupSettings = func() (names []string) {
 	return names
 }()
 
-// group returns what is wrong with the settings of a group, or "".
-func (c *vhostChecker) group(where string, group map[string]any) string {
+// checkGroup returns the reason why the settings of a group are invalid, or "".
+func (c *vhostChecker) checkGroup(where string, group map[string]any) string {
 	for _, key := range slices.Sorted(maps.Keys(group)) {
 		value := group[key]
 		if !slices.Contains(groupSettings, key) {
 			text := fmt.Sprintf("%s option '%s' is ignored.", where, key)
-			if hint := nearest(key, groupSettings); hint == "managementScope" { // ignoring it would grant full rights
+			if hint := closestName(key, groupSettings); hint == "managementScope" { // ignoring it would grant full rights
 				return fmt.Sprintf("option '%s' is unknown. (did you mean '%s'?)", key, hint)
 			} else if hint != "" {
 				text = fmt.Sprintf("%s option '%s' is ignored. (did you mean '%s'?)", where, key, hint)
@@ -304,7 +305,7 @@ func (c *vhostChecker) group(where string, group map[string]any) string {
 			if key == "maxConnectionsPerUser" || key == "maxConnectionsPerHost" {
 				limit = maxVhostConnections
 			}
-			if msg := inRange(value, limit); msg != "" {
+			if msg := checkLimit(value, limit); msg != "" {
 				return fmt.Sprintf("option '%s' has error '%s'.", key, msg)
 			}
 		case Boolean:
@@ -354,7 +355,7 @@ func checkList(key string, value any) string {
 	if strings.HasSuffix(key, "Pattern") {
 		check = address.CheckPatternItem
 	}
-	for _, item := range listOf(value, ",") {
+	for _, item := range splitList(value, ",") {
 		if err := check(item); err != nil {
 			return fmt.Sprintf("policy key '%s' item '%s' %v", key, item, err)
 		}
@@ -362,9 +363,8 @@ func checkList(key string, value any) string {
 	return ""
 }
 
-// inRange tells why a number, or its text, is not from 0 to limit, or "". A limit of
-// 0 is none.
-func inRange(value any, limit int64) string {
+// checkLimit returns why a value is not an integer from 0 to limit, or "". A limit of 0 means no upper bound.
+func checkLimit(value any, limit int64) string {
 	if value == nil {
 		return ""
 	}
@@ -380,9 +380,9 @@ func inRange(value any, limit int64) string {
 	return ""
 }
 
-// listOf splits text at any of the separators, drops blanks around the items and
-// empty ones; a list is taken as it is.
-func listOf(value any, separators string) []string {
+// splitList splits a string at any of the separators, trims the items and drops empty ones. The items of a list are not split or
+// trimmed.
+func splitList(value any, separators string) []string {
 	var items []string
 	switch value := value.(type) {
 	case string:

@@ -35,16 +35,16 @@ func readYAML(text string) ([]*section, *syntaxError) {
 		if err != nil {
 			return nil, yamlError(err)
 		}
-		return nil, &syntaxError{line: second.Line, text: "a second document in the file"}
+		return nil, &syntaxError{line: second.Line, text: "the file contains more than one YAML document"}
 	}
 	r := &yamlReader{limit: maxYAMLNodes + yamlNodesPerByte*len(text)}
-	err := r.file(doc.Content[0])
+	err := r.readFile(doc.Content[0])
 	return r.sections, err
 }
 
 var yamlLine = regexp.MustCompile(`^yaml: (?:line (\d+): )?`)
 
-// yamlError takes the line number out of the text of the YAML parser.
+// yamlError converts an error of the YAML parser, extracting the line number from its text.
 func yamlError(err error) *syntaxError {
 	text := err.Error()
 	m := yamlLine.FindStringSubmatch(text)
@@ -56,13 +56,13 @@ func yamlError(err error) *syntaxError {
 }
 
 type yamlReader struct {
-	nodes    int // visited so far, those behind aliases each time
-	limit    int // of nodes
+	nodes    int // nodes visited so far; an aliased node counts once per use
+	limit    int // maximum value of nodes
 	sections []*section
 }
 
-// enter counts a node and follows an alias.
-func (r *yamlReader) enter(n *yaml.Node, depth int) (*yaml.Node, *syntaxError) {
+// visit counts a node against the limits and resolves it if it is an alias.
+func (r *yamlReader) visit(n *yaml.Node, depth int) (*yaml.Node, *syntaxError) {
 	if r.nodes++; r.nodes > r.limit {
 		return nil, r.errExpansion(n)
 	}
@@ -81,20 +81,20 @@ func (r *yamlReader) errExpansion(n *yaml.Node) *syntaxError {
 
 func isNull(n *yaml.Node) bool { return n.Kind == yaml.ScalarNode && n.ShortTag() == "!!null" }
 
-func (r *yamlReader) file(top *yaml.Node) *syntaxError {
+func (r *yamlReader) readFile(top *yaml.Node) *syntaxError {
 	switch {
 	case isNull(top):
 		return nil
 	case top.Kind == yaml.SequenceNode:
 		for _, item := range top.Content {
-			item, err := r.enter(item, 1)
+			item, err := r.visit(item, 1)
 			if err != nil {
 				return err
 			}
 			if item.Kind != yaml.MappingNode || len(item.Content) != 2 {
 				return &syntaxError{line: item.Line, text: "each item of the list must be a map with one key, the name of the section"}
 			}
-			if err := r.section(item.Content[0], item.Content[1], item.Line); err != nil {
+			if err := r.readSection(item.Content[0], item.Content[1], item.Line); err != nil {
 				return err
 			}
 		}
@@ -102,18 +102,18 @@ func (r *yamlReader) file(top *yaml.Node) *syntaxError {
 	case top.Kind == yaml.MappingNode:
 		for i := 0; i < len(top.Content); i += 2 {
 			name := top.Content[i]
-			value, err := r.enter(top.Content[i+1], 1)
+			value, err := r.visit(top.Content[i+1], 1)
 			if err != nil {
 				return err
 			}
 			if value.Kind != yaml.SequenceNode {
-				if err := r.section(name, value, name.Line); err != nil {
+				if err := r.readSection(name, value, name.Line); err != nil {
 					return err
 				}
 				continue
 			}
 			for _, item := range value.Content {
-				if err := r.section(name, item, item.Line); err != nil {
+				if err := r.readSection(name, item, item.Line); err != nil {
 					return err
 				}
 			}
@@ -123,9 +123,9 @@ func (r *yamlReader) file(top *yaml.Node) *syntaxError {
 	return &syntaxError{line: top.Line, text: "the file must be a list or a map of sections"}
 }
 
-// pairs lists the keys and values of a map. What a merge key (<<) brings stands before the map's
-// own, since of several the last one counts.
-func (r *yamlReader) pairs(n *yaml.Node, depth int) (list []*yaml.Node, err *syntaxError) {
+// mapEntries returns the keys and values of a map, alternating. Entries from a merge key (<<) come first, so that the map's own
+// entries override them.
+func (r *yamlReader) mapEntries(n *yaml.Node, depth int) (list []*yaml.Node, err *syntaxError) {
 	var own []*yaml.Node
 	for i := 0; i < len(n.Content); i += 2 {
 		key, value := n.Content[i], n.Content[i+1]
@@ -133,21 +133,21 @@ func (r *yamlReader) pairs(n *yaml.Node, depth int) (list []*yaml.Node, err *syn
 			own = append(own, key, value)
 			continue
 		}
-		if value, err = r.enter(value, depth); err != nil {
+		if value, err = r.visit(value, depth); err != nil {
 			return nil, err
 		}
 		from := []*yaml.Node{value}
 		if value.Kind == yaml.SequenceNode {
 			from = value.Content
 		}
-		for _, m := range slices.Backward(from) { // the first one counts
-			if m, err = r.enter(m, depth+1); err != nil {
+		for _, m := range slices.Backward(from) { // the first map in the list takes precedence
+			if m, err = r.visit(m, depth+1); err != nil {
 				return nil, err
 			}
 			if m.Kind != yaml.MappingNode {
 				return nil, &syntaxError{line: key.Line, text: "a merge key (<<) needs a map or a list of maps"}
 			}
-			more, err := r.pairs(m, depth+1)
+			more, err := r.mapEntries(m, depth+1)
 			if err != nil {
 				return nil, err
 			}
@@ -160,9 +160,9 @@ func (r *yamlReader) pairs(n *yaml.Node, depth int) (list []*yaml.Node, err *syn
 	return append(list, own...), nil
 }
 
-// section reads one section; a missing value is a section without attributes.
-func (r *yamlReader) section(name, value *yaml.Node, line int) *syntaxError {
-	value, err := r.enter(value, 2)
+// readSection reads one section; a missing value is a section without attributes.
+func (r *yamlReader) readSection(name, value *yaml.Node, line int) *syntaxError {
+	value, err := r.visit(value, 2)
 	if err != nil {
 		return err
 	}
@@ -177,7 +177,7 @@ func (r *yamlReader) section(name, value *yaml.Node, line int) *syntaxError {
 	if value.Kind != yaml.MappingNode {
 		return &syntaxError{line: value.Line, section: s.name, text: "a section must be a map from attributes to values"}
 	}
-	content, err := r.pairs(value, 3)
+	content, err := r.mapEntries(value, 3)
 	if err != nil {
 		return err
 	}
@@ -186,7 +186,7 @@ func (r *yamlReader) section(name, value *yaml.Node, line int) *syntaxError {
 		if key.Kind != yaml.ScalarNode {
 			return &syntaxError{line: key.Line, section: s.name, text: "the name of an attribute must be text"}
 		}
-		v, err := r.enter(content[i+1], 3)
+		v, err := r.visit(content[i+1], 3)
 		if err != nil {
 			return err
 		}
@@ -195,11 +195,11 @@ func (r *yamlReader) section(name, value *yaml.Node, line int) *syntaxError {
 		case isNull(v):
 			s.add(attr, nil, key.Line)
 		case v.Kind == yaml.ScalarNode:
-			// As text, which the schema then gives a type: so "no" can be a boolean and a
-			// value of stripAnnotations, and 010 stays as it was written.
+			// Keep the text and let the schema convert it. Then "no" can be either a boolean or a value of stripAnnotations, and
+			// 010 stays as it was written.
 			s.add(attr, v.Value, key.Line)
 		default:
-			native, err := r.native(v, 3)
+			native, err := r.readValue(v, 3)
 			if err != nil {
 				return err
 			}
@@ -209,15 +209,15 @@ func (r *yamlReader) section(name, value *yaml.Node, line int) *syntaxError {
 	return nil
 }
 
-// native converts what stands inside of a map or list.
-func (r *yamlReader) native(n *yaml.Node, depth int) (any, *syntaxError) {
-	n, err := r.enter(n, depth)
+// readValue converts a nested node to a Go value, using YAML's own types.
+func (r *yamlReader) readValue(n *yaml.Node, depth int) (any, *syntaxError) {
+	n, err := r.visit(n, depth)
 	if err != nil {
 		return nil, err
 	}
 	switch n.Kind {
 	case yaml.MappingNode:
-		content, err := r.pairs(n, depth)
+		content, err := r.mapEntries(n, depth)
 		if err != nil {
 			return nil, err
 		}
@@ -227,7 +227,7 @@ func (r *yamlReader) native(n *yaml.Node, depth int) (any, *syntaxError) {
 			if key.Kind != yaml.ScalarNode {
 				return nil, &syntaxError{line: key.Line, text: "a key must be text"}
 			}
-			v, err := r.native(content[i+1], depth+1)
+			v, err := r.readValue(content[i+1], depth+1)
 			if err != nil {
 				return nil, err
 			}
@@ -237,7 +237,7 @@ func (r *yamlReader) native(n *yaml.Node, depth int) (any, *syntaxError) {
 	case yaml.SequenceNode:
 		list := make([]any, len(n.Content))
 		for i, item := range n.Content {
-			v, err := r.native(item, depth+1)
+			v, err := r.readValue(item, depth+1)
 			if err != nil {
 				return nil, err
 			}
@@ -259,5 +259,5 @@ func (r *yamlReader) native(n *yaml.Node, depth int) (any, *syntaxError) {
 			return v, nil
 		}
 	}
-	return n.Value, nil // times, binary data, numbers JSON does not have: as written
+	return n.Value, nil // timestamps, binary data, NaN and infinity stay as written
 }

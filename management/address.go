@@ -21,7 +21,7 @@ var addressColumns = columns[router.AddressInfo]{
 	"deliveriesEgressRouteContainer":  func(d *router.AddressInfo) any { return d.EgressRouteContainer.Load() },
 	"deliveriesIngressRouteContainer": func(d *router.AddressInfo) any { return d.IngressRouteContainer.Load() },
 	"deliveriesRedirectedToFallback":  func(d *router.AddressInfo) any { return d.RedirectedToFallback.Load() },
-	"transitOutstanding":              func(d *router.AddressInfo) any { return perRouter(d.TransitOutstanding) },
+	"transitOutstanding":              func(d *router.AddressInfo) any { return perRouterList(d.TransitOutstanding) },
 	"trackedDeliveries":               func(d *router.AddressInfo) any { return d.Tracked },
 	"priority":                        func(d *router.AddressInfo) any { return d.Priority },
 	"blockedReason":                   func(d *router.AddressInfo) any { return blockedReason(d.Blocked()) },
@@ -33,7 +33,7 @@ func addressRows(a *Agent, _ Asker) table {
 
 // readAddress answers READ: name and identity are both the address key, and a
 // request with neither is not found (MG 4.1).
-func readAddress(a *Agent, k *kind, req *Request) (any, error) {
+func readAddress(a *Agent, k *entityKind, req *Request) (any, error) {
 	if !req.has("name") && !req.has("identity") {
 		return nil, notFound("Not Found")
 	}

@@ -26,9 +26,9 @@ func addressConfigRows(a *Agent, _ Asker) table {
 	return &snapshot[router.AddressConfig]{a.core.AddressConfigs(), addressConfigColumns}
 }
 
-// createAddressConfig answers CREATE. The values go through the same conversion
-// as those of a configuration file, and the router judges the result (MG 6.2, 7.5).
-func createAddressConfig(a *Agent, k *kind, req *Request) (any, error) {
+// createAddressConfig answers CREATE. The values are converted like those in a configuration file, and the router validates the
+// result (MG 6.2, 7.5).
+func createAddressConfig(a *Agent, k *entityKind, req *Request) (any, error) {
 	body, err := req.bodyMap(true)
 	if err != nil {
 		return nil, err
@@ -64,7 +64,7 @@ func createAddressConfig(a *Agent, k *kind, req *Request) (any, error) {
 	return columnMap(k, &snapshot[router.AddressConfig]{[]router.AddressConfig{made}, addressConfigColumns}, 0), nil
 }
 
-// AddressConfig translates a router.config.address, its name included. The error is an *Error.
+// AddressConfig converts a router.config.address entity, including its name. The error is an *Error.
 func AddressConfig(e *config.Entity) (router.AddressConfig, error) {
 	distribution, ok := router.ParseDistribution(e.Str("distribution"))
 	if !ok {

@@ -11,40 +11,37 @@ import (
 	"qdrouter/router"
 )
 
-// Options are what an Agent works on. All but HostName and
-// the functions are needed.
+// Options configures an Agent. All fields are required except HostName and the functions.
 type Options struct {
 	Core       Core
 	AutoLinks  AutoLinks
 	LinkRoutes LinkRoutes
 	Server     Server
 	Logs       Logs
-	Config     *config.Config // what the router was started with
-	RouterID   string         // the configured id, or the one made up
+	Config     *config.Config // the startup configuration
+	RouterID   string         // the configured or generated id
 	Version    string
-	HostName   string // of the machine, "" when unknown
+	HostName   string // the machine's host name, or "" if unknown
 
 	Policy *policy.Policy
 
-	// Connections counts the incoming connections; nil when nobody does.
+	// Connections returns the counts of incoming connections; nil reports zeros.
 	Connections func() ConnectionCounts
-	// Processor gives the processor time that the process has used, for the agent
-	// to tell whether the router is busy; nil means that it always is.
+	// Processor returns the CPU time that the process has used, from which the agent estimates the router's load. If it is nil, the
+	// router always counts as busy.
 	Processor func() time.Duration
 	// Now is the clock; nil means time.Now.
 	Now func() time.Time
 }
 
-// ConnectionCounts are how many connections came to the router's listeners, how many of them were too many,
-// and how many there are.
+// ConnectionCounts are the numbers of connections that the router's listeners have processed, have denied, and currently hold.
 type ConnectionCounts struct{ Processed, Denied, Current int64 }
 
-// A page of a table of more rows than this is encoded beside the queue and at its
-// pace, by one of at most maxEncoders goroutines; when all are busy or wait, the
-// queue waits.
+// A page of a table with more than largeTableRows rows is encoded by a separate, throttled goroutine. At most maxEncoders of those
+// exist; while all are in use, the request queue is blocked.
 const (
-	manyRows    = 1000
-	maxEncoders = 16
+	largeTableRows = 1000
+	maxEncoders    = 16
 )
 
 // An Agent answers management requests for one router.
@@ -61,40 +58,39 @@ type Agent struct {
 	policy      *policy.Policy
 	connections func() ConnectionCounts
 	now         func() time.Time
-	kinds       []*kind
+	kinds       []*entityKind
 
-	cancel   []func() // end the subscriptions
-	queue    requestQueue
-	encoders chan struct{} // holds a token for each encoder at work
-	pace     pace          // of the encoders
-	stop     chan struct{} // closed by Close, through closing
-	closing  sync.Once
-	done     sync.WaitGroup // the agent's goroutine and its encoders
+	unsubscribe []func() // cancel the address subscriptions
+	queue       requestQueue
+	encoders    chan struct{} // semaphore: one token for each running encoder
+	throttle    throttle      // slows down the encoders
+	stop        chan struct{} // closed once, by Close
+	closeOnce   sync.Once
+	goroutines  sync.WaitGroup // the agent's goroutine and its encoders
 
-	moves chan move // queues that clients may use from now on, or not any more
+	roleChanges chan roleChange // queues whose replication role has changed
 
 	backups backupSessions
 
-	reloading     sync.Mutex     // taken before mu; guards file
-	started, file *config.Config // what the router was started with, and what was read last
+	reloadMu                     sync.Mutex     // taken before mu; guards file
+	startupConfig, currentConfig *config.Config // the startup configuration, and the one that was loaded last
 
-	mu       watchedMutex // guards what follows; held while a request is handled
-	entities store
-	objects  map[*kind]*objects // of the core; built when first needed
-	ofFile   fileObjects
-	// What was made for queues: the addresses that are waypoints, and the identities of link routes by template.
-	waypoints      map[string]*waypoint
-	templateRoutes map[string][]string
-	leaving        map[string]bool      // brokers that go when their queues have drained
-	shadowed       map[string]*kind     // by identity, objects of the core that 1.19 would have in its configuration too
-	memberOps      map[string]memberOps // by cluster name
-	router         *entity
-	counters       map[string]int64 // next number, by type name
-	readers        readers
+	mu              watchedMutex // guards the fields below; held while a request is handled
+	entities        store
+	indexes         map[*entityKind]*objectIndex // indexes of core objects, built on first use
+	fromFile        fileObjects
+	waypoints       map[string]*waypoint   // by queue name
+	ownedRoutes     map[string][]string    // identities of link routes, by the identity of their template, source or bridge
+	drainingBrokers map[string]bool        // brokers to delete once their queues have drained
+	listedAsConfig  map[string]*entityKind // by identity: core objects created by request that 1.19 would also list as configuration
+	memberOps       map[string]memberOps   // by cluster name
+	router          *entity
+	nextNumber      map[string]int64 // next identity number, by type name
+	cursors         cursorSet
 }
 
-// New starts an agent with the entities of the configuration and subscribes it to
-// its addresses. Putting the configuration into force is left to the caller.
+// New starts an agent with the entities of the configuration and subscribes it to its addresses. The caller is responsible for
+// applying the configuration.
 func New(o Options) (*Agent, error) {
 	a := &Agent{
 		core:       o.Core,
@@ -106,24 +102,24 @@ func New(o Options) (*Agent, error) {
 		version:    o.Version,
 		hostName:   o.HostName,
 		policy:     o.Policy, connections: o.Connections,
-		now:      o.Now,
-		kinds:    newKinds(),
-		queue:    requestQueue{ready: make(chan struct{}, 1)},
-		encoders: make(chan struct{}, maxEncoders),
-		pace:     pace{processor: o.Processor},
-		stop:     make(chan struct{}),
-		moves:    make(chan move, maxMoves),
-		started:  o.Config,
-		file:     o.Config,
-		counters: map[string]int64{},
+		now:           o.Now,
+		kinds:         newKinds(),
+		queue:         requestQueue{ready: make(chan struct{}, 1)},
+		encoders:      make(chan struct{}, maxEncoders),
+		throttle:      throttle{cpuTime: o.Processor},
+		stop:          make(chan struct{}),
+		roleChanges:   make(chan roleChange, maxRoleChanges),
+		startupConfig: o.Config,
+		currentConfig: o.Config,
+		nextNumber:    map[string]int64{},
 
-		entities: newStore(),
-		objects:  map[*kind]*objects{},
-		ofFile:   fileObjects{map[object]string{}, map[objectID]string{}},
-		shadowed: map[string]*kind{},
-		readers:  readers{},
+		entities:       newStore(),
+		indexes:        map[*entityKind]*objectIndex{},
+		fromFile:       fileObjects{map[sectionID]string{}, map[objectID]string{}},
+		listedAsConfig: map[string]*entityKind{},
+		cursors:        cursorSet{},
 
-		waypoints: map[string]*waypoint{}, templateRoutes: map[string][]string{}, leaving: map[string]bool{},
+		waypoints: map[string]*waypoint{}, ownedRoutes: map[string][]string{}, drainingBrokers: map[string]bool{},
 	}
 	a.directory = noDirectory{}
 	if d, ok := o.Core.(queueDirectory); ok {
@@ -135,22 +131,22 @@ func New(o Options) (*Agent, error) {
 	if a.connections == nil {
 		a.connections = func() ConnectionCounts { return ConnectionCounts{} }
 	}
-	if err := a.load(o.Config); err != nil {
+	if err := a.loadEntities(o.Config); err != nil {
 		return nil, err
 	}
 	a.infof("Activating management agent on $_management_internal")
-	a.cancel = []func(){
+	a.unsubscribe = []func(){
 		a.core.Subscribe("$_management_internal", true, a.receive),
 		a.core.Subscribe("$management", false, a.receive),
 		a.core.Subscribe("$management", true, a.receive),
 	}
-	a.done.Go(a.run)
+	a.goroutines.Go(a.run)
 	return a, nil
 }
 
-// load fills the store: the log modules first, each of which exists whether or
-// not it is configured (MG 7.4), then the configuration in its order.
-func (a *Agent) load(c *config.Config) error {
+// loadEntities fills the store: first the log modules, each of which exists whether or not it is configured (MG 7.4), then the
+// configured entities in order.
+func (a *Agent) loadEntities(c *config.Config) error {
 	modules := map[string]*config.Entity{}
 	for _, e := range c.Of("log") {
 		modules[e.Str("module")] = e
@@ -174,7 +170,7 @@ func (a *Agent) load(c *config.Config) error {
 	}
 	for _, section := range sections {
 		k := a.kindOf(section.Type.Name)
-		if !stored(k.EntityType) {
+		if !isStored(k.EntityType) {
 			continue
 		}
 		e, err := a.newEntity(k, section)
@@ -186,7 +182,7 @@ func (a *Agent) load(c *config.Config) error {
 			e.name = e.identity
 			a.router = e
 		}
-		a.add(e)
+		a.addEntity(e)
 	}
 	if a.router == nil {
 		return fmt.Errorf("the configuration has no router entity")
@@ -194,48 +190,47 @@ func (a *Agent) load(c *config.Config) error {
 	return nil
 }
 
-// Close ends the agent's subscriptions and waits for its goroutines. Requests
-// that wait are released.
-func (a *Agent) Close() { a.closing.Do(a.close) }
+// Close cancels the agent's subscriptions and waits for its goroutines. Queued requests are settled as released.
+func (a *Agent) Close() { a.closeOnce.Do(a.close) }
 
 func (a *Agent) close() {
-	for _, cancel := range a.cancel {
+	for _, cancel := range a.unsubscribe {
 		cancel()
 	}
 	close(a.stop)
-	a.done.Wait()
+	a.goroutines.Wait()
 	for r, ok := a.queue.pop(); ok; r, ok = a.queue.pop() {
 		r.settle(amqp.StateReleased)
 	}
 }
 
-// An incoming message waits for the agent.
-type incoming struct {
+// A queuedRequest is an undecoded request message that is waiting for the agent.
+type queuedRequest struct {
 	message    []byte
-	connection uint64         // it came in on
+	connection uint64         // id of the connection that it arrived on
 	settle     func(amqp.Raw) // ends the delivery with an outcome; called once
 
-	origin *router.Request // has the sender's rights; nil means that they are looked up by connection
+	origin *router.Request // carries the sender's permissions; if nil, they are looked up by connection
 }
 
 // receive takes a request from the router. It is called on the router's
 // goroutines and never blocks.
 func (a *Agent) receive(r *router.Request) {
-	a.enqueue(incoming{r.Message, r.Connection, r.Settle, r})
+	a.enqueue(queuedRequest{r.Message, r.Connection, r.Settle, r})
 }
 
-func (a *Agent) enqueue(r incoming) {
+func (a *Agent) enqueue(r queuedRequest) {
 	for _, evicted := range a.queue.push(r) {
-		evicted.settle(amqp.StateReleased) // unseen, so its sender may try again
+		evicted.settle(amqp.StateReleased) // not processed, so the sender may retry
 	}
 }
 
 // run serves the queue until Close.
 func (a *Agent) run() {
-	// Runs while there may be readers to forget.
-	expiry := time.NewTimer(readerGrace)
+	// The timer runs only while there may be page cursors to expire.
+	expiry := time.NewTimer(cursorTimeout)
 	defer expiry.Stop()
-	waiting := true
+	armed := true
 	for {
 		select {
 		case <-a.stop:
@@ -244,37 +239,36 @@ func (a *Agent) run() {
 			if r, ok := a.queue.pop(); ok {
 				a.serve(r)
 			}
-			if !waiting {
-				expiry.Reset(readerGrace)
-				waiting = true
+			if !armed {
+				expiry.Reset(cursorTimeout)
+				armed = true
 			}
-		case m := <-a.moves:
-			a.followMove(m)
+		case m := <-a.roleChanges:
+			a.applyRoleChange(m)
 		case <-expiry.C:
 			a.mu.Lock()
-			next := a.readers.expire(a.now())
+			next := a.cursors.expire(a.now())
 			a.mu.Unlock()
-			waiting = !next.IsZero()
-			if waiting {
+			armed = !next.IsZero()
+			if armed {
 				expiry.Reset(next.Sub(a.now()))
 			}
 		}
 	}
 }
 
-// logged is how long a reply waits for its lines in the log, which take a fraction of it unless a disk hangs.
-const logged = 50 * time.Millisecond
+// logFlushTimeout bounds how long an error reply waits for its log lines to be written. It is reached only if the disk hangs.
+const logFlushTimeout = 50 * time.Millisecond
 
-// serve takes one message from the router: it is settled, and then, if it asks
-// for a reply, carried out (MG 2.2).
-func (a *Agent) serve(r incoming) {
+// serve decodes and settles one request. It then executes the request, but only if it has a reply-to (MG 2.2).
+func (a *Agent) serve(r queuedRequest) {
 	memory := new(requestMemory)
 	if r.origin != nil {
 		memory.charge = r.origin.Charge
 	}
 	defer memory.release()
 	if err := memory.reserveDecoded(r.message); err != nil {
-		r.settle(settleRejected(err))
+		r.settle(rejectedOutcome(err))
 		return
 	}
 	req, err := decodeRequest(r.message)
@@ -282,13 +276,13 @@ func (a *Agent) serve(r incoming) {
 		err = checkEntries(&req)
 	}
 	if err != nil {
-		r.settle(settleRejected(err))
+		r.settle(rejectedOutcome(err))
 		return
 	}
 	if r.origin != nil {
 		var refusal *amqp.Error
 		if req.send, refusal = r.origin.ReplyPath(req.ReplyTo); refusal != nil {
-			r.settle(settleRejected(refusal))
+			r.settle(rejectedOutcome(refusal))
 			return
 		}
 		req.requester = r.origin.From
@@ -300,17 +294,17 @@ func (a *Agent) serve(r incoming) {
 	req.From = Asker{Connection: r.connection}
 	start := a.now()
 	resp := a.Handle(req)
-	if resp.Status >= 400 { // who learns that it failed finds out more in the log
-		a.logs.Flush(logged)
+	if resp.Status >= 400 { // a client that sees the error must be able to find the details in the log
+		a.logs.Flush(logFlushTimeout)
 	}
-	if p, ok := resp.Body.(*page); ok && p.total > manyRows {
-		a.pace.worked(start, a.now())
+	if p, ok := resp.Body.(*page); ok && p.total > largeTableRows {
+		a.throttle.recordWork(start, a.now())
 		select {
 		case a.encoders <- struct{}{}:
 			memory := memory.handOver()
-			a.done.Go(func() {
+			a.goroutines.Go(func() {
 				defer memory.release()
-				a.replyAtPace(&req, &resp, memory)
+				a.replyThrottled(&req, &resp, memory)
 				<-a.encoders
 			})
 		case <-a.stop:
@@ -320,10 +314,9 @@ func (a *Agent) serve(r incoming) {
 	a.reply(&req, &resp, memory)
 }
 
-// replyAtPace replies when it is time for more work of this kind, which is never
-// once the agent stops.
-func (a *Agent) replyAtPace(req *Request, resp *Response, memory *requestMemory) {
-	if wait := a.pace.wait(a.now()); wait > 0 {
+// replyThrottled waits for the throttle and then replies. If the agent stops first, no reply is sent.
+func (a *Agent) replyThrottled(req *Request, resp *Response, memory *requestMemory) {
+	if wait := a.throttle.delay(a.now()); wait > 0 {
 		timer := time.NewTimer(wait)
 		defer timer.Stop()
 		select {
@@ -334,12 +327,12 @@ func (a *Agent) replyAtPace(req *Request, resp *Response, memory *requestMemory)
 	}
 	start := a.now()
 	a.reply(req, resp, memory)
-	a.pace.worked(start, a.now())
+	a.throttle.recordWork(start, a.now())
 }
 
 func (a *Agent) reply(req *Request, resp *Response, memory *requestMemory) {
 	message := resp.append(nil, req, memory)
-	memory.release() // from here on, the router charges the connection that the reply waits for
+	memory.release() // from here on, the router charges the reply to its outgoing connection
 	if req.send != nil {
 		req.send(message)
 		return

@@ -30,7 +30,7 @@ func encode(replyTo string, correlationID any, properties amqp.Map, body any) []
 func (b *bench) deliver(t *testing.T, message []byte) amqp.Raw {
 	t.Helper()
 	settled := make(chan amqp.Raw, 2)
-	b.enqueue(incoming{message: message, connection: 7, settle: func(state amqp.Raw) { settled <- state }})
+	b.enqueue(queuedRequest{message: message, connection: 7, settle: func(state amqp.Raw) { settled <- state }})
 	select {
 	case state := <-settled:
 		return state
@@ -192,7 +192,7 @@ func TestManyRequestsAtOnce(t *testing.T) {
 	b := newBench(t, standaloneConf)
 	const n = 2000
 	for i := range n {
-		b.enqueue(incoming{
+		b.enqueue(queuedRequest{
 			message:    encode("r", uint64(i), props("operation=CREATE", "type=dummy", fmt.Sprint("name=d", i)), amqp.Map{}),
 			connection: 7, settle: func(amqp.Raw) {}})
 	}
@@ -214,10 +214,10 @@ func TestFullQueueReleases(t *testing.T) {
 	settled := make(chan amqp.Raw, 3*maxQueued)
 	message := encode("", nil, props("operation=READ"), amqp.Map{})
 	blocker := encode("r", nil, props("operation=READ"), amqp.Map{})
-	b.enqueue(incoming{message: blocker, connection: 7, settle: func(s amqp.Raw) { settled <- s }})
+	b.enqueue(queuedRequest{message: blocker, connection: 7, settle: func(s amqp.Raw) { settled <- s }})
 	<-settled
 	for range maxQueued + 10 {
-		b.enqueue(incoming{message: message, connection: 7, settle: func(s amqp.Raw) { settled <- s }})
+		b.enqueue(queuedRequest{message: message, connection: 7, settle: func(s amqp.Raw) { settled <- s }})
 	}
 	for range 10 {
 		if state := <-settled; !bytes.Equal(state, amqp.StateReleased) {
@@ -250,7 +250,7 @@ func FuzzServe(f *testing.F) {
 	b.core.connections = []router.ConnectionInfo{{ID: 1, Host: "h"}}
 	f.Fuzz(func(t *testing.T, message []byte) {
 		before, outcomes := len(b.core.sent), 0
-		b.serve(incoming{message: message, connection: 7, settle: func(amqp.Raw) { outcomes++ }})
+		b.serve(queuedRequest{message: message, connection: 7, settle: func(amqp.Raw) { outcomes++ }})
 		if n := len(b.core.sent) - before; n > 1 || outcomes != 1 {
 			t.Errorf("%d replies, %d outcomes", n, outcomes)
 		}

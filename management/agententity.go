@@ -11,7 +11,7 @@ import (
 	"qdrouter/router"
 )
 
-// Long names of the types whose rows are put together here.
+// Long names of the types whose rows this package builds.
 var (
 	longManagement          = config.LongName("management")
 	longRouter              = config.LongName("router")
@@ -32,34 +32,34 @@ var (
 	longVhostStats          = config.LongName("vhostStats")
 )
 
-// managementRows gives the agent itself (MG 4.1).
+// managementRows returns the single entity that represents the agent (MG 4.1).
 func managementRows(*Agent, Asker) table {
 	return storedTable{{"identity": "self", "name": "self", "type": longManagement}}
 }
 
-// nodeOperations gives the operations of the agent itself.
+// nodeOperations returns the operations of the management node itself.
 func nodeOperations() map[string]func(*Agent, *Request) (any, error) {
 	ofSchema := func(answer func(*Request) (any, error)) func(*Agent, *Request) (any, error) {
 		return func(_ *Agent, req *Request) (any, error) { return answer(req) }
 	}
 	return map[string]func(*Agent, *Request) (any, error){
-		opQuery:           query,
+		opQuery:           queryStored,
 		"GET-TYPES":       ofSchema(getTypes),
 		"GET-OPERATIONS":  ofSchema(getOperations),
 		"GET-ATTRIBUTES":  ofSchema(getAttributes),
 		"GET-SCHEMA":      ofSchema(getSchema),
 		"GET-JSON-SCHEMA": ofSchema(getJSONSchema),
-		"GET-ANNOTATIONS": noAnnotations,
-		"GET-MGMT-NODES":  mgmtNodes,
+		"GET-ANNOTATIONS": getAnnotations,
+		"GET-MGMT-NODES":  getMgmtNodes,
 		"GET-LOG":         getLog,
 	}
 }
 
-// noAnnotations answers GET-ANNOTATIONS: the schema has none (MG 4.8).
-func noAnnotations(*Agent, *Request) (any, error) { return amqp.Map{}, nil }
+// getAnnotations answers GET-ANNOTATIONS: the schema has none (MG 4.8).
+func getAnnotations(*Agent, *Request) (any, error) { return amqp.Map{}, nil }
 
-// callMe answers the CALLME of dummy: the request's application properties come
-// back (MG 4.13), in one order whatever that of the client's library.
+// callMe answers CALLME on the dummy type by echoing the request's application properties (MG 4.13). It sorts them, so the order
+// does not depend on the client library.
 func callMe(_ *Agent, req *Request) (any, error) {
 	echo := slices.Clone(req.Properties)
 	slices.SortStableFunc(echo, func(a, b amqp.MapEntry) int {
@@ -70,10 +70,9 @@ func callMe(_ *Agent, req *Request) (any, error) {
 	return echo, nil
 }
 
-// allocatorRows gives what stands in for 1.19's memory pools (MG 7.14): the
-// objects of these kinds that live now, under the names qdstat -m has always
-// shown. The size is that of the row that describes one. Go's allocator keeps no
-// lists of free objects, so the figures about those are 1.19's settings and zeros.
+// allocatorRows emulates 1.19's memory pool statistics (MG 7.14). It reports the number of live objects under the pool names that
+// qdstat -m shows. The size is that of the struct that describes one object to management. Go's allocator has no such free lists,
+// so those figures are 1.19's settings or zero.
 func allocatorRows(a *Agent, _ Asker) table {
 	s := a.core.Stats()
 	connection := reflect.TypeFor[router.ConnectionInfo]()
@@ -84,13 +83,13 @@ func allocatorRows(a *Agent, _ Asker) table {
 		row  reflect.Type
 		live uint64 // objects
 	}{
-		{"goroutine", reflect.TypeFor[[2048]byte](), uint64(runtime.NumGoroutine())}, // and the stack that each begins with
+		{"goroutine", reflect.TypeFor[[2048]byte](), uint64(runtime.NumGoroutine())}, // sized as the initial stack
 		{"qd_connection_t", connection, s.ConnectionCount},
 		{"qd_connector_t", section, uint64(a.entities.count["connector"])},
 		{"qd_link_t", link, s.LinkCount},
 		{"qd_listener_t", section, uint64(a.entities.count["listener"])},
 		{"qd_log_entry_t", reflect.TypeFor[LogEntry](), uint64(len(a.logs.Recent(0)))},
-		{"qdr_address_config_t", reflect.TypeFor[router.AddressConfig](), uint64(len(a.objectsOf(a.kindOf("router.config.address")).byIdentity))},
+		{"qdr_address_config_t", reflect.TypeFor[router.AddressConfig](), uint64(len(a.indexOf(a.kindOf("router.config.address")).byIdentity))},
 		{"qdr_address_t", reflect.TypeFor[router.AddressInfo](), s.AddrCount},
 		{"qdr_connection_t", connection, s.ConnectionCount},
 		{"qdr_link_t", link, s.LinkCount},

@@ -15,8 +15,8 @@ import (
 // agentModule is the log module of the agent's own lines (MG 10).
 const agentModule = "AGENT"
 
-// logf logs an event of the agent, for debugf and the like: the source that the
-// log shows is what called them. The text is made only when it is wanted.
+// logf formats and logs a line if its level is enabled. Call it only through debugf and its siblings, because the log reports their
+// caller as the source location.
 func (a *Agent) logf(level router.Level, format string, args ...any) {
 	if a.logs.Enabled(agentModule, level) {
 		a.logs.Log(agentModule, level, fmt.Sprintf(format, args...))
@@ -28,13 +28,13 @@ func (a *Agent) infof(format string, args ...any)    { a.logf(router.Info, forma
 func (a *Agent) warningf(format string, args ...any) { a.logf(router.Warning, format, args...) }
 func (a *Agent) errorf(format string, args ...any)   { a.logf(router.Error, format, args...) }
 
-func (a *Agent) debugging() bool { return a.logs.Enabled(agentModule, router.Debug) }
+func (a *Agent) debugEnabled() bool { return a.logs.Enabled(agentModule, router.Debug) }
 
-// maxLogged bounds the text made of a request's body; the log keeps little more.
+// maxLogged bounds the logged text of a request body, in bytes. The log truncates lines at a similar length.
 const maxLogged = 2048
 
 func (a *Agent) logRequest(req *Request) {
-	if !a.debugging() {
+	if !a.debugEnabled() {
 		return
 	}
 	b := appendLogged(nil, "", req.Properties)
@@ -44,7 +44,7 @@ func (a *Agent) logRequest(req *Request) {
 }
 
 func (a *Agent) logResponse(req *Request, resp *Response) {
-	if !a.debugging() {
+	if !a.debugEnabled() {
 		return
 	}
 	if p, ok := resp.Body.(*page); ok {
@@ -58,8 +58,8 @@ func (a *Agent) logResponse(req *Request, resp *Response) {
 	a.debugf("Agent response: %d %s body=%s to %s", resp.Status, resp.Description, appendLogged(nil, "", resp.Body), req.ReplyTo)
 }
 
-// masked hides the value of an attribute that holds a secret (MG 10).
-func masked(name string, value any) any {
+// maskSecret hides the value of an attribute that holds a secret (MG 10).
+func maskSecret(name string, value any) any {
 	if config.IsSecret(name) || safetext.IsSecretName(name) {
 		return config.Mask
 	}
@@ -69,13 +69,13 @@ func masked(name string, value any) any {
 	return value
 }
 
-// appendLogged appends v, the value of the attribute name, as the log shows it:
-// secrets hidden, and no more than about maxLogged octets.
+// appendLogged appends v, the value of the named attribute, in its log format: secrets are masked, and the text is cut at about
+// maxLogged bytes.
 func appendLogged(b []byte, name string, v any) []byte {
 	if len(b) > maxLogged {
 		return b
 	}
-	switch v := masked(name, v).(type) {
+	switch v := maskSecret(name, v).(type) {
 	case amqp.Map:
 		b = append(b, '{')
 		for i, e := range v {

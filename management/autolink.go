@@ -8,8 +8,8 @@ import (
 	"qdrouter/linkroute"
 )
 
-// AutoLinks are the running autolinks, a *linkroute.AutoLinks. All methods may be called from any
-// goroutine; List is in creation order, of all or of some identities.
+// AutoLinks manages the running autolinks; *linkroute.AutoLinks implements it. Its methods may be called from any goroutine. List
+// returns the autolinks with the given identities, or all of them, in creation order.
 type AutoLinks interface {
 	Add(linkroute.AutoLink) (linkroute.AutoLink, error)
 	Delete(id uint64) error
@@ -44,14 +44,14 @@ func autoLinkRows(a *Agent, _ Asker) table {
 	return &snapshot[linkroute.AutoLink]{a.autoLinks.List(), autoLinkColumns}
 }
 
-// createAutoLink answers CREATE (MG 7.7). What 1.19's core judges is judged first, in its words.
-func createAutoLink(a *Agent, k *kind, req *Request) (any, error) {
+// createAutoLink answers CREATE (MG 7.7). The checks of 1.19's core come first, with 1.19's error texts.
+func createAutoLink(a *Agent, k *entityKind, req *Request) (any, error) {
 	body, err := req.bodyMap(true)
 	if err != nil {
 		return nil, err
 	}
 	attrs := map[string]any{}
-	for _, attr := range k.Attributes { // all others are ignored (MG 4.3)
+	for _, attr := range k.Attributes { // unknown attributes are ignored (MG 4.3)
 		for _, key := range []string{attr.Name, attr.DeprecationName} {
 			if value, given := body[key]; given && attr.Create {
 				attrs[key] = value
@@ -81,7 +81,8 @@ func createAutoLink(a *Agent, k *kind, req *Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if wanted.Name = req.text("name"); wanted.Name == "" {
+	wanted.Name = req.text("name")
+	if wanted.Name == "" {
 		wanted.Name = scalarText(body["name"])
 	}
 	wanted.Waypoint = req.forQueue
@@ -92,7 +93,7 @@ func createAutoLink(a *Agent, k *kind, req *Request) (any, error) {
 	return columnMap(k, &snapshot[linkroute.AutoLink]{[]linkroute.AutoLink{made}, autoLinkColumns}, 0), nil
 }
 
-// AutoLink translates a router.config.autoLink, its name included. The error is an *Error.
+// AutoLink converts a router.config.autoLink entity, including its name. The error is an *Error.
 func AutoLink(e *config.Entity) (linkroute.AutoLink, error) {
 	al := linkroute.AutoLink{
 		Name:            e.Str("name"),

@@ -25,7 +25,7 @@ const (
 	maxBackups = 4
 	// backupIdle is how long a backup waits for its client's next request.
 	backupIdle = 30 * time.Second
-	// backupPoll is how long BACKUP-READ may keep the agent before it replies without data.
+	// backupPoll is how long BACKUP-READ may block the agent before it replies without data.
 	backupPoll = 20 * time.Millisecond
 )
 
@@ -66,11 +66,11 @@ func backupOperations() map[string]func(*Agent, *Request) (any, error) {
 }
 
 func startBackup(a *Agent, req *Request) (any, error) {
-	t, err := a.target(req)
+	t, err := a.findTarget(req)
 	if err != nil {
 		return nil, err
 	}
-	if _, err := arguments(t.kind, opBackup, req); err != nil {
+	if _, err := parseArguments(t.kind, opBackup, req); err != nil {
 		return nil, err
 	}
 	name := t.text("name")
@@ -83,7 +83,7 @@ func startBackup(a *Agent, req *Request) (any, error) {
 		return nil, err
 	}
 	h := backupfile.Header{Router: a.routerID, Release: a.version, Broker: name}
-	a.done.Go(func() {
+	a.goroutines.Go(func() {
 		defer close(s.chunks)
 		if member != nil {
 			s.err = member.Backup(s.ctx, h, s)
@@ -94,7 +94,7 @@ func startBackup(a *Agent, req *Request) (any, error) {
 			a.warningf("Backup of broker %s ended early: %v", name, context.Cause(s.ctx))
 		}
 	})
-	a.done.Go(func() {
+	a.goroutines.Go(func() {
 		select {
 		case <-a.stop:
 			s.cancel(errBackupStopped)
@@ -141,7 +141,7 @@ func cancelBackup(a *Agent, req *Request) (any, error) {
 
 // backupOf returns the session that a request names. Only the connection that started it may use it.
 func (a *Agent) backupOf(req *Request, op string) (string, *backupSession, error) {
-	args, err := arguments(a.kindOf("broker"), op, req)
+	args, err := parseArguments(a.kindOf("broker"), op, req)
 	if err != nil {
 		return "", nil, err
 	}

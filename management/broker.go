@@ -11,7 +11,7 @@ import (
 	"qdrouter/config"
 )
 
-// createBroker opens a broker, and gives its stored queues their addresses.
+// createBroker opens a broker and restores the waypoints of its stored queues.
 func createBroker(a *Agent, e *entity) error {
 	a.mu.unwatch()
 	if err := a.server.CreateBroker(e.config); err != nil {
@@ -23,25 +23,25 @@ func createBroker(a *Agent, e *entity) error {
 }
 
 func (a *Agent) restoreWaypoints(name string) {
-	if err := a.routeReplicas(name); err != nil {
-		a.errorf("The replication of broker %s has no link routes: %s", name, oneLine(err))
+	if err := a.routeReplication(name); err != nil {
+		a.errorf("Cannot create the link routes for replication on broker %s: %s", name, oneLine(err))
 	}
 	for _, q := range a.server.Broker(name).Queues() {
 		if q.Definition.Waypoint {
-			a.followQueue(name, &q.Definition)
+			a.syncWaypoint(name, &q.Definition)
 		}
 	}
 }
 
-// updateBroker applies new limits. New defaults count for queues that are created or changed from now on.
+// updateBroker applies new limits. New defaults apply only to queues that are created or updated afterwards.
 func updateBroker(a *Agent, e *entity) error { return a.configureBroker(e.config, nil) }
 
-// deleteBroker closes a broker. What it has stored is there when it is made again; messages that it has in memory
-// alone keep it from going.
+// deleteBroker closes a broker. Its data stays on disk and is loaded if the broker is created again. It refuses if the broker holds
+// messages that exist only in memory.
 func deleteBroker(a *Agent, e *entity) error {
 	name := e.config.Str("name")
 	if a.server.Cluster(name) != nil {
-		return badRequest("The broker '%s' is part of a cluster: take both out of the file and start the router again", name)
+		return badRequest("The broker '%s' is part of a cluster: remove the broker and brokerCluster sections from the file and restart the router", name)
 	}
 	queues := a.server.Broker(name).Queues()
 	for _, q := range queues {
@@ -50,21 +50,21 @@ func deleteBroker(a *Agent, e *entity) error {
 		}
 	}
 	for _, q := range queues {
-		a.dropWaypoint(name, q.Definition.Name)
-		a.dropRoutes(name + "/" + q.Definition.Name)
+		a.deleteWaypoint(name, q.Definition.Name)
+		a.deleteRoutes(name + "/" + q.Definition.Name)
 	}
 	for _, b := range a.server.Broker(name).Bridges() {
-		a.dropRoutes(name + "/" + b.Definition.Name)
+		a.deleteRoutes(name + "/" + b.Definition.Name)
 	}
 	a.mu.unwatch()
 	return a.server.DeleteBroker(name)
 }
 
-// refreshBroker adds how the broker is.
+// refreshBroker adds the broker's state and statistics.
 func refreshBroker(a *Agent, e *entity, attrs map[string]any) {
 	b := a.server.Broker(e.config.Str("name"))
 	if b == nil {
-		return // it is being made
+		return // the broker is still being created
 	}
 	i := b.Info()
 	addUsage(attrs, b.Usage())
@@ -88,8 +88,7 @@ func refreshBroker(a *Agent, e *entity, attrs map[string]any) {
 	attrs["corruptMessages"] = int64(i.Store.Damaged)
 }
 
-// assignBroker finds the broker of an entity that names one. Where there is none yet, one is made that stores nothing on a
-// disk.
+// assignBroker returns the broker that an entity belongs to. If the router has no broker, it creates the default in-memory one.
 func (a *Agent) assignBroker(e *config.Entity) (owner *config.Entity, err error) {
 	owner, err = config.AssignBroker(e, a.brokers())
 	if err != nil {
@@ -105,7 +104,7 @@ func (a *Agent) assignBroker(e *config.Entity) (owner *config.Entity, err error)
 	if err := createBroker(a, made); err != nil {
 		return nil, err
 	}
-	a.add(made)
+	a.addEntity(made)
 	return config.AssignBroker(e, []*config.Entity{made.config})
 }
 
@@ -118,27 +117,27 @@ func (a *Agent) addTemplateRoutes(e *entity) error {
 	return a.addRoutes(e.identity, amqp.Map{{Key: "prefix", Value: e.config.Str("prefix")}, {Key: "containerId", Value: e.config.Str("broker")}})
 }
 
-// addRoutes makes link routes for both directions that belong to something else.
+// addRoutes creates a link route in each direction, owned by the entity with the given identity.
 func (a *Agent) addRoutes(identity string, route amqp.Map) error {
 	for _, direction := range []string{"in", "out"} {
-		made, err := a.makeOwn("router.config.linkRoute", identity+"/"+direction, append(slices.Clone(route), amqp.MapEntry{Key: "direction", Value: direction}))
+		made, err := a.createInternal("router.config.linkRoute", identity+"/"+direction, append(slices.Clone(route), amqp.MapEntry{Key: "direction", Value: direction}))
 		if err != nil {
 			return err
 		}
-		a.templateRoutes[identity] = append(a.templateRoutes[identity], made)
+		a.ownedRoutes[identity] = append(a.ownedRoutes[identity], made)
 	}
 	return nil
 }
 
-func (a *Agent) dropRoutes(identity string) {
-	for _, made := range a.templateRoutes[identity] {
-		a.deleteOwn("router.config.linkRoute", made)
+func (a *Agent) deleteRoutes(identity string) {
+	for _, made := range a.ownedRoutes[identity] {
+		a.deleteInternal("router.config.linkRoute", made)
 	}
-	delete(a.templateRoutes, identity)
+	delete(a.ownedRoutes, identity)
 }
 
-// ownerOf returns the section of the broker with that name.
-func (a *Agent) ownerOf(name string) (*config.Entity, error) {
+// brokerSection returns the section of the broker with the given name.
+func (a *Agent) brokerSection(name string) (*config.Entity, error) {
 	owner := a.entities.byIdentity["broker/"+name]
 	if owner == nil {
 		return nil, badRequest("There is no broker '%s'", name)
@@ -148,7 +147,7 @@ func (a *Agent) ownerOf(name string) (*config.Entity, error) {
 
 // reconfigureBroker is configureBroker for a broker that has its entity.
 func (a *Agent) reconfigureBroker(name string, without *entity) error {
-	owner, err := a.ownerOf(name)
+	owner, err := a.brokerSection(name)
 	if err != nil {
 		return err
 	}
@@ -157,7 +156,7 @@ func (a *Agent) reconfigureBroker(name string, without *entity) error {
 
 func createTemplate(a *Agent, e *entity) error {
 	name := e.config.Str("broker")
-	owner, err := a.ownerOf(name)
+	owner, err := a.brokerSection(name)
 	if err != nil {
 		return err
 	}
@@ -170,16 +169,17 @@ func createTemplate(a *Agent, e *entity) error {
 }
 
 func deleteTemplate(a *Agent, e *entity) error {
-	a.dropRoutes(e.identity)
+	a.deleteRoutes(e.identity)
 	a.directory.AdvertiseTemplate(e.config.Str("broker"), e.config.Str("prefix"), false)
 	return a.reconfigureBroker(e.config.Str("broker"), e)
 }
 
-func refused(p *config.Problem) error {
+// asLoadError wraps one problem in a *config.LoadError.
+func asLoadError(p *config.Problem) error {
 	return &config.LoadError{Path: p.File, Problems: []*config.Problem{p}}
 }
 
-// LoadQueues opens the brokers of the configuration and makes its queues, beside those that the brokers have stored.
+// LoadQueues opens the configured brokers and creates the configured queues, in addition to those in the brokers' stores.
 func (a *Agent) LoadQueues() error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -188,7 +188,7 @@ func (a *Agent) LoadQueues() error {
 			continue
 		}
 		if err := a.server.CreateBroker(e.config); err != nil {
-			return refused(e.config.Problem("dataDir", "CError", oneLine(err)))
+			return asLoadError(e.config.Problem("dataDir", "CError", oneLine(err)))
 		}
 		a.setLimits(e.config)
 	}
@@ -200,7 +200,7 @@ func (a *Agent) LoadQueues() error {
 	for _, e := range slices.Collect(a.entities.list.All()) {
 		if e.kind.Name == "queueTemplate" {
 			if err := createTemplate(a, e); err != nil {
-				return refused(e.config.Problem("prefix", "CError", oneLine(err)))
+				return asLoadError(e.config.Problem("prefix", "CError", oneLine(err)))
 			}
 		}
 	}
@@ -212,9 +212,9 @@ func (a *Agent) LoadQueues() error {
 	return nil
 }
 
-// declareNew makes the queues of a file that their brokers do not have yet, those of a broker by one write to the disk. It
-// is for speed alone: putQueue makes what is left, and says what is wrong with it.
-func (a *Agent) declareNew(entities []*config.Entity) {
+// declareNewQueues creates the queues that their brokers do not have yet, with one disk write per broker. It is only an
+// optimization: applyQueue creates any queue that it skips, and reports the errors.
+func (a *Agent) declareNewQueues(entities []*config.Entity) {
 	missing := map[string][]queue.Definition{}
 	for _, e := range entities {
 		name := e.Str("broker")
@@ -231,14 +231,14 @@ func (a *Agent) declareNew(entities []*config.Entity) {
 	}
 	for name, definitions := range missing {
 		if err := a.server.Broker(name).Declare(definitions...); err != nil {
-			a.errorf("The queues of broker %s are made one by one: %s", name, oneLine(err))
+			a.errorf("Cannot create the queues of broker %s in one batch, so they are created one by one: %s", name, oneLine(err))
 		}
 	}
 }
 
-// putQueue applies a queue section. A stored queue cannot change durable: it gets the other settings, and notApplied
-// says so.
-func (a *Agent) putQueue(e *config.Entity) (notApplied string, err error) {
+// applyQueue applies a queue section. A stored queue cannot change durable: it gets the other settings, and notApplied describes
+// the difference.
+func (a *Agent) applyQueue(e *config.Entity) (notApplied string, err error) {
 	name := e.Str("broker")
 	d, err := a.definitionOf(e)
 	if err != nil {
@@ -261,7 +261,7 @@ func (a *Agent) putQueue(e *config.Entity) (notApplied string, err error) {
 			"to change durable, delete the queue when it is empty, then reload", q.identity(), is)
 		e = withDurable(e, is)
 	}
-	q.Definition.Lifetime = queue.Manual // it is the file's from now on, though it may have been draining
+	q.Definition.Lifetime = queue.Manual // the file takes over the queue, which cancels any drain
 	return notApplied, a.changeQueue(b, q, e, a.entity("broker/"+name).config)
 }
 
@@ -273,7 +273,7 @@ func withDurable(e *config.Entity, durable bool) *config.Entity {
 	return &changed
 }
 
-// drainsAny reports whether a broker has queues that are to be empty before they go.
-func (a *Agent) drainsAny(name string) bool {
-	return slices.ContainsFunc(a.server.Broker(name).Queues(), func(q broker.QueueInfo) bool { return drains(&q.Definition) })
+// hasDrainingQueues reports whether a broker has queues that will be deleted once they are empty.
+func (a *Agent) hasDrainingQueues(name string) bool {
+	return slices.ContainsFunc(a.server.Broker(name).Queues(), func(q broker.QueueInfo) bool { return isDraining(&q.Definition) })
 }

@@ -11,16 +11,16 @@ import (
 
 // Limits of BROWSE (docs/limits.md).
 const (
-	browseMost     = 1000     // messages
-	shownBody      = 1000     // bytes of each body
+	maxBrowseCount = 1000     // messages
+	maxBrowseBody  = 1000     // bytes of each body
 	maxBrowseReply = 16 << 20 // bytes of memory of all the descriptions, whose properties are not truncated
 )
 
 // browseQueue describes waiting messages. It reads them one at a time, because each may be as large as its queue.
 func browseQueue(a *Agent, b *broker.Broker, q *queueRow, args map[string]any) (any, error) {
 	count, from := 10, queue.Seq(0)
-	if n := most(args); n > 0 {
-		count = min(n, browseMost)
+	if n := countArgument(args); n > 0 {
+		count = min(n, maxBrowseCount)
 	}
 	if n, ok := args["from"].(int64); ok {
 		from = queue.Seq(n)
@@ -34,7 +34,7 @@ func browseQueue(a *Agent, b *broker.Broker, q *queueRow, args map[string]any) (
 		if len(next) == 0 {
 			break
 		}
-		shown := a.shown(&next[0])
+		shown := a.describeMessage(&next[0])
 		n, _ := amqp.DecodedSize((&amqp.Message{Body: shown}).Append(nil))
 		if size += n; size > maxBrowseReply {
 			return nil, badRequest("the properties of these messages exceed the limit of %d bytes for a reply; %d of them fit, so lower count",
@@ -45,12 +45,12 @@ func browseQueue(a *Agent, b *broker.Broker, q *queueRow, args map[string]any) (
 	return list, nil
 }
 
-// shown describes a message for people. Fields that it does not have are left out.
-func (a *Agent) shown(m *broker.Browsed) amqp.Map {
+// describeMessage returns a readable summary of a message. Absent fields are omitted.
+func (a *Agent) describeMessage(m *broker.Browsed) amqp.Map {
 	shown := amqp.Map{
 		{Key: "position", Value: int64(m.Seq)},
 		{Key: "size", Value: int64(m.Size)},
-		{Key: "ageSeconds", Value: int64(since(a.now(), m.Arrived))},
+		{Key: "ageSeconds", Value: int64(secondsSince(a.now(), m.Arrived))},
 		{Key: "durable", Value: m.Durable},
 		{Key: "priority", Value: int32(m.Priority)},
 		{Key: "deliveryCount", Value: int64(m.DeliveryCount)},
@@ -62,8 +62,8 @@ func (a *Agent) shown(m *broker.Browsed) amqp.Map {
 	}
 	message, err := amqp.DecodeCompactMessage(m.Payload)
 	if err != nil {
-		add("error", fmt.Sprintf("it cannot be decoded: %v", err))
-		// The properties are of use even if the body has too many values.
+		add("error", fmt.Sprintf("the message cannot be decoded: %v", err))
+		// The properties are useful even if the body has too many values.
 		s, _ := amqp.WalkMessage(m.Payload, amqp.DepthApplicationProperties, true)
 		if message, err = amqp.DecodeCompactMessage(m.Payload[:s.End]); err != nil {
 			return shown
@@ -83,20 +83,20 @@ func (a *Agent) shown(m *broker.Browsed) amqp.Map {
 	return shown
 }
 
-// bodyText is the beginning of a body.
+// bodyText returns the start of a message body as text.
 func bodyText(m *amqp.Message) string {
 	text := ""
 	switch body := m.Body.(type) {
 	case nil:
 	case []byte:
-		text = string(body[:min(len(body), 2*shownBody)])
+		text = string(body[:min(len(body), 2*maxBrowseBody)])
 	case string:
 		text = body
 	default:
-		text = fmt.Sprint(plain(body))
+		text = fmt.Sprint(fromAMQP(body))
 	}
-	if len(text) > shownBody {
-		text = safetext.Truncate(text, shownBody) + "..."
+	if len(text) > maxBrowseBody {
+		text = safetext.Truncate(text, maxBrowseBody) + "..."
 	}
 	return safetext.Valid(text)
 }

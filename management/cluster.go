@@ -15,11 +15,11 @@ import (
 	"qdrouter/config"
 )
 
-// refreshCluster adds how the part is that this router has in a cluster.
+// refreshCluster adds the status of this router's cluster member.
 func refreshCluster(a *Agent, e *entity, attrs map[string]any) {
 	m := a.server.Cluster(e.config.Str("broker"))
 	if m == nil {
-		return // it is being made
+		return // the member is still being created
 	}
 	s := m.Status()
 	attrs["clusterID"], attrs["status"], attrs["reason"], attrs["leader"] = orNull(s.Cluster), s.State, orNull(s.Why), orNull(s.Leader)
@@ -30,10 +30,10 @@ func refreshCluster(a *Agent, e *entity, attrs map[string]any) {
 	attrs["pendingOperations"], attrs["lastOperationError"] = a.memberOps[m.Name()].pending, orNull(a.memberOps[m.Name()].lastError)
 }
 
-// A memberRow is a member of a cluster, with the last entry that a majority has.
+// A memberRow is the status of one cluster member, with the cluster's name and commit index.
 type memberRow struct {
-	cluster string
-	last    uint64
+	cluster     string
+	commitIndex uint64
 	cluster.Status
 }
 
@@ -46,8 +46,8 @@ var memberColumns = columns[memberRow]{
 	"cluster":   func(m *memberRow) any { return m.cluster },
 	"status":    func(m *memberRow) any { return m.State },
 	"reason":    func(m *memberRow) any { return orNull(m.Why) },
-	"behind":    func(m *memberRow) any { return max(m.last, m.Applied) - m.Applied },
-	"lastIndex": func(m *memberRow) any { return max(m.Last, m.Applied) }, // a copy of a store may be ahead of the log
+	"behind":    func(m *memberRow) any { return max(m.commitIndex, m.Applied) - m.Applied },
+	"lastIndex": func(m *memberRow) any { return max(m.Last, m.Applied) }, // a restored snapshot may be ahead of the log
 	"address":   func(m *memberRow) any { return m.Address },
 	"url":       func(m *memberRow) any { return orNull(m.URL) },
 	"router":    func(m *memberRow) any { return orNull(m.Router) },
@@ -87,10 +87,10 @@ func (a *Agent) eachCluster(f func(name string, m *cluster.Member)) {
 	}
 }
 
-// memberOp makes an operation of the members of clusters.
+// memberOp builds an operation on the cluster member that a request selects.
 func memberOp(do func(o cluster.Operator, id string) error) coreOp {
-	return func(a *Agent, k *kind, req *Request) (any, error) {
-		key, err := selector(req)
+	return func(a *Agent, k *entityKind, req *Request) (any, error) {
+		key, err := selectorKey(req)
 		if err != nil {
 			return nil, err
 		}
@@ -106,19 +106,19 @@ func memberOp(do func(o cluster.Operator, id string) error) coreOp {
 			})
 		}
 		if len(found) != 1 {
-			return nil, notFound("There are %d members '%s'", len(found), req.text(key))
+			return nil, notFound("Found %d cluster members named '%s', expected one", len(found), req.text(key))
 		}
-		return a.begin(req, req.text(key), found[0])
+		return a.runMemberAction(req, req.text(key), found[0])
 	}
 }
 
-// addMember is the one operation whose member need not be known.
-func addMember(a *Agent, k *kind, req *Request) (any, error) {
-	key, err := selector(req)
+// addMember answers ADD, the only operation whose member need not be in the cluster yet.
+func addMember(a *Agent, k *entityKind, req *Request) (any, error) {
+	key, err := selectorKey(req)
 	if err != nil {
 		return nil, err
 	}
-	args, err := arguments(k, "ADD", req)
+	args, err := parseArguments(k, "ADD", req)
 	if err != nil {
 		return nil, err
 	}
@@ -132,7 +132,7 @@ func addMember(a *Agent, k *kind, req *Request) (any, error) {
 	if len(found) != 1 {
 		return nil, notFound("There are %d clusters that '%s' could be a member of: give the identity CLUSTER/MEMBER", len(found), req.text(key))
 	}
-	return a.begin(req, req.text(key), found[0])
+	return a.runMemberAction(req, req.text(key), found[0])
 }
 
 func operatorOf(m *cluster.Member, req *Request) cluster.Operator {
@@ -151,9 +151,9 @@ type memberOps struct {
 	lastError string // cleared when the next such operation begins
 }
 
-// begin runs an operation on a member. If it outlasts memberPatience, the reply has the state "begun", and the result appears later
-// in the attributes of the brokerCluster and in the log.
-func (a *Agent) begin(req *Request, member string, action memberAction) (any, error) {
+// runMemberAction runs an operation on a member. If it outlasts memberOpWait, the reply has the state "begun", and the result
+// appears later in the attributes of the brokerCluster and in the log.
+func (a *Agent) runMemberAction(req *Request, member string, action memberAction) (any, error) {
 	op, done := req.text("operation"), make(chan error, 1)
 	go func() { done <- action.run() }()
 	select {
@@ -162,7 +162,7 @@ func (a *Agent) begin(req *Request, member string, action memberAction) (any, er
 			return nil, badRequest("%s", oneLine(err))
 		}
 		return amqp.Map{{Key: "state", Value: "done"}}, nil
-	case <-time.After(memberPatience):
+	case <-time.After(memberOpWait):
 	}
 	if a.memberOps == nil {
 		a.memberOps = map[string]memberOps{}
@@ -183,9 +183,10 @@ func (a *Agent) begin(req *Request, member string, action memberAction) (any, er
 	return amqp.Map{{Key: "state", Value: "begun"}}, nil
 }
 
-// memberPatience is how long an operation may keep the agent: one that ends the part of this router waits for the agent. It is longer
-// than members wait for one that does not answer, so that who asks hears why he is refused.
-const memberPatience = 1500 * time.Millisecond
+// memberOpWait bounds how long a member operation blocks the agent. An operation that stops this router's member itself waits for
+// the agent, so an unbounded wait would deadlock. The bound is longer than the members' timeout for an unresponsive peer, so that
+// the client receives the reason for a refusal.
+const memberOpWait = 1500 * time.Millisecond
 
 // BrokerOpened puts a clustered broker into service when this router has become the leader.
 func (a *Agent) BrokerOpened(name string) {
@@ -193,39 +194,40 @@ func (a *Agent) BrokerOpened(name string) {
 	defer a.mu.Unlock()
 	a.mu.unwatch()
 	if err := a.reconfigureBroker(name, nil); err != nil {
-		a.errorf("The broker %s has no queueTemplates: %s", name, oneLine(err))
+		a.errorf("Cannot apply the queueTemplates of broker %s: %s", name, oneLine(err))
 	}
 	a.applyFile(name)
 	a.restoreWaypoints(name)
 }
 
 func (a *Agent) queuesInFile(broker string) []*config.Entity {
-	return slices.DeleteFunc(slices.Clone(a.file.Of("queue")), func(e *config.Entity) bool { return e.Str("broker") != broker })
+	return slices.DeleteFunc(slices.Clone(a.currentConfig.Of("queue")), func(e *config.Entity) bool { return e.Str("broker") != broker })
 }
 
-// BrokerFollows gives the router the addresses that the queues of a broker need that are elsewhere: clients of this router send
-// and receive there.
+// BrokerFollows updates the waypoints of a clustered broker whose queues are on another member, so that this router's clients can
+// reach them.
 func (a *Agent) BrokerFollows(name string, queues []queue.Definition) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.server.Broker(name).Where() == nil {
-		return // they are here by now
+		return // this member has become the leader in the meantime
 	}
 	needed := map[string]bool{}
 	for _, e := range a.queuesInFile(name) {
 		needed[e.Str("name")] = e.Bool("waypoint")
 	}
 	for _, d := range queues {
-		if needed[d.Name] = serves(&d); !serves(&d) {
+		needed[d.Name] = servesAddress(&d)
+		if !servesAddress(&d) {
 			continue
 		}
 		if err := a.addWaypoint(name, &d); err != nil {
-			a.errorf("The queue %s/%s has no address: %s", name, d.Name, oneLine(err))
+			a.errorf("Cannot create the waypoint of queue %s/%s: %s", name, d.Name, oneLine(err))
 		}
 	}
 	for queue, w := range a.waypoints {
 		if w.autoLinks[name] != nil && !needed[queue] {
-			a.dropWaypoint(name, queue)
+			a.deleteWaypoint(name, queue)
 		}
 	}
 }

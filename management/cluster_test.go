@@ -14,7 +14,7 @@ func TestSlowMemberOperationKeepsItsResult(t *testing.T) {
 	a, result := newBench(t, "").Agent, make(chan error)
 	a.mu.Lock()
 	req := &Request{Properties: amqp.Map{{Key: "operation", Value: "TRANSFER"}}}
-	body, err := a.begin(req, "n2", memberAction{"c1", func() error { return <-result }})
+	body, err := a.runMemberAction(req, "n2", memberAction{"c1", func() error { return <-result }})
 	ops := a.memberOps["c1"]
 	a.mu.Unlock()
 	if err != nil || body.(amqp.Map)[0].Value != "begun" || ops.pending != 1 {

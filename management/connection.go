@@ -15,7 +15,7 @@ var connectionColumns = columns[router.ConnectionInfo]{
 	"host":                func(c *router.ConnectionInfo) any { return c.Host },
 	"role":                func(c *router.ConnectionInfo) any { return c.Role.String() },
 	"protocol":            func(*router.ConnectionInfo) any { return "amqp" },
-	"dir":                 func(c *router.ConnectionInfo) any { return direction(c.Incoming) },
+	"dir":                 func(c *router.ConnectionInfo) any { return directionName(c.Incoming) },
 	"container":           func(c *router.ConnectionInfo) any { return orNull(c.Container) },
 	"sasl":                func(c *router.ConnectionInfo) any { return orNull(c.SASL) },
 	"isAuthenticated":     func(c *router.ConnectionInfo) any { return c.Authenticated },
@@ -41,7 +41,7 @@ var connectionColumns = columns[router.ConnectionInfo]{
 	},
 }
 
-func direction(incoming bool) string { return either(incoming, "in", "out") }
+func directionName(incoming bool) string { return either(incoming, "in", "out") }
 
 func either(first bool, a, b string) string {
 	if first {
@@ -50,8 +50,8 @@ func either(first bool, a, b string) string {
 	return b
 }
 
-// openProperties shows the peer's open properties with string keys and symbols
-// as strings; other values pass through as they are (MG 7.10).
+// openProperties converts the peer's open properties for a reply: symbol keys and values become strings, and other values are
+// unchanged (MG 7.10).
 func openProperties(m amqp.Map) amqp.Map {
 	shown := make(amqp.Map, 0, len(m))
 	for _, e := range m {
@@ -72,22 +72,21 @@ func connectionRows(a *Agent, _ Asker) table {
 	return &snapshot[router.ConnectionInfo]{a.core.Connections(), connectionColumns}
 }
 
-// readConnection answers READ: a name is no way to find a connection (MG 4.1).
-func readConnection(a *Agent, k *kind, req *Request) (any, error) {
+// readConnection answers READ. A connection can be selected only by identity (MG 4.1).
+func readConnection(a *Agent, k *entityKind, req *Request) (any, error) {
 	if !req.has("identity") {
 		return nil, badRequest("Name not supported. Identity required")
 	}
 	return coreRead(a, k, req)
 }
 
-// updateConnection answers UPDATE of a connection: switch its frame trace, or cut
-// it (MG 7.10).
-func updateConnection(a *Agent, k *kind, req *Request) (any, error) {
+// updateConnection answers UPDATE, which closes a connection or switches its protocol trace (MG 7.10).
+func updateConnection(a *Agent, k *entityKind, req *Request) (any, error) {
 	body, isMap := req.Body.(amqp.Map)
 	admin, hasAdmin := body.Get("adminStatus")
 	trace, hasTrace := body.Get("enableProtocolTrace")
 	id, err := strconv.ParseUint(req.text("identity"), 10, 64)
-	if !isMap || !hasAdmin && !hasTrace || err != nil {
+	if !isMap || (!hasAdmin && !hasTrace) || err != nil {
 		return nil, badRequest("Bad Request")
 	}
 	rows := a.core.Connections(id)
@@ -97,10 +96,10 @@ func updateConnection(a *Agent, k *kind, req *Request) (any, error) {
 	found := &rows[0]
 	if hasAdmin {
 		if !req.requester.CloseConnections {
-			return nil, errMayNot
+			return nil, errNotPermitted
 		}
 		switch scalarText(admin) {
-		case "enabled": // as it is
+		case "enabled": // no change
 		case "deleted":
 			if err := a.core.KillConnection(id, req.From.Connection); err != nil {
 				return nil, coreError(err)
@@ -120,10 +119,10 @@ func updateConnection(a *Agent, k *kind, req *Request) (any, error) {
 	return columnMap(k, &snapshot[router.ConnectionInfo]{rows, connectionColumns}, 0), nil
 }
 
-// errMayNot is for who has not got the right to something (MG 9).
-var errMayNot = &Error{StatusForbidden, "You are not allowed to perform this operation."}
+// errNotPermitted refuses a requester that lacks a specific permission (MG 9).
+var errNotPermitted = &Error{StatusForbidden, "You are not allowed to perform this operation."}
 
-// coreError gives the reply for a refusal by the router.
+// coreError converts an error from the router to an error reply.
 func coreError(err error) *Error {
 	switch {
 	case errors.Is(err, router.ErrNotFound):

@@ -10,16 +10,13 @@ import (
 	"qdrouter/router"
 )
 
-// Core is the running router, a *router.Router. All its methods may be called
-// from any goroutine; the slices they return belong to the caller and stand in
-// creation order. Given identities, a list has only those of them that there are.
+// Core is the running router, a *router.Router. Its methods may be called from any goroutine. Returned slices belong to the caller
+// and are in creation order. If identities are passed, only the existing entities with those identities are returned.
 type Core interface {
-	// Subscribe hands every message for address to handle, which must not block
-	// and settles each request in its own time. local binds the address as one of
-	// this router only, as _local/ does (MG 1).
+	// Subscribe passes every message for address to handle, which must not block and may settle the request later. If local is set,
+	// the address is local to this router, as with the _local/ prefix (MG 1).
 	Subscribe(address string, local bool, handle func(*router.Request)) (cancel func())
-	// Send sends a message of the router's own, pre-settled; to unknown addresses
-	// it is dropped (RT X12).
+	// Send sends a presettled message from the router itself. A message to an unknown address is dropped (RT X12).
 	Send(to string, message []byte)
 
 	Stats() router.RouterStats
@@ -40,25 +37,25 @@ type Core interface {
 	AddBinding(router.Binding) (router.Binding, error)
 	DeleteBinding(id uint64) error
 
-	// KillConnection drops the socket of connection id on request from connection
-	// by; router.ErrForbidden for inter-router and edge connections.
+	// KillConnection closes the socket of connection id at the request of connection by. It returns router.ErrForbidden for
+	// inter-router and edge connections.
 	KillConnection(id, by uint64) error
 	SetTrace(id uint64, on bool) error
-	// RightsOf gives what the peer of a connection may do; nil is everything.
+	// RightsOf returns the permissions of a connection's peer; nil means unrestricted.
 	RightsOf(connection uint64) *router.Rights
-	// AddReconnect has clients connect again on request from connection by.
+	// AddReconnect starts a rolling reconnect of clients at the request of connection by.
 	AddReconnect(x router.Reconnect, by uint64) (router.Reconnect, error)
 	DeleteReconnect(id uint64) error
 	Reconnects() []router.Reconnect
 	Failures() router.Failures
 	NoteEvent(router.Failure)
 	Events() (all []router.Event, forgotten uint64)
-	// NextIdentity draws from the counter that links and configured objects share.
+	// NextIdentity returns the next value of the counter that links and configured objects share.
 	NextIdentity() uint64
 }
 
-// Server is what opens and closes sockets as listeners and connectors come and
-// go. An entity handed over is not changed afterwards.
+// Server manages the sockets, TLS profiles and brokers behind the configuration entities. The agent does not modify an entity after
+// passing it to the Server.
 type Server interface {
 	CreateListener(e *config.Entity) error
 	DeleteListener(identity string) error
@@ -66,7 +63,7 @@ type Server interface {
 	DeleteConnector(identity string) error
 	ConnectorStatus(identity string) ConnectorStatus
 	ListenerStatus(identity string) ListenerStatus
-	// CreateProfile takes new settings for a profile that there is, too.
+	// CreateProfile creates an sslProfile, or updates it if it exists.
 	CreateProfile(e *config.Entity) error
 	DeleteProfile(name string)
 	CreateAuthService(e *config.Entity)
@@ -74,58 +71,56 @@ type Server interface {
 	// CreateBroker opens the broker that the entity describes and joins it to the router.
 	CreateBroker(e *config.Entity) error
 	DeleteBroker(name string) error
-	// Broker returns a broker by its name, nil when there is none.
+	// Broker returns the broker with the given name, or nil.
 	Broker(name string) *broker.Broker
-	// Cluster returns the part that this router has in the cluster of a broker, nil when there is none.
+	// Cluster returns this router's member of a broker's cluster, or nil if the broker is not clustered.
 	Cluster(broker string) *cluster.Member
-	// SetTracing has spans sent as the entity says, or none when it is nil.
+	// SetTracing configures the export of spans, or disables it if e is nil.
 	SetTracing(e *config.Entity) error
 	Tracing() TracingStatus
-	// ProfileDaysLeft tells how long the profile's certificate holds, if it has one.
+	// ProfileDaysLeft returns the days until the profile's certificate expires. ok is false if it has none.
 	ProfileDaysLeft(name string) (days int64, ok bool)
 }
 
-// ConnectorStatus is how the connecting of a connector goes (MG 7.2).
+// ConnectorStatus holds the state and counters of a connector (MG 7.2).
 type ConnectorStatus struct {
 	Status, Message, FailoverURLs string
 	Attempts, Failures            int64
-	LastError                     string // why the last of them failed, "" when none did
+	LastError                     string // reason for the last failure, or ""
 }
 
-// TracingStatus is what became of the router's spans.
+// TracingStatus holds the state and counters of the span exporter.
 type TracingStatus struct {
-	Endpoint       string // where they go
+	Endpoint       string // URL of the collector
 	Spans, Dropped uint64
-	LastError      string // "" since an attempt succeeded
+	LastError      string // cleared by a successful export
 }
 
-// ListenerStatus is what became of a listener's connections.
+// ListenerStatus holds the counters and last error of a listener.
 type ListenerStatus struct {
-	Refused   int64  // turned away before their open
-	Failed    int64  // ended with an error after it
-	LastError string // why it cannot listen or, if it does, why the last of them failed; "" for nothing
+	Refused   int64  // connections refused before the AMQP open
+	Failed    int64  // connections that ended with an error after the open
+	LastError string // why it cannot listen or, if it is listening, why the last connection failed; may be ""
 }
 
-// Logs is the router's log: the modules' settings, what was logged lately, and
-// the agent's own lines.
+// Logs is the agent's access to the router's log: module settings, recent entries, counters and output.
 type Logs interface {
-	// Configure sets a module's outputs, all or nothing; DEFAULT is a module too.
+	// Configure applies all settings of a module, or none on error. The module may be DEFAULT.
 	Configure(module string, s LogSettings) error
-	// Recent gives the newest limit entries, oldest first; 0 = all that are kept.
+	// Recent returns the newest limit entries, oldest first. A limit of 0 returns all retained entries.
 	Recent(limit int) []LogEntry
-	// Counts gives how many events of each level a module saw, logged or not; nil
-	// for a module that does not exist.
+	// Counts returns a module's number of events per level, whether or not they were logged. It returns nil for an unknown module.
 	Counts(module string) map[router.Level]uint64
-	// Lost gives how many of a module's lines did not get into its output.
+	// Lost returns the number of a module's lines that were dropped before they reached its output.
 	Lost(module string) uint64
-	// Enabled and Log serve the agent's own events.
+	// Enabled and Log are for the agent's own log lines.
 	Enabled(module string, level router.Level) bool
 	Log(module string, level router.Level, text string)
-	// Flush waits until all that was logged is written, for the given time at the most.
-	Flush(most time.Duration)
+	// Flush waits until all pending lines are written, or until the timeout.
+	Flush(timeout time.Duration)
 }
 
-// LogSettings are the settings of one log module; nil means as DEFAULT has it.
+// LogSettings are the settings of one log module. A nil field inherits from the module DEFAULT.
 type LogSettings struct {
 	Enable           *string // levels, CFG G2
 	IncludeTimestamp *bool
@@ -143,14 +138,14 @@ type LogEntry struct {
 	Time   int64 // seconds since the epoch
 }
 
-// An Asker is the connection a request reached this router on, whose rights
-// count (MG 9). The zero Asker is nobody: the router itself.
+// An Asker identifies the connection on which a request reached this router, and whose permissions apply (MG 9). The zero Asker is
+// the router itself.
 type Asker struct {
 	Connection uint64 // the n of [Cn]
 }
 
-// settleRejected is the outcome of a message that cannot be decoded (MG 2.2).
-func settleRejected(err error) amqp.Raw {
+// rejectedOutcome encodes the rejected outcome for a request that is malformed or refused (MG 2.2).
+func rejectedOutcome(err error) amqp.Raw {
 	e, ok := err.(*amqp.Error)
 	if !ok {
 		e = &amqp.Error{Condition: amqp.ErrCondDecodeError, Description: err.Error()}

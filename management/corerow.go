@@ -7,9 +7,8 @@ import (
 	"qdrouter/config"
 )
 
-// columnMap gives a row of a core type as a map: every column, null when empty
-// (MG 4.1).
-func columnMap(k *kind, rows table, row int) amqp.Map {
+// columnMap returns a row of a core type as a map with every column, including null ones (MG 4.1).
+func columnMap(k *entityKind, rows table, row int) amqp.Map {
 	names := coreColumns(k.EntityType)
 	m := make(amqp.Map, len(names))
 	for i, name := range names {
@@ -18,9 +17,9 @@ func columnMap(k *kind, rows table, row int) amqp.Map {
 	return m
 }
 
-// selector is the property by which a request names its entity: identity wins, and then a name beside
-// it is ignored (MG 4.0).
-func selector(req *Request) (key string, err error) {
+// selectorKey returns the property by which a request selects its entity. If the request has both, identity wins and name is
+// ignored (MG 4.0).
+func selectorKey(req *Request) (key string, err error) {
 	for _, key := range []string{"identity", "name"} {
 		if req.has(key) {
 			return key, nil
@@ -29,14 +28,14 @@ func selector(req *Request) (key string, err error) {
 	return "", badRequest("No name or identity provided")
 }
 
-// coreRow finds the entity of a core type that a request names.
-func coreRow(a *Agent, k *kind, req *Request) (rows table, row int, err error) {
-	key, err := selector(req)
+// findCoreRow finds the entity of a core type that a request names.
+func findCoreRow(a *Agent, k *entityKind, req *Request) (rows table, row int, err error) {
+	key, err := selectorKey(req)
 	if err != nil {
 		return nil, 0, err
 	}
-	rows = a.having(k, req.From, key, req.text(key))
-	row, ok := find(rows, key, req.text(key))
+	rows = a.candidateRows(k, req.From, key, req.text(key))
+	row, ok := findRow(rows, key, req.text(key))
 	if !ok {
 		return nil, 0, notFound("Not Found")
 	}
@@ -44,38 +43,38 @@ func coreRow(a *Agent, k *kind, req *Request) (rows table, row int, err error) {
 }
 
 // coreRead answers READ of a core type.
-func coreRead(a *Agent, k *kind, req *Request) (any, error) {
-	rows, row, err := coreRow(a, k, req)
+func coreRead(a *Agent, k *entityKind, req *Request) (any, error) {
+	rows, row, err := findCoreRow(a, k, req)
 	if err != nil {
 		return nil, err
 	}
 	return columnMap(k, rows, row), nil
 }
 
-// coreIdentity is coreRow for who needs no more than the identity.
-func coreIdentity(a *Agent, k *kind, req *Request) (identity string, err error) {
+// findCoreIdentity is like findCoreRow, but returns only the identity and so can use the index.
+func findCoreIdentity(a *Agent, k *entityKind, req *Request) (identity string, err error) {
 	if !k.hasObjects() {
-		rows, row, err := coreRow(a, k, req)
+		rows, row, err := findCoreRow(a, k, req)
 		if err != nil {
 			return "", err
 		}
 		return scalarText(rows.Value(row, "identity")), nil
 	}
-	key, err := selector(req)
+	key, err := selectorKey(req)
 	if err != nil {
 		return "", err
 	}
-	identities := a.objectsOf(k).having(key, req.text(key))
+	identities := a.indexOf(k).lookup(key, req.text(key))
 	if len(identities) == 0 {
 		return "", notFound("Not Found")
 	}
 	return identities[0], nil
 }
 
-// coreDelete answers DELETE of a core type's objects, which remove takes away.
+// coreDelete returns the DELETE operation of a core type. The remove function deletes the object.
 func coreDelete(remove func(a *Agent, req *Request, id uint64) error) coreOp {
-	return func(a *Agent, k *kind, req *Request) (any, error) {
-		identity, err := coreIdentity(a, k, req)
+	return func(a *Agent, k *entityKind, req *Request) (any, error) {
+		identity, err := findCoreIdentity(a, k, req)
 		if err != nil {
 			return nil, err
 		}
@@ -86,17 +85,17 @@ func coreDelete(remove func(a *Agent, req *Request, id uint64) error) coreOp {
 		if err := remove(a, req, id); err != nil {
 			return nil, coreError(err)
 		}
-		a.deleted(k, identity)
+		a.indexDeleted(k, identity)
 		return nil, nil
 	}
 }
 
-// coreCreate answers CREATE of a core type's objects.
+// coreCreate wraps the CREATE operation of a core type so that it updates the index.
 func coreCreate(create coreOp) coreOp {
-	return func(a *Agent, k *kind, req *Request) (any, error) {
+	return func(a *Agent, k *entityKind, req *Request) (any, error) {
 		made, err := create(a, k, req)
 		if err == nil {
-			a.created(k, made.(amqp.Map))
+			a.indexCreated(k, made.(amqp.Map))
 		}
 		return made, err
 	}

@@ -88,7 +88,7 @@ func FuzzRequestCost(f *testing.F) {
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)
 		began := threadCPU(t)
-		b.serve(incoming{message: message, connection: 7, settle: func(amqp.Raw) {}})
+		b.serve(queuedRequest{message: message, connection: 7, settle: func(amqp.Raw) {}})
 		cpu := threadCPU(t) - began
 		runtime.ReadMemStats(&after)
 		for _, broker := range b.server.brokers {

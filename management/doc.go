@@ -1,6 +1,6 @@
 // Package management is the $management agent: it answers the AMQP management
 // requests of qdstat, qdmanage, consoles and dashboards about one router, and
-// carries out the changes they ask for.
+// applies the changes that they request.
 //
 // # Shape
 //
@@ -14,24 +14,24 @@
 //	router ──▶ queue ──▶ decode ──▶ Handle ──▶ encode ──▶ router
 //	           bounded              one at a time
 //
-// Requesters take turns (see [requestQueue]). The requests of one client are
-// answered in the order they came, except that a page of a long table is encoded
-// beside the queue, at a pace that leaves the machine to the messages, and may be
+// Requesters are served round-robin (see [requestQueue]). The requests of one
+// client are answered in order, except that a page of a large table is encoded on
+// another goroutine, throttled to leave CPU for message traffic, and may be
 // overtaken. Decoded requests and replies are charged to the requester.
 //
 // # Entities
 //
-// What the agent answers about comes in the 29 types of the schema in package
-// config. For each type a [kind] says where its rows come from and what may be
-// done to them. There are two families, because in Qpid Dispatch 1.19 two
-// different agents stood behind the address and their replies differ (MG 3):
+// The entity types are defined by the schema in package config. For each type,
+// an [entityKind] supplies its rows and implements its operations. There are two
+// families, because Qpid Dispatch 1.19 served the address with two different
+// agents, whose replies differ (MG 3):
 //
 //   - stored types (listener, connector, log, …) live in the agent's own store;
 //     null attributes are left out of their maps, integers are int or long;
 //   - core types (connection, router.link, router.address, router.config.*, …)
-//     are read from the router when asked; every column is present, in the
-//     order and with the AMQP type that the schema says. What fills it is one
-//     function for each, by its name: see linkColumns.
+//     are read from the router on demand; every column is present, in the
+//     order and with the AMQP type that the schema gives. Each column has a
+//     function that returns its value: see linkColumns.
 //
 // # Goroutines
 //
@@ -39,6 +39,6 @@
 // started. Handle may be called from any goroutine: the store has a lock, held
 // for one request, never while the data plane waits.
 //
-// Rule ids: MG is the management specification, RT the routing one, CFG the one
-// of configuration and security, FC the field cases.
+// Rule ids refer to the specifications: MG is management, RT is routing, CFG is
+// configuration and security, and FC is the field cases.
 package management

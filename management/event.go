@@ -34,7 +34,7 @@ var eventColumns = columns[router.Event]{
 	"where":     func(e *router.Event) any { return orNull(e.Where) },
 }
 
-// eventTime is RFC 3339 with milliseconds, whose texts sort as the times do.
+// eventTime is RFC 3339 with milliseconds, so that timestamps sort correctly as text.
 const eventTime = "2006-01-02T15:04:05.000Z07:00"
 
 func eventRows(a *Agent, _ Asker) table {
@@ -45,12 +45,12 @@ func eventRows(a *Agent, _ Asker) table {
 // describeRequest returns the operation, its object and its attributes, without secrets.
 func describeRequest(op string, req *Request) string {
 	var text []string
-	for _, word := range []string{strings.ToLower(op), short(cmp.Or(req.text("type"), req.text("entityType"))), req.text("name"), req.text("identity")} {
+	for _, word := range []string{strings.ToLower(op), shortTypeName(cmp.Or(req.text("type"), req.text("entityType"))), req.text("name"), req.text("identity")} {
 		if word != "" {
 			text = append(text, string(appendLogged(nil, "", word)))
 		}
 	}
-	if to := req.text("to"); to != "" { // of MOVE
+	if to := req.text("to"); to != "" { // the destination of MOVE
 		text = append(text, "to", string(appendLogged(nil, "", to)))
 	}
 	if body, _ := req.Body.(amqp.Map); len(body) > 0 {
@@ -66,23 +66,24 @@ func describeRequester(req *Request) string {
 	case req.From.Connection == 0:
 		return "the router itself"
 	case who.Forwarded && who.User == "":
-		return fmt.Sprintf("an unknown user of router %s [C%d]", home(req.ReplyTo, who.Container), req.From.Connection)
+		return fmt.Sprintf("an unknown user of router %s [C%d]", routerOfReplyTo(req.ReplyTo, who.Container), req.From.Connection)
 	case who.Forwarded:
-		return fmt.Sprintf("user '%s' of router %s [C%d]", who.User, home(req.ReplyTo, who.Container), req.From.Connection)
+		return fmt.Sprintf("user '%s' of router %s [C%d]", who.User, routerOfReplyTo(req.ReplyTo, who.Container), req.From.Connection)
 	}
 	return fmt.Sprintf("user '%s' at %s [C%d]", cmp.Or(who.User, "anonymous"), who.Host, req.From.Connection)
 }
 
-// short is the name of a type as people write it.
-func short(typeName string) string {
+// shortTypeName returns the short name of a type, or typeName if the type is unknown.
+func shortTypeName(typeName string) string {
 	if t := config.TypeByName(typeName); t != nil {
 		return t.ShortName()
 	}
 	return typeName
 }
 
-// home is the router that a reply address belongs to, amqp:/_topo/AREA/ID/… or amqp:/_edge/ID/…
-func home(replyTo, otherwise string) string {
+// routerOfReplyTo returns the router id in a reply address, amqp:/_topo/AREA/ID/… or amqp:/_edge/ID/…. For any other address it
+// returns otherwise.
+func routerOfReplyTo(replyTo, otherwise string) string {
 	parts := strings.Split(strings.TrimPrefix(replyTo, "amqp:/"), "/")
 	switch {
 	case len(parts) > 3 && parts[0] == "_topo":
@@ -93,5 +94,5 @@ func home(replyTo, otherwise string) string {
 	return otherwise
 }
 
-// changes reports whether an operation that was carried out is one to remember.
-func changes(op string) bool { return !config.Looks(op) && op != "BROWSE" && op != "CALLME" }
+// changesState reports whether an operation modifies the router, and so is recorded as an event.
+func changesState(op string) bool { return !config.Looks(op) && op != "BROWSE" && op != "CALLME" }

@@ -33,7 +33,7 @@ func TestChangesAreEvents(t *testing.T) {
 	}
 	got := strings.Join(told, "\n")
 	const change = " update log log/DEFAULT {enable=info+}"
-	for _, want := range []string{"create connector c {host=h, port=1", "laptop" + change, "somebody at router D" + change, "somebody at router E" + change} {
+	for _, want := range []string{"create connector c {host=h, port=1", "laptop" + change, "a client of router D" + change, "a client of router E" + change} {
 		if !strings.Contains(got, want) {
 			t.Errorf("no %q in\n%s", want, got)
 		}

@@ -10,7 +10,7 @@ import (
 	"qdrouter/router"
 )
 
-// Neither type has a type column (MG 7.8, 7.9), but a query for no one type shows it.
+// Exchanges and bindings have no type column (MG 7.8, 7.9), but a query across types reports their type.
 
 var exchangeColumns = columns[router.Exchange]{
 	"name":             func(x *router.Exchange) any { return x.Name },
@@ -52,9 +52,9 @@ func bindingRows(a *Agent, _ Asker) table {
 	return &snapshot[router.Binding]{a.core.Bindings(), bindingColumns}
 }
 
-// Exchange translates a router.config.exchange, its name included.
+// Exchange converts a router.config.exchange entity, including its name.
 func Exchange(e *config.Entity) router.Exchange {
-	method, _ := address.ParseMatchMethod(e.Str("matchMethod")) // the schema knows no others
+	method, _ := address.ParseMatchMethod(e.Str("matchMethod")) // the schema allows only valid methods
 	return router.Exchange{
 		Name:           e.Str("name"),
 		Address:        e.Str("address"),
@@ -65,7 +65,7 @@ func Exchange(e *config.Entity) router.Exchange {
 	}
 }
 
-// Binding translates a router.config.binding, its name included.
+// Binding converts a router.config.binding entity, including its name.
 func Binding(e *config.Entity) router.Binding {
 	b := router.Binding{
 		Name:         e.Str("name"),
@@ -80,9 +80,9 @@ func Binding(e *config.Entity) router.Binding {
 	return b
 }
 
-// coreSettings reads the body of a CREATE of an exchange or binding. Unknown attributes are ignored
-// (MG 4.3), and what is required may be missing: the router judges that, in its own words.
-func coreSettings(a *Agent, k *kind, req *Request) (*config.Entity, error) {
+// parseExchangeOrBinding parses the body of a CREATE. Unknown attributes are ignored (MG 4.3). Required attributes may be missing,
+// because the router reports those with its own error texts.
+func parseExchangeOrBinding(a *Agent, k *entityKind, req *Request) (*config.Entity, error) {
 	body, err := req.bodyMap(true)
 	if err != nil {
 		return nil, err
@@ -111,8 +111,8 @@ func coreSettings(a *Agent, k *kind, req *Request) (*config.Entity, error) {
 	return a.normalize(k.EntityType, attrs)
 }
 
-func createExchange(a *Agent, k *kind, req *Request) (any, error) {
-	e, err := coreSettings(a, k, req)
+func createExchange(a *Agent, k *entityKind, req *Request) (any, error) {
+	e, err := parseExchangeOrBinding(a, k, req)
 	if err != nil {
 		return nil, err
 	}
@@ -123,8 +123,8 @@ func createExchange(a *Agent, k *kind, req *Request) (any, error) {
 	return columnMap(k, &snapshot[router.Exchange]{[]router.Exchange{made}, exchangeColumns}, 0), nil
 }
 
-func createBinding(a *Agent, k *kind, req *Request) (any, error) {
-	e, err := coreSettings(a, k, req)
+func createBinding(a *Agent, k *entityKind, req *Request) (any, error) {
+	e, err := parseExchangeOrBinding(a, k, req)
 	if err != nil {
 		return nil, err
 	}
@@ -135,19 +135,19 @@ func createBinding(a *Agent, k *kind, req *Request) (any, error) {
 	return columnMap(k, &snapshot[router.Binding]{[]router.Binding{made}, bindingColumns}, 0), nil
 }
 
-// keepBindings takes note of the bindings of an exchange that is to be made anew, those created by
-// request among them; restore puts them back. One that the exchange no longer takes is said in the log.
-func keepBindings(a *Agent, exchange string) (restore func()) {
+// saveBindings saves the bindings of an exchange that is about to be recreated, including those created by request. Calling restore
+// adds them again, and logs any that the new exchange refuses.
+func saveBindings(a *Agent, exchange string) (restore func()) {
 	var kept []router.Binding
 	all := a.core.Exchanges()
 	i := slices.IndexFunc(all, func(x router.Exchange) bool { return strconv.FormatUint(x.ID, 10) == exchange })
 	if i >= 0 {
 		kept = slices.DeleteFunc(a.core.Bindings(), func(b router.Binding) bool { return b.Exchange != all[i].Name })
 	}
-	shadowed := maps.Clone(a.shadowed)
+	shadowed := maps.Clone(a.listedAsConfig)
 	return func() {
 		bindings := a.kindOf("router.config.binding")
-		delete(a.objects, bindings) // they are made here without its knowledge
+		delete(a.indexes, bindings) // the bindings added below bypass the index, so it must be rebuilt
 		for _, b := range kept {
 			made, err := a.core.AddBinding(b)
 			if err != nil {
@@ -155,11 +155,11 @@ func keepBindings(a *Agent, exchange string) (restore func()) {
 				continue
 			}
 			was, is := strconv.FormatUint(b.ID, 10), strconv.FormatUint(made.ID, 10)
-			if key, ok := a.ofFile.key[objectID{bindings, was}]; ok {
-				a.ofFile.set(object{bindings, key}, is)
+			if key, ok := a.fromFile.key[objectID{bindings, was}]; ok {
+				a.fromFile.set(sectionID{bindings, key}, is)
 			}
 			if k := shadowed[was]; k != nil {
-				a.shadowed[is] = k
+				a.listedAsConfig[is] = k
 			}
 		}
 	}

@@ -8,7 +8,7 @@ import (
 	"qdrouter/config"
 )
 
-// The operations every agent knows; in a request their letter case is free.
+// The standard management operations. Requests may spell them in any case.
 const (
 	opCreate = "CREATE"
 	opRead   = "READ"
@@ -17,21 +17,20 @@ const (
 	opQuery  = "QUERY"
 )
 
-var success = map[int]string{StatusOK: "OK", StatusCreated: "Created", StatusNoContent: "No Content"}
+var successTexts = map[int]string{StatusOK: "OK", StatusCreated: "Created", StatusNoContent: "No Content"}
 
-func succeeded(status int, body any) Response {
-	return Response{Status: status, Description: success[status], Body: body}
+func successResponse(status int, body any) Response {
+	return Response{Status: status, Description: successTexts[status], Body: body}
 }
 
-// Handle carries out one request and gives its reply. Requests are handled one
-// at a time, in the order of the calls. Whether the request has a reply-to does
-// not matter here.
+// Handle executes one request and returns its reply, whether or not the request has a reply-to. Requests are handled one at a time,
+// in call order.
 func (a *Agent) Handle(req Request) Response {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 
-	op := strings.ToUpper(req.text("operation")) // MG 4.0: case is free, hyphens are not
-	k := a.coreTarget(&req, op)
+	op := strings.ToUpper(req.text("operation")) // MG 4.0: case is ignored, hyphens are not
+	k := a.requestedCoreKind(&req, op)
 	a.logRequest(&req)
 	if req.requester == nil {
 		req.requester = a.requesterOf(req.From.Connection)
@@ -54,15 +53,15 @@ func (a *Agent) Handle(req Request) Response {
 	return resp
 }
 
-// coreTarget gives the core type a request is for, if it is for one: the type
-// alone decides, whatever name or identity say (MG 3).
-func (a *Agent) coreTarget(req *Request, op string) *kind {
+// requestedCoreKind returns the core type that a request addresses, or nil if it addresses none. Only the type decides, not the
+// name or identity (MG 3).
+func (a *Agent) requestedCoreKind(req *Request, op string) *entityKind {
 	name := req.text("entityType")
 	if name == "" {
 		name = req.text("type")
 	}
 	k := a.kindOf(name)
-	if k == nil || !k.core() {
+	if k == nil || !k.isCore() {
 		return nil
 	}
 	switch op {
@@ -80,11 +79,11 @@ func (a *Agent) coreTarget(req *Request, op string) *kind {
 	return k
 }
 
-// handleCore answers for a core type, in the manner of the core half (MG 3).
-func (a *Agent) handleCore(k *kind, op string, req *Request) Response {
+// handleCore answers a request for a core type, as 1.19's core agent does (MG 3).
+func (a *Agent) handleCore(k *entityKind, op string, req *Request) Response {
 	run, ok := k.coreOps[op]
 	if !ok {
-		// Holes of 1.19, which never answered these (MG 3).
+		// 1.19 never answered these requests (MG 3).
 		return coreFailure(op, notSupported("%s is not implemented for %s", op, k.LongName))
 	}
 	if k.Name == "queue" && !config.Looks(op) {
@@ -101,17 +100,16 @@ func (a *Agent) handleCore(k *kind, op string, req *Request) Response {
 	switch op {
 	case opCreate:
 		if k.hasObjects() && req.text("type") != k.LongName {
-			a.noteConfigured(k, body.(amqp.Map))
+			a.markListedAsConfig(k, body.(amqp.Map))
 		}
-		return succeeded(StatusCreated, body)
+		return successResponse(StatusCreated, body)
 	case opDelete:
-		return succeeded(StatusNoContent, amqp.Map{})
+		return successResponse(StatusNoContent, amqp.Map{})
 	}
-	return succeeded(StatusOK, body)
+	return successResponse(StatusOK, body)
 }
 
-// coreFailure gives the error reply of the core half: the body depends on the
-// operation (MG 2.2).
+// coreFailure returns an error reply in the format of 1.19's core agent, whose body depends on the operation (MG 2.2).
 func coreFailure(op string, e *Error) Response {
 	resp := Response{Status: e.Status, Description: e.Description}
 	switch op {
@@ -127,19 +125,18 @@ func coreFailure(op string, e *Error) Response {
 	return resp
 }
 
-// handleStored answers everything else: the agent's own operations and those
-// on stored entities (MG 4.0).
+// handleStored answers the requests that are not for a core type: the agent's own operations and those on stored entities (MG 4.0).
 func (a *Agent) handleStored(op string, req *Request) Response {
-	status, body, err := a.stored(op, req)
+	status, body, err := a.runStoredOp(op, req)
 	if err != nil {
 		e := asError(err)
 		a.errorf("Error performing %s: %s", req.text("operation"), e.Description)
 		return Response{Status: e.Status, Description: e.Description, Body: amqp.Map{}}
 	}
-	return succeeded(status, body)
+	return successResponse(status, body)
 }
 
-func (a *Agent) stored(op string, req *Request) (status int, body any, err error) {
+func (a *Agent) runStoredOp(op string, req *Request) (status int, body any, err error) {
 	switch {
 	case len(req.Properties) == 0:
 		return 0, nil, badRequest("the request has no application-properties")
@@ -149,13 +146,13 @@ func (a *Agent) stored(op string, req *Request) (status int, body any, err error
 		body, err := a.create(req)
 		return StatusCreated, body, err
 	}
-	target, err := a.target(req)
+	target, err := a.findTarget(req)
 	if err != nil {
 		return 0, nil, err
 	}
 	k := target.kind
-	if k.core() && k.coreRows == nil {
-		// Found by name or identity alone; the core answers for it.
+	if k.isCore() && k.coreRows == nil {
+		// The request named a core object without giving its type.
 		narrowed := *req
 		narrowed.Properties = amqp.Map{{Key: "identity", Value: target.text("identity")}}
 		run, ok := k.coreOps[op]
@@ -180,7 +177,7 @@ func (a *Agent) stored(op string, req *Request) (status int, body any, err error
 	case opDelete:
 		return StatusNoContent, amqp.Map{}, a.delete(target)
 	}
-	run := k.custom[op]
+	run := k.customOps[op]
 	if run == nil {
 		return 0, nil, notSupported("%s is not available in this router", op)
 	}
@@ -194,7 +191,7 @@ func notAllowed(t *config.EntityType, op string) *Error {
 
 // A target is the entity a request is for: a row of a table.
 type target struct {
-	kind *kind
+	kind *entityKind
 	rows table
 	row  int
 }
@@ -202,8 +199,7 @@ type target struct {
 func (t target) value(attribute string) any   { return t.rows.Value(t.row, attribute) }
 func (t target) text(attribute string) string { return scalarText(t.value(attribute)) }
 
-// attributes gives the attribute map of a stored entity: what has a value, in
-// schema order (MG 4.1).
+// attributes returns the non-null attributes of a stored entity, in schema order (MG 4.1).
 func (t target) attributes() amqp.Map {
 	m := amqp.Map{}
 	for _, name := range rowNames(t.kind.EntityType) {
@@ -214,9 +210,8 @@ func (t target) attributes() amqp.Map {
 	return m
 }
 
-// target finds the entity a request is for, among all that a query without a
-// type lists (MG 4.0).
-func (a *Agent) target(req *Request) (target, error) {
+// findTarget finds the entity that a request addresses, among the types that are listed by default (MG 4.0).
+func (a *Agent) findTarget(req *Request) (target, error) {
 	var asked *config.EntityType
 	if name := req.text("type"); name != "" {
 		t, err := typeByName(name)
@@ -240,10 +235,10 @@ func (a *Agent) target(req *Request) (target, error) {
 	}
 	var hits, others []target
 	for _, k := range a.kinds {
-		if !k.listed() {
+		if !k.listedByDefault() {
 			continue
 		}
-		rows := a.having(k, req.From, key, value)
+		rows := a.candidateRows(k, req.From, key, value)
 		for i := range rows.Len() {
 			if rows.Value(i, key) != value {
 				continue
@@ -262,17 +257,17 @@ func (a *Agent) target(req *Request) (target, error) {
 		return target{}, badRequest("Entity type '%s' does not extend requested type '%s'",
 			others[0].kind.LongName, asked.LongName)
 	case len(hits) == 0:
-		return target{}, notFound("No entity with %s", selectors(req))
+		return target{}, notFound("No entity with %s", describeSelectors(req))
 	}
 	hit := hits[0]
 	if req.has("name") && req.has("identity") && hit.value("identity") != identity {
-		return target{}, badRequest("Conflicting %s", selectors(req))
+		return target{}, badRequest("Conflicting %s", describeSelectors(req))
 	}
 	return hit, nil
 }
 
-// selectors shows how a request names its entity, as in name=<name> identity=<id>.
-func selectors(req *Request) string {
+// describeSelectors formats the request's name and identity as "name=<name> identity=<id>".
+func describeSelectors(req *Request) string {
 	var parts []string
 	for _, key := range []string{"name", "identity"} {
 		if req.has(key) {

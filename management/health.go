@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// A watchedMutex is a mutex that tells how long it has been held.
+// A watchedMutex is a mutex that records when it was locked, for the liveness check.
 type watchedMutex struct {
 	mu    sync.Mutex
 	since atomic.Pointer[time.Time] // nil while it is free or not watched
@@ -23,8 +23,8 @@ func (m *watchedMutex) Unlock() {
 	m.mu.Unlock()
 }
 
-// unwatch lets the holder take any time until it unlocks. It is for work that grows with a broker's data, such as loading a
-// store or moving a queue's messages. The broker reports for itself if it is stuck.
+// unwatch exempts the current holder from the liveness check until it unlocks. It is for work that grows with a broker's data, such
+// as loading a store or moving a queue's messages. The broker has its own check for stalls.
 func (m *watchedMutex) unwatch() { m.since.Store(nil) }
 
 // Stalled returns an error if one operation has blocked the agent for longer than limit. A long queue of requests does not

@@ -8,9 +8,8 @@ import (
 	"qdrouter/management/jsontext"
 )
 
-// appendJSON appends v as JSON text in the form scripts know from the old
-// router, keys in the order of the map. With indent < 0 all is on one line, else
-// one member a line, each level indented by indent blanks (MG 4.10).
+// appendJSON appends v as JSON in 1.19's format, with keys in map order. If indent is negative, the text is one line. Otherwise
+// each member has its own line, indented by indent spaces per level (MG 4.10).
 func appendJSON(b []byte, v any, indent int) []byte { return appendNested(b, v, indent, 1) }
 
 func appendNested(b []byte, v any, indent, depth int) []byte {

@@ -9,49 +9,48 @@ import (
 	"qdrouter/router"
 )
 
-// A kind says how the agent answers for the entities of one type.
-type kind struct {
+// An entityKind holds the agent's implementation of one entity type.
+type entityKind struct {
 	*config.EntityType
 
-	// rows lists the entities. nil when the type has none of its own.
+	// rows lists the entities. It is nil if the type has no instances.
 	rows func(a *Agent, from Asker) table
-	// only lists those of some identities. nil where that takes a look at all.
-	only func(a *Agent, identities []string) table
+	// byIdentity lists the entities with the given identities. It is nil if the type has no lookup faster than a full scan.
+	byIdentity func(a *Agent, identities []string) table
 
-	// coreOps are the operations of a core type (MG 3); the others of the five
-	// answer 501. nil for stored types.
+	// coreOps are the operations of a core type (MG 3); a standard operation that is missing answers 501. It is nil for stored
+	// types.
 	coreOps map[string]coreOp
-	// coreRows is the core's view where it is not that of rows: the router's.
+	// coreRows, if set, replaces rows in a core QUERY. The router type has it, because its core view differs from its stored one.
 	coreRows func(a *Agent, from Asker) table
-	// keep takes note of what an object of the core has and would lose if it were
-	// deleted and made anew; restore puts it back. nil when there is nothing.
-	keep func(a *Agent, identity string) (restore func())
-	// live types change by themselves and can be long: they are listed only when
-	// asked for by name (MG 4.2).
+	// saveDependents, if set, saves the objects that deleting a core object would also delete, so that a reload can recreate it.
+	// Calling restore puts them back.
+	saveDependents func(a *Agent, identity string) (restore func())
+	// live marks runtime types, whose tables can be large. A query lists them only if it names the type (MG 4.2).
 	live bool
 
-	// What changes to a stored entity do to the running router. nil does nothing.
-	// An error is the reply, and then nothing is changed.
+	// These hooks apply a change of a stored entity to the running router; each may be nil. If a hook fails, its error is the reply
+	// and the store is unchanged.
 	onCreate func(a *Agent, e *entity) error
 	onUpdate func(a *Agent, e *entity) error
 	onDelete func(a *Agent, e *entity) error
-	// refresh adds the attributes of a stored entity that are not settings.
+	// refresh adds the status and statistics of a stored entity to attrs.
 	refresh func(a *Agent, e *entity, attrs map[string]any)
 
-	// custom are operations beyond READ, UPDATE and DELETE, by upper case name.
-	custom map[string]func(a *Agent, req *Request) (any, error)
+	// customOps are operations beyond READ, UPDATE and DELETE, by upper case name.
+	customOps map[string]func(a *Agent, req *Request) (any, error)
 }
 
-// A coreOp runs an operation of a core type and gives the body of its reply.
-type coreOp func(a *Agent, k *kind, req *Request) (any, error)
+// A coreOp runs an operation on a core type and returns the body of the reply.
+type coreOp func(a *Agent, k *entityKind, req *Request) (any, error)
 
-func (k *kind) core() bool { return k.coreOps != nil }
+func (k *entityKind) isCore() bool { return k.coreOps != nil }
 
-// listed tells whether queries that do not name the type show its entities.
-func (k *kind) listed() bool { return k.rows != nil && !k.live }
+// listedByDefault reports whether a query that names no type includes the entities of this type.
+func (k *entityKind) listedByDefault() bool { return k.rows != nil && !k.live }
 
-// numbered makes kind.only for entities whose identities are numbers.
-func numbered[T any](c columns[T], list func(a *Agent) func(only ...uint64) []T) func(*Agent, []string) table {
+// byNumericIdentity builds entityKind.byIdentity for a type whose identities are numbers.
+func byNumericIdentity[T any](c columns[T], list func(a *Agent) func(only ...uint64) []T) func(*Agent, []string) table {
 	return func(a *Agent, identities []string) table {
 		var ids []uint64
 		for _, identity := range identities {
@@ -67,11 +66,11 @@ func numbered[T any](c columns[T], list func(a *Agent) func(only ...uint64) []T)
 	}
 }
 
-// having lists the entities of a type that may have that name or identity: all of them only where
-// the agent does not know which have.
-func (a *Agent) having(k *kind, from Asker, attribute, text string) table {
+// candidateRows returns a table that includes every entity of a type whose name or identity, as selected by attribute, equals text.
+// It uses an index if there is one and otherwise returns all rows, so the caller must still filter.
+func (a *Agent) candidateRows(k *entityKind, from Asker, attribute, text string) table {
 	switch {
-	case stored(k.EntityType):
+	case isStored(k.EntityType):
 		e := a.entities.byName[text]
 		if attribute == "identity" {
 			e = a.entity(text)
@@ -81,18 +80,18 @@ func (a *Agent) having(k *kind, from Asker, attribute, text string) table {
 		}
 		return storedTable{e.attributes(a)}
 	case k.hasObjects():
-		if identities := a.objectsOf(k).having(attribute, text); len(identities) > 0 {
-			return k.only(a, identities)
+		if identities := a.indexOf(k).lookup(attribute, text); len(identities) > 0 {
+			return k.byIdentity(a, identities)
 		}
 		return storedTable{}
-	case k.only != nil && attribute == "identity":
-		return k.only(a, []string{text})
+	case k.byIdentity != nil && attribute == "identity":
+		return k.byIdentity(a, []string{text})
 	}
 	return k.rows(a, from)
 }
 
-// kindOf gives the kind of a type by its short or long name, or nil.
-func (a *Agent) kindOf(typeName string) *kind {
+// kindOf returns the entityKind for a short or long type name, or nil.
+func (a *Agent) kindOf(typeName string) *entityKind {
 	t := config.TypeByName(typeName)
 	for _, k := range a.kinds {
 		if k.EntityType == t {
@@ -102,15 +101,15 @@ func (a *Agent) kindOf(typeName string) *kind {
 	return nil
 }
 
-// objectOps are the operations of core objects that requests make and delete.
+// objectOps returns the operations of a core type that supports CREATE and DELETE.
 func objectOps(create coreOp, remove func(a *Agent, req *Request, id uint64) error) map[string]coreOp {
 	return map[string]coreOp{opQuery: coreQuery, opRead: coreRead, opCreate: coreCreate(create), opDelete: coreDelete(remove)}
 }
 
-// newKinds gives the kinds of all types, in schema order.
-func newKinds() []*kind {
-	settings := map[string]kind{
-		"management": {rows: managementRows, custom: nodeOperations()},
+// newKinds returns an entityKind for each type, in schema order.
+func newKinds() []*entityKind {
+	settings := map[string]entityKind{
+		"management": {rows: managementRows, customOps: nodeOperations()},
 		"router": {
 			refresh:  refreshRouter,
 			coreRows: routerRows,
@@ -127,49 +126,49 @@ func newKinds() []*kind {
 		"vhostStats":        {rows: vhostStatsRows},
 		"allocator":         {rows: allocatorRows},
 		"router.node":       {rows: nodeRows},
-		"dummy":             {custom: map[string]func(*Agent, *Request) (any, error){"CALLME": callMe}},
+		"dummy":             {customOps: map[string]func(*Agent, *Request) (any, error){"CALLME": callMe}},
 
 		"connection": {
 			rows: connectionRows, live: true,
-			only:    numbered(connectionColumns, func(a *Agent) func(...uint64) []router.ConnectionInfo { return a.core.Connections }),
-			coreOps: map[string]coreOp{opQuery: coreQuery, opRead: readConnection, opUpdate: updateConnection, opDelete: forbidden},
+			byIdentity: byNumericIdentity(connectionColumns, func(a *Agent) func(...uint64) []router.ConnectionInfo { return a.core.Connections }),
+			coreOps:    map[string]coreOp{opQuery: coreQuery, opRead: readConnection, opUpdate: updateConnection, opDelete: forbidden},
 		},
 		"router.link": {
 			rows: linkRows, live: true,
-			only:    numbered(linkColumns, func(a *Agent) func(...uint64) []router.LinkInfo { return a.core.Links }),
-			coreOps: map[string]coreOp{opQuery: coreQuery, opRead: coreRead, opUpdate: updateLink},
+			byIdentity: byNumericIdentity(linkColumns, func(a *Agent) func(...uint64) []router.LinkInfo { return a.core.Links }),
+			coreOps:    map[string]coreOp{opQuery: coreQuery, opRead: coreRead, opUpdate: updateLink},
 		},
 		"router.address": {
 			rows: addressRows, live: true,
-			only: func(a *Agent, keys []string) table {
+			byIdentity: func(a *Agent, keys []string) table {
 				return &snapshot[router.AddressInfo]{a.core.Addresses(keys...), addressColumns}
 			},
 			coreOps: map[string]coreOp{opQuery: coreQuery, opRead: readAddress},
 		},
 		"router.config.address": {
-			rows:    addressConfigRows,
-			only:    numbered(addressConfigColumns, func(a *Agent) func(...uint64) []router.AddressConfig { return a.core.AddressConfigs }),
-			coreOps: objectOps(createAddressConfig, func(a *Agent, _ *Request, id uint64) error { return a.core.DeleteAddressConfig(id) }),
+			rows:       addressConfigRows,
+			byIdentity: byNumericIdentity(addressConfigColumns, func(a *Agent) func(...uint64) []router.AddressConfig { return a.core.AddressConfigs }),
+			coreOps:    objectOps(createAddressConfig, func(a *Agent, _ *Request, id uint64) error { return a.core.DeleteAddressConfig(id) }),
 		},
 		"router.config.linkRoute": {
-			rows:    linkRouteRows,
-			only:    numbered(linkRouteColumns, func(a *Agent) func(...uint64) []linkroute.LinkRoute { return a.linkRoutes.List }),
-			coreOps: objectOps(createLinkRoute, func(a *Agent, _ *Request, id uint64) error { return a.linkRoutes.Delete(id) }),
+			rows:       linkRouteRows,
+			byIdentity: byNumericIdentity(linkRouteColumns, func(a *Agent) func(...uint64) []linkroute.LinkRoute { return a.linkRoutes.List }),
+			coreOps:    objectOps(createLinkRoute, func(a *Agent, _ *Request, id uint64) error { return a.linkRoutes.Delete(id) }),
 		},
 		"router.config.autoLink": {
-			rows:    autoLinkRows,
-			only:    numbered(autoLinkColumns, func(a *Agent) func(...uint64) []linkroute.AutoLink { return a.autoLinks.List }),
-			coreOps: objectOps(createAutoLink, func(a *Agent, _ *Request, id uint64) error { return a.autoLinks.Delete(id) }),
+			rows:       autoLinkRows,
+			byIdentity: byNumericIdentity(autoLinkColumns, func(a *Agent) func(...uint64) []linkroute.AutoLink { return a.autoLinks.List }),
+			coreOps:    objectOps(createAutoLink, func(a *Agent, _ *Request, id uint64) error { return a.autoLinks.Delete(id) }),
 		},
 		"router.config.exchange": {
-			rows: exchangeRows, keep: keepBindings,
-			only:    numbered(exchangeColumns, func(a *Agent) func(...uint64) []router.Exchange { return a.core.Exchanges }),
-			coreOps: objectOps(createExchange, func(a *Agent, _ *Request, id uint64) error { return a.core.DeleteExchange(id) }),
+			rows: exchangeRows, saveDependents: saveBindings,
+			byIdentity: byNumericIdentity(exchangeColumns, func(a *Agent) func(...uint64) []router.Exchange { return a.core.Exchanges }),
+			coreOps:    objectOps(createExchange, func(a *Agent, _ *Request, id uint64) error { return a.core.DeleteExchange(id) }),
 		},
 		"router.config.binding": {
-			rows:    bindingRows,
-			only:    numbered(bindingColumns, func(a *Agent) func(...uint64) []router.Binding { return a.core.Bindings }),
-			coreOps: objectOps(createBinding, func(a *Agent, _ *Request, id uint64) error { return a.core.DeleteBinding(id) }),
+			rows:       bindingRows,
+			byIdentity: byNumericIdentity(bindingColumns, func(a *Agent) func(...uint64) []router.Binding { return a.core.Bindings }),
+			coreOps:    objectOps(createBinding, func(a *Agent, _ *Request, id uint64) error { return a.core.DeleteBinding(id) }),
 		},
 		"router.connection.linkRoute": {
 			rows: connectionLinkRouteRows, live: true,
@@ -185,7 +184,7 @@ func newKinds() []*kind {
 			rows: eventRows, live: true,
 			coreOps: map[string]coreOp{opQuery: coreQuery, opRead: coreRead},
 		},
-		"broker":        {onCreate: createBroker, onUpdate: updateBroker, onDelete: deleteBroker, refresh: refreshBroker, custom: backupOperations()},
+		"broker":        {onCreate: createBroker, onUpdate: updateBroker, onDelete: deleteBroker, refresh: refreshBroker, customOps: backupOperations()},
 		"brokerCluster": {refresh: refreshCluster},
 		"brokerMember": {
 			rows: memberRows, live: true,
@@ -200,7 +199,7 @@ func newKinds() []*kind {
 			},
 		},
 		"queue": {
-			rows: queueRows, only: queueByIdentity, live: true,
+			rows: queueRows, byIdentity: queuesByIdentity, live: true,
 			coreOps: map[string]coreOp{
 				opQuery: coreQuery, opRead: readQueue, opCreate: createQueue, opUpdate: updateQueue,
 				opDelete:      queueOp(opDelete, deleteQueue),
@@ -213,26 +212,26 @@ func newKinds() []*kind {
 		},
 		"replicationSource": {
 			rows: sourceRows, live: true,
-			coreOps: map[string]coreOp{opQuery: coreQuery, opRead: coreRead, opCreate: createReplica, opDelete: deleteReplica},
+			coreOps: map[string]coreOp{opQuery: coreQuery, opRead: coreRead, opCreate: createReplication, opDelete: deleteReplication},
 		},
 		"replicationBridge": {
 			rows: bridgeRows, live: true,
 			coreOps: map[string]coreOp{
-				opQuery: coreQuery, opRead: coreRead, opCreate: createReplica, opDelete: deleteReplica,
+				opQuery: coreQuery, opRead: coreRead, opCreate: createReplication, opDelete: deleteReplication,
 				"PROMOTE": promoteBridge, "RESUME": resumeBridge,
 			},
 		},
-		"tracing":       {onCreate: setTracing, onUpdate: setTracing, onDelete: endTracing, refresh: refreshTracing},
+		"tracing":       {onCreate: setTracing, onUpdate: setTracing, onDelete: stopTracing, refresh: refreshTracing},
 		"queueTemplate": {onCreate: createTemplate, onDelete: deleteTemplate},
 		"console": {
 			coreOps: map[string]coreOp{opQuery: forbidden, opRead: forbidden, opCreate: forbidden, opUpdate: forbidden, opDelete: forbidden},
 		},
 	}
-	kinds := make([]*kind, 0, len(config.Types()))
+	kinds := make([]*entityKind, 0, len(config.Types()))
 	for _, t := range config.Types() {
 		k := settings[t.Name]
 		k.EntityType = t
-		if stored(t) {
+		if isStored(t) {
 			k.rows = storedRows(&k)
 		}
 		kinds = append(kinds, &k)
@@ -240,8 +239,8 @@ func newKinds() []*kind {
 	return kinds
 }
 
-// stored tells whether the agent's own store holds the entities of a type.
-func stored(t *config.EntityType) bool {
+// isStored reports whether the agent's own store holds the entities of a type.
+func isStored(t *config.EntityType) bool {
 	switch t.Name {
 	case "router", "sslProfile", "authServicePlugin", "listener", "connector", "log", "policy", "vhost", "dummy", "broker", "brokerCluster", "queueTemplate", "tracing":
 		return true
@@ -249,5 +248,5 @@ func stored(t *config.EntityType) bool {
 	return false
 }
 
-// forbidden refuses an operation of a core type for good (MG 9, point 4).
-func forbidden(*Agent, *kind, *Request) (any, error) { return nil, errForbidden }
+// forbidden is the coreOp for an operation that is always refused (MG 9, point 4).
+func forbidden(*Agent, *entityKind, *Request) (any, error) { return nil, errForbidden }

@@ -69,7 +69,7 @@ func TestReplyIsChargedAndLimited(t *testing.T) {
 		if status, text := statusOf(t, reply); status != tt.status || !strings.Contains(text, tt.text) {
 			t.Errorf("%s: %d %s, want %d %s", tt.name, status, text, tt.status, tt.text)
 		}
-		if requester.charged < int64(len(reply))-uncharged {
+		if requester.charged < int64(len(reply))-unchargedBytes {
 			t.Errorf("%s: %d bytes are charged for a reply of %d", tt.name, requester.charged, len(reply))
 		}
 		if memory.release(); requester.charged != 0 {
@@ -77,7 +77,7 @@ func TestReplyIsChargedAndLimited(t *testing.T) {
 		}
 	}
 	budget := replyBudget{memory: &requestMemory{}}
-	if at, past := budget.cover(maxReply), budget.cover(maxReply+1); at != nil || past == nil || !strings.Contains(past.Description, "limit of 268435456 bytes") {
+	if at, past := budget.growTo(maxReply), budget.growTo(maxReply+1); at != nil || past == nil || !strings.Contains(past.Description, "limit of 268435456 bytes") {
 		t.Errorf("at the limit: %v; past it: %v", at, past)
 	}
 }

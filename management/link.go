@@ -13,10 +13,10 @@ var linkColumns = columns[router.LinkInfo]{
 	"type":                   func(*router.LinkInfo) any { return longLink },
 	"linkName":               func(l *router.LinkInfo) any { return l.Name },
 	"linkType":               func(l *router.LinkInfo) any { return l.Type },
-	"linkDir":                func(l *router.LinkInfo) any { return direction(l.Incoming) },
+	"linkDir":                func(l *router.LinkInfo) any { return directionName(l.Incoming) },
 	"owningAddr":             func(l *router.LinkInfo) any { return orNull(l.OwningAddr) },
 	"capacity":               func(l *router.LinkInfo) any { return l.Capacity },
-	"peer":                   func(l *router.LinkInfo) any { return numberOrNull(l.Peer) },
+	"peer":                   func(l *router.LinkInfo) any { return identityOrNull(l.Peer) },
 	"connectionId":           func(l *router.LinkInfo) any { return strconv.FormatUint(l.ConnectionID, 10) },
 	"adminStatus":            func(*router.LinkInfo) any { return "enabled" },
 	"operStatus":             func(l *router.LinkInfo) any { return either(l.Up, "up", "down") },
@@ -32,7 +32,7 @@ var linkColumns = columns[router.LinkInfo]{
 	"deliveriesDelayed1Sec":  func(l *router.LinkInfo) any { return l.Delayed1Sec },
 	"deliveriesDelayed10Sec": func(l *router.LinkInfo) any { return l.Delayed10Sec },
 	"deliveriesStuck":        func(l *router.LinkInfo) any { return l.Stuck },
-	"ingressHistogram":       func(l *router.LinkInfo) any { return perRouter(l.IngressHistogram) },
+	"ingressHistogram":       func(l *router.LinkInfo) any { return perRouterList(l.IngressHistogram) },
 	"priority":               func(l *router.LinkInfo) any { return l.Priority },
 	"settleRate":             func(l *router.LinkInfo) any { return l.SettleRate },
 	"creditAvailable":        func(l *router.LinkInfo) any { return l.CreditAvailable },
@@ -40,7 +40,7 @@ var linkColumns = columns[router.LinkInfo]{
 	"blockedReason":          func(l *router.LinkInfo) any { return blockedReason(l.Blocked()) },
 }
 
-// blockedReason shows why messages wait, null when none do.
+// blockedReason returns the value of the blockedReason attribute, which is null if b is nil.
 func blockedReason(b *router.Blocked) any {
 	if b == nil {
 		return nil
@@ -49,21 +49,20 @@ func blockedReason(b *router.Blocked) any {
 	if b.Connection != 0 {
 		reason = append(reason, amqp.MapEntry{Key: "connection", Value: strconv.FormatUint(b.Connection, 10)})
 	}
-	return member(reason, "router", b.Router)
+	return appendIfSet(reason, "router", b.Router)
 }
 
-// numberOrNull gives an identity as text, and null for 0, which no entity has.
-func numberOrNull(id uint64) any {
+// identityOrNull returns an identity as text, or nil for 0, which is never a valid identity.
+func identityOrNull(id uint64) any {
 	if id == 0 {
 		return nil
 	}
 	return strconv.FormatUint(id, 10)
 }
 
-// perRouter gives numbers by router. Clients of the Proton library lose what comes after
-// 65,535 values in one message, without a word, so a row has no zeros that tell nothing:
-// 1.19 always sends 128 numbers here.
-func perRouter[T uint64 | int64](numbers []T) any {
+// perRouterList converts counters that are indexed by router. Unlike 1.19, which always sends 128 numbers, it does not pad the list
+// with zeros: Proton clients silently lose every value after the first 65,535 in a message.
+func perRouterList[T uint64 | int64](numbers []T) any {
 	if numbers == nil {
 		return nil
 	}
@@ -78,9 +77,8 @@ func linkRows(a *Agent, _ Asker) table {
 	return &snapshot[router.LinkInfo]{a.core.Links(), linkColumns}
 }
 
-// updateLink answers UPDATE of a link: it is acknowledged, and changes nothing
-// whatever the value, as 1.19 had it (MG 7.11).
-func updateLink(a *Agent, k *kind, req *Request) (any, error) {
+// updateLink answers UPDATE of a link. As in 1.19, the request succeeds and changes nothing (MG 7.11).
+func updateLink(a *Agent, k *entityKind, req *Request) (any, error) {
 	body, _ := req.Body.(amqp.Map)
 	if admin, _ := body.Get("adminStatus"); admin == nil {
 		return nil, badRequest("Bad Request")

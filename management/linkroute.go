@@ -8,9 +8,8 @@ import (
 	"qdrouter/router"
 )
 
-// LinkRoutes are the running link routes, a *linkroute.LinkRoutes. All methods may be called from
-// any goroutine; the lists are in creation order. Those with "For" are about the link routes that a
-// connection has made for itself.
+// LinkRoutes manages the running link routes; *linkroute.LinkRoutes implements it. Its methods may be called from any goroutine,
+// and lists are in creation order. The methods that end in For manage connection-scoped link routes.
 type LinkRoutes interface {
 	Add(linkroute.LinkRoute) (linkroute.LinkRoute, error)
 	Delete(id uint64) error
@@ -55,13 +54,13 @@ func linkRouteRows(a *Agent, _ Asker) table {
 	return &snapshot[linkroute.LinkRoute]{a.linkRoutes.List(), linkRouteColumns}
 }
 
-// connectionLinkRouteRows are those of the asking connection alone (RT L24).
+// connectionLinkRouteRows returns only the link routes of the requesting connection (RT L24).
 func connectionLinkRouteRows(a *Agent, from Asker) table {
 	return &snapshot[linkroute.LinkRoute]{a.linkRoutes.ListFor(from.Connection), connectionLinkRouteColumns}
 }
 
-// createLinkRoute answers CREATE (MG 7.6). What 1.19's core judges is judged in its words.
-func createLinkRoute(a *Agent, k *kind, req *Request) (any, error) {
+// createLinkRoute answers CREATE (MG 7.6), with the checks and error texts of 1.19's core.
+func createLinkRoute(a *Agent, k *entityKind, req *Request) (any, error) {
 	if _, isMap := req.Body.(amqp.Map); !isMap {
 		return nil, badRequest("Body of request must be a map")
 	}
@@ -81,10 +80,10 @@ func createLinkRoute(a *Agent, k *kind, req *Request) (any, error) {
 	case !given(direction):
 		return nil, badRequest("%s", linkroute.ErrNoDirection)
 	}
-	if err := addressText(body, "prefix", "Prefix"); err != nil {
+	if err := checkNonEmptyString(body, "prefix", "Prefix"); err != nil {
 		return nil, err
 	}
-	if err := addressText(body, "pattern", "Pattern"); err != nil {
+	if err := checkNonEmptyString(body, "pattern", "Pattern"); err != nil {
 		return nil, err
 	}
 	if given("distribution") && k.Attribute("distribution").Tag(body["distribution"]) != router.LinkBalanced.String() {
@@ -105,8 +104,8 @@ func createLinkRoute(a *Agent, k *kind, req *Request) (any, error) {
 	return columnMap(k, &snapshot[linkroute.LinkRoute]{[]linkroute.LinkRoute{made}, linkRouteColumns}, 0), nil
 }
 
-// addressText refuses a prefix or pattern that is no text or has none (RT F8).
-func addressText(body map[string]any, name, title string) error {
+// checkNonEmptyString refuses a prefix or pattern that is present but is not a non-empty string (RT F8).
+func checkNonEmptyString(body map[string]any, name, title string) error {
 	if body[name] == nil {
 		return nil
 	}
@@ -116,8 +115,8 @@ func addressText(body map[string]any, name, title string) error {
 	return nil
 }
 
-// createConnectionLinkRoute answers CREATE over the connection that is to serve the links (RT L23).
-func createConnectionLinkRoute(a *Agent, k *kind, req *Request) (any, error) {
+// createConnectionLinkRoute answers CREATE. The requesting connection serves the routed links (RT L23).
+func createConnectionLinkRoute(a *Agent, k *entityKind, req *Request) (any, error) {
 	if !req.requester.RouteLinks {
 		return nil, errForbidden
 	}
@@ -131,7 +130,7 @@ func createConnectionLinkRoute(a *Agent, k *kind, req *Request) (any, error) {
 	if body["pattern"] == nil {
 		return nil, badRequest("%s", linkroute.ErrNoPattern)
 	}
-	if err := addressText(body, "pattern", "Pattern"); err != nil {
+	if err := checkNonEmptyString(body, "pattern", "Pattern"); err != nil {
 		return nil, err
 	}
 	if body["direction"] == nil {

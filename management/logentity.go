@@ -14,22 +14,22 @@ var unconfigurableModules = []string{"MAIN", "DISPLAYNAME"}
 // logModules lists the modules that have a log entity, DEFAULT included.
 func logModules() []string { return config.TypeByName("log").Attribute("module").Enum }
 
-// updateLog puts a changed log entity into force, at once (MG 7.4).
+// updateLog applies a changed log entity immediately (MG 7.4).
 func updateLog(a *Agent, e *entity) error {
 	c := e.config
 	if err := a.logs.Configure(c.Str("module"), LogSettings{
-		Enable:           optional[string](c, "enable"),
-		IncludeTimestamp: optional[bool](c, "includeTimestamp"),
-		IncludeSource:    optional[bool](c, "includeSource"),
-		OutputFile:       optional[string](c, "outputFile"),
+		Enable:           optionalAttr[string](c, "enable"),
+		IncludeTimestamp: optionalAttr[bool](c, "includeTimestamp"),
+		IncludeSource:    optionalAttr[bool](c, "includeSource"),
+		OutputFile:       optionalAttr[string](c, "outputFile"),
 	}); err != nil {
 		return internalError("CError: %s", err)
 	}
 	return nil
 }
 
-// optional gives an attribute's value, nil when it is unset.
-func optional[T any](e *config.Entity, name string) *T {
+// optionalAttr returns a pointer to an attribute's value, or nil if it is unset.
+func optionalAttr[T any](e *config.Entity, name string) *T {
 	if v, ok := e.Attrs[name].(T); ok {
 		return &v
 	}
@@ -69,14 +69,14 @@ func getLog(a *Agent, req *Request) (any, error) {
 	entries := a.logs.Recent(int(min(max(limit, 0), maxLogEntries)))
 	list := make(amqp.List, len(entries))
 	for i, e := range entries {
-		entry := amqp.List{e.Module, e.Level, e.Text, nil, nil, wire(e.Time)}
+		entry := amqp.List{e.Module, e.Level, e.Text, nil, nil, toAMQP(e.Time)}
 		if e.File != "" {
-			entry[3], entry[4] = e.File, wire(int64(e.Line))
+			entry[3], entry[4] = e.File, toAMQP(int64(e.Line))
 		}
 		list[i] = entry
 	}
 	return list, nil
 }
 
-// maxLogEntries is more than a log keeps.
+// maxLogEntries caps the limit argument of GET-LOG. It is more than the log retains.
 const maxLogEntries = 1 << 20

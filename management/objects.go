@@ -7,22 +7,22 @@ import (
 	"qdrouter/amqp"
 )
 
-// objects is what the agent knows by heart of the objects of one kind that the core holds. It alone
-// makes and deletes them, so that one of many thousands is found without a look at all of them.
-type objects struct {
+// An objectIndex indexes the core objects of one type, so that one of many thousands can be found without listing them all. It
+// stays accurate because only the agent creates and deletes them.
+type objectIndex struct {
 	byIdentity map[string]objectNames
 	byName     map[string][]string // identities, oldest first: bindings of two exchanges may share a name
-	byAddress  map[string]string   // identity of the address that a section of that key says too
+	byAddress  map[string]string   // identities of address objects, by section key
 }
 
 type objectNames struct{ name, address string }
 
-// objectsOf gives those of a kind that has them.
-func (a *Agent) objectsOf(k *kind) *objects {
-	known := a.objects[k]
+// indexOf returns the index for a type with core objects, and builds it on first use.
+func (a *Agent) indexOf(k *entityKind) *objectIndex {
+	known := a.indexes[k]
 	if known == nil {
-		known = &objects{map[string]objectNames{}, map[string][]string{}, map[string]string{}}
-		a.objects[k] = known
+		known = &objectIndex{map[string]objectNames{}, map[string][]string{}, map[string]string{}}
+		a.indexes[k] = known
 		rows := k.rows(a, Asker{})
 		for i := range rows.Len() {
 			known.add(k, func(attribute string) string { return scalarText(rows.Value(i, attribute)) })
@@ -31,7 +31,7 @@ func (a *Agent) objectsOf(k *kind) *objects {
 	return known
 }
 
-func (o *objects) add(k *kind, text func(attribute string) string) {
+func (o *objectIndex) add(k *entityKind, text func(attribute string) string) {
 	identity, names := text("identity"), objectNames{name: text("name")}
 	if names.name != "" {
 		o.byName[names.name] = append(o.byName[names.name], identity)
@@ -43,7 +43,7 @@ func (o *objects) add(k *kind, text func(attribute string) string) {
 	o.byIdentity[identity] = names
 }
 
-func (o *objects) remove(identity string) {
+func (o *objectIndex) remove(identity string) {
 	names := o.byIdentity[identity]
 	delete(o.byIdentity, identity)
 	delete(o.byAddress, names.address)
@@ -55,8 +55,8 @@ func (o *objects) remove(identity string) {
 	}
 }
 
-// having gives the identities of the objects that a request names by that attribute.
-func (o *objects) having(attribute, text string) []string {
+// lookup returns the identities of the objects whose identity or name, as selected by attribute, equals text.
+func (o *objectIndex) lookup(attribute, text string) []string {
 	if attribute != "identity" {
 		return o.byName[text]
 	}
@@ -66,9 +66,9 @@ func (o *objects) having(attribute, text string) []string {
 	return []string{text}
 }
 
-// created and deleted keep what is known of a kind true.
-func (a *Agent) created(k *kind, made amqp.Map) {
-	if known := a.objects[k]; known != nil {
+// indexCreated adds a newly created object to the index of its type.
+func (a *Agent) indexCreated(k *entityKind, made amqp.Map) {
+	if known := a.indexes[k]; known != nil {
 		known.add(k, func(attribute string) string {
 			v, _ := made.Get(attribute)
 			return scalarText(v)
@@ -76,45 +76,46 @@ func (a *Agent) created(k *kind, made amqp.Map) {
 	}
 }
 
-func (a *Agent) deleted(k *kind, identity string) {
-	if k.Name == "router.config.exchange" { // its bindings went with it
+// indexDeleted removes a deleted object from the index of its type.
+func (a *Agent) indexDeleted(k *entityKind, identity string) {
+	if k.Name == "router.config.exchange" { // deleting an exchange also deletes its bindings
 		bindings := a.kindOf("router.config.binding")
-		delete(a.objects, bindings)
-		if left := a.objectsOf(bindings).byIdentity; len(a.shadowed) > 0 {
-			maps.DeleteFunc(a.shadowed, func(id string, k *kind) bool {
+		delete(a.indexes, bindings)
+		if left := a.indexOf(bindings).byIdentity; len(a.listedAsConfig) > 0 {
+			maps.DeleteFunc(a.listedAsConfig, func(id string, k *entityKind) bool {
 				_, there := left[id]
 				return k == bindings && !there
 			})
 		}
 	}
-	if known := a.objects[k]; known != nil {
+	if known := a.indexes[k]; known != nil {
 		known.remove(identity)
 	}
-	delete(a.shadowed, identity)
+	delete(a.listedAsConfig, identity)
 }
 
-// fileObjects are the identities of the objects that the file made, and the other way round.
+// fileObjects maps the sections of the file to the core objects created from them, in both directions.
 type fileObjects struct {
-	identity map[object]string
-	key      map[objectID]string // of the section
+	identity map[sectionID]string
+	key      map[objectID]string // section keys
 }
 
 type objectID struct {
-	kind     *kind
+	kind     *entityKind
 	identity string
 }
 
-func (f *fileObjects) set(o object, identity string) {
+func (f *fileObjects) set(o sectionID, identity string) {
 	f.forget(o)
 	f.identity[o], f.key[objectID{o.kind, identity}] = identity, o.key
 }
 
-func (f *fileObjects) forget(o object) {
+func (f *fileObjects) forget(o sectionID) {
 	delete(f.key, objectID{o.kind, f.identity[o]})
 	delete(f.identity, o)
 }
 
-func (f *fileObjects) has(k *kind, identity string) bool {
+func (f *fileObjects) has(k *entityKind, identity string) bool {
 	_, ok := f.key[objectID{k, identity}]
 	return ok
 }

@@ -5,76 +5,72 @@ import (
 	"time"
 )
 
-// A pace leaves the machine to the messages while somebody reads a long table: in
-// a busy router every moment of work on one is followed by a rest that is many
-// times as long. Whoever asks for the pages spends several times what they cost
-// the router, and may do so on the same machine; the rest bounds both. A router
-// with nothing else to do does not rest.
-type pace struct {
-	processor func() time.Duration // what the process has used; nil counts as busy
+// A throttle keeps queries of large tables from taking CPU away from message traffic. In a busy router, each period of query work
+// is followed by a pause many times as long. The client spends several times more CPU on a page than the router does, possibly on
+// the same machine, so the pause limits both. An idle router does not pause.
+type throttle struct {
+	cpuTime func() time.Duration // CPU time used by the process; if nil, the router always counts as busy
 
-	mu   sync.Mutex
-	free time.Time // when what was worked so far has been rested for
+	mu       sync.Mutex
+	resumeAt time.Time // when the pause for the work so far ends
 
-	// What the router is busy with besides, from 0 to 1, and since when it is
-	// measured anew.
-	busy  float64
-	since time.Time
-	used  time.Duration // by then
-	work  time.Duration // since then
+	load        float64       // the router's load apart from queries, from 0 to 1
+	sampleStart time.Time     // start of the current load sample
+	sampleCPU   time.Duration // CPU time of the process at the start of the sample
+	sampleWork  time.Duration // query work done during the sample
 }
 
 const (
-	restFor = 110 // times the work, in a router that is busy
-	// restless is the rest that may be owed before anybody waits: a table that
-	// is not so long comes at once.
-	restless = 100 * time.Millisecond
-	// longestRest bounds the wait of one page. The tools give up after 5 s.
-	longestRest = 250 * time.Millisecond
+	pauseFactor = 110 // pause per unit of work, at full load
+	// burstAllowance is the pause that can accumulate before a page has to wait, so that a table of moderate size is returned
+	// without delay.
+	burstAllowance = 100 * time.Millisecond
+	// maxPause bounds the delay of one page. The tools time out after 5 s.
+	maxPause = 250 * time.Millisecond
 
-	// A router is busy when its other work takes this much of a processor.
-	busyShare = 0.2
-	// Work leaves about as much again to the garbage collector.
-	workCounts = 2
-	// busyEvery is the shortest time that is measured.
-	busyEvery = 10 * time.Millisecond
+	// fullLoadShare is the fraction of one CPU, spent on other work, at which the router counts as fully loaded.
+	fullLoadShare = 0.2
+	// gcFactor accounts for garbage collection, which costs about as much again as the query work itself.
+	gcFactor = 2
+	// minSample is the shortest interval over which the load is measured.
+	minSample = 10 * time.Millisecond
 )
 
-// worked tells of work.
-func (p *pace) worked(from, to time.Time) {
+// recordWork adds the pause that is owed for query work done between from and to.
+func (p *throttle) recordWork(from, to time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.work += to.Sub(from)
-	p.measure(to)
-	if p.free.Before(from) {
-		p.free = from
+	p.sampleWork += to.Sub(from)
+	p.sampleLoad(to)
+	if p.resumeAt.Before(from) {
+		p.resumeAt = from
 	}
-	p.free = p.free.Add(time.Duration(restFor * p.busy * float64(to.Sub(from))))
-	if latest := to.Add(restless + longestRest); p.free.After(latest) {
-		p.free = latest
+	p.resumeAt = p.resumeAt.Add(time.Duration(pauseFactor * p.load * float64(to.Sub(from))))
+	if latest := to.Add(burstAllowance + maxPause); p.resumeAt.After(latest) {
+		p.resumeAt = latest
 	}
 }
 
-func (p *pace) measure(now time.Time) {
-	if p.processor == nil {
-		p.busy = 1
+func (p *throttle) sampleLoad(now time.Time) {
+	if p.cpuTime == nil {
+		p.load = 1
 		return
 	}
-	elapsed := now.Sub(p.since)
-	if elapsed < busyEvery {
+	elapsed := now.Sub(p.sampleStart)
+	if elapsed < minSample {
 		return
 	}
-	used := p.processor()
-	if !p.since.IsZero() {
-		other := used - p.used - workCounts*p.work
-		p.busy = min(max(other.Seconds()/elapsed.Seconds()/busyShare, 0), 1)
+	used := p.cpuTime()
+	if !p.sampleStart.IsZero() {
+		other := used - p.sampleCPU - gcFactor*p.sampleWork
+		p.load = min(max(other.Seconds()/elapsed.Seconds()/fullLoadShare, 0), 1)
 	}
-	p.since, p.used, p.work = now, used, 0
+	p.sampleStart, p.sampleCPU, p.sampleWork = now, used, 0
 }
 
-// wait gives how long to rest before more work.
-func (p *pace) wait(now time.Time) time.Duration {
+// delay returns how long to pause before the next page.
+func (p *throttle) delay(now time.Time) time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return max(0, p.free.Add(-restless).Sub(now))
+	return max(0, p.resumeAt.Add(-burstAllowance).Sub(now))
 }

@@ -16,20 +16,20 @@ func TestPace(t *testing.T) {
 		least, most time.Duration
 	}{
 		{"idle", 0, pages * work, pages * work},
-		{"busy", 1, (pages - 20) * restFor * work, pages * (restFor + 1) * work},
-		{"half busy", busyShare / 2, (pages - 20) * restFor * work / 2, pages * (restFor/2 + 1) * work},
+		{"busy", 1, (pages - 20) * pauseFactor * work, pages * (pauseFactor + 1) * work},
+		{"half busy", fullLoadShare / 2, (pages - 20) * pauseFactor * work / 2, pages * (pauseFactor/2 + 1) * work},
 	} {
 		now := start
 		var worked time.Duration
-		p := pace{processor: func() time.Duration {
-			return workCounts*worked + time.Duration(tt.other*float64(now.Sub(start)))
+		p := throttle{cpuTime: func() time.Duration {
+			return gcFactor*worked + time.Duration(tt.other*float64(now.Sub(start)))
 		}}
 		for range pages {
-			now = now.Add(p.wait(now))
+			now = now.Add(p.delay(now))
 			from := now
 			now = now.Add(work)
 			worked += work
-			p.worked(from, now)
+			p.recordWork(from, now)
 		}
 		if took := now.Sub(start); took < tt.least || took > tt.most {
 			t.Errorf("%s: %d pages of %v took %v, want %v to %v", tt.name, pages, work, took, tt.least, tt.most)
@@ -41,19 +41,19 @@ func TestPace(t *testing.T) {
 // for none.
 func TestPaceBounds(t *testing.T) {
 	now := time.Unix(1000, 0)
-	var p pace
-	p.worked(now, now.Add(restless/restFor))
-	if wait := p.wait(now.Add(restless / restFor)); wait > 0 {
+	var p throttle
+	p.recordWork(now, now.Add(burstAllowance/pauseFactor))
+	if wait := p.delay(now.Add(burstAllowance / pauseFactor)); wait > 0 {
 		t.Errorf("the first page waits %v", wait)
 	}
 	for range 100 {
-		p.worked(now, now.Add(time.Second))
+		p.recordWork(now, now.Add(time.Second))
 		now = now.Add(time.Second)
-		if wait := p.wait(now); wait != longestRest {
-			t.Errorf("after a second of work the next page waits %v, want %v", wait, longestRest)
+		if wait := p.delay(now); wait != maxPause {
+			t.Errorf("after a second of work the next page waits %v, want %v", wait, maxPause)
 		}
 	}
-	if wait := p.wait(now.Add(restless + longestRest)); wait > 0 {
+	if wait := p.delay(now.Add(burstAllowance + maxPause)); wait > 0 {
 		t.Errorf("after the rest a page waits %v", wait)
 	}
 }

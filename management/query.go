@@ -9,21 +9,21 @@ import (
 	"qdrouter/config"
 )
 
-// A page is the answer to a QUERY: some rows under a heading. The rows are a
-// snapshot, so they can be encoded at leisure.
+// A page is the result of a QUERY: a range of rows and their column names. The rows are a snapshot, so they can be encoded without
+// the agent's lock.
 type page struct {
 	names []string
-	cell  func(row, column int) any // columns are those of names
+	cell  func(row, column int) any // column is an index into names
 	from  int                       // first row, 0-based
-	to    int                       // behind the last row
-	total int                       // rows there are
+	to    int                       // one past the last row
+	total int                       // number of rows in the whole table
 }
 
 // append appends the body of the reply, encoded (MG 4.2). It stops as soon as the reply outgrows the memory that it may take.
 func (p *page) append(b []byte, memory *requestMemory) ([]byte, *Error) {
-	const usual = 6 // octets in a cell
+	const typicalCell = 6 // bytes
 	budget := replyBudget{memory: memory}
-	if guess := usual * int64(len(p.names)) * int64(1+p.to-p.from); guess < maxReply && budget.cover(int(guess)) == nil {
+	if guess := typicalCell * int64(len(p.names)) * int64(1+p.to-p.from); guess < maxReply && budget.growTo(int(guess)) == nil {
 		b = slices.Grow(b, int(guess))
 	}
 	b, body := amqp.BeginCompound(b)
@@ -36,7 +36,7 @@ func (p *page) append(b []byte, memory *requestMemory) ([]byte, *Error) {
 		b, row = amqp.BeginCompound(b)
 		for column := range p.names {
 			b = amqp.AppendValue(b, p.cell(i, column))
-			if err := budget.cover(len(b)); err != nil {
+			if err := budget.growTo(len(b)); err != nil {
 				return nil, err
 			}
 		}
@@ -71,8 +71,8 @@ func (r sparseRow) at(column int) any {
 	return nil
 }
 
-// newPage cuts out the window a request asks for. A negative offset is 0; a
-// count of 0, a negative one or none at all means all (MG 4.2).
+// newPage selects the range of rows that a request asks for. A negative offset counts as 0. A count that is absent, 0 or negative
+// selects all remaining rows (MG 4.2).
 func newPage(req *Request, names []string, total int, cell func(row, column int) any) (*page, error) {
 	offset, _, err := req.integer("offset")
 	if err != nil {
@@ -90,12 +90,12 @@ func newPage(req *Request, names []string, total int, cell func(row, column int)
 	return p, nil
 }
 
-// requestedNames gives the attributeNames of a QUERY; none at all means all. An
-// entry that is no string is left out (MG 4.2).
+// requestedNames returns the attributeNames of a QUERY, or nil for all attributes. Entries that are not strings are ignored (MG
+// 4.2).
 func requestedNames(req *Request) ([]string, error) {
 	body, _ := req.Body.(amqp.Map)
 	value, _ := body.Get("attributeNames")
-	list, _ := plain(value).([]any)
+	list, _ := fromAMQP(value).([]any)
 	var names []string
 	for _, item := range list {
 		if name, ok := item.(string); ok {
@@ -108,7 +108,7 @@ func requestedNames(req *Request) ([]string, error) {
 // Limits of a list of attribute names in a QUERY. The work of a query is the product of its names and its rows.
 const (
 	maxNames   = 1000
-	maxRepeats = 100 // names that are in the list already
+	maxRepeats = 100 // duplicate names
 )
 
 func checkNames(list string, names []string) error {
@@ -121,10 +121,10 @@ func checkNames(list string, names []string) error {
 	return nil
 }
 
-// distinct gives the names sorted, each once.
+// distinct returns the names sorted and without duplicates.
 func distinct(names []string) []string { return slices.Compact(slices.Sorted(slices.Values(names))) }
 
-// withAnyNames gives the attributes that the property withAny lists, separated by commas.
+// withAnyNames returns the attribute names in the comma-separated property withAny.
 func withAnyNames(req *Request) ([]string, error) {
 	text := req.text("withAny")
 	if text == "" {
@@ -137,9 +137,8 @@ func withAnyNames(req *Request) ([]string, error) {
 	return names, checkNames("withAny", names)
 }
 
-// coreQuery answers QUERY of a core type: every row, unknown attributes left out
-// of heading and rows (MG 4.2).
-func coreQuery(a *Agent, k *kind, req *Request) (any, error) {
+// coreQuery answers QUERY for a core type. Unknown attribute names are left out of the result (MG 4.2).
+func coreQuery(a *Agent, k *entityKind, req *Request) (any, error) {
 	all := coreColumns(k.EntityType)
 	names, err := requestedNames(req)
 	if err != nil {
@@ -154,13 +153,13 @@ func coreQuery(a *Agent, k *kind, req *Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	rows := a.readers.resume(req, k, a.now())
+	rows := a.cursors.resume(req, k, a.now())
 	if rows == nil {
 		list := k.rows
 		if k.coreRows != nil {
 			list = k.coreRows
 		}
-		rows = choose(list(a, req.From), withAny)
+		rows = filterWithAny(list(a, req.From), withAny)
 	}
 	cells := make([]func(int) any, len(names))
 	for i, name := range names {
@@ -170,26 +169,26 @@ func coreQuery(a *Agent, k *kind, req *Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	a.readers.keep(req, k, p, rows, a.now())
+	a.cursors.update(req, k, p, rows, a.now())
 	return p, nil
 }
 
-// chosen are some rows of a table.
-type chosen struct {
+// A rowSubset is a view of selected rows of a table.
+type rowSubset struct {
 	table
 	index []int
 }
 
-func (c chosen) Len() int                          { return len(c.index) }
-func (c chosen) Value(i int, attribute string) any { return c.table.Value(c.index[i], attribute) }
-func (c chosen) Column(attribute string) func(i int) any {
+func (c rowSubset) Len() int                          { return len(c.index) }
+func (c rowSubset) Value(i int, attribute string) any { return c.table.Value(c.index[i], attribute) }
+func (c rowSubset) Column(attribute string) func(i int) any {
 	value := c.table.Column(attribute)
 	return func(i int) any { return value(c.index[i]) }
 }
 
-// choose leaves out the rows in which all of the attributes are 0, empty or null. Who counts what
-// happens asks for few rows of many so.
-func choose(rows table, attributes []string) table {
+// filterWithAny omits the rows in which all of the attributes are 0, empty or null. Monitoring tools use it to fetch only the few
+// active rows of a large table.
+func filterWithAny(rows table, attributes []string) table {
 	if len(attributes) == 0 {
 		return rows
 	}
@@ -197,17 +196,17 @@ func choose(rows table, attributes []string) table {
 	for _, name := range attributes {
 		cells = append(cells, rows.Column(name))
 	}
-	c := chosen{table: rows}
+	c := rowSubset{table: rows}
 	for i := range rows.Len() {
-		if slices.ContainsFunc(cells, func(cell func(int) any) bool { return says(cell(i)) }) {
+		if slices.ContainsFunc(cells, func(cell func(int) any) bool { return isNonZero(cell(i)) }) {
 			c.index = append(c.index, i)
 		}
 	}
 	return c
 }
 
-// says reports whether a value is more than nothing.
-func says(v any) bool {
+// isNonZero reports whether a value is neither null, zero nor empty.
+func isNonZero(v any) bool {
 	switch v := v.(type) {
 	case nil:
 		return false
@@ -224,10 +223,9 @@ func says(v any) bool {
 	return !is.IsZero() && (is.Kind() != reflect.Slice || is.Len() > 0)
 }
 
-// query answers QUERY of stored types, of abstract types and of all types: rows
-// where every requested attribute is null are left out, and so is what of a core
-// type was created by request (MG 4.2).
-func query(a *Agent, req *Request) (any, error) {
+// queryStored answers QUERY for a stored type, an abstract type or all types. It omits rows in which every requested attribute is
+// null, and core objects that 1.19 would not list as configuration (MG 4.2).
+func queryStored(a *Agent, req *Request) (any, error) {
 	var asked *config.EntityType
 	if name := req.text("entityType"); name != "" {
 		t, err := typeByName(name)
@@ -236,7 +234,7 @@ func query(a *Agent, req *Request) (any, error) {
 		}
 		asked = t
 	}
-	known, ofType := everyAttribute(), ""
+	known, ofType := allAttributeNames(), ""
 	if asked != nil {
 		known, ofType = rowNames(asked), " for type "+asked.LongName
 	}
@@ -264,13 +262,13 @@ func query(a *Agent, req *Request) (any, error) {
 	}
 	var matching []sparseRow
 	for _, k := range a.kinds {
-		if k.rows == nil || asked == nil && !k.listed() || asked != nil && !k.Is(asked.Name) {
+		if k.rows == nil || (asked == nil && !k.listedByDefault()) || (asked != nil && !k.Is(asked.Name)) {
 			continue
 		}
 		rows := k.rows(a, req.From)
 		shown := func(int) bool { return true }
 		if k.hasObjects() {
-			shown = a.inConfiguration(k, rows)
+			shown = a.configFilter(k, rows)
 		}
 		for i := range rows.Len() {
 			if !shown(i) {
@@ -284,8 +282,8 @@ func query(a *Agent, req *Request) (any, error) {
 	return newPage(req, names, len(matching), func(row, column int) any { return matching[row].at(keptAt[column]) })
 }
 
-// everyAttribute lists the attributes of all types, each once (MG 4.2).
-func everyAttribute() []string {
+// allAttributeNames lists the attributes of all types, each once (MG 4.2).
+func allAttributeNames() []string {
 	seen := map[string]bool{}
 	var names []string
 	for _, t := range config.Types() {

@@ -242,8 +242,8 @@ func TestPagesNeitherLoseNorRepeatRows(t *testing.T) {
 	if b.core.snapshots != 1 {
 		t.Errorf("the table was copied %d times", b.core.snapshots)
 	}
-	if len(b.readers) != 0 {
-		t.Errorf("%d snapshots are kept after the last page", len(b.readers))
+	if len(b.cursors) != 0 {
+		t.Errorf("%d snapshots are kept after the last page", len(b.cursors))
 	}
 }
 
@@ -267,22 +267,22 @@ func TestReadersAreForgotten(t *testing.T) {
 		t.Errorf("a page out of turn begins with %v, want 91", got)
 	}
 	page("a", 0)
-	b.clock = b.clock.Add(readerGrace + time.Second)
+	b.clock = b.clock.Add(cursorTimeout + time.Second)
 	b.core.links = b.core.links[10:]
 	if got := page("a", 10); got != "71" {
 		t.Errorf("a reader that was away too long gets %v, want 71", got)
 	}
-	for i := range 3 * maxReaders {
+	for i := range 3 * maxCursors {
 		page(fmt.Sprint("r", i), 0)
 	}
-	if len(b.readers) > maxReaders {
-		t.Errorf("%d snapshots are kept", len(b.readers))
+	if len(b.cursors) > maxCursors {
+		t.Errorf("%d snapshots are kept", len(b.cursors))
 	}
-	if next := b.readers.expire(b.clock); !next.Equal(b.clock.Add(readerGrace)) {
+	if next := b.cursors.expire(b.clock); !next.Equal(b.clock.Add(cursorTimeout)) {
 		t.Errorf("look again at %v", next)
 	}
-	if next := b.readers.expire(b.clock.Add(readerGrace)); !next.IsZero() || len(b.readers) != 0 {
-		t.Errorf("%d snapshots left", len(b.readers))
+	if next := b.cursors.expire(b.clock.Add(cursorTimeout)); !next.IsZero() || len(b.cursors) != 0 {
+		t.Errorf("%d snapshots left", len(b.cursors))
 	}
 }
 

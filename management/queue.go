@@ -23,7 +23,8 @@ type queueRow struct {
 
 func (q *queueRow) identity() string { return q.broker + "/" + q.Definition.Name }
 
-func since(now time.Time, milliseconds int64) uint64 {
+// secondsSince returns the age of a Unix time in milliseconds, or 0 if that time is 0.
+func secondsSince(now time.Time, milliseconds int64) uint64 {
 	if milliseconds == 0 {
 		return 0
 	}
@@ -61,10 +62,10 @@ var queueColumns = columns[queueRow]{
 	"unsettled":          func(q *queueRow) any { return uint64(q.Acquired) },
 	"consumerCount":      func(q *queueRow) any { return uint32(q.Consumers) },
 	"producerCount":      func(q *queueRow) any { return uint32(q.Producers) },
-	"oldestAgeSeconds":   func(q *queueRow) any { return since(q.now, q.Oldest) },
+	"oldestAgeSeconds":   func(q *queueRow) any { return secondsSince(q.now, q.Oldest) },
 	"flowStopped":        func(q *queueRow) any { return q.FlowStopped },
 	"flowStoppedCount":   func(q *queueRow) any { return q.FlowStoppedCount },
-	"flowStoppedSeconds": func(q *queueRow) any { return since(q.now, q.StoppedSince) },
+	"flowStoppedSeconds": func(q *queueRow) any { return secondsSince(q.now, q.StoppedSince) },
 	"msgTotalEnqueues":   func(q *queueRow) any { return q.Enqueued },
 	"msgTotalDequeues":   func(q *queueRow) any { return sum(q.Dequeued[:]) },
 	"byteTotalEnqueues":  func(q *queueRow) any { return q.EnqueuedSize },
@@ -114,8 +115,8 @@ func (a *Agent) queuesOf(name string) []queueRow {
 	return rows
 }
 
-// queueByIdentity shows the queues of these identities.
-func queueByIdentity(a *Agent, identities []string) table {
+// queuesByIdentity returns a table of the queues with the given identities.
+func queuesByIdentity(a *Agent, identities []string) table {
 	t := &snapshot[queueRow]{columns: queueColumns}
 	for _, identity := range identities {
 		for _, b := range a.brokers() {
@@ -131,9 +132,9 @@ func queueByIdentity(a *Agent, identities []string) table {
 	return t
 }
 
-// queueOf finds the queue that a request names: by its identity, or by its name if no other broker has one of that name.
-func (a *Agent) queueOf(req *Request) (*queueRow, *broker.Broker, error) {
-	key, err := selector(req)
+// findQueue finds the queue that a request selects, by identity or by name. A name must be unique across the brokers.
+func (a *Agent) findQueue(req *Request) (*queueRow, *broker.Broker, error) {
+	key, err := selectorKey(req)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -144,7 +145,7 @@ func (a *Agent) queueOf(req *Request) (*queueRow, *broker.Broker, error) {
 			identities = append(identities, b.Str("name")+"/"+req.text(key))
 		}
 	}
-	found := queueByIdentity(a, identities).(*snapshot[queueRow]).rows
+	found := queuesByIdentity(a, identities).(*snapshot[queueRow]).rows
 	switch len(found) {
 	case 0:
 		return nil, nil, notFound("There is no queue '%s'", req.text(key))
@@ -158,12 +159,12 @@ func (a *Agent) queueOf(req *Request) (*queueRow, *broker.Broker, error) {
 	return nil, nil, badRequest("Several brokers have a queue '%s': give the identity, one of %s", req.text(key), strings.Join(names, ", "))
 }
 
-// arguments are what a request says beside what it is about.
-func arguments(k *kind, op string, req *Request) (map[string]any, error) {
+// parseArguments validates and returns the operation's arguments: the application properties other than the standard ones.
+func parseArguments(k *entityKind, op string, req *Request) (map[string]any, error) {
 	args := map[string]any{}
 	for _, p := range req.Properties {
 		if key, _ := keyText(p.Key); !slices.Contains([]string{"operation", "type", "name", "identity", "locales"}, key) {
-			args[key] = plain(p.Value)
+			args[key] = fromAMQP(p.Value)
 		}
 	}
 	args, err := k.ParseArguments(op, args)
@@ -173,14 +174,14 @@ func arguments(k *kind, op string, req *Request) (map[string]any, error) {
 	return args, nil
 }
 
-// queueOp makes an operation of queues: do gets the queue that the request names, and the operation's arguments.
+// queueOp builds an operation on a queue. It calls do with the queue that the request selects and with the parsed arguments.
 func queueOp(op string, do func(a *Agent, b *broker.Broker, q *queueRow, args map[string]any) (any, error)) coreOp {
-	return func(a *Agent, k *kind, req *Request) (any, error) {
-		args, err := arguments(k, op, req)
+	return func(a *Agent, k *entityKind, req *Request) (any, error) {
+		args, err := parseArguments(k, op, req)
 		if err != nil {
 			return nil, err
 		}
-		q, b, err := a.queueOf(req)
+		q, b, err := a.findQueue(req)
 		if err != nil {
 			return nil, err
 		}
@@ -188,21 +189,21 @@ func queueOp(op string, do func(a *Agent, b *broker.Broker, q *queueRow, args ma
 	}
 }
 
-func readQueue(a *Agent, k *kind, req *Request) (any, error) {
-	q, _, err := a.queueOf(req)
+func readQueue(a *Agent, k *entityKind, req *Request) (any, error) {
+	q, _, err := a.findQueue(req)
 	if err != nil {
 		return nil, err
 	}
 	return queueMap(k, *q), nil
 }
 
-func queueMap(k *kind, q queueRow) amqp.Map {
+func queueMap(k *entityKind, q queueRow) amqp.Map {
 	return columnMap(k, &snapshot[queueRow]{[]queueRow{q}, queueColumns}, 0)
 }
 
 // createQueue answers CREATE.
-func createQueue(a *Agent, k *kind, req *Request) (any, error) {
-	e, err := a.requested(k, req)
+func createQueue(a *Agent, k *entityKind, req *Request) (any, error) {
+	e, err := a.requestedEntity(k, req)
 	if err != nil {
 		return nil, err
 	}
@@ -210,7 +211,7 @@ func createQueue(a *Agent, k *kind, req *Request) (any, error) {
 		return nil, err
 	}
 	if q, there := a.server.Broker(e.Str("broker")).QueueAt(e.Str("name")); there {
-		return nil, badRequest("There is a queue '%s' already", q.Definition.Name)
+		return nil, badRequest("The queue '%s' already exists", q.Definition.Name)
 	}
 	if err := a.declareQueue(e); err != nil {
 		return nil, err
@@ -218,21 +219,21 @@ func createQueue(a *Agent, k *kind, req *Request) (any, error) {
 	if e.Bool("durable") && !a.entity("broker/"+e.Str("broker")).config.Has("dataDir") {
 		a.warningf("The queue %s/%s is not durable: its broker has no dataDir", e.Str("broker"), e.Str("name"))
 	}
-	return queueMap(k, queueByIdentity(a, []string{e.Str("broker") + "/" + e.Str("name")}).(*snapshot[queueRow]).rows[0]), nil
+	return queueMap(k, queuesByIdentity(a, []string{e.Str("broker") + "/" + e.Str("name")}).(*snapshot[queueRow]).rows[0]), nil
 }
 
-// requested is what a CREATE asks for that a broker is to have.
-func (a *Agent) requested(k *kind, req *Request) (*config.Entity, error) {
+// requestedEntity validates a CREATE of a queue, source or bridge, and returns the entity.
+func (a *Agent) requestedEntity(k *entityKind, req *Request) (*config.Entity, error) {
 	attrs, err := req.bodyMap(true)
 	if err != nil {
 		return nil, err
 	}
-	name, err := merge(attrs, "name", req.text("name"), func(s string) string { return s })
+	name, err := propertyOrBody(attrs, "name", req.text("name"), func(s string) string { return s })
 	if err != nil {
 		return nil, err
 	}
 	if name == "" {
-		return nil, badRequest("A %s needs a name: its address", k.Name)
+		return nil, badRequest("A %s needs a name, which is also its address", k.Name)
 	}
 	attrs["name"] = name
 	delete(attrs, "type")
@@ -242,7 +243,7 @@ func (a *Agent) requested(k *kind, req *Request) (*config.Entity, error) {
 	return a.normalize(k.EntityType, attrs)
 }
 
-// declareQueue makes the queue that an entity describes.
+// declareQueue creates the queue that an entity describes, with its waypoint.
 func (a *Agent) declareQueue(e *config.Entity) error {
 	owner, err := a.assignBroker(e)
 	if err != nil {
@@ -254,7 +255,7 @@ func (a *Agent) declareQueue(e *config.Entity) error {
 	}
 	b := a.server.Broker(e.Str("broker"))
 	if _, there := b.Queue(d.Name); there {
-		return badRequest("There is a queue '%s' already", d.Name)
+		return badRequest("The queue '%s' already exists", d.Name)
 	}
 	if err := b.Declare(*d); err != nil {
 		return internalError("%s", oneLine(err))
@@ -268,13 +269,13 @@ func (a *Agent) declareQueue(e *config.Entity) error {
 	return nil
 }
 
-// updateQueue answers UPDATE. Thresholds that stand where its limits put them move with these.
-func updateQueue(a *Agent, k *kind, req *Request) (any, error) {
+// updateQueue answers UPDATE. Thresholds that are at their derived defaults follow changes to the limits.
+func updateQueue(a *Agent, k *entityKind, req *Request) (any, error) {
 	changes, err := req.bodyMap(true)
 	if err != nil {
 		return nil, err
 	}
-	q, b, err := a.queueOf(req)
+	q, b, err := a.findQueue(req)
 	if err != nil {
 		return nil, err
 	}
@@ -308,7 +309,7 @@ func (a *Agent) changeQueue(b *broker.Broker, q *queueRow, e, owner *config.Enti
 		return badRequest("%s", oneLine(err))
 	}
 	d.Lifetime = q.Definition.Lifetime
-	if d.Waypoint && q.Definition.Role == queue.Live { // it may be there already
+	if d.Waypoint && q.Definition.Role == queue.Live { // addWaypoint is idempotent
 		if err := a.addWaypoint(q.broker, d); err != nil {
 			return err
 		}
@@ -317,30 +318,30 @@ func (a *Agent) changeQueue(b *broker.Broker, q *queueRow, e, owner *config.Enti
 		return badRequest("%s", oneLine(err))
 	}
 	if !d.Waypoint && q.Definition.Waypoint {
-		a.dropWaypoint(q.broker, d.Name)
+		a.deleteWaypoint(q.broker, d.Name)
 	}
 	return nil
 }
 
 func deleteQueue(a *Agent, b *broker.Broker, q *queueRow, args map[string]any) (any, error) {
-	if used := a.usersOf(q); args["ifUnused"] == true && used > 0 {
-		return nil, badRequest("The queue '%s' is in use: %d receive from it", q.Definition.Name, used)
+	if used := a.countConsumers(q); args["ifUnused"] == true && used > 0 {
+		return nil, badRequest("The queue '%s' is in use: its consumer count is %d", q.Definition.Name, used)
 	}
 	if args["drain"] == true && q.Count > 0 {
 		if !q.Definition.Waypoint {
-			return nil, badRequest("The queue '%s' is no waypoint: who sends to it is to stop first", q.Definition.Name)
+			return nil, badRequest("The queue '%s' cannot be drained, because it is not a waypoint: stop its senders, then delete it when it is empty", q.Definition.Name)
 		}
 		return nil, a.drainQueue(q)
 	}
 	if err := b.Delete(q.Definition.Name, args["ifEmpty"] == true, false); err != nil {
 		return nil, badRequest("%s", oneLine(err))
 	}
-	a.dropWaypoint(q.broker, q.Definition.Name)
+	a.deleteWaypoint(q.broker, q.Definition.Name)
 	return nil, nil
 }
 
-// usersOf returns how many clients receive from a queue, through broker links or through its waypoint.
-func (a *Agent) usersOf(q *queueRow) int {
+// countConsumers returns how many clients receive from a queue, through broker links or through its waypoint.
+func (a *Agent) countConsumers(q *queueRow) int {
 	if !q.Definition.Waypoint {
 		return q.Consumers
 	}
@@ -356,7 +357,7 @@ func (a *Agent) usersOf(q *queueRow) int {
 }
 
 func purgeQueue(_ *Agent, b *broker.Broker, q *queueRow, args map[string]any) (any, error) {
-	n, err := b.Purge(q.Definition.Name, most(args))
+	n, err := b.Purge(q.Definition.Name, countArgument(args))
 	if err != nil {
 		return nil, internalError("%s", oneLine(err))
 	}
@@ -368,15 +369,15 @@ func moveMessages(_ *Agent, b *broker.Broker, q *queueRow, args map[string]any) 
 	if _, there := b.QueueAt(to); !there {
 		return nil, badRequest("There is no queue '%s' to move to", to)
 	}
-	n, err := b.Move(q.Definition.Name, to, most(args))
+	n, err := b.Move(q.Definition.Name, to, countArgument(args))
 	if err != nil {
 		return nil, badRequest("%s", oneLine(err))
 	}
 	return amqp.Map{{Key: "moved", Value: int64(n)}}, nil
 }
 
-// most is how many messages an operation is for: all, if it does not say.
-func most(args map[string]any) int {
+// countArgument returns the count argument of an operation, or 0, meaning all messages, if it is absent.
+func countArgument(args map[string]any) int {
 	if n, ok := args["count"].(int64); ok {
 		return int(n)
 	}

@@ -29,8 +29,8 @@ func TestQueueOperations(t *testing.T) {
 		body        amqp.Map
 		request     []string
 	}{
-		{400, "There is a queue 'orders' already", attrs("name", "orders"), []string{"operation=CREATE", "type=queue"}},
-		{400, "There is a queue 'orders' already", attrs("name", "/orders"), []string{"operation=CREATE", "type=queue"}},
+		{400, "The queue 'orders' already exists", attrs("name", "orders"), []string{"operation=CREATE", "type=queue"}},
+		{400, "The queue 'orders' already exists", attrs("name", "/orders"), []string{"operation=CREATE", "type=queue"}},
 		{201, "Created", attrs("name", "other", "waypoint", false), []string{"operation=CREATE", "type=queue"}},
 		{200, "OK", nil, []string{"operation=MOVE", "type=queue", "name=orders", "to=/other"}},
 		{400, "org.apache.qpid.dispatch.queue: Cannot update attribute 'durable' in UPDATE", attrs("durable", true), []string{"operation=UPDATE", "type=queue", "name=orders"}},

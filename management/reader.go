@@ -2,71 +2,67 @@ package management
 
 import "time"
 
-// A reader is a client in the middle of a long table. While it pages on, its
-// pages come from the snapshot its first page came from, so that no row is lost
-// or repeated when entities come and go meanwhile, and taking the snapshot is
-// paid once.
-type reader struct {
-	rows table
-	next int       // the row its next page should begin with
-	last time.Time // when it was last here
+// A cursor is the position of a client that is paging through a table. All its pages come from one snapshot, so no row is lost or
+// repeated when entities are created or deleted in between, and the snapshot is taken only once.
+type cursor struct {
+	rows     table
+	next     int       // expected offset of the next page
+	lastUsed time.Time // time of the last request
 }
 
-// A readerKey tells readers apart: clients ask with a reply address of their own.
-type readerKey struct {
+// A cursorKey identifies a cursor. Each client has its own reply address.
+type cursorKey struct {
 	connection uint64
 	replyTo    string
 	typeName   string
 }
 
-// readers are the readers known. A snapshot may be large, so there is a bound to
-// their number and to how long one is waited for.
-type readers map[readerKey]*reader
+// A cursorSet holds the open cursors. A snapshot may be large, so both their number and their idle time are bounded.
+type cursorSet map[cursorKey]*cursor
 
 const (
-	maxReaders  = 8
-	readerGrace = 5 * time.Second
+	maxCursors    = 8
+	cursorTimeout = 5 * time.Second
 )
 
-func keyOf(req *Request, k *kind) readerKey {
-	return readerKey{req.From.Connection, req.ReplyTo, k.Name}
+func cursorKeyOf(req *Request, k *entityKind) cursorKey {
+	return cursorKey{req.From.Connection, req.ReplyTo, k.Name}
 }
 
-// resume gives the snapshot of the reader whose next page this is, or nil.
-func (rs readers) resume(req *Request, k *kind, now time.Time) table {
-	r := rs[keyOf(req, k)]
+// resume returns the snapshot of the cursor that the request continues, or nil.
+func (rs cursorSet) resume(req *Request, k *entityKind, now time.Time) table {
+	r := rs[cursorKeyOf(req, k)]
 	offset, _, err := req.integer("offset")
-	if r == nil || err != nil || offset != int64(r.next) || now.Sub(r.last) > readerGrace {
+	if r == nil || err != nil || offset != int64(r.next) || now.Sub(r.lastUsed) > cursorTimeout {
 		return nil
 	}
 	return r.rows
 }
 
-// keep remembers the snapshot a page was cut from when more pages are likely to
-// follow, and forgets it otherwise.
-func (rs readers) keep(req *Request, k *kind, p *page, rows table, now time.Time) {
-	key := keyOf(req, k)
+// update saves the snapshot behind page p if more pages remain, evicting the least recently used cursor if necessary. Otherwise it
+// closes the cursor.
+func (rs cursorSet) update(req *Request, k *entityKind, p *page, rows table, now time.Time) {
+	key := cursorKeyOf(req, k)
 	delete(rs, key)
 	if p.to == p.total || p.from == p.to {
 		return
 	}
-	if len(rs) >= maxReaders {
-		var oldest readerKey
+	if len(rs) >= maxCursors {
+		var oldest cursorKey
 		for key, r := range rs {
-			if o := rs[oldest]; o == nil || r.last.Before(o.last) {
+			if o := rs[oldest]; o == nil || r.lastUsed.Before(o.lastUsed) {
 				oldest = key
 			}
 		}
 		delete(rs, oldest)
 	}
-	rs[key] = &reader{rows, p.to, now}
+	rs[key] = &cursor{rows, p.to, now}
 }
 
-// expire forgets the readers that did not come back, and gives the time at which
-// to look again; zero when none is left.
-func (rs readers) expire(now time.Time) (next time.Time) {
+// expire removes idle cursors and returns the time of the next expiry, or zero if no cursor is left.
+func (rs cursorSet) expire(now time.Time) (next time.Time) {
 	for key, r := range rs {
-		end := r.last.Add(readerGrace)
+		end := r.lastUsed.Add(cursorTimeout)
 		switch {
 		case !end.After(now):
 			delete(rs, key)

@@ -24,11 +24,11 @@ func reconnectRows(a *Agent, _ Asker) table {
 	return &snapshot[router.Reconnect]{a.core.Reconnects(), reconnectColumns}
 }
 
-// createReconnect answers CREATE. Unlike with other types of the core an attribute that there is not is a mistake:
-// without it the request would be for more clients than were meant.
-func createReconnect(a *Agent, k *kind, req *Request) (any, error) {
+// createReconnect answers CREATE. Unlike other core types, it refuses unknown attributes: ignoring a misspelled filter would
+// disconnect more clients than intended.
+func createReconnect(a *Agent, k *entityKind, req *Request) (any, error) {
 	if !req.requester.CloseConnections {
-		return nil, errMayNot
+		return nil, errNotPermitted
 	}
 	attrs, err := req.bodyMap(true)
 	if err != nil {

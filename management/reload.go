@@ -16,31 +16,31 @@ import (
 
 // A Reload is the result of reloading the configuration.
 type Reload struct {
-	Done    []string // changes that are in force: "listener/0.0.0.0:5672 created"
+	Done    []string // changes that were applied: "listener/0.0.0.0:5672 created"
 	Left    []string // changes that need a restart: "router mode"
 	Pending []string // changes that have started and complete later, such as a draining queue
 	Failed  []string // changes that were not applied, each with its reason
 }
 
-func (r *Reload) done(changes ...change) {
+func (r *Reload) addDone(changes ...change) {
 	for _, c := range changes {
 		r.Done = append(r.Done, c.String())
 	}
 }
 
-// failed reports a change that could not be applied.
-func (a *Agent) failed(r *Reload, c change, err error) {
+// reportFailure records a change that could not be applied, and marks it for the next reload.
+func (a *Agent) reportFailure(r *Reload, c change, err error) {
 	r.Failed = append(r.Failed, fmt.Sprintf("%s: %s", c.key, oneLine(err)))
 	a.retryLater(c)
 }
 
 // retryLater makes the next reload treat a section as changed, even if the file stays the same.
-func (a *Agent) retryLater(c change) { a.entities.unapplied[object{c.kind, c.key}] = true }
+func (a *Agent) retryLater(c change) { a.entities.unapplied[sectionID{c.kind, c.key}] = true }
 
-// A change is one section that two configurations do not have in common. Either
-// side may be nil: created, or deleted.
+// A change is one section that differs between two configurations. before is nil if the section was added, and after is nil if it
+// was removed.
 type change struct {
-	kind          *kind
+	kind          *entityKind
 	key           string // identity, or the pattern of an address
 	before, after *config.Entity
 }
@@ -58,49 +58,46 @@ func (c *change) String() string {
 	return c.key + " changed"
 }
 
-// Reload puts the difference between the file that was read last and a new one
-// into force, for every type that requests can change too, in the same way. What
-// requests have created, changed or deleted meanwhile stays as it is unless the
-// file changes it too: an entity of the same identity or name that a request has
-// made is from now on the file's. With an error nothing has changed.
+// Reload applies the differences between the current configuration and file. It covers every type that management requests can
+// change, and uses the same operations. Changes that requests have made in the meantime are kept unless the file changes the same
+// entity: the file then takes over an entity of the same identity or name that a request created. If Reload returns an error,
+// nothing has changed.
 //
-// A listener or connector that differs is closed and opened anew, and so is one
-// whose profile differs; connections a listener has accepted live on. Addresses
-// count for what attaches from now on.
+// A listener or connector is closed and reopened if its section, or the authServicePlugin that it refers to, has changed.
+// Connections that a listener has accepted stay open. Address settings apply to links that attach afterwards.
 //
-// There may be many thousands of addresses and the like. Requests are answered between
-// one and the next.
+// A file may have many thousands of addresses and other core objects, so management requests are served between those changes.
 func (a *Agent) Reload(file *config.Config) (Reload, error) {
-	a.reloading.Lock()
-	defer a.reloading.Unlock()
+	a.reloadMu.Lock()
+	defer a.reloadMu.Unlock()
 	var logs, vhosts, entities, objects, brokers, stored []change
-	for _, k := range a.kinds { // in schema order: exchanges come before who uses them
+	for _, k := range a.kinds { // schema order puts exchanges before their bindings
 		if k.hasObjects() {
-			objects = append(objects, a.differences(file, k)...)
+			objects = append(objects, a.diffSections(file, k)...)
 		}
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	for _, k := range a.kinds { // and profiles too
+	for _, k := range a.kinds { // schema order puts profiles before listeners and connectors
 		switch {
 		case k.Name == "log":
-			logs = a.differences(file, k)
+			logs = a.diffSections(file, k)
 		case k.Name == "policy", k.Name == "vhost":
-			vhosts = append(vhosts, a.differences(file, k)...)
+			vhosts = append(vhosts, a.diffSections(file, k)...)
 		case k.Name == "broker":
-			brokers = a.differences(file, k)
+			brokers = a.diffSections(file, k)
 		case k.Name == "queue", k.Name == "replicationSource", k.Name == "replicationBridge":
-			stored = append(stored, a.differences(file, k)...)
-		case !k.hasObjects() && k.reloads():
-			entities = append(entities, a.differences(file, k)...)
+			stored = append(stored, a.diffSections(file, k)...)
+		case !k.hasObjects() && k.isReloadable():
+			entities = append(entities, a.diffSections(file, k)...)
 		}
 	}
 	stored = removalsFirst(stored)
 	brokers = a.withNeededBrokers(file, brokers, slices.Concat(entities, stored))
-	if err := errors.Join(a.checkReload(slices.Concat(vhosts, entities, brokers)), a.checkStored(stored)); err != nil {
+	if err := errors.Join(a.checkReload(slices.Concat(vhosts, entities, brokers)), a.checkQueueChanges(stored)); err != nil {
 		return Reload{}, err
 	}
-	commit, err := a.readyVhosts(vhosts)
+	commit, err := a.prepareVhosts(vhosts)
 	if err != nil {
 		return Reload{}, err
 	}
@@ -112,11 +109,11 @@ func (a *Agent) Reload(file *config.Config) (Reload, error) {
 		a.closeBrokers(opened)
 		return Reload{}, err
 	}
-	commit() // what only changes is there all the time
-	a.keepVhosts(vhosts)
+	commit() // atomic, so a changed vhost is never missing
+	a.storeVhosts(vhosts)
 	clear(a.entities.unapplied)
 	var r Reload
-	r.done(slices.Concat(logs, vhosts)...)
+	r.addDone(slices.Concat(logs, vhosts)...)
 	a.reloadBrokers(&r, brokers, opened)
 	a.reloadEntities(&r, entities)
 	a.reloadObjects(&r, objects)
@@ -124,9 +121,9 @@ func (a *Agent) Reload(file *config.Config) (Reload, error) {
 		a.entities.fileReadAt = a.now().UnixMilli()
 	}
 	a.mu.unwatch()
-	a.reloadStored(&r, stored)
+	a.reloadQueues(&r, stored)
 	a.removeBrokers(&r, brokers)
-	a.file = file
+	a.currentConfig = file
 	r.Left = append(r.Left, a.needRestart(file)...)
 	return r, nil
 }
@@ -137,27 +134,27 @@ func removalsFirst(changes []change) []change {
 	return append(removals, slices.DeleteFunc(changes, func(c change) bool { return c.after == nil })...)
 }
 
-// reloads tells whether the sections of a type can change while the router runs.
-func (k *kind) reloads() bool {
+// isReloadable reports whether the sections of a type can change while the router runs.
+func (k *entityKind) isReloadable() bool {
 	switch {
 	case k.Name == "log", k.Name == "policy", k.Name == "queue", k.Name == "replicationSource", k.Name == "replicationBridge":
 		return true
-	case stored(k.EntityType):
+	case isStored(k.EntityType):
 		return k.Allows(opCreate) && k.Allows(opDelete)
 	}
 	return k.hasObjects()
 }
 
-// hasObjects tells whether the sections of a type are made and deleted by the
-// operations that requests for it run.
-func (k *kind) hasObjects() bool {
+// hasObjects reports whether the entities of a type are core objects: configuration that the router core holds, and that both the
+// file and requests create and delete through coreOps.
+func (k *entityKind) hasObjects() bool {
 	return !k.live && k.Allows(opCreate) && k.Allows(opDelete) && k.coreOps[opCreate] != nil && k.coreOps[opDelete] != nil
 }
 
-// differences lists what the file changes in the sections of a type: what goes
-// first, then what comes or changes, each in file order.
-func (a *Agent) differences(file *config.Config, k *kind) []change {
-	was, is := sections(a.file, k), sections(file, k)
+// diffSections lists the changes that file makes to the sections of one type: first the removals, then the additions and
+// modifications, each in file order.
+func (a *Agent) diffSections(file *config.Config, k *entityKind) []change {
+	was, is := keyedSections(a.currentConfig, k), keyedSections(file, k)
 	before, after := byKey(was), byKey(is)
 	if !k.hasObjects() {
 		for _, s := range is {
@@ -166,7 +163,7 @@ func (a *Agent) differences(file *config.Config, k *kind) []change {
 			}
 		}
 	}
-	referredWas, referredIs := referredIn(a.file), referredIn(file)
+	referredWas, referredIs := referenceTargetsOf(a.currentConfig), referenceTargetsOf(file)
 	var changes []change
 	for _, s := range was {
 		if after[s.key] == nil {
@@ -177,25 +174,25 @@ func (a *Agent) differences(file *config.Config, k *kind) []change {
 		old := before[s.key]
 		if old == nil && !k.hasObjects() {
 			if e := a.entity(s.key); e != nil {
-				old = e.config // made by request meanwhile, or a log module
+				old = e.config // created by a request in the meantime, or a log module
 			}
 		}
-		if old == nil || a.entities.unapplied[object{k, s.key}] || !same(old, referredWas, s.Entity, referredIs) {
+		if old == nil || a.entities.unapplied[sectionID{k, s.key}] || !sameWithReferences(old, referredWas, s.Entity, referredIs) {
 			changes = append(changes, change{k, s.key, old, s.Entity})
 		}
 	}
 	return changes
 }
 
-// A section of a file and what tells it from the others.
+// A section is an entity from a file, with the key that identifies it across reloads.
 type section struct {
 	key string
 	*config.Entity
 }
 
-// sections lists those of a type in file order. Of those that say the same, two
-// autolinks for instance, the second is another one.
-func sections(file *config.Config, k *kind) []section {
+// keyedSections lists the sections of a type in file order. Identical sections, such as two equal autoLinks, get distinct numbered
+// keys.
+func keyedSections(file *config.Config, k *entityKind) []section {
 	var list []section
 	times := map[string]int{}
 	for _, e := range file.Of(k.Name) {
@@ -216,9 +213,8 @@ func byKey(list []section) map[string]*config.Entity {
 	return m
 }
 
-// sectionKey tells the sections of a type apart: an address by its pattern, in the
-// router's spelling; others that the router numbers by their name or, without one,
-// by all that they say; the rest by their identity.
+// sectionKey returns the key that identifies a section across reloads. An address is keyed by its normalized prefix or pattern.
+// Other core objects are keyed by name or, if unnamed, by all their attributes. Everything else is keyed by identity.
 func sectionKey(e *config.Entity) string {
 	if e.Type.Name == "router.config.address" {
 		return addressKey(e.Str("prefix"), e.Str("pattern"))
@@ -246,15 +242,15 @@ func addressKey(prefix, pattern string) string {
 
 func sameSettings(x, y *config.Entity) bool { return reflect.DeepEqual(x.Attrs, y.Attrs) }
 
-// references are the attributes that name a section of another type, and take over what it says when the entity is
-// made (MG 7.3). An sslProfile is looked up for each connection.
+// references maps the attributes that name another section to that section's type. The referring entity copies the settings when it
+// is created (MG 7.3). sslProfile is not listed, because it is looked up for each connection.
 var references = map[string]string{"saslPlugin": "authServicePlugin"}
 
-// referred are the sections of a file that others may refer to, by type and name.
-type referred map[[2]string]*config.Entity
+// referenceTargets holds the sections of a file that other sections can refer to, by type and name.
+type referenceTargets map[[2]string]*config.Entity
 
-func referredIn(file *config.Config) referred {
-	r := referred{}
+func referenceTargetsOf(file *config.Config) referenceTargets {
+	r := referenceTargets{}
 	for _, typeName := range references {
 		for _, e := range file.Of(typeName) {
 			r[[2]string{typeName, e.Str("name")}] = e
@@ -263,9 +259,9 @@ func referredIn(file *config.Config) referred {
 	return r
 }
 
-// same tells whether x of one file says what y of another does, the sections that
-// they refer to included.
-func same(x *config.Entity, ofX referred, y *config.Entity, ofY referred) bool {
+// sameWithReferences reports whether x and y, from two files, have the same settings, including those of the sections that they
+// refer to.
+func sameWithReferences(x *config.Entity, ofX referenceTargets, y *config.Entity, ofY referenceTargets) bool {
 	if x == nil || y == nil {
 		return x == y
 	}
@@ -277,20 +273,20 @@ func same(x *config.Entity, ofX referred, y *config.Entity, ofY referred) bool {
 			continue
 		}
 		name := [2]string{typeName, x.Str(attribute)}
-		if !same(ofX[name], ofX, ofY[name], ofY) {
+		if !sameWithReferences(ofX[name], ofX, ofY[name], ofY) {
 			return false
 		}
 	}
 	return true
 }
 
-// checkReload finds what would keep sections from being created, now that others
-// may have been created by request.
+// checkReload returns the name conflicts between the changed sections and the existing entities, including those created by
+// request.
 func (a *Agent) checkReload(changes []change) error {
-	standing := a.entities.names.Clone()
+	names := a.entities.names.Clone()
 	for _, c := range changes {
 		if e := a.entity(c.key); c.before != nil && e != nil {
-			standing.Remove(e.config)
+			names.Remove(e.config)
 		}
 	}
 	var errs []error
@@ -298,21 +294,21 @@ func (a *Agent) checkReload(changes []change) error {
 		if c.after == nil {
 			continue
 		}
-		if err := standing.Check(c.after); err != nil {
+		if err := names.Check(c.after); err != nil {
 			errs = append(errs, fmt.Errorf("%s: %s", c.key, oneLine(err)))
 		}
-		standing.Add(c.after)
+		names.Add(c.after)
 	}
 	return errors.Join(errs...)
 }
 
-// reloadLogs changes the settings of log modules, all or none.
+// reloadLogs applies the changes to log modules, or none of them on error.
 func (a *Agent) reloadLogs(changes []change) error {
 	var undo []func()
 	for i := range changes {
 		c := &changes[i]
 		settings := c.after
-		if settings == nil { // back to what a module without a section has
+		if settings == nil { // the section was removed: restore the defaults
 			var err error
 			if settings, err = a.normalize(c.kind.EntityType, map[string]any{"module": c.before.Str("module")}); err != nil {
 				return err
@@ -320,8 +316,8 @@ func (a *Agent) reloadLogs(changes []change) error {
 		}
 		e := a.entity(c.key)
 		old := e.config
-		a.entities.set(e, settings)
-		undo = append(undo, func() { a.entities.set(e, old); _ = updateLog(a, e) }) // they were in force before
+		a.entities.replaceConfig(e, settings)
+		undo = append(undo, func() { a.entities.replaceConfig(e, old); _ = updateLog(a, e) }) // the old settings worked before
 		if err := updateLog(a, e); err != nil {
 			for _, f := range slices.Backward(undo) {
 				f()
@@ -332,13 +328,13 @@ func (a *Agent) reloadLogs(changes []change) error {
 	return nil
 }
 
-// reloadEntities changes stored entities: it closes what goes or changes and then opens what comes, so that a
-// port may pass from one to another.
+// reloadEntities applies the changes to stored entities. It deletes all removed and changed entities before it creates any, so that
+// a port can move from one listener to another.
 func (a *Agent) reloadEntities(r *Reload, changes []change) {
 	errs := make([]error, len(changes))
 	for i, c := range changes {
 		if e := a.entity(c.key); c.before != nil && e != nil {
-			errs[i] = a.remove(e)
+			errs[i] = a.removeEntity(e)
 		}
 	}
 	for i, c := range changes {
@@ -346,9 +342,9 @@ func (a *Agent) reloadEntities(r *Reload, changes []change) {
 			errs[i] = a.createEntity(c)
 		}
 		if errs[i] != nil {
-			a.failed(r, c, errs[i])
+			a.reportFailure(r, c, errs[i])
 		} else {
-			r.done(c)
+			r.addDone(c)
 		}
 	}
 }
@@ -359,32 +355,32 @@ func (a *Agent) createEntity(c change) error {
 		err = c.kind.onCreate(a, e)
 	}
 	if err == nil {
-		a.add(e)
+		a.addEntity(e)
 	}
 	return err
 }
 
-// readyVhosts makes ready what changes in the policy section and in the vhosts.
-func (a *Agent) readyVhosts(changes []change) (commit func(), err error) {
+// prepareVhosts validates the changes to the policy section and the vhosts. Calling commit applies them.
+func (a *Agent) prepareVhosts(changes []change) (commit func(), err error) {
 	var section *config.Entity
-	var gone, come []*config.Entity
+	var removed, added []*config.Entity
 	for _, c := range changes {
 		if c.kind.Name == "policy" {
 			section = c.after
 			continue
 		}
 		if e := a.entity(c.key); c.before != nil && e != nil {
-			gone = append(gone, e.config)
+			removed = append(removed, e.config)
 		}
 		if c.after != nil {
-			come = append(come, c.after)
+			added = append(added, c.after)
 		}
 	}
-	return a.policy.Change(section, gone, come)
+	return a.policy.Change(section, removed, added)
 }
 
-// keepVhosts has the store say what is in force of them.
-func (a *Agent) keepVhosts(changes []change) {
+// storeVhosts updates the entity store after the policy and vhost changes have been committed.
+func (a *Agent) storeVhosts(changes []change) {
 	for _, c := range changes {
 		e := a.entity(c.key)
 		if c.before == nil {
@@ -394,107 +390,105 @@ func (a *Agent) keepVhosts(changes []change) {
 		case c.after == nil && e != nil:
 			a.entities.remove(e)
 		case c.after != nil && e != nil:
-			a.entities.set(e, c.after)
+			a.entities.replaceConfig(e, c.after)
 		case c.after != nil:
 			made, err := a.newEntity(c.kind, c.after)
-			if err != nil { // checkReload has seen to that
+			if err != nil { // not expected after checkReload
 				a.errorf("Error performing CREATE of %s: %s", c.key, oneLine(err))
 				continue
 			}
-			a.add(made)
+			a.addEntity(made)
 		}
 	}
 }
 
-// An object of the core that the file made is known by its section's key.
-type object struct {
-	kind *kind
+// A sectionID identifies a section of the file, and the core object created from it.
+type sectionID struct {
+	kind *entityKind
 	key  string
 }
 
-// LoadObjects makes what the configuration has of the types that requests can
-// create in the core, by the same operation. What the router refuses is said in
-// the log and left out (CFG D1, D6).
+// LoadObjects creates the core objects of the configuration, with the same operation as a CREATE request. An object that the router
+// refuses is logged and skipped (CFG D1, D6).
 func (a *Agent) LoadObjects() {
-	a.reloading.Lock()
-	defer a.reloading.Unlock()
+	a.reloadMu.Lock()
+	defer a.reloadMu.Unlock()
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for _, k := range a.kinds {
 		if !k.hasObjects() {
 			continue
 		}
-		for i, s := range sections(a.file, k) {
+		for i, s := range keyedSections(a.currentConfig, k) {
 			a.createObject(k, s, i)
 		}
 	}
 }
 
-// reloadObjects changes objects of core types by the operations that requests for
-// them run: first all that goes, what depends on others before them, and then all
-// that comes, so that an address may pass from one to another. What only changes
-// goes no sooner than it comes again, if it can: clients may ask for it any time.
+// reloadObjects applies the changes to core objects. It first deletes objects, dependents first, and then creates objects, so that
+// an address can move from one object to another. Where possible, a modified object is deleted only just before it is recreated,
+// because clients may need it at any time.
 func (a *Agent) reloadObjects(r *Reload, changes []change) {
 	restore := map[string]func(){}
 	for _, c := range slices.Backward(changes) {
-		if !c.inPlace() {
+		if !c.replacesInPlace() {
 			a.deleteObject(&c, restore)
-			a.giveWay()
+			a.yieldLock()
 		}
 	}
-	free := map[*kind]int{} // no name of a smaller number is
+	free := map[*entityKind]int{} // lowest number that may be free for a generated name
 	for _, c := range changes {
 		if c.after == nil {
-			r.done(c)
+			r.addDone(c)
 			continue
 		}
-		if c.inPlace() {
+		if c.replacesInPlace() {
 			a.deleteObject(&c, restore)
 		}
 		free[c.kind] = a.createObject(c.kind, section{c.key, c.after}, free[c.kind])
 		if restore[c.key] != nil {
 			restore[c.key]()
 		}
-		if _, created := a.ofFile.identity[object{c.kind, c.key}]; created {
-			r.done(c)
+		if _, created := a.fromFile.identity[sectionID{c.kind, c.key}]; created {
+			r.addDone(c)
 		} else {
-			a.failed(r, c, errors.New("the router refused it, for the reason logged above"))
+			a.reportFailure(r, c, errors.New("the router refused it, for the reason logged above"))
 		}
-		a.giveWay()
+		a.yieldLock()
 	}
 }
 
-// inPlace tells whether an object can be made anew while all others stand: it keeps
-// its name, and nothing else that only one may have.
-func (c *change) inPlace() bool {
+// replacesInPlace reports whether an object can be deleted and recreated in one step, without conflicts with other changes: it
+// keeps its name and has no other unique attribute.
+func (c *change) replacesInPlace() bool {
 	return c.before != nil && c.after != nil && c.before.Str("name") == c.after.Str("name") &&
 		c.kind.Name != "router.config.exchange" && c.kind.Name != "router.config.binding"
 }
 
-// giveWay lets a request in that waits.
-func (a *Agent) giveWay() {
+// yieldLock briefly releases a.mu, so that a waiting request can run.
+func (a *Agent) yieldLock() {
 	a.mu.Unlock()
 	a.mu.Lock()
 }
 
-// deleteObject deletes what stands where a change puts something else, or nothing.
+// deleteObject deletes the existing object that a change removes or replaces, if there is one.
 func (a *Agent) deleteObject(c *change, restore map[string]func()) {
-	identity, found := a.standing(c)
+	identity, found := a.existingObject(c)
 	if !found {
 		return
 	}
-	if c.after != nil && c.kind.keep != nil {
-		restore[c.key] = c.kind.keep(a, identity)
+	if c.after != nil && c.kind.saveDependents != nil {
+		restore[c.key] = c.kind.saveDependents(a, identity)
 	}
-	a.ofFile.forget(object{c.kind, c.key})
-	a.runOwn(c.kind, opDelete, amqp.Map{{Key: "identity", Value: identity}}, nil)
+	a.fromFile.forget(sectionID{c.kind, c.key})
+	a.runInternalOp(c.kind, opDelete, amqp.Map{{Key: "identity", Value: identity}}, nil)
 }
 
-// standing finds the object that a change is about: the one that the file made or,
-// when that is gone, one that a request has made and the file now has too.
-func (a *Agent) standing(c *change) (identity string, found bool) {
-	known := a.objectsOf(c.kind)
-	if made, ok := a.ofFile.identity[object{c.kind, c.key}]; ok {
+// existingObject finds the object that a change applies to: the one created from the file or, if that no longer exists, one created
+// by request that the new section matches.
+func (a *Agent) existingObject(c *change) (identity string, found bool) {
+	known := a.indexOf(c.kind)
+	if made, ok := a.fromFile.identity[sectionID{c.kind, c.key}]; ok {
 		if _, ok := known.byIdentity[made]; ok {
 			return made, true
 		}
@@ -503,19 +497,18 @@ func (a *Agent) standing(c *change) (identity string, found bool) {
 		return "", false
 	}
 	for _, identity := range append(slices.Clone(known.byName[c.after.Str("name")]), known.byAddress[c.key]) {
-		if identity != "" && !a.ofFile.has(c.kind, identity) {
+		if identity != "" && !a.fromFile.has(c.kind, identity) {
 			return identity, true
 		}
 	}
 	return "", false
 }
 
-// createObject makes an object of a section. One without a name gets the first
-// free one from the n-th on: in the file of the start it is that of its place (MG 5).
-// It returns the number of the next.
-func (a *Agent) createObject(k *kind, s section, n int) (next int) {
+// createObject creates a core object from a section. An unnamed object is named type/i with the first free i >= n; at startup that
+// is its position among the sections of its type (MG 5). The result is the n for the next call.
+func (a *Agent) createObject(k *entityKind, s section, n int) (next int) {
 	name := s.Str("name")
-	for taken := a.objectsOf(k).byName; name == ""; n++ {
+	for taken := a.indexOf(k).byName; name == ""; n++ {
 		free := fmt.Sprintf("%s/%d", k.ShortName(), n)
 		if len(taken[free]) == 0 {
 			name = free
@@ -523,63 +516,61 @@ func (a *Agent) createObject(k *kind, s section, n int) (next int) {
 	}
 	var body amqp.Map
 	for _, key := range slices.Sorted(maps.Keys(s.Given)) {
-		body = append(body, amqp.MapEntry{Key: key, Value: wire(s.Attrs[key])})
+		body = append(body, amqp.MapEntry{Key: key, Value: toAMQP(s.Attrs[key])})
 	}
-	if made := a.runOwn(k, opCreate, amqp.Map{{Key: "name", Value: name}}, body); made.Status == StatusCreated {
+	if made := a.runInternalOp(k, opCreate, amqp.Map{{Key: "name", Value: name}}, body); made.Status == StatusCreated {
 		identity, _ := made.Body.(amqp.Map).Get("identity")
-		a.ofFile.set(object{k, s.key}, scalarText(identity))
-	} else if s.Line > 0 { // the reason is in the log by now, but not whose it is
-		a.errorf("The %s of %s:%d is left out", k.ShortName(), s.File, s.Line)
+		a.fromFile.set(sectionID{k, s.key}, scalarText(identity))
+	} else if s.Line > 0 { // the reason is already logged, but without the location
+		a.errorf("The %s at %s:%d is skipped", k.ShortName(), s.File, s.Line)
 	}
 	return n
 }
 
-// runOwn runs an operation of the agent's own accord. As for a request, its error
-// is said in the log, but not that the object is gone already.
-func (a *Agent) runOwn(k *kind, op string, properties, body amqp.Map) Response {
+// runInternalOp runs a core operation on the agent's own behalf. As with a request, any error except Not Found is logged.
+func (a *Agent) runInternalOp(k *entityKind, op string, properties, body amqp.Map) Response {
 	properties = append(properties, amqp.MapEntry{Key: "operation", Value: op}, amqp.MapEntry{Key: "type", Value: k.LongName})
 	return a.handleCore(k, op, &Request{Properties: properties, Body: body})
 }
 
-// noteConfigured notes an object created by a request for the short name of its
-// type: 1.19 has a copy of those in its configuration (MG 3). Without a name there
-// is none that would tell it from others there.
-func (a *Agent) noteConfigured(k *kind, made amqp.Map) {
+// markListedAsConfig records an object that a request created with the short type name. 1.19 also lists those in its configuration
+// (MG 3), unless they have no name to identify them by.
+func (a *Agent) markListedAsConfig(k *entityKind, made amqp.Map) {
 	identity, _ := made.Get("identity")
 	if name, _ := made.Get("name"); name != nil {
-		a.shadowed[scalarText(identity)] = k
+		a.listedAsConfig[scalarText(identity)] = k
 	}
 }
 
-// inConfiguration tells the objects that 1.19 would have in its configuration,
-// most of all those that the file made, from others that were created by request.
-func (a *Agent) inConfiguration(k *kind, rows table) func(i int) bool {
+// configFilter returns a filter for the rows that 1.19 would list as configuration: objects from the file, and those in
+// listedAsConfig.
+func (a *Agent) configFilter(k *entityKind, rows table) func(i int) bool {
 	identity := rows.Column("identity")
 	return func(i int) bool {
 		id := scalarText(identity(i))
-		return a.ofFile.has(k, id) || a.shadowed[id] == k
+		return a.fromFile.has(k, id) || a.listedAsConfig[id] == k
 	}
 }
 
-// needRestart names what differs between the file of the start and another one
-// and cannot change while the router runs.
+// needRestart lists the settings that differ between the startup configuration and file, and that cannot change while the router
+// runs.
 func (a *Agent) needRestart(file *config.Config) []string {
-	started := a.started
+	started := a.startupConfig
 	var left []string
 	for _, k := range a.kinds {
 		t := k.EntityType
 		before, after := started.Of(t.Name), file.Of(t.Name)
-		if k.reloads() {
+		if k.isReloadable() {
 			continue
 		}
 		switch t.Name {
-		case "router": // one, always
+		case "router": // there is always exactly one
 			for _, name := range attributeNames(t) {
-				// A router without an id has another one each time its file is read.
+				// A router without a configured id gets a new random one on each load.
 				if name == "id" && !before[0].IsGiven(name) && !after[0].IsGiven(name) {
 					continue
 				}
-				if name == "messageMemory" { // the server changes it
+				if name == "messageMemory" { // the server applies this one
 					continue
 				}
 				if !reflect.DeepEqual(before[0].Attrs[name], after[0].Attrs[name]) {

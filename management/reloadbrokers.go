@@ -25,8 +25,8 @@ func (a *Agent) withNeededBrokers(file *config.Config, brokers, others []change)
 	return brokers
 }
 
-// checkStored finds the changes of queues, sources and bridges that their running brokers would refuse.
-func (a *Agent) checkStored(changes []change) error {
+// checkQueueChanges returns an error for each change to a queue, source or bridge that its running broker would refuse.
+func (a *Agent) checkQueueChanges(changes []change) error {
 	var errs []error
 	brokers := map[string]map[string]*broker.QueueInfo{}
 	for _, c := range changes {
@@ -100,7 +100,7 @@ func (a *Agent) closeBrokers(opened []*entity) {
 	}
 }
 
-// reloadBrokers puts the opened brokers into service and gives the running ones their new settings.
+// reloadBrokers puts the newly opened brokers into service and applies new settings to the running ones.
 func (a *Agent) reloadBrokers(r *Reload, changes []change, opened []*entity) {
 	for _, c := range changes {
 		e := a.entity(c.key)
@@ -108,10 +108,10 @@ func (a *Agent) reloadBrokers(r *Reload, changes []change, opened []*entity) {
 			continue
 		}
 		if e == nil {
-			r.done(c)
+			r.addDone(c)
 			continue
 		}
-		delete(a.leaving, c.after.Str("name"))
+		delete(a.drainingBrokers, c.after.Str("name"))
 		changed := *c.after
 		changed.Attrs = maps.Clone(changed.Attrs)
 		for _, name := range []string{"dataDir", "sync"} {
@@ -121,20 +121,21 @@ func (a *Agent) reloadBrokers(r *Reload, changes []change, opened []*entity) {
 			}
 			r.Left = append(r.Left, c.key+" "+name)
 			a.retryLater(c)
-			if changed.Attrs[name] = was; !given {
+			changed.Attrs[name] = was
+			if !given {
 				delete(changed.Attrs, name)
 			}
 		}
 		if !sameSettings(e.config, &changed) {
-			r.done(c)
+			r.addDone(c)
 		}
-		a.entities.set(e, &changed)
+		a.entities.replaceConfig(e, &changed)
 		if err := a.configureBroker(&changed, nil); err != nil {
-			a.failed(r, c, err)
+			a.reportFailure(r, c, err)
 		}
 	}
 	for _, e := range opened {
-		a.add(e)
+		a.addEntity(e)
 		a.restoreWaypoints(e.config.Str("name"))
 	}
 }
@@ -147,19 +148,19 @@ func (a *Agent) removeBrokers(r *Reload, changes []change) {
 			continue
 		}
 		name := c.before.Str("name")
-		if a.drainsAny(name) {
-			a.leaving[name] = true
+		if a.hasDrainingQueues(name) {
+			a.drainingBrokers[name] = true
 			r.Pending = append(r.Pending, c.key+" is closed when its queues have drained")
-		} else if err := a.remove(e); err != nil {
-			a.failed(r, c, err)
+		} else if err := a.removeEntity(e); err != nil {
+			a.reportFailure(r, c, err)
 		} else {
-			r.done(c)
+			r.addDone(c)
 		}
 	}
 }
 
-// reloadStored applies the changes of queues, sources and bridges. Removals come first in changes.
-func (a *Agent) reloadStored(r *Reload, changes []change) {
+// reloadQueues applies the changes to queues, sources and bridges. Removals come first in changes.
+func (a *Agent) reloadQueues(r *Reload, changes []change) {
 	var applied []change
 	var wanted []*config.Entity
 	for _, c := range changes {
@@ -171,21 +172,21 @@ func (a *Agent) reloadStored(r *Reload, changes []change) {
 		case c.after != nil:
 			wanted = append(wanted, c.after)
 		default:
-			if err := a.removeStored(r, b, c); err != nil {
-				a.failed(r, c, err)
+			if err := a.removeQueueSection(r, b, c); err != nil {
+				a.reportFailure(r, c, err)
 			} else {
 				applied = append(applied, c)
 			}
 		}
 	}
-	a.declareNew(wanted)
+	a.declareNewQueues(wanted)
 	for _, c := range changes {
 		if c.after == nil {
 			continue
 		}
-		notApplied, err := a.putSection(c.after)
+		notApplied, err := a.applySection(c.after)
 		if err != nil {
-			a.failed(r, c, err)
+			a.reportFailure(r, c, err)
 			continue
 		}
 		if a.server.Broker(c.after.Str("broker")).Where() != nil {
@@ -196,29 +197,29 @@ func (a *Agent) reloadStored(r *Reload, changes []change) {
 			r.Failed = append(r.Failed, notApplied)
 			a.retryLater(c)
 		}
-		if notApplied == "" || differBeyondDurable(c.before, c.after) {
-			r.done(c)
+		if notApplied == "" || differsExceptDurable(c.before, c.after) {
+			r.addDone(c)
 		}
 	}
 	a.recordChanges(applied)
 }
 
-func differBeyondDurable(before, after *config.Entity) bool {
+func differsExceptDurable(before, after *config.Entity) bool {
 	return before == nil || !sameSettings(withDurable(before, true), withDurable(after, true))
 }
 
-// removeStored deletes a source, a bridge or an empty queue. A queue with messages drains first.
-func (a *Agent) removeStored(r *Reload, b *broker.Broker, c change) error {
+// removeQueueSection deletes a source, a bridge or an empty queue. A queue with messages drains first.
+func (a *Agent) removeQueueSection(r *Reload, b *broker.Broker, c change) error {
 	name := c.before.Str("name")
 	if c.kind.Name != "queue" {
-		if !a.hasReplica(c.before) {
+		if !a.hasReplication(c.before) {
 			return nil
 		}
 		if err := b.Delete(name, false, false); err != nil {
 			return err
 		}
-		a.dropRoutes(c.key)
-		r.done(c)
+		a.deleteRoutes(c.key)
+		r.addDone(c)
 		return nil
 	}
 	info, ok := b.Queue(name)
@@ -236,6 +237,6 @@ func (a *Agent) removeStored(r *Reload, b *broker.Broker, c change) error {
 	if _, err := deleteQueue(a, b, q, map[string]any{"ifEmpty": true}); err != nil {
 		return err
 	}
-	r.done(c)
+	r.addDone(c)
 	return nil
 }

@@ -27,7 +27,7 @@ var sourceColumns = columns[queueRow]{
 	"state":         sourceState,
 	"events":        func(q *queueRow) any { return uint64(q.Count) },
 	"eventOctets":   func(q *queueRow) any { return uint64(q.Size) },
-	"lagSeconds":    func(q *queueRow) any { return since(q.now, q.Oldest) },
+	"lagSeconds":    func(q *queueRow) any { return secondsSince(q.now, q.Oldest) },
 	"eventsSent":    func(q *queueRow) any { return q.Dequeued[queue.Taken] },
 	"eventsDropped": func(q *queueRow) any { return q.Dequeued[queue.Displaced] },
 }
@@ -88,9 +88,9 @@ func bridgeRows(a *Agent, _ Asker) table {
 	return t
 }
 
-// createReplica answers CREATE for both parts of the replication between sites.
-func createReplica(a *Agent, k *kind, req *Request) (any, error) {
-	e, err := a.requested(k, req)
+// createReplication answers CREATE for a replicationSource or a replicationBridge.
+func createReplication(a *Agent, k *entityKind, req *Request) (any, error) {
+	e, err := a.requestedEntity(k, req)
 	if err != nil {
 		return nil, err
 	}
@@ -100,16 +100,16 @@ func createReplica(a *Agent, k *kind, req *Request) (any, error) {
 	if away := a.server.Broker(e.Str("broker")).Where(); away != nil {
 		return nil, badRequest("%s", oneLine(away))
 	}
-	if a.hasReplica(e) {
-		return nil, badRequest("There is a %s '%s' already", k.Name, e.Str("name"))
+	if a.hasReplication(e) {
+		return nil, badRequest("The %s '%s' already exists", k.Name, e.Str("name"))
 	}
-	if err := a.putReplica(e); err != nil {
+	if err := a.applyReplication(e); err != nil {
 		return nil, err
 	}
 	if q, ok := a.server.Broker(e.Str("broker")).Queue(e.Str("name")); ok {
 		a.warnIfOpen(&q.Definition)
 	}
-	return a.readReplica(k, e)
+	return a.readReplication(k, e)
 }
 
 // warnIfOpen warns about a source that is not in the file, and so was not checked with it.
@@ -119,12 +119,12 @@ func (a *Agent) warnIfOpen(source *queue.Definition) {
 	}
 }
 
-func (a *Agent) readReplica(k *kind, e *config.Entity) (any, error) {
+func (a *Agent) readReplication(k *entityKind, e *config.Entity) (any, error) {
 	identity, _ := config.Identity(e, nil)
 	return coreRead(a, k, &Request{Properties: amqp.Map{{Key: "identity", Value: identity}}})
 }
 
-func (a *Agent) hasReplica(e *config.Entity) bool {
+func (a *Agent) hasReplication(e *config.Entity) bool {
 	b := a.server.Broker(e.Str("broker"))
 	if q, ok := b.Queue(e.Str("name")); ok {
 		return q.Definition.Role == queue.Log
@@ -132,8 +132,8 @@ func (a *Agent) hasReplica(e *config.Entity) bool {
 	return slices.ContainsFunc(b.Bridges(), func(i broker.BridgeInfo) bool { return i.Definition.Name == e.Str("name") })
 }
 
-// putReplica makes a source or a bridge what an entity says of it.
-func (a *Agent) putReplica(e *config.Entity) error {
+// applyReplication creates or updates a source or bridge to match its entity.
+func (a *Agent) applyReplication(e *config.Entity) error {
 	b := a.server.Broker(e.Str("broker"))
 	if b.Where() != nil {
 		return nil // the leader creates it
@@ -148,21 +148,22 @@ func (a *Agent) putReplica(e *config.Entity) error {
 		}
 	}
 	put := b.Declare
-	if a.hasReplica(e) {
+	if a.hasReplication(e) {
 		put = func(d ...queue.Definition) error { return b.Update(d[0]) }
-		a.dropRoutes(e.Str("broker") + "/" + d.Name) // attached links stay
+		a.deleteRoutes(e.Str("broker") + "/" + d.Name) // attached links stay
 	}
 	if err := put(*d); err != nil {
 		return badRequest("%s", oneLine(err))
 	}
-	return a.routeReplicas(e.Str("broker"))
+	return a.routeReplication(e.Str("broker"))
 }
 
-// routeReplicas has the router pass on the links of bridges: to the sources of a broker, and from its bridges to connectors.
-func (a *Agent) routeReplicas(name string) error {
+// routeReplication creates the link routes that a broker's replication needs: to its sources, and from its bridges to their
+// connectors.
+func (a *Agent) routeReplication(name string) error {
 	b := a.server.Broker(name)
 	for _, q := range b.Queues() {
-		if d, identity := q.Definition, name+"/"+q.Definition.Name; d.Role == queue.Log && d.Waypoint && a.templateRoutes[identity] == nil {
+		if d, identity := q.Definition, name+"/"+q.Definition.Name; d.Role == queue.Log && d.Waypoint && a.ownedRoutes[identity] == nil {
 			if err := a.addRoutes(identity, amqp.Map{{Key: "pattern", Value: d.Name}, {Key: "containerId", Value: name}}); err != nil {
 				return err
 			}
@@ -180,7 +181,7 @@ func (a *Agent) routeReplicas(name string) error {
 // the other site gives the connector rights that clients must not borrow.
 func (a *Agent) routeBridge(broker string, d *queue.Definition) error {
 	identity := broker + "/" + d.Name
-	if d.Bridge.Connector == "" || a.templateRoutes[identity] != nil {
+	if d.Bridge.Connector == "" || a.ownedRoutes[identity] != nil {
 		return nil
 	}
 	for _, direction := range []string{"in", "out"} {
@@ -192,26 +193,26 @@ func (a *Agent) routeBridge(broker string, d *queue.Definition) error {
 			return badRequest("%s", oneLine(err))
 		}
 		id := strconv.FormatUint(route.ID, 10)
-		a.created(a.kindOf("router.config.linkRoute"), amqp.Map{{Key: "identity", Value: id}, {Key: "name", Value: route.Name}})
-		a.templateRoutes[identity] = append(a.templateRoutes[identity], id)
+		a.indexCreated(a.kindOf("router.config.linkRoute"), amqp.Map{{Key: "identity", Value: id}, {Key: "name", Value: route.Name}})
+		a.ownedRoutes[identity] = append(a.ownedRoutes[identity], id)
 	}
 	return nil
 }
 
-func deleteReplica(a *Agent, k *kind, req *Request) (any, error) {
-	name, owner, err := a.replicaOf(k, req)
+func deleteReplication(a *Agent, k *entityKind, req *Request) (any, error) {
+	name, owner, err := a.findReplication(k, req)
 	if err != nil {
 		return nil, err
 	}
 	if err := a.server.Broker(owner).Delete(name, false, false); err != nil {
 		return nil, badRequest("%s", oneLine(err))
 	}
-	a.dropRoutes(owner + "/" + name)
+	a.deleteRoutes(owner + "/" + name)
 	return nil, nil
 }
 
-// replicaOf finds the source or bridge that a request names.
-func (a *Agent) replicaOf(k *kind, req *Request) (name, owner string, err error) {
+// findReplication returns the name and broker of the source or bridge that a request selects.
+func (a *Agent) findReplication(k *entityKind, req *Request) (name, owner string, err error) {
 	row, err := coreRead(a, k, req)
 	if err != nil {
 		return "", "", err
@@ -230,8 +231,8 @@ func bridgeInfo(b *broker.Broker, name string) (broker.BridgeInfo, bool) {
 	return broker.BridgeInfo{}, false
 }
 
-func resumeBridge(a *Agent, k *kind, req *Request) (any, error) {
-	name, owner, err := a.replicaOf(k, req)
+func resumeBridge(a *Agent, k *entityKind, req *Request) (any, error) {
+	name, owner, err := a.findReplication(k, req)
 	if err != nil {
 		return nil, badRequest("%s", oneLine(err))
 	}
@@ -252,12 +253,12 @@ func bridgeStatus(i *broker.BridgeInfo) string {
 	return fmt.Sprintf("%s (%s)", i.State, i.Why)
 }
 
-func promoteBridge(a *Agent, k *kind, req *Request) (any, error) {
-	args, err := arguments(k, "PROMOTE", req)
+func promoteBridge(a *Agent, k *entityKind, req *Request) (any, error) {
+	args, err := parseArguments(k, "PROMOTE", req)
 	if err != nil {
 		return nil, err
 	}
-	name, owner, err := a.replicaOf(k, req)
+	name, owner, err := a.findReplication(k, req)
 	if err != nil {
 		return nil, err
 	}
@@ -276,7 +277,8 @@ func promoteQueue(a *Agent, b *broker.Broker, q *queueRow, args map[string]any) 
 	return a.promote(b, q.Definition.Name, bridge, args)
 }
 
-// promote promotes a replica of a bridge, or all of them, and says whether clients can use them already.
+// promote promotes one replica, or all replicas of a bridge. The reply has the state "done" if clients can use them already, and
+// otherwise "begun".
 func (a *Agent) promote(b *broker.Broker, name, bridge string, args map[string]any) (any, error) {
 	force := args["force"] == true
 	if i, _ := bridgeInfo(b, bridge); !force && (i.State == broker.BridgeGap || i.State == broker.BridgeWaiting) {
@@ -296,39 +298,40 @@ func (a *Agent) promote(b *broker.Broker, name, bridge string, args map[string]a
 	return amqp.Map{{Key: "state", Value: state}}, nil
 }
 
-// A move says that a queue of a broker is something else to other sites than it was. The zero value is about all queues.
-type move struct{ broker, queue string }
+// A roleChange names a queue whose replication role has changed. The zero value stands for all queues.
+type roleChange struct{ broker, queue string }
 
-// maxMoves is how many wait one by one.
-const maxMoves = 1000
+// maxRoleChanges is the number of pending role changes beyond which the agent rescans all queues.
+const maxRoleChanges = 1000
 
-// QueueMoved gives the router the address of a queue that clients may use here from now on, or takes it away. It does not wait.
+// QueueMoved notifies the agent that a queue's replication role has changed, so that it adds or removes the queue's waypoint. It
+// does not block.
 func (a *Agent) QueueMoved(broker, queue string) {
 	select {
-	case a.moves <- move{broker, queue}:
-	default: // there are too many to look at each
+	case a.roleChanges <- roleChange{broker, queue}:
+	default: // the channel is full: replace one entry by a rescan of all queues
 		select {
-		case <-a.moves:
+		case <-a.roleChanges:
 		default:
 		}
 		select {
-		case a.moves <- move{}:
+		case a.roleChanges <- roleChange{}:
 		default:
 		}
 	}
 }
 
-func (a *Agent) followMove(m move) {
+func (a *Agent) applyRoleChange(m roleChange) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	rows := queueRows(a, Asker{}).(*snapshot[queueRow]).rows
 	if m.queue != "" {
-		rows = queueByIdentity(a, []string{m.broker + "/" + m.queue}).(*snapshot[queueRow]).rows
+		rows = queuesByIdentity(a, []string{m.broker + "/" + m.queue}).(*snapshot[queueRow]).rows
 	}
 	for _, q := range rows {
-		a.followQueue(q.broker, &q.Definition)
+		a.syncWaypoint(q.broker, &q.Definition)
 	}
 }
 
-// serves reports whether the address of a queue's name leads to it.
-func serves(d *queue.Definition) bool { return d.Waypoint && d.Role == queue.Live }
+// servesAddress reports whether messages sent to the address with the queue's name go to this queue.
+func servesAddress(d *queue.Definition) bool { return d.Waypoint && d.Role == queue.Live }

@@ -11,7 +11,7 @@ import (
 
 // A Request is one management request as its message carries it (MG 2.1).
 type Request struct {
-	ReplyTo       string // where the reply goes; without it nothing is done (MG 2.2)
+	ReplyTo       string // a request without a reply address is not executed (MG 2.2)
 	CorrelationID any    // echoed with its type: string, binary, ulong, uuid or nil
 	Properties    amqp.Map
 	Body          any // the value of the body's one amqp-value section, else nil
@@ -20,7 +20,7 @@ type Request struct {
 	forQueue bool // the agent makes the request for an embedded queue
 
 	requester *access.Requester  // nil until Handle, unless the request came with one
-	send      func(reply []byte) // of a restricted requester; nil = Core.Send
+	send      func(reply []byte) // sends the reply to a restricted requester; nil means Core.Send
 }
 
 // A Response is the outcome of a Request.
@@ -30,8 +30,7 @@ type Response struct {
 	Body        any // an AMQP value, or a *page not yet encoded
 }
 
-// decodeRequest takes a request out of an encoded message. The error is an
-// *amqp.Error the delivery is to be rejected with.
+// decodeRequest decodes a request message. The error is the *amqp.Error with which to reject the delivery.
 func decodeRequest(message []byte) (Request, error) {
 	m, err := amqp.DecodeMessage(message)
 	if err != nil {
@@ -42,15 +41,14 @@ func decodeRequest(message []byte) (Request, error) {
 		req.ReplyTo = m.Properties.ReplyTo.V
 		req.CorrelationID = m.Properties.CorrelationID
 	}
-	// Data and sequence bodies count as no body: an operation that needs a map
-	// then says so itself (MG 2.1).
+	// Data and sequence bodies count as no body. An operation that needs a map reports the error itself (MG 2.1).
 	if m.BodyKind == amqp.BodyValue {
 		req.Body = m.Body
 	}
 	return req, nil
 }
 
-// Body of a reply's header section: durable = false, nothing else (MG 2.2).
+// replyHeader is the encoded header section of a reply, with only durable = false (MG 2.2).
 var replyHeader = []byte{0x00, 0x53, 0x70, 0xc0, 0x02, 0x01, 0x42}
 
 // Append appends the reply message to req, addressed and correlated (MG 2.2). A table that is too large is replaced by an
@@ -88,24 +86,24 @@ func (r *Response) append(b []byte, req *Request, memory *requestMemory) []byte 
 	return reply
 }
 
-// text gives an application property as text: a string or symbol as it is, a
-// number in decimal. Absent, null and structured values give "" (MG 2.1).
+// text returns an application property as text: a string or symbol unchanged, or a number in decimal. It returns "" for absent,
+// null and structured values (MG 2.1).
 func (r *Request) text(key string) string {
 	v, _ := r.Properties.Get(key)
 	return scalarText(v)
 }
 
-// has tells whether an application property is there with a value.
+// has reports whether an application property is present and not null.
 func (r *Request) has(key string) bool {
 	v, ok := r.Properties.Get(key)
 	return ok && v != nil
 }
 
-// integer gives an application property that may be an AMQP integer of any
-// width or a numeric string. ok is false when it is absent or null.
+// integer returns an application property that is an AMQP integer of any width or a numeric string. ok is false if it is absent or
+// null.
 func (r *Request) integer(key string) (n int64, ok bool, err error) {
 	v, _ := r.Properties.Get(key)
-	switch v := plain(v).(type) {
+	switch v := fromAMQP(v).(type) {
 	case nil:
 		return 0, false, nil
 	case int64:
@@ -120,9 +118,8 @@ func (r *Request) integer(key string) (n int64, ok bool, err error) {
 	return 0, false, badRequest("property %q is not a number", key)
 }
 
-// bodyMap gives the body as a map of plain values by attribute name. A body
-// that is absent or no map is an empty one, or an error when the operation
-// needs it.
+// bodyMap returns the body as a map from attribute name to Go value. If the body is absent or not a map, the result is an error if
+// needed is set, and otherwise an empty map.
 func (r *Request) bodyMap(needed bool) (map[string]any, error) {
 	m, ok := r.Body.(amqp.Map)
 	if !ok {
@@ -137,7 +134,7 @@ func (r *Request) bodyMap(needed bool) (map[string]any, error) {
 		if !ok {
 			return nil, badRequest("the body has an attribute name that is not a string: %v", e.Key)
 		}
-		attrs[key] = plain(e.Value)
+		attrs[key] = fromAMQP(e.Value)
 	}
 	return attrs, nil
 }

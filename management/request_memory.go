@@ -11,20 +11,21 @@ const (
 	maxDecoded = 12 << 20  // the decoded request
 	maxReply   = 256 << 20 // the encoded reply to a QUERY
 
-	// uncharged is what a request may take however scarce memory is, so that an operator can still ask who holds it.
-	uncharged = 1 << 20
+	// unchargedBytes is the allowance that every request gets even when memory is exhausted, so that an operator can still find out
+	// what is using it.
+	unchargedBytes = 1 << 20
 )
 
 // requestMemory is the memory that one request holds while it is decoded, handled and answered. It is charged to the
 // requester's connection. One goroutine at a time uses it.
 type requestMemory struct {
-	charge func(bytes int64) bool // see router.Request.Charge; nil charges nobody
+	charge func(bytes int64) bool // see router.Request.Charge; nil disables charging
 	held   int64
 }
 
 // reserve takes n more bytes and reports whether they were available.
 func (m *requestMemory) reserve(n int64) bool {
-	due := max(m.held+n-uncharged, 0) - max(m.held-uncharged, 0)
+	due := max(m.held+n-unchargedBytes, 0) - max(m.held-unchargedBytes, 0)
 	if due != 0 && m.charge != nil && !m.charge(due) {
 		return false
 	}
@@ -32,10 +33,10 @@ func (m *requestMemory) reserve(n int64) bool {
 	return true
 }
 
-// release returns everything.
+// release returns all reserved memory.
 func (m *requestMemory) release() { m.reserve(-m.held) }
 
-// handOver moves what is held to a new requestMemory, for another goroutine.
+// handOver moves the reservation to a new requestMemory, for another goroutine.
 func (m *requestMemory) handOver() *requestMemory {
 	moved := *m
 	m.held = 0
@@ -74,7 +75,7 @@ func checkEntries(req *Request) error {
 // A replyBudget reserves memory for a reply as it grows.
 type replyBudget struct {
 	memory  *requestMemory
-	covered int
+	covered int // bytes reserved so far
 }
 
 // replyStep is how far a reservation runs ahead of the reply, so that the shared account is rarely touched.
@@ -82,8 +83,8 @@ const replyStep = 64 << 10
 
 const askForLess = "ask for fewer rows with count and offset, or for fewer attributeNames"
 
-// cover makes sure that a reply of size bytes is paid for.
-func (b *replyBudget) cover(size int) *Error {
+// growTo extends the reservation to cover a reply of size bytes.
+func (b *replyBudget) growTo(size int) *Error {
 	switch {
 	case size <= b.covered:
 		return nil

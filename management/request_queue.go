@@ -14,9 +14,9 @@ const (
 	maxQueuedBytes = 64 << 20
 )
 
-// A requestQueue holds waiting requests and hands them out in turn: one for each connection that has any. A connection of
-// another router carries the requests of many clients, so within its turn its users take turns, and within theirs their reply
-// addresses. The requests of one client keep their order.
+// A requestQueue is a fair queue: it serves connections round-robin, one request at a time. An inter-router connection carries the
+// requests of many clients, so its share is divided round-robin among users, and each user's among reply addresses. The requests of
+// one client keep their order.
 type requestQueue struct {
 	ready chan struct{} // holds a token while a request may be waiting
 
@@ -24,15 +24,15 @@ type requestQueue struct {
 	root lane
 }
 
-// A lane is a node of the queue's tree: the root, a connection, a user or a reply address. Only the last has requests of
-// its own. A lane exists while it has any.
+// A lane is a node of the queue's tree: the root, a connection, a user or a reply address. Only reply addresses, the leaves, hold
+// requests. A lane is removed when it becomes empty.
 type lane struct {
 	key          laneKey
-	count, bytes int // of all requests below it
+	count, bytes int // totals of all requests in this subtree
 
 	byKey    map[laneKey]*lane
-	turns    []*lane // the same lanes, the next to be served first
-	requests []incoming
+	turns    []*lane // the children in byKey, in the order in which they will be served
+	requests []queuedRequest
 }
 
 // A laneKey names a connection, a user or a reply address.
@@ -41,8 +41,8 @@ type laneKey struct {
 	name       string
 }
 
-// lanesOf returns the path to the lane of a request.
-func lanesOf(r *incoming) []laneKey {
+// lanePath returns the path to the lane of a request.
+func lanePath(r *queuedRequest) []laneKey {
 	var user, replyTo string
 	if r.origin != nil && r.origin.From != nil && r.origin.From.Forwarded {
 		user = r.origin.From.User
@@ -58,8 +58,8 @@ func lanesOf(r *incoming) []laneKey {
 
 // push adds a request. If the queue is full, it removes and returns the newest requests of the requester that has the most,
 // which may include r.
-func (q *requestQueue) push(r incoming) (evicted []incoming) {
-	path := lanesOf(&r)
+func (q *requestQueue) push(r queuedRequest) (evicted []queuedRequest) {
+	path := lanePath(&r)
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.root.add(r, path)
@@ -73,14 +73,14 @@ func (q *requestQueue) push(r incoming) (evicted []incoming) {
 	return evicted
 }
 
-// pop takes the request whose turn it is.
-func (q *requestQueue) pop() (r incoming, ok bool) {
+// pop removes and returns the next request in round-robin order.
+func (q *requestQueue) pop() (r queuedRequest, ok bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if q.root.count == 0 {
-		return incoming{}, false
+		return queuedRequest{}, false
 	}
-	r = q.root.next()
+	r = q.root.popNext()
 	if q.root.count > 0 {
 		q.signal()
 	}
@@ -94,7 +94,7 @@ func (q *requestQueue) signal() {
 	}
 }
 
-func (l *lane) add(r incoming, path []laneKey) {
+func (l *lane) add(r queuedRequest, path []laneKey) {
 	l.count, l.bytes = l.count+1, l.bytes+len(r.message)
 	if len(path) == 0 {
 		l.requests = append(l.requests, r)
@@ -112,15 +112,15 @@ func (l *lane) add(r incoming, path []laneKey) {
 	child.add(r, path[1:])
 }
 
-// next removes the oldest request of the lane whose turn it is, and sends that lane to the back.
-func (l *lane) next() (r incoming) {
+// popNext removes the oldest request of the next child, and moves that child to the back.
+func (l *lane) popNext() (r queuedRequest) {
 	if len(l.turns) == 0 {
-		r, l.requests[0] = l.requests[0], incoming{}
+		r, l.requests[0] = l.requests[0], queuedRequest{}
 		l.requests = l.requests[1:]
 	} else {
 		child := l.turns[0]
 		l.turns[0], l.turns = nil, l.turns[1:]
-		if r = child.next(); child.count > 0 {
+		if r = child.popNext(); child.count > 0 {
 			l.turns = append(l.turns, child)
 		} else {
 			delete(l.byKey, child.key)
@@ -131,7 +131,7 @@ func (l *lane) next() (r incoming) {
 }
 
 // evict removes the newest request of the heaviest lane. Among equals that is the one served last.
-func (l *lane) evict(weight func(*lane) int) (r incoming) {
+func (l *lane) evict(weight func(*lane) int) (r queuedRequest) {
 	if len(l.turns) == 0 {
 		last := len(l.requests) - 1
 		r = l.requests[last]

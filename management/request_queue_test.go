@@ -15,7 +15,7 @@ func TestRequestersTakeTurns(t *testing.T) {
 	var q requestQueue
 	var served []string
 	push := func(name string, connection uint64, from access.Requester, replyTo string) {
-		q.push(incoming{message: encode(replyTo, nil, nil, nil), connection: connection, origin: &router.Request{From: &from},
+		q.push(queuedRequest{message: encode(replyTo, nil, nil, nil), connection: connection, origin: &router.Request{From: &from},
 			settle: func(amqp.Raw) { served = append(served, name) }})
 	}
 	for i := range 4 { // a client's requests keep their order, whatever their reply addresses
@@ -41,14 +41,14 @@ func TestRequestersTakeTurns(t *testing.T) {
 func TestFullQueueEvictsTheHeaviestRequester(t *testing.T) {
 	for _, size := range []int{1, maxQueuedBytes / 8} {
 		var q requestQueue
-		flood := incoming{message: make([]byte, size), connection: 1}
+		flood := queuedRequest{message: make([]byte, size), connection: 1}
 		for range min(maxQueued, maxQueuedBytes/size) {
 			if evicted := q.push(flood); evicted != nil {
 				t.Fatalf("size %d: a request was evicted below the limit", size)
 			}
 		}
 		var evicted []uint64
-		for _, r := range slices.Concat(q.push(incoming{message: []byte{0}, connection: 2}), q.push(flood)) {
+		for _, r := range slices.Concat(q.push(queuedRequest{message: []byte{0}, connection: 2}), q.push(flood)) {
 			evicted = append(evicted, r.connection)
 		}
 		if !slices.Equal(evicted, []uint64{1, 1}) {
@@ -62,9 +62,9 @@ func TestPollingClientDoesNotDelayOthers(t *testing.T) {
 	b := newBench(t, standaloneConf)
 	b.mu.Lock()
 	for range 200 {
-		b.enqueue(incoming{message: encode("poller", nil, props("operation=READ"), nil), connection: 7, settle: func(amqp.Raw) {}})
+		b.enqueue(queuedRequest{message: encode("poller", nil, props("operation=READ"), nil), connection: 7, settle: func(amqp.Raw) {}})
 	}
-	b.enqueue(incoming{message: encode("operator", nil, props("operation=READ"), nil), connection: 8, settle: func(amqp.Raw) {}})
+	b.enqueue(queuedRequest{message: encode("operator", nil, props("operation=READ"), nil), connection: 8, settle: func(amqp.Raw) {}})
 	b.mu.Unlock()
 	if first := []string{b.reply(t, 0).to, b.reply(t, 1).to, b.reply(t, 2).to}; !slices.Contains(first, "operator") {
 		t.Errorf("the first replies went to %q", first)

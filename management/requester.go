@@ -8,8 +8,8 @@ import (
 	"qdrouter/router"
 )
 
-// requesterOf describes the client of a connection, for a request that does not say who sent it. The router refuses
-// everything to a connection that has ended.
+// requesterOf returns the identity and permissions of a connection's client, for a request that does not carry them. A connection
+// that has closed has no permissions.
 func (a *Agent) requesterOf(connection uint64) *access.Requester {
 	if connection == 0 {
 		return &access.Requester{Permissions: access.All}
@@ -43,7 +43,7 @@ func authorize(who *access.Requester, op string) *Error {
 	return nil
 }
 
-// refuse answers a request that its sender may not make, and logs who made it.
+// refuse logs an unauthorized request with its sender, and returns the error reply.
 func (a *Agent) refuse(op string, req *Request, e *Error) Response {
 	a.infof("Refused %s for %s: %s", describeRequest(op, req), describeRequester(req), e.Description)
 	return Response{Status: e.Status, Description: e.Description, Body: amqp.Map{}}
@@ -56,7 +56,7 @@ func (a *Agent) audit(op string, req *Request) {
 	}
 	what := describeRequest(op, req)
 	a.infof("Performed %s for %s", what, describeRequester(req))
-	if !changes(op) {
+	if !changesState(op) {
 		return
 	}
 	who := req.requester
@@ -64,7 +64,7 @@ func (a *Agent) audit(op string, req *Request) {
 		What: router.RequestedChange, Reason: what, ConnectionID: req.From.Connection, Host: who.Host, Container: who.Container, User: who.User,
 	}
 	if who.Forwarded {
-		e.Container = "somebody at router " + home(req.ReplyTo, who.Container)
+		e.Container = "a client of router " + routerOfReplyTo(req.ReplyTo, who.Container)
 	}
 	a.core.NoteEvent(e)
 }

@@ -9,13 +9,13 @@ import (
 	"qdrouter/router"
 )
 
-// routerView is what the core view of the router entity is made of.
+// A routerView is the data behind the core view of the router entity.
 type routerView struct {
 	router.RouterStats
 	router.Failures
 	id, mode, version, metadata string
 	workers                     int64
-	forgotten                   uint64 // events
+	evictedEvents               uint64 // events evicted from the history
 }
 
 var routerColumns = columns[routerView]{
@@ -69,10 +69,10 @@ var routerColumns = columns[routerView]{
 	"connectionsRefused": func(r *routerView) any { return r.ConnectionsRefused },
 	"connectionsFailed":  func(r *routerView) any { return r.ConnectionsFailed },
 	"recentFailures":     func(r *routerView) any { return recentFailures(r.Recent) },
-	"eventsForgotten":    func(r *routerView) any { return r.forgotten },
+	"eventsForgotten":    func(r *routerView) any { return r.evictedEvents },
 }
 
-// recentFailures shows what was refused or has failed lately, the newest first.
+// recentFailures converts the recent refusals and failures to a list of maps, newest first.
 func recentFailures(recent []router.Failure) amqp.List {
 	list := amqp.List{}
 	for _, f := range slices.Backward(recent) {
@@ -89,30 +89,30 @@ func recentFailures(recent []router.Failure) amqp.List {
 			{"where", f.Where}, {"host", f.Host}, {"container", f.Container}, {"user", f.User},
 			{"linkName", f.Link}, {"linkDir", f.Direction}, {"address", f.Address},
 		} {
-			entry = member(entry, e.key, e.text)
+			entry = appendIfSet(entry, e.key, e.text)
 		}
 		list = append(list, entry)
 	}
 	return list
 }
 
-// area is the one routing area there is.
+// area is the only routing area.
 const area = "0"
 
-// routerRows gives the core view: the live counters of this router (MG 3).
+// routerRows returns the core view of the router entity, with its live counters (MG 3).
 func routerRows(a *Agent, _ Asker) table {
 	settings := a.router.config
 	stats := a.core.Stats()
 	_, forgotten := a.core.Events()
 	return &snapshot[routerView]{[]routerView{{
-		RouterStats: stats,
-		Failures:    a.core.Failures(),
-		id:          a.routerID,
-		mode:        settings.Str("mode"),
-		version:     a.version,
-		metadata:    settings.Str("metadata"),
-		workers:     settings.Int("workerThreads"),
-		forgotten:   forgotten,
+		RouterStats:   stats,
+		Failures:      a.core.Failures(),
+		id:            a.routerID,
+		mode:          settings.Str("mode"),
+		version:       a.version,
+		metadata:      settings.Str("metadata"),
+		workers:       settings.Int("workerThreads"),
+		evictedEvents: forgotten,
 	}}, routerColumns}
 }
 
@@ -123,7 +123,7 @@ func refreshRouter(a *Agent, _ *entity, attrs map[string]any) {
 	attrs["area"] = area
 	attrs["hostName"] = a.hostName
 	delete(attrs, "messageMemory")
-	if s := a.file.Router().Str("messageMemory"); s != "" { // a reload changes it
+	if s := a.currentConfig.Router().Str("messageMemory"); s != "" { // a reload changes it
 		attrs["messageMemory"] = s
 	}
 	for _, counter := range []string{"addrCount", "linkCount", "nodeCount"} {
@@ -131,7 +131,7 @@ func refreshRouter(a *Agent, _ *entity, attrs map[string]any) {
 	}
 }
 
-// nodeRows gives the routers of the network, this one included (MG 7.14).
+// nodeRows returns the routers of the network, including this one (MG 7.14).
 func nodeRows(a *Agent, _ Asker) table {
 	nodes := a.core.Nodes()
 	name := func(n *router.NodeInfo) any { return "router.node/" + n.ID }
@@ -139,23 +139,23 @@ func nodeRows(a *Agent, _ Asker) table {
 		if v < least {
 			return nil
 		}
-		return wire(v)
+		return toAMQP(v)
 	}
 	return &snapshot[router.NodeInfo]{nodes, columns[router.NodeInfo]{
 		"identity":        name,
 		"name":            name,
 		"type":            func(*router.NodeInfo) any { return longNode },
 		"id":              func(n *router.NodeInfo) any { return n.ID },
-		"protocolVersion": func(n *router.NodeInfo) any { return wire(n.ProtocolVersion) },
-		"instance":        func(n *router.NodeInfo) any { return wire(n.Instance) },
+		"protocolVersion": func(n *router.NodeInfo) any { return toAMQP(n.ProtocolVersion) },
+		"instance":        func(n *router.NodeInfo) any { return toAMQP(n.Instance) },
 		"linkState":       func(n *router.NodeInfo) any { return stringList(n.LinkState) },
 		"nextHop":         func(n *router.NodeInfo) any { return orNull(n.NextHop) },
 		"address":         func(n *router.NodeInfo) any { return n.Address },
-		"index":           func(n *router.NodeInfo) any { return wire(n.Index) },
+		"index":           func(n *router.NodeInfo) any { return toAMQP(n.Index) },
 		"routerLink":      func(n *router.NodeInfo) any { return atLeast(0, n.RouterLink) },
 		"cost":            func(n *router.NodeInfo) any { return atLeast(0, n.Cost) },
 		"lastTopoChange":  func(n *router.NodeInfo) any { return atLeast(1, n.LastTopoChange) },
-		"validOrigins": func(n *router.NodeInfo) any { // named for who asks only: there are up to all routers for each
+		"validOrigins": func(n *router.NodeInfo) any { // computed on demand, because each row can list every router
 			var ids []string
 			for i := 1; i < len(nodes); i++ {
 				if n.Origins.Has(int(nodes[i].Index)) {
@@ -168,9 +168,8 @@ func nodeRows(a *Agent, _ Asker) table {
 	}}
 }
 
-// mgmtNodes answers GET-MGMT-NODES: the agents of the network, in the form old
-// clients parse (MG 4.9).
-func mgmtNodes(a *Agent, _ *Request) (any, error) {
+// getMgmtNodes answers GET-MGMT-NODES with the addresses of the network's agents, in the form that old clients parse (MG 4.9).
+func getMgmtNodes(a *Agent, _ *Request) (any, error) {
 	var addresses []string
 	for _, n := range a.core.Nodes() {
 		addresses = append(addresses, "amqp:/_topo/"+area+"/"+n.ID+"/$management")

@@ -16,8 +16,7 @@ func typeByName(name string) (*config.EntityType, error) {
 	return nil, badRequest("No such entity type '%s'", name)
 }
 
-// rowNames lists what there is to read of an entity: what the schema has and, of stored types, what it has not. (Those
-// of the core have their columns.)
+// rowNames lists the readable attributes of a type: those in the schema and, for types without core columns, the Unlisted ones.
 func rowNames(t *config.EntityType) []string {
 	names := attributeNames(t)
 	if len(t.Columns) == 0 {
@@ -28,8 +27,7 @@ func rowNames(t *config.EntityType) []string {
 	return names
 }
 
-// attributeNames lists a type's attributes: its own in schema order, then what
-// every entity has (MG 4.7).
+// attributeNames lists a type's own attributes in schema order, followed by the inherited ones (MG 4.7).
 func attributeNames(t *config.EntityType) []string {
 	all := t.AllAttributes()
 	names := make([]string, len(all))
@@ -39,8 +37,8 @@ func attributeNames(t *config.EntityType) []string {
 	return names
 }
 
-// requestedTypes gives the types a GET operation is asked about: the one in
-// entityType, or all that 1.19 has, which scripts count and compare with.
+// requestedTypes returns the types that a GET operation asks about: the one in entityType or, by default, those of 1.19. Newer
+// types are left out because scripts count and compare the result.
 func requestedTypes(req *Request) ([]*config.EntityType, error) {
 	name := req.text("entityType")
 	if name == "" {
@@ -53,8 +51,7 @@ func requestedTypes(req *Request) ([]*config.EntityType, error) {
 	return []*config.EntityType{t}, nil
 }
 
-// getTypes answers GET-TYPES: each type with its bases, nearest first; a type
-// asked for brings its subtypes along (MG 4.6).
+// getTypes answers GET-TYPES with each requested type and its subtypes, and for each its bases, nearest first (MG 4.6).
 func getTypes(req *Request) (any, error) {
 	asked, err := requestedTypes(req)
 	if err != nil {
@@ -62,7 +59,7 @@ func getTypes(req *Request) (any, error) {
 	}
 	body := amqp.Map{}
 	for _, t := range config.Types() {
-		if slices.ContainsFunc(asked, func(base *config.EntityType) bool { return t == base || !t.New && t.Is(base.Name) }) {
+		if slices.ContainsFunc(asked, func(base *config.EntityType) bool { return t == base || (!t.New && t.Is(base.Name)) }) {
 			body = append(body, amqp.MapEntry{Key: t.LongName, Value: stringList(t.Bases)})
 		}
 	}
@@ -71,15 +68,15 @@ func getTypes(req *Request) (any, error) {
 
 // getOperations answers GET-OPERATIONS (MG 4.7).
 func getOperations(req *Request) (any, error) {
-	return describe(req, func(t *config.EntityType) amqp.List { return stringList(t.Operations) })
+	return describeTypes(req, func(t *config.EntityType) amqp.List { return stringList(t.Operations) })
 }
 
 // getAttributes answers GET-ATTRIBUTES (MG 4.7).
 func getAttributes(req *Request) (any, error) {
-	return describe(req, func(t *config.EntityType) amqp.List { return stringList(attributeNames(t)) })
+	return describeTypes(req, func(t *config.EntityType) amqp.List { return stringList(attributeNames(t)) })
 }
 
-func describe(req *Request, what func(*config.EntityType) amqp.List) (any, error) {
+func describeTypes(req *Request, what func(*config.EntityType) amqp.List) (any, error) {
 	types, err := requestedTypes(req)
 	if err != nil {
 		return nil, err
@@ -125,11 +122,11 @@ func schemaDump() amqp.Map {
 			}
 		}
 		entry := amqp.Map{{Key: "attributes", Value: attrs}}
-		entry = member(entry, "operations", stringList(t.Operations))
-		entry = member(entry, "description", t.Description)
-		entry = member(entry, "fullyQualifiedType", t.LongName)
-		entry = member(entry, "deprecated", t.Deprecated)
-		entry = member(entry, "singleton", t.Singleton)
+		entry = appendIfSet(entry, "operations", stringList(t.Operations))
+		entry = appendIfSet(entry, "description", t.Description)
+		entry = appendIfSet(entry, "fullyQualifiedType", t.LongName)
+		entry = appendIfSet(entry, "deprecated", t.Deprecated)
+		entry = appendIfSet(entry, "singleton", t.Singleton)
 		types = append(types, amqp.MapEntry{Key: t.ShortName(), Value: entry})
 	}
 	return amqp.Map{
@@ -141,20 +138,20 @@ func schemaDump() amqp.Map {
 func attributeDump(attr *config.Attribute) amqp.Map {
 	var d amqp.Map
 	if len(attr.Enum) > 0 {
-		d = member(d, "type", stringList(attr.Enum))
+		d = appendIfSet(d, "type", stringList(attr.Enum))
 	} else {
-		d = member(d, "type", string(attr.Type))
+		d = appendIfSet(d, "type", string(attr.Type))
 	}
-	d = member(d, "default", wire(plain(attr.Default)))
-	d = member(d, "required", attr.Required)
-	d = member(d, "unique", attr.Unique)
-	d = member(d, "deprecated", attr.Deprecated)
-	d = member(d, "description", attr.Description)
-	return member(d, "graph", attr.Graph)
+	d = appendIfSet(d, "default", toAMQP(fromAMQP(attr.Default)))
+	d = appendIfSet(d, "required", attr.Required)
+	d = appendIfSet(d, "unique", attr.Unique)
+	d = appendIfSet(d, "deprecated", attr.Deprecated)
+	d = appendIfSet(d, "description", attr.Description)
+	return appendIfSet(d, "graph", attr.Graph)
 }
 
-// member adds a member with a value, and leaves out one without.
-func member(m amqp.Map, key string, value any) amqp.Map {
+// appendIfSet appends a map entry unless its value is nil, false, 0 or empty.
+func appendIfSet(m amqp.Map, key string, value any) amqp.Map {
 	switch v := value.(type) {
 	case nil:
 		return m

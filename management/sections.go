@@ -84,8 +84,8 @@ func storedQueues(b *broker.Broker) map[string]*broker.QueueInfo {
 	return stored
 }
 
-// setting returns a definition's value of an attribute.
-func setting(d *queue.Definition, attribute string) any {
+// definitionValue returns a definition's value of an attribute.
+func definitionValue(d *queue.Definition, attribute string) any {
 	row := &queueRow{QueueInfo: broker.QueueInfo{Definition: *d}}
 	switch d.Role {
 	case queue.Log:
@@ -96,9 +96,9 @@ func setting(d *queue.Definition, attribute string) any {
 	return queueColumns[attribute](row)
 }
 
-// disagreement lists the settings in which a stored definition differs from the file's, or returns "". It leaves out
-// durable, which cannot be changed.
-func disagreement(stored, file *queue.Definition) string {
+// describeDifference lists the settings in which a stored definition differs from the file's, or returns "". It leaves out durable,
+// which cannot be changed.
+func describeDifference(stored, file *queue.Definition) string {
 	if sectionType(stored) != sectionType(file) {
 		return "it is a " + sectionType(stored) + " in the store"
 	}
@@ -113,7 +113,7 @@ func disagreement(stored, file *queue.Definition) string {
 		if !attribute.Create || attribute.Name == "durable" {
 			continue
 		}
-		if was, is := setting(stored, attribute.Name), setting(file, attribute.Name); was != is {
+		if was, is := definitionValue(stored, attribute.Name), definitionValue(file, attribute.Name); was != is {
 			list = append(list, fmt.Sprintf("%s is %v in the store and %v in the file", attribute.Name, text(was), text(is)))
 		}
 	}
@@ -128,10 +128,10 @@ func dropsMessages(d *queue.Definition, q *broker.QueueInfo) bool {
 // applyFile applies the file to a broker that has started, or whose cluster this router now leads.
 func (a *Agent) applyFile(name string) {
 	b := a.server.Broker(name)
-	sections := slices.DeleteFunc(slices.Concat(a.file.Of("replicationSource"), a.file.Of("replicationBridge"), a.file.Of("queue")),
+	sections := slices.DeleteFunc(slices.Concat(a.currentConfig.Of("replicationSource"), a.currentConfig.Of("replicationBridge"), a.currentConfig.Of("queue")),
 		func(e *config.Entity) bool { return e.Str("broker") != name })
 	if b.Where() != nil {
-		a.putSections(sections) // only their addresses are needed here
+		a.applySections(sections) // only their addresses are needed here
 		return
 	}
 	clustered, stored := a.server.Cluster(name) != nil, storedQueues(b)
@@ -142,12 +142,12 @@ func (a *Agent) applyFile(name string) {
 	for _, e := range sections {
 		d, err := a.definitionOf(e)
 		if err != nil {
-			a.leaveOut(e, err)
+			a.logSkipped(e, err)
 			continue
 		}
 		q, difference := stored[d.Name], "it is in the file and was deleted from the store"
 		if q != nil {
-			difference = disagreement(&q.Definition, d)
+			difference = describeDifference(&q.Definition, d)
 		}
 		edited := record.Digests[d.Name] != digestOf(*d)
 		kept := "" // why the section is not applied
@@ -160,20 +160,21 @@ func (a *Agent) applyFile(name string) {
 		}
 		switch {
 		case kept != "" && difference != "":
-			a.warnOfDisagreement(e, difference, "The store is kept, because "+kept)
+			a.warnAboutDifference(e, difference, "The store is kept, because "+kept)
 		case q != nil && difference != "" && dropsMessages(d, q):
-			a.warnOfDisagreement(e, difference, "The file is applied, which drops the oldest messages")
+			a.warnAboutDifference(e, difference, "The file is applied, which drops the oldest messages")
 		case q != nil && difference != "":
-			a.warnOfDisagreement(e, difference, "The file is applied")
+			a.warnAboutDifference(e, difference, "The file is applied")
 		}
 		if kept == "" {
 			wanted = append(wanted, e)
 		}
-		if digests[d.Name] = digestOf(*d); kept != "" && recorded {
+		digests[d.Name] = digestOf(*d)
+		if kept != "" && recorded {
 			digests[d.Name] = record.Digests[d.Name]
 		}
 	}
-	for _, e := range a.putSections(wanted) {
+	for _, e := range a.applySections(wanted) {
 		digests[e.Str("name")] = "" // the next leader tries again
 	}
 	for _, missing := range slices.Sorted(maps.Keys(stored)) {
@@ -192,32 +193,33 @@ func (a *Agent) applyFile(name string) {
 			a.warnIfOpen(d)
 		}
 	}
-	if clustered && !newer { // what the newer file has deleted must stay known
+	if clustered && !newer { // keep the record of sections that the newer file has deleted
 		maps.Copy(digests, record.Digests)
 	}
 	if !maps.Equal(digests, record.Digests) {
-		if record.Digests = digests; recorded && newer {
+		record.Digests = digests
+		if recorded && newer {
 			record.ReadAt = a.entities.fileReadAt
 		}
 		a.storeAppliedSections(name, record)
 	}
 }
 
-func (a *Agent) warnOfDisagreement(e *config.Entity, difference, decision string) {
+func (a *Agent) warnAboutDifference(e *config.Entity, difference, decision string) {
 	a.warningf("The %s %s/%s differs from %s:%d: %s. %s", e.Type.Name, e.Str("broker"), e.Str("name"), e.File, e.Line, difference, decision)
 }
 
-func (a *Agent) leaveOut(e *config.Entity, err error) {
-	a.errorf("The %s of %s:%d is left out: %s", e.Type.Name, e.File, e.Line, oneLine(err))
+func (a *Agent) logSkipped(e *config.Entity, err error) {
+	a.errorf("The %s at %s:%d is skipped: %s", e.Type.Name, e.File, e.Line, oneLine(err))
 }
 
-// putSections applies sections of the file, and returns those that failed.
-func (a *Agent) putSections(sections []*config.Entity) (failed []*config.Entity) {
-	a.declareNew(sections)
+// applySections applies sections of the file, and returns those that failed.
+func (a *Agent) applySections(sections []*config.Entity) (failed []*config.Entity) {
+	a.declareNewQueues(sections)
 	for _, e := range sections {
-		notApplied, err := a.putSection(e)
+		notApplied, err := a.applySection(e)
 		if err != nil {
-			a.leaveOut(e, err)
+			a.logSkipped(e, err)
 			failed = append(failed, e)
 		} else if notApplied != "" {
 			a.warningf("The %s", notApplied)
@@ -229,12 +231,12 @@ func (a *Agent) putSections(sections []*config.Entity) (failed []*config.Entity)
 	return failed
 }
 
-// putSection applies one section. notApplied describes a setting that the stored queue cannot take.
-func (a *Agent) putSection(e *config.Entity) (notApplied string, err error) {
+// applySection applies one section. notApplied describes a setting that the stored queue cannot take.
+func (a *Agent) applySection(e *config.Entity) (notApplied string, err error) {
 	if e.Type.Name == "queue" {
-		return a.putQueue(e)
+		return a.applyQueue(e)
 	}
-	return "", a.putReplica(e)
+	return "", a.applyReplication(e)
 }
 
 // recordChanges notes in the brokers' stores which sections a reload has applied or removed.

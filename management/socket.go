@@ -6,8 +6,8 @@ import (
 	"qdrouter/config"
 )
 
-// createListener opens a listener's socket. A port that cannot be bound is no
-// failure: the server goes on trying (MG 7.1).
+// createListener opens a listener's socket. A port that cannot be bound is not an error, because the server keeps retrying (MG
+// 7.1).
 func createListener(a *Agent, e *entity) error {
 	if plugin := e.config.Str("saslPlugin"); plugin != "" && !a.hasPlugin(plugin) {
 		return internalError("Cannot find sasl plugin %s", plugin)
@@ -15,7 +15,7 @@ func createListener(a *Agent, e *entity) error {
 	return a.server.CreateListener(e.config)
 }
 
-// createAuthService makes a service known, for listeners that name it.
+// createAuthService registers an authentication service for the listeners that name it.
 func createAuthService(a *Agent, e *entity) error {
 	a.server.CreateAuthService(e.config)
 	return nil
@@ -31,8 +31,7 @@ func (a *Agent) hasPlugin(name string) bool {
 	return e != nil && e.kind.Name == "authServicePlugin"
 }
 
-// refreshListener shows what a root directory implies (MG 7.1), and what became of
-// the connections.
+// refreshListener adds the listener's counters, and sets http if another attribute implies it (MG 7.1).
 func refreshListener(a *Agent, e *entity, attrs map[string]any) {
 	s := a.server.ListenerStatus(e.identity)
 	attrs["refusedConnections"], attrs["failedConnections"], attrs["lastError"] = s.Refused, s.Failed, orNull(s.LastError)
@@ -53,15 +52,14 @@ func createConnector(a *Agent, e *entity) error {
 
 func deleteConnector(a *Agent, e *entity) error { return a.server.DeleteConnector(e.identity) }
 
-// refreshConnector adds how the connecting goes; the message is there, empty,
-// before the first attempt (MG 7.2).
+// refreshConnector adds the connector's state and counters. Before the first attempt, connectionMsg is present but empty (MG 7.2).
 func refreshConnector(a *Agent, e *entity, attrs map[string]any) {
 	s := a.server.ConnectorStatus(e.identity)
 	attrs["connectionStatus"], attrs["connectionMsg"], attrs["failoverUrls"] = s.Status, s.Message, s.FailoverURLs
 	attrs["attempts"], attrs["failures"], attrs["lastError"] = s.Attempts, s.Failures, orNull(s.LastError)
 }
 
-// setSSLProfile puts a profile into force; what is wrong with its files is said in the log (MG 7.3).
+// setSSLProfile creates or updates a profile. Problems with its files are only logged (MG 7.3).
 func setSSLProfile(a *Agent, e *entity) error {
 	if err := checkPassword(e); err != nil {
 		return err
@@ -74,23 +72,24 @@ func deleteSSLProfile(a *Agent, e *entity) error {
 	return nil
 }
 
-// refreshSSLProfile adds how long the certificate holds.
+// refreshSSLProfile adds the number of days until the certificate expires.
 func refreshSSLProfile(a *Agent, e *entity, attrs map[string]any) {
 	if days, ok := a.server.ProfileDaysLeft(e.config.Str("name")); ok {
 		attrs["certificateDaysLeft"] = days
 	}
 }
 
-func setTracing(a *Agent, e *entity) error { return a.server.SetTracing(e.config) }
-func endTracing(a *Agent, _ *entity) error { return a.server.SetTracing(nil) }
+func setTracing(a *Agent, e *entity) error  { return a.server.SetTracing(e.config) }
+func stopTracing(a *Agent, _ *entity) error { return a.server.SetTracing(nil) }
 
-// refreshTracing adds where spans go if the environment says it, and what became of them.
+// refreshTracing adds the exporter's counters and its effective endpoint, which may come from the environment.
 func refreshTracing(a *Agent, _ *entity, attrs map[string]any) {
 	s := a.server.Tracing()
 	attrs["endpoint"], attrs["spans"], attrs["droppedSpans"], attrs["lastError"] = s.Endpoint, s.Spans, s.Dropped, orNull(s.LastError)
 }
 
-// checkPassword refuses a password from a variable that is not there. A file may come yet.
+// checkPassword refuses a password whose environment variable is not set. A missing password file is accepted, because it may be
+// created later.
 func checkPassword(e *entity) error {
 	if _, _, err := e.config.Password(); errors.Is(err, config.ErrNoVariable) {
 		return internalError("%s", oneLine(err))

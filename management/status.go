@@ -44,11 +44,11 @@ func notSupported(format string, args ...any) *Error {
 	return &Error{StatusNotSupported, fmt.Sprintf(format, args...)}
 }
 
-// errForbidden refuses what nobody may do, or not who asks (MG 9).
+// errForbidden refuses an operation that is forbidden, either to all clients or to this requester (MG 9).
 var errForbidden = &Error{StatusForbidden, "Forbidden"}
 
-// asError gives the reply for any error: one the agent made itself says its
-// status, everything unforeseen is an internal error with its own text (MG 4.0).
+// asError converts any error to a reply. An *Error keeps its status; any other error becomes an internal error with its own text
+// (MG 4.0).
 func asError(err error) *Error {
 	var e *Error
 	if errors.As(err, &e) {
@@ -57,8 +57,7 @@ func asError(err error) *Error {
 	return &Error{StatusInternalError, err.Error()}
 }
 
-// oneLine gives the text of an error that may join several, each with the
-// attribute it is about.
+// oneLine formats an error, which may join several, on one line. It makes sure that each attribute error names its attribute.
 func oneLine(err error) string {
 	if joined, ok := err.(interface{ Unwrap() []error }); ok {
 		var texts []string

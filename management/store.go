@@ -11,18 +11,17 @@ import (
 	"qdrouter/router"
 )
 
-// An entity is a stored one: its settings, and the identity and name it is known
-// by (MG 5). Updates replace config; identity and name stay.
+// An entity is an entry in the agent's store: its settings, identity and name (MG 5). An update replaces config; identity and name
+// never change.
 type entity struct {
 	number   uint64 // in creation order
-	kind     *kind
+	kind     *entityKind
 	identity string
 	name     string
 	config   *config.Entity
 }
 
-// attributes gives everything there is to say about e, the live part included, but
-// for its secrets.
+// attributes returns the settings and the current status of e, with secrets masked.
 func (e *entity) attributes(a *Agent) map[string]any {
 	attrs := e.kind.Masked(e.config.Attrs)
 	attrs["identity"] = e.identity
@@ -34,16 +33,16 @@ func (e *entity) attributes(a *Agent) map[string]any {
 	return attrs
 }
 
-// storedTable shows stored entities, and others described by attribute maps.
+// A storedTable is a table whose rows are attribute maps, such as those of stored entities.
 type storedTable []map[string]any
 
 func (t storedTable) Len() int                          { return len(t) }
-func (t storedTable) Value(i int, attribute string) any { return wire(t[i][attribute]) }
+func (t storedTable) Value(i int, attribute string) any { return toAMQP(t[i][attribute]) }
 func (t storedTable) Column(attribute string) func(i int) any {
 	return func(i int) any { return t.Value(i, attribute) }
 }
 
-func storedRows(k *kind) func(*Agent, Asker) table {
+func storedRows(k *entityKind) func(*Agent, Asker) table {
 	return func(a *Agent, _ Asker) table {
 		var t storedTable
 		for e := range a.entities.list.All() {
@@ -55,27 +54,27 @@ func storedRows(k *kind) func(*Agent, Asker) table {
 	}
 }
 
-// A store has the stored entities in creation order, each to be found by its identity.
+// A store holds the stored entities in creation order, indexed by identity and by name.
 type store struct {
 	list       router.Roster[*entity] // by number
-	made       uint64                 // entities there have been
+	lastNumber uint64                 // number of the most recently added entity
 	byIdentity map[string]*entity
 	byName     map[string]*entity
 	count      map[string]int // by type
-	names      *config.Names  // theirs
+	names      *config.Names  // detects conflicts with new entities
 
-	unapplied  map[object]bool // sections that could not be applied in full
-	fileReadAt int64           // when the queue and replication sections were read, in milliseconds since 1970
+	unapplied  map[sectionID]bool // sections that could not be applied in full
+	fileReadAt int64              // when the queue and replication sections were read, in milliseconds since 1970
 }
 
 func newStore() store {
 	return store{byIdentity: map[string]*entity{}, byName: map[string]*entity{}, count: map[string]int{}, names: config.NewNames(),
-		unapplied: map[object]bool{}}
+		unapplied: map[sectionID]bool{}}
 }
 
 func (s *store) add(e *entity) {
-	s.made++
-	e.number = s.made
+	s.lastNumber++
+	e.number = s.lastNumber
 	s.list.Add(e.number, e.name, e)
 	s.byIdentity[e.identity], s.byName[e.name] = e, e
 	s.count[e.kind.Name]++
@@ -90,23 +89,22 @@ func (s *store) remove(e *entity) {
 	s.names.Remove(e.config)
 }
 
-// set gives an entity other settings.
-func (s *store) set(e *entity, c *config.Entity) {
+// replaceConfig replaces the settings of an entity.
+func (s *store) replaceConfig(e *entity, c *config.Entity) {
 	s.names.Remove(e.config)
 	e.config = c
 	s.names.Add(c)
 }
 
-// entity gives the stored entity of that identity.
+// entity returns the stored entity with the given identity, or nil.
 func (a *Agent) entity(identity string) *entity { return a.entities.byIdentity[identity] }
 
-// newEntity names an entity and checks that it goes with those that exist
-// (MG 5, 6.5).
-func (a *Agent) newEntity(k *kind, c *config.Entity) (*entity, error) {
+// newEntity assigns an entity its identity and name, and checks that both are unused (MG 5, 6.5).
+func (a *Agent) newEntity(k *entityKind, c *config.Entity) (*entity, error) {
 	e := &entity{kind: k, config: c}
 	e.identity, e.name = config.Identity(c, func() int64 {
-		n := a.counters[k.Name]
-		a.counters[k.Name]++
+		n := a.nextNumber[k.Name]
+		a.nextNumber[k.Name]++
 		return n
 	})
 	taken := func(attribute, value string, other *entity) error {
@@ -121,33 +119,33 @@ func (a *Agent) newEntity(k *kind, c *config.Entity) (*entity, error) {
 	return e, nil
 }
 
-func (a *Agent) add(e *entity) {
+func (a *Agent) addEntity(e *entity) {
 	a.entities.add(e)
-	if a.debugging() {
+	if a.debugEnabled() {
 		a.debugf("Add entity: %s", e)
 	}
 }
 
-// String shows e as the log does: attributes sorted, secrets as stars (MG 10).
+// String formats e for the log, with sorted attributes and masked secrets (MG 10).
 func (e *entity) String() string {
 	attrs := maps.Clone(e.config.Attrs)
 	attrs["identity"], attrs["name"], attrs["type"] = e.identity, e.name, e.kind.LongName
 	var parts []string
 	for _, name := range slices.Sorted(maps.Keys(attrs)) {
-		parts = append(parts, fmt.Sprintf("%s=%v", name, masked(name, attrs[name])))
+		parts = append(parts, fmt.Sprintf("%s=%v", name, maskSecret(name, attrs[name])))
 	}
 	kind := e.kind.ShortName()
 	return strings.ToUpper(kind[:1]) + kind[1:] + "Entity(" + strings.Join(parts, ", ") + ")"
 }
 
-// create answers CREATE for stored types, and hands the request on when the type
-// named in the body alone turns out to be a core one (MG 4.3).
+// create answers CREATE for stored types. If the type is given only in the body and is a core type, create delegates to its core
+// operation (MG 4.3).
 func (a *Agent) create(req *Request) (any, error) {
 	attrs, err := req.bodyMap(true)
 	if err != nil {
 		return nil, err
 	}
-	typeName, err := merge(attrs, "type", req.text("type"), config.LongName)
+	typeName, err := propertyOrBody(attrs, "type", req.text("type"), config.LongName)
 	if err != nil {
 		return nil, err
 	}
@@ -165,7 +163,7 @@ func (a *Agent) create(req *Request) (any, error) {
 	if !k.Allows(opCreate) {
 		return nil, notAllowed(t, opCreate)
 	}
-	name, err := merge(attrs, "name", req.text("name"), func(s string) string { return s })
+	name, err := propertyOrBody(attrs, "name", req.text("name"), func(s string) string { return s })
 	if err != nil {
 		return nil, err
 	}
@@ -174,14 +172,14 @@ func (a *Agent) create(req *Request) (any, error) {
 	}
 	for key, value := range attrs {
 		if config.IsSecret(key) && value == config.Mask {
-			return nil, badRequest("'%s' is %s, which stands in place of a secret: give the secret itself", key, config.Mask)
+			return nil, badRequest("'%s' is %s, the placeholder that management shows for secrets; give the real value", key, config.Mask)
 		}
 	}
 	if err := config.CheckCreate(t, attrs); err != nil {
 		return nil, badRequest("%s", oneLine(err))
 	}
 	c, err := a.normalize(t, attrs)
-	// What is not allowed at all comes before what is wrong in detail (MG 8.2).
+	// Conflicts with other entities are reported before invalid values (MG 8.2).
 	if cross := a.entities.names.Check(c); cross != nil {
 		return nil, badRequest("%s", oneLine(cross))
 	}
@@ -202,14 +200,13 @@ func (a *Agent) create(req *Request) (any, error) {
 			return nil, err
 		}
 	}
-	a.add(e)
+	a.addEntity(e)
 	return attributeMap(k.EntityType, e.attributes(a)), nil
 }
 
-// merge takes an attribute that may stand in the application properties and in
-// the body. Two values must be the same once they are brought to one form
-// (MG 4.3).
-func merge(attrs map[string]any, key, property string, form func(string) string) (string, error) {
+// propertyOrBody returns an attribute that may be given in the application properties, in the body or in both. If it is in both,
+// the values must be equal after applying form (MG 4.3).
+func propertyOrBody(attrs map[string]any, key, property string, form func(string) string) (string, error) {
 	body := scalarText(attrs[key])
 	switch {
 	case body == "":
@@ -220,8 +217,7 @@ func merge(attrs map[string]any, key, property string, form func(string) string)
 	return "", badRequest("Conflicting values for '%s': '%s' in the properties, '%s' in the body", key, property, body)
 }
 
-// normalize is config.Normalize for a request: warnings go to the log, and all
-// that is wrong makes one 400.
+// normalize is config.Normalize for a request. It logs the warnings and combines all errors into one 400 reply.
 func (a *Agent) normalize(t *config.EntityType, attrs map[string]any) (*config.Entity, error) {
 	c, warnings, err := config.Normalize(t, attrs)
 	for _, w := range warnings {
@@ -233,11 +229,11 @@ func (a *Agent) normalize(t *config.EntityType, attrs map[string]any) (*config.E
 	return c, nil
 }
 
-// attributeMap gives the attributes that have a value, in schema order (MG 4.1).
+// attributeMap returns the non-null attributes, in schema order (MG 4.1).
 func attributeMap(t *config.EntityType, attrs map[string]any) amqp.Map {
 	m := amqp.Map{}
 	for _, name := range rowNames(t) {
-		if v := wire(attrs[name]); v != nil {
+		if v := toAMQP(attrs[name]); v != nil {
 			m = append(m, amqp.MapEntry{Key: name, Value: v})
 		}
 	}
@@ -251,7 +247,7 @@ func (a *Agent) update(t target, req *Request) (any, error) {
 		return nil, err
 	}
 	old := a.entity(t.text("identity"))
-	// What names the entity may be sent back, but not changed.
+	// A request may repeat name, identity and type, but cannot change them.
 	for key, present := range map[string]string{"name": old.name, "identity": old.identity, "type": old.kind.LongName} {
 		value, given := changes[key]
 		if !given {
@@ -277,9 +273,9 @@ func (a *Agent) update(t target, req *Request) (any, error) {
 		attrs[name] = old.config.Attrs[name]
 	}
 	for key, value := range changes {
-		name := old.kind.Lookup(key).Name // known: CheckUpdate has seen it
+		name := old.kind.Lookup(key).Name // CheckUpdate has refused unknown names
 		if value == nil {
-			delete(attrs, name) // the default comes back, if there is one
+			delete(attrs, name) // null restores the default, if there is one
 		} else {
 			attrs[name] = value
 		}
@@ -288,24 +284,24 @@ func (a *Agent) update(t target, req *Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	c.KeepSecrets(old.config) // what was read may be sent back
+	c.KeepSecrets(old.config) // a client may send back the masked values that it read
 	changed := &entity{kind: old.kind, identity: old.identity, name: old.name, config: c}
 	if old.kind.onUpdate != nil {
 		if err := old.kind.onUpdate(a, changed); err != nil {
 			return nil, err
 		}
 	}
-	a.entities.set(old, changed.config)
+	a.entities.replaceConfig(old, changed.config)
 	return attributeMap(old.kind.EntityType, old.attributes(a)), nil
 }
 
 // delete answers DELETE of a stored entity (MG 4.5).
 func (a *Agent) delete(t target) error {
-	return a.remove(a.entity(t.text("identity")))
+	return a.removeEntity(a.entity(t.text("identity")))
 }
 
-// remove takes an entity out of the store, and out of force.
-func (a *Agent) remove(e *entity) error {
+// removeEntity runs the entity's onDelete hook and then removes it from the store.
+func (a *Agent) removeEntity(e *entity) error {
 	if e.kind.onDelete != nil {
 		if err := e.kind.onDelete(a, e); err != nil {
 			return err

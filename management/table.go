@@ -3,13 +3,13 @@ package management
 // A table is a snapshot of the entities of one or more types, in creation order.
 type table interface {
 	Len() int
-	// Value gives an attribute of row i, nil where the row lacks it.
+	// Value returns an attribute of row i, or nil if the row lacks it.
 	Value(i int, attribute string) any
-	// Column is Value for one attribute of many rows.
+	// Column returns a getter for one attribute, which is faster than Value over many rows.
 	Column(attribute string) func(i int) any
 }
 
-// columns says how the attributes of a T are read, by attribute name.
+// columns maps each attribute name to the function that reads it from a T.
 type columns[T any] map[string]func(*T) any
 
 // A snapshot is a table of rows taken from the router at one moment.
@@ -35,8 +35,8 @@ func (s *snapshot[T]) Column(attribute string) func(i int) any {
 	return func(i int) any { return get(&s.rows[i]) }
 }
 
-// find gives the row whose attribute has that text.
-func find(t table, attribute, text string) (row int, ok bool) {
+// findRow returns the first row whose attribute equals text.
+func findRow(t table, attribute, text string) (row int, ok bool) {
 	value := t.Column(attribute)
 	for i := range t.Len() {
 		if value(i) == text {

@@ -28,23 +28,23 @@ type tenantRule struct {
 type ownership func(a *Agent, p *access.Permissions, rows table) func(row int) bool
 
 // A tenantCheck returns why a request's arguments reach beyond the tenant's space, or nil.
-type tenantCheck func(k *kind, req *Request) *Error
+type tenantCheck func(k *entityKind, req *Request) *Error
 
 var tenantRules = map[string]tenantRule{
 	"router":         {owned: everyRow}, // reduced to publicRouterAttributes
 	"connection":     {ownConnections, map[string]tenantCheck{opUpdate: checkTenantConnection}},
 	"router.link":    {owned: ownLinks},
 	"router.address": {owned: ownAddresses},
-	"queue": {namedIn("name"), map[string]tenantCheck{
+	"queue": {ownedByAddress("name"), map[string]tenantCheck{
 		opCreate: checkTenantQueue, opUpdate: checkTenantQueue, opDelete: nil,
 		"PURGE": nil, "BROWSE": nil, "RESUME-FLOW": nil, "MOVE": checkTenantMove,
 	}},
-	"router.config.address":   {namedIn("prefix", "pattern"), map[string]tenantCheck{opCreate: ownBody("prefix", "pattern"), opDelete: nil}},
-	"router.config.linkRoute": {owned: namedIn("prefix", "pattern")},
-	"router.config.autoLink":  {owned: namedIn("address")},
-	"router.config.exchange":  {owned: namedIn("address")},
+	"router.config.address":   {ownedByAddress("prefix", "pattern"), map[string]tenantCheck{opCreate: checkOwnAttributes("prefix", "pattern"), opDelete: nil}},
+	"router.config.linkRoute": {owned: ownedByAddress("prefix", "pattern")},
+	"router.config.autoLink":  {owned: ownedByAddress("address")},
+	"router.config.exchange":  {owned: ownedByAddress("address")},
 	// The table has only the routes of the requester's connection.
-	"router.connection.linkRoute": {everyRow, map[string]tenantCheck{opCreate: ownBody("pattern"), opDelete: nil}},
+	"router.connection.linkRoute": {everyRow, map[string]tenantCheck{opCreate: checkOwnAttributes("pattern"), opDelete: nil}},
 }
 
 // publicRouterAttributes are those that tools need to name the router. The others count all tenants' traffic.
@@ -54,12 +54,12 @@ var publicRouterAttributes = []string{"name", "identity", "type", "id", "area", 
 var schemaOperations = []string{"GET-TYPES", "GET-OPERATIONS", "GET-ATTRIBUTES", "GET-ANNOTATIONS", "GET-SCHEMA", "GET-JSON-SCHEMA"}
 
 // handleTenant answers a confined requester. k is nil unless the request is for a core type.
-func (a *Agent) handleTenant(k *kind, op string, req *Request) Response {
+func (a *Agent) handleTenant(k *entityKind, op string, req *Request) Response {
 	if slices.Contains(schemaOperations, op) && !req.has("identity") && (!req.has("name") || req.text("name") == "self") {
 		return a.handleStored(op, req)
 	}
 	if op == "GET-MGMT-NODES" { // tools ask before anything else
-		return succeeded(StatusOK, amqp.List{})
+		return successResponse(StatusOK, amqp.List{})
 	}
 	var rule tenantRule
 	if k != nil {
@@ -67,14 +67,14 @@ func (a *Agent) handleTenant(k *kind, op string, req *Request) Response {
 	}
 	check, changeable := rule.changes[op]
 	if rule.owned == nil || !(changeable || op == opQuery || op == opRead) {
-		return a.refuse(op, req, forbiddenToTenant(req, strings.TrimSpace(op+" "+short(cmp.Or(req.text("type"), req.text("entityType"))))))
+		return a.refuse(op, req, forbiddenToTenant(req, strings.TrimSpace(op+" "+shortTypeName(cmp.Or(req.text("type"), req.text("entityType"))))))
 	}
 	if check != nil {
 		if e := check(k, req); e != nil {
 			return a.refuse(op, req, e)
 		}
 	}
-	own := func(rows table) table { return a.ownRows(k, rule, &req.requester.Permissions, rows) }
+	own := func(rows table) table { return a.tenantRows(k, rule, &req.requester.Permissions, rows) }
 	switch op {
 	case opQuery:
 		list := k.rows
@@ -90,17 +90,17 @@ func (a *Agent) handleTenant(k *kind, op string, req *Request) Response {
 		}
 		return a.handleCore(k, op, req)
 	}
-	key, err := selector(req)
+	key, err := selectorKey(req)
 	if err != nil {
 		return coreFailure(op, asError(err))
 	}
-	rows := own(a.having(k, req.From, key, req.text(key)))
-	row, ok := find(rows, key, req.text(key))
+	rows := own(a.candidateRows(k, req.From, key, req.text(key)))
+	row, ok := findRow(rows, key, req.text(key))
 	switch {
 	case !ok: // another tenant's entity looks like one that does not exist
 		return coreFailure(op, notFound("There is no %s '%s' in the address space %s", k.Name, req.text(key), req.requester.Space))
 	case op == opRead:
-		return succeeded(StatusOK, columnMap(k, rows, row))
+		return successResponse(StatusOK, columnMap(k, rows, row))
 	case op == opDelete && k.Name == "queue" && a.hasOperatorSettings(rows, row): // recreating it would drop them
 		return a.refuse(op, req, &Error{StatusForbidden, "Only the router's operator may delete a queue that has one of these settings: " +
 			strings.Join(sharedQueueSettings, ", ")})
@@ -112,12 +112,12 @@ func forbiddenToTenant(req *Request, what string) *Error {
 	return &Error{StatusForbidden, fmt.Sprintf("%s is outside your address space %s (managementScope is tenant)", what, req.requester.Space)}
 }
 
-// ownRows returns the part of a table that a tenant may see.
-func (a *Agent) ownRows(k *kind, rule tenantRule, p *access.Permissions, rows table) table {
+// tenantRows returns the part of a table that a tenant may see.
+func (a *Agent) tenantRows(k *entityKind, rule tenantRule, p *access.Permissions, rows table) table {
 	if k.Name == "router" {
-		rows = someColumns{rows, publicRouterAttributes}
+		rows = columnSubset{rows, publicRouterAttributes}
 	}
-	owned, kept := rule.owned(a, p, rows), chosen{table: rows}
+	owned, kept := rule.owned(a, p, rows), rowSubset{table: rows}
 	for i := range rows.Len() {
 		if owned(i) {
 			kept.index = append(kept.index, i)
@@ -126,15 +126,15 @@ func (a *Agent) ownRows(k *kind, rule tenantRule, p *access.Permissions, rows ta
 	return kept
 }
 
-// someColumns is a table whose other attributes are null.
-type someColumns struct {
+// A columnSubset is a view of a table in which all attributes except names are null.
+type columnSubset struct {
 	table
 	names []string
 }
 
-func (s someColumns) Value(i int, attribute string) any { return s.Column(attribute)(i) }
+func (s columnSubset) Value(i int, attribute string) any { return s.Column(attribute)(i) }
 
-func (s someColumns) Column(attribute string) func(i int) any {
+func (s columnSubset) Column(attribute string) func(i int) any {
 	if !slices.Contains(s.names, attribute) {
 		return func(int) any { return nil }
 	}
@@ -145,8 +145,8 @@ func everyRow(*Agent, *access.Permissions, table) func(int) bool {
 	return func(int) bool { return true }
 }
 
-// namedIn owns the rows in which one of the attributes is an address in the tenant's space.
-func namedIn(attributes ...string) ownership {
+// ownedByAddress selects the rows in which one of the attributes is an address in the tenant's space.
+func ownedByAddress(attributes ...string) ownership {
 	return func(_ *Agent, p *access.Permissions, rows table) func(int) bool {
 		return func(i int) bool {
 			return slices.ContainsFunc(attributes, func(name string) bool { return p.Owns(address.Plain(scalarText(rows.Value(i, name)))) })
@@ -163,7 +163,7 @@ func ownLinks(a *Agent, p *access.Permissions, rows table) func(int) bool {
 	own := map[any]bool{}
 	for _, c := range a.core.Connections() {
 		if c.Tenant == string(p.Space) {
-			own[numberOrNull(c.ID)] = true
+			own[identityOrNull(c.ID)] = true
 		}
 	}
 	connection := rows.Column("connectionId")
@@ -178,8 +178,8 @@ func ownAddresses(_ *Agent, p *access.Permissions, rows table) func(int) bool {
 	}
 }
 
-// ownValue checks an argument that is an address, a prefix or a pattern. An absent or empty one names nothing.
-func ownValue(req *Request, name string, value any) *Error {
+// checkOwnAddress checks that an address, prefix or pattern lies in the tenant's space. An absent or empty value passes.
+func checkOwnAddress(req *Request, name string, value any) *Error {
 	text := scalarText(value)
 	if value == nil || value == "" || (req.requester.Owns(text) && req.requester.Owns(address.Plain(text))) {
 		return nil
@@ -192,27 +192,27 @@ func checkBody(req *Request, check func(name string, value any) *Error) *Error {
 	body, _ := req.Body.(amqp.Map)
 	for _, entry := range body {
 		name, _ := keyText(entry.Key)
-		if e := check(name, plain(entry.Value)); e != nil {
+		if e := check(name, fromAMQP(entry.Value)); e != nil {
 			return e
 		}
 	}
 	return nil
 }
 
-// ownBody requires that these attributes of the body lie in the tenant's space.
-func ownBody(attributes ...string) tenantCheck {
-	return func(_ *kind, req *Request) *Error {
+// checkOwnAttributes returns a check that the given attributes of the body lie in the tenant's space.
+func checkOwnAttributes(attributes ...string) tenantCheck {
+	return func(_ *entityKind, req *Request) *Error {
 		return checkBody(req, func(name string, value any) *Error {
 			if !slices.Contains(attributes, name) {
 				return nil
 			}
-			return ownValue(req, name, value)
+			return checkOwnAddress(req, name, value)
 		})
 	}
 }
 
 // checkTenantConnection lets a tenant close its connections, but not write their frames to the router's log.
-func checkTenantConnection(_ *kind, req *Request) *Error {
+func checkTenantConnection(_ *entityKind, req *Request) *Error {
 	return checkBody(req, func(name string, _ any) *Error {
 		if name == "enableProtocolTrace" {
 			return forbiddenToTenant(req, "The protocol trace")
@@ -228,12 +228,12 @@ var sharedQueueSettings = []string{"maxSize", "duplicateWindow", "generateQueueE
 func (a *Agent) hasOperatorSettings(rows table, row int) bool {
 	owner := a.entities.byIdentity["broker/"+scalarText(rows.Value(row, "broker"))]
 	return owner == nil || rows.Value(row, "maxSize") != any(owner.config.Int("defaultQueueLimit")) ||
-		says(rows.Value(row, "duplicateWindow")) || says(rows.Value(row, "generateQueueEvents"))
+		isNonZero(rows.Value(row, "duplicateWindow")) || isNonZero(rows.Value(row, "generateQueueEvents"))
 }
 
-func checkTenantQueue(k *kind, req *Request) *Error {
+func checkTenantQueue(k *entityKind, req *Request) *Error {
 	if strings.EqualFold(req.text("operation"), opCreate) {
-		if e := ownValue(req, "name", req.text("name")); e != nil {
+		if e := checkOwnAddress(req, "name", req.text("name")); e != nil {
 			return e
 		}
 	}
@@ -244,16 +244,16 @@ func checkTenantQueue(k *kind, req *Request) *Error {
 		case slices.Contains(sharedQueueSettings, name):
 			return &Error{StatusForbidden, fmt.Sprintf("Only the router's operator may set %s (managementScope is tenant)", name)}
 		case name == "name", name == "deadLetterAddress", name == "expiryAddress":
-			return ownValue(req, name, value)
+			return checkOwnAddress(req, name, value)
 		}
 		return nil
 	})
 }
 
-func checkTenantMove(k *kind, req *Request) *Error {
-	args, err := arguments(k, "MOVE", req)
+func checkTenantMove(k *entityKind, req *Request) *Error {
+	args, err := parseArguments(k, "MOVE", req)
 	if err != nil {
 		return asError(err)
 	}
-	return ownValue(req, "queue", args["to"])
+	return checkOwnAddress(req, "queue", args["to"])
 }

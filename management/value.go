@@ -11,7 +11,7 @@ import (
 	"qdrouter/amqp"
 )
 
-// keyText gives a map key that is a string or symbol.
+// keyText returns the text of a map key that is a string or symbol.
 func keyText(key any) (string, bool) {
 	switch key := key.(type) {
 	case string:
@@ -22,10 +22,9 @@ func keyText(key any) (string, bool) {
 	return "", false
 }
 
-// plain turns an AMQP value into the few Go types attributes are kept in:
-// string, bool, int64, float64, map[string]any, []any or nil. Values without a
-// place among these (decimals, numbers beyond an int64) become their text.
-func plain(v any) any {
+// fromAMQP converts an AMQP value to one of the Go types used for attributes: string, bool, int64, float64, map[string]any, []any
+// or nil. Values that fit none of these (decimals, numbers beyond int64) are converted to text.
+func fromAMQP(v any) any {
 	switch v := v.(type) {
 	case nil, string, bool, int64, float64:
 		return v
@@ -44,13 +43,13 @@ func plain(v any) any {
 	case amqp.List:
 		list := make([]any, len(v))
 		for i, item := range v {
-			list[i] = plain(item)
+			list[i] = fromAMQP(item)
 		}
 		return list
 	case amqp.Array:
 		list := make([]any, len(v.Items))
 		for i, item := range v.Items {
-			list[i] = plain(item)
+			list[i] = fromAMQP(item)
 		}
 		return list
 	case amqp.Map:
@@ -58,13 +57,13 @@ func plain(v any) any {
 		for _, e := range v {
 			key, ok := keyText(e.Key)
 			if !ok {
-				key = fmt.Sprint(plain(e.Key))
+				key = fmt.Sprint(fromAMQP(e.Key))
 			}
-			m[key] = plain(e.Value)
+			m[key] = fromAMQP(e.Value)
 		}
 		return m
 	case amqp.Described:
-		return plain(v.Value)
+		return fromAMQP(v.Value)
 	}
 	if n, ok := amqp.Int(v); ok {
 		return n
@@ -72,9 +71,9 @@ func plain(v any) any {
 	return fmt.Sprint(v)
 }
 
-// scalarText gives a scalar AMQP value as text, and "" for anything else.
+// scalarText returns a string, boolean or integer as text, and "" for any other value.
 func scalarText(v any) string {
-	switch v := plain(v).(type) {
+	switch v := fromAMQP(v).(type) {
 	case string:
 		return v
 	case bool:
@@ -85,9 +84,9 @@ func scalarText(v any) string {
 	return ""
 }
 
-// wire turns an attribute of a stored entity into the value sent: an int when
-// it fits 32 bits, else a long; maps with their keys sorted (MG 2.3).
-func wire(v any) any {
+// toAMQP converts an attribute of a stored entity to its wire value. An integer becomes an int if it fits 32 bits and otherwise a
+// long. Map keys are sorted (MG 2.3).
+func toAMQP(v any) any {
 	switch v := v.(type) {
 	case int64:
 		if v >= math.MinInt32 && v <= math.MaxInt32 {
@@ -97,13 +96,13 @@ func wire(v any) any {
 	case map[string]any:
 		m := make(amqp.Map, 0, len(v))
 		for _, key := range slices.Sorted(maps.Keys(v)) {
-			m = append(m, amqp.MapEntry{Key: key, Value: wire(v[key])})
+			m = append(m, amqp.MapEntry{Key: key, Value: toAMQP(v[key])})
 		}
 		return m
 	case []any:
 		list := make(amqp.List, len(v))
 		for i, item := range v {
-			list[i] = wire(item)
+			list[i] = toAMQP(item)
 		}
 		return list
 	case []string:
@@ -120,7 +119,7 @@ func stringList(texts []string) amqp.List {
 	return list
 }
 
-// orNull gives null for an empty text, as core columns do.
+// orNull returns nil for empty text, which core columns report as null.
 func orNull(text string) any {
 	if text == "" {
 		return nil

@@ -18,7 +18,7 @@ func refreshPolicy(a *Agent, _ *entity, attrs map[string]any) {
 	attrs["totalDenials"] = s.Denied + sessions + links + messages
 }
 
-// vhostStatsRows gives one row for each vhost.
+// vhostStatsRows returns one row for each vhost.
 func vhostStatsRows(a *Agent, _ Asker) table {
 	var t storedTable
 	for _, s := range a.policy.Vhosts() {
@@ -41,15 +41,15 @@ func peersBy(names map[string][]string) map[string]any {
 	return m
 }
 
-// changeVhosts puts other vhosts into force, all or none; commit does it.
-func (a *Agent) changeVhosts(gone, come []*config.Entity) (commit func(), err error) {
-	if commit, err = a.policy.Change(nil, gone, come); err != nil {
+// changeVhosts validates the removal and addition of vhosts. Calling commit applies all of it at once.
+func (a *Agent) changeVhosts(removed, added []*config.Entity) (commit func(), err error) {
+	if commit, err = a.policy.Change(nil, removed, added); err != nil {
 		return nil, policyError(err)
 	}
 	return commit, nil
 }
 
-// policyError is how a request hears of a vhost that is refused (MG 7.13).
+// policyError converts the refusal of a vhost to its error reply (MG 7.13).
 func policyError(err error) error {
 	var p *config.Problem
 	if errors.As(err, &p) {

@@ -1,6 +1,5 @@
-// Package jsontext writes JSON as the old router's agent and tools did, which
-// scripts compare: ASCII only, ", " and ": " as separators, or one entry to a
-// line (MG 4.10, 12.2).
+// Package jsontext writes JSON exactly as the agent and tools of Qpid Dispatch 1.19 do, because scripts compare the text: ASCII
+// only, with ", " and ": " as separators or with one entry per line (MG 4.10, 12.2).
 package jsontext
 
 import (
@@ -9,13 +8,11 @@ import (
 	"unicode/utf16"
 )
 
-// OneLine as indentation puts everything on one line.
+// OneLine is the indent value that puts the whole text on one line.
 const OneLine = -1
 
-// AppendItems appends the n items of a list or map between the two brackets.
-// item appends one. Unless indent is OneLine each item has a line of its own,
-// indent*depth blanks from the left, none when indent is negative; the outermost
-// items have depth 1.
+// AppendItems appends a list or map of n items between the two brackets, calling item to append each one. Unless indent is OneLine,
+// each item has its own line, indented by indent*depth spaces, or by none if indent is negative. The outermost items have depth 1.
 func AppendItems(b []byte, brackets string, n, indent, depth int, item func(b []byte, i int) []byte) []byte {
 	if n == 0 {
 		return append(b, brackets...)
@@ -39,8 +36,7 @@ func AppendItems(b []byte, brackets string, n, indent, depth int, item func(b []
 	return append(line(b, depth-1), brackets[1])
 }
 
-// AppendString appends s as a JSON string, what is not printable ASCII as
-// escapes.
+// AppendString appends s as a JSON string, escaping every character that is not printable ASCII.
 func AppendString(b []byte, s string) []byte {
 	b = append(b, '"')
 	for _, r := range s {
