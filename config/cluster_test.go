@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// A cluster needs a broker with a disk, and nobody listens in on it.
+// A cluster needs a broker with a dataDir, and TLS unless all members are on this machine.
 func TestClusters(t *testing.T) {
 	const broker = "broker {\n name: b1\n dataDir: /d\n}\n"
 	for _, tt := range []fileTest{

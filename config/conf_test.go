@@ -43,7 +43,7 @@ func TestConfLines(t *testing.T) {
 	}
 }
 
-// What the conf format refuses, with the line and the text of it (CFG B3, B4, B7, B11).
+// Syntax errors in the conf format are reported with their line number and text (CFG B3, B4, B7, B11).
 func TestConfErrors(t *testing.T) {
 	invalid := func(line string, n string) string {
 		return "AGENT (warning) Invalid config file syntax (line " + n + "):\n>>> " + line

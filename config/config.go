@@ -5,7 +5,7 @@ type Config struct {
 	Path string
 
 	// Entities are in file order, followed by a default router and policy if the file lacks them (CFG B26), and then by the vhosts
-	// of loadPolicyDir. Sections that 1.19 drops with a warning (CFG D1 to D5) are omitted. The router always has an id, which may be
+	// of policyDir. Sections that 1.19 drops with a warning (CFG D1 to D5) are omitted. The router always has an id, which may be
 	// random.
 	Entities []*Entity
 

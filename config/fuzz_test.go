@@ -5,8 +5,7 @@ import (
 	"testing"
 )
 
-// Any file is read or refused without a panic. What is read is in the form of the
-// schema: checking it again changes nothing.
+// FuzzParse checks that no input causes a panic, and that normalizing an accepted entity again changes nothing.
 func FuzzParse(f *testing.F) {
 	for _, seed := range []struct {
 		format Format

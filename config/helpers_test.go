@@ -10,8 +10,7 @@ import (
 	"testing"
 )
 
-// summary lists the entities that stand in the file, with the attributes given:
-// "listener(host=a port=5) log(module=SERVER)".
+// summary lists the entities from the file with their explicit attributes: "listener(host=a port=5) log(module=SERVER)".
 func summary(c *Config) string {
 	var parts []string
 	for _, e := range c.Entities {
@@ -32,7 +31,7 @@ func summary(c *Config) string {
 	return strings.Join(parts, " ")
 }
 
-// problems lists what is wrong: "3 listener.port: text".
+// problems lists the problems in err, each as "3 listener.port: text".
 func problems(err error) []string {
 	var le *LoadError
 	if !errors.As(err, &le) {
@@ -63,8 +62,7 @@ func warnings(c *Config) []string {
 	return list
 }
 
-// A fileTest is a file and what comes of it: entities, warnings, or problems. In
-// problems a long type name is written with a ~ for its prefix.
+// A fileTest is a file with its expected entities, warnings or problems. In problems, ~ abbreviates the prefix of a long type name.
 type fileTest struct {
 	name     string
 	file     string

@@ -13,7 +13,7 @@ import (
 	"qdrouter/internal/safefile"
 )
 
-// Load reads and validates the configuration file at path and the files in its loadPolicyDir (CFG A25).
+// Load reads and validates the configuration file at path and the files in its policyDir (CFG A25).
 //
 // The Config is never nil. On error it holds Path and the Warnings collected so far, which the caller should still log. The error
 // text has one line for each problem, starting with its location. The error is a *FileError if the file is unreadable or empty, and
@@ -435,7 +435,7 @@ func (l *loader) checkAcrossEntities(entities []*Entity, faulty map[string]bool)
 	}
 }
 
-// loadPolicyDir adds the vhosts from the JSON files in loadPolicyDir. Other sections in those files are validated and then ignored (CFG
+// loadPolicyDir adds the vhosts from the JSON files in policyDir. Other sections in those files are validated and then ignored (CFG
 // B13).
 func (l *loader) loadPolicyDir() {
 	policy := l.config.Policy()

@@ -12,7 +12,7 @@ import (
 	"testing"
 )
 
-func write(t *testing.T, dir, name, text string) string {
+func writeFile(t *testing.T, dir, name, text string) string {
 	t.Helper()
 	path := filepath.Join(dir, name)
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
@@ -24,8 +24,8 @@ func write(t *testing.T, dir, name, text string) string {
 	return path
 }
 
-// The reasons why a router does not start (CFG A18, A19): for people, and the first as scripts know
-// it from 1.19. $ stands for the folder.
+// Load errors have a readable text, and the first one also has 1.19's wording for scripts (CFG A18, A19). $ stands for the
+// directory.
 func TestLoadErrors(t *testing.T) {
 	const cannotLoad = "Exception: Cannot load configuration file $/"
 	tests := []struct{ name, file, text, want, legacy string }{
@@ -62,7 +62,7 @@ func TestLoadErrors(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			dir := t.TempDir()
-			path := write(t, dir, tt.file, strings.ReplaceAll(tt.text, "$", dir))
+			path := writeFile(t, dir, tt.file, strings.ReplaceAll(tt.text, "$", dir))
 			c, err := Load(path)
 			want := strings.ReplaceAll(tt.want, "$", dir)
 			if err == nil || err.Error() != want {
@@ -81,7 +81,7 @@ func TestLoadErrors(t *testing.T) {
 	}
 }
 
-// Only the file named is tried, and a folder is no file (CFG A18, A31).
+// Load tries only the named file, and refuses a directory (CFG A18, A31).
 func TestLoadNoFile(t *testing.T) {
 	dir := t.TempDir()
 	for path, why := range map[string]string{filepath.Join(dir, "none"): "no such file or directory", dir: "is a directory", "": "no such file or directory"} {
@@ -100,8 +100,7 @@ func TestLoadNoFile(t *testing.T) {
 	}
 }
 
-// The warnings come with the Config even when there is an error (CFG B30): 1.19 has
-// logged them by then.
+// The Config carries its warnings even when there is an error, because 1.19 has logged them by then (CFG B30).
 func TestWarningsWithError(t *testing.T) {
 	c, err := Parse("x", FormatConf, []byte("autoLink {\n addr: a\n externalAddr: b\n dir: in\n direction: in\n}"))
 	if err == nil {
@@ -116,8 +115,7 @@ func TestWarningsWithError(t *testing.T) {
 	}
 }
 
-// Router and policy are there with their defaults, and the router has an id (CFG B26,
-// CFG 3.1).
+// A default router and policy are added, and the router gets an id (CFG B26, CFG 3.1).
 func TestAddedEntities(t *testing.T) {
 	tests := []struct{ file, wantID string }{
 		{"listener {\n}", `^Standalone_[A-Z2-7]{15}$`},
@@ -159,7 +157,7 @@ func TestEntityPlaces(t *testing.T) {
 	}
 }
 
-// Every warning names the line of what it is about.
+// Every warning names the line that it refers to.
 func TestWarningPlaces(t *testing.T) {
 	c, err := Parse("x.conf", FormatConf, []byte(`console {
  home: h
@@ -195,15 +193,14 @@ address {
 	}
 }
 
-// Files in loadPolicyDir bring vhosts; their other sections are checked and ignored
-// (CFG A25, B13).
+// Files in policyDir add vhosts; their other sections are validated and ignored (CFG A25, B13).
 func TestPolicyDir(t *testing.T) {
 	dir := t.TempDir()
 	main := "policy {\n policyDir: " + dir + "/p\n}\nvhost {\n hostname: main\n}\n"
-	path := write(t, dir, "a.conf", main)
-	write(t, dir, "p/b.json", `[["vhost", {"hostname": "b"}], ["listener", {"port": 1}]]`)
-	write(t, dir, "p/a.json", `[["vhost", {"id": "a", "groups": {"g": {"foo": 1}}}]]`)
-	write(t, dir, "p/note.txt", "no JSON at all")
+	path := writeFile(t, dir, "a.conf", main)
+	writeFile(t, dir, "p/b.json", `[["vhost", {"hostname": "b"}], ["listener", {"port": 1}]]`)
+	writeFile(t, dir, "p/a.json", `[["vhost", {"id": "a", "groups": {"g": {"foo": 1}}}]]`)
+	writeFile(t, dir, "p/note.txt", "no JSON at all")
 	c, err := Load(path)
 	if err != nil {
 		t.Fatal(err)
@@ -217,8 +214,8 @@ func TestPolicyDir(t *testing.T) {
 		t.Errorf("warnings = %s, want %s", got, wantWarnings)
 	}
 
-	write(t, dir, "p/c.json", "[[\n\"vhost\", {\"hostname\": \"main\"}]]")
-	write(t, dir, "p/d.json", "[")
+	writeFile(t, dir, "p/c.json", "[[\n\"vhost\", {\"hostname\": \"main\"}]]")
+	writeFile(t, dir, "p/d.json", "[")
 	_, err = Load(path)
 	want := dir + "/p/d.json:1: expected \"[\", found the end of the text\n" +
 		dir + "/p/c.json:2: vhost: adding vhost/main of line 2 duplicates unique attribute 'name' from existing vhost/main of line 4"
@@ -231,11 +228,11 @@ func TestPolicyDir(t *testing.T) {
 func TestResolvePassword(t *testing.T) {
 	dir := t.TempDir()
 	long := strings.Repeat("x", 300)
-	first := write(t, dir, "pw", "secret \nsecond\n")
-	write(t, dir, "crlf", "secret\r\n")
-	write(t, dir, "long", long)
-	write(t, dir, "empty", "")
-	write(t, dir, " blank", "blank")
+	first := writeFile(t, dir, "pw", "secret \nsecond\n")
+	writeFile(t, dir, "crlf", "secret\r\n")
+	writeFile(t, dir, "long", long)
+	writeFile(t, dir, "empty", "")
+	writeFile(t, dir, " blank", "blank")
 	t.Setenv("QDR_TEST_PASSWORD", "from env")
 	t.Setenv("QDR_TEST_EMPTY", "")
 	const unsafe = "It is unsafe to provide plain text passwords in the config file"
@@ -282,7 +279,7 @@ func TestResolvePassword(t *testing.T) {
 // The password of a section, and passwordFile (CFG S5).
 func TestEntityPassword(t *testing.T) {
 	dir := t.TempDir()
-	pw := write(t, dir, "pw", "secret\n")
+	pw := writeFile(t, dir, "pw", "secret\n")
 	const deprecated = "CONN_MGR (warning) Attribute passwordFile of entity sslProfile has been deprecated. Use password field with the file: prefix instead."
 	tests := []struct{ file, typeName, want, warning string }{
 		{"sslProfile {\n name: p\n passwordFile: " + pw + "\n}", "sslProfile", "secret", deprecated},
@@ -292,7 +289,7 @@ func TestEntityPassword(t *testing.T) {
 		{"connector {\n}", "connector", "", ""},
 	}
 	for _, tt := range tests {
-		c, err := Load(write(t, dir, "a.conf", tt.file))
+		c, err := Load(writeFile(t, dir, "a.conf", tt.file))
 		if err != nil {
 			t.Errorf("%s: %v", tt.file, err)
 			continue

@@ -9,7 +9,7 @@ import (
 
 type symbol string
 
-// Values of all Go types become those of the schema (MG 6.2, CFG B18 to B23).
+// Values of all Go types are converted to the schema's types (MG 6.2, CFG B18 to B23).
 func TestCoerce(t *testing.T) {
 	tests := []struct {
 		typeName, attr string
@@ -119,7 +119,7 @@ func TestNormalize(t *testing.T) {
 // What a CREATE request may set (MG 4.3, MG 6.3).
 func TestCheckCreate(t *testing.T) {
 	tests := []struct {
-		typeName, attrs string // names with blanks between
+		typeName, attrs string // space-separated names
 		want            string // parts of the errors
 	}{
 		{"listener", "name type port http protocolFamily", ""},
@@ -166,7 +166,7 @@ func TestCheckUpdate(t *testing.T) {
 	}
 }
 
-// Identities and the names that stand in for missing ones (MG 5).
+// Identities, and the names generated for unnamed entities (MG 5).
 func TestIdentity(t *testing.T) {
 	tests := []struct {
 		typeName       string
@@ -221,7 +221,7 @@ func TestCamelCase(t *testing.T) {
 	}
 }
 
-func TestNearest(t *testing.T) {
+func TestClosestName(t *testing.T) {
 	names := []string{"host", "port", "saslMechanisms", "authenticatePeer", "maxFrameSize"}
 	tests := []struct{ name, want string }{
 		{"prot", "port"}, {"hots", "host"}, {"saslMechanism", "saslMechanisms"}, {"SASLmechanisms", "saslMechanisms"},

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// A queue needs no more than its name, and everybody finds his broker.
+// A queue needs only a name, and every section is assigned to its broker.
 func TestQueuesFindTheirBroker(t *testing.T) {
 	for _, tt := range []fileTest{
 		{name: "alone", file: "queue {\n name: orders\n}", want: "queue(name=orders)"},
@@ -27,7 +27,7 @@ func TestQueuesFindTheirBroker(t *testing.T) {
 	}
 }
 
-// What is not given follows from the limit, and 0 is off (the old broker's book, chapter "Producer Flow Control").
+// Unset thresholds derive from the limit, and 0 disables them (the Qpid C++ broker book, chapter "Producer Flow Control").
 func TestFlowThresholds(t *testing.T) {
 	tests := []struct{ broker, queue, want string }{
 		{"", "", "0/0 of 0, 83886080/73400320 of 104857600"},
@@ -76,7 +76,7 @@ func TestFlowThresholds(t *testing.T) {
 	}
 }
 
-// What a queue is made of comes back as it was written.
+// QueueEntity returns the settings from which a definition was built.
 func TestQueueEntity(t *testing.T) {
 	broker := NewBroker()
 	for _, text := range []string{"", "limitPolicy=release flowMode=completion maxCount=7", "limitPolicy=modify", "limitPolicy=ring maxCount=7 flowStopCount=6 flowResumeCount=5"} {

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// An autolink or link route that leads nowhere is found before somebody waits for its messages.
+// An autoLink or linkRoute that no connection can activate gets a warning.
 func TestUnreached(t *testing.T) {
 	c, err := Parse("c.conf", FormatConf, []byte(`connector {
  name: broker
@@ -70,7 +70,7 @@ broker {
 	}
 }
 
-// What a policy refuses, or does not, against appearances is found before somebody relies on it.
+// A policy that admits or refuses other clients than it appears to gets a warning.
 func TestUnadmitted(t *testing.T) {
 	const on = "policy {\n enableVhostPolicy: yes\n}\n"
 	group := func(name, text string) string {

@@ -58,10 +58,10 @@ func BridgeDefinition(e, broker *Entity) *queue.Definition {
 	}}
 }
 
-// onGapValues lists the values of the onGapValues attribute in the order of [queue.OnGap].
+// onGapValues lists the values of the onGap attribute in the order of [queue.OnGap].
 var onGapValues = []string{"stop", "continue", "resync"}
 
-// OnGap returns the value of the onGapValues attribute for g.
+// OnGap returns the value of the onGap attribute for g.
 func OnGap(g queue.OnGap) string { return onGapValues[g] }
 
 // OnBacklog returns the value of the onBacklog attribute for d.

@@ -8,9 +8,8 @@ import (
 	"testing"
 )
 
-// Rules over several entities (CFG B26 to B29) and those of single ones that are
-// found when they are applied.
-func TestCrossRules(t *testing.T) {
+// Rules that span entities (CFG B26 to B29), and errors that 1.19 finds only when it applies a section.
+func TestRulesAcrossEntities(t *testing.T) {
 	router := func(mode string) string { return "router {\n mode: " + mode + "\n id: R\n}\n" }
 	const standalone = "role='standalone' not allowed to connect to or accept connections from other routers."
 	for _, tt := range []fileTest{
@@ -95,7 +94,7 @@ func TestCrossRules(t *testing.T) {
 	}
 }
 
-// Faults that make 1.19 drop the section and go on (CFG D1 to D6).
+// Errors for which 1.19 drops the section and continues (CFG D1 to D6).
 func TestDroppedSections(t *testing.T) {
 	create := func(typeName, reason string) string {
 		return "AGENT (error) Error performing CREATE of " + Prefix + ".router.config." + typeName + ": " + reason
@@ -141,8 +140,7 @@ func TestDroppedSections(t *testing.T) {
 	}
 }
 
-// What the policy of 1.19 refuses in a vhost, and what it only warns of (CFG 7.1, P1,
-// P2, P19, P20).
+// The vhost settings that 1.19 refuses, and those that it only warns about (CFG 7.1, P1, P2, P19, P20).
 func TestVhosts(t *testing.T) {
 	vhost := func(attrs, groups string) string {
 		return fmt.Sprintf(`["vhost", {"hostname": "h"%s, "groups": {%s}}]`, attrs, groups)
@@ -150,7 +148,7 @@ func TestVhosts(t *testing.T) {
 	tests := []struct {
 		name     string
 		vhosts   string
-		problem  string // "" when it is good
+		problem  string // "" if the vhost is valid
 		warnings []string
 	}{
 		{"good", vhost(`, "aliases": "a, b c", "maxConnections": 65535, "allowUnknownUser": true`,
@@ -201,7 +199,7 @@ func TestVhosts(t *testing.T) {
 	}
 }
 
-// What is left of a file that holds everything (CFG 3), and what of it comes later.
+// A file with every kind of section loads (CFG 3), and its unimplemented features are listed.
 func TestUnimplemented(t *testing.T) {
 	const file = `
 router {
@@ -259,7 +257,7 @@ func TestNothingUnimplemented(t *testing.T) {
 	}
 }
 
-// Names give management the same answers (MG 6.5, MG 8.2).
+// Names detects the same conflicts for management requests as for files (MG 6.5, MG 8.2).
 func TestNamesOfEntities(t *testing.T) {
 	entity := func(typeName string, attrs map[string]any) *Entity {
 		e, _, err := Normalize(TypeByName(typeName), attrs)

@@ -7,8 +7,7 @@ import (
 	"testing"
 )
 
-// The schema has 29 types with 316 attributes of their own (MG 4.6, MG 4.7), and
-// what 1.19 has not stands behind what it has.
+// The schema has 1.19's 29 types and 316 attributes (MG 4.6, MG 4.7), and newer attributes follow 1.19's.
 func TestSchemaSize(t *testing.T) {
 	types, attributes := 0, 0
 	for _, et := range Types() {
@@ -33,7 +32,7 @@ func TestSchemaSize(t *testing.T) {
 	}
 }
 
-// What must hold of each type and attribute.
+// Invariants of every type and attribute.
 func TestSchemaIsSound(t *testing.T) {
 	for _, et := range Types() {
 		name := et.Name
@@ -194,7 +193,7 @@ func TestColumns(t *testing.T) {
 	}
 }
 
-// A column is said once, by an attribute; what 1.19 has keeps its place, and the rest stands behind.
+// Each column is defined by one attribute. 1.19's columns keep their positions, and newer ones follow.
 func TestColumnsFollowTheSchema(t *testing.T) {
 	for _, et := range Types() {
 		if et.Kind == KindBase {

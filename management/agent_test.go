@@ -12,8 +12,8 @@ import (
 	"qdrouter/router"
 )
 
-// encode makes a request message.
-func encode(replyTo string, correlationID any, properties amqp.Map, body any) []byte {
+// encodeRequest builds a request message.
+func encodeRequest(replyTo string, correlationID any, properties amqp.Map, body any) []byte {
 	m := amqp.Message{
 		Properties:            &amqp.Properties{CorrelationID: correlationID},
 		ApplicationProperties: properties,
@@ -26,8 +26,8 @@ func encode(replyTo string, correlationID any, properties amqp.Map, body any) []
 	return m.Append(nil)
 }
 
-// deliver hands a message to the agent as the router does, and gives its outcome.
-func (b *bench) deliver(t *testing.T, message []byte) amqp.Raw {
+// deliver passes a message to the agent as the router does, and returns its outcome.
+func (b *fixture) deliver(t *testing.T, message []byte) amqp.Raw {
 	t.Helper()
 	settled := make(chan amqp.Raw, 2)
 	b.enqueue(queuedRequest{message: message, connection: 7, settle: func(state amqp.Raw) { settled <- state }})
@@ -41,7 +41,7 @@ func (b *bench) deliver(t *testing.T, message []byte) amqp.Raw {
 }
 
 // reply waits for the n-th message sent, counted from 0.
-func (b *bench) reply(t *testing.T, n int) sentMessage {
+func (b *fixture) reply(t *testing.T, n int) sentMessage {
 	t.Helper()
 	for {
 		b.core.mu.Lock()
@@ -58,10 +58,10 @@ func (b *bench) reply(t *testing.T, n int) sentMessage {
 	}
 }
 
-// Who is refused and looks into the log at once finds why: the retired router wrote its lines before it replied.
+// As in 1.19, the reason for a refusal is in the log before the client receives the reply.
 func TestRefusalIsInTheLogFirst(t *testing.T) {
-	b := newBench(t, standaloneConf)
-	b.deliver(t, encode("r", nil, props("operation=CREATE", "type=nosuch", "name=x"), amqp.Map{}))
+	b := newFixture(t, standaloneConf)
+	b.deliver(t, encodeRequest("r", nil, props("operation=CREATE", "type=nosuch", "name=x"), amqp.Map{}))
 	b.reply(t, 0)
 	b.logs.mu.Lock()
 	defer b.logs.mu.Unlock()
@@ -72,13 +72,13 @@ func TestRefusalIsInTheLogFirst(t *testing.T) {
 
 // MG 1: the addresses the agent answers at.
 func TestSubscriptions(t *testing.T) {
-	b := newBench(t, standaloneConf)
+	b := newFixture(t, standaloneConf)
 	for i, address := range []string{"$management", "_local/$management", "_local/$_management_internal"} {
 		handle := b.core.subscribers[address]
 		if handle == nil {
 			t.Fatalf("nobody subscribed to %s", address)
 		}
-		handle(&router.Request{Message: encode("r", nil, props("operation=READ"), amqp.Map{})})
+		handle(&router.Request{Message: encodeRequest("r", nil, props("operation=READ"), amqp.Map{})})
 		b.reply(t, i)
 	}
 	b.Close()
@@ -87,12 +87,12 @@ func TestSubscriptions(t *testing.T) {
 	}
 }
 
-// MG 2.2: the layout of a reply, octet by octet where it matters.
+// MG 2.2: the layout of a reply, byte by byte where it matters.
 func TestReplyLayout(t *testing.T) {
-	b := newBench(t, standaloneConf)
+	b := newFixture(t, standaloneConf)
 	uuid := amqp.UUID{1, 2, 3, 15: 16}
 	for i, id := range []any{"seven", []byte{7, 0, 7}, uint64(7), uuid, nil, bytes.Repeat([]byte{1}, 300), strings.Repeat("x", 300)} {
-		b.deliver(t, encode("amqp:/_topo/0/solo/temp.1", id, props("operation=READ"), amqp.Map{}))
+		b.deliver(t, encodeRequest("amqp:/_topo/0/solo/temp.1", id, props("operation=READ"), amqp.Map{}))
 		sent := b.reply(t, i)
 		if sent.to != "amqp:/_topo/0/solo/temp.1" {
 			t.Errorf("sent to %s", sent.to)
@@ -122,11 +122,11 @@ func TestReplyLayout(t *testing.T) {
 
 // MG 2.2, 16 point 5: an accepted outcome says nothing about success.
 func TestErrorsAreReplies(t *testing.T) {
-	b := newBench(t, standaloneConf)
+	b := newFixture(t, standaloneConf)
 	for i, message := range [][]byte{
-		encode("r", uint64(1), nil, amqp.Map{}), // no application-properties: MG 2.2 [F]
-		encode("r", uint64(1), props("operation=nosuch"), nil),
-		encode("r", uint64(1), props("operation=CREATE", "type=listener", "name=x"), "no map"),
+		encodeRequest("r", uint64(1), nil, amqp.Map{}), // no application-properties: MG 2.2 [F]
+		encodeRequest("r", uint64(1), props("operation=nosuch"), nil),
+		encodeRequest("r", uint64(1), props("operation=CREATE", "type=listener", "name=x"), "no map"),
 	} {
 		if state := b.deliver(t, message); !bytes.Equal(state, amqp.StateAccepted) {
 			t.Errorf("outcome %x", state)
@@ -145,11 +145,11 @@ func TestErrorsAreReplies(t *testing.T) {
 // MG 2.2 [F]: without a reply address nothing is done; what cannot be decoded is
 // rejected.
 func TestRequestsThatGetNoReply(t *testing.T) {
-	b := newBench(t, standaloneConf)
-	if state := b.deliver(t, encode("", nil, props("operation=CREATE", "type=dummy", "name=d"), amqp.Map{})); !bytes.Equal(state, amqp.StateAccepted) {
+	b := newFixture(t, standaloneConf)
+	if state := b.deliver(t, encodeRequest("", nil, props("operation=CREATE", "type=dummy", "name=d"), amqp.Map{})); !bytes.Equal(state, amqp.StateAccepted) {
 		t.Errorf("outcome %x, want accepted", state)
 	}
-	good := encode("r", nil, props("operation=READ"), amqp.Map{})
+	good := encodeRequest("r", nil, props("operation=READ"), amqp.Map{})
 	for _, bad := range [][]byte{{}, {0x00}, good[:len(good)-3], []byte("not a message at all")} {
 		state := b.deliver(t, bad)
 		e, err := amqp.DecodeRejected(state)
@@ -157,7 +157,7 @@ func TestRequestsThatGetNoReply(t *testing.T) {
 			t.Errorf("outcome of % x is % x, want rejected with amqp:decode-error", bad, state)
 		}
 	}
-	b.deliver(t, encode("r", nil, props("operation=READ", "name=d"), amqp.Map{}))
+	b.deliver(t, encodeRequest("r", nil, props("operation=READ", "name=d"), amqp.Map{}))
 	m, _ := amqp.DecodeMessage(b.reply(t, 0).message)
 	if code, _ := m.ApplicationProperties.Get("statusCode"); code != int32(404) {
 		t.Errorf("READ after a CREATE without reply-to = %v, want 404", code)
@@ -166,9 +166,9 @@ func TestRequestsThatGetNoReply(t *testing.T) {
 
 // A reply of many rows is complete, and smaller requests need not wait for it.
 func TestLargeReply(t *testing.T) {
-	b := queryBench(t, 20_000)
-	b.deliver(t, encode("big", nil, props("operation=QUERY", "entityType=router.link"), amqp.Map{}))
-	b.deliver(t, encode("small", nil, props("operation=READ"), amqp.Map{}))
+	b := queryFixture(t, 20_000)
+	b.deliver(t, encodeRequest("big", nil, props("operation=QUERY", "entityType=router.link"), amqp.Map{}))
+	b.deliver(t, encodeRequest("small", nil, props("operation=READ"), amqp.Map{}))
 	got := map[string][]byte{}
 	for i := range 2 {
 		sent := b.reply(t, i)
@@ -189,11 +189,11 @@ func TestLargeReply(t *testing.T) {
 
 // Replies come in the order of the requests, 2,000 of them in flight (FC U26).
 func TestManyRequestsAtOnce(t *testing.T) {
-	b := newBench(t, standaloneConf)
+	b := newFixture(t, standaloneConf)
 	const n = 2000
 	for i := range n {
 		b.enqueue(queuedRequest{
-			message:    encode("r", uint64(i), props("operation=CREATE", "type=dummy", fmt.Sprint("name=d", i)), amqp.Map{}),
+			message:    encodeRequest("r", uint64(i), props("operation=CREATE", "type=dummy", fmt.Sprint("name=d", i)), amqp.Map{}),
 			connection: 7, settle: func(amqp.Raw) {}})
 	}
 	for i := range n {
@@ -207,13 +207,13 @@ func TestManyRequestsAtOnce(t *testing.T) {
 	}
 }
 
-// What does not fit the queue is released, so that its sender may try again.
+// A request that does not fit in the queue is released, so that its sender can retry.
 func TestFullQueueReleases(t *testing.T) {
-	b := newBench(t, standaloneConf)
-	b.mu.Lock() // the agent stands still at its first request
+	b := newFixture(t, standaloneConf)
+	b.mu.Lock() // the agent blocks on its first request
 	settled := make(chan amqp.Raw, 3*maxQueued)
-	message := encode("", nil, props("operation=READ"), amqp.Map{})
-	blocker := encode("r", nil, props("operation=READ"), amqp.Map{})
+	message := encodeRequest("", nil, props("operation=READ"), amqp.Map{})
+	blocker := encodeRequest("r", nil, props("operation=READ"), amqp.Map{})
 	b.enqueue(queuedRequest{message: blocker, connection: 7, settle: func(s amqp.Raw) { settled <- s }})
 	<-settled
 	for range maxQueued + 10 {
@@ -232,20 +232,20 @@ func TestFullQueueReleases(t *testing.T) {
 // one outcome.
 func FuzzServe(f *testing.F) {
 	for _, seed := range [][]byte{
-		encode("r", "1", props("operation=QUERY", "entityType=router.link", "offset=1", "count=2"), names("identity")),
-		encode("r", uint64(1), props("operation=CREATE", "type=listener", "name=x"), attrs("port", "1", "http", "yes")),
-		encode("r", nil, props("operation=UPDATE", "name=log/AGENT"), attrs("enable", nil)),
-		encode("r", nil, props("operation=DELETE", "name=l0"), nil),
-		encode("r", nil, props("operation=UPDATE", "type=connection", "identity=1"), attrs("adminStatus", "deleted")),
-		encode("r", nil, props("operation=GET-JSON-SCHEMA", "indent=2"), nil),
-		encode("r", nil, props("operation=GET-LOG", "limit=-1"), nil),
-		encode("r", nil, props("operation=CREATE", "type=router.config.address"), attrs("prefix", "x", "waypoint", true)),
-		encode("r", nil, props("operation=CREATE", "type=vhost"), attrs("hostname", "h", "groups", attrs("g", attrs("users", "*")))),
+		encodeRequest("r", "1", props("operation=QUERY", "entityType=router.link", "offset=1", "count=2"), names("identity")),
+		encodeRequest("r", uint64(1), props("operation=CREATE", "type=listener", "name=x"), attrs("port", "1", "http", "yes")),
+		encodeRequest("r", nil, props("operation=UPDATE", "name=log/AGENT"), attrs("enable", nil)),
+		encodeRequest("r", nil, props("operation=DELETE", "name=l0"), nil),
+		encodeRequest("r", nil, props("operation=UPDATE", "type=connection", "identity=1"), attrs("adminStatus", "deleted")),
+		encodeRequest("r", nil, props("operation=GET-JSON-SCHEMA", "indent=2"), nil),
+		encodeRequest("r", nil, props("operation=GET-LOG", "limit=-1"), nil),
+		encodeRequest("r", nil, props("operation=CREATE", "type=router.config.address"), attrs("prefix", "x", "waypoint", true)),
+		encodeRequest("r", nil, props("operation=CREATE", "type=vhost"), attrs("hostname", "h", "groups", attrs("g", attrs("users", "*")))),
 		{},
 	} {
 		f.Add(seed)
 	}
-	b := newBench(f, linkRouteConf)
+	b := newFixture(f, linkRouteConf)
 	b.core.links = []router.LinkInfo{{ID: 1, Name: "l"}, {ID: 2, Name: "m"}, {ID: 3, Name: "n"}}
 	b.core.connections = []router.ConnectionInfo{{ID: 1, Host: "h"}}
 	f.Fuzz(func(t *testing.T, message []byte) {

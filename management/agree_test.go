@@ -15,9 +15,8 @@ import (
 	"qdrouter/router"
 )
 
-// A configuration file keeps the addresses, link routes and autolinks that requests can create in a
-// router, and no others: whoever checks a file knows what will be in force (CFG D1 to D3, MG 7.5 to
-// 7.7).
+// A configuration file accepts exactly the addresses, link routes and autolinks that requests can create, so checking a file
+// predicts what the router will apply (CFG D1 to D3, MG 7.5 to 7.7).
 func TestFileAndRequestsAgree(t *testing.T) {
 	texts := []string{"", "", "a", "a/b", "/a.b/", "a..b", "./", "a/#", "a.#.*", "a/*/#", "a.#.#", "#"}
 	phases := []string{"", "", "0", "1", "9", "10", "-1"}

@@ -38,7 +38,7 @@ func (f *fakeAutoLinks) Delete(id uint64) error {
 
 // MG 7.7: router.config.autoLink.
 func TestAutoLink(t *testing.T) {
-	b := newBench(t, standaloneConf)
+	b := newFixture(t, standaloneConf)
 	create := []string{"operation=CREATE", "type=org.apache.qpid.dispatch.router.config.autoLink"}
 	got := asMap(t, b.want(t, 201, "Created", attrs("address", "q", "direction", "in", "connection", "c", "nosuch", "ignored"), append(create, "name=al")...))
 	if want := map[string]any{
@@ -48,13 +48,13 @@ func TestAutoLink(t *testing.T) {
 	}; len(got) != len(want) {
 		t.Errorf("columns %v", got)
 	} else {
-		subset(t, want, got)
+		checkSubset(t, want, got)
 	}
-	subset(t, map[string]any{"name": nil, "address": "q", "direction": "out", "phase": int32(0), "externalAddress": "e", "externalAddr": "e", "containerId": "C"},
+	checkSubset(t, map[string]any{"name": nil, "address": "q", "direction": "out", "phase": int32(0), "externalAddress": "e", "externalAddr": "e", "containerId": "C"},
 		asMap(t, b.want(t, 201, "", attrs("addr", "q", "dir", "out", "externalAddr", "e", "containerId", "C"), create...)))
-	subset(t, map[string]any{"phase": int32(7), "fallback": true},
+	checkSubset(t, map[string]any{"phase": int32(7), "fallback": true},
 		asMap(t, b.want(t, 201, "", attrs("address", "q", "direction", "out", "phase", int64(7), "fallback", "yes"), create...)))
-	subset(t, map[string]any{"phase": int32(0), "fallback": true},
+	checkSubset(t, map[string]any{"phase": int32(0), "fallback": true},
 		asMap(t, b.want(t, 201, "", attrs("address", "q", "direction", "in", "fallback", true), create...)))
 	for _, tt := range []struct {
 		rule, want string
@@ -79,8 +79,8 @@ func TestAutoLink(t *testing.T) {
 	al := &b.autoLinks.list[0]
 	al.Status, al.Link, al.LastError = "active", 42, "gone"
 	read := []string{"operation=READ", "type=router.config.autoLink", "name=al"}
-	subset(t, map[string]any{"operStatus": "active", "linkRef": "42", "lastError": "gone"}, asMap(t, b.want(t, 200, "OK", nil, read...)))
-	heading, rows := rowsOf(t, b.ask(nil, "operation=QUERY", "entityType=router.config.autoLink"))
+	checkSubset(t, map[string]any{"operStatus": "active", "linkRef": "42", "lastError": "gone"}, asMap(t, b.want(t, 200, "OK", nil, read...)))
+	heading, rows := rowsOf(t, b.request(nil, "operation=QUERY", "entityType=router.config.autoLink"))
 	if len(rows) != 4 || !slices.Equal(heading, []string{"name", "identity", "type", "address", "addr", "direction", "dir", "phase", "connection",
 		"containerId", "externalAddress", "externalAddr", "linkRef", "operStatus", "lastError", "fallback"}) {
 		t.Errorf("%d rows of %q", len(rows), heading)
@@ -91,13 +91,13 @@ func TestAutoLink(t *testing.T) {
 	b.want(t, 404, "Not Found", nil, "operation=DELETE", "type=router.config.autoLink", "identity=1")
 }
 
-// The autolinks of the file have names, and one that is refused keeps no other from being made
-// (MG 5, CFG D3). A new file makes and deletes what differs, and leaves alone what requests made.
+// Autolinks from the file get names, and a refused one does not prevent the others (MG 5, CFG D3). A reload applies the differences
+// and keeps autolinks created by request.
 func TestAutoLinksOfTheFile(t *testing.T) {
 	section := func(lines string) string { return "autoLink {\n" + lines + "}\n" }
 	chain := section(" address: q\n direction: out\n connection: c\n") + section(" address: q\n direction: in\n connection: c\n") +
 		section(" address: q\n direction: out\n connection: c\n phase: 1\n")
-	b := newBench(t, standaloneConf+chain+section(" name: al\n address: b\n direction: in\n")+section(" name: autoLink/2\n address: c\n direction: in\n"))
+	b := newFixture(t, standaloneConf+chain+section(" name: al\n address: b\n direction: in\n")+section(" name: autoLink/2\n address: c\n direction: in\n"))
 	b.LoadObjects()
 	if lines := b.logs.find("Error performing CREATE of " + longAutoLink + ": " + router.ErrNameConflict.Error()); len(lines) != 1 {
 		t.Errorf("refused %q", lines)

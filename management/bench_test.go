@@ -7,10 +7,9 @@ import (
 	"qdrouter/amqp"
 )
 
-// BenchmarkLinkPages is qdstat -l on a router with 10,000 links: 20 pages and the
-// empty one that ends them. An operation is all of them.
+// BenchmarkLinkPages simulates qdstat -l on a router with 10,000 links. One operation fetches 20 pages and the final empty one.
 func BenchmarkLinkPages(b *testing.B) {
-	bench := newBench(b, standaloneConf)
+	bench := newFixture(b, standaloneConf)
 	for i := range 10_000 {
 		l := newLink(i)
 		if i%2 == 1 {

@@ -11,7 +11,7 @@ import (
 // An operation that outlasts its request is reported as begun, and its failure is kept for the requester to read.
 func TestSlowMemberOperationKeepsItsResult(t *testing.T) {
 	t.Parallel()
-	a, result := newBench(t, "").Agent, make(chan error)
+	a, result := newFixture(t, "").Agent, make(chan error)
 	a.mu.Lock()
 	req := &Request{Properties: amqp.Map{{Key: "operation", Value: "TRANSFER"}}}
 	body, err := a.runMemberAction(req, "n2", memberAction{"c1", func() error { return <-result }})

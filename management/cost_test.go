@@ -13,8 +13,8 @@ import (
 	"qdrouter/amqp"
 )
 
-// What a request may cost an agent with 100 links: a fixed part, and a part for each byte of the request. The CPU time of the
-// serving thread stands for its steps. It does not depend on the machine's load, and its limit is far above linear work.
+// The allowed cost of a request to an agent with 100 links: a fixed part, and a part per byte of the request. Work is measured as
+// CPU time of the serving thread, which does not depend on the machine's load. The limit is far above linear work.
 const (
 	fixedBytes, bytesPerByte = 16 << 20, 200
 	fixedCPU, cpuPerByte     = 2 * time.Second, 10 * time.Microsecond
@@ -80,8 +80,8 @@ func FuzzRequestCost(f *testing.F) {
 		} else if key != "" {
 			body = attrs(key, body)
 		}
-		message := encode("r", nil, p, body)
-		b := queryBench(t, 100)
+		message := encodeRequest("r", nil, p, body)
+		b := queryFixture(t, 100)
 
 		runtime.LockOSThread()
 		defer runtime.UnlockOSThread()

@@ -11,14 +11,14 @@ import (
 	"qdrouter/router"
 )
 
-// MG 16, point 13: values are brought to the schema's types.
+// MG 16, point 13: values are converted to the schema's types.
 func TestCreateConvertsValues(t *testing.T) {
-	b := newBench(t, standaloneConf)
+	b := newFixture(t, standaloneConf)
 	got := asMap(t, b.want(t, 201, "Created", attrs(
 		"port", int32(5000), "http", "yes", "healthz", "Off", "cost", "7", "stripAnnotations", uint8(1),
 		"saslMechanisms", amqp.Symbol("ANONYMOUS"), "maxSessions", uint64(3),
 	), "operation=CREATE", "type=listener", "name=foo"))
-	subset(t, map[string]any{
+	checkSubset(t, map[string]any{
 		"port": "5000", "http": true, "healthz": false, "cost": int32(7), "stripAnnotations": "out",
 		"saslMechanisms": "ANONYMOUS", "maxSessions": int32(3), "host": "", "name": "foo",
 		"identity": "listener/:5000:foo", "type": "org.apache.qpid.dispatch.listener",
@@ -30,14 +30,14 @@ func TestCreateConvertsValues(t *testing.T) {
 
 // MG 7.1: a root directory for files makes a listener an HTTP one.
 func TestRootDirectoryImpliesHTTP(t *testing.T) {
-	b := newBench(t, standaloneConf)
-	subset(t, map[string]any{"http": true, "httpRootDir": "/srv"},
+	b := newFixture(t, standaloneConf)
+	checkSubset(t, map[string]any{"http": true, "httpRootDir": "/srv"},
 		asMap(t, b.want(t, 201, "", attrs("port", "1", "httpRootDir", "/srv"), "operation=CREATE", "type=listener", "name=h")))
 }
 
-// MG 16, point 14, and MG 4.3: what CREATE refuses; nothing is made then.
+// MG 16, point 14, and MG 4.3: invalid CREATE requests are refused and create nothing.
 func TestCreateRefuses(t *testing.T) {
-	b := newBench(t, standaloneConf)
+	b := newFixture(t, standaloneConf)
 	tests := []struct {
 		rule        string
 		status      int
@@ -84,7 +84,7 @@ func TestCreateRefuses(t *testing.T) {
 
 // MG 4.3: type and name may stand in the properties, in the body, or in both.
 func TestCreateTakesTypeAndNameFromEitherPlace(t *testing.T) {
-	b := newBench(t, standaloneConf)
+	b := newFixture(t, standaloneConf)
 	for i, tt := range []struct {
 		body    amqp.Map
 		request string
@@ -95,17 +95,17 @@ func TestCreateTakesTypeAndNameFromEitherPlace(t *testing.T) {
 		{attrs("name", "n3"), "type=dummy"},
 	} {
 		got := asMap(t, b.want(t, 201, "", tt.body, append(strings.Fields(tt.request), "operation=create")...))
-		subset(t, map[string]any{"name": "n" + string(rune('0'+i)), "identity": "dummy/" + string(rune('0'+i)), "type": "org.apache.qpid.dispatch.dummy"}, got)
+		checkSubset(t, map[string]any{"name": "n" + string(rune('0'+i)), "identity": "dummy/" + string(rune('0'+i)), "type": "org.apache.qpid.dispatch.dummy"}, got)
 	}
-	subset(t, map[string]any{"name": "dummy/4", "identity": "dummy/4"}, asMap(t, b.want(t, 201, "", attrs(), "operation=CREATE", "type=dummy")))
+	checkSubset(t, map[string]any{"name": "dummy/4", "identity": "dummy/4"}, asMap(t, b.want(t, 201, "", attrs(), "operation=CREATE", "type=dummy")))
 	// A core type named in the body alone is still a core type.
-	subset(t, map[string]any{"prefix": "p", "name": "n"},
+	checkSubset(t, map[string]any{"prefix": "p", "name": "n"},
 		asMap(t, b.want(t, 201, "", attrs("type", "router.config.address", "name", "n", "prefix", "p"), "operation=CREATE")))
 }
 
 // MG 4.3, point 7: a failure while applying stores nothing.
 func TestCreateThatFailsStoresNothing(t *testing.T) {
-	b := newBench(t, standaloneConf)
+	b := newFixture(t, standaloneConf)
 	b.server.refuse = errors.New("no more sockets")
 	b.want(t, 500, "no more sockets", attrs("port", "1"), "operation=CREATE", "type=listener", "name=x")
 	b.want(t, 404, "", nil, "operation=READ", "name=x")
@@ -113,9 +113,9 @@ func TestCreateThatFailsStoresNothing(t *testing.T) {
 	b.want(t, 201, "", attrs("port", "1"), "operation=CREATE", "type=listener", "name=x")
 }
 
-// MG 4.5, 16 point 16: DELETE by name or identity, and what a second one says.
+// MG 4.5, 16 point 16: DELETE by name or identity, and the error for a repeated DELETE.
 func TestDelete(t *testing.T) {
-	b := newBench(t, standaloneConf)
+	b := newFixture(t, standaloneConf)
 	if m := asMap(t, b.want(t, 204, "No Content", nil, "operation=DELETE", "type=listener", "name=l0")); len(m) != 0 {
 		t.Errorf("body = %v", m)
 	}
@@ -132,27 +132,27 @@ func TestDelete(t *testing.T) {
 	b.want(t, 204, "", nil, "operation=DELETE", "name=d")
 }
 
-// MG 7.2: a connector shows how it is doing.
+// MG 7.2: a connector reports its status.
 func TestConnectorShowsItsStatus(t *testing.T) {
-	b := newBench(t, standaloneConf)
+	b := newFixture(t, standaloneConf)
 	got := asMap(t, b.want(t, 201, "", attrs("host", "h", "port", "1"), "operation=CREATE", "type=connector", "name=c"))
-	subset(t, map[string]any{"connectionStatus": "CONNECTING", "connectionMsg": "", "failoverUrls": "amqp://h:1"}, got)
+	checkSubset(t, map[string]any{"connectionStatus": "CONNECTING", "connectionMsg": "", "failoverUrls": "amqp://h:1"}, got)
 	b.server.status = [3]string{"SUCCESS", "[C1] Connection Opened", "amqp://h:1, amqps://g:2"}
-	_, rows := rowsOf(t, b.ask(attrs("attributeNames", amqp.List{"connectionStatus", "connectionMsg", "failoverUrls"}), "operation=QUERY", "entityType=connector"))
-	subset(t, map[string]any{"connectionStatus": "SUCCESS", "connectionMsg": "[C1] Connection Opened", "failoverUrls": "amqp://h:1, amqps://g:2"}, rows[0])
+	_, rows := rowsOf(t, b.request(attrs("attributeNames", amqp.List{"connectionStatus", "connectionMsg", "failoverUrls"}), "operation=QUERY", "entityType=connector"))
+	checkSubset(t, map[string]any{"connectionStatus": "SUCCESS", "connectionMsg": "[C1] Connection Opened", "failoverUrls": "amqp://h:1, amqps://g:2"}, rows[0])
 }
 
 // MG 4.4: UPDATE of stored entities.
 func TestUpdate(t *testing.T) {
-	b := newBench(t, standaloneConf)
+	b := newFixture(t, standaloneConf)
 	b.want(t, 201, "", attrs("arg1", "a", "num1", int32(1)), "operation=CREATE", "type=dummy", "name=d")
 	sel := []string{"operation=UPDATE", "name=d"}
-	subset(t, map[string]any{"arg1": "b", "num1": int32(1)}, asMap(t, b.want(t, 200, "OK", attrs("arg1", "b"), sel...)))
+	checkSubset(t, map[string]any{"arg1": "b", "num1": int32(1)}, asMap(t, b.want(t, 200, "OK", attrs("arg1", "b"), sel...)))
 	t.Run("what was read may be sent back", func(t *testing.T) {
 		for _, form := range []string{"org.apache.qpid.dispatch.dummy", "dummy"} {
 			b.want(t, 200, "OK", attrs("type", form, "name", "d", "identity", "dummy/0", "arg1", "b", "num1", int32(42)), sel...)
 		}
-		subset(t, map[string]any{"num1": int32(42)}, asMap(t, b.ask(nil, "operation=READ", "name=d")))
+		checkSubset(t, map[string]any{"num1": int32(42)}, asMap(t, b.request(nil, "operation=READ", "name=d")))
 	})
 	t.Run("null removes", func(t *testing.T) {
 		if got := asMap(t, b.want(t, 200, "OK", attrs("arg1", nil), sel...)); got["arg1"] != nil {
@@ -177,12 +177,11 @@ func TestUpdate(t *testing.T) {
 	b.want(t, 400, "module", attrs("module", "SERVER"), "operation=UPDATE", "name=log/AGENT")
 }
 
-// MG 7.4, 16 point 20: UPDATE of a log module is all or nothing.
-// A profile may be sent back as it was read: its password stays what it is.
+// An UPDATE that sends a profile back as it was read keeps its password.
 func TestUpdateOfAProfile(t *testing.T) {
-	b := newBench(t, standaloneConf+"sslProfile {\n name: p\n caCertFile: /old\n password: pass:hush\n}\n")
+	b := newFixture(t, standaloneConf+"sslProfile {\n name: p\n caCertFile: /old\n password: pass:hush\n}\n")
 	read := asMap(t, b.want(t, 200, "OK", nil, "operation=READ", "type=sslProfile", "name=p"))
-	subset(t, map[string]any{"password": config.Mask, "certificateDaysLeft": int32(7)}, read)
+	checkSubset(t, map[string]any{"password": config.Mask, "certificateDaysLeft": int32(7)}, read)
 	read["caCertFile"] = "/new"
 	var body amqp.Map
 	for key, value := range read {
@@ -198,8 +197,9 @@ func TestUpdateOfAProfile(t *testing.T) {
 	}
 }
 
+// MG 7.4, 16 point 20: UPDATE of a log module is all or nothing.
 func TestUpdateLog(t *testing.T) {
-	b := newBench(t, standaloneConf)
+	b := newFixture(t, standaloneConf)
 	sel := []string{"operation=UPDATE", "identity=log/AGENT"}
 	b.want(t, 200, "OK", attrs("identity", "log/AGENT", "enable", "TRACE , Error info", "outputFile", "a.log"), sel...)
 	s := b.logs.settings["AGENT"]
@@ -209,9 +209,9 @@ func TestUpdateLog(t *testing.T) {
 	b.want(t, 500, "not a valid log level", attrs("enable", "foo"), sel...)
 	b.want(t, 500, "CError: Configuration: Failed to open log file ''", attrs("outputFile", ""), sel...)
 	b.want(t, 400, "includeSource", attrs("includeSource", "blahblah"), sel...)
-	subset(t, map[string]any{"enable": "TRACE , Error info", "outputFile": "a.log"}, asMap(t, b.ask(nil, "operation=READ", "identity=log/AGENT")))
+	checkSubset(t, map[string]any{"enable": "TRACE , Error info", "outputFile": "a.log"}, asMap(t, b.request(nil, "operation=READ", "identity=log/AGENT")))
 	t.Run("old spelling overwrites", func(t *testing.T) {
-		subset(t, map[string]any{"outputFile": "b.log"}, asMap(t, b.want(t, 200, "", attrs("output", "b.log"), sel...)))
+		checkSubset(t, map[string]any{"outputFile": "b.log"}, asMap(t, b.want(t, 200, "", attrs("output", "b.log"), sel...)))
 	})
 	t.Run("null goes back to DEFAULT", func(t *testing.T) {
 		got := asMap(t, b.want(t, 200, "", attrs("enable", nil), sel...))
@@ -220,25 +220,25 @@ func TestUpdateLog(t *testing.T) {
 		}
 	})
 	t.Run("DEFAULT is never without", func(t *testing.T) {
-		subset(t, map[string]any{"enable": "info+", "includeTimestamp": true, "includeSource": false, "outputFile": "stderr", "module": "DEFAULT"},
-			asMap(t, b.ask(nil, "operation=READ", "identity=log/DEFAULT")))
+		checkSubset(t, map[string]any{"enable": "info+", "includeTimestamp": true, "includeSource": false, "outputFile": "stderr", "module": "DEFAULT"},
+			asMap(t, b.request(nil, "operation=READ", "identity=log/DEFAULT")))
 	})
-	if _, rows := rowsOf(t, b.ask(nil, "operation=QUERY", "entityType=log")); len(rows) != 17 {
+	if _, rows := rowsOf(t, b.request(nil, "operation=QUERY", "entityType=log")); len(rows) != 17 {
 		t.Errorf("%d log entities, want 17", len(rows))
 	}
 }
 
-// The empty name is no attribute's, though most attributes have no older name.
-func TestUpdateOfNoAttribute(t *testing.T) {
-	b := newBench(t, standaloneConf)
+// The empty name matches no attribute, although DeprecationName is empty for most.
+func TestUpdateOfEmptyAttributeName(t *testing.T) {
+	b := newFixture(t, standaloneConf)
 	b.want(t, 201, "", attrs("arg1", "as it was"), "operation=CREATE", "type=dummy", "name=d")
 	b.want(t, 400, "Unknown attribute ''", attrs("", "x"), "operation=UPDATE", "type=dummy", "name=d")
-	subset(t, map[string]any{"arg1": "as it was"}, asMap(t, b.want(t, 200, "OK", nil, "operation=READ", "type=dummy", "name=d")))
+	checkSubset(t, map[string]any{"arg1": "as it was"}, asMap(t, b.want(t, 200, "OK", nil, "operation=READ", "type=dummy", "name=d")))
 }
 
 // MG 4.13: CALLME echoes the application properties.
 func TestCallMe(t *testing.T) {
-	b := newBench(t, standaloneConf)
+	b := newFixture(t, standaloneConf)
 	b.want(t, 201, "", attrs(), "operation=CREATE", "type=dummy", "name=d")
 	properties := append(props("operation=callme", "type=dummy", "identity=dummy/0"),
 		amqp.MapEntry{Key: "data", Value: []byte("bytes")}, amqp.MapEntry{Key: "n", Value: int64(-1 << 63)})
@@ -258,18 +258,18 @@ func TestCallMe(t *testing.T) {
 
 // MG 7.5: router.config.address.
 func TestAddressConfig(t *testing.T) {
-	b := newBench(t, standaloneConf)
+	b := newFixture(t, standaloneConf)
 	create := []string{"operation=CREATE", "type=org.apache.qpid.dispatch.router.config.address"}
 	got := asMap(t, b.want(t, 201, "Created", attrs("prefix", "/a/", "waypoint", "yes", "nosuch", "ignored"), append(create, "name=w")...))
-	subset(t, map[string]any{
+	checkSubset(t, map[string]any{
 		"name": "w", "identity": "1", "type": "org.apache.qpid.dispatch.router.config.address", "prefix": "a", "pattern": nil,
 		"distribution": "balanced", "waypoint": true, "ingressPhase": int32(0), "egressPhase": int32(1),
 		"priority": int32(-1), "fallback": false, "enableFallback": false,
 	}, got)
-	subset(t, map[string]any{"name": nil, "distribution": "unavailable", "priority": int32(9)},
+	checkSubset(t, map[string]any{"name": nil, "distribution": "unavailable", "priority": int32(9)},
 		asMap(t, b.want(t, 201, "", attrs("pattern", "x/*", "distribution", "unavailable", "priority", "9"), create...)))
 	for _, key := range []string{"fallback", "enableFallback"} {
-		subset(t, map[string]any{"fallback": true, "enableFallback": true}, asMap(t, b.want(t, 201, "", attrs("prefix", key, key, true), create...)))
+		checkSubset(t, map[string]any{"fallback": true, "enableFallback": true}, asMap(t, b.want(t, 201, "", attrs("prefix", key, key, true), create...)))
 	}
 	for _, tt := range []struct {
 		rule, want string
@@ -304,7 +304,7 @@ func TestAddressConfig(t *testing.T) {
 
 // MG 7.10, 16 points 24 and 25: UPDATE of a connection.
 func TestUpdateConnection(t *testing.T) {
-	b := newBench(t, standaloneConf)
+	b := newFixture(t, standaloneConf)
 	b.core.connections = []router.ConnectionInfo{
 		{ID: 1, Host: "h:1", Role: router.RoleNormal},
 		{ID: 2, Host: "h:2", Role: router.RoleInterRouter, ConnectionCounts: router.ConnectionCounts{LastDelivery: 1e9}, Now: 4e9},
@@ -334,16 +334,16 @@ func TestUpdateConnection(t *testing.T) {
 	if len(b.core.traced) != 0 {
 		t.Errorf("a refused request switched traces: %v", b.core.traced)
 	}
-	subset(t, map[string]any{"lastDlvSeconds": uint32(3)}, asMap(t, b.want(t, 200, "OK", attrs("adminStatus", "enabled"), update("2")...)))
+	checkSubset(t, map[string]any{"lastDlvSeconds": uint32(3)}, asMap(t, b.want(t, 200, "OK", attrs("adminStatus", "enabled"), update("2")...)))
 	got := asMap(t, b.want(t, 200, "OK", attrs("enableProtocolTrace", true), update("1")...))
-	subset(t, map[string]any{"enableProtocolTrace": true, "lastDlvSeconds": nil, "adminStatus": "enabled", "operStatus": "up"}, got)
+	checkSubset(t, map[string]any{"enableProtocolTrace": true, "lastDlvSeconds": nil, "adminStatus": "enabled", "operStatus": "up"}, got)
 	b.want(t, 200, "OK", attrs("enableProtocolTrace", "yes"), update("1")...)
 	if b.core.traced[1] {
 		t.Errorf("a string switched the trace on")
 	}
 	for _, id := range []string{"1", "4"} {
 		got := asMap(t, b.want(t, 200, "OK", attrs("adminStatus", "deleted"), update(id)...))
-		subset(t, map[string]any{"identity": id, "adminStatus": "deleted", "operStatus": "closing"}, got)
+		checkSubset(t, map[string]any{"identity": id, "adminStatus": "deleted", "operStatus": "closing"}, got)
 	}
 	if !slices.Equal(b.core.killed, []string{"1 by 7", "4 by 7"}) {
 		t.Errorf("killed %v", b.core.killed)
@@ -353,13 +353,13 @@ func TestUpdateConnection(t *testing.T) {
 
 // MG 7.10: the peer's open properties come through, whatever their types.
 func TestConnectionProperties(t *testing.T) {
-	b := newBench(t, standaloneConf)
+	b := newFixture(t, standaloneConf)
 	b.core.connections = []router.ConnectionInfo{{ID: 1, Properties: amqp.Map{
 		{Key: amqp.Symbol("product"), Value: "x"}, {Key: amqp.Symbol("pid"), Value: int64(0)},
 		{Key: amqp.Symbol("sym"), Value: amqp.Symbol("s")}, {Key: amqp.Symbol("none"), Value: nil},
 		{Key: amqp.Symbol("list"), Value: amqp.List{int32(1)}}, {Key: amqp.Symbol("bin"), Value: []byte{1}},
 	}}}
-	_, rows := rowsOf(t, b.ask(attrs("attributeNames", amqp.List{"properties"}), "operation=QUERY", "entityType=connection"))
+	_, rows := rowsOf(t, b.request(attrs("attributeNames", amqp.List{"properties"}), "operation=QUERY", "entityType=connection"))
 	got := rows[0]["properties"].(amqp.Map)
 	want := amqp.Map{{Key: "product", Value: "x"}, {Key: "pid", Value: int64(0)}, {Key: "sym", Value: "s"},
 		{Key: "none", Value: nil}, {Key: "list", Value: amqp.List{int32(1)}}, {Key: "bin", Value: []byte{1}}}
@@ -370,9 +370,9 @@ func TestConnectionProperties(t *testing.T) {
 
 // MG 7.11: UPDATE of a link is acknowledged and changes nothing.
 func TestUpdateLink(t *testing.T) {
-	b := newBench(t, standaloneConf)
+	b := newFixture(t, standaloneConf)
 	b.core.links = []router.LinkInfo{{ID: 5, Name: "l", Up: true}}
-	subset(t, map[string]any{"adminStatus": "enabled", "operStatus": "up"},
+	checkSubset(t, map[string]any{"adminStatus": "enabled", "operStatus": "up"},
 		asMap(t, b.want(t, 200, "OK", attrs("adminStatus", "disabled"), "operation=UPDATE", "type=router.link", "identity=5")))
 	b.want(t, 200, "OK", attrs("adminStatus", "disabled"), "operation=UPDATE", "type=router.link", "name=l")
 	b.want(t, 400, "", attrs(), "operation=UPDATE", "type=router.link", "identity=5")
@@ -380,12 +380,12 @@ func TestUpdateLink(t *testing.T) {
 	b.want(t, 404, "Not Found", attrs("adminStatus", "disabled"), "operation=UPDATE", "type=router.link", "name=m")
 }
 
-// No reply and no log line has a password, whatever the operation; the mask that stands there, sent back by a
-// request or in the file, does not take its place.
+// No reply or log line contains a password, whatever the operation. A mask that is sent back in a request or a file does not
+// replace the password.
 func TestPasswordsAreNeverShown(t *testing.T) {
 	const file = standaloneConf + "connector {\n name: out\n host: h\n port: 1\n saslUsername: u\n saslPassword: hush\n}\n" +
 		"sslProfile {\n name: p\n password: hush\n}\n"
-	b := newBench(t, file)
+	b := newFixture(t, file)
 	b.logs.level = router.Debug
 	for _, request := range [][]string{
 		{"operation=QUERY", "entityType=connector"}, {"operation=QUERY", "entityType=sslProfile"}, {"operation=QUERY"},

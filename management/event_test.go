@@ -7,16 +7,16 @@ import (
 	"qdrouter/router"
 )
 
-// What requests change is remembered, with who asked and without secrets; what they only look at is not.
+// Changes are recorded as events, with the requester and without secrets. Read-only requests are not.
 func TestChangesAreEvents(t *testing.T) {
-	b := newBench(t, standaloneConf)
+	b := newFixture(t, standaloneConf)
 	b.core.connections = []router.ConnectionInfo{
 		{ID: 7, Host: "10.0.0.1:5", Container: "laptop", Security: router.Security{User: "alice"}},
 		{ID: 8, Host: "10.0.0.2:5", Container: "B", Role: router.RoleInterRouter},
 	}
 	b.want(t, 201, "", attrs("host", "h", "port", "1", "saslUsername", "u", "saslPassword", "pass:hush"), "operation=CREATE", "type=connector", "name=c")
 	b.want(t, 400, "", attrs("port", "1"), "operation=CREATE", "type=connector", "name=c")
-	b.ask(nil, "operation=READ", "type=connector", "name=c")
+	b.request(nil, "operation=READ", "type=connector", "name=c")
 	for _, from := range []struct {
 		connection uint64
 		replyTo    string

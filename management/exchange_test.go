@@ -40,15 +40,14 @@ binding {
 }
 `
 
-func (b *bench) rows(t *testing.T, entityType string) (names []string, rows []map[string]any) {
+func (b *fixture) rows(t *testing.T, entityType string) (names []string, rows []map[string]any) {
 	t.Helper()
-	return rowsOf(t, b.ask(nil, "operation=QUERY", "entityType="+entityType))
+	return rowsOf(t, b.request(nil, "operation=QUERY", "entityType="+entityType))
 }
 
-// MG 5, 7.8, 7.9: exchanges and bindings of the configuration. What the router refuses is said in
-// the log (CFG D6).
+// MG 5, 7.8, 7.9: exchanges and bindings from the configuration. Those that the router refuses are logged (CFG D6).
 func TestExchangesOfTheFile(t *testing.T) {
-	b := newBench(t, standaloneConf+exchangeConf)
+	b := newFixture(t, standaloneConf+exchangeConf)
 	b.LoadObjects()
 	heading, rows := b.rows(t, "router.config.exchange")
 	want := []string{"name", "identity", "address", "phase", "alternateAddress", "alternatePhase", "matchMethod",
@@ -59,9 +58,9 @@ func TestExchangesOfTheFile(t *testing.T) {
 	if len(rows) != 2 {
 		t.Fatalf("%d exchanges", len(rows))
 	}
-	subset(t, map[string]any{"name": "ex", "address": "e", "phase": int32(0), "alternateAddress": nil, "alternatePhase": nil, "matchMethod": "amqp",
+	checkSubset(t, map[string]any{"name": "ex", "address": "e", "phase": int32(0), "alternateAddress": nil, "alternatePhase": nil, "matchMethod": "amqp",
 		"bindingCount": uint32(2), "receivedCount": uint64(0), "droppedCount": uint64(0), "forwardedCount": uint64(0), "divertedCount": uint64(0)}, rows[0])
-	subset(t, map[string]any{"name": "mq", "phase": int32(2), "alternateAddress": "other", "alternatePhase": int32(3), "matchMethod": "mqtt",
+	checkSubset(t, map[string]any{"name": "mq", "phase": int32(2), "alternateAddress": "other", "alternatePhase": int32(3), "matchMethod": "mqtt",
 		"bindingCount": uint32(0)}, rows[1])
 	heading, rows = b.rows(t, "router.config.binding")
 	if want := []string{"name", "identity", "exchangeName", "bindingKey", "nextHopAddress", "nextHopPhase", "matchedCount"}; !slices.Equal(heading, want) {
@@ -70,8 +69,8 @@ func TestExchangesOfTheFile(t *testing.T) {
 	if len(rows) != 2 {
 		t.Fatalf("%d bindings", len(rows))
 	}
-	subset(t, map[string]any{"name": "binding/0", "exchangeName": "ex", "bindingKey": "#", "nextHopAddress": "n", "nextHopPhase": int32(0), "matchedCount": uint64(0)}, rows[0])
-	subset(t, map[string]any{"name": "keyed", "bindingKey": "a.#", "nextHopPhase": int32(4)}, rows[1])
+	checkSubset(t, map[string]any{"name": "binding/0", "exchangeName": "ex", "bindingKey": "#", "nextHopAddress": "n", "nextHopPhase": int32(0), "matchedCount": uint64(0)}, rows[0])
+	checkSubset(t, map[string]any{"name": "keyed", "bindingKey": "a.#", "nextHopPhase": int32(4)}, rows[1])
 	if lines := b.logs.find("Error performing CREATE of org.apache.qpid.dispatch.router.config.binding: The binding key pattern is invalid"); len(lines) != 1 {
 		t.Errorf("%d lines in the log about the key", len(lines))
 	}
@@ -79,23 +78,23 @@ func TestExchangesOfTheFile(t *testing.T) {
 		t.Errorf("the log says %q of the section", lines)
 	}
 	read := asMap(t, b.want(t, 200, "OK", nil, "operation=READ", "type=router.config.binding", "name=keyed"))
-	subset(t, map[string]any{"name": "keyed", "identity": rows[1]["identity"]}, read)
+	checkSubset(t, map[string]any{"name": "keyed", "identity": rows[1]["identity"]}, read)
 	if _, has := read["type"]; has || len(read) != 7 {
 		t.Errorf("READ gives %v", read)
 	}
 }
 
-// MG 7.8, 7.9: CREATE, READ and DELETE, and what they are refused with (RT 5.1).
+// MG 7.8, 7.9: CREATE, READ and DELETE, and their errors (RT 5.1).
 func TestExchangeRequests(t *testing.T) {
-	b := newBench(t, standaloneConf)
+	b := newFixture(t, standaloneConf)
 	create := func(kind string) []string {
 		return []string{"operation=CREATE", "type=org.apache.qpid.dispatch.router.config." + kind}
 	}
 	exchange, binding := create("exchange"), create("binding")
 	got := asMap(t, b.want(t, 201, "Created", attrs("address", "e", "nosuch", "ignored"), append(exchange, "name=ex")...))
-	subset(t, map[string]any{"name": "ex", "address": "e", "phase": int32(0), "matchMethod": "amqp", "alternateAddress": nil, "alternatePhase": nil}, got)
+	checkSubset(t, map[string]any{"name": "ex", "address": "e", "phase": int32(0), "matchMethod": "amqp", "alternateAddress": nil, "alternatePhase": nil}, got)
 	got = asMap(t, b.want(t, 201, "Created", attrs("name", "mq", "address", "m", "phase", "2", "alternateAddress", "o", "alternatePhase", int32(1), "matchMethod", "mqtt"), exchange...))
-	subset(t, map[string]any{"name": "mq", "phase": int32(2), "alternateAddress": "o", "alternatePhase": int32(1), "matchMethod": "mqtt"}, got)
+	checkSubset(t, map[string]any{"name": "mq", "phase": int32(2), "alternateAddress": "o", "alternatePhase": int32(1), "matchMethod": "mqtt"}, got)
 	mq := got["identity"].(string)
 	for _, tt := range []struct {
 		rule, want string
@@ -119,7 +118,7 @@ func TestExchangeRequests(t *testing.T) {
 		})
 	}
 	got = asMap(t, b.want(t, 201, "Created", attrs("exchangeName", "ex", "nextHopAddress", "n"), binding...))
-	subset(t, map[string]any{"name": nil, "exchangeName": "ex", "bindingKey": "#", "nextHopAddress": "n", "nextHopPhase": int32(0), "matchedCount": uint64(0)}, got)
+	checkSubset(t, map[string]any{"name": nil, "exchangeName": "ex", "bindingKey": "#", "nextHopAddress": "n", "nextHopPhase": int32(0), "matchedCount": uint64(0)}, got)
 	unnamed := got["identity"].(string)
 	b.want(t, 201, "", attrs("exchangeName", "mq", "nextHopAddress", "n", "bindingKey", "b", "nextHopPhase", "3"), append(binding, "name=b1")...)
 	for _, tt := range []struct {
@@ -139,9 +138,9 @@ func TestExchangeRequests(t *testing.T) {
 	}
 	b.want(t, 201, "", attrs("exchangeName", "ex", "nextHopAddress", "other"), append(binding, "name=b1")...)
 	first := asMap(t, b.want(t, 200, "", nil, "operation=READ", "name=b1", "type=router.config.binding"))
-	subset(t, map[string]any{"exchangeName": "ex"}, first) // over all exchanges, in their order
+	checkSubset(t, map[string]any{"exchangeName": "ex"}, first) // over all exchanges, in their order
 	b.want(t, 204, "No Content", nil, "operation=DELETE", "type=router.config.binding", "name=b1")
-	subset(t, map[string]any{"exchangeName": "mq"}, asMap(t, b.want(t, 200, "", nil, "operation=READ", "name=b1", "type=router.config.binding")))
+	checkSubset(t, map[string]any{"exchangeName": "mq"}, asMap(t, b.want(t, 200, "", nil, "operation=READ", "name=b1", "type=router.config.binding")))
 	b.want(t, 204, "", nil, "operation=DELETE", "type=router.config.binding", "identity="+unnamed)
 	b.want(t, 404, "Not Found", nil, "operation=DELETE", "type=router.config.binding", "identity="+unnamed)
 	b.want(t, 400, "No name or identity provided", nil, "operation=DELETE", "type=router.config.exchange")
@@ -156,11 +155,11 @@ func TestExchangeRequests(t *testing.T) {
 	b.want(t, 501, "not implemented", attrs("address", "x"), "operation=UPDATE", "type=router.config.exchange", "name=ex")
 }
 
-// A reload makes what the file says of exchanges and bindings, through what CREATE and DELETE do.
-// What requests have added to an exchange survives its change (CFG A27).
+// A reload applies changes to exchanges and bindings through CREATE and DELETE. Bindings added by request survive a change to their
+// exchange (CFG A27).
 func TestReloadExchanges(t *testing.T) {
 	file := standaloneConf + exchangeConf
-	b := newBench(t, file)
+	b := newFixture(t, file)
 	b.LoadObjects()
 	b.want(t, 201, "", attrs("exchangeName", "ex", "nextHopAddress", "mine"), "operation=CREATE", "type=router.config.binding", "name=mine")
 	b.want(t, 201, "", attrs("address", "y"), "operation=CREATE", "type=router.config.exchange", "name=yours")
@@ -186,7 +185,7 @@ func TestReloadExchanges(t *testing.T) {
 			[]string{"exchange ex changed", "binding keyed deleted", "binding bindingKey=a/#/b exchangeName=mq nextHopAddress=n deleted", "binding again created", "binding bindingKey=a/b/# exchangeName=mq nextHopAddress=n created"},
 			[]string{"mq at m", "yours at y", "ex at e2", "binding/1: mq a/b/# > n phase 0",
 				"binding/0: ex # > n phase 0", "mine: ex # > mine phase 0", "again: ex b.# > n phase 4"}},
-		{[]string{"binding {\n exchangeName: ex\n nextHopAddress: n\n}\n", ""}, // its exchange has been made anew
+		{[]string{"binding {\n exchangeName: ex\n nextHopAddress: n\n}\n", ""}, // its exchange was recreated
 			[]string{"binding exchangeName=ex nextHopAddress=n deleted"},
 			[]string{"mq at m", "yours at y", "ex at e2", "binding/1: mq a/b/# > n phase 0", "mine: ex # > mine phase 0", "again: ex b.# > n phase 4"}},
 	}
@@ -218,7 +217,7 @@ func TestReloadExchanges(t *testing.T) {
 
 // MG 6.2 holds for core types too: a tag may be given by its index.
 func TestCoreTypesTakeTheIndexOfATag(t *testing.T) {
-	b := newBench(t, standaloneConf)
+	b := newFixture(t, standaloneConf)
 	for _, tt := range []struct {
 		typeName        string
 		given           amqp.Map
@@ -231,7 +230,7 @@ func TestCoreTypesTakeTheIndexOfATag(t *testing.T) {
 		{"router.connection.linkRoute", attrs("pattern", "a", "direction", true), "direction", "out"},
 	} {
 		made := asMap(t, b.want(t, 201, "Created", tt.given, "operation=CREATE", "type="+tt.typeName))
-		subset(t, map[string]any{tt.attribute: tt.want}, made)
+		checkSubset(t, map[string]any{tt.attribute: tt.want}, made)
 	}
 	b.want(t, 400, "Invalid value for 'direction'", attrs("prefix", "b", "direction", int32(2)), "operation=CREATE", "type=router.config.linkRoute")
 	b.want(t, 400, "Exchange matchMethod must be", attrs("name", "y", "address", "b", "matchMethod", int32(-1)), "operation=CREATE", "type=router.config.exchange")

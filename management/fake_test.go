@@ -24,8 +24,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 var _ Core = (*router.Router)(nil)
 
-// fakeCore is a router as the agent sees one: tables that a test fills, and a
-// record of what was sent.
+// fakeCore is a Core with tables that the test fills. It records the messages sent.
 type fakeCore struct {
 	mu          sync.Mutex
 	subscribers map[string]func(*router.Request) // by "address" or "_local/address"
@@ -38,13 +37,13 @@ type fakeCore struct {
 	addresses   []router.AddressInfo
 	nodes       []router.NodeInfo
 	configs     []router.AddressConfig
-	exchanges   *router.Router // has those, and their bindings, and whoever is to connect again
+	exchanges   *router.Router // a real router, for exchanges, bindings and reconnects
 	failures    router.Failures
 	rights      map[uint64]*router.Rights
 	killed      []string // "id by asker"
 	traced      map[uint64]bool
 	lastID      uint64
-	snapshots   int // of links, or of what is configured
+	snapshots   int // number of times that links or configured objects were listed
 }
 
 type sentMessage struct {
@@ -81,7 +80,7 @@ func (c *fakeCore) Events() ([]router.Event, uint64)  { return c.exchanges.Event
 func (c *fakeCore) NextIdentity() uint64              { c.lastID++; return c.lastID }
 func (c *fakeCore) RightsOf(id uint64) *router.Rights { return c.rights[id] }
 
-// listed copies a table, or of it only the rows of some identities.
+// listed copies a table, or only its rows with the given identities.
 func listed[T any, I comparable](c *fakeCore, rows []T, only []I, identity func(T) I) []T {
 	if len(only) == 0 {
 		c.snapshots++
@@ -151,7 +150,7 @@ func (c *fakeCore) AddReconnect(x router.Reconnect, by uint64) (router.Reconnect
 func (c *fakeCore) DeleteReconnect(id uint64) error { return c.exchanges.DeleteReconnect(id) }
 func (c *fakeCore) Reconnects() []router.Reconnect  { return c.exchanges.Reconnects() }
 
-// noLog is the log of a router that has none.
+// noLog discards all log lines.
 type noLog struct{}
 
 func (noLog) Enabled(string, router.Level) bool { return false }
@@ -177,7 +176,7 @@ func (c *fakeCore) SetTrace(id uint64, on bool) error {
 	return nil
 }
 
-// fakeServer records what it is told to open and close.
+// fakeServer records the calls that open and close things.
 type fakeServer struct {
 	calls  []string
 	refuse error
@@ -246,7 +245,7 @@ type fakeLogs struct {
 	mu       sync.Mutex
 	level    router.Level
 	lines    []string
-	written  int // of lines, when Flush was called
+	written  int // number of lines when Flush was called
 	settings map[string]LogSettings
 	recent   []LogEntry
 	counts   map[string]map[router.Level]uint64
@@ -286,7 +285,7 @@ func (l *fakeLogs) Log(module string, level router.Level, text string) {
 	l.lines = append(l.lines, fmt.Sprintf("%s %d %s", module, level, text))
 }
 
-// find gives the lines that hold the text.
+// find returns the lines that contain the text.
 func (l *fakeLogs) find(text string) []string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -299,8 +298,8 @@ func (l *fakeLogs) find(text string) []string {
 	return found
 }
 
-// A bench is an agent between fakes.
-type bench struct {
+// A fixture is an agent with fake dependencies.
+type fixture struct {
 	*Agent
 	core       *fakeCore
 	autoLinks  *fakeAutoLinks
@@ -328,14 +327,14 @@ listener {
 }
 `
 
-// newBench starts an agent of a router with that configuration.
-func newBench(t testing.TB, conf string) *bench {
+// newFixture starts an agent with the given configuration.
+func newFixture(t testing.TB, conf string) *fixture {
 	t.Helper()
 	c, err := config.Parse("test.conf", config.FormatConf, []byte(conf))
 	if err != nil {
 		t.Fatalf("configuration: %v", err)
 	}
-	b := &bench{
+	b := &fixture{
 		core: &fakeCore{
 			subscribers: map[string]func(*router.Request){},
 			sending:     make(chan struct{}, 10000),
@@ -379,7 +378,7 @@ func newBench(t testing.TB, conf string) *bench {
 	return b
 }
 
-// props makes application properties from "key=value" pairs.
+// props builds application properties from "key=value" pairs.
 func props(pairs ...string) amqp.Map {
 	var m amqp.Map
 	for _, pair := range pairs {
@@ -389,7 +388,7 @@ func props(pairs ...string) amqp.Map {
 	return m
 }
 
-// attrs makes a body from keys and values in turn.
+// attrs builds a body from alternating keys and values.
 func attrs(pairs ...any) amqp.Map {
 	m := amqp.Map{}
 	for i := 0; i < len(pairs); i += 2 {
@@ -398,23 +397,22 @@ func attrs(pairs ...any) amqp.Map {
 	return m
 }
 
-// ask has the agent handle a request of these properties and this body.
-func (b *bench) ask(body any, pairs ...string) Response {
+// request handles a request with the given body and properties.
+func (b *fixture) request(body any, pairs ...string) Response {
 	return b.Handle(Request{ReplyTo: "reply", Properties: props(pairs...), Body: body, From: Asker{Connection: 7}})
 }
 
-// want asks and fails the test unless the answer has that status and its
-// description holds that text.
-func (b *bench) want(t *testing.T, status int, description string, body any, pairs ...string) Response {
+// want handles a request, and fails the test unless the reply has the given status and its description contains the given text.
+func (b *fixture) want(t *testing.T, status int, description string, body any, pairs ...string) Response {
 	t.Helper()
-	resp := b.ask(body, pairs...)
+	resp := b.request(body, pairs...)
 	if resp.Status != status || !strings.Contains(resp.Description, description) {
 		t.Fatalf("%v with %v: got %d %q, want %d with %q", pairs, body, resp.Status, resp.Description, status, description)
 	}
 	return resp
 }
 
-// asMap gives a reply's body as a Go map.
+// asMap returns a reply's body as a Go map.
 func asMap(t *testing.T, resp Response) map[string]any {
 	t.Helper()
 	m, ok := resp.Body.(amqp.Map)
@@ -428,7 +426,7 @@ func asMap(t *testing.T, resp Response) map[string]any {
 	return got
 }
 
-// row gives the values of row i.
+// row returns the values of row i.
 func (p *page) row(i int) amqp.List {
 	row := make(amqp.List, len(p.names))
 	for column := range row {
@@ -437,7 +435,7 @@ func (p *page) row(i int) amqp.List {
 	return row
 }
 
-// rowsOf gives the heading and the rows of a QUERY reply.
+// rowsOf returns the column names and rows of a QUERY reply.
 func rowsOf(t *testing.T, resp Response) (names []string, rows []map[string]any) {
 	t.Helper()
 	body := resp.Body
@@ -467,7 +465,7 @@ func rowsOf(t *testing.T, resp Response) (names []string, rows []map[string]any)
 	return names, rows
 }
 
-func subset(t *testing.T, want, got map[string]any) {
+func checkSubset(t *testing.T, want, got map[string]any) {
 	t.Helper()
 	for _, key := range slices.Sorted(maps.Keys(want)) {
 		if fmt.Sprintf("%T %v", got[key], got[key]) != fmt.Sprintf("%T %v", want[key], want[key]) {

@@ -71,8 +71,8 @@ func (a *Agent) requestedCoreKind(req *Request, op string) *entityKind {
 			return nil
 		}
 	}
-	// The one place where short and long names differ: READ of the short type
-	// router gives its configuration, the long one is forbidden (MG 4.1).
+	// Short and long type names differ only here: READ of the short type router returns its configuration, and READ of the long one
+	// is forbidden (MG 4.1).
 	if k.EntityType.Name == "router" && op == opRead && name == k.EntityType.Name {
 		return nil
 	}

@@ -10,16 +10,15 @@ import (
 	"qdrouter/router"
 )
 
-// MG 4.0: what is wrong with a request decides its status; the order of checks
-// decides when several things are wrong.
+// MG 4.0: each kind of invalid request has its status. If a request has several errors, the order of the checks decides.
 func TestStatusOfRequests(t *testing.T) {
-	b := newBench(t, standaloneConf)
+	b := newFixture(t, standaloneConf)
 	b.want(t, StatusCreated, "Created", attrs("arg1", "x"), "operation=CREATE", "type=dummy", "name=D")
 	tests := []struct {
 		rule        string
 		status      int
 		description string
-		request     string // properties, separated by blanks
+		request     string // space-separated properties
 	}{
 		{"no operation", 400, "No 'operation'", "name=self"},
 		{"no properties at all", 400, "no application-properties", ""},
@@ -64,7 +63,7 @@ func TestStatusOfRequests(t *testing.T) {
 // MG 3: every combination of a core type and an operation answers, in either
 // spelling of the type and any letter case of the operation.
 func TestCoreTypesAnswer(t *testing.T) {
-	b := newBench(t, standaloneConf)
+	b := newFixture(t, standaloneConf)
 	matrix := map[string][5]int{ // CREATE READ UPDATE DELETE QUERY, asked without name, identity and body
 		"router.config.address":       {400, 400, 501, 400, 200},
 		"router.config.linkRoute":     {400, 400, 501, 400, 200},
@@ -86,7 +85,7 @@ func TestCoreTypesAnswer(t *testing.T) {
 					continue // MG 4.1: the configuration view, tested elsewhere
 				}
 				for _, opSpelling := range []string{op, strings.ToLower(op)} {
-					resp := b.ask(nil, "operation="+opSpelling, "type="+spelling)
+					resp := b.request(nil, "operation="+opSpelling, "type="+spelling)
 					if resp.Status != statuses[i] {
 						t.Errorf("%s of %s = %d %q, want %d", opSpelling, spelling, resp.Status, resp.Description, statuses[i])
 					}
@@ -116,17 +115,17 @@ func TestCoreTypesAnswer(t *testing.T) {
 
 // MG 4.1: READ.
 func TestRead(t *testing.T) {
-	b := newBench(t, standaloneConf)
+	b := newFixture(t, standaloneConf)
 	t.Run("the agent, exactly", func(t *testing.T) {
 		got := asMap(t, b.want(t, 200, "OK", nil, "operation=READ"))
 		if len(got) != 3 {
 			t.Errorf("got %v, want identity, name and type only", got)
 		}
-		subset(t, map[string]any{"identity": "self", "name": "self", "type": "org.apache.qpid.dispatch.management"}, got)
+		checkSubset(t, map[string]any{"identity": "self", "name": "self", "type": "org.apache.qpid.dispatch.management"}, got)
 	})
 	t.Run("stored entities have no nulls", func(t *testing.T) {
 		got := asMap(t, b.want(t, 200, "OK", nil, "operation=READ", "name=l0"))
-		subset(t, map[string]any{
+		checkSubset(t, map[string]any{
 			"name": "l0", "identity": "listener/0.0.0.0:20000:l0", "type": "org.apache.qpid.dispatch.listener",
 			"port": "20000", "role": "normal", "cost": int32(1), "authenticatePeer": false, "maxFrameSize": int32(16384),
 		}, got)
@@ -145,7 +144,7 @@ func TestRead(t *testing.T) {
 			{"operation=READ", "name=router/solo", "type=router"},
 			{"operation=READ", "identity=router/solo"},
 		} {
-			subset(t, map[string]any{
+			checkSubset(t, map[string]any{
 				"id": "solo", "name": "router/solo", "mode": "standalone", "area": "0", "metadata": "selftest;solo",
 				"hostName": "host.example", "linkCount": int32(0), "addrCount": int32(0), "workerThreads": int32(4),
 			}, asMap(t, b.want(t, 200, "OK", nil, request...)))
@@ -153,7 +152,7 @@ func TestRead(t *testing.T) {
 		b.want(t, 403, "Forbidden", nil, "operation=READ", "type=org.apache.qpid.dispatch.router", "name=router/solo")
 	})
 	t.Run("policy keeps its odd identity", func(t *testing.T) {
-		subset(t, map[string]any{"identity": "policy/None", "maxConnections": int32(65535), "connectionsDenied": int32(0)},
+		checkSubset(t, map[string]any{"identity": "policy/None", "maxConnections": int32(65535), "connectionsDenied": int32(0)},
 			asMap(t, b.want(t, 200, "OK", nil, "operation=READ", "name=policy/None")))
 	})
 	t.Run("core types have every column", func(t *testing.T) {
@@ -162,12 +161,12 @@ func TestRead(t *testing.T) {
 		if len(got) != len(config.TypeByName("router.link").Columns) {
 			t.Errorf("got %d columns", len(got))
 		}
-		subset(t, map[string]any{"linkName": "in", "owningAddr": nil, "connectionId": "7", "deliveryCount": uint64(0), "capacity": uint32(0)}, got)
+		checkSubset(t, map[string]any{"linkName": "in", "owningAddr": nil, "connectionId": "7", "deliveryCount": uint64(0), "capacity": uint32(0)}, got)
 		b.want(t, 404, "Not Found", nil, "operation=READ", "type=router.link", "identity=6")
 	})
 	t.Run("addresses by their key", func(t *testing.T) {
 		b.core.addresses = []router.AddressInfo{{Key: "M0foo", AddressCounts: new(router.AddressCounts), Distribution: router.Closest, Priority: -1, RemoteHostRouters: []string{}}}
-		subset(t, map[string]any{"key": "M0foo", "identity": "M0foo", "distribution": "closest", "priority": int32(-1), "transitOutstanding": nil},
+		checkSubset(t, map[string]any{"key": "M0foo", "identity": "M0foo", "distribution": "closest", "priority": int32(-1), "transitOutstanding": nil},
 			asMap(t, b.want(t, 200, "OK", nil, "operation=READ", "type=router.address", "name=M0foo")))
 	})
 	t.Run("connections need an identity", func(t *testing.T) {
@@ -175,9 +174,9 @@ func TestRead(t *testing.T) {
 	})
 }
 
-// MG 4.6, 4.7, 4.8: the schema operations. Who asks for all types gets those of 1.19; ours answer to their names.
+// MG 4.6, 4.7, 4.8: the schema operations. A request for all types returns those of 1.19; newer types must be requested by name.
 func TestSchemaOperations(t *testing.T) {
-	b := newBench(t, standaloneConf)
+	b := newFixture(t, standaloneConf)
 	for _, op := range []string{"GET-TYPES", "GET-OPERATIONS", "GET-ATTRIBUTES"} {
 		if got := asMap(t, b.want(t, 200, "OK", nil, "operation="+op)); len(got) != 29 {
 			t.Errorf("%s returns %d entries, want 29", op, len(got))
@@ -194,18 +193,18 @@ func TestSchemaOperations(t *testing.T) {
 		return strings.Join(list, " ")
 	}
 	const p = "org.apache.qpid.dispatch."
-	types := asMap(t, b.ask(nil, "operation=GET-TYPES", "entityType=configurationEntity"))
+	types := asMap(t, b.request(nil, "operation=GET-TYPES", "entityType=configurationEntity"))
 	if got := texts(types[p+"listener"]); got != p+"configurationEntity "+p+"entity" {
 		t.Errorf("bases of listener = %q, want the nearest first", got)
 	}
 	if _, has := types[p+"connection"]; has {
 		t.Errorf("GET-TYPES of configurationEntity lists connection")
 	}
-	ops := asMap(t, b.ask(nil, "operation=GET-OPERATIONS", "entityType=dummy"))
+	ops := asMap(t, b.request(nil, "operation=GET-OPERATIONS", "entityType=dummy"))
 	if len(ops) != 1 || texts(ops[p+"dummy"]) != "CREATE READ UPDATE DELETE CALLME" {
 		t.Errorf("operations of dummy = %v", ops)
 	}
-	attributes := asMap(t, b.ask(nil, "operation=GET-ATTRIBUTES", "entityType=sslProfile"))
+	attributes := asMap(t, b.request(nil, "operation=GET-ATTRIBUTES", "entityType=sslProfile"))
 	if got := strings.Fields(texts(attributes[p+"sslProfile"])); len(got) != 12 || !slices.Equal(got[9:], []string{"name", "identity", "type"}) {
 		t.Errorf("attributes of sslProfile = %v, want its nine and then name, identity, type", got)
 	}
@@ -217,8 +216,8 @@ func TestSchemaOperations(t *testing.T) {
 
 // MG 4.10: the shape of the schema dump, and its JSON form.
 func TestSchemaDump(t *testing.T) {
-	b := newBench(t, standaloneConf)
-	dump := asMap(t, b.ask(nil, "operation=GET-SCHEMA"))
+	b := newFixture(t, standaloneConf)
+	dump := asMap(t, b.request(nil, "operation=GET-SCHEMA"))
 	if dump["prefix"] != "org.apache.qpid.dispatch" {
 		t.Errorf("prefix = %v", dump["prefix"])
 	}
@@ -258,12 +257,12 @@ func TestSchemaDump(t *testing.T) {
 		t.Errorf("type of an enumeration = %v, want its tags", tags)
 	}
 
-	oneLine := b.ask(nil, "operation=GET-JSON-SCHEMA").Body.(string)
+	oneLine := b.request(nil, "operation=GET-JSON-SCHEMA").Body.(string)
 	if !strings.HasPrefix(oneLine, `{"prefix": "org.apache.qpid.dispatch", "entityTypes": {"entity": {"attributes": {"name": {"type": "string", "unique": true,`) ||
 		strings.Contains(oneLine, "\n") {
 		t.Errorf("JSON schema on one line begins %.200s", oneLine)
 	}
-	indented := b.ask(nil, "operation=GET-JSON-SCHEMA", "indent=2").Body.(string)
+	indented := b.request(nil, "operation=GET-JSON-SCHEMA", "indent=2").Body.(string)
 	if !strings.HasPrefix(indented, "{\n  \"prefix\": \"org.apache.qpid.dispatch\",\n  \"entityTypes\": {\n    \"entity\": {") {
 		t.Errorf("JSON schema with indent 2 begins %.200s", indented)
 	}
@@ -273,7 +272,7 @@ func TestSchemaDump(t *testing.T) {
 
 // MG 4.9: GET-MGMT-NODES.
 func TestMgmtNodes(t *testing.T) {
-	b := newBench(t, standaloneConf)
+	b := newFixture(t, standaloneConf)
 	if got := b.want(t, 200, "OK", nil, "operation=GET-MGMT-NODES", "name=self", "type=org.amqp.management").Body.(amqp.List); len(got) != 0 {
 		t.Errorf("standalone: %v, want none", got)
 	}
@@ -281,18 +280,18 @@ func TestMgmtNodes(t *testing.T) {
 		{ID: "A", NextHop: "(self)", RouterLink: -1, Cost: -1, LastTopoChange: 9, Address: "amqp:/_topo/0/A"},
 		{ID: "B", RouterLink: 3, Cost: 1, Address: "amqp:/_topo/0/B", LinkState: []string{"A"}},
 	}
-	got := b.ask(nil, "operation=GET-MGMT-NODES").Body.(amqp.List)
+	got := b.request(nil, "operation=GET-MGMT-NODES").Body.(amqp.List)
 	if len(got) != 2 || got[0] != "amqp:/_topo/0/A/$management" || got[1] != "amqp:/_topo/0/B/$management" {
 		t.Errorf("nodes = %v", got)
 	}
-	_, rows := rowsOf(t, b.ask(nil, "operation=QUERY", "entityType=router.node"))
-	subset(t, map[string]any{"name": "router.node/A", "nextHop": "(self)", "cost": nil, "routerLink": nil, "lastTopoChange": int32(9)}, rows[0])
-	subset(t, map[string]any{"nextHop": nil, "cost": int32(1), "routerLink": int32(3), "lastTopoChange": nil, "index": int32(0)}, rows[1])
+	_, rows := rowsOf(t, b.request(nil, "operation=QUERY", "entityType=router.node"))
+	checkSubset(t, map[string]any{"name": "router.node/A", "nextHop": "(self)", "cost": nil, "routerLink": nil, "lastTopoChange": int32(9)}, rows[0])
+	checkSubset(t, map[string]any{"nextHop": nil, "cost": int32(1), "routerLink": int32(3), "lastTopoChange": nil, "index": int32(0)}, rows[1])
 }
 
 // MG 4.11: GET-LOG.
 func TestGetLog(t *testing.T) {
-	b := newBench(t, standaloneConf)
+	b := newFixture(t, standaloneConf)
 	b.logs.recent = []LogEntry{
 		{Module: "SERVER", Level: "info", Text: "old", Time: 1},
 		{Module: "AGENT", Level: "debug", Text: "new", File: "agent.go", Line: 12, Time: 5_000_000_000},
@@ -302,7 +301,7 @@ func TestGetLog(t *testing.T) {
 			t.Errorf("%q: %d entries, want %d", limit, len(got), want)
 		}
 	}
-	entries := b.ask(nil, "operation=GET-LOG").Body.(amqp.List)
+	entries := b.request(nil, "operation=GET-LOG").Body.(amqp.List)
 	for i, want := range []amqp.List{
 		{"SERVER", "info", "old", nil, nil, int32(1)},
 		{"AGENT", "debug", "new", "agent.go", int32(12), int64(5_000_000_000)},
@@ -317,23 +316,23 @@ func TestGetLog(t *testing.T) {
 // MG 10: errors are logged with their operation, debug lines show requests, and
 // secrets stay hidden.
 func TestLogging(t *testing.T) {
-	b := newBench(t, standaloneConf)
-	b.ask(amqp.Map{}, "operation=CREATE", "type=nosuch", "name=nosuch")
+	b := newFixture(t, standaloneConf)
+	b.request(amqp.Map{}, "operation=CREATE", "type=nosuch", "name=nosuch")
 	if got := b.logs.find("Error performing CREATE: No such entity type 'nosuch'"); len(got) != 1 {
 		t.Errorf("a failed CREATE left %v", b.logs.lines)
 	}
-	b.ask(attrs("prefix", "a", "pattern", "b"), "operation=CREATE", "type=router.config.address")
+	b.request(attrs("prefix", "a", "pattern", "b"), "operation=CREATE", "type=router.config.address")
 	if got := b.logs.find("Error performing CREATE of org.apache.qpid.dispatch.router.config.address: "); len(got) != 1 {
 		t.Errorf("a refused core CREATE left %v", b.logs.lines)
 	}
 	n := len(b.logs.lines)
-	b.ask(nil, "operation=READ", "type=router.address", "name=nosuch")
+	b.request(nil, "operation=READ", "type=router.address", "name=nosuch")
 	if len(b.logs.lines) != n {
 		t.Errorf("a plain 404 of the core was logged: %v", b.logs.lines[n:])
 	}
 	b.logs.level = router.Debug
 	b.want(t, 201, "", attrs("host", "h", "saslUsername", "u", "saslPassword", "secret"), "operation=CREATE", "type=connector", "name=c")
-	b.ask(nil, "operation=GET-LOG")
+	b.request(nil, "operation=GET-LOG")
 	if got := b.logs.find("secret"); len(got) != 0 {
 		t.Errorf("the log shows a password: %v", got)
 	}

@@ -26,7 +26,7 @@ func (s observedServer) CreateListener(e *config.Entity) error {
 
 func TestAgentIsStalledByAnOperationButNotByLoading(t *testing.T) {
 	const anyTime = -time.Second
-	b := newBench(t, standaloneConf)
+	b := newFixture(t, standaloneConf)
 	var stalled, patient error
 	b.Agent.server = observedServer{b.server, func() { stalled, patient = b.Stalled(anyTime), b.Stalled(time.Hour) }}
 

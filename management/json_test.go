@@ -6,7 +6,7 @@ import (
 	"qdrouter/amqp"
 )
 
-// MG 4.10: JSON in the form the old router wrote it.
+// MG 4.10: JSON in 1.19's format.
 func TestJSONText(t *testing.T) {
 	v := amqp.Map{
 		{Key: "text", Value: "a\"b\\c\n\x7fé\U0001f600"}, {Key: "n", Value: int32(-1)}, {Key: "yes", Value: true},

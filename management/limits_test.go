@@ -11,7 +11,7 @@ import (
 )
 
 func TestQueryLimitsItsAttributeNames(t *testing.T) {
-	b := queryBench(t, 3)
+	b := queryFixture(t, 3)
 	var many []any
 	for i := range maxNames + 1 {
 		many = append(many, fmt.Sprint("a", i))
@@ -47,7 +47,7 @@ func statusOf(t testing.TB, reply []byte) (status int32, description string) {
 }
 
 func TestReplyIsChargedAndLimited(t *testing.T) {
-	b := queryBench(t, 500)
+	b := queryFixture(t, 500)
 	for i := range b.core.links {
 		b.core.links[i].Name = strings.Repeat("n", 10_000)
 	}
@@ -86,7 +86,7 @@ func TestReplyIsChargedAndLimited(t *testing.T) {
 func BenchmarkLinearReply(b *testing.B) {
 	for _, rows := range []int{10_000, 100_000} {
 		b.Run(fmt.Sprint("rows=", rows), func(b *testing.B) {
-			bench := newBench(b, standaloneConf)
+			bench := newFixture(b, standaloneConf)
 			for i := range rows {
 				bench.core.links = append(bench.core.links, newLink(i))
 			}
@@ -110,7 +110,7 @@ func BenchmarkLinearRequest(b *testing.B) {
 			for i := range entries {
 				body = append(body, amqp.MapEntry{Key: fmt.Sprint("key", i), Value: "value"})
 			}
-			message := encode("r", nil, props("operation=CREATE"), attrs("groups", body))
+			message := encodeRequest("r", nil, props("operation=CREATE"), attrs("groups", body))
 			b.ReportAllocs()
 			for b.Loop() {
 				if err := new(requestMemory).reserveDecoded(message); err != nil {
@@ -129,29 +129,29 @@ func BenchmarkLinearRequest(b *testing.B) {
 }
 
 func TestSchemaIndentIsLimited(t *testing.T) {
-	b := newBench(t, standaloneConf)
+	b := newFixture(t, standaloneConf)
 	b.want(t, 400, "the limit is 32", nil, "operation=GET-JSON-SCHEMA", fmt.Sprint("indent=", maxIndent+1))
 }
 
 func TestRequestWithTooManyValuesIsRejected(t *testing.T) {
-	b := newBench(t, standaloneConf)
-	outcome := b.deliver(t, encode("r", nil, props("operation=READ"), make(amqp.List, maxDecoded/16)))
+	b := newFixture(t, standaloneConf)
+	outcome := b.deliver(t, encodeRequest("r", nil, props("operation=READ"), make(amqp.List, maxDecoded/16)))
 	if want := "the request has too many values"; !strings.Contains(string(outcome), want) {
 		t.Errorf("outcome %q, want %q", outcome, want)
 	}
-	outcome = b.deliver(t, encode("r", nil, props("operation=READ"), make(amqp.Map, maxEntries+1)))
+	outcome = b.deliver(t, encodeRequest("r", nil, props("operation=READ"), make(amqp.Map, maxEntries+1)))
 	if want := "257 attributes; the limit is 256"; !strings.Contains(string(outcome), want) {
 		t.Errorf("outcome %q, want %q", outcome, want)
 	}
 	requester := account{limit: 1 << 20}
-	err := (&requestMemory{charge: requester.charge}).reserveDecoded(encode("r", nil, nil, make(amqp.List, 200_000)))
+	err := (&requestMemory{charge: requester.charge}).reserveDecoded(encodeRequest("r", nil, nil, make(amqp.List, 200_000)))
 	if err == nil || !strings.Contains(err.Error(), "messageMemory") || requester.charged != 0 {
 		t.Errorf("a request that the requester cannot pay for: %v, %d bytes charged", err, requester.charged)
 	}
 }
 
 func TestTenantEntitiesAreLimited(t *testing.T) {
-	b := newBench(t, standaloneConf)
+	b := newFixture(t, standaloneConf)
 	tenant := &access.Requester{Permissions: access.Permissions{Scope: access.Tenant, Space: "acme/", Change: true}}
 	for i := range maxTenantEntities + 1 {
 		resp := b.Handle(Request{Properties: props("operation=CREATE", "type=router.config.address"),

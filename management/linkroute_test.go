@@ -83,17 +83,17 @@ func (f *fakeLinkRoutes) ListFor(connection uint64) []linkroute.LinkRoute {
 
 // MG 7.6, RT L5: router.config.linkRoute.
 func TestLinkRoutes(t *testing.T) {
-	b := newBench(t, standaloneConf)
+	b := newFixture(t, standaloneConf)
 	create := []string{"operation=CREATE", "type=org.apache.qpid.dispatch.router.config.linkRoute"}
 	made := asMap(t, b.want(t, 201, "Created", attrs("prefix", "/a/", "direction", "in", "containerId", "connected",
 		"addExternalPrefix", "x.", "delExternalPrefix", "y."), append(create, "name=lr")...))
-	subset(t, map[string]any{
+	checkSubset(t, map[string]any{
 		"name": "lr", "identity": "1", "type": "org.apache.qpid.dispatch.router.config.linkRoute", "prefix": "a", "pattern": nil,
 		"direction": "in", "dir": "in", "distribution": "linkBalanced", "connection": nil, "containerId": "connected",
 		"operStatus": "active", "addExternalPrefix": "x.", "delExternalPrefix": "y.",
 	}, made)
 	made = asMap(t, b.want(t, 201, "Created", attrs("pattern", "*/b/#", "dir", "out", "connection", "c"), create...))
-	subset(t, map[string]any{"name": nil, "prefix": nil, "pattern": "*/b/#", "direction": "out", "dir": "out", "connection": "c", "operStatus": "inactive"}, made)
+	checkSubset(t, map[string]any{"name": nil, "prefix": nil, "pattern": "*/b/#", "direction": "out", "dir": "out", "connection": "c", "operStatus": "inactive"}, made)
 
 	for _, tt := range []struct {
 		name, text string
@@ -110,19 +110,18 @@ func TestLinkRoutes(t *testing.T) {
 		{"direction", "Invalid value for 'direction'", attrs("prefix", "q", "direction", "up")},
 		{"distribution", "Invalid value for 'distribution'", attrs("prefix", "q", "direction", "in", "distribution", "closest")},
 	} {
-		if resp := b.ask(tt.body, create...); resp.Status != 400 || !strings.Contains(resp.Description, tt.text) || resp.Body != nil {
+		if resp := b.request(tt.body, create...); resp.Status != 400 || !strings.Contains(resp.Description, tt.text) || resp.Body != nil {
 			t.Errorf("%s: %d %q %v, want 400 %q", tt.name, resp.Status, resp.Description, resp.Body, tt.text)
 		}
 	}
-	heading, rows := rowsOf(t, b.ask(nil, "operation=QUERY", "entityType=router.config.linkRoute"))
+	heading, rows := rowsOf(t, b.request(nil, "operation=QUERY", "entityType=router.config.linkRoute"))
 	if len(rows) != 2 || len(heading) != 13 {
 		t.Errorf("%d rows of %q", len(rows), heading)
 	}
-	// The query for all types shows no entities made by request, but those whose type had its short
-	// name there, if they have a name of their own.
+	// A query of all types omits entities created by request, unless they are named and were created with the short type name.
 	configured := func() (names []any) {
 		t.Helper()
-		_, rows := rowsOf(t, b.ask(attrs("attributeNames", amqp.List{"name", "type"}), "operation=QUERY"))
+		_, rows := rowsOf(t, b.request(attrs("attributeNames", amqp.List{"name", "type"}), "operation=QUERY"))
 		for _, row := range rows {
 			if row["type"] == "org.apache.qpid.dispatch.router.config.linkRoute" {
 				names = append(names, row["name"])
@@ -147,7 +146,7 @@ func TestLinkRoutes(t *testing.T) {
 	if names := configured(); !slices.Equal(names, []any{"y"}) {
 		t.Errorf("the query for all types has %q", names)
 	}
-	subset(t, map[string]any{"name": "lr"}, asMap(t, b.want(t, 200, "OK", nil, "operation=READ", "type=router.config.linkRoute", "name=lr")))
+	checkSubset(t, map[string]any{"name": "lr"}, asMap(t, b.want(t, 200, "OK", nil, "operation=READ", "type=router.config.linkRoute", "name=lr")))
 	b.want(t, 400, "No name or identity provided", nil, "operation=DELETE", "type=router.config.linkRoute")
 	b.want(t, 404, "Not Found", nil, "operation=DELETE", "type=router.config.linkRoute", "identity=77")
 	b.want(t, 204, "No Content", nil, "operation=DELETE", "type=router.config.linkRoute", "name=lr")
@@ -156,7 +155,7 @@ func TestLinkRoutes(t *testing.T) {
 
 // MG 7.12, RT L23, L24: the link routes of a connection are its own.
 func TestConnectionLinkRoutes(t *testing.T) {
-	b := newBench(t, standaloneConf)
+	b := newFixture(t, standaloneConf)
 	const typ = "type=org.apache.qpid.dispatch.router.connection.linkRoute"
 	ask := func(connection uint64, body any, pairs ...string) Response {
 		return b.Handle(Request{Properties: props(pairs...), Body: body, From: Asker{connection}})
@@ -165,7 +164,7 @@ func TestConnectionLinkRoutes(t *testing.T) {
 	if resp.Status != 201 {
 		t.Fatalf("%d %q", resp.Status, resp.Description)
 	}
-	subset(t, map[string]any{"name": "n", "identity": "1", "type": "org.apache.qpid.dispatch.router.connection.linkRoute",
+	checkSubset(t, map[string]any{"name": "n", "identity": "1", "type": "org.apache.qpid.dispatch.router.connection.linkRoute",
 		"pattern": "a/#", "direction": "out", "containerId": "peer"}, asMap(t, resp))
 	for _, tt := range []struct {
 		text string
@@ -197,11 +196,11 @@ func TestConnectionLinkRoutes(t *testing.T) {
 	}
 }
 
-// CFG A27: link routes of the file come and go with it; those made by request stay.
+// CFG A27: a reload adds and removes the file's link routes, and keeps those created by request.
 func TestReloadLinkRoutes(t *testing.T) {
 	section := func(lines string) string { return "linkRoute {\n" + lines + "}\n" }
 	both := section(" prefix: q\n direction: in\n connection: c\n") + section(" prefix: q\n direction: out\n connection: c\n")
-	b := newBench(t, standaloneConf+both+section(" name: lr\n pattern: a/*\n direction: in\n"))
+	b := newFixture(t, standaloneConf+both+section(" name: lr\n pattern: a/*\n direction: in\n"))
 	b.LoadObjects()
 	want := func(names ...string) {
 		t.Helper()

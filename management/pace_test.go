@@ -5,14 +5,13 @@ import (
 	"time"
 )
 
-// Work on long tables takes a small share of a router that is busy, and is not
-// held up in one that has nothing else to do.
-func TestPace(t *testing.T) {
+// Queries of large tables get a small share of a busy router's time, and are not delayed in an idle router.
+func TestThrottle(t *testing.T) {
 	const pages, work = 200, time.Millisecond
 	start := time.Unix(1000, 0)
 	for _, tt := range []struct {
 		name        string
-		other       float64 // processors used besides
+		other       float64 // CPUs used by other work
 		least, most time.Duration
 	}{
 		{"idle", 0, pages * work, pages * work},
@@ -37,9 +36,8 @@ func TestPace(t *testing.T) {
 	}
 }
 
-// However much work there is, a page waits for a bounded time, and few pages wait
-// for none.
-func TestPaceBounds(t *testing.T) {
+// The delay of a page is bounded however much work is owed, and the first few pages are not delayed.
+func TestThrottleBounds(t *testing.T) {
 	now := time.Unix(1000, 0)
 	var p throttle
 	p.recordWork(now, now.Add(burstAllowance/pauseFactor))

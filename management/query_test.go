@@ -41,8 +41,8 @@ autoLink {
 }
 `
 
-func queryBench(t *testing.T, links int) *bench {
-	b := newBench(t, standaloneConf)
+func queryFixture(t *testing.T, links int) *fixture {
+	b := newFixture(t, standaloneConf)
 	for i := range links {
 		b.core.links = append(b.core.links, newLink(i))
 	}
@@ -55,16 +55,16 @@ func newLink(i int) router.LinkInfo {
 
 func names(names ...any) amqp.Map { return attrs("attributeNames", amqp.List(names)) }
 
-// MG 4.2: the heading and the rows of a QUERY.
+// MG 4.2: the column names and rows of a QUERY.
 func TestQuery(t *testing.T) {
-	b := queryBench(t, 3)
+	b := queryFixture(t, 3)
 	b.core.connections = []router.ConnectionInfo{{ID: 1, Host: "h:1"}}
 	t.Run("the columns asked for, in their order, twice when asked twice", func(t *testing.T) {
 		heading, rows := rowsOf(t, b.want(t, 200, "OK", names("type", "name", "port", "name"), "operation=QUERY", "entityType=listener"))
 		if !slices.Equal(heading, []string{"type", "name", "port", "name"}) {
 			t.Errorf("heading = %v", heading)
 		}
-		subset(t, map[string]any{"type": "org.apache.qpid.dispatch.listener", "name": "l1", "port": "20001"}, rows[1])
+		checkSubset(t, map[string]any{"type": "org.apache.qpid.dispatch.listener", "name": "l1", "port": "20001"}, rows[1])
 	})
 	t.Run("all attributes of a stored type", func(t *testing.T) {
 		for _, body := range []any{nil, amqp.Map{}, names(), "text"} {
@@ -95,18 +95,18 @@ func TestQuery(t *testing.T) {
 		for range 70 {
 			many = append(many, "identity")
 		}
-		if heading, _ := rowsOf(t, b.ask(attrs("attributeNames", many), "operation=QUERY", "entityType=router.link")); len(heading) != 70 {
+		if heading, _ := rowsOf(t, b.request(attrs("attributeNames", many), "operation=QUERY", "entityType=router.link")); len(heading) != 70 {
 			t.Errorf("%d columns, want 70", len(heading))
 		}
 	})
 	t.Run("rows without any of the attributes are left out", func(t *testing.T) {
-		_, rows := rowsOf(t, b.ask(names("port"), "operation=QUERY"))
+		_, rows := rowsOf(t, b.request(names("port"), "operation=QUERY"))
 		if len(rows) != 2 {
 			t.Errorf("%d rows have a port, want the two listeners", len(rows))
 		}
 	})
 	t.Run("an abstract type brings its subtypes", func(t *testing.T) {
-		_, rows := rowsOf(t, b.ask(nil, "operation=QUERY", "entityType=configurationEntity"))
+		_, rows := rowsOf(t, b.request(nil, "operation=QUERY", "entityType=configurationEntity"))
 		seen := map[any]int{}
 		for _, row := range rows {
 			seen[row["type"]]++
@@ -121,10 +121,9 @@ func TestQuery(t *testing.T) {
 	b.want(t, 400, "count", nil, "operation=QUERY", "entityType=router.link", "count=x")
 }
 
-// MG 4.2, 16 point 12: a query of everything leaves out what is live, and its
-// router row agrees with that.
+// MG 4.2, 16 point 12: a query of all types omits the live types, and the counters in its router row agree with that.
 func TestQueryOfAllTypes(t *testing.T) {
-	b := queryBench(t, 3)
+	b := queryFixture(t, 3)
 	b.core.connections = []router.ConnectionInfo{{ID: 1, Host: "h:1"}}
 	b.core.addresses = []router.AddressInfo{{Key: "M0x", AddressCounts: new(router.AddressCounts)}}
 	b.core.nodes = []router.NodeInfo{{ID: "solo"}}
@@ -149,14 +148,14 @@ func TestQueryOfAllTypes(t *testing.T) {
 	if len(byType["allocator"]) == 0 {
 		t.Errorf("no allocator rows")
 	}
-	subset(t, map[string]any{"linkCount": int32(0), "addrCount": int32(0), "identity": "router/solo"}, byType["router"][0])
-	subset(t, map[string]any{"errorCount": int32(3), "name": "AGENT", "identity": "logStats/AGENT"}, byType["logStats"][0])
-	subset(t, map[string]any{"hostname": "vh", "id": "vh", "connectionsApproved": int32(0)}, byType["vhostStats"][0])
+	checkSubset(t, map[string]any{"linkCount": int32(0), "addrCount": int32(0), "identity": "router/solo"}, byType["router"][0])
+	checkSubset(t, map[string]any{"errorCount": int32(3), "name": "AGENT", "identity": "logStats/AGENT"}, byType["logStats"][0])
+	checkSubset(t, map[string]any{"hostname": "vh", "id": "vh", "connectionsApproved": int32(0)}, byType["vhostStats"][0])
 }
 
 // MG 4.2: offset and count.
 func TestQueryWindow(t *testing.T) {
-	b := queryBench(t, 10)
+	b := queryFixture(t, 10)
 	for _, tt := range []struct {
 		window      []string
 		first, rows int
@@ -172,13 +171,13 @@ func TestQueryWindow(t *testing.T) {
 		{[]string{"count=1000000000"}, 1, 10},
 		{[]string{"count= 2 "}, 1, 2},
 	} {
-		_, rows := rowsOf(t, b.ask(nil, append(tt.window, "operation=QUERY", "entityType=router.link")...))
+		_, rows := rowsOf(t, b.request(nil, append(tt.window, "operation=QUERY", "entityType=router.link")...))
 		if len(rows) != tt.rows || tt.rows > 0 && rows[0]["identity"] != fmt.Sprint(tt.first) {
 			t.Errorf("%v: %d rows from %v, want %d from %d", tt.window, len(rows), rows, tt.rows, tt.first)
 		}
 	}
 	// MG 4.2 [F]: stored types page too.
-	_, rows := rowsOf(t, b.ask(nil, "operation=QUERY", "entityType=listener", "offset=1", "count=1"))
+	_, rows := rowsOf(t, b.request(nil, "operation=QUERY", "entityType=listener", "offset=1", "count=1"))
 	if len(rows) != 1 || rows[0]["name"] != "l1" {
 		t.Errorf("second listener = %v", rows)
 	}
@@ -190,9 +189,9 @@ func TestQueryWindow(t *testing.T) {
 	}
 }
 
-// MG 4.2 [X]: who counts asks only for the rows in which there is something to count, and pages through those.
+// MG 4.2 [X]: withAny selects the rows with non-zero values, and paging applies to those rows.
 func TestQueryWithAny(t *testing.T) {
-	b := queryBench(t, 10)
+	b := queryFixture(t, 10)
 	b.core.links[2].Undelivered, b.core.links[4].Unsettled, b.core.links[7].Undelivered = 1, 2, 3
 	for _, tt := range []struct {
 		want    string
@@ -203,7 +202,7 @@ func TestQueryWithAny(t *testing.T) {
 		{"5 8", []string{"withAny=undeliveredCount,unsettledCount", "offset=1"}},
 		{"", []string{"withAny=unknown"}},
 	} {
-		_, rows := rowsOf(t, b.ask(names("identity"), append(tt.request, "operation=QUERY", "entityType=router.link")...))
+		_, rows := rowsOf(t, b.request(names("identity"), append(tt.request, "operation=QUERY", "entityType=router.link")...))
 		var got []string
 		for _, row := range rows {
 			got = append(got, fmt.Sprint(row["identity"]))
@@ -214,14 +213,14 @@ func TestQueryWithAny(t *testing.T) {
 	}
 }
 
-// A client that pages through a long table gets each row once, whatever comes and
-// goes meanwhile, and the table is copied once for it.
+// A client that pages through a large table gets each row once, even if entities are created and deleted meanwhile, and the table
+// is copied only once.
 func TestPagesNeitherLoseNorRepeatRows(t *testing.T) {
 	const total, size = 100_100, 500
-	b := queryBench(t, total)
+	b := queryFixture(t, total)
 	seen := map[any]int{}
 	for offset := 0; ; offset += size {
-		resp := b.ask(names("identity"), "operation=QUERY", "entityType=router.link", fmt.Sprint("offset=", offset), fmt.Sprint("count=", size))
+		resp := b.request(names("identity"), "operation=QUERY", "entityType=router.link", fmt.Sprint("offset=", offset), fmt.Sprint("count=", size))
 		p := resp.Body.(*page)
 		for i := p.from; i < p.to; i++ {
 			seen[p.row(i)[0]]++
@@ -229,7 +228,7 @@ func TestPagesNeitherLoseNorRepeatRows(t *testing.T) {
 		if p.to-p.from < size {
 			break
 		}
-		b.core.links = b.core.links[200:] // the oldest leave
+		b.core.links = b.core.links[200:] // remove the oldest links
 	}
 	if len(seen) != total {
 		t.Errorf("%d different rows, want %d", len(seen), total)
@@ -247,9 +246,9 @@ func TestPagesNeitherLoseNorRepeatRows(t *testing.T) {
 	}
 }
 
-// A snapshot is kept for one reader, for a while, and for few readers.
-func TestReadersAreForgotten(t *testing.T) {
-	b := queryBench(t, 100)
+// A snapshot belongs to one cursor. Cursors expire, and their number is bounded.
+func TestCursorsExpire(t *testing.T) {
+	b := queryFixture(t, 100)
 	page := func(replyTo string, offset int) any {
 		resp := b.Handle(Request{ReplyTo: replyTo, Properties: props("operation=QUERY", "entityType=router.link", fmt.Sprint("offset=", offset), "count=10")})
 		_, rows := rowsOf(t, resp)
@@ -289,7 +288,7 @@ func TestReadersAreForgotten(t *testing.T) {
 // Every wire column of every core type has a value of the declared AMQP type
 // (MG 2.3, entities.yaml).
 func TestColumnsHaveTheirWireType(t *testing.T) {
-	b := newBench(t, linkRouteConf+exchangeConf+"broker {\n name: b1\n dataDir: /d\n}\nbrokerCluster {\n name: c1\n member: n1\n members: n1=127.0.0.1:1\n}\n")
+	b := newFixture(t, linkRouteConf+exchangeConf+"broker {\n name: b1\n dataDir: /d\n}\nbrokerCluster {\n name: c1\n member: n1\n members: n1=127.0.0.1:1\n}\n")
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -323,7 +322,7 @@ func TestColumnsHaveTheirWireType(t *testing.T) {
 		if len(k.Columns) == 0 {
 			continue
 		}
-		p, ok := b.ask(nil, "operation=QUERY", "entityType="+k.Name).Body.(*page)
+		p, ok := b.request(nil, "operation=QUERY", "entityType="+k.Name).Body.(*page)
 		if !ok || p.total == 0 {
 			t.Errorf("%s: no rows", k.Name)
 			continue
@@ -338,9 +337,9 @@ func TestColumnsHaveTheirWireType(t *testing.T) {
 	}
 }
 
-// Each column of the schema has a line that fills it, and there is none for anything else.
-func TestEveryColumnIsFilled(t *testing.T) {
-	b := newBench(t, standaloneConf)
+// Every column in the schema has a getter, and every getter has a column.
+func TestEveryColumnHasAGetter(t *testing.T) {
+	b := newFixture(t, standaloneConf)
 	for _, k := range b.kinds {
 		if len(k.Columns) == 0 {
 			continue
@@ -389,27 +388,26 @@ func amqpType(v any) string {
 
 // MG 3: QUERY of router gives the core's view, by either name.
 func TestQueryOfRouter(t *testing.T) {
-	b := newBench(t, standaloneConf)
+	b := newFixture(t, standaloneConf)
 	b.core.stats = router.RouterStats{LinkCount: 4, Ingress: 5, UptimeSeconds: 6}
 	for _, name := range []string{"router", "org.apache.qpid.dispatch.router"} {
-		_, rows := rowsOf(t, b.ask(nil, "operation=QUERY", "entityType="+name))
-		subset(t, map[string]any{"identity": "1", "name": "solo", "id": "solo", "version": "9.9", "metadata": "selftest;solo", "mode": "standalone",
+		_, rows := rowsOf(t, b.request(nil, "operation=QUERY", "entityType="+name))
+		checkSubset(t, map[string]any{"identity": "1", "name": "solo", "id": "solo", "version": "9.9", "metadata": "selftest;solo", "mode": "standalone",
 			"area": "0", "linkCount": uint64(4), "deliveriesIngress": uint64(5), "uptimeSeconds": uint32(6), "memoryUsage": nil, "workerThreads": int32(4)}, rows[0])
 	}
 }
 
-// Why something was refused or failed is in the router's row, the newest first,
-// and in those of listeners and connectors.
+// The reasons for refusals and failures appear in the router's row, newest first, and in the rows of listeners and connectors.
 func TestReasonsOfFailures(t *testing.T) {
-	b := newBench(t, standaloneConf+"connector {\n host: h\n port: 1\n}\n")
+	b := newFixture(t, standaloneConf+"connector {\n host: h\n port: 1\n}\n")
 	at := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 	b.core.failures = router.Failures{LinksRefused: 3, ConnectionsRefused: 2, ConnectionsFailed: 1, Recent: []router.Failure{
 		{What: router.ConnectionRefused, Time: at, Count: 2, Reason: "no", Where: ":amqp", Host: "1.2.3.4:5"},
 		{What: router.LinkRefused, Time: at, Count: 3, Reason: "amqp:not-found: Node not found", ConnectionID: 7, Host: "1.2.3.4:5",
 			Container: "c", User: "u", Link: "l", Direction: "out", Address: "a"},
 	}}
-	_, rows := rowsOf(t, b.ask(nil, "operation=QUERY", "entityType=router"))
-	subset(t, map[string]any{"linksRefused": uint64(3), "connectionsRefused": uint64(2), "connectionsFailed": uint64(1)}, rows[0])
+	_, rows := rowsOf(t, b.request(nil, "operation=QUERY", "entityType=router"))
+	checkSubset(t, map[string]any{"linksRefused": uint64(3), "connectionsRefused": uint64(2), "connectionsFailed": uint64(1)}, rows[0])
 	want := amqp.List{
 		attrs("time", "2026-01-02T03:04:05Z", "count", uint64(3), "what", "link refused", "reason", "amqp:not-found: Node not found", "connectionId", "7",
 			"host", "1.2.3.4:5", "container", "c", "user", "u", "linkName", "l", "linkDir", "out", "address", "a"),
@@ -418,32 +416,31 @@ func TestReasonsOfFailures(t *testing.T) {
 	if got := rows[0]["recentFailures"]; !reflect.DeepEqual(got, want) {
 		t.Errorf("recent failures\n%v, want\n%v", got, want)
 	}
-	_, rows = rowsOf(t, b.ask(nil, "operation=QUERY", "entityType=connector"))
-	subset(t, map[string]any{"attempts": int32(3), "failures": int32(2), "lastError": "gone"}, rows[0])
-	_, rows = rowsOf(t, b.ask(nil, "operation=QUERY", "entityType=listener"))
-	subset(t, map[string]any{"refusedConnections": int32(4), "failedConnections": int32(1), "lastError": "who are you"}, rows[0])
+	_, rows = rowsOf(t, b.request(nil, "operation=QUERY", "entityType=connector"))
+	checkSubset(t, map[string]any{"attempts": int32(3), "failures": int32(2), "lastError": "gone"}, rows[0])
+	_, rows = rowsOf(t, b.request(nil, "operation=QUERY", "entityType=listener"))
+	checkSubset(t, map[string]any{"refusedConnections": int32(4), "failedConnections": int32(1), "lastError": "who are you"}, rows[0])
 }
 
 // MG 7.14: qdstat -m finds the pools it looks for, and how many goroutines there are.
 func TestAllocators(t *testing.T) {
-	b := newBench(t, standaloneConf)
+	b := newFixture(t, standaloneConf)
 	b.core.stats.AddrCount = 12
-	_, rows := rowsOf(t, b.ask(nil, "operation=QUERY", "entityType=allocator"))
+	_, rows := rowsOf(t, b.request(nil, "operation=QUERY", "entityType=allocator"))
 	pools := map[any]map[string]any{}
 	for _, row := range rows {
 		pools[row["typeName"]] = row
 	}
-	subset(t, map[string]any{"identity": "allocator/qdr_address_t", "totalAllocFromHeap": int32(12)}, pools["qdr_address_t"])
+	checkSubset(t, map[string]any{"identity": "allocator/qdr_address_t", "totalAllocFromHeap": int32(12)}, pools["qdr_address_t"])
 	if n, _ := pools["goroutine"]["heldByThreads"].(int32); n < 2 {
 		t.Errorf("%v goroutines, and this test has two", pools["goroutine"])
 	}
 }
 
-// MG 4.2: a query for no one type shows what the file has of the types that are
-// created in the core too, not what requests created, unless they named the short
-// type as 1.19's own agent takes it; one for the type shows all.
-func TestQueryOfAllTypesShowsWhatTheFileMade(t *testing.T) {
-	b := newBench(t, reloadConf+exchangeConf+"autoLink {\n address: q\n direction: in\n}\n")
+// MG 4.2: a query of all types includes the core objects from the file. It omits those created by request, unless the request used
+// the short type name. A query of one type includes them all.
+func TestQueryOfAllTypesListsConfiguredObjects(t *testing.T) {
+	b := newFixture(t, reloadConf+exchangeConf+"autoLink {\n address: q\n direction: in\n}\n")
 	b.LoadObjects()
 	for typeName, body := range map[string]amqp.Map{
 		"router.config.address":  attrs("prefix", "mine"),

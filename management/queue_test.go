@@ -7,9 +7,9 @@ import (
 	"qdrouter/config"
 )
 
-// What requests can do to queues, and what they are told that go wrong.
+// The operations on queues, and their errors.
 func TestQueueOperations(t *testing.T) {
-	b := newBench(t, standaloneConf)
+	b := newFixture(t, standaloneConf)
 	b.want(t, 201, "Created", attrs("name", "orders", "waypoint", false, "maxCount", int32(1000)), "operation=CREATE", "type=queue")
 	defer func() { b.server.Broker(config.BrokerName).Close() }()
 	read := func(name string) any {

@@ -6,9 +6,9 @@ import (
 	"qdrouter/router"
 )
 
-// A request that names whom it is not for is refused, as it would be for everybody else.
+// An invalid filter is refused, because ignoring it would disconnect every client.
 func TestReconnect(t *testing.T) {
-	b := newBench(t, standaloneConf+"listener {\n host: here\n port: 1\n name: clients\n}\n")
+	b := newFixture(t, standaloneConf+"listener {\n host: here\n port: 1\n name: clients\n}\n")
 	create := []string{"operation=CREATE", "type=reconnect"}
 	for _, tt := range []struct {
 		body any
@@ -24,9 +24,9 @@ func TestReconnect(t *testing.T) {
 	}
 	b.want(t, 201, "Created", attrs("listener", "here:1"), create...)
 	made := asMap(t, b.want(t, 201, "Created", attrs("name", "r", "listener", "clients", "user", "alice", "reason", "new"), create...))
-	subset(t, map[string]any{"name": "r", "listener": "clients", "user": "alice", "vhost": nil, "reason": "new", "perSecond": int32(10),
+	checkSubset(t, map[string]any{"name": "r", "listener": "clients", "user": "alice", "vhost": nil, "reason": "new", "perSecond": int32(10),
 		"connectionCount": uint32(0), "goneCount": uint32(0)}, made)
-	subset(t, made, asMap(t, b.want(t, 200, "OK", nil, "operation=READ", "type=reconnect", "name=r")))
+	checkSubset(t, made, asMap(t, b.want(t, 200, "OK", nil, "operation=READ", "type=reconnect", "name=r")))
 	b.want(t, 204, "", nil, "operation=DELETE", "type=reconnect", "name=r")
 	b.want(t, 404, "", nil, "operation=READ", "type=reconnect", "name=r")
 	b.core.rights = map[uint64]*router.Rights{7: {}}

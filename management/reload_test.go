@@ -62,7 +62,7 @@ func parseFile(t *testing.T, text string) *config.Config {
 }
 
 func TestReloadAppliesTheDifference(t *testing.T) {
-	b := newBench(t, reloadConf)
+	b := newFixture(t, reloadConf)
 	b.LoadObjects()
 	b.want(t, StatusCreated, "Created", attrs("host", "h", "port", "9"), "operation=CREATE", "type=listener", "name=by request")
 	b.server.calls = nil
@@ -113,7 +113,7 @@ func TestReloadAppliesTheDifference(t *testing.T) {
 	if want := []string{"a multicast", "c.* balanced"}; !slices.Equal(addresses, want) {
 		t.Errorf("addresses %q, want %q", addresses, want)
 	}
-	_, rows := rowsOf(t, b.ask(nil, "operation=QUERY", "entityType=listener"))
+	_, rows := rowsOf(t, b.request(nil, "operation=QUERY", "entityType=listener"))
 	var names []string
 	for _, row := range rows {
 		names = append(names, row["name"].(string))
@@ -122,19 +122,18 @@ func TestReloadAppliesTheDifference(t *testing.T) {
 		t.Errorf("listeners %q, want %q", names, want)
 	}
 
-	if _, rows := rowsOf(t, b.ask(nil, "operation=QUERY", "entityType=vhost")); len(rows) != 1 || rows[0]["hostname"] != "v" {
+	if _, rows := rowsOf(t, b.request(nil, "operation=QUERY", "entityType=vhost")); len(rows) != 1 || rows[0]["hostname"] != "v" {
 		t.Errorf("vhosts %v", rows)
 	}
 
-	// The same file again changes nothing, and what waits for a restart still does.
+	// Reloading the same file changes nothing, and the settings that need a restart are reported again.
 	b.server.calls = nil
 	if r, err = b.Reload(parseFile(t, changed)); err != nil || len(r.Done) > 0 || len(b.server.calls) > 0 || len(r.Left) != 1 {
 		t.Errorf("second time: %+v, %v, server was told %q", r, err, b.server.calls)
 	}
 }
 
-// A file that cannot be applied changes nothing, not even what stands before the
-// fault.
+// A file that cannot be applied changes nothing, not even the sections before the error.
 func TestReloadIsAllOrNothing(t *testing.T) {
 	tests := []struct {
 		name  string
@@ -146,7 +145,7 @@ func TestReloadIsAllOrNothing(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			b := newBench(t, reloadConf)
+			b := newFixture(t, reloadConf)
 			b.want(t, StatusCreated, "Created", attrs("host", "h", "port", "9"), "operation=CREATE", "type=listener", "name=mine")
 			b.server.calls = nil
 			file := parseFile(t, strings.Replace(reloadConf, "enable: info+", "enable: debug+", 1))
@@ -168,10 +167,10 @@ func TestReloadIsAllOrNothing(t *testing.T) {
 	}
 }
 
-// Sections that say the same are as many objects, and one of them may go.
+// Identical sections create separate objects, and one of them can be removed.
 func TestReloadOfEqualSections(t *testing.T) {
 	const link = "autoLink {\n direction: in\n address: a\n}\n"
-	b := newBench(t, standaloneConf+link+link)
+	b := newFixture(t, standaloneConf+link+link)
 	b.LoadObjects()
 	for _, step := range []struct {
 		file string
@@ -197,10 +196,10 @@ func TestReloadOfEqualSections(t *testing.T) {
 	}
 }
 
-// What a request has made and the file then has too is the file's: it is left alone
-// when it says the same, made anew when not, and goes when the file has it no more.
-func TestReloadTakesOverWhatRequestsMade(t *testing.T) {
-	b := newBench(t, standaloneConf)
+// The file takes over a matching entity that a request created. The entity is kept if the settings are equal, recreated if they
+// differ, and deleted when its section is removed.
+func TestReloadTakesOverRequestedEntities(t *testing.T) {
+	b := newFixture(t, standaloneConf)
 	b.LoadObjects()
 	b.want(t, StatusCreated, "Created", attrs("host", "h", "port", "9"), "operation=CREATE", "type=listener", "name=equal")
 	b.want(t, StatusCreated, "Created", attrs("host", "h", "port", "8"), "operation=CREATE", "type=listener", "name=other")
@@ -236,7 +235,7 @@ func TestReloadTakesOverWhatRequestsMade(t *testing.T) {
 	if r, err = b.Reload(parseFile(t, standaloneConf)); err != nil || len(r.Done) != 4 {
 		t.Errorf("done %q, %v; want all four deleted", r.Done, err)
 	}
-	if _, rows := rowsOf(t, b.ask(nil, "operation=QUERY", "entityType=listener")); len(rows) != 2 {
+	if _, rows := rowsOf(t, b.request(nil, "operation=QUERY", "entityType=listener")); len(rows) != 2 {
 		t.Errorf("listeners %v, want the two of the start", rows)
 	}
 	if got, want := addresses(), []string{"c balanced"}; !slices.Equal(got, want) {
@@ -244,14 +243,14 @@ func TestReloadTakesOverWhatRequestsMade(t *testing.T) {
 	}
 }
 
-// Listeners and connectors look their profile up for each connection (MG 7.3): when it says something else, they
-// stay, and so do their connections.
+// Listeners and connectors look up their profile for each connection (MG 7.3), so a changed profile closes neither them nor their
+// connections.
 func TestReloadOfAProfile(t *testing.T) {
 	const profiles = "sslProfile {\n name: used\n caCertFile: /ca\n}\nsslProfile {\n name: idle\n caCertFile: /ca\n}\n"
 	file := standaloneConf + profiles +
 		"listener {\n host: h\n port: 1\n sslProfile: used\n}\nlistener {\n host: h\n port: 2\n}\n" +
 		"connector {\n host: h\n port: 3\n sslProfile: used\n}\n"
-	b := newBench(t, file)
+	b := newFixture(t, file)
 	b.server.calls = nil
 	r, err := b.Reload(parseFile(t, strings.ReplaceAll(file, "/ca", "/new")))
 	want := []string{"sslProfile/used changed", "sslProfile/idle changed"}
@@ -264,7 +263,7 @@ func TestReloadOfAProfile(t *testing.T) {
 	}
 }
 
-// What one section of thousands takes, or one request, does not grow with how many others there are.
+// The cost of one section or one request does not grow with the number of other sections.
 func TestManySectionsAreNotListedForEach(t *testing.T) {
 	const n = 300
 	file := func(distribution string) string {
@@ -274,7 +273,7 @@ func TestManySectionsAreNotListedForEach(t *testing.T) {
 		}
 		return text
 	}
-	b := newBench(t, file("closest"))
+	b := newFixture(t, file("closest"))
 	for _, step := range []struct {
 		what string
 		do   func()

@@ -17,7 +17,7 @@ type Request struct {
 	Body          any // the value of the body's one amqp-value section, else nil
 	From          Asker
 
-	forQueue bool // the agent makes the request for an embedded queue
+	forQueue bool // the agent issued the request on behalf of an embedded queue
 
 	requester *access.Requester  // nil until Handle, unless the request came with one
 	send      func(reply []byte) // sends the reply to a restricted requester; nil means Core.Send

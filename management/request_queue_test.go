@@ -15,7 +15,7 @@ func TestRequestersTakeTurns(t *testing.T) {
 	var q requestQueue
 	var served []string
 	push := func(name string, connection uint64, from access.Requester, replyTo string) {
-		q.push(queuedRequest{message: encode(replyTo, nil, nil, nil), connection: connection, origin: &router.Request{From: &from},
+		q.push(queuedRequest{message: encodeRequest(replyTo, nil, nil, nil), connection: connection, origin: &router.Request{From: &from},
 			settle: func(amqp.Raw) { served = append(served, name) }})
 	}
 	for i := range 4 { // a client's requests keep their order, whatever their reply addresses
@@ -59,12 +59,12 @@ func TestFullQueueEvictsTheHeaviestRequester(t *testing.T) {
 
 // A request is answered after one request of a client that has sent many, not after all of them.
 func TestPollingClientDoesNotDelayOthers(t *testing.T) {
-	b := newBench(t, standaloneConf)
+	b := newFixture(t, standaloneConf)
 	b.mu.Lock()
 	for range 200 {
-		b.enqueue(queuedRequest{message: encode("poller", nil, props("operation=READ"), nil), connection: 7, settle: func(amqp.Raw) {}})
+		b.enqueue(queuedRequest{message: encodeRequest("poller", nil, props("operation=READ"), nil), connection: 7, settle: func(amqp.Raw) {}})
 	}
-	b.enqueue(queuedRequest{message: encode("operator", nil, props("operation=READ"), nil), connection: 8, settle: func(amqp.Raw) {}})
+	b.enqueue(queuedRequest{message: encodeRequest("operator", nil, props("operation=READ"), nil), connection: 8, settle: func(amqp.Raw) {}})
 	b.mu.Unlock()
 	if first := []string{b.reply(t, 0).to, b.reply(t, 1).to, b.reply(t, 2).to}; !slices.Contains(first, "operator") {
 		t.Errorf("the first replies went to %q", first)

@@ -7,10 +7,10 @@ import (
 	"qdrouter/router"
 )
 
-// Vhosts that requests make, change and delete are in force at once; a faulty one is a 500 in the words of
-// 1.19, and the rules before it stay (MG 7.13).
+// CREATE, UPDATE and DELETE of a vhost take effect immediately. An invalid vhost gets a 500 in 1.19's wording, and the previous
+// rules stay (MG 7.13).
 func TestVhosts(t *testing.T) {
-	b := newBench(t, "router {\n id: solo\n mode: standalone\n}\npolicy {\n enableVhostPolicy: yes\n}\n")
+	b := newFixture(t, "router {\n id: solo\n mode: standalone\n}\npolicy {\n enableVhostPolicy: yes\n}\n")
 	vhost := func(name string) string {
 		return b.policy.Admit(&router.Opening{Incoming: true, Hostname: name, User: "u", Host: "10.0.0.1:5"}).Vhost
 	}
@@ -41,20 +41,20 @@ func TestVhosts(t *testing.T) {
 	if got := vhost("a"); got != "v" {
 		t.Errorf("after refused changes the alias is of %q", got)
 	}
-	_, rows := rowsOf(t, b.ask(nil, "operation=QUERY", "entityType=vhostStats"))
+	_, rows := rowsOf(t, b.request(nil, "operation=QUERY", "entityType=vhostStats"))
 	if len(rows) != 1 {
 		t.Fatalf("rows %v", rows)
 	}
-	subset(t, map[string]any{"id": "v", "connectionsApproved": int32(3), "connectionsCurrent": int32(3), "perUserState": attrs("u", amqp.List{"10.0.0.1:5", "10.0.0.1:5", "10.0.0.1:5"})}, rows[0])
+	checkSubset(t, map[string]any{"id": "v", "connectionsApproved": int32(3), "connectionsCurrent": int32(3), "perUserState": attrs("u", amqp.List{"10.0.0.1:5", "10.0.0.1:5", "10.0.0.1:5"})}, rows[0])
 	b.want(t, 204, "", nil, "operation=DELETE", "type=vhost", "name=mine")
 	if got := vhost("v"); got != "" {
 		t.Errorf("the deleted vhost is still %q", got)
 	}
 }
 
-// What the rights of the connection forbid on which a request has come (MG 9).
-func TestRightsOfAskers(t *testing.T) {
-	b := newBench(t, reloadConf)
+// A request is limited by the permissions of the connection that it arrived on (MG 9).
+func TestRequesterPermissions(t *testing.T) {
+	b := newFixture(t, reloadConf)
 	b.core.connections = []router.ConnectionInfo{{ID: 1}}
 	kill := func(status int, text string) {
 		t.Helper()
@@ -64,7 +64,7 @@ func TestRightsOfAskers(t *testing.T) {
 		t.Helper()
 		b.want(t, status, text, attrs("pattern", "a.#", "direction", "in"), "operation=CREATE", "type=org.apache.qpid.dispatch.router.connection.linkRoute")
 	}
-	b.core.rights = map[uint64]*router.Rights{7: {}} // 7 is who asks
+	b.core.rights = map[uint64]*router.Rights{7: {}} // connection 7 is the requester
 	kill(403, "You are not allowed to perform this operation.")
 	route(403, "Forbidden")
 	b.core.rights[7] = &router.Rights{AdminStatusUpdate: true, DynamicLinkRoutes: true}

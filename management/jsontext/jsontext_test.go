@@ -7,7 +7,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// What Python's json.dumps writes for these.
+// The expected texts are the output of Python's json.dumps.
 func TestAppendString(t *testing.T) {
 	for s, want := range map[string]string{
 		"":                    `""`,
