@@ -218,3 +218,9 @@ func QueueEntity(d *queue.Definition, broker *Entity) *Entity {
 	}
 	return e
 }
+
+// DynamicDefinition returns the limits of a broker's dynamic queues, which are the broker's queue defaults.
+func DynamicDefinition(broker *Entity) (d queue.Definition) {
+	_, _ = queue.Limits{}.Resolve(&d, queueDefaults(broker)) // only explicit limits can conflict
+	return d
+}

@@ -1,15 +1,6 @@
 package management
 
-import (
-	"fmt"
-	"maps"
-	"slices"
-
-	"qdrouter/amqp"
-	"qdrouter/broker"
-	"qdrouter/broker/queue"
-	"qdrouter/config"
-)
+import "qdrouter/config"
 
 // createBroker opens a broker and restores the waypoints of its stored queues.
 func createBroker(a *Agent, e *entity) error {
@@ -20,17 +11,6 @@ func createBroker(a *Agent, e *entity) error {
 	a.setLimits(e.config)
 	a.restoreWaypoints(e.config.Str("name"))
 	return nil
-}
-
-func (a *Agent) restoreWaypoints(name string) {
-	if err := a.routeReplication(name); err != nil {
-		a.errorf("Cannot create the link routes for replication on broker %s: %s", name, oneLine(err))
-	}
-	for _, q := range a.server.Broker(name).Queues() {
-		if q.Definition.Waypoint {
-			a.syncWaypoint(name, &q.Definition)
-		}
-	}
 }
 
 // updateBroker applies new limits. New defaults apply only to queues that are created or updated afterwards.
@@ -108,34 +88,6 @@ func (a *Agent) assignBroker(e *config.Entity) (owner *config.Entity, err error)
 	return config.AssignBroker(e, []*config.Entity{made.config})
 }
 
-// addTemplateRoutes advertises a template. Its link routes serve the clients of routers that have no queue directory.
-func (a *Agent) addTemplateRoutes(e *entity) error {
-	if !e.config.Bool("linkRoute") {
-		return nil
-	}
-	a.directory.AdvertiseTemplate(e.config.Str("broker"), e.config.Str("prefix"), true)
-	return a.addRoutes(e.identity, amqp.Map{{Key: "prefix", Value: e.config.Str("prefix")}, {Key: "containerId", Value: e.config.Str("broker")}})
-}
-
-// addRoutes creates a link route in each direction, owned by the entity with the given identity.
-func (a *Agent) addRoutes(identity string, route amqp.Map) error {
-	for _, direction := range []string{"in", "out"} {
-		made, err := a.createInternal("router.config.linkRoute", identity+"/"+direction, append(slices.Clone(route), amqp.MapEntry{Key: "direction", Value: direction}))
-		if err != nil {
-			return err
-		}
-		a.ownedRoutes[identity] = append(a.ownedRoutes[identity], made)
-	}
-	return nil
-}
-
-func (a *Agent) deleteRoutes(identity string) {
-	for _, made := range a.ownedRoutes[identity] {
-		a.deleteInternal("router.config.linkRoute", made)
-	}
-	delete(a.ownedRoutes, identity)
-}
-
 // brokerSection returns the section of the broker with the given name.
 func (a *Agent) brokerSection(name string) (*config.Entity, error) {
 	owner := a.entities.byIdentity["broker/"+name]
@@ -152,128 +104,4 @@ func (a *Agent) reconfigureBroker(name string, without *entity) error {
 		return err
 	}
 	return a.configureBroker(owner, without)
-}
-
-func createTemplate(a *Agent, e *entity) error {
-	name := e.config.Str("broker")
-	owner, err := a.brokerSection(name)
-	if err != nil {
-		return err
-	}
-	t, err := templateOf(e.config, owner)
-	if err != nil {
-		return err
-	}
-	a.server.Broker(name).AddTemplate(t)
-	return a.addTemplateRoutes(e)
-}
-
-func deleteTemplate(a *Agent, e *entity) error {
-	a.deleteRoutes(e.identity)
-	a.directory.AdvertiseTemplate(e.config.Str("broker"), e.config.Str("prefix"), false)
-	return a.reconfigureBroker(e.config.Str("broker"), e)
-}
-
-// asLoadError wraps one problem in a *config.LoadError.
-func asLoadError(p *config.Problem) error {
-	return &config.LoadError{Path: p.File, Problems: []*config.Problem{p}}
-}
-
-// LoadQueues opens the configured brokers and creates the configured queues, in addition to those in the brokers' stores.
-func (a *Agent) LoadQueues() error {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	for _, e := range slices.Collect(a.entities.list.All()) {
-		if e.kind.Name != "broker" {
-			continue
-		}
-		if err := a.server.CreateBroker(e.config); err != nil {
-			return asLoadError(e.config.Problem("dataDir", "CError", oneLine(err)))
-		}
-		a.setLimits(e.config)
-	}
-	for e := range a.entities.list.All() { // before their link routes, as the router reviews its address table for each
-		if e.kind.Name == "queueTemplate" && e.config.Bool("linkRoute") {
-			a.directory.AdvertiseTemplate(e.config.Str("broker"), e.config.Str("prefix"), true)
-		}
-	}
-	for _, e := range slices.Collect(a.entities.list.All()) {
-		if e.kind.Name == "queueTemplate" {
-			if err := createTemplate(a, e); err != nil {
-				return asLoadError(e.config.Problem("prefix", "CError", oneLine(err)))
-			}
-		}
-	}
-	a.entities.fileReadAt = a.now().UnixMilli()
-	for _, b := range a.brokers() {
-		a.applyFile(b.Str("name"))
-		a.restoreWaypoints(b.Str("name"))
-	}
-	return nil
-}
-
-// declareNewQueues creates the queues that their brokers do not have yet, with one disk write per broker. It is only an
-// optimization: applyQueue creates any queue that it skips, and reports the errors.
-func (a *Agent) declareNewQueues(entities []*config.Entity) {
-	missing := map[string][]queue.Definition{}
-	for _, e := range entities {
-		name := e.Str("broker")
-		owner := a.entities.byIdentity["broker/"+name]
-		if e.Type.Name != "queue" || a.server.Broker(name).Where() != nil {
-			continue
-		}
-		if _, there := a.server.Broker(name).Queue(e.Str("name")); there {
-			continue
-		}
-		if d, err := config.QueueDefinition(e, owner.config); err == nil {
-			missing[name] = append(missing[name], *d)
-		}
-	}
-	for name, definitions := range missing {
-		if err := a.server.Broker(name).Declare(definitions...); err != nil {
-			a.errorf("Cannot create the queues of broker %s in one batch, so they are created one by one: %s", name, oneLine(err))
-		}
-	}
-}
-
-// applyQueue applies a queue section. A stored queue cannot change durable: it gets the other settings, and notApplied describes
-// the difference.
-func (a *Agent) applyQueue(e *config.Entity) (notApplied string, err error) {
-	name := e.Str("broker")
-	d, err := a.definitionOf(e)
-	if err != nil {
-		return "", err
-	}
-	b := a.server.Broker(name)
-	if b.Where() != nil { // the leader creates it; its address is needed here too
-		if !d.Waypoint {
-			return "", nil
-		}
-		return "", a.addWaypoint(name, d)
-	}
-	info, ok := b.Queue(d.Name)
-	if !ok {
-		return "", a.declareQueue(e)
-	}
-	q := &queueRow{broker: name, QueueInfo: info}
-	if is := q.Definition.Durable; is != d.Durable {
-		notApplied = fmt.Sprintf("queue %s keeps durable=%t, and has the other settings of its section: "+
-			"to change durable, delete the queue when it is empty, then reload", q.identity(), is)
-		e = withDurable(e, is)
-	}
-	q.Definition.Lifetime = queue.Manual // the file takes over the queue, which cancels any drain
-	return notApplied, a.changeQueue(b, q, e, a.entity("broker/"+name).config)
-}
-
-// withDurable returns a copy of a section with that value of durable.
-func withDurable(e *config.Entity, durable bool) *config.Entity {
-	changed := *e
-	changed.Attrs = maps.Clone(e.Attrs)
-	changed.Attrs["durable"] = durable
-	return &changed
-}
-
-// hasDrainingQueues reports whether a broker has queues that will be deleted once they are empty.
-func (a *Agent) hasDrainingQueues(name string) bool {
-	return slices.ContainsFunc(a.server.Broker(name).Queues(), func(q broker.QueueInfo) bool { return isDraining(&q.Definition) })
 }

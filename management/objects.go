@@ -119,3 +119,50 @@ func (f *fileObjects) has(k *entityKind, identity string) bool {
 	_, ok := f.key[objectID{k, identity}]
 	return ok
 }
+
+// hasObjects reports whether the entities of a type are core objects: configuration that the router core holds, and that both the
+// file and requests create and delete through coreOps.
+func (k *entityKind) hasObjects() bool {
+	return !k.live && k.Allows(opCreate) && k.Allows(opDelete) && k.coreOps[opCreate] != nil && k.coreOps[opDelete] != nil
+}
+
+// runInternalOp runs a core operation on the agent's own behalf. As with a request, any error except Not Found is logged.
+func (a *Agent) runInternalOp(k *entityKind, op string, properties, body amqp.Map) Response {
+	properties = append(properties, amqp.MapEntry{Key: "operation", Value: op}, amqp.MapEntry{Key: "type", Value: k.LongName})
+	return a.handleCore(k, op, &Request{Properties: properties, Body: body})
+}
+
+// markListedAsConfig records an object that a request created with the short type name. 1.19 also lists those in its configuration
+// (MG 3), unless they have no name to identify them by.
+func (a *Agent) markListedAsConfig(k *entityKind, made amqp.Map) {
+	identity, _ := made.Get("identity")
+	if name, _ := made.Get("name"); name != nil {
+		a.listedAsConfig[scalarText(identity)] = k
+	}
+}
+
+// configFilter returns a filter for the rows that 1.19 would list as configuration: objects from the file, and those in
+// listedAsConfig.
+func (a *Agent) configFilter(k *entityKind, rows table) func(i int) bool {
+	identity := rows.Column("identity")
+	return func(i int) bool {
+		id := scalarText(identity(i))
+		return a.fromFile.has(k, id) || a.listedAsConfig[id] == k
+	}
+}
+
+// createInternal creates a core object on behalf of a queue, as a request would, and returns its identity.
+func (a *Agent) createInternal(typeName, name string, body amqp.Map) (identity string, err error) {
+	k := a.kindOf(typeName)
+	properties := amqp.Map{{Key: "name", Value: name}, {Key: "operation", Value: opCreate}, {Key: "type", Value: k.LongName}}
+	made := a.handleCore(k, opCreate, &Request{Properties: properties, Body: body, forQueue: true})
+	if made.Status != StatusCreated {
+		return "", &Error{made.Status, made.Description}
+	}
+	v, _ := made.Body.(amqp.Map).Get("identity")
+	return scalarText(v), nil
+}
+
+func (a *Agent) deleteInternal(typeName, identity string) {
+	a.runInternalOp(a.kindOf(typeName), opDelete, amqp.Map{{Key: "identity", Value: identity}}, nil)
+}

@@ -173,19 +173,6 @@ func coreQuery(a *Agent, k *entityKind, req *Request) (any, error) {
 	return p, nil
 }
 
-// A rowSubset is a view of selected rows of a table.
-type rowSubset struct {
-	table
-	index []int
-}
-
-func (c rowSubset) Len() int                          { return len(c.index) }
-func (c rowSubset) Value(i int, attribute string) any { return c.table.Value(c.index[i], attribute) }
-func (c rowSubset) Column(attribute string) func(i int) any {
-	value := c.table.Column(attribute)
-	return func(i int) any { return value(c.index[i]) }
-}
-
 // filterWithAny omits the rows in which all of the attributes are 0, empty or null. Monitoring tools use it to fetch only the few
 // active rows of a large table.
 func filterWithAny(rows table, attributes []string) table {

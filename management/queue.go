@@ -2,7 +2,6 @@ package management
 
 import (
 	"maps"
-	"slices"
 	"strings"
 	"time"
 
@@ -157,21 +156,6 @@ func (a *Agent) findQueue(req *Request) (*queueRow, *broker.Broker, error) {
 		names[i] = found[i].identity()
 	}
 	return nil, nil, badRequest("Several brokers have a queue '%s': give the identity, one of %s", req.text(key), strings.Join(names, ", "))
-}
-
-// parseArguments validates and returns the operation's arguments: the application properties other than the standard ones.
-func parseArguments(k *entityKind, op string, req *Request) (map[string]any, error) {
-	args := map[string]any{}
-	for _, p := range req.Properties {
-		if key, _ := keyText(p.Key); !slices.Contains([]string{"operation", "type", "name", "identity", "locales"}, key) {
-			args[key] = fromAMQP(p.Value)
-		}
-	}
-	args, err := k.ParseArguments(op, args)
-	if err != nil {
-		return nil, badRequest("%s", oneLine(err))
-	}
-	return args, nil
 }
 
 // queueOp builds an operation on a queue. It calls do with the queue that the request selects and with the parsed arguments.

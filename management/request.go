@@ -138,3 +138,18 @@ func (r *Request) bodyMap(needed bool) (map[string]any, error) {
 	}
 	return attrs, nil
 }
+
+// parseArguments validates and returns the operation's arguments: the application properties other than the standard ones.
+func parseArguments(k *entityKind, op string, req *Request) (map[string]any, error) {
+	args := map[string]any{}
+	for _, p := range req.Properties {
+		if key, _ := keyText(p.Key); !slices.Contains([]string{"operation", "type", "name", "identity", "locales"}, key) {
+			args[key] = fromAMQP(p.Value)
+		}
+	}
+	args, err := k.ParseArguments(op, args)
+	if err != nil {
+		return nil, badRequest("%s", oneLine(err))
+	}
+	return args, nil
+}

@@ -1,6 +1,10 @@
 package management
 
 import (
+	"cmp"
+	"fmt"
+	"strings"
+
 	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/config"
@@ -68,3 +72,50 @@ func (a *Agent) audit(op string, req *Request) {
 	}
 	a.core.NoteEvent(e)
 }
+
+// describeRequest returns the operation, its object and its attributes, without secrets.
+func describeRequest(op string, req *Request) string {
+	var text []string
+	for _, word := range []string{strings.ToLower(op), shortTypeName(cmp.Or(req.text("type"), req.text("entityType"))), req.text("name"), req.text("identity")} {
+		if word != "" {
+			text = append(text, string(appendLogged(nil, "", word)))
+		}
+	}
+	if to := req.text("to"); to != "" { // the destination of MOVE
+		text = append(text, "to", string(appendLogged(nil, "", to)))
+	}
+	if body, _ := req.Body.(amqp.Map); len(body) > 0 {
+		text = append(text, string(appendLogged(nil, "", body)))
+	}
+	return strings.Join(text, " ")
+}
+
+// describeRequester names the sender of a request for the log.
+func describeRequester(req *Request) string {
+	who := req.requester
+	switch {
+	case req.From.Connection == 0:
+		return "the router itself"
+	case who.Forwarded && who.User == "":
+		return fmt.Sprintf("an unknown user of router %s [C%d]", routerOfReplyTo(req.ReplyTo, who.Container), req.From.Connection)
+	case who.Forwarded:
+		return fmt.Sprintf("user '%s' of router %s [C%d]", who.User, routerOfReplyTo(req.ReplyTo, who.Container), req.From.Connection)
+	}
+	return fmt.Sprintf("user '%s' at %s [C%d]", cmp.Or(who.User, "anonymous"), who.Host, req.From.Connection)
+}
+
+// routerOfReplyTo returns the router id in a reply address, amqp:/_topo/AREA/ID/… or amqp:/_edge/ID/…. For any other address it
+// returns otherwise.
+func routerOfReplyTo(replyTo, otherwise string) string {
+	parts := strings.Split(strings.TrimPrefix(replyTo, "amqp:/"), "/")
+	switch {
+	case len(parts) > 3 && parts[0] == "_topo":
+		return parts[2]
+	case len(parts) > 2 && parts[0] == "_edge":
+		return parts[1]
+	}
+	return otherwise
+}
+
+// changesState reports whether an operation modifies the router, and so is recorded as an event.
+func changesState(op string) bool { return !config.Looks(op) && op != "BROWSE" && op != "CALLME" }

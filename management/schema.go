@@ -174,3 +174,11 @@ func appendIfSet(m amqp.Map, key string, value any) amqp.Map {
 	}
 	return append(m, amqp.MapEntry{Key: key, Value: value})
 }
+
+// shortTypeName returns the short name of a type, or typeName if the type is unknown.
+func shortTypeName(typeName string) string {
+	if t := config.TypeByName(typeName); t != nil {
+		return t.ShortName()
+	}
+	return typeName
+}

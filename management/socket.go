@@ -79,15 +79,6 @@ func refreshSSLProfile(a *Agent, e *entity, attrs map[string]any) {
 	}
 }
 
-func setTracing(a *Agent, e *entity) error  { return a.server.SetTracing(e.config) }
-func stopTracing(a *Agent, _ *entity) error { return a.server.SetTracing(nil) }
-
-// refreshTracing adds the exporter's counters and its effective endpoint, which may come from the environment.
-func refreshTracing(a *Agent, _ *entity, attrs map[string]any) {
-	s := a.server.Tracing()
-	attrs["endpoint"], attrs["spans"], attrs["droppedSpans"], attrs["lastError"] = s.Endpoint, s.Spans, s.Dropped, orNull(s.LastError)
-}
-
 // checkPassword refuses a password whose environment variable is not set. A missing password file is accepted, because it may be
 // created later.
 func checkPassword(e *entity) error {

@@ -1,5 +1,7 @@
 package management
 
+import "slices"
+
 // A table is a snapshot of the entities of one or more types, in creation order.
 type table interface {
 	Len() int
@@ -44,4 +46,34 @@ func findRow(t table, attribute, text string) (row int, ok bool) {
 		}
 	}
 	return 0, false
+}
+
+// A rowSubset is a view of selected rows of a table.
+type rowSubset struct {
+	table
+	index []int
+}
+
+func (c rowSubset) Len() int { return len(c.index) }
+
+func (c rowSubset) Value(i int, attribute string) any { return c.table.Value(c.index[i], attribute) }
+
+func (c rowSubset) Column(attribute string) func(i int) any {
+	value := c.table.Column(attribute)
+	return func(i int) any { return value(c.index[i]) }
+}
+
+// A columnSubset is a view of a table in which all attributes except names are null.
+type columnSubset struct {
+	table
+	names []string
+}
+
+func (s columnSubset) Value(i int, attribute string) any { return s.Column(attribute)(i) }
+
+func (s columnSubset) Column(attribute string) func(i int) any {
+	if !slices.Contains(s.names, attribute) {
+		return func(int) any { return nil }
+	}
+	return s.table.Column(attribute)
 }

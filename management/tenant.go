@@ -126,21 +126,6 @@ func (a *Agent) tenantRows(k *entityKind, rule tenantRule, p *access.Permissions
 	return kept
 }
 
-// A columnSubset is a view of a table in which all attributes except names are null.
-type columnSubset struct {
-	table
-	names []string
-}
-
-func (s columnSubset) Value(i int, attribute string) any { return s.Column(attribute)(i) }
-
-func (s columnSubset) Column(attribute string) func(i int) any {
-	if !slices.Contains(s.names, attribute) {
-		return func(int) any { return nil }
-	}
-	return s.table.Column(attribute)
-}
-
 func everyRow(*Agent, *access.Permissions, table) func(int) bool {
 	return func(int) bool { return true }
 }

@@ -1,8 +1,11 @@
 package management
 
 import (
+	"slices"
+
 	"qdrouter/address"
 	"qdrouter/amqp"
+	"qdrouter/broker"
 	"qdrouter/broker/queue"
 	"qdrouter/internal/queuelink"
 )
@@ -172,18 +175,18 @@ func (a *Agent) cleanUpAfterDrain(broker, name string) {
 	})
 }
 
-// createInternal creates a core object on behalf of a queue, as a request would, and returns its identity.
-func (a *Agent) createInternal(typeName, name string, body amqp.Map) (identity string, err error) {
-	k := a.kindOf(typeName)
-	properties := amqp.Map{{Key: "name", Value: name}, {Key: "operation", Value: opCreate}, {Key: "type", Value: k.LongName}}
-	made := a.handleCore(k, opCreate, &Request{Properties: properties, Body: body, forQueue: true})
-	if made.Status != StatusCreated {
-		return "", &Error{made.Status, made.Description}
+func (a *Agent) restoreWaypoints(name string) {
+	if err := a.routeReplication(name); err != nil {
+		a.errorf("Cannot create the link routes for replication on broker %s: %s", name, oneLine(err))
 	}
-	v, _ := made.Body.(amqp.Map).Get("identity")
-	return scalarText(v), nil
+	for _, q := range a.server.Broker(name).Queues() {
+		if q.Definition.Waypoint {
+			a.syncWaypoint(name, &q.Definition)
+		}
+	}
 }
 
-func (a *Agent) deleteInternal(typeName, identity string) {
-	a.runInternalOp(a.kindOf(typeName), opDelete, amqp.Map{{Key: "identity", Value: identity}}, nil)
+// hasDrainingQueues reports whether a broker has queues that will be deleted once they are empty.
+func (a *Agent) hasDrainingQueues(name string) bool {
+	return slices.ContainsFunc(a.server.Broker(name).Queues(), func(q broker.QueueInfo) bool { return isDraining(&q.Definition) })
 }

@@ -37,14 +37,6 @@ func (a *Agent) setLimits(section *config.Entity) {
 	})
 }
 
-func templateOf(e, owner *config.Entity) (broker.Template, error) {
-	d, err := config.QueueDefinition(e, owner)
-	if err != nil {
-		return broker.Template{}, badRequest("queueTemplate '%s': %s", e.Str("prefix"), oneLine(err))
-	}
-	return broker.Template{Prefix: e.Str("prefix"), Definition: *d, MaxQueues: int(e.Int("maxQueues")), Unlisted: !e.Bool("linkRoute")}, nil
-}
-
 // addUsage adds a broker's use of its limits to its attributes.
 func addUsage(attrs map[string]any, u broker.Usage) {
 	attrs["memoryLimit"], attrs["memoryUsed"] = u.MemoryLimit, u.Memory

@@ -1,0 +1,51 @@
+package config
+
+// logTypes describes log settings and statistics.
+var logTypes = []EntityType{
+	{
+		Name:        "log",
+		Extends:     "configurationEntity",
+		Kind:        KindConfiguration,
+		HeldBy:      HeldByConfig,
+		Section:     true,
+		Operations:  []string{"UPDATE"},
+		Description: "logging settings for one module of the router",
+		Attributes: []Attribute{
+			{Name: "module", Type: Enum, Enum: []string{"ROUTER", "ROUTER_CORE", "ROUTER_HELLO", "ROUTER_LS", "ROUTER_MA", "MESSAGE", "SERVER", "AGENT", "AUTHSERVICE", "CONTAINER", "ERROR", "POLICY", "HTTP", "CONN_MGR", "PYTHON", "PROTOCOL", "DEFAULT"}, Required: true,
+				Description: "module to configure. DEFAULT supplies the settings that other modules leave unset"},
+			{Name: "enable", Type: String, Update: true,
+				Description: "comma-separated list of levels to log: trace, debug, info, notice, warning, error, critical. A trailing + includes all higher levels. Also accepts none and default"},
+			{Name: "includeTimestamp", Type: Boolean, Update: true, DeprecationName: "timestamp",
+				Description: "whether log lines start with a timestamp. Ignored for syslog"},
+			{Name: "includeSource", Type: Boolean, Update: true, DeprecationName: "source",
+				Description: "whether log lines end with the source file and line number"},
+			{Name: "outputFile", Type: String, Update: true, DeprecationName: "output",
+				Description: "log destination: a file name, stderr, stdout or syslog"},
+		},
+	},
+	{
+		Name:        "logStats",
+		Extends:     "operationalEntity",
+		Kind:        KindOperational,
+		HeldBy:      HeldByConfig,
+		Description: "log event counters for one module. Events are counted even if their level is disabled",
+		Attributes: []Attribute{
+			{Name: "traceCount", Type: Integer, Graph: true,
+				Description: "number of trace-level events"},
+			{Name: "debugCount", Type: Integer, Graph: true,
+				Description: "number of debug-level events"},
+			{Name: "infoCount", Type: Integer, Graph: true,
+				Description: "number of info-level events"},
+			{Name: "noticeCount", Type: Integer, Graph: true,
+				Description: "number of notice-level events"},
+			{Name: "warningCount", Type: Integer, Graph: true,
+				Description: "number of warning-level events"},
+			{Name: "errorCount", Type: Integer, Graph: true,
+				Description: "number of error-level events"},
+			{Name: "criticalCount", Type: Integer, Graph: true,
+				Description: "number of critical-level events"},
+			{Name: "lostCount", Type: Integer, Graph: true, New: true,
+				Description: "number of log lines dropped because the log destination was too slow"},
+		},
+	},
+}

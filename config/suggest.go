@@ -1,0 +1,40 @@
+package config
+
+import "strings"
+
+// closestName returns the name that is most similar to s, or "" if none is close.
+func closestName(s string, names []string) string {
+	best, bestDistance := "", len(s)/3+2
+	for _, name := range names {
+		if len(s)-len(name) >= bestDistance { // the distance is at least this, and is slow to compute for a huge s
+			continue
+		}
+		if d := editDistance(strings.ToLower(s), strings.ToLower(name)); d < bestDistance {
+			best, bestDistance = name, d
+		}
+	}
+	return best
+}
+
+// editDistance returns the number of byte insertions, deletions, replacements and adjacent swaps that turn a into b.
+func editDistance(a, b string) int {
+	before, last, row := make([]int, len(b)+1), make([]int, len(b)+1), make([]int, len(b)+1)
+	for j := range last {
+		last[j] = j
+	}
+	for i := 1; i <= len(a); i++ {
+		row[0] = i
+		for j := 1; j <= len(b); j++ {
+			same := 1
+			if a[i-1] == b[j-1] {
+				same = 0
+			}
+			row[j] = min(last[j]+1, row[j-1]+1, last[j-1]+same)
+			if i > 1 && j > 1 && a[i-1] == b[j-2] && a[i-2] == b[j-1] {
+				row[j] = min(row[j], before[j-2]+1)
+			}
+		}
+		before, last, row = last, row, before
+	}
+	return last[len(b)]
+}
