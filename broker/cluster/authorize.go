@@ -25,15 +25,15 @@ func (m *Member) authorize(c net.Conn, h *hello) error {
 	}
 	addresses := m.memberAddresses()
 	if address, known := addresses[h.Member]; known {
-		if err := m.opt.Authorize(m.net, c, address); err != nil {
-			m.logRarely("caller "+h.Member, "the caller at %s claims to be member %s: %v", c.RemoteAddr(), h.Member, err)
+		if err := m.opt.Authorize(m.netCtx, c, address); err != nil {
+			m.logThrottled("caller "+h.Member, "the caller at %s claims to be member %s: %v", c.RemoteAddr(), h.Member, err)
 			return fmt.Errorf("member %s does not accept the caller's certificate for member %s; its log has the reason", m.opt.Member, h.Member)
 		}
 		return nil
 	}
-	if h.About == "" && slices.Contains([]string{wantStatus, wantJoin, wantLog}, h.Want) {
+	if h.About == "" && slices.Contains([]string{wantStatus, wantJoin, wantRaft}, h.Want) {
 		for _, address := range addresses {
-			if m.opt.Authorize(m.net, c, address) == nil {
+			if m.opt.Authorize(m.netCtx, c, address) == nil {
 				return nil
 			}
 		}
@@ -41,11 +41,11 @@ func (m *Member) authorize(c net.Conn, h *hello) error {
 	return unlistedError{h.Member, m.opt.Member}
 }
 
-// memberAddresses returns the address of everyone who may speak as a member. Later sources override earlier ones.
+// memberAddresses returns the address of each id that may connect as a member. Later sources override earlier ones.
 func (m *Member) memberAddresses() map[string]string {
 	addresses := map[string]string{}
 	m.mu.Lock()
-	seen := m.seen
+	seen := m.peerStatuses
 	m.mu.Unlock()
 	for _, s := range seen { // members that joined while this one was away; one of them may be the leader
 		if s.State == Silent {
@@ -87,26 +87,27 @@ func (v *invitations) list() []Peer {
 	return slices.Clone(v.peers)
 }
 
-// maxGreetings limits the incoming connections that have not sent their hello yet.
-const maxGreetings = 256
+// maxHandshakes limits the incoming connections that have not sent their hello yet.
+const maxHandshakes = 256
 
-// greetings are those connections, oldest first. The oldest is closed at the limit, so idle strangers cannot lock members out.
-type greetings struct {
+// pendingHandshakes holds the incoming connections that have not sent their hello yet, oldest first. The oldest is closed at the
+// limit, so idle connections cannot lock members out.
+type pendingHandshakes struct {
 	mu    sync.Mutex
 	conns []net.Conn
 }
 
-func (g *greetings) add(c net.Conn) {
+func (g *pendingHandshakes) add(c net.Conn) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if len(g.conns) == maxGreetings {
-		g.conns[0].SetDeadline(expired) // its goroutine closes it; Close could block on a TLS alert
+	if len(g.conns) == maxHandshakes {
+		g.conns[0].SetDeadline(expiredDeadline) // its goroutine closes it; Close could block on a TLS alert
 		g.conns = slices.Delete(g.conns, 0, 1)
 	}
 	g.conns = append(g.conns, c)
 }
 
-func (g *greetings) remove(c net.Conn) {
+func (g *pendingHandshakes) remove(c net.Conn) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.conns = slices.DeleteFunc(g.conns, func(other net.Conn) bool { return other == c })

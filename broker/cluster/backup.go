@@ -13,8 +13,8 @@ import (
 	"qdrouter/internal/backupfile"
 )
 
-// backupPatience is how long a backup waits for a leader, and for this member to catch up with it.
-const backupPatience = 20 * time.Second
+// backupTimeout is how long a backup waits for a leader, and for this member to catch up with it.
+const backupTimeout = 20 * time.Second
 
 // Backup writes a backup of this member's store, after the store has applied every entry that the cluster committed
 // before the call. The member need not be the leader.
@@ -27,23 +27,24 @@ func (m *Member) Backup(ctx context.Context, h backupfile.Header, out io.Writer)
 	return s.Backup(ctx, h, out)
 }
 
+// awaitCurrentStore returns the store once it has applied every entry that was committed before the call.
 func (m *Member) awaitCurrentStore(ctx context.Context) (*store.Store, error) {
-	deadline := time.After(backupPatience)
+	deadline := time.After(backupTimeout)
 	var leader *Status
 	for {
-		s, log := m.state.store.Load(), m.log.Load()
-		if s == nil || log == nil {
+		s, node := m.fsm.store.Load(), m.raft.Load()
+		if s == nil || node == nil {
 			status := m.Status()
 			return nil, fmt.Errorf("member %s is %s (%s): ask another member", status.Member, status.State, status.Why)
 		}
-		if leader == nil || leader.Term < log.CurrentTerm() { // a new leader may have dropped the end of the log
+		if leader == nil || leader.Term < node.CurrentTerm() { // a new leader may have dropped the end of the log
 			self := m.Status()
-			leader = confirmedLeader(append(m.others(), &self), servers(log))
+			leader = confirmedLeader(append(m.pollPeers(), &self), raftServers(node))
 		}
 		why := errors.New("no majority of the members confirms a leader, so this member cannot know that its data is current")
 		if leader != nil {
 			index := max(leader.Last, leader.Applied)
-			if m.hasApplied(log, index) && m.state.store.Load() == s && m.log.Load() == log {
+			if m.hasApplied(node, index) && m.fsm.store.Load() == s && m.raft.Load() == node {
 				return s, nil
 			}
 			why = fmt.Errorf("member %s has not caught up with entry %d of the leader %s: ask the leader", m.opt.Member, index, leader.Member)
@@ -86,10 +87,10 @@ func confirmedLeader(answers []*Status, members []raft.Server) (leader *Status) 
 
 // hasApplied reports whether the store has all entries up to index. Raft counts an entry as applied once it is queued
 // for the store, and the store's mark does not move for every entry.
-func (m *Member) hasApplied(log *raft.Raft, index uint64) bool {
-	if log.AppliedIndex() < index {
+func (m *Member) hasApplied(node *raft.Raft, index uint64) bool {
+	if node.AppliedIndex() < index {
 		return false
 	}
-	at, _ := snapshots{m.state}.read() // an unreadable snapshot proves nothing
-	return max(m.state.done.Load(), m.state.index.Load(), at.Index) >= index
+	at, _ := snapshotStore{m.fsm}.read() // an unreadable snapshot proves nothing
+	return max(m.fsm.lastCompleted.Load(), m.fsm.index.Load(), at.Index) >= index
 }

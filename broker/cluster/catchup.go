@@ -64,7 +64,7 @@ func (m *Member) trackLeader() {
 		case <-tick.C:
 		}
 		self := m.Status()
-		if !self.works() {
+		if !self.inService() {
 			m.catchUp.reset()
 			continue
 		}

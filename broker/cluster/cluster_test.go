@@ -27,26 +27,26 @@ func TestDecide(t *testing.T) {
 		name   string
 		self   *Status
 		others []*Status
-		want   decision
+		want   startupAction
 		why    string
 	}{
-		{"alone", empty("n1"), nil, wait, "1 of 3"},
-		{"not enough", empty("n1"), []*Status{empty("n2")}, wait, "2 of 3"},
-		{"the lowest begins", empty("n1"), []*Status{empty("n3"), empty("n2")}, found, ""},
-		{"the others wait for it", empty("n2"), []*Status{empty("n3"), empty("n1")}, wait, "n1"},
-		{"who has queues begins", stored("n2"), []*Status{empty("n3"), empty("n1")}, found, ""},
-		{"not the lowest then", empty("n1"), []*Status{empty("n3"), stored("n2")}, wait, "n2"},
-		{"two with queues", empty("n1"), []*Status{stored("n3"), stored("n2")}, refuse, "n2 and n3"},
-		{"it has just begun", empty("n3"), []*Status{member("n2", "A"), founding}, follow, ""},
-		{"and has this life among those it began with", empty("n2"), []*Status{founder}, follow, ""},
-		{"another life may have voted", empty("n3"), []*Status{founder}, join, ""},
-		{"late", empty("n3"), []*Status{member("n1", "A"), empty("n2")}, join, ""},
-		{"late with queues", stored("n3"), []*Status{member("n1", "A")}, refuse, "queues of its own"},
-		{"its log is lost", &Status{Member: "n1", Cluster: "A", Stored: true, Applied: 7}, []*Status{empty("n2"), empty("n3")}, wait, "--mark-clean"},
-		{"two clusters", empty("n3"), []*Status{member("n1", "A"), member("n2", "B")}, refuse, "the id B"},
-		{"another cluster's data", &Status{Member: "n3", Cluster: "B", Stored: true}, []*Status{member("n1", "A")}, refuse, "n3 has data"},
+		{"alone", empty("n1"), nil, actionWait, "1 of 3"},
+		{"not enough", empty("n1"), []*Status{empty("n2")}, actionWait, "2 of 3"},
+		{"the lowest begins", empty("n1"), []*Status{empty("n3"), empty("n2")}, actionBootstrap, ""},
+		{"the others wait for it", empty("n2"), []*Status{empty("n3"), empty("n1")}, actionWait, "n1"},
+		{"who has queues begins", stored("n2"), []*Status{empty("n3"), empty("n1")}, actionBootstrap, ""},
+		{"not the lowest then", empty("n1"), []*Status{empty("n3"), stored("n2")}, actionWait, "n2"},
+		{"two with queues", empty("n1"), []*Status{stored("n3"), stored("n2")}, actionRefuse, "n2 and n3"},
+		{"it has just begun", empty("n3"), []*Status{member("n2", "A"), founding}, actionFollow, ""},
+		{"and has this life among those it began with", empty("n2"), []*Status{founder}, actionFollow, ""},
+		{"another life may have voted", empty("n3"), []*Status{founder}, actionJoin, ""},
+		{"late", empty("n3"), []*Status{member("n1", "A"), empty("n2")}, actionJoin, ""},
+		{"late with queues", stored("n3"), []*Status{member("n1", "A")}, actionRefuse, "queues of its own"},
+		{"its log is lost", &Status{Member: "n1", Cluster: "A", Stored: true, Applied: 7}, []*Status{empty("n2"), empty("n3")}, actionWait, "--mark-clean"},
+		{"two clusters", empty("n3"), []*Status{member("n1", "A"), member("n2", "B")}, actionRefuse, "the id B"},
+		{"another cluster's data", &Status{Member: "n3", Cluster: "B", Stored: true}, []*Status{member("n1", "A")}, actionRefuse, "n3 has data"},
 	} {
-		if got, why := decide(test.self, test.others, 3); got != test.want || !strings.Contains(why, test.why) {
+		if got, why := decideStartup(test.self, test.others, 3); got != test.want || !strings.Contains(why, test.why) {
 			t.Errorf("%s: %d, %q, want %d, %q", test.name, got, why, test.want, test.why)
 		}
 	}
@@ -55,9 +55,9 @@ func TestDecide(t *testing.T) {
 // What a leader proposes takes effect from the first entry to the last without a gap, and only while it leads.
 func TestEntriesOfATerm(t *testing.T) {
 	log := raft.NewInmemStore()
-	s := &state{dir: t.TempDir(), fail: func(err error) { t.Error(err) }, changed: func() {}, applying: new(task), getLog: log.GetLog}
+	s := &fsm{dir: t.TempDir(), fail: func(err error) { t.Error(err) }, onQueuesChanged: func() {}, storeWrite: new(writeTimer), getLog: log.GetLog}
 	s.open = func() (*store.Store, error) { return store.Open(s.dir, store.Options{Memory: 1 << 20}) }
-	if err := s.start(); err != nil {
+	if err := s.openStore(); err != nil {
 		t.Fatal(err)
 	}
 	defer func() { s.store.Load().Close() }()
@@ -65,16 +65,16 @@ func TestEntriesOfATerm(t *testing.T) {
 	ops := func(seq queue.Seq, text string) []byte {
 		return store.AppendOps(nil, []queue.Op{{Kind: queue.Enqueue, Queue: 1, Seq: seq, Message: &queue.Message{Payload: []byte(text), Size: uint32(len(text)), Durable: true}}})
 	}
-	apply := func(kind byte, office, number uint64, data []byte, want any) {
+	apply := func(kind byte, epoch, number uint64, data []byte, want any) {
 		t.Helper()
 		index++
-		l := &raft.Log{Index: index, Term: 1, Data: append(newEntry(kind, office, number, 0), data...)}
+		l := &raft.Log{Index: index, Term: 1, Data: append(newEntry(kind, epoch, number, 0), data...)}
 		log.StoreLog(l)
 		if got := s.Apply(l); got != want {
 			t.Errorf("entry %d: %v, want %v", index, got, want)
 		}
 	}
-	apply(entryOpen, 0, 0, nil, uint64(2))
+	apply(entryOpenEpoch, 0, 0, nil, uint64(2))
 	apply(entryWhole, 2, 1, store.AppendOps(nil, []queue.Op{{Kind: queue.Declare, Queue: 1, Seq: 1, Definition: &queue.Definition{Name: "q", Durable: true}}}), nil)
 	apply(entryWhole, 2, 2, ops(1, "first"), nil)
 	long := ops(2, "in parts")
@@ -84,14 +84,14 @@ func TestEntriesOfATerm(t *testing.T) {
 		t.Errorf("the store is at %d, in the middle of a batch", s.mark.Index)
 	}
 	snapshot, _ := s.Snapshot()
-	if p := snapshot.(*position); p.index != 4 {
+	if p := snapshot.(*fsmSnapshot); p.index != 4 {
 		t.Errorf("the log may be cut up to %d", p.index)
 	}
 	// After a crash the parts come again.
 	if err := s.store.Load().Close(); err != nil {
 		t.Fatal(err)
 	}
-	if err := s.start(); err != nil {
+	if err := s.openStore(); err != nil {
 		t.Fatal(err)
 	}
 	index = 3
@@ -101,7 +101,7 @@ func TestEntriesOfATerm(t *testing.T) {
 	apply(entryWhole, 2, 5, long[20:], nil)
 	apply(entryWhole, 2, 7, ops(3, "behind a gap"), errSuperseded)
 	apply(entryPart, 2, 6, ops(3, "left unfinished"), nil)
-	apply(entryOpen, 0, 0, nil, uint64(10))
+	apply(entryOpenEpoch, 0, 0, nil, uint64(10))
 	apply(entryWhole, 2, 7, ops(3, "of the former leader"), errSuperseded)
 	apply(entryWhole, 10, 1, ops(3, "last"), nil)
 	if err := s.store.Load().Checkpoint(); err != nil {
@@ -136,10 +136,10 @@ func TestFormerTransportTakesNoConnections(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer m.Close()
-	if err := m.operate(func() error { return nil }); err != nil {
+	if err := m.runOffline(func() error { return nil }); err != nil {
 		t.Fatal(err)
 	}
-	other := raft.NewNetworkTransport((&streams{m: m, open: map[net.Conn]struct{}{}}).layer(), 0, time.Minute, t.Output())
+	other := raft.NewNetworkTransport((&raftConns{m: m, open: map[net.Conn]struct{}{}}).newLayer(), 0, time.Minute, t.Output())
 	defer other.Close()
 	for i := range 4 {
 		if err := other.RequestVote("n1", raft.ServerAddress(at), &raft.RequestVoteRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}}, new(raft.RequestVoteResponse)); err != nil {

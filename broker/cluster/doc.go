@@ -1,33 +1,35 @@
-// Package cluster keeps the queues of one broker on several machines, so that they go on when one of them dies.
+// Package cluster replicates the queues of one broker with Raft, so that they stay available when a machine fails.
 //
-// Each member has a whole store, as package store has it for one machine. One of them leads. What the leader's broker has its
-// store apply goes through a log that a majority of the members have on their disks ([raft.Raft]), and from there into the
-// store of each. Nothing else differs from a broker on its own: a member that is to lead opens the broker from its store, as
-// after a restart, and one that does not lead any more closes it.
+// Each member has a complete store (see package store). Only the leader runs the broker. The broker's operations go into the Raft
+// log ([raft.Raft]), and each member applies them to its store once a quorum has them on disk. The broker is otherwise the same as
+// a standalone one: a newly elected leader opens it from its store, as after a restart, and a deposed leader closes it.
 //
 //	m, err := cluster.New(cluster.Options{Name: "c1", Member: "n1", Members: ..., Lead: func(ctx context.Context, s *cluster.Term) {
 //		b, err := broker.New(broker.Options{Name: "b1", Store: s})
 //		... // until ctx ends
 //	}})
 //
-// # The log
+// # The Raft log
 //
-// An entry has whole batches of operations, or a part of one that is longer than an entry may be; it takes effect with its
-// last part. It says in whose term of office it was proposed, and which it is of that: after one that was lost, or from a
-// leader that another has followed, entries are refused by all members alike. So what a broker gave its store is there
-// from the first batch to the last without a gap, or the broker is closed.
+// An entry holds whole batches of operations, or one part of a batch that is too large for an entry. A split batch takes effect
+// with its last part.
 //
-// The store of a member has, with the operations, how far in the log it is. Its file is its snapshot: a member that is too far
-// behind gets a copy, and the log is cut only before what the file has.
+// Each time a leader opens the broker it starts a new epoch, which is identified by the index of its first entry. One Raft term can
+// have several epochs. Every entry carries its epoch and its sequence number in that epoch, and all members reject an entry that
+// follows a gap or belongs to a superseded epoch. A broker's batches are therefore applied without a gap, or the broker is closed.
 //
-// The directory of a member holds, besides the files of its store,
+// The store records its position in the log (the [mark]) atomically with the operations. The store's file doubles as the Raft
+// snapshot: a member that is too far behind is sent a copy of it, and the log is trimmed only up to the entries that it contains.
+//
+// Besides the files of its store, a member's directory holds
 //
 //	log.db, log/   the Raft log and the votes; see package raftlog. A [trimmer] bounds its size
-//	snapshot.json  up to where the log may be cut, and who the members were then
-//	incoming.db    the store of another member, which takes the place of this one's
+//	snapshot.json  the index up to which the log may be trimmed, and the membership at that index
+//	incoming.db    a snapshot from the leader that is about to replace the store
 //	members.json   the last known protocol version of each member; see [Version]
 //
-// # The start
+// # Startup
 //
-// Members that have been part of a cluster go on when a majority is there. Others ask around first; [decide] has the rules.
+// Members with a Raft log resume as soon as they have a quorum. A member without one polls its peers and then bootstraps a cluster
+// or joins one; [decideStartup] has the rules.
 package cluster

@@ -16,37 +16,37 @@ const (
 	snapshotVersion = 1
 )
 
-// maxEntry is the size at which an entry is closed. A larger batch is split into parts, so that neither the timeout of a
+// maxEntrySize is the size at which an entry is closed. A larger batch is split into parts, so that neither the timeout of a
 // request nor a member's memory has to cover all of it.
-const maxEntry = 256 << 10
+const maxEntrySize = 256 << 10
 
-// An entry of the log is its kind, the term of office that it was proposed in, its number in that, and operations:
+// An entry is the data of a command in the Raft log:
 //
-//	kind 1, office 8, number 8   octets, big-endian
-//	operations                   see store.AppendOps
+//	kind 1, epoch 8, sequence number in the epoch 8   bytes, big-endian
+//	operations                                        see store.AppendOps
 //
 // This is version 1. An entry of a later version starts with entryVersioned and one byte of version.
 type entry []byte
 
 // Kinds of entries.
 const (
-	entryOpen  byte = 'o' // begins a term of office, which is called by the entry's index
-	entryPart  byte = 'p' // more of the same batch follows
-	entryWhole byte = 'w'
-	entryNotes byte = 'n' // has members compare what they have; of no term. The one before all stop has a shutdown id in place of operations
+	entryOpenEpoch byte = 'o' // opens an epoch, whose id is the index of this entry
+	entryPart      byte = 'p' // more of the same batch follows
+	entryWhole     byte = 'w' // whole batches, or the last part of a split one
+	entryDigest    byte = 'n' // makes members record a digest; in no epoch. Before a stop of all members it carries the shutdown id
 
 	entryVersioned byte = 'v'
 )
 
 const entryHeader = 17
 
-func newEntry(kind byte, office, number uint64, room int) entry {
-	b := append(make(entry, 0, entryHeader+room), kind)
-	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(b, office), number)
+func newEntry(kind byte, epoch, number uint64, capacity int) entry {
+	b := append(make(entry, 0, entryHeader+capacity), kind)
+	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(b, epoch), number)
 }
 
 func (e entry) kind() byte     { return e[0] }
-func (e entry) office() uint64 { return binary.BigEndian.Uint64(e[1:]) }
+func (e entry) epoch() uint64  { return binary.BigEndian.Uint64(e[1:]) }
 func (e entry) number() uint64 { return binary.BigEndian.Uint64(e[9:]) }
 func (e entry) ops() []byte    { return e[entryHeader:] }
 
@@ -58,10 +58,10 @@ func (e entry) check() error {
 		}
 	}
 	if len(e) == 0 {
-		return errLogDamaged // see [watched.GetLog]
+		return errLogDamaged // see [guardedLog.GetLog]
 	}
 	switch e.kind() {
-	case entryOpen, entryPart, entryWhole, entryNotes:
+	case entryOpenEpoch, entryPart, entryWhole, entryDigest:
 	default:
 		return format.Unknown("the entry", fmt.Sprintf("kind %#02x", e.kind()))
 	}
@@ -71,20 +71,20 @@ func (e entry) check() error {
 	return nil
 }
 
-// A mark is how far the store of a member is. It is stored with the operations that it is about.
+// A mark is the position of a member's store in the Raft log. It is committed atomically with the operations up to that position.
 //
 // Version 1 starts with the big-endian index, and so with a zero byte. A later version starts with its number.
 type mark struct {
 	Cluster string // random id of the cluster
-	Index   uint64 // of the last entry that took effect
-	Term    uint64 // its term
-	Office  uint64 // who may propose
-	Number  uint64 // of the last entry of that
+	Index   uint64 // index of the last entry that took effect
+	Term    uint64 // Raft term of that entry
+	Epoch   uint64 // the current epoch; entries of any other are rejected
+	Number  uint64 // sequence number of the last entry of that epoch
 }
 
-func (m *mark) append() []byte {
+func (m *mark) encode() []byte {
 	b := make([]byte, 0, 32+len(m.Cluster))
-	for _, n := range []uint64{m.Index, m.Term, m.Office, m.Number} {
+	for _, n := range []uint64{m.Index, m.Term, m.Epoch, m.Number} {
 		b = binary.BigEndian.AppendUint64(b, n)
 	}
 	return append(b, m.Cluster...)
@@ -92,7 +92,7 @@ func (m *mark) append() []byte {
 
 func parseMark(b []byte) (m mark, err error) {
 	if b == nil {
-		return m, nil // a broker on its own had the store
+		return m, nil // the store was last used by a standalone broker
 	}
 	if len(b) > 0 {
 		if err := format.Check("the store's position in the Raft log", uint64(b[0]), markVersion); err != nil {
@@ -102,26 +102,26 @@ func parseMark(b []byte) (m mark, err error) {
 	if len(b) < 32 || b[0] != 0 {
 		return m, fmt.Errorf("%w: its position in the Raft log is invalid", store.ErrDamaged)
 	}
-	for i, n := range []*uint64{&m.Index, &m.Term, &m.Office, &m.Number} {
+	for i, n := range []*uint64{&m.Index, &m.Term, &m.Epoch, &m.Number} {
 		*n = binary.BigEndian.Uint64(b[8*i:])
 	}
 	m.Cluster = string(b[32:])
 	return m, nil
 }
 
-// check returns an error if a log with that entry cannot also have the entry at the mark. Raft never replaces a committed
+// checkDivergence returns an error if a log with that entry cannot also have the entry at the mark. Raft never replaces a committed
 // entry, so a majority has lost its data, or one of its members was restored from a backup.
-func (m *mark) check(index, term uint64) error {
+func (m *mark) checkDivergence(index, term uint64) error {
 	if (index < m.Index && term > m.Term) || (index == m.Index && term != m.Term) {
 		return fmt.Errorf("%w: the store has applied entry %d of term %d, but the log has entry %d of term %d", errDiverged, m.Index, m.Term, index, term)
 	}
 	return nil
 }
 
-func text(v any) []byte {
+func mustMarshal(v any) []byte {
 	b, err := json.Marshal(v)
 	if err != nil {
-		panic(err) // it is one of our own types
+		panic(err) // only this package's own types are passed
 	}
 	return b
 }

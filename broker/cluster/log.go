@@ -29,7 +29,7 @@ func (m *Member) openLog() (*raftlog.Log, error) {
 	log, err := raftlog.Open(m.opt.Dir)
 	switch {
 	case errors.Is(err, os.ErrNotExist): // the votes are lost too, so the member has to join as a new one
-		if err = os.RemoveAll(snapshots{m.state}.path()); err == nil {
+		if err = os.RemoveAll(snapshotStore{m.fsm}.path()); err == nil {
 			err = raftlog.Create(m.opt.Dir, nil)
 		}
 	case errors.Is(err, raftlog.ErrOtherFormat):
@@ -58,34 +58,34 @@ func openLogReadOnly(dir string) (logReader, error) {
 // keyCurrentTerm is where Raft stores its term.
 const keyCurrentTerm = "CurrentTerm"
 
-// fits returns an error if the member's files contradict each other. Its log could otherwise win an election while its store
-// lacks messages, and Raft panics at a gap.
-func (m *Member) fits() error {
-	at, err := snapshots{m.state}.read()
+// checkConsistency returns an error if the member's files contradict each other. Its log could otherwise win an election while its
+// store lacks messages, and Raft panics at a gap.
+func (m *Member) checkConsistency() error {
+	at, err := snapshotStore{m.fsm}.read()
 	if err != nil {
 		return err
 	}
-	mark, last := m.state.mark, m.lastEntry()
+	mark, last := m.fsm.mark, m.lastEntry()
 	if (at.Index > 0 && mark.Cluster == "") || mark.Index < at.Stored {
-		return fmt.Errorf("%w: queues.db is older than snapshot.json", errMisfit)
+		return fmt.Errorf("%w: queues.db is older than snapshot.json", errInconsistentFiles)
 	}
 	if last.Index > at.Index && m.logs.GetLog(at.Index+1, new(raft.Log)) == raft.ErrLogNotFound {
-		return fmt.Errorf("%w: snapshot.json is missing, or older than the Raft log", errMisfit)
+		return fmt.Errorf("%w: snapshot.json is missing, or older than the Raft log", errInconsistentFiles)
 	}
 	if term, err := m.segments.Load().GetUint64([]byte(keyCurrentTerm)); err != nil || term < last.Term {
-		return fmt.Errorf("%w: log.db is older than the entries of the Raft log", errMisfit)
+		return fmt.Errorf("%w: log.db is older than the entries of the Raft log", errInconsistentFiles)
 	}
 	var applied raft.Log
 	if m.logs.GetLog(min(mark.Index, last.Index), &applied) == nil && applied.Term > mark.Term {
-		return mark.check(applied.Index, applied.Term)
+		return mark.checkDivergence(applied.Index, applied.Term)
 	}
 	return nil
 }
 
-// dropStale deletes the entries up to the snapshot, unless the log has the snapshot's last entry. They may be uncommitted entries
-// of a former leader, which Raft would keep and later send to other members.
-func (m *Member) dropStale(log raft.LogStore) error {
-	at, err := snapshots{m.state}.read()
+// dropStaleEntries deletes the entries up to the snapshot, unless the log has the snapshot's last entry. They may be uncommitted
+// entries of a former leader, which Raft would keep and later send to other members.
+func (m *Member) dropStaleEntries(log raft.LogStore) error {
+	at, err := snapshotStore{m.fsm}.read()
 	if err != nil {
 		return err
 	}
@@ -96,10 +96,10 @@ func (m *Member) dropStale(log raft.LogStore) error {
 	return log.DeleteRange(0, at.Index)
 }
 
-// GetLog is raft's. A damaged entry that has taken effect is as one that was cut from the log: who lacks it gets a copy of the store.
-// Any other costs the member its part. Raft would end the process for an error then, so it gets an empty entry, which the store
-// refuses and no other member is sent.
-func (w *watched) GetLog(index uint64, l *raft.Log) error {
+// GetLog implements raft.LogStore. A damaged entry that is already applied is reported as trimmed, so a follower that needs it gets
+// a snapshot. Any other damaged entry fails the member. Raft would panic on an error then, so it gets an empty placeholder entry,
+// which the store rejects and which is never replicated.
+func (w *guardedLog) GetLog(index uint64, l *raft.Log) error {
 	err := w.LogStore.GetLog(index, l)
 	if err == raft.ErrLogNotFound {
 		return w.m.snapshotEntry(index, l)
@@ -107,26 +107,26 @@ func (w *watched) GetLog(index uint64, l *raft.Log) error {
 	if !errors.Is(err, errLogDamaged) {
 		return err
 	}
-	if log := w.m.log.Load(); log != nil && index <= log.AppliedIndex() {
-		w.m.hole.Store(index)
+	if node := w.m.raft.Load(); node != nil && index <= node.AppliedIndex() {
+		w.m.damagedApplied.Store(index)
 		return raft.ErrLogNotFound
 	}
-	w.m.damaged.Store(true)
+	w.m.logDamaged.Store(true)
 	w.m.fail(err)
 	*l = raft.Log{Index: index, Type: raft.LogCommand}
 	return nil
 }
 
-// isStandIn reports whether an entry is one that GetLog has returned in place of a damaged or deleted one.
-func isStandIn(l *raft.Log) bool { return l.Type == raft.LogCommand && len(l.Data) == 0 }
+// isPlaceholder reports whether an entry is one that GetLog has returned in place of a damaged or deleted one.
+func isPlaceholder(l *raft.Log) bool { return l.Type == raft.LogCommand && len(l.Data) == 0 }
 
-// snapshotEntry gives a follower the term of the entry that its snapshot ends with. Once it has later ones, raft looks for that in
-// the log only: it would refuse what follows the snapshot, and be sent the same snapshot for ever. No store takes the empty entry.
+// snapshotEntry gives a follower a placeholder with the term of its snapshot's last entry. Once the log has later entries, Raft
+// looks for that term only in the log. It would then reject the entries after the snapshot, and be sent the same snapshot forever.
 func (m *Member) snapshotEntry(index uint64, l *raft.Log) error {
-	if log := m.log.Load(); log == nil || log.State() != raft.Follower {
+	if node := m.raft.Load(); node == nil || node.State() != raft.Follower {
 		return raft.ErrLogNotFound
 	}
-	at, err := snapshots{m.state}.read()
+	at, err := snapshotStore{m.fsm}.read()
 	if err != nil || at.Index != index {
 		return raft.ErrLogNotFound
 	}
@@ -134,12 +134,12 @@ func (m *Member) snapshotEntry(index uint64, l *raft.Log) error {
 	return nil
 }
 
-// passHole has a snapshot taken behind a damaged entry, so that nobody needs that any more.
-func (m *Member) passHole(log *raft.Raft) {
-	index := m.hole.Swap(0)
+// snapshotPastDamage takes a snapshot that covers a damaged, applied entry, so that no follower needs the entry any more.
+func (m *Member) snapshotPastDamage(node *raft.Raft) {
+	index := m.damagedApplied.Swap(0)
 	if index == 0 {
 		return
 	}
-	m.opt.Logf("member %s: entry %d of its log is damaged; who lacks it gets a copy of its store", m.opt.Member, index)
-	log.Snapshot() // if that fails, the entry is asked for again
+	m.opt.Logf("member %s: entry %d of its Raft log is damaged; followers that lack it will receive a snapshot", m.opt.Member, index)
+	node.Snapshot() // if this fails, the next read of the entry triggers another attempt
 }

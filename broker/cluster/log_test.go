@@ -40,9 +40,9 @@ func openMember(t *testing.T, dir string) *Member {
 	t.Helper()
 	m := &Member{opt: Options{Dir: dir, Logf: t.Logf}}
 	m.ctx, m.stop = context.WithCancel(t.Context())
-	m.state = m.newState(func() (*store.Store, error) { return store.Open(dir, store.Options{}) })
-	t.Cleanup(func() { m.shut() })
-	noError(t, m.open())
+	m.fsm = m.newFSM(func() (*store.Store, error) { return store.Open(dir, store.Options{}) })
+	t.Cleanup(func() { m.closeData() })
+	noError(t, m.openData())
 	return m
 }
 
@@ -147,7 +147,7 @@ func TestOldLogIsMigrated(t *testing.T) {
 	if r, err := Inspect(dir); err != nil || r.Last != 18 || r.Applied != 13 || r.Damaged != 0 || store.Probe(path) != nil {
 		t.Errorf("the inspection must read the old log and leave it: %v\n%v", err, r)
 	}
-	noError(t, openMember(t, dir).shut())
+	noError(t, openMember(t, dir).closeData())
 	noError(t, os.WriteFile(path, old, 0o600)) // as after a crash before the last step
 	expectOldMessages(t, dir)
 	expectOldMessages(t, dir)
@@ -235,10 +235,10 @@ func TestLargeBatchIsStreamed(t *testing.T) {
 		ops = append(ops, enqueue(seq, bytes.Repeat([]byte{byte(seq)}, 1000)))
 	}
 	commit(t, term, ops...)
-	if entries := m.Status().Last; entries < 20<<20/(2*maxEntry) {
+	if entries := m.Status().Last; entries < 20<<20/(2*maxEntrySize) {
 		t.Errorf("the batch took only %d entries", entries)
 	}
-	if m.applying.exempt.Load() == nil {
+	if m.storeWrite.graceUntil.Load() == nil {
 		t.Error("the watchdog allows no time for the batch")
 	}
 	noError(t, term.Checkpoint())
@@ -248,13 +248,13 @@ func TestLargeBatchIsStreamed(t *testing.T) {
 }
 
 func TestWatchdogAllowsForLargeBatches(t *testing.T) {
-	var write task
+	var write writeTimer
 	long := time.Now().Add(-time.Hour)
 	write.since.Store(&long)
 	if !write.overdue(time.Minute) {
 		t.Error("a hanging write is not overdue")
 	}
-	if write.allow(1 << 30); write.overdue(time.Minute) {
+	if write.extendFor(1 << 30); write.overdue(time.Minute) {
 		t.Error("a large write is overdue at once")
 	}
 }
@@ -264,10 +264,10 @@ func TestNewerEntryStopsTheMemberAndIsKept(t *testing.T) {
 	operation := store.AppendOps(nil, []queue.Op{{Kind: queue.Dequeue, Queue: 1, Seq: 1}})
 	operation[0] = 'z'
 	binary.BigEndian.PutUint32(operation[17:], crc32.Checksum(operation[:13], crc32.MakeTable(crc32.Castagnoli)))
-	for name, newer := range map[string]func(office uint64) []byte{
+	for name, newer := range map[string]func(epoch uint64) []byte{
 		"version":   func(uint64) []byte { return []byte{entryVersioned, entryVersion + 1} },
-		"kind":      func(office uint64) []byte { return newEntry('z', office, 2, 0) },
-		"operation": func(office uint64) []byte { return append(newEntry(entryWhole, office, 2, 0), operation...) },
+		"kind":      func(epoch uint64) []byte { return newEntry('z', epoch, 2, 0) },
+		"operation": func(epoch uint64) []byte { return append(newEntry(entryWhole, epoch, 2, 0), operation...) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -275,12 +275,12 @@ func TestNewerEntryStopsTheMemberAndIsKept(t *testing.T) {
 			m := startSolo(t, dir, store.Options{})
 			term := m.term(t)
 			commit(t, term, declareQueue)
-			applied := m.state.index.Load()
-			term.log.Apply(newer(term.office), 0)
+			applied := m.fsm.index.Load()
+			term.raft.Apply(newer(term.epoch), 0)
 			for range 2 {
 				m.failsWith(t, format.ErrNewer)
-				if got := m.state.index.Load(); got != applied || needsCopy(m.failure()) {
-					t.Errorf("the store is at entry %d, want %d; it resyncs: %t", got, applied, needsCopy(m.failure()))
+				if got := m.fsm.index.Load(); got != applied || needsResync(m.failure()) {
+					t.Errorf("the store is at entry %d, want %d; it resyncs: %t", got, applied, needsResync(m.failure()))
 				}
 				m.close()
 				m = startSolo(t, dir, store.Options{})
@@ -296,7 +296,7 @@ func TestNewerEntryStopsTheMemberAndIsKept(t *testing.T) {
 func TestUnknownRaftEntryTypeIsNotStored(t *testing.T) {
 	t.Parallel()
 	m := openMember(t, t.TempDir())
-	w := &watched{LogStore: m.segments.Load(), m: m}
+	w := &guardedLog{LogStore: m.segments.Load(), m: m}
 	if err := w.StoreLog(&raft.Log{Index: 2, Term: 1, Type: 99}); !errors.Is(err, format.ErrNewer) || m.failure() == nil {
 		t.Errorf("the error is %v, and the member's failure %v", err, m.failure())
 	}
@@ -307,7 +307,7 @@ func TestMemberStartsFailedWithUnusableFiles(t *testing.T) {
 	t.Parallel()
 	write := func(name, content string) func(*Member) error {
 		return func(m *Member) error {
-			return errors.Join(m.shut(), os.WriteFile(filepath.Join(m.opt.Dir, name), []byte(content), 0o600))
+			return errors.Join(m.closeData(), os.WriteFile(filepath.Join(m.opt.Dir, name), []byte(content), 0o600))
 		}
 	}
 	for name, tt := range map[string]struct {
@@ -315,17 +315,17 @@ func TestMemberStartsFailedWithUnusableFiles(t *testing.T) {
 		want   error
 	}{
 		"newer snapshot":   {write("snapshot.json", `{"Version":9,"Index":1}`), format.ErrNewer},
-		"damaged snapshot": {write("snapshot.json", `{"Vers`), errMisfit},
+		"damaged snapshot": {write("snapshot.json", `{"Vers`), errInconsistentFiles},
 		"damaged log":      {write(raftlog.HeaderFile, "garbage"), raftlog.ErrDamaged},
 		"damaged store":    {write("queues.db", "garbage"), store.ErrDamaged},
 		"damaged copy":     {write("incoming.db", "garbage"), store.ErrDamaged},
-		"newer mark":       {func(m *Member) error { return m.state.setMark(mark{Index: (markVersion + 1) << 56}) }, format.ErrNewer},
+		"newer mark":       {func(m *Member) error { return m.fsm.setMark(mark{Index: (markVersion + 1) << 56}) }, format.ErrNewer},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			dir := t.TempDir()
 			closed := openMember(t, dir)
-			noError(t, errors.Join(tt.change(closed), closed.shut()))
+			noError(t, errors.Join(tt.change(closed), closed.closeData()))
 			m := startSolo(t, dir, store.Options{})
 			m.failsWith(t, tt.want)
 			if len(m.Definitions()) > 0 || len(quarantines(dir)) > 0 {
@@ -341,14 +341,14 @@ func TestLogThatContradictsTheStore(t *testing.T) {
 		index, term uint64
 		diverged    bool
 	}{{5, 2, false}, {5, 3, false}, {5, 4, true}, {10, 2, true}, {10, 3, false}, {10, 4, true}, {11, 4, false}} {
-		if err := at.check(tt.index, tt.term); errors.Is(err, errDiverged) != tt.diverged {
+		if err := at.checkDivergence(tt.index, tt.term); errors.Is(err, errDiverged) != tt.diverged {
 			t.Errorf("entry %d of term %d: %v", tt.index, tt.term, err)
 		}
 	}
 	m := openMember(t, t.TempDir()) // an earlier release has let the log be overwritten
 	segments := m.segments.Load()
-	noError(t, errors.Join(m.state.setMark(at), segments.SetUint64([]byte(keyCurrentTerm), 4), segments.StoreLog(&raft.Log{Index: 1, Term: 4})))
-	if err := m.fits(); !errors.Is(err, errDiverged) {
+	noError(t, errors.Join(m.fsm.setMark(at), segments.SetUint64([]byte(keyCurrentTerm), 4), segments.StoreLog(&raft.Log{Index: 1, Term: 4})))
+	if err := m.checkConsistency(); !errors.Is(err, errDiverged) {
 		t.Errorf("at the start: %v", err)
 	}
 }
@@ -359,7 +359,7 @@ func TestSnapshotReplacesStaleEntries(t *testing.T) {
 	segments := m.segments.Load()
 	noError(t, segments.StoreLogs([]*raft.Log{{Index: 2, Term: 1}, {Index: 3, Term: 1}, {Index: 4, Term: 1}}))
 	for i, want := range []uint64{2, 4} {
-		noError(t, errors.Join(replaceFile(snapshots{m.state}.path(), fmt.Appendf(nil, `{"Index":3,"Term":%d}`, i+1)), m.dropStale(segments)))
+		noError(t, errors.Join(replaceFile(snapshotStore{m.fsm}.path(), fmt.Appendf(nil, `{"Index":3,"Term":%d}`, i+1)), m.dropStaleEntries(segments)))
 		if first, _ := segments.FirstIndex(); first != want {
 			t.Errorf("with a snapshot of term %d, the log starts at %d, want %d", i+1, first, want)
 		}
@@ -369,10 +369,10 @@ func TestSnapshotReplacesStaleEntries(t *testing.T) {
 func TestDamagedSnapshotIsRefused(t *testing.T) {
 	t.Parallel()
 	m := openMember(t, t.TempDir())
-	to, _ := snapshots{m.state}.Create(1, 9, 1, raft.Configuration{}, 1, nil)
+	to, _ := snapshotStore{m.fsm}.Create(1, 9, 1, raft.Configuration{}, 1, nil)
 	to.Write([]byte("garbage"))
 	err := to.Close()
-	if left, _ := filepath.Glob(m.state.incoming() + "*"); err == nil || len(left) > 0 || HasLog(m.opt.Dir) {
+	if left, _ := filepath.Glob(m.fsm.incomingPath() + "*"); err == nil || len(left) > 0 || HasLog(m.opt.Dir) {
 		t.Errorf("the error is %v, and it has left %v", err, left)
 	}
 }
@@ -384,10 +384,10 @@ func TestQuarantineIsBounded(t *testing.T) {
 	}
 	disk := smalldisk.New(t, 256<<20)
 	m := openMember(t, disk.Dir)
-	noError(t, m.beginAnew("an operator adds it"))
+	noError(t, m.discardData("an operator adds it"))
 	for range maxExpendable + 2 {
-		m.failed = errMisfit
-		noError(t, m.beginAnew("it asks to be added"))
+		m.failed = errInconsistentFiles
+		noError(t, m.discardData("it asks to be added"))
 	}
 	folders := quarantines(disk.Dir)
 	if len(folders) != maxExpendable+1 {
@@ -395,7 +395,7 @@ func TestQuarantineIsBounded(t *testing.T) {
 	}
 	noError(t, os.WriteFile(filepath.Join(folders[maxExpendable], "queues.db"), make([]byte, 8<<20), 0o600))
 	disk.Fill(0)
-	to, _ := snapshots{m.state}.Create(1, 9, 1, raft.Configuration{}, 1, nil)
+	to, _ := snapshotStore{m.fsm}.Create(1, 9, 1, raft.Configuration{}, 1, nil)
 	defer to.Cancel()
 	for range 1 << 10 {
 		if _, err := to.Write(make([]byte, 1<<20)); err != nil {

@@ -12,35 +12,35 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// A Status is what a member says of itself.
+// A Status is a member's report about itself. Members exchange it as JSON, so the field names are part of the protocol.
 type Status struct {
 	Member, Address string
-	URL, Router     string // where clients find it
-	Queues          string `json:",omitempty"` // host:port for clients of its queues only
-	Announced       string `json:",omitempty"` // host:port that others tell their clients of
-	Cluster         string // id of the cluster whose data it has; "" = none
-	Life            string
-	State           string            // see below
+	URL, Router     string            // where clients find it
+	Queues          string            `json:",omitempty"` // see [Options]
+	Announced       string            `json:",omitempty"` // see [Options]
+	Cluster         string            // id of the cluster that its data belongs to; "" = none
+	Life            string            // random id of the incarnation: changes each time the member opens its data
+	State           string            // one of the constants below
 	Why             string            `json:",omitempty"` // what it waits for, or why it has failed
 	Stored          bool              // its store has queues
-	Logged          bool              // it has been part of a cluster
-	Founding        bool              // it has begun one, and nobody was elected yet
-	Founders        map[string]string `json:",omitempty"`
+	Logged          bool              // its Raft node is running
+	Founding        bool              // it has bootstrapped the cluster, and no leader has been elected yet
+	Founders        map[string]string `json:",omitempty"` // Life, by id, of the peers that were up when it bootstrapped
 
-	Leader    string `json:",omitempty"` // "" = there is none that it knows
-	LeaderAt  string `json:",omitempty"` // its address
+	Leader    string `json:",omitempty"` // "" = it knows no leader
+	LeaderAt  string `json:",omitempty"` // address of the leader
 	Term      uint64
-	Committed uint64 // last entry of the log that a majority has, as far as it knows
-	Applied   uint64 // and the last that its store has
-	Last      uint64 // and that its log has
-	LastTerm  uint64 // of that, while it knows no leader
-	Votes     bool
-	Members   []string          `json:",omitempty"` // ids of all, as its log has them
-	Addresses map[string]string `json:",omitempty"` // of those, by id
-	Contact   time.Duration     `json:"-"`          // since it has heard of a leader; 0 = it leads, or never has
-	Notes     []notes           `json:",omitempty"` // taken last
-	Full      bool              // its disk nearly is
-	NoRoom    bool              `json:",omitempty"` // it is so full that the last entries were not stored
+	Committed uint64            // its commit index
+	Applied   uint64            // index of the last entry that it has applied
+	Last      uint64            // index of the last entry in its log
+	LastTerm  uint64            // term of the entry Last; set only while it knows no leader
+	Votes     bool              // it is a voter
+	Members   []string          `json:",omitempty"` // member ids in its Raft configuration
+	Addresses map[string]string `json:",omitempty"` // addresses of Members, by id
+	Contact   time.Duration     `json:"-"`          // time since it last heard from a leader; 0 = it is the leader, or never has
+	Notes     []storeDigest     `json:",omitempty"` // the latest digests of its store
+	Full      bool              // its disk is nearly full
+	NoRoom    bool              `json:",omitempty"` // its disk is so full that the last entries were not stored
 
 	Capacity  *int64 `json:",omitempty"` // bytes of messages that its disk can still take; nil = its release does not report them
 	LiveBytes int64  `json:",omitempty"` // bytes of its store that are in use
@@ -50,85 +50,85 @@ type Status struct {
 	RequiredVersion int            `json:",omitempty"` // see [Member.RequireVersion]
 }
 
-// What State may be.
+// Values of Status.State.
 const (
-	Starting = "STARTING" // it looks for the others
-	Stalled  = "STALLED"  // there is no majority that it could be part of
-	CatchUp  = "CATCH-UP" // it follows, but lacks committed entries or does not vote yet
-	Ready    = "READY"    // it follows, has caught up and votes
-	Active   = "ACTIVE"   // it leads
-	Failed   = "FAILED"   // it has left
-	Stopped  = "STOPPED"  // it was stopped
-	Removed  = "REMOVED"  // the others go on without it
-	Silent   = "SILENT"   // it does not answer; what others say of it
+	Starting = "STARTING" // looking for the other members
+	Stalled  = "STALLED"  // it has no leader, usually for lack of a quorum
+	CatchUp  = "CATCH-UP" // a follower that lacks committed entries or does not vote yet
+	Ready    = "READY"    // a follower that has caught up and votes
+	Active   = "ACTIVE"   // the leader
+	Failed   = "FAILED"   // out of service after an error
+	Stopped  = "STOPPED"  // stopped by an operator
+	Removed  = "REMOVED"  // no longer in the cluster's Raft configuration
+	Silent   = "SILENT"   // it does not answer; only other members report this state
 )
 
-// Name returns that of the cluster.
+// Name returns the name of the cluster.
 func (m *Member) Name() string { return m.opt.Name }
 
-// Status returns how the member is.
+// Status returns this member's current status.
 func (m *Member) Status() Status {
 	m.mu.Lock()
-	s := Status{Member: m.opt.Member, URL: m.opt.URL, Router: m.opt.Router, Queues: m.opt.Queues, Announced: m.opt.Announced, Address: m.address(), Life: m.life, State: Starting, Why: m.why, Founders: m.founders}
-	failed, refused, seen := m.failed, m.refused, m.seen
+	s := Status{Member: m.opt.Member, URL: m.opt.URL, Router: m.opt.Router, Queues: m.opt.Queues, Announced: m.opt.Announced, Address: m.address(), Life: m.incarnation, State: Starting, Why: m.why, Founders: m.bootstrapPeers}
+	failed, refused, seen := m.failed, m.lastRefusal, m.peerStatuses
 	m.mu.Unlock()
 	s.Cluster = m.clusterID()
 	s.Version, s.Versions, s.RequiredVersion = Version, m.versions.all(), m.versions.required(s.Cluster)
-	opened := m.state.store.Load()
-	s.NoRoom = m.noRoom.Load()
+	opened := m.fsm.store.Load()
+	s.NoRoom = m.logOutOfSpace.Load()
 	if opened != nil {
 		s.NoRoom = s.NoRoom || opened.WaitsForSpace()
 		s.Capacity, s.LiveBytes = new(opened.Capacity()), opened.LiveBytes()
 	}
 	s.Stored = opened == nil || len(opened.Definitions()) > 0 // a store that cannot be opened may have queues
 	s.Full = s.NoRoom || (opened != nil && opened.Full())
-	s.Applied, s.Notes = m.state.index.Load(), m.state.lastNotes()
-	if log := m.log.Load(); log != nil {
-		s.Logged, s.Last = true, log.LastIndex()
-		at, leader := log.LeaderWithID()
+	s.Applied, s.Notes = m.fsm.index.Load(), m.fsm.recentDigests()
+	if node := m.raft.Load(); node != nil {
+		s.Logged, s.Last = true, node.LastIndex()
+		at, leader := node.LeaderWithID()
 		s.LeaderAt = string(at)
-		s.Leader, s.Term, s.Committed = string(leader), log.CurrentTerm(), log.CommitIndex()
-		s.Applied = max(s.Applied, log.AppliedIndex()) // some entries are the log's own
-		s.Founding = m.founder.Load() && log.LastIndex() == 1
-		s.Votes = !m.joining.Load() && votes(log, raft.ServerID(m.opt.Member))
+		s.Leader, s.Term, s.Committed = string(leader), node.CurrentTerm(), node.CommitIndex()
+		s.Applied = max(s.Applied, node.AppliedIndex()) // Raft's internal entries do not reach the store
+		s.Founding = m.bootstrapped.Load() && node.LastIndex() == 1
+		s.Votes = !m.joining.Load() && isVoter(node, raft.ServerID(m.opt.Member))
 		s.Addresses = map[string]string{}
-		for _, member := range servers(log) {
+		for _, member := range raftServers(node) {
 			s.Members = append(s.Members, string(member.ID))
 			s.Addresses[string(member.ID)] = m.addressOf(member.ID, member.Address)
 		}
-		if last := log.LastContact(); !last.IsZero() && s.Leader != s.Member {
+		if last := node.LastContact(); !last.IsZero() && s.Leader != s.Member {
 			s.Contact = time.Since(last)
 		}
 		switch {
-		case log.State() == raft.Leader:
+		case node.State() == raft.Leader:
 			s.State = Active
 		case leader == "":
-			s.State, s.Why = leaderless(&s, seen, refused)
-			s.LastTerm = lastTerm(log)
+			s.State, s.Why = diagnoseLeaderless(&s, seen, refused)
+			s.LastTerm = lastTerm(node)
 		case !s.Votes || !m.catchUp.reached(s.Applied, time.Now()):
 			s.State = CatchUp
 		default:
 			s.State = Ready
 		}
 		switch {
-		case m.silent.Load():
-			s.Why = "its disk does not answer"
-		case s.State == Active && m.stuck.Load():
-			s.Why = whyStuck
-		case s.works() && s.Full:
+		case m.diskHung.Load():
+			s.Why = "its disk is not responding"
+		case s.State == Active && m.commitsStalled.Load():
+			s.Why = whyCommitsStalled
+		case s.inService() && s.Full:
 			s.Why = "its disk is nearly full"
 		case s.State == Active && m.space.full.Load():
 			s.Why = whyFollowersFull
 		}
 	}
-	if !s.works() {
-		m.problems.explain(&s)
+	if !s.inService() {
+		m.peerErrors.addToStatus(&s)
 	}
 	if failed != nil {
 		s.State, s.Why = Failed, failed.Error()
 	}
-	if needsCopy(failed) {
-		s.Why += "; " + waysOn(s.Member)
+	if needsResync(failed) {
+		s.Why += "; " + recoveryAdvice(s.Member)
 	}
 	if errors.Is(failed, errStopped) {
 		s.State = Stopped
@@ -136,22 +136,22 @@ func (m *Member) Status() Status {
 	return s
 }
 
-// Members returns how all members are, as far as this one knows.
+// Members returns the last known status of every member, including this one.
 func (m *Member) Members() []Status {
-	list := m.heard()
+	list := m.lastKnownStatuses()
 	for i := range list {
 		if list[i].Member == m.opt.Member {
 			list[i] = m.Status()
 			return list
 		}
 	}
-	return append(list, m.Status()) // it was removed, or is not in yet
+	return append(list, m.Status()) // this member was removed, or has not joined yet
 }
 
-// heard is what was heard last of each member.
-func (m *Member) heard() []Status {
+// lastKnownStatuses returns the last status that each member reported. This member's own entry is only a placeholder.
+func (m *Member) lastKnownStatuses() []Status {
 	m.mu.Lock()
-	seen := m.seen
+	seen := m.peerStatuses
 	m.mu.Unlock()
 	var list []Status
 	for _, p := range m.peers() {
@@ -163,51 +163,52 @@ func (m *Member) heard() []Status {
 		}
 		s.Version = m.versions.of(p.ID)
 		if s.State == Silent {
-			s.Why = m.problems.with(p.ID)
+			s.Why = m.peerErrors.reasonFor(p.ID)
 		}
 		list = append(list, s)
 	}
 	return list
 }
 
-// Others returns what the other members have said of themselves last.
+// Others returns the last known status of every other member.
 func (m *Member) Others() []Status {
-	return slices.DeleteFunc(m.heard(), func(s Status) bool { return s.Member == m.opt.Member })
+	return slices.DeleteFunc(m.lastKnownStatuses(), func(s Status) bool { return s.Member == m.opt.Member })
 }
 
-// surveyEvery is the pause between questions to the others.
-const surveyEvery = time.Second
+// pollInterval is how often a member requests the status of its peers.
+const pollInterval = time.Second
 
-// survey asks the others how they are.
-func (m *Member) survey() {
-	tick := time.NewTicker(surveyEvery)
+// monitorPeers polls the peers until the member closes. From their answers it tracks protocol versions and disk capacity, and
+// starts a resync when this member's data has diverged, is damaged or has filled its disk.
+func (m *Member) monitorPeers() {
+	tick := time.NewTicker(pollInterval)
 	defer tick.Stop()
 	lastWritable := time.Now()
 	for {
-		answers := m.others()
+		answers := m.pollPeers()
 		m.learnVersions(answers)
 		m.updateQuorumSpace(answers)
-		if self := m.Status(); !self.NoRoom || !self.works() {
+		if self := m.Status(); !self.NoRoom || !self.inService() {
 			lastWritable = time.Now()
-		} else if time.Since(lastWritable) > outOfSpaceLimit && resyncFreesSpace(m.state.store.Load().Stats(), answers, len(m.peers())) {
-			m.fail(errNoRoom)
+		} else if time.Since(lastWritable) > outOfSpaceLimit && resyncFreesSpace(m.fsm.store.Load().Stats(), answers, len(m.peers())) {
+			m.fail(errNoSpaceForSnapshot)
 		}
 		m.mu.Lock()
-		for _, was := range m.seen {
+		for _, was := range m.peerStatuses {
 			if !slices.ContainsFunc(answers, func(s *Status) bool { return s.Member == was.Member }) {
 				gone := *was
 				gone.State, gone.Why = Silent, ""
 				answers = append(answers, &gone)
 			}
 		}
-		m.seen = answers
+		m.peerStatuses = answers
 		m.mu.Unlock()
-		if differs(m.state.lastNotes(), answers, len(m.peers())) {
-			m.opt.Logf("member %s has other messages than the others", m.opt.Member)
-			m.renew()
+		if divergesFromMajority(m.fsm.recentDigests(), answers, len(m.peers())) {
+			m.opt.Logf("member %s: its store differs from that of the majority", m.opt.Member)
+			m.resync()
 		}
-		if needsCopy(m.failure()) { // what it has may be all there is, until a majority is seen to go on without it
-			m.Add(m.opt.Member, "") // else it is tried again
+		if needsResync(m.failure()) { // its data may be the only copy, so it resyncs only if a quorum commits without it
+			m.Add(m.opt.Member, "") // after an error, the next poll tries again
 		}
 		select {
 		case <-m.ctx.Done():
@@ -217,9 +218,9 @@ func (m *Member) survey() {
 	}
 }
 
-// differs reports whether so many of the others that they are a majority had something else than this member at the same entry,
-// and all of them the same.
-func differs(own []notes, others []*Status, members int) bool {
+// divergesFromMajority reports whether a majority of all members agree on a digest that differs from this member's digest at the
+// same log index.
+func divergesFromMajority(own []storeDigest, others []*Status, members int) bool {
 	for _, n := range own {
 		count := map[uint64]int{}
 		for _, s := range others {
@@ -238,12 +239,13 @@ func differs(own []notes, others []*Status, members int) bool {
 	return false
 }
 
-// halt leaves the member stopped, with all that its store has in the file. One that has failed goes on saying why.
-func (m *Member) halt() error {
+// markStopped checkpoints the store and puts the member into the state Stopped. A failed member keeps its error. Raft must not be
+// running.
+func (m *Member) markStopped() error {
 	if m.failure() != nil {
 		return nil
 	}
-	err := m.state.store.Load().Checkpoint()
+	err := m.fsm.store.Load().Checkpoint()
 	stopped := errStopped
 	if m.shutdownID() != "" {
 		stopped = fmt.Errorf("%w, and its store is clean", errStopped)
@@ -254,89 +256,89 @@ func (m *Member) halt() error {
 	return err
 }
 
-// dismissLimit is how long a leader that stops all waits for those that are behind.
-const dismissLimit = 3 * time.Second
+// stopAllTimeout is how long a leader that stops the cluster waits for lagging followers.
+const stopAllTimeout = 3 * time.Second
 
-// dismiss stops the others when they have taken notes behind the last entry.
-func (m *Member) dismiss(log *raft.Raft, user string) {
-	if f := log.Apply(append(newEntry(entryNotes, 0, 0, 0), rand.Text()...), enterLimit); m.outcome(f) == nil {
+// stopFollowers commits a final entry with a new shutdown id, waits for the followers to apply it, and stops them.
+func (m *Member) stopFollowers(node *raft.Raft, user string) {
+	if f := node.Apply(append(newEntry(entryDigest, 0, 0, 0), rand.Text()...), enqueueTimeout); m.awaitCommit(f) == nil {
 		behind := func(s *Status) bool {
-			return s.Logged && !slices.ContainsFunc(s.Notes, func(n notes) bool { return n.Index == f.Index() })
+			return s.Logged && !slices.ContainsFunc(s.Notes, func(n storeDigest) bool { return n.Index == f.Index() })
 		}
-		for end := time.Now().Add(dismissLimit); slices.ContainsFunc(m.others(), behind) && time.Now().Before(end); {
+		for end := time.Now().Add(stopAllTimeout); slices.ContainsFunc(m.pollPeers(), behind) && time.Now().Before(end); {
 			time.Sleep(20 * time.Millisecond)
 		}
 	}
 	m.As(user).stopOthers(m.peers())
 }
 
-// errStopped is why a stopped member does nothing.
+// errStopped is the failure of a member that an operator has stopped.
 var errStopped = errors.New("it was stopped")
 
-// Recover makes this member the whole cluster, with what it has, after a majority was lost for good. It returns how far
-// that is: what it never got is lost. Other members have to begin anew, since what they have may contradict it.
+// Recover makes this member a cluster of one after the quorum was lost permanently. It returns the index of the member's last
+// entry; later entries are lost. The other members must resync, because their data may conflict with this member's.
 func (m *Member) Recover() (index uint64, err error) {
 	s := m.Status()
-	if err := recoverable(&s, m.others()); err != nil {
+	if err := checkRecoverable(&s, m.pollPeers()); err != nil {
 		return 0, err
 	}
 	index = max(s.Last, s.Applied)
-	err = m.operate(func() error {
-		c, err := m.settings()
+	err = m.runOffline(func() error {
+		c, err := m.raftConfig()
 		if err != nil {
 			return err
 		}
 		only := raft.Configuration{Servers: []raft.Server{{ID: c.LocalID, Address: raft.ServerAddress(m.address())}}}
-		// Its address is all that is asked of the transport.
+		// RecoverCluster uses the transport only for its address.
 		_, transport := raft.NewInmemTransport(raft.ServerAddress(m.address()))
 		segments := m.segments.Load()
-		if err := raft.RecoverCluster(c, m.state, segments, segments, snapshots{m.state}, transport, only); err != nil {
+		if err := raft.RecoverCluster(c, m.fsm, segments, segments, snapshotStore{m.fsm}, transport, only); err != nil {
 			return err
 		}
-		end, err := snapshots{m.state}.read()
+		end, err := snapshotStore{m.fsm}.read()
 		if err != nil {
 			return err
 		}
-		at := m.state.mark
-		if at.Index > end.Index { // the copy that it got is ahead of its log, whose next entries would pass for applied
+		at := m.fsm.mark
+		if at.Index > end.Index { // a received snapshot is ahead of the log, whose next entries would be skipped as applied
 			at.Index, at.Term = end.Index, end.Term
 		}
 		at.Cluster = rand.Text()
 		m.joining.Store(false)
-		return m.state.setMark(at)
+		return m.fsm.setMark(at)
 	})
 	if err == nil {
-		m.opt.Logf("member %s is the cluster now, with all up to entry %d", m.opt.Member, index)
+		m.opt.Logf("member %s is now the only member of the cluster, with all entries up to %d", m.opt.Member, index)
 	}
 	return index, err
 }
 
-// yield has another member lead, since the store of this one is damaged. It gets a copy of what they have, unless they need
-// it for a majority.
-func (m *Member) yield(log *raft.Raft) {
+// stepDownDamaged gives up leadership because this member's store is damaged. The member also resyncs, unless the cluster needs it
+// for a quorum.
+func (m *Member) stepDownDamaged(node *raft.Raft) {
 	go func() {
 		voters := 0
-		for _, s := range m.others() {
+		for _, s := range m.pollPeers() {
 			if s.Votes && s.State != Failed {
 				voters++
 			}
 		}
 		if voters > len(m.peers())/2 {
-			m.renew()
+			m.resync()
 		} else {
-			log.LeadershipTransfer().Error()
+			node.LeadershipTransfer().Error()
 		}
 	}()
 }
 
-// operate does something while this member takes no part in the log.
-func (m *Member) operate(do func() error) error { return m.await(operation{do: do}) }
+// runOffline calls do while this member's Raft node is shut down, and returns its error.
+func (m *Member) runOffline(do func() error) error { return m.submitOffline(offlineOp{do: do}) }
 
-// await has an operation performed.
-func (m *Member) await(op operation) error {
+// submitOffline passes op to the main loop and waits for the result.
+func (m *Member) submitOffline(op offlineOp) error {
 	op.done = make(chan error, 1)
 	select {
-	case m.surgery <- op:
+	case m.offlineOps <- op:
 	case <-m.ctx.Done():
 		return context.Canceled
 	}
@@ -348,26 +350,26 @@ func (m *Member) await(op operation) error {
 	}
 }
 
-// request has the leader do something, whoever that is.
-func (m *Member) request(h hello) error {
+// askLeader sends a request to each member in turn, starting with the presumed leader, until the leader has answered.
+func (m *Member) askLeader(h hello) error {
 	err := errors.New("no member answers")
 	leader, peers := m.Status().Leader, slices.Clone(m.peers())
-	for _, s := range m.Others() { // it may have joined since the configuration was written
+	for _, s := range m.Others() { // the leader may have joined after the configuration was written
 		if s.LeaderAt != "" && !slices.ContainsFunc(peers, func(p Peer) bool { return p.ID == s.Leader }) {
 			peers = append(peers, Peer{s.Leader, s.LeaderAt})
 		}
 	}
 	if i := slices.IndexFunc(peers, func(p Peer) bool { return p.ID == leader }); i > 0 {
-		peers[0], peers[i] = peers[i], peers[0] // one that is gone may take long to say nothing
+		peers[0], peers[i] = peers[i], peers[0] // a member that is down may take long to time out
 	}
 	for _, p := range peers {
-		if p.ID == m.opt.Member && m.log.Load() == nil {
+		if p.ID == m.opt.Member && m.raft.Load() == nil {
 			continue
 		}
-		if _, e := m.ask(m.ctx, p.Address, h); e == nil {
+		if _, e := m.callPeer(m.ctx, p.Address, h); e == nil {
 			return nil
-		} else if r, said := e.(refusal); said && r.leads {
-			return e // others would only say that they do not lead
+		} else if r, said := e.(refusal); said && r.fromLeader {
+			return e // the other members would only answer that they are not the leader
 		} else if said {
 			err = e
 		}
@@ -375,117 +377,117 @@ func (m *Member) request(h hello) error {
 	return err
 }
 
-// A command is a request to the leader.
-type command struct {
-	want    string
-	id      raft.ServerID // the member that it is about
-	address raft.ServerAddress
-	user    string
-	asker   string // member, user and network address, for the log
+// A leaderCommand is a request that only the leader can execute.
+type leaderCommand struct {
+	want        string
+	id          raft.ServerID // the member that the command applies to
+	address     raft.ServerAddress
+	user        string
+	requestedBy string // member, user and network address, for the log
 }
 
-// lead carries out a command, and logs each change of membership or leadership.
-func (m *Member) lead(log *raft.Raft, c command) error {
-	if log.State() != raft.Leader {
-		if _, leader := log.LeaderWithID(); leader != "" {
-			return fmt.Errorf("member %s does not lead, but %s", m.opt.Member, leader)
+// executeCommand carries out a command, and logs each change of membership or leadership.
+func (m *Member) executeCommand(node *raft.Raft, c leaderCommand) error {
+	if node.State() != raft.Leader {
+		if _, leader := node.LeaderWithID(); leader != "" {
+			return fmt.Errorf("member %s is not the leader; the leader is %s", m.opt.Member, leader)
 		}
-		return fmt.Errorf("member %s knows of none that leads", m.opt.Member)
+		return fmt.Errorf("member %s knows of no leader", m.opt.Member)
 	}
 	id, address := c.id, c.address
-	listed := slices.ContainsFunc(servers(log), func(s raft.Server) bool { return s.ID == id })
+	listed := slices.ContainsFunc(raftServers(node), func(s raft.Server) bool { return s.ID == id })
 	var f raft.Future
 	var change string
 	switch c.want {
 	case wantJoin:
-		if err := m.reaches(id, address); err != nil {
+		if err := m.checkAddress(id, address); err != nil {
 			return err
 		}
-		if votes(log, id) { // it has lost what it had: it must not vote as if it had not
-			if err := m.outcome(log.RemoveServer(id, 0, enterLimit)); err != nil {
+		if isVoter(node, id) { // it has lost its data, so it must not keep its vote
+			if err := m.awaitCommit(node.RemoveServer(id, 0, enqueueTimeout)); err != nil {
 				return err
 			}
 		}
-		f, change = log.AddNonvoter(id, address, 0, enterLimit), fmt.Sprintf("adding member %s at %s without a vote", id, address)
+		f, change = node.AddNonvoter(id, address, 0, enqueueTimeout), fmt.Sprintf("adding member %s at %s without a vote", id, address)
 	case wantAdd:
-		return m.invite(log, string(id), string(address), c.user)
-	case wantVote:
+		return m.inviteMember(node, string(id), string(address), c.user)
+	case wantPromote:
 		if !listed {
 			return fmt.Errorf("member %s was removed", id)
 		}
-		f, change = log.AddVoter(id, address, 0, enterLimit), fmt.Sprintf("giving member %s a vote", id)
+		f, change = node.AddVoter(id, address, 0, enqueueTimeout), fmt.Sprintf("giving member %s a vote", id)
 	case wantRemove:
 		if !listed {
 			return fmt.Errorf("%s is not a member, so nothing was removed", id)
 		}
-		if err := m.spares(log, id); err != nil {
+		if err := m.checkQuorumWithout(node, id); err != nil {
 			return err
 		}
-		f, change = log.RemoveServer(id, 0, enterLimit), fmt.Sprintf("removing member %s", id)
+		f, change = node.RemoveServer(id, 0, enqueueTimeout), fmt.Sprintf("removing member %s", id)
 	case wantStopAll:
-		m.opt.Logf("member %s: stopping all members, requested by %s", m.opt.Member, c.asker)
-		return m.await(operation{last: func(log *raft.Raft) { m.dismiss(log, c.user) }, do: m.halt})
+		m.opt.Logf("member %s: stopping all members, requested by %s", m.opt.Member, c.requestedBy)
+		return m.submitOffline(offlineOp{beforeStop: func(node *raft.Raft) { m.stopFollowers(node, c.user) }, do: m.markStopped})
 	case wantTransfer:
 		if string(id) == m.opt.Member {
 			return nil
 		}
-		if !votes(log, id) { // this one would give up the lead, and that one could not take it
-			return fmt.Errorf("member %s cannot lead before it has caught up", id)
+		if !isVoter(node, id) { // the leader would step down for a member that cannot be elected
+			return fmt.Errorf("member %s cannot become the leader before it has caught up", id)
 		}
-		f, change = log.LeadershipTransferToServer(id, address), fmt.Sprintf("transferring leadership to member %s", id)
+		f, change = node.LeadershipTransferToServer(id, address), fmt.Sprintf("transferring leadership to member %s", id)
 	default:
 		return fmt.Errorf("member %s does not know the request %q", m.opt.Member, c.want)
 	}
-	err, result := m.outcome(f), "done"
+	err, result := m.awaitCommit(f), "done"
 	if err != nil { // it is logged too, because it may still take effect
 		result = err.Error()
 	}
-	m.opt.Logf("member %s: %s, requested by %s: %s", m.opt.Member, change, c.asker, result)
+	m.opt.Logf("member %s: %s, requested by %s: %s", m.opt.Member, change, c.requestedBy, result)
 	return err
 }
 
-// How long a request may take to enter the log, and then to take effect. Who has asked waits for greetLimit.
+// Timeouts for a command to enter the Raft log, and then to commit. The requester waits for handshakeTimeout.
 const (
-	enterLimit   = 2 * time.Second
-	outcomeLimit = 4 * time.Second
+	enqueueTimeout = 2 * time.Second
+	commitTimeout  = 4 * time.Second
 )
 
-// outcome waits for what the log was asked. Raft alone would wait for as long as members answer that store nothing, and for ever
-// when this one leaves the log meanwhile.
-func (m *Member) outcome(f raft.Future) error {
+// awaitCommit waits for a Raft future, for at most commitTimeout. Raft alone would wait as long as followers answer without storing
+// anything, and forever if it is shut down meanwhile.
+func (m *Member) awaitCommit(f raft.Future) error {
 	done := make(chan error, 1)
 	go func() { done <- f.Error() }()
 	select {
 	case err := <-done:
 		if err == raft.ErrEnqueueTimeout {
-			return errors.New("nothing was changed, since no majority has stored what came before: look at the members and their disks")
+			return errors.New("nothing was changed, because no majority has stored the earlier entries: check the members and their disks")
 		}
 		return err
-	case <-time.After(outcomeLimit):
-		return errors.New("no majority has stored this yet, and it may take effect later: look at the members and their disks")
-	case <-m.net.Done():
+	case <-time.After(commitTimeout):
+		return errors.New("no majority has stored this change yet, but it may take effect later: check the members and their disks")
+	case <-m.netCtx.Done():
 		return context.Canceled
 	}
 }
 
-// nearly is how many entries a member may be behind that is to vote.
-const nearly = 64
+// maxPromotionLag is how many entries a non-voter may be behind the leader when it asks to become a voter.
+const maxPromotionLag = 64
 
-// seekVote asks for a vote when this member has none and is about where the others are.
-func (m *Member) seekVote(log *raft.Raft) {
+// requestPromotion asks the leader to make this member a voter, if it is not one and has nearly caught up.
+func (m *Member) requestPromotion(node *raft.Raft) {
 	id := raft.ServerID(m.opt.Member)
-	logged, leader := log.LeaderWithID()
-	if leader == "" || leader == id || !m.joining.Load() && votes(log, id) {
+	logged, leader := node.LeaderWithID()
+	if leader == "" || leader == id || (!m.joining.Load() && isVoter(node, id)) {
 		return
 	}
 	address := m.addressOf(leader, logged)
 	s, err := m.statusAt(address)
-	if err == nil && s.Committed <= log.AppliedIndex()+nearly {
-		if _, err = m.ask(m.ctx, address, hello{Want: wantVote, Address: m.address()}); err == nil {
+	if err == nil && s.Committed <= node.AppliedIndex()+maxPromotionLag {
+		if _, err = m.callPeer(m.ctx, address, hello{Want: wantPromote, Address: m.address()}); err == nil {
 			m.joining.Store(false)
 		}
 	}
 	if err != nil {
-		m.logRarely("vote", "it does not vote yet: %v", err)
+		m.logThrottled("vote", "cannot become a voter yet: %v", err)
 	}
 }

@@ -22,15 +22,15 @@ import (
 	"qdrouter/internal/raftlog"
 )
 
-// A Peer is a member as the configuration has it.
+// A Peer is the id and network address of a member.
 type Peer struct{ ID, Address string }
 
-// Options say what a member is.
+// Options configure a [Member].
 type Options struct {
-	Name    string // of the cluster
-	Member  string // the id of this one
-	Members []Peer // all, this one included
-	Size    int    // how many have to be there before the cluster begins; 0 = all
+	Name    string // cluster name
+	Member  string // id of this member
+	Members []Peer // all members, including this one
+	Size    int    // members that must be up before the cluster is bootstrapped; 0 = all
 	Dir     string
 
 	// Listener accepts connections from other members, and is closed with the member. Dial connects to a member. With TLS, both
@@ -41,82 +41,82 @@ type Options struct {
 	// Authorize returns an error unless the caller on an accepted connection is the member at that address; nil = all callers are trusted.
 	Authorize func(ctx context.Context, c net.Conn, address string) error
 
-	// ElectionTimeout is how long nothing is heard of the leader until another one is elected; 0 = 500 ms.
+	// ElectionTimeout is how long followers go without hearing from the leader before they start an election; 0 = 500 ms.
 	ElectionTimeout time.Duration
 
-	// Watchdog is how long a disk may take for one write before the member has nothing to say any more: another one can
-	// lead then, though this one still runs; 0 = 5 s.
+	// Watchdog is how long one disk write may take before the member stops communicating, so that another member can become the
+	// leader although this process still runs; 0 = 5 s.
 	Watchdog time.Duration
 
-	// Compare is the pause between comparisons of what members have; 0 = 1 minute.
+	// Compare is the interval at which members compare the digests of their stores; 0 = 1 minute.
 	Compare time.Duration
 
-	URL, Router string // where clients find the member, for other members to tell
-	Announced   string // host:port that others tell their clients of; "" = none
-	Queues      string // host:port at which it serves clients of its queues only; "" = nowhere
+	URL, Router string // where clients find this member; reported to the other members
+	Announced   string // host:port that the other members advertise to their clients for failover; "" = none
+	Queues      string // host:port of the listener that serves only the queues; "" = none
 
-	// Lead is called when this member leads, and is to return when ctx ends: what it does with the store then is in vain.
+	// Lead is called when this member becomes the leader. It must return when ctx ends; operations applied after that may fail.
 	Lead func(ctx context.Context, t *Term)
 
-	// Fault, if not nil, is called before each write to the log; an error takes its place.
+	// Fault, if not nil, is called before each write to the Raft log. If it returns an error, the write fails with that error.
 	Fault func() error
 
-	Store store.Options // of the member; its Interval does not matter
+	Store store.Options // options of the member's store; Interval is ignored
 	Logf  func(format string, args ...any)
 }
 
-// A Member is one of those that have the queues of a broker.
+// A Member is one node of a cluster. It holds a replica of the broker's durable queues.
 type Member struct {
-	opt       Options
-	life      string // random: tells this process from an earlier one of the same member
-	state     *state
-	streams   *streams
-	versions  versions
-	catchUp   catchUp
-	problems  problems
-	invited   invitations
-	greetings greetings
-	repeats   throttle
-	space     quorumSpace
-	logs      logReader
-	segments  atomic.Pointer[raftlog.Log] // logs, for writing; nil if it is not open
-	trimmer   *trimmer                    // runs while log is set
-	transport *raft.NetworkTransport      // set before log is
-	log       atomic.Pointer[raft.Raft]   // nil until it is part of a cluster
-	joining   atomic.Bool                 // it knows too little to say whether it has a vote
-	founder   atomic.Bool                 // it has begun the cluster
+	opt          Options
+	incarnation  string // random; changes each time the member opens its data. Reported as Status.Life
+	fsm          *fsm
+	raftConns    *raftConns
+	versions     versions
+	catchUp      catchUp
+	peerErrors   peerErrors
+	invited      invitations
+	handshakes   pendingHandshakes
+	logThrottle  logThrottle
+	space        quorumSpace
+	logs         logReader
+	segments     atomic.Pointer[raftlog.Log] // the same log as logs, for writing; nil if it is not open
+	trimmer      *trimmer                    // runs while raft is set
+	transport    *raft.NetworkTransport      // set before raft is
+	raft         atomic.Pointer[raft.Raft]   // nil while Raft is not running
+	joining      atomic.Bool                 // the member has just joined, so a vote in its Raft configuration may be outdated
+	bootstrapped atomic.Bool                 // this member bootstrapped the cluster
 
-	writing, applying task          // of its log and of its store
-	silent            atomic.Bool   // one of them takes too long
-	stuck             atomic.Bool   // it leads, and a majority takes too long to store its entries
-	mute              atomic.Bool   // its log sends nothing, so that it waits for nobody
-	hole              atomic.Uint64 // an entry of the log that is damaged and has taken effect; 0 = none
-	damaged           atomic.Bool   // one that has not is
-	noRoom            atomic.Bool   // the last entries found none on the disk
+	logWrite, storeWrite writeTimer    // the current write to the Raft log and to the store
+	diskHung             atomic.Bool   // logWrite or storeWrite is overdue
+	commitsStalled       atomic.Bool   // this member is the leader, and no quorum has stored its entries for too long
+	muted                atomic.Bool   // Raft's connections send nothing, which forces a leader to step down
+	damagedApplied       atomic.Uint64 // index of a damaged log entry that is already applied; 0 = none
+	logDamaged           atomic.Bool   // a log entry that is not applied yet is damaged
+	logOutOfSpace        atomic.Bool   // the last append to the Raft log failed for lack of disk space
 
-	ctx     context.Context // ends when the member is to do nothing more of its own accord
-	stop    context.CancelFunc
-	running sync.WaitGroup
-	net     context.Context // ends when others need not hear of it any more
-	hangUp  context.CancelFunc
-	serving sync.WaitGroup
-	surgery chan operation
-	lost    chan struct{} // holds a token when the term is over though this member may still lead
-	changed chan struct{} // holds a token when there are other queues
+	ctx           context.Context // ends when the member must stop its background work
+	stop          context.CancelFunc
+	running       sync.WaitGroup
+	netCtx        context.Context // ends after ctx, when the member must stop communicating
+	stopNet       context.CancelFunc
+	serving       sync.WaitGroup
+	offlineOps    chan offlineOp
+	epochEnded    chan struct{} // signalled when an epoch has ended although this member may still be the leader
+	queuesChanged chan struct{} // signalled when the set of durable queues may have changed
 
-	mu       sync.Mutex // guards what follows
-	why      string     // what it waits for, or why it does nothing
-	failed   error
-	refused  error             // what another member has said last when this one wanted to reach it
-	founders map[string]string // lives of those with which this member has begun the cluster
-	seen     []*Status         // what the others have said last
+	mu             sync.Mutex // guards the fields below
+	why            string     // what the member is waiting for; reported as Status.Why
+	failed         error
+	lastRefusal    error             // the refusal, if any, that answered the last dial of a Raft connection
+	bootstrapPeers map[string]string // incarnations, by member id, of the peers that were up when this member bootstrapped
+	peerStatuses   []*Status         // the last status that each peer reported
 }
 
-// An operation is done while the member takes no part in the log.
-type operation struct {
-	last func(*raft.Raft) // if not nil, what a leader does behind its term, instead of handing over
-	do   func() error
-	done chan error
+// An offlineOp is an operation that runs while this member's Raft node is shut down.
+type offlineOp struct {
+	beforeStop func(*raft.Raft) // if not nil, runs just before the shutdown, in place of a leadership transfer
+	do         func() error
+	done       chan error
 }
 
 // New starts a member.
@@ -130,7 +130,7 @@ func New(o Options) (*Member, error) {
 	if o.Logf == nil {
 		o.Logf = func(string, ...any) {}
 	}
-	o.Store.Interval = time.Second // the log is on the disk
+	o.Store.Interval = time.Second // the Raft log already makes each operation durable
 	if o.Store.Logf == nil {
 		o.Store.Logf = o.Logf
 	}
@@ -140,54 +140,54 @@ func New(o Options) (*Member, error) {
 	if o.Watchdog == 0 {
 		o.Watchdog = 5 * time.Second
 	}
-	m := &Member{opt: o, surgery: make(chan operation, 1), lost: make(chan struct{}, 1), changed: make(chan struct{}, 1), why: "it looks for the others"}
+	m := &Member{opt: o, offlineOps: make(chan offlineOp, 1), epochEnded: make(chan struct{}, 1), queuesChanged: make(chan struct{}, 1), why: whyStarting}
 	if m.address() == "" {
-		return nil, fmt.Errorf("member %s is not among the members", o.Member)
+		return nil, fmt.Errorf("member %s is not in the cluster's list of members", o.Member)
 	}
 	if err := m.versions.load(filepath.Join(o.Dir, versionsFile), o.Logf); err != nil {
 		return nil, err
 	}
 	m.space.limit.Store(unlimited)
-	m.net, m.hangUp = context.WithCancel(context.Background())
-	m.ctx, m.stop = context.WithCancel(m.net)
-	m.streams = &streams{m: m, came: make(chan net.Conn), open: map[net.Conn]struct{}{}}
-	m.state = m.newState(func() (*store.Store, error) { return store.Open(o.Dir, o.Store) })
-	if err := m.open(); needsCopy(err) || errors.Is(err, format.ErrNewer) || outOfSpace(err) {
+	m.netCtx, m.stopNet = context.WithCancel(context.Background())
+	m.ctx, m.stop = context.WithCancel(m.netCtx)
+	m.raftConns = &raftConns{m: m, accepted: make(chan net.Conn), open: map[net.Conn]struct{}{}}
+	m.fsm = m.newFSM(func() (*store.Store, error) { return store.Open(o.Dir, o.Store) })
+	if err := m.openData(); needsResync(err) || errors.Is(err, format.ErrNewer) || outOfSpace(err) {
 		m.fail(err) // the router still routes, and the other members serve the queues
 	} else if err != nil {
-		return nil, errors.Join(err, m.shut())
+		return nil, errors.Join(err, m.closeData())
 	}
 	if id := m.shutdownID(); id != "" {
 		o.Logf("member %s: its store is clean, with the shutdown id %s", o.Member, id)
 	}
-	if err := m.resume(); err != nil {
-		return nil, errors.Join(err, m.shut())
+	if err := m.resumeRaft(); err != nil {
+		return nil, errors.Join(err, m.closeData())
 	}
-	m.running.Go(m.survey)
-	m.running.Go(m.watch)
+	m.running.Go(m.monitorPeers)
+	m.running.Go(m.runWatchdog)
 	m.running.Go(m.trackLeader)
-	m.serving.Go(m.listen)
+	m.serving.Go(m.acceptPeers)
 	m.running.Go(m.run)
 	return m, nil
 }
 
-func (m *Member) newState(open func() (*store.Store, error)) *state {
-	return &state{dir: m.opt.Dir, open: open, fail: m.fail, applying: &m.applying, makeRoom: m.makeRoom,
-		getLog:   func(index uint64, l *raft.Log) error { return m.logs.GetLog(index, l) },
-		changed:  func() { give(m.changed) },
-		restored: func() error { return nil }}
+func (m *Member) newFSM(open func() (*store.Store, error)) *fsm {
+	return &fsm{dir: m.opt.Dir, open: open, fail: m.fail, storeWrite: &m.storeWrite, freeSpace: m.freeSpaceForSnapshot,
+		getLog:          func(index uint64, l *raft.Log) error { return m.logs.GetLog(index, l) },
+		onQueuesChanged: func() { signal(m.queuesChanged) },
+		onRestored:      func() error { return nil }}
 }
 
-// open opens what the member has on its disk. It needs a shut even if it fails.
-func (m *Member) open() error {
+// openData opens the member's store and Raft log. The caller must call closeData even if it fails.
+func (m *Member) openData() error {
 	m.logs = noLog{}
-	m.damaged.Store(false)
-	m.noRoom.Store(false)
+	m.logDamaged.Store(false)
+	m.logOutOfSpace.Store(false)
 	m.mu.Lock()
-	m.life, m.failed, m.why, m.seen = rand.Text(), nil, "it looks for the others", nil
-	m.founder.Store(false)
+	m.incarnation, m.failed, m.why, m.peerStatuses = rand.Text(), nil, whyStarting, nil
+	m.bootstrapped.Store(false)
 	m.mu.Unlock()
-	if err := m.state.start(); err != nil {
+	if err := m.fsm.openStore(); err != nil {
 		return err
 	}
 	segments, err := m.openLog()
@@ -199,43 +199,43 @@ func (m *Member) open() error {
 	return nil
 }
 
-// shut closes it.
-func (m *Member) shut() error {
+// closeData closes the Raft log and the store.
+func (m *Member) closeData() error {
 	err := m.logs.Close()
 	m.logs = noLog{}
 	m.segments.Store(nil)
-	if opened := m.state.store.Load(); opened != nil {
+	if opened := m.fsm.store.Load(); opened != nil {
 		err = errors.Join(err, opened.Close())
 	}
 	return err
 }
 
-// resume takes part in the log again, if the member has before, and is to.
-func (m *Member) resume() error {
-	if m.failure() != nil || m.log.Load() != nil {
+// resumeRaft starts Raft if the member has Raft state on disk and has not failed.
+func (m *Member) resumeRaft() error {
+	if m.failure() != nil || m.raft.Load() != nil {
 		return nil
 	}
-	if err := m.fits(); err != nil {
+	if err := m.checkConsistency(); err != nil {
 		m.fail(err)
 		return nil
 	}
-	has, err := raft.HasExistingState(m.segments.Load(), m.segments.Load(), snapshots{m.state})
+	has, err := raft.HasExistingState(m.segments.Load(), m.segments.Load(), snapshotStore{m.fsm})
 	if err == nil && has {
-		err = m.begin()
+		err = m.startRaft()
 	}
 	return err
 }
 
-// leave ends the part in the log.
-func (m *Member) leave() error {
-	log := m.log.Swap(nil)
-	if log == nil {
+// stopRaft shuts down the Raft node, if it is running.
+func (m *Member) stopRaft() error {
+	node := m.raft.Swap(nil)
+	if node == nil {
 		return nil
 	}
-	m.mute.Store(true)
-	defer m.mute.Store(false)
-	ended := log.Shutdown()
-	m.streams.cut() // raft would wait for a member that stands still, within a copy of the store for hours
+	m.muted.Store(true)
+	defer m.muted.Store(false)
+	ended := node.Shutdown()
+	m.raftConns.closeAll() // Raft would otherwise wait for a stalled peer, for hours if it is sending a snapshot
 	err := ended.Error()
 	m.trimmer.stop()
 	m.releaseLogReserve()
@@ -243,13 +243,14 @@ func (m *Member) leave() error {
 	return err
 }
 
-// address is where others reach this member.
+// address returns this member's configured address.
 func (m *Member) address() string {
 	a, _ := m.ServerAddr(raft.ServerID(m.opt.Member))
 	return string(a)
 }
 
-// ServerAddr is where the configuration has a member, which may have moved since it was taken in.
+// ServerAddr implements raft.ServerAddressProvider. It returns a member's configured address, which may have changed since the
+// member joined.
 func (m *Member) ServerAddr(id raft.ServerID) (raft.ServerAddress, error) {
 	for _, p := range m.opt.Members {
 		if p.ID == string(id) {
@@ -259,82 +260,83 @@ func (m *Member) ServerAddr(id raft.ServerID) (raft.ServerAddress, error) {
 	return "", fmt.Errorf("%s is not in the configuration", id)
 }
 
-func (m *Member) clusterID() string { return m.state.clusterID() }
+func (m *Member) clusterID() string { return m.fsm.clusterID() }
 
-// run is what a member does from its start to its end.
+// run is the member's main loop. It alone starts and stops Raft between New and Close.
 func (m *Member) run() {
 	pause := time.NewTicker(m.opt.ElectionTimeout / 4)
 	defer pause.Stop()
 	for {
-		if log := m.log.Load(); log != nil {
-			op, ok := m.govern(log)
+		if node := m.raft.Load(); node != nil {
+			op, ok := m.superviseLeadership(node)
 			if !ok {
 				return
 			}
-			m.perform(op)
+			m.executeOffline(op)
 			continue
 		}
-		if err := m.seek(); err != nil {
+		if err := m.bootstrapOrJoin(); err != nil {
 			m.fail(err)
 		}
 		select {
 		case <-m.ctx.Done():
 			return
-		case op := <-m.surgery:
-			m.perform(op)
+		case op := <-m.offlineOps:
+			m.executeOffline(op)
 		case <-pause.C:
 		}
 	}
 }
 
-// perform leaves the log for an operation.
-func (m *Member) perform(op operation) {
-	if log := m.log.Load(); log != nil {
-		if op.last != nil {
-			op.last(log)
-		} else if log.State() == raft.Leader {
-			log.LeadershipTransfer().Error() // if there is somebody to take it
+// executeOffline shuts Raft down, runs op, and restarts Raft unless the member has failed or was stopped.
+func (m *Member) executeOffline(op offlineOp) {
+	if node := m.raft.Load(); node != nil {
+		if op.beforeStop != nil {
+			op.beforeStop(node)
+		} else if node.State() == raft.Leader {
+			node.LeadershipTransfer().Error() // best effort: there may be no successor
 		}
 	}
-	err := m.leave()
+	err := m.stopRaft()
 	if err == nil {
 		err = op.do()
 	}
-	op.done <- errors.Join(err, m.resume())
+	op.done <- errors.Join(err, m.resumeRaft())
 }
 
-// seek looks for the others, and does what [decide] says.
-func (m *Member) seek() error {
+// bootstrapOrJoin polls the peers and carries out the decision of [decideStartup].
+func (m *Member) bootstrapOrJoin() error {
 	self := m.Status()
 	if self.State == Failed || self.State == Stopped {
 		return nil
 	}
-	d, why := decide(&self, m.others(), m.opt.Size)
-	if d != join { // which may be tried for long, and says why
+	d, why := decideStartup(&self, m.pollPeers(), m.opt.Size)
+	if d != actionJoin { // a join can fail repeatedly, and sets its own reason
 		m.setWhy(why)
 	}
 	switch d {
-	case refuse:
+	case actionRefuse:
 		return errors.New(why)
-	case found:
-		if err := m.found(); err != nil {
+	case actionBootstrap:
+		if err := m.bootstrap(); err != nil {
 			return err
 		}
-		return m.begin()
-	case follow:
-		return m.begin()
-	case join:
-		if err := m.request(hello{Want: wantJoin, Address: m.address()}); err != nil {
+		return m.startRaft()
+	case actionFollow:
+		return m.startRaft()
+	case actionJoin:
+		if err := m.askLeader(hello{Want: wantJoin, Address: m.address()}); err != nil {
 			m.setWhy(fmt.Sprintf("it cannot join the cluster yet: %v", err))
 			return nil
 		}
 		m.setWhy(why)
 		m.joining.Store(true)
-		return m.begin()
+		return m.startRaft()
 	}
 	return nil
 }
 
+// setWhy records what the member is waiting for, and logs each new reason.
 func (m *Member) setWhy(why string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -344,8 +346,8 @@ func (m *Member) setWhy(why string) {
 	m.why = why
 }
 
-// others asks the other members how they are. Those that do not answer are left out.
-func (m *Member) others() (list []*Status) {
+// pollPeers requests the status of all other members in parallel. It omits the members that do not answer.
+func (m *Member) pollPeers() (list []*Status) {
 	var mu sync.Mutex
 	var asking sync.WaitGroup
 	failures := map[string]error{}
@@ -365,47 +367,48 @@ func (m *Member) others() (list []*Status) {
 		})
 	}
 	asking.Wait()
-	m.noteProblems(failures)
+	m.recordPeerErrors(failures)
 	return list
 }
 
-// peers are the members of the cluster, or, before it has got anything of one, of the configuration.
+// peers returns all members, including this one: from Raft's configuration, or from Options while the Raft log is empty.
 func (m *Member) peers() []Peer {
-	log := m.log.Load()
-	if log == nil || log.LastIndex() == 0 {
+	node := m.raft.Load()
+	if node == nil || node.LastIndex() == 0 {
 		return m.opt.Members
 	}
 	var list []Peer
-	for _, s := range servers(log) {
+	for _, s := range raftServers(node) {
 		list = append(list, Peer{string(s.ID), m.addressOf(s.ID, s.Address)})
 	}
 	return list
 }
 
-// founding is the name of the snapshot with which a cluster begins, at the member that has begun it.
-const founding = "founding"
+// bootstrapSnapshotID is the ID of the initial snapshot, on the member that bootstrapped the cluster.
+const bootstrapSnapshotID = "founding"
 
-// found begins a cluster as if all members had agreed on the store of this one, which others then get a copy of.
-func (m *Member) found() error {
+// bootstrap creates a cluster by writing an initial snapshot, as if all members had agreed on this member's store. The other
+// members then receive that snapshot.
+func (m *Member) bootstrap() error {
 	var c raft.Configuration
 	founders := map[string]string{}
-	for _, s := range m.others() {
+	for _, s := range m.pollPeers() {
 		founders[s.Member] = s.Life
 	}
 	m.mu.Lock()
-	m.founders = founders
+	m.bootstrapPeers = founders
 	m.mu.Unlock()
 	for _, p := range m.opt.Members {
 		c.Servers = append(c.Servers, raft.Server{ID: raft.ServerID(p.ID), Address: raft.ServerAddress(p.Address)})
 	}
-	if err := m.state.setMark(mark{Cluster: rand.Text(), Index: 1, Term: 1}); err != nil { // however far it was in another log
+	if err := m.fsm.setMark(mark{Cluster: rand.Text(), Index: 1, Term: 1}); err != nil { // discards any position in an earlier cluster's log
 		return err
 	}
-	return replaceFile(snapshots{m.state}.path(), text(raft.SnapshotMeta{Version: 1, ID: founding, Index: 1, Term: 1, Configuration: c, ConfigurationIndex: 1}))
+	return replaceFile(snapshotStore{m.fsm}.path(), mustMarshal(raft.SnapshotMeta{Version: 1, ID: bootstrapSnapshotID, Index: 1, Term: 1, Configuration: c, ConfigurationIndex: 1}))
 }
 
-// settings are those of the consensus.
-func (m *Member) settings() (*raft.Config, error) {
+// raftConfig returns the validated configuration of the Raft node.
+func (m *Member) raftConfig() (*raft.Config, error) {
 	c := raft.DefaultConfig()
 	c.LocalID = raft.ServerID(m.opt.Member)
 	c.HeartbeatTimeout, c.ElectionTimeout, c.LeaderLeaseTimeout = m.opt.ElectionTimeout, m.opt.ElectionTimeout, m.opt.ElectionTimeout/2
@@ -413,53 +416,53 @@ func (m *Member) settings() (*raft.Config, error) {
 	c.MaxAppendEntries, c.BatchApplyCh = maxAppend, true
 	c.TrailingLogs, c.SnapshotThreshold, c.SnapshotInterval = math.MaxUint64, 1024, 5*time.Second // see trimmer
 	c.NoSnapshotRestoreOnStart, c.ShutdownOnRemove = true, false
-	c.Logger = hclog.New(&hclog.LoggerOptions{Level: hclog.Error, DisableTime: true, Output: &logWriter{m: m}})
+	c.Logger = hclog.New(&hclog.LoggerOptions{Level: hclog.Error, DisableTime: true, Output: &raftLogWriter{m: m}})
 	return c, raft.ValidateConfig(c)
 }
 
-// begin takes part in the log.
-func (m *Member) begin() error {
-	c, err := m.settings()
+// startRaft starts the Raft node on the member's open store and log.
+func (m *Member) startRaft() error {
+	c, err := m.raftConfig()
 	if err != nil {
 		return err
 	}
 	segments := m.segments.Load()
 	m.trimmer = newTrimmer(m, segments)
-	disk := &watched{LogStore: segments, StableStore: segments, m: m, written: m.trimmer.written}
+	disk := &guardedLog{LogStore: segments, StableStore: segments, m: m, onAppend: m.trimmer.onAppend}
 	cache, err := raft.NewLogCache(2*maxAppend, disk)
 	if err != nil {
 		return err
 	}
-	m.state.restored = func() error { return m.dropStale(cache) }
-	if err := m.dropStale(segments); err != nil { // the process may have ended just before that
+	m.fsm.onRestored = func() error { return m.dropStaleEntries(cache) }
+	if err := m.dropStaleEntries(segments); err != nil { // the process may have exited between a restore and its cleanup
 		return err
 	}
-	streams := m.streams.layer()
+	streams := m.raftConns.newLayer()
 	network := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		MaxRPCsInFlight: pipelineDepth,
 		Stream:          streams, ServerAddressProvider: m, MaxPool: maxPool, Timeout: 10 * time.Second, Logger: c.Logger, MsgpackUseNewTimeFormat: true})
-	log, err := raft.NewRaft(c, m.state, cache, disk, snapshots{m.state}, m.newTransport(streams.ctx, network))
+	node, err := raft.NewRaft(c, m.fsm, cache, disk, snapshotStore{m.fsm}, m.newTransport(streams.ctx, network))
 	if err != nil {
 		return errors.Join(err, network.Close())
 	}
-	if list, err := (snapshots{m.state}).List(); err == nil && len(list) > 0 {
-		m.founder.Store(list[0].ID == founding)
+	if list, err := (snapshotStore{m.fsm}).List(); err == nil && len(list) > 0 {
+		m.bootstrapped.Store(list[0].ID == bootstrapSnapshotID)
 	}
 	m.setWhy("")
 	m.catchUp.reset()
 	m.transport = network
-	m.trimmer.start(log)
-	m.log.Store(log)
+	m.trimmer.start(node)
+	m.raft.Store(node)
 	return nil
 }
 
-// A logWriter has the errors of the consensus in our log, each once a minute: what it tries in vain it tries often.
-type logWriter struct {
-	m       *Member
-	repeats throttle
+// A raftLogWriter forwards Raft's error lines to the member's logger. Raft retries often, so each error is logged once a minute.
+type raftLogWriter struct {
+	m        *Member
+	throttle logThrottle
 }
 
-func (w *logWriter) Write(b []byte) (int, error) {
+func (w *raftLogWriter) Write(b []byte) (int, error) {
 	line := strings.TrimSpace(strings.TrimPrefix(string(b), "[ERROR] "))
 	about, _, _ := strings.Cut(line, " backoff time=")
 	about, _, _ = strings.Cut(about, " error=")
@@ -468,16 +471,17 @@ func (w *logWriter) Write(b []byte) (int, error) {
 		return len(b), nil // Raft tries again, and reports a cause that persists
 	}
 	if strings.HasPrefix(line, "failed to get log:") {
-		return len(b), nil // it was cut: the other member gets a copy of the store
+		return len(b), nil // the entry was trimmed, so the follower gets a snapshot
 	}
-	if w.m.ctx.Err() == nil && !w.m.mute.Load() && w.repeats.allow(about) {
+	if w.m.ctx.Err() == nil && !w.m.muted.Load() && w.throttle.allow(about) {
 		w.m.opt.Logf("%s", line)
 	}
 	return len(b), nil
 }
 
-// govern has this member lead whenever it is elected, until it is to do something else, or nothing any more.
-func (m *Member) govern(log *raft.Raft) (next operation, ok bool) {
+// superviseLeadership runs an epoch whenever this member is the leader, and does the periodic Raft upkeep. It returns the next
+// offline operation, or false when the member is closing. The epoch has ended by then.
+func (m *Member) superviseLeadership(node *raft.Raft) (next offlineOp, ok bool) {
 	end := func() {}
 	defer func() { end() }()
 	promote := time.NewTicker(m.opt.ElectionTimeout / 2)
@@ -487,106 +491,106 @@ func (m *Member) govern(log *raft.Raft) (next operation, ok bool) {
 		leads := false
 		select {
 		case <-m.ctx.Done():
-			return operation{}, false
-		case op := <-m.surgery:
+			return offlineOp{}, false
+		case op := <-m.offlineOps:
 			return op, true
-		case leads = <-log.LeaderCh():
-		case <-m.lost:
-			leads = log.State() == raft.Leader
+		case leads = <-node.LeaderCh():
+		case <-m.epochEnded:
+			leads = node.State() == raft.Leader
 		case <-promote.C:
-			m.seekVote(log)
-			m.transferIfDiskFull(log)
-			m.passHole(log)
-			if log.State() == raft.Leader && time.Since(compared) > m.opt.Compare {
+			m.requestPromotion(node)
+			m.transferIfDiskFull(node)
+			m.snapshotPastDamage(node)
+			if node.State() == raft.Leader && time.Since(compared) > m.opt.Compare {
 				compared = time.Now()
-				log.Apply(newEntry(entryNotes, 0, 0, 0), m.opt.ElectionTimeout)
+				node.Apply(newEntry(entryDigest, 0, 0, 0), m.opt.ElectionTimeout)
 			}
 			continue
 		}
 		end()
 		end = func() {}
 		if leads {
-			end = m.reign(log)
+			end = m.startEpoch(node)
 		}
 	}
 }
 
-// reign begins a term of office, and returns what ends it.
-func (m *Member) reign(log *raft.Raft) (end func()) {
+// startEpoch opens a new epoch and calls Options.Lead in a goroutine. The returned function ends the epoch and waits for it.
+func (m *Member) startEpoch(node *raft.Raft) (end func()) {
 	ctx, cancel := context.WithCancel(m.ctx)
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		f := log.Apply(newEntry(entryOpen, 0, 0, 0), 0)
-		if f.Error() != nil { // another one was elected, or is about to be
-			time.AfterFunc(m.opt.ElectionTimeout/4, m.over)
+		f := node.Apply(newEntry(entryOpenEpoch, 0, 0, 0), 0)
+		if f.Error() != nil { // another member was elected, or is about to be
+			time.AfterFunc(m.opt.ElectionTimeout/4, m.recheckLeadership)
 			return
 		}
-		office, ok := f.Response().(uint64)
+		epoch, ok := f.Response().(uint64)
 		if !ok {
-			m.fail(fmt.Errorf("%w: queues.db is newer than the Raft log", errMisfit)) // unless the store has failed, and said so
+			m.fail(fmt.Errorf("%w: queues.db is newer than the Raft log", errInconsistentFiles)) // no effect if the store has already reported its own failure
 			return
 		}
-		s := m.state.store.Load() // it has all that there was before
+		s := m.fsm.store.Load() // it has applied all entries of earlier epochs
 		if err := s.Checkpoint(); err != nil {
 			m.fail(err)
 			return
 		}
-		m.opt.Logf("member %s leads", m.opt.Member)
-		m.opt.Lead(ctx, newTerm(m, s, log, office, func() {
+		m.opt.Logf("member %s is the leader", m.opt.Member)
+		m.opt.Lead(ctx, newTerm(m, s, node, epoch, func() {
 			cancel()
-			m.over()
+			m.recheckLeadership()
 		}))
-		m.opt.Logf("member %s leads no more", m.opt.Member)
-		if ctx.Err() == nil { // it cannot
-			log.LeadershipTransfer().Error()
-			time.AfterFunc(m.opt.ElectionTimeout, m.over)
+		m.opt.Logf("member %s is no longer the leader", m.opt.Member)
+		if ctx.Err() == nil { // Lead returned by itself, so this member cannot run the broker
+			node.LeadershipTransfer().Error()
+			time.AfterFunc(m.opt.ElectionTimeout, m.recheckLeadership)
 		}
 	}()
 	return func() {
 		cancel()
-		m.resign(log, done)
+		m.awaitEpochEnd(node, done)
 	}
 }
 
-// resign waits for the end of a term. Members that answer and store nothing would keep this one in the lead, and its entries
-// unanswered; raft has no way to give that up but to be heard no more.
-func (m *Member) resign(log *raft.Raft, done <-chan struct{}) {
-	defer m.mute.Store(false)
-	var commits progress
+// awaitEpochEnd waits for done. Followers that answer heartbeats but store nothing would keep this member the leader, with its
+// entries pending forever. Raft cannot be told to step down, so the member mutes its connections if commits stall.
+func (m *Member) awaitEpochEnd(node *raft.Raft, done <-chan struct{}) {
+	defer m.muted.Store(false)
+	var commits commitProgress
 	for {
 		select {
 		case <-done:
 			return
 		case <-time.After(m.opt.ElectionTimeout / 4):
-			m.mute.Store(commits.stands(log) > 4*m.opt.ElectionTimeout)
+			m.muted.Store(commits.stalledFor(node) > 4*m.opt.ElectionTimeout)
 		}
 	}
 }
 
-// over has govern see whether this member still leads.
-func (m *Member) over() { give(m.lost) }
+// recheckLeadership makes superviseLeadership end the current epoch, and start a new one if this member is still the leader.
+func (m *Member) recheckLeadership() { signal(m.epochEnded) }
 
-// give puts a token into a channel that has none.
-func give(c chan struct{}) {
+// signal sends on a channel of capacity 1, unless a signal is already pending.
+func signal(c chan struct{}) {
 	select {
 	case c <- struct{}{}:
 	default:
 	}
 }
 
-// Changed gives a token when there may be other durable queues than before. It is closed with the member.
-func (m *Member) Changed() <-chan struct{} { return m.changed }
+// Changed returns a channel that is signalled when the set of durable queues may have changed. Close closes it.
+func (m *Member) Changed() <-chan struct{} { return m.queuesChanged }
 
-// Definitions returns the durable queues that the store of this member has.
+// Definitions returns the durable queues in this member's store.
 func (m *Member) Definitions() []queue.Definition {
-	if opened := m.state.store.Load(); opened != nil {
+	if opened := m.fsm.store.Load(); opened != nil {
 		return opened.Definitions()
 	}
 	return nil
 }
 
-// fail ends the part that this member has in the cluster: its disk cannot follow.
+// fail takes this member out of service because its data can no longer follow the Raft log. Only the first error is kept.
 func (m *Member) fail(err error) {
 	m.mu.Lock()
 	first := m.failed == nil
@@ -597,32 +601,35 @@ func (m *Member) fail(err error) {
 	if !first {
 		return
 	}
-	m.state.stopWaiting()
+	m.fsm.stopWaiting()
 	m.opt.Logf("member %s has left the cluster: %v", m.opt.Member, err)
-	// Its term has to end before the log does, which leaves unanswered what it is asked from then on.
-	go m.operate(func() error { return nil })
+	// The empty operation ends the epoch and then stops Raft. The order matters: a stopped Raft node never answers a proposal.
+	go m.runOffline(func() error { return nil })
 }
 
-// failure returns why the member has no part any more, or nil.
+// failure returns why the member has failed or was stopped, or nil.
 func (m *Member) failure() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.failed
 }
 
-// Close ends the member. One that leads closes its broker first, and hands over if there is somebody to take it.
+// Close shuts the member down. A leader first closes its broker and tries to transfer leadership.
 func (m *Member) Close() error {
-	m.state.stopWaiting()
+	m.fsm.stopWaiting()
 	m.stop()
 	m.running.Wait()
-	log := m.log.Load()
-	if log != nil && log.State() == raft.Leader {
-		log.LeadershipTransfer().Error()
+	node := m.raft.Load()
+	if node != nil && node.State() == raft.Leader {
+		node.LeadershipTransfer().Error()
 	}
-	m.hangUp()
+	m.stopNet()
 	err := m.opt.Listener.Close()
 	m.serving.Wait()
-	err = errors.Join(err, m.leave())
-	close(m.changed)
-	return errors.Join(err, m.shut())
+	err = errors.Join(err, m.stopRaft())
+	close(m.queuesChanged)
+	return errors.Join(err, m.closeData())
 }
+
+// whyStarting is the Status.Why of a member that has just opened its data.
+const whyStarting = "looking for the other members"

@@ -12,7 +12,7 @@ import (
 // A member without a leader says why, and becomes the cluster only when nobody goes on, or has more.
 func TestWithoutALeader(t *testing.T) {
 	all := []string{"n1", "n2", "n3", "n4", "n5"}
-	if recoverable(&Status{State: Stalled}, nil) == nil {
+	if checkRecoverable(&Status{State: Stalled}, nil) == nil {
 		t.Error("a member that has nothing can be recovered")
 	}
 	for _, tt := range []struct {
@@ -33,10 +33,10 @@ func TestWithoutALeader(t *testing.T) {
 		{"another was recovered", []*Status{{Member: "n2", Cluster: "B", State: Active}}, Stalled, "--add n1, at the router of n2", "goes on"},
 	} {
 		self := &Status{Member: "n1", Cluster: "A", State: Stalled, Last: 7, Members: all}
-		if state, why := leaderless(self, tt.others, nil); state != tt.state || !strings.Contains(why, tt.why) {
+		if state, why := diagnoseLeaderless(self, tt.others, nil); state != tt.state || !strings.Contains(why, tt.why) {
 			t.Errorf("%s: it is %s: %s, want %s: %s", tt.name, state, why, tt.state, tt.why)
 		}
-		if err := recoverable(self, tt.others); !strings.Contains(fmt.Sprint(err), tt.refusal) {
+		if err := checkRecoverable(self, tt.others); !strings.Contains(fmt.Sprint(err), tt.refusal) {
 			t.Errorf("%s: to recover is answered by %v, want %s", tt.name, err, tt.refusal)
 		}
 	}
@@ -46,21 +46,21 @@ func TestWithoutALeader(t *testing.T) {
 func TestStoreOlderThanItsSnapshot(t *testing.T) {
 	t.Parallel()
 	m := openMember(t, t.TempDir())
-	m.state.mark = mark{Cluster: "A", Index: 7}
-	at, _ := m.state.Snapshot()
-	to, _ := snapshots{m.state}.Create(1, 9, 1, raft.Configuration{}, 1, nil)
-	if err := errors.Join(at.Persist(to), to.Close(), m.fits()); err != nil {
+	m.fsm.mark = mark{Cluster: "A", Index: 7}
+	at, _ := m.fsm.Snapshot()
+	to, _ := snapshotStore{m.fsm}.Create(1, 9, 1, raft.Configuration{}, 1, nil)
+	if err := errors.Join(at.Persist(to), to.Close(), m.checkConsistency()); err != nil {
 		t.Error(err)
 	}
-	m.state.mark.Index = 6
-	if first, _ := m.firstUnapplied(); first != 7 || m.fits() == nil {
-		t.Errorf("it lacks entries from %d, want 7; against it speaks %v", first, m.fits())
+	m.fsm.mark.Index = 6
+	if first, _ := m.firstUnapplied(); first != 7 || m.checkConsistency() == nil {
+		t.Errorf("it lacks entries from %d, want 7; against it speaks %v", first, m.checkConsistency())
 	}
 }
 
 // What GetLog gives raft in place of an entry gets into no log.
 func TestStandInIsNotStored(t *testing.T) {
-	w := &watched{LogStore: raft.NewInmemStore(), m: new(Member)}
+	w := &guardedLog{LogStore: raft.NewInmemStore(), m: new(Member)}
 	if err := w.StoreLog(&raft.Log{Index: 2, Term: 1, Type: raft.LogCommand}); err == nil {
 		t.Error("it is stored")
 	}

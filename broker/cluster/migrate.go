@@ -119,7 +119,7 @@ func (m *Member) migrateLog() error {
 // snapshotAtMark advances snapshot.json to the last entry that the store has applied, if the log leads there. It returns the
 // index of the snapshot.
 func (m *Member) snapshotAtMark(log logReader) (uint64, error) {
-	file, mark := snapshots{m.state}, m.state.mark
+	file, mark := snapshotStore{m.fsm}, m.fsm.mark
 	at, err := file.read()
 	if err != nil || at.Index == 0 || at.Index >= mark.Index {
 		return at.Index, err
@@ -137,7 +137,7 @@ func (m *Member) snapshotAtMark(log logReader) (uint64, error) {
 		return at.Index, nil
 	}
 	to, _ := file.Create(at.Version, mark.Index, mark.Term, at.Configuration, at.ConfigurationIndex, nil)
-	if err := (&position{store: m.state.store.Load(), stored: mark.Index}).Persist(to); err != nil {
+	if err := (&fsmSnapshot{store: m.fsm.store.Load(), stored: mark.Index}).Persist(to); err != nil {
 		return 0, err
 	}
 	return mark.Index, to.Close()
@@ -148,7 +148,7 @@ func copyEntries(to *raftlog.Log, from logReader, first, last uint64) error {
 	for index, size := first, 0; index <= last; index++ {
 		l := new(raft.Log)
 		if err := from.GetLog(index, l); err == raft.ErrLogNotFound {
-			return fmt.Errorf("%w: snapshot.json is missing, or older than the Raft log", errMisfit)
+			return fmt.Errorf("%w: snapshot.json is missing, or older than the Raft log", errInconsistentFiles)
 		} else if err != nil {
 			return err
 		}

@@ -14,17 +14,17 @@ import (
 	"qdrouter/internal/raftlog"
 )
 
-// A Report says what the directory of a member has that does not run.
+// A Report describes the data directory of a member that is not running.
 type Report struct {
-	Cluster  string // its id; "" = the store is part of none
-	Shutdown string // id of the stop of all members that was the last thing it heard of; "" = it is dirty
-	Applied  uint64 // last entry of the log that its store has
-	Last     uint64 // and that its log has
-	Term     uint64 // of that
+	Cluster  string // cluster id; "" = the store belongs to no cluster
+	Shutdown string // shutdown id, if the last entry is a stop of all members; "" = the store is dirty
+	Applied  uint64 // index of the last entry that the store has applied
+	Last     uint64 // index of the last entry in the log
+	Term     uint64 // term of the entry Last
 	store.Contents
 }
 
-// String is the report as qdcluster shows it.
+// String formats the report for qdcluster.
 func (r Report) String() string {
 	var b strings.Builder
 	line := func(name string, value any) { fmt.Fprintf(&b, "%12s: %v\n", name, value) }
@@ -34,9 +34,9 @@ func (r Report) String() string {
 	case r.Cluster == "" && r.Queues == 0:
 		line("Store Status", "empty")
 	case r.Cluster == "":
-		line("Store Status", "clean (a cluster can begin with it, or a router have it alone)")
+		line("Store Status", "clean (it can bootstrap a cluster or serve a standalone router)")
 	case r.Shutdown == "":
-		line("Store Status", "dirty (other members may have more)")
+		line("Store Status", "dirty (other members may have later data)")
 	default:
 		line("Store Status", "clean")
 		line("Shutdown ID", r.Shutdown)
@@ -52,7 +52,7 @@ func (r Report) String() string {
 	return b.String()
 }
 
-// HasLog reports whether a directory is that of a member. Its store alone may lack messages that were accepted.
+// HasLog reports whether dir belongs to a cluster member. If so, its store alone may lack accepted messages.
 func HasLog(dir string) bool {
 	_, err := os.Stat(filepath.Join(dir, "snapshot.json"))
 	return err == nil
@@ -64,11 +64,11 @@ func Inspect(dir string) (r Report, err error) {
 	if err != nil {
 		return r, err
 	}
-	m := &Member{state: &state{dir: dir}}
-	if m.state.mark, err = parseMark(stored); err != nil {
+	m := &Member{fsm: &fsm{dir: dir}}
+	if m.fsm.mark, err = parseMark(stored); err != nil {
 		return r, fmt.Errorf("%s: %w", dir, err)
 	}
-	m.state.publish()
+	m.fsm.publishMark()
 	if m.logs, err = openLogReadOnly(dir); err != nil {
 		return r, err
 	}
@@ -76,26 +76,26 @@ func Inspect(dir string) (r Report, err error) {
 	return r, errors.Join(err, m.logs.Close())
 }
 
-// MarkClean makes a directory one that a new cluster can begin with: its store gets all that its log has, and is part of no
-// cluster any more. The report is of the moment between both. After a crash it can be done again.
+// MarkClean prepares a directory for bootstrapping a new cluster: it applies the whole log to the store, and then removes the log
+// and the cluster id. The report describes the state between these two steps. MarkClean can be repeated after a crash.
 func MarkClean(dir string) (r Report, err error) {
-	err = offline(dir, func(m *Member) error {
+	err = withOfflineMember(dir, func(m *Member) error {
 		first, err := m.firstUnapplied()
 		if err != nil {
 			return err
 		}
 		last := m.lastEntry().Index
-		for i := first; i <= last && m.state.broken == nil; i++ {
+		for i := first; i <= last && m.fsm.applyErr == nil; i++ {
 			var l raft.Log
 			if err := m.logs.GetLog(i, &l); err != nil {
-				return fmt.Errorf("%s: %w; to do without entries %d to %d, move log.db away and try again", dir, err, i, last)
+				return fmt.Errorf("%s: %w; to discard entries %d to %d, move log.db away and try again", dir, err, i, last)
 			}
-			m.state.Apply(&l)
+			m.fsm.Apply(&l)
 		}
-		if err := errors.Join(m.state.broken, m.state.store.Load().Checkpoint()); err != nil {
+		if err := errors.Join(m.fsm.applyErr, m.fsm.store.Load().Checkpoint()); err != nil {
 			return err
 		}
-		contents, err := m.state.store.Load().Verify()
+		contents, err := m.fsm.store.Load().Verify()
 		if err != nil {
 			return err
 		}
@@ -110,34 +110,34 @@ func MarkClean(dir string) (r Report, err error) {
 		if err := syncDir(dir); err != nil {
 			return err
 		}
-		return m.state.setMark(mark{})
+		return m.fsm.setMark(mark{})
 	})
 	return r, err
 }
 
-// offline opens a directory for a member that does nothing by itself.
-func offline(dir string, do func(*Member) error) error {
+// withOfflineMember opens dir as a member without goroutines, network or Raft, and calls do with it.
+func withOfflineMember(dir string, do func(*Member) error) error {
 	info, err := os.Stat(filepath.Join(dir, "queues.db"))
 	if err != nil {
 		return fmt.Errorf("%s is not the dataDir of a broker: %w", dir, err)
 	}
 	if owner := int(info.Sys().(*syscall.Stat_t).Uid); owner != os.Geteuid() {
-		return fmt.Errorf("%s belongs to the user with the id %d: do this as that user, or its router may not be able to open the files afterwards", dir, owner)
+		return fmt.Errorf("%s belongs to the user with the id %d: run this command as that user, or the router may not be able to open the files afterwards", dir, owner)
 	}
 	m := &Member{opt: Options{Dir: dir}}
-	m.state = m.newState(func() (*store.Store, error) { return store.Open(dir, store.Options{}) })
-	m.state.fail = func(error) {} // state.broken has the error
-	if err := m.state.start(); err != nil {
+	m.fsm = m.newFSM(func() (*store.Store, error) { return store.Open(dir, store.Options{}) })
+	m.fsm.fail = func(error) {} // state.broken has the error
+	if err := m.fsm.openStore(); err != nil {
 		return err
 	}
 	if m.logs, err = openLogReadOnly(dir); err != nil {
-		return errors.Join(fmt.Errorf("%w; to do without the log, move log.db away and try again", err), m.state.store.Load().Close())
+		return errors.Join(fmt.Errorf("%w; to discard the log, move log.db away and try again", err), m.fsm.store.Load().Close())
 	}
-	return errors.Join(do(m), m.shut())
+	return errors.Join(do(m), m.closeData())
 }
 
 func (m *Member) report(contents store.Contents) (r Report, err error) {
-	at, last := m.state.mark, m.lastEntry()
+	at, last := m.fsm.mark, m.lastEntry()
 	r = Report{Cluster: at.Cluster, Shutdown: m.shutdownID(), Applied: at.Index, Last: max(last.Index, at.Index), Term: max(last.Term, at.Term)}
 	first, err := m.firstUnapplied()
 	if err != nil {
@@ -152,16 +152,16 @@ func (m *Member) report(contents store.Contents) (r Report, err error) {
 	return r, nil
 }
 
-// firstUnapplied returns from where on the log has what the store has not. Before its snapshot it may have gaps.
+// firstUnapplied returns the index of the first entry that the store lacks. The log may have gaps before its snapshot.
 func (m *Member) firstUnapplied() (uint64, error) {
-	at, err := snapshots{m.state}.read()
-	if m.state.mark.Index < at.Stored { // it was copied before the others
-		return m.state.mark.Index + 1, err
+	at, err := snapshotStore{m.fsm}.read()
+	if m.fsm.mark.Index < at.Stored { // queues.db is from an earlier moment than the other files
+		return m.fsm.mark.Index + 1, err
 	}
-	return max(at.Index, m.state.mark.Index) + 1, err
+	return max(at.Index, m.fsm.mark.Index) + 1, err
 }
 
-// lastEntry returns the end of the log: only its index when it cannot be read, and nothing when there is none.
+// lastEntry returns the last entry of the log. Only Index is set if the entry is unreadable, and nothing if the log is empty.
 func (m *Member) lastEntry() (l raft.Log) {
 	index, err := m.logs.LastIndex()
 	if err != nil || m.logs.GetLog(index, &l) != nil {
@@ -170,12 +170,12 @@ func (m *Member) lastEntry() (l raft.Log) {
 	return l
 }
 
-// shutdownID returns the id with which all members were stopped, if that is the last entry of the log and the store has it. Such
-// a store is clean. It needs no mark that could be forgotten: the next entry makes it dirty.
+// shutdownID returns the id of a stop of all members, if that is the last entry of the log and the store has applied it. Such a
+// store is clean. There is no flag to reset: the next entry makes the store dirty.
 func (m *Member) shutdownID() string {
 	l := m.lastEntry()
 	e := entry(l.Data)
-	if l.Type != raft.LogCommand || len(e) < entryHeader || e.kind() != entryNotes || l.Index != m.state.index.Load() {
+	if l.Type != raft.LogCommand || len(e) < entryHeader || e.kind() != entryDigest || l.Index != m.fsm.index.Load() {
 		return ""
 	}
 	return string(e.ops())

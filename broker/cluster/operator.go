@@ -44,7 +44,7 @@ func requester(member, user string) string {
 
 func (o Operator) String() string { return requester(o.m.opt.Member, o.user) }
 
-func (o Operator) find(id string) (Peer, error) {
+func (o Operator) findPeer(id string) (Peer, error) {
 	for _, p := range o.m.peers() {
 		if p.ID == id {
 			return p, nil
@@ -55,15 +55,15 @@ func (o Operator) find(id string) (Peer, error) {
 
 // Transfer makes a member the leader.
 func (o Operator) Transfer(id string) error {
-	p, err := o.find(id)
+	p, err := o.findPeer(id)
 	if err != nil {
 		return err
 	}
-	if err := o.m.request(hello{Want: wantTransfer, About: id, Address: p.Address, User: o.user}); err != nil {
+	if err := o.m.askLeader(hello{Want: wantTransfer, About: id, Address: p.Address, User: o.user}); err != nil {
 		return err
 	}
 	// Raft reports success when the former leader has stepped down, whoever wins the election.
-	for end := time.Now().Add(outcomeLimit); time.Now().Before(end) && o.m.ctx.Err() == nil; time.Sleep(20 * time.Millisecond) {
+	for end := time.Now().Add(commitTimeout); time.Now().Before(end) && o.m.ctx.Err() == nil; time.Sleep(20 * time.Millisecond) {
 		if s, err := o.m.statusAt(p.Address); err == nil && s.State == Active {
 			return nil
 		}
@@ -81,18 +81,18 @@ func (o Operator) Add(id, address string) error {
 		}
 	}
 	if address == "" {
-		return fmt.Errorf("the configuration does not say where member %s is: give its host:port", id)
+		return fmt.Errorf("the configuration has no address for member %s: give its host:port", id)
 	}
-	return o.m.request(hello{Want: wantAdd, About: id, Address: address, User: o.user})
+	return o.m.askLeader(hello{Want: wantAdd, About: id, Address: address, User: o.user})
 }
 
 // Remove takes a member out of the cluster. It stays out until it is added or its directory is empty. The request is refused if the
 // remaining members that have caught up would not be a majority.
 func (o Operator) Remove(id string) error {
 	if self := o.m.opt.Member; id != self && o.m.Status().State == Removed { // it would never learn the result
-		return fmt.Errorf("member %s is out of the cluster itself: ask the router of one that is in", self)
+		return fmt.Errorf("member %s was itself removed from the cluster: send the request to the router of a current member", self)
 	}
-	return o.m.request(hello{Want: wantRemove, About: id, User: o.user})
+	return o.m.askLeader(hello{Want: wantRemove, About: id, User: o.user})
 }
 
 // Stop takes a member out of service until its process restarts. A leader hands over first.
@@ -100,14 +100,14 @@ func (o Operator) Stop(id string) error {
 	if id == o.m.opt.Member {
 		return o.m.stopSelf(o.String())
 	}
-	p, err := o.find(id)
+	p, err := o.findPeer(id)
 	if err != nil {
 		return err
 	}
 	if _, err := o.m.statusAt(p.Address); err != nil {
 		return fmt.Errorf("member %s does not answer, and was not stopped: %w", id, err)
 	}
-	_, err = o.m.ask(o.m.ctx, p.Address, hello{Want: wantStop, User: o.user})
+	_, err = o.m.callPeer(o.m.ctx, p.Address, hello{Want: wantStop, User: o.user})
 	return err
 }
 
@@ -115,14 +115,14 @@ func (o Operator) Stop(id string) error {
 // majority, so that its followers stop with the same store.
 func (o Operator) StopAll() error {
 	peers := o.m.peers()
-	if o.m.request(hello{Want: wantStopAll, User: o.user}) != nil { // there is no leader
+	if o.m.askLeader(hello{Want: wantStopAll, User: o.user}) != nil { // there is no leader
 		o.stopOthers(peers)
 	}
 	if err := o.Stop(o.m.opt.Member); err != nil {
 		return err
 	}
 	var running []string
-	for _, s := range o.m.others() {
+	for _, s := range o.m.pollPeers() {
 		if hasPeer(peers, s.Member) && s.State != Stopped && s.State != Failed {
 			running = append(running, s.Member)
 		}
@@ -140,7 +140,7 @@ func (o Operator) stopOthers(peers []Peer) {
 			continue
 		}
 		asking.Go(func() {
-			if _, err := o.m.ask(o.m.ctx, p.Address, hello{Want: wantStop, User: o.user}); err != nil {
+			if _, err := o.m.callPeer(o.m.ctx, p.Address, hello{Want: wantStop, User: o.user}); err != nil {
 				o.m.opt.Logf("member %s is not known to have stopped: %v", p.ID, err)
 			}
 		})
@@ -151,7 +151,7 @@ func (o Operator) stopOthers(peers []Peer) {
 // Recover is [Member.Recover] for the member id, which must be the local one.
 func (o Operator) Recover(id string) error {
 	if id != o.m.opt.Member {
-		return fmt.Errorf("only the member of the router that is asked can be recovered: ask that of %s", id)
+		return fmt.Errorf("a member can be recovered only at its own router: send the request to the router of %s", id)
 	}
 	_, err := o.m.Recover()
 	if err == nil {
@@ -161,9 +161,9 @@ func (o Operator) Recover(id string) error {
 }
 
 // stopSelf stops this member.
-func (m *Member) stopSelf(asker string) error {
+func (m *Member) stopSelf(requestedBy string) error {
 	if m.failure() == nil {
-		m.opt.Logf("member %s: stopping, requested by %s", m.opt.Member, asker)
+		m.opt.Logf("member %s: stopping, requested by %s", m.opt.Member, requestedBy)
 	}
-	return m.await(operation{do: m.halt})
+	return m.submitOffline(offlineOp{do: m.markStopped})
 }

@@ -27,76 +27,76 @@ func asTLSError(err error) error {
 	return fmt.Errorf("%w: %w", ErrTLS, err)
 }
 
-// problems holds, by member id, why this member cannot talk to members that are running: a refusal or a TLS failure.
-type problems struct {
-	mu sync.Mutex
-	of map[string]error
+// peerErrors holds, by member id, why this member cannot talk to members that are running: a refusal or a TLS failure.
+type peerErrors struct {
+	mu       sync.Mutex
+	byMember map[string]error
 }
 
-// noteProblems replaces the problems with those among the errors of one round of status requests, and logs them.
-func (m *Member) noteProblems(failures map[string]error) {
+// recordPeerErrors keeps and logs the refusals and TLS failures among the errors of one round of status requests.
+func (m *Member) recordPeerErrors(failures map[string]error) {
 	maps.DeleteFunc(failures, func(_ string, err error) bool {
 		return !errors.As(err, new(refusal)) && !errors.Is(err, ErrTLS)
 	})
 	for id, err := range failures {
-		m.logRarely("peer "+id+": "+err.Error(), "cannot connect to member %s: %v", id, err)
+		m.logThrottled("peer "+id+": "+err.Error(), "cannot connect to member %s: %v", id, err)
 	}
-	m.problems.mu.Lock()
-	defer m.problems.mu.Unlock()
-	m.problems.of = failures
+	m.peerErrors.mu.Lock()
+	defer m.peerErrors.mu.Unlock()
+	m.peerErrors.byMember = failures
 }
 
-// with returns the problem with a member, or "".
-func (p *problems) with(id string) string {
+// reasonFor returns the error text for a member, or "".
+func (p *peerErrors) reasonFor(id string) string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if err := p.of[id]; err != nil {
+	if err := p.byMember[id]; err != nil {
 		return err.Error()
 	}
 	return ""
 }
 
-// explain adds the problems to the status of a member that has no leader.
-func (p *problems) explain(s *Status) {
+// addToStatus adds the errors to the status of a member that has no leader.
+func (p *peerErrors) addToStatus(s *Status) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	var reasons []string
-	for _, id := range slices.Sorted(maps.Keys(p.of)) {
-		if r, ok := errors.AsType[refusal](p.of[id]); ok && r.unlisted && s.State == Stalled {
+	for _, id := range slices.Sorted(maps.Keys(p.byMember)) {
+		if r, ok := errors.AsType[refusal](p.byMember[id]); ok && r.unlisted && s.State == Stalled {
 			s.State, s.Why = Removed, r.why
 			return
 		}
-		reasons = append(reasons, fmt.Sprintf("cannot connect to member %s: %v", id, p.of[id]))
+		reasons = append(reasons, fmt.Sprintf("cannot connect to member %s: %v", id, p.byMember[id]))
 	}
 	s.Why = strings.Join(append([]string{s.Why}, reasons...), "; ")
 }
 
-// maxTopics limits the lines that a throttle lets through in a minute, because strangers can choose topics.
+// maxTopics limits the lines that a logThrottle lets through in a minute, because unauthenticated callers can choose topics.
 const maxTopics = 64
 
-// A throttle lets one log line a minute through for each topic.
-type throttle struct {
-	mu    sync.Mutex
-	since time.Time
-	said  map[string]bool
+// A logThrottle lets one log line a minute through for each topic.
+type logThrottle struct {
+	mu     sync.Mutex
+	since  time.Time
+	logged map[string]bool
 }
 
-func (t *throttle) allow(topic string) bool {
+func (t *logThrottle) allow(topic string) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if now := time.Now(); now.Sub(t.since) > time.Minute {
-		t.since, t.said = now, map[string]bool{}
+		t.since, t.logged = now, map[string]bool{}
 	}
-	if t.said[topic] || len(t.said) == maxTopics {
+	if t.logged[topic] || len(t.logged) == maxTopics {
 		return false
 	}
-	t.said[topic] = true
+	t.logged[topic] = true
 	return true
 }
 
-// logRarely logs a failure that repeats at every retry.
-func (m *Member) logRarely(topic, format string, args ...any) {
-	if m.ctx.Err() == nil && m.repeats.allow(topic) {
+// logThrottled logs a failure that repeats at every retry.
+func (m *Member) logThrottled(topic, format string, args ...any) {
+	if m.ctx.Err() == nil && m.logThrottle.allow(topic) {
 		m.opt.Logf("member %s: %s", m.opt.Member, fmt.Sprintf(format, args...))
 	}
 }

@@ -20,11 +20,11 @@ const maxPool = 3
 //   - Raft doubles its pause after each failed replication, up to 10 s, and does not shorten it when the member is back.
 type redialer struct {
 	*raft.NetworkTransport
-	m       *Member
-	answers sync.Map // raft.ServerID to the time.Time of its last answer to a heartbeat
+	m             *Member
+	lastHeartbeat sync.Map // raft.ServerID to the time.Time of its last answer to a heartbeat
 }
 
-func (m *Member) redialer(t *raft.NetworkTransport) *redialer {
+func (m *Member) newRedialer(t *raft.NetworkTransport) *redialer {
 	return &redialer{NetworkTransport: t, m: m}
 }
 
@@ -35,8 +35,8 @@ func isDisconnect(err error) bool {
 	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
 }
 
-// retry repeats a call until it has had a new connection. Raft's calls are idempotent.
-func retry(call func() error) error {
+// retryOnDisconnect repeats a call until the dead pooled connections are used up. Raft's calls are idempotent.
+func retryOnDisconnect(call func() error) error {
 	err := call()
 	for i := 0; i < maxPool && isDisconnect(err); i++ {
 		err = call()
@@ -46,27 +46,27 @@ func retry(call func() error) error {
 
 // RequestVote implements raft.Transport.
 func (t *redialer) RequestVote(id raft.ServerID, to raft.ServerAddress, req *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
-	return retry(func() error { return t.NetworkTransport.RequestVote(id, to, req, resp) })
+	return retryOnDisconnect(func() error { return t.NetworkTransport.RequestVote(id, to, req, resp) })
 }
 
 // RequestPreVote implements raft.WithPreVote.
 func (t *redialer) RequestPreVote(id raft.ServerID, to raft.ServerAddress, req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
-	return retry(func() error { return t.NetworkTransport.RequestPreVote(id, to, req, resp) })
+	return retryOnDisconnect(func() error { return t.NetworkTransport.RequestPreVote(id, to, req, resp) })
 }
 
 // TimeoutNow implements raft.Transport.
 func (t *redialer) TimeoutNow(id raft.ServerID, to raft.ServerAddress, req *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse) error {
-	return retry(func() error { return t.NetworkTransport.TimeoutNow(id, to, req, resp) })
+	return retryOnDisconnect(func() error { return t.NetworkTransport.TimeoutNow(id, to, req, resp) })
 }
 
 // AppendEntries implements raft.Transport. A failed replication returns only when the member answers heartbeats again, so raft counts
 // one failure for the whole absence.
 func (t *redialer) AppendEntries(id raft.ServerID, to raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
-	err := retry(func() error { return t.NetworkTransport.AppendEntries(id, to, req, resp) })
+	err := retryOnDisconnect(func() error { return t.NetworkTransport.AppendEntries(id, to, req, resp) })
 	heartbeat := req.PrevLogEntry == 0 && len(req.Entries) == 0 && req.LeaderCommitIndex == 0
 	switch {
 	case heartbeat && err == nil:
-		t.answers.Store(id, time.Now())
+		t.lastHeartbeat.Store(id, time.Now())
 	case !heartbeat && err != nil:
 		t.awaitHeartbeat(id, req.Term)
 	}
@@ -85,15 +85,15 @@ func (t *redialer) InstallSnapshot(id raft.ServerID, to raft.ServerAddress, req 
 // awaitHeartbeat returns when a member has answered a heartbeat, or when this one no longer replicates to it in that term.
 func (t *redialer) awaitHeartbeat(id raft.ServerID, term uint64) {
 	for failed := time.Now(); ; time.Sleep(t.m.opt.ElectionTimeout / 10) {
-		log := t.m.log.Load()
-		if log == nil || t.IsShutdown() || log.State() != raft.Leader || log.CurrentTerm() != term {
+		node := t.m.raft.Load()
+		if node == nil || t.IsShutdown() || node.State() != raft.Leader || node.CurrentTerm() != term {
 			return
 		}
-		if !slices.ContainsFunc(servers(log), func(s raft.Server) bool { return s.ID == id }) {
-			t.answers.Delete(id)
+		if !slices.ContainsFunc(raftServers(node), func(s raft.Server) bool { return s.ID == id }) {
+			t.lastHeartbeat.Delete(id)
 			return
 		}
-		if at, ok := t.answers.Load(id); ok && at.(time.Time).After(failed) {
+		if at, ok := t.lastHeartbeat.Load(id); ok && at.(time.Time).After(failed) {
 			return
 		}
 	}

@@ -11,15 +11,15 @@ import (
 )
 
 var (
-	errLogDamaged = raftlog.ErrDamaged
-	errMisfit     = errors.New("its files do not belong together")
-	errDiverged   = errors.New("its store contradicts the cluster's Raft log, as happens after a member was restored from a backup")
-	errNoRoom     = errors.New("its outdated store leaves no disk space for a snapshot")
+	errLogDamaged         = raftlog.ErrDamaged
+	errInconsistentFiles  = errors.New("its data files do not belong together")
+	errDiverged           = errors.New("its store contradicts the cluster's Raft log, as happens after a member was restored from a backup")
+	errNoSpaceForSnapshot = errors.New("its outdated store leaves no disk space for a snapshot")
 )
 
-// needsCopy reports whether a resync from the other members repairs a failure. Data of a newer release is not such a failure.
-func needsCopy(err error) bool {
-	for _, cause := range []error{errLogDamaged, store.ErrDamaged, errMisfit, errDiverged, errNoRoom} {
+// needsResync reports whether a resync from the other members repairs a failure. Data of a newer release is not such a failure.
+func needsResync(err error) bool {
+	for _, cause := range []error{errLogDamaged, store.ErrDamaged, errInconsistentFiles, errDiverged, errNoSpaceForSnapshot} {
 		if errors.Is(err, cause) {
 			return true
 		}
@@ -27,18 +27,18 @@ func needsCopy(err error) bool {
 	return false
 }
 
-// renew quarantines the member's data, so that it gets a snapshot from the others.
-func (m *Member) renew() {
-	m.operate(func() error {
+// resync stops Raft and quarantines the member's data, so that the member rejoins and gets a snapshot from the leader.
+func (m *Member) resync() {
+	m.runOffline(func() error {
 		id := m.clusterID()
-		defer m.state.id.Store(&id) // it must not begin another cluster
+		defer m.fsm.id.Store(&id) // keeping the id prevents it from bootstrapping another cluster
 		return m.replaceData("its store is damaged or differs from the others", true)
 	})
 }
 
-// beginAnew quarantines the member's data, while it takes no part in the log.
-func (m *Member) beginAnew(reason string) error {
-	if failed := m.failure(); needsCopy(failed) {
+// discardData quarantines the member's data. Raft must not be running.
+func (m *Member) discardData(reason string) error {
+	if failed := m.failure(); needsResync(failed) {
 		return m.replaceData(failed.Error(), true)
 	}
 	return m.replaceData(reason, false)
@@ -46,7 +46,7 @@ func (m *Member) beginAnew(reason string) error {
 
 // replaceData continues with an empty store and log. The old data is expendable if it is a faulty replica of this cluster's queues.
 func (m *Member) replaceData(reason string, expendable bool) error {
-	if err := m.shut(); err != nil {
+	if err := m.closeData(); err != nil {
 		m.opt.Logf("member %s: %v", m.opt.Member, err)
 	}
 	folder, err := quarantine(m.opt.Dir)
@@ -55,9 +55,9 @@ func (m *Member) replaceData(reason string, expendable bool) error {
 		if expendable {
 			m.markExpendable(folder)
 		}
-		err = m.open()
+		err = m.openData()
 		for outOfSpace(err) && m.deleteQuarantine() {
-			err = m.open()
+			err = m.openData()
 		}
 	}
 	if err != nil {
@@ -129,14 +129,14 @@ func (m *Member) deleteQuarantine() bool {
 	return true
 }
 
-// makeRoom frees disk space for a snapshot that is being received, and reports whether it did. If only the member's own store is
+// freeSpaceForSnapshot frees disk space for a snapshot that is being received, and reports whether it did. If only the member's own store is
 // in the way, the member resynchronizes without it.
-func (m *Member) makeRoom() bool {
+func (m *Member) freeSpaceForSnapshot() bool {
 	if m.deleteQuarantine() {
 		return true
 	}
 	if info, err := os.Stat(filepath.Join(m.opt.Dir, "queues.db")); err == nil && info.Size() > raftlog.SegmentSize {
-		m.fail(errNoRoom)
+		m.fail(errNoSpaceForSnapshot)
 	}
 	return false
 }

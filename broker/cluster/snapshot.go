@@ -13,24 +13,25 @@ import (
 	"qdrouter/internal/format"
 )
 
-// snapshots knows one snapshot, which is the store as it is: it is never older than what snapshot.json says of it.
-type snapshots struct{ *state }
+// A snapshotStore implements raft.SnapshotStore. Its only snapshot is the live store, which is never older than the position in
+// snapshot.json.
+type snapshotStore struct{ *fsm }
 
-func (s snapshots) path() string { return filepath.Join(s.dir, "snapshot.json") }
+func (s snapshotStore) path() string { return filepath.Join(s.dir, "snapshot.json") }
 
-// Create begins a snapshot: of our own store, or of another's when something is written to it.
-func (s snapshots) Create(v raft.SnapshotVersion, index, term uint64, c raft.Configuration, at uint64, _ raft.Transport) (raft.SnapshotSink, error) {
-	return &sink{of: s, meta: raft.SnapshotMeta{Version: v, ID: fmt.Sprintf("%d-%d", term, index), Index: index, Term: term, Configuration: c, ConfigurationIndex: at}}, nil
+// Create implements raft.SnapshotStore. The snapshot is of this member's own store, unless Raft writes the leader's to the sink.
+func (s snapshotStore) Create(v raft.SnapshotVersion, index, term uint64, c raft.Configuration, at uint64, _ raft.Transport) (raft.SnapshotSink, error) {
+	return &snapshotSink{owner: s, meta: raft.SnapshotMeta{Version: v, ID: fmt.Sprintf("%d-%d", term, index), Index: index, Term: term, Configuration: c, ConfigurationIndex: at}}, nil
 }
 
-// A snapshot is what snapshot.json has.
-type snapshot struct {
+// A snapshotRecord is the content of snapshot.json.
+type snapshotRecord struct {
 	raft.SnapshotMeta
-	Stored uint64 // how far the store was at least, which not each entry moves; 0 = not known
+	Stored uint64 // lower bound of the store's mark, which not every entry advances; 0 = unknown
 }
 
 // read returns the snapshot, whose index is 0 when there is none.
-func (s snapshots) read() (at snapshot, err error) {
+func (s snapshotStore) read() (at snapshotRecord, err error) {
 	b, err := os.ReadFile(s.path())
 	if errors.Is(err, os.ErrNotExist) {
 		return at, nil
@@ -39,16 +40,16 @@ func (s snapshots) read() (at snapshot, err error) {
 		return at, err
 	}
 	if err := format.UnmarshalJSON(s.path(), b, &at, snapshotVersion); errors.Is(err, format.ErrNewer) {
-		return snapshot{}, err
+		return snapshotRecord{}, err
 	} else if err != nil {
-		return snapshot{}, fmt.Errorf("%w: %s: %w", errMisfit, s.path(), err)
+		return snapshotRecord{}, fmt.Errorf("%w: %s: %w", errInconsistentFiles, s.path(), err)
 	}
 	at.Version = raft.SnapshotVersionMax // the key Version is the version of the file
 	return at, nil
 }
 
 // List returns the snapshot, if there is one.
-func (s snapshots) List() ([]*raft.SnapshotMeta, error) {
+func (s snapshotStore) List() ([]*raft.SnapshotMeta, error) {
 	at, err := s.read()
 	if err != nil || at.Index == 0 {
 		return nil, err
@@ -56,104 +57,104 @@ func (s snapshots) List() ([]*raft.SnapshotMeta, error) {
 	return []*raft.SnapshotMeta{&at.SnapshotMeta}, nil
 }
 
-// Open returns a copy of the store, which a slow member may take its time to read.
-func (s snapshots) Open(string) (*raft.SnapshotMeta, io.ReadCloser, error) {
+// Open implements raft.SnapshotStore. It returns a temporary copy of the store, so that a slow follower does not block the store.
+func (s snapshotStore) Open(string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	list, err := s.List()
 	if err != nil || len(list) == 0 {
 		return nil, nil, errors.Join(err, errors.New("there is no snapshot"))
 	}
-	if _, err := os.Stat(s.incoming()); err == nil {
-		return list[0], io.NopCloser(eof{}), nil // Restore takes the file
+	if _, err := os.Stat(s.incomingPath()); err == nil {
+		return list[0], io.NopCloser(emptyReader{}), nil // Restore installs the file itself
 	}
-	s.copying.Lock()
-	defer s.copying.Unlock()
-	if err := s.store.Load().RoomForCopy(); err != nil { // to try would leave none for the log
-		return nil, nil, fmt.Errorf("%w: make room, or have another member lead", err)
+	s.copyMu.Lock()
+	defer s.copyMu.Unlock()
+	if err := s.store.Load().RoomForCopy(); err != nil { // a failed attempt would fill the disk that the Raft log needs
+		return nil, nil, fmt.Errorf("%w: free disk space, or transfer leadership to another member", err)
 	}
 	f, err := os.CreateTemp(s.dir, "copy.*")
 	if err != nil {
 		return nil, nil, err
 	}
-	os.Remove(f.Name()) // it goes with f
+	os.Remove(f.Name()) // the space is freed when f is closed
 	if list[0].Size, err = s.store.Load().Copy(f); err == nil {
 		_, err = f.Seek(0, io.SeekStart)
 	}
 	if err != nil {
 		return nil, nil, errors.Join(err, f.Close())
 	}
-	s.copied.Store(true)
+	s.snapshotSent.Store(true)
 	return list[0], f, nil
 }
 
-type eof struct{}
+type emptyReader struct{}
 
-func (eof) Read([]byte) (int, error) { return 0, io.EOF }
+func (emptyReader) Read([]byte) (int, error) { return 0, io.EOF }
 
-// A sink takes a snapshot in.
-type sink struct {
-	of     snapshots
+// A snapshotSink implements raft.SnapshotSink.
+type snapshotSink struct {
+	owner  snapshotStore
 	meta   raft.SnapshotMeta
-	stored uint64   // how far our own store is
-	file   *os.File // nil: it is our own store
+	stored uint64   // index of the mark of this member's own store
+	file   *os.File // receives the leader's store; nil for a snapshot of this member's own
 }
 
-// ID is raft's.
-func (k *sink) ID() string { return k.meta.ID }
+// ID implements raft.SnapshotSink.
+func (k *snapshotSink) ID() string { return k.meta.ID }
 
-// Write takes in the store of another member.
-func (k *sink) Write(b []byte) (n int, err error) {
+// Write receives a part of the leader's store.
+func (k *snapshotSink) Write(b []byte) (n int, err error) {
 	if k.file == nil {
-		if err := k.of.applied.Load().check(k.meta.Index, k.meta.Term); err != nil {
-			k.of.fail(err) // quarantine the store instead of overwriting it: it has messages that the others have lost
+		if err := k.owner.applied.Load().checkDivergence(k.meta.Index, k.meta.Term); err != nil {
+			k.owner.fail(err) // quarantine the store instead of overwriting it: it has messages that the others have lost
 			return 0, err
 		}
-		if k.file, err = createFile(k.of.partial()); err != nil {
+		if k.file, err = createFile(k.owner.partialPath()); err != nil {
 			return 0, err
 		}
 	}
 	for {
 		written, err := k.file.Write(b[n:])
-		if n += written; !outOfSpace(err) || !k.of.makeRoom() {
+		if n += written; !outOfSpace(err) || !k.owner.freeSpace() {
 			return n, err
 		}
 	}
 }
 
-// errOldSnapshot refuses a snapshot of our own store that would move snapshot.json back, to entries that may be deleted.
+// errOldSnapshot refuses a local snapshot that would move snapshot.json back, to entries that may be deleted.
 var errOldSnapshot = errors.New("a later snapshot exists")
 
-// Close makes the snapshot the one that counts.
-func (k *sink) Close() error {
-	k.of.snapshotting.Lock()
-	defer k.of.snapshotting.Unlock()
+// Close commits the snapshot by writing snapshot.json.
+func (k *snapshotSink) Close() error {
+	k.owner.snapshotMu.Lock()
+	defer k.owner.snapshotMu.Unlock()
 	if k.file != nil {
-		if err := k.accept(); err != nil {
+		if err := k.stageReceived(); err != nil {
 			os.Remove(k.file.Name())
 			return err
 		}
-	} else if at, _ := k.of.read(); at.Index > k.meta.Index {
+	} else if at, _ := k.owner.read(); at.Index > k.meta.Index {
 		return errOldSnapshot
 	}
-	err := replaceFile(k.of.path(), text(snapshot{k.meta, min(k.stored, k.meta.Index)}))
+	err := replaceFile(k.owner.path(), mustMarshal(snapshotRecord{k.meta, min(k.stored, k.meta.Index)}))
 	if err != nil && k.file != nil {
-		k.of.fail(err) // the copy stays for its next start, and until then Open would give others an empty one
+		k.owner.fail(err) // incoming.db stays until the next start, and until then Open would send followers an empty snapshot
 	}
 	return err
 }
 
-// accept makes a received store the one to install, unless it is damaged.
-func (k *sink) accept() error {
+// stageReceived syncs and checks a received store, and renames it to incoming.db.
+func (k *snapshotSink) stageReceived() error {
 	if err := errors.Join(k.file.Sync(), k.file.Close()); err != nil {
 		return err
 	}
 	if err := store.Probe(k.file.Name()); err != nil {
 		return fmt.Errorf("the leader has sent an unusable snapshot: %w", err)
 	}
-	return os.Rename(k.file.Name(), k.of.incoming())
+	return os.Rename(k.file.Name(), k.owner.incomingPath())
 }
 
-// Cancel forgets it.
-func (k *sink) Cancel() error {
+// Cancel discards a partly received snapshot.
+func (k *snapshotSink) Cancel() error {
 	if k.file == nil {
 		return nil
 	}
@@ -165,7 +166,7 @@ func createFile(path string) (*os.File, error) {
 	return os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 }
 
-// replaceFile makes the file have that content, or leaves it as it is.
+// replaceFile atomically and durably replaces the content of a file.
 func replaceFile(path string, content []byte) error {
 	f, err := createFile(path + ".new")
 	if err != nil {

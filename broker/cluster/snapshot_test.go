@@ -11,7 +11,7 @@ import (
 func TestCopyNeedsRoom(t *testing.T) {
 	t.Parallel()
 	var free atomic.Int64
-	s := snapshots{&state{dir: t.TempDir()}}
+	s := snapshotStore{&fsm{dir: t.TempDir()}}
 	opened, err := store.Open(s.dir, store.Options{Free: func(string) (int64, error) { return free.Load(), nil }})
 	if err != nil {
 		t.Fatal(err)

@@ -28,7 +28,7 @@ type quorumSpace struct {
 // remaining returns how many more bytes of messages a majority can store.
 func (q *quorumSpace) remaining() int64 { return q.limit.Load() - q.appended.Load() - q.pending.Load() }
 
-// unlimited is the capacity of a member whose release does not report one. It leaves room for additions.
+// unlimited is the capacity of a member whose release does not report one. Sums with it do not overflow.
 const unlimited = math.MaxInt64 / 2
 
 // update sets the limit from the statuses of the other members. unapplied returns the size of the log after an index.
@@ -70,32 +70,32 @@ const whyFollowersFull = "senders are paused because too few members have disk s
 
 // updateQuorumSpace applies the statuses that the other members have just reported. Followers do so too, because they may be elected.
 func (m *Member) updateQuorumSpace(others []*Status) {
-	log, segments := m.log.Load(), m.segments.Load()
-	if log == nil || segments == nil {
+	node, segments := m.raft.Load(), m.segments.Load()
+	if node == nil || segments == nil {
 		return
 	}
 	voters := 0
-	for _, s := range servers(log) {
+	for _, s := range raftServers(node) {
 		if s.Suffrage == raft.Voter {
 			voters++
 		}
 	}
 	wasFull := m.space.full.Load()
 	m.space.update(others, voters, segments.SizeAfter)
-	if m.space.full.Load() && !wasFull && log.State() == raft.Leader {
+	if m.space.full.Load() && !wasFull && node.State() == raft.Leader {
 		m.opt.Logf("member %s: %s", m.opt.Member, whyFollowersFull)
 	}
 }
 
 // transferIfDiskFull hands leadership to a member with free space when this leader's disk is nearly full.
-func (m *Member) transferIfDiskFull(log *raft.Raft) {
-	if log.State() != raft.Leader || !m.state.store.Load().Full() {
+func (m *Member) transferIfDiskFull(node *raft.Raft) {
+	if node.State() != raft.Leader || !m.fsm.store.Load().Full() {
 		return
 	}
 	for _, s := range m.Members() {
 		if s.State == Ready && !s.Full {
 			m.opt.Logf("member %s: its disk is nearly full, and that of %s is not", m.opt.Member, s.Member)
-			log.LeadershipTransferToServer(raft.ServerID(s.Member), raft.ServerAddress(s.Address)).Error()
+			node.LeadershipTransferToServer(raft.ServerID(s.Member), raft.ServerAddress(s.Address)).Error()
 			return
 		}
 	}
@@ -149,6 +149,6 @@ func (m *Member) restoreLogReserve(disk store.Stats) {
 // followerWaitsForSpace reports whether this member is a follower whose store lacks disk space. Unlike a member with a hanging
 // disk it stays in contact with the others, which it needs for a resync.
 func (m *Member) followerWaitsForSpace() bool {
-	log, opened := m.log.Load(), m.state.store.Load()
-	return log != nil && log.State() == raft.Follower && opened != nil && opened.WaitsForSpace()
+	node, opened := m.raft.Load(), m.fsm.store.Load()
+	return node != nil && node.State() == raft.Follower && opened != nil && opened.WaitsForSpace()
 }

@@ -6,28 +6,28 @@ import (
 	"strings"
 )
 
-// A decision is what a member does that has no log yet.
-type decision int
+// A startupAction is the next step for a member that has no Raft log.
+type startupAction int
 
 const (
-	wait   decision = iota // for others, or for what they do
-	found                  // begin the cluster, with what is in its store
-	follow                 // one that has just begun, with this member in it
-	join                   // ask to be taken in
-	refuse                 // it cannot be part of this cluster
+	actionWait      startupAction = iota // wait for more members, or for another member to bootstrap
+	actionBootstrap                      // create the cluster from this member's store
+	actionFollow                         // start Raft: a new cluster already lists this member as a voter
+	actionJoin                           // ask the leader to be added as a non-voter
+	actionRefuse                         // fail: the member's data conflicts with the cluster
 )
 
-// decide says what a member without a log does, that knows of all members what they say of themselves; those that do not
-// answer are left out. size is how many have to be there before a cluster begins.
+// decideStartup chooses the next step for a member without a Raft log. others are the statuses of the peers that answered, and size
+// is the number of members that must be up before a cluster is bootstrapped.
 //
-//   - One that has data of another cluster is refused.
-//   - Where there is a cluster, it joins that: it knows nothing of what it may have promised in an earlier life, so it must
-//     not vote before it has all that the others have. Only where nobody was elected yet, or this life of it is older than
-//     the cluster, it can have promised nothing.
-//   - One that was part of a cluster begins no other: members that it does not know of may go on.
-//   - Else, when enough are there, the one with queues of its own begins, and the others get them; without any, the one whose
-//     id is the lowest. Two with queues are refused, since those of one would be lost.
-func decide(self *Status, others []*Status, size int) (d decision, why string) {
+//   - A member with data of another cluster is refused.
+//   - If a cluster exists, the member joins it as a non-voter. It may have voted or acknowledged entries before it lost its
+//     log, so it must not vote until it has caught up. It may vote at once only if it cannot have done either: no leader has
+//     been elected yet, or its incarnation is older than the cluster.
+//   - A former member of a cluster never bootstraps another one, because members that it cannot reach may still be running.
+//   - Otherwise, once enough members are up, the member that has queues bootstraps, or the lowest id if none has. Two members
+//     with queues are refused, because the queues of one would be lost.
+func decideStartup(self *Status, others []*Status, size int) (d startupAction, why string) {
 	all := append([]*Status{self}, others...)
 	slices.SortFunc(all, func(a, b *Status) int { return strings.Compare(a.Member, b.Member) })
 	var owners []string
@@ -40,47 +40,47 @@ func decide(self *Status, others []*Status, size int) (d decision, why string) {
 			continue
 		}
 		if cluster != "" && s.Cluster != cluster {
-			return refuse, fmt.Sprintf("%s has data of the cluster with the id %s, and %s of that with the id %s: move the data away that is not wanted",
+			return actionRefuse, fmt.Sprintf("%s has data of the cluster with the id %s, but %s has data of the cluster with the id %s: move the unwanted data away",
 				has.Member, cluster, s.Member, s.Cluster)
 		}
 		cluster, has = s.Cluster, s
 	}
-	there := false
+	exists := false
 	for _, s := range others {
 		if !s.Logged {
 			continue
 		}
 		if self.Stored && self.Cluster == "" {
-			return refuse, fmt.Sprintf("it has queues of its own, and %s is part of a cluster already; to set them aside and join that: qdcluster --add %s, at the router of %[1]s", s.Member, self.Member)
+			return actionRefuse, fmt.Sprintf("it has queues of its own, and %s is already in a cluster; to move them to a backup and join that cluster, run qdcluster --add %s at the router of %[1]s", s.Member, self.Member)
 		}
 		if s.Founding || s.Founders[self.Member] == self.Life {
-			return follow, "the cluster begins"
+			return actionFollow, "the cluster is starting"
 		}
-		there = true
+		exists = true
 	}
-	if there {
-		return join, "it asks to join the cluster"
+	if exists {
+		return actionJoin, "asking to join the cluster"
 	}
-	if self.Cluster != "" && self.Applied != 1 { // at 1 it was about to begin that
-		return wait, "it was part of a cluster, and has no log; " + waysOn(self.Member)
+	if self.Cluster != "" && self.Applied != 1 { // at index 1, its own bootstrap was interrupted
+		return actionWait, "it was part of a cluster but has no Raft log; " + recoveryAdvice(self.Member)
 	}
 	if len(owners) > 1 {
-		return refuse, fmt.Sprintf("%s have queues of their own: move the data of all but one away, whose queues the cluster is to have", strings.Join(owners, " and "))
+		return actionRefuse, fmt.Sprintf("%s have queues of their own: keep the data of the member whose queues the cluster should have, and move the rest away", strings.Join(owners, " and "))
 	}
 	if len(all) < size {
-		return wait, fmt.Sprintf("%d of %d members are there", len(all), size)
+		return actionWait, fmt.Sprintf("%d of %d members are up", len(all), size)
 	}
 	founder := all[0].Member
 	if len(owners) == 1 {
 		founder = owners[0]
 	}
 	if founder == self.Member {
-		return found, "it begins the cluster"
+		return actionBootstrap, "bootstrapping the cluster"
 	}
-	return wait, founder + " begins the cluster"
+	return actionWait, "waiting for " + founder + " to bootstrap the cluster"
 }
 
-// waysOn says what can become of a member that cannot go on with what it has.
-func waysOn(id string) string {
-	return "it gets a copy when it finds others that go on, or by qdcluster --add " + id + " at their router; if there are none: qdcluster store --mark-clean"
+// recoveryAdvice tells the operator how a member with unusable data can return to service.
+func recoveryAdvice(id string) string {
+	return "it resyncs when it finds a working cluster, or after qdcluster --add " + id + " at the router of a working member; if there is none, run qdcluster store --mark-clean"
 }

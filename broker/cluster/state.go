@@ -16,44 +16,45 @@ import (
 	"qdrouter/broker/store"
 )
 
-// errSuperseded is what a leader is told whose entry comes too late, or behind one that was lost.
-var errSuperseded = errors.New("another member leads now")
+// errSuperseded is the result of an entry that belongs to an earlier epoch, or follows a lost entry.
+var errSuperseded = errors.New("another member is the leader now")
 
-// A state is what the log makes of a member's store. The log's own goroutine has it.
-type state struct {
-	dir      string
-	open     func() (*store.Store, error)
-	getLog   func(uint64, *raft.Log) error
-	fail     func(error) // tells the member that its store is not what the log says any more
-	applying *task
-	changed  func()       // is told that there are other queues
-	restored func() error // is called when a snapshot has replaced the store
-	makeRoom func() bool  // tries to free disk space for a snapshot that is being received
+// An fsm is Raft's state machine: it applies committed entries to the member's store. Raft's FSM goroutine owns the fields that are
+// not atomic.
+type fsm struct {
+	dir             string
+	open            func() (*store.Store, error)
+	getLog          func(uint64, *raft.Log) error
+	fail            func(error) // reports that the store can no longer follow the log
+	storeWrite      *writeTimer
+	onQueuesChanged func()       // called when the set of durable queues has changed
+	onRestored      func() error // called when a snapshot has replaced the store
+	freeSpace       func() bool  // tries to free disk space for a snapshot that is being received
 
-	copying      sync.Mutex  // lets no two copies of the store count on the same room
-	copied       atomic.Bool // a copy was made for another member
-	snapshotting sync.Mutex  // serializes changes of snapshot.json
+	copyMu       sync.Mutex  // keeps two outgoing snapshots from counting on the same free space
+	snapshotSent atomic.Bool // a snapshot was opened for a follower since the trimmer's last pass
+	snapshotMu   sync.Mutex  // serializes changes of snapshot.json
 
-	store   atomic.Pointer[store.Store] // others may look at it; nil if it could never be opened
-	mark    mark
-	applied atomic.Pointer[mark]    // mark, as far as the store has it
-	index   atomic.Uint64           // mark.Index
-	handed  atomic.Uint64           // the last entry that ApplyBatch was given
-	done    atomic.Uint64           // the last entry of a batch that ApplyBatch has completed
-	id      atomic.Pointer[string]  // mark.Cluster
-	notes   atomic.Pointer[[]notes] // the last few
-	broken  error                   // the store lacks entries since this, and must get no later ones
+	store         atomic.Pointer[store.Store] // nil if it could never be opened
+	mark          mark
+	applied       atomic.Pointer[mark]          // the mark that the store has committed
+	index         atomic.Uint64                 // applied.Index
+	lastReceived  atomic.Uint64                 // the last entry that was passed to ApplyBatch
+	lastCompleted atomic.Uint64                 // the last entry of a batch that ApplyBatch has completed
+	id            atomic.Pointer[string]        // mark.Cluster
+	digests       atomic.Pointer[[]storeDigest] // the last few digests, oldest first
+	applyErr      error                         // the first error in applying an entry; no later entry may be applied
 
 	// A batch that spans several entries is not kept in memory. It is read from the log when its last entry is committed.
-	parts     []uint64 // indexes of its entries until now
+	parts     []uint64 // indexes of the batch's entries so far
 	partBytes int64
 }
 
-// start opens the store, or the one that was to take its place when the process ended.
-func (s *state) start() error {
-	os.Remove(s.partial())
-	if _, err := os.Stat(s.incoming()); err == nil {
-		if err := store.Install(s.dir, s.incoming()); err != nil {
+// openStore opens the store. If a received snapshot is waiting, as it also does after a crash, it installs that first.
+func (s *fsm) openStore() error {
+	os.Remove(s.partialPath())
+	if _, err := os.Stat(s.incomingPath()); err == nil {
+		if err := store.Install(s.dir, s.incomingPath()); err != nil {
 			return err
 		}
 	}
@@ -65,118 +66,118 @@ func (s *state) start() error {
 		return errors.Join(fmt.Errorf("%s: %w", s.dir, err), opened.Close())
 	}
 	s.store.Store(opened)
-	s.publish()
+	s.publishMark()
 	id := s.mark.Cluster
 	s.id.Store(&id)
-	s.parts, s.partBytes, s.broken = nil, 0, nil
-	s.done.Store(0)
-	s.notes.Store(nil)
-	s.changed()
+	s.parts, s.partBytes, s.applyErr = nil, 0, nil
+	s.lastCompleted.Store(0)
+	s.digests.Store(nil)
+	s.onQueuesChanged()
 	return nil
 }
 
 // stopWaiting keeps a store that waits for disk space from blocking Raft's shutdown. The entries stay in the log.
-func (s *state) stopWaiting() {
+func (s *fsm) stopWaiting() {
 	if opened := s.store.Load(); opened != nil {
 		opened.StopWaiting()
 	}
 }
 
-// publish shows the mark to other goroutines.
-func (s *state) publish() {
+// publishMark makes the mark visible to other goroutines.
+func (s *fsm) publishMark() {
 	at := s.mark
 	s.applied.Store(&at)
 	s.index.Store(at.Index)
 }
 
-func (s *state) incoming() string { return filepath.Join(s.dir, "incoming.db") }
-func (s *state) partial() string  { return s.incoming() + ".part" }
+func (s *fsm) incomingPath() string { return filepath.Join(s.dir, "incoming.db") }
+func (s *fsm) partialPath() string  { return s.incomingPath() + ".part" }
 
-// Apply is ApplyBatch for one entry.
-func (s *state) Apply(l *raft.Log) any { return s.ApplyBatch([]*raft.Log{l})[0] }
+// Apply implements raft.FSM.
+func (s *fsm) Apply(l *raft.Log) any { return s.ApplyBatch([]*raft.Log{l})[0] }
 
-// ApplyBatch gives the store what entries say, and returns of each an error, nil, or the office that it has opened.
-func (s *state) ApplyBatch(logs []*raft.Log) []any {
+// ApplyBatch implements raft.BatchingFSM. The result of each entry is an error, nil, or the epoch that the entry has opened.
+func (s *fsm) ApplyBatch(logs []*raft.Log) []any {
 	answers := make([]any, len(logs))
-	var ops [][]byte // of entries that are taken and not yet stored
+	var ops [][]byte // operations of accepted entries that are not in the store yet
 	for i, l := range logs {
-		s.handed.Store(l.Index)
-		if l.Type != raft.LogCommand || l.Index <= s.mark.Index || s.broken != nil {
+		s.lastReceived.Store(l.Index)
+		if l.Type != raft.LogCommand || l.Index <= s.mark.Index || s.applyErr != nil {
 			continue
 		}
 		var err error
-		ops, answers[i], err = s.take(ops, l)
-		s.stop(err)
+		ops, answers[i], err = s.applyEntry(ops, l)
+		s.failOn(err)
 	}
-	if s.broken == nil {
-		s.stop(s.flush(ops))
+	if s.applyErr == nil {
+		s.failOn(s.flush(ops))
 	}
-	if s.broken != nil {
+	if s.applyErr != nil {
 		for i := range answers {
-			answers[i] = s.broken
+			answers[i] = s.applyErr
 		}
 	} else {
-		s.done.Store(logs[len(logs)-1].Index)
+		s.lastCompleted.Store(logs[len(logs)-1].Index)
 	}
 	return answers
 }
 
-// stop ends the applying of entries, unless err is nil. The store stays at the last entry that it has whole.
-func (s *state) stop(err error) {
+// failOn stops applying entries if err is not nil. The store stays at the last entry that it has applied completely.
+func (s *fsm) failOn(err error) {
 	if err != nil {
-		s.broken = fmt.Errorf("cannot apply the Raft log after entry %d: %w", s.index.Load(), err)
-		s.fail(s.broken)
+		s.applyErr = fmt.Errorf("cannot apply the Raft log after entry %d: %w", s.index.Load(), err)
+		s.fail(s.applyErr)
 	}
 }
 
-// notes are what a store had when it was at an entry.
-type notes struct{ Index, Digest uint64 }
+// A storeDigest is the digest of a store at a log index. Members exchange it as JSON, in Status.Notes.
+type storeDigest struct{ Index, Digest uint64 }
 
-func (s *state) lastNotes() []notes {
-	if last := s.notes.Load(); last != nil {
+func (s *fsm) recentDigests() []storeDigest {
+	if last := s.digests.Load(); last != nil {
 		return *last
 	}
 	return nil
 }
 
-// note takes notes, which all members do at the same entry.
-func (s *state) note(index uint64) (err error) {
-	opened, n := s.store.Load(), notes{Index: index}
-	s.applying.begin()
+// recordDigest checkpoints the store and records its digest. All members do so at the same index.
+func (s *fsm) recordDigest(index uint64) (err error) {
+	opened, n := s.store.Load(), storeDigest{Index: index}
+	s.storeWrite.begin()
 	err = opened.Checkpoint()
-	s.applying.end()
+	s.storeWrite.end()
 	if err == nil {
 		n.Digest, err = opened.Digest()
 	}
 	if err == nil {
-		last := append(s.lastNotes(), n)
+		last := append(s.recentDigests(), n)
 		last = slices.Clone(last[max(0, len(last)-4):])
-		s.notes.Store(&last)
+		s.digests.Store(&last)
 	}
 	return err
 }
 
-// take moves the mark past an entry and appends its operations to ops, which the caller flushes. For an entry that needs the
-// store to be current, take flushes them itself.
-func (s *state) take(ops [][]byte, l *raft.Log) (_ [][]byte, answer any, err error) {
+// applyEntry moves the mark past an entry and appends its operations to ops, which the caller flushes. For an entry that needs the
+// store to be current, applyEntry flushes them itself.
+func (s *fsm) applyEntry(ops [][]byte, l *raft.Log) (_ [][]byte, answer any, err error) {
 	e := entry(l.Data)
 	if err := e.check(); err != nil {
 		return nil, nil, err
 	}
 	switch {
-	case e.kind() == entryNotes:
+	case e.kind() == entryDigest:
 		if len(s.parts) == 0 {
 			s.mark.Index, s.mark.Term = l.Index, l.Term
 		}
 		if err := s.flush(ops); err != nil {
 			return nil, nil, err
 		}
-		return nil, nil, s.note(l.Index)
-	case e.kind() == entryOpen:
+		return nil, nil, s.recordDigest(l.Index)
+	case e.kind() == entryOpenEpoch:
 		s.parts, s.partBytes = nil, 0
-		s.mark.Index, s.mark.Term, s.mark.Office, s.mark.Number = l.Index, l.Term, l.Index, 0
+		s.mark.Index, s.mark.Term, s.mark.Epoch, s.mark.Number = l.Index, l.Term, l.Index, 0
 		return ops, l.Index, nil
-	case e.office() != s.mark.Office || e.number() != s.mark.Number+uint64(len(s.parts))+1:
+	case e.epoch() != s.mark.Epoch || e.number() != s.mark.Number+uint64(len(s.parts))+1:
 		return ops, errSuperseded, nil
 	case e.kind() == entryWhole && len(s.parts) == 0:
 		s.mark.Index, s.mark.Term, s.mark.Number = l.Index, l.Term, e.number()
@@ -190,14 +191,14 @@ func (s *state) take(ops [][]byte, l *raft.Log) (_ [][]byte, answer any, err err
 		return nil, nil, err
 	}
 	parts := s.parts
-	s.applying.allow(s.partBytes)
+	s.storeWrite.extendFor(s.partBytes)
 	s.parts, s.partBytes = nil, 0
 	s.mark.Index, s.mark.Term, s.mark.Number = l.Index, l.Term, e.number()
-	return nil, nil, s.replicate(s.readParts(parts))
+	return nil, nil, s.writeToStore(s.readParts(parts))
 }
 
 // readParts returns the operations of a batch in chunks of whole frames. The entries may end in the middle of a frame.
-func (s *state) readParts(indexes []uint64) iter.Seq2[[]byte, error] {
+func (s *fsm) readParts(indexes []uint64) iter.Seq2[[]byte, error] {
 	return func(yield func([]byte, error) bool) {
 		var rest []byte
 		for i, index := range indexes {
@@ -222,11 +223,11 @@ func (s *state) readParts(indexes []uint64) iter.Seq2[[]byte, error] {
 }
 
 // flush stores operations with the mark, if that has moved.
-func (s *state) flush(ops [][]byte) error {
+func (s *fsm) flush(ops [][]byte) error {
 	if s.mark == *s.applied.Load() {
 		return nil
 	}
-	return s.replicate(func(yield func([]byte, error) bool) {
+	return s.writeToStore(func(yield func([]byte, error) bool) {
 		for _, chunk := range ops {
 			if !yield(chunk, nil) {
 				return
@@ -235,58 +236,59 @@ func (s *state) flush(ops [][]byte) error {
 	})
 }
 
-func (s *state) replicate(chunks iter.Seq2[[]byte, error]) error {
+// writeToStore commits encoded operations together with the current mark, and waits for the result.
+func (s *fsm) writeToStore(chunks iter.Seq2[[]byte, error]) error {
 	opened, done := s.store.Load(), make(chan error, 1)
 	declared := opened.Declared()
-	s.applying.begin()
-	opened.ReplicateChunks(chunks, s.mark.append(), func(err error) { done <- err })
+	s.storeWrite.begin()
+	opened.ReplicateChunks(chunks, s.mark.encode(), func(err error) { done <- err })
 	err := <-done
-	s.applying.end()
+	s.storeWrite.end()
 	if opened.Declared() != declared {
-		s.changed()
+		s.onQueuesChanged()
 	}
 	if err == nil {
-		s.publish()
+		s.publishMark()
 	}
 	return err
 }
 
-// Snapshot says what the store will have on the disk.
-func (s *state) Snapshot() (raft.FSMSnapshot, error) {
-	p := &position{store: s.store.Load(), stored: s.mark.Index}
-	if len(s.parts) > 0 { // they are in the log alone
+// Snapshot implements raft.FSM. It copies nothing, because the store's file is the snapshot.
+func (s *fsm) Snapshot() (raft.FSMSnapshot, error) {
+	p := &fsmSnapshot{store: s.store.Load(), stored: s.mark.Index}
+	if len(s.parts) > 0 { // the parts of an unfinished batch exist only in the log, which must keep them
 		p.index, p.term = s.mark.Index, s.mark.Term
 	}
-	return p, s.broken
+	return p, s.applyErr
 }
 
-// Restore puts the store in place that has come from another member.
-func (s *state) Restore(io.ReadCloser) error {
-	if _, err := os.Stat(s.incoming()); err != nil {
-		return nil // it is our own
+// Restore implements raft.FSM. It replaces the store with the snapshot that was received into incoming.db.
+func (s *fsm) Restore(io.ReadCloser) error {
+	if _, err := os.Stat(s.incomingPath()); err != nil {
+		return nil // the snapshot is this member's own store
 	}
 	s.store.Load().Close() // its errors do not matter, since it is replaced
-	err := s.start()
+	err := s.openStore()
 	if err == nil {
-		err = s.restored()
+		err = s.onRestored()
 	}
-	s.stop(err)
+	s.failOn(err)
 	return err
 }
 
-// A position is where in the log a store is.
-type position struct {
+// An fsmSnapshot is the position of the store in the log when Raft asked for a snapshot.
+type fsmSnapshot struct {
 	store       *store.Store
-	stored      uint64 // its mark
-	index, term uint64 // 0 = where the log says
+	stored      uint64 // index of the store's mark
+	index, term uint64 // override the position that Raft chose for the snapshot; 0 = no override
 }
 
-// Persist has the store on the disk.
-func (p *position) Persist(to raft.SnapshotSink) error {
+// Persist implements raft.FSMSnapshot by checkpointing the store.
+func (p *fsmSnapshot) Persist(to raft.SnapshotSink) error {
 	if err := p.store.Checkpoint(); err != nil {
 		return err
 	}
-	sink := to.(*sink)
+	sink := to.(*snapshotSink)
 	sink.stored = p.stored
 	if p.index > 0 {
 		sink.meta.Index, sink.meta.Term = p.index, p.term
@@ -294,25 +296,25 @@ func (p *position) Persist(to raft.SnapshotSink) error {
 	return nil
 }
 
-// Release is raft's.
-func (p *position) Release() {}
+// Release implements raft.FSMSnapshot.
+func (p *fsmSnapshot) Release() {}
 
-// setMark says whose the store is from now on, and how far. It is called while nobody takes part in the log.
-func (s *state) setMark(m mark) error {
+// setMark durably sets the store's cluster id and log position. Raft must not be running.
+func (s *fsm) setMark(m mark) error {
 	s.mark = m
-	s.publish()
+	s.publishMark()
 	s.id.Store(&m.Cluster)
 	done := make(chan error, 1)
 	opened := s.store.Load()
-	opened.Replicate(nil, s.mark.append(), func(err error) { done <- err })
+	opened.Replicate(nil, s.mark.encode(), func(err error) { done <- err })
 	if err := <-done; err != nil {
 		return err
 	}
 	return opened.Checkpoint()
 }
 
-// clusterID returns whose the store is; "" = nobody's.
-func (s *state) clusterID() string {
+// clusterID returns the id of the cluster that the store belongs to, or "".
+func (s *fsm) clusterID() string {
 	if id := s.id.Load(); id != nil {
 		return *id
 	}

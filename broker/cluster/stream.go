@@ -16,60 +16,60 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// A hello is what a member says first on a connection to another, one line of JSON. The answer is another line, and behind
-// that the connection is for the log when Want is wantLog.
+// A hello is the request that opens each connection between members, as one line of JSON. It is answered by one [reply]. If Want is
+// wantRaft, the connection then carries Raft's RPCs. The field names are part of the protocol.
 type hello struct {
-	Name    string // of the cluster, as it is configured
-	Cluster string // its id; "" = the member has not been part of any
+	Name    string // configured cluster name
+	Cluster string // cluster id; "" = the caller has never been in a cluster
 	Member  string
 	Want    string
-	About   string `json:",omitempty"` // member that a request is about; "" = the one that asks
-	Address string `json:",omitempty"` // where it listens
+	About   string `json:",omitempty"` // member that the request applies to; "" = the caller
+	Address string `json:",omitempty"` // listening address of that member; of the leader for wantResync
 	User    string `json:",omitempty"` // the management user who made the request
 	versionRange
 }
 
-// What a member may want.
+// Values of hello.Want.
 const (
-	wantLog      = "log"
+	wantRaft     = "log"
 	wantStatus   = "status"
-	wantJoin     = "join"     // to follow, and to vote when it has caught up
-	wantVote     = "vote"     // it has caught up
-	wantRemove   = "remove"   // to be no member any more
-	wantAdd      = "add"      // to be invited
-	wantAnew     = "anew"     // the member that is asked to set its data aside, and join the one that asks
-	wantTransfer = "transfer" // to lead
-	wantStop     = "stop"     // the member that is asked to have no part any more
-	wantStopAll  = "stop-all" // all of them
+	wantJoin     = "join"     // add the caller as a non-voter
+	wantPromote  = "vote"     // promote the caller, which has caught up, to a voter
+	wantRemove   = "remove"   // remove the member About
+	wantAdd      = "add"      // invite the member About
+	wantResync   = "anew"     // the receiver must quarantine its data and join the caller's cluster
+	wantTransfer = "transfer" // make the member About the leader
+	wantStop     = "stop"     // stop the receiver
+	wantStopAll  = "stop-all" // stop all members
 )
 
 // A reply answers a hello.
 type reply struct {
 	Error    string  `json:",omitempty"`
-	Leads    bool    `json:",omitempty"` // a request to the leader has reached it
+	Leads    bool    `json:",omitempty"` // the replying member is the leader, so its refusal is final
 	Status   *Status `json:",omitempty"`
 	Unlisted bool    `json:",omitempty"` // the cluster works, and the caller is not one of its members
 	versionRange
 }
 
 const (
-	greetLimit = 5 * time.Second
-	lineLimit  = 64 << 10
+	handshakeTimeout = 5 * time.Second
+	maxLineSize      = 64 << 10
 )
 
 var (
-	errStranger = errors.New("the peer is not a cluster member")
-	errUsesTLS  = fmt.Errorf("%w: the peer uses TLS, but this member's brokerCluster has no sslProfile", ErrTLS)
+	errNotAMember = errors.New("the peer is not a cluster member")
+	errUsesTLS    = fmt.Errorf("%w: the peer uses TLS, but this member's brokerCluster has no sslProfile", ErrTLS)
 )
 
 // tlsHandshakeRecord is the first byte that a TLS client sends.
 const tlsHandshakeRecord = 0x16
 
-// expired is a deadline that ends all I/O at once.
-var expired = time.Unix(1, 0)
+// expiredDeadline interrupts all I/O on a connection at once.
+var expiredDeadline = time.Unix(1, 0)
 
-// readLine reads a line, and nothing behind it.
-func readLine(c net.Conn, v any) error {
+// readJSONLine decodes one line into v. It reads byte by byte, because the bytes after the line belong to Raft.
+func readJSONLine(c net.Conn, v any) error {
 	var line []byte
 	for b := []byte{0}; ; line = append(line, b[0]) {
 		if _, err := io.ReadFull(c, b); err != nil {
@@ -81,35 +81,35 @@ func readLine(c net.Conn, v any) error {
 		if len(line) == 0 && b[0] == tlsHandshakeRecord {
 			return errUsesTLS
 		}
-		if len(line) == lineLimit {
-			return errStranger
+		if len(line) == maxLineSize {
+			return errNotAMember
 		}
 	}
 }
 
-func writeLine(c net.Conn, v any) error {
-	_, err := c.Write(append(text(v), '\n'))
+func writeJSONLine(c net.Conn, v any) error {
+	_, err := c.Write(append(mustMarshal(v), '\n'))
 	return err
 }
 
-// say connects to the member at an address and tells it what this one wants.
-func (m *Member) say(ctx context.Context, address string, h hello) (net.Conn, *reply, error) {
-	ctx, cancel := context.WithTimeout(ctx, greetLimit)
+// dialPeer connects to the member at address and sends h. Unless it returns an error, the caller must close the connection.
+func (m *Member) dialPeer(ctx context.Context, address string, h hello) (net.Conn, *reply, error) {
+	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
-	if m.silent.Load() {
-		return nil, nil, m.errSilent()
+	if m.diskHung.Load() {
+		return nil, nil, m.errDiskHung()
 	}
 	c, err := m.opt.Dial(ctx, address)
 	if err != nil {
 		return nil, nil, err
 	}
-	defer context.AfterFunc(ctx, func() { c.SetDeadline(expired) })()
+	defer context.AfterFunc(ctx, func() { c.SetDeadline(expiredDeadline) })()
 	h.Name, h.Cluster, h.Member = m.opt.Name, m.clusterID(), m.opt.Member
 	h.versionRange = m.versionRange()
 	r := new(reply)
-	err = converse(c, h, r)
+	err = exchangeHello(c, h, r)
 	if err == nil && r.Error != "" {
-		err = refusal{why: r.Error, leads: r.Leads, unlisted: r.Unlisted}
+		err = refusal{why: r.Error, fromLeader: r.Leads, unlisted: r.Unlisted}
 	}
 	if err == nil {
 		if mismatch := h.checkPeer("member "+m.opt.Member, r.versionRange, "the member at "+address); mismatch != nil {
@@ -117,7 +117,7 @@ func (m *Member) say(ctx context.Context, address string, h hello) (net.Conn, *r
 		}
 	}
 	if err == nil && h.Want == wantStatus && r.Status == nil {
-		err = errStranger
+		err = errNotAMember
 	}
 	if err != nil {
 		c.Close()
@@ -126,8 +126,8 @@ func (m *Member) say(ctx context.Context, address string, h hello) (net.Conn, *r
 	return c, r, nil
 }
 
-// converse sends a hello and reads the reply.
-func converse(c net.Conn, h hello, r *reply) error {
+// exchangeHello completes the TLS handshake, if there is one, sends h and reads the reply.
+func exchangeHello(c net.Conn, h hello, r *reply) error {
 	secured, isTLS := c.(*tls.Conn)
 	if isTLS {
 		err := secured.Handshake()
@@ -138,37 +138,38 @@ func converse(c net.Conn, h hello, r *reply) error {
 			return asTLSError(err)
 		}
 	}
-	unsent := writeLine(c, h)
-	err := readLine(c, r) // a peer that has closed the connection may have left the reason
+	unsent := writeJSONLine(c, h)
+	err := readJSONLine(c, r) // a peer that has closed the connection may have left the reason
 	if isTLS && errors.As(err, new(*net.OpError)) {
 		return asTLSError(err)
 	}
 	return cmp.Or(err, unsent)
 }
 
-// A refusal is what another member has said.
+// A refusal is an error that another member has replied with.
 type refusal struct {
-	why      string
-	leads    bool // that member does
-	unlisted bool // see reply.Unlisted
+	why        string
+	fromLeader bool // see reply.Leads
+	unlisted   bool // see reply.Unlisted
 }
 
 func (r refusal) Error() string { return r.why }
 
-// ask is say for who wants an answer only.
-func (m *Member) ask(ctx context.Context, address string, h hello) (*reply, error) {
-	c, r, err := m.say(ctx, address, h)
+// callPeer sends h to the member at address, and returns the reply.
+func (m *Member) callPeer(ctx context.Context, address string, h hello) (*reply, error) {
+	c, r, err := m.dialPeer(ctx, address, h)
 	if err == nil {
 		c.Close()
 	}
 	return r, err
 }
 
-// statusAt asks how the member at an address is. It gives up while somebody who has asked this one still waits.
+// statusAt requests the status of the member at address. Its timeout is well below handshakeTimeout, so that it can be used while
+// another member waits for this one's reply.
 func (m *Member) statusAt(address string) (*Status, error) {
 	ctx, cancel := context.WithTimeout(m.ctx, time.Second)
 	defer cancel()
-	r, err := m.ask(ctx, address, hello{Want: wantStatus})
+	r, err := m.callPeer(ctx, address, hello{Want: wantStatus})
 	if err != nil {
 		return nil, err
 	}
@@ -176,43 +177,43 @@ func (m *Member) statusAt(address string) (*Status, error) {
 	return r.Status, nil
 }
 
-// listen greets those who connect, until the listener is closed.
-func (m *Member) listen() {
+// acceptPeers serves incoming connections until the listener is closed.
+func (m *Member) acceptPeers() {
 	for {
 		c, err := m.opt.Listener.Accept()
 		if errors.Is(err, net.ErrClosed) {
 			return
 		}
 		if err != nil {
-			m.logRarely("accept", "cannot accept a connection: %v", err)
+			m.logThrottled("accept", "cannot accept a connection: %v", err)
 			time.Sleep(50 * time.Millisecond)
 			continue
 		}
-		c.SetDeadline(time.Now().Add(greetLimit))
-		m.greetings.add(c)
-		m.serving.Go(func() { m.greet(c) })
+		c.SetDeadline(time.Now().Add(handshakeTimeout))
+		m.handshakes.add(c)
+		m.serving.Go(func() { m.servePeer(c) })
 	}
 }
 
 // readHello completes the TLS handshake, if there is one, and reads the hello. It logs TLS failures, and tells a peer that disagrees
 // about the use of TLS.
 func (m *Member) readHello(c net.Conn, h *hello) error {
-	defer m.greetings.remove(c)
+	defer m.handshakes.remove(c)
 	var err error
 	if secured, ok := c.(*tls.Conn); ok {
 		err = secured.Handshake()
 		if plain, ok := errors.AsType[tls.RecordHeaderError](err); ok && plain.Conn != nil {
-			writeLine(plain.Conn, reply{Error: "the peer requires TLS: give this member's brokerCluster an sslProfile"})
+			writeJSONLine(plain.Conn, reply{Error: "the peer requires TLS: give this member's brokerCluster an sslProfile"})
 		}
 		if err != nil {
 			err = asTLSError(err)
 		}
 	}
 	if err == nil {
-		err = readLine(c, h)
+		err = readJSONLine(c, h)
 	}
 	if err == errUsesTLS {
-		writeLine(c, reply{Error: err.Error()}) // the client sees that this is not TLS
+		writeJSONLine(c, reply{Error: err.Error()}) // the client sees that this is not TLS
 	}
 	if errors.Is(err, ErrTLS) {
 		m.logRefusal(c, err)
@@ -222,12 +223,12 @@ func (m *Member) readHello(c net.Conn, h *hello) error {
 
 func (m *Member) logRefusal(c net.Conn, why error) {
 	host, _, _ := net.SplitHostPort(c.RemoteAddr().String())
-	m.logRarely(fmt.Sprint("from ", host, errors.Is(why, ErrTLS)), "refused a connection from %s: %v", c.RemoteAddr(), why)
+	m.logThrottled(fmt.Sprint("from ", host, errors.Is(why, ErrTLS)), "refused a connection from %s: %v", c.RemoteAddr(), why)
 }
 
-// greet answers a hello.
-func (m *Member) greet(c net.Conn) {
-	defer context.AfterFunc(m.net, func() { c.SetDeadline(expired) })()
+// servePeer reads, authorizes and answers a hello. It then passes a Raft connection to the transport, and closes any other.
+func (m *Member) servePeer(c net.Conn) {
+	defer context.AfterFunc(m.netCtx, func() { c.SetDeadline(expiredDeadline) })()
 	var h hello
 	if err := m.readHello(c, &h); err != nil {
 		c.Close()
@@ -239,31 +240,31 @@ func (m *Member) greet(c net.Conn) {
 			m.logRefusal(c, err)
 		}
 		self := m.Status()
-		writeLine(c, reply{Error: err.Error(), Unlisted: unlisted && self.works()})
+		writeJSONLine(c, reply{Error: err.Error(), Unlisted: unlisted && self.inService()})
 		c.Close()
 		return
 	}
-	r, err := m.answer(&h, c.RemoteAddr())
+	r, err := m.handleHello(&h, c.RemoteAddr())
 	if err != nil {
 		r = &reply{Error: err.Error(), Leads: r != nil && r.Leads}
 	}
 	r.versionRange = m.versionRange()
-	if writeLine(c, r) != nil || err != nil || h.Want != wantLog {
+	if writeJSONLine(c, r) != nil || err != nil || h.Want != wantRaft {
 		c.Close()
 		return
 	}
 	c.SetDeadline(time.Time{})
 	select {
-	case m.streams.came <- c:
-	case <-time.After(greetLimit): // it has left the log meanwhile
+	case m.raftConns.accepted <- c:
+	case <-time.After(handshakeTimeout): // Raft has stopped meanwhile
 		c.Close()
-	case <-m.net.Done():
+	case <-m.netCtx.Done():
 		c.Close()
 	}
 }
 
-// answer does what another member wants, or says why not.
-func (m *Member) answer(h *hello, from net.Addr) (*reply, error) {
+// handleHello executes another member's request, or returns why it is refused.
+func (m *Member) handleHello(h *hello, from net.Addr) (*reply, error) {
 	if h.Name != m.opt.Name {
 		return nil, fmt.Errorf("member %s belongs to the cluster %q, not to %q", m.opt.Member, m.opt.Name, h.Name)
 	}
@@ -277,102 +278,103 @@ func (m *Member) answer(h *hello, from net.Addr) (*reply, error) {
 		s := m.Status()
 		return &reply{Status: &s}, nil
 	}
-	asker := fmt.Sprintf("%s from %s", requester(h.Member, h.User), from)
-	if h.Want == wantAnew {
-		return new(reply), m.accept(h, asker)
+	requestedBy := fmt.Sprintf("%s from %s", requester(h.Member, h.User), from)
+	if h.Want == wantResync {
+		return new(reply), m.acceptInvitation(h, requestedBy)
 	}
 	if ours := m.clusterID(); h.Cluster != "" && ours != "" && h.Cluster != ours {
-		return nil, fmt.Errorf("member %s has the data of another cluster, also called %q: its id is %s, and that of %s is %s",
+		return nil, fmt.Errorf("member %s has the data of another cluster that is also called %q: its cluster id is %s, but %s has %s",
 			m.opt.Member, m.opt.Name, ours, h.Member, h.Cluster)
 	}
-	if m.silent.Load() {
-		return nil, m.errSilent()
+	if m.diskHung.Load() {
+		return nil, m.errDiskHung()
 	}
 	if h.Want == wantStop {
-		return new(reply), m.stopSelf(asker)
+		return new(reply), m.stopSelf(requestedBy)
 	}
-	log := m.log.Load()
-	if log == nil {
+	node := m.raft.Load()
+	if node == nil {
 		return nil, fmt.Errorf("member %s is not ready: %s", m.opt.Member, m.Status().Why)
 	}
-	if h.Want == wantLog {
+	if h.Want == wantRaft {
 		return new(reply), nil
 	}
 	id, address := raft.ServerID(h.About), raft.ServerAddress(h.Address)
 	if h.About == "" {
 		id = raft.ServerID(h.Member)
 	}
-	err := m.lead(log, command{want: h.Want, id: id, address: address, user: h.User, asker: asker})
-	return &reply{Leads: log.State() == raft.Leader}, err
+	err := m.executeCommand(node, leaderCommand{want: h.Want, id: id, address: address, user: h.User, requestedBy: requestedBy})
+	return &reply{Leads: node.State() == raft.Leader}, err
 }
 
-// streams are the connections of the log.
-type streams struct {
-	m    *Member
-	came chan net.Conn
+// raftConns tracks the connections that carry Raft's RPCs.
+type raftConns struct {
+	m        *Member
+	accepted chan net.Conn
 
 	mu   sync.Mutex
-	open map[net.Conn]struct{} // in either direction
+	open map[net.Conn]struct{} // incoming and outgoing
 }
 
-// A layer is the streams for one transport. A member has another when it takes part in the log anew: the one before must take
-// no more connections then.
-type layer struct {
-	*streams
+// A streamLayer implements raft.StreamLayer for one transport. Each restart of Raft gets a new one, so that the previous transport
+// stops accepting connections.
+type streamLayer struct {
+	*raftConns
 	ctx    context.Context
 	cancel context.CancelFunc
 }
 
-func (s *streams) layer() layer {
-	ctx, cancel := context.WithCancel(s.m.net)
-	return layer{s, ctx, cancel}
+func (s *raftConns) newLayer() streamLayer {
+	ctx, cancel := context.WithCancel(s.m.netCtx)
+	return streamLayer{s, ctx, cancel}
 }
 
-// Accept is net.Listener's.
-func (s layer) Accept() (net.Conn, error) {
+// Accept implements net.Listener.
+func (s streamLayer) Accept() (net.Conn, error) {
 	select {
-	case c := <-s.came:
-		return &requests{Conn: s.keep(c), limit: s.m.opt.Watchdog}, nil
+	case c := <-s.accepted:
+		return &inboundConn{Conn: s.track(c), readTimeout: s.m.opt.Watchdog}, nil
 	case <-s.ctx.Done():
 		return nil, net.ErrClosed
 	}
 }
 
-// Close is net.Listener's. The member closes its listener itself.
-func (s layer) Close() error {
+// Close implements net.Listener. It leaves Options.Listener open, which the member closes itself.
+func (s streamLayer) Close() error {
 	s.cancel()
 	return nil
 }
 
-// Addr is net.Listener's: where others reach the member.
-func (s *streams) Addr() net.Addr { return name(s.m.address()) }
+// Addr implements net.Listener. It returns the member's configured address.
+func (s *raftConns) Addr() net.Addr { return hostPort(s.m.address()) }
 
-// Dial is raft.StreamLayer's.
-func (s *streams) Dial(a raft.ServerAddress, limit time.Duration) (net.Conn, error) {
-	ctx, cancel := context.WithTimeout(s.m.net, limit)
+// Dial implements raft.StreamLayer.
+func (s *raftConns) Dial(a raft.ServerAddress, limit time.Duration) (net.Conn, error) {
+	ctx, cancel := context.WithTimeout(s.m.netCtx, limit)
 	defer cancel()
-	c, _, err := s.m.say(ctx, string(a), hello{Want: wantLog})
+	c, _, err := s.m.dialPeer(ctx, string(a), hello{Want: wantRaft})
 	s.m.mu.Lock()
-	if s.m.refused = nil; errors.As(err, new(refusal)) {
-		s.m.refused = err
+	s.m.lastRefusal = nil
+	if errors.As(err, new(refusal)) {
+		s.m.lastRefusal = err
 	}
 	s.m.mu.Unlock()
 	if err != nil {
 		return nil, err
 	}
-	return s.keep(c), c.SetDeadline(time.Time{})
+	return s.track(c), c.SetDeadline(time.Time{})
 }
 
-// keep notes a connection until it is closed.
-func (s *streams) keep(c net.Conn) net.Conn {
+// track registers a connection until it is closed.
+func (s *raftConns) track(c net.Conn) net.Conn {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.open[c] = struct{}{}
-	return &stream{c, s}
+	return &raftConn{c, s}
 }
 
-// cut closes them all.
-func (s *streams) cut() {
+// closeAll closes all of Raft's connections.
+func (s *raftConns) closeAll() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for c := range s.open {
@@ -380,63 +382,66 @@ func (s *streams) cut() {
 	}
 }
 
-// A stream is one of them.
-type stream struct {
+// A raftConn is a connection that raftConns tracks.
+type raftConn struct {
 	net.Conn
-	of *streams
+	owner *raftConns
 }
 
-// Write is net.Conn's. See [watched.GetLog].
-func (c *stream) Write(b []byte) (int, error) {
-	if c.of.m.damaged.Load() {
+// Write implements net.Conn. It fails while the member is muted, and once the log is damaged, so that a placeholder entry is never
+// replicated; see [guardedLog.GetLog].
+func (c *raftConn) Write(b []byte) (int, error) {
+	if c.owner.m.logDamaged.Load() {
 		return 0, errLogDamaged
 	}
-	if c.of.m.mute.Load() {
+	if c.owner.m.muted.Load() {
 		return 0, net.ErrClosed
 	}
 	return c.Conn.Write(b)
 }
 
-// Close is net.Conn's.
-func (c *stream) Close() error {
-	c.of.mu.Lock()
-	delete(c.of.open, c.Conn)
-	c.of.mu.Unlock()
+// Close implements net.Conn.
+func (c *raftConn) Close() error {
+	c.owner.mu.Lock()
+	delete(c.owner.open, c.Conn)
+	c.owner.mu.Unlock()
 	return c.Conn.Close()
 }
 
-// requests is a stream that another member has made. It may rest between requests, but not within one: while raft reads a copy of
-// the store it does nothing else, and would never vote for the successor of a leader that stands still there.
-type requests struct {
+// An inboundConn is a Raft connection that another member has opened. It may be idle between requests, but a pause within a request
+// times out. Raft does nothing else while it reads a snapshot, so it would never vote to replace a leader that stalls while sending
+// one.
+type inboundConn struct {
 	net.Conn
-	limit time.Duration
-	begun atomic.Bool // something has come since the last answer
+	readTimeout time.Duration
+	midRequest  atomic.Bool // bytes have arrived since the last response
 }
 
-// Read is net.Conn's.
-func (c *requests) Read(b []byte) (int, error) {
-	if c.begun.Load() {
-		c.SetReadDeadline(time.Now().Add(c.limit))
+// Read implements net.Conn.
+func (c *inboundConn) Read(b []byte) (int, error) {
+	if c.midRequest.Load() {
+		c.SetReadDeadline(time.Now().Add(c.readTimeout))
 		defer c.SetReadDeadline(time.Time{})
 	}
 	n, err := c.Conn.Read(b)
-	c.begun.Store(true)
+	c.midRequest.Store(true)
 	if err != nil {
-		c.Close() // raft would wait for the rest once more
+		c.Close() // Raft would otherwise wait a second time for the rest of the request
 	}
 	if errors.Is(err, net.ErrClosed) {
-		err = io.EOF // it was cut, which is nothing to complain of
+		err = io.EOF // closed by closeAll, which Raft should not log as an error
 	}
 	return n, err
 }
 
-// Write is net.Conn's.
-func (c *requests) Write(b []byte) (int, error) {
-	c.begun.Store(false)
+// Write implements net.Conn.
+func (c *inboundConn) Write(b []byte) (int, error) {
+	c.midRequest.Store(false)
 	return c.Conn.Write(b)
 }
 
-type name string
+// A hostPort is an unresolved TCP address.
+type hostPort string
 
-func (name) Network() string  { return "tcp" }
-func (n name) String() string { return string(n) }
+func (hostPort) Network() string  { return "tcp" }
+func (n hostPort) String() string { return string(n) }

@@ -27,7 +27,7 @@ func TestRepeatedRefusalIsLoggedOnce(t *testing.T) {
 	m := startMember(t, o)
 	defer m.Close()
 	for range 20 {
-		m.others()
+		m.pollPeers()
 	}
 	if lines.Load() != 1 || !strings.Contains(m.Status().Why, refusal) || m.Others()[0].Why != refusal {
 		t.Errorf("%d log lines; its reason is %q, and that of n1 %q", lines.Load(), m.Status().Why, m.Others()[0].Why)
@@ -38,7 +38,7 @@ func TestIdleConnectionsDoNotLockMembersOut(t *testing.T) {
 	t.Parallel()
 	m := startMember(t, optionsBeside(t, t.TempDir(), listenLocally(t).Addr().String()))
 	defer m.Close()
-	for range maxGreetings + 10 {
+	for range maxHandshakes + 10 {
 		c, err := net.Dial("tcp", m.address())
 		if err != nil {
 			t.Fatal(err)
@@ -48,9 +48,9 @@ func TestIdleConnectionsDoNotLockMembersOut(t *testing.T) {
 	if got := exchange(t, m, `{"Name":"c","Member":"n1","Want":"status"}`); !strings.Contains(got, `"Status"`) {
 		t.Errorf("a member gets %q", got)
 	}
-	m.greetings.mu.Lock()
-	defer m.greetings.mu.Unlock()
-	if n := len(m.greetings.conns); n >= maxGreetings {
+	m.handshakes.mu.Lock()
+	defer m.handshakes.mu.Unlock()
+	if n := len(m.handshakes.conns); n >= maxHandshakes {
 		t.Errorf("%d connections are waiting", n)
 	}
 }
@@ -63,16 +63,16 @@ func TestVoteSurvivesDeadPooledConnections(t *testing.T) {
 	m := startMember(t, o)
 	defer m.Close()
 	eventually(t, "a leader", func() bool { return m.Status().State == Active })
-	own := &streams{m: m, open: map[net.Conn]struct{}{}}
-	peer := m.redialer(raft.NewNetworkTransport(own.layer(), maxPool, greetLimit, io.Discard))
+	own := &raftConns{m: m, open: map[net.Conn]struct{}{}}
+	peer := m.newRedialer(raft.NewNetworkTransport(own.newLayer(), maxPool, handshakeTimeout, io.Discard))
 	defer peer.Close()
-	defer own.cut()
+	defer own.closeAll()
 	request := &raft.RequestVoteRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}}
 	for i := range 3 {
 		if err := peer.RequestVote("n2", raft.ServerAddress(m.address()), request, new(raft.RequestVoteResponse)); err != nil {
 			t.Errorf("request %d: %v", i, err)
 		}
-		m.streams.cut()
+		m.raftConns.closeAll()
 	}
 }
 

@@ -14,32 +14,31 @@ const (
 	// maxAppend is how many entries one request to a follower carries.
 	maxAppend = 16
 
-	// inFlight is how many entries wait for a majority at once; operations that arrive meanwhile share the next entry. It is below
-	// maxAppend, because a pipeline sends what does not fit into one request only after Raft's CommitTimeout.
-	inFlight = 12
+	// maxInFlight is how many entries wait for a quorum at once; operations that arrive meanwhile share the next entry. It is below
+	// maxAppend, because a pipeline sends the entries that do not fit into one request only after Raft's CommitTimeout.
+	maxInFlight = 12
 )
 
-// A Term is the time in which this member leads: the store of the broker that it opens then. Its methods are those of
-// [store.Store]; what was applied is done when a majority has it on their disks. After the first error nothing is applied
-// any more: the broker is to be closed.
+// A Term is the replicated store that the leader's broker uses for one epoch. It has the methods of [store.Store], but an operation
+// is done only when a quorum has it on disk. After the first error all operations fail, and the broker must be closed.
 type Term struct {
-	*store.Store // of this member
+	*store.Store // this member's store
 	member       *Member
-	log          *raft.Raft
-	office       uint64
-	ended        func() // is told of the first error
-	number       uint64 // of the last entry that propose has sent
+	raft         *raft.Raft
+	epoch        uint64
+	onFailure    func() // called at the first error
+	number       uint64 // sequence number of the last entry that proposeLoop has submitted
 
-	wake   chan struct{} // holds a token when there is something to propose
-	flight chan proposal
-	over   chan struct{} // closed when all was answered
+	wake     chan struct{} // signalled when waiting or closing has changed
+	inFlight chan proposal
+	drained  chan struct{} // closed when every change has been completed
 
 	mu      sync.Mutex
 	waiting []change
 	closing bool
 }
 
-// A change is what one call of Apply brought.
+// A change holds the arguments of one call of Apply.
 type change struct {
 	ops  []queue.Op
 	done func(error)
@@ -52,14 +51,14 @@ type proposal struct {
 	changes []change
 }
 
-func newTerm(m *Member, s *store.Store, log *raft.Raft, office uint64, ended func()) *Term {
-	t := &Term{Store: s, member: m, log: log, office: office, ended: ended, wake: make(chan struct{}, 1), flight: make(chan proposal, inFlight), over: make(chan struct{})}
-	go t.propose()
-	go t.answer()
+func newTerm(m *Member, s *store.Store, node *raft.Raft, epoch uint64, ended func()) *Term {
+	t := &Term{Store: s, member: m, raft: node, epoch: epoch, onFailure: ended, wake: make(chan struct{}, 1), inFlight: make(chan proposal, maxInFlight), drained: make(chan struct{})}
+	go t.proposeLoop()
+	go t.completeLoop()
 	return t
 }
 
-// Apply is store.Store's.
+// Apply is like [store.Store.Apply], but replicates ops through the Raft log.
 func (t *Term) Apply(ops []queue.Op, done func(error)) {
 	t.mu.Lock()
 	closing := t.closing
@@ -73,51 +72,52 @@ func (t *Term) Apply(ops []queue.Op, done func(error)) {
 		go done(store.ErrClosed)
 		return
 	}
-	give(t.wake)
+	signal(t.wake)
 }
 
-// ApplyLazily is Apply: the log has no cheaper way.
+// ApplyLazily is the same as Apply, because the Raft log has no cheaper kind of write.
 func (t *Term) ApplyLazily(ops []queue.Op, done func(error)) { t.Apply(ops, done) }
 
-// Close returns when everything applied was answered. The store of the member stays open.
+// Close waits until all applied operations have completed. The member's store stays open.
 func (t *Term) Close() error {
 	t.mu.Lock()
 	t.closing = true
 	t.mu.Unlock()
-	give(t.wake)
-	<-t.over
+	signal(t.wake)
+	<-t.drained
 	return nil
 }
 
-// errDamaged ends the term of a member whose store is damaged.
-var errDamaged = errors.New("the store of this member is damaged, and those of others are not")
+// errDamaged ends the epoch of a leader whose store is damaged.
+var errDamaged = errors.New("this member's store is damaged; another member takes over with its own replica")
 
-// Load is store.Store's.
+// Load is like [store.Store.Load]. If it skips a damaged message and the cluster has other members, the leader steps down.
 func (t *Term) Load(apply func([]queue.Op) error) error {
 	if err := t.Store.Load(apply); err != nil || t.Skipped() == 0 || len(t.member.peers()) == 1 {
-		return t.checked(err)
+		return t.failIfDamaged(err)
 	}
-	t.member.yield(t.log)
+	t.member.stepDownDamaged(t.raft)
 	return errDamaged
 }
 
-// Read is store.Store's. A message that is damaged here is whole at the other members: one of them leads then.
+// Read is like [store.Store.Read]. If a message is damaged and the cluster has other members, the leader steps down, so that an
+// intact replica serves it.
 func (t *Term) Read(q queue.ID, seqs []queue.Seq, f func(queue.Seq, []byte)) error {
 	damaged, alone := false, len(t.member.peers()) == 1
 	err := t.Store.Read(q, seqs, func(s queue.Seq, payload []byte) {
-		if damaged = damaged || payload == nil && !alone; !damaged {
+		if damaged = damaged || (payload == nil && !alone); !damaged {
 			f(s, payload)
 		}
 	})
 	if err == nil && damaged {
-		t.member.yield(t.log)
+		t.member.stepDownDamaged(t.raft)
 		return errDamaged
 	}
-	return t.checked(err)
+	return t.failIfDamaged(err)
 }
 
-// checked takes the member out of the cluster if a read has met a damaged page, so that it resynchronizes.
-func (t *Term) checked(err error) error {
+// failIfDamaged takes the member out of the cluster if a read has met a damaged page, so that it resynchronizes. It returns err.
+func (t *Term) failIfDamaged(err error) error {
 	if errors.Is(err, store.ErrDamaged) && len(t.member.peers()) > 1 {
 		t.member.fail(err)
 	}
@@ -144,9 +144,9 @@ func (t *Term) Stats() store.Stats {
 	return stats
 }
 
-// propose puts into entries what waits.
-func (t *Term) propose() {
-	defer close(t.flight)
+// proposeLoop packs the waiting changes into entries and submits them to Raft, until Close.
+func (t *Term) proposeLoop() {
+	defer close(t.inFlight)
 	var ops []byte
 	for range t.wake {
 		t.mu.Lock()
@@ -156,7 +156,7 @@ func (t *Term) propose() {
 		for len(waiting) > 0 {
 			ops = ops[:0]
 			n := 0
-			for ; n < len(waiting) && len(ops) < maxEntry && !isLarge(waiting[n].ops); n++ {
+			for ; n < len(waiting) && len(ops) < maxEntrySize && !isLarge(waiting[n].ops); n++ {
 				ops = store.AppendOps(ops, waiting[n].ops)
 			}
 			switch {
@@ -164,9 +164,9 @@ func (t *Term) propose() {
 				n = 1
 				t.proposeLarge(waiting[:n:n])
 			case len(ops) == 0:
-				t.flight <- proposal{changes: waiting[:n:n]}
+				t.inFlight <- proposal{changes: waiting[:n:n]}
 			default:
-				t.send(entryWhole, ops, waiting[:n:n])
+				t.proposeEntry(entryWhole, ops, waiting[:n:n])
 			}
 			waiting = waiting[n:]
 		}
@@ -176,10 +176,10 @@ func (t *Term) propose() {
 	}
 }
 
-// isLarge reports whether the encoding of ops may exceed maxEntry.
+// isLarge reports whether the encoding of ops may exceed maxEntrySize.
 func isLarge(ops []queue.Op) bool {
 	const overhead = 64 // of most operations
-	return int64(overhead*len(ops))+durableSize(ops) > maxEntry
+	return int64(overhead*len(ops))+durableSize(ops) > maxEntrySize
 }
 
 // durableSize returns the bytes of payloads and annotations that ops store.
@@ -196,21 +196,21 @@ func durableSize(ops []queue.Op) (size int64) {
 // proposeLarge encodes one change part by part, as fast as the parts are committed. An empty entry completes it.
 func (t *Term) proposeLarge(one []change) {
 	for part := range store.EncodeOps(one[0].ops) {
-		t.send(entryPart, part, nil)
+		t.proposeEntry(entryPart, part, nil)
 	}
-	t.send(entryWhole, nil, one)
+	t.proposeEntry(entryWhole, nil, one)
 }
 
-func (t *Term) send(kind byte, ops []byte, changes []change) {
+func (t *Term) proposeEntry(kind byte, ops []byte, changes []change) {
 	t.number++
-	t.flight <- proposal{t.log.Apply(append(newEntry(kind, t.office, t.number, len(ops)), ops...), 0), changes}
+	t.inFlight <- proposal{t.raft.Apply(append(newEntry(kind, t.epoch, t.number, len(ops)), ops...), 0), changes}
 }
 
-// answer says what became of the proposals, in their order.
-func (t *Term) answer() {
-	defer close(t.over)
+// completeLoop waits for each proposal in order, and calls the done functions of its changes.
+func (t *Term) completeLoop() {
+	defer close(t.drained)
 	var failed error
-	for p := range t.flight {
+	for p := range t.inFlight {
 		if p.entry != nil {
 			err := p.entry.Error()
 			if err == nil {
@@ -218,7 +218,7 @@ func (t *Term) answer() {
 			}
 			if err != nil && failed == nil {
 				failed = err
-				t.ended()
+				t.onFailure()
 			}
 		}
 		for _, c := range p.changes {

@@ -27,7 +27,7 @@ type transport struct {
 
 // newTransport wraps a network that is open until ctx ends.
 func (m *Member) newTransport(ctx context.Context, network *raft.NetworkTransport) transport {
-	t := transport{m.redialer(network), make(chan raft.RPC)}
+	t := transport{m.newRedialer(network), make(chan raft.RPC)}
 	segments := m.segments.Load()
 	m.serving.Go(func() {
 		for {
@@ -62,7 +62,7 @@ func checkOverlap(log logReader, rpc raft.RPC) error {
 	}
 	for _, l := range req.Entries {
 		var own raft.Log
-		if log.GetLog(l.Index, &own) != nil || own.Term != l.Term || isStandIn(l) {
+		if log.GetLog(l.Index, &own) != nil || own.Term != l.Term || isPlaceholder(l) {
 			return nil
 		}
 		if own.Type != l.Type || !bytes.Equal(own.Data, l.Data) {

@@ -36,7 +36,7 @@ func TestPipelineSendsAheadAndEndsAtARefusal(t *testing.T) {
 		_, err := p.AppendEntries(requestAfter(index), new(raft.AppendEntriesResponse))
 		return err
 	}
-	for index := range uint64(inFlight) {
+	for index := range uint64(maxInFlight) {
 		noError(t, send(index))
 	}
 	rpc := <-follower.Consumer()
@@ -44,7 +44,7 @@ func TestPipelineSendsAheadAndEndsAtARefusal(t *testing.T) {
 	if (<-p.Consumer()).Response().Success {
 		t.Error("the refusal is reported as success")
 	}
-	for send(inFlight) == nil { // Raft reads no more answers; this must fail instead of blocking
+	for send(maxInFlight) == nil { // Raft reads no more answers; this must fail instead of blocking
 	}
 }
 

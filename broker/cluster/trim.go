@@ -10,7 +10,7 @@ import (
 	"qdrouter/internal/raftlog"
 )
 
-// maxLogSize is the most that a member keeps of applied entries. They let a member that was away catch up without a snapshot.
+// maxLogSize limits the bytes of applied entries that a member keeps. They let a member that was down catch up without a snapshot.
 const maxLogSize = 256 << 20
 
 // logBudget returns how many bytes of applied entries to keep: a quarter of the space that the queues could otherwise use. The
@@ -32,15 +32,15 @@ func newTrimmer(m *Member, segments *raftlog.Log) *trimmer {
 	return &trimmer{m: m, segments: segments, wake: make(chan struct{}, 1)}
 }
 
-// written is told of each append.
-func (t *trimmer) written(bytes int) {
+// onAppend counts appended bytes, and wakes the trimmer after each segment's worth.
+func (t *trimmer) onAppend(bytes int) {
 	t.m.space.appended.Add(int64(bytes))
 	if t.grown.Add(int64(bytes)) >= raftlog.SegmentSize {
-		give(t.wake)
+		signal(t.wake)
 	}
 }
 
-func (t *trimmer) start(log *raft.Raft) {
+func (t *trimmer) start(node *raft.Raft) {
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})
 	t.stop = func() { cancel(); <-done }
@@ -58,7 +58,7 @@ func (t *trimmer) start(log *raft.Raft) {
 				err = t.segments.Confirm()
 			}
 			if err == nil || outOfSpace(err) {
-				err = t.trim(log)
+				err = t.trim(node)
 			}
 			if err != nil && !outOfSpace(err) {
 				t.m.fail(err)
@@ -68,25 +68,25 @@ func (t *trimmer) start(log *raft.Raft) {
 }
 
 // trim deletes the oldest segments, as far as a snapshot covers them.
-func (t *trimmer) trim(log *raft.Raft) error {
+func (t *trimmer) trim(node *raft.Raft) error {
 	t.grown.Store(0)
-	disk := t.m.state.store.Load().Stats()
+	disk := t.m.fsm.store.Load().Stats()
 	if disk.Free < 2*disk.Reserve {
 		t.m.deleteQuarantine()
 	}
 	t.m.restoreLogReserve(disk)
-	if t.m.state.copied.Swap(false) && log.LastIndex() > 1 {
-		log.Snapshot() // a follower that has deleted the entries after the last snapshot could not continue from it
+	if t.m.fsm.snapshotSent.Swap(false) && node.LastIndex() > 1 {
+		node.Snapshot() // a follower that has deleted the entries after the last snapshot could not continue from it
 	}
-	excess := min(t.segments.Excess(logBudget(t.segments.Size(), disk.Free, disk.Reserve)), log.AppliedIndex())
+	excess := min(t.segments.Excess(logBudget(t.segments.Size(), disk.Free, disk.Reserve)), node.AppliedIndex())
 	if excess == 0 {
 		return nil
 	}
 	covered, err := t.deleteCovered(excess) // first, because a snapshot needs space
-	if err != nil || covered >= min(excess, t.m.state.index.Load()) {
+	if err != nil || covered >= min(excess, t.m.fsm.index.Load()) {
 		return err
 	}
-	if log.Snapshot().Error() != nil {
+	if node.Snapshot().Error() != nil {
 		return nil // Raft has logged the reason, and the next pass tries again
 	}
 	_, err = t.deleteCovered(excess)
@@ -95,7 +95,7 @@ func (t *trimmer) trim(log *raft.Raft) error {
 
 // deleteCovered deletes the entries up to last that the snapshot covers, and returns the index of the snapshot.
 func (t *trimmer) deleteCovered(last uint64) (uint64, error) {
-	at, err := snapshots{t.m.state}.read()
+	at, err := snapshotStore{t.m.fsm}.read()
 	if err != nil {
 		return 0, err
 	}

@@ -101,7 +101,7 @@ func (v *versions) save() error {
 	v.saving.Lock()
 	defer v.saving.Unlock()
 	v.mu.Lock()
-	data, dirty := text(v.record), v.dirty
+	data, dirty := mustMarshal(v.record), v.dirty
 	v.dirty = false
 	v.mu.Unlock()
 	if !dirty {
