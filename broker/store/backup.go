@@ -67,17 +67,17 @@ func (s *Store) checkpointForBackup(ctx context.Context) error {
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-time.After(checkEvery):
-			if s.exhausted.Load() > 0 {
+			if s.spaceWaiters.Load() > 0 {
 				return errBackupSpace
 			}
 		}
 	}
 }
 
-// backupLetGo is how many bytes a backup reads before it releases the mapped pages, which count as resident memory.
-const backupLetGo = 64 << 20
+// backupReleaseEvery is how many bytes a backup reads before it releases the mapped pages, which count as resident memory.
+const backupReleaseEvery = 64 << 20
 
-func (b *backup) copy(h backupfile.Header, f *file) (err error) {
+func (b *backup) copy(h backupfile.Header, f *dbFile) (err error) {
 	if h.StoreVersion, err = fileVersion(b.tx.Bucket(bucketMeta).Get(keyFormat)); err != nil {
 		return err
 	}
@@ -93,8 +93,8 @@ func (b *backup) copy(h backupfile.Header, f *file) (err error) {
 				return nil // the other keys tie the file to its journals and its cluster
 			}
 			countRecord(&summary, name, key, record)
-			if mapped += len(record); mapped > backupLetGo {
-				f.letGo()
+			if mapped += len(record); mapped > backupReleaseEvery {
+				f.releaseMappedPages()
 				mapped = 0
 			}
 			return w.Record(key, record)
@@ -136,7 +136,7 @@ func isBookkeeping(d *queue.Definition) bool {
 	return d.Role == queue.Bridging || d.Role == queue.Counting
 }
 
-// parseBucketName is the inverse of nameOf.
+// parseBucketName is the inverse of bucketNameOf.
 func parseBucketName(name []byte) (k kind, id queue.ID, ok bool) {
 	if len(name) != len(bucketName{}) {
 		return 0, 0, false
@@ -146,7 +146,7 @@ func parseBucketName(name []byte) (k kind, id queue.ID, ok bool) {
 }
 
 // parseQueueRecord decodes a record of the bucket "queues".
-func parseQueueRecord(key, record []byte) (queue.ID, *stored, error) {
+func parseQueueRecord(key, record []byte) (queue.ID, *queueRecord, error) {
 	if len(key) != 4 {
 		return 0, nil, ErrDamaged
 	}
@@ -184,7 +184,7 @@ func verifyRecord(k kind, id queue.ID, key, record []byte) (r recordKey, ok bool
 	return r, err == nil
 }
 
-func (all *backups) begin(b *backup, f *file) (err error) {
+func (all *backups) begin(b *backup, f *dbFile) (err error) {
 	all.pinned.RLock()
 	all.mu.Lock()
 	defer all.mu.Unlock()
@@ -246,21 +246,21 @@ func (all *backups) active() bool {
 const (
 	// backupGrowth is how much the file may grow during a backup while the disk is nearly full.
 	backupGrowth = 4 << 20
-	// carryGrowth is far more than one carry adds to the file, apart from the messages in its journal.
-	carryGrowth = 1 << 30
+	// flushGrowth is far more than one flush adds to the file, apart from the messages in its journal.
+	flushGrowth = 1 << 30
 )
 
-// yieldBackups cancels the backups that could harm a carry that adds incoming bytes to the file.
-func (s *Store) yieldBackups(incoming int64) {
+// cancelHarmfulBackups cancels the backups that could block a flush that adds incoming bytes to the file, or make it fill the disk.
+func (s *Store) cancelHarmfulBackups(incoming int64) {
 	s.backups.cancel(func(b *backup) error {
 		size, _ := s.file.usage()
 		available, err := s.opt.Free(s.dir)
 		switch {
 		case err != nil:
 			return err
-		case available < s.opt.Reserve/4 || (available < s.opt.Reserve+journalSize && size > b.startSize+backupGrowth):
+		case available < s.opt.Reserve/4 || (available < s.opt.Reserve+maxJournalSize && size > b.startSize+backupGrowth):
 			return errBackupSpace
-		case size+incoming+carryGrowth > s.file.mapped:
+		case size+incoming+flushGrowth > s.file.mapped:
 			return errOutgrown
 		}
 		return nil

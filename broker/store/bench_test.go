@@ -84,7 +84,7 @@ func BenchmarkCommit(b *testing.B) {
 		f.Sync()
 		median(b, func(i int64) {
 			for range 2 {
-				f.WriteAt(zeros[:page], i%(growth/page)*page)
+				f.WriteAt(zeros[:pageSize], i%(growthStep/pageSize)*pageSize)
 				if err := f.Sync(); err != nil {
 					b.Fatal(err)
 				}

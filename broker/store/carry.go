@@ -12,39 +12,40 @@ import (
 	"qdrouter/broker/queue"
 )
 
-// carry puts what the journal says on balance into the file; last is the number of its last commit. Then the journal
-// can be written again.
-func (s *Store) carry(j *journal, last uint64) error {
+// flushJournal writes the net changes of a journal to the file, and resets the journal for reuse. last is the number of its last
+// commit.
+func (s *Store) flushJournal(j *journal, last uint64) error {
 	if err := s.opt.Fault(StepCarry); err != nil {
 		return err
 	}
-	s.yieldBackups(j.growth.Load())
-	err := s.carryAtOnce(j, last)
+	s.cancelHarmfulBackups(j.fileGrowth.Load())
+	err := s.flushAtomically(j, last)
 	if isNoSpace(err) {
 		s.backups.refuse(errBackupSpace) // the file is about to have only a part of some commits
-		if err = s.carryRemovals(j); err == nil {
-			err = s.carryAtOnce(j, last)
+		if err = s.flushRemovals(j); err == nil {
+			err = s.flushAtomically(j, last)
 		}
 	}
 	if err != nil {
 		return err
 	}
 	s.backups.refuse(nil)
-	s.journals.Lock()
+	s.journalMu.Lock()
 	j.reset()
-	s.journals.Unlock()
+	s.journalMu.Unlock()
 	return nil
 }
 
-func (s *Store) carryAtOnce(j *journal, last uint64) error {
-	return j.written(func(data []byte) error {
+// flushAtomically writes all changes of a journal in one transaction.
+func (s *Store) flushAtomically(j *journal, last uint64) error {
+	return j.viewWritten(func(data []byte) error {
 		return s.file.update(func(tx *bbolt.Tx) error {
 			if err := dropStaleSummaries(tx); err != nil {
 				return err
 			}
 			for id, qc := range j.changes {
-				c := carrier{store: s, tx: tx, queue: id, data: data}
-				if err := c.summarized(func() error { return c.carry(qc) }); err != nil {
+				c := queueFlusher{store: s, tx: tx, queue: id, data: data}
+				if err := c.withSummaries(func() error { return c.flush(qc) }); err != nil {
 					return err
 				}
 			}
@@ -59,22 +60,22 @@ func (s *Store) carryAtOnce(j *journal, last uint64) error {
 	})
 }
 
-// carryRemovals removes the journal's dequeued messages from the file in transactions that are small enough for a full
-// disk: each reuses the pages that the previous one freed. After a crash the replay repeats them without effect.
-func (s *Store) carryRemovals(j *journal) error {
-	s.exhausted.Add(1)
-	defer s.exhausted.Add(-1)
+// flushRemovals removes the journal's dequeued messages from the file in transactions that are small enough for a full disk: each
+// reuses the pages that the previous one freed. After a crash the replay repeats them without effect.
+func (s *Store) flushRemovals(j *journal) error {
+	s.spaceWaiters.Add(1)
+	defer s.spaceWaiters.Add(-1)
 	for id, qc := range j.changes {
-		slices.Sort(qc.gone)
-		for step := 256; len(qc.gone) > 0; {
-			some := qc.gone[:min(step, len(qc.gone))]
+		slices.Sort(qc.removed)
+		for step := 256; len(qc.removed) > 0; {
+			some := qc.removed[:min(step, len(qc.removed))]
 			err := s.file.update(func(tx *bbolt.Tx) error {
-				c := carrier{store: s, tx: tx, queue: id}
-				return c.summarized(func() error { return c.remove(some) })
+				c := queueFlusher{store: s, tx: tx, queue: id}
+				return c.withSummaries(func() error { return c.removeMessages(some) })
 			})
 			switch {
 			case err == nil:
-				qc.gone = qc.gone[len(some):]
+				qc.removed = qc.removed[len(some):]
 			case isNoSpace(err) && step > 1:
 				step /= 4
 			default:
@@ -85,46 +86,46 @@ func (s *Store) carryRemovals(j *journal) error {
 	return nil
 }
 
-// A carrier puts the changes of one queue into the file.
-type carrier struct {
+// A queueFlusher writes the changes of one queue to the file.
+type queueFlusher struct {
 	store *Store
 	tx    *bbolt.Tx
 	queue queue.ID
-	data  []byte // the journal
+	data  []byte // contents of the journal
 
-	summary summary // a buffer
+	summary summary // scratch buffer
 }
 
-func (c *carrier) carry(qc *queueChanges) error {
+func (c *queueFlusher) flush(qc *queueChanges) error {
 	if qc.deleted {
-		return c.delete()
+		return c.deleteQueue()
 	}
-	f, _, _ := cut(appendQueue(nil, c.queue, qc.record))
+	f, _, _ := cutFrame(appendQueue(nil, c.queue, qc.record))
 	if err := c.tx.Bucket(bucketQueues).Put(queueKey(c.queue), f.record()); err != nil {
 		return err
 	}
 	for _, seq := range qc.damaged {
-		if err := c.setAside(seq); err != nil {
+		if err := c.quarantineStored(seq); err != nil {
 			return err
 		}
 	}
-	if err := c.remove(qc.gone); err != nil {
+	if err := c.removeMessages(qc.removed); err != nil {
 		return err
 	}
-	if err := c.add(qc.added[qc.first:]); err != nil {
+	if err := c.addMessages(qc.added[qc.first:]); err != nil {
 		return err
 	}
-	if err := c.change(qc.changed); err != nil {
+	if err := c.putChanges(qc.changed); err != nil {
 		return err
 	}
-	return c.remember(qc.ids, qc.record.Definition.DuplicateWindow)
+	return c.putDuplicateIDs(qc.ids, qc.record.Definition.DuplicateWindow)
 }
 
-// fillPercent is how full bbolt makes its pages: messages come in order, so there is nothing to leave room for.
+// fillPercent is how full bbolt makes its pages. Messages arrive in key order, so pages need no space for later inserts.
 const fillPercent = 0.95
 
 // bucket returns the bucket with the records of that kind, or nil if the queue has none.
-func (c *carrier) bucket(k kind) *bbolt.Bucket {
+func (c *queueFlusher) bucket(k kind) *bbolt.Bucket {
 	b := bucketOf(c.tx, k, c.queue)
 	if b != nil {
 		b.FillPercent = fillPercent
@@ -132,11 +133,11 @@ func (c *carrier) bucket(k kind) *bbolt.Bucket {
 	return b
 }
 
-func (c *carrier) makeBucket(k kind) (*bbolt.Bucket, error) {
+func (c *queueFlusher) makeBucket(k kind) (*bbolt.Bucket, error) {
 	if b := c.bucket(k); b != nil {
 		return b, nil
 	}
-	name := nameOf(k, c.queue)
+	name := bucketNameOf(k, c.queue)
 	b, err := c.tx.CreateBucket(name[:])
 	if err == nil {
 		b.FillPercent = fillPercent
@@ -144,7 +145,7 @@ func (c *carrier) makeBucket(k kind) (*bbolt.Bucket, error) {
 	return b, err
 }
 
-func (c *carrier) delete() error {
+func (c *queueFlusher) deleteQueue() error {
 	for _, k := range []kind{frameMessage, framePiece, frameChange, recordID, recordSummary} {
 		if err := c.deleteBucket(k); err != nil {
 			return err
@@ -153,16 +154,16 @@ func (c *carrier) delete() error {
 	return c.tx.Bucket(bucketQueues).Delete(queueKey(c.queue))
 }
 
-func (c *carrier) deleteBucket(k kind) error {
+func (c *queueFlusher) deleteBucket(k kind) error {
 	if c.bucket(k) == nil {
 		return nil
 	}
-	name := nameOf(k, c.queue)
+	name := bucketNameOf(k, c.queue)
 	return c.tx.DeleteBucket(name[:])
 }
 
-// add puts messages from the journal into the file.
-func (c *carrier) add(all []added) error {
+// addMessages copies messages from the journal to the file, and quarantines the damaged ones.
+func (c *queueFlusher) addMessages(all []addedMessage) error {
 	if len(all) == 0 {
 		return nil
 	}
@@ -175,12 +176,12 @@ func (c *carrier) add(all []added) error {
 	}
 	sum := messages.Sequence()
 	for _, a := range all {
-		if a.at == went {
+		if a.at == offsetDequeued {
 			continue
 		}
-		f, rest, ok := cut(c.data[a.at:])
-		if !ok || !f.sound() {
-			if err := c.putAside(a.seq, f); err != nil {
+		f, rest, ok := cutFrame(c.data[a.at:])
+		if !ok || !f.intact() {
+			if err := c.quarantineRecord(a.seq, f); err != nil {
 				return err
 			}
 			continue
@@ -198,14 +199,14 @@ func (c *carrier) add(all []added) error {
 	return messages.SetSequence(sum)
 }
 
-// addPieces puts the pieces of a message into the file, which are the next frames.
-func (c *carrier) addPieces(seq queue.Seq, data []byte) error {
+// addPieces copies the pieces of a message, which are the frames at the start of data, to the file.
+func (c *queueFlusher) addPieces(seq queue.Seq, data []byte) error {
 	pieces, err := c.makeBucket(framePiece)
 	if err != nil {
 		return err
 	}
 	for i := uint32(0); ; i++ {
-		f, rest, ok := cut(data)
+		f, rest, ok := cutFrame(data)
 		if !ok || f.kind() != framePiece || f.seq() != seq || f.queue() != c.queue {
 			return nil
 		}
@@ -216,8 +217,8 @@ func (c *carrier) addPieces(seq queue.Seq, data []byte) error {
 	}
 }
 
-// remove takes messages away that were in the file.
-func (c *carrier) remove(gone []queue.Seq) error {
+// removeMessages deletes messages from the file, with their changes and pieces.
+func (c *queueFlusher) removeMessages(gone []queue.Seq) error {
 	messages, changes, pieces := c.bucket(frameMessage), c.bucket(frameChange), c.bucket(framePiece)
 	if messages == nil {
 		return nil
@@ -229,7 +230,7 @@ func (c *carrier) remove(gone []queue.Seq) error {
 	sum, at := messages.Sequence(), messages.Cursor()
 	for _, seq := range gone {
 		key := keyOf(seq)
-		if found, _ := at.Seek(key); bytes.Equal(found, key) { // it may not be durable
+		if found, _ := at.Seek(key); bytes.Equal(found, key) { // a message that is not durable was never stored
 			if err := at.Delete(); err != nil {
 				return err
 			}
@@ -249,9 +250,9 @@ func (c *carrier) remove(gone []queue.Seq) error {
 	return messages.SetSequence(sum)
 }
 
-// change puts down what has changed of messages that are in the file by now: in order, since bbolt moves all that comes behind in
-// the same transaction.
-func (c *carrier) change(all map[queue.Seq]int64) error {
+// putChanges stores the new delivery-counts and annotations of messages that are in the file. It writes them in key order, because
+// each insert makes bbolt move all later keys of the same transaction.
+func (c *queueFlusher) putChanges(all map[queue.Seq]int64) error {
 	messages := c.bucket(frameMessage)
 	if len(all) == 0 || messages == nil {
 		return nil
@@ -261,7 +262,7 @@ func (c *carrier) change(all map[queue.Seq]int64) error {
 		return err
 	}
 	for _, seq := range slices.Sorted(maps.Keys(all)) {
-		f, _, ok := cut(c.data[all[seq]:])
+		f, _, ok := cutFrame(c.data[all[seq]:])
 		if !ok || messages.Get(keyOf(seq)) == nil {
 			continue // the message is not durable
 		}
@@ -272,8 +273,8 @@ func (c *carrier) change(all map[queue.Seq]int64) error {
 	return nil
 }
 
-// remember puts down the ids by which duplicates are told, and lets go of those that are too old.
-func (c *carrier) remember(ids []id, window int) error {
+// putDuplicateIDs stores duplicate-detection ids, and deletes those that have left the window.
+func (c *queueFlusher) putDuplicateIDs(ids []duplicateID, window int) error {
 	if window == 0 {
 		return c.deleteBucket(recordID)
 	}
@@ -286,12 +287,12 @@ func (c *carrier) remember(ids []id, window int) error {
 	}
 	ids = ids[max(0, len(ids)-window):]
 	for _, id := range ids {
-		f, _, _ := cut(appendID(nil, c.queue, id))
+		f, _, _ := cutFrame(appendID(nil, c.queue, id))
 		if err := remembered.Put(f.key(), f.record()); err != nil {
 			return err
 		}
 	}
-	// The bucket's own number says how many it has.
+	// The bucket's sequence counter holds the number of its ids.
 	n := int(remembered.Sequence()) + len(ids)
 	for ; n > window; n-- {
 		oldest, _ := remembered.Cursor().First()
@@ -302,8 +303,8 @@ func (c *carrier) remember(ids []id, window int) error {
 	return remembered.SetSequence(uint64(n))
 }
 
-// setAside moves a damaged message of the file to a bucket where it can be looked at.
-func (c *carrier) setAside(seq queue.Seq) error {
+// quarantineStored moves a damaged message of the file to the bucket "damaged", where it can be inspected.
+func (c *queueFlusher) quarantineStored(seq queue.Seq) error {
 	messages := c.bucket(frameMessage)
 	if messages == nil {
 		return nil
@@ -312,7 +313,7 @@ func (c *carrier) setAside(seq queue.Seq) error {
 	if record == nil {
 		return nil
 	}
-	if err := c.putAside(seq, record); err != nil {
+	if err := c.quarantineRecord(seq, record); err != nil {
 		return err
 	}
 	if err := errors.Join(messages.Delete(keyOf(seq)), c.summarizeRemovals([]queue.Seq{seq})); err != nil {
@@ -321,20 +322,21 @@ func (c *carrier) setAside(seq queue.Seq) error {
 	return messages.SetSequence(messages.Sequence() - digest(c.queue, seq))
 }
 
-func (c *carrier) putAside(seq queue.Seq, record []byte) error {
-	c.store.damage("message %d of queue %d is damaged; it is set aside", seq, c.queue)
+// quarantineRecord reports a damaged message and copies its record to the bucket "damaged".
+func (c *queueFlusher) quarantineRecord(seq queue.Seq, record []byte) error {
+	c.store.reportDamage("message %d of queue %d is damaged and was quarantined", seq, c.queue)
 	return c.tx.Bucket(bucketDamaged).Put(append(queueKey(c.queue), keyOf(seq)...), slices.Clone(record))
 }
 
-// damage counts and reports a damaged record.
-func (s *Store) damage(format string, args ...any) {
+// reportDamage counts and logs a damaged record.
+func (s *Store) reportDamage(format string, args ...any) {
 	s.mu.Lock()
 	s.stats.Damaged++
 	s.mu.Unlock()
 	s.opt.Logf("%s: "+format, append([]any{s.dir}, args...)...)
 }
 
-// digest is a number for a message in its place. The sum of those of a queue is the bucket's own number.
+// digest hashes a queue id and a sequence number. A bucket of messages keeps the sum of their digests in its sequence counter.
 func digest(q queue.ID, seq queue.Seq) uint64 {
 	x := uint64(seq) + uint64(q)<<40 + 0x9e3779b97f4a7c15 // splitmix64
 	x = (x ^ x>>30) * 0xbf58476d1ce4e5b9

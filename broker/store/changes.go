@@ -7,37 +7,37 @@ import (
 	"qdrouter/broker/queue"
 )
 
-// changes is what a journal says on balance: what is to be put into the file when it is carried over. It has
-// places in the journal rather than messages.
-type changes map[queue.ID]*queueChanges
+// journalChanges is the net effect of a journal, which a flush writes to the file. It holds journal offsets instead of messages.
+type journalChanges map[queue.ID]*queueChanges
 
+// queueChanges is the net effect of a journal on one queue.
 type queueChanges struct {
-	record  *stored // as the queue is when the journal is carried over
+	record  *queueRecord // state of the queue when the journal is flushed
 	deleted bool
-	last    queue.Seq
-	added   []added             // messages that came, in order
-	first   int                 // of added: those before it went again
-	gone    []queue.Seq         // messages that went, and had come before
-	damaged []queue.Seq         // of those that had come before: they are to be set aside
-	changed map[queue.Seq]int64 // where the last change of a message is
-	ids     []id                // by which duplicates are told of messages that came, also of those that went
+	last    queue.Seq           // highest sequence number that was used
+	added   []addedMessage      // messages enqueued in this journal, in sequence order
+	first   int                 // index in added; all messages before it were dequeued again
+	removed []queue.Seq         // dequeued messages that were enqueued before this journal
+	damaged []queue.Seq         // messages in the file that must be quarantined
+	changed map[queue.Seq]int64 // offset of the last change of each message
+	ids     []duplicateID       // duplicate-detection ids of the enqueued messages, including those dequeued again
 }
 
-// An added is a message and where in the journal its frame is, or went if it is gone.
-type added struct {
+// An addedMessage is a message and the journal offset of its frame, or offsetDequeued.
+type addedMessage struct {
 	seq queue.Seq
 	at  int64
 }
 
-const went = -1
+const offsetDequeued = -1
 
-// An id is what duplicates of a message are told by.
-type id struct {
+// A duplicateID is the hash by which duplicates of a message are detected.
+type duplicateID struct {
 	seq  queue.Seq
 	hash uint64
 }
 
-func (c changes) of(q queue.ID) *queueChanges {
+func (c journalChanges) forQueue(q queue.ID) *queueChanges {
 	qc := c[q]
 	if qc == nil {
 		qc = &queueChanges{}
@@ -53,23 +53,23 @@ func (c *queueChanges) add(seq queue.Seq, at int64) {
 		if found {
 			c.added[i].at = at
 		} else {
-			c.added = slices.Insert(c.added, i, added{seq, at})
+			c.added = slices.Insert(c.added, i, addedMessage{seq, at})
 		}
 		return
 	}
-	c.added = append(c.added, added{seq, at})
+	c.added = append(c.added, addedMessage{seq, at})
 }
 
-// remove notes that a message went, and reports whether it had come in the same journal.
+// remove records a dequeue, and reports whether the message was enqueued in the same journal.
 func (c *queueChanges) remove(seq queue.Seq) bool {
 	delete(c.changed, seq)
 	i, found := c.find(seq)
 	if !found {
-		c.gone = append(c.gone, seq)
+		c.removed = append(c.removed, seq)
 		return false
 	}
-	c.added[i].at = went
-	for c.first < len(c.added) && c.added[c.first].at == went {
+	c.added[i].at = offsetDequeued
+	for c.first < len(c.added) && c.added[c.first].at == offsetDequeued {
 		c.first++
 	}
 	if c.first == len(c.added) {
@@ -78,14 +78,14 @@ func (c *queueChanges) remove(seq queue.Seq) bool {
 	return true
 }
 
-func (c *queueChanges) change(seq queue.Seq, at int64) {
+func (c *queueChanges) setChange(seq queue.Seq, at int64) {
 	if c.changed == nil {
 		c.changed = map[queue.Seq]int64{}
 	}
 	c.changed[seq] = at
 }
 
-// find returns where a message is, or would be, in c.added. The first ones go first, mostly.
+// find returns the index at which a message is, or would be, in c.added. The oldest message is the common case.
 func (c *queueChanges) find(seq queue.Seq) (int, bool) {
 	if c.first < len(c.added) && c.added[c.first].seq == seq {
 		return c.first, true
@@ -94,21 +94,21 @@ func (c *queueChanges) find(seq queue.Seq) (int, bool) {
 	return i, i < len(c.added) && c.added[i].seq == seq
 }
 
-// place returns where in the journal a message is that came and did not go.
-func (c changes) place(q queue.ID, seq queue.Seq) (int64, bool) {
+// offsetOf returns the journal offset of a message that was enqueued in this journal and not dequeued.
+func (c journalChanges) offsetOf(q queue.ID, seq queue.Seq) (int64, bool) {
 	qc := c[q]
 	if qc == nil {
 		return 0, false
 	}
 	i, found := qc.find(seq)
-	if !found || qc.added[i].at == went {
+	if !found || qc.added[i].at == offsetDequeued {
 		return 0, false
 	}
 	return qc.added[i].at, true
 }
 
-func (c *queueChanges) remember(seq queue.Seq, hash uint64) {
+func (c *queueChanges) addDuplicateID(seq queue.Seq, hash uint64) {
 	if hash != 0 {
-		c.ids = append(c.ids, id{seq, hash})
+		c.ids = append(c.ids, duplicateID{seq, hash})
 	}
 }

@@ -9,26 +9,25 @@ import (
 	"qdrouter/broker/queue"
 )
 
-// journalSize is from where on the other journal is taken; carryAfter is when, if that is earlier. So is it with
-// journalLoad messages to put into the file or take out: bbolt needs several hundred octets of memory for each meanwhile.
+// The journals are rotated when the current one reaches any of these limits.
 const (
-	journalLoad = 1 << 14
-	journalSize = 16 << 20
-	carryAfter  = time.Second
+	maxJournalLoad = 1 << 14     // messages to add to or remove from the file; bbolt needs several hundred bytes of memory for each
+	maxJournalSize = 16 << 20    // bytes
+	flushAfter     = time.Second // age of its oldest change
 )
 
-// A committer is the goroutine that writes to journals. It alone has what is in here.
+// A committer is the state of the goroutine that writes the journals. No other goroutine uses its fields.
 type committer struct {
 	store  *Store
-	queues map[queue.ID]*stored // durable ones, as they are now
-	failed error                // the first error of the disk
+	queues map[queue.ID]*queueRecord // the same map as Store.queues
+	failed error                     // the first disk error
 
-	salt   uint64
+	salt   uint64   // random; identifies the commits that belong to this file
 	salted bool     // the file had a salt when it was opened
-	state  runState // and this state
-	number uint64   // of the last commit
-	synced uint64   // and of the last that is on the disk
-	buffer []byte   // of a commit, used again
+	state  runState // the state that the file had when it was opened
+	number uint64   // number of the last commit
+	synced uint64   // number of the last commit that was synced
+	buffer []byte   // reused for each commit
 
 	spilled    int64  // bytes of this commit that are written already
 	spilledSum uint32 // checksum of their frames
@@ -36,15 +35,15 @@ type committer struct {
 	fileVersion   int // the format version recorded in the file
 	neededVersion int // the highest one that a commit has used
 
-	replicated uint64 // operations of this commit that were encoded elsewhere
+	replicated uint64 // operations of this commit that arrived already encoded
 
-	since      time.Time // the current journal has changes since then; zero = it has none
-	syncDue    time.Time // when written commits are to be synced; zero = they are
-	checkDue   time.Time // when to measure the disk
-	lastCommit time.Time
-	carrying   bool          // a goroutine carries the other journal over
-	carried    chan error    // how that ended
-	awaiting   []func(error) // told when it has
+	dirtySince        time.Time // time of the current journal's first change; zero = it has none
+	syncDue           time.Time // when to sync the written commits; zero = all are synced
+	checkDue          time.Time // when to measure the disk
+	lastCommit        time.Time
+	backgroundRunning bool          // a goroutine is flushing the other journal or compacting the file
+	backgroundDone    chan error    // receives that goroutine's result
+	checkpoints       []func(error) // checkpoints that wait for that result
 }
 
 // run commits until the store is closed.
@@ -53,19 +52,20 @@ func (c *committer) run() {
 	defer close(s.stopped)
 	timer := time.NewTimer(0)
 	for {
-		batches, ended := s.take()
+		batches, ended := s.takeBatches()
 		if ended {
-			s.closed = c.close()
+			s.closeErr = c.close()
 			return
 		}
 		if len(batches) > 0 {
 			c.lastCommit = time.Now()
 			var err error
 			batches, err = c.makeSpace(batches)
-			if c.fail(err); c.failed == nil {
+			c.fail(err)
+			if c.failed == nil {
 				c.fail(c.commit(batches))
 			}
-			s.count(batches, c.replicated, c.failed, time.Since(c.lastCommit))
+			s.recordCommit(batches, c.replicated, c.failed, time.Since(c.lastCommit))
 			c.replicated = 0
 			for _, b := range batches {
 				if b.checkpoint {
@@ -75,7 +75,7 @@ func (c *committer) run() {
 				}
 			}
 		}
-		due := c.upkeep(time.Now())
+		due := c.runTimers(time.Now())
 		if len(batches) > 0 {
 			continue
 		}
@@ -85,29 +85,29 @@ func (c *committer) run() {
 		select {
 		case <-s.wake:
 		case <-timer.C:
-		case err := <-c.carried:
-			c.fail(c.settled(err))
+		case err := <-c.backgroundDone:
+			c.fail(c.finishBackground(err))
 		}
 	}
 }
 
-// fail remembers the first error of the disk.
+// fail records and logs the first disk error. It ignores nil.
 func (c *committer) fail(err error) {
 	if err != nil && c.failed == nil {
 		c.failed = err
 		c.store.mu.Lock()
 		c.store.stats.Failed = err
 		c.store.mu.Unlock()
-		c.store.opt.Logf("%s: nothing is stored any more: %v", c.store.dir, err)
+		c.store.opt.Logf("%s: the store has failed and accepts no more writes: %v", c.store.dir, err)
 	}
 }
 
-// take returns what the next commit is to have, and whether there will be none.
-func (s *Store) take() (taken []batch, ended bool) {
+// takeBatches removes the batches of the next commit from the queue. ended means that the store is closing and none are left.
+func (s *Store) takeBatches() (taken []batch, ended bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	n, ops, size := 0, 0, 0
-	for n < len(s.waiting) && ops < maxOps && size < maxBytes {
+	for n < len(s.waiting) && ops < maxCommitOps && size < maxCommitBytes {
 		ops += len(s.waiting[n].ops)
 		size += int(s.waiting[n].demand.journal)
 		n++
@@ -117,7 +117,8 @@ func (s *Store) take() (taken []batch, ended bool) {
 	return taken, s.ended
 }
 
-func (s *Store) count(batches []batch, replicated uint64, err error, took time.Duration) {
+// recordCommit updates the count of queued bytes and, after a successful commit, the statistics.
+func (s *Store) recordCommit(batches []batch, replicated uint64, err error, took time.Duration) {
 	for i := range batches {
 		s.queued.Add(-batches[i].demand.journal)
 	}
@@ -134,44 +135,45 @@ func (s *Store) count(batches []batch, replicated uint64, err error, took time.D
 	}
 }
 
-// commit puts batches on the disk with one sync, and with one write unless they are large.
+// commit writes batches to the journal with at most one sync, and with one write unless they are large.
 func (c *committer) commit(batches []batch) error {
 	s := c.store
 	c.spilled, c.spilledSum = 0, 0
-	b := append(c.buffer[:0], zeros[:commitHeader]...)
-	s.journals.Lock()
+	b := append(c.buffer[:0], zeros[:commitHeaderSize]...)
+	s.journalMu.Lock()
 	for _, batch := range batches {
-		b = c.keep(b, appendVersion(b, queue.Version(batch.ops)))
+		b = c.trackAppended(b, appendVersion(b, queue.Version(batch.ops)))
 		for i := range batch.ops {
-			b = c.spill(c.append(b, &batch.ops[i]))
+			b = c.spill(c.appendTracked(b, &batch.ops[i]))
 		}
 		if batch.frames != nil {
 			for frames, err := range batch.frames {
-				if c.fail(err); c.failed != nil {
+				c.fail(err)
+				if c.failed != nil {
 					break
 				}
 				b = c.appendFrames(b, frames)
 			}
 		}
 		if batch.mark != nil && c.failed == nil {
-			b = c.keep(b, appendMark(b, batch.mark))
+			b = c.trackAppended(b, appendMark(b, batch.mark))
 		}
 		for _, p := range batch.damaged {
-			qc := s.current.changes.of(p.queue)
+			qc := s.current.changes.forQueue(p.queue)
 			qc.damaged = append(qc.damaged, p.seq)
 		}
 	}
-	s.journals.Unlock()
+	s.journalMu.Unlock()
 	if c.failed != nil {
 		return c.failed
 	}
 	if err := c.raiseVersion(); err != nil {
 		return err
 	}
-	if c.since.IsZero() && (len(s.current.changes) > 0 || s.current.mark != nil) {
-		c.since = time.Now()
+	if c.dirtySince.IsZero() && (len(s.current.changes) > 0 || s.current.mark != nil) {
+		c.dirtySince = time.Now()
 	}
-	if c.spilled == 0 && len(b) == commitHeader {
+	if c.spilled == 0 && len(b) == commitHeaderSize {
 		return nil
 	}
 	c.number++
@@ -183,7 +185,7 @@ func (c *committer) commit(batches []batch) error {
 			return err
 		}
 	} else if c.syncDue.IsZero() {
-		c.syncDue = time.Now().Add(cmp.Or(s.opt.Interval, lazySync))
+		c.syncDue = time.Now().Add(cmp.Or(s.opt.Interval, lazySyncDelay))
 	}
 	return s.opt.Fault(StepDone)
 }
@@ -197,19 +199,19 @@ func (c *committer) spill(b []byte) []byte {
 	if len(b) < spillSize {
 		return b
 	}
-	c.store.journals.Unlock()
-	defer c.store.journals.Lock()
+	c.store.journalMu.Unlock()
+	defer c.store.journalMu.Lock()
 	if c.failed == nil {
 		c.fail(c.writePart(b))
 	}
 	return b[:0]
 }
 
-// writePart writes the next bytes of a commit. The first part begins with the place for the header.
+// writePart writes the next bytes of a commit. The first part begins with space for the header.
 func (c *committer) writePart(b []byte) error {
 	frames := b
 	if c.spilled == 0 {
-		frames = b[commitHeader:]
+		frames = b[commitHeaderSize:]
 	}
 	c.spilledSum = crc32.Update(c.spilledSum, castagnoli, frames)
 	err := c.write(b, c.spilled)
@@ -221,7 +223,7 @@ func (c *committer) writePart(b []byte) error {
 func (c *committer) writeRest(b []byte) error {
 	j := c.store.current
 	if c.spilled == 0 {
-		c.buffer = seal(b, c.salt, c.number, c.synced)
+		c.buffer = sealCommit(b, c.salt, c.number, c.synced)
 		if err := c.write(c.buffer, 0); err != nil {
 			return err
 		}
@@ -231,9 +233,9 @@ func (c *committer) writeRest(b []byte) error {
 	if err := c.writePart(b); err != nil {
 		return err
 	}
-	padding := zeros[:-c.spilled&(page-1)]
-	header := make([]byte, commitHeader)
-	putHeader(header, c.salt, c.number, c.synced, c.spilled-commitHeader, c.spilledSum)
+	padding := zeros[:-c.spilled&(pageSize-1)]
+	header := make([]byte, commitHeaderSize)
+	putHeader(header, c.salt, c.number, c.synced, c.spilled-commitHeaderSize, c.spilledSum)
 	if err := c.write(padding, c.spilled); err != nil {
 		return err
 	}
@@ -246,7 +248,7 @@ func (c *committer) writeRest(b []byte) error {
 // write writes a part of a commit. Only a file system that does not honour preallocation lacks the space.
 func (c *committer) write(b []byte, offset int64) error {
 	s := c.store
-	return s.whenSpace(func() error {
+	return s.retryUntilSpace(func() error {
 		if err := s.opt.Fault(StepWrite); err != nil {
 			return err
 		}
@@ -254,7 +256,7 @@ func (c *committer) write(b []byte, offset int64) error {
 	})
 }
 
-// sync has everything on the disk that was written.
+// sync makes all written commits durable.
 func (c *committer) sync() error {
 	if err := c.store.opt.Fault(StepSync); err != nil {
 		return err
@@ -266,43 +268,43 @@ func (c *committer) sync() error {
 	return nil
 }
 
-// append appends what op changes, if that must survive, as frames, and notes it.
-func (c *committer) append(b []byte, op *queue.Op) []byte {
+// appendTracked appends the frames of op to b and tracks their effect. It skips operations on queues that are not durable.
+func (c *committer) appendTracked(b []byte, op *queue.Op) []byte {
 	q := c.queues[op.Queue]
 	if q == nil && (op.Kind != queue.Declare || !op.Definition.Durable) {
 		return b
 	}
 	switch op.Kind {
 	case queue.Declare:
-		return c.keep(b, appendQueue(b, op.Queue, &stored{Definition: *op.Definition, Last: max(op.Seq, 1) - 1}))
+		return c.trackAppended(b, appendQueue(b, op.Queue, &queueRecord{Definition: *op.Definition, Last: max(op.Seq, 1) - 1}))
 	case queue.Set:
 		now := *q
 		now.Definition = *op.Definition
-		return c.keep(b, appendQueue(b, op.Queue, &now))
+		return c.trackAppended(b, appendQueue(b, op.Queue, &now))
 	case queue.SetFlow:
 		now := *q
 		now.Stopped, now.StoppedCount = op.Stopped, op.StoppedCount
-		return c.keep(b, appendQueue(b, op.Queue, &now))
+		return c.trackAppended(b, appendQueue(b, op.Queue, &now))
 	}
 	if isPieced(op) {
-		b = c.keep(b, appendHead(b, op.Queue, op.Seq, op.Message))
+		b = c.trackAppended(b, appendHead(b, op.Queue, op.Seq, op.Message))
 		return appendPieces(b, op.Queue, op.Seq, op.Message.Payload, c.spill)
 	}
-	return c.keep(b, appendOp(b, op))
+	return c.trackAppended(b, appendOp(b, op))
 }
 
-// keep notes the first frame that has come to b, if any has; those behind it belong to it.
-func (c *committer) keep(b, longer []byte) []byte {
+// trackAppended tracks the first frame by which longer extends b, if any, and returns longer. Further frames belong to that one.
+func (c *committer) trackAppended(b, longer []byte) []byte {
 	if len(longer) == len(b) {
 		return longer
 	}
-	f, _, _ := cut(longer[len(b):])
-	c.fail(c.note(f, c.store.current, c.store.current.end.Load()+c.spilled+int64(len(b))))
+	f, _, _ := cutFrame(longer[len(b):])
+	c.fail(c.trackFrame(f, c.store.current, c.store.current.end.Load()+c.spilled+int64(len(b))))
 	return longer
 }
 
-// note notes what a frame at that place of a journal changes.
-func (c *committer) note(f frame, j *journal, at int64) error {
+// trackFrame records the effect of the frame at offset at of a journal, in the journal's changes and in the state of the queues.
+func (c *committer) trackFrame(f frame, j *journal, at int64) error {
 	id, seq := f.queue(), f.seq()
 	if f.kind() == frameVersion {
 		c.neededVersion = max(c.neededVersion, int(seq))
@@ -325,14 +327,14 @@ func (c *committer) note(f frame, j *journal, at int64) error {
 			c.store.declared.Add(1)
 		}
 		c.queues[id] = q
-		j.changes.of(id)
+		j.changes.forQueue(id)
 		return nil
 	}
 	q := c.queues[id]
 	if q == nil {
 		return nil // it was deleted
 	}
-	qc := j.changes.of(id)
+	qc := j.changes.forQueue(id)
 	switch f.kind() {
 	case frameDelete:
 		c.store.declared.Add(1)
@@ -346,7 +348,7 @@ func (c *committer) note(f frame, j *journal, at int64) error {
 			if err := parseMessage(f.content(), &m); err != nil {
 				return err
 			}
-			qc.remember(seq, m.Duplicate)
+			qc.addDuplicateID(seq, m.Duplicate)
 		}
 	case frameDequeue:
 		if qc.remove(seq) {
@@ -357,7 +359,7 @@ func (c *committer) note(f frame, j *journal, at int64) error {
 	case frameAdvance:
 		qc.last = max(qc.last, seq)
 	case frameChange:
-		qc.change(seq, at)
+		qc.setChange(seq, at)
 	case framePiece:
 	default:
 		return ErrDamaged
@@ -365,8 +367,9 @@ func (c *committer) note(f frame, j *journal, at int64) error {
 	return nil
 }
 
-// upkeep does what is due, and says when it has to be called again: 0 = when something has happened.
-func (c *committer) upkeep(now time.Time) time.Duration {
+// runTimers does the sync, disk check and rotation that are due. It returns the time until the next one, or 0 if the store has
+// failed.
+func (c *committer) runTimers(now time.Time) time.Duration {
 	if c.failed != nil {
 		return 0
 	}
@@ -374,30 +377,31 @@ func (c *committer) upkeep(now time.Time) time.Duration {
 		c.fail(c.sync())
 	}
 	if !now.Before(c.checkDue) && c.failed == nil {
-		if c.checkDue = now.Add(checkEvery); c.carrying {
+		c.checkDue = now.Add(checkEvery)
+		if c.backgroundRunning {
 			c.store.checkSpace()
 		} else {
-			c.tend(now)
+			c.maintainSpace(now)
 		}
 	}
-	if !c.since.IsZero() && now.Sub(c.since) >= carryAfter && !c.carrying {
-		c.fail(c.turn(true))
+	if !c.dirtySince.IsZero() && now.Sub(c.dirtySince) >= flushAfter && !c.backgroundRunning {
+		c.fail(c.rotateJournals(true))
 	}
 	due := c.checkDue
 	if !c.syncDue.IsZero() && c.syncDue.Before(due) {
 		due = c.syncDue
 	}
-	if carry := c.since.Add(carryAfter); !c.since.IsZero() && !c.carrying && carry.Before(due) {
-		due = carry
+	if flush := c.dirtySince.Add(flushAfter); !c.dirtySince.IsZero() && !c.backgroundRunning && flush.Before(due) {
+		due = flush
 	}
 	return max(due.Sub(now), time.Microsecond)
 }
 
-// turn takes the other journal, and has the one that was current until now carried over to the file, which is then made shorter
-// if that is worth it and there is time.
-func (c *committer) turn(compact bool) error {
+// rotateJournals swaps the journals and starts to flush the previous one in the background. If compact is set, a compaction that is
+// due follows the flush.
+func (c *committer) rotateJournals(compact bool) error {
 	s := c.store
-	if err := c.settle(); err != nil {
+	if err := c.awaitBackground(); err != nil {
 		return err
 	}
 	if !c.syncDue.IsZero() {
@@ -405,14 +409,14 @@ func (c *committer) turn(compact bool) error {
 			return err
 		}
 	}
-	s.journals.Lock()
-	c.complete(s.current.changes)
+	s.journalMu.Lock()
+	c.captureQueues(s.current.changes)
 	s.current, s.other = s.other, s.current
-	s.journals.Unlock()
-	c.since = time.Time{}
+	s.journalMu.Unlock()
+	c.dirtySince = time.Time{}
 	j, last := s.other, c.number
-	c.background(func() error {
-		err := s.whenSpace(func() error { return s.carry(j, last) })
+	c.startBackground(func() error {
+		err := s.retryUntilSpace(func() error { return s.flushJournal(j, last) })
 		if err == nil && compact {
 			err = s.compact()
 		}
@@ -421,24 +425,24 @@ func (c *committer) turn(compact bool) error {
 	return nil
 }
 
-// background runs work on the file while commits continue. The previous work must have been settled.
-func (c *committer) background(work func() error) {
-	c.carrying = true
-	go func() { c.carried <- work() }()
+// startBackground runs work on the file while commits continue. The previous work must have finished; see awaitBackground.
+func (c *committer) startBackground(work func() error) {
+	c.backgroundRunning = true
+	go func() { c.backgroundDone <- work() }()
 }
 
-// settle waits until nothing is carried over.
-func (c *committer) settle() error {
-	if !c.carrying {
+// awaitBackground waits for a running flush or compaction, and returns its result.
+func (c *committer) awaitBackground() error {
+	if !c.backgroundRunning {
 		return nil
 	}
-	return c.settled(<-c.carried)
+	return c.finishBackground(<-c.backgroundDone)
 }
 
-// settled passes on how it ended that a journal was carried over.
-func (c *committer) settled(err error) error {
-	awaiting := c.awaiting
-	c.carrying, c.awaiting = false, nil
+// finishBackground passes the result of a flush or compaction to the checkpoints that wait for it, and returns it.
+func (c *committer) finishBackground(err error) error {
+	awaiting := c.checkpoints
+	c.backgroundRunning, c.checkpoints = false, nil
 	c.store.checkSpace()
 	for _, done := range awaiting {
 		done(err)
@@ -448,18 +452,18 @@ func (c *committer) settled(err error) error {
 
 // checkpoint calls done when everything committed is in the file.
 func (c *committer) checkpoint(done func(error)) {
-	if c.failed == nil && !c.since.IsZero() {
-		c.fail(c.turn(false)) // somebody waits
+	if c.failed == nil && !c.dirtySince.IsZero() {
+		c.fail(c.rotateJournals(false)) // a compaction would delay the caller
 	}
-	if c.failed != nil || !c.carrying {
+	if c.failed != nil || !c.backgroundRunning {
 		done(c.failed)
 		return
 	}
-	c.awaiting = append(c.awaiting, done)
+	c.checkpoints = append(c.checkpoints, done)
 }
 
-// complete gives the changes the state of their queues.
-func (c *committer) complete(all changes) {
+// captureQueues adds the current state of each changed queue to a journal's changes, before they are flushed.
+func (c *committer) captureQueues(all journalChanges) {
 	for id, qc := range all {
 		if before := c.queues[id]; before != nil {
 			q := *before
@@ -469,21 +473,21 @@ func (c *committer) complete(all changes) {
 	}
 }
 
-// close leaves nothing in the journals.
+// close flushes and empties the journals, marks the store as cleanly closed, and closes its files.
 func (c *committer) close() error {
-	if c.failed == nil && !c.since.IsZero() {
-		c.fail(c.turn(true))
+	if c.failed == nil && !c.dirtySince.IsZero() {
+		c.fail(c.rotateJournals(true))
 	}
-	c.fail(c.settle())
+	c.fail(c.awaitBackground())
 	if c.failed == nil {
 		c.fail(c.putState(stateClosed))
 	}
 	if c.failed == nil {
 		c.fail(c.store.current.clear())
 		c.fail(c.store.other.clear())
-		c.store.replenish() // the next start may find the disk full
+		c.store.replenishReserves() // the next start may find the disk full
 	}
-	err := c.store.release()
+	err := c.store.closeFiles()
 	if c.failed != nil {
 		return c.failed
 	}

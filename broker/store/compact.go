@@ -57,18 +57,18 @@ func (s *Store) compact() error {
 	if err := errors.Join(syncDir(filepath.Dir(f.path)), old.Close()); err != nil {
 		return fmt.Errorf("after compaction: %w", err)
 	}
-	_ = f.reserve(s.current.growth.Load(), s.fileReserve()) // the next commit tries again
+	_ = f.reserve(s.current.fileGrowth.Load(), s.fileReserve()) // the next commit tries again
 	s.opt.Logf("%s: compacted queues.db from %d MiB to %d MiB", s.dir, before>>20, f.end.Load()>>20)
 	return nil
 }
 
 // copyCompacted writes a compact copy and renames it to the file's path. After an error the copy is gone.
-func (f *file) copyCompacted(fault func(Step) error) (db *bbolt.DB, mapped int64, err error) {
+func (f *dbFile) copyCompacted(fault func(Step) error) (db *bbolt.DB, mapped int64, err error) {
 	path := f.path + ".new"
 	if db, mapped, err = openMapped(path); err != nil {
 		return nil, 0, errors.Join(err, os.RemoveAll(path))
 	}
-	err = Guarded(func() error { return bbolt.Compact(db, f.db, maxBytes) })
+	err = Guarded(func() error { return bbolt.Compact(db, f.db, maxCommitBytes) })
 	if err == nil {
 		err = fault(StepCompact)
 	}
@@ -82,7 +82,7 @@ func (f *file) copyCompacted(fault func(Step) error) (db *bbolt.DB, mapped int64
 }
 
 // swap makes db the file, and returns the previous one.
-func (f *file) swap(db *bbolt.DB) (old *bbolt.DB) {
+func (f *dbFile) swap(db *bbolt.DB) (old *bbolt.DB) {
 	f.mu.Lock()
 	old, f.db = f.db, db
 	f.mu.Unlock()

@@ -133,7 +133,7 @@ func TestAfterACrashThereIsWhatWasDone(t *testing.T) {
 			}
 		}
 		if i%200 == 199 {
-			time.Sleep(carryAfter) // so that journals are carried over meanwhile
+			time.Sleep(flushAfter) // so that journals are carried over meanwhile
 		}
 		ops = random(r, m, next)
 		states = append(states, m.String())
@@ -155,7 +155,7 @@ func TestAfterACrashThereIsWhatWasDone(t *testing.T) {
 
 // A commit whose pages did not all reach the disk when the power failed has no effect, and those before it have theirs.
 func TestACommitInPartIsNone(t *testing.T) {
-	big := durable("00000003" + strings.Repeat("x", 3*page))
+	big := durable("00000003" + strings.Repeat("x", 3*pageSize))
 	// The third commit is at the third page; its middle is lost.
 	dir := t.TempDir()
 	s := open(t, dir, Options{})
@@ -164,7 +164,7 @@ func TestACommitInPartIsNone(t *testing.T) {
 	apply(t, s, queue.Op{Kind: queue.Dequeue, Queue: 1, Seq: 1}, enqueue(1, 3, big))
 	cut := copyDir(t, dir)
 	s.Close()
-	damage(t, filepath.Join(cut, "journal.0"), 3*page, 'x', 0)
+	damage(t, filepath.Join(cut, "journal.0"), 3*pageSize, 'x', 0)
 	if got, want := modelOf(t, dir), "1: 2=00000002/0 3=00000003/0\n"; got != want {
 		t.Errorf("whole: %q, want %q", got, want)
 	}
@@ -335,7 +335,7 @@ func TestAFileThatCannotBeUsedIsRefused(t *testing.T) {
 		spoil func(path string) error
 		want  string
 	}{
-		{"cut off", func(path string) error { return os.Truncate(path, 2*page) }, "the file was cut off: it has 8192 octets of at least "},
+		{"cut off", func(path string) error { return os.Truncate(path, 2*pageSize) }, "the file is truncated: it has 8192 bytes but needs at least "},
 		{"something else", func(path string) error { return os.WriteFile(path, []byte("hello"), 0o600) }, "this is no bbolt file"},
 		{"another version", func(path string) error {
 			db, err := bbolt.Open(path, 0, nil)
@@ -417,16 +417,16 @@ func TestALostPageEndsNoProcess(t *testing.T) {
 		t.Fatal(err)
 	}
 	refused := 0
-	for at := 2 * page; at < len(whole); at += page {
+	for at := 2 * pageSize; at < len(whole); at += pageSize {
 		data, dir := slices.Clone(whole), t.TempDir()
-		clear(data[at : at+page])
+		clear(data[at : at+pageSize])
 		if err := os.WriteFile(filepath.Join(dir, "queues.db"), data, 0o600); err != nil {
 			t.Fatal(err)
 		}
 		if s, err := Open(dir, Options{}); err == nil {
 			s.Close()
 		} else if refused++; !strings.Contains(err.Error(), "queues.db: the file is damaged") {
-			t.Errorf("page %d: %v", at/page, err)
+			t.Errorf("page %d: %v", at/pageSize, err)
 		}
 	}
 	if refused == 0 {

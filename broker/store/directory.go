@@ -31,11 +31,11 @@ const (
 
 // Exists reports whether dir holds a store or a part of one. [Open] creates a new store if it does not.
 func Exists(dir string) bool {
-	return length(filepath.Join(dir, fileName)) > 0 || len(missingJournals(dir)) < len(journalNames)
+	return fileLength(filepath.Join(dir, fileName)) > 0 || len(missingJournals(dir)) < len(journalNames)
 }
 
-// length returns the length of a file, or -1 if it does not exist.
-func length(path string) int64 {
+// fileLength returns the length of a file, or -1 if it does not exist.
+func fileLength(path string) int64 {
 	info, err := os.Stat(path)
 	if err != nil {
 		return -1
@@ -45,7 +45,7 @@ func length(path string) int64 {
 
 func missingJournals(dir string) (names []string) {
 	for _, name := range journalNames {
-		if length(filepath.Join(dir, name)) < 0 {
+		if fileLength(filepath.Join(dir, name)) < 0 {
 			names = append(names, name)
 		}
 	}
@@ -69,7 +69,7 @@ func makeDir(dir string) error {
 
 // refuseVanishedFile returns an error if dir has journals but no file. The file is always created first.
 func refuseVanishedFile(dir string) error {
-	n := length(filepath.Join(dir, fileName))
+	n := fileLength(filepath.Join(dir, fileName))
 	if n > 0 || !Exists(dir) {
 		return nil
 	}
@@ -77,14 +77,15 @@ func refuseVanishedFile(dir string) error {
 	if n == 0 {
 		what = "empty"
 	}
-	return damaged("%s: queues.db is %s, but the journals of a store exist. Put queues.db back or restore a backup; "+
+	return damagedErrorf("%s: queues.db is %s, but the journals of a store exist. Put queues.db back or restore a backup; "+
 		"to start with empty queues, move journal.0 and journal.1 out of the directory", dir, what)
 }
 
 // readIdentity reads the salt and the state from the meta bucket.
 func (c *committer) readIdentity(meta *bbolt.Bucket) {
 	salt := meta.Get(keySalt)
-	if c.salted = len(salt) == 8; !c.salted {
+	c.salted = len(salt) == 8
+	if !c.salted {
 		return
 	}
 	c.salt = binary.BigEndian.Uint64(salt)
@@ -93,13 +94,13 @@ func (c *committer) readIdentity(meta *bbolt.Bucket) {
 	}
 }
 
-// openJournals opens the journals, and refuses those that do not fit the file. A file without a salt is new or an
-// installed copy: what the journals hold is not part of it.
+// openJournals opens the journals, and refuses those that do not belong to the file. A file without a salt is new or an installed
+// copy, so the contents of the journals are discarded.
 func (c *committer) openJournals() (err error) {
 	s := c.store
 	missing := missingJournals(s.dir)
 	if len(missing) > 0 && c.state == stateOpen {
-		return damaged("%s: %s is missing, and the store was not closed cleanly, so the last accepted messages may be only there. "+
+		return damagedErrorf("%s: %s is missing, and the store was not closed cleanly, so the last accepted messages may be only there. "+
 			"Put the journals back or restore a backup; to accept the loss, create journal.0 and journal.1 as empty files", s.dir, missing[0])
 	}
 	if len(missing) > 0 && c.salted && c.state == stateUnknown {
@@ -134,7 +135,7 @@ func (c *committer) checkJournal(j *journal) error {
 	}
 	// Release 7557758 leaves old commits in the journals of a cluster member that has installed a copy.
 	if salt, ok := j.firstSalt(); ok && salt != c.salt && (c.state != stateUnknown || s.mark == nil) {
-		return damaged("%s belongs to another store than queues.db. Use the files of one store and one moment, or restore a backup; "+
+		return damagedErrorf("%s belongs to another store than queues.db. Use the files of one store and one moment, or restore a backup; "+
 			"to continue with queues.db alone, replace journal.0 and journal.1 with empty files", j.file.Name())
 	}
 	return nil
@@ -142,10 +143,10 @@ func (c *committer) checkJournal(j *journal) error {
 
 // refuseOutdatedFile returns an error if the journals begin later than the file ends. commits are those of one journal.
 func (c *committer) refuseOutdatedFile(commits []commit) error {
-	if len(commits) == 0 || commits[0].at != commitHeader || commits[0].number == c.number+1 {
+	if len(commits) == 0 || commits[0].at != commitHeaderSize || commits[0].number == c.number+1 {
 		return nil
 	}
-	return damaged("%s: queues.db ends at commit %d, but the journals begin at commit %d. Use the files of one moment, or restore a backup; "+
+	return damagedErrorf("%s: queues.db ends at commit %d, but the journals begin at commit %d. Use the files of one moment, or restore a backup; "+
 		"to continue with queues.db alone, replace journal.0 and journal.1 with empty files", c.store.dir, c.number, commits[0].number)
 }
 

@@ -120,7 +120,7 @@ func TestADamagedPageDoesNotBlockClose(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	start := int64(bytes.Index(data, []byte("find-me!")) &^ (page - 1))
+	start := int64(bytes.Index(data, []byte("find-me!")) &^ (pageSize - 1))
 	for at := range int64(16) { // the page header
 		damage(t, path, start+at, 0, 0)
 	}

@@ -21,8 +21,8 @@ import (
 	"qdrouter/internal/format"
 )
 
-// A file is the bbolt file of a store. While it is made smaller, another one takes its place.
-type file struct {
+// A dbFile is queues.db, the bbolt database of a store. Compaction replaces db.
+type dbFile struct {
 	path string
 	mu   sync.RWMutex // held for reading while db is used
 	db   *bbolt.DB
@@ -44,12 +44,12 @@ var (
 	keyMark       = []byte("mark")
 )
 
-// openFile opens the file at path, or makes a new one.
-func openFile(path string) (*file, error) {
-	if err := os.RemoveAll(path + ".new"); err != nil { // of a compaction that was not finished
+// openFile opens the file at path, or creates it.
+func openFile(path string) (*dbFile, error) {
+	if err := os.RemoveAll(path + ".new"); err != nil { // left by an interrupted compaction
 		return nil, err
 	}
-	f := &file{path: path}
+	f := &dbFile{path: path}
 	err := Probe(path)
 	if err == nil {
 		err = Guarded(func() (err error) {
@@ -70,17 +70,17 @@ func openFile(path string) (*file, error) {
 }
 
 // prepare lays out a new file. It checks an existing one without writing to it, since Open may yet refuse the directory.
-func (f *file) prepare() error {
+func (f *dbFile) prepare() error {
 	isNew := false
 	err := f.view(func(tx *bbolt.Tx) error {
 		if name, _ := tx.Cursor().First(); name != nil {
-			return layOut(tx)
+			return initOrCheckLayout(tx)
 		}
 		isNew = true
 		return nil
 	})
 	if isNew {
-		return f.update(layOut)
+		return f.update(initOrCheckLayout)
 	}
 	f.measure()
 	return err
@@ -88,10 +88,10 @@ func (f *file) prepare() error {
 
 func boltOptions() *bbolt.Options {
 	return &bbolt.Options{
-		Timeout:        time.Second, // the directory is locked: whoever has it is no store
+		Timeout:        time.Second, // the directory is locked, so only another program can hold the file's lock
 		NoFreelistSync: true,
 		FreelistType:   bbolt.FreelistMapType,
-		PageSize:       page,
+		PageSize:       pageSize,
 	}
 }
 
@@ -109,11 +109,11 @@ func openMapped(path string) (db *bbolt.DB, mapped int64, err error) {
 		headroom = int64(min(mapHeadroom, limit.Cur/8))
 	}
 	for ; ; headroom /= 8 {
-		mapped = max(0, length(path)) + headroom
+		mapped = max(0, fileLength(path)) + headroom
 		options := boltOptions()
 		options.InitialMmapSize = int(mapped)
 		if db, err = bbolt.Open(path, 0o600, options); err == nil {
-			db.AllocSize = 8 * page // else even an empty file is extended to 16 MiB
+			db.AllocSize = 8 * pageSize // else even an empty file is extended to 16 MiB
 		}
 		if !errors.Is(err, syscall.ENOMEM) || headroom == 0 {
 			return db, mapped, err
@@ -121,8 +121,8 @@ func openMapped(path string) (db *bbolt.DB, mapped int64, err error) {
 	}
 }
 
-// Probe returns what is wrong with the pages of a bbolt file, if there is one. When bbolt opens it for writing, it reads them in a
-// goroutine of its own, whose panic ends the process.
+// Probe checks the pages of a bbolt file. A missing or empty file passes. Call it before opening the file for writing, because
+// bbolt then reads the pages in a goroutine of its own, whose panic would crash the process.
 func Probe(path string) error {
 	if info, err := os.Stat(path); err != nil || info.Size() == 0 {
 		return nil
@@ -142,8 +142,8 @@ func Probe(path string) error {
 	})
 }
 
-// layOut makes the buckets of a new file, and refuses one of a newer release.
-func layOut(tx *bbolt.Tx) error {
+// initOrCheckLayout creates the buckets of a new file, or checks the format version of an existing one.
+func initOrCheckLayout(tx *bbolt.Tx) error {
 	if name, _ := tx.Cursor().First(); name != nil {
 		var version []byte
 		if meta := tx.Bucket(bucketMeta); meta != nil {
@@ -160,7 +160,7 @@ func layOut(tx *bbolt.Tx) error {
 	return putVersion(tx, format.First)
 }
 
-// checkLength refuses a file that was cut off: bbolt would read behind its end. The offsets are those of bbolt's meta page.
+// checkLength refuses a truncated file, because bbolt would read past its end. The offsets are those of bbolt's meta page.
 func checkLength(path string) error {
 	f, err := os.Open(path)
 	if errors.Is(err, os.ErrNotExist) {
@@ -189,39 +189,39 @@ func checkLength(path string) error {
 			}
 			at = int64(size)
 		} else {
-			at = page
+			at = pageSize
 		}
 	}
 	if size == 0 {
-		return damaged("this is no bbolt file, or its start is damaged")
+		return damagedErrorf("this is not a bbolt file, or its start is damaged")
 	}
 	if need := pages * size; uint64(info.Size()) < need {
-		return damaged("the file was cut off: it has %d octets of at least %d", info.Size(), need)
+		return damagedErrorf("the file is truncated: it has %d bytes but needs at least %d", info.Size(), need)
 	}
 	return nil
 }
 
-// Guarded makes an error of what bbolt does when it finds a damaged page, and of a fault in memory that is mapped to a
-// file, which is how an unreadable disk shows.
+// Guarded calls f, and returns [ErrDamaged] if f panics. bbolt panics on a damaged page, and an unreadable disk causes a fault in
+// memory-mapped data.
 func Guarded(f func() error) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
 		if p := recover(); p != nil {
-			err = damaged("the file is damaged: %v", p)
+			err = damagedErrorf("the file is damaged: %v", p)
 		}
 	}()
 	return f()
 }
 
-// view reads. What f is given is valid until it returns.
-func (f *file) view(read func(*bbolt.Tx) error) error {
+// view runs a read transaction. Data from it is valid only until read returns.
+func (f *dbFile) view(read func(*bbolt.Tx) error) error {
 	f.mu.RLock()
 	defer f.mu.RUnlock()
 	return Guarded(func() error { return f.db.View(read) })
 }
 
-// update writes; one goroutine at a time does.
-func (f *file) update(write func(*bbolt.Tx) error) error {
+// update runs a write transaction. Only one goroutine may call it at a time.
+func (f *dbFile) update(write func(*bbolt.Tx) error) error {
 	defer f.measure()
 	return Guarded(func() error {
 		tx, err := f.db.Begin(true)
@@ -236,18 +236,18 @@ func (f *file) update(write func(*bbolt.Tx) error) error {
 	})
 }
 
-func (f *file) close() error {
+func (f *dbFile) close() error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.db.Close()
 }
 
-// letGo gives back the memory that reading the whole file has filled: bbolt maps it, and the system counts what was read as
-// the process's own. Whoever calls it reads the file, which keeps bbolt from mapping it anew.
-func (f *file) letGo() {
+// releaseMappedPages frees the resident memory that reading the memory-mapped file has filled, which the kernel counts against the
+// process. The caller must be in a read transaction, which keeps bbolt from remapping the file.
+func (f *dbFile) releaseMappedPages() {
 	maps, err := os.ReadFile("/proc/self/maps")
 	if err != nil {
-		return // it is no worse than before
+		return // this is only an optimization
 	}
 	for line := range strings.Lines(string(maps)) {
 		var start, end uintptr
@@ -261,21 +261,21 @@ func (f *file) letGo() {
 }
 
 // measure updates end and live. The goroutine that writes calls it.
-func (f *file) measure() {
+func (f *dbFile) measure() {
 	_ = f.view(func(tx *bbolt.Tx) error { // it reads no page
 		st := f.db.Stats()
 		f.end.Store(tx.Size())
-		f.live.Store(max(0, tx.Size()-int64(st.FreePageN+st.PendingPageN)*page))
+		f.live.Store(max(0, tx.Size()-int64(st.FreePageN+st.PendingPageN)*pageSize))
 		return nil
 	})
 }
 
 // usage returns how many bytes the pages of the file take, and how many of them are in use.
-func (f *file) usage() (size, live int64) { return f.end.Load(), f.live.Load() }
+func (f *dbFile) usage() (size, live int64) { return f.end.Load(), f.live.Load() }
 
 // reserve allocates space for the file to take pending more bytes and still have margin behind its last page. Only half
 // of the free pages count, because a large record needs adjacent ones.
-func (f *file) reserve(pending, margin int64) error {
+func (f *dbFile) reserve(pending, margin int64) error {
 	end, live := f.usage()
 	want := end + margin + max(0, pending-(end-live)/2)
 	if want <= f.reserved.Load() {
@@ -283,7 +283,7 @@ func (f *file) reserve(pending, margin int64) error {
 	}
 	f.reserving.Lock()
 	defer f.reserving.Unlock()
-	want += -want & (growth - 1)
+	want += -want & (growthStep - 1)
 	err := preallocate(f.path, max(end, f.reserved.Load()), want)
 	if err == nil {
 		f.reserved.Store(want)
@@ -292,11 +292,11 @@ func (f *file) reserve(pending, margin int64) error {
 }
 
 // trim frees the space that is more than margin behind the last page. No transaction may be writing.
-func (f *file) trim(margin int64) error {
+func (f *dbFile) trim(margin int64) error {
 	f.reserving.Lock()
 	defer f.reserving.Unlock()
 	keep := f.end.Load() + margin
-	if allocatedAt(f.path) <= keep+2*growth && margin > 0 {
+	if allocatedAt(f.path) <= keep+2*growthStep && margin > 0 {
 		return nil
 	}
 	f.reserved.Store(min(f.reserved.Load(), keep))
@@ -306,13 +306,13 @@ func (f *file) trim(margin int64) error {
 // A bucketName is the kind of its records and the id of their queue.
 type bucketName [5]byte
 
-func nameOf(k kind, q queue.ID) (n bucketName) {
+func bucketNameOf(k kind, q queue.ID) (n bucketName) {
 	n[0] = byte(k)
 	binary.BigEndian.PutUint32(n[1:], uint32(q))
 	return n
 }
 
 func bucketOf(tx *bbolt.Tx, k kind, q queue.ID) *bbolt.Bucket {
-	name := nameOf(k, q)
+	name := bucketNameOf(k, q)
 	return tx.Bucket(name[:])
 }

@@ -11,32 +11,31 @@ import (
 	"qdrouter/broker/queue"
 )
 
-// A journal is one of the two files that commits are appended to.
+// A journal is one of the two write-ahead files that commits are appended to.
 //
-// Each commit starts on a page of its own, so what is on the disk is never written again, and can be found behind a
-// damaged one:
+// Each commit starts on a new page, so a synced page is never rewritten, and commits can be found after a damaged one:
 //
-//	salt 8, number 8   octets, big-endian
-//	synced 8           number of the last commit that was on the disk for sure
+//	salt 8, number 8   bytes, big-endian
+//	synced 8           number of the last commit that was known to be synced
 //	length 8           of the frames
 //	checksum of the frames 4
 //	checksum of the above 4
 //	frames
 type journal struct {
-	file     *os.File
-	size     int64        // up to here the file has been written to; a sync has no length to change then
-	end      atomic.Int64 // where the next commit goes
-	reserved int64        // disk space is allocated up to here
-	growth   atomic.Int64 // bytes that its commits may add to the file
-	changes  changes
-	load     int    // messages that came or went, on balance
-	mark     []byte // the last one in it; nil = it has none
+	file       *os.File
+	size       int64        // length of the file; a sync of writes below it need not update the length
+	end        atomic.Int64 // offset of the next commit
+	reserved   int64        // disk space is allocated up to here
+	fileGrowth atomic.Int64 // bytes that its commits may add to the file
+	changes    journalChanges
+	load       int    // net number of messages that a flush must add or remove
+	mark       []byte // the last mark in this journal; nil = none
 }
 
 const (
-	commitHeader = 40
-	page         = 4096
-	growth       = 1 << 20 // a journal is made longer by this much, with zeros
+	commitHeaderSize = 40
+	pageSize         = 4096
+	growthStep       = 1 << 20 // a journal is extended with zeros, and space is allocated, in steps of this size
 )
 
 func openJournal(path string) (*journal, error) {
@@ -52,10 +51,10 @@ func openJournal(path string) (*journal, error) {
 	return &journal{file: f, size: info.Size()}, nil
 }
 
-// seal makes b, which has room for the header and then frames, the commit of that number: whole pages.
-func seal(b []byte, salt, number, synced uint64) []byte {
-	putHeader(b, salt, number, synced, int64(len(b)-commitHeader), crc32.Checksum(b[commitHeader:], castagnoli))
-	return append(b, zeros[:-len(b)&(page-1)]...)
+// sealCommit fills in the header at the start of b, which is followed by the frames, and pads b to whole pages.
+func sealCommit(b []byte, salt, number, synced uint64) []byte {
+	putHeader(b, salt, number, synced, int64(len(b)-commitHeaderSize), crc32.Checksum(b[commitHeaderSize:], castagnoli))
+	return append(b, zeros[:-len(b)&(pageSize-1)]...)
 }
 
 func putHeader(b []byte, salt, number, synced uint64, length int64, sum uint32) {
@@ -69,12 +68,12 @@ func putHeader(b []byte, salt, number, synced uint64, length int64, sum uint32) 
 
 // firstSalt returns the salt of the commit at the start of the journal, if there is one.
 func (j *journal) firstSalt() (uint64, bool) {
-	var header [commitHeader]byte
+	var header [commitHeaderSize]byte
 	_, err := j.file.ReadAt(header[:], 0)
 	return binary.BigEndian.Uint64(header[:]), err == nil && binary.BigEndian.Uint32(header[36:]) == crc32.Checksum(header[:36], castagnoli)
 }
 
-var zeros [growth]byte
+var zeros [growthStep]byte
 
 // writeAt writes a part of the next commit, at that offset in the commit.
 func (j *journal) writeAt(part []byte, offset int64) error {
@@ -88,7 +87,7 @@ func (j *journal) advance(length int64) error {
 	if end <= j.size {
 		return nil
 	}
-	n, err := j.file.WriteAt(zeros[:min(growth, max(0, j.reserved-end))], end)
+	n, err := j.file.WriteAt(zeros[:min(growthStep, max(0, j.reserved-end))], end)
 	j.size = end + int64(n)
 	if isNoSpace(err) {
 		return nil // the zeros only make later syncs faster
@@ -101,7 +100,7 @@ func (j *journal) reserve(end int64) error {
 	if end <= j.reserved {
 		return nil
 	}
-	end += -end & (growth - 1)
+	end += -end & (growthStep - 1)
 	err := preallocate(j.file.Name(), j.reserved, end)
 	if err == nil {
 		j.reserved = end
@@ -111,7 +110,7 @@ func (j *journal) reserve(end int64) error {
 
 // trim frees the space behind keep, if the journal holds no commits.
 func (j *journal) trim(keep int64) error {
-	if keep += -keep & (growth - 1); j.end.Load() > 0 || max(j.size, j.reserved) <= keep {
+	if keep += -keep & (growthStep - 1); j.end.Load() > 0 || max(j.size, j.reserved) <= keep {
 		return nil
 	}
 	j.size, j.reserved = min(j.size, keep), min(j.reserved, keep)
@@ -127,7 +126,7 @@ func (j *journal) clear() error {
 	return errors.Join(j.file.Truncate(0), j.sync())
 }
 
-// sync returns when everything written is on the disk.
+// sync makes all writes durable.
 func (j *journal) sync() error {
 	for {
 		err := syscall.Fdatasync(int(j.file.Fd()))
@@ -137,16 +136,18 @@ func (j *journal) sync() error {
 	}
 }
 
-// reset has the journal written from the start again.
+// reset makes the next commit start at the beginning of the journal.
 func (j *journal) reset() {
-	j.changes, j.load, j.mark = changes{}, 0, nil
+	j.changes, j.load, j.mark = journalChanges{}, 0, nil
 	j.end.Store(0)
-	j.growth.Store(0)
+	j.fileGrowth.Store(0)
 }
 
-// written gives f what was written since the last reset, all the whole file. They are valid until f returns.
-func (j *journal) written(f func(data []byte) error) error { return j.view(j.end.Load(), f) }
-func (j *journal) all(f func(data []byte) error) error     { return j.view(j.size, f) }
+// viewWritten calls f with the bytes written since the last reset. They are valid until f returns.
+func (j *journal) viewWritten(f func(data []byte) error) error { return j.view(j.end.Load(), f) }
+
+// viewAll calls f with the whole file. The bytes are valid until f returns.
+func (j *journal) viewAll(f func(data []byte) error) error { return j.view(j.size, f) }
 
 func (j *journal) view(length int64, f func(data []byte) error) error {
 	if length == 0 {
@@ -159,9 +160,9 @@ func (j *journal) view(length int64, f func(data []byte) error) error {
 	return errors.Join(Guarded(func() error { return f(data) }), syscall.Munmap(data))
 }
 
-// payload reads the payload of the message whose frame is at that place.
-func (j *journal) payload(at int64, q queue.ID, seq queue.Seq) ([]byte, error) {
-	f, err := j.frame(at)
+// readPayload reads the payload of the message whose frame is at that offset.
+func (j *journal) readPayload(at int64, q queue.ID, seq queue.Seq) ([]byte, error) {
+	f, err := j.readFrame(at)
 	if err != nil {
 		return nil, err
 	}
@@ -171,15 +172,15 @@ func (j *journal) payload(at int64, q queue.ID, seq queue.Seq) ([]byte, error) {
 	}
 	return payloadOf(&m, func(uint32) []byte {
 		at += int64(len(f))
-		if f, err = j.frame(at); err != nil {
+		if f, err = j.readFrame(at); err != nil {
 			return nil
 		}
 		return f.record()
 	}, q, seq)
 }
 
-// frame reads the frame at that place.
-func (j *journal) frame(at int64) (frame, error) {
+// readFrame reads and verifies the frame at that offset.
+func (j *journal) readFrame(at int64) (frame, error) {
 	var header [headerSize]byte
 	if _, err := j.file.ReadAt(header[:], at); err != nil {
 		return nil, err
@@ -192,37 +193,37 @@ func (j *journal) frame(at int64) (frame, error) {
 	if _, err := j.file.ReadAt(b, at); err != nil {
 		return nil, err
 	}
-	f, _, ok := cut(b)
-	if !ok || !f.sound() {
+	f, _, ok := cutFrame(b)
+	if !ok || !f.intact() {
 		return nil, ErrDamaged
 	}
 	return f, nil
 }
 
-// A commit is one that was found in a journal.
+// A commit is a commit as read from a journal.
 type commit struct {
 	number, synced uint64
-	at             int64 // of its frames
+	at             int64 // offset of its frames
 	frames         []byte
-	whole          bool // its checksum is right
+	intact         bool // the checksum of its frames is correct
 }
 
-// commits finds what a journal has after the commit with number last, in order.
-func commits(data []byte, salt, last uint64) (found []commit) {
-	for at := 0; at+commitHeader <= len(data); at += page {
-		header := data[at : at+commitHeader]
-		c := commit{number: binary.BigEndian.Uint64(header[8:]), synced: binary.BigEndian.Uint64(header[16:]), at: int64(at + commitHeader)}
+// scanCommits returns a journal's commits with that salt and a number above last, in order.
+func scanCommits(data []byte, salt, last uint64) (found []commit) {
+	for at := 0; at+commitHeaderSize <= len(data); at += pageSize {
+		header := data[at : at+commitHeaderSize]
+		c := commit{number: binary.BigEndian.Uint64(header[8:]), synced: binary.BigEndian.Uint64(header[16:]), at: int64(at + commitHeaderSize)}
 		length := binary.BigEndian.Uint64(header[24:])
 		if binary.BigEndian.Uint64(header) != salt || c.number <= last ||
 			binary.BigEndian.Uint32(header[36:]) != crc32.Checksum(header[:36], castagnoli) ||
-			length > uint64(len(data)-at-commitHeader) {
+			length > uint64(len(data)-at-commitHeaderSize) {
 			continue
 		}
-		c.frames = data[at+commitHeader:][:length]
-		c.whole = binary.BigEndian.Uint32(header[32:]) == crc32.Checksum(c.frames, castagnoli)
+		c.frames = data[at+commitHeaderSize:][:length]
+		c.intact = binary.BigEndian.Uint32(header[32:]) == crc32.Checksum(c.frames, castagnoli)
 		found, last = append(found, c), c.number
-		if c.whole {
-			at += (commitHeader + int(length) - 1) &^ (page - 1)
+		if c.intact {
+			at += (commitHeaderSize + int(length) - 1) &^ (pageSize - 1)
 		}
 	}
 	return found

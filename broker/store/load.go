@@ -14,20 +14,20 @@ import (
 	"qdrouter/broker/queue"
 )
 
-// recover carries over what the journals have that is not in the file.
-func (c *committer) recover() error {
+// recoverJournals replays and flushes the commits that the journals have and the file lacks.
+func (c *committer) recoverJournals() error {
 	s := c.store
 	s.current.reset()
 	s.other.reset()
-	return s.current.all(func(a []byte) error {
-		return s.other.all(func(b []byte) error {
-			return c.replay(commits(a, c.salt, c.number), commits(b, c.salt, c.number))
+	return s.current.viewAll(func(a []byte) error {
+		return s.other.viewAll(func(b []byte) error {
+			return c.replay(scanCommits(a, c.salt, c.number), scanCommits(b, c.salt, c.number))
 		})
 	})
 }
 
-// replay carries over the commits that the two journals have, those first that were written first. It ends before one
-// that was under way when the power failed, or the process ended: that was not reported done, nor was what follows.
+// replay flushes the commits of the two journals, the older journal first. It stops at a commit that was torn by a crash or power
+// failure: neither that commit nor a later one was reported as durable.
 func (c *committer) replay(current, other []commit) error {
 	s := c.store
 	if err := refuseNewer(slices.Concat(current, other)); err != nil {
@@ -54,18 +54,18 @@ func (c *committer) replay(current, other []commit) error {
 		part.journal.end.Store(part.journal.size)
 		for _, cm := range part.commits {
 			next := c.number + 1
-			if whole := cm.whole && cm.number == next; !whole && next > synced {
-				s.opt.Logf("%s: commit %d was not finished and is left out", s.dir, next)
+			if whole := cm.intact && cm.number == next; !whole && next > synced {
+				s.opt.Logf("%s: commit %d is incomplete and was skipped", s.dir, next)
 				c.number = newest
 				break
 			} else if cm.number != next {
-				s.damage("%d commits before commit %d cannot be read", cm.number-next, cm.number)
+				s.reportDamage("%d commits before commit %d cannot be read", cm.number-next, cm.number)
 			}
 			c.number = cm.number
-			c.replayOne(part.journal, cm)
+			c.replayCommit(part.journal, cm)
 		}
-		c.complete(part.journal.changes)
-		if err := s.carry(part.journal, c.number); err != nil {
+		c.captureQueues(part.journal.changes)
+		if err := s.flushJournal(part.journal, c.number); err != nil {
 			return err
 		}
 	}
@@ -73,17 +73,17 @@ func (c *committer) replay(current, other []commit) error {
 	return nil
 }
 
-// replayOne notes what a commit changes. Of one that was damaged since it was written, what is sound counts.
-func (c *committer) replayOne(j *journal, cm commit) {
+// replayCommit tracks the frames of a commit. If the commit was damaged after it was written, its intact frames still count.
+func (c *committer) replayCommit(j *journal, cm commit) {
 	at := cm.at
 	for data := cm.frames; len(data) > 0; {
-		f, rest, ok := cut(data)
+		f, rest, ok := cutFrame(data)
 		if !ok {
-			c.store.damage("%d octets of commit %d cannot be read", len(data), cm.number)
+			c.store.reportDamage("%d bytes of commit %d cannot be read", len(data), cm.number)
 			return
 		}
-		if !cm.whole && !f.sound() || c.note(f, j, at) != nil {
-			c.store.damage("an operation of commit %d is damaged and left out", cm.number)
+		if (!cm.intact && !f.intact()) || c.trackFrame(f, j, at) != nil {
+			c.store.reportDamage("an operation of commit %d is damaged and was skipped", cm.number)
 		}
 		at += int64(len(f))
 		data = rest
@@ -92,7 +92,7 @@ func (c *committer) replayOne(j *journal, cm commit) {
 
 // readFile reads the queues, and the number of the last commit that is in the file.
 func (c *committer) readFile() error {
-	c.queues = map[queue.ID]*stored{}
+	c.queues = map[queue.ID]*queueRecord{}
 	c.store.queues = c.queues
 	return c.store.file.view(func(tx *bbolt.Tx) error {
 		meta := tx.Bucket(bucketMeta)
@@ -116,43 +116,45 @@ func (c *committer) readFile() error {
 }
 
 const (
-	loadBatch   = 1024    // operations that Load gives at once
+	loadBatch   = 1024    // operations per call of Load's apply
 	loadBuffers = 8       // batches that the loader rotates
-	loadHead    = 1 << 16 // messages of a queue that get their payloads, at most; a queue keeps no more in memory
+	loadHead    = 1 << 16 // at most this many messages of a queue get their payloads; a queue keeps no more in memory
 )
 
-// Load gives apply, in batches, the operations that make the state that is in the file. It is called before the first
-// Apply, or after a [Store.Checkpoint]. Of what apply is given, payloads, annotations and definitions are its own; the rest is used again.
-// Payloads are left out when [Options.Memory] is used up: Read has them. A damaged message is set aside.
+// Load passes apply, in batches, the operations that rebuild the state in the file. Call it before the first Apply, or after a
+// [Store.Checkpoint]. apply may keep payloads, annotations and definitions; all other memory is reused.
+//
+// Payloads are omitted once [Options.Memory] is used up, and are then available from Read. Damaged messages are quarantined.
 func (s *Store) Load(apply func([]queue.Op) error) error {
-	l := loader{store: s, apply: apply, memory: s.opt.Memory, most: loadBatch, headOnly: true}
+	l := loader{store: s, apply: apply, memory: s.opt.Memory, batchSize: loadBatch, headOnly: true}
 	err := l.loadAhead()
 	s.skipped.Store(int64(len(l.damaged)))
-	s.setAside(l.damaged)
+	s.quarantine(l.damaged)
 	return err
 }
 
-// Skipped returns how many messages the last Load has left out, since they are damaged.
+// Skipped returns how many damaged messages the last Load has skipped.
 func (s *Store) Skipped() int { return int(s.skipped.Load()) }
 
-// setAside has the committer move damaged messages to a bucket of their own.
-func (s *Store) setAside(damaged []place) {
+// quarantine asks the committer to move damaged messages to the bucket "damaged".
+func (s *Store) quarantine(damaged []messageRef) {
 	if len(damaged) > 0 {
 		s.enqueue(batch{damaged: damaged, done: func(error) {}})
 	}
 }
 
+// A loader turns the records of the file into operations.
 type loader struct {
-	store   *Store
-	apply   func([]queue.Op) error
-	memory  int64
-	most    int // operations that apply gets at once
-	damaged []place
+	store     *Store
+	apply     func([]queue.Op) error
+	memory    int64 // remaining budget for payloads, in bytes
+	batchSize int   // operations per call of apply
+	damaged   []messageRef
 
 	headOnly bool    // only the first messages of each queue get their payloads
 	summary  summary // of the current block
 
-	// The buffers are a ring of batches. The one that is being filled runs from start to n.
+	// The buffers are a ring of batches. The batch that is being filled runs from start to n.
 	ops      [loadBuffers * loadBatch]queue.Op
 	messages [loadBuffers * loadBatch]queue.Message
 	start, n int
@@ -189,9 +191,9 @@ func (l *loader) loadAhead() error {
 func (l *loader) load() error {
 	return l.store.file.view(func(tx *bbolt.Tx) error {
 		err := tx.Bucket(bucketQueues).ForEach(func(key, record []byte) error {
-			return l.queue(tx, queue.ID(binary.BigEndian.Uint32(key)), record)
+			return l.loadQueue(tx, queue.ID(binary.BigEndian.Uint32(key)), record)
 		})
-		l.store.file.letGo()
+		l.store.file.releaseMappedPages()
 		return errors.Join(err, l.flush())
 	})
 }
@@ -199,7 +201,8 @@ func (l *loader) load() error {
 // add adds an operation, whose message, if it has one, is l.messages[l.n].
 func (l *loader) add(op queue.Op) error {
 	l.ops[l.n] = op
-	if l.n++; l.n-l.start < l.most {
+	l.n++
+	if l.n-l.start < l.batchSize {
 		return nil
 	}
 	return l.flush()
@@ -210,13 +213,13 @@ func (l *loader) flush() error {
 	if len(ops) == 0 {
 		return nil
 	}
-	l.start = (l.start + l.most) % (loadBuffers * l.most)
+	l.start = (l.start + l.batchSize) % (loadBuffers * l.batchSize)
 	l.n = l.start
 	return l.apply(ops)
 }
 
-// queue loads one queue: its definition, its messages, and last its flow state, as it was left.
-func (l *loader) queue(tx *bbolt.Tx, id queue.ID, record []byte) error {
+// loadQueue loads one queue: its definition, then its messages, then its stored flow state.
+func (l *loader) loadQueue(tx *bbolt.Tx, id queue.ID, record []byte) error {
 	b, err := contentOf(record, frameQueue, id, 0)
 	if err != nil {
 		return err
@@ -228,7 +231,7 @@ func (l *loader) queue(tx *bbolt.Tx, id queue.ID, record []byte) error {
 	if err := l.add(queue.Op{Kind: queue.Declare, Queue: id, Seq: q.Last + 1, Definition: &q.Definition}); err != nil {
 		return err
 	}
-	if err := l.contents(tx, id); err != nil {
+	if err := l.loadMessages(tx, id); err != nil {
 		return err
 	}
 	return l.add(queue.Op{Kind: queue.SetFlow, Queue: id, Stopped: q.Stopped, StoppedCount: q.StoppedCount})
@@ -240,11 +243,11 @@ type queueReader struct {
 	id                                queue.ID
 	messages, summaries, changes, ids cursor
 	seed                              uint32 // the checksum of the part of a message's prefix that precedes the key
-	count                             int    // of the messages so far
+	count                             int    // messages loaded so far
 }
 
-// contents loads the messages of a queue, and between them the ids of those that went.
-func (l *loader) contents(tx *bbolt.Tx, id queue.ID) error {
+// loadMessages loads the messages of a queue, interleaved with the duplicate-detection ids of dequeued messages.
+func (l *loader) loadMessages(tx *bbolt.Tx, id queue.ID) error {
 	r := &queueReader{tx: tx, id: id,
 		messages: newCursor(bucketOf(tx, frameMessage, id)), summaries: newCursor(summariesOf(tx, id)),
 		changes: newCursor(bucketOf(tx, frameChange, id)), ids: newCursor(bucketOf(tx, recordID, id)),
@@ -252,21 +255,22 @@ func (l *loader) contents(tx *bbolt.Tx, id queue.ID) error {
 	}
 	for r.messages.key != nil {
 		seq := seqOf(r.messages.key)
-		if record := r.summaries.take(blockOf(seq)); record != nil && !l.wantsPayload(r) {
-			if l.summary = l.summary.parse(record, id, blockOf(seq)); len(l.summary) > 0 {
-				if err := l.block(r); err != nil {
+		if record := r.summaries.advancePast(blockOf(seq)); record != nil && !l.wantsPayload(r) {
+			l.summary = l.summary.parse(record, id, blockOf(seq))
+			if len(l.summary) > 0 {
+				if err := l.loadSummaryBlock(r); err != nil {
 					return err
 				}
 				r.messages.key, r.messages.record = r.messages.c.Seek(keyOf(blockOf(seq) + blockSpan))
 				continue
 			}
 		}
-		if err := l.record(r, seq); err != nil {
+		if err := l.loadRecord(r, seq); err != nil {
 			return err
 		}
 		r.messages.next()
 	}
-	return l.idsBefore(r, math.MaxUint64)
+	return l.loadIDsBefore(r, math.MaxUint64)
 }
 
 func (l *loader) wantsPayload(r *queueReader) bool {
@@ -289,8 +293,8 @@ func newCursor(b *bbolt.Bucket) (c cursor) {
 
 func (c *cursor) next() { c.key, c.record = c.c.Next() }
 
-// take moves the cursor past seq, and returns the record of seq if it came by that.
-func (c *cursor) take(seq queue.Seq) (record []byte) {
+// advancePast moves the cursor past seq, and returns the record of seq if it passed one.
+func (c *cursor) advancePast(seq queue.Seq) (record []byte) {
 	for ; c.key != nil && seqOf(c.key) <= seq; c.next() {
 		if seqOf(c.key) == seq {
 			record = c.record
@@ -299,15 +303,15 @@ func (c *cursor) take(seq queue.Seq) (record []byte) {
 	return record
 }
 
-// idsBefore loads the ids that precede seq. The id of seq itself is in its message.
-func (l *loader) idsBefore(r *queueReader, seq queue.Seq) error {
+// loadIDsBefore loads the duplicate-detection ids that precede seq. The id of seq itself is in its message.
+func (l *loader) loadIDsBefore(r *queueReader, seq queue.Seq) error {
 	for ; r.ids.key != nil && seqOf(r.ids.key) <= seq; r.ids.next() {
 		if seqOf(r.ids.key) == seq {
 			continue
 		}
 		b, err := contentOf(r.ids.record, recordID, r.id, seqOf(r.ids.key))
 		if err != nil || len(b) != 8 {
-			l.store.damage("an id of queue %d is damaged and left out", r.id)
+			l.store.reportDamage("a duplicate-detection id of queue %d is damaged and was skipped", r.id)
 			continue
 		}
 		m := &l.messages[l.n]
@@ -319,24 +323,24 @@ func (l *loader) idsBefore(r *queueReader, seq queue.Seq) error {
 	return nil
 }
 
-// block loads the messages that l.summary lists.
-func (l *loader) block(r *queueReader) error {
+// loadSummaryBlock loads the messages that l.summary lists.
+func (l *loader) loadSummaryBlock(r *queueReader) error {
 	for i := range l.summary {
 		e := &l.summary[i]
-		if err := l.idsBefore(r, e.seq); err != nil {
+		if err := l.loadIDsBefore(r, e.seq); err != nil {
 			return err
 		}
 		e.fill(&l.messages[l.n])
-		if err := l.message(r, e.seq, nil); err != nil {
+		if err := l.finishMessage(r, e.seq, nil); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// record loads the message at the cursor.
-func (l *loader) record(r *queueReader, seq queue.Seq) error {
-	if err := l.idsBefore(r, seq); err != nil {
+// loadRecord loads the message at the cursor.
+func (l *loader) loadRecord(r *queueReader, seq queue.Seq) error {
+	if err := l.loadIDsBefore(r, seq); err != nil {
 		return err
 	}
 	m, record, err := &l.messages[l.n], r.messages.record, ErrDamaged
@@ -353,14 +357,15 @@ func (l *loader) record(r *queueReader, seq queue.Seq) error {
 	} else {
 		m.Payload = nil
 	}
-	return l.message(r, seq, err)
+	return l.finishMessage(r, seq, err)
 }
 
-// message completes l.messages[l.n] with its last change and adds it. err is what went wrong in reading it.
-func (l *loader) message(r *queueReader, seq queue.Seq, err error) error {
+// finishMessage applies the last change to l.messages[l.n] and adds its Enqueue. err is the error, if any, from reading the
+// message.
+func (l *loader) finishMessage(r *queueReader, seq queue.Seq, err error) error {
 	m := &l.messages[l.n]
 	r.count++
-	if record := r.changes.take(seq); record != nil && err == nil {
+	if record := r.changes.advancePast(seq); record != nil && err == nil {
 		var b []byte
 		if b, err = contentOf(record, frameChange, r.id, seq); err == nil {
 			err = parseChange(b, m)
@@ -373,7 +378,7 @@ func (l *loader) message(r *queueReader, seq queue.Seq, err error) error {
 	case errors.Is(err, ErrNewer):
 		return fmt.Errorf("%s: %w", l.store.file.path, err)
 	}
-	l.damaged = append(l.damaged, place{r.id, seq})
+	l.damaged = append(l.damaged, messageRef{r.id, seq})
 	return nil
 }
 
@@ -392,7 +397,7 @@ func pieceOf(tx *bbolt.Tx, q queue.ID, seq queue.Seq, i uint32) []byte {
 	return nil
 }
 
-// payloadOf returns a copy of the payload of m, as parseMessage has left it. piece returns the record of a piece.
+// payloadOf returns a copy of the payload of m, which parseMessage has decoded. piece returns the record of a piece.
 func payloadOf(m *queue.Message, piece func(uint32) []byte, q queue.ID, seq queue.Seq) ([]byte, error) {
 	if m.Payload != nil {
 		return append(make([]byte, 0, m.Size), m.Payload...), nil
@@ -411,19 +416,19 @@ func payloadOf(m *queue.Message, piece func(uint32) []byte, q queue.ID, seq queu
 	return payload, nil
 }
 
-// Read gives f the payloads of messages of a queue, in the order of seqs, but for those that the store does not have. Each is f's to keep.
-// It is nil where the record is damaged: the message is set aside then, and is to be dequeued.
+// Read calls f with the payload of each message in seqs, in that order, and skips messages that the store does not have. f may keep
+// the payload. A nil payload means that the record is damaged: the store quarantines it, and the caller must dequeue it.
 func (s *Store) Read(q queue.ID, seqs []queue.Seq, f func(queue.Seq, []byte)) error {
 	payloads := make([][]byte, len(seqs))
 	found := make([]bool, len(seqs))
-	var damaged []place
+	var damaged []messageRef
 	keep := func(i int, payload []byte, err error) {
 		found[i], payloads[i] = true, payload
 		if err != nil {
-			damaged = append(damaged, place{q, seqs[i]})
+			damaged = append(damaged, messageRef{q, seqs[i]})
 		}
 	}
-	// What is not in the journals any more when they are asked is in the file by then.
+	// The journals are read first: a message that has left them is in the file by then.
 	if err := s.readJournals(q, seqs, keep); err != nil {
 		return err
 	}
@@ -448,7 +453,7 @@ func (s *Store) Read(q queue.ID, seqs []queue.Seq, f func(queue.Seq, []byte)) er
 	if err != nil {
 		return err
 	}
-	s.setAside(damaged)
+	s.quarantine(damaged)
 	for i, seq := range seqs {
 		if found[i] {
 			f(seq, payloads[i])
@@ -457,17 +462,17 @@ func (s *Store) Read(q queue.ID, seqs []queue.Seq, f func(queue.Seq, []byte)) er
 	return nil
 }
 
-// readJournals gives keep the payloads that are in a journal.
+// readJournals calls keep for each payload that is in a journal.
 func (s *Store) readJournals(q queue.ID, seqs []queue.Seq, keep func(int, []byte, error)) error {
-	s.journals.RLock()
-	defer s.journals.RUnlock()
+	s.journalMu.RLock()
+	defer s.journalMu.RUnlock()
 	for i, seq := range seqs {
 		for _, j := range []*journal{s.current, s.other} {
-			at, ok := j.changes.place(q, seq)
+			at, ok := j.changes.offsetOf(q, seq)
 			if !ok {
 				continue
 			}
-			payload, err := j.payload(at, q, seq)
+			payload, err := j.readPayload(at, q, seq)
 			if err != nil && !errors.Is(err, ErrDamaged) {
 				return err
 			}

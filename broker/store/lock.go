@@ -11,10 +11,10 @@ import (
 	"time"
 )
 
-// lockWait is how long a process may take that is leaving the directory, as in a restart.
+// lockWait is how long to wait for an exiting process to unlock the directory, as in a restart.
 const lockWait = 2 * time.Second
 
-// lockDir takes dir for this process until the file it returns is closed.
+// lockDir locks dir until the returned file is closed.
 func lockDir(dir string) (*os.File, error) {
 	f, err := os.OpenFile(filepath.Join(dir, "lock"), os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
@@ -27,10 +27,10 @@ func lockDir(dir string) (*os.File, error) {
 		}
 	}
 	if errors.Is(err, syscall.EWOULDBLOCK) {
-		err = fmt.Errorf("%s is in use by %s", dir, holder(f))
+		err = fmt.Errorf("%s is in use by %s", dir, readLockHolder(f))
 	}
 	if err == nil {
-		if err = sign(f); isNoSpace(err) {
+		if err = writeLockHolder(f); isNoSpace(err) {
 			err = nil // the text only improves an error message
 		}
 	}
@@ -41,8 +41,8 @@ func lockDir(dir string) (*os.File, error) {
 	return f, nil
 }
 
-// sign writes into the lock file who has it.
-func sign(f *os.File) error {
+// writeLockHolder writes this process's id and name to the lock file.
+func writeLockHolder(f *os.File) error {
 	if err := f.Truncate(0); err != nil {
 		return err
 	}
@@ -50,7 +50,7 @@ func sign(f *os.File) error {
 	return err
 }
 
-func holder(f *os.File) string {
+func readLockHolder(f *os.File) string {
 	text, _ := io.ReadAll(io.LimitReader(f, 200))
 	if who := strings.TrimSpace(string(text)); who != "" {
 		return who

@@ -12,32 +12,32 @@ import (
 
 // A frame is one change in a journal:
 //
-//	kind 1, queue 4, sequence 8, length 4   octets, big-endian
+//	kind 1, queue 4, sequence 8, length 4   bytes, big-endian
 //	checksum 4, content                     the record, of that length
 //
-// The record is also what the file has, under the sequence in the bucket of that kind and queue. The checksum covers
-// kind, queue and sequence too, so a record in the wrong place is a damaged one.
+// The file stores the same record, under its sequence in the bucket of that kind and queue. The checksum also covers kind, queue
+// and sequence, so a misplaced record counts as damaged.
 type frame []byte
 
-// Kinds of frames. All but those of messages are named as the operations they come from.
+// A kind is the type of a frame or record.
 type kind byte
 
 const (
-	frameQueue   kind = 'q' // the queue as it is from now on; sequence 0
+	frameQueue   kind = 'q' // the new state of the queue; sequence 0
 	frameDelete  kind = 'x' // the queue is deleted; sequence 0
 	frameMessage kind = 'm'
-	framePiece   kind = 'c' // of the message before; the content starts with its number, 4 octets
-	frameChange  kind = 'd'
+	framePiece   kind = 'c' // a piece of the preceding message; the content starts with its number, 4 bytes
+	frameChange  kind = 'd' // new delivery-count and annotations of a message
 	frameDequeue kind = '-'
-	frameAdvance kind = '>' // the next message comes behind that sequence
-	frameMark    kind = '@' // of who replicates; queue and sequence 0
-	frameVersion kind = 'V' // the frames behind it have the format version in its sequence; queue 0
-	recordID     kind = 'r' // in the file only: the id of a message
+	frameAdvance kind = '>' // the next message gets a higher sequence than this one
+	frameMark    kind = '@' // the mark passed to Replicate; queue and sequence 0
+	frameVersion kind = 'V' // the following frames have the format version in this frame's sequence; queue 0
+	recordID     kind = 'r' // in the file only: the duplicate-detection id of a message
 )
 
-// Kinds of frames that are on their way to a journal: there they are a frameQueue, which says what follows from them.
+// Kinds of frames that occur only in replicated operations. The journal gets a frameQueue with the resulting state instead.
 const (
-	frameDeclare kind = 'D' // sequence: that of its next message
+	frameDeclare kind = 'D' // sequence: that of the queue's next message
 	frameSet     kind = 'S'
 	frameFlow    kind = 'F'
 )
@@ -48,7 +48,7 @@ const (
 	checksumSize = 4
 )
 
-// pieceSize is the length up to which a payload is in the record of its message.
+// pieceSize is the largest payload that is stored in its message's record. A larger one is split into pieces of this size.
 const pieceSize = 256 << 10
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -65,11 +65,11 @@ func checksum(prefix, content []byte) uint32 {
 	return crc32.Update(crc32.Checksum(prefix, castagnoli), castagnoli, content)
 }
 
-// sound reports whether the frame is as it was written.
-func (f frame) sound() bool { return binary.BigEndian.Uint32(f.record()) == f.checksum() }
+// intact reports whether the frame's checksum is correct.
+func (f frame) intact() bool { return binary.BigEndian.Uint32(f.record()) == f.checksum() }
 
-// begin appends a frame without content; finish ends the one that starts at b[at].
-func begin(b []byte, k kind, q queue.ID, seq queue.Seq) []byte {
+// beginFrame appends the header of a frame. The caller appends the content and calls finishFrame.
+func beginFrame(b []byte, k kind, q queue.ID, seq queue.Seq) []byte {
 	b = appendPrefix(b, k, q, seq)
 	return append(b, 0, 0, 0, 0, 0, 0, 0, 0)
 }
@@ -79,15 +79,16 @@ func appendPrefix(b []byte, k kind, q queue.ID, seq queue.Seq) []byte {
 	return binary.BigEndian.AppendUint64(b, uint64(seq))
 }
 
-func finish(b []byte, at int) []byte {
+// finishFrame fills in the length and checksum of the frame that runs from b[at] to the end of b.
+func finishFrame(b []byte, at int) []byte {
 	f := frame(b[at:])
 	binary.BigEndian.PutUint32(f[prefixSize:], uint32(len(f)-headerSize))
 	binary.BigEndian.PutUint32(f[headerSize:], f.checksum())
 	return b
 }
 
-// cut takes the first frame off b. It fails at the end of b, or where b has no frame.
-func cut(b []byte) (f frame, rest []byte, ok bool) {
+// cutFrame splits the first frame off b. It fails if b does not start with a whole frame. It does not verify the checksum.
+func cutFrame(b []byte) (f frame, rest []byte, ok bool) {
 	if len(b) < headerSize+checksumSize {
 		return nil, nil, false
 	}
@@ -99,17 +100,17 @@ func cut(b []byte) (f frame, rest []byte, ok bool) {
 	return frame(b[:end:end]), b[end:], true
 }
 
-// contentOf returns what a record of the file has behind its checksum.
+// contentOf verifies the checksum of a record of the file, and returns the record's content.
 func contentOf(record []byte, k kind, q queue.ID, seq queue.Seq) ([]byte, error) {
-	var room [prefixSize]byte
+	var prefix [prefixSize]byte
 	if len(record) < checksumSize ||
-		binary.BigEndian.Uint32(record) != checksum(appendPrefix(room[:0], k, q, seq), record[checksumSize:]) {
+		binary.BigEndian.Uint32(record) != checksum(appendPrefix(prefix[:0], k, q, seq), record[checksumSize:]) {
 		return nil, ErrDamaged
 	}
 	return record[checksumSize:], nil
 }
 
-// Flags of a message: which of the fields that are rarely there follow.
+// Flags of a message record, which say which optional fields follow.
 const (
 	hasExpiry = 1 << iota
 	hasDuplicate
@@ -132,11 +133,11 @@ func isPieced(op *queue.Op) bool {
 	return op.Kind == queue.Enqueue && op.Message.Durable && len(op.Message.Payload) > pieceSize
 }
 
-// appendHead appends the first frame of a message. Its content is flags and priority; as varints delivery-count,
-// arrival and size; what the flags name; the payload, unless that is in pieces.
+// appendHead appends the first frame of a message. Its content is flags and priority; delivery-count, arrival time and size as
+// varints; the optional fields; and the payload, unless that is in pieces.
 func appendHead(b []byte, q queue.ID, seq queue.Seq, m *queue.Message) []byte {
 	at := len(b)
-	b = begin(b, frameMessage, q, seq)
+	b = beginFrame(b, frameMessage, q, seq)
 	var flags byte
 	if m.Expires != 0 {
 		flags |= hasExpiry
@@ -173,30 +174,29 @@ func appendHead(b []byte, q queue.ID, seq queue.Seq, m *queue.Message) []byte {
 	if flags&inPieces == 0 {
 		b = append(b, m.Payload...)
 	}
-	return finish(b, at)
+	return finishFrame(b, at)
 }
 
 // appendPieces appends the frames with the pieces of a payload. After each, spill may write the buffer and empty it.
 func appendPieces(b []byte, q queue.ID, seq queue.Seq, payload []byte, spill func([]byte) []byte) []byte {
 	for i := 0; i*pieceSize < len(payload); i++ {
 		at := len(b)
-		b = binary.BigEndian.AppendUint32(begin(b, framePiece, q, seq), uint32(i))
-		b = spill(finish(append(b, payload[i*pieceSize:min(len(payload), (i+1)*pieceSize)]...), at))
+		b = binary.BigEndian.AppendUint32(beginFrame(b, framePiece, q, seq), uint32(i))
+		b = spill(finishFrame(append(b, payload[i*pieceSize:min(len(payload), (i+1)*pieceSize)]...), at))
 	}
 	return b
 }
 
-// parseMessage decodes what a message's record says. Payload and Annotations are part of b; the payload is nil when it is
-// in pieces.
+// parseMessage decodes the content of a message record. Payload and Annotations alias b; Payload is nil if it is in pieces.
 func parseMessage(b []byte, m *queue.Message) error {
-	r := reader{b: b}
-	flags := r.octet()
+	r := fieldReader{b: b}
+	flags := r.readByte()
 	if flags&^knownFlags != 0 {
 		return format.Unknown("a stored message", fmt.Sprintf("flag 0x%02x", flags&^knownFlags))
 	}
 	*m = queue.Message{
 		Durable:       true,
-		Priority:      r.octet(),
+		Priority:      r.readByte(),
 		DeliveryCount: uint32(r.uvarint()),
 		Arrived:       r.varint(),
 		Size:          uint32(r.uvarint()),
@@ -205,16 +205,16 @@ func parseMessage(b []byte, m *queue.Message) error {
 		m.Expires = r.varint()
 	}
 	if flags&hasDuplicate != 0 {
-		m.Duplicate = binary.BigEndian.Uint64(r.octets(8))
+		m.Duplicate = binary.BigEndian.Uint64(r.readBytes(8))
 	}
 	if flags&hasAnnotations != 0 {
-		m.Annotations = r.octets(r.uvarint())
+		m.Annotations = r.readBytes(r.uvarint())
 	}
 	if flags&hasFormat != 0 {
-		m.Format = binary.BigEndian.Uint32(r.octets(4))
+		m.Format = binary.BigEndian.Uint32(r.readBytes(4))
 	}
 	if flags&inPieces == 0 {
-		m.Payload = r.octets(uint64(m.Size))
+		m.Payload = r.readBytes(uint64(m.Size))
 	}
 	return r.end()
 }
@@ -222,67 +222,68 @@ func parseMessage(b []byte, m *queue.Message) error {
 // inPieces reports whether the payload of a message is in the next frames.
 func (f frame) inPieces() bool { return f.content()[0]&inPieces != 0 }
 
-// appendChange appends what a Redeliver says: the delivery-count, and 1 and the annotations if there are any.
+// appendChange appends the frame of a Redeliver or Offer: the delivery-count, followed by 1 and the annotations if there are any.
 func appendChange(b []byte, op *queue.Op) []byte {
 	at := len(b)
-	b = binary.AppendUvarint(begin(b, frameChange, op.Queue, op.Seq), uint64(op.DeliveryCount))
+	b = binary.AppendUvarint(beginFrame(b, frameChange, op.Queue, op.Seq), uint64(op.DeliveryCount))
 	if op.Annotations != nil {
 		b = append(append(b, 1), op.Annotations...)
 	}
-	return finish(b, at)
+	return finishFrame(b, at)
 }
 
-// parseChange makes m what a change says.
+// parseChange decodes the content of a change record into m.
 func parseChange(b []byte, m *queue.Message) error {
-	r := reader{b: b}
+	r := fieldReader{b: b}
 	m.DeliveryCount = uint32(r.uvarint())
 	m.Annotations = nil
-	if len(r.b) > 0 && r.octet() == 1 {
-		m.Annotations = r.octets(uint64(len(r.b)))
+	if len(r.b) > 0 && r.readByte() == 1 {
+		m.Annotations = r.readBytes(uint64(len(r.b)))
 	}
 	return r.end()
 }
 
-// A stored is what is kept of a queue besides its messages. It is not changed in place.
-type stored struct {
+// A queueRecord is the stored state of a queue, apart from its messages. It is never modified in place. The field names are stored
+// as JSON.
+type queueRecord struct {
 	Definition   queue.Definition
-	Last         queue.Seq // the last one that a stored message had
+	Last         queue.Seq // highest sequence number that was used
 	Stopped      bool      `json:",omitempty"`
 	StoppedCount uint64    `json:",omitempty"`
 }
 
 // appendQueue appends s as JSON: definitions gain and lose attributes from version to version, and change rarely.
-func appendQueue(b []byte, q queue.ID, s *stored) []byte {
+func appendQueue(b []byte, q queue.ID, s *queueRecord) []byte {
 	at := len(b)
 	text, err := json.Marshal(s)
 	if err != nil {
 		panic(err) // it has strings and numbers only
 	}
-	return finish(append(begin(b, frameQueue, q, 0), text...), at)
+	return finishFrame(append(beginFrame(b, frameQueue, q, 0), text...), at)
 }
 
-func parseQueue(b []byte) (*stored, error) {
-	s := new(stored)
+func parseQueue(b []byte) (*queueRecord, error) {
+	s := new(queueRecord)
 	return s, format.UnmarshalJSON("a stored queue", b, s, FormatVersion)
 }
 
-func appendID(b []byte, q queue.ID, i id) []byte {
+func appendID(b []byte, q queue.ID, i duplicateID) []byte {
 	at := len(b)
-	return finish(binary.BigEndian.AppendUint64(begin(b, recordID, q, i.seq), i.hash), at)
+	return finishFrame(binary.BigEndian.AppendUint64(beginFrame(b, recordID, q, i.seq), i.hash), at)
 }
 
-// appendBare appends a frame that needs no content.
-func appendBare(b []byte, k kind, q queue.ID, seq queue.Seq) []byte {
-	return finish(begin(b, k, q, seq), len(b))
+// appendEmptyFrame appends a frame without content.
+func appendEmptyFrame(b []byte, k kind, q queue.ID, seq queue.Seq) []byte {
+	return finishFrame(beginFrame(b, k, q, seq), len(b))
 }
 
-// A reader takes values from the front of b. What is not there is zero, and makes end return an error.
-type reader struct {
+// A fieldReader takes values from the front of b. A missing value reads as zero, and makes end return an error.
+type fieldReader struct {
 	b   []byte
 	bad bool
 }
 
-func (r *reader) octets(n uint64) []byte {
+func (r *fieldReader) readBytes(n uint64) []byte {
 	if n > uint64(len(r.b)) {
 		r.bad = true
 		return make([]byte, 8)[:min(n, 8)]
@@ -292,9 +293,9 @@ func (r *reader) octets(n uint64) []byte {
 	return taken
 }
 
-func (r *reader) octet() byte { return r.octets(1)[0] }
+func (r *fieldReader) readByte() byte { return r.readBytes(1)[0] }
 
-func (r *reader) uvarint() uint64 {
+func (r *fieldReader) uvarint() uint64 {
 	v, n := binary.Uvarint(r.b)
 	if n <= 0 {
 		r.bad = true
@@ -304,7 +305,7 @@ func (r *reader) uvarint() uint64 {
 	return v
 }
 
-func (r *reader) varint() int64 {
+func (r *fieldReader) varint() int64 {
 	v, n := binary.Varint(r.b)
 	if n <= 0 {
 		r.bad = true
@@ -314,7 +315,7 @@ func (r *reader) varint() int64 {
 	return v
 }
 
-func (r *reader) end() error {
+func (r *fieldReader) end() error {
 	if r.bad || len(r.b) > 0 {
 		return ErrDamaged
 	}

@@ -17,8 +17,8 @@ import (
 	"qdrouter/broker/queue"
 )
 
-// AppendOps appends what must survive of ops, in the form that [Store.Replicate] of another store takes. It is not kept
-// there: it goes to the journal as it is. The encoding has the lowest version that can express ops; see [queue.Version].
+// AppendOps appends the durable part of ops in the encoding that [Store.Replicate] takes. Most frames go to the receiving store's
+// journal unchanged. The encoding has the lowest version that can express ops; see [queue.Version].
 func AppendOps(b []byte, ops []queue.Op) []byte {
 	b = appendVersion(slices.Grow(b, int(demandOf(ops).journal)), queue.Version(ops))
 	for i := range ops {
@@ -66,40 +66,40 @@ func appendPortable(b []byte, op *queue.Op) []byte {
 		if err != nil {
 			panic(err) // it has strings and numbers only
 		}
-		return finish(append(begin(b, k, op.Queue, op.Seq), text...), at)
+		return finishFrame(append(beginFrame(b, k, op.Queue, op.Seq), text...), at)
 	case queue.SetFlow:
 		stopped := byte(0)
 		if op.Stopped {
 			stopped = 1
 		}
-		return finish(binary.BigEndian.AppendUint64(append(begin(b, frameFlow, op.Queue, 0), stopped), op.StoppedCount), at)
+		return finishFrame(binary.BigEndian.AppendUint64(append(beginFrame(b, frameFlow, op.Queue, 0), stopped), op.StoppedCount), at)
 	}
 	return appendOp(b, op)
 }
 
-// appendOp appends an operation that says the same whatever the state of its queue is.
+// appendOp appends an operation whose frames do not depend on the state of its queue.
 func appendOp(b []byte, op *queue.Op) []byte {
 	switch op.Kind {
 	case queue.Delete:
-		return appendBare(b, frameDelete, op.Queue, 0)
+		return appendEmptyFrame(b, frameDelete, op.Queue, 0)
 	case queue.Enqueue:
 		if !op.Message.Durable {
 			return b
 		}
 		return appendMessage(b, op.Queue, op.Seq, op.Message)
 	case queue.Dequeue:
-		return appendBare(b, frameDequeue, op.Queue, op.Seq)
+		return appendEmptyFrame(b, frameDequeue, op.Queue, op.Seq)
 	case queue.Redeliver, queue.Offer:
 		return appendChange(b, op)
 	case queue.Advance:
-		return appendBare(b, frameAdvance, op.Queue, op.Seq)
+		return appendEmptyFrame(b, frameAdvance, op.Queue, op.Seq)
 	case queue.Remember:
-		return b // the message that had the id said it
+		return b // the id is stored with the message that had it
 	}
 	panic(fmt.Sprintf("operation of unknown kind %d", op.Kind))
 }
 
-// op returns the operation of a frame that is on its way only; Kind is 0 for others.
+// op decodes a frameDeclare, frameSet or frameFlow. For any other frame, Kind is 0.
 func (f frame) op() (op queue.Op, err error) {
 	switch f.kind() {
 	case frameDeclare, frameSet:
@@ -110,18 +110,18 @@ func (f frame) op() (op queue.Op, err error) {
 		op.Definition = new(queue.Definition)
 		err = json.Unmarshal(f.content(), op.Definition)
 	case frameFlow:
-		r := reader{b: f.content()}
-		op.Kind, op.Stopped, op.StoppedCount = queue.SetFlow, r.octet() != 0, binary.BigEndian.Uint64(r.octets(8))
+		r := fieldReader{b: f.content()}
+		op.Kind, op.Stopped, op.StoppedCount = queue.SetFlow, r.readByte() != 0, binary.BigEndian.Uint64(r.readBytes(8))
 		err = r.end()
 	}
 	op.Queue, op.Seq = f.queue(), f.seq()
 	return op, err
 }
 
-// appendFrames appends and notes operations that AppendOps has encoded. Their checksums were verified by Check.
+// appendFrames appends and tracks operations that AppendOps has encoded. Their checksums were verified by Check.
 func (c *committer) appendFrames(b, frames []byte) []byte {
 	for ; len(frames) > 0; c.replicated++ {
-		f, rest, ok := cut(frames)
+		f, rest, ok := cutFrame(frames)
 		err := ErrDamaged
 		if ok {
 			err = f.validate()
@@ -131,9 +131,9 @@ func (c *committer) appendFrames(b, frames []byte) []byte {
 			return b
 		}
 		if op, _ := f.op(); op.Kind != 0 {
-			b = c.append(b, &op)
+			b = c.appendTracked(b, &op)
 		} else if f.kind() == frameVersion || c.queues[f.queue()] != nil {
-			b = c.keep(b, append(b, f...))
+			b = c.trackAppended(b, append(b, f...))
 		}
 		b, frames = c.spill(b), rest
 	}
@@ -141,11 +141,11 @@ func (c *committer) appendFrames(b, frames []byte) []byte {
 }
 
 func appendMark(b, mark []byte) []byte {
-	return finish(append(begin(b, frameMark, 0, 0), mark...), len(b))
+	return finishFrame(append(beginFrame(b, frameMark, 0, 0), mark...), len(b))
 }
 
-// Replicate is Apply for operations as [AppendOps] has made them. With them mark is stored, which takes the place of the one
-// before: after a crash, either both are there or neither is.
+// Replicate is Apply for operations that [AppendOps] has encoded. mark replaces the previous mark atomically with the operations:
+// after a crash, the store has both or neither.
 func (s *Store) Replicate(frames, mark []byte, done func(error)) {
 	b := batch{frames: func(yield func([]byte, error) bool) { yield(frames, nil) }, mark: mark, done: done}
 	b.demand.addFrames(frames)
@@ -172,15 +172,15 @@ func (s *Store) ReplicateChunks(chunks iter.Seq2[[]byte, error], mark []byte, do
 
 // Mark returns the last mark that was stored; nil = none.
 func (s *Store) Mark() []byte {
-	s.journals.RLock()
-	defer s.journals.RUnlock()
+	s.journalMu.RLock()
+	defer s.journalMu.RUnlock()
 	return s.mark
 }
 
-// Definitions returns the durable queues as they are now.
+// Definitions returns the current definitions of the durable queues.
 func (s *Store) Definitions() []queue.Definition {
-	s.journals.RLock()
-	defer s.journals.RUnlock()
+	s.journalMu.RLock()
+	defer s.journalMu.RUnlock()
 	list := make([]queue.Definition, 0, len(s.queues))
 	for _, q := range s.queues {
 		list = append(list, q.Definition)
@@ -188,19 +188,18 @@ func (s *Store) Definitions() []queue.Definition {
 	return list
 }
 
-// Declared grows when Definitions changes.
+// Declared returns a counter that increases whenever the result of Definitions changes.
 func (s *Store) Declared() uint64 { return s.declared.Load() }
 
-// Checkpoint returns when everything applied until now is in the file: [Store.Load] and [Store.Copy] have it then, and
-// it need not come again, whatever happens to the machine.
+// Checkpoint waits until all operations applied so far are flushed to the file. They are then durable, and visible to [Store.Load]
+// and [Store.Copy].
 func (s *Store) Checkpoint() error {
 	done := make(chan error, 1)
 	s.enqueue(batch{checkpoint: true, done: func(err error) { done <- err }})
 	return <-done
 }
 
-// Digest returns a number that two stores have in common when they have the same messages in the same queues, as of the last
-// Checkpoint.
+// Digest returns a hash of the queue ids and message sequence numbers in the file. Call Checkpoint first to compare replicas.
 func (s *Store) Digest() (sum uint64, err error) {
 	err = s.file.view(func(tx *bbolt.Tx) error {
 		return tx.Bucket(bucketQueues).ForEach(func(key, _ []byte) error {
@@ -215,14 +214,14 @@ func (s *Store) Digest() (sum uint64, err error) {
 	return sum, err
 }
 
-// Contents say what a file has.
+// Contents summarizes the records of a store.
 type Contents struct {
 	Queues, Messages int
 	Damaged          int    // records whose checksum is wrong
 	Digest           uint64 // see [Store.Digest]
 }
 
-// Verify reads all that the file has. Unlike Load it leaves what is damaged where it is.
+// Verify reads and checks every record in the file. Unlike Load, it does not quarantine damaged messages.
 func (s *Store) Verify() (c Contents, err error) {
 	l := loader{store: s, memory: math.MaxInt64, apply: func(ops []queue.Op) error {
 		for _, op := range ops {
@@ -236,7 +235,7 @@ func (s *Store) Verify() (c Contents, err error) {
 			}
 		}
 		return nil
-	}, most: 1}
+	}, batchSize: 1}
 	if err := l.load(); err != nil {
 		return c, err
 	}
@@ -245,18 +244,18 @@ func (s *Store) Verify() (c Contents, err error) {
 	return c, err
 }
 
-// RoomForCopy returns why the disk of the store cannot take a Copy beside what is written meanwhile, or nil.
+// RoomForCopy returns an error unless the store's disk has space for a Copy in addition to ongoing writes.
 func (s *Store) RoomForCopy() error {
 	return s.file.view(func(tx *bbolt.Tx) error {
 		need := tx.Size() + s.opt.Reserve/8
 		if free, err := s.opt.Free(s.dir); err == nil && free < need {
-			return fmt.Errorf("%s: a copy of the store takes %d MiB of this disk, and %d are free", s.dir, need>>20, free>>20)
+			return fmt.Errorf("%s: a copy of the store needs %d MiB on this disk, but only %d MiB are free", s.dir, need>>20, free>>20)
 		}
 		return nil
 	})
 }
 
-// Copy writes the file as it is at one moment, which is not before the last Checkpoint.
+// Copy writes a consistent snapshot of the file, which includes at least everything up to the last Checkpoint.
 func (s *Store) Copy(w io.Writer) (n int64, err error) {
 	err = s.file.view(func(tx *bbolt.Tx) error {
 		n, err = tx.WriteTo(w)
@@ -265,11 +264,11 @@ func (s *Store) Copy(w io.Writer) (n int64, err error) {
 	return n, err
 }
 
-// Install makes the file at path, which a Copy has written, the store in dir in place of what is there. Nobody may have that
-// open. After a crash it is either the old or the new one.
+// Install replaces the store in dir with the file at path, which Copy has written. The store must not be open. After a crash, dir
+// has either the old or the new store.
 func Install(dir, path string) error {
-	if length(path) <= 0 {
-		return damaged("%s: the copy is missing or empty", path)
+	if fileLength(path) <= 0 {
+		return damagedErrorf("%s: the copy is missing or empty", path)
 	}
 	if err := os.Chmod(path, 0o600); err != nil {
 		return err
@@ -279,7 +278,7 @@ func Install(dir, path string) error {
 		return err
 	}
 	err = f.update(func(tx *bbolt.Tx) error {
-		return tx.Bucket(bucketMeta).Delete(keySalt) // what the journals here have is no part of it
+		return tx.Bucket(bucketMeta).Delete(keySalt) // the journals in dir do not belong to the new file
 	})
 	err = errors.Join(err, f.close())
 	if err != nil {

@@ -38,7 +38,7 @@ func Restore(path, dir string) (h backupfile.Header, s backupfile.Summary, err e
 	if _, err := f.Seek(0, io.SeekStart); err != nil {
 		return h, s, err
 	}
-	return h, s, build(dir, func(b *builder) error {
+	return h, s, buildStore(dir, func(b *builder) error {
 		_, _, err := backupfile.Read(f, backupfile.Visitor{Bucket: b.startBucket, Record: func(key, record []byte) error {
 			if bytes.Equal(b.name, bucketQueues) {
 				if id, q, err := parseQueueRecord(key, record); err == nil {
@@ -66,11 +66,11 @@ func checkFinished(dir string) error {
 func checkUnused(dir string) error {
 	f, err := os.Open(filepath.Join(dir, "lock"))
 	if err != nil {
-		return nil // whoever reads the directory next reports a lack of permission
+		return nil // a lack of permission is reported when the directory is read
 	}
 	defer f.Close()
 	if errors.Is(syscall.Flock(int(f.Fd()), syscall.LOCK_SH|syscall.LOCK_NB), syscall.EWOULDBLOCK) {
-		return fmt.Errorf("%s is in use by %s: stop it first", dir, holder(f))
+		return fmt.Errorf("%s is in use by %s: stop it first", dir, readLockHolder(f))
 	}
 	return nil
 }
@@ -104,8 +104,8 @@ type builder struct {
 	pending int    // bytes of memory that tx holds, roughly
 }
 
-// build creates a store in dir with the contents that fill provides. After an error dir has no store.
-func build(dir string, fill func(*builder) error) (err error) {
+// buildStore creates a store in dir with the contents that fill provides. After an error dir has no store.
+func buildStore(dir string, fill func(*builder) error) (err error) {
 	if err := makeDir(dir); err != nil {
 		return err
 	}
@@ -148,7 +148,7 @@ func writeFile(path string, fill func(*builder) error) (err error) {
 	if b.tx, err = b.db.Begin(true); err != nil {
 		return errors.Join(err, b.db.Close())
 	}
-	if err = layOut(b.tx); err == nil {
+	if err = initOrCheckLayout(b.tx); err == nil {
 		err = fill(b)
 	}
 	if err != nil {
@@ -189,7 +189,8 @@ func (b *builder) put(key, record []byte) error {
 		return err
 	}
 	const overhead = 256 // of a record in a bbolt transaction
-	if b.pending += len(record) + overhead; b.pending < maxBytes {
+	b.pending += len(record) + overhead
+	if b.pending < maxCommitBytes {
 		return nil
 	}
 	if err := b.tx.Commit(); err != nil {
@@ -204,7 +205,7 @@ func (b *builder) put(key, record []byte) error {
 
 // putQueue adds a queue to the bucket "queues". A replication source gets a new origin: the store has been set back and
 // will use sequence numbers again, so the other site must resync instead of continuing.
-func (b *builder) putQueue(id queue.ID, q stored) error {
+func (b *builder) putQueue(id queue.ID, q queueRecord) error {
 	if q.Definition.Role == queue.Log {
 		q.Definition.Feed.Origin = rand.Text()
 	}

@@ -18,7 +18,7 @@ import (
 	"qdrouter/internal/format"
 )
 
-// A SalvageReport says what [Salvage] recovered and what it could not.
+// A SalvageReport lists the data that [Salvage] recovered and the data that is lost.
 type SalvageReport struct {
 	Queues []SalvagedQueue // by name
 	Losses []string        // possible losses, other than the messages that Queues count
@@ -50,11 +50,11 @@ func Salvage(from, dir string) (r SalvageReport, err error) {
 	if err := checkVacant(dir); err != nil {
 		return r, err
 	}
-	err = survey(from, true, func(s *surveyor) error {
+	err = scanStore(from, true, func(s *scanner) error {
 		if r = s.finish(); len(r.Queues) == 0 && s.damage > 0 {
 			return fmt.Errorf("%s has no readable queue or message: restore a backup", from)
 		}
-		return build(dir, s.write)
+		return buildStore(dir, s.write)
 	})
 	return r, err
 }
@@ -63,7 +63,7 @@ func Salvage(from, dir string) (r SalvageReport, err error) {
 // [Open]. It changes nothing, so dir may be read-only. Where the number of damaged records is unknown, each damaged
 // place counts once.
 func Inspect(dir string) (c Contents, mark []byte, err error) {
-	err = survey(dir, false, func(s *surveyor) error {
+	err = scanStore(dir, false, func(s *scanner) error {
 		s.finish()
 		for id, q := range s.queues {
 			if !isBookkeeping(&q.record.Definition) {
@@ -96,21 +96,21 @@ func checkOutside(dir, from string) error {
 	return err
 }
 
-// A surveyor reads a store without bbolt, and keeps the location of each intact record.
-type surveyor struct {
+// A scanner reads a store without bbolt, and keeps the location of each intact record.
+type scanner struct {
 	repair  bool          // also look for records that the tree or a complete commit does not lead to
 	file    boltpage.File // empty if queues.db is missing
 	sources []io.ReaderAt // the file, then the journals
-	queues  map[queue.ID]*surveyedQueue
+	queues  map[queue.ID]*scannedQueue
 	report  SalvageReport
 	damage  int   // damaged places
 	newer   error // the first intact record of a newer release
 
 	// From the bucket "meta".
-	version    int
-	salt, mark []byte
-	state      runState
-	carried    uint64 // the last commit that the file contains
+	version     int
+	salt, mark  []byte
+	state       runState
+	lastFlushed uint64 // the last commit that the file contains
 
 	rootMissing  bool // buckets may be missing from the root
 	rootUnproven bool // the root may be an old one
@@ -120,9 +120,9 @@ type surveyor struct {
 	journalLoss string // why the last commits may be missing; "" = no reason is known
 }
 
-type surveyedQueue struct {
-	record    *stored // nil if the definition was not found
-	outdated  bool    // record is from a freed page
+type scannedQueue struct {
+	record    *queueRecord // nil if the definition was not found
+	outdated  bool         // record is from a freed page
 	last      queue.Seq
 	messages  map[queue.Seq]location
 	others    map[recordKey]location // pieces and changes
@@ -139,13 +139,13 @@ type location struct {
 	at        int64
 	size      uint32
 	checksum  uint32
-	source    uint8 // index of surveyor.sources
+	source    uint8 // index of scanner.sources
 	inPieces  bool
 	uncertain bool // the message may have been consumed
 }
 
-// survey reads the store in dir, and calls use while its files are open.
-func survey(dir string, repair bool, use func(*surveyor) error) error {
+// scanStore reads the store in dir, and calls use while its files are open.
+func scanStore(dir string, repair bool, use func(*scanner) error) error {
 	if err := cmp.Or(checkUnused(dir), checkFinished(dir)); err != nil {
 		return err
 	}
@@ -170,7 +170,7 @@ func survey(dir string, repair bool, use func(*surveyor) error) error {
 		}
 		files = append(files, boltpage.File{In: f, Size: info.Size()})
 	}
-	s := &surveyor{repair: repair, file: files[0], queues: map[queue.ID]*surveyedQueue{}, version: format.First}
+	s := &scanner{repair: repair, file: files[0], queues: map[queue.ID]*scannedQueue{}, version: format.First}
 	for _, f := range files {
 		s.sources = append(s.sources, f)
 	}
@@ -186,10 +186,10 @@ func survey(dir string, repair bool, use func(*surveyor) error) error {
 	return use(s)
 }
 
-func (s *surveyor) queue(id queue.ID) *surveyedQueue {
+func (s *scanner) queue(id queue.ID) *scannedQueue {
 	q := s.queues[id]
 	if q == nil {
-		q = &surveyedQueue{
+		q = &scannedQueue{
 			messages: map[queue.Seq]location{}, others: map[recordKey]location{}, ids: map[queue.Seq]uint64{}, lost: map[queue.Seq]bool{},
 		}
 		s.queues[id] = q
@@ -198,25 +198,25 @@ func (s *surveyor) queue(id queue.ID) *surveyedQueue {
 }
 
 // usable reports whether err is nil, and remembers it if it is about a newer format.
-func (s *surveyor) usable(err error) bool {
+func (s *scanner) usable(err error) bool {
 	if s.newer == nil && errors.Is(err, ErrNewer) {
 		s.newer = err
 	}
 	return err == nil
 }
 
-// loseChanges notes that unknown changes are missing at this point: messages may be lost, and those present may have been
+// recordLostChanges notes that unknown changes are missing at this point: messages may be lost, and those present may have been
 // consumed.
-func (s *surveyor) loseChanges(format string, args ...any) {
+func (s *scanner) recordLostChanges(format string, args ...any) {
 	s.damage++
 	s.incomplete = true
 	s.report.Losses = append(s.report.Losses, fmt.Sprintf(format, args...))
 	for _, q := range s.queues {
-		q.doubtAll()
+		q.markAllUncertain()
 	}
 }
 
-func (q *surveyedQueue) doubtAll() {
+func (q *scannedQueue) markAllUncertain() {
 	for seq, l := range q.messages {
 		l.uncertain = true
 		q.messages[seq] = l
@@ -224,7 +224,7 @@ func (q *surveyedQueue) doubtAll() {
 }
 
 // read returns the record at l. A disk that is failing may not return the same bytes twice.
-func (s *surveyor) read(l location, k kind, id queue.ID, seq queue.Seq) (record, content []byte, err error) {
+func (s *scanner) read(l location, k kind, id queue.ID, seq queue.Seq) (record, content []byte, err error) {
 	record = make([]byte, l.size)
 	s.sources[l.source].ReadAt(record, l.at)
 	if content, err = contentOf(record, k, id, seq); err != nil {
@@ -234,7 +234,7 @@ func (s *surveyor) read(l location, k kind, id queue.ID, seq queue.Seq) (record,
 }
 
 // pieceCount returns the number of pieces of a large message.
-func (s *surveyor) pieceCount(l location, id queue.ID, seq queue.Seq) uint32 {
+func (s *scanner) pieceCount(l location, id queue.ID, seq queue.Seq) uint32 {
 	var m queue.Message
 	if _, content, err := s.read(l, frameMessage, id, seq); err == nil {
 		parseMessage(content, &m)
@@ -243,7 +243,7 @@ func (s *surveyor) pieceCount(l location, id queue.ID, seq queue.Seq) uint32 {
 }
 
 // finish drops incomplete messages, gives every queue a definition with a name of its own, and returns the report.
-func (s *surveyor) finish() SalvageReport {
+func (s *scanner) finish() SalvageReport {
 	r := &s.report
 	names := map[string]bool{}
 	for _, id := range slices.Backward(slices.Sorted(maps.Keys(s.queues))) { // of two with one name, the newer keeps it
@@ -254,7 +254,7 @@ func (s *surveyor) finish() SalvageReport {
 			continue
 		}
 		if q.record == nil {
-			q.record = &stored{Definition: queue.Definition{Name: fmt.Sprint("salvaged-", id), Durable: true, Priorities: 1, Waypoint: true}}
+			q.record = &queueRecord{Definition: queue.Definition{Name: fmt.Sprint("salvaged-", id), Durable: true, Priorities: 1, Waypoint: true}}
 			r.Losses = append(r.Losses, fmt.Sprintf("The name and settings of a queue are lost. Its messages are in the new queue %q.", q.record.Definition.Name))
 		} else if q.outdated {
 			r.Losses = append(r.Losses, fmt.Sprintf("Queue %q may have outdated settings, or may have been deleted.", q.record.Definition.Name))
@@ -286,7 +286,7 @@ func (s *surveyor) finish() SalvageReport {
 }
 
 // dropIncomplete counts large messages that lack a piece as lost, and forgets records without a message.
-func (s *surveyor) dropIncomplete(id queue.ID, q *surveyedQueue) {
+func (s *scanner) dropIncomplete(id queue.ID, q *scannedQueue) {
 	for seq, l := range q.messages {
 		q.last = max(q.last, seq)
 		if !l.inPieces {
@@ -314,7 +314,7 @@ func (s *surveyor) dropIncomplete(id queue.ID, q *surveyedQueue) {
 }
 
 // write fills a new store.
-func (s *surveyor) write(b *builder) error {
+func (s *scanner) write(b *builder) error {
 	if err := putVersion(b.tx, s.version); err != nil {
 		return err
 	}
@@ -335,7 +335,7 @@ func (s *surveyor) write(b *builder) error {
 	return nil
 }
 
-func (s *surveyor) writeRecords(b *builder, id queue.ID, q *surveyedQueue) error {
+func (s *scanner) writeRecords(b *builder, id queue.ID, q *scannedQueue) error {
 	var sum uint64
 	keys := slices.AppendSeq(make([]recordKey, 0, len(q.others)+len(q.messages)), maps.Keys(q.others))
 	for seq := range q.messages {
@@ -354,7 +354,7 @@ func (s *surveyor) writeRecords(b *builder, id queue.ID, q *surveyedQueue) error
 			key = pieceKey(r.seq, r.piece)
 		}
 		record, _, err := s.read(l, r.kind, id, r.seq)
-		if name := nameOf(r.kind, id); err == nil && (i == 0 || r.kind != keys[i-1].kind) {
+		if name := bucketNameOf(r.kind, id); err == nil && (i == 0 || r.kind != keys[i-1].kind) {
 			err = b.startBucket(name[:], sequence)
 		}
 		if err == nil {
@@ -368,18 +368,18 @@ func (s *surveyor) writeRecords(b *builder, id queue.ID, q *surveyedQueue) error
 }
 
 // writeIDs writes the duplicate window. It leaves out the ids of lost messages, so that senders can repeat those.
-func writeIDs(b *builder, queueID queue.ID, q *surveyedQueue) error {
+func writeIDs(b *builder, queueID queue.ID, q *scannedQueue) error {
 	seqs := slices.DeleteFunc(slices.Sorted(maps.Keys(q.ids)), func(seq queue.Seq) bool { return q.lost[seq] })
 	seqs = seqs[max(0, len(seqs)-q.record.Definition.DuplicateWindow):]
 	if len(seqs) == 0 {
 		return nil
 	}
-	name := nameOf(recordID, queueID)
+	name := bucketNameOf(recordID, queueID)
 	if err := b.startBucket(name[:], uint64(len(seqs))); err != nil {
 		return err
 	}
 	for _, seq := range seqs {
-		f := frame(appendID(nil, queueID, id{seq, q.ids[seq]}))
+		f := frame(appendID(nil, queueID, duplicateID{seq, q.ids[seq]}))
 		if err := b.put(f.key(), f.record()); err != nil {
 			return err
 		}
@@ -388,7 +388,7 @@ func writeIDs(b *builder, queueID queue.ID, q *surveyedQueue) error {
 }
 
 // locate returns the location of an intact record, unless it is a message that this release cannot use.
-func (s *surveyor) locate(k kind, record []byte, source uint8, at int64) (l location, m queue.Message, ok bool) {
+func (s *scanner) locate(k kind, record []byte, source uint8, at int64) (l location, m queue.Message, ok bool) {
 	l = location{at: at, size: uint32(len(record)), checksum: binary.BigEndian.Uint32(record), source: source}
 	if k != frameMessage {
 		return l, m, true

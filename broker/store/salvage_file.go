@@ -16,7 +16,7 @@ type rootBucket struct {
 	holes   int
 }
 
-func (s *surveyor) readRoot(b boltpage.Bucket) rootBucket {
+func (s *scanner) readRoot(b boltpage.Bucket) rootBucket {
 	r := rootBucket{buckets: map[string]boltpage.Bucket{}, meta: map[string][]byte{}}
 	hole := func([]byte) { r.holes++ }
 	s.file.Walk(b, func(item boltpage.Item) {
@@ -36,8 +36,8 @@ func (s *surveyor) readRoot(b boltpage.Bucket) rootBucket {
 	return r
 }
 
-// carried returns the number of the last commit in the tree.
-func (r *rootBucket) carried() uint64 {
+// lastFlushed returns the number of the last commit in the tree.
+func (r *rootBucket) lastFlushed() uint64 {
 	if b := r.meta[string(keyJournal)]; len(b) == 8 {
 		return binary.BigEndian.Uint64(b)
 	}
@@ -48,7 +48,7 @@ func (r *rootBucket) hasMeta() bool { return len(r.meta[string(keyFormat)]) == 4
 
 // chooseRoot returns the root that the newest meta page names. If that page or the root is damaged, it returns the most
 // recent root among all pages, which may be an old one.
-func (s *surveyor) chooseRoot() (best rootBucket) {
+func (s *scanner) chooseRoot() (best rootBucket) {
 	named := s.file.Roots()
 	if len(named) > 0 {
 		best = s.readRoot(named[0])
@@ -62,7 +62,7 @@ func (s *surveyor) chooseRoot() (best rootBucket) {
 	}
 	for _, b := range s.file.FindRoots(bucketMeta) {
 		r := s.readRoot(b)
-		better := r.carried() > best.carried() || (r.carried() == best.carried() && len(r.buckets) > len(best.buckets))
+		better := r.lastFlushed() > best.lastFlushed() || (r.lastFlushed() == best.lastFlushed() && len(r.buckets) > len(best.buckets))
 		if r.hasMeta() && (better || !best.hasMeta()) {
 			best = r
 			best.holes++ // it may be only a part of a root
@@ -75,11 +75,11 @@ func (s *surveyor) chooseRoot() (best rootBucket) {
 const maxPlausibleVersion = 100
 
 // readFile reads the records that the tree of queues.db leads to.
-func (s *surveyor) readFile() {
+func (s *scanner) readFile() {
 	root := s.chooseRoot()
 	s.damage += root.holes
 	s.rootMissing = root.holes > 0 || !root.hasMeta()
-	s.salt, s.mark, s.carried = root.meta[string(keySalt)], root.meta[string(keyMark)], root.carried()
+	s.salt, s.mark, s.lastFlushed = root.meta[string(keySalt)], root.meta[string(keyMark)], root.lastFlushed()
 	if state, ok := bytes.CutPrefix(root.meta[string(keyState)], s.salt); ok && len(state) == 1 {
 		s.state = runState(state[0])
 	}
@@ -109,7 +109,7 @@ func (s *surveyor) readFile() {
 	}
 }
 
-func (s *surveyor) readBucket(k kind, id queue.ID, b boltpage.Bucket) {
+func (s *scanner) readBucket(k kind, id queue.ID, b boltpage.Bucket) {
 	q := s.queue(id)
 	damageBefore, previous, open := s.damage, queue.Seq(0), false
 	hole := func(first []byte) {

@@ -15,36 +15,36 @@ import (
 // A journalCommit is a commit with the journal that has it.
 type journalCommit struct {
 	commit
-	source uint8 // index of surveyor.sources
+	source uint8 // index of scanner.sources
 }
 
 // readJournals returns the commits that the file lacks and those that it contains, each in order.
-func (s *surveyor) readJournals(journals []boltpage.File, missing []string) (recent, old []journalCommit) {
+func (s *scanner) readJournals(journals []boltpage.File, missing []string) (recent, old []journalCommit) {
 	var all []journalCommit
 	var foreign, truncated, trimmed bool
 	for i, j := range journals {
 		data := make([]byte, j.Size)
 		j.ReadAt(data, 0)
-		for header, end := range headers(data) {
+		for header, end := range commitHeaders(data) {
 			if s.salt == nil && s.rootMissing {
 				s.salt = header[:8]
 			}
-			ours, isRecent := bytes.Equal(header[:8], s.salt), binary.BigEndian.Uint64(header[8:]) > s.carried
+			ours, isRecent := bytes.Equal(header[:8], s.salt), binary.BigEndian.Uint64(header[8:]) > s.lastFlushed
 			foreign = foreign || !ours
 			truncated = truncated || (ours && isRecent && end > uint64(len(data)))
-			trimmed = trimmed || end+page > uint64(len(data)) // the store shortens a journal that it has carried over
+			trimmed = trimmed || end+pageSize > uint64(len(data)) // the store shortens a journal that it has flushed
 		}
-		truncated = truncated || (len(data) > 1 && len(data)%page != 0) || (len(data) == 0 && s.state == stateOpen)
+		truncated = truncated || (len(data) > 1 && len(data)%pageSize != 0) || (len(data) == 0 && s.state == stateOpen)
 		if len(s.salt) == 8 {
 			all = append(all, commitsWithRemains(data, binary.BigEndian.Uint64(s.salt), uint8(i+1))...)
 		}
 	}
 	slices.SortStableFunc(all, func(a, b journalCommit) int { return cmp.Compare(a.number, b.number) })
-	n, _ := slices.BinarySearchFunc(all, s.carried+1, func(cm journalCommit, number uint64) int { return cmp.Compare(cm.number, number) })
+	n, _ := slices.BinarySearchFunc(all, s.lastFlushed+1, func(cm journalCommit, number uint64) int { return cmp.Compare(cm.number, number) })
 	old, recent = all[:n], all[n:]
 
-	if s.rootUnproven && len(recent) > 0 && recent[0].number == s.carried+1 && s.carried > 0 {
-		s.rootUnproven = false // whatever a newer root had is in these commits
+	if s.rootUnproven && len(recent) > 0 && recent[0].number == s.lastFlushed+1 && s.lastFlushed > 0 {
+		s.rootUnproven = false // these commits contain all changes of any newer root
 		s.damage++
 	}
 	switch {
@@ -55,7 +55,7 @@ func (s *surveyor) readJournals(journals []boltpage.File, missing []string) (rec
 		s.journalLoss = "The journals do not belong to queues.db, and were not applied."
 	case truncated && s.repair: // a crash can cause this too
 		s.journalLoss = "A journal is truncated."
-	case len(recent) == 0 && len(old) > 0 && old[len(old)-1].number < s.carried && !trimmed && s.repair:
+	case len(recent) == 0 && len(old) > 0 && old[len(old)-1].number < s.lastFlushed && !trimmed && s.repair:
 		s.journalLoss = "The journals are older than queues.db."
 	case s.state == stateOpen || len(all) > 0:
 		s.report.Notes = append(s.report.Notes, "The router did not stop cleanly. The journals were applied up to their last readable commit. "+
@@ -64,13 +64,13 @@ func (s *surveyor) readJournals(journals []boltpage.File, missing []string) (rec
 	return recent, old
 }
 
-// headers iterates over the intact commit headers of a journal, whatever their salt, with the offset at which each commit
+// commitHeaders iterates over the intact commit headers of a journal, whatever their salt, with the offset at which each commit
 // claims to end.
-func headers(data []byte) iter.Seq2[[]byte, uint64] {
+func commitHeaders(data []byte) iter.Seq2[[]byte, uint64] {
 	return func(yield func([]byte, uint64) bool) {
-		for at := 0; at+commitHeader <= len(data); at += page {
-			h := data[at : at+commitHeader]
-			if binary.BigEndian.Uint32(h[36:]) == crc32.Checksum(h[:36], castagnoli) && !yield(h, uint64(at+commitHeader)+binary.BigEndian.Uint64(h[24:])) {
+		for at := 0; at+commitHeaderSize <= len(data); at += pageSize {
+			h := data[at : at+commitHeaderSize]
+			if binary.BigEndian.Uint32(h[36:]) == crc32.Checksum(h[:36], castagnoli) && !yield(h, uint64(at+commitHeaderSize)+binary.BigEndian.Uint64(h[24:])) {
 				return
 			}
 		}
@@ -80,11 +80,11 @@ func headers(data []byte) iter.Seq2[[]byte, uint64] {
 // commitsWithRemains returns the commits of a journal. The pages between two commits with a gap in their numbers are the
 // remains of those whose headers were destroyed, and count as one damaged commit.
 func commitsWithRemains(data []byte, salt uint64, source uint8) (all []journalCommit) {
-	for _, cm := range commits(data, salt, 0) {
+	for _, cm := range scanCommits(data, salt, 0) {
 		if len(all) > 0 {
 			before := all[len(all)-1]
 			if end := before.at + int64(len(before.frames)); cm.number > before.number+1 && end < cm.at {
-				all = append(all, journalCommit{commit{number: cm.number - 1, at: end, frames: data[end : cm.at-commitHeader]}, source})
+				all = append(all, journalCommit{commit{number: cm.number - 1, at: end, frames: data[end : cm.at-commitHeaderSize]}, source})
 			}
 		}
 		all = append(all, journalCommit{cm, source})
@@ -96,8 +96,8 @@ func commitsWithRemains(data []byte, salt uint64, source uint8) (all []journalCo
 func (cm *journalCommit) intactFrames() iter.Seq2[frame, int64] {
 	return func(yield func(frame, int64) bool) {
 		for i := 0; i < len(cm.frames); {
-			f, _, ok := cut(cm.frames[i:])
-			if !ok || (!cm.whole && (f.validate() != nil || !f.sound())) {
+			f, _, ok := cutFrame(cm.frames[i:])
+			if !ok || (!cm.intact && (f.validate() != nil || !f.intact())) {
 				i++
 				continue
 			}
@@ -110,39 +110,39 @@ func (cm *journalCommit) intactFrames() iter.Seq2[frame, int64] {
 }
 
 // replay applies the commits that the file lacks.
-func (s *surveyor) replay(recent []journalCommit) {
+func (s *scanner) replay(recent []journalCommit) {
 	if s.rootUnproven {
-		s.loseChanges("The meta pages or the root of queues.db are damaged, so the recovered state may not be the latest.")
+		s.recordLostChanges("The meta pages or the root of queues.db are damaged, so the recovered state may not be the latest.")
 	}
-	synced, next := s.carried, s.carried+1
+	synced, next := s.lastFlushed, s.lastFlushed+1
 	for _, cm := range recent {
 		synced = max(synced, cm.synced)
 	}
 	for _, cm := range recent {
-		torn := (!cm.whole || cm.number != next) && next > synced // it may have been in flight when the router stopped
+		torn := (!cm.intact || cm.number != next) && next > synced // it may have been in flight when the router stopped
 		if torn && !s.repair {
 			return
 		}
 		if cm.number != next {
-			s.loseChanges("Commits %d to %d of the journals are missing.", next, cm.number-1)
+			s.recordLostChanges("Commits %d to %d of the journals are missing.", next, cm.number-1)
 		}
 		for f, at := range cm.intactFrames() {
 			// Half of a move must not remove the only copy of a message.
-			if removes := f.kind() == frameDequeue || f.kind() == frameDelete; cm.whole || !torn || !removes {
+			if removes := f.kind() == frameDequeue || f.kind() == frameDelete; cm.intact || !torn || !removes {
 				s.applyFrame(f, cm.source, at)
 			}
 		}
-		if !cm.whole {
-			s.loseChanges("Commit %d of the journals is damaged or unfinished.", cm.number)
+		if !cm.intact {
+			s.recordLostChanges("Commit %d of the journals is damaged or unfinished.", cm.number)
 		}
 		next = cm.number + 1
 	}
 	if s.journalLoss != "" {
-		s.loseChanges("%s", s.journalLoss)
+		s.recordLostChanges("%s", s.journalLoss)
 	}
 }
 
-func (s *surveyor) applyFrame(f frame, source uint8, at int64) {
+func (s *scanner) applyFrame(f frame, source uint8, at int64) {
 	if !s.usable(f.validate()) {
 		return
 	}

@@ -16,7 +16,7 @@ import (
 // commits. These are spares. Consumed messages linger in the same places, so a spare is certain only if the bucket's
 // digest, a sum over the sequence numbers of all its messages, proves which messages the gaps contained.
 
-// repairState is what a survey knows about the damage to a queue's bucket of messages.
+// repairState describes the damage to a queue's bucket of messages.
 type repairState struct {
 	hasBucket     bool
 	missingDigest uint64      // the bucket's digest minus those of its intact messages
@@ -37,7 +37,7 @@ const (
 )
 
 // repairFile fills the gaps of the tree with spares, and determines what is lost.
-func (s *surveyor) repairFile(old []journalCommit) {
+func (s *scanner) repairFile(old []journalCommit) {
 	if s.damage == 0 && !s.rootUnproven {
 		return
 	}
@@ -62,7 +62,7 @@ func (s *surveyor) repairFile(old []journalCommit) {
 }
 
 // findDefinitions looks for the latest definitions of queues that have none.
-func (s *surveyor) findDefinitions(old []journalCommit) {
+func (s *scanner) findDefinitions(old []journalCommit) {
 	offer := func(key, record []byte) {
 		id, found, err := parseQueueRecord(key, record)
 		if !s.usable(err) {
@@ -83,7 +83,7 @@ func (s *surveyor) findDefinitions(old []journalCommit) {
 }
 
 // findSpares collects the messages and pieces that exist anywhere and are not in the intact part of the tree.
-func (s *surveyor) findSpares(old []journalCommit) {
+func (s *scanner) findSpares(old []journalCommit) {
 	ids := slices.Sorted(maps.Keys(s.queues))
 	s.file.Scan(func(item boltpage.Item) {
 		k := frameMessage
@@ -109,7 +109,7 @@ func (s *surveyor) findSpares(old []journalCommit) {
 	}
 }
 
-func (s *surveyor) addSpare(id queue.ID, key recordKey, record []byte, source uint8, at int64) {
+func (s *scanner) addSpare(id queue.ID, key recordKey, record []byte, source uint8, at int64) {
 	q := s.queues[id]
 	l, m, ok := s.locate(key.kind, record, source, at)
 	if !ok {
@@ -136,14 +136,14 @@ func (s *surveyor) addSpare(id queue.ID, key recordKey, record []byte, source ui
 	q.spares[key] = l
 }
 
-func (s *surveyor) fillGaps(id queue.ID, q *surveyedQueue) {
+func (s *scanner) fillGaps(id queue.ID, q *scannedQueue) {
 	last := queue.Seq(math.MaxUint64)
 	if q.record != nil && !q.outdated {
 		last = q.record.Last
 	}
 	if (!q.hasBucket && s.rootMissing && last > 0) || (q.missingDigest != 0 && len(q.gaps) == 0) {
 		q.gaps = []gap{{1, last}}
-		q.doubtAll()
+		q.markAllUncertain()
 	}
 	var inGaps []queue.Seq
 	for key, l := range q.spares {
@@ -176,7 +176,7 @@ func (s *surveyor) fillGaps(id queue.ID, q *surveyedQueue) {
 	}
 }
 
-func (q *surveyedQueue) inGap(seq queue.Seq) bool {
+func (q *scannedQueue) inGap(seq queue.Seq) bool {
 	_, found := slices.BinarySearchFunc(q.gaps, seq, func(g gap, seq queue.Seq) int {
 		if g.last < seq {
 			return -1
@@ -191,7 +191,7 @@ func (q *surveyedQueue) inGap(seq queue.Seq) bool {
 // proveMissing returns the messages that the gaps contained, if a likely guess matches the digest. Queues are mostly
 // consumed from the head, so each guess is the end of a list: of all numbers in the gaps, of those that left a trace,
 // or of the keys of damaged records.
-func (q *surveyedQueue) proveMissing(id queue.ID, last queue.Seq, spares []queue.Seq) (missing []queue.Seq, proven bool) {
+func (q *scannedQueue) proveMissing(id queue.ID, last queue.Seq, spares []queue.Seq) (missing []queue.Seq, proven bool) {
 	if !q.hasBucket {
 		return nil, false
 	}

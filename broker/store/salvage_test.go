@@ -57,12 +57,12 @@ func (f files) write(t *testing.T) (dir string) {
 // A specimen is a store with a history, so that its freed pages are full of consumed messages.
 type specimen struct {
 	stopped, killed files // after Close, and just before with commits that only the journals have
-	waiting         map[place]bool
+	waiting         map[messageRef]bool
 }
 
 var specimenQueues = map[queue.ID]string{1: "fifo", 2: "selected", 3: "large"}
 
-func specimenPayload(p place) string {
+func specimenPayload(p messageRef) string {
 	n := 20
 	if p.queue == 3 && p.seq == 2 {
 		n = pieceSize / 16
@@ -80,19 +80,19 @@ func newSpecimen(t *testing.T) *specimen {
 		}
 		return nil
 	}})
-	sp, last := &specimen{waiting: map[place]bool{}}, map[queue.ID]queue.Seq{}
+	sp, last := &specimen{waiting: map[messageRef]bool{}}, map[queue.ID]queue.Seq{}
 	send := func(id queue.ID, n int) (ops []queue.Op) {
 		for range n {
 			last[id]++
-			sp.waiting[place{id, last[id]}] = true
-			ops = append(ops, enqueue(id, last[id], durable(specimenPayload(place{id, last[id]}))))
+			sp.waiting[messageRef{id, last[id]}] = true
+			ops = append(ops, enqueue(id, last[id], durable(specimenPayload(messageRef{id, last[id]}))))
 		}
 		return ops
 	}
 	consume := func(id queue.ID, n int, skip func() bool) (ops []queue.Op) {
 		for seq := queue.Seq(1); seq <= last[id] && len(ops) < n; seq++ {
-			if sp.waiting[place{id, seq}] && !skip() {
-				delete(sp.waiting, place{id, seq})
+			if sp.waiting[messageRef{id, seq}] && !skip() {
+				delete(sp.waiting, messageRef{id, seq})
 				ops = append(ops, queue.Op{Kind: queue.Dequeue, Queue: id, Seq: seq})
 			}
 		}
@@ -139,10 +139,10 @@ func (sp *specimen) salvage(t *testing.T, damaged files) (report SalvageReport, 
 
 	s := open(t, dir, Options{Memory: 1 << 30})
 	defer s.Close()
-	names, got := map[queue.ID]string{}, map[place]bool{}
+	names, got := map[queue.ID]string{}, map[messageRef]bool{}
 	err = s.Load(func(ops []queue.Op) error {
 		for _, op := range ops {
-			if p := (place{op.Queue, op.Seq}); op.Kind == queue.Declare {
+			if p := (messageRef{op.Queue, op.Seq}); op.Kind == queue.Declare {
 				names[op.Queue] = op.Definition.Name
 			} else if op.Kind == queue.Enqueue {
 				got[p] = true
@@ -185,11 +185,11 @@ func (sp *specimen) salvage(t *testing.T, damaged files) (report SalvageReport, 
 	return report, len(got)
 }
 
-func pageOf(content []byte, n int) []byte { return content[n*page : (n+1)*page] }
+func pageOf(content []byte, n int) []byte { return content[n*pageSize : (n+1)*pageSize] }
 
 // usedPages returns the numbers of the pages that are not all zeros and have those bbolt flags; 0 matches any page.
 func usedPages(content []byte, flags uint16) (pages []int) {
-	for n := range len(content) / page {
+	for n := range len(content) / pageSize {
 		p := pageOf(content, n)
 		if len(bytes.Trim(p, "\x00")) > 0 && (flags == 0 || (binary.NativeEndian.Uint64(p) == uint64(n) && binary.NativeEndian.Uint16(p[8:]) == flags)) {
 			pages = append(pages, n)
@@ -201,7 +201,7 @@ func usedPages(content []byte, flags uint16) (pages []int) {
 // lastCommit returns the journal that has the newest commit, and that commit.
 func lastCommit(f files) (name string, last commit) {
 	for _, journal := range []string{"journal.0", "journal.1"} {
-		for _, cm := range commits(f[journal], binary.BigEndian.Uint64(f[journal]), 0) {
+		for _, cm := range scanCommits(f[journal], binary.BigEndian.Uint64(f[journal]), 0) {
 			if cm.number > last.number {
 				name, last = journal, cm
 			}
@@ -236,17 +236,17 @@ func TestSalvage(t *testing.T) {
 		{"one message", sp.stopped, func(f files) { overwrite(f, "<message 1.000200>") }, false, all - 1, "Name:fifo Messages:199 MaybeConsumed:0 Lost:1 MoreLost:false"},
 		{"a large message", sp.stopped, func(f files) { overwrite(f, "<message 3.000002>") }, false, all - 1, "Name:large Messages:2 MaybeConsumed:0 Lost:1 MoreLost:false"},
 		{"a definition", sp.stopped, func(f files) { overwrite(f, `"fifo"`) }, false, all, "Name:salvaged-1 Messages:200 MaybeConsumed:0 Lost:0"},
-		{"both meta pages", sp.stopped, func(f files) { clear(f["queues.db"][:2*page]) }, false, all, "may not be the latest"},
-		{"both meta pages after a kill", sp.killed, func(f files) { clear(f["queues.db"][:2*page]) }, true, all, ""},
+		{"both meta pages", sp.stopped, func(f files) { clear(f["queues.db"][:2*pageSize]) }, false, all, "may not be the latest"},
+		{"both meta pages after a kill", sp.killed, func(f files) { clear(f["queues.db"][:2*pageSize]) }, true, all, ""},
 		{"truncated file", sp.stopped, func(f files) { f["queues.db"] = f["queues.db"][:len(f["queues.db"])*2/3+100] }, false, 50, ""},
 		{"missing file", sp.killed, func(f files) { delete(f, "queues.db") }, false, 150, "salvaged-1"},
 		{"missing journals", sp.killed, func(f files) { delete(f, "journal.0"); delete(f, "journal.1") }, false, 100, "journal is missing"},
-		{"truncated journal", sp.killed, func(f files) { f[journal] = f[journal][:last.at+page] }, false, all - 70, "truncated"},
+		{"truncated journal", sp.killed, func(f files) { f[journal] = f[journal][:last.at+pageSize] }, false, all - 70, "truncated"},
 		{"header of an earlier commit", sp.killed, func(f files) {
-			first := commits(f[journal], binary.BigEndian.Uint64(f[journal]), last.number-2)[0]
-			clear(f[journal][first.at-commitHeader : first.at])
+			first := scanCommits(f[journal], binary.BigEndian.Uint64(f[journal]), last.number-2)[0]
+			clear(f[journal][first.at-commitHeaderSize : first.at])
 		}, false, all - 70, "of the journals"},
-		{"inside the last commit", sp.killed, func(f files) { clear(f[journal][last.at+page:][:100]) }, false, all - 2, "damaged or unfinished"},
+		{"inside the last commit", sp.killed, func(f files) { clear(f[journal][last.at+pageSize:][:100]) }, false, all - 2, "damaged or unfinished"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			damaged := tt.from.clone()
@@ -276,7 +276,7 @@ func TestSalvage(t *testing.T) {
 					pages = usedPages(damaged[name], 0)
 				}
 				n := pages[r.IntN(len(pages))]
-				if name == journal && n == int(last.at/page) {
+				if name == journal && n == int(last.at/pageSize) {
 					continue // nothing can show that the last commit existed; the report has a note about that
 				}
 				garble(r, pageOf(damaged[name], n))

@@ -32,7 +32,7 @@ func isNoSpace(err error) bool {
 	return err != nil && (strings.Contains(err.Error(), syscall.ENOSPC.Error()) || strings.Contains(err.Error(), syscall.EDQUOT.Error()))
 }
 
-func free(dir string) (int64, error) {
+func freeBytes(dir string) (int64, error) {
 	var fs syscall.Statfs_t
 	err := syscall.Statfs(dir, &fs)
 	return int64(fs.Bavail) * fs.Bsize, err
@@ -56,8 +56,8 @@ func preallocate(path string, start, end int64) error {
 	if missing <= 0 {
 		return nil
 	}
-	if available, err := free(path); err == nil && available < missing {
-		// A fallocate that fails may keep what it got, and so leave nothing for others.
+	if available, err := freeBytes(path); err == nil && available < missing {
+		// A failed fallocate may keep the blocks that it got, and so leave none for other files.
 		return &os.PathError{Op: "allocate", Path: path, Err: syscall.ENOSPC}
 	}
 	f, err := os.OpenFile(path, os.O_WRONLY, 0)
@@ -80,24 +80,24 @@ func shrink(path string, length int64) error {
 	return errors.Join(os.Truncate(path, length), os.Truncate(path, length))
 }
 
-// A demand is an upper estimate of the bytes that operations add to a journal and to the file.
-type demand struct{ journal, file int64 }
+// A spaceDemand is an upper estimate of the bytes that operations add to a journal and to the file.
+type spaceDemand struct{ journal, file int64 }
 
 // add counts a frame. bbolt may leave part of a page unused behind each record.
-func (d *demand) add(k kind, size int) {
+func (d *spaceDemand) add(k kind, size int) {
 	d.journal += int64(size)
 	if k != frameDequeue && k != frameDelete && k != frameFlow && k != frameAdvance {
-		d.file += int64(size + min(size, 2*page) + size/32)
+		d.file += int64(size + min(size, 2*pageSize) + size/32)
 	}
 }
 
-func (d *demand) addFrames(frames []byte) {
-	for f, rest, ok := cut(frames); ok; f, rest, ok = cut(rest) {
+func (d *spaceDemand) addFrames(frames []byte) {
+	for f, rest, ok := cutFrame(frames); ok; f, rest, ok = cutFrame(rest) {
 		d.add(f.kind(), len(f))
 	}
 }
 
-func demandOf(ops []queue.Op) (d demand) {
+func demandOf(ops []queue.Op) (d spaceDemand) {
 	const overhead, definition = 72, 1024 // of a frame with all optional fields; of a usual definition as JSON
 	for i := range ops {
 		switch op := &ops[i]; op.Kind {
@@ -120,7 +120,7 @@ func demandOf(ops []queue.Op) (d demand) {
 
 // Full reports whether the disk is short of space. The caller must accept no more durable messages then; there is still
 // space to remove messages, and for those in flight.
-func (s *Store) Full() bool { return s.full.Load() || s.deleted.Load() || s.exhausted.Load() > 0 }
+func (s *Store) Full() bool { return s.full.Load() || s.deleted.Load() || s.spaceWaiters.Load() > 0 }
 
 // Fits reports whether the disk has space for size more bytes of messages, besides those that wait to be committed. A
 // store that is not [Store.Full] may still lack the space for a large message or transaction.
@@ -136,10 +136,10 @@ func (s *Store) LiveBytes() int64 { return s.file.live.Load() }
 func (s *Store) Reserve() int64 { return s.opt.Reserve }
 
 // WaitsForSpace reports whether a write is blocked because the disk is completely full.
-func (s *Store) WaitsForSpace() bool { return s.exhausted.Load() > 0 }
+func (s *Store) WaitsForSpace() bool { return s.spaceWaiters.Load() > 0 }
 
-// checkPresence notices files that were deleted or moved while the store has them open. What it accepted then would be
-// gone after a restart. It counts as full rather than failed, so that consumers and a backup can still read the messages.
+// checkPresence detects files that were deleted or moved while the store has them open. Messages accepted after that would be gone
+// after a restart. The store counts as full rather than failed, so that consumers and a backup can still read the messages.
 func (s *Store) checkPresence() {
 	for _, name := range [...]string{fileName, journalNames[0], journalNames[1]} {
 		path := filepath.Join(s.dir, name)
@@ -184,7 +184,7 @@ func (s *Store) checkSpace() {
 // reserve allocates the space for a commit of batches.
 func (c *committer) reserve(batches []batch) error {
 	s := c.store
-	var d demand
+	var d spaceDemand
 	for i := range batches {
 		d.journal += batches[i].demand.journal + int64(len(batches[i].mark))
 		d.file += batches[i].demand.file
@@ -192,13 +192,13 @@ func (c *committer) reserve(batches []batch) error {
 	if d.journal == 0 {
 		return nil
 	}
-	d.journal += 2 * page // headers and padding
+	d.journal += 2 * pageSize // headers and padding
 	before := s.current.reserved + s.file.reserved.Load()
 	if err := s.current.reserve(s.current.end.Load() + d.journal); err != nil {
 		return err
 	}
 	// If the disk is full, messages in flight may use three quarters of the file's own reserve.
-	pending := d.file + s.current.growth.Load() + s.other.growth.Load()
+	pending := d.file + s.current.fileGrowth.Load() + s.other.fileGrowth.Load()
 	err := s.file.reserve(pending, s.fileReserve())
 	if err != nil || s.current.reserved+s.file.reserved.Load() != before {
 		s.checkSpace()
@@ -209,13 +209,13 @@ func (c *committer) reserve(batches []batch) error {
 		err = s.file.reserve(pending, s.fileReserve()/4)
 	}
 	if err == nil {
-		s.current.growth.Add(d.file)
+		s.current.fileGrowth.Add(d.file)
 	}
 	return err
 }
 
-// replenish allocates the reserves of the journals and the file, as far as the disk allows, and measures it.
-func (s *Store) replenish() {
+// replenishReserves allocates the reserves of the journals and the file, as far as the disk allows, and measures it.
+func (s *Store) replenishReserves() {
 	_ = s.current.reserve(s.journalReserve()) // a shortage shows in checkSpace
 	_ = s.other.reserve(s.journalReserve())
 	_ = s.file.reserve(0, s.fileReserve())
@@ -228,8 +228,8 @@ func (c *committer) makeSpace(batches []batch) ([]batch, error) {
 	s := c.store
 	var stalled func()
 	for c.failed == nil {
-		if s.current.end.Load() >= journalSize || s.current.load >= journalLoad {
-			c.fail(c.turn(true))
+		if s.current.end.Load() >= maxJournalSize || s.current.load >= maxJournalLoad {
+			c.fail(c.rotateJournals(true))
 			continue
 		}
 		err := c.reserve(batches)
@@ -237,9 +237,9 @@ func (c *committer) makeSpace(batches []batch) ([]batch, error) {
 		case !isNoSpace(err):
 			return batches, err
 		case s.current.end.Load() > 0: // an empty journal has its reserve, and the estimate for the file gets exact
-			c.fail(c.turn(true))
-		case c.carrying:
-			c.fail(c.settle())
+			c.fail(c.rotateJournals(true))
+		case c.backgroundRunning:
+			c.fail(c.awaitBackground())
 		case len(batches) > 1:
 			half := len(batches) / 2
 			s.mu.Lock()
@@ -248,14 +248,14 @@ func (c *committer) makeSpace(batches []batch) ([]batch, error) {
 			batches = batches[:half]
 		default:
 			if stalled == nil {
-				stalled = s.stall(err)
+				stalled = s.beginSpaceWait(err)
 				defer stalled()
 			}
-			if !s.pause(retryEvery) {
+			if !s.sleepUnlessClosing(retryEvery) {
 				return batches, err
 			}
 			c.commitAcknowledgements()
-			c.upkeep(time.Now())
+			c.runTimers(time.Now())
 		}
 	}
 	return batches, c.failed
@@ -267,9 +267,9 @@ func (c *committer) commitAcknowledgements() {
 	s := c.store
 	var ops []queue.Op
 	s.mu.Lock()
-	for i := 0; i < len(s.waiting) && len(ops) < maxOps; i++ {
-		if b := &s.waiting[i]; !b.ahead && b.demand.file == 0 {
-			b.ahead = true
+	for i := 0; i < len(s.waiting) && len(ops) < maxCommitOps; i++ {
+		if b := &s.waiting[i]; !b.dequeuesWritten && b.demand.file == 0 {
+			b.dequeuesWritten = true
 			for _, op := range b.ops {
 				if op.Kind == queue.Dequeue && (op.Reason == queue.Taken || op.Reason == queue.Purged) {
 					ops = append(ops, op)
@@ -278,39 +278,39 @@ func (c *committer) commitAcknowledgements() {
 		}
 	}
 	s.mu.Unlock()
-	for ops := range slices.Chunk(ops, maxOps) {
+	for ops := range slices.Chunk(ops, maxCommitOps) {
 		if ahead := []batch{{ops: ops, demand: demandOf(ops)}}; c.failed == nil && c.reserve(ahead) == nil {
 			c.fail(c.commit(ahead))
 		}
 	}
 }
 
-// whenSpace calls write until it ends otherwise than for lack of space, or the store is closing.
-func (s *Store) whenSpace(write func() error) error {
+// retryUntilSpace calls write until it no longer fails for lack of space, or the store is closing.
+func (s *Store) retryUntilSpace(write func() error) error {
 	err := write()
 	if !isNoSpace(err) {
 		return err
 	}
-	defer s.stall(err)()
-	for wait := retryEvery; isNoSpace(err) && s.pause(wait); wait = min(2*wait, checkEvery) {
+	defer s.beginSpaceWait(err)()
+	for wait := retryEvery; isNoSpace(err) && s.sleepUnlessClosing(wait); wait = min(2*wait, checkEvery) {
 		err = write()
 	}
 	return err
 }
 
-// stall makes the store full until the result is called.
-func (s *Store) stall(cause error) (resume func()) {
-	s.exhausted.Add(1)
+// beginSpaceWait makes the store report Full until resume is called.
+func (s *Store) beginSpaceWait(cause error) (resume func()) {
+	s.spaceWaiters.Add(1)
 	s.opt.Logf("%s: writing waits for disk space: %v", s.dir, cause)
-	return func() { s.exhausted.Add(-1) }
+	return func() { s.spaceWaiters.Add(-1) }
 }
 
 // StopWaiting makes writes that lack disk space fail the store instead of waiting. [Store.Close] does so too; an owner that
 // must first wait for its own operations calls this earlier.
 func (s *Store) StopWaiting() { s.quitOnce.Do(func() { close(s.quit) }) }
 
-// pause waits for d, and returns false if the store is closing.
-func (s *Store) pause(d time.Duration) bool {
+// sleepUnlessClosing waits for d, and returns false if the store is closing.
+func (s *Store) sleepUnlessClosing(d time.Duration) bool {
 	select {
 	case <-s.quit:
 		return false
@@ -319,23 +319,24 @@ func (s *Store) pause(d time.Duration) bool {
 	}
 }
 
-// tend keeps the disk use in bounds while nothing is being carried over.
-func (c *committer) tend(now time.Time) {
+// maintainSpace frees surplus preallocated space, restores the reserves, and starts a compaction that is due. No flush may be
+// running.
+func (c *committer) maintainSpace(now time.Time) {
 	s := c.store
 	idle := now.Sub(c.lastCommit) >= trimAfter
-	journalKeep := int64(journalSize + 2*maxBytes) // what a busy journal reaches without a large batch
+	journalKeep := int64(maxJournalSize + 2*maxCommitBytes) // what a busy journal reaches without a large batch
 	if idle || s.available.Load() < s.opt.Reserve/4 {
 		journalKeep = s.journalReserve()
 	}
 	err := errors.Join(s.current.trim(journalKeep), s.other.trim(journalKeep))
-	if c.since.IsZero() && (idle || s.Full()) {
+	if c.dirtySince.IsZero() && (idle || s.Full()) {
 		err = errors.Join(err, s.file.trim(s.fileReserve()))
 	}
 	if err != nil {
 		s.opt.Logf("%s: unused space was not returned: %v", s.dir, err)
 	}
-	s.replenish()
+	s.replenishReserves()
 	if s.compactionDue() {
-		c.background(s.compact)
+		c.startBackground(s.compact)
 	}
 }

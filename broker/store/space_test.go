@@ -155,7 +155,7 @@ func TestAcknowledgementsFreeTheSpaceForAWaitingCommit(t *testing.T) {
 		disk.Fill(0)
 		done := make(chan error, 2)
 		s.Apply(enqueues(2001, 2001, 6*mib), func(err error) { done <- err })
-		await(t, "the commit to wait", func() bool { return s.exhausted.Load() > 0 })
+		await(t, "the commit to wait", func() bool { return s.spaceWaiters.Load() > 0 })
 		s.Apply(dequeues(1, 2000, 1), func(err error) { done <- err })
 		await(t, "both commits", func() bool { return len(done) == 2 })
 		if err := errors.Join(<-done, <-done); err != nil {

@@ -7,20 +7,20 @@ import (
 	"time"
 )
 
-// Stats are numbers for an operator. Counts are since Open.
+// Stats are the statistics of a store. Counters start at Open.
 type Stats struct {
 	Size                   int64 // disk space of all files in the directory, in bytes
 	Live                   int64 // bytes of queues.db that are in use
 	Free, Reserve          int64 // bytes that are free on the disk, and that should stay free
 	Commits                uint64
-	Ops                    uint64        // committed: Ops/Commits share an fsync
-	Damaged                uint64        // records that were set aside or left out because their checksum was wrong
+	Ops                    uint64        // committed operations; Ops/Commits is the average per commit
+	Damaged                uint64        // records that were quarantined or skipped because their checksum was wrong
 	LatencyP50, LatencyP99 time.Duration // of commits: write and fsync
 	Full                   bool          // see [Store.Full]
-	Failed                 error         // the error of the disk after which nothing is written any more
+	Failed                 error         // the disk error that has failed the store, or nil
 }
 
-// Stats returns how the store is doing.
+// Stats returns the current statistics.
 func (s *Store) Stats() Stats {
 	size := dirSize(s.dir, 2) // down to the Raft log in a quarantined copy of a member's data
 	s.mu.Lock()
@@ -34,7 +34,7 @@ func (s *Store) Stats() Stats {
 
 // dirSize returns the disk space of the files in dir and in that many levels of subdirectories.
 func dirSize(dir string, levels int) (size int64) {
-	entries, _ := os.ReadDir(dir) // what is unreadable or just removed counts as empty
+	entries, _ := os.ReadDir(dir) // unreadable and just-removed entries count as empty
 	for _, e := range entries {
 		if e.IsDir() && levels > 0 {
 			size += dirSize(filepath.Join(dir, e.Name()), levels-1)
@@ -45,17 +45,17 @@ func dirSize(dir string, levels int) (size int64) {
 	return size
 }
 
-// A latency counts durations by size: four classes from each power of two, in microseconds, to the next.
-type latency [4 * 32]uint64
+// A latencyHistogram counts durations in microseconds, with four buckets per power of two.
+type latencyHistogram [4 * 32]uint64
 
-func (l *latency) add(d time.Duration) {
+func (l *latencyHistogram) add(d time.Duration) {
 	us := uint64(max(d/time.Microsecond, 4))
 	log := bits.Len64(us) - 1
 	l[min(4*log+int(us>>(log-2)&3), len(l)-1)]++
 }
 
-// quantile returns the upper end of the class that has it.
-func (l *latency) quantile(q float64) time.Duration {
+// quantile returns the upper bound of the bucket that contains the quantile q.
+func (l *latencyHistogram) quantile(q float64) time.Duration {
 	var total, sum uint64
 	for _, n := range l {
 		total += n

@@ -14,26 +14,26 @@ import (
 	"qdrouter/broker/queue"
 )
 
-// Options say how a store works. The zero value has every operation on the disk before it is done.
+// Options configure a [Store]. With the zero value, every operation is synced to disk before it is reported as done.
 type Options struct {
-	// Interval, if not 0, is how long operations that were reported done may be on their way to the disk: so much is lost
-	// when the power fails. Nothing is when only the process ends.
+	// Interval, if not 0, is how long the fsync of completed operations may be delayed. A power failure can lose that much; a crash
+	// of the process loses nothing.
 	Interval time.Duration
 
-	// Memory is how many octets of payloads Load gives with their messages; the others are to be read when wanted.
+	// Memory is how many bytes of payloads Load returns with their messages. The remaining payloads are available from Read.
 	Memory int64
 
-	// Reserve is how many octets are to stay free on the disk; 0 = 128 MiB. See [Store.Full].
+	// Reserve is how many bytes should stay free on the disk; 0 = 128 MiB. See [Store.Full].
 	Reserve int64
 
-	// Free, if not nil, says in place of the system how many octets are free on the disk of a directory.
+	// Free, if not nil, replaces statfs as the source of the free bytes on a directory's disk.
 	Free func(dir string) (int64, error)
 
-	// Logf, if not nil, is told what an operator should know.
+	// Logf, if not nil, receives log lines for the operator.
 	Logf func(format string, args ...any)
 
-	// Fault, if not nil, is called before each step of the committer; an error takes the place of the step. Tests make
-	// disks fail with it, or stand still, and processes end.
+	// Fault, if not nil, is called before each [Step]. If it returns an error, the step fails with that error. Tests use it to
+	// simulate failing disks, stalls and crashes.
 	Fault func(Step) error
 }
 
@@ -45,7 +45,7 @@ func (o Options) withDefaults() Options {
 		o.Fault = func(Step) error { return nil }
 	}
 	if o.Free == nil {
-		o.Free = free
+		o.Free = freeBytes
 	}
 	if o.Reserve == 0 {
 		o.Reserve = defaultReserve
@@ -53,10 +53,10 @@ func (o Options) withDefaults() Options {
 	return o
 }
 
-// A Step is a moment at which a store may be hit.
+// A Step is a point at which Options.Fault can inject a fault.
 type Step string
 
-// The steps of a commit, and that of carrying a journal over to the file.
+// The steps of a commit, and the flush of a journal to the file (StepCarry).
 const (
 	StepWrite Step = "write"
 	StepSync  Step = "sync"
@@ -69,72 +69,73 @@ const StepCompact Step = "compact"
 
 // Bounds of one commit. A batch is never divided, so a single one may exceed them.
 const (
-	maxOps   = 4096
-	maxBytes = 8 << 20
+	maxCommitOps   = 4096
+	maxCommitBytes = 8 << 20
 )
 
 const defaultReserve = 128 << 20
 
-// ErrClosed is what operations get that come after Close.
+// ErrClosed is the result of operations after Close.
 var ErrClosed = errors.New("the store is closed")
 
-// A Store is the part of a broker that is on disk.
+// A Store holds a broker's durable queues on disk. Its methods are safe for concurrent use.
 type Store struct {
 	dir      string
 	opt      Options
 	lock     *os.File
-	file     *file
+	file     *dbFile
 	backups  backups
-	declared atomic.Uint64 // changes of definitions
+	declared atomic.Uint64 // counts changes of queue definitions
 	skipped  atomic.Int64  // see Skipped
-	wake     chan struct{} // holds one token when there is something new for the committer
+	wake     chan struct{} // signalled when the committer has new work
 	quit     chan struct{} // closed by StopWaiting
 	quitOnce sync.Once
-	stopped  chan struct{} // closed by the committer at its end
-	closed   error         // what went wrong in closing; set before stopped is closed
+	stopped  chan struct{} // closed when the committer exits
+	closeErr error         // the result of Close; set before stopped is closed
 
 	deleted      atomic.Bool  // one of its files is no longer in the directory
-	full         atomic.Bool  // as checkSpace has decided
-	exhausted    atomic.Int32 // writes that wait for disk space
+	full         atomic.Bool  // set by checkSpace
+	spaceWaiters atomic.Int32 // writes that wait for disk space
 	available    atomic.Int64 // free bytes on the disk
 	capacity     atomic.Int64 // bytes of messages that the disk can take; see Fits
 	queued       atomic.Int64 // bytes of the batches that are not committed yet
 	compactAfter time.Time    // no compaction before this; owned by the goroutine that writes the file
 
-	journals sync.RWMutex         // guards what changes of the journals say, the queues and the mark, against who reads them
-	current  *journal             // commits go there
-	other    *journal             // is carried over, or has nothing
-	queues   map[queue.ID]*stored // durable ones, as they are now; the committer's
-	mark     []byte               // the last one that was applied
+	journalMu sync.RWMutex              // guards current, other, their changes, queues and mark against readers
+	current   *journal                  // receives the commits
+	other     *journal                  // is being flushed, or is empty
+	queues    map[queue.ID]*queueRecord // current state of the durable queues; only the committer writes it
+	mark      []byte                    // the last mark that was applied
 
-	mu      sync.Mutex // guards what follows
+	mu      sync.Mutex // guards the fields below
 	waiting []batch
 	closing bool
-	ended   bool // nobody commits any more
+	ended   bool // the committer has taken its last batch
 	stats   Stats
-	latency latency
+	latency latencyHistogram
 }
 
-// A batch is what one call of Apply or Replicate brought, or messages that were found damaged.
+// A batch is one atomic unit of work for the committer: a call of Apply, Replicate or Checkpoint, or damaged messages to
+// quarantine.
 type batch struct {
-	ops        []queue.Op
-	frames     iter.Seq2[[]byte, error] // chunks of whole frames; nil = none
-	demand     demand
-	ahead      bool // see commitAcknowledgements
-	mark       []byte
-	damaged    []place
-	lazy       bool // see ApplyLazily
-	checkpoint bool // done is called when it is in the file, with all before
-	done       func(error)
+	ops             []queue.Op
+	frames          iter.Seq2[[]byte, error] // chunks of whole frames; nil = none
+	demand          spaceDemand
+	dequeuesWritten bool // see commitAcknowledgements
+	mark            []byte
+	damaged         []messageRef
+	lazy            bool // see ApplyLazily
+	checkpoint      bool // done is called when this and all earlier batches are flushed to the file
+	done            func(error)
 }
 
-// A place is where a message is.
-type place struct {
+// A messageRef identifies a message.
+type messageRef struct {
 	queue queue.ID
 	seq   queue.Seq
 }
 
-// Open opens the store in dir, and makes it if it is not there. Nobody else can open it until Close.
+// Open opens the store in dir, and creates it if necessary. The directory is locked until Close.
 func Open(dir string, o Options) (*Store, error) {
 	if err := makeDir(dir); err != nil {
 		return nil, err
@@ -142,8 +143,8 @@ func Open(dir string, o Options) (*Store, error) {
 	s := &Store{dir: dir, opt: o.withDefaults(), wake: make(chan struct{}, 1), quit: make(chan struct{}), stopped: make(chan struct{})}
 	c, err := s.open()
 	if err != nil {
-		s.release()
-		if errors.Is(err, ErrDamaged) && length(filepath.Join(dir, fileName)) > 0 {
+		s.closeFiles()
+		if errors.Is(err, ErrDamaged) && fileLength(filepath.Join(dir, fileName)) > 0 {
 			err = fmt.Errorf("%w; to recover the readable messages, run: qdcluster store --salvage %s --into NEWDIR", err, dir)
 		}
 		return nil, err
@@ -162,25 +163,25 @@ func (s *Store) open() (c *committer, err error) {
 	if s.file, err = openFile(filepath.Join(s.dir, fileName)); err != nil {
 		return nil, err
 	}
-	c = &committer{store: s, carried: make(chan error, 1)}
+	c = &committer{store: s, backgroundDone: make(chan error, 1)}
 	if err := c.readFile(); err != nil {
 		return nil, fmt.Errorf("%s: %w", s.file.path, err)
 	}
 	if err := c.openJournals(); err != nil {
 		return nil, err
 	}
-	if err := c.recover(); err != nil {
+	if err := c.recoverJournals(); err != nil {
 		return nil, err
 	}
 	if err := c.markOpen(); err != nil {
 		return nil, err
 	}
-	s.replenish()
+	s.replenishReserves()
 	return c, nil
 }
 
-// release closes what is open.
-func (s *Store) release() error {
+// closeFiles closes the files that are open, and so unlocks the directory.
+func (s *Store) closeFiles() error {
 	s.backups.refuse(ErrClosed)
 	var errs []error
 	for _, j := range []*journal{s.current, s.other} {
@@ -197,22 +198,22 @@ func (s *Store) release() error {
 	return errors.Join(errs...)
 }
 
-// Apply commits ops as a whole, after those of earlier calls, and then calls done, with an error if they are not on
-// the disk. The calls of done come from one goroutine, in the order of those of Apply; until then ops and what they
-// point to must not change. Apply itself does not wait. After Close there is only [ErrClosed].
+// Apply commits ops atomically, after those of earlier calls, and then calls done with the result. Apply does not block. The done
+// functions are called from one goroutine, in the order of the calls of Apply; until then, ops and the data that they point to must
+// not change. After Close, done gets [ErrClosed].
 func (s *Store) Apply(ops []queue.Op, done func(error)) {
 	s.enqueue(batch{ops: ops, demand: demandOf(ops), done: done})
 }
 
-// ApplyLazily is Apply for what nobody is promised. It is done when it is written, and so outlives the process; it is on the disk
-// with the next commit, or after lazySync.
+// ApplyLazily is Apply for operations whose durability is not promised to a client. done is called after the write, so they survive
+// a crash of the process. They are synced with the next commit, or after lazySyncDelay.
 func (s *Store) ApplyLazily(ops []queue.Op, done func(error)) {
 	s.enqueue(batch{ops: ops, demand: demandOf(ops), lazy: true, done: done})
 }
 
-const lazySync = 10 * time.Millisecond
+const lazySyncDelay = 10 * time.Millisecond
 
-// enqueue leaves b to the committer.
+// enqueue passes b to the committer.
 func (s *Store) enqueue(b batch) {
 	s.mu.Lock()
 	ended := s.ended
@@ -225,23 +226,23 @@ func (s *Store) enqueue(b batch) {
 		go b.done(ErrClosed)
 		return
 	}
-	s.nudge()
+	s.wakeCommitter()
 }
 
-func (s *Store) nudge() {
+func (s *Store) wakeCommitter() {
 	select {
 	case s.wake <- struct{}{}:
 	default:
 	}
 }
 
-// Close commits what waits and lets go of the directory. It is called once.
+// Close commits the pending operations and unlocks the directory. It must be called only once.
 func (s *Store) Close() error {
 	s.StopWaiting()
 	s.mu.Lock()
 	s.closing = true
 	s.mu.Unlock()
-	s.nudge()
+	s.wakeCommitter()
 	<-s.stopped
-	return s.closed
+	return s.closeErr
 }

@@ -10,12 +10,13 @@ import (
 	"qdrouter/broker/queue"
 )
 
-// A summary lists the messages of one block of sequence numbers without their payloads, in about 8 bytes each. With
-// summaries, Load need not read the records of a deep backlog, however large the messages are.
+// A summary lists the messages of one block of sequence numbers without their payloads, in about 8 bytes each. With summaries, Load
+// need not read the records of a deep backlog, however large the messages are.
 //
-// Summaries are optional and derived from the records, so they have no format version. A summary that exists lists exactly
-// the messages of its block; a block without one is read record by record. Release 7557758 does not maintain them, so they
-// count only while two stamps match: keySummarized equals keyJournal, and the bucket's own number equals that of the messages.
+// Summaries are optional and derived from the records, so they have no format version. A summary that exists lists exactly the
+// messages of its block; a block without one is read record by record. Release 7557758 does not maintain them, so they are valid
+// only while two stamps match: keySummarized equals keyJournal, and the sequence counter of their bucket equals that of the bucket
+// of messages.
 type summary []summaryEntry
 
 type summaryEntry struct {
@@ -47,9 +48,9 @@ func (e *summaryEntry) fill(m *queue.Message) {
 		Arrived: e.arrived, Expires: e.expires, Duplicate: e.duplicate}
 }
 
-// record encodes the summary. Each entry is seven varints; sequence and times are relative to the previous entry.
-func (s summary) record(q queue.ID, block queue.Seq) []byte {
-	b := begin(make([]byte, 0, 64+8*len(s)), recordSummary, q, block)
+// encode encodes the summary. Each entry is seven varints; sequence and times are relative to the previous entry.
+func (s summary) encode(q queue.ID, block queue.Seq) []byte {
+	b := beginFrame(make([]byte, 0, 64+8*len(s)), recordSummary, q, block)
 	previous := &summaryEntry{seq: block}
 	for i := range s {
 		e := &s[i]
@@ -59,7 +60,7 @@ func (s summary) record(q queue.ID, block queue.Seq) []byte {
 		}
 		previous = e
 	}
-	return frame(finish(b, 0)).record()
+	return frame(finishFrame(b, 0)).record()
 }
 
 // parse decodes a record into the memory of s. The result is empty if the record is missing or damaged.
@@ -114,8 +115,8 @@ func dropStaleSummaries(tx *bbolt.Tx) error {
 	return nil
 }
 
-// summarized runs change, which changes the queue's messages and calls editSummary for them, and renews the stamp.
-func (c *carrier) summarized(change func() error) error {
+// withSummaries runs change, which changes the queue's messages and calls editSummary for them, and renews the stamp.
+func (c *queueFlusher) withSummaries(change func() error) error {
 	if summariesOf(c.tx, c.queue) == nil {
 		if err := c.deleteBucket(recordSummary); err != nil {
 			return err
@@ -130,8 +131,8 @@ func (c *carrier) summarized(change func() error) error {
 	return nil
 }
 
-// editSummary replaces the summary of a block with what edit makes of it. An empty summary stands for none.
-func (c *carrier) editSummary(block queue.Seq, edit func(summary) summary) error {
+// editSummary replaces the summary of a block with the result of edit. An empty summary stands for none.
+func (c *queueFlusher) editSummary(block queue.Seq, edit func(summary) summary) error {
 	var record []byte
 	summaries := c.bucket(recordSummary)
 	if summaries != nil {
@@ -147,11 +148,11 @@ func (c *carrier) editSummary(block queue.Seq, edit func(summary) summary) error
 	if err != nil {
 		return err
 	}
-	return summaries.Put(keyOf(block), c.summary.record(c.queue, block))
+	return summaries.Put(keyOf(block), c.summary.encode(c.queue, block))
 }
 
 // summarizeRemovals takes messages out of their summaries. seqs is sorted.
-func (c *carrier) summarizeRemovals(seqs []queue.Seq) error {
+func (c *queueFlusher) summarizeRemovals(seqs []queue.Seq) error {
 	for len(seqs) > 0 && c.bucket(recordSummary) != nil {
 		block := blockOf(seqs[0])
 		n, _ := slices.BinarySearch(seqs, block+blockSpan)
@@ -171,7 +172,7 @@ func (c *carrier) summarizeRemovals(seqs []queue.Seq) error {
 }
 
 // summarizeAdditions puts messages of the journal into their summaries. It is called before they are in the file.
-func (c *carrier) summarizeAdditions(messages *bbolt.Bucket, all []added) error {
+func (c *queueFlusher) summarizeAdditions(messages *bbolt.Bucket, all []addedMessage) error {
 	first := all[0].seq
 	if key, _ := messages.Cursor().First(); key != nil {
 		first = min(first, seqOf(key))
@@ -191,7 +192,7 @@ func (c *carrier) summarizeAdditions(messages *bbolt.Bucket, all []added) error 
 					return s
 				}
 			}
-			return c.extend(s, all[:n])
+			return c.extendSummary(s, all[:n])
 		})
 		if err != nil {
 			return err
@@ -201,15 +202,15 @@ func (c *carrier) summarizeAdditions(messages *bbolt.Bucket, all []added) error 
 	return nil
 }
 
-// extend appends messages to a summary. It returns an empty one if they are out of order or have rare fields.
-func (c *carrier) extend(s summary, all []added) summary {
+// extendSummary appends messages to a summary. It returns an empty one if they are out of order or have rare fields.
+func (c *queueFlusher) extendSummary(s summary, all []addedMessage) summary {
 	for _, a := range all {
-		if a.at == went {
+		if a.at == offsetDequeued {
 			continue
 		}
 		var m queue.Message
-		f, _, ok := cut(c.data[a.at:])
-		if !ok || !f.sound() || parseMessage(f.content(), &m) != nil || m.Annotations != nil || m.Format != 0 ||
+		f, _, ok := cutFrame(c.data[a.at:])
+		if !ok || !f.intact() || parseMessage(f.content(), &m) != nil || m.Annotations != nil || m.Format != 0 ||
 			(len(s) > 0 && a.seq <= s[len(s)-1].seq) {
 			return s[:0]
 		}

@@ -22,7 +22,7 @@ func wantSummariesTrue(t *testing.T, s *Store) (n int) {
 		rare  string
 	}
 	collect := func(memory int64) (all []loadedOp) {
-		l := loader{store: s, memory: memory, most: loadBatch, apply: func(ops []queue.Op) error {
+		l := loader{store: s, memory: memory, batchSize: loadBatch, apply: func(ops []queue.Op) error {
 			for _, op := range ops {
 				if m := op.Message; m != nil {
 					all = append(all, loadedOp{op.Kind, summaryEntry{op.Seq, m.Arrived, m.Expires, m.Duplicate, m.Size, m.DeliveryCount, m.Priority},

@@ -27,22 +27,22 @@ type damageError struct{ error }
 
 func (damageError) Is(target error) bool { return target == ErrDamaged }
 
-func damaged(format string, args ...any) error { return damageError{fmt.Errorf(format, args...)} }
+func damagedErrorf(format string, args ...any) error { return damageError{fmt.Errorf(format, args...)} }
 
 // appendVersion appends the frame that precedes frames of that version. The first version has none.
 func appendVersion(b []byte, version int) []byte {
 	if version == format.First {
 		return b
 	}
-	return appendBare(b, frameVersion, 0, queue.Seq(version))
+	return appendEmptyFrame(b, frameVersion, 0, queue.Seq(version))
 }
 
 // Check reports whether b holds operations that [AppendOps] encoded and this release can apply. The error matches
 // either [ErrNewer] or [ErrDamaged].
 func Check(b []byte) error {
 	for len(b) > 0 {
-		f, rest, ok := cut(b)
-		if !ok || !f.sound() {
+		f, rest, ok := cutFrame(b)
+		if !ok || !f.intact() {
 			return fmt.Errorf("an operation has a wrong length or checksum: %w", ErrDamaged)
 		}
 		err := f.validate()
@@ -83,8 +83,8 @@ func (f frame) validate() (err error) {
 // refuseNewer returns an error if commits contain an intact frame of a newer release. Damage is left to the replay.
 func refuseNewer(commits []commit) error {
 	for _, cm := range commits {
-		for f, rest, ok := cut(cm.frames); ok; f, rest, ok = cut(rest) {
-			if err := f.validate(); errors.Is(err, ErrNewer) && f.sound() {
+		for f, rest, ok := cutFrame(cm.frames); ok; f, rest, ok = cutFrame(rest) {
+			if err := f.validate(); errors.Is(err, ErrNewer) && f.intact() {
 				return fmt.Errorf("commit %d of the journals: %w", cm.number, err)
 			}
 		}
@@ -95,7 +95,7 @@ func refuseNewer(commits []commit) error {
 // fileVersion returns the version in meta/format, or why this release cannot read the file.
 func fileVersion(b []byte) (int, error) {
 	if len(b) != 4 || binary.BigEndian.Uint32(b) < format.First {
-		return 0, damaged("this is a bbolt file, but not one of a broker")
+		return 0, damagedErrorf("this is a bbolt file, but not a broker's store")
 	}
 	version := binary.BigEndian.Uint32(b)
 	return int(version), format.Check("the file", uint64(version), FormatVersion)
@@ -111,7 +111,7 @@ func (c *committer) raiseVersion() error {
 	if c.neededVersion <= c.fileVersion {
 		return nil
 	}
-	if err := c.settle(); err != nil {
+	if err := c.awaitBackground(); err != nil {
 		return err
 	}
 	if err := c.store.file.update(func(tx *bbolt.Tx) error { return putVersion(tx, c.neededVersion) }); err != nil {

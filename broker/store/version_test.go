@@ -12,7 +12,7 @@ import (
 )
 
 func frameWith(k kind, content string) []byte {
-	return finish(append(begin(nil, k, 1, 1), content...), 0)
+	return finishFrame(append(beginFrame(nil, k, 1, 1), content...), 0)
 }
 
 // newerFrames are intact frames that only a later release could have written.
@@ -71,7 +71,7 @@ func TestANewerJournalIsRefusedAndKept(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		copy(journal[page:], seal(append(make([]byte, commitHeader), f...), binary.BigEndian.Uint64(journal), 2, 1))
+		copy(journal[pageSize:], sealCommit(append(make([]byte, commitHeaderSize), f...), binary.BigEndian.Uint64(journal), 2, 1))
 		if err := os.WriteFile(path, journal, 0o600); err != nil {
 			t.Fatal(err)
 		}
@@ -94,8 +94,8 @@ func TestANewerCommitRaisesTheVersionOfTheFile(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c.keep(nil, appendVersion(nil, FormatVersion+1))
-	if err := errors.Join(c.commit([]batch{{ops: []queue.Op{declare(1, "q", true)}}}), s.release()); err != nil {
+	c.trackAppended(nil, appendVersion(nil, FormatVersion+1))
+	if err := errors.Join(c.commit([]batch{{ops: []queue.Op{declare(1, "q", true)}}}), s.closeFiles()); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := Open(dir, Options{}); !errors.Is(err, ErrNewer) {
