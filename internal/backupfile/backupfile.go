@@ -128,13 +128,13 @@ type Visitor struct {
 func Read(in io.Reader, v Visitor) (h Header, s Summary, err error) {
 	buffered, sum := bufio.NewReaderSize(in, 64<<10), sha256.New()
 	r := reader{in: io.TeeReader(buffered, sum)}
-	if h, err = r.header(); err != nil {
+	if h, err = r.readHeader(); err != nil {
 		return h, s, err
 	}
 	if v.Header != nil {
 		v.Header(h)
 	}
-	if s, err = r.contents(v); err != nil {
+	if s, err = r.readContents(v); err != nil {
 		return h, s, err
 	}
 	want := sum.Sum(nil)
@@ -167,7 +167,7 @@ func (r *reader) take(n int64) ([]byte, error) {
 // maxBlock is far above the size of any record: large messages are stored in pieces.
 const maxBlock = 256 << 20
 
-func (r *reader) block() (kind byte, content []byte, err error) {
+func (r *reader) readBlock() (kind byte, content []byte, err error) {
 	head, err := r.take(5)
 	if err != nil {
 		return 0, nil, err
@@ -180,7 +180,7 @@ func (r *reader) block() (kind byte, content []byte, err error) {
 	return kind, content, err
 }
 
-func (r *reader) header() (h Header, err error) {
+func (r *reader) readHeader() (h Header, err error) {
 	start, err := r.take(int64(len(magic)) + 4)
 	if n := min(len(start), len(magic)); string(start[:n]) != magic[:n] {
 		return h, ErrNotBackup
@@ -191,16 +191,16 @@ func (r *reader) header() (h Header, err error) {
 	if err := format.Check("the backup", uint64(binary.BigEndian.Uint32(start[len(magic):])), version); err != nil {
 		return h, err
 	}
-	kind, content, err := r.block()
+	kind, content, err := r.readBlock()
 	if err == nil && (kind != blockHeader || json.Unmarshal(content, &h) != nil) {
 		err = ErrDamaged
 	}
 	return h, err
 }
 
-func (r *reader) contents(v Visitor) (s Summary, err error) {
+func (r *reader) readContents(v Visitor) (s Summary, err error) {
 	for inBucket := false; ; {
-		kind, b, err := r.block()
+		kind, b, err := r.readBlock()
 		switch {
 		case err != nil:
 		case kind == blockBucket && len(b) > 8:

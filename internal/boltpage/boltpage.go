@@ -13,7 +13,7 @@ import (
 
 // The layout of bbolt's format version 2. Numbers are in the machine's byte order.
 const (
-	pageSize     = 4096 // that all stores use
+	pageSize     = 4096 // the page size of every store
 	pageHeader   = 16   // id 8, flags 2, count 2, overflow pages 4
 	elementSize  = 16   // branch: position 4, key size 4, page 8; leaf: flags 4, position 4, key size 4, value size 4
 	bucketHeader = 16   // root page 8, sequence 8; a root of 0 means that the page follows inline
@@ -141,8 +141,8 @@ func (n *node) item(i int) (item Item, ok bool) {
 	return item, true
 }
 
-// node returns the branch or leaf that starts at a page, or nil.
-func (f File) node(id uint64) *node {
+// readNode returns the branch or leaf that starts at a page, or nil.
+func (f File) readNode(id uint64) *node {
 	if id < 2 || id > uint64(f.Size/pageSize) {
 		return nil
 	}
@@ -162,9 +162,9 @@ func (f File) node(id uint64) *node {
 func (f File) Walk(b Bucket, visit func(Item), hole func(first []byte)) {
 	w := walker{f, visit, hole, map[uint64]bool{}}
 	if b.inline != nil {
-		w.leaf(b.inline)
+		w.walkLeaf(b.inline)
 	} else {
-		w.page(b.root, nil, nil, 0)
+		w.walkPage(b.root, nil, nil, 0)
 	}
 }
 
@@ -175,9 +175,9 @@ type walker struct {
 	seen  map[uint64]bool
 }
 
-// page walks a subtree whose keys should be in [from, to); nil is no bound.
-func (w *walker) page(id uint64, from, to []byte, depth int) {
-	n := w.file.node(id)
+// walkPage walks a subtree whose keys should be in [from, to); nil is no bound.
+func (w *walker) walkPage(id uint64, from, to []byte, depth int) {
+	n := w.file.readNode(id)
 	if n == nil || w.seen[id] || depth > maxDepth {
 		w.hole(from)
 		return
@@ -188,7 +188,7 @@ func (w *walker) page(id uint64, from, to []byte, depth int) {
 	}
 	w.seen[id] = true
 	if n.flags() == leafPage {
-		w.leaf(n)
+		w.walkLeaf(n)
 		return
 	}
 	count, ok := n.count()
@@ -198,7 +198,7 @@ func (w *walker) page(id uint64, from, to []byte, depth int) {
 		if i+1 < count {
 			next, _ = n.child(i + 1)
 		}
-		w.page(child, key, next, depth+1)
+		w.walkPage(child, key, next, depth+1)
 	}
 	if !ok || count == 0 {
 		w.hole(nil)
@@ -217,7 +217,7 @@ func (n *node) firstKey() (key []byte) {
 	return item.Key
 }
 
-func (w *walker) leaf(n *node) {
+func (w *walker) walkLeaf(n *node) {
 	count, ok := n.count()
 	for i := range count {
 		if item, ok := n.item(i); ok {
@@ -238,12 +238,12 @@ func (f File) Scan(visit func(Item)) {
 		if item.Bucket == nil {
 			visit(item)
 		} else if item.Bucket.inline != nil {
-			(&walker{visit: visit, hole: w.hole}).leaf(item.Bucket.inline)
+			(&walker{visit: visit, hole: w.hole}).walkLeaf(item.Bucket.inline)
 		}
 	}
 	for id := range uint64(f.Size/pageSize + 1) {
-		if n := f.node(id); n != nil && n.flags() == leafPage {
-			w.leaf(n)
+		if n := f.readNode(id); n != nil && n.flags() == leafPage {
+			w.walkLeaf(n)
 		}
 	}
 }
@@ -260,7 +260,7 @@ func (f File) FindRoots(name []byte) (roots []Bucket) {
 
 func (f File) hasBucket(id uint64, name []byte) bool {
 	for range maxDepth {
-		n := f.node(id)
+		n := f.readNode(id)
 		if n == nil {
 			return false
 		}

@@ -26,9 +26,9 @@ const openEnds = "-_:"
 
 // TemplatePrefix returns the normal form of a configured prefix. Prefixes with the same normal form match the same
 // names.
-func TemplatePrefix(prefix string) string { return dotted(address.Trim(address.Plain(prefix))) }
+func TemplatePrefix(prefix string) string { return slashesToDots(address.Trim(address.Plain(prefix))) }
 
-func dotted(s string) string { return strings.ReplaceAll(s, "/", ".") }
+func slashesToDots(s string) string { return strings.ReplaceAll(s, "/", ".") }
 
 func isOpen(prefix string) bool {
 	return prefix != "" && strings.IndexByte(openEnds, prefix[len(prefix)-1]) >= 0
@@ -76,7 +76,7 @@ func (t *Templates[T]) Match(name string) (value T, ok bool) {
 	if len(t.open) == 0 {
 		return best.value, ok
 	}
-	name = dotted(name)
+	name = slashesToDots(name)
 	for prefix, v := range t.open {
 		if len(prefix) > best.length && strings.HasPrefix(name, prefix) {
 			best, ok = template[T]{len(prefix), v}, true
@@ -87,5 +87,5 @@ func (t *Templates[T]) Match(name string) (value T, ok bool) {
 
 // PrefixOf returns the prefix that a link route's pattern stands for. It reports false for any other pattern.
 func PrefixOf(p address.Pattern) (prefix string, ok bool) {
-	return strings.CutSuffix(dotted(string(p)), ".#")
+	return strings.CutSuffix(slashesToDots(string(p)), ".#")
 }

@@ -26,7 +26,7 @@ func SplitFilters(set amqp.Raw) (applied amqp.Raw, text string, others bool) {
 	return applied, text, others
 }
 
-// SourceInForce returns what a queue applies of a requested source (AMQP 1.0 part 3 §3.5.3). The terminus ends with its
+// SourceInForce returns the parts of a requested source that a queue honours (AMQP 1.0 part 3 §3.5.3). The terminus ends with its
 // link, whatever the durability of the queue and its messages.
 func SourceInForce(asked *amqp.Source) *amqp.Source {
 	s := &amqp.Source{
@@ -45,7 +45,7 @@ func SourceInForce(asked *amqp.Source) *amqp.Source {
 	return s
 }
 
-// TargetInForce returns what a queue applies of a requested target (AMQP 1.0 part 3 §3.5.4).
+// TargetInForce returns the parts of a requested target that a queue honours (AMQP 1.0 part 3 §3.5.4).
 func TargetInForce(asked *amqp.Target) *amqp.Target {
 	t := &amqp.Target{
 		Address: asked.Address, ExpiryPolicy: amqp.ExpiryLinkDetach, Dynamic: asked.Dynamic,
@@ -64,7 +64,7 @@ func capabilitiesInForce(asked amqp.Raw, dynamic bool) amqp.Raw {
 	return keepSymbols(asked, "queue")
 }
 
-// keepSymbols returns those of the supported symbols that were asked for, or nil.
+// keepSymbols returns the supported symbols that were asked for, or nil.
 func keepSymbols(asked amqp.Raw, supported ...amqp.Symbol) amqp.Raw {
 	var kept []amqp.Symbol
 	for _, s := range supported {
@@ -78,8 +78,8 @@ func keepSymbols(asked amqp.Raw, supported ...amqp.Symbol) amqp.Raw {
 	return amqp.AppendValue(nil, kept)
 }
 
-// Unavailable is the condition with which a broker refuses or ends a broker link for a reason that passes: the queue is
-// not declared yet, is live at another site, or has lost its store. The client's router keeps its link and tries again.
+// Unavailable is the condition with which a broker refuses or ends a broker link for a temporary reason: the queue is not declared
+// yet, is live at another site, or has lost its store. The client's router keeps its link and tries again.
 const Unavailable amqp.Symbol = "qd:queue-unavailable"
 
 // Waypoint is the link capability of the autolinks that a router attaches to its own broker for message-routed traffic.

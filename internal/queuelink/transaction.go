@@ -102,7 +102,7 @@ func FailsByDetach(open amqp.Map) bool {
 	return product == any("QpidJMS")
 }
 
-// A Request is what a client sends to a coordinator: a declare, or else a discharge.
+// A Request is a client's message to a coordinator: a declare or a discharge.
 type Request struct {
 	Declare bool
 	ID      string
@@ -155,7 +155,7 @@ func bodyOf(message []byte) (any, *amqp.Error) {
 	return m.Body, nil
 }
 
-// An Op is what a router asks of a broker on a control link.
+// An Op is a router's request to a broker on a control link.
 type Op string
 
 // The operations. A broker answers a committed transaction with the outcome declared, which carries its [Position], and

@@ -16,7 +16,7 @@ const (
 )
 
 var (
-	// ErrDamaged means that the log does not have what was written to it.
+	// ErrDamaged means that an entry or header that was written is now missing or invalid.
 	ErrDamaged = errors.New("the Raft log is damaged")
 
 	// ErrOtherFormat means that log.db is not a header. It may be the log of an earlier release.
