@@ -86,29 +86,3 @@ func (v *invitations) list() []Peer {
 	defer v.mu.Unlock()
 	return slices.Clone(v.peers)
 }
-
-// maxHandshakes limits the incoming connections that have not sent their hello yet.
-const maxHandshakes = 256
-
-// pendingHandshakes holds the incoming connections that have not sent their hello yet, oldest first. The oldest is closed at the
-// limit, so idle connections cannot lock members out.
-type pendingHandshakes struct {
-	mu    sync.Mutex
-	conns []net.Conn
-}
-
-func (g *pendingHandshakes) add(c net.Conn) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if len(g.conns) == maxHandshakes {
-		g.conns[0].SetDeadline(expiredDeadline) // its goroutine closes it; Close could block on a TLS alert
-		g.conns = slices.Delete(g.conns, 0, 1)
-	}
-	g.conns = append(g.conns, c)
-}
-
-func (g *pendingHandshakes) remove(c net.Conn) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.conns = slices.DeleteFunc(g.conns, func(other net.Conn) bool { return other == c })
-}

@@ -84,11 +84,3 @@ func (m *Member) trackLeader() {
 		}
 	}
 }
-
-// addressOf returns where a member is: the configuration overrides the address that the log has.
-func (m *Member) addressOf(id raft.ServerID, logged raft.ServerAddress) string {
-	if configured, err := m.ServerAddr(id); err == nil {
-		return string(configured)
-	}
-	return string(logged)
-}

@@ -5,15 +5,12 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
-	"math"
 	"net"
 	"path/filepath"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 
 	"qdrouter/broker/queue"
@@ -112,13 +109,6 @@ type Member struct {
 	peerStatuses   []*Status         // the last status that each peer reported
 }
 
-// An offlineOp is an operation that runs while this member's Raft node is shut down.
-type offlineOp struct {
-	beforeStop func(*raft.Raft) // if not nil, runs just before the shutdown, in place of a leadership transfer
-	do         func() error
-	done       chan error
-}
-
 // New starts a member.
 func New(o Options) (*Member, error) {
 	if o.ElectionTimeout == 0 {
@@ -210,56 +200,6 @@ func (m *Member) closeData() error {
 	return err
 }
 
-// resumeRaft starts Raft if the member has Raft state on disk and has not failed.
-func (m *Member) resumeRaft() error {
-	if m.failure() != nil || m.raft.Load() != nil {
-		return nil
-	}
-	if err := m.checkConsistency(); err != nil {
-		m.fail(err)
-		return nil
-	}
-	has, err := raft.HasExistingState(m.segments.Load(), m.segments.Load(), snapshotStore{m.fsm})
-	if err == nil && has {
-		err = m.startRaft()
-	}
-	return err
-}
-
-// stopRaft shuts down the Raft node, if it is running.
-func (m *Member) stopRaft() error {
-	node := m.raft.Swap(nil)
-	if node == nil {
-		return nil
-	}
-	m.muted.Store(true)
-	defer m.muted.Store(false)
-	ended := node.Shutdown()
-	m.raftConns.closeAll() // Raft would otherwise wait for a stalled peer, for hours if it is sending a snapshot
-	err := ended.Error()
-	m.trimmer.stop()
-	m.releaseLogReserve()
-	m.transport.CloseStreams()
-	return err
-}
-
-// address returns this member's configured address.
-func (m *Member) address() string {
-	a, _ := m.ServerAddr(raft.ServerID(m.opt.Member))
-	return string(a)
-}
-
-// ServerAddr implements raft.ServerAddressProvider. It returns a member's configured address, which may have changed since the
-// member joined.
-func (m *Member) ServerAddr(id raft.ServerID) (raft.ServerAddress, error) {
-	for _, p := range m.opt.Members {
-		if p.ID == string(id) {
-			return raft.ServerAddress(p.Address), nil
-		}
-	}
-	return "", fmt.Errorf("%s is not in the configuration", id)
-}
-
 func (m *Member) clusterID() string { return m.fsm.clusterID() }
 
 // run is the member's main loop. It alone starts and stops Raft between New and Close.
@@ -287,289 +227,6 @@ func (m *Member) run() {
 		}
 	}
 }
-
-// executeOffline shuts Raft down, runs op, and restarts Raft unless the member has failed or was stopped.
-func (m *Member) executeOffline(op offlineOp) {
-	if node := m.raft.Load(); node != nil {
-		if op.beforeStop != nil {
-			op.beforeStop(node)
-		} else if node.State() == raft.Leader {
-			node.LeadershipTransfer().Error() // best effort: there may be no successor
-		}
-	}
-	err := m.stopRaft()
-	if err == nil {
-		err = op.do()
-	}
-	op.done <- errors.Join(err, m.resumeRaft())
-}
-
-// bootstrapOrJoin polls the peers and carries out the decision of [decideStartup].
-func (m *Member) bootstrapOrJoin() error {
-	self := m.Status()
-	if self.State == Failed || self.State == Stopped {
-		return nil
-	}
-	d, why := decideStartup(&self, m.pollPeers(), m.opt.Size)
-	if d != actionJoin { // a join can fail repeatedly, and sets its own reason
-		m.setWhy(why)
-	}
-	switch d {
-	case actionRefuse:
-		return errors.New(why)
-	case actionBootstrap:
-		if err := m.bootstrap(); err != nil {
-			return err
-		}
-		return m.startRaft()
-	case actionFollow:
-		return m.startRaft()
-	case actionJoin:
-		if err := m.askLeader(hello{Want: wantJoin, Address: m.address()}); err != nil {
-			m.setWhy(fmt.Sprintf("it cannot join the cluster yet: %v", err))
-			return nil
-		}
-		m.setWhy(why)
-		m.joining.Store(true)
-		return m.startRaft()
-	}
-	return nil
-}
-
-// setWhy records what the member is waiting for, and logs each new reason.
-func (m *Member) setWhy(why string) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if m.why != why && why != "" {
-		m.opt.Logf("member %s: %s", m.opt.Member, why)
-	}
-	m.why = why
-}
-
-// pollPeers requests the status of all other members in parallel. It omits the members that do not answer.
-func (m *Member) pollPeers() (list []*Status) {
-	var mu sync.Mutex
-	var asking sync.WaitGroup
-	failures := map[string]error{}
-	for _, p := range m.peers() {
-		if p.ID == m.opt.Member {
-			continue
-		}
-		asking.Go(func() {
-			s, err := m.statusAt(p.Address)
-			mu.Lock()
-			defer mu.Unlock()
-			if err != nil {
-				failures[p.ID] = err
-				return
-			}
-			list = append(list, s)
-		})
-	}
-	asking.Wait()
-	m.recordPeerErrors(failures)
-	return list
-}
-
-// peers returns all members, including this one: from Raft's configuration, or from Options while the Raft log is empty.
-func (m *Member) peers() []Peer {
-	node := m.raft.Load()
-	if node == nil || node.LastIndex() == 0 {
-		return m.opt.Members
-	}
-	var list []Peer
-	for _, s := range raftServers(node) {
-		list = append(list, Peer{string(s.ID), m.addressOf(s.ID, s.Address)})
-	}
-	return list
-}
-
-// bootstrapSnapshotID is the ID of the initial snapshot, on the member that bootstrapped the cluster.
-const bootstrapSnapshotID = "founding"
-
-// bootstrap creates a cluster by writing an initial snapshot, as if all members had agreed on this member's store. The other
-// members then receive that snapshot.
-func (m *Member) bootstrap() error {
-	var c raft.Configuration
-	founders := map[string]string{}
-	for _, s := range m.pollPeers() {
-		founders[s.Member] = s.Life
-	}
-	m.mu.Lock()
-	m.bootstrapPeers = founders
-	m.mu.Unlock()
-	for _, p := range m.opt.Members {
-		c.Servers = append(c.Servers, raft.Server{ID: raft.ServerID(p.ID), Address: raft.ServerAddress(p.Address)})
-	}
-	if err := m.fsm.setMark(mark{Cluster: rand.Text(), Index: 1, Term: 1}); err != nil { // discards any position in an earlier cluster's log
-		return err
-	}
-	return replaceFile(snapshotStore{m.fsm}.path(), mustMarshal(raft.SnapshotMeta{Version: 1, ID: bootstrapSnapshotID, Index: 1, Term: 1, Configuration: c, ConfigurationIndex: 1}))
-}
-
-// raftConfig returns the validated configuration of the Raft node.
-func (m *Member) raftConfig() (*raft.Config, error) {
-	c := raft.DefaultConfig()
-	c.LocalID = raft.ServerID(m.opt.Member)
-	c.HeartbeatTimeout, c.ElectionTimeout, c.LeaderLeaseTimeout = m.opt.ElectionTimeout, m.opt.ElectionTimeout, m.opt.ElectionTimeout/2
-	c.CommitTimeout = 10 * time.Millisecond
-	c.MaxAppendEntries, c.BatchApplyCh = maxAppend, true
-	c.TrailingLogs, c.SnapshotThreshold, c.SnapshotInterval = math.MaxUint64, 1024, 5*time.Second // see trimmer
-	c.NoSnapshotRestoreOnStart, c.ShutdownOnRemove = true, false
-	c.Logger = hclog.New(&hclog.LoggerOptions{Level: hclog.Error, DisableTime: true, Output: &raftLogWriter{m: m}})
-	return c, raft.ValidateConfig(c)
-}
-
-// startRaft starts the Raft node on the member's open store and log.
-func (m *Member) startRaft() error {
-	c, err := m.raftConfig()
-	if err != nil {
-		return err
-	}
-	segments := m.segments.Load()
-	m.trimmer = newTrimmer(m, segments)
-	disk := &guardedLog{LogStore: segments, StableStore: segments, m: m, onAppend: m.trimmer.onAppend}
-	cache, err := raft.NewLogCache(2*maxAppend, disk)
-	if err != nil {
-		return err
-	}
-	m.fsm.onRestored = func() error { return m.dropStaleEntries(cache) }
-	if err := m.dropStaleEntries(segments); err != nil { // the process may have exited between a restore and its cleanup
-		return err
-	}
-	streams := m.raftConns.newLayer()
-	network := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-		MaxRPCsInFlight: pipelineDepth,
-		Stream:          streams, ServerAddressProvider: m, MaxPool: maxPool, Timeout: 10 * time.Second, Logger: c.Logger, MsgpackUseNewTimeFormat: true})
-	node, err := raft.NewRaft(c, m.fsm, cache, disk, snapshotStore{m.fsm}, m.newTransport(streams.ctx, network))
-	if err != nil {
-		return errors.Join(err, network.Close())
-	}
-	if list, err := (snapshotStore{m.fsm}).List(); err == nil && len(list) > 0 {
-		m.bootstrapped.Store(list[0].ID == bootstrapSnapshotID)
-	}
-	m.setWhy("")
-	m.catchUp.reset()
-	m.transport = network
-	m.trimmer.start(node)
-	m.raft.Store(node)
-	return nil
-}
-
-// A raftLogWriter forwards Raft's error lines to the member's logger. Raft retries often, so each error is logged once a minute.
-type raftLogWriter struct {
-	m        *Member
-	throttle logThrottle
-}
-
-func (w *raftLogWriter) Write(b []byte) (int, error) {
-	line := strings.TrimSpace(strings.TrimPrefix(string(b), "[ERROR] "))
-	about, _, _ := strings.Cut(line, " backoff time=")
-	about, _, _ = strings.Cut(about, " error=")
-	if strings.Contains(line, errOldSnapshot.Error()) || strings.Contains(line, raft.ErrNothingNewToSnapshot.Error()) ||
-		strings.HasPrefix(line, "failed to pipeline") {
-		return len(b), nil // Raft tries again, and reports a cause that persists
-	}
-	if strings.HasPrefix(line, "failed to get log:") {
-		return len(b), nil // the entry was trimmed, so the follower gets a snapshot
-	}
-	if w.m.ctx.Err() == nil && !w.m.muted.Load() && w.throttle.allow(about) {
-		w.m.opt.Logf("%s", line)
-	}
-	return len(b), nil
-}
-
-// superviseLeadership runs an epoch whenever this member is the leader, and does the periodic Raft upkeep. It returns the next
-// offline operation, or false when the member is closing. The epoch has ended by then.
-func (m *Member) superviseLeadership(node *raft.Raft) (next offlineOp, ok bool) {
-	end := func() {}
-	defer func() { end() }()
-	promote := time.NewTicker(m.opt.ElectionTimeout / 2)
-	defer promote.Stop()
-	compared := time.Now()
-	for {
-		leads := false
-		select {
-		case <-m.ctx.Done():
-			return offlineOp{}, false
-		case op := <-m.offlineOps:
-			return op, true
-		case leads = <-node.LeaderCh():
-		case <-m.epochEnded:
-			leads = node.State() == raft.Leader
-		case <-promote.C:
-			m.requestPromotion(node)
-			m.transferIfDiskFull(node)
-			m.snapshotPastDamage(node)
-			if node.State() == raft.Leader && time.Since(compared) > m.opt.Compare {
-				compared = time.Now()
-				node.Apply(newEntry(entryDigest, 0, 0, 0), m.opt.ElectionTimeout)
-			}
-			continue
-		}
-		end()
-		end = func() {}
-		if leads {
-			end = m.startEpoch(node)
-		}
-	}
-}
-
-// startEpoch opens a new epoch and calls Options.Lead in a goroutine. The returned function ends the epoch and waits for it.
-func (m *Member) startEpoch(node *raft.Raft) (end func()) {
-	ctx, cancel := context.WithCancel(m.ctx)
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		f := node.Apply(newEntry(entryOpenEpoch, 0, 0, 0), 0)
-		if f.Error() != nil { // another member was elected, or is about to be
-			time.AfterFunc(m.opt.ElectionTimeout/4, m.recheckLeadership)
-			return
-		}
-		epoch, ok := f.Response().(uint64)
-		if !ok {
-			m.fail(fmt.Errorf("%w: queues.db is newer than the Raft log", errInconsistentFiles)) // no effect if the store has already reported its own failure
-			return
-		}
-		s := m.fsm.store.Load() // it has applied all entries of earlier epochs
-		if err := s.Checkpoint(); err != nil {
-			m.fail(err)
-			return
-		}
-		m.opt.Logf("member %s is the leader", m.opt.Member)
-		m.opt.Lead(ctx, newTerm(m, s, node, epoch, func() {
-			cancel()
-			m.recheckLeadership()
-		}))
-		m.opt.Logf("member %s is no longer the leader", m.opt.Member)
-		if ctx.Err() == nil { // Lead returned by itself, so this member cannot run the broker
-			node.LeadershipTransfer().Error()
-			time.AfterFunc(m.opt.ElectionTimeout, m.recheckLeadership)
-		}
-	}()
-	return func() {
-		cancel()
-		m.awaitEpochEnd(node, done)
-	}
-}
-
-// awaitEpochEnd waits for done. Followers that answer heartbeats but store nothing would keep this member the leader, with its
-// entries pending forever. Raft cannot be told to step down, so the member mutes its connections if commits stall.
-func (m *Member) awaitEpochEnd(node *raft.Raft, done <-chan struct{}) {
-	defer m.muted.Store(false)
-	var commits commitProgress
-	for {
-		select {
-		case <-done:
-			return
-		case <-time.After(m.opt.ElectionTimeout / 4):
-			m.muted.Store(commits.stalledFor(node) > 4*m.opt.ElectionTimeout)
-		}
-	}
-}
-
-// recheckLeadership makes superviseLeadership end the current epoch, and start a new one if this member is still the leader.
-func (m *Member) recheckLeadership() { signal(m.epochEnded) }
 
 // signal sends on a channel of capacity 1, unless a signal is already pending.
 func signal(c chan struct{}) {
@@ -631,5 +288,8 @@ func (m *Member) Close() error {
 	return errors.Join(err, m.closeData())
 }
 
-// whyStarting is the Status.Why of a member that has just opened its data.
-const whyStarting = "looking for the other members"
+// Name returns the name of the cluster.
+func (m *Member) Name() string { return m.opt.Name }
+
+// StoreStats returns the statistics of the member's own store, whether or not it is the leader.
+func (m *Member) StoreStats() store.Stats { return m.fsm.store.Load().Stats() }

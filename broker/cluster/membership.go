@@ -1,10 +1,8 @@
 package cluster
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
-	"strconv"
 
 	"github.com/hashicorp/raft"
 )
@@ -54,12 +52,6 @@ func (s *Status) checkAddable(id string) error {
 	return nil
 }
 
-// inService reports whether the member is the leader or follows one.
-func (s *Status) inService() bool { return s.State == Active || s.State == Ready || s.State == CatchUp }
-
-// InSync reports whether the member is the leader, or a follower that has caught up.
-func (s *Status) InSync() bool { return s.State == Active || s.State == Ready }
-
 // acceptInvitation is the added member's side of [Operator.Add]: it quarantines its data and joins the inviting leader.
 func (m *Member) acceptInvitation(h *hello, requestedBy string) error {
 	self := m.Status()
@@ -77,26 +69,6 @@ func (m *Member) acceptInvitation(h *hello, requestedBy string) error {
 		m.joining.Store(true)
 		return m.startRaft()
 	})
-}
-
-// raftServers returns the members in the latest Raft configuration.
-func raftServers(node *raft.Raft) []raft.Server {
-	if f := node.GetConfiguration(); f.Error() == nil {
-		return f.Configuration().Servers
-	}
-	return nil
-}
-
-// lastTerm returns the term of the last entry, which may exist only in the snapshot.
-func lastTerm(node *raft.Raft) uint64 {
-	stats := node.Stats()
-	entry, _ := strconv.ParseUint(stats["last_log_term"], 10, 64)
-	snapshot, _ := strconv.ParseUint(stats["last_snapshot_term"], 10, 64)
-	return max(entry, snapshot)
-}
-
-func isVoter(node *raft.Raft, id raft.ServerID) bool {
-	return slices.ContainsFunc(raftServers(node), func(s raft.Server) bool { return s.ID == id && s.Suffrage == raft.Voter })
 }
 
 // checkQuorumWithout returns an error if removing the member id would leave the leader without a healthy quorum.
@@ -117,55 +89,24 @@ func (m *Member) checkQuorumWithout(node *raft.Raft, id raft.ServerID) error {
 	return nil
 }
 
-// diagnoseLeaderless returns the state and reason of a member whose Raft node knows no leader, judging by its peers' statuses. It
-// suggests --recover only if no peer is known to be in service.
-func diagnoseLeaderless(self *Status, others []*Status, refused error) (state, why string) {
-	add := "qdcluster --add " + self.Member + " at the router of "
-	for _, s := range others {
-		switch {
-		case !s.inService() || s.Leader == self.Member:
-		case s.Cluster != self.Cluster && s.Cluster != "" && self.Cluster != "":
-			return Stalled, fmt.Sprintf("%s is part of another cluster with the same name; to move this member's data to a backup and join that cluster, run %s%[1]s", s.Member, add)
-		case s.Votes && s.Members != nil && !slices.Contains(s.Members, self.Member): // an earlier release reports no Members
-			return Removed, "it was removed from the cluster; to add it again, run " + add + s.Member
-		default:
-			return Stalled, fmt.Sprintf("it has no contact with %s, which %s reports as the leader", s.Leader, s.Member)
-		}
-	}
-	why = "no majority of the members can be reached"
-	if refused != nil {
-		why += ": " + refused.Error()
-	}
-	if self.Last == 0 {
-		return Stalled, why + "; it has not received any data from the cluster yet"
-	}
-	return Stalled, why + "; if the majority is permanently lost, run qdcluster --recover"
-}
+// maxPromotionLag is how many entries a non-voter may be behind the leader when it asks to become a voter.
+const maxPromotionLag = 64
 
-// checkRecoverable returns an error if [Member.Recover] would split the cluster in two, or lose more entries than necessary.
-func checkRecoverable(self *Status, others []*Status) error {
-	if self.State != Stalled {
-		return fmt.Errorf("member %s is %s: only a STALLED member can be recovered", self.Member, self.State)
+// requestPromotion asks the leader to make this member a voter, if it is not one and has nearly caught up.
+func (m *Member) requestPromotion(node *raft.Raft) {
+	id := raft.ServerID(m.opt.Member)
+	logged, leader := node.LeaderWithID()
+	if leader == "" || leader == id || (!m.joining.Load() && isVoter(node, id)) {
+		return
 	}
-	if self.Last == 0 {
-		return fmt.Errorf("member %s has not received any data from the cluster yet", self.Member)
-	}
-	up := 1
-	for _, s := range others {
-		switch {
-		case s.inService():
-			return fmt.Errorf("member %s is %s: the cluster is still working", s.Member, s.State)
-		case s.Cluster != self.Cluster:
-		case s.Applied > max(self.Last, self.Applied):
-			return fmt.Errorf("member %s has more entries (up to %d instead of %d): recover that member", s.Member, s.Applied, self.Last)
-		case s.Last > self.Applied && cmp.Or(cmp.Compare(s.LastTerm, self.LastTerm), cmp.Compare(s.Last, self.Last)) > 0:
-			return fmt.Errorf("member %s has later entries, which may have been accepted: recover that member", s.Member)
-		case s.Votes || s.State == Stopped:
-			up++
+	address := m.addressOf(leader, logged)
+	s, err := m.statusAt(address)
+	if err == nil && s.Committed <= node.AppliedIndex()+maxPromotionLag {
+		if _, err = m.callPeer(m.ctx, address, hello{Want: wantPromote, Address: m.address()}); err == nil {
+			m.joining.Store(false)
 		}
 	}
-	if up > 1 && up > len(self.Members)/2 {
-		return fmt.Errorf("%d of %d members are up: they resume without recovery once all of them are running and can reach each other", up, len(self.Members))
+	if err != nil {
+		m.logThrottled("vote", "cannot become a voter yet: %v", err)
 	}
-	return nil
 }

@@ -159,11 +159,3 @@ func (o Operator) Recover(id string) error {
 	}
 	return err
 }
-
-// stopSelf stops this member.
-func (m *Member) stopSelf(requestedBy string) error {
-	if m.failure() == nil {
-		m.opt.Logf("member %s: stopping, requested by %s", m.opt.Member, requestedBy)
-	}
-	return m.submitOffline(offlineOp{do: m.markStopped})
-}

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"errors"
 	"math"
 	"os"
 	"path/filepath"
@@ -151,4 +152,8 @@ func (m *Member) restoreLogReserve(disk store.Stats) {
 func (m *Member) followerWaitsForSpace() bool {
 	node, opened := m.raft.Load(), m.fsm.store.Load()
 	return node != nil && node.State() == raft.Follower && opened != nil && opened.WaitsForSpace()
+}
+
+func outOfSpace(err error) bool {
+	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
 }

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"maps"
 	"os"
-	"slices"
 	"strings"
 	"sync"
 
@@ -165,10 +164,6 @@ func (v *versions) require(cluster string, version int) {
 	if v.record.Cluster != cluster || v.record.Required < version {
 		v.record.Cluster, v.record.Required, v.dirty = cluster, version, true
 	}
-}
-
-func hasPeer(peers []Peer, id string) bool {
-	return slices.ContainsFunc(peers, func(p Peer) bool { return p.ID == id })
 }
 
 // versionRange returns the versions that this member accepts.

@@ -316,3 +316,13 @@ func bucketOf(tx *bbolt.Tx, k kind, q queue.ID) *bbolt.Bucket {
 	name := bucketNameOf(k, q)
 	return tx.Bucket(name[:])
 }
+
+func queueKey(q queue.ID) []byte { return binary.BigEndian.AppendUint32(nil, uint32(q)) }
+
+func keyOf(seq queue.Seq) []byte { return binary.BigEndian.AppendUint64(nil, uint64(seq)) }
+
+func seqOf(key []byte) queue.Seq { return queue.Seq(binary.BigEndian.Uint64(key)) }
+
+func pieceKey(seq queue.Seq, i uint32) []byte {
+	return binary.BigEndian.AppendUint32(keyOf(seq), i)
+}

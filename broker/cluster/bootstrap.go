@@ -1,9 +1,13 @@
 package cluster
 
 import (
+	"crypto/rand"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
+
+	"github.com/hashicorp/raft"
 )
 
 // A startupAction is the next step for a member that has no Raft log.
@@ -83,4 +87,59 @@ func decideStartup(self *Status, others []*Status, size int) (d startupAction, w
 // recoveryAdvice tells the operator how a member with unusable data can return to service.
 func recoveryAdvice(id string) string {
 	return "it resyncs when it finds a working cluster, or after qdcluster --add " + id + " at the router of a working member; if there is none, run qdcluster store --mark-clean"
+}
+
+// bootstrapOrJoin polls the peers and carries out the decision of [decideStartup].
+func (m *Member) bootstrapOrJoin() error {
+	self := m.Status()
+	if self.State == Failed || self.State == Stopped {
+		return nil
+	}
+	d, why := decideStartup(&self, m.pollPeers(), m.opt.Size)
+	if d != actionJoin { // a join can fail repeatedly, and sets its own reason
+		m.setWhy(why)
+	}
+	switch d {
+	case actionRefuse:
+		return errors.New(why)
+	case actionBootstrap:
+		if err := m.bootstrap(); err != nil {
+			return err
+		}
+		return m.startRaft()
+	case actionFollow:
+		return m.startRaft()
+	case actionJoin:
+		if err := m.askLeader(hello{Want: wantJoin, Address: m.address()}); err != nil {
+			m.setWhy(fmt.Sprintf("it cannot join the cluster yet: %v", err))
+			return nil
+		}
+		m.setWhy(why)
+		m.joining.Store(true)
+		return m.startRaft()
+	}
+	return nil
+}
+
+// bootstrapSnapshotID is the ID of the initial snapshot, on the member that bootstrapped the cluster.
+const bootstrapSnapshotID = "founding"
+
+// bootstrap creates a cluster by writing an initial snapshot, as if all members had agreed on this member's store. The other
+// members then receive that snapshot.
+func (m *Member) bootstrap() error {
+	var c raft.Configuration
+	founders := map[string]string{}
+	for _, s := range m.pollPeers() {
+		founders[s.Member] = s.Life
+	}
+	m.mu.Lock()
+	m.bootstrapPeers = founders
+	m.mu.Unlock()
+	for _, p := range m.opt.Members {
+		c.Servers = append(c.Servers, raft.Server{ID: raft.ServerID(p.ID), Address: raft.ServerAddress(p.Address)})
+	}
+	if err := m.fsm.setMark(mark{Cluster: rand.Text(), Index: 1, Term: 1}); err != nil { // discards any position in an earlier cluster's log
+		return err
+	}
+	return replaceFile(snapshotStore{m.fsm}.path(), mustMarshal(raft.SnapshotMeta{Version: 1, ID: bootstrapSnapshotID, Index: 1, Term: 1, Configuration: c, ConfigurationIndex: 1}))
 }

@@ -343,11 +343,3 @@ func digest(q queue.ID, seq queue.Seq) uint64 {
 	x = (x ^ x>>27) * 0x94d049bb133111eb
 	return x ^ x>>31
 }
-
-func queueKey(q queue.ID) []byte { return binary.BigEndian.AppendUint32(nil, uint32(q)) }
-func keyOf(seq queue.Seq) []byte { return binary.BigEndian.AppendUint64(nil, uint64(seq)) }
-func seqOf(key []byte) queue.Seq { return queue.Seq(binary.BigEndian.Uint64(key)) }
-
-func pieceKey(seq queue.Seq, i uint32) []byte {
-	return binary.BigEndian.AppendUint32(keyOf(seq), i)
-}

@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"time"
 )
 
 // ErrTLS matches failures of TLS between members. Options.Dial wraps it when its own TLS settings are unusable.
@@ -69,34 +68,4 @@ func (p *peerErrors) addToStatus(s *Status) {
 		reasons = append(reasons, fmt.Sprintf("cannot connect to member %s: %v", id, p.byMember[id]))
 	}
 	s.Why = strings.Join(append([]string{s.Why}, reasons...), "; ")
-}
-
-// maxTopics limits the lines that a logThrottle lets through in a minute, because unauthenticated callers can choose topics.
-const maxTopics = 64
-
-// A logThrottle lets one log line a minute through for each topic.
-type logThrottle struct {
-	mu     sync.Mutex
-	since  time.Time
-	logged map[string]bool
-}
-
-func (t *logThrottle) allow(topic string) bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if now := time.Now(); now.Sub(t.since) > time.Minute {
-		t.since, t.logged = now, map[string]bool{}
-	}
-	if t.logged[topic] || len(t.logged) == maxTopics {
-		return false
-	}
-	t.logged[topic] = true
-	return true
-}
-
-// logThrottled logs a failure that repeats at every retry.
-func (m *Member) logThrottled(topic, format string, args ...any) {
-	if m.ctx.Err() == nil && m.logThrottle.allow(topic) {
-		m.opt.Logf("member %s: %s", m.opt.Member, fmt.Sprintf(format, args...))
-	}
 }

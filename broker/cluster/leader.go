@@ -1,0 +1,119 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// superviseLeadership runs an epoch whenever this member is the leader, and does the periodic Raft upkeep. It returns the next
+// offline operation, or false when the member is closing. The epoch has ended by then.
+func (m *Member) superviseLeadership(node *raft.Raft) (next offlineOp, ok bool) {
+	end := func() {}
+	defer func() { end() }()
+	promote := time.NewTicker(m.opt.ElectionTimeout / 2)
+	defer promote.Stop()
+	compared := time.Now()
+	for {
+		leads := false
+		select {
+		case <-m.ctx.Done():
+			return offlineOp{}, false
+		case op := <-m.offlineOps:
+			return op, true
+		case leads = <-node.LeaderCh():
+		case <-m.epochEnded:
+			leads = node.State() == raft.Leader
+		case <-promote.C:
+			m.requestPromotion(node)
+			m.transferIfDiskFull(node)
+			m.snapshotPastDamage(node)
+			if node.State() == raft.Leader && time.Since(compared) > m.opt.Compare {
+				compared = time.Now()
+				node.Apply(newEntry(entryDigest, 0, 0, 0), m.opt.ElectionTimeout)
+			}
+			continue
+		}
+		end()
+		end = func() {}
+		if leads {
+			end = m.startEpoch(node)
+		}
+	}
+}
+
+// startEpoch opens a new epoch and calls Options.Lead in a goroutine. The returned function ends the epoch and waits for it.
+func (m *Member) startEpoch(node *raft.Raft) (end func()) {
+	ctx, cancel := context.WithCancel(m.ctx)
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		f := node.Apply(newEntry(entryOpenEpoch, 0, 0, 0), 0)
+		if f.Error() != nil { // another member was elected, or is about to be
+			time.AfterFunc(m.opt.ElectionTimeout/4, m.recheckLeadership)
+			return
+		}
+		epoch, ok := f.Response().(uint64)
+		if !ok {
+			m.fail(fmt.Errorf("%w: queues.db is newer than the Raft log", errInconsistentFiles)) // no effect if the store has already reported its own failure
+			return
+		}
+		s := m.fsm.store.Load() // it has applied all entries of earlier epochs
+		if err := s.Checkpoint(); err != nil {
+			m.fail(err)
+			return
+		}
+		m.opt.Logf("member %s is the leader", m.opt.Member)
+		m.opt.Lead(ctx, newTerm(m, s, node, epoch, func() {
+			cancel()
+			m.recheckLeadership()
+		}))
+		m.opt.Logf("member %s is no longer the leader", m.opt.Member)
+		if ctx.Err() == nil { // Lead returned by itself, so this member cannot run the broker
+			node.LeadershipTransfer().Error()
+			time.AfterFunc(m.opt.ElectionTimeout, m.recheckLeadership)
+		}
+	}()
+	return func() {
+		cancel()
+		m.awaitEpochEnd(node, done)
+	}
+}
+
+// awaitEpochEnd waits for done. Followers that answer heartbeats but store nothing would keep this member the leader, with its
+// entries pending forever. Raft cannot be told to step down, so the member mutes its connections if commits stall.
+func (m *Member) awaitEpochEnd(node *raft.Raft, done <-chan struct{}) {
+	defer m.muted.Store(false)
+	var commits commitProgress
+	for {
+		select {
+		case <-done:
+			return
+		case <-time.After(m.opt.ElectionTimeout / 4):
+			m.muted.Store(commits.stalledFor(node) > 4*m.opt.ElectionTimeout)
+		}
+	}
+}
+
+// recheckLeadership makes superviseLeadership end the current epoch, and start a new one if this member is still the leader.
+func (m *Member) recheckLeadership() { signal(m.epochEnded) }
+
+// stepDownDamaged gives up leadership because this member's store is damaged. The member also resyncs, unless the cluster needs it
+// for a quorum.
+func (m *Member) stepDownDamaged(node *raft.Raft) {
+	go func() {
+		voters := 0
+		for _, s := range m.pollPeers() {
+			if s.Votes && s.State != Failed {
+				voters++
+			}
+		}
+		if voters > len(m.peers())/2 {
+			m.resync()
+		} else {
+			node.LeadershipTransfer().Error()
+		}
+	}()
+}

@@ -1,0 +1,131 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// askLeader sends a request to each member in turn, starting with the presumed leader, until the leader has answered.
+func (m *Member) askLeader(h hello) error {
+	err := errors.New("no member answers")
+	leader, peers := m.Status().Leader, slices.Clone(m.peers())
+	for _, s := range m.Others() { // the leader may have joined after the configuration was written
+		if s.LeaderAt != "" && !slices.ContainsFunc(peers, func(p Peer) bool { return p.ID == s.Leader }) {
+			peers = append(peers, Peer{s.Leader, s.LeaderAt})
+		}
+	}
+	if i := slices.IndexFunc(peers, func(p Peer) bool { return p.ID == leader }); i > 0 {
+		peers[0], peers[i] = peers[i], peers[0] // a member that is down may take long to time out
+	}
+	for _, p := range peers {
+		if p.ID == m.opt.Member && m.raft.Load() == nil {
+			continue
+		}
+		if _, e := m.callPeer(m.ctx, p.Address, h); e == nil {
+			return nil
+		} else if r, said := e.(refusal); said && r.fromLeader {
+			return e // the other members would only answer that they are not the leader
+		} else if said {
+			err = e
+		}
+	}
+	return err
+}
+
+// A leaderCommand is a request that only the leader can execute.
+type leaderCommand struct {
+	want        string
+	id          raft.ServerID // the member that the command applies to
+	address     raft.ServerAddress
+	user        string
+	requestedBy string // member, user and network address, for the log
+}
+
+// executeCommand carries out a command, and logs each change of membership or leadership.
+func (m *Member) executeCommand(node *raft.Raft, c leaderCommand) error {
+	if node.State() != raft.Leader {
+		if _, leader := node.LeaderWithID(); leader != "" {
+			return fmt.Errorf("member %s is not the leader; the leader is %s", m.opt.Member, leader)
+		}
+		return fmt.Errorf("member %s knows of no leader", m.opt.Member)
+	}
+	id, address := c.id, c.address
+	listed := slices.ContainsFunc(raftServers(node), func(s raft.Server) bool { return s.ID == id })
+	var f raft.Future
+	var change string
+	switch c.want {
+	case wantJoin:
+		if err := m.checkAddress(id, address); err != nil {
+			return err
+		}
+		if isVoter(node, id) { // it has lost its data, so it must not keep its vote
+			if err := m.awaitCommit(node.RemoveServer(id, 0, enqueueTimeout)); err != nil {
+				return err
+			}
+		}
+		f, change = node.AddNonvoter(id, address, 0, enqueueTimeout), fmt.Sprintf("adding member %s at %s without a vote", id, address)
+	case wantAdd:
+		return m.inviteMember(node, string(id), string(address), c.user)
+	case wantPromote:
+		if !listed {
+			return fmt.Errorf("member %s was removed", id)
+		}
+		f, change = node.AddVoter(id, address, 0, enqueueTimeout), fmt.Sprintf("giving member %s a vote", id)
+	case wantRemove:
+		if !listed {
+			return fmt.Errorf("%s is not a member, so nothing was removed", id)
+		}
+		if err := m.checkQuorumWithout(node, id); err != nil {
+			return err
+		}
+		f, change = node.RemoveServer(id, 0, enqueueTimeout), fmt.Sprintf("removing member %s", id)
+	case wantStopAll:
+		m.opt.Logf("member %s: stopping all members, requested by %s", m.opt.Member, c.requestedBy)
+		return m.submitOffline(offlineOp{beforeStop: func(node *raft.Raft) { m.stopFollowers(node, c.user) }, do: m.markStopped})
+	case wantTransfer:
+		if string(id) == m.opt.Member {
+			return nil
+		}
+		if !isVoter(node, id) { // the leader would step down for a member that cannot be elected
+			return fmt.Errorf("member %s cannot become the leader before it has caught up", id)
+		}
+		f, change = node.LeadershipTransferToServer(id, address), fmt.Sprintf("transferring leadership to member %s", id)
+	default:
+		return fmt.Errorf("member %s does not know the request %q", m.opt.Member, c.want)
+	}
+	err, result := m.awaitCommit(f), "done"
+	if err != nil { // it is logged too, because it may still take effect
+		result = err.Error()
+	}
+	m.opt.Logf("member %s: %s, requested by %s: %s", m.opt.Member, change, c.requestedBy, result)
+	return err
+}
+
+// Timeouts for a command to enter the Raft log, and then to commit. The requester waits for handshakeTimeout.
+const (
+	enqueueTimeout = 2 * time.Second
+	commitTimeout  = 4 * time.Second
+)
+
+// awaitCommit waits for a Raft future, for at most commitTimeout. Raft alone would wait as long as followers answer without storing
+// anything, and forever if it is shut down meanwhile.
+func (m *Member) awaitCommit(f raft.Future) error {
+	done := make(chan error, 1)
+	go func() { done <- f.Error() }()
+	select {
+	case err := <-done:
+		if err == raft.ErrEnqueueTimeout {
+			return errors.New("nothing was changed, because no majority has stored the earlier entries: check the members and their disks")
+		}
+		return err
+	case <-time.After(commitTimeout):
+		return errors.New("no majority has stored this change yet, but it may take effect later: check the members and their disks")
+	case <-m.netCtx.Done():
+		return context.Canceled
+	}
+}

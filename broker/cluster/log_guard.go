@@ -1,0 +1,149 @@
+package cluster
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"qdrouter/internal/format"
+)
+
+// A guardedLog wraps the Raft log and vote storage. It validates appended entries, times writes for the watchdog, and turns disk
+// errors into a failure of the member instead of a panic in Raft.
+type guardedLog struct {
+	raft.LogStore
+	raft.StableStore
+	m        *Member
+	onAppend func(bytes int) // called after each append
+}
+
+// StoreLog implements raft.LogStore.
+func (w *guardedLog) StoreLog(l *raft.Log) error { return w.StoreLogs([]*raft.Log{l}) }
+
+// StoreLogs implements raft.LogStore.
+func (w *guardedLog) StoreLogs(list []*raft.Log) error {
+	size := 0
+	for _, l := range list {
+		if isPlaceholder(l) { // a leader that was just deposed may send one; see snapshotEntry
+			return errors.New("a placeholder entry cannot be stored")
+		}
+		err := w.m.fsm.applied.Load().checkDivergence(l.Index, l.Term)
+		if l.Type > raft.LogConfiguration { // Raft would panic when it is committed
+			err = format.Unknown(fmt.Sprintf("entry %d of the Raft log", l.Index), fmt.Sprintf("type %d", l.Type))
+		}
+		if err != nil {
+			w.m.fail(err)
+			return err
+		}
+		size += len(l.Data)
+	}
+	w.awaitStore()
+	w.m.logWrite.begin()
+	defer w.m.logWrite.end()
+	store := func() error { return w.LogStore.StoreLogs(list) }
+	err := w.write(store)
+	if outOfSpace(err) && w.m.releaseLogReserve() {
+		err = w.write(store)
+	}
+	if err == nil {
+		w.onAppend(size)
+	}
+	w.m.logOutOfSpace.Store(err != nil) // any error other than a full disk has failed the member
+	return err
+}
+
+// maxUnapplied is how many bytes of entries may wait for a busy store. Raft holds them in memory.
+const maxUnapplied = 32 << 20
+
+// awaitStore applies backpressure to the leader while this member's store is slower than its log.
+func (w *guardedLog) awaitStore() {
+	for w.m.storeWrite.since.Load() != nil && w.m.segments.Load().Excess(maxUnapplied) > w.m.fsm.lastReceived.Load() {
+		time.Sleep(5 * time.Millisecond)
+	}
+}
+
+// DeleteRange implements raft.LogStore.
+func (w *guardedLog) DeleteRange(first, last uint64) error {
+	return w.write(func() error { return w.LogStore.DeleteRange(first, last) })
+}
+
+// Set implements raft.StableStore.
+func (w *guardedLog) Set(key, value []byte) error {
+	return w.write(func() error { return w.StableStore.Set(key, value) })
+}
+
+// SetUint64 implements raft.StableStore. It hides errors, because Raft panics if it cannot store its term, which would crash the
+// router. This is safe: the member fails, and a failed member stores neither entries nor votes, so it promises nothing in that
+// term.
+func (w *guardedLog) SetUint64(key []byte, value uint64) error {
+	if err := w.write(func() error { return w.StableStore.SetUint64(key, value) }); err != nil {
+		w.m.fail(err)
+	}
+	return nil
+}
+
+// write calls do, and fails the member at any disk error other than a lack of space. Raft would retry, but a successful fsync does
+// not prove that the data of an earlier, failed one is on disk.
+func (w *guardedLog) write(do func() error) error {
+	err := w.m.failure()
+	if err == nil && w.m.opt.Fault != nil {
+		err = w.m.opt.Fault()
+	}
+	if err == nil {
+		err = do()
+	}
+	if err != nil && !outOfSpace(err) {
+		w.m.fail(err)
+	}
+	return err
+}
+
+// GetLog implements raft.LogStore. A damaged entry that is already applied is reported as trimmed, so a follower that needs it gets
+// a snapshot. Any other damaged entry fails the member. Raft would panic on an error then, so it gets an empty placeholder entry,
+// which the store rejects and which is never replicated.
+func (w *guardedLog) GetLog(index uint64, l *raft.Log) error {
+	err := w.LogStore.GetLog(index, l)
+	if err == raft.ErrLogNotFound {
+		return w.m.snapshotEntry(index, l)
+	}
+	if !errors.Is(err, errLogDamaged) {
+		return err
+	}
+	if node := w.m.raft.Load(); node != nil && index <= node.AppliedIndex() {
+		w.m.damagedApplied.Store(index)
+		return raft.ErrLogNotFound
+	}
+	w.m.logDamaged.Store(true)
+	w.m.fail(err)
+	*l = raft.Log{Index: index, Type: raft.LogCommand}
+	return nil
+}
+
+// isPlaceholder reports whether an entry is one that GetLog has returned in place of a damaged or deleted one.
+func isPlaceholder(l *raft.Log) bool { return l.Type == raft.LogCommand && len(l.Data) == 0 }
+
+// snapshotEntry gives a follower a placeholder with the term of its snapshot's last entry. Once the log has later entries, Raft
+// looks for that term only in the log. It would then reject the entries after the snapshot, and be sent the same snapshot forever.
+func (m *Member) snapshotEntry(index uint64, l *raft.Log) error {
+	if node := m.raft.Load(); node == nil || node.State() != raft.Follower {
+		return raft.ErrLogNotFound
+	}
+	at, err := snapshotStore{m.fsm}.read()
+	if err != nil || at.Index != index {
+		return raft.ErrLogNotFound
+	}
+	*l = raft.Log{Index: index, Term: at.Term, Type: raft.LogCommand}
+	return nil
+}
+
+// snapshotPastDamage takes a snapshot that covers a damaged, applied entry, so that no follower needs the entry any more.
+func (m *Member) snapshotPastDamage(node *raft.Raft) {
+	index := m.damagedApplied.Swap(0)
+	if index == 0 {
+		return
+	}
+	m.opt.Logf("member %s: entry %d of its Raft log is damaged; followers that lack it will receive a snapshot", m.opt.Member, index)
+	node.Snapshot() // if this fails, the next read of the entry triggers another attempt
+}

@@ -1,0 +1,96 @@
+package cluster
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"net"
+	"time"
+)
+
+// dialPeer connects to the member at address and sends h. Unless it returns an error, the caller must close the connection.
+func (m *Member) dialPeer(ctx context.Context, address string, h hello) (net.Conn, *reply, error) {
+	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
+	defer cancel()
+	if m.diskHung.Load() {
+		return nil, nil, m.errDiskHung()
+	}
+	c, err := m.opt.Dial(ctx, address)
+	if err != nil {
+		return nil, nil, err
+	}
+	defer context.AfterFunc(ctx, func() { c.SetDeadline(expiredDeadline) })()
+	h.Name, h.Cluster, h.Member = m.opt.Name, m.clusterID(), m.opt.Member
+	h.versionRange = m.versionRange()
+	r := new(reply)
+	err = exchangeHello(c, h, r)
+	if err == nil && r.Error != "" {
+		err = refusal{why: r.Error, fromLeader: r.Leads, unlisted: r.Unlisted}
+	}
+	if err == nil {
+		if mismatch := h.checkPeer("member "+m.opt.Member, r.versionRange, "the member at "+address); mismatch != nil {
+			err = refusal{why: mismatch.Error()} // version 1 does not check
+		}
+	}
+	if err == nil && h.Want == wantStatus && r.Status == nil {
+		err = errNotAMember
+	}
+	if err != nil {
+		c.Close()
+		return nil, nil, err
+	}
+	return c, r, nil
+}
+
+// exchangeHello completes the TLS handshake, if there is one, sends h and reads the reply.
+func exchangeHello(c net.Conn, h hello, r *reply) error {
+	secured, isTLS := c.(*tls.Conn)
+	if isTLS {
+		err := secured.Handshake()
+		if errors.As(err, new(tls.RecordHeaderError)) {
+			return fmt.Errorf("%w: the peer does not use TLS; give its brokerCluster an sslProfile", ErrTLS)
+		}
+		if err != nil {
+			return asTLSError(err)
+		}
+	}
+	unsent := writeJSONLine(c, h)
+	err := readJSONLine(c, r) // a peer that has closed the connection may have left the reason
+	if isTLS && errors.As(err, new(*net.OpError)) {
+		return asTLSError(err)
+	}
+	return cmp.Or(err, unsent)
+}
+
+// A refusal is an error that another member has replied with.
+type refusal struct {
+	why        string
+	fromLeader bool // see reply.Leads
+	unlisted   bool // see reply.Unlisted
+}
+
+func (r refusal) Error() string { return r.why }
+
+// callPeer sends h to the member at address, and returns the reply.
+func (m *Member) callPeer(ctx context.Context, address string, h hello) (*reply, error) {
+	c, r, err := m.dialPeer(ctx, address, h)
+	if err == nil {
+		c.Close()
+	}
+	return r, err
+}
+
+// statusAt requests the status of the member at address. Its timeout is well below handshakeTimeout, so that it can be used while
+// another member waits for this one's reply.
+func (m *Member) statusAt(address string) (*Status, error) {
+	ctx, cancel := context.WithTimeout(m.ctx, time.Second)
+	defer cancel()
+	r, err := m.callPeer(ctx, address, hello{Want: wantStatus})
+	if err != nil {
+		return nil, err
+	}
+	r.Status.Version = r.newest()
+	return r.Status, nil
+}

@@ -1,0 +1,141 @@
+package cluster
+
+import (
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// address returns this member's configured address.
+func (m *Member) address() string {
+	a, _ := m.ServerAddr(raft.ServerID(m.opt.Member))
+	return string(a)
+}
+
+// ServerAddr implements raft.ServerAddressProvider. It returns a member's configured address, which may have changed since the
+// member joined.
+func (m *Member) ServerAddr(id raft.ServerID) (raft.ServerAddress, error) {
+	for _, p := range m.opt.Members {
+		if p.ID == string(id) {
+			return raft.ServerAddress(p.Address), nil
+		}
+	}
+	return "", fmt.Errorf("%s is not in the configuration", id)
+}
+
+// peers returns all members, including this one: from Raft's configuration, or from Options while the Raft log is empty.
+func (m *Member) peers() []Peer {
+	node := m.raft.Load()
+	if node == nil || node.LastIndex() == 0 {
+		return m.opt.Members
+	}
+	var list []Peer
+	for _, s := range raftServers(node) {
+		list = append(list, Peer{string(s.ID), m.addressOf(s.ID, s.Address)})
+	}
+	return list
+}
+
+// addressOf returns where a member is: the configuration overrides the address that the log has.
+func (m *Member) addressOf(id raft.ServerID, logged raft.ServerAddress) string {
+	if configured, err := m.ServerAddr(id); err == nil {
+		return string(configured)
+	}
+	return string(logged)
+}
+
+func hasPeer(peers []Peer, id string) bool {
+	return slices.ContainsFunc(peers, func(p Peer) bool { return p.ID == id })
+}
+
+// pollPeers requests the status of all other members in parallel. It omits the members that do not answer.
+func (m *Member) pollPeers() (list []*Status) {
+	var mu sync.Mutex
+	var asking sync.WaitGroup
+	failures := map[string]error{}
+	for _, p := range m.peers() {
+		if p.ID == m.opt.Member {
+			continue
+		}
+		asking.Go(func() {
+			s, err := m.statusAt(p.Address)
+			mu.Lock()
+			defer mu.Unlock()
+			if err != nil {
+				failures[p.ID] = err
+				return
+			}
+			list = append(list, s)
+		})
+	}
+	asking.Wait()
+	m.recordPeerErrors(failures)
+	return list
+}
+
+// pollInterval is how often a member requests the status of its peers.
+const pollInterval = time.Second
+
+// monitorPeers polls the peers until the member closes. From their answers it tracks protocol versions and disk capacity, and
+// starts a resync when this member's data has diverged, is damaged or has filled its disk.
+func (m *Member) monitorPeers() {
+	tick := time.NewTicker(pollInterval)
+	defer tick.Stop()
+	lastWritable := time.Now()
+	for {
+		answers := m.pollPeers()
+		m.learnVersions(answers)
+		m.updateQuorumSpace(answers)
+		if self := m.Status(); !self.NoRoom || !self.inService() {
+			lastWritable = time.Now()
+		} else if time.Since(lastWritable) > outOfSpaceLimit && resyncFreesSpace(m.fsm.store.Load().Stats(), answers, len(m.peers())) {
+			m.fail(errNoSpaceForSnapshot)
+		}
+		m.mu.Lock()
+		for _, was := range m.peerStatuses {
+			if !slices.ContainsFunc(answers, func(s *Status) bool { return s.Member == was.Member }) {
+				gone := *was
+				gone.State, gone.Why = Silent, ""
+				answers = append(answers, &gone)
+			}
+		}
+		m.peerStatuses = answers
+		m.mu.Unlock()
+		if divergesFromMajority(m.fsm.recentDigests(), answers, len(m.peers())) {
+			m.opt.Logf("member %s: its store differs from that of the majority", m.opt.Member)
+			m.resync()
+		}
+		if needsResync(m.failure()) { // its data may be the only copy, so it resyncs only if a quorum commits without it
+			m.Add(m.opt.Member, "") // after an error, the next poll tries again
+		}
+		select {
+		case <-m.ctx.Done():
+			return
+		case <-tick.C:
+		}
+	}
+}
+
+// divergesFromMajority reports whether a majority of all members agree on a digest that differs from this member's digest at the
+// same log index.
+func divergesFromMajority(own []storeDigest, others []*Status, members int) bool {
+	for _, n := range own {
+		count := map[uint64]int{}
+		for _, s := range others {
+			for _, theirs := range s.Notes {
+				if theirs.Index == n.Index && s.State != Silent {
+					count[theirs.Digest]++
+				}
+			}
+		}
+		for digest, times := range count {
+			if digest != n.Digest && times > members/2 {
+				return true
+			}
+		}
+	}
+	return false
+}

@@ -1,0 +1,50 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+
+	"github.com/hashicorp/raft"
+)
+
+// An offlineOp is an operation that runs while this member's Raft node is shut down.
+type offlineOp struct {
+	beforeStop func(*raft.Raft) // if not nil, runs just before the shutdown, in place of a leadership transfer
+	do         func() error
+	done       chan error
+}
+
+// runOffline calls do while this member's Raft node is shut down, and returns its error.
+func (m *Member) runOffline(do func() error) error { return m.submitOffline(offlineOp{do: do}) }
+
+// submitOffline passes op to the main loop and waits for the result.
+func (m *Member) submitOffline(op offlineOp) error {
+	op.done = make(chan error, 1)
+	select {
+	case m.offlineOps <- op:
+	case <-m.ctx.Done():
+		return context.Canceled
+	}
+	select {
+	case err := <-op.done:
+		return err
+	case <-m.ctx.Done():
+		return context.Canceled
+	}
+}
+
+// executeOffline shuts Raft down, runs op, and restarts Raft unless the member has failed or was stopped.
+func (m *Member) executeOffline(op offlineOp) {
+	if node := m.raft.Load(); node != nil {
+		if op.beforeStop != nil {
+			op.beforeStop(node)
+		} else if node.State() == raft.Leader {
+			node.LeadershipTransfer().Error() // best effort: there may be no successor
+		}
+	}
+	err := m.stopRaft()
+	if err == nil {
+		err = op.do()
+	}
+	op.done <- errors.Join(err, m.resumeRaft())
+}

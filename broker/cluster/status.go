@@ -1,0 +1,214 @@
+package cluster
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// A Status is a member's report about itself. Members exchange it as JSON, so the field names are part of the protocol.
+type Status struct {
+	Member, Address string
+	URL, Router     string            // where clients find it
+	Queues          string            `json:",omitempty"` // see [Options]
+	Announced       string            `json:",omitempty"` // see [Options]
+	Cluster         string            // id of the cluster that its data belongs to; "" = none
+	Life            string            // random id of the incarnation: changes each time the member opens its data
+	State           string            // one of the constants below
+	Why             string            `json:",omitempty"` // what it waits for, or why it has failed
+	Stored          bool              // its store has queues
+	Logged          bool              // its Raft node is running
+	Founding        bool              // it has bootstrapped the cluster, and no leader has been elected yet
+	Founders        map[string]string `json:",omitempty"` // Life, by id, of the peers that were up when it bootstrapped
+
+	Leader    string `json:",omitempty"` // "" = it knows no leader
+	LeaderAt  string `json:",omitempty"` // address of the leader
+	Term      uint64
+	Committed uint64            // its commit index
+	Applied   uint64            // index of the last entry that it has applied
+	Last      uint64            // index of the last entry in its log
+	LastTerm  uint64            // term of the entry Last; set only while it knows no leader
+	Votes     bool              // it is a voter
+	Members   []string          `json:",omitempty"` // member ids in its Raft configuration
+	Addresses map[string]string `json:",omitempty"` // addresses of Members, by id
+	Contact   time.Duration     `json:"-"`          // time since it last heard from a leader; 0 = it is the leader, or never has
+	Notes     []storeDigest     `json:",omitempty"` // the latest digests of its store
+	Full      bool              // its disk is nearly full
+	NoRoom    bool              `json:",omitempty"` // its disk is so full that the last entries were not stored
+
+	Capacity  *int64 `json:",omitempty"` // bytes of messages that its disk can still take; nil = its release does not report them
+	LiveBytes int64  `json:",omitempty"` // bytes of its store that are in use
+
+	Version         int            `json:",omitempty"` // newest protocol version that it speaks; 0 = not known
+	Versions        map[string]int `json:",omitempty"` // last known versions of the other members
+	RequiredVersion int            `json:",omitempty"` // see [Member.RequireVersion]
+}
+
+// Values of Status.State.
+const (
+	Starting = "STARTING" // looking for the other members
+	Stalled  = "STALLED"  // it has no leader, usually for lack of a quorum
+	CatchUp  = "CATCH-UP" // a follower that lacks committed entries or does not vote yet
+	Ready    = "READY"    // a follower that has caught up and votes
+	Active   = "ACTIVE"   // the leader
+	Failed   = "FAILED"   // out of service after an error
+	Stopped  = "STOPPED"  // stopped by an operator
+	Removed  = "REMOVED"  // no longer in the cluster's Raft configuration
+	Silent   = "SILENT"   // it does not answer; only other members report this state
+)
+
+// Status returns this member's current status.
+func (m *Member) Status() Status {
+	m.mu.Lock()
+	s := Status{Member: m.opt.Member, URL: m.opt.URL, Router: m.opt.Router, Queues: m.opt.Queues, Announced: m.opt.Announced, Address: m.address(), Life: m.incarnation, State: Starting, Why: m.why, Founders: m.bootstrapPeers}
+	failed, refused, seen := m.failed, m.lastRefusal, m.peerStatuses
+	m.mu.Unlock()
+	s.Cluster = m.clusterID()
+	s.Version, s.Versions, s.RequiredVersion = Version, m.versions.all(), m.versions.required(s.Cluster)
+	opened := m.fsm.store.Load()
+	s.NoRoom = m.logOutOfSpace.Load()
+	if opened != nil {
+		s.NoRoom = s.NoRoom || opened.WaitsForSpace()
+		s.Capacity, s.LiveBytes = new(opened.Capacity()), opened.LiveBytes()
+	}
+	s.Stored = opened == nil || len(opened.Definitions()) > 0 // a store that cannot be opened may have queues
+	s.Full = s.NoRoom || (opened != nil && opened.Full())
+	s.Applied, s.Notes = m.fsm.index.Load(), m.fsm.recentDigests()
+	if node := m.raft.Load(); node != nil {
+		s.Logged, s.Last = true, node.LastIndex()
+		at, leader := node.LeaderWithID()
+		s.LeaderAt = string(at)
+		s.Leader, s.Term, s.Committed = string(leader), node.CurrentTerm(), node.CommitIndex()
+		s.Applied = max(s.Applied, node.AppliedIndex()) // Raft's internal entries do not reach the store
+		s.Founding = m.bootstrapped.Load() && node.LastIndex() == 1
+		s.Votes = !m.joining.Load() && isVoter(node, raft.ServerID(m.opt.Member))
+		s.Addresses = map[string]string{}
+		for _, member := range raftServers(node) {
+			s.Members = append(s.Members, string(member.ID))
+			s.Addresses[string(member.ID)] = m.addressOf(member.ID, member.Address)
+		}
+		if last := node.LastContact(); !last.IsZero() && s.Leader != s.Member {
+			s.Contact = time.Since(last)
+		}
+		switch {
+		case node.State() == raft.Leader:
+			s.State = Active
+		case leader == "":
+			s.State, s.Why = diagnoseLeaderless(&s, seen, refused)
+			s.LastTerm = lastTerm(node)
+		case !s.Votes || !m.catchUp.reached(s.Applied, time.Now()):
+			s.State = CatchUp
+		default:
+			s.State = Ready
+		}
+		switch {
+		case m.diskHung.Load():
+			s.Why = "its disk is not responding"
+		case s.State == Active && m.commitsStalled.Load():
+			s.Why = whyCommitsStalled
+		case s.inService() && s.Full:
+			s.Why = "its disk is nearly full"
+		case s.State == Active && m.space.full.Load():
+			s.Why = whyFollowersFull
+		}
+	}
+	if !s.inService() {
+		m.peerErrors.addToStatus(&s)
+	}
+	if failed != nil {
+		s.State, s.Why = Failed, failed.Error()
+	}
+	if needsResync(failed) {
+		s.Why += "; " + recoveryAdvice(s.Member)
+	}
+	if errors.Is(failed, errStopped) {
+		s.State = Stopped
+	}
+	return s
+}
+
+// Members returns the last known status of every member, including this one.
+func (m *Member) Members() []Status {
+	list := m.lastKnownStatuses()
+	for i := range list {
+		if list[i].Member == m.opt.Member {
+			list[i] = m.Status()
+			return list
+		}
+	}
+	return append(list, m.Status()) // this member was removed, or has not joined yet
+}
+
+// lastKnownStatuses returns the last status that each member reported. This member's own entry is only a placeholder.
+func (m *Member) lastKnownStatuses() []Status {
+	m.mu.Lock()
+	seen := m.peerStatuses
+	m.mu.Unlock()
+	var list []Status
+	for _, p := range m.peers() {
+		s := Status{Member: p.ID, Address: p.Address, State: Silent}
+		for _, other := range seen {
+			if other.Member == p.ID {
+				s = *other
+			}
+		}
+		s.Version = m.versions.of(p.ID)
+		if s.State == Silent {
+			s.Why = m.peerErrors.reasonFor(p.ID)
+		}
+		list = append(list, s)
+	}
+	return list
+}
+
+// Others returns the last known status of every other member.
+func (m *Member) Others() []Status {
+	return slices.DeleteFunc(m.lastKnownStatuses(), func(s Status) bool { return s.Member == m.opt.Member })
+}
+
+// inService reports whether the member is the leader or follows one.
+func (s *Status) inService() bool { return s.State == Active || s.State == Ready || s.State == CatchUp }
+
+// InSync reports whether the member is the leader, or a follower that has caught up.
+func (s *Status) InSync() bool { return s.State == Active || s.State == Ready }
+
+// diagnoseLeaderless returns the state and reason of a member whose Raft node knows no leader, judging by its peers' statuses. It
+// suggests --recover only if no peer is known to be in service.
+func diagnoseLeaderless(self *Status, others []*Status, refused error) (state, why string) {
+	add := "qdcluster --add " + self.Member + " at the router of "
+	for _, s := range others {
+		switch {
+		case !s.inService() || s.Leader == self.Member:
+		case s.Cluster != self.Cluster && s.Cluster != "" && self.Cluster != "":
+			return Stalled, fmt.Sprintf("%s is part of another cluster with the same name; to move this member's data to a backup and join that cluster, run %s%[1]s", s.Member, add)
+		case s.Votes && s.Members != nil && !slices.Contains(s.Members, self.Member): // an earlier release reports no Members
+			return Removed, "it was removed from the cluster; to add it again, run " + add + s.Member
+		default:
+			return Stalled, fmt.Sprintf("it has no contact with %s, which %s reports as the leader", s.Leader, s.Member)
+		}
+	}
+	why = "no majority of the members can be reached"
+	if refused != nil {
+		why += ": " + refused.Error()
+	}
+	if self.Last == 0 {
+		return Stalled, why + "; it has not received any data from the cluster yet"
+	}
+	return Stalled, why + "; if the majority is permanently lost, run qdcluster --recover"
+}
+
+// setWhy records what the member is waiting for, and logs each new reason.
+func (m *Member) setWhy(why string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.why != why && why != "" {
+		m.opt.Logf("member %s: %s", m.opt.Member, why)
+	}
+	m.why = why
+}
+
+// whyStarting is the Status.Why of a member that has just opened its data.
+const whyStarting = "looking for the other members"

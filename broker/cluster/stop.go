@@ -1,0 +1,56 @@
+package cluster
+
+import (
+	"cmp"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// markStopped checkpoints the store and puts the member into the state Stopped. A failed member keeps its error. Raft must not be
+// running.
+func (m *Member) markStopped() error {
+	if m.failure() != nil {
+		return nil
+	}
+	err := m.fsm.store.Load().Checkpoint()
+	stopped := errStopped
+	if m.shutdownID() != "" {
+		stopped = fmt.Errorf("%w, and its store is clean", errStopped)
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.failed = cmp.Or(err, stopped)
+	return err
+}
+
+// stopAllTimeout is how long a leader that stops the cluster waits for lagging followers.
+const stopAllTimeout = 3 * time.Second
+
+// stopFollowers commits a final entry with a new shutdown id, waits for the followers to apply it, and stops them.
+func (m *Member) stopFollowers(node *raft.Raft, user string) {
+	if f := node.Apply(append(newEntry(entryDigest, 0, 0, 0), rand.Text()...), enqueueTimeout); m.awaitCommit(f) == nil {
+		behind := func(s *Status) bool {
+			return s.Logged && !slices.ContainsFunc(s.Notes, func(n storeDigest) bool { return n.Index == f.Index() })
+		}
+		for end := time.Now().Add(stopAllTimeout); slices.ContainsFunc(m.pollPeers(), behind) && time.Now().Before(end); {
+			time.Sleep(20 * time.Millisecond)
+		}
+	}
+	m.As(user).stopOthers(m.peers())
+}
+
+// errStopped is the failure of a member that an operator has stopped.
+var errStopped = errors.New("it was stopped")
+
+// stopSelf stops this member.
+func (m *Member) stopSelf(requestedBy string) error {
+	if m.failure() == nil {
+		m.opt.Logf("member %s: stopping, requested by %s", m.opt.Member, requestedBy)
+	}
+	return m.submitOffline(offlineOp{do: m.markStopped})
+}

@@ -1,0 +1,90 @@
+package cluster
+
+import (
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// errDiskHung is the error for all requests to and from a member whose disk is not responding.
+func (m *Member) errDiskHung() error {
+	return fmt.Errorf("the disk of member %s is not responding", m.opt.Member)
+}
+
+const whyCommitsStalled = "no majority stores the leader's entries, so no messages are accepted: check the other members and their disks"
+
+// A writeTimer tracks how long a disk write has been in progress. The zero value means that none is.
+type writeTimer struct {
+	since      atomic.Pointer[time.Time]
+	graceUntil atomic.Pointer[time.Time] // the watchdog's limit counts from this time at the earliest
+}
+
+func (t *writeTimer) begin() {
+	now := time.Now()
+	t.since.Store(&now)
+}
+
+func (t *writeTimer) end() { t.since.Store(nil) }
+
+// minDiskRate is the rate, in bytes per second, below which a disk that stores a large batch counts as hanging.
+const minDiskRate = 2 << 20
+
+// extendFor grants the time that a large batch may keep the disk busy. That also delays the writes after it.
+func (t *writeTimer) extendFor(bytes int64) {
+	until := time.Now().Add(time.Duration(bytes/minDiskRate) * time.Second)
+	if before := t.graceUntil.Load(); before == nil || until.After(*before) {
+		t.graceUntil.Store(&until)
+	}
+}
+
+func (t *writeTimer) overdue(limit time.Duration) bool {
+	since, exempt := t.since.Load(), t.graceUntil.Load()
+	return since != nil && time.Since(*since) > limit && (exempt == nil || time.Since(*exempt) > limit)
+}
+
+// A commitProgress tracks when a leader's commit index last advanced.
+type commitProgress struct {
+	committed uint64
+	since     time.Time // zero = no entry is waiting to commit
+}
+
+// stalledFor samples a Raft node, which may be nil. It returns how long the node has been the leader with pending entries and no
+// new commit.
+func (p *commitProgress) stalledFor(node *raft.Raft) time.Duration {
+	if node == nil || node.State() != raft.Leader || node.CommitIndex() == node.LastIndex() {
+		*p = commitProgress{}
+		return 0
+	}
+	if at := node.CommitIndex(); at != p.committed || p.since.IsZero() {
+		*p = commitProgress{at, time.Now()}
+	}
+	return time.Since(p.since)
+}
+
+// runWatchdog cuts this member off from its peers while its disk hangs. Heartbeats need no disk, so a hung leader would otherwise
+// prevent the election of a working one. A leader that waits for its followers' disks stays the leader and reports that.
+func (m *Member) runWatchdog() {
+	tick := time.NewTicker(m.opt.Watchdog / 4)
+	defer tick.Stop()
+	var commits commitProgress
+	for {
+		select {
+		case <-m.ctx.Done():
+			return
+		case <-tick.C:
+		}
+		hung := m.logWrite.overdue(m.opt.Watchdog) || (m.storeWrite.overdue(m.opt.Watchdog) && !m.followerWaitsForSpace())
+		if was := m.diskHung.Swap(hung); hung && !was {
+			m.opt.Logf("member %s: a write to its disk has taken more than %v: it is disconnected from the cluster until the write completes", m.opt.Member, m.opt.Watchdog)
+		}
+		if hung {
+			m.raftConns.closeAll()
+		}
+		stuck := commits.stalledFor(m.raft.Load()) > m.opt.Watchdog && !hung
+		if was := m.commitsStalled.Swap(stuck); stuck && !was {
+			m.opt.Logf("member %s: %s", m.opt.Member, whyCommitsStalled)
+		}
+	}
+}

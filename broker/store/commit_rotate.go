@@ -1,0 +1,116 @@
+package store
+
+import "time"
+
+// The journals are rotated when the current one reaches any of these limits.
+const (
+	maxJournalLoad = 1 << 14     // messages to add to or remove from the file; bbolt needs several hundred bytes of memory for each
+	maxJournalSize = 16 << 20    // bytes
+	flushAfter     = time.Second // age of its oldest change
+)
+
+// runTimers does the sync, disk check and rotation that are due. It returns the time until the next one, or 0 if the store has
+// failed.
+func (c *committer) runTimers(now time.Time) time.Duration {
+	if c.failed != nil {
+		return 0
+	}
+	if !c.syncDue.IsZero() && !now.Before(c.syncDue) {
+		c.fail(c.sync())
+	}
+	if !now.Before(c.checkDue) && c.failed == nil {
+		c.checkDue = now.Add(checkEvery)
+		if c.backgroundRunning {
+			c.store.checkSpace()
+		} else {
+			c.maintainSpace(now)
+		}
+	}
+	if !c.dirtySince.IsZero() && now.Sub(c.dirtySince) >= flushAfter && !c.backgroundRunning {
+		c.fail(c.rotateJournals(true))
+	}
+	due := c.checkDue
+	if !c.syncDue.IsZero() && c.syncDue.Before(due) {
+		due = c.syncDue
+	}
+	if flush := c.dirtySince.Add(flushAfter); !c.dirtySince.IsZero() && !c.backgroundRunning && flush.Before(due) {
+		due = flush
+	}
+	return max(due.Sub(now), time.Microsecond)
+}
+
+// rotateJournals swaps the journals and starts to flush the previous one in the background. If compact is set, a compaction that is
+// due follows the flush.
+func (c *committer) rotateJournals(compact bool) error {
+	s := c.store
+	if err := c.awaitBackground(); err != nil {
+		return err
+	}
+	if !c.syncDue.IsZero() {
+		if err := c.sync(); err != nil {
+			return err
+		}
+	}
+	s.journalMu.Lock()
+	c.captureQueues(s.current.changes)
+	s.current, s.other = s.other, s.current
+	s.journalMu.Unlock()
+	c.dirtySince = time.Time{}
+	j, last := s.other, c.number
+	c.startBackground(func() error {
+		err := s.retryUntilSpace(func() error { return s.flushJournal(j, last) })
+		if err == nil && compact {
+			err = s.compact()
+		}
+		return err
+	})
+	return nil
+}
+
+// startBackground runs work on the file while commits continue. The previous work must have finished; see awaitBackground.
+func (c *committer) startBackground(work func() error) {
+	c.backgroundRunning = true
+	go func() { c.backgroundDone <- work() }()
+}
+
+// awaitBackground waits for a running flush or compaction, and returns its result.
+func (c *committer) awaitBackground() error {
+	if !c.backgroundRunning {
+		return nil
+	}
+	return c.finishBackground(<-c.backgroundDone)
+}
+
+// finishBackground passes the result of a flush or compaction to the checkpoints that wait for it, and returns it.
+func (c *committer) finishBackground(err error) error {
+	awaiting := c.checkpoints
+	c.backgroundRunning, c.checkpoints = false, nil
+	c.store.checkSpace()
+	for _, done := range awaiting {
+		done(err)
+	}
+	return err
+}
+
+// checkpoint calls done when everything committed is in the file.
+func (c *committer) checkpoint(done func(error)) {
+	if c.failed == nil && !c.dirtySince.IsZero() {
+		c.fail(c.rotateJournals(false)) // a compaction would delay the caller
+	}
+	if c.failed != nil || !c.backgroundRunning {
+		done(c.failed)
+		return
+	}
+	c.checkpoints = append(c.checkpoints, done)
+}
+
+// captureQueues adds the current state of each changed queue to a journal's changes, before they are flushed.
+func (c *committer) captureQueues(all journalChanges) {
+	for id, qc := range all {
+		if before := c.queues[id]; before != nil {
+			q := *before
+			q.Last = max(q.Last, qc.last)
+			c.queues[id], qc.record = &q, &q
+		}
+	}
+}
