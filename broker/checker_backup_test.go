@@ -97,7 +97,7 @@ func (s *site) restoreCluster() (heal func()) {
 	}
 }
 
-// quiet reports whether no client learns anything for a second.
+// staysUnchanged reports whether no client records anything in the ledger for a second.
 func (l *ledger) quiet() bool {
 	before := l.fates()
 	time.Sleep(time.Second)

@@ -57,7 +57,7 @@ func chosenFaults(t *testing.T) (chosen []fault, upgrade bool) {
 	return chosen, upgrade
 }
 
-// rollingUpgrade replaces the routers one at a time. In each mixed cluster every member leads once, and some routers crash.
+// rollingUpgrade replaces the routers one at a time. In each mixed cluster every member is the leader once, and some routers crash.
 func (s *site) rollingUpgrade() {
 	for _, m := range s.pick(len(s.all)) {
 		s.logf("upgrading machine %d", m.n)
@@ -101,7 +101,7 @@ func (s *site) killSome() (heal func()) {
 	return func() { s.each("started", some, s.start) }
 }
 
-// terminateOne waits a moment first, so that it meets whatever another fault has caused.
+// terminateOne waits a moment first, so that it overlaps with the effects of another fault.
 func (s *site) terminateOne() (heal func()) {
 	one := s.pick(1)
 	s.lasts(3*time.Second, func() { s.each("terminated", one, s.end) })
@@ -139,7 +139,7 @@ func (s *site) setClocks() (heal func()) {
 	return func() {}
 }
 
-// operate transfers the leadership or removes a member, which [site.whole] adds again.
+// transferOrRemove transfers the leadership or removes a member, which [checkerSite.awaitHealthy] adds again.
 func (s *site) operate() (heal func()) {
 	at, target, option := s.all[s.rand.IntN(3)], s.all[s.rand.IntN(3)], "--transfer"
 	if s.rand.IntN(2) == 0 {

@@ -73,7 +73,7 @@ func (s *site) round(together ...fault) {
 	}
 }
 
-// The checker's network is divided 30 times, and each time a member is killed meanwhile.
+// The checker's network is partitioned 30 times, and a member is killed during each partition.
 func TestPartitionsWithKills(t *testing.T) {
 	schedules := scale(0, 30)
 	if schedules == 0 {
@@ -97,8 +97,8 @@ func TestPartitionsWithKills(t *testing.T) {
 	})
 }
 
-// check runs a schedule while clients use a site, which starts as the previous release if old is set. Afterwards the clients' ledger
-// must be in order, and the stores of all members equal.
+// runChecker runs a schedule of faults under client load, on routers that start as the previous release if old is set. Afterwards
+// the clients' ledger must have no violations, and the stores of all members must be equal.
 func check(t *testing.T, old bool, schedule func(*site)) {
 	seed := chosenSeed()
 	if os.Getpid() != 1 {
@@ -132,7 +132,7 @@ func check(t *testing.T, old bool, schedule func(*site)) {
 	}
 }
 
-// lasts does something after a random time.
+// afterRandomDelay sleeps for a random time below most, and then calls the functions.
 func (s *site) lasts(most time.Duration, then ...func()) {
 	time.Sleep(time.Duration(s.rand.Int64N(int64(most))))
 	for _, f := range then {
@@ -140,7 +140,7 @@ func (s *site) lasts(most time.Duration, then ...func()) {
 	}
 }
 
-// qdcluster returns what the tool says at a machine. It may fail, as all that is tried among faults.
+// qdcluster runs the tool against a machine and returns its output. Failures are ignored, because faults may be active.
 func (s *site) qdcluster(at *machine, args ...string) string {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second) // also used after the test has failed
 	defer cancel()
@@ -157,8 +157,8 @@ func (s *site) state(m *machine) string {
 	return regexp.MustCompile(fmt.Sprintf(`ID=m%d \S+ STATUS=(\S+)|$`, m.n)).FindStringSubmatch(s.qdcluster(m))[1]
 }
 
-// lackedSpaceForSnapshot reports whether, since the last call, the member has given up an outdated store to make room for
-// the leader's snapshot. That is how it recovers on a disk that cannot hold both.
+// lackedSpaceForSnapshot reports whether, since the last call, the member has discarded an outdated store to free space for the
+// leader's snapshot. That is how it recovers on a disk that cannot hold both.
 func (m *machine) lackedSpaceForSnapshot() bool {
 	log, _ := os.ReadFile(m.log())
 	before := m.spaceResyncs
@@ -195,7 +195,7 @@ func (s *site) whole() {
 	}
 }
 
-// chosenSeed is QDROUTER_SEED, or any.
+// chosenSeed returns QDROUTER_SEED, or a random seed.
 func chosenSeed() uint64 {
 	seed, err := strconv.ParseUint(os.Getenv("QDROUTER_SEED"), 10, 64)
 	if err != nil {
@@ -204,7 +204,7 @@ func chosenSeed() uint64 {
 	return seed
 }
 
-// inNamespaces runs this test again as the first process of namespaces in which it may do what it likes.
+// rerunInNamespaces runs this test again as the first process of new user, network, mount and PID namespaces.
 func inNamespaces(t *testing.T, seed uint64, old bool) {
 	program, previous := buildWithClock(t), ""
 	if old {
@@ -313,7 +313,7 @@ func init() {
 // diskSize is the size of each machine's disk.
 const diskSize = "2g"
 
-// A site is four machines on one network: 1 to 3 have the queue together, 4 has clients only.
+// A checkerSite is four machines on one network: 1 to 3 are the cluster's members, and 4 is a router that only serves clients.
 type site struct {
 	t    *testing.T
 	rand *rand.Rand
@@ -331,7 +331,7 @@ type machine struct {
 	n            int
 	dir          string // its disk
 	process      *exec.Cmd
-	ended        chan struct{} // when the process has
+	ended        chan struct{} // closed when the process has exited
 	program      string
 	mayResync    bool // it was damaged or removed
 	spaceResyncs int  // see lackedSpaceForSnapshot
@@ -442,7 +442,7 @@ func (s *site) kill(m *machine) {
 	<-m.ended
 }
 
-// end has a router end as a service manager does.
+// terminate stops a router with SIGTERM, as a service manager does.
 func (s *site) end(m *machine) {
 	m.process.Process.Signal(syscall.SIGTERM)
 	m.process.Process.Signal(syscall.SIGCONT)
@@ -455,7 +455,7 @@ func (s *site) end(m *machine) {
 	}
 }
 
-// cut has frames between some machines go to a place where nobody is. Each direction is one of its own.
+// cutLinks silently drops the packets between the machines that between selects. Each direction is selected separately.
 func (s *site) cut(between func(from, to int) bool) (heal func()) {
 	script, mend, list := "", "", ""
 	for i, from := range s.all {
@@ -472,7 +472,7 @@ func (s *site) cut(between func(from, to int) bool) (heal func()) {
 	return func() { s.sh(mend) }
 }
 
-// attach has a client connect to any machine.
+// attach attaches a client to a random machine.
 func (s *site) attach(role amqp.Role) *peer {
 	ctx, cancel := context.WithTimeout(s.t.Context(), time.Second)
 	defer cancel()
@@ -484,7 +484,7 @@ func (s *site) attach(role amqp.Role) *peer {
 	return attach(s.t, slow{nc}, role)
 }
 
-// slow is a connection on which little is written at once, so that an hour has no more messages than fit into the ledger.
+// A slowConn delays each write, so that the ledger can hold the messages of an hour.
 type slow struct{ net.Conn }
 
 func (c slow) Write(b []byte) (int, error) {
@@ -517,7 +517,7 @@ func (s *site) await(what string, done func() bool) {
 	}
 }
 
-// flows waits until messages are accepted and consumed.
+// awaitMessageFlow waits until messages are accepted and consumed.
 func (s *site) flows() {
 	s.t.Helper()
 	l := s.ledger
@@ -527,7 +527,7 @@ func (s *site) flows() {
 	s.logf("messages flow after %v; %d accepted, %d of them not consumed yet", time.Since(start).Round(10*time.Millisecond), l.count(), l.open())
 }
 
-// recovers requires that the cluster returns to full health.
+// awaitRecovery runs the follow-ups, and requires that the cluster returns to full health.
 func (s *site) recovers() {
 	s.t.Helper()
 	for _, f := range s.followUps {
@@ -538,7 +538,7 @@ func (s *site) recovers() {
 	s.whole()
 }
 
-// explain logs the state of the site after a failure.
+// logDiagnostics logs the state of the site after a failure.
 func (s *site) explain() {
 	var missing []uint64
 	s.ledger.mu.Lock()

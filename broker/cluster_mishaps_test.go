@@ -11,7 +11,7 @@ import (
 	"qdrouter/broker/cluster"
 )
 
-// A member does not go on beside a copy that it has got and could not put in place. It does that at its next start.
+// A member that cannot install a received snapshot fails, and installs it at its next start.
 func TestCopyThatIsNotPutInPlace(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 2)
@@ -28,7 +28,7 @@ func TestCopyThatIsNotPutInPlace(t *testing.T) {
 	f.agree()
 }
 
-// A member that stores nothing does not stand in for one that is to be removed.
+// A member with a full disk does not count towards the quorum that must remain after a removal.
 func TestRemoveBesideAFullDisk(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 3)
@@ -36,9 +36,9 @@ func TestRemoveBesideAFullDisk(t *testing.T) {
 	f.agree()
 	m := f.all["n3"]
 	m.at(stepLog, func() error { return syscall.ENOSPC })
-	until(t, "a follower without room", func() bool {
+	until(t, "a follower with a full disk", func() bool {
 		s := m.Status()
-		return s.Full && s.State == cluster.Ready || s.State == cluster.Failed // by an election meanwhile
+		return (s.Full && s.State == cluster.Ready) || s.State == cluster.Failed // an election meanwhile makes it fail
 	})
 	until(t, "the refusal", func() bool {
 		err := f.all["n1"].Remove("n2")
@@ -49,7 +49,7 @@ func TestRemoveBesideAFullDisk(t *testing.T) {
 	}
 }
 
-// Who adds a member that says nothing hears that this is the reason.
+// Adding a member that does not answer fails with that reason.
 func TestAddOfASilentMember(t *testing.T) {
 	t.Parallel()
 	silent, err := net.Listen("tcp", "127.0.0.1:0")
@@ -61,11 +61,11 @@ func TestAddOfASilentMember(t *testing.T) {
 	f.start()
 	until(t, "the reason", func() bool {
 		err := f.all["n1"].Add("n2", silent.Addr().String())
-		return err != nil && strings.Contains(err.Error(), "n2 has to run at")
+		return err != nil && strings.Contains(err.Error(), "n2 must be running at")
 	})
 }
 
-// The lead is not given up for a member that has no vote yet.
+// Leadership is not transferred to a non-voter.
 func TestTransferToAMemberThatCatchesUp(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 2)
@@ -73,7 +73,7 @@ func TestTransferToAMemberThatCatchesUp(t *testing.T) {
 	f.start("n1")
 	f.state("n1", cluster.Active)
 	f.mu.Lock()
-	f.cut[[2]string{"n1", "n2"}] = true // it can ask to join, and gets nothing
+	f.cut[[2]string{"n1", "n2"}] = true // n2 can ask to join, but receives no entries
 	f.mu.Unlock()
 	f.known = f.peers
 	f.start("n2")

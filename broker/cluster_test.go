@@ -27,19 +27,18 @@ import (
 	"qdrouter/tests/freeport"
 )
 
-// A fleet is a cluster in the process of a test, on a network that can be cut. Clients find the broker that leads at one
-// address.
+// A testCluster is an in-process cluster on a network that can be partitioned. Clients reach the leader's broker at one address.
 type fleet struct {
 	t     *testing.T
-	front net.Listener
+	front net.Listener // accepts clients for the current leader
 	peers []cluster.Peer
-	known []cluster.Peer // to members that are started
+	known []cluster.Peer // the member list that start configures
 	all   map[string]*mate
 
-	watchdog time.Duration // 0 = as usual
-	election time.Duration // likewise
+	watchdog time.Duration // 0 = the default
+	election time.Duration // 0 = the default
 	queues   []queue.Definition
-	line     func(net.Conn) net.Conn // if not nil, stands between the members
+	line     func(net.Conn) net.Conn // if not nil, wraps each connection between members
 
 	mu      sync.Mutex
 	cut     map[[2]string]bool
@@ -47,11 +46,11 @@ type fleet struct {
 	leading map[string]*broker.Broker
 }
 
-// A mate is one member of a fleet.
+// A testMember is one member of a testCluster.
 type mate struct {
 	id, dir string
-	full    atomic.Bool                            // its disk is
-	fault   atomic.Pointer[func(store.Step) error] // hits its store, and with stepLog its log
+	full    atomic.Bool                            // its store sees no free disk space
+	fault   atomic.Pointer[func(store.Step) error] // injects faults into its store and, at stepLog, into its Raft log
 	disk    *smalldisk.Disk                        // if not nil, the file system of dir
 	*cluster.Member
 }
@@ -59,7 +58,7 @@ type mate struct {
 // stepLog is a write to the log of a member.
 const stepLog store.Step = "log"
 
-// at has the disk do something else at a step.
+// injectAt makes the member call do at a step, and fail the step with its error.
 func (m *mate) at(step store.Step, do func() error) {
 	fault := func(s store.Step) error {
 		if s != step {
@@ -77,7 +76,7 @@ func (m *mate) step(s store.Step) error {
 	return nil
 }
 
-// newFleet makes n members that are not started.
+// newTestCluster creates n members without starting them.
 func newFleet(t *testing.T, n int) *fleet {
 	t.Helper()
 	f := &fleet{t: t, queues: []queue.Definition{{Name: "q", Durable: true, DuplicateWindow: 100}}, all: map[string]*mate{}, cut: map[[2]string]bool{}, conns: map[net.Conn][2]string{}, leading: map[string]*broker.Broker{}}
@@ -113,7 +112,7 @@ func newFleet(t *testing.T, n int) *fleet {
 	return f
 }
 
-// leader returns the broker that leads; where a cut-off member does not know yet that it does not any more, any of both.
+// leader returns the leader's broker. While a partitioned leader has not stepped down yet, it may return either one.
 func (f *fleet) leader() *broker.Broker {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -123,7 +122,7 @@ func (f *fleet) leader() *broker.Broker {
 	return nil
 }
 
-// start starts members; without any named, all.
+// start starts the named members, or all if none is named.
 func (f *fleet) start(ids ...string) {
 	f.t.Helper()
 	if len(ids) == 0 {
@@ -176,11 +175,11 @@ func (f *fleet) address(id string) string {
 func (f *fleet) lead(ctx context.Context, id string, s *cluster.Term) {
 	b, err := broker.New(broker.Options{Name: "b1", Store: s, Logf: f.t.Logf, Memory: 1 << 10})
 	if err != nil {
-		f.t.Logf("%s cannot lead: %v", id, err)
+		f.t.Logf("%s cannot open the broker: %v", id, err)
 		return
 	}
 	if len(b.Queues()) == 0 {
-		b.Declare(f.queues...) // or another leads by now
+		b.Declare(f.queues...) // this fails if leadership was lost meanwhile
 	}
 	f.mu.Lock()
 	f.leading[id] = b
@@ -234,7 +233,7 @@ func (f *fleet) dial(ctx context.Context, from, address string) (net.Conn, error
 	return c, nil
 }
 
-// divide cuts the network into these groups, or with one makes it whole.
+// partition splits the network into groups. Unlisted members are in the first group; without arguments it heals the network.
 func (f *fleet) divide(groups ...[]string) {
 	group := map[string]int{}
 	for i, g := range groups {
@@ -258,7 +257,7 @@ func (f *fleet) divide(groups ...[]string) {
 	}
 }
 
-// state waits until a member says that it is in one of these states.
+// awaitState waits until a member reports one of the states.
 func (f *fleet) state(id string, states ...string) {
 	f.t.Helper()
 	until(f.t, fmt.Sprint(id, " being ", states), func() bool {
@@ -272,7 +271,7 @@ func (f *fleet) state(id string, states ...string) {
 	})
 }
 
-// whole waits until one leads and all others follow.
+// awaitHealthy waits until one member is the leader and all others are READY, and returns the leader's id.
 func (f *fleet) whole() (leader string) {
 	f.t.Helper()
 	until(f.t, "a leader and followers", func() bool {
@@ -292,7 +291,7 @@ func (f *fleet) whole() (leader string) {
 	return leader
 }
 
-// attach connects to who leads, and returns nil when that does not work out.
+// attach attaches a link to the leader's broker, and returns nil if that fails.
 func (f *fleet) attach(role amqp.Role) *peer {
 	nc, err := net.Dial("tcp", f.front.Addr().String())
 	if err != nil {
@@ -301,7 +300,7 @@ func (f *fleet) attach(role amqp.Role) *peer {
 	return attach(f.t, nc, role)
 }
 
-// attach begins a link to or from the queue, and returns nil when that does not work out.
+// attach attaches a link to or from the queue q on a new connection, and returns nil if that fails.
 func attach(t *testing.T, nc net.Conn, role amqp.Role) *peer {
 	nc.SetDeadline(time.Now().Add(time.Minute))
 	p := &peer{t: t, nc: nc, in: bufio.NewReader(nc)}
@@ -340,8 +339,8 @@ func (f *fleet) load(l *ledger, producers, consumers int) (finish func()) {
 	return load(f.t, l, f.attach, producers, consumers, 100)
 }
 
-// load has clients send, window messages at a time, and receive, until the function it returns is called, which waits for all
-// that was accepted.
+// startLoad starts producers, each with window messages in flight, and consumers. finish stops the producers, waits until every
+// accepted message is consumed, and reports the ledger's violations.
 func load(t *testing.T, l *ledger, attach func(amqp.Role) *peer, producers, consumers, window int) (finish func()) {
 	ctx, cancel := context.WithCancel(t.Context())
 	var sending, receiving sync.WaitGroup
@@ -381,7 +380,7 @@ func load(t *testing.T, l *ledger, attach func(amqp.Role) *peer, producers, cons
 	}
 }
 
-// The queue goes on when the member dies that has it, and nothing is lost or comes back.
+// The queue fails over when the leader stops, and no message is lost or redelivered after its settlement.
 func TestClusterGoesOnWithoutItsLeader(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 3)
@@ -391,18 +390,18 @@ func TestClusterGoesOnWithoutItsLeader(t *testing.T) {
 	finish := f.load(l, 2, 2)
 	for range scale(3, 50) {
 		leader := f.whole()
-		time.Sleep(rand.N(200 * time.Millisecond)) // anywhere in what it does
+		time.Sleep(rand.N(200 * time.Millisecond)) // stop it at a random point of its work
 		f.stop(leader)
 		gone := time.Now()
 		until(t, "another leader", func() bool { return f.leader() != nil })
-		t.Logf("another leads after %v", time.Since(gone).Round(time.Millisecond))
+		t.Logf("a new leader after %v", time.Since(gone).Round(time.Millisecond))
 		f.start(leader)
 	}
 	f.whole()
 	finish()
 }
 
-// sendOne has the leader accept a message, however long that takes.
+// sendOne sends a message and records it in the ledger, retrying until it is accepted.
 func (f *fleet) sendOne(l *ledger, size int) {
 	f.t.Helper()
 	id := l.id()
@@ -439,7 +438,7 @@ func (f *fleet) put(m *amqp.Message) {
 	})
 }
 
-// depth is how many messages the queue has, once somebody leads.
+// depth returns the number of messages in the queue, once there is a leader.
 func (f *fleet) depth() (n int64) {
 	f.t.Helper()
 	until(f.t, "a leader with the queue", func() bool {
@@ -454,7 +453,7 @@ func (f *fleet) depth() (n int64) {
 	return n
 }
 
-// Who is cut off from the others accepts nothing and says so; the others go on, and it follows them when it can.
+// A partitioned leader becomes STALLED and the majority continues. Without any majority all members stall until the network heals.
 func TestMinorityStandsStill(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 3)
@@ -489,12 +488,12 @@ func TestMinorityStandsStill(t *testing.T) {
 	f.agree()
 }
 
-// A leader that is cut off accepts nothing that comes after the cut, and answers nothing from before later than a second behind its
-// lease. It ends its connections.
+// A partitioned leader accepts no message sent after the partition, and no earlier one later than a second after its lease has
+// expired. It closes its client connections.
 func TestCutOffLeaderAcceptsNothing(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 3)
-	f.election = time.Second // it has connections for which the leader must stay
+	f.election = time.Second // the client connections need a stable leader
 	f.start()
 	leader := f.whole()
 	busy, late := f.attach(amqp.RoleSender), f.attach(amqp.RoleSender)
@@ -518,8 +517,8 @@ func TestCutOffLeaderAcceptsNothing(t *testing.T) {
 	}
 }
 
-// The short form of TestClusterUnderRandomFaults, in one process: the network is cut at random while a member is gone, or its disk
-// hangs or is full. QDROUTER_SEED repeats a schedule.
+// The short, in-process form of TestClusterUnderRandomFaults: the network is partitioned at random while a member is down, or its
+// disk hangs or is full. QDROUTER_SEED repeats a schedule.
 func TestRandomSchedules(t *testing.T) {
 	t.Parallel()
 	seed := chosenSeed()
@@ -527,7 +526,7 @@ func TestRandomSchedules(t *testing.T) {
 	r := rand.New(rand.NewPCG(seed, 0))
 	f := newFleet(t, 3)
 	f.start()
-	f.agree() // each has the store that the cluster began with
+	f.agree() // every member has received the initial snapshot
 	l := newLedger()
 	l.counts = map[uint64]uint32{}
 	finish := f.trickle(l)
@@ -562,7 +561,7 @@ func TestRandomSchedules(t *testing.T) {
 	f.agree()
 }
 
-// Members that end all at once have what was accepted, and need nobody to start again.
+// After all members were shut down, the cluster restarts without an operator and has every accepted message.
 func TestClusterIsStartedAgain(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 3)
@@ -584,7 +583,7 @@ func TestClusterIsStartedAgain(t *testing.T) {
 	}
 }
 
-// A cluster that is stopped under load leaves the same in the file of each member, and goes on from there.
+// Stopping a cluster under load leaves identical stores, and the cluster resumes from them.
 func TestAllStopLeavesEqualStores(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 3)
@@ -631,7 +630,7 @@ func TestAllStopLeavesEqualStores(t *testing.T) {
 	finish()
 }
 
-// Who asks for another leader hears the reason of the one that leads, not that others do not.
+// A failed transfer reports the leader's error, not a follower's "is not the leader".
 func TestTransferIsAnsweredByTheLeader(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 3)
@@ -640,15 +639,15 @@ func TestTransferIsAnsweredByTheLeader(t *testing.T) {
 	m := f.all["n1"]
 	until(t, "n1 leading", func() bool { m.Transfer("n1"); return f.whole() == "n1" })
 	if err := m.Transfer("n1"); err != nil {
-		t.Errorf("to the one that leads: %v", err)
+		t.Errorf("transfer to the leader: %v", err)
 	}
 	f.stop("n2")
-	if err := m.Transfer("n2"); err == nil || strings.Contains(err.Error(), "does not lead") {
-		t.Errorf("to one that is gone: %v", err)
+	if err := m.Transfer("n2"); err == nil || strings.Contains(err.Error(), "is not the leader") {
+		t.Errorf("transfer to a stopped member: %v", err)
 	}
 }
 
-// A member whose disk was replaced gets everything from the others, and votes only then.
+// A member whose disk was replaced catches up from the leader, and only then votes.
 func TestNewMemberCatchesUp(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 3)
@@ -663,7 +662,7 @@ func TestNewMemberCatchesUp(t *testing.T) {
 	f.start("n2")
 	f.whole()
 	t.Logf("it is ready after %v, with %d messages", time.Since(began).Round(time.Millisecond), f.depth())
-	f.stop("n1") // so what it has counts
+	f.stop("n1") // the quorum now depends on n2
 	f.sendOne(l, 1)
 	f.start("n1")
 	f.whole()
@@ -675,7 +674,7 @@ func TestNewMemberCatchesUp(t *testing.T) {
 	}
 }
 
-// A broker that was on its own becomes a cluster with all that it has.
+// The store of a standalone broker bootstraps a cluster with all its messages.
 func TestOneStoreBecomesACluster(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 3)
@@ -693,7 +692,7 @@ func TestOneStoreBecomesACluster(t *testing.T) {
 	until(t, "the messages at another member", func() bool { return f.depth() == 5 })
 }
 
-// Stores that do not belong together are refused, with the reason.
+// A member with the store of another cluster is refused, and reports why.
 func TestStoresOfTwoClustersDoNotMix(t *testing.T) {
 	t.Parallel()
 	f, other := newFleet(t, 3), newFleet(t, 3)
@@ -713,7 +712,7 @@ func TestStoresOfTwoClustersDoNotMix(t *testing.T) {
 	})
 }
 
-// What is left of a cluster whose majority is lost goes on alone when it is told to, and others may join it.
+// After the majority is lost, Recover makes the survivor a cluster of one, which other members can join.
 func TestLostMajorityIsRecovered(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 3)
@@ -727,14 +726,14 @@ func TestLostMajorityIsRecovered(t *testing.T) {
 	f.stop("n1")
 	f.stop("n2")
 	f.state("n3", cluster.Stalled)
-	until(t, "a word on what to do", func() bool { return strings.Contains(f.all["n3"].Status().Why, "qdcluster --recover") })
+	until(t, "advice to recover", func() bool { return strings.Contains(f.all["n3"].Status().Why, "qdcluster --recover") })
 	index, err := f.all["n3"].Recover()
 	if err != nil || index == 0 {
 		t.Fatal(index, err)
 	}
 	f.state("n3", cluster.Active)
 	until(t, "the messages", func() bool { return f.depth() == 5 })
-	f.start("n1") // with what it had
+	f.start("n1") // with its old data
 	until(t, "the reason", func() bool { return strings.Contains(f.all["n1"].Status().Why, "another cluster") })
 	if _, err := f.all["n1"].Recover(); err == nil {
 		t.Error("a second one is recovered")
@@ -752,7 +751,7 @@ func TestLostMajorityIsRecovered(t *testing.T) {
 	}
 }
 
-// other returns a member that is not this one.
+// otherMember returns the id of a member other than id.
 func (f *fleet) other(id string) string {
 	if id == "n1" {
 		return "n2"
@@ -760,7 +759,7 @@ func (f *fleet) other(id string) string {
 	return "n1"
 }
 
-// trickle is load that leaves the processors to others.
+// startLightLoad is startLoad at a low rate, which leaves CPU time for parallel tests.
 func (f *fleet) trickle(l *ledger) (finish func()) {
 	return load(f.t, l, func(role amqp.Role) *peer {
 		nc, err := net.Dial("tcp", f.front.Addr().String())
@@ -771,18 +770,19 @@ func (f *fleet) trickle(l *ledger) (finish func()) {
 	}, 1, 1, 10)
 }
 
-// goesOn waits until more messages were accepted.
+// awaitProgress waits until more messages were accepted.
 func (f *fleet) goesOn(l *ledger) {
 	f.t.Helper()
 	before := l.count()
 	until(f.t, "more messages", func() bool { return l.count() > before+20 })
 }
 
-// agree waits until all members have taken the same notes, behind what was done until now, and none had to begin anew for that.
+// awaitEqualDigests waits until all members report the same digest at an index after the current commit index. No member may have
+// resynced to get there.
 func (f *fleet) agree() {
 	f.t.Helper()
 	done := f.all[f.whole()].Status().Committed
-	until(f.t, "the same notes", func() bool {
+	until(f.t, "equal digests", func() bool {
 		count := map[[2]uint64]int{}
 		for _, m := range f.all {
 			for _, n := range m.Status().Notes {
@@ -796,12 +796,12 @@ func (f *fleet) agree() {
 	})
 	for id, m := range f.all {
 		if _, err := os.Stat(filepath.Join(m.dir, "_cluster.bak.0001")); err == nil {
-			f.t.Errorf("%s had something else than the others", id)
+			f.t.Errorf("%s diverged and has resynced", id)
 		}
 	}
 }
 
-// A leader whose disk hangs does not keep the others from going on.
+// A leader whose disk hangs is replaced.
 func TestHangingDiskCostsTheLead(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 3)
@@ -824,8 +824,8 @@ func TestHangingDiskCostsTheLead(t *testing.T) {
 	f.agree()
 }
 
-// A member whose disk has failed, if only once, leaves and says why. The others go on, nothing is lost, and it follows them when it is
-// started again.
+// A member fails at its first disk error and reports it. The cluster continues without loss, and the member rejoins after a
+// restart.
 func TestFailingDiskEndsItsMember(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 3)
@@ -862,7 +862,7 @@ func TestFailingDiskEndsItsMember(t *testing.T) {
 	f.agree()
 }
 
-// A member that cannot write down an election leaves; its process goes on.
+// A member that cannot store its term fails without crashing the process.
 func TestElectionOnAFullDisk(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 1)
@@ -875,12 +875,12 @@ func TestElectionOnAFullDisk(t *testing.T) {
 	f.sendOne(newLedger(), 1)
 }
 
-// The next leader has a queue as it was: stopped between its thresholds, with the failed deliveries and the times to live of its
-// messages, and without what an open transaction had done.
+// A new leader has the queue's state: its flow stop between the thresholds, and the delivery counts and TTLs of its messages. The
+// work of an open transaction is rolled back.
 func TestNextLeaderHasTheQueueAsItWas(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 3)
-	f.election = time.Second // it has one connection, for which the leader must stay
+	f.election = time.Second // the client connection needs a stable leader
 	f.queues = []queue.Definition{{Name: "q", Durable: true, FlowStopCount: 3, FlowResumeCount: 2}, {Name: "brief", Durable: true}}
 	f.start()
 	leader := f.whole()
@@ -901,7 +901,7 @@ func TestNextLeaderHasTheQueueAsItWas(t *testing.T) {
 		p.send(&amqp.Disposition{Role: amqp.RoleReceiver, First: uint32(i), Settled: true, State: outcome})
 	}
 	p.sender(3, "brief")
-	for i, ttl := range []uint32{3_600_000, 900} { // these are accepted behind all that
+	for i, ttl := range []uint32{3_600_000, 900} { // once these are accepted, the earlier work is committed too
 		p.put(3, 6+uint32(i), nil, (&amqp.Message{Header: &amqp.Header{TTL: amqp.Some(ttl)}, Body: "m"}).Append(nil))
 	}
 	old := f.leader()
@@ -922,16 +922,16 @@ func TestNextLeaderHasTheQueueAsItWas(t *testing.T) {
 	}
 	until(t, "a message to expire", func() bool { return depth(b, "brief") == 1 })
 	if list, err = b.Browse("brief", 0, 10); len(list) != 1 || list[0].Expires != list[0].Arrived+3_600_000 {
-		t.Errorf("what is to live for an hour is %+v, %v", list, err)
+		t.Errorf("the message with a TTL of an hour is %+v, %v", list, err)
 	}
 }
 
-// What a consumer had when its leader was lost comes again as a delivery that has failed (AMQP 1.0 part 3 §3.2.1), each time.
-// What was released, passed over, browsed or beyond the credit keeps its count.
+// Each failover counts a failed delivery for the messages that consumers had not settled (AMQP 1.0 part 3 §3.2.1). Messages that
+// were released, skipped by a selector, browsed or beyond the credit keep their count.
 func TestFailoverCountsWhatWasUnsettled(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 3)
-	f.election = time.Second // it has one connection, for which the leader must stay
+	f.election = time.Second // the client connections need a stable leader
 	f.queues = []queue.Definition{{Name: "q", Durable: true, Priorities: 10}}
 	f.start()
 	f.whole()
@@ -994,7 +994,7 @@ func TestFailoverCountsWhatWasUnsettled(t *testing.T) {
 	failover("awaited 1; released 0; passed 0; selected 1; last 0; urgent 2; ")
 }
 
-// A message that is sent again to the next leader, since the last one could not answer, is there once.
+// A message that is resent to the new leader after a failover is detected as a duplicate.
 func TestNextLeaderTellsDuplicates(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 3)
@@ -1005,11 +1005,11 @@ func TestNextLeaderTellsDuplicates(t *testing.T) {
 	f.stop(f.whole())
 	f.put(m)
 	if n := f.depth(); n != 1 {
-		t.Errorf("%d messages are there", n)
+		t.Errorf("the queue has %d messages, want 1", n)
 	}
 }
 
-// A leader whose disk is full hands over to one whose disk is not.
+// A leader whose disk is full transfers leadership to a member with free space.
 func TestFullDiskCostsTheLead(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 3)
@@ -1027,7 +1027,7 @@ func TestFullDiskCostsTheLead(t *testing.T) {
 	f.load(l, 0, 1)()
 }
 
-// A message that one disk has damaged comes from another one, and the member gets a copy of what that has.
+// A message that is damaged on one member's disk is served from another replica, and that member resyncs.
 func TestFlippedBitCostsNothing(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 3)
@@ -1052,7 +1052,7 @@ func TestFlippedBitCostsNothing(t *testing.T) {
 	if err := os.WriteFile(path, bytes.ReplaceAll(data, payload, append(payload[:1999:1999], 'y')), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	for range 2 { // looking changes nothing
+	for range 2 { // Inspect changes nothing
 		if r, err := cluster.Inspect(f.all[id].dir); err != nil || r.Damaged == 0 {
 			t.Errorf("the store is said to be\n%v%v", r, err)
 		}
@@ -1060,14 +1060,14 @@ func TestFlippedBitCostsNothing(t *testing.T) {
 	f.start(id)
 	until(t, id+" leading", func() bool { return f.whole() == id || f.all[id].Transfer(id) != nil })
 	f.load(l, 0, 1)()
-	until(t, "the damaged data set aside", func() bool {
+	until(t, "the damaged data to be quarantined", func() bool {
 		_, err := os.Stat(filepath.Join(f.all[id].dir, "_cluster.bak.0001"))
 		return err == nil
 	})
 	f.whole()
 }
 
-// A member that has something else than the others finds out, and begins anew.
+// A member whose store has diverged detects that from the digests, and resyncs.
 func TestMembersCompareNotes(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 3)
@@ -1079,7 +1079,7 @@ func TestMembersCompareNotes(t *testing.T) {
 	}
 	sent := f.all[f.whole()].Status().Committed
 	until(t, "n2 having them", func() bool {
-		notes := f.all["n2"].Status().Notes // taken behind the messages
+		notes := f.all["n2"].Status().Notes // digests, of which one must follow the messages
 		return len(notes) > 0 && notes[len(notes)-1].Index > sent
 	})
 	f.stop("n2")
@@ -1094,14 +1094,14 @@ func TestMembersCompareNotes(t *testing.T) {
 		t.Fatal(err)
 	}
 	f.start("n2")
-	until(t, "its data set aside", func() bool {
+	until(t, "its data to be quarantined", func() bool {
 		_, err := os.Stat(filepath.Join(dir, "_cluster.bak.0001"))
 		return err == nil
 	})
 	f.whole()
 	for _, id := range []string{"n1", "n3"} {
 		if _, err := os.Stat(filepath.Join(f.all[id].dir, "_cluster.bak.0001")); err == nil {
-			t.Errorf("%s has begun anew too", id)
+			t.Errorf("%s has resynced too", id)
 		}
 	}
 	until(t, "n2 leading", func() bool { return f.whole() == "n2" || f.all["n2"].Transfer("n2") != nil })

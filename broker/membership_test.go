@@ -21,7 +21,8 @@ import (
 	"qdrouter/internal/raftlog"
 )
 
-// A member that is removed under load stays out, though it runs, until it is added. Nothing is removed that a majority needs.
+// A member that is removed under load keeps running but stays out until it is added. A removal that would break the quorum is
+// refused.
 func TestRemovedAndAddedAgain(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 3)
@@ -30,15 +31,15 @@ func TestRemovedAndAddedAgain(t *testing.T) {
 	l := newLedger()
 	finish := f.trickle(l)
 	m := f.all["n1"]
-	answers := func(want string, do func() error) { // during an election the answer is that nobody leads
+	answers := func(want string, do func() error) { // it retries, because there is no leader during an election
 		t.Helper()
 		until(t, "the answer "+want, func() bool { return strings.Contains(fmt.Sprint(do()), want) })
 	}
-	answers("in a cluster already", func() error { return m.Add("n1", "") })
+	answers("in a cluster; to resync it", func() error { return m.Add("n1", "") })
 	answers("give its host:port", func() error { return m.Add("n4", "") })
 	answers("<nil>", func() error { return m.Remove("n3") })
 	f.state("n3", cluster.Removed)
-	answers("out of the cluster itself", func() error { return f.all["n3"].Remove("n4") })
+	answers("was itself removed from the cluster", func() error { return f.all["n3"].Remove("n4") })
 	f.goesOn(l)
 	if got := m.Status().Members; !slices.Equal(got, []string{"n1", "n2"}) {
 		t.Errorf("the members are %v", got)
@@ -47,11 +48,11 @@ func TestRemovedAndAddedAgain(t *testing.T) {
 	until(t, "n3 added", func() bool { m.Add("n3", ""); return len(m.Status().Members) == 3 })
 	f.whole()
 	if r, err := cluster.Inspect(filepath.Join(f.all["n3"].dir, "_cluster.bak.0001")); err != nil || r.Queues != 1 {
-		t.Errorf("set aside is %v, %v", r, err)
+		t.Errorf("the quarantined data is %v, %v", r, err)
 	}
 	f.stop("n2")
 	answers("n2 does not answer, and was not stopped", func() error { return m.Stop("n2") })
-	answers("1 of 2 members would be there", func() error { return m.Remove("n3") })
+	answers("1 of 2 members would be up", func() error { return m.Remove("n3") })
 	f.goesOn(l)
 	finish()
 	if n := l.refused.Load(); n > 0 {
@@ -59,7 +60,7 @@ func TestRemovedAndAddedAgain(t *testing.T) {
 	}
 }
 
-// A store that is marked as clean gets what only its log had, and a new cluster begins with it.
+// MarkClean applies the entries that only the log had, and the store then bootstraps a new cluster.
 func TestMarkedStoreBeginsACluster(t *testing.T) {
 	t.Parallel()
 	old := newFleet(t, 1)
@@ -90,7 +91,7 @@ func TestMarkedStoreBeginsACluster(t *testing.T) {
 	until(t, "the messages at another member", func() bool { return f.depth() == 2 })
 }
 
-// A member that has lost its store or its log does not vote by the other one. It gets a copy.
+// A member that has lost one of its files does not take part in Raft with the rest. It resyncs.
 func TestHalfADirectory(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 3)
@@ -119,8 +120,8 @@ func TestHalfADirectory(t *testing.T) {
 	}
 }
 
-// What a disk has damaged in one log reaches no other member. One that lacks the entry gets a copy of the store, and so does one
-// whose own log is of no use.
+// A damaged log entry is never replicated. A follower that lacks the entry gets a snapshot, and a follower whose own log is damaged
+// resyncs.
 func TestFlippedBitInTheLog(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 3)
@@ -154,7 +155,7 @@ func TestFlippedBitInTheLog(t *testing.T) {
 			f.stop(id)
 			flip(id)
 			f.start(id)
-			until(t, "the damaged log set aside", func() bool { return cluster.HasLog(filepath.Join(m.dir, "_cluster.bak.0001")) })
+			until(t, "the damaged log to be quarantined", func() bool { return cluster.HasLog(filepath.Join(m.dir, "_cluster.bak.0001")) })
 		}
 	}
 	f.whole()
@@ -172,7 +173,7 @@ func lastSegment(t *testing.T, dir string) string {
 	return paths[len(paths)-1]
 }
 
-// cleanAlike holds that stores were stopped together, and have the same.
+// requireCleanEqualStores checks that the stores were stopped together and have the same contents.
 func cleanAlike(t *testing.T, dirs ...string) (first cluster.Report) {
 	t.Helper()
 	for i, dir := range dirs {
@@ -187,7 +188,7 @@ func cleanAlike(t *testing.T, dirs ...string) (first cluster.Report) {
 	return first
 }
 
-// A member that has refused entries, while more were on their way, gets them later; and the leader can be stopped.
+// A follower that refuses entries while more are in flight receives them later, and the leader can still be stopped.
 func TestRefusedEntriesComeAgain(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 3)
@@ -205,11 +206,11 @@ func TestRefusedEntriesComeAgain(t *testing.T) {
 	finish := load(t, newLedger(), f.attach, 2, 1, 1)
 	until(t, "more entries", func() bool { return writes.Load() > 150 })
 	m.at(stepLog, func() error { return syscall.ENOSPC })
-	until(t, "word of the disk", func() bool { return m.Status().Full })
+	until(t, "the member to report a full disk", func() bool { return m.Status().Full })
 	finish()
 }
 
-// A new member finds a leader that its configuration has not got.
+// A new member finds a leader that is not in its configuration.
 func TestJoinBehindAnUnknownLeader(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 3)
@@ -221,8 +222,8 @@ func TestJoinBehindAnUnknownLeader(t *testing.T) {
 	f.whole()
 }
 
-// The files of a backup may be from different moments. A member neither leads with them nor gives them up, and marked as clean they
-// have all.
+// Copied files may be from different moments. A member neither becomes the leader with them nor discards them, and MarkClean
+// recovers all messages.
 func TestFilesOfDifferentAges(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 1)
@@ -248,8 +249,8 @@ func TestFilesOfDifferentAges(t *testing.T) {
 	}
 }
 
-// A member whose store is ahead of its log, as while it catches up, can be recovered. When its log is damaged then, it keeps what
-// nobody else has.
+// A member whose store is ahead of its log, as it is after a snapshot, can be recovered. If its log is then damaged, it keeps its
+// data, which is the only replica.
 func TestLastMemberKeepsWhatItHas(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 2)
@@ -284,7 +285,7 @@ func TestLastMemberKeepsWhatItHas(t *testing.T) {
 	}
 }
 
-// For each refusal the leader goes back by an entry. A member follows again though that has led to where its log begins.
+// Raft steps back by one entry for each refusal. A follower resumes even if that has led back to the start of its log.
 func TestRefusalsBackToTheSnapshot(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 3)
@@ -302,8 +303,8 @@ func TestRefusalsBackToTheSnapshot(t *testing.T) {
 	until(t, "more entries", func() bool { return written.Load() > 0 && !m.Status().Full })
 }
 
-// A leader whose only follower answers and stores nothing says so, answers operators, and can be stopped in each way. What it has
-// accepted before is there afterwards.
+// A leader whose only follower answers but stores nothing reports that, still answers operators, and can be closed or stopped. No
+// accepted message is lost.
 func TestMajorityThatStoresNothing(t *testing.T) {
 	t.Parallel()
 	for name, end := range map[string]func(f *fleet, leader string){
@@ -338,7 +339,7 @@ func TestMajorityThatStoresNothing(t *testing.T) {
 	}
 }
 
-// jam fills the disk of the follower in a fleet of two, and returns the leader when that says so.
+// fillFollowerDisk fills the follower's disk in a cluster of two, and returns the leader once it reports that commits are stalled.
 func (f *fleet) jam() (leader string) {
 	f.t.Helper()
 	for {
@@ -353,13 +354,13 @@ func (f *fleet) jam() (leader string) {
 		if s.State == cluster.Active {
 			return leader
 		}
-		f.stop(follower.id) // a busy machine has cost the lead
+		f.stop(follower.id) // the leader was deposed because the test machine is busy
 		follower.fault.Store(nil)
 		f.start(follower.id)
 	}
 }
 
-// A follower whose disk hangs is no part of a majority, and says why.
+// A follower whose disk hangs does not count towards the quorum, and reports why.
 func TestHangingDiskOfTheLastFollower(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 2)
@@ -370,13 +371,13 @@ func TestHangingDiskOfTheLastFollower(t *testing.T) {
 	m := f.all[f.other(leader)]
 	hangs, heal := context.WithCancel(t.Context())
 	m.at(stepLog, func() error { <-hangs.Done(); return nil })
-	until(t, "the reason", func() bool { return m.Status().Why == "its disk does not answer" })
+	until(t, "the reason", func() bool { return m.Status().Why == "its disk is not responding" })
 	f.state(leader, cluster.Stalled)
 	heal()
 	f.sendOne(newLedger(), 1)
 }
 
-// A stalling connection gives half of what is long, once in a fleet, and then nothing until it is closed.
+// A stallingConn sends half of the first large write in a cluster, and then blocks until the connection is closed.
 type stalling struct {
 	net.Conn
 	stalled *atomic.Bool
@@ -392,7 +393,7 @@ func (c stalling) Write(b []byte) (int, error) {
 	return n, io.ErrShortWrite
 }
 
-// A member does not wait for ever for the rest of a copy of the store, and both ends can be stopped meanwhile.
+// A follower does not wait forever for the rest of a snapshot, and both members can be stopped meanwhile.
 func TestCopyThatStandsStill(t *testing.T) {
 	t.Parallel()
 	for _, watchdog := range []time.Duration{time.Second, time.Hour} {
@@ -400,7 +401,7 @@ func TestCopyThatStandsStill(t *testing.T) {
 		var stalled atomic.Bool
 		f.watchdog, f.line = watchdog, func(c net.Conn) net.Conn { return stalling{c, &stalled} }
 		f.start()
-		until(t, "half of the copy", stalled.Load)
+		until(t, "half of the snapshot", stalled.Load)
 		if watchdog == time.Second {
 			f.sendOne(newLedger(), 1)
 		}
@@ -409,7 +410,7 @@ func TestCopyThatStandsStill(t *testing.T) {
 	}
 }
 
-// A new machine with the id of a member that the others have elsewhere is told so.
+// A new machine that uses a member's id at another address is refused, and reports why.
 func TestMemberAtAnotherAddress(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, 4)

@@ -14,7 +14,7 @@ import (
 	"qdrouter/broker/store"
 )
 
-func TestDecide(t *testing.T) {
+func TestDecideStartup(t *testing.T) {
 	empty := func(id string) *Status { return &Status{Member: id, Life: "life of " + id} }
 	stored := func(id string) *Status { return &Status{Member: id, Stored: true} }
 	member := func(id, cluster string) *Status {
@@ -32,14 +32,14 @@ func TestDecide(t *testing.T) {
 	}{
 		{"alone", empty("n1"), nil, actionWait, "1 of 3"},
 		{"not enough", empty("n1"), []*Status{empty("n2")}, actionWait, "2 of 3"},
-		{"the lowest begins", empty("n1"), []*Status{empty("n3"), empty("n2")}, actionBootstrap, ""},
+		{"the lowest id bootstraps", empty("n1"), []*Status{empty("n3"), empty("n2")}, actionBootstrap, ""},
 		{"the others wait for it", empty("n2"), []*Status{empty("n3"), empty("n1")}, actionWait, "n1"},
-		{"who has queues begins", stored("n2"), []*Status{empty("n3"), empty("n1")}, actionBootstrap, ""},
+		{"the member with queues bootstraps", stored("n2"), []*Status{empty("n3"), empty("n1")}, actionBootstrap, ""},
 		{"not the lowest then", empty("n1"), []*Status{empty("n3"), stored("n2")}, actionWait, "n2"},
 		{"two with queues", empty("n1"), []*Status{stored("n3"), stored("n2")}, actionRefuse, "n2 and n3"},
-		{"it has just begun", empty("n3"), []*Status{member("n2", "A"), founding}, actionFollow, ""},
-		{"and has this life among those it began with", empty("n2"), []*Status{founder}, actionFollow, ""},
-		{"another life may have voted", empty("n3"), []*Status{founder}, actionJoin, ""},
+		{"no leader was elected yet", empty("n3"), []*Status{member("n2", "A"), founding}, actionFollow, ""},
+		{"this incarnation was up at the bootstrap", empty("n2"), []*Status{founder}, actionFollow, ""},
+		{"an earlier incarnation may have voted", empty("n3"), []*Status{founder}, actionJoin, ""},
 		{"late", empty("n3"), []*Status{member("n1", "A"), empty("n2")}, actionJoin, ""},
 		{"late with queues", stored("n3"), []*Status{member("n1", "A")}, actionRefuse, "queues of its own"},
 		{"its log is lost", &Status{Member: "n1", Cluster: "A", Stored: true, Applied: 7}, []*Status{empty("n2"), empty("n3")}, actionWait, "--mark-clean"},
@@ -52,8 +52,8 @@ func TestDecide(t *testing.T) {
 	}
 }
 
-// What a leader proposes takes effect from the first entry to the last without a gap, and only while it leads.
-func TestEntriesOfATerm(t *testing.T) {
+// The entries of an epoch take effect in order and without a gap, and only until the next epoch opens.
+func TestEntriesOfAnEpochApplyWithoutGaps(t *testing.T) {
 	log := raft.NewInmemStore()
 	s := &fsm{dir: t.TempDir(), fail: func(err error) { t.Error(err) }, onQueuesChanged: func() {}, storeWrite: new(writeTimer), getLog: log.GetLog}
 	s.open = func() (*store.Store, error) { return store.Open(s.dir, store.Options{Memory: 1 << 20}) }
@@ -87,7 +87,7 @@ func TestEntriesOfATerm(t *testing.T) {
 	if p := snapshot.(*fsmSnapshot); p.index != 4 {
 		t.Errorf("the log may be cut up to %d", p.index)
 	}
-	// After a crash the parts come again.
+	// After a crash, Raft applies the parts again.
 	if err := s.store.Load().Close(); err != nil {
 		t.Fatal(err)
 	}
@@ -121,7 +121,7 @@ func TestEntriesOfATerm(t *testing.T) {
 	}
 }
 
-// A member that takes part in the log anew, as after it was recovered or has begun anew, answers on each connection.
+// After Raft was restarted, as in a recovery or resync, the member answers on every new connection.
 func TestFormerTransportTakesNoConnections(t *testing.T) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

@@ -9,7 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// A member without a leader says why, and becomes the cluster only when nobody goes on, or has more.
+// A member without a leader reports why, and can be recovered only if no peer is in service or has later entries.
 func TestWithoutALeader(t *testing.T) {
 	all := []string{"n1", "n2", "n3", "n4", "n5"}
 	if checkRecoverable(&Status{State: Stalled}, nil) == nil {
@@ -26,11 +26,11 @@ func TestWithoutALeader(t *testing.T) {
 		{"another has more", []*Status{{Member: "n2", Cluster: "A", State: Stalled, Applied: 8}}, Stalled, "--recover", "n2 has more"},
 		{"another has more in its log", []*Status{{Member: "n2", Cluster: "A", State: Stalled, Last: 8}}, Stalled, "--recover", "n2 has later"},
 		{"or less, of a later leader", []*Status{{Member: "n2", Cluster: "A", State: Stalled, Last: 6, LastTerm: 1}}, Stalled, "--recover", "n2 has later"},
-		{"beside an earlier version", []*Status{{Member: "n2", Cluster: "A", State: Ready, Leader: "n3", Votes: true}}, Stalled, "nothing of n3", "goes on"},
+		{"beside an earlier version", []*Status{{Member: "n2", Cluster: "A", State: Ready, Leader: "n3", Votes: true}}, Stalled, "no contact with n3", "is still working"},
 		{"a majority is there", []*Status{{Cluster: "A", State: Stalled, Votes: true}, {Cluster: "A", State: Stopped}}, Stalled, "no majority", "3 of 5"},
-		{"cut off from the leader", []*Status{{Member: "n2", Cluster: "A", State: Ready, Leader: "n3", Votes: true, Members: all}}, Stalled, "nothing of n3", "goes on"},
-		{"removed", []*Status{{Member: "n2", Cluster: "A", State: Active, Votes: true, Members: all[1:]}}, Removed, "--add n1, at the router of n2", "goes on"},
-		{"another was recovered", []*Status{{Member: "n2", Cluster: "B", State: Active}}, Stalled, "--add n1, at the router of n2", "goes on"},
+		{"cut off from the leader", []*Status{{Member: "n2", Cluster: "A", State: Ready, Leader: "n3", Votes: true, Members: all}}, Stalled, "no contact with n3", "is still working"},
+		{"removed", []*Status{{Member: "n2", Cluster: "A", State: Active, Votes: true, Members: all[1:]}}, Removed, "--add n1 at the router of n2", "is still working"},
+		{"another was recovered", []*Status{{Member: "n2", Cluster: "B", State: Active}}, Stalled, "--add n1 at the router of n2", "is still working"},
 	} {
 		self := &Status{Member: "n1", Cluster: "A", State: Stalled, Last: 7, Members: all}
 		if state, why := diagnoseLeaderless(self, tt.others, nil); state != tt.state || !strings.Contains(why, tt.why) {
@@ -42,7 +42,7 @@ func TestWithoutALeader(t *testing.T) {
 	}
 }
 
-// A store that is older than the snapshot lacks entries that raft would not give it again.
+// A store that is older than the snapshot lacks entries that Raft would not apply again.
 func TestStoreOlderThanItsSnapshot(t *testing.T) {
 	t.Parallel()
 	m := openMember(t, t.TempDir())
@@ -54,12 +54,12 @@ func TestStoreOlderThanItsSnapshot(t *testing.T) {
 	}
 	m.fsm.mark.Index = 6
 	if first, _ := m.firstUnapplied(); first != 7 || m.checkConsistency() == nil {
-		t.Errorf("it lacks entries from %d, want 7; against it speaks %v", first, m.checkConsistency())
+		t.Errorf("the first unapplied entry is %d, want 7; the consistency check returns %v, want an error", first, m.checkConsistency())
 	}
 }
 
-// What GetLog gives raft in place of an entry gets into no log.
-func TestStandInIsNotStored(t *testing.T) {
+// A placeholder entry from GetLog is never stored.
+func TestPlaceholderIsNotStored(t *testing.T) {
 	w := &guardedLog{LogStore: raft.NewInmemStore(), m: new(Member)}
 	if err := w.StoreLog(&raft.Log{Index: 2, Term: 1, Type: raft.LogCommand}); err == nil {
 		t.Error("it is stored")

@@ -18,7 +18,7 @@ func TestRepeatedRefusalIsLoggedOnce(t *testing.T) {
 	var answer atomic.Value
 	answer.Store(fmt.Sprintf(`{"Error":%q}`, refusal))
 	var lines atomic.Int64
-	o := optionsBeside(t, t.TempDir(), scriptedPeer(t, &answer))
+	o := optionsWithPeer(t, t.TempDir(), scriptedPeer(t, &answer))
 	o.Logf = func(format string, args ...any) {
 		if strings.Contains(fmt.Sprintf(format, args...), refusal) {
 			lines.Add(1)
@@ -36,7 +36,7 @@ func TestRepeatedRefusalIsLoggedOnce(t *testing.T) {
 
 func TestIdleConnectionsDoNotLockMembersOut(t *testing.T) {
 	t.Parallel()
-	m := startMember(t, optionsBeside(t, t.TempDir(), listenLocally(t).Addr().String()))
+	m := startMember(t, optionsWithPeer(t, t.TempDir(), listenLocally(t).Addr().String()))
 	defer m.Close()
 	for range maxHandshakes + 10 {
 		c, err := net.Dial("tcp", m.address())
@@ -58,11 +58,7 @@ func TestIdleConnectionsDoNotLockMembersOut(t *testing.T) {
 // After the peer has closed its connections, as in a restart, a request for a vote still reaches it.
 func TestVoteSurvivesDeadPooledConnections(t *testing.T) {
 	t.Parallel()
-	o := optionsBeside(t, t.TempDir(), "")
-	o.Members, o.Lead = o.Members[1:], idleLeader
-	m := startMember(t, o)
-	defer m.Close()
-	eventually(t, "a leader", func() bool { return m.Status().State == Active })
+	m := startIdleLeader(t)
 	own := &raftConns{m: m, open: map[net.Conn]struct{}{}}
 	peer := m.newRedialer(raft.NewNetworkTransport(own.newLayer(), maxPool, handshakeTimeout, io.Discard))
 	defer peer.Close()
@@ -76,18 +72,24 @@ func TestVoteSurvivesDeadPooledConnections(t *testing.T) {
 	}
 }
 
-func idleLeader(ctx context.Context, term *Term) {
-	<-ctx.Done()
-	term.Close()
+// startIdleLeader starts a cluster of one member that runs no broker, and waits until it is the leader.
+func startIdleLeader(t *testing.T) *Member {
+	t.Helper()
+	o := optionsWithPeer(t, t.TempDir(), "")
+	o.Members = o.Members[1:]
+	o.Lead = func(ctx context.Context, term *Term) {
+		<-ctx.Done()
+		term.Close()
+	}
+	m := startMember(t, o)
+	t.Cleanup(func() { m.Close() })
+	eventually(t, "a leader", func() bool { return m.Status().State == Active })
+	return m
 }
 
 func TestRemoveOfANonMemberFails(t *testing.T) {
 	t.Parallel()
-	o := optionsBeside(t, t.TempDir(), "")
-	o.Members, o.Lead = o.Members[1:], idleLeader
-	m := startMember(t, o)
-	defer m.Close()
-	eventually(t, "a leader", func() bool { return m.Status().State == Active })
+	m := startIdleLeader(t)
 	if err := m.Remove("n9"); !strings.Contains(fmt.Sprint(err), "nothing was removed") {
 		t.Errorf("got %v", err)
 	}

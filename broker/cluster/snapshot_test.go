@@ -8,7 +8,7 @@ import (
 )
 
 // A copy for another member is not begun when it would fill the disk.
-func TestCopyNeedsRoom(t *testing.T) {
+func TestSnapshotNeedsDiskSpace(t *testing.T) {
 	t.Parallel()
 	var free atomic.Int64
 	s := snapshotStore{&fsm{dir: t.TempDir()}}

@@ -51,8 +51,8 @@ func scriptedPeer(t *testing.T, answer *atomic.Value) string {
 	return l.Addr().String()
 }
 
-// optionsBeside returns the options of a member n2 whose only peer, n1, is at an address.
-func optionsBeside(t *testing.T, dir, peer string) Options {
+// optionsWithPeer returns the options of a member n2 whose only peer, n1, is at an address.
+func optionsWithPeer(t *testing.T, dir, peer string) Options {
 	l := listenLocally(t)
 	return Options{Name: "c", Member: "n2", Members: []Peer{{"n1", peer}, {"n2", l.Addr().String()}}, Dir: dir, Listener: l,
 		Dial: func(ctx context.Context, address string) (net.Conn, error) {
@@ -88,7 +88,7 @@ func TestCommonVersionFollowsARollingUpgrade(t *testing.T) {
 	var answer atomic.Value
 	answer.Store(`{"Status":{"Member":"n1","State":"STARTING"}}`)
 	dir, peer := t.TempDir(), scriptedPeer(t, &answer)
-	m := startMember(t, optionsBeside(t, dir, peer))
+	m := startMember(t, optionsWithPeer(t, dir, peer))
 	defer func() { m.Close() }()
 	eventually(t, "version 1 of n1", func() bool { return m.Others()[0].Version == 1 })
 	if err := m.RequireVersion(2, "a feature"); m.CommonVersion() != 1 || !strings.Contains(fmt.Sprint(err), "upgrade or remove n1 (version 1)") {
@@ -102,7 +102,7 @@ func TestCommonVersionFollowsARollingUpgrade(t *testing.T) {
 	eventually(t, "the common version", func() bool { return m.CommonVersion() == Version })
 	answer.Store("")
 	m.Close()
-	m = startMember(t, optionsBeside(t, dir, peer))
+	m = startMember(t, optionsWithPeer(t, dir, peer))
 	if err := m.RequireVersion(2, "a feature"); err != nil {
 		t.Errorf("after a restart, the absent member does not count at its last known version: %v", err)
 	}

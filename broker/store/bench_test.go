@@ -11,8 +11,8 @@ import (
 	"qdrouter/broker/queue"
 )
 
-// BenchmarkStore has messages of 100 octets enqueued and, once they are stored, dequeued, with window of them under way.
-// As from connections that are read, operations come in batches of 50.
+// BenchmarkStore enqueues messages of 100 bytes and dequeues them once they are stored, with window messages in flight. Operations
+// arrive in batches of 50, as they do from a connection.
 func BenchmarkStore(b *testing.B) {
 	for _, window := range []int{1, 100, 250, 1000} {
 		b.Run(fmt.Sprintf("window=%d", window), func(b *testing.B) {
@@ -60,8 +60,8 @@ func BenchmarkStore(b *testing.B) {
 	}
 }
 
-// median has b time each step, and reports the median: the mean is that of whatever else the disk does.
-func median(b *testing.B, step func(i int64)) {
+// reportMedian times each step and reports the median, because other disk activity dominates the mean.
+func reportMedian(b *testing.B, step func(i int64)) {
 	var took []time.Duration
 	for i := int64(0); b.Loop(); i++ {
 		start := time.Now()
@@ -72,7 +72,7 @@ func median(b *testing.B, step func(i int64)) {
 	b.ReportMetric(float64(took[len(took)/2]), "ns/median")
 }
 
-// BenchmarkCommit is a message that is stored before the next comes, beside two fsyncs of as much on the same disk.
+// BenchmarkCommit stores one message at a time, and compares that with two fsyncs of the same size on the same disk.
 func BenchmarkCommit(b *testing.B) {
 	b.Run("two fsyncs", func(b *testing.B) {
 		f, err := os.Create(filepath.Join(b.TempDir(), "f"))
@@ -82,7 +82,7 @@ func BenchmarkCommit(b *testing.B) {
 		defer f.Close()
 		f.Write(zeros[:])
 		f.Sync()
-		median(b, func(i int64) {
+		reportMedian(b, func(i int64) {
 			for range 2 {
 				f.WriteAt(zeros[:pageSize], i%(growthStep/pageSize)*pageSize)
 				if err := f.Sync(); err != nil {
@@ -106,6 +106,6 @@ func BenchmarkCommit(b *testing.B) {
 			}
 		}
 		commit(declare(1, "q", true))
-		median(b, func(i int64) { commit(enqueue(1, queue.Seq(i+1), m)) })
+		reportMedian(b, func(i int64) { commit(enqueue(1, queue.Seq(i+1), m)) })
 	})
 }

@@ -20,7 +20,7 @@ import (
 	"qdrouter/broker/queue"
 )
 
-// A model is what a store is to have, kept the obvious way.
+// A model is a simple in-memory version of the state that a store should have.
 type model map[queue.ID]map[queue.Seq]string
 
 func (m model) String() string {
@@ -53,7 +53,7 @@ func (m model) apply(ops []queue.Op) {
 	}
 }
 
-// modelOf loads what is in dir, as a broker would that starts there.
+// modelOf loads the store in dir, as a starting broker would.
 func modelOf(t *testing.T, dir string) string {
 	t.Helper()
 	s := open(t, dir, Options{Memory: 1 << 30})
@@ -65,7 +65,7 @@ func modelOf(t *testing.T, dir string) string {
 	return m.String()
 }
 
-// copyDir copies the files of a store that is at work: they are as a process leaves them that is killed now.
+// copyDir copies the files of a running store, as a process that is killed now would leave them.
 func copyDir(t *testing.T, from string) string {
 	to := t.TempDir()
 	if err := os.CopyFS(to, os.DirFS(from)); err != nil {
@@ -74,8 +74,8 @@ func copyDir(t *testing.T, from string) string {
 	return to
 }
 
-// random returns a batch of operations that make sense after those that m has.
-func random(r *rand.Rand, m model, next map[queue.ID]queue.Seq) []queue.Op {
+// randomOps returns a batch of operations that are valid in the state m.
+func randomOps(r *rand.Rand, m model, next map[queue.ID]queue.Seq) []queue.Op {
 	var ops []queue.Op
 	for range 1 + r.IntN(20) {
 		q := queue.ID(1 + r.IntN(3))
@@ -100,8 +100,8 @@ func random(r *rand.Rand, m model, next map[queue.ID]queue.Seq) []queue.Op {
 	return ops
 }
 
-// Wherever a process ends, its store has every batch that was reported done, and of the others the first few, whole.
-func TestAfterACrashThereIsWhatWasDone(t *testing.T) {
+// After a crash at any step, the store has every batch that was reported done, and a prefix of the other batches, each complete.
+func TestCompletedBatchesSurviveACrash(t *testing.T) {
 	seed := uint64(time.Now().UnixNano())
 	t.Logf("seed %d", seed)
 	r := rand.New(rand.NewPCG(seed, 0))
@@ -133,9 +133,9 @@ func TestAfterACrashThereIsWhatWasDone(t *testing.T) {
 			}
 		}
 		if i%200 == 199 {
-			time.Sleep(flushAfter) // so that journals are carried over meanwhile
+			time.Sleep(flushAfter) // so that journals are flushed meanwhile
 		}
-		ops = random(r, m, next)
+		ops = randomOps(r, m, next)
 		states = append(states, m.String())
 	}
 	if err := s.Close(); err != nil {
@@ -153,8 +153,8 @@ func TestAfterACrashThereIsWhatWasDone(t *testing.T) {
 	}
 }
 
-// A commit whose pages did not all reach the disk when the power failed has no effect, and those before it have theirs.
-func TestACommitInPartIsNone(t *testing.T) {
+// A commit that was torn by a power failure has no effect, and earlier commits are kept.
+func TestATornCommitHasNoEffect(t *testing.T) {
 	big := durable("00000003" + strings.Repeat("x", 3*pageSize))
 	// The third commit is at the third page; its middle is lost.
 	dir := t.TempDir()
@@ -164,7 +164,7 @@ func TestACommitInPartIsNone(t *testing.T) {
 	apply(t, s, queue.Op{Kind: queue.Dequeue, Queue: 1, Seq: 1}, enqueue(1, 3, big))
 	cut := copyDir(t, dir)
 	s.Close()
-	damage(t, filepath.Join(cut, "journal.0"), 3*pageSize, 'x', 0)
+	corruptByte(t, filepath.Join(cut, "journal.0"), 3*pageSize, 'x', 0)
 	if got, want := modelOf(t, dir), "1: 2=00000002/0 3=00000003/0\n"; got != want {
 		t.Errorf("whole: %q, want %q", got, want)
 	}
@@ -173,8 +173,8 @@ func TestACommitInPartIsNone(t *testing.T) {
 	}
 }
 
-// damage gives one octet of a file another value; it must have been was, unless that is 0.
-func damage(t *testing.T, path string, at int64, was, is byte) {
+// corruptByte overwrites one byte of a file. Its previous value must be was, unless that is 0.
+func corruptByte(t *testing.T, path string, at int64, was, is byte) {
 	t.Helper()
 	f, err := os.OpenFile(path, os.O_RDWR, 0)
 	if err != nil {
@@ -191,8 +191,8 @@ func damage(t *testing.T, path string, at int64, was, is byte) {
 	}
 }
 
-// After the first error of the disk nothing is written or synced again, and everybody is told.
-func TestAnErrorOfTheDiskIsFinal(t *testing.T) {
+// After the first disk error nothing is written or synced again, and every operation gets the error.
+func TestADiskErrorIsFinal(t *testing.T) {
 	for _, step := range []Step{StepWrite, StepSync, StepCarry} {
 		for _, broken := range []error{syscall.EIO, syscall.ENOSPC} {
 			if broken == syscall.ENOSPC && step != StepSync {
@@ -246,8 +246,8 @@ func TestAnErrorOfTheDiskIsFinal(t *testing.T) {
 	}
 }
 
-// While the disk stands still nobody is told that anything is done, and who applies operations does not wait.
-func TestADiskThatHangsHoldsNobodyUp(t *testing.T) {
+// While the disk hangs, no operation is reported done, and Apply does not block.
+func TestAHangingDiskDoesNotBlockApply(t *testing.T) {
 	hang := make(chan struct{})
 	var hangs atomic.Bool
 	s := open(t, t.TempDir(), Options{Fault: func(step Step) error {
@@ -275,7 +275,7 @@ func TestADiskThatHangsHoldsNobodyUp(t *testing.T) {
 	<-all
 }
 
-// A message whose record was damaged on the disk is set aside; all others are there.
+// A message whose record is damaged is quarantined, and all other messages are loaded.
 func TestAFlippedBitCostsOneMessage(t *testing.T) {
 	dir := t.TempDir()
 	s := open(t, dir, Options{})
@@ -290,7 +290,7 @@ func TestAFlippedBitCostsOneMessage(t *testing.T) {
 		}
 		for at := range b { // freed pages may have copies
 			if bytes.HasPrefix(b[at:], []byte("find-me!")) {
-				damage(t, path, int64(at), 'f', 'f'^1)
+				corruptByte(t, path, int64(at), 'f', 'f'^1)
 			}
 		}
 	}
@@ -308,7 +308,7 @@ func TestAFlippedBitCostsOneMessage(t *testing.T) {
 	defer db.Close()
 	db.View(func(tx *bbolt.Tx) error {
 		if n := tx.Bucket(bucketDamaged).Stats().KeyN; n != 1 {
-			t.Errorf("%d records were set aside, want 1", n)
+			t.Errorf("%d records were quarantined, want 1", n)
 		}
 		return nil
 	})
@@ -335,8 +335,8 @@ func TestAFileThatCannotBeUsedIsRefused(t *testing.T) {
 		spoil func(path string) error
 		want  string
 	}{
-		{"cut off", func(path string) error { return os.Truncate(path, 2*pageSize) }, "the file is truncated: it has 8192 bytes but needs at least "},
-		{"something else", func(path string) error { return os.WriteFile(path, []byte("hello"), 0o600) }, "this is no bbolt file"},
+		{"truncated", func(path string) error { return os.Truncate(path, 2*pageSize) }, "the file is truncated: it has 8192 bytes but needs at least "},
+		{"something else", func(path string) error { return os.WriteFile(path, []byte("hello"), 0o600) }, "this is not a bbolt file"},
 		{"another version", func(path string) error {
 			db, err := bbolt.Open(path, 0, nil)
 			if err != nil {
@@ -366,12 +366,12 @@ func TestTheReserveOfTheDiskIsKept(t *testing.T) {
 	s := open(t, t.TempDir(), Options{Reserve: 1 << 60})
 	defer s.Close()
 	if !s.Full() {
-		t.Errorf("a disk with less than an exbioctet left is not full")
+		t.Errorf("a disk with less than an exbibyte left is not full")
 	}
 	apply(t, s, declare(1, "q", true))
 }
 
-// A file that is mostly free gives the disk its room back, while the store is in use.
+// A file that is mostly free pages is compacted while the store is in use.
 func TestALongFileIsCompacted(t *testing.T) {
 	dir := t.TempDir()
 	s := open(t, dir, Options{})
@@ -390,7 +390,7 @@ func TestALongFileIsCompacted(t *testing.T) {
 	apply(t, s, ops...)
 	for deadline := time.Now().Add(20 * time.Second); s.Stats().Size > compactAbove; time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(deadline) {
-			t.Fatalf("the file still has %d octets, %d in use", s.Stats().Size, s.Stats().Live)
+			t.Fatalf("the file still has %d bytes, %d in use", s.Stats().Size, s.Stats().Live)
 		}
 	}
 	apply(t, s, enqueue(1, n+1, durable("00000451")))
@@ -402,8 +402,8 @@ func TestALongFileIsCompacted(t *testing.T) {
 	}
 }
 
-// Whichever page of the file the disk has lost, the store opens or is refused. The process goes on.
-func TestALostPageEndsNoProcess(t *testing.T) {
+// Whichever page of the file is lost, the store opens or is refused without crashing the process.
+func TestALostPageDoesNotCrashTheProcess(t *testing.T) {
 	dir := t.TempDir()
 	s := open(t, dir, Options{})
 	ops := []queue.Op{declare(1, "q", true)}

@@ -27,7 +27,7 @@ func killedStore(t *testing.T) (dir, earlier string) {
 	flush(t, s)
 	apply(t, s, queue.Op{Kind: queue.Advance, Queue: 1, Seq: 1})
 	flush(t, s)
-	file := copyDir(t, live) // no carry runs now
+	file := copyDir(t, live) // no flush runs now
 	apply(t, s, enqueue(1, 2, durable("00000002")))
 	dir = copyDir(t, live)
 	if err := copyFile(file, dir, fileName); err != nil {
@@ -122,7 +122,7 @@ func TestADamagedPageDoesNotBlockClose(t *testing.T) {
 	}
 	start := int64(bytes.Index(data, []byte("find-me!")) &^ (pageSize - 1))
 	for at := range int64(16) { // the page header
-		damage(t, path, start+at, 0, 0)
+		corruptByte(t, path, start+at, 0, 0)
 	}
 	apply(t, s, dequeues(1, 200, 1)...)
 	closed := make(chan error, 1)

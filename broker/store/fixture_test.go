@@ -39,7 +39,7 @@ func unpack(t *testing.T, fixture string) string {
 }
 
 // The fixtures were written by qdrouterd of release 7557758. It received early-0 to early-5 and early-large, of which
-// the first was accepted and the second rejected. After the journal had been carried over it received late-0 and
+// the first was accepted and the second rejected. After the journal had been flushed it received late-0 and
 // late-large, early-2 was accepted, and a delivery of early-3 failed. Then it was stopped, or killed with these last
 // changes in the journal only. The body of each message repeats its name.
 func TestDataOfRelease7557758OpensWhole(t *testing.T) {

@@ -48,15 +48,15 @@ func TestALargeCommitIsStreamed(t *testing.T) {
 	ops := slices.Concat([]queue.Op{declare(1, "q", true)}, enqueues(1, 300, 10_000), []queue.Op{enqueue(1, 301, large)}, enqueues(302, 302, 10))
 	for name, commit := range waysToCommit {
 		t.Run(name, func(t *testing.T) {
-			dir, carry := t.TempDir(), make(chan struct{})
+			dir, flushAllowed := t.TempDir(), make(chan struct{})
 			s := open(t, dir, Options{Fault: func(step Step) error {
 				if step == StepCarry {
-					<-carry
+					<-flushAllowed
 				}
 				return nil
 			}})
 			defer s.Close()
-			defer close(carry)
+			defer close(flushAllowed)
 			var err error
 			if n := allocatedBy(func() { err = commit(s, ops) }); err != nil || n > size/2 {
 				t.Errorf("the commit allocated %d bytes, %v", n, err)

@@ -24,7 +24,7 @@ func replicate(t *testing.T, s *Store, mark string, ops ...queue.Op) {
 	}
 }
 
-// A store that gets encoded operations has the state of the one that they are from, whatever they are.
+// A replica that receives the encoding of any operations has the same state as the original.
 func TestReplicasAreEqual(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	dir := t.TempDir()
@@ -39,7 +39,7 @@ func TestReplicasAreEqual(t *testing.T) {
 		if done == 0 {
 			m.apply(ops)
 		} else {
-			ops = random(r, m, next)
+			ops = randomOps(r, m, next)
 		}
 		for _, q := range slices.Sorted(maps.Keys(m)) { // the model is slow with long queues
 			if len(m[q]) > 200 {
@@ -82,7 +82,7 @@ func TestReplicasAreEqual(t *testing.T) {
 	replica.Close()
 }
 
-// A mark is there exactly with the operations that came with it, after a crash too.
+// A mark is stored atomically with its operations, also across a crash.
 func TestMarksStayWithTheirOperations(t *testing.T) {
 	dir := t.TempDir()
 	s := open(t, dir, Options{Memory: 1 << 20})
@@ -113,7 +113,7 @@ func declareNext(id queue.ID, name string, next queue.Seq) queue.Op {
 	return op
 }
 
-// A copy of a store takes the place of another one, and nothing of that is left, though both wrote the same journals.
+// An installed copy replaces a store completely, even if both stores wrote journals with the same commits.
 func TestACopyIsInstalled(t *testing.T) {
 	source, dir := open(t, t.TempDir(), Options{Memory: 1 << 20}), t.TempDir()
 	defer source.Close()
@@ -162,7 +162,7 @@ func TestDamagedOperationsAreNotReplicated(t *testing.T) {
 	for i := range b {
 		b[i] ^= 1
 		if Check(b) == nil {
-			t.Errorf("octet %d is wrong, and nobody says so", i)
+			t.Errorf("damage to byte %d is not detected", i)
 		}
 		b[i] ^= 1
 	}

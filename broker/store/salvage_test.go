@@ -71,12 +71,12 @@ func specimenPayload(p messageRef) string {
 }
 
 func newSpecimen(t *testing.T) *specimen {
-	var carrying sync.Mutex
+	var flushing sync.Mutex
 	dir, r := t.TempDir(), rand.New(rand.NewPCG(1, 2))
 	s := open(t, dir, Options{Fault: func(step Step) error {
 		if step == StepCarry {
-			carrying.Lock()
-			defer carrying.Unlock()
+			flushing.Lock()
+			defer flushing.Unlock()
 		}
 		return nil
 	}})
@@ -106,12 +106,12 @@ func newSpecimen(t *testing.T) *specimen {
 	for range 4 {
 		checkpointed(t, s, round()...)
 	}
-	carrying.Lock()
+	flushing.Lock()
 	for range 3 {
 		apply(t, s, round()...)
 	}
 	sp.killed = filesOf(t, dir)
-	carrying.Unlock()
+	flushing.Unlock()
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}

@@ -46,7 +46,7 @@ func durable(payload string) queue.Message {
 	return queue.Message{Payload: []byte(payload), Durable: true, Priority: 4, Arrived: 1_700_000_000_000}
 }
 
-// loaded returns what Load gives, one operation a line.
+// loaded returns the operations that Load yields, one per line.
 func loaded(t *testing.T, s *Store) []string {
 	t.Helper()
 	var lines []string
@@ -85,7 +85,7 @@ func wantLoaded(t *testing.T, s *Store, want ...queue.Op) {
 	}
 }
 
-func TestWhatMustSurviveIsThereAgain(t *testing.T) {
+func TestDurableStateSurvivesReopening(t *testing.T) {
 	dir := t.TempDir() + "/new/b1"
 	s := open(t, dir, Options{})
 	full := queue.Message{Payload: []byte("all fields"), Durable: true, Priority: 9, DeliveryCount: 3,
@@ -176,18 +176,17 @@ func TestPayloadsBeyondTheMemoryAreReadLater(t *testing.T) {
 	}
 }
 
-func TestOneProcessHasTheDirectory(t *testing.T) {
+func TestTheDirectoryIsLocked(t *testing.T) {
 	dir := t.TempDir()
 	s := open(t, dir, Options{})
 	defer s.Close()
 	_, err := Open(dir, Options{})
 	if err == nil || !strings.Contains(err.Error(), dir+" is in use by process ") {
-		t.Errorf("a second one got %v, want who has it", err)
+		t.Errorf("a second Open returned %v, want an error that names the lock's holder", err)
 	}
 }
 
-// Who leaves with very many messages changes what each says of its deliveries. That is put into the file in a moment, not in
-// minutes.
+// A consumer that detaches with very many messages changes all their delivery counts. Flushing that must not take minutes.
 func TestManyChangesAtOnce(t *testing.T) {
 	const n = 200_000
 	s := open(t, t.TempDir(), Options{})

@@ -48,7 +48,7 @@ func wantSummariesTrue(t *testing.T, s *Store) (n int) {
 	return n
 }
 
-func TestSummariesSayWhatTheRecordsSay(t *testing.T) {
+func TestSummariesMatchTheRecords(t *testing.T) {
 	r := rand.New(rand.NewPCG(3, 4))
 	s := open(t, t.TempDir(), Options{})
 	defer s.Close()
