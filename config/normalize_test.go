@@ -9,7 +9,7 @@ import (
 
 type symbol string
 
-// Values of all Go types become those of the schema (MG 6.2, CFG B18 to B23).
+// Values of all Go types are converted to the schema's types (MG 6.2, CFG B18 to B23).
 func TestCoerce(t *testing.T) {
 	tests := []struct {
 		typeName, attr string
@@ -56,8 +56,8 @@ func TestCoerce(t *testing.T) {
 		{"router", "metadata", false, "false", ""},
 		{"router", "metadata", 1.5, "1.5", ""},
 		{"router", "metadata", float32(0.5), "0.5", ""},
-		{"router", "metadata", []any{"a"}, nil, "Invalid value: a list where text should be"},
-		{"router", "metadata", []byte("a"), nil, "Invalid value of type []uint8 where text should be"},
+		{"router", "metadata", []any{"a"}, nil, "Invalid value: expected text, found a list"},
+		{"router", "metadata", []byte("a"), nil, "Invalid value: expected text, found type []uint8"},
 		{"vhost", "groups", map[symbol]map[string]int{"g": {"maxSenders": 5}}, map[string]any{"g": map[string]any{"maxSenders": int64(5)}}, ""},
 		{"vhost", "groups", []any{}, nil, "Attribute 'groups' must be a map"},
 		{"listener", "openProperties", map[string]any{"a": []string{"b"}}, map[string]any{"a": []any{"b"}}, ""},
@@ -119,7 +119,7 @@ func TestNormalize(t *testing.T) {
 // What a CREATE request may set (MG 4.3, MG 6.3).
 func TestCheckCreate(t *testing.T) {
 	tests := []struct {
-		typeName, attrs string // names with blanks between
+		typeName, attrs string // space-separated names
 		want            string // parts of the errors
 	}{
 		{"listener", "name type port http protocolFamily", ""},
@@ -166,7 +166,7 @@ func TestCheckUpdate(t *testing.T) {
 	}
 }
 
-// Identities and the names that stand in for missing ones (MG 5).
+// Identities, and the names generated for unnamed entities (MG 5).
 func TestIdentity(t *testing.T) {
 	tests := []struct {
 		typeName       string
@@ -221,14 +221,14 @@ func TestCamelCase(t *testing.T) {
 	}
 }
 
-func TestNearest(t *testing.T) {
+func TestClosestName(t *testing.T) {
 	names := []string{"host", "port", "saslMechanisms", "authenticatePeer", "maxFrameSize"}
 	tests := []struct{ name, want string }{
 		{"prot", "port"}, {"hots", "host"}, {"saslMechanism", "saslMechanisms"}, {"SASLmechanisms", "saslMechanisms"},
 		{"authenticate-peer", "authenticatePeer"}, {"maxframesize", "maxFrameSize"}, {"xyzzy", ""}, {"", ""},
 	}
 	for _, tt := range tests {
-		if got := nearest(tt.name, names); got != tt.want {
+		if got := closestName(tt.name, names); got != tt.want {
 			t.Errorf("nearest(%q) = %q, want %q", tt.name, got, tt.want)
 		}
 	}

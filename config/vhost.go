@@ -1,7 +1,6 @@
 package config
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -10,35 +9,32 @@ import (
 	"qdrouter/address"
 )
 
-// maxVhostConnections bounds the connection limits of vhosts and groups (CFG 7.1).
-const maxVhostConnections = 65535
-
-// A PolicyError is what a vhost is refused with, in the words of 1.19 (CFG P2).
+// A PolicyError is the reason why a vhost is refused, in 1.19's wording (CFG P2).
 type PolicyError string
 
 func (e PolicyError) Error() string { return string(e) }
 
 func policyErrorf(format string, args ...any) error { return PolicyError(fmt.Sprintf(format, args...)) }
 
-// Vhosts knows the vhosts that exist by their names, and finds the one that a name stands for (CFG P5).
+// Vhosts indexes vhosts by host name and alias, and resolves a virtual host name to its vhost (CFG P5).
 type Vhosts struct {
 	patterns bool
 	exact    map[string]vhostName
-	tree     address.Patterns[vhostName] // with patterns
+	tree     address.Patterns[vhostName] // used only if patterns is set
 }
 
-// vhostName is what a name or alias stands for.
+// A vhostName is the vhost that a host name or alias resolves to.
 type vhostName struct {
 	host  string
 	alias bool
 }
 
-// NewVhosts returns those of none. Their names may be patterns.
+// NewVhosts returns an empty index. If patterns is set, vhost names are wildcard patterns.
 func NewVhosts(patterns bool) *Vhosts {
 	return &Vhosts{patterns: patterns, exact: map[string]vhostName{}}
 }
 
-// Find returns the hostname of the vhost that a name stands for.
+// Find returns the hostname of the vhost that matches name.
 func (v *Vhosts) Find(name string) (host string, ok bool) {
 	if v.patterns {
 		n, ok := v.tree.Match(name)
@@ -90,64 +86,16 @@ func (v *Vhosts) remove(names []string) {
 	}
 }
 
-// Unadmitted finds what the vhosts of this file refuse or admit otherwise than somebody who wrote them may think. That is
-// no error: a vhost may be created later.
-func (c *Config) Unadmitted() (problems []*Problem) {
-	note := func(e *Entity, attr, format string, args ...any) {
-		problems = append(problems, e.Problem(attr, "", fmt.Sprintf(format, args...)))
-	}
-	policy, all := c.Policy(), c.Of("vhost")
-	if !policy.Bool("enableVhostPolicy") {
-		if len(all) > 0 {
-			note(all[0], "", "vhost sections are ignored unless enableVhostPolicy of the policy section is yes")
-		}
-		if policy.Int("maxMessageSize") > 0 {
-			note(policy, "maxMessageSize", "it is ignored unless enableVhostPolicy is yes")
-		}
-		return append(problems, c.sharedSpaces(nil)...)
-	}
-	vhosts, byName := vhostsOf(c.Entities), map[string]*Entity{}
-	for _, e := range all {
-		if vhosts.Add(e) == nil {
-			byName[e.Str("hostname")] = e
-		}
-		for _, g := range e.VhostGroups() {
-			for _, text := range g.inVain(e.Bool("allowUnknownUser")) {
-				note(e, "groups", "'%s' %s", g.Name, text)
-			}
-		}
-	}
-	find := func(name string) *Entity { host, _ := vhosts.Find(name); return byName[host] }
-	usual := byName[policy.Str("defaultVhost")]
-	for _, e := range c.Entities {
-		name, role := e.Str("policyVhost"), e.Str("role")
-		switch {
-		case e.Type.Name == "listener" && role != "inter-router" && usual == nil && (len(all) == 0 || name != "" && find(name) == nil):
-			if name == "" {
-				note(e, "", "every client is refused: enableVhostPolicy is yes, and there is no vhost")
-			} else {
-				note(e, "policyVhost", "every client is refused: there is no vhost '%s', nor the defaultVhost '%s'", name, policy.Str("defaultVhost"))
-			}
-		case e.Type.Name == "connector" && role != "inter-router" && role != "edge" && name != "":
-			v := cmp.Or(find(name), usual)
-			if v == nil || v.Map("groups")["$connector"] == nil {
-				note(e, "policyVhost", "every connection is refused: there is no group '$connector' of a vhost '%s'", name)
-			}
-		}
-	}
-	return append(problems, c.sharedSpaces(vhosts)...)
-}
+// Aliases returns the alternative host names of a vhost.
+func (e *Entity) Aliases() []string { return splitList(e.Attrs["aliases"], ", ") }
 
-// Aliases returns the further names of a vhost.
-func (e *Entity) Aliases() []string { return listOf(e.Attrs["aliases"], ", ") }
-
-// A VhostGroup is one user group of a vhost. What it does not say has the default of the schema.
+// A VhostGroup is one user group of a vhost. Unset settings take the schema's defaults.
 type VhostGroup struct {
 	Name  string
 	attrs map[string]any
 }
 
-// VhostGroups returns the groups of a vhost that CheckVhost finds good, by name.
+// VhostGroups returns the groups of a vhost, sorted by name. The vhost must have passed CheckVhost.
 func (e *Entity) VhostGroups() []VhostGroup {
 	var list []VhostGroup
 	groups := e.Map("groups")
@@ -165,224 +113,28 @@ func (g *VhostGroup) value(name string) any {
 	return groupType.Attribute(name).Default
 }
 
-// Has reports whether the group says something of its own.
+// Has reports whether the group sets the setting explicitly.
 func (g *VhostGroup) Has(name string) bool { return g.attrs[name] != nil }
 
-// Int returns a number.
+// Int returns the value of an integer setting.
 func (g *VhostGroup) Int(name string) int64 { n, _ := toInt(g.value(name)); return n }
 
-// Bool returns a permission.
+// Bool returns the value of a boolean setting.
 func (g *VhostGroup) Bool(name string) bool { b, _ := toBool(g.value(name)); return b }
 
-// Choice returns one of the values of an enumeration.
+// Choice returns the value of an enum setting.
 func (g *VhostGroup) Choice(name string) string { s, _ := g.value(name).(string); return s }
 
-// List returns the items of a list of users, hosts or addresses. Those that were given as a list are whole,
-// commas and all (CFG P29).
-func (g *VhostGroup) List(name string) []string { return listOf(g.value(name), ",") }
-
-// inVain finds what in a group means less than it seems to.
-func (g *VhostGroup) inVain(unknownUsers bool) (texts []string) {
-	note := func(format string, args ...any) { texts = append(texts, fmt.Sprintf(format, args...)) }
-	nobody := len(g.List("users")) == 0
-	switch {
-	case g.Name == "$connector":
-	case nobody && g.Name != "$default":
-		note("is for nobody: it has no users")
-	case nobody && !unknownUsers:
-		note("is for nobody: it has no users, and allowUnknownUser of the vhost is no")
-	case len(g.List("remoteHosts")) == 0:
-		note("lets nobody in: it has no remoteHosts")
-	}
-	for _, plain := range []string{"source", "target"} {
-		for _, item := range g.List(plain + "s") {
-			if strings.ContainsRune(item[:len(item)-1], '*') || strings.HasSuffix(item, "#") {
-				note("%ss: '%s' is no pattern, only a '*' at its end counts; patterns belong in %sPattern", plain, item, plain)
-			}
-		}
-		for _, item := range slices.Concat(g.List(plain+"s"), g.List(plain+"Pattern")) {
-			if strings.Contains(strings.Replace(item, address.UserToken, "", 1), "${") {
-				note("%s '%s' stands for itself: only %s is replaced", plain, item, address.UserToken)
-			}
-		}
-	}
-	return texts
-}
-
-// CheckVhost finds what is wrong with a vhost by itself, remoteHosts aside: they need the network (CFG 7.1,
-// P1, P2, P19, P20). The error is a PolicyError.
-func CheckVhost(e *Entity) ([]Warning, error) {
-	var c vhostChecker
-	if reason := c.settings(e); reason != "" {
-		return c.warnings, policyErrorf("Policy '%s' is invalid: %s", e.Str("hostname"), reason)
-	}
-	return c.warnings, nil
-}
-
-type vhostChecker struct{ warnings []Warning }
-
-func (c *vhostChecker) settings(e *Entity) string {
-	host := e.Str("hostname")
-	for _, limit := range []string{"maxConnections", "maxConnectionsPerUser", "maxConnectionsPerHost"} {
-		if msg := inRange(e.Attrs[limit], maxVhostConnections); msg != "" {
-			return fmt.Sprintf("Policy vhost '%s' option '%s' has error '%s'.", host, limit, msg)
-		}
-	}
-	if e.Has("maxMessageSize") {
-		if msg := inRange(e.Attrs["maxMessageSize"], 0); msg != "" {
-			return fmt.Sprintf("Policy vhost '%s' option 'maxMessageSize' has error '%s'.", host, msg)
-		}
-	}
-	seen := map[string]bool{}
-	for _, alias := range e.Aliases() {
-		switch {
-		case alias == host:
-			return fmt.Sprintf("Policy vhost '%s' option 'aliases' value '%s' duplicates vhost name", host, alias)
-		case seen[alias]:
-			return fmt.Sprintf("Policy vhost '%s' option 'aliases' value '%s' is duplicated", host, alias)
-		}
-		seen[alias] = true
-	}
-
-	groups := e.Map("groups")
-	groupOf := map[string]string{}
-	for _, name := range slices.Sorted(maps.Keys(groups)) {
-		where := fmt.Sprintf("Policy vhost '%s' user group '%s'", host, name)
-		group, ok := groups[name].(map[string]any)
-		if !ok {
-			return where + " must be a map"
-		}
-		if msg := c.group(where, group); msg != "" {
-			return where + " " + msg
-		}
-		users := listOf(group["users"], ",")
-		slices.Sort(users)
-		for _, user := range slices.Compact(users) {
-			if other, ok := groupOf[user]; ok {
-				return fmt.Sprintf("Policy vhost '%s' user '%s' is in multiple user groups '%s' and '%s'", host, user, other, name)
-			}
-			groupOf[user] = name
-		}
-	}
-	if _, ok := groups["$default"]; !ok && e.Bool("allowUnknownUser") {
-		return fmt.Sprintf("Policy vhost '%s' allows connections by default but default settings are not defined", host)
-	}
-	return ""
-}
+// List returns the items of a list of users, hosts or addresses. If the value is a list and not a string, its items are not split
+// at commas (CFG P29).
+func (g *VhostGroup) List(name string) []string { return splitList(g.value(name), ",") }
 
 // groupType describes the settings of a group.
 var groupType = TypeByName("vhostUserGroupSettings")
 
-// groupSettings are the names of the settings that a group may have.
-var groupSettings = func() (names []string) {
-	for _, a := range groupType.AllAttributes() {
-		if a.Name != "name" && a.Name != "identity" && a.Name != "type" {
-			names = append(names, a.Name)
-		}
-	}
-	return names
-}()
-
-// group returns what is wrong with the settings of a group, or "".
-func (c *vhostChecker) group(where string, group map[string]any) string {
-	for _, key := range slices.Sorted(maps.Keys(group)) {
-		value := group[key]
-		if !slices.Contains(groupSettings, key) {
-			text := fmt.Sprintf("%s option '%s' is ignored.", where, key)
-			if hint := nearest(key, groupSettings); hint == "managementScope" { // ignoring it would grant full rights
-				return fmt.Sprintf("option '%s' is unknown. (did you mean '%s'?)", key, hint)
-			} else if hint != "" {
-				text = fmt.Sprintf("%s option '%s' is ignored. (did you mean '%s'?)", where, key, hint)
-			}
-			c.warnings = append(c.warnings, Warning{Module: "POLICY", Level: "warning", Text: text})
-			continue
-		}
-		a := groupType.Attribute(key)
-		switch a.Type {
-		case Integer:
-			limit := int64(0)
-			if key == "maxConnectionsPerUser" || key == "maxConnectionsPerHost" {
-				limit = maxVhostConnections
-			}
-			if msg := inRange(value, limit); msg != "" {
-				return fmt.Sprintf("option '%s' has error '%s'.", key, msg)
-			}
-		case Boolean:
-			if _, ok := value.(bool); !ok {
-				if _, isText := value.(string); !isText {
-					return fmt.Sprintf("option '%s' has illegal boolean value '%v'.", key, value)
-				}
-				if _, msg := toBool(value); msg != "" {
-					return fmt.Sprintf("option '%s' has illegal boolean value '%v'.", key, value)
-				}
-			}
-		case Enum:
-			if text, _ := value.(string); !slices.Contains(a.Enum, text) {
-				return fmt.Sprintf("option '%s' has illegal value '%v'. It must be one of %s.", key, value, strings.Join(a.Enum, ", "))
-			}
-		case String:
-			if msg := checkList(key, value); msg != "" {
-				return msg
-			}
-		}
-	}
-	for _, pair := range [][2]string{{"sources", "sourcePattern"}, {"targets", "targetPattern"}} {
-		if group[pair[0]] != nil && group[pair[1]] != nil {
-			return fmt.Sprintf("specifies conflicting '%s' and '%s' attributes. Use only one or the other.", pair[0], pair[1])
-		}
-	}
-	return ""
-}
-
-// checkList checks a list of users, hosts or addresses (CFG P19, P20).
-func checkList(key string, value any) string {
-	switch value := value.(type) {
-	case string:
-	case []any:
-		for _, item := range value {
-			if _, ok := item.(string); !ok {
-				return fmt.Sprintf("option '%s' has illegal value '%v' in its list. Each must be text.", key, item)
-			}
-		}
-	default:
-		return fmt.Sprintf("option '%s' has illegal value '%v'. Type must be 'str' or 'list'.", key, value)
-	}
-	if key == "users" || key == "remoteHosts" {
-		return ""
-	}
-	check := address.CheckItem
-	if strings.HasSuffix(key, "Pattern") {
-		check = address.CheckPatternItem
-	}
-	for _, item := range listOf(value, ",") {
-		if err := check(item); err != nil {
-			return fmt.Sprintf("policy key '%s' item '%s' %v", key, item, err)
-		}
-	}
-	return ""
-}
-
-// inRange tells why a number, or its text, is not from 0 to limit, or "". A limit of
-// 0 is none.
-func inRange(value any, limit int64) string {
-	if value == nil {
-		return ""
-	}
-	n, msg := toInt(value)
-	switch {
-	case msg != "":
-		return fmt.Sprintf("Value '%v' does not resolve to an integer.", value)
-	case n < 0:
-		return fmt.Sprintf("Value '%v' is below minimum '0'.", value)
-	case limit > 0 && n > limit:
-		return fmt.Sprintf("Value '%v' is above maximum '%d'.", value, limit)
-	}
-	return ""
-}
-
-// listOf splits text at any of the separators, drops blanks around the items and
-// empty ones; a list is taken as it is.
-func listOf(value any, separators string) []string {
+// splitList splits a string at any of the separators, trims the items and drops empty ones. The items of a list are not split or
+// trimmed.
+func splitList(value any, separators string) []string {
 	var items []string
 	switch value := value.(type) {
 	case string:

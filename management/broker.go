@@ -1,17 +1,8 @@
 package management
 
-import (
-	"fmt"
-	"maps"
-	"slices"
+import "qdrouter/config"
 
-	"qdrouter/amqp"
-	"qdrouter/broker"
-	"qdrouter/broker/queue"
-	"qdrouter/config"
-)
-
-// createBroker opens a broker, and gives its stored queues their addresses.
+// createBroker opens a broker and restores the waypoints of its stored queues.
 func createBroker(a *Agent, e *entity) error {
 	a.mu.unwatch()
 	if err := a.server.CreateBroker(e.config); err != nil {
@@ -22,26 +13,15 @@ func createBroker(a *Agent, e *entity) error {
 	return nil
 }
 
-func (a *Agent) restoreWaypoints(name string) {
-	if err := a.routeReplicas(name); err != nil {
-		a.errorf("The replication of broker %s has no link routes: %s", name, oneLine(err))
-	}
-	for _, q := range a.server.Broker(name).Queues() {
-		if q.Definition.Waypoint {
-			a.followQueue(name, &q.Definition)
-		}
-	}
-}
-
-// updateBroker applies new limits. New defaults count for queues that are created or changed from now on.
+// updateBroker applies new limits. New defaults apply only to queues that are created or updated afterwards.
 func updateBroker(a *Agent, e *entity) error { return a.configureBroker(e.config, nil) }
 
-// deleteBroker closes a broker. What it has stored is there when it is made again; messages that it has in memory
-// alone keep it from going.
+// deleteBroker closes a broker. Its data stays on disk and is loaded if the broker is created again. It refuses if the broker holds
+// messages that exist only in memory.
 func deleteBroker(a *Agent, e *entity) error {
 	name := e.config.Str("name")
 	if a.server.Cluster(name) != nil {
-		return badRequest("The broker '%s' is part of a cluster: take both out of the file and start the router again", name)
+		return badRequest("The broker '%s' is part of a cluster: remove the broker and brokerCluster sections from the file and restart the router", name)
 	}
 	queues := a.server.Broker(name).Queues()
 	for _, q := range queues {
@@ -50,21 +30,21 @@ func deleteBroker(a *Agent, e *entity) error {
 		}
 	}
 	for _, q := range queues {
-		a.dropWaypoint(name, q.Definition.Name)
-		a.dropRoutes(name + "/" + q.Definition.Name)
+		a.deleteWaypoint(name, q.Definition.Name)
+		a.deleteRoutes(name + "/" + q.Definition.Name)
 	}
 	for _, b := range a.server.Broker(name).Bridges() {
-		a.dropRoutes(name + "/" + b.Definition.Name)
+		a.deleteRoutes(name + "/" + b.Definition.Name)
 	}
 	a.mu.unwatch()
 	return a.server.DeleteBroker(name)
 }
 
-// refreshBroker adds how the broker is.
+// refreshBroker adds the broker's state and statistics.
 func refreshBroker(a *Agent, e *entity, attrs map[string]any) {
 	b := a.server.Broker(e.config.Str("name"))
 	if b == nil {
-		return // it is being made
+		return // the broker is still being created
 	}
 	i := b.Info()
 	addUsage(attrs, b.Usage())
@@ -88,8 +68,7 @@ func refreshBroker(a *Agent, e *entity, attrs map[string]any) {
 	attrs["corruptMessages"] = int64(i.Store.Damaged)
 }
 
-// assignBroker finds the broker of an entity that names one. Where there is none yet, one is made that stores nothing on a
-// disk.
+// assignBroker returns the broker that an entity belongs to. If the router has no broker, it creates the default in-memory one.
 func (a *Agent) assignBroker(e *config.Entity) (owner *config.Entity, err error) {
 	owner, err = config.AssignBroker(e, a.brokers())
 	if err != nil {
@@ -105,40 +84,12 @@ func (a *Agent) assignBroker(e *config.Entity) (owner *config.Entity, err error)
 	if err := createBroker(a, made); err != nil {
 		return nil, err
 	}
-	a.add(made)
+	a.addEntity(made)
 	return config.AssignBroker(e, []*config.Entity{made.config})
 }
 
-// addTemplateRoutes advertises a template. Its link routes serve the clients of routers that have no queue directory.
-func (a *Agent) addTemplateRoutes(e *entity) error {
-	if !e.config.Bool("linkRoute") {
-		return nil
-	}
-	a.directory.AdvertiseTemplate(e.config.Str("broker"), e.config.Str("prefix"), true)
-	return a.addRoutes(e.identity, amqp.Map{{Key: "prefix", Value: e.config.Str("prefix")}, {Key: "containerId", Value: e.config.Str("broker")}})
-}
-
-// addRoutes makes link routes for both directions that belong to something else.
-func (a *Agent) addRoutes(identity string, route amqp.Map) error {
-	for _, direction := range []string{"in", "out"} {
-		made, err := a.makeOwn("router.config.linkRoute", identity+"/"+direction, append(slices.Clone(route), amqp.MapEntry{Key: "direction", Value: direction}))
-		if err != nil {
-			return err
-		}
-		a.templateRoutes[identity] = append(a.templateRoutes[identity], made)
-	}
-	return nil
-}
-
-func (a *Agent) dropRoutes(identity string) {
-	for _, made := range a.templateRoutes[identity] {
-		a.deleteOwn("router.config.linkRoute", made)
-	}
-	delete(a.templateRoutes, identity)
-}
-
-// ownerOf returns the section of the broker with that name.
-func (a *Agent) ownerOf(name string) (*config.Entity, error) {
+// brokerSection returns the section of the broker with the given name.
+func (a *Agent) brokerSection(name string) (*config.Entity, error) {
 	owner := a.entities.byIdentity["broker/"+name]
 	if owner == nil {
 		return nil, badRequest("There is no broker '%s'", name)
@@ -148,132 +99,9 @@ func (a *Agent) ownerOf(name string) (*config.Entity, error) {
 
 // reconfigureBroker is configureBroker for a broker that has its entity.
 func (a *Agent) reconfigureBroker(name string, without *entity) error {
-	owner, err := a.ownerOf(name)
+	owner, err := a.brokerSection(name)
 	if err != nil {
 		return err
 	}
 	return a.configureBroker(owner, without)
-}
-
-func createTemplate(a *Agent, e *entity) error {
-	name := e.config.Str("broker")
-	owner, err := a.ownerOf(name)
-	if err != nil {
-		return err
-	}
-	t, err := templateOf(e.config, owner)
-	if err != nil {
-		return err
-	}
-	a.server.Broker(name).AddTemplate(t)
-	return a.addTemplateRoutes(e)
-}
-
-func deleteTemplate(a *Agent, e *entity) error {
-	a.dropRoutes(e.identity)
-	a.directory.AdvertiseTemplate(e.config.Str("broker"), e.config.Str("prefix"), false)
-	return a.reconfigureBroker(e.config.Str("broker"), e)
-}
-
-func refused(p *config.Problem) error {
-	return &config.LoadError{Path: p.File, Problems: []*config.Problem{p}}
-}
-
-// LoadQueues opens the brokers of the configuration and makes its queues, beside those that the brokers have stored.
-func (a *Agent) LoadQueues() error {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	for _, e := range slices.Collect(a.entities.list.All()) {
-		if e.kind.Name != "broker" {
-			continue
-		}
-		if err := a.server.CreateBroker(e.config); err != nil {
-			return refused(e.config.Problem("dataDir", "CError", oneLine(err)))
-		}
-		a.setLimits(e.config)
-	}
-	for e := range a.entities.list.All() { // before their link routes, as the router reviews its address table for each
-		if e.kind.Name == "queueTemplate" && e.config.Bool("linkRoute") {
-			a.directory.AdvertiseTemplate(e.config.Str("broker"), e.config.Str("prefix"), true)
-		}
-	}
-	for _, e := range slices.Collect(a.entities.list.All()) {
-		if e.kind.Name == "queueTemplate" {
-			if err := createTemplate(a, e); err != nil {
-				return refused(e.config.Problem("prefix", "CError", oneLine(err)))
-			}
-		}
-	}
-	a.entities.fileReadAt = a.now().UnixMilli()
-	for _, b := range a.brokers() {
-		a.applyFile(b.Str("name"))
-		a.restoreWaypoints(b.Str("name"))
-	}
-	return nil
-}
-
-// declareNew makes the queues of a file that their brokers do not have yet, those of a broker by one write to the disk. It
-// is for speed alone: putQueue makes what is left, and says what is wrong with it.
-func (a *Agent) declareNew(entities []*config.Entity) {
-	missing := map[string][]queue.Definition{}
-	for _, e := range entities {
-		name := e.Str("broker")
-		owner := a.entities.byIdentity["broker/"+name]
-		if e.Type.Name != "queue" || a.server.Broker(name).Where() != nil {
-			continue
-		}
-		if _, there := a.server.Broker(name).Queue(e.Str("name")); there {
-			continue
-		}
-		if d, err := config.QueueDefinition(e, owner.config); err == nil {
-			missing[name] = append(missing[name], *d)
-		}
-	}
-	for name, definitions := range missing {
-		if err := a.server.Broker(name).Declare(definitions...); err != nil {
-			a.errorf("The queues of broker %s are made one by one: %s", name, oneLine(err))
-		}
-	}
-}
-
-// putQueue applies a queue section. A stored queue cannot change durable: it gets the other settings, and notApplied
-// says so.
-func (a *Agent) putQueue(e *config.Entity) (notApplied string, err error) {
-	name := e.Str("broker")
-	d, err := a.definitionOf(e)
-	if err != nil {
-		return "", err
-	}
-	b := a.server.Broker(name)
-	if b.Where() != nil { // the leader creates it; its address is needed here too
-		if !d.Waypoint {
-			return "", nil
-		}
-		return "", a.addWaypoint(name, d)
-	}
-	info, ok := b.Queue(d.Name)
-	if !ok {
-		return "", a.declareQueue(e)
-	}
-	q := &queueRow{broker: name, QueueInfo: info}
-	if is := q.Definition.Durable; is != d.Durable {
-		notApplied = fmt.Sprintf("queue %s keeps durable=%t, and has the other settings of its section: "+
-			"to change durable, delete the queue when it is empty, then reload", q.identity(), is)
-		e = withDurable(e, is)
-	}
-	q.Definition.Lifetime = queue.Manual // it is the file's from now on, though it may have been draining
-	return notApplied, a.changeQueue(b, q, e, a.entity("broker/"+name).config)
-}
-
-// withDurable returns a copy of a section with that value of durable.
-func withDurable(e *config.Entity, durable bool) *config.Entity {
-	changed := *e
-	changed.Attrs = maps.Clone(e.Attrs)
-	changed.Attrs["durable"] = durable
-	return &changed
-}
-
-// drainsAny reports whether a broker has queues that are to be empty before they go.
-func (a *Agent) drainsAny(name string) bool {
-	return slices.ContainsFunc(a.server.Broker(name).Queues(), func(q broker.QueueInfo) bool { return drains(&q.Definition) })
 }

@@ -11,10 +11,10 @@ import (
 // An operation that outlasts its request is reported as begun, and its failure is kept for the requester to read.
 func TestSlowMemberOperationKeepsItsResult(t *testing.T) {
 	t.Parallel()
-	a, result := newBench(t, "").Agent, make(chan error)
+	a, result := newFixture(t, "").Agent, make(chan error)
 	a.mu.Lock()
 	req := &Request{Properties: amqp.Map{{Key: "operation", Value: "TRANSFER"}}}
-	body, err := a.begin(req, "n2", memberAction{"c1", func() error { return <-result }})
+	body, err := a.runMemberAction(req, "n2", memberAction{"c1", func() error { return <-result }})
 	ops := a.memberOps["c1"]
 	a.mu.Unlock()
 	if err != nil || body.(amqp.Map)[0].Value != "begun" || ops.pending != 1 {

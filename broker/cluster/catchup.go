@@ -64,7 +64,7 @@ func (m *Member) trackLeader() {
 		case <-tick.C:
 		}
 		self := m.Status()
-		if !self.works() {
+		if !self.inService() {
 			m.catchUp.reset()
 			continue
 		}
@@ -83,12 +83,4 @@ func (m *Member) trackLeader() {
 			m.catchUp.sample(max(leader.Committed, leader.Applied), self.Applied, last)
 		}
 	}
-}
-
-// addressOf returns where a member is: the configuration overrides the address that the log has.
-func (m *Member) addressOf(id raft.ServerID, logged raft.ServerAddress) string {
-	if configured, err := m.ServerAddr(id); err == nil {
-		return string(configured)
-	}
-	return string(logged)
 }

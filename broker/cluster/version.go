@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"maps"
 	"os"
-	"slices"
 	"strings"
 	"sync"
 
@@ -101,7 +100,7 @@ func (v *versions) save() error {
 	v.saving.Lock()
 	defer v.saving.Unlock()
 	v.mu.Lock()
-	data, dirty := text(v.record), v.dirty
+	data, dirty := mustMarshal(v.record), v.dirty
 	v.dirty = false
 	v.mu.Unlock()
 	if !dirty {
@@ -165,10 +164,6 @@ func (v *versions) require(cluster string, version int) {
 	if v.record.Cluster != cluster || v.record.Required < version {
 		v.record.Cluster, v.record.Required, v.dirty = cluster, version, true
 	}
-}
-
-func hasPeer(peers []Peer, id string) bool {
-	return slices.ContainsFunc(peers, func(p Peer) bool { return p.ID == id })
 }
 
 // versionRange returns the versions that this member accepts.

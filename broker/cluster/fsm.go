@@ -1,0 +1,322 @@
+package cluster
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"iter"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"github.com/hashicorp/raft"
+
+	"qdrouter/broker/store"
+)
+
+// errSuperseded is the result of an entry that belongs to an earlier epoch, or follows a lost entry.
+var errSuperseded = errors.New("another member is the leader now")
+
+// An fsm is Raft's state machine: it applies committed entries to the member's store. Raft's FSM goroutine owns the fields that are
+// not atomic.
+type fsm struct {
+	dir             string
+	open            func() (*store.Store, error)
+	getLog          func(uint64, *raft.Log) error
+	fail            func(error) // reports that the store can no longer follow the log
+	storeWrite      *writeTimer
+	onQueuesChanged func()       // called when the set of durable queues has changed
+	onRestored      func() error // called when a snapshot has replaced the store
+	freeSpace       func() bool  // tries to free disk space for a snapshot that is being received
+
+	copyMu       sync.Mutex  // keeps two outgoing snapshots from counting on the same free space
+	snapshotSent atomic.Bool // a snapshot was opened for a follower since the trimmer's last pass
+	snapshotMu   sync.Mutex  // serializes changes of snapshot.json
+
+	store         atomic.Pointer[store.Store] // nil if it could never be opened
+	mark          mark
+	applied       atomic.Pointer[mark]          // the mark that the store has committed
+	index         atomic.Uint64                 // applied.Index
+	lastReceived  atomic.Uint64                 // the last entry that was passed to ApplyBatch
+	lastCompleted atomic.Uint64                 // the last entry of a batch that ApplyBatch has completed
+	id            atomic.Pointer[string]        // mark.Cluster
+	digests       atomic.Pointer[[]storeDigest] // the last few digests, oldest first
+	applyErr      error                         // the first error in applying an entry; no later entry may be applied
+
+	// A batch that spans several entries is not kept in memory. It is read from the log when its last entry is committed.
+	parts     []uint64 // indexes of the batch's entries so far
+	partBytes int64
+}
+
+// openStore opens the store. If a received snapshot is waiting, as it also does after a crash, it installs that first.
+func (s *fsm) openStore() error {
+	os.Remove(s.partialPath())
+	if _, err := os.Stat(s.incomingPath()); err == nil {
+		if err := store.Install(s.dir, s.incomingPath()); err != nil {
+			return err
+		}
+	}
+	opened, err := s.open()
+	if err != nil {
+		return err
+	}
+	if s.mark, err = parseMark(opened.Mark()); err != nil {
+		return errors.Join(fmt.Errorf("%s: %w", s.dir, err), opened.Close())
+	}
+	s.store.Store(opened)
+	s.publishMark()
+	id := s.mark.Cluster
+	s.id.Store(&id)
+	s.parts, s.partBytes, s.applyErr = nil, 0, nil
+	s.lastCompleted.Store(0)
+	s.digests.Store(nil)
+	s.onQueuesChanged()
+	return nil
+}
+
+// stopWaiting keeps a store that waits for disk space from blocking Raft's shutdown. The entries stay in the log.
+func (s *fsm) stopWaiting() {
+	if opened := s.store.Load(); opened != nil {
+		opened.StopWaiting()
+	}
+}
+
+// publishMark makes the mark visible to other goroutines.
+func (s *fsm) publishMark() {
+	at := s.mark
+	s.applied.Store(&at)
+	s.index.Store(at.Index)
+}
+
+func (s *fsm) incomingPath() string { return filepath.Join(s.dir, "incoming.db") }
+func (s *fsm) partialPath() string  { return s.incomingPath() + ".part" }
+
+// Apply implements raft.FSM.
+func (s *fsm) Apply(l *raft.Log) any { return s.ApplyBatch([]*raft.Log{l})[0] }
+
+// ApplyBatch implements raft.BatchingFSM. The result of each entry is an error, nil, or the epoch that the entry has opened.
+func (s *fsm) ApplyBatch(logs []*raft.Log) []any {
+	answers := make([]any, len(logs))
+	var ops [][]byte // operations of accepted entries that are not in the store yet
+	for i, l := range logs {
+		s.lastReceived.Store(l.Index)
+		if l.Type != raft.LogCommand || l.Index <= s.mark.Index || s.applyErr != nil {
+			continue
+		}
+		var err error
+		ops, answers[i], err = s.applyEntry(ops, l)
+		s.failOn(err)
+	}
+	if s.applyErr == nil {
+		s.failOn(s.flush(ops))
+	}
+	if s.applyErr != nil {
+		for i := range answers {
+			answers[i] = s.applyErr
+		}
+	} else {
+		s.lastCompleted.Store(logs[len(logs)-1].Index)
+	}
+	return answers
+}
+
+// failOn stops applying entries if err is not nil. The store stays at the last entry that it has applied completely.
+func (s *fsm) failOn(err error) {
+	if err != nil {
+		s.applyErr = fmt.Errorf("cannot apply the Raft log after entry %d: %w", s.index.Load(), err)
+		s.fail(s.applyErr)
+	}
+}
+
+// A storeDigest is the digest of a store at a log index. Members exchange it as JSON, in Status.Notes.
+type storeDigest struct{ Index, Digest uint64 }
+
+func (s *fsm) recentDigests() []storeDigest {
+	if last := s.digests.Load(); last != nil {
+		return *last
+	}
+	return nil
+}
+
+// recordDigest checkpoints the store and records its digest. All members do so at the same index.
+func (s *fsm) recordDigest(index uint64) (err error) {
+	opened, n := s.store.Load(), storeDigest{Index: index}
+	s.storeWrite.begin()
+	err = opened.Checkpoint()
+	s.storeWrite.end()
+	if err == nil {
+		n.Digest, err = opened.Digest()
+	}
+	if err == nil {
+		last := append(s.recentDigests(), n)
+		last = slices.Clone(last[max(0, len(last)-4):])
+		s.digests.Store(&last)
+	}
+	return err
+}
+
+// applyEntry moves the mark past an entry and appends its operations to ops, which the caller flushes. For an entry that needs the
+// store to be current, applyEntry flushes them itself.
+func (s *fsm) applyEntry(ops [][]byte, l *raft.Log) (_ [][]byte, answer any, err error) {
+	e := entry(l.Data)
+	if err := e.check(); err != nil {
+		return nil, nil, err
+	}
+	switch {
+	case e.kind() == entryDigest:
+		if len(s.parts) == 0 {
+			s.mark.Index, s.mark.Term = l.Index, l.Term
+		}
+		if err := s.flush(ops); err != nil {
+			return nil, nil, err
+		}
+		return nil, nil, s.recordDigest(l.Index)
+	case e.kind() == entryOpenEpoch:
+		s.parts, s.partBytes = nil, 0
+		s.mark.Index, s.mark.Term, s.mark.Epoch, s.mark.Number = l.Index, l.Term, l.Index, 0
+		return ops, l.Index, nil
+	case e.epoch() != s.mark.Epoch || e.number() != s.mark.Number+uint64(len(s.parts))+1:
+		return ops, errSuperseded, nil
+	case e.kind() == entryWhole && len(s.parts) == 0:
+		s.mark.Index, s.mark.Term, s.mark.Number = l.Index, l.Term, e.number()
+		return append(ops, e.ops()), nil, nil
+	}
+	s.parts, s.partBytes = append(s.parts, l.Index), s.partBytes+int64(len(e))
+	if e.kind() == entryPart {
+		return ops, nil, nil
+	}
+	if err := s.flush(ops); err != nil {
+		return nil, nil, err
+	}
+	parts := s.parts
+	s.storeWrite.extendFor(s.partBytes)
+	s.parts, s.partBytes = nil, 0
+	s.mark.Index, s.mark.Term, s.mark.Number = l.Index, l.Term, e.number()
+	return nil, nil, s.writeToStore(s.readParts(parts))
+}
+
+// readParts returns the operations of a batch in chunks of whole frames. The entries may end in the middle of a frame.
+func (s *fsm) readParts(indexes []uint64) iter.Seq2[[]byte, error] {
+	return func(yield func([]byte, error) bool) {
+		var rest []byte
+		for i, index := range indexes {
+			var l raft.Log
+			if err := s.getLog(index, &l); err != nil {
+				yield(nil, err)
+				return
+			}
+			chunk := entry(l.Data).ops()
+			if len(rest) > 0 {
+				chunk = append(rest, chunk...)
+			}
+			if rest = nil; i < len(indexes)-1 {
+				n := store.WholeFrames(chunk)
+				chunk, rest = chunk[:n], chunk[n:]
+			}
+			if len(chunk) > 0 && !yield(chunk, nil) {
+				return
+			}
+		}
+	}
+}
+
+// flush stores operations with the mark, if that has moved.
+func (s *fsm) flush(ops [][]byte) error {
+	if s.mark == *s.applied.Load() {
+		return nil
+	}
+	return s.writeToStore(func(yield func([]byte, error) bool) {
+		for _, chunk := range ops {
+			if !yield(chunk, nil) {
+				return
+			}
+		}
+	})
+}
+
+// writeToStore commits encoded operations together with the current mark, and waits for the result.
+func (s *fsm) writeToStore(chunks iter.Seq2[[]byte, error]) error {
+	opened, done := s.store.Load(), make(chan error, 1)
+	declared := opened.Declared()
+	s.storeWrite.begin()
+	opened.ReplicateChunks(chunks, s.mark.encode(), func(err error) { done <- err })
+	err := <-done
+	s.storeWrite.end()
+	if opened.Declared() != declared {
+		s.onQueuesChanged()
+	}
+	if err == nil {
+		s.publishMark()
+	}
+	return err
+}
+
+// Snapshot implements raft.FSM. It copies nothing, because the store's file is the snapshot.
+func (s *fsm) Snapshot() (raft.FSMSnapshot, error) {
+	p := &fsmSnapshot{store: s.store.Load(), stored: s.mark.Index}
+	if len(s.parts) > 0 { // the parts of an unfinished batch exist only in the log, which must keep them
+		p.index, p.term = s.mark.Index, s.mark.Term
+	}
+	return p, s.applyErr
+}
+
+// Restore implements raft.FSM. It replaces the store with the snapshot that was received into incoming.db.
+func (s *fsm) Restore(io.ReadCloser) error {
+	if _, err := os.Stat(s.incomingPath()); err != nil {
+		return nil // the snapshot is this member's own store
+	}
+	s.store.Load().Close() // its errors do not matter, since it is replaced
+	err := s.openStore()
+	if err == nil {
+		err = s.onRestored()
+	}
+	s.failOn(err)
+	return err
+}
+
+// An fsmSnapshot is the position of the store in the log when Raft asked for a snapshot.
+type fsmSnapshot struct {
+	store       *store.Store
+	stored      uint64 // index of the store's mark
+	index, term uint64 // override the position that Raft chose for the snapshot; 0 = no override
+}
+
+// Persist implements raft.FSMSnapshot by checkpointing the store.
+func (p *fsmSnapshot) Persist(to raft.SnapshotSink) error {
+	if err := p.store.Checkpoint(); err != nil {
+		return err
+	}
+	sink := to.(*snapshotSink)
+	sink.stored = p.stored
+	if p.index > 0 {
+		sink.meta.Index, sink.meta.Term = p.index, p.term
+	}
+	return nil
+}
+
+// Release implements raft.FSMSnapshot.
+func (p *fsmSnapshot) Release() {}
+
+// setMark durably sets the store's cluster id and log position. Raft must not be running.
+func (s *fsm) setMark(m mark) error {
+	s.mark = m
+	s.publishMark()
+	s.id.Store(&m.Cluster)
+	done := make(chan error, 1)
+	opened := s.store.Load()
+	opened.Replicate(nil, s.mark.encode(), func(err error) { done <- err })
+	if err := <-done; err != nil {
+		return err
+	}
+	return opened.Checkpoint()
+}
+
+// clusterID returns the id of the cluster that the store belongs to, or "".
+func (s *fsm) clusterID() string {
+	if id := s.id.Load(); id != nil {
+		return *id
+	}
+	return ""
+}
