@@ -100,7 +100,7 @@ func TestClusterWithUnequalDisks(t *testing.T) {
 	if !smalldisk.Enter(t) {
 		return
 	}
-	f := startOnDisks(t, 1024, 360, 170)
+	f := startOnDisks(t, 1024, 440, 220)
 	last, lastAccepted := int64(0), time.Now()
 	accepted := f.sendUntil("the leader to pause its senders", 512<<10, func(accepted int64) bool {
 		if accepted != last {
