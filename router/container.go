@@ -7,17 +7,16 @@ import (
 	"strings"
 )
 
-// Core is the door to what the core goroutine owns, for the package that has the router attach
-// links of its own. Its methods, and those of the values they return, are for functions that the
-// core runs: those given to InCore and After, and the methods of a Watch and a LinkOwner. None
-// of these may wait for anything.
+// Core gives package linkroute access to the state that the core owns. Its methods, and those of the values that they return, may
+// be called only in the core: from a function passed to InCore or After, or from a callback of a Watch or a LinkOwner. Such a
+// function must not block.
 type Core struct{ r *core }
 
-// InCore runs f in the core and waits until it has. It must not be called from the core. A
-// router that is closed runs nothing any more.
+// InCore runs f in the core and waits for it to return. It must not be called from the core. After the router is closed, f does not
+// run.
 func (r *Router) InCore(f func(*Core)) { r.call(func(r *core) { f(&Core{r}) }) }
 
-// NextIdentity draws from the counter that links and configured entities share.
+// NextIdentity returns the next value of the counter that links and configured entities share.
 func (k *Core) NextIdentity() uint64 { return k.r.NextIdentity() }
 
 // Logf writes to the log of the ROUTER_CORE module.
@@ -25,33 +24,32 @@ func (k *Core) Logf(level Level, format string, args ...any) {
 	k.r.logf("ROUTER_CORE", level, format, args...)
 }
 
-// SetAutoLinkCount tells the statistics how many autolinks there are.
+// SetAutoLinkCount sets the number of autolinks that the statistics report.
 func (k *Core) SetAutoLinkCount(n int) { k.r.autoLinks.Store(uint64(n)) }
 
-// A Watch waits for open connections. One of its first three fields says which. Opened is called
-// for those that are open already, while the watch is added, and for others right after both
-// opens (RT L2). Closed is called when a connection that it was told of has gone, after the
-// owners of its links have been told.
+// A Watch reports connections as they open and close. One of its first three fields selects the connections. Opened is called
+// during Core.Watch for connections that are already open, and for later ones right after both open frames (RT L2). Closed is
+// called when a connection that was passed to Opened has ended, after the owners of its links have been notified.
 type Watch struct {
-	Connection string // the configured name of a listener or connector, of role route-container
-	Container  string // the container id that the peer gave, of role route-container
-	Number     uint64 // of one connection, whatever its role
+	Connection string // selects route-container connections by the configured name of their listener or connector
+	Container  string // selects route-container connections by the peer's container id
+	Number     uint64 // selects one connection of any role by its identity
 
 	Opened func(*Conn)
 	Closed func(*Conn)
 
 	active bool
-	order  uint64             // of the watches, the order they were added in
-	told   map[*Conn]struct{} // nil before the first
+	order  uint64             // watches are notified in the order in which they were added
+	told   map[*Conn]struct{} // connections passed to Opened and not yet to Closed
 }
 
-// openConns are the open connections and those who wait for them. The core owns it.
+// openConns indexes the open connections and the watches on them. The core owns it.
 type openConns struct {
 	all     map[uint64]*Conn
-	routers map[*Conn]struct{} // of roles inter-router and edge
-	watches uint64             // that there have been
+	routers map[*Conn]struct{} // connections of role inter-router or edge
+	watches uint64             // watches ever added; the source of Watch.order
 
-	// Of connections of role route-container, by label and by container id.
+	// These two index only the connections of role route-container.
 	label, container map[string]map[uint64]*Conn
 
 	byName      map[string]watches
@@ -59,7 +57,6 @@ type openConns struct {
 	byNumber    map[uint64]watches
 }
 
-// watches are those that wait for the same.
 type watches = map[*Watch]struct{}
 
 func (o *openConns) init() {
@@ -72,7 +69,7 @@ func (o *openConns) init() {
 	o.byNumber = make(map[uint64]watches)
 }
 
-// put and drop add to one of the sets in m and take out of it. There are no empty sets.
+// addToSet adds e to the set m[key], and creates that set if necessary.
 func put[K, E comparable, V any](m map[K]map[E]V, key K, e E, v V) {
 	if m[key] == nil {
 		m[key] = make(map[E]V)
@@ -80,6 +77,7 @@ func put[K, E comparable, V any](m map[K]map[E]V, key K, e E, v V) {
 	m[key][e] = v
 }
 
+// removeFromSet removes e from the set m[key], and deletes that set when it becomes empty.
 func drop[K, E comparable, V any](m map[K]map[E]V, key K, e E) {
 	delete(m[key], e)
 	if len(m[key]) == 0 {
@@ -87,8 +85,8 @@ func drop[K, E comparable, V any](m map[K]map[E]V, key K, e E) {
 	}
 }
 
-// Label returns the name by which configuration refers to a route-container connection; generated
-// names are none (RT L1).
+// Label returns the name by which the configuration refers to a route-container connection, or "" if the name was generated (RT
+// L1).
 func (c *Conn) Label() string {
 	if strings.HasPrefix(c.o.Name, "listener/") || strings.HasPrefix(c.o.Name, "connector/") {
 		return ""
@@ -96,16 +94,16 @@ func (c *Conn) Label() string {
 	return c.o.Name
 }
 
-// ContainerID returns what the peer's open gave.
+// ContainerID returns the container id from the peer's open frame.
 func (c *Conn) ContainerID() string { return c.remote.Load().container }
 
 // Embedded reports whether the peer is a broker of this process.
 func (c *Conn) Embedded() bool { return c.o.Broker != "" }
 
-// Role returns what the connection is used for.
+// Role returns the role of the connection's listener or connector.
 func (c *Conn) Role() Role { return c.o.Role }
 
-// Watch adds a watch.
+// Watch adds w and calls its Opened for each matching connection that is already open.
 func (k *Core) Watch(w *Watch) {
 	o := &k.r.open
 	o.watches++
@@ -125,7 +123,7 @@ func (k *Core) Watch(w *Watch) {
 	}
 }
 
-// Unwatch removes a watch, which is told nothing more.
+// Unwatch removes w. Its callbacks are not called again.
 func (k *Core) Unwatch(w *Watch) {
 	o := &k.r.open
 	w.active = false
@@ -150,7 +148,7 @@ func (w *Watch) tell(open []*Conn) {
 	}
 }
 
-// of returns those who wait for a connection like this one, in the order they were added.
+// watchesFor returns the watches that select c, in the order in which they were added.
 func (o *openConns) of(c *Conn) []*Watch {
 	list := slices.Collect(maps.Keys(o.byNumber[c.o.ID]))
 	if c.o.Role == RoleRouteContainer {
@@ -161,8 +159,7 @@ func (o *openConns) of(c *Conn) []*Watch {
 	return list
 }
 
-// connOpened and connClosed are told by the connection's reader, through the queue. What is told
-// twice is taken in once.
+// connOpened registers an open connection and notifies its watches. The connection's reader posts the call.
 func (r *core) connOpened(c *Conn) {
 	r.open.all[c.o.ID] = c
 	if c.o.Role.OfRouters() {
@@ -183,6 +180,7 @@ func (r *core) connOpened(c *Conn) {
 	}
 }
 
+// connClosed unregisters a connection and notifies its watches. A second call for the same connection does nothing.
 func (r *core) connClosed(c *Conn) {
 	if r.open.all[c.o.ID] == nil {
 		return
@@ -205,5 +203,5 @@ func (r *core) connClosed(c *Conn) {
 			w.Closed(c)
 		}
 	}
-	delete(r.open.byNumber, c.o.ID) // numbers are not used again
+	delete(r.open.byNumber, c.o.ID) // connection identities are never reused
 }

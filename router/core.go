@@ -7,32 +7,32 @@ import (
 	"qdrouter/amqp"
 )
 
-// The core takes events in order and alone changes what they are about. One goroutine at a time
-// is the core: the one that New starts for it, or a reader that has met something for the core to
-// decide while nobody else was at it. Who has entered the core has a *core, and its methods are what
-// the core does.
+// The core handles events in order, and is the only writer of the address table and the state around it. One goroutine at a time
+// acts as the core: the goroutine that New starts, or a reader or other caller that finds the core idle. A *core is the proof that
+// the caller holds coreMu.
 
 type eventKind uint8
 
 const (
 	eventAttach eventKind = iota // the peer attached a link
-	eventDetach                  // the peer detached one; it is out of service already
-	eventLost                    // a link went with its session or connection
+	eventDetach                  // the peer detached a link, which is already out of service
+	eventLost                    // a link ended with its session or connection
 	eventCall                    // a function to run in the core
 )
 
+// An event is a unit of work for the core.
 type event struct {
 	kind   eventKind
 	link   *link
-	attach *amqp.Attach // good until the event is handled
-	denied *denial      // of it, by policy
-	closed bool         // of the peer's detach
-	err    *amqp.Error  // of it
-	lost   string       // how the log line begins
+	attach *amqp.Attach // valid until the event has been handled
+	denied *denial      // set if policy refuses the attach
+	closed bool         // the closed flag of the peer's detach
+	err    *amqp.Error  // the error of the peer's detach
+	lost   string       // for eventLost: the start of the log line
 	call   func(*core)
 }
 
-// eventQueue is unbounded: what is in it is bounded by what peers have attached.
+// eventQueue holds the events that wait for the core. It needs no limit of its own, because the number of attached links bounds it.
 type eventQueue struct {
 	mu     sync.Mutex
 	events []event
@@ -40,6 +40,7 @@ type eventQueue struct {
 	closed bool
 }
 
+// postEvent queues ev for the core. It returns false if the router is closed.
 func (r *Router) post(ev event) bool {
 	q := &r.queue
 	q.mu.Lock()
@@ -56,9 +57,8 @@ func (r *Router) post(ev event) bool {
 	return true
 }
 
-// call runs f in the core and waits for it. It must not be called from the core, nor with a
-// connection locked. When the core is at rest the caller is the core until that is done, as in
-// decide: a configuration has thousands of calls.
+// callCore runs f in the core and waits for it. It must not be called from the core or with a connection locked. If the core is
+// idle, the caller acts as the core, as in submitEvents, because loading a configuration makes thousands of calls.
 func (r *Router) call(f func(*core)) {
 	if k := r.enterCore(false); k != nil {
 		if _, closed := k.handleQueued(); !closed {
@@ -75,6 +75,7 @@ func (r *Router) call(f func(*core)) {
 	<-done
 }
 
+// runCore is the core's own goroutine. It returns when the queue is closed and empty.
 func (r *Router) runCore() {
 	defer close(r.coreDone)
 	for range r.queue.wake {
@@ -82,7 +83,7 @@ func (r *Router) runCore() {
 			k := r.enterCore(true)
 			some, closed := k.handleQueued()
 			k.writeTouched()
-			r.coreMu.Unlock() // and look for more
+			r.coreMu.Unlock() // not leaveCore: this loop checks the queue again itself
 			if some {
 				continue
 			}
@@ -94,8 +95,7 @@ func (r *Router) runCore() {
 	}
 }
 
-// handleQueued handles what is in the queue now and reports whether there was something, and
-// whether the queue takes nothing more.
+// handleQueued handles the events that are queued now. It reports whether there were any, and whether the queue is closed.
 func (r *core) handleQueued() (some, closed bool) {
 	r.queue.mu.Lock()
 	events := r.queue.events
@@ -112,11 +112,10 @@ func (r *core) handleQueued() (some, closed bool) {
 	return some, closed
 }
 
-// decide takes what a reader has met to the core. When the core is at rest the reader is the
-// core until that is done: to wake another thread for it costs more than the work, and its
-// answers would leave one by one. When the core is busy it comes to it later, but for the detach of
-// a routed link, which the reader waits for: what it reads next may not overtake it. No connection
-// may be locked.
+// submitEvents passes the events that a reader has collected in b to the core. If the core is idle, the reader acts as the core:
+// waking another thread costs more than the work, and the replies would be written one by one. If the core is busy, the events are
+// queued. The exception is the detach of a routed link: the reader waits for the core, so that the frames that it reads next cannot
+// overtake the detach. No connection may be locked.
 func (r *Router) decide(b *batch) {
 	if k := r.enterCore(b.parted); k == nil {
 		for i := range b.events {
@@ -143,8 +142,7 @@ func (r *Router) decide(b *batch) {
 	b.events, b.parted = b.events[:0], false
 }
 
-// enterCore makes the caller the core, if need be after the one who is; without wait only when
-// nobody is, else it returns nil.
+// enterCore makes the caller the core. If the core is busy, it blocks when wait is set and otherwise returns nil.
 func (r *Router) enterCore(wait bool) *core {
 	if wait {
 		r.coreMu.Lock()
@@ -154,7 +152,7 @@ func (r *Router) enterCore(wait bool) *core {
 	return &r.core
 }
 
-// leave ends being the core. What was posted by who found it busy is left to its own goroutine.
+// leaveCore releases the core, and wakes the core's goroutine if events were posted in the meantime.
 func (r *core) leave() {
 	r.coreMu.Unlock()
 	r.queue.mu.Lock()
@@ -171,9 +169,10 @@ func (r *Router) wakeCore() {
 	}
 }
 
-// touch notes that the core has put something into a connection's output.
+// scheduleFlush records that the core has added to the output of c, which must be written.
 func (r *core) touch(c *Conn) { r.touched[c] = struct{}{} }
 
+// flushScheduled writes the output of the connections that were passed to scheduleFlush.
 func (r *core) writeTouched() {
 	b := r.newBatch()
 	r.moveTouched(b)
@@ -181,7 +180,7 @@ func (r *core) writeTouched() {
 	b.done()
 }
 
-// moveTouched makes a batch visit the connections that the core has touched.
+// moveFlushesTo hands the scheduled flushes over to b.
 func (r *core) moveTouched(b *batch) {
 	for c := range r.touched {
 		b.touch(c)
@@ -223,7 +222,8 @@ func (r *core) handle(ev *event) {
 	}
 }
 
-// unbind takes a link off its address and says so in the log (RT S2), with what the peer said, if it did.
+// unbindLink removes a link from its address and from the router, and logs its counters (RT S2). how starts the log line. said is
+// the error of the detach, or nil.
 func (r *core) unbind(l *link, how string, said *amqp.Error) {
 	if l.removed {
 		return

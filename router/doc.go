@@ -1,23 +1,22 @@
-// Package router is the forwarding core: the address table, links, deliveries, distributions,
-// credit and settlement (RT sections 1, 2 and 6).
+// Package router is the forwarding core: the address table, links, deliveries, distributions, credit and settlement (RT sections 1,
+// 2 and 6).
 //
-// # Two planes
+// # Control plane and data plane
 //
-// The core, one goroutine, owns the address table, the set of links bound to addresses and the
-// address configuration. Whatever changes these is an event on its queue. What it decides, it
-// publishes: each address has an immutable forwarding set behind an atomic pointer.
+// The core owns the address table, the links that are bound to addresses, and the address configuration. One goroutine at a time
+// acts as the core, and every change to this state is an event on its queue. The core publishes the result: each address has an
+// immutable forwarding set behind an atomic pointer.
 //
-// Deliveries never pass through the core. The reader of the connection they arrive on parses a
-// whole read, looks up each destination in the forwarding set, groups the copies by destination
-// connection and locks each of those once: what may go is encoded into that connection's output
-// buffer, the rest waits in the queue of its out-link. Settlement travels back the same way, as
-// ranges. Whoever filled an output buffer writes it, unless somebody is writing already; a
-// writer goroutine lives only while a socket is full.
+// Deliveries never pass through the core. The reader of the incoming connection parses a whole read, looks up each destination in
+// the forwarding set, groups the copies by destination connection, and locks each of these connections once. A copy that can be
+// sent is encoded into the connection's output buffer; any other waits in the queue of its out-link. Settlements travel back the
+// same way, as ranges. The goroutine that filled an output buffer also writes it, unless a write is in progress. A writer goroutine
+// exists only while a socket is full.
 //
-// # Types say who may
+// # Ownership
 //
-// What belongs to the core is in the type core, what to the goroutine that reads a connection in
-// reader, and what its lock guards in sender, which lock gives. At most one connection is locked at
-// a time. What handling one connection owes to others (settlements, credit) is noted in a batch and
-// paid after that; see batch.
+// A method's receiver type shows which state it may use. The type core has the state of the core, reader has the state of the
+// goroutine that reads a connection, and lockedConn, which Conn.lock returns, has the state that the connection's lock guards. At
+// most one connection is locked at a time. Work for other connections, such as settlements and credit, is recorded in a batch and
+// done after the lock is released.
 package router

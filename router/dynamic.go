@@ -2,8 +2,8 @@ package router
 
 import "qdrouter/amqp"
 
-// DynamicAddress returns the address by which a link with a dynamic terminus asks to be link-routed, or "". It is the
-// first of the node's properties (RT E35).
+// DynamicAddress returns the address by which a link with a dynamic terminus asks to be link-routed, or "". The address must be the
+// first of the dynamic node properties (RT E35).
 func DynamicAddress(a *amqp.Attach) string {
 	var properties amqp.Raw
 	if s := a.Source; a.Role == amqp.RoleReceiver && s != nil && s.Dynamic {

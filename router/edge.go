@@ -11,27 +11,27 @@ import (
 	"qdrouter/amqp"
 )
 
-// An edge router takes no part in the router protocol. Of its connections to interior routers one is
-// active, and on that it is much like a client: it has a link for each address that its own clients send to
-// or receive from, and some for itself (IR 6, EDGE 1). The others stand by.
+// An edge router takes no part in the routing protocol. One of its connections to interior routers is active (the uplink), and the
+// others stand by. On the uplink the edge router behaves much like a client: it has a link for each address that its own clients
+// use, and several service links for itself (IR 6, EDGE 1).
 
-// edge is that part of an edge router. The core owns it.
+// edge is the state that only an edge router has. The core owns it.
 type edge struct {
 	r    *core
-	open []*Conn // to interior routers; the first is active, and the oldest but for unfit ones (EDGE 1.2)
+	open []*Conn // connections to interior routers; the first is active: the oldest that has refused no link (EDGE 1.2)
 
 	unfit unfit
 
-	// Of the active connection.
-	lacks    int   // vital links that the interior router has not attached yet
-	relay    *post // for all that is not here
+	// State of the active connection.
+	lacks    int   // required links that the interior router has not attached yet
+	relay    *post // anonymous sender for addresses that have no destination at this router
 	beats    *post
-	beat     int32 // the next one's number
+	beat     int32 // sequence number of the next heartbeat
 	beating  *Timer
-	begun    int64  // when it became active, nanoseconds on the router's clock
-	answered int64  // how long the interior router took to attach the link for heartbeats, nanoseconds
-	asks     caller // about addresses
-	manages  caller // link routes
+	begun    int64  // nanoseconds on the router's clock
+	answered int64  // nanoseconds that the interior router took to attach the heartbeat link
+	asks     caller // for address lookups
+	manages  caller // for management requests that create and delete link routes
 
 	proxies map[*entry]*proxy
 	routes  map[address.Key]*routeProxy
@@ -40,7 +40,7 @@ type edge struct {
 	directory *edgeDirectory // nil unless the interior router in use has a queue directory
 }
 
-// startEdge makes what an edge router has from the beginning.
+// startEdge creates the state of an edge router.
 func (r *core) startEdge() {
 	r.edge = &edge{r: r, proxies: make(map[*entry]*proxy), routes: make(map[address.Key]*routeProxy), unfit: unfit{refusals: make(map[string]string)}}
 	r.beyond = r.addressFor(address.Beyond, Closest, -1)
@@ -48,11 +48,11 @@ func (r *core) startEdge() {
 	r.maxHops.Store(anyHops)
 }
 
-// anyHops is the radius of a network whose size is not known: what comes to an edge router has come far
-// enough.
+// unknownRadius is the network radius that an edge router uses. It does not know the topology, so it drops no message for its hop
+// count.
 const anyHops = 1 << 20
 
-// active returns the connection in use, nil when there is none.
+// active returns the uplink, or nil if there is none or this is not an edge router.
 func (e *edge) active() *Conn {
 	if e == nil || len(e.open) == 0 {
 		return nil
@@ -60,7 +60,7 @@ func (e *edge) active() *Conn {
 	return e.open[0]
 }
 
-// opened takes in that there is one more connection to an interior router.
+// addUplink registers a new connection to an interior router, and activates it if it is the only one.
 func (e *edge) opened(c *Conn) {
 	if slices.Contains(e.open, c) {
 		return
@@ -75,7 +75,7 @@ func (e *edge) opened(c *Conn) {
 	e.improve()
 }
 
-// closed takes in that one has gone, with all links on it.
+// removeUplink handles the end of a connection to an interior router. If that was the active one, it fails over to the next.
 func (e *edge) closed(c *Conn) {
 	i := slices.Index(e.open, c)
 	if i < 0 {
@@ -99,14 +99,15 @@ func (e *edge) closed(c *Conn) {
 	e.r.logf("ROUTER_CORE", Info, "Edge connection (id=%d) to interior lost, no alternate connection available", c.o.ID)
 }
 
-// heartbeatSent is how often the edge router shows that it lives (IR 6.8).
+// heartbeatInterval is how often an edge router sends a heartbeat (IR 6.8).
 const heartbeatSent = 2 * time.Second
 
-// activate attaches the links of IR 6.2, that for tracking before those of addresses (EDGE 1.6).
+// activate attaches the links of IR 6.2 on the active connection. The tracking link is attached before the links of addresses (EDGE
+// 1.6).
 func (e *edge) activate() {
 	r := e.r
 	r.uplink.Store(e.active())
-	if e.active().ContainerID() == e.doubts.lost { // it has not died, or knows nothing from before
+	if e.active().ContainerID() == e.doubts.lost { // the same router: it either never died or has restarted, so it has no stale state
 		clear(e.doubts.of)
 	}
 	e.begun = r.now()
@@ -157,13 +158,13 @@ func (e *edge) activate() {
 	e.awaitLinks(e.active())
 }
 
-// needs marks a link without which clients are cut off from others than those here.
+// require marks a service link without which local clients are cut off from the network.
 func (e *edge) needs(p *post) {
 	p.vital = true
 	e.lacks++
 }
 
-// beatLater sends a heartbeat when d has passed, and goes on so.
+// scheduleHeartbeat sends a heartbeat after d, and then one every heartbeatInterval. It abandons an uplink that is unresponsive.
 func (e *edge) beatLater(p *post, d time.Duration) {
 	e.beating = (&Core{e.r}).After(d, func() {
 		if e.beats != p || p.link.closed {
@@ -182,8 +183,7 @@ func (e *edge) beatLater(p *post, d time.Duration) {
 	})
 }
 
-// deactivate forgets what was on the connection that has gone. What clients wait for is decided here
-// (EDGE 2.4).
+// deactivate discards the state of an uplink that has ended. Client attaches that wait for a lookup are resolved now (EDGE 2.4).
 func (e *edge) deactivate() {
 	e.r.uplink.Store(nil)
 	e.r.joined.Store(false)
@@ -204,16 +204,17 @@ func (e *edge) deactivate() {
 	e.asks.end()
 }
 
-// A post is a link that the edge router has for itself on its active connection.
+// A serviceLink is a link that the edge router attaches on the uplink for its own use.
 type post struct {
-	e     *edge
+	e *edge
+	// name is the link's address or purpose, for log lines.
 	what  string
 	link  *Link
-	ready func(*post, *amqp.Attach) // the interior router has attached too
-	vital bool                      // see needs
+	ready func(*post, *amqp.Attach) // called when the interior router has attached its end
+	vital bool                      // see edge.require
 }
 
-// attach attaches such a link between two addresses; "" is none.
+// attachService attaches a service link between two addresses. An empty address is left unset.
 func (e *edge) attach(class SessionClass, role amqp.Role, source, target string, ready func(*post, *amqp.Attach)) *post {
 	s, t := &amqp.Source{}, &amqp.Target{}
 	if source != "" {
@@ -225,13 +226,15 @@ func (e *edge) attach(class SessionClass, role amqp.Role, source, target string,
 	return e.attachWith(class, role, s, t, ready)
 }
 
+// attachServiceTermini is attachService with complete termini.
 func (e *edge) attachWith(class SessionClass, role amqp.Role, source *amqp.Source, target *amqp.Target, ready func(*post, *amqp.Attach)) *post {
 	p := &post{e: e, ready: ready, what: source.Address.V + target.Address.V}
 	p.link = e.attachLink(class, role, source, target, p)
 	return p
 }
 
-// attachLink attaches a link on the active connection, nil when that is about to end: then it is lost soon.
+// attachLink attaches a link on the active connection. It returns nil if that fails, usually because the connection is about to
+// end.
 func (e *edge) attachLink(class SessionClass, role amqp.Role, source *amqp.Source, target *amqp.Target, owner LinkOwner) *Link {
 	source.Durable, source.Timeout = amqp.Some(uint32(0)), amqp.Some(uint32(0))
 	target.Durable, target.Timeout = source.Durable, source.Timeout
@@ -247,9 +250,9 @@ func (e *edge) attachLink(class SessionClass, role amqp.Role, source *amqp.Sourc
 	return link
 }
 
-// isRefusal reports whether the peer's attach is one without the terminus that was asked for (RT E18).
+// isRefusal reports whether the peer's attach lacks the terminus that was requested, which refuses the link (RT E18).
 func (l *Link) isRefusal(a *amqp.Attach) bool {
-	return l.out != nil && a.Target == nil || l.in != nil && a.Source == nil
+	return (l.out != nil && a.Target == nil) || (l.in != nil && a.Source == nil)
 }
 
 // Attached implements LinkOwner.
@@ -264,8 +267,8 @@ func (p *post) Attached(a *amqp.Attach) {
 	}
 }
 
-// Detached implements LinkOwner. A router without one of these links is cut off from something, and
-// operators can do something about that (EDGE 5.2).
+// Detached implements LinkOwner. The refusal of a service link is logged as an error, because the edge router loses a function and
+// an operator can fix the cause (EDGE 5.2).
 func (p *post) Detached(closed bool, err *amqp.Error) {
 	why := "no reason given"
 	if err != nil {
@@ -287,18 +290,18 @@ func (p *post) Lost(connection bool) {
 	}
 }
 
-// sessionLost gives up a connection of which a session was ended: it has links that the edge router cannot do
-// without, and the next connection has them all.
+// sessionLost closes the uplink after one of its sessions has ended. The edge router needs the links of that session, and a new
+// connection attaches them all again.
 func (e *edge) sessionLost(l *Link) {
 	if l.conn == e.active() {
 		e.leave(l.conn, "a session that the edge router needs was ended")
 	}
 }
 
-// takes puts a receiver into service whose messages the core reads.
+// startReceiving puts a receiving service link into service. The core calls read for each message.
 func (p *post) takes(a *amqp.Attach, credit uint32, read func(msg []byte)) {
 	r := p.e.r
-	inbox := &entry{key: address.NewKey(address.Local, p.what), dist: Closest, priority: -1, pinned: true} // in no table
+	inbox := &entry{key: address.NewKey(address.Local, p.what), dist: Closest, priority: -1, pinned: true} // not in the address table
 	inbox.subs = []*subscriber{{addr: inbox, handler: func(q *Request) {
 		if !r.post(event{kind: eventCall, call: func(*core) { read(q.Message); q.Settle(amqp.StateAccepted) }}) {
 			q.Settle(amqp.StateReleased)
@@ -309,7 +312,7 @@ func (p *post) takes(a *amqp.Attach, credit uint32, read func(msg []byte)) {
 	p.link.bind(inbox, p.what, a, false)
 }
 
-// speaks puts a sender into service on which the core sends; credited is called when there is credit.
+// startSending puts a sending service link into service. credited, if not nil, is called now and whenever credit arrives.
 func (p *post) speaks(credited func()) {
 	s := p.link.conn.lock()
 	out := p.link.out
@@ -323,33 +326,34 @@ func (p *post) speaks(credited func()) {
 	}
 }
 
-// A caller asks a function of the interior router something, and has the answers: a link there and one back
-// (IR 6.2). As many questions are out as there is credit for; the others wait in order (EDGE 2.3, 4.6).
+// An rpcClient sends requests to a service of the interior router and receives the replies, over one link in each direction (IR
+// 6.2). Requests are sent as far as there is credit; the rest wait in order (EDGE 2.3, 4.6).
 type caller struct {
 	e       *edge
 	to      string
 	out     *outLink
 	replyTo string
+	// lastID is the correlation id of the latest request.
 	next    uint64
 	waiting []*call
 	sent    map[string]*call
 
-	heard    uint64        // answers
-	patience time.Duration // without any answer, for those that wait; 0 = for ever
-	watch    *Timer        // of that
+	heard    uint64        // number of replies received
+	patience time.Duration // waiting requests fail after this long without any reply; 0 = never
+	watch    *Timer        // enforces stallTimeout
 }
 
-// A call is one question.
+// An rpcCall is one request of an rpcClient.
 type call struct {
-	limit  time.Duration // from when it is sent
+	limit  time.Duration // counted from when the request is sent
 	ask    func(replyTo, id string) []byte
-	answer func(m *amqp.Message) // nil: there is none
+	answer func(m *amqp.Message) // called once; m is nil after a timeout or the loss of the connection
 	id     string
 	timer  *Timer
 	over   bool
 }
 
-// begin attaches the links.
+// start resets the client and attaches its two links to the service at address to.
 func (x *caller) begin(e *edge, to string) {
 	*x = caller{e: e, to: to, next: x.next, sent: make(map[string]*call)}
 	e.attach(CoreSession, amqp.RoleSender, "", to, func(p *post, _ *amqp.Attach) {
@@ -364,10 +368,10 @@ func (x *caller) begin(e *edge, to string) {
 	})
 }
 
-// ready reports whether questions get there.
+// ready reports whether both links are attached.
 func (x *caller) ready() bool { return x.out != nil && x.replyTo != "" && !x.out.removed }
 
-// end answers all questions with nothing: the connection has gone.
+// stop fails all requests, because the connection has ended.
 func (x *caller) end() {
 	sent := x.sent
 	x.sent, x.out, x.replyTo = nil, nil, ""
@@ -380,7 +384,7 @@ func (x *caller) end() {
 	}
 }
 
-// giveUp answers the questions that wait with nothing.
+// failWaiting fails the requests that have not been sent.
 func (x *caller) giveUp() {
 	waiting := x.waiting
 	x.waiting = nil
@@ -395,7 +399,8 @@ func (x *caller) call(c *call) {
 	x.look()
 }
 
-// look sees that nobody waits for an interior router that does not answer any more: it gives no credit either.
+// watchForStall fails the waiting requests if no reply arrives within stallTimeout. An interior router that has stopped replying
+// gives no credit either, so they would never be sent and never time out.
 func (x *caller) look() {
 	if x.patience == 0 || x.watch != nil || len(x.waiting) == 0 {
 		return
@@ -410,7 +415,7 @@ func (x *caller) look() {
 	})
 }
 
-// send sends what waits, as far as there is credit.
+// sendWaiting sends the waiting requests, as far as there is credit.
 func (x *caller) send() {
 	if !x.ready() || len(x.waiting) == 0 {
 		return
@@ -430,14 +435,15 @@ func (x *caller) send() {
 		b.speak(x.out, c.ask(x.replyTo, c.id))
 		free--
 	}
-	if x.waiting = x.waiting[n:]; len(x.waiting) == 0 {
+	x.waiting = x.waiting[n:]
+	if len(x.waiting) == 0 {
 		x.waiting = nil
 	}
 	b.run()
 	b.done()
 }
 
-// read takes in an answer. One that comes late is nobody's.
+// handleReply completes the request that msg answers. A reply that arrives after the timeout is ignored.
 func (x *caller) read(msg []byte) {
 	m, err := amqp.DecodeMessage(msg)
 	if err != nil || m.Properties == nil {
@@ -457,6 +463,7 @@ func (x *caller) done(c *call, m *amqp.Message) {
 	c.end(m)
 }
 
+// finish passes the reply, or nil, to onReply unless the call has already finished.
 func (c *call) end(m *amqp.Message) {
 	if c.over {
 		return
@@ -468,16 +475,17 @@ func (c *call) end(m *amqp.Message) {
 	c.answer(m)
 }
 
-// Links of clients here may be routed beyond the interior router, which is asked about them first (IR 6.6).
+// A link of a local client may match a link route elsewhere in the network, so the edge router asks the interior router before it
+// answers the attach (IR 6.6).
 
-// How long answers may take, beside what the line does.
+// Timeouts for address lookups and for link route management requests. A lookup also gets a multiple of the round-trip time.
 const (
 	lookupLimit = 3 * time.Second
 	routeLimit  = 10 * time.Second
 )
 
-// An asker is a link that a client has attached and that waits until the interior router has said whether it
-// is to be routed. What comes of the client meanwhile is kept (EDGE 2.2).
+// A pendingAttach is a client's link that waits for the interior router to say whether it is link-routed. Frames that the client
+// sends in the meantime are kept (EDGE 2.2).
 type asker struct {
 	r      *core
 	l      *link
@@ -485,8 +493,8 @@ type asker struct {
 	gone   bool
 }
 
-// asked returns the connection by which the interior router is asked about links that a peer attaches, nil
-// when it is not (EDGE 2.1).
+// lookupUplink returns the connection on which the interior router is asked about the links of c, or nil if it is not asked (EDGE
+// 2.1).
 func (e *edge) asked(c *Conn) *Conn {
 	if e == nil || c.o.Role == RoleEdge || !e.asks.ready() {
 		return nil
@@ -494,7 +502,7 @@ func (e *edge) asked(c *Conn) *Conn {
 	return e.active()
 }
 
-// ask asks about a link to an address.
+// startLookup asks the interior router whether a link to address is link-routed. The attach is answered when the reply arrives.
 func (e *edge) ask(l *link, a *amqp.Attach, address string) {
 	x := &asker{r: e.r, l: l, attach: a.Clone()}
 	l.own = &Link{r: e.r, owner: x, link: l}
@@ -504,7 +512,7 @@ func (e *edge) ask(l *link, a *amqp.Attach, address string) {
 	}})
 }
 
-// answered goes on with the attach. Without an answer the link is judged as if there were no interior router.
+// resume continues the attach after the lookup. If m is nil, the link is handled as if there were no interior router.
 func (x *asker) answered(m *amqp.Message) {
 	if x.gone {
 		return
@@ -531,7 +539,7 @@ func (x *asker) answered(m *amqp.Message) {
 // Attached implements LinkOwner.
 func (x *asker) Attached(*amqp.Attach) {}
 
-// Detached implements LinkOwner: our detach has to go behind an attach.
+// Detached implements LinkOwner. The client has given up, and its attach must be answered before its detach.
 func (x *asker) Detached(bool, *amqp.Error) {
 	x.gone = true
 	s := x.l.conn.lock()

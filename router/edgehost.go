@@ -9,10 +9,10 @@ import (
 	"qdrouter/amqp"
 )
 
-// This file is what an interior router does for the edge routers that are connected to it (IR 6). Most of
-// it is what is done for any client: an edge router has a link for each address that it has clients of.
+// This file has the services that an interior router provides to its edge routers (IR 6). In other respects an edge router is
+// treated as a client: it has a link for each address that its own clients use.
 
-// capDownlink makes a receiver of an edge router the one for what is sent to itself (IR 6.2).
+// capDownlink marks the link on which an edge router receives messages that are addressed to the edge router itself (IR 6.2).
 const capDownlink amqp.Symbol = "qd.router-edge-downlink"
 
 // Addresses that edge routers attach to (IR 4.4).
@@ -21,10 +21,10 @@ const (
 	edgeLookup   = "_$qd.addr_lookup"
 )
 
-// lookupCredit is the credit on each of these links (IR 6.2).
+// lookupCredit is the credit window of the tracking link and of the lookup link (IR 6.2).
 const lookupCredit = 32
 
-// startHost makes the endpoints that edge routers attach to.
+// startEdgeServices registers the endpoints for address tracking and address lookup.
 func (r *core) startHost() {
 	r.addEndpoint(edgeTracking, &endpoint{
 		admits: func(l *link) bool { return l.out != nil && l.conn.o.Role == RoleEdge },
@@ -54,41 +54,41 @@ func (r *core) startHost() {
 	})
 }
 
-// Tracking: an edge router is told of the addresses that its clients send to whether anybody else has a
-// consumer of them (IR 6.4).
+// Address tracking: for each address to which an edge router's clients send, the interior router reports whether there is a
+// destination beyond that edge router (IR 6.4).
 
-// followed is what an entry of the address table knows of edge routers. The core owns it.
+// addressTracking is the part of an address entry that concerns edge routers. The core owns it.
 type followed struct {
-	by    map[*Conn]*following // edge routers with senders
-	on    map[*Conn]int        // and with receivers, and how many: usually one
-	any   bool                 // there is a destination
-	alone *Conn                // of the edge router that has them all
+	by    map[*Conn]*following // the edge routers that send to the address
+	on    map[*Conn]int        // the number of receivers of each edge router, usually one
+	any   bool
+	alone *Conn // the edge router that has all destinations of the address, if there is one
 }
 
-// A following is what an edge router has been told of an address.
+// A trackedAddress is the reachability of one address, as reported to one edge router.
 type following struct {
 	a       *entry
 	senders int
-	told    bool // it has been told at all
-	said    bool // there are destinations elsewhere
-	now     bool // likewise, to be said
-	listed  bool // in tracking.due
+	told    bool // at least one update has been sent
+	said    bool // the value in the last update
+	now     bool // the current value: there is a destination beyond the edge router
+	listed  bool // in edgeTracker.pending
 }
 
-// due reports whether the edge router is to be told. It is told at the beginning in any case: what it was
-// told of an earlier link may still be on its way.
+// needsUpdate reports whether an update must be sent. The first update is always sent, because one about an earlier link to the
+// address may still be in flight.
 func (f *following) due() bool { return !f.told || f.now != f.said }
 
-// tracking is how an edge router is told. What has changed twice meanwhile is told once, so that what is
-// due is bounded by the links that it has.
+// edgeTracker holds the updates that wait to be sent to one edge router. Several changes of an address become one update, so the
+// edge router's number of links bounds the list.
 type tracking struct {
-	out *outLink // nil before it is there
+	out *outLink // the tracking link; nil until it is attached
 	due []*following
 
 	records dueRecords // nil unless the edge router has asked for the queue directory
 }
 
-// follow begins to tell an edge router of an address that it has a sender to.
+// startTracking starts to report the reachability of a, if in is a sender of an edge router.
 func (r *core) follow(in *inLink, a *entry) {
 	c := in.conn
 	if c.o.Role != RoleEdge || r.edge != nil || a.key.Class() != address.Mobile || len(a.subs) > 0 || a.endpoint != nil { // EDGE 3.3
@@ -107,13 +107,15 @@ func (r *core) follow(in *inLink, a *entry) {
 	f.senders++
 }
 
+// stopTracking undoes startTracking when the link has ended.
 func (r *core) unfollow(in *inLink, a *entry) {
 	f := a.followed.by[in.conn]
 	if f == nil {
 		return
 	}
-	if f.senders--; f.senders == 0 {
-		f.told, f.now = true, f.said // nothing is due any more
+	f.senders--
+	if f.senders == 0 {
+		f.told, f.now = true, f.said // cancel a pending update
 		delete(a.followed.by, in.conn)
 		if len(a.followed.by) == 0 {
 			a.followed.by = nil
@@ -121,21 +123,22 @@ func (r *core) unfollow(in *inLink, a *entry) {
 	}
 }
 
-// count notes that an edge router has n receivers more of an address.
+// countEdgeReceivers adds n to the number of receivers of a that the edge router at out has.
 func (r *core) count(out *outLink, a *entry, n int) {
 	if r.edge != nil {
-		return // and so are we
+		return // this router is the edge router
 	}
 	c := out.conn
 	if a.followed.on == nil {
 		a.followed.on = make(map[*Conn]int)
 	}
-	if a.followed.on[c] += n; a.followed.on[c] == 0 {
+	a.followed.on[c] += n
+	if a.followed.on[c] == 0 {
 		delete(a.followed.on, c)
 	}
 }
 
-// track tells the edge routers that follow an address what has changed for them.
+// updateTracking recomputes the reachability of a, and queues an update for each edge router that is affected.
 func (r *core) track(a *entry) {
 	t := &a.followed
 	f := a.fwd.Load()
@@ -163,7 +166,7 @@ func (r *core) track(a *entry) {
 	}
 }
 
-// say has an edge router told how an address stands for it, if that has changed.
+// queueTrackingUpdate queues an update for the edge router at c if the address's reachability has changed for it.
 func (r *core) say(c *Conn, f *following) {
 	f.now = f.a.followed.any && f.a.followed.alone != c
 	if f.due() && !f.listed {
@@ -173,7 +176,7 @@ func (r *core) say(c *Conn, f *following) {
 	}
 }
 
-// tell says what is due, as far as there is credit for it.
+// sendTrackingUpdates sends the pending updates, as far as there is credit.
 func (r *core) tell(t *tracking) {
 	if t.out == nil || len(t.due)+len(t.records) == 0 {
 		return
@@ -190,19 +193,20 @@ func (r *core) tell(t *tracking) {
 			free--
 		}
 	}
-	if t.due = t.due[n:]; len(t.due) == 0 {
+	t.due = t.due[n:]
+	if len(t.due) == 0 {
 		t.due = nil
 	}
 	b.run()
 	b.done()
 }
 
-// twinsAfter is when an edge router is looked for in two places, and then once more: one of them may have lost it and not
-// know yet.
+// duplicateEdgeDelay is the delay before each of the two checks for a duplicate edge router id. An edge router that fails over
+// appears in two places until its former interior router notices the loss.
 const twinsAfter = 30 * time.Second
 
-// lookForTwins tells of two edge routers with one id, as copied sites have: the answers to clients of the one may go to
-// the other. again says that there is to be a second look.
+// checkDuplicateEdge reports a failure if two edge routers have the same id, as happens when a site's configuration is copied.
+// Replies to the clients of one may then go to the other. If again is set, the duplicate must be confirmed by a second check.
 func (r *core) lookForTwins(a *entry, again bool) {
 	(&Core{r}).After(twinsAfter, func() {
 		f := a.fwd.Load()
@@ -217,9 +221,9 @@ func (r *core) lookForTwins(a *entry, again bool) {
 	})
 }
 
-// Lookup: an edge router asks whether a link that a client attaches is to be routed (IR 6.6).
+// Address lookup: an edge router asks whether a client's link is to be link-routed (IR 6.6).
 
-// lookUp answers such a question.
+// handleLookup answers a lookup request. Queue directory records arrive at the same address.
 func (r *core) lookUp(q *Request) {
 	x, ok := readLookup(q.Message)
 	if !ok && r.receiveRecords(q) {
@@ -241,12 +245,12 @@ func (r *core) lookUp(q *Request) {
 
 var rejectLookup = amqp.Raw(amqp.AppendRejected(nil, &amqp.Error{Condition: amqp.ErrCondDecodeError, Description: "this is no question about an address"}))
 
-// isEdgeService reports whether an address is of what interior routers do for edge routers alone.
+// isEdgeService reports whether an address belongs to a service that interior routers provide to edge routers.
 func isEdgeService(text string) bool { return strings.HasPrefix(text, "_$qd.") }
 
-// The messages between an edge router and an interior one (IR 6.4, 6.6, 6.7).
+// The messages between an edge router and an interior router (IR 6.4, 6.6, 6.7).
 
-// trackingMessage says whether there are destinations of an address beyond the edge router.
+// encodeTrackingUpdate returns the message that says whether an address has destinations beyond the edge router.
 func trackingMessage(key address.Key, reachable bool) []byte {
 	m := amqp.Message{Header: &amqp.Header{}, BodyKind: amqp.BodyValue, Body: amqp.List{string(key), reachable}}
 	return m.Append(nil)
@@ -266,7 +270,7 @@ func readTracking(msg []byte) (key address.Key, reachable, ok bool) {
 	return address.Key(name), reachable, isText && isBool
 }
 
-// Of questions and answers about addresses (RT L21).
+// Field values of lookup requests and replies (RT L21).
 const (
 	lookupVersion  = 1
 	lookupOpcode   = 1
@@ -274,7 +278,7 @@ const (
 	lookupNotFound = 3
 )
 
-// A lookup is the question whether a link to an address is to be routed.
+// A lookupRequest asks whether a link to an address is to be link-routed.
 type lookup struct {
 	replyTo string
 	id      any
@@ -291,7 +295,7 @@ func (x *lookup) append() []byte {
 	return m.Append(nil)
 }
 
-// readLookup reads a question. ok is false for anything that is none (EDGE 2.9).
+// decodeLookupRequest decodes a request. ok is false if msg is not a valid one (EDGE 2.9).
 func readLookup(msg []byte) (x lookup, ok bool) {
 	m, err := amqp.DecodeMessage(msg)
 	if err != nil || m.Properties == nil || m.Properties.ReplyTo.V == "" || m.Properties.CorrelationID == nil {
@@ -308,7 +312,7 @@ func readLookup(msg []byte) (x lookup, ok bool) {
 	return x, ok && isBool
 }
 
-// number reads an application property of any integer width, -1 for none (EDGE 2.8).
+// intProperty returns an application property of any integer type, or -1 if it is missing (EDGE 2.8).
 func number(m *amqp.Message, name string) int64 {
 	v, _ := m.ApplicationProperties.Get(name)
 	if n, ok := amqp.Int(v); ok {
@@ -317,7 +321,8 @@ func number(m *amqp.Message, name string) int64 {
 	return -1
 }
 
-// answer says whether the address is a link route's, and whether that leads somewhere now.
+// encodeReply returns the reply to x. known says that a link route matches the address, and served that the route has a destination
+// now.
 func (x *lookup) answer(known, served bool) []byte {
 	status := uint32(lookupOK)
 	if !known {
@@ -332,7 +337,7 @@ func (x *lookup) answer(known, served bool) []byte {
 	return m.Append(nil)
 }
 
-// readAnswer reads that; what is no answer is one of no link route.
+// decodeLookupReply decodes a reply. An invalid reply counts as "no link route".
 func readAnswer(m *amqp.Message) (known, served bool) {
 	body, _ := m.Body.(amqp.List)
 	if len(body) < 2 || number(m, "status") != lookupOK {

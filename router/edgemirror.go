@@ -9,37 +9,37 @@ import (
 	"qdrouter/amqp"
 )
 
-// A mirror keeps one thing at an interior router as it is wanted at this edge router, there or not
-// there: a link for an address, or a link route. Its methods take in what happened and return what is
-// to be done about it. One thing at a time is under way, so what is asked for and taken back within
-// moments leaves nothing behind (EDGE 3.8, 4.2).
+// A Reconciler keeps one object at the interior router, a link or a link route, in the state that the edge router wants: present or
+// absent. Each method takes an event and returns the action to perform. Only one operation is in flight at a time, so an object
+// that is wanted only briefly leaves nothing behind (EDGE 3.8, 4.2). The zero value is absent and not wanted.
 type mirror struct {
 	wanted bool
 	state  mirrorState
-	failed int // times in a row
+	failed int // consecutive refusals
 }
 
 type mirrorState uint8
 
 const (
-	mirrorAbsent   mirrorState = iota
-	mirrorMaking               // asked for, not answered yet
-	mirrorPresent              // it is there
-	mirrorRemoving             // to be gone, not answered yet
-	mirrorResting              // it was refused, or taken away
+	mirrorAbsent mirrorState = iota
+	mirrorMaking             // creation requested, no reply yet
+	mirrorPresent
+	mirrorRemoving // removal requested, no reply yet
+	mirrorResting  // refused or removed by the interior router; waiting to retry
 )
 
-// A mirrorStep is what is to be done.
+// An Action is the step that the owner of a Reconciler must perform next.
 type mirrorStep uint8
 
+// The actions.
 const (
 	mirrorNothing mirrorStep = iota
-	mirrorMake
-	mirrorRemove
-	mirrorRest // come back with due after pause
+	mirrorMake               // create the object, then call Created or Refused
+	mirrorRemove             // remove the object, then call Removed
+	mirrorRest               // call Retry after Backoff
 )
 
-// want says whether it is to be there.
+// Want sets whether the object should exist.
 func (m *mirror) want(on bool) mirrorStep {
 	m.wanted = on
 	switch {
@@ -55,7 +55,7 @@ func (m *mirror) want(on bool) mirrorStep {
 	return mirrorNothing
 }
 
-// made takes in that it is there.
+// Created records that the object now exists.
 func (m *mirror) made() mirrorStep {
 	if m.state != mirrorMaking {
 		return mirrorNothing
@@ -67,13 +67,13 @@ func (m *mirror) made() mirrorStep {
 	return m.want(false)
 }
 
-// removed takes in that it is gone, as was asked for.
+// Removed records that the requested removal is complete.
 func (m *mirror) removed() mirrorStep {
 	m.state, m.failed = mirrorAbsent, 0
 	return m.want(m.wanted)
 }
 
-// refused takes in that it did not come to be, or was taken away.
+// Refused records that the interior router has refused to create the object, or has removed it unasked.
 func (m *mirror) refused() mirrorStep {
 	if !m.wanted {
 		m.state, m.failed = mirrorAbsent, 0
@@ -84,18 +84,18 @@ func (m *mirror) refused() mirrorStep {
 	return mirrorRest
 }
 
-// The pause after a first refusal, and the longest (EDGE 4.4, 5.3).
+// The delay after the first refusal, and the longest delay (EDGE 4.4, 5.3).
 const (
 	mirrorPause   = 5 * time.Second
 	mirrorLongest = 5 * time.Minute
 )
 
-// pause is how long to rest.
+// Backoff returns the delay before the next attempt. It doubles with each consecutive refusal.
 func (m *mirror) pause() time.Duration {
 	return min(mirrorPause<<min(m.failed-1, 10), mirrorLongest)
 }
 
-// due takes in that the rest is over.
+// Retry records that the backoff delay has passed. A call from a stale timer is harmless.
 func (m *mirror) due() mirrorStep {
 	if m.state != mirrorResting {
 		return mirrorNothing
@@ -104,39 +104,39 @@ func (m *mirror) due() mirrorStep {
 	return mirrorMake
 }
 
-// idle reports whether there is nothing to keep it for.
+// Idle reports whether the object is absent and not wanted, so that the Reconciler can be discarded.
 func (m *mirror) idle() bool { return !m.wanted && m.state == mirrorAbsent }
 
-// A proxy is what stands for the clients of an edge router at the interior one, for one address: a receiver
-// while somebody here receives, a sender while somebody here sends (IR 6.3). The sender is a consumer of the
-// address like any other, as long as there is somebody beyond (IR 6.4).
+// An addressProxy represents an edge router's clients of one address at the interior router. It has a receiver while there is a
+// local consumer, and a sender while there is a local producer (IR 6.3). The sender is bound as an ordinary consumer of the address
+// while the interior router reports a destination (IR 6.4).
 type proxy struct {
 	e         *edge
 	a         *entry
 	receives  proxyLink
 	sends     proxyLink
-	reachable bool
+	reachable bool // the interior router reports a destination beyond this router
 }
 
-// proxyLink is one of its two links.
+// proxyLink is the receiver or the sender of an addressProxy.
 type proxyLink struct {
 	mirror
 	p    *proxy
 	link *Link
 }
 
-// review sees that the interior router has the links for an address that it should have.
+// reconcileAddress attaches or detaches the proxy links of a to match its local producers and consumers.
 func (e *edge) review(a *entry) {
 	if a.key.Class() != address.Mobile || a.endpoint != nil || len(a.subs) > 0 || isEdgeService(a.key.Text()) {
 		return // IR 6.3, EDGE 3.1
 	}
 	p := e.proxies[a]
-	others := 0 // consumers that are none of this router's
+	others := 0 // the proxy's own sender does not count as a local consumer
 	if p != nil {
 		others = p.sends.bound()
 	}
 	consumers := a.outs.len() > others || a.exchange != nil // EDGE 3.7
-	producers := e.hasProducers(a) || a.fallbackFor != nil && e.hasProducers(a.fallbackFor)
+	producers := e.hasProducers(a) || (a.fallbackFor != nil && e.hasProducers(a.fallbackFor))
 	if p == nil {
 		if !consumers && !producers {
 			return
@@ -147,7 +147,7 @@ func (e *edge) review(a *entry) {
 	}
 	p.receives.carryOut(p.receives.want(consumers))
 	p.sends.carryOut(p.sends.want(producers))
-	if !consumers && e.doubts.of[a] { // there is nobody better
+	if !consumers && e.doubts.of[a] { // without a local consumer, a doubtful destination is the best there is
 		delete(e.doubts.of, a)
 		p.connect()
 	}
@@ -156,7 +156,7 @@ func (e *edge) review(a *entry) {
 	}
 }
 
-// hasProducers reports whether anybody at this router sends to an address, be it an exchange.
+// hasProducers reports whether a local sender or an exchange sends to a.
 func (e *edge) hasProducers(a *entry) bool {
 	others := 0
 	if p := e.proxies[a]; p != nil {
@@ -165,7 +165,7 @@ func (e *edge) hasProducers(a *entry) bool {
 	return len(a.ins) > others || a.hops > 0
 }
 
-// bound is 1 when the link is bound to the address here.
+// boundCount returns 1 if the link is bound to the local address, and otherwise 0.
 func (l *proxyLink) bound() int {
 	if l.link != nil && l.link.bound && !l.link.removed {
 		return 1
@@ -173,7 +173,7 @@ func (l *proxyLink) bound() int {
 	return 0
 }
 
-// lost takes in that the links have gone with their connection.
+// reset forgets both links, which have ended with their connection.
 func (p *proxy) lost() {
 	for _, l := range [...]*proxyLink{&p.receives, &p.sends} {
 		l.mirror, l.link = mirror{}, nil
@@ -218,8 +218,8 @@ func (l *proxyLink) attach() {
 	}
 }
 
-// capability is what makes the link at the interior router one of the same phase as here, as far as that
-// router has the same configuration (IR 6.3, EDGE 3.6).
+// phaseCapability returns the terminus capability that gives the link the same phase at the interior router as a has here. It
+// assumes that both routers have the same address configuration (IR 6.3, EDGE 3.6).
 func (e *edge) capability(a *entry, receiver bool) amqp.Raw {
 	phase := a.key[1]
 	if phase == address.FallbackPhase {
@@ -239,7 +239,7 @@ func (e *edge) capability(a *entry, receiver bool) amqp.Raw {
 	if receiver {
 		n++
 	}
-	if n < 1 || n > 9 { // there is no capability for it
+	if n < 1 || n > 9 { // no capability expresses this phase
 		return nil
 	}
 	return amqp.AppendSymbol(nil, amqp.Symbol(capWaypoint+"."+strconv.Itoa(n)))
@@ -252,7 +252,7 @@ func (l *proxyLink) Attached(a *amqp.Attach) {
 	}
 	l.carryOut(l.made())
 	switch {
-	case l.link == nil: // not wanted any more
+	case l.link == nil: // no longer wanted
 	case l == &l.p.receives:
 		l.link.bind(l.p.a, l.p.a.key.Text(), a, false)
 	default:
@@ -278,8 +278,8 @@ func (l *proxyLink) Detached(closed bool, err *amqp.Error) {
 	}
 }
 
-// detachAll detaches the links of clients that nobody is at the other side of: they would be routed if they came
-// now, as an interior router has found.
+// detachStrayLinks detaches client links that have no counterpart, after the interior router has found that a link route now covers
+// their address. It yields the core after every linksPerTurn links.
 func (r *core) detachAll(links []*link) {
 	for _, l := range links[:min(len(links), straysAtOnce)] {
 		r.detachStray(l)
@@ -296,7 +296,7 @@ func (l *proxyLink) Lost(connection bool) {
 	}
 }
 
-// reaches takes in whether there are destinations of an address beyond this router.
+// setReachable handles a tracking update, which says whether an address has destinations beyond this router.
 func (e *edge) reaches(key address.Key, reachable bool) {
 	if p := e.proxies[e.r.table[key]]; p != nil {
 		p.reachable = reachable
@@ -307,23 +307,24 @@ func (e *edge) reaches(key address.Key, reachable bool) {
 	}
 }
 
-// An interior router of 1.19 counts the consumers behind a router that has died until it forgets that router. An edge
-// router that comes over from there is told of its own consumers as of others, and what it sends to them is released or
-// lost. So it doubts that there are others now where there were none a moment ago (EDGE 3.9).
+// staleReachability lists the addresses whose tracking updates are distrusted after a failover (EDGE 3.9). A 1.19 interior router
+// counts the consumers behind a dead router until it forgets that router. An edge router that fails over from the dead router is
+// therefore told that its own consumers are remote destinations, and messages sent to them are released or lost. So an address that
+// had no remote destination before the failover is assumed to have none for a while.
 type doubts struct {
 	of   map[*entry]bool
-	lost string // the id of that router
+	lost string // the id of the interior router that was lost
 	end  *Timer
 }
 
-// doubtFor is a little longer than 1.19 remembers a router, unless remoteLsMaxAgeSeconds is set.
+// stalePeriod is a little longer than 1.19 remembers a router by default (remoteLsMaxAgeSeconds).
 const doubtFor = 65 * time.Second
 
-// doubt notes, when the active connection is lost, the addresses whose only consumers are here.
+// markStaleReachability records, when the uplink is lost, the addresses whose only consumers are local.
 func (e *edge) doubt(lost *Conn) {
 	of := make(map[*entry]bool)
 	for a, p := range e.proxies {
-		if a.dist != Multicast && p.receives.wanted && (e.doubts.of[a] || p.sends.state == mirrorPresent && !p.reachable) {
+		if a.dist != Multicast && p.receives.wanted && (e.doubts.of[a] || (p.sends.state == mirrorPresent && !p.reachable)) {
 			of[a] = true
 		}
 	}
@@ -340,7 +341,8 @@ func (e *edge) doubt(lost *Conn) {
 	})}
 }
 
-// connect makes the sender a consumer of the address while there is somebody beyond.
+// updateBinding binds the proxy's sender as a consumer of the address while there is a destination beyond this router, and unbinds
+// it otherwise.
 func (p *proxy) connect() {
 	l := p.sends.link
 	if l == nil || l.removed || p.sends.state != mirrorPresent || l.bound == p.reachable || p.e.doubts.of[p.a] {
@@ -354,8 +356,8 @@ func (p *proxy) connect() {
 	p.e.r.removeOut(p.a, l.out)
 }
 
-// sendBeyond sends a message on that says itself where it goes, and that nobody here takes, to where there may
-// be somebody (IR 6.5).
+// redirectToUplink redirects a message from an anonymous link to the interior router, because its address has no local destination
+// (IR 6.5).
 func (m *message) sendBeyond() {
 	up := m.in.beyond
 	f := up.fwd.Load()
@@ -368,7 +370,7 @@ func (m *message) sendBeyond() {
 	m.to, m.fwd, m.onward = up, f, true
 }
 
-// ascend adds the way beyond to those of a multicast, which begin at start, unless one of them leads there.
+// addUplinkLeg adds the uplink to the legs of a multicast, legs[start:], unless one of them already uses that connection.
 func (m *message) ascend(a *entry, legs []leg, start int) []leg {
 	f := m.in.beyond.fwd.Load()
 	if f.outs.len() == 0 {
@@ -381,21 +383,21 @@ func (m *message) ascend(a *entry, legs []leg, start int) []leg {
 	return append(legs, leg{m: m, a: a, out: up})
 }
 
-// Containers here may serve the clients of the network by link routes, of which the interior router is told
-// (IR 6.7).
+// Containers at an edge router can serve link routes for the whole network. The edge router creates a matching link route at the
+// interior router (IR 6.7).
 
-// A routeProxy is a link route of this router at the interior one, which makes it one of the connection that
-// the request comes by (RT L22).
+// A routeProxy represents a local link route at the interior router, as a link route that is scoped to the uplink connection (RT
+// L22).
 type routeProxy struct {
 	mirror
 	e        *edge
 	key      address.Key
-	active   bool   // a container serves it here
-	identity string // of the route there
-	told     string // of a refusal, in the log
+	active   bool   // a local container serves the route
+	identity string // the route's management identity at the interior router
+	told     string // the failure reason that was logged last
 }
 
-// serves takes in whether containers here serve a link route.
+// setRouteServed records whether local containers serve a link route, and creates or deletes its proxy.
 func (e *edge) serves(key address.Key, on bool) {
 	x := e.routes[key]
 	if x == nil {
@@ -415,7 +417,7 @@ func (x *routeProxy) forget() {
 	}
 }
 
-// lost takes in that the route has gone with the connection.
+// reset forgets the proxy route, which has ended with the connection.
 func (x *routeProxy) lost() {
 	x.mirror = mirror{}
 	x.forget()
@@ -477,7 +479,7 @@ func (x *routeProxy) created(m *amqp.Message) {
 	x.forget()
 }
 
-// deleted takes in that the route is gone. What else could come as an answer does not help either.
+// handleDeleteReply treats the route as removed whatever the reply says, because a retry would not help.
 func (x *routeProxy) deleted(m *amqp.Message) {
 	if m != nil && number(m, "statusCode") != 204 && number(m, "statusCode") != 404 {
 		x.fails(m, operationDelete)
@@ -486,7 +488,7 @@ func (x *routeProxy) deleted(m *amqp.Message) {
 	x.forget()
 }
 
-// fails logs why, each reason once (EDGE 4.4).
+// logFailure logs a failed request, unless the reason is the same as last time (EDGE 4.4).
 func (x *routeProxy) fails(m *amqp.Message, operation string) {
 	if m == nil && x.e.active() == nil {
 		return

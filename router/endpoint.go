@@ -11,7 +11,7 @@ import (
 // Request is a complete message that reached an in-process subscriber.
 type Request struct {
 	Message    []byte // the subscriber's own copy
-	Connection uint64 // it came in on; 0 = router-originated
+	Connection uint64 // identity of the connection that delivered the message; 0 = this router
 	// From is the sender as it was when the message arrived. Its connection may have ended since.
 	From *access.Requester
 
@@ -19,9 +19,8 @@ type Request struct {
 	settle func(amqp.Raw)
 }
 
-// Settle ends the delivery with an outcome, once: amqp.StateAccepted or an encoded rejected
-// (RT F77). It may be called from any goroutine but not from within the subscriber's handler
-// while that holds locks of its own.
+// Settle settles the delivery with amqp.StateAccepted or an encoded rejected outcome (RT F77). Only the first call has an effect.
+// Any goroutine may call it, but the subscriber's handler must not do so while it holds locks of its own.
 func (q *Request) Settle(state amqp.Raw) {
 	if q.settle != nil {
 		q.settle(state)
@@ -34,9 +33,9 @@ type subscriber struct {
 	handler func(*Request)
 }
 
-// Subscribe makes handler a consumer of an address within this process, until cancel is called.
-// local binds the address as _local/ does. handler runs in the reader of the connection that a
-// message came on: it must not block, and only take the request to be settled elsewhere.
+// Subscribe makes handler an in-process consumer of an address until cancel is called. If local is set, the address is bound as
+// with the prefix _local/. handler runs in the reader of the incoming connection, so it must not block: it should pass the request
+// to another goroutine, which settles it.
 func (r *Router) Subscribe(name string, local bool, handler func(*Request)) (cancel func()) {
 	key := address.MobileKey('0', name)
 	if local {
@@ -61,12 +60,13 @@ func (r *Router) Subscribe(name string, local bool, handler func(*Request)) (can
 	}
 }
 
-// askingRoom is how many octets of requests a peer may have however scarce memory is: somebody will ask who has it.
+// requestReserve is how many bytes of requests a connection may hold even when message memory is exhausted, so that an operator can
+// still ask which connection uses the memory.
 const askingRoom = 4 << 10
 
-// hand gives a complete message to a consumer in this process. One of many is settled at once; else the
-// consumer does that, and the credit of a settled one, if it is returned here, goes to creditTo then.
-// Until that the message is charged to its sender.
+// deliverLocal passes a complete message to an in-process subscriber. A multicast copy is accepted at once. Any other message is
+// charged to the publisher's memory account until the subscriber calls Request.Settle; a presettled one then returns one credit to
+// creditTo. It reports whether it has taken over the return of that credit.
 func (c *reader) hand(l *leg, creditTo *inLink) (credited bool) {
 	m := l.m
 	l.sub.addr.ToContainer.Add(1)
@@ -108,7 +108,7 @@ func (c *reader) hand(l *leg, creditTo *inLink) (credited bool) {
 	return true
 }
 
-// copied is the payload where it can be kept.
+// ownedPayload returns a payload that stays valid after the read. It copies the payload unless the message already owns it.
 func (m *message) copied() []byte {
 	if m.owned {
 		return m.payload
@@ -116,11 +116,11 @@ func (m *message) copied() []byte {
 	return appendPieces(make([]byte, 0, len(m.payload)), m.payload)
 }
 
-// Send forwards a message that this router made, settled. To an address that nobody wants it
-// goes nowhere (RT X12).
+// Send forwards a presettled message that originates at this router. The message is dropped if the address has no consumer (RT
+// X12).
 func (r *Router) Send(to string, msg []byte) { r.send(to, msg, nil) }
 
-// entryAt returns the entry of an address as a client writes it, or nil.
+// entryAt returns the table entry for an address in the form that a client uses, or nil.
 func (r *Router) entryAt(written string) *entry {
 	key, ok := r.home.Key(written, '0')
 	if !ok {
@@ -129,7 +129,7 @@ func (r *Router) entryAt(written string) *entry {
 	return r.lookup(key)
 }
 
-// send is Send, restricted to a consumer on one connection unless only is nil.
+// sendVia is Send, restricted to a consumer on the connection only unless that is nil.
 func (r *Router) send(to string, msg []byte, only *Conn) {
 	a := r.entryAt(to)
 	if a == nil || a.controlOnly {
@@ -165,17 +165,16 @@ func (r *Router) send(to string, msg []byte, only *Conn) {
 	b.done()
 }
 
-// An endpoint is a function of the router that has whole links to itself, at an address of its own (RT
-// 5.2). Anonymous messages do not get there.
+// An endpoint is a service of the router that terminates links at its own address (RT 5.2). Anonymous links cannot reach it.
 type endpoint struct {
-	credit uint32             // of its senders
-	admits func(l *link) bool // others are detached without an error (RT X9)
+	credit uint32             // credit window for the peer's senders
+	admits func(l *link) bool // a link that is not admitted is detached without an error (RT X9)
 
-	// Called by the core when a link is in service, and when it has gone.
+	// The core calls attached when a link enters service, and detached when it has ended.
 	begun, ended func(r *core, l *link)
 }
 
-// addEndpoint makes an endpoint; take has the messages that come to it, if any do.
+// addEndpoint registers an endpoint at the address name. take, if not nil, receives the messages that are sent to it.
 func (r *core) addEndpoint(name string, e *endpoint, take func(*Request)) *entry {
 	a := r.addressFor(address.MobileKey('0', name), Closest, -1)
 	a.endpoint, a.pinned = e, true
@@ -186,7 +185,7 @@ func (r *core) addEndpoint(name string, e *endpoint, take func(*Request)) *entry
 	return a
 }
 
-// attend puts a link on which an endpoint sends into service.
+// activateEndpointLink puts an out-link of an endpoint into service.
 func (c *sender) attend(out *outLink, a *entry) {
 	out.addr, out.up = a, true
 	if out.l.Credit() > 0 {
@@ -197,7 +196,7 @@ func (c *sender) attend(out *outLink, a *entry) {
 	}
 }
 
-// endpointOf returns the endpoint that a link is at, nil for others.
+// endpointOf returns the endpoint to which the link is attached, or nil.
 func (l *link) endpointOf() *endpoint {
 	var a *entry
 	if l.in != nil {
@@ -211,7 +210,7 @@ func (l *link) endpointOf() *endpoint {
 	return a.endpoint
 }
 
-// speak adds a settled message of the core's own to what goes out on a link.
+// sendOwn adds to the batch a presettled message that the core sends on out.
 func (b *batch) speak(out *outLink, msg []byte) {
 	out.load.Add(1)
 	o := b.op(out.conn)
@@ -219,7 +218,7 @@ func (b *batch) speak(out *outLink, msg []byte) {
 	o.parts[0] = msg
 }
 
-// speak sends one.
+// sendOwn sends a presettled message of the core on out at once.
 func (r *core) speak(out *outLink, msg []byte) {
 	b := r.newBatch()
 	b.speak(out, msg)
@@ -227,7 +226,7 @@ func (r *core) speak(out *outLink, msg []byte) {
 	b.done()
 }
 
-// free is how many messages may be sent on an out-link and leave at once, as far as its peer goes.
+// freeCredit returns the link credit of out that is not yet taken by queued or unsettled deliveries.
 func (r *core) free(out *outLink) int {
 	s := out.conn.lock()
 	defer s.unlock()

@@ -10,7 +10,7 @@ import (
 	"qdrouter/amqp"
 )
 
-// What an [Event] can be of, beside what a [Failure] is of.
+// The kinds of [Event], in addition to the kinds of [Failure].
 const (
 	ConnectionOpened  = "connection opened"
 	ConnectionClosed  = "connection closed"
@@ -18,23 +18,23 @@ const (
 	RouterStarted     = "router started"
 	RouterReached     = "router reached"
 	RouterLost        = "router lost"
-	QueueStopped      = "queue stopped" // its senders have to wait
+	QueueStopped      = "queue stopped" // its senders are blocked
 	QueueResumed      = "queue resumed"
 	BrokerWarning     = "broker warning"
 	RequestedChange   = "change by request"
 	ConfigurationRead = "configuration read"
-	CertificateRead   = "certificate read" // a new one took the place of another
-	ProfileWarning    = "profile warning"  // of its certificates or other files
+	CertificateRead   = "certificate read" // a new certificate replaced the old one
+	ProfileWarning    = "profile warning"  // about the certificates or other files of an sslProfile
 )
 
-// An Event is something that has happened, a failure or not. What is unknown or does not apply is empty.
+// An Event is an entry of the router's event history, which includes failures. A field that is unknown or does not apply is empty.
 type Event struct {
-	ID      uint64 // greater than those of all before; one that happens again gets another
-	Failure        // what it was, and who took part
+	ID      uint64 // increases with each event; a repeated event gets a new ID
+	Failure        // the kind of event and the peer involved
 }
 
-// An event drives out none but those of its own shelf: clients that come and go a thousand times a second do not hide
-// that a router was lost.
+// eventGroupOf assigns each kind of event to a group. An event evicts only events of its own group, so that clients that connect a
+// thousand times a second do not hide the loss of a router.
 var shelfOf = map[string]int{
 	ConnectionOpened: 0, ConnectionClosed: 0,
 	LinkRefused: 1, ConnectionRefused: 1, MessagesRefused: 1,
@@ -44,17 +44,18 @@ var shelfOf = map[string]int{
 	RouterStarted: 5, RequestedChange: 5, ConfigurationRead: 5, CertificateRead: 5, ProfileWarning: 5,
 }
 
-// maxEvents is how many different events a shelf holds.
+// maxEvents is how many distinct events a group holds.
 const maxEvents = 50
 
+// eventHistory holds the recent events.
 type events struct {
-	mu      sync.Mutex // guards what follows
+	mu      sync.Mutex // guards all fields
 	last    uint64
-	shelves [6][]Event // each with the newest last
+	shelves [6][]Event // each ordered from oldest to newest
 	lost    uint64
 }
 
-// NoteEvent remembers something that happens now. What is alike is remembered once, with its count.
+// NoteEvent records an event that happens now. Repeats of an event are merged into one entry with a count.
 func (r *Router) NoteEvent(f Failure) {
 	f.Time, f.Count = time.Now(), max(f.Count, 1)
 	f.shorten()
@@ -68,7 +69,7 @@ func (s *events) note(f Failure) {
 		s.retract(f.ConnectionID)
 	}
 	shelf := &s.shelves[shelfOf[f.What]]
-	i := len(*shelf) - 1 // what happens again was mostly the last
+	i := len(*shelf) - 1 // a repeat most often matches the newest event
 	for i >= 0 && !(*shelf)[i].alike(&f) {
 		i--
 	}
@@ -83,7 +84,7 @@ func (s *events) note(f Failure) {
 	*shelf = append(*shelf, Event{s.last, f})
 }
 
-// retract forgets that a connection was closed, as its end is told with more now.
+// retractClosed removes the ConnectionClosed event of a connection, because a more detailed failure replaces it.
 func (s *events) retract(connection uint64) {
 	shelf := &s.shelves[shelfOf[ConnectionClosed]]
 	i := slices.IndexFunc(*shelf, func(e Event) bool { return e.What == ConnectionClosed && e.ConnectionID == connection })
@@ -96,7 +97,7 @@ func (s *events) retract(connection uint64) {
 	}
 }
 
-// Events returns what has happened lately, the newest last, and how many events were forgotten for others.
+// Events returns the recent events, newest last, and the number of events that have been evicted.
 func (r *Router) Events() (all []Event, lost uint64) {
 	s := &r.events
 	s.mu.Lock()
@@ -106,12 +107,12 @@ func (r *Router) Events() (all []Event, lost uint64) {
 	return all, s.lost
 }
 
-// peer is an event of the peer of a connection.
+// peerEvent returns an event that describes the peer of c.
 func (c *Conn) peer(what, reason string) Failure {
 	return Failure{What: what, Reason: reason, Where: c.where(), ConnectionID: c.o.ID, Host: c.o.Host, Container: c.ContainerID(), User: c.o.User}
 }
 
-// farewell tells why a connection has ended. It belongs to the reader.
+// closeReason returns why the connection ended, or "" after an orderly close by the peer. Only the reader may call it.
 func (c *Conn) farewell() string {
 	switch e := c.Error(); {
 	case e != nil:
@@ -126,7 +127,7 @@ func (c *Conn) farewell() string {
 	return ""
 }
 
-// noteDetached remembers a link that was detached with an error.
+// noteDetached records the event of a link that was detached with an error.
 func (c *Conn) noteDetached(l *link, said *amqp.Error) {
 	f := c.peer(LinkDetached, said.Error())
 	f.Link, f.Direction = l.l.Name, "in"
@@ -142,7 +143,7 @@ func (c *Conn) noteDetached(l *link, said *amqp.Error) {
 	c.r.NoteEvent(f)
 }
 
-// noteReach remembers that a router of the network came into reach or went out of it.
+// noteReachability records the event of a router becoming reachable or unreachable.
 func (r *core) noteReach(n *node) {
 	f := Failure{What: RouterLost, Container: n.id, Reason: "no way leads to it"}
 	switch rt := n.route.Load(); {

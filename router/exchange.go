@@ -9,9 +9,9 @@ import (
 	"qdrouter/amqp"
 )
 
-// An exchange sends what comes to its address on to other addresses, by the subject (RT 5.1). The
-// core owns exchanges and bindings; readers see them as an immutable part of the forwarding set of
-// the address, and only the counters are shared.
+// An exchange forwards the messages that are sent to its address to other addresses, chosen by the message's subject (RT 5.1). The
+// core owns exchanges and bindings. Readers see them as an immutable part of the address's forwarding set, and share only the
+// counters.
 
 // Exchange is one router.config.exchange (MG 7.8).
 type Exchange struct {
@@ -20,15 +20,15 @@ type Exchange struct {
 	Address        string
 	Phase          int // 0..9
 	Alternate      string
-	AlternatePhase int // 0..9, without meaning when there is no alternate
+	AlternatePhase int // 0..9; ignored if there is no alternate
 	Method         address.MatchMethod
 
 	// Read only.
 	Bindings  uint32
-	Received  uint64 // deliveries that came to the address
-	Dropped   uint64 // of them, those that nobody got
-	Forwarded uint64 // of them, those of which there was a copy
-	Diverted  uint64 // of these, those that went to the alternate
+	Received  uint64 // deliveries that arrived at the address
+	Dropped   uint64 // received deliveries that reached no destination
+	Forwarded uint64 // received deliveries of which at least one copy was sent
+	Diverted  uint64 // forwarded deliveries that went to the alternate
 }
 
 // Binding is one router.config.binding (MG 7.9).
@@ -43,7 +43,7 @@ type Binding struct {
 	Matched uint64 // read only: subjects that matched the key
 }
 
-// What an exchange or a binding is refused for (RT 5.1).
+// The reasons for refusing an exchange or a binding (RT 5.1).
 var (
 	ErrExchangeName    = error(wireText("exchange requires a unique name"))
 	ErrExchangeAddress = error(wireText("exchange address is mandatory"))
@@ -59,13 +59,13 @@ var (
 	ErrSameNextHop     = error(wireText("Next hop for key already exists"))
 )
 
-// exchange is an exchange at work. Its fields but the counters belong to the core.
+// exchange is the runtime state of an Exchange. The core owns all fields except the counters.
 type exchange struct {
 	cfg       Exchange
 	addr      *entry
-	alternate *hop // nil without
+	alternate *hop // nil if there is no alternate
 	bindings  []*binding
-	gone      int // of these: deleted
+	gone      int // deleted bindings that are still in the slice
 	names     map[string]struct{}
 	ways      map[way]struct{}
 	view      *exchangeView
@@ -81,7 +81,7 @@ type binding struct {
 	matched atomic.Uint64
 }
 
-// way is what no two bindings of an exchange may have in common.
+// bindingRoute is the combination that must be unique among the bindings of an exchange.
 type way struct {
 	key, nextHop string
 	phase        int
@@ -89,17 +89,17 @@ type way struct {
 
 func (c *Binding) way() way { return way{c.Key, c.NextHop, c.NextHopPhase} }
 
-// exchangeView is an exchange as readers see it. It is immutable but for the counters in it.
+// exchangeView is the snapshot of an exchange that readers use. Only its counters change.
 type exchangeView struct {
 	x         *exchange // for its counters
 	bindings  []*binding
 	alternate *hop
 
-	// compiled makes what follows, when it is first needed: many bindings are made one by one.
+	// The fields below are built on first use, because each added binding creates a new view.
 	compiled sync.Once
 	topics   *address.Topics
-	hops     []*hop  // each once
-	hopOf    []int32 // by binding
+	hops     []*hop  // the distinct next hops
+	hopOf    []int32 // for each binding, its index in hops
 }
 
 func (v *exchangeView) compile() {
@@ -121,8 +121,8 @@ func (v *exchangeView) compile() {
 	}
 }
 
-// match counts the bindings that match a subject and returns where they lead, each place once (RT
-// X2, X7).
+// match returns the distinct next hops of the bindings that match subject, and increments the counters of those bindings (RT X2,
+// X7).
 func (v *exchangeView) match(subject []byte) (hops []*hop) {
 	v.compiled.Do(v.compile)
 	var few [16]int32
@@ -138,11 +138,11 @@ func (v *exchangeView) match(subject []byte) (hops []*hop) {
 	return hops
 }
 
-// whole reports whether messages must be complete before they go through the exchange: a consumer
-// in this process or another exchange may come next (RT F62).
+// needsWholeMessage reports whether a message must be complete before it enters the exchange, because a next hop is an in-process
+// subscriber or another exchange (RT F62).
 func (v *exchangeView) whole() bool {
 	v.compiled.Do(v.compile)
-	return v.alternate != nil && v.alternate.whole() || slices.ContainsFunc(v.hops, (*hop).whole)
+	return (v.alternate != nil && v.alternate.whole()) || slices.ContainsFunc(v.hops, (*hop).whole)
 }
 
 func (h *hop) whole() bool {
@@ -150,18 +150,18 @@ func (h *hop) whole() bool {
 	return len(f.subs) > 0 || f.exchange != nil
 }
 
-// A passage is the way of one message through an exchange, and on through others.
+// An exchangeWalk follows one message through an exchange, and through any further exchanges that its bindings lead to.
 type passage struct {
 	r       *Router
 	at      uint32
 	subject []byte
-	named   bool        // there is a subject
-	inside  []*exchange // those it is in: none is entered again
-	legs    []leg       // on which it leaves them
+	named   bool        // the message has a subject
+	inside  []*exchange // the exchanges on the current path, which are not entered again
+	legs    []leg       // the result: the copies to send
 }
 
-// through adds the ways on which a message leaves an exchange. What has gone on is as good as accepted
-// (RT X5).
+// routeThroughExchange appends the legs on which m leaves the exchange at its address. A message that is forwarded counts as
+// accepted (RT X5).
 func (r *Router) through(m *message, legs []leg, at uint32) []leg {
 	p := passage{r: r, at: at, legs: legs}
 	p.readSubject(m)
@@ -169,8 +169,8 @@ func (r *Router) through(m *message, legs []leg, at uint32) []leg {
 	return p.legs
 }
 
-// readSubject finds the subject, and reports false when more of the message is needed for that. A
-// faulty message is one without subject.
+// readSubject finds the subject of m. It returns false if more of the message must arrive first. A malformed message has no
+// subject.
 func (p *passage) readSubject(m *message) bool {
 	s, err := amqp.WalkMessage(m.payload, amqp.DepthProperties, false)
 	if err == amqp.ErrNeedMore {
@@ -183,8 +183,8 @@ func (p *passage) readSubject(m *message) bool {
 	return true
 }
 
-// enter gives a message to those who consume from the address of the exchange itself and to the
-// next hops of the bindings, or else to the alternate (RT X2 to X4).
+// enterExchange sends m to the consumers of the exchange's own address and to the next hops of the matching bindings, or else to
+// the alternate (RT X2 to X4). It reports whether any copy was sent.
 func (p *passage) enter(m *message, a *entry, f *forwarding) bool {
 	v := f.exchange
 	x := v.x
@@ -200,7 +200,7 @@ func (p *passage) enter(m *message, a *entry, f *forwarding) bool {
 	sent := false
 	if f.outs.len()+len(f.subs)+len(f.remotes) > 0 {
 		direct := *m
-		if m.d != nil { // its outcome is nobody's business (RT X5)
+		if m.d != nil { // the copy's outcome is not reported to the sender (RT X5)
 			direct.d = &delivery{at: p.at}
 		}
 		sent = p.leave(&direct, a, f)
@@ -225,11 +225,12 @@ func (p *passage) enter(m *message, a *entry, f *forwarding) bool {
 	return sent
 }
 
-// maxExchanges is how many exchanges on different routers may send a message on. As its trace begins anew at each, exchanges
-// that lead to each other would pass one message round for ever (RT X2).
+// maxExchanges is how many exchanges on different routers may forward one message. Each exchange restarts the trace annotation, so
+// exchanges that lead to each other would otherwise loop the message forever (RT X2).
 const maxExchanges = 8
 
-// send sends a settled copy to a next hop. It is a message that begins here (RT X2, X5).
+// sendToHop sends a presettled copy to a next hop, as a message that originates at this router (RT X2, X5). It reports whether the
+// hop has a destination.
 func (p *passage) send(m *message, h *hop) bool {
 	next := *m
 	next.d, next.settled, next.back = nil, true, nil
@@ -246,26 +247,26 @@ func (p *passage) send(m *message, h *hop) bool {
 	return f.paths() > 0 && p.leave(&next, h.addr, f)
 }
 
-// leave sends a message to those who take the deliveries of a, and reports whether there is somebody.
+// addLegs adds the legs to the destinations of a, and reports whether there are any.
 func (p *passage) leave(m *message, a *entry, f *forwarding) bool {
 	n := len(p.legs)
 	p.legs = p.r.legs(m, a, f, p.legs)
 	return len(p.legs) > n
 }
 
-// drop counts a message that came while there is nowhere to go (RT X4, X7).
+// countDropped counts a message that arrived while the exchange had no destination (RT X4, X7).
 func (v *exchangeView) drop() {
 	v.x.received.Add(1)
 	v.x.dropped.Add(1)
 }
 
-// publishExchange makes x what readers see of it from now on.
+// publishExchange publishes a new view of x to the readers.
 func (r *core) publishExchange(x *exchange) {
 	x.view = &exchangeView{x: x, bindings: x.bindings, alternate: x.alternate}
 	r.publish(x.addr)
 }
 
-// hopTo returns the way to a next hop, whose entry it keeps in the table until release.
+// acquireHop returns a next hop, and keeps its address in the table until releaseHop.
 func (r *core) hopTo(written string, phase int) (*hop, bool) {
 	key, ok := r.home.Key(written, '0'+byte(phase))
 	if !ok {
@@ -287,8 +288,8 @@ func (r *core) release(h *hop) {
 	}
 }
 
-// entryFor returns the table entry of a key, made now if need be, for what the configuration
-// itself refers to: where nobody may attach, it is balanced (RT A2).
+// configuredEntry returns the table entry for an address that the configuration refers to, and creates it if necessary. An address
+// that would be unavailable becomes balanced (RT A2).
 func (r *core) entryFor(key address.Key) *entry {
 	dist, priority := r.opts.DefaultDistribution, int32(-1)
 	if key.Class() == address.Mobile {
@@ -327,7 +328,7 @@ func (r *Router) AddExchange(cfg Exchange) (Exchange, error) {
 			return
 		}
 		a := r.entryFor(key)
-		if a.exchange != nil { // the same address written in another way
+		if a.exchange != nil { // the same address, spelled differently
 			err = ErrSameAddress
 			return
 		}
@@ -354,8 +355,7 @@ func (r *Router) AddExchange(cfg Exchange) (Exchange, error) {
 	return cfg, err
 }
 
-// DeleteExchange removes an exchange with its bindings; its address is a plain one from then on (RT
-// X8).
+// DeleteExchange removes an exchange and its bindings. Its address becomes an ordinary address (RT X8).
 func (r *Router) DeleteExchange(id uint64) error {
 	err := ErrNotFound
 	r.call(func(r *core) {
@@ -381,7 +381,7 @@ func (r *Router) DeleteExchange(id uint64) error {
 	return err
 }
 
-// Exchanges returns the exchanges in the order they were made, or only those of the identities given.
+// Exchanges returns the exchanges in order of creation, or only those with the given identities.
 func (r *Router) Exchanges(only ...uint64) (list []Exchange) {
 	r.call(func(r *core) {
 		for x := range r.exchanges.Those(only) {
@@ -420,7 +420,7 @@ func (r *Router) AddBinding(cfg Binding) (Binding, error) {
 		}
 		cfg.ID = r.NextIdentity()
 		y := &binding{cfg: cfg, x: x, hop: h}
-		x.bindings = append(x.bindings, y) // readers know how long theirs is
+		x.bindings = append(x.bindings, y) // safe: each view keeps its own slice length
 		if cfg.Name != "" {
 			x.names[cfg.Name] = struct{}{}
 		}
@@ -431,7 +431,7 @@ func (r *Router) AddBinding(cfg Binding) (Binding, error) {
 	return cfg, err
 }
 
-// judge says what speaks against a binding.
+// validateBinding returns the reason why cfg cannot be added to x, or nil.
 func (r *core) judgeBinding(x *exchange, cfg *Binding) error {
 	switch {
 	case cfg.NextHop == "":
@@ -463,7 +463,8 @@ func (r *Router) DeleteBinding(id uint64) error {
 		delete(x.names, y.cfg.Name)
 		delete(x.ways, y.cfg.way())
 		y.deleted.Store(true)
-		if x.gone++; 2*x.gone > len(x.bindings) { // a new list: readers may be at the old one
+		x.gone++
+		if 2*x.gone > len(x.bindings) { // compact into a new slice: readers may be using the old one
 			left := make([]*binding, 0, len(x.bindings)-x.gone)
 			for _, y := range x.bindings {
 				if !y.deleted.Load() {
@@ -478,8 +479,7 @@ func (r *Router) DeleteBinding(id uint64) error {
 	return err
 }
 
-// Bindings returns the bindings by exchange, in the order they were made, or only those of the identities
-// given.
+// Bindings returns the bindings, grouped by exchange and in order of creation, or only those with the given identities.
 func (r *Router) Bindings(only ...uint64) (list []Binding) {
 	add := func(y *binding) {
 		e := y.cfg

@@ -11,43 +11,42 @@ import (
 	"qdrouter/internal/safetext"
 )
 
-// What a Failure is of.
+// The kinds of [Failure].
 const (
-	LinkRefused       = "link refused"       // an attach that we answered with a detach
-	ConnectionRefused = "connection refused" // turned away before its open, or at it
+	LinkRefused       = "link refused"       // the router answered an attach with a detach
+	ConnectionRefused = "connection refused" // refused before or at its open frame
 	ConnectionFailed  = "connection failed"  // ended with an error after its open
-	ConnectorFailed   = "connector failed"   // an attempt, or the connection it made
-	DuplicateRouter   = "router id twice"    // two routers have one id, which Container names
-	MessagesRefused   = "messages refused"   // for want of memory; the connection is the one that held most of it
+	ConnectorFailed   = "connector failed"   // a connection attempt failed, or the connection that it made
+	DuplicateRouter   = "router id twice"    // two routers have the id that is in Container
+	MessagesRefused   = "messages refused"   // message memory ran out; the connection is the one that held the most
 )
 
-// A Failure says what was refused or has failed, and why. What is unknown or does
-// not apply is empty.
+// A Failure describes a refusal or failure and its reason. A field that is unknown or does not apply is empty.
 type Failure struct {
 	What         string
-	Time         time.Time // of the last one
-	Count        uint64    // how many there were alike; those of one client need not differ in port or link name
-	Reason       string    // condition and description, as the peer was told or told us
+	Time         time.Time // of the latest occurrence
+	Count        uint64    // occurrences; those that differ only in the client's port or link name are merged
+	Reason       string    // the error condition and description that were sent or received
 	Where        string    // host:port of the listener or connector as configured
-	ConnectionID uint64    // 0 for a connection that never got one
-	Host         string    // of the peer, with its port
+	ConnectionID uint64    // 0 if the connection never got an identity
+	Host         string    // the peer's host and port
 	Container    string
 	User         string
-	Link         string // name
-	Direction    string // of a link, as we see it: in, out
-	Address      string // of a link, as it was asked for
+	Link         string // the link's name
+	Direction    string // the link's direction as the router sees it: in or out
+	Address      string // the link's address as the peer requested it
 }
 
-// alike tells whether two failures are one happening again.
+// repeats reports whether f and g are occurrences of the same failure.
 func (f *Failure) alike(g *Failure) bool {
 	return f.What == g.What && sameName(f.Container, g.Container) && f.Reason == g.Reason && f.Where == g.Where &&
 		hostOnly(f.Host) == hostOnly(g.Host) && f.User == g.User && f.Direction == g.Direction && f.Address == g.Address
 }
 
-// sameName tells whether two container-ids are alike: libraries make up a new one for each connection.
-func sameName(a, b string) bool { return a == b || madeUp(a) && madeUp(b) }
+// sameClient reports whether two container ids may belong to one client. Many libraries generate a new id for each connection.
+func sameName(a, b string) bool { return a == b || (madeUp(a) && madeUp(b)) }
 
-// madeUp tells whether a name looks like one made at random: a UUID, or as long and with letters of both cases and digits.
+// looksGenerated reports whether a name looks random: a UUID, or at least 32 characters that mix digits with letters of both cases.
 func madeUp(name string) bool {
 	if len(name) < 32 {
 		return false
@@ -71,10 +70,10 @@ func madeUp(name string) bool {
 		}
 	}
 	uuid := len(name) == 36 && hyphens == 4 && digits+hex == 32
-	return uuid || others == 0 && lower > 0 && upper > 0 && digits > 0
+	return uuid || (others == 0 && lower > 0 && upper > 0 && digits > 0)
 }
 
-// hostOnly cuts the port off; an IPv6 address has no brackets (CFG L18).
+// hostOnly removes the port from hostPort. An IPv6 address has no brackets here (CFG L18).
 func hostOnly(hostPort string) string {
 	if i := strings.LastIndexByte(hostPort, ':'); i >= 0 {
 		return hostPort[:i]
@@ -82,20 +81,19 @@ func hostOnly(hostPort string) string {
 	return hostPort
 }
 
-// Failures are the counts since the start, and the latest failures, the newest last.
+// Failures holds the failure counts since the router started, and the recent failures, newest last.
 type Failures struct {
 	LinksRefused, ConnectionsRefused, ConnectionsFailed uint64
 	Recent                                              []Failure
 }
 
-// maxFailures is how many different failures are remembered; a new one drives out
-// the oldest.
+// maxFailures is how many distinct failures are kept. A new one evicts the oldest.
 const maxFailures = 50
 
-// maxFailureText bounds each text of a failure, in octets: peers choose some.
+// maxFailureText limits each text of a failure, in bytes, because peers choose some of them.
 const maxFailureText = 256
 
-// shorten bounds the texts of a failure, and masks the passwords of URLs in them.
+// sanitize truncates the texts of a failure and masks the passwords of URLs in them.
 func (f *Failure) shorten() {
 	for _, text := range []*string{&f.Reason, &f.Where, &f.Host, &f.Container, &f.User, &f.Link, &f.Address} {
 		*text = safetext.Truncate(safetext.RedactURLs(*text), maxFailureText)
@@ -107,7 +105,7 @@ type failures struct {
 	f  Failures
 }
 
-// NoteFailure remembers a failure that happens now, or as many alike as its count says.
+// NoteFailure records a failure that happens now. A Count above 1 records that many occurrences.
 func (r *Router) NoteFailure(f Failure) {
 	f.Time, f.Count = time.Now(), max(f.Count, 1)
 	f.shorten()
@@ -132,7 +130,7 @@ func (r *Router) NoteFailure(f Failure) {
 	s.f.Recent = append(s.f.Recent, f)
 }
 
-// Failures returns what has failed.
+// Failures returns the failure counts and the recent failures.
 func (r *Router) Failures() Failures {
 	r.failures.mu.Lock()
 	defer r.failures.mu.Unlock()
@@ -141,7 +139,7 @@ func (r *Router) Failures() Failures {
 	return f
 }
 
-// noteRefused remembers a link that was refused, and the setting of its peer's group if that is why.
+// noteRefused records a refused link. setting names the policy setting that refused it, or is "".
 func (r *Router) noteRefused(l *link, a *amqp.Attach, e *amqp.Error, setting string) {
 	c, reason, direction := l.conn, e.Description, "in"
 	if e.Condition != "" {
@@ -162,7 +160,7 @@ func (r *Router) noteRefused(l *link, a *amqp.Attach, e *amqp.Error, setting str
 	})
 }
 
-// where is the host:port of the connection's listener or connector as configured.
+// configuredHostPort returns the host:port of the connection's listener or connector, as configured.
 func (c *Conn) where() string {
 	if c.o.Incoming {
 		return c.o.Listener

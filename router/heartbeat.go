@@ -6,8 +6,8 @@ import (
 	"qdrouter/amqp"
 )
 
-// edgeHeartbeat is an endpoint in the core: edge routers attach to it and show by messages that they
-// live (RT X9, X10, EDGE 6). It cannot be reached through anonymous links.
+// edgeHeartbeat is the address of the endpoint to which edge routers send heartbeats (RT X9, X10, EDGE 6). Anonymous links cannot
+// reach it.
 const edgeHeartbeat = "_$qd.edge_heartbeat"
 
 const (
@@ -16,7 +16,7 @@ const (
 	heartbeatLost   = 8 * time.Second
 )
 
-// addHeartbeat binds the endpoint when the router starts.
+// addHeartbeatEndpoint registers the heartbeat endpoint when the router starts.
 func (r *core) addHeartbeat() {
 	say := func(l *link, what string) {
 		r.logf("ROUTER_CORE", Info, "[C%d] Client %s heartbeat server (container=%s, endpoint=%d)", l.conn.o.ID, what, l.conn.ContainerID(), l.id)
@@ -41,11 +41,11 @@ func (r *core) addHeartbeat() {
 	})
 }
 
-// heard is when a heartbeat came last, and how long the next may take, in nanoseconds.
+// heartbeatState is the time of a connection's last heartbeat and the timeout for the next, in nanoseconds.
 type heard struct{ at, limit int64 }
 
-// beatLimit is how long a peer may be without a heartbeat. What a bad line loses twice comes ten seconds late, so an
-// edge router has the idle time-out of its listener, if that is longer (EDGE 6.2).
+// heartbeatTimeout returns how long the peer may go without a heartbeat, in nanoseconds. A packet that is lost twice can arrive ten
+// seconds late, so an edge router gets the idle timeout of its listener if that is longer (EDGE 6.2).
 func (c *Conn) beatLimit() int64 {
 	if c.o.Role == RoleEdge {
 		return int64(max(heartbeatLost, c.o.IdleTimeout))
@@ -53,7 +53,7 @@ func (c *Conn) beatLimit() int64 {
 	return int64(heartbeatLost)
 }
 
-// beatsFrom starts or ends the watch over a connection.
+// watchHeartbeats starts, restarts or stops the heartbeat timeout of a connection.
 func (r *Router) beatsFrom(c *Conn, on bool) {
 	r.beatMu.Lock()
 	if on {
@@ -65,8 +65,8 @@ func (r *Router) beatsFrom(c *Conn, on bool) {
 	r.beatMu.Unlock()
 }
 
-// checkBeats cuts the connections whose heartbeat has gone silent and returns when to look
-// again, 0 = never.
+// checkHeartbeats cuts the connections whose heartbeat has timed out. It returns the time of the next check, or 0 if none is
+// needed.
 func (r *Router) checkBeats(now int64) (next int64) {
 	var silent []uint64
 	awake := r.awake.Load()
@@ -88,7 +88,7 @@ func (r *Router) checkBeats(now int64) (next int64) {
 		switch {
 		case c == nil:
 		case c.wire.Unread(), c.o.Role == RoleEdge && now-c.lastNews.Load() <= c.beatLimit():
-			r.beatsFrom(c, true) // the beat may be among it, or far behind it where a slow line has a long message
+			r.beatsFrom(c, true) // the heartbeat may be unread, or queued behind a large message on a slow network
 		default:
 			r.logf("ROUTER_CORE", Info, "[C%d] Lost heartbeat from container %s, closing connection", id, c.ContainerID())
 			c.wire.Cut()

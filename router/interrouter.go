@@ -16,18 +16,17 @@ const (
 	capRouterData amqp.Symbol = "qd.router-data"
 )
 
-// capStreaming is offered by connections that take links for streams at any time (IR 1.3).
+// capStreaming is offered by a peer that accepts new streaming links at any time (IR 1.3).
 const capStreaming amqp.Symbol = "qd.streaming-links"
 
-// routerCapacity is the credit given to another router on each of its links where linkCapacity is
-// not configured (IR 1.7 has 250). Its links carry everybody's messages and are replenished on
-// receipt.
+// routerCapacity is the credit window of each link from another router if linkCapacity is not configured (IR 1.7 has 250). Such a
+// link carries the messages of many clients, and its credit is replenished on receipt.
 const routerCapacity = 2000
 
-// helloName is the local name of the address that neighbours greet at.
+// helloName is the local address to which neighbours send HELLO.
 const helloName = "qdhello"
 
-// startNet begins the router protocol of an interior router. The core runs it.
+// startRouting starts the routing protocol of an interior router, or the uplink logic of an edge router.
 func (r *core) startNet() {
 	empty := knownNodes{}
 	r.nodesView.Store(&empty)
@@ -41,8 +40,8 @@ func (r *core) startNet() {
 	}
 	r.startHost()
 	cfg := r.opts.Net
-	// The instance is the next second to begin (IR 2.3). We greet nobody before that, so of two
-	// starts within one second only the later can be known by it (IR 2.11).
+	// The instance number is the next full second (IR 2.3), and no HELLO is sent before it. If the router starts twice within one
+	// second, only the later process is therefore ever known by that number (IR 2.11).
 	cfg.Start = r.start.Add(time.Second - time.Duration(r.start.Nanosecond()))
 	cfg.ID, cfg.Instance, cfg.Process = r.opts.ID, cfg.Start.Unix(), uint64(r.start.UnixNano())
 	cfg.Enabled = func(m linkstate.Module, l linkstate.Level) bool {
@@ -66,7 +65,7 @@ func (r *core) startNet() {
 	local("qdrouter.ma", address.Topological, Multicast)
 }
 
-// takeControl hands a control message to address a from a reader to the core.
+// receiveControl decodes a control message for address a in the reader, and posts it to the core.
 func (r *Router) takeControl(q *Request, a *entry) {
 	m, err := decodeControl(q.Message)
 	if err != nil {
@@ -93,15 +92,14 @@ func (r *Router) takeControl(q *Request, a *entry) {
 	}})
 }
 
-// arrived is the control message that the link state is being told of.
+// receivedControl is the control message that the link-state engine is handling. It is kept so that it can be relayed.
 type arrived struct {
 	msg     []byte
 	section amqp.Range
 	notes   annotations
 }
 
-// relay passes the advertisement just received on, over the connections towards all routers but
-// those it has passed (IR 2.14).
+// relayAdvertisement floods the router advertisement that was just received to all neighbours that are not in its trace (IR 2.14).
 func (r *core) relay() {
 	in := r.arrived
 	if in == nil || !in.section.Present() {
@@ -113,16 +111,16 @@ func (r *core) relay() {
 	})
 }
 
-// onward is the message as it leaves this router.
+// reannotated returns the message with this router, node, added to its trace.
 func (in *arrived) onward(node string) []byte {
 	msg := append([]byte(nil), in.msg[:in.section.Start]...)
 	msg = in.notes.annotated(msg, in.notes.to, in.notes.phase, node)
 	return append(msg, in.msg[in.section.End:]...)
 }
 
-// passOn sends the advertisement of addresses just received on to the next hops of a multicast.
-// The core does it, and only now: who hears from us of a consumer may send to it at once, and by
-// then we must know of it too (IR 2.13).
+// relayAddressUpdate multicasts the mobile address update (MAU) that was just received to the next hops. The core does this after
+// it has applied the update: a router that learns of a consumer may send to it at once, and this router must know the consumer by
+// then (IR 2.13).
 func (r *core) passOn(a *entry) {
 	in := r.arrived
 	m := &message{in: &inLink{control: true}, notes: in.notes}
@@ -139,8 +137,8 @@ func (r *core) passOn(a *entry) {
 	b.done()
 }
 
-// flood sends a control message to address a over the connections that lead to other routers, those that to
-// admits.
+// floodControl sends a control message for address a once to each neighbour that is a next hop. to, if not nil, filters the
+// neighbours.
 func (r *core) flood(a *entry, msg []byte, to func(*neighbour) bool) {
 	b := r.newBatch()
 	seen := make(map[*neighbour]bool)
@@ -159,7 +157,7 @@ func (r *core) flood(a *entry, msg []byte, to func(*neighbour) bool) {
 	b.done()
 }
 
-// control adds a control message of this router to what goes to a neighbour.
+// addControl adds to the batch a control message for the neighbour via.
 func (b *batch) control(via *neighbour, msg []byte) {
 	out := via.control.Load()
 	if out == nil {
@@ -168,7 +166,7 @@ func (b *batch) control(via *neighbour, msg []byte) {
 	b.speak(out, msg)
 }
 
-// step tells the link state what happened and does what it says.
+// stepLinkState passes an event to the link-state engine and performs the resulting actions.
 func (r *core) step(ev linkstate.Event) {
 	if r.net == nil {
 		return
@@ -180,10 +178,9 @@ func (r *core) step(ev linkstate.Event) {
 	r.scheduleNet()
 }
 
-// scheduleNet has the core step the link state when it is next due, which may be another time
-// after any step.
+// scheduleLinkState sets the timer for the engine's next tick. Any step may change that time.
 func (r *core) scheduleNet() {
-	due := max(int64(r.net.Due().Sub(r.start)), 0) + 1 // as the clock of the router counts
+	due := max(int64(r.net.Due().Sub(r.start)), 0) + 1 // on the router's clock
 	if r.timers.netDue.Swap(due) != due {
 		r.timers.nudge()
 	}
@@ -230,7 +227,7 @@ func (r *core) act(a linkstate.Action) {
 	}
 }
 
-// heardBy says where a router is whose messages come by a connection.
+// describeSource describes, for an operator, the router whose messages arrive on the connection id.
 func (r *core) heardBy(id linkstate.LinkID) string {
 	switch near := r.near[id]; {
 	case id == 0:
@@ -242,14 +239,14 @@ func (r *core) heardBy(id linkstate.LinkID) string {
 	}
 }
 
-// setRoute takes over how a node is reached.
+// applyRoute stores a route that the link-state engine has computed.
 func (r *core) setRoute(info *linkstate.Node) {
 	n := r.nodes[info.ID]
 	if n == nil {
 		return
 	}
 	rt := &nodeRoute{cost: int32(min(info.Cost, 1<<30)), origins: info.Origins, info: *info}
-	if !rt.origins.Has(0) { // a neighbour without paths yet: our own messages may go there (IR 3.3)
+	if !rt.origins.Has(0) { // a neighbour whose paths are not computed yet: this router's own messages may go there (IR 3.3)
 		rt.origins = linkstate.Set{1}
 	}
 	if info.Reachable() {
@@ -264,12 +261,12 @@ func (r *core) setRoute(info *linkstate.Node) {
 	r.setNodeRoute(n, rt)
 }
 
-// sendControl sends a control message on the control links it takes (IR 2.14).
+// sendControl sends a control message on the control links that its scope selects (IR 2.14).
 func (r *core) sendControl(s linkstate.Send) {
 	msg := encodeControl(s.Address(), s.Message, r.node)
 	key, _ := r.home.Key(s.Address(), '0')
 	a := r.table[key]
-	if a == nil { // of a router that has just been forgotten
+	if a == nil { // the addressed router has just been removed
 		return
 	}
 	a.FromContainer.Add(1)
@@ -295,8 +292,8 @@ func (r *core) sendControl(s linkstate.Send) {
 	b.done()
 }
 
-// openNeighbour makes the links of an inter-router connection that this end opened: control,
-// then the data links by priority, each pair in a session of its own (IR 1.5).
+// openNeighbour registers a new inter-router connection. The end that opened the connection attaches the links: control first, then
+// data by priority, each pair in its own session (IR 1.5).
 func (r *core) openNeighbour(c *Conn) {
 	near := r.neighbourOf(c)
 	if !c.o.Incoming {
@@ -319,6 +316,7 @@ func (r *core) openNeighbour(c *Conn) {
 	r.touch(c)
 }
 
+// neighbourOf returns the neighbour of an inter-router connection, and creates it if necessary.
 func (r *core) neighbourOf(c *Conn) *neighbour {
 	if c.near == nil {
 		c.near = &neighbour{c: c, link: linkstate.LinkID(c.o.ID)}
@@ -327,7 +325,7 @@ func (r *core) neighbourOf(c *Conn) *neighbour {
 	return c.near
 }
 
-// attachRouterLink attaches one link of our own to another router.
+// attachRouterLink attaches one link to another router. It returns the out-link if role is sender.
 func (c *sender) attachRouterLink(near *neighbour, sess *session, role amqp.Role, kind linkKind) *outLink {
 	capability := capRouterData
 	if kind == linkControl {
@@ -335,7 +333,7 @@ func (c *sender) attachRouterLink(near *neighbour, sess *session, role amqp.Role
 	}
 	l := sess.s.NewLink("qdlink."+RandomName(), role)
 	caps := amqp.Raw(amqp.AppendSymbol(nil, capability))
-	if near == nil { // there is an edge router at one end
+	if near == nil { // one end is an edge router
 		caps = nil
 	}
 	term := func() (*amqp.Source, *amqp.Target) {
@@ -359,7 +357,7 @@ func (c *sender) attachRouterLink(near *neighbour, sess *session, role amqp.Role
 	return k.out
 }
 
-// adopt makes a link one between routers.
+// initRouterLink marks l as an inter-router link, and assigns its kind and priority.
 func (c *sender) adopt(n *neighbour, l *link, capability amqp.Symbol) {
 	if l.in != nil {
 		c.adoptIn(n, l.in, capability)
@@ -368,7 +366,6 @@ func (c *sender) adopt(n *neighbour, l *link, capability amqp.Symbol) {
 	}
 }
 
-// adoptIn makes an in-link one from another router.
 func (c *sender) adoptIn(n *neighbour, in *inLink, capability amqp.Symbol) {
 	in.anon, in.router, in.near = true, true, n
 	in.sess.s.Express = true
@@ -387,8 +384,7 @@ func (c *sender) adoptIn(n *neighbour, in *inLink, capability amqp.Symbol) {
 	}
 }
 
-// adoptOut makes an out-link one to another router; beyond the ten data links it is a streaming
-// link.
+// initRouterOutLink is initRouterLink for an out-link. Any link after the ten data links is a streaming link.
 func (c *sender) adoptOut(n *neighbour, out *outLink, capability amqp.Symbol) {
 	out.near = n
 	out.sess.s.Express = true
@@ -403,7 +399,7 @@ func (c *sender) adoptOut(n *neighbour, out *outLink, capability amqp.Symbol) {
 	}
 }
 
-// serve puts a link between routers into service, once both ends are attached.
+// activateRouterLink puts an inter-router link into service once both ends are attached.
 func (r *core) serve(l *link) {
 	if l.in != nil {
 		r.serveIn(l.in)
@@ -455,7 +451,7 @@ func (r *core) serveOut(out *outLink) {
 	r.touch(c)
 }
 
-// loseRouterLink takes a link to another router out of its tables.
+// removeRouterLink removes an out-link from its neighbour. The loss of the control link is reported to the link-state engine.
 func (r *core) loseRouterLink(out *outLink) {
 	near := out.near
 	switch out.kind {
@@ -470,7 +466,7 @@ func (r *core) loseRouterLink(out *outLink) {
 	}
 }
 
-// closeNeighbour forgets the neighbour of a connection that has gone.
+// closeNeighbour removes the neighbour of a connection that has ended.
 func (r *core) closeNeighbour(c *Conn) {
 	if c.near == nil {
 		return

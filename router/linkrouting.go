@@ -5,74 +5,72 @@ import (
 	"qdrouter/amqp"
 )
 
-// LinkRouting decides which links are routed, and where to (RT 3). There is one for a router,
-// package linkroute's. The core calls its methods, one at a time; none may wait for anything.
+// LinkRouting decides which links are link-routed, and where to (RT 3). Package linkroute implements it. The core calls the methods
+// one at a time, and they must not block.
 type LinkRouting interface {
-	// Route decides about a link that a peer attaches. nil leaves it to the address table. It keeps
-	// nothing of the query; what it needs of the attach it keeps in a copy, which takes the attach's
-	// place in the query.
+	// Route decides how to handle a link that a peer attaches. A nil result leaves the link to message routing. Route must not
+	// retain q. To keep the attach, it replaces q.Attach with a copy.
 	Route(q *LinkQuery) *RoutedLink
-	// Serves reports whether a link to an address is one to be routed, and whether it would be, to somebody,
-	// now: of a peer that sends, or of one that receives. The address has the tenant's name before it, and
-	// nothing is kept.
+	// Serves reports whether a link route matches an address (known), and whether that route has a destination (now). sends is true
+	// if the peer is a sender. The address includes the tenant prefix. Serves retains none of its arguments.
 	Serves(sends bool, address string, reachable func(router string) bool) (known, now bool)
-	// Learned tells that another router has begun to serve a link route, or has ceased to (IR
-	// 2.13). key is that of the route's address; index tells routers apart and is 1 and up.
+	// Learned reports that another router has started or stopped serving a link route (IR 2.13). key is the route's address key,
+	// and index is the router's index, from 1.
 	Learned(key address.Key, router string, index int, serves bool)
-	// CostsChanged tells that paths through the network have changed (RT L17).
+	// CostsChanged reports that the paths through the network have changed (RT L17).
 	CostsChanged()
 }
 
-// LinkQuery is an attach to be decided about.
+// LinkQuery describes an attach for LinkRouting.Route.
 type LinkQuery struct {
-	Attach      *amqp.Attach  // the peer's
+	Attach      *amqp.Attach  // the peer's attach
 	Container   string        // the peer's container id
-	Tenant      address.Space // of its connection
-	InterRouter bool          // the peer is a router of the network
-	FromRouter  bool          // the peer is such a router, or an edge router
-	Broker      string        // the peer is the embedded broker of that name
+	Tenant      address.Space // the tenant of the peer's connection
+	InterRouter bool          // the peer is an interior router
+	FromRouter  bool          // the peer is an interior or edge router
+	Broker      string        // the name of the embedded broker, if the peer is one
 
-	// Reachable reports whether there is a way to a router.
+	// Reachable reports whether there is a route to a router.
 	Reachable func(router string) bool
 
-	// Uplink is set at an edge router whose interior router knows better: the connection to that one.
+	// Uplink is the connection on which an edge router can ask its interior router about link routes, or nil.
 	Uplink *Conn
-	Said   Said // by that router
+	Said   Said // the interior router's answer
 }
 
-// Said is what an interior router has said of a link that was attached at an edge router (IR 6.6).
+// Said is an interior router's answer to the address lookup for a link that was attached at an edge router (IR 6.6).
 type Said uint8
 
-// What it may say.
+// The answers to an address lookup.
 const (
-	SaidNothing Said = iota // it was not asked yet
-	SaidRouted              // the link is to be routed by that router
-	SaidPlain               // it is not, or there was no answer
+	SaidNothing Said = iota // no lookup has been made yet
+	SaidRouted              // the link is to be routed through the interior router
+	SaidPlain               // the link is not routed, or the lookup got no answer
 )
 
-// RoutedLink says what becomes of an attach that is routed.
+// RoutedLink is the decision about an attach that matches a link route.
 type RoutedLink struct {
-	Refusal *amqp.Error // it is refused; all else is of no interest then
-	Ask     string      // the interior router is to be asked about this address first; likewise
+	Refusal *amqp.Error // if set, the link is refused and the other fields are ignored
+	Ask     string      // if set, the interior router must first be asked about this address; the fields below are ignored
 
-	// Where it goes: to a container at a connection of this router, or else towards a router.
+	// The destination: a container on a connection of this router, or else another router.
 	Conn   *Conn
 	Router string
 
-	// Attach is what the router attaches there: name and termini, link capabilities and properties.
+	// Attach has the name, termini, capabilities and properties of the link to attach towards the destination.
 	Attach *amqp.Attach
-	// Answer returns what the peer is told, from the attach of the far end. It may change that.
+	// Answer builds the attach for the peer from the attach of the far end, which it may modify.
 	Answer func(far *amqp.Attach) *amqp.Attach
 	// Survives says that the peer's terminus outlives its connection (RT L33).
 	Survives bool
 }
 
-// SetLinkRouting puts link routing into force; it comes before the first connection.
+// SetLinkRouting enables link routing. It must be called before the first connection.
 func (r *Router) SetLinkRouting(l LinkRouting) {
 	r.call(func(r *core) { r.routing, r.query.Reachable = l, r.reachableRouter })
 }
 
-// SetLinkRouteCount says how many link routes are configured, for the statistics.
+// SetLinkRouteCount sets the number of configured link routes that the statistics report.
 func (k *Core) SetLinkRouteCount(n int) { k.r.linkRoutes.Store(int64(n)) }
 
 // IsOpen reports whether a connection is open.
@@ -84,15 +82,15 @@ type RouteHold struct {
 	addr *entry
 }
 
-// HoldRoute makes sure that a link route's address has an entry, until Release.
+// HoldRoute keeps a link route's address in the address table until Release.
 func (k *Core) HoldRoute(key address.Key) *RouteHold {
 	h := &RouteHold{r: k.r, addr: k.r.addressFor(key, LinkBalanced, -1)}
 	h.addr.refs++
 	return h
 }
 
-// Serve says how many connections of this router lead to containers that serve the route. The
-// network is told when there are some, and when there are none any more (RT L2).
+// Serve sets how many local connections lead to containers that serve the route. The route is advertised to the network while there
+// is at least one (RT L2).
 func (h *RouteHold) Serve(connections int) {
 	was := h.addr.containers.Swap(int32(connections))
 	if (was > 0) != (connections > 0) {
@@ -103,14 +101,14 @@ func (h *RouteHold) Serve(connections int) {
 	}
 }
 
-// Release gives the entry up.
+// Release withdraws the route and releases its table entry.
 func (h *RouteHold) Release() {
 	h.Serve(0)
 	h.addr.refs--
 	h.r.dropIfUnused(h.addr)
 }
 
-// reachable reports whether there is a way to a router.
+// reachableRouter reports whether there is a route to the router id.
 func (r *core) reachableRouter(id string) bool {
 	n := r.nodes[id]
 	return n != nil && !n.lost()
@@ -126,7 +124,7 @@ func (r *core) nextHop(id string) *Conn {
 	return nil
 }
 
-// learned tells link routing of a route's address that another router has, or has no more.
+// notifyLinkRouting tells link routing that router n has started or stopped serving a, if a is a link route's address.
 func (r *core) learned(a *entry, n *node, serves bool) {
 	if a.key.Class().LinkRoute() && r.routing != nil {
 		r.routing.Learned(a.key, n.id, n.index, serves)

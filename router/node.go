@@ -16,11 +16,11 @@ type node struct {
 	route atomic.Pointer[nodeRoute]
 
 	// Owned by the core.
-	mapped    map[address.Key]struct{} // addresses it has consumers of
+	mapped    map[address.Key]struct{} // the addresses for which it has consumers
 	reachedAt int64                    // when it last became reachable, on the router's clock
 }
 
-// nodeRoute is how a node is reached now. It is immutable.
+// nodeRoute is the current route to a node. It is immutable.
 type nodeRoute struct {
 	via  *neighbour // nil = not reachable
 	cost int32
@@ -32,17 +32,17 @@ type nodeRoute struct {
 
 var noRoute = &nodeRoute{}
 
-// neighbour is the router at the other end of an inter-router connection, and the links that
-// messages to it take. Priorities beyond those it has use the next lower one (IR 1.5).
+// neighbour is the router at the other end of an inter-router connection, with the links to it. A priority that has no data link
+// uses the next lower one (IR 1.5).
 type neighbour struct {
 	c       *Conn
 	link    linkstate.LinkID
 	id      atomic.Pointer[string]
-	index   atomic.Int32 // of the router there, as in its node; 0 until that is known
+	index   atomic.Int32 // the neighbour's node.index; 0 until it is known
 	control atomic.Pointer[outLink]
 	data    [priorities]atomic.Pointer[outLink]
 
-	up bool // the link state knows of it; owned by the core
+	up bool // LinkUp was passed to the link-state engine; owned by the core
 
 	// Guarded by c.mu.
 	outs, ins int // data links attached so far
@@ -63,7 +63,7 @@ func (n *neighbour) dataLink(priority int) *outLink {
 	return nil
 }
 
-// routerID takes the area off an entry of ingress or trace.
+// routerID strips the area from an entry of the ingress or trace annotation.
 func routerID(entry []byte) []byte {
 	if i := bytes.IndexByte(entry, '/'); i >= 0 {
 		return entry[i+1:]
@@ -71,10 +71,10 @@ func routerID(entry []byte) []byte {
 	return entry
 }
 
-// knownNodes is the set of other routers by id, as readers see it. It is immutable.
+// knownNodes is the immutable snapshot of the other routers, by id, that readers use.
 type knownNodes map[string]*node
 
-// originOf returns the index of the router that an ingress or trace entry names.
+// routerIndex returns the index of the router that an ingress or trace entry names.
 func (r *Router) originOf(entry []byte) (index int, ok bool) {
 	id := routerID(entry)
 	if string(id) == r.opts.ID {
@@ -86,11 +86,11 @@ func (r *Router) originOf(entry []byte) (index int, ok bool) {
 	return 0, false
 }
 
-// lost reports whether there is no way to the node now.
+// unreachable reports whether there is currently no route to the node.
 func (n *node) lost() bool { return n.route.Load().via == nil }
 
-// setNodeRoute takes over how a node is reached. What it is a destination of changes when it comes
-// into reach or goes out of it.
+// setNodeRoute stores the route to n. If n becomes reachable or unreachable, every address for which it is a destination is
+// published again.
 func (r *core) setNodeRoute(n *node, rt *nodeRoute) {
 	was := n.lost()
 	n.route.Store(rt)
@@ -111,7 +111,7 @@ func (r *core) setNodeRoute(n *node, rt *nodeRoute) {
 	}
 }
 
-// addNode makes a record of another router and its R address.
+// addNode adds another router and its R address.
 func (r *core) addNode(id string, index int) {
 	n := &node{id: id, index: index, mapped: make(map[address.Key]struct{})}
 	n.route.Store(noRoute)
@@ -127,7 +127,7 @@ func (r *core) addNode(id string, index int) {
 	}
 }
 
-// removeNode forgets a router. Its addresses are unmapped already.
+// removeNode removes a router. Its addresses must have been unmapped.
 func (r *core) removeNode(id string) {
 	n := r.nodes[id]
 	if n == nil {
@@ -153,6 +153,8 @@ func (r *core) publishNodes() {
 	r.nodesView.Store(&k)
 }
 
+// removeRemote removes n from the remote destinations of a, and reports whether it was one. It copies the slice, which readers
+// share.
 func (r *core) removeRemote(a *entry, n *node) bool {
 	for i, x := range a.remotes {
 		if x == n {
@@ -165,7 +167,7 @@ func (r *core) removeRemote(a *entry, n *node) bool {
 	return false
 }
 
-// mapAddress notes that a router has consumers of an address (IR 2.13).
+// mapAddress records that router n has consumers of an address (IR 2.13).
 func (r *core) mapAddress(key address.Key, n *node, hint linkstate.Treatment) {
 	dist, hinted := distributionFrom(hint)
 	if !hinted {
@@ -183,7 +185,7 @@ func (r *core) mapAddress(key address.Key, n *node, hint linkstate.Treatment) {
 	if key.Class().LinkRoute() {
 		dist = LinkBalanced
 	}
-	if dist == Unavailable || key.Class() == address.Mobile && key[1] == address.FallbackPhase {
+	if dist == Unavailable || (key.Class() == address.Mobile && key[1] == address.FallbackPhase) {
 		dist = Balanced // RT F6, F42
 	}
 	a := r.addressFor(key, dist, priority)
@@ -198,7 +200,7 @@ func (r *core) mapAddress(key address.Key, n *node, hint linkstate.Treatment) {
 	r.learned(a, n, true)
 }
 
-// unmapAddress takes a router off an address.
+// unmapAddress records that router n no longer has consumers of an address.
 func (r *core) unmapAddress(key address.Key, n *node) {
 	delete(n.mapped, key)
 	a := r.table[key]

@@ -7,7 +7,7 @@ import (
 	"qdrouter/router/linkstate"
 )
 
-// Mode is what a router is in its network (CFG 3.1).
+// Mode is the role of a router in its network (CFG 3.1).
 type Mode string
 
 // The modes of a router, spelt as in the configuration.
@@ -17,7 +17,7 @@ const (
 	Edge       Mode = "edge"
 )
 
-// Role is what a connection is used for (CFG 3.2).
+// Role is the purpose of a connection (CFG 3.2).
 type Role uint8
 
 // The roles of listeners and connectors.
@@ -37,10 +37,10 @@ func (r Role) String() string {
 	return roleNames[r]
 }
 
-// OfRouters reports whether there is a router at the other end too.
+// OfRouters reports whether the peer of a connection with this role is a router.
 func (r Role) OfRouters() bool { return r == RoleInterRouter || r == RoleEdge }
 
-// ParseRole returns the role of that configuration spelling.
+// ParseRole returns the role that the configuration spells s.
 func ParseRole(s string) (Role, bool) {
 	for i, n := range roleNames {
 		if n == s {
@@ -67,7 +67,7 @@ var distributionNames = [...]string{"balanced", "closest", "multicast", "unavail
 
 func (d Distribution) String() string { return distributionNames[d] }
 
-// ParseDistribution returns the configurable distribution of that spelling.
+// ParseDistribution returns the distribution that the configuration spells s.
 func ParseDistribution(s string) (Distribution, bool) {
 	for i, n := range distributionNames[:Flood] {
 		if n == s {
@@ -91,8 +91,7 @@ const (
 	Critical = linkstate.Critical
 )
 
-// Logger takes the router's log events. It must be safe for concurrent use and quick
-// when an event is not enabled: it is asked on paths that matter.
+// Logger receives the router's log events. It must be safe for concurrent use. Enabled is called on hot paths and must be fast.
 type Logger interface {
 	Enabled(module string, level Level) bool
 	Log(module string, level Level, text string)
@@ -112,16 +111,16 @@ type Options struct {
 	Log                 Logger
 	Net                 linkstate.Config // timers of the router protocol; interior routers only
 
-	// Admit judges everybody who opens a connection; nil admits all, with all rights. It is called by the
-	// connection's reader with the connection locked: it waits for nobody and calls nothing of the router.
+	// Admit applies policy to each peer that opens a connection. If it is nil, every peer is admitted with all rights. The
+	// connection's reader calls it with the connection locked, so it must not block or call the router.
 	Admit func(*Opening) Admission
 
-	// Outages says of addresses, by their keys, that brokers should have and do not why that is; nil says nothing. It is
-	// called only when somebody asks why messages wait, with no connection locked, and not by the core.
+	// Outages, if not nil, returns the reason for each address, by key, whose broker is unavailable. It is called only to diagnose
+	// blocked messages, outside the core and with no connection locked.
 	Outages func() map[string]*Blocked
 }
 
-// ConnOptions describe one connection to the router. They are fixed when the connection is made.
+// ConnOptions describe one connection to the router. They do not change after the connection is created.
 type ConnOptions struct {
 	ID       uint64 // the n of [Cn], from NextConnectionID
 	Incoming bool
@@ -130,22 +129,22 @@ type ConnOptions struct {
 	Host     string // peer as shown to operators: ip:port, or the configured host:port when outgoing
 	Listener string // configured host:port of the listener, for log lines
 	Hostname string // sent in our open; connectors only (CFG L8)
-	Broker   string // name of the embedded broker at the other end, if there is one
+	Broker   string // name of the embedded broker, if the peer is one
 
-	MaxFrameSize     uint32 // octets, at least 512
+	MaxFrameSize     uint32 // bytes, at least 512
 	MaxSessions      uint32 // 1..32768
 	MaxSessionFrames uint32 // incoming window of each session in frames; 0 = unlimited (RT E9)
 	IdleTimeout      time.Duration
 	LinkCapacity     uint32 // credit window of each in-link; 0 = 250, but more between routers
-	StripIn          bool   // router annotations are dropped on the way in (RT F81)
-	StripOut         bool   // and not added on the way out
+	StripIn          bool   // remove router annotations from incoming messages (RT F81)
+	StripOut         bool   // add no router annotations to outgoing messages
 	Cost             uint32
 	MultiTenant      bool     // each vhost has its own addresses
-	PolicyVhost      string   // in place of the host name that the peer's open gives (CFG P4)
-	Grants           *Grants  // of the service that authenticated the peer
-	OpenProperties   amqp.Map // appended to ours (RT E2)
+	PolicyVhost      string   // overrides the hostname of the peer's open (CFG P4)
+	Grants           *Grants  // from the service that authenticated the peer
+	OpenProperties   amqp.Map // appended to the router's own open properties (RT E2)
 	Failover         amqp.List
-	MoreFailover     func() amqp.List // if not nil, asked for each connection
+	MoreFailover     func() amqp.List // if not nil, called for each connection; its entries precede Failover
 	MessageLog       string           // messageLoggingComponents
 
 	Protocol string // "amqp"
@@ -156,7 +155,7 @@ type ConnOptions struct {
 	Opened func(o *amqp.Open, text func() string)
 }
 
-// Security is who the peer of a connection is, and what protects the connection.
+// Security describes the authentication and encryption of a connection.
 type Security struct {
 	SASL          string // mechanism used; "" without SASL
 	User          string // "" when unknown
@@ -167,28 +166,26 @@ type Security struct {
 	SSLSsf        int
 }
 
-// Wire is the socket of a connection, made by package transport.
+// Wire is the socket of a connection. Package transport implements it.
 type Wire interface {
-	// TryWrite writes what the socket takes at once and never blocks. n < len(p) with a
-	// nil error means that the socket is full.
+	// TryWrite writes as much as the socket accepts without blocking. n < len(p) with a nil error means that the socket is full.
 	TryWrite(p []byte) (n int, err error)
-	// Write blocks until all is written.
+	// Write blocks until all of p is written.
 	Write(p []byte) (n int, err error)
-	// Unread reports whether the peer has sent something that was not read yet.
+	// Unread reports whether the socket holds data that has not been read yet.
 	Unread() bool
-	// Untaken is how many octets that were written the peer's system has not taken yet, 0 where that is
-	// not known.
+	// Untaken returns how many written bytes the peer's system has not acknowledged yet, or 0 if that is unknown.
 	Untaken() int
-	// Cut ends the transport without anything more on the wire; the reader then ends too.
+	// Cut closes the transport without writing anything more. The reader then exits.
 	Cut()
 }
 
-// wireText is an error whose text operators see as it is.
+// wireText is an error whose text is shown to operators verbatim.
 type wireText string
 
 func (t wireText) Error() string { return string(t) }
 
-// Errors of the management calls below, with the texts of MG 8.2; package address has others.
+// Errors of the router's management methods, with the texts of MG 8.2. Package address has more.
 var (
 	ErrNotFound     = error(wireText("Not Found"))
 	ErrForbidden    = error(wireText("Forbidden"))

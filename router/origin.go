@@ -7,11 +7,11 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// markOrigin tells an embedded broker who attached a routed link (QUEUE 6). a is the attach of the peer at c.
+// markOrigin tells an embedded broker which client attached a routed link (QUEUE 6). a is the attach of the peer of c.
 //
-// The first router writes the origin into the link's properties, replacing what the peer wrote there. Between routers,
-// only the links of bridges carry one. An older router would pass on a client's forgery, but it also appends "@" to the
-// name of every link that it takes from a client. So an origin counts only on a link whose name has no "@".
+// The first router writes the origin into the link's properties, replacing any origin that the peer wrote there. Between routers,
+// only the links of bridges carry one. An older router would pass on a client's forgery, but it also appends "@" to the name of
+// every link that it takes from a client. So an origin counts only on a link whose name has no "@".
 func (r *core) markOrigin(c *Conn, a *amqp.Attach, d *RoutedLink) {
 	next := d.Attach
 	origin, rest := queuelink.CutOrigin(next.Properties)
@@ -36,7 +36,7 @@ func (r *core) markOrigin(c *Conn, a *amqp.Attach, d *RoutedLink) {
 	next.Properties = origin.AddTo(rest)
 }
 
-// identify identifies the peer of a connection that is not a router.
+// clientOrigin returns the origin that identifies the peer of a connection. The peer must not be a router.
 func (r *Router) identify(o *ConnOptions) queuelink.Origin {
 	origin := queuelink.Origin{Router: r.opts.ID, Connection: o.ID, Broker: o.Broker, Host: o.Host}
 	if o.Incoming { // the user of a connector is this router's own
@@ -45,5 +45,5 @@ func (r *Router) identify(o *ConnOptions) queuelink.Origin {
 	return origin
 }
 
-// Origin identifies the visitor to a replicationSource.
+// Origin identifies the visitor to a replication source.
 func (v *Visitor) Origin() queuelink.Origin { return v.r.identify(&v.o) }

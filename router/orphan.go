@@ -2,16 +2,16 @@ package router
 
 import "qdrouter/amqp"
 
-// A copy is an orphan when the link that it came on has ended: no sender will ever settle it, and its outcome goes
-// nowhere (RT F56).
+// A copy is an orphan when the link on which it arrived has ended: no sender will ever settle it, and its outcome goes nowhere (RT
+// F56).
 //
-// When that link came from another router or from a queue, the sender has been told and may deliver the message again,
-// so the router settles the copy at once and forgets it. Any other orphan is settled when its receiver gives an outcome.
-// The settlement never repeats that outcome, because a receiver that settles second would take it for the sender's confirmation.
+// If that link came from another router or from a queue, the sender has been notified and may deliver the message again, so the
+// router settles the copy at once and forgets it. Any other orphan is settled when its receiver gives an outcome. The settlement
+// never repeats that outcome, because a receiver that settles second would take it for the sender's confirmation.
 
 func (st *copyState) orphan() bool { return st.silence == copyOrphaned }
 
-// orphanAll ends the unsettled deliveries of an in-link. If they have copies, only the reader may call it.
+// orphanDeliveries ends the unsettled deliveries of an in-link. If they have copies, only the reader may call it.
 func (c *sender) orphanAll(in *inLink, b *batch) {
 	for in.first != nil {
 		d := in.first
@@ -32,7 +32,7 @@ func (c *sender) orphanAll(in *inLink, b *batch) {
 	}
 }
 
-// orphaned handles a copy whose in-link has ended, and reports whether it is to be settled now.
+// markOrphan handles a copy whose in-link has ended, and reports whether it is to be settled now.
 func (c *sender) orphaned(st *copyState, b *batch) bool {
 	in, out := st.d.in, st.out
 	if st.started && out.sess.out.Get(st.id) != st { // the receiver has settled it meanwhile
@@ -58,7 +58,7 @@ func (c *sender) orphaned(st *copyState, b *batch) bool {
 	return true
 }
 
-// dropUnsent takes a copy out of its link's queue.
+// dropUnsent removes a copy from its link's queue.
 func (c *sender) dropUnsent(st *copyState, b *batch) {
 	out := st.out
 	it := out.queue.find(uint32(st.id))
@@ -76,7 +76,7 @@ func (c *sender) dropUnsent(st *copyState, b *batch) {
 	c.refreshDirect(&out.link, b)
 }
 
-// An idRange covers some delivery ids, and those between them. The zero value is empty.
+// An idRange is the smallest range that covers the delivery ids added to it. The zero value is empty.
 type idRange struct {
 	first, last amqp.Serial
 	some        bool

@@ -9,58 +9,56 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// A SessionClass says which of a connection's sessions a link of the router's own is in. There
-// is one session for each class, begun with its first link, and again when the peer ended it
-// (RT E12, L35); further ones where the peer takes no more links in it. A link of LoneSession has
-// one to itself. Routed links have as many as routedSession says.
+// A SessionClass selects the session for a link that the router attaches. Each class has one session on a connection. It is begun
+// with the first link, and again if the peer ends it (RT E12, L35). A class gets further sessions when the peer's handle-max is
+// reached. A link of LoneSession has a session to itself. For routed links, see routedSession.
 type SessionClass uint8
 
 // The session classes.
 const (
-	ClientSession SessionClass = iota // autolinks and the like
+	ClientSession SessionClass = iota // autolinks and an edge router's proxy links
 	RoutedSession                     // routed links (RT L7)
-	CoreSession                       // what an edge router has to tell an interior one (IR 6.2)
+	CoreSession                       // an edge router's tracking, lookup, management and heartbeat links (IR 6.2)
 	sessionClasses
 
-	// LoneSession is for a link for which the peer may end the session that it is in.
+	// LoneSession is for a link whose attach may cause the peer to end the whole session.
 	LoneSession SessionClass = 255
 )
 
-// A LinkOwner is told by the core what the peer does with a link that the router attached.
+// A LinkOwner is notified, in the core, of the peer's actions on a link that the router attached.
 type LinkOwner interface {
-	// Attached has the peer's attach, which the owner may keep. A refusal comes as an attach
-	// without the terminus, and Detached soon after it.
+	// Attached receives the peer's attach, which the owner may keep. A refusal is an attach without the requested terminus,
+	// followed by Detached.
 	Attached(a *amqp.Attach)
-	// Detached comes with the peer's detach, error nil when it gave none, or when the peer broke
-	// the rules of the link. The link is out of service; the owner answers with Link.Detach. It
-	// does not come when Link.Detach was first.
+	// Detached is called when the peer detaches the link or violates the protocol on it. err is nil if the peer gave no error. The
+	// link is out of service, and the owner must answer with Link.Detach. Detached is not called if Link.Detach came first.
 	Detached(closed bool, err *amqp.Error)
-	// Lost comes when the link went without a detach: with its session alone, or with its
-	// connection.
+	// Lost is called when the link ends without a detach. connection is true if the connection ended, and false if only the session
+	// did.
 	Lost(connection bool)
 }
 
-// Link is one that the router attached. Its methods belong to the core.
+// Link is a link that the router attached. Its methods may be called only in the core.
 type Link struct {
 	r     *core
-	owner LinkOwner // nil when nothing is told any more
+	owner LinkOwner // nil once no more callbacks are to be made
 	*link
 }
 
-// Why there is no link.
+// The errors of Core.Attach.
 var (
 	errConnGone   = errors.New("the connection is about to end")
 	errAttachSize = errors.New("the attach does not fit into a frame of the peer")
 )
 
-// Attach attaches a link to a container: name, role and termini are as a says; handle, settle
-// modes and initial delivery count are filled in (RT L10). It is not in service before the owner
-// binds it. An error means that there is no link and nothing has been sent.
+// Attach attaches a link on c with the name, role and termini of a. It fills in the handle, the settle modes and the initial
+// delivery count (RT L10). The link is not in service until the owner binds it. After an error there is no link and nothing has
+// been sent.
 func (k *Core) Attach(c *Conn, class SessionClass, a *amqp.Attach, owner LinkOwner) (*Link, error) {
 	return k.attach(c, func(s *sender) (*session, error) { return s.classSession(class) }, a, owner)
 }
 
-// attach is Attach in the session that choose returns.
+// attachInSession is Attach in the session that choose returns.
 func (k *Core) attach(c *Conn, choose func(*sender) (*session, error), a *amqp.Attach, owner LinkOwner) (*Link, error) {
 	r := k.r
 	snd := c.lock()
@@ -76,12 +74,12 @@ func (k *Core) attach(c *Conn, choose func(*sender) (*session, error), a *amqp.A
 	a.SndSettleMode, a.RcvSettleMode = amqp.Some(amqp.SndSettleModeMixed), amqp.Some(amqp.RcvSettleModeFirst)
 	a.MaxMessageSize = amqp.Some(uint64(0))
 	for name := a.Name; snd.ownLink(a.Name, a.Role); {
-		// Two peers that call themselves the same, or one that is back before the other end knows
-		// that it went: a second link of that name would end the connection (RT E8), or take the
-		// place of the first, in whatever session it is (part 2 §2.6.1).
+		// The name can be in use if two peers have the same container id, or if a peer reconnects before its old connection is seen
+		// to be lost. A second link with that name would end the connection (RT E8) or steal the first link, in any session (AMQP
+		// part 2 §2.6.1).
 		a.Name = name + "@" + RandomName()
 	}
-	if !snd.eng.TakesAttach(a) { // it would end the connection, or the link would not be what was asked for
+	if !snd.eng.TakesAttach(a) { // an oversized attach would end the connection, or lose part of the request
 		return nil, errAttachSize
 	}
 	own := &Link{r: r, owner: owner, link: r.newLink(sess, sess.s.NewLink(a.Name, a.Role), r.now())}
@@ -91,8 +89,8 @@ func (k *Core) attach(c *Conn, choose func(*sender) (*session, error), a *amqp.A
 	return own, nil
 }
 
-// ownLink reports whether the router has a link of its own of that name and role, or had one that
-// is not forgotten yet.
+// hasOwnLink reports whether one of the router's own sessions has a link with this name and role, including one that is still
+// detaching.
 func (c *sender) ownLink(name string, role amqp.Role) bool {
 	has := func(s *session) bool { return !s.s.Ended() && s.s.HasLink(name, role) }
 	for _, list := range c.own {
@@ -103,7 +101,8 @@ func (c *sender) ownLink(name string, role amqp.Role) bool {
 	return slices.ContainsFunc(c.lone, has)
 }
 
-// classSession returns a session of a class that has room for a link. Where lone sessions have taken all that the peer allows, it is one of these.
+// classSession returns a session of the class that has a free handle, and begins one if necessary. If lone sessions have used up
+// the peer's channels, it returns one of those.
 func (c *sender) classSession(class SessionClass) (*session, error) {
 	if class == LoneSession {
 		return c.loneSession()
@@ -127,7 +126,7 @@ func (c *sender) classSession(class SessionClass) (*session, error) {
 	return nil, err
 }
 
-// sessionKey tells sessions apart.
+// sessionKey identifies a session within the router.
 type sessionKey struct {
 	conn    uint64
 	channel uint16
@@ -135,18 +134,16 @@ type sessionKey struct {
 
 func (s *session) key() sessionKey { return sessionKey{s.conn.o.ID, s.s.Channel()} }
 
-// routedSessions is how many sessions of a connection are for routed links, where the peer leaves
-// spareChannels for others.
+// A connection has at most routedSessions sessions for routed links, and leaves spareChannels channels for other sessions.
 const (
 	routedSessions = 64
 	spareChannels  = 8
 )
 
-// routedSession returns a session for the far half of a link whose near half is in the session
-// near. Links of one near session share one, as a transaction may
-// need; those of others have another, so that a receiver who does not read a great message, which
-// in the end holds the session that it comes in, holds no links but those in its own session.
-// Where that would be too many sessions, some are shared; 1.19 has but one (RT E12).
+// routedSession returns a session for the far half of a routed link whose near half is in the session near. Links of the same near
+// session share a far session, which transactions may require. Links of different near sessions are kept apart: a receiver that
+// does not read a large message eventually blocks the session that delivers it, and should block only its own links. Far sessions
+// are shared when there would be too many. 1.19 uses a single session (RT E12).
 func (c *sender) routedSession(near *session) (*session, error) {
 	list := slices.DeleteFunc(c.own[RoutedSession], func(s *session) bool { return s.s.Ended() })
 	c.own[RoutedSession] = list
@@ -179,7 +176,7 @@ func (c *sender) routedSession(near *session) (*session, error) {
 		free.serves = key
 		return free, nil
 	case least != nil:
-		if len(near.shares) >= 16 { // most of them of connections that have gone
+		if len(near.shares) >= 16 { // most of these belong to connections that have ended
 			near.shares = near.shares[:0]
 		}
 		near.shares = append(near.shares, least.key())
@@ -188,9 +185,8 @@ func (c *sender) routedSession(near *session) (*session, error) {
 	return c.classSession(RoutedSession)
 }
 
-// loneSession returns a session without links: one whose link has gone, or a new one. Where the peer
-// allows no further session, but for those that the classes are to have, the link is in the one of
-// all.
+// loneSession returns a session without links: an earlier lone session whose link has ended, or a new one. If the only free
+// channels are those reserved for the session classes, it returns the shared client session.
 func (c *sender) loneSession() (*session, error) {
 	c.lone = slices.DeleteFunc(c.lone, func(s *session) bool { return s.s.Ended() })
 	for _, s := range c.lone {
@@ -220,7 +216,7 @@ func (c *sender) loneSession() (*session, error) {
 	return sess, nil
 }
 
-// begin begins a session for links of the router's own.
+// beginSession begins a session for links that the router attaches.
 func (c *sender) begin() (*session, error) {
 	s, err := c.eng.Begin()
 	if err != nil {
@@ -242,16 +238,14 @@ func (l *Link) EndError() *amqp.Error {
 // Conn returns the connection that the link is on.
 func (l *Link) Conn() *Conn { return l.conn }
 
-// Detach sends our detach: the first, or the answer to the peer's. After it the owner is told
-// nothing more.
+// Detach sends the router's detach, either first or in answer to the peer's. The owner gets no further callbacks.
 func (l *Link) Detach(closed bool, err *amqp.Error) {
 	l.owner = nil
 	c := l.conn
 	b := l.r.newBatch()
 	s := c.lock()
 	if l.in != nil {
-		// What the reader has of a message in progress is its own: it ends that with the peer's
-		// detach.
+		// The reader owns any partly received message, and aborts it when the peer's detach arrives.
 		l.in.l.TellAnswer = true
 	} else {
 		s.closeOut(l.out, b)
@@ -264,7 +258,7 @@ func (l *Link) Detach(closed bool, err *amqp.Error) {
 	l.r.unbind(l.link, "Link detached", nil)
 }
 
-// inTurn has a detach keep its place among what else goes out in the session.
+// detachInOrder runs detach now, or queues it behind the frames that wait in the link's session.
 func (c *sender) inTurn(l *link, b *batch, detach func(*batch)) {
 	passes := l.out == nil || l.pair == nil || len(l.out.pair.lined) == 0
 	if s := l.sess; c.waits(s, passes) {
@@ -280,9 +274,9 @@ type AddressHold struct {
 	addr *entry
 }
 
-// HoldAddress makes sure that a mobile address has an entry for that phase, 0 to 9, or for what
-// its fallback takes, until Release. Without a matching configuration it is balanced, and so it is
-// where that says unavailable (RT A2). The result is nil when the text names no mobile address.
+// HoldAddress keeps the entry of a mobile address in the table until Release. The entry is that of the given phase, 0 to 9, or of
+// the address's fallback. It is balanced if no configuration matches or the configuration says unavailable (RT A2). The result is
+// nil if written is not a mobile address.
 func (k *Core) HoldAddress(written string, phase int, fallback bool) *AddressHold {
 	digit := byte('0' + phase)
 	if fallback {
@@ -304,22 +298,22 @@ func (k *Core) HoldAddress(written string, phase int, fallback bool) *AddressHol
 	return h
 }
 
-// Text returns the address without what it may be decorated with (RT E40).
+// Text returns the address in its plain form, without a URL prefix or other decoration (RT E40).
 func (h *AddressHold) Text() string { return h.addr.key.Text() }
 
-// Release gives the entry up. Links bound to it stay so.
+// Release releases the entry. Links that are bound to it stay bound.
 func (h *AddressHold) Release() {
 	h.addr.refs--
 	h.r.dropIfUnused(h.addr)
 }
 
-// Bind puts an attached link into service as a producer or consumer of an address like any other
-// (RT A11, A12), or as one of its fallback (RT A16). a is the peer's attach.
+// Bind puts an attached link into service as an ordinary producer or consumer of an address (RT A11, A12), or of its fallback (RT
+// A16). a is the peer's attach.
 func (l *Link) Bind(h *AddressHold, a *amqp.Attach, fallback bool) {
 	l.bind(h.addr, h.Text(), a, fallback)
 }
 
-// bind is Bind to an entry; what comes in is sent to that address.
+// bindEntry is Bind for a table entry. Messages that arrive on the link are addressed to text.
 func (l *Link) bind(to *entry, text string, a *amqp.Attach, fallback bool) {
 	c := l.conn
 	s := c.lock()
@@ -328,7 +322,7 @@ func (l *Link) bind(to *entry, text string, a *amqp.Attach, fallback bool) {
 			c.unlock()
 			return
 		}
-		l.in.template = []byte(text) // not what the container calls it (RT F1)
+		l.in.template = []byte(text) // the router's name for the address, not the container's (RT F1)
 		l.in.source, l.in.fallback = sourceAddress(a), fallback
 		l.r.produce(s, l.in, to)
 		c.unlock()
@@ -346,7 +340,7 @@ func (l *Link) bind(to *entry, text string, a *amqp.Attach, fallback bool) {
 	}
 }
 
-// join makes an out-link a consumer of an address, if it is still there.
+// addAsConsumer makes an out-link a consumer of an address. It returns false if the link has closed.
 func (l *Link) join(to *entry) bool {
 	s := l.conn.lock()
 	if l.out.closed {
@@ -358,21 +352,21 @@ func (l *Link) join(to *entry) bool {
 	return true
 }
 
-// told hands what happened to a link to its owner, if it has one still.
+// notifyOwner calls f with the link's owner, if it still has one.
 func (l *Link) told(f func(LinkOwner)) {
 	if l != nil && l.owner != nil {
 		f(l.owner)
 	}
 }
 
-// sessionEnded reports whether the session of a lost link was ended, rather than its connection.
+// sessionEnded reports whether a lost link ended with its session rather than with its connection.
 func (l *link) sessionEnded() bool {
 	l.conn.lock()
 	defer l.conn.unlock()
 	return l.sess.s.Ended()
 }
 
-// attachedEvent tells the owner of a link that the peer has attached too.
+// attachedEvent returns the event that passes the peer's attach to the owner of a link.
 func attachedEvent(own *Link, a *amqp.Attach) event {
 	a = a.Clone()
 	return event{kind: eventCall, call: func(*core) { own.told(func(o LinkOwner) { o.Attached(a) }) }}

@@ -7,60 +7,59 @@ import (
 	"qdrouter/amqp"
 )
 
-// A Reconnect has clients connect again, so that what has changed holds for them too: a certificate, a password,
-// a policy. It is for the connections that there are when it is made, and sees them off a few at a time. Client
-// libraries connect again by themselves then, to the same router or another of the failover list that they got from
-// its open.
+// A Reconnect makes clients reconnect, so that a changed certificate, password or policy applies to them too. It covers the
+// connections that exist when it is created, and closes them gracefully at a limited rate. Client libraries then reconnect by
+// themselves, to the same router or to another one from the failover list in its open frame.
 type Reconnect struct {
 	ID   uint64 // identity; assigned by AddReconnect
 	Name string
 
-	// Whose connections: of a listener, by its name or host:port, a user, a vhost. "" = of any.
+	// These select the connections. Listener is a listener's name or host:port. "" matches any.
 	Listener, User, Vhost string
 
-	PerSecond int // connections that are seen off in a second, 1..1000
-	// Reason is what the clients are told, with amqp:connection:forced. Without one their connections just end. That
-	// is what all libraries take notice of at once: those of Proton for Python do not read on after a close, and find
-	// out when they have written two heartbeats.
+	PerSecond int // connections closed per second, 1..1000
+	// Reason is sent to the clients with amqp:connection:forced. If it is empty, the socket is closed without a close frame, which
+	// every library notices at once. Proton for Python stops reading after a close frame, and notices only when it has written two
+	// heartbeats.
 	Reason string
 
 	// Read only.
-	Connections uint32 // it is for
-	Gone        uint32 // of them, those that are gone
+	Connections uint32 // selected connections
+	Gone        uint32 // selected connections that have ended
 }
 
-// maxReconnects bounds how many are kept. One that is done makes room for a new one.
+// maxReconnects limits how many reconnects are kept. A new one evicts the oldest that has finished.
 const maxReconnects = 100
 
-// How long a client has to end what it is about, and to go when it has been told to.
+// The timing of a graceful close.
 const (
-	stopWait     = time.Second            // until its senders have no credit left
-	settleWait   = 5 * time.Second        // until all is settled, from then on
-	lookFirst    = 20 * time.Millisecond  // until it is looked whether that is so, then twice that, and so on
-	lookLast     = 500 * time.Millisecond // up to this
-	farewellWait = 200 * time.Millisecond // until the socket is cut, for which some libraries wait
+	stopWait     = time.Second            // for the client's senders to use up or return their credit
+	settleWait   = 5 * time.Second        // then, for all deliveries to be settled
+	lookFirst    = 20 * time.Millisecond  // first polling interval, which doubles each time
+	lookLast     = 500 * time.Millisecond // longest polling interval
+	farewellWait = 200 * time.Millisecond // after the close frame, until the socket is cut; some libraries wait for that
 )
 
-// What a Reconnect is refused for.
+// The reasons for refusing a Reconnect.
 var (
 	ErrPerSecond  = error(wireText("perSecond must be between 1 and 1000"))
 	ErrReconnects = error(wireText("There are too many that are not done yet: at most 100 reconnects may be in progress"))
 )
 
-// reconnect is a Reconnect at work. It belongs to the core.
+// reconnect is the runtime state of a Reconnect. The core owns it.
 type reconnect struct {
 	Reconnect
 	r        *core
-	conns    []uint64        // to be seen off, oldest first
-	visitors map[uint64]bool // those among its connections that are still open
+	conns    []uint64        // connections still to be closed, oldest first
+	visitors map[uint64]bool // selected broker clients that are still open
 	since    int64
-	sent     int // seen off since then
+	sent     int // connections whose close has been started
 	watch    []*Watch
 	timer    *Timer
 }
 
-// AddReconnect begins to see clients off. The connection that asks for it stays. Those of routers stay too: what
-// goes by way of them is not theirs.
+// AddReconnect starts closing the selected client connections. The requester's connection, by, stays open. So do connections to
+// routers, which carry the traffic of other clients.
 func (r *Router) AddReconnect(cfg Reconnect, by uint64) (Reconnect, error) {
 	if cfg.PerSecond < 1 || cfg.PerSecond > 1000 {
 		return cfg, ErrPerSecond
@@ -101,7 +100,7 @@ func (r *Router) AddReconnect(cfg Reconnect, by uint64) (Reconnect, error) {
 	return cfg, err
 }
 
-// roomForReconnect forgets the oldest that is done when there are many.
+// makeSpaceForReconnect evicts the oldest finished reconnect if maxReconnects is reached. It reports whether another can be added.
 func (r *core) roomForReconnect() bool {
 	if r.reconnects.Len() < maxReconnects {
 		return true
@@ -115,7 +114,7 @@ func (r *core) roomForReconnect() bool {
 	return false
 }
 
-// DeleteReconnect forgets one. Clients that it has not come to stay connected.
+// DeleteReconnect cancels and removes a reconnect. Clients that it has not reached yet stay connected.
 func (r *Router) DeleteReconnect(id uint64) error {
 	err := ErrNotFound
 	r.call(func(r *core) {
@@ -134,7 +133,7 @@ func (r *Router) DeleteReconnect(id uint64) error {
 	return err
 }
 
-// Reconnects returns those there are, in the order they were made.
+// Reconnects returns the reconnects in order of creation.
 func (r *Router) Reconnects() (list []Reconnect) {
 	r.call(func(r *core) {
 		for x := range r.reconnects.All() {
@@ -144,6 +143,7 @@ func (r *Router) Reconnects() (list []Reconnect) {
 	return list
 }
 
+// selects reports whether the reconnect covers a connection.
 func (x *reconnect) concerns(o *ConnOptions, vhost string) bool {
 	return o.Incoming && (o.Role == RoleNormal || o.Role == RoleRouteContainer) &&
 		(x.Listener == "" || x.Listener == o.Name || x.Listener == o.Listener) && (x.User == "" || x.User == o.User) &&
@@ -158,13 +158,13 @@ func (x *reconnect) gone(*Conn) {
 	}
 }
 
-// next sees off those whose turn it is.
+// closeDue starts closing the connections that the rate allows by now, and schedules itself for the next.
 func (x *reconnect) next() {
 	every := int64(time.Second) / int64(x.PerSecond)
 	for due := 1 + int((x.r.now()-x.since)/every); len(x.conns) > 0; x.conns = x.conns[1:] {
 		c, v := x.r.open.all[x.conns[0]], x.r.visitors.get(x.conns[0])
 		if c == nil && v == nil {
-			continue // it went by itself
+			continue // the connection has already ended
 		}
 		if x.sent == due {
 			x.timer = (&Core{x.r}).After(time.Duration(x.since+int64(due)*every-x.r.now()), x.next)
@@ -180,19 +180,19 @@ func (x *reconnect) next() {
 	x.conns, x.timer = nil, nil
 }
 
-// A farewell is a connection on its way out. First its senders get no more credit and give back what they have,
-// as nothing that is under way when a connection closes arrives. Then its receivers get no more messages, and
-// when all is settled, or it takes too long, the client is told to connect again.
+// A gracefulClose closes a client's connection in three steps, because messages in flight are lost when a connection closes. First
+// the client's senders are drained and get no more credit. Then its receivers get no more messages. When all deliveries are
+// settled, or after a timeout, the connection is closed.
 type farewell struct {
 	r      *core
 	c      *Conn
 	reason string
-	off    bool  // its receivers are off their addresses
-	until  int64 // when it goes on in any case
+	off    bool  // the second step has begun
+	until  int64 // when the current step times out
 	pause  time.Duration
 }
 
-// seeOff ends the connection of a client with as little under way as can be.
+// closeGracefully starts to close a client's connection, with as few messages in flight as possible.
 func (r *core) seeOff(c *Conn, reason string) {
 	s := c.lock()
 	if s.leaving {
@@ -215,7 +215,7 @@ func (r *core) seeOff(c *Conn, reason string) {
 	x.look()
 }
 
-// links calls f for each link of the connection.
+// forEachLink calls f for each link of the connection.
 func (c *sender) links(f func(*link)) {
 	c.eng.Sessions(func(s *amqp.Session) {
 		s.Links(func(l *amqp.Link) {
@@ -229,7 +229,7 @@ func (c *sender) links(f func(*link)) {
 	})
 }
 
-// look goes on with a farewell when it may.
+// poll moves to the next step if the current one is complete or has timed out, and otherwise schedules itself again.
 func (x *farewell) look() {
 	credit, busy := false, false
 	var outs []*outLink
@@ -238,7 +238,7 @@ func (x *farewell) look() {
 	if !dead {
 		s.links(func(l *link) {
 			if in := l.in; in != nil {
-				credit = credit || in.pair == nil && !in.closed && in.l.CreditOut() > 0
+				credit = credit || (in.pair == nil && !in.closed && in.l.CreditOut() > 0)
 				busy = busy || in.first != nil
 			} else {
 				outs = append(outs, l.out)
@@ -263,8 +263,9 @@ func (x *farewell) look() {
 	(&Core{x.r}).After(x.pause, x.look)
 }
 
-// takeOff takes receivers off their addresses, some at a time: there may be a hundred thousand. Nobody else can
-// have what comes to a dynamic source: its client may yet get the answers that it waits for.
+// unbindReceivers removes receivers from their addresses, linksPerTurn at a time, because there may be a hundred thousand. A
+// receiver with a dynamic source stays bound: no other consumer can take its messages, and the client may still be waiting for
+// replies.
 func (x *farewell) takeOff(outs []*outLink) {
 	n := min(len(outs), straysAtOnce)
 	for _, out := range outs[:n] {
@@ -290,7 +291,7 @@ func (x *farewell) takeOff(outs []*outLink) {
 	}})
 }
 
-// end closes the connection.
+// closeConn closes the connection.
 func (x *farewell) end() {
 	c := x.c
 	x.r.logf("ROUTER_CORE", Info, "[C%d] Connection closed for its client to connect again", c.o.ID)

@@ -1,7 +1,7 @@
 package router
 
-// Charge adds bytes to the account of the connection that the request came on, for the memory that decoding or answering it
-// takes. It charges nothing and returns false if messageMemory has no space for them. A negative number returns what was charged.
+// Charge adds bytes to the memory account of the requester's connection, for decoding or answering the request. It charges nothing
+// and returns false if messageMemory has no space for them. A negative number refunds an earlier charge.
 func (q *Request) Charge(bytes int64) bool {
 	if q.conn == nil {
 		return true

@@ -30,7 +30,7 @@ func (r *Rights) Permissions(space address.Space) access.Permissions {
 	return p
 }
 
-// noRights are those of a connection that has ended.
+// noRights are the rights of a connection that has ended.
 var noRights = &Rights{Group: "a closed connection", ReadOnly: true, ManagementScope: amqp.Some(access.None)}
 
 // RightsOf returns what the peer of a connection may do (MG 9). Nil means that no policy applies to it. A connection
@@ -73,9 +73,9 @@ func (c *Conn) auditName(to string) []byte {
 	return []byte(cmp.Or(c.o.User, "anonymous"))
 }
 
-// agentRefusal returns the setting that keeps the peer from sending to an address that names a management agent, or "".
-// Only this router's agent knows the peer's rights. Any other agent would act with the rights of the connection that
-// delivers the request, so only a peer with full rights may reach it.
+// agentRefusal returns the setting that keeps the peer from sending to an address that names a management agent, or "". Only this
+// router's agent knows the peer's rights. Any other agent would act with the rights of the connection that delivers the request, so
+// only a peer with full rights may reach it.
 func (c *Conn) agentRefusal(to string) (setting string) {
 	if !access.NamesAgent(to) {
 		return ""
@@ -99,7 +99,7 @@ var errTenantAgent = &amqp.Error{
 	Description: "a tenant can manage only its own address space, at the address " + access.LocalAgent,
 }
 
-// judgeReserved refuses a restricted peer's link to an agent that it may not use, or from the routing protocol, whose
+// checkReservedAddress refuses a restricted peer's link to an agent that it may not use, or from the routing protocol, whose
 // messages list the addresses of all users.
 func (c *Conn) judgeReserved(a *amqp.Attach) *denial {
 	to := terminusOf(a).address
@@ -150,7 +150,7 @@ func (q *Request) ReplyPath(to string) (send func(reply []byte), refusal *amqp.E
 	return func(reply []byte) { c.r.send(to, reply, only) }, nil
 }
 
-// linkOf returns a consumer of the address on the connection, or nil.
+// consumerOn returns a consumer of the address on the connection, or nil.
 func (f *forwarding) linkOf(c *Conn) *outLink {
 	for _, chunk := range f.outs.chunks {
 		for _, out := range chunk {

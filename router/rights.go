@@ -14,62 +14,60 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// Rights are what the peer of a connection may do: what its group of a vhost says, or the service that
-// authenticated it. They do not change, and many connections may share them. The peer of a connection
-// that has none may do everything (CFG P12).
+// Rights are the permissions of a connection's peer, from its vhost group or from the service that authenticated it. They are
+// immutable, and many connections may share them. A peer without Rights may do everything (CFG P12).
 type Rights struct {
-	Group            string        // of which vhost and group they are, for who has to change them
-	Sources, Targets *address.List // what it may receive from and send to; nil = nothing (CFG P16)
+	Group            string        // names the vhost and group, so that errors can tell an operator what to change
+	Sources, Targets *address.List // the addresses that the peer may receive from and send to; nil = none (CFG P16)
 
-	MaxSenders, MaxReceivers int    // links that the peer attaches, at a time; 0 = no limit (CFG P18)
-	MaxMessageSize           uint64 // octets; 0 = no limit (CFG P22)
+	MaxSenders, MaxReceivers int    // concurrent links that the peer may attach; 0 = no limit (CFG P18)
+	MaxMessageSize           uint64 // bytes; 0 = no limit (CFG P22)
 
 	DynamicSource, AnonymousSender, UserIDProxy, WaypointLinks, FallbackLinks bool
-	DynamicLinkRoutes, AdminStatusUpdate                                      bool // by management (MG 9)
-	ReadOnly                                                                  bool // by management it may only look
+	DynamicLinkRoutes, AdminStatusUpdate                                      bool // management operations (MG 9)
+	ReadOnly                                                                  bool // management requests may change nothing
 
 	// ManagementScope, if not set, is the peer's own address space for a tenant, and the network for any other peer.
 	ManagementScope amqp.Opt[access.Scope]
 }
 
-// Grants are the addresses that an authentication service lets a user send to and receive from, each
-// written as an item of a vhost's lists (CFG V7). Whoever authenticates a peer may fill them in; nil is a
-// service that says nothing of addresses, empty ones forbid them all (SEC 5.3).
+// Grants are the addresses that an authentication service lets a user send to and receive from, in the syntax of a vhost's address
+// lists (CFG V7). A nil *Grants means that the service does not restrict addresses. Empty lists forbid all addresses (SEC 5.3).
 type Grants struct{ Send, Receive []string }
 
-// An Opening is a peer that has sent its open, as far as it counts for what it may do.
+// An Opening describes a peer that has sent its open frame, for the policy decision.
 type Opening struct {
 	Incoming bool
 	Role     Role
 	Vhost    string // the policyVhost of the listener or connector
-	Hostname string // of the open
-	Host     string // of the peer, with its port
+	Hostname string // from the open frame
+	Host     string // the peer's host and port
 	User     string
 	Grants   *Grants
 }
 
-// An Admission says what becomes of an opening: it is refused, or admitted with rights.
+// An Admission is the policy decision about an Opening: refused, or admitted with rights.
 type Admission struct {
-	Refused string // why, with the name of the limit; "" = it is admitted. The peer is told no more than that.
+	Refused string // the reason, naming the limit; "" = admitted. The peer learns only that it was refused.
 
-	// Vhost is the name of the vhost that the connection belongs to: with multiTenant it is that of its
-	// tenant too (CFG U2). "" without vhost policy.
+	// Vhost is the vhost that the connection belongs to, and with multiTenant also its tenant (CFG U2). It is "" if vhost policy is
+	// off.
 	Vhost   string
 	Rights  *Rights  // nil = all
-	Denials *Denials // where it is counted what the peer is refused from now on; with Rights only
+	Denials *Denials // counts the peer's later denials; set only with Rights
 
-	// What our open says in place of the listener's settings; 0 = those. The window of sessions is in octets.
+	// These override the listener's settings in the router's open frame, unless they are 0. SessionWindow is in bytes.
 	MaxFrameSize, MaxSessions, SessionWindow uint32
 
-	// Leave is called once, when the connection ends; nil = nobody is to know.
+	// Leave, if not nil, is called once when the connection ends.
 	Leave func()
 }
 
-// Denials count what the peers of a vhost were refused after they had been admitted (CFG P25).
+// Denials count the requests that were denied to the admitted peers of a vhost (CFG P25).
 type Denials struct {
 	Sessions, Senders, Receivers, Messages atomic.Int64
 
-	Of *Denials // those of all vhosts, for which it counts too; may be nil
+	Of *Denials // the totals of all vhosts, which are incremented too; may be nil
 }
 
 func (d *Denials) count(which func(*Denials) *atomic.Int64) {
@@ -83,23 +81,23 @@ func deniedSenders(d *Denials) *atomic.Int64   { return &d.Senders }
 func deniedReceivers(d *Denials) *atomic.Int64 { return &d.Receivers }
 func deniedMessages(d *Denials) *atomic.Int64  { return &d.Messages }
 
-// ErrDisallowed is what the peer of a refused connection is told (CFG P11).
+// ErrDisallowed is the error that the peer of a refused connection receives (CFG P11).
 var ErrDisallowed = &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded, Description: "connection disallowed by local policy"}
 
-// A Disallowed is the end that policy made of a connection.
+// A Disallowed describes why policy ended a connection.
 type Disallowed struct {
-	Told      *amqp.Error // the peer
-	Why       string      // the setting, its value and whose it is
-	Container string      // of the peer
+	Told      *amqp.Error // the error sent to the peer
+	Why       string      // the setting, its value and its group
+	Container string      // the peer's container id
 }
 
 func (d *Disallowed) Error() string { return fmt.Sprintf("%v: %s", d.Told, d.Why) }
 
-// Unwrap returns what the peer was told.
+// Unwrap returns the error that was sent to the peer.
 func (d *Disallowed) Unwrap() error { return d.Told }
 
-// admit asks what the peer may do, before our open goes out if it is the answer to the peer's. A refused
-// one gets that open and a close behind it, and a moment to answer (CFG P11).
+// admitConnection applies policy to the peer's open and stores the result in said. On an incoming connection it runs before the
+// router's open is sent. A refused peer receives an open and a close, and has closeWait to answer (CFG P11).
 func (e engine) admit(o *amqp.Open, said *remote) (ok bool) {
 	c := e.Conn
 	if c.r.opts.Admit == nil {
@@ -132,7 +130,7 @@ func (e engine) admit(o *amqp.Open, said *remote) (ok bool) {
 	return false
 }
 
-// limit has our open say what the peer's group may have.
+// applyLimits sets the limits of the peer's group in the router's open frame.
 func (c *sender) limit(a *Admission) {
 	cfg := c.eng.Config()
 	a.limit(&cfg)
@@ -140,8 +138,8 @@ func (c *sender) limit(a *Admission) {
 	c.windowed = cfg.SessionFrames != 0
 }
 
-// left tells, once, that the connection does not count any more. What was denied is that of all the
-// vhost's connections (SEC 6.1).
+// releaseAdmission tells policy, once, that the connection no longer counts towards its limits. The denial counts in the log line
+// are those of the whole vhost (SEC 6.1).
 func (e engine) left() {
 	if e.in.leave == nil {
 		return
@@ -159,8 +157,8 @@ func (e engine) left() {
 		e.o.ID, e.o.Host, sessions, e.out.places[0], e.out.places[1], d.Sessions.Load(), d.Senders.Load(), d.Receivers.Load(), d.Messages.Load())
 }
 
-// denySession notes that the peer had one session too many for our open, if its group is why. It has cost
-// it the connection (CFG R17).
+// noteSessionDenied records that the peer has exceeded channel-max, if its group set that limit. The violation has already closed
+// the connection (CFG R17).
 func (c *reader) denySession(e *amqp.Error) {
 	if p := c.remote.Load(); p.maxSessions > 0 && p.rights != nil {
 		c.disallowed = &Disallowed{e, fmt.Sprintf("maxSessions %d of %s", p.maxSessions, p.rights.Group), p.container}
@@ -170,7 +168,7 @@ func (c *reader) denySession(e *amqp.Error) {
 	}
 }
 
-// place is how many links the peer has that count, by our role.
+// linkCounter returns the counter of the peer's links for policy limits, selected by the router's role on the link.
 func (c *sender) place(ours amqp.Role) *int {
 	if ours == amqp.RoleReceiver {
 		return &c.places[0]
@@ -178,8 +176,8 @@ func (c *sender) place(ours amqp.Role) *int {
 	return &c.places[1]
 }
 
-// admitLink judges a link attached by a restricted peer, and counts it if it may be. Here it is
-// seen in the order in which the peer attaches and detaches; the core may be behind.
+// admitLink applies policy to a link of a restricted peer, and counts the link if it is allowed. The check is in the reader because
+// that sees attaches and detaches in the peer's order, while the core may lag.
 func (c *sender) admitLink(l *link, a *amqp.Attach) *denial {
 	p := c.remote.Load()
 	n := c.place(l.l.Role)
@@ -199,7 +197,7 @@ func (c *sender) admitLink(l *link, a *amqp.Attach) *denial {
 	return d
 }
 
-// hold has the messages of an in-link held against rights.
+// applyRights makes the in-link check each message against r.
 func (in *inLink) hold(r *Rights) {
 	if r.MaxMessageSize > 0 {
 		in.limit = int(min(r.MaxMessageSize, math.MaxInt))
@@ -218,7 +216,7 @@ var (
 	rejectLong   = amqp.Raw(amqp.AppendRejected(nil, &amqp.Error{Condition: amqp.ErrCondMessageSizeExceeded, Description: "Message size exceeded"}))
 )
 
-// proxied refuses a message that says to be of another user (CFG U6, RT E55).
+// checkUserID returns a rejection if the message's user-id is not the connection's user, and otherwise nil (CFG U6, RT E55).
 func (c *reader) proxied(s *amqp.Sections, payload []byte) amqp.Raw {
 	id, _, err := s.UserID(payload)
 	switch {
@@ -230,8 +228,8 @@ func (c *reader) proxied(s *amqp.Sections, payload []byte) amqp.Raw {
 	return nil
 }
 
-// maySend judges the address of a restricted peer's message that names its own destination (CFG P21). A tenant's
-// targets may list the address with the tenant's name before it.
+// maySend reports whether a restricted peer may send an anonymous message to an address (CFG P21). A tenant's targets may list the
+// address with the tenant prefix.
 func (c *Conn) maySend(to string) bool {
 	p := c.remote.Load()
 	if c.agentRefusal(to) != "" {
@@ -241,20 +239,20 @@ func (c *Conn) maySend(to string) bool {
 	return r == nil || r.Targets.Has(to, c.o.User) || (p.tenant != "" && r.Targets.Has(p.tenant.Full(address.Plain(to)), c.o.User))
 }
 
-// refuseLong ends the connection of a peer whose message is longer than it may be: the message is
-// rejected, those who have part of it see it aborted, and nothing more is read (CFG P22, RT F68).
+// refuseOversized closes the connection of a peer whose message exceeds maxMessageSize. The message is rejected, receivers that
+// have part of it see it aborted, and no further frames are handled (CFG P22, RT F68).
 func (c *reader) refuseLong(in *inLink, t *amqp.Transfer) {
-	c.routeRead() // what came before goes first
+	c.routeRead() // forward the earlier messages of this read first
 	c.b.run()
 	p := c.remote.Load()
 	p.denials.count(deniedMessages)
 	c.disallowed = &Disallowed{errLong, fmt.Sprintf("maxMessageSize %d of %s", in.limit, p.rights.Group), p.container}
 	c.r.logf("POLICY", Warning, "[C%d][L%d] DENY AMQP Transfer maxMessageSize exceeded: %s", c.o.ID, in.id, c.disallowed.Why)
-	gone := in.partial != nil && (in.partial.copies != nil || in.partial.discard) // its beginning has, and is counted
+	gone := in.partial != nil && (in.partial.copies != nil || in.partial.discard) // the start of the message has been routed and counted
 	s := c.lock()
 	id := amqp.Serial(t.DeliveryID.V)
 	d := in.sess.in.Get(id)
-	decided := in.l.LocalDetached() || d != nil && d.arriving != nil && d.arriving.decided // beyond, and its sender knows
+	decided := in.l.LocalDetached() || (d != nil && d.arriving != nil && d.arriving.decided) // the sender already has an outcome
 	engine{c.Conn}.closeIn(in)
 	if !gone {
 		in.counts.Deliveries++
@@ -271,32 +269,32 @@ func (c *reader) refuseLong(in *inLink, t *amqp.Transfer) {
 
 var errLong = &amqp.Error{Condition: amqp.ErrCondConnectionForced, Description: "Message size exceeded"}
 
-// dismiss closes a connection whose peer has still things to say: they are read and dropped until it has
-// answered, for so long at most, so that it is sure to learn why.
+// closeAndLinger sends a close frame, then reads and discards the peer's frames until it answers or wait has passed. This ensures
+// that a peer that is still sending receives the error.
 func (c *sender) dismiss(e *amqp.Error, wait time.Duration) {
 	c.eng.Close(e)
 	c.expired.Store(e)
 	c.r.timers.set(c.Conn, c.r.now()+int64(wait))
 }
 
-// What the peer is told of an attach that policy refuses (CFG 7.3).
+// The errors that the peer receives when policy refuses an attach (CFG 7.3).
 var (
 	errTooManyLinks = &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded, Description: "link disallowed by local policy"}
 	errUnauthorized = &amqp.Error{Condition: amqp.ErrCondUnauthorizedAccess, Description: "link disallowed by local policy"}
 )
 
-// A denial is an attach that policy refuses, and what those are told who can change that.
+// A denial describes an attach that policy refuses, for the peer and for the operator.
 type denial struct {
-	told       *amqp.Error // the peer
-	setting    string      // the one that refused, with its value if it is a number
-	what, text string      // of the log line of CFG P23, before and behind the names
+	told       *amqp.Error // the error sent to the peer
+	setting    string      // the setting that refused the link, with its value if that is a number
+	what, text string      // the parts of the log line (CFG P23) before and after the user, host and vhost
 }
 
-// judge looks whether a user with these rights may attach a link, when links of that direction are there
-// already; nil if so (CFG 7.3, RT E26, E27). That comes before all else (RT E17).
+// checkAttach returns nil if a user with these rights may attach the link, given that it already has links others in that direction
+// (CFG 7.3, RT E26, E27). This check precedes all others (RT E17).
 func (r *Rights) judge(a *amqp.Attach, user string, links int) *denial {
 	t := terminusOf(a)
-	if to, ok := queuelink.ParseAddress(t.address); ok { // of an edge router; a control link counts as a coordinator's
+	if to, ok := queuelink.ParseAddress(t.address); ok { // a queue link of an edge router; a control link counts as a coordinator link
 		t.address = to.Queue
 	}
 	side, kind, most, list, lists := "sender", "target", r.MaxSenders, r.Targets, "targets"

@@ -6,11 +6,10 @@ import (
 	"slices"
 )
 
-// A Roster holds what was configured in the order it was made, each with its identity and mostly a
-// name. One of many thousands is found, added or taken out in one step, or with a search. Its zero
-// value is empty.
+// A Roster holds configured entities in order of creation, each with an identity and an optional name. Lookup, addition and removal
+// take at most logarithmic time, amortized, because a configuration may have many thousands. The zero value is empty.
 type Roster[T any] struct {
-	rows  []rosterRow[T] // by identity, which grows; what was taken out is a gap until half of them are
+	rows  []rosterRow[T] // sorted by identity; a removed row stays as a gap until more than half are gaps
 	gaps  int
 	named map[string]uint64
 }
@@ -22,16 +21,16 @@ type rosterRow[T any] struct {
 	gap   bool
 }
 
-// Len returns how many there are.
+// Len returns the number of entities.
 func (s *Roster[T]) Len() int { return len(s.rows) - s.gaps }
 
-// Has reports whether one has that name; "" is none.
+// Has reports whether an entity has this name. No entity has the name "".
 func (s *Roster[T]) Has(name string) bool {
 	_, ok := s.named[name]
 	return ok
 }
 
-// Add adds one whose identity is greater than those of all others, and whose name no other has.
+// Add adds an entity. id must be greater than all earlier identities, and name must be unique or "".
 func (s *Roster[T]) Add(id uint64, name string, value T) {
 	s.rows = append(s.rows, rosterRow[T]{id: id, name: name, value: value})
 	if name != "" {
@@ -42,13 +41,13 @@ func (s *Roster[T]) Add(id uint64, name string, value T) {
 	}
 }
 
-// search returns where the one of that identity is.
+// search returns the index of the row with this identity.
 func (s *Roster[T]) search(id uint64) (i int, ok bool) {
 	i, ok = slices.BinarySearchFunc(s.rows, id, func(r rosterRow[T], id uint64) int { return cmp.Compare(r.id, id) })
 	return i, ok && !s.rows[i].gap
 }
 
-// Named returns the one of that name.
+// Named returns the entity with this name.
 func (s *Roster[T]) Named(name string) (value T, ok bool) {
 	id, ok := s.named[name]
 	if !ok {
@@ -58,7 +57,7 @@ func (s *Roster[T]) Named(name string) (value T, ok bool) {
 	return s.rows[i].value, true
 }
 
-// Remove takes one out and returns it.
+// Remove removes the entity with this identity and returns it.
 func (s *Roster[T]) Remove(id uint64) (value T, ok bool) {
 	i, ok := s.search(id)
 	if !ok {
@@ -67,14 +66,15 @@ func (s *Roster[T]) Remove(id uint64) (value T, ok bool) {
 	value = s.rows[i].value
 	delete(s.named, s.rows[i].name)
 	s.rows[i] = rosterRow[T]{id: id, gap: true}
-	if s.gaps++; 2*s.gaps > len(s.rows) {
+	s.gaps++
+	if 2*s.gaps > len(s.rows) {
 		s.rows = slices.DeleteFunc(s.rows, func(r rosterRow[T]) bool { return r.gap })
 		s.gaps = 0
 	}
 	return value, true
 }
 
-// All lists them in the order they were made.
+// All yields the entities in order of creation.
 func (s *Roster[T]) All() iter.Seq[T] {
 	return func(yield func(T) bool) {
 		for i := range s.rows {
@@ -85,7 +85,7 @@ func (s *Roster[T]) All() iter.Seq[T] {
 	}
 }
 
-// Those lists the ones of these identities as far as there are any, or all when it is given none.
+// Those yields the existing entities with these identities, or all entities if ids is empty.
 func (s *Roster[T]) Those(ids []uint64) iter.Seq[T] {
 	if len(ids) == 0 {
 		return s.All()

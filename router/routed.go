@@ -9,37 +9,35 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// A routed link is two links on two connections, paired for life: what comes in on the one goes
-// out on the other, and what is said of it comes back (RT 3.7). The router has no part in it: it
-// gives no credit of its own, and looks no farther into a message than its header.
+// A routed link is two links on two connections, paired for life. Transfers that arrive on one leave on the other, and dispositions
+// and credit travel back (RT 3.7). The router issues no credit of its own on such a link, and reads no further into a message than
+// its header.
 
-// pair is the two halves of a routed link.
+// linkPair is the data-plane state that the two halves of a routed link share.
 type pair struct {
 	in         *inLink
 	out        *outLink
 	owningAddr string // as management shows it (RT 6.1)
-	commits    bool   // it leads to a transaction coordinator
+	commits    bool   // the link leads to a transaction coordinator
 
-	// What the out-link's side has decided last. It is told to the in-link's side by a word, which
-	// may be overtaken by the next; so the word makes it look here.
-	drain  atomic.Bool // the receiver wants to be drained
-	choked atomic.Bool // too much waits for the receiver
+	// The out-link's side sets these and signals the in-link's side with a routedLinkEvent. One event may overtake another, so the
+	// handler reads the current value here.
+	drain  atomic.Bool // the receiver has set the drain flag
+	choked atomic.Bool // the backlog has passed routedHighWater
 
 	// Guarded by the out-link's connection.
 	passed amqp.Serial  // the delivery-count up to which the sender has been given credit
-	drains uint32       // credit that the sender has drained, to be taken when the queue is empty
-	held   int          // octets in the queue
-	excess int          // those of them that count against the sender's session
-	ending *amqp.Detach // to be sent when the queue is empty
-	lined  []*turn      // its transfers in the session's lane
+	drains uint32       // credit that the sender has drained; it is reported to the receiver once the queue is empty
+	held   int          // bytes in the out-link's queue
+	excess int          // the part of the backlog above routedHighWater, which counts against the sender's session
+	ending *amqp.Detach // the detach to send once the queue is empty
+	lined  []*turn      // the link's transfers that wait for their turn in the session
 }
 
-// Bounds of what may wait in the out-link of a routed link, in octets. Its receiver gave the
-// credit for what comes, however much that is. At routedHigh the sender is told that there is no
-// credit for now, at routedLow that there is again. What comes beyond, because it was under way
-// or is the rest of a message, counts against the session it comes in on. That one may be shared
-// with other routed links, so its window is held only at routedHeld, far above what can be under
-// way.
+// Limits on the backlog of a routed link, in bytes. The receiver's credit limits the number of messages but not their size. Above
+// routedHighWater the sender's credit is suspended, and at routedLowWater it is restored. Bytes beyond the high-water mark were in
+// flight or are the rest of a message, and count against the incoming session. Other routed links may share that session, so its
+// window is closed only at routedSessionLimit, far above what can be in flight.
 const (
 	routedHigh = 1 << 19
 	routedLow  = 1 << 18
@@ -49,37 +47,38 @@ const (
 var rejectTag = amqp.Raw(amqp.AppendRejected(nil, &amqp.Error{
 	Condition: amqp.ErrCondInvalidField, Description: "delivery tag length exceeded"}))
 
-// A linkWord tells one half of a routed link what the other half has learnt.
+// A routedLinkEvent passes news from one half of a routed link to the other, which is on another connection.
 type linkWord struct {
 	kind wordKind
-	in   *inLink  // of the first three kinds
-	out  *outLink // of wordDrained
+	in   *inLink  // for the first three kinds
+	out  *outLink // for linkEventDrained
 	n    uint32
-	ev   *event      // of wordEvent
-	via  *brokerLink // of wordOfferDrained
+	ev   *event      // for linkEventCore
+	via  *brokerLink // for the two offer kinds
 }
 
 type wordKind uint8
 
 const (
-	wordFlow    wordKind = iota // the receiver has given n credit, or changed its mind about drain
+	wordFlow    wordKind = iota // the receiver has given n credit or changed the drain flag
 	wordGrant                   // n deliveries did not use their credit
-	wordChoke                   // look whether too much waits
-	wordDrained                 // the sender has used up n credit without sending (RT L27)
-	wordEvent                   // the core is to know, now that the sender has been told the outcomes
+	wordChoke                   // linkPair.choked has changed
+	wordDrained                 // the sender has drained n credit (RT L27)
+	wordEvent                   // pass an event to the core, now that the sender has received the outcomes
 
-	wordOffer        // a broker link has a new limit
-	wordOfferDrained // the broker has used up n credit without sending
+	wordOffer        // a broker link has a new credit limit
+	wordOfferDrained // the broker has drained n credit
 )
 
+// addLinkEvent adds to the batch an event for the link half that is on c.
 func (b *batch) word(c *Conn, w linkWord) {
 	k := b.to(c)
 	k.next(workWords)
 	k.words = append(k.words, w)
 }
 
-// postOut adds what the core is to decide about an out-link that has gone; of a routed link, not
-// before its deliveries have gone back.
+// postOutLinkEnd adds the core event for an out-link that has ended. For a routed link or a link to a queue, the event is posted
+// only after the outcomes of the link's deliveries have been returned.
 func (b *batch) postOut(ev event) {
 	if p := ev.link.pair; p != nil {
 		b.word(p.in.conn, linkWord{kind: wordEvent, ev: new(ev)})
@@ -92,10 +91,10 @@ func (b *batch) postOut(ev event) {
 	b.post(ev)
 }
 
-// unused gives a sender the credit back of a delivery of which its receiver will see nothing.
+// refundRoutedCredit returns one credit to the sender of a routed link, for a delivery that the receiver will never see.
 func (b *batch) unused(in *inLink) { b.word(in.conn, linkWord{kind: wordGrant, in: in, n: 1}) }
 
-// unsent gives a sender the credit back of a delivery that it aborted before any of it went on.
+// refundAborted returns the credit of a delivery that the sender aborted before any of it was forwarded.
 func (b *batch) unsent(in *inLink) {
 	in.skipped.Add(1)
 	if in.pair != nil {
@@ -105,7 +104,7 @@ func (b *batch) unsent(in *inLink) {
 	}
 }
 
-// keep notes that n octets more wait in the queue of a routed link, or less.
+// addRoutedBacklog adds n bytes, which may be negative, to the backlog of a routed link, and applies or releases backpressure.
 func (c *sender) keep(out *outLink, n int, b *batch) {
 	if n == 0 {
 		return
@@ -129,11 +128,11 @@ func (c *sender) keep(out *outLink, n int, b *batch) {
 	}
 }
 
-// passCredit passes on what a flow of the receiver has brought: credit that the sender has not
-// been given yet, and the drain flag (RT L26, L27). A decrease stays here (RT E53).
+// passCredit forwards a receiver's flow frame to the sender: the credit that the sender does not have yet, and the drain flag (RT
+// L26, L27). A decrease of credit is not forwarded (RT E53).
 func (c *sender) passCredit(out *outLink, b *batch) {
 	in := out.pair.in
-	passed := uint32(out.pair.passed - out.l.DeliveryCount()) // and not used yet
+	passed := uint32(out.pair.passed - out.l.DeliveryCount()) // credit that was passed on and is still unused
 	n := out.l.Credit() - min(out.l.Credit(), passed)
 	out.pair.passed += amqp.Serial(n)
 	drain := out.l.Drain
@@ -142,8 +141,8 @@ func (c *sender) passCredit(out *outLink, b *batch) {
 	}
 }
 
-// turn returns the session in which the word has to keep its place, if any, and whether it may leave
-// that when there is no room: credit that was drained comes behind the deliveries before it.
+// ordering returns the session in whose frame order the event must stay, or nil. passes reports whether it may overtake transfers
+// that are blocked. Drained credit must not overtake the earlier deliveries of its link.
 func (w *linkWord) turn() (s *session, passes bool) {
 	switch w.kind {
 	case wordFlow:
@@ -154,7 +153,7 @@ func (w *linkWord) turn() (s *session, passes bool) {
 	return nil, false
 }
 
-// linkSays carries out a word of the other half of a routed link.
+// handleLinkEvent handles an event from the other half of a routed link.
 func (c *sender) linkSays(w *linkWord, b *batch) {
 	if s, passes := w.turn(); s != nil && c.waits(s, passes) {
 		w := *w
@@ -170,7 +169,7 @@ func (c *sender) linkSays(w *linkWord, b *batch) {
 		c.drain(w.out, b)
 		return
 	case wordEvent:
-		b.post(*w.ev) // behind what the core is to know of the link from before
+		b.post(*w.ev) // after the link's earlier events
 		b.parted = true
 		return
 	}
@@ -190,8 +189,8 @@ func (c *sender) linkSays(w *linkWord, b *batch) {
 	}
 }
 
-// passed gives the sender credit that its receiver gave. There is more than half of all
-// numbers of it to be had at no time, so that serial numbers can tell before from after.
+// grantRoutedCredit gives the sender n credit from its receiver. Outstanding credit is kept below 2^31, so that serial number
+// comparison stays valid; the rest is held in in.pending.
 func (c *sender) passed(in *inLink, n uint32) {
 	all := uint64(in.pending) + uint64(n)
 	now := min(all, math.MaxInt32-uint64(in.l.CreditOut()))
@@ -203,11 +202,11 @@ func (c *sender) passed(in *inLink, n uint32) {
 	}
 }
 
-// emptied does what had to wait until the queue of a routed link was empty.
+// routedQueueEmptied sends the drain reply and the detach that were waiting for the queue of a routed link to empty.
 func (c *sender) emptied(out *outLink, b *batch) {
 	if out.pair.drains > 0 {
 		n := min(out.pair.drains, out.l.Credit())
-		out.pair.passed -= amqp.Serial(out.pair.drains - n) // what the receiver had taken back (RT E53)
+		out.pair.passed -= amqp.Serial(out.pair.drains - n) // credit that the receiver had revoked (RT E53)
 		out.pair.drains = 0
 		out.l.DrainedBy(n)
 		out.drained = out.l.Credit() == 0
@@ -219,28 +218,27 @@ func (c *sender) emptied(out *outLink, b *batch) {
 	}
 }
 
-// chain is the life of a routed link at this router: the half that a peer attached, and the half
-// that this router attached for it, to a container or to the next router (RT L7, L8). The core
-// owns it.
+// linkChain is the control-plane state of a routed link. The near half is the link that a peer attached. The far half is the link
+// that this router attached for it, to a container or to the next router (RT L7, L8). The core owns the chain.
 //
-// Each half is detached once from this end, with what the far side of the other half said
-// (RT L31): the first detach is passed on, and the answer to it is passed back.
+// The router detaches each half once, with the closed flag and error of the other half's peer (RT L31): the first detach is passed
+// on, and its answer is passed back.
 type chain struct {
 	r         *core
 	near, far half
-	attach    *amqp.Attach // of the near peer; nil once it is answered with a link
+	attach    *amqp.Attach // the near peer's attach; nil once the link is established
 	answer    func(*amqp.Attach) *amqp.Attach
-	answered  bool // our attach has gone to the near peer
-	refused   bool // and it has no terminus: the far end's detach is to come
+	answered  bool // the router's attach has been sent to the near peer
+	refused   bool // that attach had no terminus, so the far end's detach will follow
 	survives  bool
 }
 
-// half is one end of a chain.
+// chainHalf is one of the two links of a linkChain.
 type half struct {
 	x        *chain
 	link     *Link
-	detached bool // the peer's detach is here
-	told     bool // our detach is sent, or is to be behind what is queued
+	detached bool // the peer's detach has arrived
+	told     bool // the router's detach has been sent, or waits behind queued transfers
 	gone     bool // lost with its session or connection
 }
 
@@ -250,15 +248,15 @@ var errAnswerTooLong = &amqp.Error{Condition: amqp.ErrCondFrameSizeTooSmall, Des
 
 var errLinkLost = &amqp.Error{Condition: "qd:routed-link-lost", Description: "Connectivity to the peer container was lost"}
 
-// routeLink attaches a link for one that a peer attached, if it is to be routed. said is what an interior
-// router has to say to that.
+// routeLink handles an attach that matches a link route, and reports whether it did. said is the interior router's answer to a
+// lookup.
 func (r *core) routeLink(l *link, a *amqp.Attach, said Said) (done bool) {
 	c := l.conn
 	if r.queues.templates.Len() > 0 && isQueueClient(l, a) &&
 		r.queues.onlyTemplateRoute(l.in != nil, c.remote.Load().tenant.Full(address.Plain(terminusOf(a).address))) {
 		return false
 	}
-	q := &r.query // used again, so that other attaches cost no garbage
+	q := &r.query // reused, so that attaches that are not routed allocate nothing
 	q.Attach, q.Container, q.Tenant, q.InterRouter = a, c.ContainerID(), c.remote.Load().tenant, c.o.Role == RoleInterRouter
 	q.Uplink, q.Said, q.FromRouter, q.Broker = r.edge.asked(c), said, c.o.Role.OfRouters(), c.o.Broker
 	d := r.routing.Route(q)
@@ -288,10 +286,11 @@ func (r *core) routeLink(l *link, a *amqp.Attach, said Said) (done bool) {
 	return true
 }
 
-// routedCopies is what a routed link takes beyond its near half, in links: the far half, and the attaches that the chain keeps.
+// routedCopies is the memory that a routed link needs in addition to its near half, counted in links: the far half, and the
+// attaches that the chain keeps.
 const routedCopies = 2
 
-// begin attaches the far half and pairs it with the near one.
+// attachFar attaches the far half and pairs it with the near one. It returns the error with which to refuse the link, or nil.
 func (x *chain) begin(d *RoutedLink) *amqp.Error {
 	to := d.Conn
 	if to == nil {
@@ -303,7 +302,7 @@ func (x *chain) begin(d *RoutedLink) *amqp.Error {
 	near := x.near.link
 	sess := near.sess
 	near.conn.lock()
-	if sess.s.LinkCount() == 1 { // this one: there is nothing to be near to
+	if sess.s.LinkCount() == 1 { // this is the session's only link, so its earlier far sessions no longer matter
 		sess.shares = nil
 	}
 	near.l.KeepCopies(routedCopies) // the peer's next attach or begin checks the total
@@ -327,7 +326,7 @@ func (x *chain) begin(d *RoutedLink) *amqp.Error {
 	if written != "" {
 		p.owningAddr = string(address.MobileKey('0', written))
 	}
-	if near.in != nil { // the in-link first: from then on the out-link's credit comes to it
+	if near.in != nil { // pair the in-link first, because pairing the out-link passes credit to it
 		x.r.pairLink(near, p, false)
 		x.r.pairLink(far, p, true)
 	} else {
@@ -337,8 +336,8 @@ func (x *chain) begin(d *RoutedLink) *amqp.Error {
 	return nil
 }
 
-// pairLink makes a link one half of a pair. What credit its peer has given already is passed on
-// (RT L13). far says that it is the half this router attached.
+// pairLink makes l one half of p, and passes on any credit that its peer has already given (RT L13). far is true for the half that
+// this router attached.
 func (r *core) pairLink(l *Link, p *pair, far bool) {
 	b := r.newBatch()
 	c := l.conn
@@ -364,8 +363,7 @@ func (r *core) pairLink(l *Link, p *pair, far bool) {
 	b.done()
 }
 
-// refuse answers the near peer's attach with one whose terminus is not there, and detaches
-// (RT E18).
+// refuse answers the near peer with an attach that lacks the requested terminus, and then detaches (RT E18).
 func (x *chain) refuse(closed bool, err *amqp.Error) {
 	own := *x.attach
 	near := x.near.link
@@ -390,7 +388,7 @@ func (x *chain) refuse(closed bool, err *amqp.Error) {
 	x.r.touch(c)
 }
 
-// Attached puts the link into service: the far end has answered (RT L8).
+// Attached implements LinkOwner. The far end has answered, so the near peer is answered and the link enters service (RT L8).
 func (h *half) Attached(a *amqp.Attach) {
 	x := h.x
 	x.far.link.setUp()
@@ -414,8 +412,9 @@ func (h *half) Attached(a *amqp.Attach) {
 		s.unlock()
 		return
 	}
-	refused := near.in != nil && reply.Target == nil && reply.Coordinator == nil || near.out != nil && reply.Source == nil
-	if reply.Name = near.l.Name; !refused && !s.eng.TakesAttach(reply) { // see begin
+	refused := (near.in != nil && reply.Target == nil && reply.Coordinator == nil) || (near.out != nil && reply.Source == nil)
+	reply.Name = near.l.Name
+	if !refused && !s.eng.TakesAttach(reply) { // as for the far half in attachFar
 		s.unlock()
 		x.near.tell(true, errAnswerTooLong)
 		x.r.noteRefused(x.near.link.link, x.attach, errAnswerTooLong, "")
@@ -434,12 +433,12 @@ func (h *half) Attached(a *amqp.Attach) {
 	x.r.logAttach(in.link, x.attach)
 	x.r.logAttach(out.link, x.attach)
 	x.answer = nil
-	if !refused { // the link may last, and an attach may be as long as a frame
+	if !refused { // free the attach, which may be as large as a frame, because the link may live long
 		x.attach = nil
 	}
 }
 
-// setUp puts one half into service.
+// putInService marks the link as up and sends the transfers that are already queued.
 func (l *Link) setUp() {
 	b := l.r.newBatch()
 	c := l.conn
@@ -457,13 +456,13 @@ func (l *Link) setUp() {
 	l.r.touch(c)
 }
 
-// Detached passes a detach on, or the answer to one back.
+// Detached implements LinkOwner. It passes a detach on to the other half, or the answer to a detach back.
 func (h *half) Detached(closed bool, err *amqp.Error) {
 	h.detached = true
 	if h.link.l.LocalDetached() {
-		h.told = true // if not by the chain, then for breaking the rules
+		h.told = true // by the chain, or by the engine after a protocol violation
 		if h == &h.x.near && !h.x.answered {
-			h.x.refuse(true, nil) // that detach waits for an attach to go behind
+			h.x.refuse(true, nil) // that detach cannot be sent before an attach
 		}
 	}
 	if h == &h.x.far && !h.x.near.told && err != nil && h.x.refused {
@@ -475,13 +474,13 @@ func (h *half) Detached(closed bool, err *amqp.Error) {
 	}
 	switch {
 	case h.told:
-		h.link.detachNow() // what was to go before it has nobody to go to any more
+		h.link.detachNow() // the peer no longer takes the transfers that were queued before the detach
 	case o.gone:
 		h.tell(closed, nil)
 	}
 }
 
-// Lost tells the other half (RT L33).
+// Lost implements LinkOwner. It detaches the other half with qd:routed-link-lost (RT L33).
 func (h *half) Lost(bool) {
 	h.gone = true
 	if o := h.other(); !o.gone && !o.told {
@@ -496,7 +495,7 @@ func (h *half) other() *half {
 	return &h.x.near
 }
 
-// tell sends our detach.
+// sendDetach sends the router's detach on this half. A near half that has not been answered is refused.
 func (h *half) tell(closed bool, err *amqp.Error) {
 	h.told = true
 	switch x := h.x; {
@@ -510,7 +509,7 @@ func (h *half) tell(closed bool, err *amqp.Error) {
 	}
 }
 
-// detachAfter sends a detach behind what is queued. Its answer is told to the owner.
+// detachAfterQueue sends a detach after the queued transfers. The owner is notified of the peer's answer.
 func (l *Link) detachAfter(closed bool, err *amqp.Error) {
 	c := l.conn
 	b := l.r.newBatch()
@@ -532,7 +531,7 @@ func (l *Link) detachAfter(closed bool, err *amqp.Error) {
 	l.r.touch(c)
 }
 
-// detachNow sends a detach that waits still.
+// sendPendingDetach sends at once a detach that is waiting for the queue to empty.
 func (l *Link) detachNow() {
 	if l.out == nil {
 		return

@@ -17,17 +17,17 @@ import (
 // Router is one router: an address table and the connections whose messages it forwards.
 type Router struct {
 	opts  Options
-	node  string // area and id, as in x-opt-qd.trace; "" on an edge router, which is not in it (RT F84)
+	node  string // area and id, as in x-opt-qd.trace; "" on an edge router, which does not appear in traces (RT F84)
 	home  address.Home
 	start time.Time
-	awake atomic.Int64 // since when the router has not stood still, nanoseconds on its clock
+	awake atomic.Int64 // when the process last resumed after a pause, in nanoseconds on the router's clock; timeouts count from then
 
 	identity    atomic.Uint64
 	connNumber  atomic.Uint64
-	gone        atomic.Int64  // links gone since the last trim
+	gone        atomic.Int64  // links that have ended since the last heap trim
 	redirected  atomic.Uint64 // deliveries that took a fallback
-	droppedLate atomic.Uint64 // settled deliveries dropped on the way out
-	autoLinks   atomic.Uint64 // how many there are
+	droppedLate atomic.Uint64 // presettled deliveries dropped at an out-link
+	autoLinks   atomic.Uint64 // number of autolinks
 	traceAll    atomic.Bool
 	stopping    atomic.Bool             // Close has been called
 	tracing     atomic.Pointer[Tracing] // nil = no spans
@@ -42,22 +42,22 @@ type Router struct {
 	connMu sync.Mutex // guards conns
 	conns  map[uint64]*Conn
 	closed bool
-	empty  chan struct{} // closed when the last connection has gone after Close
+	empty  chan struct{} // closed when the last connection has ended after Close
 
 	links    links
 	visitors visitors
 
-	beatMu sync.Mutex       // guards beats
-	beats  map[uint64]heard // by connection
+	beatMu sync.Mutex       // guards heartbeats
+	beats  map[uint64]heard // by connection identity
 
 	failures failures
 	events   events
-	budget   budget // of messages
-	linkRoom budget // of what peers attach
+	budget   budget // memory for messages
+	linkRoom budget // memory for the sessions and links of peers
 	memory   memoryKeeper
 	trimmer  trimmer
-	trimming atomic.Bool  // memory is being given back now
-	trimTook atomic.Int64 // nanoseconds, the last time
+	trimming atomic.Bool  // memory is being returned to the operating system
+	trimTook atomic.Int64 // duration of the last trim, in nanoseconds
 
 	shards    []shard
 	nextShard atomic.Uint64
@@ -67,47 +67,49 @@ type Router struct {
 	writers  sync.WaitGroup
 	timers   timers
 
-	linkRoutes atomic.Int64 // configured
+	linkRoutes atomic.Int64 // number of configured link routes
 
 	nodesView atomic.Pointer[knownNodes]
 	maxHops   atomic.Int32 // the topology radius
 
-	uplink atomic.Pointer[Conn]   // of an edge router, the active one
-	joined atomic.Bool            // and it has all links that clients cannot do without
-	cutOff atomic.Pointer[string] // of an edge router, why the active one is of no use; nil when it is
-	beyond *entry                 // of an edge router, all that is not here; it does not change
+	// Set on edge routers only.
+	uplink atomic.Pointer[Conn]   // the active connection to an interior router
+	joined atomic.Bool            // the uplink has all required links
+	cutOff atomic.Pointer[string] // why the uplink is unusable; nil if no link was refused
+	beyond *entry                 // the address that stands for all destinations beyond this router; set once
 
-	neighbours atomic.Int32 // connections with a control link, the receivers of what goes to qdhello
+	neighbours atomic.Int32 // connections with a control link, which are the consumers of qdhello
 
-	coreMu sync.Mutex // held by who is the core; taken before any connection's lock
+	coreMu sync.Mutex // held by the goroutine that acts as the core; taken before any connection's lock
 	core   core
 }
 
-// core is what one goroutine at a time decides about, and how: the one that has entered it. Functions
-// that run in it are given it, by call and by events.
+// core is the control-plane state. Only the goroutine that holds coreMu may use it. Functions receive it through callCore or
+// through an event.
 type core struct {
 	*Router
-	taken   []event           // storage for the queue's next events
+	taken   []event           // spare storage for the event queue
 	net     *linkstate.Engine // nil unless interior
 	nodes   map[string]*node
 	arrived *arrived
-	floods  []*entry // the T addresses of the control protocol, that of link states first
+	floods  []*entry // the T addresses of the control protocol; the first is that of the link-state messages
 	near    map[linkstate.LinkID]*neighbour
 	touched map[*Conn]struct{}
 	open    openConns
 	judge   judge
 	reply   reply
+	// entrySeq numbers the address entries in order of creation.
 	order   uint64
-	dropped int         // entries, since the table was made
+	dropped int         // entries removed since the table's map was allocated
 	routing LinkRouting // nil without link routes
 	query   LinkQuery
 	strays  strays
-	edge    *edge // nil but on edge routers
+	edge    *edge // nil unless this is an edge router
 	queues  directory
 
 	exchanges      Roster[*exchange]
-	exchangeAt     map[string]*exchange // by their addresses, as written
-	bindings       Roster[*binding]     // of all exchanges; named within each
+	exchangeAt     map[string]*exchange // by address, as configured
+	bindings       Roster[*binding]     // of all exchanges; names are unique only within an exchange
 	reconnects     Roster[*reconnect]
 	warnedExchange bool
 }
@@ -158,10 +160,10 @@ func (r *Router) logf(module string, level Level, format string, args ...any) {
 // radius is how many hops the farthest router of the network is away (RT F52).
 func (r *Router) radius() int { return int(r.maxHops.Load()) }
 
-// NextIdentity draws from the one counter that links and configured entities share (MG 5).
+// NextIdentity returns the next value of the counter that links and configured entities share (MG 5).
 func (r *Router) NextIdentity() uint64 { return r.identity.Add(1) }
 
-// NextConnectionID draws the number of a new connection, or of an attempt at one.
+// NextConnectionID returns the identity for a new connection or connection attempt.
 func (r *Router) NextConnectionID() uint64 { return r.connNumber.Add(1) }
 
 func (r *Router) addConn(c *Conn) {
@@ -198,6 +200,7 @@ func (r *Router) removeConn(c *Conn, opened bool) {
 	}
 }
 
+// allConns returns all connections, or those with the given identities, oldest first.
 func (r *Router) allConns(only ...uint64) (list []*Conn) {
 	r.connMu.Lock()
 	for _, id := range only {
@@ -213,14 +216,14 @@ func (r *Router) allConns(only ...uint64) (list []*Conn) {
 	return list
 }
 
-// ShuttingDown is what peers are told when the router is stopped.
+// ShuttingDown is the error description that peers receive when the router stops.
 const ShuttingDown = "router is shutting down"
 
-// closeWait is how long Close lets connections take to end in good order (CFG A28).
+// closeWait is how long a peer has to answer a close frame (CFG A28).
 const closeWait = time.Second
 
-// Close ends all connections, with a word to their peers, and then all goroutines. Connections
-// that do not answer within a second are cut.
+// Close sends a close frame on every connection, and then stops all goroutines. Connections that do not answer within a second are
+// cut.
 func (r *Router) Close() {
 	r.connMu.Lock()
 	if r.closed {
@@ -259,21 +262,21 @@ func (r *Router) Close() {
 	<-r.coreDone
 }
 
-// dropLink forgets a link that came to nothing.
+// dropLink removes a link that never entered service.
 func (r *Router) dropLink(l *link) {
 	l.removed = true
 	r.links.drop(l)
 }
 
-// retire keeps the counts of a link that is gone.
+// retireLink removes a link that has ended, and adds its counters to the router's totals.
 func (r *Router) retire(l *link, k *linkCounts) {
 	k.Stuck = 0
 	r.gone.Add(1)
 	r.links.retire(l, k)
 }
 
-// KillConnection cuts a connection without a word to its peer (RT E6, MG 7.10), not one between interior routers. by is
-// the connection that asked.
+// KillConnection cuts a connection without a close frame (RT E6, MG 7.10). Inter-router connections cannot be killed. by is the
+// connection that made the request.
 func (r *Router) KillConnection(id, by uint64) error {
 	r.connMu.Lock()
 	c := r.conns[id]

@@ -15,82 +15,82 @@ import (
 	"qdrouter/amqp"
 )
 
-// Tracing has a router tell what it does with messages whose senders are traced (W3C Trace Context). It starts no trace,
-// and messages pass as they came.
+// Tracing makes a router report spans for messages that carry a sampled trace context (W3C Trace Context). The router starts no
+// traces and does not modify the messages.
 type Tracing struct {
-	// Share is which part of the traces it tells of, up to 1. Their ids decide, so that all routers of one share tell of
-	// the same ones.
+	// Share is the fraction of traces to report, up to 1. The trace id decides, so that routers with the same Share report the same
+	// traces.
 	Share float64
-	// Done gets each span at its end. Connections are locked then: it must not wait.
+	// Done receives each span when it ends. A connection may be locked, so it must not block.
 	Done func(*Span)
 
 	open   atomic.Int64
-	Missed atomic.Uint64 // messages that had no span, as too many were under way
+	Missed atomic.Uint64 // messages that got no span because maxOpenSpans was reached
 }
 
-// mostSpans is how many messages have a span at a time.
+// maxOpenSpans limits how many messages have a span at a time.
 const mostSpans = 50_000
 
-// A Span is what this router did with one message: from its first frame until it was settled or, if it came settled,
-// had left. It does not change any more when Done gets it.
+// A Span describes one message at this router, from its first frame until it was settled or, if it was presettled, sent. It does
+// not change after it is passed to Done.
 type Span struct {
 	TraceContext
 	Start   time.Time
 	Took    time.Duration
-	Address string   // to which it was sent
-	Hop     int      // routers that it had come through
-	Copies  int      // that were sent on; 0 = nobody took it
-	To      []string // container ids of who got them: clients, or the next routers; the first few
-	Outcome string   // accepted, rejected, released or modified; "" when it came settled, or its link has gone
-	Reason  string   // that was given for a rejection
-	Waits   []Wait   // for receivers; the first few
+	Address string   // the message's destination address
+	Hop     int      // routers that the message had already passed
+	Copies  int      // copies forwarded; 0 = there was no consumer
+	To      []string // container ids of the clients or routers that got the copies; at most maxSpanDetails
+	Outcome string   // accepted, rejected, released or modified; "" if the message was presettled or its link ended
+	Reason  string   // the error of a rejection
+	Waits   []Wait   // waits for receivers; at most maxSpanDetails
 
 	router  *Router
 	tracing *Tracing
 	began   int64      // on the router's clock
-	mu      sync.Mutex // guards what follows and, until the end, what stands above
-	holders int        // who may add to it: its reader, its sender's session, and each copy on its way out
+	mu      sync.Mutex // guards refs and, until the span ends, the exported fields
+	holders int        // one each for the reader, the unsettled delivery, and every copy that has not been sent
 }
 
-// A Wait is the time that a copy was held back, and by what.
+// A Wait is a period for which a copy was queued, and the reason.
 type Wait struct {
 	For   string // container id of the receiver
 	Why   string
-	After time.Duration // the start of the span
+	After time.Duration // offset from the start of the span
 	Took  time.Duration
 
 	over bool
 }
 
-// shortWait is what is no wait: a long message passes its queue even when nothing holds it back.
+// minWait is the shortest wait that is reported. A large message passes through the queue even when nothing blocks it.
 const shortWait = 100 * time.Microsecond
 
-// mostOfSpan is how many receivers and waits a span names.
+// maxSpanDetails limits how many receivers and how many waits a span lists.
 const mostOfSpan = 8
 
-// A TraceContext is what a message says of the trace that it belongs to.
+// A TraceContext identifies the trace that a message belongs to.
 type TraceContext struct {
 	Trace  [16]byte
-	Parent [8]byte // the span that sent it
-	State  string  // tracestate, which goes on as it is
+	Parent [8]byte // the span that sent the message
+	State  string  // tracestate, passed on unchanged
 }
 
-// takes reports whether the router tells of a trace.
+// samples reports whether the trace is within Share.
 func (t *Tracing) takes(trace [16]byte) bool {
-	random := binary.BigEndian.Uint64(trace[8:]) & (1<<56 - 1) // W3C Trace Context 2: the last seven octets are
+	random := binary.BigEndian.Uint64(trace[8:]) & (1<<56 - 1) // W3C Trace Context 2: the last seven bytes are random
 	return t.Share >= 1 || float64(random) < t.Share*math.Exp2(56)
 }
 
-// SetTracing has the router tell of traced messages from now on; nil ends it.
+// SetTracing starts reporting spans to t, or stops if t is nil.
 func (r *Router) SetTracing(t *Tracing) { r.tracing.Store(t) }
 
-// beginSpan gives a message a span if it is to have one. The reader holds it.
+// beginSpan gives m a span if it has a sampled trace context. The reader holds the first reference.
 func (c *reader) beginSpan(m *message) {
 	if m.in.seenUnsampled(m.payload) || amqp.BeginsBehind(m.payload, amqp.DepthApplicationProperties) {
 		return
 	}
 	s, err := amqp.WalkMessage(m.payload, amqp.DepthApplicationProperties, !m.part)
-	if err != nil && err != amqp.ErrNeedMore || !s.MessageAnnotations.Present() && !m.in.mayBeSampled(m.payload, s.ApplicationProperties) {
+	if (err != nil && err != amqp.ErrNeedMore) || (!s.MessageAnnotations.Present() && !m.in.mayBeSampled(m.payload, s.ApplicationProperties)) {
 		return
 	}
 	context, ok := traceContext(m.payload, &s)
@@ -114,14 +114,14 @@ func (c *reader) beginSpan(m *message) {
 	m.span = span
 }
 
-// spans are those not in use. Forwarding makes no other garbage (BenchmarkTraced).
+// spanPool holds unused spans, which would be the only allocation in forwarding (BenchmarkTraced).
 var spans = sync.Pool{New: func() any { return new(Span) }}
 
-// Release has a span used again. Who got it by Done may call it once, when it has no more use for any part of it.
+// Release returns the span for reuse. The receiver of Done may call it once, and must not use any part of the span afterwards.
 func (s *Span) Release() { spans.Put(s) }
 
-// traceContext finds the context of a sampled trace: in the application properties, where W3C has it, or in the annotations of
-// Proton and of Hono.
+// findTraceContext returns the context of a sampled trace. It looks in the application properties, as W3C specifies, and then in
+// the message annotations that Proton and Hono use.
 func traceContext(b []byte, s *amqp.Sections) (c TraceContext, ok bool) {
 	if c, ok = contextOf(s.ApplicationProperties.Value(b)); ok {
 		return c, true
@@ -143,11 +143,11 @@ func traceContext(b []byte, s *amqp.Sections) (c TraceContext, ok bool) {
 	}
 }
 
-// Messages of one link are mostly alike, and most are not sampled. So an in-link remembers where the last one had its context
-// in the application properties, and looks there first.
+// The messages of one link usually have the same layout, and most are not sampled. So an in-link remembers the offset of the
+// traceparent key in its last message, and checks that offset first.
 const traceparent = "traceparent"
 
-// seenUnsampled reports whether there is a context there, in its usual form, that is not sampled.
+// seenUnsampled reports whether b has an unsampled traceparent, in the usual encoding, at the remembered offset.
 func (in *inLink) seenUnsampled(b []byte) bool {
 	at := int(in.contextAt)
 	const head = traceparent + "\xa1\x37" // a str8 of parentLength follows
@@ -155,7 +155,8 @@ func (in *inLink) seenUnsampled(b []byte) bool {
 	return at > 0 && last < len(b) && b[last] == '0' && string(b[at:at+len(head)]) == head
 }
 
-// mayBeSampled tells of most messages that they are not, which takes less than to go through their properties.
+// mayBeSampled rules out most messages by a byte search, which is faster than decoding their properties. It remembers the key's
+// offset.
 func (in *inLink) mayBeSampled(b []byte, properties amqp.Range) bool {
 	if !properties.Present() {
 		return false
@@ -169,13 +170,13 @@ func (in *inLink) mayBeSampled(b []byte, properties amqp.Range) bool {
 	return !isUnsampled(b[i+len(traceparent):])
 }
 
-// isUnsampled looks at the value of a traceparent.
+// isUnsampled reports whether v is a traceparent value without the sampled flag.
 func isUnsampled(v amqp.Raw) bool {
 	text, ok := stringText(v)
 	return ok && len(text) >= parentLength && !isSampled(text[parentLength-1])
 }
 
-// contextOf reads the entries of a map.
+// contextFromMap reads a sampled trace context from an encoded map.
 func contextOf(v amqp.Raw) (c TraceContext, ok bool) {
 	it, err := amqp.IterMap(v)
 	if err != nil {
@@ -218,24 +219,24 @@ func truncateTraceState(state []byte) []byte {
 	return state[:max(bytes.LastIndexByte(state[:maxTraceState+1], ','), 0)]
 }
 
-// parentLength is that of a traceparent as there are now.
+// parentLength is the length of a version 00 traceparent.
 const parentLength = len("00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01")
 
-// parse reads version-trace-parent-flags, in hexadecimal. It reports false for a trace that its sender does not keep.
+// parseTraceparent reads version-trace-parent-flags, in hexadecimal. It returns false if s is invalid or not sampled.
 func (c *TraceContext) parse(s []byte) bool {
 	const n = parentLength
-	if len(s) < n || s[2] != '-' || s[35] != '-' || s[52] != '-' || len(s) > n && (s[n] != '-' || string(s[:2]) == "00") || string(s[:2]) == "ff" {
+	if len(s) < n || s[2] != '-' || s[35] != '-' || s[52] != '-' || (len(s) > n && (s[n] != '-' || string(s[:2]) == "00")) || string(s[:2]) == "ff" {
 		return false
 	}
 	return isSampled(s[n-1]) && c.decode(s[3:35], s[36:52])
 }
 
-// isSampled looks at the last digit of the flags.
+// isSampled reports whether the last hexadecimal digit of the trace flags has the sampled bit.
 func isSampled(digit byte) bool {
-	return digit >= '0' && digit <= '9' && digit&1 != 0 || digit >= 'a' && digit <= 'f' && digit&1 == 0
+	return (digit >= '0' && digit <= '9' && digit&1 != 0) || (digit >= 'a' && digit <= 'f' && digit&1 == 0)
 }
 
-// parseJaeger reads trace:parent:grandparent:flags, where zeros in front are left out.
+// parseJaeger reads Jaeger's trace:parent:grandparent:flags, whose ids have no leading zeros.
 func (c *TraceContext) parseJaeger(s string) bool {
 	part := strings.Split(s, ":")
 	if len(part) != 4 || len(part[0]) > 32 || len(part[1]) > 16 || part[3] == "" || !isSampled(part[3][len(part[3])-1]) {
@@ -245,7 +246,7 @@ func (c *TraceContext) parseJaeger(s string) bool {
 	return c.decode(fill(part[0], 32), fill(part[1], 16))
 }
 
-// decode takes ids that are not zero.
+// decodeIDs decodes the hexadecimal ids, and reports whether both are valid and not zero.
 func (c *TraceContext) decode(trace, parent []byte) bool {
 	_, err := hex.Decode(c.Trace[:], trace)
 	_, also := hex.Decode(c.Parent[:], parent)
@@ -258,7 +259,7 @@ func (s *Span) hold() {
 	s.mu.Unlock()
 }
 
-// letGo is called once by each who holds the span. The last one ends it.
+// unref drops one reference to the span. Dropping the last one ends the span and passes it to Done.
 func (s *Span) letGo() {
 	s.mu.Lock()
 	s.holders--
@@ -268,7 +269,7 @@ func (s *Span) letGo() {
 		s.Took = time.Duration(s.router.now() - s.began)
 		s.Start = time.Now().Add(-s.Took)
 		for i := range s.Waits {
-			if w := &s.Waits[i]; !w.over { // it never left
+			if w := &s.Waits[i]; !w.over { // the copy was never sent
 				w.Took = s.Took - w.After
 			}
 		}
@@ -278,7 +279,7 @@ func (s *Span) letGo() {
 	}
 }
 
-// goesTo notes on which ways the message goes on, none maybe.
+// recordLegs records the destinations of the message, of which there may be none.
 func (s *Span) goesTo(m *message, legs []leg) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -287,7 +288,7 @@ func (s *Span) goesTo(m *message, legs []leg) {
 	}
 	s.Copies = len(legs)
 	for i := range legs[:min(len(legs), mostOfSpan)] {
-		to := m.in.conn.r.opts.ID // one who answers for the router
+		to := m.in.conn.r.opts.ID // an in-process subscriber
 		if out := legs[i].out; out != nil {
 			to = out.conn.remote.Load().container
 		}
@@ -298,7 +299,7 @@ func (s *Span) goesTo(m *message, legs []leg) {
 	}
 }
 
-// waits notes that a copy has to wait at its link.
+// beginWait records that a copy has been queued at out.
 func (s *Span) waits(out *outLink, why string, now int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -307,7 +308,7 @@ func (s *Span) waits(out *outLink, why string, now int64) {
 	}
 }
 
-// goes notes that it has begun to leave.
+// endWait records that the copy queued at out has started to be sent.
 func (s *Span) goes(out *outLink, now int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -320,7 +321,7 @@ func (s *Span) goes(out *outLink, now int64) {
 	}
 }
 
-// whyHeld is why a copy has to wait at a link now.
+// waitReason returns why a copy cannot be sent on out now.
 func (c *sender) whyHeld(out *outLink) string {
 	switch {
 	case out.pair != nil && !out.up:
@@ -335,7 +336,7 @@ func (c *sender) whyHeld(out *outLink) string {
 	return "others before it"
 }
 
-// follow keeps the span of a delivery until it is settled.
+// attachSpan keeps a reference to the span of d until d is settled.
 func (c *sender) follow(d *delivery, s *Span) {
 	if c.spans == nil {
 		c.spans = map[*delivery]*Span{}
@@ -344,7 +345,7 @@ func (c *sender) follow(d *delivery, s *Span) {
 	d.traced, c.spans[d] = true, s
 }
 
-// endSpan notes what became of a delivery; state is nil when nobody has said.
+// endSpan records the outcome of d and drops its reference to the span. state is nil if there is no outcome.
 func (c *sender) endSpan(d *delivery, state amqp.Raw) {
 	s := c.spans[d]
 	delete(c.spans, d)

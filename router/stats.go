@@ -14,7 +14,7 @@ import (
 	"qdrouter/router/linkstate"
 )
 
-// RouterStats is the core view of the router entity (RT 6.3). What links have counted is summed up here.
+// RouterStats has the counters of the router entity (RT 6.3). The delivery counts are sums over all links, past and present.
 type RouterStats struct {
 	AddrCount, LinkCount, NodeCount, LinkRouteCount, AutoLinkCount, ConnectionCount uint64
 
@@ -25,12 +25,12 @@ type RouterStats struct {
 	RedirectedToFallback                                                  uint64
 	LinksBlocked                                                          uint32
 	UptimeSeconds                                                         uint32
-	MemoryUsage                                                           uint64 // octets of virtual memory, 0 = unknown
-	ResidentMemory                                                        uint64 // octets of memory, 0 = unknown
-	MessageMemoryUsed, MessageMemoryLimit                                 uint64 // octets of messages that wait, and that may
+	MemoryUsage                                                           uint64 // bytes of virtual memory; 0 = unknown
+	ResidentMemory                                                        uint64 // bytes of resident memory; 0 = unknown
+	MessageMemoryUsed, MessageMemoryLimit                                 uint64 // bytes of buffered messages, and their limit
 }
 
-// add takes in the counts of a link, which its lock guards.
+// addLink adds the counters k of l. The link's connection must be locked unless k is a copy.
 func (s *RouterStats) add(l *link, k *linkCounts) {
 	if l.in != nil {
 		s.addIn(l.in, k)
@@ -66,7 +66,7 @@ func (s *RouterStats) addOut(out *outLink, k *linkCounts) {
 	switch {
 	case out.kind == linkControl:
 		return
-	case out.near != nil || role == RoleInterRouter && (out.pair != nil || out.isBrokerLink()):
+	case out.near != nil || (role == RoleInterRouter && (out.pair != nil || out.isBrokerLink())):
 		s.Transit += k.Deliveries
 		return
 	}
@@ -81,7 +81,7 @@ func (s *RouterStats) addOut(out *outLink, k *linkCounts) {
 	}
 }
 
-// sum adds what other links have counted.
+// addTotals adds the delivery counts of o.
 func (s *RouterStats) sum(o *RouterStats) {
 	s.Presettled += o.Presettled
 	s.DroppedPresettled += o.DroppedPresettled
@@ -99,7 +99,7 @@ func (s *RouterStats) sum(o *RouterStats) {
 	s.EgressRouteContainer += o.EgressRouteContainer
 }
 
-// Stats sums up what the router has done.
+// Stats returns the router's current counters.
 func (r *Router) Stats() RouterStats {
 	links, s := r.links.all()
 	for _, l := range links {
@@ -131,8 +131,7 @@ func (r *Router) Stats() RouterStats {
 	return s
 }
 
-// memoryUsage is the size of the process in virtual memory, and how much of it is in memory; 0 where
-// the system does not tell.
+// memoryUsage returns the virtual and resident size of the process in bytes, or 0 if the system does not report them.
 func memoryUsage() (virtual, resident uint64) {
 	b, err := os.ReadFile("/proc/self/statm")
 	if err != nil {
@@ -170,7 +169,7 @@ type ConnectionInfo struct {
 	Incoming  bool
 	Container string
 	Security
-	Properties    amqp.Map // of the peer's open
+	Properties    amqp.Map // from the peer's open frame
 	Tenant        string   // with its trailing slash
 	Opened        bool
 	Active        bool
@@ -178,15 +177,15 @@ type ConnectionInfo struct {
 	Trace         bool
 	UptimeSeconds uint32
 	ConnectionCounts
-	Now int64 // when this was so, on the clock of the times among them
+	Now int64 // when the row was read, in nanoseconds on the router's clock
 }
 
-// ConnectionCounts are what a connection notes of itself, noted here and shown as they are.
+// ConnectionCounts are the values that a connection records and management shows unchanged.
 type ConnectionCounts struct {
-	LastDelivery int64 // when one passed, in nanoseconds on the router's clock; 0 = none yet
+	LastDelivery int64 // time of the last delivery, in nanoseconds on the router's clock; 0 = none yet
 }
 
-// Connections returns all connections, oldest first, or only those of the identities given.
+// Connections returns all connections, oldest first, or only those with the given identities.
 func (r *Router) Connections(only ...uint64) []ConnectionInfo {
 	conns := r.allConns(only...)
 	list := make([]ConnectionInfo, 0, len(conns))
@@ -223,26 +222,26 @@ type LinkInfo struct {
 	Peer         uint64 // 0 = none
 
 	LinkCounts
-	IngressHistogram  []uint64 // by router; the zeros at its end are left out, nil = null
+	IngressHistogram  []uint64 // by router index, without trailing zeros; nil = null
 	Priority          uint32
 	SettleRate        uint32 // per second over the last 5 s
 	CreditAvailable   uint32
 	ZeroCreditSeconds uint32
 	Up                bool
 
-	asked *inquiry // for Blocked, of link
+	asked *inquiry // for Blocked
 	link  *link
 }
 
-// LinkCounts are the counters of a link, counted here and shown as they are.
+// LinkCounts are the counters that a link keeps and management shows unchanged.
 type LinkCounts struct {
-	Undelivered, Unsettled                                                            uint64 // at present
+	Undelivered, Unsettled                                                            uint64 // current values
 	Deliveries, Presettled, DroppedPresettled, Accepted, Rejected, Released, Modified uint64
 	Delayed1Sec, Delayed10Sec                                                         uint64
-	Stuck                                                                             uint64 // as the last sweep found it
+	Stuck                                                                             uint64 // as of the last sweep
 }
 
-// Links returns all links, oldest first, or only those of the identities given.
+// Links returns all links, oldest first, or only those with the given identities.
 func (r *Router) Links(only ...uint64) []LinkInfo {
 	var links []*link
 	if len(only) > 0 {
@@ -267,7 +266,7 @@ func (k *linkCounts) fill(i *LinkInfo, now int64) {
 	i.SettleRate = k.rate.perSecond(uint32(now / 1e9))
 }
 
-// info says of a link what management shows.
+// info returns the link's management row.
 func (l *link) info(now int64) LinkInfo {
 	s := l.conn.lock()
 	defer s.unlock()
@@ -313,7 +312,7 @@ func (c *sender) fillOut(out *outLink, i *LinkInfo) {
 	i.IngressHistogram = append([]uint64{}, out.from...)
 	here := i.Presettled + i.Accepted + i.Rejected + i.Released + i.Modified
 	for _, n := range out.from {
-		here -= min(here, n) // what is under way is not in it yet
+		here -= min(here, n) // deliveries in flight are not in the outcome counters yet
 	}
 	switch {
 	case len(out.from) > 0:
@@ -333,26 +332,26 @@ type AddressInfo struct {
 	Containers        uint32
 	RemoteHostRouters []string
 	*AddressCounts
-	TransitOutstanding []int64 // by router; the zeros at its end are left out, nil = null
+	TransitOutstanding []int64 // by router index, without trailing zeros; nil = null
 	Tracked            int64
 	Priority           int32 // -1 = none
 
-	asked *inquiry // for Blocked, of entry
+	asked *inquiry // for Blocked
 	entry *entry
 }
 
-// AddressCounts are the deliveries of an address, counted here and shown as they are.
+// AddressCounts are the delivery counters that an address keeps and management shows unchanged.
 type AddressCounts struct {
 	Ingress, Egress, Transit, ToContainer, FromContainer atomic.Uint64
 	IngressRouteContainer, EgressRouteContainer          atomic.Uint64
 	RedirectedToFallback                                 atomic.Uint64 // RT F43
 
-	// Outcomes are what clients at this router said of the messages they got, and of those that nobody got what this router said:
-	// accepted, rejected, released, modified.
+	// Outcomes counts accepted, rejected, released and modified. It includes the outcomes that local clients gave, and those that
+	// this router gave to messages that reached no consumer.
 	Outcomes [4]atomic.Uint64
 }
 
-// Addresses returns the address table in the order its entries came, or only those of the keys given.
+// Addresses returns the address table in order of creation, or only the entries with the given keys.
 func (r *Router) Addresses(only ...string) []AddressInfo {
 	var entries []*entry
 	r.tableMu.RLock()
@@ -389,8 +388,8 @@ func (r *Router) Addresses(only ...string) []AddressInfo {
 	return list
 }
 
-// allUnderWay returns the unsettled deliveries of an address to other routers, by the index of the
-// router next on the way, and their sum; nil when there are none.
+// transitOutstanding returns the address's unsettled deliveries to other routers, by the index of the next hop, and their sum. The
+// slice is nil if there are none.
 func (a *entry) allUnderWay() (byRouter []int64, sum int64) {
 	a.outstanding.Range(func(index, count any) bool {
 		if n := count.(*atomic.Int64).Load(); n > 0 {
@@ -411,7 +410,7 @@ type NodeInfo struct {
 	Instance        int64
 	LinkState       []string
 	NextHop         string        // "(self)" for this router, "" for neighbours
-	Origins         linkstate.Set // the valid ones, by Index
+	Origins         linkstate.Set // the valid origins, by Index
 	Address         string
 	RouterLink      int64 // -1 = null
 	Cost            int64 // -1 = absent

@@ -10,31 +10,30 @@ import (
 	"qdrouter/amqp"
 )
 
-// A stray is a link that was attached to an ordinary address because no link route was known then,
-// and that nobody is at the other side of: the broker was away, or its router. When a link route
-// covers the address it would wait for ever, while those who attach now are served. So it is
-// detached, with an error by which its client knows to attach again (RT L37).
+// A stray is a link that was bound to an ordinary address because no link route was known at the time (the broker or its router was
+// down), and that has no counterpart there. Once a link route covers the address, new links are routed but the stray would wait
+// forever. So it is detached with an error that tells its client to reattach (RT L37).
 
 var errStray = &amqp.Error{Condition: amqp.ErrCondDetachForced, Description: "A link route leads to the address now: attach again"}
 
-// strayAfter is how long a link route has been there, or the last consumer been gone, before strays
-// are looked for: much of it comes at once when a router or a broker returns.
+// strayDelay is the delay between a change and the scan for strays. It gathers the many changes that occur when a router or broker
+// returns.
 const strayAfter = time.Second
 
-// strays are the addresses to look at. The core owns it.
+// strayScan is the work for the next scan. The core owns it.
 type strays struct {
-	all   bool // a link route has come into reach
+	all   bool // scan every address, because a link route has become reachable
 	some  map[*entry]struct{}
-	timer *Timer // nil when there is nothing to look at
+	timer *Timer // nil if no scan is scheduled
 }
 
-// routeAppeared notes that a link route leads somewhere that led nowhere.
+// routeAppeared schedules a full scan, because a link route has gained its first destination.
 func (r *core) routeAppeared() {
 	r.strays.all = true
 	r.seekStrays()
 }
 
-// consumersGone notes that an address with senders has nobody any more who takes their messages.
+// consumersGone schedules a scan of an address that has senders and has lost its last consumer.
 func (r *core) consumersGone(a *entry) {
 	if r.routing == nil || len(a.ins) == 0 || a.key.Class() != address.Mobile {
 		return
@@ -62,12 +61,11 @@ func (r *core) detachStrays() {
 	}
 }
 
-// straysAtOnce is how many links or addresses are seen to before others have the core: there may be a
-// hundred thousand.
+// linksPerTurn is how many links or addresses a long task handles before it yields the core. There may be a hundred thousand.
 const straysAtOnce = 200
 
-// detachStraysOf detaches the strays of some addresses. links are those of the first that are left, nil
-// when it was not looked at.
+// detachStraysOf detaches the strays of the addresses in list. links are the remaining links of list[0], or nil if that address has
+// not been started.
 func (r *core) detachStraysOf(list []*entry, links []*link) {
 	for range straysAtOnce {
 		if len(list) == 0 {
@@ -89,8 +87,7 @@ func (r *core) detachStraysOf(list []*entry, links []*link) {
 	r.post(event{kind: eventCall, call: func(r *core) { r.detachStraysOf(list, links) }})
 }
 
-// hasStrays reports whether an address has senders that nobody receives from, or receivers that nobody
-// sends to, and links like them are routed now.
+// hasStrays reports whether a has senders but no consumer, or consumers but no sender, and such links would now be link-routed.
 func (r *core) hasStrays(a *entry) bool {
 	if a.key.Class() != address.Mobile || a.exchange != nil {
 		return false
@@ -105,13 +102,13 @@ func (r *core) hasStrays(a *entry) bool {
 	return a.outs.len() > 0 && r.served(false, text)
 }
 
-// served reports whether a link to an address would be routed to somebody now.
+// routeServes reports whether a link to the address would now be routed to a destination.
 func (r *core) served(sends bool, text string) bool {
 	_, now := r.routing.Serves(sends, text, r.reachableRouter)
 	return now
 }
 
-// links returns the senders of an address, its receivers if there are none.
+// strayCandidates returns the senders of the address, or its receivers if it has no sender.
 func (a *entry) links() []*link {
 	list := make([]*link, 0, max(len(a.ins), a.outs.len()))
 	for in := range a.ins {
@@ -125,14 +122,15 @@ func (a *entry) links() []*link {
 	return list
 }
 
-// detachStray detaches a link, unless the router attached it itself.
+// detachStray detaches l with errStray. It spares a link that the router attached, a link that is about to move to a queue, a
+// fallback receiver, and a receiver that has had deliveries.
 func (r *core) detachStray(l *link) {
 	b := r.newBatch()
 	s := l.conn.lock()
-	stray := !r.movesToQueue(l) && l.own == nil && !l.closed && !s.dead && (l.in != nil || !l.fallback && l.counts.Deliveries == 0)
+	stray := !r.movesToQueue(l) && l.own == nil && !l.closed && !s.dead && (l.in != nil || (!l.fallback && l.counts.Deliveries == 0))
 	if stray {
 		if l.in != nil {
-			l.l.TellAnswer = true // what the reader has of a message in progress is its own: it ends that then
+			l.l.TellAnswer = true // the reader owns any partly received message, and aborts it when the peer answers
 		} else {
 			s.closeOut(l.out, b)
 		}

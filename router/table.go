@@ -10,13 +10,13 @@ import (
 	"qdrouter/router/linkstate"
 )
 
-// entry is one entry of the address table.
+// addressEntry is one entry of the address table.
 type entry struct {
 	key      address.Key
 	dist     Distribution
 	priority int32 // 0..9, -1 = none
 	order    uint64
-	endpoint *endpoint // that the address is of, nil for others
+	endpoint *endpoint // the router service at this address, or nil
 
 	// Read by every reader that forwards to the address.
 	fwd  atomic.Pointer[forwarding]
@@ -27,40 +27,39 @@ type entry struct {
 
 	containers      atomic.Int32 // connections that serve a link route
 	directConsumers atomic.Int32 // clients that receive from the queue of this name through broker links
-	controlOnly     bool         // takes messages from control links alone (RT E42)
+	controlOnly     bool         // accepts messages only from control links (RT E42)
 	waiting         waitingLinks
-	outstanding     sync.Map // neighbour.index to *atomic.Int64: unsettled deliveries under way there (RT F25)
+	outstanding     sync.Map // neighbour.index to *atomic.Int64: unsettled deliveries sent to that neighbour (RT F25)
 
 	// Owned by the core.
 	outs    consumers
 	subs    []*subscriber
 	remotes []*node
-	pinned  bool // stays without anybody on it
+	pinned  bool // stays in the table even when unused
 	ins     map[*inLink]struct{}
 
-	fallback    *entry // takes what this one cannot (RT F42)
-	fallbackFor *entry // the other way round
-	advertised  bool   // the network knows of a destination here
+	fallback    *entry // takes the messages that this address has no consumer for (RT F42)
+	fallbackFor *entry // the address whose fallback this is
+	advertised  bool   // advertised to the network as having a local destination
 	followed    followed
 	exchange    *exchange
-	refs        int // next hops and alternates that lead here, AddressHolds and RouteHolds
-	hops        int // the first two of these
+	refs        int // references from exchange next hops and alternates, AddressHolds and RouteHolds
+	hops        int // the part of refs that comes from exchanges
 }
 
-// forwarding is who takes the deliveries of an address. It is immutable.
+// forwarding is the forwarding set: the destinations of an address. It is immutable.
 type forwarding struct {
 	outs    consumers
 	subs    []*subscriber
 	remotes []*node
-	away    []*node // would be, and are out of reach
+	away    []*node // routers that have consumers but are unreachable
 
-	exchange *exchangeView // sends on what comes here; nil mostly
-	bound    int           // bindings and alternate of the exchange
-	fallback *hop          // takes what nobody above takes; nil mostly
+	exchange *exchangeView // the exchange at this address, usually nil
+	bound    int           // number of the exchange's bindings, plus one for an alternate
+	fallback *hop          // used when there is no other destination; usually nil
 }
 
-// hop is another address that messages are sent on to, and what x-opt-qd.to and x-opt-qd.phase
-// of them say.
+// hop is another address to which messages are forwarded, with their values for x-opt-qd.to and x-opt-qd.phase.
 type hop struct {
 	addr  *entry
 	to    []byte
@@ -69,16 +68,15 @@ type hop struct {
 
 var noForwarding = &forwarding{}
 
-// paths is the path count of RT "path count of an address".
+// paths returns the number of destinations (RT "path count of an address").
 func (f *forwarding) paths() int { return f.outs.len() + len(f.subs) + len(f.remotes) + f.bound }
 
 func (a *entry) reachable() bool { return a.fwd.Load().paths() > 0 }
 
-// deliverable reports whether there is, or may be, somebody to take what is sent to the address
-// (RT E44).
+// deliverable reports whether the address or its fallback has a destination (RT E44).
 func (a *entry) deliverable() bool {
 	f := a.fwd.Load()
-	return f.paths() > 0 || f.fallback != nil && f.fallback.addr.reachable()
+	return f.paths() > 0 || (f.fallback != nil && f.fallback.addr.reachable())
 }
 
 // lookup returns the table entry of a key, nil when there is none. Any goroutine may call it.
@@ -89,8 +87,8 @@ func (r *Router) lookup(key address.Key) *entry {
 	return a
 }
 
-// fixedDistribution is that of addresses which no configuration is about: of other routers (RT F30), and of
-// edge routers and the way to all that is not at one (IR 6.2).
+// fixedDistribution returns the distribution of the addresses that cannot be configured: those of interior routers (RT F30), of
+// edge routers, and an edge router's address for everything beyond it (IR 6.2).
 func fixedDistribution(key address.Key) (Distribution, bool) {
 	switch {
 	case key.Class() == address.Router, key == address.Beyond:
@@ -101,6 +99,7 @@ func fixedDistribution(key address.Key) (Distribution, bool) {
 	return 0, false
 }
 
+// ensureAddress returns the table entry of key. If there is none, it creates one with the given distribution and priority.
 func (r *core) addressFor(key address.Key, dist Distribution, priority int32) *entry {
 	if a := r.table[key]; a != nil {
 		return a
@@ -118,14 +117,14 @@ func (r *core) addressFor(key address.Key, dist Distribution, priority int32) *e
 	return a
 }
 
-// A fallback destination takes what the consumers of an address cannot (RT 2.7). It is an entry
-// of its own in the address table, which the forwarding set of the address points to.
+// A fallback destination takes the messages of an address that has no consumer (RT 2.7). It is a separate entry in the address
+// table, to which the address's forwarding set points.
 
-// capFallback makes a link one of the fallback (RT E38): a receiver takes what others cannot, a
-// sender brings back what was stored.
+// capFallback marks a link as a fallback link (RT E38). Such a receiver takes the messages that have no consumer, and such a sender
+// returns them to the address later.
 const capFallback amqp.Symbol = "qd.fallback"
 
-// pairFallback makes the fallback entry of a new address that is configured to have one (RT F42).
+// createFallback creates the fallback entry of a new address that is configured to have one (RT F42).
 func (r *core) pairFallback(a *entry) {
 	if a.key.Class() != address.Mobile || a.key[1] != '0' {
 		return
@@ -155,8 +154,8 @@ func (r *core) dropIfUnused(a *entry) {
 	}
 }
 
-// store makes the core's view of an address the one that readers use. A router out of reach is
-// no destination, though what it has consumers of is kept for its return (IR 9.3).
+// storeForwarding builds the forwarding set of a and makes it visible to readers. An unreachable router is not a destination, but
+// its addresses stay mapped in case it returns (IR 9.3).
 func (r *core) store(a *entry) {
 	f := &forwarding{outs: a.outs, subs: a.subs, remotes: a.remotes}
 	if slices.ContainsFunc(a.remotes, (*node).lost) {
@@ -182,7 +181,8 @@ func (r *core) store(a *entry) {
 	r.queues.destinationsChanged(a)
 }
 
-// publish stores, and gives withheld credit when the address has just become reachable.
+// publishAddress is storeForwarding plus the consequences of a change in reachability: withheld credit, updates for edge routers,
+// and the scan for strays.
 func (r *core) publish(a *entry) {
 	was := a.reachable()
 	r.store(a)
@@ -198,8 +198,8 @@ func (r *core) publish(a *entry) {
 	}
 }
 
-// reopen gives withheld credit when an address that was not reachable now is, to those who send
-// to it and to those whose fallback it is (RT E45).
+// resumeIfReachable gives withheld credit to the senders of a, and of the address whose fallback it is, if a has just become
+// reachable (RT E45). was is its reachability before the change.
 func (r *core) reopen(a *entry, was bool) {
 	if was || !a.reachable() {
 		return
@@ -214,10 +214,10 @@ func (r *core) reopen(a *entry, was bool) {
 	}
 }
 
-// reopenLinks gives the senders their credit, some at a time: there may be a hundred thousand, and
-// others wait for the core.
+// resumeSenders gives the senders of a their withheld credit. It yields the core after every sendersPerTurn links, because there
+// may be a hundred thousand.
 func (r *core) reopenLinks(a *entry) {
-	if !a.deliverable() { // not any more
+	if !a.deliverable() { // no longer deliverable
 		return
 	}
 	if _, changed := r.queues.changed[a.key.Text()]; changed { // the senders may be about to move to a queue, and would lose the credit again
@@ -239,8 +239,7 @@ func (r *core) reopenLinks(a *entry) {
 
 const reopenAtOnce = 1000
 
-// produce binds an in-link to its address. Its sender gets credit when there is somebody
-// to send to (RT E44).
+// bindProducer binds an in-link to its address. The sender gets credit once the address has a destination (RT E44).
 func (r *core) produce(s *sender, in *inLink, a *entry) {
 	in.up, in.bound = true, true
 	in.addr.Store(a)
@@ -252,7 +251,7 @@ func (r *core) produce(s *sender, in *inLink, a *entry) {
 	}
 }
 
-// consume binds an out-link to its address and tells whom that concerns, when it has unlocked s.
+// bindConsumer binds an out-link to its address and unlocks s. It then resumes the address's senders and notifies the network.
 func (r *core) consume(s *sender, out *outLink, a *entry) {
 	out.addr = a
 	out.up, out.bound = true, true
@@ -264,7 +263,7 @@ func (r *core) consume(s *sender, out *outLink, a *entry) {
 			r.lookForTwins(a, true)
 		}
 	}
-	r.store(a) // before the peer can know of its attach
+	r.store(a) // before the peer can see the router's attach
 	credit := out.l.Credit()
 	out.credit.Store(int32(min(credit, 1<<30)))
 	if credit > 0 {
@@ -312,8 +311,7 @@ func (r *core) removeOut(a *entry, out *outLink) {
 	r.dropIfUnused(a)
 }
 
-// localDestination tells the network that an address has got its first local consumer, or lost
-// its last (IR 2.12).
+// setLocalDestination tells the network that an address has gained its first local consumer or lost its last (IR 2.12).
 func (r *core) localDestination(a *entry, has bool) {
 	has = has || a.exchange != nil // RT X6
 	if !a.key.Synced() || a.endpoint != nil {
@@ -334,8 +332,7 @@ func (r *core) localDestination(a *entry, has bool) {
 	}
 }
 
-// usersChanged has an edge router look whether those who send to an address, or receive from it, are now
-// there or not there any more.
+// updateEdgeProxies makes an edge router reconcile its proxy links after the producers or consumers of a have changed.
 func (r *core) usersChanged(a *entry) {
 	if r.edge == nil || r.edge.active() == nil {
 		return
@@ -346,9 +343,8 @@ func (r *core) usersChanged(a *entry) {
 	}
 }
 
-// consumers are the out-links of an address, in chunks. They are immutable to those who read them;
-// the core makes the next ones by with and without, which copy a chunk and the list of chunks and
-// not all there are: 50,000 consumers may leave one after the other.
+// consumerSet holds the out-links of an address, in chunks. It is immutable for readers. The core derives new sets by with and
+// without, which copy only the affected chunks and the chunk list, because 50,000 consumers may leave one after another.
 type consumers struct {
 	chunks [][]*outLink // all but the last are full
 	n      int
@@ -358,10 +354,10 @@ const chunkLinks = 256
 
 func (s *consumers) len() int { return s.n }
 
-// at returns the i-th. They are in no particular order.
+// at returns the i-th link. The links are in no particular order.
 func (s *consumers) at(i int) *outLink { return s.chunks[i/chunkLinks][i%chunkLinks] }
 
-// from returns the i-th and those behind it in the same chunk.
+// chunkFrom returns the i-th link and the later links of the same chunk.
 func (s *consumers) from(i int) []*outLink { return s.chunks[i/chunkLinks][i%chunkLinks:] }
 
 func (s *consumers) appendTo(links []*outLink) []*outLink {
@@ -371,7 +367,7 @@ func (s *consumers) appendTo(links []*outLink) []*outLink {
 	return links
 }
 
-// with adds a link. It is put into a chunk behind what readers see of it.
+// with returns the set with out added. It appends in place, beyond the length that readers of s see.
 func (s consumers) with(out *outLink) consumers {
 	out.place = s.n
 	last := s.n / chunkLinks
@@ -381,7 +377,7 @@ func (s consumers) with(out *outLink) consumers {
 	return consumers{chunks, s.n + 1}
 }
 
-// without takes out a link that is there. The last one takes its place.
+// without returns the set with out removed, which must be a member. The last link takes its position.
 func (s consumers) without(out *outLink) consumers {
 	s.n--
 	moved := s.at(s.n)
@@ -391,7 +387,7 @@ func (s consumers) without(out *outLink) consumers {
 	chunks := slices.Clone(s.chunks)
 	last := s.n / chunkLinks
 	if rest := chunks[last][:s.n%chunkLinks]; len(rest) > 0 {
-		chunks[last] = slices.Clone(rest) // what is behind it is seen by readers
+		chunks[last] = slices.Clone(rest) // clone, because a later append would overwrite an element that readers see
 	} else {
 		chunks[last] = nil
 		chunks = chunks[:last]
@@ -431,7 +427,7 @@ func (r *Router) configFor(text string) *AddressConfig {
 	return cfg
 }
 
-// distributionOf is what an address without an entry would get (RT E31).
+// distributionOf returns the distribution that a new entry for key would get (RT E31).
 func (r *Router) distributionOf(key address.Key) Distribution {
 	if key.Class() == address.Mobile {
 		if cfg := r.configFor(key.Text()); cfg != nil {
@@ -441,8 +437,7 @@ func (r *Router) distributionOf(key address.Key) Distribution {
 	return r.opts.DefaultDistribution
 }
 
-// AddressConfigs returns the configured addresses in the order they were made, or only those of the
-// identities given.
+// AddressConfigs returns the configured addresses in order of creation, or only those with the given identities.
 func (r *Router) AddressConfigs(only ...uint64) []AddressConfig {
 	r.configMu.RLock()
 	defer r.configMu.RUnlock()
@@ -453,7 +448,7 @@ func (r *Router) AddressConfigs(only ...uint64) []AddressConfig {
 	return list
 }
 
-// AddressConfigOf returns the configuration that an address gets, if there is one for it (RT F4).
+// AddressConfigOf returns the configuration that matches an address, if any (RT F4).
 func (r *Router) AddressConfigOf(text string) (cfg AddressConfig, ok bool) {
 	if found := r.configFor(text); found != nil {
 		return *found, true
@@ -461,8 +456,8 @@ func (r *Router) AddressConfigOf(text string) (cfg AddressConfig, ok bool) {
 	return cfg, false
 }
 
-// AddAddressConfig checks and adds an address configuration (RT F8 to F13). It is for addresses
-// that appear from now on. The result has its identity and its normalised text.
+// AddAddressConfig checks and adds an address configuration (RT F8 to F13). It applies only to addresses that enter the table
+// afterwards. The result has its identity and its normalised text.
 func (r *Router) AddAddressConfig(cfg AddressConfig) (AddressConfig, error) {
 	settings := address.Settings{
 		Prefix: cfg.Prefix, Pattern: cfg.Pattern, IngressPhase: cfg.IngressPhase, EgressPhase: cfg.EgressPhase,
@@ -492,8 +487,7 @@ func (r *Router) AddAddressConfig(cfg AddressConfig) (AddressConfig, error) {
 	return cfg, err
 }
 
-// DeleteAddressConfig removes an address configuration; addresses in the table keep what they
-// got from it.
+// DeleteAddressConfig removes an address configuration. Addresses that are already in the table keep their settings.
 func (r *Router) DeleteAddressConfig(id uint64) error {
 	err := ErrNotFound
 	r.call(func(r *core) {

@@ -8,17 +8,17 @@ import (
 	"qdrouter/amqp"
 )
 
-// An edge router leaves the connection in use for another one when that interior router hangs, or refuses a link
-// without which clients here are cut off from the network.
+// An edge router fails over to another connection when its interior router is unresponsive, or refuses a link without which local
+// clients are cut off from the network.
 
-// An unfit is why an edge router would rather use another connection than the one it has.
+// uplinkRefusals records which interior routers have refused a required link.
 type unfit struct {
-	refusals map[string]string // by connector: what its interior router has said
-	left     *Conn             // given up for that
+	refusals map[string]string // the reason, by the connector's host:port
+	left     *Conn             // the connection that the edge router is closing because of a refusal
 }
 
-// refuses takes in that an interior router refuses a link that the edge router cannot do without. Policy judges a
-// connection when it opens (CFG P4), so it is no use to ask again on this one.
+// handleRefusal records that the interior router has refused a required link, and fails over if possible. Policy is fixed when a
+// connection opens (CFG P4), so a retry on the same connection would fail too.
 func (e *edge) refuses(c *Conn, why string) {
 	if c != e.active() || e.r.cutOff.Load() != nil {
 		return
@@ -29,9 +29,9 @@ func (e *edge) refuses(c *Conn, why string) {
 	e.improve()
 }
 
-// improve gives up the connection in use when it is unfit and another one may be fit. An interior router that has
-// refused counts as unfit until a connection to it is lost by itself, as when it starts again: two that both refuse
-// are not tried in turn for ever, each time with all links anew.
+// failOverIfRefused closes the uplink if it has refused a required link and another open connection has not. A refusal is
+// remembered until a connection to that router ends for another reason, such as a restart. Otherwise two routers that both refuse
+// would be tried in turn forever, and all links would be reattached each time.
 func (e *edge) improve() {
 	c := e.active()
 	if e.r.cutOff.Load() == nil || e.unfit.left == c || !slices.ContainsFunc(e.open, e.fit) {
@@ -41,7 +41,7 @@ func (e *edge) improve() {
 	e.leave(c, "the edge router uses another interior router, as this one refuses a link")
 }
 
-// leave ends a connection that is of no use, whether the interior router answers or not.
+// closeUplink closes a connection, and cuts the socket if the interior router does not answer within closeWait.
 func (e *edge) leave(c *Conn, why string) {
 	c.Close(&amqp.Error{Condition: amqp.ErrCondConnectionForced, Description: why})
 	(&Core{e.r}).After(closeWait, func() {
@@ -51,11 +51,12 @@ func (e *edge) leave(c *Conn, why string) {
 	})
 }
 
-// attachLimit is how long an interior router may take to attach the links that clients need, on any line, while another
-// one may do so.
+// attachTimeout is how long an interior router may take to attach the required links, however slow the network. It applies only
+// while another connection is available.
 const attachLimit = 20 * time.Second
 
-// awaitLinks leaves an interior router that has opened the connection and goes no further. It may show signs of life.
+// watchRequiredLinks fails over from an interior router that opens the connection but does not attach the required links. Such a
+// router may still send frames, so no idle timeout detects it.
 func (e *edge) awaitLinks(c *Conn) {
 	(&Core{e.r}).After(attachLimit, func() {
 		if c != e.active() || e.lacks == 0 || e.r.cutOff.Load() != nil {
@@ -71,9 +72,10 @@ func (e *edge) awaitLinks(c *Conn) {
 	})
 }
 
+// usable reports whether no refusal is recorded for the interior router of c.
 func (e *edge) fit(c *Conn) bool { return e.unfit.refusals[c.where()] == "" }
 
-// lost takes in that a connection has ended.
+// connEnded forgets the refusal of the interior router of c, unless the edge router itself closed c because of that refusal.
 func (u *unfit) lost(c *Conn) {
 	if u.left == c {
 		u.left = nil
@@ -82,14 +84,14 @@ func (u *unfit) lost(c *Conn) {
 	}
 }
 
-// prefer puts those that may be fit before the others, each in the order they were opened.
+// sortUsableFirst moves the usable connections to the front. Each group stays in the order of opening.
 func (e *edge) prefer() {
 	rank := map[bool]int{true: 0, false: 1}
 	slices.SortStableFunc(e.open, func(a, b *Conn) int { return cmp.Compare(rank[e.fit(a)], rank[e.fit(b)]) })
 }
 
-// CutOff returns why an edge router does not connect its clients with the network, "" when it does. A connection to an
-// interior router is not enough, as that may close it at once or refuse what the edge router needs (EDGE 5.6).
+// CutOff returns why an edge router's clients cannot reach the network, or "" if they can. An open connection to an interior router
+// is not enough: that router may close it at once or refuse a required link (EDGE 5.6).
 func (r *Router) CutOff() string {
 	if why := r.cutOff.Load(); why != nil {
 		return *why
@@ -100,19 +102,19 @@ func (r *Router) CutOff() string {
 	return ""
 }
 
-// hangSilence is how long an interior router may say nothing, beside what the line takes: each of two heartbeats has
-// had an answer by then, as each gives credit for another one (IR 6.8).
+// uplinkSilenceLimit is how long an interior router may send nothing, in addition to network delay. It covers two heartbeats, each
+// of which the interior router answers with a flow frame (IR 6.8).
 const hangSilence = 5 * time.Second
 
-// hangs reports whether the interior router in use has stopped to answer while there is another one. Where the line is
-// slow what it loses takes some times as long to come after all, and is waited for (EDGE 1.4).
+// uplinkUnresponsive reports whether the active interior router has stopped answering while another connection is open. The limit
+// grows with the round-trip time, because a retransmission on a slow network takes several round trips (EDGE 1.4).
 func (e *edge) hangs() bool {
 	c := e.active()
 	limit := int64(hangSilence) + 4*e.answered
 	return len(e.open) > 1 && e.r.now()-max(c.lastRead.Load(), e.r.awake.Load()) > limit && !c.wire.Unread()
 }
 
-// abandon cuts the connection in use, without a farewell that nobody would read.
+// abandonUplink cuts the active connection without a close frame, which the peer would not read.
 func (e *edge) abandon() {
 	c := e.active()
 	c.expired.Store(&amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded, Description: "the interior router does not answer heartbeats"})

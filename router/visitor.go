@@ -9,13 +9,13 @@ import (
 	"qdrouter/internal/brokerconn"
 )
 
-// A Visitor is the peer of a connection that a broker serves in place of the router. Policy holds for it as for clients of the
-// router, with queues as addresses; the broker asks by these methods, one at a time.
+// A Visitor is a client of a listener of role broker, whose connection the broker serves instead of the router. Policy applies to
+// it as to the router's clients, with queues as addresses. The broker calls its methods, one at a time, to enforce that policy.
 type Visitor struct {
 	r     *Router
 	o     ConnOptions
 	a     Admission
-	links [2]atomic.Int64 // of its own, by its role
+	links [2]atomic.Int64 // the peer's attached links, by roleIndex of its role
 
 	container  string
 	disallowed *Disallowed
@@ -24,16 +24,17 @@ type Visitor struct {
 	properties amqp.Map
 	vhost      string
 	tenant     address.Space
-	conn       brokerconn.Conn // nil until it is admitted
+	conn       brokerconn.Conn // nil until the peer is admitted
 	born       int64           // nanoseconds on the router's clock
 
-	killed, leaving atomic.Bool // by adminStatus, by a reconnect
+	killed, leaving atomic.Bool // closed by adminStatus; being closed by a reconnect
 }
 
-// NewVisitor returns one that has not sent its open yet.
+// NewVisitor returns the Visitor for a connection whose peer has not sent its open frame yet.
 func (r *Router) NewVisitor(o *ConnOptions) *Visitor { return &Visitor{r: r, o: *o} }
 
-// Open judges the open of the peer, and has ours say what its group may have. One that is refused is told so behind it.
+// Open applies policy to the peer's open, and sets the limits of its group in ours. If it returns an error, the broker sends its
+// open and then a close with that error.
 func (v *Visitor) Open(o *amqp.Open, ours *amqp.ConnConfig) *amqp.Error {
 	v.container = o.ContainerID
 	if admit := v.r.opts.Admit; admit != nil {
@@ -60,7 +61,7 @@ func (v *Visitor) Open(o *amqp.Open, ours *amqp.ConnConfig) *amqp.Error {
 	return nil
 }
 
-// Refused is why Open refused the peer, nil if it did not. It is called when the connection has ended.
+// Refused returns the reason why Open refused the peer, or nil. It is called after the connection has ended.
 func (v *Visitor) Refused() error {
 	if v.disallowed == nil {
 		return nil
@@ -68,7 +69,7 @@ func (v *Visitor) Refused() error {
 	return v.disallowed
 }
 
-// Leave notes the end of the connection.
+// Leave records the end of the connection.
 func (v *Visitor) Leave() {
 	if v.conn != nil {
 		v.unregister()
@@ -78,7 +79,7 @@ func (v *Visitor) Leave() {
 	}
 }
 
-// Attach judges a link that the peer attaches, and counts it if it may be.
+// Attach applies policy to a link that the peer attaches, and counts the link if it is allowed.
 func (v *Visitor) Attach(a *amqp.Attach) *amqp.Error {
 	if r := v.a.Rights; r != nil {
 		if d := r.judge(a, v.o.User, int(v.links[index(a.Role)].Load())); d != nil {
@@ -95,7 +96,7 @@ func (v *Visitor) Attach(a *amqp.Attach) *amqp.Error {
 	return nil
 }
 
-// Detach notes that a link is gone, which Attach has admitted.
+// Detach records the end of a link that Attach allowed. peers is the peer's role on the link.
 func (v *Visitor) Detach(peers amqp.Role) { v.links[index(peers)].Add(-1) }
 
 func index(r amqp.Role) int {
@@ -105,7 +106,7 @@ func index(r amqp.Role) int {
 	return 1
 }
 
-// MaxMessageSize is how many octets a message of the peer may have; 0 = any number.
+// MaxMessageSize returns the largest message that the peer may send, in bytes; 0 = no limit.
 func (v *Visitor) MaxMessageSize() uint64 {
 	if v.a.Rights == nil {
 		return 0
@@ -113,7 +114,7 @@ func (v *Visitor) MaxMessageSize() uint64 {
 	return v.a.Rights.MaxMessageSize
 }
 
-// Message judges a message. to is the address that it names, if its link does not; "" if it does.
+// Message applies policy to a message. to is the message's own address on an anonymous link, and otherwise "".
 func (v *Visitor) Message(payload []byte, to string) *amqp.Error {
 	r := v.a.Rights
 	switch {
@@ -123,7 +124,7 @@ func (v *Visitor) Message(payload []byte, to string) *amqp.Error {
 	case !r.UserIDProxy:
 		s, err := amqp.WalkMessage(payload, amqp.DepthProperties, true)
 		if err != nil {
-			return nil // who takes the message says so
+			return nil // the broker reports the malformed message
 		}
 		if id, _, err := s.UserID(payload); err == nil && len(id) > 0 && string(id) != v.o.User {
 			return errUserID
@@ -132,7 +133,7 @@ func (v *Visitor) Message(payload []byte, to string) *amqp.Error {
 	return nil
 }
 
-// limit has our open say what the peer's group may have.
+// applyLimits sets the limits of the peer's group in the configuration of the local open frame.
 func (a *Admission) limit(ours *amqp.ConnConfig) {
 	if a.MaxFrameSize > 0 {
 		ours.MaxFrameSize = max(a.MaxFrameSize, amqp.MinMaxFrameSize)

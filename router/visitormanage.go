@@ -19,8 +19,8 @@ const RoleBroker Role = 255
 // errVisitorTrace refuses the frame trace of a connection that a broker serves.
 var errVisitorTrace = error(wireText("Protocol trace is not supported on a listener of role broker"))
 
-// visitors are the open connections of listeners of role broker. The broker calls in with its lock held, so that lock
-// must not be taken under mu.
+// visitorSet holds the open connections of listeners of role broker. The broker calls in with its lock held, so that lock must not
+// be taken under mu.
 type visitors struct {
 	mu   sync.Mutex
 	byID map[uint64]*Visitor
@@ -189,7 +189,7 @@ func (r *Router) killVisitor(id, by uint64) error {
 	return nil
 }
 
-// seeOff closes the connection for its client to reconnect, once its deliveries are settled or settleWait has passed.
+// closeGracefully closes the connection for its client to reconnect, once its deliveries are settled or settleWait has passed.
 func (v *Visitor) seeOff(r *core, reason string) {
 	if v.leaving.Swap(true) {
 		return

@@ -10,56 +10,56 @@ import (
 	"qdrouter/address"
 )
 
-// Why nothing moves is found out when somebody asks, from what links and addresses know of themselves
-// anyway: it costs the way of a message nothing.
+// The reason why messages are blocked is worked out on request, from state that links and addresses keep anyway. Diagnosis
+// therefore costs forwarding nothing.
 
 // Codes of [Blocked].
 const (
-	BlockedNoConsumer = "no-consumer" // nobody receives from the address, here or at another router
-	BlockedPathLost   = "path-lost"   // who does is at a router that cannot be reached
-	BlockedNoCredit   = "no-credit"   // the receiver lets nothing be sent to it
-	BlockedDraining   = "draining"    // it took back the credit it had given
-	BlockedNotReading = "not-reading" // it has given credit and does not read its connection
-	BlockedUnsettled  = "unsettled"   // it has messages and does not say what became of them
-	BlockedMemory     = "memory"      // much waits already, and messageMemory is nearly used up
-	BlockedRefused    = "refused"     // a link for the address was refused a moment ago
-	BlockedBrokerDown = "broker-down" // the broker that has the address is not connected; told by the agent
+	BlockedNoConsumer = "no-consumer" // the address has no consumer at any router
+	BlockedPathLost   = "path-lost"   // the consumer is at a router that is unreachable
+	BlockedNoCredit   = "no-credit"   // the receiver gives no credit
+	BlockedDraining   = "draining"    // the receiver has drained its link and given no credit since
+	BlockedNotReading = "not-reading" // the receiver has given credit but does not read its connection
+	BlockedUnsettled  = "unsettled"   // the receiver does not settle its messages
+	BlockedMemory     = "memory"      // buffered messages have nearly used up messageMemory
+	BlockedRefused    = "refused"     // a link to the address was refused recently
+	BlockedBrokerDown = "broker-down" // the address's broker is not connected; reported through Options.Outages
 )
 
-// Blocked says why messages wait on a link or at an address, and who could change that.
+// Blocked explains why messages wait on a link or at an address, and names the peer that is responsible.
 type Blocked struct {
 	Code       string
-	Text       string // a sentence without its full stop that names who it is
-	Connection uint64 // of who it is, at this router; 0 = nobody in particular, or at another router
-	Router     string // the id of the router that he is connected to, "" = nobody in particular
+	Text       string // a sentence, without a full stop, that names the responsible peer
+	Connection uint64 // that peer's connection at this router; 0 = no single peer, or one at another router
+	Router     string // the id of the router that the peer is connected to; "" = no single peer
 }
 
-// Links that have been without credit for less than this, in nanoseconds, are not blocked but busy.
+// minBlockedTime is how long a link must be without credit to count as blocked rather than busy, in nanoseconds.
 const busyFor = int64(1e9)
 
-// A refusal is told of for so long: clients try again sooner.
+// refusalWindow is how long a refused link is reported. Clients retry more often than that.
 const refusalFor = time.Minute
 
-// An inquiry answers for the rows of one request. What it finds of an address holds for all its links.
-// It is asked through them by any goroutine, with no connection locked.
+// A diagnosis explains the rows of one management request, and caches its results for each address. Any goroutine may use it,
+// through the Blocked methods of those rows, with no connection locked.
 type inquiry struct {
 	r   *Router
 	now int64
 
-	mu      sync.Mutex // guards what follows; taken by the two methods Blocked
+	mu      sync.Mutex // guards the fields below; taken by the two Blocked methods
 	senders map[*entry]*inLink
-	known   map[*entry]*Blocked // by the receivers of the address
+	known   map[*entry]*Blocked // results of diagnoseConsumers
 
 	refusals map[string]*Blocked // by address
 	outages  map[string]*Blocked
-	asked    bool // for the outages
+	asked    bool // Options.Outages has been called
 }
 
 func (r *Router) inquire(now int64) *inquiry {
 	return &inquiry{r: r, now: now, known: map[*entry]*Blocked{}}
 }
 
-// Blocked tells why messages wait on the link, nil when none do.
+// Blocked returns why messages wait on the link, or nil if none do.
 func (i *LinkInfo) Blocked() *Blocked {
 	q := i.asked
 	if q == nil {
@@ -74,7 +74,7 @@ func (i *LinkInfo) Blocked() *Blocked {
 	return b
 }
 
-// Blocked tells why messages for the address wait at this router, nil when none do.
+// Blocked returns why messages for the address wait at this router, or nil if none do.
 func (i *AddressInfo) Blocked() *Blocked {
 	q, a := i.asked, i.entry
 	if q == nil || a.key.Class() != address.Mobile || a.endpoint != nil {
@@ -93,7 +93,7 @@ func (i *AddressInfo) Blocked() *Blocked {
 	return cmp.Or(q.outage(a), q.refused(a))
 }
 
-// outage tells of the broker that should have the address.
+// brokerOutage returns the outage of the address's broker, or nil.
 func (q *inquiry) outage(a *entry) *Blocked {
 	if ask := q.r.opts.Outages; ask != nil && !q.asked {
 		q.outages, q.asked = ask(), true
@@ -101,7 +101,7 @@ func (q *inquiry) outage(a *entry) *Blocked {
 	return q.outages[string(a.key)]
 }
 
-// senderTo returns the sender to an address that has been without credit the longest, if there are any.
+// longestBlockedSender returns the sender to a that has been without credit for longest, or nil if a has no sender.
 func (q *inquiry) senderTo(a *entry) *inLink {
 	if q.senders != nil {
 		return q.senders[a]
@@ -127,10 +127,10 @@ func (q *inquiry) senderTo(a *entry) *inLink {
 	return q.senders[a]
 }
 
-// sender tells why the peer of an in-link cannot send, or what it sent is not settled.
+// diagnoseSender returns why the peer of an in-link cannot send, or why its messages are not settled, or nil.
 func (q *inquiry) sender(in *inLink) *Blocked {
 	if in.near != nil || in.kind != linkEndpoint {
-		return nil // another router has credit whatever becomes of its messages
+		return nil // a link from another router always has credit
 	}
 	s := in.conn.lock()
 	up, credit, zeroAt, poor, unsettled, stuck := in.up, in.l.CreditOut(), in.zeroAt, in.poor, in.counts.Unsettled, in.old > 0
@@ -141,7 +141,7 @@ func (q *inquiry) sender(in *inLink) *Blocked {
 	}
 	s.unlock()
 	a := in.addr.Load()
-	if !up || a != nil && a.endpoint != nil || direct && a == nil { // the client's link tells of its broker links
+	if !up || (a != nil && a.endpoint != nil) || (direct && a == nil) { // a broker link is diagnosed through its client's link
 		return nil
 	}
 	switch {
@@ -181,13 +181,13 @@ func (q *inquiry) sender(in *inLink) *Blocked {
 	return elsewhere(a, unsettled)
 }
 
-// unavailable tells of a queue to which a client has no broker link.
+// queueUnavailable explains a queue to which a client has no broker link.
 func (q *inquiry) unavailable(a *entry) *Blocked {
 	return cmp.Or(q.outage(a), &Blocked{Code: BlockedBrokerDown, Text: fmt.Sprintf(
 		"The queue %s is unavailable: its broker is stopped or unreachable, or the queue is draining or a replica", a.key.Text())})
 }
 
-// unheard tells of an address that has no receivers, or none in reach.
+// blockedNoConsumer explains an address that has no consumer, or none that is reachable.
 func unheard(a *entry) *Blocked {
 	if away := a.fwd.Load().away; len(away) > 0 {
 		return &Blocked{
@@ -198,7 +198,7 @@ func unheard(a *entry) *Blocked {
 	return &Blocked{Code: BlockedNoConsumer, Text: "Nobody receives from " + a.key.Text()}
 }
 
-// elsewhere tells that messages went to other routers, which know more.
+// blockedRemotely explains unsettled messages that were forwarded to other routers, which know the details.
 func elsewhere(a *entry, unsettled uint64) *Blocked {
 	f := a.fwd.Load()
 	if unsettled == 0 || len(f.remotes) == 0 {
@@ -214,7 +214,7 @@ func elsewhere(a *entry, unsettled uint64) *Blocked {
 	}
 }
 
-// receivers tells who of those who receive from an address here holds up the most.
+// diagnoseConsumers returns the diagnosis of the local consumer of a that blocks the most messages, or nil.
 func (q *inquiry) receivers(a *entry) *Blocked {
 	worst, ok := q.known[a]
 	if ok {
@@ -235,7 +235,7 @@ func (q *inquiry) receivers(a *entry) *Blocked {
 	return worst
 }
 
-// receiver tells why messages wait on an out-link, and how many do.
+// diagnoseReceiver returns why messages wait on an out-link, and how many do.
 func (q *inquiry) receiver(out *outLink) (*Blocked, uint64) {
 	if out.kind == linkControl {
 		return nil, 0
@@ -255,15 +255,15 @@ func (q *inquiry) receiver(out *outLink) (*Blocked, uint64) {
 	if unavailable {
 		return q.unavailable(a), 0
 	}
-	if direct != nil && a == nil { // a broker link: the client's link tells
+	if direct != nil && a == nil { // a broker link is diagnosed through its client's link
 		return nil, 0
 	}
 
 	since := func(second uint32) int64 { return q.now - int64(second)*1e9 }
-	full := queued > 0 && credit == 0 || int64(unsettled) >= int64(out.capacity)
+	full := (queued > 0 && credit == 0) || int64(unsettled) >= int64(out.capacity)
 	old := int64(out.conn.r.stuckAfter()) * 1e9
 	switch {
-	case unsettled > 0 && (since(sentAt) >= old || full && since(sentAt) >= busyFor):
+	case unsettled > 0 && (since(sentAt) >= old || (full && since(sentAt) >= busyFor)):
 		text := "%s has not settled %s, the first for %s"
 		if queued > 0 {
 			text += "; " + messages(queued, "waits", "wait") + " behind them"
@@ -281,7 +281,7 @@ func (q *inquiry) receiver(out *outLink) (*Blocked, uint64) {
 	return blame(out, BlockedNoCredit, "%s has given no credit for %s; %s for it", lasting(q.now-zeroAt), messages(queued, "waits", "wait")), queued
 }
 
-// refused tells of a link that was not let on to the address a moment ago.
+// recentRefusal explains a link to the address that was refused within refusalWindow, or returns nil.
 func (q *inquiry) refused(a *entry) *Blocked {
 	if q.refusals == nil {
 		q.refusals = map[string]*Blocked{}
@@ -301,7 +301,7 @@ func (q *inquiry) refused(a *entry) *Blocked {
 	return q.refusals[a.key.Text()]
 }
 
-// blame makes a reason of the peer of a link: the text begins with who it is.
+// blockedByPeer returns a diagnosis that names the peer of out. The first verb of the format text receives the peer's description.
 func blame(out *outLink, code, text string, args ...any) *Blocked {
 	c := out.conn
 	who := "Consumer "
@@ -315,7 +315,7 @@ func blame(out *outLink, code, text string, args ...any) *Blocked {
 	return &Blocked{Code: code, Text: fmt.Sprintf(text, args...), Connection: c.o.ID, Router: c.r.opts.ID}
 }
 
-// named is how people know a peer: by its container-id, where it has one, and its host.
+// describePeer names a peer by its container id, if it has one, and its host.
 func named(container, host string) string {
 	if container == "" {
 		return "at " + host
@@ -323,7 +323,7 @@ func named(container, host string) string {
 	return container + " at " + host
 }
 
-// messages counts messages, and what they do.
+// countMessages returns "n messages" followed by the singular or plural form of a verb.
 func messages(n uint64, one, many string) string {
 	if n == 1 {
 		return strings.TrimSpace("1 message " + one)
@@ -331,7 +331,7 @@ func messages(n uint64, one, many string) string {
 	return strings.TrimSpace(fmt.Sprintf("%d messages %s", n, many))
 }
 
-// lasting is a time in nanoseconds as one would say it.
+// formatDuration formats nanoseconds in whole seconds, minutes, hours or days.
 func lasting(ns int64) string {
 	const minute, hour, day = 60, 3600, 24 * 3600
 	switch s := max(ns, 0) / 1e9; {
