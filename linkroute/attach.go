@@ -9,23 +9,22 @@ import (
 	"qdrouter/router"
 )
 
-// Names of the protocol: the address of coordinators for link routes (RT E36).
-// An address of ours is that of receivers without a
-// source, by which JMS ends a durable subscription (RT L12a).
+// Special addresses. Link routes match a transaction coordinator as $coordinator (RT E36). $subscription is an extension: it stands
+// for a receiver without a source, with which JMS deletes a durable subscription (RT L12a).
 const (
 	coordinator  = "$coordinator"
 	subscription = "$subscription"
 	management   = "$management"
 )
 
-// wanted is what an attach asks for.
+// attachRequest is the part of an attach that link routes are matched against.
 type wanted struct {
 	d       direction
-	address string // "" = nothing that could be routed
-	dynamic bool   // address is of the dynamic node's properties: it is routed or refused
+	address string // "" if the link cannot be routed
+	dynamic bool   // address comes from the dynamic node properties, so the link is either routed or refused
 }
 
-// ask reads an attach (RT L12).
+// parseAttach returns the direction and address that an attach requests (RT L12).
 func ask(a *amqp.Attach) (w wanted) {
 	switch {
 	case a.Role == amqp.RoleReceiver && a.Source == nil:
@@ -55,7 +54,7 @@ func survives(a *amqp.Attach) bool {
 	return false
 }
 
-// setAddress returns a copy of an attach with another address in the peer's terminus.
+// withAddress returns a copy of an attach in which address has rewritten the address of the requested terminus.
 func setAddress(a *amqp.Attach, address func(string) string) *amqp.Attach {
 	b := *a
 	if a.Role == amqp.RoleReceiver {
@@ -72,8 +71,7 @@ func setAddress(a *amqp.Attach, address func(string) string) *amqp.Attach {
 	return &b
 }
 
-// setDynamicAddress returns a copy of an attach with another address in the dynamic node's
-// properties.
+// withDynamicAddress returns a copy of an attach with another address in the dynamic node properties.
 func setDynamicAddress(a *amqp.Attach, address string) *amqp.Attach {
 	b := *a
 	properties := func(r amqp.Raw) amqp.Raw {
@@ -97,8 +95,8 @@ func setDynamicAddress(a *amqp.Attach, address string) *amqp.Attach {
 	return &b
 }
 
-// onward is the attach for the next hop (RT L9, L11): all that the termini say, and what the peer
-// says of the link itself but for what each hop has of its own (RT L10).
+// onwardAttach returns the attach for the next hop (RT L9, L11). It has the peer's termini, capabilities and properties, but not
+// the fields that each hop sets for itself (RT L10).
 func onward(q *router.LinkQuery, a *amqp.Attach) *amqp.Attach {
 	name := a.Name
 	if !q.InterRouter {
@@ -110,7 +108,7 @@ func onward(q *router.LinkQuery, a *amqp.Attach) *amqp.Attach {
 	}
 }
 
-// tenantProperty is the link property that tells the next router whose coordinator a link is for. Unlike other termini,
+// tenantProperty is the link property that tells the next router which tenant a coordinator link belongs to. Unlike other termini,
 // a coordinator has no address that could carry the tenant (RT E36).
 const tenantProperty amqp.Symbol = "qd.tenant"
 
@@ -148,12 +146,12 @@ func withTenant(q *router.LinkQuery, next *amqp.Attach, toRouter bool) *amqp.Att
 	return next
 }
 
-// answer makes what the peer is told from the far end's attach: its termini, with the address as
-// the peer knows it. A refusal is one whose terminus is not there; the peer's own is shown to it in
-// any case (RT E18). here says that the far end is a container at this router.
+// replyBuilder returns the function that builds the reply to the peer from the far end's attach. The reply has the far end's
+// termini, with the address translated back to the form that the peer used. A refusal lacks the requested terminus, but the peer's
+// own terminus is always echoed (RT E18). here is true if the far end is a container at this router.
 func answer(q *router.LinkQuery, w wanted, sp *space, here bool) func(*amqp.Attach) *amqp.Attach {
 	a, tenant := q.Attach, q.Tenant
-	sp = &space{add: sp.add, del: sp.del} // as they are now
+	sp = &space{add: sp.add, del: sp.del} // copy the prefixes, which may change before the reply
 	return func(far *amqp.Attach) *amqp.Attach {
 		r := &amqp.Attach{
 			Role: a.Role, Source: far.Source, Target: far.Target, Coordinator: far.Coordinator,
@@ -167,7 +165,7 @@ func answer(q *router.LinkQuery, w wanted, sp *space, here bool) func(*amqp.Atta
 			r.Source = a.Source
 		}
 		if w.dynamic {
-			return r // the container has chosen
+			return r // the container has chosen the address
 		}
 		return setAddress(r, func(name string) string {
 			full := tenant.Full(address.Plain(w.address))

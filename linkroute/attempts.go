@@ -5,10 +5,10 @@ import (
 	"time"
 )
 
-// A linkState is how the link of an autolink on one connection stands (RT 4.2).
+// A linkState is the state of an autolink's link on one connection (RT 4.2).
 type linkState uint8
 
-// The states, from least to most: an autolink on several connections shows the most.
+// The states, in ascending order. An autolink on several connections shows the highest.
 const (
 	inactive linkState = iota
 	failed
@@ -21,17 +21,17 @@ func (s linkState) String() string {
 	return [...]string{"inactive", "failed", "attaching", "active"}[s]
 }
 
-// After the first failure in its life an autolink tries again sooner than after later ones (RT A5).
+// An autolink retries sooner after its first failure than after later ones (RT A5).
 const (
 	firstRetry = 2 * time.Second
 	laterRetry = 5 * time.Second
 )
 
-// attempts decides when an autolink is attached: one link for each connection that it is for.
-// Connections are known by number. Its methods say what is to be done.
+// attempts is the state machine that decides when an autolink attaches. It has one link for each matching connection, identified by
+// number. Each method takes an event and returns the steps to perform.
 type attempts struct {
 	failedOnce bool
-	alone      bool   // attached in a session that no other link shares
+	alone      bool   // attach in a session that no other link shares
 	lastError  string // kept after a later success (RT A6)
 	conns      []attempt
 }
@@ -42,22 +42,22 @@ type attempt struct {
 	state linkState
 }
 
-// A step is something to be done about the link on a connection.
+// A step is an action on the link of one connection.
 type step struct {
 	do    todo
 	conn  uint64
-	after time.Duration // of retry
-	alone bool          // of attach: in a session that no other link shares
+	after time.Duration // for stepRetry: the delay
+	alone bool          // for stepAttach: use a session that no other link shares
 }
 
 type todo uint8
 
 const (
 	attach todo = iota // attach a link
-	bind               // put it into service
-	retry              // come back with due
-	detach             // take it away
-	cancel             // no due any more
+	bind               // put the link into service
+	retry              // call retryDue after the delay
+	detach             // detach the link
+	cancel             // cancel the retry timer
 )
 
 func (a *attempts) of(conn uint64) *attempt {
@@ -69,7 +69,7 @@ func (a *attempts) of(conn uint64) *attempt {
 	return nil
 }
 
-// state is the one of the whole autolink.
+// state returns the state of the whole autolink.
 func (a *attempts) state() (s linkState) {
 	for i := range a.conns {
 		s = max(s, a.conns[i].state)
@@ -77,7 +77,7 @@ func (a *attempts) state() (s linkState) {
 	return s
 }
 
-// opened takes in that a connection is there.
+// opened handles a matching connection that has opened.
 func (a *attempts) opened(conn uint64) []step {
 	if a.of(conn) != nil {
 		return nil
@@ -86,7 +86,7 @@ func (a *attempts) opened(conn uint64) []step {
 	return []step{{do: attach, conn: conn, alone: a.alone}}
 }
 
-// closed takes in that a connection has gone, and its link with it (RT A7).
+// closed handles the end of a connection and of its link (RT A7).
 func (a *attempts) closed(conn uint64) []step {
 	x := a.of(conn)
 	if x == nil {
@@ -100,8 +100,7 @@ func (a *attempts) closed(conn uint64) []step {
 	return nil
 }
 
-// attached takes in the container's attach; named tells whether its terminus has an address, which
-// a refusal has not.
+// attached handles the container's attach. named is true if the requested terminus has an address, which a refusal lacks.
 func (a *attempts) attached(conn uint64, named bool) []step {
 	x := a.of(conn)
 	if x == nil || x.state != attaching || !named {
@@ -111,11 +110,10 @@ func (a *attempts) attached(conn uint64, named bool) []step {
 	return []step{{do: bind, conn: conn}}
 }
 
-// detached takes in that the container took the link away, or would not have it. text is the
-// description of the error, "" if there was none (RT A4, A5).
+// detached handles a link that the container has detached or refused. text is the error description, or "" (RT A4, A5).
 func (a *attempts) detached(conn uint64, text string) []step {
 	x := a.of(conn)
-	if x == nil || x.state != attaching && x.state != active {
+	if x == nil || (x.state != attaching && x.state != active) {
 		return nil
 	}
 	x.state = failed
@@ -127,10 +125,8 @@ func (a *attempts) detached(conn uint64, text string) []step {
 	return []step{{do: retry, conn: conn, after: after}}
 }
 
-// ended takes in that the container ended the session of the link; text is as for detached. There
-// are brokers that answer so to an attach they do not like, and with it end every other link of
-// the session: whoever had not been answered may be the cause, and is attached alone from now on,
-// so that it ends no other link again.
+// sessionEnded handles the end of the link's session; text is as for detached. Some brokers refuse an attach by ending the session,
+// with all its other links. A link that had not been answered may be the cause, so it gets its own session from now on.
 func (a *attempts) ended(conn uint64, text string) []step {
 	if x := a.of(conn); x != nil && x.state == attaching {
 		a.alone = true
@@ -138,7 +134,7 @@ func (a *attempts) ended(conn uint64, text string) []step {
 	return a.detached(conn, text)
 }
 
-// due takes in that it is time to try again.
+// retryDue handles the expiry of the retry timer.
 func (a *attempts) due(conn uint64) []step {
 	x := a.of(conn)
 	if x == nil || x.state != failed {
@@ -148,7 +144,7 @@ func (a *attempts) due(conn uint64) []step {
 	return []step{{do: attach, conn: conn, alone: a.alone}}
 }
 
-// deleted ends it all (RT A9).
+// deleted returns the steps that remove all links of the autolink (RT A9).
 func (a *attempts) deleted() (steps []step) {
 	for _, x := range a.conns {
 		if x.state == failed {

@@ -11,16 +11,16 @@ import (
 	"qdrouter/router"
 )
 
-// AutoLink is one router.config.autoLink: how it is configured, and how it stands (RT 4.1).
+// AutoLink is one router.config.autoLink: its configuration and its state (RT 4.1).
 type AutoLink struct {
 	ID              uint64 // identity; assigned by Add
 	Name            string
 	Address         string
 	Direction       string // "in" or "out", as this router sees it
-	Phase           int    // 0..9; -1 = as direction and fallback have it
+	Phase           int    // 0..9; -1 = the default for Direction and Fallback
 	Connection      string // at most one of Connection and ContainerID
 	ContainerID     string
-	ExternalAddress string // what the container calls the address, "" = the same
+	ExternalAddress string // the container's name for the address; "" = Address
 	Fallback        bool
 	Waypoint        bool // it belongs to an embedded queue, and ignores external containers of the same id
 
@@ -29,7 +29,7 @@ type AutoLink struct {
 	LastError string
 }
 
-// EffectivePhase returns the phase, or the one for an autolink without.
+// EffectivePhase returns Phase, or the default if it is not set.
 func (al *AutoLink) EffectivePhase() int {
 	switch {
 	case al.Phase >= 0:
@@ -40,7 +40,7 @@ func (al *AutoLink) EffectivePhase() int {
 	return 0
 }
 
-// Key is that of the autolink's address in the address table.
+// Key returns the key of the autolink's address in the address table.
 func (al *AutoLink) Key() string {
 	phase := byte('0' + al.EffectivePhase())
 	if al.Fallback && al.Direction == "out" {
@@ -49,8 +49,7 @@ func (al *AutoLink) Key() string {
 	return string(address.MobileKey(phase, al.Address))
 }
 
-// AutoLinks are the autolinks of one router. The methods may be called from any goroutine but the
-// core.
+// AutoLinks are the autolinks of one router. Its methods may be called from any goroutine, but not in the core.
 type AutoLinks struct {
 	r *router.Router
 
@@ -58,21 +57,21 @@ type AutoLinks struct {
 	list router.Roster[*autoLink]
 }
 
-// NewAutoLinks returns the autolinks of a router, none yet.
+// NewAutoLinks returns an empty set of autolinks for a router.
 func NewAutoLinks(r *router.Router) *AutoLinks { return &AutoLinks{r: r} }
 
-// autoLink carries out what attempts decides. It belongs to the core.
+// autoLink performs the steps that attempts returns. The core owns it.
 type autoLink struct {
 	AutoLink
 	core     *router.Core
 	hold     *router.AddressHold
 	watch    *router.Watch
 	attempts attempts
-	conns    map[uint64]*autoConn // nil before the first
+	conns    map[uint64]*autoConn // by connection number; nil until the first opens
 }
 
-// autoConn is one connection of an autolink. It owns the link there, and one at most: an attempt
-// begins when the one before is over.
+// autoConn is one connection of an autolink. It owns at most one link, because an attempt starts only after the previous one has
+// ended.
 type autoConn struct {
 	al    *autoLink
 	conn  *router.Conn
@@ -81,8 +80,7 @@ type autoConn struct {
 	reply *amqp.Attach
 }
 
-// Add checks an autolink and puts it into force. The result has its identity, its phase and how it
-// stands.
+// Add checks and activates an autolink. The result has its identity, phase and state.
 func (s *AutoLinks) Add(cfg AutoLink) (AutoLink, error) {
 	var err error
 	s.r.InCore(func(k *router.Core) { cfg, err = s.add(k, cfg) })
@@ -115,7 +113,7 @@ func (s *AutoLinks) add(k *router.Core, cfg AutoLink) (AutoLink, error) {
 	return al.row(), nil
 }
 
-// Delete takes an autolink and its links away (RT A9).
+// Delete removes an autolink and detaches its links (RT A9).
 func (s *AutoLinks) Delete(id uint64) error {
 	err := router.ErrNotFound
 	s.r.InCore(func(k *router.Core) {
@@ -135,7 +133,7 @@ func (s *AutoLinks) Delete(id uint64) error {
 	return err
 }
 
-// List returns the autolinks in the order they were made, or only those of the identities given.
+// List returns the autolinks in order of creation, or only those with the given identities.
 func (s *AutoLinks) List(only ...uint64) (list []AutoLink) {
 	s.r.InCore(func(*router.Core) {
 		for al := range s.list.Those(only) {
@@ -145,13 +143,13 @@ func (s *AutoLinks) List(only ...uint64) (list []AutoLink) {
 	return list
 }
 
-// row is the autolink as it stands now.
+// row returns the autolink's configuration and current state.
 func (al *autoLink) row() AutoLink {
 	row := al.AutoLink
 	row.Status, row.LastError = al.attempts.state().String(), al.attempts.lastError
 	for _, x := range al.conns {
 		if x.link != nil {
-			row.Link = max(row.Link, x.link.ID()) // identities grow (RT A8)
+			row.Link = max(row.Link, x.link.ID()) // the highest identity is the most recent link (RT A8)
 		}
 	}
 	return row
@@ -194,7 +192,7 @@ func (al *autoLink) carryOut(steps []step) {
 		case cancel:
 			x.timer.Stop()
 		case detach:
-			if x.link != nil { // else it went with its connection, of which closed is to be told
+			if x.link != nil { // nil if the connection has ended and closed has not been called yet
 				x.link.Detach(true, nil)
 				x.link = nil
 			}
@@ -234,7 +232,7 @@ func (x *autoConn) attach(class router.SessionClass) {
 	x.link = link
 }
 
-// Attached is told of the container's attach.
+// Attached implements router.LinkOwner.
 func (x *autoConn) Attached(a *amqp.Attach) {
 	x.reply = a
 	named := a.Target != nil && a.Target.Address.V != ""
@@ -244,7 +242,7 @@ func (x *autoConn) Attached(a *amqp.Attach) {
 	x.al.carryOut(x.al.attempts.attached(x.conn.Number(), named))
 }
 
-// Detached is told that the container took the link away.
+// Detached implements router.LinkOwner.
 func (x *autoConn) Detached(closed bool, e *amqp.Error) {
 	x.link.Detach(closed, nil) // RT E65
 	x.link = nil
@@ -253,8 +251,7 @@ func (x *autoConn) Detached(closed bool, e *amqp.Error) {
 	x.logFailure(text)
 }
 
-// Lost is told that the link went with its session, which the container ended, or with its
-// connection, of which closed is told next.
+// Lost implements router.LinkOwner. The loss of the connection is handled by autoLink.closed, which is called next.
 func (x *autoConn) Lost(connection bool) {
 	text := description(x.link.EndError())
 	x.link = nil
@@ -264,7 +261,7 @@ func (x *autoConn) Lost(connection bool) {
 	}
 }
 
-// description is the text of an error, "" without one.
+// description returns the description of e, or "" if e is nil.
 func description(e *amqp.Error) string {
 	if e == nil {
 		return ""

@@ -11,8 +11,8 @@ type bridgeLink struct {
 	d              direction
 }
 
-// addForBridge creates a link route that serves one bridge. Its space is in neither the patterns nor the address table,
-// so no client matches it and no other router learns of it.
+// addForBridge creates a link route that serves one bridge. Its routeTarget is in neither the patterns nor the address table, so no
+// client matches it and no other router learns of it.
 func (s *LinkRoutes) addForBridge(k *router.Core, cfg LinkRoute, d direction) *linkRoute {
 	cfg.ID = k.NextIdentity()
 	lr := &linkRoute{LinkRoute: cfg, core: k, space: &space{}}

@@ -1,10 +1,7 @@
-// Package linkroute joins containers behind a router to its network: autolinks, which carry the
-// messages of an address to a container's queue and back (RT section 4), and link routes, which
-// carry whole links there (RT section 3).
+// Package linkroute connects containers, such as brokers, to a router network. Autolinks carry the messages of an address to a
+// container's queue and back (RT section 4). Link routes carry whole links to a container (RT section 3).
 //
-// What to do is decided by state machines without clock, goroutine or lock, tested alone. Around
-// them are thin drivers that live in the router's core goroutine: they are told of connections,
-// links and timers by package router and carry out what the machines answer. So everything here
-// belongs to the core, but for the methods that say otherwise, which may be called from any
-// goroutine but the core.
+// Decisions are made by state machines that have no clock, goroutine or lock, and are tested alone. Thin drivers run in the
+// router's core: they receive connection, link and timer events from package router and perform the resulting steps. The core
+// therefore owns all state here. The methods of AutoLinks and LinkRoutes enter the core themselves, and must not be called from it.
 package linkroute

@@ -10,14 +10,13 @@ import (
 	"qdrouter/router"
 )
 
-// LinkRoute is one router.config.linkRoute, or one router.connection.linkRoute: how it is
-// configured, and how it stands (RT 3.1, 3.6).
+// LinkRoute is one router.config.linkRoute or router.connection.linkRoute: its configuration and its state (RT 3.1, 3.6).
 type LinkRoute struct {
 	ID        uint64 // identity; assigned by Add
 	Name      string
 	Prefix    string // one of Prefix and Pattern
 	Pattern   string
-	Direction string // "in": links of senders, "out": of receivers
+	Direction string // "in" matches the links of senders, "out" those of receivers
 
 	Connection  string // at most one of Connection and ContainerID
 	ContainerID string
@@ -25,14 +24,14 @@ type LinkRoute struct {
 	AddExternalPrefix string // RT L14
 	DelExternalPrefix string
 
-	// With these, the route serves only the replication bridge of that name in that embedded broker.
+	// If these are set, the route serves only the named replication bridge of the named embedded broker.
 	Broker, Bridge string
 
-	Active bool // a connection that it leads to is open
+	Active bool // a connection to its container is open
 }
 
-// LinkRoutes are the link routes of one router, and what it knows of those of others. The methods
-// may be called from any goroutine but the core.
+// LinkRoutes are the link routes of one router, and those that it has learned from other routers. Its methods may be called from
+// any goroutine, but not in the core.
 type LinkRoutes struct {
 	r         *router.Router
 	resumable bool
@@ -40,13 +39,12 @@ type LinkRoutes struct {
 	// Owned by the core.
 	spaces  map[address.Key]*space
 	trees   [2]address.Patterns[[]*space] // by direction
-	list    router.Roster[*linkRoute]     // those of the configuration
-	byConn  map[uint64][]*linkRoute       // those of connections
+	list    router.Roster[*linkRoute]     // the configured routes
+	byConn  map[uint64][]*linkRoute       // the connection-scoped routes
 	bridges map[bridgeLink]*linkRoute
 }
 
-// NewLinkRoutes puts link routing into force, without any link route yet. resumable says that
-// termini may outlive their connection (RT E23).
+// NewLinkRoutes enables link routing, without any routes. If resumable is set, termini may outlive their connection (RT E23).
 func NewLinkRoutes(r *router.Router, resumable bool) *LinkRoutes {
 	s := &LinkRoutes{r: r, resumable: resumable, spaces: make(map[address.Key]*space), byConn: make(map[uint64][]*linkRoute),
 		bridges: make(map[bridgeLink]*linkRoute)}
@@ -54,17 +52,16 @@ func NewLinkRoutes(r *router.Router, resumable bool) *LinkRoutes {
 	return s
 }
 
-// linkRoute is one link route in force. It belongs to the core.
+// linkRoute is the runtime state of a LinkRoute. The core owns it.
 type linkRoute struct {
 	LinkRoute
 	core  *router.Core
 	space *space
 	watch *router.Watch
-	conns []*router.Conn // open, that it leads to
+	conns []*router.Conn // the open connections to its container
 }
 
-// Add checks a link route and puts it into force. The result has its identity, its trimmed text and
-// how it stands.
+// Add checks and activates a link route. The result has its identity, its trimmed prefix or pattern, and its state.
 func (s *LinkRoutes) Add(cfg LinkRoute) (LinkRoute, error) {
 	if cfg.Connection != "" && cfg.ContainerID != "" {
 		return cfg, ErrBothSelectors
@@ -101,8 +98,8 @@ func (s *LinkRoutes) Add(cfg LinkRoute) (LinkRoute, error) {
 	return cfg, err
 }
 
-// AddFor makes a link route that leads to one connection, until that closes, of whatever role it is
-// (RT 3.6). Of cfg, Name, Pattern and Direction count.
+// AddFor creates a link route that leads to one connection of any role, and lasts until that connection closes (RT 3.6). It uses
+// only Name, Pattern and Direction of cfg.
 func (s *LinkRoutes) AddFor(connection uint64, cfg LinkRoute) (LinkRoute, error) {
 	if cfg.Pattern == "" {
 		return cfg, ErrNoPattern
@@ -143,18 +140,19 @@ func (s *LinkRoutes) AddFor(connection uint64, cfg LinkRoute) (LinkRoute, error)
 	return cfg, err
 }
 
-// add makes a link route of an address, whose connections come by its watch.
+// add creates a link route for key. The caller adds the watch that supplies its connections.
 func (s *LinkRoutes) add(k *router.Core, cfg LinkRoute, key address.Key) *linkRoute {
 	cfg.ID = k.NextIdentity()
 	sp := s.space(key)
-	if sp.holds++; sp.table == nil {
+	sp.holds++
+	if sp.table == nil {
 		sp.table = k.HoldRoute(key)
 		sp.add, sp.del = cfg.AddExternalPrefix, cfg.DelExternalPrefix
 	}
 	return &linkRoute{LinkRoute: cfg, core: k, space: sp}
 }
 
-// drop takes a link route out of force. Links that are attached stay (RT L4).
+// deactivate withdraws a link route. Links that are already attached stay (RT L4).
 func (s *LinkRoutes) drop(lr *linkRoute) {
 	for _, c := range lr.conns {
 		lr.log("Link Route Deactivated", c)
@@ -166,7 +164,8 @@ func (s *LinkRoutes) drop(lr *linkRoute) {
 		return
 	}
 	sp := lr.space
-	if sp.holds--; sp.holds == 0 {
+	sp.holds--
+	if sp.holds == 0 {
 		sp.table.Release()
 		sp.table, sp.add, sp.del = nil, "", ""
 	} else {
@@ -184,7 +183,7 @@ func (s *LinkRoutes) forget(connection uint64, lr *linkRoute) {
 	}
 }
 
-// Delete takes a link route away.
+// Delete removes a configured link route.
 func (s *LinkRoutes) Delete(id uint64) error {
 	err := router.ErrNotFound
 	s.r.InCore(func(k *router.Core) {
@@ -200,8 +199,8 @@ func (s *LinkRoutes) Delete(id uint64) error {
 	return err
 }
 
-// DeleteFor takes a link route of a connection away. When the connection has gone that is done
-// already (RT L24).
+// DeleteFor removes a connection-scoped link route. It succeeds if the connection has ended, which has already removed the route
+// (RT L24).
 func (s *LinkRoutes) DeleteFor(connection, id uint64) error {
 	var err error
 	s.r.InCore(func(k *router.Core) {
@@ -222,8 +221,7 @@ func (s *LinkRoutes) DeleteFor(connection, id uint64) error {
 	return err
 }
 
-// List returns the link routes of the configuration, in the order they were made, or only those of the
-// identities given.
+// List returns the configured link routes in order of creation, or only those with the given identities.
 func (s *LinkRoutes) List(only ...uint64) (list []LinkRoute) {
 	s.r.InCore(func(*router.Core) { list = rows(slices.Collect(s.list.Those(only))) })
 	return list
@@ -249,7 +247,7 @@ func (lr *linkRoute) row() LinkRoute {
 	return row
 }
 
-// opened and closed are told by the watch.
+// opened and closed are the callbacks of the route's watch.
 func (lr *linkRoute) opened(c *router.Conn) {
 	lr.conns = append(lr.conns, c)
 	lr.log("Link Route Activated", c)
@@ -288,7 +286,7 @@ func (lr *linkRoute) log(what string, c *router.Conn) {
 	lr.core.Logf(router.Info, "%s '%s' on %s %s", what, name, by, key)
 }
 
-// tree returns where the space of a key is found, and by what; nil for a key of no link route.
+// treeFor returns the pattern tree and the pattern under which key is stored. The tree is nil if key is not a link route's.
 func (s *LinkRoutes) tree(key address.Key) (*address.Patterns[[]*space], address.Pattern) {
 	isIn, pattern, ok := key.Route()
 	switch {
@@ -300,7 +298,7 @@ func (s *LinkRoutes) tree(key address.Key) (*address.Patterns[[]*space], address
 	return &s.trees[out], pattern
 }
 
-// space returns the space of a key, made now if need be.
+// ensureTarget returns the routeTarget of a key, and creates it if necessary.
 func (s *LinkRoutes) space(key address.Key) *space {
 	sp := s.spaces[key]
 	if sp == nil {
@@ -314,7 +312,7 @@ func (s *LinkRoutes) space(key address.Key) *space {
 	return sp
 }
 
-// dropIfEmpty forgets a space that has nothing any more.
+// dropIfEmpty removes a routeTarget that has no local route and no remote router.
 func (s *LinkRoutes) dropIfEmpty(sp *space) {
 	if !sp.empty() {
 		return
@@ -331,7 +329,7 @@ func (s *LinkRoutes) dropIfEmpty(sp *space) {
 	}
 }
 
-// routing is how the core asks (RT 3.2).
+// routing implements router.LinkRouting (RT 3.2).
 type routing struct{ *LinkRoutes }
 
 // Learned implements router.LinkRouting.
@@ -385,7 +383,7 @@ func (s routing) Route(q *router.LinkQuery) *router.RoutedLink {
 	if routed := s.routeBridge(q, w); routed != nil {
 		return routed
 	}
-	if w.address == "" || len(s.spaces) == 0 && !w.dynamic && q.Uplink == nil {
+	if w.address == "" || (len(s.spaces) == 0 && !w.dynamic && q.Uplink == nil) {
 		return nil
 	}
 	full := q.Tenant.Full(address.Plain(w.address))
@@ -430,13 +428,13 @@ func (s routing) Route(q *router.LinkQuery) *router.RoutedLink {
 	return &router.RoutedLink{Conn: c, Router: id, Attach: next, Survives: survives(a), Answer: answer(q, w, sp, c != nil)}
 }
 
-// mayBeBeyond reports whether an interior router may know of a link route to an address for which no
-// container is here.
+// needsLookup reports whether an edge router should ask its interior router about an address, which is the case if no local
+// container serves it.
 func mayBeBeyond(spaces []*space, address string) bool {
 	switch {
 	case slices.ContainsFunc(spaces, func(sp *space) bool { return len(sp.conns) > 0 }):
 		return false
-	case address == management, strings.HasPrefix(address, "_"): // of this router, or of one that is named
+	case address == management, strings.HasPrefix(address, "_"): // these address this router or a named one
 		return false
 	}
 	return true

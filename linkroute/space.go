@@ -9,8 +9,8 @@ import (
 	"qdrouter/router"
 )
 
-// direction is which way the messages of a link go, as the router that its peer is attached to sees
-// it: the peers of a route "in" are senders.
+// direction is the direction of a link's messages, as seen by the router that the client attached to. The clients of an "in" route
+// are senders.
 type direction uint8
 
 const (
@@ -35,34 +35,33 @@ func (d direction) String() string {
 	return "out"
 }
 
-// A space is the addresses that a link route's key stands for, and where their links may go: to
-// connections of this router, or to routers that have some.
+// A routeTarget holds the destinations for one link route key: local connections, and other routers that serve the key.
 type space struct {
 	key     address.Key
-	conns   []server // the next to be used first (RT L16)
-	remotes []remote // by index
-	last    int      // the index of the router used last, 0 = none since the costs changed (RT L17)
-	holds   int      // link routes of this router
+	conns   []server // in round-robin order, the next one first (RT L16)
+	remotes []remote // sorted by index
+	last    int      // index of the router used last; 0 = none since the costs changed (RT L17)
+	holds   int      // number of local link routes with this key
 
-	// What is done to the address on the way to a container here. It is the first link route's that
-	// has the pattern (RT L6, L14).
+	// The prefixes to add and to remove on the way to a local container. They come from the first link route with the pattern (RT
+	// L6, L14).
 	add, del string
-	table    *router.RouteHold // nil while there is no link route of this router
+	table    *router.RouteHold // nil while there is no local link route
 }
 
-// server is a connection that serves a space, for a number of link routes.
+// servingConn is a connection that serves a routeTarget.
 type server struct {
 	conn *router.Conn
-	n    int
+	n    int // the number of link routes that lead to conn
 }
 
-// remote is another router that serves a space.
+// remoteRouter is another router that serves a routeTarget.
 type remote struct {
 	id    string
 	index int // 1 and up
 }
 
-// serve adds a connection, or one more reason for it.
+// addConn adds a connection for one link route. Several routes may add the same connection.
 func (s *space) serve(c *router.Conn) {
 	for i := range s.conns {
 		if s.conns[i].conn == c {
@@ -73,11 +72,12 @@ func (s *space) serve(c *router.Conn) {
 	s.conns = append(s.conns, server{c, 1})
 }
 
-// unserve takes one reason for a connection away.
+// removeConn undoes one addConn.
 func (s *space) unserve(c *router.Conn) {
 	for i := range s.conns {
 		if s.conns[i].conn == c {
-			if s.conns[i].n--; s.conns[i].n == 0 {
+			s.conns[i].n--
+			if s.conns[i].n == 0 {
 				s.conns = slices.Delete(s.conns, i, i+1)
 			}
 			return
@@ -85,7 +85,7 @@ func (s *space) unserve(c *router.Conn) {
 	}
 }
 
-// learned notes that a router serves the space, or does not any more.
+// setRemote records whether another router serves the target.
 func (s *space) learned(id string, index int, serves bool) {
 	s.remotes = slices.DeleteFunc(s.remotes, func(r remote) bool { return r.id == id })
 	if serves {
@@ -94,8 +94,8 @@ func (s *space) learned(id string, index int, serves bool) {
 	}
 }
 
-// choose picks where a link goes: a connection here, each in its turn, or else each of the routers
-// in its turn, whatever the cost (RT L16, L17). Both are empty when there is none.
+// choose picks the destination of a link: the local connections in turn, or else the reachable routers in turn, whatever their cost
+// (RT L16, L17). Both results are empty if there is no destination.
 func (s *space) choose(reachable func(router string) bool) (c *router.Conn, id string) {
 	if len(s.conns) > 0 {
 		first := s.conns[0]
@@ -113,8 +113,8 @@ func (s *space) choose(reachable func(router string) bool) (c *router.Conn, id s
 	return nil, ""
 }
 
-// chooseOf is choose among spaces of the same pattern, written in several ways. sp is nil when there
-// is none.
+// chooseAmong is choose for targets that have the same pattern in different spellings. It prefers local connections. sp is nil if
+// there is no destination.
 func chooseOf(spaces []*space, reachable func(router string) bool) (sp *space, c *router.Conn, id string) {
 	for _, local := range []bool{true, false} {
 		for _, sp := range spaces {
@@ -129,7 +129,7 @@ func chooseOf(spaces []*space, reachable func(router string) bool) (sp *space, c
 	return nil, nil, ""
 }
 
-// outward is the address as a container here knows it (RT L14).
+// toExternal translates an address to the form that a local container uses (RT L14).
 func (s *space) outward(address string) string {
 	if len(address) > len(s.del) {
 		address = strings.TrimPrefix(address, s.del)
@@ -137,7 +137,7 @@ func (s *space) outward(address string) string {
 	return s.add + address
 }
 
-// inward is the inverse, of an address that outward made of was, or one the container has chosen.
+// fromExternal translates the address in a container's reply back. was is the address that was passed to toExternal.
 func (s *space) inward(address, was string) string {
 	if s.add != "" && len(address) > len(s.add) {
 		address = strings.TrimPrefix(address, s.add)

@@ -290,8 +290,8 @@ type denial struct {
 	what, text string      // the parts of the log line (CFG P23) before and after the user, host and vhost
 }
 
-// checkAttach returns nil if a user with these rights may attach the link, given that it already has links others in that direction
-// (CFG 7.3, RT E26, E27). This check precedes all others (RT E17).
+// checkAttach returns nil if a user with these rights may attach the link (CFG 7.3, RT E26, E27). links is how many the peer
+// already has in that direction. This check precedes all others (RT E17).
 func (r *Rights) judge(a *amqp.Attach, user string, links int) *denial {
 	t := terminusOf(a)
 	if to, ok := queuelink.ParseAddress(t.address); ok { // a queue link of an edge router; a control link counts as a coordinator link

@@ -1,14 +1,13 @@
 package linkstate
 
-// A LinkID names an outgoing control link, that is, a connection to another router. Its owner
-// chooses the numbers; 0 is none, and no number is used twice.
+// A LinkID identifies an outgoing control link, that is, a connection to another router. The owner chooses the numbers and never
+// reuses one. 0 means no link.
 type LinkID uint64
 
-// An Event is something that happened: Tick, LinkUp, LinkDown, Received, LocalAdded or
-// LocalRemoved.
+// An Event is an input of the engine: Tick, LinkUp, LinkDown, Received, LocalAdded or LocalRemoved.
 type Event interface{ event() }
 
-// Tick is due at the time Engine.Due tells.
+// Tick is due at the time that Engine.Due returns.
 type Tick struct{}
 
 // LinkUp says that the outgoing control link of a connection is up. Cost is the effective cost
@@ -21,17 +20,16 @@ type LinkUp struct {
 // LinkDown says that an outgoing control link was detached or its connection lost (IR 1.11).
 type LinkDown struct{ Link LinkID }
 
-// Received is a control message that came in. Link is the connection it came in on; it counts
-// for HELLO only, the others may have come from afar.
+// Received is an incoming control message. Link is the connection on which it arrived. Only a HELLO is certain to come from the
+// router at the other end of that connection.
 type Received struct {
 	Link    LinkID
 	Message Message
-	Trace   int // routers in its trace, the sender being the first; counts for RA only
+	Trace   int // number of routers in the trace, including the sender; used only for an RA
 }
 
-// LocalAdded says that an address got its first local destination (IR 2.12), or that the
-// treatment of one that has some is another. Key is the address key, such as M0q1 (IR 2.17);
-// keys of classes that are not synchronised are ignored.
+// LocalAdded says that an address has gained its first local destination (IR 2.12), or that its treatment has changed. Key is the
+// address key, such as M0q1 (IR 2.17). Keys of classes that are not synchronised are ignored.
 type LocalAdded struct {
 	Key       string
 	Treatment Treatment
@@ -51,7 +49,7 @@ func (LocalRemoved) event() {}
 // RemoteAdded, RemoteRemoved, RemotesFlushed, Duplicate or Log.
 type Action interface{ action() }
 
-// A Scope is whom a message is for (IR 2.2, 2.14).
+// A Scope selects the recipients of a message (IR 2.2, 2.14).
 type Scope uint8
 
 // The scopes.
@@ -63,12 +61,11 @@ const (
 	ToRouterMobile              // one router, over next hops: MAR, absolute MAU
 )
 
-// Send asks for a control message to be sent, not to this router itself. It must carry ingress
-// and trace naming this router (IR 2.14). A control message on its way must not be held against
-// the radius as strictly as data (IR 5.6): a router with an old picture of the network may take
-// the radius for too small and would never hear that it is. So none that is for a router itself
-// is dropped there, and one that is passed on to a single router may have gone 2 * radius + 4
-// links.
+// Send asks for a control message to be sent to other routers. Its ingress and trace annotations must name this router (IR 2.14).
+//
+// The radius limit must be applied less strictly to control messages than to data (IR 5.6): a router with an outdated topology may
+// underestimate the radius, and would drop the messages that correct it. So a control message is never dropped at its destination,
+// and one that is in transit to a single router may have crossed 2 * radius + 4 links.
 type Send struct {
 	Scope   Scope
 	Router  string // the addressee when the scope is one router
@@ -76,10 +73,9 @@ type Send struct {
 	Message Message
 }
 
-// Relay asks for the RA just received to be passed on as a flood: over the connections of all
-// reachable routers, but not to those in its trace. The owner relays no RA otherwise, or every
-// simple path through the network would carry a copy, and it does not hold an RA against the
-// radius, which may be one of the things that the RA is about to correct.
+// Relay asks for the RA just received to be flooded over the connections to all reachable routers, except those in its trace. The
+// owner must relay no other RA, or every simple path through the network would carry a copy. It must not apply the radius limit,
+// because the RA may be about to correct the radius.
 type Relay struct{}
 
 // Address returns the message's to property, as 1.19 spells it (IR 2.2).
@@ -98,22 +94,21 @@ func (s Send) Address() string {
 	}
 }
 
-// RouterAdded says that another router became known, not yet how to reach it. It gets an
-// R address and becomes a destination of the T addresses (IR 2.9).
+// RouterAdded says that another router has become known, without a route so far. It gets an R address and becomes a destination of
+// the T addresses (IR 2.9).
 type RouterAdded struct {
 	ID    string
 	Index int // see Node.Index
 }
 
-// RouterRemoved takes RouterAdded back. No route leads to or over the router any more and no
-// address is mapped to it.
+// RouterRemoved undoes RouterAdded. No route leads to or through the router any more, and no address is mapped to it.
 type RouterRemoved struct {
 	ID    string
 	Index int
 }
 
-// RoutesChanged gives the new routes of every router whose route is another than before, and
-// the radius of the topology: hops to the most distant router, 0 without routers (IR 3.2).
+// RoutesChanged lists the routes that have changed, and gives the radius of the topology: the hops to the most distant router, or 0
+// if there is none (IR 3.2).
 type RoutesChanged struct {
 	Routes []Node
 	Radius int
@@ -122,47 +117,45 @@ type RoutesChanged struct {
 // A Node is another router as forwarding sees it.
 type Node struct {
 	ID    string
-	Index int // lowest number from 1 free when it became known; this router is 0
+	Index int // the lowest number from 1 that was free when it became known; this router is 0
 
-	// Out is the connection that leads there: that of NextHop, or its own. 0 means that it is
-	// out of reach, and no destination of anything.
+	// Out is the connection towards the router: that of NextHop, or the direct one. 0 means that the router is unreachable and is
+	// not a destination of any address.
 	Out     LinkID
-	Link    LinkID // its own connection, 0 unless it is a neighbour
-	NextHop string // "" when reached over its own connection or not at all
+	Link    LinkID // the direct connection; 0 unless it is a neighbour
+	NextHop string // "" if the router is reached directly or is unreachable
 	Cost    int64  // of the whole path
-	Hops    int    // links crossed on the path; 0 until it was computed
+	Hops    int    // links on the path; 0 until the path has been computed
 	// Origins are the indexes of the routers whose messages to it pass through here, this
 	// router's own index 0 among them (IR 3.3).
 	Origins Set
-	// Inbound is the index of the neighbour over which a multicast message of that router
-	// should reach this one: our predecessor in its tree. -1 = none. Routers of 1.19 send
-	// duplicates over others (IR 3.4).
+	// Inbound is the index of the neighbour from which that router's multicasts should arrive: this router's predecessor in its
+	// tree, or -1. Routers of 1.19 send duplicates over other links (IR 3.4).
 	Inbound int
 }
 
-// Reachable reports whether there is a way to the router.
+// Reachable reports whether there is a route to the router.
 func (n *Node) Reachable() bool { return n.Out != 0 }
 
-// RemoteAdded says that a router has a consumer of an address. Hint is the treatment for an
-// address that is new here; a local configuration goes before it (IR 2.13).
+// RemoteAdded says that a router has a consumer of an address. Hint is the treatment to use if the address is new here and has no
+// local configuration (IR 2.13).
 type RemoteAdded struct {
 	Router string
 	Key    string
 	Hint   Treatment
 }
 
-// RemoteRemoved says that a router has no consumer of an address any more.
+// RemoteRemoved says that a router no longer has a consumer of an address.
 type RemoteRemoved struct {
 	Router string
 	Key    string
 }
 
-// RemotesFlushed says that a router restarted or is forgotten: none of the addresses added for
-// it is there any more.
+// RemotesFlushed says that a router has restarted or been removed, so all addresses that were added for it are withdrawn.
 type RemotesFlushed struct{ Router string }
 
-// Duplicate tells, once for each, of an id that two routers have, and by which connections they were
-// heard; 0 is this router itself. Neither works then.
+// Duplicate reports, once for each id, that two routers have the same id, which leaves neither working. One and Other are the
+// connections on which they were heard; 0 is this router itself.
 type Duplicate struct {
 	ID         string
 	One, Other LinkID

@@ -8,23 +8,22 @@ import (
 
 const (
 	tickInterval = time.Second // IR 2.6
-	// Paths are computed this long after another router's link state changed, so that changes
-	// that belong together are computed once; in large networks longer, up to a tick.
+	// Paths are computed this long after another router's link state has changed, so that related changes are computed together.
+	// The delay grows with the size of the network, up to a tick.
 	computeDelay = 50 * time.Millisecond
-	computeSize  = 50 // routers for which computeDelay is right
-	// Equal advertisements closer together than this are copies of one.
+	computeSize  = 50 // each this many routers add another computeDelay
+	// Identical advertisements that arrive within this time are copies of one.
 	raRepeat = 1 * time.Second
 )
 
-// Config is what an engine needs to know of its router. It does not change.
+// Config describes the engine's router. It does not change.
 type Config struct {
 	ID       string // the router's id
-	Instance int64  // another at every start, never 0, such as the time of it (IR 2.11)
-	Process  uint64 // tells it from a copy with the same id and instance (IR 1.11); 0 = nothing does
+	Instance int64  // differs at every start and is never 0, such as the start time (IR 2.11)
+	Process  uint64 // distinguishes the router from a clone with the same id and instance (IR 1.11); 0 = unset
 
-	// Start is when the router first greets others. An instance that is the second which begins
-	// then is its alone: one that ended before has not made itself known by it. The zero time is
-	// at once.
+	// Start is the earliest time for the first HELLO; the zero time means at once. If Instance is the second that begins at Start,
+	// it is unique: a process that exited earlier never announced it.
 	Start time.Time
 
 	// The timers of the configuration (IR 2.6); 0 means the default.
@@ -34,51 +33,51 @@ type Config struct {
 	RAIntervalFlux time.Duration // 4 s
 	RemoteLSMaxAge time.Duration // 60 s
 
-	// Enabled tells which log lines are wanted; nil means all. Lines that are not wanted are
-	// not made: in a large network they are long.
+	// Enabled selects the log lines to produce; nil means all. Other lines are not formatted, because they are long in a large
+	// network.
 	Enabled func(Module, Level) bool
 }
 
 // An Engine is one router's part in the router control protocol.
 type Engine struct {
 	cfg     Config
-	now     time.Time // of the event being handled
-	actions []Action  // of that event so far
+	now     time.Time // time of the event being handled
+	actions []Action  // actions produced for that event so far
 
 	due        time.Time // next tick
-	computeAt  time.Time // when paths are due before that; zero = with the tick
+	computeAt  time.Time // when to compute paths before the next tick; zero = at the tick
 	ticks      int64
 	helloTicks int64 // value of ticks at the last HELLO
 	lastRA     time.Time
 
 	links     map[LinkID]*link
-	linkCount int     // links that have been up so far
-	heard     []heard // whom we have heard, in the order we first did
+	linkCount int     // number of links that have ever come up
+	heard     []heard // routers whose HELLO arrived recently, in order of first arrival
 
-	nodes   []*node // in the order they became known
+	nodes   []*node // in order of discovery
 	byID    map[string]*node
 	byIndex []*node // 0 is this router, always nil
-	peers   []Peer  // our own link state; replaced, never changed
+	peers   []Peer  // this router's link state; replaced, never modified
 	lsSeq   int64
 	paths   paths
 
-	owedRA     bool // a neighbour's link is another: what went out on the old one may be lost
-	ownChanged bool // our link state differs from what lsSeq announced
+	owedRA     bool // a neighbour's link was replaced, so an RA sent on the old one may be lost
+	ownChanged bool // peers differs from the link state that lsSeq announced
 	recompute  bool
-	early      bool // a loss was advertised since the last tick
-	joined     bool // likewise a gain
+	early      bool // the loss of a neighbour was advertised since the last tick
+	joined     bool // another change of this router's link state was advertised since the last tick
 	flux       bool
 	lastChange time.Time // of the topology
 
-	radius, shownRadius int // as computed, as the owner knows it
+	radius, shownRadius int // as computed; as last reported to the owner
 	loggedCosts         string
 
 	local       local
-	dupReported bool            // another router with our id was reported
+	dupReported bool            // another router with this router's id was reported
 	incompat    map[string]bool // ids reported for their protocol version
 }
 
-// heard is a router whose HELLO has come in.
+// heardRouter records the latest HELLO of a router.
 type heard struct {
 	id string
 	at time.Time
@@ -109,8 +108,7 @@ func New(cfg Config) *Engine {
 	return e
 }
 
-// Due returns when the next Tick is due. The zero time means at once. It may be another after
-// each step.
+// Due returns when the next Tick is due. The zero time means at once. Any step may change it.
 func (e *Engine) Due() time.Time {
 	due := e.due
 	if !e.computeAt.IsZero() && e.computeAt.Before(due) {
@@ -122,8 +120,7 @@ func (e *Engine) Due() time.Time {
 	return due
 }
 
-// Step takes in one event at time now, which never goes back, and appends what must be done
-// about it to actions.
+// Step handles one event at time now, which must never decrease, and appends the resulting actions to actions.
 func (e *Engine) Step(now time.Time, ev Event, actions []Action) []Action {
 	e.now, e.actions = now, actions
 	switch ev := ev.(type) {
@@ -146,11 +143,10 @@ func (e *Engine) Step(now time.Time, ev Event, actions []Action) []Action {
 	return actions
 }
 
-// tick does what is due every second, in the order of IR 2.6: HELLO, RA, topology, then mobile
-// addresses. An RA goes out last and only once. The addresses it tells of have gone out before
-// it then, so nobody asks for them needlessly (IR 2.8).
+// tick does the periodic work in the order of IR 2.6: HELLO, RA, topology, then mobile addresses. At most one RA is sent, and it is
+// sent last. The address updates that it announces then precede it, so that no router requests them needlessly (IR 2.8).
 //
-// In between, the owner is asked for ticks that only compute paths or tell of addresses.
+// A tick before the regular time only computes paths or announces addresses.
 func (e *Engine) tick() {
 	if e.now.Before(e.due) {
 		e.tickEarly()
@@ -179,15 +175,14 @@ func (e *Engine) tick() {
 	}
 }
 
-// flushDue announces changed addresses when it is time to.
+// announceIfDue announces address changes if their delay has passed, and reports whether it sent any.
 func (e *Engine) flushDue() bool {
 	at := e.local.flushAt(len(e.nodes))
 	return !at.IsZero() && !e.now.Before(at) && e.local.flush(e)
 }
 
-// tickEarly computes paths and tells of addresses. A change of our own link state is advertised with it, but only once
-// between two ticks: links that come up one after the other, as when a host starts, wait for the
-// next.
+// tickEarly computes paths and announces addresses between regular ticks. It also advertises a change of this router's link state,
+// but only once between two ticks. Links that come up one after another, as when a host starts, wait for the next tick.
 func (e *Engine) tickEarly() {
 	advertise := false
 	if !e.computeAt.IsZero() && !e.now.Before(e.computeAt) {
@@ -236,7 +231,8 @@ func (e *Engine) receive(ev Received) {
 	}
 }
 
-// compatible applies IR 2.5 to messages other than MAR and MAU, which have a check of their own.
+// compatible reports whether the protocol version of m is supported (IR 2.5), and warns once for each router if not. MAR and MAU
+// use mobileCompatible.
 func (e *Engine) compatible(m Message, id string, version int64) bool {
 	if version <= ProtocolVersion {
 		return true
@@ -287,9 +283,9 @@ type NodeInfo struct {
 	Instance        int64 // 0 = not known yet
 	LinkState       []string
 	NextHop         string // "(self)" for this router, "" when reached over its own link
-	Origins         Set    // the valid ones, by Index
+	Origins         Set    // the valid origins, by Index
 	Address         string
-	RouterLink      LinkID    // 0 = no neighbour
+	RouterLink      LinkID    // 0 = not a neighbour
 	Cost            int64     // -1 = not known
 	LastTopoChange  time.Time // of this router only; zero = none yet
 }
@@ -322,7 +318,7 @@ func peerIDs(peers []Peer) []string {
 	return ids
 }
 
-// originIDs names the routers of a set of valid origins, but for this router.
+// originIDs returns the sorted ids of a set of valid origins, without this router.
 func (e *Engine) originIDs(s Set) []string {
 	ids := make([]string, 0, s.Len())
 	s.Each(func(i int) {

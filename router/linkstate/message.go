@@ -6,10 +6,10 @@ import (
 	"strings"
 )
 
-// ProtocolVersion is the version we speak. Messages of later versions are ignored (IR 2.5).
+// ProtocolVersion is the version that this router speaks. Messages of later versions are ignored (IR 2.5).
 const ProtocolVersion = 1
 
-// Area is the one area there is (IR 2.2).
+// Area is the only area (IR 2.2).
 const Area = "0"
 
 // The opcodes, values of the application property "opcode" (IR 2.3).
@@ -22,9 +22,9 @@ const (
 	OpcodeMAR   = "MAR"
 )
 
-// The keys of message bodies (IR 2.3). In HELLO, RA, LSU and LSR they are AMQP strings and
-// whole numbers are int, long beyond 32 bits; in MAR and MAU they are symbols and whole numbers
-// long, but hints int. The key opcode is a string or a symbol likewise.
+// The keys of message bodies (IR 2.3). In HELLO, RA, LSU and LSR the keys are AMQP strings, and integers are int, or long if they
+// need more than 32 bits. In MAR and MAU the keys are symbols, and integers are long, except that hints are int. The key opcode is
+// a string or a symbol by the same rule.
 const (
 	KeyOpcode     = "opcode"
 	KeyID         = "id"
@@ -43,16 +43,15 @@ const (
 	KeyExist      = "exist"
 )
 
-// A Message is one of *Hello, *RA, *LSU, *LSR, *MAU and *MAR. Fields stand in the order in
-// which their keys are sent.
+// A Message is one of *Hello, *RA, *LSU, *LSR, *MAU and *MAR. Their fields are in the order in which the keys are sent.
 type Message interface {
 	Opcode() string
 	// String is the message as 1.19 logs it.
 	String() string
 }
 
-// Hello tells a neighbour whom its sender can hear (IR 2.7). Absent from a body, pv and
-// instance are 0, here and in the other messages; id and seen must be there.
+// Hello tells a neighbour which routers the sender can hear (IR 2.7). id and seen are required. In all messages, pv and instance
+// default to 0.
 type Hello struct {
 	ID       string   // id: string
 	Version  int64    // pv: int
@@ -61,8 +60,7 @@ type Hello struct {
 	Seen     []string // seen: list of string
 }
 
-// RA is a router advertisement: its sender's sequence numbers (IR 2.8). id, ls_seq and
-// mobile_seq must be there.
+// RA is a router advertisement: its sender's sequence numbers (IR 2.8). id, ls_seq and mobile_seq are required.
 type RA struct {
 	ID        string // id: string
 	Version   int64  // pv: int
@@ -74,8 +72,8 @@ type RA struct {
 	Process uint64 // the correlation-id of the message: see Config.Process; 0 = none
 }
 
-// LSU is a link-state update: its sender's neighbours (IR 2.9). id, ls_seq, ls and in it id,
-// ls_seq and peers must be there. Receivers go by the inner ls_seq.
+// LSU is a link-state update: its sender's neighbours (IR 2.9). id, ls_seq and ls are required, as are id, ls_seq and peers within
+// ls. Receivers use the inner ls_seq.
 type LSU struct {
 	ID        string    // id: string
 	Version   int64     // pv: int
@@ -93,23 +91,22 @@ type LinkState struct {
 	Peers []Peer // peers: map of string to int
 }
 
-// A Peer is a neighbour of the router whose link state it is in, and the cost of going there.
+// A Peer is a neighbour in a router's link state, with the cost of the link to it.
 type Peer struct {
 	ID   string
 	Cost int64
 }
 
-// LSR asks a router for its link state (IR 2.9). id must be there.
+// LSR asks a router for its link state (IR 2.9). id is required.
 type LSR struct {
 	ID      string // id: string
 	Version int64  // pv: int
 	Area    string // area: string
 }
 
-// MAU is an update of the addresses its sender has consumers of (IR 2.12, 2.13). The
-// differential form has Add and Delete and is for all routers; the absolute form has Exist and
-// answers a MAR. A list that is absent is nil, one that is present but empty is not. id and
-// mobile_seq must be there.
+// MAU is a mobile address update: the addresses for which its sender has consumers (IR 2.12, 2.13). The differential form has Add
+// and Delete and goes to all routers. The absolute form has Exist and answers a MAR. An absent list is nil, and an empty list is
+// not. id and mobile_seq are required.
 type MAU struct {
 	ID         string      // id: symbol key, string
 	Version    int64       // pv: long
@@ -124,8 +121,7 @@ type MAU struct {
 	Malformed bool
 }
 
-// MAR asks a router for an absolute MAU if it is beyond HaveSeq (IR 2.13). id and have_seq must
-// be there.
+// MAR asks a router for an absolute MAU if its sequence number is above HaveSeq (IR 2.13). id and have_seq are required.
 type MAR struct {
 	ID      string // id: symbol key, string
 	Version int64  // pv: long
@@ -145,7 +141,7 @@ const (
 	TreatLinkBalanced
 	TreatUnavailable
 
-	// TreatUnknown stands for a hint that is missing or no valid number; it is never sent.
+	// TreatUnknown stands for a hint that is missing or invalid. It is never sent.
 	TreatUnknown Treatment = -1
 )
 
@@ -210,8 +206,7 @@ func (m *MAR) String() string {
 	return fmt.Sprintf("MAR(id=%s pv=%d area=%s have_seq=%d)", m.ID, m.Version, m.Area, m.HaveSeq)
 }
 
-// The log lines of 1.19 show lists and maps as Python prints them, and its log scraper reads
-// them so.
+// The log lines of 1.19 show lists and maps as Python prints them, and its log scraper expects that format.
 
 func quote(s string) string {
 	if strings.Contains(s, "'") && !strings.Contains(s, `"`) {

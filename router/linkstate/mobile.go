@@ -7,30 +7,29 @@ import (
 	"qdrouter/address"
 )
 
-// local is what this router announces of its own addresses (IR 2.12).
+// localAddresses is the state of this router's address announcements (IR 2.12).
 type local struct {
-	seq     int64 // of the last differential MAU
-	count   int   // addresses and list entries numbered so far
+	seq     int64 // sequence number of the last differential MAU
+	count   int   // the last value of nextNumber
 	entries map[string]*localAddr
 
-	// Both lists in the order things happened. An entry counts only while the address still
-	// has its number.
+	// The changes to announce, in order. An entry is valid only while its number equals the address's pending field.
 	added, deleted []pending
 
-	since   time.Time // of the first entry in the lists
-	flushed time.Time // when a differential MAU last went out
+	since   time.Time // time of the oldest unannounced change
+	flushed time.Time // when the last differential MAU was sent
 }
 
-// flushDelay is how long a change of the addresses waits for others to come with it, or for its
-// undoing. 1.19 waits for its next tick, up to a second (IR 2.6, 2.12).
+// flushDelay is how long an address change waits, so that it can be batched with others or cancelled. 1.19 waits for its next tick,
+// up to a second (IR 2.6, 2.12).
 const flushDelay = 100 * time.Millisecond
 
-// flushGap is the least time between two differential MAUs, for each router that gets them: a large network hears of
-// changes once a tick, as from 1.19, a small one sooner.
+// flushGap, multiplied by the number of other routers, is the minimum time between two differential MAUs. A large network gets one
+// update per tick, as with 1.19, and a small one gets them sooner.
 const flushGap = 20 * time.Millisecond
 
-// flushAt returns when the next differential MAU is due, the zero time when there is nothing to
-// tell; others is how many routers get it.
+// flushAt returns when the next differential MAU is due, or the zero time if nothing has changed. others is the number of routers
+// that receive it.
 func (l *local) flushAt(others int) time.Time {
 	if len(l.added)+len(l.deleted) == 0 {
 		return time.Time{}
@@ -47,8 +46,8 @@ type localAddr struct {
 	treatment Treatment
 	number    int  // orders addresses by age
 	present   bool // has local destinations
-	announced bool // the others know it, or would if they knew our seq
-	pending   int  // number of its entry in one of the lists, 0 = none
+	announced bool // included in the state of the current seq
+	pending   int  // number of its entry in added or deleted; 0 = none
 }
 
 type pending struct {
@@ -56,7 +55,8 @@ type pending struct {
 	number int
 }
 
-// An MAU longer than this is split: 1.19 takes control messages up to 128 KiB at ease (IR 2.4).
+// maxMAU is the size in bytes above which a differential MAU is split. 1.19 handles control messages of up to 128 KiB well (IR
+// 2.4).
 const maxMAU = 64 << 10
 
 func (l *local) number() int {
@@ -79,7 +79,7 @@ func (l *local) add(key string, t Treatment, e *Engine) {
 		l.added = append(l.added, pending{a, a.pending})
 		l.entries[key] = a
 	} else if !a.present {
-		a.pending = 0 // was to be deleted
+		a.pending = 0 // cancel the pending deletion
 	}
 	a.treatment, a.present = t, true
 }
@@ -92,7 +92,7 @@ func (l *local) remove(key string, e *Engine) {
 	e.logf(ModuleMA, Debug, "No Longer Local Dest: %s", key)
 	a.present = false
 	if !a.announced {
-		a.pending = 0 // was to be added
+		a.pending = 0 // cancel the pending addition
 		delete(l.entries, key)
 		return
 	}
@@ -101,14 +101,14 @@ func (l *local) remove(key string, e *Engine) {
 	l.deleted = append(l.deleted, pending{a, a.pending})
 }
 
-// note notes the time of the first of the changes to be announced.
+// noteFirstChange records the time if no other change is waiting to be announced.
 func (l *local) note(e *Engine) {
 	if len(l.added)+len(l.deleted) == 0 {
 		l.since = e.now
 	}
 }
 
-// flush announces what changed since it was last called and reports whether anything did.
+// flush announces the pending changes, and reports whether there were any.
 func (l *local) flush(e *Engine) bool {
 	live := func(p pending) bool { return p.addr.pending == p.number }
 	first := l.seq
@@ -162,7 +162,7 @@ func (l *local) flush(e *Engine) bool {
 	return true
 }
 
-// fanout counts the connections that a message to all routers leaves on.
+// fanout counts the connections on which a message to all routers is sent.
 func (e *Engine) fanout() int {
 	outs := make(map[LinkID]bool)
 	for _, n := range e.nodes {
@@ -173,8 +173,8 @@ func (e *Engine) fanout() int {
 	return len(outs)
 }
 
-// marReceived answers with the addresses that belong to our sequence: those to be deleted are
-// among them still, those to be added not yet, as the next differential tells of both.
+// marReceived answers with the addresses as of the current sequence number. Pending deletions are still included and pending
+// additions are not, because the next differential MAU announces both.
 func (e *Engine) marReceived(m *MAR) {
 	n := e.byID[m.ID]
 	if n == nil {
@@ -215,9 +215,8 @@ func (e *Engine) mobileCompatible(n *node, m Message, version int64) bool {
 	return false
 }
 
-// mauReceived follows IR 2.13. A differential that is not the next one is dropped: one that is
-// older says nothing new, a later one leaves a gap that an absolute MAU must fill. 1.19 would
-// take it if a MAR is out already (IR 9.2).
+// mauReceived follows IR 2.13. A differential MAU that is out of sequence is dropped: an older one has no news, and a later one
+// leaves a gap that an absolute MAU must fill. 1.19 accepts it if a MAR is outstanding (IR 9.2).
 func (e *Engine) mauReceived(m *MAU) {
 	n := e.byID[m.ID]
 	if n == nil {
@@ -228,7 +227,7 @@ func (e *Engine) mauReceived(m *MAU) {
 		return
 	}
 	absolute := m.Exist != nil
-	if m.Malformed || absolute && (m.Add != nil || m.Delete != nil) || !absolute && (m.Add == nil || m.Delete == nil) {
+	if m.Malformed || (absolute && (m.Add != nil || m.Delete != nil)) || (!absolute && (m.Add == nil || m.Delete == nil)) {
 		e.logf(ModuleMA, Error, "Received malformed MAU from %s", n.id)
 		return
 	}

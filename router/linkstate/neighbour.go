@@ -5,20 +5,19 @@ import (
 	"time"
 )
 
-// A link is an outgoing control link. HELLO goes out on all of them at once; the ones that come
-// in tell where each leads.
+// A link is an outgoing control link. HELLO is sent on all links, and incoming HELLOs reveal the router at the other end of each.
 type link struct {
 	id        LinkID
 	cost      int64
-	age       int       // links that came up before it
-	node      *node     // where it leads, nil until a HELLO that names us came in
-	named     string    // whom a HELLO of ours on it has named since that one greeted here
-	refreshed time.Time // when the last such HELLO came in
-	echoes    int       // HELLOs that came in with our own id and instance
+	age       int       // position in the order in which links came up
+	node      *node     // the neighbour; nil until a HELLO that lists this router has arrived
+	named     string    // the router whose first HELLO on this link has been answered with one that lists it
+	refreshed time.Time // when the last HELLO that lists this router arrived
+	echoes    int       // HELLOs received with this router's own id and instance
 }
 
-// linkUp greets the other end at once. 1.19 leaves it to the next tick, and an adjacency of two
-// of them takes up to three; its answers come with its ticks, but it takes a HELLO at any time.
+// linkUp sends a HELLO at once. 1.19 waits for the next tick, so two such routers need up to three ticks to become neighbours. It
+// answers only at its ticks, but accepts a HELLO at any time.
 func (e *Engine) linkUp(ev LinkUp) {
 	e.links[ev.Link] = &link{id: ev.Link, cost: max(1, ev.Cost), age: e.nextAge()}
 	e.greet(ev.Link)
@@ -30,9 +29,8 @@ func (e *Engine) nextAge() int {
 	return e.linkCount
 }
 
-// linkDown drops a neighbour at once when its last link is gone (IR 1.11), and passes the loss
-// on at once too: the first time after a tick there is no waiting for the next one. Several
-// losses in a row, as when a host dies, are two computations and not one each.
+// linkDown drops a neighbour as soon as its last link is down (IR 1.11). The first loss after a tick is advertised at once, and
+// later ones wait for the next tick. Several losses in a row, as when a host dies, therefore cause only two computations.
 func (e *Engine) linkDown(id LinkID) {
 	l := e.links[id]
 	if l == nil {
@@ -54,11 +52,12 @@ func (e *Engine) linkDown(id LinkID) {
 	}
 }
 
-// forgive takes time in which this router stood still from the ages of others: what they sent
-// meanwhile has yet to be read.
+// discountPause subtracts a period in which this router was paused from the ages of other routers' messages. The messages that they
+// sent during the pause have not been read yet.
 func (e *Engine) forgive(late time.Duration) {
 	younger := func(at *time.Time) {
-		if *at = at.Add(late); at.After(e.now) {
+		*at = at.Add(late)
+		if at.After(e.now) {
 			*at = e.now
 		}
 	}
@@ -73,6 +72,7 @@ func (e *Engine) forgive(late time.Duration) {
 	}
 }
 
+// tickHello expires the routers that are no longer heard, and sends a HELLO on all links if one is due.
 func (e *Engine) sendHello() {
 	e.heard = slices.DeleteFunc(e.heard, func(h heard) bool {
 		old := e.now.Sub(h.at) > e.cfg.HelloMaxAge
@@ -94,7 +94,7 @@ func (e *Engine) sendHello() {
 	e.greet(0)
 }
 
-// greet sends a HELLO on a link, on all of them if it is 0.
+// sendHelloOn sends a HELLO on one link, or on all links if on is 0.
 func (e *Engine) greet(on LinkID) {
 	if e.now.Before(e.cfg.Start) {
 		return
@@ -108,8 +108,8 @@ func (e *Engine) greet(on LinkID) {
 	e.logf(ModuleHello, Trace, "SENT: %s", m)
 }
 
-// isCopy takes in a HELLO with our own id and instance, and reports whether it is of another router, which started in the
-// same second. A router that is connected with itself hears itself at both ends.
+// detectClone counts a HELLO with this router's own id and instance, and reports whether it comes from another router that started
+// in the same second. A router that is connected to itself hears itself on two links, and is not a clone.
 func (e *Engine) isCopy(id LinkID) bool {
 	l := e.links[id]
 	if l == nil {
@@ -124,8 +124,8 @@ func (e *Engine) isCopy(id LinkID) bool {
 	return l.echoes > 2
 }
 
-// helloReceived follows IR 2.7. A HELLO on a connection without an outgoing control link means
-// nothing yet: we could not answer on it.
+// helloReceived follows IR 2.7. A HELLO on a connection that has no outgoing control link yet is ignored, because it could not be
+// answered.
 func (e *Engine) helloReceived(id LinkID, m *Hello) {
 	if m.ID == e.cfg.ID {
 		if !e.dupReported && (m.Instance != e.cfg.Instance || e.isCopy(id)) {
@@ -145,7 +145,7 @@ func (e *Engine) helloReceived(id LinkID, m *Hello) {
 	} else {
 		e.heard[i].at = e.now
 	}
-	if l.named != m.ID { // it waits for this to make us its neighbour
+	if l.named != m.ID { // the peer needs a HELLO that lists it before it accepts this router as a neighbour
 		l.named = m.ID
 		e.greet(id)
 	}
@@ -153,8 +153,8 @@ func (e *Engine) helloReceived(id LinkID, m *Hello) {
 		return
 	}
 	if o := e.byID[m.ID]; (o == nil || o.link == nil) && e.local.flush(e) {
-		// What the others are yet to be told of goes out before the newcomer is among them: it
-		// asks for all there is, and a differential would leave it with a gap.
+		// Announce pending address changes before the new neighbour is added. It will request the full list, and a differential MAU
+		// would leave it with a sequence gap.
 		e.owedRA = true
 	}
 	n := e.learn(m.ID, m.Version, m.Instance)
@@ -170,7 +170,7 @@ func (e *Engine) helloReceived(id LinkID, m *Hello) {
 	e.checkInstance(n, m.Instance, m.Version, id)
 }
 
-// unlink takes a link from its neighbour, which then uses another if it has one.
+// unlink removes a link from its neighbour, which then uses another link if it has one.
 func (e *Engine) unlink(l *link) {
 	n := l.node
 	l.node = nil
@@ -178,19 +178,19 @@ func (e *Engine) unlink(l *link) {
 	e.chooseLink(n)
 }
 
-// chooseLink makes the cheapest of a neighbour's links, among equals the oldest, the one in
-// use (IR 1.11), and keeps our link state in step. 1.19 uses the one with the latest HELLO.
+// chooseLink selects the cheapest of a neighbour's links, and among equals the oldest (IR 1.11). It updates this router's link
+// state to match. 1.19 uses the link with the latest HELLO.
 func (e *Engine) chooseLink(n *node) {
 	var best *link
 	for _, l := range n.links {
-		if best == nil || l.cost < best.cost || l.cost == best.cost && l.age < best.age {
+		if best == nil || l.cost < best.cost || (l.cost == best.cost && l.age < best.age) {
 			best = l
 		}
 	}
 	if best == n.link {
 		return
 	}
-	e.owedRA = e.owedRA || best != nil && n.link != nil
+	e.owedRA = e.owedRA || (best != nil && n.link != nil)
 	n.link = best
 	i := slices.IndexFunc(e.peers, func(p Peer) bool { return p.ID == n.id })
 	peers := slices.Clone(e.peers)
@@ -219,8 +219,8 @@ func (e *Engine) setOwnPeers(peers []Peer) {
 	e.paths.setPeers(0, e.edges(0, peers))
 }
 
-// expireLinks drops the links of a neighbour that have been silent for longer than the hello
-// age: strictly longer, so by default after 3 to 4 seconds.
+// expireLinks drops the links of a neighbour that have been silent for strictly longer than HelloMaxAge. By default that happens
+// after 3 to 4 seconds.
 func (e *Engine) expireLinks(n *node) {
 	for i := len(n.links) - 1; i >= 0; i-- {
 		if l := n.links[i]; e.now.Sub(l.refreshed) > e.cfg.HelloMaxAge {

@@ -10,51 +10,50 @@ type node struct {
 	index    int
 	version  int64 // -1 = not known
 	instance int64
-	known    bool  // instance is known
-	former   int64 // the instance before
-	returns  int   // how often that came back
+	known    bool
+	former   int64 // the previous instance
+	returns  int   // how often the previous instance has reappeared
 
-	// The connections that messages of these two instances came by last.
+	// The connections on which the last messages of instance and of formerInstance arrived.
 	via, formerVia LinkID
 
-	links []*link // those that lead there
-	link  *link   // the one in use; nil unless it is a neighbour
+	links []*link // the direct links to it
+	link  *link   // the link in use; nil unless it is a neighbour
 
 	peers []Peer // its link state
 	lsSeq int64  // 0 = none
 	seen  time.Time
 
-	ra      RA        // the last one
-	raAt    time.Time // when it came
-	raTrace int       // shortest trace of those copies of it that were passed on
+	ra      RA        // its last advertisement
+	raAt    time.Time // when that arrived
+	raTrace int       // the shortest trace among the relayed copies of ra
 
-	// What it last advertised, and what became of asking for it.
+	// The sequence numbers that it last advertised, and the state of the requests for them.
 	raLSSeq, raMobileSeq int64
 	raVia                LinkID
-	behind               int // advertisements in a row below what we hold
+	behind               int // consecutive advertisements with lower sequence numbers than those stored
 	needLSR, needMAR     bool
-	owedLSU              bool // it asked before there was a way to answer
+	owedLSU              bool // its LSR arrived before there was a route for the answer
 	lsr, mar             retry
-	marOut               bool // a MAR for a MAU that did not fit is unanswered
+	marOut               bool // a MAR that an out-of-sequence MAU caused is unanswered
 
 	mobileSeq     int64
-	mobile        map[string]struct{} // addresses it has consumers of
+	mobile        map[string]struct{} // the addresses for which it has consumers
 	versionLogged bool
 
-	keepAlive int // ticks without anything that speaks for it; never reset (IR 9.9)
+	keepAlive int // ticks without any evidence that it exists; never reset (IR 9.9)
 
-	// The path, as last computed; all zero and inbound -1 without one.
-	nextHop *node // nil when reached over its own link or not at all
+	// The path as last computed. Without a path, inbound is -1 and the other fields are zero.
+	nextHop *node // nil if it is reached directly or is unreachable
 	cost    int64
 	hops    int
 	origins Set
 	inbound int
 
-	route Node // as the owner knows it
+	route Node // as last reported to the owner
 }
 
-// out returns the connection that leads to n. A next hop that has just lost its link is passed
-// over for the node's own link.
+// outLink returns the connection towards n, or 0. If the next hop has just lost its link, the direct link to n is used.
 func (n *node) out() LinkID {
 	if n.nextHop != nil && n.nextHop.link != nil {
 		return n.nextHop.link.id
@@ -65,7 +64,7 @@ func (n *node) out() LinkID {
 	return 0
 }
 
-// learn returns the record of a router, which it makes if need be.
+// learnNode is ensureNode, and also fills in the version and instance if they are unknown.
 func (e *Engine) learn(id string, version, instance int64) *node {
 	n := e.find(id)
 	if n.version < 0 {
@@ -77,7 +76,7 @@ func (e *Engine) learn(id string, version, instance int64) *node {
 	return n
 }
 
-// find returns the record of a router, new if need be, with version and instance unknown then.
+// ensureNode returns the record of a router. If there is none, it creates one with unknown version and instance.
 func (e *Engine) find(id string) *node {
 	if n := e.byID[id]; n != nil {
 		return n
@@ -101,7 +100,7 @@ func (e *Engine) find(id string) *node {
 	return n
 }
 
-// forget ends the record of a router that is not in e.nodes any more.
+// removeNode discards the record of a router that has already been removed from e.nodes.
 func (e *Engine) forget(n *node) {
 	e.flushMobile(n)
 	for _, o := range e.nodes {
@@ -116,11 +115,11 @@ func (e *Engine) forget(n *node) {
 	e.logf(ModuleRouter, Trace, "Node %s deleted", n.id)
 }
 
-// duplicateReturns is how often a former instance must come back to be another router's. Once may be
-// a message of the former life that came late.
+// duplicateReturns is how often a previous instance must reappear to count as a second router. A single reappearance may be a
+// delayed message.
 const duplicateReturns = 2
 
-// checkInstance clears what is known of a router that has restarted (IR 2.11).
+// checkInstance discards the state of a router that has restarted (IR 2.11).
 func (e *Engine) checkInstance(n *node, instance, version int64, via LinkID) {
 	if n.instance == instance {
 		n.via = via
@@ -143,7 +142,7 @@ func (e *Engine) checkInstance(n *node, instance, version int64, via LinkID) {
 	}
 }
 
-// twice tells, once, that two routers have the id of n, and by which links they were heard.
+// reportDuplicate reports, once, that two routers have the id of n, and the links on which they were heard.
 func (e *Engine) twice(n *node, one, other LinkID) {
 	if n.returns <= duplicateReturns {
 		n.returns = duplicateReturns + 1
@@ -152,7 +151,7 @@ func (e *Engine) twice(n *node, one, other LinkID) {
 	}
 }
 
-// setPeers replaces the link state kept of a router.
+// setPeers replaces the stored link state of a router.
 func (e *Engine) setPeers(n *node, peers []Peer, seq int64) {
 	n.peers, n.lsSeq = peers, seq
 	if seq == 0 {
@@ -163,8 +162,8 @@ func (e *Engine) setPeers(n *node, peers []Peer, seq int64) {
 	e.paths.setPeers(n.index, e.edges(n.index, peers))
 }
 
-// edges translates a link state. A cost below 1 counts as 1, one that no configuration can
-// hold as the largest it can, so that sums neither shrink nor overflow.
+// toEdges converts a link state to graph edges. Costs are clamped to the range that can be configured, so that sums neither
+// decrease nor overflow.
 func (e *Engine) edges(from int, peers []Peer) []edge {
 	edges := make([]edge, 0, len(peers))
 	for _, p := range peers {
@@ -183,9 +182,8 @@ func (e *Engine) edges(from int, peers []Peer) []edge {
 	return edges
 }
 
-// raReceived follows IR 2.8. Of the copies that come over several paths the first counts: an RA
-// that says the same within a second is one. It is passed on again only with a shorter trace, as
-// 1.19 takes none that is longer than its radius allows.
+// raReceived follows IR 2.8. Only the first of the copies that arrive over several paths is processed; an identical RA within
+// raRepeat is a copy. A copy is relayed only if its trace is shorter, because 1.19 drops an RA whose trace exceeds its radius.
 func (e *Engine) raReceived(m *RA, trace int, via LinkID) {
 	if m.ID == e.cfg.ID {
 		return
@@ -219,33 +217,33 @@ func (e *Engine) raReceived(m *RA, trace int, via LinkID) {
 	}
 }
 
-// checkBehind starts afresh with a router that advertises less than we hold of it: it restarted
-// within a second, or something of its former life came late. A single such advertisement may
-// have been overtaken; two in a row have not. 1.19 holds on to what it has until the other's
-// numbers have caught up.
+// checkRegression resynchronises with a router that advertises lower sequence numbers than those stored. It has restarted within
+// one second, or a message of its previous instance arrived late. One such advertisement may have been reordered, so two in a row
+// are required. 1.19 keeps the old state until the numbers have caught up.
 func (e *Engine) checkBehind(n *node, m *RA) {
 	if m.LSSeq >= n.lsSeq && m.MobileSeq >= n.mobileSeq {
 		n.behind = 0
 		return
 	}
-	if n.behind++; n.behind < 2 {
+	n.behind++
+	if n.behind < 2 {
 		return
 	}
 	n.behind = 0
 	if m.LSSeq < n.lsSeq {
-		n.lsSeq = 0 // the answer to an LSR replaces the rest
+		n.lsSeq = 0 // the answer to an LSR replaces the link state
 	}
 	switch {
 	case m.MobileSeq >= n.mobileSeq:
 	case m.MobileSeq == 0:
 		e.flushMobile(n)
 	default:
-		n.mobileSeq = 0 // likewise
+		n.mobileSeq = 0 // the answer to a MAR replaces the addresses
 	}
 }
 
-// lsrReceived follows IR 2.9. The asker's version is filled in, its instance is unknown. An
-// answer that could not go yet waits for a path.
+// lsrReceived follows IR 2.9. An LSR gives the requester's version but not its instance. If there is no route to the requester yet,
+// the answer waits for one.
 func (e *Engine) lsrReceived(m *LSR) {
 	if m.ID == e.cfg.ID {
 		return
@@ -270,10 +268,10 @@ func (e *Engine) sendLSU(n *node) {
 	e.logf(ModuleLS, Trace, "SENT: %s", u)
 }
 
-// lsuReceived follows IR 2.9. Its instance tells us of no restart, but one that is not the
-// router's own comes from its former life, or from a new one that we shall hear of: with it the
-// sequence means nothing. 1.19 takes it. It also fills in an instance only for a new record, and
-// then sees no restart of a router it knew from the link states of others.
+// lsuReceived follows IR 2.9. An LSU is never taken as evidence of a restart. One with a different instance is dropped: it comes
+// from an earlier process or from a new one that will be advertised, so its sequence number is not comparable. 1.19 accepts it.
+// 1.19 also stores an instance only for a new record, and so misses the restart of a router that it first learned of from other
+// link states.
 func (e *Engine) lsuReceived(m *LSU) {
 	if m.ID == e.cfg.ID {
 		return

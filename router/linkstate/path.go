@@ -6,8 +6,8 @@ const unreached = math.MaxInt64
 
 // A tree is the shortest-path tree from one origin. Slices are by router index.
 type tree struct {
-	dist []int64 // unreached without a path
-	prev []int32 // predecessor; -1 for the origin and for what is unreached
+	dist []int64 // unreached if there is no path
+	prev []int32 // predecessor; -1 for the origin and for unreached routers
 }
 
 // An edge is one direction of a link between two routers, seen from either end.
@@ -18,33 +18,32 @@ type edge struct {
 
 type edgeKey struct{ from, to int32 }
 
-// A change is an edge that differs from what the trees were computed with. Cost 0 = no edge.
+// An edgeChange is an edge whose cost differs from the one that the trees were computed with. Cost 0 means no edge.
 type change struct {
 	edgeKey
 	old, now int64
 }
 
-// Paths keeps the shortest-path tree of every origin, seen from router 0, which is this one.
-// IR 3.2 defines the tree: the predecessor of a router is, among those on a cheapest path to
-// it, the one nearest to the origin, then the one with the smallest id. Other routers compute
-// the same trees, and valid origins only agree when all of them break ties in this way.
+// paths keeps the shortest-path tree of every origin. Router 0 is this router. IR 3.2 defines the tree: among the predecessors of a
+// router on its cheapest paths, the one nearest to the origin is chosen, and then the one with the smallest id. Other routers
+// compute the same trees, and valid origins agree only if all routers break ties in this way.
 //
-// After a change only the part of a tree that hangs on the changed edges is computed again.
-// The memory this takes is 12 octets for each pair of routers.
+// After a change, only the subtrees below the changed edges are recomputed. The trees take 12 bytes for each pair of routers.
 type paths struct {
 	ids     []string // by index; "" = not in use
 	out, in [][]edge
 	trees   []tree
-	changes map[edgeKey]int64 // cost the trees know, of each edge set since
-	stale   bool              // the trees have another size: start afresh
+	changes map[edgeKey]int64 // for each edge changed since the last update, the cost that the trees used
+	stale   bool              // the trees must be rebuilt from scratch
 
-	// What the trees say, as of the last update.
+	// Results of the last update, by router index.
 	hops    []int32 // links crossed from router 0
-	first   []int32 // neighbour through which router 0 reaches it, -1 = none
+	first   []int32 // the first hop from router 0; -1 = unreachable
 	radius  int
 	under   []Set // by origin: the destinations it reaches through router 0
 	origins []Set // by destination: its valid origins (IR 3.3), router 0 among them
 
+	// Scratch space.
 	heap    []heapItem
 	lost    []int32
 	pending []change
@@ -56,7 +55,7 @@ type heapItem struct {
 	node int32
 }
 
-// add takes router id in under a free index.
+// add adds the router id at a free index.
 func (p *paths) add(index int, id string) {
 	if index >= len(p.ids) {
 		size := max(64, 2*len(p.ids))
@@ -83,10 +82,10 @@ func (p *paths) add(index int, id string) {
 	}
 }
 
-// remove forgets a router that has no edges left.
+// remove removes a router that has no edges left.
 func (p *paths) remove(index int) {
 	if len(p.changes) > 0 {
-		p.stale = true // its index may be another's before the trees hear of it
+		p.stale = true // the index may be reused before the trees are updated
 	}
 	owned := make([]bool, len(p.ids))
 	p.under[index].Each(func(d int) { p.flipOrigin(d, index, owned) })
@@ -109,7 +108,7 @@ func (t *tree) reset(origin int) {
 	t.dist[origin] = 0
 }
 
-// setPeers replaces the edges out of router from. Of two edges to one router the later counts.
+// setPeers replaces the edges out of router from. Of two edges to one router, the later is used.
 func (p *paths) setPeers(from int, peers []edge) {
 	for _, e := range peers {
 		p.mark[e.node] = e.cost
@@ -137,12 +136,14 @@ func (p *paths) setPeers(from int, peers []edge) {
 	p.out[from] = kept
 }
 
+// recordChange remembers the cost that the trees used for an edge, at its first change since the last update.
 func (p *paths) note(k edgeKey, old int64) {
 	if _, ok := p.changes[k]; !ok {
 		p.changes[k] = old
 	}
 }
 
+// setInEdge sets the cost of an existing edge in p.in. Cost 0 removes the edge.
 func (p *paths) setIn(from, to int, cost int64) {
 	in := p.in[to]
 	for i := range in {
@@ -159,7 +160,7 @@ func (p *paths) setIn(from, to int, cost int64) {
 	}
 }
 
-// listed reports whether a router other than this one and itself has an edge to index.
+// listedByOthers reports whether a router other than this one and itself has an edge to index.
 func (p *paths) listed(index int) bool {
 	for _, e := range p.in[index] {
 		if e.node != 0 && int(e.node) != index {
@@ -169,8 +170,8 @@ func (p *paths) listed(index int) bool {
 	return false
 }
 
-// update brings trees, hops, radius and valid origins up to the edges set. Replaced origin sets
-// are new ones, so that those handed out stay as they are.
+// update brings the trees, hops, radius and valid origins up to date with the edges. A changed origin set is replaced by a new one,
+// so that sets already handed out stay unchanged.
 func (p *paths) update() {
 	p.pending = p.pending[:0]
 	routers := 0
@@ -185,14 +186,14 @@ func (p *paths) update() {
 		}
 	}
 	clear(p.changes)
-	// Repairing costs about as much for a change as for eight routers of a whole computation.
+	// Repairing one change costs about as much as eight routers of a full computation.
 	afresh := p.stale || len(p.pending) > 8+routers/8
 	if !afresh && len(p.pending) == 0 {
 		return
 	}
 	p.stale = false
 
-	moved := make([]bool, len(p.ids)) // origins whose row may be another
+	moved := make([]bool, len(p.ids)) // origins whose transit set may have changed
 	for o := range p.ids {
 		switch {
 		case p.ids[o] == "":
@@ -206,7 +207,7 @@ func (p *paths) update() {
 	if moved[0] {
 		p.walkOwn(moved)
 	}
-	owned := make([]bool, len(p.ids)) // origin sets that are new already
+	owned := make([]bool, len(p.ids)) // origin sets that this update has already copied
 	for o := 1; o < len(p.ids); o++ {
 		if moved[o] && p.ids[o] != "" {
 			p.setRow(o, owned)
@@ -223,7 +224,7 @@ func (p *paths) cost(k edgeKey) int64 {
 	return 0
 }
 
-// compute builds the tree of an origin from nothing.
+// buildTree computes the tree of origin o from scratch.
 func (p *paths) compute(o int) {
 	t := &p.trees[o]
 	if len(t.dist) != len(p.ids) {
@@ -235,16 +236,15 @@ func (p *paths) compute(o int) {
 	p.spread(t)
 }
 
-// repair brings the tree of an origin up to the pending changes. What hung on an edge that
-// went away or became dearer is taken off first; then it, and what a new or cheaper edge leads
-// to, finds its place as in Dijkstra's algorithm, the rest of the tree standing. What stays has
-// no better predecessor than it had, unless one of those that moved is better. Moved tells
-// whether anything changed.
+// repairTree applies the pending changes to the tree of origin o, and reports whether the tree changed. It first detaches the
+// subtrees below edges that were removed or became more expensive. It then runs Dijkstra's algorithm from those routers and from
+// the targets of new or cheaper edges. Any other router can only gain a better predecessor among the routers that moved, so the
+// rest of the tree stays valid.
 func (p *paths) repair(o int) (moved bool) {
 	t := &p.trees[o]
 	p.lost = p.lost[:0]
 	for _, c := range p.pending {
-		if (c.now == 0 || c.now > c.old && c.old != 0) && t.prev[c.to] == c.from {
+		if (c.now == 0 || (c.now > c.old && c.old != 0)) && t.prev[c.to] == c.from {
 			p.cut(t, c.to)
 		}
 	}
@@ -266,7 +266,7 @@ func (p *paths) repair(o int) (moved bool) {
 	return moved
 }
 
-// cut takes v and all that hangs on it off the tree and adds them to p.lost.
+// detachSubtree removes v and its descendants from the tree, and appends them to p.subtree.
 func (p *paths) cut(t *tree, v int32) {
 	todo := len(p.lost)
 	t.dist[v], t.prev[v] = unreached, -1
@@ -291,7 +291,7 @@ func (p *paths) relax(t *tree, u, v int32, cost int64) bool {
 	}
 	if d == t.dist[v] {
 		was := t.prev[v]
-		if t.dist[u] > t.dist[was] || t.dist[u] == t.dist[was] && p.ids[u] >= p.ids[was] {
+		if t.dist[u] > t.dist[was] || (t.dist[u] == t.dist[was] && p.ids[u] >= p.ids[was]) {
 			return false
 		}
 		t.prev[v] = u
@@ -302,12 +302,12 @@ func (p *paths) relax(t *tree, u, v int32, cost int64) bool {
 	return true
 }
 
-// spread carries on from the routers on the heap until nothing improves.
+// runDijkstra relaxes edges from the routers on the heap until no distance improves.
 func (p *paths) spread(t *tree) {
 	for len(p.heap) > 0 {
 		it := p.pop()
 		if it.dist != t.dist[it.node] {
-			continue // found a cheaper path since
+			continue // a cheaper path has been found since
 		}
 		for _, e := range p.out[it.node] {
 			p.relax(t, it.node, e.node, e.cost)
@@ -354,8 +354,8 @@ func (p *paths) pop() heapItem {
 	return top
 }
 
-// walkOwn sets hops, first and radius from this router's own tree, and marks in moved the
-// routers that came into or went out of reach: only a router in reach is a valid origin.
+// updateOwnPaths sets hops, firstHop and radius from this router's own tree. It marks in moved the routers that became reachable or
+// unreachable, because only a reachable router is a valid origin.
 func (p *paths) walkOwn(moved []bool) {
 	t := &p.trees[0]
 	had := p.first
@@ -386,8 +386,7 @@ func (p *paths) walkOwn(moved []bool) {
 	}
 }
 
-// setRow finds the destinations that origin o reaches through this router, and notes o as a
-// valid origin of exactly these.
+// updateTransit finds the destinations that origin o reaches through this router, and makes o a valid origin of exactly those.
 func (p *paths) setRow(o int, owned []bool) {
 	t := &p.trees[o]
 	var row Set
@@ -417,7 +416,7 @@ func (p *paths) setRow(o int, owned []bool) {
 	}
 }
 
-// flipOrigin adds o to the valid origins of d or takes it away.
+// flipOrigin toggles o in the valid origins of d. It first copies the set unless owned[d] is set.
 func (p *paths) flipOrigin(d, o int, owned []bool) {
 	if !owned[d] {
 		owned[d] = true

@@ -2,26 +2,26 @@ package linkstate
 
 import "time"
 
-// A request without an answer is repeated at the first tick after these times.
+// An unanswered request is repeated at the first tick after these delays.
 const (
 	lsrRetry = 1 * time.Second
 	marRetry = 3 * time.Second
 	maxRetry = 30 * time.Second
 )
 
-// A retry is when a router was last asked for a sequence that it has advertised. Each request for the same waits twice as long as
-// the one before: everybody asks everybody, so where answers are late because routers are busy, requests at a steady rate come
-// faster than they are answered, and the network never recovers.
+// A backoff records the last request for a sequence number that a router has advertised. Each repeated request waits twice as long
+// as the previous one. Every router asks every other router, so when replies are late because routers are busy, retries at a fixed
+// rate would arrive faster than they are answered, and the network would never recover.
 type retry struct {
 	seq  int64
 	at   time.Time
 	wait time.Duration
 }
 
-// due reports whether it is time to ask for a sequence, for the first time or again.
+// due reports whether it is time to request seq, for the first time or again.
 func (r retry) due(seq int64, now time.Time) bool { return seq != r.seq || now.Sub(r.at) >= r.wait }
 
-// sent returns r after a request.
+// sent returns the state after a request for seq. first is the initial delay.
 func (r retry) sent(seq int64, now time.Time, first time.Duration) retry {
 	if seq != r.seq {
 		r.wait = 0
@@ -29,15 +29,15 @@ func (r retry) sent(seq int64, now time.Time, first time.Duration) retry {
 	return retry{seq, now, min(max(first, 2*r.wait), maxRetry)}
 }
 
-// retrySoon has a router asked again as after a first request.
+// resetBackoff limits the delays of n's pending requests to their initial values.
 func (n *node) retrySoon() {
 	n.lsr.wait, n.mar.wait = min(n.lsr.wait, lsrRetry), min(n.mar.wait, marRetry)
 }
 
-// While no more than so many routers owe an answer, it is lost rather than late, and to ask again soon is no load.
+// While at most fewAwaited routers owe a reply, the reply is probably lost rather than late, and a quick retry adds little load.
 const fewAwaited = 8
 
-// awaited counts the routers in reach that have advertised more than we hold.
+// countAwaited counts the reachable routers that have advertised newer state than this router has.
 func (e *Engine) awaited() (count int) {
 	for _, n := range e.nodes {
 		if n.out() != 0 && (n.lsSeq < n.raLSSeq || n.mobileSeq < n.raMobileSeq) {

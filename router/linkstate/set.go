@@ -2,8 +2,8 @@ package linkstate
 
 import "math/bits"
 
-// A Set is a set of router indexes (Node.Index), as large as the network needs. Sets handed
-// out by the engine are never changed afterwards, so they may be kept and read by anybody.
+// A Set is a bit set of router indexes (Node.Index). The engine never modifies a set that it has handed out, so any goroutine may
+// keep and read it.
 type Set []uint64
 
 // Has reports whether index i is in s.
@@ -29,7 +29,7 @@ func (s Set) Len() int {
 	return n
 }
 
-// flip returns a set that differs from s in index i. It changes s when that is long enough.
+// flip toggles index i and returns the set. It modifies s in place if s is long enough.
 func (s Set) flip(i int) Set {
 	for len(s) <= i>>6 {
 		s = append(s, 0)

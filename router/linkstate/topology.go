@@ -7,18 +7,19 @@ import (
 	"time"
 )
 
-// expire is the first step of the topology tick (IR 2.10): silent neighbours, aged link states,
-// and records that nothing speaks for any more.
+// expireNodes is the first step of the topology tick (IR 2.10). It drops silent neighbours, aged link states, and the records of
+// routers that no link state mentions.
 func (e *Engine) expire() {
 	var gone []*node
 	for _, n := range e.nodes {
 		e.expireLinks(n)
 		if len(n.peers) > 0 && e.now.Sub(n.seen) > e.cfg.RemoteLSMaxAge {
 			e.setPeers(n, nil, 0)
-			n.raLSSeq = 0 // its advertisement is as old: there is no point in asking again
+			n.raLSSeq = 0 // its advertisement is equally old, so do not request the link state again
 		}
 		if len(n.peers) == 0 && n.link == nil && !e.paths.listed(n.index) {
-			if n.keepAlive++; n.keepAlive > 2 {
+			n.keepAlive++
+			if n.keepAlive > 2 {
 				gone = append(gone, n)
 			}
 		}
@@ -31,15 +32,15 @@ func (e *Engine) expire() {
 	}
 }
 
-// scheduleCompute asks for a tick that computes paths before the next one that does everything.
+// scheduleCompute requests an early tick to compute paths.
 func (e *Engine) scheduleCompute() {
 	if e.computeAt.IsZero() {
 		e.computeAt = e.now.Add(computeDelay * time.Duration(1+len(e.nodes)/computeSize))
 	}
 }
 
-// settle brings paths and our own link state up to what changed (IR 2.10 steps 2 to 4). It
-// reports whether our own link state changed, which must then be advertised.
+// commitChanges gives this router's link state a new sequence number if it has changed, and recomputes the paths (IR 2.10 steps 2
+// to 4). It reports whether the link state changed and must be advertised.
 func (e *Engine) settle() (advertise bool) {
 	if e.ownChanged {
 		e.ownChanged, advertise = false, true
@@ -52,8 +53,8 @@ func (e *Engine) settle() (advertise bool) {
 	return advertise
 }
 
-// compute brings paths up to the link states, if any changed. 1.19 does so with the tick only;
-// every hop of a topology that is new to a router then costs it a second or two.
+// computePaths recomputes the paths if any link state has changed, and reports whether it did. 1.19 does so only at a tick, so each
+// hop of a new topology costs it a second or two.
 func (e *Engine) compute() bool {
 	e.computeAt = time.Time{}
 	if !e.recompute {
@@ -71,8 +72,8 @@ func (e *Engine) compute() bool {
 	return true
 }
 
-// takePaths enters in the records what the paths say. A router that came out of reach is
-// withdrawn: what 1.19 keeps of its path would only lead in circles (IR 9.3).
+// copyPathsToNodes stores the computed paths in the node records. An unreachable router is withdrawn. 1.19 keeps its old path,
+// which can only cause loops (IR 9.3).
 func (e *Engine) takePaths() {
 	e.radius = e.paths.radius
 	for _, n := range e.nodes {
@@ -109,9 +110,8 @@ func (e *Engine) takePaths() {
 	e.logPaths()
 }
 
-// logPaths writes the four lines in which 1.19 tells what it computed. Beyond the size that 1.19
-// could reach they are short. At info there is the one that log readers look for, with who is in
-// reach and at what cost, when that has changed (CFG G15).
+// logPaths writes the four lines in which 1.19 logs its computation. They are abbreviated in networks larger than 1.19 supports.
+// The line with the reachable routers and their costs, which log readers look for, is at level info when it has changed (CFG G15).
 func (e *Engine) logPaths() {
 	if !e.enabled(ModuleLS, Info) {
 		return
@@ -147,7 +147,7 @@ func (e *Engine) logPaths() {
 	e.logf(ModuleLS, Debug, "Computed radius: %d", e.radius)
 }
 
-// showRoutes tells the owner of every route that is another than it knows.
+// reportRoutes emits RoutesChanged for the routes that differ from those last reported.
 func (e *Engine) showRoutes() {
 	var changed []Node
 	for _, n := range e.nodes {
@@ -160,12 +160,12 @@ func (e *Engine) showRoutes() {
 				r.NextHop = n.nextHop.id
 			}
 			r.Cost, r.Hops, r.Origins, r.Inbound = n.cost, n.hops, n.origins, n.inbound
-			if n.cost == 0 { // a neighbour the paths do not know yet
+			if n.cost == 0 { // a neighbour whose path has not been computed yet
 				r.Cost = n.link.cost
 			}
 		}
 		was := &n.route
-		if r.Out != was.Out || r.Cost != was.Cost { // what was asked may have been lost on the old way
+		if r.Out != was.Out || r.Cost != was.Cost { // a request may have been lost on the old route
 			n.lsr.wait, n.mar.wait = 0, 0
 		}
 		if r.Out != was.Out || r.Link != was.Link || r.NextHop != was.NextHop || r.Cost != was.Cost || r.Hops != was.Hops ||
@@ -184,10 +184,9 @@ func sameSet(a, b Set) bool {
 	return len(a) == len(b) && (len(a) == 0 || &a[0] == &b[0] || slices.Equal(a, b))
 }
 
-// request asks the routers in reach for what they have that we lack (IR 2.10 step 5), and gives
-// them what they asked for before. An
-// advertisement that stays unmatched shows that a request or its answer got lost on a path that
-// was being replaced; 1.19 finds out at the next advertisement only.
+// sendRequests asks the reachable routers for the state that this router lacks (IR 2.10 step 5), and answers their deferred
+// requests. If an advertised sequence number is still missing, the request or its reply was lost on a path that was being replaced,
+// so it is repeated. 1.19 notices only at the next advertisement.
 func (e *Engine) request() {
 	few := e.awaited() <= fewAwaited
 	for _, n := range e.nodes {
@@ -200,18 +199,18 @@ func (e *Engine) request() {
 		if n.owedLSU {
 			e.sendLSU(n)
 		}
-		if n.needLSR || n.lsSeq < n.raLSSeq && n.lsr.due(n.raLSSeq, e.now) {
+		if n.needLSR || (n.lsSeq < n.raLSSeq && n.lsr.due(n.raLSSeq, e.now)) {
 			n.needLSR = false
 			e.sendLSR(n)
 		}
-		if n.needMAR || n.mobileSeq < n.raMobileSeq && n.mar.due(n.raMobileSeq, e.now) {
+		if n.needMAR || (n.mobileSeq < n.raMobileSeq && n.mar.due(n.raMobileSeq, e.now)) {
 			n.needMAR = false
 			e.sendMAR(n)
 		}
 	}
 }
 
-// inFlux reports whether the topology changed lately, so that advertisements are frequent.
+// inFlux reports whether the topology has changed recently, in which case advertisements are more frequent.
 func (e *Engine) inFlux() bool {
 	if !e.lastChange.IsZero() && e.now.Sub(e.lastChange) <= 2*e.cfg.RAIntervalFlux {
 		return true
