@@ -18,21 +18,21 @@ const (
 )
 
 // attachRequest is the part of an attach that link routes are matched against.
-type wanted struct {
-	d       direction
-	address string // "" if the link cannot be routed
-	dynamic bool   // address comes from the dynamic node properties, so the link is either routed or refused
+type attachRequest struct {
+	direction direction
+	address   string // "" if the link cannot be routed
+	dynamic   bool   // address comes from the dynamic node properties, so the link is either routed or refused
 }
 
 // parseAttach returns the direction and address that an attach requests (RT L12).
-func ask(a *amqp.Attach) (w wanted) {
+func parseAttach(a *amqp.Attach) (w attachRequest) {
 	switch {
 	case a.Role == amqp.RoleReceiver && a.Source == nil:
-		return wanted{d: out, address: subscription}
+		return attachRequest{direction: out, address: subscription}
 	case a.Role == amqp.RoleReceiver:
-		w = wanted{out, a.Source.Address.V, a.Source.Dynamic}
+		w = attachRequest{out, a.Source.Address.V, a.Source.Dynamic}
 	case a.Coordinator != nil:
-		return wanted{address: coordinator}
+		return attachRequest{address: coordinator}
 	case a.Target != nil:
 		w.address, w.dynamic = a.Target.Address.V, a.Target.Dynamic
 	}
@@ -55,7 +55,7 @@ func survives(a *amqp.Attach) bool {
 }
 
 // withAddress returns a copy of an attach in which address has rewritten the address of the requested terminus.
-func setAddress(a *amqp.Attach, address func(string) string) *amqp.Attach {
+func withAddress(a *amqp.Attach, address func(string) string) *amqp.Attach {
 	b := *a
 	if a.Role == amqp.RoleReceiver {
 		if a.Source != nil && a.Source.Address.Set {
@@ -72,7 +72,7 @@ func setAddress(a *amqp.Attach, address func(string) string) *amqp.Attach {
 }
 
 // withDynamicAddress returns a copy of an attach with another address in the dynamic node properties.
-func setDynamicAddress(a *amqp.Attach, address string) *amqp.Attach {
+func withDynamicAddress(a *amqp.Attach, address string) *amqp.Attach {
 	b := *a
 	properties := func(r amqp.Raw) amqp.Raw {
 		v, err := r.Value()
@@ -97,7 +97,7 @@ func setDynamicAddress(a *amqp.Attach, address string) *amqp.Attach {
 
 // onwardAttach returns the attach for the next hop (RT L9, L11). It has the peer's termini, capabilities and properties, but not
 // the fields that each hop sets for itself (RT L10).
-func onward(q *router.LinkQuery, a *amqp.Attach) *amqp.Attach {
+func onwardAttach(q *router.LinkQuery, a *amqp.Attach) *amqp.Attach {
 	name := a.Name
 	if !q.InterRouter {
 		name += "@" + q.Container
@@ -149,9 +149,9 @@ func withTenant(q *router.LinkQuery, next *amqp.Attach, toRouter bool) *amqp.Att
 // replyBuilder returns the function that builds the reply to the peer from the far end's attach. The reply has the far end's
 // termini, with the address translated back to the form that the peer used. A refusal lacks the requested terminus, but the peer's
 // own terminus is always echoed (RT E18). here is true if the far end is a container at this router.
-func answer(q *router.LinkQuery, w wanted, sp *space, here bool) func(*amqp.Attach) *amqp.Attach {
+func replyBuilder(q *router.LinkQuery, w attachRequest, sp *routeTarget, here bool) func(*amqp.Attach) *amqp.Attach {
 	a, tenant := q.Attach, q.Tenant
-	sp = &space{add: sp.add, del: sp.del} // copy the prefixes, which may change before the reply
+	sp = &routeTarget{addPrefix: sp.addPrefix, delPrefix: sp.delPrefix} // copy the prefixes, which may change before the reply
 	return func(far *amqp.Attach) *amqp.Attach {
 		r := &amqp.Attach{
 			Role: a.Role, Source: far.Source, Target: far.Target, Coordinator: far.Coordinator,
@@ -167,14 +167,14 @@ func answer(q *router.LinkQuery, w wanted, sp *space, here bool) func(*amqp.Atta
 		if w.dynamic {
 			return r // the container has chosen the address
 		}
-		return setAddress(r, func(name string) string {
+		return withAddress(r, func(name string) string {
 			full := tenant.Full(address.Plain(w.address))
 			sent := full
 			if tenant == "" {
 				sent = w.address
 			}
 			if here {
-				name = sp.inward(name, sent)
+				name = sp.fromExternal(name, sent)
 			}
 			if tenant != "" && name == full {
 				return w.address

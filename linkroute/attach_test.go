@@ -31,7 +31,7 @@ func TestOnward(t *testing.T) {
 		Unsettled: raw(amqp.Map{}), MaxMessageSize: amqp.Some(uint64(5)), Properties: raw(amqp.Map{{Key: amqp.Symbol("p"), Value: true}}),
 		OfferedCapabilities: symbols("o"), DesiredCapabilities: symbols("d"),
 	}
-	next := onward(&router.LinkQuery{Attach: a, Container: "cli"}, a)
+	next := onwardAttach(&router.LinkQuery{Attach: a, Container: "cli"}, a)
 	if next.Name != "mine@cli" || next.Role != amqp.RoleReceiver {
 		t.Errorf("named %q, role %v", next.Name, next.Role)
 	}
@@ -44,7 +44,7 @@ func TestOnward(t *testing.T) {
 	if next.SndSettleMode.Set || next.Unsettled != nil || next.MaxMessageSize.Set {
 		t.Errorf("of the hop: %+v", next)
 	}
-	if next := onward(&router.LinkQuery{Attach: a, Container: "R", InterRouter: true}, a); next.Name != "mine" {
+	if next := onwardAttach(&router.LinkQuery{Attach: a, Container: "R", InterRouter: true}, a); next.Name != "mine" {
 		t.Errorf("between routers named %q", next.Name)
 	}
 }
@@ -56,22 +56,22 @@ func TestAsk(t *testing.T) {
 	for _, tt := range []struct {
 		name string
 		a    amqp.Attach
-		want wanted
+		want attachRequest
 	}{
-		{"sender", amqp.Attach{Source: &amqp.Source{Address: amqp.Some("s")}, Target: &amqp.Target{Address: amqp.Some("t")}}, wanted{in, "t", false}},
-		{"receiver", amqp.Attach{Role: amqp.RoleReceiver, Source: &amqp.Source{Address: amqp.Some("s")}}, wanted{out, "s", false}},
-		{"anonymous", amqp.Attach{Target: &amqp.Target{}}, wanted{in, "", false}},
-		{"no target", amqp.Attach{}, wanted{in, "", false}},
-		{"no source", amqp.Attach{Role: amqp.RoleReceiver}, wanted{out, "$subscription", false}},
-		{"coordinator", amqp.Attach{Coordinator: &amqp.Coordinator{}}, wanted{in, "$coordinator", false}},
-		{"dynamic source", amqp.Attach{Role: amqp.RoleReceiver, Source: &amqp.Source{Dynamic: true, DynamicNodeProperties: named}}, wanted{out, "dyn", true}},
-		{"dynamic target", amqp.Attach{Target: &amqp.Target{Dynamic: true, DynamicNodeProperties: named}}, wanted{in, "dyn", true}},
-		{"dynamic without properties", amqp.Attach{Target: &amqp.Target{Dynamic: true}}, wanted{in, "", false}},
-		{"another property", amqp.Attach{Target: &amqp.Target{Dynamic: true, DynamicNodeProperties: node(amqp.Symbol("lifetime-policy"), "x")}}, wanted{in, "", false}},
-		{"an empty address", amqp.Attach{Target: &amqp.Target{Dynamic: true, DynamicNodeProperties: node(amqp.Symbol("x-opt-qd.address"), "")}}, wanted{in, "", false}},
-		{"an address that is no text", amqp.Attach{Target: &amqp.Target{Dynamic: true, DynamicNodeProperties: node(amqp.Symbol("x-opt-qd.address"), int32(1))}}, wanted{in, "", false}},
+		{"sender", amqp.Attach{Source: &amqp.Source{Address: amqp.Some("s")}, Target: &amqp.Target{Address: amqp.Some("t")}}, attachRequest{in, "t", false}},
+		{"receiver", amqp.Attach{Role: amqp.RoleReceiver, Source: &amqp.Source{Address: amqp.Some("s")}}, attachRequest{out, "s", false}},
+		{"anonymous", amqp.Attach{Target: &amqp.Target{}}, attachRequest{in, "", false}},
+		{"no target", amqp.Attach{}, attachRequest{in, "", false}},
+		{"no source", amqp.Attach{Role: amqp.RoleReceiver}, attachRequest{out, "$subscription", false}},
+		{"coordinator", amqp.Attach{Coordinator: &amqp.Coordinator{}}, attachRequest{in, "$coordinator", false}},
+		{"dynamic source", amqp.Attach{Role: amqp.RoleReceiver, Source: &amqp.Source{Dynamic: true, DynamicNodeProperties: named}}, attachRequest{out, "dyn", true}},
+		{"dynamic target", amqp.Attach{Target: &amqp.Target{Dynamic: true, DynamicNodeProperties: named}}, attachRequest{in, "dyn", true}},
+		{"dynamic without properties", amqp.Attach{Target: &amqp.Target{Dynamic: true}}, attachRequest{in, "", false}},
+		{"another property", amqp.Attach{Target: &amqp.Target{Dynamic: true, DynamicNodeProperties: node(amqp.Symbol("lifetime-policy"), "x")}}, attachRequest{in, "", false}},
+		{"an empty address", amqp.Attach{Target: &amqp.Target{Dynamic: true, DynamicNodeProperties: node(amqp.Symbol("x-opt-qd.address"), "")}}, attachRequest{in, "", false}},
+		{"an address that is no text", amqp.Attach{Target: &amqp.Target{Dynamic: true, DynamicNodeProperties: node(amqp.Symbol("x-opt-qd.address"), int32(1))}}, attachRequest{in, "", false}},
 	} {
-		if got := ask(&tt.a); got != tt.want {
+		if got := parseAttach(&tt.a); got != tt.want {
 			t.Errorf("%s: %+v, want %+v", tt.name, got, tt.want)
 		}
 	}
@@ -103,16 +103,16 @@ func TestAnswer(t *testing.T) {
 	a := &amqp.Attach{Role: amqp.RoleReceiver, Source: source, Target: target}
 	q := &router.LinkQuery{Attach: a, Tenant: "t/"}
 	far := &amqp.Attach{Source: &amqp.Source{Address: amqp.Some("X.t/lr.s"), Capabilities: symbols("theirs")}, Target: target, Properties: raw(amqp.Map{})}
-	got := answer(q, wanted{out, "lr.s", false}, &space{add: "X."}, true)(far)
+	got := replyBuilder(q, attachRequest{out, "lr.s", false}, &routeTarget{addPrefix: "X."}, true)(far)
 	if got.Source.Address.V != "lr.s" || !bytes.Equal(got.Source.Capabilities, far.Source.Capabilities) || !bytes.Equal(got.Properties, far.Properties) {
 		t.Errorf("answered %+v", got.Source)
 	}
-	refused := answer(q, wanted{out, "lr.s", false}, &space{}, true)(&amqp.Attach{})
+	refused := replyBuilder(q, attachRequest{out, "lr.s", false}, &routeTarget{}, true)(&amqp.Attach{})
 	if refused.Source != nil || refused.Target != target {
 		t.Errorf("refused with %+v", refused)
 	}
 	q = &router.LinkQuery{Attach: &amqp.Attach{Target: &amqp.Target{Dynamic: true}}}
-	dynamic := answer(q, wanted{in, "dyn", true}, &space{add: "X."}, true)(&amqp.Attach{Target: &amqp.Target{Address: amqp.Some("X.chosen"), Dynamic: true}})
+	dynamic := replyBuilder(q, attachRequest{in, "dyn", true}, &routeTarget{addPrefix: "X."}, true)(&amqp.Attach{Target: &amqp.Target{Address: amqp.Some("X.chosen"), Dynamic: true}})
 	if dynamic.Target.Address.V != "X.chosen" {
 		t.Errorf("the dynamic address is %q", dynamic.Target.Address.V)
 	}

@@ -44,23 +44,23 @@ type attempt struct {
 
 // A step is an action on the link of one connection.
 type step struct {
-	do    todo
+	kind  stepKind
 	conn  uint64
 	after time.Duration // for stepRetry: the delay
 	alone bool          // for stepAttach: use a session that no other link shares
 }
 
-type todo uint8
+type stepKind uint8
 
 const (
-	attach todo = iota // attach a link
-	bind               // put the link into service
-	retry              // call retryDue after the delay
-	detach             // detach the link
-	cancel             // cancel the retry timer
+	stepAttach stepKind = iota // attach a link
+	stepBind                   // put the link into service
+	stepRetry                  // call retryDue after the delay
+	stepDetach                 // detach the link
+	stepCancel                 // cancel the retry timer
 )
 
-func (a *attempts) of(conn uint64) *attempt {
+func (a *attempts) find(conn uint64) *attempt {
 	for i := range a.conns {
 		if a.conns[i].conn == conn {
 			return &a.conns[i]
@@ -79,40 +79,40 @@ func (a *attempts) state() (s linkState) {
 
 // opened handles a matching connection that has opened.
 func (a *attempts) opened(conn uint64) []step {
-	if a.of(conn) != nil {
+	if a.find(conn) != nil {
 		return nil
 	}
 	a.conns = append(a.conns, attempt{conn, attaching})
-	return []step{{do: attach, conn: conn, alone: a.alone}}
+	return []step{{kind: stepAttach, conn: conn, alone: a.alone}}
 }
 
 // closed handles the end of a connection and of its link (RT A7).
 func (a *attempts) closed(conn uint64) []step {
-	x := a.of(conn)
+	x := a.find(conn)
 	if x == nil {
 		return nil
 	}
 	was := x.state
 	a.conns = slices.DeleteFunc(a.conns, func(x attempt) bool { return x.conn == conn })
 	if was == failed {
-		return []step{{do: cancel, conn: conn}}
+		return []step{{kind: stepCancel, conn: conn}}
 	}
 	return nil
 }
 
 // attached handles the container's attach. named is true if the requested terminus has an address, which a refusal lacks.
 func (a *attempts) attached(conn uint64, named bool) []step {
-	x := a.of(conn)
+	x := a.find(conn)
 	if x == nil || x.state != attaching || !named {
 		return nil
 	}
 	x.state = active
-	return []step{{do: bind, conn: conn}}
+	return []step{{kind: stepBind, conn: conn}}
 }
 
 // detached handles a link that the container has detached or refused. text is the error description, or "" (RT A4, A5).
 func (a *attempts) detached(conn uint64, text string) []step {
-	x := a.of(conn)
+	x := a.find(conn)
 	if x == nil || (x.state != attaching && x.state != active) {
 		return nil
 	}
@@ -122,35 +122,35 @@ func (a *attempts) detached(conn uint64, text string) []step {
 	if !a.failedOnce {
 		a.failedOnce, after = true, firstRetry
 	}
-	return []step{{do: retry, conn: conn, after: after}}
+	return []step{{kind: stepRetry, conn: conn, after: after}}
 }
 
 // sessionEnded handles the end of the link's session; text is as for detached. Some brokers refuse an attach by ending the session,
 // with all its other links. A link that had not been answered may be the cause, so it gets its own session from now on.
-func (a *attempts) ended(conn uint64, text string) []step {
-	if x := a.of(conn); x != nil && x.state == attaching {
+func (a *attempts) sessionEnded(conn uint64, text string) []step {
+	if x := a.find(conn); x != nil && x.state == attaching {
 		a.alone = true
 	}
 	return a.detached(conn, text)
 }
 
 // retryDue handles the expiry of the retry timer.
-func (a *attempts) due(conn uint64) []step {
-	x := a.of(conn)
+func (a *attempts) retryDue(conn uint64) []step {
+	x := a.find(conn)
 	if x == nil || x.state != failed {
 		return nil
 	}
 	x.state = attaching
-	return []step{{do: attach, conn: conn, alone: a.alone}}
+	return []step{{kind: stepAttach, conn: conn, alone: a.alone}}
 }
 
 // deleted returns the steps that remove all links of the autolink (RT A9).
 func (a *attempts) deleted() (steps []step) {
 	for _, x := range a.conns {
 		if x.state == failed {
-			steps = append(steps, step{do: cancel, conn: x.conn})
+			steps = append(steps, step{kind: stepCancel, conn: x.conn})
 		} else {
-			steps = append(steps, step{do: detach, conn: x.conn})
+			steps = append(steps, step{kind: stepDetach, conn: x.conn})
 		}
 	}
 	a.conns = nil

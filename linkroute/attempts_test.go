@@ -13,11 +13,11 @@ import (
 func describe(steps []step) string {
 	var list []string
 	for _, s := range steps {
-		text := fmt.Sprint([...]string{"attach", "bind", "retry", "detach", "cancel"}[s.do], " ", s.conn)
+		text := fmt.Sprint([...]string{"attach", "bind", "retry", "detach", "cancel"}[s.kind], " ", s.conn)
 		if s.alone {
 			text += " alone"
 		}
-		if s.do == retry {
+		if s.kind == stepRetry {
 			text += fmt.Sprint(" in ", s.after)
 		}
 		list = append(list, text)
@@ -48,9 +48,9 @@ func (a *attempts) event(t *testing.T, text string) []step {
 	case "detached":
 		return a.detached(conn, rest)
 	case "ended":
-		return a.ended(conn, rest)
+		return a.sessionEnded(conn, rest)
 	case "due":
-		return a.due(conn)
+		return a.retryDue(conn)
 	case "deleted":
 		return a.deleted()
 	}
@@ -182,18 +182,18 @@ func TestAttemptsUnderAnySchedule(t *testing.T) {
 		now, retries := time.Duration(0), 0
 		do := func(steps []step) {
 			for _, s := range steps {
-				switch s.do {
-				case attach:
+				switch s.kind {
+				case stepAttach:
 					if !open[s.conn] || link[s.conn] || timer[s.conn] != 0 {
 						t.Fatalf("attach on %d: open %v, link %v, timer %v", s.conn, open, link, timer)
 					}
 					link[s.conn] = true
-				case bind:
+				case stepBind:
 					if !link[s.conn] || bound[s.conn] {
 						t.Fatalf("bind on %d", s.conn)
 					}
 					bound[s.conn] = true
-				case retry:
+				case stepRetry:
 					want := laterRetry
 					if retries == 0 {
 						want = firstRetry
@@ -202,12 +202,12 @@ func TestAttemptsUnderAnySchedule(t *testing.T) {
 						t.Fatalf("retry %d after %v", retries, s.after)
 					}
 					timer[s.conn] = now + s.after
-				case detach:
+				case stepDetach:
 					if !link[s.conn] {
 						t.Fatalf("detach on %d", s.conn)
 					}
 					delete(link, s.conn)
-				case cancel:
+				case stepCancel:
 					if timer[s.conn] == 0 {
 						t.Fatalf("cancel on %d", s.conn)
 					}
@@ -246,14 +246,14 @@ func TestAttemptsUnderAnySchedule(t *testing.T) {
 				if link[conn] {
 					delete(link, conn)
 					delete(bound, conn)
-					do(a.ended(conn, "gone"))
+					do(a.sessionEnded(conn, "gone"))
 				}
 			case "time":
 				now += time.Second
 				for _, c := range []uint64{1, 2, 3} {
 					if at := timer[c]; at != 0 && at <= now {
 						delete(timer, c)
-						do(a.due(c))
+						do(a.retryDue(c))
 					}
 				}
 			}

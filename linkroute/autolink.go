@@ -123,7 +123,7 @@ func (s *AutoLinks) Delete(id uint64) error {
 		}
 		k.SetAutoLinkCount(s.list.Len())
 		k.Unwatch(al.watch)
-		al.carryOut(al.attempts.deleted())
+		al.perform(al.attempts.deleted())
 		for _, number := range slices.Sorted(maps.Keys(al.conns)) {
 			al.log("Auto Link Deactivated", al.conns[number].conn)
 		}
@@ -163,7 +163,7 @@ func (al *autoLink) opened(c *router.Conn) {
 		al.conns = make(map[uint64]*autoConn)
 	}
 	al.conns[c.Number()] = &autoConn{al: al, conn: c}
-	al.carryOut(al.attempts.opened(c.Number()))
+	al.perform(al.attempts.opened(c.Number()))
 }
 
 func (al *autoLink) closed(c *router.Conn) {
@@ -171,27 +171,27 @@ func (al *autoLink) closed(c *router.Conn) {
 		return
 	}
 	al.log("Auto Link Deactivated", c)
-	al.carryOut(al.attempts.closed(c.Number()))
+	al.perform(al.attempts.closed(c.Number()))
 	delete(al.conns, c.Number())
 }
 
-func (al *autoLink) carryOut(steps []step) {
+func (al *autoLink) perform(steps []step) {
 	for _, s := range steps {
 		x := al.conns[s.conn]
-		switch s.do {
-		case attach:
+		switch s.kind {
+		case stepAttach:
 			class := router.ClientSession
 			if s.alone {
 				class = router.LoneSession
 			}
 			x.attach(class)
-		case bind:
+		case stepBind:
 			x.link.Bind(al.hold, x.reply, al.Fallback)
-		case retry:
-			x.timer = al.core.After(s.after, x.due)
-		case cancel:
+		case stepRetry:
+			x.timer = al.core.After(s.after, x.retryDue)
+		case stepCancel:
 			x.timer.Stop()
-		case detach:
+		case stepDetach:
 			if x.link != nil { // nil if the connection has ended and closed has not been called yet
 				x.link.Detach(true, nil)
 				x.link = nil
@@ -200,7 +200,7 @@ func (al *autoLink) carryOut(steps []step) {
 	}
 }
 
-func (x *autoConn) due() { x.al.carryOut(x.al.attempts.due(x.conn.Number())) }
+func (x *autoConn) retryDue() { x.al.perform(x.al.attempts.retryDue(x.conn.Number())) }
 
 // attach attaches a link to the container (RT A3).
 func (x *autoConn) attach(class router.SessionClass) {
@@ -225,7 +225,7 @@ func (x *autoConn) attach(class router.SessionClass) {
 	al.log("Auto Link Activated", x.conn)
 	link, err := al.core.Attach(x.conn, class, a, x)
 	if err != nil {
-		al.carryOut(al.attempts.detached(x.conn.Number(), err.Error()))
+		al.perform(al.attempts.detached(x.conn.Number(), err.Error()))
 		x.logFailure(err.Error())
 		return
 	}
@@ -239,7 +239,7 @@ func (x *autoConn) Attached(a *amqp.Attach) {
 	if x.al.Direction == "in" {
 		named = a.Source != nil && a.Source.Address.V != ""
 	}
-	x.al.carryOut(x.al.attempts.attached(x.conn.Number(), named))
+	x.al.perform(x.al.attempts.attached(x.conn.Number(), named))
 }
 
 // Detached implements router.LinkOwner.
@@ -247,7 +247,7 @@ func (x *autoConn) Detached(closed bool, e *amqp.Error) {
 	x.link.Detach(closed, nil) // RT E65
 	x.link = nil
 	text := description(e)
-	x.al.carryOut(x.al.attempts.detached(x.conn.Number(), text))
+	x.al.perform(x.al.attempts.detached(x.conn.Number(), text))
 	x.logFailure(text)
 }
 
@@ -256,7 +256,7 @@ func (x *autoConn) Lost(connection bool) {
 	text := description(x.link.EndError())
 	x.link = nil
 	if !connection {
-		x.al.carryOut(x.al.attempts.ended(x.conn.Number(), text))
+		x.al.perform(x.al.attempts.sessionEnded(x.conn.Number(), text))
 		x.logFailure(text)
 	}
 }

@@ -37,16 +37,16 @@ type LinkRoutes struct {
 	resumable bool
 
 	// Owned by the core.
-	spaces  map[address.Key]*space
-	trees   [2]address.Patterns[[]*space] // by direction
-	list    router.Roster[*linkRoute]     // the configured routes
-	byConn  map[uint64][]*linkRoute       // the connection-scoped routes
+	targets map[address.Key]*routeTarget
+	trees   [2]address.Patterns[[]*routeTarget] // by direction
+	list    router.Roster[*linkRoute]           // the configured routes
+	byConn  map[uint64][]*linkRoute             // the connection-scoped routes
 	bridges map[bridgeLink]*linkRoute
 }
 
 // NewLinkRoutes enables link routing, without any routes. If resumable is set, termini may outlive their connection (RT E23).
 func NewLinkRoutes(r *router.Router, resumable bool) *LinkRoutes {
-	s := &LinkRoutes{r: r, resumable: resumable, spaces: make(map[address.Key]*space), byConn: make(map[uint64][]*linkRoute),
+	s := &LinkRoutes{r: r, resumable: resumable, targets: make(map[address.Key]*routeTarget), byConn: make(map[uint64][]*linkRoute),
 		bridges: make(map[bridgeLink]*linkRoute)}
 	r.SetLinkRouting(routing{s})
 	return s
@@ -55,10 +55,10 @@ func NewLinkRoutes(r *router.Router, resumable bool) *LinkRoutes {
 // linkRoute is the runtime state of a LinkRoute. The core owns it.
 type linkRoute struct {
 	LinkRoute
-	core  *router.Core
-	space *space
-	watch *router.Watch
-	conns []*router.Conn // the open connections to its container
+	core   *router.Core
+	target *routeTarget
+	watch  *router.Watch
+	conns  []*router.Conn // the open connections to its container
 }
 
 // Add checks and activates a link route. The result has its identity, its trimmed prefix or pattern, and its state.
@@ -123,14 +123,14 @@ func (s *LinkRoutes) AddFor(connection uint64, cfg LinkRoute) (LinkRoute, error)
 			},
 			Closed: func(c *router.Conn) {
 				lr.closed(c)
-				s.drop(lr)
-				s.forget(connection, lr)
+				s.deactivate(lr)
+				s.removeFromConn(connection, lr)
 			},
 		}
 		k.Watch(lr.watch)
 		if len(lr.conns) == 0 {
 			k.Unwatch(lr.watch)
-			s.drop(lr)
+			s.deactivate(lr)
 			err = ErrNoParent
 			return
 		}
@@ -143,38 +143,38 @@ func (s *LinkRoutes) AddFor(connection uint64, cfg LinkRoute) (LinkRoute, error)
 // add creates a link route for key. The caller adds the watch that supplies its connections.
 func (s *LinkRoutes) add(k *router.Core, cfg LinkRoute, key address.Key) *linkRoute {
 	cfg.ID = k.NextIdentity()
-	sp := s.space(key)
-	sp.holds++
+	sp := s.ensureTarget(key)
+	sp.localRoutes++
 	if sp.table == nil {
 		sp.table = k.HoldRoute(key)
-		sp.add, sp.del = cfg.AddExternalPrefix, cfg.DelExternalPrefix
+		sp.addPrefix, sp.delPrefix = cfg.AddExternalPrefix, cfg.DelExternalPrefix
 	}
-	return &linkRoute{LinkRoute: cfg, core: k, space: sp}
+	return &linkRoute{LinkRoute: cfg, core: k, target: sp}
 }
 
 // deactivate withdraws a link route. Links that are already attached stay (RT L4).
-func (s *LinkRoutes) drop(lr *linkRoute) {
+func (s *LinkRoutes) deactivate(lr *linkRoute) {
 	for _, c := range lr.conns {
 		lr.log("Link Route Deactivated", c)
-		lr.space.unserve(c)
+		lr.target.removeConn(c)
 	}
 	lr.conns = nil
 	if lr.Bridge != "" {
 		maps.DeleteFunc(s.bridges, func(_ bridgeLink, other *linkRoute) bool { return other == lr })
 		return
 	}
-	sp := lr.space
-	sp.holds--
-	if sp.holds == 0 {
+	sp := lr.target
+	sp.localRoutes--
+	if sp.localRoutes == 0 {
 		sp.table.Release()
-		sp.table, sp.add, sp.del = nil, "", ""
+		sp.table, sp.addPrefix, sp.delPrefix = nil, "", ""
 	} else {
 		sp.table.Serve(len(sp.conns))
 	}
 	s.dropIfEmpty(sp)
 }
 
-func (s *LinkRoutes) forget(connection uint64, lr *linkRoute) {
+func (s *LinkRoutes) removeFromConn(connection uint64, lr *linkRoute) {
 	list := slices.DeleteFunc(s.byConn[connection], func(x *linkRoute) bool { return x == lr })
 	if len(list) == 0 {
 		delete(s.byConn, connection)
@@ -193,7 +193,7 @@ func (s *LinkRoutes) Delete(id uint64) error {
 		}
 		k.SetLinkRouteCount(s.list.Len())
 		k.Unwatch(lr.watch)
-		s.drop(lr)
+		s.deactivate(lr)
 		err = nil
 	})
 	return err
@@ -215,8 +215,8 @@ func (s *LinkRoutes) DeleteFor(connection, id uint64) error {
 		}
 		lr := list[i]
 		k.Unwatch(lr.watch)
-		s.drop(lr)
-		s.forget(connection, lr)
+		s.deactivate(lr)
+		s.removeFromConn(connection, lr)
 	})
 	return err
 }
@@ -251,7 +251,7 @@ func (lr *linkRoute) row() LinkRoute {
 func (lr *linkRoute) opened(c *router.Conn) {
 	lr.conns = append(lr.conns, c)
 	lr.log("Link Route Activated", c)
-	lr.space.serve(c)
+	lr.target.addConn(c)
 	lr.advertise()
 }
 
@@ -262,14 +262,14 @@ func (lr *linkRoute) closed(c *router.Conn) {
 	}
 	lr.conns = slices.Delete(lr.conns, i, i+1)
 	lr.log("Link Route Deactivated", c)
-	lr.space.unserve(c)
+	lr.target.removeConn(c)
 	lr.advertise()
 }
 
 // advertise tells the network how many connections serve the route, unless it is a bridge's.
 func (lr *linkRoute) advertise() {
 	if lr.Bridge == "" {
-		lr.space.table.Serve(len(lr.space.conns))
+		lr.target.table.Serve(len(lr.target.conns))
 	}
 }
 
@@ -287,7 +287,7 @@ func (lr *linkRoute) log(what string, c *router.Conn) {
 }
 
 // treeFor returns the pattern tree and the pattern under which key is stored. The tree is nil if key is not a link route's.
-func (s *LinkRoutes) tree(key address.Key) (*address.Patterns[[]*space], address.Pattern) {
+func (s *LinkRoutes) treeFor(key address.Key) (*address.Patterns[[]*routeTarget], address.Pattern) {
 	isIn, pattern, ok := key.Route()
 	switch {
 	case !ok:
@@ -299,12 +299,12 @@ func (s *LinkRoutes) tree(key address.Key) (*address.Patterns[[]*space], address
 }
 
 // ensureTarget returns the routeTarget of a key, and creates it if necessary.
-func (s *LinkRoutes) space(key address.Key) *space {
-	sp := s.spaces[key]
+func (s *LinkRoutes) ensureTarget(key address.Key) *routeTarget {
+	sp := s.targets[key]
 	if sp == nil {
-		sp = &space{key: key}
-		s.spaces[key] = sp
-		if tree, pattern := s.tree(key); tree != nil {
+		sp = &routeTarget{key: key}
+		s.targets[key] = sp
+		if tree, pattern := s.treeFor(key); tree != nil {
 			same, _ := tree.Get(pattern)
 			tree.Set(pattern, append(same, sp))
 		}
@@ -313,14 +313,14 @@ func (s *LinkRoutes) space(key address.Key) *space {
 }
 
 // dropIfEmpty removes a routeTarget that has no local route and no remote router.
-func (s *LinkRoutes) dropIfEmpty(sp *space) {
+func (s *LinkRoutes) dropIfEmpty(sp *routeTarget) {
 	if !sp.empty() {
 		return
 	}
-	delete(s.spaces, sp.key)
-	if tree, pattern := s.tree(sp.key); tree != nil {
+	delete(s.targets, sp.key)
+	if tree, pattern := s.treeFor(sp.key); tree != nil {
 		same, _ := tree.Get(pattern)
-		same = slices.DeleteFunc(same, func(x *space) bool { return x == sp })
+		same = slices.DeleteFunc(same, func(x *routeTarget) bool { return x == sp })
 		if len(same) == 0 {
 			tree.Remove(pattern)
 		} else {
@@ -334,18 +334,18 @@ type routing struct{ *LinkRoutes }
 
 // Learned implements router.LinkRouting.
 func (s routing) Learned(key address.Key, id string, index int, serves bool) {
-	if !serves && s.spaces[key] == nil {
+	if !serves && s.targets[key] == nil {
 		return
 	}
-	sp := s.space(key)
-	sp.learned(id, index, serves)
+	sp := s.ensureTarget(key)
+	sp.setRemote(id, index, serves)
 	s.dropIfEmpty(sp)
 }
 
 // CostsChanged implements router.LinkRouting.
 func (s routing) CostsChanged() {
-	for _, sp := range s.spaces {
-		sp.last = 0
+	for _, sp := range s.targets {
+		sp.lastRemote = 0
 	}
 }
 
@@ -355,12 +355,12 @@ func (s routing) Serves(sends bool, address string, reachable func(string) bool)
 	if sends {
 		d = in
 	}
-	if len(s.spaces) == 0 {
+	if len(s.targets) == 0 {
 		return false, false
 	}
 	spaces, known := s.trees[d].Match(address)
-	return known, slices.ContainsFunc(spaces, func(sp *space) bool {
-		return len(sp.conns) > 0 || slices.ContainsFunc(sp.remotes, func(r remote) bool { return reachable(r.id) })
+	return known, slices.ContainsFunc(spaces, func(sp *routeTarget) bool {
+		return len(sp.conns) > 0 || slices.ContainsFunc(sp.remotes, func(r remoteRouter) bool { return reachable(r.id) })
 	})
 }
 
@@ -379,21 +379,21 @@ func (s routing) Matches(sends bool, name string) (key address.Key, ok bool) {
 // Route implements router.LinkRouting.
 func (s routing) Route(q *router.LinkQuery) *router.RoutedLink {
 	a := q.Attach
-	w := ask(a)
+	w := parseAttach(a)
 	if routed := s.routeBridge(q, w); routed != nil {
 		return routed
 	}
-	if w.address == "" || (len(s.spaces) == 0 && !w.dynamic && q.Uplink == nil) {
+	if w.address == "" || (len(s.targets) == 0 && !w.dynamic && q.Uplink == nil) {
 		return nil
 	}
 	full := q.Tenant.Full(address.Plain(w.address))
-	spaces, ok := s.trees[w.d].Match(full)
+	spaces, ok := s.trees[w.direction].Match(full)
 	if tenant := tenantOfCoordinator(q); tenant != "" {
-		if own, has := s.trees[w.d].Match(tenant.Full(coordinator)); has {
+		if own, has := s.trees[w.direction].Match(tenant.Full(coordinator)); has {
 			full, spaces, ok = tenant.Full(coordinator), own, true
 		}
 	}
-	beyond := q.Uplink != nil && q.Said != router.SaidPlain && !w.dynamic && mayBeBeyond(spaces, full) // RT L20
+	beyond := q.Uplink != nil && q.Said != router.SaidPlain && !w.dynamic && needsLookup(spaces, full) // RT L20
 	switch {
 	case beyond && q.Said == router.SaidNothing:
 		return &router.RoutedLink{Ask: full}
@@ -409,30 +409,30 @@ func (s routing) Route(q *router.LinkQuery) *router.RoutedLink {
 	q.Attach = a
 	if q.Tenant != "" { // RT E43
 		if w.dynamic {
-			a = setDynamicAddress(a, full)
+			a = withDynamicAddress(a, full)
 		} else {
-			a = setAddress(a, func(string) string { return full })
+			a = withAddress(a, func(string) string { return full })
 		}
 	}
 	if beyond {
-		return &router.RoutedLink{Conn: q.Uplink, Attach: withTenant(q, onward(q, a), true), Survives: survives(a), Answer: answer(q, w, &space{}, false)}
+		return &router.RoutedLink{Conn: q.Uplink, Attach: withTenant(q, onwardAttach(q, a), true), Survives: survives(a), Answer: replyBuilder(q, w, &routeTarget{}, false)}
 	}
-	sp, c, id := chooseOf(spaces, q.Reachable)
+	sp, c, id := chooseAmong(spaces, q.Reachable)
 	if sp == nil {
 		return &router.RoutedLink{Refusal: errNoRoute}
 	}
-	next := withTenant(q, onward(q, a), c == nil || c.Role().OfRouters())
+	next := withTenant(q, onwardAttach(q, a), c == nil || c.Role().OfRouters())
 	if c != nil && !w.dynamic {
-		next = setAddress(next, sp.outward)
+		next = withAddress(next, sp.toExternal)
 	}
-	return &router.RoutedLink{Conn: c, Router: id, Attach: next, Survives: survives(a), Answer: answer(q, w, sp, c != nil)}
+	return &router.RoutedLink{Conn: c, Router: id, Attach: next, Survives: survives(a), Answer: replyBuilder(q, w, sp, c != nil)}
 }
 
 // needsLookup reports whether an edge router should ask its interior router about an address, which is the case if no local
 // container serves it.
-func mayBeBeyond(spaces []*space, address string) bool {
+func needsLookup(spaces []*routeTarget, address string) bool {
 	switch {
-	case slices.ContainsFunc(spaces, func(sp *space) bool { return len(sp.conns) > 0 }):
+	case slices.ContainsFunc(spaces, func(sp *routeTarget) bool { return len(sp.conns) > 0 }):
 		return false
 	case address == management, strings.HasPrefix(address, "_"): // these address this router or a named one
 		return false

@@ -67,7 +67,7 @@ func TestLinkRouteOfAScheme(t *testing.T) {
 				t.Fatalf("link %d: refused with %q, the container has %d links", i, k.condition(), len(broker.links))
 			}
 			got := broker.links[i].attach
-			if w := ask(got); w.address != address {
+			if w := parseAttach(got); w.address != address {
 				t.Errorf("link %d: the container was asked for %q", i, w.address)
 			}
 		}
@@ -359,7 +359,7 @@ func TestLinkRoutesOfConnections(t *testing.T) {
 		if err := s.DeleteFor(service.c.Number(), again.ID); err != nil {
 			t.Errorf("delete after the connection: %v", err)
 		}
-		if n := len(s.spaces) + len(s.byConn); n != 0 {
+		if n := len(s.targets) + len(s.byConn); n != 0 {
 			t.Errorf("%d things are left", n)
 		}
 		if lines := g.log.take("Link Route"); len(lines) != 4 || !strings.Contains(lines[0], "on container service") {
@@ -399,8 +399,8 @@ func TestLearnedRoutes(t *testing.T) {
 				t.Errorf("still routed: %+v", d)
 			}
 			r.Learned("Epat/*", "A", 3, false)
-			if len(s.spaces) != 0 {
-				t.Errorf("%d spaces are left", len(s.spaces))
+			if len(s.targets) != 0 {
+				t.Errorf("%d spaces are left", len(s.targets))
 			}
 			// The same words with another separator are another key, and one pattern.
 			r.Learned("Ca/b", "A", 1, true)

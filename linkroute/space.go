@@ -36,44 +36,44 @@ func (d direction) String() string {
 }
 
 // A routeTarget holds the destinations for one link route key: local connections, and other routers that serve the key.
-type space struct {
-	key     address.Key
-	conns   []server // in round-robin order, the next one first (RT L16)
-	remotes []remote // sorted by index
-	last    int      // index of the router used last; 0 = none since the costs changed (RT L17)
-	holds   int      // number of local link routes with this key
+type routeTarget struct {
+	key         address.Key
+	conns       []servingConn  // in round-robin order, the next one first (RT L16)
+	remotes     []remoteRouter // sorted by index
+	lastRemote  int            // index of the router used last; 0 = none since the costs changed (RT L17)
+	localRoutes int            // number of local link routes with this key
 
 	// The prefixes to add and to remove on the way to a local container. They come from the first link route with the pattern (RT
 	// L6, L14).
-	add, del string
-	table    *router.RouteHold // nil while there is no local link route
+	addPrefix, delPrefix string
+	table                *router.RouteHold // nil while there is no local link route
 }
 
 // servingConn is a connection that serves a routeTarget.
-type server struct {
+type servingConn struct {
 	conn *router.Conn
 	n    int // the number of link routes that lead to conn
 }
 
 // remoteRouter is another router that serves a routeTarget.
-type remote struct {
+type remoteRouter struct {
 	id    string
 	index int // 1 and up
 }
 
 // addConn adds a connection for one link route. Several routes may add the same connection.
-func (s *space) serve(c *router.Conn) {
+func (s *routeTarget) addConn(c *router.Conn) {
 	for i := range s.conns {
 		if s.conns[i].conn == c {
 			s.conns[i].n++
 			return
 		}
 	}
-	s.conns = append(s.conns, server{c, 1})
+	s.conns = append(s.conns, servingConn{c, 1})
 }
 
 // removeConn undoes one addConn.
-func (s *space) unserve(c *router.Conn) {
+func (s *routeTarget) removeConn(c *router.Conn) {
 	for i := range s.conns {
 		if s.conns[i].conn == c {
 			s.conns[i].n--
@@ -86,26 +86,26 @@ func (s *space) unserve(c *router.Conn) {
 }
 
 // setRemote records whether another router serves the target.
-func (s *space) learned(id string, index int, serves bool) {
-	s.remotes = slices.DeleteFunc(s.remotes, func(r remote) bool { return r.id == id })
+func (s *routeTarget) setRemote(id string, index int, serves bool) {
+	s.remotes = slices.DeleteFunc(s.remotes, func(r remoteRouter) bool { return r.id == id })
 	if serves {
-		s.remotes = append(s.remotes, remote{id, index})
-		slices.SortFunc(s.remotes, func(a, b remote) int { return cmp.Compare(a.index, b.index) })
+		s.remotes = append(s.remotes, remoteRouter{id, index})
+		slices.SortFunc(s.remotes, func(a, b remoteRouter) int { return cmp.Compare(a.index, b.index) })
 	}
 }
 
 // choose picks the destination of a link: the local connections in turn, or else the reachable routers in turn, whatever their cost
 // (RT L16, L17). Both results are empty if there is no destination.
-func (s *space) choose(reachable func(router string) bool) (c *router.Conn, id string) {
+func (s *routeTarget) choose(reachable func(router string) bool) (c *router.Conn, id string) {
 	if len(s.conns) > 0 {
 		first := s.conns[0]
 		s.conns = append(s.conns[1:], first)
 		return first.conn, ""
 	}
-	for _, after := range []int{s.last, 0} {
+	for _, after := range []int{s.lastRemote, 0} {
 		for _, r := range s.remotes {
 			if r.index > after && reachable(r.id) {
-				s.last = r.index
+				s.lastRemote = r.index
 				return nil, r.id
 			}
 		}
@@ -115,7 +115,7 @@ func (s *space) choose(reachable func(router string) bool) (c *router.Conn, id s
 
 // chooseAmong is choose for targets that have the same pattern in different spellings. It prefers local connections. sp is nil if
 // there is no destination.
-func chooseOf(spaces []*space, reachable func(router string) bool) (sp *space, c *router.Conn, id string) {
+func chooseAmong(spaces []*routeTarget, reachable func(router string) bool) (sp *routeTarget, c *router.Conn, id string) {
 	for _, local := range []bool{true, false} {
 		for _, sp := range spaces {
 			if local != (len(sp.conns) > 0) {
@@ -130,22 +130,22 @@ func chooseOf(spaces []*space, reachable func(router string) bool) (sp *space, c
 }
 
 // toExternal translates an address to the form that a local container uses (RT L14).
-func (s *space) outward(address string) string {
-	if len(address) > len(s.del) {
-		address = strings.TrimPrefix(address, s.del)
+func (s *routeTarget) toExternal(address string) string {
+	if len(address) > len(s.delPrefix) {
+		address = strings.TrimPrefix(address, s.delPrefix)
 	}
-	return s.add + address
+	return s.addPrefix + address
 }
 
 // fromExternal translates the address in a container's reply back. was is the address that was passed to toExternal.
-func (s *space) inward(address, was string) string {
-	if s.add != "" && len(address) > len(s.add) {
-		address = strings.TrimPrefix(address, s.add)
+func (s *routeTarget) fromExternal(address, was string) string {
+	if s.addPrefix != "" && len(address) > len(s.addPrefix) {
+		address = strings.TrimPrefix(address, s.addPrefix)
 	}
-	if s.del != "" && len(was) > len(s.del) && strings.HasPrefix(was, s.del) {
-		address = s.del + address
+	if s.delPrefix != "" && len(was) > len(s.delPrefix) && strings.HasPrefix(was, s.delPrefix) {
+		address = s.delPrefix + address
 	}
 	return address
 }
 
-func (s *space) empty() bool { return s.holds == 0 && len(s.remotes) == 0 }
+func (s *routeTarget) empty() bool { return s.localRoutes == 0 && len(s.remotes) == 0 }

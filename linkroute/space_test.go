@@ -17,11 +17,11 @@ func TestExternalPrefix(t *testing.T) {
 		{"", "qdr-a.", "other", "other"},
 		{"", "", "x", "x"},
 	} {
-		s := &space{add: tt.add, del: tt.del}
-		if got := s.outward(tt.client); got != tt.container {
+		s := &routeTarget{addPrefix: tt.add, delPrefix: tt.del}
+		if got := s.toExternal(tt.client); got != tt.container {
 			t.Errorf("%+v: the container is asked for %q", tt, got)
 		}
-		if got := s.inward(tt.container, tt.client); got != tt.client {
+		if got := s.fromExternal(tt.container, tt.client); got != tt.client {
 			t.Errorf("%+v: the client is told %q", tt, got)
 		}
 	}
@@ -31,15 +31,15 @@ func TestExternalPrefix(t *testing.T) {
 // indexes, whatever the cost; from the start when costs have changed.
 func TestChoose(t *testing.T) {
 	a, b := new(router.Conn), new(router.Conn)
-	s := &space{}
+	s := &routeTarget{}
 	everywhere := func(string) bool { return true }
 	if c, id := s.choose(everywhere); c != nil || id != "" {
 		t.Fatalf("a choice of nothing: %v %q", c, id)
 	}
-	s.learned("C", 3, true)
-	s.learned("A", 1, true)
-	s.learned("B", 2, true)
-	s.learned("B", 2, true)
+	s.setRemote("C", 3, true)
+	s.setRemote("A", 1, true)
+	s.setRemote("B", 2, true)
+	s.setRemote("B", 2, true)
 	want := func(reachable func(string) bool, want ...string) {
 		t.Helper()
 		var got []string
@@ -52,26 +52,26 @@ func TestChoose(t *testing.T) {
 		}
 	}
 	want(everywhere, "A", "B", "C", "A")
-	s.last = 0 // costs have changed
+	s.lastRemote = 0 // costs have changed
 	want(everywhere, "A", "B")
 	want(func(id string) bool { return id != "C" }, "A", "B", "A")
 	want(func(string) bool { return false }, "", "")
-	s.learned("B", 2, false)
+	s.setRemote("B", 2, false)
 	want(everywhere, "C", "A", "C")
-	s.serve(a)
-	s.serve(b)
-	s.serve(b)
+	s.addConn(a)
+	s.addConn(b)
+	s.addConn(b)
 	for i, c := range []*router.Conn{a, b, a, b} {
 		if got, id := s.choose(everywhere); got != c || id != "" {
 			t.Errorf("choice %d: %p %q", i, got, id)
 		}
 	}
-	s.unserve(b) // one of two reasons
+	s.removeConn(b) // one of two reasons
 	if len(s.conns) != 2 {
 		t.Errorf("%d connections", len(s.conns))
 	}
-	s.unserve(b)
-	s.unserve(a)
-	s.unserve(a)
+	s.removeConn(b)
+	s.removeConn(a)
+	s.removeConn(a)
 	want(everywhere, "A")
 }

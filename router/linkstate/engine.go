@@ -51,8 +51,8 @@ type Engine struct {
 	lastRA     time.Time
 
 	links     map[LinkID]*link
-	linkCount int     // number of links that have ever come up
-	heard     []heard // routers whose HELLO arrived recently, in order of first arrival
+	linkCount int           // number of links that have ever come up
+	heard     []heardRouter // routers whose HELLO arrived recently, in order of first arrival
 
 	nodes   []*node // in order of discovery
 	byID    map[string]*node
@@ -61,24 +61,24 @@ type Engine struct {
 	lsSeq   int64
 	paths   paths
 
-	owedRA     bool // a neighbour's link was replaced, so an RA sent on the old one may be lost
-	ownChanged bool // peers differs from the link state that lsSeq announced
-	recompute  bool
-	early      bool // the loss of a neighbour was advertised since the last tick
-	joined     bool // another change of this router's link state was advertised since the last tick
-	flux       bool
-	lastChange time.Time // of the topology
+	owedRA         bool // a neighbour's link was replaced, so an RA sent on the old one may be lost
+	ownChanged     bool // peers differs from the link state that lsSeq announced
+	recompute      bool
+	advertisedLoss bool // the loss of a neighbour was advertised since the last tick
+	advertisedGain bool // another change of this router's link state was advertised since the last tick
+	flux           bool
+	lastChange     time.Time // of the topology
 
-	radius, shownRadius int // as computed; as last reported to the owner
-	loggedCosts         string
+	radius, reportedRadius int // as computed; as last reported to the owner
+	loggedCosts            string
 
-	local       local
+	local       localAddresses
 	dupReported bool            // another router with this router's id was reported
 	incompat    map[string]bool // ids reported for their protocol version
 }
 
 // heardRouter records the latest HELLO of a router.
-type heard struct {
+type heardRouter struct {
 	id string
 	at time.Time
 }
@@ -102,7 +102,7 @@ func New(cfg Config) *Engine {
 		byID:     make(map[string]*node),
 		byIndex:  make([]*node, 1),
 		incompat: make(map[string]bool),
-		local:    local{entries: make(map[string]*localAddr)},
+		local:    localAddresses{entries: make(map[string]*localAddr)},
 	}
 	e.paths.add(0, cfg.ID)
 	return e
@@ -153,30 +153,30 @@ func (e *Engine) tick() {
 		return
 	}
 	if late := e.now.Sub(e.due); late > tickInterval && e.ticks > 0 {
-		e.forgive(late)
+		e.discountPause(late)
 	}
 	e.due = e.due.Add(tickInterval)
 	if !e.due.After(e.now) {
 		e.due = e.now.Add(tickInterval)
 	}
-	e.early, e.joined = false, false
-	e.sendHello()
+	e.advertisedLoss, e.advertisedGain = false, false
+	e.tickHello()
 	interval := e.cfg.RAInterval
 	if e.inFlux() {
 		interval = e.cfg.RAIntervalFlux
 	}
 	advertise := e.owedRA || e.now.Sub(e.lastRA) >= interval
-	e.expire()
-	advertise = e.settle() || advertise
-	e.request()
-	advertise = e.flushDue() || advertise
+	e.expireNodes()
+	advertise = e.commitChanges() || advertise
+	e.sendRequests()
+	advertise = e.announceIfDue() || advertise
 	if advertise {
 		e.sendRA()
 	}
 }
 
 // announceIfDue announces address changes if their delay has passed, and reports whether it sent any.
-func (e *Engine) flushDue() bool {
+func (e *Engine) announceIfDue() bool {
 	at := e.local.flushAt(len(e.nodes))
 	return !at.IsZero() && !e.now.Before(at) && e.local.flush(e)
 }
@@ -186,16 +186,16 @@ func (e *Engine) flushDue() bool {
 func (e *Engine) tickEarly() {
 	advertise := false
 	if !e.computeAt.IsZero() && !e.now.Before(e.computeAt) {
-		if e.ownChanged && !e.joined {
-			e.joined = true
-			e.settle()
-			e.request()
+		if e.ownChanged && !e.advertisedGain {
+			e.advertisedGain = true
+			e.commitChanges()
+			e.sendRequests()
 			advertise = true
-		} else if e.compute() {
-			e.request()
+		} else if e.computePaths() {
+			e.sendRequests()
 		}
 	}
-	if e.flushDue() || advertise {
+	if e.announceIfDue() || advertise {
 		e.sendRA()
 	}
 }
@@ -244,35 +244,35 @@ func (e *Engine) compatible(m Message, id string, version int64) bool {
 	return false
 }
 
-func (e *Engine) do(a Action) { e.actions = append(e.actions, a) }
+func (e *Engine) emit(a Action) { e.actions = append(e.actions, a) }
 
 func (e *Engine) enabled(m Module, l Level) bool { return e.cfg.Enabled == nil || e.cfg.Enabled(m, l) }
 
 func (e *Engine) logf(m Module, l Level, format string, args ...any) {
 	if e.enabled(m, l) {
-		e.do(Log{m, l, fmt.Sprintf(format, args...)})
+		e.emit(Log{m, l, fmt.Sprintf(format, args...)})
 	}
 }
 
 func (e *Engine) sendRA() {
 	e.lastRA, e.owedRA = e.now, false
 	m := &RA{Process: e.cfg.Process, ID: e.cfg.ID, Version: ProtocolVersion, Area: Area, Instance: e.cfg.Instance, LSSeq: e.lsSeq, MobileSeq: e.local.seq}
-	e.do(Send{Scope: ToAll, Message: m})
+	e.emit(Send{Scope: ToAll, Message: m})
 	e.logf(ModuleLS, Trace, "SENT: %s", m)
 }
 
 func (e *Engine) sendLSR(n *node) {
 	n.lsr = n.lsr.sent(n.raLSSeq, e.now, lsrRetry)
 	m := &LSR{ID: e.cfg.ID, Version: ProtocolVersion, Area: Area}
-	e.do(Send{Scope: ToRouter, Router: n.id, Message: m})
+	e.emit(Send{Scope: ToRouter, Router: n.id, Message: m})
 	e.logf(ModuleLS, Trace, "SENT: %s to: %s", m, n.id)
 }
 
 func (e *Engine) sendMAR(n *node) {
 	n.mar = n.mar.sent(n.raMobileSeq, e.now, marRetry)
 	m := &MAR{ID: e.cfg.ID, Version: ProtocolVersion, Area: Area, HaveSeq: n.mobileSeq}
-	e.do(Send{Scope: ToRouterMobile, Router: n.id, Message: m})
-	e.logf(ModuleMA, Debug, "Send MAR request to router %s, have_seq=%d, fanout=%d", n.id, n.mobileSeq, min(1, int(n.out())))
+	e.emit(Send{Scope: ToRouterMobile, Router: n.id, Message: m})
+	e.logf(ModuleMA, Debug, "Send MAR request to router %s, have_seq=%d, fanout=%d", n.id, n.mobileSeq, min(1, int(n.outLink())))
 }
 
 // NodeInfo is what management shows of a router (IR 2.18).

@@ -796,7 +796,7 @@ func TestAddressesSoon(t *testing.T) {
 		t.Errorf("got\n  %s\nwant\n  %s", strings.Join(got, "\n  "), strings.Join(want, "\n  "))
 	}
 	for others, gap := range map[int]time.Duration{1: flushDelay, 10: 200 * time.Millisecond, 50: tickInterval, 1000: tickInterval} {
-		l := local{added: []pending{{}}, since: epoch, flushed: epoch}
+		l := localAddresses{added: []pendingChange{{}}, since: epoch, flushed: epoch}
 		if got := l.flushAt(others).Sub(epoch); got != gap {
 			t.Errorf("%d routers hear of a change after %v, want %v", others, got, gap)
 		}

@@ -8,13 +8,13 @@ import (
 )
 
 // localAddresses is the state of this router's address announcements (IR 2.12).
-type local struct {
-	seq     int64 // sequence number of the last differential MAU
-	count   int   // the last value of nextNumber
-	entries map[string]*localAddr
+type localAddresses struct {
+	seq        int64 // sequence number of the last differential MAU
+	lastNumber int   // the last value of nextNumber
+	entries    map[string]*localAddr
 
 	// The changes to announce, in order. An entry is valid only while its number equals the address's pending field.
-	added, deleted []pending
+	added, deleted []pendingChange
 
 	since   time.Time // time of the oldest unannounced change
 	flushed time.Time // when the last differential MAU was sent
@@ -30,7 +30,7 @@ const flushGap = 20 * time.Millisecond
 
 // flushAt returns when the next differential MAU is due, or the zero time if nothing has changed. others is the number of routers
 // that receive it.
-func (l *local) flushAt(others int) time.Time {
+func (l *localAddresses) flushAt(others int) time.Time {
 	if len(l.added)+len(l.deleted) == 0 {
 		return time.Time{}
 	}
@@ -50,7 +50,7 @@ type localAddr struct {
 	pending   int  // number of its entry in added or deleted; 0 = none
 }
 
-type pending struct {
+type pendingChange struct {
 	addr   *localAddr
 	number int
 }
@@ -59,12 +59,12 @@ type pending struct {
 // 2.4).
 const maxMAU = 64 << 10
 
-func (l *local) number() int {
-	l.count++
-	return l.count
+func (l *localAddresses) nextNumber() int {
+	l.lastNumber++
+	return l.lastNumber
 }
 
-func (l *local) add(key string, t Treatment, e *Engine) {
+func (l *localAddresses) add(key string, t Treatment, e *Engine) {
 	if !address.Key(key).Synced() {
 		return
 	}
@@ -73,10 +73,10 @@ func (l *local) add(key string, t Treatment, e *Engine) {
 		e.logf(ModuleMA, Debug, "Became Local Dest: %s", key)
 	}
 	if a == nil {
-		a = &localAddr{key: key, number: l.number()}
-		a.pending = l.number()
-		l.note(e)
-		l.added = append(l.added, pending{a, a.pending})
+		a = &localAddr{key: key, number: l.nextNumber()}
+		a.pending = l.nextNumber()
+		l.noteFirstChange(e)
+		l.added = append(l.added, pendingChange{a, a.pending})
 		l.entries[key] = a
 	} else if !a.present {
 		a.pending = 0 // cancel the pending deletion
@@ -84,7 +84,7 @@ func (l *local) add(key string, t Treatment, e *Engine) {
 	a.treatment, a.present = t, true
 }
 
-func (l *local) remove(key string, e *Engine) {
+func (l *localAddresses) remove(key string, e *Engine) {
 	a := l.entries[key]
 	if a == nil || !a.present {
 		return
@@ -96,21 +96,21 @@ func (l *local) remove(key string, e *Engine) {
 		delete(l.entries, key)
 		return
 	}
-	a.pending = l.number()
-	l.note(e)
-	l.deleted = append(l.deleted, pending{a, a.pending})
+	a.pending = l.nextNumber()
+	l.noteFirstChange(e)
+	l.deleted = append(l.deleted, pendingChange{a, a.pending})
 }
 
 // noteFirstChange records the time if no other change is waiting to be announced.
-func (l *local) note(e *Engine) {
+func (l *localAddresses) noteFirstChange(e *Engine) {
 	if len(l.added)+len(l.deleted) == 0 {
 		l.since = e.now
 	}
 }
 
 // flush announces the pending changes, and reports whether there were any.
-func (l *local) flush(e *Engine) bool {
-	live := func(p pending) bool { return p.addr.pending == p.number }
+func (l *localAddresses) flush(e *Engine) bool {
+	live := func(p pendingChange) bool { return p.addr.pending == p.number }
 	first := l.seq
 	var m *MAU
 	size := 0
@@ -120,14 +120,14 @@ func (l *local) flush(e *Engine) bool {
 		}
 		l.seq++
 		m.MobileSeq = l.seq
-		e.do(Send{Scope: ToAllMobile, Message: m})
+		e.emit(Send{Scope: ToAllMobile, Message: m})
 		if e.enabled(ModuleMA, Debug) {
 			e.logf(ModuleMA, Debug, "New mobile sequence: mobile_seq=%d, addrs_added=%d, addrs_deleted=%d, fanout=%d",
 				l.seq, len(m.Add), len(m.Delete), e.fanout())
 		}
 		m = nil
 	}
-	next := func(p pending) *MAU {
+	next := func(p pendingChange) *MAU {
 		if size += len(p.addr.key) + 8; m != nil && size > maxMAU {
 			send()
 		}
@@ -166,7 +166,7 @@ func (l *local) flush(e *Engine) bool {
 func (e *Engine) fanout() int {
 	outs := make(map[LinkID]bool)
 	for _, n := range e.nodes {
-		if out := n.out(); out != 0 {
+		if out := n.outLink(); out != 0 {
 			outs[out] = true
 		}
 	}
@@ -200,7 +200,7 @@ func (e *Engine) marReceived(m *MAR) {
 	for i, a := range known {
 		u.Exist[i], u.Treatments[i] = a.key, a.treatment
 	}
-	e.do(Send{Scope: ToRouterMobile, Router: n.id, Message: u})
+	e.emit(Send{Scope: ToRouterMobile, Router: n.id, Message: u})
 	e.logf(ModuleMA, Debug, "Sent MAU to requestor: mobile_seq=%d", e.local.seq)
 }
 
@@ -232,13 +232,13 @@ func (e *Engine) mauReceived(m *MAU) {
 		return
 	}
 	if !absolute && m.MobileSeq != n.mobileSeq+1 {
-		if m.MobileSeq > n.mobileSeq && !n.marOut {
-			n.marOut = true
+		if m.MobileSeq > n.mobileSeq && !n.marOutstanding {
+			n.marOutstanding = true
 			e.sendMAR(n)
 		}
 		return
 	}
-	n.marOut = false
+	n.marOutstanding = false
 	n.mobileSeq = m.MobileSeq
 	n.needMAR = n.needMAR && n.mobileSeq < n.raMobileSeq
 	form, keys := "differential", m.Add
@@ -262,7 +262,7 @@ func (e *Engine) mauReceived(m *MAU) {
 				n.mobile = make(map[string]struct{})
 			}
 			n.mobile[key] = struct{}{}
-			e.do(RemoteAdded{n.id, key, hint})
+			e.emit(RemoteAdded{n.id, key, hint})
 		}
 	}
 	gone := m.Delete
@@ -277,17 +277,17 @@ func (e *Engine) mauReceived(m *MAU) {
 	for _, key := range gone {
 		if _, ok := n.mobile[key]; ok {
 			delete(n.mobile, key)
-			e.do(RemoteRemoved{n.id, key})
+			e.emit(RemoteRemoved{n.id, key})
 		}
 	}
 }
 
 // flushMobile unmaps all addresses of a router.
 func (e *Engine) flushMobile(n *node) {
-	n.mobileSeq, n.mar = 0, retry{}
+	n.mobileSeq, n.mar = 0, backoff{}
 	if len(n.mobile) > 0 {
 		n.mobile = nil
-		e.do(RemotesFlushed{n.id})
+		e.emit(RemotesFlushed{n.id})
 	}
 	e.logf(ModuleRouter, Debug, "Remote destinations flushed from router %s", n.id)
 }

@@ -7,20 +7,20 @@ import (
 
 // A link is an outgoing control link. HELLO is sent on all links, and incoming HELLOs reveal the router at the other end of each.
 type link struct {
-	id        LinkID
-	cost      int64
-	age       int       // position in the order in which links came up
-	node      *node     // the neighbour; nil until a HELLO that lists this router has arrived
-	named     string    // the router whose first HELLO on this link has been answered with one that lists it
-	refreshed time.Time // when the last HELLO that lists this router arrived
-	echoes    int       // HELLOs received with this router's own id and instance
+	id           LinkID
+	cost         int64
+	age          int       // position in the order in which links came up
+	node         *node     // the neighbour; nil until a HELLO that lists this router has arrived
+	acknowledged string    // the router whose first HELLO on this link has been answered with one that lists it
+	refreshed    time.Time // when the last HELLO that lists this router arrived
+	echoes       int       // HELLOs received with this router's own id and instance
 }
 
 // linkUp sends a HELLO at once. 1.19 waits for the next tick, so two such routers need up to three ticks to become neighbours. It
 // answers only at its ticks, but accepts a HELLO at any time.
 func (e *Engine) linkUp(ev LinkUp) {
 	e.links[ev.Link] = &link{id: ev.Link, cost: max(1, ev.Cost), age: e.nextAge()}
-	e.greet(ev.Link)
+	e.sendHelloOn(ev.Link)
 }
 
 // nextAge numbers links by the order in which they came up.
@@ -43,18 +43,18 @@ func (e *Engine) linkDown(id LinkID) {
 		return
 	}
 	e.unlink(l)
-	if n.link == nil && !e.early {
-		e.early = true
-		if e.settle() {
+	if n.link == nil && !e.advertisedLoss {
+		e.advertisedLoss = true
+		if e.commitChanges() {
 			e.sendRA()
 		}
-		e.request()
+		e.sendRequests()
 	}
 }
 
 // discountPause subtracts a period in which this router was paused from the ages of other routers' messages. The messages that they
 // sent during the pause have not been read yet.
-func (e *Engine) forgive(late time.Duration) {
+func (e *Engine) discountPause(late time.Duration) {
 	younger := func(at *time.Time) {
 		*at = at.Add(late)
 		if at.After(e.now) {
@@ -68,19 +68,19 @@ func (e *Engine) forgive(late time.Duration) {
 		younger(&l.refreshed)
 	}
 	for _, n := range e.nodes {
-		younger(&n.seen)
+		younger(&n.refreshedAt)
 	}
 }
 
 // tickHello expires the routers that are no longer heard, and sends a HELLO on all links if one is due.
-func (e *Engine) sendHello() {
-	e.heard = slices.DeleteFunc(e.heard, func(h heard) bool {
+func (e *Engine) tickHello() {
+	e.heard = slices.DeleteFunc(e.heard, func(h heardRouter) bool {
 		old := e.now.Sub(h.at) > e.cfg.HelloMaxAge
 		if old {
 			e.logf(ModuleHello, Trace, "HELLO peer expired: %s", h.id)
 			for _, l := range e.links {
-				if l.named == h.id {
-					l.named = ""
+				if l.acknowledged == h.id {
+					l.acknowledged = ""
 				}
 			}
 		}
@@ -91,11 +91,11 @@ func (e *Engine) sendHello() {
 		return
 	}
 	e.helloTicks = e.ticks
-	e.greet(0)
+	e.sendHelloOn(0)
 }
 
 // sendHelloOn sends a HELLO on one link, or on all links if on is 0.
-func (e *Engine) greet(on LinkID) {
+func (e *Engine) sendHelloOn(on LinkID) {
 	if e.now.Before(e.cfg.Start) {
 		return
 	}
@@ -104,13 +104,13 @@ func (e *Engine) greet(on LinkID) {
 		seen[i] = h.id
 	}
 	m := &Hello{ID: e.cfg.ID, Version: ProtocolVersion, Area: Area, Instance: e.cfg.Instance, Seen: seen}
-	e.do(Send{Scope: ToNeighbours, Link: on, Message: m})
+	e.emit(Send{Scope: ToNeighbours, Link: on, Message: m})
 	e.logf(ModuleHello, Trace, "SENT: %s", m)
 }
 
 // detectClone counts a HELLO with this router's own id and instance, and reports whether it comes from another router that started
 // in the same second. A router that is connected to itself hears itself on two links, and is not a clone.
-func (e *Engine) isCopy(id LinkID) bool {
+func (e *Engine) detectClone(id LinkID) bool {
 	l := e.links[id]
 	if l == nil {
 		return false
@@ -128,10 +128,10 @@ func (e *Engine) isCopy(id LinkID) bool {
 // answered.
 func (e *Engine) helloReceived(id LinkID, m *Hello) {
 	if m.ID == e.cfg.ID {
-		if !e.dupReported && (m.Instance != e.cfg.Instance || e.isCopy(id)) {
+		if !e.dupReported && (m.Instance != e.cfg.Instance || e.detectClone(id)) {
 			e.dupReported = true
 			e.logf(ModuleHello, Critical, "Detected Neighbor Router with a Duplicate ID - %s", m.ID)
-			e.do(Duplicate{m.ID, 0, id})
+			e.emit(Duplicate{m.ID, 0, id})
 		}
 		return
 	}
@@ -139,15 +139,15 @@ func (e *Engine) helloReceived(id LinkID, m *Hello) {
 	if l == nil {
 		return
 	}
-	i := slices.IndexFunc(e.heard, func(h heard) bool { return h.id == m.ID })
+	i := slices.IndexFunc(e.heard, func(h heardRouter) bool { return h.id == m.ID })
 	if i < 0 {
-		e.heard = append(e.heard, heard{m.ID, e.now})
+		e.heard = append(e.heard, heardRouter{m.ID, e.now})
 	} else {
 		e.heard[i].at = e.now
 	}
-	if l.named != m.ID { // the peer needs a HELLO that lists it before it accepts this router as a neighbour
-		l.named = m.ID
-		e.greet(id)
+	if l.acknowledged != m.ID { // the peer needs a HELLO that lists it before it accepts this router as a neighbour
+		l.acknowledged = m.ID
+		e.sendHelloOn(id)
 	}
 	if !slices.Contains(m.Seen, e.cfg.ID) {
 		return
@@ -157,7 +157,7 @@ func (e *Engine) helloReceived(id LinkID, m *Hello) {
 		// would leave it with a sequence gap.
 		e.owedRA = true
 	}
-	n := e.learn(m.ID, m.Version, m.Instance)
+	n := e.learnNode(m.ID, m.Version, m.Instance)
 	if l.node != n {
 		if l.node != nil {
 			e.unlink(l)
@@ -209,14 +209,14 @@ func (e *Engine) chooseLink(n *node) {
 			e.setOwnPeers(peers)
 		}
 	}
-	e.showRoutes()
+	e.reportRoutes()
 }
 
 func (e *Engine) setOwnPeers(peers []Peer) {
 	e.peers = peers
 	e.ownChanged, e.recompute = true, true
 	e.scheduleCompute()
-	e.paths.setPeers(0, e.edges(0, peers))
+	e.paths.setPeers(0, e.toEdges(0, peers))
 }
 
 // expireLinks drops the links of a neighbour that have been silent for strictly longer than HelloMaxAge. By default that happens

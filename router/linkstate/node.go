@@ -6,13 +6,13 @@ import (
 
 // A node is the record of another router (IR 2.9).
 type node struct {
-	id       string
-	index    int
-	version  int64 // -1 = not known
-	instance int64
-	known    bool
-	former   int64 // the previous instance
-	returns  int   // how often the previous instance has reappeared
+	id             string
+	index          int
+	version        int64 // -1 = not known
+	instance       int64
+	instanceKnown  bool
+	formerInstance int64 // the previous instance
+	formerReturns  int   // how often the previous instance has reappeared
 
 	// The connections on which the last messages of instance and of formerInstance arrived.
 	via, formerVia LinkID
@@ -20,9 +20,9 @@ type node struct {
 	links []*link // the direct links to it
 	link  *link   // the link in use; nil unless it is a neighbour
 
-	peers []Peer // its link state
-	lsSeq int64  // 0 = none
-	seen  time.Time
+	peers       []Peer // its link state
+	lsSeq       int64  // 0 = none
+	refreshedAt time.Time
 
 	ra      RA        // its last advertisement
 	raAt    time.Time // when that arrived
@@ -31,17 +31,17 @@ type node struct {
 	// The sequence numbers that it last advertised, and the state of the requests for them.
 	raLSSeq, raMobileSeq int64
 	raVia                LinkID
-	behind               int // consecutive advertisements with lower sequence numbers than those stored
+	regressions          int // consecutive advertisements with lower sequence numbers than those stored
 	needLSR, needMAR     bool
 	owedLSU              bool // its LSR arrived before there was a route for the answer
-	lsr, mar             retry
-	marOut               bool // a MAR that an out-of-sequence MAU caused is unanswered
+	lsr, mar             backoff
+	marOutstanding       bool // a MAR that an out-of-sequence MAU caused is unanswered
 
 	mobileSeq     int64
 	mobile        map[string]struct{} // the addresses for which it has consumers
 	versionLogged bool
 
-	keepAlive int // ticks without any evidence that it exists; never reset (IR 9.9)
+	orphanTicks int // ticks without any evidence that it exists; never reset (IR 9.9)
 
 	// The path as last computed. Without a path, inbound is -1 and the other fields are zero.
 	nextHop *node // nil if it is reached directly or is unreachable
@@ -54,7 +54,7 @@ type node struct {
 }
 
 // outLink returns the connection towards n, or 0. If the next hop has just lost its link, the direct link to n is used.
-func (n *node) out() LinkID {
+func (n *node) outLink() LinkID {
 	if n.nextHop != nil && n.nextHop.link != nil {
 		return n.nextHop.link.id
 	}
@@ -65,19 +65,19 @@ func (n *node) out() LinkID {
 }
 
 // learnNode is ensureNode, and also fills in the version and instance if they are unknown.
-func (e *Engine) learn(id string, version, instance int64) *node {
-	n := e.find(id)
+func (e *Engine) learnNode(id string, version, instance int64) *node {
+	n := e.ensureNode(id)
 	if n.version < 0 {
 		n.version = version
 	}
-	if !n.known {
-		n.known, n.instance = true, instance
+	if !n.instanceKnown {
+		n.instanceKnown, n.instance = true, instance
 	}
 	return n
 }
 
 // ensureNode returns the record of a router. If there is none, it creates one with unknown version and instance.
-func (e *Engine) find(id string) *node {
+func (e *Engine) ensureNode(id string) *node {
 	if n := e.byID[id]; n != nil {
 		return n
 	}
@@ -95,13 +95,13 @@ func (e *Engine) find(id string) *node {
 	e.byID[id] = n
 	e.nodes = append(e.nodes, n)
 	e.paths.add(index, id)
-	e.do(RouterAdded{id, index})
+	e.emit(RouterAdded{id, index})
 	e.logf(ModuleRouter, Trace, "Node %s created: maskbit=%d", id, index)
 	return n
 }
 
 // removeNode discards the record of a router that has already been removed from e.nodes.
-func (e *Engine) forget(n *node) {
+func (e *Engine) removeNode(n *node) {
 	e.flushMobile(n)
 	for _, o := range e.nodes {
 		if o.nextHop == n {
@@ -111,7 +111,7 @@ func (e *Engine) forget(n *node) {
 	delete(e.byID, n.id)
 	e.byIndex[n.index] = nil
 	e.paths.remove(n.index)
-	e.do(RouterRemoved{n.id, n.index})
+	e.emit(RouterRemoved{n.id, n.index})
 	e.logf(ModuleRouter, Trace, "Node %s deleted", n.id)
 }
 
@@ -125,29 +125,29 @@ func (e *Engine) checkInstance(n *node, instance, version int64, via LinkID) {
 		n.via = via
 		return
 	}
-	if instance == n.former {
-		n.returns++
+	if instance == n.formerInstance {
+		n.formerReturns++
 	}
-	n.former, n.formerVia, n.via = n.instance, n.via, via
+	n.formerInstance, n.formerVia, n.via = n.instance, n.via, via
 	n.instance, n.version = instance, version
 	e.setPeers(n, nil, 0)
-	n.raLSSeq, n.raMobileSeq, n.behind = 0, 0, 0
-	n.marOut = false
+	n.raLSSeq, n.raMobileSeq, n.regressions = 0, 0, 0
+	n.marOutstanding = false
 	e.flushMobile(n)
 	n.needLSR = true
-	if n.returns < duplicateReturns {
+	if n.formerReturns < duplicateReturns {
 		e.logf(ModuleRouter, Info, "Detected Restart of Router Node %s", n.id)
 	} else {
-		e.twice(n, n.formerVia, n.via)
+		e.reportDuplicate(n, n.formerVia, n.via)
 	}
 }
 
 // reportDuplicate reports, once, that two routers have the id of n, and the links on which they were heard.
-func (e *Engine) twice(n *node, one, other LinkID) {
-	if n.returns <= duplicateReturns {
-		n.returns = duplicateReturns + 1
+func (e *Engine) reportDuplicate(n *node, one, other LinkID) {
+	if n.formerReturns <= duplicateReturns {
+		n.formerReturns = duplicateReturns + 1
 		e.logf(ModuleRouter, Critical, "Two routers have the id %s: give each its own, or neither can be reached", n.id)
-		e.do(Duplicate{n.id, one, other})
+		e.emit(Duplicate{n.id, one, other})
 	}
 }
 
@@ -155,16 +155,16 @@ func (e *Engine) twice(n *node, one, other LinkID) {
 func (e *Engine) setPeers(n *node, peers []Peer, seq int64) {
 	n.peers, n.lsSeq = peers, seq
 	if seq == 0 {
-		n.lsr = retry{}
+		n.lsr = backoff{}
 	}
 	e.recompute = true
 	e.scheduleCompute()
-	e.paths.setPeers(n.index, e.edges(n.index, peers))
+	e.paths.setPeers(n.index, e.toEdges(n.index, peers))
 }
 
 // toEdges converts a link state to graph edges. Costs are clamped to the range that can be configured, so that sums neither
 // decrease nor overflow.
-func (e *Engine) edges(from int, peers []Peer) []edge {
+func (e *Engine) toEdges(from int, peers []Peer) []edge {
 	edges := make([]edge, 0, len(peers))
 	for _, p := range peers {
 		to := 0
@@ -188,25 +188,25 @@ func (e *Engine) raReceived(m *RA, trace int, via LinkID) {
 	if m.ID == e.cfg.ID {
 		return
 	}
-	n := e.learn(m.ID, m.Version, m.Instance)
+	n := e.learnNode(m.ID, m.Version, m.Instance)
 	if n.ra == *m && e.now.Sub(n.raAt) < raRepeat {
 		if trace < n.raTrace {
 			n.raTrace = trace
-			e.do(Relay{})
+			e.emit(Relay{})
 		}
 		return
 	}
 	if n.ra.Instance == m.Instance && n.ra.Process != m.Process && n.ra.Process != 0 {
-		e.twice(n, n.raVia, via)
+		e.reportDuplicate(n, n.raVia, via)
 	}
 	n.ra, n.raAt, n.raTrace, n.raVia = *m, e.now, trace, via
-	e.do(Relay{})
+	e.emit(Relay{})
 	e.checkInstance(n, m.Instance, m.Version, via)
-	n.seen = e.now
+	n.refreshedAt = e.now
 	n.raLSSeq, n.raMobileSeq = m.LSSeq, m.MobileSeq
-	e.checkBehind(n, m)
+	e.checkRegression(n, m)
 	if n.lsSeq < m.LSSeq && n.lsr.due(m.LSSeq, e.now) {
-		if n.out() != 0 {
+		if n.outLink() != 0 {
 			e.sendLSR(n)
 		} else {
 			n.needLSR = true
@@ -220,16 +220,16 @@ func (e *Engine) raReceived(m *RA, trace int, via LinkID) {
 // checkRegression resynchronises with a router that advertises lower sequence numbers than those stored. It has restarted within
 // one second, or a message of its previous instance arrived late. One such advertisement may have been reordered, so two in a row
 // are required. 1.19 keeps the old state until the numbers have caught up.
-func (e *Engine) checkBehind(n *node, m *RA) {
+func (e *Engine) checkRegression(n *node, m *RA) {
 	if m.LSSeq >= n.lsSeq && m.MobileSeq >= n.mobileSeq {
-		n.behind = 0
+		n.regressions = 0
 		return
 	}
-	n.behind++
-	if n.behind < 2 {
+	n.regressions++
+	if n.regressions < 2 {
 		return
 	}
-	n.behind = 0
+	n.regressions = 0
 	if m.LSSeq < n.lsSeq {
 		n.lsSeq = 0 // the answer to an LSR replaces the link state
 	}
@@ -250,10 +250,10 @@ func (e *Engine) lsrReceived(m *LSR) {
 	}
 	n := e.byID[m.ID]
 	if n == nil {
-		n = e.find(m.ID)
+		n = e.ensureNode(m.ID)
 		n.version = m.Version
 	}
-	if n.out() == 0 {
+	if n.outLink() == 0 {
 		n.owedLSU = true
 		return
 	}
@@ -264,7 +264,7 @@ func (e *Engine) sendLSU(n *node) {
 	n.owedLSU = false
 	u := &LSU{ID: e.cfg.ID, Version: ProtocolVersion, Area: Area, Instance: e.cfg.Instance, LSSeq: e.lsSeq,
 		LinkState: LinkState{ID: e.cfg.ID, Area: Area, LSSeq: e.lsSeq, Peers: e.peers}}
-	e.do(Send{Scope: ToRouter, Router: n.id, Message: u})
+	e.emit(Send{Scope: ToRouter, Router: n.id, Message: u})
 	e.logf(ModuleLS, Trace, "SENT: %s", u)
 }
 
@@ -276,17 +276,17 @@ func (e *Engine) lsuReceived(m *LSU) {
 	if m.ID == e.cfg.ID {
 		return
 	}
-	n := e.learn(m.ID, m.Version, m.Instance)
-	if n.known && m.Instance != 0 && m.Instance != n.instance {
+	n := e.learnNode(m.ID, m.Version, m.Instance)
+	if n.instanceKnown && m.Instance != 0 && m.Instance != n.instance {
 		return
 	}
 	if m.LinkState.LSSeq <= n.lsSeq {
 		return
 	}
-	n.seen = e.now
+	n.refreshedAt = e.now
 	for _, p := range m.LinkState.Peers {
 		if p.ID != e.cfg.ID {
-			e.find(p.ID)
+			e.ensureNode(p.ID)
 		}
 	}
 	e.setPeers(n, m.LinkState.Peers, m.LinkState.LSSeq)

@@ -19,7 +19,7 @@ type edge struct {
 type edgeKey struct{ from, to int32 }
 
 // An edgeChange is an edge whose cost differs from the one that the trees were computed with. Cost 0 means no edge.
-type change struct {
+type edgeChange struct {
 	edgeKey
 	old, now int64
 }
@@ -37,16 +37,16 @@ type paths struct {
 	stale   bool              // the trees must be rebuilt from scratch
 
 	// Results of the last update, by router index.
-	hops    []int32 // links crossed from router 0
-	first   []int32 // the first hop from router 0; -1 = unreachable
-	radius  int
-	under   []Set // by origin: the destinations it reaches through router 0
-	origins []Set // by destination: its valid origins (IR 3.3), router 0 among them
+	hops     []int32 // links crossed from router 0
+	firstHop []int32 // the first hop from router 0; -1 = unreachable
+	radius   int
+	transit  []Set // by origin: the destinations it reaches through router 0
+	origins  []Set // by destination: its valid origins (IR 3.3), router 0 among them
 
 	// Scratch space.
 	heap    []heapItem
-	lost    []int32
-	pending []change
+	subtree []int32
+	pending []edgeChange
 	mark    []int64
 }
 
@@ -63,12 +63,12 @@ func (p *paths) add(index int, id string) {
 		p.ids = append(p.ids, make([]string, grow)...)
 		p.out = append(p.out, make([][]edge, grow)...)
 		p.in = append(p.in, make([][]edge, grow)...)
-		p.under = append(p.under, make([]Set, grow)...)
+		p.transit = append(p.transit, make([]Set, grow)...)
 		p.origins = append(p.origins, make([]Set, grow)...)
 		p.mark = make([]int64, size)
 		p.trees = make([]tree, size)
 		p.hops = make([]int32, size)
-		p.first = make([]int32, size)
+		p.firstHop = make([]int32, size)
 		p.stale = true
 		if p.changes == nil {
 			p.changes = make(map[edgeKey]int64)
@@ -78,7 +78,7 @@ func (p *paths) add(index int, id string) {
 	p.origins[index] = Set{1}
 	if !p.stale {
 		p.trees[index] = newTree(len(p.ids), index)
-		p.first[index] = -1
+		p.firstHop[index] = -1
 	}
 }
 
@@ -88,11 +88,11 @@ func (p *paths) remove(index int) {
 		p.stale = true // the index may be reused before the trees are updated
 	}
 	owned := make([]bool, len(p.ids))
-	p.under[index].Each(func(d int) { p.flipOrigin(d, index, owned) })
+	p.transit[index].Each(func(d int) { p.flipOrigin(d, index, owned) })
 	p.ids[index] = ""
 	p.trees[index] = tree{}
 	p.origins[index] = nil
-	p.under[index] = nil
+	p.transit[index] = nil
 }
 
 func newTree(size, origin int) tree {
@@ -118,8 +118,8 @@ func (p *paths) setPeers(from int, peers []edge) {
 		now := p.mark[e.node]
 		p.mark[e.node] = 0
 		if now != e.cost {
-			p.note(edgeKey{int32(from), e.node}, e.cost)
-			p.setIn(from, int(e.node), now)
+			p.recordChange(edgeKey{int32(from), e.node}, e.cost)
+			p.setInEdge(from, int(e.node), now)
 		}
 		if now != 0 {
 			kept = append(kept, edge{e.node, now})
@@ -128,7 +128,7 @@ func (p *paths) setPeers(from int, peers []edge) {
 	for _, e := range peers {
 		if cost := p.mark[e.node]; cost != 0 {
 			p.mark[e.node] = 0
-			p.note(edgeKey{int32(from), e.node}, 0)
+			p.recordChange(edgeKey{int32(from), e.node}, 0)
 			p.in[e.node] = append(p.in[e.node], edge{int32(from), cost})
 			kept = append(kept, edge{e.node, cost})
 		}
@@ -137,14 +137,14 @@ func (p *paths) setPeers(from int, peers []edge) {
 }
 
 // recordChange remembers the cost that the trees used for an edge, at its first change since the last update.
-func (p *paths) note(k edgeKey, old int64) {
+func (p *paths) recordChange(k edgeKey, old int64) {
 	if _, ok := p.changes[k]; !ok {
 		p.changes[k] = old
 	}
 }
 
 // setInEdge sets the cost of an existing edge in p.in. Cost 0 removes the edge.
-func (p *paths) setIn(from, to int, cost int64) {
+func (p *paths) setInEdge(from, to int, cost int64) {
 	in := p.in[to]
 	for i := range in {
 		if int(in[i].node) != from {
@@ -161,7 +161,7 @@ func (p *paths) setIn(from, to int, cost int64) {
 }
 
 // listedByOthers reports whether a router other than this one and itself has an edge to index.
-func (p *paths) listed(index int) bool {
+func (p *paths) listedByOthers(index int) bool {
 	for _, e := range p.in[index] {
 		if e.node != 0 && int(e.node) != index {
 			return true
@@ -182,7 +182,7 @@ func (p *paths) update() {
 	}
 	for k, old := range p.changes {
 		if now := p.cost(k); now != old {
-			p.pending = append(p.pending, change{k, old, now})
+			p.pending = append(p.pending, edgeChange{k, old, now})
 		}
 	}
 	clear(p.changes)
@@ -198,19 +198,19 @@ func (p *paths) update() {
 		switch {
 		case p.ids[o] == "":
 		case afresh:
-			p.compute(o)
+			p.buildTree(o)
 			moved[o] = true
 		default:
-			moved[o] = p.repair(o)
+			moved[o] = p.repairTree(o)
 		}
 	}
 	if moved[0] {
-		p.walkOwn(moved)
+		p.updateOwnPaths(moved)
 	}
 	owned := make([]bool, len(p.ids)) // origin sets that this update has already copied
 	for o := 1; o < len(p.ids); o++ {
 		if moved[o] && p.ids[o] != "" {
-			p.setRow(o, owned)
+			p.updateTransit(o, owned)
 		}
 	}
 }
@@ -225,7 +225,7 @@ func (p *paths) cost(k edgeKey) int64 {
 }
 
 // buildTree computes the tree of origin o from scratch.
-func (p *paths) compute(o int) {
+func (p *paths) buildTree(o int) {
 	t := &p.trees[o]
 	if len(t.dist) != len(p.ids) {
 		*t = newTree(len(p.ids), o)
@@ -233,24 +233,24 @@ func (p *paths) compute(o int) {
 		t.reset(o)
 	}
 	p.heap = append(p.heap[:0], heapItem{0, int32(o)})
-	p.spread(t)
+	p.runDijkstra(t)
 }
 
 // repairTree applies the pending changes to the tree of origin o, and reports whether the tree changed. It first detaches the
 // subtrees below edges that were removed or became more expensive. It then runs Dijkstra's algorithm from those routers and from
 // the targets of new or cheaper edges. Any other router can only gain a better predecessor among the routers that moved, so the
 // rest of the tree stays valid.
-func (p *paths) repair(o int) (moved bool) {
+func (p *paths) repairTree(o int) (moved bool) {
 	t := &p.trees[o]
-	p.lost = p.lost[:0]
+	p.subtree = p.subtree[:0]
 	for _, c := range p.pending {
 		if (c.now == 0 || (c.now > c.old && c.old != 0)) && t.prev[c.to] == c.from {
-			p.cut(t, c.to)
+			p.detachSubtree(t, c.to)
 		}
 	}
 	p.heap = p.heap[:0]
-	moved = len(p.lost) > 0
-	for _, v := range p.lost {
+	moved = len(p.subtree) > 0
+	for _, v := range p.subtree {
 		for _, e := range p.in[v] {
 			if t.dist[e.node] != unreached {
 				p.relax(t, e.node, v, e.cost)
@@ -262,21 +262,21 @@ func (p *paths) repair(o int) (moved bool) {
 			moved = p.relax(t, c.from, c.to, c.now) || moved
 		}
 	}
-	p.spread(t)
+	p.runDijkstra(t)
 	return moved
 }
 
 // detachSubtree removes v and its descendants from the tree, and appends them to p.subtree.
-func (p *paths) cut(t *tree, v int32) {
-	todo := len(p.lost)
+func (p *paths) detachSubtree(t *tree, v int32) {
+	todo := len(p.subtree)
 	t.dist[v], t.prev[v] = unreached, -1
-	p.lost = append(p.lost, v)
-	for ; todo < len(p.lost); todo++ {
-		v := p.lost[todo]
+	p.subtree = append(p.subtree, v)
+	for ; todo < len(p.subtree); todo++ {
+		v := p.subtree[todo]
 		for _, e := range p.out[v] {
 			if t.prev[e.node] == v {
 				t.dist[e.node], t.prev[e.node] = unreached, -1
-				p.lost = append(p.lost, e.node)
+				p.subtree = append(p.subtree, e.node)
 			}
 		}
 	}
@@ -303,7 +303,7 @@ func (p *paths) relax(t *tree, u, v int32, cost int64) bool {
 }
 
 // runDijkstra relaxes edges from the routers on the heap until no distance improves.
-func (p *paths) spread(t *tree) {
+func (p *paths) runDijkstra(t *tree) {
 	for len(p.heap) > 0 {
 		it := p.pop()
 		if it.dist != t.dist[it.node] {
@@ -356,54 +356,54 @@ func (p *paths) pop() heapItem {
 
 // updateOwnPaths sets hops, firstHop and radius from this router's own tree. It marks in moved the routers that became reachable or
 // unreachable, because only a reachable router is a valid origin.
-func (p *paths) walkOwn(moved []bool) {
+func (p *paths) updateOwnPaths(moved []bool) {
 	t := &p.trees[0]
-	had := p.first
-	p.first = make([]int32, len(p.ids))
+	had := p.firstHop
+	p.firstHop = make([]int32, len(p.ids))
 	p.radius = 0
-	for i := range p.first {
-		p.first[i], p.hops[i] = -1, 0
+	for i := range p.firstHop {
+		p.firstHop[i], p.hops[i] = -1, 0
 	}
 	var path []int32
 	for i := 1; i < len(p.ids); i++ {
 		path = path[:0]
 		v := int32(i)
-		for t.prev[v] >= 0 && p.first[v] < 0 {
+		for t.prev[v] >= 0 && p.firstHop[v] < 0 {
 			path = append(path, v)
 			v = t.prev[v]
 		}
 		for j := len(path) - 1; j >= 0; j-- {
 			w := path[j]
-			p.first[w], p.hops[w] = p.first[t.prev[w]], p.hops[t.prev[w]]+1
+			p.firstHop[w], p.hops[w] = p.firstHop[t.prev[w]], p.hops[t.prev[w]]+1
 			if t.prev[w] == 0 {
-				p.first[w] = w
+				p.firstHop[w] = w
 			}
 			p.radius = max(p.radius, int(p.hops[w]))
 		}
-		if had[i] < 0 != (p.first[i] < 0) {
+		if had[i] < 0 != (p.firstHop[i] < 0) {
 			moved[i] = true
 		}
 	}
 }
 
 // updateTransit finds the destinations that origin o reaches through this router, and makes o a valid origin of exactly those.
-func (p *paths) setRow(o int, owned []bool) {
+func (p *paths) updateTransit(o int, owned []bool) {
 	t := &p.trees[o]
 	var row Set
-	if p.first[o] >= 0 && t.prev[0] >= 0 {
-		p.lost = append(p.lost[:0], 0)
-		for todo := 0; todo < len(p.lost); todo++ {
-			v := p.lost[todo]
+	if p.firstHop[o] >= 0 && t.prev[0] >= 0 {
+		p.subtree = append(p.subtree[:0], 0)
+		for todo := 0; todo < len(p.subtree); todo++ {
+			v := p.subtree[todo]
 			for _, e := range p.out[v] {
 				if t.prev[e.node] == v {
 					row = row.flip(int(e.node))
-					p.lost = append(p.lost, e.node)
+					p.subtree = append(p.subtree, e.node)
 				}
 			}
 		}
 	}
-	was := p.under[o]
-	p.under[o] = row
+	was := p.transit[o]
+	p.transit[o] = row
 	for w := range max(len(row), len(was)) {
 		var now, then uint64
 		if w < len(row) {

@@ -138,7 +138,7 @@ func (w *world) set(g graph) {
 func (w *world) routes() (map[string]string, int) {
 	routes := map[string]string{}
 	for id, i := range w.index {
-		if i == 0 || w.p.first[i] < 0 {
+		if i == 0 || w.p.firstHop[i] < 0 {
 			continue
 		}
 		var from []string
@@ -148,7 +148,7 @@ func (w *world) routes() (map[string]string, int) {
 			}
 		})
 		slices.Sort(from)
-		routes[id] = fmt.Sprintf("%s cost %d hops %d from %s", w.p.ids[w.p.first[i]], w.p.trees[0].dist[i], w.p.hops[i], strings.Join(from, ","))
+		routes[id] = fmt.Sprintf("%s cost %d hops %d from %s", w.p.ids[w.p.firstHop[i]], w.p.trees[0].dist[i], w.p.hops[i], strings.Join(from, ","))
 	}
 	return routes, w.p.radius
 }

@@ -12,25 +12,25 @@ const (
 // A backoff records the last request for a sequence number that a router has advertised. Each repeated request waits twice as long
 // as the previous one. Every router asks every other router, so when replies are late because routers are busy, retries at a fixed
 // rate would arrive faster than they are answered, and the network would never recover.
-type retry struct {
+type backoff struct {
 	seq  int64
 	at   time.Time
 	wait time.Duration
 }
 
 // due reports whether it is time to request seq, for the first time or again.
-func (r retry) due(seq int64, now time.Time) bool { return seq != r.seq || now.Sub(r.at) >= r.wait }
+func (r backoff) due(seq int64, now time.Time) bool { return seq != r.seq || now.Sub(r.at) >= r.wait }
 
 // sent returns the state after a request for seq. first is the initial delay.
-func (r retry) sent(seq int64, now time.Time, first time.Duration) retry {
+func (r backoff) sent(seq int64, now time.Time, first time.Duration) backoff {
 	if seq != r.seq {
 		r.wait = 0
 	}
-	return retry{seq, now, min(max(first, 2*r.wait), maxRetry)}
+	return backoff{seq, now, min(max(first, 2*r.wait), maxRetry)}
 }
 
 // resetBackoff limits the delays of n's pending requests to their initial values.
-func (n *node) retrySoon() {
+func (n *node) resetBackoff() {
 	n.lsr.wait, n.mar.wait = min(n.lsr.wait, lsrRetry), min(n.mar.wait, marRetry)
 }
 
@@ -38,9 +38,9 @@ func (n *node) retrySoon() {
 const fewAwaited = 8
 
 // countAwaited counts the reachable routers that have advertised newer state than this router has.
-func (e *Engine) awaited() (count int) {
+func (e *Engine) countAwaited() (count int) {
 	for _, n := range e.nodes {
-		if n.out() != 0 && (n.lsSeq < n.raLSSeq || n.mobileSeq < n.raMobileSeq) {
+		if n.outLink() != 0 && (n.lsSeq < n.raLSSeq || n.mobileSeq < n.raMobileSeq) {
 			count++
 		}
 	}

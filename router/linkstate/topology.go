@@ -9,17 +9,17 @@ import (
 
 // expireNodes is the first step of the topology tick (IR 2.10). It drops silent neighbours, aged link states, and the records of
 // routers that no link state mentions.
-func (e *Engine) expire() {
+func (e *Engine) expireNodes() {
 	var gone []*node
 	for _, n := range e.nodes {
 		e.expireLinks(n)
-		if len(n.peers) > 0 && e.now.Sub(n.seen) > e.cfg.RemoteLSMaxAge {
+		if len(n.peers) > 0 && e.now.Sub(n.refreshedAt) > e.cfg.RemoteLSMaxAge {
 			e.setPeers(n, nil, 0)
 			n.raLSSeq = 0 // its advertisement is equally old, so do not request the link state again
 		}
-		if len(n.peers) == 0 && n.link == nil && !e.paths.listed(n.index) {
-			n.keepAlive++
-			if n.keepAlive > 2 {
+		if len(n.peers) == 0 && n.link == nil && !e.paths.listedByOthers(n.index) {
+			n.orphanTicks++
+			if n.orphanTicks > 2 {
 				gone = append(gone, n)
 			}
 		}
@@ -27,7 +27,7 @@ func (e *Engine) expire() {
 	if len(gone) > 0 {
 		e.nodes = slices.DeleteFunc(e.nodes, func(n *node) bool { return slices.Contains(gone, n) })
 		for _, n := range gone {
-			e.forget(n)
+			e.removeNode(n)
 		}
 	}
 }
@@ -41,7 +41,7 @@ func (e *Engine) scheduleCompute() {
 
 // commitChanges gives this router's link state a new sequence number if it has changed, and recomputes the paths (IR 2.10 steps 2
 // to 4). It reports whether the link state changed and must be advertised.
-func (e *Engine) settle() (advertise bool) {
+func (e *Engine) commitChanges() (advertise bool) {
 	if e.ownChanged {
 		e.ownChanged, advertise = false, true
 		e.lsSeq++
@@ -49,13 +49,13 @@ func (e *Engine) settle() (advertise bool) {
 			e.logf(ModuleLS, Trace, "Local Link State: %s", LinkState{e.cfg.ID, Area, e.lsSeq, e.peers})
 		}
 	}
-	e.compute()
+	e.computePaths()
 	return advertise
 }
 
 // computePaths recomputes the paths if any link state has changed, and reports whether it did. 1.19 does so only at a tick, so each
 // hop of a new topology costs it a second or two.
-func (e *Engine) compute() bool {
+func (e *Engine) computePaths() bool {
 	e.computeAt = time.Time{}
 	if !e.recompute {
 		return false
@@ -67,17 +67,17 @@ func (e *Engine) compute() bool {
 		e.logf(ModuleRouter, Trace, "Entered Router Flux Mode")
 	}
 	e.paths.update()
-	e.takePaths()
-	e.showRoutes()
+	e.copyPathsToNodes()
+	e.reportRoutes()
 	return true
 }
 
 // copyPathsToNodes stores the computed paths in the node records. An unreachable router is withdrawn. 1.19 keeps its old path,
 // which can only cause loops (IR 9.3).
-func (e *Engine) takePaths() {
+func (e *Engine) copyPathsToNodes() {
 	e.radius = e.paths.radius
 	for _, n := range e.nodes {
-		first := e.paths.first[n.index]
+		first := e.paths.firstHop[n.index]
 		if first < 0 {
 			n.nextHop, n.cost, n.hops, n.origins, n.inbound = nil, 0, 0, nil, -1
 			continue
@@ -119,7 +119,7 @@ func (e *Engine) logPaths() {
 	var reached []*node
 	origins := 0
 	for _, n := range e.nodes {
-		if e.paths.first[n.index] >= 0 {
+		if e.paths.firstHop[n.index] >= 0 {
 			reached = append(reached, n)
 			origins += n.origins.Len() - 1
 		}
@@ -142,16 +142,16 @@ func (e *Engine) logPaths() {
 	if !e.enabled(ModuleLS, Debug) {
 		return
 	}
-	e.logf(ModuleLS, Debug, "%s", text("next hops", len(reached), func(n *node) string { return quote(e.byIndex[e.paths.first[n.index]].id) }))
+	e.logf(ModuleLS, Debug, "%s", text("next hops", len(reached), func(n *node) string { return quote(e.byIndex[e.paths.firstHop[n.index]].id) }))
 	e.logf(ModuleLS, Debug, "%s", text("valid origins", origins, func(n *node) string { return idList(e.originIDs(n.origins)) }))
 	e.logf(ModuleLS, Debug, "Computed radius: %d", e.radius)
 }
 
 // reportRoutes emits RoutesChanged for the routes that differ from those last reported.
-func (e *Engine) showRoutes() {
+func (e *Engine) reportRoutes() {
 	var changed []Node
 	for _, n := range e.nodes {
-		r := Node{ID: n.id, Index: n.index, Out: n.out(), Inbound: -1}
+		r := Node{ID: n.id, Index: n.index, Out: n.outLink(), Inbound: -1}
 		if n.link != nil {
 			r.Link = n.link.id
 		}
@@ -174,9 +174,9 @@ func (e *Engine) showRoutes() {
 			changed = append(changed, r)
 		}
 	}
-	if len(changed) > 0 || e.radius != e.shownRadius {
-		e.shownRadius = e.radius
-		e.do(RoutesChanged{changed, e.radius})
+	if len(changed) > 0 || e.radius != e.reportedRadius {
+		e.reportedRadius = e.radius
+		e.emit(RoutesChanged{changed, e.radius})
 	}
 }
 
@@ -187,14 +187,14 @@ func sameSet(a, b Set) bool {
 // sendRequests asks the reachable routers for the state that this router lacks (IR 2.10 step 5), and answers their deferred
 // requests. If an advertised sequence number is still missing, the request or its reply was lost on a path that was being replaced,
 // so it is repeated. 1.19 notices only at the next advertisement.
-func (e *Engine) request() {
-	few := e.awaited() <= fewAwaited
+func (e *Engine) sendRequests() {
+	few := e.countAwaited() <= fewAwaited
 	for _, n := range e.nodes {
-		if n.out() == 0 {
+		if n.outLink() == 0 {
 			continue
 		}
 		if few {
-			n.retrySoon()
+			n.resetBackoff()
 		}
 		if n.owedLSU {
 			e.sendLSU(n)
