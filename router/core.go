@@ -206,7 +206,7 @@ func (r *core) handle(ev *event) {
 		r.touch(c)
 		if ev.err != nil && ev.link.out != nil && ev.link.kind == linkControl {
 			r.NoteFailure(Failure{
-				What: LinkRefused, Reason: "by the peer, which is to be a router: " + string(ev.err.Condition) + ": " + ev.err.Description,
+				What: LinkRefused, Reason: "the peer refused the router link (check that its listener has role inter-router): " + string(ev.err.Condition) + ": " + ev.err.Description,
 				Where: c.where(), ConnectionID: c.o.ID, Host: c.o.Host, Container: c.ContainerID(), User: c.o.User, Link: ev.link.l.Name, Direction: "out",
 			})
 		}

@@ -37,7 +37,7 @@ type edge struct {
 	routes  map[address.Key]*routeProxy
 	doubts  doubts
 
-	directory *edgeDirectory // nil unless the interior router in use has a queue directory
+	directory *edgeDirectory // nil unless the active interior router has a queue directory
 }
 
 // startEdge creates the state of an edge router.
@@ -68,7 +68,7 @@ func (e *edge) opened(c *Conn) {
 	e.open = append(e.open, c)
 	if len(e.open) == 1 {
 		e.r.logf("ROUTER_CORE", Info, "Edge connection (id=%d) to interior established", c.o.ID)
-		e.r.NoteEvent(c.peer(RouterReached, "the interior router in use"))
+		e.r.NoteEvent(c.peer(RouterReached, "the active interior router"))
 		e.activate()
 		return
 	}
@@ -88,11 +88,11 @@ func (e *edge) closed(c *Conn) {
 	}
 	e.doubt(c)
 	e.deactivate()
-	e.r.NoteEvent(c.peer(RouterLost, "the interior router in use"))
+	e.r.NoteEvent(c.peer(RouterLost, "the active interior router"))
 	e.prefer()
 	if next := e.active(); next != nil {
 		e.r.logf("ROUTER_CORE", Info, "Edge connection (id=%d) to interior lost, activating alternate id=%d", c.o.ID, next.o.ID)
-		e.r.NoteEvent(next.peer(RouterReached, "the interior router in use"))
+		e.r.NoteEvent(next.peer(RouterReached, "the active interior router"))
 		e.activate()
 		return
 	}
@@ -244,7 +244,7 @@ func (e *edge) attachLink(class SessionClass, role amqp.Role, source *amqp.Sourc
 	}
 	link, err := (&Core{e.r}).Attach(e.active(), class, a, owner)
 	if err != nil {
-		e.r.logf("ROUTER_CORE", Warning, "[C%d] No link between %q and %q: %v", e.active().o.ID, source.Address.V, target.Address.V, err)
+		e.r.logf("ROUTER_CORE", Warning, "[C%d] Cannot attach an uplink link from source %q to target %q: %v", e.active().o.ID, source.Address.V, target.Address.V, err)
 		return nil
 	}
 	return link
@@ -294,7 +294,7 @@ func (p *post) Lost(connection bool) {
 // connection attaches them all again.
 func (e *edge) sessionLost(l *Link) {
 	if l.conn == e.active() {
-		e.leave(l.conn, "a session that the edge router needs was ended")
+		e.leave(l.conn, "the interior router ended a session that the edge router requires")
 	}
 }
 

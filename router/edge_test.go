@@ -289,7 +289,7 @@ func TestEdgeTwins(t *testing.T) {
 	s.interiors[0].peer(func(o *ConnOptions, _ *amqp.ConnConfig) { o.Role = RoleEdge }).
 		attach(amqp.RoleReceiver, amqp.Attach{Source: &amqp.Source{Address: amqp.Some("E"), Capabilities: twin}})
 	s.edge.run()
-	want := []string{"router id twice: two edge routers have the id E: what is for clients of the one may go to the other"}
+	want := []string{"router id twice: two edge routers have the id E: replies for the clients of one may go to the other; give each a unique id"}
 	if list := told(); !slices.Equal(list, want) {
 		t.Errorf("two are there: %q, want %q", list, want)
 	}

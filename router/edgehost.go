@@ -216,7 +216,7 @@ func (r *core) lookForTwins(a *entry, again bool) {
 			r.lookForTwins(a, false)
 		default:
 			r.NoteFailure(Failure{What: DuplicateRouter, Container: id,
-				Reason: fmt.Sprintf("two edge routers have the id %s: what is for clients of the one may go to the other", id)})
+				Reason: fmt.Sprintf("two edge routers have the id %s: replies for the clients of one may go to the other; give each a unique id", id)})
 		}
 	})
 }
@@ -243,7 +243,7 @@ func (r *core) lookUp(q *Request) {
 	q.Settle(amqp.StateAccepted)
 }
 
-var rejectLookup = amqp.Raw(amqp.AppendRejected(nil, &amqp.Error{Condition: amqp.ErrCondDecodeError, Description: "this is no question about an address"}))
+var rejectLookup = amqp.Raw(amqp.AppendRejected(nil, &amqp.Error{Condition: amqp.ErrCondDecodeError, Description: "the message is not a valid address lookup request"}))
 
 // isEdgeService reports whether an address belongs to a service that interior routers provide to edge routers.
 func isEdgeService(text string) bool { return strings.HasPrefix(text, "_$qd.") }

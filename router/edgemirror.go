@@ -493,7 +493,7 @@ func (x *routeProxy) fails(m *amqp.Message, operation string) {
 	if m == nil && x.e.active() == nil {
 		return
 	}
-	why := "no answer in time"
+	why := "the request timed out"
 	if m != nil {
 		description, _ := m.ApplicationProperties.Get("statusDescription")
 		why = text(description)

@@ -118,11 +118,11 @@ func (c *Conn) farewell() string {
 	case e != nil:
 		return e.Error()
 	case c.killed.Load():
-		return "cut by request"
+		return "closed by management request"
 	case c.SeenOff():
-		return "told to connect again"
+		return "asked to reconnect"
 	case !c.in.closed:
-		return "the peer has gone without a word"
+		return "the peer disconnected without a close frame"
 	}
 	return ""
 }
@@ -145,13 +145,13 @@ func (c *Conn) noteDetached(l *link, said *amqp.Error) {
 
 // noteReachability records the event of a router becoming reachable or unreachable.
 func (r *core) noteReach(n *node) {
-	f := Failure{What: RouterLost, Container: n.id, Reason: "no way leads to it"}
+	f := Failure{What: RouterLost, Container: n.id, Reason: "no route to it"}
 	switch rt := n.route.Load(); {
 	case rt.via == nil:
 	case rt.info.NextHop == "":
-		f.What, f.Reason = RouterReached, fmt.Sprintf("a neighbour, cost %d", rt.cost)
+		f.What, f.Reason = RouterReached, fmt.Sprintf("direct neighbour, cost %d", rt.cost)
 	default:
-		f.What, f.Reason = RouterReached, fmt.Sprintf("by way of %s, cost %d", rt.info.NextHop, rt.cost)
+		f.What, f.Reason = RouterReached, fmt.Sprintf("through %s, cost %d", rt.info.NextHop, rt.cost)
 	}
 	r.NoteEvent(f)
 }

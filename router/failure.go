@@ -146,7 +146,7 @@ func (r *Router) noteRefused(l *link, a *amqp.Attach, e *amqp.Error, setting str
 		reason = e.Error()
 	}
 	if e == errForbidden && c.o.Incoming {
-		reason += fmt.Sprintf(" (a router wants a link, and this listener has role %s)", c.o.Role)
+		reason += fmt.Sprintf(" (the peer is a router, but this listener has role %s)", c.o.Role)
 	}
 	if rights := c.remote.Load().rights; setting != "" && rights != nil {
 		reason += ": " + setting + " of " + rights.Group

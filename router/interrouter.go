@@ -231,11 +231,11 @@ func (r *core) act(a linkstate.Action) {
 func (r *core) heardBy(id linkstate.LinkID) string {
 	switch near := r.near[id]; {
 	case id == 0:
-		return "this one"
+		return "this router"
 	case near == nil:
-		return "one that has gone"
+		return "one whose connection has closed"
 	default:
-		return "one by way of " + near.c.o.Host
+		return "one reached through " + near.c.o.Host
 	}
 }
 

@@ -47,7 +47,7 @@ type Link struct {
 
 // The errors of Core.Attach.
 var (
-	errConnGone   = errors.New("the connection is about to end")
+	errConnGone   = errors.New("the connection is closing")
 	errAttachSize = errors.New("the attach does not fit into a frame of the peer")
 )
 

@@ -43,7 +43,7 @@ const (
 // The reasons for refusing a Reconnect.
 var (
 	ErrPerSecond  = error(wireText("perSecond must be between 1 and 1000"))
-	ErrReconnects = error(wireText("There are too many that are not done yet: at most 100 reconnects may be in progress"))
+	ErrReconnects = error(wireText("Too many unfinished reconnects: at most 100 reconnects may be in progress. Wait for one to finish, or delete one"))
 )
 
 // reconnect is the runtime state of a Reconnect. The core owns it.
@@ -93,7 +93,7 @@ func (r *Router) AddReconnect(cfg Reconnect, by uint64) (Reconnect, error) {
 		slices.Sort(x.conns)
 		x.Connections = uint32(len(x.conns))
 		r.reconnects.Add(x.ID, x.Name, x)
-		r.logf("ROUTER_CORE", Info, "%d clients are to connect again", x.Connections)
+		r.logf("ROUTER_CORE", Info, "Reconnect started for %d client connections", x.Connections)
 		x.next()
 		cfg = x.Reconnect
 	})
@@ -154,7 +154,7 @@ func (x *reconnect) gone(*Conn) {
 	x.Gone++
 	if x.Gone == x.Connections {
 		x.watch = nil
-		x.r.logf("ROUTER_CORE", Info, "All of %d clients that were to connect again are gone", x.Connections)
+		x.r.logf("ROUTER_CORE", Info, "Reconnect finished: all %d client connections have closed", x.Connections)
 	}
 }
 
@@ -294,7 +294,7 @@ func (x *farewell) takeOff(outs []*outLink) {
 // closeConn closes the connection.
 func (x *farewell) end() {
 	c := x.c
-	x.r.logf("ROUTER_CORE", Info, "[C%d] Connection closed for its client to connect again", c.o.ID)
+	x.r.logf("ROUTER_CORE", Info, "[C%d] Connection closed to make the client reconnect", c.o.ID)
 	c.seenOff.Store(true)
 	s := c.lock()
 	if x.reason == "" {

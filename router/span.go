@@ -329,11 +329,11 @@ func (c *sender) whyHeld(out *outLink) string {
 	case out.l.Credit() == 0:
 		return "no credit"
 	case out.sess.s.OutWindow() == 0:
-		return "the window of the session is closed"
+		return "the session window is closed"
 	case len(c.eng.Out) >= outputRoom:
-		return "the connection is not read fast enough"
+		return "the receiver reads its connection too slowly"
 	}
-	return "others before it"
+	return "queued behind earlier messages"
 }
 
 // attachSpan keeps a reference to the span of d until d is settled.

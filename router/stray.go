@@ -14,7 +14,7 @@ import (
 // down), and that has no counterpart there. Once a link route covers the address, new links are routed but the stray would wait
 // forever. So it is detached with an error that tells its client to reattach (RT L37).
 
-var errStray = &amqp.Error{Condition: amqp.ErrCondDetachForced, Description: "A link route leads to the address now: attach again"}
+var errStray = &amqp.Error{Condition: amqp.ErrCondDetachForced, Description: "A link route now matches the address: attach again"}
 
 // strayDelay is the delay between a change and the scan for strays. It gathers the many changes that occur when a router or broker
 // returns.

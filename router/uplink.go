@@ -38,7 +38,7 @@ func (e *edge) improve() {
 		return
 	}
 	e.unfit.left = c
-	e.leave(c, "the edge router uses another interior router, as this one refuses a link")
+	e.leave(c, "the edge router is failing over to another interior router, because this one refused a required link")
 }
 
 // closeUplink closes a connection, and cuts the socket if the interior router does not answer within closeWait.
@@ -66,7 +66,7 @@ func (e *edge) awaitLinks(c *Conn) {
 			e.awaitLinks(c)
 			return
 		}
-		const why = "the interior router does not attach the links that the edge router needs"
+		const why = "the interior router has not attached the links that the edge router requires"
 		e.r.logf("ROUTER_CORE", Error, "[C%d] %s", c.o.ID, why)
 		e.refuses(c, why)
 	})

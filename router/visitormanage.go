@@ -201,7 +201,7 @@ func (v *Visitor) seeOff(r *core, reason string) {
 			(&Core{r}).After(farewellWait, poll)
 			return
 		}
-		r.logf("ROUTER_CORE", Info, "[C%d] Connection closed for its client to connect again", v.o.ID)
+		r.logf("ROUTER_CORE", Info, "[C%d] Connection closed to make the client reconnect", v.o.ID)
 		if reason == "" {
 			v.conn.Close(nil)
 		} else {

@@ -171,9 +171,9 @@ func (q *inquiry) sender(in *inLink) *Blocked {
 		}
 		return blame(in.pair.out, BlockedNoCredit, "%s has given the sender no credit for %s", lasting(q.now-zeroAt))
 	case poor:
-		return &Blocked{Code: BlockedMemory, Text: "What waits for receivers has nearly used up the router's memory for messages (messageMemory)"}
+		return &Blocked{Code: BlockedMemory, Text: "Undelivered messages have nearly used up the router's memory for messages (messageMemory)"}
 	case a == nil:
-		return &Blocked{Code: BlockedUnsettled, Text: fmt.Sprintf("%s sent, to addresses that they name themselves, and not settled", messages(unsettled, "was", "were"))}
+		return &Blocked{Code: BlockedUnsettled, Text: fmt.Sprintf("%s sent on an anonymous link and not settled", messages(unsettled, "was", "were"))}
 	}
 	if b := q.receivers(a); b != nil {
 		return b
@@ -192,10 +192,10 @@ func unheard(a *entry) *Blocked {
 	if away := a.fwd.Load().away; len(away) > 0 {
 		return &Blocked{
 			Code: BlockedPathLost, Router: away[0].id,
-			Text: fmt.Sprintf("Who receives from %s is at router %s, and there is no way to it now", a.key.Text(), away[0].id),
+			Text: fmt.Sprintf("The consumer of %s is at router %s, which is unreachable", a.key.Text(), away[0].id),
 		}
 	}
-	return &Blocked{Code: BlockedNoConsumer, Text: "Nobody receives from " + a.key.Text()}
+	return &Blocked{Code: BlockedNoConsumer, Text: "No receiver is attached to " + a.key.Text()}
 }
 
 // blockedRemotely explains unsettled messages that were forwarded to other routers, which know the details.
@@ -264,7 +264,7 @@ func (q *inquiry) receiver(out *outLink) (*Blocked, uint64) {
 	old := int64(out.conn.r.stuckAfter()) * 1e9
 	switch {
 	case unsettled > 0 && (since(sentAt) >= old || (full && since(sentAt) >= busyFor)):
-		text := "%s has not settled %s, the first for %s"
+		text := "%s has not settled %s, the oldest for %s"
 		if queued > 0 {
 			text += "; " + messages(queued, "waits", "wait") + " behind them"
 		}
@@ -272,10 +272,10 @@ func (q *inquiry) receiver(out *outLink) (*Blocked, uint64) {
 	case queued == 0 || since(queuedAt) < busyFor:
 		return nil, 0
 	case credit > 0:
-		return blame(out, BlockedNotReading, "%s does not read its connection; %s for it, the first for %s",
+		return blame(out, BlockedNotReading, "%s does not read its connection; %s for it, the oldest for %s",
 			messages(queued, "waits", "wait"), lasting(since(queuedAt))), queued
 	case draining:
-		return blame(out, BlockedDraining, "%s drained its link and has given no credit since; %s for it, the first for %s",
+		return blame(out, BlockedDraining, "%s drained its link and has given no credit since; %s for it, the oldest for %s",
 			messages(queued, "waits", "wait"), lasting(since(queuedAt))), queued
 	}
 	return blame(out, BlockedNoCredit, "%s has given no credit for %s; %s for it", lasting(q.now-zeroAt), messages(queued, "waits", "wait")), queued

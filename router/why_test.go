@@ -26,7 +26,7 @@ func TestWhyNothingArrives(t *testing.T) {
 		text   string
 		nobody bool // is to blame
 	}{
-		{"nobody receives", func(g *rig, s *end, b *peer) *end { return nil }, BlockedNoConsumer, "Nobody receives from q", true},
+		{"nobody receives", func(g *rig, s *end, b *peer) *end { return nil }, BlockedNoConsumer, "No receiver is attached to q", true},
 		{"all is well", func(g *rig, s *end, b *peer) *end {
 			r := b.receiver("q", 10)
 			s.sendN(3)
@@ -44,12 +44,12 @@ func TestWhyNothingArrives(t *testing.T) {
 			r := b.receiver("q", 1000)
 			s.sendN(250)
 			return r
-		}, BlockedUnsettled, "Consumer peer at 127.0.0.1:1 has not settled 250 messages, the first for 12 s", false},
+		}, BlockedUnsettled, "Consumer peer at 127.0.0.1:1 has not settled 250 messages, the oldest for 12 s", false},
 		{"some not settled, no credit for more", func(g *rig, s *end, b *peer) *end {
 			r := b.receiver("q", 10)
 			s.sendN(250)
 			return r
-		}, BlockedUnsettled, "Consumer peer at 127.0.0.1:1 has not settled 10 messages, the first for 12 s; 240 messages wait behind them", false},
+		}, BlockedUnsettled, "Consumer peer at 127.0.0.1:1 has not settled 10 messages, the oldest for 12 s; 240 messages wait behind them", false},
 		{"drained", func(g *rig, s *end, b *peer) *end {
 			r := b.receiver("q", 0)
 			r.l.Draining = true

@@ -475,7 +475,7 @@ func TestTwoRoutersOfOneID(t *testing.T) {
 		}
 	}
 	restart := "ROUTER 2 Detected Restart of Router Node B"
-	s.wantLog("ROUTER 6 Two routers have the id B: give each its own, or neither can be reached")
+	s.wantLog("ROUTER 6 Two routers have the id B: neither is reachable until each has a unique id")
 	s.logs = slices.DeleteFunc(s.logs, func(l string) bool { return l != restart })
 	if duplicates != 1 || len(s.logs) != 2 {
 		t.Errorf("told %d times, after %d restarts, want once after 2", duplicates, len(s.logs))
@@ -829,5 +829,5 @@ func TestTwinsOfOneSecond(t *testing.T) {
 	advertise(2, 2, 20)
 	s.wantNoLog("Two routers")
 	advertise(1, 2, 21)
-	s.wantLog("ROUTER 6 Two routers have the id B: give each its own, or neither can be reached")
+	s.wantLog("ROUTER 6 Two routers have the id B: neither is reachable until each has a unique id")
 }

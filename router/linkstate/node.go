@@ -146,7 +146,7 @@ func (e *Engine) checkInstance(n *node, instance, version int64, via LinkID) {
 func (e *Engine) reportDuplicate(n *node, one, other LinkID) {
 	if n.formerReturns <= duplicateReturns {
 		n.formerReturns = duplicateReturns + 1
-		e.logf(ModuleRouter, Critical, "Two routers have the id %s: give each its own, or neither can be reached", n.id)
+		e.logf(ModuleRouter, Critical, "Two routers have the id %s: neither is reachable until each has a unique id", n.id)
 		e.emit(Duplicate{n.id, one, other})
 	}
 }
