@@ -23,7 +23,7 @@ func full() (*amqp.Source, *amqp.Target) {
 		}
 }
 
-// RT L9 to L12: what an attach asks for, and what of it goes on.
+// RT L9 to L12: which parts of an attach are forwarded.
 func TestOnward(t *testing.T) {
 	source, target := full()
 	a := &amqp.Attach{
@@ -49,8 +49,8 @@ func TestOnward(t *testing.T) {
 	}
 }
 
-// RT L12, E35, E36: the address that decides.
-func TestAsk(t *testing.T) {
+// RT L12, E35, E36: the address that link routes are matched against.
+func TestParseAttach(t *testing.T) {
 	node := func(key any, value any) amqp.Raw { return raw(amqp.Map{{Key: key, Value: value}}) }
 	named := node(amqp.Symbol("x-opt-qd.address"), "dyn")
 	for _, tt := range []struct {
@@ -77,7 +77,7 @@ func TestAsk(t *testing.T) {
 	}
 }
 
-// RT L33, E23: what outlives its connection.
+// RT L33, E23: which termini outlive their connection.
 func TestSurvives(t *testing.T) {
 	for _, tt := range []struct {
 		name string
@@ -96,8 +96,7 @@ func TestSurvives(t *testing.T) {
 	}
 }
 
-// RT L8, E18: the far end's answer is the client's, but for the address; in a refusal the client's own
-// terminus is there.
+// RT L8, E18: the client gets the far end's answer, with the address translated. A refusal still has the client's own terminus.
 func TestAnswer(t *testing.T) {
 	source, target := full()
 	a := &amqp.Attach{Role: amqp.RoleReceiver, Source: source, Target: target}

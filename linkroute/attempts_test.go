@@ -58,8 +58,7 @@ func (a *attempts) event(t *testing.T, text string) []step {
 	return nil
 }
 
-// TestAttempts: the lives of autolinks, one line for each event: what happened, what is to be
-// done, the state (RT 4.2).
+// TestAttempts: scripted autolink histories. Each line has an event, the expected steps and the resulting state (RT 4.2).
 func TestAttempts(t *testing.T) {
 	tests := []struct {
 		name  string
@@ -171,9 +170,8 @@ func TestAttempts(t *testing.T) {
 	}
 }
 
-// TestAttemptsUnderAnySchedule: whatever happens in whatever order, there is never a second link
-// on a connection, none on one that has gone, no two timers for one; a failed link always has its
-// timer, and no timer is younger than five seconds but the first.
+// TestAttemptsUnderAnySchedule: in any order of events, a connection has at most one link and one timer, and a closed connection
+// has no link. A failed link always has a timer, and every delay after the first is five seconds.
 func TestAttemptsUnderAnySchedule(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var a attempts

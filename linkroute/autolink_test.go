@@ -14,7 +14,7 @@ import (
 // waypoint is the configuration of a brokered queue (RT A17).
 var waypoint = router.AddressConfig{Prefix: "q", Distribution: router.Balanced, EgressPhase: 1}
 
-// add makes an autolink that the router must take.
+// add creates an autolink that the router must accept.
 func (g *rig) add(s *AutoLinks, cfg AutoLink) uint64 {
 	g.t.Helper()
 	if cfg.Phase == 0 {
@@ -28,7 +28,7 @@ func (g *rig) add(s *AutoLinks, cfg AutoLink) uint64 {
 	return made.ID
 }
 
-// want compares how the autolinks stand, as "active 7" with the identity of the link or "inactive".
+// want compares the states of the autolinks, written as "active 7" with the link's identity, or "inactive".
 func (g *rig) want(s *AutoLinks, want ...string) {
 	g.t.Helper()
 	var got []string
@@ -47,7 +47,7 @@ func (g *rig) want(s *AutoLinks, want ...string) {
 	}
 }
 
-// sleep lets time pass, with everybody awake.
+// sleep advances time while the peers keep responding.
 func (g *rig) sleep(d time.Duration) {
 	for g.run(); d > 0; g.run() {
 		step := min(d, 100*time.Millisecond)
@@ -59,8 +59,7 @@ func (g *rig) sleep(d time.Duration) {
 // last is the latest link that the router attached to a peer.
 func (p *peer) last() *link { return p.links[len(p.links)-1] }
 
-// TestAutoLinkRefusals: what is not right is refused, in this order, and leaves nothing behind
-// (RT A1).
+// TestAutoLinkRefusals: invalid autolinks are refused, in this order of checks, and leave nothing behind (RT A1).
 func TestAutoLinkRefusals(t *testing.T) {
 	bubble(t, func(g *rig) {
 		s := NewAutoLinks(g.r)
@@ -91,8 +90,7 @@ func TestAutoLinkRefusals(t *testing.T) {
 	})
 }
 
-// TestAutoLinkPhases: the phase that an autolink has when none is given (RT 4.1), and the entry
-// that its address has from the start (A2).
+// TestAutoLinkPhases: the default phase of an autolink (RT 4.1), and the table entry that its address has from the start (A2).
 func TestAutoLinkPhases(t *testing.T) {
 	tests := []struct {
 		AutoLink
@@ -129,7 +127,7 @@ func TestAutoLinkPhases(t *testing.T) {
 	})
 }
 
-// TestAutoLinkAttach: what the container is asked for (RT A3).
+// TestAutoLinkAttach: the attach that the container receives (RT A3).
 func TestAutoLinkAttach(t *testing.T) {
 	bubble(t, func(g *rig) {
 		s := NewAutoLinks(g.r)
@@ -272,8 +270,8 @@ func TestAutoLinkRetries(t *testing.T) {
 	})
 }
 
-// TestAutoLinkReconnect: with its connection an autolink becomes inactive, a retry that was to come
-// is off, and on the next connection there is one link, not two (RT A7, Q7).
+// TestAutoLinkReconnect: the loss of its connection makes an autolink inactive and cancels a pending retry. The next connection
+// gets one link, not two (RT A7, Q7).
 func TestAutoLinkReconnect(t *testing.T) {
 	bubble(t, func(g *rig) {
 		s := NewAutoLinks(g.r)
@@ -315,8 +313,8 @@ func TestAutoLinkSessionEnded(t *testing.T) {
 	})
 }
 
-// TestAutoLinkSessionEndedByAnAttach: to a broker that ends the session instead of refusing a link,
-// the link that it does not like is attached alone, and no other suffers from it again (L35, A5).
+// TestAutoLinkSessionEndedByAnAttach: if a broker ends the session instead of refusing a link, that link is retried in its own
+// session, so that it does not end other links again (L35, A5).
 func TestAutoLinkSessionEndedByAnAttach(t *testing.T) {
 	bubble(t, func(g *rig) {
 		s := NewAutoLinks(g.r)
@@ -421,8 +419,8 @@ func TestAutoLinkWithoutChannel(t *testing.T) {
 	})
 }
 
-// TestAutoLinkFallback: what no consumer takes goes to the queue of the fallback and comes back from
-// it when somebody is there; what comes from the queue never goes to it again (RT 2.7, A16).
+// TestAutoLinkFallback: messages without a consumer go to the fallback's queue, and return when a consumer attaches. A message from
+// the queue is never sent back to it (RT 2.7, A16).
 func TestAutoLinkFallback(t *testing.T) {
 	bubble(t, func(g *rig) {
 		s := NewAutoLinks(g.r)
@@ -463,8 +461,8 @@ func TestAutoLinkFallback(t *testing.T) {
 	}, router.AddressConfig{Prefix: "f", Distribution: router.Balanced, Fallback: true, Priority: -1})
 }
 
-// TestAutoLinkChain: autolinks pass a message from phase to phase, each by way of a container, to a
-// consumer that attaches at the last (RT F15, F16, F18).
+// TestAutoLinkChain: autolinks pass a message from phase to phase, each through a container, to a consumer that attaches at the
+// last phase (RT F15, F16, F18).
 func TestAutoLinkChain(t *testing.T) {
 	for _, hops := range []int{1, 2, 4, 9} {
 		t.Run(fmt.Sprint(hops, " hops"), func(t *testing.T) {

@@ -9,10 +9,9 @@ import (
 	"qdrouter/amqp"
 )
 
-// TestAutoLinkChaos: containers accept, refuse, accept and then refuse, keep silent, detach, end
-// sessions, close and die at random, while autolinks are made and deleted. When they behave again every
-// autolink has one link on each connection and is active in its time (RT A5, A7), and nothing is left
-// when the autolinks have gone.
+// TestAutoLinkChaos: containers randomly accept, refuse, accept and then refuse, stay silent, detach, end sessions, close and die,
+// while autolinks are created and deleted. Once they behave again, every autolink has one link on each connection and becomes
+// active within the retry delay (RT A5, A7). Nothing is left after the autolinks are deleted.
 func TestAutoLinkChaos(t *testing.T) {
 	for i := range 60 {
 		seed := rand.Uint64()
@@ -108,7 +107,7 @@ func autoLinkChaos(t *testing.T, g *rig, rng *rand.Rand) {
 		}
 	}
 	well = true
-	for range 3 { // what was on its way, then the retries
+	for range 3 { // frames in flight, then the retries
 		g.run()
 		for _, k := range silent {
 			if !k.l.Session.Ended() {

@@ -13,8 +13,8 @@ import (
 	"qdrouter/router"
 )
 
-// A rig is a router with containers and clients joined to it in memory, in a bubble of virtual
-// time. Peers act, then run carries frames to and fro until nothing moves any more.
+// A rig is a router with containers and clients connected in memory, in a bubble of virtual time. Peers act, and then run exchanges
+// frames until all are idle.
 type rig struct {
 	t     *testing.T
 	r     *router.Router
@@ -22,7 +22,7 @@ type rig struct {
 	peers []*peer
 }
 
-// bubble runs a conversation.
+// bubble runs f with a rig, in virtual time.
 func bubble(t *testing.T, f func(g *rig), config ...router.AddressConfig) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -41,7 +41,7 @@ func bubble(t *testing.T, f func(g *rig), config ...router.AddressConfig) {
 	})
 }
 
-// run carries frames until nothing moves.
+// run exchanges frames until the router and all peers are idle.
 func (g *rig) run() {
 	for moved := true; moved; {
 		moved = false
@@ -54,7 +54,7 @@ func (g *rig) run() {
 	}
 }
 
-// testLog keeps what the router logs.
+// testLog collects the router's log lines.
 type testLog struct {
 	mu    sync.Mutex
 	lines []string
@@ -68,7 +68,7 @@ func (l *testLog) Log(_ string, _ router.Level, text string) {
 	l.lines = append(l.lines, text)
 }
 
-// take returns the lines so far that begin so, and forgets all.
+// take returns the collected lines that have the prefix, and clears the log.
 func (l *testLog) take(begin string) (lines []string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -81,8 +81,7 @@ func (l *testLog) take(begin string) (lines []string) {
 	return lines
 }
 
-// A peer is one connection to the router, the container or client at its far end, and the wire
-// between: what the router writes waits in out.
+// A peer is a container or client together with its connection to the router. The router's output waits in out.
 type peer struct {
 	g *rig
 	c *router.Conn
@@ -94,7 +93,7 @@ type peer struct {
 
 	eng    *amqp.Conn
 	in     []byte // for the router
-	half   []byte // of a frame of the router
+	half   []byte // an incomplete frame from the router
 	s      *amqp.Session
 	links  []*link // in the order of their attaches
 	accept func(*link)
@@ -107,7 +106,7 @@ type link struct {
 	detach *amqp.Detach
 	bodies []string
 	ids    []amqp.Serial
-	said   []string // of what this end sent
+	said   []string // the outcomes of this end's deliveries
 }
 
 // container adds an open connection of role route-container. accept answers the router's attaches.
@@ -157,7 +156,7 @@ func (p *peer) Cut() {
 	p.mu.Unlock()
 }
 
-// pump gives the router what the peer has to say, and the peer what the router wrote.
+// pump passes the peer's output to the router, and the router's output to the peer.
 func (p *peer) pump() (moved bool) {
 	if p.done {
 		return false
@@ -199,7 +198,7 @@ func (p *peer) pump() (moved bool) {
 	return moved
 }
 
-// die is the peer's socket going away.
+// die simulates the loss of the peer's socket.
 func (p *peer) die() {
 	if !p.done {
 		p.done = true
@@ -308,7 +307,7 @@ func (k *link) settle(state amqp.Raw) {
 	k.ids = nil
 }
 
-// take answers an attach as it came, and gives credit where the router sends.
+// take answers an attach with the same termini, and gives credit if the router is the sender.
 func take(k *link) {
 	a := *k.attach
 	k.l.Attach(&a)

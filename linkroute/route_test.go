@@ -16,7 +16,7 @@ func echo(k *link) {
 	k.l.Attach(&amqp.Attach{Source: k.attach.Source, Target: k.attach.Target, Coordinator: k.attach.Coordinator})
 }
 
-// ask attaches a link at a client and returns what became of it.
+// ask attaches a link at a client and returns the result.
 func (p *peer) ask(name string, a *amqp.Attach) *link {
 	k := &link{l: p.s.NewLink(name, a.Role)}
 	k.l.Owner = k
@@ -33,7 +33,7 @@ func fromSource(address string) *amqp.Attach {
 	return &amqp.Attach{Role: amqp.RoleReceiver, Source: &amqp.Source{Address: amqp.Some(address)}, Target: &amqp.Target{}}
 }
 
-// condition is what a link was refused with, "" when it was not.
+// condition returns the error condition with which a link was refused, or "".
 func (k *link) condition() amqp.Symbol {
 	if k.detach == nil || k.detach.Error == nil {
 		return ""
@@ -74,8 +74,8 @@ func TestLinkRouteOfAScheme(t *testing.T) {
 	})
 }
 
-// RT L12a: a receiver without a source goes where links for "$subscription" do, as it came; without
-// such a route it is refused (E20).
+// RT L12a: a receiver without a source follows the link route for "$subscription", unchanged. Without such a route it is refused
+// (E20).
 func TestSubscriptionWithoutSource(t *testing.T) {
 	bubble(t, func(g *rig) {
 		s := NewLinkRoutes(g.r, true)
@@ -102,8 +102,7 @@ func TestSubscriptionWithoutSource(t *testing.T) {
 	})
 }
 
-// RT 3.1, L1, L2, L4: link routes come into force with their connections and go with them; the
-// address says how many there are.
+// RT 3.1, L1, L2, L4: a link route is active while it has connections, and its address shows their number.
 func TestLinkRouteLife(t *testing.T) {
 	bubble(t, func(g *rig) {
 		s := NewLinkRoutes(g.r, true)
@@ -173,7 +172,7 @@ func TestLinkRouteLife(t *testing.T) {
 		if k := c.ask("d", toTarget("a.b.x")); k.condition() != "qd:no-route-to-dest" || k.attach.Target != nil {
 			t.Errorf("without a container: %q, %+v", k.condition(), k.attach)
 		}
-		// L4: a deleted route's links stay, new ones are those of an ordinary address.
+		// L4: the links of a deleted route stay attached, and new links use the ordinary address.
 		three := g.container("broker", "C", echo)
 		k := c.ask("e", toTarget("a.b.x"))
 		if err := s.Delete(first.ID); err != nil {
@@ -226,7 +225,7 @@ func TestLinkRouteRefused(t *testing.T) {
 	})
 }
 
-// RT F4, F10, E20 to E23, E35, E36: what is routed, what is refused, and what is none of it.
+// RT F4, F10, E20 to E23, E35, E36: which links are routed, refused, or left to message routing.
 func TestWhatIsRouted(t *testing.T) {
 	dynamic := func(address string) *amqp.Attach {
 		return &amqp.Attach{Role: amqp.RoleReceiver, Target: &amqp.Target{}, Source: &amqp.Source{Dynamic: true,
@@ -239,7 +238,7 @@ func TestWhatIsRouted(t *testing.T) {
 	for _, tt := range []struct {
 		name  string
 		a     *amqp.Attach
-		asked string // of the container; "" = nothing is
+		asked string // the address that the container is asked for; "" = no attach
 		cond  amqp.Symbol
 	}{
 		{"prefix, in", toTarget("lr.x"), "lr.x", ""},
@@ -368,7 +367,7 @@ func TestLinkRoutesOfConnections(t *testing.T) {
 	})
 }
 
-// RT L3: what other routers advertise is enough to route.
+// RT L3: routes that other routers advertise are enough to route a link.
 func TestLearnedRoutes(t *testing.T) {
 	bubble(t, func(g *rig) {
 		s := NewLinkRoutes(g.r, true)
@@ -422,7 +421,7 @@ func TestLearnedRoutes(t *testing.T) {
 	})
 }
 
-// RT E43: a tenant's addresses have its prefix on the way, not at home.
+// RT E43: a tenant's addresses carry its prefix in the network, but not at the client.
 func TestTenant(t *testing.T) {
 	bubble(t, func(g *rig) {
 		s := NewLinkRoutes(g.r, true)

@@ -7,7 +7,7 @@ import (
 	"qdrouter/router"
 )
 
-// RT L14: delExternalPrefix goes first, then addExternalPrefix comes; replies the other way.
+// RT L14: delExternalPrefix is removed first, then addExternalPrefix is added. Replies are translated in reverse.
 func TestExternalPrefix(t *testing.T) {
 	for _, tt := range []struct{ add, del, client, container string }{
 		{"bar.", "", "foo.x", "bar.foo.x"},
@@ -27,8 +27,8 @@ func TestExternalPrefix(t *testing.T) {
 	}
 }
 
-// RT L16 to L18: connections here first, each in its turn, then routers in the order of their
-// indexes, whatever the cost; from the start when costs have changed.
+// RT L16 to L18: local connections are used first, in turn, then routers in index order whatever their cost. The rotation restarts
+// when costs change.
 func TestChoose(t *testing.T) {
 	a, b := new(router.Conn), new(router.Conn)
 	s := &routeTarget{}
@@ -66,7 +66,7 @@ func TestChoose(t *testing.T) {
 			t.Errorf("choice %d: %p %q", i, got, id)
 		}
 	}
-	s.removeConn(b) // one of two reasons
+	s.removeConn(b) // one of its two link routes
 	if len(s.conns) != 2 {
 		t.Errorf("%d connections", len(s.conns))
 	}

@@ -9,8 +9,8 @@ import (
 	"qdrouter/router"
 )
 
-// RT L37: what was attached to an ordinary address while no link route was known, and has nobody at
-// the other side, is told to attach again when one comes; what is in use stays.
+// RT L37: a link that was bound to an ordinary address before the link route was known, and has no counterpart, is told to
+// reattach. Links that are in use stay.
 func TestStrays(t *testing.T) {
 	bubble(t, func(g *rig) {
 		s := NewLinkRoutes(g.r, true)
@@ -47,7 +47,7 @@ func TestStrays(t *testing.T) {
 		if again := c.attach(amqp.RoleSender, "db/x", 0); again.l.Credit() != 100 || len(broker.links) != 1 {
 			t.Errorf("attached again: credit %d, the broker has %d links", again.l.Credit(), len(broker.links))
 		}
-		consumer.l.Detach(true, nil) // and its sender is alone
+		consumer.l.Detach(true, nil) // its sender now has no consumer
 		g.run()
 		pass()
 		if busy.condition() != amqp.ErrCondDetachForced {
@@ -56,8 +56,7 @@ func TestStrays(t *testing.T) {
 	})
 }
 
-// RT L37: a route serves an address when there is a way to somebody behind it, here or at another
-// many routes there are.
+// RT L37: a route serves an address if a local container or a reachable router serves it, however many routes there are.
 func TestServes(t *testing.T) {
 	bubble(t, func(g *rig) {
 		s := routing{NewLinkRoutes(g.r, true)}

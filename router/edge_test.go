@@ -13,8 +13,8 @@ import (
 	"qdrouter/amqp"
 )
 
-// A site is an edge router and the interior routers that it is connected to, all in this process. Whatever
-// one of the rigs does, all of them come to rest.
+// A site is an edge router and its interior routers, all in this process. After an action on any of the rigs, all of them run until
+// they are idle.
 type site struct {
 	t         testing.TB
 	edge      *rig
@@ -22,8 +22,8 @@ type site struct {
 	joints    []*joint
 }
 
-// newSite makes an edge router E and interior routers A, B and so on, that do not know each other. Nothing is
-// connected yet.
+// newSite creates an edge router E and interior routers A, B and so on. Nothing is connected yet, and the interior routers never
+// connect to each other.
 func newSite(t testing.TB, interiors int, config ...AddressConfig) *site {
 	s := &site{t: t, edge: newRig(t, func(o *Options) { o.ID, o.Mode = "E", Edge }, config...)}
 	for i := range interiors {
@@ -50,17 +50,17 @@ func newSite(t testing.TB, interiors int, config ...AddressConfig) *site {
 	return s
 }
 
-// A joint is a connection between two routers, that of the edge router first.
+// A routerConn is an in-memory connection between two routers. The edge router's end is first.
 type joint struct {
 	ends [2]*jointEnd
 }
 
 type jointEnd struct {
 	t    testing.TB
-	deaf bool // it takes nothing more
+	deaf bool // this end has stopped reading
 	c    *Conn
 	w    *wire
-	in   []byte // from the other end, not taken yet
+	in   []byte // written by the other end and not read yet
 	done bool
 }
 
@@ -116,7 +116,7 @@ func (e *jointEnd) take(p []byte) {
 	}
 }
 
-// cut is the loss of the connection.
+// cut simulates the loss of the connection.
 func (j *joint) cut() {
 	for _, e := range j.ends {
 		if !e.done {
@@ -127,7 +127,7 @@ func (j *joint) cut() {
 	}
 }
 
-// accept accepts all that an end has got since it did so last.
+// accept accepts all deliveries that have arrived since the last call.
 func (e *end) accept() {
 	if from, n := e.taken, len(e.got); n > from {
 		e.taken = n
@@ -135,8 +135,8 @@ func (e *end) accept() {
 	}
 }
 
-// TestEdgeAddresses: clients of an edge router and of its interior router reach each other, by links to the
-// address and by anonymous ones, and senders have credit only while there is somebody (IR 6.3, 6.4, EDGE 3.4).
+// TestEdgeAddresses: clients of an edge router and of its interior router reach each other on addressed and on anonymous links.
+// Senders have credit only while there is a consumer (IR 6.3, 6.4, EDGE 3.4).
 func TestEdgeAddresses(t *testing.T) {
 	for _, dist := range []Distribution{Balanced, Closest, Multicast} {
 		t.Run(dist.String(), func(t *testing.T) {
@@ -187,8 +187,7 @@ func TestEdgeAddresses(t *testing.T) {
 	}
 }
 
-// TestEdgeTakesFromAfar: an edge router does not know how large the network is, so no message has come too far
-// for it (RT E57).
+// TestEdgeIgnoresRadius: an edge router does not know the size of the network, so it drops no message for its hop count (RT E57).
 func TestEdgeTakesFromAfar(t *testing.T) {
 	g := newRig(t, func(o *Options) { o.ID, o.Mode = "E", Edge })
 	interior := g.peer(func(o *ConnOptions, _ *amqp.ConnConfig) { o.Role, o.StripIn, o.StripOut = RoleEdge, false, false })
@@ -203,8 +202,8 @@ func TestEdgeTakesFromAfar(t *testing.T) {
 	wantBodies(t, rcv, "from afar")
 }
 
-// TestEdgeFailover: of several connections one is in use. When it is lost the oldest of the others is at once,
-// and has all that the first one had; there is no way back (EDGE 1.1 to 1.3).
+// TestEdgeFailover: one of several connections is active. When it is lost, the oldest remaining one takes over at once with the
+// same links. There is no failback (EDGE 1.1 to 1.3).
 func TestEdgeFailover(t *testing.T) {
 	s := newSite(t, 3)
 	s.connect(0)
@@ -266,7 +265,7 @@ func TestEdgeFailover(t *testing.T) {
 	}
 }
 
-// TestEdgeTwins: operators hear of two edge routers with one id, and not of one that has come back.
+// TestDuplicateEdgeID: two edge routers with one id are reported, but an edge router that has reconnected is not.
 func TestEdgeTwins(t *testing.T) {
 	s := newSite(t, 1)
 	r := s.interiors[0].r
@@ -295,8 +294,8 @@ func TestEdgeTwins(t *testing.T) {
 	}
 }
 
-// TestEdgeNeverEchoes: what an edge router has brought does not go back there, whoever of its clients it is for
-// (RT F50), and it brings what no client of its own wants, but once.
+// TestEdgeNeverEchoes: a message from an edge router is never sent back to it (RT F50), and the edge router forwards a message
+// without a local consumer exactly once.
 func TestEdgeNeverEchoes(t *testing.T) {
 	for _, dist := range []Distribution{Balanced, Closest, Multicast} {
 		s := newSite(t, 1, AddressConfig{Prefix: "q", Distribution: dist, Priority: -1})
@@ -321,8 +320,8 @@ func TestEdgeNeverEchoes(t *testing.T) {
 	}
 }
 
-// TestEdgeMultiplicity: however many clients an edge router has for an address, there is one link of each
-// direction for it, and none when the last one goes, in whatever order they come and go (EDGE 3.1, 3.8).
+// TestEdgeMultiplicity: an edge router has one link in each direction for an address, however many clients use it, and none after
+// the last client has left, in any order of events (EDGE 3.1, 3.8).
 func TestEdgeMultiplicity(t *testing.T) {
 	s := newSite(t, 1)
 	s.connect(0)
@@ -349,8 +348,8 @@ func TestEdgeMultiplicity(t *testing.T) {
 	}
 }
 
-// TestEdgeStreams: a long message goes over the connection between an edge router and an interior one on a link
-// of its own, so that a receiver who is slow to take it holds up nobody else of the same address (RT F101).
+// TestEdgeStreams: a large message crosses the uplink on its own link, so that a slow receiver does not block other receivers of
+// the address (RT F101).
 func TestEdgeStreams(t *testing.T) {
 	for _, dist := range []Distribution{Balanced, Multicast} {
 		s := newSite(t, 1, AddressConfig{Prefix: "q", Distribution: dist, Priority: -1})
@@ -392,8 +391,8 @@ func TestEdgeStreams(t *testing.T) {
 	}
 }
 
-// TestEdgeExchange: an exchange at an edge router is there for the network, and what it sends on reaches those who
-// are not at that router, whether it was made before the connection or after (EDGE 3.7).
+// TestEdgeExchange: an exchange at an edge router is reachable from the network and can forward to remote consumers, whether it was
+// created before or after the uplink (EDGE 3.7).
 func TestEdgeExchange(t *testing.T) {
 	for _, early := range []bool{true, false} {
 		s := newSite(t, 1)
@@ -427,8 +426,8 @@ func TestEdgeExchange(t *testing.T) {
 	}
 }
 
-// TestEdgeTenants: the addresses of a tenant at an edge router have its name before them in the network, be it on
-// links to them or in messages (EDGE 2.7).
+// TestEdgeTenants: a tenant's addresses at an edge router get the tenant prefix in the network, both on links and in messages (EDGE
+// 2.7).
 func TestEdgeTenants(t *testing.T) {
 	s := newSite(t, 1)
 	s.connect(0)
@@ -446,8 +445,8 @@ func TestEdgeTenants(t *testing.T) {
 	wantBodies(t, down, "down", "down again")
 }
 
-// TestEdgePhases: links for an address are of the same phase at the interior router as here, those of its fallback
-// are its fallback's (IR 6.3, EDGE 3.6).
+// TestEdgePhases: proxy links have the same phase at the interior router as at the edge router, and those of a fallback are
+// fallback links (IR 6.3, EDGE 3.6).
 func TestEdgePhases(t *testing.T) {
 	config := []AddressConfig{
 		{Prefix: "way", IngressPhase: 0, EgressPhase: 1, Priority: -1},
@@ -469,8 +468,8 @@ func TestEdgePhases(t *testing.T) {
 	}
 	here.sender("way.1")                                 // M0
 	here.receiver("way.2", 1)                            // M1
-	capable(amqp.RoleReceiver, "way.3", "qd.waypoint")   // M0: a broker takes what clients send
-	capable(amqp.RoleSender, "way.4", "qd.waypoint")     // M1: and brings it back
+	capable(amqp.RoleReceiver, "way.3", "qd.waypoint")   // M0: a broker stores the clients' messages
+	capable(amqp.RoleSender, "way.4", "qd.waypoint")     // M1: the broker returns them
 	capable(amqp.RoleReceiver, "own.1", "qd.waypoint.3") // M2, though nothing is configured
 	capable(amqp.RoleSender, "own.2", "qd.waypoint.3")   // M3
 	capable(amqp.RoleReceiver, "dest.1", "qd.fallback")  // MF
@@ -483,8 +482,8 @@ func TestEdgePhases(t *testing.T) {
 	}
 }
 
-// TestEdgeStrays: when an interior router finds that links to an address would be routed now, clients of the edge
-// router are told to attach again as well (RT L37).
+// TestEdgeStrays: when an interior router finds that a link route now covers an address, the edge router's clients are also told to
+// reattach (RT L37).
 func TestEdgeStrays(t *testing.T) {
 	s := newSite(t, 1)
 	s.connect(0)
@@ -499,7 +498,7 @@ func TestEdgeStrays(t *testing.T) {
 	}
 }
 
-// asking is link routing of an edge router that knows no link route of its own.
+// lookupRouting is the link routing of an edge router that has no link route of its own.
 type asking struct{ routeTo }
 
 func (asking) Route(q *LinkQuery) *RoutedLink {
@@ -509,8 +508,8 @@ func (asking) Route(q *LinkQuery) *RoutedLink {
 	return &RoutedLink{Ask: sourceAddress(q.Attach)}
 }
 
-// TestAttachWithoutAnswer: when the interior router does not answer any more, the links that clients attach at an edge
-// router are decided there, however many there are; where the line is slow it has more time (EDGE 2.3).
+// TestAttachWithoutAnswer: when the interior router stops answering lookups, the edge router decides all its clients' attaches
+// itself. The timeout is longer on a slow network (EDGE 2.3).
 func TestAttachWithoutAnswer(t *testing.T) {
 	const n = 3 * lookupCredit
 	for _, line := range []time.Duration{0, 2 * time.Second} {
@@ -554,8 +553,8 @@ func TestAttachWithoutAnswer(t *testing.T) {
 	}
 }
 
-// TestEdgeDoubts: consumers that the next interior router tells of, where the one before knew none, may be the edge router's
-// own. They get their share when that cannot be so any more, or when there is nobody else (EDGE 3.9).
+// TestEdgeStaleReachability: consumers that only the new interior router reports after a failover may be the edge router's own.
+// They get messages once the stale period is over, or when there is no local consumer (EDGE 3.9).
 func TestEdgeDoubts(t *testing.T) {
 	for _, c := range []struct {
 		name  string

@@ -7,8 +7,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// TestMirror: whatever order clients come and go in, and the interior router answers in, at the end
-// there is what is wanted, and one thing at a time was under way (EDGE 3.8, 4.2).
+// TestReconcilerConverges: for any order of changes and replies, the object ends in the wanted state, and only one operation is
+// ever in flight (EDGE 3.8, 4.2).
 func TestMirror(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var m mirror
@@ -52,28 +52,28 @@ func TestMirror(t *testing.T) {
 			case 1:
 				answer(rapid.Bool().Draw(t, "refused"))
 			case 2:
-				if there && !removing { // the interior router takes it away
+				if there && !removing { // the interior router removes it
 					there = false
 					do(m.refused())
 				}
 			case 3:
-				do(m.due()) // of a timer that may be an old one
+				do(m.due()) // the timer may be stale
 			}
 		}
-		for making || removing || resting && m.wanted {
+		for making || removing || (resting && m.wanted) {
 			if resting && !making && !removing {
 				resting = false
 				do(m.due())
 			}
 			answer(false)
 		}
-		if there != m.wanted || !m.wanted && !m.idle() {
+		if there != m.wanted || (!m.wanted && !m.idle()) {
 			t.Fatalf("there is %v, wanted %v: %+v", there, m.wanted, m)
 		}
 	})
 }
 
-// TestMirrorPause: who is refused again and again is asked less and less often.
+// TestReconcilerBackoff: the delay grows with each refusal, up to the maximum.
 func TestMirrorPause(t *testing.T) {
 	m := mirror{}
 	m.want(true)

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// TestEventsDriveOutTheirOwnKind: a million clients that come and go, mixed, do not hide that a router was lost.
+// TestEventsEvictOnlyTheirGroup: a million different clients that connect and disconnect do not hide the loss of a router.
 func TestEventsDriveOutTheirOwnKind(t *testing.T) {
 	var r Router
 	r.NoteEvent(Failure{What: RouterLost, Container: "B"})
@@ -24,7 +24,7 @@ func TestEventsDriveOutTheirOwnKind(t *testing.T) {
 	}
 }
 
-// TestEventsAlikeAreOne: clients whose library makes up a container-id for each connection are alike, others are not.
+// TestRepeatedEventsAreMerged: events of clients with generated container ids are merged, and those of named clients are not.
 func TestEventsAlikeAreOne(t *testing.T) {
 	var r Router
 	for i, container := range []string{
@@ -38,7 +38,7 @@ func TestEventsAlikeAreOne(t *testing.T) {
 	}
 }
 
-// TestAnEndIsToldOnce: that a connection was closed makes room for why, which its transport tells later.
+// TestFailureReplacesClosedEvent: the failure that the transport reports later replaces the connection's closed event.
 func TestAnEndIsToldOnce(t *testing.T) {
 	var r Router
 	for id := range uint64(3) {

@@ -11,7 +11,7 @@ import (
 	"qdrouter/amqp"
 )
 
-// about is a message of that subject.
+// withSubject returns a message with the given subject.
 func about(subject, body string) []byte {
 	p := amqp.Properties{Subject: amqp.Some(subject)}
 	return append(p.Append(nil), plain(body)...)
@@ -27,8 +27,7 @@ func (g *rig) exchange(x Exchange) Exchange {
 	return x
 }
 
-// bind adds bindings of an exchange, each "key>next hop" with the phase of the next hop behind an
-// "@", if it is not 0.
+// bind adds bindings to an exchange. Each is written "key>next hop", followed by "@phase" unless the phase is 0.
 func (g *rig) bind(exchange string, bindings ...string) (made []Binding) {
 	g.t.Helper()
 	for _, s := range bindings {
@@ -74,8 +73,8 @@ func (g *rig) wantMatched(want ...uint64) {
 	}
 }
 
-// TestExchange: a message goes once to each next hop that a binding of its subject names, settled,
-// whatever consumers there say; its sender hears accepted at once (RT X1, X2, X5, X7).
+// TestExchange: a message is sent once, presettled, to each next hop whose binding matches its subject. The sender gets accepted at
+// once, whatever the consumers do (RT X1, X2, X5, X7).
 func TestExchange(t *testing.T) {
 	g := newRig(t, nil, AddressConfig{Prefix: "many", Distribution: Multicast, Priority: -1})
 	g.exchange(Exchange{Name: "ex", Address: "x"})
@@ -124,7 +123,7 @@ func TestExchange(t *testing.T) {
 	wantBodies(t, one, "a.b", "a.c", "a.c.d", "by address")
 }
 
-// TestExchangeMQTT: the other way of matching (RT X1).
+// TestExchangeMQTT: the mqtt match method (RT X1).
 func TestExchangeMQTT(t *testing.T) {
 	g := newRig(t, nil)
 	g.exchange(Exchange{Name: "ex", Address: "x", Method: address.MatchMQTT, Alternate: "other"})
@@ -144,8 +143,8 @@ func TestExchangeMQTT(t *testing.T) {
 	s.wantCredit(t, 250, false)
 }
 
-// TestExchangeAnnotations: what leaves an exchange begins anew: it is for the next hop and its
-// phase, and came into the network here (RT X2).
+// TestExchangeAnnotations: a message that leaves an exchange has fresh annotations: it is addressed to the next hop and its phase,
+// and this router is its ingress (RT X2).
 func TestExchangeAnnotations(t *testing.T) {
 	g := newRig(t, nil, AddressConfig{Pattern: "hop", EgressPhase: 3, Priority: -1})
 	g.exchange(Exchange{Name: "ex", Address: "x"})
@@ -182,7 +181,8 @@ func TestExchangeAnnotations(t *testing.T) {
 	}
 }
 
-// TestExchangesInARing: exchanges of different routers that lead to each other let go of a message after a while (RT X2).
+// TestExchangesInARing: exchanges of different routers that lead to each other drop a message after a limited number of passes (RT
+// X2).
 func TestExchangesInARing(t *testing.T) {
 	g := newRig(t, func(o *Options) { o.Mode = Interior })
 	g.exchange(Exchange{Name: "ex", Address: "x"})
@@ -220,8 +220,8 @@ func TestExchangesInARing(t *testing.T) {
 	}
 }
 
-// TestExchangeDirect: consumers of the exchange's own address get the message too, as its
-// distribution says; what they make of it is not the sender's business (RT X3, X5).
+// TestExchangeDirect: consumers of the exchange's own address also get the message, according to its distribution. Their outcomes
+// do not reach the sender (RT X3, X5).
 func TestExchangeDirect(t *testing.T) {
 	for _, tt := range []struct {
 		dist Distribution
@@ -252,18 +252,17 @@ func TestExchangeDirect(t *testing.T) {
 		}
 		wantSaid(t, list, "accepted settled")
 		wantBodies(t, hop, "1")
-		wantBodies(t, other) // somebody got it
+		wantBodies(t, other) // the message had a consumer
 		g.wantExchange("ex", 1, 2, 0, 2, 0)
 		s.transfer(&amqp.OutDelivery{}, about("hop", "3"))
 		g.run()
-		r1.close() // what it leaves unsettled is nobody's business either
+		r1.close() // its unsettled deliveries do not affect the sender
 		r2.close()
 		s.wantCredit(t, 250, false)
 	}
 }
 
-// TestExchangeAlternate: what no binding sends on goes to the alternate, as does what the next hops
-// cannot take (RT X4, X7).
+// TestExchangeAlternate: a message goes to the alternate if no binding matches or no next hop has a consumer (RT X4, X7).
 func TestExchangeAlternate(t *testing.T) {
 	g := newRig(t, nil)
 	g.exchange(Exchange{Name: "ex", Address: "x", Alternate: "other"})
@@ -272,7 +271,7 @@ func TestExchangeAlternate(t *testing.T) {
 	lost := []*sent{s.transfer(&amqp.OutDelivery{}, about("a", "1")), s.transfer(&amqp.OutDelivery{}, about("b", "2"))}
 	g.run()
 	wantSaid(t, lost, "released settled")
-	s.wantCredit(t, 250, false) // a binding is a path, though it leads nowhere now (RT E49)
+	s.wantCredit(t, 250, false) // a binding counts as a path even without a consumer (RT E49)
 	other := b.receiver("other", 10)
 	s.transfer(&amqp.OutDelivery{}, about("a", "3"))
 	s.transfer(&amqp.OutDelivery{}, about("b", "4"))
@@ -286,9 +285,9 @@ func TestExchangeAlternate(t *testing.T) {
 	g.wantMatched(3)
 }
 
-// TestExchangeCredit: a sender to an exchange has credit from the start; without a binding, an
-// alternate or a consumer its messages are released and it is drained until there is one (RT X6,
-// E44, E45, E47). Without the exchange, the address is a plain one (RT X8).
+// TestExchangeCredit: a sender to an exchange has credit from the start. Without a binding, an alternate or a consumer, its
+// messages are released and it is drained until one appears (RT X6, E44, E45, E47). After the exchange is deleted, the address is
+// an ordinary one (RT X8).
 func TestExchangeCredit(t *testing.T) {
 	g := newRig(t, nil)
 	x := g.exchange(Exchange{Name: "ex", Address: "x"})
@@ -336,8 +335,8 @@ func TestExchangeCredit(t *testing.T) {
 	wantBodies(t, hop, "3")
 }
 
-// TestExchangeEntries: an exchange, its next hops and its alternate have entries in the address
-// table, which go with it (RT F7, X8). The feature says once that it is experimental (RT X8).
+// TestExchangeEntries: an exchange, its next hops and its alternate have entries in the address table, which are removed with it
+// (RT F7, X8). The warning that the feature is experimental is logged once (RT X8).
 func TestExchangeEntries(t *testing.T) {
 	g := newRig(t, func(o *Options) { o.DefaultDistribution = Unavailable })
 	before := g.keys()
@@ -435,7 +434,7 @@ func TestExchangeRefusals(t *testing.T) {
 		}
 	}
 	for _, b := range []Binding{
-		{Exchange: "mq", NextHop: "hop", Key: "a", Name: "a>hop"}, // names are the exchange's own
+		{Exchange: "mq", NextHop: "hop", Key: "a", Name: "a>hop"}, // binding names are unique only within an exchange
 		{Exchange: "ex", NextHop: "hop", Key: "a", NextHopPhase: 1},
 		{Exchange: "ex", NextHop: "hop"},
 	} {
@@ -445,7 +444,7 @@ func TestExchangeRefusals(t *testing.T) {
 	}
 }
 
-// TestExchangeChain: a next hop may be an exchange; one that leads back to itself goes round once.
+// TestExchangeChain: a next hop may be an exchange. A message in a loop enters each exchange once.
 func TestExchangeChain(t *testing.T) {
 	g := newRig(t, nil)
 	g.exchange(Exchange{Name: "one", Address: "x"})
@@ -471,8 +470,8 @@ func TestExchangeChain(t *testing.T) {
 	s.wantCredit(t, 250, false)
 }
 
-// TestExchangeToSubscriber: a next hop may be a consumer in this process; a long message waits to
-// be complete for it (RT F62).
+// TestExchangeToSubscriber: a next hop may be an in-process subscriber, for which a large message is buffered until it is complete
+// (RT F62).
 func TestExchangeToSubscriber(t *testing.T) {
 	g := newRig(t, nil)
 	var got []string
@@ -500,8 +499,8 @@ func TestExchangeToSubscriber(t *testing.T) {
 	g.wantExchange("ex", 2, 4, 0, 4, 0)
 }
 
-// TestExchangeStream: a message that is forwarded while it arrives goes to all next hops, and is
-// accepted when it is complete (RT X5, F57, F59); abandoned half way it is aborted everywhere (F66).
+// TestExchangeStream: a streamed message goes to all next hops, and is accepted when it is complete (RT X5, F57, F59). If its
+// sender abandons it, every copy is aborted (F66).
 func TestExchangeStream(t *testing.T) {
 	for _, settled := range []bool{false, true} {
 		g := newRig(t, nil, AddressConfig{Prefix: "many", Distribution: Multicast, Priority: -1})
@@ -594,8 +593,7 @@ func TestExchangeStreamSettledLate(t *testing.T) {
 	s.wantCredit(t, 250, false)
 }
 
-// TestExchangeSlowStream: the subject of a message that streams from its first frame on is waited
-// for.
+// TestExchangeSlowStream: the router waits for the subject of a message that is streamed from its first frame.
 func TestExchangeSlowStream(t *testing.T) {
 	g := newRig(t, nil)
 	g.exchange(Exchange{Name: "ex", Address: "x"})
@@ -627,7 +625,8 @@ func TestExchangeSlowStream(t *testing.T) {
 	wantSaid(t, []*sent{x.sent}, "accepted settled")
 }
 
-// TestExchangeFallback: an address with both sends to its fallback what the exchange has no use for.
+// TestExchangeFallback: an address with an exchange and a fallback sends to the fallback the messages that the exchange does not
+// forward.
 func TestExchangeFallback(t *testing.T) {
 	g := newRig(t, nil, withFallback())
 	g.exchange(Exchange{Name: "ex", Address: "dest.x"})
@@ -648,8 +647,8 @@ func TestExchangeFallback(t *testing.T) {
 	}
 }
 
-// TestExchangeChanges: bindings, exchanges and fallback consumers come and go while messages pass;
-// each gets one outcome, and no credit is lost.
+// TestExchangeChanges: bindings, exchanges and fallback consumers are added and removed under load. Each message gets one outcome,
+// and no credit is lost.
 func TestExchangeChanges(t *testing.T) {
 	g := newRig(t, nil, withFallback())
 	a, b := g.peer(nil), g.peer(nil)
@@ -676,7 +675,7 @@ func TestExchangeChanges(t *testing.T) {
 					return
 				}
 				if k == 3 {
-					_ = g.r.DeleteBinding(y.ID) // there is no other that deletes it
+					_ = g.r.DeleteBinding(y.ID) // no other goroutine deletes it
 				}
 			}
 			_ = g.r.DeleteExchange(x.ID)
@@ -701,7 +700,7 @@ func TestExchangeChanges(t *testing.T) {
 	<-done
 	b.receiver("dest.x", 0)
 	g.run()
-	// How many messages met a binding is up to the scheduler; one does now.
+	// The scheduler decides how many messages matched a binding so far, so make sure that one does.
 	g.exchange(Exchange{Name: "last", Address: "dest.x"})
 	g.bind("last", "a>hop")
 	met := len(hop.got)

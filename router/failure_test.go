@@ -6,8 +6,7 @@ import (
 	"testing"
 )
 
-// What happens again counts up and moves to the end; the rest drives out the
-// oldest, and no text is longer than it may be.
+// A repeated failure is counted and moves to the end. A new one evicts the oldest, and every text is truncated to the limit.
 func TestFailuresAreBounded(t *testing.T) {
 	var r Router
 	r.NoteFailure(Failure{What: LinkRefused, Reason: "r", Host: "::1:1", Link: "a"})

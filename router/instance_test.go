@@ -7,9 +7,8 @@ import (
 	"time"
 )
 
-// TestInstance: the instance of a router is the second that begins next (IR 2.3), and it makes itself
-// known to nobody before that: each start has one of its own, also within one second, or its
-// neighbours would take it for what it was (IR 2.11).
+// TestInstance: a router's instance is the next full second (IR 2.3), and it sends no HELLO before then. Neighbours can therefore
+// detect a restart, even within one second (IR 2.11).
 func TestInstance(t *testing.T) {
 	g := newRig(t, func(o *Options) { o.Mode = Interior })
 	instance := g.r.Nodes()[0].Instance

@@ -10,8 +10,8 @@ import (
 	"qdrouter/router/linkstate"
 )
 
-// TestStreamWithoutSections: what is no message at all is still passed on when it is long enough to
-// be a stream, and aborted when its sender goes, as with 1.19.
+// TestStreamWithoutSections: as in 1.19, data without message sections is forwarded if it is long enough to be streamed, and is
+// aborted when its sender disconnects.
 func TestStreamWithoutSections(t *testing.T) {
 	g := newRig(t, nil)
 	from, to := g.peer(nil), g.peer(nil)
@@ -26,8 +26,8 @@ func TestStreamWithoutSections(t *testing.T) {
 	}
 }
 
-// TestBalancedWeighsCosts: of many messages in one read, exactly as many stay as the cost of the way
-// out makes up for (RT F22).
+// TestBalancedWeighsCosts: of many messages in one read, the number that stay local is exactly the cost of the route to the remote
+// consumer (RT F22).
 func TestBalancedWeighsCosts(t *testing.T) {
 	r := &Router{}
 	const cost = 10
@@ -52,9 +52,8 @@ func TestBalancedWeighsCosts(t *testing.T) {
 	}
 }
 
-// TestUnderWay: what is under way to other routers is told by the index of the one that is next,
-// and nothing where there is nothing: in a long table that is the difference between a reply that
-// every client can hold and one that is cut off.
+// TestTransitOutstanding: deliveries in flight to other routers are reported by next-hop index, and the list is omitted if there
+// are none. Otherwise the reply for a large table would be truncated.
 func TestUnderWay(t *testing.T) {
 	a := &entry{}
 	want := func(byRouter []int64, sum int64) {
@@ -72,8 +71,8 @@ func TestUnderWay(t *testing.T) {
 	want([]int64{0, 5, 0, 7}, 12)
 }
 
-// TestDuplicateMulticast: a multicast counts only from the neighbour that is on the shortest path
-// from its origin, and never once it has been here (IR 3.4, 5.6).
+// TestDuplicateMulticast: a multicast is accepted only from the neighbour on the shortest path from its origin, and never if it has
+// already passed this router (IR 3.4, 5.6).
 func TestDuplicateMulticast(t *testing.T) {
 	r := &Router{node: "0/C"}
 	near := func(id string) *neighbour {
@@ -129,15 +128,15 @@ func TestDuplicateMulticast(t *testing.T) {
 	}
 }
 
-// TestStreamLinks: a stream to another router has a link of its own, a balanced one only where the
-// router offers to take such links; else it goes by its priority (IR 1.8).
+// TestStreamLinks: a stream to another router gets its own link. For a balanced address the router must offer streaming links;
+// otherwise the stream uses the data link of its priority (IR 1.8).
 func TestStreamLinks(t *testing.T) {
 	for _, tt := range []struct {
 		name    string
 		offered []amqp.Symbol
 		address string
 		hint    linkstate.Treatment
-		links   int // that we attach
+		links   int // that this router attaches
 	}{
 		{"balanced, offered", []amqp.Symbol{"ANONYMOUS-RELAY", "qd.streaming-links"}, "q", linkstate.TreatBalanced, 1},
 		{"balanced, offered as the only one", []amqp.Symbol{"qd.streaming-links"}, "q", linkstate.TreatBalanced, 1},

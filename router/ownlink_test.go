@@ -20,14 +20,13 @@ func (g *rig) container(name, id string, edit func(*ConnOptions)) *peer {
 	})
 }
 
-// inCore runs f in the core, and everything that comes of it.
+// inCore runs f in the core, and then runs the rig until it is idle.
 func (g *rig) inCore(f func(*Core)) {
 	g.r.InCore(f)
 	g.run()
 }
 
-// TestWatch: who waits for connections is told of those that match, by configured name, by
-// container id or by number, and of no others (RT L1, L2).
+// TestWatch: a watch is notified of exactly the connections that match by configured name, container id or number (RT L1, L2).
 func TestWatch(t *testing.T) {
 	g := newRig(t, nil)
 	var events []string
@@ -111,8 +110,7 @@ func TestAfter(t *testing.T) {
 	})
 }
 
-// TestStopWhileDue: a timer that is due already, its turn in the core not come yet, can still be
-// stopped.
+// TestStopWhileDue: a timer that has expired but not yet run in the core can still be stopped.
 func TestStopWhileDue(t *testing.T) {
 	g := newRig(t, nil)
 	g.r.InCore(func(k *Core) {
@@ -127,8 +125,8 @@ func TestStopWhileDue(t *testing.T) {
 	g.core()
 }
 
-// owner notes what it is told. With a hold it binds its link when the peer has attached, and it
-// answers detaches.
+// owner is a LinkOwner that records its callbacks and answers detaches. If it has a hold, it binds its link when the peer has
+// attached.
 type owner struct {
 	link   *Link
 	hold   *AddressHold
@@ -170,7 +168,7 @@ func incoming(address string) *amqp.Attach {
 	return &amqp.Attach{Name: RandomName(), Role: amqp.RoleReceiver, Source: &amqp.Source{Address: amqp.Some(address)}, Target: &amqp.Target{}}
 }
 
-// ask has the router attach a link. hold is the address to bind it to, "" = none.
+// attachOwn makes the router attach a link. hold is the address to bind it to; "" = none.
 func (g *rig) ask(p *peer, class SessionClass, a *amqp.Attach, hold string, phase int) *owner {
 	g.t.Helper()
 	o := &owner{}
@@ -186,7 +184,7 @@ func (g *rig) ask(p *peer, class SessionClass, a *amqp.Attach, hold string, phas
 	return o
 }
 
-// echo answers a router's attach as it came.
+// echo answers the router's attach with the same termini.
 func echo(e *end) {
 	a := *e.answer
 	e.l.Attach(&a)
@@ -198,8 +196,8 @@ func refuse(e *end) {
 	e.l.Detach(true, &amqp.Error{Condition: amqp.ErrCondNotFound, Description: "no queue"})
 }
 
-// TestOwnSessions: links of one class share a session, which is begun when it is first needed and
-// again when the peer ended it (RT E12, L35).
+// TestOwnSessions: links of one class share a session, which is begun on first use and again after the peer has ended it (RT E12,
+// L35).
 func TestOwnSessions(t *testing.T) {
 	g := newRig(t, nil)
 	p := g.container("broker", "A", nil)
@@ -230,8 +228,8 @@ func TestOwnSessions(t *testing.T) {
 	}
 }
 
-// TestLoneSessions: a link that is alone in its session gets the session of another such that has
-// gone, or a new one; where the peer allows none, it shares.
+// TestLoneSessions: a lone link reuses the session of a lone link that has ended, or gets a new one. If the peer allows no more
+// sessions, it shares one.
 func TestLoneSessions(t *testing.T) {
 	g := newRig(t, nil)
 	p := g.peer(func(o *ConnOptions, cfg *amqp.ConnConfig) { o.Role, cfg.ChannelMax = RoleRouteContainer, 4 })
@@ -266,8 +264,8 @@ func TestLoneSessions(t *testing.T) {
 	}
 }
 
-// TestRoutedSessions: far halves of routed links share a session when the near ones do, and no
-// other session, as long as there are few enough. What has no links any more is used again.
+// TestRoutedSessions: the far halves of routed links share a session exactly when the near halves do, up to the session limit.
+// Sessions without links are reused.
 func TestRoutedSessions(t *testing.T) {
 	for _, channelMax := range []uint16{65535, 30, 3} {
 		g, _, _ := routed(t)
@@ -320,7 +318,7 @@ func TestRoutedSessions(t *testing.T) {
 	}
 }
 
-// TestOwnSessionWithoutChannel: a peer that has no channel for one more session gets no link.
+// TestOwnSessionWithoutChannel: the attach fails if the peer has no channel for another session.
 func TestOwnSessionWithoutChannel(t *testing.T) {
 	g := newRig(t, nil)
 	p := g.peer(func(o *ConnOptions, cfg *amqp.ConnConfig) { o.Role, cfg.ChannelMax = RoleRouteContainer, 0 })
@@ -331,8 +329,8 @@ func TestOwnSessionWithoutChannel(t *testing.T) {
 	})
 }
 
-// TestOwnLinkAttach: what is asked for goes out as it is, but for what the router decides (RT
-// L10), and the owner gets the peer's attach whole.
+// TestOwnLinkAttach: the attach is sent unchanged, except for the fields that the router sets (RT L10), and the owner gets the
+// peer's complete attach.
 func TestOwnLinkAttach(t *testing.T) {
 	g := newRig(t, nil)
 	p := g.container("broker", "A", nil)
@@ -358,7 +356,7 @@ func TestOwnLinkAttach(t *testing.T) {
 	}
 }
 
-// TestOwnLinkRefused: the owner of a refused link is told the error, and the router answers.
+// TestOwnLinkRefused: the owner of a refused link gets the error, and the router answers the detach.
 func TestOwnLinkRefused(t *testing.T) {
 	for _, a := range []*amqp.Attach{outgoing("q"), incoming("q")} {
 		t.Run(a.Role.String(), func(t *testing.T) {
@@ -415,8 +413,8 @@ func TestOwnOutLink(t *testing.T) {
 	}
 }
 
-// TestOwnInLink: a bound in-link is a producer of its phase like any other: it has credit while
-// somebody receives, and what it brings bears the address as this network knows it (RT F1, A12).
+// TestOwnInLink: a bound in-link is an ordinary producer of its phase. It has credit while there is a consumer, and its messages
+// carry the network's name for the address (RT F1, A12).
 func TestOwnInLink(t *testing.T) {
 	g := newRig(t, nil, AddressConfig{Prefix: "q", Distribution: Balanced, EgressPhase: 1})
 	p := g.container("broker", "A", func(o *ConnOptions) { o.StripOut = true })
@@ -460,8 +458,8 @@ func TestOwnInLink(t *testing.T) {
 	}
 }
 
-// TestOwnDetach: a link that the router detaches goes at once; a message that was arriving on it is
-// aborted downstream when the peer has answered (RT E67, A9, F66).
+// TestOwnDetach: a link that the router detaches leaves service at once. A message that was arriving on it is aborted downstream
+// when the peer has answered (RT E67, A9, F66).
 func TestOwnDetach(t *testing.T) {
 	g := newRig(t, nil)
 	p := g.container("broker", "A", nil)
@@ -502,7 +500,7 @@ func TestOwnDetach(t *testing.T) {
 	}
 }
 
-// TestOwnDetachCrossed: when both ends detach at once the owner, who was first, hears nothing.
+// TestOwnDetachCrossed: when both ends detach at once, the owner gets no callback, because it detached first.
 func TestOwnDetachCrossed(t *testing.T) {
 	g := newRig(t, nil)
 	p := g.container("broker", "A", nil)
@@ -517,7 +515,7 @@ func TestOwnDetachCrossed(t *testing.T) {
 	}
 }
 
-// TestOwnLinkOverrun: a peer that sends without credit loses the link; the owner hears why.
+// TestOwnLinkOverrun: a peer that sends without credit loses the link, and the owner gets the error.
 func TestOwnLinkOverrun(t *testing.T) {
 	g := newRig(t, nil)
 	p := g.container("broker", "A", nil)

@@ -44,13 +44,13 @@ func (g *rig) routerPeerOffering(id string, offered []amqp.Symbol) (p *peer, to 
 	return p, to
 }
 
-// lastingNeighbours makes an interior router whose scripted neighbours need not greet again.
+// lastingNeighbours configures an interior router whose scripted neighbours need not repeat their HELLO.
 func lastingNeighbours(o *Options) {
 	o.Mode = Interior
 	o.Net = linkstate.Config{HelloInterval: time.Hour, HelloMaxAge: time.Hour, RAInterval: time.Hour, RAIntervalFlux: time.Hour, RemoteLSMaxAge: time.Hour}
 }
 
-// waysToAB waits until the neighbours A and B are reached, and A is a valid origin for B.
+// awaitRoutesToAB waits until the neighbours A and B are reachable, and A is a valid origin for B.
 func (g *rig) waysToAB() {
 	g.t.Helper()
 	eventually(g.t, "ways to both", func() bool {
@@ -64,8 +64,8 @@ func (g *rig) waysToAB() {
 	})
 }
 
-// TestEdgeCapacity: a link from an edge router, which carries what all its clients send to an address, has the credit
-// of one between routers (IR 6.2).
+// TestEdgeCapacity: a link from an edge router carries the messages of all its clients of an address, so it gets the credit of an
+// inter-router link (IR 6.2).
 func TestEdgeCapacity(t *testing.T) {
 	for configured, want := range map[uint32]uint32{0: routerCapacity, 8: 8} {
 		g := newRig(t, func(o *Options) { o.Mode = Interior })
@@ -77,7 +77,7 @@ func TestEdgeCapacity(t *testing.T) {
 	}
 }
 
-// TestRouterCapacity: what linkCapacity says is the credit of links from other routers too (IR 1.7).
+// TestRouterCapacity: linkCapacity also sets the credit of links from other routers (IR 1.7).
 func TestRouterCapacity(t *testing.T) {
 	for configured, want := range map[uint32]uint32{0: routerCapacity, 8: 8} {
 		g := newRig(t, func(o *Options) { o.Mode = Interior })
@@ -87,7 +87,7 @@ func TestRouterCapacity(t *testing.T) {
 		if got := l.l.Credit(); got != want {
 			t.Errorf("linkCapacity %d: credit %d, want %d", configured, got, want)
 		}
-		for range 6 { // nobody wants them; the credit is that of links that carry everybody's
+		for range 6 { // there is no consumer, but an inter-router link gets its credit back on receipt
 			l.transfer(&amqp.OutDelivery{Settled: true}, nil)
 		}
 		g.run()
@@ -97,8 +97,8 @@ func TestRouterCapacity(t *testing.T) {
 	}
 }
 
-// TestRouterCreditAfterAborts: a message that another router gives up costs the link nothing, whether
-// nothing of it came, a part, or so much that it had gone on (RT E46, F66).
+// TestRouterCreditAfterAborts: a message that another router aborts costs the link no credit, whether none of it had arrived, a
+// part, or enough to be forwarded (RT E46, F66).
 func TestRouterCreditAfterAborts(t *testing.T) {
 	const capacity = 8
 	g := newRig(t, func(o *Options) { o.Mode = Interior })
@@ -120,8 +120,8 @@ func TestRouterCreditAfterAborts(t *testing.T) {
 	}
 }
 
-// TestAdvertisementIsTakenInFirst: when a neighbour hears from us that another router has a consumer,
-// we know of it too, and what the neighbour then sends is not released (IR 2.13, RT F58).
+// TestAdvertisementIsAppliedBeforeRelay: this router knows of a remote consumer before it relays the update, so the neighbour's
+// next message is not released (IR 2.13, RT F58).
 func TestAdvertisementIsTakenInFirst(t *testing.T) {
 	g := newRig(t, lastingNeighbours)
 	a, fromA := g.routerPeer("A")
@@ -148,8 +148,8 @@ func TestAdvertisementIsTakenInFirst(t *testing.T) {
 	}
 }
 
-// TestLongControlMessage: one too long for a buffer is passed on over control links all the same,
-// as only there it counts as what it is (IR 2.2, 2.4).
+// TestLongControlMessage: a control message that exceeds a buffer is still relayed on control links, the only ones on which it is
+// recognised (IR 2.2, 2.4).
 func TestLongControlMessage(t *testing.T) {
 	g := newRig(t, lastingNeighbours)
 	_, fromA := g.routerPeer("A")

@@ -7,12 +7,12 @@ import (
 	"qdrouter/amqp"
 )
 
-// client is a peer of that user.
+// client returns a peer that is authenticated as user.
 func (g *rig) client(user string) *peer {
 	return g.peer(func(o *ConnOptions, cfg *amqp.ConnConfig) { o.User, o.Name, cfg.Hostname = user, "clients", "acme" })
 }
 
-// seenOff waits until the router has ended a connection, with a reason or without a word.
+// awaitClosed waits until the router has closed the connection, with the given reason or without a close frame.
 func (p *peer) seenOff(reason string) {
 	p.g.t.Helper()
 	eventually(p.g.t, "the end", func() bool { p.g.run(); return p.done })
@@ -27,7 +27,7 @@ func (p *peer) seenOff(reason string) {
 	}
 }
 
-// A client is told to go when what it sent has its outcome, and has no credit to send more: nothing is under way.
+// A sender's connection is closed once its messages have outcomes and it has no credit, so that nothing is in flight.
 func TestReconnectOfSender(t *testing.T) {
 	g := newRig(t, nil)
 	r := g.client("bob").receiver("q", 10)
@@ -41,7 +41,7 @@ func TestReconnectOfSender(t *testing.T) {
 	if !s.l.Drain {
 		t.Fatal("the sender keeps its credit")
 	}
-	last := s.sendN(1) // it was about to
+	last := s.sendN(1) // a message that was already in flight
 	s.l.Drained()
 	g.run()
 	if len(r.got) != 2 || s.p.closed != nil {
@@ -55,7 +55,8 @@ func TestReconnectOfSender(t *testing.T) {
 	wantSaid(t, slices.Concat(first, last), "accepted settled")
 }
 
-// A client gets no more messages, may settle what it has, and is told to go then; its answers come until the end.
+// A receiver gets no more messages, may settle those that it has, and is then closed. Replies to its dynamic address arrive until
+// the end.
 func TestReconnectOfReceiver(t *testing.T) {
 	g := newRig(t, nil)
 	s := g.client("bob").sender("q")
@@ -81,7 +82,7 @@ func TestReconnectOfReceiver(t *testing.T) {
 	wantSaid(t, slices.Concat(first, answer), "accepted settled")
 }
 
-// Whom it is for: clients that were there, by listener, user and vhost, but for who asks. Routers stay.
+// A reconnect selects existing clients by listener, user and vhost. The requester and routers stay connected.
 func TestReconnectOfWhom(t *testing.T) {
 	for _, tt := range []struct {
 		name string
@@ -120,7 +121,7 @@ func TestReconnectOfWhom(t *testing.T) {
 	}
 }
 
-// They go a few at a time. Who has not been told when it is deleted stays.
+// Clients are closed at a limited rate. Those that have not been reached when the reconnect is deleted stay connected.
 func TestReconnectInTurn(t *testing.T) {
 	g := newRig(t, nil)
 	var peers []*peer

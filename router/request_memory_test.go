@@ -7,7 +7,8 @@ import (
 	"qdrouter/amqp"
 )
 
-// A request of the permitted size is taken by an idle router with little messageMemory. Where it can never fit, the refusal says so.
+// An idle router with little messageMemory accepts a request of the permitted size. If a request can never fit, the refusal says
+// so.
 func TestLargeRequestWithLittleMemory(t *testing.T) {
 	for _, tt := range []struct {
 		memory int64

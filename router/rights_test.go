@@ -9,8 +9,8 @@ import (
 	"qdrouter/amqp"
 )
 
-// Policy sees the peer's open before ours goes out, which says what the peer may have; the connection's
-// vhost is its tenant (CFG P4, U2, SEC 7.2).
+// Policy sees the peer's open before the router's open, which carries the peer's limits, is sent. The connection's vhost is its
+// tenant (CFG P4, U2, SEC 7.2).
 func TestAdmission(t *testing.T) {
 	var asked []Opening
 	left := 0
@@ -43,8 +43,7 @@ func TestAdmission(t *testing.T) {
 	}
 }
 
-// A peer that is refused gets our open, a close behind it, and no reasons; it is cut if it does not
-// answer (CFG P11).
+// A refused peer gets an open and a close without the detailed reason. It is cut if it does not answer (CFG P11).
 func TestAdmissionRefused(t *testing.T) {
 	left := 0
 	g := newRig(t, func(o *Options) {
@@ -70,7 +69,7 @@ func TestAdmissionRefused(t *testing.T) {
 		t.Errorf("the log says %q", lines)
 	}
 
-	w := newWire() // and now one that only looks on
+	w := newWire() // a peer that never answers
 	c := g.r.NewConn(connOptions(g), w)
 	c.Begin()
 	c.Input(amqp.AppendFrame(nil, 0, 0, &amqp.Open{ContainerID: "mute"}))
@@ -81,7 +80,7 @@ func TestAdmissionRefused(t *testing.T) {
 	c.Done()
 }
 
-// underRights is a rig whose peers have these rights, and what they are refused.
+// underRights returns a rig whose peers have these rights, and the counters of their denials.
 func underRights(t *testing.T, rights Rights) (*rig, *Denials) {
 	denials := new(Denials)
 	rights.Group = "group 'staff' of vhost 'v'"
@@ -92,7 +91,7 @@ func underRights(t *testing.T, rights Rights) (*rig, *Denials) {
 	}), denials
 }
 
-// Who has one session too many for our open loses the connection; it counts where its limit stands.
+// A peer that exceeds the session limit loses the connection, and the denial is counted if policy set the limit.
 func TestSessionLimit(t *testing.T) {
 	g, denials := underRights(t, Rights{})
 	p := g.peer(nil)
@@ -106,7 +105,7 @@ func TestSessionLimit(t *testing.T) {
 	}
 }
 
-// What a peer attaches is judged by its rights (CFG P13 to P18, RT E26, E27).
+// A peer's attaches are checked against its rights (CFG P13 to P18, RT E26, E27).
 func TestRights(t *testing.T) {
 	all := Rights{Sources: address.NewList([]string{"in*"}), Targets: address.NewPatternList([]string{"out/*"}),
 		DynamicSource: true, AnonymousSender: true, WaypointLinks: true, FallbackLinks: true}
@@ -173,8 +172,8 @@ func TestRights(t *testing.T) {
 	}
 }
 
-// A limit counts the links that the peer has now: one that was refused, detached or has gone with its
-// session does not count, nor does one of the router (SEC 6.2). Who is refused, and by what, is known.
+// A link limit counts only the peer's current links: not those that were refused, detached or lost with their session, nor those
+// that the router attached (SEC 6.2). A refusal records the client and the setting.
 func TestLinkLimit(t *testing.T) {
 	g, denials := underRights(t, Rights{Sources: address.NewList([]string{"*"}), Targets: address.NewList([]string{"*"}), MaxSenders: 2, MaxReceivers: 1})
 	p := g.peer(func(o *ConnOptions, _ *amqp.ConnConfig) { o.User = "joe" })
@@ -220,8 +219,8 @@ func TestLinkLimit(t *testing.T) {
 	}
 }
 
-// Messages of an anonymous sender go where its targets are (CFG P21), and nobody says to be another (CFG
-// U6). Credit comes back for each that is refused.
+// An anonymous sender may send only to its targets (CFG P21), and no client may use another's user-id (CFG U6). The credit of each
+// refused message is returned.
 func TestMessageRights(t *testing.T) {
 	g, _ := underRights(t, Rights{Sources: address.NewList([]string{"*"}), Targets: address.NewList([]string{"open"}), AnonymousSender: true})
 	p := g.peer(func(o *ConnOptions, _ *amqp.ConnConfig) { o.User = "joe" })
@@ -276,7 +275,7 @@ func TestMessageRights(t *testing.T) {
 	}
 }
 
-// So does one of which no more comes than is too much (FC U28).
+// An unfinished message also ends the connection as soon as it exceeds the size limit (FC U28).
 func TestMessageSizeUnfinished(t *testing.T) {
 	g, _ := underRights(t, Rights{Sources: address.NewList([]string{"*"}), Targets: address.NewList([]string{"*"}), MaxMessageSize: 100_000})
 	p := g.peer(nil)
@@ -288,7 +287,7 @@ func TestMessageSizeUnfinished(t *testing.T) {
 	}
 }
 
-// One that was rejected beyond this router, where the limit is lower, is not rejected again here.
+// A message that a later router with a lower limit has rejected is not rejected a second time.
 func TestMessageSizeExceededBeyond(t *testing.T) {
 	g, _ := underRights(t, Rights{Sources: address.NewList([]string{"*"}), Targets: address.NewList([]string{"*"}), MaxMessageSize: 300_000})
 	p, q := g.peer(nil), g.peer(nil)
@@ -309,8 +308,8 @@ func TestMessageSizeExceededBeyond(t *testing.T) {
 	}
 }
 
-// A message that is too long ends the connection, whether it comes in one frame or many; who had part of it
-// sees it aborted, and what came before it has arrived (CFG P22, RT F68, SEC 6.7).
+// An oversized message ends the connection, whether it has one frame or many. A receiver that has part of it sees it aborted, and
+// earlier messages are delivered (CFG P22, RT F68, SEC 6.7).
 func TestMessageSize(t *testing.T) {
 	for _, limit := range []int{1000, 300_000} {
 		for _, routed := range []bool{false, true} {
@@ -330,7 +329,7 @@ func TestMessageSize(t *testing.T) {
 			if n := s.answer.MaxMessageSize.V; n != uint64(limit) {
 				t.Errorf("%s: our attach says %d", name, n)
 			}
-			body := strings.Repeat("x", limit-8) // and the section's head
+			body := strings.Repeat("x", limit-8) // leave space for the section header
 			s.transfer(&amqp.OutDelivery{}, plain(body))
 			last := s.transfer(&amqp.OutDelivery{}, plain(body+"y"))
 			g.run()

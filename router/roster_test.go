@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// A roster is a list whose entries can be found.
+// A Roster behaves like a plain list that is searched linearly.
 func TestRosterIsAList(t *testing.T) {
 	var s Roster[int]
 	var want []int

@@ -52,7 +52,7 @@ func BenchmarkRouted(b *testing.B) {
 	}
 }
 
-// TestNoAllocationsRouted: nor does passing on over a routed link allocate.
+// TestNoAllocationsRouted: forwarding over a routed link does not allocate.
 func TestNoAllocationsRouted(t *testing.T) {
 	if underRace {
 		t.Skip("pools forget under the race detector")

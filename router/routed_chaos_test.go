@@ -11,10 +11,9 @@ import (
 	"qdrouter/amqp"
 )
 
-// TestRoutedChaos: clients and containers attach, answer late or not as asked, refuse, send, settle,
-// drain, detach, end sessions and die at random, and hear of each other late. In the end all that was
-// asked is answered, both ends of each routed link have it or neither has, and nothing is left when the
-// clients have gone.
+// TestRoutedChaos: clients and containers randomly attach, answer late or differently, refuse, send, settle, drain, detach, end
+// sessions and die, and their frames are delayed. In the end every attach is answered, both ends agree on each routed link, and
+// nothing is left after the clients have disconnected.
 func TestRoutedChaos(t *testing.T) {
 	for i := range 150 {
 		seed := rand.Uint64()
@@ -123,7 +122,7 @@ func chaos(t *testing.T, seed uint64) {
 			l.Session.End(nil)
 		default:
 			if l.Role == amqp.RoleSender {
-				if rng.IntN(6) == 0 && l.Credit() > 0 && l.Session.OutWindow() > 60 { // more than may wait
+				if rng.IntN(6) == 0 && l.Credit() > 0 && l.Session.OutWindow() > 60 { // more than the backlog limit
 					l.Start(&amqp.OutDelivery{})
 					l.SendFrames(&amqp.OutDelivery{}, true, true, plain(string(make([]byte, rng.IntN(800000)))), 1<<30)
 				}
@@ -152,7 +151,7 @@ func chaos(t *testing.T, seed uint64) {
 		switch rng.IntN(4) {
 		case 0:
 			g.run()
-		case 1: // some hear, others do not
+		case 1: // only some peers read
 			for _, p := range g.peers {
 				if rng.IntN(2) == 0 {
 					p.pump()
@@ -176,7 +175,7 @@ func chaos(t *testing.T, seed uint64) {
 			}
 			if rng.IntN(2) == 0 {
 				e := p.attach(amqp.RoleSender, amqp.Attach{Source: &amqp.Source{}, Target: &amqp.Target{Address: amqp.Some("lr"), ExpiryPolicy: expiry}})
-				if rng.IntN(8) == 0 { // against the rules
+				if rng.IntN(8) == 0 { // a protocol violation
 					e.l.Start(&amqp.OutDelivery{})
 					e.l.SendFrames(&amqp.OutDelivery{}, true, rng.IntN(2) == 0, plain("a"), 1<<20)
 				}
@@ -237,7 +236,7 @@ func chaos(t *testing.T, seed uint64) {
 		p.holdWin = false
 		p.eng.Sessions(func(s *amqp.Session) { s.FlowDue() })
 	}
-	// All that waits is answered; then both ends agree on every link.
+	// Answer all pending attaches. Both ends must then agree on every link.
 	g.run()
 	for len(pending) > 0 {
 		list := pending

@@ -30,7 +30,7 @@ func TestRoutedStress(t *testing.T) {
 	}
 	var stop atomic.Bool
 	var clientsDone, containerDone sync.WaitGroup
-	seen := map[*end]int{} // deliveries of it that the container has settled
+	seen := map[*end]int{} // deliveries on the link that the container has settled
 	containerDone.Go(func() {
 		rng := rand.New(rand.NewPCG(seed, 99))
 		given := map[*end]bool{}
@@ -118,7 +118,7 @@ func TestRoutedStress(t *testing.T) {
 	stop.Store(true)
 	containerDone.Wait()
 	g.run()
-	for _, e := range container.asked { // what came last
+	for _, e := range container.asked { // the last arrivals
 		if e.l.Role == amqp.RoleReceiver && e.live() {
 			for ; seen[e] < len(e.got) && e.got[seen[e]].whole; seen[e]++ {
 				if d := e.got[seen[e]]; !d.settled {
@@ -214,7 +214,7 @@ func sendSome(e *end, rng *rand.Rand, sent map[deliveryKey]*sent) {
 	}
 }
 
-// live reports whether the end is attached, in a session that is.
+// live reports whether the end is attached and its session has not ended.
 func (e *end) live() bool { return e.l.Attached() && !e.l.Session.Ended() }
 
 func newSent(id amqp.Serial) *sent { return &sent{id: id} }

@@ -47,7 +47,7 @@ func (r routeTo) Route(q *LinkQuery) *RoutedLink {
 // attach with its own termini.
 func routed(t testing.TB) (g *rig, client, container *peer) { return routedWith(t, nil) }
 
-// routedWith is routed with both peers' options changed by edit, if there is one.
+// routedWith is routed with both peers' options changed by edit, unless that is nil.
 func routedWith(t testing.TB, edit func(*ConnOptions, *amqp.ConnConfig)) (g *rig, client, container *peer) {
 	g = newRig(t, nil)
 	if edit == nil {
@@ -91,8 +91,8 @@ func routedReceiver(t testing.TB, client, container *peer, credit uint32) (near,
 	return near, container.asked[n]
 }
 
-// TestRoutedAttachWaits: the client's attach is answered when the far end has answered, with what
-// that said, and not before; the far link is named after the client's container (RT L7, L8, L11).
+// TestRoutedAttachWaits: the client's attach is answered only after the far end's, and with the far end's termini. The far link's
+// name includes the client's container id (RT L7, L8, L11).
 func TestRoutedAttachWaits(t *testing.T) {
 	g, client, container := routed(t)
 	container.onAttach = nil
@@ -133,8 +133,8 @@ func TestRoutedAttachWaits(t *testing.T) {
 	}
 }
 
-// TestRoutedCredit: the sender has the credit that the receiver gave and none of the router's
-// (RT L26); a decrease is not passed on (E53), and no increment twice.
+// TestRoutedCredit: the sender has the receiver's credit and none from the router (RT L26). A decrease is not forwarded (E53), and
+// no increment is forwarded twice.
 func TestRoutedCredit(t *testing.T) {
 	g, client, container := routed(t)
 	near, far := routedSender(t, client, container)
@@ -155,10 +155,10 @@ func TestRoutedCredit(t *testing.T) {
 	}
 	credit(2)
 	wantBodies(t, far, "0", "1", "2", "3", "4", "5")
-	far.l.Choked = true // as if it had taken back what is left
+	far.l.Choked = true // as if it had revoked the remaining credit
 	far.l.FlowDue()
 	credit(2)
-	near.send("kept") // the receiver has taken this one back: it waits at the router
+	near.send("kept") // the receiver has revoked this credit, so the message waits at the router
 	g.run()
 	wantBodies(t, far, "0", "1", "2", "3", "4", "5")
 	far.l.Choked = false
@@ -169,7 +169,7 @@ func TestRoutedCredit(t *testing.T) {
 	credit(5)
 }
 
-// TestRoutedGreatCredit: a receiver without a limit gives 2^32-1; serial numbers allow half of it.
+// TestRoutedGreatCredit: a receiver without a limit gives 2^32-1 credit, but serial number arithmetic allows only half of that.
 func TestRoutedGreatCredit(t *testing.T) {
 	g, client, container := routed(t)
 	near, far := routedSender(t, client, container)
@@ -219,7 +219,7 @@ func TestRoutedDrain(t *testing.T) {
 	if far.l.Credit() != 5 || far.l.Drain {
 		t.Errorf("after the drain the sender has credit %d, drain %v", far.l.Credit(), far.l.Drain)
 	}
-	// A drain when there is no credit is answered at once; while credit comes, it takes only its own.
+	// A drain without credit is answered at once. If new credit is in flight, the drain consumes only the earlier credit.
 	near.l.Draining = true
 	near.l.FlowDue()
 	g.run()
@@ -243,7 +243,7 @@ func TestRoutedDrain(t *testing.T) {
 	}
 }
 
-// TestRoutedMessages: tag, format, state, settled flag and every octet are kept (RT L28, F85, F86).
+// TestRoutedMessages: the tag, format, state, settled flag and every payload byte are preserved (RT L28, F85, F86).
 func TestRoutedMessages(t *testing.T) {
 	g, client, container := routed(t)
 	near, far := routedSender(t, client, container)
@@ -286,8 +286,7 @@ func TestRoutedMessages(t *testing.T) {
 	}
 }
 
-// TestRoutedOutcomes: what either side says reaches the other, with and without settlement, octet
-// for octet (RT F70 to F76, L29).
+// TestRoutedOutcomes: delivery states from either side reach the other byte for byte, settled or not (RT F70 to F76, L29).
 func TestRoutedOutcomes(t *testing.T) {
 	described := func(code uint64, fields ...any) amqp.Raw {
 		return amqp.AppendValue(nil, amqp.Described{Descriptor: code, Value: amqp.List(fields)})
@@ -356,7 +355,7 @@ func TestRoutedOutcomes(t *testing.T) {
 		container.sayAs(first, received, false)
 		container.sayAs(first, nil, true)
 		near.say(1, 1, amqp.StateAccepted, false)
-		container.sayAs(second, nil, true) // three ways (F70)
+		container.sayAs(second, nil, true) // three-way settlement (F70)
 		if got := near.got[0].said; !slices.Equal(got, []string{"received 3 77", "nothing settled"}) {
 			t.Errorf("of the first was said %q", got)
 		}
@@ -370,14 +369,14 @@ func TestRoutedOutcomes(t *testing.T) {
 	})
 }
 
-// sayAs tells the router the sender's state of a delivery of the session that the router began.
+// sayAs sends the sender's state of a delivery in the session that the router began.
 func (p *peer) sayAs(x *sent, state amqp.Raw, settled bool) {
 	s := p.asked[0].l.Session
 	s.Dispose(amqp.RoleSender, x.id, x.id, settled, state)
 	p.g.run()
 }
 
-// TestRoutedFaults: messages that cannot be are rejected here, and use no credit (RT E54, E62).
+// TestRoutedFaults: malformed messages are rejected by the router and use no credit (RT E54, E62).
 func TestRoutedFaults(t *testing.T) {
 	g, client, container := routed(t)
 	near, far := routedSender(t, client, container)
@@ -414,8 +413,7 @@ func TestRoutedFaults(t *testing.T) {
 	near.send("good")
 	g.run()
 	wantBodies(t, far, "good")
-	// What streams and has no sections at all is none of a router's business, as with messages
-	// that the router forwards by address; 1.19's users abort such.
+	// A streamed message without any sections is forwarded, as in message routing. Users of 1.19 send and abort such messages.
 	text := bytes.Repeat([]byte("no"), 35000)
 	near.transfer(&amqp.OutDelivery{}, text)
 	g.run()
@@ -424,7 +422,7 @@ func TestRoutedFaults(t *testing.T) {
 	}
 }
 
-// TestRoutedHeaderInPieces: a message goes on once its header is here, however it is cut (RT F59).
+// TestRoutedHeaderInPieces: a message is forwarded once its header has arrived, however it is split into frames (RT F59).
 func TestRoutedHeaderInPieces(t *testing.T) {
 	g, client, container := routed(t)
 	near, far := routedSender(t, client, container)
@@ -447,8 +445,8 @@ func TestRoutedHeaderInPieces(t *testing.T) {
 	}
 }
 
-// TestRoutedAbort: of an aborted message the receiver sees the abort when it has seen a part, else
-// nothing; then its credit and the sender's are as before (RT F66, FC U12).
+// TestRoutedAbort: the receiver sees an abort only if it has received part of the message. Otherwise it sees nothing, and the
+// credit of both ends is unchanged (RT F66, FC U12).
 func TestRoutedAbort(t *testing.T) {
 	g, client, container := routed(t)
 	near, far := routedSender(t, client, container)
@@ -464,7 +462,7 @@ func TestRoutedAbort(t *testing.T) {
 	if !far.got[0].aborted || near.l.Credit() != 9 || far.l.CreditOut() != 9 {
 		t.Errorf("aborted %v, credit %d and %d", far.got[0].aborted, near.l.Credit(), far.l.CreditOut())
 	}
-	// Nothing of it has gone: the container reads nothing.
+	// None of it has been sent, because the container is not reading.
 	container.w.fill(0)
 	for range 40 {
 		near.transfer(&amqp.OutDelivery{Settled: true}, append(plain(""), make([]byte, 1000)...))
@@ -495,8 +493,7 @@ func TestRoutedAbort(t *testing.T) {
 	}
 }
 
-// TestRoutedDetach: each detach goes to the other end with its error and closed flag, and what that
-// answers comes back (RT L31).
+// TestRoutedDetach: each detach reaches the other end with its error and closed flag, and the answer comes back (RT L31).
 func TestRoutedDetach(t *testing.T) {
 	fault := &amqp.Error{Condition: "my:reason", Description: "why", Info: amqp.AppendValue(nil, amqp.Map{{Key: amqp.Symbol("k"), Value: "v"}})}
 	for _, sender := range []bool{true, false} {
@@ -541,7 +538,7 @@ func TestRoutedDetach(t *testing.T) {
 	}
 }
 
-// TestRoutedDetachCrossed: both ends detach at a time; each has the other's word.
+// TestRoutedDetachCrossed: both ends detach at the same time, and each gets the other's detach.
 func TestRoutedDetachCrossed(t *testing.T) {
 	g, client, container := routed(t)
 	near, far := routedSender(t, client, container)
@@ -557,8 +554,8 @@ func TestRoutedDetachCrossed(t *testing.T) {
 	}
 }
 
-// TestRoutedDetachBehindMessages: what a sender sent before it detached reaches the receiver before
-// the detach, though that reads slowly; a message in progress is aborted (RT L32).
+// TestRoutedDetachBehindMessages: messages that were sent before a detach reach a slow receiver before the detach. A message in
+// progress is aborted (RT L32).
 func TestRoutedDetachBehindMessages(t *testing.T) {
 	g, client, container := routed(t)
 	near, far := routedSender(t, client, container)
@@ -591,8 +588,7 @@ func TestRoutedDetachBehindMessages(t *testing.T) {
 	}
 }
 
-// TestRoutedLost: the loss of one end is told to the other (RT L33); deliveries that have no outcome
-// get one before (L34).
+// TestRoutedLost: the loss of one end is reported to the other (RT L33), after an outcome for each delivery that had none (L34).
 func TestRoutedLost(t *testing.T) {
 	const text = "Connectivity to the peer container was lost"
 	t.Run("container", func(t *testing.T) {
@@ -686,7 +682,7 @@ func TestRoutedLost(t *testing.T) {
 			far.l.Detach(true, nil)
 		}
 		g.run()
-		if e.detach == nil { // behind an attach, without which it would break the protocol
+		if e.detach == nil { // the detach must follow an attach
 			t.Error("the client's detach was not answered")
 		}
 		if n := len(g.links()); n != 0 {
@@ -695,7 +691,7 @@ func TestRoutedLost(t *testing.T) {
 	})
 }
 
-// TestRoutedRefused: the far end's refusal is the client's, attach before detach (U08 e).
+// TestRoutedRefused: the far end's refusal reaches the client as an attach followed by a detach (U08 e).
 func TestRoutedRefused(t *testing.T) {
 	g, client, container := routed(t)
 	fault := &amqp.Error{Condition: "my:no", Description: "not here"}
@@ -723,8 +719,8 @@ func TestRoutedRefused(t *testing.T) {
 	}
 }
 
-// TestRoutedRefusedTogether: a container that refuses several senders in one write is answered for each,
-// and each client is told in order.
+// TestRoutedRefusedTogether: a container that refuses several senders in one write gets an answer for each, and the clients are
+// refused in order.
 func TestRoutedRefusedTogether(t *testing.T) {
 	g, client, container := routed(t)
 	container.onAttach = nil
@@ -749,9 +745,8 @@ func TestRoutedRefusedTogether(t *testing.T) {
 	}
 }
 
-// TestRoutedReceiverBlocked: what waits for a receiver that does not read is bounded: its sender is
-// told that there is no credit, and then that there is what it has not used. The other routed links
-// of the container go on.
+// TestRoutedReceiverBlocked: the backlog of a receiver that does not read is bounded. The sender's credit is suspended, and the
+// unused part is restored later. The container's other routed links continue.
 func TestRoutedReceiverBlocked(t *testing.T) {
 	g, client, container := routed(t)
 	near, far := routedReceiver(t, client, container, 100000)
@@ -792,9 +787,8 @@ func TestRoutedReceiverBlocked(t *testing.T) {
 	}
 }
 
-// TestRoutedStreamBlocked: a single message without end to a receiver that does not read ends up in
-// the session window; the socket is read all the same, and the links of another client are in another
-// session.
+// TestRoutedStreamBlocked: an endless message to a receiver that does not read eventually closes the session window. The socket is
+// still read, and another client's links continue in another session.
 func TestRoutedStreamBlocked(t *testing.T) {
 	g, client, container := routed(t)
 	near, far := routedReceiver(t, client, container, 10)
@@ -838,8 +832,7 @@ func TestRoutedStreamBlocked(t *testing.T) {
 	}
 }
 
-// TestRoutedSettledByReceiver: a receiver that wants settled deliveries gets them, and the sender is
-// told accepted (RT F75).
+// TestRoutedSettledByReceiver: a receiver that asks for settled deliveries gets them, and the sender gets accepted (RT F75).
 func TestRoutedSettledByReceiver(t *testing.T) {
 	g, client, container := routed(t)
 	e := client.attach(amqp.RoleReceiver, amqp.Attach{SndSettleMode: amqp.Some(amqp.SndSettleModeSettled),
@@ -854,8 +847,8 @@ func TestRoutedSettledByReceiver(t *testing.T) {
 	wantSaid(t, []*sent{x}, "accepted settled")
 }
 
-// TestRoutedBeyondCredit: what a broker sends beyond the credit waits for the client's next, and comes whole
-// (CFG R25).
+// TestRoutedBeyondCredit: messages that a broker sends beyond the credit wait for the client's next credit, and arrive intact (CFG
+// R25).
 func TestRoutedBeyondCredit(t *testing.T) {
 	g, client, container := routed(t)
 	near, far := routedReceiver(t, client, container, 10)
@@ -879,7 +872,7 @@ func TestRoutedBeyondCredit(t *testing.T) {
 	}
 }
 
-// TestRoutedOverrun: a sender without end beyond its credit loses the link, and the far end is told.
+// TestRoutedOverrun: a sender that keeps sending beyond its credit loses the link, and the far end is detached.
 func TestRoutedOverrun(t *testing.T) {
 	g, client, container := routed(t)
 	near, far := routedSender(t, client, container)
@@ -888,7 +881,7 @@ func TestRoutedOverrun(t *testing.T) {
 		near.sendAnyway("a")
 	}
 	g.run()
-	far.grant(100) // the detach comes behind what it has not taken yet
+	far.grant(100) // the detach follows the queued messages
 	g.run()
 	if d := near.detach; d == nil || d.Error == nil || d.Error.Condition != amqp.ErrCondTransferLimitExceeded {
 		t.Errorf("the sender was told %+v", d)
@@ -901,8 +894,8 @@ func TestRoutedOverrun(t *testing.T) {
 	}
 }
 
-// TestRoutedOverrunEarly: so does one that sends before there is an answer to its attach, and it is told
-// at once, whatever the far end does.
+// TestRoutedOverrunEarly: a sender that overruns its credit before its attach is answered loses the link at once, whatever the far
+// end does.
 func TestRoutedOverrunEarly(t *testing.T) {
 	g, client, container := routed(t)
 	container.onAttach = nil
@@ -933,8 +926,7 @@ func TestRoutedOverrunEarly(t *testing.T) {
 	}
 }
 
-// TestRoutedCounts: routed deliveries count as received and sent on (RT 6.3), and a routed link costs
-// nothing of what others are counted by.
+// TestRoutedCounts: routed deliveries count as ingress and egress (RT 6.3), and do not affect the other counters.
 func TestRoutedCounts(t *testing.T) {
 	g, client, container := routed(t)
 	near, far := routedSender(t, client, container)
@@ -959,8 +951,8 @@ func TestRoutedCounts(t *testing.T) {
 	}
 }
 
-// TestRoutedSameName: two peers that call themselves and their links the same are two links at the
-// container, though the name can be only one's (RT E8).
+// TestRoutedSameName: two peers with the same container id and link name get two links with different names at the container (RT
+// E8).
 func TestRoutedSameName(t *testing.T) {
 	g, client, container := routed(t)
 	twin := g.peer(func(_ *ConnOptions, cfg *amqp.ConnConfig) { cfg.ContainerID = "client" })
@@ -983,8 +975,8 @@ func TestRoutedSameName(t *testing.T) {
 	}
 }
 
-// TestRoutedAddresses: the addresses of link routes come and go with those who serve them, and other
-// routers' are told to link routing (IR 2.12, 2.13).
+// TestRoutedAddresses: a link route's address exists while it is served, and the routes of other routers are reported to link
+// routing (IR 2.12, 2.13).
 func TestRoutedAddresses(t *testing.T) {
 	g := newRig(t, func(o *Options) { o.Mode = Interior })
 	var told []string
@@ -1037,9 +1029,8 @@ func (l learner) Learned(key address.Key, router string, index int, serves bool)
 	*l.told = append(*l.told, fmt.Sprint(key, " ", router, " ", index, " ", serves))
 }
 
-// TestRoutedAttachTooLong: an attach whose termini or name do not fit into a frame of the container is
-// refused; it would cost the connection with all links on it, and a link without its filter is another
-// one than was asked for. What a link can do without is left out.
+// TestRoutedAttachTooLong: an attach whose termini or name do not fit into the container's frame size is refused. Sending it would
+// end the connection with all its links, and dropping a filter would change the link's meaning. Optional fields are dropped.
 func TestRoutedAttachTooLong(t *testing.T) {
 	g, client, _ := routed(t)
 	container := g.peer(func(o *ConnOptions, cfg *amqp.ConnConfig) { o.Role, cfg.MaxFrameSize = RoleRouteContainer, 512 })
@@ -1070,9 +1061,8 @@ func TestRoutedAttachTooLong(t *testing.T) {
 	}
 }
 
-// TestRoutedAnswerTooLong: a container's attach that does not fit into a frame of the client is a refusal
-// of that link, of which both hear; the client's connection and its other links go on. A container's
-// refusal is told whatever has to be left out of it.
+// TestRoutedAnswerTooLong: if a container's attach does not fit into the client's frame size, both ends of that link are detached.
+// The client's connection and its other links continue. A container's refusal is always forwarded, shortened if necessary.
 func TestRoutedAnswerTooLong(t *testing.T) {
 	g, _, container := routed(t)
 	client := g.peer(func(_ *ConnOptions, cfg *amqp.ConnConfig) { cfg.MaxFrameSize = 512 })
@@ -1125,8 +1115,8 @@ func TestRoutedAnswerTooLong(t *testing.T) {
 	}
 }
 
-// TestAnswerTooLong: so it is with links that are not routed, whose answer says what the attach said
-// (RT E14); a peer may send longer frames than it takes.
+// TestAnswerTooLong: the same holds for links that are not routed, whose answer repeats the attach (RT E14). A peer may send larger
+// frames than it accepts.
 func TestAnswerTooLong(t *testing.T) {
 	g := newRig(t, nil)
 	client := g.peer(func(_ *ConnOptions, cfg *amqp.ConnConfig) { cfg.MaxFrameSize = 512 })
@@ -1157,9 +1147,8 @@ func TestAnswerTooLong(t *testing.T) {
 	}
 }
 
-// TestRoutedHandleMax: a container that takes only so many links in a session gets no more there, not
-// even while its begin, which says so, is under way; the others are in further sessions (AMQP 1.0 part
-// 2 §2.7.2). What ends gives room again.
+// TestRoutedHandleMax: a container's handle-max is respected, even while the begin that announces it is in flight. Further links
+// use further sessions (AMQP 1.0 part 2 §2.7.2), and the handles of ended links are reused.
 func TestRoutedHandleMax(t *testing.T) {
 	for _, limit := range []uint32{4, 255} {
 		g, client, _ := routed(t)
@@ -1171,7 +1160,7 @@ func TestRoutedHandleMax(t *testing.T) {
 		}
 		g.r.SetLinkRouting(routeTo{g, container})
 		if limit < 255 {
-			client.sender("lr") // the begin has come
+			client.sender("lr") // the begin has arrived
 		}
 		count := int(limit) * 3
 		attach := func() (list []*end) {

@@ -58,12 +58,12 @@ func traced(body string) []byte {
 	return withProperties(body, amqp.MapEntry{Key: "traceparent", Value: testParent})
 }
 
-// calledBy has a peer call itself that.
+// calledBy sets a peer's container id.
 func calledBy(container string) func(*ConnOptions, *amqp.ConnConfig) {
 	return func(_ *ConnOptions, c *amqp.ConnConfig) { c.ContainerID = container }
 }
 
-// A message whose sender is traced has one span, which tells who got it, what became of it and for whom it waited.
+// A traced message has one span, which records its receivers, its outcome and its waits.
 func TestSpanTellsWhatBecameOfAMessage(t *testing.T) {
 	refusal := amqp.Raw(amqp.AppendRejected(nil, &amqp.Error{Condition: "x:no", Description: "not today"}))
 	tests := []struct {
@@ -148,7 +148,7 @@ func TestSpanTellsWhatBecameOfAMessage(t *testing.T) {
 	}
 }
 
-// The context of a trace is found where clients put it, and a trace that its sender does not keep is left alone.
+// The trace context is found wherever clients put it, and an unsampled trace is ignored.
 func TestTraceContextOfClients(t *testing.T) {
 	annotated := func(key, inner, value string) []byte {
 		m := amqp.Message{MessageAnnotations: amqp.Map{{Key: amqp.Symbol(key), Value: amqp.Map{{Key: inner, Value: value}}}}, Body: "x"}
@@ -193,7 +193,7 @@ func TestTraceContextOfClients(t *testing.T) {
 	}
 }
 
-// Which traces a router tells of depends on their ids alone.
+// Only the trace id decides whether a router reports a trace.
 func TestShareOfTraces(t *testing.T) {
 	half := &Tracing{Share: 0.5}
 	for last, want := range map[byte]bool{0: true, 0x7f: true, 0x80: false, 0xff: false} {

@@ -9,8 +9,8 @@ import (
 	"qdrouter/amqp"
 )
 
-// TestCounts: what links, addresses and the router count of every kind of outcome (RT section
-// 6), and the totals in the log when a link goes (RT S2).
+// TestCounts: the counters of links, addresses and the router for every outcome (RT section 6), and the totals that are logged when
+// a link ends (RT S2).
 func TestCounts(t *testing.T) {
 	g := newRig(t, nil)
 	a, b := g.peer(nil), g.peer(nil)
@@ -73,7 +73,7 @@ func TestCounts(t *testing.T) {
 	}
 }
 
-// How a link went begins its last line: with a client that left politely, or with one that was lost (RT S2).
+// A link's last log line starts with how it ended: by an orderly close or by connection loss (RT S2).
 func TestLastLineOfLink(t *testing.T) {
 	for want, leave := range map[string]func(*peer){
 		"Link detached":                      func(p *peer) { p.ends[0].close() },
@@ -92,8 +92,7 @@ func TestLastLineOfLink(t *testing.T) {
 	}
 }
 
-// TestZeroCreditSince: a link knows since when it is without credit, and forgets it when there
-// is some (RT 6.1, S5).
+// TestZeroCreditSince: a link records when its credit ran out, and resets that when credit arrives (RT 6.1, S5).
 func TestZeroCreditSince(t *testing.T) {
 	g := newRig(t, nil)
 	a := g.peer(func(o *ConnOptions, _ *amqp.ConnConfig) { o.LinkCapacity = 2 })

@@ -16,8 +16,8 @@ func (s *serving) Route(*LinkQuery) *RoutedLink                        { return 
 func (s *serving) CostsChanged()                                       {}
 func (s *serving) Learned(address.Key, string, int, bool)              {}
 
-// TestManyStrays: strays are detached some at a time, be they at one address or each at its own, and as
-// long as they are strays (RT L37).
+// TestManyStrays: strays are detached in batches, whether they share an address or not, and only while they are still strays (RT
+// L37).
 func TestManyStrays(t *testing.T) {
 	for _, senders := range []bool{true, false} {
 		for _, addresses := range []int{1, 2 * straysAtOnce} {
@@ -63,8 +63,7 @@ func TestManyStrays(t *testing.T) {
 	}
 }
 
-// TestStrayHalfSent: what has come of a stray sender's message belongs to the reader of its connection,
-// which gives it up when the peer has answered the detach.
+// TestStrayHalfSent: the reader owns a stray sender's partial message, and discards it when the peer has answered the detach.
 func TestStrayHalfSent(t *testing.T) {
 	g, s, r := streamRig(t, 10)
 	routing := &serving{}

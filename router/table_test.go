@@ -11,8 +11,7 @@ import (
 	"qdrouter/address"
 )
 
-// TestConsumers: what readers have of the consumers of an address stays as it was, whoever comes and
-// goes.
+// TestConsumers: a reader's snapshot of an address's consumers is not affected by later additions and removals.
 func TestConsumers(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		type view struct {
@@ -52,8 +51,7 @@ func TestConsumers(t *testing.T) {
 	})
 }
 
-// TestConsumersCost: one consumer that comes or goes does not copy all there are. What is copied has
-// to be allocated, and that can be counted.
+// TestConsumersCost: adding or removing one consumer does not copy the whole set. The test measures this by allocations.
 func TestConsumersCost(t *testing.T) {
 	octets := func(n int) uint64 {
 		var s consumers
@@ -76,8 +74,7 @@ func TestConsumersCost(t *testing.T) {
 	}
 }
 
-// TestAddressConfigRefusals: what an address configuration is refused with (RT F8 to F13, F15,
-// F42).
+// TestAddressConfigRefusals: the errors for invalid address configurations (RT F8 to F13, F15, F42).
 func TestAddressConfigRefusals(t *testing.T) {
 	g := newRig(t, nil, AddressConfig{Name: "one", Prefix: "a/b", Priority: -1}, AddressConfig{Pattern: "x.#.*", Priority: -1})
 	tests := []struct {
@@ -127,8 +124,7 @@ func TestAddressConfigRefusals(t *testing.T) {
 	}
 }
 
-// TestAddressConfigs: entries are listed in the order they came, found by identity, and free to
-// be made again when they are gone.
+// TestAddressConfigs: entries are listed in order of creation, found by identity, and can be recreated after deletion.
 func TestAddressConfigs(t *testing.T) {
 	g := newRig(t, nil)
 	add := func(c AddressConfig) AddressConfig {
@@ -171,7 +167,7 @@ func TestAddressConfigs(t *testing.T) {
 	}
 }
 
-// TestWaypointPhases: what the waypoint capabilities stand for (RT E37).
+// TestWaypointPhases: the phases that the waypoint capabilities select (RT E37).
 func TestWaypointPhases(t *testing.T) {
 	tests := []struct {
 		capability       string

@@ -10,7 +10,7 @@ import (
 	"qdrouter/amqp"
 )
 
-// inUse is the interior router whose connection the edge router uses, -1 for none.
+// activeInterior returns the index of the interior router on the active uplink, or -1.
 func (s *site) inUse() int {
 	c := s.edge.r.uplink.Load()
 	for i := range s.interiors {
@@ -21,8 +21,8 @@ func (s *site) inUse() int {
 	return -1
 }
 
-// TestEdgeLeavesWhoRefuses: an edge router whose interior router refuses a link that it needs goes over to another one,
-// and where all refuse it stays and says so, until there is one that may not (EDGE 5.6).
+// TestEdgeFailsOverOnRefusal: an edge router fails over when its interior router refuses a required link. If all refuse, it stays
+// and reports the reason until another router is available (EDGE 5.6).
 func TestEdgeLeavesWhoRefuses(t *testing.T) {
 	s := newSite(t, 3)
 	refuse := func(to int, on bool) {
@@ -57,7 +57,7 @@ func TestEdgeLeavesWhoRefuses(t *testing.T) {
 	good.cut()
 	want("it is lost", 0, true)
 	refuse(1, false)
-	s.joints[len(s.joints)-1].cut() // that router starts again
+	s.joints[len(s.joints)-1].cut() // that router restarts
 	s.connect(1)
 	want("policy has changed", 1, false)
 
@@ -70,8 +70,8 @@ func TestEdgeLeavesWhoRefuses(t *testing.T) {
 	}
 }
 
-// TestEdgeLeavesWhoHangs: an edge router does not wait for the idle time-out of an interior router that has stopped to
-// answer its heartbeats, if there is another one, and if it is not the line that is slow (EDGE 1.4).
+// TestEdgeFailsOverWhenUnresponsive: an edge router whose heartbeats go unanswered fails over before the idle timeout, if there is
+// another interior router and the network is not merely slow (EDGE 1.4).
 func TestEdgeLeavesWhoHangs(t *testing.T) {
 	const second = int64(1e9)
 	for _, tt := range []struct {
@@ -110,8 +110,8 @@ func TestEdgeLeavesWhoHangs(t *testing.T) {
 	}
 }
 
-// TestEdgeLeavesWhoDoesNotServe: an interior router that opens the connection, lives, and never answers anything is left
-// when there is another one, though it does not answer the close either (EDGE 5.6).
+// TestEdgeFailsOverWithoutLinks: an edge router leaves an interior router that keeps the connection alive but answers no attach, if
+// there is another one, even if the close is not answered either (EDGE 5.6).
 func TestEdgeLeavesWhoDoesNotServe(t *testing.T) {
 	s := newSite(t, 1)
 	idle := s.edge.peer(func(o *ConnOptions, _ *amqp.ConnConfig) { o.Role, o.Host = RoleEdge, "interior:idle" })
@@ -126,7 +126,7 @@ func TestEdgeLeavesWhoDoesNotServe(t *testing.T) {
 		t.Fatal("the only connection is given up")
 	}
 	s.connect(0)
-	idle.w.fill(0) // it reads nothing any more, not even the close
+	idle.w.fill(0) // it stops reading, and misses even the close
 	pass(2 * attachLimit)
 	pass(2*attachLimit + closeWait)
 	s.edge.run()
@@ -135,8 +135,7 @@ func TestEdgeLeavesWhoDoesNotServe(t *testing.T) {
 	}
 }
 
-// TestHeartbeatOvertakes: on a slow line the heartbeats of an edge router do not wait until the messages before them have
-// gone (EDGE 6.5).
+// TestHeartbeatOvertakes: on a slow network, an edge router's heartbeats overtake queued messages (EDGE 6.5).
 func TestHeartbeatOvertakes(t *testing.T) {
 	s := newSite(t, 1)
 	up := s.connect(0).ends[0]

@@ -7,7 +7,7 @@ import (
 	"qdrouter/amqp"
 )
 
-// blocked asks of an address and a link as if that was some seconds later.
+// blocked diagnoses an address and a link as if the given number of seconds had passed.
 func (g *rig) blocked(seconds int64, key string, e *end) (ofAddress, ofLink *Blocked) {
 	g.t.Helper()
 	asked := g.r.inquire(g.r.now() + seconds*1e9)
@@ -16,15 +16,15 @@ func (g *rig) blocked(seconds int64, key string, e *end) (ofAddress, ofLink *Blo
 	return a.Blocked(), l.Blocked()
 }
 
-// TestWhyNothingArrives: what holds up the messages of an address is told by its senders, by the address
-// and by the link that it is about, and names who could change it.
+// TestWhyNothingArrives: the cause of blocked messages is reported for the senders, the address and the blocking link, and names
+// the responsible peer.
 func TestWhyNothingArrives(t *testing.T) {
 	tests := []struct {
 		name   string
 		do     func(g *rig, s *end, b *peer) (r *end)
 		code   string
 		text   string
-		nobody bool // is to blame
+		nobody bool // no peer is responsible
 	}{
 		{"nobody receives", func(g *rig, s *end, b *peer) *end { return nil }, BlockedNoConsumer, "No receiver is attached to q", true},
 		{"all is well", func(g *rig, s *end, b *peer) *end {
@@ -91,7 +91,7 @@ func TestWhyNothingArrives(t *testing.T) {
 	}
 }
 
-// TestWhyBusyIsNotBlocked: who has been without credit for a moment is not blocked.
+// TestWhyBusyIsNotBlocked: a link that has been without credit only briefly is not blocked.
 func TestWhyBusyIsNotBlocked(t *testing.T) {
 	g := newRig(t, nil)
 	a, b := g.peer(nil), g.peer(nil)
@@ -104,7 +104,7 @@ func TestWhyBusyIsNotBlocked(t *testing.T) {
 	}
 }
 
-// TestWhyBrokerDown: when nobody receives since a broker is away, the broker is named.
+// TestWhyBrokerDown: if an address has no consumer because its broker is down, the diagnosis names the broker.
 func TestWhyBrokerDown(t *testing.T) {
 	down := &Blocked{Code: BlockedBrokerDown, Text: "the broker is down"}
 	g := newRig(t, func(o *Options) {

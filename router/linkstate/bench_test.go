@@ -8,11 +8,10 @@ import (
 	"time"
 )
 
-// BenchmarkLinkChange measures what one link that goes or comes costs in a random network of
-// 1,000 routers and 2,000 links: here the CPU of one router that is told of it, logs off. The
-// metrics are for the whole network, from the protocol: the two ends' advertisements pass every
-// link, every router asks both ends and is answered, over the hops between them; then everybody
-// is in flux mode and advertises twice more in eight seconds.
+// BenchmarkLinkChange measures the cost of one link going down or up in a random network of 1,000 routers and 2,000 links. The time
+// is the CPU time of one router, with logging off. The metrics are for the whole network and follow from the protocol: the
+// advertisements of both ends cross every link; every router asks both ends and is answered; then every router is in flux mode and
+// advertises twice more in eight seconds.
 //
 // docs/performance.md has the figures.
 func BenchmarkLinkChange(b *testing.B) {
@@ -42,7 +41,7 @@ func BenchmarkLinkChange(b *testing.B) {
 		link(rnd.IntN(size), rnd.IntN(size))
 	}
 
-	e := New(Config{ID: id(0), Instance: 1, RemoteLSMaxAge: 1 << 62, // the others advertise nothing while it lasts
+	e := New(Config{ID: id(0), Instance: 1, RemoteLSMaxAge: 1 << 62, // the other routers do not advertise during the benchmark
 		Enabled: func(Module, Level) bool { return false }})
 	now := epoch
 	var actions []Action
@@ -88,7 +87,7 @@ func BenchmarkLinkChange(b *testing.B) {
 		return int32(e.byID[id(i)].index)
 	}
 	var messages, octets, flux float64
-	for _, l := range links[:20] { // what a change of some of them costs the network
+	for _, l := range links[:20] { // the cost to the network of changing some of the links
 		flood := 2*len(links) - (size - 1)
 		asked := 0
 		for i := range int32(size) {
@@ -100,7 +99,7 @@ func BenchmarkLinkChange(b *testing.B) {
 	}
 	distant := slices.DeleteFunc(slices.Clone(links), func(l pair) bool { return l.a == 0 || l.b == 0 })
 	n := 0
-	for b.Loop() { // a link goes, or the one that went comes back
+	for b.Loop() { // take a link down, or restore the previous one
 		l := distant[n/2%len(distant)]
 		if n%2 == 0 {
 			delete(peers[l.a], l.b)

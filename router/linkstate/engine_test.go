@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// A script talks to one engine, event by event. Its clock stands still but for wait.
+// A script drives one engine, event by event. Its clock advances only in wait.
 type script struct {
 	t    *testing.T
 	e    *Engine
@@ -24,7 +24,7 @@ func newScript(t *testing.T) *script {
 
 func (s *script) wait(d time.Duration) { s.now = s.now.Add(d) }
 
-// step returns what the engine does about an event, a line for each action. Logs are kept aside.
+// step returns the engine's actions for an event, one line each. Log lines are collected separately.
 func (s *script) step(ev Event) []string {
 	var lines []string
 	for _, a := range s.e.Step(s.now, ev, nil) {
@@ -59,7 +59,7 @@ func (s *script) step(ev Event) []string {
 	return lines
 }
 
-// want checks that the engine does exactly this about an event.
+// want checks that an event produces exactly these actions.
 func (s *script) want(ev Event, want ...string) {
 	s.t.Helper()
 	if got := s.step(ev); !slices.Equal(got, want) {
@@ -83,7 +83,7 @@ func (s *script) wantNoLog(text string) {
 	}
 }
 
-// ticks lets n ticks go by and returns what they brought, HELLO aside.
+// ticks runs n ticks and returns their actions, except HELLO.
 func (s *script) ticks(n int) []string {
 	var lines []string
 	for range n {
@@ -104,7 +104,7 @@ func (s *script) wantTicks(n int, want ...string) {
 	}
 }
 
-// What routers other than A say. Their instances are 7 unless given.
+// Messages from routers other than A. Their instance is 7 unless given.
 
 func hello(link LinkID, id string, seen ...string) Event {
 	return Received{Link: link, Message: &Hello{ID: id, Version: 1, Area: "0", Instance: 7, Seen: seen}}
@@ -146,8 +146,8 @@ func absolute(id string, seq int64, exist ...string) Event {
 	return Received{Link: 1, Message: &MAU{ID: id, Version: 1, Area: "0", MobileSeq: seq, Treatments: []Treatment{}, Exist: append([]string{}, exist...)}}
 }
 
-// withB returns a script in which A has the neighbour B over link 1 at cost 3, with link state 1
-// and nothing left to say. B goes on greeting only if a test makes it.
+// withB returns a script in which A has the neighbour B over link 1 at cost 3, with link state 1 and no pending actions. B sends
+// further HELLOs only if a test does so.
 func withB(t *testing.T) *script {
 	s := newScript(t)
 	s.step(Tick{})
@@ -162,7 +162,7 @@ func withB(t *testing.T) *script {
 	return s
 }
 
-// IR 2.15, the start-up seen on the wire, from A's end. The RA of step 4 stands in both.
+// IR 2.15: the start-up as seen on the wire, from A's end. The RA of step 4 appears in both.
 func TestStartUp(t *testing.T) {
 	s := newScript(t)
 	s.want(Tick{}, "HELLO(id=A pv=1 area=0 inst=1700000000 seen=[]) > amqp:/_local/qdhello",
@@ -198,8 +198,7 @@ func TestStartUp(t *testing.T) {
 	}
 }
 
-// Nobody is greeted before the second that is the instance; those whose links are up by then are
-// greeted as it begins (IR 2.11).
+// No HELLO is sent before the second that is the instance. Links that are up by then get one as it begins (IR 2.11).
 func TestSilentUntilStart(t *testing.T) {
 	s := &script{t: t, e: New(Config{ID: "A", Instance: instance, Start: epoch.Add(300 * ms)}), now: epoch}
 	if due := s.e.Due(); !due.Equal(epoch.Add(300 * ms)) {
@@ -214,8 +213,8 @@ func TestSilentUntilStart(t *testing.T) {
 	s.want(LinkUp{2, 1}, "HELLO(id=A pv=1 area=0 inst=1700000000 seen=['B']) > amqp:/_local/qdhello")
 }
 
-// Two routers whose link comes up greet, become neighbours and exchange link states between two
-// ticks. Others that come in the same second wait for the next one with the advertisement.
+// When their link comes up, two routers become neighbours and exchange link states between two ticks. Further neighbours in the
+// same second are advertised at the next tick.
 func TestNewNeighbourBetweenTicks(t *testing.T) {
 	const greeting = "HELLO(id=A pv=1 area=0 inst=1700000000 seen=%s) > amqp:/_local/qdhello"
 	s := newScript(t)
@@ -243,8 +242,7 @@ func TestNewNeighbourBetweenTicks(t *testing.T) {
 		"RA(id=A pv=1 area=0 inst=1700000000 ls_seq=2 mobile_seq=0) > amqp:/_topo/0/all/qdrouter")
 }
 
-// A new neighbour is not told of the addresses that the others hear of for the first time: it asks
-// for all of them.
+// A new neighbour does not get the differential MAU of pending addresses, because it requests the full list.
 func TestNewNeighbourAndPendingAddresses(t *testing.T) {
 	s := newScript(t)
 	s.step(Tick{})
@@ -260,7 +258,7 @@ func TestNewNeighbourAndPendingAddresses(t *testing.T) {
 	s.wantTicks(1)
 }
 
-// A neighbour that was silent and has been forgotten is greeted again when it is back.
+// A neighbour that expired gets an immediate HELLO when it returns.
 func TestGreetingAfterSilence(t *testing.T) {
 	s := withB(t)
 	s.ticks(4)
@@ -268,7 +266,7 @@ func TestGreetingAfterSilence(t *testing.T) {
 	s.want(hello(1, "B"))
 }
 
-// IR 2.7: a neighbour is one that names us; silence and a lost link end it.
+// IR 2.7: a router becomes a neighbour when its HELLO lists this router. Silence or a lost link ends that.
 func TestNeighbour(t *testing.T) {
 	t.Run("that does not name us is only seen", func(t *testing.T) {
 		s := newScript(t)
@@ -283,7 +281,7 @@ func TestNeighbour(t *testing.T) {
 		s.step(LinkUp{1, 1})
 		s.want(hello(1, "A", "A"))
 		s.want(hello(1, "A", "A"))
-		if len(s.logs) != 4 { // ours sent, theirs received twice
+		if len(s.logs) != 4 { // one sent, and theirs received twice
 			t.Errorf("logs %q", s.logs)
 		}
 		s.wantLog("ROUTER_HELLO 6 Detected Neighbor Router with a Duplicate ID - A")
@@ -380,18 +378,18 @@ func TestAdvertisementIntervals(t *testing.T) {
 		}
 		s.step(ra("B", 1, 0))
 	}
-	// The link state went out two ticks before the first, B's came one before.
+	// A's link state was sent two ticks before the first, and B's arrived one tick before.
 	if want := []int{2, 6, 36, 66}; !slices.Equal(at, want) {
 		t.Errorf("advertisements in ticks %v, want %v", at, want)
 	}
 	s.wantLog("ROUTER 0 Exited Router Flux Mode")
 }
 
-// IR 2.8, 2.9: sequences decide.
+// IR 2.8, 2.9: sequence numbers decide what is requested and stored.
 func TestLinkStateSequences(t *testing.T) {
 	s := withB(t)
 	s.want(lsu("B", 2, "A:3", "C:1"), "+router C")
-	s.want(ra("B", 2, 0), "relay")                                                     // held already
+	s.want(ra("B", 2, 0), "relay")                                                     // already stored
 	s.want(ra("B", 2, 0))                                                              // a copy over another path
 	s.want(ra("B", 1, 0), "relay")                                                     // smaller: nothing
 	s.want(ra("B", 3, 0), "relay", "LSR(id=A pv=1 area=0) > amqp:/_topo/0/B/qdrouter") // at once
@@ -399,16 +397,15 @@ func TestLinkStateSequences(t *testing.T) {
 	s.want(Tick{}, "route C out=1 link=0 hop=B cost=4 hops=2 origins=", "LSR(id=A pv=1 area=0) > amqp:/_topo/0/C/qdrouter")
 	s.want(lsu("B", 2, "A:3")) // not newer
 	s.want(ra("C", 5, 0), "relay", "LSR(id=A pv=1 area=0) > amqp:/_topo/0/C/qdrouter")
-	// Neither answer came: both are asked again, until one comes.
+	// Neither answer arrived, so both requests are repeated until one does.
 	s.wantTicks(1, "LSR(id=A pv=1 area=0) > amqp:/_topo/0/B/qdrouter", "LSR(id=A pv=1 area=0) > amqp:/_topo/0/C/qdrouter")
 	s.step(lsu("B", 3, "A:3", "C:1"))
 	s.wantTicks(1, "LSR(id=A pv=1 area=0) > amqp:/_topo/0/C/qdrouter")
-	s.want(ra("A", 9, 9)) // our own, come back
+	s.want(ra("A", 9, 9)) // this router's own RA, returned
 	s.want(lsu("A", 9, "B:9"))
 }
 
-// IR 2.14, 5.6: of the copies of an advertisement the first goes on, and any that came a shorter
-// way, as 1.19 may not take the first.
+// IR 2.14, 5.6: the first copy of an advertisement is relayed, and so is any with a shorter trace, because 1.19 may drop the first.
 func TestRelay(t *testing.T) {
 	s := withB(t)
 	copyOf := func(trace int) Event {
@@ -423,7 +420,7 @@ func TestRelay(t *testing.T) {
 	s.want(copyOf(5), "relay")
 }
 
-// IR 2.9: who asks becomes known; the answer waits for a way to give it.
+// IR 2.9: a requester becomes known, and the answer waits for a route to it.
 func TestRequestFromUnknown(t *testing.T) {
 	s := withB(t)
 	s.want(lsr("D"), "+router D")
@@ -445,7 +442,7 @@ func TestRestart(t *testing.T) {
 		t.Errorf("restart: %q", got)
 	}
 	s.wantLog("ROUTER 2 Detected Restart of Router Node B")
-	s.want(lsu("B", 9, "A:3", "X:1")) // of the former life: not ours to keep
+	s.want(lsu("B", 9, "A:3", "X:1")) // from the previous instance, so it is dropped
 	s.want(Received{Link: 1, Message: &LSU{ID: "B", Version: 1, Instance: 8, LSSeq: 1, LinkState: LinkState{ID: "B", LSSeq: 1, Peers: []Peer{{"A", 3}}}}})
 	s.want(diff("B", 1, []string{"M0r"}, nil), "+M0r at B hint 3")
 	if n := s.e.Nodes()[1]; n.Instance != 8 || !slices.Equal(n.LinkState, []string{"A"}) {
@@ -453,8 +450,7 @@ func TestRestart(t *testing.T) {
 	}
 }
 
-// Two routers of one id look like one that restarts again and again, each time as the one before:
-// that is said once.
+// Two routers with one id look like one that keeps restarting with its previous instance. That is reported once.
 func TestTwoRoutersOfOneID(t *testing.T) {
 	s := withB(t)
 	duplicates := 0
@@ -482,7 +478,7 @@ func TestTwoRoutersOfOneID(t *testing.T) {
 	}
 }
 
-// The instance of a router known from another's link state is that of its own first one.
+// A router that is first learned from another's link state gets its instance from its own first message.
 func TestRestartOfALearnedRouter(t *testing.T) {
 	s := withB(t)
 	s.step(lsu("B", 2, "A:3", "C:1"))
@@ -492,7 +488,7 @@ func TestRestartOfALearnedRouter(t *testing.T) {
 	s.wantLog("ROUTER 2 Detected Restart of Router Node C")
 }
 
-// A restart within the second keeps the instance; lower numbers twice in a row tell of it.
+// A restart within one second keeps the instance. Two advertisements in a row with lower numbers reveal it.
 func TestRestartWithinASecond(t *testing.T) {
 	s := withB(t)
 	s.step(lsu("B", 4, "A:3", "C:1"))
@@ -506,8 +502,7 @@ func TestRestartWithinASecond(t *testing.T) {
 	}
 }
 
-// IR 2.10: a link state lives 60 s without advertisement; a record without anything to speak for
-// it three ticks.
+// IR 2.10: a link state expires after 60 s without an advertisement, and a record that nothing mentions after three ticks.
 func TestAges(t *testing.T) {
 	s := withB(t)
 	s.step(lsu("B", 2, "A:3", "C:1"))
@@ -515,7 +510,7 @@ func TestAges(t *testing.T) {
 	s.ticks(1)
 	s.step(diff("C", 1, []string{"M0q"}, nil))
 	s.step(LinkDown{1})
-	s.step(ra("B", 2, 0)) // by another way: B's link state is as old as this
+	s.step(ra("B", 2, 0)) // over another path; this refreshes B's link state
 	removed := map[string]int{}
 	for i := 1; i <= 70; i++ {
 		for _, l := range s.ticks(1) {
@@ -533,9 +528,9 @@ func TestAges(t *testing.T) {
 	}
 }
 
-// A router that stood still finds the HELLOs of that time unread: it keeps its neighbours, and
-// only those that stay silent age from now on.
-func TestStoodStill(t *testing.T) {
+// After a pause of this router, the HELLOs of that time are still unread. It keeps its neighbours, and only those that stay silent
+// expire.
+func TestPauseDoesNotExpireNeighbours(t *testing.T) {
 	s := withB(t)
 	s.wantTicks(1)
 	s.wait(20 * time.Second)
@@ -543,7 +538,7 @@ func TestStoodStill(t *testing.T) {
 		t.Errorf("the first tick after a stop: %q", got)
 	}
 	s.step(hello(1, "B", "A"))
-	for range 3 { // as long as a HELLO speaks for it
+	for range 3 { // the lifetime of a HELLO
 		if got := s.ticks(1); slices.Contains(got, "route B none") {
 			t.Errorf("B is lost: %q", got)
 		}
@@ -571,7 +566,7 @@ func TestProtocolVersion(t *testing.T) {
 	}
 }
 
-// IR 2.12: what a second of local changes makes of the next differential MAU.
+// IR 2.12: how a second of local changes is combined in the next differential MAU.
 func TestMobileSending(t *testing.T) {
 	const ma = " > _topo/0/all/qdrouter.ma"
 	tests := []struct{ name, changes, want string }{
@@ -606,10 +601,10 @@ func TestMobileSending(t *testing.T) {
 	}
 }
 
-// IR 2.12: an absolute MAU is what belongs to the sequence it carries.
+// IR 2.12: an absolute MAU lists the addresses as of its sequence number.
 func TestAbsoluteMAU(t *testing.T) {
 	s := withB(t)
-	s.want(mar("B", 0)) // nothing to tell
+	s.want(mar("B", 0)) // nothing to announce
 	for _, key := range []string{"M0stays", "M0goes", "M0back"} {
 		s.step(LocalAdded{key, TreatClosest})
 	}
@@ -722,7 +717,7 @@ func TestMobileReceiving(t *testing.T) {
 	})
 }
 
-// Nothing ends at 127 routers.
+// There is no limit of 127 routers.
 func TestManyRouters(t *testing.T) {
 	s := withB(t)
 	peers := []string{"A:3"}
@@ -756,8 +751,8 @@ func TestNodes(t *testing.T) {
 	}
 }
 
-// TestAddressesSoon: a change of the addresses is told within a tenth of a second, its undoing
-// until then leaves no trace, and the next change waits the longer, the more routers hear of it (IR 2.6, 2.12).
+// TestAddressesSoon: an address change is announced within a tenth of a second, unless it is undone before then. The gap to the
+// next announcement grows with the number of routers (IR 2.6, 2.12).
 func TestAddressesSoon(t *testing.T) {
 	s := newScript(t)
 	s.step(Tick{})
@@ -803,8 +798,8 @@ func TestAddressesSoon(t *testing.T) {
 	}
 }
 
-// IR 2.10: a request that went by way of a router which is lost a moment later is repeated at once, on the new way.
-func TestRequestOnALostWay(t *testing.T) {
+// IR 2.10: a request whose next hop is lost a moment later is repeated at once on the new route.
+func TestRequestOnALostRoute(t *testing.T) {
 	s := withB(t)
 	s.step(LinkUp{2, 1})
 	s.step(hello(2, "C", "A"))
@@ -817,8 +812,8 @@ func TestRequestOnALostWay(t *testing.T) {
 	}
 }
 
-// TestTwinsOfOneSecond: two routers with one id and one instance are told apart by their processes; one that restarts, or is
-// heard on two links, is not two (IR 1.11).
+// TestTwinsOfOneSecond: two routers with the same id and instance are distinguished by their process numbers. A router that
+// restarts, or is heard on two links, is not a duplicate (IR 1.11).
 func TestTwinsOfOneSecond(t *testing.T) {
 	s := newScript(t)
 	advertise := func(link LinkID, instance int64, process uint64) {

@@ -11,14 +11,14 @@ import (
 
 const ms = time.Millisecond
 
-// Whatever happened to a network, after quiet it is as it should be; see network.wrong. A message
-// lost without loss of the connection is made up for by the next advertisement, which is 30 s away.
+// After any history and a quiet period, the network has converged; see network.wrong. A message that is lost without a connection
+// loss is repaired by the next advertisement, within 30 s.
 func TestNetworkAfterQuiet(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) { checkAfterQuiet(t, false, 40*time.Second) })
 }
 
-// Likewise when some routers forward control messages as 1.19 does. It takes longer: a wrong
-// radius lasts there until a link state is 60 s old.
+// The network also converges when some routers forward control messages as 1.19 does. That takes longer, because their wrong radius
+// lasts until a link state is 60 s old.
 func TestNetworkAfterQuietAmongOld(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) { checkAfterQuiet(t, true, 105*time.Second) })
 }
@@ -80,7 +80,7 @@ func checkAfterQuiet(t *rapid.T, old bool, quiet time.Duration) {
 	}
 }
 
-// settled lets time go by until the network is as it should be, and returns how long that took.
+// settled advances time until the network has converged, and returns how long that took.
 func (n *network) settled(t *testing.T, within time.Duration) time.Duration {
 	t.Helper()
 	start := n.now
@@ -122,11 +122,9 @@ func build(seed uint64, size int, shape string) *network {
 	return n
 }
 
-// A network converges within what the timers give. From the start: HELLO both ways and a tick
-// takes 4 s, then questions and answers travel a hop at a time and some of them go astray and
-// are repeated. After a fault: a loss is passed on at once or, if only silence tells, after the
-// hello age; then paths are computed, and a question that went down the lost path is repeated
-// after a second or two.
+// A network converges within the time that its timers imply. At start, HELLO in both directions and a tick take 4 s; then requests
+// and replies travel hop by hop, and some are lost and repeated. After a fault, the loss is advertised at once, or after the hello
+// age if it is silent; then paths are computed, and a request that took the lost path is repeated after a second or two.
 func TestConvergence(t *testing.T) {
 	tests := []struct {
 		shape string
@@ -175,8 +173,8 @@ func TestConvergence(t *testing.T) {
 	}
 }
 
-// Routers that start together on a machine that is too slow for them find each other all the same, and come to rest (IR 2.10). With
-// requests repeated every second, the work that waits here grows without end.
+// Routers that start together on an overloaded machine still converge and become idle (IR 2.10). If requests were repeated every
+// second, the backlog would grow without limit.
 func TestConvergenceWhenOverloaded(t *testing.T) {
 	t.Parallel()
 	const hubs = 10

@@ -11,7 +11,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// A graph is the cost of every edge, by router ids: what link states say.
+// A graph holds the cost of every edge, by router ids, as link states give it.
 type graph map[string]map[string]int64
 
 // topology reads links as "A-B:cost" both ways, "A>B:cost" one way; the cost is 1 if not given.
@@ -189,8 +189,7 @@ func TestPaths(t *testing.T) {
 	}
 }
 
-// Repaired trees are those that a computation from nothing finds, and origin sets handed out
-// stay as they were.
+// Repaired trees equal those computed from scratch, and origin sets that were handed out do not change.
 func TestPathsAfterChanges(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		n := rapid.IntRange(2, 12).Draw(t, "routers")

@@ -25,11 +25,11 @@ type network struct {
 	sent  map[string]int // messages put on a link, by opcode
 	bytes int            // their size, estimated
 
-	// Routers that share a processor: a message takes it so long, and it has work until then.
+	// For routers that share a CPU: the time that one message takes, and when the queued work ends.
 	each time.Duration
 	busy time.Time
 
-	known graph // what trees are of
+	known graph // the graph for which trees was computed
 	trees map[string]reference
 }
 
@@ -92,25 +92,25 @@ type cable struct {
 	cost   int64
 	delay  time.Duration
 	up     bool
-	// Trouble without loss of the connection: messages are lost, or wait until a time.
+	// Faults without a connection loss: messages are dropped, or delayed until a given time.
 	deaf  bool
 	until time.Time
 	freeA time.Time // when the last message from a arrives: links keep order
 	freeB time.Time
 }
 
-// A simRouter is an engine and what a router does with its actions.
+// A simRouter is an engine and the router that performs its actions.
 type simRouter struct {
 	net      *network
 	id       string
 	instance int64
 	engine   *Engine
-	life     int       // counts restarts, so that old ticks find nobody
-	ticking  time.Time // the tick that is waiting
+	life     int       // counts restarts, so that stale ticks are ignored
+	ticking  time.Time // time of the scheduled tick
 	cables   map[LinkID]*cable
 
 	routes map[string]Node
-	flood  []LinkID // connections in use by routes; nil = to be found
+	flood  []LinkID // connections that routes use; nil = not computed
 	names  map[int]string
 	radius int
 	remote map[string]map[string]Treatment // routers by address key
@@ -119,7 +119,7 @@ type simRouter struct {
 	keep   bool // logs
 	old    bool // forwards control messages as 1.19 does
 	spoken map[string]int
-	lost   int // messages that had no way
+	lost   int // messages that had no route
 }
 
 func (n *network) add(id string) *simRouter {
@@ -130,7 +130,7 @@ func (n *network) add(id string) *simRouter {
 	return r
 }
 
-// start begins a life of the router; its first tick is due after a while.
+// start starts a new process of the router. Its first tick is due after a delay.
 func (r *simRouter) start(first time.Duration) {
 	r.life++
 	r.engine = New(Config{ID: r.id, Instance: r.instance, Enabled: func(Module, Level) bool { return r.keep }})
@@ -149,8 +149,7 @@ func (r *simRouter) start(first time.Duration) {
 	}
 }
 
-// restart ends all links and begins a new life with the next instance; the cables come back
-// after a while.
+// restart drops all links and starts the router with the next instance. The cables reconnect after a delay.
 func (r *simRouter) restart(down time.Duration) {
 	for _, c := range r.net.cables {
 		if c.up && (c.a == r || c.b == r) {
@@ -180,7 +179,7 @@ func (n *network) join(c *cable) {
 	c.b.step(LinkUp{c.lb, c.cost})
 }
 
-// cut ends a cable; what is on it is lost. One end may notice later than the other.
+// cut disconnects a cable and drops the messages on it. One end may notice later than the other.
 func (n *network) cut(c *cable, later time.Duration) {
 	if !c.up {
 		return
@@ -198,7 +197,7 @@ func (n *network) cut(c *cable, later time.Duration) {
 	})
 }
 
-// An envelope is a control message on its way.
+// An envelope is a control message in flight.
 type envelope struct {
 	Send
 	ingress string
@@ -207,7 +206,7 @@ type envelope struct {
 
 func (r *simRouter) step(ev Event) { r.relay(ev, nil) }
 
-// relay takes an event to the engine; onward is what it may ask to be relayed.
+// relay passes an event to the engine. onward is the message to send if the engine asks for a relay.
 func (r *simRouter) relay(ev Event, onward func()) {
 	for _, a := range r.engine.Step(r.net.now, ev, nil) {
 		if _, ok := a.(Relay); ok {
@@ -291,7 +290,7 @@ func (r *simRouter) outs(trace []string, want func(Node) bool) []LinkID {
 	return outs
 }
 
-// from tells whether router ingress is a valid origin for a route; known is false for a stranger.
+// from reports whether router ingress is a valid origin for a route. known is false for an unknown router.
 func (r *simRouter) from(ingress string) func(Node) bool {
 	index := 0
 	if ingress != r.id {
@@ -406,8 +405,7 @@ func (r *simRouter) take(link LinkID, m envelope) {
 	}
 }
 
-// sizeOf estimates a control message on the wire: frame, transfer, headers with ids of ten
-// octets, body.
+// sizeOf estimates the wire size of a control message: frame, transfer, headers with ten-byte ids, and body.
 func sizeOf(m Message) int {
 	const envelope = 190
 	size := envelope + 60
@@ -438,7 +436,7 @@ func (r *simRouter) detach(key string) {
 	r.step(LocalRemoved{key})
 }
 
-// graph is what the cables are: of several between two routers the cheapest counts.
+// graph returns the graph of the cables. Of several between two routers, the cheapest counts.
 func (n *network) graph() graph {
 	g := make(graph)
 	for _, r := range n.routers {
@@ -452,10 +450,9 @@ func (n *network) graph() graph {
 	return g
 }
 
-// wrong says what keeps the network from being as it should after quiet, "" if nothing: every
-// router has the same link states, and next hops, costs and valid origins are those of brute
-// force; every address is mapped exactly where it is attached; following next hops leads to
-// every router without a loop; a multicast arrives everywhere once.
+// wrong returns how the network differs from the converged state, or "". In that state every router has the same link states; next
+// hops, costs and valid origins match a brute-force computation; every address is mapped exactly where it is attached; next hops
+// lead to every router without a loop; and a multicast arrives everywhere once.
 func (n *network) wrong() string {
 	g := n.graph()
 	if !maps.EqualFunc(g, n.known, maps.Equal[map[string]int64]) {
@@ -484,9 +481,8 @@ func (n *network) wrong() string {
 	return ""
 }
 
-// beyondRadius reports whether some router of 1.19 drops what is for it or goes through it,
-// whatever the others do: its radius is that of its own tree, and the trees of others may have
-// more hops at the same cost (IR 5.6).
+// beyondRadius reports whether some router of 1.19 drops messages to it or through it, whatever the other routers do. Its radius is
+// that of its own tree, but the trees of other routers may have more hops at the same cost (IR 5.6).
 func (n *network) beyondRadius() bool {
 	g := n.graph()
 	trees := make(map[string]reference)
@@ -507,7 +503,7 @@ func (n *network) beyondRadius() bool {
 	return false
 }
 
-// sample is all routers, or some twenty of them.
+// sample returns all routers, or about twenty of them.
 func (n *network) sample() []*simRouter {
 	var some []*simRouter
 	for i := 0; i < len(n.routers); i += 1 + len(n.routers)/21 {
@@ -516,7 +512,7 @@ func (n *network) sample() []*simRouter {
 	return some
 }
 
-// reach lists who can be reached from id, id first.
+// reach lists the routers that are reachable from id, id first.
 func (g graph) reach(id string) []string {
 	ids, seen := []string{id}, map[string]bool{id: true}
 	for i := 0; i < len(ids); i++ {
@@ -625,8 +621,8 @@ func (r *simRouter) wrongAddresses(trees map[string]reference) string {
 	return ""
 }
 
-// wrongMulticast sends a multicast from r to consumers everywhere: the trace excludes and the
-// valid origins admit, so that one copy comes to each (IR 3.4).
+// wrongMulticast sends a multicast from r to consumers at every router, and checks that the trace and the valid origins deliver
+// exactly one copy to each (IR 3.4).
 func (r *simRouter) wrongMulticast(trees map[string]reference) string {
 	copies := make(map[string]int)
 	type copy struct {
