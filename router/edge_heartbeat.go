@@ -96,3 +96,25 @@ func (r *Router) checkBeats(now int64) (next int64) {
 	}
 	return next
 }
+
+// heartbeatInterval is how often an edge router sends a heartbeat (IR 6.8).
+const heartbeatSent = 2 * time.Second
+
+// scheduleHeartbeat sends a heartbeat after d, and then one every heartbeatInterval. It abandons an uplink that is unresponsive.
+func (e *edge) beatLater(p *post, d time.Duration) {
+	e.beating = (&Core{e.r}).After(d, func() {
+		if e.beats != p || p.link.closed {
+			return
+		}
+		if e.hangs() {
+			e.abandon()
+			return
+		}
+		if e.r.free(p.link.out) > 0 {
+			m := amqp.Message{BodyKind: amqp.BodyValue, Body: e.beat}
+			e.beat++
+			e.r.speak(p.link.out, m.Append(nil))
+		}
+		e.beatLater(p, heartbeatSent)
+	})
+}

@@ -2,27 +2,10 @@ package router
 
 import (
 	"errors"
-	"slices"
 
 	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
-)
-
-// A SessionClass selects the session for a link that the router attaches. Each class has one session on a connection. It is begun
-// with the first link, and again if the peer ends it (RT E12, L35). A class gets further sessions when the peer's handle-max is
-// reached. A link of LoneSession has a session to itself. For routed links, see routedSession.
-type SessionClass uint8
-
-// The session classes.
-const (
-	ClientSession SessionClass = iota // autolinks and an edge router's proxy links
-	RoutedSession                     // routed links (RT L7)
-	CoreSession                       // an edge router's tracking, lookup, management and heartbeat links (IR 6.2)
-	sessionClasses
-
-	// LoneSession is for a link whose attach may cause the peer to end the whole session.
-	LoneSession SessionClass = 255
 )
 
 // A LinkOwner is notified, in the core, of the peer's actions on a link that the router attached.
@@ -87,142 +70,6 @@ func (k *Core) attach(c *Conn, choose func(*sender) (*session, error), a *amqp.A
 	own.l.Attach(a)
 	r.touch(c)
 	return own, nil
-}
-
-// hasOwnLink reports whether one of the router's own sessions has a link with this name and role, including one that is still
-// detaching.
-func (c *sender) ownLink(name string, role amqp.Role) bool {
-	has := func(s *session) bool { return !s.s.Ended() && s.s.HasLink(name, role) }
-	for _, list := range c.own {
-		if slices.ContainsFunc(list, has) {
-			return true
-		}
-	}
-	return slices.ContainsFunc(c.lone, has)
-}
-
-// classSession returns a session of the class that has a free handle, and begins one if necessary. If lone sessions have used up
-// the peer's channels, it returns one of those.
-func (c *sender) classSession(class SessionClass) (*session, error) {
-	if class == LoneSession {
-		return c.loneSession()
-	}
-	c.own[class] = slices.DeleteFunc(c.own[class], func(s *session) bool { return s.s.Ended() })
-	for _, s := range c.own[class] {
-		if s.s.Room() {
-			return s, nil
-		}
-	}
-	sess, err := c.begin()
-	if err == nil {
-		c.own[class] = append(c.own[class], sess)
-		return sess, nil
-	}
-	for _, s := range c.lone {
-		if !s.s.Ended() && s.s.Room() {
-			return s, nil
-		}
-	}
-	return nil, err
-}
-
-// sessionKey identifies a session within the router.
-type sessionKey struct {
-	conn    uint64
-	channel uint16
-}
-
-func (s *session) key() sessionKey { return sessionKey{s.conn.o.ID, s.s.Channel()} }
-
-// A connection has at most routedSessions sessions for routed links, and leaves spareChannels channels for other sessions.
-const (
-	routedSessions = 64
-	spareChannels  = 8
-)
-
-// routedSession returns a session for the far half of a routed link whose near half is in the session near. Links of the same near
-// session share a far session, which transactions may require. Links of different near sessions are kept apart: a receiver that
-// does not read a large message eventually blocks the session that delivers it, and should block only its own links. Far sessions
-// are shared when there would be too many. 1.19 uses a single session (RT E12).
-func (c *sender) routedSession(near *session) (*session, error) {
-	list := slices.DeleteFunc(c.own[RoutedSession], func(s *session) bool { return s.s.Ended() })
-	c.own[RoutedSession] = list
-	key := near.key()
-	var shared, free, least *session
-	for _, s := range list {
-		switch {
-		case !s.s.Room():
-		case s.serves == key:
-			return s, nil
-		case slices.Contains(near.shares, s.key()):
-			shared = s
-		case s.s.LinkCount() == 0:
-			free = s
-		case least == nil || s.s.LinkCount() < least.s.LinkCount():
-			least = s
-		}
-	}
-	if shared != nil {
-		return shared, nil
-	}
-	if free == nil && len(list) < routedSessions && (least == nil || c.eng.FreeChannels() > spareChannels) {
-		if sess, err := c.begin(); err == nil {
-			c.own[RoutedSession] = append(list, sess)
-			free = sess
-		}
-	}
-	switch {
-	case free != nil:
-		free.serves = key
-		return free, nil
-	case least != nil:
-		if len(near.shares) >= 16 { // most of these belong to connections that have ended
-			near.shares = near.shares[:0]
-		}
-		near.shares = append(near.shares, least.key())
-		return least, nil
-	}
-	return c.classSession(RoutedSession)
-}
-
-// loneSession returns a session without links: an earlier lone session whose link has ended, or a new one. If the only free
-// channels are those reserved for the session classes, it returns the shared client session.
-func (c *sender) loneSession() (*session, error) {
-	c.lone = slices.DeleteFunc(c.lone, func(s *session) bool { return s.s.Ended() })
-	for _, s := range c.lone {
-		used := false
-		s.s.Links(func(*amqp.Link) { used = true })
-		if !used {
-			return s, nil
-		}
-	}
-	kept := 0
-	for class, list := range c.own {
-		if SessionClass(class) == CoreSession && c.o.Role != RoleEdge {
-			continue
-		}
-		if !slices.ContainsFunc(list, func(s *session) bool { return !s.s.Ended() }) {
-			kept++
-		}
-	}
-	if c.eng.FreeChannels() <= kept {
-		return c.classSession(ClientSession)
-	}
-	sess, err := c.begin()
-	if err != nil {
-		return nil, err
-	}
-	c.lone = append(c.lone, sess)
-	return sess, nil
-}
-
-// beginSession begins a session for links that the router attaches.
-func (c *sender) begin() (*session, error) {
-	s, err := c.eng.Begin()
-	if err != nil {
-		return nil, err
-	}
-	return c.newSession(s), nil
 }
 
 // ID returns the identity of the link, which management shows.

@@ -156,3 +156,14 @@ func (r *core) movesToQueue(l *link) bool {
 	}
 	return a != nil && (l.adoptable || l.conn.told.records != nil) && r.queues.onlyTemplateRoute(l.in != nil, a.key.Text())
 }
+
+// detachStrayLinks detaches client links that have no counterpart, after the interior router has found that a link route now covers
+// their address. It yields the core after every linksPerTurn links.
+func (r *core) detachAll(links []*link) {
+	for _, l := range links[:min(len(links), straysAtOnce)] {
+		r.detachStray(l)
+	}
+	if len(links) > straysAtOnce {
+		r.post(event{kind: eventCall, call: func(r *core) { r.detachAll(links[straysAtOnce:]) }})
+	}
+}

@@ -1,0 +1,102 @@
+package router
+
+import "qdrouter/address"
+
+// AddressConfig is one router.config.address (RT 2.2, MG 7.5).
+type AddressConfig struct {
+	ID           uint64 // identity; assigned by AddAddressConfig
+	Name         string
+	Prefix       string // one of Prefix and Pattern
+	Pattern      string
+	Distribution Distribution
+	IngressPhase int // 0..9
+	EgressPhase  int
+	Priority     int // 0..9, -1 = none
+	Fallback     bool
+}
+
+// Waypoint reports whether the phases are those of a waypoint.
+func (a *AddressConfig) Waypoint() bool { return a.IngressPhase == 0 && a.EgressPhase == 1 }
+
+// configFor returns the best matching address configuration (RT F4).
+func (r *Router) configFor(text string) *AddressConfig {
+	r.configMu.RLock()
+	cfg, _ := r.patterns.Match(text)
+	r.configMu.RUnlock()
+	return cfg
+}
+
+// distributionOf returns the distribution that a new entry for key would get (RT E31).
+func (r *Router) distributionOf(key address.Key) Distribution {
+	if key.Class() == address.Mobile {
+		if cfg := r.configFor(key.Text()); cfg != nil {
+			return cfg.Distribution
+		}
+	}
+	return r.opts.DefaultDistribution
+}
+
+// AddressConfigs returns the configured addresses in order of creation, or only those with the given identities.
+func (r *Router) AddressConfigs(only ...uint64) []AddressConfig {
+	r.configMu.RLock()
+	defer r.configMu.RUnlock()
+	var list []AddressConfig
+	for cfg := range r.configs.Those(only) {
+		list = append(list, *cfg)
+	}
+	return list
+}
+
+// AddressConfigOf returns the configuration that matches an address, if any (RT F4).
+func (r *Router) AddressConfigOf(text string) (cfg AddressConfig, ok bool) {
+	if found := r.configFor(text); found != nil {
+		return *found, true
+	}
+	return cfg, false
+}
+
+// AddAddressConfig checks and adds an address configuration (RT F8 to F13). It applies only to addresses that enter the table
+// afterwards. The result has its identity and its normalised text.
+func (r *Router) AddAddressConfig(cfg AddressConfig) (AddressConfig, error) {
+	settings := address.Settings{
+		Prefix: cfg.Prefix, Pattern: cfg.Pattern, IngressPhase: cfg.IngressPhase, EgressPhase: cfg.EgressPhase,
+		Priority: cfg.Priority, Fallback: cfg.Fallback,
+	}
+	pattern, err := settings.Check()
+	if err != nil {
+		return cfg, err
+	}
+	cfg.Prefix, cfg.Pattern = address.Trim(cfg.Prefix), address.Trim(cfg.Pattern)
+	r.call(func(r *core) {
+		r.configMu.Lock()
+		defer r.configMu.Unlock()
+		if r.configs.Has(cfg.Name) {
+			err = ErrNameConflict
+			return
+		}
+		kept := cfg
+		if !r.patterns.Add(pattern, &kept) {
+			err = ErrDuplicate
+			return
+		}
+		cfg.ID = r.NextIdentity()
+		kept.ID = cfg.ID
+		r.configs.Add(kept.ID, kept.Name, &kept)
+	})
+	return cfg, err
+}
+
+// DeleteAddressConfig removes an address configuration. Addresses that are already in the table keep their settings.
+func (r *Router) DeleteAddressConfig(id uint64) error {
+	err := ErrNotFound
+	r.call(func(r *core) {
+		r.configMu.Lock()
+		defer r.configMu.Unlock()
+		if cfg, ok := r.configs.Remove(id); ok {
+			pattern, _ := address.ParsePattern(cfg.Prefix, cfg.Pattern)
+			r.patterns.Remove(pattern)
+			err = nil
+		}
+	})
+	return err
+}

@@ -1,0 +1,85 @@
+package router
+
+import (
+	"time"
+
+	"qdrouter/amqp"
+)
+
+// A link of a local client may match a link route elsewhere in the network, so the edge router asks the interior router before it
+// answers the attach (IR 6.6).
+
+// Timeouts for address lookups and for link route management requests. A lookup also gets a multiple of the round-trip time.
+const (
+	lookupLimit = 3 * time.Second
+	routeLimit  = 10 * time.Second
+)
+
+// A pendingAttach is a client's link that waits for the interior router to say whether it is link-routed. Frames that the client
+// sends in the meantime are kept (EDGE 2.2).
+type asker struct {
+	r      *core
+	l      *link
+	attach *amqp.Attach
+	gone   bool
+}
+
+// lookupUplink returns the connection on which the interior router is asked about the links of c, or nil if it is not asked (EDGE
+// 2.1).
+func (e *edge) asked(c *Conn) *Conn {
+	if e == nil || c.o.Role == RoleEdge || !e.asks.ready() {
+		return nil
+	}
+	return e.active()
+}
+
+// startLookup asks the interior router whether a link to address is link-routed. The attach is answered when the reply arrives.
+func (e *edge) ask(l *link, a *amqp.Attach, address string) {
+	x := &asker{r: e.r, l: l, attach: a.Clone()}
+	l.own = &Link{r: e.r, owner: x, link: l}
+	e.asks.call(&call{limit: max(lookupLimit, e.asks.patience), answer: x.answered, ask: func(replyTo, id string) []byte {
+		q := lookup{replyTo: replyTo, id: id, address: address, sends: l.in != nil}
+		return q.append()
+	}})
+}
+
+// resume continues the attach after the lookup. If m is nil, the link is handled as if there were no interior router.
+func (x *asker) answered(m *amqp.Message) {
+	if x.gone {
+		return
+	}
+	known, served := false, false
+	if m != nil {
+		known, served = readAnswer(m)
+	}
+	r, l := x.r, x.l
+	l.own = nil
+	said := SaidPlain
+	if served {
+		said = SaidRouted
+	}
+	switch {
+	case known && !served:
+		r.answerAttach(l, x.attach, nil, errNoRoute)
+	case !r.routeLink(l, x.attach, said):
+		r.attachPlain(l, x.attach)
+	}
+	r.touch(l.conn)
+}
+
+// Attached implements LinkOwner.
+func (x *asker) Attached(*amqp.Attach) {}
+
+// Detached implements LinkOwner. The client has given up, and its attach must be answered before its detach.
+func (x *asker) Detached(bool, *amqp.Error) {
+	x.gone = true
+	s := x.l.conn.lock()
+	if !s.dead && !x.l.l.Session.Ended() {
+		x.r.refuse(s, x.l, x.attach, nil)
+	}
+	s.unlock()
+	x.r.touch(x.l.conn)
+}
+
+// Lost implements LinkOwner.
+func (x *asker) Lost(bool) { x.gone = true }

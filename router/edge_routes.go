@@ -1,0 +1,127 @@
+package router
+
+import (
+	"qdrouter/address"
+	"qdrouter/amqp"
+)
+
+// Containers at an edge router can serve link routes for the whole network. The edge router creates a matching link route at the
+// interior router (IR 6.7).
+
+// A routeProxy represents a local link route at the interior router, as a link route that is scoped to the uplink connection (RT
+// L22).
+type routeProxy struct {
+	mirror
+	e        *edge
+	key      address.Key
+	active   bool   // a local container serves the route
+	identity string // the route's management identity at the interior router
+	told     string // the failure reason that was logged last
+}
+
+// setRouteServed records whether local containers serve a link route, and creates or deletes its proxy.
+func (e *edge) serves(key address.Key, on bool) {
+	x := e.routes[key]
+	if x == nil {
+		x = &routeProxy{e: e, key: key}
+		e.routes[key] = x
+	}
+	x.active = on
+	if e.active() != nil {
+		x.carryOut(x.want(on))
+	}
+	x.forget()
+}
+
+func (x *routeProxy) forget() {
+	if !x.active && x.idle() && x.e.routes[x.key] == x {
+		delete(x.e.routes, x.key)
+	}
+}
+
+// reset forgets the proxy route, which has ended with the connection.
+func (x *routeProxy) lost() {
+	x.mirror = mirror{}
+	x.forget()
+}
+
+const (
+	connectionLinkRoute = "org.apache.qpid.dispatch.router.connection.linkRoute"
+	operationCreate     = "CREATE"
+	operationDelete     = "DELETE"
+)
+
+func (x *routeProxy) carryOut(s mirrorStep) {
+	switch s {
+	case mirrorMake:
+		isIn, pattern, _ := x.key.Route()
+		direction := "out"
+		if isIn {
+			direction = "in"
+		}
+		x.request(operationCreate, amqp.Map{{Key: "type", Value: connectionLinkRoute}, {Key: "pattern", Value: string(pattern)},
+			{Key: "direction", Value: direction}, {Key: "name", Value: x.name()}}, x.created)
+	case mirrorRemove:
+		x.request(operationDelete, amqp.Map{}, x.deleted)
+	case mirrorRest:
+		(&Core{x.e.r}).After(x.pause(), func() {
+			if x.e.routes[x.key] == x {
+				x.carryOut(x.due())
+			}
+		})
+	}
+}
+
+func (x *routeProxy) name() string { return x.e.r.opts.ID + "/proxyLinkRoute/" + string(x.key) }
+
+func (x *routeProxy) request(operation string, body amqp.Map, answer func(*amqp.Message)) {
+	properties := amqp.Map{{Key: "operation", Value: operation}, {Key: "type", Value: connectionLinkRoute}, {Key: "name", Value: x.name()}}
+	if operation == operationDelete {
+		properties = append(properties, amqp.MapEntry{Key: "identity", Value: x.identity})
+	}
+	x.e.manages.call(&call{limit: routeLimit, answer: answer, ask: func(replyTo, id string) []byte {
+		m := amqp.Message{
+			Properties:            &amqp.Properties{ReplyTo: amqp.Some(replyTo), CorrelationID: id},
+			ApplicationProperties: properties, BodyKind: amqp.BodyValue, Body: body,
+		}
+		return m.Append(nil)
+	}})
+}
+
+func (x *routeProxy) created(m *amqp.Message) {
+	if m == nil || number(m, "statusCode") != 201 {
+		x.fails(m, operationCreate)
+		x.carryOut(x.refused())
+	} else {
+		body, _ := m.Body.(amqp.Map)
+		id, _ := body.Get("identity")
+		x.identity, x.told = text(id), ""
+		x.carryOut(x.made())
+	}
+	x.forget()
+}
+
+// handleDeleteReply treats the route as removed whatever the reply says, because a retry would not help.
+func (x *routeProxy) deleted(m *amqp.Message) {
+	if m != nil && number(m, "statusCode") != 204 && number(m, "statusCode") != 404 {
+		x.fails(m, operationDelete)
+	}
+	x.carryOut(x.removed())
+	x.forget()
+}
+
+// logFailure logs a failed request, unless the reason is the same as last time (EDGE 4.4).
+func (x *routeProxy) fails(m *amqp.Message, operation string) {
+	if m == nil && x.e.active() == nil {
+		return
+	}
+	why := "the request timed out"
+	if m != nil {
+		description, _ := m.ApplicationProperties.Get("statusDescription")
+		why = text(description)
+	}
+	if why != x.told {
+		x.told = why
+		x.e.r.logf("ROUTER_CORE", Error, "link route proxy %s failed with error: %s, name=%s", operation, why, x.name())
+	}
+}

@@ -1,0 +1,180 @@
+package router
+
+import (
+	"slices"
+	"sync"
+
+	"qdrouter/address"
+	"qdrouter/amqp"
+)
+
+// exchangeView is the snapshot of an exchange that readers use. Only its counters change.
+type exchangeView struct {
+	x         *exchange // for its counters
+	bindings  []*binding
+	alternate *hop
+
+	// The fields below are built on first use, because each added binding creates a new view.
+	compiled sync.Once
+	topics   *address.Topics
+	hops     []*hop  // the distinct next hops
+	hopOf    []int32 // for each binding, its index in hops
+}
+
+func (v *exchangeView) compile() {
+	v.topics = address.NewTopics(v.x.cfg.Method)
+	v.hopOf = make([]int32, len(v.bindings))
+	index := make(map[*entry]int32, len(v.bindings))
+	for i, y := range v.bindings {
+		if y.deleted.Load() {
+			continue
+		}
+		v.topics.Add(y.cfg.Key, int32(i))
+		h, ok := index[y.hop.addr]
+		if !ok {
+			h = int32(len(v.hops))
+			index[y.hop.addr] = h
+			v.hops = append(v.hops, y.hop)
+		}
+		v.hopOf[i] = h
+	}
+}
+
+// match returns the distinct next hops of the bindings that match subject, and increments the counters of those bindings (RT X2,
+// X7).
+func (v *exchangeView) match(subject []byte) (hops []*hop) {
+	v.compiled.Do(v.compile)
+	var few [16]int32
+	found := v.topics.Match(subject, few[:0])
+	for i, y := range found {
+		v.bindings[y].matched.Add(1)
+		found[i] = v.hopOf[y]
+	}
+	slices.Sort(found)
+	for _, h := range slices.Compact(found) {
+		hops = append(hops, v.hops[h])
+	}
+	return hops
+}
+
+// needsWholeMessage reports whether a message must be complete before it enters the exchange, because a next hop is an in-process
+// subscriber or another exchange (RT F62).
+func (v *exchangeView) whole() bool {
+	v.compiled.Do(v.compile)
+	return (v.alternate != nil && v.alternate.whole()) || slices.ContainsFunc(v.hops, (*hop).whole)
+}
+
+func (h *hop) whole() bool {
+	f := h.addr.fwd.Load()
+	return len(f.subs) > 0 || f.exchange != nil
+}
+
+// An exchangeWalk follows one message through an exchange, and through any further exchanges that its bindings lead to.
+type passage struct {
+	r       *Router
+	at      uint32
+	subject []byte
+	named   bool        // the message has a subject
+	inside  []*exchange // the exchanges on the current path, which are not entered again
+	legs    []leg       // the result: the copies to send
+}
+
+// routeThroughExchange appends the legs on which m leaves the exchange at its address. A message that is forwarded counts as
+// accepted (RT X5).
+func (r *Router) through(m *message, legs []leg, at uint32) []leg {
+	p := passage{r: r, at: at, legs: legs}
+	p.readSubject(m)
+	m.passed = p.enter(m, m.to, m.fwd)
+	return p.legs
+}
+
+// readSubject finds the subject of m. It returns false if more of the message must arrive first. A malformed message has no
+// subject.
+func (p *passage) readSubject(m *message) bool {
+	s, err := amqp.WalkMessage(m.payload, amqp.DepthProperties, false)
+	if err == amqp.ErrNeedMore {
+		return false
+	}
+	if err == nil {
+		p.subject, p.named, err = s.Subject(m.payload)
+	}
+	p.named = p.named && err == nil
+	return true
+}
+
+// enterExchange sends m to the consumers of the exchange's own address and to the next hops of the matching bindings, or else to
+// the alternate (RT X2 to X4). It reports whether any copy was sent.
+func (p *passage) enter(m *message, a *entry, f *forwarding) bool {
+	v := f.exchange
+	x := v.x
+	if slices.Contains(p.inside, x) {
+		return false
+	}
+	p.inside = append(p.inside, x)
+	x.received.Add(1)
+	if m.notes.exchanges == maxExchanges {
+		x.dropped.Add(1)
+		return false
+	}
+	sent := false
+	if f.outs.len()+len(f.subs)+len(f.remotes) > 0 {
+		direct := *m
+		if m.d != nil { // the copy's outcome is not reported to the sender (RT X5)
+			direct.d = &delivery{at: p.at}
+		}
+		sent = p.leave(&direct, a, f)
+	}
+	if p.named {
+		for _, h := range v.match(p.subject) {
+			if p.send(m, h) {
+				sent = true
+			}
+		}
+	}
+	if !sent && v.alternate != nil && p.send(m, v.alternate) {
+		sent = true
+		x.diverted.Add(1)
+	}
+	if sent {
+		x.forwarded.Add(1)
+	} else {
+		x.dropped.Add(1)
+	}
+	p.inside = p.inside[:len(p.inside)-1]
+	return sent
+}
+
+// maxExchanges is how many exchanges on different routers may forward one message. Each exchange restarts the trace annotation, so
+// exchanges that lead to each other would otherwise loop the message forever (RT X2).
+const maxExchanges = 8
+
+// sendToHop sends a presettled copy to a next hop, as a message that originates at this router (RT X2, X5). It reports whether the
+// hop has a destination.
+func (p *passage) send(m *message, h *hop) bool {
+	next := *m
+	next.d, next.settled, next.back = nil, true, nil
+	next.sendOn(h)
+	next.notes.hasIngress, next.notes.ingress = false, nil
+	next.notes.trace, next.notes.hops = nil, 0
+	if m.in.router || m.in.edge != nil {
+		next.notes.exchanges++
+	}
+	f := h.addr.fwd.Load()
+	if f.exchange != nil {
+		return p.enter(&next, h.addr, f)
+	}
+	return f.paths() > 0 && p.leave(&next, h.addr, f)
+}
+
+// addLegs adds the legs to the destinations of a, and reports whether there are any.
+func (p *passage) leave(m *message, a *entry, f *forwarding) bool {
+	n := len(p.legs)
+	p.legs = p.r.legs(m, a, f, p.legs)
+	return len(p.legs) > n
+}
+
+// countDropped counts a message that arrived while the exchange had no destination (RT X4, X7).
+func (v *exchangeView) drop() {
+	v.x.received.Add(1)
+	v.x.dropped.Add(1)
+}

@@ -1,0 +1,333 @@
+package router
+
+import (
+	"qdrouter/address"
+	"qdrouter/amqp"
+	"qdrouter/internal/queuelink"
+)
+
+// linkChain is the control-plane state of a routed link. The near half is the link that a peer attached. The far half is the link
+// that this router attached for it, to a container or to the next router (RT L7, L8). The core owns the chain.
+//
+// The router detaches each half once, with the closed flag and error of the other half's peer (RT L31): the first detach is passed
+// on, and its answer is passed back.
+type chain struct {
+	r         *core
+	near, far half
+	attach    *amqp.Attach // the near peer's attach; nil once the link is established
+	answer    func(*amqp.Attach) *amqp.Attach
+	answered  bool // the router's attach has been sent to the near peer
+	refused   bool // that attach had no terminus, so the far end's detach will follow
+	survives  bool
+}
+
+// chainHalf is one of the two links of a linkChain.
+type half struct {
+	x        *chain
+	link     *Link
+	detached bool // the peer's detach has arrived
+	told     bool // the router's detach has been sent, or waits behind queued transfers
+	gone     bool // lost with its session or connection
+}
+
+var errAttachTooLong = &amqp.Error{Condition: amqp.ErrCondFrameSizeTooSmall, Description: "Link attach does not fit into a frame of the next container"}
+
+var errAnswerTooLong = &amqp.Error{Condition: amqp.ErrCondFrameSizeTooSmall, Description: "Link attach of the container does not fit into a frame of the peer"}
+
+var errLinkLost = &amqp.Error{Condition: "qd:routed-link-lost", Description: "Connectivity to the peer container was lost"}
+
+// routeLink handles an attach that matches a link route, and reports whether it did. said is the interior router's answer to a
+// lookup.
+func (r *core) routeLink(l *link, a *amqp.Attach, said Said) (done bool) {
+	c := l.conn
+	if r.queues.templates.Len() > 0 && isQueueClient(l, a) &&
+		r.queues.onlyTemplateRoute(l.in != nil, c.remote.Load().tenant.Full(address.Plain(terminusOf(a).address))) {
+		return false
+	}
+	q := &r.query // reused, so that attaches that are not routed allocate nothing
+	q.Attach, q.Container, q.Tenant, q.InterRouter = a, c.ContainerID(), c.remote.Load().tenant, c.o.Role == RoleInterRouter
+	q.Uplink, q.Said, q.FromRouter, q.Broker = r.edge.asked(c), said, c.o.Role.OfRouters(), c.o.Broker
+	d := r.routing.Route(q)
+	near := q.Attach
+	q.Attach, q.Uplink = nil, nil
+	switch {
+	case d == nil:
+		return false
+	case d.Ask != "":
+		r.edge.ask(l, near, d.Ask)
+		return true
+	}
+	x := &chain{r: r, attach: near, answer: d.Answer, survives: d.Survives}
+	x.near = half{x: x, link: &Link{r: r, owner: &x.near, link: l}}
+	x.far = half{x: x}
+	refusal := d.Refusal
+	if refusal == nil {
+		r.markOrigin(c, near, d)
+		refusal = x.begin(d)
+	}
+	if refusal == nil {
+		return true
+	}
+	x.refuse(true, refusal)
+	x.r.noteRefused(x.near.link.link, x.attach, refusal, "")
+	r.dropLink(l)
+	return true
+}
+
+// routedCopies is the memory that a routed link needs in addition to its near half, counted in links: the far half, and the
+// attaches that the chain keeps.
+const routedCopies = 2
+
+// attachFar attaches the far half and pairs it with the near one. It returns the error with which to refuse the link, or nil.
+func (x *chain) begin(d *RoutedLink) *amqp.Error {
+	to := d.Conn
+	if to == nil {
+		to = x.r.nextHop(d.Router)
+	}
+	if to == nil {
+		return errNoRoute
+	}
+	near := x.near.link
+	sess := near.sess
+	near.conn.lock()
+	if sess.s.LinkCount() == 1 { // this is the session's only link, so its earlier far sessions no longer matter
+		sess.shares = nil
+	}
+	near.l.KeepCopies(routedCopies) // the peer's next attach or begin checks the total
+	near.conn.unlock()
+	k := Core{x.r}
+	far, err := k.attach(to, func(s *sender) (*session, error) { return s.routedSession(sess) }, d.Attach, &x.far)
+	switch {
+	case err == errAttachSize:
+		return errAttachTooLong
+	case err != nil:
+		return errNoRoute
+	}
+	x.far.link = far
+	p := &pair{in: near.in, out: far.out, commits: x.attach.Coordinator != nil}
+	written := targetAddress(x.attach)
+	near.own = near
+	if near.out != nil {
+		p.in, p.out = far.in, near.out
+		written = sourceAddress(x.attach)
+	}
+	if written != "" {
+		p.owningAddr = string(address.MobileKey('0', written))
+	}
+	if near.in != nil { // pair the in-link first, because pairing the out-link passes credit to it
+		x.r.pairLink(near, p, false)
+		x.r.pairLink(far, p, true)
+	} else {
+		x.r.pairLink(far, p, true)
+		x.r.pairLink(near, p, false)
+	}
+	return nil
+}
+
+// pairLink makes l one half of p, and passes on any credit that its peer has already given (RT L13). far is true for the half that
+// this router attached.
+func (r *core) pairLink(l *Link, p *pair, far bool) {
+	b := r.newBatch()
+	c := l.conn
+	s := c.lock()
+	l.sess.s.Ordered = true
+	if l.in != nil {
+		l.in.pair = p
+		l.in.sess.routed.Store(true)
+		if far {
+			l.in.capacity = 0 // RT L30
+		}
+	} else {
+		l.out.pair, p.passed = p, l.out.l.DeliveryCount()
+		if far {
+			l.out.capacity = 0
+		}
+		if !l.out.closed {
+			s.passCredit(l.out, b)
+		}
+	}
+	c.unlock()
+	b.run()
+	b.done()
+}
+
+// refuse answers the near peer with an attach that lacks the requested terminus, and then detaches (RT E18).
+func (x *chain) refuse(closed bool, err *amqp.Error) {
+	own := *x.attach
+	near := x.near.link
+	c := near.conn
+	b := x.r.newBatch()
+	s := c.lock()
+	if near.in != nil {
+		own.Target, own.Coordinator = nil, nil
+		s.close(&near.in.link)
+	} else {
+		own.Source = nil
+		s.closeOut(near.out, b)
+	}
+	if l := near.l; !s.dead && !l.Session.Ended() {
+		l.Attach(x.r.answer(&own))
+		l.Detach(closed, err)
+		l.Owner = nil
+	}
+	s.unlock()
+	b.run()
+	b.done()
+	x.r.touch(c)
+}
+
+// Attached implements LinkOwner. The far end has answered, so the near peer is answered and the link enters service (RT L8).
+func (h *half) Attached(a *amqp.Attach) {
+	x := h.x
+	x.far.link.setUp()
+	if x.near.gone || x.near.told {
+		return
+	}
+	near := x.near.link
+	c := near.conn
+	host, _ := queuelink.ParseProperties(a.Properties)
+	if host != "" && a.Coordinator != nil && c.servesClients() {
+		x.takeOverCoordinator()
+		return
+	}
+	reply := x.answer(a)
+	reply.SndSettleMode, reply.RcvSettleMode = settleModeFor(x.attach), amqp.Some(amqp.RcvSettleModeFirst) // RT L10
+	reply.MaxMessageSize, reply.Unsettled, reply.IncompleteUnsettled = amqp.Some(near.maxMessageSize()), nil, false
+	near.name(x.attach)
+	x.far.link.name(a)
+	s := c.lock()
+	if s.dead || near.l.Session.Ended() {
+		s.unlock()
+		return
+	}
+	refused := (near.in != nil && reply.Target == nil && reply.Coordinator == nil) || (near.out != nil && reply.Source == nil)
+	reply.Name = near.l.Name
+	if !refused && !s.eng.TakesAttach(reply) { // as for the far half in attachFar
+		s.unlock()
+		x.near.tell(true, errAnswerTooLong)
+		x.r.noteRefused(x.near.link.link, x.attach, errAnswerTooLong, "")
+		x.far.tell(true, errAnswerTooLong)
+		return
+	}
+	near.host = host
+	near.l.Attach(reply)
+	s.unlock()
+	x.answered, x.refused = true, refused
+	near.setUp()
+	in, out := near, x.far.link
+	if near.in == nil {
+		in, out = out, in
+	}
+	x.r.logAttach(in.link, x.attach)
+	x.r.logAttach(out.link, x.attach)
+	x.answer = nil
+	if !refused { // free the attach, which may be as large as a frame, because the link may live long
+		x.attach = nil
+	}
+}
+
+// putInService marks the link as up and sends the transfers that are already queued.
+func (l *Link) setUp() {
+	b := l.r.newBatch()
+	c := l.conn
+	s := c.lock()
+	if l.in != nil {
+		l.in.up = !l.in.closed
+	} else if !l.out.closed {
+		l.out.up = true
+		s.readyOut()
+		s.drain(l.out, b)
+	}
+	s.unlock()
+	b.run()
+	b.done()
+	l.r.touch(c)
+}
+
+// Detached implements LinkOwner. It passes a detach on to the other half, or the answer to a detach back.
+func (h *half) Detached(closed bool, err *amqp.Error) {
+	h.detached = true
+	if h.link.l.LocalDetached() {
+		h.told = true // by the chain, or by the engine after a protocol violation
+		if h == &h.x.near && !h.x.answered {
+			h.x.refuse(true, nil) // that detach cannot be sent before an attach
+		}
+	}
+	if h == &h.x.far && !h.x.near.told && err != nil && h.x.refused {
+		h.x.r.noteRefused(h.x.near.link.link, h.x.attach, err, "")
+	}
+	o := h.other()
+	if !o.gone && !o.told {
+		o.tell(closed, err)
+	}
+	switch {
+	case h.told:
+		h.link.detachNow() // the peer no longer takes the transfers that were queued before the detach
+	case o.gone:
+		h.tell(closed, nil)
+	}
+}
+
+// Lost implements LinkOwner. It detaches the other half with qd:routed-link-lost (RT L33).
+func (h *half) Lost(bool) {
+	h.gone = true
+	if o := h.other(); !o.gone && !o.told {
+		o.tell(h == &h.x.far || !h.x.survives, errLinkLost)
+	}
+}
+
+func (h *half) other() *half {
+	if h == &h.x.near {
+		return &h.x.far
+	}
+	return &h.x.near
+}
+
+// sendDetach sends the router's detach on this half. A near half that has not been answered is refused.
+func (h *half) tell(closed bool, err *amqp.Error) {
+	h.told = true
+	switch x := h.x; {
+	case h == &x.near && !x.answered:
+		x.refuse(closed, err)
+		x.r.unbind(h.link.link, "Link detached", nil)
+	case h.detached:
+		h.link.Detach(closed, err)
+	default:
+		h.link.detachAfter(closed, err)
+	}
+}
+
+// detachAfterQueue sends a detach after the queued transfers. The owner is notified of the peer's answer.
+func (l *Link) detachAfter(closed bool, err *amqp.Error) {
+	c := l.conn
+	b := l.r.newBatch()
+	s := c.lock()
+	l.l.TellAnswer = true
+	s.inTurn(l.link, b, func(b *batch) {
+		if l.out != nil && !l.out.closed {
+			l.out.pair.ending = &amqp.Detach{Closed: closed, Error: err}
+			if l.out.queue.n == 0 {
+				s.emptied(l.out, b)
+			}
+		} else {
+			l.l.Detach(closed, err)
+		}
+	})
+	s.unlock()
+	b.run()
+	b.done()
+	l.r.touch(c)
+}
+
+// sendPendingDetach sends at once a detach that is waiting for the queue to empty.
+func (l *Link) detachNow() {
+	if l.out == nil {
+		return
+	}
+	l.conn.lock()
+	if e := l.out.pair.ending; e != nil {
+		l.out.l.Detach(e.Closed, e.Error)
+	}
+	l.conn.unlock()
+	l.r.touch(l.conn)
+}
