@@ -149,7 +149,7 @@ func (e *edge) activate() {
 		e.review(a)
 	}
 	for _, x := range e.routes {
-		x.carryOut(x.want(x.active))
+		x.carryOut(x.Want(x.active))
 	}
 	e.awaitLinks(e.active())
 }

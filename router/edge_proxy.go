@@ -7,6 +7,7 @@ import (
 
 	"qdrouter/address"
 	"qdrouter/amqp"
+	"qdrouter/router/internal/edgeproto"
 )
 
 // An addressProxy represents an edge router's clients of one address at the interior router. It has a receiver while there is a
@@ -22,7 +23,7 @@ type proxy struct {
 
 // proxyLink is the receiver or the sender of an addressProxy.
 type proxyLink struct {
-	mirror
+	edgeproto.Reconciler
 	p    *proxy
 	link *Link
 }
@@ -47,13 +48,13 @@ func (e *edge) review(a *entry) {
 		p.receives.p, p.sends.p = p, p
 		e.proxies[a] = p
 	}
-	p.receives.carryOut(p.receives.want(consumers))
-	p.sends.carryOut(p.sends.want(producers))
+	p.receives.carryOut(p.receives.Want(consumers))
+	p.sends.carryOut(p.sends.Want(producers))
 	if !consumers && e.doubts.of[a] { // without a local consumer, a doubtful destination is the best there is
 		delete(e.doubts.of, a)
 		p.connect()
 	}
-	if p.receives.idle() && p.sends.idle() && e.proxies[a] == p {
+	if p.receives.Idle() && p.sends.Idle() && e.proxies[a] == p {
 		delete(e.proxies, a)
 	}
 }
@@ -78,26 +79,26 @@ func (l *proxyLink) bound() int {
 // reset forgets both links, which have ended with their connection.
 func (p *proxy) lost() {
 	for _, l := range [...]*proxyLink{&p.receives, &p.sends} {
-		l.mirror, l.link = mirror{}, nil
+		l.Reconciler, l.link = edgeproto.Reconciler{}, nil
 	}
 }
 
-func (l *proxyLink) carryOut(s mirrorStep) {
+func (l *proxyLink) carryOut(s edgeproto.Action) {
 	switch s {
-	case mirrorMake:
+	case edgeproto.Create:
 		l.attach()
-	case mirrorRemove:
+	case edgeproto.Remove:
 		link := l.link
 		l.link = nil
 		if l == &l.p.sends {
 			l.p.reachable = false
 		}
 		link.Detach(true, nil)
-		l.carryOut(l.removed())
-	case mirrorRest:
-		(&Core{l.p.e.r}).After(l.pause(), func() {
+		l.carryOut(l.Removed())
+	case edgeproto.Wait:
+		(&Core{l.p.e.r}).After(l.Backoff(), func() {
 			if l.p.e.proxies[l.p.a] == l.p {
-				l.carryOut(l.due())
+				l.carryOut(l.Retry())
 			}
 		})
 	}
@@ -116,7 +117,7 @@ func (l *proxyLink) attach() {
 		l.link = e.attachLink(ClientSession, amqp.RoleSender, source, target, l)
 	}
 	if l.link == nil {
-		l.carryOut(l.refused())
+		l.carryOut(l.Refused())
 	}
 }
 
@@ -152,7 +153,7 @@ func (l *proxyLink) Attached(a *amqp.Attach) {
 	if l.link.isRefusal(a) {
 		return
 	}
-	l.carryOut(l.made())
+	l.carryOut(l.Created())
 	switch {
 	case l.link == nil: // no longer wanted
 	case l == &l.p.receives:
@@ -174,7 +175,7 @@ func (l *proxyLink) Detached(closed bool, err *amqp.Error) {
 		l.p.reachable = false
 	}
 	link.Detach(closed, nil)
-	l.carryOut(l.refused())
+	l.carryOut(l.Refused())
 	if a := l.p.a; err != nil && err.Condition == amqp.ErrCondDetachForced && !(l == &l.p.sends && a.deliverable()) { // RT L37
 		l.p.e.r.post(event{kind: eventCall, call: func(r *core) { r.detachAll(a.links()) }})
 	}
@@ -215,7 +216,7 @@ const doubtFor = 65 * time.Second
 func (e *edge) doubt(lost *Conn) {
 	of := make(map[*entry]bool)
 	for a, p := range e.proxies {
-		if a.dist != Multicast && p.receives.wanted && (e.doubts.of[a] || (p.sends.state == mirrorPresent && !p.reachable)) {
+		if a.dist != Multicast && p.receives.Wanted() && (e.doubts.of[a] || (p.sends.Present() && !p.reachable)) {
 			of[a] = true
 		}
 	}
@@ -236,7 +237,7 @@ func (e *edge) doubt(lost *Conn) {
 // it otherwise.
 func (p *proxy) connect() {
 	l := p.sends.link
-	if l == nil || l.removed || p.sends.state != mirrorPresent || l.bound == p.reachable || p.e.doubts.of[p.a] {
+	if l == nil || l.removed || !p.sends.Present() || l.bound == p.reachable || p.e.doubts.of[p.a] {
 		return
 	}
 	if p.reachable {

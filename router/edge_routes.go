@@ -3,6 +3,7 @@ package router
 import (
 	"qdrouter/address"
 	"qdrouter/amqp"
+	"qdrouter/router/internal/edgeproto"
 )
 
 // Containers at an edge router can serve link routes for the whole network. The edge router creates a matching link route at the
@@ -11,7 +12,7 @@ import (
 // A routeProxy represents a local link route at the interior router, as a link route that is scoped to the uplink connection (RT
 // L22).
 type routeProxy struct {
-	mirror
+	edgeproto.Reconciler
 	e        *edge
 	key      address.Key
 	active   bool   // a local container serves the route
@@ -28,20 +29,20 @@ func (e *edge) serves(key address.Key, on bool) {
 	}
 	x.active = on
 	if e.active() != nil {
-		x.carryOut(x.want(on))
+		x.carryOut(x.Want(on))
 	}
 	x.forget()
 }
 
 func (x *routeProxy) forget() {
-	if !x.active && x.idle() && x.e.routes[x.key] == x {
+	if !x.active && x.Idle() && x.e.routes[x.key] == x {
 		delete(x.e.routes, x.key)
 	}
 }
 
 // reset forgets the proxy route, which has ended with the connection.
 func (x *routeProxy) lost() {
-	x.mirror = mirror{}
+	x.Reconciler = edgeproto.Reconciler{}
 	x.forget()
 }
 
@@ -51,9 +52,9 @@ const (
 	operationDelete     = "DELETE"
 )
 
-func (x *routeProxy) carryOut(s mirrorStep) {
+func (x *routeProxy) carryOut(s edgeproto.Action) {
 	switch s {
-	case mirrorMake:
+	case edgeproto.Create:
 		isIn, pattern, _ := x.key.Route()
 		direction := "out"
 		if isIn {
@@ -61,12 +62,12 @@ func (x *routeProxy) carryOut(s mirrorStep) {
 		}
 		x.request(operationCreate, amqp.Map{{Key: "type", Value: connectionLinkRoute}, {Key: "pattern", Value: string(pattern)},
 			{Key: "direction", Value: direction}, {Key: "name", Value: x.name()}}, x.created)
-	case mirrorRemove:
+	case edgeproto.Remove:
 		x.request(operationDelete, amqp.Map{}, x.deleted)
-	case mirrorRest:
-		(&Core{x.e.r}).After(x.pause(), func() {
+	case edgeproto.Wait:
+		(&Core{x.e.r}).After(x.Backoff(), func() {
 			if x.e.routes[x.key] == x {
-				x.carryOut(x.due())
+				x.carryOut(x.Retry())
 			}
 		})
 	}
@@ -91,12 +92,12 @@ func (x *routeProxy) request(operation string, body amqp.Map, answer func(*amqp.
 func (x *routeProxy) created(m *amqp.Message) {
 	if m == nil || number(m, "statusCode") != 201 {
 		x.fails(m, operationCreate)
-		x.carryOut(x.refused())
+		x.carryOut(x.Refused())
 	} else {
 		body, _ := m.Body.(amqp.Map)
 		id, _ := body.Get("identity")
 		x.identity, x.told = text(id), ""
-		x.carryOut(x.made())
+		x.carryOut(x.Created())
 	}
 	x.forget()
 }
@@ -106,7 +107,7 @@ func (x *routeProxy) deleted(m *amqp.Message) {
 	if m != nil && number(m, "statusCode") != 204 && number(m, "statusCode") != 404 {
 		x.fails(m, operationDelete)
 	}
-	x.carryOut(x.removed())
+	x.carryOut(x.Removed())
 	x.forget()
 }
 

@@ -1,4 +1,4 @@
-package router
+package edgeproto
 
 import (
 	"testing"
@@ -9,25 +9,25 @@ import (
 
 // TestReconcilerConverges: for any order of changes and replies, the object ends in the wanted state, and only one operation is
 // ever in flight (EDGE 3.8, 4.2).
-func TestMirror(t *testing.T) {
+func TestReconcilerConverges(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		var m mirror
+		var m Reconciler
 		there, making, removing, resting := false, false, false, false
-		do := func(s mirrorStep) {
+		do := func(s Action) {
 			switch s {
-			case mirrorMake:
+			case Create:
 				if there || making || removing {
 					t.Fatalf("made while there %v, making %v, removing %v", there, making, removing)
 				}
 				making, resting = true, false
-			case mirrorRemove:
+			case Remove:
 				if !there || making || removing {
 					t.Fatalf("removed while there %v, making %v, removing %v", there, making, removing)
 				}
 				removing = true
-			case mirrorRest:
-				if m.pause() < mirrorPause || m.pause() > mirrorLongest {
-					t.Fatalf("a pause of %v", m.pause())
+			case Wait:
+				if m.Backoff() < firstBackoff || m.Backoff() > maxBackoff {
+					t.Fatalf("a pause of %v", m.Backoff())
 				}
 				resting = true
 			}
@@ -36,56 +36,56 @@ func TestMirror(t *testing.T) {
 			switch {
 			case making && refuse:
 				making = false
-				do(m.refused())
+				do(m.Refused())
 			case making:
 				making, there = false, true
-				do(m.made())
+				do(m.Created())
 			case removing:
 				removing, there = false, false
-				do(m.removed())
+				do(m.Removed())
 			}
 		}
 		for range rapid.IntRange(0, 30).Draw(t, "events") {
 			switch rapid.IntRange(0, 4).Draw(t, "event") {
 			case 0:
-				do(m.want(rapid.Bool().Draw(t, "wanted")))
+				do(m.Want(rapid.Bool().Draw(t, "wanted")))
 			case 1:
 				answer(rapid.Bool().Draw(t, "refused"))
 			case 2:
 				if there && !removing { // the interior router removes it
 					there = false
-					do(m.refused())
+					do(m.Refused())
 				}
 			case 3:
-				do(m.due()) // the timer may be stale
+				do(m.Retry()) // the timer may be stale
 			}
 		}
 		for making || removing || (resting && m.wanted) {
 			if resting && !making && !removing {
 				resting = false
-				do(m.due())
+				do(m.Retry())
 			}
 			answer(false)
 		}
-		if there != m.wanted || (!m.wanted && !m.idle()) {
+		if there != m.wanted || (!m.wanted && !m.Idle()) {
 			t.Fatalf("there is %v, wanted %v: %+v", there, m.wanted, m)
 		}
 	})
 }
 
 // TestReconcilerBackoff: the delay grows with each refusal, up to the maximum.
-func TestMirrorPause(t *testing.T) {
-	m := mirror{}
-	m.want(true)
+func TestReconcilerBackoff(t *testing.T) {
+	m := Reconciler{}
+	m.Want(true)
 	var last time.Duration
 	for range 100 {
-		if m.refused() != mirrorRest || m.pause() < last {
-			t.Fatalf("a pause of %v after one of %v", m.pause(), last)
+		if m.Refused() != Wait || m.Backoff() < last {
+			t.Fatalf("a pause of %v after one of %v", m.Backoff(), last)
 		}
-		last = m.pause()
-		m.due()
+		last = m.Backoff()
+		m.Retry()
 	}
-	if last != mirrorLongest {
+	if last != maxBackoff {
 		t.Errorf("the longest pause is %v", last)
 	}
 }
