@@ -10,14 +10,13 @@ import (
 	"qdrouter/router"
 )
 
-// LinkRoute is one router.config.linkRoute, or one router.connection.linkRoute: how it is
-// configured, and how it stands (RT 3.1, 3.6).
+// LinkRoute is one router.config.linkRoute or router.connection.linkRoute: its configuration and its state (RT 3.1, 3.6).
 type LinkRoute struct {
 	ID        uint64 // identity; assigned by Add
 	Name      string
 	Prefix    string // one of Prefix and Pattern
 	Pattern   string
-	Direction string // "in": links of senders, "out": of receivers
+	Direction string // "in" matches the links of senders, "out" those of receivers
 
 	Connection  string // at most one of Connection and ContainerID
 	ContainerID string
@@ -25,46 +24,44 @@ type LinkRoute struct {
 	AddExternalPrefix string // RT L14
 	DelExternalPrefix string
 
-	// With these, the route serves only the replication bridge of that name in that embedded broker.
+	// If these are set, the route serves only the named replication bridge of the named embedded broker.
 	Broker, Bridge string
 
-	Active bool // a connection that it leads to is open
+	Active bool // a connection to its container is open
 }
 
-// LinkRoutes are the link routes of one router, and what it knows of those of others. The methods
-// may be called from any goroutine but the core.
+// LinkRoutes are the link routes of one router, and those that it has learned from other routers. Its methods may be called from
+// any goroutine, but not in the core.
 type LinkRoutes struct {
 	r         *router.Router
 	resumable bool
 
 	// Owned by the core.
-	spaces  map[address.Key]*space
-	trees   [2]address.Patterns[[]*space] // by direction
-	list    router.Roster[*linkRoute]     // those of the configuration
-	byConn  map[uint64][]*linkRoute       // those of connections
+	targets map[address.Key]*routeTarget
+	trees   [2]address.Patterns[[]*routeTarget] // by direction
+	list    router.Roster[*linkRoute]           // the configured routes
+	byConn  map[uint64][]*linkRoute             // the connection-scoped routes
 	bridges map[bridgeLink]*linkRoute
 }
 
-// NewLinkRoutes puts link routing into force, without any link route yet. resumable says that
-// termini may outlive their connection (RT E23).
+// NewLinkRoutes enables link routing, without any routes. If resumable is set, termini may outlive their connection (RT E23).
 func NewLinkRoutes(r *router.Router, resumable bool) *LinkRoutes {
-	s := &LinkRoutes{r: r, resumable: resumable, spaces: make(map[address.Key]*space), byConn: make(map[uint64][]*linkRoute),
+	s := &LinkRoutes{r: r, resumable: resumable, targets: make(map[address.Key]*routeTarget), byConn: make(map[uint64][]*linkRoute),
 		bridges: make(map[bridgeLink]*linkRoute)}
 	r.SetLinkRouting(routing{s})
 	return s
 }
 
-// linkRoute is one link route in force. It belongs to the core.
+// linkRoute is the runtime state of a LinkRoute. The core owns it.
 type linkRoute struct {
 	LinkRoute
-	core  *router.Core
-	space *space
-	watch *router.Watch
-	conns []*router.Conn // open, that it leads to
+	core   *router.Core
+	target *routeTarget
+	watch  *router.Watch
+	conns  []*router.Conn // the open connections to its container
 }
 
-// Add checks a link route and puts it into force. The result has its identity, its trimmed text and
-// how it stands.
+// Add checks and activates a link route. The result has its identity, its trimmed prefix or pattern, and its state.
 func (s *LinkRoutes) Add(cfg LinkRoute) (LinkRoute, error) {
 	if cfg.Connection != "" && cfg.ContainerID != "" {
 		return cfg, ErrBothSelectors
@@ -101,8 +98,8 @@ func (s *LinkRoutes) Add(cfg LinkRoute) (LinkRoute, error) {
 	return cfg, err
 }
 
-// AddFor makes a link route that leads to one connection, until that closes, of whatever role it is
-// (RT 3.6). Of cfg, Name, Pattern and Direction count.
+// AddFor creates a link route that leads to one connection of any role, and lasts until that connection closes (RT 3.6). It uses
+// only Name, Pattern and Direction of cfg.
 func (s *LinkRoutes) AddFor(connection uint64, cfg LinkRoute) (LinkRoute, error) {
 	if cfg.Pattern == "" {
 		return cfg, ErrNoPattern
@@ -126,14 +123,14 @@ func (s *LinkRoutes) AddFor(connection uint64, cfg LinkRoute) (LinkRoute, error)
 			},
 			Closed: func(c *router.Conn) {
 				lr.closed(c)
-				s.drop(lr)
-				s.forget(connection, lr)
+				s.deactivate(lr)
+				s.removeFromConn(connection, lr)
 			},
 		}
 		k.Watch(lr.watch)
 		if len(lr.conns) == 0 {
 			k.Unwatch(lr.watch)
-			s.drop(lr)
+			s.deactivate(lr)
 			err = ErrNoParent
 			return
 		}
@@ -143,39 +140,41 @@ func (s *LinkRoutes) AddFor(connection uint64, cfg LinkRoute) (LinkRoute, error)
 	return cfg, err
 }
 
-// add makes a link route of an address, whose connections come by its watch.
+// add creates a link route for key. The caller adds the watch that supplies its connections.
 func (s *LinkRoutes) add(k *router.Core, cfg LinkRoute, key address.Key) *linkRoute {
 	cfg.ID = k.NextIdentity()
-	sp := s.space(key)
-	if sp.holds++; sp.table == nil {
+	sp := s.ensureTarget(key)
+	sp.localRoutes++
+	if sp.table == nil {
 		sp.table = k.HoldRoute(key)
-		sp.add, sp.del = cfg.AddExternalPrefix, cfg.DelExternalPrefix
+		sp.addPrefix, sp.delPrefix = cfg.AddExternalPrefix, cfg.DelExternalPrefix
 	}
-	return &linkRoute{LinkRoute: cfg, core: k, space: sp}
+	return &linkRoute{LinkRoute: cfg, core: k, target: sp}
 }
 
-// drop takes a link route out of force. Links that are attached stay (RT L4).
-func (s *LinkRoutes) drop(lr *linkRoute) {
+// deactivate withdraws a link route. Links that are already attached stay (RT L4).
+func (s *LinkRoutes) deactivate(lr *linkRoute) {
 	for _, c := range lr.conns {
 		lr.log("Link Route Deactivated", c)
-		lr.space.unserve(c)
+		lr.target.removeConn(c)
 	}
 	lr.conns = nil
 	if lr.Bridge != "" {
 		maps.DeleteFunc(s.bridges, func(_ bridgeLink, other *linkRoute) bool { return other == lr })
 		return
 	}
-	sp := lr.space
-	if sp.holds--; sp.holds == 0 {
+	sp := lr.target
+	sp.localRoutes--
+	if sp.localRoutes == 0 {
 		sp.table.Release()
-		sp.table, sp.add, sp.del = nil, "", ""
+		sp.table, sp.addPrefix, sp.delPrefix = nil, "", ""
 	} else {
 		sp.table.Serve(len(sp.conns))
 	}
 	s.dropIfEmpty(sp)
 }
 
-func (s *LinkRoutes) forget(connection uint64, lr *linkRoute) {
+func (s *LinkRoutes) removeFromConn(connection uint64, lr *linkRoute) {
 	list := slices.DeleteFunc(s.byConn[connection], func(x *linkRoute) bool { return x == lr })
 	if len(list) == 0 {
 		delete(s.byConn, connection)
@@ -184,7 +183,7 @@ func (s *LinkRoutes) forget(connection uint64, lr *linkRoute) {
 	}
 }
 
-// Delete takes a link route away.
+// Delete removes a configured link route.
 func (s *LinkRoutes) Delete(id uint64) error {
 	err := router.ErrNotFound
 	s.r.InCore(func(k *router.Core) {
@@ -194,14 +193,14 @@ func (s *LinkRoutes) Delete(id uint64) error {
 		}
 		k.SetLinkRouteCount(s.list.Len())
 		k.Unwatch(lr.watch)
-		s.drop(lr)
+		s.deactivate(lr)
 		err = nil
 	})
 	return err
 }
 
-// DeleteFor takes a link route of a connection away. When the connection has gone that is done
-// already (RT L24).
+// DeleteFor removes a connection-scoped link route. It succeeds if the connection has ended, which has already removed the route
+// (RT L24).
 func (s *LinkRoutes) DeleteFor(connection, id uint64) error {
 	var err error
 	s.r.InCore(func(k *router.Core) {
@@ -216,14 +215,13 @@ func (s *LinkRoutes) DeleteFor(connection, id uint64) error {
 		}
 		lr := list[i]
 		k.Unwatch(lr.watch)
-		s.drop(lr)
-		s.forget(connection, lr)
+		s.deactivate(lr)
+		s.removeFromConn(connection, lr)
 	})
 	return err
 }
 
-// List returns the link routes of the configuration, in the order they were made, or only those of the
-// identities given.
+// List returns the configured link routes in order of creation, or only those with the given identities.
 func (s *LinkRoutes) List(only ...uint64) (list []LinkRoute) {
 	s.r.InCore(func(*router.Core) { list = rows(slices.Collect(s.list.Those(only))) })
 	return list
@@ -249,11 +247,11 @@ func (lr *linkRoute) row() LinkRoute {
 	return row
 }
 
-// opened and closed are told by the watch.
+// opened and closed are the callbacks of the route's watch.
 func (lr *linkRoute) opened(c *router.Conn) {
 	lr.conns = append(lr.conns, c)
 	lr.log("Link Route Activated", c)
-	lr.space.serve(c)
+	lr.target.addConn(c)
 	lr.advertise()
 }
 
@@ -264,14 +262,14 @@ func (lr *linkRoute) closed(c *router.Conn) {
 	}
 	lr.conns = slices.Delete(lr.conns, i, i+1)
 	lr.log("Link Route Deactivated", c)
-	lr.space.unserve(c)
+	lr.target.removeConn(c)
 	lr.advertise()
 }
 
 // advertise tells the network how many connections serve the route, unless it is a bridge's.
 func (lr *linkRoute) advertise() {
 	if lr.Bridge == "" {
-		lr.space.table.Serve(len(lr.space.conns))
+		lr.target.table.Serve(len(lr.target.conns))
 	}
 }
 
@@ -288,8 +286,8 @@ func (lr *linkRoute) log(what string, c *router.Conn) {
 	lr.core.Logf(router.Info, "%s '%s' on %s %s", what, name, by, key)
 }
 
-// tree returns where the space of a key is found, and by what; nil for a key of no link route.
-func (s *LinkRoutes) tree(key address.Key) (*address.Patterns[[]*space], address.Pattern) {
+// treeFor returns the pattern tree and the pattern under which key is stored. The tree is nil if key is not a link route's.
+func (s *LinkRoutes) treeFor(key address.Key) (*address.Patterns[[]*routeTarget], address.Pattern) {
 	isIn, pattern, ok := key.Route()
 	switch {
 	case !ok:
@@ -300,13 +298,13 @@ func (s *LinkRoutes) tree(key address.Key) (*address.Patterns[[]*space], address
 	return &s.trees[out], pattern
 }
 
-// space returns the space of a key, made now if need be.
-func (s *LinkRoutes) space(key address.Key) *space {
-	sp := s.spaces[key]
+// ensureTarget returns the routeTarget of a key, and creates it if necessary.
+func (s *LinkRoutes) ensureTarget(key address.Key) *routeTarget {
+	sp := s.targets[key]
 	if sp == nil {
-		sp = &space{key: key}
-		s.spaces[key] = sp
-		if tree, pattern := s.tree(key); tree != nil {
+		sp = &routeTarget{key: key}
+		s.targets[key] = sp
+		if tree, pattern := s.treeFor(key); tree != nil {
 			same, _ := tree.Get(pattern)
 			tree.Set(pattern, append(same, sp))
 		}
@@ -314,15 +312,15 @@ func (s *LinkRoutes) space(key address.Key) *space {
 	return sp
 }
 
-// dropIfEmpty forgets a space that has nothing any more.
-func (s *LinkRoutes) dropIfEmpty(sp *space) {
+// dropIfEmpty removes a routeTarget that has no local route and no remote router.
+func (s *LinkRoutes) dropIfEmpty(sp *routeTarget) {
 	if !sp.empty() {
 		return
 	}
-	delete(s.spaces, sp.key)
-	if tree, pattern := s.tree(sp.key); tree != nil {
+	delete(s.targets, sp.key)
+	if tree, pattern := s.treeFor(sp.key); tree != nil {
 		same, _ := tree.Get(pattern)
-		same = slices.DeleteFunc(same, func(x *space) bool { return x == sp })
+		same = slices.DeleteFunc(same, func(x *routeTarget) bool { return x == sp })
 		if len(same) == 0 {
 			tree.Remove(pattern)
 		} else {
@@ -331,23 +329,23 @@ func (s *LinkRoutes) dropIfEmpty(sp *space) {
 	}
 }
 
-// routing is how the core asks (RT 3.2).
+// routing implements router.LinkRouting (RT 3.2).
 type routing struct{ *LinkRoutes }
 
 // Learned implements router.LinkRouting.
 func (s routing) Learned(key address.Key, id string, index int, serves bool) {
-	if !serves && s.spaces[key] == nil {
+	if !serves && s.targets[key] == nil {
 		return
 	}
-	sp := s.space(key)
-	sp.learned(id, index, serves)
+	sp := s.ensureTarget(key)
+	sp.setRemote(id, index, serves)
 	s.dropIfEmpty(sp)
 }
 
 // CostsChanged implements router.LinkRouting.
 func (s routing) CostsChanged() {
-	for _, sp := range s.spaces {
-		sp.last = 0
+	for _, sp := range s.targets {
+		sp.lastRemote = 0
 	}
 }
 
@@ -357,12 +355,12 @@ func (s routing) Serves(sends bool, address string, reachable func(string) bool)
 	if sends {
 		d = in
 	}
-	if len(s.spaces) == 0 {
+	if len(s.targets) == 0 {
 		return false, false
 	}
 	spaces, known := s.trees[d].Match(address)
-	return known, slices.ContainsFunc(spaces, func(sp *space) bool {
-		return len(sp.conns) > 0 || slices.ContainsFunc(sp.remotes, func(r remote) bool { return reachable(r.id) })
+	return known, slices.ContainsFunc(spaces, func(sp *routeTarget) bool {
+		return len(sp.conns) > 0 || slices.ContainsFunc(sp.remotes, func(r remoteRouter) bool { return reachable(r.id) })
 	})
 }
 
@@ -381,21 +379,21 @@ func (s routing) Matches(sends bool, name string) (key address.Key, ok bool) {
 // Route implements router.LinkRouting.
 func (s routing) Route(q *router.LinkQuery) *router.RoutedLink {
 	a := q.Attach
-	w := ask(a)
+	w := parseAttach(a)
 	if routed := s.routeBridge(q, w); routed != nil {
 		return routed
 	}
-	if w.address == "" || len(s.spaces) == 0 && !w.dynamic && q.Uplink == nil {
+	if w.address == "" || (len(s.targets) == 0 && !w.dynamic && q.Uplink == nil) {
 		return nil
 	}
 	full := q.Tenant.Full(address.Plain(w.address))
-	spaces, ok := s.trees[w.d].Match(full)
+	spaces, ok := s.trees[w.direction].Match(full)
 	if tenant := tenantOfCoordinator(q); tenant != "" {
-		if own, has := s.trees[w.d].Match(tenant.Full(coordinator)); has {
+		if own, has := s.trees[w.direction].Match(tenant.Full(coordinator)); has {
 			full, spaces, ok = tenant.Full(coordinator), own, true
 		}
 	}
-	beyond := q.Uplink != nil && q.Said != router.SaidPlain && !w.dynamic && mayBeBeyond(spaces, full) // RT L20
+	beyond := q.Uplink != nil && q.Said != router.SaidPlain && !w.dynamic && needsLookup(spaces, full) // RT L20
 	switch {
 	case beyond && q.Said == router.SaidNothing:
 		return &router.RoutedLink{Ask: full}
@@ -411,32 +409,32 @@ func (s routing) Route(q *router.LinkQuery) *router.RoutedLink {
 	q.Attach = a
 	if q.Tenant != "" { // RT E43
 		if w.dynamic {
-			a = setDynamicAddress(a, full)
+			a = withDynamicAddress(a, full)
 		} else {
-			a = setAddress(a, func(string) string { return full })
+			a = withAddress(a, func(string) string { return full })
 		}
 	}
 	if beyond {
-		return &router.RoutedLink{Conn: q.Uplink, Attach: withTenant(q, onward(q, a), true), Survives: survives(a), Answer: answer(q, w, &space{}, false)}
+		return &router.RoutedLink{Conn: q.Uplink, Attach: withTenant(q, onwardAttach(q, a), true), Survives: survives(a), Answer: replyBuilder(q, w, &routeTarget{}, false)}
 	}
-	sp, c, id := chooseOf(spaces, q.Reachable)
+	sp, c, id := chooseAmong(spaces, q.Reachable)
 	if sp == nil {
 		return &router.RoutedLink{Refusal: errNoRoute}
 	}
-	next := withTenant(q, onward(q, a), c == nil || c.Role().OfRouters())
+	next := withTenant(q, onwardAttach(q, a), c == nil || c.Role().OfRouters())
 	if c != nil && !w.dynamic {
-		next = setAddress(next, sp.outward)
+		next = withAddress(next, sp.toExternal)
 	}
-	return &router.RoutedLink{Conn: c, Router: id, Attach: next, Survives: survives(a), Answer: answer(q, w, sp, c != nil)}
+	return &router.RoutedLink{Conn: c, Router: id, Attach: next, Survives: survives(a), Answer: replyBuilder(q, w, sp, c != nil)}
 }
 
-// mayBeBeyond reports whether an interior router may know of a link route to an address for which no
-// container is here.
-func mayBeBeyond(spaces []*space, address string) bool {
+// needsLookup reports whether an edge router should ask its interior router about an address, which is the case if no local
+// container serves it.
+func needsLookup(spaces []*routeTarget, address string) bool {
 	switch {
-	case slices.ContainsFunc(spaces, func(sp *space) bool { return len(sp.conns) > 0 }):
+	case slices.ContainsFunc(spaces, func(sp *routeTarget) bool { return len(sp.conns) > 0 }):
 		return false
-	case address == management, strings.HasPrefix(address, "_"): // of this router, or of one that is named
+	case address == management, strings.HasPrefix(address, "_"): // these address this router or a named one
 		return false
 	}
 	return true

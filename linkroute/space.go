@@ -9,8 +9,8 @@ import (
 	"qdrouter/router"
 )
 
-// direction is which way the messages of a link go, as the router that its peer is attached to sees
-// it: the peers of a route "in" are senders.
+// direction is the direction of a link's messages, as seen by the router that the client attached to. The clients of an "in" route
+// are senders.
 type direction uint8
 
 const (
@@ -35,49 +35,49 @@ func (d direction) String() string {
 	return "out"
 }
 
-// A space is the addresses that a link route's key stands for, and where their links may go: to
-// connections of this router, or to routers that have some.
-type space struct {
-	key     address.Key
-	conns   []server // the next to be used first (RT L16)
-	remotes []remote // by index
-	last    int      // the index of the router used last, 0 = none since the costs changed (RT L17)
-	holds   int      // link routes of this router
+// A routeTarget holds the destinations for one link route key: local connections, and other routers that serve the key.
+type routeTarget struct {
+	key         address.Key
+	conns       []servingConn  // in round-robin order, the next one first (RT L16)
+	remotes     []remoteRouter // sorted by index
+	lastRemote  int            // index of the router used last; 0 = none since the costs changed (RT L17)
+	localRoutes int            // number of local link routes with this key
 
-	// What is done to the address on the way to a container here. It is the first link route's that
-	// has the pattern (RT L6, L14).
-	add, del string
-	table    *router.RouteHold // nil while there is no link route of this router
+	// The prefixes to add and to remove on the way to a local container. They come from the first link route with the pattern (RT
+	// L6, L14).
+	addPrefix, delPrefix string
+	table                *router.RouteHold // nil while there is no local link route
 }
 
-// server is a connection that serves a space, for a number of link routes.
-type server struct {
+// servingConn is a connection that serves a routeTarget.
+type servingConn struct {
 	conn *router.Conn
-	n    int
+	n    int // the number of link routes that lead to conn
 }
 
-// remote is another router that serves a space.
-type remote struct {
+// remoteRouter is another router that serves a routeTarget.
+type remoteRouter struct {
 	id    string
 	index int // 1 and up
 }
 
-// serve adds a connection, or one more reason for it.
-func (s *space) serve(c *router.Conn) {
+// addConn adds a connection for one link route. Several routes may add the same connection.
+func (s *routeTarget) addConn(c *router.Conn) {
 	for i := range s.conns {
 		if s.conns[i].conn == c {
 			s.conns[i].n++
 			return
 		}
 	}
-	s.conns = append(s.conns, server{c, 1})
+	s.conns = append(s.conns, servingConn{c, 1})
 }
 
-// unserve takes one reason for a connection away.
-func (s *space) unserve(c *router.Conn) {
+// removeConn undoes one addConn.
+func (s *routeTarget) removeConn(c *router.Conn) {
 	for i := range s.conns {
 		if s.conns[i].conn == c {
-			if s.conns[i].n--; s.conns[i].n == 0 {
+			s.conns[i].n--
+			if s.conns[i].n == 0 {
 				s.conns = slices.Delete(s.conns, i, i+1)
 			}
 			return
@@ -85,27 +85,27 @@ func (s *space) unserve(c *router.Conn) {
 	}
 }
 
-// learned notes that a router serves the space, or does not any more.
-func (s *space) learned(id string, index int, serves bool) {
-	s.remotes = slices.DeleteFunc(s.remotes, func(r remote) bool { return r.id == id })
+// setRemote records whether another router serves the target.
+func (s *routeTarget) setRemote(id string, index int, serves bool) {
+	s.remotes = slices.DeleteFunc(s.remotes, func(r remoteRouter) bool { return r.id == id })
 	if serves {
-		s.remotes = append(s.remotes, remote{id, index})
-		slices.SortFunc(s.remotes, func(a, b remote) int { return cmp.Compare(a.index, b.index) })
+		s.remotes = append(s.remotes, remoteRouter{id, index})
+		slices.SortFunc(s.remotes, func(a, b remoteRouter) int { return cmp.Compare(a.index, b.index) })
 	}
 }
 
-// choose picks where a link goes: a connection here, each in its turn, or else each of the routers
-// in its turn, whatever the cost (RT L16, L17). Both are empty when there is none.
-func (s *space) choose(reachable func(router string) bool) (c *router.Conn, id string) {
+// choose picks the destination of a link: the local connections in turn, or else the reachable routers in turn, whatever their cost
+// (RT L16, L17). Both results are empty if there is no destination.
+func (s *routeTarget) choose(reachable func(router string) bool) (c *router.Conn, id string) {
 	if len(s.conns) > 0 {
 		first := s.conns[0]
 		s.conns = append(s.conns[1:], first)
 		return first.conn, ""
 	}
-	for _, after := range []int{s.last, 0} {
+	for _, after := range []int{s.lastRemote, 0} {
 		for _, r := range s.remotes {
 			if r.index > after && reachable(r.id) {
-				s.last = r.index
+				s.lastRemote = r.index
 				return nil, r.id
 			}
 		}
@@ -113,9 +113,9 @@ func (s *space) choose(reachable func(router string) bool) (c *router.Conn, id s
 	return nil, ""
 }
 
-// chooseOf is choose among spaces of the same pattern, written in several ways. sp is nil when there
-// is none.
-func chooseOf(spaces []*space, reachable func(router string) bool) (sp *space, c *router.Conn, id string) {
+// chooseAmong is choose for targets that have the same pattern in different spellings. It prefers local connections. sp is nil if
+// there is no destination.
+func chooseAmong(spaces []*routeTarget, reachable func(router string) bool) (sp *routeTarget, c *router.Conn, id string) {
 	for _, local := range []bool{true, false} {
 		for _, sp := range spaces {
 			if local != (len(sp.conns) > 0) {
@@ -129,23 +129,23 @@ func chooseOf(spaces []*space, reachable func(router string) bool) (sp *space, c
 	return nil, nil, ""
 }
 
-// outward is the address as a container here knows it (RT L14).
-func (s *space) outward(address string) string {
-	if len(address) > len(s.del) {
-		address = strings.TrimPrefix(address, s.del)
+// toExternal translates an address to the form that a local container uses (RT L14).
+func (s *routeTarget) toExternal(address string) string {
+	if len(address) > len(s.delPrefix) {
+		address = strings.TrimPrefix(address, s.delPrefix)
 	}
-	return s.add + address
+	return s.addPrefix + address
 }
 
-// inward is the inverse, of an address that outward made of was, or one the container has chosen.
-func (s *space) inward(address, was string) string {
-	if s.add != "" && len(address) > len(s.add) {
-		address = strings.TrimPrefix(address, s.add)
+// fromExternal translates the address in a container's reply back. was is the address that was passed to toExternal.
+func (s *routeTarget) fromExternal(address, was string) string {
+	if s.addPrefix != "" && len(address) > len(s.addPrefix) {
+		address = strings.TrimPrefix(address, s.addPrefix)
 	}
-	if s.del != "" && len(was) > len(s.del) && strings.HasPrefix(was, s.del) {
-		address = s.del + address
+	if s.delPrefix != "" && len(was) > len(s.delPrefix) && strings.HasPrefix(was, s.delPrefix) {
+		address = s.delPrefix + address
 	}
 	return address
 }
 
-func (s *space) empty() bool { return s.holds == 0 && len(s.remotes) == 0 }
+func (s *routeTarget) empty() bool { return s.localRoutes == 0 && len(s.remotes) == 0 }

@@ -7,31 +7,30 @@ import (
 	"qdrouter/address"
 )
 
-// local is what this router announces of its own addresses (IR 2.12).
-type local struct {
-	seq     int64 // of the last differential MAU
-	count   int   // addresses and list entries numbered so far
-	entries map[string]*localAddr
+// localAddresses is the state of this router's address announcements (IR 2.12).
+type localAddresses struct {
+	seq        int64 // sequence number of the last differential MAU
+	lastNumber int   // the last value of nextNumber
+	entries    map[string]*localAddr
 
-	// Both lists in the order things happened. An entry counts only while the address still
-	// has its number.
-	added, deleted []pending
+	// The changes to announce, in order. An entry is valid only while its number equals the address's pending field.
+	added, deleted []pendingChange
 
-	since   time.Time // of the first entry in the lists
-	flushed time.Time // when a differential MAU last went out
+	since   time.Time // time of the oldest unannounced change
+	flushed time.Time // when the last differential MAU was sent
 }
 
-// flushDelay is how long a change of the addresses waits for others to come with it, or for its
-// undoing. 1.19 waits for its next tick, up to a second (IR 2.6, 2.12).
+// flushDelay is how long an address change waits, so that it can be batched with others or cancelled. 1.19 waits for its next tick,
+// up to a second (IR 2.6, 2.12).
 const flushDelay = 100 * time.Millisecond
 
-// flushGap is the least time between two differential MAUs, for each router that gets them: a large network hears of
-// changes once a tick, as from 1.19, a small one sooner.
+// flushGap, multiplied by the number of other routers, is the minimum time between two differential MAUs. A large network gets one
+// update per tick, as with 1.19, and a small one gets them sooner.
 const flushGap = 20 * time.Millisecond
 
-// flushAt returns when the next differential MAU is due, the zero time when there is nothing to
-// tell; others is how many routers get it.
-func (l *local) flushAt(others int) time.Time {
+// flushAt returns when the next differential MAU is due, or the zero time if nothing has changed. others is the number of routers
+// that receive it.
+func (l *localAddresses) flushAt(others int) time.Time {
 	if len(l.added)+len(l.deleted) == 0 {
 		return time.Time{}
 	}
@@ -47,24 +46,25 @@ type localAddr struct {
 	treatment Treatment
 	number    int  // orders addresses by age
 	present   bool // has local destinations
-	announced bool // the others know it, or would if they knew our seq
-	pending   int  // number of its entry in one of the lists, 0 = none
+	announced bool // included in the state of the current seq
+	pending   int  // number of its entry in added or deleted; 0 = none
 }
 
-type pending struct {
+type pendingChange struct {
 	addr   *localAddr
 	number int
 }
 
-// An MAU longer than this is split: 1.19 takes control messages up to 128 KiB at ease (IR 2.4).
+// maxMAU is the size in bytes above which a differential MAU is split. 1.19 handles control messages of up to 128 KiB well (IR
+// 2.4).
 const maxMAU = 64 << 10
 
-func (l *local) number() int {
-	l.count++
-	return l.count
+func (l *localAddresses) nextNumber() int {
+	l.lastNumber++
+	return l.lastNumber
 }
 
-func (l *local) add(key string, t Treatment, e *Engine) {
+func (l *localAddresses) add(key string, t Treatment, e *Engine) {
 	if !address.Key(key).Synced() {
 		return
 	}
@@ -73,18 +73,18 @@ func (l *local) add(key string, t Treatment, e *Engine) {
 		e.logf(ModuleMA, Debug, "Became Local Dest: %s", key)
 	}
 	if a == nil {
-		a = &localAddr{key: key, number: l.number()}
-		a.pending = l.number()
-		l.note(e)
-		l.added = append(l.added, pending{a, a.pending})
+		a = &localAddr{key: key, number: l.nextNumber()}
+		a.pending = l.nextNumber()
+		l.noteFirstChange(e)
+		l.added = append(l.added, pendingChange{a, a.pending})
 		l.entries[key] = a
 	} else if !a.present {
-		a.pending = 0 // was to be deleted
+		a.pending = 0 // cancel the pending deletion
 	}
 	a.treatment, a.present = t, true
 }
 
-func (l *local) remove(key string, e *Engine) {
+func (l *localAddresses) remove(key string, e *Engine) {
 	a := l.entries[key]
 	if a == nil || !a.present {
 		return
@@ -92,25 +92,25 @@ func (l *local) remove(key string, e *Engine) {
 	e.logf(ModuleMA, Debug, "No Longer Local Dest: %s", key)
 	a.present = false
 	if !a.announced {
-		a.pending = 0 // was to be added
+		a.pending = 0 // cancel the pending addition
 		delete(l.entries, key)
 		return
 	}
-	a.pending = l.number()
-	l.note(e)
-	l.deleted = append(l.deleted, pending{a, a.pending})
+	a.pending = l.nextNumber()
+	l.noteFirstChange(e)
+	l.deleted = append(l.deleted, pendingChange{a, a.pending})
 }
 
-// note notes the time of the first of the changes to be announced.
-func (l *local) note(e *Engine) {
+// noteFirstChange records the time if no other change is waiting to be announced.
+func (l *localAddresses) noteFirstChange(e *Engine) {
 	if len(l.added)+len(l.deleted) == 0 {
 		l.since = e.now
 	}
 }
 
-// flush announces what changed since it was last called and reports whether anything did.
-func (l *local) flush(e *Engine) bool {
-	live := func(p pending) bool { return p.addr.pending == p.number }
+// flush announces the pending changes, and reports whether there were any.
+func (l *localAddresses) flush(e *Engine) bool {
+	live := func(p pendingChange) bool { return p.addr.pending == p.number }
 	first := l.seq
 	var m *MAU
 	size := 0
@@ -120,14 +120,14 @@ func (l *local) flush(e *Engine) bool {
 		}
 		l.seq++
 		m.MobileSeq = l.seq
-		e.do(Send{Scope: ToAllMobile, Message: m})
+		e.emit(Send{Scope: ToAllMobile, Message: m})
 		if e.enabled(ModuleMA, Debug) {
 			e.logf(ModuleMA, Debug, "New mobile sequence: mobile_seq=%d, addrs_added=%d, addrs_deleted=%d, fanout=%d",
 				l.seq, len(m.Add), len(m.Delete), e.fanout())
 		}
 		m = nil
 	}
-	next := func(p pending) *MAU {
+	next := func(p pendingChange) *MAU {
 		if size += len(p.addr.key) + 8; m != nil && size > maxMAU {
 			send()
 		}
@@ -162,19 +162,19 @@ func (l *local) flush(e *Engine) bool {
 	return true
 }
 
-// fanout counts the connections that a message to all routers leaves on.
+// fanout counts the connections on which a message to all routers is sent.
 func (e *Engine) fanout() int {
 	outs := make(map[LinkID]bool)
 	for _, n := range e.nodes {
-		if out := n.out(); out != 0 {
+		if out := n.outLink(); out != 0 {
 			outs[out] = true
 		}
 	}
 	return len(outs)
 }
 
-// marReceived answers with the addresses that belong to our sequence: those to be deleted are
-// among them still, those to be added not yet, as the next differential tells of both.
+// marReceived answers with the addresses as of the current sequence number. Pending deletions are still included and pending
+// additions are not, because the next differential MAU announces both.
 func (e *Engine) marReceived(m *MAR) {
 	n := e.byID[m.ID]
 	if n == nil {
@@ -200,7 +200,7 @@ func (e *Engine) marReceived(m *MAR) {
 	for i, a := range known {
 		u.Exist[i], u.Treatments[i] = a.key, a.treatment
 	}
-	e.do(Send{Scope: ToRouterMobile, Router: n.id, Message: u})
+	e.emit(Send{Scope: ToRouterMobile, Router: n.id, Message: u})
 	e.logf(ModuleMA, Debug, "Sent MAU to requestor: mobile_seq=%d", e.local.seq)
 }
 
@@ -215,9 +215,8 @@ func (e *Engine) mobileCompatible(n *node, m Message, version int64) bool {
 	return false
 }
 
-// mauReceived follows IR 2.13. A differential that is not the next one is dropped: one that is
-// older says nothing new, a later one leaves a gap that an absolute MAU must fill. 1.19 would
-// take it if a MAR is out already (IR 9.2).
+// mauReceived follows IR 2.13. A differential MAU that is out of sequence is dropped: an older one has no news, and a later one
+// leaves a gap that an absolute MAU must fill. 1.19 accepts it if a MAR is outstanding (IR 9.2).
 func (e *Engine) mauReceived(m *MAU) {
 	n := e.byID[m.ID]
 	if n == nil {
@@ -228,18 +227,18 @@ func (e *Engine) mauReceived(m *MAU) {
 		return
 	}
 	absolute := m.Exist != nil
-	if m.Malformed || absolute && (m.Add != nil || m.Delete != nil) || !absolute && (m.Add == nil || m.Delete == nil) {
+	if m.Malformed || (absolute && (m.Add != nil || m.Delete != nil)) || (!absolute && (m.Add == nil || m.Delete == nil)) {
 		e.logf(ModuleMA, Error, "Received malformed MAU from %s", n.id)
 		return
 	}
 	if !absolute && m.MobileSeq != n.mobileSeq+1 {
-		if m.MobileSeq > n.mobileSeq && !n.marOut {
-			n.marOut = true
+		if m.MobileSeq > n.mobileSeq && !n.marOutstanding {
+			n.marOutstanding = true
 			e.sendMAR(n)
 		}
 		return
 	}
-	n.marOut = false
+	n.marOutstanding = false
 	n.mobileSeq = m.MobileSeq
 	n.needMAR = n.needMAR && n.mobileSeq < n.raMobileSeq
 	form, keys := "differential", m.Add
@@ -263,7 +262,7 @@ func (e *Engine) mauReceived(m *MAU) {
 				n.mobile = make(map[string]struct{})
 			}
 			n.mobile[key] = struct{}{}
-			e.do(RemoteAdded{n.id, key, hint})
+			e.emit(RemoteAdded{n.id, key, hint})
 		}
 	}
 	gone := m.Delete
@@ -278,17 +277,17 @@ func (e *Engine) mauReceived(m *MAU) {
 	for _, key := range gone {
 		if _, ok := n.mobile[key]; ok {
 			delete(n.mobile, key)
-			e.do(RemoteRemoved{n.id, key})
+			e.emit(RemoteRemoved{n.id, key})
 		}
 	}
 }
 
 // flushMobile unmaps all addresses of a router.
 func (e *Engine) flushMobile(n *node) {
-	n.mobileSeq, n.mar = 0, retry{}
+	n.mobileSeq, n.mar = 0, backoff{}
 	if len(n.mobile) > 0 {
 		n.mobile = nil
-		e.do(RemotesFlushed{n.id})
+		e.emit(RemotesFlushed{n.id})
 	}
 	e.logf(ModuleRouter, Debug, "Remote destinations flushed from router %s", n.id)
 }

@@ -5,23 +5,22 @@ import (
 	"time"
 )
 
-// A link is an outgoing control link. HELLO goes out on all of them at once; the ones that come
-// in tell where each leads.
+// A link is an outgoing control link. HELLO is sent on all links, and incoming HELLOs reveal the router at the other end of each.
 type link struct {
-	id        LinkID
-	cost      int64
-	age       int       // links that came up before it
-	node      *node     // where it leads, nil until a HELLO that names us came in
-	named     string    // whom a HELLO of ours on it has named since that one greeted here
-	refreshed time.Time // when the last such HELLO came in
-	echoes    int       // HELLOs that came in with our own id and instance
+	id           LinkID
+	cost         int64
+	age          int       // position in the order in which links came up
+	node         *node     // the neighbour; nil until a HELLO that lists this router has arrived
+	acknowledged string    // the router whose first HELLO on this link has been answered with one that lists it
+	refreshed    time.Time // when the last HELLO that lists this router arrived
+	echoes       int       // HELLOs received with this router's own id and instance
 }
 
-// linkUp greets the other end at once. 1.19 leaves it to the next tick, and an adjacency of two
-// of them takes up to three; its answers come with its ticks, but it takes a HELLO at any time.
+// linkUp sends a HELLO at once. 1.19 waits for the next tick, so two such routers need up to three ticks to become neighbours. It
+// answers only at its ticks, but accepts a HELLO at any time.
 func (e *Engine) linkUp(ev LinkUp) {
 	e.links[ev.Link] = &link{id: ev.Link, cost: max(1, ev.Cost), age: e.nextAge()}
-	e.greet(ev.Link)
+	e.sendHelloOn(ev.Link)
 }
 
 // nextAge numbers links by the order in which they came up.
@@ -30,9 +29,8 @@ func (e *Engine) nextAge() int {
 	return e.linkCount
 }
 
-// linkDown drops a neighbour at once when its last link is gone (IR 1.11), and passes the loss
-// on at once too: the first time after a tick there is no waiting for the next one. Several
-// losses in a row, as when a host dies, are two computations and not one each.
+// linkDown drops a neighbour as soon as its last link is down (IR 1.11). The first loss after a tick is advertised at once, and
+// later ones wait for the next tick. Several losses in a row, as when a host dies, therefore cause only two computations.
 func (e *Engine) linkDown(id LinkID) {
 	l := e.links[id]
 	if l == nil {
@@ -45,20 +43,21 @@ func (e *Engine) linkDown(id LinkID) {
 		return
 	}
 	e.unlink(l)
-	if n.link == nil && !e.early {
-		e.early = true
-		if e.settle() {
+	if n.link == nil && !e.advertisedLoss {
+		e.advertisedLoss = true
+		if e.commitChanges() {
 			e.sendRA()
 		}
-		e.request()
+		e.sendRequests()
 	}
 }
 
-// forgive takes time in which this router stood still from the ages of others: what they sent
-// meanwhile has yet to be read.
-func (e *Engine) forgive(late time.Duration) {
+// discountPause subtracts a period in which this router was paused from the ages of other routers' messages. The messages that they
+// sent during the pause have not been read yet.
+func (e *Engine) discountPause(late time.Duration) {
 	younger := func(at *time.Time) {
-		if *at = at.Add(late); at.After(e.now) {
+		*at = at.Add(late)
+		if at.After(e.now) {
 			*at = e.now
 		}
 	}
@@ -69,18 +68,19 @@ func (e *Engine) forgive(late time.Duration) {
 		younger(&l.refreshed)
 	}
 	for _, n := range e.nodes {
-		younger(&n.seen)
+		younger(&n.refreshedAt)
 	}
 }
 
-func (e *Engine) sendHello() {
-	e.heard = slices.DeleteFunc(e.heard, func(h heard) bool {
+// tickHello expires the routers that are no longer heard, and sends a HELLO on all links if one is due.
+func (e *Engine) tickHello() {
+	e.heard = slices.DeleteFunc(e.heard, func(h heardRouter) bool {
 		old := e.now.Sub(h.at) > e.cfg.HelloMaxAge
 		if old {
 			e.logf(ModuleHello, Trace, "HELLO peer expired: %s", h.id)
 			for _, l := range e.links {
-				if l.named == h.id {
-					l.named = ""
+				if l.acknowledged == h.id {
+					l.acknowledged = ""
 				}
 			}
 		}
@@ -91,11 +91,11 @@ func (e *Engine) sendHello() {
 		return
 	}
 	e.helloTicks = e.ticks
-	e.greet(0)
+	e.sendHelloOn(0)
 }
 
-// greet sends a HELLO on a link, on all of them if it is 0.
-func (e *Engine) greet(on LinkID) {
+// sendHelloOn sends a HELLO on one link, or on all links if on is 0.
+func (e *Engine) sendHelloOn(on LinkID) {
 	if e.now.Before(e.cfg.Start) {
 		return
 	}
@@ -104,13 +104,13 @@ func (e *Engine) greet(on LinkID) {
 		seen[i] = h.id
 	}
 	m := &Hello{ID: e.cfg.ID, Version: ProtocolVersion, Area: Area, Instance: e.cfg.Instance, Seen: seen}
-	e.do(Send{Scope: ToNeighbours, Link: on, Message: m})
+	e.emit(Send{Scope: ToNeighbours, Link: on, Message: m})
 	e.logf(ModuleHello, Trace, "SENT: %s", m)
 }
 
-// isCopy takes in a HELLO with our own id and instance, and reports whether it is of another router, which started in the
-// same second. A router that is connected with itself hears itself at both ends.
-func (e *Engine) isCopy(id LinkID) bool {
+// detectClone counts a HELLO with this router's own id and instance, and reports whether it comes from another router that started
+// in the same second. A router that is connected to itself hears itself on two links, and is not a clone.
+func (e *Engine) detectClone(id LinkID) bool {
 	l := e.links[id]
 	if l == nil {
 		return false
@@ -124,14 +124,14 @@ func (e *Engine) isCopy(id LinkID) bool {
 	return l.echoes > 2
 }
 
-// helloReceived follows IR 2.7. A HELLO on a connection without an outgoing control link means
-// nothing yet: we could not answer on it.
+// helloReceived follows IR 2.7. A HELLO on a connection that has no outgoing control link yet is ignored, because it could not be
+// answered.
 func (e *Engine) helloReceived(id LinkID, m *Hello) {
 	if m.ID == e.cfg.ID {
-		if !e.dupReported && (m.Instance != e.cfg.Instance || e.isCopy(id)) {
+		if !e.dupReported && (m.Instance != e.cfg.Instance || e.detectClone(id)) {
 			e.dupReported = true
 			e.logf(ModuleHello, Critical, "Detected Neighbor Router with a Duplicate ID - %s", m.ID)
-			e.do(Duplicate{m.ID, 0, id})
+			e.emit(Duplicate{m.ID, 0, id})
 		}
 		return
 	}
@@ -139,25 +139,25 @@ func (e *Engine) helloReceived(id LinkID, m *Hello) {
 	if l == nil {
 		return
 	}
-	i := slices.IndexFunc(e.heard, func(h heard) bool { return h.id == m.ID })
+	i := slices.IndexFunc(e.heard, func(h heardRouter) bool { return h.id == m.ID })
 	if i < 0 {
-		e.heard = append(e.heard, heard{m.ID, e.now})
+		e.heard = append(e.heard, heardRouter{m.ID, e.now})
 	} else {
 		e.heard[i].at = e.now
 	}
-	if l.named != m.ID { // it waits for this to make us its neighbour
-		l.named = m.ID
-		e.greet(id)
+	if l.acknowledged != m.ID { // the peer needs a HELLO that lists it before it accepts this router as a neighbour
+		l.acknowledged = m.ID
+		e.sendHelloOn(id)
 	}
 	if !slices.Contains(m.Seen, e.cfg.ID) {
 		return
 	}
 	if o := e.byID[m.ID]; (o == nil || o.link == nil) && e.local.flush(e) {
-		// What the others are yet to be told of goes out before the newcomer is among them: it
-		// asks for all there is, and a differential would leave it with a gap.
+		// Announce pending address changes before the new neighbour is added. It will request the full list, and a differential MAU
+		// would leave it with a sequence gap.
 		e.owedRA = true
 	}
-	n := e.learn(m.ID, m.Version, m.Instance)
+	n := e.learnNode(m.ID, m.Version, m.Instance)
 	if l.node != n {
 		if l.node != nil {
 			e.unlink(l)
@@ -170,7 +170,7 @@ func (e *Engine) helloReceived(id LinkID, m *Hello) {
 	e.checkInstance(n, m.Instance, m.Version, id)
 }
 
-// unlink takes a link from its neighbour, which then uses another if it has one.
+// unlink removes a link from its neighbour, which then uses another link if it has one.
 func (e *Engine) unlink(l *link) {
 	n := l.node
 	l.node = nil
@@ -178,19 +178,19 @@ func (e *Engine) unlink(l *link) {
 	e.chooseLink(n)
 }
 
-// chooseLink makes the cheapest of a neighbour's links, among equals the oldest, the one in
-// use (IR 1.11), and keeps our link state in step. 1.19 uses the one with the latest HELLO.
+// chooseLink selects the cheapest of a neighbour's links, and among equals the oldest (IR 1.11). It updates this router's link
+// state to match. 1.19 uses the link with the latest HELLO.
 func (e *Engine) chooseLink(n *node) {
 	var best *link
 	for _, l := range n.links {
-		if best == nil || l.cost < best.cost || l.cost == best.cost && l.age < best.age {
+		if best == nil || l.cost < best.cost || (l.cost == best.cost && l.age < best.age) {
 			best = l
 		}
 	}
 	if best == n.link {
 		return
 	}
-	e.owedRA = e.owedRA || best != nil && n.link != nil
+	e.owedRA = e.owedRA || (best != nil && n.link != nil)
 	n.link = best
 	i := slices.IndexFunc(e.peers, func(p Peer) bool { return p.ID == n.id })
 	peers := slices.Clone(e.peers)
@@ -209,18 +209,18 @@ func (e *Engine) chooseLink(n *node) {
 			e.setOwnPeers(peers)
 		}
 	}
-	e.showRoutes()
+	e.reportRoutes()
 }
 
 func (e *Engine) setOwnPeers(peers []Peer) {
 	e.peers = peers
 	e.ownChanged, e.recompute = true, true
 	e.scheduleCompute()
-	e.paths.setPeers(0, e.edges(0, peers))
+	e.paths.setPeers(0, e.toEdges(0, peers))
 }
 
-// expireLinks drops the links of a neighbour that have been silent for longer than the hello
-// age: strictly longer, so by default after 3 to 4 seconds.
+// expireLinks drops the links of a neighbour that have been silent for strictly longer than HelloMaxAge. By default that happens
+// after 3 to 4 seconds.
 func (e *Engine) expireLinks(n *node) {
 	for i := len(n.links) - 1; i >= 0; i-- {
 		if l := n.links[i]; e.now.Sub(l.refreshed) > e.cfg.HelloMaxAge {

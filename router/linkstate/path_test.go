@@ -11,7 +11,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// A graph is the cost of every edge, by router ids: what link states say.
+// A graph holds the cost of every edge, by router ids, as link states give it.
 type graph map[string]map[string]int64
 
 // topology reads links as "A-B:cost" both ways, "A>B:cost" one way; the cost is 1 if not given.
@@ -138,7 +138,7 @@ func (w *world) set(g graph) {
 func (w *world) routes() (map[string]string, int) {
 	routes := map[string]string{}
 	for id, i := range w.index {
-		if i == 0 || w.p.first[i] < 0 {
+		if i == 0 || w.p.firstHop[i] < 0 {
 			continue
 		}
 		var from []string
@@ -148,7 +148,7 @@ func (w *world) routes() (map[string]string, int) {
 			}
 		})
 		slices.Sort(from)
-		routes[id] = fmt.Sprintf("%s cost %d hops %d from %s", w.p.ids[w.p.first[i]], w.p.trees[0].dist[i], w.p.hops[i], strings.Join(from, ","))
+		routes[id] = fmt.Sprintf("%s cost %d hops %d from %s", w.p.ids[w.p.firstHop[i]], w.p.trees[0].dist[i], w.p.hops[i], strings.Join(from, ","))
 	}
 	return routes, w.p.radius
 }
@@ -189,8 +189,7 @@ func TestPaths(t *testing.T) {
 	}
 }
 
-// Repaired trees are those that a computation from nothing finds, and origin sets handed out
-// stay as they were.
+// Repaired trees equal those computed from scratch, and origin sets that were handed out do not change.
 func TestPathsAfterChanges(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		n := rapid.IntRange(2, 12).Draw(t, "routers")

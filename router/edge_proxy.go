@@ -1,0 +1,276 @@
+package router
+
+import (
+	"slices"
+	"strconv"
+	"time"
+
+	"qdrouter/address"
+	"qdrouter/amqp"
+	"qdrouter/router/internal/edgeproto"
+)
+
+// An addressProxy represents an edge router's clients of one address at the interior router. It has a receiver while there is a
+// local consumer, and a sender while there is a local producer (IR 6.3). The sender is bound as an ordinary consumer of the address
+// while the interior router reports a destination (IR 6.4).
+type proxy struct {
+	e         *edge
+	a         *entry
+	receives  proxyLink
+	sends     proxyLink
+	reachable bool // the interior router reports a destination beyond this router
+}
+
+// proxyLink is the receiver or the sender of an addressProxy.
+type proxyLink struct {
+	edgeproto.Reconciler
+	p    *proxy
+	link *Link
+}
+
+// reconcileAddress attaches or detaches the proxy links of a to match its local producers and consumers.
+func (e *edge) review(a *entry) {
+	if a.key.Class() != address.Mobile || a.endpoint != nil || len(a.subs) > 0 || isEdgeService(a.key.Text()) {
+		return // IR 6.3, EDGE 3.1
+	}
+	p := e.proxies[a]
+	others := 0 // the proxy's own sender does not count as a local consumer
+	if p != nil {
+		others = p.sends.bound()
+	}
+	consumers := a.outs.len() > others || a.exchange != nil // EDGE 3.7
+	producers := e.hasProducers(a) || (a.fallbackFor != nil && e.hasProducers(a.fallbackFor))
+	if p == nil {
+		if !consumers && !producers {
+			return
+		}
+		p = &proxy{e: e, a: a}
+		p.receives.p, p.sends.p = p, p
+		e.proxies[a] = p
+	}
+	p.receives.carryOut(p.receives.Want(consumers))
+	p.sends.carryOut(p.sends.Want(producers))
+	if !consumers && e.doubts.of[a] { // without a local consumer, a doubtful destination is the best there is
+		delete(e.doubts.of, a)
+		p.connect()
+	}
+	if p.receives.Idle() && p.sends.Idle() && e.proxies[a] == p {
+		delete(e.proxies, a)
+	}
+}
+
+// hasProducers reports whether a local sender or an exchange sends to a.
+func (e *edge) hasProducers(a *entry) bool {
+	others := 0
+	if p := e.proxies[a]; p != nil {
+		others = p.receives.bound()
+	}
+	return len(a.ins) > others || a.hops > 0
+}
+
+// boundCount returns 1 if the link is bound to the local address, and otherwise 0.
+func (l *proxyLink) bound() int {
+	if l.link != nil && l.link.bound && !l.link.removed {
+		return 1
+	}
+	return 0
+}
+
+// reset forgets both links, which have ended with their connection.
+func (p *proxy) lost() {
+	for _, l := range [...]*proxyLink{&p.receives, &p.sends} {
+		l.Reconciler, l.link = edgeproto.Reconciler{}, nil
+	}
+}
+
+func (l *proxyLink) carryOut(s edgeproto.Action) {
+	switch s {
+	case edgeproto.Create:
+		l.attach()
+	case edgeproto.Remove:
+		link := l.link
+		l.link = nil
+		if l == &l.p.sends {
+			l.p.reachable = false
+		}
+		link.Detach(true, nil)
+		l.carryOut(l.Removed())
+	case edgeproto.Wait:
+		(&Core{l.p.e.r}).After(l.Backoff(), func() {
+			if l.p.e.proxies[l.p.a] == l.p {
+				l.carryOut(l.Retry())
+			}
+		})
+	}
+}
+
+// attach attaches the link at the interior router.
+func (l *proxyLink) attach() {
+	e, a := l.p.e, l.p.a
+	where := amqp.Some(a.key.Text())
+	source, target := &amqp.Source{}, &amqp.Target{}
+	if l == &l.p.receives {
+		source.Address, source.Capabilities = where, e.capability(a, true)
+		l.link = e.attachLink(ClientSession, amqp.RoleReceiver, source, target, l)
+	} else {
+		target.Address, target.Capabilities = where, e.capability(a, false)
+		l.link = e.attachLink(ClientSession, amqp.RoleSender, source, target, l)
+	}
+	if l.link == nil {
+		l.carryOut(l.Refused())
+	}
+}
+
+// phaseCapability returns the terminus capability that gives the link the same phase at the interior router as a has here. It
+// assumes that both routers have the same address configuration (IR 6.3, EDGE 3.6).
+func (e *edge) capability(a *entry, receiver bool) amqp.Raw {
+	phase := a.key[1]
+	if phase == address.FallbackPhase {
+		return amqp.AppendSymbol(nil, capFallback)
+	}
+	usual := 0
+	if cfg := e.r.configFor(a.key.Text()); cfg != nil {
+		usual = cfg.IngressPhase
+		if receiver {
+			usual = cfg.EgressPhase
+		}
+	}
+	n := int(phase - '0')
+	if n == usual {
+		return nil
+	}
+	if receiver {
+		n++
+	}
+	if n < 1 || n > 9 { // no capability expresses this phase
+		return nil
+	}
+	return amqp.AppendSymbol(nil, amqp.Symbol(capWaypoint+"."+strconv.Itoa(n)))
+}
+
+// Attached implements LinkOwner.
+func (l *proxyLink) Attached(a *amqp.Attach) {
+	if l.link.isRefusal(a) {
+		return
+	}
+	l.carryOut(l.Created())
+	switch {
+	case l.link == nil: // no longer wanted
+	case l == &l.p.receives:
+		l.link.bind(l.p.a, l.p.a.key.Text(), a, false)
+	default:
+		l.link.setUp()
+		l.link.out.fallback = l.p.a.key[1] == address.FallbackPhase // RT F45
+		l.link.name(a)
+		l.p.e.r.logAttach(l.link.link, a)
+		l.p.connect()
+	}
+}
+
+// Detached implements LinkOwner.
+func (l *proxyLink) Detached(closed bool, err *amqp.Error) {
+	link := l.link
+	l.link = nil
+	if l == &l.p.sends {
+		l.p.reachable = false
+	}
+	link.Detach(closed, nil)
+	l.carryOut(l.Refused())
+	if a := l.p.a; err != nil && err.Condition == amqp.ErrCondDetachForced && !(l == &l.p.sends && a.deliverable()) { // RT L37
+		l.p.e.r.post(event{kind: eventCall, call: func(r *core) { r.detachAll(a.links()) }})
+	}
+}
+
+// Lost implements LinkOwner.
+func (l *proxyLink) Lost(connection bool) {
+	if !connection {
+		l.p.e.sessionLost(l.link)
+	}
+}
+
+// setReachable handles a tracking update, which says whether an address has destinations beyond this router.
+func (e *edge) reaches(key address.Key, reachable bool) {
+	if p := e.proxies[e.r.table[key]]; p != nil {
+		p.reachable = reachable
+		if !reachable {
+			delete(e.doubts.of, p.a)
+		}
+		p.connect()
+	}
+}
+
+// staleReachability lists the addresses whose tracking updates are distrusted after a failover (EDGE 3.9). A 1.19 interior router
+// counts the consumers behind a dead router until it forgets that router. An edge router that fails over from the dead router is
+// therefore told that its own consumers are remote destinations, and messages sent to them are released or lost. So an address that
+// had no remote destination before the failover is assumed to have none for a while.
+type doubts struct {
+	of   map[*entry]bool
+	lost string // the id of the interior router that was lost
+	end  *Timer
+}
+
+// stalePeriod is a little longer than 1.19 remembers a router by default (remoteLsMaxAgeSeconds).
+const doubtFor = 65 * time.Second
+
+// markStaleReachability records, when the uplink is lost, the addresses whose only consumers are local.
+func (e *edge) doubt(lost *Conn) {
+	of := make(map[*entry]bool)
+	for a, p := range e.proxies {
+		if a.dist != Multicast && p.receives.Wanted() && (e.doubts.of[a] || (p.sends.Present() && !p.reachable)) {
+			of[a] = true
+		}
+	}
+	if e.doubts.end != nil {
+		e.doubts.end.Stop()
+	}
+	e.doubts = doubts{of, lost.ContainerID(), (&Core{e.r}).After(doubtFor, func() {
+		e.doubts = doubts{}
+		for a := range of {
+			if p := e.proxies[a]; p != nil {
+				p.connect()
+			}
+		}
+	})}
+}
+
+// updateBinding binds the proxy's sender as a consumer of the address while there is a destination beyond this router, and unbinds
+// it otherwise.
+func (p *proxy) connect() {
+	l := p.sends.link
+	if l == nil || l.removed || !p.sends.Present() || l.bound == p.reachable || p.e.doubts.of[p.a] {
+		return
+	}
+	if p.reachable {
+		l.join(p.a)
+		return
+	}
+	l.bound = false
+	p.e.r.removeOut(p.a, l.out)
+}
+
+// redirectToUplink redirects a message from an anonymous link to the interior router, because its address has no local destination
+// (IR 6.5).
+func (m *message) sendBeyond() {
+	up := m.in.beyond
+	f := up.fwd.Load()
+	if f.paths() == 0 {
+		return
+	}
+	if m.to != nil && m.to.key.Class() == address.Mobile && m.in.conn.remote.Load().tenant != "" { // EDGE 2.7
+		m.notes.to = []byte(m.to.key.Text())
+	}
+	m.to, m.fwd, m.onward = up, f, true
+}
+
+// addUplinkLeg adds the uplink to the legs of a multicast, legs[start:], unless one of them already uses that connection.
+func (m *message) ascend(a *entry, legs []leg, start int) []leg {
+	f := m.in.beyond.fwd.Load()
+	if f.outs.len() == 0 {
+		return legs
+	}
+	up := f.outs.at(0)
+	if slices.ContainsFunc(legs[start:], func(l leg) bool { return l.out.conn == up.conn }) {
+		return legs
+	}
+	return append(legs, leg{m: m, a: a, out: up})
+}
