@@ -21,6 +21,7 @@ const (
 	QueueStopped      = "queue stopped" // its senders are blocked
 	QueueResumed      = "queue resumed"
 	BrokerWarning     = "broker warning"
+	SlowConsumer      = "slow consumer" // the router has settled deliveries on its behalf
 	RequestedChange   = "change by request"
 	ConfigurationRead = "configuration read"
 	CertificateRead   = "certificate read" // a new certificate replaced the old one
@@ -37,7 +38,7 @@ type Event struct {
 // thousand times a second do not hide the loss of a router.
 var shelfOf = map[string]int{
 	ConnectionOpened: 0, ConnectionClosed: 0,
-	LinkRefused: 1, ConnectionRefused: 1, MessagesRefused: 1,
+	LinkRefused: 1, ConnectionRefused: 1, MessagesRefused: 1, SlowConsumer: 1,
 	ConnectionFailed: 2, ConnectorFailed: 2, LinkDetached: 2,
 	RouterReached: 3, RouterLost: 3, DuplicateRouter: 3,
 	QueueStopped: 4, QueueResumed: 4, BrokerWarning: 4,

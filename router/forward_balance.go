@@ -14,7 +14,7 @@ func (m *message) nearest(a *entry, f *forwarding) (out *outLink) {
 		switch {
 		case next.conn == m.back:
 			continue
-		case !next.stalled.Load():
+		case !next.isStalled():
 			return next
 		case out == nil:
 			out = next
@@ -75,7 +75,7 @@ func (r *Router) choose(m *message, a *entry, f *forwarding) (*outLink, *atomic.
 	}
 	in.balanced++
 	if in.run > 0 && in.runTo != nil && in.runAddr == a {
-		if out := in.runTo; (in.backlogRun || (out.credit.Load() > 0 && out.load.Load() < out.capacity)) && !out.stalled.Load() {
+		if out := in.runTo; (in.backlogRun || (out.credit.Load() > 0 && out.load.Load() < out.capacity)) && !out.isStalled() {
 			in.run--
 			return out, in.runTrack
 		}
@@ -105,7 +105,7 @@ func (r *Router) choose(m *message, a *entry, f *forwarding) (*outLink, *atomic.
 				continue
 			}
 			load := out.load.Load()
-			fits := load < out.capacity && !out.stalled.Load()
+			fits := load < out.capacity && !out.isStalled()
 			if fits {
 				eligible++
 			}
@@ -135,7 +135,7 @@ func (r *Router) choose(m *message, a *entry, f *forwarding) (*outLink, *atomic.
 			}
 			inFlight := a.underWay(rt.via)
 			load := inFlight.Load()
-			fits := load < int64(out.capacity) && !out.stalled.Load()
+			fits := load < int64(out.capacity) && !out.isStalled()
 			if fits {
 				eligible++
 			}

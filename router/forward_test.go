@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"qdrouter/amqp"
+	"qdrouter/router/internal/slowconsumer"
 )
 
 // counts returns the number of deliveries that each end has received.
@@ -318,9 +319,9 @@ func TestManyConsumers(t *testing.T) {
 		}
 	}
 	for _, out := range all {
-		out.stalled.Store(true)
+		out.slow.Store(uint32(slowconsumer.Stalled))
 	}
-	all[9].stalled.Store(false)
+	all[9].resume(true)
 	for i := 0; choose() != all[9]; i++ {
 		if i == n/searchLinks {
 			t.Fatal("the free one is not found")

@@ -5,6 +5,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/internal/bufpool"
+	"qdrouter/router/internal/slowconsumer"
 )
 
 // transmit sends as much of a copy as flow control allows and queues the rest. On a routed link it preserves the order of the
@@ -159,17 +160,17 @@ func (c *sender) undeliverable(st *copyState, creditTo *inLink, settled bool, ou
 // regain their credit on receipt (RT E46).
 func (c *sender) hold(out *outLink, it item, b *batch) {
 	if c.spares(out) && it.waivable() {
-		it.waive(b)
+		c.skipCopy(out, &it, b)
 	}
 	if it.settled && out.pair == nil && out.direct == nil { // RT L30
 		limit := int(out.capacity)
 		switch {
 		case it.owes != nil && it.owes.router:
 			it.owes = nil
-			if !out.stalled.Load() {
+			if !out.isStalled() {
 				limit = max(limit, overloadRouters)
 			}
-		case it.owes != nil && out.stalled.Load():
+		case it.owes != nil && out.isStalled():
 			b.credit(it.owes, false)
 			it.owes = nil
 		}
@@ -239,7 +240,7 @@ func (c *sender) dropOverload(out *outLink, b *batch) {
 	c.weed(out, b, func(it *item) bool {
 		first := head
 		head = false
-		return !first && it.settled && it.copy == nil && !it.started && (!it.waived || out.forsaken)
+		return !first && it.settled && it.copy == nil && !it.started && (!it.waived || out.slowState() == slowconsumer.Abandoned)
 	})
 	out.swept = out.queue.len()
 }
@@ -290,10 +291,7 @@ func (c *sender) drain(out *outLink, b *batch) {
 	credit := out.l.Credit()
 	open := c.takes(out.sess)
 	if open || out.sess.s.NextOutgoingID() != first {
-		out.heldUp, out.stands, out.forsaken = 0, false, false
-		if (open && credit > 0) || out.sess.s.NextOutgoingID() != first {
-			out.stalled.Store(false)
-		}
+		out.resume((open && credit > 0) || out.sess.s.NextOutgoingID() != first)
 	}
 	out.credit.Store(int32(min(credit, 1<<30)))
 	complete := out.pair == nil // no further message can arrive to use the remaining credit
@@ -308,7 +306,7 @@ func (c *sender) drain(out *outLink, b *batch) {
 		if out.pair != nil {
 			c.emptied(out, b)
 		}
-		if credit == 0 || !out.stalled.Load() {
+		if credit == 0 || !out.isStalled() {
 			return
 		}
 	} else {

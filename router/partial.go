@@ -166,7 +166,7 @@ func (c *reader) passBeginning(in *inLink, p *partial, payload []byte, more bool
 // noMemoryOutcome returns the outcome for a message that has no space for n more bytes. If even an idle router would refuse the
 // message, the outcome says so, because resending cannot help.
 func (c *reader) partRefusal(in *inLink, p *partial, n int) amqp.Raw {
-	outcome, size, limit := memoryRefusal(in), len(p.buf)+n, c.r.budget.partsMax(p)
+	outcome, size, limit := memoryRefusal(in), len(p.buf)+n, c.r.partialLimit(p)
 	switch {
 	case p.most == 0 || !bytes.Equal(outcome, rejectNoMemory):
 	case size > p.most:

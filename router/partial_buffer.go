@@ -97,7 +97,7 @@ func (c *reader) makeRoom(in *inLink, p *partial, n int, more bool) bool {
 	} else {
 		size := 2 * cap(p.buf)
 		if p.most > 0 && !in.control {
-			size = int(min(int64(size), int64(p.most), c.r.budget.partsMax(p)))
+			size = int(min(int64(size), int64(p.most), c.r.partialLimit(p)))
 		}
 		size = max(size, need)
 		if p.buf == nil {
@@ -139,7 +139,7 @@ func (c *reader) chargeParts(n int) {
 
 // canChargePartial reports whether the connection may hold n more bytes of incomplete messages.
 func (c *reader) takesPart(p *partial, n int) bool {
-	return c.account.takes(n) && int64(c.parts+n) <= c.r.budget.partsMax(p)
+	return c.account.takes(n) && int64(c.parts+n) <= c.r.partialLimit(p)
 }
 
 // freePartial frees p's buffer and its charge.

@@ -22,15 +22,16 @@ type Router struct {
 	start time.Time
 	awake atomic.Int64 // when the process last resumed after a pause, in nanoseconds on the router's clock; timeouts count from then
 
-	identity    atomic.Uint64
-	connNumber  atomic.Uint64
-	gone        atomic.Int64  // links that have ended since the last heap trim
-	redirected  atomic.Uint64 // deliveries that took a fallback
-	droppedLate atomic.Uint64 // presettled deliveries dropped at an out-link
-	autoLinks   atomic.Uint64 // number of autolinks
-	traceAll    atomic.Bool
-	stopping    atomic.Bool             // Close has been called
-	tracing     atomic.Pointer[Tracing] // nil = no spans
+	identity        atomic.Uint64
+	connNumber      atomic.Uint64
+	gone            atomic.Int64  // links that have ended since the last heap trim
+	redirected      atomic.Uint64 // deliveries that took a fallback
+	droppedLate     atomic.Uint64 // presettled deliveries dropped at an out-link
+	slowSettlements atomic.Uint64 // deliveries that the router settled on behalf of a slow consumer
+	autoLinks       atomic.Uint64 // number of autolinks
+	traceAll        atomic.Bool
+	stopping        atomic.Bool             // Close has been called
+	tracing         atomic.Pointer[Tracing] // nil = no spans
 
 	tableMu sync.RWMutex // guards table; the core alone writes
 	table   map[address.Key]*entry

@@ -23,6 +23,7 @@ type RouterStats struct {
 	Ingress, Egress, Transit                                              uint64
 	IngressRouteContainer, EgressRouteContainer                           uint64
 	RedirectedToFallback                                                  uint64
+	SlowConsumerSettlements                                               uint64 // deliveries that the router settled on behalf of a slow consumer
 	LinksBlocked                                                          uint32
 	UptimeSeconds                                                         uint32
 	MemoryUsage                                                           uint64 // bytes of virtual memory; 0 = unknown
@@ -124,6 +125,7 @@ func (r *Router) Stats() RouterStats {
 		s.NodeCount = uint64(len(*v))
 	}
 	s.RedirectedToFallback = r.redirected.Load()
+	s.SlowConsumerSettlements = r.slowSettlements.Load()
 	s.LinkRouteCount = uint64(r.linkRoutes.Load())
 	s.UptimeSeconds = uint32(r.now() / 1e9)
 	s.MemoryUsage, s.ResidentMemory = memoryUsage()
