@@ -8,21 +8,8 @@ import (
 
 	"qdrouter/address"
 	"qdrouter/amqp"
+	"qdrouter/router/internal/annotation"
 )
-
-// Small encoded values, as strings of octets.
-func sym(s string) string { return "\xa3" + octet(len(s)) + s }
-func str(s string) string { return "\xa1" + octet(len(s)) + s }
-func octet(n int) string  { return string([]byte{byte(n)}) }
-
-func mapOf(parts ...string) string { return compound("\xc1", parts) }
-
-func listOf(parts ...string) string { return compound("\xc0", parts) }
-
-func compound(code string, parts []string) string {
-	body := strings.Join(parts, "")
-	return code + octet(len(body)+1) + octet(len(parts)) + body
-}
 
 const annotationsSection = "\x00\x53\x72"
 
@@ -57,14 +44,14 @@ func TestAnnotated(t *testing.T) {
 			mapOf(sym("x-opt-qd.ingress"), str("0/R"), sym("x-opt-qd.trace"), listOf(str("0/R")))},
 	}
 	for _, tt := range tests {
-		var n annotations
+		var n annotation.Section
 		if tt.in != "" {
-			if e := n.read([]byte(tt.in), false); e != nil {
+			if e := n.Parse([]byte(tt.in), false); e != nil {
 				t.Errorf("%s: %v", tt.name, e)
 			}
 		}
 		want := []byte("before" + annotationsSection + tt.want)
-		if got := n.annotated([]byte("before"), []byte(tt.to), tt.phase, "0/R"); !bytes.Equal(got, want) {
+		if got := n.AppendAnnotated([]byte("before"), []byte(tt.to), tt.phase, "0/R"); !bytes.Equal(got, want) {
 			t.Errorf("%s: got\n%q, want\n%q", tt.name, got, want)
 		}
 	}
@@ -81,11 +68,11 @@ func TestStripped(t *testing.T) {
 			annotationsSection + mapOf(str("k"), str("v"), sym("x-opt-user"), "\x54\x05")},
 	}
 	for _, tt := range tests {
-		var n annotations
-		if e := n.read([]byte(tt.in), true); e != nil {
+		var n annotation.Section
+		if e := n.Parse([]byte(tt.in), true); e != nil {
 			t.Errorf("%q: %v", tt.in, e)
 		}
-		if got := n.stripped(nil); !bytes.Equal(got, []byte(tt.want)) {
+		if got := n.AppendStripped(nil); !bytes.Equal(got, []byte(tt.want)) {
 			t.Errorf("%q: got %q, want %q", tt.in, got, []byte(tt.want))
 		}
 	}
@@ -100,14 +87,14 @@ func TestLongAnnotations(t *testing.T) {
 		{Key: amqp.Symbol("x-opt-qd.ingress"), Value: long},
 		{Key: amqp.Symbol("x-opt-qd.trace"), Value: amqp.List{long, "0/B"}},
 	}
-	var n annotations
-	if e := n.read(amqp.AppendValue(nil, m), false); e != nil {
+	var n annotation.Section
+	if e := n.Parse(amqp.AppendValue(nil, m), false); e != nil {
 		t.Fatal(e)
 	}
-	if string(n.to) != long || string(n.ingress) != long || n.hops != 2 || n.user != 1 {
-		t.Errorf("read: to %d octets, ingress %d, %d hops, %d of the user", len(n.to), len(n.ingress), n.hops, n.user)
+	if string(n.To) != long || string(n.Ingress) != long || n.Hops != 2 || n.UserEntries != 1 {
+		t.Errorf("read: to %d octets, ingress %d, %d hops, %d of the user", len(n.To), len(n.Ingress), n.Hops, n.UserEntries)
 	}
-	v, err := amqp.Raw(n.annotated(nil, []byte(long), 0, "0/R")).Value()
+	v, err := amqp.Raw(n.AppendAnnotated(nil, []byte(long), 0, "0/R")).Value()
 	d, _ := v.(amqp.Described)
 	want := amqp.Map{m[0], m[1], m[2], {Key: m[3].Key, Value: amqp.List{long, "0/B", "0/R"}}}
 	if err != nil || fmt.Sprint(d.Value) != fmt.Sprint(want) {
@@ -126,20 +113,20 @@ func TestInvalidAnnotations(t *testing.T) {
 		{mapOf(sym("x-opt-qd.trace"), listOf(str("0/A"), "\x43")), "trace list contains non-string entries"},
 	}
 	for _, tt := range tests {
-		var n annotations
-		e := n.read([]byte(tt.in), false)
+		var n annotation.Section
+		e := n.Parse([]byte(tt.in), false)
 		if e == nil || e.Condition != amqp.ErrCondInvalidField || e.Description != tt.want {
 			t.Errorf("%q: %v, want %q", tt.in, e, tt.want)
 		}
-		n = annotations{}
-		if e := n.read([]byte(tt.in), true); e != nil || !n.routers || n.user != 0 {
+		n = annotation.Section{}
+		if e := n.Parse([]byte(tt.in), true); e != nil || !n.HasRouterEntries || n.UserEntries != 0 {
 			t.Errorf("%q when stripped: %v, %+v", tt.in, e, n)
 		}
 	}
 	for _, in := range []string{"\xc1\x03\x01\x40\x40", "\x45"} { // an odd map, no map
 		for _, strip := range []bool{false, true} {
-			var n annotations
-			if e := n.read([]byte(in), strip); e == nil || e.Condition != amqp.ErrCondInvalidField {
+			var n annotation.Section
+			if e := n.Parse([]byte(in), strip); e == nil || e.Condition != amqp.ErrCondInvalidField {
 				t.Errorf("%q: %v", in, e)
 			}
 		}
@@ -150,9 +137,9 @@ func TestInvalidAnnotations(t *testing.T) {
 func TestPhaseRead(t *testing.T) {
 	for in, want := range map[string]byte{"\x54\x03": 3, "\x54\x09": 9, "\x54\x0a": 0, "\x54\xff": 0, "\xa1\x013": 0, "\x71\x00\x00\x00\x07": 7,
 		"\x50\x01": 1, "\x60\x00\x02": 2, "\x52\x03": 3, "\x80\x00\x00\x00\x00\x00\x00\x00\x04": 4, "\x55\x05": 5, "\x53\x16": address.FallbackPhase - '0'} {
-		var n annotations
-		if e := n.read([]byte(mapOf(sym("x-opt-qd.phase"), in)), false); e != nil || n.phase != want {
-			t.Errorf("%q: %v, phase %d, want %d", in, e, n.phase, want)
+		var n annotation.Section
+		if e := n.Parse([]byte(mapOf(sym("x-opt-qd.phase"), in)), false); e != nil || n.Phase != want {
+			t.Errorf("%q: %v, phase %d, want %d", in, e, n.Phase, want)
 		}
 	}
 }
@@ -172,7 +159,7 @@ func TestAlikeBeginnings(t *testing.T) {
 		rest := string(addressed(c.own, fmt.Sprint(i)))
 		want[c.goes] += annotationsSection + mapOf(entries...) + rest
 		if c.annotated != "" {
-			entries = append(entries, sym(annotationTo), str(c.annotated))
+			entries = append(entries, sym(annotation.KeyTo), str(c.annotated))
 		}
 		data.transfer(&amqp.OutDelivery{}, []byte(annotationsSection+mapOf(entries...)+rest))
 	}

@@ -229,7 +229,7 @@ func (c *sender) relay(in *inLink) {
 		return
 	}
 	in.depth, in.beyond, in.toQueues = amqp.DepthProperties, c.r.beyond, c.servesClients()
-	if !in.conn.r.budget.tight() {
+	if !in.conn.r.budget.Tight() {
 		c.grant(in, in.capacity)
 		return
 	}

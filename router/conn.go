@@ -12,6 +12,8 @@ import (
 	"qdrouter/address"
 	"qdrouter/amqp"
 	"qdrouter/internal/safetext"
+	"qdrouter/router/internal/budget"
+	"qdrouter/router/internal/frametext"
 )
 
 // Conn is one AMQP connection, from the end of the protocol header exchange. Its owner in package transport passes it the bytes
@@ -26,9 +28,9 @@ type Conn struct {
 	shard          *shard
 	born           int64 // nanoseconds on the router's clock
 
-	messageLog  messageLog
-	linkAccount account // charged for the connection's sessions and links
-	account     account // charged for data queued for the peer and for the peer's incomplete messages
+	messageLog  frametext.MessageFields
+	linkAccount budget.Account // charged for the connection's sessions and links
+	account     budget.Account // charged for data queued for the peer and for the peer's incomplete messages
 
 	slot       atomic.Int32 // hint: the index in batch.work where this connection was last found
 	lastRead   atomic.Int64 // nanoseconds on the router's clock
@@ -91,7 +93,7 @@ const linkCapacity = 250
 // NewConn adds a connection that has completed the AMQP header exchange. An outgoing connection sends its open at once (CFG L9).
 func (r *Router) NewConn(o ConnOptions, w Wire) *Conn {
 	now := r.now()
-	c := &Conn{r: r, o: o, wire: w, born: now, messageLog: parseMessageLog(o.MessageLog), account: account{budget: &r.budget}, linkAccount: account{budget: &r.linkRoom}}
+	c := &Conn{r: r, o: o, wire: w, born: now, messageLog: frametext.ParseMessageFields(o.MessageLog), account: budget.Account{Budget: &r.budget}, linkAccount: budget.Account{Budget: &r.linkRoom}}
 	c.in.Conn, c.out.Conn = c, c
 	c.shard = &r.shards[r.nextShard.Add(1)%uint64(len(r.shards))]
 	c.remote.Store(nobody)
@@ -221,7 +223,7 @@ func (c *Conn) Done() {
 	}
 	snd.eng.Out, snd.spare = nil, nil
 	snd.chargeOutput()
-	snd.linkAccount.keep(-int(snd.linkAccount.kept.Load()))
+	snd.linkAccount.Charge(-int(snd.linkAccount.Used.Load()))
 	snd.waiting, snd.waited, snd.lanes, snd.committing, snd.watched, snd.heeded, snd.free = nil, nil, nil, nil, nil, nil, nil
 	snd.unlock()
 	c.r.timers.remove(c) // a dead connection sets no further timers
@@ -324,7 +326,7 @@ func propsText(m amqp.Map) string {
 		if i > 0 {
 			s = append(s, ", "...)
 		}
-		s = append(append(append(s, traceValue(e.Key)...), '='), traceValue(maskSecret(e))...)
+		s = append(append(append(s, frametext.Value(e.Key)...), '='), frametext.Value(frametext.MaskSecret(e))...)
 		if len(s) > propsMax {
 			return safetext.Truncate(string(s), propsMax) + "...}"
 		}

@@ -219,7 +219,7 @@ func (c *sender) chargeOutput() (more int) {
 	}
 	more = kept - c.outKept
 	c.outKept = kept
-	c.account.keep(more)
+	c.account.Charge(more)
 	return more
 }
 
@@ -229,7 +229,7 @@ func (c *sender) keepsOutput() bool {
 	if len(c.eng.Out) <= outputRoom && c.outKept == 0 {
 		return true
 	}
-	if more := c.chargeOutput(); len(c.eng.Out) <= outputMax && (more <= 0 || c.account.takes(0)) {
+	if more := c.chargeOutput(); len(c.eng.Out) <= outputMax && (more <= 0 || c.account.Fits(0)) {
 		return true
 	}
 	c.expired.CompareAndSwap(nil, &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded,

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"qdrouter/amqp"
+	"qdrouter/router/internal/control"
 	"qdrouter/router/linkstate"
 )
 
@@ -19,7 +20,7 @@ func TestUrgentBetweenRouters(t *testing.T) {
 	data.l.Grant(1000)
 	back := a.attachOn(s, amqp.RoleSender, amqp.Attach{Target: &amqp.Target{Capabilities: caps}})
 	g.run()
-	fromA.transfer(&amqp.OutDelivery{Settled: true}, encodeControl("_topo/0/all/qdrouter.ma", &linkstate.MAU{ID: "A", Version: 1,
+	fromA.transfer(&amqp.OutDelivery{Settled: true}, control.Encode("_topo/0/all/qdrouter.ma", &linkstate.MAU{ID: "A", Version: 1,
 		Area: "0", MobileSeq: 1, Add: []string{"M0q"}, Treatments: []linkstate.Treatment{linkstate.TreatBalanced}, Delete: []string{}}, "0/A"))
 	r := g.peer(nil).receiver("here", 10)
 	here := back.transfer(&amqp.OutDelivery{}, addressed("here", "x"))

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"qdrouter/amqp"
+	"qdrouter/router/internal/frametext"
 )
 
 // The router's open has these fields and properties, in this order (RT 1.1, E2).
@@ -31,7 +32,7 @@ func TestOpen(t *testing.T) {
 		p := g.peer(func(o *ConnOptions, _ *amqp.ConnConfig) { tt.edit(o) })
 		o := p.eng.Remote
 		v, _ := o.Properties.Value()
-		if got := traceValue(v); got != tt.want {
+		if got := frametext.Value(v); got != tt.want {
 			t.Errorf("%s: %s, want %s", tt.name, got, tt.want)
 		}
 		if o.ContainerID != "R" || o.Hostname.Set || o.MaxFrameSize != amqp.Some(uint32(16384)) || o.ChannelMax != amqp.Some(uint16(32767)) || o.IdleTimeout.Set {

@@ -138,7 +138,7 @@ func (w *waitingLinks) remove(in *inLink) {
 
 // congested reports whether memory is scarce and the link's messages would only add to a large backlog.
 func (in *inLink) crowded() bool {
-	if !in.conn.r.budget.tight() {
+	if !in.conn.r.budget.Tight() {
 		return false
 	}
 	if a := in.addr.Load(); a != nil {
@@ -147,7 +147,7 @@ func (in *inLink) crowded() bool {
 		}
 	}
 	last := in.behind.Load()
-	return last != nil && last.holdsMuch()
+	return last != nil && last.OverShare()
 }
 
 // congested reports whether every destination has a large backlog. It samples at most maxComparedLinks local consumers.
@@ -159,7 +159,7 @@ func (f *forwarding) crowded() bool {
 	if n := f.outs.len(); n > 0 {
 		first := rand.IntN(n)
 		for i := range min(n, weighLinks) {
-			if !f.outs.at((first + i) % n).conn.account.holdsMuch() {
+			if !f.outs.at((first + i) % n).conn.account.OverShare() {
 				return false
 			}
 		}
@@ -167,7 +167,7 @@ func (f *forwarding) crowded() bool {
 	}
 	for _, n := range f.remotes {
 		if via := n.route.Load().via; via != nil {
-			if !via.c.account.holdsMuch() {
+			if !via.c.account.OverShare() {
 				return false
 			}
 			some = true
@@ -209,7 +209,7 @@ func (r *Router) giveRoom() {
 		c := in.conn
 		s := c.lock()
 		n := in.pending
-		if r.budget.tight() {
+		if r.budget.Tight() {
 			n = min(n, in.portion())
 		}
 		switch {

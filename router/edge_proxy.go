@@ -257,7 +257,7 @@ func (m *message) sendBeyond() {
 		return
 	}
 	if m.to != nil && m.to.key.Class() == address.Mobile && m.in.conn.remote.Load().tenant != "" { // EDGE 2.7
-		m.notes.to = []byte(m.to.key.Text())
+		m.notes.To = []byte(m.to.key.Text())
 	}
 	m.to, m.fwd, m.onward = up, f, true
 }

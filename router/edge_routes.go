@@ -3,6 +3,7 @@ package router
 import (
 	"qdrouter/address"
 	"qdrouter/amqp"
+	"qdrouter/router/internal/control"
 	"qdrouter/router/internal/edgeproto"
 )
 
@@ -96,7 +97,7 @@ func (x *routeProxy) created(m *amqp.Message) {
 	} else {
 		body, _ := m.Body.(amqp.Map)
 		id, _ := body.Get("identity")
-		x.identity, x.told = text(id), ""
+		x.identity, x.told = control.AsString(id), ""
 		x.carryOut(x.Created())
 	}
 	x.forget()
@@ -119,7 +120,7 @@ func (x *routeProxy) fails(m *amqp.Message, operation string) {
 	why := "the request timed out"
 	if m != nil {
 		description, _ := m.ApplicationProperties.Get("statusDescription")
-		why = text(description)
+		why = control.AsString(description)
 	}
 	if why != x.told {
 		x.told = why

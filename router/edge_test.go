@@ -11,6 +11,7 @@ import (
 
 	"qdrouter/address"
 	"qdrouter/amqp"
+	"qdrouter/router/internal/annotation"
 )
 
 // A site is an edge router and its interior routers, all in this process. After an action on any of the rigs, all of them run until
@@ -193,8 +194,8 @@ func TestEdgeTakesFromAfar(t *testing.T) {
 	interior := g.peer(func(o *ConnOptions, _ *amqp.ConnConfig) { o.Role, o.StripIn, o.StripOut = RoleEdge, false, false })
 	rcv := g.peer(nil).receiver("q", 10)
 	m := amqp.Message{
-		MessageAnnotations: amqp.Map{{Key: amqp.Symbol(annotationTo), Value: "q"},
-			{Key: amqp.Symbol(annotationTrace), Value: amqp.List{"0/A", "0/B", "0/C", "0/D"}}},
+		MessageAnnotations: amqp.Map{{Key: amqp.Symbol(annotation.KeyTo), Value: "q"},
+			{Key: amqp.Symbol(annotation.KeyTrace), Value: amqp.List{"0/A", "0/B", "0/C", "0/D"}}},
 		BodyKind: amqp.BodyData, Body: []byte("from afar"),
 	}
 	interior.sender("").transfer(&amqp.OutDelivery{}, m.Append(nil))

@@ -92,16 +92,16 @@ func (c *reader) hand(l *leg, creditTo *inLink) (credited bool) {
 		b.run()
 		b.done()
 	}
-	if !c.account.takes(kept) && c.account.kept.Load()+int64(kept) > askingRoom {
+	if !c.account.Fits(kept) && c.account.Used.Load()+int64(kept) > askingRoom {
 		r.noRoom()
 		settle(memoryRefusal(m.in))
 		return true
 	}
-	c.account.keep(kept)
+	c.account.Charge(kept)
 	q.Message = m.copied()
 	q.settle = func(state amqp.Raw) {
 		q.settle = nil
-		c.account.keep(-kept)
+		c.account.Charge(-kept)
 		settle(state)
 	}
 	l.sub.handler(q)
@@ -142,7 +142,7 @@ func (r *Router) send(to string, msg []byte, only *Conn) {
 		m.insertAt = max(s.Header.End, s.DeliveryAnnotations.End)
 		m.sections = s.MessageAnnotations
 		if m.sections.Present() {
-			m.notes.read(m.sections.Value(msg), true)
+			m.notes.Parse(m.sections.Value(msg), true)
 		}
 	}
 	m.in.addr.Store(a)

@@ -6,6 +6,7 @@ import (
 
 	"qdrouter/address"
 	"qdrouter/amqp"
+	"qdrouter/router/internal/annotation"
 )
 
 // exchangeView is the snapshot of an exchange that readers use. Only its counters change.
@@ -112,7 +113,7 @@ func (p *passage) enter(m *message, a *entry, f *forwarding) bool {
 	}
 	p.inside = append(p.inside, x)
 	x.received.Add(1)
-	if m.notes.exchanges == maxExchanges {
+	if m.notes.Exchanges == annotation.MaxExchanges {
 		x.dropped.Add(1)
 		return false
 	}
@@ -144,20 +145,16 @@ func (p *passage) enter(m *message, a *entry, f *forwarding) bool {
 	return sent
 }
 
-// maxExchanges is how many exchanges on different routers may forward one message. Each exchange restarts the trace annotation, so
-// exchanges that lead to each other would otherwise loop the message forever (RT X2).
-const maxExchanges = 8
-
 // sendToHop sends a presettled copy to a next hop, as a message that originates at this router (RT X2, X5). It reports whether the
 // hop has a destination.
 func (p *passage) send(m *message, h *hop) bool {
 	next := *m
 	next.d, next.settled, next.back = nil, true, nil
 	next.sendOn(h)
-	next.notes.hasIngress, next.notes.ingress = false, nil
-	next.notes.trace, next.notes.hops = nil, 0
+	next.notes.HasIngress, next.notes.Ingress = false, nil
+	next.notes.Trace, next.notes.Hops = nil, 0
 	if m.in.router || m.in.edge != nil {
-		next.notes.exchanges++
+		next.notes.Exchanges++
 	}
 	f := h.addr.fwd.Load()
 	if f.exchange != nil {

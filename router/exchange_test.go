@@ -9,6 +9,8 @@ import (
 
 	"qdrouter/address"
 	"qdrouter/amqp"
+	"qdrouter/router/internal/annotation"
+	"qdrouter/router/internal/frametext"
 )
 
 // withSubject returns a message with the given subject.
@@ -155,7 +157,7 @@ func TestExchangeAnnotations(t *testing.T) {
 	m := amqp.Message{
 		MessageAnnotations: amqp.Map{
 			{Key: amqp.Symbol("mine"), Value: "kept"},
-			{Key: amqp.Symbol(annotationIngress), Value: "0/FAR"}, {Key: amqp.Symbol(annotationTrace), Value: amqp.List{"0/FAR"}},
+			{Key: amqp.Symbol(annotation.KeyIngress), Value: "0/FAR"}, {Key: amqp.Symbol(annotation.KeyTrace), Value: amqp.List{"0/FAR"}},
 		},
 		Properties: &amqp.Properties{Subject: amqp.Some("s")}, Body: []byte("1"), BodyKind: amqp.BodyData,
 	}
@@ -175,7 +177,7 @@ func TestExchangeAnnotations(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := traceValue(m.MessageAnnotations); got != tt.want {
+		if got := frametext.Value(m.MessageAnnotations); got != tt.want {
 			t.Errorf("annotations\n%s, want\n%s", got, tt.want)
 		}
 	}
@@ -199,8 +201,8 @@ func TestExchangesInARing(t *testing.T) {
 		hop.got = nil
 		m := amqp.Message{
 			MessageAnnotations: amqp.Map{
-				{Key: amqp.Symbol(annotationExchanges), Value: int32(came)}, {Key: amqp.Symbol(annotationTo), Value: "x"},
-				{Key: amqp.Symbol(annotationIngress), Value: "0/N"}, {Key: amqp.Symbol(annotationTrace), Value: amqp.List{"0/N"}},
+				{Key: amqp.Symbol(annotation.KeyExchanges), Value: int32(came)}, {Key: amqp.Symbol(annotation.KeyTo), Value: "x"},
+				{Key: amqp.Symbol(annotation.KeyIngress), Value: "0/N"}, {Key: amqp.Symbol(annotation.KeyTrace), Value: amqp.List{"0/N"}},
 			},
 			Properties: &amqp.Properties{Subject: amqp.Some("s")}, Body: []byte("1"), BodyKind: amqp.BodyData,
 		}
@@ -212,7 +214,7 @@ func TestExchangesInARing(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			got = traceValue(m.MessageAnnotations)
+			got = frametext.Value(m.MessageAnnotations)
 		}
 		if !strings.Contains(got, want) {
 			t.Errorf("after %d exchanges: %s, want %s", came, got, want)
@@ -600,7 +602,7 @@ func TestExchangeSlowStream(t *testing.T) {
 	g.bind("ex", "a>hop")
 	a := g.peer(func(o *ConnOptions, _ *amqp.ConnConfig) { o.StripIn = false })
 	hop, s := g.peer(nil).receiver("hop", 10), a.sender("x")
-	notes := amqp.Message{MessageAnnotations: amqp.Map{{Key: amqp.Symbol(annotationStream), Value: int32(1)}}}
+	notes := amqp.Message{MessageAnnotations: amqp.Map{{Key: amqp.Symbol(annotation.KeyStream), Value: int32(1)}}}
 	head := notes.Append(nil)
 	sections, err := amqp.WalkMessage(head, amqp.DepthMessageAnnotations, true)
 	if err != nil {

@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"qdrouter/amqp"
+	"qdrouter/router/internal/annotation"
+	"qdrouter/router/internal/frametext"
 )
 
 func withFallback() AddressConfig {
@@ -200,12 +202,12 @@ func TestFallbackAnnotations(t *testing.T) {
 		t.Fatal(err)
 	}
 	const want = `{:"x-opt-qd.phase"=22, :"x-opt-qd.to"="dest.x", :"x-opt-qd.ingress"="0/R", :"x-opt-qd.trace"=["0/R"]}`
-	if got := traceValue(m.MessageAnnotations); got != want {
+	if got := frametext.Value(m.MessageAnnotations); got != want {
 		t.Errorf("annotations %s, want %s", got, want)
 	}
 	direct := b.receiver("dest.x", 100)
-	again := amqp.Message{MessageAnnotations: amqp.Map{{Key: amqp.Symbol(annotationPhase), Value: int32(22)},
-		{Key: amqp.Symbol(annotationTo), Value: "dest.x"}}, Body: []byte("2"), BodyKind: amqp.BodyData}
+	again := amqp.Message{MessageAnnotations: amqp.Map{{Key: amqp.Symbol(annotation.KeyPhase), Value: int32(22)},
+		{Key: amqp.Symbol(annotation.KeyTo), Value: "dest.x"}}, Body: []byte("2"), BodyKind: amqp.BodyData}
 	b.sender("").transfer(&amqp.OutDelivery{}, again.Append(nil))
 	g.run()
 	if len(store.got) != 2 || len(direct.got) != 0 {

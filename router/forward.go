@@ -200,15 +200,15 @@ func (m *message) priority(a *entry) int {
 // exceedsHopLimit reports whether a control message has travelled too far to be forwarded. The limit is higher than for data (RT
 // E57), because the message may be about to correct the network radius itself.
 func (m *message) tooFar(r *Router) bool {
-	return m.in.control && m.notes.hops > 2*r.radius()+4
+	return m.in.control && m.notes.Hops > 2*r.radius()+4
 }
 
 // ingressRouter returns the index of the router where m entered the network: 0 for this router or an unknown one (RT F23).
 func (m *message) origin(r *Router) int {
-	if !m.notes.hasIngress {
+	if !m.notes.HasIngress {
 		return 0
 	}
-	i, _ := r.originOf(m.notes.ingress)
+	i, _ := r.originOf(m.notes.Ingress)
 	return i
 }
 
@@ -285,34 +285,34 @@ func (m *message) fallback() *hop {
 }
 
 // redirectTo makes the annotations of the message's copies name h as their address.
-func (m *message) sendOn(h *hop) { m.onward, m.notes.to, m.notes.phase = true, h.to, h.phase }
+func (m *message) sendOn(h *hop) { m.onward, m.notes.To, m.notes.Phase = true, h.to, h.phase }
 
 // composeCopy fills in the parts of a copy of m for an outgoing link: either the unchanged message, or the message with a rewritten
 // annotations section.
 func (r *Router) compose(m *message, out *outLink, o *op, b *batch) {
 	strip := out.conn.o.StripOut
-	if strip && !m.notes.routers && (m.notes.user > 0 || !m.sections.Present()) {
+	if strip && !m.notes.HasRouterEntries && (m.notes.UserEntries > 0 || !m.sections.Present()) {
 		o.parts[0] = m.payload
 		o.owned = m.owned
 		return
 	}
 	if m.in.auditName != nil {
-		m.notes.requester = m.in.auditName
+		m.notes.Requester = m.in.auditName
 	}
 	if in := m.in; !strip && in.conn != nil && !in.anon && !m.onward && !m.sections.Present() { // identical for every such message of the link
 		if in.annotated == nil {
 			to, phase := m.sentTo()
-			in.annotated = m.notes.annotated(nil, to, phase, r.node)
+			in.annotated = m.notes.AppendAnnotated(nil, to, phase, r.node)
 		}
 		o.parts[0], o.parts[1], o.parts[2] = m.payload[:m.insertAt], in.annotated, m.payload[m.insertAt:]
 		return
 	}
 	start := len(b.arena)
 	if strip {
-		b.arena = m.notes.stripped(b.arena)
+		b.arena = m.notes.AppendStripped(b.arena)
 	} else {
 		to, phase := m.sentTo()
-		b.arena = m.notes.annotated(b.arena, to, phase, r.node)
+		b.arena = m.notes.AppendAnnotated(b.arena, to, phase, r.node)
 	}
 	head, tail := m.insertAt, m.insertAt
 	if m.sections.Present() {
@@ -324,7 +324,7 @@ func (r *Router) compose(m *message, out *outLink, o *op, b *batch) {
 // outgoingAddress returns the x-opt-qd.to and x-opt-qd.phase of an outgoing copy (RT F1, F2).
 func (m *message) sentTo() (to []byte, phase byte) {
 	if m.onward {
-		return m.notes.to, m.notes.phase
+		return m.notes.To, m.notes.Phase
 	}
 	a := m.to
 	if !m.in.anon {
@@ -339,5 +339,5 @@ func (m *message) sentTo() (to []byte, phase byte) {
 	if a != nil && a.key.Class() == address.Mobile && m.in.conn.remote.Load().tenant != "" {
 		return []byte(a.key.Text()), phase // RT E43
 	}
-	return m.notes.to, phase // if nil, the message's own "to" field applies
+	return m.notes.To, phase // if nil, the message's own "to" field applies
 }

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"qdrouter/amqp"
+	"qdrouter/router/internal/frametext"
 )
 
 // traceFrame writes one frame to the PROTOCOL log (CFG G12).
@@ -17,11 +18,11 @@ func (c *Conn) traceFrame(out bool, channel uint16, p amqp.Performative, payload
 	if p == nil {
 		text += "(EMPTY FRAME)"
 	} else {
-		text += performativeText(p)
+		text += frametext.Performative(p)
 	}
 	if len(payload) > 0 {
-		shown := maskPasswords(payload[:min(len(payload), maxTraced+1)])
-		text += fmt.Sprintf(" (%d) %s", len(payload), printable(shown, maxTraced))
+		shown := frametext.MaskPasswords(payload[:min(len(payload), maxTraced+1)])
+		text += fmt.Sprintf(" (%d) %s", len(payload), frametext.Quote(shown, maxTraced))
 	}
 	c.r.opts.Log.Log("PROTOCOL", Trace, text)
 }
@@ -66,7 +67,7 @@ func (r *Router) traceNew(c *Conn) {
 // UnknownMessageComponents returns the words of a messageLoggingComponents value that name no component.
 func UnknownMessageComponents(components string) (unknown []string) {
 	for word := range strings.SplitSeq(components, ",") {
-		if word = strings.TrimSpace(word); word != "" && word != "none" && parseMessageLog(word) == 0 {
+		if word = strings.TrimSpace(word); word != "" && word != "none" && frametext.ParseMessageFields(word) == 0 {
 			unknown = append(unknown, word)
 		}
 	}

@@ -57,7 +57,7 @@ func heapSize() (heap, allocated uint64) {
 func (r *Router) trim(now int64) {
 	t := &r.trimmer
 	heap, allocated := heapSize()
-	kept := r.budget.kept.Load()
+	kept := r.budget.Used.Load()
 	gone := r.gone.Load()
 	crowd := gone >= trimAfter
 	if due := t.due(now, r.trimTook.Load(), heap, allocated, kept, gone); !due && !crowd {

@@ -7,6 +7,8 @@ import (
 
 	"qdrouter/address"
 	"qdrouter/amqp"
+	"qdrouter/router/internal/annotation"
+	"qdrouter/router/internal/control"
 	"qdrouter/router/linkstate"
 )
 
@@ -54,9 +56,9 @@ func (r *core) startNet() {
 
 // receiveControl decodes a control message for address a in the reader, and posts it to the core.
 func (r *Router) takeControl(q *Request, a *entry) {
-	m, err := decodeControl(q.Message)
+	m, err := control.Decode(q.Message)
 	if err != nil {
-		if !errors.Is(err, errIgnored) {
+		if !errors.Is(err, control.ErrIgnored) {
 			r.logf("ROUTER", Error, "Control message error: %v", err)
 		}
 		return
@@ -64,11 +66,11 @@ func (r *Router) takeControl(q *Request, a *entry) {
 	in := arrived{msg: q.Message}
 	if s, err := amqp.WalkMessage(q.Message, amqp.DepthMessageAnnotations, true); err == nil && s.MessageAnnotations.Present() {
 		in.section = s.MessageAnnotations
-		if e := in.notes.read(s.MessageAnnotations.Value(q.Message), false); e != nil {
+		if e := in.notes.Parse(s.MessageAnnotations.Value(q.Message), false); e != nil {
 			return
 		}
 	}
-	ev := linkstate.Received{Link: linkstate.LinkID(q.Connection), Message: m, Trace: in.notes.hops}
+	ev := linkstate.Received{Link: linkstate.LinkID(q.Connection), Message: m, Trace: in.notes.Hops}
 	r.post(event{kind: eventCall, call: func(r *core) {
 		r.arrived = &in
 		r.step(ev)
@@ -83,7 +85,7 @@ func (r *Router) takeControl(q *Request, a *entry) {
 type arrived struct {
 	msg     []byte
 	section amqp.Range
-	notes   annotations
+	notes   annotation.Section
 }
 
 // relayAdvertisement floods the router advertisement that was just received to all neighbours that are not in its trace (IR 2.14).
@@ -94,14 +96,14 @@ func (r *core) relay() {
 	}
 	r.flood(r.floods[0], in.onward(r.node), func(via *neighbour) bool {
 		id := via.id.Load()
-		return id == nil || !in.notes.passed([]byte(r.opts.Area+"/"+*id))
+		return id == nil || !in.notes.TraceContains([]byte(r.opts.Area+"/"+*id))
 	})
 }
 
 // reannotated returns the message with this router, node, added to its trace.
 func (in *arrived) onward(node string) []byte {
 	msg := append([]byte(nil), in.msg[:in.section.Start]...)
-	msg = in.notes.annotated(msg, in.notes.to, in.notes.phase, node)
+	msg = in.notes.AppendAnnotated(msg, in.notes.To, in.notes.Phase, node)
 	return append(msg, in.msg[in.section.End:]...)
 }
 
@@ -250,7 +252,7 @@ func (r *core) setRoute(info *linkstate.Node) {
 
 // sendControl sends a control message on the control links that its scope selects (IR 2.14).
 func (r *core) sendControl(s linkstate.Send) {
-	msg := encodeControl(s.Address(), s.Message, r.node)
+	msg := control.Encode(s.Address(), s.Message, r.node)
 	key, _ := r.home.Key(s.Address(), '0')
 	a := r.table[key]
 	if a == nil { // the addressed router has just been removed

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"qdrouter/amqp"
+	"qdrouter/router/internal/control"
 	"qdrouter/router/linkstate"
 )
 
@@ -35,7 +36,7 @@ func (g *rig) routerPeerOffering(id string, offered []amqp.Symbol) (p *peer, to 
 	to = p.attach(amqp.RoleSender, a)
 	g.run()
 	say := func(address string, m linkstate.Message) {
-		to.transfer(&amqp.OutDelivery{Settled: true}, encodeControl(address, m, "0/"+id))
+		to.transfer(&amqp.OutDelivery{Settled: true}, control.Encode(address, m, "0/"+id))
 		g.run()
 	}
 	say("amqp:/_local/qdhello", &linkstate.Hello{ID: id, Version: 1, Area: "0", Instance: 1, Seen: []string{"R"}})
@@ -140,7 +141,7 @@ func TestAdvertisementIsTakenInFirst(t *testing.T) {
 			t.Error("the advertisement went back to where it came from")
 		}
 	}
-	fromA.transfer(&amqp.OutDelivery{Settled: true}, encodeControl("_topo/0/all/qdrouter.ma",
+	fromA.transfer(&amqp.OutDelivery{Settled: true}, control.Encode("_topo/0/all/qdrouter.ma",
 		&linkstate.MAU{ID: "A", Version: 1, Area: "0", MobileSeq: 1, Add: []string{"M0fresh"}, Delete: []string{}}, "0/A"))
 	g.run()
 	if !heard || !known {
@@ -159,7 +160,7 @@ func TestLongControlMessage(t *testing.T) {
 	for i := range exist {
 		exist[i] = fmt.Sprintf("M0many/%d/%060d", i, i)
 	}
-	want := encodeControl("amqp:/_topo/0/B/qdrouter.ma", &linkstate.MAU{ID: "A", Version: 1, Area: "0", MobileSeq: 1, Exist: exist}, "0/A")
+	want := control.Encode("amqp:/_topo/0/B/qdrouter.ma", &linkstate.MAU{ID: "A", Version: 1, Area: "0", MobileSeq: 1, Exist: exist}, "0/A")
 	if len(want) <= streamAt {
 		t.Fatalf("%d octets are not too long", len(want))
 	}
@@ -167,7 +168,7 @@ func TestLongControlMessage(t *testing.T) {
 	g.run()
 	var came []linkstate.Message
 	for _, got := range b.ends[0].got { // its control link
-		m, err := decodeControl(got.payload)
+		m, err := control.Decode(got.payload)
 		if err != nil {
 			t.Fatalf("%d octets that came to B: %v", len(got.payload), err)
 		}
@@ -177,4 +178,31 @@ func TestLongControlMessage(t *testing.T) {
 		came = append(came, m)
 	}
 	t.Errorf("the addresses did not come to B on its control link, but %.400v", came)
+}
+
+// TestControlCounts: what the router itself says to others counts at the addresses it goes to, as in
+// 1.19: as coming from a process each time, and as passing through for each copy, but for greetings;
+// those have the neighbours as their receivers (MG 7.11).
+func TestControlCounts(t *testing.T) {
+	g := newRig(t, lastingNeighbours)
+	if n := g.addressInfo("Lqdhello").Subscribers; n != 0 {
+		t.Errorf("%d receivers of greetings before there is a neighbour", n)
+	}
+	a, _ := g.routerPeer("A")
+	g.routerPeer("B")
+	g.waysToAB()
+	g.r.call(func(r *core) {
+		r.sendControl(linkstate.Send{Scope: linkstate.ToNeighbours, Message: &linkstate.Hello{ID: "R"}})
+	})
+	if x := g.addressInfo("Lqdhello"); x.Subscribers != 2 || x.FromContainer.Load() == 0 || x.Transit.Load() != 0 {
+		t.Errorf("qdhello: %d receivers, %d sent, %d through", x.Subscribers, x.FromContainer.Load(), x.Transit.Load())
+	}
+	if x := g.addressInfo("RA"); x.FromContainer.Load() == 0 || x.Transit.Load() != x.FromContainer.Load() {
+		t.Errorf("router A: %d sent, %d through", x.FromContainer.Load(), x.Transit.Load())
+	}
+	if x := g.addressInfo("Tqdrouter"); x.FromContainer.Load() == 0 || x.Transit.Load() < x.FromContainer.Load() {
+		t.Errorf("all routers: %d sent, %d through", x.FromContainer.Load(), x.Transit.Load())
+	}
+	a.die()
+	eventually(t, "one neighbour less", func() bool { return g.addressInfo("Lqdhello").Subscribers == 1 })
 }

@@ -13,7 +13,7 @@ func TestRoutedLinksAreCharged(t *testing.T) {
 	attached := map[string]int{}
 	for _, address := range []string{"plain", "lr"} {
 		g, client, _ := routed(t)
-		g.r.linkRoom.limit.Store(256 << 10)
+		g.r.linkRoom.Limit.Store(256 << 10)
 		for i := 0; !client.done && i < 1000; i++ {
 			client.eng.Out = amqp.AppendFrame(client.eng.Out, 0, 0, &amqp.Attach{Name: fmt.Sprint(i), Handle: uint32(100 + i),
 				Role: amqp.RoleReceiver, Source: &amqp.Source{Address: amqp.Some(address)}})

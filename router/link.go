@@ -6,6 +6,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/internal/queuelink"
+	"qdrouter/router/internal/budget"
 )
 
 // link is the part common to inLink and outLink.
@@ -49,8 +50,8 @@ type link struct {
 type inLink struct {
 	link
 	capacity uint32
-	addr     atomic.Pointer[entry]   // nil = anonymous, set by the core before any credit
-	behind   atomic.Pointer[account] // the account that last queued a message of this link while memory was scarce
+	addr     atomic.Pointer[entry]          // nil = anonymous, set by the core before any credit
+	behind   atomic.Pointer[budget.Account] // the account that last queued a message of this link while memory was scarce
 	anon     bool
 	toQueues bool   // a client's anonymous link, whose messages may be addressed to queues
 	router   bool   // carries another router's traffic for many addresses; credit is returned on receipt (RT E46)

@@ -12,7 +12,7 @@ import (
 // partialLimit returns how many bytes of partial messages a connection may hold if p is one of them. A request to the router may
 // have its full size, up to half of the budget.
 func (r *Router) partialLimit(p *partial) int64 {
-	limit := r.budget.limit.Load()
+	limit := r.budget.Limit.Load()
 	if p.most == requestMax {
 		return max(limit/8, min(requestMax, limit/2))
 	}
@@ -31,8 +31,8 @@ func (r *Router) SetMessageMemory(bytes int64) bool {
 	if bytes <= 0 {
 		bytes = usualMemory
 	}
-	r.linkRoom.limit.Store(max(bytes, linkMemory))
-	return r.budget.limit.Swap(bytes) != bytes
+	r.linkRoom.Limit.Store(max(bytes, linkMemory))
+	return r.budget.Limit.Swap(bytes) != bytes
 }
 
 var rejectNoMemory = amqp.Raw(amqp.AppendRejected(nil, &amqp.Error{
@@ -62,7 +62,7 @@ func (o *op) memoryRefusal() amqp.Raw {
 // canQueue reports whether there is memory to queue a message for the peer. Control messages are always queued: they are few, and
 // routing depends on them.
 func (c *Conn) hasRoom(o *op) bool {
-	if !c.r.budget.tight() || o.out.kind == linkControl {
+	if !c.r.budget.Tight() || o.out.kind == linkControl {
 		return true
 	}
 	if d := o.out.direct; d != nil && (d.consumer || d.relay || d.control != nil) { // bounded by the credit, see offerCredit
@@ -75,7 +75,7 @@ func (c *Conn) hasRoom(o *op) bool {
 	if in != nil {
 		in.behind.Store(&c.account)
 	}
-	if c.account.takes(o.size()) {
+	if c.account.Fits(o.size()) {
 		return true
 	}
 	c.r.noRoom()
@@ -143,7 +143,7 @@ func (r *Router) keepMemory(now int64) (next int64) {
 	switch {
 	case poor:
 		next = m.nextGive
-	case m.refused.Load() != m.seen || r.budget.full():
+	case m.refused.Load() != m.seen || r.budget.Full():
 		next = m.nextLook
 	default:
 		return 0
@@ -158,16 +158,16 @@ func (r *Router) lookAtMemory(now int64) {
 	refused := m.refused.Load()
 	n := refused - m.seen
 	m.seen = refused
-	full := r.budget.full()
+	full := r.budget.Full()
 	if n == 0 && !full {
 		return
 	}
 	var most *Conn
 	var kept int64
 	conns := r.allConns()
-	much := r.budget.much(len(conns))
+	much := r.budget.ReclaimThreshold(len(conns))
 	for _, c := range conns {
-		k := c.account.kept.Load()
+		k := c.account.Used.Load()
 		if k > kept {
 			most, kept = c, k
 		}
@@ -201,7 +201,7 @@ func (r *Router) tellRefused(n uint64, most *Conn, kept, now int64) {
 	if m.logged != 0 && now-m.logged < logRefused {
 		return
 	}
-	r.logf("ROUTER_CORE", Warning, "%d messages refused: %s, %d MiB%s", m.untold, noMemory, r.budget.limit.Load()>>20, whose)
+	r.logf("ROUTER_CORE", Warning, "%d messages refused: %s, %d MiB%s", m.untold, noMemory, r.budget.Limit.Load()>>20, whose)
 	m.logged, m.untold = now, 0
 }
 
@@ -209,7 +209,7 @@ func (r *Router) tellRefused(n uint64, most *Conn, kept, now int64) {
 // partial messages, it is closed.
 func (r *Router) relieve(c *Conn, now int64) {
 	b := r.newBatch()
-	kept, n := c.account.kept.Load(), 0
+	kept, n := c.account.Used.Load(), 0
 	snd := c.lock()
 	snd.eng.Sessions(func(s *amqp.Session) {
 		s.Links(func(l *amqp.Link) {
@@ -225,7 +225,7 @@ func (r *Router) relieve(c *Conn, now int64) {
 	if n > 0 {
 		r.logf("ROUTER_CORE", Warning, "[C%d] Returned %d unsent messages (%d MiB) to their senders: %s", c.o.ID, n, kept>>20, noMemory)
 	}
-	if kept = c.account.kept.Load(); kept > r.budget.share() {
+	if kept = c.account.Used.Load(); kept > r.budget.Share() {
 		r.timers.set(c, c.timeOut(fmt.Sprintf("this connection holds %d MiB of unsent or incomplete messages, and %s", kept>>20, noMemory), now))
 	}
 }
@@ -233,9 +233,9 @@ func (r *Router) relieve(c *Conn, now int64) {
 // chargeLinks charges the connection for its sessions and links. When the budget for links is exhausted, it returns an error that
 // closes a client above its share. Refusing the link would not help, because it stays in memory until the client detaches it.
 func (c *sender) chargeLinks() *amqp.Error {
-	more := c.eng.Kept - int(c.linkAccount.kept.Load())
-	c.linkAccount.keep(more)
-	if more <= 0 || c.o.Role != RoleNormal || c.linkAccount.takes(0) {
+	more := c.eng.Kept - int(c.linkAccount.Used.Load())
+	c.linkAccount.Charge(more)
+	if more <= 0 || c.o.Role != RoleNormal || c.linkAccount.Fits(0) {
 		return nil
 	}
 	return errManyLinks

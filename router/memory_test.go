@@ -13,44 +13,9 @@ import (
 
 	"qdrouter/address"
 	"qdrouter/amqp"
+	"qdrouter/router/internal/control"
 	"qdrouter/router/linkstate"
 )
-
-// TestBudget: there is room for everybody up to three quarters, and beyond that for those who hold
-// little.
-func TestBudget(t *testing.T) {
-	tests := []struct {
-		name        string
-		all, own, n int
-		takes       bool
-		tight, much bool
-	}{
-		{name: "empty", n: 1, takes: true},
-		{name: "a quarter", all: 3200, own: 3200, n: 1, takes: true},
-		{name: "above a quarter", all: 3201, own: 3201, n: 1, takes: true, tight: true, much: true},
-		{name: "above a quarter, a fair share", all: 3201, own: 400, n: 1, takes: true, tight: true},
-		{name: "up to three quarters", all: 9000, own: 9000, n: 600, takes: true, tight: true, much: true},
-		{name: "above three quarters", all: 9000, own: 9000, n: 601, tight: true, much: true},
-		{name: "above three quarters, a fair share", all: 9600, own: 300, n: 100, takes: true, tight: true},
-		{name: "above three quarters, more than that", all: 9600, own: 300, n: 101, tight: true},
-		{name: "full", all: 12800, own: 0, n: 1, tight: true},
-	}
-	for _, tt := range tests {
-		t.Run(tt.name, func(t *testing.T) {
-			var b budget
-			b.limit.Store(12800)
-			own, others := account{budget: &b}, account{budget: &b}
-			own.keep(tt.own)
-			others.keep(tt.all - tt.own)
-			if got := own.takes(tt.n); got != tt.takes {
-				t.Errorf("with %d of %d kept, %d of them its own, takes(%d) = %v", tt.all, b.limit.Load(), tt.own, tt.n, got)
-			}
-			if b.tight() != tt.tight || own.holdsMuch() != tt.much {
-				t.Errorf("tight %v, holds much %v", b.tight(), own.holdsMuch())
-			}
-		})
-	}
-}
 
 // memoryRig has a router whose messages may take that much memory.
 func memoryRig(t *testing.T, octets int64) *rig {
@@ -149,7 +114,7 @@ func TestMemoryRelief(t *testing.T) {
 	list := g.peer(nil).sender("slow").sendMany(200, 4000, false)
 	eventually(t, "the memory is free", func() bool {
 		g.run()
-		return g.r.budget.kept.Load() == 0 && len(list[99].said) > 0
+		return g.r.budget.Used.Load() == 0 && len(list[99].said) > 0
 	})
 	wantSaid(t, list[:100], "released settled")
 	if still.p.closed != nil {
@@ -169,7 +134,7 @@ func TestMemoryOfParts(t *testing.T) {
 		p.more([]byte(plain(strings.Repeat("x", 30000))[:20000]))
 		parts = append(parts, p)
 	}
-	if n := int64(half.c.account.kept.Load()); n == 0 || n > g.r.partialLimit(&partial{}) {
+	if n := int64(half.c.account.Used.Load()); n == 0 || n > g.r.partialLimit(&partial{}) {
 		t.Errorf("%d octets are kept of messages that have come in part", n)
 	}
 	last := parts[len(parts)-1] // there was no room for it
@@ -190,7 +155,7 @@ func TestMemoryOfOutput(t *testing.T) {
 		p.eng.Out = amqp.AppendFrame(p.eng.Out, 0, 0, &amqp.Detach{Handle: 100, Closed: true})
 		p.pump()
 		g.core()
-		if n := p.c.account.kept.Load(); n > 4<<20 {
+		if n := p.c.account.Used.Load(); n > 4<<20 {
 			t.Fatalf("%d octets of output are kept", n)
 		}
 	}
@@ -203,7 +168,7 @@ func TestMemoryOfOutput(t *testing.T) {
 // that it does not detach included, and others go on. What is detached costs nothing any more.
 func TestMemoryOfLinks(t *testing.T) {
 	g := newRig(t, nil)
-	g.r.linkRoom.limit.Store(1 << 20)
+	g.r.linkRoom.Limit.Store(1 << 20)
 	attach := func(p *peer, i int, detach bool) {
 		p.eng.Out = amqp.AppendFrame(p.eng.Out, 0, 0, &amqp.Attach{Name: fmt.Sprint(i, strings.Repeat("n", 5000)), Handle: uint32(100 + i),
 			Role: amqp.RoleReceiver, Source: &amqp.Source{}}) // refused: it names no address
@@ -235,7 +200,7 @@ func TestMemoryOfLinks(t *testing.T) {
 	greedy.die()
 	polite.die()
 	g.run()
-	if n := g.r.linkRoom.kept.Load(); n != 0 {
+	if n := g.r.linkRoom.Used.Load(); n != 0 {
 		t.Errorf("%d octets are charged to nobody", n)
 	}
 }
@@ -251,7 +216,7 @@ func TestLongAddressList(t *testing.T) {
 		u.Add = append(u.Add, fmt.Sprintf("M0%d.%s", i, long))
 		u.Treatments = append(u.Treatments, linkstate.TreatBalanced)
 	}
-	fromA.transfer(&amqp.OutDelivery{Settled: true}, encodeControl("_topo/0/all/qdrouter.ma", u, "0/A"))
+	fromA.transfer(&amqp.OutDelivery{Settled: true}, control.Encode("_topo/0/all/qdrouter.ma", u, "0/A"))
 	g.run()
 	for _, key := range u.Add {
 		if a := g.r.lookup(address.Key(key)); a == nil || !a.reachable() {
@@ -387,13 +352,13 @@ func TestManyHoldLittle(t *testing.T) {
 			p.sender(strconv.Itoa(i)).sendN(100)
 		}
 		g.peer(nil).sender("agent").send("who?")
-		if g.run(); asked == nil || !g.r.budget.full() {
-			t.Fatalf("request %v, %d octets kept", asked, g.r.budget.kept.Load())
+		if g.run(); asked == nil || !g.r.budget.Full() {
+			t.Fatalf("request %v, %d octets kept", asked, g.r.budget.Used.Load())
 		}
 		asked.Settle(amqp.StateAccepted)
 		time.Sleep(8 * time.Second)
-		if g.run(); g.r.budget.full() || len(g.r.allConns()) != len(g.peers) {
-			t.Errorf("%d octets kept, %d of %d connections", g.r.budget.kept.Load(), len(g.r.allConns()), len(g.peers))
+		if g.run(); g.r.budget.Full() || len(g.r.allConns()) != len(g.peers) {
+			t.Errorf("%d octets kept, %d of %d connections", g.r.budget.Used.Load(), len(g.r.allConns()), len(g.peers))
 		}
 	})
 }

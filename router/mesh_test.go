@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"qdrouter/amqp"
+	"qdrouter/router/internal/annotation"
+	"qdrouter/router/internal/control"
 	"qdrouter/router/linkstate"
 )
 
@@ -114,7 +116,7 @@ func TestDuplicateMulticast(t *testing.T) {
 	}
 	for _, tt := range tests {
 		m := &message{in: &inLink{link: link{near: tt.near}, control: tt.control}}
-		m.notes = annotations{ingress: []byte(tt.ingress), hasIngress: true, trace: trace(tt.trace...), hops: len(tt.trace)}
+		m.notes = annotation.Section{Ingress: []byte(tt.ingress), HasIngress: true, Trace: trace(tt.trace...), Hops: len(tt.trace)}
 		a := &entry{dist: tt.dist}
 		if got := r.isDuplicate(m, a); got != tt.want {
 			t.Errorf("%s: %v", tt.name, got)
@@ -151,7 +153,7 @@ func TestStreamLinks(t *testing.T) {
 			data := a.attach(amqp.RoleReceiver, amqp.Attach{Source: &amqp.Source{Capabilities: caps}})
 			data.l.Grant(10)
 			g.run()
-			fromA.transfer(&amqp.OutDelivery{Settled: true}, encodeControl("_topo/0/all/qdrouter.ma", &linkstate.MAU{ID: "A", Version: 1,
+			fromA.transfer(&amqp.OutDelivery{Settled: true}, control.Encode("_topo/0/all/qdrouter.ma", &linkstate.MAU{ID: "A", Version: 1,
 				Area: "0", MobileSeq: 1, Add: []string{"M0" + tt.address}, Treatments: []linkstate.Treatment{tt.hint}, Delete: []string{}}, "0/A"))
 			g.run()
 			g.peer(nil).sender(tt.address).start(&amqp.OutDelivery{}).more(plain(strings.Repeat("x", 2*streamAt)))

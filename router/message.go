@@ -5,6 +5,7 @@ import (
 
 	"qdrouter/address"
 	"qdrouter/amqp"
+	"qdrouter/router/internal/annotation"
 )
 
 // A message is a received delivery that has not been routed yet. It may be incomplete, if enough has arrived to route it.
@@ -41,7 +42,7 @@ type message struct {
 	header   amqp.Range
 	sections amqp.Range // of the message annotations
 	insertAt int        // where annotations belong when there are none
-	notes    annotations
+	notes    annotation.Section
 }
 
 // lookUpForwarding sets the message's address and forwarding set. On an anonymous link m.to is already set.
@@ -85,7 +86,7 @@ func (c *reader) parse(m *message) {
 func (m *message) repeats(before *message) bool {
 	in := m.in
 	if !before.sections.Present() || before.in != in || before.refusal != nil || in.depth != amqp.DepthMessageAnnotations ||
-		(in.anon && before.notes.to == nil) || !bytes.HasPrefix(m.payload, before.payload[:before.sections.End]) {
+		(in.anon && before.notes.To == nil) || !bytes.HasPrefix(m.payload, before.payload[:before.sections.End]) {
 		return false
 	}
 	m.header, m.sections, m.insertAt, m.notes, m.to = before.header, before.sections, before.insertAt, before.notes, before.to
@@ -130,20 +131,20 @@ func (c *reader) walk(m *message, complete bool) bool {
 	m.header, m.sections = s.Header, s.MessageAnnotations
 	m.insertAt = max(s.Header.End, s.DeliveryAnnotations.End)
 	if m.sections.Present() {
-		if e := m.notes.read(m.sections.Value(m.payload), c.o.StripIn); e != nil { // RT E56
+		if e := m.notes.Parse(m.sections.Value(m.payload), c.o.StripIn); e != nil { // RT E56
 			m.refusal = amqp.AppendRejected(nil, e)
-			if complete || len(m.payload) >= streamAt || m.notes.stream { // otherwise it is parsed again later, and logged then
+			if complete || len(m.payload) >= streamAt || m.notes.Stream { // otherwise it is parsed again later, and logged then
 				c.r.logf("ROUTER", Warning, "[C%d][L%d] Message rejected - invalid MA section: %s", c.o.ID, m.in.id, e.Description) // CFG R30
 			}
 			return true
 		}
-		if m.notes.hops > c.r.radius()+1 && !m.in.control { // RT E57
+		if m.notes.Hops > c.r.radius()+1 && !m.in.control { // RT E57
 			m.refusal = amqp.StateReleased
 			return true
 		}
 	}
 	if m.in.anon {
-		if m.in.router && m.notes.to == nil {
+		if m.in.router && m.notes.To == nil {
 			if s, err = amqp.WalkMessage(m.payload, amqp.DepthProperties, complete); err == amqp.ErrNeedMore {
 				return false
 			} else if err != nil {
@@ -158,7 +159,7 @@ func (c *reader) walk(m *message, complete bool) bool {
 
 // resolveAnonymous finds the address of a message on an anonymous link (RT F2, E58, E60).
 func (c *reader) resolve(m *message, s *amqp.Sections) {
-	to, phase := m.notes.to, m.notes.phase
+	to, phase := m.notes.To, m.notes.Phase
 	if to == nil {
 		var ok bool
 		var err error
@@ -192,7 +193,7 @@ func (c *reader) resolve(m *message, s *amqp.Sections) {
 	}
 	auditName := c.auditName(string(to))
 	if auditName != nil {
-		m.notes.requester = auditName
+		m.notes.Requester = auditName
 	}
 	key, ok := c.r.home.Key(string(to), '0'+phase)
 	if !ok {
@@ -202,7 +203,7 @@ func (c *reader) resolve(m *message, s *amqp.Sections) {
 	if tenant := c.remote.Load().tenant; key.Class() == address.Mobile && tenant != "" {
 		key = address.MobileKey('0'+phase, tenant.Full(key.Text()))
 		if in.beyond != nil {
-			m.notes.to = []byte(key.Text()) // EDGE 2.7
+			m.notes.To = []byte(key.Text()) // EDGE 2.7
 		}
 	}
 	if in.toQueues && phase == 0 {

@@ -1,7 +1,6 @@
 package router
 
 import (
-	"bytes"
 	"sync/atomic"
 
 	"qdrouter/amqp"
@@ -111,13 +110,13 @@ func (r *Router) fanOut(m *message, a *entry, f *forwarding, legs []leg) []leg {
 func (r *Router) nextHops(m *message, a *entry, f *forwarding, legs []leg, start int) []leg {
 	first := len(legs)
 	origin := 0
-	if a.dist == Multicast && m.notes.hasIngress {
+	if a.dist == Multicast && m.notes.HasIngress {
 		var ok bool
-		if origin, ok = r.originOf(m.notes.ingress); !ok {
+		if origin, ok = r.originOf(m.notes.Ingress); !ok {
 			return legs // RT F33
 		}
 	}
-	if m.notes.hops > 0 && m.notes.passed([]byte(r.node)) {
+	if m.notes.Hops > 0 && m.notes.TraceContains([]byte(r.node)) {
 		return legs
 	}
 next:
@@ -135,7 +134,7 @@ next:
 				continue next
 			}
 		}
-		if id := rt.via.id.Load(); id != nil && m.notes.hops > 0 && m.notes.passed([]byte(r.opts.Area+"/"+*id)) {
+		if id := rt.via.id.Load(); id != nil && m.notes.Hops > 0 && m.notes.TraceContains([]byte(r.opts.Area+"/"+*id)) {
 			continue
 		}
 		legs = append(legs, leg{m: m, a: a, out: out})
@@ -147,10 +146,10 @@ next:
 // duplicates where there is more than one path (IR 3.4, 5.6).
 func (r *Router) isDuplicate(m *message, a *entry) bool {
 	near := m.in.near
-	if a.dist != Multicast || near == nil || m.in.control || !m.notes.hasIngress {
+	if a.dist != Multicast || near == nil || m.in.control || !m.notes.HasIngress {
 		return false
 	}
-	if m.notes.hops > 1 && m.notes.passed([]byte(r.node)) {
+	if m.notes.Hops > 1 && m.notes.TraceContains([]byte(r.node)) {
 		return true
 	}
 	id := near.id.Load()
@@ -158,27 +157,10 @@ func (r *Router) isDuplicate(m *message, a *entry) bool {
 		return false
 	}
 	nodes := *r.nodesView.Load()
-	origin, via := nodes[string(routerID(m.notes.ingress))], nodes[*id]
+	origin, via := nodes[string(routerID(m.notes.Ingress))], nodes[*id]
 	if origin == nil || via == nil {
 		return false
 	}
 	inbound := origin.route.Load().info.Inbound
 	return inbound > 0 && inbound != via.index
-}
-
-// traceContains reports whether the trace annotation lists a router.
-func (n *annotations) passed(entry []byte) bool {
-	it, err := amqp.IterList(n.trace)
-	if err != nil {
-		return false
-	}
-	for {
-		e, ok := it.Next()
-		if !ok {
-			return false
-		}
-		if t, _ := stringText(e); bytes.Equal(t, entry) {
-			return true
-		}
-	}
 }

@@ -197,7 +197,7 @@ func (c *sender) hold(out *outLink, it item, b *batch) {
 // chargeQueued adds n, which may be negative, to the bytes charged for the link's queue.
 func (c *sender) charge(out *outLink, n int) {
 	out.octets += n
-	c.account.keep(n)
+	c.account.Charge(n)
 }
 
 // releaseQueued frees the memory charge, buffer and span of a delivery that leaves the queue for any reason.

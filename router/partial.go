@@ -89,7 +89,7 @@ func (c *reader) gather(in *inLink, p *partial, payload []byte, more bool) {
 		m := c.b.message()
 		c.handOver(p, m)
 		c.parse(m)
-		if len(c.b.gathered) > 0 && (c.parts+gatherSize > spacious || c.r.budget.tight()) { // the next message needs a buffer
+		if len(c.b.gathered) > 0 && (c.parts+gatherSize > spacious || c.r.budget.Tight()) { // the next message needs a buffer
 			c.routeRead()
 			c.b.run()
 			c.releaseGathered()
@@ -111,7 +111,7 @@ func (c *reader) gather(in *inLink, p *partial, payload []byte, more bool) {
 	*m = p.message(in)
 	m.part = true
 	ready := c.walk(m, false)
-	if ready && len(p.buf) < streamAt && !m.notes.stream {
+	if ready && len(p.buf) < streamAt && !m.notes.Stream {
 		return // an invalid message is refused once it is complete (FC U02)
 	}
 	switch {

@@ -134,12 +134,12 @@ func (c *reader) keepPart(p *partial) {
 
 func (c *reader) chargeParts(n int) {
 	c.parts += n
-	c.account.keep(n)
+	c.account.Charge(n)
 }
 
 // canChargePartial reports whether the connection may hold n more bytes of incomplete messages.
 func (c *reader) takesPart(p *partial, n int) bool {
-	return c.account.takes(n) && int64(c.parts+n) <= c.r.partialLimit(p)
+	return c.account.Fits(n) && int64(c.parts+n) <= c.r.partialLimit(p)
 }
 
 // freePartial frees p's buffer and its charge.

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"qdrouter/amqp"
+	"qdrouter/router/internal/annotation"
 )
 
 // Released buffers are overwritten in these tests (TestMain, readOnce), so a message that still refers to one arrives
@@ -79,7 +80,7 @@ func forwardRandomFrames(t *testing.T, rng *rand.Rand) {
 		if l.current == nil {
 			l.body = randomBody(rng, rng.IntN(pick(10, 5000, 20000, 20000, 70000, 140000, 300000)))
 			l.current, l.rest = l.sender.start(&amqp.OutDelivery{}), plain(l.body)
-			if key := []amqp.Symbol{"", "", annotationIngress, "x-opt-mine"}[rng.IntN(4)]; key != "" { // which the router rewrites
+			if key := []amqp.Symbol{"", "", annotation.KeyIngress, "x-opt-mine"}[rng.IntN(4)]; key != "" { // which the router rewrites
 				annotations := amqp.AppendValue([]byte{0, 0x53, amqp.CodeMessageAnnotations}, amqp.Map{{Key: key, Value: "0/A"}})
 				l.rest = append(annotations, l.rest...)
 			}
@@ -203,12 +204,12 @@ func TestPooledBuffersAreCharged(t *testing.T) {
 	x, message := s.start(&amqp.OutDelivery{}), plain(large+large)
 	x.more(message[:10000])
 	g.run()
-	if kept := s.p.c.account.kept.Load(); kept != gatherSize {
+	if kept := s.p.c.account.Used.Load(); kept != gatherSize {
 		t.Errorf("the sender of half a message is charged %d bytes, want %d", kept, gatherSize)
 	}
 	x.last(message[10000:])
 	g.run()
-	if sender, receiver := s.p.c.account.kept.Load(), r.p.c.account.kept.Load(); sender != 0 || receiver != 32<<10+itemOctets {
+	if sender, receiver := s.p.c.account.Used.Load(), r.p.c.account.Used.Load(); sender != 0 || receiver != 32<<10+itemOctets {
 		t.Errorf("for a waiting message the sender is charged %d bytes, and the receiver %d", sender, receiver)
 	}
 }

@@ -230,12 +230,12 @@ func (r *Router) composeDirect(m *message, o *op, b *batch) {
 			counts.transit++
 		}
 	}
-	if !m.notes.routers {
+	if !m.notes.HasRouterEntries {
 		o.parts[0], o.owned = m.payload, m.owned
 		return
 	}
 	start := len(b.arena)
-	b.arena = m.notes.stripped(b.arena)
+	b.arena = m.notes.AppendStripped(b.arena)
 	o.parts[0], o.parts[1], o.parts[2] = m.payload[:m.sections.Start], b.arena[start:len(b.arena):len(b.arena)], m.payload[m.sections.End:]
 }
 

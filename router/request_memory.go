@@ -6,9 +6,9 @@ func (q *Request) Charge(bytes int64) bool {
 	if q.conn == nil {
 		return true
 	}
-	if bytes > 0 && !q.conn.account.takes(int(bytes)) {
+	if bytes > 0 && !q.conn.account.Fits(int(bytes)) {
 		return false
 	}
-	q.conn.account.keep(int(bytes))
+	q.conn.account.Charge(int(bytes))
 	return true
 }

@@ -29,7 +29,7 @@ func TestLargeRequestWithLittleMemory(t *testing.T) {
 		if said := strings.Join(x.sent.said, "; "); !strings.Contains(said, tt.want) {
 			t.Errorf("%d bytes with messageMemory %d: %q, want %q", tt.size, tt.memory, said, tt.want)
 		}
-		if kept := g.r.budget.kept.Load(); kept != 0 {
+		if kept := g.r.budget.Used.Load(); kept != 0 {
 			t.Errorf("%d bytes with messageMemory %d: %d bytes stay charged", tt.size, tt.memory, kept)
 		}
 		cancel()

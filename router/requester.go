@@ -59,7 +59,7 @@ func (c *Conn) requester(m *message) *access.Requester {
 	p := c.remote.Load()
 	q := &access.Requester{Permissions: p.rights.Permissions(p.tenant), User: c.o.User, Host: c.o.Host, Container: p.container}
 	if c.o.Role.OfRouters() {
-		q.Forwarded, q.User = true, string(m.notes.requester)
+		q.Forwarded, q.User = true, string(m.notes.Requester)
 	}
 	return q
 }

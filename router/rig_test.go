@@ -17,6 +17,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/internal/bufpool"
+	"qdrouter/router/internal/frametext"
 )
 
 func TestMain(m *testing.M) {
@@ -63,11 +64,11 @@ func (g *rig) close() {
 		p.die()
 	}
 	g.r.Close()
-	if n := g.r.budget.kept.Load(); n != 0 {
+	if n := g.r.budget.Used.Load(); n != 0 {
 		g.t.Errorf("%d bytes of the budget are not given back", n)
 	}
 	for _, p := range g.peers {
-		if n := p.c.account.kept.Load(); n != 0 {
+		if n := p.c.account.Used.Load(); n != 0 {
 			g.t.Errorf("%d bytes are still charged to [C%d]", n, p.c.o.ID)
 		}
 	}
@@ -602,7 +603,7 @@ func stateText(state amqp.Raw) string {
 			s += " undeliverable"
 		}
 		if v, err := m.MessageAnnotations.Value(); err == nil && v != nil {
-			s += " " + traceValue(v)
+			s += " " + frametext.Value(v)
 		}
 		return s
 	case amqp.CodeReceived:
@@ -610,7 +611,7 @@ func stateText(state amqp.Raw) string {
 		return fmt.Sprintf("received %d %d", r.SectionNumber, r.SectionOffset)
 	}
 	v, _ := state.Value()
-	return traceValue(v)
+	return frametext.Value(v)
 }
 
 // attach attaches a link in the first session. It fills in the name, handle and role of a.

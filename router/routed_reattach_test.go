@@ -84,7 +84,7 @@ func TestStrayHalfSent(t *testing.T) {
 	if s.detach == nil {
 		t.Fatal("the sender is not detached")
 	}
-	eventually(t, "nothing is kept", func() bool { g.run(); return in.conn.account.kept.Load() == 0 })
+	eventually(t, "nothing is kept", func() bool { g.run(); return in.conn.account.Used.Load() == 0 })
 	if in.partial != nil || in.first != nil || in.sess.begun.Len() != 0 {
 		t.Error("something is left of the message")
 	}

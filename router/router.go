@@ -11,6 +11,7 @@ import (
 
 	"qdrouter/address"
 	"qdrouter/amqp"
+	"qdrouter/router/internal/budget"
 	"qdrouter/router/linkstate"
 )
 
@@ -53,8 +54,8 @@ type Router struct {
 
 	failures failures
 	events   events
-	budget   budget // memory for messages
-	linkRoom budget // memory for the sessions and links of peers
+	budget   budget.Budget // memory for messages
+	linkRoom budget.Budget // memory for the sessions and links of peers
 	memory   memoryKeeper
 	trimmer  trimmer
 	trimming atomic.Bool  // memory is being returned to the operating system

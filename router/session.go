@@ -107,7 +107,7 @@ func (s *session) holdAt() int64 {
 	switch {
 	case s.routed.Load():
 		return routedHeld
-	case s.conn.r.budget.tight():
+	case s.conn.r.budget.Tight():
 		return heldHigh
 	case s.shared.Load():
 		return heldShared
@@ -174,7 +174,7 @@ func (c *reader) openWindow(s *session) {
 // that ignores the window. The session is ended if its backlog is excessive and memory is exhausted.
 func (c *reader) holdOn(s *session, held int64) {
 	c.lock()
-	if held > heldMax && c.r.budget.full() && !s.s.Ended() {
+	if held > heldMax && c.r.budget.Full() && !s.s.Ended() {
 		c.r.logf("ROUTER_CORE", Warning, "[C%d] Session ended: memory is exhausted and %d bytes from the session are waiting for slow receivers", c.o.ID, held)
 		engine{c.Conn}.endSession(s.s, errHeldWindow)
 	} else if s.s.HoldPassed() {

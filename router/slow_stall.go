@@ -71,7 +71,7 @@ func (c *sender) overloadOctets(out *outLink) int {
 	if out.isStalled() {
 		return overloadOctets
 	}
-	return max(overloadOctets, int(c.r.budget.limit.Load()/12))
+	return max(overloadOctets, int(c.r.budget.Limit.Load()/12))
 }
 
 // observe describes a link whose queue is not empty.
@@ -209,7 +209,7 @@ func (c *sender) spares(out *outLink) bool {
 
 // canQueueMore reports whether the link can queue deliveries beyond its publishers' credit without dropping any.
 func (c *sender) keepsMore(out *outLink) bool {
-	return out.octets < overloadOctets && !c.r.budget.tight()
+	return out.octets < overloadOctets && !c.r.budget.Tight()
 }
 
 // exemptsStream reports whether the queued part of a streamed message no longer counts against its publisher's session window.
@@ -259,7 +259,7 @@ func (f *forwarding) takes() bool {
 
 // exceedsStreamLimit reports whether n more bytes of an exempt stream are too much to queue.
 func (c *sender) outgrown(out *outLink, n int) bool {
-	return out.octets+n > heldMax || !c.account.takes(n)
+	return out.octets+n > heldMax || !c.account.Fits(n)
 }
 
 // isOverloaded reports whether the queue exceeds its limits and may contain deliveries to drop. After a scan that could not shorten

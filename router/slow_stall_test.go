@@ -180,7 +180,7 @@ func TestSettledOfRouters(t *testing.T) {
 				}
 			}
 			g.run()
-			kept := slow.c.account.kept.Load()
+			kept := slow.c.account.Used.Load()
 			if most > overloadRouters+100 || kept > overloadOctets+int64(2*size)+4<<20 {
 				t.Errorf("up to %d waited, now %d octets", most, kept)
 			}
@@ -239,7 +239,7 @@ func TestStandingMulticast(t *testing.T) {
 					}
 				}
 				for _, p := range slow {
-					if k := p.c.account.kept.Load(); k > overloadOctets+1<<20 {
+					if k := p.c.account.Used.Load(); k > overloadOctets+1<<20 {
 						t.Errorf("%d octets wait for one of them", k)
 					}
 				}
@@ -301,7 +301,7 @@ func TestStandingAborted(t *testing.T) {
 					}
 					next()
 				}
-				if k := slow.c.account.kept.Load(); k > 1<<20 {
+				if k := slow.c.account.Used.Load(); k > 1<<20 {
 					t.Errorf("%d octets still wait", k)
 				}
 				x.last(m[done:])

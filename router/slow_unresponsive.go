@@ -105,7 +105,7 @@ func (st *copyState) fallSilent() bool {
 // clearUnresponsive undoes the accounting of markUnresponsive and reportUnresponsive.
 func (st *copyState) endSilence() {
 	if st.silence == copyReported {
-		st.out.conn.account.keep(-deliveryOctets)
+		st.out.conn.account.Charge(-deliveryOctets)
 	}
 	if !st.alone() {
 		st.d.many.silent.Add(-1)
@@ -221,11 +221,11 @@ func (d *delivery) overtaken() bool {
 // reportUnresponsive notifies the incoming link that a delivery waits only for unresponsive consumers, and reports whether it did.
 // It does so once, and not while memory is scarce or this connection holds more than its share.
 func (c *sender) report(st *copyState, b *batch) bool {
-	if st.silence == copyReported || c.r.budget.tight() || c.account.kept.Load() >= c.r.budget.share() {
+	if st.silence == copyReported || c.r.budget.Tight() || c.account.Used.Load() >= c.r.budget.Share() {
 		return false
 	}
 	st.silence = copyReported
-	c.account.keep(deliveryOctets)
+	c.account.Charge(deliveryOctets)
 	w := b.to(st.d.in.conn)
 	w.credits = append(w.credits, inCredit{in: st.d.in, silent: amqp.Some(st.d.id)})
 	return true

@@ -172,7 +172,7 @@ func TestManySilent(t *testing.T) {
 			g.peer(nil).receiver(fmt.Sprint(i), 10000)
 		}
 		all := publish(g.peer(nil).sender(""), g.peer(nil).receiver("good", 10000), 100000, 2*time.Second, to...)
-		if kept := g.r.budget.kept.Load(); len(all) < 2000 || kept > 1<<18+deliveryOctets {
+		if kept := g.r.budget.Used.Load(); len(all) < 2000 || kept > 1<<18+deliveryOctets {
 			t.Errorf("%d were sent, %d octets are kept", len(all), kept)
 		}
 	})

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"qdrouter/amqp"
+	"qdrouter/router/internal/frametext"
 )
 
 // Tracing makes a router report spans for messages that carry a sampled trace context (W3C Trace Context). The router starts no
@@ -99,7 +100,7 @@ func (c *reader) beginSpan(m *message) {
 		span.Address = string(m.in.template)
 	}
 	*span = Span{
-		TraceContext: context, Address: span.Address, Hop: m.notes.hops, To: span.To[:0],
+		TraceContext: context, Address: span.Address, Hop: m.notes.Hops, To: span.To[:0],
 		router: c.r, tracing: t, began: cmp.Or(m.since, c.b.now), holders: 1,
 	}
 	m.span = span
@@ -211,7 +212,7 @@ func (c *sender) endSpan(d *delivery, state amqp.Raw) {
 	s.mu.Lock()
 	switch code, _ := amqp.StateCode(state); code {
 	case amqp.CodeAccepted, amqp.CodeRejected, amqp.CodeReleased, amqp.CodeModified:
-		s.Outcome = descriptorName(code)
+		s.Outcome = frametext.DescriptorName(code)
 		if code != amqp.CodeRejected {
 			break
 		}

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"qdrouter/amqp"
+	"qdrouter/router/internal/annotation"
 )
 
 // A TraceContext identifies the trace that a message belongs to.
@@ -30,7 +31,7 @@ func traceContext(b []byte, s *amqp.Sections) (c TraceContext, ok bool) {
 		if !more {
 			return c, false
 		}
-		if key := string(symbolText(k)); key == "x-opt-qpid-tracestate" || key == "x-opt-trace-context" {
+		if key := string(annotation.SymbolText(k)); key == "x-opt-qpid-tracestate" || key == "x-opt-trace-context" {
 			if c, ok = contextOf(v); ok {
 				return c, true
 			}
@@ -67,7 +68,7 @@ func (in *inLink) mayBeSampled(b []byte, properties amqp.Range) bool {
 
 // isUnsampled reports whether v is a traceparent value without the sampled flag.
 func isUnsampled(v amqp.Raw) bool {
-	text, ok := stringText(v)
+	text, ok := annotation.StringText(v)
 	return ok && len(text) >= parentLength && !isSampled(text[parentLength-1])
 }
 
@@ -83,11 +84,11 @@ func contextOf(v amqp.Raw) (c TraceContext, ok bool) {
 		if !more {
 			break
 		}
-		key, isString := stringText(k)
+		key, isString := annotation.StringText(k)
 		if !isString {
-			key = symbolText(k)
+			key = annotation.SymbolText(k)
 		}
-		text, _ := stringText(v)
+		text, _ := annotation.StringText(v)
 		switch string(key) {
 		case "traceparent":
 			ok = c.parse(text)

@@ -129,7 +129,7 @@ func (r *Router) Stats() RouterStats {
 	s.LinkRouteCount = uint64(r.linkRoutes.Load())
 	s.UptimeSeconds = uint32(r.now() / 1e9)
 	s.MemoryUsage, s.ResidentMemory = memoryUsage()
-	s.MessageMemoryUsed, s.MessageMemoryLimit = uint64(r.budget.kept.Load()), uint64(r.budget.limit.Load())
+	s.MessageMemoryUsed, s.MessageMemoryLimit = uint64(r.budget.Used.Load()), uint64(r.budget.Limit.Load())
 	return s
 }
 

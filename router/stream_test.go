@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"qdrouter/amqp"
+	"qdrouter/router/internal/control"
 	"qdrouter/router/linkstate"
 )
 
@@ -721,7 +722,7 @@ func TestDeafSender(t *testing.T) {
 	if a.ended != 1 || a.endError == nil || a.endError.Condition != amqp.ErrCondWindowViolation {
 		t.Errorf("%d sessions ended, %v", a.ended, a.endError)
 	}
-	if n := g.r.budget.kept.Load(); n != 0 {
+	if n := g.r.budget.Used.Load(); n != 0 {
 		t.Errorf("%d bytes wait", n)
 	}
 	s = a.attachOn(a.begin(), amqp.RoleSender, amqp.Attach{Source: &amqp.Source{}, Target: target("q")})
@@ -752,7 +753,7 @@ func TestStreamSessions(t *testing.T) {
 	caps := amqp.Raw(amqp.AppendSymbol(nil, capRouterData))
 	a.attach(amqp.RoleReceiver, amqp.Attach{Source: &amqp.Source{Capabilities: caps}}).l.Grant(10)
 	g.run()
-	fromA.transfer(&amqp.OutDelivery{Settled: true}, encodeControl("_topo/0/all/qdrouter.ma", &linkstate.MAU{ID: "A", Version: 1,
+	fromA.transfer(&amqp.OutDelivery{Settled: true}, control.Encode("_topo/0/all/qdrouter.ma", &linkstate.MAU{ID: "A", Version: 1,
 		Area: "0", MobileSeq: 1, Add: []string{"M0q"}, Treatments: []linkstate.Treatment{linkstate.TreatBalanced}, Delete: []string{}}, "0/A"))
 	g.run()
 	const streams = 8

@@ -39,7 +39,7 @@ func (c *sender) deferMessage(t *transaction, m *message) {
 			return
 		}
 	}
-	if m.part || !c.account.takes(size) {
+	if m.part || !c.account.Fits(size) {
 		t.fail("a message to %q cannot be kept until the commit: %s", x.address, noMemory)
 		return
 	}
@@ -47,7 +47,7 @@ func (c *sender) deferMessage(t *transaction, m *message) {
 	x.in = &inLink{link: link{conn: in.conn}, anon: in.anon, depth: in.depth, template: in.template, beyond: in.beyond}
 	x.in.addr.Store(in.addr.Load())
 	x.payload = bytes.Clone(m.payload)
-	c.account.keep(size)
+	c.account.Charge(size)
 	t.kept += size
 	t.deferred = append(t.deferred, x)
 }
@@ -65,7 +65,7 @@ func (t *transaction) checkDeferred() *amqp.Error {
 // endDeferred forwards the deferred messages of a transaction that has committed, or drops them.
 func (r *core) endDeferred(c *Conn, t *transaction, committed bool) {
 	deferred := t.deferred
-	c.account.keep(-t.kept)
+	c.account.Charge(-t.kept)
 	t.deferred, t.kept = nil, 0
 	if !committed || len(deferred) == 0 {
 		return

@@ -1,4 +1,4 @@
-package router
+package frametext
 
 import (
 	"fmt"
@@ -9,26 +9,26 @@ import (
 )
 
 // MessageFields is the set of message fields that a connection logs (CFG G13).
-type messageLog uint32
+type MessageFields uint32
 
 // fieldNames lists the fields in the order in which they are logged.
-var messageFields = [...]string{
+var fieldNames = [...]string{
 	"message-id", "user-id", "to", "subject", "reply-to", "correlation-id", "content-type",
 	"content-encoding", "absolute-expiry-time", "creation-time", "group-id", "group-sequence",
 	"reply-to-group-id", "app-properties",
 }
 
 // ParseMessageFields parses messageLoggingComponents, and ignores unknown words.
-func parseMessageLog(s string) messageLog {
-	var set messageLog
+func ParseMessageFields(s string) MessageFields {
+	var set MessageFields
 	for _, word := range strings.Split(s, ",") {
 		switch word = strings.TrimSpace(word); word {
 		case "none":
 			return 0
 		case "all":
-			return 1<<len(messageFields) - 1
+			return 1<<len(fieldNames) - 1
 		}
-		for i, name := range messageFields {
+		for i, name := range fieldNames {
 			if name == word {
 				set |= 1 << i
 			}
@@ -38,7 +38,7 @@ func parseMessageLog(s string) messageLog {
 }
 
 // Format returns the selected fields of a message whose sections are s.
-func (set messageLog) Format(payload []byte, s *amqp.Sections) string {
+func (set MessageFields) Format(payload []byte, s *amqp.Sections) string {
 	var p amqp.Properties
 	if s.Properties.Present() {
 		if _, err := p.Decode(payload[s.Properties.Start:s.Properties.End]); err != nil {
@@ -48,7 +48,7 @@ func (set messageLog) Format(payload []byte, s *amqp.Sections) string {
 	var parts []string
 	add := func(i int, v any) {
 		if set&(1<<i) != 0 && v != nil {
-			parts = append(parts, messageFields[i]+"="+messageValue(v))
+			parts = append(parts, fieldNames[i]+"="+messageValue(v))
 		}
 	}
 	add(0, p.MessageID)
@@ -100,19 +100,19 @@ func messageValue(v any) string {
 		}
 		return "F"
 	case string:
-		return printable([]byte(v), 2047)
+		return Quote([]byte(v), 2047)
 	case amqp.Symbol:
-		return ":" + printable([]byte(v), 2047)
+		return ":" + Quote([]byte(v), 2047)
 	case amqp.Timestamp:
 		return time.UnixMilli(int64(v)).Format(`"2006-01-02 15:04:05.000 -0700"`)
 	case []byte:
-		return "b" + printable(v, 2047)
+		return "b" + Quote(v, 2047)
 	case amqp.UUID:
 		return fmt.Sprintf("%x-%x-%x-%x-%x", v[0:4], v[4:6], v[6:8], v[8:10], v[10:])
 	case amqp.Map:
 		parts := make([]string, len(v))
 		for i, e := range v {
-			parts[i] = messageValue(e.Key) + "=" + messageValue(maskSecret(e))
+			parts[i] = messageValue(e.Key) + "=" + messageValue(MaskSecret(e))
 		}
 		return "{" + strings.Join(parts, ", ") + "}"
 	case amqp.List:

@@ -1,4 +1,4 @@
-package router
+package control
 
 import (
 	"bytes"
@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"qdrouter/amqp"
+	"qdrouter/router/internal/annotation"
 	"qdrouter/router/linkstate"
 )
 
@@ -58,10 +59,10 @@ func TestControlMessagesAsRecorded(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			want := golden(t, tt.wire)
-			if got := encodeControl(tt.to, tt.msg, tt.node); !bytes.Equal(got, want) {
+			if got := Encode(tt.to, tt.msg, tt.node); !bytes.Equal(got, want) {
 				t.Errorf("encoded as\n%x, want\n%x", got, want)
 			}
-			got, err := decodeControl(want)
+			got, err := Decode(want)
 			if err != nil || !reflect.DeepEqual(got, tt.msg) {
 				t.Errorf("decoded as %#v, %v, want %#v", got, err, tt.msg)
 			}
@@ -124,7 +125,7 @@ func TestControlMessageFields(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.msg.Opcode()+", "+tt.comment, func(t *testing.T) {
 			const to = "amqp:/_topo/0/B/qdrouter"
-			b := encodeControl(to, tt.msg, "0/A")
+			b := Encode(to, tt.msg, "0/A")
 			m, err := amqp.DecodeMessage(b)
 			if err != nil {
 				t.Fatal(err)
@@ -148,7 +149,7 @@ func TestControlMessageFields(t *testing.T) {
 			if !bytes.Contains(b, append(properties, 0, 0x53, 0x74)) {
 				t.Errorf("properties %x are not in\n%x", properties, b)
 			}
-			got, err := decodeControl(b)
+			got, err := Decode(b)
 			if err != nil || !reflect.DeepEqual(got, tt.msg) {
 				t.Errorf("read back as %#v, %v, want %#v", got, err, tt.msg)
 			}
@@ -172,8 +173,8 @@ func TestControlMessagesSurvive(t *testing.T) {
 		&linkstate.MAU{ID: "A", Version: 1, Area: "0", MobileSeq: 2, Treatments: []linkstate.Treatment{}, Add: []string{}, Delete: []string{"M0q"}},
 	}
 	for _, want := range tests {
-		b := encodeControl("amqp:/_topo/0/B/qdrouter", want, "0/"+long)
-		got, err := decodeControl(b)
+		b := Encode("amqp:/_topo/0/B/qdrouter", want, "0/"+long)
+		got, err := Decode(b)
 		if err != nil || got.String() != want.String() {
 			t.Errorf("%s: decoded as %v, %v, want %v", want.Opcode(), got, err, want)
 			continue
@@ -182,13 +183,13 @@ func TestControlMessagesSurvive(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		var n annotations
+		var n annotation.Section
 		s, _ := amqp.WalkMessage(b, amqp.DepthMessageAnnotations, true)
-		if e := n.read(s.MessageAnnotations.Value(b), false); e != nil {
+		if e := n.Parse(s.MessageAnnotations.Value(b), false); e != nil {
 			t.Errorf("%s: annotations: %v", want.Opcode(), e)
 		}
-		if m.Properties.To.V != "amqp:/_topo/0/B/qdrouter" || string(n.ingress) != "0/"+long || n.hops != 1 || !n.passed([]byte("0/"+long)) {
-			t.Errorf("%s: to %q, ingress %q, %d hops", want.Opcode(), m.Properties.To.V, n.ingress, n.hops)
+		if m.Properties.To.V != "amqp:/_topo/0/B/qdrouter" || string(n.Ingress) != "0/"+long || n.Hops != 1 || !n.TraceContains([]byte("0/"+long)) {
+			t.Errorf("%s: to %q, ingress %q, %d hops", want.Opcode(), m.Properties.To.V, n.Ingress, n.Hops)
 		}
 	}
 }
@@ -211,7 +212,7 @@ func TestControlMessageFaults(t *testing.T) {
 	ls := amqp.Map{{Key: "id", Value: "A"}, {Key: "ls_seq", Value: int32(1)}, {Key: "peers", Value: amqp.Map{}}}
 	lsu := amqp.Map{{Key: "id", Value: "A"}, {Key: "ls_seq", Value: int32(1)}, {Key: "ls", Value: ls}}
 	for _, whole := range [][]byte{controlMessage("RA", ra), controlMessage("LSU", lsu)} {
-		if _, err := decodeControl(whole); err != nil {
+		if _, err := Decode(whole); err != nil {
 			t.Errorf("nothing is missing: %v", err)
 		}
 	}
@@ -221,7 +222,7 @@ func TestControlMessageFaults(t *testing.T) {
 		want string
 	}{
 		{"unknown opcode", controlMessage("XYZ", amqp.Map{}), "opcode XYZ"},
-		{"no map", controlMessage("RA", "x"), "no map"},
+		{"not a map", controlMessage("RA", "x"), "not a map"},
 		{"HELLO without id", controlMessage("HELLO", amqp.Map{{Key: "seen", Value: amqp.List{}}}), `"id"`},
 		{"HELLO without seen", controlMessage("HELLO", amqp.Map{{Key: "id", Value: "A"}}), `"seen"`},
 		{"RA without ls_seq", controlMessage("RA", amqp.Map{{Key: "id", Value: "A"}, {Key: "mobile_seq", Value: int32(1)}}), `"ls_seq"`},
@@ -241,23 +242,23 @@ func TestControlMessageFaults(t *testing.T) {
 		{"MAU without mobile_seq", controlMessage("MAU", amqp.Map{{Key: "id", Value: "A"}}), `"mobile_seq"`},
 	}
 	for _, tt := range tests {
-		_, err := decodeControl(tt.msg)
+		_, err := Decode(tt.msg)
 		if err == nil || !strings.Contains(err.Error(), tt.want) {
 			t.Errorf("%s: %v, want an error with %q", tt.name, err, tt.want)
 		}
-		if want := strings.HasPrefix(tt.name, "MA") || strings.HasPrefix(tt.name, "unknown"); errors.Is(err, errIgnored) != want {
+		if want := strings.HasPrefix(tt.name, "MA") || strings.HasPrefix(tt.name, "unknown"); errors.Is(err, ErrIgnored) != want {
 			t.Errorf("%s: dropped without a word is %t, want %t", tt.name, !want, want)
 		}
 	}
 	// Addresses that are no list make an MAU malformed, which the link state logs.
 	for _, key := range []string{"add", "del", "exist"} {
-		m, err := decodeControl(controlMessage("MAU", amqp.Map{{Key: "id", Value: "A"}, {Key: "mobile_seq", Value: int64(1)}, {Key: key, Value: "M0q"}}))
+		m, err := Decode(controlMessage("MAU", amqp.Map{{Key: "id", Value: "A"}, {Key: "mobile_seq", Value: int64(1)}, {Key: key, Value: "M0q"}}))
 		if u, ok := m.(*linkstate.MAU); err != nil || !ok || !u.Malformed {
 			t.Errorf("%s that is no list: %v, %v, want a malformed MAU", key, m, err)
 		}
 	}
 	// Other integer widths, symbols and unknown keys are accepted.
-	m, err := decodeControl(controlMessage("RA", amqp.Map{{Key: amqp.Symbol("id"), Value: amqp.Symbol("A")}, {Key: "x", Value: true},
+	m, err := Decode(controlMessage("RA", amqp.Map{{Key: amqp.Symbol("id"), Value: amqp.Symbol("A")}, {Key: "x", Value: true},
 		{Key: "ls_seq", Value: uint64(4)}, {Key: "mobile_seq", Value: uint8(2)}}))
 	want := &linkstate.RA{ID: "A", LSSeq: 4, MobileSeq: 2}
 	if err != nil || !reflect.DeepEqual(m, want) {
@@ -279,11 +280,11 @@ func FuzzDecodeControl(f *testing.F) {
 		f.Add(controlMessage("MAU", body))
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
-		m, err := decodeControl(b)
+		m, err := Decode(b)
 		if err != nil {
 			return
 		}
-		again, err := decodeControl(encodeControl("x", m, "0/A"))
+		again, err := Decode(Encode("x", m, "0/A"))
 		if want := asWritten(m); err != nil || again.String() != want.String() {
 			t.Errorf("%v becomes %v, %v, want %v", m, again, err, want)
 		}
@@ -305,31 +306,4 @@ func asWritten(m linkstate.Message) linkstate.Message {
 		w.Add, w.Delete = append([]string{}, u.Add...), append([]string{}, u.Delete...)
 	}
 	return &w
-}
-
-// TestControlCounts: what the router itself says to others counts at the addresses it goes to, as in
-// 1.19: as coming from a process each time, and as passing through for each copy, but for greetings;
-// those have the neighbours as their receivers (MG 7.11).
-func TestControlCounts(t *testing.T) {
-	g := newRig(t, lastingNeighbours)
-	if n := g.addressInfo("Lqdhello").Subscribers; n != 0 {
-		t.Errorf("%d receivers of greetings before there is a neighbour", n)
-	}
-	a, _ := g.routerPeer("A")
-	g.routerPeer("B")
-	g.waysToAB()
-	g.r.call(func(r *core) {
-		r.sendControl(linkstate.Send{Scope: linkstate.ToNeighbours, Message: &linkstate.Hello{ID: "R"}})
-	})
-	if x := g.addressInfo("Lqdhello"); x.Subscribers != 2 || x.FromContainer.Load() == 0 || x.Transit.Load() != 0 {
-		t.Errorf("qdhello: %d receivers, %d sent, %d through", x.Subscribers, x.FromContainer.Load(), x.Transit.Load())
-	}
-	if x := g.addressInfo("RA"); x.FromContainer.Load() == 0 || x.Transit.Load() != x.FromContainer.Load() {
-		t.Errorf("router A: %d sent, %d through", x.FromContainer.Load(), x.Transit.Load())
-	}
-	if x := g.addressInfo("Tqdrouter"); x.FromContainer.Load() == 0 || x.Transit.Load() < x.FromContainer.Load() {
-		t.Errorf("all routers: %d sent, %d through", x.FromContainer.Load(), x.Transit.Load())
-	}
-	a.die()
-	eventually(t, "one neighbour less", func() bool { return g.addressInfo("Lqdhello").Subscribers == 1 })
 }

@@ -1,4 +1,5 @@
-package router
+// Package frametext formats frames and messages for the PROTOCOL and MESSAGE logs, with secrets masked.
+package frametext
 
 import (
 	"fmt"
@@ -8,7 +9,7 @@ import (
 )
 
 // Quote returns up to max bytes of b in quotes, with unprintable bytes as \xNN.
-func printable(b []byte, max int) string {
+func Quote(b []byte, max int) string {
 	var s strings.Builder
 	s.WriteByte('"')
 	for i, x := range b {
@@ -27,19 +28,19 @@ func printable(b []byte, max int) string {
 }
 
 // A fieldList formats the fields of a performative that are present.
-type traceText struct {
+type fieldList struct {
 	b strings.Builder
 	n int
 }
 
-func (t *traceText) field(name string, v any) {
+func (t *fieldList) field(name string, v any) {
 	if t.n++; t.n > 1 {
 		t.b.WriteString(", ")
 	}
-	t.b.WriteString(name + "=" + traceValue(v))
+	t.b.WriteString(name + "=" + Value(v))
 }
 
-func (t *traceText) raw(name string, r amqp.Raw) {
+func (t *fieldList) raw(name string, r amqp.Raw) {
 	if r == nil {
 		return
 	}
@@ -48,63 +49,63 @@ func (t *traceText) raw(name string, r amqp.Raw) {
 	}
 }
 
-func optional[T any](t *traceText, name string, o amqp.Opt[T]) {
+func optional[T any](t *fieldList, name string, o amqp.Opt[T]) {
 	if o.Set {
 		t.field(name, o.V)
 	}
 }
 
-func (t *traceText) err(e *amqp.Error) {
+func (t *fieldList) err(e *amqp.Error) {
 	if e != nil {
 		t.field("error", amqp.Described{Descriptor: uint64(amqp.CodeError), Value: amqp.List{e.Condition, e.Description}})
 	}
 }
 
 // Value formats an AMQP value as Proton's traces do. It masks secrets in maps.
-func traceValue(v any) string {
+func Value(v any) string {
 	switch v := v.(type) {
 	case nil:
 		return "null"
 	case bool:
 		return fmt.Sprint(v)
 	case string:
-		return printable([]byte(v), 2047)
+		return Quote([]byte(v), 2047)
 	case amqp.Symbol:
 		for _, r := range v {
 			if !((r >= 'a' && r <= 'z') || (r >= 'A' && r <= 'Z') || (r >= '0' && r <= '9') || r == '-') {
-				return ":" + printable([]byte(v), 2047)
+				return ":" + Quote([]byte(v), 2047)
 			}
 		}
 		return ":" + string(v)
 	case []byte:
-		return "b" + printable(v, 2047)
+		return "b" + Quote(v, 2047)
 	case uint8, uint16, uint32, uint64:
 		return fmt.Sprintf("%#x", v)
 	case amqp.Described:
-		return fmt.Sprintf("@%s(%v) %s", descriptorName(v.Descriptor), v.Descriptor, traceValue(v.Value))
+		return fmt.Sprintf("@%s(%v) %s", DescriptorName(v.Descriptor), v.Descriptor, Value(v.Value))
 	case amqp.List:
 		parts := make([]string, len(v))
 		for i, x := range v {
-			parts[i] = traceValue(x)
+			parts[i] = Value(x)
 		}
 		return "[" + strings.Join(parts, ", ") + "]"
 	case amqp.Array:
 		parts := make([]string, len(v.Items))
 		for i, x := range v.Items {
-			parts[i] = traceValue(x)
+			parts[i] = Value(x)
 		}
 		return "@<>[" + strings.Join(parts, ", ") + "]"
 	case amqp.Map:
 		parts := make([]string, len(v))
 		for i, e := range v {
-			parts[i] = traceValue(e.Key) + "=" + traceValue(maskSecret(e))
+			parts[i] = Value(e.Key) + "=" + Value(MaskSecret(e))
 		}
 		return "{" + strings.Join(parts, ", ") + "}"
 	}
 	return fmt.Sprint(v)
 }
 
-func descriptorName(d any) string {
+func DescriptorName(d any) string {
 	code, _ := d.(uint64)
 	switch code {
 	case amqp.CodeError:
@@ -131,7 +132,7 @@ func sourceText(s *amqp.Source) string {
 	if s == nil {
 		return "null"
 	}
-	var t traceText
+	var t fieldList
 	optional(&t, "address", s.Address)
 	optional(&t, "durable", s.Durable)
 	if s.ExpiryPolicy != "" {
@@ -153,7 +154,7 @@ func targetText(s *amqp.Target) string {
 	if s == nil {
 		return "null"
 	}
-	var t traceText
+	var t fieldList
 	optional(&t, "address", s.Address)
 	optional(&t, "durable", s.Durable)
 	if s.ExpiryPolicy != "" {
@@ -167,8 +168,8 @@ func targetText(s *amqp.Target) string {
 }
 
 // Performative formats a performative as Proton's traces do.
-func performativeText(p amqp.Performative) string {
-	var t traceText
+func Performative(p amqp.Performative) string {
+	var t fieldList
 	name, code := "", 0
 	switch p := p.(type) {
 	case *amqp.Open:

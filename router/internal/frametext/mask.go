@@ -1,4 +1,4 @@
-package router
+package frametext
 
 import (
 	"encoding/binary"
@@ -8,8 +8,8 @@ import (
 	"qdrouter/internal/safetext"
 )
 
-// maskSecret returns the value of a map entry as the log may show it.
-func maskSecret(e amqp.MapEntry) any {
+// MaskSecret returns the value of a map entry as the log may show it.
+func MaskSecret(e amqp.MapEntry) any {
 	name, _ := e.Key.(string)
 	if symbol, ok := e.Key.(amqp.Symbol); ok {
 		name = string(symbol)
@@ -20,11 +20,11 @@ func maskSecret(e amqp.MapEntry) any {
 	return e.Value
 }
 
-// maskPasswords returns a payload with a mask in place of each value that follows the name of a secret, and of the
+// MaskPasswords returns a payload with a mask in place of each value that follows the name of a secret, and of the
 // password in a value that follows the name of a URL. Management requests carry such values, also on their way to other
 // routers, and clients may read the log (CFG G12). The payload can be any fragment of a message, so it is scanned and
 // not decoded.
-func maskPasswords(b []byte) []byte {
+func MaskPasswords(b []byte) []byte {
 	var out []byte
 	copied := 0
 	for i := 0; i < len(b); i++ {
