@@ -67,7 +67,7 @@ func (r *Router) AddAddressConfig(cfg AddressConfig) (AddressConfig, error) {
 		return cfg, err
 	}
 	cfg.Prefix, cfg.Pattern = address.Trim(cfg.Prefix), address.Trim(cfg.Pattern)
-	r.call(func(r *core) {
+	r.callCore(func(r *core) {
 		r.configMu.Lock()
 		defer r.configMu.Unlock()
 		if r.configs.Has(cfg.Name) {
@@ -89,7 +89,7 @@ func (r *Router) AddAddressConfig(cfg AddressConfig) (AddressConfig, error) {
 // DeleteAddressConfig removes an address configuration. Addresses that are already in the table keep their settings.
 func (r *Router) DeleteAddressConfig(id uint64) error {
 	err := ErrNotFound
-	r.call(func(r *core) {
+	r.callCore(func(r *core) {
 		r.configMu.Lock()
 		defer r.configMu.Unlock()
 		if cfg, ok := r.configs.Remove(id); ok {

@@ -10,7 +10,7 @@ import (
 )
 
 // RemoteAttach creates the router's half of a link that the peer attached, and passes the attach to the core.
-func (e engine) RemoteAttach(l *amqp.Link, a *amqp.Attach) *amqp.Error {
+func (e frameHandler) RemoteAttach(l *amqp.Link, a *amqp.Attach) *amqp.Error {
 	c := e.Conn
 	sess := l.Session.Owner.(*session)
 	switch k := l.Owner.(type) { // the reply to the router's own attach
@@ -19,21 +19,21 @@ func (e engine) RemoteAttach(l *amqp.Link, a *amqp.Attach) *amqp.Error {
 		if k.own != nil {
 			e.in.b.post(attachedEvent(k.own, a))
 		} else {
-			e.in.b.post(event{kind: eventCall, call: func(r *core) { r.serveIn(k) }})
+			e.in.b.post(event{kind: eventCall, call: func(r *core) { r.activateRouterInLink(k) }})
 		}
 		return nil
 	case *outLink:
 		if k.own != nil {
 			e.in.b.post(attachedEvent(k.own, a))
 		} else {
-			e.in.b.post(event{kind: eventCall, call: func(r *core) { r.serveOut(k) }})
+			e.in.b.post(event{kind: eventCall, call: func(r *core) { r.activateRouterOutLink(k) }})
 		}
 		return nil
 	}
 	k := c.r.newLink(sess, l, e.in.b.now)
 	k.fallback = isFallback(a)
 	if k.out != nil {
-		k.out.settles = a.SndSettleMode.V == amqp.SndSettleModeSettled && a.SndSettleMode.Set
+		k.out.presettles = a.SndSettleMode.V == amqp.SndSettleModeSettled && a.SndSettleMode.Set
 	} else {
 		k.in.skipped.Store(a.InitialDeliveryCount.V)
 	}
@@ -46,18 +46,18 @@ func (e engine) RemoteAttach(l *amqp.Link, a *amqp.Attach) *amqp.Error {
 }
 
 // handleAttach refuses, routes or serves a link that a peer attached. denied is non-nil if policy has denied the link.
-func (r *core) attach(l *link, a *amqp.Attach, denied *denial) {
+func (r *core) handleAttach(l *link, a *amqp.Attach, denied *denial) {
 	if denied != nil {
 		if s := l.conn.lock(); s.dead || l.l.Session.Ended() {
 			s.unlock()
 		} else {
-			r.turnAway(s, l, a, denied.told, denied.setting)
+			r.refuseAndUnlock(s, l, a, denied.err, denied.setting)
 		}
 		return
 	}
-	p := l.conn.applicant()
+	p := l.conn.attachPeer()
 	t := terminusOf(a)
-	capability, refusal := p.between(t.capabilities, r.net != nil)
+	capability, refusal := p.routerCapability(t.capabilities, r.linkState != nil)
 	toBroker, isBrokerLink := queuelink.ParseAddress(t.address)
 	if plain := address.Plain(t.address); (queuelink.Reserved(plain) || queuelink.IsRecord(plain)) && !(isBrokerLink && p.role.OfRouters()) {
 		refusal = errForbidden
@@ -75,16 +75,16 @@ func (r *core) attach(l *link, a *amqp.Attach, denied *denial) {
 	case r.routing != nil && r.routeLink(l, a, SaidNothing): // RT F4
 		return
 	}
-	r.attachPlain(l, a)
+	r.attachEndpoint(l, a)
 }
 
 var (
-	errWrongWay = &amqp.Error{Description: "the address does not take such links"} // not sent to the peer (RT X9)
-	errOwnFrame = &amqp.Error{Condition: amqp.ErrCondFrameSizeTooSmall, Description: "The answer to the attach does not fit into a frame of the peer"}
+	errWrongDirection = &amqp.Error{Description: "the address does not take such links"} // not sent to the peer (RT X9)
+	errReplyTooLarge  = &amqp.Error{Condition: amqp.ErrCondFrameSizeTooSmall, Description: "The answer to the attach does not fit into a frame of the peer"}
 )
 
 // tempSourcePrefix starts the name of every dynamic source at this router (RT E33).
-const tempSource = "temp."
+const tempSourcePrefix = "temp."
 
 const nameAlphabet = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+_"
 
@@ -98,18 +98,18 @@ func RandomName() string {
 	return string(b)
 }
 
-func (c *Conn) applicant() applicant {
-	return applicant{role: c.o.Role, joined: c.near != nil && c.near.control.Load() != nil, tenant: c.remote.Load().tenant}
+func (c *Conn) attachPeer() attachPeer {
+	return attachPeer{role: c.o.Role, controlLinkUp: c.neighbour != nil && c.neighbour.control.Load() != nil, tenant: c.remote.Load().tenant}
 }
 
 // attachEndpoint handles the attach of a link that is neither routed nor between routers.
-func (r *core) attachPlain(l *link, a *amqp.Attach) {
-	p := l.conn.applicant()
+func (r *core) attachEndpoint(l *link, a *amqp.Attach) {
+	p := l.conn.attachPeer()
 	if a.Coordinator != nil && l.in != nil && l.conn.servesClients() && r.queues.inUse.Load() {
 		r.attachCoordinator(l, a)
 		return
 	}
-	v := r.judge.attach(a, &p)
+	v := r.resolver.resolve(a, &p)
 	l.adoptable = v.key != "" && v.key.Class() == address.Mobile && isQueueClient(l, a)
 	if l.adoptable {
 		if r.queues.inUse.Load() && r.queues.lookup(v.key.Text()) != nil {
@@ -117,25 +117,25 @@ func (r *core) attachPlain(l *link, a *amqp.Attach) {
 			return
 		}
 		if l.out != nil {
-			l.out.wishes = wishesOf(a.Source)
+			l.out.requestedSource = queueSourceOptions(a.Source)
 		}
 	}
-	var at *entry
+	var at *addressEntry
 	switch {
 	case v.refusal != nil || v.key == "":
-	case v.known && r.table[v.key] == nil:
+	case v.mustExist && r.table[v.key] == nil:
 		v.refusal = errNotFound
 	default:
-		at = r.addressFor(v.key, v.dist, v.priority)
+		at = r.ensureAddress(v.key, v.dist, v.priority)
 		if at.endpoint != nil && !at.endpoint.admits(l) {
-			at, v.refusal = nil, errWrongWay
+			at, v.refusal = nil, errWrongDirection
 		}
 	}
-	if v.node != "" {
+	if v.dynamicAddress != "" {
 		if l.out != nil {
-			a.Source.Address = amqp.Some(v.node)
+			a.Source.Address = amqp.Some(v.dynamicAddress)
 		} else {
-			a.Target.Address = amqp.Some(v.node)
+			a.Target.Address = amqp.Some(v.dynamicAddress)
 		}
 	}
 	r.answerAttach(l, a, at, v.refusal)
@@ -143,62 +143,62 @@ func (r *core) attachPlain(l *link, a *amqp.Attach) {
 
 // answerAttach replies to an attach. Unless refusal is set, it puts the link into service at the address at, or as an anonymous
 // sender if at is nil.
-func (r *core) answerAttach(l *link, a *amqp.Attach, at *entry, refusal *amqp.Error) {
+func (r *core) answerAttach(l *link, a *amqp.Attach, at *addressEntry, refusal *amqp.Error) {
 	s := l.conn.lock()
 	if s.dead || l.l.Session.Ended() {
 		s.unlock()
 		r.discardAddress(at)
 		return
 	}
-	reply := r.answer(a)
+	reply := r.attachReply(a)
 	if refusal == nil && !l.l.TakesAnswer(reply) { // an oversized reply would end the connection
-		refusal = errOwnFrame
+		refusal = errReplyTooLarge
 	}
 	if refusal != nil {
-		r.turnAway(s, l, a, refusal, "")
+		r.refuseAndUnlock(s, l, a, refusal, "")
 		r.discardAddress(at)
 		return
 	}
-	s.readyOut()
+	s.ensureOutputBuffer()
 	reply.MaxMessageSize.V = l.maxMessageSize()
 	if at != nil && at.endpoint != nil && at.key.Text() == edgeTracking && a.DesiredCapabilities.HasSymbol(capDirectory) {
 		reply.OfferedCapabilities = directoryCapability
 		r.offerDirectory(l.conn)
 	}
 	l.l.Attach(reply)
-	s.name(l, a)
+	s.recordTermini(l, a)
 	switch {
 	case l.closed: // detached meanwhile; the detach event follows
 		s.unlock()
 		r.discardAddress(at)
 		return
 	case l.out != nil && at.endpoint != nil:
-		s.attend(l.out, at)
+		s.activateEndpointLink(l.out, at)
 		s.unlock()
 	case l.out != nil:
 		if at.key.Class() == address.Edge {
 			l.kind = linkDownlink
 		}
-		r.consume(s, l.out, at)
+		r.bindConsumer(s, l.out, at)
 	case at != nil:
-		l.in.template = []byte(targetAddress(a))
+		l.in.targetAddress = []byte(targetAddress(a))
 		if s.remote.Load().tenant != "" && at.key.Class() == address.Mobile { // RT E43
-			l.in.template = []byte(at.key.Text())
+			l.in.targetAddress = []byte(at.key.Text())
 		}
 		l.in.auditName = l.conn.auditName(targetAddress(a))
 		if at.endpoint != nil {
 			l.in.capacity = at.endpoint.credit
 		}
-		r.produce(s, l.in, at)
+		r.bindProducer(s, l.in, at)
 		s.unlock()
-		r.follow(l.in, at)
-		r.usersChanged(at)
+		r.startTracking(l.in, at)
+		r.updateEdgeProxies(at)
 	default:
-		s.relay(l.in)
+		s.startAnonymous(l.in)
 		s.unlock()
 	}
 	if at != nil && at.endpoint != nil {
-		at.endpoint.begun(r, l)
+		at.endpoint.attached(r, l)
 	}
 	r.logAttach(l, a)
 }
@@ -209,33 +209,33 @@ func (r *core) attachRouter(l *link, a *amqp.Attach, capability amqp.Symbol) {
 	s := l.conn.lock()
 	gone := s.dead || l.l.Session.Ended()
 	if !gone {
-		s.adopt(near, l, capability)
-		s.readyOut()
-		l.l.Attach(r.routerAnswer(a))
+		s.initRouterLink(near, l, capability)
+		s.ensureOutputBuffer()
+		l.l.Attach(r.routerAttachReply(a))
 	}
 	s.unlock()
 	if !gone {
-		r.serve(l)
+		r.activateRouterLink(l)
 		r.logAttach(l, a)
 	}
 }
 
 // startAnonymous puts into service an incoming link whose messages carry their own address (RT E32).
-func (c *sender) relay(in *inLink) {
-	in.anon, in.up = true, true
-	if in.edge != nil { // carries many clients' messages, mostly addressed in the annotations
-		in.router = true
-		c.grant(in, in.conn.routerCapacity)
+func (c *lockedConn) startAnonymous(in *inLink) {
+	in.anonymous, in.up = true, true
+	if in.edgeConn != nil { // carries many clients' messages, mostly addressed in the annotations
+		in.fromRouter = true
+		c.grantCredit(in, in.conn.routerCapacity)
 		return
 	}
-	in.depth, in.beyond, in.toQueues = amqp.DepthProperties, c.r.beyond, c.servesClients()
+	in.depth, in.beyond, in.toQueues = amqp.DepthProperties, c.r.uplinkAddress, c.servesClients()
 	if !in.conn.r.budget.Tight() {
-		c.grant(in, in.capacity)
+		c.grantCredit(in, in.capacity)
 		return
 	}
-	c.grant(in, in.portion()) // only a portion until its destinations are known
-	in.pending = in.capacity - in.portion()
-	c.awaitRoom(in)
+	c.grantCredit(in, in.creditPortion()) // only a portion until its destinations are known
+	in.pendingCredit = in.capacity - in.creditPortion()
+	c.waitForMemory(in)
 }
 
 func sourceAddress(a *amqp.Attach) string {
@@ -253,8 +253,8 @@ func targetAddress(a *amqp.Attach) string {
 }
 
 // routerAttachReply returns the reply to another router's attach: a copy with expiry policy session-end (IR 1.6).
-func (r *core) routerAnswer(a *amqp.Attach) *amqp.Attach {
-	reply := r.answer(a)
+func (r *core) routerAttachReply(a *amqp.Attach) *amqp.Attach {
+	reply := r.attachReply(a)
 	reply.SndSettleMode.V = amqp.SndSettleModeMixed
 	if reply.Source != nil {
 		reply.Source.ExpiryPolicy = "session-end"
@@ -266,21 +266,21 @@ func (r *core) routerAnswer(a *amqp.Attach) *amqp.Attach {
 }
 
 // discardAddress removes an entry, if unused, that was created for a link that did not attach. a may be nil.
-func (r *core) discardAddress(a *entry) {
+func (r *core) discardAddress(a *addressEntry) {
 	if a != nil {
 		r.dropIfUnused(a)
 	}
 }
 
 // attachReplyBuffer is reusable storage for the reply to an attach, which is encoded at once.
-type reply struct {
+type attachReplyBuffer struct {
 	attach amqp.Attach
 	source amqp.Source
 	target amqp.Target
 }
 
 // attachReply returns the router's reply to the peer's attach (RT E13, E14, E16). It is valid until the next call.
-func (r *core) answer(a *amqp.Attach) *amqp.Attach {
+func (r *core) attachReply(a *amqp.Attach) *amqp.Attach {
 	reply := &r.reply.attach
 	*reply = amqp.Attach{
 		SndSettleMode:  settleModeFor(a),
@@ -318,25 +318,25 @@ func settleModeFor(a *amqp.Attach) amqp.Opt[uint8] {
 }
 
 // refuseAndUnlock refuses a link, reports the refusal and unlocks s. setting names the policy setting that caused it, if any.
-func (r *core) turnAway(s *sender, l *link, a *amqp.Attach, e *amqp.Error, setting string) {
-	r.refuse(s, l, a, e)
+func (r *core) refuseAndUnlock(s *lockedConn, l *link, a *amqp.Attach, e *amqp.Error, setting string) {
+	r.sendRefusal(s, l, a, e)
 	s.unlock()
 	r.noteRefused(l, a, e, setting)
 	r.dropLink(l)
 }
 
 // sendRefusal replies to an attach with a null terminus and detaches at once (RT E18).
-func (r *core) refuse(s *sender, l *link, a *amqp.Attach, e *amqp.Error) {
+func (r *core) sendRefusal(s *lockedConn, l *link, a *amqp.Attach, e *amqp.Error) {
 	own := *a
 	if l.in != nil {
 		own.Target, own.Coordinator = nil, nil
 	} else {
 		own.Source = nil
 	}
-	s.close(l)
-	s.readyOut()
-	l.l.Attach(r.answer(&own))
-	if e == errWrongWay {
+	s.markClosed(l)
+	s.ensureOutputBuffer()
+	l.l.Attach(r.attachReply(&own))
+	if e == errWrongDirection {
 		e = nil
 	}
 	l.l.Detach(true, e)
@@ -369,13 +369,13 @@ func (l *link) logLevel(peerErr *amqp.Error) Level {
 	if l.isBrokerLink() {
 		return Debug // the client's link is logged instead
 	}
-	if l.near != nil {
+	if l.neighbour != nil {
 		if peerErr != nil && l.kind == linkControl {
 			return Info
 		}
 		return Debug
 	}
-	var a *entry
+	var a *addressEntry
 	if l.in != nil {
 		a = l.in.addr.Load()
 	} else {
@@ -384,14 +384,14 @@ func (l *link) logLevel(peerErr *amqp.Error) Level {
 	if a == nil || peerErr != nil {
 		return Info
 	}
-	if a.key.Text() == "$management" || a.dynamicSource() {
+	if a.key.Text() == "$management" || a.isDynamicSource() {
 		return Debug
 	}
 	return Info
 }
 
-func (a *entry) dynamicSource() bool {
-	return a.key.Class() == address.Local && strings.HasPrefix(a.key.Text(), tempSource)
+func (a *addressEntry) isDynamicSource() bool {
+	return a.key.Class() == address.Local && strings.HasPrefix(a.key.Text(), tempSourcePrefix)
 }
 
 func terminusText(address amqp.Opt[string], expiry amqp.Symbol) string {

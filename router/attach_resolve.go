@@ -19,31 +19,31 @@ var (
 
 // An attachResolver decides how to handle an attach, without side effects. With the same configuration, the same attach from the
 // same attachPeer gets the same decision.
-type judge struct {
-	home    address.Home
-	usual   Distribution                     // for addresses with no configuration
-	config  func(text string) *AddressConfig // the best match, nil for none (RT F4)
-	newName func() string                    // for dynamic nodes
+type attachResolver struct {
+	home        address.Home
+	defaultDist Distribution                     // for addresses with no configuration
+	config      func(text string) *AddressConfig // the best match, nil for none (RT F4)
+	newName     func() string                    // for dynamic nodes
 }
 
 // attachPeer holds the properties of a connection that affect an attach.
-type applicant struct {
-	role   Role
-	joined bool // the peer is a router whose control link is up
-	tenant address.Space
+type attachPeer struct {
+	role          Role
+	controlLinkUp bool // the peer is a router whose control link is up
+	tenant        address.Space
 }
 
 // An attachDecision refuses a link, binds it to an entry of the address table, or, with an empty key, makes it anonymous.
-type verdict struct {
-	refusal  *amqp.Error
-	key      address.Key  // of the entry; "" = none
-	dist     Distribution // for a new entry
-	priority int32        // for a new entry; -1 = none
-	known    bool         // the entry must exist already (RT E31)
-	node     string       // the generated address of a dynamic node
+type attachDecision struct {
+	refusal        *amqp.Error
+	key            address.Key  // of the entry; "" = none
+	dist           Distribution // for a new entry
+	priority       int32        // for a new entry; -1 = none
+	mustExist      bool         // the entry must exist already (RT E31)
+	dynamicAddress string       // the generated address of a dynamic node
 }
 
-func refused(e *amqp.Error) verdict { return verdict{refusal: e} }
+func refusalDecision(e *amqp.Error) attachDecision { return attachDecision{refusal: e} }
 
 // terminus is the end of a link that is at the router: the target of a peer's sender, the source of
 // its receiver.
@@ -65,7 +65,7 @@ func terminusOf(a *amqp.Attach) (t terminus) {
 
 // routerCapability returns the capability that marks an inter-router link, or "" for other links. It returns an error if this
 // connection does not allow the link (RT E24, E25, IR 1.9).
-func (p *applicant) between(capabilities []amqp.Symbol, interior bool) (amqp.Symbol, *amqp.Error) {
+func (p *attachPeer) routerCapability(capabilities []amqp.Symbol, interior bool) (amqp.Symbol, *amqp.Error) {
 	for _, s := range capabilities {
 		if s == capRouter || s == capRouterData {
 			if p.role != RoleInterRouter || !interior {
@@ -74,49 +74,49 @@ func (p *applicant) between(capabilities []amqp.Symbol, interior bool) (amqp.Sym
 			return s, nil
 		}
 	}
-	if p.role == RoleInterRouter && !p.joined {
+	if p.role == RoleInterRouter && !p.controlLinkUp {
 		return "", errRole
 	}
 	return "", nil
 }
 
 // resolve decides on a link that is neither routed nor between routers (RT E17).
-func (j *judge) attach(a *amqp.Attach, p *applicant) verdict {
+func (j *attachResolver) resolve(a *amqp.Attach, p *attachPeer) attachDecision {
 	t := terminusOf(a)
 	receiver := a.Role == amqp.RoleReceiver
 	switch {
 	case t.address != "" && (p.role == RoleInterRouter || (p.role == RoleEdge && j.home.Edge)): // RT L12b
-		return refused(errNoRoute)
+		return refusalDecision(errNoRoute)
 	case a.Coordinator != nil: // RT E21
-		return refused(errNoCoordinator)
+		return refusalDecision(errNoCoordinator)
 	case receiver && p.role == RoleEdge && t.address != "" && slices.Contains(t.capabilities, capDownlink): // IR 6.2
-		return verdict{key: address.NewKey(address.Edge, t.address), dist: Balanced, priority: -1}
+		return attachDecision{key: address.NewKey(address.Edge, t.address), dist: Balanced, priority: -1}
 	case t.dynamic && receiver: // RT E33
-		name := tempSource + j.newName()
-		return verdict{key: address.NewKey(address.Local, name), dist: Balanced, priority: -1, node: j.home.Own(name)}
+		name := tempSourcePrefix + j.newName()
+		return attachDecision{key: address.NewKey(address.Local, name), dist: Balanced, priority: -1, dynamicAddress: j.home.Own(name)}
 	case t.dynamic: // RT E34
 		name := address.Temporary + j.newName()
-		return verdict{key: address.MobileKey('0', name), dist: Balanced, priority: -1, node: "amqp:/" + name}
+		return attachDecision{key: address.MobileKey('0', name), dist: Balanced, priority: -1, dynamicAddress: "amqp:/" + name}
 	case t.address == "" && receiver:
-		return refused(errNoRoute)
+		return refusalDecision(errNoRoute)
 	case t.address == "": // RT E32
-		return verdict{}
+		return attachDecision{}
 	}
-	return j.bind(&t, p, receiver)
+	return j.resolveAddress(&t, p, receiver)
 }
 
 // resolveAddress finds the table key and settings for the address of a terminus (RT F4 to F6, E19, E30, E31).
-func (j *judge) bind(t *terminus, p *applicant, receiver bool) verdict {
+func (j *attachResolver) resolveAddress(t *terminus, p *attachPeer, receiver bool) attachDecision {
 	key, ok := j.home.Key(t.address, '0')
 	if !ok || (receiver && (key.Class() == address.Router || key.Class() == address.Edge || key == address.Beyond)) { // RT E20
-		return refused(errNoRoute)
+		return refusalDecision(errNoRoute)
 	}
 	text := address.Plain(t.address)
 	mobile := key.Class() == address.Mobile
 	if mobile {
 		text = p.tenant.Full(text) // RT E43
 	}
-	v := verdict{key: key, dist: j.usual, priority: -1}
+	v := attachDecision{key: key, dist: j.defaultDist, priority: -1}
 	phase := byte(0)
 	if cfg := j.config(text); cfg != nil {
 		v.dist, v.priority = cfg.Distribution, int32(cfg.Priority)
@@ -139,7 +139,7 @@ func (j *judge) bind(t *terminus, p *applicant, receiver bool) verdict {
 		v.key = address.MobileKey(phase, text)
 	}
 	_, fixed := fixedDistribution(key)
-	v.known = v.dist == Unavailable && !fixed
+	v.mustExist = v.dist == Unavailable && !fixed
 	return v
 }
 

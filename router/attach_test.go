@@ -106,8 +106,8 @@ func TestDynamicReceiver(t *testing.T) {
 		y := anon.transfer(&amqp.OutDelivery{}, addressed(name, "2"))
 		g.run()
 		wantBodies(t, r, "1", "2")
-		r.say(0, 1, amqp.StateAccepted, true)
-		wantSaid(t, []*sent{x, y}, "accepted settled")
+		r.sendDisposition(0, 1, amqp.StateAccepted, true)
+		wantDispositions(t, []*sent{x, y}, "accepted settled")
 		key := r.info().OwningAddr
 		if i := g.addressInfo(key); address.Key(key).Class() != address.Local || i.Distribution != Balanced {
 			t.Errorf("%s: address %+v", mode, i)
@@ -117,7 +117,7 @@ func TestDynamicReceiver(t *testing.T) {
 		r2.close()
 		y = anon.transfer(&amqp.OutDelivery{}, addressed(name, "3"))
 		g.run()
-		wantSaid(t, []*sent{y}, "released settled")
+		wantDispositions(t, []*sent{y}, "released settled")
 		if n := g.r.Stats().AddrCount; n != base {
 			t.Errorf("%s: %d addresses, had %d", mode, n, base)
 		}
@@ -233,7 +233,7 @@ func TestTenantByVhost(t *testing.T) {
 
 // The x-opt-qd.to of a tenant's message is the network-wide address, even if the message arrived with one, because other routers
 // route by it (RT E43).
-func TestTenantOnward(t *testing.T) {
+func TestTenantAddressInAnnotations(t *testing.T) {
 	g := newRig(t, nil)
 	open := func(o *ConnOptions, cfg *amqp.ConnConfig) { o.StripIn, o.StripOut = false, false }
 	a := g.peer(func(o *ConnOptions, cfg *amqp.ConnConfig) { open(o, cfg); o.MultiTenant, cfg.Hostname = true, "acme" })
@@ -272,7 +272,7 @@ func TestTenantDynamic(t *testing.T) {
 
 // Header, annotations, properties, body and footer are forwarded unchanged, and a standalone router ignores priority and ttl (RT
 // F79, F91). Without stripping, router annotations are rewritten (RT F80).
-func TestUnchanged(t *testing.T) {
+func TestMessageSectionsAreUnchanged(t *testing.T) {
 	m := (&amqp.Header{Durable: true, Priority: amqp.Some(uint8(9)), TTL: amqp.Some(uint32(1)), DeliveryCount: 3}).Append(nil)
 	m = append(m, 0, 0x53, amqp.CodeDeliveryAnnotations)
 	m = amqp.AppendValue(m, amqp.Map{{Key: amqp.Symbol("d"), Value: int32(1)}})
@@ -336,18 +336,18 @@ func TestUnchanged(t *testing.T) {
 }
 
 // The decision for each kind of attach (RT E17 to E21, E30 to E43).
-func TestJudge(t *testing.T) {
+func TestAttachResolver(t *testing.T) {
 	configs := map[string]*AddressConfig{
 		"queue/a":  {Distribution: Closest, EgressPhase: 1, Priority: 7},
 		"no":       {Distribution: Unavailable, Priority: -1},
 		"acme/own": {Distribution: Multicast, Priority: -1},
 	}
-	j := judge{
-		home: address.Home{ID: "A", Area: "0"}, usual: Balanced,
+	j := attachResolver{
+		home: address.Home{ID: "A", Area: "0"}, defaultDist: Balanced,
 		config: func(text string) *AddressConfig { return configs[text] }, newName: func() string { return "x" },
 	}
-	client := applicant{}
-	tenant := applicant{tenant: "acme/"}
+	client := attachPeer{}
+	tenant := attachPeer{tenant: "acme/"}
 	sender := func(address string, capabilities ...amqp.Symbol) *amqp.Attach {
 		return &amqp.Attach{Role: amqp.RoleSender, Target: &amqp.Target{Address: amqp.Some(address), Capabilities: amqp.AppendValue(nil, capabilities)}}
 	}
@@ -357,28 +357,28 @@ func TestJudge(t *testing.T) {
 	tests := []struct {
 		name string
 		a    *amqp.Attach
-		by   applicant
-		want verdict
+		by   attachPeer
+		want attachDecision
 	}{
-		{"an address that nobody configured", sender("q"), client, verdict{key: "M0q", dist: Balanced, priority: -1}},
-		{"one with a waypoint's phases, in", sender("queue/a"), client, verdict{key: "M0queue/a", dist: Closest, priority: 7}},
-		{"and out", receiver("queue/a"), client, verdict{key: "M1queue/a", dist: Closest, priority: 7}},
-		{"a phase by capability", sender("q", "qd.waypoint.3"), client, verdict{key: "M3q", dist: Balanced, priority: -1}},
-		{"a fallback's receiver", receiver("q", capFallback), client, verdict{key: "MFq", dist: Balanced, priority: -1}},
-		{"an unavailable one must be known", sender("no"), client, verdict{key: "M0no", dist: Unavailable, priority: -1, known: true}},
-		{"a tenant's", receiver("own"), tenant, verdict{key: "M0acme/own", dist: Multicast, priority: -1}},
-		{"no target", &amqp.Attach{Role: amqp.RoleSender}, client, verdict{}},
-		{"no source", &amqp.Attach{Role: amqp.RoleReceiver}, client, verdict{refusal: errNoRoute}},
-		{"a receiver at another router", receiver("_topo/0/B/x"), client, verdict{refusal: errNoRoute}},
-		{"a coordinator", &amqp.Attach{Role: amqp.RoleSender, Coordinator: new(amqp.Coordinator)}, client, verdict{refusal: errNoCoordinator}},
+		{"an address that nobody configured", sender("q"), client, attachDecision{key: "M0q", dist: Balanced, priority: -1}},
+		{"one with a waypoint's phases, in", sender("queue/a"), client, attachDecision{key: "M0queue/a", dist: Closest, priority: 7}},
+		{"and out", receiver("queue/a"), client, attachDecision{key: "M1queue/a", dist: Closest, priority: 7}},
+		{"a phase by capability", sender("q", "qd.waypoint.3"), client, attachDecision{key: "M3q", dist: Balanced, priority: -1}},
+		{"a fallback's receiver", receiver("q", capFallback), client, attachDecision{key: "MFq", dist: Balanced, priority: -1}},
+		{"an unavailable one must be known", sender("no"), client, attachDecision{key: "M0no", dist: Unavailable, priority: -1, mustExist: true}},
+		{"a tenant's", receiver("own"), tenant, attachDecision{key: "M0acme/own", dist: Multicast, priority: -1}},
+		{"no target", &amqp.Attach{Role: amqp.RoleSender}, client, attachDecision{}},
+		{"no source", &amqp.Attach{Role: amqp.RoleReceiver}, client, attachDecision{refusal: errNoRoute}},
+		{"a receiver at another router", receiver("_topo/0/B/x"), client, attachDecision{refusal: errNoRoute}},
+		{"a coordinator", &amqp.Attach{Role: amqp.RoleSender, Coordinator: new(amqp.Coordinator)}, client, attachDecision{refusal: errNoCoordinator}},
 		{"a dynamic source", &amqp.Attach{Role: amqp.RoleReceiver, Source: &amqp.Source{Dynamic: true}}, client,
-			verdict{key: "Ltemp.x", dist: Balanced, priority: -1, node: "amqp:/_topo/0/A/temp.x"}},
+			attachDecision{key: "Ltemp.x", dist: Balanced, priority: -1, dynamicAddress: "amqp:/_topo/0/A/temp.x"}},
 		{"a dynamic target", &amqp.Attach{Role: amqp.RoleSender, Target: &amqp.Target{Dynamic: true}}, client,
-			verdict{key: "M0_$temp.x", dist: Balanced, priority: -1, node: "amqp:/_$temp.x"}},
+			attachDecision{key: "M0_$temp.x", dist: Balanced, priority: -1, dynamicAddress: "amqp:/_$temp.x"}},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			if got := j.attach(tt.a, &tt.by); got != tt.want {
+			if got := j.resolve(tt.a, &tt.by); got != tt.want {
 				t.Errorf("got %+v, want %+v", got, tt.want)
 			}
 		})
@@ -386,25 +386,25 @@ func TestJudge(t *testing.T) {
 }
 
 // Only routers may attach inter-router links (RT E24, E25, IR 1.9).
-func TestJudgeRouters(t *testing.T) {
+func TestRouterLinksOnlyFromRouters(t *testing.T) {
 	tests := []struct {
 		name     string
-		by       applicant
+		by       attachPeer
 		asks     []amqp.Symbol
 		interior bool
 		want     amqp.Symbol
 		refusal  *amqp.Error
 	}{
-		{"a client", applicant{}, nil, true, "", nil},
-		{"a client that plays a router", applicant{}, []amqp.Symbol{capRouter}, true, "", errForbidden},
-		{"a neighbour", applicant{role: RoleInterRouter}, []amqp.Symbol{capRouterData}, true, capRouterData, nil},
-		{"a neighbour of one without a network", applicant{role: RoleInterRouter}, []amqp.Symbol{capRouter}, false, "", errForbidden},
-		{"a client where routers are expected", applicant{role: RoleInterRouter}, nil, true, "", errRole},
-		{"a routed link of a neighbour", applicant{role: RoleInterRouter, joined: true}, nil, true, "", nil},
+		{"a client", attachPeer{}, nil, true, "", nil},
+		{"a client that plays a router", attachPeer{}, []amqp.Symbol{capRouter}, true, "", errForbidden},
+		{"a neighbour", attachPeer{role: RoleInterRouter}, []amqp.Symbol{capRouterData}, true, capRouterData, nil},
+		{"a neighbour of one without a network", attachPeer{role: RoleInterRouter}, []amqp.Symbol{capRouter}, false, "", errForbidden},
+		{"a client where routers are expected", attachPeer{role: RoleInterRouter}, nil, true, "", errRole},
+		{"a routed link of a neighbour", attachPeer{role: RoleInterRouter, controlLinkUp: true}, nil, true, "", nil},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			if got, refusal := tt.by.between(tt.asks, tt.interior); got != tt.want || refusal != tt.refusal {
+			if got, refusal := tt.by.routerCapability(tt.asks, tt.interior); got != tt.want || refusal != tt.refusal {
 				t.Errorf("got %q and %v, want %q and %v", got, refusal, tt.want, tt.refusal)
 			}
 		})

@@ -14,128 +14,128 @@ import (
 // lock held, and returns it with release. run locks each connection once for all its pending work; any work that results is added
 // to the same batch.
 type batch struct {
-	work    []work
-	used    int
-	pending []int         // indexes into work of the connections that run must visit
-	many    map[*Conn]int // indexes into work; used only above fewConnections
-	now     int64         // nanoseconds on the router's clock
-	second  uint32        // now, in whole seconds
-	passed  passed
-	writes  writePolicy
+	work      []connWork
+	used      int
+	pending   []int         // indexes into work of the connections that run must visit
+	workIndex map[*Conn]int // indexes into work; used only above fewConnections
+	now       int64         // nanoseconds on the router's clock
+	second    uint32        // now, in whole seconds
+	counts    addressCounts
+	writes    writePolicy
 
 	// Scratch space of the reader that uses the batch.
-	messages []message
-	ordered  bool      // messages includes some from routed links
-	events   []event   // for the core; they may alias the read buffer
-	links    []*inLink // with messages in this read
-	legs     []leg
-	arena    []byte // rewritten annotations; valid until the read or the batch is done
-	scratch  work
-	gathered []gathered
-	probe    message // the start of a message that may become a stream
+	messages          []message
+	hasRoutedMessages bool      // messages includes some from routed links
+	events            []event   // for the core; they may alias the read buffer
+	links             []*inLink // with messages in this read
+	legs              []leg
+	arena             []byte // rewritten annotations; valid until the read or the batch is done
+	scratch           connWork
+	retained          []retainedBuffer
+	probe             message // the start of a message that may become a stream
 
 	// detachPending reports that a link has detached in a session with routed links and the core has not yet handled it. The detach
 	// must be forwarded before any later frame (see frameHandler.Follow).
-	parted bool
+	detachPending bool
 }
 
 // connWork is a batch's pending work for one connection. Transfers, dispositions and routed link events are performed in the order
 // in which they were added, as routed links require. The router's own credit and window updates come last.
-type work struct {
-	c       *Conn
-	queued  bool // in batch.pending
-	order   []stretch
-	ops     []op
-	ends    []senderEnd
-	runs    []inRun
-	words   []linkWord
-	credits []inCredit
-	resumes []*session
+type connWork struct {
+	c                  *Conn
+	queued             bool // in batch.pending
+	order              []workSegment
+	transfers          []outTransfer
+	senderDispositions []senderDisposition
+	inDispositions     []inDisposition
+	linkEvents         []routedLinkEvent
+	credits            []inCredit
+	resumes            []*session
 }
 
 // addressCounts accumulates the delivery counts of one address within a batch. All readers share the address's counters, and
 // updating them for each delivery would cost more in cache misses than choosing a consumer.
-type passed struct {
-	a                        *entry
+type addressCounts struct {
+	a                        *addressEntry
 	ingress, egress, transit uint64
 }
 
 // countsFor returns the accumulator for an address, after flushing that of the previous address.
-func (b *batch) counts(a *entry) *passed {
-	if b.passed.a != a {
-		b.count()
-		b.passed.a = a
+func (b *batch) countsFor(a *addressEntry) *addressCounts {
+	if b.counts.a != a {
+		b.flushCounts()
+		b.counts.a = a
 	}
-	return &b.passed
+	return &b.counts
 }
 
 // flushCounts adds the accumulated counts to the counters of their address.
-func (b *batch) count() {
-	if p := &b.passed; p.a != nil {
+func (b *batch) flushCounts() {
+	if p := &b.counts; p.a != nil {
 		p.a.Ingress.Add(p.ingress)
 		p.a.Egress.Add(p.egress)
 		p.a.Transit.Add(p.transit)
-		*p = passed{}
+		*p = addressCounts{}
 	}
 }
 
 type workKind uint8
 
 const (
-	workOps workKind = iota
-	workEnds
-	workRuns
-	workWords
+	workTransfers workKind = iota
+	workSenderDispositions
+	workInDispositions
+	workLinkEvents
 	workKinds
 )
 
 // A workSegment stands for the next n elements of one of the lists in connWork.
-type stretch struct {
+type workSegment struct {
 	kind workKind
 	n    int
 }
 
 // recordOrder notes that an element of kind k is about to be appended to w.
-func (w *work) next(k workKind) {
+func (w *connWork) recordOrder(k workKind) {
 	if n := len(w.order); n > 0 && w.order[n-1].kind == k {
 		w.order[n-1].n++
 		return
 	}
-	w.order = append(w.order, stretch{k, 1})
+	w.order = append(w.order, workSegment{k, 1})
 }
 
-type opKind uint8
+type transferKind uint8
 
 const (
-	opMessage opKind = iota // a complete message
-	opStream                // the first bytes of a stream
-	opChunk                 // a later part of a stream
+	transferWhole       transferKind = iota // a complete message
+	transferStreamStart                     // the first bytes of a stream
+	transferChunk                           // a later part of a stream
 )
 
 // An outTransfer is a copy of a message, or a part of one, to be sent on an outgoing link.
-type op struct {
-	kind    opKind
-	settled bool
-	owned   bool // parts[0] is not in a read buffer and may be retained
-	last    bool // opStream, opChunk: the message ends here
-	aborted bool
-	out     *outLink
-	copy    *copyState // nil when settled
-	in      *inLink    // regains one credit when this presettled copy has been sent
-	format  uint32
-	at      uint32 // second of arrival, on the router's clock
-	entered int32  // for a copy to a client, the index of its ingress router; 0 = this router
-	state   amqp.Raw
-	parts   [3][]byte // on a routed link, the last part is the delivery tag
-	stream  *stream
-	via     *brokerLink // the broker link that counts this transfer
-	span    *Span       // nil if the message is not traced
+type outTransfer struct {
+	kind          transferKind
+	settled       bool
+	owned         bool // parts[0] is not in a read buffer and may be retained
+	last          bool // transferStreamStart, transferChunk: the message ends here
+	aborted       bool
+	out           *outLink
+	copy          *deliveryCopy // nil when settled
+	creditTo      *inLink       // regains one credit when this presettled copy has been sent
+	format        uint32
+	arrivedAt     uint32 // second of arrival, on the router's clock
+	ingressRouter int32  // for a copy to a client, the index of its ingress router; 0 = this router
+	state         amqp.Raw
+	parts         [3][]byte // on a routed link, the last part is the delivery tag
+	stream        *stream
+	via           *brokerLink // the broker link that counts this transfer
+	span          *Span       // nil if the message is not traced
 }
 
-func (o *op) size() int { return len(o.parts[0]) + len(o.parts[1]) + len(o.parts[2]) }
+func (o *outTransfer) size() int { return len(o.parts[0]) + len(o.parts[1]) + len(o.parts[2]) }
 
 // An inDisposition is a new state for the deliveries first..last that were received on a session.
-type inRun struct {
+type inDisposition struct {
 	sess        *session
 	first, last amqp.Serial
 	state       amqp.Raw
@@ -145,31 +145,31 @@ type inRun struct {
 
 // An inCredit is credit to be returned to the sender on an incoming link.
 type inCredit struct {
-	in     *inLink
-	n      uint32
-	noPath bool
-	lost   bool                  // count the deliveries as dropped
-	silent amqp.Opt[amqp.Serial] // if set, no credit: report that this delivery waits for unresponsive consumers
+	in           *inLink
+	n            uint32
+	noPath       bool
+	dropped      bool                  // count the deliveries as dropped
+	unresponsive amqp.Opt[amqp.Serial] // if set, no credit: report that this delivery waits for unresponsive consumers
 }
 
 // A senderDisposition is the sender's disposition of a delivery, to be passed to the receiver of one copy (RT F70, F71).
-type senderEnd struct {
-	copy    *copyState
+type senderDisposition struct {
+	copy    *deliveryCopy
 	state   amqp.Raw
 	settled bool
 	orphan  bool // the sender's link has ended; state and settled are unused
 }
 
-var batches = sync.Pool{New: func() any { return new(batch) }}
+var batchPool = sync.Pool{New: func() any { return new(batch) }}
 
 func (r *Router) newBatch() *batch {
-	b := batches.Get().(*batch)
-	b.at(r.now())
+	b := batchPool.Get().(*batch)
+	b.setTime(r.now())
 	return b
 }
 
 // release returns the batch to the pool.
-func (b *batch) done() {
+func (b *batch) release() {
 	if cap(b.messages) > 8192 || cap(b.arena) > 1<<20 || len(b.work) > 1024 {
 		return // grown by a rare load: leave it to the collector
 	}
@@ -177,20 +177,20 @@ func (b *batch) done() {
 		b.work[i].c = nil
 	}
 	b.used = 0
-	b.parted = false
-	clear(b.many)
+	b.detachPending = false
+	clear(b.workIndex)
 	b.arena = b.arena[:0]
-	batches.Put(b)
+	batchPool.Put(b)
 }
 
 // setTime sets the timestamp used for all work in the batch.
-func (b *batch) at(now int64) { b.now, b.second = now, uint32(now/1e9) }
+func (b *batch) setTime(now int64) { b.now, b.second = now, uint32(now/1e9) }
 
 // workFor returns the pending work for a connection and schedules the connection for run.
-func (b *batch) to(c *Conn) *work {
-	i := int(c.slot.Load())
+func (b *batch) workFor(c *Conn) *connWork {
+	i := int(c.workHint.Load())
 	if i >= b.used || b.work[i].c != c { // the hint is stale or comes from another batch
-		i = b.find(c)
+		i = b.findOrAddWork(c)
 	}
 	w := &b.work[i]
 	if !w.queued {
@@ -201,7 +201,7 @@ func (b *batch) to(c *Conn) *work {
 }
 
 // findOrAddWork returns the index of a connection in b.work, adding it if necessary.
-func (b *batch) find(c *Conn) int {
+func (b *batch) findOrAddWork(c *Conn) int {
 	i := b.used
 	if b.used <= fewConnections {
 		for j := range b.used {
@@ -210,20 +210,20 @@ func (b *batch) find(c *Conn) int {
 				break
 			}
 		}
-	} else if j, ok := b.many[c]; ok {
+	} else if j, ok := b.workIndex[c]; ok {
 		i = j
 	}
 	if i == b.used {
 		if i == len(b.work) {
-			b.work = append(b.work, work{})
+			b.work = append(b.work, connWork{})
 		}
 		b.used++
 		b.work[i].c = c
 		if b.used > fewConnections {
-			b.remember(i)
+			b.indexWork(i)
 		}
 	}
-	c.slot.Store(int32(i))
+	c.workHint.Store(int32(i))
 	return i
 }
 
@@ -231,33 +231,33 @@ func (b *batch) find(c *Conn) int {
 const fewConnections = 16
 
 // indexWork adds b.work[i] to the map. The first call also adds all earlier elements.
-func (b *batch) remember(i int) {
-	if b.many == nil {
-		b.many = make(map[*Conn]int)
+func (b *batch) indexWork(i int) {
+	if b.workIndex == nil {
+		b.workIndex = make(map[*Conn]int)
 	}
-	if len(b.many) == 0 {
+	if len(b.workIndex) == 0 {
 		for j := range i {
-			b.many[b.work[j].c] = j
+			b.workIndex[b.work[j].c] = j
 		}
 	}
-	b.many[b.work[i].c] = i
+	b.workIndex[b.work[i].c] = i
 }
 
 // addTransfer appends a zeroed outTransfer for a connection; the caller must fill it in at once. It is built in place because
 // copying so large a struct would cost more than processing it.
-func (b *batch) op(c *Conn) *op {
-	w := b.to(c)
-	w.next(workOps)
-	if len(w.ops) < cap(w.ops) {
-		w.ops = w.ops[:len(w.ops)+1]
+func (b *batch) addTransfer(c *Conn) *outTransfer {
+	w := b.workFor(c)
+	w.recordOrder(workTransfers)
+	if len(w.transfers) < cap(w.transfers) {
+		w.transfers = w.transfers[:len(w.transfers)+1]
 	} else {
-		w.ops = append(w.ops, op{})
+		w.transfers = append(w.transfers, outTransfer{})
 	}
-	return &w.ops[len(w.ops)-1]
+	return &w.transfers[len(w.transfers)-1]
 }
 
 // addMessage appends a zeroed message to those of the current read.
-func (b *batch) message() *message {
+func (b *batch) addMessage() *message {
 	n := len(b.messages)
 	if n < cap(b.messages) {
 		b.messages = b.messages[:n+1] // routeBuffered cleared the element
@@ -271,9 +271,9 @@ func (b *batch) message() *message {
 func (b *batch) post(ev event) { b.events = append(b.events, ev) }
 
 // hasWork reports whether run has anything to do besides flushing output.
-func (b *batch) busy() bool {
+func (b *batch) hasWork() bool {
 	for _, i := range b.pending {
-		if w := &b.work[i]; len(w.ops)+len(w.ends)+len(w.runs)+len(w.credits)+len(w.words)+len(w.resumes) > 0 {
+		if w := &b.work[i]; len(w.transfers)+len(w.senderDispositions)+len(w.inDispositions)+len(w.credits)+len(w.linkEvents)+len(w.resumes) > 0 {
 			return true
 		}
 	}
@@ -281,24 +281,24 @@ func (b *batch) busy() bool {
 }
 
 // scheduleFlush makes run visit a connection and write its output.
-func (b *batch) touch(c *Conn) { b.to(c) }
+func (b *batch) scheduleFlush(c *Conn) { b.workFor(c) }
 
 // addInDisposition queues a disposition for the sender of d. It extends the previous range where possible.
-func (b *batch) inState(d *delivery, state amqp.Raw, settled, noPath bool) {
+func (b *batch) addInDisposition(d *delivery, state amqp.Raw, settled, noPath bool) {
 	if d.in == nil {
 		return
 	}
-	w := b.to(d.in.conn)
+	w := b.workFor(d.in.conn)
 	sess := d.in.sess
-	if n := len(w.runs); n > 0 && w.order[len(w.order)-1].kind == workRuns {
-		r := &w.runs[n-1]
+	if n := len(w.inDispositions); n > 0 && w.order[len(w.order)-1].kind == workInDispositions {
+		r := &w.inDispositions[n-1]
 		if r.sess == sess && r.last+1 == d.id && r.settled == settled && r.noPath == noPath && sameRaw(r.state, state) {
 			r.last = d.id
 			return
 		}
 	}
-	w.next(workRuns)
-	w.runs = append(w.runs, inRun{sess, d.id, d.id, state, settled, noPath})
+	w.recordOrder(workInDispositions)
+	w.inDispositions = append(w.inDispositions, inDisposition{sess, d.id, d.id, state, settled, noPath})
 }
 
 func sameRaw(a, b amqp.Raw) bool {
@@ -306,8 +306,8 @@ func sameRaw(a, b amqp.Raw) bool {
 }
 
 // returnCredit queues one credit for a sender. With noPath the credit is withheld instead.
-func (b *batch) credit(in *inLink, noPath bool) {
-	w := b.to(in.conn)
+func (b *batch) returnCredit(in *inLink, noPath bool) {
+	w := b.workFor(in.conn)
 	if n := len(w.credits); n > 0 && w.credits[n-1] == (inCredit{in: in, n: w.credits[n-1].n, noPath: noPath}) {
 		w.credits[n-1].n++
 		return
@@ -316,54 +316,54 @@ func (b *batch) credit(in *inLink, noPath bool) {
 }
 
 // dropPresettled counts a presettled delivery that reached no consumer as dropped, and returns its credit.
-func (b *batch) lost(in *inLink) {
-	w := b.to(in.conn)
-	w.credits = append(w.credits, inCredit{in: in, n: 1, lost: true})
+func (b *batch) dropPresettled(in *inLink) {
+	w := b.workFor(in.conn)
+	w.credits = append(w.credits, inCredit{in: in, n: 1, dropped: true})
 }
 
-func (b *batch) end(c *Conn, e senderEnd) {
-	w := b.to(c)
-	w.next(workEnds)
-	w.ends = append(w.ends, e)
+func (b *batch) addSenderDisposition(c *Conn, e senderDisposition) {
+	w := b.workFor(c)
+	w.recordOrder(workSenderDispositions)
+	w.senderDispositions = append(w.senderDispositions, e)
 }
 
 // resumeSession queues the reopening of a session's incoming window.
-func (b *batch) resume(s *session) {
-	w := b.to(s.conn)
+func (b *batch) resumeSession(s *session) {
+	w := b.workFor(s.conn)
 	w.resumes = append(w.resumes, s)
 }
 
 // reportOutcome passes the state of one copy to the delivery's sender. state may be nil. The sender of a multicast gets only the
 // combined outcome of all copies.
-func (b *batch) outcome(st *copyState, state amqp.Raw, settled bool) {
+func (b *batch) reportOutcome(st *deliveryCopy, state amqp.Raw, settled bool) {
 	d := st.d
-	if st.alone() {
+	if st.isUnicast() {
 		if d.in == nil && settled && st.out.direct != nil && st.out.direct.control != nil {
-			st.out.direct.control.settled(d.id, state)
+			st.out.direct.control.commandSettled(d.id, state)
 		}
-		b.inState(d, state, settled, false)
+		b.addInDisposition(d, state, settled, false)
 		return
 	}
-	m := d.many
+	m := d.multicast
 	decided := false
 	if !st.terminal {
 		if strengthOf(state) == strengthNone && !settled {
 			return // a multicast ignores non-terminal states (RT F37)
 		}
 		st.terminal = true
-		decided = m.decide(state)
+		decided = m.addOutcome(state)
 	}
 	if decided && (!settled || m.unsettled.Load() > 1) {
-		b.inState(d, strengthState[m.worst.Load()], false, false)
+		b.addInDisposition(d, strengthState[m.strongest.Load()], false, false)
 	}
 	if settled && m.unsettled.Add(-1) == 0 { // d cannot be recycled before the last copy is settled
-		b.inState(d, strengthState[m.worst.Load()], true, false)
+		b.addInDisposition(d, strengthState[m.strongest.Load()], true, false)
 	}
 }
 
 // run performs all pending work, including any that results from it. No connection may be locked.
 func (b *batch) run() {
-	b.count()
+	b.flushCounts()
 	for len(b.pending) > 0 {
 		i := b.pending[len(b.pending)-1]
 		b.pending = b.pending[:len(b.pending)-1]
@@ -373,65 +373,65 @@ func (b *batch) run() {
 		c := w.c
 		w.queued = false
 		w.order, s.order = s.order[:0], w.order
-		w.ops, s.ops = s.ops[:0], w.ops
-		w.ends, s.ends = s.ends[:0], w.ends
-		w.runs, s.runs = s.runs[:0], w.runs
-		w.words, s.words = s.words[:0], w.words
+		w.transfers, s.transfers = s.transfers[:0], w.transfers
+		w.senderDispositions, s.senderDispositions = s.senderDispositions[:0], w.senderDispositions
+		w.inDispositions, s.inDispositions = s.inDispositions[:0], w.inDispositions
+		w.linkEvents, s.linkEvents = s.linkEvents[:0], w.linkEvents
 		w.credits, s.credits = s.credits[:0], w.credits
 		w.resumes, s.resumes = s.resumes[:0], w.resumes
 		snd := c.lock()
-		snd.readyOut()
+		snd.ensureOutputBuffer()
 		var done [workKinds]int
 		for _, o := range s.order {
 			from := done[o.kind]
 			end := from + o.n
 			done[o.kind] = end
 			switch o.kind {
-			case workOps:
+			case workTransfers:
 				for i := from; i < end; i++ {
-					snd.transmit(&s.ops[i], b)
+					snd.transmit(&s.transfers[i], b)
 				}
-			case workEnds:
+			case workSenderDispositions:
 				for i := from; i < end; i++ {
-					snd.senderEnded(&s.ends[i], b)
+					snd.applySenderDisposition(&s.senderDispositions[i], b)
 				}
-			case workRuns:
+			case workInDispositions:
 				for i := from; i < end; i++ {
-					snd.applyRun(&s.runs[i], b)
+					snd.applyInDisposition(&s.inDispositions[i], b)
 				}
-			case workWords:
+			case workLinkEvents:
 				for i := from; i < end; i++ {
-					snd.linkSays(&s.words[i], b)
+					snd.handleLinkEvent(&s.linkEvents[i], b)
 				}
 			}
 		}
 		for _, k := range s.credits {
-			if k.lost {
+			if k.dropped {
 				k.in.counts.DroppedPresettled += uint64(k.n)
 			}
 			switch {
-			case k.silent.Set:
-				snd.reported(k.in, k.silent.V)
+			case k.unresponsive.Set:
+				snd.advanceCredit(k.in, k.unresponsive.V)
 			case k.noPath:
-				snd.withhold(k.in, k.n)
+				snd.withholdCredit(k.in, k.n)
 			default:
-				snd.credit(k.in, k.n)
+				snd.returnCredit(k.in, k.n)
 			}
 		}
 		for _, sess := range s.resumes {
-			if sess.holding.CompareAndSwap(true, false) && !sess.s.Ended() {
+			if sess.windowClosed.CompareAndSwap(true, false) && !sess.s.Ended() {
 				sess.s.Hold = false
 				sess.s.FlowDue()
 			}
 		}
-		if len(snd.committing)+len(snd.lanes) > 0 {
-			snd.advance(b)
+		if len(snd.readyCommits)+len(snd.lanes) > 0 {
+			snd.advanceLanes(b)
 		}
 		snd.flushSoonAndUnlock(b)
-		clear(s.ops)
-		clear(s.ends)
-		clear(s.runs)
-		clear(s.words)
+		clear(s.transfers)
+		clear(s.senderDispositions)
+		clear(s.inDispositions)
+		clear(s.linkEvents)
 		clear(s.credits)
 		clear(s.resumes)
 	}

@@ -54,8 +54,8 @@ func newMill(t testing.TB, g *rig, senders, receivers int, address, to string, s
 		x := &millEnd{p: g.peer(wide)}
 		e := x.p.sender(address)
 		for i := range readMessages {
-			if g.says != nil {
-				body = g.says(i)
+			if g.messageAt != nil {
+				body = g.messageAt(i)
 			}
 			start := len(x.buf)
 			f := amqp.Transfer{Handle: e.l.Handle(), DeliveryID: amqp.Some(uint32(1 << 31)), DeliveryTag: []byte("tag"), MessageFormat: amqp.Some(uint32(0)), Settled: amqp.Some(settled)}
@@ -185,7 +185,7 @@ func BenchmarkTraced(b *testing.B) {
 			g := newRig(b, nil)
 			g.strip = true
 			if tt.someTrace {
-				g.says = func(i int) []byte {
+				g.messageAt = func(i int) []byte {
 					text := []byte(testParent)
 					if i > 0 {
 						text[len(text)-1] = '0'

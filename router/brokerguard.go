@@ -12,10 +12,10 @@ import (
 // A Visitor is a client of a listener of role broker, whose connection the broker serves instead of the router. Policy applies to
 // it as to the router's clients, with queues as addresses. The broker calls its methods, one at a time, to enforce that policy.
 type Visitor struct {
-	r     *Router
-	o     ConnOptions
-	a     Admission
-	links [2]atomic.Int64 // the peer's attached links, by roleIndex of its role
+	r         *Router
+	o         ConnOptions
+	admission Admission
+	links     [2]atomic.Int64 // the peer's attached links, by roleIndex of its role
 
 	container  string
 	disallowed *Disallowed
@@ -25,7 +25,7 @@ type Visitor struct {
 	vhost      string
 	tenant     address.Space
 	conn       brokerconn.Conn // nil until the peer is admitted
-	born       int64           // nanoseconds on the router's clock
+	openedAt   int64           // nanoseconds on the router's clock
 
 	killed, leaving atomic.Bool // closed by adminStatus; being closed by a reconnect
 }
@@ -38,17 +38,17 @@ func (r *Router) NewVisitor(o *ConnOptions) *Visitor { return &Visitor{r: r, o: 
 func (v *Visitor) Open(o *amqp.Open, ours *amqp.ConnConfig) *amqp.Error {
 	v.container = o.ContainerID
 	if admit := v.r.opts.Admit; admit != nil {
-		v.a = admit(&Opening{
+		v.admission = admit(&Opening{
 			Incoming: true, Role: v.o.Role, Vhost: v.o.PolicyVhost, Hostname: o.Hostname.V, Host: v.o.Host, User: v.o.User, Grants: v.o.Grants,
 		})
-		v.a.limit(ours)
+		v.admission.applyLimits(ours)
 	}
-	if v.a.Refused != "" {
-		v.r.logDeniedOpen(&v.o, &v.a, o)
-		v.disallowed = &Disallowed{ErrDisallowed, v.a.Refused, v.container}
+	if v.admission.Refused != "" {
+		v.r.logDeniedOpen(&v.o, &v.admission, o)
+		v.disallowed = &Disallowed{ErrDisallowed, v.admission.Refused, v.container}
 		return ErrDisallowed
 	}
-	v.vhost = cmp.Or(v.a.Vhost, v.o.PolicyVhost, o.Hostname.V)
+	v.vhost = cmp.Or(v.admission.Vhost, v.o.PolicyVhost, o.Hostname.V)
 	if v.o.MultiTenant {
 		var err error
 		if v.tenant, err = address.NewSpace(v.vhost); err != nil {
@@ -74,32 +74,32 @@ func (v *Visitor) Leave() {
 	if v.conn != nil {
 		v.unregister()
 	}
-	if v.a.Leave != nil {
-		v.a.Leave()
+	if v.admission.Leave != nil {
+		v.admission.Leave()
 	}
 }
 
 // Attach applies policy to a link that the peer attaches, and counts the link if it is allowed.
 func (v *Visitor) Attach(a *amqp.Attach) *amqp.Error {
-	if r := v.a.Rights; r != nil {
-		if d := r.judge(a, v.o.User, int(v.links[index(a.Role)].Load())); d != nil {
-			v.r.logDeniedLink(&v.o, v.a.Vhost, v.a.Denials, a.Role, d)
+	if r := v.admission.Rights; r != nil {
+		if d := r.checkAttach(a, v.o.User, int(v.links[roleIndex(a.Role)].Load())); d != nil {
+			v.r.logDeniedLink(&v.o, v.admission.Vhost, v.admission.Denials, a.Role, d)
 			v.r.NoteFailure(Failure{
-				What: LinkRefused, Reason: d.told.Error() + ": " + d.setting + " of " + r.Group, Where: v.o.Listener, ConnectionID: v.o.ID,
-				Host: v.o.Host, Container: v.container, User: v.o.User, Link: a.Name, Direction: [...]string{"in", "out"}[index(a.Role)],
+				What: LinkRefused, Reason: d.err.Error() + ": " + d.setting + " of " + r.Group, Where: v.o.Listener, ConnectionID: v.o.ID,
+				Host: v.o.Host, Container: v.container, User: v.o.User, Link: a.Name, Direction: [...]string{"in", "out"}[roleIndex(a.Role)],
 				Address: terminusOf(a).address,
 			})
-			return d.told
+			return d.err
 		}
 	}
-	v.links[index(a.Role)].Add(1)
+	v.links[roleIndex(a.Role)].Add(1)
 	return nil
 }
 
 // Detach records the end of a link that Attach allowed. peers is the peer's role on the link.
-func (v *Visitor) Detach(peers amqp.Role) { v.links[index(peers)].Add(-1) }
+func (v *Visitor) Detach(peers amqp.Role) { v.links[roleIndex(peers)].Add(-1) }
 
-func index(r amqp.Role) int {
+func roleIndex(r amqp.Role) int {
 	if r == amqp.RoleSender {
 		return 0
 	}
@@ -108,15 +108,15 @@ func index(r amqp.Role) int {
 
 // MaxMessageSize returns the largest message that the peer may send, in bytes; 0 = no limit.
 func (v *Visitor) MaxMessageSize() uint64 {
-	if v.a.Rights == nil {
+	if v.admission.Rights == nil {
 		return 0
 	}
-	return v.a.Rights.MaxMessageSize
+	return v.admission.Rights.MaxMessageSize
 }
 
 // Message applies policy to a message. to is the message's own address on an anonymous link, and otherwise "".
 func (v *Visitor) Message(payload []byte, to string) *amqp.Error {
-	r := v.a.Rights
+	r := v.admission.Rights
 	switch {
 	case r == nil:
 	case to != "" && !r.Targets.Has(to, v.o.User) && (v.tenant == "" || !r.Targets.Has(v.tenant.Full(address.Plain(to)), v.o.User)):
@@ -134,7 +134,7 @@ func (v *Visitor) Message(payload []byte, to string) *amqp.Error {
 }
 
 // applyLimits sets the limits of the peer's group in the configuration of the local open frame.
-func (a *Admission) limit(ours *amqp.ConnConfig) {
+func (a *Admission) applyLimits(ours *amqp.ConnConfig) {
 	if a.MaxFrameSize > 0 {
 		ours.MaxFrameSize = max(a.MaxFrameSize, amqp.MinMaxFrameSize)
 	}
@@ -157,5 +157,5 @@ func (r *Router) logDeniedLink(o *ConnOptions, vhost string, denials *Denials, p
 	} else {
 		denials.count(deniedReceivers)
 	}
-	r.logf("POLICY", Info, "[C%d] DENY AMQP Attach %s for user '%s', rhost '%s', vhost '%s'%s", o.ID, d.what, o.User, hostOnly(o.Host), vhost, d.text)
+	r.logf("POLICY", Info, "[C%d] DENY AMQP Attach %s for user '%s', rhost '%s', vhost '%s'%s", o.ID, d.logSubject, o.User, hostOnly(o.Host), vhost, d.logSuffix)
 }

@@ -21,12 +21,12 @@ var errVisitorTrace = error(wireText("Protocol trace is not supported on a liste
 
 // visitorSet holds the open connections of listeners of role broker. The broker calls in with its lock held, so that lock must not
 // be taken under mu.
-type visitors struct {
+type visitorSet struct {
 	mu   sync.Mutex
 	byID map[uint64]*Visitor
 }
 
-func (s *visitors) add(v *Visitor) {
+func (s *visitorSet) add(v *Visitor) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.byID == nil {
@@ -35,20 +35,20 @@ func (s *visitors) add(v *Visitor) {
 	s.byID[v.o.ID] = v
 }
 
-func (s *visitors) remove(v *Visitor) {
+func (s *visitorSet) remove(v *Visitor) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.byID, v.o.ID)
 }
 
-func (s *visitors) get(id uint64) *Visitor {
+func (s *visitorSet) get(id uint64) *Visitor {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.byID[id]
 }
 
 // all returns every visitor, or those with the given connection identities.
-func (s *visitors) all(only ...uint64) (list []*Visitor) {
+func (s *visitorSet) all(only ...uint64) (list []*Visitor) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(only) == 0 {
@@ -79,7 +79,7 @@ func (v *Visitor) Settings() brokerconn.Settings {
 
 // Admitted makes the connection visible to management, and returns the address space of its tenant.
 func (v *Visitor) Admitted(c brokerconn.Conn) address.Space {
-	v.conn, v.born = c, v.r.now()
+	v.conn, v.openedAt = c, v.r.now()
 	v.r.visitors.add(v)
 	v.r.NoteEvent(v.event(ConnectionOpened, ""))
 	return v.tenant
@@ -99,11 +99,11 @@ func (v *Visitor) unregister() {
 		reason = "asked to reconnect"
 	}
 	v.r.NoteEvent(v.event(ConnectionClosed, reason))
-	v.r.post(event{kind: eventCall, call: func(r *core) {
+	v.r.postEvent(event{kind: eventCall, call: func(r *core) {
 		for x := range r.reconnects.All() {
 			if x.visitors[v.o.ID] {
 				delete(x.visitors, v.o.ID)
-				x.gone(nil)
+				x.connEnded(nil)
 			}
 		}
 	}})
@@ -122,7 +122,7 @@ func (r *Router) withVisitors(list []ConnectionInfo, only []uint64) []Connection
 		i := ConnectionInfo{
 			ID: v.o.ID, Host: v.o.Host, Role: RoleBroker, Incoming: true, Container: v.container, Security: v.o.Security,
 			Properties: v.properties, Tenant: string(v.tenant), Opened: true, Active: true, Closing: v.killed.Load(),
-			UptimeSeconds: uint32((now - v.born) / 1e9), Now: now,
+			UptimeSeconds: uint32((now - v.openedAt) / 1e9), Now: now,
 		}
 		if !last.IsZero() {
 			i.LastDelivery = max(1, now-int64(time.Since(last)))
@@ -190,7 +190,7 @@ func (r *Router) killVisitor(id, by uint64) error {
 }
 
 // closeGracefully closes the connection for its client to reconnect, once its deliveries are settled or settleWait has passed.
-func (v *Visitor) seeOff(r *core, reason string) {
+func (v *Visitor) closeGracefully(r *core, reason string) {
 	if v.leaving.Swap(true) {
 		return
 	}
@@ -198,7 +198,7 @@ func (v *Visitor) seeOff(r *core, reason string) {
 	var poll func()
 	poll = func() {
 		if !v.conn.Quiesce() && r.now() < deadline {
-			(&Core{r}).After(farewellWait, poll)
+			(&Core{r}).After(lingerWait, poll)
 			return
 		}
 		r.logf("ROUTER_CORE", Info, "[C%d] Connection closed to make the client reconnect", v.o.ID)
@@ -209,5 +209,5 @@ func (v *Visitor) seeOff(r *core, reason string) {
 		}
 	}
 	v.conn.Quiesce()
-	(&Core{r}).After(farewellWait, poll) // for transfers that are in flight
+	(&Core{r}).After(lingerWait, poll) // for transfers that are in flight
 }

@@ -99,7 +99,7 @@ func TestConnectionLost(t *testing.T) {
 		"full socket": func(g *rig, p *peer) {
 			p.receiver("q", 50)
 			s := p.sender("q")
-			p.w.fill(70)
+			p.w.fullAfter(70)
 			s.sendN(20)
 			g.run()
 		},
@@ -136,7 +136,7 @@ func TestConnectionLost(t *testing.T) {
 				if !p.done {
 					p.die() // a full or broken socket does not report the cut
 				}
-				g.core()
+				g.awaitCore()
 				s := g.r.Stats()
 				if s.AddrCount != base.AddrCount || s.LinkCount != 0 || s.ConnectionCount != 0 {
 					t.Errorf("%d addresses, had %d, %d links, %d connections", s.AddrCount, base.AddrCount, s.LinkCount, s.ConnectionCount)
@@ -176,7 +176,7 @@ func TestKill(t *testing.T) {
 }
 
 // A connection that has ended is not woken again, even if other connections still had work for it.
-func TestLateWake(t *testing.T) {
+func TestDeadConnectionIsNotWoken(t *testing.T) {
 	g := newRig(t, nil)
 	a, b := g.peer(nil), g.peer(nil)
 	b.receiver("q", 0)
@@ -221,7 +221,7 @@ func TestPeerThatDoesNotRead(t *testing.T) {
 			b.receiver("q", 5000)
 			b.sender("")
 			s := a.sender("q")
-			b.w.fill(0)
+			b.w.fullAfter(0)
 			for range 250 {
 				s.sendSettled(string(make([]byte, 15000)))
 			}
@@ -234,10 +234,10 @@ func TestPeerThatDoesNotRead(t *testing.T) {
 				most = max(most, len(snd.eng.Out))
 				snd.unlock()
 				if i%16 == 0 {
-					g.core()
+					g.awaitCore()
 				}
 			}
-			if !b.done || most > outputMax+1<<20 {
+			if !b.done || most > maxOutputBytes+1<<20 {
 				t.Fatalf("done %v after %d bytes of output", b.done, most)
 			}
 			g.run()

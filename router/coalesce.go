@@ -95,11 +95,11 @@ func (f *flusher) run(r *Router) {
 			for _, c := range conns {
 				s := c.lock()
 				s.flushDue = false
-				s.readyOut()
+				s.ensureOutputBuffer()
 				s.flushAndUnlock(b)
 			}
 			b.run()
-			b.done()
+			b.release()
 			clear(conns)
 		}
 	}
@@ -124,7 +124,7 @@ const (
 )
 
 // writePolicy returns the policy for the writes that the connection's current read causes.
-func (c *reader) writePolicy() writePolicy {
+func (c *connReader) writePolicy() writePolicy {
 	switch {
 	case !c.coalesce:
 		return writeAtOnce
@@ -135,9 +135,9 @@ func (c *reader) writePolicy() writePolicy {
 }
 
 // flushSoonAndUnlock is flushAndUnlock, unless the batch may leave the write to the flusher.
-func (c *sender) flushSoonAndUnlock(b *batch) {
+func (c *lockedConn) flushSoonAndUnlock(b *batch) {
 	mayWait := b.writes == coalesceAll || (b.writes == coalesceClients && !c.o.Role.OfRouters())
-	if !mayWait || c.writing || c.dead || c.cutWhenOut || len(c.eng.Out) >= coalesceBelow || len(c.eng.Urgent) > 0 || c.eng.CloseSent() {
+	if !mayWait || c.writing || c.dead || c.cutAfterFlush || len(c.eng.Out) >= coalesceBelow || len(c.eng.Urgent) > 0 || c.eng.CloseSent() {
 		c.flushAndUnlock(b)
 		return
 	}

@@ -57,8 +57,8 @@ func TestBusyRouterCoalescesWritesInOrder(t *testing.T) {
 	if *writes != 1 {
 		t.Errorf("%d writes for 60 reads, want 1", *writes)
 	}
-	r.say(0, len(r.got)-1, amqp.StateAccepted, true)
-	wantSaid(t, all, "accepted settled")
+	r.sendDisposition(0, len(r.got)-1, amqp.StateAccepted, true)
+	wantDispositions(t, all, "accepted settled")
 }
 
 func TestBusyRouterWritesLargeOutputAtOnce(t *testing.T) {
@@ -105,7 +105,7 @@ func TestBusyRouterLosesAConnectionWithDelayedOutput(t *testing.T) {
 	g.run()
 	r.p.die()
 	g.resume()
-	wantSaid(t, []*sent{x}, "modified failed settled")
+	wantDispositions(t, []*sent{x}, "modified failed settled")
 }
 
 func TestBusyRouterSendsHeartbeatsWithoutTheFlusher(t *testing.T) {
@@ -138,7 +138,7 @@ func TestBusyRouterIsolatesSlowConsumers(t *testing.T) {
 					g.run()
 				}
 				slow.stall()
-				slow.later(standAfter)
+				slow.later(unwritableAfter)
 				s.wantCredit(t, 250, false)
 				way.on(slow)
 				g.run()
@@ -168,7 +168,7 @@ func TestControlTrafficIsNeverDelayed(t *testing.T) {
 		from.in.coalesce = true
 		b := g.r.newBatch()
 		b.writes = from.in.writePolicy()
-		b.touch(to)
+		b.scheduleFlush(to)
 		b.run()
 		s := to.lock()
 		if s.flushDue != tt.delayed {

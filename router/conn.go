@@ -26,63 +26,63 @@ type Conn struct {
 	routerCapacity uint32 // credit given on each link from another router
 	wire           Wire
 	shard          *shard
-	born           int64 // nanoseconds on the router's clock
+	createdAt      int64 // nanoseconds on the router's clock
 
 	messageLog  frametext.MessageFields
 	linkAccount budget.Account // charged for the connection's sessions and links
 	account     budget.Account // charged for data queued for the peer and for the peer's incomplete messages
 
-	slot       atomic.Int32 // hint: the index in batch.work where this connection was last found
-	lastRead   atomic.Int64 // nanoseconds on the router's clock
-	lastNews   atomic.Int64 // like lastRead, but ignores reads of a lone heartbeat frame
-	lastWrite  atomic.Int64
-	trace      atomic.Bool                // log every frame
-	heartbeat  atomic.Int64               // longest allowed gap between outgoing frames, in nanoseconds; 0 = no limit
-	frameSince atomic.Int64               // when the incomplete incoming frame started; 0 = there is none
-	expired    atomic.Pointer[amqp.Error] // the timeout or limit that made the router end the connection
-	killed     atomic.Bool
-	seenOff    atomic.Bool  // closed so that the client reconnects
-	lookAt     atomic.Int64 // when checkSlowConsumers must run next; 0 = never
-	laneDue    atomic.Int64 // when expireLaneWaits must run next; 0 = never
+	workHint           atomic.Int32 // hint: the index in batch.work where this connection was last found
+	lastRead           atomic.Int64 // nanoseconds on the router's clock
+	lastNonEmptyRead   atomic.Int64 // like lastRead, but ignores reads of a lone heartbeat frame
+	lastWrite          atomic.Int64
+	trace              atomic.Bool                // log every frame
+	heartbeat          atomic.Int64               // longest allowed gap between outgoing frames, in nanoseconds; 0 = no limit
+	partialFrameSince  atomic.Int64               // when the incomplete incoming frame started; 0 = there is none
+	abortReason        atomic.Pointer[amqp.Error] // the timeout or limit that made the router end the connection
+	killed             atomic.Bool
+	closedForReconnect atomic.Bool  // closed so that the client reconnects
+	slowCheckDue       atomic.Int64 // when checkSlowConsumers must run next; 0 = never
+	laneDue            atomic.Int64 // when expireLaneWaits must run next; 0 = never
 
-	remote atomic.Pointer[remote] // peerBeforeOpen until the peer's open is accepted
+	remote atomic.Pointer[remotePeer] // peerBeforeOpen until the peer's open is accepted
 
 	// fixedWindow reports that sessions have an incoming window of a configured size. It is set before the first session begins.
-	windowed bool
+	fixedWindow bool
 
-	in reader // owned by the goroutine that reads the connection
+	in connReader // owned by the goroutine that reads the connection
 
 	mu  sync.Mutex
-	out sender // guarded by mu; obtained through lock
+	out lockedConn // guarded by mu; obtained through lock
 
-	near *neighbour // of an inter-router connection; owned by the core
-	told tracking   // the addresses reported to an edge router; owned by the core
+	neighbour      *neighbour  // of an inter-router connection; owned by the core
+	reportedToEdge edgeTracker // the addresses reported to an edge router; owned by the core
 
 	anonymous anonymousBindings // owned by the core
 
 	timer timerEntry // owned by Router.timers
 
 	// Owned by the timer goroutine.
-	keptThen int64 // the account's balance when the memory budget was last found full
-	stands   int   // consecutive checks at which that balance had not fallen
+	chargedAtLastCheck    int64 // the account's balance when the memory budget was last found full
+	checksWithoutProgress int   // consecutive checks at which that balance had not fallen
 }
 
 // remotePeer holds the contents of the peer's open frame and the policy that applies to the peer. It is immutable.
-type remote struct {
-	container   string
-	properties  amqp.Map
-	vhost       string
-	policyVhost string   // vhost if a policy admitted the peer, otherwise ""; the peer cannot forge it
-	rights      *Rights  // nil = unrestricted
-	denials     *Denials // set together with rights
-	maxSessions uint32   // limit from policy; 0 = the listener's limit
-	tenant      address.Space
-	cost        uint32 // the larger of the two ends' costs (RT E3)
-	streams     bool   // the peer offers streaming links (IR 1.4)
+type remotePeer struct {
+	container         string
+	properties        amqp.Map
+	vhost             string
+	policyVhost       string   // vhost if a policy admitted the peer, otherwise ""; the peer cannot forge it
+	rights            *Rights  // nil = unrestricted
+	denials           *Denials // set together with rights
+	maxSessions       uint32   // limit from policy; 0 = the listener's limit
+	tenant            address.Space
+	cost              uint32 // the larger of the two ends' costs (RT E3)
+	offersStreamLinks bool   // the peer offers streaming links (IR 1.4)
 }
 
 // peerBeforeOpen is the value of Conn.remote until the peer's open is accepted.
-var nobody = new(remote)
+var peerBeforeOpen = new(remotePeer)
 
 // maxSessions is the upper bound on the sessions of one connection (CFG 3.2).
 const maxSessions = 32768
@@ -93,10 +93,10 @@ const linkCapacity = 250
 // NewConn adds a connection that has completed the AMQP header exchange. An outgoing connection sends its open at once (CFG L9).
 func (r *Router) NewConn(o ConnOptions, w Wire) *Conn {
 	now := r.now()
-	c := &Conn{r: r, o: o, wire: w, born: now, messageLog: frametext.ParseMessageFields(o.MessageLog), account: budget.Account{Budget: &r.budget}, linkAccount: budget.Account{Budget: &r.linkRoom}}
+	c := &Conn{r: r, o: o, wire: w, createdAt: now, messageLog: frametext.ParseMessageFields(o.MessageLog), account: budget.Account{Budget: &r.budget}, linkAccount: budget.Account{Budget: &r.linkBudget}}
 	c.in.Conn, c.out.Conn = c, c
 	c.shard = &r.shards[r.nextShard.Add(1)%uint64(len(r.shards))]
-	c.remote.Store(nobody)
+	c.remote.Store(peerBeforeOpen)
 	c.lastRead.Store(now)
 	c.lastWrite.Store(now)
 	c.routerCapacity = o.LinkCapacity
@@ -112,7 +112,7 @@ func (r *Router) NewConn(o ConnOptions, w Wire) *Conn {
 	if o.MaxSessions == 0 || o.MaxSessions > maxSessions {
 		c.o.MaxSessions = maxSessions
 	}
-	c.windowed = o.MaxSessionFrames != 0
+	c.fixedWindow = o.MaxSessionFrames != 0
 	c.out.eng = amqp.NewConn(amqp.ConnConfig{
 		ContainerID:         r.opts.ID,
 		Hostname:            o.Hostname,
@@ -123,8 +123,8 @@ func (r *Router) NewConn(o ConnOptions, w Wire) *Conn {
 		DesiredCapabilities: openCapabilities,
 		Properties:          r.openProperties(&c.o),
 		SessionFrames:       o.MaxSessionFrames,
-	}, engine{c})
-	r.traceNew(c)
+	}, frameHandler{c})
+	r.applyProtocolTrace(c)
 	r.addConn(c)
 	r.timers.set(c, r.nextTick(c))
 	return c
@@ -162,7 +162,7 @@ func (c *Conn) Start() {
 	s.eng.Open()
 	s.flushAndUnlock(b)
 	b.run()
-	b.done()
+	b.release()
 }
 
 // Close sends a close frame with the error e, which may be nil. The socket is cut when the peer has answered or the transport times
@@ -175,7 +175,7 @@ func (c *Conn) Close(e *amqp.Error) {
 	}
 	s.flushAndUnlock(b)
 	b.run()
-	b.done()
+	b.release()
 }
 
 // Disallowed returns the reason why policy ended the connection, at its open or later, or nil. Only the reader goroutine may call
@@ -183,21 +183,21 @@ func (c *Conn) Close(e *amqp.Error) {
 func (c *Conn) Disallowed() *Disallowed { return c.in.disallowed }
 
 // SeenOff reports whether the router closed the connection so that the client reconnects.
-func (c *Conn) SeenOff() bool { return c.seenOff.Load() }
+func (c *Conn) SeenOff() bool { return c.closedForReconnect.Load() }
 
 // Error returns the error that ended the connection. It is nil while the connection is open and after a close without an error.
 func (c *Conn) Error() *amqp.Error {
 	if c.in.failed != nil {
 		return c.in.failed
 	}
-	return c.expired.Load()
+	return c.abortReason.Load()
 }
 
 // Number returns the connection's number, which log lines show as [Cn].
 func (c *Conn) Number() uint64 { return c.o.ID }
 
 // HasOpened reports whether the peer's open has been accepted.
-func (c *Conn) HasOpened() bool { return c.remote.Load() != nobody }
+func (c *Conn) HasOpened() bool { return c.remote.Load() != peerBeforeOpen }
 
 // Done reports to the router that the socket is closed. All links of the connection are lost (RT 2.9).
 func (c *Conn) Done() {
@@ -208,36 +208,36 @@ func (c *Conn) Done() {
 	c.Begin()
 	snd := c.lock()
 	for snd.writing { // wait for the final write, on which the owner has set a deadline
-		snd.writerGone = make(chan struct{})
-		gone := snd.writerGone
+		snd.writeDone = make(chan struct{})
+		gone := snd.writeDone
 		snd.unlock()
 		<-gone
 		c.lock()
 	}
-	engine{c}.left()
+	frameHandler{c}.releaseAdmission()
 	snd.dead = true
 	var lost []*amqp.Session
 	snd.eng.Sessions(func(s *amqp.Session) { lost = append(lost, s) })
 	for _, s := range lost {
-		engine{c}.loseSession(s)
+		frameHandler{c}.closeSessionLinks(s)
 	}
 	snd.eng.Out, snd.spare = nil, nil
 	snd.chargeOutput()
 	snd.linkAccount.Charge(-int(snd.linkAccount.Used.Load()))
-	snd.waiting, snd.waited, snd.lanes, snd.committing, snd.watched, snd.heeded, snd.free = nil, nil, nil, nil, nil, nil, nil
+	snd.blockedLinks, snd.blockedSpare, snd.lanes, snd.readyCommits, snd.stallWatch, snd.unresponsiveWatch, snd.freeDeliveries = nil, nil, nil, nil, nil, nil, nil
 	snd.unlock()
 	c.r.timers.remove(c) // a dead connection sets no further timers
-	c.in.carryOut()
+	c.in.runBatch()
 	c.End()
 	c.r.removeConn(c, c.HasOpened())
 }
 
 // RemoteOpen answers the peer's open.
-func (e engine) RemoteOpen(o *amqp.Open) *amqp.Error {
+func (e frameHandler) RemoteOpen(o *amqp.Open) *amqp.Error {
 	c := e.Conn
 	o = o.Clone()
 	c.out.eng.Remote = o
-	peer := &remote{container: o.ContainerID, cost: max(c.o.Cost, 1), streams: slices.Contains(o.OfferedCapabilities.Symbols(), capStreaming)}
+	peer := &remotePeer{container: o.ContainerID, cost: max(c.o.Cost, 1), offersStreamLinks: slices.Contains(o.OfferedCapabilities.Symbols(), capStreaming)}
 	if v, err := o.Properties.Value(); err == nil {
 		peer.properties, _ = v.(amqp.Map)
 	}
@@ -256,7 +256,7 @@ func (e engine) RemoteOpen(o *amqp.Open) *amqp.Error {
 			}
 		}
 	}
-	if !e.admit(o, peer) {
+	if !e.admitConnection(o, peer) {
 		return nil
 	}
 	peer.vhost = cmp.Or(peer.vhost, c.o.PolicyVhost, o.Hostname.V)
@@ -275,12 +275,12 @@ func (e engine) RemoteOpen(o *amqp.Open) *amqp.Error {
 		c.r.timers.set(c, c.r.nextTick(c))
 	}
 	if !c.out.eng.OpenSent() {
-		c.out.readyOut()
+		c.out.ensureOutputBuffer()
 		c.out.eng.Open()
 	}
 	c.remote.Store(peer)
-	c.r.NoteEvent(c.peer(ConnectionOpened, ""))
-	c.in.b.touch(c)
+	c.r.NoteEvent(c.peerEvent(ConnectionOpened, ""))
+	c.in.b.scheduleFlush(c)
 	c.in.b.post(event{kind: eventCall, call: func(r *core) { r.connOpened(c) }})
 	if c.o.Role == RoleInterRouter && c.r.opts.Mode == Interior {
 		c.in.b.post(event{kind: eventCall, call: func(r *core) { r.openNeighbour(c) }})
@@ -296,7 +296,7 @@ func (e engine) RemoteOpen(o *amqp.Open) *amqp.Error {
 }
 
 // openedText returns the log text for an opened connection (CFG G14).
-func (c *Conn) openedText(p *remote) string {
+func (c *Conn) openedText(p *remotePeer) string {
 	dir, encrypted, auth, user := "out", "no", "no", "(null)"
 	if c.o.Incoming {
 		dir = "in"
@@ -311,13 +311,13 @@ func (c *Conn) openedText(p *remote) string {
 		user = c.o.User
 	}
 	return fmt.Sprintf("Connection Opened: dir=%s host=%s vhost=%s encrypted=%s auth=%s user=%s container_id=%s props=%s",
-		dir, c.o.Host, p.tenant, encrypted, auth, user, p.container, propsText(p.properties))
+		dir, c.o.Host, p.tenant, encrypted, auth, user, p.container, formatProperties(p.properties))
 }
 
 // maxLoggedProperties limits the text of a peer's properties in the log, in bytes.
-const propsMax = 4096
+const maxLoggedProperties = 4096
 
-func propsText(m amqp.Map) string {
+func formatProperties(m amqp.Map) string {
 	if len(m) == 0 {
 		return ""
 	}
@@ -327,29 +327,29 @@ func propsText(m amqp.Map) string {
 			s = append(s, ", "...)
 		}
 		s = append(append(append(s, frametext.Value(e.Key)...), '='), frametext.Value(frametext.MaskSecret(e))...)
-		if len(s) > propsMax {
-			return safetext.Truncate(string(s), propsMax) + "...}"
+		if len(s) > maxLoggedProperties {
+			return safetext.Truncate(string(s), maxLoggedProperties) + "...}"
 		}
 	}
 	return string(append(s, '}'))
 }
 
-func (e engine) RemoteClose(cl *amqp.Close) {
+func (e frameHandler) RemoteClose(cl *amqp.Close) {
 	c := e.Conn
-	e.left() // before the peer can see that its close has arrived
+	e.releaseAdmission() // before the peer can see that its close has arrived
 	if cl.Error != nil {
 		ce := *cl.Error
 		c.in.failed = &amqp.Error{Condition: ce.Condition, Description: ce.Description}
 	}
 	var lost []*amqp.Session
 	c.out.eng.Sessions(func(s *amqp.Session) { lost = append(lost, s) })
-	c.out.orderly = cl.Error == nil || (c.o.Role.OfRouters() && cl.Error.Description == ShuttingDown)
+	c.out.closingCleanly = cl.Error == nil || (c.o.Role.OfRouters() && cl.Error.Description == ShuttingDown)
 	for _, s := range lost {
-		e.loseSession(s)
+		e.closeSessionLinks(s)
 	}
-	c.out.orderly = false
+	c.out.closingCleanly = false
 	c.in.closed = true
-	c.out.cutWhenOut = true
-	c.in.b.touch(c)
+	c.out.cutAfterFlush = true
+	c.in.b.scheduleFlush(c)
 	c.in.b.post(event{kind: eventCall, call: func(r *core) { r.connClosed(c) }})
 }

@@ -8,34 +8,34 @@ import (
 
 // nextTick returns the connection's earliest deadline, or 0 if it has none.
 func (r *Router) nextTick(c *Conn) int64 {
-	at := sooner(c.lookAt.Load(), c.laneDue.Load())
+	at := earlierDeadline(c.slowCheckDue.Load(), c.laneDue.Load())
 	if c.o.IdleTimeout > 0 {
-		awake := r.awake.Load()
-		at = sooner(at, max(c.lastRead.Load(), awake)+int64(c.o.IdleTimeout))
-		if since := c.frameSince.Load(); since != 0 {
-			at = sooner(at, max(since, awake)+frameIdles*int64(c.o.IdleTimeout))
+		awake := r.resumedAt.Load()
+		at = earlierDeadline(at, max(c.lastRead.Load(), awake)+int64(c.o.IdleTimeout))
+		if since := c.partialFrameSince.Load(); since != 0 {
+			at = earlierDeadline(at, max(since, awake)+frameIdleTimeouts*int64(c.o.IdleTimeout))
 		}
 	}
 	if hb := c.heartbeat.Load(); hb > 0 {
-		at = sooner(at, c.lastWrite.Load()+hb)
+		at = earlierDeadline(at, c.lastWrite.Load()+hb)
 	}
 	return at
 }
 
 // tick handles the connection's deadlines, and returns the next one in nanoseconds on the router's clock.
 func (c *Conn) tick(now int64) (next int64) {
-	if c.expired.Load() != nil { // the close frame was not written in time
+	if c.abortReason.Load() != nil { // the close frame was not written in time
 		c.wire.Cut()
 		return 0
 	}
-	if why := c.silence(now); why != "" {
+	if why := c.idleTimeoutReason(now); why != "" {
 		// Unread data means that this router is late, not the peer. The reader records the time before it empties the socket, so
 		// the timeout is checked again after the socket is found empty.
 		if c.wire.Unread() {
-			return now + int64(lateReader)
+			return now + int64(lateReaderGrace)
 		}
-		if why = c.silence(now); why != "" {
-			return c.timeOut(why, now)
+		if why = c.idleTimeoutReason(now); why != "" {
+			return c.closeTimedOut(why, now)
 		}
 	}
 	if hb := c.heartbeat.Load(); hb > 0 && now-c.lastWrite.Load() >= hb {
@@ -47,49 +47,49 @@ func (c *Conn) tick(now int64) (next int64) {
 		c.lastWrite.Store(now)
 		s.flushAndUnlock(b)
 		b.run()
-		b.done()
+		b.release()
 	}
-	c.lookAtStalls(now)
-	c.openLanes(now)
+	c.checkSlowConsumers(now)
+	c.expireLaneWaits(now)
 	return c.r.nextTick(c)
 }
 
 // lateReaderGrace postpones the idle timeout of a connection whose socket has unread data.
-const lateReader = 100 * time.Millisecond
+const lateReaderGrace = 100 * time.Millisecond
 
 // idleTimeoutReason returns why the connection has timed out, or "" if it has not (CFG L10). Time during which the router itself
 // was suspended does not count.
-func (c *Conn) silence(now int64) string {
+func (c *Conn) idleTimeoutReason(now int64) string {
 	idle := int64(c.o.IdleTimeout)
 	if idle == 0 {
 		return ""
 	}
-	awake := c.r.awake.Load()
+	awake := c.r.resumedAt.Load()
 	if now-max(c.lastRead.Load(), awake) >= idle {
 		return "local-idle-timeout expired"
 	}
-	if since := c.frameSince.Load(); since != 0 && now-max(since, awake) >= frameIdles*idle {
+	if since := c.partialFrameSince.Load(); since != 0 && now-max(since, awake) >= frameIdleTimeouts*idle {
 		return "frame not complete in time"
 	}
 	return ""
 }
 
 // frameIdleTimeouts is the number of idle timeouts within which a frame must be complete (CFG R33).
-const frameIdles = 10
+const frameIdleTimeouts = 10
 
 // closeTimedOut sends a close frame and drops the socket without waiting for the peer's reply (CFG L10). It returns the deadline
 // for writing that frame.
-func (c *Conn) timeOut(why string, now int64) (next int64) {
+func (c *Conn) closeTimedOut(why string, now int64) (next int64) {
 	e := &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded, Description: why}
-	c.expired.Store(e)
+	c.abortReason.Store(e)
 	b := c.r.newBatch()
 	s := c.lock()
 	s.eng.Close(e)
 	stuck := s.writing
-	s.cutWhenOut = true
+	s.cutAfterFlush = true
 	s.flushAndUnlock(b)
 	b.run()
-	b.done()
+	b.release()
 	if stuck {
 		c.wire.Cut()
 	}

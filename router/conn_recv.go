@@ -12,25 +12,25 @@ import (
 // more than everything else. Input runs the engine over all bytes read, while Transfer only collects the messages. routeBuffered
 // then registers them and chooses their destinations, and runBatch visits each destination once. Follow does this early where
 // routed links require it to preserve order.
-type reader struct {
+type connReader struct {
 	*Conn
-	b      *batch
-	failed *amqp.Error
-	closed bool   // a close frame was received or sent
-	ended  bool   // Done was called
-	parts  int    // bytes held for incomplete messages
-	more   bool   // the last transfer frame had the more flag
-	round  uint32 // counts the calls of routeBuffered that had messages
+	b            *batch
+	failed       *amqp.Error
+	closed       bool   // a close frame was received or sent
+	ended        bool   // Done was called
+	partialBytes int    // bytes held for incomplete messages
+	more         bool   // the last transfer frame had the more flag
+	round        uint32 // counts the calls of routeBuffered that had messages
 
 	slot         readSlot
 	borrowed     *[readBufferSize]byte // between BorrowBuffer and ReturnBuffer
 	coalesce     bool                  // the shard was busy at BorrowBuffer
-	joining      inPlace
-	sparePartial *partial
+	joining      inPlaceMessage
+	sparePartial *partialDelivery
 
-	tracing    *Tracing    // snapshot for the current read; nil = tracing is off
-	disallowed *Disallowed // policy has ended the connection
-	leave      func()      // removes the connection from the policy's counts
+	tracing     *Tracing    // snapshot for the current read; nil = tracing is off
+	disallowed  *Disallowed // policy has ended the connection
+	leavePolicy func()      // removes the connection from the policy's counts
 }
 
 // Begin prepares the connection for a burst of Input calls. End must follow when the socket has no more data for now. Between the
@@ -39,7 +39,7 @@ func (c *Conn) Begin() {
 	if c.in.b == nil {
 		c.in.b = c.r.newBatch()
 	} else {
-		c.in.b.at(c.r.now())
+		c.in.b.setTime(c.r.now())
 	}
 	c.lastRead.Store(c.in.b.now)
 	c.in.tracing = c.r.tracing.Load()
@@ -56,7 +56,7 @@ func (c *Conn) Begin() {
 // End releases the buffers that Begin acquired.
 func (c *Conn) End() {
 	if c.in.b != nil {
-		c.in.b.done()
+		c.in.b.release()
 		c.in.b = nil
 	}
 }
@@ -68,7 +68,7 @@ func (c *Conn) Unfinished() bool { return c.in.more }
 var ErrClosed = errors.New("connection closed")
 
 // emptyFrameSize is the size of a heartbeat frame, in bytes.
-const emptyFrame = 8
+const emptyFrameSize = 8
 
 // Input processes the complete frames at the start of buf and returns their total size. It does not retain buf. After an error the
 // caller must stop reading; the router sends any close frame and then cuts the socket.
@@ -76,13 +76,13 @@ func (c *Conn) Input(buf []byte) (n int, err error) {
 	c.in.b.writes = c.in.writePolicy()
 	n, err = c.out.eng.Input(buf)
 	c.in.leaveReadBuffer()
-	if n > emptyFrame {
-		c.lastNews.Store(c.in.b.now)
+	if n > emptyFrameSize {
+		c.lastNonEmptyRead.Store(c.in.b.now)
 	}
-	c.in.noteRest(len(buf)-n, n > 0)
-	c.in.routeRead()
-	c.in.carryOut()
-	c.in.releaseGathered()
+	c.in.notePartialFrame(len(buf)-n, n > 0)
+	c.in.routeBuffered()
+	c.in.runBatch()
+	c.in.releaseRetained()
 	if len(c.in.b.links) > 0 {
 		c.in.renewWindows()
 	}
@@ -94,7 +94,7 @@ func (c *Conn) Input(buf []byte) (n int, err error) {
 			e = &amqp.Error{Condition: amqp.ErrCondInternalError, Description: err.Error()}
 		}
 		if c.out.eng.Beyond {
-			c.in.denySession(e)
+			c.in.noteSessionDenied(e)
 		}
 		c.in.fail(e)
 		return n, e
@@ -107,14 +107,14 @@ func (c *Conn) Input(buf []byte) (n int, err error) {
 
 // runBatch performs the work and the core events that this read has caused. Events go first, so that the core's replies share the
 // same writes. It loops because running the batch can add events, which the core must see only after that work.
-func (c *reader) carryOut() {
+func (c *connReader) runBatch() {
 	for {
 		if len(c.b.events) > 0 {
-			if c.b.parted { // the reader is about to wait for the core
+			if c.b.detachPending { // the reader is about to wait for the core
 				c.shard.gate.yield(&c.slot)
 			}
 			c.b.writes = writeAtOnce // the core may have output for other routers
-			c.r.decide(c.b)
+			c.r.submitEvents(c.b)
 		}
 		c.b.run()
 		if len(c.b.events) == 0 {
@@ -125,13 +125,13 @@ func (c *reader) carryOut() {
 
 // notePartialFrame records when the incomplete frame at the end of the input started. rest is its size so far. first reports that
 // complete frames preceded it, so it started in this read.
-func (c *reader) noteRest(rest int, first bool) {
-	since := c.frameSince.Load()
+func (c *connReader) notePartialFrame(rest int, first bool) {
+	since := c.partialFrameSince.Load()
 	switch {
 	case rest == 0 && since != 0:
-		c.frameSince.Store(0)
+		c.partialFrameSince.Store(0)
 	case rest > 0 && (first || since == 0):
-		c.frameSince.Store(c.b.now)
+		c.partialFrameSince.Store(c.b.now)
 	}
 }
 
@@ -143,50 +143,50 @@ func (c *Conn) Fail(e *amqp.Error) {
 	c.End()
 }
 
-func (c *reader) fail(e *amqp.Error) {
+func (c *connReader) fail(e *amqp.Error) {
 	c.failed = e
 	s := c.lock()
 	s.eng.Close(e)
-	s.cutWhenOut = true
+	s.cutAfterFlush = true
 	s.flushAndUnlock(c.b)
 	c.b.run()
 }
 
 // frameHandler implements the callbacks through which the AMQP engine passes frames to the router.
-type engine struct{ *Conn }
+type frameHandler struct{ *Conn }
 
-func (e engine) Lock()   { e.mu.Lock() }
-func (e engine) Unlock() { e.mu.Unlock() }
+func (e frameHandler) Lock()   { e.mu.Lock() }
+func (e frameHandler) Unlock() { e.mu.Unlock() }
 
 // Flush routes the messages read so far. It does not write if only replies are pending.
-func (e engine) Flush() {
-	e.in.routeRead()
-	if e.in.b.busy() {
+func (e frameHandler) Flush() {
+	e.in.routeBuffered()
+	if e.in.b.hasWork() {
 		e.in.b.run()
 	}
 }
 
 // Follow makes the next frame follow everything that preceded it on routed links: buffered complete messages, and detaches, which
 // the core forwards.
-func (e engine) Follow(*amqp.Session) {
+func (e frameHandler) Follow(*amqp.Session) {
 	b := e.in.b
-	if b.ordered {
-		e.in.routeRead()
+	if b.hasRoutedMessages {
+		e.in.routeBuffered()
 	}
-	if b.parted {
+	if b.detachPending {
 		b.run() // work from before the detach goes first
 		if len(b.events) > 0 {
-			e.in.carryOut()
+			e.in.runBatch()
 		}
-		b.parted = false
+		b.detachPending = false
 	}
 }
 
 // maxBatchMessages limits the messages that are parsed before they are routed.
-const maxBatch = 1024
+const maxBatchMessages = 1024
 
 // Transfer handles one transfer frame. It runs on the reader goroutine, without the lock.
-func (e engine) Transfer(l *amqp.Link, t *amqp.Transfer, payload []byte) *amqp.Error {
+func (e frameHandler) Transfer(l *amqp.Link, t *amqp.Transfer, payload []byte) *amqp.Error {
 	c := e.Conn
 	in, ok := l.Owner.(*inLink)
 	if !ok {
@@ -194,8 +194,8 @@ func (e engine) Transfer(l *amqp.Link, t *amqp.Transfer, payload []byte) *amqp.E
 	}
 	c.in.more = t.More
 	in.sess.frameSize += (len(payload) - in.sess.frameSize) >> 3
-	if p := in.partial; len(payload) > in.limit || (p != nil && p.size+len(payload) > in.limit) {
-		c.in.refuseLong(in, t)
+	if p := in.partial; len(payload) > in.sizeLimit || (p != nil && p.size+len(payload) > in.sizeLimit) {
+		c.in.refuseOversized(in, t)
 		return nil
 	}
 	if !in.listed {
@@ -210,38 +210,38 @@ func (e engine) Transfer(l *amqp.Link, t *amqp.Transfer, payload []byte) *amqp.E
 		tag = []byte{} // forward the sender's tag even if it is empty (RT F86)
 	}
 	if in.pair != nil {
-		if c.in.b.parted || p != nil || t.More {
+		if c.in.b.detachPending || p != nil || t.More {
 			e.Follow(l.Session)
 		}
-		c.in.b.ordered = true
+		c.in.b.hasRoutedMessages = true
 	}
 	if p == nil {
-		state, _ := relayed(t.State) // RT F72, F73
-		if in.router {
-			in.owed++
+		state, _ := relayedState(t.State) // RT F72, F73
+		if in.fromRouter {
+			in.owedCredit++
 		}
 		if t.Aborted {
-			c.in.b.unsent(in)
+			c.in.b.refundAborted(in)
 			return nil
 		}
 		if !t.More {
-			m := c.in.b.message()
+			m := c.in.b.addMessage()
 			m.in, m.id, m.settled = in, amqp.Serial(t.DeliveryID.V), t.Settled.V
 			m.format, m.state, m.payload, m.tag = t.MessageFormat.V, state, payload, tag
-			c.in.parse(m)
+			c.in.parseMessage(m)
 			return nil
 		}
 		p = c.in.newPartial()
-		*p = partial{in: in, since: c.in.b.now, id: amqp.Serial(t.DeliveryID.V), format: t.MessageFormat.V, state: state, tag: tag}
-		in.begin(p)
+		*p = partialDelivery{in: in, startedAt: c.in.b.now, id: amqp.Serial(t.DeliveryID.V), format: t.MessageFormat.V, state: state, tag: tag}
+		in.beginPartial(p)
 	}
-	c.in.takePart(in, p, t, payload)
+	c.in.handlePartialFrame(in, p, t, payload)
 	return nil
 }
 
 // routeBuffered routes the messages collected so far. It first registers all unsettled ones under one lock, so that no disposition
 // can arrive for an unregistered delivery.
-func (c *reader) routeRead() {
+func (c *connReader) routeBuffered() {
 	b := c.b
 	if len(b.messages) == 0 {
 		return
@@ -249,62 +249,62 @@ func (c *reader) routeRead() {
 	s := c.lock()
 	for i := range b.messages {
 		m := &b.messages[i]
-		m.find()
+		m.lookUpForwarding()
 		m.in.inRead++
-		s.arrive(m, b)
-		if s.transactions != nil && m.in.pair != nil && m.in.pair.commits {
+		s.recordArrival(m, b)
+		if s.transactions != nil && m.in.pair != nil && m.in.pair.toCoordinator {
 			s.vetoCommit(m, b)
 		}
 	}
 	c.round++
 	for _, in := range b.links {
-		in.spent(in.l.CreditOut(), b.now)
+		in.noteZeroCredit(in.l.CreditOut(), b.now)
 		if in.direct != nil && in.l.Overdrawn() { // a peer that mistakes revoked credit for unlimited credit needs a flow
 			s.updateCredit(in)
-			b.touch(c.Conn)
+			b.scheduleFlush(c.Conn)
 		}
 	}
 	s.unlock()
 	for i := range b.messages {
 		m := &b.messages[i]
-		c.route(m)
+		c.routeMessage(m)
 		if m.span != nil {
-			m.span.letGo()
+			m.span.unref()
 		}
 	}
 	for _, in := range b.links {
 		in.inRead = 0
-		in.run, in.balanced = 0, 0
-		in.runTo, in.runAddr, in.runTrack = nil, nil, nil
+		in.runLeft, in.balanced = 0, 0
+		in.runTo, in.runAddr, in.runInFlight = nil, nil, nil
 	}
 	clear(b.messages)
 	clear(b.legs)
-	b.messages, b.legs, b.ordered = b.messages[:0], b.legs[:0], false
+	b.messages, b.legs, b.hasRoutedMessages = b.messages[:0], b.legs[:0], false
 }
 
 // recordArrival counts a message that has arrived or started to arrive. It registers an unsettled one in its session and link,
 // which must happen before any copy is sent.
-func (c *sender) arrive(m *message, b *batch) {
+func (c *lockedConn) recordArrival(m *message, b *batch) {
 	in := m.in
 	c.counts.LastDelivery = b.now
 	in.counts.Deliveries++
 	if in.direct != nil || m.route != nil || m.state != nil {
-		c.steer(m, b)
+		c.assignBrokerLink(m, b)
 	}
 	if m.settled {
-		in.counts.countSettled(m.wanted(), b.second)
+		in.counts.countPresettled(m.hasConsumer(), b.second)
 		return
 	}
 	var d *delivery
-	if n := len(c.free); n > 0 {
-		d = c.free[n-1]
-		c.free = c.free[:n-1]
+	if n := len(c.freeDeliveries); n > 0 {
+		d = c.freeDeliveries[n-1]
+		c.freeDeliveries = c.freeDeliveries[:n-1]
 	} else {
 		d = new(delivery)
 	}
-	d.in, d.id, d.at = in, m.id, b.second
-	if m.part {
-		d.arriving = new(arriving)
+	d.in, d.id, d.arrivedAt = in, m.id, b.second
+	if m.incomplete {
+		d.arriving = new(deferredSettlement)
 	}
 	d.prev = in.last
 	if d.prev == nil {
@@ -314,9 +314,9 @@ func (c *sender) arrive(m *message, b *batch) {
 	}
 	in.last, m.d = d, d
 	if m.span != nil {
-		c.follow(d, m.span)
+		c.attachSpan(d, m.span)
 	}
 	in.counts.Unsettled++
-	in.sess.inSaid.enter(d.id)
+	in.sess.inDispositionCache.invalidate(d.id)
 	in.sess.in.Put(d.id, d)
 }

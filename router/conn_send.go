@@ -13,44 +13,44 @@ import (
 // A goroutine that has output for the peer sends it directly, so no other goroutine needs to be woken. It calls lock, then
 // ensureOutputBuffer, encodes with transmit or a similar method, and ends with flushAndUnlock. A goroutine that ends with unlock
 // instead must call batch.scheduleFlush if it has produced output.
-type sender struct {
+type lockedConn struct {
 	*Conn
-	eng        *amqp.Conn
-	counts     ConnectionCounts
-	spare      []byte    // the output buffer not in use
-	boxes      []*[]byte // empty pointers for putBuffer; see outputBuffers
-	writing    bool      // a goroutine is writing a buffer taken from eng.Out
-	flushDue   bool      // the connection is in its flusher's list
-	inWrite    int       // size of the buffer being written
-	outKept    int       // bytes of output charged to the account
-	dead       bool      // the socket accepts no more output
-	cutWhenOut bool      // cut the socket once all output is written
-	tags       uint64    // the last delivery tag generated
-	free       []*delivery
-	spans      map[*delivery]*Span        // trace spans of unsettled incoming deliveries
-	waiting    []*outLink                 // links whose queue waits for output space or session window
-	waited     []*outLink                 // an empty slice, swapped with blockedLinks to avoid allocation
-	lanes      []*session                 // sessions whose lane has waiting entries
-	committing []*outLink                 // links to coordinators whose commit no longer has to wait
-	own        [sessionClasses][]*session // sessions that the router began; may include ended ones
-	lone       []*session                 // sessions dedicated to a single link
-	streams    streamLinks                // to another router
-	places     [2]int                     // the peer's links that count towards its limits: senders, then receivers
-	leaving    bool                       // the peer's senders get no more credit
-	undrained  bool                       // the peer ended a session when asked to drain a link
-	watched    []*outLink                 // links to check for a stall
-	heeded     []*outLink                 // links to check for an unresponsive consumer
-	untaken    int                        // bytes in the socket that the peer's host had not accepted at the last check
-	tookAt     int64                      // when unackedBytes was last seen to change
-	orderly    bool                       // set while links close because the peer closed them without an error
-	writerGone chan struct{}              // closed at the end of a write; created by Done
+	eng               *amqp.Conn
+	counts            ConnectionCounts
+	spare             []byte    // the output buffer not in use
+	boxes             []*[]byte // empty pointers for putBuffer; see outputBuffers
+	writing           bool      // a goroutine is writing a buffer taken from eng.Out
+	flushDue          bool      // the connection is in its flusher's list
+	writingBytes      int       // size of the buffer being written
+	outputCharged     int       // bytes of output charged to the account
+	dead              bool      // the socket accepts no more output
+	cutAfterFlush     bool      // cut the socket once all output is written
+	lastTag           uint64    // the last delivery tag generated
+	freeDeliveries    []*delivery
+	spans             map[*delivery]*Span        // trace spans of unsettled incoming deliveries
+	blockedLinks      []*outLink                 // links whose queue waits for output space or session window
+	blockedSpare      []*outLink                 // an empty slice, swapped with blockedLinks to avoid allocation
+	lanes             []*session                 // sessions whose lane has waiting entries
+	readyCommits      []*outLink                 // links to coordinators whose commit no longer has to wait
+	ownSessions       [sessionClasses][]*session // sessions that the router began; may include ended ones
+	dedicatedSessions []*session                 // sessions dedicated to a single link
+	streams           streamLinks                // to another router
+	peerLinkCounts    [2]int                     // the peer's links that count towards its limits: senders, then receivers
+	leaving           bool                       // the peer's senders get no more credit
+	rejectsDrain      bool                       // the peer ended a session when asked to drain a link
+	stallWatch        []*outLink                 // links to check for a stall
+	unresponsiveWatch []*outLink                 // links to check for an unresponsive consumer
+	unackedBytes      int                        // bytes in the socket that the peer's host had not accepted at the last check
+	socketProgressAt  int64                      // when unackedBytes was last seen to change
+	closingCleanly    bool                       // set while links close because the peer closed them without an error
+	writeDone         chan struct{}              // closed at the end of a write; created by Done
 
 	brokerSessions map[*session]*session // keyed by the client session that each serves
-	transactions   *transactions         // nil until the peer uses one
+	transactions   *connTransactions     // nil until the peer uses one
 }
 
 // lock locks the connection and returns the guarded state. A goroutine holds at most one connection's lock at a time.
-func (c *Conn) lock() *sender {
+func (c *Conn) lock() *lockedConn {
 	c.mu.Lock()
 	return &c.out
 }
@@ -59,9 +59,9 @@ func (c *Conn) unlock() { c.mu.Unlock() }
 
 // flushAndUnlock writes the output, unless another goroutine is already writing, and unlocks. It then fills the freed space from
 // the link queues; the work that this causes on other connections is added to b.
-func (c *sender) flushAndUnlock(b *batch) {
+func (c *lockedConn) flushAndUnlock(b *batch) {
 	if c.writing || c.dead {
-		cut := c.writing && !c.keepsOutput()
+		cut := c.writing && !c.checkOutputLimit()
 		c.unlock()
 		if cut {
 			c.wire.Cut()
@@ -75,7 +75,7 @@ func (c *sender) flushAndUnlock(b *batch) {
 			out, c.eng.Urgent = c.eng.Urgent, nil
 		}
 		if len(out) == 0 {
-			cut := c.cutWhenOut
+			cut := c.cutAfterFlush
 			if out != nil {
 				c.eng.Out = nil
 				c.putBuffer(out)
@@ -94,17 +94,17 @@ func (c *sender) flushAndUnlock(b *batch) {
 			c.eng.Out, c.spare = c.spare, nil
 			c.eng.OutTaken()
 		}
-		c.writing, c.inWrite = true, len(out)
+		c.writing, c.writingBytes = true, len(out)
 		c.unlock()
 		n, err := c.wire.TryWrite(out)
 		if err == nil && n < len(out) {
 			c.r.writers.Add(1)
-			go c.write(out, n, c.o.Role.OfRouters() && !urgent)
+			go c.writeBlocking(out, n, c.o.Role.OfRouters() && !urgent)
 			return
 		}
 		c.lastWrite.Store(b.now)
 		c.lock()
-		c.notWriting()
+		c.endWrite()
 		if err != nil {
 			c.dead = true
 			c.unlock()
@@ -114,15 +114,15 @@ func (c *sender) flushAndUnlock(b *batch) {
 		if !urgent {
 			c.eng.OutWritten()
 		}
-		c.takeBack(out)
-		if len(c.waiting)+len(c.committing)+len(c.lanes) > 0 {
-			c.drainWaiting(b)
+		c.reuseBuffer(out)
+		if len(c.blockedLinks)+len(c.readyCommits)+len(c.lanes) > 0 {
+			c.resumeBlockedLinks(b)
 		}
 	}
 }
 
 // reuseBuffer keeps a fully written buffer for later output.
-func (c *sender) takeBack(out []byte) {
+func (c *lockedConn) reuseBuffer(out []byte) {
 	switch {
 	case c.eng.Out == nil:
 		c.eng.Out = out[:0]
@@ -135,7 +135,7 @@ func (c *sender) takeBack(out []byte) {
 
 // writeBlocking is the writer goroutine. It writes out[n:], which the socket did not accept at once, and then flushes later output.
 // If pieces is set, urgent frames are interleaved with out.
-func (c *Conn) write(out []byte, n int, pieces bool) {
+func (c *Conn) writeBlocking(out []byte, n int, pieces bool) {
 	defer c.r.writers.Done()
 	var err error
 	if pieces {
@@ -147,35 +147,35 @@ func (c *Conn) write(out []byte, n int, pieces bool) {
 	c.lastWrite.Store(b.now)
 	s := c.lock()
 	if err != nil {
-		s.notWriting()
+		s.endWrite()
 		s.dead = true
 		s.unlock()
 		c.wire.Cut()
 	} else {
-		s.takeBack(out)
+		s.reuseBuffer(out)
 		if pieces {
 			s.eng.OutWritten()
 		}
-		s.drainWaiting(b) // writing is still set, so urgent frames go first
+		s.resumeBlockedLinks(b) // writing is still set, so urgent frames go first
 		if pieces {
 			s.eng.PrepareUrgent()
 		}
-		s.notWriting()
+		s.endWrite()
 		s.flushAndUnlock(b)
 	}
 	b.run()
-	b.done()
+	b.release()
 }
 
 // writePieceSize is the number of bytes written between two checks for urgent frames.
-const pieceOctets = 16 << 10
+const writePieceSize = 16 << 10
 
 // writePieces writes out[n:] and inserts urgent frames at frame boundaries. Another router declares a neighbour lost if it does not
 // hear from it in time, however slow the network is.
 func (c *Conn) writePieces(out []byte, n int) error {
 	end := 0 // of a frame
 	for n < len(out) {
-		for end < len(out) && end < n+pieceOctets {
+		for end < len(out) && end < n+writePieceSize {
 			end += int(binary.BigEndian.Uint32(out[end:]))
 		}
 		if _, err := c.wire.Write(out[n:end]); err != nil {
@@ -199,66 +199,66 @@ func (c *Conn) writePieces(out []byte, n int) error {
 
 // beginOvertake lets routing protocol messages and heartbeats bypass the output being written. If it returns true, the caller must
 // call eng.EndOvertake.
-func (c *sender) overtake(out *outLink) bool {
+func (c *lockedConn) beginOvertake(out *outLink) bool {
 	// Transfers of one session must keep their order, so the other links of the heartbeats' session hold these back.
-	urgent := out.kind == linkControl || out.beats
-	return (urgent || out.sess.beats) && c.eng.Overtake(out.sess.s, urgent && c.writing)
+	urgent := out.kind == linkControl || out.carriesHeartbeats
+	return (urgent || out.sess.carriesHeartbeats) && c.eng.Overtake(out.sess.s, urgent && c.writing)
 }
 
 // maxOutputBytes limits the output buffered for a peer that provokes replies but does not read. Transfers stop at outputHighWater,
 // and dispositions are bounded by the session window, which is not renewed until a flow can be written. But attaches and ends must
 // be answered. Beyond the limit the connection is cut.
-const outputMax = 32 << 20
+const maxOutputBytes = 32 << 20
 
 // chargeOutput charges the peer's account for unread output that exceeds the normal backlog of transfers. It returns the change in
 // the charge.
-func (c *sender) chargeOutput() (more int) {
-	kept := c.inWrite + len(c.eng.Out)
-	if kept <= 4*outputRoom {
+func (c *lockedConn) chargeOutput() (more int) {
+	kept := c.writingBytes + len(c.eng.Out)
+	if kept <= 4*outputHighWater {
 		kept = 0
 	}
-	more = kept - c.outKept
-	c.outKept = kept
+	more = kept - c.outputCharged
+	c.outputCharged = kept
 	c.account.Charge(more)
 	return more
 }
 
 // checkOutputLimit reports whether the unread output is within its limits. If not, it records the error and the caller must cut the
 // connection.
-func (c *sender) keepsOutput() bool {
-	if len(c.eng.Out) <= outputRoom && c.outKept == 0 {
+func (c *lockedConn) checkOutputLimit() bool {
+	if len(c.eng.Out) <= outputHighWater && c.outputCharged == 0 {
 		return true
 	}
-	if more := c.chargeOutput(); len(c.eng.Out) <= outputMax && (more <= 0 || c.account.Fits(0)) {
+	if more := c.chargeOutput(); len(c.eng.Out) <= maxOutputBytes && (more <= 0 || c.account.Fits(0)) {
 		return true
 	}
-	c.expired.CompareAndSwap(nil, &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded,
-		Description: fmt.Sprintf("the peer does not read: %d bytes are waiting to be written", c.outKept)})
+	c.abortReason.CompareAndSwap(nil, &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded,
+		Description: fmt.Sprintf("the peer does not read: %d bytes are waiting to be written", c.outputCharged)})
 	return false
 }
 
 // endWrite marks the end of a write and wakes Done if it is waiting.
-func (c *sender) notWriting() {
-	c.writing, c.inWrite = false, 0
-	if c.outKept != 0 {
+func (c *lockedConn) endWrite() {
+	c.writing, c.writingBytes = false, 0
+	if c.outputCharged != 0 {
 		c.chargeOutput()
 	}
-	if c.writerGone != nil {
-		close(c.writerGone)
-		c.writerGone = nil
+	if c.writeDone != nil {
+		close(c.writeDone)
+		c.writeDone = nil
 	}
 }
 
 // outputBuffers pools output buffers, so that idle connections hold none. A connection keeps the emptied *[]byte in boxes, so that
 // getting and putting a buffer allocates nothing.
-var buffers = sync.Pool{}
+var outputBuffers = sync.Pool{}
 
 // maxPooledBuffer keeps rare large buffers out of the pool.
-const bufferMax = 1 << 20
+const maxPooledBuffer = 1 << 20
 
 // putBuffer returns an output buffer to the pool.
-func (c *sender) putBuffer(b []byte) {
-	if cap(b) < 4096 || cap(b) > bufferMax {
+func (c *lockedConn) putBuffer(b []byte) {
+	if cap(b) < 4096 || cap(b) > maxPooledBuffer {
 		return
 	}
 	var box *[]byte
@@ -269,17 +269,17 @@ func (c *sender) putBuffer(b []byte) {
 		box = new([]byte)
 	}
 	*box = b[:0]
-	buffers.Put(box)
+	outputBuffers.Put(box)
 }
 
 // ensureOutputBuffer gives the engine a buffer to encode into.
-func (c *sender) readyOut() {
+func (c *lockedConn) ensureOutputBuffer() {
 	if c.eng.Out != nil {
 		return
 	}
 	if c.spare != nil {
 		c.eng.Out, c.spare = c.spare, nil
-	} else if box, _ := buffers.Get().(*[]byte); box != nil {
+	} else if box, _ := outputBuffers.Get().(*[]byte); box != nil {
 		c.eng.Out = *box
 		*box = nil
 		if len(c.boxes) < 2 {
@@ -291,18 +291,18 @@ func (c *sender) readyOut() {
 }
 
 // resumeBlockedLinks sends the deliveries that were waiting for output space or session window.
-func (c *sender) drainWaiting(b *batch) {
-	list := c.waiting
-	c.waiting, c.waited = c.waited, nil
+func (c *lockedConn) resumeBlockedLinks(b *batch) {
+	list := c.blockedLinks
+	c.blockedLinks, c.blockedSpare = c.blockedSpare, nil
 	for _, out := range list {
-		out.waiting = false
+		out.waitingToSend = false
 	}
 	for _, out := range list {
 		if !out.closed {
-			c.drain(out, b)
+			c.sendQueued(out, b)
 		}
 	}
 	clear(list)
-	c.waited = list[:0]
-	c.advance(b)
+	c.blockedSpare = list[:0]
+	c.advanceLanes(b)
 }

@@ -36,36 +36,36 @@ func TestUrgentBetweenRouters(t *testing.T) {
 	}
 	was := hellos()
 
-	a.w.fill(0)
+	a.w.fullAfter(0)
 	sender := g.peer(nil).sender("q")
 	const n = 100
 	for range n {
-		sender.send(string(octetPattern(16000)))
+		sender.send(string(bytePattern(16000)))
 	}
 	g.run()
-	a.w.more(2 * outputRoom) // more than was encoded when the connection became slow
-	a.settleWriter()
+	a.w.acceptMore(2 * outputHighWater) // more than was encoded when the connection became slow
+	a.awaitWriter()
 	g.run()
-	r.say(0, 0, amqp.StateAccepted, true)
+	r.sendDisposition(0, 0, amqp.StateAccepted, true)
 	for range 3 {
-		g.r.call(func(r *core) {
+		g.r.callCore(func(r *core) {
 			r.sendControl(linkstate.Send{Scope: linkstate.ToNeighbours, Message: &linkstate.Hello{ID: "R", Version: 1, Area: "0", Instance: 1, Seen: []string{"A"}}})
 		})
 	}
 	heard := 0
-	for hellos() < was+3 || len(here.said) == 0 {
-		if heard += 1000; heard > 3*pieceOctets {
-			t.Fatalf("after %d bytes the neighbour has got %d of 3 messages and heard %q", heard, hellos()-was, here.said)
+	for hellos() < was+3 || len(here.dispositions) == 0 {
+		if heard += 1000; heard > 3*writePieceSize {
+			t.Fatalf("after %d bytes the neighbour has got %d of 3 messages and heard %q", heard, hellos()-was, here.dispositions)
 		}
-		a.w.more(1000)
-		a.settleWriter()
+		a.w.acceptMore(1000)
+		a.awaitWriter()
 		g.run()
 	}
 	if len(data.got) == n {
 		t.Error("the line was not slow")
 	}
-	a.w.open()
-	a.settleWriter()
+	a.w.unblock()
+	a.awaitWriter()
 	g.run()
 	if len(data.got) != n {
 		t.Fatalf("%d of %d messages came", len(data.got), n)

@@ -95,7 +95,7 @@ func TestBeyondCredit(t *testing.T) {
 		t.Fatalf("%d came, detach %+v", len(r.got), s.detach)
 	}
 	for i := range 10 + beyond {
-		r.say(i, i, amqp.StateAccepted, true)
+		r.sendDisposition(i, i, amqp.StateAccepted, true)
 		g.run()
 		if want := uint32(max(0, i+1-beyond)); s.l.Credit() != want {
 			t.Fatalf("credit %d with %d settled, want %d", s.l.Credit(), i+1, want)
@@ -133,14 +133,14 @@ func TestOverrun(t *testing.T) {
 	if n := len(g.links()); n != 2 {
 		t.Errorf("%d links are left, want 2", n)
 	}
-	r.say(0, most-1, amqp.StateAccepted, true) // the sender's link is gone
+	r.sendDisposition(0, most-1, amqp.StateAccepted, true) // the sender's link is gone
 	if n := r.out().load.Load(); n != 0 {
 		t.Errorf("load %d is left", n)
 	}
 }
 
 // An edge router's heartbeat may be as late as the idle timeout allows (EDGE 6.2).
-func TestHeartbeatOfBadLines(t *testing.T) {
+func TestHeartbeatOnSlowNetwork(t *testing.T) {
 	for _, tt := range []struct {
 		role  Role
 		idle  time.Duration
@@ -150,10 +150,10 @@ func TestHeartbeatOfBadLines(t *testing.T) {
 		p := g.peer(func(o *ConnOptions, _ *amqp.ConnConfig) { o.Role, o.IdleTimeout = tt.role, tt.idle })
 		p.sender(edgeHeartbeat)
 		now := g.r.now()
-		if g.r.checkBeats(now + int64(tt.limit) - 1e9); p.w.cut {
+		if g.r.checkHeartbeats(now + int64(tt.limit) - 1e9); p.w.cut {
 			t.Errorf("%v with an idle time-out of %v is cut too early", tt.role, tt.idle)
 		}
-		if g.r.checkBeats(now + int64(tt.limit) + 1e9); !p.w.cut {
+		if g.r.checkHeartbeats(now + int64(tt.limit) + 1e9); !p.w.cut {
 			t.Errorf("%v with an idle time-out of %v is not cut", tt.role, tt.idle)
 		}
 	}
@@ -179,14 +179,14 @@ func TestHeartbeatBehindMessages(t *testing.T) {
 		p.sender(edgeHeartbeat)
 		g.run()
 		ago := g.r.now() - 100e9
-		p.c.lastNews.Store(ago)
+		p.c.lastNonEmptyRead.Store(ago)
 		tt.brings(p, s) // first, because the router may check at any time
 		g.run()
-		g.r.beatMu.Lock()
-		g.r.beats[p.c.o.ID] = heard{ago, p.c.beatLimit()}
-		g.r.beatMu.Unlock()
-		g.r.awake.Store(ago)
-		g.r.checkBeats(g.r.now())
+		g.r.heartbeatMu.Lock()
+		g.r.heartbeats[p.c.o.ID] = heartbeatState{ago, p.c.heartbeatTimeout()}
+		g.r.heartbeatMu.Unlock()
+		g.r.resumedAt.Store(ago)
+		g.r.checkHeartbeats(g.r.now())
 		eventually(t, tt.name, func() bool { _, cut := p.w.take(); return cut != tt.lives })
 	}
 }
@@ -202,7 +202,7 @@ func TestHeartbeatEndpoint(t *testing.T) {
 		x := s.send(fmt.Sprint(i))
 		s.sendSettled("x")
 		g.run()
-		wantSaid(t, []*sent{x}, "accepted settled")
+		wantDispositions(t, []*sent{x}, "accepted settled")
 		s.wantCredit(t, heartbeatCredit, false)
 	}
 	e := a.attach(amqp.RoleReceiver, amqp.Attach{Source: &amqp.Source{Address: amqp.Some(edgeHeartbeat)}})
@@ -211,22 +211,22 @@ func TestHeartbeatEndpoint(t *testing.T) {
 	if e.detach == nil || !e.detach.Closed || e.detach.Error != nil {
 		t.Errorf("receiver: detach %+v", e.detach)
 	}
-	wantSaid(t, []*sent{x}, "released settled")
+	wantDispositions(t, []*sent{x}, "released settled")
 	now := g.r.now()
-	if next := g.r.checkBeats(now); next == 0 || a.w.cut {
+	if next := g.r.checkHeartbeats(now); next == 0 || a.w.cut {
 		t.Errorf("next %d, cut %v", next, a.w.cut)
 	}
-	g.r.checkBeats(now + int64(heartbeatLost) + 1e9)
+	g.r.checkHeartbeats(now + int64(minHeartbeatTimeout) + 1e9)
 	g.run()
 	if !a.done || a.closed != nil {
 		t.Errorf("silent: done %v, told %v", a.done, a.closed)
 	}
-	if next := g.r.checkBeats(now + 100e9); next != 0 {
+	if next := g.r.checkHeartbeats(now + 100e9); next != 0 {
 		t.Errorf("still watched: %d", next)
 	}
 	b := g.peer(nil)
 	b.sender(edgeHeartbeat).close()
-	g.r.checkBeats(now + 200e9)
+	g.r.checkHeartbeats(now + 200e9)
 	g.run()
 	if b.done {
 		t.Error("cut though its link is gone")
@@ -235,7 +235,7 @@ func TestHeartbeatEndpoint(t *testing.T) {
 
 // Only the start of many or long properties is logged, and the rest is not even formatted.
 func TestPropsText(t *testing.T) {
-	if got := propsText(amqp.Map{{Key: amqp.Symbol("a"), Value: "x"}, {Key: amqp.Symbol("b"), Value: int32(1)}}); got != `{:a="x", :b=1}` {
+	if got := formatProperties(amqp.Map{{Key: amqp.Symbol("a"), Value: "x"}, {Key: amqp.Symbol("b"), Value: int32(1)}}); got != `{:a="x", :b=1}` {
 		t.Errorf("two properties are %s", got)
 	}
 	many := make(amqp.Map, 100000)
@@ -243,10 +243,10 @@ func TestPropsText(t *testing.T) {
 		many[i] = amqp.MapEntry{Key: amqp.Symbol("key"), Value: "é"}
 	}
 	got := ""
-	if n := testing.AllocsPerRun(1, func() { got = propsText(many) }); n > propsMax {
+	if n := testing.AllocsPerRun(1, func() { got = formatProperties(many) }); n > maxLoggedProperties {
 		t.Errorf("%v allocations", n)
 	}
-	if len(got) > propsMax+10 || !strings.HasSuffix(got, "...}") {
+	if len(got) > maxLoggedProperties+10 || !strings.HasSuffix(got, "...}") {
 		t.Errorf("%d bytes, at the end %q", len(got), got[len(got)-20:])
 	}
 }

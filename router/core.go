@@ -22,14 +22,14 @@ const (
 
 // An event is a unit of work for the core.
 type event struct {
-	kind   eventKind
-	link   *link
-	attach *amqp.Attach // valid until the event has been handled
-	denied *denial      // set if policy refuses the attach
-	closed bool         // the closed flag of the peer's detach
-	err    *amqp.Error  // the error of the peer's detach
-	lost   string       // for eventLost: the start of the log line
-	call   func(*core)
+	kind     eventKind
+	link     *link
+	attach   *amqp.Attach // valid until the event has been handled
+	denied   *denial      // set if policy refuses the attach
+	closed   bool         // the closed flag of the peer's detach
+	err      *amqp.Error  // the error of the peer's detach
+	lossText string       // for eventLost: the start of the log line
+	call     func(*core)
 }
 
 // eventQueue holds the events that wait for the core. It needs no limit of its own, because the number of attached links bounds it.
@@ -41,7 +41,7 @@ type eventQueue struct {
 }
 
 // postEvent queues ev for the core. It returns false if the router is closed.
-func (r *Router) post(ev event) bool {
+func (r *Router) postEvent(ev event) bool {
 	q := &r.queue
 	q.mu.Lock()
 	if q.closed {
@@ -59,17 +59,17 @@ func (r *Router) post(ev event) bool {
 
 // callCore runs f in the core and waits for it. It must not be called from the core or with a connection locked. If the core is
 // idle, the caller acts as the core, as in submitEvents, because loading a configuration makes thousands of calls.
-func (r *Router) call(f func(*core)) {
+func (r *Router) callCore(f func(*core)) {
 	if k := r.enterCore(false); k != nil {
 		if _, closed := k.handleQueued(); !closed {
 			f(k)
 		}
-		k.writeTouched()
-		k.leave()
+		k.flushScheduled()
+		k.leaveCore()
 		return
 	}
 	done := make(chan struct{})
-	if !r.post(event{kind: eventCall, call: func(k *core) { defer close(done); f(k) }}) {
+	if !r.postEvent(event{kind: eventCall, call: func(k *core) { defer close(done); f(k) }}) {
 		return
 	}
 	<-done
@@ -82,7 +82,7 @@ func (r *Router) runCore() {
 		for {
 			k := r.enterCore(true)
 			some, closed := k.handleQueued()
-			k.writeTouched()
+			k.flushScheduled()
 			r.coreMu.Unlock() // not leaveCore: this loop checks the queue again itself
 			if some {
 				continue
@@ -99,15 +99,15 @@ func (r *Router) runCore() {
 func (r *core) handleQueued() (some, closed bool) {
 	r.queue.mu.Lock()
 	events := r.queue.events
-	r.queue.events, r.taken = r.taken[:0], nil
+	r.queue.events, r.spareEvents = r.spareEvents[:0], nil
 	closed = r.queue.closed
 	r.queue.mu.Unlock()
 	for i := range events {
-		r.handle(&events[i])
+		r.handleEvent(&events[i])
 	}
 	some = len(events) > 0
 	if clear(events); cap(events) <= 4096 {
-		r.taken = events
+		r.spareEvents = events
 	}
 	return some, closed
 }
@@ -116,30 +116,30 @@ func (r *core) handleQueued() (some, closed bool) {
 // waking another thread costs more than the work, and the replies would be written one by one. If the core is busy, the events are
 // queued. The exception is the detach of a routed link: the reader waits for the core, so that the frames that it reads next cannot
 // overtake the detach. No connection may be locked.
-func (r *Router) decide(b *batch) {
-	if k := r.enterCore(b.parted); k == nil {
+func (r *Router) submitEvents(b *batch) {
+	if k := r.enterCore(b.detachPending); k == nil {
 		for i := range b.events {
 			if ev := &b.events[i]; ev.attach != nil {
 				a := ev.attach
 				ev.attach = a.Clone()
 				a.Release()
 			}
-			r.post(b.events[i])
+			r.postEvent(b.events[i])
 		}
 	} else {
 		if _, closed := k.handleQueued(); !closed {
 			for i := range b.events {
-				k.handle(&b.events[i])
+				k.handleEvent(&b.events[i])
 				if a := b.events[i].attach; a != nil {
 					a.Release()
 				}
 			}
 		}
-		k.moveTouched(b)
-		k.leave()
+		k.moveFlushesTo(b)
+		k.leaveCore()
 	}
 	clear(b.events)
-	b.events, b.parted = b.events[:0], false
+	b.events, b.detachPending = b.events[:0], false
 }
 
 // enterCore makes the caller the core. If the core is busy, it blocks when wait is set and otherwise returns nil.
@@ -153,7 +153,7 @@ func (r *Router) enterCore(wait bool) *core {
 }
 
 // leaveCore releases the core, and wakes the core's goroutine if events were posted in the meantime.
-func (r *core) leave() {
+func (r *core) leaveCore() {
 	r.coreMu.Unlock()
 	r.queue.mu.Lock()
 	defer r.queue.mu.Unlock()
@@ -170,51 +170,51 @@ func (r *Router) wakeCore() {
 }
 
 // scheduleFlush records that the core has added to the output of c, which must be written.
-func (r *core) touch(c *Conn) { r.touched[c] = struct{}{} }
+func (r *core) scheduleFlush(c *Conn) { r.toFlush[c] = struct{}{} }
 
 // flushScheduled writes the output of the connections that were passed to scheduleFlush.
-func (r *core) writeTouched() {
+func (r *core) flushScheduled() {
 	b := r.newBatch()
-	r.moveTouched(b)
+	r.moveFlushesTo(b)
 	b.run()
-	b.done()
+	b.release()
 }
 
 // moveFlushesTo hands the scheduled flushes over to b.
-func (r *core) moveTouched(b *batch) {
-	for c := range r.touched {
-		b.touch(c)
+func (r *core) moveFlushesTo(b *batch) {
+	for c := range r.toFlush {
+		b.scheduleFlush(c)
 	}
-	clear(r.touched)
+	clear(r.toFlush)
 }
 
-func (r *core) handle(ev *event) {
+func (r *core) handleEvent(ev *event) {
 	switch ev.kind {
 	case eventAttach:
-		r.attach(ev.link, ev.attach, ev.denied)
-		r.touch(ev.link.conn)
+		r.handleAttach(ev.link, ev.attach, ev.denied)
+		r.scheduleFlush(ev.link.conn)
 	case eventDetach:
 		c := ev.link.conn
 		if own := ev.link.own; own != nil {
-			r.unbind(ev.link, "Link detached", ev.err)
-			own.told(func(o LinkOwner) { o.Detached(ev.closed, ev.err) })
+			r.unbindLink(ev.link, "Link detached", ev.err)
+			own.notifyOwner(func(o LinkOwner) { o.Detached(ev.closed, ev.err) })
 			return
 		}
 		c.lock()
 		ev.link.l.Detach(ev.closed, nil) // RT E65
 		c.unlock()
-		r.touch(c)
+		r.scheduleFlush(c)
 		if ev.err != nil && ev.link.out != nil && ev.link.kind == linkControl {
 			r.NoteFailure(Failure{
 				What: LinkRefused, Reason: "the peer refused the router link (check that its listener has role inter-router): " + string(ev.err.Condition) + ": " + ev.err.Description,
-				Where: c.where(), ConnectionID: c.o.ID, Host: c.o.Host, Container: c.ContainerID(), User: c.o.User, Link: ev.link.l.Name, Direction: "out",
+				Where: c.configuredHostPort(), ConnectionID: c.o.ID, Host: c.o.Host, Container: c.ContainerID(), User: c.o.User, Link: ev.link.l.Name, Direction: "out",
 			})
 		}
-		r.unbind(ev.link, "Link detached", ev.err)
+		r.unbindLink(ev.link, "Link detached", ev.err)
 	case eventLost:
-		r.unbind(ev.link, ev.lost, nil)
+		r.unbindLink(ev.link, ev.lossText, nil)
 		if own := ev.link.own; own != nil {
-			own.told(func(o LinkOwner) { o.Lost(!ev.link.sessionEnded()) })
+			own.notifyOwner(func(o LinkOwner) { o.Lost(!ev.link.sessionEnded()) })
 			own.owner = nil
 		}
 	case eventCall:
@@ -224,7 +224,7 @@ func (r *core) handle(ev *event) {
 
 // unbindLink removes a link from its address and from the router, and logs its counters (RT S2). how starts the log line. said is
 // the error of the detach, or nil.
-func (r *core) unbind(l *link, how string, said *amqp.Error) {
+func (r *core) unbindLink(l *link, how string, said *amqp.Error) {
 	if l.removed {
 		return
 	}
@@ -234,7 +234,7 @@ func (r *core) unbind(l *link, how string, said *amqp.Error) {
 	l.up = false
 	k, blocked := l.counts, l.blocked
 	c.unlock()
-	r.retire(l, &k)
+	r.retireLink(l, &k)
 	if said != nil && l.kind != linkControl {
 		c.noteDetached(l, said)
 	}
@@ -245,15 +245,15 @@ func (r *core) unbind(l *link, how string, said *amqp.Error) {
 		b.close()
 	}
 	if e := l.endpointOf(); e != nil {
-		e.ended(r, l)
+		e.detached(r, l)
 	}
 	if in := l.in; in != nil {
 		if a := in.addr.Load(); a != nil && in.bound {
-			r.removeIn(a, in)
+			r.removeProducer(a, in)
 		}
 	} else {
-		if l.near != nil {
-			r.loseRouterLink(l.out)
+		if l.neighbour != nil {
+			r.removeRouterLink(l.out)
 		}
 		if l.kind == linkStream {
 			s := c.lock()
@@ -261,7 +261,7 @@ func (r *core) unbind(l *link, how string, said *amqp.Error) {
 			s.unlock()
 		}
 		if l.bound {
-			r.removeOut(l.out.addr, l.out)
+			r.removeConsumer(l.out.addr, l.out)
 		}
 	}
 	if level := l.logLevel(said); r.opts.Log.Enabled("ROUTER_CORE", level) {

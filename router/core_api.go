@@ -14,7 +14,7 @@ type Core struct{ r *core }
 
 // InCore runs f in the core and waits for it to return. It must not be called from the core. After the router is closed, f does not
 // run.
-func (r *Router) InCore(f func(*Core)) { r.call(func(r *core) { f(&Core{r}) }) }
+func (r *Router) InCore(f func(*Core)) { r.callCore(func(r *core) { f(&Core{r}) }) }
 
 // NextIdentity returns the next value of the counter that links and configured entities share.
 func (k *Core) NextIdentity() uint64 { return k.r.NextIdentity() }
@@ -38,39 +38,39 @@ type Watch struct {
 	Opened func(*Conn)
 	Closed func(*Conn)
 
-	active bool
-	order  uint64             // watches are notified in the order in which they were added
-	told   map[*Conn]struct{} // connections passed to Opened and not yet to Closed
+	active   bool
+	order    uint64             // watches are notified in the order in which they were added
+	notified map[*Conn]struct{} // connections passed to Opened and not yet to Closed
 }
 
 // openConns indexes the open connections and the watches on them. The core owns it.
 type openConns struct {
-	all     map[uint64]*Conn
-	routers map[*Conn]struct{} // connections of role inter-router or edge
-	watches uint64             // watches ever added; the source of Watch.order
+	all        map[uint64]*Conn
+	routers    map[*Conn]struct{} // connections of role inter-router or edge
+	watchCount uint64             // watches ever added; the source of Watch.order
 
 	// These two index only the connections of role route-container.
-	label, container map[string]map[uint64]*Conn
+	connsByLabel, connsByContainer map[string]map[uint64]*Conn
 
-	byName      map[string]watches
-	byContainer map[string]watches
-	byNumber    map[uint64]watches
+	watchesByName      map[string]watchSet
+	watchesByContainer map[string]watchSet
+	watchesByNumber    map[uint64]watchSet
 }
 
-type watches = map[*Watch]struct{}
+type watchSet = map[*Watch]struct{}
 
 func (o *openConns) init() {
 	o.all = make(map[uint64]*Conn)
 	o.routers = make(map[*Conn]struct{})
-	o.label = make(map[string]map[uint64]*Conn)
-	o.container = make(map[string]map[uint64]*Conn)
-	o.byName = make(map[string]watches)
-	o.byContainer = make(map[string]watches)
-	o.byNumber = make(map[uint64]watches)
+	o.connsByLabel = make(map[string]map[uint64]*Conn)
+	o.connsByContainer = make(map[string]map[uint64]*Conn)
+	o.watchesByName = make(map[string]watchSet)
+	o.watchesByContainer = make(map[string]watchSet)
+	o.watchesByNumber = make(map[uint64]watchSet)
 }
 
 // addToSet adds e to the set m[key], and creates that set if necessary.
-func put[K, E comparable, V any](m map[K]map[E]V, key K, e E, v V) {
+func addToSet[K, E comparable, V any](m map[K]map[E]V, key K, e E, v V) {
 	if m[key] == nil {
 		m[key] = make(map[E]V)
 	}
@@ -78,7 +78,7 @@ func put[K, E comparable, V any](m map[K]map[E]V, key K, e E, v V) {
 }
 
 // removeFromSet removes e from the set m[key], and deletes that set when it becomes empty.
-func drop[K, E comparable, V any](m map[K]map[E]V, key K, e E) {
+func removeFromSet[K, E comparable, V any](m map[K]map[E]V, key K, e E) {
 	delete(m[key], e)
 	if len(m[key]) == 0 {
 		delete(m, key)
@@ -106,20 +106,20 @@ func (c *Conn) Role() Role { return c.o.Role }
 // Watch adds w and calls its Opened for each matching connection that is already open.
 func (k *Core) Watch(w *Watch) {
 	o := &k.r.open
-	o.watches++
-	w.active, w.order = true, o.watches
+	o.watchCount++
+	w.active, w.order = true, o.watchCount
 	switch {
 	case w.Number != 0:
-		put(o.byNumber, w.Number, w, struct{}{})
+		addToSet(o.watchesByNumber, w.Number, w, struct{}{})
 		if c := o.all[w.Number]; c != nil {
-			w.tell([]*Conn{c})
+			w.notifyOpened([]*Conn{c})
 		}
 	case w.Connection != "":
-		put(o.byName, w.Connection, w, struct{}{})
-		w.tell(oldestFirst(o.label[w.Connection]))
+		addToSet(o.watchesByName, w.Connection, w, struct{}{})
+		w.notifyOpened(oldestFirst(o.connsByLabel[w.Connection]))
 	case w.Container != "":
-		put(o.byContainer, w.Container, w, struct{}{})
-		w.tell(oldestFirst(o.container[w.Container]))
+		addToSet(o.watchesByContainer, w.Container, w, struct{}{})
+		w.notifyOpened(oldestFirst(o.connsByContainer[w.Container]))
 	}
 }
 
@@ -127,33 +127,33 @@ func (k *Core) Watch(w *Watch) {
 func (k *Core) Unwatch(w *Watch) {
 	o := &k.r.open
 	w.active = false
-	drop(o.byNumber, w.Number, w)
-	drop(o.byName, w.Connection, w)
-	drop(o.byContainer, w.Container, w)
+	removeFromSet(o.watchesByNumber, w.Number, w)
+	removeFromSet(o.watchesByName, w.Connection, w)
+	removeFromSet(o.watchesByContainer, w.Container, w)
 }
 
 func oldestFirst(conns map[uint64]*Conn) []*Conn {
 	return slices.SortedFunc(maps.Values(conns), func(a, b *Conn) int { return cmp.Compare(a.o.ID, b.o.ID) })
 }
 
-func (w *Watch) tell(open []*Conn) {
+func (w *Watch) notifyOpened(open []*Conn) {
 	for _, c := range open {
 		if w.active {
-			if w.told == nil {
-				w.told = make(map[*Conn]struct{})
+			if w.notified == nil {
+				w.notified = make(map[*Conn]struct{})
 			}
-			w.told[c] = struct{}{}
+			w.notified[c] = struct{}{}
 			w.Opened(c)
 		}
 	}
 }
 
 // watchesFor returns the watches that select c, in the order in which they were added.
-func (o *openConns) of(c *Conn) []*Watch {
-	list := slices.Collect(maps.Keys(o.byNumber[c.o.ID]))
+func (o *openConns) watchesFor(c *Conn) []*Watch {
+	list := slices.Collect(maps.Keys(o.watchesByNumber[c.o.ID]))
 	if c.o.Role == RoleRouteContainer {
-		list = slices.AppendSeq(list, maps.Keys(o.byName[c.Label()]))
-		list = slices.AppendSeq(list, maps.Keys(o.byContainer[c.ContainerID()]))
+		list = slices.AppendSeq(list, maps.Keys(o.watchesByName[c.Label()]))
+		list = slices.AppendSeq(list, maps.Keys(o.watchesByContainer[c.ContainerID()]))
 	}
 	slices.SortFunc(list, func(a, b *Watch) int { return cmp.Compare(a.order, b.order) })
 	return list
@@ -166,17 +166,17 @@ func (r *core) connOpened(c *Conn) {
 		r.open.routers[c] = struct{}{}
 	}
 	if c.o.Role == RoleRouteContainer {
-		put(r.open.label, c.Label(), c.o.ID, c)
-		put(r.open.container, c.ContainerID(), c.o.ID, c)
+		addToSet(r.open.connsByLabel, c.Label(), c.o.ID, c)
+		addToSet(r.open.connsByContainer, c.ContainerID(), c.o.ID, c)
 	}
 	if r.edge != nil && c.o.Role == RoleEdge {
-		r.edge.opened(c)
+		r.edge.addUplink(c)
 	}
 	if c.o.Broker != "" {
 		r.queues.brokerChanged(c, true)
 	}
-	for _, w := range r.open.of(c) {
-		w.tell([]*Conn{c})
+	for _, w := range r.open.watchesFor(c) {
+		w.notifyOpened([]*Conn{c})
 	}
 }
 
@@ -187,21 +187,21 @@ func (r *core) connClosed(c *Conn) {
 	}
 	delete(r.open.all, c.o.ID)
 	delete(r.open.routers, c)
-	drop(r.open.label, c.Label(), c.o.ID)
-	drop(r.open.container, c.ContainerID(), c.o.ID)
+	removeFromSet(r.open.connsByLabel, c.Label(), c.o.ID)
+	removeFromSet(r.open.connsByContainer, c.ContainerID(), c.o.ID)
 	if r.edge != nil {
-		r.edge.closed(c)
-	} else if c.told.records != nil {
-		r.queues.lose(origin{kind: originEdge, conn: c})
+		r.edge.removeUplink(c)
+	} else if c.reportedToEdge.records != nil {
+		r.queues.originLost(recordOrigin{kind: originEdge, conn: c})
 	}
 	if c.o.Broker != "" {
 		r.queues.brokerChanged(c, false)
 	}
-	for _, w := range r.open.of(c) {
-		if _, told := w.told[c]; told && w.active {
-			delete(w.told, c)
+	for _, w := range r.open.watchesFor(c) {
+		if _, told := w.notified[c]; told && w.active {
+			delete(w.notified, c)
 			w.Closed(c)
 		}
 	}
-	delete(r.open.byNumber, c.o.ID) // connection identities are never reused
+	delete(r.open.watchesByNumber, c.o.ID) // connection identities are never reused
 }

@@ -11,7 +11,7 @@ import (
 
 // With ten times as many objects, one operation may cost a little more, but not ten times as much. The test counts allocated bytes:
 // they are the same on any machine, and code that copies or lists all objects has to allocate.
-func TestCostBesideMany(t *testing.T) {
+func TestCostDoesNotGrowWithScale(t *testing.T) {
 	exchange := func(g *rig) {
 		if _, err := g.r.AddExchange(Exchange{Name: "x", Address: "x", Method: address.MatchAMQP}); err != nil {
 			t.Fatal(err)
@@ -50,7 +50,7 @@ func TestCostBesideMany(t *testing.T) {
 			s := p.sender("q")
 			s.sendN(n)
 			g.run()
-			return func(int) { s.send("").say(p, amqp.StateAccepted, true) }
+			return func(int) { s.send("").sendDisposition(p, amqp.StateAccepted, true) }
 		}},
 		{"a binding comes and goes", func(g *rig, n int) func(int) {
 			exchange(g)
@@ -107,7 +107,7 @@ func TestCostBesideMany(t *testing.T) {
 
 // A peer that keeps changing the state of many deliveries without settling them is allowed a few updates for each. Then its session
 // is ended.
-func TestManyWords(t *testing.T) {
+func TestUnsettledDispositionsAreLimited(t *testing.T) {
 	for _, role := range []amqp.Role{amqp.RoleReceiver, amqp.RoleSender} {
 		t.Run(fmt.Sprint(role), func(t *testing.T) {
 			g := newRig(t, nil)
@@ -127,9 +127,9 @@ func TestManyWords(t *testing.T) {
 				g.run()
 			}
 			for range 1000 {
-				say(wordsFree)
+				say(uncountedUpdates)
 			}
-			for range wordsEach {
+			for range updatesPerDelivery {
 				say(500)
 			}
 			if p.ended != 0 {

@@ -8,61 +8,61 @@ import (
 )
 
 // returnCredit gives the sender n credit. It holds the credit back while the address has no consumer or memory is scarce.
-func (c *sender) credit(in *inLink, n uint32) {
-	switch n = in.repay(n); {
-	case n == 0 || in.closed || in.router || in.pair != nil: // RT L26
+func (c *lockedConn) returnCredit(in *inLink, n uint32) {
+	switch n = in.deductAdvancedCredit(n); {
+	case n == 0 || in.closed || in.fromRouter || in.pair != nil: // RT L26
 	case in.direct != nil:
 		c.updateCredit(in)
 	case in.withheld:
-		in.pending += n
-	case in.crowded():
-		in.pending += n
-		c.awaitRoom(in)
+		in.pendingCredit += n
+	case in.congested():
+		in.pendingCredit += n
+		c.waitForMemory(in)
 	default:
-		c.grant(in, n)
+		c.grantCredit(in, n)
 	}
 }
 
 // grantCredit gives the sender n credit unconditionally.
-func (c *sender) grant(in *inLink, n uint32) {
+func (c *lockedConn) grantCredit(in *inLink, n uint32) {
 	in.l.Grant(n)
-	in.zeroAt, in.blocked = 0, false
+	in.noCreditSince, in.blocked = 0, false
 }
 
 // noteZeroCredit records the time at which the sending end of the link ran out of credit, if it has.
-func (l *link) spent(credit uint32, now int64) {
-	if l.zeroAt == 0 && credit == 0 {
-		l.zeroAt = now
+func (l *link) noteZeroCredit(credit uint32, now int64) {
+	if l.noCreditSince == 0 && credit == 0 {
+		l.noCreditSince = now
 	}
 }
 
 // replenishRouterCredit returns to another router the credit for deliveries that have started, whatever their outcome (RT E46). On
 // data links it waits until a quarter of the window is owed: each flow wakes the other router, which still has plenty of credit.
-func (c *reader) replenish(in *inLink) {
-	if in.kind != linkControl && in.owed < c.routerCapacity/4 {
+func (c *connReader) replenishRouterCredit(in *inLink) {
+	if in.kind != linkControl && in.owedCredit < c.routerCapacity/4 {
 		return
 	}
 	s := c.lock()
 	if !in.closed {
-		s.grant(in, in.owed)
+		s.grantCredit(in, in.owedCredit)
 	}
 	c.unlock()
-	c.b.touch(c.Conn)
-	in.owed = 0
+	c.b.scheduleFlush(c.Conn)
+	in.owedCredit = 0
 }
 
 // withholdCredit handles the credit of n deliveries that found no route on a link with a target. The sender is drained, and the
 // credit is held until the address has a consumer (RT E47). A peer that once ended a session in response to a drain is not drained
 // again.
-func (c *sender) withhold(in *inLink, n uint32) {
-	if a := in.addr.Load(); in.closed || a == nil || in.edge != nil || in.direct != nil || (!in.withheld && !a.withholds(in)) { // RT E48
-		c.credit(in, n)
+func (c *lockedConn) withholdCredit(in *inLink, n uint32) {
+	if a := in.addr.Load(); in.closed || a == nil || in.edgeConn != nil || in.direct != nil || (!in.withheld && !a.waitIfUnreachable(in)) { // RT E48
+		c.returnCredit(in, n)
 		return
 	}
-	in.pending += in.repay(n)
+	in.pendingCredit += in.deductAdvancedCredit(n)
 	if !in.withheld {
 		in.withheld = true
-		if in.conn.out.undrained { // the sender uses up its remaining credit by resending
+		if in.conn.out.rejectsDrain { // the sender uses up its remaining credit by resending
 			return
 		}
 		in.l.Draining = true
@@ -71,16 +71,16 @@ func (c *sender) withhold(in *inLink, n uint32) {
 }
 
 // releaseWithheldCredit gives the sender the credit that was held back.
-func (c *sender) reopen(in *inLink) {
+func (c *lockedConn) releaseWithheldCredit(in *inLink) {
 	if c.leaving {
 		return
 	}
 	in.withheld = false // the caller has removed it from the waiting list
 	in.l.Draining = false
-	n := in.pending
-	in.pending = 0
+	n := in.pendingCredit
+	in.pendingCredit = 0
 	if n > 0 {
-		c.credit(in, n)
+		c.returnCredit(in, n)
 	}
 }
 
@@ -93,7 +93,7 @@ type waitingLinks struct {
 
 // waitIfUnreachable adds a link to the waiting list and returns true, unless the address is reachable by now. The core makes an
 // address reachable before it empties the list, so no link is left behind.
-func (a *entry) withholds(in *inLink) bool {
+func (a *addressEntry) waitIfUnreachable(in *inLink) bool {
 	w := &a.waiting
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -101,7 +101,7 @@ func (a *entry) withholds(in *inLink) bool {
 		return false
 	}
 	w.links = append(w.links, in)
-	in.waits = len(w.links)
+	in.waitingIndex = len(w.links)
 	return true
 }
 
@@ -112,7 +112,7 @@ func (w *waitingLinks) take(n int) (links []*inLink, more bool) {
 	rest := max(0, len(w.links)-n)
 	links = append(links, w.links[rest:]...)
 	for _, in := range links {
-		in.waits = 0
+		in.waitingIndex = 0
 	}
 	clear(w.links[rest:])
 	w.links = w.links[:rest]
@@ -126,39 +126,39 @@ func (w *waitingLinks) take(n int) (links []*inLink, more bool) {
 func (w *waitingLinks) remove(in *inLink) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if in.waits == 0 {
+	if in.waitingIndex == 0 {
 		return
 	}
 	last := len(w.links) - 1
 	moved := w.links[last]
-	w.links[in.waits-1], moved.waits = moved, in.waits
+	w.links[in.waitingIndex-1], moved.waitingIndex = moved, in.waitingIndex
 	w.links[last] = nil
-	w.links, in.waits = w.links[:last], 0
+	w.links, in.waitingIndex = w.links[:last], 0
 }
 
 // congested reports whether memory is scarce and the link's messages would only add to a large backlog.
-func (in *inLink) crowded() bool {
+func (in *inLink) congested() bool {
 	if !in.conn.r.budget.Tight() {
 		return false
 	}
 	if a := in.addr.Load(); a != nil {
 		if f := a.fwd.Load(); f.exchange == nil {
-			return f.crowded()
+			return f.congested()
 		}
 	}
-	last := in.behind.Load()
+	last := in.lastQueuedOn.Load()
 	return last != nil && last.OverShare()
 }
 
 // congested reports whether every destination has a large backlog. It samples at most maxComparedLinks local consumers.
-func (f *forwarding) crowded() bool {
+func (f *forwarding) congested() bool {
 	if len(f.subs) > 0 {
 		return false
 	}
 	some := false
 	if n := f.outs.len(); n > 0 {
 		first := rand.IntN(n)
-		for i := range min(n, weighLinks) {
+		for i := range min(n, maxComparedLinks) {
 			if !f.outs.at((first + i) % n).conn.account.OverShare() {
 				return false
 			}
@@ -177,28 +177,28 @@ func (f *forwarding) crowded() bool {
 }
 
 // waitForMemory puts the link on the list that grantMemoryWaiters serves.
-func (c *sender) awaitRoom(in *inLink) {
-	if in.poor {
+func (c *lockedConn) waitForMemory(in *inLink) {
+	if in.waitingForMemory {
 		return
 	}
-	in.poor = true
+	in.waitingForMemory = true
 	r := in.conn.r
 	r.memory.mu.Lock()
-	r.memory.poor = append(r.memory.poor, in)
+	r.memory.starved = append(r.memory.starved, in)
 	r.memory.mu.Unlock()
-	r.tendMemory()
+	r.requestMemoryCheck()
 }
 
 // creditPortion is the credit that a link gets at a time while memory is scarce.
-func (in *inLink) portion() uint32 { return max(1, in.capacity/16) }
+func (in *inLink) creditPortion() uint32 { return max(1, in.capacity/16) }
 
 // grantMemoryWaiters gives credit to senders that wait for memory and are no longer congested. While memory is scarce, each gets
 // only one portion.
-func (r *Router) giveRoom() {
+func (r *Router) grantMemoryWaiters() {
 	m := &r.memory
 	m.mu.Lock()
-	list := m.poor
-	m.poor = nil
+	list := m.starved
+	m.starved = nil
 	m.mu.Unlock()
 	if len(list) == 0 {
 		return
@@ -208,84 +208,84 @@ func (r *Router) giveRoom() {
 	for _, in := range list {
 		c := in.conn
 		s := c.lock()
-		n := in.pending
+		n := in.pendingCredit
 		if r.budget.Tight() {
-			n = min(n, in.portion())
+			n = min(n, in.creditPortion())
 		}
 		switch {
 		case in.closed || in.withheld || n == 0:
-			in.poor = false
-		case in.crowded():
+			in.waitingForMemory = false
+		case in.congested():
 			still = append(still, in)
 		default:
-			in.pending -= n
-			s.grant(in, n)
-			b.touch(c)
-			in.poor = in.pending > 0
-			if in.poor {
+			in.pendingCredit -= n
+			s.grantCredit(in, n)
+			b.scheduleFlush(c)
+			in.waitingForMemory = in.pendingCredit > 0
+			if in.waitingForMemory {
 				still = append(still, in)
 			}
 		}
 		c.unlock()
 	}
 	b.run()
-	b.done()
+	b.release()
 	clear(list[len(still):])
 	m.mu.Lock()
-	m.poor = append(still, m.poor...)
+	m.starved = append(still, m.starved...)
 	m.mu.Unlock()
 }
 
 // LinkFlow handles a flow frame: credit from a receiver, or a sender's report that it has drained.
-func (e engine) LinkFlow(l *amqp.Link, f *amqp.Flow, drained uint32) {
+func (e frameHandler) LinkFlow(l *amqp.Link, f *amqp.Flow, drained uint32) {
 	switch k := l.Owner.(type) {
 	case *outLink:
 		if l.Credit() > 0 {
-			k.zeroAt, k.blocked = 0, false
-		} else if k.zeroAt == 0 {
-			k.zeroAt = e.in.b.now
+			k.noCreditSince, k.blocked = 0, false
+		} else if k.noCreditSince == 0 {
+			k.noCreditSince = e.in.b.now
 		}
-		k.drained, k.readTo, k.sess.heardAt = false, amqp.Serial(f.DeliveryCount.V), e.in.b.now
+		k.drainAnswered, k.confirmedCount, k.sess.lastResponseAt = false, amqp.Serial(f.DeliveryCount.V), e.in.b.now
 		if k.pair != nil {
 			e.out.passCredit(k, e.in.b)
 		}
 		if k.direct != nil {
 			k.direct.renew = true
 		}
-		if k.credited != nil && l.Credit() > 0 {
-			e.in.b.post(event{kind: eventCall, call: k.credited})
+		if k.onCredit != nil && l.Credit() > 0 {
+			e.in.b.post(event{kind: eventCall, call: k.onCredit})
 		}
 		if k.up {
-			e.out.readyOut()
-			e.out.drain(k, e.in.b)
-			e.in.b.touch(e.Conn)
+			e.out.ensureOutputBuffer()
+			e.out.sendQueued(k, e.in.b)
+			e.in.b.scheduleFlush(e.Conn)
 		}
 	case *inLink:
 		if drained > 0 {
 			k.skipped.Add(drained)
 			if k.direct != nil {
 				e.out.senderDrained(k, drained, e.in.b)
-				e.in.b.touch(e.Conn)
+				e.in.b.scheduleFlush(e.Conn)
 			} else if k.pair != nil {
 				out := k.pair.out
-				e.in.b.word(out.conn, linkWord{kind: wordDrained, out: out, n: drained})
+				e.in.b.addLinkEvent(out.conn, routedLinkEvent{kind: linkEventDrained, out: out, n: drained})
 			} else if k.withheld {
-				k.pending += drained
-				k.spent(k.l.CreditOut(), e.in.b.now)
+				k.pendingCredit += drained
+				k.noteZeroCredit(k.l.CreditOut(), e.in.b.now)
 			} else {
-				e.out.credit(k, drained)
+				e.out.returnCredit(k, drained)
 			}
 		}
 	}
 	if f.Echo {
-		e.in.b.touch(e.Conn)
+		e.in.b.scheduleFlush(e.Conn)
 	}
 }
 
 // answerDrain uses up the remaining credit, as the peer's drain asks. The peer gets a flow even if no credit is left (RT E50).
-func (c *sender) drained(out *outLink, now int64) {
+func (c *lockedConn) answerDrain(out *outLink, now int64) {
 	out.l.Drained()
-	out.drained = true
+	out.drainAnswered = true
 	out.credit.Store(0)
-	out.spent(0, now)
+	out.noteZeroCredit(0, now)
 }

@@ -71,15 +71,15 @@ func TestCreditReturns(t *testing.T) {
 	g.run()
 	wantBodies(t, r, "0", "1", "2")
 	s.wantCredit(t, 245, false)
-	r.say(0, 0, amqp.StateAccepted, false)
+	r.sendDisposition(0, 0, amqp.StateAccepted, false)
 	s.wantCredit(t, 245, false)
-	r.say(0, 1, amqp.StateAccepted, true)
+	r.sendDisposition(0, 1, amqp.StateAccepted, true)
 	s.wantCredit(t, 247, false)
 	r.grant(2)
-	r.say(2, 4, amqp.StateAccepted, true)
+	r.sendDisposition(2, 4, amqp.StateAccepted, true)
 	s.wantCredit(t, 250, false)
-	wantSaid(t, all[:1], "accepted", "accepted settled")
-	wantSaid(t, all[1:], "accepted settled")
+	wantDispositions(t, all[:1], "accepted", "accepted settled")
+	wantDispositions(t, all[1:], "accepted settled")
 
 	r.grant(1)
 	s.sendSettled("6")
@@ -111,13 +111,13 @@ func TestCreditWithheld(t *testing.T) {
 		g.run()
 		s.wantCredit(t, 248, true)
 		if !settled {
-			wantSaid(t, []*sent{x, y}, "released settled")
+			wantDispositions(t, []*sent{x, y}, "released settled")
 		}
 		s.l.Drained()
 		g.run()
 		s.wantCredit(t, 0, true)
-		if in := s.in(); in.pending != 250 || in.l.CreditOut() != 0 {
-			t.Errorf("pending %d, out %d, want 250 and 0", in.pending, in.l.CreditOut())
+		if in := s.in(); in.pendingCredit != 250 || in.l.CreditOut() != 0 {
+			t.Errorf("pending %d, out %d, want 250 and 0", in.pendingCredit, in.l.CreditOut())
 		}
 
 		r = b.receiver("q", 10)
@@ -126,8 +126,8 @@ func TestCreditWithheld(t *testing.T) {
 		g.run()
 		wantBodies(t, r, "3")
 		if !settled {
-			r.say(0, 0, amqp.StateAccepted, true)
-			wantSaid(t, []*sent{x}, "accepted settled")
+			r.sendDisposition(0, 0, amqp.StateAccepted, true)
+			wantDispositions(t, []*sent{x}, "accepted settled")
 		}
 		s.wantCredit(t, 250, false)
 		i := s.info()
@@ -162,13 +162,13 @@ func TestSessionEndedByDrain(t *testing.T) {
 	x := s.transfer(&amqp.OutDelivery{}, plain("2"))
 	g.run()
 	s.wantCredit(t, 249, false)
-	wantSaid(t, []*sent{x}, "released settled")
+	wantDispositions(t, []*sent{x}, "released settled")
 	b.receiver("q", 10)
 	s.wantCredit(t, 250, false)
 }
 
 // No credit is lost if a consumer returns while the drain is in flight to the sender.
-func TestReopenedBeforeDrained(t *testing.T) {
+func TestConsumerReturnsDuringDrain(t *testing.T) {
 	g := newRig(t, nil)
 	a, b := g.peer(nil), g.peer(nil)
 	r := b.receiver("q", 10)
@@ -199,9 +199,9 @@ func TestAnonymousCredit(t *testing.T) {
 	}
 	s.transfer(&amqp.OutDelivery{Settled: true}, addressed("nobody", "3"))
 	g.run()
-	wantSaid(t, list[:1], "released settled")
-	wantSaid(t, list[1:2], `rejected amqp:precondition-failed "Routing failure: no address present" settled`)
-	wantSaid(t, list[2:], `rejected amqp:decode-error "invalid message format" settled`)
+	wantDispositions(t, list[:1], "released settled")
+	wantDispositions(t, list[1:2], `rejected amqp:precondition-failed "Routing failure: no address present" settled`)
+	wantDispositions(t, list[2:], `rejected amqp:decode-error "invalid message format" settled`)
 	s.wantCredit(t, 250, false)
 }
 
@@ -223,11 +223,11 @@ func TestUnavailable(t *testing.T) {
 	s := a.sender("")
 	x := s.transfer(&amqp.OutDelivery{}, addressed("x", "1"))
 	g.run()
-	wantSaid(t, []*sent{x}, `rejected amqp:not-found "Deliveries cannot be sent to an unavailable address" settled`)
+	wantDispositions(t, []*sent{x}, `rejected amqp:not-found "Deliveries cannot be sent to an unavailable address" settled`)
 	s.wantCredit(t, 250, false)
 	x = s.transfer(&amqp.OutDelivery{}, addressed("q", "1"))
 	g.run()
-	wantSaid(t, []*sent{x}, "released settled")
+	wantDispositions(t, []*sent{x}, "released settled")
 	cancel := g.r.Subscribe("x", false, func(q *Request) { q.Settle(amqp.StateAccepted) }) // an existing entry
 	defer cancel()
 	a.sender("x").wantCredit(t, 250, false)
@@ -299,7 +299,7 @@ func TestDrainAtAttach(t *testing.T) {
 }
 
 // A receiver may revoke credit (RT E53).
-func TestLessCredit(t *testing.T) {
+func TestRevokedCredit(t *testing.T) {
 	g := newRig(t, nil)
 	a, b := g.peer(nil), g.peer(nil)
 	r := b.receiver("q", 10)
@@ -345,7 +345,7 @@ func TestEcho(t *testing.T) {
 // returns visits only the senders that wait.
 func TestWaitingSenders(t *testing.T) {
 	g := newRig(t, nil)
-	const n = 2*reopenAtOnce + 10
+	const n = 2*sendersPerTurn + 10
 	p := g.peer(func(_ *ConnOptions, cfg *amqp.ConnConfig) { cfg.HandleMax = n })
 	var all []*end
 	for range n {

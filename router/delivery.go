@@ -19,75 +19,75 @@ type delivery struct {
 	in *inLink // nil if this router created the message
 
 	// Guarded by the in-link's connection.
-	prev, next *delivery // list of the link's unsettled deliveries
-	id         amqp.Serial
-	at         uint32 // second of arrival, on the router's clock
-	told       bool   // a sender's disposition may be in flight to the receivers, so never recycle
-	old        bool   // counted in inLink.oldCount
-	traced     bool   // in lockedConn.spans
-	spread     bool   // the copies are in multicast, not in single
-	advanced   bool   // its credit was granted in advance
-	arriving   *arriving
+	prev, next     *delivery // list of the link's unsettled deliveries
+	id             amqp.Serial
+	arrivedAt      uint32 // second of arrival, on the router's clock
+	senderUpdated  bool   // a sender's disposition may be in flight to the receivers, so never recycle
+	old            bool   // counted in inLink.oldCount
+	traced         bool   // in lockedConn.spans
+	isMulticast    bool   // the copies are in multicast, not in single
+	creditAdvanced bool   // its credit was granted in advance
+	arriving       *deferredSettlement
 
-	many *multicast // retained when the delivery is recycled
-	one  [1]copyState
+	multicast *multicast // retained when the delivery is recycled
+	single    [1]deliveryCopy
 }
 
 // deferredSettlement records a settlement that occurred while the delivery was still arriving. delivery.arriving is nil once the
 // message is complete.
-type arriving struct {
-	decided   bool
-	senderEnd bool
-	state     amqp.Raw
+type deferredSettlement struct {
+	receiverSettled bool
+	senderSettled   bool
+	state           amqp.Raw
 }
 
 // deliveryCopy is the state of one copy of a delivery. The connection of its outgoing link guards it, except that the incoming
 // link's reader sets out before it hands the copy over.
-type copyState struct {
+type deliveryCopy struct {
 	d          *delivery
 	out        *outLink
-	prev, next *copyState    // list of the link's unsettled copies
-	track      *atomic.Int64 // counts this copy while it is unsettled (RT F25)
+	prev, next *deliveryCopy // list of the link's unsettled copies
+	inFlight   *atomic.Int64 // counts this copy while it is unsettled (RT F25)
 	state      amqp.Raw
 	id         amqp.Serial // delivery id on the outgoing session; until started, the position in the link's queue
 	started    bool
 	terminal   bool // the receiver has sent an outcome
 	old        bool // counted in outLink.oldCount
-	silence    copySilence
+	silence    copyResponse
 }
 
-func (d *delivery) copies() []copyState {
-	if d.spread {
-		return d.many.copies
+func (d *delivery) copies() []deliveryCopy {
+	if d.isMulticast {
+		return d.multicast.copies
 	}
-	return d.one[:]
+	return d.single[:]
 }
 
 // isUnicast reports whether st is the copy of a delivery that is not a multicast.
-func (st *copyState) alone() bool { return st == &st.d.one[0] }
+func (st *deliveryCopy) isUnicast() bool { return st == &st.d.single[0] }
 
 // maxFreeDeliveries limits the deliveries that a connection keeps for reuse.
-const freeMax = 2048
+const maxFreeDeliveries = 2048
 
 // recycleDelivery keeps for reuse a delivery to which neither side refers any more.
-func (c *sender) recycle(d *delivery) {
-	if d.told || len(c.free) >= freeMax {
+func (c *lockedConn) recycleDelivery(d *delivery) {
+	if d.senderUpdated || len(c.freeDeliveries) >= maxFreeDeliveries {
 		return
 	}
-	many := d.many
+	many := d.multicast
 	*d = delivery{}
 	if many != nil && cap(many.copies) <= 64 {
 		clear(many.copies)
-		d.many = many
+		d.multicast = many
 	}
-	c.free = append(c.free, d)
+	c.freeDeliveries = append(c.freeDeliveries, d)
 }
 
 // An unsettled delivery is both in its session's table, by id, and in its link's list. The list lets a closing link find its
 // deliveries without scanning those of the whole session. The connection's mutex guards both.
 
 // addUnsettled registers an unsettled copy whose transfer has started with this delivery id.
-func (out *outLink) enter(id amqp.Serial, st *copyState) {
+func (out *outLink) addUnsettled(id amqp.Serial, st *deliveryCopy) {
 	st.id, st.started = id, true
 	st.prev = out.last
 	if st.prev == nil {
@@ -97,20 +97,20 @@ func (out *outLink) enter(id amqp.Serial, st *copyState) {
 	}
 	out.last = st
 	out.counts.Unsettled++
-	out.sess.outSaid.enter(id)
+	out.sess.outDispositionCache.invalidate(id)
 	out.sess.out.Put(id, st)
 }
 
 // removeUnsettled unregisters a copy that addUnsettled registered.
-func (out *outLink) leave(st *copyState) {
+func (out *outLink) removeUnsettled(st *deliveryCopy) {
 	if st.silence != copyAwaited {
-		st.endSilence()
+		st.clearUnresponsive()
 	}
 	if st.old {
 		st.old = false
-		out.old--
-		if out.aged == st {
-			out.aged = st.prev
+		out.oldCount--
+		if out.lastOld == st {
+			out.lastOld = st.prev
 		}
 	}
 	if st.prev == nil {
@@ -129,19 +129,19 @@ func (out *outLink) leave(st *copyState) {
 }
 
 // removeUnsettled unregisters a delivery that recordArrival registered. state is its outcome, or nil if it has none.
-func (in *inLink) leave(d *delivery, state amqp.Raw) {
+func (in *inLink) removeUnsettled(d *delivery, state amqp.Raw) {
 	if d.traced {
 		in.conn.out.endSpan(d, state)
 	}
-	if d.advanced {
-		in.advanced++
-		in.ahead.Add(-1)
+	if d.creditAdvanced {
+		in.advancedCredit++
+		in.advancedUnsettled.Add(-1)
 	}
 	if d.old {
 		d.old = false
-		in.old--
-		if in.aged == d {
-			in.aged = d.prev
+		in.oldCount--
+		if in.lastOld == d {
+			in.lastOld = d.prev
 		}
 	}
 	if d.prev == nil {

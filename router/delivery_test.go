@@ -17,7 +17,7 @@ import (
 )
 
 // The parts of a delivery state that are forwarded to the other side (RT F72 to F74).
-func TestRelayed(t *testing.T) {
+func TestRelayedState(t *testing.T) {
 	rejected := amqp.AppendRejected(nil, &amqp.Error{Condition: "app:bad", Description: "no good",
 		Info: amqp.AppendValue(nil, amqp.Map{{Key: amqp.Symbol("a"), Value: int32(1)}})})
 	annotations := amqp.Raw(amqp.AppendValue(nil, amqp.Map{{Key: amqp.Symbol("x"), Value: "y"}}))
@@ -43,7 +43,7 @@ func TestRelayed(t *testing.T) {
 	}
 	for _, tt := range tests {
 		in := bytes.Clone(tt.in)
-		got, code := relayed(in)
+		got, code := relayedState(in)
 		for i := range in {
 			in[i] ^= 0xff // it must share nothing with the read buffer
 		}
@@ -97,12 +97,12 @@ func TestMulticastStrength(t *testing.T) {
 		for i := range n {
 			x := order[rapid.IntRange(0, 3).Draw(t, "state")]
 			want = max(want, x.want)
-			if last := m.decide(x.state); last != (i == n-1) {
+			if last := m.addOutcome(x.state); last != (i == n-1) {
 				t.Fatalf("copy %d of %d: last %v", i, n, last)
 			}
 		}
-		if m.worst.Load() != want {
-			t.Fatalf("outcome %d, want %d", m.worst.Load(), want)
+		if m.strongest.Load() != want {
+			t.Fatalf("outcome %d, want %d", m.strongest.Load(), want)
 		}
 	})
 }
@@ -139,15 +139,15 @@ func TestReceiverGone(t *testing.T) {
 			if n := len(r.got); n != 6 {
 				t.Fatalf("got %d deliveries", n)
 			}
-			r.say(0, 0, amqp.StateAccepted, false)
-			r.say(1, 1, amqp.StateAccepted, true)
-			r.say(2, 2, stateReceived, false)
+			r.sendDisposition(0, 0, amqp.StateAccepted, false)
+			r.sendDisposition(1, 1, amqp.StateAccepted, true)
+			r.sendDisposition(2, 2, stateReceived, false)
 			lose(r)
-			wantSaid(t, list[0:1], "accepted", "accepted settled")
-			wantSaid(t, list[1:2], "accepted settled")
-			wantSaid(t, list[2:3], "received 1 0", "modified failed settled")
-			wantSaid(t, list[3:6], "modified failed settled")
-			wantSaid(t, list[6:10], "released settled")
+			wantDispositions(t, list[0:1], "accepted", "accepted settled")
+			wantDispositions(t, list[1:2], "accepted settled")
+			wantDispositions(t, list[2:3], "received 1 0", "modified failed settled")
+			wantDispositions(t, list[3:6], "modified failed settled")
+			wantDispositions(t, list[6:10], "released settled")
 			s.wantCredit(t, 250, false)
 			if i := s.info(); i.Unsettled != 0 || i.Accepted != 2 || i.Modified != 4 || i.Released != 4 {
 				t.Errorf("counts %+v", i)
@@ -181,13 +181,13 @@ func TestReceiverGoneWithFullSocket(t *testing.T) {
 		a, b := g.peer(nil), g.peer(nil)
 		r := b.receiver("q", 3)
 		s := a.sender("q")
-		b.w.fill(room)
+		b.w.fullAfter(room)
 		list := s.sendN(5)
 		g.run()
 		b.die()
 		g.run()
-		wantSaid(t, list[:3], "modified failed settled")
-		wantSaid(t, list[3:], "released settled")
+		wantDispositions(t, list[:3], "modified failed settled")
+		wantDispositions(t, list[3:], "released settled")
 		s.wantCredit(t, 250, false)
 		_ = r
 	}
@@ -201,7 +201,7 @@ func TestPartlySent(t *testing.T) {
 				g := newRig(t, nil)
 				a := g.peer(nil)
 				b := g.peer(func(_ *ConnOptions, cfg *amqp.ConnConfig) { cfg.MaxFrameSize, cfg.SessionFrames = 512, 2 })
-				b.holdWin = true
+				b.holdWindow = true
 				r := b.attach(amqp.RoleReceiver, amqp.Attach{SndSettleMode: amqp.Some(mode), Source: &amqp.Source{Address: amqp.Some("q")}})
 				r.l.Grant(10)
 				g.run()
@@ -213,7 +213,7 @@ func TestPartlySent(t *testing.T) {
 				}
 				out := r.out()
 				lose(r)
-				wantSaid(t, list, "released settled")
+				wantDispositions(t, list, "released settled")
 				s.wantCredit(t, 250, false)
 				if n := out.load.Load(); n != 0 {
 					t.Errorf("load %d is left", n)
@@ -235,10 +235,10 @@ func TestSettlingReceiver(t *testing.T) {
 	list = append(list, s.send(strings.Repeat("y", 100000)))
 	g.run()
 	wantBodies(t, r, "0", "1")
-	wantSaid(t, list[:2], "accepted settled")
-	wantSaid(t, list[2:])
+	wantDispositions(t, list[:2], "accepted settled")
+	wantDispositions(t, list[2:])
 	r.grant(2)
-	wantSaid(t, list, "accepted settled")
+	wantDispositions(t, list, "accepted settled")
 	for _, d := range r.got {
 		if !d.settled {
 			t.Error("an unsettled delivery came")
@@ -293,16 +293,16 @@ func TestStatesRelayed(t *testing.T) {
 			g.run()
 			for _, w := range tt.words {
 				if w.by == "r" {
-					r.say(0, 0, w.state, w.settled)
+					r.sendDisposition(0, 0, w.state, w.settled)
 				} else {
-					x.say(a, w.state, w.settled)
+					x.sendDisposition(a, w.state, w.settled)
 				}
 			}
-			if !slices.Equal(x.said, tt.sender) {
-				t.Errorf("the sender heard %q, want %q", x.said, tt.sender)
+			if !slices.Equal(x.dispositions, tt.sender) {
+				t.Errorf("the sender heard %q, want %q", x.dispositions, tt.sender)
 			}
-			if !slices.Equal(r.got[0].said, tt.receiver) {
-				t.Errorf("the receiver heard %q, want %q", r.got[0].said, tt.receiver)
+			if !slices.Equal(r.got[0].dispositions, tt.receiver) {
+				t.Errorf("the receiver heard %q, want %q", r.got[0].dispositions, tt.receiver)
 			}
 			s.wantCredit(t, 250, false)
 			for _, e := range []*end{s, r} {
@@ -352,13 +352,13 @@ func TestSenderGone(t *testing.T) {
 			out := r.out()
 			lose(s)
 			g.wantAddress(t, "M0q", 1)
-			r.say(0, 1, amqp.StateAccepted, true)
+			r.sendDisposition(0, 1, amqp.StateAccepted, true)
 			r.grant(2)
 			wantBodies(t, r, "0", "1", "2")
-			r.say(2, 2, stateRejected, true)
+			r.sendDisposition(2, 2, stateRejected, true)
 			for _, d := range r.got {
-				if d.said != nil {
-					t.Errorf("the receiver heard %q", d.said)
+				if d.dispositions != nil {
+					t.Errorf("the receiver heard %q", d.dispositions)
 				}
 			}
 			if i := r.info(); i.Accepted != 2 || i.Rejected != 1 || i.Unsettled != 0 || out.load.Load() != 0 {
@@ -377,13 +377,13 @@ func TestOutcomeForALostSenderIsNotConfirmed(t *testing.T) {
 			s := g.peer(nil).sender("q")
 			s.sendN(2)
 			g.run()
-			r.say(0, 0, amqp.StateAccepted, false)
+			r.sendDisposition(0, 0, amqp.StateAccepted, false)
 			lose(s)
 			g.run()
-			r.say(1, 1, amqp.StateAccepted, false)
+			r.sendDisposition(1, 1, amqp.StateAccepted, false)
 			for i, d := range r.got {
-				if len(d.said) != 1 || d.said[0] != stateText(nil)+" settled" {
-					t.Errorf("delivery %d: the receiver heard %q, want a settlement without a state", i, d.said)
+				if len(d.dispositions) != 1 || d.dispositions[0] != stateText(nil)+" settled" {
+					t.Errorf("delivery %d: the receiver heard %q, want a settlement without a state", i, d.dispositions)
 				}
 			}
 		})
@@ -398,16 +398,16 @@ func TestSettledInQueue(t *testing.T) {
 	s := a.sender("q")
 	list := s.sendN(3)
 	g.run()
-	list[0].say(a, nil, true)
-	list[1].say(a, stateReceived, false)
+	list[0].sendDisposition(a, nil, true)
+	list[1].sendDisposition(a, stateReceived, false)
 	s.wantCredit(t, 248, false)
 	r.grant(3)
-	r.say(1, 2, amqp.StateAccepted, true)
+	r.sendDisposition(1, 2, amqp.StateAccepted, true)
 	if !r.got[0].settled || r.got[1].settled || len(r.got) != 3 || stateText(r.got[1].state) != "received 1 0" || r.got[2].state != nil {
 		t.Errorf("got %+v", r.got)
 	}
-	wantSaid(t, list[:1])
-	wantSaid(t, list[1:], "accepted settled")
+	wantDispositions(t, list[:1])
+	wantDispositions(t, list[1:], "accepted settled")
 	s.wantCredit(t, 250, false)
 	if n := r.out().load.Load(); n != 0 {
 		t.Errorf("load %d is left", n)
@@ -431,8 +431,8 @@ func TestDispositionRanges(t *testing.T) {
 	say(0, 0xffffffff/2, amqp.StateAccepted) // most of these ids do not exist
 	say(0, 100, stateRejected)               // again
 	say(7, 3, stateRejected)                 // an empty range
-	wantSaid(t, list[4:6], "released settled")
-	wantSaid(t, append(list[:4:4], list[6:]...), "accepted settled")
+	wantDispositions(t, list[4:6], "released settled")
+	wantDispositions(t, append(list[:4:4], list[6:]...), "accepted settled")
 	s.wantCredit(t, 250, false)
 	if n := b.s.OutWindow(); n == 0 {
 		t.Error("no window")
@@ -444,7 +444,7 @@ func TestDispositionRanges(t *testing.T) {
 
 // The sender's disposition is still on its way to the receiver's connection when the receiver settles the delivery, which would
 // allow it to be recycled (architecture: both ends settle at once).
-func TestSenderSpeaksOfWhatEnds(t *testing.T) {
+func TestSenderDispositionRacesSettlement(t *testing.T) {
 	for _, settled := range []bool{false, true} {
 		g := newRig(t, nil)
 		a, b := g.peer(nil), g.peer(nil)
@@ -454,18 +454,18 @@ func TestSenderSpeaksOfWhatEnds(t *testing.T) {
 		g.run()
 		a.c.Begin()
 		a.c.lock()
-		engine{a.c}.Disposition(s.in().sess.s, &amqp.Disposition{Role: amqp.RoleSender, First: uint32(x.id), Settled: settled, State: stateReceived})
+		frameHandler{a.c}.Disposition(s.in().sess.s, &amqp.Disposition{Role: amqp.RoleSender, First: uint32(x.id), Settled: settled, State: stateReceived})
 		a.c.unlock() // the disposition is in the reader's batch
-		r.say(0, 0, amqp.StateAccepted, true)
+		r.sendDisposition(0, 0, amqp.StateAccepted, true)
 		a.c.in.b.run()
 		a.c.End()
 		if !settled {
-			wantSaid(t, []*sent{x}, "accepted settled")
+			wantDispositions(t, []*sent{x}, "accepted settled")
 		}
 		list := s.sendN(3)
 		g.run()
-		r.say(1, 3, amqp.StateAccepted, true)
-		wantSaid(t, list, "accepted settled")
+		r.sendDisposition(1, 3, amqp.StateAccepted, true)
+		wantDispositions(t, list, "accepted settled")
 		s.wantCredit(t, 250, false)
 		if n := r.out().load.Load(); n != 0 {
 			t.Errorf("load %d is left", n)
@@ -474,10 +474,10 @@ func TestSenderSpeaksOfWhatEnds(t *testing.T) {
 }
 
 // A delivery in flight to another router is uncounted exactly once, whichever end settles or loses it and wherever it is (RT F25).
-func TestTrackedOnce(t *testing.T) {
+func TestInFlightIsReleasedOnce(t *testing.T) {
 	ends := map[string]func(s, r *end, x *sent){
-		"settled":            func(s, r *end, x *sent) { r.say(0, 0, amqp.StateAccepted, true) },
-		"settled by sender":  func(s, r *end, x *sent) { x.say(s.p, nil, true) },
+		"settled":            func(s, r *end, x *sent) { r.sendDisposition(0, 0, amqp.StateAccepted, true) },
+		"settled by sender":  func(s, r *end, x *sent) { x.sendDisposition(s.p, nil, true) },
 		"receiver gone":      func(s, r *end, x *sent) { r.close() },
 		"connection dropped": func(s, r *end, x *sent) { r.p.die(); r.p.g.run() },
 	}
@@ -491,7 +491,7 @@ func TestTrackedOnce(t *testing.T) {
 			g.run()
 			var track atomic.Int64
 			track.Store(1)
-			s.in().sess.in.Get(x.id).one[0].track = &track // as if it were for a remote router
+			s.in().sess.in.Get(x.id).single[0].inFlight = &track // as if it were for a remote router
 			if name == "settled" && credit == 0 {
 				r.grant(1)
 			}
@@ -527,20 +527,20 @@ func TestMixedFrames(t *testing.T) {
 		if n := len(r.got) - had; n != len(all) {
 			t.Fatalf("%d of %d came", n, len(all))
 		}
-		r.say(had, len(r.got)-1, amqp.StateAccepted, true)
+		r.sendDisposition(had, len(r.got)-1, amqp.StateAccepted, true)
 		r.grant(uint32(len(all)))
 		g.run()
-		wantSaid(t, all, "accepted settled")
+		wantDispositions(t, all, "accepted settled")
 		a.wantCredit(t, 250, false)
 		b.wantCredit(t, 250, false)
 	}
 }
 
 // The disposition cache gives the same result as visiting every delivery each time, while deliveries come and go.
-func TestSaid(t *testing.T) {
+func TestDispositionCacheMatchesModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		base := amqp.Serial(rapid.SampledFrom([]uint32{0, 1<<32 - 20}).Draw(t, "base"))
-		var s said
+		var s dispositionCache
 		got, want := map[amqp.Serial]string{}, map[amqp.Serial]string{}
 		hear := func(m map[amqp.Serial]string, first, last amqp.Serial, state string) (latest amqp.Serial, some bool) {
 			for id := first; !last.Before(id); id++ {
@@ -559,7 +559,7 @@ func TestSaid(t *testing.T) {
 			case 0, 1:
 				if _, ok := want[id]; !ok {
 					got[id], want[id] = "", ""
-					s.enter(id)
+					s.invalidate(id)
 				}
 			case 2:
 				delete(got, id)
@@ -568,7 +568,7 @@ func TestSaid(t *testing.T) {
 				last := id + amqp.Serial(rapid.IntRange(-1, 40).Draw(t, "more"))
 				state := rapid.SampledFrom([]string{"a", "b", "final"}).Draw(t, "state")
 				hear(want, id, last, state)
-				s.say(id, last, amqp.Raw(state), state == "final", func(first, last amqp.Serial) (amqp.Serial, bool) {
+				s.applyUncached(id, last, amqp.Raw(state), state == "final", func(first, last amqp.Serial) (amqp.Serial, bool) {
 					return hear(got, first, last, state)
 				})
 			}
@@ -580,7 +580,7 @@ func TestSaid(t *testing.T) {
 }
 
 // A repeated disposition from a receiver or a sender visits no deliveries, but any new part of it takes effect.
-func TestSaidAgain(t *testing.T) {
+func TestRepeatedDispositionIsCached(t *testing.T) {
 	g := newRig(t, nil)
 	a, b := g.peer(nil), g.peer(nil)
 	r := b.receiver("q", 1000)
@@ -593,7 +593,7 @@ func TestSaidAgain(t *testing.T) {
 		g.run()
 	}
 	say(100, received(1))
-	wantSaid(t, list, "received 1 0")
+	wantDispositions(t, list, "received 1 0")
 	out := r.out()
 	c := out.conn.lock()
 	for st := out.first; st != nil; st = st.next {
@@ -602,19 +602,19 @@ func TestSaidAgain(t *testing.T) {
 	c.unlock()
 	say(100, received(1))
 	say(50, received(1))
-	wantSaid(t, list, "received 1 0")
+	wantDispositions(t, list, "received 1 0")
 	list = append(list, s.sendN(20)...)
 	g.run()
 	say(120, received(1))
-	wantSaid(t, list, "received 1 0")
+	wantDispositions(t, list, "received 1 0")
 	say(120, received(2))
-	wantSaid(t, list, "received 1 0", "received 2 0")
+	wantDispositions(t, list, "received 1 0", "received 2 0")
 
 	x := list[0]
 	tell := func() { a.s.Dispose(amqp.RoleSender, x.id, x.id+99, false, received(3)); g.run() }
 	tell()
 	tell()
-	if got := r.got[0].said; len(got) != 1 || got[0] != "received 3 0" {
+	if got := r.got[0].dispositions; len(got) != 1 || got[0] != "received 3 0" {
 		t.Errorf("the sender said %q", got)
 	}
 }

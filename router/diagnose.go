@@ -35,86 +35,86 @@ type Blocked struct {
 }
 
 // minBlockedTime is how long a link must be without credit to count as blocked rather than busy, in nanoseconds.
-const busyFor = int64(1e9)
+const minBlockedTime = int64(1e9)
 
 // refusalWindow is how long a refused link is reported. Clients retry more often than that.
-const refusalFor = time.Minute
+const refusalWindow = time.Minute
 
 // A diagnosis explains the rows of one management request, and caches its results for each address. Any goroutine may use it,
 // through the Blocked methods of those rows, with no connection locked.
-type inquiry struct {
+type diagnosis struct {
 	r   *Router
 	now int64
 
-	mu      sync.Mutex // guards the fields below; taken by the two Blocked methods
-	senders map[*entry]*inLink
-	known   map[*entry]*Blocked // results of diagnoseConsumers
+	mu        sync.Mutex // guards the fields below; taken by the two Blocked methods
+	senders   map[*addressEntry]*inLink
+	byAddress map[*addressEntry]*Blocked // results of diagnoseConsumers
 
-	refusals map[string]*Blocked // by address
-	outages  map[string]*Blocked
-	asked    bool // Options.Outages has been called
+	refusals    map[string]*Blocked // by address
+	outages     map[string]*Blocked
+	haveOutages bool // Options.Outages has been called
 }
 
-func (r *Router) inquire(now int64) *inquiry {
-	return &inquiry{r: r, now: now, known: map[*entry]*Blocked{}}
+func (r *Router) newDiagnosis(now int64) *diagnosis {
+	return &diagnosis{r: r, now: now, byAddress: map[*addressEntry]*Blocked{}}
 }
 
 // Blocked returns why messages wait on the link, or nil if none do.
 func (i *LinkInfo) Blocked() *Blocked {
-	q := i.asked
+	q := i.diagnosis
 	if q == nil {
 		return nil
 	}
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if i.link.in != nil {
-		return q.sender(i.link.in)
+		return q.diagnoseSender(i.link.in)
 	}
-	b, _ := q.receiver(i.link.out)
+	b, _ := q.diagnoseReceiver(i.link.out)
 	return b
 }
 
 // Blocked returns why messages for the address wait at this router, or nil if none do.
 func (i *AddressInfo) Blocked() *Blocked {
-	q, a := i.asked, i.entry
+	q, a := i.diagnosis, i.entry
 	if q == nil || a.key.Class() != address.Mobile || a.endpoint != nil {
 		return nil
 	}
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if b := q.receivers(a); b != nil {
+	if b := q.diagnoseConsumers(a); b != nil {
 		return b
 	}
-	if in := q.senderTo(a); in != nil {
-		if b := q.sender(in); b != nil {
+	if in := q.longestBlockedSender(a); in != nil {
+		if b := q.diagnoseSender(in); b != nil {
 			return b
 		}
 	}
-	return cmp.Or(q.outage(a), q.refused(a))
+	return cmp.Or(q.brokerOutage(a), q.recentRefusal(a))
 }
 
 // brokerOutage returns the outage of the address's broker, or nil.
-func (q *inquiry) outage(a *entry) *Blocked {
-	if ask := q.r.opts.Outages; ask != nil && !q.asked {
-		q.outages, q.asked = ask(), true
+func (q *diagnosis) brokerOutage(a *addressEntry) *Blocked {
+	if ask := q.r.opts.Outages; ask != nil && !q.haveOutages {
+		q.outages, q.haveOutages = ask(), true
 	}
 	return q.outages[string(a.key)]
 }
 
 // longestBlockedSender returns the sender to a that has been without credit for longest, or nil if a has no sender.
-func (q *inquiry) senderTo(a *entry) *inLink {
+func (q *diagnosis) longestBlockedSender(a *addressEntry) *inLink {
 	if q.senders != nil {
 		return q.senders[a]
 	}
-	q.senders = map[*entry]*inLink{}
-	since := map[*entry]int64{}
+	q.senders = map[*addressEntry]*inLink{}
+	since := map[*addressEntry]int64{}
 	links, _ := q.r.links.all()
 	for _, l := range links {
-		if l.in == nil || l.near != nil {
+		if l.in == nil || l.neighbour != nil {
 			continue
 		}
 		l.conn.lock()
-		zeroAt, up := l.zeroAt, l.up
+		zeroAt, up := l.noCreditSince, l.up
 		l.conn.unlock()
 		if zeroAt == 0 {
 			zeroAt = q.now
@@ -128,12 +128,12 @@ func (q *inquiry) senderTo(a *entry) *inLink {
 }
 
 // diagnoseSender returns why the peer of an in-link cannot send, or why its messages are not settled, or nil.
-func (q *inquiry) sender(in *inLink) *Blocked {
-	if in.near != nil || in.kind != linkEndpoint {
+func (q *diagnosis) diagnoseSender(in *inLink) *Blocked {
+	if in.neighbour != nil || in.kind != linkEndpoint {
 		return nil // a link from another router always has credit
 	}
 	s := in.conn.lock()
-	up, credit, zeroAt, poor, unsettled, stuck := in.up, in.l.CreditOut(), in.zeroAt, in.poor, in.counts.Unsettled, in.old > 0
+	up, credit, zeroAt, poor, unsettled, stuck := in.up, in.l.CreditOut(), in.noCreditSince, in.waitingForMemory, in.counts.Unsettled, in.oldCount > 0
 	direct, unavailable := in.direct != nil, in.direct != nil && len(in.direct.links) == 0
 	var host string // the router of the queue
 	if direct && !unavailable {
@@ -146,12 +146,12 @@ func (q *inquiry) sender(in *inLink) *Blocked {
 	}
 	switch {
 	case unavailable:
-		return q.unavailable(a)
-	case direct && credit == 0 && zeroAt != 0 && q.now-zeroAt >= busyFor:
+		return q.queueUnavailable(a)
+	case direct && credit == 0 && zeroAt != 0 && q.now-zeroAt >= minBlockedTime:
 		return &Blocked{Code: BlockedNoCredit, Router: host, Text: fmt.Sprintf(
-			"The queue %s has given its sender no credit for %s: it is above its flow control threshold, or its disk is full", a.key.Text(), lasting(q.now-zeroAt))}
+			"The queue %s has given its sender no credit for %s: it is above its flow control threshold, or its disk is full", a.key.Text(), formatDuration(q.now-zeroAt))}
 	case direct && stuck:
-		return &Blocked{Code: BlockedUnsettled, Router: host, Text: fmt.Sprintf("%s sent to the queue %s and not accepted yet", messages(unsettled, "was", "were"), a.key.Text())}
+		return &Blocked{Code: BlockedUnsettled, Router: host, Text: fmt.Sprintf("%s sent to the queue %s and not accepted yet", countMessages(unsettled, "was", "were"), a.key.Text())}
 	case direct:
 		return nil
 	}
@@ -159,37 +159,37 @@ func (q *inquiry) sender(in *inLink) *Blocked {
 		if in.waypoint { // the queue's consumers have links of their own
 			return nil
 		}
-		return cmp.Or(q.outage(a), unheard(a))
+		return cmp.Or(q.brokerOutage(a), blockedNoConsumer(a))
 	}
-	if waits := credit == 0 && zeroAt != 0 && q.now-zeroAt >= busyFor; !waits && !stuck {
+	if waits := credit == 0 && zeroAt != 0 && q.now-zeroAt >= minBlockedTime; !waits && !stuck {
 		return nil
 	}
 	switch {
 	case in.pair != nil:
-		if b, _ := q.receiver(in.pair.out); b != nil || credit > 0 {
+		if b, _ := q.diagnoseReceiver(in.pair.out); b != nil || credit > 0 {
 			return b
 		}
-		return blame(in.pair.out, BlockedNoCredit, "%s has given the sender no credit for %s", lasting(q.now-zeroAt))
+		return blockedByPeer(in.pair.out, BlockedNoCredit, "%s has given the sender no credit for %s", formatDuration(q.now-zeroAt))
 	case poor:
 		return &Blocked{Code: BlockedMemory, Text: "Undelivered messages have nearly used up the router's memory for messages (messageMemory)"}
 	case a == nil:
-		return &Blocked{Code: BlockedUnsettled, Text: fmt.Sprintf("%s sent on an anonymous link and not settled", messages(unsettled, "was", "were"))}
+		return &Blocked{Code: BlockedUnsettled, Text: fmt.Sprintf("%s sent on an anonymous link and not settled", countMessages(unsettled, "was", "were"))}
 	}
-	if b := q.receivers(a); b != nil {
+	if b := q.diagnoseConsumers(a); b != nil {
 		return b
 	}
-	return elsewhere(a, unsettled)
+	return blockedRemotely(a, unsettled)
 }
 
 // queueUnavailable explains a queue to which a client has no broker link.
-func (q *inquiry) unavailable(a *entry) *Blocked {
-	return cmp.Or(q.outage(a), &Blocked{Code: BlockedBrokerDown, Text: fmt.Sprintf(
+func (q *diagnosis) queueUnavailable(a *addressEntry) *Blocked {
+	return cmp.Or(q.brokerOutage(a), &Blocked{Code: BlockedBrokerDown, Text: fmt.Sprintf(
 		"The queue %s is unavailable: its broker is stopped or unreachable, or the queue is draining or a replica", a.key.Text())})
 }
 
 // blockedNoConsumer explains an address that has no consumer, or none that is reachable.
-func unheard(a *entry) *Blocked {
-	if away := a.fwd.Load().away; len(away) > 0 {
+func blockedNoConsumer(a *addressEntry) *Blocked {
+	if away := a.fwd.Load().unreachable; len(away) > 0 {
 		return &Blocked{
 			Code: BlockedPathLost, Router: away[0].id,
 			Text: fmt.Sprintf("The consumer of %s is at router %s, which is unreachable", a.key.Text(), away[0].id),
@@ -199,7 +199,7 @@ func unheard(a *entry) *Blocked {
 }
 
 // blockedRemotely explains unsettled messages that were forwarded to other routers, which know the details.
-func elsewhere(a *entry, unsettled uint64) *Blocked {
+func blockedRemotely(a *addressEntry, unsettled uint64) *Blocked {
 	f := a.fwd.Load()
 	if unsettled == 0 || len(f.remotes) == 0 {
 		return nil
@@ -210,50 +210,50 @@ func elsewhere(a *entry, unsettled uint64) *Blocked {
 	}
 	return &Blocked{
 		Code: BlockedUnsettled, Router: ids[0],
-		Text: fmt.Sprintf("%s sent to receivers at router %s and not settled there", messages(unsettled, "was", "were"), strings.Join(ids, " or ")),
+		Text: fmt.Sprintf("%s sent to receivers at router %s and not settled there", countMessages(unsettled, "was", "were"), strings.Join(ids, " or ")),
 	}
 }
 
 // diagnoseConsumers returns the diagnosis of the local consumer of a that blocks the most messages, or nil.
-func (q *inquiry) receivers(a *entry) *Blocked {
-	worst, ok := q.known[a]
+func (q *diagnosis) diagnoseConsumers(a *addressEntry) *Blocked {
+	worst, ok := q.byAddress[a]
 	if ok {
 		return worst
 	}
 	f := a.fwd.Load()
 	for most, i := uint64(0), 0; i < f.outs.len(); i++ {
 		if out := f.outs.at(i); out.load.Load() > 0 {
-			if b, n := q.receiver(out); b != nil && n > most {
+			if b, n := q.diagnoseReceiver(out); b != nil && n > most {
 				worst, most = b, n
 			}
 		}
 	}
 	if worst == nil && f.fallback != nil && f.paths() == 0 {
-		worst = q.receivers(f.fallback.addr)
+		worst = q.diagnoseConsumers(f.fallback.addr)
 	}
-	q.known[a] = worst
+	q.byAddress[a] = worst
 	return worst
 }
 
 // diagnoseReceiver returns why messages wait on an out-link, and how many do.
-func (q *inquiry) receiver(out *outLink) (*Blocked, uint64) {
+func (q *diagnosis) diagnoseReceiver(out *outLink) (*Blocked, uint64) {
 	if out.kind == linkControl {
 		return nil, 0
 	}
 	s := out.conn.lock()
-	queued, unsettled, credit, draining, zeroAt := out.counts.Undelivered, out.counts.Unsettled, out.l.Credit(), out.drained, out.zeroAt
+	queued, unsettled, credit, draining, zeroAt := out.counts.Undelivered, out.counts.Unsettled, out.l.Credit(), out.drainAnswered, out.noCreditSince
 	var queuedAt, sentAt uint32 // seconds
 	if out.queue.n > 0 {
-		queuedAt = out.queue.at(0).at
+		queuedAt = out.queue.at(0).arrivedAt
 	}
 	if out.first != nil {
-		sentAt = out.sess.out.Get(out.first.id).d.at
+		sentAt = out.sess.out.Get(out.first.id).d.arrivedAt
 	}
 	a, direct := out.addr, out.direct
 	unavailable := direct != nil && a != nil && len(direct.links) == 0 && !direct.attaching
 	s.unlock()
 	if unavailable {
-		return q.unavailable(a), 0
+		return q.queueUnavailable(a), 0
 	}
 	if direct != nil && a == nil { // a broker link is diagnosed through its client's link
 		return nil, 0
@@ -263,37 +263,37 @@ func (q *inquiry) receiver(out *outLink) (*Blocked, uint64) {
 	full := (queued > 0 && credit == 0) || int64(unsettled) >= int64(out.capacity)
 	old := int64(out.conn.r.stuckAfter()) * 1e9
 	switch {
-	case unsettled > 0 && (since(sentAt) >= old || (full && since(sentAt) >= busyFor)):
+	case unsettled > 0 && (since(sentAt) >= old || (full && since(sentAt) >= minBlockedTime)):
 		text := "%s has not settled %s, the oldest for %s"
 		if queued > 0 {
-			text += "; " + messages(queued, "waits", "wait") + " behind them"
+			text += "; " + countMessages(queued, "waits", "wait") + " behind them"
 		}
-		return blame(out, BlockedUnsettled, text, messages(unsettled, "", ""), lasting(since(sentAt))), queued + unsettled
-	case queued == 0 || since(queuedAt) < busyFor:
+		return blockedByPeer(out, BlockedUnsettled, text, countMessages(unsettled, "", ""), formatDuration(since(sentAt))), queued + unsettled
+	case queued == 0 || since(queuedAt) < minBlockedTime:
 		return nil, 0
 	case credit > 0:
-		return blame(out, BlockedNotReading, "%s does not read its connection; %s for it, the oldest for %s",
-			messages(queued, "waits", "wait"), lasting(since(queuedAt))), queued
+		return blockedByPeer(out, BlockedNotReading, "%s does not read its connection; %s for it, the oldest for %s",
+			countMessages(queued, "waits", "wait"), formatDuration(since(queuedAt))), queued
 	case draining:
-		return blame(out, BlockedDraining, "%s drained its link and has given no credit since; %s for it, the oldest for %s",
-			messages(queued, "waits", "wait"), lasting(since(queuedAt))), queued
+		return blockedByPeer(out, BlockedDraining, "%s drained its link and has given no credit since; %s for it, the oldest for %s",
+			countMessages(queued, "waits", "wait"), formatDuration(since(queuedAt))), queued
 	}
-	return blame(out, BlockedNoCredit, "%s has given no credit for %s; %s for it", lasting(q.now-zeroAt), messages(queued, "waits", "wait")), queued
+	return blockedByPeer(out, BlockedNoCredit, "%s has given no credit for %s; %s for it", formatDuration(q.now-zeroAt), countMessages(queued, "waits", "wait")), queued
 }
 
 // recentRefusal explains a link to the address that was refused within refusalWindow, or returns nil.
-func (q *inquiry) refused(a *entry) *Blocked {
+func (q *diagnosis) recentRefusal(a *addressEntry) *Blocked {
 	if q.refusals == nil {
 		q.refusals = map[string]*Blocked{}
 		for _, f := range q.r.Failures().Recent {
-			if f.What == LinkRefused && time.Since(f.Time) < refusalFor {
+			if f.What == LinkRefused && time.Since(f.Time) < refusalWindow {
 				who := "receiver"
 				if f.Direction == "in" {
 					who = "sender"
 				}
 				q.refusals[f.Address] = &Blocked{
 					Code: BlockedRefused, Connection: f.ConnectionID, Router: q.r.opts.ID,
-					Text: fmt.Sprintf("The %s %s was refused: %s", who, named(f.Container, f.Host), f.Reason),
+					Text: fmt.Sprintf("The %s %s was refused: %s", who, describePeer(f.Container, f.Host), f.Reason),
 				}
 			}
 		}
@@ -302,7 +302,7 @@ func (q *inquiry) refused(a *entry) *Blocked {
 }
 
 // blockedByPeer returns a diagnosis that names the peer of out. The first verb of the format text receives the peer's description.
-func blame(out *outLink, code, text string, args ...any) *Blocked {
+func blockedByPeer(out *outLink, code, text string, args ...any) *Blocked {
 	c := out.conn
 	who := "Consumer "
 	switch c.o.Role {
@@ -311,12 +311,12 @@ func blame(out *outLink, code, text string, args ...any) *Blocked {
 	case RoleInterRouter, RoleEdge:
 		who = "Router "
 	}
-	args = append([]any{who + named(c.ContainerID(), c.o.Host)}, args...)
+	args = append([]any{who + describePeer(c.ContainerID(), c.o.Host)}, args...)
 	return &Blocked{Code: code, Text: fmt.Sprintf(text, args...), Connection: c.o.ID, Router: c.r.opts.ID}
 }
 
 // describePeer names a peer by its container id, if it has one, and its host.
-func named(container, host string) string {
+func describePeer(container, host string) string {
 	if container == "" {
 		return "at " + host
 	}
@@ -324,7 +324,7 @@ func named(container, host string) string {
 }
 
 // countMessages returns "n messages" followed by the singular or plural form of a verb.
-func messages(n uint64, one, many string) string {
+func countMessages(n uint64, one, many string) string {
 	if n == 1 {
 		return strings.TrimSpace("1 message " + one)
 	}
@@ -332,7 +332,7 @@ func messages(n uint64, one, many string) string {
 }
 
 // formatDuration formats nanoseconds in whole seconds, minutes, hours or days.
-func lasting(ns int64) string {
+func formatDuration(ns int64) string {
 	const minute, hour, day = 60, 3600, 24 * 3600
 	switch s := max(ns, 0) / 1e9; {
 	case s < 2*minute:

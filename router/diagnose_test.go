@@ -10,9 +10,9 @@ import (
 // blocked diagnoses an address and a link as if the given number of seconds had passed.
 func (g *rig) blocked(seconds int64, key string, e *end) (ofAddress, ofLink *Blocked) {
 	g.t.Helper()
-	asked := g.r.inquire(g.r.now() + seconds*1e9)
+	asked := g.r.newDiagnosis(g.r.now() + seconds*1e9)
 	a, l := g.addressInfo(key), e.info()
-	a.asked, l.asked = asked, asked
+	a.diagnosis, l.diagnosis = asked, asked
 	return a.Blocked(), l.Blocked()
 }
 
@@ -31,7 +31,7 @@ func TestWhyNothingArrives(t *testing.T) {
 			r := b.receiver("q", 10)
 			s.sendN(3)
 			g.run()
-			r.say(0, 2, amqp.StateAccepted, true)
+			r.sendDisposition(0, 2, amqp.StateAccepted, true)
 			return r
 		}, "", "", false},
 		{"idle without credit", func(g *rig, s *end, b *peer) *end { return b.receiver("q", 0) }, "", "", false},

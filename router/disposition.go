@@ -8,17 +8,17 @@ import (
 
 // Disposition handles a disposition frame, in which the peer acts either as receiver of the router's deliveries or as sender of its
 // own.
-func (e engine) Disposition(s *amqp.Session, d *amqp.Disposition) {
+func (e frameHandler) Disposition(s *amqp.Session, d *amqp.Disposition) {
 	sess, _ := s.Owner.(*session)
 	if sess == nil {
 		return
 	}
-	state, code := relayed(d.State)
+	state, code := relayedState(d.State)
 	first := amqp.Serial(d.First)
 	last := amqp.Serial(d.Last.Or(d.First))
 	touched := 0
 	if d.Role == amqp.RoleReceiver {
-		sess.heardAt = e.in.b.now
+		sess.lastResponseAt = e.in.b.now
 		var verbatim amqp.Raw // a queue counts a failed delivery only when the consumer says so
 		var ack *acknowledgement
 		if code == amqp.CodeModified {
@@ -27,7 +27,7 @@ func (e engine) Disposition(s *amqp.Session, d *amqp.Disposition) {
 			ack = e.out.parseAcknowledgement(state, d.Settled)
 		}
 		apply := func(first, last amqp.Serial) (latest amqp.Serial, found bool) {
-			var run settling
+			var run settleRun
 			for id, st, ok := sess.out.Next(first, last); ok; id, st, ok = sess.out.Next(id+1, last) {
 				latest, found = id, true
 				touched++
@@ -40,17 +40,17 @@ func (e engine) Disposition(s *amqp.Session, d *amqp.Disposition) {
 					}
 					code, _ = amqp.StateCode(state)
 				}
-				e.receiverSays(st, state, code, d.Settled, &run)
+				e.handleReceiverDisposition(st, state, code, d.Settled, &run)
 			}
-			e.out.settled(&run, e.in.b.second)
+			e.out.flushSettleRun(&run, e.in.b.second)
 			return latest, found
 		}
 		if d.Settled {
 			apply(first, last)
 		} else {
-			sess.outSaid.say(first, last, state, isTerminal(code), apply)
-			if !sess.bearsOut.bears(touched, sess.out.Len(), sess.s.NextOutgoingID()) {
-				e.endSession(s, errManyWords)
+			sess.outDispositionCache.applyUncached(first, last, state, isTerminal(code), apply)
+			if !sess.outDispositionLimit.allow(touched, sess.out.Len(), sess.s.NextOutgoingID()) {
+				e.endSession(s, errTooManyDispositions)
 			}
 		}
 		if ack != nil && ack.t != nil && touched <= int(last.Diff(first)) && sess.forgotten.overlaps(first, last) {
@@ -60,7 +60,7 @@ func (e engine) Disposition(s *amqp.Session, d *amqp.Disposition) {
 	}
 	apply := func(first, last amqp.Serial) (latest amqp.Serial, found bool) {
 		for id, x, ok := sess.in.Next(first, last); ok; id, x, ok = sess.in.Next(id+1, last) {
-			e.senderSays(x, state, d.Settled)
+			e.handleSenderDisposition(x, state, d.Settled)
 			latest, found = id, true
 			touched++
 		}
@@ -68,20 +68,20 @@ func (e engine) Disposition(s *amqp.Session, d *amqp.Disposition) {
 	}
 	if d.Settled {
 		apply(first, last)
-		e.in.settleAhead(sess, first, last, state)
+		e.in.settlePartials(sess, first, last, state)
 	} else {
-		sess.inSaid.say(first, last, state, false, apply)
-		if !sess.bearsIn.bears(touched, sess.in.Len(), sess.s.NextIncomingID()) {
-			e.endSession(s, errManyWords)
+		sess.inDispositionCache.applyUncached(first, last, state, false, apply)
+		if !sess.inDispositionLimit.allow(touched, sess.in.Len(), sess.s.NextIncomingID()) {
+			e.endSession(s, errTooManyDispositions)
 		}
 	}
 }
 
 // settlePartials records that the sender has settled deliveries that are incomplete and not yet routed (RT F67).
-func (c *reader) settleAhead(s *session, first, last amqp.Serial, state amqp.Raw) {
-	for id, p, ok := s.begun.Next(first, last); ok; id, p, ok = s.begun.Next(id+1, last) {
+func (c *connReader) settlePartials(s *session, first, last amqp.Serial, state amqp.Raw) {
+	for id, p, ok := s.partials.Next(first, last); ok; id, p, ok = s.partials.Next(id+1, last) {
 		if p.d == nil {
-			p.settledAhead, p.settled = true, true
+			p.settledEarly, p.settled = true, true
 			if state != nil && p.copies == nil {
 				p.state = state
 			}
@@ -90,18 +90,18 @@ func (c *reader) settleAhead(s *session, first, last amqp.Serial, state amqp.Raw
 }
 
 // handleReceiverDisposition applies a receiver's disposition to one copy (RT F70, F76).
-func (e engine) receiverSays(st *copyState, state amqp.Raw, code uint64, settled bool, run *settling) {
+func (e frameHandler) handleReceiverDisposition(st *deliveryCopy, state amqp.Raw, code uint64, settled bool, run *settleRun) {
 	b := e.in.b
-	if st.orphan() && !settled && isTerminal(code) { // no sender is left to settle first
+	if st.isOrphan() && !settled && isTerminal(code) { // no sender is left to settle first
 		st.out.sess.s.Dispose(amqp.RoleSender, st.id, st.id, true, nil)
-		b.touch(e.Conn)
+		b.scheduleFlush(e.Conn)
 		settled = true
 	}
 	if state == nil && !settled && st.out.pair == nil && e.o.Role.OfRouters() {
-		e.out.silentAfar(st, b.now)
+		e.out.noteRemoteUnresponsive(st, b.now)
 		return
 	}
-	if st.alone() {
+	if st.isUnicast() {
 		switch {
 		case st.terminal: // the outcome is final; only settlement can follow
 			state = st.state
@@ -121,33 +121,33 @@ func (e engine) receiverSays(st *copyState, state amqp.Raw, code uint64, settled
 		e.r.logf("ROUTER_CORE", Warning, "[C%d][L%d] Transactions are not supported for multicast messages", e.o.ID, st.out.id)
 	}
 	if !settled {
-		b.outcome(st, state, false)
+		b.reportOutcome(st, state, false)
 		return
 	}
-	e.out.settle(run, st, code, b.second)
-	b.outcome(st, state, true)
+	e.out.settleCopy(run, st, code, b.second)
+	b.reportOutcome(st, state, true)
 }
 
 // A settleRun is a series of settled copies with the same link, in-flight counter and outcome. The counters that other goroutines
 // read for balancing are updated once for the whole run.
-type settling struct {
-	out   *outLink
-	track *atomic.Int64
-	code  uint64
-	n     uint32
+type settleRun struct {
+	out      *outLink
+	inFlight *atomic.Int64
+	code     uint64
+	n        uint32
 }
 
 // settleCopy unregisters a sent copy that either end has settled, and adds it to run. The caller must end with flushSettleRun.
-func (c *sender) settle(run *settling, st *copyState, code uint64, now uint32) {
+func (c *lockedConn) settleCopy(run *settleRun, st *deliveryCopy, code uint64, now uint32) {
 	out := st.out
-	if run.out != out || run.track != st.track || run.code != code {
-		c.settled(run, now)
-		*run = settling{out: out, track: st.track, code: code}
+	if run.out != out || run.inFlight != st.inFlight || run.code != code {
+		c.flushSettleRun(run, now)
+		*run = settleRun{out: out, inFlight: st.inFlight, code: code}
 	}
 	run.n++
-	st.track = nil
-	out.leave(st)
-	out.counts.delay(now - st.d.at)
+	st.inFlight = nil
+	out.removeUnsettled(st)
+	out.counts.countDelay(now - st.d.arrivedAt)
 	if out.queue.n > 0 {
 		if head := out.queue.at(0); head.copy == st {
 			head.copy = nil // the rest is still sent
@@ -156,70 +156,70 @@ func (c *sender) settle(run *settling, st *copyState, code uint64, now uint32) {
 }
 
 // countOutcome counts n messages with the outcome code.
-func (a *entry) came(code, n uint64) {
+func (a *addressEntry) countOutcome(code, n uint64) {
 	if i := code - amqp.CodeAccepted; i < uint64(len(a.Outcomes)) {
 		a.Outcomes[i].Add(n)
 	}
 }
 
 // flushSettleRun applies a run to the load and the statistics of its link.
-func (c *sender) settled(run *settling, now uint32) {
+func (c *lockedConn) flushSettleRun(run *settleRun, now uint32) {
 	if run.n == 0 {
 		return
 	}
 	run.out.load.Add(-int32(run.n))
-	if run.track != nil {
-		run.track.Add(-int64(run.n))
+	if run.inFlight != nil {
+		run.inFlight.Add(-int64(run.n))
 	}
-	run.out.counts.count(run.code, run.n, now)
+	run.out.counts.countOutcome(run.code, run.n, now)
 	if a := run.out.addr; a != nil && !c.o.Role.OfRouters() {
-		a.came(run.code, uint64(run.n))
+		a.countOutcome(run.code, uint64(run.n))
 	}
-	c.rest(run.out)
+	c.markIfIdle(run.out)
 }
 
 // handleSenderDisposition applies a sender's disposition to one delivery (RT F71).
-func (e engine) senderSays(d *delivery, state amqp.Raw, settled bool) {
+func (e frameHandler) handleSenderDisposition(d *delivery, state amqp.Raw, settled bool) {
 	if d.arriving != nil && settled {
-		d.arriving.senderEnd, d.arriving.state = true, state // acted on when the message is complete (RT F67)
+		d.arriving.senderSettled, d.arriving.state = true, state // acted on when the message is complete (RT F67)
 		return
 	}
-	d.told = true
+	d.senderUpdated = true
 	if settled {
-		d.in.leave(d, nil)
-		e.out.credit(d.in, 1)
-		e.in.b.touch(e.Conn)
+		d.in.removeUnsettled(d, nil)
+		e.out.returnCredit(d.in, 1)
+		e.in.b.scheduleFlush(e.Conn)
 	}
-	e.tellCopies(d, state, settled)
+	e.forwardSenderDisposition(d, state, settled)
 }
 
 // forwardSenderDisposition queues the sender's disposition for the receiver of each copy.
-func (e engine) tellCopies(d *delivery, state amqp.Raw, settled bool) {
+func (e frameHandler) forwardSenderDisposition(d *delivery, state amqp.Raw, settled bool) {
 	copies := d.copies()
 	for i := range copies {
 		if out := copies[i].out; out != nil {
-			e.in.b.end(out.conn, senderEnd{copy: &copies[i], state: state, settled: settled})
+			e.in.b.addSenderDisposition(out.conn, senderDisposition{copy: &copies[i], state: state, settled: settled})
 		}
 	}
 }
 
 // applySenderDisposition passes the sender's disposition to the receiver of one copy. c is the connection of the copy's outgoing
 // link.
-func (c *sender) senderEnded(e *senderEnd, b *batch) {
+func (c *lockedConn) applySenderDisposition(e *senderDisposition, b *batch) {
 	st := e.copy
 	out := st.out
 	if out.closed {
 		return
 	}
-	if e.orphan || (e.settled && e.state == nil && st.d.in.far != nil) { // a queue settles with an outcome; an intermediate router settles without one
-		if !c.orphaned(st, b) {
+	if e.orphan || (e.settled && e.state == nil && st.d.in.brokerLink != nil) { // a queue settles with an outcome; an intermediate router settles without one
+		if !c.markOrphan(st, b) {
 			return
 		}
 		e.settled = true
 	}
-	if st.started && out.pair != nil && c.waits(out.sess, true) {
+	if st.started && out.pair != nil && c.mustWaitInLane(out.sess, true) {
 		e := *e
-		c.line(out.sess, b, &turn{passes: true, do: func(b *batch) { c.senderEnded(&e, b) }})
+		c.appendToLane(out.sess, b, &laneEntry{canBypass: true, do: func(b *batch) { c.applySenderDisposition(&e, b) }})
 		return
 	}
 	if !st.started {
@@ -228,17 +228,17 @@ func (c *sender) senderEnded(e *senderEnd, b *batch) {
 				it.state = e.state // sent with the transfer (RT F38, F72)
 			}
 			if e.settled {
-				st.untrack()
+				st.releaseInFlight()
 				it.settled, it.copy = true, nil
 			}
 			return
 		}
-		if o := c.linedUp(out, st); o != nil {
+		if o := c.findInLane(out, st); o != nil {
 			if e.state != nil {
 				o.state = e.state
 			}
 			if e.settled {
-				st.untrack()
+				st.releaseInFlight()
 				o.settled, o.copy = true, nil
 			}
 		}
@@ -252,20 +252,20 @@ func (c *sender) senderEnded(e *senderEnd, b *batch) {
 		return
 	}
 	code, _ := amqp.StateCode(st.state)
-	var run settling
-	c.settle(&run, st, code, b.second)
-	c.settled(&run, b.second)
+	var run settleRun
+	c.settleCopy(&run, st, code, b.second)
+	c.flushSettleRun(&run, b.second)
 }
 
 // applyInDisposition sends the state of deliveries first..last to their sender, and returns the credit of those that it settles.
-func (c *sender) applyRun(r *inRun, b *batch) {
+func (c *lockedConn) applyInDisposition(r *inDisposition, b *batch) {
 	s := r.sess
 	if c.dead || s.s.Ended() {
 		return
 	}
-	if c.waits(s, true) {
+	if c.mustWaitInLane(s, true) {
 		r := *r
-		c.line(s, b, &turn{passes: true, do: func(b *batch) { c.applyRun(&r, b) }})
+		c.appendToLane(s, b, &laneEntry{canBypass: true, do: func(b *batch) { c.applyInDisposition(&r, b) }})
 		return
 	}
 	code, _ := amqp.StateCode(r.state)
@@ -278,20 +278,20 @@ func (c *sender) applyRun(r *inRun, b *batch) {
 		report := d != nil
 		if d != nil && r.settled {
 			if d.arriving != nil {
-				d.arriving.decided, d.arriving.state = true, r.state
+				d.arriving.receiverSettled, d.arriving.state = true, r.state
 				s.s.Dispose(amqp.RoleReceiver, id, id, false, r.state) // RT F57
 				report = false
 			} else {
 				k := d.in
-				k.leave(d, r.state)
-				k.counts.delay(now - d.at)
+				k.removeUnsettled(d, r.state)
+				k.counts.countDelay(now - d.arrivedAt)
 				if k != in {
-					c.ended(in, settled, code, now, r.noPath)
+					c.finishSettled(in, settled, code, now, r.noPath)
 					in, settled = k, 0
 					in.settledTo.Store(int64(id) + 1)
 				}
 				settled++
-				c.recycle(d)
+				c.recycleDelivery(d)
 			}
 		}
 		if report {
@@ -308,19 +308,19 @@ func (c *sender) applyRun(r *inRun, b *batch) {
 			break
 		}
 	}
-	c.ended(in, settled, code, now, r.noPath)
+	c.finishSettled(in, settled, code, now, r.noPath)
 }
 
 // finishSettled counts n deliveries that the router has settled, and returns or withholds their credit.
-func (c *sender) ended(in *inLink, n uint32, code uint64, now uint32, noPath bool) {
+func (c *lockedConn) finishSettled(in *inLink, n uint32, code uint64, now uint32, noPath bool) {
 	if n == 0 {
 		return
 	}
-	in.counts.count(code, n, now)
+	in.counts.countOutcome(code, n, now)
 	if noPath {
-		c.withhold(in, n)
+		c.withholdCredit(in, n)
 	} else {
-		c.credit(in, n)
+		c.returnCredit(in, n)
 	}
 }
 
@@ -331,7 +331,7 @@ func isTerminal(code uint64) bool {
 
 // relayedState returns a delivery state as it is forwarded to the other side (RT F72 to F74). The result shares no memory with the
 // input.
-func relayed(state amqp.Raw) (out amqp.Raw, code uint64) {
+func relayedState(state amqp.Raw) (out amqp.Raw, code uint64) {
 	if state == nil {
 		return nil, 0
 	}

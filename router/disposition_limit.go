@@ -8,7 +8,7 @@ import (
 
 // dispositionCache remembers the peer's latest unsettled disposition of a range of deliveries. Repeating it changes nothing, and
 // must not cost a visit to each delivery: one 30-byte frame can cover 100,000. The zero value is empty.
-type said struct {
+type dispositionCache struct {
 	first amqp.Serial
 	n     uint32 // length of the range
 	state amqp.Raw
@@ -17,12 +17,12 @@ type said struct {
 
 // applyUncached calls apply for the parts of first..last that may not have this state yet. apply returns the last delivery that it
 // found.
-func (s *said) say(first, last amqp.Serial, state amqp.Raw, final bool, apply func(first, last amqp.Serial) (latest amqp.Serial, found bool)) {
+func (s *dispositionCache) applyUncached(first, last amqp.Serial, state amqp.Raw, final bool, apply func(first, last amqp.Serial) (latest amqp.Serial, found bool)) {
 	next := s.first + amqp.Serial(s.n)
 	known := s.n > 0 && s.n < 1<<30 && (s.final || !final && bytes.Equal(s.state, state))
 	if !known || next.Before(first) || (last + 1).Before(s.first) {
 		if latest, found := apply(first, last); found {
-			*s = said{first, uint32(latest-first) + 1, state, final}
+			*s = dispositionCache{first, uint32(latest-first) + 1, state, final}
 		}
 		return
 	}
@@ -41,39 +41,39 @@ func (s *said) say(first, last amqp.Serial, state amqp.Raw, final bool, apply fu
 }
 
 // invalidate empties the cache if a new delivery has an id within the cached range.
-func (s *said) enter(id amqp.Serial) {
+func (s *dispositionCache) invalidate(id amqp.Serial) {
 	if uint32(id-s.first) < s.n {
-		*s = said{}
+		*s = dispositionCache{}
 	}
 }
 
 // dispositionLimit caps the work that a peer can cause with dispositions that do not settle: one 30-byte frame can cover 100,000
 // deliveries, and the next can give them another state. Each delivery allows updatesPerDelivery such updates, which is more than
 // any client needs. Frames that touch few deliveries are not counted.
-type patience struct {
-	left int
-	next amqp.Serial // the transfer id up to which updates have been credited
-	some bool
+type dispositionLimit struct {
+	left    int
+	next    amqp.Serial // the transfer id up to which updates have been credited
+	started bool
 }
 
 const (
-	wordsEach = 16
-	wordsFree = 64 // a frame that touches at most this many deliveries is not counted
+	updatesPerDelivery = 16
+	uncountedUpdates   = 64 // a frame that touches at most this many deliveries is not counted
 )
 
 // allow charges a disposition for the deliveries that it touched, and reports whether the peer is within its limit. next is the id of
 // the session's next transfer.
-func (p *patience) bears(touched, unsettled int, next amqp.Serial) bool {
-	if touched <= wordsFree {
+func (p *dispositionLimit) allow(touched, unsettled int, next amqp.Serial) bool {
+	if touched <= uncountedUpdates {
 		return true
 	}
-	if !p.some {
-		p.left, p.some = wordsEach*unsettled, true
+	if !p.started {
+		p.left, p.started = updatesPerDelivery*unsettled, true
 	}
-	p.left = min(p.left+wordsEach*int(uint32(next-p.next)), wordsEach*unsettled) - touched
+	p.left = min(p.left+updatesPerDelivery*int(uint32(next-p.next)), updatesPerDelivery*unsettled) - touched
 	p.next = next
 	return p.left >= 0
 }
 
-var errManyWords = &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded,
+var errTooManyDispositions = &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded,
 	Description: "too many dispositions change the state of deliveries without settling them"}

@@ -16,82 +16,82 @@ import (
 
 // edge is the state that only an edge router has. The core owns it.
 type edge struct {
-	r    *core
-	open []*Conn // connections to interior routers; the first is active: the oldest that has refused no link (EDGE 1.2)
+	r       *core
+	uplinks []*Conn // connections to interior routers; the first is active: the oldest that has refused no link (EDGE 1.2)
 
-	unfit unfit
+	refusals uplinkRefusals
 
 	// State of the active connection.
-	lacks    int   // required links that the interior router has not attached yet
-	relay    *post // anonymous sender for addresses that have no destination at this router
-	beats    *post
-	beat     int32 // sequence number of the next heartbeat
-	beating  *Timer
-	begun    int64  // nanoseconds on the router's clock
-	answered int64  // nanoseconds that the interior router took to attach the heartbeat link
-	asks     caller // for address lookups
-	manages  caller // for management requests that create and delete link routes
+	missingLinks   int          // required links that the interior router has not attached yet
+	relay          *serviceLink // anonymous sender for addresses that have no destination at this router
+	heartbeatLink  *serviceLink
+	heartbeatSeq   int32 // sequence number of the next heartbeat
+	heartbeatTimer *Timer
+	activatedAt    int64     // nanoseconds on the router's clock
+	roundTrip      int64     // nanoseconds that the interior router took to attach the heartbeat link
+	lookups        rpcClient // for address lookups
+	management     rpcClient // for management requests that create and delete link routes
 
-	proxies map[*entry]*proxy
+	proxies map[*addressEntry]*addressProxy
 	routes  map[address.Key]*routeProxy
-	doubts  doubts
+	stale   staleReachability
 
 	directory *edgeDirectory // nil unless the active interior router has a queue directory
 }
 
 // startEdge creates the state of an edge router.
 func (r *core) startEdge() {
-	r.edge = &edge{r: r, proxies: make(map[*entry]*proxy), routes: make(map[address.Key]*routeProxy), unfit: unfit{refusals: make(map[string]string)}}
-	r.beyond = r.addressFor(address.Beyond, Closest, -1)
-	r.beyond.pinned = true
-	r.maxHops.Store(anyHops)
+	r.edge = &edge{r: r, proxies: make(map[*addressEntry]*addressProxy), routes: make(map[address.Key]*routeProxy), refusals: uplinkRefusals{reasons: make(map[string]string)}}
+	r.uplinkAddress = r.ensureAddress(address.Beyond, Closest, -1)
+	r.uplinkAddress.pinned = true
+	r.maxHops.Store(unknownRadius)
 }
 
 // unknownRadius is the network radius that an edge router uses. It does not know the topology, so it drops no message for its hop
 // count.
-const anyHops = 1 << 20
+const unknownRadius = 1 << 20
 
 // active returns the uplink, or nil if there is none or this is not an edge router.
 func (e *edge) active() *Conn {
-	if e == nil || len(e.open) == 0 {
+	if e == nil || len(e.uplinks) == 0 {
 		return nil
 	}
-	return e.open[0]
+	return e.uplinks[0]
 }
 
 // addUplink registers a new connection to an interior router, and activates it if it is the only one.
-func (e *edge) opened(c *Conn) {
-	if slices.Contains(e.open, c) {
+func (e *edge) addUplink(c *Conn) {
+	if slices.Contains(e.uplinks, c) {
 		return
 	}
-	e.open = append(e.open, c)
-	if len(e.open) == 1 {
+	e.uplinks = append(e.uplinks, c)
+	if len(e.uplinks) == 1 {
 		e.r.logf("ROUTER_CORE", Info, "Edge connection (id=%d) to interior established", c.o.ID)
-		e.r.NoteEvent(c.peer(RouterReached, "the active interior router"))
+		e.r.NoteEvent(c.peerEvent(RouterReached, "the active interior router"))
 		e.activate()
 		return
 	}
-	e.improve()
+	e.failOverIfRefused()
 }
 
 // removeUplink handles the end of a connection to an interior router. If that was the active one, it fails over to the next.
-func (e *edge) closed(c *Conn) {
-	i := slices.Index(e.open, c)
+func (e *edge) removeUplink(c *Conn) {
+	i := slices.Index(e.uplinks, c)
 	if i < 0 {
 		return
 	}
-	e.open = slices.Delete(e.open, i, i+1)
-	e.unfit.lost(c)
+	e.uplinks = slices.Delete(e.uplinks, i, i+1)
+	e.refusals.connEnded(c)
 	if i > 0 {
 		return
 	}
-	e.doubt(c)
+	e.markStaleReachability(c)
 	e.deactivate()
-	e.r.NoteEvent(c.peer(RouterLost, "the active interior router"))
-	e.prefer()
+	e.r.NoteEvent(c.peerEvent(RouterLost, "the active interior router"))
+	e.sortUsableFirst()
 	if next := e.active(); next != nil {
 		e.r.logf("ROUTER_CORE", Info, "Edge connection (id=%d) to interior lost, activating alternate id=%d", c.o.ID, next.o.ID)
-		e.r.NoteEvent(next.peer(RouterReached, "the active interior router"))
+		e.r.NoteEvent(next.peerEvent(RouterReached, "the active interior router"))
 		e.activate()
 		return
 	}
@@ -103,61 +103,61 @@ func (e *edge) closed(c *Conn) {
 func (e *edge) activate() {
 	r := e.r
 	r.uplink.Store(e.active())
-	if e.active().ContainerID() == e.doubts.lost { // the same router: it either never died or has restarted, so it has no stale state
-		clear(e.doubts.of)
+	if e.active().ContainerID() == e.stale.lostRouter { // the same router: it either never died or has restarted, so it has no stale state
+		clear(e.stale.addresses)
 	}
-	e.begun = r.now()
-	e.lacks = 0
-	e.relay = e.attach(ClientSession, amqp.RoleSender, "", "", func(p *post, a *amqp.Attach) {
-		p.link.bind(r.beyond, "", a, false)
+	e.activatedAt = r.now()
+	e.missingLinks = 0
+	e.relay = e.attachService(ClientSession, amqp.RoleSender, "", "", func(p *serviceLink, a *amqp.Attach) {
+		p.link.bindEntry(r.uplinkAddress, "", a, false)
 	})
-	e.needs(e.relay)
+	e.require(e.relay)
 	down := amqp.Raw(amqp.AppendSymbol(nil, capDownlink))
-	downlink := e.attachWith(ClientSession, amqp.RoleReceiver, &amqp.Source{Address: amqp.Some(r.opts.ID), Capabilities: down}, &amqp.Target{Capabilities: down}, func(p *post, a *amqp.Attach) {
+	downlink := e.attachServiceTermini(ClientSession, amqp.RoleReceiver, &amqp.Source{Address: amqp.Some(r.opts.ID), Capabilities: down}, &amqp.Target{Capabilities: down}, func(p *serviceLink, a *amqp.Attach) {
 		s := p.link.conn.lock()
 		if in := p.link.in; !in.closed {
 			in.kind = linkEndpoint
-			s.relay(in)
+			s.startAnonymous(in)
 		}
 		s.unlock()
 	})
-	e.needs(downlink)
-	tracking := e.attach(CoreSession, amqp.RoleReceiver, edgeTracking, "", func(p *post, a *amqp.Attach) {
+	e.require(downlink)
+	tracking := e.attachService(CoreSession, amqp.RoleReceiver, edgeTracking, "", func(p *serviceLink, a *amqp.Attach) {
 		e.startDirectory(a)
-		p.takes(a, lookupCredit, func(msg []byte) {
-			if key, reachable, ok := readTracking(msg); ok {
-				e.reaches(key, reachable)
+		p.startReceiving(a, lookupCredit, func(msg []byte) {
+			if key, reachable, ok := decodeTrackingUpdate(msg); ok {
+				e.setReachable(key, reachable)
 			} else if m, err := amqp.DecodeMessage(msg); err == nil && p.link.conn == e.active() {
-				r.queues.applyUpdate(m.Body, origin{kind: originUplink})
+				r.queues.applyUpdate(m.Body, recordOrigin{kind: originUplink})
 			}
 		})
 	})
-	e.needs(tracking)
-	e.manages.begin(e, "$management")
-	e.asks.begin(e, edgeLookup)
-	e.beat = 0
-	e.beats = e.attach(CoreSession, amqp.RoleSender, "", edgeHeartbeat, func(p *post, a *amqp.Attach) {
+	e.require(tracking)
+	e.management.start(e, "$management")
+	e.lookups.start(e, edgeLookup)
+	e.heartbeatSeq = 0
+	e.heartbeatLink = e.attachService(CoreSession, amqp.RoleSender, "", edgeHeartbeat, func(p *serviceLink, a *amqp.Attach) {
 		s := p.link.conn.lock()
-		p.link.out.beats, p.link.out.sess.beats, p.link.out.sess.s.Express = true, true, true
+		p.link.out.carriesHeartbeats, p.link.out.sess.carriesHeartbeats, p.link.out.sess.s.Express = true, true, true
 		s.unlock()
-		p.speaks(nil)
-		e.answered = r.now() - e.begun
-		e.asks.patience = lookupLimit + 4*time.Duration(e.answered)
-		e.beatLater(p, time.Second)
+		p.startSending(nil)
+		e.roundTrip = r.now() - e.activatedAt
+		e.lookups.stallTimeout = lookupTimeout + 4*time.Duration(e.roundTrip)
+		e.scheduleHeartbeat(p, time.Second)
 	})
 	for _, a := range r.table {
-		e.review(a)
+		e.reconcileAddress(a)
 	}
 	for _, x := range e.routes {
-		x.carryOut(x.Want(x.active))
+		x.perform(x.Want(x.active))
 	}
-	e.awaitLinks(e.active())
+	e.watchRequiredLinks(e.active())
 }
 
 // require marks a service link without which local clients are cut off from the network.
-func (e *edge) needs(p *post) {
-	p.vital = true
-	e.lacks++
+func (e *edge) require(p *serviceLink) {
+	p.required = true
+	e.missingLinks++
 }
 
 // deactivate discards the state of an uplink that has ended. Client attaches that wait for a lookup are resolved now (EDGE 2.4).
@@ -165,34 +165,34 @@ func (e *edge) deactivate() {
 	e.r.uplink.Store(nil)
 	e.r.joined.Store(false)
 	e.r.cutOff.Store(nil)
-	if e.beating != nil {
-		e.beating.Stop()
+	if e.heartbeatTimer != nil {
+		e.heartbeatTimer.Stop()
 	}
-	e.relay, e.beats, e.beating, e.directory = nil, nil, nil, nil
-	e.r.queues.lose(origin{kind: originUplink})
+	e.relay, e.heartbeatLink, e.heartbeatTimer, e.directory = nil, nil, nil, nil
+	e.r.queues.originLost(recordOrigin{kind: originUplink})
 	for a, p := range e.proxies {
-		p.lost()
+		p.reset()
 		delete(e.proxies, a)
 	}
 	for _, x := range e.routes {
-		x.lost()
+		x.reset()
 	}
-	e.manages.end()
-	e.asks.end()
+	e.management.stop()
+	e.lookups.stop()
 }
 
 // A serviceLink is a link that the edge router attaches on the uplink for its own use.
-type post struct {
+type serviceLink struct {
 	e *edge
 	// name is the link's address or purpose, for log lines.
-	what  string
-	link  *Link
-	ready func(*post, *amqp.Attach) // called when the interior router has attached its end
-	vital bool                      // see edge.require
+	name       string
+	link       *Link
+	onAttached func(*serviceLink, *amqp.Attach) // called when the interior router has attached its end
+	required   bool                             // see edge.require
 }
 
 // attachService attaches a service link between two addresses. An empty address is left unset.
-func (e *edge) attach(class SessionClass, role amqp.Role, source, target string, ready func(*post, *amqp.Attach)) *post {
+func (e *edge) attachService(class SessionClass, role amqp.Role, source, target string, ready func(*serviceLink, *amqp.Attach)) *serviceLink {
 	s, t := &amqp.Source{}, &amqp.Target{}
 	if source != "" {
 		s.Address = amqp.Some(source)
@@ -200,12 +200,12 @@ func (e *edge) attach(class SessionClass, role amqp.Role, source, target string,
 	if target != "" {
 		t.Address = amqp.Some(target)
 	}
-	return e.attachWith(class, role, s, t, ready)
+	return e.attachServiceTermini(class, role, s, t, ready)
 }
 
 // attachServiceTermini is attachService with complete termini.
-func (e *edge) attachWith(class SessionClass, role amqp.Role, source *amqp.Source, target *amqp.Target, ready func(*post, *amqp.Attach)) *post {
-	p := &post{e: e, ready: ready, what: source.Address.V + target.Address.V}
+func (e *edge) attachServiceTermini(class SessionClass, role amqp.Role, source *amqp.Source, target *amqp.Target, ready func(*serviceLink, *amqp.Attach)) *serviceLink {
+	p := &serviceLink{e: e, onAttached: ready, name: source.Address.V + target.Address.V}
 	p.link = e.attachLink(class, role, source, target, p)
 	return p
 }
@@ -233,35 +233,35 @@ func (l *Link) isRefusal(a *amqp.Attach) bool {
 }
 
 // Attached implements LinkOwner.
-func (p *post) Attached(a *amqp.Attach) {
+func (p *serviceLink) Attached(a *amqp.Attach) {
 	if p.link.isRefusal(a) {
 		return
 	}
-	p.ready(p, a)
-	if p.vital {
-		p.e.lacks--
-		p.e.r.joined.Store(p.e.lacks == 0)
+	p.onAttached(p, a)
+	if p.required {
+		p.e.missingLinks--
+		p.e.r.joined.Store(p.e.missingLinks == 0)
 	}
 }
 
 // Detached implements LinkOwner. The refusal of a service link is logged as an error, because the edge router loses a function and
 // an operator can fix the cause (EDGE 5.2).
-func (p *post) Detached(closed bool, err *amqp.Error) {
+func (p *serviceLink) Detached(closed bool, err *amqp.Error) {
 	why := "no reason given"
 	if err != nil {
 		why = string(err.Condition) + ": " + err.Description
 	}
 	c := p.link.conn
-	why = fmt.Sprintf("the interior router has refused the edge router's link %q: %s", cmp.Or(p.what, "anonymous"), why)
+	why = fmt.Sprintf("the interior router has refused the edge router's link %q: %s", cmp.Or(p.name, "anonymous"), why)
 	p.e.r.logf("ROUTER_CORE", Error, "[C%d] %s", c.o.ID, why)
 	p.link.Detach(closed, nil)
-	if p.vital {
-		p.e.refuses(c, why)
+	if p.required {
+		p.e.handleRefusal(c, why)
 	}
 }
 
 // Lost implements LinkOwner.
-func (p *post) Lost(connection bool) {
+func (p *serviceLink) Lost(connection bool) {
 	if !connection {
 		p.e.sessionLost(p.link)
 	}
@@ -271,31 +271,31 @@ func (p *post) Lost(connection bool) {
 // connection attaches them all again.
 func (e *edge) sessionLost(l *Link) {
 	if l.conn == e.active() {
-		e.leave(l.conn, "the interior router ended a session that the edge router requires")
+		e.closeUplink(l.conn, "the interior router ended a session that the edge router requires")
 	}
 }
 
 // startReceiving puts a receiving service link into service. The core calls read for each message.
-func (p *post) takes(a *amqp.Attach, credit uint32, read func(msg []byte)) {
+func (p *serviceLink) startReceiving(a *amqp.Attach, credit uint32, read func(msg []byte)) {
 	r := p.e.r
-	inbox := &entry{key: address.NewKey(address.Local, p.what), dist: Closest, priority: -1, pinned: true} // not in the address table
+	inbox := &addressEntry{key: address.NewKey(address.Local, p.name), dist: Closest, priority: -1, pinned: true} // not in the address table
 	inbox.subs = []*subscriber{{addr: inbox, handler: func(q *Request) {
-		if !r.post(event{kind: eventCall, call: func(*core) { read(q.Message); q.Settle(amqp.StateAccepted) }}) {
+		if !r.postEvent(event{kind: eventCall, call: func(*core) { read(q.Message); q.Settle(amqp.StateAccepted) }}) {
 			q.Settle(amqp.StateReleased)
 		}
 	}}}
-	r.store(inbox)
+	r.storeForwarding(inbox)
 	p.link.in.capacity = credit
-	p.link.bind(inbox, p.what, a, false)
+	p.link.bindEntry(inbox, p.name, a, false)
 }
 
 // startSending puts a sending service link into service. credited, if not nil, is called now and whenever credit arrives.
-func (p *post) speaks(credited func()) {
+func (p *serviceLink) startSending(credited func()) {
 	s := p.link.conn.lock()
 	out := p.link.out
 	out.up = !out.closed
 	if credited != nil {
-		out.credited = func(*core) { credited() }
+		out.onCredit = func(*core) { credited() }
 	}
 	s.unlock()
 	if credited != nil {

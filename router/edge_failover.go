@@ -12,40 +12,40 @@ import (
 // clients are cut off from the network.
 
 // uplinkRefusals records which interior routers have refused a required link.
-type unfit struct {
-	refusals map[string]string // the reason, by the connector's host:port
-	left     *Conn             // the connection that the edge router is closing because of a refusal
+type uplinkRefusals struct {
+	reasons map[string]string // the reason, by the connector's host:port
+	closing *Conn             // the connection that the edge router is closing because of a refusal
 }
 
 // handleRefusal records that the interior router has refused a required link, and fails over if possible. Policy is fixed when a
 // connection opens (CFG P4), so a retry on the same connection would fail too.
-func (e *edge) refuses(c *Conn, why string) {
+func (e *edge) handleRefusal(c *Conn, why string) {
 	if c != e.active() || e.r.cutOff.Load() != nil {
 		return
 	}
 	e.r.cutOff.Store(&why)
-	e.unfit.refusals[c.where()] = why
-	e.r.NoteFailure(Failure{What: ConnectorFailed, Reason: why, Where: c.where(), ConnectionID: c.o.ID, Host: c.o.Host, Container: c.ContainerID()})
-	e.improve()
+	e.refusals.reasons[c.configuredHostPort()] = why
+	e.r.NoteFailure(Failure{What: ConnectorFailed, Reason: why, Where: c.configuredHostPort(), ConnectionID: c.o.ID, Host: c.o.Host, Container: c.ContainerID()})
+	e.failOverIfRefused()
 }
 
 // failOverIfRefused closes the uplink if it has refused a required link and another open connection has not. A refusal is
 // remembered until a connection to that router ends for another reason, such as a restart. Otherwise two routers that both refuse
 // would be tried in turn forever, and all links would be reattached each time.
-func (e *edge) improve() {
+func (e *edge) failOverIfRefused() {
 	c := e.active()
-	if e.r.cutOff.Load() == nil || e.unfit.left == c || !slices.ContainsFunc(e.open, e.fit) {
+	if e.r.cutOff.Load() == nil || e.refusals.closing == c || !slices.ContainsFunc(e.uplinks, e.usable) {
 		return
 	}
-	e.unfit.left = c
-	e.leave(c, "the edge router is failing over to another interior router, because this one refused a required link")
+	e.refusals.closing = c
+	e.closeUplink(c, "the edge router is failing over to another interior router, because this one refused a required link")
 }
 
 // closeUplink closes a connection, and cuts the socket if the interior router does not answer within closeWait.
-func (e *edge) leave(c *Conn, why string) {
+func (e *edge) closeUplink(c *Conn, why string) {
 	c.Close(&amqp.Error{Condition: amqp.ErrCondConnectionForced, Description: why})
 	(&Core{e.r}).After(closeWait, func() {
-		if slices.Contains(e.open, c) {
+		if slices.Contains(e.uplinks, c) {
 			c.wire.Cut()
 		}
 	})
@@ -53,41 +53,41 @@ func (e *edge) leave(c *Conn, why string) {
 
 // attachTimeout is how long an interior router may take to attach the required links, however slow the network. It applies only
 // while another connection is available.
-const attachLimit = 20 * time.Second
+const attachTimeout = 20 * time.Second
 
 // watchRequiredLinks fails over from an interior router that opens the connection but does not attach the required links. Such a
 // router may still send frames, so no idle timeout detects it.
-func (e *edge) awaitLinks(c *Conn) {
-	(&Core{e.r}).After(attachLimit, func() {
-		if c != e.active() || e.lacks == 0 || e.r.cutOff.Load() != nil {
+func (e *edge) watchRequiredLinks(c *Conn) {
+	(&Core{e.r}).After(attachTimeout, func() {
+		if c != e.active() || e.missingLinks == 0 || e.r.cutOff.Load() != nil {
 			return
 		}
-		if !slices.ContainsFunc(e.open, func(x *Conn) bool { return x != c && e.fit(x) }) {
-			e.awaitLinks(c)
+		if !slices.ContainsFunc(e.uplinks, func(x *Conn) bool { return x != c && e.usable(x) }) {
+			e.watchRequiredLinks(c)
 			return
 		}
 		const why = "the interior router has not attached the links that the edge router requires"
 		e.r.logf("ROUTER_CORE", Error, "[C%d] %s", c.o.ID, why)
-		e.refuses(c, why)
+		e.handleRefusal(c, why)
 	})
 }
 
 // usable reports whether no refusal is recorded for the interior router of c.
-func (e *edge) fit(c *Conn) bool { return e.unfit.refusals[c.where()] == "" }
+func (e *edge) usable(c *Conn) bool { return e.refusals.reasons[c.configuredHostPort()] == "" }
 
 // connEnded forgets the refusal of the interior router of c, unless the edge router itself closed c because of that refusal.
-func (u *unfit) lost(c *Conn) {
-	if u.left == c {
-		u.left = nil
+func (u *uplinkRefusals) connEnded(c *Conn) {
+	if u.closing == c {
+		u.closing = nil
 	} else {
-		delete(u.refusals, c.where())
+		delete(u.reasons, c.configuredHostPort())
 	}
 }
 
 // sortUsableFirst moves the usable connections to the front. Each group stays in the order of opening.
-func (e *edge) prefer() {
+func (e *edge) sortUsableFirst() {
 	rank := map[bool]int{true: 0, false: 1}
-	slices.SortStableFunc(e.open, func(a, b *Conn) int { return cmp.Compare(rank[e.fit(a)], rank[e.fit(b)]) })
+	slices.SortStableFunc(e.uplinks, func(a, b *Conn) int { return cmp.Compare(rank[e.usable(a)], rank[e.usable(b)]) })
 }
 
 // CutOff returns why an edge router's clients cannot reach the network, or "" if they can. An open connection to an interior router
@@ -104,19 +104,19 @@ func (r *Router) CutOff() string {
 
 // uplinkSilenceLimit is how long an interior router may send nothing, in addition to network delay. It covers two heartbeats, each
 // of which the interior router answers with a flow frame (IR 6.8).
-const hangSilence = 5 * time.Second
+const uplinkSilenceLimit = 5 * time.Second
 
 // uplinkUnresponsive reports whether the active interior router has stopped answering while another connection is open. The limit
 // grows with the round-trip time, because a retransmission on a slow network takes several round trips (EDGE 1.4).
-func (e *edge) hangs() bool {
+func (e *edge) uplinkUnresponsive() bool {
 	c := e.active()
-	limit := int64(hangSilence) + 4*e.answered
-	return len(e.open) > 1 && e.r.now()-max(c.lastRead.Load(), e.r.awake.Load()) > limit && !c.wire.Unread()
+	limit := int64(uplinkSilenceLimit) + 4*e.roundTrip
+	return len(e.uplinks) > 1 && e.r.now()-max(c.lastRead.Load(), e.r.resumedAt.Load()) > limit && !c.wire.Unread()
 }
 
 // abandonUplink cuts the active connection without a close frame, which the peer would not read.
-func (e *edge) abandon() {
+func (e *edge) abandonUplink() {
 	c := e.active()
-	c.expired.Store(&amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded, Description: "the interior router does not answer heartbeats"})
+	c.abortReason.Store(&amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded, Description: "the interior router does not answer heartbeats"})
 	c.wire.Cut()
 }

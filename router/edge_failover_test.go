@@ -11,7 +11,7 @@ import (
 )
 
 // activeInterior returns the index of the interior router on the active uplink, or -1.
-func (s *site) inUse() int {
+func (s *site) activeInterior() int {
 	c := s.edge.r.uplink.Load()
 	for i := range s.interiors {
 		if c != nil && c.ContainerID() == string(rune('A'+i)) {
@@ -23,7 +23,7 @@ func (s *site) inUse() int {
 
 // TestEdgeFailsOverOnRefusal: an edge router fails over when its interior router refuses a required link. If all refuse, it stays
 // and reports the reason until another router is available (EDGE 5.6).
-func TestEdgeLeavesWhoRefuses(t *testing.T) {
+func TestEdgeFailsOverOnRefusal(t *testing.T) {
 	s := newSite(t, 3)
 	refuse := func(to int, on bool) {
 		s.interiors[to].r.opts.Admit = func(*Opening) Admission {
@@ -34,7 +34,7 @@ func TestEdgeLeavesWhoRefuses(t *testing.T) {
 	want := func(when string, interior int, cutOff bool) {
 		t.Helper()
 		s.edge.run()
-		if got := s.inUse(); got != interior {
+		if got := s.activeInterior(); got != interior {
 			t.Errorf("%s: interior router %d is in use, want %d", when, got, interior)
 		}
 		if why := s.edge.r.CutOff(); strings.Contains(why, `refused the edge router's link "anonymous": amqp:unauthorized-access`) != cutOff {
@@ -57,7 +57,7 @@ func TestEdgeLeavesWhoRefuses(t *testing.T) {
 	good.cut()
 	want("it is lost", 0, true)
 	refuse(1, false)
-	s.joints[len(s.joints)-1].cut() // that router restarts
+	s.conns[len(s.conns)-1].cut() // that router restarts
 	s.connect(1)
 	want("policy has changed", 1, false)
 
@@ -72,7 +72,7 @@ func TestEdgeLeavesWhoRefuses(t *testing.T) {
 
 // TestEdgeFailsOverWhenUnresponsive: an edge router whose heartbeats go unanswered fails over before the idle timeout, if there is
 // another interior router and the network is not merely slow (EDGE 1.4).
-func TestEdgeLeavesWhoHangs(t *testing.T) {
+func TestEdgeFailsOverWhenUnresponsive(t *testing.T) {
 	const second = int64(1e9)
 	for _, tt := range []struct {
 		name             string
@@ -91,16 +91,16 @@ func TestEdgeLeavesWhoHangs(t *testing.T) {
 			for i := range tt.interiors {
 				s.connect(i)
 			}
-			up := s.joints[0].ends[0]
+			up := s.conns[0].ends[0]
 			r := s.edge.r
-			r.call(func(r *core) { r.edge.answered = tt.answered })
+			r.callCore(func(r *core) { r.edge.roundTrip = tt.answered })
 			up.w.unread.Store(tt.unread)
 			up.c.lastRead.Store(r.now() - tt.silent)
-			r.awake.Store(r.now() - tt.silent)
-			r.timers.runLater(r.now() + 3*second) // the next heartbeat
-			r.call(func(*core) {})
+			r.resumedAt.Store(r.now() - tt.silent)
+			r.timers.postDueTimers(r.now() + 3*second) // the next heartbeat
+			r.callCore(func(*core) {})
 			s.edge.run()
-			if got := s.inUse() == 1; got != tt.leaves {
+			if got := s.activeInterior() == 1; got != tt.leaves {
 				t.Errorf("goes over to the other one: %v, want %v", got, tt.leaves)
 			}
 			if err := up.c.Error(); (err != nil) != tt.leaves {
@@ -112,25 +112,25 @@ func TestEdgeLeavesWhoHangs(t *testing.T) {
 
 // TestEdgeFailsOverWithoutLinks: an edge router leaves an interior router that keeps the connection alive but answers no attach, if
 // there is another one, even if the close is not answered either (EDGE 5.6).
-func TestEdgeLeavesWhoDoesNotServe(t *testing.T) {
+func TestEdgeFailsOverWithoutLinks(t *testing.T) {
 	s := newSite(t, 1)
 	idle := s.edge.peer(func(o *ConnOptions, _ *amqp.ConnConfig) { o.Role, o.Host = RoleEdge, "interior:idle" })
 	r := s.edge.r
 	pass := func(d time.Duration) {
-		r.timers.runLater(r.now() + int64(d))
-		r.call(func(*core) {})
+		r.timers.postDueTimers(r.now() + int64(d))
+		r.callCore(func(*core) {})
 	}
-	pass(attachLimit)
+	pass(attachTimeout)
 	s.edge.run()
 	if idle.c.Error() != nil || r.uplink.Load() != idle.c {
 		t.Fatal("the only connection is given up")
 	}
 	s.connect(0)
-	idle.w.fill(0) // it stops reading, and misses even the close
-	pass(2 * attachLimit)
-	pass(2*attachLimit + closeWait)
+	idle.w.fullAfter(0) // it stops reading, and misses even the close
+	pass(2 * attachTimeout)
+	pass(2*attachTimeout + closeWait)
 	s.edge.run()
-	if got := s.inUse(); got != 0 || r.CutOff() != "" {
+	if got := s.activeInterior(); got != 0 || r.CutOff() != "" {
 		t.Errorf("interior router %d is in use, cut off: %q", got, r.CutOff())
 	}
 }
@@ -143,28 +143,28 @@ func TestHeartbeatOvertakes(t *testing.T) {
 	sender := s.edge.peer(nil).sender("q")
 	s.edge.run()
 	more := func(octets int) {
-		up.w.more(octets)
-		settleWriter(t, up.c, up.w)
+		up.w.acceptMore(octets)
+		awaitWriter(t, up.c, up.w)
 		s.edge.run()
 	}
-	up.w.fill(0)
+	up.w.fullAfter(0)
 	const n = 100
 	for range n {
-		sender.send(string(octetPattern(16000)))
+		sender.send(string(bytePattern(16000)))
 	}
 	s.edge.run()
-	more(outputRoom / 4) // so that it is in the middle of a long write
+	more(outputHighWater / 4) // so that it is in the middle of a long write
 	r := s.edge.r
 	credit := func() (n int) {
-		r.call(func(r *core) { n = r.free(r.edge.beats.link.out) })
+		r.callCore(func(r *core) { n = r.freeCredit(r.edge.heartbeatLink.link.out) })
 		return n
 	}
-	r.timers.runLater(r.now() + int64(heartbeatSent))
+	r.timers.postDueTimers(r.now() + int64(heartbeatInterval))
 	if c := credit(); c != heartbeatCredit-1 {
 		t.Fatalf("credit %d for heartbeats: none was sent", c)
 	}
 	for heard := 0; credit() < heartbeatCredit; heard += 1000 {
-		if heard > 3*pieceOctets {
+		if heard > 3*writePieceSize {
 			t.Fatalf("after %d octets the interior router has not had the heartbeat", heard)
 		}
 		more(1000)
@@ -172,8 +172,8 @@ func TestHeartbeatOvertakes(t *testing.T) {
 	if len(data.got) == n {
 		t.Error("the line was not slow")
 	}
-	up.w.open()
-	settleWriter(t, up.c, up.w)
+	up.w.unblock()
+	awaitWriter(t, up.c, up.w)
 	s.edge.run()
 	if len(data.got) != n {
 		t.Errorf("%d of %d messages came", len(data.got), n)
@@ -188,19 +188,19 @@ func TestHeartbeatKeepsItsSessionInOrder(t *testing.T) {
 	data := s.interiors[0].peer(nil).receiver("q", 1000)
 	sender := s.edge.peer(nil).sender("q")
 	s.edge.run()
-	up.w.fill(0)
+	up.w.fullAfter(0)
 	sender.send("blocks the socket")
 	s.edge.run()
 	r := s.edge.r
-	r.call(func(r *core) {
-		r.edge.asks.call(&call{limit: lookupLimit, answer: func(*amqp.Message) {}, ask: func(replyTo, id string) []byte {
-			return (&lookup{replyTo: replyTo, id: id, address: "other"}).append()
+	r.callCore(func(r *core) {
+		r.edge.lookups.call(&rpcCall{timeout: lookupTimeout, onReply: func(*amqp.Message) {}, encode: func(replyTo, id string) []byte {
+			return (&lookupRequest{replyTo: replyTo, id: id, address: "other"}).encode()
 		}})
 	})
-	r.timers.runLater(r.now() + int64(heartbeatSent))
-	r.call(func(*core) {})
-	up.w.open()
-	settleWriter(t, up.c, up.w)
+	r.timers.postDueTimers(r.now() + int64(heartbeatInterval))
+	r.callCore(func(*core) {})
+	up.w.unblock()
+	awaitWriter(t, up.c, up.w)
 	s.edge.run()
 	sender.send("follows")
 	s.edge.run()

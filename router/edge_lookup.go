@@ -11,46 +11,46 @@ import (
 
 // Timeouts for address lookups and for link route management requests. A lookup also gets a multiple of the round-trip time.
 const (
-	lookupLimit = 3 * time.Second
-	routeLimit  = 10 * time.Second
+	lookupTimeout       = 3 * time.Second
+	routeRequestTimeout = 10 * time.Second
 )
 
 // A pendingAttach is a client's link that waits for the interior router to say whether it is link-routed. Frames that the client
 // sends in the meantime are kept (EDGE 2.2).
-type asker struct {
-	r      *core
-	l      *link
-	attach *amqp.Attach
-	gone   bool
+type pendingAttach struct {
+	r         *core
+	l         *link
+	attach    *amqp.Attach
+	cancelled bool
 }
 
 // lookupUplink returns the connection on which the interior router is asked about the links of c, or nil if it is not asked (EDGE
 // 2.1).
-func (e *edge) asked(c *Conn) *Conn {
-	if e == nil || c.o.Role == RoleEdge || !e.asks.ready() {
+func (e *edge) lookupUplink(c *Conn) *Conn {
+	if e == nil || c.o.Role == RoleEdge || !e.lookups.ready() {
 		return nil
 	}
 	return e.active()
 }
 
 // startLookup asks the interior router whether a link to address is link-routed. The attach is answered when the reply arrives.
-func (e *edge) ask(l *link, a *amqp.Attach, address string) {
-	x := &asker{r: e.r, l: l, attach: a.Clone()}
+func (e *edge) startLookup(l *link, a *amqp.Attach, address string) {
+	x := &pendingAttach{r: e.r, l: l, attach: a.Clone()}
 	l.own = &Link{r: e.r, owner: x, link: l}
-	e.asks.call(&call{limit: max(lookupLimit, e.asks.patience), answer: x.answered, ask: func(replyTo, id string) []byte {
-		q := lookup{replyTo: replyTo, id: id, address: address, sends: l.in != nil}
-		return q.append()
+	e.lookups.call(&rpcCall{timeout: max(lookupTimeout, e.lookups.stallTimeout), onReply: x.resume, encode: func(replyTo, id string) []byte {
+		q := lookupRequest{replyTo: replyTo, id: id, address: address, sends: l.in != nil}
+		return q.encode()
 	}})
 }
 
 // resume continues the attach after the lookup. If m is nil, the link is handled as if there were no interior router.
-func (x *asker) answered(m *amqp.Message) {
-	if x.gone {
+func (x *pendingAttach) resume(m *amqp.Message) {
+	if x.cancelled {
 		return
 	}
 	known, served := false, false
 	if m != nil {
-		known, served = readAnswer(m)
+		known, served = decodeLookupReply(m)
 	}
 	r, l := x.r, x.l
 	l.own = nil
@@ -62,24 +62,24 @@ func (x *asker) answered(m *amqp.Message) {
 	case known && !served:
 		r.answerAttach(l, x.attach, nil, errNoRoute)
 	case !r.routeLink(l, x.attach, said):
-		r.attachPlain(l, x.attach)
+		r.attachEndpoint(l, x.attach)
 	}
-	r.touch(l.conn)
+	r.scheduleFlush(l.conn)
 }
 
 // Attached implements LinkOwner.
-func (x *asker) Attached(*amqp.Attach) {}
+func (x *pendingAttach) Attached(*amqp.Attach) {}
 
 // Detached implements LinkOwner. The client has given up, and its attach must be answered before its detach.
-func (x *asker) Detached(bool, *amqp.Error) {
-	x.gone = true
+func (x *pendingAttach) Detached(bool, *amqp.Error) {
+	x.cancelled = true
 	s := x.l.conn.lock()
 	if !s.dead && !x.l.l.Session.Ended() {
-		x.r.refuse(s, x.l, x.attach, nil)
+		x.r.sendRefusal(s, x.l, x.attach, nil)
 	}
 	s.unlock()
-	x.r.touch(x.l.conn)
+	x.r.scheduleFlush(x.l.conn)
 }
 
 // Lost implements LinkOwner.
-func (x *asker) Lost(bool) { x.gone = true }
+func (x *pendingAttach) Lost(bool) { x.cancelled = true }

@@ -8,12 +8,12 @@ import (
 // The messages between an edge router and an interior router (IR 6.4, 6.6, 6.7).
 
 // encodeTrackingUpdate returns the message that says whether an address has destinations beyond the edge router.
-func trackingMessage(key address.Key, reachable bool) []byte {
+func encodeTrackingUpdate(key address.Key, reachable bool) []byte {
 	m := amqp.Message{Header: &amqp.Header{}, BodyKind: amqp.BodyValue, Body: amqp.List{string(key), reachable}}
 	return m.Append(nil)
 }
 
-func readTracking(msg []byte) (key address.Key, reachable, ok bool) {
+func decodeTrackingUpdate(msg []byte) (key address.Key, reachable, ok bool) {
 	m, err := amqp.DecodeMessage(msg)
 	if err != nil {
 		return "", false, false
@@ -36,14 +36,14 @@ const (
 )
 
 // A lookupRequest asks whether a link to an address is to be link-routed.
-type lookup struct {
+type lookupRequest struct {
 	replyTo string
 	id      any
 	address string
 	sends   bool // the client is a sender
 }
 
-func (x *lookup) append() []byte {
+func (x *lookupRequest) encode() []byte {
 	m := amqp.Message{
 		Properties:            &amqp.Properties{ReplyTo: amqp.Some(x.replyTo), CorrelationID: x.id},
 		ApplicationProperties: amqp.Map{{Key: "version", Value: uint32(lookupVersion)}, {Key: "opcode", Value: uint32(lookupOpcode)}},
@@ -53,13 +53,13 @@ func (x *lookup) append() []byte {
 }
 
 // decodeLookupRequest decodes a request. ok is false if msg is not a valid one (EDGE 2.9).
-func readLookup(msg []byte) (x lookup, ok bool) {
+func decodeLookupRequest(msg []byte) (x lookupRequest, ok bool) {
 	m, err := amqp.DecodeMessage(msg)
 	if err != nil || m.Properties == nil || m.Properties.ReplyTo.V == "" || m.Properties.CorrelationID == nil {
 		return x, false
 	}
 	body, _ := m.Body.(amqp.List)
-	if len(body) < 2 || number(m, "version") != lookupVersion || number(m, "opcode") != lookupOpcode {
+	if len(body) < 2 || intProperty(m, "version") != lookupVersion || intProperty(m, "opcode") != lookupOpcode {
 		return x, false
 	}
 	x.replyTo, x.id = m.Properties.ReplyTo.V, m.Properties.CorrelationID
@@ -70,7 +70,7 @@ func readLookup(msg []byte) (x lookup, ok bool) {
 }
 
 // intProperty returns an application property of any integer type, or -1 if it is missing (EDGE 2.8).
-func number(m *amqp.Message, name string) int64 {
+func intProperty(m *amqp.Message, name string) int64 {
 	v, _ := m.ApplicationProperties.Get(name)
 	if n, ok := amqp.Int(v); ok {
 		return n
@@ -80,7 +80,7 @@ func number(m *amqp.Message, name string) int64 {
 
 // encodeReply returns the reply to x. known says that a link route matches the address, and served that the route has a destination
 // now.
-func (x *lookup) answer(known, served bool) []byte {
+func (x *lookupRequest) encodeReply(known, served bool) []byte {
 	status := uint32(lookupOK)
 	if !known {
 		status = lookupNotFound
@@ -95,9 +95,9 @@ func (x *lookup) answer(known, served bool) []byte {
 }
 
 // decodeLookupReply decodes a reply. An invalid reply counts as "no link route".
-func readAnswer(m *amqp.Message) (known, served bool) {
+func decodeLookupReply(m *amqp.Message) (known, served bool) {
 	body, _ := m.Body.(amqp.List)
-	if len(body) < 2 || number(m, "status") != lookupOK {
+	if len(body) < 2 || intProperty(m, "status") != lookupOK {
 		return false, false
 	}
 	known, _ = body[0].(bool)

@@ -13,30 +13,30 @@ import (
 // An addressProxy represents an edge router's clients of one address at the interior router. It has a receiver while there is a
 // local consumer, and a sender while there is a local producer (IR 6.3). The sender is bound as an ordinary consumer of the address
 // while the interior router reports a destination (IR 6.4).
-type proxy struct {
+type addressProxy struct {
 	e         *edge
-	a         *entry
-	receives  proxyLink
-	sends     proxyLink
+	a         *addressEntry
+	receiver  proxyLink
+	sender    proxyLink
 	reachable bool // the interior router reports a destination beyond this router
 }
 
 // proxyLink is the receiver or the sender of an addressProxy.
 type proxyLink struct {
 	edgeproto.Reconciler
-	p    *proxy
+	p    *addressProxy
 	link *Link
 }
 
 // reconcileAddress attaches or detaches the proxy links of a to match its local producers and consumers.
-func (e *edge) review(a *entry) {
+func (e *edge) reconcileAddress(a *addressEntry) {
 	if a.key.Class() != address.Mobile || a.endpoint != nil || len(a.subs) > 0 || isEdgeService(a.key.Text()) {
 		return // IR 6.3, EDGE 3.1
 	}
 	p := e.proxies[a]
 	others := 0 // the proxy's own sender does not count as a local consumer
 	if p != nil {
-		others = p.sends.bound()
+		others = p.sender.boundCount()
 	}
 	consumers := a.outs.len() > others || a.exchange != nil // EDGE 3.7
 	producers := e.hasProducers(a) || (a.fallbackFor != nil && e.hasProducers(a.fallbackFor))
@@ -44,32 +44,32 @@ func (e *edge) review(a *entry) {
 		if !consumers && !producers {
 			return
 		}
-		p = &proxy{e: e, a: a}
-		p.receives.p, p.sends.p = p, p
+		p = &addressProxy{e: e, a: a}
+		p.receiver.p, p.sender.p = p, p
 		e.proxies[a] = p
 	}
-	p.receives.carryOut(p.receives.Want(consumers))
-	p.sends.carryOut(p.sends.Want(producers))
-	if !consumers && e.doubts.of[a] { // without a local consumer, a doubtful destination is the best there is
-		delete(e.doubts.of, a)
-		p.connect()
+	p.receiver.perform(p.receiver.Want(consumers))
+	p.sender.perform(p.sender.Want(producers))
+	if !consumers && e.stale.addresses[a] { // without a local consumer, a doubtful destination is the best there is
+		delete(e.stale.addresses, a)
+		p.updateBinding()
 	}
-	if p.receives.Idle() && p.sends.Idle() && e.proxies[a] == p {
+	if p.receiver.Idle() && p.sender.Idle() && e.proxies[a] == p {
 		delete(e.proxies, a)
 	}
 }
 
 // hasProducers reports whether a local sender or an exchange sends to a.
-func (e *edge) hasProducers(a *entry) bool {
+func (e *edge) hasProducers(a *addressEntry) bool {
 	others := 0
 	if p := e.proxies[a]; p != nil {
-		others = p.receives.bound()
+		others = p.receiver.boundCount()
 	}
 	return len(a.ins) > others || a.hops > 0
 }
 
 // boundCount returns 1 if the link is bound to the local address, and otherwise 0.
-func (l *proxyLink) bound() int {
+func (l *proxyLink) boundCount() int {
 	if l.link != nil && l.link.bound && !l.link.removed {
 		return 1
 	}
@@ -77,28 +77,28 @@ func (l *proxyLink) bound() int {
 }
 
 // reset forgets both links, which have ended with their connection.
-func (p *proxy) lost() {
-	for _, l := range [...]*proxyLink{&p.receives, &p.sends} {
+func (p *addressProxy) reset() {
+	for _, l := range [...]*proxyLink{&p.receiver, &p.sender} {
 		l.Reconciler, l.link = edgeproto.Reconciler{}, nil
 	}
 }
 
-func (l *proxyLink) carryOut(s edgeproto.Action) {
+func (l *proxyLink) perform(s edgeproto.Action) {
 	switch s {
 	case edgeproto.Create:
 		l.attach()
 	case edgeproto.Remove:
 		link := l.link
 		l.link = nil
-		if l == &l.p.sends {
+		if l == &l.p.sender {
 			l.p.reachable = false
 		}
 		link.Detach(true, nil)
-		l.carryOut(l.Removed())
+		l.perform(l.Removed())
 	case edgeproto.Wait:
 		(&Core{l.p.e.r}).After(l.Backoff(), func() {
 			if l.p.e.proxies[l.p.a] == l.p {
-				l.carryOut(l.Retry())
+				l.perform(l.Retry())
 			}
 		})
 	}
@@ -109,21 +109,21 @@ func (l *proxyLink) attach() {
 	e, a := l.p.e, l.p.a
 	where := amqp.Some(a.key.Text())
 	source, target := &amqp.Source{}, &amqp.Target{}
-	if l == &l.p.receives {
-		source.Address, source.Capabilities = where, e.capability(a, true)
+	if l == &l.p.receiver {
+		source.Address, source.Capabilities = where, e.phaseCapability(a, true)
 		l.link = e.attachLink(ClientSession, amqp.RoleReceiver, source, target, l)
 	} else {
-		target.Address, target.Capabilities = where, e.capability(a, false)
+		target.Address, target.Capabilities = where, e.phaseCapability(a, false)
 		l.link = e.attachLink(ClientSession, amqp.RoleSender, source, target, l)
 	}
 	if l.link == nil {
-		l.carryOut(l.Refused())
+		l.perform(l.Refused())
 	}
 }
 
 // phaseCapability returns the terminus capability that gives the link the same phase at the interior router as a has here. It
 // assumes that both routers have the same address configuration (IR 6.3, EDGE 3.6).
-func (e *edge) capability(a *entry, receiver bool) amqp.Raw {
+func (e *edge) phaseCapability(a *addressEntry, receiver bool) amqp.Raw {
 	phase := a.key[1]
 	if phase == address.FallbackPhase {
 		return amqp.AppendSymbol(nil, capFallback)
@@ -153,17 +153,17 @@ func (l *proxyLink) Attached(a *amqp.Attach) {
 	if l.link.isRefusal(a) {
 		return
 	}
-	l.carryOut(l.Created())
+	l.perform(l.Created())
 	switch {
 	case l.link == nil: // no longer wanted
-	case l == &l.p.receives:
-		l.link.bind(l.p.a, l.p.a.key.Text(), a, false)
+	case l == &l.p.receiver:
+		l.link.bindEntry(l.p.a, l.p.a.key.Text(), a, false)
 	default:
-		l.link.setUp()
+		l.link.putInService()
 		l.link.out.fallback = l.p.a.key[1] == address.FallbackPhase // RT F45
-		l.link.name(a)
+		l.link.recordTermini(a)
 		l.p.e.r.logAttach(l.link.link, a)
-		l.p.connect()
+		l.p.updateBinding()
 	}
 }
 
@@ -171,13 +171,13 @@ func (l *proxyLink) Attached(a *amqp.Attach) {
 func (l *proxyLink) Detached(closed bool, err *amqp.Error) {
 	link := l.link
 	l.link = nil
-	if l == &l.p.sends {
+	if l == &l.p.sender {
 		l.p.reachable = false
 	}
 	link.Detach(closed, nil)
-	l.carryOut(l.Refused())
-	if a := l.p.a; err != nil && err.Condition == amqp.ErrCondDetachForced && !(l == &l.p.sends && a.deliverable()) { // RT L37
-		l.p.e.r.post(event{kind: eventCall, call: func(r *core) { r.detachAll(a.links()) }})
+	l.perform(l.Refused())
+	if a := l.p.a; err != nil && err.Condition == amqp.ErrCondDetachForced && !(l == &l.p.sender && a.deliverable()) { // RT L37
+		l.p.e.r.postEvent(event{kind: eventCall, call: func(r *core) { r.detachStrayLinks(a.strayCandidates()) }})
 	}
 }
 
@@ -189,13 +189,13 @@ func (l *proxyLink) Lost(connection bool) {
 }
 
 // setReachable handles a tracking update, which says whether an address has destinations beyond this router.
-func (e *edge) reaches(key address.Key, reachable bool) {
+func (e *edge) setReachable(key address.Key, reachable bool) {
 	if p := e.proxies[e.r.table[key]]; p != nil {
 		p.reachable = reachable
 		if !reachable {
-			delete(e.doubts.of, p.a)
+			delete(e.stale.addresses, p.a)
 		}
-		p.connect()
+		p.updateBinding()
 	}
 }
 
@@ -203,31 +203,31 @@ func (e *edge) reaches(key address.Key, reachable bool) {
 // counts the consumers behind a dead router until it forgets that router. An edge router that fails over from the dead router is
 // therefore told that its own consumers are remote destinations, and messages sent to them are released or lost. So an address that
 // had no remote destination before the failover is assumed to have none for a while.
-type doubts struct {
-	of   map[*entry]bool
-	lost string // the id of the interior router that was lost
-	end  *Timer
+type staleReachability struct {
+	addresses  map[*addressEntry]bool
+	lostRouter string // the id of the interior router that was lost
+	expiry     *Timer
 }
 
 // stalePeriod is a little longer than 1.19 remembers a router by default (remoteLsMaxAgeSeconds).
-const doubtFor = 65 * time.Second
+const stalePeriod = 65 * time.Second
 
 // markStaleReachability records, when the uplink is lost, the addresses whose only consumers are local.
-func (e *edge) doubt(lost *Conn) {
-	of := make(map[*entry]bool)
+func (e *edge) markStaleReachability(lost *Conn) {
+	of := make(map[*addressEntry]bool)
 	for a, p := range e.proxies {
-		if a.dist != Multicast && p.receives.Wanted() && (e.doubts.of[a] || (p.sends.Present() && !p.reachable)) {
+		if a.dist != Multicast && p.receiver.Wanted() && (e.stale.addresses[a] || (p.sender.Present() && !p.reachable)) {
 			of[a] = true
 		}
 	}
-	if e.doubts.end != nil {
-		e.doubts.end.Stop()
+	if e.stale.expiry != nil {
+		e.stale.expiry.Stop()
 	}
-	e.doubts = doubts{of, lost.ContainerID(), (&Core{e.r}).After(doubtFor, func() {
-		e.doubts = doubts{}
+	e.stale = staleReachability{of, lost.ContainerID(), (&Core{e.r}).After(stalePeriod, func() {
+		e.stale = staleReachability{}
 		for a := range of {
 			if p := e.proxies[a]; p != nil {
-				p.connect()
+				p.updateBinding()
 			}
 		}
 	})}
@@ -235,22 +235,22 @@ func (e *edge) doubt(lost *Conn) {
 
 // updateBinding binds the proxy's sender as a consumer of the address while there is a destination beyond this router, and unbinds
 // it otherwise.
-func (p *proxy) connect() {
-	l := p.sends.link
-	if l == nil || l.removed || !p.sends.Present() || l.bound == p.reachable || p.e.doubts.of[p.a] {
+func (p *addressProxy) updateBinding() {
+	l := p.sender.link
+	if l == nil || l.removed || !p.sender.Present() || l.bound == p.reachable || p.e.stale.addresses[p.a] {
 		return
 	}
 	if p.reachable {
-		l.join(p.a)
+		l.addAsConsumer(p.a)
 		return
 	}
 	l.bound = false
-	p.e.r.removeOut(p.a, l.out)
+	p.e.r.removeConsumer(p.a, l.out)
 }
 
 // redirectToUplink redirects a message from an anonymous link to the interior router, because its address has no local destination
 // (IR 6.5).
-func (m *message) sendBeyond() {
+func (m *message) redirectToUplink() {
 	up := m.in.beyond
 	f := up.fwd.Load()
 	if f.paths() == 0 {
@@ -259,11 +259,11 @@ func (m *message) sendBeyond() {
 	if m.to != nil && m.to.key.Class() == address.Mobile && m.in.conn.remote.Load().tenant != "" { // EDGE 2.7
 		m.notes.To = []byte(m.to.key.Text())
 	}
-	m.to, m.fwd, m.onward = up, f, true
+	m.to, m.fwd, m.redirected = up, f, true
 }
 
 // addUplinkLeg adds the uplink to the legs of a multicast, legs[start:], unless one of them already uses that connection.
-func (m *message) ascend(a *entry, legs []leg, start int) []leg {
+func (m *message) addUplinkLeg(a *addressEntry, legs []leg, start int) []leg {
 	f := m.in.beyond.fwd.Load()
 	if f.outs.len() == 0 {
 		return legs

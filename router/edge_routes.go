@@ -14,15 +14,15 @@ import (
 // L22).
 type routeProxy struct {
 	edgeproto.Reconciler
-	e        *edge
-	key      address.Key
-	active   bool   // a local container serves the route
-	identity string // the route's management identity at the interior router
-	told     string // the failure reason that was logged last
+	e           *edge
+	key         address.Key
+	active      bool   // a local container serves the route
+	identity    string // the route's management identity at the interior router
+	lastFailure string // the failure reason that was logged last
 }
 
 // setRouteServed records whether local containers serve a link route, and creates or deletes its proxy.
-func (e *edge) serves(key address.Key, on bool) {
+func (e *edge) setRouteServed(key address.Key, on bool) {
 	x := e.routes[key]
 	if x == nil {
 		x = &routeProxy{e: e, key: key}
@@ -30,21 +30,21 @@ func (e *edge) serves(key address.Key, on bool) {
 	}
 	x.active = on
 	if e.active() != nil {
-		x.carryOut(x.Want(on))
+		x.perform(x.Want(on))
 	}
-	x.forget()
+	x.dropIfIdle()
 }
 
-func (x *routeProxy) forget() {
+func (x *routeProxy) dropIfIdle() {
 	if !x.active && x.Idle() && x.e.routes[x.key] == x {
 		delete(x.e.routes, x.key)
 	}
 }
 
 // reset forgets the proxy route, which has ended with the connection.
-func (x *routeProxy) lost() {
+func (x *routeProxy) reset() {
 	x.Reconciler = edgeproto.Reconciler{}
-	x.forget()
+	x.dropIfIdle()
 }
 
 const (
@@ -53,7 +53,7 @@ const (
 	operationDelete     = "DELETE"
 )
 
-func (x *routeProxy) carryOut(s edgeproto.Action) {
+func (x *routeProxy) perform(s edgeproto.Action) {
 	switch s {
 	case edgeproto.Create:
 		isIn, pattern, _ := x.key.Route()
@@ -61,14 +61,14 @@ func (x *routeProxy) carryOut(s edgeproto.Action) {
 		if isIn {
 			direction = "in"
 		}
-		x.request(operationCreate, amqp.Map{{Key: "type", Value: connectionLinkRoute}, {Key: "pattern", Value: string(pattern)},
-			{Key: "direction", Value: direction}, {Key: "name", Value: x.name()}}, x.created)
+		x.sendRequest(operationCreate, amqp.Map{{Key: "type", Value: connectionLinkRoute}, {Key: "pattern", Value: string(pattern)},
+			{Key: "direction", Value: direction}, {Key: "name", Value: x.name()}}, x.handleCreateReply)
 	case edgeproto.Remove:
-		x.request(operationDelete, amqp.Map{}, x.deleted)
+		x.sendRequest(operationDelete, amqp.Map{}, x.handleDeleteReply)
 	case edgeproto.Wait:
 		(&Core{x.e.r}).After(x.Backoff(), func() {
 			if x.e.routes[x.key] == x {
-				x.carryOut(x.Retry())
+				x.perform(x.Retry())
 			}
 		})
 	}
@@ -76,12 +76,12 @@ func (x *routeProxy) carryOut(s edgeproto.Action) {
 
 func (x *routeProxy) name() string { return x.e.r.opts.ID + "/proxyLinkRoute/" + string(x.key) }
 
-func (x *routeProxy) request(operation string, body amqp.Map, answer func(*amqp.Message)) {
+func (x *routeProxy) sendRequest(operation string, body amqp.Map, answer func(*amqp.Message)) {
 	properties := amqp.Map{{Key: "operation", Value: operation}, {Key: "type", Value: connectionLinkRoute}, {Key: "name", Value: x.name()}}
 	if operation == operationDelete {
 		properties = append(properties, amqp.MapEntry{Key: "identity", Value: x.identity})
 	}
-	x.e.manages.call(&call{limit: routeLimit, answer: answer, ask: func(replyTo, id string) []byte {
+	x.e.management.call(&rpcCall{timeout: routeRequestTimeout, onReply: answer, encode: func(replyTo, id string) []byte {
 		m := amqp.Message{
 			Properties:            &amqp.Properties{ReplyTo: amqp.Some(replyTo), CorrelationID: id},
 			ApplicationProperties: properties, BodyKind: amqp.BodyValue, Body: body,
@@ -90,30 +90,30 @@ func (x *routeProxy) request(operation string, body amqp.Map, answer func(*amqp.
 	}})
 }
 
-func (x *routeProxy) created(m *amqp.Message) {
-	if m == nil || number(m, "statusCode") != 201 {
-		x.fails(m, operationCreate)
-		x.carryOut(x.Refused())
+func (x *routeProxy) handleCreateReply(m *amqp.Message) {
+	if m == nil || intProperty(m, "statusCode") != 201 {
+		x.logFailure(m, operationCreate)
+		x.perform(x.Refused())
 	} else {
 		body, _ := m.Body.(amqp.Map)
 		id, _ := body.Get("identity")
-		x.identity, x.told = control.AsString(id), ""
-		x.carryOut(x.Created())
+		x.identity, x.lastFailure = control.AsString(id), ""
+		x.perform(x.Created())
 	}
-	x.forget()
+	x.dropIfIdle()
 }
 
 // handleDeleteReply treats the route as removed whatever the reply says, because a retry would not help.
-func (x *routeProxy) deleted(m *amqp.Message) {
-	if m != nil && number(m, "statusCode") != 204 && number(m, "statusCode") != 404 {
-		x.fails(m, operationDelete)
+func (x *routeProxy) handleDeleteReply(m *amqp.Message) {
+	if m != nil && intProperty(m, "statusCode") != 204 && intProperty(m, "statusCode") != 404 {
+		x.logFailure(m, operationDelete)
 	}
-	x.carryOut(x.Removed())
-	x.forget()
+	x.perform(x.Removed())
+	x.dropIfIdle()
 }
 
 // logFailure logs a failed request, unless the reason is the same as last time (EDGE 4.4).
-func (x *routeProxy) fails(m *amqp.Message, operation string) {
+func (x *routeProxy) logFailure(m *amqp.Message, operation string) {
 	if m == nil && x.e.active() == nil {
 		return
 	}
@@ -122,8 +122,8 @@ func (x *routeProxy) fails(m *amqp.Message, operation string) {
 		description, _ := m.ApplicationProperties.Get("statusDescription")
 		why = control.AsString(description)
 	}
-	if why != x.told {
-		x.told = why
+	if why != x.lastFailure {
+		x.lastFailure = why
 		x.e.r.logf("ROUTER_CORE", Error, "link route proxy %s failed with error: %s, name=%s", operation, why, x.name())
 	}
 }

@@ -20,7 +20,7 @@ type site struct {
 	t         testing.TB
 	edge      *rig
 	interiors []*rig
-	joints    []*joint
+	conns     []*routerConn
 }
 
 // newSite creates an edge router E and interior routers A, B and so on. Nothing is connected yet, and the interior routers never
@@ -32,15 +32,15 @@ func newSite(t testing.TB, interiors int, config ...AddressConfig) *site {
 	}
 	all := append([]*rig{s.edge}, s.interiors...)
 	for _, g := range all {
-		g.also = func() (moved bool) {
-			for _, j := range s.joints {
+		g.pumpExtra = func() (moved bool) {
+			for _, j := range s.conns {
 				moved = j.pump() || moved
 			}
 			for _, other := range all {
 				if other == g {
 					continue
 				}
-				other.core()
+				other.awaitCore()
 				for _, p := range other.peers {
 					moved = p.pump() || moved
 				}
@@ -52,11 +52,11 @@ func newSite(t testing.TB, interiors int, config ...AddressConfig) *site {
 }
 
 // A routerConn is an in-memory connection between two routers. The edge router's end is first.
-type joint struct {
-	ends [2]*jointEnd
+type routerConn struct {
+	ends [2]*routerConnEnd
 }
 
-type jointEnd struct {
+type routerConnEnd struct {
 	t    testing.TB
 	deaf bool // this end has stopped reading
 	c    *Conn
@@ -66,26 +66,26 @@ type jointEnd struct {
 }
 
 // connect connects the edge router to an interior one.
-func (s *site) connect(to int) *joint {
-	j := &joint{}
+func (s *site) connect(to int) *routerConn {
+	j := &routerConn{}
 	for i, g := range []*rig{s.edge, s.interiors[to]} {
 		o := connOptions(g)
 		o.Role, o.StripIn, o.StripOut, o.Incoming = RoleEdge, false, false, i == 1
 		if !o.Incoming {
 			o.Host = "interior:" + strconv.Itoa(to)
 		}
-		e := &jointEnd{t: s.t, w: newWire()}
+		e := &routerConnEnd{t: s.t, w: newWire()}
 		e.c = g.r.NewConn(o, e.w)
 		j.ends[i] = e
 	}
-	s.joints = append(s.joints, j)
+	s.conns = append(s.conns, j)
 	s.t.Cleanup(j.cut)
 	j.ends[0].c.Start()
 	s.edge.run()
 	return j
 }
 
-func (j *joint) pump() (moved bool) {
+func (j *routerConn) pump() (moved bool) {
 	for i, e := range j.ends {
 		out, cut := e.w.take()
 		if other := j.ends[1-i]; len(out) > 0 && !other.done {
@@ -100,7 +100,7 @@ func (j *joint) pump() (moved bool) {
 	return moved
 }
 
-func (e *jointEnd) take(p []byte) {
+func (e *routerConnEnd) take(p []byte) {
 	if e.deaf {
 		return
 	}
@@ -118,7 +118,7 @@ func (e *jointEnd) take(p []byte) {
 }
 
 // cut simulates the loss of the connection.
-func (j *joint) cut() {
+func (j *routerConn) cut() {
 	for _, e := range j.ends {
 		if !e.done {
 			e.done = true
@@ -132,7 +132,7 @@ func (j *joint) cut() {
 func (e *end) accept() {
 	if from, n := e.taken, len(e.got); n > from {
 		e.taken = n
-		e.say(from, n-1, amqp.StateAccepted, true)
+		e.sendDisposition(from, n-1, amqp.StateAccepted, true)
 	}
 }
 
@@ -166,11 +166,11 @@ func TestEdgeAddresses(t *testing.T) {
 					s.edge.run()
 					rcv.accept()
 					wantBodies(t, rcv, "x")
-					wantSaid(t, []*sent{x}, "accepted settled")
+					wantDispositions(t, []*sent{x}, "accepted settled")
 					rcv.close()
 					gone := snd.transfer(&amqp.OutDelivery{}, payload)
 					s.edge.run()
-					if got := fmt.Sprint(gone.said); got != "[released settled]" {
+					if got := fmt.Sprint(gone.dispositions); got != "[released settled]" {
 						t.Errorf("%s: after the receiver has gone %s", name, got)
 					}
 					snd.close()
@@ -189,7 +189,7 @@ func TestEdgeAddresses(t *testing.T) {
 }
 
 // TestEdgeIgnoresRadius: an edge router does not know the size of the network, so it drops no message for its hop count (RT E57).
-func TestEdgeTakesFromAfar(t *testing.T) {
+func TestEdgeIgnoresRadius(t *testing.T) {
 	g := newRig(t, func(o *Options) { o.ID, o.Mode = "E", Edge })
 	interior := g.peer(func(o *ConnOptions, _ *amqp.ConnConfig) { o.Role, o.StripIn, o.StripOut = RoleEdge, false, false })
 	rcv := g.peer(nil).receiver("q", 10)
@@ -231,7 +231,7 @@ func TestEdgeFailover(t *testing.T) {
 		s.edge.run()
 		up.accept()
 		rcv.accept()
-		wantSaid(t, []*sent{x, y}, "accepted settled")
+		wantDispositions(t, []*sent{x, y}, "accepted settled")
 		wantBodies(t, up, fmt.Sprint("up ", i))
 		if got := rcv.bodies(); len(got) != i+1 {
 			t.Fatalf("%d messages have come down: %q", len(got), got)
@@ -241,7 +241,7 @@ func TestEdgeFailover(t *testing.T) {
 				t.Errorf("a connection that stands by has %d links", n)
 			}
 		}
-		s.joints[i].cut()
+		s.conns[i].cut()
 		s.edge.run()
 		s.connect(i)
 	}
@@ -267,12 +267,12 @@ func TestEdgeFailover(t *testing.T) {
 }
 
 // TestDuplicateEdgeID: two edge routers with one id are reported, but an edge router that has reconnected is not.
-func TestEdgeTwins(t *testing.T) {
+func TestDuplicateEdgeID(t *testing.T) {
 	s := newSite(t, 1)
 	r := s.interiors[0].r
 	told := func() (list []string) {
 		for range 2 {
-			r.timers.runLater(r.now() + int64(twinsAfter+time.Second))
+			r.timers.postDueTimers(r.now() + int64(duplicateEdgeDelay+time.Second))
 			s.edge.run()
 		}
 		for _, f := range r.Failures().Recent {
@@ -312,7 +312,7 @@ func TestEdgeNeverEchoes(t *testing.T) {
 				mine.accept()
 				theirs.accept()
 			}
-			wantSaid(t, list, "accepted settled")
+			wantDispositions(t, list, "accepted settled")
 		}
 		sum := len(mine.got) + len(theirs.got)
 		if want := map[Distribution]int{Balanced: 2 * n, Closest: 2 * n, Multicast: 4 * n}[dist]; sum != want {
@@ -371,7 +371,7 @@ func TestEdgeStreams(t *testing.T) {
 				long.last(payload[200000:])
 				s.edge.run()
 				rcv.accept()
-				wantSaid(t, []*sent{long.sent, short}, "accepted settled")
+				wantDispositions(t, []*sent{long.sent, short}, "accepted settled")
 				if n := len(rcv.got); n != 2*i+2 {
 					t.Errorf("%v, %s: %d messages came", dist, way.name, n)
 				}
@@ -416,7 +416,7 @@ func TestEdgeExchange(t *testing.T) {
 		x := there.sender("x").transfer(&amqp.OutDelivery{}, append((&amqp.Properties{Subject: amqp.Some("news")}).Append(nil), plain("x")...))
 		s.edge.run()
 		wantBodies(t, rcv, "x")
-		wantSaid(t, []*sent{x}, "accepted settled")
+		wantDispositions(t, []*sent{x}, "accepted settled")
 		if err := s.edge.r.DeleteExchange(made.ID); err != nil {
 			t.Fatal(err)
 		}
@@ -491,7 +491,7 @@ func TestEdgeStrays(t *testing.T) {
 	here, interior := s.edge.peer(nil), s.interiors[0]
 	for _, e := range []*end{here.sender("lr.in"), here.receiver("lr.out", 1)} {
 		key := address.MobileKey('0', map[bool]string{true: "lr.in", false: "lr.out"}[e.l.Role == amqp.RoleSender])
-		interior.r.call(func(r *core) { r.detachStray(r.table[key].links()[0]) })
+		interior.r.callCore(func(r *core) { r.detachStray(r.table[key].strayCandidates()[0]) })
 		s.edge.run()
 		if e.detach == nil || e.detach.Error == nil || e.detach.Error.Condition != amqp.ErrCondDetachForced {
 			t.Errorf("%s: detach %+v", key, e.detach)
@@ -500,9 +500,9 @@ func TestEdgeStrays(t *testing.T) {
 }
 
 // lookupRouting is the link routing of an edge router that has no link route of its own.
-type asking struct{ routeTo }
+type lookupRouting struct{ routeTo }
 
-func (asking) Route(q *LinkQuery) *RoutedLink {
+func (lookupRouting) Route(q *LinkQuery) *RoutedLink {
 	if q.Uplink == nil || q.Said != SaidNothing {
 		return nil
 	}
@@ -516,9 +516,9 @@ func TestAttachWithoutAnswer(t *testing.T) {
 	for _, line := range []time.Duration{0, 2 * time.Second} {
 		s := newSite(t, 1)
 		r := s.edge.r
-		r.SetLinkRouting(asking{})
+		r.SetLinkRouting(lookupRouting{})
 		s.connect(0).ends[1].deaf = true
-		r.call(func(r *core) { r.edge.asks.patience = lookupLimit + 4*line })
+		r.callCore(func(r *core) { r.edge.lookups.stallTimeout = lookupTimeout + 4*line })
 		client := s.edge.peer(nil)
 		var ends []*end
 		attach := func(n int) {
@@ -530,7 +530,7 @@ func TestAttachWithoutAnswer(t *testing.T) {
 		}
 		attach(n)
 		answered := func(after time.Duration) (k int) {
-			r.timers.runLater(r.now() + int64(after))
+			r.timers.postDueTimers(r.now() + int64(after))
 			s.edge.run()
 			for _, e := range ends {
 				if e.answer != nil {
@@ -540,15 +540,15 @@ func TestAttachWithoutAnswer(t *testing.T) {
 			return k
 		}
 		if line > 0 {
-			if k := answered(lookupLimit); k > 0 {
+			if k := answered(lookupTimeout); k > 0 {
 				t.Errorf("line of %v: %d are decided too early", line, k)
 			}
 		}
-		if k := answered(lookupLimit + time.Second + 4*line); k != n {
+		if k := answered(lookupTimeout + time.Second + 4*line); k != n {
 			t.Errorf("line of %v: %d of %d are decided", line, k, n)
 		}
 		attach(1)
-		if k := answered(lookupLimit + time.Second + 4*line); k != 1 {
+		if k := answered(lookupTimeout + time.Second + 4*line); k != 1 {
 			t.Errorf("line of %v: one that comes later is not decided", line)
 		}
 	}
@@ -556,7 +556,7 @@ func TestAttachWithoutAnswer(t *testing.T) {
 
 // TestEdgeStaleReachability: consumers that only the new interior router reports after a failover may be the edge router's own.
 // They get messages once the stale period is over, or when there is no local consumer (EDGE 3.9).
-func TestEdgeDoubts(t *testing.T) {
+func TestEdgeStaleReachability(t *testing.T) {
 	for _, c := range []struct {
 		name  string
 		share int // of ten
@@ -565,9 +565,9 @@ func TestEdgeDoubts(t *testing.T) {
 		{"at first", 0, func(_ *site, _, other *end) *end { return other }},
 		{"its own has left", 10, func(_ *site, own, other *end) *end { own.close(); return other }},
 		{"there were none meanwhile", 5, func(_ *site, _, other *end) *end { other.close(); return other.p.receiver("q", 10) }},
-		{"back at the same one", 5, func(s *site, _, other *end) *end { s.joints[1].cut(); s.edge.run(); s.connect(1); return other }},
+		{"back at the same one", 5, func(s *site, _, other *end) *end { s.conns[1].cut(); s.edge.run(); s.connect(1); return other }},
 		{"a minute later", 5, func(s *site, _, other *end) *end {
-			for range doubtFor/time.Second + 1 {
+			for range stalePeriod/time.Second + 1 {
 				time.Sleep(time.Second)
 				s.edge.run()
 			}

@@ -29,7 +29,7 @@ func (q *Request) Settle(state amqp.Raw) {
 
 // subscriber is a consumer within this process (RT 5.3).
 type subscriber struct {
-	addr    *entry
+	addr    *addressEntry
 	handler func(*Request)
 }
 
@@ -42,18 +42,18 @@ func (r *Router) Subscribe(name string, local bool, handler func(*Request)) (can
 		key = address.NewKey(address.Local, name)
 	}
 	var s *subscriber
-	r.call(func(r *core) {
-		a := r.addressFor(key, Closest, -1)
+	r.callCore(func(r *core) {
+		a := r.ensureAddress(key, Closest, -1)
 		s = &subscriber{addr: a, handler: handler}
 		a.subs = append(a.subs[:len(a.subs):len(a.subs)], s)
-		r.publish(a)
+		r.publishAddress(a)
 	})
 	return func() {
-		r.call(func(r *core) {
+		r.callCore(func(r *core) {
 			a := s.addr
 			if i := slices.Index(a.subs, s); i >= 0 {
 				a.subs = slices.Delete(slices.Clone(a.subs), i, i+1)
-				r.publish(a)
+				r.publishAddress(a)
 				r.dropIfUnused(a)
 			}
 		})
@@ -62,43 +62,43 @@ func (r *Router) Subscribe(name string, local bool, handler func(*Request)) (can
 
 // requestReserve is how many bytes of requests a connection may hold even when message memory is exhausted, so that an operator can
 // still ask which connection uses the memory.
-const askingRoom = 4 << 10
+const requestReserve = 4 << 10
 
 // deliverLocal passes a complete message to an in-process subscriber. A multicast copy is accepted at once. Any other message is
 // charged to the publisher's memory account until the subscriber calls Request.Settle; a presettled one then returns one credit to
 // creditTo. It reports whether it has taken over the return of that credit.
-func (c *reader) hand(l *leg, creditTo *inLink) (credited bool) {
+func (c *connReader) deliverLocal(l *leg, creditTo *inLink) (credited bool) {
 	m := l.m
 	l.sub.addr.ToContainer.Add(1)
 	q := &Request{Connection: c.o.ID, From: c.requester(m), conn: c.Conn}
 	if l.a.dist == Multicast || l.a.dist == Flood {
-		q.Message = m.copied()
+		q.Message = m.ownedPayload()
 		l.sub.handler(q)
 		if m.d != nil {
-			c.b.outcome(l.copy, amqp.StateAccepted, true)
+			c.b.reportOutcome(l.copy, amqp.StateAccepted, true)
 		}
 		return false
 	}
-	kept := len(m.payload) + itemOctets
+	kept := len(m.payload) + queuedOverhead
 	d, r := m.d, c.r
 	settle := func(state amqp.Raw) {
 		b := r.newBatch()
 		switch {
 		case d != nil:
-			b.inState(d, state, true, false)
+			b.addInDisposition(d, state, true, false)
 		case creditTo != nil:
-			b.credit(creditTo, false)
+			b.returnCredit(creditTo, false)
 		}
 		b.run()
-		b.done()
+		b.release()
 	}
-	if !c.account.Fits(kept) && c.account.Used.Load()+int64(kept) > askingRoom {
-		r.noRoom()
+	if !c.account.Fits(kept) && c.account.Used.Load()+int64(kept) > requestReserve {
+		r.countMemoryRefusal()
 		settle(memoryRefusal(m.in))
 		return true
 	}
 	c.account.Charge(kept)
-	q.Message = m.copied()
+	q.Message = m.ownedPayload()
 	q.settle = func(state amqp.Raw) {
 		q.settle = nil
 		c.account.Charge(-kept)
@@ -109,7 +109,7 @@ func (c *reader) hand(l *leg, creditTo *inLink) (credited bool) {
 }
 
 // ownedPayload returns a payload that stays valid after the read. It copies the payload unless the message already owns it.
-func (m *message) copied() []byte {
+func (m *message) ownedPayload() []byte {
 	if m.owned {
 		return m.payload
 	}
@@ -118,10 +118,10 @@ func (m *message) copied() []byte {
 
 // Send forwards a presettled message that originates at this router. The message is dropped if the address has no consumer (RT
 // X12).
-func (r *Router) Send(to string, msg []byte) { r.send(to, msg, nil) }
+func (r *Router) Send(to string, msg []byte) { r.sendVia(to, msg, nil) }
 
 // entryAt returns the table entry for an address in the form that a client uses, or nil.
-func (r *Router) entryAt(written string) *entry {
+func (r *Router) entryAt(written string) *addressEntry {
 	key, ok := r.home.Key(written, '0')
 	if !ok {
 		return nil
@@ -130,14 +130,14 @@ func (r *Router) entryAt(written string) *entry {
 }
 
 // sendVia is Send, restricted to a consumer on the connection only unless that is nil.
-func (r *Router) send(to string, msg []byte, only *Conn) {
+func (r *Router) sendVia(to string, msg []byte, only *Conn) {
 	a := r.entryAt(to)
 	if a == nil || a.controlOnly {
 		return
 	}
 	b := r.newBatch()
 	f := *a.fwd.Load()
-	m := &message{in: &inLink{template: []byte(to)}, settled: true, payload: msg, owned: true}
+	m := &message{in: &inLink{targetAddress: []byte(to)}, settled: true, payload: msg, owned: true}
 	if s, err := amqp.WalkMessage(msg, amqp.DepthMessageAnnotations, true); err == nil {
 		m.insertAt = max(s.Header.End, s.DeliveryAnnotations.End)
 		m.sections = s.MessageAnnotations
@@ -149,8 +149,8 @@ func (r *Router) send(to string, msg []byte, only *Conn) {
 	f.subs = nil
 	legs := b.legs[:0]
 	if only == nil {
-		legs = r.legs(m, a, &f, legs)
-	} else if out := f.linkOf(only); out != nil {
+		legs = r.distribute(m, a, &f, legs)
+	} else if out := f.consumerOn(only); out != nil {
 		legs = append(legs, leg{m: m, a: a, out: out})
 	}
 	for i := range legs {
@@ -162,7 +162,7 @@ func (r *Router) send(to string, msg []byte, only *Conn) {
 	clear(legs)
 	b.legs = legs
 	b.run()
-	b.done()
+	b.release()
 }
 
 // An endpoint is a service of the router that terminates links at its own address (RT 5.2). Anonymous links cannot reach it.
@@ -171,34 +171,34 @@ type endpoint struct {
 	admits func(l *link) bool // a link that is not admitted is detached without an error (RT X9)
 
 	// The core calls attached when a link enters service, and detached when it has ended.
-	begun, ended func(r *core, l *link)
+	attached, detached func(r *core, l *link)
 }
 
 // addEndpoint registers an endpoint at the address name. take, if not nil, receives the messages that are sent to it.
-func (r *core) addEndpoint(name string, e *endpoint, take func(*Request)) *entry {
-	a := r.addressFor(address.MobileKey('0', name), Closest, -1)
+func (r *core) addEndpoint(name string, e *endpoint, take func(*Request)) *addressEntry {
+	a := r.ensureAddress(address.MobileKey('0', name), Closest, -1)
 	a.endpoint, a.pinned = e, true
 	if take != nil {
 		a.subs = append(a.subs, &subscriber{addr: a, handler: take})
 	}
-	r.publish(a)
+	r.publishAddress(a)
 	return a
 }
 
 // activateEndpointLink puts an out-link of an endpoint into service.
-func (c *sender) attend(out *outLink, a *entry) {
+func (c *lockedConn) activateEndpointLink(out *outLink, a *addressEntry) {
 	out.addr, out.up = a, true
 	if out.l.Credit() > 0 {
-		out.zeroAt = 0
+		out.noCreditSince = 0
 	}
 	if out.l.Drain {
-		c.drained(out, c.r.now())
+		c.answerDrain(out, c.r.now())
 	}
 }
 
 // endpointOf returns the endpoint to which the link is attached, or nil.
 func (l *link) endpointOf() *endpoint {
-	var a *entry
+	var a *addressEntry
 	if l.in != nil {
 		a = l.in.addr.Load()
 	} else {
@@ -211,23 +211,23 @@ func (l *link) endpointOf() *endpoint {
 }
 
 // sendOwn adds to the batch a presettled message that the core sends on out.
-func (b *batch) speak(out *outLink, msg []byte) {
+func (b *batch) sendOwn(out *outLink, msg []byte) {
 	out.load.Add(1)
-	o := b.op(out.conn)
-	o.settled, o.owned, o.out, o.at = true, true, out, b.second
+	o := b.addTransfer(out.conn)
+	o.settled, o.owned, o.out, o.arrivedAt = true, true, out, b.second
 	o.parts[0] = msg
 }
 
 // sendOwn sends a presettled message of the core on out at once.
-func (r *core) speak(out *outLink, msg []byte) {
+func (r *core) sendOwn(out *outLink, msg []byte) {
 	b := r.newBatch()
-	b.speak(out, msg)
+	b.sendOwn(out, msg)
 	b.run()
-	b.done()
+	b.release()
 }
 
 // freeCredit returns the link credit of out that is not yet taken by queued or unsettled deliveries.
-func (r *core) free(out *outLink) int {
+func (r *core) freeCredit(out *outLink) int {
 	s := out.conn.lock()
 	defer s.unlock()
 	if out.closed || s.dead {

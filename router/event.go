@@ -36,7 +36,7 @@ type Event struct {
 
 // eventGroupOf assigns each kind of event to a group. An event evicts only events of its own group, so that clients that connect a
 // thousand times a second do not hide the loss of a router.
-var shelfOf = map[string]int{
+var eventGroupOf = map[string]int{
 	ConnectionOpened: 0, ConnectionClosed: 0,
 	LinkRefused: 1, ConnectionRefused: 1, MessagesRefused: 1, SlowConsumer: 1,
 	ConnectionFailed: 2, ConnectorFailed: 2, LinkDetached: 2,
@@ -49,29 +49,29 @@ var shelfOf = map[string]int{
 const maxEvents = 50
 
 // eventHistory holds the recent events.
-type events struct {
+type eventHistory struct {
 	mu      sync.Mutex // guards all fields
-	last    uint64
-	shelves [6][]Event // each ordered from oldest to newest
-	lost    uint64
+	lastID  uint64
+	groups  [6][]Event // each ordered from oldest to newest
+	evicted uint64
 }
 
 // NoteEvent records an event that happens now. Repeats of an event are merged into one entry with a count.
 func (r *Router) NoteEvent(f Failure) {
 	f.Time, f.Count = time.Now(), max(f.Count, 1)
-	f.shorten()
-	r.events.note(f)
+	f.sanitize()
+	r.events.add(f)
 }
 
-func (s *events) note(f Failure) {
+func (s *eventHistory) add(f Failure) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if f.ConnectionID > 0 && (f.What == ConnectionFailed || f.What == ConnectorFailed) {
-		s.retract(f.ConnectionID)
+		s.retractClosed(f.ConnectionID)
 	}
-	shelf := &s.shelves[shelfOf[f.What]]
+	shelf := &s.groups[eventGroupOf[f.What]]
 	i := len(*shelf) - 1 // a repeat most often matches the newest event
-	for i >= 0 && !(*shelf)[i].alike(&f) {
+	for i >= 0 && !(*shelf)[i].repeats(&f) {
 		i--
 	}
 	if i >= 0 {
@@ -79,15 +79,15 @@ func (s *events) note(f Failure) {
 		*shelf = slices.Delete(*shelf, i, i+1)
 	} else if len(*shelf) == maxEvents {
 		*shelf = slices.Delete(*shelf, 0, 1)
-		s.lost++
+		s.evicted++
 	}
-	s.last++
-	*shelf = append(*shelf, Event{s.last, f})
+	s.lastID++
+	*shelf = append(*shelf, Event{s.lastID, f})
 }
 
 // retractClosed removes the ConnectionClosed event of a connection, because a more detailed failure replaces it.
-func (s *events) retract(connection uint64) {
-	shelf := &s.shelves[shelfOf[ConnectionClosed]]
+func (s *eventHistory) retractClosed(connection uint64) {
+	shelf := &s.groups[eventGroupOf[ConnectionClosed]]
 	i := slices.IndexFunc(*shelf, func(e Event) bool { return e.What == ConnectionClosed && e.ConnectionID == connection })
 	switch {
 	case i < 0:
@@ -103,18 +103,18 @@ func (r *Router) Events() (all []Event, lost uint64) {
 	s := &r.events
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	all = slices.Concat(s.shelves[:]...)
+	all = slices.Concat(s.groups[:]...)
 	slices.SortFunc(all, func(a, b Event) int { return cmp.Compare(a.ID, b.ID) })
-	return all, s.lost
+	return all, s.evicted
 }
 
 // peerEvent returns an event that describes the peer of c.
-func (c *Conn) peer(what, reason string) Failure {
-	return Failure{What: what, Reason: reason, Where: c.where(), ConnectionID: c.o.ID, Host: c.o.Host, Container: c.ContainerID(), User: c.o.User}
+func (c *Conn) peerEvent(what, reason string) Failure {
+	return Failure{What: what, Reason: reason, Where: c.configuredHostPort(), ConnectionID: c.o.ID, Host: c.o.Host, Container: c.ContainerID(), User: c.o.User}
 }
 
 // closeReason returns why the connection ended, or "" after an orderly close by the peer. Only the reader may call it.
-func (c *Conn) farewell() string {
+func (c *Conn) closeReason() string {
 	switch e := c.Error(); {
 	case e != nil:
 		return e.Error()
@@ -130,9 +130,9 @@ func (c *Conn) farewell() string {
 
 // noteDetached records the event of a link that was detached with an error.
 func (c *Conn) noteDetached(l *link, said *amqp.Error) {
-	f := c.peer(LinkDetached, said.Error())
+	f := c.peerEvent(LinkDetached, said.Error())
 	f.Link, f.Direction = l.l.Name, "in"
-	var a *entry
+	var a *addressEntry
 	if l.in != nil {
 		a = l.in.addr.Load()
 	} else {
@@ -145,7 +145,7 @@ func (c *Conn) noteDetached(l *link, said *amqp.Error) {
 }
 
 // noteReachability records the event of a router becoming reachable or unreachable.
-func (r *core) noteReach(n *node) {
+func (r *core) noteReachability(n *node) {
 	f := Failure{What: RouterLost, Container: n.id, Reason: "no route to it"}
 	switch rt := n.route.Load(); {
 	case rt.via == nil:

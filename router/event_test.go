@@ -6,7 +6,7 @@ import (
 )
 
 // TestEventsEvictOnlyTheirGroup: a million different clients that connect and disconnect do not hide the loss of a router.
-func TestEventsDriveOutTheirOwnKind(t *testing.T) {
+func TestEventsEvictOnlyTheirGroup(t *testing.T) {
 	var r Router
 	r.NoteEvent(Failure{What: RouterLost, Container: "B"})
 	for i := range 10_000 {
@@ -25,7 +25,7 @@ func TestEventsDriveOutTheirOwnKind(t *testing.T) {
 }
 
 // TestRepeatedEventsAreMerged: events of clients with generated container ids are merged, and those of named clients are not.
-func TestEventsAlikeAreOne(t *testing.T) {
+func TestRepeatedEventsAreMerged(t *testing.T) {
 	var r Router
 	for i, container := range []string{
 		"0b8d4a1c-7d0b-4c77-a0a5-4e9c9fbdc2a1", "orders", "NCsYalk5WZq0-B7t_Kf3mXv1pRd8LhEo2uJgTi6c", "billing-7d9f8b6c5d-x2x4z-of-the-north",
@@ -39,7 +39,7 @@ func TestEventsAlikeAreOne(t *testing.T) {
 }
 
 // TestFailureReplacesClosedEvent: the failure that the transport reports later replaces the connection's closed event.
-func TestAnEndIsToldOnce(t *testing.T) {
+func TestFailureReplacesClosedEvent(t *testing.T) {
 	var r Router
 	for id := range uint64(3) {
 		r.NoteEvent(Failure{What: ConnectionClosed, ConnectionID: id + 1, Host: "h:1"})

@@ -59,12 +59,12 @@ var (
 // exchange is the runtime state of an Exchange. The core owns all fields except the counters.
 type exchange struct {
 	cfg       Exchange
-	addr      *entry
+	addr      *addressEntry
 	alternate *hop // nil if there is no alternate
 	bindings  []*binding
-	gone      int // deleted bindings that are still in the slice
+	deleted   int // deleted bindings that are still in the slice
 	names     map[string]struct{}
-	ways      map[way]struct{}
+	routes    map[bindingRoute]struct{}
 	view      *exchangeView
 
 	received, dropped, forwarded, diverted atomic.Uint64
@@ -79,44 +79,44 @@ type binding struct {
 }
 
 // bindingRoute is the combination that must be unique among the bindings of an exchange.
-type way struct {
+type bindingRoute struct {
 	key, nextHop string
 	phase        int
 }
 
-func (c *Binding) way() way { return way{c.Key, c.NextHop, c.NextHopPhase} }
+func (c *Binding) route() bindingRoute { return bindingRoute{c.Key, c.NextHop, c.NextHopPhase} }
 
 // publishExchange publishes a new view of x to the readers.
 func (r *core) publishExchange(x *exchange) {
 	x.view = &exchangeView{x: x, bindings: x.bindings, alternate: x.alternate}
-	r.publish(x.addr)
+	r.publishAddress(x.addr)
 }
 
 // acquireHop returns a next hop, and keeps its address in the table until releaseHop.
-func (r *core) hopTo(written string, phase int) (*hop, bool) {
+func (r *core) acquireHop(written string, phase int) (*hop, bool) {
 	key, ok := r.home.Key(written, '0'+byte(phase))
 	if !ok {
 		return nil, false
 	}
-	h := &hop{addr: r.entryFor(key), to: []byte(written), phase: byte(phase)}
+	h := &hop{addr: r.configuredEntry(key), to: []byte(written), phase: byte(phase)}
 	h.addr.refs++
 	h.addr.hops++
-	r.usersChanged(h.addr)
+	r.updateEdgeProxies(h.addr)
 	return h, true
 }
 
-func (r *core) release(h *hop) {
+func (r *core) releaseHop(h *hop) {
 	if h != nil {
 		h.addr.refs--
 		h.addr.hops--
-		r.usersChanged(h.addr)
+		r.updateEdgeProxies(h.addr)
 		r.dropIfUnused(h.addr)
 	}
 }
 
 // configuredEntry returns the table entry for an address that the configuration refers to, and creates it if necessary. An address
 // that would be unavailable becomes balanced (RT A2).
-func (r *core) entryFor(key address.Key) *entry {
+func (r *core) configuredEntry(key address.Key) *addressEntry {
 	dist, priority := r.opts.DefaultDistribution, int32(-1)
 	if key.Class() == address.Mobile {
 		if cfg := r.configFor(key.Text()); cfg != nil {
@@ -126,7 +126,7 @@ func (r *core) entryFor(key address.Key) *entry {
 	if dist == Unavailable {
 		dist = Balanced
 	}
-	return r.addressFor(key, dist, priority)
+	return r.ensureAddress(key, dist, priority)
 }
 
 // AddExchange checks and adds an exchange (RT 5.1). Its address is announced to the network (RT
@@ -140,7 +140,7 @@ func (r *Router) AddExchange(cfg Exchange) (Exchange, error) {
 		return cfg, ErrExchangeAddress
 	}
 	err := ErrForbidden // the router is closing
-	r.call(func(r *core) {
+	r.callCore(func(r *core) {
 		if r.exchangeAt[cfg.Address] != nil {
 			err = ErrSameAddress
 			return
@@ -153,15 +153,15 @@ func (r *Router) AddExchange(cfg Exchange) (Exchange, error) {
 			err = ErrExchangePhase
 			return
 		}
-		a := r.entryFor(key)
+		a := r.configuredEntry(key)
 		if a.exchange != nil { // the same address, spelled differently
 			err = ErrSameAddress
 			return
 		}
 		cfg.ID = r.NextIdentity()
-		x := &exchange{cfg: cfg, addr: a, names: map[string]struct{}{}, ways: map[way]struct{}{}}
+		x := &exchange{cfg: cfg, addr: a, names: map[string]struct{}{}, routes: map[bindingRoute]struct{}{}}
 		if cfg.Alternate != "" {
-			x.alternate, _ = r.hopTo(cfg.Alternate, cfg.AlternatePhase)
+			x.alternate, _ = r.acquireHop(cfg.Alternate, cfg.AlternatePhase)
 		}
 		a.exchange = x
 		r.exchanges.Add(cfg.ID, cfg.Name, x)
@@ -170,8 +170,8 @@ func (r *Router) AddExchange(cfg Exchange) (Exchange, error) {
 		}
 		r.exchangeAt[cfg.Address] = x
 		r.publishExchange(x)
-		r.localDestination(a, true)
-		r.usersChanged(a)
+		r.setLocalDestination(a, true)
+		r.updateEdgeProxies(a)
 		if !r.warnedExchange {
 			r.warnedExchange = true
 			r.logf("AGENT", Warning, "Exchanges and bindings are EXPERIMENTAL: what they do may change in a later version") // RT X8
@@ -184,7 +184,7 @@ func (r *Router) AddExchange(cfg Exchange) (Exchange, error) {
 // DeleteExchange removes an exchange and its bindings. Its address becomes an ordinary address (RT X8).
 func (r *Router) DeleteExchange(id uint64) error {
 	err := ErrNotFound
-	r.call(func(r *core) {
+	r.callCore(func(r *core) {
 		x, ok := r.exchanges.Remove(id)
 		if !ok {
 			return
@@ -192,16 +192,16 @@ func (r *Router) DeleteExchange(id uint64) error {
 		err = nil
 		delete(r.exchangeAt, x.cfg.Address)
 		x.addr.exchange = nil
-		r.publish(x.addr)
-		r.localDestination(x.addr, x.addr.outs.len() > 0)
-		r.usersChanged(x.addr)
+		r.publishAddress(x.addr)
+		r.setLocalDestination(x.addr, x.addr.outs.len() > 0)
+		r.updateEdgeProxies(x.addr)
 		for _, y := range x.bindings {
 			if !y.deleted.Load() {
 				r.bindings.Remove(y.cfg.ID)
-				r.release(y.hop)
+				r.releaseHop(y.hop)
 			}
 		}
-		r.release(x.alternate)
+		r.releaseHop(x.alternate)
 		r.dropIfUnused(x.addr)
 	})
 	return err
@@ -209,10 +209,10 @@ func (r *Router) DeleteExchange(id uint64) error {
 
 // Exchanges returns the exchanges in order of creation, or only those with the given identities.
 func (r *Router) Exchanges(only ...uint64) (list []Exchange) {
-	r.call(func(r *core) {
+	r.callCore(func(r *core) {
 		for x := range r.exchanges.Those(only) {
 			e := x.cfg
-			e.Bindings = uint32(len(x.bindings) - x.gone)
+			e.Bindings = uint32(len(x.bindings) - x.deleted)
 			e.Received, e.Dropped = x.received.Load(), x.dropped.Load()
 			e.Forwarded, e.Diverted = x.forwarded.Load(), x.diverted.Load()
 			list = append(list, e)
@@ -230,16 +230,16 @@ func (r *Router) AddBinding(cfg Binding) (Binding, error) {
 		cfg.Key = address.AnyTokens
 	}
 	err := ErrForbidden // the router is closing
-	r.call(func(r *core) {
+	r.callCore(func(r *core) {
 		x, ok := r.exchanges.Named(cfg.Exchange)
 		if !ok {
 			err = ErrUnknownExchange
 			return
 		}
-		if err = r.judgeBinding(x, &cfg); err != nil {
+		if err = r.validateBinding(x, &cfg); err != nil {
 			return
 		}
-		h, ok := r.hopTo(cfg.NextHop, cfg.NextHopPhase)
+		h, ok := r.acquireHop(cfg.NextHop, cfg.NextHopPhase)
 		if !ok {
 			err = ErrNoNextHop
 			return
@@ -250,7 +250,7 @@ func (r *Router) AddBinding(cfg Binding) (Binding, error) {
 		if cfg.Name != "" {
 			x.names[cfg.Name] = struct{}{}
 		}
-		x.ways[cfg.way()] = struct{}{}
+		x.routes[cfg.route()] = struct{}{}
 		r.bindings.Add(cfg.ID, "", y)
 		r.publishExchange(x)
 	})
@@ -258,7 +258,7 @@ func (r *Router) AddBinding(cfg Binding) (Binding, error) {
 }
 
 // validateBinding returns the reason why cfg cannot be added to x, or nil.
-func (r *core) judgeBinding(x *exchange, cfg *Binding) error {
+func (r *core) validateBinding(x *exchange, cfg *Binding) error {
 	switch {
 	case cfg.NextHop == "":
 		return ErrNoNextHop
@@ -270,7 +270,7 @@ func (r *core) judgeBinding(x *exchange, cfg *Binding) error {
 	if _, ok := x.names[cfg.Name]; ok {
 		return ErrSameBinding
 	}
-	if _, ok := x.ways[cfg.way()]; ok {
+	if _, ok := x.routes[cfg.route()]; ok {
 		return ErrSameNextHop
 	}
 	return nil
@@ -279,7 +279,7 @@ func (r *core) judgeBinding(x *exchange, cfg *Binding) error {
 // DeleteBinding removes a binding.
 func (r *Router) DeleteBinding(id uint64) error {
 	err := ErrNotFound
-	r.call(func(r *core) {
+	r.callCore(func(r *core) {
 		y, ok := r.bindings.Remove(id)
 		if !ok {
 			return
@@ -287,20 +287,20 @@ func (r *Router) DeleteBinding(id uint64) error {
 		err = nil
 		x := y.x
 		delete(x.names, y.cfg.Name)
-		delete(x.ways, y.cfg.way())
+		delete(x.routes, y.cfg.route())
 		y.deleted.Store(true)
-		x.gone++
-		if 2*x.gone > len(x.bindings) { // compact into a new slice: readers may be using the old one
-			left := make([]*binding, 0, len(x.bindings)-x.gone)
+		x.deleted++
+		if 2*x.deleted > len(x.bindings) { // compact into a new slice: readers may be using the old one
+			left := make([]*binding, 0, len(x.bindings)-x.deleted)
 			for _, y := range x.bindings {
 				if !y.deleted.Load() {
 					left = append(left, y)
 				}
 			}
-			x.bindings, x.gone = left, 0
+			x.bindings, x.deleted = left, 0
 		}
 		r.publishExchange(x)
-		r.release(y.hop)
+		r.releaseHop(y.hop)
 	})
 	return err
 }
@@ -312,7 +312,7 @@ func (r *Router) Bindings(only ...uint64) (list []Binding) {
 		e.Matched = y.matched.Load()
 		list = append(list, e)
 	}
-	r.call(func(r *core) {
+	r.callCore(func(r *core) {
 		if len(only) > 0 {
 			for y := range r.bindings.Those(only) {
 				add(y)

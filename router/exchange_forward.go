@@ -25,7 +25,7 @@ type exchangeView struct {
 func (v *exchangeView) compile() {
 	v.topics = address.NewTopics(v.x.cfg.Method)
 	v.hopOf = make([]int32, len(v.bindings))
-	index := make(map[*entry]int32, len(v.bindings))
+	index := make(map[*addressEntry]int32, len(v.bindings))
 	for i, y := range v.bindings {
 		if y.deleted.Load() {
 			continue
@@ -60,58 +60,58 @@ func (v *exchangeView) match(subject []byte) (hops []*hop) {
 
 // needsWholeMessage reports whether a message must be complete before it enters the exchange, because a next hop is an in-process
 // subscriber or another exchange (RT F62).
-func (v *exchangeView) whole() bool {
+func (v *exchangeView) needsWholeMessage() bool {
 	v.compiled.Do(v.compile)
-	return (v.alternate != nil && v.alternate.whole()) || slices.ContainsFunc(v.hops, (*hop).whole)
+	return (v.alternate != nil && v.alternate.needsWholeMessage()) || slices.ContainsFunc(v.hops, (*hop).needsWholeMessage)
 }
 
-func (h *hop) whole() bool {
+func (h *hop) needsWholeMessage() bool {
 	f := h.addr.fwd.Load()
 	return len(f.subs) > 0 || f.exchange != nil
 }
 
 // An exchangeWalk follows one message through an exchange, and through any further exchanges that its bindings lead to.
-type passage struct {
-	r       *Router
-	at      uint32
-	subject []byte
-	named   bool        // the message has a subject
-	inside  []*exchange // the exchanges on the current path, which are not entered again
-	legs    []leg       // the result: the copies to send
+type exchangeWalk struct {
+	r          *Router
+	at         uint32
+	subject    []byte
+	hasSubject bool        // the message has a subject
+	path       []*exchange // the exchanges on the current path, which are not entered again
+	legs       []leg       // the result: the copies to send
 }
 
 // routeThroughExchange appends the legs on which m leaves the exchange at its address. A message that is forwarded counts as
 // accepted (RT X5).
-func (r *Router) through(m *message, legs []leg, at uint32) []leg {
-	p := passage{r: r, at: at, legs: legs}
+func (r *Router) routeThroughExchange(m *message, legs []leg, at uint32) []leg {
+	p := exchangeWalk{r: r, at: at, legs: legs}
 	p.readSubject(m)
-	m.passed = p.enter(m, m.to, m.fwd)
+	m.viaExchange = p.enterExchange(m, m.to, m.fwd)
 	return p.legs
 }
 
 // readSubject finds the subject of m. It returns false if more of the message must arrive first. A malformed message has no
 // subject.
-func (p *passage) readSubject(m *message) bool {
+func (p *exchangeWalk) readSubject(m *message) bool {
 	s, err := amqp.WalkMessage(m.payload, amqp.DepthProperties, false)
 	if err == amqp.ErrNeedMore {
 		return false
 	}
 	if err == nil {
-		p.subject, p.named, err = s.Subject(m.payload)
+		p.subject, p.hasSubject, err = s.Subject(m.payload)
 	}
-	p.named = p.named && err == nil
+	p.hasSubject = p.hasSubject && err == nil
 	return true
 }
 
 // enterExchange sends m to the consumers of the exchange's own address and to the next hops of the matching bindings, or else to
 // the alternate (RT X2 to X4). It reports whether any copy was sent.
-func (p *passage) enter(m *message, a *entry, f *forwarding) bool {
+func (p *exchangeWalk) enterExchange(m *message, a *addressEntry, f *forwarding) bool {
 	v := f.exchange
 	x := v.x
-	if slices.Contains(p.inside, x) {
+	if slices.Contains(p.path, x) {
 		return false
 	}
-	p.inside = append(p.inside, x)
+	p.path = append(p.path, x)
 	x.received.Add(1)
 	if m.notes.Exchanges == annotation.MaxExchanges {
 		x.dropped.Add(1)
@@ -121,18 +121,18 @@ func (p *passage) enter(m *message, a *entry, f *forwarding) bool {
 	if f.outs.len()+len(f.subs)+len(f.remotes) > 0 {
 		direct := *m
 		if m.d != nil { // the copy's outcome is not reported to the sender (RT X5)
-			direct.d = &delivery{at: p.at}
+			direct.d = &delivery{arrivedAt: p.at}
 		}
-		sent = p.leave(&direct, a, f)
+		sent = p.addLegs(&direct, a, f)
 	}
-	if p.named {
+	if p.hasSubject {
 		for _, h := range v.match(p.subject) {
-			if p.send(m, h) {
+			if p.sendToHop(m, h) {
 				sent = true
 			}
 		}
 	}
-	if !sent && v.alternate != nil && p.send(m, v.alternate) {
+	if !sent && v.alternate != nil && p.sendToHop(m, v.alternate) {
 		sent = true
 		x.diverted.Add(1)
 	}
@@ -141,37 +141,37 @@ func (p *passage) enter(m *message, a *entry, f *forwarding) bool {
 	} else {
 		x.dropped.Add(1)
 	}
-	p.inside = p.inside[:len(p.inside)-1]
+	p.path = p.path[:len(p.path)-1]
 	return sent
 }
 
 // sendToHop sends a presettled copy to a next hop, as a message that originates at this router (RT X2, X5). It reports whether the
 // hop has a destination.
-func (p *passage) send(m *message, h *hop) bool {
+func (p *exchangeWalk) sendToHop(m *message, h *hop) bool {
 	next := *m
-	next.d, next.settled, next.back = nil, true, nil
-	next.sendOn(h)
+	next.d, next.settled, next.excludedConn = nil, true, nil
+	next.redirectTo(h)
 	next.notes.HasIngress, next.notes.Ingress = false, nil
 	next.notes.Trace, next.notes.Hops = nil, 0
-	if m.in.router || m.in.edge != nil {
+	if m.in.fromRouter || m.in.edgeConn != nil {
 		next.notes.Exchanges++
 	}
 	f := h.addr.fwd.Load()
 	if f.exchange != nil {
-		return p.enter(&next, h.addr, f)
+		return p.enterExchange(&next, h.addr, f)
 	}
-	return f.paths() > 0 && p.leave(&next, h.addr, f)
+	return f.paths() > 0 && p.addLegs(&next, h.addr, f)
 }
 
 // addLegs adds the legs to the destinations of a, and reports whether there are any.
-func (p *passage) leave(m *message, a *entry, f *forwarding) bool {
+func (p *exchangeWalk) addLegs(m *message, a *addressEntry, f *forwarding) bool {
 	n := len(p.legs)
-	p.legs = p.r.legs(m, a, f, p.legs)
+	p.legs = p.r.distribute(m, a, f, p.legs)
 	return len(p.legs) > n
 }
 
 // countDropped counts a message that arrived while the exchange had no destination (RT X4, X7).
-func (v *exchangeView) drop() {
+func (v *exchangeView) countDropped() {
 	v.x.received.Add(1)
 	v.x.dropped.Add(1)
 }

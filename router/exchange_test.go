@@ -14,7 +14,7 @@ import (
 )
 
 // withSubject returns a message with the given subject.
-func about(subject, body string) []byte {
+func withSubject(subject, body string) []byte {
 	p := amqp.Properties{Subject: amqp.Some(subject)}
 	return append(p.Append(nil), plain(body)...)
 }
@@ -86,15 +86,15 @@ func TestExchange(t *testing.T) {
 	s := a.sender("x")
 	var all []*sent
 	for _, subject := range []string{"a.b", "a.c", "a.c.d"} {
-		all = append(all, s.transfer(&amqp.OutDelivery{}, about(subject, subject)))
+		all = append(all, s.transfer(&amqp.OutDelivery{}, withSubject(subject, subject)))
 	}
 	g.run()
-	wantSaid(t, all, "accepted settled")
-	lost := []*sent{s.transfer(&amqp.OutDelivery{}, about("x.y", "x.y")), s.send("no subject")}
+	wantDispositions(t, all, "accepted settled")
+	lost := []*sent{s.transfer(&amqp.OutDelivery{}, withSubject("x.y", "x.y")), s.send("no subject")}
 	g.run()
-	wantSaid(t, lost, "released settled")
-	s.transfer(&amqp.OutDelivery{Settled: true}, about("a.b.c", "a.b.c"))
-	s.transfer(&amqp.OutDelivery{Settled: true}, about("nothing", "nothing"))
+	wantDispositions(t, lost, "released settled")
+	s.transfer(&amqp.OutDelivery{Settled: true}, withSubject("a.b.c", "a.b.c"))
+	s.transfer(&amqp.OutDelivery{Settled: true}, withSubject("nothing", "nothing"))
 	g.run()
 	wantBodies(t, one, "a.b", "a.c", "a.c.d")
 	wantBodies(t, many1, "a.c", "a.c.d", "a.b.c")
@@ -134,7 +134,7 @@ func TestExchangeMQTT(t *testing.T) {
 	one, two, other := b.receiver("one", 10), b.receiver("two", 10), b.receiver("other", 10)
 	s := g.peer(nil).sender("x")
 	for _, subject := range []string{"a/b", "a/c", "c/b", "c/b/dee/eee", "x.y.z"} {
-		s.transfer(&amqp.OutDelivery{Settled: true}, about(subject, subject))
+		s.transfer(&amqp.OutDelivery{Settled: true}, withSubject(subject, subject))
 	}
 	g.run()
 	wantBodies(t, one, "a/b", "c/b", "c/b/dee/eee")
@@ -235,9 +235,9 @@ func TestExchangeDirect(t *testing.T) {
 		b := g.peer(nil)
 		r1, r2, hop, other := b.receiver("x", 10), b.receiver("x", 10), b.receiver("hop", 10), b.receiver("other", 10)
 		s := g.peer(nil).sender("x")
-		list := []*sent{s.transfer(&amqp.OutDelivery{}, about("hop", "1")), s.transfer(&amqp.OutDelivery{}, about("none", "2"))}
+		list := []*sent{s.transfer(&amqp.OutDelivery{}, withSubject("hop", "1")), s.transfer(&amqp.OutDelivery{}, withSubject("none", "2"))}
 		g.run()
-		wantSaid(t, list, "accepted settled")
+		wantDispositions(t, list, "accepted settled")
 		if n := len(r1.got) + len(r2.got); n != tt.want {
 			t.Errorf("%v: %d copies, want %d", tt.dist, n, tt.want)
 		}
@@ -246,17 +246,17 @@ func TestExchangeDirect(t *testing.T) {
 				if d.settled {
 					t.Errorf("%v: a settled copy of an unsettled message", tt.dist)
 				}
-				r.say(i, i, stateRejected, true)
+				r.sendDisposition(i, i, stateRejected, true)
 			}
 			if i := r.info(); i.Unsettled != 0 || i.Rejected != uint64(len(r.got)) || r.out().load.Load() != 0 {
 				t.Errorf("%v: %+v, load %d", tt.dist, i, r.out().load.Load())
 			}
 		}
-		wantSaid(t, list, "accepted settled")
+		wantDispositions(t, list, "accepted settled")
 		wantBodies(t, hop, "1")
 		wantBodies(t, other) // the message had a consumer
 		g.wantExchange("ex", 1, 2, 0, 2, 0)
-		s.transfer(&amqp.OutDelivery{}, about("hop", "3"))
+		s.transfer(&amqp.OutDelivery{}, withSubject("hop", "3"))
 		g.run()
 		r1.close() // its unsettled deliveries do not affect the sender
 		r2.close()
@@ -270,16 +270,16 @@ func TestExchangeAlternate(t *testing.T) {
 	g.exchange(Exchange{Name: "ex", Address: "x", Alternate: "other"})
 	g.bind("ex", "a>hop")
 	b, s := g.peer(nil), g.peer(nil).sender("x")
-	lost := []*sent{s.transfer(&amqp.OutDelivery{}, about("a", "1")), s.transfer(&amqp.OutDelivery{}, about("b", "2"))}
+	lost := []*sent{s.transfer(&amqp.OutDelivery{}, withSubject("a", "1")), s.transfer(&amqp.OutDelivery{}, withSubject("b", "2"))}
 	g.run()
-	wantSaid(t, lost, "released settled")
+	wantDispositions(t, lost, "released settled")
 	s.wantCredit(t, 250, false) // a binding counts as a path even without a consumer (RT E49)
 	other := b.receiver("other", 10)
-	s.transfer(&amqp.OutDelivery{}, about("a", "3"))
-	s.transfer(&amqp.OutDelivery{}, about("b", "4"))
+	s.transfer(&amqp.OutDelivery{}, withSubject("a", "3"))
+	s.transfer(&amqp.OutDelivery{}, withSubject("b", "4"))
 	g.run()
 	hop := b.receiver("hop", 10)
-	s.transfer(&amqp.OutDelivery{}, about("a", "5"))
+	s.transfer(&amqp.OutDelivery{}, withSubject("a", "5"))
 	g.run()
 	wantBodies(t, other, "3", "4")
 	wantBodies(t, hop, "5")
@@ -296,10 +296,10 @@ func TestExchangeCredit(t *testing.T) {
 	a := g.peer(nil)
 	s := a.sender("x")
 	s.wantCredit(t, 250, false)
-	lost := []*sent{s.transfer(&amqp.OutDelivery{}, about("a", "1"))}
+	lost := []*sent{s.transfer(&amqp.OutDelivery{}, withSubject("a", "1"))}
 	s.sendSettled("2")
 	g.run()
-	wantSaid(t, lost, "released settled")
+	wantDispositions(t, lost, "released settled")
 	if !s.lastFlow(t).Drain {
 		t.Errorf("no drain: %+v", s.lastFlow(t))
 	}
@@ -310,13 +310,13 @@ func TestExchangeCredit(t *testing.T) {
 	y := g.bind("ex", "a>hop")[0]
 	s.wantCredit(t, 250, false)
 	hop := a.receiver("hop", 10)
-	s.transfer(&amqp.OutDelivery{}, about("a", "3"))
+	s.transfer(&amqp.OutDelivery{}, withSubject("a", "3"))
 	g.run()
 	wantBodies(t, hop, "3")
 	if err := g.r.DeleteBinding(y.ID); err != nil {
 		t.Fatal(err)
 	}
-	s.transfer(&amqp.OutDelivery{}, about("a", "4"))
+	s.transfer(&amqp.OutDelivery{}, withSubject("a", "4"))
 	g.run()
 	wantBodies(t, hop, "3")
 	s.l.Drained()
@@ -331,7 +331,7 @@ func TestExchangeCredit(t *testing.T) {
 	}
 	r := a.receiver("x", 10)
 	s.wantCredit(t, 250, false)
-	s.transfer(&amqp.OutDelivery{}, about("a", "5"))
+	s.transfer(&amqp.OutDelivery{}, withSubject("a", "5"))
 	g.run()
 	wantBodies(t, r, "5")
 	wantBodies(t, hop, "3")
@@ -456,14 +456,14 @@ func TestExchangeChain(t *testing.T) {
 	b := g.peer(nil)
 	hop, other, direct := b.receiver("hop", 10), b.receiver("other", 10), b.receiver("y", 10)
 	s := g.peer(nil).sender("x")
-	s.transfer(&amqp.OutDelivery{}, about("a", "1"))
-	s.transfer(&amqp.OutDelivery{Settled: true}, about("b", "2"))
+	s.transfer(&amqp.OutDelivery{}, withSubject("a", "1"))
+	s.transfer(&amqp.OutDelivery{Settled: true}, withSubject("b", "2"))
 	g.run()
 	direct.close()
-	all := []*sent{s.transfer(&amqp.OutDelivery{}, about("b", "3"))}
+	all := []*sent{s.transfer(&amqp.OutDelivery{}, withSubject("b", "3"))}
 	s.transfer(&amqp.OutDelivery{}, plain("no subject"))
 	g.run()
-	wantSaid(t, all, "accepted settled")
+	wantDispositions(t, all, "accepted settled")
 	wantBodies(t, hop, "1")
 	wantBodies(t, direct, "1", "2")
 	wantBodies(t, other, "3")
@@ -487,9 +487,9 @@ func TestExchangeToSubscriber(t *testing.T) {
 	s, hop := g.peer(nil).sender("x"), g.peer(nil).receiver("hop", 10)
 	long := strings.Repeat("0123456789", 30000)
 	for _, settled := range []bool{false, true} {
-		s.transfer(&amqp.OutDelivery{Settled: settled}, about("a", "short"))
+		s.transfer(&amqp.OutDelivery{Settled: settled}, withSubject("a", "short"))
 		g.run()
-		s.start(&amqp.OutDelivery{Settled: settled}).last(about("a", long))
+		s.start(&amqp.OutDelivery{Settled: settled}).last(withSubject("a", long))
 		g.run()
 	}
 	want := []string{"short", long, "short", long}
@@ -511,7 +511,7 @@ func TestExchangeStream(t *testing.T) {
 		b := g.peer(nil)
 		list := []*end{b.receiver("hop", 10), b.receiver("many", 10), g.peer(nil).receiver("many", 10), g.peer(nil).receiver("x", 10)}
 		s := g.peer(nil).sender("x")
-		message := about("a", strings.Repeat("0123456789", 30000))
+		message := withSubject("a", strings.Repeat("0123456789", 30000))
 		x := s.start(&amqp.OutDelivery{Settled: settled})
 		x.more(message[:200000])
 		g.run()
@@ -520,7 +520,7 @@ func TestExchangeStream(t *testing.T) {
 				t.Fatalf("settled %v: nothing has arrived at %d half way", settled, i)
 			}
 		}
-		wantSaid(t, []*sent{x.sent})
+		wantDispositions(t, []*sent{x.sent})
 		x.last(message[200000:])
 		g.run()
 		for i, r := range list {
@@ -530,7 +530,7 @@ func TestExchangeStream(t *testing.T) {
 			}
 		}
 		if !settled {
-			wantSaid(t, []*sent{x.sent}, "accepted settled")
+			wantDispositions(t, []*sent{x.sent}, "accepted settled")
 		}
 		if i := s.info(); i.Unsettled != 0 || i.DroppedPresettled != 0 {
 			t.Errorf("settled %v: %+v", settled, i)
@@ -556,7 +556,7 @@ func TestExchangeStream(t *testing.T) {
 		z.last(message[200000:])
 		g.run()
 		if !settled {
-			wantSaid(t, []*sent{z.sent}, "released settled")
+			wantDispositions(t, []*sent{z.sent}, "released settled")
 		} else if i := s.info(); i.DroppedPresettled != 1 {
 			t.Errorf("%+v", i)
 		}
@@ -578,17 +578,17 @@ func TestExchangeStreamSettledLate(t *testing.T) {
 	g.bind("ex", "a>hop")
 	hop, a := g.peer(nil).receiver("hop", 10), g.peer(nil)
 	s := a.sender("x")
-	message := about("a", strings.Repeat("0123456789", 30000))
+	message := withSubject("a", strings.Repeat("0123456789", 30000))
 	x := s.start(&amqp.OutDelivery{})
 	x.more(message[:200000])
 	g.run()
-	x.say(a, amqp.StateAccepted, true)
+	x.sendDisposition(a, amqp.StateAccepted, true)
 	x.last(message[200000:])
 	g.run()
 	if len(hop.got) != 1 || !bytes.Equal(hop.got[0].payload, message) {
 		t.Errorf("it has not arrived: %+v", hop.got)
 	}
-	wantSaid(t, []*sent{x.sent})
+	wantDispositions(t, []*sent{x.sent})
 	if i := s.info(); i.Unsettled != 0 {
 		t.Errorf("%+v", i)
 	}
@@ -609,7 +609,7 @@ func TestExchangeSlowStream(t *testing.T) {
 		t.Fatal(err)
 	}
 	head = head[:sections.MessageAnnotations.End]
-	tail := about("a", strings.Repeat("0123456789", 1000))
+	tail := withSubject("a", strings.Repeat("0123456789", 1000))
 	x := s.start(&amqp.OutDelivery{})
 	x.more(slices.Concat(head, tail[:5]))
 	g.run()
@@ -624,7 +624,7 @@ func TestExchangeSlowStream(t *testing.T) {
 	x.last(tail[5000:])
 	g.run()
 	wantBodies(t, hop, strings.Repeat("0123456789", 1000))
-	wantSaid(t, []*sent{x.sent}, "accepted settled")
+	wantDispositions(t, []*sent{x.sent}, "accepted settled")
 }
 
 // TestExchangeFallback: an address with an exchange and a fallback sends to the fallback the messages that the exchange does not
@@ -634,12 +634,12 @@ func TestExchangeFallback(t *testing.T) {
 	g.exchange(Exchange{Name: "ex", Address: "dest.x"})
 	b := g.peer(nil)
 	store, s := b.fallbackReceiver("dest.x", 10, oneSymbol), g.peer(nil).sender("dest.x")
-	s.transfer(&amqp.OutDelivery{}, about("a", "1"))
+	s.transfer(&amqp.OutDelivery{}, withSubject("a", "1"))
 	g.run()
 	g.bind("ex", "a>hop")
 	hop := b.receiver("hop", 10)
-	s.transfer(&amqp.OutDelivery{}, about("a", "2"))
-	s.transfer(&amqp.OutDelivery{}, about("b", "3"))
+	s.transfer(&amqp.OutDelivery{}, withSubject("a", "2"))
+	s.transfer(&amqp.OutDelivery{}, withSubject("b", "3"))
 	g.run()
 	wantBodies(t, store, "1", "3")
 	wantBodies(t, hop, "2")
@@ -687,11 +687,11 @@ func TestExchangeChanges(t *testing.T) {
 	for i := range 300 {
 		store := b.fallbackReceiver("dest.x", 5, oneSymbol)
 		for s.l.Credit() > 0 && len(all) <= 5*i {
-			all = append(all, s.transfer(&amqp.OutDelivery{}, about(fmt.Sprintf("a.%d", i%5), "x")))
+			all = append(all, s.transfer(&amqp.OutDelivery{}, withSubject(fmt.Sprintf("a.%d", i%5), "x")))
 		}
 		g.run()
 		for k := range store.got {
-			store.say(k, k, amqp.StateAccepted, true)
+			store.sendDisposition(k, k, amqp.StateAccepted, true)
 		}
 		store.close()
 		if s.l.Credit() > 0 && s.lastFlow(t).Drain {
@@ -706,7 +706,7 @@ func TestExchangeChanges(t *testing.T) {
 	g.exchange(Exchange{Name: "last", Address: "dest.x"})
 	g.bind("last", "a>hop")
 	met := len(hop.got)
-	all = append(all, s.transfer(&amqp.OutDelivery{}, about("a", "x")))
+	all = append(all, s.transfer(&amqp.OutDelivery{}, withSubject("a", "x")))
 	g.run()
 	if len(hop.got) != met+1 {
 		t.Errorf("%d messages at the next hop, had %d", len(hop.got), met)
@@ -716,8 +716,8 @@ func TestExchangeChanges(t *testing.T) {
 	}
 	g.run()
 	for i, x := range all {
-		if len(x.said) != 1 || !strings.HasSuffix(x.said[0], " settled") {
-			t.Errorf("delivery %d: %q", i, x.said)
+		if len(x.dispositions) != 1 || !strings.HasSuffix(x.dispositions[0], " settled") {
+			t.Errorf("delivery %d: %q", i, x.dispositions)
 		}
 	}
 	if len(all) < 300 {

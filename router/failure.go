@@ -38,16 +38,16 @@ type Failure struct {
 }
 
 // repeats reports whether f and g are occurrences of the same failure.
-func (f *Failure) alike(g *Failure) bool {
-	return f.What == g.What && sameName(f.Container, g.Container) && f.Reason == g.Reason && f.Where == g.Where &&
+func (f *Failure) repeats(g *Failure) bool {
+	return f.What == g.What && sameClient(f.Container, g.Container) && f.Reason == g.Reason && f.Where == g.Where &&
 		hostOnly(f.Host) == hostOnly(g.Host) && f.User == g.User && f.Direction == g.Direction && f.Address == g.Address
 }
 
 // sameClient reports whether two container ids may belong to one client. Many libraries generate a new id for each connection.
-func sameName(a, b string) bool { return a == b || (madeUp(a) && madeUp(b)) }
+func sameClient(a, b string) bool { return a == b || (looksGenerated(a) && looksGenerated(b)) }
 
 // looksGenerated reports whether a name looks random: a UUID, or at least 32 characters that mix digits with letters of both cases.
-func madeUp(name string) bool {
+func looksGenerated(name string) bool {
 	if len(name) < 32 {
 		return false
 	}
@@ -94,13 +94,13 @@ const maxFailures = 50
 const maxFailureText = 256
 
 // sanitize truncates the texts of a failure and masks the passwords of URLs in them.
-func (f *Failure) shorten() {
+func (f *Failure) sanitize() {
 	for _, text := range []*string{&f.Reason, &f.Where, &f.Host, &f.Container, &f.User, &f.Link, &f.Address} {
 		*text = safetext.Truncate(safetext.RedactURLs(*text), maxFailureText)
 	}
 }
 
-type failures struct {
+type failureHistory struct {
 	mu sync.Mutex // guards f
 	f  Failures
 }
@@ -108,8 +108,8 @@ type failures struct {
 // NoteFailure records a failure that happens now. A Count above 1 records that many occurrences.
 func (r *Router) NoteFailure(f Failure) {
 	f.Time, f.Count = time.Now(), max(f.Count, 1)
-	f.shorten()
-	r.events.note(f)
+	f.sanitize()
+	r.events.add(f)
 	s := &r.failures
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -121,7 +121,7 @@ func (r *Router) NoteFailure(f Failure) {
 	case ConnectionFailed, ConnectorFailed:
 		s.f.ConnectionsFailed++
 	}
-	if i := slices.IndexFunc(s.f.Recent, func(g Failure) bool { return g.alike(&f) }); i >= 0 {
+	if i := slices.IndexFunc(s.f.Recent, func(g Failure) bool { return g.repeats(&f) }); i >= 0 {
 		f.Count += s.f.Recent[i].Count
 		s.f.Recent = slices.Delete(s.f.Recent, i, i+1)
 	} else if len(s.f.Recent) == maxFailures {
@@ -155,13 +155,13 @@ func (r *Router) noteRefused(l *link, a *amqp.Attach, e *amqp.Error, setting str
 		direction = "out"
 	}
 	r.NoteFailure(Failure{
-		What: LinkRefused, Reason: reason, Where: c.where(), ConnectionID: c.o.ID, Host: c.o.Host,
+		What: LinkRefused, Reason: reason, Where: c.configuredHostPort(), ConnectionID: c.o.ID, Host: c.o.Host,
 		Container: c.ContainerID(), User: c.o.User, Link: l.l.Name, Direction: direction, Address: terminusOf(a).address,
 	})
 }
 
 // configuredHostPort returns the host:port of the connection's listener or connector, as configured.
-func (c *Conn) where() string {
+func (c *Conn) configuredHostPort() string {
 	if c.o.Incoming {
 		return c.o.Listener
 	}

@@ -72,19 +72,19 @@ func TestFallback(t *testing.T) {
 			a.sender("dest.x").wantCredit(t, 250, false)
 			all := []*sent{s.send("stored")}
 			g.run()
-			store.say(0, 0, amqp.StateAccepted, true)
+			store.sendDisposition(0, 0, amqp.StateAccepted, true)
 			direct := b.receiver("dest.x", 100)
 			all = append(all, s.send("direct"))
 			g.run()
-			direct.say(0, 0, amqp.StateAccepted, true)
+			direct.sendDisposition(0, 0, amqp.StateAccepted, true)
 			direct.close()
 			all = append(all, s.send("stored again"))
 			s.sendSettled("settled")
 			g.run()
-			store.say(1, 1, amqp.StateAccepted, true)
+			store.sendDisposition(1, 1, amqp.StateAccepted, true)
 			wantBodies(t, store, "stored", "stored again", "settled")
 			wantBodies(t, direct, "direct")
-			wantSaid(t, all, "accepted settled")
+			wantDispositions(t, all, "accepted settled")
 			if x := g.addressInfo("M0dest.x"); x.Ingress.Load() != 4 || x.Egress.Load() != 1 || x.RedirectedToFallback.Load() != 3 {
 				t.Errorf("primary: %+v", x)
 			}
@@ -99,7 +99,7 @@ func TestFallback(t *testing.T) {
 			lost := s.send("nobody")
 			s.sendSettled("nobody")
 			g.run()
-			wantSaid(t, []*sent{lost}, "released settled")
+			wantDispositions(t, []*sent{lost}, "released settled")
 			if !s.lastFlow(t).Drain {
 				t.Errorf("no drain without any consumer: %+v", s.lastFlow(t))
 			}
@@ -125,7 +125,7 @@ func TestFallbackSender(t *testing.T) {
 	lost := s.send("nobody")
 	s.sendSettled("nobody")
 	g.run()
-	wantSaid(t, []*sent{lost}, "released settled")
+	wantDispositions(t, []*sent{lost}, "released settled")
 	wantBodies(t, store)
 	if !s.lastFlow(t).Drain {
 		t.Errorf("not drained: %+v", s.lastFlow(t))
@@ -224,7 +224,7 @@ func TestFallbackAnonymous(t *testing.T) {
 	s := a.sender("")
 	lost := s.transfer(&amqp.OutDelivery{}, addressed("dest.x", "unknown"))
 	g.run()
-	wantSaid(t, []*sent{lost}, "released settled")
+	wantDispositions(t, []*sent{lost}, "released settled")
 	b.sender("dest.x")
 	s.transfer(&amqp.OutDelivery{}, addressed("dest.x", "known"))
 	g.run()
@@ -251,8 +251,8 @@ func TestFallbackStream(t *testing.T) {
 			t.Errorf("settled %v: %d bytes of %d", settled, len(store.got[0].payload), len(message))
 		}
 		if !settled {
-			store.say(0, 0, stateRejected, true)
-			wantSaid(t, []*sent{x.sent}, stateText(stateRejected)+" settled")
+			store.sendDisposition(0, 0, stateRejected, true)
+			wantDispositions(t, []*sent{x.sent}, stateText(stateRejected)+" settled")
 		}
 		store.close()
 		y := s.start(&amqp.OutDelivery{Settled: settled})
@@ -260,7 +260,7 @@ func TestFallbackStream(t *testing.T) {
 		y.last(message[200000:])
 		g.run()
 		if !settled {
-			wantSaid(t, []*sent{y.sent}, "released settled")
+			wantDispositions(t, []*sent{y.sent}, "released settled")
 		}
 		i, dropped := s.info(), uint64(0)
 		if settled {
@@ -306,7 +306,7 @@ func TestFallbackAcrossUplink(t *testing.T) {
 			primary.close()
 			send("stored again", store)
 			store.close()
-			wantSaid(t, all, "accepted settled")
+			wantDispositions(t, all, "accepted settled")
 			wantBodies(t, store, "stored", "stored again")
 			wantBodies(t, primary, "direct")
 		})

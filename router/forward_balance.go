@@ -3,16 +3,16 @@ package router
 import "sync/atomic"
 
 // nextLocalConsumer picks a local consumer round robin, or returns nil if there is none.
-func (m *message) nearest(a *entry, f *forwarding) (out *outLink) {
+func (m *message) nextLocalConsumer(a *addressEntry, f *forwarding) (out *outLink) {
 	n := f.outs.len()
 	if n == 0 {
 		return nil
 	}
 	first, looked := int(a.next.Add(1))%n, 0
-	for i := range min(n, searchLinks) { // prefer a link that is not stalled, if one is among the next few
+	for i := range min(n, maxSearchedLinks) { // prefer a link that is not stalled, if one is among the next few
 		next := f.outs.at((first + i) % n)
 		switch {
-		case next.conn == m.back:
+		case next.conn == m.excludedConn:
 			continue
 		case !next.isStalled():
 			return next
@@ -27,8 +27,8 @@ func (m *message) nearest(a *entry, f *forwarding) (out *outLink) {
 }
 
 // closestRemote rotates over the cheapest of the routers that have consumers (RT F28).
-func (r *Router) closestRemote(m *message, a *entry, f *forwarding) *outLink {
-	if m.tooFar(r) {
+func (r *Router) closestRemote(m *message, a *addressEntry, f *forwarding) *outLink {
+	if m.exceedsHopLimit(r) {
 		return nil
 	}
 	least, count := int32(0), 0
@@ -65,19 +65,19 @@ func (r *Router) closestRemote(m *message, a *entry, f *forwarding) *outLink {
 //
 // Within one read it may keep its choice for a run of messages, so that dispositions cover ranges (RT F26a). It does not do so
 // where costs have to be compared for each message.
-func (r *Router) choose(m *message, a *entry, f *forwarding) (*outLink, *atomic.Int64) {
+func (r *Router) chooseBalanced(m *message, a *addressEntry, f *forwarding) (*outLink, *atomic.Int64) {
 	in := m.in
 	if f.outs.len() == 1 && len(f.remotes) == 0 {
-		if out := f.outs.at(0); out.conn != m.back {
+		if out := f.outs.at(0); out.conn != m.excludedConn {
 			return out, nil
 		}
 		return nil, nil
 	}
 	in.balanced++
-	if in.run > 0 && in.runTo != nil && in.runAddr == a {
+	if in.runLeft > 0 && in.runTo != nil && in.runAddr == a {
 		if out := in.runTo; (in.backlogRun || (out.credit.Load() > 0 && out.load.Load() < out.capacity)) && !out.isStalled() {
-			in.run--
-			return out, in.runTrack
+			in.runLeft--
+			return out, in.runInFlight
 		}
 	}
 	n := f.outs.len()
@@ -88,20 +88,20 @@ func (r *Router) choose(m *message, a *entry, f *forwarding) (*outLink, *atomic.
 	eligible := 0
 	if n > 0 {
 		k := int(a.next.Load()) % n
-		looked, limit := 0, min(n, searchLinks)
+		looked, limit := 0, min(n, maxSearchedLinks)
 		var chunk []*outLink // from the k-th on
-		for looked < limit && (looked < weighLinks || !bestFits) {
+		for looked < limit && (looked < maxComparedLinks || !bestFits) {
 			if len(chunk) == 0 {
 				if k == n {
 					k = 0
 				}
-				chunk = f.outs.from(k)
+				chunk = f.outs.chunkFrom(k)
 			}
 			out := chunk[0]
 			chunk = chunk[1:]
 			k++
 			looked++
-			if out.conn == m.back {
+			if out.conn == m.excludedConn {
 				continue
 			}
 			load := out.load.Load()
@@ -123,7 +123,7 @@ func (r *Router) choose(m *message, a *entry, f *forwarding) (*outLink, *atomic.
 		eligible += n - looked // links that were not examined count as eligible
 	}
 	if !idle {
-		origin := m.origin(r)
+		origin := m.ingressRouter(r)
 		for _, n := range f.remotes {
 			rt := n.route.Load()
 			if rt.via == nil || !rt.origins.Has(origin) {
@@ -133,7 +133,7 @@ func (r *Router) choose(m *message, a *entry, f *forwarding) (*outLink, *atomic.
 			if out == nil {
 				continue
 			}
-			inFlight := a.underWay(rt.via)
+			inFlight := a.inFlightTo(rt.via)
 			load := inFlight.Load()
 			fits := load < int64(out.capacity) && !out.isStalled()
 			if fits {
@@ -145,9 +145,9 @@ func (r *Router) choose(m *message, a *entry, f *forwarding) (*outLink, *atomic.
 			}
 		}
 	}
-	in.run, in.backlogRun, in.runTo, in.runAddr, in.runTrack = 0, false, best, a, track
+	in.runLeft, in.backlogRun, in.runTo, in.runAddr, in.runInFlight = 0, false, best, a, track
 	if eligible > 0 && (len(f.remotes) == 0 || (n == 0 && len(f.remotes) == 1)) {
-		in.run = max(1, min(maxRun, in.inRead/(4*eligible))) - 1
+		in.runLeft = max(1, min(maxRun, in.inRead/(4*eligible))) - 1
 	}
 	if n > fewConsumers && best != nil && len(f.remotes) == 0 {
 		in.lengthenRun(n, int(least), bestFits)
@@ -160,23 +160,23 @@ func (r *Router) choose(m *message, a *entry, f *forwarding) (*outLink, *atomic.
 func (in *inLink) lengthenRun(consumers, load int, eligible bool) {
 	// Each consumer would get this many of the read anyway.
 	if share := min(maxRun, in.inRead/consumers); share > 1 && in.balanced <= in.inRead-in.inRead%(share*consumers) {
-		in.run = max(in.run, share-1)
+		in.runLeft = max(in.runLeft, share-1)
 	}
 	// The least loaded consumer has a backlog, so all have one.
 	run := min(maxRun, load/2)
 	if eligible {
 		run = min(run, int(in.runTo.capacity)-load)
 	}
-	if run > in.run+1 {
-		in.run, in.backlogRun = run-1, true
+	if run > in.runLeft+1 {
+		in.runLeft, in.backlogRun = run-1, true
 	}
 }
 
 // For one message, maxComparedLinks consumers are compared. If none of them is eligible, the search continues up to
 // maxSearchedLinks (RT F26b).
 const (
-	weighLinks  = 128
-	searchLinks = 1024
+	maxComparedLinks = 128
+	maxSearchedLinks = 1024
 )
 
 // fewConsumers is the number of consumers up to which a read has enough messages for all, so runs are not lengthened (RT F26c).
@@ -186,7 +186,7 @@ const fewConsumers = 16
 const maxRun = 32
 
 // inFlightTo returns the counter of the address's unsettled deliveries to a neighbour.
-func (a *entry) underWay(via *neighbour) *atomic.Int64 {
+func (a *addressEntry) inFlightTo(via *neighbour) *atomic.Int64 {
 	index := via.index.Load()
 	if v, ok := a.outstanding.Load(index); ok {
 		return v.(*atomic.Int64)

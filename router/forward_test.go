@@ -59,7 +59,7 @@ func TestBalancedFairness(t *testing.T) {
 				g.run()
 				if tt.settle {
 					for _, r := range list {
-						r.say(0, len(r.got)-1, amqp.StateAccepted, true)
+						r.sendDisposition(0, len(r.got)-1, amqp.StateAccepted, true)
 					}
 				}
 			}
@@ -85,7 +85,7 @@ func TestBalancedTakesTheLeastLoaded(t *testing.T) {
 	if n := counts(list); !slices.Equal(n, []int{3, 0, 3}) || list[1].info().Undelivered != 3 {
 		t.Fatalf("spread %v and %d that wait", n, list[1].info().Undelivered)
 	}
-	list[2].say(0, 1, amqp.StateAccepted, true) // loads are 3, 3, 1
+	list[2].sendDisposition(0, 1, amqp.StateAccepted, true) // loads are 3, 3, 1
 	for range 3 {
 		s.send("x")
 		g.run()
@@ -107,7 +107,7 @@ func TestBalancedWithoutEligible(t *testing.T) {
 	g.run()
 	all = append(all, s.sendN(6)...)
 	g.run()
-	wantSaid(t, all)
+	wantDispositions(t, all)
 	for _, r := range list {
 		if n := r.out().load.Load(); n != 12 {
 			t.Errorf("load %d, want 12", n)
@@ -164,8 +164,8 @@ func TestRunsEndWithTheRead(t *testing.T) {
 	s.sendN(20) // runs of 2
 	g.run()
 	in := s.in()
-	if in.run != 0 || in.runTo != nil || in.inRead != 0 {
-		t.Errorf("after the read: run %d to %v, %d in the read", in.run, in.runTo, in.inRead)
+	if in.runLeft != 0 || in.runTo != nil || in.inRead != 0 {
+		t.Errorf("after the read: run %d to %v, %d in the read", in.runLeft, in.runTo, in.inRead)
 	}
 	if n := counts(list); n[0] != 10 || n[1] != 10 {
 		t.Errorf("spread %v", n)
@@ -190,11 +190,11 @@ func TestClosest(t *testing.T) {
 	if len(took) != 1 || bodyOf(took[0].Message) != "inside" || took[0].Connection != a.c.Number() {
 		t.Fatalf("the subscriber took %v", took)
 	}
-	wantSaid(t, []*sent{x})
+	wantDispositions(t, []*sent{x})
 	took[0].Settle(stateRejected)
 	took[0].Settle(amqp.StateAccepted) // no effect
 	g.run()
-	wantSaid(t, []*sent{x}, `rejected app:bad "no good" settled`)
+	wantDispositions(t, []*sent{x}, `rejected app:bad "no good" settled`)
 	cancel()
 	s.send("outside")
 	g.run()
@@ -214,8 +214,8 @@ func TestOwnMessages(t *testing.T) {
 	s := a.sender("q")
 	list := s.sendN(50)
 	g.run()
-	r.say(0, 49, amqp.StateAccepted, true)
-	wantSaid(t, list, "accepted settled")
+	r.sendDisposition(0, 49, amqp.StateAccepted, true)
+	wantDispositions(t, list, "accepted settled")
 	for i, body := range r.bodies() {
 		if body != fmt.Sprint(i) {
 			t.Fatalf("message %d is %s", i, body)
@@ -228,7 +228,7 @@ func TestOrder(t *testing.T) {
 	g := newRig(t, nil)
 	a := g.peer(func(o *ConnOptions, _ *amqp.ConnConfig) { o.LinkCapacity = 1000 })
 	b := g.peer(func(_ *ConnOptions, cfg *amqp.ConnConfig) { cfg.SessionFrames = 8 })
-	b.w.once = 700
+	b.w.maxTryWrite = 700
 	r := b.receiver("q", 10)
 	s := a.sender("q")
 	var want []string
@@ -290,8 +290,8 @@ func TestRouterOriginated(t *testing.T) {
 // Each message compares a different sample of many consumers. All get their share, and a free one is found among the full ones (RT
 // F26b).
 func TestManyConsumers(t *testing.T) {
-	const n = 4 * searchLinks
-	r, a := &Router{}, &entry{dist: Balanced, priority: -1}
+	const n = 4 * maxSearchedLinks
+	r, a := &Router{}, &addressEntry{dist: Balanced, priority: -1}
 	f := &forwarding{}
 	all := make([]*outLink, n)
 	for i := range all {
@@ -300,7 +300,7 @@ func TestManyConsumers(t *testing.T) {
 	}
 	m := &message{in: &inLink{inRead: 1}}
 	choose := func() *outLink {
-		out, _ := r.choose(m, a, f)
+		out, _ := r.chooseBalanced(m, a, f)
 		out.load.Add(1)
 		return out
 	}
@@ -314,7 +314,7 @@ func TestManyConsumers(t *testing.T) {
 	}
 	all[7].load.Store(1)
 	for i := 0; choose() != all[7]; i++ {
-		if i == n/weighLinks {
+		if i == n/maxComparedLinks {
 			t.Fatal("the one with the fewest is not found")
 		}
 	}
@@ -323,7 +323,7 @@ func TestManyConsumers(t *testing.T) {
 	}
 	all[9].resume(true)
 	for i := 0; choose() != all[9]; i++ {
-		if i == n/searchLinks {
+		if i == n/maxSearchedLinks {
 			t.Fatal("the free one is not found")
 		}
 	}
@@ -357,7 +357,7 @@ func TestBalancedRunsOnlyAddToABacklog(t *testing.T) {
 		t.Errorf("consumers with 20 unsettled messages each got %v, want runs of 10", got)
 	}
 	for _, r := range list[29:] {
-		r.say(0, len(r.got)-1, amqp.StateAccepted, true)
+		r.sendDisposition(0, len(r.got)-1, amqp.StateAccepted, true)
 	}
 	if got := burst(6); !slices.Equal(got[29:], []int{2, 2, 2}) {
 		t.Errorf("with three idle consumers the spread is %v, want two for each of them", got)

@@ -21,14 +21,14 @@ func (c *Conn) traceFrame(out bool, channel uint16, p amqp.Performative, payload
 		text += frametext.Performative(p)
 	}
 	if len(payload) > 0 {
-		shown := frametext.MaskPasswords(payload[:min(len(payload), maxTraced+1)])
-		text += fmt.Sprintf(" (%d) %s", len(payload), frametext.Quote(shown, maxTraced))
+		shown := frametext.MaskPasswords(payload[:min(len(payload), maxTracedPayload+1)])
+		text += fmt.Sprintf(" (%d) %s", len(payload), frametext.Quote(shown, maxTracedPayload))
 	}
 	c.r.opts.Log.Log("PROTOCOL", Trace, text)
 }
 
 // maxTracedPayload is how many bytes of a payload are logged.
-const maxTraced = 1024
+const maxTracedPayload = 1024
 
 // SetTrace turns the frame trace of one connection on or off, regardless of the PROTOCOL log level (CFG G6).
 func (r *Router) SetTrace(id uint64, on bool) error {
@@ -57,7 +57,7 @@ func (r *Router) SetProtocolTrace(on bool) {
 	}
 }
 
-func (r *Router) traceNew(c *Conn) {
+func (r *Router) applyProtocolTrace(c *Conn) {
 	if r.traceAll.Load() {
 		c.trace.Store(true)
 		c.out.eng.Trace = c.traceFrame

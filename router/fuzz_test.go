@@ -70,11 +70,11 @@ func FuzzInput(f *testing.F) {
 			data = data[2+n:]
 		}
 		if len(data) == 1 {
-			a.read = int(data[0])
+			a.readSize = int(data[0])
 		}
 		a.in = append(a.in, in...)
 		a.feed()
-		g.core()
+		g.awaitCore()
 		b.pump()
 		for _, d := range r.got {
 			b.s.Dispose(amqp.RoleReceiver, d.id, d.id, true, amqp.StateAccepted)
@@ -83,7 +83,7 @@ func FuzzInput(f *testing.F) {
 		a.die()
 		b.die()
 		for range 2 {
-			g.core()
+			g.awaitCore()
 		}
 		if s := g.r.Stats(); s.AddrCount != base || s.LinkCount != 0 || s.ConnectionCount != 0 {
 			t.Errorf("%d addresses, had %d; %d links, %d connections", s.AddrCount, base, s.LinkCount, s.ConnectionCount)

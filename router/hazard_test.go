@@ -22,7 +22,7 @@ func pause() {
 }
 
 // A link closes after it was chosen for a delivery and before the delivery reaches it.
-func TestLinkGoneBeforeThePost(t *testing.T) {
+func TestLinkClosesAfterBeingChosen(t *testing.T) {
 	for _, length := range []int{10, 200000} {
 		for _, settled := range []bool{false, true} {
 			g := newRig(t, nil)
@@ -40,17 +40,17 @@ func TestLinkGoneBeforeThePost(t *testing.T) {
 			snd.closeOut(out, batch) // as the reader does with a detach
 			snd.unlock()
 			batch.run()
-			batch.done()
+			batch.release()
 			<-done
 			g.run()
 			if !settled {
-				if said := x.said; len(said) == 0 || said[len(said)-1] != "released settled" {
+				if said := x.dispositions; len(said) == 0 || said[len(said)-1] != "released settled" {
 					t.Errorf("%d bytes: the sender heard %q", length, said)
 				}
 			}
 			s.wantCredit(t, 250, false)
-			if n := out.load.Load(); n != 0 || s.in().sess.held.Load() != 0 {
-				t.Errorf("%d bytes: load %d, held %d", length, n, s.in().sess.held.Load())
+			if n := out.load.Load(); n != 0 || s.in().sess.streamBacklog.Load() != 0 {
+				t.Errorf("%d bytes: load %d, held %d", length, n, s.in().sess.streamBacklog.Load())
 			}
 			if len(r.got) != 0 {
 				t.Errorf("it was delivered: %+v", r.got)
@@ -69,18 +69,18 @@ func TestConsumerArrivesWhileWithholding(t *testing.T) {
 	batch := g.r.newBatch()
 	s := a.c.lock()
 	m := &message{in: in, fwd: noForwarding}
-	s.arrive(m, batch)
+	s.recordArrival(m, batch)
 	s.unlock()
 	out := in.l.CreditOut()
 	a.c.in.b = batch
-	a.c.in.lose(in, m.d, m.loss())
+	a.c.in.settleUnroutable(in, m.d, m.routingFailure())
 	a.c.in.b = nil
 	b.receiver("q", 1)
 	batch.run()
-	batch.done()
+	batch.release()
 	g.run()
-	if in.withheld || in.pending != 0 || in.l.Draining || in.l.CreditOut() != out+1 {
-		t.Errorf("withheld %v, pending %d, draining %v, credit %d, had %d", in.withheld, in.pending, in.l.Draining, in.l.CreditOut(), out)
+	if in.withheld || in.pendingCredit != 0 || in.l.Draining || in.l.CreditOut() != out+1 {
+		t.Errorf("withheld %v, pending %d, draining %v, credit %d, had %d", in.withheld, in.pendingCredit, in.l.Draining, in.l.CreditOut(), out)
 	}
 }
 
@@ -95,7 +95,7 @@ func TestConsumerArrivesBeforeReopening(t *testing.T) {
 	s.send("1")
 	g.run()
 	in := s.in()
-	before := in.l.CreditOut() + in.pending
+	before := in.l.CreditOut() + in.pendingCredit
 	if !in.withheld {
 		t.Fatal("nothing is withheld")
 	}
@@ -108,12 +108,12 @@ func TestConsumerArrivesBeforeReopening(t *testing.T) {
 	go func() { defer close(fed); b.feed() }()
 	eventually(t, "the consumer", func() bool { return in.addr.Load().reachable() })
 	pause()
-	in.conn.out.withhold(in, 1) // because of an earlier delivery's outcome
+	in.conn.out.withholdCredit(in, 1) // because of an earlier delivery's outcome
 	a.c.unlock()
 	<-fed
 	g.run()
-	if in.withheld || in.pending != 0 || in.l.Draining || in.l.CreditOut() != before+1 {
-		t.Errorf("withheld %v, pending %d, draining %v, credit %d, want %d", in.withheld, in.pending, in.l.Draining, in.l.CreditOut(), before+1)
+	if in.withheld || in.pendingCredit != 0 || in.l.Draining || in.l.CreditOut() != before+1 {
+		t.Errorf("withheld %v, pending %d, draining %v, credit %d, want %d", in.withheld, in.pendingCredit, in.l.Draining, in.l.CreditOut(), before+1)
 	}
 	s.wantCredit(t, before+1, false)
 }
@@ -124,12 +124,12 @@ func (p *peer) eager(state amqp.Raw, settled bool) {
 	told := 0
 	p.w.sink = func([]byte) {}
 	p.w.hook = func(out []byte) {
-		p.hear(out)
+		p.receive(out)
 		for _, e := range p.ends {
 			for _, d := range e.got {
-				if !d.settled && !d.aborted && d.said == nil {
+				if !d.settled && !d.aborted && d.dispositions == nil {
 					e.l.Session.Dispose(amqp.RoleReceiver, d.id, d.id, settled, state)
-					d.said = []string{"settled"}
+					d.dispositions = []string{"settled"}
 					told++
 				}
 			}
@@ -156,8 +156,8 @@ func TestSettlementAtOnce(t *testing.T) {
 		g.run()
 		g.run()
 		for _, x := range all {
-			if n := len(x.said); n == 0 || x.said[n-1] != `rejected app:bad "no good" settled` {
-				t.Fatalf("%d bytes: the sender heard %q", length, x.said)
+			if n := len(x.dispositions); n == 0 || x.dispositions[n-1] != `rejected app:bad "no good" settled` {
+				t.Fatalf("%d bytes: the sender heard %q", length, x.dispositions)
 			}
 		}
 		s.wantCredit(t, 250, false)
@@ -189,12 +189,12 @@ func TestMulticastSettlementAtOnce(t *testing.T) {
 			x := s.transfer(&amqp.OutDelivery{}, bigMessage(length))
 			g.run()
 			for _, r := range late {
-				wantSaid(t, []*sent{x})
+				wantDispositions(t, []*sent{x})
 				i := slices.IndexFunc(g.peers, func(p *peer) bool { return p == r.p }) - 1
-				r.say(0, 0, states[i], true)
+				r.sendDisposition(0, 0, states[i], true)
 			}
-			if n := len(x.said); n == 0 || x.said[n-1] != "rejected settled" || n > 2 {
-				t.Errorf("mask %b, %d bytes: the sender heard %q", mask, length, x.said)
+			if n := len(x.dispositions); n == 0 || x.dispositions[n-1] != "rejected settled" || n > 2 {
+				t.Errorf("mask %b, %d bytes: the sender heard %q", mask, length, x.dispositions)
 			}
 			s.wantCredit(t, 250, false)
 		}
@@ -214,7 +214,7 @@ func TestBothEndsSettle(t *testing.T) {
 			say := func(p *peer, sess *session, role amqp.Role, id amqp.Serial) *batch {
 				p.c.in.b = g.r.newBatch()
 				p.c.lock()
-				engine{p.c}.Disposition(sess.s, &amqp.Disposition{Role: role, First: uint32(id), Settled: true, State: amqp.StateAccepted})
+				frameHandler{p.c}.Disposition(sess.s, &amqp.Disposition{Role: role, First: uint32(id), Settled: true, State: amqp.StateAccepted})
 				p.c.unlock()
 				batch := p.c.in.b
 				p.c.in.b = nil
@@ -229,7 +229,7 @@ func TestBothEndsSettle(t *testing.T) {
 			}
 			for _, x := range batches {
 				x.run()
-				x.done()
+				x.release()
 			}
 			g.run()
 			s.wantCredit(t, 250, false)
@@ -238,8 +238,8 @@ func TestBothEndsSettle(t *testing.T) {
 			}
 			y := s.send("2")
 			g.run()
-			r.say(1, 1, amqp.StateReleased, true)
-			wantSaid(t, []*sent{y}, "released settled")
+			r.sendDisposition(1, 1, amqp.StateReleased, true)
+			wantDispositions(t, []*sent{y}, "released settled")
 		}
 	}
 }
@@ -253,12 +253,12 @@ func TestMulticastDecidedAndSettled(t *testing.T) {
 		s := a.sender("multi")
 		x := s.send("1")
 		g.run()
-		list[0].say(0, 0, amqp.StateAccepted, false)
+		list[0].sendDisposition(0, 0, amqp.StateAccepted, false)
 		say := func(r *end, state amqp.Raw, settled bool) *batch {
 			p := r.p
 			p.c.in.b = g.r.newBatch()
 			p.c.lock()
-			engine{p.c}.Disposition(r.out().sess.s, &amqp.Disposition{Role: amqp.RoleReceiver, First: uint32(r.got[0].id), Settled: settled, State: state})
+			frameHandler{p.c}.Disposition(r.out().sess.s, &amqp.Disposition{Role: amqp.RoleReceiver, First: uint32(r.got[0].id), Settled: settled, State: state})
 			p.c.unlock()
 			batch := p.c.in.b
 			p.c.in.b = nil
@@ -271,11 +271,11 @@ func TestMulticastDecidedAndSettled(t *testing.T) {
 		}
 		for _, x := range batches {
 			x.run()
-			x.done()
+			x.release()
 		}
 		g.run()
-		if n := len(x.said); n == 0 || x.said[n-1] != "accepted settled" || n > 2 {
-			t.Errorf("order %d: the sender heard %q", order, x.said)
+		if n := len(x.dispositions); n == 0 || x.dispositions[n-1] != "accepted settled" || n > 2 {
+			t.Errorf("order %d: the sender heard %q", order, x.dispositions)
 		}
 		s.wantCredit(t, 250, false)
 	}
@@ -288,29 +288,29 @@ func TestWritersOfFullSockets(t *testing.T) {
 	a, b := g.peer(nil), g.peer(nil)
 	ra, rb := a.receiver("a", 200), b.receiver("b", 200)
 	sa, sb := a.sender("b"), b.sender("a")
-	a.w.fill(100)
-	b.w.fill(100)
+	a.w.fullAfter(100)
+	b.w.fullAfter(100)
 	var all []*sent
 	for i := range 100 {
 		all = append(all, sa.send(fmt.Sprint(i)), sb.send(fmt.Sprint(i)))
 	}
 	g.run()
-	a.w.open()
-	b.w.open()
-	a.settleWriter()
-	b.settleWriter()
+	a.w.unblock()
+	b.w.unblock()
+	a.awaitWriter()
+	b.awaitWriter()
 	g.run()
 	if len(ra.got) != 100 || len(rb.got) != 100 {
 		t.Fatalf("got %d and %d", len(ra.got), len(rb.got))
 	}
-	ra.say(0, 99, amqp.StateAccepted, true)
-	rb.say(0, 99, amqp.StateAccepted, true)
-	wantSaid(t, all, "accepted settled")
+	ra.sendDisposition(0, 99, amqp.StateAccepted, true)
+	rb.sendDisposition(0, 99, amqp.StateAccepted, true)
+	wantDispositions(t, all, "accepted settled")
 }
 
 // A session's stream backlog empties just as its reader decides to close the window. The window must not stay closed with no
 // goroutine to reopen it.
-func TestHoldWhileDrained(t *testing.T) {
+func TestWindowReopensAfterBacklogRace(t *testing.T) {
 	g := newRig(t, nil)
 	a := g.peer(nil)
 	a.receiver("q", 10)
@@ -320,32 +320,32 @@ func TestHoldWhileDrained(t *testing.T) {
 	c.Begin()
 	defer c.End()
 	c.in.b.links = append(c.in.b.links, in)
-	sess.held.Store(heldHigh + 1)
+	sess.streamBacklog.Store(minStreamBacklog + 1)
 	c.lock() // as a goroutine that sends on a link of this connection does
 	done := make(chan struct{})
 	go func() { c.in.renewWindows(); close(done) }()
 	pause()
-	sess.held.Store(0)
+	sess.streamBacklog.Store(0)
 	b := g.r.newBatch()
-	if sess.holding.Load() { // as in releaseStreamBytes
-		b.resume(sess)
+	if sess.windowClosed.Load() { // as in releaseStreamBytes
+		b.resumeSession(sess)
 	}
 	if len(b.pending) > 0 { // and batch.run, which got the lock first
-		if sess.holding.CompareAndSwap(true, false) {
+		if sess.windowClosed.CompareAndSwap(true, false) {
 			sess.s.Hold = false
 			sess.s.FlowDue()
 		}
 	}
 	c.unlock()
 	<-done
-	if sess.holding.Load() || sess.s.Hold {
-		t.Errorf("nothing waits, and holding is %v, Hold %v", sess.holding.Load(), sess.s.Hold)
+	if sess.windowClosed.Load() || sess.s.Hold {
+		t.Errorf("nothing waits, and holding is %v, Hold %v", sess.windowClosed.Load(), sess.s.Hold)
 	}
 }
 
 // Readers that choose at the same time do not all pick the same consumer (architecture: readers herd onto the same least-loaded
 // consumer).
-func TestHerd(t *testing.T) {
+func TestReadersDoNotHerd(t *testing.T) {
 	const senders, messages = 8, 100
 	g := newRig(t, nil)
 	list := g.receivers(4, "q", 1000)
@@ -356,7 +356,7 @@ func TestHerd(t *testing.T) {
 	var wg sync.WaitGroup
 	for _, s := range ends {
 		s.sendN(messages)
-		s.p.read = 150 // a few messages
+		s.p.readSize = 150 // a few messages
 	}
 	for _, s := range ends {
 		wg.Go(func() { s.p.pump() })
@@ -375,7 +375,7 @@ func TestHerd(t *testing.T) {
 	}
 	g.run()
 	for _, r := range list {
-		r.say(0, len(r.got)-1, amqp.StateAccepted, true)
+		r.sendDisposition(0, len(r.got)-1, amqp.StateAccepted, true)
 		if n := r.out().load.Load(); n != 0 {
 			t.Errorf("load %d is left", n)
 		}
@@ -408,7 +408,7 @@ func TestCoreBusy(t *testing.T) {
 }
 
 // Events from readers that find another reader running the core are handled once that reader has finished.
-func TestCoreForOneAnother(t *testing.T) {
+func TestQueuedEventsAreHandled(t *testing.T) {
 	g := newRig(t, nil)
 	const conns, links = 8, 50
 	var peers []*peer
@@ -421,7 +421,7 @@ func TestCoreForOneAnother(t *testing.T) {
 		p.eng.Prepare()
 		p.in = append(p.in, p.eng.Out...)
 		p.eng.Out = p.eng.Out[:0]
-		p.read = 300 // a few attaches at a time
+		p.readSize = 300 // a few attaches at a time
 	}
 	var reading sync.WaitGroup
 	for _, p := range peers {

@@ -12,37 +12,37 @@ import (
 // shrink. Trimming returns it to the operating system (FC U30).
 
 const (
-	trimEvery = 10 * time.Second
-	trimAfter = 1000 // detached links that force a trim
+	trimInterval   = 10 * time.Second
+	trimAfterLinks = 1000 // detached links that force a trim
 
-	trimBusy  = 10 << 20 // bytes allocated per second, above which the collector runs often enough
-	smallHeap = 32 << 20 // bytes; a smaller heap is trimmed only while the router is idle
+	busyAllocRate = 10 << 20 // bytes allocated per second, above which the collector runs often enough
+	smallHeap     = 32 << 20 // bytes; a smaller heap is trimmed only while the router is idle
 )
 
 // A heapTrimmer decides when to trim. The timer goroutine owns it.
-type trimmer struct {
-	looked          int64
+type heapTrimmer struct {
+	lastCheck       int64
 	allocated       uint64 // total allocated bytes at the last check
 	allocatedAtTrim uint64
-	keptAtTrim      int64
-	goneAtTrim      int64
-	trimmed         int64
+	retainedAtTrim  int64
+	detachedAtTrim  int64
+	lastTrim        int64
 }
 
 // due reports whether much of the heap may be garbage and the router is idle enough to collect it. Garbage is likely after many
 // allocations, after queued messages have left, or after links have detached. took is the duration of the last trim; trims use at
 // most 2% of the time.
-func (t *trimmer) due(now, took int64, heap, allocated uint64, kept, gone int64) bool {
-	since, news := now-t.looked, allocated-t.allocated
-	t.looked, t.allocated = now, allocated
-	busy, much := float64(news)/float64(since)*1e9 > trimBusy, heap/4
+func (t *heapTrimmer) due(now, took int64, heap, allocated uint64, kept, gone int64) bool {
+	since, news := now-t.lastCheck, allocated-t.allocated
+	t.lastCheck, t.allocated = now, allocated
+	busy, much := float64(news)/float64(since)*1e9 > busyAllocRate, heap/4
 	if heap <= smallHeap {
 		busy, much = news > heap/2, heap/16 // keeps the memory graph of an idle router flat
 	}
-	if busy || now-t.trimmed < min(50*took, int64(trimEvery)*3) {
+	if busy || now-t.lastTrim < min(50*took, int64(trimInterval)*3) {
 		return false
 	}
-	return allocated-t.allocatedAtTrim > much || t.keptAtTrim-kept > int64(heap/4) || gone != t.goneAtTrim
+	return allocated-t.allocatedAtTrim > much || t.retainedAtTrim-kept > int64(heap/4) || gone != t.detachedAtTrim
 }
 
 // heapSize returns the memory that the heap has obtained from the operating system, and the total bytes ever allocated.
@@ -54,35 +54,35 @@ func heapSize() (heap, allocated uint64) {
 }
 
 // trimHeap returns unused memory if that is due. It runs periodically on the timer goroutine.
-func (r *Router) trim(now int64) {
+func (r *Router) trimHeap(now int64) {
 	t := &r.trimmer
 	heap, allocated := heapSize()
 	kept := r.budget.Used.Load()
-	gone := r.gone.Load()
-	crowd := gone >= trimAfter
+	gone := r.endedLinks.Load()
+	crowd := gone >= trimAfterLinks
 	if due := t.due(now, r.trimTook.Load(), heap, allocated, kept, gone); !due && !crowd {
 		return
 	}
 	if crowd {
 		r.shrinkMaps()
 	}
-	t.trimmed, t.allocatedAtTrim, t.keptAtTrim, t.goneAtTrim = now, allocated, kept, r.gone.Load()
+	t.lastTrim, t.allocatedAtTrim, t.retainedAtTrim, t.detachedAtTrim = now, allocated, kept, r.endedLinks.Load()
 	if r.trimming.Swap(true) {
 		return
 	}
 	r.writers.Go(func() { // a large heap takes long, and must not delay the timers
 		start := r.now()
-		r.giveBack()
+		r.freeCachedMemory()
 		r.trimTook.Store(r.now() - start)
 		r.trimming.Store(false)
 	})
 }
 
 // freeCachedMemory drops the free lists and pools, and returns their memory to the operating system.
-func (r *Router) giveBack() {
+func (r *Router) freeCachedMemory() {
 	for _, c := range r.allConns() {
 		snd := c.lock()
-		snd.free = nil
+		snd.freeDeliveries = nil
 		snd.unlock()
 	}
 	runtime.GC() // a sync.Pool is emptied only by the second collection
@@ -91,25 +91,25 @@ func (r *Router) giveBack() {
 
 // shrinkMaps replaces the router's maps by copies of their current size.
 func (r *Router) shrinkMaps() {
-	r.gone.Store(0)
+	r.endedLinks.Store(0)
 	r.links.shrink()
 	r.connMu.Lock()
-	r.conns = fitted(r.conns)
+	r.conns = compactCopy(r.conns)
 	r.connMu.Unlock()
-	r.call(func(r *core) {
-		if r.dropped > len(r.table) { // otherwise copying costs more than it gains
-			table := fitted(r.table)
+	r.callCore(func(r *core) {
+		if r.droppedEntries > len(r.table) { // otherwise copying costs more than it gains
+			table := compactCopy(r.table)
 			r.tableMu.Lock()
-			r.table, r.dropped = table, 0
+			r.table, r.droppedEntries = table, 0
 			r.tableMu.Unlock()
 		}
-		r.open.all = fitted(r.open.all)
-		r.touched = fitted(r.touched) // keeps the entries of this round, which are not yet published
+		r.open.all = compactCopy(r.open.all)
+		r.toFlush = compactCopy(r.toFlush) // keeps the entries of this round, which are not yet published
 	})
 }
 
 // compactCopy returns a copy of m without spare capacity. maps.Clone would keep the largest capacity that m ever had.
-func fitted[K comparable, V any](m map[K]V) map[K]V {
+func compactCopy[K comparable, V any](m map[K]V) map[K]V {
 	small := make(map[K]V, len(m))
 	maps.Copy(small, m)
 	return small

@@ -26,7 +26,7 @@ func TestNothingHoldsAConnection(t *testing.T) {
 			r := p.receiver("q", 100)
 			stays.sendN(20)
 			g.run()
-			r.say(0, len(r.got)/2, amqp.StateAccepted, true)
+			r.sendDisposition(0, len(r.got)/2, amqp.StateAccepted, true)
 			return p
 		}},
 		{"sender", func() *peer {
@@ -45,7 +45,7 @@ func TestNothingHoldsAConnection(t *testing.T) {
 			caps := amqp.Raw(amqp.AppendSymbol(nil, capRouterData))
 			p.attach(amqp.RoleReceiver, amqp.Attach{Source: &amqp.Source{Capabilities: caps}, Target: &amqp.Target{Capabilities: caps}}).l.Grant(1000)
 			g.run()
-			g.r.call(func(r *core) { r.mapAddress("M0q", r.nodes["A"], 0) })
+			g.r.callCore(func(r *core) { r.mapAddress("M0q", r.nodes["A"], 0) })
 			stays.sendN(100)
 			g.run()
 			if got := len(p.ends[len(p.ends)-1].got); got == 0 {
@@ -61,7 +61,7 @@ func TestNothingHoldsAConnection(t *testing.T) {
 			p.die()
 			g.run()
 			if n := len(settled.got); n > 0 {
-				settled.say(0, n-1, amqp.StateAccepted, true)
+				settled.sendDisposition(0, n-1, amqp.StateAccepted, true)
 			}
 			g.run()
 			return weak.Make(p.c)

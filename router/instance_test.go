@@ -19,7 +19,7 @@ func TestInstance(t *testing.T) {
 		t.Errorf("no log line %q", line)
 	}
 	g.inCore(func(*Core) {
-		if due := g.r.core.net.Due(); due.Before(time.Unix(instance, 0)) {
+		if due := g.r.core.linkState.Due(); due.Before(time.Unix(instance, 0)) {
 			t.Errorf("greets at %v, before %d", due, instance)
 		}
 	})

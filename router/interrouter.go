@@ -16,18 +16,18 @@ import (
 const helloName = "qdhello"
 
 // startRouting starts the routing protocol of an interior router, or the uplink logic of an edge router.
-func (r *core) startNet() {
+func (r *core) startRouting() {
 	empty := knownNodes{}
 	r.nodesView.Store(&empty)
 	r.nodes = make(map[string]*node)
-	r.near = make(map[linkstate.LinkID]*neighbour)
+	r.neighbourByLink = make(map[linkstate.LinkID]*neighbour)
 	if r.opts.Mode == Edge {
 		r.startEdge()
 	}
 	if r.opts.Mode != Interior {
 		return
 	}
-	r.startHost()
+	r.startEdgeServices()
 	cfg := r.opts.Net
 	// The instance number is the next full second (IR 2.3), and no HELLO is sent before it. If the router starts twice within one
 	// second, only the later process is therefore ever known by that number (IR 2.11).
@@ -36,16 +36,16 @@ func (r *core) startNet() {
 	cfg.Enabled = func(m linkstate.Module, l linkstate.Level) bool {
 		return r.opts.Log.Enabled(string(m), l)
 	}
-	r.net = linkstate.New(cfg)
+	r.linkState = linkstate.New(cfg)
 	r.logf("ROUTER", Info, "Router Engine Instantiated: id=%s instance=%d", cfg.ID, cfg.Instance)
 	local := func(name string, class address.Class, dist Distribution) {
-		a := r.addressFor(address.NewKey(class, name), dist, -1)
+		a := r.ensureAddress(address.NewKey(class, name), dist, -1)
 		a.controlOnly, a.pinned = true, true
-		a.subs = append(a.subs, &subscriber{addr: a, handler: func(q *Request) { r.takeControl(q, a) }})
+		a.subs = append(a.subs, &subscriber{addr: a, handler: func(q *Request) { r.receiveControl(q, a) }})
 		if class == address.Topological {
-			r.floods = append(r.floods, a)
+			r.floodAddresses = append(r.floodAddresses, a)
 		}
-		r.publish(a)
+		r.publishAddress(a)
 	}
 	local(helloName, address.Local, Flood)
 	local("qdrouter", address.Local, Flood)
@@ -55,7 +55,7 @@ func (r *core) startNet() {
 }
 
 // receiveControl decodes a control message for address a in the reader, and posts it to the core.
-func (r *Router) takeControl(q *Request, a *entry) {
+func (r *Router) receiveControl(q *Request, a *addressEntry) {
 	m, err := control.Decode(q.Message)
 	if err != nil {
 		if !errors.Is(err, control.ErrIgnored) {
@@ -63,7 +63,7 @@ func (r *Router) takeControl(q *Request, a *entry) {
 		}
 		return
 	}
-	in := arrived{msg: q.Message}
+	in := receivedControl{msg: q.Message}
 	if s, err := amqp.WalkMessage(q.Message, amqp.DepthMessageAnnotations, true); err == nil && s.MessageAnnotations.Present() {
 		in.section = s.MessageAnnotations
 		if e := in.notes.Parse(s.MessageAnnotations.Value(q.Message), false); e != nil {
@@ -71,37 +71,37 @@ func (r *Router) takeControl(q *Request, a *entry) {
 		}
 	}
 	ev := linkstate.Received{Link: linkstate.LinkID(q.Connection), Message: m, Trace: in.notes.Hops}
-	r.post(event{kind: eventCall, call: func(r *core) {
-		r.arrived = &in
-		r.step(ev)
+	r.postEvent(event{kind: eventCall, call: func(r *core) {
+		r.currentControl = &in
+		r.stepLinkState(ev)
 		if a.key.Class() == address.Topological && a.dist == Multicast {
-			r.passOn(a)
+			r.relayAddressUpdate(a)
 		}
-		r.arrived = nil
+		r.currentControl = nil
 	}})
 }
 
 // receivedControl is the control message that the link-state engine is handling. It is kept so that it can be relayed.
-type arrived struct {
+type receivedControl struct {
 	msg     []byte
 	section amqp.Range
 	notes   annotation.Section
 }
 
 // relayAdvertisement floods the router advertisement that was just received to all neighbours that are not in its trace (IR 2.14).
-func (r *core) relay() {
-	in := r.arrived
+func (r *core) relayAdvertisement() {
+	in := r.currentControl
 	if in == nil || !in.section.Present() {
 		return
 	}
-	r.flood(r.floods[0], in.onward(r.node), func(via *neighbour) bool {
+	r.floodControl(r.floodAddresses[0], in.reannotated(r.node), func(via *neighbour) bool {
 		id := via.id.Load()
 		return id == nil || !in.notes.TraceContains([]byte(r.opts.Area+"/"+*id))
 	})
 }
 
 // reannotated returns the message with this router, node, added to its trace.
-func (in *arrived) onward(node string) []byte {
+func (in *receivedControl) reannotated(node string) []byte {
 	msg := append([]byte(nil), in.msg[:in.section.Start]...)
 	msg = in.notes.AppendAnnotated(msg, in.notes.To, in.notes.Phase, node)
 	return append(msg, in.msg[in.section.End:]...)
@@ -110,25 +110,25 @@ func (in *arrived) onward(node string) []byte {
 // relayAddressUpdate multicasts the mobile address update (MAU) that was just received to the next hops. The core does this after
 // it has applied the update: a router that learns of a consumer may send to it at once, and this router must know the consumer by
 // then (IR 2.13).
-func (r *core) passOn(a *entry) {
-	in := r.arrived
+func (r *core) relayAddressUpdate(a *addressEntry) {
+	in := r.currentControl
 	m := &message{in: &inLink{control: true}, notes: in.notes}
-	if !in.section.Present() || m.tooFar(r.Router) {
+	if !in.section.Present() || m.exceedsHopLimit(r.Router) {
 		return
 	}
 	b := r.newBatch()
-	msg := in.onward(r.node)
-	for _, l := range r.nextHops(m, a, a.fwd.Load(), nil, 0) {
-		b.control(l.out.near, msg)
+	msg := in.reannotated(r.node)
+	for _, l := range r.appendNextHops(m, a, a.fwd.Load(), nil, 0) {
+		b.addControl(l.out.neighbour, msg)
 		a.Transit.Add(1)
 	}
 	b.run()
-	b.done()
+	b.release()
 }
 
 // floodControl sends a control message for address a once to each neighbour that is a next hop. to, if not nil, filters the
 // neighbours.
-func (r *core) flood(a *entry, msg []byte, to func(*neighbour) bool) {
+func (r *core) floodControl(a *addressEntry, msg []byte, to func(*neighbour) bool) {
 	b := r.newBatch()
 	seen := make(map[*neighbour]bool)
 	for _, n := range r.nodes {
@@ -138,87 +138,87 @@ func (r *core) flood(a *entry, msg []byte, to func(*neighbour) bool) {
 		}
 		seen[via] = true
 		if to == nil || to(via) {
-			b.control(via, msg)
+			b.addControl(via, msg)
 			a.Transit.Add(1)
 		}
 	}
 	b.run()
-	b.done()
+	b.release()
 }
 
 // addControl adds to the batch a control message for the neighbour via.
-func (b *batch) control(via *neighbour, msg []byte) {
+func (b *batch) addControl(via *neighbour, msg []byte) {
 	out := via.control.Load()
 	if out == nil {
 		return
 	}
-	b.speak(out, msg)
+	b.sendOwn(out, msg)
 }
 
 // stepLinkState passes an event to the link-state engine and performs the resulting actions.
-func (r *core) step(ev linkstate.Event) {
-	if r.net == nil {
+func (r *core) stepLinkState(ev linkstate.Event) {
+	if r.linkState == nil {
 		return
 	}
-	actions := r.net.Step(time.Now(), ev, nil)
+	actions := r.linkState.Step(time.Now(), ev, nil)
 	for _, a := range actions {
-		r.act(a)
+		r.performAction(a)
 	}
-	r.scheduleNet()
+	r.scheduleLinkState()
 }
 
 // scheduleLinkState sets the timer for the engine's next tick. Any step may change that time.
-func (r *core) scheduleNet() {
-	due := max(int64(r.net.Due().Sub(r.start)), 0) + 1 // on the router's clock
-	if r.timers.netDue.Swap(due) != due {
-		r.timers.nudge()
+func (r *core) scheduleLinkState() {
+	due := max(int64(r.linkState.Due().Sub(r.start)), 0) + 1 // on the router's clock
+	if r.timers.linkStateDue.Swap(due) != due {
+		r.timers.wakeLoop()
 	}
 }
 
-func (r *core) act(a linkstate.Action) {
+func (r *core) performAction(a linkstate.Action) {
 	switch a := a.(type) {
 	case linkstate.Send:
 		r.sendControl(a)
 	case linkstate.Relay:
-		r.relay()
+		r.relayAdvertisement()
 	case linkstate.RouterAdded:
 		r.addNode(a.ID, a.Index)
 	case linkstate.RouterRemoved:
 		r.removeNode(a.ID)
 	case linkstate.RoutesChanged:
 		for i := range a.Routes {
-			r.setRoute(&a.Routes[i])
+			r.applyRoute(&a.Routes[i])
 		}
 		r.maxHops.Store(int32(a.Radius))
 		if r.routing != nil {
 			r.routing.CostsChanged()
 		}
 	case linkstate.RemoteAdded:
-		if n := r.nodes[a.Router]; n != nil && !r.queues.learn(address.Key(a.Key), n, true) {
+		if n := r.nodes[a.Router]; n != nil && !r.queues.learnAddress(address.Key(a.Key), n, true) {
 			r.mapAddress(address.Key(a.Key), n, a.Hint)
 		}
 	case linkstate.RemoteRemoved:
-		if n := r.nodes[a.Router]; n != nil && !r.queues.learn(address.Key(a.Key), n, false) {
+		if n := r.nodes[a.Router]; n != nil && !r.queues.learnAddress(address.Key(a.Key), n, false) {
 			r.unmapAddress(address.Key(a.Key), n)
 		}
 	case linkstate.RemotesFlushed:
 		if n := r.nodes[a.Router]; n != nil {
-			r.queues.lose(origin{kind: originNode, node: n})
+			r.queues.originLost(recordOrigin{kind: originNode, node: n})
 			for key := range n.mapped {
 				r.unmapAddress(key, n)
 			}
 		}
 	case linkstate.Duplicate:
 		r.NoteFailure(Failure{What: DuplicateRouter, Container: a.ID,
-			Reason: fmt.Sprintf("two routers have the id %s: %s and %s", a.ID, r.heardBy(a.One), r.heardBy(a.Other))})
+			Reason: fmt.Sprintf("two routers have the id %s: %s and %s", a.ID, r.describeSource(a.One), r.describeSource(a.Other))})
 	case linkstate.Log:
 		r.logf(string(a.Module), a.Level, "%s", a.Text)
 	}
 }
 
 // describeSource describes, for an operator, the router whose messages arrive on the connection id.
-func (r *core) heardBy(id linkstate.LinkID) string {
-	switch near := r.near[id]; {
+func (r *core) describeSource(id linkstate.LinkID) string {
+	switch near := r.neighbourByLink[id]; {
 	case id == 0:
 		return "this router"
 	case near == nil:
@@ -229,7 +229,7 @@ func (r *core) heardBy(id linkstate.LinkID) string {
 }
 
 // applyRoute stores a route that the link-state engine has computed.
-func (r *core) setRoute(info *linkstate.Node) {
+func (r *core) applyRoute(info *linkstate.Node) {
 	n := r.nodes[info.ID]
 	if n == nil {
 		return
@@ -239,10 +239,10 @@ func (r *core) setRoute(info *linkstate.Node) {
 		rt.origins = linkstate.Set{1}
 	}
 	if info.Reachable() {
-		rt.via = r.near[info.Out]
+		rt.via = r.neighbourByLink[info.Out]
 	}
 	if info.Link != 0 {
-		if near := r.near[info.Link]; near != nil {
+		if near := r.neighbourByLink[info.Link]; near != nil {
 			near.id.Store(&n.id)
 			near.index.Store(int32(n.index))
 		}
@@ -261,24 +261,24 @@ func (r *core) sendControl(s linkstate.Send) {
 	a.FromContainer.Add(1)
 	switch s.Scope {
 	case linkstate.ToAll, linkstate.ToAllMobile:
-		r.flood(a, msg, nil)
+		r.floodControl(a, msg, nil)
 		return
 	}
 	b := r.newBatch()
 	if s.Scope == linkstate.ToNeighbours {
-		for id, via := range r.near {
+		for id, via := range r.neighbourByLink {
 			if s.Link == 0 || s.Link == id {
-				b.control(via, msg)
+				b.addControl(via, msg)
 			}
 		}
 	} else if n := r.nodes[s.Router]; n != nil {
 		if via := n.route.Load().via; via != nil {
-			b.control(via, msg)
+			b.addControl(via, msg)
 			a.Transit.Add(1)
 		}
 	}
 	b.run()
-	b.done()
+	b.release()
 }
 
 func treatmentOf(d Distribution) linkstate.Treatment {

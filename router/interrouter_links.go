@@ -39,20 +39,20 @@ func (r *core) openNeighbour(c *Conn) {
 		}
 		snd.unlock()
 	}
-	r.touch(c)
+	r.scheduleFlush(c)
 }
 
 // neighbourOf returns the neighbour of an inter-router connection, and creates it if necessary.
 func (r *core) neighbourOf(c *Conn) *neighbour {
-	if c.near == nil {
-		c.near = &neighbour{c: c, link: linkstate.LinkID(c.o.ID)}
-		r.near[c.near.link] = c.near
+	if c.neighbour == nil {
+		c.neighbour = &neighbour{c: c, link: linkstate.LinkID(c.o.ID)}
+		r.neighbourByLink[c.neighbour.link] = c.neighbour
 	}
-	return c.near
+	return c.neighbour
 }
 
 // attachRouterLink attaches one link to another router. It returns the out-link if role is sender.
-func (c *sender) attachRouterLink(near *neighbour, sess *session, role amqp.Role, kind linkKind) *outLink {
+func (c *lockedConn) attachRouterLink(near *neighbour, sess *session, role amqp.Role, kind linkKind) *outLink {
 	capability := capRouterData
 	if kind == linkControl {
 		capability = capRouter
@@ -74,29 +74,29 @@ func (c *sender) attachRouterLink(near *neighbour, sess *session, role amqp.Role
 	a.Source, a.Target = term()
 	k := c.r.newLink(sess, l, c.r.now())
 	if k.out != nil && kind == linkStream { // even where the peer has fewer data links (IR 1.5)
-		k.near, k.kind, k.priority = near, kind, defaultPriority
+		k.neighbour, k.kind, k.priority = near, kind, defaultPriority
 		sess.s.Express = true
 	} else {
-		c.adopt(near, k, capability)
+		c.initRouterLink(near, k, capability)
 	}
 	l.Attach(a)
 	return k.out
 }
 
 // initRouterLink marks l as an inter-router link, and assigns its kind and priority.
-func (c *sender) adopt(n *neighbour, l *link, capability amqp.Symbol) {
+func (c *lockedConn) initRouterLink(n *neighbour, l *link, capability amqp.Symbol) {
 	if l.in != nil {
-		c.adoptIn(n, l.in, capability)
+		c.initRouterInLink(n, l.in, capability)
 	} else {
-		c.adoptOut(n, l.out, capability)
+		c.initRouterOutLink(n, l.out, capability)
 	}
 }
 
-func (c *sender) adoptIn(n *neighbour, in *inLink, capability amqp.Symbol) {
-	in.anon, in.router, in.near = true, true, n
+func (c *lockedConn) initRouterInLink(n *neighbour, in *inLink, capability amqp.Symbol) {
+	in.anonymous, in.fromRouter, in.neighbour = true, true, n
 	in.sess.s.Express = true
-	in.sess.feeds++
-	in.sess.shared.Store(in.sess.feeds > 1)
+	in.sess.routerLinks++
+	in.sess.shared.Store(in.sess.routerLinks > 1)
 	in.control = capability == capRouter
 	in.kind = linkStream
 	switch {
@@ -111,8 +111,8 @@ func (c *sender) adoptIn(n *neighbour, in *inLink, capability amqp.Symbol) {
 }
 
 // initRouterOutLink is initRouterLink for an out-link. Any link after the ten data links is a streaming link.
-func (c *sender) adoptOut(n *neighbour, out *outLink, capability amqp.Symbol) {
-	out.near = n
+func (c *lockedConn) initRouterOutLink(n *neighbour, out *outLink, capability amqp.Symbol) {
+	out.neighbour = n
 	out.sess.s.Express = true
 	switch {
 	case capability == capRouter:
@@ -126,26 +126,26 @@ func (c *sender) adoptOut(n *neighbour, out *outLink, capability amqp.Symbol) {
 }
 
 // activateRouterLink puts an inter-router link into service once both ends are attached.
-func (r *core) serve(l *link) {
+func (r *core) activateRouterLink(l *link) {
 	if l.in != nil {
-		r.serveIn(l.in)
+		r.activateRouterInLink(l.in)
 	} else {
-		r.serveOut(l.out)
+		r.activateRouterOutLink(l.out)
 	}
 }
 
-func (r *core) serveIn(in *inLink) {
+func (r *core) activateRouterInLink(in *inLink) {
 	c := in.conn
 	s := c.lock()
 	if !in.closed {
 		in.up = true
-		s.grant(in, c.routerCapacity)
+		s.grantCredit(in, c.routerCapacity)
 	}
 	c.unlock()
-	r.touch(c)
+	r.scheduleFlush(c)
 }
 
-func (r *core) serveOut(out *outLink) {
+func (r *core) activateRouterOutLink(out *outLink) {
 	c := out.conn
 	s := c.lock()
 	closed := out.closed
@@ -157,35 +157,35 @@ func (r *core) serveOut(out *outLink) {
 	if closed {
 		return
 	}
-	near := out.near
+	near := out.neighbour
 	switch out.kind {
 	case linkControl:
 		near.control.Store(out)
 		near.up = true
 		r.neighbours.Add(1)
-		r.step(linkstate.LinkUp{Link: near.link, Cost: int64(c.remote.Load().cost)})
+		r.stepLinkState(linkstate.LinkUp{Link: near.link, Cost: int64(c.remote.Load().cost)})
 	case linkData:
 		near.data[out.priority].Store(out)
 	case linkStream:
 		b := r.newBatch()
 		c.lock()
-		s.drain(out, b)
+		s.sendQueued(out, b)
 		s.unlock()
 		b.run()
-		b.done()
+		b.release()
 	}
-	r.touch(c)
+	r.scheduleFlush(c)
 }
 
 // removeRouterLink removes an out-link from its neighbour. The loss of the control link is reported to the link-state engine.
-func (r *core) loseRouterLink(out *outLink) {
-	near := out.near
+func (r *core) removeRouterLink(out *outLink) {
+	near := out.neighbour
 	switch out.kind {
 	case linkControl:
 		if near.control.CompareAndSwap(out, nil) && near.up {
 			near.up = false
 			r.neighbours.Add(-1)
-			r.step(linkstate.LinkDown{Link: near.link})
+			r.stepLinkState(linkstate.LinkDown{Link: near.link})
 		}
 	case linkData:
 		near.data[out.priority].CompareAndSwap(out, nil)
@@ -194,13 +194,13 @@ func (r *core) loseRouterLink(out *outLink) {
 
 // closeNeighbour removes the neighbour of a connection that has ended.
 func (r *core) closeNeighbour(c *Conn) {
-	if c.near == nil {
+	if c.neighbour == nil {
 		return
 	}
-	if c.near.up {
-		c.near.up = false
+	if c.neighbour.up {
+		c.neighbour.up = false
 		r.neighbours.Add(-1)
-		r.step(linkstate.LinkDown{Link: c.near.link})
+		r.stepLinkState(linkstate.LinkDown{Link: c.neighbour.link})
 	}
-	delete(r.near, c.near.link)
+	delete(r.neighbourByLink, c.neighbour.link)
 }

@@ -52,14 +52,14 @@ func lastingNeighbours(o *Options) {
 }
 
 // awaitRoutesToAB waits until the neighbours A and B are reachable, and A is a valid origin for B.
-func (g *rig) waysToAB() {
+func (g *rig) awaitRoutesToAB() {
 	g.t.Helper()
 	eventually(g.t, "ways to both", func() bool {
 		g.run()
 		ok := false
-		g.r.call(func(r *core) {
+		g.r.callCore(func(r *core) {
 			x, y := r.nodes["A"], r.nodes["B"]
-			ok = x != nil && y != nil && !x.lost() && !y.lost() && y.route.Load().origins.Has(x.index)
+			ok = x != nil && y != nil && !x.unreachable() && !y.unreachable() && y.route.Load().origins.Has(x.index)
 		})
 		return ok
 	})
@@ -106,8 +106,8 @@ func TestRouterCreditAfterAborts(t *testing.T) {
 	p := g.peer(func(o *ConnOptions, _ *amqp.ConnConfig) { o.Role, o.LinkCapacity = RoleInterRouter, capacity })
 	l := p.attach(amqp.RoleSender, amqp.Attach{Target: &amqp.Target{Capabilities: amqp.Raw(amqp.AppendSymbol(nil, capRouterData))}})
 	g.run()
-	big := bigMessage(2 * streamAt)
-	for i, n := range []int{100, streamAt - 1, len(big)} {
+	big := bigMessage(2 * streamThreshold)
+	for i, n := range []int{100, streamThreshold - 1, len(big)} {
 		for round := range 3 * capacity {
 			if l.l.Credit() == 0 {
 				t.Fatalf("no credit after %d deliveries of %d octets", round, n)
@@ -123,11 +123,11 @@ func TestRouterCreditAfterAborts(t *testing.T) {
 
 // TestAdvertisementIsAppliedBeforeRelay: this router knows of a remote consumer before it relays the update, so the neighbour's
 // next message is not released (IR 2.13, RT F58).
-func TestAdvertisementIsTakenInFirst(t *testing.T) {
+func TestAdvertisementIsAppliedBeforeRelay(t *testing.T) {
 	g := newRig(t, lastingNeighbours)
 	a, fromA := g.routerPeer("A")
 	b, _ := g.routerPeer("B")
-	g.waysToAB()
+	g.awaitRoutesToAB()
 	heard, known := false, false
 	b.w.hook = func(p []byte) {
 		if bytes.Contains(p, []byte("M0fresh")) {
@@ -155,13 +155,13 @@ func TestLongControlMessage(t *testing.T) {
 	g := newRig(t, lastingNeighbours)
 	_, fromA := g.routerPeer("A")
 	b, _ := g.routerPeer("B")
-	g.waysToAB()
+	g.awaitRoutesToAB()
 	exist := make([]string, 4000)
 	for i := range exist {
 		exist[i] = fmt.Sprintf("M0many/%d/%060d", i, i)
 	}
 	want := control.Encode("amqp:/_topo/0/B/qdrouter.ma", &linkstate.MAU{ID: "A", Version: 1, Area: "0", MobileSeq: 1, Exist: exist}, "0/A")
-	if len(want) <= streamAt {
+	if len(want) <= streamThreshold {
 		t.Fatalf("%d octets are not too long", len(want))
 	}
 	fromA.transfer(&amqp.OutDelivery{Settled: true}, want)
@@ -190,8 +190,8 @@ func TestControlCounts(t *testing.T) {
 	}
 	a, _ := g.routerPeer("A")
 	g.routerPeer("B")
-	g.waysToAB()
-	g.r.call(func(r *core) {
+	g.awaitRoutesToAB()
+	g.r.callCore(func(r *core) {
 		r.sendControl(linkstate.Send{Scope: linkstate.ToNeighbours, Message: &linkstate.Hello{ID: "R"}})
 	})
 	if x := g.addressInfo("Lqdhello"); x.Subscribers != 2 || x.FromContainer.Load() == 0 || x.Transit.Load() != 0 {

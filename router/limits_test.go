@@ -13,14 +13,14 @@ func TestRoutedLinksAreCharged(t *testing.T) {
 	attached := map[string]int{}
 	for _, address := range []string{"plain", "lr"} {
 		g, client, _ := routed(t)
-		g.r.linkRoom.Limit.Store(256 << 10)
+		g.r.linkBudget.Limit.Store(256 << 10)
 		for i := 0; !client.done && i < 1000; i++ {
 			client.eng.Out = amqp.AppendFrame(client.eng.Out, 0, 0, &amqp.Attach{Name: fmt.Sprint(i), Handle: uint32(100 + i),
 				Role: amqp.RoleReceiver, Source: &amqp.Source{Address: amqp.Some(address)}})
 			g.run()
 			attached[address]++
 		}
-		if e := client.c.Error(); e != errManyLinks {
+		if e := client.c.Error(); e != errLinkMemory {
 			t.Fatalf("%s: after %d links the error is %v", address, attached[address], e)
 		}
 	}
@@ -35,10 +35,10 @@ func TestOversizedMessageToChainedExchangesIsRejected(t *testing.T) {
 	g.exchange(Exchange{Name: "next", Address: "y"})
 	g.bind("ex", "#>y")
 	x := g.peer(nil).sender("x").start(&amqp.OutDelivery{})
-	x.more(amqp.AppendBinary([]byte{0, 0x53, amqp.CodeData}, make([]byte, wholeMax+1))[:wholeMax+1])
+	x.more(amqp.AppendBinary([]byte{0, 0x53, amqp.CodeData}, make([]byte, maxBufferedMessageSize+1))[:maxBufferedMessageSize+1])
 	x.last(make([]byte, 8))
 	g.run()
-	if said := strings.Join(x.sent.said, "; "); !strings.Contains(said, "at most 33554432") {
+	if said := strings.Join(x.sent.dispositions, "; "); !strings.Contains(said, "at most 33554432") {
 		t.Errorf("outcome %q", said)
 	}
 }
@@ -46,8 +46,8 @@ func TestOversizedMessageToChainedExchangesIsRejected(t *testing.T) {
 // A message of that size would take too long. The limit is enforced by the code that the test above covers.
 func TestControlMessagesAreLimited(t *testing.T) {
 	m := message{in: &inLink{control: true}, fwd: &forwarding{}}
-	if most := m.mostWhole(); most != controlMax {
-		t.Errorf("a control message may have %d bytes, want %d", most, controlMax)
+	if most := m.bufferedSizeLimit(); most != maxControlMessageSize {
+		t.Errorf("a control message may have %d bytes, want %d", most, maxControlMessageSize)
 	}
 }
 

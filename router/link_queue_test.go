@@ -11,7 +11,7 @@ import (
 // entries.
 func TestQueue(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		q := queue{base: rapid.SampledFrom([]uint32{0, 1<<32 - 50}).Draw(t, "base")}
+		q := linkQueue{base: rapid.SampledFrom([]uint32{0, 1<<32 - 50}).Draw(t, "base")}
 		var model []*delivery
 		streams := make(map[*delivery]*stream)
 		for range rapid.IntRange(1, 60).Draw(t, "steps") {
@@ -19,9 +19,9 @@ func TestQueue(t *testing.T) {
 			case 0, 1:
 				for range rapid.IntRange(1, 40).Draw(t, "n") {
 					d := &delivery{}
-					d.one[0].d = d
+					d.single[0].d = d
 					streams[d] = &stream{}
-					q.push(item{copy: &d.one[0], stream: streams[d]})
+					q.push(queuedDelivery{copy: &d.single[0], stream: streams[d]})
 					model = append(model, d)
 				}
 			case 2:
@@ -32,7 +32,7 @@ func TestQueue(t *testing.T) {
 			case 3:
 				for range min(len(model), rapid.IntRange(1, 60).Draw(t, "n")) {
 					i := rapid.IntRange(0, len(model)-1).Draw(t, "i")
-					q.remove(q.find(uint32(model[i].one[0].id)))
+					q.remove(q.find(uint32(model[i].single[0].id)))
 					model = slices.Delete(model, i, i+1)
 				}
 			}
@@ -44,8 +44,8 @@ func TestQueue(t *testing.T) {
 				t.Fatalf("%d items, want the %d that there are", len(got), len(model))
 			}
 			for _, d := range model {
-				if it := q.find(uint32(d.one[0].id)); it == nil || it.copy.d != d || q.find(streams[d].place) != it {
-					t.Fatalf("at %d is %v", d.one[0].id, it)
+				if it := q.find(uint32(d.single[0].id)); it == nil || it.copy.d != d || q.find(streams[d].position) != it {
+					t.Fatalf("at %d is %v", d.single[0].id, it)
 				}
 			}
 			if q.n > 0 && q.at(0).gap || q.gaps > 32 && q.gaps > q.len() {
@@ -61,10 +61,10 @@ func TestQueue(t *testing.T) {
 }
 
 // A ring that a rare load has enlarged is freed when it is empty.
-func TestLongQueueIsGivenBack(t *testing.T) {
-	var q queue
+func TestLargeRingIsFreed(t *testing.T) {
+	var q linkQueue
 	for range 5000 {
-		q.push(item{})
+		q.push(queuedDelivery{})
 	}
 	for range 5000 {
 		q.pop()
@@ -72,8 +72,8 @@ func TestLongQueueIsGivenBack(t *testing.T) {
 	if len(q.ring) != 0 {
 		t.Errorf("an empty queue keeps room for %d items", len(q.ring))
 	}
-	q.push(item{at: 1})
-	if q.len() != 1 || q.at(0).at != 1 {
+	q.push(queuedDelivery{arrivedAt: 1})
+	if q.len() != 1 || q.at(0).arrivedAt != 1 {
 		t.Error("it cannot be used again")
 	}
 }

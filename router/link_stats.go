@@ -3,11 +3,11 @@ package router
 import "qdrouter/amqp"
 
 // countIngressRouter counts a delivery that entered the network at another router.
-func (out *outLink) countFrom(router int) {
-	if more := router + 1 - len(out.from); more > 0 {
-		out.from = append(out.from, make([]uint64, more)...)
+func (out *outLink) countIngressRouter(router int) {
+	if more := router + 1 - len(out.ingressCounts); more > 0 {
+		out.ingressCounts = append(out.ingressCounts, make([]uint64, more)...)
 	}
-	out.from[router]++
+	out.ingressCounts[router]++
 }
 
 // linkCounts holds the statistics of a link.
@@ -53,7 +53,7 @@ func (s *settleRate) perSecond(now uint32) uint32 {
 }
 
 // countOutcome counts n deliveries that were settled with the outcome code.
-func (k *linkCounts) count(code uint64, n, now uint32) {
+func (k *linkCounts) countOutcome(code uint64, n, now uint32) {
 	switch code {
 	case amqp.CodeAccepted:
 		k.Accepted += uint64(n)
@@ -69,7 +69,7 @@ func (k *linkCounts) count(code uint64, n, now uint32) {
 }
 
 // countPresettled counts one presettled delivery, as dropped unless wanted is set.
-func (k *linkCounts) countSettled(wanted bool, now uint32) {
+func (k *linkCounts) countPresettled(wanted bool, now uint32) {
 	k.Presettled++
 	if wanted {
 		k.rate.add(1, now)
@@ -79,7 +79,7 @@ func (k *linkCounts) countSettled(wanted bool, now uint32) {
 }
 
 // countDelay counts a delivery as delayed if it took more than 1 or 10 seconds.
-func (k *linkCounts) delay(waited uint32) {
+func (k *linkCounts) countDelay(waited uint32) {
 	if waited > 10 {
 		k.Delayed10Sec++
 	} else if waited > 1 {

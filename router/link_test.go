@@ -42,7 +42,7 @@ func TestSettleRate(t *testing.T) {
 }
 
 // The buckets agree with a list of all settlements.
-func TestSettleRateAgainstBooks(t *testing.T) {
+func TestSettleRateMatchesModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var s settleRate
 		books := map[uint32]uint32{}
@@ -68,7 +68,7 @@ func TestSettleRateAgainstBooks(t *testing.T) {
 func TestDelayClasses(t *testing.T) {
 	var k linkCounts
 	for _, waited := range []uint32{0, 1, 2, 10, 11, 1000} {
-		k.delay(waited)
+		k.countDelay(waited)
 	}
 	if k.Delayed1Sec != 2 || k.Delayed10Sec != 2 {
 		t.Errorf("%d and %d, want 2 and 2", k.Delayed1Sec, k.Delayed10Sec)
@@ -77,7 +77,7 @@ func TestDelayClasses(t *testing.T) {
 
 // A link is counted exactly once, as live or as ended, even by a reader that runs while it ends.
 func TestLinksCountOnce(t *testing.T) {
-	var all links
+	var all linkRegistry
 	conn := &Conn{}
 	const n, each = 2000, 3
 	var list []*link
@@ -85,7 +85,7 @@ func TestLinksCountOnce(t *testing.T) {
 		in := &inLink{link: link{id: uint64(i), conn: conn}}
 		in.link.in = in
 		for range each {
-			in.counts.count(amqp.CodeAccepted, 1, 0)
+			in.counts.countOutcome(amqp.CodeAccepted, 1, 0)
 		}
 		all.add(&in.link)
 		list = append(list, &in.link)
@@ -101,7 +101,7 @@ func TestLinksCountOnce(t *testing.T) {
 		here, sum := all.all()
 		left = len(here)
 		for _, l := range here {
-			sum.add(l, &l.counts)
+			sum.addLink(l, &l.counts)
 		}
 		if sum.Accepted != n*each {
 			t.Fatalf("%d accepted with %d links left, want %d", sum.Accepted, left, n*each)

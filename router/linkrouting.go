@@ -67,7 +67,7 @@ type RoutedLink struct {
 
 // SetLinkRouting enables link routing. It must be called before the first connection.
 func (r *Router) SetLinkRouting(l LinkRouting) {
-	r.call(func(r *core) { r.routing, r.query.Reachable = l, r.reachableRouter })
+	r.callCore(func(r *core) { r.routing, r.query.Reachable = l, r.reachableRouter })
 }
 
 // SetLinkRouteCount sets the number of configured link routes that the statistics report.
@@ -79,12 +79,12 @@ func (k *Core) IsOpen(number uint64) bool { return k.r.open.all[number] != nil }
 // A RouteHold keeps the entry of a link route's address in the address table.
 type RouteHold struct {
 	r    *core
-	addr *entry
+	addr *addressEntry
 }
 
 // HoldRoute keeps a link route's address in the address table until Release.
 func (k *Core) HoldRoute(key address.Key) *RouteHold {
-	h := &RouteHold{r: k.r, addr: k.r.addressFor(key, LinkBalanced, -1)}
+	h := &RouteHold{r: k.r, addr: k.r.ensureAddress(key, LinkBalanced, -1)}
 	h.addr.refs++
 	return h
 }
@@ -94,7 +94,7 @@ func (k *Core) HoldRoute(key address.Key) *RouteHold {
 func (h *RouteHold) Serve(connections int) {
 	was := h.addr.containers.Swap(int32(connections))
 	if (was > 0) != (connections > 0) {
-		h.r.localDestination(h.addr, connections > 0)
+		h.r.setLocalDestination(h.addr, connections > 0)
 		if connections > 0 {
 			h.r.routeAppeared()
 		}
@@ -111,7 +111,7 @@ func (h *RouteHold) Release() {
 // reachableRouter reports whether there is a route to the router id.
 func (r *core) reachableRouter(id string) bool {
 	n := r.nodes[id]
-	return n != nil && !n.lost()
+	return n != nil && !n.unreachable()
 }
 
 // nextHop returns the connection that leads to a router, nil when there is none.
@@ -125,7 +125,7 @@ func (r *core) nextHop(id string) *Conn {
 }
 
 // notifyLinkRouting tells link routing that router n has started or stopped serving a, if a is a link route's address.
-func (r *core) learned(a *entry, n *node, serves bool) {
+func (r *core) notifyLinkRouting(a *addressEntry, n *node, serves bool) {
 	if a.key.Class().LinkRoute() && r.routing != nil {
 		r.routing.Learned(a.key, n.id, n.index, serves)
 	}

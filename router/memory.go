@@ -11,27 +11,27 @@ import (
 
 // partialLimit returns how many bytes of partial messages a connection may hold if p is one of them. A request to the router may
 // have its full size, up to half of the budget.
-func (r *Router) partialLimit(p *partial) int64 {
+func (r *Router) partialLimit(p *partialDelivery) int64 {
 	limit := r.budget.Limit.Load()
-	if p.most == requestMax {
-		return max(limit/8, min(requestMax, limit/2))
+	if p.sizeLimit == maxRequestSize {
+		return max(limit/8, min(maxRequestSize, limit/2))
 	}
 	return limit / 8
 }
 
 // defaultMessageMemory is the default of messageMemory.
-const usualMemory = 512 << 20
+const defaultMessageMemory = 512 << 20
 
 // minLinkMemory is the memory that clients' links may use even if messageMemory is smaller.
-const linkMemory = 64 << 20
+const minLinkMemory = 64 << 20
 
 // SetMessageMemory sets how many bytes of messages the router may retain (0 = 512 MiB), and reports whether the limit changed.
 // Clients' links may use the same amount again.
 func (r *Router) SetMessageMemory(bytes int64) bool {
 	if bytes <= 0 {
-		bytes = usualMemory
+		bytes = defaultMessageMemory
 	}
-	r.linkRoom.Limit.Store(max(bytes, linkMemory))
+	r.linkBudget.Limit.Store(max(bytes, minLinkMemory))
 	return r.budget.Limit.Swap(bytes) != bytes
 }
 
@@ -44,7 +44,7 @@ const noMemory = "queued messages have reached the router's messageMemory limit"
 // broker would dead-letter a rejected message, and may hold its only copy, so its message is released. So is that of another
 // router, which may have come from a broker.
 func memoryRefusal(in *inLink) amqp.Raw {
-	if in.router || in.own != nil || in.conn.o.Role == RoleRouteContainer {
+	if in.fromRouter || in.own != nil || in.conn.o.Role == RoleRouteContainer {
 		return amqp.StateReleased
 	}
 	return rejectNoMemory
@@ -52,8 +52,8 @@ func memoryRefusal(in *inLink) amqp.Raw {
 
 // memoryRefusal returns the outcome of one copy for which there is no memory. A copy of a multicast gets the weakest outcome,
 // because other consumers may receive theirs (RT F36).
-func (o *op) memoryRefusal() amqp.Raw {
-	if st := o.copy; st != nil && st.alone() && st.d.in != nil {
+func (o *outTransfer) memoryRefusal() amqp.Raw {
+	if st := o.copy; st != nil && st.isUnicast() && st.d.in != nil {
 		return memoryRefusal(st.d.in)
 	}
 	return amqp.StateReleased
@@ -61,90 +61,90 @@ func (o *op) memoryRefusal() amqp.Raw {
 
 // canQueue reports whether there is memory to queue a message for the peer. Control messages are always queued: they are few, and
 // routing depends on them.
-func (c *Conn) hasRoom(o *op) bool {
+func (c *Conn) canQueue(o *outTransfer) bool {
 	if !c.r.budget.Tight() || o.out.kind == linkControl {
 		return true
 	}
 	if d := o.out.direct; d != nil && (d.consumer || d.relay || d.control != nil) { // bounded by the credit, see offerCredit
 		return true
 	}
-	in := o.in
+	in := o.creditTo
 	if o.copy != nil {
 		in = o.copy.d.in
 	}
 	if in != nil {
-		in.behind.Store(&c.account)
+		in.lastQueuedOn.Store(&c.account)
 	}
 	if c.account.Fits(o.size()) {
 		return true
 	}
-	c.r.noRoom()
+	c.r.countMemoryRefusal()
 	return false
 }
 
 // memoryPressure is the state of the timer goroutine's work while memory is scarce.
-type memoryKeeper struct {
+type memoryPressure struct {
 	due     atomic.Bool   // the timer goroutine has work to do
 	refused atomic.Uint64 // messages refused for lack of memory
 
-	mu   sync.Mutex // guards starved; taken after a connection's mutex
-	poor []*inLink  // incoming links whose credit is withheld until memory is free
+	mu      sync.Mutex // guards starved; taken after a connection's mutex
+	starved []*inLink  // incoming links whose credit is withheld until memory is free
 
 	// Owned by the timer goroutine.
-	nextGive, nextLook int64
-	seen               uint64 // value of refused at the last check
+	nextGrant, nextCheck int64
+	seen                 uint64 // value of refused at the last check
 	// lastLogged is the time of the last log line.
-	logged int64
-	untold uint64 // messages refused since the last log line
+	lastLogged int64
+	unlogged   uint64 // messages refused since the last log line
 }
 
 const (
-	giveEvery  = int64(50 * time.Millisecond)
-	lookEvery  = int64(time.Second)
-	standing   = 5 // checks without progress before a connection's memory is reclaimed
-	logRefused = int64(time.Minute)
+	grantInterval       = int64(50 * time.Millisecond)
+	memoryCheckInterval = int64(time.Second)
+	checksBeforeReclaim = 5 // checks without progress before a connection's memory is reclaimed
+	refusalLogInterval  = int64(time.Minute)
 )
 
 // requestMemoryCheck wakes the timer goroutine to handle memory pressure.
-func (r *Router) tendMemory() {
+func (r *Router) requestMemoryCheck() {
 	if !r.memory.due.Swap(true) {
-		r.timers.nudge()
+		r.timers.wakeLoop()
 	}
 }
 
 // countMemoryRefusal records that a message was refused for lack of memory.
-func (r *Router) noRoom() {
+func (r *Router) countMemoryRefusal() {
 	r.memory.refused.Add(1)
-	r.tendMemory()
+	r.requestMemoryCheck()
 }
 
 // handleMemoryPressure grants withheld credit and reclaims memory. It runs on the timer goroutine, and returns the time of its next
 // call, or 0 if it waits for requestMemoryCheck.
-func (r *Router) keepMemory(now int64) (next int64) {
+func (r *Router) handleMemoryPressure(now int64) (next int64) {
 	m := &r.memory
 	if !m.due.Load() {
 		return 0
 	}
 	m.due.Store(false)
-	if now >= m.nextGive {
-		r.giveRoom()
-		m.nextGive = now + giveEvery
+	if now >= m.nextGrant {
+		r.grantMemoryWaiters()
+		m.nextGrant = now + grantInterval
 	}
-	if now >= m.nextLook {
-		r.lookAtMemory(now)
-		m.nextLook = now + lookEvery
+	if now >= m.nextCheck {
+		r.checkMemoryHolders(now)
+		m.nextCheck = now + memoryCheckInterval
 		if r.opts.TestHooks {
-			m.nextLook = now + lookEvery/20
+			m.nextCheck = now + memoryCheckInterval/20
 		}
 	}
 	m.mu.Lock()
-	poor := len(m.poor) > 0
+	poor := len(m.starved) > 0
 	m.mu.Unlock()
 	switch {
 	case poor:
-		next = m.nextGive
+		next = m.nextGrant
 	case m.refused.Load() != m.seen || r.budget.Full():
-		next = m.nextLook
+		next = m.nextCheck
 	default:
 		return 0
 	}
@@ -153,7 +153,7 @@ func (r *Router) keepMemory(now int64) (next int64) {
 }
 
 // checkMemoryHolders reports refused messages, and reclaims memory from connections that hold too much and make no progress.
-func (r *Router) lookAtMemory(now int64) {
+func (r *Router) checkMemoryHolders(now int64) {
 	m := &r.memory
 	refused := m.refused.Load()
 	n := refused - m.seen
@@ -171,75 +171,75 @@ func (r *Router) lookAtMemory(now int64) {
 		if k > kept {
 			most, kept = c, k
 		}
-		if !full || k <= much || k < c.keptThen {
-			c.stands = 0
+		if !full || k <= much || k < c.chargedAtLastCheck {
+			c.checksWithoutProgress = 0
 		} else {
-			c.stands++
+			c.checksWithoutProgress++
 		}
-		if c.stands > standing {
-			c.stands = 0
-			r.relieve(c, now)
+		if c.checksWithoutProgress > checksBeforeReclaim {
+			c.checksWithoutProgress = 0
+			r.reclaimMemory(c, now)
 		}
-		c.keptThen = k
+		c.chargedAtLastCheck = k
 	}
 	if n > 0 {
-		r.tellRefused(n, most, kept, now)
+		r.reportMemoryRefusals(n, most, kept, now)
 	}
 }
 
 // reportMemoryRefusals logs and records n refusals. most is the connection that holds the most memory, kept bytes.
-func (r *Router) tellRefused(n uint64, most *Conn, kept, now int64) {
+func (r *Router) reportMemoryRefusals(n uint64, most *Conn, kept, now int64) {
 	m := &r.memory
-	m.untold += n
+	m.unlogged += n
 	f := Failure{What: MessagesRefused, Count: n, Reason: string(amqp.ErrCondResourceLimitExceeded) + ": " + noMemory}
 	whose := ""
 	if most != nil {
-		f.Where, f.ConnectionID, f.Host, f.Container, f.User = most.where(), most.o.ID, most.o.Host, most.ContainerID(), most.o.User
+		f.Where, f.ConnectionID, f.Host, f.Container, f.User = most.configuredHostPort(), most.o.ID, most.o.Host, most.ContainerID(), most.o.User
 		whose = fmt.Sprintf("; the largest user is [C%d] from %s, container %s, with %d MiB", f.ConnectionID, f.Host, f.Container, kept>>20)
 	}
 	r.NoteFailure(f)
-	if m.logged != 0 && now-m.logged < logRefused {
+	if m.lastLogged != 0 && now-m.lastLogged < refusalLogInterval {
 		return
 	}
-	r.logf("ROUTER_CORE", Warning, "%d messages refused: %s, %d MiB%s", m.untold, noMemory, r.budget.Limit.Load()>>20, whose)
-	m.logged, m.untold = now, 0
+	r.logf("ROUTER_CORE", Warning, "%d messages refused: %s, %d MiB%s", m.unlogged, noMemory, r.budget.Limit.Load()>>20, whose)
+	m.lastLogged, m.unlogged = now, 0
 }
 
 // reclaimMemory returns a connection's unsent messages to their publishers. If it still holds more than its share, for example in
 // partial messages, it is closed.
-func (r *Router) relieve(c *Conn, now int64) {
+func (r *Router) reclaimMemory(c *Conn, now int64) {
 	b := r.newBatch()
 	kept, n := c.account.Used.Load(), 0
 	snd := c.lock()
 	snd.eng.Sessions(func(s *amqp.Session) {
 		s.Links(func(l *amqp.Link) {
 			if out, ok := l.Owner.(*outLink); ok && out.pair == nil && out.kind != linkControl {
-				n += snd.weed(out, b, func(it *item) bool { return !it.started })
+				n += snd.removeQueuedIf(out, b, func(it *queuedDelivery) bool { return !it.started })
 				snd.refreshDirect(&out.link, b)
 			}
 		})
 	})
 	snd.unlock()
 	b.run()
-	b.done()
+	b.release()
 	if n > 0 {
 		r.logf("ROUTER_CORE", Warning, "[C%d] Returned %d unsent messages (%d MiB) to their senders: %s", c.o.ID, n, kept>>20, noMemory)
 	}
 	if kept = c.account.Used.Load(); kept > r.budget.Share() {
-		r.timers.set(c, c.timeOut(fmt.Sprintf("this connection holds %d MiB of unsent or incomplete messages, and %s", kept>>20, noMemory), now))
+		r.timers.set(c, c.closeTimedOut(fmt.Sprintf("this connection holds %d MiB of unsent or incomplete messages, and %s", kept>>20, noMemory), now))
 	}
 }
 
 // chargeLinks charges the connection for its sessions and links. When the budget for links is exhausted, it returns an error that
 // closes a client above its share. Refusing the link would not help, because it stays in memory until the client detaches it.
-func (c *sender) chargeLinks() *amqp.Error {
+func (c *lockedConn) chargeLinks() *amqp.Error {
 	more := c.eng.Kept - int(c.linkAccount.Used.Load())
 	c.linkAccount.Charge(more)
 	if more <= 0 || c.o.Role != RoleNormal || c.linkAccount.Fits(0) {
 		return nil
 	}
-	return errManyLinks
+	return errLinkMemory
 }
 
-var errManyLinks = &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded,
+var errLinkMemory = &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded,
 	Description: "the router's memory limit for links is reached, and this client has too many links"}

@@ -48,7 +48,7 @@ func TestMemoryCredit(t *testing.T) {
 	late, other := g.peer(nil).sender("slow"), g.peer(nil).sender("quick")
 	late.wantCredit(t, 0, false)
 	other.wantCredit(t, 250, false)
-	wantSaid(t, other.sendMany(20, 4000, true))
+	wantDispositions(t, other.sendMany(20, 4000, true))
 	if n := len(quick.got); n != 20 {
 		t.Errorf("the other consumer got %d messages, want 20", n)
 	}
@@ -78,16 +78,16 @@ func TestMemoryFull(t *testing.T) {
 	if len(refused) != 2 {
 		t.Fatalf("%d messages were sent", len(accepted)+len(refused))
 	}
-	wantSaid(t, accepted[:180])
-	wantSaid(t, refused, refusedForMemory)
-	wantSaid(t, broker.sendMany(1, 4000, false), "released settled")
+	wantDispositions(t, accepted[:180])
+	wantDispositions(t, refused, refusedForMemory)
+	wantDispositions(t, broker.sendMany(1, 4000, false), "released settled")
 	settled.sendMany(3, 4000, true)
 	if i := hoarder.info(); i.DroppedPresettled != 3 {
 		t.Errorf("%d settled messages are counted as dropped, want 3", i.DroppedPresettled)
 	}
 	modest := g.peer(nil).receiver("modest", 0)
 	little := g.peer(nil).sender("modest").sendMany(3, 4000, false)
-	wantSaid(t, little)
+	wantDispositions(t, little)
 	modest.grant(1)
 	if len(modest.got) != 1 {
 		t.Error("a consumer for whom little waits got nothing")
@@ -114,9 +114,9 @@ func TestMemoryRelief(t *testing.T) {
 	list := g.peer(nil).sender("slow").sendMany(200, 4000, false)
 	eventually(t, "the memory is free", func() bool {
 		g.run()
-		return g.r.budget.Used.Load() == 0 && len(list[99].said) > 0
+		return g.r.budget.Used.Load() == 0 && len(list[99].dispositions) > 0
 	})
-	wantSaid(t, list[:100], "released settled")
+	wantDispositions(t, list[:100], "released settled")
 	if still.p.closed != nil {
 		t.Error("the consumer was cut off")
 	}
@@ -134,13 +134,13 @@ func TestMemoryOfParts(t *testing.T) {
 		p.more([]byte(plain(strings.Repeat("x", 30000))[:20000]))
 		parts = append(parts, p)
 	}
-	if n := int64(half.c.account.Used.Load()); n == 0 || n > g.r.partialLimit(&partial{}) {
+	if n := int64(half.c.account.Used.Load()); n == 0 || n > g.r.partialLimit(&partialDelivery{}) {
 		t.Errorf("%d octets are kept of messages that have come in part", n)
 	}
 	last := parts[len(parts)-1] // there was no room for it
 	last.last([]byte("x"))
 	g.run()
-	wantSaid(t, []*sent{last.sent}, refusedForMemory)
+	wantDispositions(t, []*sent{last.sent}, refusedForMemory)
 }
 
 // TestMemoryOfOutput: who makes the router answer and does not read is cut off when others need the
@@ -148,13 +148,13 @@ func TestMemoryOfParts(t *testing.T) {
 func TestMemoryOfOutput(t *testing.T) {
 	g := memoryRig(t, 4<<20)
 	p := g.peer(nil)
-	p.w.fill(0)
+	p.w.fullAfter(0)
 	for i := 0; !p.done && i < 5000; i++ {
 		p.eng.Out = amqp.AppendFrame(p.eng.Out, 0, 0, &amqp.Attach{Name: "l", Handle: 100, Role: amqp.RoleReceiver,
 			Source: &amqp.Source{Address: amqp.Some(strings.Repeat("x", 10000))}})
 		p.eng.Out = amqp.AppendFrame(p.eng.Out, 0, 0, &amqp.Detach{Handle: 100, Closed: true})
 		p.pump()
-		g.core()
+		g.awaitCore()
 		if n := p.c.account.Used.Load(); n > 4<<20 {
 			t.Fatalf("%d octets of output are kept", n)
 		}
@@ -168,7 +168,7 @@ func TestMemoryOfOutput(t *testing.T) {
 // that it does not detach included, and others go on. What is detached costs nothing any more.
 func TestMemoryOfLinks(t *testing.T) {
 	g := newRig(t, nil)
-	g.r.linkRoom.Limit.Store(1 << 20)
+	g.r.linkBudget.Limit.Store(1 << 20)
 	attach := func(p *peer, i int, detach bool) {
 		p.eng.Out = amqp.AppendFrame(p.eng.Out, 0, 0, &amqp.Attach{Name: fmt.Sprint(i, strings.Repeat("n", 5000)), Handle: uint32(100 + i),
 			Role: amqp.RoleReceiver, Source: &amqp.Source{}}) // refused: it names no address
@@ -188,7 +188,7 @@ func TestMemoryOfLinks(t *testing.T) {
 	for ; !greedy.done && n < 300; n++ {
 		attach(greedy, n, false)
 	}
-	if e := greedy.c.Error(); !greedy.done || e != errManyLinks || n < 100 {
+	if e := greedy.c.Error(); !greedy.done || e != errLinkMemory || n < 100 {
 		t.Errorf("after %d links: done %v, error %v", n, greedy.done, e)
 	}
 	for i := range 3 {
@@ -200,7 +200,7 @@ func TestMemoryOfLinks(t *testing.T) {
 	greedy.die()
 	polite.die()
 	g.run()
-	if n := g.r.linkRoom.Used.Load(); n != 0 {
+	if n := g.r.linkBudget.Used.Load(); n != 0 {
 		t.Errorf("%d octets are charged to nobody", n)
 	}
 }
@@ -261,17 +261,17 @@ func TestGiveBack(t *testing.T) {
 		s.send("")
 	}
 	g.run()
-	r.say(0, burst-1, amqp.StateAccepted, true)
+	r.sendDisposition(0, burst-1, amqp.StateAccepted, true)
 	g.run()
 	c := s.in().conn
 	kept := func() int {
 		defer c.unlock()
-		return cap(c.lock().free)
+		return cap(c.lock().freeDeliveries)
 	}
 	if n := kept(); n < burst {
 		t.Fatalf("%d deliveries are kept for use again", n)
 	}
-	g.r.giveBack()
+	g.r.freeCachedMemory()
 	if n := kept(); n != 0 {
 		t.Errorf("there is still room for %d", n)
 	}
@@ -300,15 +300,15 @@ func TestTrimDue(t *testing.T) {
 		{"a client has left", 50, 1013, 0, 1, true},
 		{"nothing new", 50, 1014, 0, 1, false},
 	}
-	var x trimmer
+	var x heapTrimmer
 	for i, l := range looks {
-		now := int64(i+1) * int64(trimEvery)
-		got := x.due(now, int64(trimEvery)/50, l.heap*mib, l.allocated*mib, l.kept*mib, l.gone)
+		now := int64(i+1) * int64(trimInterval)
+		got := x.due(now, int64(trimInterval)/50, l.heap*mib, l.allocated*mib, l.kept*mib, l.gone)
 		if got != l.want {
 			t.Errorf("%s: %v", l.what, got)
 		}
 		if got {
-			x.trimmed, x.allocatedAtTrim, x.keptAtTrim, x.goneAtTrim = now, l.allocated*mib, l.kept*mib, l.gone
+			x.lastTrim, x.allocatedAtTrim, x.retainedAtTrim, x.detachedAtTrim = now, l.allocated*mib, l.kept*mib, l.gone
 		}
 	}
 }
@@ -318,15 +318,15 @@ func TestTableShrinks(t *testing.T) {
 	g := newRig(t, nil)
 	inUse := func() int64 {
 		var m runtime.MemStats
-		g.r.giveBack()
+		g.r.freeCachedMemory()
 		runtime.ReadMemStats(&m)
 		return int64(m.HeapAlloc)
 	}
 	before := inUse()
-	g.r.call(func(r *core) {
-		var all []*entry
+	g.r.callCore(func(r *core) {
+		var all []*addressEntry
 		for i := range 100_000 {
-			all = append(all, r.addressFor(address.MobileKey('0', strconv.Itoa(i)), Balanced, -1))
+			all = append(all, r.ensureAddress(address.MobileKey('0', strconv.Itoa(i)), Balanced, -1))
 		}
 		for _, a := range all {
 			r.dropIfUnused(a)

@@ -39,11 +39,11 @@ func TestBalancedWeighsCosts(t *testing.T) {
 	via.data[0].Store(away)
 	n := &node{id: "B", index: 1}
 	n.route.Store(&nodeRoute{via: via, cost: cost, origins: linkstate.Set{1}})
-	a := &entry{dist: Balanced, priority: -1}
-	f := &forwarding{outs: consumers{}.with(local), remotes: []*node{n}}
+	a := &addressEntry{dist: Balanced, priority: -1}
+	f := &forwarding{outs: consumerSet{}.with(local), remotes: []*node{n}}
 	m := &message{in: &inLink{inRead: 100}}
 	for range 100 {
-		out, track := r.choose(m, a, f)
+		out, track := r.chooseBalanced(m, a, f)
 		out.load.Add(1)
 		if track != nil {
 			track.Add(1)
@@ -56,11 +56,11 @@ func TestBalancedWeighsCosts(t *testing.T) {
 
 // TestTransitOutstanding: deliveries in flight to other routers are reported by next-hop index, and the list is omitted if there
 // are none. Otherwise the reply for a large table would be truncated.
-func TestUnderWay(t *testing.T) {
-	a := &entry{}
+func TestTransitOutstanding(t *testing.T) {
+	a := &addressEntry{}
 	want := func(byRouter []int64, sum int64) {
 		t.Helper()
-		if got, n := a.allUnderWay(); !slices.Equal(got, byRouter) || (got == nil) != (byRouter == nil) || n != sum {
+		if got, n := a.transitOutstanding(); !slices.Equal(got, byRouter) || (got == nil) != (byRouter == nil) || n != sum {
 			t.Errorf("under way %v, in all %d; want %v, %d", got, n, byRouter, sum)
 		}
 	}
@@ -68,7 +68,7 @@ func TestUnderWay(t *testing.T) {
 	for i, n := range []int64{5, 0, 7, 0} {
 		via := &neighbour{}
 		via.index.Store(int32(i + 1))
-		a.underWay(via).Store(n)
+		a.inFlightTo(via).Store(n)
 	}
 	want([]int64{0, 5, 0, 7}, 12)
 }
@@ -115,16 +115,16 @@ func TestDuplicateMulticast(t *testing.T) {
 		{"of a client", Multicast, nil, false, "0/A", []string{"0/A", "0/B"}, false},
 	}
 	for _, tt := range tests {
-		m := &message{in: &inLink{link: link{near: tt.near}, control: tt.control}}
+		m := &message{in: &inLink{link: link{neighbour: tt.near}, control: tt.control}}
 		m.notes = annotation.Section{Ingress: []byte(tt.ingress), HasIngress: true, Trace: trace(tt.trace...), Hops: len(tt.trace)}
-		a := &entry{dist: tt.dist}
+		a := &addressEntry{dist: tt.dist}
 		if got := r.isDuplicate(m, a); got != tt.want {
 			t.Errorf("%s: %v", tt.name, got)
 		}
-		store := &entry{}
-		store.fwd.Store(&forwarding{outs: consumers{}.with(&outLink{})})
+		store := &addressEntry{}
+		store.fwd.Store(&forwarding{outs: consumerSet{}.with(&outLink{})})
 		m.in.conn, m.to, m.fwd = &Conn{r: r}, a, &forwarding{fallback: &hop{addr: store}}
-		if got := m.fallback() == nil; got != tt.want { // nor is it stored
+		if got := m.usableFallback() == nil; got != tt.want { // nor is it stored
 			t.Errorf("%s: kept from the fallback: %v", tt.name, got)
 		}
 	}
@@ -156,10 +156,10 @@ func TestStreamLinks(t *testing.T) {
 			fromA.transfer(&amqp.OutDelivery{Settled: true}, control.Encode("_topo/0/all/qdrouter.ma", &linkstate.MAU{ID: "A", Version: 1,
 				Area: "0", MobileSeq: 1, Add: []string{"M0" + tt.address}, Treatments: []linkstate.Treatment{tt.hint}, Delete: []string{}}, "0/A"))
 			g.run()
-			g.peer(nil).sender(tt.address).start(&amqp.OutDelivery{}).more(plain(strings.Repeat("x", 2*streamAt)))
+			g.peer(nil).sender(tt.address).start(&amqp.OutDelivery{}).more(plain(strings.Repeat("x", 2*streamThreshold)))
 			g.run()
-			if len(a.asked) != tt.links || len(data.got) != 1-tt.links {
-				t.Errorf("%d links attached, %d deliveries on the data link, want %d and %d", len(a.asked), len(data.got), tt.links, 1-tt.links)
+			if len(a.routerLinks) != tt.links || len(data.got) != 1-tt.links {
+				t.Errorf("%d links attached, %d deliveries on the data link, want %d and %d", len(a.routerLinks), len(data.got), tt.links, 1-tt.links)
 			}
 		})
 	}

@@ -12,23 +12,23 @@ import (
 // parseMessage fills it in on arrival, and lookUpForwarding and recordArrival complete it under the lock at the end of the read. It
 // is invalid after routeMessage.
 type message struct {
-	in      *inLink
-	id      amqp.Serial
-	format  uint32
-	settled bool
-	part    bool // more frames will follow
-	owned   bool // payload is not in a read buffer
-	onward  bool // forwarded to another address than it was sent to; notes has that address
-	passed  bool // went through an exchange, so the router accepts it (RT X5)
-	state   amqp.Raw
-	payload []byte
-	since   int64    // arrival of the first frame, on the router's clock; 0 = now
-	span    *Span    // nil if the message is not traced
-	tag     []byte   // on a routed link, the delivery tag to forward
-	refusal amqp.Raw // if set, the outcome of a message that is refused without being routed
-	d       *delivery
-	to      *entry // nil = unknown address
-	fwd     *forwarding
+	in          *inLink
+	id          amqp.Serial
+	format      uint32
+	settled     bool
+	incomplete  bool // more frames will follow
+	owned       bool // payload is not in a read buffer
+	redirected  bool // forwarded to another address than it was sent to; notes has that address
+	viaExchange bool // went through an exchange, so the router accepts it (RT X5)
+	state       amqp.Raw
+	payload     []byte
+	startedAt   int64    // arrival of the first frame, on the router's clock; 0 = now
+	span        *Span    // nil if the message is not traced
+	tag         []byte   // on a routed link, the delivery tag to forward
+	refusal     amqp.Raw // if set, the outcome of a message that is refused without being routed
+	d           *delivery
+	to          *addressEntry // nil = unknown address
+	fwd         *forwarding
 
 	route    *anonymousRoute // of an anonymous message to a queue
 	via      *brokerLink     // the broker link on which it leaves or arrived
@@ -36,7 +36,7 @@ type message struct {
 
 	// excludedConn is the connection on which the message must not be sent, or nil. A message never returns over the edge
 	// connection on which it arrived (RT F50). The copies that an exchange makes are new messages in this respect.
-	back *Conn
+	excludedConn *Conn
 
 	// Results of parseMessage; not set on routed links.
 	header   amqp.Range
@@ -46,11 +46,11 @@ type message struct {
 }
 
 // lookUpForwarding sets the message's address and forwarding set. On an anonymous link m.to is already set.
-func (m *message) find() {
-	if !m.in.anon {
+func (m *message) lookUpForwarding() {
+	if !m.in.anonymous {
 		m.to = m.in.addr.Load()
 	}
-	m.fwd, m.back = noForwarding, m.in.edge
+	m.fwd, m.excludedConn = noForwarding, m.in.edgeConn
 	if m.route != nil {
 		return
 	}
@@ -58,35 +58,35 @@ func (m *message) find() {
 		m.fwd = m.to.fwd.Load()
 	}
 	if m.in.beyond != nil && m.refusal == nil && m.fwd.paths() == 0 {
-		m.sendBeyond()
+		m.redirectToUplink()
 	}
 }
 
 // parseMessage extracts the routing information of a complete message, which is routed later with the rest of the read.
-func (c *reader) parse(m *message) {
+func (c *connReader) parseMessage(m *message) {
 	if m.in.pair != nil {
-		m.refusal = fault(m.tag, m.payload)
-	} else if n := len(c.b.messages); n < 2 || !m.repeats(&c.b.messages[n-2]) {
-		c.walk(m, true)
+		m.refusal = validateRouted(m.tag, m.payload)
+	} else if n := len(c.b.messages); n < 2 || !m.reuseParse(&c.b.messages[n-2]) {
+		c.parseSections(m, true)
 	}
 	if c.tracing != nil {
 		c.beginSpan(m)
 	}
 	if c.messageLog != 0 {
-		c.logMessage("Received", m.in.l.Name, m.in.source, string(m.in.template), m.payload, true)
+		c.logMessage("Received", m.in.l.Name, m.in.source, string(m.in.targetAddress), m.payload, true)
 	}
-	if len(c.b.messages) >= maxBatch {
-		c.routeRead()
+	if len(c.b.messages) >= maxBatchMessages {
+		c.routeBuffered()
 		c.b.run()
 	}
 }
 
 // reuseParse copies the parse results of the previous message, if both have the same prefix and that prefix determines the route.
 // Between routers most messages do, and parsing their annotations would be a fifth of a router's work.
-func (m *message) repeats(before *message) bool {
+func (m *message) reuseParse(before *message) bool {
 	in := m.in
 	if !before.sections.Present() || before.in != in || before.refusal != nil || in.depth != amqp.DepthMessageAnnotations ||
-		(in.anon && before.notes.To == nil) || !bytes.HasPrefix(m.payload, before.payload[:before.sections.End]) {
+		(in.anonymous && before.notes.To == nil) || !bytes.HasPrefix(m.payload, before.payload[:before.sections.End]) {
 		return false
 	}
 	m.header, m.sections, m.insertAt, m.notes, m.to = before.header, before.sections, before.insertAt, before.notes, before.to
@@ -95,7 +95,7 @@ func (m *message) repeats(before *message) bool {
 }
 
 // validateRouted returns the rejection for an invalid message on a routed link, or nil (RT E54, E62).
-func fault(tag, payload []byte) amqp.Raw {
+func validateRouted(tag, payload []byte) amqp.Raw {
 	if len(tag) > amqp.MaxTag {
 		return rejectTag
 	}
@@ -110,8 +110,8 @@ func fault(tag, payload []byte) amqp.Raw {
 
 // parseSections parses the sections that routing needs, and reports false if more of the message must arrive first. If the message
 // is invalid, it sets m.refusal.
-func (c *reader) walk(m *message, complete bool) bool {
-	if !m.in.anon && amqp.BeginsBehind(m.payload, m.in.depth) {
+func (c *connReader) parseSections(m *message, complete bool) bool {
+	if !m.in.anonymous && amqp.BeginsBehind(m.payload, m.in.depth) {
 		return true
 	}
 	s, err := amqp.WalkMessage(m.payload, m.in.depth, complete)
@@ -123,7 +123,7 @@ func (c *reader) walk(m *message, complete bool) bool {
 		return true
 	}
 	if m.in.rights != nil && !m.in.rights.UserIDProxy {
-		m.refusal = c.proxied(&s, m.payload)
+		m.refusal = c.checkUserID(&s, m.payload)
 		if m.refusal != nil {
 			return true
 		}
@@ -133,7 +133,7 @@ func (c *reader) walk(m *message, complete bool) bool {
 	if m.sections.Present() {
 		if e := m.notes.Parse(m.sections.Value(m.payload), c.o.StripIn); e != nil { // RT E56
 			m.refusal = amqp.AppendRejected(nil, e)
-			if complete || len(m.payload) >= streamAt || m.notes.Stream { // otherwise it is parsed again later, and logged then
+			if complete || len(m.payload) >= streamThreshold || m.notes.Stream { // otherwise it is parsed again later, and logged then
 				c.r.logf("ROUTER", Warning, "[C%d][L%d] Message rejected - invalid MA section: %s", c.o.ID, m.in.id, e.Description) // CFG R30
 			}
 			return true
@@ -143,8 +143,8 @@ func (c *reader) walk(m *message, complete bool) bool {
 			return true
 		}
 	}
-	if m.in.anon {
-		if m.in.router && m.notes.To == nil {
+	if m.in.anonymous {
+		if m.in.fromRouter && m.notes.To == nil {
 			if s, err = amqp.WalkMessage(m.payload, amqp.DepthProperties, complete); err == amqp.ErrNeedMore {
 				return false
 			} else if err != nil {
@@ -152,13 +152,13 @@ func (c *reader) walk(m *message, complete bool) bool {
 				return true
 			}
 		}
-		c.resolve(m, &s)
+		c.resolveAnonymous(m, &s)
 	}
 	return true
 }
 
 // resolveAnonymous finds the address of a message on an anonymous link (RT F2, E58, E60).
-func (c *reader) resolve(m *message, s *amqp.Sections) {
+func (c *connReader) resolveAnonymous(m *message, s *amqp.Sections) {
 	to, phase := m.notes.To, m.notes.Phase
 	if to == nil {
 		var ok bool
@@ -183,7 +183,7 @@ func (c *reader) resolve(m *message, s *amqp.Sections) {
 			return
 		}
 	}
-	if a := in.addresses[string(to)]; a != nil && phase == 0 && !a.gone.Load() {
+	if a := in.addresses[string(to)]; a != nil && phase == 0 && !a.removed.Load() {
 		m.to = a
 		return
 	}
@@ -218,7 +218,7 @@ func (c *reader) resolve(m *message, s *amqp.Sections) {
 		return
 	}
 	if a == nil {
-		if !m.in.router && c.r.distributionOf(key) == Unavailable { // RT E61
+		if !m.in.fromRouter && c.r.distributionOf(key) == Unavailable { // RT E61
 			m.refusal = rejectUnavailable
 		}
 		return
@@ -226,7 +226,7 @@ func (c *reader) resolve(m *message, s *amqp.Sections) {
 	m.to = a
 	if phase == 0 && auditName == nil {
 		if in.addresses == nil || len(in.addresses) >= 1024 {
-			in.addresses = make(map[string]*entry)
+			in.addresses = make(map[string]*addressEntry)
 		}
 		in.addresses[string(to)] = a
 	}

@@ -10,23 +10,23 @@ import (
 // fixes the number of copies before the first is sent, addOutcome records the outcome of each, and the last copy to be settled
 // settles the delivery.
 type multicast struct {
-	copies []copyState
+	copies []deliveryCopy
 	// Both start at the number of copies, before the first copy is handed over.
 	undecided, unsettled atomic.Int32
-	silent               atomic.Int32  // unsettled copies whose consumers are unresponsive
-	worst                atomic.Uint32 // a strength constant
+	unresponsive         atomic.Int32  // unsettled copies whose consumers are unresponsive
+	strongest            atomic.Uint32 // a strength constant
 }
 
 // initMulticast gives d one copy for each destination.
-func (d *delivery) fanOut(legs []leg) {
+func (d *delivery) initMulticast(legs []leg) {
 	n := len(legs)
-	if d.many == nil {
-		d.many = new(multicast)
+	if d.multicast == nil {
+		d.multicast = new(multicast)
 	}
-	d.spread = true
-	m := d.many
+	d.isMulticast = true
+	m := d.multicast
 	if cap(m.copies) < n {
-		m.copies = make([]copyState, n)
+		m.copies = make([]deliveryCopy, n)
 	} else {
 		m.copies = m.copies[:n]
 	}
@@ -34,7 +34,7 @@ func (d *delivery) fanOut(legs []leg) {
 		m.copies[i].d = d
 		legs[i].copy = &m.copies[i]
 	}
-	m.worst.Store(strengthNone)
+	m.strongest.Store(strengthNone)
 	m.undecided.Store(int32(n))
 	m.unsettled.Store(int32(n))
 }
@@ -69,11 +69,11 @@ func strengthOf(state amqp.Raw) uint32 {
 }
 
 // addOutcome records the outcome of one copy and reports whether all copies now have one.
-func (m *multicast) decide(state amqp.Raw) bool {
+func (m *multicast) addOutcome(state amqp.Raw) bool {
 	s := strengthOf(state)
 	for {
-		w := m.worst.Load()
-		if s <= w || m.worst.CompareAndSwap(w, s) {
+		w := m.strongest.Load()
+		if s <= w || m.strongest.CompareAndSwap(w, s) {
 			return m.undecided.Add(-1) == 0
 		}
 	}
@@ -81,38 +81,38 @@ func (m *multicast) decide(state amqp.Raw) bool {
 
 // appendMulticastLegs appends a destination for every consumer of a multicast address. Their number is fixed before the first
 // copy is handed over, so an early outcome cannot be mistaken for the last.
-func (r *Router) fanOut(m *message, a *entry, f *forwarding, legs []leg) []leg {
+func (r *Router) appendMulticastLegs(m *message, a *addressEntry, f *forwarding, legs []leg) []leg {
 	start := len(legs)
 	for _, chunk := range f.outs.chunks {
 		for _, out := range chunk {
-			if out.conn == m.back {
+			if out.conn == m.excludedConn {
 				continue
 			}
 			legs = append(legs, leg{m: m, a: a, out: out})
 		}
 	}
-	if len(f.remotes) > 0 && !a.controlOnly && a.dist != Flood && !m.tooFar(r) { // the core forwards an advertisement itself, after processing it
-		legs = r.nextHops(m, a, f, legs, start)
+	if len(f.remotes) > 0 && !a.controlOnly && a.dist != Flood && !m.exceedsHopLimit(r) { // the core forwards an advertisement itself, after processing it
+		legs = r.appendNextHops(m, a, f, legs, start)
 	}
 	if m.in.beyond != nil && a != m.in.beyond {
-		legs = m.ascend(a, legs, start)
+		legs = m.addUplinkLeg(a, legs, start)
 	}
 	for _, s := range f.subs {
 		legs = append(legs, leg{m: m, a: a, sub: s})
 	}
 	if m.d != nil && len(legs) > start {
-		m.d.fanOut(legs[start:])
+		m.d.initMulticast(legs[start:])
 	}
 	return legs
 }
 
 // appendNextHops appends one destination for each next hop towards the routers that have consumers of a multicast (RT F31 to F34).
-func (r *Router) nextHops(m *message, a *entry, f *forwarding, legs []leg, start int) []leg {
+func (r *Router) appendNextHops(m *message, a *addressEntry, f *forwarding, legs []leg, start int) []leg {
 	first := len(legs)
 	origin := 0
 	if a.dist == Multicast && m.notes.HasIngress {
 		var ok bool
-		if origin, ok = r.originOf(m.notes.Ingress); !ok {
+		if origin, ok = r.routerIndex(m.notes.Ingress); !ok {
 			return legs // RT F33
 		}
 	}
@@ -144,8 +144,8 @@ next:
 
 // isDuplicate reports whether m is a multicast that did not arrive by the shortest path from its origin. Routers of 1.19 send such
 // duplicates where there is more than one path (IR 3.4, 5.6).
-func (r *Router) isDuplicate(m *message, a *entry) bool {
-	near := m.in.near
+func (r *Router) isDuplicate(m *message, a *addressEntry) bool {
+	near := m.in.neighbour
 	if a.dist != Multicast || near == nil || m.in.control || !m.notes.HasIngress {
 		return false
 	}

@@ -49,10 +49,10 @@ func TestMulticastOutcome(t *testing.T) {
 			x := s.send("1")
 			g.run()
 			for _, w := range tt.words {
-				list[w.receiver].say(0, 0, w.state, w.settled)
+				list[w.receiver].sendDisposition(0, 0, w.state, w.settled)
 			}
-			if !slices.Equal(x.said, tt.want) {
-				t.Errorf("the sender heard %q, want %q", x.said, tt.want)
+			if !slices.Equal(x.dispositions, tt.want) {
+				t.Errorf("the sender heard %q, want %q", x.dispositions, tt.want)
 			}
 			if log := strings.Join(g.log.take("ROUTER_CORE"), " "); (tt.name == "declared") != strings.Contains(log, "Transactions are not supported for multicast messages") {
 				t.Errorf("log %q", log)
@@ -63,8 +63,8 @@ func TestMulticastOutcome(t *testing.T) {
 				s.wantCredit(t, 249, false)
 			}
 			for _, r := range list {
-				if r.got[0].said != nil {
-					t.Errorf("a receiver heard %q", r.got[0].said)
+				if r.got[0].dispositions != nil {
+					t.Errorf("a receiver heard %q", r.got[0].dispositions)
 				}
 			}
 		})
@@ -90,9 +90,9 @@ func TestMulticastReceiverGone(t *testing.T) {
 				x := s.send("1")
 				g.run()
 				lose(r1)
-				wantSaid(t, []*sent{x})
-				r2.say(0, 0, tt.other, true)
-				wantSaid(t, []*sent{x}, tt.want)
+				wantDispositions(t, []*sent{x})
+				r2.sendDisposition(0, 0, tt.other, true)
+				wantDispositions(t, []*sent{x}, tt.want)
 				s.wantCredit(t, 250, false)
 			})
 		}
@@ -110,14 +110,14 @@ func TestMulticastSenderGone(t *testing.T) {
 			s.send("1")
 			g.run()
 			lose(s)
-			if !slices.Equal(r1.got[0].said, []string{"modified failed settled"}) {
-				t.Errorf("the receiver heard %q", r1.got[0].said)
+			if !slices.Equal(r1.got[0].dispositions, []string{"modified failed settled"}) {
+				t.Errorf("the receiver heard %q", r1.got[0].dispositions)
 			}
 			r2.grant(1)
 			if len(r2.got) != 1 || !r2.got[0].settled || stateText(r2.got[0].state) != "modified failed" {
 				t.Errorf("the copy that waited: %+v", r2.got)
 			}
-			r1.say(0, 0, amqp.StateAccepted, true) // too late
+			r1.sendDisposition(0, 0, amqp.StateAccepted, true) // too late
 			for _, r := range []*end{r1, r2} {
 				if n := r.out().load.Load(); n != 0 || r.info().Unsettled != 0 {
 					t.Errorf("load %d, %d unsettled", n, r.info().Unsettled)
@@ -135,11 +135,11 @@ func TestMulticastSenderSettles(t *testing.T) {
 	s := a.sender("multi")
 	x := s.send("1")
 	g.run()
-	x.say(a, stateReceived, false)
-	x.say(a, nil, true)
+	x.sendDisposition(a, stateReceived, false)
+	x.sendDisposition(a, nil, true)
 	r2.grant(1)
-	if !slices.Equal(r1.got[0].said, []string{"received 1 0", "nothing settled"}) || !r2.got[0].settled {
-		t.Errorf("heard %q; settled %v", r1.got[0].said, r2.got[0].settled)
+	if !slices.Equal(r1.got[0].dispositions, []string{"received 1 0", "nothing settled"}) || !r2.got[0].settled {
+		t.Errorf("heard %q; settled %v", r1.got[0].dispositions, r2.got[0].settled)
 	}
 	s.wantCredit(t, 250, false)
 }
@@ -173,7 +173,7 @@ func TestMulticastSettled(t *testing.T) {
 }
 
 // An in-process subscriber counts as having accepted its copy.
-func TestMulticastInside(t *testing.T) {
+func TestMulticastToSubscriber(t *testing.T) {
 	g := newRig(t, nil, multi)
 	a := g.peer(nil)
 	cancel := g.r.Subscribe("multi", false, func(q *Request) { q.Settle(amqp.StateAccepted) })
@@ -191,9 +191,9 @@ func TestMulticastInside(t *testing.T) {
 	s = a.sender("multi.x")
 	x = s.send("1")
 	g.run()
-	wantSaid(t, []*sent{x})
-	r.say(0, 0, amqp.StateReleased, true)
-	wantSaid(t, []*sent{x}, "accepted settled")
+	wantDispositions(t, []*sent{x})
+	r.sendDisposition(0, 0, amqp.StateReleased, true)
+	wantDispositions(t, []*sent{x}, "accepted settled")
 }
 
 // A message of many frames reaches every receiver intact, slow or fast, and is settled once.
@@ -215,12 +215,12 @@ func TestMulticastLarge(t *testing.T) {
 		if got := r.bodies(); len(got) != 2 || got[0] != body || got[1] != "after" {
 			t.Fatalf("receiver %d got %d messages", i, len(got))
 		}
-		wantSaid(t, list)
-		r.say(0, 1, amqp.StateAccepted, true)
+		wantDispositions(t, list)
+		r.sendDisposition(0, 1, amqp.StateAccepted, true)
 	}
-	wantSaid(t, list, "accepted settled")
+	wantDispositions(t, list, "accepted settled")
 	s.wantCredit(t, 250, false)
-	if n := s.in().sess.held.Load(); n != 0 {
+	if n := s.in().sess.streamBacklog.Load(); n != 0 {
 		t.Errorf("%d bytes are held", n)
 	}
 }

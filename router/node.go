@@ -11,8 +11,8 @@ import (
 // node is another router of the network (IR 2.9).
 type node struct {
 	id    string
-	index int    // 1 and up; this router is 0
-	addr  *entry // its R address
+	index int           // 1 and up; this router is 0
+	addr  *addressEntry // its R address
 	route atomic.Pointer[nodeRoute]
 
 	// Owned by the core.
@@ -75,7 +75,7 @@ func routerID(entry []byte) []byte {
 type knownNodes map[string]*node
 
 // routerIndex returns the index of the router that an ingress or trace entry names.
-func (r *Router) originOf(entry []byte) (index int, ok bool) {
+func (r *Router) routerIndex(entry []byte) (index int, ok bool) {
 	id := routerID(entry)
 	if string(id) == r.opts.ID {
 		return 0, true
@@ -87,27 +87,27 @@ func (r *Router) originOf(entry []byte) (index int, ok bool) {
 }
 
 // unreachable reports whether there is currently no route to the node.
-func (n *node) lost() bool { return n.route.Load().via == nil }
+func (n *node) unreachable() bool { return n.route.Load().via == nil }
 
 // setNodeRoute stores the route to n. If n becomes reachable or unreachable, every address for which it is a destination is
 // published again.
 func (r *core) setNodeRoute(n *node, rt *nodeRoute) {
-	was := n.lost()
+	was := n.unreachable()
 	n.route.Store(rt)
-	if n.lost() == was {
+	if n.unreachable() == was {
 		return
 	}
 	if was {
 		n.reachedAt = r.now()
 	}
-	r.noteReach(n)
-	r.queues.reachChanged(n)
-	r.publish(n.addr)
-	for _, a := range r.floods {
-		r.publish(a)
+	r.noteReachability(n)
+	r.queues.reachabilityChanged(n)
+	r.publishAddress(n.addr)
+	for _, a := range r.floodAddresses {
+		r.publishAddress(a)
 	}
 	for key := range n.mapped {
-		r.publish(r.table[key])
+		r.publishAddress(r.table[key])
 	}
 }
 
@@ -115,15 +115,15 @@ func (r *core) setNodeRoute(n *node, rt *nodeRoute) {
 func (r *core) addNode(id string, index int) {
 	n := &node{id: id, index: index, mapped: make(map[address.Key]struct{})}
 	n.route.Store(noRoute)
-	n.addr = r.addressFor(address.NewKey(address.Router, id), Closest, -1)
+	n.addr = r.ensureAddress(address.NewKey(address.Router, id), Closest, -1)
 	n.addr.pinned = true
 	n.addr.remotes = []*node{n}
-	r.publish(n.addr)
+	r.publishAddress(n.addr)
 	r.nodes[id] = n
 	r.publishNodes()
-	for _, a := range r.floods {
+	for _, a := range r.floodAddresses {
 		a.remotes = append(a.remotes[:len(a.remotes):len(a.remotes)], n)
-		r.publish(a)
+		r.publishAddress(a)
 	}
 }
 
@@ -134,12 +134,12 @@ func (r *core) removeNode(id string) {
 		return
 	}
 	delete(r.nodes, id)
-	r.queues.lose(origin{kind: originNode, node: n})
+	r.queues.originLost(recordOrigin{kind: originNode, node: n})
 	r.publishNodes()
 	n.route.Store(noRoute)
-	for _, a := range append(r.floods[:len(r.floods):len(r.floods)], n.addr) {
+	for _, a := range append(r.floodAddresses[:len(r.floodAddresses):len(r.floodAddresses)], n.addr) {
 		r.removeRemote(a, n)
-		r.publish(a)
+		r.publishAddress(a)
 	}
 	n.addr.pinned = false
 	r.dropIfUnused(n.addr)
@@ -155,7 +155,7 @@ func (r *core) publishNodes() {
 
 // removeRemote removes n from the remote destinations of a, and reports whether it was one. It copies the slice, which readers
 // share.
-func (r *core) removeRemote(a *entry, n *node) bool {
+func (r *core) removeRemote(a *addressEntry, n *node) bool {
 	for i, x := range a.remotes {
 		if x == n {
 			remotes := make([]*node, 0, len(a.remotes)-1)
@@ -188,7 +188,7 @@ func (r *core) mapAddress(key address.Key, n *node, hint linkstate.Treatment) {
 	if dist == Unavailable || (key.Class() == address.Mobile && key[1] == address.FallbackPhase) {
 		dist = Balanced // RT F6, F42
 	}
-	a := r.addressFor(key, dist, priority)
+	a := r.ensureAddress(key, dist, priority)
 	for _, x := range a.remotes {
 		if x == n {
 			return
@@ -196,8 +196,8 @@ func (r *core) mapAddress(key address.Key, n *node, hint linkstate.Treatment) {
 	}
 	a.remotes = append(a.remotes[:len(a.remotes):len(a.remotes)], n)
 	n.mapped[key] = struct{}{}
-	r.publish(a)
-	r.learned(a, n, true)
+	r.publishAddress(a)
+	r.notifyLinkRouting(a, n, true)
 }
 
 // unmapAddress records that router n no longer has consumers of an address.
@@ -207,7 +207,7 @@ func (r *core) unmapAddress(key address.Key, n *node) {
 	if a == nil || !r.removeRemote(a, n) {
 		return
 	}
-	r.learned(a, n, false)
-	r.publish(a)
+	r.notifyLinkRouting(a, n, false)
+	r.publishAddress(a)
 	r.dropIfUnused(a)
 }

@@ -23,7 +23,7 @@ func (r *core) markOrigin(c *Conn, a *amqp.Attach, d *RoutedLink) {
 	name := a.Name
 	switch {
 	case !c.o.Role.OfRouters():
-		origin, name = r.identify(&c.o), strings.ReplaceAll(next.Name, "@", "|")
+		origin, name = r.clientOrigin(&c.o), strings.ReplaceAll(next.Name, "@", "|")
 	case strings.Contains(name, "@") || origin.Router == "":
 		origin = queuelink.Origin{Router: c.ContainerID(), Relayed: true}
 	}
@@ -37,7 +37,7 @@ func (r *core) markOrigin(c *Conn, a *amqp.Attach, d *RoutedLink) {
 }
 
 // clientOrigin returns the origin that identifies the peer of a connection. The peer must not be a router.
-func (r *Router) identify(o *ConnOptions) queuelink.Origin {
+func (r *Router) clientOrigin(o *ConnOptions) queuelink.Origin {
 	origin := queuelink.Origin{Router: r.opts.ID, Connection: o.ID, Broker: o.Broker, Host: o.Host}
 	if o.Incoming { // the user of a connector is this router's own
 		origin.User = o.User
@@ -46,4 +46,4 @@ func (r *Router) identify(o *ConnOptions) queuelink.Origin {
 }
 
 // Origin identifies the visitor to a replication source.
-func (v *Visitor) Origin() queuelink.Origin { return v.r.identify(&v.o) }
+func (v *Visitor) Origin() queuelink.Origin { return v.r.clientOrigin(&v.o) }

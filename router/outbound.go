@@ -10,37 +10,37 @@ import (
 
 // transmit sends as much of a copy as flow control allows and queues the rest. On a routed link it preserves the order of the
 // session.
-func (c *sender) transmit(o *op, b *batch) {
-	if o.entered != 0 {
-		o.out.countFrom(int(o.entered))
+func (c *lockedConn) transmit(o *outTransfer, b *batch) {
+	if o.ingressRouter != 0 {
+		o.out.countIngressRouter(int(o.ingressRouter))
 	}
 	if o.via != nil {
 		o.via.arrived++
 	}
 	switch out := o.out; {
-	case out.pair != nil && !out.closed && c.waits(out.sess, false):
-		c.lineUp(o, b)
-	case o.kind != opMessage:
+	case out.pair != nil && !out.closed && c.mustWaitInLane(out.sess, false):
+		c.deferTransfer(o, b)
+	case o.kind != transferWhole:
 		c.transmitStream(o, b)
-	case c.overtake(out):
+	case c.beginOvertake(out):
 		c.transmitWhole(o, b)
 		c.eng.EndOvertake()
 	default:
 		c.transmitWhole(o, b)
 	}
 	if o.via != nil {
-		c.arrivedDirect(o.out, b)
+		c.afterDirectTransmit(o.out, b)
 	}
 	if o.span != nil { // the span was not passed on to a queue
-		o.span.letGo()
+		o.span.unref()
 	}
 }
 
 // transmitWhole is transmit for a complete message.
-func (c *sender) transmitWhole(o *op, b *batch) {
+func (c *lockedConn) transmitWhole(o *outTransfer, b *batch) {
 	out := o.out
-	if out.closed || (out.pair != nil && out.pair.ending != nil) || c.dead {
-		c.undeliverable(o.copy, o.in, o.settled, out, amqp.StateReleased, b)
+	if out.closed || (out.pair != nil && out.pair.pendingDetach != nil) || c.dead {
+		c.abandonCopy(o.copy, o.creditTo, o.settled, out, amqp.StateReleased, b)
 		return
 	}
 	var tag []byte
@@ -50,26 +50,26 @@ func (c *sender) transmitWhole(o *op, b *batch) {
 	if c.messageLog != 0 {
 		c.logMessage("Sent", out.l.Name, out.source, out.target, slices.Concat(o.parts[:]...), true)
 	}
-	if out.queue.n == 0 && out.l.Credit() > 0 && out.l.Fits(o.size()) && c.takes(out.sess) &&
-		(out.pair == nil || (out.up && !c.mustCommitLater(out))) {
-		c.tags++
+	if out.queue.n == 0 && out.l.Credit() > 0 && out.l.Fits(o.size()) && c.canTransfer(out.sess) &&
+		(out.pair == nil || (out.up && !c.mustDeferCommit(out))) {
+		c.lastTag++
 		id := out.l.Send(&amqp.OutDelivery{
-			Tag: c.tags, RawTag: tag, Format: o.format, Settled: o.settled || out.settles, State: o.state,
+			Tag: c.lastTag, RawTag: tag, Format: o.format, Settled: o.settled || out.presettles, State: o.state,
 		}, o.parts[0], o.parts[1], o.parts[2])
 		out.credit.Add(-1)
-		out.spent(out.l.Credit(), b.now)
-		if o.copy != nil && !out.settles {
-			out.enter(id, o.copy)
+		out.noteZeroCredit(out.l.Credit(), b.now)
+		if o.copy != nil && !out.presettles {
+			out.addUnsettled(id, o.copy)
 		}
-		c.sent(out, o.copy, o.settled, o.in, o.at, b)
+		c.finishSend(out, o.copy, o.settled, o.creditTo, o.arrivedAt, b)
 		return
 	}
-	if out.pair == nil && !c.hasRoom(o) {
-		c.undeliverable(o.copy, o.in, o.settled, out, o.memoryRefusal(), b)
+	if out.pair == nil && !c.canQueue(o) {
+		c.abandonCopy(o.copy, o.creditTo, o.settled, out, o.memoryRefusal(), b)
 		c.refreshDirect(&out.link, b) // the message has not used its credit
 		return
 	}
-	it := item{copy: o.copy, settled: o.settled, format: o.format, state: o.state, data: o.parts[0], tag: tag, owes: o.in, at: o.at}
+	it := queuedDelivery{copy: o.copy, settled: o.settled, format: o.format, state: o.state, data: o.parts[0], tag: tag, creditTo: o.creditTo, arrivedAt: o.arrivedAt}
 	it.span, o.span = o.span, nil
 	size := o.size()
 	contiguous := size == len(o.parts[0])
@@ -77,10 +77,10 @@ func (c *sender) transmitWhole(o *op, b *batch) {
 	switch {
 	case o.owned && contiguous:
 	case pooled && contiguous && out.queue.n == 0:
-		c.sendThenHold(out, it, b)
+		c.sendThenEnqueue(out, it, b)
 		return
 	case pooled:
-		it.fill(o.parts[:]...)
+		it.copyToPooled(o.parts[:]...)
 	default:
 		data := make([]byte, 0, size+len(tag))
 		data = append(append(append(append(data, o.parts[0]...), o.parts[1]...), o.parts[2]...), tag...)
@@ -89,58 +89,60 @@ func (c *sender) transmitWhole(o *op, b *batch) {
 			it.tag = data[size:]
 		}
 	}
-	c.hold(out, it, b)
+	c.enqueue(out, it, b)
 	if out.pair != nil {
-		c.keep(out, len(it.data), b)
+		c.addRoutedBacklog(out, len(it.data), b)
 	}
-	c.drain(out, b)
+	c.sendQueued(out, b)
 }
 
 // sendThenEnqueue sends a message of several frames straight from borrowed bytes, and copies only the part that has to wait. The
 // link's queue must be empty.
-func (c *sender) sendThenHold(out *outLink, it item, b *batch) {
+func (c *lockedConn) sendThenEnqueue(out *outLink, it queuedDelivery, b *batch) {
 	it.data = slices.Clip(it.data)
-	c.hold(out, it, b)
-	c.drain(out, b)
+	c.enqueue(out, it, b)
+	c.sendQueued(out, b)
 	if out.queue.n == 0 {
 		return
 	}
 	rest := out.queue.at(0)
-	rest.fill(rest.data)
-	c.charge(out, rest.size()-rest.kept)
-	rest.kept = rest.size()
+	rest.copyToPooled(rest.data)
+	c.chargeQueued(out, rest.size()-rest.charged)
+	rest.charged = rest.size()
 }
 
 // canTransfer reports whether the session can send a transfer now: the peer's window is open and the output buffer has space.
-func (c *sender) takes(s *session) bool { return s.s.OutWindow() > 0 && len(c.eng.Out) < outputRoom }
+func (c *lockedConn) canTransfer(s *session) bool {
+	return s.s.OutWindow() > 0 && len(c.eng.Out) < outputHighWater
+}
 
 // finishSend accounts for a delivery whose last frame has been encoded.
-func (c *sender) sent(out *outLink, st *copyState, settled bool, creditTo *inLink, at uint32, b *batch) {
+func (c *lockedConn) finishSend(out *outLink, st *deliveryCopy, settled bool, creditTo *inLink, at uint32, b *batch) {
 	out.counts.Deliveries++
 	c.counts.LastDelivery = b.now
 	switch {
 	case settled:
-		out.unload(st)
-		out.counts.countSettled(true, b.second)
-		out.counts.delay(b.second - at)
+		out.releaseLoad(st)
+		out.counts.countPresettled(true, b.second)
+		out.counts.countDelay(b.second - at)
 		if creditTo != nil {
-			b.credit(creditTo, false)
+			b.returnCredit(creditTo, false)
 		}
-	case st != nil && out.settles: // RT F75
-		out.unload(st)
-		out.counts.count(amqp.CodeAccepted, 1, b.second)
-		out.counts.delay(b.second - at)
-		b.outcome(st, amqp.StateAccepted, true)
-	case st != nil && out.heeded == 0 && !c.o.Role.OfRouters():
-		c.heed(out, st, b.now)
+	case st != nil && out.presettles: // RT F75
+		out.releaseLoad(st)
+		out.counts.countOutcome(amqp.CodeAccepted, 1, b.second)
+		out.counts.countDelay(b.second - at)
+		b.reportOutcome(st, amqp.StateAccepted, true)
+	case st != nil && out.suspectSince == 0 && !c.o.Role.OfRouters():
+		c.watchUnresponsive(out, st, b.now)
 	}
 }
 
 // abandonCopy settles or drops a copy that cannot be sent, because its link has closed (RT 2.9) or there is no memory to queue it.
-func (c *sender) undeliverable(st *copyState, creditTo *inLink, settled bool, out *outLink, outcome amqp.Raw, b *batch) {
-	out.unload(st)
+func (c *lockedConn) abandonCopy(st *deliveryCopy, creditTo *inLink, settled bool, out *outLink, outcome amqp.Raw, b *batch) {
+	out.releaseLoad(st)
 	if creditTo != nil {
-		b.credit(creditTo, false)
+		b.returnCredit(creditTo, false)
 	}
 	if settled {
 		out.counts.DroppedPresettled++
@@ -148,7 +150,7 @@ func (c *sender) undeliverable(st *copyState, creditTo *inLink, settled bool, ou
 		return
 	}
 	if st != nil {
-		b.outcome(st, outcome, true)
+		b.reportOutcome(st, outcome, true)
 	}
 }
 
@@ -158,74 +160,74 @@ func (c *sender) undeliverable(st *copyState, creditTo *inLink, settled bool, ou
 // has stalled, the credit is returned and overload drops the older deliveries (RT F93). Overload applies from the start to
 // deliveries that hold no credit: further copies of a multicast, this router's own messages, and those from other routers, which
 // regain their credit on receipt (RT E46).
-func (c *sender) hold(out *outLink, it item, b *batch) {
-	if c.spares(out) && it.waivable() {
+func (c *lockedConn) enqueue(out *outLink, it queuedDelivery, b *batch) {
+	if c.canSkipCopy(out) && it.skippable() {
 		c.skipCopy(out, &it, b)
 	}
 	if it.settled && out.pair == nil && out.direct == nil { // RT L30
 		limit := int(out.capacity)
 		switch {
-		case it.owes != nil && it.owes.router:
-			it.owes = nil
+		case it.creditTo != nil && it.creditTo.fromRouter:
+			it.creditTo = nil
 			if !out.isStalled() {
-				limit = max(limit, overloadRouters)
+				limit = max(limit, overloadFromRouters)
 			}
-		case it.owes != nil && out.isStalled():
-			b.credit(it.owes, false)
-			it.owes = nil
+		case it.creditTo != nil && out.isStalled():
+			b.returnCredit(it.creditTo, false)
+			it.creditTo = nil
 		}
-		if it.owes != nil {
+		if it.creditTo != nil {
 			if !out.watched {
-				c.watch(out, b.now+stallAfter)
+				c.watchForStall(out, b.now+stallAfter)
 			}
-		} else if c.overloaded(out, limit) {
+		} else if c.isOverloaded(out, limit) {
 			c.dropOverload(out, b)
 		}
 	}
 	if it.span != nil {
-		it.span.waits(out, c.whyHeld(out), b.now)
+		it.span.beginWait(out, c.waitReason(out), b.now)
 	}
-	it.kept = it.size()
-	c.charge(out, it.kept)
+	it.charged = it.size()
+	c.chargeQueued(out, it.charged)
 	if out.pair != nil {
-		c.enlist(out, &it)
+		c.enlistQueued(out, &it)
 	}
 	out.queue.push(it)
 	out.counts.Undelivered++
 }
 
 // chargeQueued adds n, which may be negative, to the bytes charged for the link's queue.
-func (c *sender) charge(out *outLink, n int) {
-	out.octets += n
+func (c *lockedConn) chargeQueued(out *outLink, n int) {
+	out.queuedBytes += n
 	c.account.Charge(n)
 }
 
 // releaseQueued frees the memory charge, buffer and span of a delivery that leaves the queue for any reason.
-func (c *sender) discharge(out *outLink, it *item) {
-	c.charge(out, -it.kept)
+func (c *lockedConn) releaseQueued(out *outLink, it *queuedDelivery) {
+	c.chargeQueued(out, -it.charged)
 	it.pooled.Release()
 	it.pooled = nil
 	if it.span != nil {
-		it.span.letGo()
+		it.span.unref()
 	}
 }
 
 // popQueue removes the delivery at the head of a link's queue.
-func (c *sender) popQueue(out *outLink) {
+func (c *lockedConn) popQueue(out *outLink) {
 	it := out.queue.at(0)
-	c.discharge(out, it)
-	if it.listed {
-		c.delist(out)
+	c.releaseQueued(out, it)
+	if it.enlisted {
+		c.delistQueued(out)
 	}
-	out.swept = max(0, out.swept-1)
+	out.undroppable = max(0, out.undroppable-1)
 	out.queue.pop()
 	out.counts.Undelivered--
-	c.rest(out)
+	c.markIfIdle(out)
 }
 
 // markIfIdle makes a streaming link available for reuse if it has nothing arriving, queued or unsettled.
-func (c *sender) rest(out *outLink) {
-	if out.kind != linkStream || out.taken || out.idle || out.closed || out.queue.n > 0 || out.counts.Unsettled > 0 {
+func (c *lockedConn) markIfIdle(out *outLink) {
+	if out.kind != linkStream || out.streaming || out.idle || out.closed || out.queue.n > 0 || out.counts.Unsettled > 0 {
 		return
 	}
 	out.idle = true
@@ -235,21 +237,21 @@ func (c *sender) rest(out *outLink) {
 
 // dropOverload drops the queued presettled deliveries, except the one at the head. Multicast copies that were settled on the
 // consumer's behalf are dropped only once the link is abandoned.
-func (c *sender) dropOverload(out *outLink, b *batch) {
+func (c *lockedConn) dropOverload(out *outLink, b *batch) {
 	head := true
-	c.weed(out, b, func(it *item) bool {
+	c.removeQueuedIf(out, b, func(it *queuedDelivery) bool {
 		first := head
 		head = false
 		return !first && it.settled && it.copy == nil && !it.started && (!it.waived || out.slowState() == slowconsumer.Abandoned)
 	})
-	out.swept = out.queue.len()
+	out.undroppable = out.queue.len()
 }
 
 // removeQueuedIf removes the queued deliveries for which unwanted returns true, and returns their number. unwanted must not select
 // a delivery that has started. Presettled deliveries are dropped; the others are released.
-func (c *sender) weed(out *outLink, b *batch, unwanted func(*item) bool) (n int) {
+func (c *lockedConn) removeQueuedIf(out *outLink, b *batch, unwanted func(*queuedDelivery) bool) (n int) {
 	old := out.queue
-	out.queue = queue{}
+	out.queue = linkQueue{}
 	for it := range old.all() {
 		if !unwanted(it) {
 			out.queue.push(*it)
@@ -257,31 +259,31 @@ func (c *sender) weed(out *outLink, b *batch, unwanted func(*item) bool) (n int)
 		}
 		if s := it.stream; s != nil {
 			s.dead = true // later chunks are dropped
-			c.drop(s, b)
+			c.dropChunks(s, b)
 		}
 		n++
-		c.discharge(out, it)
+		c.releaseQueued(out, it)
 		out.counts.Undelivered--
 		if it.settled {
 			out.counts.Presettled++
 		}
-		c.undeliverable(it.copy, it.owes, it.settled, out, amqp.StateReleased, b)
+		c.abandonCopy(it.copy, it.creditTo, it.settled, out, amqp.StateReleased, b)
 	}
 	return n
 }
 
 // sendQueued sends from the head of a link's queue as far as credit, session window and output space allow. It then answers a
 // pending drain, and registers the link as blocked if it has to wait for window or space.
-func (c *sender) drain(out *outLink, b *batch) {
+func (c *lockedConn) sendQueued(out *outLink, b *batch) {
 	if out.pair != nil && !out.up { // the far end is not attached yet (RT L7)
 		return
 	}
-	c.unstick(out)
-	if out.queue.n > 0 && c.mustCommitLater(out) {
-		c.commitLater(out)
+	c.unblockLane(out)
+	if out.queue.n > 0 && c.mustDeferCommit(out) {
+		c.deferCommit(out)
 		return
 	}
-	if c.overtake(out) {
+	if c.beginOvertake(out) {
 		defer c.eng.EndOvertake()
 	}
 	first := out.sess.s.NextOutgoingID()
@@ -289,7 +291,7 @@ func (c *sender) drain(out *outLink, b *batch) {
 		c.popQueue(out)
 	}
 	credit := out.l.Credit()
-	open := c.takes(out.sess)
+	open := c.canTransfer(out.sess)
 	if open || out.sess.s.NextOutgoingID() != first {
 		out.resume((open && credit > 0) || out.sess.s.NextOutgoingID() != first)
 	}
@@ -299,12 +301,12 @@ func (c *sender) drain(out *outLink, b *batch) {
 		c.offerCredit(out, b)
 		complete = out.direct.exhausted()
 	}
-	if out.l.Drain && !out.drained && (out.queue.n == 0 || (credit == 0 && !out.queue.at(0).started)) && (complete || credit == 0) {
-		c.drained(out, b.now)
+	if out.l.Drain && !out.drainAnswered && (out.queue.n == 0 || (credit == 0 && !out.queue.at(0).started)) && (complete || credit == 0) {
+		c.answerDrain(out, b.now)
 	}
 	if out.queue.n == 0 {
 		if out.pair != nil {
-			c.emptied(out, b)
+			c.routedQueueEmptied(out, b)
 		}
 		if credit == 0 || !out.isStalled() {
 			return
@@ -313,7 +315,7 @@ func (c *sender) drain(out *outLink, b *batch) {
 		head := out.queue.at(0)
 		if credit == 0 && !head.started {
 			if out.direct != nil && out.direct.consumer {
-				c.watch(out, b.now+stallAfter)
+				c.watchForStall(out, b.now+stallAfter)
 			}
 			return // LinkFlow calls sendQueued again
 		}
@@ -321,36 +323,36 @@ func (c *sender) drain(out *outLink, b *batch) {
 			return // wait for more of the message
 		}
 		if out.pair == nil {
-			if out.heldUp == 0 {
-				out.heldUp = b.now
+			if out.blockedAt == 0 {
+				out.blockedAt = b.now
 			}
 			if !out.watched {
-				c.watch(out, b.now+moveEvery)
+				c.watchForStall(out, b.now+slowPollInterval)
 			}
 		}
 	}
 	if out.pair != nil {
-		out.stuck = true
-		out.sess.lane.stuck++
+		out.blocksLane = true
+		out.sess.lane.blockers++
 	}
-	if !out.waiting {
-		out.waiting = true
-		c.waiting = append(c.waiting, out)
+	if !out.waitingToSend {
+		out.waitingToSend = true
+		c.blockedLinks = append(c.blockedLinks, out)
 	}
 }
 
 // unblockLane records that the link no longer blocks its session's lane.
-func (c *sender) unstick(out *outLink) {
-	if out.stuck {
-		out.stuck = false
-		out.sess.lane.stuck--
+func (c *lockedConn) unblockLane(out *outLink) {
+	if out.blocksLane {
+		out.blocksLane = false
+		out.sess.lane.blockers--
 	}
 }
 
 // sendHead sends as much as possible of the delivery at the head of a queue, and reports whether it is finished.
-func (c *sender) sendHead(out *outLink, it *item, b *batch) bool {
+func (c *lockedConn) sendHead(out *outLink, it *queuedDelivery, b *batch) bool {
 	if it.stream != nil && it.stream.aborted {
-		c.abortItem(out, it, b)
+		c.abortQueued(out, it, b)
 		return true
 	}
 	if !it.started {
@@ -361,46 +363,46 @@ func (c *sender) sendHead(out *outLink, it *item, b *batch) bool {
 			return false
 		}
 	}
-	if !c.takes(out.sess) {
+	if !c.canTransfer(out.sess) {
 		return false
 	}
 	var od amqp.OutDelivery
-	first := c.start(out, it, &od, b)
+	first := c.startDelivery(out, it, &od, b)
 	if it.stream != nil {
 		if !c.sendChunks(out, it, &od, first, b) {
 			return false
 		}
 	} else {
-		n, began := out.l.SendFrames(&od, first, true, it.data, outputRoom-len(c.eng.Out))
+		n, began := out.l.SendFrames(&od, first, true, it.data, outputHighWater-len(c.eng.Out))
 		it.data = it.data[n:]
 		if out.pair != nil {
-			c.keep(out, -n, b)
+			c.addRoutedBacklog(out, -n, b)
 		}
 		if len(it.data) > 0 || !began {
 			return false
 		}
 	}
-	c.sent(out, it.copy, it.settled, it.owes, it.at, b)
+	c.finishSend(out, it.copy, it.settled, it.creditTo, it.arrivedAt, b)
 	return true
 }
 
 // startDelivery fills in od and starts the delivery unless it has started already. If it returns true, the first frame must follow
 // at once.
-func (c *sender) start(out *outLink, it *item, od *amqp.OutDelivery, b *batch) (first bool) {
-	*od = amqp.OutDelivery{Format: it.format, Settled: it.settled || out.settles, State: it.state}
+func (c *lockedConn) startDelivery(out *outLink, it *queuedDelivery, od *amqp.OutDelivery, b *batch) (first bool) {
+	*od = amqp.OutDelivery{Format: it.format, Settled: it.settled || out.presettles, State: it.state}
 	if it.started {
 		return false
 	}
-	c.tags++
-	od.Tag, od.RawTag = c.tags, it.tag
+	c.lastTag++
+	od.Tag, od.RawTag = c.lastTag, it.tag
 	id := out.l.Start(od)
-	out.spent(out.l.Credit(), b.now)
+	out.noteZeroCredit(out.l.Credit(), b.now)
 	it.started = true
 	if it.span != nil {
-		it.span.goes(out, b.now)
+		it.span.endWait(out, b.now)
 	}
-	if it.copy != nil && !out.settles {
-		out.enter(id, it.copy)
+	if it.copy != nil && !out.presettles {
+		out.addUnsettled(id, it.copy)
 	}
 	return true
 }

@@ -16,7 +16,7 @@ func (p *peer) stall() {
 
 // later has the router look at the links of the peer as if so many nanoseconds had gone by.
 func (p *peer) later(nanoseconds int64) {
-	p.c.lookAtStalls(p.g.r.now() + nanoseconds + 1)
+	p.c.checkSlowConsumers(p.g.r.now() + nanoseconds + 1)
 	p.g.run()
 }
 
@@ -68,8 +68,8 @@ func TestSettledOverload(t *testing.T) {
 		if len(bodies) != int(i.Undelivered) || bodies[0] != "0" || bodies[1] != "unsettled" || bodies[len(bodies)-1] != "flood99" {
 			t.Errorf("got %q", bodies)
 		}
-		r.say(1, 1, amqp.StateAccepted, true)
-		wantSaid(t, []*sent{x}, "accepted settled")
+		r.sendDisposition(1, 1, amqp.StateAccepted, true)
+		wantDispositions(t, []*sent{x}, "accepted settled")
 		s.wantCredit(t, 20, false)
 		if n := r.out().load.Load(); n != 0 {
 			t.Errorf("load %d is left", n)
@@ -94,8 +94,8 @@ func TestUnsettledOverload(t *testing.T) {
 		t.Errorf("%+v", i)
 	}
 	r.grant(20)
-	r.say(0, 19, amqp.StateAccepted, true)
-	wantSaid(t, all, "accepted settled")
+	r.sendDisposition(0, 19, amqp.StateAccepted, true)
+	wantDispositions(t, all, "accepted settled")
 }
 
 // TestOverloadAtTheStall: what has gathered beyond the capacity by then is dropped with the
@@ -126,11 +126,11 @@ func TestOverloadAtTheStall(t *testing.T) {
 		}
 		b.stall()
 		r.grant(1000)
-		if b.c.lookAt.Load() != 0 || len(b.c.out.watched) != 0 {
+		if b.c.slowCheckDue.Load() != 0 || len(b.c.out.stallWatch) != 0 {
 			t.Error("the connection still owes")
 		}
 
-		b.w.fill(0)
+		b.w.fullAfter(0)
 		big := make([]byte, 16000)
 		for range 200 { // 250 credits of one sender are more than the output takes
 			senders[0].transfer(&amqp.OutDelivery{Settled: true}, plain(string(big)))
@@ -148,12 +148,12 @@ func TestOverloadAtTheStall(t *testing.T) {
 		if n := senders[0].l.Credit(); n >= 250 {
 			t.Errorf("the sender has credit %d", n)
 		}
-		b.w.open()
-		b.settleWriter()
+		b.w.unblock()
+		b.awaitWriter()
 		g.run()
 		senders[0].wantCredit(t, 250, false)
-		b.later(standAfter)
-		if b.c.lookAt.Load() != 0 {
+		b.later(unwritableAfter)
+		if b.c.slowCheckDue.Load() != 0 {
 			t.Error("the connection still owes")
 		}
 	})

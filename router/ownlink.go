@@ -38,25 +38,25 @@ var (
 // delivery count (RT L10). The link is not in service until the owner binds it. After an error there is no link and nothing has
 // been sent.
 func (k *Core) Attach(c *Conn, class SessionClass, a *amqp.Attach, owner LinkOwner) (*Link, error) {
-	return k.attach(c, func(s *sender) (*session, error) { return s.classSession(class) }, a, owner)
+	return k.attachInSession(c, func(s *lockedConn) (*session, error) { return s.classSession(class) }, a, owner)
 }
 
 // attachInSession is Attach in the session that choose returns.
-func (k *Core) attach(c *Conn, choose func(*sender) (*session, error), a *amqp.Attach, owner LinkOwner) (*Link, error) {
+func (k *Core) attachInSession(c *Conn, choose func(*lockedConn) (*session, error), a *amqp.Attach, owner LinkOwner) (*Link, error) {
 	r := k.r
 	snd := c.lock()
 	defer snd.unlock()
 	if snd.dead || !c.HasOpened() || snd.eng.CloseSent() || snd.eng.CloseReceived() {
 		return nil, errConnGone
 	}
-	snd.readyOut()
+	snd.ensureOutputBuffer()
 	sess, err := choose(snd)
 	if err != nil {
 		return nil, err
 	}
 	a.SndSettleMode, a.RcvSettleMode = amqp.Some(amqp.SndSettleModeMixed), amqp.Some(amqp.RcvSettleModeFirst)
 	a.MaxMessageSize = amqp.Some(uint64(0))
-	for name := a.Name; snd.ownLink(a.Name, a.Role); {
+	for name := a.Name; snd.hasOwnLink(a.Name, a.Role); {
 		// The name can be in use if two peers have the same container id, or if a peer reconnects before its old connection is seen
 		// to be lost. A second link with that name would end the connection (RT E8) or steal the first link, in any session (AMQP
 		// part 2 §2.6.1).
@@ -68,7 +68,7 @@ func (k *Core) attach(c *Conn, choose func(*sender) (*session, error), a *amqp.A
 	own := &Link{r: r, owner: owner, link: r.newLink(sess, sess.s.NewLink(a.Name, a.Role), r.now())}
 	own.own, own.waypoint = own, a.DesiredCapabilities.HasSymbol(queuelink.Waypoint) && c.o.Broker != ""
 	own.l.Attach(a)
-	r.touch(c)
+	r.scheduleFlush(c)
 	return own, nil
 }
 
@@ -97,19 +97,19 @@ func (l *Link) Detach(closed bool, err *amqp.Error) {
 	} else {
 		s.closeOut(l.out, b)
 	}
-	s.inTurn(l.link, b, func(*batch) { l.l.Detach(closed, err) })
+	s.detachInOrder(l.link, b, func(*batch) { l.l.Detach(closed, err) })
 	s.unlock()
 	b.run()
-	b.done()
-	l.r.touch(c)
-	l.r.unbind(l.link, "Link detached", nil)
+	b.release()
+	l.r.scheduleFlush(c)
+	l.r.unbindLink(l.link, "Link detached", nil)
 }
 
 // detachInOrder runs detach now, or queues it behind the frames that wait in the link's session.
-func (c *sender) inTurn(l *link, b *batch, detach func(*batch)) {
-	passes := l.out == nil || l.pair == nil || len(l.out.pair.lined) == 0
-	if s := l.sess; c.waits(s, passes) {
-		c.line(s, b, &turn{passes: passes, do: detach})
+func (c *lockedConn) detachInOrder(l *link, b *batch, detach func(*batch)) {
+	passes := l.out == nil || l.pair == nil || len(l.out.pair.waitingTransfers) == 0
+	if s := l.sess; c.mustWaitInLane(s, passes) {
+		c.appendToLane(s, b, &laneEntry{canBypass: passes, do: detach})
 		return
 	}
 	detach(b)
@@ -118,7 +118,7 @@ func (c *sender) inTurn(l *link, b *batch, detach func(*batch)) {
 // An AddressHold keeps an entry in the address table.
 type AddressHold struct {
 	r    *core
-	addr *entry
+	addr *addressEntry
 }
 
 // HoldAddress keeps the entry of a mobile address in the table until Release. The entry is that of the given phase, 0 to 9, or of
@@ -140,7 +140,7 @@ func (k *Core) HoldAddress(written string, phase int, fallback bool) *AddressHol
 			dist = cfg.Distribution
 		}
 	}
-	h := &AddressHold{r: k.r, addr: k.r.addressFor(key, dist, priority)}
+	h := &AddressHold{r: k.r, addr: k.r.ensureAddress(key, dist, priority)}
 	h.addr.refs++
 	return h
 }
@@ -157,11 +157,11 @@ func (h *AddressHold) Release() {
 // Bind puts an attached link into service as an ordinary producer or consumer of an address (RT A11, A12), or of its fallback (RT
 // A16). a is the peer's attach.
 func (l *Link) Bind(h *AddressHold, a *amqp.Attach, fallback bool) {
-	l.bind(h.addr, h.Text(), a, fallback)
+	l.bindEntry(h.addr, h.Text(), a, fallback)
 }
 
 // bindEntry is Bind for a table entry. Messages that arrive on the link are addressed to text.
-func (l *Link) bind(to *entry, text string, a *amqp.Attach, fallback bool) {
+func (l *Link) bindEntry(to *addressEntry, text string, a *amqp.Attach, fallback bool) {
 	c := l.conn
 	s := c.lock()
 	if l.in != nil {
@@ -169,38 +169,38 @@ func (l *Link) bind(to *entry, text string, a *amqp.Attach, fallback bool) {
 			c.unlock()
 			return
 		}
-		l.in.template = []byte(text) // the router's name for the address, not the container's (RT F1)
+		l.in.targetAddress = []byte(text) // the router's name for the address, not the container's (RT F1)
 		l.in.source, l.in.fallback = sourceAddress(a), fallback
-		l.r.produce(s, l.in, to)
+		l.r.bindProducer(s, l.in, to)
 		c.unlock()
-		l.r.usersChanged(to)
-		l.r.touch(c)
+		l.r.updateEdgeProxies(to)
+		l.r.scheduleFlush(c)
 		l.r.logAttach(l.link, a)
 		return
 	}
-	l.out.settles = a.SndSettleMode.Set && a.SndSettleMode.V == amqp.SndSettleModeSettled // RT F75
+	l.out.presettles = a.SndSettleMode.Set && a.SndSettleMode.V == amqp.SndSettleModeSettled // RT F75
 	l.out.fallback = fallback
 	l.out.source, l.out.target = sourceAddress(a), targetAddress(a)
 	c.unlock()
-	if l.join(to) {
+	if l.addAsConsumer(to) {
 		l.r.logAttach(l.link, a)
 	}
 }
 
 // addAsConsumer makes an out-link a consumer of an address. It returns false if the link has closed.
-func (l *Link) join(to *entry) bool {
+func (l *Link) addAsConsumer(to *addressEntry) bool {
 	s := l.conn.lock()
 	if l.out.closed {
 		s.unlock()
 		return false
 	}
-	l.r.consume(s, l.out, to)
-	l.r.touch(l.conn)
+	l.r.bindConsumer(s, l.out, to)
+	l.r.scheduleFlush(l.conn)
 	return true
 }
 
 // notifyOwner calls f with the link's owner, if it still has one.
-func (l *Link) told(f func(LinkOwner)) {
+func (l *Link) notifyOwner(f func(LinkOwner)) {
 	if l != nil && l.owner != nil {
 		f(l.owner)
 	}
@@ -216,5 +216,5 @@ func (l *link) sessionEnded() bool {
 // attachedEvent returns the event that passes the peer's attach to the owner of a link.
 func attachedEvent(own *Link, a *amqp.Attach) event {
 	a = a.Clone()
-	return event{kind: eventCall, call: func(*core) { own.told(func(o LinkOwner) { o.Attached(a) }) }}
+	return event{kind: eventCall, call: func(*core) { own.notifyOwner(func(o LinkOwner) { o.Attached(a) }) }}
 }

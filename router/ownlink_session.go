@@ -24,34 +24,34 @@ const (
 
 // hasOwnLink reports whether one of the router's own sessions has a link with this name and role, including one that is still
 // detaching.
-func (c *sender) ownLink(name string, role amqp.Role) bool {
+func (c *lockedConn) hasOwnLink(name string, role amqp.Role) bool {
 	has := func(s *session) bool { return !s.s.Ended() && s.s.HasLink(name, role) }
-	for _, list := range c.own {
+	for _, list := range c.ownSessions {
 		if slices.ContainsFunc(list, has) {
 			return true
 		}
 	}
-	return slices.ContainsFunc(c.lone, has)
+	return slices.ContainsFunc(c.dedicatedSessions, has)
 }
 
 // classSession returns a session of the class that has a free handle, and begins one if necessary. If lone sessions have used up
 // the peer's channels, it returns one of those.
-func (c *sender) classSession(class SessionClass) (*session, error) {
+func (c *lockedConn) classSession(class SessionClass) (*session, error) {
 	if class == LoneSession {
 		return c.loneSession()
 	}
-	c.own[class] = slices.DeleteFunc(c.own[class], func(s *session) bool { return s.s.Ended() })
-	for _, s := range c.own[class] {
+	c.ownSessions[class] = slices.DeleteFunc(c.ownSessions[class], func(s *session) bool { return s.s.Ended() })
+	for _, s := range c.ownSessions[class] {
 		if s.s.Room() {
 			return s, nil
 		}
 	}
-	sess, err := c.begin()
+	sess, err := c.beginSession()
 	if err == nil {
-		c.own[class] = append(c.own[class], sess)
+		c.ownSessions[class] = append(c.ownSessions[class], sess)
 		return sess, nil
 	}
-	for _, s := range c.lone {
+	for _, s := range c.dedicatedSessions {
 		if !s.s.Ended() && s.s.Room() {
 			return s, nil
 		}
@@ -77,9 +77,9 @@ const (
 // session share a far session, which transactions may require. Links of different near sessions are kept apart: a receiver that
 // does not read a large message eventually blocks the session that delivers it, and should block only its own links. Far sessions
 // are shared when there would be too many. 1.19 uses a single session (RT E12).
-func (c *sender) routedSession(near *session) (*session, error) {
-	list := slices.DeleteFunc(c.own[RoutedSession], func(s *session) bool { return s.s.Ended() })
-	c.own[RoutedSession] = list
+func (c *lockedConn) routedSession(near *session) (*session, error) {
+	list := slices.DeleteFunc(c.ownSessions[RoutedSession], func(s *session) bool { return s.s.Ended() })
+	c.ownSessions[RoutedSession] = list
 	key := near.key()
 	var shared, free, least *session
 	for _, s := range list {
@@ -99,8 +99,8 @@ func (c *sender) routedSession(near *session) (*session, error) {
 		return shared, nil
 	}
 	if free == nil && len(list) < routedSessions && (least == nil || c.eng.FreeChannels() > spareChannels) {
-		if sess, err := c.begin(); err == nil {
-			c.own[RoutedSession] = append(list, sess)
+		if sess, err := c.beginSession(); err == nil {
+			c.ownSessions[RoutedSession] = append(list, sess)
 			free = sess
 		}
 	}
@@ -120,9 +120,9 @@ func (c *sender) routedSession(near *session) (*session, error) {
 
 // loneSession returns a session without links: an earlier lone session whose link has ended, or a new one. If the only free
 // channels are those reserved for the session classes, it returns the shared client session.
-func (c *sender) loneSession() (*session, error) {
-	c.lone = slices.DeleteFunc(c.lone, func(s *session) bool { return s.s.Ended() })
-	for _, s := range c.lone {
+func (c *lockedConn) loneSession() (*session, error) {
+	c.dedicatedSessions = slices.DeleteFunc(c.dedicatedSessions, func(s *session) bool { return s.s.Ended() })
+	for _, s := range c.dedicatedSessions {
 		used := false
 		s.s.Links(func(*amqp.Link) { used = true })
 		if !used {
@@ -130,7 +130,7 @@ func (c *sender) loneSession() (*session, error) {
 		}
 	}
 	kept := 0
-	for class, list := range c.own {
+	for class, list := range c.ownSessions {
 		if SessionClass(class) == CoreSession && c.o.Role != RoleEdge {
 			continue
 		}
@@ -141,16 +141,16 @@ func (c *sender) loneSession() (*session, error) {
 	if c.eng.FreeChannels() <= kept {
 		return c.classSession(ClientSession)
 	}
-	sess, err := c.begin()
+	sess, err := c.beginSession()
 	if err != nil {
 		return nil, err
 	}
-	c.lone = append(c.lone, sess)
+	c.dedicatedSessions = append(c.dedicatedSessions, sess)
 	return sess, nil
 }
 
 // beginSession begins a session for links that the router attaches.
-func (c *sender) begin() (*session, error) {
+func (c *lockedConn) beginSession() (*session, error) {
 	s, err := c.eng.Begin()
 	if err != nil {
 		return nil, err

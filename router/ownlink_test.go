@@ -83,7 +83,7 @@ func TestWatch(t *testing.T) {
 	g.run()
 	want("the socket went", fmt.Sprint("normal closed new ", normal.c.Number()))
 	g.inCore(func(k *Core) {
-		if n := len(g.r.core.open.byNumber); n != 0 {
+		if n := len(g.r.core.open.watchesByNumber); n != 0 {
 			t.Errorf("%d watches of connections that have gone are kept", n)
 		}
 	})
@@ -122,7 +122,7 @@ func TestStopWhileDue(t *testing.T) {
 		})
 		x.Stop()
 	})
-	g.core()
+	g.awaitCore()
 }
 
 // owner is a LinkOwner that records its callbacks and answers detaches. If it has a hold, it binds its link when the peer has
@@ -169,7 +169,7 @@ func incoming(address string) *amqp.Attach {
 }
 
 // attachOwn makes the router attach a link. hold is the address to bind it to; "" = none.
-func (g *rig) ask(p *peer, class SessionClass, a *amqp.Attach, hold string, phase int) *owner {
+func (g *rig) attachOwn(p *peer, class SessionClass, a *amqp.Attach, hold string, phase int) *owner {
 	g.t.Helper()
 	o := &owner{}
 	g.inCore(func(k *Core) {
@@ -201,17 +201,17 @@ func refuse(e *end) {
 func TestOwnSessions(t *testing.T) {
 	g := newRig(t, nil)
 	p := g.container("broker", "A", nil)
-	o1, o2, o3 := g.ask(p, ClientSession, outgoing("a"), "", 0), g.ask(p, ClientSession, incoming("b"), "", 0), g.ask(p, RoutedSession, outgoing("c"), "", 0)
-	if p.asked[0].l.Session != p.asked[1].l.Session || p.asked[2].l.Session == p.asked[0].l.Session || p.asked[0].l.Session == p.s {
+	o1, o2, o3 := g.attachOwn(p, ClientSession, outgoing("a"), "", 0), g.attachOwn(p, ClientSession, incoming("b"), "", 0), g.attachOwn(p, RoutedSession, outgoing("c"), "", 0)
+	if p.routerLinks[0].l.Session != p.routerLinks[1].l.Session || p.routerLinks[2].l.Session == p.routerLinks[0].l.Session || p.routerLinks[0].l.Session == p.s {
 		t.Error("the sessions are not by class")
 	}
-	p.asked[0].l.Session.End(nil)
+	p.routerLinks[0].l.Session.End(nil)
 	g.run()
 	o1.want(t, "lost false")
 	o2.want(t, "lost false")
 	o3.want(t)
-	o4 := g.ask(p, ClientSession, outgoing("d"), "", 0)
-	if s := p.asked[3].l.Session; s.Ended() || s == p.asked[2].l.Session {
+	o4 := g.attachOwn(p, ClientSession, outgoing("d"), "", 0)
+	if s := p.routerLinks[3].l.Session; s.Ended() || s == p.routerLinks[2].l.Session {
 		t.Error("no new session")
 	}
 	p.die()
@@ -234,17 +234,17 @@ func TestLoneSessions(t *testing.T) {
 	g := newRig(t, nil)
 	p := g.peer(func(o *ConnOptions, cfg *amqp.ConnConfig) { o.Role, cfg.ChannelMax = RoleRouteContainer, 4 })
 	p.onAttach = echo
-	g.ask(p, ClientSession, outgoing("a"), "", 0)
-	first := g.ask(p, LoneSession, outgoing("b"), "", 0)
-	g.ask(p, LoneSession, outgoing("c"), "", 0)
-	at := func(i int) *amqp.Session { return p.asked[i].l.Session }
+	g.attachOwn(p, ClientSession, outgoing("a"), "", 0)
+	first := g.attachOwn(p, LoneSession, outgoing("b"), "", 0)
+	g.attachOwn(p, LoneSession, outgoing("c"), "", 0)
+	at := func(i int) *amqp.Session { return p.routerLinks[i].l.Session }
 	if at(0) == at(1) || at(0) == at(2) || at(1) == at(2) {
 		t.Error("a session is shared")
 	}
 	g.inCore(func(*Core) { first.link.Detach(true, nil) })
-	p.asked[1].l.Detach(true, nil)
+	p.routerLinks[1].l.Detach(true, nil)
 	g.run()
-	last := g.ask(p, LoneSession, outgoing("d"), "", 0)
+	last := g.attachOwn(p, LoneSession, outgoing("d"), "", 0)
 	if at(3) != at(1) {
 		t.Error("the session without a link is not used again")
 	}
@@ -254,12 +254,12 @@ func TestLoneSessions(t *testing.T) {
 	if err := last.link.EndError(); err == nil || err.Condition != amqp.ErrCondNotFound || err.Description != "no queue" {
 		t.Errorf("the session ended with %v", err)
 	}
-	g.ask(p, LoneSession, outgoing("e"), "", 0)
-	g.ask(p, LoneSession, outgoing("f"), "", 0) // with the peer's own session and the one kept for routed links there are five
+	g.attachOwn(p, LoneSession, outgoing("e"), "", 0)
+	g.attachOwn(p, LoneSession, outgoing("f"), "", 0) // with the peer's own session and the one kept for routed links there are five
 	if at(4) == at(0) || at(4) == at(2) || at(5) != at(0) {
 		t.Error("the last link is not in the session of all, or the one before it is")
 	}
-	if r := g.ask(p, RoutedSession, outgoing("g"), "", 0); len(p.asked) != 7 {
+	if r := g.attachOwn(p, RoutedSession, outgoing("g"), "", 0); len(p.routerLinks) != 7 {
 		t.Errorf("no channel is left for routed links: %+v", r)
 	}
 }
@@ -279,9 +279,9 @@ func TestRoutedSessions(t *testing.T) {
 		all := map[*amqp.Session]int{}
 		attach := func(i int) {
 			t.Helper()
-			n := len(p.asked)
+			n := len(p.routerLinks)
 			links[i] = append(links[i], clients[i].sender("lr"))
-			s := p.asked[n].l.Session
+			s := p.routerLinks[n].l.Session
 			if of[i] != nil && of[i] != s {
 				t.Errorf("the links of client %d are in two sessions", i)
 			}
@@ -342,16 +342,16 @@ func TestOwnLinkAttach(t *testing.T) {
 		reply.Properties = amqp.Raw(amqp.AppendValue(nil, amqp.Map{{Key: amqp.Symbol("p"), Value: int32(1)}}))
 		e.l.Attach(&reply)
 	}
-	o := g.ask(p, RoutedSession, a, "", 0)
+	o := g.attachOwn(p, RoutedSession, a, "", 0)
 	o.want(t, "attached")
-	got := p.asked[0].answer
+	got := p.routerLinks[0].answer
 	if got.Name != a.Name || got.Role != amqp.RoleReceiver || string(got.Source.Filter) != string(filter) || got.Source.Durable.V != 2 || got.SndSettleMode.V != amqp.SndSettleModeMixed {
 		t.Errorf("asked for %+v %+v", got, got.Source)
 	}
 	if o.a == nil || o.a.Properties == nil || string(o.a.Source.Filter) != string(filter) {
 		t.Errorf("the owner got %+v", o.a)
 	}
-	if n := p.asked[0].l.Credit(); n != 0 {
+	if n := p.routerLinks[0].l.Credit(); n != 0 {
 		t.Errorf("%d credit before the link is in service", n)
 	}
 }
@@ -363,9 +363,9 @@ func TestOwnLinkRefused(t *testing.T) {
 			g := newRig(t, nil)
 			p := g.container("broker", "A", nil)
 			p.onAttach = refuse
-			o := g.ask(p, ClientSession, a, "", 0)
+			o := g.attachOwn(p, ClientSession, a, "", 0)
 			o.want(t, "attached", "detached true amqp:not-found: no queue")
-			if d := p.asked[0].detach; d == nil && !p.asked[0].l.RemoteDetached() {
+			if d := p.routerLinks[0].detach; d == nil && !p.routerLinks[0].l.RemoteDetached() {
 				t.Error("the router did not answer the detach")
 			}
 			if n := len(g.links()); n != 0 {
@@ -386,28 +386,28 @@ func TestOwnOutLink(t *testing.T) {
 		t.Fatal("credit without a consumer")
 	}
 	p.onAttach = func(e *end) { echo(e); e.l.Grant(2) }
-	o := g.ask(p, ClientSession, outgoing("ext"), "q", 0)
+	o := g.attachOwn(p, ClientSession, outgoing("ext"), "q", 0)
 	o.want(t, "attached")
 	if s.l.Credit() != 250 {
 		t.Errorf("credit %d", s.l.Credit())
 	}
 	sent := s.sendN(3)
 	g.run()
-	q := p.asked[0]
+	q := p.routerLinks[0]
 	wantBodies(t, q, "0", "1")
-	q.say(0, 0, amqp.StateAccepted, true)
-	q.say(1, 1, amqp.StateReleased, true)
-	wantSaid(t, sent[:1], "accepted settled")
-	wantSaid(t, sent[1:2], "released settled")
+	q.sendDisposition(0, 0, amqp.StateAccepted, true)
+	q.sendDisposition(1, 1, amqp.StateReleased, true)
+	wantDispositions(t, sent[:1], "accepted settled")
+	wantDispositions(t, sent[1:2], "released settled")
 	q.l.Grant(1)
 	g.run()
 	if a := g.addressInfo("M0q"); a.Subscribers != 1 || a.EgressRouteContainer.Load() != 3 || g.r.Stats().EgressRouteContainer != 3 {
 		t.Errorf("address %+v", a)
 	}
-	p.asked[0].l.Detach(true, nil)
+	p.routerLinks[0].l.Detach(true, nil)
 	g.run()
 	o.want(t, "detached true")
-	wantSaid(t, sent[2:], "modified failed settled") // RT 2.9
+	wantDispositions(t, sent[2:], "modified failed settled") // RT 2.9
 	if a := g.addressInfo("M0q"); a.Subscribers != 0 {
 		t.Errorf("address %+v", a)
 	}
@@ -419,9 +419,9 @@ func TestOwnInLink(t *testing.T) {
 	g := newRig(t, nil, AddressConfig{Prefix: "q", Distribution: Balanced, EgressPhase: 1})
 	p := g.container("broker", "A", func(o *ConnOptions) { o.StripOut = true })
 	p.onAttach = echo
-	o := g.ask(p, ClientSession, incoming("ext"), "q", 1)
+	o := g.attachOwn(p, ClientSession, incoming("ext"), "q", 1)
 	o.want(t, "attached")
-	e := p.asked[0]
+	e := p.routerLinks[0]
 	if e.l.Credit() != 0 {
 		t.Fatal("credit without a consumer")
 	}
@@ -438,8 +438,8 @@ func TestOwnInLink(t *testing.T) {
 	if m := string(r.got[0].payload); !strings.Contains(m, "x-opt-qd.to\xa1\x01q") {
 		t.Errorf("message %q", m)
 	}
-	r.say(0, 0, amqp.StateAccepted, true)
-	wantSaid(t, sent, "accepted settled")
+	r.sendDisposition(0, 0, amqp.StateAccepted, true)
+	wantDispositions(t, sent, "accepted settled")
 	if e.l.Credit() != 250 {
 		t.Errorf("credit %d after settlement", e.l.Credit())
 	}
@@ -466,36 +466,36 @@ func TestOwnDetach(t *testing.T) {
 	p.onAttach = func(e *end) { echo(e); e.l.Grant(5) }
 	client := g.peer(nil)
 	r := client.receiver("in", 10)
-	in, out := g.ask(p, ClientSession, incoming("in"), "in", 0), g.ask(p, ClientSession, outgoing("out"), "out", 0)
+	in, out := g.attachOwn(p, ClientSession, incoming("in"), "in", 0), g.attachOwn(p, ClientSession, outgoing("out"), "out", 0)
 	s := client.sender("out")
 	sent := s.sendN(2)
-	whole := p.asked[0].send("whole")
-	half := p.asked[0].start(&amqp.OutDelivery{})
+	whole := p.routerLinks[0].send("whole")
+	half := p.routerLinks[0].start(&amqp.OutDelivery{})
 	half.more(bigMessage(300000)[:200000])
 	g.run()
 	if len(r.got) != 2 || r.got[1].whole {
 		t.Fatalf("received %d", len(r.got))
 	}
 	g.inCore(func(*Core) { in.link.Detach(true, nil); out.link.Detach(true, nil) })
-	for i, e := range p.asked {
+	for i, e := range p.routerLinks {
 		if e.detach == nil || !e.detach.Closed || e.detach.Error != nil {
 			t.Errorf("link %d: detach %+v", i, e.detach)
 		}
 	}
-	wantSaid(t, sent, "modified failed settled")
+	wantDispositions(t, sent, "modified failed settled")
 	if !r.got[1].aborted {
 		t.Error("the half message is not aborted")
 	}
-	r.say(0, 0, amqp.StateAccepted, true)
-	if len(whole.said) != 0 {
-		t.Errorf("said %q about a delivery of a link that is gone", whole.said)
+	r.sendDisposition(0, 0, amqp.StateAccepted, true)
+	if len(whole.dispositions) != 0 {
+		t.Errorf("said %q about a delivery of a link that is gone", whole.dispositions)
 	}
 	in.want(t, "attached")
 	out.want(t, "attached")
 	if n := len(g.links()); n != 2 {
 		t.Errorf("%d links left", n)
 	}
-	if got := g.ask(p, ClientSession, incoming("in"), "in", 0); got.a == nil {
+	if got := g.attachOwn(p, ClientSession, incoming("in"), "in", 0); got.a == nil {
 		t.Error("no new link in that session")
 	}
 }
@@ -505,12 +505,12 @@ func TestOwnDetachCrossed(t *testing.T) {
 	g := newRig(t, nil)
 	p := g.container("broker", "A", nil)
 	p.onAttach = echo
-	o := g.ask(p, ClientSession, incoming("in"), "in", 0)
-	p.asked[0].l.Detach(false, nil)
+	o := g.attachOwn(p, ClientSession, incoming("in"), "in", 0)
+	p.routerLinks[0].l.Detach(false, nil)
 	g.r.InCore(func(*Core) { o.link.Detach(true, nil) })
 	g.run()
 	o.want(t, "attached")
-	if p.asked[0].l.RemoteDetached() != true || len(g.links()) != 0 {
+	if p.routerLinks[0].l.RemoteDetached() != true || len(g.links()) != 0 {
 		t.Error("the link is left")
 	}
 }
@@ -520,10 +520,10 @@ func TestOwnLinkOverrun(t *testing.T) {
 	g := newRig(t, nil)
 	p := g.container("broker", "A", nil)
 	p.onAttach = echo
-	o := g.ask(p, ClientSession, incoming("in"), "in", 0)
+	o := g.attachOwn(p, ClientSession, incoming("in"), "in", 0)
 	d := &amqp.OutDelivery{Settled: true}
-	p.asked[0].l.Start(d)
-	p.asked[0].l.SendFrames(d, true, true, plain("m"), 1<<20)
+	p.routerLinks[0].l.Start(d)
+	p.routerLinks[0].l.SendFrames(d, true, true, plain("m"), 1<<20)
 	g.run()
 	o.want(t, "attached", "detached true amqp:link:transfer-limit-exceeded: transfer without link credit")
 	if len(g.links()) != 0 {

@@ -15,31 +15,31 @@ import (
 //   - an allocated buffer that grows by doubling. Its capacity is charged in the same way.
 
 // pooledPartialSize is the size of a pooled buffer. It fits a message at the streaming threshold plus the frame that crosses it.
-const gatherSize = streamAt + 65536
+const pooledPartialSize = streamThreshold + 65536
 
 // pooledPartialLimit is the size of incomplete messages up to which a connection still takes pooled buffers, which are larger than
 // their contents.
-const spacious = 1 << 20
+const pooledPartialLimit = 1 << 20
 
 // An inPlaceMessage is the one message whose frames are being joined in the read buffer.
-type inPlace struct {
+type inPlaceMessage struct {
 	in         *inLink // nil if there is none
 	start, end int     // of the message so far
 	frameEnd   int     // of its last frame, as it arrived
 }
 
 // A retainedBuffer is the pooled buffer of a complete message, which is in use until the batch has run.
-type gathered struct {
-	buffer *bufpool.Buffer
-	kept   int
+type retainedBuffer struct {
+	buffer  *bufpool.Buffer
+	charged int
 }
 
 // appendPart adds a frame's payload to a message, and reports false if there is no memory for it.
-func (c *reader) appendPart(in *inLink, p *partial, payload []byte, more bool) bool {
+func (c *connReader) appendPart(in *inLink, p *partialDelivery, payload []byte, more bool) bool {
 	if c.joinInPlace(in, p, payload, more) {
 		return true
 	}
-	if (c.joining.in == in || len(p.buf)+len(payload) > cap(p.buf)) && !c.makeRoom(in, p, len(payload), more) {
+	if (c.joining.in == in || len(p.buf)+len(payload) > cap(p.buf)) && !c.growBuffer(in, p, len(payload), more) {
 		return false
 	}
 	p.buf = append(p.buf, payload...)
@@ -48,14 +48,14 @@ func (c *reader) appendPart(in *inLink, p *partial, payload []byte, more bool) b
 
 // joinInPlace leaves a first frame's payload in the read buffer, and moves that of a later frame over its frame header.
 // It reports false if the payload has to be copied out instead.
-func (c *reader) joinInPlace(in *inLink, p *partial, payload []byte, more bool) bool {
+func (c *connReader) joinInPlace(in *inLink, p *partialDelivery, payload []byte, more bool) bool {
 	j := &c.joining
 	from, ok := c.offsetOf(payload)
 	switch {
 	case !ok:
 		return false
 	case j.in == nil && p.buf == nil && more && len(payload) >= bufpool.Min:
-		*j = inPlace{in: in, start: from, end: from + len(payload), frameEnd: from + len(payload)}
+		*j = inPlaceMessage{in: in, start: from, end: from + len(payload), frameEnd: from + len(payload)}
 	case j.in == in && j.frameEnd+amqp.FrameHeaderSize <= from &&
 		j.frameEnd+int(binary.BigEndian.Uint32(c.borrowed[j.frameEnd:])) == from+len(payload):
 		// This is the very next frame. Any frame in between may still be referred to, and must not be overwritten.
@@ -69,7 +69,7 @@ func (c *reader) joinInPlace(in *inLink, p *partial, payload []byte, more bool) 
 }
 
 // offsetOf returns where a payload starts in the borrowed read buffer, if it is there.
-func (c *reader) offsetOf(payload []byte) (offset int, ok bool) {
+func (c *connReader) offsetOf(payload []byte) (offset int, ok bool) {
 	if c.borrowed == nil || len(payload) == 0 {
 		return 0, false
 	}
@@ -78,32 +78,32 @@ func (c *reader) offsetOf(payload []byte) (offset int, ok bool) {
 }
 
 // leaveReadBuffer copies an incomplete message out of the read buffer, at the end of a read.
-func (c *reader) leaveReadBuffer() {
-	if in := c.joining.in; in != nil && !c.makeRoom(in, in.partial, 0, true) {
-		c.refusePart(in, in.partial, c.partRefusal(in, in.partial, 0), true)
+func (c *connReader) leaveReadBuffer() {
+	if in := c.joining.in; in != nil && !c.growBuffer(in, in.partial, 0, true) {
+		c.refusePartial(in, in.partial, c.noMemoryOutcome(in, in.partial, 0), true)
 	}
 }
 
 // growBuffer moves a message to a buffer with space for n more bytes, and reports false if there is no memory. It doubles the
 // capacity, within the message's limits, because append grows a long slice by only a quarter.
-func (c *reader) makeRoom(in *inLink, p *partial, n int, more bool) bool {
+func (c *connReader) growBuffer(in *inLink, p *partialDelivery, n int, more bool) bool {
 	need := len(p.buf) + n
 	first := p.buf == nil || c.joining.in == in
 	var pooled *bufpool.Buffer
 	var buf []byte
-	if first && (more || p.buf != nil) && need >= bufpool.Min && need <= gatherSize && c.parts < spacious && c.takesPart(p, gatherSize) {
-		pooled = bufpool.Get(gatherSize)
+	if first && (more || p.buf != nil) && need >= bufpool.Min && need <= pooledPartialSize && c.partialBytes < pooledPartialLimit && c.canChargePartial(p, pooledPartialSize) {
+		pooled = bufpool.Get(pooledPartialSize)
 		buf = pooled.B
 	} else {
 		size := 2 * cap(p.buf)
-		if p.most > 0 && !in.control {
-			size = int(min(int64(size), int64(p.most), c.r.partialLimit(p)))
+		if p.sizeLimit > 0 && !in.control {
+			size = int(min(int64(size), int64(p.sizeLimit), c.r.partialLimit(p)))
 		}
 		size = max(size, need)
 		if p.buf == nil {
 			size = 2*n + 64
 		}
-		if !in.control && !c.takesPart(p, size-p.kept) {
+		if !in.control && !c.canChargePartial(p, size-p.charged) {
 			return false
 		}
 		buf = make([]byte, 0, size)
@@ -111,7 +111,7 @@ func (c *reader) makeRoom(in *inLink, p *partial, n int, more bool) bool {
 	buf = appendPieces(buf, p.buf)
 	c.dropBuffer(p)
 	p.buf, p.pooled = buf, pooled
-	c.keepPart(p)
+	c.chargeBuffer(p)
 	return true
 }
 
@@ -127,28 +127,28 @@ func appendPieces(b, p []byte) []byte {
 }
 
 // chargeBuffer updates the peer's charge to the current capacity of p's buffer.
-func (c *reader) keepPart(p *partial) {
-	c.chargeParts(cap(p.buf) - p.kept)
-	p.kept = cap(p.buf)
+func (c *connReader) chargeBuffer(p *partialDelivery) {
+	c.chargePartialBytes(cap(p.buf) - p.charged)
+	p.charged = cap(p.buf)
 }
 
-func (c *reader) chargeParts(n int) {
-	c.parts += n
+func (c *connReader) chargePartialBytes(n int) {
+	c.partialBytes += n
 	c.account.Charge(n)
 }
 
 // canChargePartial reports whether the connection may hold n more bytes of incomplete messages.
-func (c *reader) takesPart(p *partial, n int) bool {
-	return c.account.Fits(n) && int64(c.parts+n) <= c.r.partialLimit(p)
+func (c *connReader) canChargePartial(p *partialDelivery, n int) bool {
+	return c.account.Fits(n) && int64(c.partialBytes+n) <= c.r.partialLimit(p)
 }
 
 // freePartial frees p's buffer and its charge.
-func (c *reader) freePart(p *partial) {
+func (c *connReader) freePartial(p *partialDelivery) {
 	c.dropBuffer(p)
-	c.keepPart(p)
+	c.chargeBuffer(p)
 }
 
-func (c *reader) dropBuffer(p *partial) {
+func (c *connReader) dropBuffer(p *partialDelivery) {
 	if p.in == c.joining.in {
 		c.joining.in = nil
 	}
@@ -158,37 +158,37 @@ func (c *reader) dropBuffer(p *partial) {
 
 // moveToMessage transfers a complete message's bytes to m, and keeps p for reuse. Unless m owns the bytes, they stay valid only
 // until releaseRetained or the end of the read.
-func (c *reader) handOver(p *partial, m *message) {
+func (c *connReader) moveToMessage(p *partialDelivery, m *message) {
 	*m = p.message(p.in)
 	switch {
 	case c.joining.in == p.in:
 		c.joining.in = nil
 	case p.pooled != nil:
-		c.b.gathered = append(c.b.gathered, gathered{p.pooled, p.kept})
+		c.b.retained = append(c.b.retained, retainedBuffer{p.pooled, p.charged})
 	default:
 		m.owned = true
-		c.chargeParts(-p.kept)
+		c.chargePartialBytes(-p.charged)
 	}
-	*p = partial{}
+	*p = partialDelivery{}
 	c.sparePartial = p
 }
 
 // releaseRetained frees the buffers of complete messages. They must have been routed, and the batch run.
-func (c *reader) releaseGathered() {
-	for _, g := range c.b.gathered {
-		c.chargeParts(-g.kept)
+func (c *connReader) releaseRetained() {
+	for _, g := range c.b.retained {
+		c.chargePartialBytes(-g.charged)
 		g.buffer.Release()
 	}
-	clear(c.b.gathered)
-	c.b.gathered = c.b.gathered[:0]
+	clear(c.b.retained)
+	c.b.retained = c.b.retained[:0]
 }
 
 // newPartial returns an empty partial.
-func (c *reader) newPartial() *partial {
+func (c *connReader) newPartial() *partialDelivery {
 	p := c.sparePartial
 	c.sparePartial = nil
 	if p == nil {
-		p = new(partial)
+		p = new(partialDelivery)
 	}
 	return p
 }

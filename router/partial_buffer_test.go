@@ -204,12 +204,12 @@ func TestPooledBuffersAreCharged(t *testing.T) {
 	x, message := s.start(&amqp.OutDelivery{}), plain(large+large)
 	x.more(message[:10000])
 	g.run()
-	if kept := s.p.c.account.Used.Load(); kept != gatherSize {
-		t.Errorf("the sender of half a message is charged %d bytes, want %d", kept, gatherSize)
+	if kept := s.p.c.account.Used.Load(); kept != pooledPartialSize {
+		t.Errorf("the sender of half a message is charged %d bytes, want %d", kept, pooledPartialSize)
 	}
 	x.last(message[10000:])
 	g.run()
-	if sender, receiver := s.p.c.account.Used.Load(), r.p.c.account.Used.Load(); sender != 0 || receiver != 32<<10+itemOctets {
+	if sender, receiver := s.p.c.account.Used.Load(), r.p.c.account.Used.Load(); sender != 0 || receiver != 32<<10+queuedOverhead {
 		t.Errorf("for a waiting message the sender is charged %d bytes, and the receiver %d", sender, receiver)
 	}
 }

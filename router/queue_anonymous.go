@@ -14,7 +14,7 @@ import (
 // directEnd.
 type anonymousRoute struct {
 	directEnd
-	target *entry
+	target *addressEntry
 	used   atomic.Uint32 // the reader's round in which it last chose the route
 	closed atomic.Bool
 	swept  uint32 // used plus one, as of the last sweep; owned by the core
@@ -35,9 +35,9 @@ const (
 )
 
 // cachedRoute returns the cached route of an anonymous link for an address as the client wrote it, or nil.
-func (c *reader) cachedRoute(in *inLink, to []byte) *anonymousRoute {
-	if version := c.r.core.queues.version.Load(); version != in.directory {
-		in.directory, in.addresses, in.routes = version, nil, nil
+func (c *connReader) cachedRoute(in *inLink, to []byte) *anonymousRoute {
+	if version := c.r.core.queues.version.Load(); version != in.directoryVersion {
+		in.directoryVersion, in.addresses, in.routes = version, nil, nil
 	}
 	route := in.routes[string(to)]
 	if route == nil {
@@ -51,11 +51,11 @@ func (c *reader) cachedRoute(in *inLink, to []byte) *anonymousRoute {
 }
 
 // findRoute returns the route to the queue of an address, or nil when the address has no queue with broker links.
-func (c *reader) findRoute(in *inLink, to []byte, key address.Key) (route *anonymousRoute) {
+func (c *connReader) findRoute(in *inLink, to []byte, key address.Key) (route *anonymousRoute) {
 	if d := &c.r.core.queues; !d.inUse.Load() || key.Class() != address.Mobile || !d.mayServe(key.Text()) {
 		return nil
 	}
-	c.r.call(func(r *core) { route = r.bindAnonymous(&in.link, key.Text(), c.round) })
+	c.r.callCore(func(r *core) { route = r.bindAnonymous(&in.link, key.Text(), c.round) })
 	if route != nil {
 		if in.routes == nil || len(in.routes) >= maxAnonymous {
 			in.routes = map[string]*anonymousRoute{}
@@ -82,18 +82,18 @@ func (r *core) bindAnonymous(l *link, name string, round uint32) *anonymousRoute
 		if s.byLink == nil {
 			s.byLink = map[*link]map[string]*queueBinding{}
 		}
-		put(s.byLink, l, name, b)
+		addToSet(s.byLink, l, name, b)
 		s.count++
-		b.review()
+		b.reconcile()
 		b.anonymous.target = b.entry
-		s.sweepLater(r)
+		s.scheduleSweep(r)
 	}
 	b.anonymous.used.Store(round)
 	return b.anonymous
 }
 
 func (s *anonymousBindings) remove(b *queueBinding) {
-	drop(s.byLink, b.near, b.name)
+	removeFromSet(s.byLink, b.client, b.name)
 	s.count--
 	if s.count == 0 && s.sweep != nil {
 		s.sweep.Stop()
@@ -101,7 +101,7 @@ func (s *anonymousBindings) remove(b *queueBinding) {
 	}
 }
 
-func (s *anonymousBindings) sweepLater(r *core) {
+func (s *anonymousBindings) scheduleSweep(r *core) {
 	if s.sweep != nil || s.count == 0 {
 		return
 	}
@@ -113,7 +113,7 @@ func (s *anonymousBindings) sweepLater(r *core) {
 				b.anonymous.swept = b.anonymous.used.Load() + 1 // never 0, the value before the first sweep
 			}
 		}
-		s.sweepLater(r)
+		s.scheduleSweep(r)
 	})
 }
 

@@ -18,17 +18,17 @@ import (
 //
 // The core owns bindings.
 type queueBinding struct {
-	r     *core
-	near  *link  // the client's link; for a relay, the link from the previous router
-	name  string // of the queue
-	entry *entry // held for the statistics of the address; nil for a relay of a control link
+	r      *core
+	client *link         // the client's link; for a relay, the link from the previous router
+	name   string        // of the queue
+	entry  *addressEntry // held for the statistics of the address; nil for a relay of a control link
 
-	asked  *amqp.Attach // nil once it has been answered
-	wishes *amqp.Source // a consumer's filter, distribution mode and default outcome; may be nil
+	pendingAttach *amqp.Attach // nil once it has been answered
+	sourceOptions *amqp.Source // a consumer's filter, distribution mode and default outcome; may be nil
 
 	links    []*brokerLink
 	retry    *Timer
-	pause    time.Duration // the most recent retry delay
+	backoff  time.Duration // the most recent retry delay
 	template bool          // a queue template has served the name
 	waypoint bool          // the link is bound to the address table
 	closed   bool
@@ -39,8 +39,8 @@ type queueBinding struct {
 
 // The range of the exponential backoff between attempts to attach a broker link.
 const (
-	firstRetry = 20 * time.Millisecond
-	lastRetry  = 2 * time.Second
+	minBrokerLinkBackoff = 20 * time.Millisecond
+	maxBrokerLinkBackoff = 2 * time.Second
 )
 
 // servesClients reports whether queues and transactions treat the peer as a client: it is neither a router nor an embedded broker.
@@ -55,7 +55,7 @@ func isQueueClient(l *link, a *amqp.Attach) bool {
 }
 
 // queueSourceOptions returns the fields of a source that a queue applies, or nil if none is set.
-func wishesOf(s *amqp.Source) *amqp.Source {
+func queueSourceOptions(s *amqp.Source) *amqp.Source {
 	if s.Filter.IsNull() && s.DistributionMode != "copy" && s.DefaultOutcome.IsNull() {
 		return nil
 	}
@@ -63,30 +63,30 @@ func wishesOf(s *amqp.Source) *amqp.Source {
 }
 
 func (r *core) newBinding(near *link, name string) *queueBinding {
-	b := &queueBinding{r: r, near: near, name: name}
-	put(r.queues.bindings, name, b, struct{}{})
+	b := &queueBinding{r: r, client: near, name: name}
+	addToSet(r.queues.bindings, name, b, struct{}{})
 	return b
 }
 
 // bindToQueue handles an attach to an address that is in the queue directory.
 func (r *core) bindToQueue(l *link, a *amqp.Attach, name string) {
 	b := r.newBinding(l, name)
-	l.binding, b.asked = b, a.Clone()
+	l.binding, b.pendingAttach = b, a.Clone()
 	l.conn.lock()
 	l.l.KeepCopies(routedCopies) // for the broker link and the attach
 	l.conn.unlock()
 	if l.out != nil {
-		b.wishes = wishesOf(queuelink.SourceInForce(b.asked.Source))
+		b.sourceOptions = queueSourceOptions(queuelink.SourceInForce(b.pendingAttach.Source))
 	} else if l.conn.remote.Load().tenant != "" { // RT E43
-		l.in.template = []byte(name)
+		l.in.targetAddress = []byte(name)
 	} else {
-		l.in.template = []byte(a.Target.Address.V)
+		l.in.targetAddress = []byte(a.Target.Address.V)
 	}
-	b.review()
+	b.reconcile()
 }
 
 // adoptLinks binds the links that attached to a name before it was known as a queue, and returns their number.
-func (d *directory) adopt(name string) (count int) {
+func (d *queueDirectory) adoptLinks(name string) (count int) {
 	if d.lookup(name) == nil {
 		return 0
 	}
@@ -108,32 +108,32 @@ func (d *directory) adopt(name string) (count int) {
 		count++
 		b := d.r.newBinding(l, name)
 		l.binding = b
-		if l.out != nil && l.out.wishes != nil {
-			b.wishes = l.out.wishes
-			if _, _, others := queuelink.SplitFilters(b.wishes.Filter); others {
+		if l.out != nil && l.out.requestedSource != nil {
+			b.sourceOptions = l.out.requestedSource
+			if _, _, others := queuelink.SplitFilters(b.sourceOptions.Filter); others {
 				b.fail(&amqp.Error{Condition: amqp.ErrCondNotImplemented, Description: fmt.Sprintf(
 					"%q has become a queue, which cannot apply this link's filter: only a selector is supported", name)})
 				continue
 			}
 		}
-		b.review()
+		b.reconcile()
 	}
 	return count
 }
 
-func (b *queueBinding) sends() bool { return b.near.in != nil }
+func (b *queueBinding) isSender() bool { return b.client.in != nil }
 
 // isSelective reports whether the link browses or has a selector, which the waypoint does not support.
-func (b *queueBinding) selective() bool {
-	if b.wishes == nil {
+func (b *queueBinding) isSelective() bool {
+	if b.sourceOptions == nil {
 		return false
 	}
-	_, selector, _ := queuelink.SplitFilters(b.wishes.Filter)
-	return selector != "" || b.wishes.DistributionMode == "copy"
+	_, selector, _ := queuelink.SplitFilters(b.sourceOptions.Filter)
+	return selector != "" || b.sourceOptions.DistributionMode == "copy"
 }
 
 // reconcile updates the binding to match the directory: it uses broker links or the waypoint, or fails the link.
-func (b *queueBinding) review() {
+func (b *queueBinding) reconcile() {
 	d := &b.r.queues
 	if b.closed {
 		return
@@ -148,14 +148,14 @@ func (b *queueBinding) review() {
 	switch {
 	case q != nil && !q.shared():
 		b.template = q.template
-		b.useBrokerLinks(d.hosts(q, b.sends()))
+		b.useBrokerLinks(d.onlineHosts(q, b.isSender()))
 	case b.anonymous != nil:
 		b.close()
 	case q == nil && b.template: // as with a link route, links that are attached stay (RT L4)
 		if len(b.links) == 0 {
 			b.fail(errNoRoute)
 		}
-	case !b.selective():
+	case !b.isSelective():
 		b.useWaypoint()
 	case q == nil:
 		b.fail(&amqp.Error{Condition: amqp.ErrCondResourceDeleted, Description: fmt.Sprintf("the queue %q was deleted", b.name)})
@@ -167,9 +167,9 @@ func (b *queueBinding) review() {
 }
 
 // holdEntry returns the address entry that has the link's statistics, and pins it in the table until releaseEntry.
-func (b *queueBinding) holdEntry() *entry {
-	phase, egress := b.r.phases(b.name)
-	if !b.sends() && !b.template {
+func (b *queueBinding) holdEntry() *addressEntry {
+	phase, egress := b.r.waypointPhases(b.name)
+	if !b.isSender() && !b.template {
 		phase = egress
 	}
 	key := address.MobileKey(phase, b.name)
@@ -181,7 +181,7 @@ func (b *queueBinding) holdEntry() *entry {
 		dist, priority = cfg.Distribution, int32(cfg.Priority)
 	}
 	b.releaseEntry()
-	b.entry = b.r.addressFor(key, dist, priority)
+	b.entry = b.r.ensureAddress(key, dist, priority)
 	b.entry.refs++
 	return b.entry
 }
@@ -209,18 +209,18 @@ func (b *queueBinding) useBrokerLinks(hosts []queuelink.Host) {
 	}
 	for _, host := range hosts {
 		if b.retry == nil && !b.closed && !slices.ContainsFunc(b.links, func(x *brokerLink) bool { return x.host == host }) {
-			b.attachBrokerLink(host, b.farAttach(host))
+			b.attachBrokerLink(host, b.brokerAttach(host))
 		}
 	}
 	if len(b.links) == 0 { // the client need not wait for a queue that is unavailable
-		b.answer(nil)
+		b.replyToAttach(nil)
 	}
 }
 
 // leaveWaypoint removes the link from the address table, so that its credit comes from broker links.
 func (b *queueBinding) leaveWaypoint() {
-	r, l := b.r, b.near
-	var a *entry // the address that management shows for the link
+	r, l := b.r, b.client
+	var a *addressEntry // the address that management shows for the link
 	if b.name != "" {
 		if held := b.holdEntry(); b.relay == "" {
 			a = held
@@ -231,18 +231,18 @@ func (b *queueBinding) leaveWaypoint() {
 		return
 	}
 	end := &directEnd{relay: b.relay != "", consumer: l.out != nil, entry: a}
-	if b.wishes != nil {
-		end.defaultOutcome = b.wishes.DefaultOutcome
+	if b.sourceOptions != nil {
+		end.defaultOutcome = b.sourceOptions.DefaultOutcome
 	}
-	var was *entry
-	r.locked(l.conn, func(s *sender, work *batch) {
+	var was *addressEntry
+	r.withConnLocked(l.conn, func(s *lockedConn, work *batch) {
 		l.direct = end
 		if in := l.in; in != nil {
 			was = in.addr.Swap(a)
 			if !s.leaving {
 				in.withheld, in.l.Draining = false, false
 			}
-			in.pending, in.l.Revocable = 0, true
+			in.pendingCredit, in.l.Revocable = 0, true
 			s.updateCredit(in)
 		} else {
 			was, l.out.addr = l.out.addr, a
@@ -256,9 +256,9 @@ func (b *queueBinding) leaveWaypoint() {
 	}
 	l.bound = false
 	if l.in != nil {
-		r.removeIn(was, l.in)
+		r.removeProducer(was, l.in)
 	} else {
-		r.removeOut(was, l.out)
+		r.removeConsumer(was, l.out)
 	}
 }
 
@@ -270,36 +270,36 @@ func (b *queueBinding) useWaypoint() {
 	for _, x := range slices.Clone(b.links) {
 		x.retire()
 	}
-	r, l := b.r, b.near
+	r, l := b.r, b.client
 	if l.bound { // it was adopted, and may be at the wrong phase
 		b.leaveWaypoint()
 	}
-	b.answer(nil)
+	b.replyToAttach(nil)
 	if b.closed {
 		return
 	}
 	a := b.holdEntry()
 	b.waypoint = true
 	s := l.conn.lock()
-	s.leaveDirect(l)
+	s.clearDirect(l)
 	switch in := l.in; {
 	case l.closed || s.leaving:
 		s.unlock()
 	case in != nil:
 		in.l.Allow(0, false)
-		in.advanced = 0
-		r.produce(s, in, a)
-		in.advanced = uint32(in.counts.Unsettled) // their credit is part of the new window
+		in.advancedCredit = 0
+		r.bindProducer(s, in, a)
+		in.advancedCredit = uint32(in.counts.Unsettled) // their credit is part of the new window
 		s.unlock()
-		r.usersChanged(a)
+		r.updateEdgeProxies(a)
 	default:
-		r.consume(s, l.out, a)
+		r.bindConsumer(s, l.out, a)
 	}
-	r.touch(l.conn)
+	r.scheduleFlush(l.conn)
 }
 
 // clearDirect removes the state that a client's link has while it uses broker links.
-func (c *sender) leaveDirect(l *link) {
+func (c *lockedConn) clearDirect(l *link) {
 	if d := l.direct; d != nil && d.consumer && d.entry != nil {
 		d.entry.directConsumers.Add(-1)
 	}
@@ -307,10 +307,10 @@ func (c *sender) leaveDirect(l *link) {
 }
 
 // brokerAttach returns the attach frame for a broker link to host.
-func (b *queueBinding) farAttach(host queuelink.Host) *amqp.Attach {
+func (b *queueBinding) brokerAttach(host queuelink.Host) *amqp.Attach {
 	where := amqp.Some(queuelink.Address{Host: host, Queue: b.name}.String())
-	user := queuelink.UserProperties(b.near.conn.quotaUser())
-	if b.sends() {
+	user := queuelink.UserProperties(b.client.conn.quotaUser())
+	if b.isSender() {
 		source := &amqp.Source{}
 		if b.anonymous != nil {
 			source.Capabilities = amqp.AppendValue(nil, []amqp.Symbol{queuelink.AnonymousSender})
@@ -318,8 +318,8 @@ func (b *queueBinding) farAttach(host queuelink.Host) *amqp.Attach {
 		return &amqp.Attach{Role: amqp.RoleSender, Source: source, Target: &amqp.Target{Address: where}, Properties: user}
 	}
 	source := &amqp.Source{}
-	if b.wishes != nil {
-		*source = *b.wishes
+	if b.sourceOptions != nil {
+		*source = *b.sourceOptions
 	}
 	source.Address = where
 	return &amqp.Attach{Role: amqp.RoleReceiver, Source: source, Target: &amqp.Target{}, Properties: user}
@@ -327,12 +327,12 @@ func (b *queueBinding) farAttach(host queuelink.Host) *amqp.Attach {
 
 // replyToAttach replies to the pending attach, if there is one. A relay passes on the termini of far, the reply that it has
 // received.
-func (b *queueBinding) answer(far *amqp.Attach) {
-	a, l, r := b.asked, b.near, b.r
+func (b *queueBinding) replyToAttach(far *amqp.Attach) {
+	a, l, r := b.pendingAttach, b.client, b.r
 	if a == nil {
 		return
 	}
-	reply := r.answer(a)
+	reply := r.attachReply(a)
 	switch {
 	case b.relay != "":
 		reply.Source, reply.Target, reply.Properties = far.Source, far.Target, far.Properties
@@ -345,22 +345,22 @@ func (b *queueBinding) answer(far *amqp.Attach) {
 	}
 	reply.MaxMessageSize.V = l.maxMessageSize()
 	fits := true
-	r.locked(l.conn, func(s *sender, work *batch) {
+	r.withConnLocked(l.conn, func(s *lockedConn, work *batch) {
 		if s.dead || l.l.Session.Ended() || l.closed {
 			return // the event for the link's end follows
 		}
 		if fits = l.l.TakesAnswer(reply); !fits {
 			return
 		}
-		b.asked = nil
+		b.pendingAttach = nil
 		l.l.Attach(reply)
-		s.name(l, a)
+		s.recordTermini(l, a)
 		l.up = true
 		s.refreshDirect(l, work)
 	})
 	if !fits {
-		b.fail(errOwnFrame)
-	} else if b.asked == nil {
+		b.fail(errReplyTooLarge)
+	} else if b.pendingAttach == nil {
 		r.logAttach(l, a)
 	}
 }
@@ -371,26 +371,26 @@ func (b *queueBinding) linkFailed(err *amqp.Error) {
 	case b.closed:
 	case b.relay != "":
 		b.fail(err)
-	case !b.outlasts(err) && b.anonymous != nil:
+	case !b.survives(err) && b.anonymous != nil:
 		b.close() // the next message tries again
-	case !b.outlasts(err):
+	case !b.survives(err):
 		b.fail(err)
 	case b.retry == nil:
-		b.pause = min(max(2*b.pause, firstRetry), lastRetry)
-		b.retry = (&Core{b.r}).After(b.pause, func() {
+		b.backoff = min(max(2*b.backoff, minBrokerLinkBackoff), maxBrokerLinkBackoff)
+		b.retry = (&Core{b.r}).After(b.backoff, func() {
 			b.retry = nil
-			b.review()
+			b.reconcile()
 		})
 		fallthrough
 	default:
 		if len(b.links) == 0 {
-			b.answer(nil)
+			b.replyToAttach(nil)
 		}
 	}
 }
 
 // survives reports whether the client's link stays attached when a broker link ends with err.
-func (b *queueBinding) outlasts(err *amqp.Error) bool {
+func (b *queueBinding) survives(err *amqp.Error) bool {
 	switch err.Condition {
 	case amqp.ErrCondResourceDeleted:
 		return !b.template // another attach would create the queue again
@@ -403,13 +403,13 @@ func (b *queueBinding) outlasts(err *amqp.Error) bool {
 
 // fail refuses or detaches the client's link.
 func (b *queueBinding) fail(err *amqp.Error) {
-	r, l, a := b.r, b.near, b.asked
-	b.asked = nil
-	r.locked(l.conn, func(s *sender, work *batch) {
+	r, l, a := b.r, b.client, b.pendingAttach
+	b.pendingAttach = nil
+	r.withConnLocked(l.conn, func(s *lockedConn, work *batch) {
 		switch {
 		case s.dead || l.l.Session.Ended():
 		case a != nil:
-			r.refuse(s, l, a, err)
+			r.sendRefusal(s, l, a, err)
 		case l.in != nil:
 			l.l.TellAnswer = true // the reader then ends a message that is in progress
 			l.l.Detach(true, err)
@@ -421,7 +421,7 @@ func (b *queueBinding) fail(err *amqp.Error) {
 	if a != nil && b.relay == "" {
 		r.noteRefused(l, a, err, "")
 	}
-	r.unbind(l, "Link detached", nil)
+	r.unbindLink(l, "Link detached", nil)
 }
 
 // close ends the binding, after the client's link has ended or an anonymous sender has stopped using it.
@@ -430,8 +430,8 @@ func (b *queueBinding) close() {
 		return
 	}
 	b.closed = true
-	r, l := b.r, b.near
-	drop(r.queues.bindings, b.name, b)
+	r, l := b.r, b.client
+	removeFromSet(r.queues.bindings, b.name, b)
 	if b.retry != nil {
 		b.retry.Stop()
 	}
@@ -442,10 +442,10 @@ func (b *queueBinding) close() {
 		b.anonymous.closed.Store(true)
 		l.conn.anonymous.remove(b)
 	} else {
-		r.locked(l.conn, func(s *sender, _ *batch) {
-			s.leaveDirect(l)
-			if b.asked != nil && !s.dead && !l.l.Session.Ended() { // our detach must follow an attach
-				r.refuse(s, l, b.asked, nil)
+		r.withConnLocked(l.conn, func(s *lockedConn, _ *batch) {
+			s.clearDirect(l)
+			if b.pendingAttach != nil && !s.dead && !l.l.Session.Ended() { // our detach must follow an attach
+				r.sendRefusal(s, l, b.pendingAttach, nil)
 			}
 		})
 	}
@@ -453,21 +453,21 @@ func (b *queueBinding) close() {
 }
 
 // withConnLocked calls f with a connection locked, then runs the work that f added to the batch.
-func (r *core) locked(c *Conn, f func(*sender, *batch)) {
+func (r *core) withConnLocked(c *Conn, f func(*lockedConn, *batch)) {
 	b := r.newBatch()
 	s := c.lock()
-	s.readyOut()
+	s.ensureOutputBuffer()
 	f(s, b)
 	s.unlock()
-	r.touch(c)
+	r.scheduleFlush(c)
 	b.run()
-	b.done()
+	b.release()
 }
 
 // relayToBroker extends a broker link that another router has attached by one hop towards its broker.
 func (r *core) relayToBroker(l *link, a *amqp.Attach, to queuelink.Address) {
 	b := r.newBinding(l, to.Queue)
-	l.binding, b.relay, b.asked = b, to.Host, a.Clone()
+	l.binding, b.relay, b.pendingAttach = b, to.Host, a.Clone()
 	if next := r.queues.route(to.Host); next == nil || next == l.conn {
 		b.fail(errNoRoute)
 		return
@@ -475,11 +475,11 @@ func (r *core) relayToBroker(l *link, a *amqp.Attach, to queuelink.Address) {
 	if l.in != nil {
 		l.in.depth, l.in.rights = amqp.DepthHeader, nil // the client's router has checked the message
 	} else {
-		b.wishes = wishesOf(b.asked.Source)
+		b.sourceOptions = queueSourceOptions(b.pendingAttach.Source)
 	}
 	if q := r.queues.lookup(to.Queue); q != nil {
 		b.template = q.template
 	}
 	b.leaveWaypoint()
-	b.attachBrokerLink(to.Host, &amqp.Attach{Role: a.Role, Source: b.asked.Source, Target: b.asked.Target, Properties: b.asked.Properties})
+	b.attachBrokerLink(to.Host, &amqp.Attach{Role: a.Role, Source: b.pendingAttach.Source, Target: b.pendingAttach.Target, Properties: b.pendingAttach.Properties})
 }

@@ -16,8 +16,8 @@ import (
 type brokerLink struct {
 	host  queuelink.Host
 	queue string
-	cost  int32  // of the route to the host
-	entry *entry // counts the deliveries; nil for a relayed control link
+	cost  int32         // of the route to the host
+	entry *addressEntry // counts the deliveries; nil for a relayed control link
 	in    *inLink
 	out   *outLink
 
@@ -48,28 +48,28 @@ func (b *queueBinding) attachBrokerLink(host queuelink.Host, a *amqp.Attach) {
 	r := b.r
 	to, cost := r.queues.routeAndCost(host)
 	x := &brokerLink{host: host, queue: b.name, cost: cost, entry: b.entry, binding: b}
-	link, err := r.attachToBroker(to, b.near.sess, a, x)
+	link, err := r.attachToBroker(to, b.client.sess, a, x)
 	if err != nil {
 		b.linkFailed(err)
 		return
 	}
-	x.link, x.in, x.out = link, cmp.Or(b.near.in, link.in), cmp.Or(b.near.out, link.out)
+	x.link, x.in, x.out = link, cmp.Or(b.client.in, link.in), cmp.Or(b.client.out, link.out)
 	b.links = append(b.links, x)
-	r.locked(to, func(*sender, *batch) {
-		link.far = x
+	r.withConnLocked(to, func(*lockedConn, *batch) {
+		link.brokerLink = x
 		link.direct = &directEnd{links: []*brokerLink{x}, relay: b.relay != "", anonymous: b.anonymous != nil}
 		if link.in != nil {
 			link.in.depth, link.in.rights, link.l.Revocable = amqp.DepthHeader, nil, true
 		}
 	})
-	b.updateNear()
+	b.publishLinks()
 }
 
 // attachToBroker attaches a router-owned link, in the session that is dedicated to the client's session near.
 func (r *core) attachToBroker(to *Conn, near *session, a *amqp.Attach, owner LinkOwner) (*Link, *amqp.Error) {
 	a.Name = brokerLinkPrefix + RandomName()
 	var chosen *session
-	link, err := (&Core{r}).attach(to, func(s *sender) (_ *session, err error) {
+	link, err := (&Core{r}).attachInSession(to, func(s *lockedConn) (_ *session, err error) {
 		chosen, err = s.brokerSession(near)
 		return chosen, err
 	}, a, owner)
@@ -88,14 +88,14 @@ func (r *core) attachToBroker(to *Conn, near *session, a *amqp.Attach, owner Lin
 // brokerSession returns the session for one more broker link of a client's session. Each client session gets its own, so that a
 // client which stops reading a large message blocks no other. Half of the channels are left to the peer; beyond that, clients share
 // a session.
-func (c *sender) brokerSession(near *session) (*session, error) {
+func (c *lockedConn) brokerSession(near *session) (*session, error) {
 	s := c.brokerSessions[near]
 	if s == nil || s.s.Ended() || !s.s.Room() {
 		if c.eng.FreeChannels() <= c.eng.Channels()/2 {
 			return c.classSession(RoutedSession)
 		}
 		var err error
-		if s, err = c.begin(); err != nil {
+		if s, err = c.beginSession(); err != nil {
 			return nil, err
 		}
 		if c.brokerSessions == nil {
@@ -109,7 +109,7 @@ func (c *sender) brokerSession(near *session) (*session, error) {
 
 // releaseSession undoes brokerSession, and ends a dedicated session after its last link.
 func (r *core) releaseSession(sess *session) {
-	r.locked(sess.conn, func(s *sender, _ *batch) {
+	r.withConnLocked(sess.conn, func(s *lockedConn, _ *batch) {
 		if sess.client == nil {
 			return
 		}
@@ -128,19 +128,19 @@ func (r *core) releaseSession(sess *session) {
 }
 
 // publishLinks gives the data plane the binding's current list of usable broker links.
-func (b *queueBinding) updateNear() {
+func (b *queueBinding) publishLinks() {
 	var usable []*brokerLink
 	for _, x := range b.links {
-		if x.up || b.sends() { // a sender's messages can wait in the link while it attaches
+		if x.up || b.isSender() { // a sender's messages can wait in the link while it attaches
 			usable = append(usable, x)
 		}
 	}
-	b.r.locked(b.near.conn, func(s *sender, work *batch) {
+	b.r.withConnLocked(b.client.conn, func(s *lockedConn, work *batch) {
 		if b.anonymous != nil {
 			b.anonymous.links = usable
-		} else if d := b.near.direct; d != nil {
+		} else if d := b.client.direct; d != nil {
 			d.links, d.attaching = usable, len(usable) < len(b.links)
-			s.refreshDirect(b.near, work)
+			s.refreshDirect(b.client, work)
 		}
 	})
 }
@@ -151,17 +151,17 @@ func (x *brokerLink) Attached(a *amqp.Attach) {
 		return // the detach with the reason follows
 	}
 	b := x.binding
-	x.up, b.pause = true, 0
-	b.r.locked(x.link.conn, func(s *sender, work *batch) {
+	x.up, b.backoff = true, 0
+	b.r.withConnLocked(x.link.conn, func(s *lockedConn, work *batch) {
 		x.link.up = !x.link.closed
-		s.name(x.link.link, a)
+		s.recordTermini(x.link.link, a)
 		s.refreshDirect(x.link.link, work)
 	})
 	if !x.retired {
-		b.updateNear()
-		b.answer(a)
+		b.publishLinks()
+		b.replyToAttach(a)
 	}
-	b.r.resumeCommits(b.near.conn)
+	b.r.resumeCommits(b.client.conn)
 }
 
 // Detached implements LinkOwner.
@@ -174,31 +174,31 @@ func (x *brokerLink) Lost(bool) { x.abandon(errLinkLost) }
 func (x *brokerLink) abandon(err *amqp.Error) {
 	b, retired := x.binding, x.retired
 	x.failure = err
-	x.takeOut()
+	x.stopNewDeliveries()
 	x.detach()
 	if !retired {
 		b.linkFailed(err)
 	}
-	b.r.resumeCommits(b.near.conn)
+	b.r.resumeCommits(b.client.conn)
 }
 
 // stopNewDeliveries marks the link as retired and removes it from its binding.
-func (x *brokerLink) takeOut() {
+func (x *brokerLink) stopNewDeliveries() {
 	if x.retired {
 		return
 	}
 	b := x.binding
 	x.retired = true
 	b.links = slices.DeleteFunc(b.links, func(y *brokerLink) bool { return y == x })
-	b.updateNear()
-	if !b.sends() {
-		b.r.locked(x.out.conn, func(_ *sender, work *batch) { x.publish(x.arrived, false, work) })
+	b.publishLinks()
+	if !b.isSender() {
+		b.r.withConnLocked(x.out.conn, func(_ *lockedConn, work *batch) { x.publishOffer(x.arrived, false, work) })
 	}
 }
 
 // retire detaches the link once its in-flight deliveries have arrived and, if the client is still attached, are settled.
 func (x *brokerLink) retire() {
-	x.takeOut()
+	x.stopNewDeliveries()
 	x.detachWhenIdle(time.Millisecond)
 }
 
@@ -214,8 +214,8 @@ func (x *brokerLink) detachWhenIdle(pause time.Duration) {
 
 // idle reports whether the link can be detached without losing a delivery or an outcome.
 func (x *brokerLink) idle() bool {
-	clientGone := x.binding.near.removed
-	if clientGone && !x.binding.sends() {
+	clientGone := x.binding.client.removed
+	if clientGone && !x.binding.isSender() {
 		return true
 	}
 	x.in.conn.lock()
@@ -223,7 +223,7 @@ func (x *brokerLink) idle() bool {
 	x.in.conn.unlock()
 	x.out.conn.lock()
 	defer x.out.conn.unlock()
-	if !x.binding.sends() {
+	if !x.binding.isSender() {
 		return unsettled == 0
 	}
 	return x.arrived == routed && x.out.queue.n == 0 && (clientGone || x.out.first == nil)

@@ -16,7 +16,7 @@ import (
 // records as mobile addresses, and copy them to and from their edge routers (queue_edge.go).
 //
 // The core owns the directory. Readers only ask whether a name is in it, for anonymous senders.
-type directory struct {
+type queueDirectory struct {
 	r       *core
 	records map[queuelink.Record]*recordState
 
@@ -31,27 +31,27 @@ type directory struct {
 	stale    map[queuelink.Host]*Timer // hosts with stale records, and when these are purged
 
 	// Pending work for the next call of reconcile.
-	changed    map[string]struct{}
-	changedAll bool
-	reviewDue  bool
+	changed      map[string]struct{}
+	changedAll   bool
+	reconcileDue bool
 }
 
 // A queueInfo holds the records of one queue name or template prefix.
 type queueInfo struct {
-	records  []queuelink.Record
-	template bool
-	suspect  *Timer // runs while an unexplained destination of the name waits to count as external
-	suspects bool   // externalTimer has expired
+	records       []queuelink.Record
+	template      bool
+	externalTimer *Timer // runs while an unexplained destination of the name waits to count as external
+	graceExpired  bool   // externalTimer has expired
 }
 
 // A recordState holds the origins from which the directory has a record.
 type recordState struct {
-	origins    []origin
+	origins    []recordOrigin
 	advertised bool // to the other interior routers
 }
 
 // A recordOrigin is one source of a record.
-type origin struct {
+type recordOrigin struct {
 	kind originKind
 	node *node
 	conn *Conn // to the edge router, or to the local broker that is online
@@ -77,7 +77,7 @@ const (
 	staleLifetime = 10 * time.Minute
 )
 
-func (d *directory) init(r *core) {
+func (d *queueDirectory) init(r *core) {
 	d.r, d.controls = r, map[*controlLink]struct{}{}
 	d.records, d.queues = map[queuelink.Record]*recordState{}, map[string]*queueInfo{}
 	d.bindings, d.stale, d.changed = map[string]map[*queueBinding]struct{}{}, map[queuelink.Host]*Timer{}, map[string]struct{}{}
@@ -87,13 +87,13 @@ func (d *directory) init(r *core) {
 // the queue.
 func (r *Router) AdvertiseQueue(broker, name string, kind queuelink.Kind) {
 	rec := queuelink.Record{Kind: kind, Host: queuelink.NewHost(r.opts.ID, broker), Name: address.Plain(name)}
-	r.call(func(r *core) {
+	r.callCore(func(r *core) {
 		if kind != 0 {
-			r.queues.set(rec, origin{}, true)
+			r.queues.setOrigin(rec, recordOrigin{}, true)
 		}
 		for _, rec.Kind = range []queuelink.Kind{queuelink.Live, queuelink.Draining, queuelink.Standby} {
 			if rec.Kind != kind {
-				r.queues.set(rec, origin{}, false)
+				r.queues.setOrigin(rec, recordOrigin{}, false)
 			}
 		}
 	})
@@ -102,17 +102,17 @@ func (r *Router) AdvertiseQueue(broker, name string, kind queuelink.Kind) {
 // AdvertiseTemplate advertises or withdraws a queue template of one of this router's brokers.
 func (r *Router) AdvertiseTemplate(broker, prefix string, has bool) {
 	rec := queuelink.Record{Kind: queuelink.Template, Host: queuelink.NewHost(r.opts.ID, broker), Name: queuelink.TemplatePrefix(prefix)}
-	r.call(func(r *core) { r.queues.set(rec, origin{}, has) })
+	r.callCore(func(r *core) { r.queues.setOrigin(rec, recordOrigin{}, has) })
 }
 
 // brokerChanged advertises or withdraws a local broker whose connection has opened or closed.
-func (d *directory) brokerChanged(c *Conn, open bool) {
-	d.set(queuelink.Record{Kind: queuelink.Online, Host: queuelink.NewHost(d.r.opts.ID, c.o.Broker)}, origin{conn: c}, open)
+func (d *queueDirectory) brokerChanged(c *Conn, open bool) {
+	d.setOrigin(queuelink.Record{Kind: queuelink.Online, Host: queuelink.NewHost(d.r.opts.ID, c.o.Broker)}, recordOrigin{conn: c}, open)
 }
 
 // learnAddress handles an address that another router advertises or withdraws, and reports whether it belongs to the directory.
 // Such an address stays out of the address table.
-func (d *directory) learn(key address.Key, n *node, has bool) bool {
+func (d *queueDirectory) learnAddress(key address.Key, n *node, has bool) bool {
 	if key.Class().LinkRoute() {
 		return queuelink.Reserved(key.Text()) // for routers without a directory
 	}
@@ -120,13 +120,13 @@ func (d *directory) learn(key address.Key, n *node, has bool) bool {
 		return false
 	}
 	if rec, ok := queuelink.ParseRecord(key.Text()); ok {
-		d.set(rec, origin{kind: originNode, node: n}, has)
+		d.setOrigin(rec, recordOrigin{kind: originNode, node: n}, has)
 	}
 	return true
 }
 
 // setOrigin adds or removes one origin of a record. A record exists as long as it has an origin.
-func (d *directory) set(rec queuelink.Record, from origin, has bool) {
+func (d *queueDirectory) setOrigin(rec queuelink.Record, from recordOrigin, has bool) {
 	s := d.records[rec]
 	if known := s != nil && slices.Contains(s.origins, from); known == has {
 		return
@@ -134,9 +134,9 @@ func (d *directory) set(rec queuelink.Record, from origin, has bool) {
 	if s == nil {
 		s = &recordState{}
 		d.records[rec] = s
-		d.index(rec, true)
+		d.indexRecord(rec, true)
 	}
-	s.origins = slices.DeleteFunc(s.origins, func(o origin) bool {
+	s.origins = slices.DeleteFunc(s.origins, func(o recordOrigin) bool {
 		return o == from || (has && o.kind == originStale && (!s.advertised || from.kind == originEdge))
 	})
 	if has {
@@ -144,7 +144,7 @@ func (d *directory) set(rec queuelink.Record, from origin, has bool) {
 	}
 	if len(s.origins) == 0 {
 		delete(d.records, rec)
-		d.index(rec, false)
+		d.indexRecord(rec, false)
 	}
 	d.inUse.Store(len(d.records) > 0)
 	d.advertise(rec, s)
@@ -152,16 +152,16 @@ func (d *directory) set(rec queuelink.Record, from origin, has bool) {
 }
 
 // originLost handles the loss of an origin. Its hosts go offline, and their queues become stale.
-func (d *directory) lose(from origin) {
+func (d *queueDirectory) originLost(from recordOrigin) {
 	for rec, s := range d.records {
 		if !slices.Contains(s.origins, from) {
 			continue
 		}
 		if rec.Kind != queuelink.Online && rec.Kind != queuelink.External && (len(s.origins) == 1 || from.kind == originEdge) {
-			d.set(rec, origin{kind: originStale}, true)
+			d.setOrigin(rec, recordOrigin{kind: originStale}, true)
 			d.purgeAfter(rec.Host, staleLifetime, false)
 		}
-		d.set(rec, from, false)
+		d.setOrigin(rec, from, false)
 	}
 	for host := range d.stale {
 		d.hostChanged(host)
@@ -169,7 +169,7 @@ func (d *directory) lose(from origin) {
 }
 
 // purgeAfter schedules the removal of a host's stale records. Without force, a timer that is running stays.
-func (d *directory) purgeAfter(host queuelink.Host, delay time.Duration, force bool) {
+func (d *queueDirectory) purgeAfter(host queuelink.Host, delay time.Duration, force bool) {
 	if t := d.stale[host]; t != nil {
 		if !force {
 			return
@@ -180,7 +180,7 @@ func (d *directory) purgeAfter(host queuelink.Host, delay time.Duration, force b
 }
 
 // purge removes the stale records of a host: all, or those that no link uses.
-func (d *directory) purge(host queuelink.Host, all bool) {
+func (d *queueDirectory) purge(host queuelink.Host, all bool) {
 	delete(d.stale, host)
 	used := map[*queueInfo]bool{}
 	for name := range d.bindings {
@@ -188,9 +188,9 @@ func (d *directory) purge(host queuelink.Host, all bool) {
 	}
 	for rec, s := range d.records {
 		switch {
-		case rec.Host != host || !slices.Contains(s.origins, origin{kind: originStale}):
+		case rec.Host != host || !slices.Contains(s.origins, recordOrigin{kind: originStale}):
 		case all || !used[d.infoOf(rec)]:
-			d.set(rec, origin{kind: originStale}, false)
+			d.setOrigin(rec, recordOrigin{kind: originStale}, false)
 		default:
 			d.purgeAfter(host, staleLifetime, false)
 		}
@@ -198,22 +198,22 @@ func (d *directory) purge(host queuelink.Host, all bool) {
 }
 
 // hostChanged shortens the life of a host's stale records to staleGrace once the host is reachable again.
-func (d *directory) hostChanged(host queuelink.Host) {
+func (d *queueDirectory) hostChanged(host queuelink.Host) {
 	if d.stale[host] != nil && d.route(host) != nil {
 		d.purgeAfter(host, staleGrace, true)
 	}
 }
 
-// reachChanged handles a router that has become reachable or unreachable.
-func (d *directory) reachChanged(n *node) {
+// reachabilityChanged handles a router that has become reachable or unreachable.
+func (d *queueDirectory) reachabilityChanged(n *node) {
 	for rec, s := range d.records {
-		if rec.Kind == queuelink.Online && slices.Contains(s.origins, origin{kind: originNode, node: n}) {
+		if rec.Kind == queuelink.Online && slices.Contains(s.origins, recordOrigin{kind: originNode, node: n}) {
 			d.recordChanged(rec)
 		}
 	}
 }
 
-func (d *directory) infoOf(rec queuelink.Record) *queueInfo {
+func (d *queueDirectory) infoOf(rec queuelink.Record) *queueInfo {
 	if rec.Kind == queuelink.Template {
 		q, _ := d.templates.Get(rec.Name)
 		return q
@@ -222,7 +222,7 @@ func (d *directory) infoOf(rec queuelink.Record) *queueInfo {
 }
 
 // indexRecord adds a record to the index by name, or removes it.
-func (d *directory) index(rec queuelink.Record, has bool) {
+func (d *queueDirectory) indexRecord(rec queuelink.Record, has bool) {
 	if rec.Kind == queuelink.Online {
 		return
 	}
@@ -250,8 +250,8 @@ func (d *directory) index(rec queuelink.Record, has bool) {
 }
 
 // advertise floods a record of this router or of one of its edge routers, or withdraws it.
-func (d *directory) advertise(rec queuelink.Record, s *recordState) {
-	own := slices.ContainsFunc(s.origins, func(o origin) bool {
+func (d *queueDirectory) advertise(rec queuelink.Record, s *recordState) {
+	own := slices.ContainsFunc(s.origins, func(o recordOrigin) bool {
 		return o.kind == originLocal || o.kind == originEdge || (o.kind == originStale && s.advertised)
 	})
 	if own == s.advertised {
@@ -269,17 +269,17 @@ func (d *directory) advertise(rec queuelink.Record, s *recordState) {
 	}
 	for key, dist := range keys {
 		if own {
-			d.r.step(linkstate.LocalAdded{Key: string(key), Treatment: treatmentOf(dist)})
+			d.r.stepLinkState(linkstate.LocalAdded{Key: string(key), Treatment: treatmentOf(dist)})
 		} else {
-			d.r.step(linkstate.LocalRemoved{Key: string(key)})
+			d.r.stepLinkState(linkstate.LocalRemoved{Key: string(key)})
 		}
 	}
 }
 
 // recordChanged notifies the edge routers of a changed record and schedules the reconciliation of the affected links.
-func (d *directory) recordChanged(rec queuelink.Record) {
+func (d *queueDirectory) recordChanged(rec queuelink.Record) {
 	d.version.Add(1)
-	d.r.tellEdges(rec)
+	d.r.notifyEdgesOfRecord(rec)
 	switch rec.Kind {
 	case queuelink.Online:
 		d.hostChanged(rec.Host)
@@ -289,20 +289,20 @@ func (d *directory) recordChanged(rec queuelink.Record) {
 	default:
 		d.changed[rec.Name] = struct{}{}
 	}
-	d.scheduleReview()
+	d.scheduleReconcile()
 }
 
-func (d *directory) scheduleReview() {
-	if !d.reviewDue {
-		d.reviewDue = true
-		d.r.post(event{kind: eventCall, call: func(*core) { d.review() }})
+func (d *queueDirectory) scheduleReconcile() {
+	if !d.reconcileDue {
+		d.reconcileDue = true
+		d.r.postEvent(event{kind: eventCall, call: func(*core) { d.reconcile() }})
 	}
 }
 
 // reconcile updates the clients' links to match the directory.
-func (d *directory) review() {
+func (d *queueDirectory) reconcile() {
 	names, all := d.changed, d.changedAll
-	d.changed, d.changedAll, d.reviewDue = map[string]struct{}{}, false, false
+	d.changed, d.changedAll, d.reconcileDue = map[string]struct{}{}, false, false
 	for name := range names {
 		d.checkExternal(name)
 	}
@@ -323,26 +323,26 @@ func (d *directory) review() {
 			}
 		}
 	}
-	d.reviewNames(slices.Collect(maps.Keys(names)))
+	d.reconcileNames(slices.Collect(maps.Keys(names)))
 }
 
 // reconcileNames reconciles a limited number of names per event, so that it does not block the core.
-func (d *directory) reviewNames(names []string) {
-	for work := 0; len(names) > 0 && work < straysAtOnce; names = names[1:] {
+func (d *queueDirectory) reconcileNames(names []string) {
+	for work := 0; len(names) > 0 && work < linksPerTurn; names = names[1:] {
 		for b := range d.bindings[names[0]] {
-			b.review()
+			b.reconcile()
 			work++
 		}
-		work += 1 + d.adopt(names[0])
+		work += 1 + d.adoptLinks(names[0])
 	}
 	if len(names) > 0 {
-		d.r.post(event{kind: eventCall, call: func(*core) { d.reviewNames(names) }})
+		d.r.postEvent(event{kind: eventCall, call: func(*core) { d.reconcileNames(names) }})
 	}
 }
 
 // lookup returns the queue or template that serves a name, or nil. A router whose configuration makes the address
 // unavailable keeps its clients from the queue.
-func (d *directory) lookup(name string) *queueInfo {
+func (d *queueDirectory) lookup(name string) *queueInfo {
 	q := d.queues[name]
 	if q == nil || !q.hosted() {
 		q, _ = d.templates.Match(name)
@@ -357,7 +357,7 @@ func (d *directory) lookup(name string) *queueInfo {
 }
 
 // mayServe is lookup for readers. It may report true for a name that the core then does not serve.
-func (d *directory) mayServe(name string) bool {
+func (d *queueDirectory) mayServe(name string) bool {
 	d.mu.RLock()
 	defer d.mu.RUnlock()
 	_, templated := d.templates.Match(name)
@@ -375,7 +375,7 @@ func (q *queueInfo) shared() bool {
 }
 
 // onlineHosts returns the reachable hosts to which a sender or a receiver of the queue must be connected.
-func (d *directory) hosts(q *queueInfo, sender bool) (hosts []queuelink.Host) {
+func (d *queueDirectory) onlineHosts(q *queueInfo, sender bool) (hosts []queuelink.Host) {
 	for _, rec := range q.records {
 		usable := rec.Kind == queuelink.Live || rec.Kind == queuelink.Template || (rec.Kind == queuelink.Draining && !sender)
 		if usable && d.route(rec.Host) != nil && !slices.Contains(hosts, rec.Host) {
@@ -386,12 +386,12 @@ func (d *directory) hosts(q *queueInfo, sender bool) (hosts []queuelink.Host) {
 }
 
 // route returns the connection that leads to a host, or nil when the host is offline or unreachable.
-func (d *directory) route(host queuelink.Host) *Conn {
+func (d *queueDirectory) route(host queuelink.Host) *Conn {
 	c, _ := d.routeAndCost(host)
 	return c
 }
 
-func (d *directory) routeAndCost(host queuelink.Host) (best *Conn, cost int32) {
+func (d *queueDirectory) routeAndCost(host queuelink.Host) (best *Conn, cost int32) {
 	s := d.records[queuelink.Record{Kind: queuelink.Online, Host: host}]
 	if s == nil {
 		return nil, 0

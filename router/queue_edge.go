@@ -24,10 +24,10 @@ const (
 
 // pendingRecords is the set of records whose state has not yet been sent to a peer. A record that changes twice is sent once, so
 // the set is bounded by the directory.
-type dueRecords map[queuelink.Record]struct{}
+type pendingRecords map[queuelink.Record]struct{}
 
 // takeUpdate removes up to one message's worth of records, and returns them with the message body that reports their state.
-func (due dueRecords) take(has func(queuelink.Record) bool) (taken []queuelink.Record, body amqp.List) {
+func (due pendingRecords) takeUpdate(has func(queuelink.Record) bool) (taken []queuelink.Record, body amqp.List) {
 	added, removed, size := amqp.List{}, amqp.List{}, 0
 	for rec := range due {
 		delete(due, rec)
@@ -47,7 +47,7 @@ func (due dueRecords) take(has func(queuelink.Record) bool) (taken []queuelink.R
 }
 
 // applyUpdate applies the body of a message with directory changes. It ignores any other body.
-func (d *directory) applyUpdate(body any, from origin) {
+func (d *queueDirectory) applyUpdate(body any, from recordOrigin) {
 	lists, _ := body.(amqp.List)
 	for i, list := range lists[:min(len(lists), 2)] {
 		texts, _ := list.(amqp.List)
@@ -62,10 +62,10 @@ func (d *directory) applyUpdate(body any, from origin) {
 				c := from.conn
 				d.r.NoteFailure(Failure{
 					What: LinkRefused, Reason: "an edge router may host only queues that are among the sources of " + c.remote.Load().rights.Group,
-					Where: c.where(), ConnectionID: c.o.ID, Host: c.o.Host, Container: c.ContainerID(), User: c.o.User, Address: rec.Name,
+					Where: c.configuredHostPort(), ConnectionID: c.o.ID, Host: c.o.Host, Container: c.ContainerID(), User: c.o.User, Address: rec.Name,
 				})
 			default:
-				d.set(rec, from, i == 0)
+				d.setOrigin(rec, from, i == 0)
 			}
 		}
 	}
@@ -88,22 +88,22 @@ func (c *Conn) mayHost(rec queuelink.Record) bool {
 
 // offerDirectory starts to copy the directory to an edge router that has asked for it.
 func (r *core) offerDirectory(c *Conn) {
-	c.told.records = dueRecords{}
+	c.reportedToEdge.records = pendingRecords{}
 	for rec := range r.queues.records {
-		c.told.records[rec] = struct{}{}
+		c.reportedToEdge.records[rec] = struct{}{}
 	}
 }
 
 // notifyEdgesOfRecord schedules a record to be sent to the edge routers of this interior router.
-func (r *core) tellEdges(rec queuelink.Record) {
+func (r *core) notifyEdgesOfRecord(rec queuelink.Record) {
 	if r.edge != nil {
 		return
 	}
 	for c := range r.open.routers {
-		if t := &c.told; t.records != nil {
+		if t := &c.reportedToEdge; t.records != nil {
 			t.records[rec] = struct{}{}
 			if len(t.records) == 1 {
-				r.post(event{kind: eventCall, call: func(r *core) { r.tell(t) }})
+				r.postEvent(event{kind: eventCall, call: func(r *core) { r.sendTrackingUpdates(t) }})
 			}
 		}
 	}
@@ -111,18 +111,18 @@ func (r *core) tellEdges(rec queuelink.Record) {
 
 // sendRecordsToEdge sends an edge router its pending records, in at most free messages, and returns how many more messages may be
 // sent.
-func (r *core) tellRecords(t *tracking, free int, b *batch) int {
+func (r *core) sendRecordsToEdge(t *edgeTracker, free int, b *batch) int {
 	visible := func(rec queuelink.Record) bool {
 		s := r.queues.records[rec]
-		return s != nil && slices.ContainsFunc(s.origins, func(o origin) bool {
-			return o.conn != t.out.conn && !(rec.Kind == queuelink.Online && o.node != nil && o.node.lost())
+		return s != nil && slices.ContainsFunc(s.origins, func(o recordOrigin) bool {
+			return o.conn != t.out.conn && !(rec.Kind == queuelink.Online && o.node != nil && o.node.unreachable())
 		})
 	}
 	for ; free > 0 && len(t.records) > 0; free-- {
-		_, body := t.records.take(visible)
-		b.speak(t.out, (&amqp.Message{BodyKind: amqp.BodyValue, Body: body}).Append(nil))
+		_, body := t.records.takeUpdate(visible)
+		b.sendOwn(t.out, (&amqp.Message{BodyKind: amqp.BodyValue, Body: body}).Append(nil))
 		if len(t.records) == 0 {
-			t.records = dueRecords{} // a map keeps the space of its largest size
+			t.records = pendingRecords{} // a map keeps the space of its largest size
 		}
 	}
 	return free
@@ -131,21 +131,21 @@ func (r *core) tellRecords(t *tracking, free int, b *batch) int {
 // receiveRecords handles a request on the lookup link if it carries an edge router's records, and reports whether it did.
 func (r *core) receiveRecords(q *Request) bool {
 	m, err := amqp.DecodeMessage(q.Message)
-	if err != nil || m.Properties == nil || number(m, "opcode") != directoryOpcode {
+	if err != nil || m.Properties == nil || intProperty(m, "opcode") != directoryOpcode {
 		return false
 	}
 	if c := r.open.all[q.Connection]; c != nil {
-		r.queues.applyUpdate(m.Body, origin{kind: originEdge, conn: c})
+		r.queues.applyUpdate(m.Body, recordOrigin{kind: originEdge, conn: c})
 	}
-	reply := lookup{replyTo: m.Properties.ReplyTo.V, id: m.Properties.CorrelationID}
-	r.Send(reply.replyTo, reply.answer(true, true))
+	reply := lookupRequest{replyTo: m.Properties.ReplyTo.V, id: m.Properties.CorrelationID}
+	r.Send(reply.replyTo, reply.encodeReply(true, true))
 	q.Settle(amqp.StateAccepted)
 	return true
 }
 
 // edgeDirectory is an edge router's state for reporting its records on its active connection.
 type edgeDirectory struct {
-	due     dueRecords // nil when the interior router has no directory
+	pending pendingRecords // nil when the interior router has no directory
 	sending bool
 }
 
@@ -158,7 +158,7 @@ func (e *edge) startDirectory(a *amqp.Attach) {
 		}
 		return
 	}
-	e.directory = &edgeDirectory{due: dueRecords{}}
+	e.directory = &edgeDirectory{pending: pendingRecords{}}
 	for rec, s := range d.records {
 		if s.advertised {
 			e.recordChanged(rec)
@@ -172,34 +172,34 @@ func (e *edge) recordChanged(rec queuelink.Record) {
 	if x == nil {
 		return
 	}
-	x.due[rec] = struct{}{}
+	x.pending[rec] = struct{}{}
 	if !x.sending {
 		x.sending = true
-		e.r.post(event{kind: eventCall, call: func(*core) { e.sendRecords(x) }})
+		e.r.postEvent(event{kind: eventCall, call: func(*core) { e.sendRecords(x) }})
 	}
 }
 
 // sendRecords sends the pending records, one request at a time so that they take effect in order.
 func (e *edge) sendRecords(x *edgeDirectory) {
-	x.sending = e.directory == x && len(x.due) > 0
+	x.sending = e.directory == x && len(x.pending) > 0
 	if !x.sending {
 		return
 	}
-	taken, body := x.due.take(func(rec queuelink.Record) bool {
+	taken, body := x.pending.takeUpdate(func(rec queuelink.Record) bool {
 		s := e.r.queues.records[rec]
 		return s != nil && s.advertised
 	})
-	e.asks.call(&call{limit: routeLimit, ask: func(replyTo, id string) []byte {
+	e.lookups.call(&rpcCall{timeout: routeRequestTimeout, encode: func(replyTo, id string) []byte {
 		m := amqp.Message{
 			Properties:            &amqp.Properties{ReplyTo: amqp.Some(replyTo), CorrelationID: id},
 			ApplicationProperties: amqp.Map{{Key: "version", Value: uint32(lookupVersion)}, {Key: "opcode", Value: uint32(directoryOpcode)}},
 			BodyKind:              amqp.BodyValue, Body: body,
 		}
 		return m.Append(nil)
-	}, answer: func(m *amqp.Message) {
+	}, onReply: func(m *amqp.Message) {
 		if m == nil {
 			for _, rec := range taken {
-				x.due[rec] = struct{}{}
+				x.pending[rec] = struct{}{}
 			}
 		}
 		e.sendRecords(x)

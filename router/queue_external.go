@@ -13,10 +13,10 @@ import (
 
 // externalGrace is how long an unexplained consumer of a queue's ingress address must stay before it counts as external. Clients
 // that attached before the queue existed look the same until their routers have moved them.
-const suspectFor = 2 * time.Second
+const externalGrace = 2 * time.Second
 
 // waypointPhases returns the phase digits of a queue's waypoint.
-func (r *core) phases(name string) (ingress, egress byte) {
+func (r *core) waypointPhases(name string) (ingress, egress byte) {
 	if cfg := r.configFor(name); cfg != nil && cfg.IngressPhase != cfg.EgressPhase {
 		return '0' + byte(cfg.IngressPhase), '0' + byte(cfg.EgressPhase)
 	}
@@ -32,62 +32,62 @@ const (
 // delaysWaypoint reports whether a queue's waypoint must wait before it feeds an egress address that has just gained its first
 // consumer. A router that is joining may offer a browser there, or a consumer with a selector, which it is about to move to the
 // queue. The waypoint would consume messages for them.
-func (d *directory) delaysWaypoint(a *entry) bool {
+func (d *queueDirectory) delaysWaypoint(a *addressEntry) bool {
 	if len(d.queues) == 0 || a.key.Class() != address.Mobile {
 		return false
 	}
 	q := d.queues[a.key.Text()]
-	if _, egress := d.r.phases(a.key.Text()); q == nil || q.shared() || a.key[1] != egress {
+	if _, egress := d.r.waypointPhases(a.key.Text()); q == nil || q.shared() || a.key[1] != egress {
 		return false
 	}
 	since := d.r.now() - joiningFor
 	return slices.ContainsFunc(a.remotes, func(n *node) bool { return n.reachedAt > since }) ||
-		slices.ContainsFunc(a.outs.appendTo(nil), func(out *outLink) bool { return out.conn.o.Role == RoleEdge && out.conn.born > since })
+		slices.ContainsFunc(a.outs.appendTo(nil), func(out *outLink) bool { return out.conn.o.Role == RoleEdge && out.conn.createdAt > since })
 }
 
 // destinationsChanged schedules a check when the entry is the ingress address of a queue.
-func (d *directory) destinationsChanged(a *entry) {
+func (d *queueDirectory) destinationsChanged(a *addressEntry) {
 	if len(d.queues) == 0 || a.key.Class() != address.Mobile || d.queues[a.key.Text()] == nil {
 		return
 	}
-	if ingress, _ := d.r.phases(a.key.Text()); a.key[1] == ingress {
+	if ingress, _ := d.r.waypointPhases(a.key.Text()); a.key[1] == ingress {
 		d.changed[a.key.Text()] = struct{}{}
-		d.scheduleReview()
+		d.scheduleReconcile()
 	}
 }
 
 // checkExternal keeps this router's External record of a name up to date.
-func (d *directory) checkExternal(name string) {
+func (d *queueDirectory) checkExternal(name string) {
 	q := d.queues[name]
 	if q == nil {
 		return
 	}
 	var certain, local, remote bool
-	ingress, _ := d.r.phases(name)
+	ingress, _ := d.r.waypointPhases(name)
 	if a := d.r.table[address.MobileKey(ingress, name)]; a != nil && q.hosted() {
 		certain, local, remote = d.otherDestinations(q, a)
 	}
 	switch {
 	case !local && !remote:
-		if q.suspect != nil {
-			q.suspect.Stop()
+		if q.externalTimer != nil {
+			q.externalTimer.Stop()
 		}
-		q.suspect, q.suspects = nil, false
-	case q.suspect == nil:
-		q.suspect = (&Core{d.r}).After(suspectFor, func() {
-			q.suspects = true
+		q.externalTimer, q.graceExpired = nil, false
+	case q.externalTimer == nil:
+		q.externalTimer = (&Core{d.r}).After(externalGrace, func() {
+			q.graceExpired = true
 			d.checkExternal(name)
 		})
 	}
 	rec := queuelink.Record{Kind: queuelink.External, Name: name}
-	d.set(rec, origin{}, certain || (local && q.suspects))
-	d.set(rec, origin{kind: originInferred}, remote && q.suspects)
+	d.setOrigin(rec, recordOrigin{}, certain || (local && q.graceExpired))
+	d.setOrigin(rec, recordOrigin{kind: originInferred}, remote && q.graceExpired)
 }
 
 // otherDestinations looks for destinations of a queue's ingress address that are not its embedded shards: configured
 // ones, which are certain, and unexplained ones here and at other routers.
-func (d *directory) otherDestinations(q *queueInfo, a *entry) (certain, local, remote bool) {
-	hosts := func(from origin) bool {
+func (d *queueDirectory) otherDestinations(q *queueInfo, a *addressEntry) (certain, local, remote bool) {
+	hosts := func(from recordOrigin) bool {
 		return slices.ContainsFunc(q.records, func(rec queuelink.Record) bool {
 			return rec.Kind != queuelink.External && slices.Contains(d.records[rec].origins, from)
 		})
@@ -99,14 +99,14 @@ func (d *directory) otherDestinations(q *queueInfo, a *entry) (certain, local, r
 		switch {
 		case out.waypoint || out.adoptable:
 		case out.conn.o.Role == RoleEdge:
-			local = local || (d.r.edge == nil && !hosts(origin{kind: originEdge, conn: out.conn}))
+			local = local || (d.r.edge == nil && !hosts(recordOrigin{kind: originEdge, conn: out.conn}))
 		case out.own != nil:
 			certain = true
 		default:
 			local = true
 		}
 	}
-	remote = slices.ContainsFunc(a.remotes, func(n *node) bool { return !n.lost() && !hosts(origin{kind: originNode, node: n}) })
+	remote = slices.ContainsFunc(a.remotes, func(n *node) bool { return !n.unreachable() && !hosts(recordOrigin{kind: originNode, node: n}) })
 	return certain, local, remote
 }
 
@@ -118,7 +118,7 @@ type TemplateRouting interface {
 }
 
 // onlyTemplateRoute reports whether the best link route for a name is that of a queue template.
-func (d *directory) onlyTemplateRoute(sends bool, name string) bool {
+func (d *queueDirectory) onlyTemplateRoute(sends bool, name string) bool {
 	routing, ok := d.r.routing.(TemplateRouting)
 	if !ok || d.templates.Len() == 0 {
 		return false

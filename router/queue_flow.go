@@ -13,7 +13,7 @@ type directEnd struct {
 	links     []*brokerLink // a broker link has itself here
 	attaching bool          // more broker links are about to join
 	next      int           // rotates among shards of equal load
-	entry     *entry        // of a client's link
+	entry     *addressEntry // of a client's link
 
 	consumer  bool // the link delivers from a queue towards a client
 	relay     bool // the client is at another router
@@ -35,42 +35,42 @@ const (
 )
 
 // publishOffer sets the limit and the drain flag, and notifies the incoming link if they changed.
-func (x *brokerLink) publish(limit uint32, drain bool, b *batch) {
+func (x *brokerLink) publishOffer(limit uint32, drain bool, b *batch) {
 	offer := uint64(limit)
 	if drain {
 		offer |= offerDrain
 	}
 	if x.offer.Swap(offer) != offer {
-		b.word(x.in.conn, linkWord{kind: wordOffer, in: x.in})
+		b.addLinkEvent(x.in.conn, routedLinkEvent{kind: linkEventOffer, in: x.in})
 	}
 }
 
 // availableCredit returns the offered credit that the incoming link has not used yet.
-func (x *brokerLink) available() uint32 {
+func (x *brokerLink) availableCredit() uint32 {
 	return uint32(max(int32(uint32(x.offer.Load())-x.routed), 0))
 }
 
 // refreshDirect passes credit on after a link, or the set of its broker links, has changed.
-func (c *sender) refreshDirect(l *link, b *batch) {
+func (c *lockedConn) refreshDirect(l *link, b *batch) {
 	switch {
 	case l.direct == nil || l.closed || !l.up:
 	case l.in != nil:
 		c.updateCredit(l.in)
 	default:
 		l.direct.renew = true
-		c.drain(l.out, b)
+		c.sendQueued(l.out, b)
 	}
 }
 
 // offerCredit offers the credit that an outgoing link's queue does not need to the links that feed it. Each shard gets all of it,
 // so that a consumer never waits at an empty shard; returnUnsent gives the surplus back.
-func (c *sender) offerCredit(out *outLink, b *batch) {
+func (c *lockedConn) offerCredit(out *outLink, b *batch) {
 	d := out.direct
 	if d.anonymous {
 		return
 	}
 	if d.consumer || d.relay { // a client's own window is small enough, and some clients mishandle revoked credit
-		choked := out.octets > routedHigh || (d.choked && out.octets > routedLow)
+		choked := out.queuedBytes > routedHighWater || (d.choked && out.queuedBytes > routedLowWater)
 		d.renew = d.renew || (d.choked && !choked)
 		d.choked = choked
 	}
@@ -88,7 +88,7 @@ func (c *sender) offerCredit(out *outLink, b *batch) {
 		if was := uint32(x.offer.Load()); drain && !d.renew && amqp.Serial(was).Before(amqp.Serial(limit)) {
 			limit = was // a shard that has drained its share gets no more
 		}
-		x.publish(limit, drain, b)
+		x.publishOffer(limit, drain, b)
 	}
 	d.renew = false
 }
@@ -104,46 +104,46 @@ func (d *directEnd) exhausted() bool {
 }
 
 // updateCredit sets the credit of an incoming link to exactly the credit on offer.
-func (c *sender) updateCredit(in *inLink) {
+func (c *lockedConn) updateCredit(in *inLink) {
 	if in.closed || in.withheld {
 		return
 	}
 	var credit uint32
 	for _, x := range in.direct.links {
-		credit = min(credit+x.available(), maxOffer)
+		credit = min(credit+x.availableCredit(), maxOffer)
 	}
-	if in.far == nil && !in.direct.relay && in.capacity < brokerWindow { // the listener's linkCapacity
+	if in.brokerLink == nil && !in.direct.relay && in.capacity < brokerWindow { // the listener's linkCapacity
 		credit = min(credit, in.capacity-uint32(min(in.counts.Unsettled, uint64(in.capacity))))
 	}
 	if !in.up {
 		credit = 0
 	}
 	in.l.SetLimit(amqp.Serial(in.skipped.Load() + uint32(in.counts.Deliveries) + credit))
-	if x := in.far; x != nil {
+	if x := in.brokerLink; x != nil {
 		if drain := x.offer.Load()&offerDrain != 0 && in.up; drain != in.l.Draining {
 			in.l.Draining = drain
 			in.l.FlowDue()
 		}
 	}
 	if credit > 0 {
-		in.zeroAt, in.blocked = 0, false
-	} else if in.zeroAt == 0 {
-		in.zeroAt = c.r.now()
+		in.noCreditSince, in.blocked = 0, false
+	} else if in.noCreditSince == 0 {
+		in.noCreditSince = c.r.now()
 	}
 }
 
 // senderDrained reports to the outgoing link that a broker has drained n credit.
-func (c *sender) senderDrained(in *inLink, n uint32, b *batch) {
-	if x := in.far; x != nil {
+func (c *lockedConn) senderDrained(in *inLink, n uint32, b *batch) {
+	if x := in.brokerLink; x != nil {
 		x.routed += n
-		b.word(x.out.conn, linkWord{kind: wordOfferDrained, via: x, n: n})
+		b.addLinkEvent(x.out.conn, routedLinkEvent{kind: linkEventOfferDrained, via: x, n: n})
 	}
 	c.updateCredit(in)
 }
 
 // applyOfferEvent handles an event from the other end of a broker link: a new offer, or drained credit.
-func (c *sender) directSays(w *linkWord, b *batch) {
-	if w.kind == wordOffer {
+func (c *lockedConn) applyOfferEvent(w *routedLinkEvent, b *batch) {
+	if w.kind == linkEventOffer {
 		if w.in.direct != nil {
 			c.updateCredit(w.in)
 		}
@@ -151,20 +151,20 @@ func (c *sender) directSays(w *linkWord, b *batch) {
 	}
 	w.via.arrived += w.n
 	if out := w.via.out; out.direct != nil && out.up && !out.closed {
-		c.drain(out, b)
+		c.sendQueued(out, b)
 	}
 }
 
 // afterDirectTransmit updates the offers after a delivery has come through a broker link. That is needed only with several shards
 // or a pending drain.
-func (c *sender) arrivedDirect(out *outLink, b *batch) {
-	if d := out.direct; d != nil && out.up && !out.closed && (len(d.links) > 1 || (out.l.Drain && !out.drained)) {
-		c.drain(out, b)
+func (c *lockedConn) afterDirectTransmit(out *outLink, b *batch) {
+	if d := out.direct; d != nil && out.up && !out.closed && (len(d.links) > 1 || (out.l.Drain && !out.drainAnswered)) {
+		c.sendQueued(out, b)
 	}
 }
 
 // assignBrokerLink chooses the broker link of a message, and enlists the message in its transaction.
-func (c *sender) steer(m *message, b *batch) {
+func (c *lockedConn) assignBrokerLink(m *message, b *batch) {
 	d := m.in.direct
 	if m.route != nil {
 		d = &m.route.directEnd
@@ -176,7 +176,7 @@ func (c *sender) steer(m *message, b *batch) {
 	if d != nil {
 		m.fwd = noForwarding
 		if m.refusal == nil {
-			m.via = d.choose(t)
+			m.via = d.chooseLink(t)
 		}
 	}
 	if t != nil {
@@ -189,7 +189,7 @@ func (c *sender) steer(m *message, b *batch) {
 
 // chooseLink returns the broker link for the next message, or nil. A transaction stays with its broker. Other messages are balanced
 // over the shards by load and cost, as on a balanced address (RT F22).
-func (d *directEnd) choose(t *transaction) (best *brokerLink) {
+func (d *directEnd) chooseLink(t *transaction) (best *brokerLink) {
 	if len(d.links) == 1 {
 		return d.links[0]
 	}
@@ -205,7 +205,7 @@ func (d *directEnd) choose(t *transaction) (best *brokerLink) {
 			load <<= 20
 		}
 		load += int64(x.out.load.Load())
-		if x.out.credit.Load() <= 0 || (!x.in.anon && x.available() == 0) {
+		if x.out.credit.Load() <= 0 || (!x.in.anonymous && x.availableCredit() == 0) {
 			load += 1 << 60
 		}
 		if best == nil || load < least {
@@ -216,11 +216,11 @@ func (d *directEnd) choose(t *transaction) (best *brokerLink) {
 }
 
 // composeDirect fills in a copy of a message that passes through a broker link. A queue stores no router annotations.
-func (r *Router) composeDirect(m *message, o *op, b *batch) {
+func (r *Router) composeDirect(m *message, o *outTransfer, b *batch) {
 	x := m.via
 	o.via = x
 	if x.entry != nil {
-		counts := b.counts(x.entry)
+		counts := b.countsFor(x.entry)
 		if x.in.conn.o.Role != RoleInterRouter {
 			counts.ingress++
 		}
@@ -241,21 +241,21 @@ func (r *Router) composeDirect(m *message, o *op, b *batch) {
 
 // returnUnsent releases messages to their queue that have waited for a consumer without credit. They were in flight when it revoked
 // the credit, or another shard has used it. It returns the time of the next check, or 0 for none.
-func (c *sender) returnUnsent(out *outLink, now int64, b *batch) (next int64) {
-	if !out.direct.consumer || out.zeroAt == 0 {
+func (c *lockedConn) returnUnsent(out *outLink, now int64, b *batch) (next int64) {
+	if !out.direct.consumer || out.noCreditSince == 0 {
 		return 0
 	}
-	if due := out.zeroAt + stallAfter; now < due {
+	if due := out.noCreditSince + stallAfter; now < due {
 		return due
 	}
-	c.weed(out, b, func(it *item) bool { return !it.started && !it.settled })
+	c.removeQueuedIf(out, b, func(it *queuedDelivery) bool { return !it.started && !it.settled })
 	c.offerCredit(out, b)
 	return 0
 }
 
 // abandonedOutcome returns the outcome of a queue's message that a consumer leaves unsettled when its link ends, or nil
 // when the broker decides. An orderly close is not a failed delivery, and neither is planned maintenance (QUEUE 3.6).
-func (c *sender) abandonedOutcome(st *copyState) amqp.Raw {
+func (c *lockedConn) abandonedOutcome(st *deliveryCopy) amqp.Raw {
 	if code, _ := amqp.StateCode(st.state); code == amqp.CodeTransactionalState {
 		return nil
 	}
@@ -263,13 +263,13 @@ func (c *sender) abandonedOutcome(st *copyState) amqp.Raw {
 	if d := st.out.direct; d != nil && !d.defaultOutcome.IsNull() {
 		outcome = d.defaultOutcome
 	}
-	if code, _ := amqp.StateCode(outcome); code == amqp.CodeModified && (c.orderly || c.leaving || c.r.stopping.Load()) {
+	if code, _ := amqp.StateCode(outcome); code == amqp.CodeModified && (c.closingCleanly || c.leaving || c.r.stopping.Load()) {
 		return amqp.StateReleased
 	}
 	return outcome
 }
 
 // fromQueue reports whether a copy comes straight from an embedded queue: through a broker link or a link route.
-func (st *copyState) fromQueue() bool {
-	return st.out.host != "" || (st.d.in != nil && st.d.in.far != nil)
+func (st *deliveryCopy) fromQueue() bool {
+	return st.out.host != "" || (st.d.in != nil && st.d.in.brokerLink != nil)
 }

@@ -14,5 +14,5 @@ func (c *Conn) quotaUser() string {
 
 // QuotaUser returns the name under which the broker keeps the quotas of an admitted client.
 func (v *Visitor) QuotaUser() string {
-	return queuelink.User(v.o.User, cmp.Or(string(v.tenant), v.a.Vhost), hostOnly(v.o.Host))
+	return queuelink.User(v.o.User, cmp.Or(string(v.tenant), v.admission.Vhost), hostOnly(v.o.Host))
 }

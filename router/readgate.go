@@ -73,7 +73,7 @@ type readGate struct {
 	period      uint64
 	first, last *readSlot // waiting, in order of arrival
 	timer       *time.Timer
-	timing      bool
+	timerArmed  bool
 
 	load loadMeter
 }
@@ -95,7 +95,7 @@ func (g *readGate) enter(s *readSlot, urgent bool, now int64, flushing bool) (bu
 	busy = g.load.begin(s, now, flushing)
 	switch {
 	case urgent:
-	case g.first == nil && g.hasRoom():
+	case g.first == nil && g.hasFreeSlot():
 		g.take(s)
 	default:
 		g.enqueue(s)
@@ -121,7 +121,7 @@ func (g *readGate) yield(s *readSlot) {
 	g.release(s)
 }
 
-func (g *readGate) hasRoom() bool { return g.held[0]+g.held[1] < g.limit }
+func (g *readGate) hasFreeSlot() bool { return g.held[0]+g.held[1] < g.limit }
 
 func (g *readGate) take(s *readSlot) {
 	s.counted, s.period = true, g.period
@@ -146,10 +146,10 @@ func (g *readGate) enqueue(s *readSlot) {
 		g.last.next = s
 	}
 	g.last = s
-	if g.timing {
+	if g.timerArmed {
 		return
 	}
-	g.timing = true
+	g.timerArmed = true
 	if g.timer == nil {
 		g.timer = time.AfterFunc(slotLease, g.nextPeriod)
 	} else {
@@ -159,7 +159,7 @@ func (g *readGate) enqueue(s *readSlot) {
 
 // admit gives the free slots to waiting readers.
 func (g *readGate) admit() {
-	for g.first != nil && g.hasRoom() {
+	for g.first != nil && g.hasFreeSlot() {
 		s := g.first
 		g.first, s.next = s.next, nil
 		if g.first == nil {
@@ -177,8 +177,8 @@ func (g *readGate) nextPeriod() {
 	g.period++
 	g.held = [2]int{0, g.held[0]}
 	g.admit()
-	g.timing = g.first != nil
-	if g.timing {
+	g.timerArmed = g.first != nil
+	if g.timerArmed {
 		g.timer.Reset(slotLease)
 	}
 }

@@ -38,13 +38,13 @@ var (
 // reconnect is the runtime state of a Reconnect. The core owns it.
 type reconnect struct {
 	Reconnect
-	r        *core
-	conns    []uint64        // connections still to be closed, oldest first
-	visitors map[uint64]bool // selected broker clients that are still open
-	since    int64
-	sent     int // connections whose close has been started
-	watch    []*Watch
-	timer    *Timer
+	r         *core
+	conns     []uint64        // connections still to be closed, oldest first
+	visitors  map[uint64]bool // selected broker clients that are still open
+	startedAt int64
+	started   int // connections whose close has been started
+	watches   []*Watch
+	timer     *Timer
 }
 
 // AddReconnect starts closing the selected client connections. The requester's connection, by, stays open. So do connections to
@@ -54,28 +54,28 @@ func (r *Router) AddReconnect(cfg Reconnect, by uint64) (Reconnect, error) {
 		return cfg, ErrPerSecond
 	}
 	err := ErrForbidden // the router is closing
-	r.call(func(r *core) {
+	r.callCore(func(r *core) {
 		if r.reconnects.Has(cfg.Name) {
 			err = ErrNameConflict
 			return
 		}
-		if !r.roomForReconnect() {
+		if !r.makeSpaceForReconnect() {
 			err = ErrReconnects
 			return
 		}
 		err = nil
 		cfg.ID = r.NextIdentity()
-		x := &reconnect{Reconnect: cfg, r: r, since: r.now(), visitors: map[uint64]bool{}}
+		x := &reconnect{Reconnect: cfg, r: r, startedAt: r.now(), visitors: map[uint64]bool{}}
 		for _, c := range r.open.all {
-			if c.o.ID != by && x.concerns(&c.o, c.remote.Load().vhost) {
+			if c.o.ID != by && x.selects(&c.o, c.remote.Load().vhost) {
 				x.conns = append(x.conns, c.o.ID)
-				w := &Watch{Number: c.o.ID, Opened: func(*Conn) {}, Closed: x.gone}
-				x.watch = append(x.watch, w)
+				w := &Watch{Number: c.o.ID, Opened: func(*Conn) {}, Closed: x.connEnded}
+				x.watches = append(x.watches, w)
 				(&Core{r}).Watch(w)
 			}
 		}
 		for _, v := range r.visitors.all() {
-			if x.concerns(&v.o, v.vhost) {
+			if x.selects(&v.o, v.vhost) {
 				x.conns, x.visitors[v.o.ID] = append(x.conns, v.o.ID), true
 			}
 		}
@@ -83,14 +83,14 @@ func (r *Router) AddReconnect(cfg Reconnect, by uint64) (Reconnect, error) {
 		x.Connections = uint32(len(x.conns))
 		r.reconnects.Add(x.ID, x.Name, x)
 		r.logf("ROUTER_CORE", Info, "Reconnect started for %d client connections", x.Connections)
-		x.next()
+		x.closeDue()
 		cfg = x.Reconnect
 	})
 	return cfg, err
 }
 
 // makeSpaceForReconnect evicts the oldest finished reconnect if maxReconnects is reached. It reports whether another can be added.
-func (r *core) roomForReconnect() bool {
+func (r *core) makeSpaceForReconnect() bool {
 	if r.reconnects.Len() < maxReconnects {
 		return true
 	}
@@ -106,7 +106,7 @@ func (r *core) roomForReconnect() bool {
 // DeleteReconnect cancels and removes a reconnect. Clients that it has not reached yet stay connected.
 func (r *Router) DeleteReconnect(id uint64) error {
 	err := ErrNotFound
-	r.call(func(r *core) {
+	r.callCore(func(r *core) {
 		x, ok := r.reconnects.Remove(id)
 		if !ok {
 			return
@@ -115,7 +115,7 @@ func (r *Router) DeleteReconnect(id uint64) error {
 		if x.timer != nil {
 			x.timer.Stop()
 		}
-		for _, w := range x.watch {
+		for _, w := range x.watches {
 			(&Core{r}).Unwatch(w)
 		}
 	})
@@ -124,7 +124,7 @@ func (r *Router) DeleteReconnect(id uint64) error {
 
 // Reconnects returns the reconnects in order of creation.
 func (r *Router) Reconnects() (list []Reconnect) {
-	r.call(func(r *core) {
+	r.callCore(func(r *core) {
 		for x := range r.reconnects.All() {
 			list = append(list, x.Reconnect)
 		}
@@ -133,37 +133,37 @@ func (r *Router) Reconnects() (list []Reconnect) {
 }
 
 // selects reports whether the reconnect covers a connection.
-func (x *reconnect) concerns(o *ConnOptions, vhost string) bool {
+func (x *reconnect) selects(o *ConnOptions, vhost string) bool {
 	return o.Incoming && (o.Role == RoleNormal || o.Role == RoleRouteContainer) &&
 		(x.Listener == "" || x.Listener == o.Name || x.Listener == o.Listener) && (x.User == "" || x.User == o.User) &&
 		(x.Vhost == "" || x.Vhost == vhost)
 }
 
-func (x *reconnect) gone(*Conn) {
+func (x *reconnect) connEnded(*Conn) {
 	x.Gone++
 	if x.Gone == x.Connections {
-		x.watch = nil
+		x.watches = nil
 		x.r.logf("ROUTER_CORE", Info, "Reconnect finished: all %d client connections have closed", x.Connections)
 	}
 }
 
 // closeDue starts closing the connections that the rate allows by now, and schedules itself for the next.
-func (x *reconnect) next() {
+func (x *reconnect) closeDue() {
 	every := int64(time.Second) / int64(x.PerSecond)
-	for due := 1 + int((x.r.now()-x.since)/every); len(x.conns) > 0; x.conns = x.conns[1:] {
+	for due := 1 + int((x.r.now()-x.startedAt)/every); len(x.conns) > 0; x.conns = x.conns[1:] {
 		c, v := x.r.open.all[x.conns[0]], x.r.visitors.get(x.conns[0])
 		if c == nil && v == nil {
 			continue // the connection has already ended
 		}
-		if x.sent == due {
-			x.timer = (&Core{x.r}).After(time.Duration(x.since+int64(due)*every-x.r.now()), x.next)
+		if x.started == due {
+			x.timer = (&Core{x.r}).After(time.Duration(x.startedAt+int64(due)*every-x.r.now()), x.closeDue)
 			return
 		}
-		x.sent++
+		x.started++
 		if v != nil {
-			v.seeOff(x.r, x.Reason)
+			v.closeGracefully(x.r, x.Reason)
 		} else {
-			x.r.seeOff(c, x.Reason)
+			x.r.closeGracefully(c, x.Reason)
 		}
 	}
 	x.conns, x.timer = nil, nil

@@ -13,7 +13,7 @@ func (g *rig) client(user string) *peer {
 }
 
 // awaitClosed waits until the router has closed the connection, with the given reason or without a close frame.
-func (p *peer) seenOff(reason string) {
+func (p *peer) awaitClosed(reason string) {
 	p.g.t.Helper()
 	eventually(p.g.t, "the end", func() bool { p.g.run(); return p.done })
 	switch {
@@ -50,9 +50,9 @@ func TestReconnectOfSender(t *testing.T) {
 	if s.l.Credit() != 0 {
 		t.Errorf("it has credit %d again", s.l.Credit())
 	}
-	r.say(0, 1, amqp.StateAccepted, true)
-	s.p.seenOff("new password")
-	wantSaid(t, slices.Concat(first, last), "accepted settled")
+	r.sendDisposition(0, 1, amqp.StateAccepted, true)
+	s.p.awaitClosed("new password")
+	wantDispositions(t, slices.Concat(first, last), "accepted settled")
 }
 
 // A receiver gets no more messages, may settle those that it has, and is then closed. Replies to its dynamic address arrive until
@@ -76,14 +76,14 @@ func TestReconnectOfReceiver(t *testing.T) {
 	if len(r.got) != 1 || len(other.got) != 5 || len(answers.got) != 1 {
 		t.Errorf("%d messages, another receiver got %d, and %d answers", len(r.got), len(other.got), len(answers.got))
 	}
-	r.say(0, 0, amqp.StateAccepted, true)
-	answers.say(0, 0, amqp.StateAccepted, true)
-	r.p.seenOff("")
-	wantSaid(t, slices.Concat(first, answer), "accepted settled")
+	r.sendDisposition(0, 0, amqp.StateAccepted, true)
+	answers.sendDisposition(0, 0, amqp.StateAccepted, true)
+	r.p.awaitClosed("")
+	wantDispositions(t, slices.Concat(first, answer), "accepted settled")
 }
 
 // A reconnect selects existing clients by listener, user and vhost. The requester and routers stay connected.
-func TestReconnectOfWhom(t *testing.T) {
+func TestReconnectSelection(t *testing.T) {
 	for _, tt := range []struct {
 		name string
 		of   Reconnect
@@ -122,7 +122,7 @@ func TestReconnectOfWhom(t *testing.T) {
 }
 
 // Clients are closed at a limited rate. Those that have not been reached when the reconnect is deleted stay connected.
-func TestReconnectInTurn(t *testing.T) {
+func TestReconnectRateLimit(t *testing.T) {
 	g := newRig(t, nil)
 	var peers []*peer
 	for range 25 { // it would take as many seconds
@@ -138,7 +138,7 @@ func TestReconnectInTurn(t *testing.T) {
 	if _, err := g.r.AddReconnect(Reconnect{PerSecond: 1001}, 0); err != ErrPerSecond {
 		t.Errorf("too many at a time: %v", err)
 	}
-	peers[0].seenOff("")
+	peers[0].awaitClosed("")
 	if got := g.r.Reconnects(); len(got) != 1 || got[0].Connections != 25 {
 		t.Errorf("%+v", got)
 	}

@@ -15,8 +15,8 @@ func TestLargeRequestWithLittleMemory(t *testing.T) {
 		size   int
 		want   string
 	}{
-		{32 << 20, requestMax - 100, "accepted"},
-		{32 << 20, requestMax + 100_000, "at most 8388608 octets"},
+		{32 << 20, maxRequestSize - 100, "accepted"},
+		{32 << 20, maxRequestSize + 100_000, "at most 8388608 octets"},
 		{4 << 20, 3 << 20, "messageMemory allows 2097152 bytes"},
 	} {
 		g := memoryRig(t, tt.memory)
@@ -26,7 +26,7 @@ func TestLargeRequestWithLittleMemory(t *testing.T) {
 		x.more(m[:len(m)-1])
 		x.last(m[len(m)-1:])
 		g.run()
-		if said := strings.Join(x.sent.said, "; "); !strings.Contains(said, tt.want) {
+		if said := strings.Join(x.sent.dispositions, "; "); !strings.Contains(said, tt.want) {
 			t.Errorf("%d bytes with messageMemory %d: %q, want %q", tt.size, tt.memory, said, tt.want)
 		}
 		if kept := g.r.budget.Used.Load(); kept != 0 {

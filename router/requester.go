@@ -42,17 +42,17 @@ func (r *Router) RightsOf(connection uint64) *Rights {
 	r.connMu.Lock()
 	c := r.conns[connection]
 	r.connMu.Unlock()
-	if c != nil && c.remote.Load() != nobody {
+	if c != nil && c.remote.Load() != peerBeforeOpen {
 		return c.remote.Load().rights
 	}
 	if v := r.visitors.get(connection); v != nil {
-		return v.a.Rights
+		return v.admission.Rights
 	}
 	return noRights
 }
 
 // restricted reports whether the peer's links and addresses must be checked.
-func (p *remote) restricted() bool { return p.rights != nil || p.tenant != "" }
+func (p *remotePeer) restricted() bool { return p.rights != nil || p.tenant != "" }
 
 // requester describes the sender of a message for a subscriber in this process.
 func (c *Conn) requester(m *message) *access.Requester {
@@ -101,7 +101,7 @@ var errTenantAgent = &amqp.Error{
 
 // checkReservedAddress refuses a restricted peer's link to an agent that it may not use, or from the routing protocol, whose
 // messages list the addresses of all users.
-func (c *Conn) judgeReserved(a *amqp.Attach) *denial {
+func (c *Conn) checkReservedAddress(a *amqp.Attach) *denial {
 	to := terminusOf(a).address
 	if a.Role == amqp.RoleReceiver {
 		if at := c.r.entryAt(to); at != nil && at.controlOnly {
@@ -115,7 +115,7 @@ func (c *Conn) judgeReserved(a *amqp.Attach) *denial {
 	}
 	d := &denial{errUnauthorized, setting, "sender link '" + to + "'", ".  Management not permitted: " + setting}
 	if p := c.remote.Load(); p.rights.Permissions(p.tenant).Scope == access.Tenant {
-		d.told = errTenantAgent
+		d.err = errTenantAgent
 	}
 	return d
 }
@@ -143,15 +143,15 @@ func (q *Request) ReplyPath(to string) (send func(reply []byte), refusal *amqp.E
 		to = tenant.Full(address.Plain(to))
 	}
 	if a := c.r.entryAt(to); only != nil && a != nil {
-		if f := a.fwd.Load(); f.paths() > 0 && f.linkOf(c) == nil {
+		if f := a.fwd.Load(); f.paths() > 0 && f.consumerOn(c) == nil {
 			return nil, errReplyTo
 		}
 	}
-	return func(reply []byte) { c.r.send(to, reply, only) }, nil
+	return func(reply []byte) { c.r.sendVia(to, reply, only) }, nil
 }
 
 // consumerOn returns a consumer of the address on the connection, or nil.
-func (f *forwarding) linkOf(c *Conn) *outLink {
+func (f *forwarding) consumerOn(c *Conn) *outLink {
 	for _, chunk := range f.outs.chunks {
 		for _, out := range chunk {
 			if out.conn == c {

@@ -29,13 +29,13 @@ func TestMain(m *testing.M) {
 // A rig is a router with peers connected to it in memory. Everything except the core and writes to a full socket runs in order on
 // the test's goroutine: the peers act, then run exchanges frames until none are left.
 type rig struct {
-	t     testing.TB
-	r     *Router
-	log   *testLog
-	peers []*peer
-	strip bool                // the connections of a mill strip annotations
-	says  func(i int) []byte  // returns the i-th message of a mill's read; nil = all are alike
-	also  func() (moved bool) // if set, pumps traffic other than the peers'
+	t         testing.TB
+	r         *Router
+	log       *testLog
+	peers     []*peer
+	strip     bool                // the connections of a mill strip annotations
+	messageAt func(i int) []byte  // returns the i-th message of a mill's read; nil = all are alike
+	pumpExtra func() (moved bool) // if set, pumps traffic other than the peers'
 
 	busy   bool // every read borrows a buffer and finds its shard busy
 	paused bool // the flushers wait for resume
@@ -74,10 +74,10 @@ func (g *rig) close() {
 	}
 }
 
-// core waits until the core has handled its pending events and written their output.
-func (g *rig) core() {
+// awaitCore waits until the core has handled its pending events and written their output.
+func (g *rig) awaitCore() {
 	for range 2 { // the output of one batch of events is written before the next starts
-		g.r.call(func(*core) {})
+		g.r.callCore(func(*core) {})
 	}
 }
 
@@ -85,14 +85,14 @@ func (g *rig) core() {
 func (g *rig) run() {
 	for moved := true; moved; {
 		moved = false
-		g.core()
+		g.awaitCore()
 		g.awaitFlushers()
 		for _, p := range g.peers {
 			if p.pump() {
 				moved = true
 			}
 		}
-		if g.also != nil && g.also() {
+		if g.pumpExtra != nil && g.pumpExtra() {
 			moved = true
 		}
 	}
@@ -138,22 +138,22 @@ func (l *testLog) take(module string) (lines []string) {
 
 // A wire is the router's side of a socket.
 type wire struct {
-	mu      sync.Mutex
-	cond    *sync.Cond
-	out     []byte // written by the router, not yet taken by the peer
-	room    int    // bytes that it accepts before it is full; -1 = unlimited
-	once    int    // limit for one TryWrite; 0 = unlimited
-	err     error  // the error that writes return
-	cut     bool
-	unread  atomic.Bool    // data from the peer is waiting to be read
-	untaken atomic.Int64   // bytes that the peer's host has not accepted
-	hook    func(p []byte) // called by TryWrite, without locks
-	sink    func(p []byte) // if set, receives the output instead of out
-	ready   chan struct{}  // holds a token when there is new output or a cut
+	mu          sync.Mutex
+	cond        *sync.Cond
+	out         []byte // written by the router, not yet taken by the peer
+	capacity    int    // bytes that it accepts before it is full; -1 = unlimited
+	maxTryWrite int    // limit for one TryWrite; 0 = unlimited
+	err         error  // the error that writes return
+	cut         bool
+	unread      atomic.Bool    // data from the peer is waiting to be read
+	untaken     atomic.Int64   // bytes that the peer's host has not accepted
+	hook        func(p []byte) // called by TryWrite, without locks
+	sink        func(p []byte) // if set, receives the output instead of out
+	ready       chan struct{}  // holds a token when there is new output or a cut
 }
 
 func newWire() *wire {
-	w := &wire{room: -1, ready: make(chan struct{}, 1)}
+	w := &wire{capacity: -1, ready: make(chan struct{}, 1)}
 	w.cond = sync.NewCond(&w.mu)
 	return w
 }
@@ -166,20 +166,20 @@ func (w *wire) takeLocked(p []byte, most int) (n int, err error) {
 		return 0, io.ErrClosedPipe
 	}
 	n = min(len(p), most)
-	if w.room >= 0 {
-		n = min(n, w.room)
-		w.room -= n
+	if w.capacity >= 0 {
+		n = min(n, w.capacity)
+		w.capacity -= n
 	}
 	if w.sink != nil {
 		w.sink(p[:n])
 		return n, nil
 	}
 	w.out = append(w.out, p[:n]...)
-	w.tell()
+	w.signalReady()
 	return n, nil
 }
 
-func (w *wire) tell() {
+func (w *wire) signalReady() {
 	select {
 	case w.ready <- struct{}{}:
 	default:
@@ -193,8 +193,8 @@ func (w *wire) TryWrite(p []byte) (int, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	most := len(p)
-	if w.once > 0 {
-		most = w.once
+	if w.maxTryWrite > 0 {
+		most = w.maxTryWrite
 	}
 	return w.takeLocked(p, most)
 }
@@ -222,28 +222,28 @@ func (w *wire) Cut() {
 	w.mu.Lock()
 	w.cut = true
 	w.cond.Broadcast()
-	w.tell()
+	w.signalReady()
 	w.mu.Unlock()
 }
 
-// fill makes the wire full after n more bytes, until open is called.
-func (w *wire) fill(n int) {
+// fullAfter makes the wire full after n more bytes, until open is called.
+func (w *wire) fullAfter(n int) {
 	w.mu.Lock()
-	w.room = n
+	w.capacity = n
 	w.mu.Unlock()
 }
 
-// more lets the wire accept n more bytes.
-func (w *wire) more(n int) {
+// acceptMore lets the wire accept n more bytes.
+func (w *wire) acceptMore(n int) {
 	w.mu.Lock()
-	w.room += n
+	w.capacity += n
 	w.cond.Broadcast()
 	w.mu.Unlock()
 }
 
-func (w *wire) open() {
+func (w *wire) unblock() {
 	w.mu.Lock()
-	w.room = -1
+	w.capacity = -1
 	w.cond.Broadcast()
 	w.mu.Unlock()
 }
@@ -259,7 +259,7 @@ func (w *wire) take() (out []byte, cut bool) {
 func (w *wire) full() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.room == 0
+	return w.capacity == 0
 }
 
 // A peer is one connection to the router and the scripted client at its far end.
@@ -272,22 +272,22 @@ type peer struct {
 	eng *amqp.Conn
 	s   *amqp.Session // the first one
 
-	in       []byte // for the router, left over from the last read
-	half     []byte // an incomplete frame from the router
-	read     int    // bytes in one read of the router; 0 = unlimited
-	holdWin  bool   // do not renew the session's incoming window
-	holdEnd  bool   // do not answer detaches
-	done     bool
-	err      error // the error that ended the router's reader
-	closed   *amqp.Close
-	ended    int // sessions that the router ended
-	endError *amqp.Error
-	ends     []*end
-	asked    []*end     // links that the router attached, in order
-	onAttach func(*end) // if set, answers the router's attaches
-	sent     map[deliveryKey]*sent
-	got      map[deliveryKey]*got
-	unstable error // a protocol violation by the router, as the peer's engine reports it
+	in           []byte // for the router, left over from the last read
+	partialFrame []byte // an incomplete frame from the router
+	readSize     int    // bytes in one read of the router; 0 = unlimited
+	holdWindow   bool   // do not renew the session's incoming window
+	holdDetach   bool   // do not answer detaches
+	done         bool
+	err          error // the error that ended the router's reader
+	closed       *amqp.Close
+	ended        int // sessions that the router ended
+	endError     *amqp.Error
+	ends         []*end
+	routerLinks  []*end     // links that the router attached, in order
+	onAttach     func(*end) // if set, answers the router's attaches
+	sent         map[deliveryKey]*sent
+	got          map[deliveryKey]*got
+	protocolErr  error // a protocol violation by the router, as the peer's engine reports it
 }
 
 // An end is a peer's half of a link.
@@ -309,22 +309,22 @@ type deliveryKey struct {
 
 // sent is a delivery of a sending peer, with the dispositions that the router sent for it.
 type sent struct {
-	id   amqp.Serial
-	said []string
+	id           amqp.Serial
+	dispositions []string
 }
 
 // got is a delivery that a peer has received, completely or in part.
 type got struct {
-	id      amqp.Serial
-	tag     string
-	format  uint32
-	payload []byte
-	frames  int
-	settled bool
-	state   amqp.Raw
-	whole   bool
-	aborted bool
-	said    []string // the sender's dispositions, as forwarded
+	id           amqp.Serial
+	tag          string
+	format       uint32
+	payload      []byte
+	frames       int
+	settled      bool
+	state        amqp.Raw
+	whole        bool
+	aborted      bool
+	dispositions []string // the sender's dispositions, as forwarded
 }
 
 func connOptions(g *rig) ConnOptions {
@@ -372,11 +372,11 @@ func (p *peer) pump() (moved bool) {
 		p.eng.Out = p.eng.Out[:0]
 		p.feed()
 	}
-	p.settleWriter()
+	p.awaitWriter()
 	out, cut := p.w.take()
 	if len(out) > 0 {
 		moved = true
-		p.hear(out)
+		p.receive(out)
 	}
 	if cut && !p.done {
 		p.finish(io.EOF)
@@ -385,18 +385,18 @@ func (p *peer) pump() (moved bool) {
 	return moved
 }
 
-// hear passes the router's output to the peer's engine, which checks it against the standard.
-func (p *peer) hear(out []byte) {
-	p.half = append(p.half, out...)
-	n, err := p.eng.Input(p.half)
+// receive passes the router's output to the peer's engine, which checks it against the standard.
+func (p *peer) receive(out []byte) {
+	p.partialFrame = append(p.partialFrame, out...)
+	n, err := p.eng.Input(p.partialFrame)
 	if err != nil {
 		p.g.t.Fatalf("the router broke the protocol: %v", err)
 	}
-	p.half = append([]byte(nil), p.half[n:]...)
-	if p.unstable != nil {
-		p.g.t.Fatalf("the router broke the protocol: %v", p.unstable)
+	p.partialFrame = append([]byte(nil), p.partialFrame[n:]...)
+	if p.protocolErr != nil {
+		p.g.t.Fatalf("the router broke the protocol: %v", p.protocolErr)
 	}
-	if !p.holdWin {
+	if !p.holdWindow {
 		p.eng.Sessions(func(s *amqp.Session) {
 			if s.WindowLow() {
 				s.FlowDue()
@@ -429,10 +429,10 @@ func (g *rig) awaitFlushers() {
 func (p *peer) feed() {
 	for len(p.in) > 0 && !p.done {
 		n := len(p.in)
-		if p.read > 0 {
-			n = min(n, p.read)
+		if p.readSize > 0 {
+			n = min(n, p.readSize)
 		}
-		for ; ; n = min(n+max(p.read, 1), len(p.in)) {
+		for ; ; n = min(n+max(p.readSize, 1), len(p.in)) {
 			used, err := readOnce(p.c, p.in[:n], p.g.busy)
 			p.in = p.in[used:]
 			if err != nil {
@@ -449,10 +449,10 @@ func (p *peer) feed() {
 	}
 }
 
-// settleWriter waits for the writer goroutine, if there is one, unless the wire is full.
-func (p *peer) settleWriter() { settleWriter(p.g.t, p.c, p.w) }
+// awaitWriter waits for the writer goroutine, if there is one, unless the wire is full.
+func (p *peer) awaitWriter() { awaitWriter(p.g.t, p.c, p.w) }
 
-func settleWriter(t testing.TB, c *Conn, w *wire) {
+func awaitWriter(t testing.TB, c *Conn, w *wire) {
 	eventually(t, "the writer's end", func() bool {
 		s := c.lock()
 		defer s.unlock()
@@ -470,7 +470,7 @@ func (p *peer) finish(err error) {
 	p.done = true
 	p.c.Done()
 	if out, _ := p.w.take(); len(out) > 0 {
-		p.hear(out)
+		p.receive(out)
 	}
 }
 
@@ -502,7 +502,7 @@ func (p *peer) RemoteAttach(l *amqp.Link, a *amqp.Attach) *amqp.Error {
 	if !ok {
 		e = &end{p: p, l: l}
 		l.Owner = e
-		p.asked = append(p.asked, e)
+		p.routerLinks = append(p.routerLinks, e)
 	}
 	e.answer = a.Clone()
 	if !ok && p.onAttach != nil {
@@ -546,15 +546,15 @@ func (p *peer) Disposition(s *amqp.Session, d *amqp.Disposition) {
 	for id := amqp.Serial(d.First); !amqp.Serial(d.Last.Or(d.First)).Before(id); id++ {
 		if d.Role == amqp.RoleReceiver {
 			if x := p.sent[deliveryKey{s, id}]; x != nil {
-				x.said = append(x.said, text)
+				x.dispositions = append(x.dispositions, text)
 			}
 		} else if x := p.got[deliveryKey{s, id}]; x != nil {
-			x.said = append(x.said, text)
+			x.dispositions = append(x.dispositions, text)
 		}
 	}
 }
 
-func (p *peer) LinkFailed(l *amqp.Link, err *amqp.Error) { p.unstable = err }
+func (p *peer) LinkFailed(l *amqp.Link, err *amqp.Error) { p.protocolErr = err }
 
 func (p *peer) RemoteDetach(l *amqp.Link, d *amqp.Detach) {
 	if e, ok := l.Owner.(*end); ok {
@@ -562,7 +562,7 @@ func (p *peer) RemoteDetach(l *amqp.Link, d *amqp.Detach) {
 		cp.Error = d.Error.Clone()
 		e.detach = &cp
 	}
-	if !p.holdEnd {
+	if !p.holdDetach {
 		l.Detach(d.Closed, nil)
 	}
 }
@@ -726,8 +726,8 @@ func (e *end) start(d *amqp.OutDelivery) *sending {
 	return &sending{sent: x, e: e, d: d}
 }
 
-// some sends as much of the payload as the session window allows, and returns its length.
-func (s *sending) some(payload []byte, last bool) int {
+// sendSome sends as much of the payload as the session window allows, and returns its length.
+func (s *sending) sendSome(payload []byte, last bool) int {
 	n, began := s.e.l.SendFrames(s.d, !s.begun, last, payload, 1<<30)
 	s.begun = s.begun || began
 	return n
@@ -736,7 +736,7 @@ func (s *sending) some(payload []byte, last bool) int {
 // frames sends the whole payload, and runs the rig whenever the session window has to be reopened.
 func (s *sending) frames(payload []byte, last bool) {
 	s.e.p.g.t.Helper()
-	for n := s.some(payload, last); n < len(payload); n = s.some(payload, last) {
+	for n := s.sendSome(payload, last); n < len(payload); n = s.sendSome(payload, last) {
 		payload = payload[n:]
 		if s.e.p.g.run(); s.e.p.s.OutWindow() == 0 {
 			s.e.p.g.t.Fatalf("the session window is closed to %d bytes", len(payload))
@@ -758,26 +758,26 @@ func (e *end) bodies() (list []string) {
 	return list
 }
 
-// say sends a disposition for the end's received deliveries i to j.
-func (e *end) say(i, j int, state amqp.Raw, settled bool) {
+// sendDisposition sends a disposition for the end's received deliveries i to j.
+func (e *end) sendDisposition(i, j int, state amqp.Raw, settled bool) {
 	for _, d := range e.got[i : j+1] {
 		e.l.Session.Dispose(amqp.RoleReceiver, d.id, d.id, settled, state)
 	}
 	e.p.g.run()
 }
 
-// say sends the sender's disposition for a delivery.
-func (s *sent) say(p *peer, state amqp.Raw, settled bool) {
+// sendDisposition sends the sender's disposition for a delivery.
+func (s *sent) sendDisposition(p *peer, state amqp.Raw, settled bool) {
 	p.s.Dispose(amqp.RoleSender, s.id, s.id, settled, state)
 	p.g.run()
 }
 
-// wantSaid checks the dispositions that the router sent for each delivery, in order.
-func wantSaid(t *testing.T, list []*sent, want ...string) {
+// wantDispositions checks the dispositions that the router sent for each delivery, in order.
+func wantDispositions(t *testing.T, list []*sent, want ...string) {
 	t.Helper()
 	for i, x := range list {
-		if !slices.Equal(x.said, want) {
-			t.Errorf("delivery %d of %d: router said %q, want %q", i, len(list), x.said, want)
+		if !slices.Equal(x.dispositions, want) {
+			t.Errorf("delivery %d of %d: router said %q, want %q", i, len(list), x.dispositions, want)
 		}
 	}
 }

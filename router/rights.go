@@ -98,7 +98,7 @@ func (d *Disallowed) Unwrap() error { return d.Told }
 
 // admitConnection applies policy to the peer's open and stores the result in said. On an incoming connection it runs before the
 // router's open is sent. A refused peer receives an open and a close, and has closeWait to answer (CFG P11).
-func (e engine) admit(o *amqp.Open, said *remote) (ok bool) {
+func (e frameHandler) admitConnection(o *amqp.Open, said *remotePeer) (ok bool) {
 	c := e.Conn
 	if c.r.opts.Admit == nil {
 		return true
@@ -108,9 +108,9 @@ func (e engine) admit(o *amqp.Open, said *remote) (ok bool) {
 	})
 	said.vhost, said.rights, said.denials, said.maxSessions = a.Vhost, a.Rights, a.Denials, a.MaxSessions
 	said.policyVhost = a.Vhost
-	e.in.leave = a.Leave
+	e.in.leavePolicy = a.Leave
 	if !e.out.eng.OpenSent() {
-		e.out.limit(&a)
+		e.out.applyLimits(&a)
 	}
 	if a.Refused == "" {
 		return true
@@ -122,30 +122,30 @@ func (e engine) admit(o *amqp.Open, said *remote) (ok bool) {
 	}
 	e.in.disallowed = &Disallowed{ErrDisallowed, a.Refused, o.ContainerID}
 	if !e.out.eng.OpenSent() {
-		e.out.readyOut()
+		e.out.ensureOutputBuffer()
 		e.out.eng.Open()
 	}
-	e.out.dismiss(ErrDisallowed, closeWait)
-	e.in.b.touch(c)
+	e.out.closeAndLinger(ErrDisallowed, closeWait)
+	e.in.b.scheduleFlush(c)
 	return false
 }
 
 // applyLimits sets the limits of the peer's group in the router's open frame.
-func (c *sender) limit(a *Admission) {
+func (c *lockedConn) applyLimits(a *Admission) {
 	cfg := c.eng.Config()
-	a.limit(&cfg)
+	a.applyLimits(&cfg)
 	c.eng.SetConfig(cfg)
-	c.windowed = cfg.SessionFrames != 0
+	c.fixedWindow = cfg.SessionFrames != 0
 }
 
 // releaseAdmission tells policy, once, that the connection no longer counts towards its limits. The denial counts in the log line
 // are those of the whole vhost (SEC 6.1).
-func (e engine) left() {
-	if e.in.leave == nil {
+func (e frameHandler) releaseAdmission() {
+	if e.in.leavePolicy == nil {
 		return
 	}
-	e.in.leave()
-	e.in.leave = nil
+	e.in.leavePolicy()
+	e.in.leavePolicy = nil
 	d := e.remote.Load().denials
 	if d == nil || !e.r.opts.Log.Enabled("POLICY", Debug) {
 		return
@@ -154,12 +154,12 @@ func (e engine) left() {
 	e.out.eng.Sessions(func(*amqp.Session) { sessions++ })
 	e.r.logf("POLICY", Debug, "[C%d] Connection '%s' closed with resources n_sessions=%d, n_senders=%d, n_receivers=%d, "+
 		"sessions_denied=%d, senders_denied=%d, receivers_denied=%d, max_message_size_denied:%d",
-		e.o.ID, e.o.Host, sessions, e.out.places[0], e.out.places[1], d.Sessions.Load(), d.Senders.Load(), d.Receivers.Load(), d.Messages.Load())
+		e.o.ID, e.o.Host, sessions, e.out.peerLinkCounts[0], e.out.peerLinkCounts[1], d.Sessions.Load(), d.Senders.Load(), d.Receivers.Load(), d.Messages.Load())
 }
 
 // noteSessionDenied records that the peer has exceeded channel-max, if its group set that limit. The violation has already closed
 // the connection (CFG R17).
-func (c *reader) denySession(e *amqp.Error) {
+func (c *connReader) noteSessionDenied(e *amqp.Error) {
 	if p := c.remote.Load(); p.maxSessions > 0 && p.rights != nil {
 		c.disallowed = &Disallowed{e, fmt.Sprintf("maxSessions %d of %s", p.maxSessions, p.rights.Group), p.container}
 		p.denials.count(deniedSessions)
@@ -169,27 +169,27 @@ func (c *reader) denySession(e *amqp.Error) {
 }
 
 // linkCounter returns the counter of the peer's links for policy limits, selected by the router's role on the link.
-func (c *sender) place(ours amqp.Role) *int {
+func (c *lockedConn) linkCounter(ours amqp.Role) *int {
 	if ours == amqp.RoleReceiver {
-		return &c.places[0]
+		return &c.peerLinkCounts[0]
 	}
-	return &c.places[1]
+	return &c.peerLinkCounts[1]
 }
 
 // admitLink applies policy to a link of a restricted peer, and counts the link if it is allowed. The check is in the reader because
 // that sees attaches and detaches in the peer's order, while the core may lag.
-func (c *sender) admitLink(l *link, a *amqp.Attach) *denial {
+func (c *lockedConn) admitLink(l *link, a *amqp.Attach) *denial {
 	p := c.remote.Load()
-	n := c.place(l.l.Role)
+	n := c.linkCounter(l.l.Role)
 	var d *denial
 	if p.rights != nil {
-		d = p.rights.judge(a, c.o.User, *n)
+		d = p.rights.checkAttach(a, c.o.User, *n)
 	}
 	if d == nil {
-		d = c.judgeReserved(a)
+		d = c.checkReservedAddress(a)
 	}
 	if d == nil {
-		l.placed = true
+		l.counted = true
 		*n++
 		return nil
 	}
@@ -198,9 +198,9 @@ func (c *sender) admitLink(l *link, a *amqp.Attach) *denial {
 }
 
 // applyRights makes the in-link check each message against r.
-func (in *inLink) hold(r *Rights) {
+func (in *inLink) applyRights(r *Rights) {
 	if r.MaxMessageSize > 0 {
-		in.limit = int(min(r.MaxMessageSize, math.MaxInt))
+		in.sizeLimit = int(min(r.MaxMessageSize, math.MaxInt))
 	}
 	in.rights = r
 	if !r.UserIDProxy {
@@ -209,15 +209,15 @@ func (in *inLink) hold(r *Rights) {
 }
 
 var (
-	errUserID    = &amqp.Error{Condition: amqp.ErrCondUnauthorizedAccess, Description: "user_id proxy violation"}
-	errTarget    = &amqp.Error{Condition: amqp.ErrCondUnauthorizedAccess, Description: "policy violation on target"}
-	rejectUserID = amqp.Raw(amqp.AppendRejected(nil, errUserID))
-	rejectTarget = amqp.Raw(amqp.AppendRejected(nil, errTarget))
-	rejectLong   = amqp.Raw(amqp.AppendRejected(nil, &amqp.Error{Condition: amqp.ErrCondMessageSizeExceeded, Description: "Message size exceeded"}))
+	errUserID       = &amqp.Error{Condition: amqp.ErrCondUnauthorizedAccess, Description: "user_id proxy violation"}
+	errTarget       = &amqp.Error{Condition: amqp.ErrCondUnauthorizedAccess, Description: "policy violation on target"}
+	rejectUserID    = amqp.Raw(amqp.AppendRejected(nil, errUserID))
+	rejectTarget    = amqp.Raw(amqp.AppendRejected(nil, errTarget))
+	rejectOversized = amqp.Raw(amqp.AppendRejected(nil, &amqp.Error{Condition: amqp.ErrCondMessageSizeExceeded, Description: "Message size exceeded"}))
 )
 
 // checkUserID returns a rejection if the message's user-id is not the connection's user, and otherwise nil (CFG U6, RT E55).
-func (c *reader) proxied(s *amqp.Sections, payload []byte) amqp.Raw {
+func (c *connReader) checkUserID(s *amqp.Sections, payload []byte) amqp.Raw {
 	id, _, err := s.UserID(payload)
 	switch {
 	case err != nil:
@@ -241,39 +241,39 @@ func (c *Conn) maySend(to string) bool {
 
 // refuseOversized closes the connection of a peer whose message exceeds maxMessageSize. The message is rejected, receivers that
 // have part of it see it aborted, and no further frames are handled (CFG P22, RT F68).
-func (c *reader) refuseLong(in *inLink, t *amqp.Transfer) {
-	c.routeRead() // forward the earlier messages of this read first
+func (c *connReader) refuseOversized(in *inLink, t *amqp.Transfer) {
+	c.routeBuffered() // forward the earlier messages of this read first
 	c.b.run()
 	p := c.remote.Load()
 	p.denials.count(deniedMessages)
-	c.disallowed = &Disallowed{errLong, fmt.Sprintf("maxMessageSize %d of %s", in.limit, p.rights.Group), p.container}
+	c.disallowed = &Disallowed{errOversized, fmt.Sprintf("maxMessageSize %d of %s", in.sizeLimit, p.rights.Group), p.container}
 	c.r.logf("POLICY", Warning, "[C%d][L%d] DENY AMQP Transfer maxMessageSize exceeded: %s", c.o.ID, in.id, c.disallowed.Why)
 	gone := in.partial != nil && (in.partial.copies != nil || in.partial.discard) // the start of the message has been routed and counted
 	s := c.lock()
 	id := amqp.Serial(t.DeliveryID.V)
 	d := in.sess.in.Get(id)
-	decided := in.l.LocalDetached() || (d != nil && d.arriving != nil && d.arriving.decided) // the sender already has an outcome
-	engine{c.Conn}.closeIn(in)
+	decided := in.l.LocalDetached() || (d != nil && d.arriving != nil && d.arriving.receiverSettled) // the sender already has an outcome
+	frameHandler{c.Conn}.closeIn(in)
 	if !gone {
 		in.counts.Deliveries++
 	}
 	if !t.Settled.V && !decided {
 		in.counts.Rejected++
-		in.sess.s.Dispose(amqp.RoleReceiver, id, id, true, rejectLong)
+		in.sess.s.Dispose(amqp.RoleReceiver, id, id, true, rejectOversized)
 	}
 	in.l.Detach(true, nil)
-	s.dismiss(errLong, closeWait)
+	s.closeAndLinger(errOversized, closeWait)
 	s.unlock()
-	c.b.touch(c.Conn)
+	c.b.scheduleFlush(c.Conn)
 }
 
-var errLong = &amqp.Error{Condition: amqp.ErrCondConnectionForced, Description: "Message size exceeded"}
+var errOversized = &amqp.Error{Condition: amqp.ErrCondConnectionForced, Description: "Message size exceeded"}
 
 // closeAndLinger sends a close frame, then reads and discards the peer's frames until it answers or wait has passed. This ensures
 // that a peer that is still sending receives the error.
-func (c *sender) dismiss(e *amqp.Error, wait time.Duration) {
+func (c *lockedConn) closeAndLinger(e *amqp.Error, wait time.Duration) {
 	c.eng.Close(e)
-	c.expired.Store(e)
+	c.abortReason.Store(e)
 	c.r.timers.set(c.Conn, c.r.now()+int64(wait))
 }
 
@@ -285,14 +285,14 @@ var (
 
 // A denial describes an attach that policy refuses, for the peer and for the operator.
 type denial struct {
-	told       *amqp.Error // the error sent to the peer
-	setting    string      // the setting that refused the link, with its value if that is a number
-	what, text string      // the parts of the log line (CFG P23) before and after the user, host and vhost
+	err                   *amqp.Error // the error sent to the peer
+	setting               string      // the setting that refused the link, with its value if that is a number
+	logSubject, logSuffix string      // the parts of the log line (CFG P23) before and after the user, host and vhost
 }
 
 // checkAttach returns nil if a user with these rights may attach the link (CFG 7.3, RT E26, E27). links is how many the peer
 // already has in that direction. This check precedes all others (RT E17).
-func (r *Rights) judge(a *amqp.Attach, user string, links int) *denial {
+func (r *Rights) checkAttach(a *amqp.Attach, user string, links int) *denial {
 	t := terminusOf(a)
 	if to, ok := queuelink.ParseAddress(t.address); ok { // a queue link of an edge router; a control link counts as a coordinator link
 		t.address = to.Queue

@@ -159,14 +159,14 @@ func TestRights(t *testing.T) {
 	}
 	for _, tt := range tests {
 		got, cond := "", errUnauthorized
-		d := tt.rights.judge(tt.a, "joe", tt.links)
+		d := tt.rights.checkAttach(tt.a, "joe", tt.links)
 		if d != nil {
 			got = d.setting
 		}
 		if strings.HasPrefix(tt.want, "max") {
 			cond = errTooManyLinks
 		}
-		if got != tt.want || d != nil && d.told != cond {
+		if got != tt.want || d != nil && d.err != cond {
 			t.Errorf("%s: refused by %q with %+v, want %q", tt.name, got, d, tt.want)
 		}
 	}
@@ -259,14 +259,14 @@ func TestMessageRights(t *testing.T) {
 			}
 			x := tt.from.transfer(&amqp.OutDelivery{}, tt.payload)
 			g.run()
-			wantSaid(t, []*sent{x}, tt.want)
+			wantDispositions(t, []*sent{x}, tt.want)
 		}
 	}
 	for i, tt := range tests {
 		if tt.want == "" {
 			x := tt.from.transfer(&amqp.OutDelivery{}, tt.payload)
-			if g.run(); len(x.said) > 0 {
-				t.Errorf("message %d: router said %q", i, x.said)
+			if g.run(); len(x.dispositions) > 0 {
+				t.Errorf("message %d: router said %q", i, x.dispositions)
 			}
 		}
 	}
@@ -280,7 +280,7 @@ func TestMessageSizeUnfinished(t *testing.T) {
 	g, _ := underRights(t, Rights{Sources: address.NewList([]string{"*"}), Targets: address.NewList([]string{"*"}), MaxMessageSize: 100_000})
 	p := g.peer(nil)
 	r := g.peer(nil).receiver("q", 10)
-	p.sender("q").start(&amqp.OutDelivery{}).some(plain(strings.Repeat("x", 100_000)), false)
+	p.sender("q").start(&amqp.OutDelivery{}).sendSome(plain(strings.Repeat("x", 100_000)), false)
 	g.run()
 	if p.closed == nil || !p.done || len(r.got) != 0 {
 		t.Errorf("closed by %+v; the receiver has %d messages", p.closed, len(r.got))
@@ -294,15 +294,15 @@ func TestMessageSizeExceededBeyond(t *testing.T) {
 	q.onAttach = func(e *end) { e.l.Attach(&amqp.Attach{Source: e.answer.Source, Target: e.answer.Target}) }
 	g.r.SetLinkRouting(routeTo{g, q})
 	s := p.sender("lr")
-	r := q.asked[0]
+	r := q.routerLinks[0]
 	r.grant(10)
 	x := s.start(&amqp.OutDelivery{})
 	x.more(plain(strings.Repeat("x", 200_000)))
 	g.run()
-	r.say(0, 0, rejectLong, true)
+	r.sendDisposition(0, 0, rejectOversized, true)
 	x.last(make([]byte, 200_000))
 	g.run()
-	wantSaid(t, []*sent{x.sent}, `rejected amqp:link:message-size-exceeded "Message size exceeded"`)
+	wantDispositions(t, []*sent{x.sent}, `rejected amqp:link:message-size-exceeded "Message size exceeded"`)
 	if p.closed == nil || !p.done {
 		t.Errorf("the connection is closed by %+v", p.closed)
 	}
@@ -321,7 +321,7 @@ func TestMessageSize(t *testing.T) {
 				q.onAttach = func(e *end) { e.l.Attach(&amqp.Attach{Source: e.answer.Source, Target: e.answer.Target}) }
 				g.r.SetLinkRouting(routeTo{g, q})
 				s = p.sender("lr")
-				r = q.asked[0]
+				r = q.routerLinks[0]
 				r.grant(10)
 			} else {
 				r, s = q.receiver("q", 10), p.sender("q")
@@ -336,10 +336,10 @@ func TestMessageSize(t *testing.T) {
 			if bodies := r.bodies(); len(bodies) != 1 || bodies[0] != body {
 				t.Errorf("%s: %d messages arrived", name, len(bodies))
 			}
-			if limit > streamAt && (len(r.got) != 2 || !r.got[1].aborted) {
+			if limit > streamThreshold && (len(r.got) != 2 || !r.got[1].aborted) {
 				t.Errorf("%s: what had gone on is not aborted", name)
 			}
-			wantSaid(t, []*sent{last}, `rejected amqp:link:message-size-exceeded "Message size exceeded" settled`)
+			wantDispositions(t, []*sent{last}, `rejected amqp:link:message-size-exceeded "Message size exceeded" settled`)
 			if s.detach == nil || !s.detach.Closed || s.detach.Error != nil {
 				t.Errorf("%s: the detach is %+v", name, s.detach)
 			}

@@ -12,11 +12,11 @@ import (
 // its header.
 
 // linkPair is the data-plane state that the two halves of a routed link share.
-type pair struct {
-	in         *inLink
-	out        *outLink
-	owningAddr string // as management shows it (RT 6.1)
-	commits    bool   // the link leads to a transaction coordinator
+type linkPair struct {
+	in            *inLink
+	out           *outLink
+	owningAddr    string // as management shows it (RT 6.1)
+	toCoordinator bool   // the link leads to a transaction coordinator
 
 	// The out-link's side sets these and signals the in-link's side with a routedLinkEvent. One event may overtake another, so the
 	// handler reads the current value here.
@@ -24,12 +24,12 @@ type pair struct {
 	choked atomic.Bool // the backlog has passed routedHighWater
 
 	// Guarded by the out-link's connection.
-	passed amqp.Serial  // the delivery-count up to which the sender has been given credit
-	drains uint32       // credit that the sender has drained; it is reported to the receiver once the queue is empty
-	held   int          // bytes in the out-link's queue
-	excess int          // the part of the backlog above routedHighWater, which counts against the sender's session
-	ending *amqp.Detach // the detach to send once the queue is empty
-	lined  []*turn      // the link's transfers that wait for their turn in the session
+	creditLimit      amqp.Serial  // the delivery-count up to which the sender has been given credit
+	drainedCredit    uint32       // credit that the sender has drained; it is reported to the receiver once the queue is empty
+	backlog          int          // bytes in the out-link's queue
+	excess           int          // the part of the backlog above routedHighWater, which counts against the sender's session
+	pendingDetach    *amqp.Detach // the detach to send once the queue is empty
+	waitingTransfers []*laneEntry // the link's transfers that wait for their turn in the session
 }
 
 // Limits on the backlog of a routed link, in bytes. The receiver's credit limits the number of messages but not their size. Above
@@ -37,17 +37,17 @@ type pair struct {
 // flight or are the rest of a message, and count against the incoming session. Other routed links may share that session, so its
 // window is closed only at routedSessionLimit, far above what can be in flight.
 const (
-	routedHigh = 1 << 19
-	routedLow  = 1 << 18
-	routedHeld = 16 << 20
+	routedHighWater    = 1 << 19
+	routedLowWater     = 1 << 18
+	routedSessionLimit = 16 << 20
 )
 
 var rejectTag = amqp.Raw(amqp.AppendRejected(nil, &amqp.Error{
 	Condition: amqp.ErrCondInvalidField, Description: "delivery tag length exceeded"}))
 
 // A routedLinkEvent passes news from one half of a routed link to the other, which is on another connection.
-type linkWord struct {
-	kind wordKind
+type routedLinkEvent struct {
+	kind linkEventKind
 	in   *inLink  // for the first three kinds
 	out  *outLink // for linkEventDrained
 	n    uint32
@@ -55,120 +55,122 @@ type linkWord struct {
 	via  *brokerLink // for the two offer kinds
 }
 
-type wordKind uint8
+type linkEventKind uint8
 
 const (
-	wordFlow    wordKind = iota // the receiver has given n credit or changed the drain flag
-	wordGrant                   // n deliveries did not use their credit
-	wordChoke                   // linkPair.choked has changed
-	wordDrained                 // the sender has drained n credit (RT L27)
-	wordEvent                   // pass an event to the core, now that the sender has received the outcomes
+	linkEventFlow    linkEventKind = iota // the receiver has given n credit or changed the drain flag
+	linkEventRefund                       // n deliveries did not use their credit
+	linkEventChoke                        // linkPair.choked has changed
+	linkEventDrained                      // the sender has drained n credit (RT L27)
+	linkEventCore                         // pass an event to the core, now that the sender has received the outcomes
 
-	wordOffer        // a broker link has a new credit limit
-	wordOfferDrained // the broker has drained n credit
+	linkEventOffer        // a broker link has a new credit limit
+	linkEventOfferDrained // the broker has drained n credit
 )
 
 // addLinkEvent adds to the batch an event for the link half that is on c.
-func (b *batch) word(c *Conn, w linkWord) {
-	k := b.to(c)
-	k.next(workWords)
-	k.words = append(k.words, w)
+func (b *batch) addLinkEvent(c *Conn, w routedLinkEvent) {
+	k := b.workFor(c)
+	k.recordOrder(workLinkEvents)
+	k.linkEvents = append(k.linkEvents, w)
 }
 
 // postOutLinkEnd adds the core event for an out-link that has ended. For a routed link or a link to a queue, the event is posted
 // only after the outcomes of the link's deliveries have been returned.
-func (b *batch) postOut(ev event) {
+func (b *batch) postOutLinkEnd(ev event) {
 	if p := ev.link.pair; p != nil {
-		b.word(p.in.conn, linkWord{kind: wordEvent, ev: new(ev)})
+		b.addLinkEvent(p.in.conn, routedLinkEvent{kind: linkEventCore, ev: new(ev)})
 		return
 	}
 	if ev.link.direct != nil {
-		b.word(ev.link.conn, linkWord{kind: wordEvent, ev: new(ev)})
+		b.addLinkEvent(ev.link.conn, routedLinkEvent{kind: linkEventCore, ev: new(ev)})
 		return
 	}
 	b.post(ev)
 }
 
 // refundRoutedCredit returns one credit to the sender of a routed link, for a delivery that the receiver will never see.
-func (b *batch) unused(in *inLink) { b.word(in.conn, linkWord{kind: wordGrant, in: in, n: 1}) }
+func (b *batch) refundRoutedCredit(in *inLink) {
+	b.addLinkEvent(in.conn, routedLinkEvent{kind: linkEventRefund, in: in, n: 1})
+}
 
 // refundAborted returns the credit of a delivery that the sender aborted before any of it was forwarded.
-func (b *batch) unsent(in *inLink) {
+func (b *batch) refundAborted(in *inLink) {
 	in.skipped.Add(1)
 	if in.pair != nil {
-		b.unused(in)
+		b.refundRoutedCredit(in)
 	} else {
-		b.credit(in, false)
+		b.returnCredit(in, false)
 	}
 }
 
 // addRoutedBacklog adds n bytes, which may be negative, to the backlog of a routed link, and applies or releases backpressure.
-func (c *sender) keep(out *outLink, n int, b *batch) {
+func (c *lockedConn) addRoutedBacklog(out *outLink, n int, b *batch) {
 	if n == 0 {
 		return
 	}
-	out.pair.held += n
+	out.pair.backlog += n
 	in := out.pair.in
-	limit := routedHigh
+	limit := routedHighWater
 	if out.pair.choked.Load() {
-		limit = routedLow
+		limit = routedLowWater
 	}
-	if choked := out.pair.held > limit; choked != out.pair.choked.Load() {
+	if choked := out.pair.backlog > limit; choked != out.pair.choked.Load() {
 		out.pair.choked.Store(choked)
-		b.word(in.conn, linkWord{kind: wordChoke, in: in})
+		b.addLinkEvent(in.conn, routedLinkEvent{kind: linkEventChoke, in: in})
 	}
-	excess := max(0, out.pair.held-routedHigh)
+	excess := max(0, out.pair.backlog-routedHighWater)
 	if d := excess - out.pair.excess; d != 0 {
 		out.pair.excess = excess
-		if s := in.sess; s.held.Add(int64(d)) <= routedHeld/2 && d < 0 && s.holding.Load() {
-			b.resume(s)
+		if s := in.sess; s.streamBacklog.Add(int64(d)) <= routedSessionLimit/2 && d < 0 && s.windowClosed.Load() {
+			b.resumeSession(s)
 		}
 	}
 }
 
 // passCredit forwards a receiver's flow frame to the sender: the credit that the sender does not have yet, and the drain flag (RT
 // L26, L27). A decrease of credit is not forwarded (RT E53).
-func (c *sender) passCredit(out *outLink, b *batch) {
+func (c *lockedConn) passCredit(out *outLink, b *batch) {
 	in := out.pair.in
-	passed := uint32(out.pair.passed - out.l.DeliveryCount()) // credit that was passed on and is still unused
+	passed := uint32(out.pair.creditLimit - out.l.DeliveryCount()) // credit that was passed on and is still unused
 	n := out.l.Credit() - min(out.l.Credit(), passed)
-	out.pair.passed += amqp.Serial(n)
+	out.pair.creditLimit += amqp.Serial(n)
 	drain := out.l.Drain
 	if was := out.pair.drain.Swap(drain); n > 0 || drain || was {
-		b.word(in.conn, linkWord{kind: wordFlow, in: in, n: n})
+		b.addLinkEvent(in.conn, routedLinkEvent{kind: linkEventFlow, in: in, n: n})
 	}
 }
 
 // ordering returns the session in whose frame order the event must stay, or nil. passes reports whether it may overtake transfers
 // that are blocked. Drained credit must not overtake the earlier deliveries of its link.
-func (w *linkWord) turn() (s *session, passes bool) {
+func (w *routedLinkEvent) ordering() (s *session, passes bool) {
 	switch w.kind {
-	case wordFlow:
+	case linkEventFlow:
 		return w.in.sess, true
-	case wordDrained:
-		return w.out.sess, len(w.out.pair.lined) == 0
+	case linkEventDrained:
+		return w.out.sess, len(w.out.pair.waitingTransfers) == 0
 	}
 	return nil, false
 }
 
 // handleLinkEvent handles an event from the other half of a routed link.
-func (c *sender) linkSays(w *linkWord, b *batch) {
-	if s, passes := w.turn(); s != nil && c.waits(s, passes) {
+func (c *lockedConn) handleLinkEvent(w *routedLinkEvent, b *batch) {
+	if s, passes := w.ordering(); s != nil && c.mustWaitInLane(s, passes) {
 		w := *w
-		c.line(s, b, &turn{passes: passes, do: func(b *batch) { c.linkSays(&w, b) }})
+		c.appendToLane(s, b, &laneEntry{canBypass: passes, do: func(b *batch) { c.handleLinkEvent(&w, b) }})
 		return
 	}
 	switch w.kind {
-	case wordOffer, wordOfferDrained:
-		c.directSays(w, b)
+	case linkEventOffer, linkEventOfferDrained:
+		c.applyOfferEvent(w, b)
 		return
-	case wordDrained:
-		w.out.pair.drains += w.n
-		c.drain(w.out, b)
+	case linkEventDrained:
+		w.out.pair.drainedCredit += w.n
+		c.sendQueued(w.out, b)
 		return
-	case wordEvent:
+	case linkEventCore:
 		b.post(*w.ev) // after the link's earlier events
-		b.parted = true
+		b.detachPending = true
 		return
 	}
 	in := w.in
@@ -176,41 +178,41 @@ func (c *sender) linkSays(w *linkWord, b *batch) {
 		return
 	}
 	switch w.kind {
-	case wordChoke:
+	case linkEventChoke:
 		in.l.Choked = in.pair.choked.Load()
 		in.l.FlowDue()
-	case wordFlow:
+	case linkEventFlow:
 		in.l.Draining = in.pair.drain.Load()
-		c.passed(in, w.n)
-	case wordGrant:
-		c.passed(in, w.n)
+		c.grantRoutedCredit(in, w.n)
+	case linkEventRefund:
+		c.grantRoutedCredit(in, w.n)
 	}
 }
 
 // grantRoutedCredit gives the sender n credit from its receiver. Outstanding credit is kept below 2^31, so that serial number
 // comparison stays valid; the rest is held in in.pending.
-func (c *sender) passed(in *inLink, n uint32) {
-	all := uint64(in.pending) + uint64(n)
+func (c *lockedConn) grantRoutedCredit(in *inLink, n uint32) {
+	all := uint64(in.pendingCredit) + uint64(n)
 	now := min(all, math.MaxInt32-uint64(in.l.CreditOut()))
-	in.pending = uint32(min(all-now, math.MaxUint32))
+	in.pendingCredit = uint32(min(all-now, math.MaxUint32))
 	if now > 0 {
-		c.grant(in, uint32(now))
+		c.grantCredit(in, uint32(now))
 	} else {
 		in.l.FlowDue()
 	}
 }
 
 // routedQueueEmptied sends the drain reply and the detach that were waiting for the queue of a routed link to empty.
-func (c *sender) emptied(out *outLink, b *batch) {
-	if out.pair.drains > 0 {
-		n := min(out.pair.drains, out.l.Credit())
-		out.pair.passed -= amqp.Serial(out.pair.drains - n) // credit that the receiver had revoked (RT E53)
-		out.pair.drains = 0
+func (c *lockedConn) routedQueueEmptied(out *outLink, b *batch) {
+	if out.pair.drainedCredit > 0 {
+		n := min(out.pair.drainedCredit, out.l.Credit())
+		out.pair.creditLimit -= amqp.Serial(out.pair.drainedCredit - n) // credit that the receiver had revoked (RT E53)
+		out.pair.drainedCredit = 0
 		out.l.DrainedBy(n)
-		out.drained = out.l.Credit() == 0
-		out.spent(out.l.Credit(), b.now)
+		out.drainAnswered = out.l.Credit() == 0
+		out.noteZeroCredit(out.l.Credit(), b.now)
 	}
-	if e := out.pair.ending; e != nil {
+	if e := out.pair.pendingDetach; e != nil {
 		c.closeOut(out, b)
 		out.l.Detach(e.Closed, e.Error)
 	}

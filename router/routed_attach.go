@@ -11,9 +11,9 @@ import (
 //
 // The router detaches each half once, with the closed flag and error of the other half's peer (RT L31): the first detach is passed
 // on, and its answer is passed back.
-type chain struct {
+type linkChain struct {
 	r         *core
-	near, far half
+	near, far chainHalf
 	attach    *amqp.Attach // the near peer's attach; nil once the link is established
 	answer    func(*amqp.Attach) *amqp.Attach
 	answered  bool // the router's attach has been sent to the near peer
@@ -22,12 +22,12 @@ type chain struct {
 }
 
 // chainHalf is one of the two links of a linkChain.
-type half struct {
-	x        *chain
-	link     *Link
-	detached bool // the peer's detach has arrived
-	told     bool // the router's detach has been sent, or waits behind queued transfers
-	gone     bool // lost with its session or connection
+type chainHalf struct {
+	chain        *linkChain
+	link         *Link
+	peerDetached bool // the peer's detach has arrived
+	detachSent   bool // the router's detach has been sent, or waits behind queued transfers
+	lost         bool // lost with its session or connection
 }
 
 var errAttachTooLong = &amqp.Error{Condition: amqp.ErrCondFrameSizeTooSmall, Description: "Link attach does not fit into a frame of the next container"}
@@ -46,7 +46,7 @@ func (r *core) routeLink(l *link, a *amqp.Attach, said Said) (done bool) {
 	}
 	q := &r.query // reused, so that attaches that are not routed allocate nothing
 	q.Attach, q.Container, q.Tenant, q.InterRouter = a, c.ContainerID(), c.remote.Load().tenant, c.o.Role == RoleInterRouter
-	q.Uplink, q.Said, q.FromRouter, q.Broker = r.edge.asked(c), said, c.o.Role.OfRouters(), c.o.Broker
+	q.Uplink, q.Said, q.FromRouter, q.Broker = r.edge.lookupUplink(c), said, c.o.Role.OfRouters(), c.o.Broker
 	d := r.routing.Route(q)
 	near := q.Attach
 	q.Attach, q.Uplink = nil, nil
@@ -54,16 +54,16 @@ func (r *core) routeLink(l *link, a *amqp.Attach, said Said) (done bool) {
 	case d == nil:
 		return false
 	case d.Ask != "":
-		r.edge.ask(l, near, d.Ask)
+		r.edge.startLookup(l, near, d.Ask)
 		return true
 	}
-	x := &chain{r: r, attach: near, answer: d.Answer, survives: d.Survives}
-	x.near = half{x: x, link: &Link{r: r, owner: &x.near, link: l}}
-	x.far = half{x: x}
+	x := &linkChain{r: r, attach: near, answer: d.Answer, survives: d.Survives}
+	x.near = chainHalf{chain: x, link: &Link{r: r, owner: &x.near, link: l}}
+	x.far = chainHalf{chain: x}
 	refusal := d.Refusal
 	if refusal == nil {
 		r.markOrigin(c, near, d)
-		refusal = x.begin(d)
+		refusal = x.attachFar(d)
 	}
 	if refusal == nil {
 		return true
@@ -79,7 +79,7 @@ func (r *core) routeLink(l *link, a *amqp.Attach, said Said) (done bool) {
 const routedCopies = 2
 
 // attachFar attaches the far half and pairs it with the near one. It returns the error with which to refuse the link, or nil.
-func (x *chain) begin(d *RoutedLink) *amqp.Error {
+func (x *linkChain) attachFar(d *RoutedLink) *amqp.Error {
 	to := d.Conn
 	if to == nil {
 		to = x.r.nextHop(d.Router)
@@ -96,7 +96,7 @@ func (x *chain) begin(d *RoutedLink) *amqp.Error {
 	near.l.KeepCopies(routedCopies) // the peer's next attach or begin checks the total
 	near.conn.unlock()
 	k := Core{x.r}
-	far, err := k.attach(to, func(s *sender) (*session, error) { return s.routedSession(sess) }, d.Attach, &x.far)
+	far, err := k.attachInSession(to, func(s *lockedConn) (*session, error) { return s.routedSession(sess) }, d.Attach, &x.far)
 	switch {
 	case err == errAttachSize:
 		return errAttachTooLong
@@ -104,7 +104,7 @@ func (x *chain) begin(d *RoutedLink) *amqp.Error {
 		return errNoRoute
 	}
 	x.far.link = far
-	p := &pair{in: near.in, out: far.out, commits: x.attach.Coordinator != nil}
+	p := &linkPair{in: near.in, out: far.out, toCoordinator: x.attach.Coordinator != nil}
 	written := targetAddress(x.attach)
 	near.own = near
 	if near.out != nil {
@@ -126,7 +126,7 @@ func (x *chain) begin(d *RoutedLink) *amqp.Error {
 
 // pairLink makes l one half of p, and passes on any credit that its peer has already given (RT L13). far is true for the half that
 // this router attached.
-func (r *core) pairLink(l *Link, p *pair, far bool) {
+func (r *core) pairLink(l *Link, p *linkPair, far bool) {
 	b := r.newBatch()
 	c := l.conn
 	s := c.lock()
@@ -138,7 +138,7 @@ func (r *core) pairLink(l *Link, p *pair, far bool) {
 			l.in.capacity = 0 // RT L30
 		}
 	} else {
-		l.out.pair, p.passed = p, l.out.l.DeliveryCount()
+		l.out.pair, p.creditLimit = p, l.out.l.DeliveryCount()
 		if far {
 			l.out.capacity = 0
 		}
@@ -148,11 +148,11 @@ func (r *core) pairLink(l *Link, p *pair, far bool) {
 	}
 	c.unlock()
 	b.run()
-	b.done()
+	b.release()
 }
 
 // refuse answers the near peer with an attach that lacks the requested terminus, and then detaches (RT E18).
-func (x *chain) refuse(closed bool, err *amqp.Error) {
+func (x *linkChain) refuse(closed bool, err *amqp.Error) {
 	own := *x.attach
 	near := x.near.link
 	c := near.conn
@@ -160,27 +160,27 @@ func (x *chain) refuse(closed bool, err *amqp.Error) {
 	s := c.lock()
 	if near.in != nil {
 		own.Target, own.Coordinator = nil, nil
-		s.close(&near.in.link)
+		s.markClosed(&near.in.link)
 	} else {
 		own.Source = nil
 		s.closeOut(near.out, b)
 	}
 	if l := near.l; !s.dead && !l.Session.Ended() {
-		l.Attach(x.r.answer(&own))
+		l.Attach(x.r.attachReply(&own))
 		l.Detach(closed, err)
 		l.Owner = nil
 	}
 	s.unlock()
 	b.run()
-	b.done()
-	x.r.touch(c)
+	b.release()
+	x.r.scheduleFlush(c)
 }
 
 // Attached implements LinkOwner. The far end has answered, so the near peer is answered and the link enters service (RT L8).
-func (h *half) Attached(a *amqp.Attach) {
-	x := h.x
-	x.far.link.setUp()
-	if x.near.gone || x.near.told {
+func (h *chainHalf) Attached(a *amqp.Attach) {
+	x := h.chain
+	x.far.link.putInService()
+	if x.near.lost || x.near.detachSent {
 		return
 	}
 	near := x.near.link
@@ -193,8 +193,8 @@ func (h *half) Attached(a *amqp.Attach) {
 	reply := x.answer(a)
 	reply.SndSettleMode, reply.RcvSettleMode = settleModeFor(x.attach), amqp.Some(amqp.RcvSettleModeFirst) // RT L10
 	reply.MaxMessageSize, reply.Unsettled, reply.IncompleteUnsettled = amqp.Some(near.maxMessageSize()), nil, false
-	near.name(x.attach)
-	x.far.link.name(a)
+	near.recordTermini(x.attach)
+	x.far.link.recordTermini(a)
 	s := c.lock()
 	if s.dead || near.l.Session.Ended() {
 		s.unlock()
@@ -204,16 +204,16 @@ func (h *half) Attached(a *amqp.Attach) {
 	reply.Name = near.l.Name
 	if !refused && !s.eng.TakesAttach(reply) { // as for the far half in attachFar
 		s.unlock()
-		x.near.tell(true, errAnswerTooLong)
+		x.near.sendDetach(true, errAnswerTooLong)
 		x.r.noteRefused(x.near.link.link, x.attach, errAnswerTooLong, "")
-		x.far.tell(true, errAnswerTooLong)
+		x.far.sendDetach(true, errAnswerTooLong)
 		return
 	}
 	near.host = host
 	near.l.Attach(reply)
 	s.unlock()
 	x.answered, x.refused = true, refused
-	near.setUp()
+	near.putInService()
 	in, out := near, x.far.link
 	if near.in == nil {
 		in, out = out, in
@@ -227,7 +227,7 @@ func (h *half) Attached(a *amqp.Attach) {
 }
 
 // putInService marks the link as up and sends the transfers that are already queued.
-func (l *Link) setUp() {
+func (l *Link) putInService() {
 	b := l.r.newBatch()
 	c := l.conn
 	s := c.lock()
@@ -235,79 +235,79 @@ func (l *Link) setUp() {
 		l.in.up = !l.in.closed
 	} else if !l.out.closed {
 		l.out.up = true
-		s.readyOut()
-		s.drain(l.out, b)
+		s.ensureOutputBuffer()
+		s.sendQueued(l.out, b)
 	}
 	s.unlock()
 	b.run()
-	b.done()
-	l.r.touch(c)
+	b.release()
+	l.r.scheduleFlush(c)
 }
 
 // Detached implements LinkOwner. It passes a detach on to the other half, or the answer to a detach back.
-func (h *half) Detached(closed bool, err *amqp.Error) {
-	h.detached = true
+func (h *chainHalf) Detached(closed bool, err *amqp.Error) {
+	h.peerDetached = true
 	if h.link.l.LocalDetached() {
-		h.told = true // by the chain, or by the engine after a protocol violation
-		if h == &h.x.near && !h.x.answered {
-			h.x.refuse(true, nil) // that detach cannot be sent before an attach
+		h.detachSent = true // by the chain, or by the engine after a protocol violation
+		if h == &h.chain.near && !h.chain.answered {
+			h.chain.refuse(true, nil) // that detach cannot be sent before an attach
 		}
 	}
-	if h == &h.x.far && !h.x.near.told && err != nil && h.x.refused {
-		h.x.r.noteRefused(h.x.near.link.link, h.x.attach, err, "")
+	if h == &h.chain.far && !h.chain.near.detachSent && err != nil && h.chain.refused {
+		h.chain.r.noteRefused(h.chain.near.link.link, h.chain.attach, err, "")
 	}
 	o := h.other()
-	if !o.gone && !o.told {
-		o.tell(closed, err)
+	if !o.lost && !o.detachSent {
+		o.sendDetach(closed, err)
 	}
 	switch {
-	case h.told:
-		h.link.detachNow() // the peer no longer takes the transfers that were queued before the detach
-	case o.gone:
-		h.tell(closed, nil)
+	case h.detachSent:
+		h.link.sendPendingDetach() // the peer no longer takes the transfers that were queued before the detach
+	case o.lost:
+		h.sendDetach(closed, nil)
 	}
 }
 
 // Lost implements LinkOwner. It detaches the other half with qd:routed-link-lost (RT L33).
-func (h *half) Lost(bool) {
-	h.gone = true
-	if o := h.other(); !o.gone && !o.told {
-		o.tell(h == &h.x.far || !h.x.survives, errLinkLost)
+func (h *chainHalf) Lost(bool) {
+	h.lost = true
+	if o := h.other(); !o.lost && !o.detachSent {
+		o.sendDetach(h == &h.chain.far || !h.chain.survives, errLinkLost)
 	}
 }
 
-func (h *half) other() *half {
-	if h == &h.x.near {
-		return &h.x.far
+func (h *chainHalf) other() *chainHalf {
+	if h == &h.chain.near {
+		return &h.chain.far
 	}
-	return &h.x.near
+	return &h.chain.near
 }
 
 // sendDetach sends the router's detach on this half. A near half that has not been answered is refused.
-func (h *half) tell(closed bool, err *amqp.Error) {
-	h.told = true
-	switch x := h.x; {
+func (h *chainHalf) sendDetach(closed bool, err *amqp.Error) {
+	h.detachSent = true
+	switch x := h.chain; {
 	case h == &x.near && !x.answered:
 		x.refuse(closed, err)
-		x.r.unbind(h.link.link, "Link detached", nil)
-	case h.detached:
+		x.r.unbindLink(h.link.link, "Link detached", nil)
+	case h.peerDetached:
 		h.link.Detach(closed, err)
 	default:
-		h.link.detachAfter(closed, err)
+		h.link.detachAfterQueue(closed, err)
 	}
 }
 
 // detachAfterQueue sends a detach after the queued transfers. The owner is notified of the peer's answer.
-func (l *Link) detachAfter(closed bool, err *amqp.Error) {
+func (l *Link) detachAfterQueue(closed bool, err *amqp.Error) {
 	c := l.conn
 	b := l.r.newBatch()
 	s := c.lock()
 	l.l.TellAnswer = true
-	s.inTurn(l.link, b, func(b *batch) {
+	s.detachInOrder(l.link, b, func(b *batch) {
 		if l.out != nil && !l.out.closed {
-			l.out.pair.ending = &amqp.Detach{Closed: closed, Error: err}
+			l.out.pair.pendingDetach = &amqp.Detach{Closed: closed, Error: err}
 			if l.out.queue.n == 0 {
-				s.emptied(l.out, b)
+				s.routedQueueEmptied(l.out, b)
 			}
 		} else {
 			l.l.Detach(closed, err)
@@ -315,19 +315,19 @@ func (l *Link) detachAfter(closed bool, err *amqp.Error) {
 	})
 	s.unlock()
 	b.run()
-	b.done()
-	l.r.touch(c)
+	b.release()
+	l.r.scheduleFlush(c)
 }
 
 // sendPendingDetach sends at once a detach that is waiting for the queue to empty.
-func (l *Link) detachNow() {
+func (l *Link) sendPendingDetach() {
 	if l.out == nil {
 		return
 	}
 	l.conn.lock()
-	if e := l.out.pair.ending; e != nil {
+	if e := l.out.pair.pendingDetach; e != nil {
 		l.out.l.Detach(e.Closed, e.Error)
 	}
 	l.conn.unlock()
-	l.r.touch(l.conn)
+	l.r.scheduleFlush(l.conn)
 }

@@ -146,7 +146,7 @@ func chaos(t *testing.T, seed uint64) {
 	run := func() {
 		if len(g.peers) > 0 {
 			p := g.peers[rng.IntN(len(g.peers))]
-			p.holdWin = !p.holdWin
+			p.holdWindow = !p.holdWindow
 		}
 		switch rng.IntN(4) {
 		case 0:
@@ -202,8 +202,8 @@ func chaos(t *testing.T, seed uint64) {
 				break
 			}
 			list := p.ends
-			if len(p.asked) > 0 {
-				list = p.asked
+			if len(p.routerLinks) > 0 {
+				list = p.routerLinks
 			}
 			if len(list) > 0 {
 				act(list[rng.IntN(len(list))])
@@ -233,7 +233,7 @@ func chaos(t *testing.T, seed uint64) {
 		run()
 	}
 	for _, p := range g.peers {
-		p.holdWin = false
+		p.holdWindow = false
 		p.eng.Sessions(func(s *amqp.Session) { s.FlowDue() })
 	}
 	// Answer all pending attaches. Both ends must then agree on every link.
@@ -268,7 +268,7 @@ func chaos(t *testing.T, seed uint64) {
 	}
 	far := 0
 	for _, p := range containers {
-		for _, e := range p.asked {
+		for _, e := range p.routerLinks {
 			if !p.done && !e.l.Session.Ended() && e.l.Attached() {
 				far++
 			}
@@ -300,8 +300,8 @@ func chaos(t *testing.T, seed uint64) {
 		}
 		snd := p.c.lock()
 		snd.eng.Sessions(func(s *amqp.Session) {
-			if k, ok := s.Owner.(*session); ok && (k.in.Len()+k.out.Len() != 0 || k.held.Load() != 0) {
-				t.Errorf("a session of the container has %d and %d unsettled, %d octets held", k.in.Len(), k.out.Len(), k.held.Load())
+			if k, ok := s.Owner.(*session); ok && (k.in.Len()+k.out.Len() != 0 || k.streamBacklog.Load() != 0) {
+				t.Errorf("a session of the container has %d and %d unsettled, %d octets held", k.in.Len(), k.out.Len(), k.streamBacklog.Load())
 			}
 			s.Links(func(l *amqp.Link) { t.Errorf("a link of the container's session is left: %s", l.Name) })
 		})

@@ -13,21 +13,21 @@ import (
 // Dispositions and flows need no window. A peer may not open its window until it gets one of them, so they eventually bypass the
 // blocked transfers: after laneWait without progress, or when more than laneMax of them wait.
 type lane struct {
-	stuck  int // outgoing links whose next transfer waits for window or output space
-	turns  []*turn
-	passes int   // entries that need no window
-	open   bool  // such entries bypass the lane until transfers move again
-	moving bool  // an entry is being run, and must not be queued again
-	listed bool  // in lockedConn.lanes
-	since  int64 // time of the last progress, in nanoseconds on the router's clock
+	blockers   int // outgoing links whose next transfer waits for window or output space
+	entries    []*laneEntry
+	bypassable int   // entries that need no window
+	bypassing  bool  // such entries bypass the lane until transfers move again
+	running    bool  // an entry is being run, and must not be queued again
+	listed     bool  // in lockedConn.lanes
+	progressAt int64 // time of the last progress, in nanoseconds on the router's clock
 }
 
 // A laneEntry is one deferred action in a lane.
-type turn struct {
-	do     func(b *batch) // nil = already done
-	passes bool           // a disposition or flow, which needs no window
-	op     *op            // set if the entry is a message or part of one
-	id     amqp.Serial    // incoming id of the delivery; if presettled, that of an earlier delivery on the link
+type laneEntry struct {
+	do        func(b *batch) // nil = already done
+	canBypass bool           // a disposition or flow, which needs no window
+	transfer  *outTransfer   // set if the entry is a message or part of one
+	id        amqp.Serial    // incoming id of the delivery; if presettled, that of an earlier delivery on the link
 }
 
 const (
@@ -36,32 +36,32 @@ const (
 )
 
 // mustWaitInLane reports whether the session's next frame has to wait in the lane. passes is true for a frame that needs no window.
-func (c *sender) waits(s *session, passes bool) bool {
+func (c *lockedConn) mustWaitInLane(s *session, passes bool) bool {
 	l := &s.lane
-	return (l.stuck > 0 || len(l.turns) > 0 || s.s.AbortWaits()) && !l.moving && !(passes && l.open) && !c.dead && !s.s.Ended()
+	return (l.blockers > 0 || len(l.entries) > 0 || s.s.AbortWaits()) && !l.running && !(passes && l.bypassing) && !c.dead && !s.s.Ended()
 }
 
 // appendToLane adds an entry at the end of the session's lane.
-func (c *sender) line(s *session, b *batch, t *turn) {
+func (c *lockedConn) appendToLane(s *session, b *batch, t *laneEntry) {
 	l := &s.lane
 	if !l.listed {
-		l.listed, l.since = true, b.now
+		l.listed, l.progressAt = true, b.now
 		c.lanes = append(c.lanes, s)
 		if c.laneDue.CompareAndSwap(0, b.now+laneWait) {
 			c.r.timers.wakeBy(c.Conn, b.now+laneWait)
 		}
 	}
-	l.turns = append(l.turns, t)
-	if t.passes {
-		l.passes++
-		if l.passes > laneMax {
-			c.pass(s, b)
+	l.entries = append(l.entries, t)
+	if t.canBypass {
+		l.bypassable++
+		if l.bypassable > laneMax {
+			c.bypassLane(s, b)
 		}
 	}
 }
 
 // deferTransfer puts a message on a routed link, or a part of one, into the lane.
-func (c *sender) lineUp(o *op, b *batch) {
+func (c *lockedConn) deferTransfer(o *outTransfer, b *batch) {
 	cp, out, n := *o, o.out, len(o.parts[0])
 	o.span = nil // cp takes over the span
 	if !o.owned {
@@ -71,43 +71,43 @@ func (c *sender) lineUp(o *op, b *batch) {
 			cp.parts[2] = data[n:]
 		}
 	}
-	if o.kind != opChunk {
+	if o.kind != transferChunk {
 		out.counts.Undelivered++
 	}
-	c.keep(out, n, b)
-	kept := n + itemOctets
-	c.charge(out, kept)
-	t := &turn{op: &cp}
-	if n := len(out.pair.lined); o.copy != nil {
+	c.addRoutedBacklog(out, n, b)
+	kept := n + queuedOverhead
+	c.chargeQueued(out, kept)
+	t := &laneEntry{transfer: &cp}
+	if n := len(out.pair.waitingTransfers); o.copy != nil {
 		t.id = o.copy.d.id
 	} else if n > 0 {
-		t.id = out.pair.lined[n-1].id
+		t.id = out.pair.waitingTransfers[n-1].id
 	}
 	t.do = func(b *batch) {
-		c.charge(out, -kept)
+		c.chargeQueued(out, -kept)
 		if !out.closed { // otherwise closing the link has reset these counts
-			out.pair.lined = out.pair.lined[1:]
-			if cp.kind != opChunk {
+			out.pair.waitingTransfers = out.pair.waitingTransfers[1:]
+			if cp.kind != transferChunk {
 				out.counts.Undelivered--
 			}
 		}
 		c.transmit(&cp, b)
 		if !out.closed {
-			c.keep(out, -n, b)
+			c.addRoutedBacklog(out, -n, b)
 		}
 	}
-	out.pair.lined = append(out.pair.lined, t)
-	c.line(out.sess, b, t)
+	out.pair.waitingTransfers = append(out.pair.waitingTransfers, t)
+	c.appendToLane(out.sess, b, t)
 }
 
 // findInLane returns the first transfer of a delivery that waits in the lane, or nil. It relies on ids ascending within a link.
-func (c *sender) linedUp(out *outLink, st *copyState) *op {
+func (c *lockedConn) findInLane(out *outLink, st *deliveryCopy) *outTransfer {
 	if out.pair == nil {
 		return nil
 	}
-	i, _ := slices.BinarySearchFunc(out.pair.lined, st.d.id, func(t *turn, id amqp.Serial) int { return int(t.id.Diff(id)) })
-	for ; i < len(out.pair.lined) && out.pair.lined[i].id == st.d.id; i++ {
-		if o := out.pair.lined[i].op; o.copy == st {
+	i, _ := slices.BinarySearchFunc(out.pair.waitingTransfers, st.d.id, func(t *laneEntry, id amqp.Serial) int { return int(t.id.Diff(id)) })
+	for ; i < len(out.pair.waitingTransfers) && out.pair.waitingTransfers[i].id == st.d.id; i++ {
+		if o := out.pair.waitingTransfers[i].transfer; o.copy == st {
 			return o
 		}
 	}
@@ -115,64 +115,64 @@ func (c *sender) linedUp(out *outLink, st *copyState) *op {
 }
 
 // releaseLaneEntries runs the lane entries of a closed link at once, which releases their deliveries.
-func (c *sender) unline(out *outLink, b *batch) {
-	for _, t := range out.pair.lined {
+func (c *lockedConn) releaseLaneEntries(out *outLink, b *batch) {
+	for _, t := range out.pair.waitingTransfers {
 		do := t.do
 		t.do = nil
 		do(b)
 	}
-	out.pair.lined = nil
+	out.pair.waitingTransfers = nil
 }
 
 // bypassLane sends the lane's dispositions and flows ahead of its blocked transfers.
-func (c *sender) pass(s *session, b *batch) {
+func (c *lockedConn) bypassLane(s *session, b *batch) {
 	l := &s.lane
-	l.open, l.moving, l.passes = true, true, 0
-	kept := l.turns[:0]
-	for _, t := range l.turns {
-		if t.passes {
+	l.bypassing, l.running, l.bypassable = true, true, 0
+	kept := l.entries[:0]
+	for _, t := range l.entries {
+		if t.canBypass {
 			t.do(b)
 		} else if t.do != nil {
 			kept = append(kept, t)
 		}
 	}
-	clear(l.turns[len(kept):])
-	l.turns, l.moving = kept, false
+	clear(l.entries[len(kept):])
+	l.entries, l.running = kept, false
 }
 
 // expireLaneWaits calls bypassLane for each lane that has made no progress for laneWait.
-func (c *Conn) openLanes(now int64) {
+func (c *Conn) expireLaneWaits(now int64) {
 	if due := c.laneDue.Load(); due == 0 || now < due {
 		return
 	}
 	b := c.r.newBatch()
 	snd := c.lock()
-	snd.readyOut()
+	snd.ensureOutputBuffer()
 	c.laneDue.Store(0)
 	for _, s := range snd.lanes {
 		switch l := &s.lane; {
-		case l.open:
-		case now-l.since >= laneWait:
-			snd.pass(s, b)
+		case l.bypassing:
+		case now-l.progressAt >= laneWait:
+			snd.bypassLane(s, b)
 		default:
 			c.laneDue.Store(now + laneWait)
 		}
 	}
-	b.touch(c)
+	b.scheduleFlush(c)
 	snd.unlock()
 	b.run()
-	b.done()
+	b.release()
 }
 
 // advanceLanes sends the commits that no longer have to wait, then runs the entries of each lane in order until the lane blocks
 // again.
-func (c *sender) advance(b *batch) {
-	for len(c.committing) > 0 {
-		list := c.committing
-		c.committing = nil
+func (c *lockedConn) advanceLanes(b *batch) {
+	for len(c.readyCommits) > 0 {
+		list := c.readyCommits
+		c.readyCommits = nil
 		for _, out := range list {
 			if !out.closed {
-				c.drain(out, b)
+				c.sendQueued(out, b)
 			}
 		}
 	}
@@ -184,31 +184,31 @@ func (c *sender) advance(b *batch) {
 	c.laneDue.Store(0)
 	for _, s := range lanes {
 		l := &s.lane
-		l.moving = true
+		l.running = true
 		n := 0
-		for n < len(l.turns) && ((l.stuck == 0 && !s.s.AbortWaits()) || c.dead || s.s.Ended()) {
-			t := l.turns[n]
-			l.turns[n] = nil
+		for n < len(l.entries) && ((l.blockers == 0 && !s.s.AbortWaits()) || c.dead || s.s.Ended()) {
+			t := l.entries[n]
+			l.entries[n] = nil
 			n++
-			if t.passes {
-				l.passes--
+			if t.canBypass {
+				l.bypassable--
 			}
 			if t.do != nil {
 				t.do(b)
 			}
 		}
-		l.moving = false
-		if n > 0 || l.stuck == 0 {
-			l.open, l.since = false, b.now
+		l.running = false
+		if n > 0 || l.blockers == 0 {
+			l.bypassing, l.progressAt = false, b.now
 		}
-		l.turns = l.turns[n:]
-		if len(l.turns) == 0 && !l.open {
-			l.turns, l.listed = nil, false
+		l.entries = l.entries[n:]
+		if len(l.entries) == 0 && !l.bypassing {
+			l.entries, l.listed = nil, false
 			continue
 		}
 		c.lanes = append(c.lanes, s)
-		if due := c.laneDue.Load(); !l.open && (due == 0 || l.since+laneWait < due) {
-			c.laneDue.Store(l.since + laneWait)
+		if due := c.laneDue.Load(); !l.bypassing && (due == 0 || l.progressAt+laneWait < due) {
+			c.laneDue.Store(l.progressAt + laneWait)
 		}
 	}
 }
@@ -217,7 +217,7 @@ func (c *sender) advance(b *batch) {
 // coordinator therefore wait until no such delivery from the same session is queued.
 
 // enlistQueued counts a queued delivery if it is part of a transaction.
-func (c *sender) enlist(out *outLink, it *item) {
+func (c *lockedConn) enlistQueued(out *outLink, it *queuedDelivery) {
 	if code, _ := amqp.StateCode(it.state); it.state == nil || code != amqp.CodeTransactionalState {
 		return
 	}
@@ -226,31 +226,31 @@ func (c *sender) enlist(out *outLink, it *item) {
 		s.enlisted = make(map[*session]int)
 	}
 	s.enlisted[out.pair.in.sess]++
-	it.listed = true
+	it.enlisted = true
 }
 
 // delistQueued uncounts a transactional delivery that has left the queue. After the last one, the waiting commits may be sent.
-func (c *sender) delist(out *outLink) {
+func (c *lockedConn) delistQueued(out *outLink) {
 	s, from := out.sess, out.pair.in.sess
 	if s.enlisted[from]--; s.enlisted[from] > 0 {
 		return
 	}
 	delete(s.enlisted, from)
-	for out := range s.commits {
-		c.committing = append(c.committing, out)
+	for out := range s.deferredCommits {
+		c.readyCommits = append(c.readyCommits, out)
 	}
-	s.commits = nil
+	s.deferredCommits = nil
 }
 
 // mustDeferCommit reports whether out leads to a coordinator and must wait for transactional deliveries on other links.
-func (c *sender) mustCommitLater(out *outLink) bool {
-	return out.pair != nil && out.pair.commits && out.sess.enlisted[out.pair.in.sess] > 0
+func (c *lockedConn) mustDeferCommit(out *outLink) bool {
+	return out.pair != nil && out.pair.toCoordinator && out.sess.enlisted[out.pair.in.sess] > 0
 }
 
-func (c *sender) commitLater(out *outLink) {
+func (c *lockedConn) deferCommit(out *outLink) {
 	s := out.sess
-	if s.commits == nil {
-		s.commits = make(map[*outLink]struct{})
+	if s.deferredCommits == nil {
+		s.deferredCommits = make(map[*outLink]struct{})
 	}
-	s.commits[out] = struct{}{}
+	s.deferredCommits[out] = struct{}{}
 }

@@ -123,11 +123,11 @@ var mixed = []struct {
 }{
 	{"transfer", func(x *mix, rng *rand.Rand) {
 		s := x.senders[rng.IntN(2)].start(&amqp.OutDelivery{})
-		s.some(x.mark(), true)
+		s.sendSome(x.mark(), true)
 		x.sent = append(x.sent, s.id)
 	}},
 	{"settled transfer", func(x *mix, rng *rand.Rand) {
-		x.senders[rng.IntN(2)].start(&amqp.OutDelivery{Settled: true}).some(x.mark(), true)
+		x.senders[rng.IntN(2)].start(&amqp.OutDelivery{Settled: true}).sendSome(x.mark(), true)
 	}},
 	{"stream", func(x *mix, rng *rand.Rand) {
 		i := rng.IntN(2)
@@ -137,12 +137,12 @@ var mixed = []struct {
 		switch s := x.streams[i]; {
 		case s == nil:
 			s = x.senders[2+i].start(&amqp.OutDelivery{})
-			s.some(x.mark(), false)
+			s.sendSome(x.mark(), false)
 			x.streams[i] = s
 		case rng.IntN(3) > 0:
-			s.some(x.mark(), false)
+			s.sendSome(x.mark(), false)
 		default:
-			s.some(x.mark(), true)
+			s.sendSome(x.mark(), true)
 			x.streams[i] = nil
 		}
 	}},
@@ -239,19 +239,19 @@ func (x *mix) checkMingled() {
 }
 
 // The order also holds when the far end's window keeps closing, its socket blocks for a while, and the reads end anywhere.
-func TestRoutedOrderWithoutRoom(t *testing.T) {
+func TestRoutedOrderUnderBackpressure(t *testing.T) {
 	obstacles := []struct {
 		name    string
 		frames  uint32
 		prepare func(x *mix)
 		end     func(x *mix)
 	}{
-		{"window", 3, func(x *mix) { x.to.holdWin = true }, func(x *mix) {
-			x.to.holdWin = false
+		{"window", 3, func(x *mix) { x.to.holdWindow = true }, func(x *mix) {
+			x.to.holdWindow = false
 			x.to.eng.Sessions(func(s *amqp.Session) { s.FlowDue() })
 		}},
-		{"socket", 0, func(x *mix) { x.to.w.fill(100) }, func(x *mix) { x.to.w.open() }},
-		{"small reads", 0, func(x *mix) { x.from.read = 77 }, func(x *mix) {}},
+		{"socket", 0, func(x *mix) { x.to.w.fullAfter(100) }, func(x *mix) { x.to.w.unblock() }},
+		{"small reads", 0, func(x *mix) { x.from.readSize = 77 }, func(x *mix) {}},
 	}
 	for _, o := range obstacles {
 		for _, reverse := range []bool{false, true} {
@@ -310,7 +310,7 @@ func routedTwice(t *testing.T, edit func(*ConnOptions, *amqp.ConnConfig)) (clien
 	}
 	beside := func(other *rig) func() bool {
 		return func() bool {
-			other.core()
+			other.awaitCore()
 			there, back := carry(a, b), carry(b, a)
 			moved := there || back
 			for _, p := range other.peers {
@@ -319,7 +319,7 @@ func routedTwice(t *testing.T, edit func(*ConnOptions, *amqp.ConnConfig)) (clien
 			return moved
 		}
 	}
-	first.also, second.also = beside(second), beside(first)
+	first.pumpExtra, second.pumpExtra = beside(second), beside(first)
 	a.c.Start()
 	first.run()
 	first.r.SetLinkRouting(routeTo{first, &peer{c: a.c}})
@@ -334,9 +334,9 @@ func TestRoutedOrderOverTwoRouters(t *testing.T) {
 				t.Run(fmt.Sprintf("%d, %v, %d", frames, reverse, seed), func(t *testing.T) {
 					client, container := routedTwice(t, func(_ *ConnOptions, cfg *amqp.ConnConfig) { cfg.SessionFrames = frames })
 					x := newMix(t, client, container, reverse)
-					x.to.holdWin = frames != 0
+					x.to.holdWindow = frames != 0
 					x.mingle(rand.New(rand.NewPCG(seed, 0)))
-					x.to.holdWin = false
+					x.to.holdWindow = false
 					x.to.eng.Sessions(func(s *amqp.Session) { s.FlowDue() })
 					client.g.run()
 					x.checkMingled()
@@ -348,11 +348,11 @@ func TestRoutedOrderOverTwoRouters(t *testing.T) {
 
 // A peer that keeps its window closed until it has its dispositions and flows gets them eventually, and at once if too many wait. A
 // transfer still has to wait.
-func TestRoutedAnswersPass(t *testing.T) {
+func TestDispositionsBypassBlockedLane(t *testing.T) {
 	_, client, container := routedWith(t, func(_ *ConnOptions, cfg *amqp.ConnConfig) { cfg.SessionFrames = 1 })
 	x := newMix(t, client, container, false)
-	x.to.holdWin = true
-	send := func() { x.senders[0].start(&amqp.OutDelivery{}).some(x.mark(), true) }
+	x.to.holdWindow = true
+	send := func() { x.senders[0].start(&amqp.OutDelivery{}).sendSome(x.mark(), true) }
 	answer := func(n int) {
 		for range n {
 			state := amqp.Raw(amqp.AppendReceived(nil, amqp.Received{SectionOffset: uint64(len(x.said.lines))}))
@@ -371,10 +371,10 @@ func TestRoutedAnswersPass(t *testing.T) {
 	send()
 	answer(1)
 	told("with the window closed", 1)
-	x.to.c.openLanes(client.g.r.now())
+	x.to.c.expireLaneWaits(client.g.r.now())
 	client.g.run()
 	told("before it is time", 1)
-	x.to.c.openLanes(client.g.r.now() + laneWait)
+	x.to.c.expireLaneWaits(client.g.r.now() + laneWait)
 	client.g.run()
 	told("when nothing had moved for long", 2)
 	answer(1)
@@ -387,7 +387,7 @@ func TestRoutedAnswersPass(t *testing.T) {
 	told("then", 4)
 	answer(1)
 	told("with too many answers", 5+laneMax)
-	x.to.holdWin = false
+	x.to.holdWindow = false
 	x.to.eng.Sessions(func(s *amqp.Session) { s.FlowDue() })
 	client.g.run()
 	slices.Sort(x.said.lines)
@@ -423,7 +423,7 @@ func TestRoutedCommitWaits(t *testing.T) {
 			other, farOther := routedSender(t, client, container)
 			coordinator := client.attach(amqp.RoleSender, amqp.Attach{Source: &amqp.Source{}, Coordinator: &amqp.Coordinator{}})
 			g.run()
-			farCoordinator := container.asked[2]
+			farCoordinator := container.routerLinks[2]
 			far.l.Choked = true // the receiver revokes its credit
 			far.l.FlowDue()
 			g.run()
@@ -437,7 +437,7 @@ func TestRoutedCommitWaits(t *testing.T) {
 			wantBodies(t, farOther, "another")
 			if how == "detach" {
 				far.close()
-				wantSaid(t, []*sent{published}, "released settled")
+				wantDispositions(t, []*sent{published}, "released settled")
 			} else {
 				far.l.Choked = false
 				far.grant(1)

@@ -18,56 +18,56 @@ var errStray = &amqp.Error{Condition: amqp.ErrCondDetachForced, Description: "A 
 
 // strayDelay is the delay between a change and the scan for strays. It gathers the many changes that occur when a router or broker
 // returns.
-const strayAfter = time.Second
+const strayDelay = time.Second
 
 // strayScan is the work for the next scan. The core owns it.
-type strays struct {
-	all   bool // scan every address, because a link route has become reachable
-	some  map[*entry]struct{}
-	timer *Timer // nil if no scan is scheduled
+type strayScan struct {
+	all       bool // scan every address, because a link route has become reachable
+	addresses map[*addressEntry]struct{}
+	timer     *Timer // nil if no scan is scheduled
 }
 
 // routeAppeared schedules a full scan, because a link route has gained its first destination.
 func (r *core) routeAppeared() {
 	r.strays.all = true
-	r.seekStrays()
+	r.scheduleStrayScan()
 }
 
 // consumersGone schedules a scan of an address that has senders and has lost its last consumer.
-func (r *core) consumersGone(a *entry) {
+func (r *core) consumersGone(a *addressEntry) {
 	if r.routing == nil || len(a.ins) == 0 || a.key.Class() != address.Mobile {
 		return
 	}
-	if r.strays.some == nil {
-		r.strays.some = make(map[*entry]struct{})
+	if r.strays.addresses == nil {
+		r.strays.addresses = make(map[*addressEntry]struct{})
 	}
-	r.strays.some[a] = struct{}{}
-	r.seekStrays()
+	r.strays.addresses[a] = struct{}{}
+	r.scheduleStrayScan()
 }
 
-func (r *core) seekStrays() {
+func (r *core) scheduleStrayScan() {
 	if r.routing != nil && r.strays.timer == nil {
-		r.strays.timer = (&Core{r}).After(strayAfter, r.detachStrays)
+		r.strays.timer = (&Core{r}).After(strayDelay, r.scanForStrays)
 	}
 }
 
-func (r *core) detachStrays() {
+func (r *core) scanForStrays() {
 	look := r.strays
-	r.strays = strays{}
+	r.strays = strayScan{}
 	if look.all {
 		r.detachStraysOf(slices.Collect(maps.Values(r.table)), nil)
 	} else {
-		r.detachStraysOf(slices.Collect(maps.Keys(look.some)), nil)
+		r.detachStraysOf(slices.Collect(maps.Keys(look.addresses)), nil)
 	}
 }
 
 // linksPerTurn is how many links or addresses a long task handles before it yields the core. There may be a hundred thousand.
-const straysAtOnce = 200
+const linksPerTurn = 200
 
 // detachStraysOf detaches the strays of the addresses in list. links are the remaining links of list[0], or nil if that address has
 // not been started.
-func (r *core) detachStraysOf(list []*entry, links []*link) {
-	for range straysAtOnce {
+func (r *core) detachStraysOf(list []*addressEntry, links []*link) {
+	for range linksPerTurn {
 		if len(list) == 0 {
 			return
 		}
@@ -75,7 +75,7 @@ func (r *core) detachStraysOf(list []*entry, links []*link) {
 			links = nil
 		} else {
 			if links == nil {
-				links = a.links()
+				links = a.strayCandidates()
 			}
 			r.detachStray(links[0])
 			links = links[1:]
@@ -84,11 +84,11 @@ func (r *core) detachStraysOf(list []*entry, links []*link) {
 			list, links = list[1:], nil
 		}
 	}
-	r.post(event{kind: eventCall, call: func(r *core) { r.detachStraysOf(list, links) }})
+	r.postEvent(event{kind: eventCall, call: func(r *core) { r.detachStraysOf(list, links) }})
 }
 
 // hasStrays reports whether a has senders but no consumer, or consumers but no sender, and such links would now be link-routed.
-func (r *core) hasStrays(a *entry) bool {
+func (r *core) hasStrays(a *addressEntry) bool {
 	if a.key.Class() != address.Mobile || a.exchange != nil {
 		return false
 	}
@@ -97,19 +97,19 @@ func (r *core) hasStrays(a *entry) bool {
 	case strings.HasPrefix(text, address.Temporary):
 		return false
 	case len(a.ins) > 0:
-		return !a.deliverable() && r.served(true, text)
+		return !a.deliverable() && r.routeServes(true, text)
 	}
-	return a.outs.len() > 0 && r.served(false, text)
+	return a.outs.len() > 0 && r.routeServes(false, text)
 }
 
 // routeServes reports whether a link to the address would now be routed to a destination.
-func (r *core) served(sends bool, text string) bool {
+func (r *core) routeServes(sends bool, text string) bool {
 	_, now := r.routing.Serves(sends, text, r.reachableRouter)
 	return now
 }
 
 // strayCandidates returns the senders of the address, or its receivers if it has no sender.
-func (a *entry) links() []*link {
+func (a *addressEntry) strayCandidates() []*link {
 	list := make([]*link, 0, max(len(a.ins), a.outs.len()))
 	for in := range a.ins {
 		list = append(list, &in.link)
@@ -138,32 +138,32 @@ func (r *core) detachStray(l *link) {
 	}
 	s.unlock()
 	if stray {
-		r.unbind(l, "Link detached", errStray)
-		r.touch(l.conn)
+		r.unbindLink(l, "Link detached", errStray)
+		r.scheduleFlush(l.conn)
 	}
 	b.run()
-	b.done()
+	b.release()
 }
 
 // movesToQueue reports whether a link waits at an address that has a queue, to which this router or its edge router is
 // about to move it.
 func (r *core) movesToQueue(l *link) bool {
-	var a *entry
+	var a *addressEntry
 	if l.in != nil {
 		a = l.in.addr.Load()
 	} else {
 		a = l.out.addr
 	}
-	return a != nil && (l.adoptable || l.conn.told.records != nil) && r.queues.onlyTemplateRoute(l.in != nil, a.key.Text())
+	return a != nil && (l.adoptable || l.conn.reportedToEdge.records != nil) && r.queues.onlyTemplateRoute(l.in != nil, a.key.Text())
 }
 
 // detachStrayLinks detaches client links that have no counterpart, after the interior router has found that a link route now covers
 // their address. It yields the core after every linksPerTurn links.
-func (r *core) detachAll(links []*link) {
-	for _, l := range links[:min(len(links), straysAtOnce)] {
+func (r *core) detachStrayLinks(links []*link) {
+	for _, l := range links[:min(len(links), linksPerTurn)] {
 		r.detachStray(l)
 	}
-	if len(links) > straysAtOnce {
-		r.post(event{kind: eventCall, call: func(r *core) { r.detachAll(links[straysAtOnce:]) }})
+	if len(links) > linksPerTurn {
+		r.postEvent(event{kind: eventCall, call: func(r *core) { r.detachStrayLinks(links[linksPerTurn:]) }})
 	}
 }

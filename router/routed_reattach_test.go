@@ -20,13 +20,13 @@ func (s *serving) Learned(address.Key, string, int, bool)              {}
 // L37).
 func TestManyStrays(t *testing.T) {
 	for _, senders := range []bool{true, false} {
-		for _, addresses := range []int{1, 2 * straysAtOnce} {
+		for _, addresses := range []int{1, 2 * linksPerTurn} {
 			t.Run(fmt.Sprint(senders, " ", addresses), func(t *testing.T) {
 				g := newRig(t, nil)
 				routing := &serving{true}
 				g.r.SetLinkRouting(routing)
 				p := g.peer(nil)
-				for i := range 2 * straysAtOnce {
+				for i := range 2 * linksPerTurn {
 					if name := fmt.Sprint("q", i%addresses); senders {
 						p.attach(amqp.RoleSender, amqp.Attach{Source: &amqp.Source{}, Target: target(name)})
 					} else {
@@ -44,18 +44,18 @@ func TestManyStrays(t *testing.T) {
 					return n
 				}
 				turn := func(more bool) {
-					g.r.call(func(r *core) {
+					g.r.callCore(func(r *core) {
 						r.strays.all, routing.all = true, true
-						r.detachStrays()
+						r.scanForStrays()
 						routing.all = more
 					})
 				}
 				turn(false)
-				if n := detached(); n == 0 || n > straysAtOnce {
+				if n := detached(); n == 0 || n > linksPerTurn {
 					t.Errorf("%d detached in one turn of the core", n)
 				}
 				turn(true)
-				if n := detached(); n != 2*straysAtOnce {
+				if n := detached(); n != 2*linksPerTurn {
 					t.Errorf("%d detached in the end", n)
 				}
 			})
@@ -73,9 +73,9 @@ func TestStrayHalfSent(t *testing.T) {
 	g.run()
 	in := s.in()
 	r.close()
-	g.r.call(func(r *core) {
+	g.r.callCore(func(r *core) {
 		r.strays.all, routing.all = true, true
-		r.detachStrays()
+		r.scanForStrays()
 	})
 	if in.partial == nil {
 		t.Error("the core took the message from the reader")
@@ -85,7 +85,7 @@ func TestStrayHalfSent(t *testing.T) {
 		t.Fatal("the sender is not detached")
 	}
 	eventually(t, "nothing is kept", func() bool { g.run(); return in.conn.account.Used.Load() == 0 })
-	if in.partial != nil || in.first != nil || in.sess.begun.Len() != 0 {
+	if in.partial != nil || in.first != nil || in.sess.partials.Len() != 0 {
 		t.Error("something is left of the message")
 	}
 }

@@ -35,7 +35,7 @@ func TestRoutedStress(t *testing.T) {
 		rng := rand.New(rand.NewPCG(seed, 99))
 		given := map[*end]bool{}
 		for !stop.Load() {
-			for _, e := range container.asked {
+			for _, e := range container.routerLinks {
 				if !e.live() {
 					continue
 				}
@@ -56,8 +56,8 @@ func TestRoutedStress(t *testing.T) {
 					e.l.Grant(1)
 				}
 			}
-			if rng.IntN(2000) == 0 && len(container.asked) > 0 {
-				container.asked[rng.IntN(len(container.asked))].l.Session.End(nil)
+			if rng.IntN(2000) == 0 && len(container.routerLinks) > 0 {
+				container.routerLinks[rng.IntN(len(container.routerLinks))].l.Session.End(nil)
 			}
 			container.pump()
 			runtime.Gosched()
@@ -118,7 +118,7 @@ func TestRoutedStress(t *testing.T) {
 	stop.Store(true)
 	containerDone.Wait()
 	g.run()
-	for _, e := range container.asked { // the last arrivals
+	for _, e := range container.routerLinks { // the last arrivals
 		if e.l.Role == amqp.RoleReceiver && e.live() {
 			for ; seen[e] < len(e.got) && e.got[seen[e]].whole; seen[e]++ {
 				if d := e.got[seen[e]]; !d.settled {
@@ -129,7 +129,7 @@ func TestRoutedStress(t *testing.T) {
 	}
 	g.run()
 	open := map[string]*end{} // by name at the container
-	for _, e := range container.asked {
+	for _, e := range container.routerLinks {
 		if e.live() {
 			open[e.l.Name] = e
 		}
@@ -139,13 +139,13 @@ func TestRoutedStress(t *testing.T) {
 		for _, x := range p.sent {
 			sent++
 			n := 0
-			for _, s := range x.said {
+			for _, s := range x.dispositions {
 				if s == "accepted settled" || s == "released settled" || s == "modified failed settled" {
 					n++
 				}
 			}
 			if n > 1 {
-				t.Errorf("client %d: delivery %d was decided as %q", i, x.id, x.said)
+				t.Errorf("client %d: delivery %d was decided as %q", i, x.id, x.dispositions)
 			}
 		}
 		for _, e := range p.ends {
@@ -166,7 +166,7 @@ func TestRoutedStress(t *testing.T) {
 	if sent < 100 {
 		t.Errorf("only %d deliveries were sent", sent)
 	}
-	for _, e := range container.asked { // each link's messages came in order
+	for _, e := range container.routerLinks { // each link's messages came in order
 		last := -1
 		for _, d := range e.got {
 			var n int
@@ -189,8 +189,8 @@ func TestRoutedStress(t *testing.T) {
 	snd := container.c.lock()
 	defer snd.unlock()
 	snd.eng.Sessions(func(s *amqp.Session) {
-		if k := s.Owner.(*session); k.in.Len()+k.out.Len() != 0 || k.held.Load() != 0 {
-			t.Errorf("a session of the container has %d and %d unsettled, %d octets held", k.in.Len(), k.out.Len(), k.held.Load())
+		if k := s.Owner.(*session); k.in.Len()+k.out.Len() != 0 || k.streamBacklog.Load() != 0 {
+			t.Errorf("a session of the container has %d and %d unsettled, %d octets held", k.in.Len(), k.out.Len(), k.streamBacklog.Load())
 		}
 	})
 }

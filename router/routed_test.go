@@ -71,24 +71,24 @@ func routedWith(t testing.TB, edit func(*ConnOptions, *amqp.ConnConfig)) (g *rig
 // routedSender attaches a sender at the client; far is the container's half.
 func routedSender(t testing.TB, client, container *peer) (near, far *end) {
 	t.Helper()
-	n := len(container.asked)
+	n := len(container.routerLinks)
 	near = client.sender("lr")
-	if len(container.asked) != n+1 {
-		t.Fatalf("the container was asked for %d links", len(container.asked)-n)
+	if len(container.routerLinks) != n+1 {
+		t.Fatalf("the container was asked for %d links", len(container.routerLinks)-n)
 	}
-	near.l.TellAnswer, container.asked[n].l.TellAnswer = true, true
-	return near, container.asked[n]
+	near.l.TellAnswer, container.routerLinks[n].l.TellAnswer = true, true
+	return near, container.routerLinks[n]
 }
 
 func routedReceiver(t testing.TB, client, container *peer, credit uint32) (near, far *end) {
 	t.Helper()
-	n := len(container.asked)
+	n := len(container.routerLinks)
 	near = client.receiver("lr", credit)
-	if len(container.asked) != n+1 {
-		t.Fatalf("the container was asked for %d links", len(container.asked)-n)
+	if len(container.routerLinks) != n+1 {
+		t.Fatalf("the container was asked for %d links", len(container.routerLinks)-n)
 	}
-	near.l.TellAnswer, container.asked[n].l.TellAnswer = true, true
-	return near, container.asked[n]
+	near.l.TellAnswer, container.routerLinks[n].l.TellAnswer = true, true
+	return near, container.routerLinks[n]
 }
 
 // TestRoutedAttachWaits: the client's attach is answered only after the far end's, and with the far end's termini. The far link's
@@ -102,10 +102,10 @@ func TestRoutedAttachWaits(t *testing.T) {
 	if e.answer != nil {
 		t.Fatal("answered before the container")
 	}
-	if len(container.asked) != 1 {
-		t.Fatalf("the container was asked for %d links", len(container.asked))
+	if len(container.routerLinks) != 1 {
+		t.Fatalf("the container was asked for %d links", len(container.routerLinks))
 	}
-	far := container.asked[0]
+	far := container.routerLinks[0]
 	if far.l.Name != e.l.Name+"@client" || far.answer.Source.Address.V != "lr.1" || far.answer.Target.Address.V != "here" {
 		t.Errorf("attached %q %+v", far.l.Name, far.answer)
 	}
@@ -165,7 +165,7 @@ func TestRoutedCredit(t *testing.T) {
 	far.l.Grant(4)
 	credit(5)
 	wantBodies(t, far, "0", "1", "2", "3", "4", "5", "kept")
-	far.say(6, 6, amqp.StateAccepted, true)
+	far.sendDisposition(6, 6, amqp.StateAccepted, true)
 	credit(5)
 }
 
@@ -327,7 +327,7 @@ func TestRoutedOutcomes(t *testing.T) {
 			x := near.send("m")
 			client.g.run()
 			for _, w := range tt.says {
-				far.say(0, 0, w.state, w.settled)
+				far.sendDisposition(0, 0, w.state, w.settled)
 			}
 			want := tt.want
 			if want == nil {
@@ -341,7 +341,7 @@ func TestRoutedOutcomes(t *testing.T) {
 				}
 				texts = append(texts, s)
 			}
-			wantSaid(t, []*sent{x}, texts...)
+			wantDispositions(t, []*sent{x}, texts...)
 			if n := near.l.Credit(); n != 0 {
 				t.Errorf("the outcome made credit %d", n)
 			}
@@ -354,15 +354,15 @@ func TestRoutedOutcomes(t *testing.T) {
 		client.g.run()
 		container.sayAs(first, received, false)
 		container.sayAs(first, nil, true)
-		near.say(1, 1, amqp.StateAccepted, false)
+		near.sendDisposition(1, 1, amqp.StateAccepted, false)
 		container.sayAs(second, nil, true) // three-way settlement (F70)
-		if got := near.got[0].said; !slices.Equal(got, []string{"received 3 77", "nothing settled"}) {
+		if got := near.got[0].dispositions; !slices.Equal(got, []string{"received 3 77", "nothing settled"}) {
 			t.Errorf("of the first was said %q", got)
 		}
-		if got := near.got[1].said; !slices.Equal(got, []string{"nothing settled"}) {
+		if got := near.got[1].dispositions; !slices.Equal(got, []string{"nothing settled"}) {
 			t.Errorf("of the second was said %q", got)
 		}
-		wantSaid(t, []*sent{second}, "accepted")
+		wantDispositions(t, []*sent{second}, "accepted")
 		if n := near.out().sess.out.Len(); n != 0 {
 			t.Errorf("%d deliveries are not forgotten", n)
 		}
@@ -371,7 +371,7 @@ func TestRoutedOutcomes(t *testing.T) {
 
 // sayAs sends the sender's state of a delivery in the session that the router began.
 func (p *peer) sayAs(x *sent, state amqp.Raw, settled bool) {
-	s := p.asked[0].l.Session
+	s := p.routerLinks[0].l.Session
 	s.Dispose(amqp.RoleSender, x.id, x.id, settled, state)
 	p.g.run()
 }
@@ -397,8 +397,8 @@ func TestRoutedFaults(t *testing.T) {
 	} {
 		x := near.transfer(&tt.d, tt.payload)
 		g.run()
-		if !slices.Equal(x.said, []string{tt.want}) {
-			t.Errorf("%s: the router said %q, want %q", tt.name, x.said, tt.want)
+		if !slices.Equal(x.dispositions, []string{tt.want}) {
+			t.Errorf("%s: the router said %q, want %q", tt.name, x.dispositions, tt.want)
 		}
 		if near.l.Credit() != 3 {
 			t.Fatalf("%s: the sender has credit %d", tt.name, near.l.Credit())
@@ -463,7 +463,7 @@ func TestRoutedAbort(t *testing.T) {
 		t.Errorf("aborted %v, credit %d and %d", far.got[0].aborted, near.l.Credit(), far.l.CreditOut())
 	}
 	// None of it has been sent, because the container is not reading.
-	container.w.fill(0)
+	container.w.fullAfter(0)
 	for range 40 {
 		near.transfer(&amqp.OutDelivery{Settled: true}, append(plain(""), make([]byte, 1000)...))
 		near.l.Grant(0)
@@ -480,7 +480,7 @@ func TestRoutedAbort(t *testing.T) {
 		t.Errorf("credit %d, want that of before, %d", near.l.Credit(), was)
 	}
 	near.send("good")
-	container.w.open()
+	container.w.unblock()
 	g.run()
 	if b := far.bodies(); b[len(b)-1] != "good" {
 		t.Errorf("the last message is %q", b[len(b)-1])
@@ -488,8 +488,8 @@ func TestRoutedAbort(t *testing.T) {
 	if near.l.Credit() != far.l.CreditOut() {
 		t.Errorf("the sender has credit %d, the receiver means %d", near.l.Credit(), far.l.CreditOut())
 	}
-	if s := near.in().sess; s.in.Len() != 1 || s.begun.Len() != 0 {
-		t.Errorf("%d deliveries are unsettled, want the last; %d not whole", s.in.Len(), s.begun.Len())
+	if s := near.in().sess; s.in.Len() != 1 || s.partials.Len() != 0 {
+		t.Errorf("%d deliveries are unsettled, want the last; %d not whole", s.in.Len(), s.partials.Len())
 	}
 }
 
@@ -509,7 +509,7 @@ func TestRoutedDetach(t *testing.T) {
 						} else {
 							near, far = routedReceiver(t, client, container, 1)
 						}
-						client.holdEnd, container.holdEnd = true, true
+						client.holdDetach, container.holdDetach = true, true
 						a, b := near, far
 						if first == "container" {
 							a, b = far, near
@@ -542,7 +542,7 @@ func TestRoutedDetach(t *testing.T) {
 func TestRoutedDetachCrossed(t *testing.T) {
 	g, client, container := routed(t)
 	near, far := routedSender(t, client, container)
-	client.holdEnd, container.holdEnd = true, true
+	client.holdDetach, container.holdDetach = true, true
 	near.l.Detach(false, nil)
 	far.l.Detach(true, &amqp.Error{Condition: "my:end"})
 	g.run()
@@ -560,8 +560,8 @@ func TestRoutedDetachBehindMessages(t *testing.T) {
 	g, client, container := routed(t)
 	near, far := routedSender(t, client, container)
 	far.grant(100)
-	container.holdWin = true // 2048 frames, and then nothing
-	container.w.fill(100)
+	container.holdWindow = true // 2048 frames, and then nothing
+	container.w.fullAfter(100)
 	for i := range 20 {
 		near.transfer(&amqp.OutDelivery{Settled: true}, append(plain(fmt.Sprint(i)), bytes.Repeat([]byte{0, 0x53, amqp.CodeData, 0xa0, 0}, 5000)...))
 	}
@@ -572,7 +572,7 @@ func TestRoutedDetachBehindMessages(t *testing.T) {
 	if far.detach != nil || near.detach != nil {
 		t.Fatalf("detached: %v, %v", far.detach, near.detach)
 	}
-	container.w.open()
+	container.w.unblock()
 	g.run()
 	n := 0
 	for _, d := range far.got {
@@ -597,11 +597,11 @@ func TestRoutedLost(t *testing.T) {
 		far.grant(2)
 		x, y := near.send("a"), near.send("b")
 		g.run()
-		far.say(0, 0, amqp.StateAccepted, true)
+		far.sendDisposition(0, 0, amqp.StateAccepted, true)
 		container.die()
 		g.run()
-		wantSaid(t, []*sent{x}, "accepted settled")
-		wantSaid(t, []*sent{y}, "modified failed settled")
+		wantDispositions(t, []*sent{x}, "accepted settled")
+		wantDispositions(t, []*sent{y}, "modified failed settled")
 		if d := near.detach; d == nil || !d.Closed || d.Error == nil || d.Error.Condition != "qd:routed-link-lost" || d.Error.Description != text {
 			t.Errorf("the client was told %+v", d)
 		}
@@ -625,7 +625,7 @@ func TestRoutedLost(t *testing.T) {
 			e := client.attach(amqp.RoleReceiver, amqp.Attach{Source: &amqp.Source{Address: amqp.Some("lr"), ExpiryPolicy: expiry}, Target: &amqp.Target{}})
 			e.l.Grant(3)
 			g.run()
-			far := container.asked[0]
+			far := container.routerLinks[0]
 			x := far.send("unsettled")
 			g.run()
 			client.die()
@@ -633,7 +633,7 @@ func TestRoutedLost(t *testing.T) {
 			if d := far.detach; d == nil || d.Closed != (expiry == "") || d.Error == nil || d.Error.Condition != "qd:routed-link-lost" {
 				t.Errorf("the container was told %+v", d)
 			}
-			wantSaid(t, []*sent{x}, "modified failed settled")
+			wantDispositions(t, []*sent{x}, "modified failed settled")
 		})
 	}
 	t.Run("container, before it answered", func(t *testing.T) {
@@ -663,7 +663,7 @@ func TestRoutedLost(t *testing.T) {
 		g.run()
 		client.die()
 		g.run()
-		far := container.asked[0]
+		far := container.routerLinks[0]
 		if far.detach == nil {
 			t.Error("the container was told nothing")
 		}
@@ -676,7 +676,7 @@ func TestRoutedLost(t *testing.T) {
 		e.l.TellAnswer = true
 		e.l.Detach(true, nil)
 		g.run()
-		far := container.asked[0]
+		far := container.routerLinks[0]
 		far.l.Attach(&amqp.Attach{Source: far.answer.Source, Target: far.answer.Target})
 		if far.detach != nil && !far.l.LocalDetached() {
 			far.l.Detach(true, nil)
@@ -729,7 +729,7 @@ func TestRoutedRefusedTogether(t *testing.T) {
 		list = append(list, client.attach(amqp.RoleSender, amqp.Attach{Source: &amqp.Source{}, Target: target("lr")}))
 	}
 	g.run()
-	for _, far := range container.asked {
+	for _, far := range container.routerLinks {
 		far.l.TellAnswer = true
 		far.l.Attach(&amqp.Attach{Source: far.answer.Source})
 		far.l.Detach(true, &amqp.Error{Condition: amqp.ErrCondNotFound, Description: "no such queue"})
@@ -739,7 +739,7 @@ func TestRoutedRefusedTogether(t *testing.T) {
 		if e.answer == nil || e.answer.Target != nil || e.detach == nil || e.detach.Error == nil || e.detach.Error.Description != "no such queue" {
 			t.Errorf("client %d was told %+v %+v", i, e.answer, e.detach)
 		}
-		if container.asked[i].detach == nil {
+		if container.routerLinks[i].detach == nil {
 			t.Errorf("the container's detach %d was not answered", i)
 		}
 	}
@@ -752,7 +752,7 @@ func TestRoutedReceiverBlocked(t *testing.T) {
 	near, far := routedReceiver(t, client, container, 100000)
 	other := g.peer(func(_ *ConnOptions, cfg *amqp.ConnConfig) { cfg.ContainerID = "other" })
 	near2, far2 := routedReceiver(t, other, container, 100000)
-	client.w.fill(1000)
+	client.w.fullAfter(1000)
 	body := strings.Repeat("x", 1000)
 	n := 0
 	for ; far.l.Credit() > 0 && n < 50000; n++ {
@@ -764,7 +764,7 @@ func TestRoutedReceiverBlocked(t *testing.T) {
 	if n == 50000 {
 		t.Fatal("the sender was not stopped")
 	}
-	if held := near.out().pair.held; held < routedHigh || held > 2*routedHigh {
+	if held := near.out().pair.backlog; held < routedHighWater || held > 2*routedHighWater {
 		t.Errorf("%d octets wait", held)
 	}
 	for range 1000 {
@@ -777,13 +777,13 @@ func TestRoutedReceiverBlocked(t *testing.T) {
 	if len(near2.got) != 1000 {
 		t.Fatalf("%d messages arrived on the other link", len(near2.got))
 	}
-	client.w.open()
+	client.w.unblock()
 	g.run()
 	if len(near.got) != n || far.l.Credit() != uint32(100000-n) {
 		t.Errorf("%d of %d messages arrived; the sender has credit %d", len(near.got), n, far.l.Credit())
 	}
-	if near.out().pair.held != 0 || near.out().pair.excess != 0 || far.l.Session.OutWindow() == 0 {
-		t.Errorf("held %d, excess %d, window %d", near.out().pair.held, near.out().pair.excess, far.l.Session.OutWindow())
+	if near.out().pair.backlog != 0 || near.out().pair.excess != 0 || far.l.Session.OutWindow() == 0 {
+		t.Errorf("held %d, excess %d, window %d", near.out().pair.backlog, near.out().pair.excess, far.l.Session.OutWindow())
 	}
 }
 
@@ -794,14 +794,14 @@ func TestRoutedStreamBlocked(t *testing.T) {
 	near, far := routedReceiver(t, client, container, 10)
 	other := g.peer(func(_ *ConnOptions, cfg *amqp.ConnConfig) { cfg.ContainerID = "other" })
 	near2, far2 := routedReceiver(t, other, container, 10)
-	client.w.fill(1000)
+	client.w.fullAfter(1000)
 	st := far.start(&amqp.OutDelivery{Settled: true})
 	piece := make([]byte, 16000)
-	total := st.some(plain("")[:3], false)
+	total := st.sendSome(plain("")[:3], false)
 	first := append([]byte{0xb0, 0x7f, 0xff, 0xff, 0xff}, piece...)
-	total += st.some(first, false)
+	total += st.sendSome(first, false)
 	for i := 0; i < 8000 && far.l.Session.OutWindow() > 0; i++ {
-		total += st.some(piece, false)
+		total += st.sendSome(piece, false)
 		if i%8 == 0 {
 			g.run()
 		}
@@ -817,7 +817,7 @@ func TestRoutedStreamBlocked(t *testing.T) {
 	if len(near2.got) != 1 {
 		t.Error("the other client's link is held up")
 	}
-	client.w.open()
+	client.w.unblock()
 	g.run()
 	if got := len(near.got[0].payload); got != total {
 		t.Errorf("%d of %d octets arrived", got, total)
@@ -839,12 +839,12 @@ func TestRoutedSettledByReceiver(t *testing.T) {
 		Source: &amqp.Source{Address: amqp.Some("lr")}, Target: &amqp.Target{}})
 	e.l.Grant(5)
 	g.run()
-	x := container.asked[0].send("m")
+	x := container.routerLinks[0].send("m")
 	g.run()
 	if len(e.got) != 1 || !e.got[0].settled {
 		t.Errorf("got %+v", e.got)
 	}
-	wantSaid(t, []*sent{x}, "accepted settled")
+	wantDispositions(t, []*sent{x}, "accepted settled")
 }
 
 // TestRoutedBeyondCredit: messages that a broker sends beyond the credit wait for the client's next credit, and arrive intact (CFG
@@ -906,7 +906,7 @@ func TestRoutedOverrunEarly(t *testing.T) {
 	if d := near.detach; near.answer == nil || d == nil || d.Error == nil || d.Error.Condition != amqp.ErrCondTransferLimitExceeded {
 		t.Errorf("the sender was told %+v, %+v", near.answer, d)
 	}
-	far := container.asked[0]
+	far := container.routerLinks[0]
 	if far.detach == nil {
 		t.Error("the far end was told nothing")
 	}
@@ -921,8 +921,8 @@ func TestRoutedOverrunEarly(t *testing.T) {
 	near.answer = nil
 	near.l.Attach(&amqp.Attach{Source: &amqp.Source{}, Target: target("lr")})
 	g.run()
-	if len(container.asked) != 2 {
-		t.Errorf("the container was asked for %d links", len(container.asked))
+	if len(container.routerLinks) != 2 {
+		t.Errorf("the container was asked for %d links", len(container.routerLinks))
 	}
 }
 
@@ -936,8 +936,8 @@ func TestRoutedCounts(t *testing.T) {
 	}
 	near.sendSettled("s")
 	g.run()
-	far.say(0, 1, amqp.StateAccepted, true)
-	far.say(2, 2, amqp.StateReleased, true)
+	far.sendDisposition(0, 1, amqp.StateAccepted, true)
+	far.sendDisposition(2, 2, amqp.StateReleased, true)
 	s := g.r.Stats()
 	if s.Ingress != 4 || s.Egress != 4 || s.Accepted != 2 || s.Released != 1 || s.Presettled != 1 || s.EgressRouteContainer != 0 || s.Transit != 0 {
 		t.Errorf("stats %+v", s)
@@ -970,7 +970,7 @@ func TestRoutedSameName(t *testing.T) {
 	wantBodies(t, far2, "two")
 	near.close()
 	again := client.sender("lr") // the first name is free again
-	if name := container.asked[2].l.Name; name != "l1@client" || again.detach != nil {
+	if name := container.routerLinks[2].l.Name; name != "l1@client" || again.detach != nil {
 		t.Errorf("named %q", name)
 	}
 }
@@ -1052,8 +1052,8 @@ func TestRoutedAttachTooLong(t *testing.T) {
 	}
 	e := client.attach(amqp.RoleReceiver, amqp.Attach{Source: &amqp.Source{Address: amqp.Some("lr")}, Target: &amqp.Target{}, Properties: filter})
 	g.run()
-	if e.answer == nil || e.detach != nil || container.closed != nil || len(container.asked) != 1 {
-		t.Errorf("answer %v, detach %v, %d at the container", e.answer, e.detach, len(container.asked))
+	if e.answer == nil || e.detach != nil || container.closed != nil || len(container.routerLinks) != 1 {
+		t.Errorf("answer %v, detach %v, %d at the container", e.answer, e.detach, len(container.routerLinks))
 	}
 	e.close()
 	if n := len(g.links()); n != 0 {
@@ -1082,7 +1082,7 @@ func TestRoutedAnswerTooLong(t *testing.T) {
 			e := client.attach(role, amqp.Attach{Source: &amqp.Source{Address: amqp.Some("lr")}, Target: target("lr")})
 			e.l.Grant(5)
 			g.run()
-			far := container.asked[len(container.asked)-1]
+			far := container.routerLinks[len(container.routerLinks)-1]
 			for what, e := range map[string]*end{"client": e, "container": far} {
 				if e.detach == nil || !e.detach.Closed || e.detach.Error == nil || e.detach.Error.Condition != "amqp:frame-size-too-small" {
 					t.Errorf("%v, %s: the %s is told %+v", role, name, what, e.detach)
@@ -1172,7 +1172,7 @@ func TestRoutedHandleMax(t *testing.T) {
 		}
 		links := attach()
 		sessions := map[*amqp.Session]int{}
-		for _, e := range container.asked {
+		for _, e := range container.routerLinks {
 			if e.l.Attached() {
 				sessions[e.l.Session]++
 			}
@@ -1188,7 +1188,7 @@ func TestRoutedHandleMax(t *testing.T) {
 		}
 		g.run()
 		attach()
-		for _, e := range container.asked {
+		for _, e := range container.routerLinks {
 			if e.l.Attached() {
 				sessions[e.l.Session]++
 			}

@@ -17,15 +17,15 @@ import (
 
 // Router is one router: an address table and the connections whose messages it forwards.
 type Router struct {
-	opts  Options
-	node  string // area and id, as in x-opt-qd.trace; "" on an edge router, which does not appear in traces (RT F84)
-	home  address.Home
-	start time.Time
-	awake atomic.Int64 // when the process last resumed after a pause, in nanoseconds on the router's clock; timeouts count from then
+	opts      Options
+	node      string // area and id, as in x-opt-qd.trace; "" on an edge router, which does not appear in traces (RT F84)
+	home      address.Home
+	start     time.Time
+	resumedAt atomic.Int64 // when the process last resumed after a pause, in nanoseconds on the router's clock; timeouts count from then
 
 	identity        atomic.Uint64
 	connNumber      atomic.Uint64
-	gone            atomic.Int64  // links that have ended since the last heap trim
+	endedLinks      atomic.Int64  // links that have ended since the last heap trim
 	redirected      atomic.Uint64 // deliveries that took a fallback
 	droppedLate     atomic.Uint64 // presettled deliveries dropped at an out-link
 	slowSettlements atomic.Uint64 // deliveries that the router settled on behalf of a slow consumer
@@ -35,7 +35,7 @@ type Router struct {
 	tracing         atomic.Pointer[Tracing] // nil = no spans
 
 	tableMu sync.RWMutex // guards table; the core alone writes
-	table   map[address.Key]*entry
+	table   map[address.Key]*addressEntry
 
 	configMu sync.RWMutex // guards configs and patterns; the core alone writes
 	configs  Roster[*AddressConfig]
@@ -46,20 +46,20 @@ type Router struct {
 	closed bool
 	empty  chan struct{} // closed when the last connection has ended after Close
 
-	links    links
-	visitors visitors
+	links    linkRegistry
+	visitors visitorSet
 
-	beatMu sync.Mutex       // guards heartbeats
-	beats  map[uint64]heard // by connection identity
+	heartbeatMu sync.Mutex                // guards heartbeats
+	heartbeats  map[uint64]heartbeatState // by connection identity
 
-	failures failures
-	events   events
-	budget   budget.Budget // memory for messages
-	linkRoom budget.Budget // memory for the sessions and links of peers
-	memory   memoryKeeper
-	trimmer  trimmer
-	trimming atomic.Bool  // memory is being returned to the operating system
-	trimTook atomic.Int64 // duration of the last trim, in nanoseconds
+	failures   failureHistory
+	events     eventHistory
+	budget     budget.Budget // memory for messages
+	linkBudget budget.Budget // memory for the sessions and links of peers
+	memory     memoryPressure
+	trimmer    heapTrimmer
+	trimming   atomic.Bool  // memory is being returned to the operating system
+	trimTook   atomic.Int64 // duration of the last trim, in nanoseconds
 
 	shards    []shard
 	nextShard atomic.Uint64
@@ -75,10 +75,10 @@ type Router struct {
 	maxHops   atomic.Int32 // the topology radius
 
 	// Set on edge routers only.
-	uplink atomic.Pointer[Conn]   // the active connection to an interior router
-	joined atomic.Bool            // the uplink has all required links
-	cutOff atomic.Pointer[string] // why the uplink is unusable; nil if no link was refused
-	beyond *entry                 // the address that stands for all destinations beyond this router; set once
+	uplink        atomic.Pointer[Conn]   // the active connection to an interior router
+	joined        atomic.Bool            // the uplink has all required links
+	cutOff        atomic.Pointer[string] // why the uplink is unusable; nil if no link was refused
+	uplinkAddress *addressEntry          // the address that stands for all destinations beyond this router; set once
 
 	neighbours atomic.Int32 // connections with a control link, which are the consumers of qdhello
 
@@ -90,24 +90,24 @@ type Router struct {
 // through an event.
 type core struct {
 	*Router
-	taken   []event           // spare storage for the event queue
-	net     *linkstate.Engine // nil unless interior
-	nodes   map[string]*node
-	arrived *arrived
-	floods  []*entry // the T addresses of the control protocol; the first is that of the link-state messages
-	near    map[linkstate.LinkID]*neighbour
-	touched map[*Conn]struct{}
-	open    openConns
-	judge   judge
-	reply   reply
+	spareEvents     []event           // spare storage for the event queue
+	linkState       *linkstate.Engine // nil unless interior
+	nodes           map[string]*node
+	currentControl  *receivedControl
+	floodAddresses  []*addressEntry // the T addresses of the control protocol; the first is that of the link-state messages
+	neighbourByLink map[linkstate.LinkID]*neighbour
+	toFlush         map[*Conn]struct{}
+	open            openConns
+	resolver        attachResolver
+	reply           attachReplyBuffer
 	// entrySeq numbers the address entries in order of creation.
-	order   uint64
-	dropped int         // entries removed since the table's map was allocated
-	routing LinkRouting // nil without link routes
-	query   LinkQuery
-	strays  strays
-	edge    *edge // nil unless this is an edge router
-	queues  directory
+	entrySeq       uint64
+	droppedEntries int         // entries removed since the table's map was allocated
+	routing        LinkRouting // nil without link routes
+	query          LinkQuery
+	strays         strayScan
+	edge           *edge // nil unless this is an edge router
+	queues         queueDirectory
 
 	exchanges      Roster[*exchange]
 	exchangeAt     map[string]*exchange // by address, as configured
@@ -122,33 +122,33 @@ func New(o Options) *Router {
 		o.Area = "0"
 	}
 	r := &Router{
-		opts:     o,
-		node:     o.Area + "/" + o.ID,
-		home:     address.Home{ID: o.ID, Area: o.Area, Edge: o.Mode == Edge},
-		start:    time.Now(),
-		table:    make(map[address.Key]*entry),
-		conns:    make(map[uint64]*Conn),
-		beats:    make(map[uint64]heard),
-		empty:    make(chan struct{}),
-		coreDone: make(chan struct{}),
+		opts:       o,
+		node:       o.Area + "/" + o.ID,
+		home:       address.Home{ID: o.ID, Area: o.Area, Edge: o.Mode == Edge},
+		start:      time.Now(),
+		table:      make(map[address.Key]*addressEntry),
+		conns:      make(map[uint64]*Conn),
+		heartbeats: make(map[uint64]heartbeatState),
+		empty:      make(chan struct{}),
+		coreDone:   make(chan struct{}),
 	}
 	if o.Mode == Edge {
 		r.node = ""
 	}
 	r.SetMessageMemory(o.MessageMemory)
-	r.core.Router, r.core.touched = r, make(map[*Conn]struct{})
-	r.core.judge = judge{home: r.home, usual: o.DefaultDistribution, config: r.configFor, newName: RandomName}
+	r.core.Router, r.core.toFlush = r, make(map[*Conn]struct{})
+	r.core.resolver = attachResolver{home: r.home, defaultDist: o.DefaultDistribution, config: r.configFor, newName: RandomName}
 	r.core.open.init()
 	r.core.queues.init(&r.core)
 	r.queue.wake = make(chan struct{}, 1)
 	r.shards = newShards(r)
 	r.timers.init(r)
 	go r.runCore()
-	r.call((*core).startNet)
+	r.callCore((*core).startRouting)
 	go r.timers.run()
-	r.call((*core).addHeartbeat)
-	if r.core.net != nil {
-		r.call((*core).scheduleNet)
+	r.callCore((*core).addHeartbeatEndpoint)
+	if r.core.linkState != nil {
+		r.callCore((*core).scheduleLinkState)
 	}
 	return r
 }
@@ -183,13 +183,13 @@ func (r *Router) addConn(c *Conn) {
 func (r *Router) removeConn(c *Conn, opened bool) {
 	if opened {
 		r.logf("ROUTER_CORE", Info, "[C%d] Connection Closed", c.o.ID)
-		r.NoteEvent(c.peer(ConnectionClosed, c.farewell()))
+		r.NoteEvent(c.peerEvent(ConnectionClosed, c.closeReason()))
 		if c.o.Role == RoleEdge && c.o.Incoming && !c.in.closed {
-			r.NoteEvent(c.peer(RouterLost, "edge router "+c.ContainerID()+": "+c.farewell()))
+			r.NoteEvent(c.peerEvent(RouterLost, "edge router "+c.ContainerID()+": "+c.closeReason()))
 		}
-		r.post(event{kind: eventCall, call: func(r *core) { r.connClosed(c) }})
+		r.postEvent(event{kind: eventCall, call: func(r *core) { r.connClosed(c) }})
 		if c.o.Role == RoleInterRouter {
-			r.post(event{kind: eventCall, call: func(r *core) { r.closeNeighbour(c) }})
+			r.postEvent(event{kind: eventCall, call: func(r *core) { r.closeNeighbour(c) }})
 		}
 	}
 	r.connMu.Lock()
@@ -267,13 +267,13 @@ func (r *Router) Close() {
 // dropLink removes a link that never entered service.
 func (r *Router) dropLink(l *link) {
 	l.removed = true
-	r.links.drop(l)
+	r.links.discard(l)
 }
 
 // retireLink removes a link that has ended, and adds its counters to the router's totals.
-func (r *Router) retire(l *link, k *linkCounts) {
+func (r *Router) retireLink(l *link, k *linkCounts) {
 	k.Stuck = 0
-	r.gone.Add(1)
+	r.endedLinks.Add(1)
 	r.links.retire(l, k)
 }
 

@@ -10,37 +10,37 @@ import (
 type session struct {
 	conn *Conn
 	s    *amqp.Session
-	in   amqp.Unsettled[*delivery]  // received, by incoming delivery id
-	out  amqp.Unsettled[*copyState] // sent, by outgoing delivery id
+	in   amqp.Unsettled[*delivery]     // received, by incoming delivery id
+	out  amqp.Unsettled[*deliveryCopy] // sent, by outgoing delivery id
 
-	inSaid            said     // for received deliveries
-	outSaid           said     // for sent deliveries
-	bearsIn, bearsOut patience // limit the peer's unsettled dispositions
-	heardAt           int64    // when the peer last gave credit or sent a disposition as receiver
+	inDispositionCache                      dispositionCache // for received deliveries
+	outDispositionCache                     dispositionCache // for sent deliveries
+	inDispositionLimit, outDispositionLimit dispositionLimit // limit the peer's unsettled dispositions
+	lastResponseAt                          int64            // when the peer last gave credit or sent a disposition as receiver
 
-	begun amqp.Unsettled[*partial] // incomplete incoming deliveries; owned by the reader
+	partials amqp.Unsettled[*partialDelivery] // incomplete incoming deliveries; owned by the reader
 
 	endError *amqp.Error // from the peer's end frame
 
 	// streamBacklog is the number of bytes of this session's incoming streams that are buffered in outgoing links. Above
 	// backlogLimit the incoming window is closed; at half of that it reopens.
-	held    atomic.Int64
-	longest atomic.Int64 // bytes received of the longest stream since the backlog was last empty
-	holding atomic.Bool  // written with the mutex held, together with s.Hold
+	streamBacklog atomic.Int64
+	longestStream atomic.Int64 // bytes received of the longest stream since the backlog was last empty
+	windowClosed  atomic.Bool  // written with the mutex held, together with s.Hold
 
 	// frameSize is a running mean of the payload of incoming transfers, kept by the reader.
-	frameSize int
-	wide      bool // see liftWindow; owned by the reader
+	frameSize       int
+	unlimitedWindow bool // see liftWindow; owned by the reader
 
 	// Guarded by the connection's mutex; see lane.
-	lane     lane
-	enlisted map[*session]int      // queued transactional deliveries, counted by the session on which they arrived
-	commits  map[*outLink]struct{} // links to coordinators that wait for the enlisted deliveries
+	lane            lane
+	enlisted        map[*session]int      // queued transactional deliveries, counted by the session on which they arrived
+	deferredCommits map[*outLink]struct{} // links to coordinators that wait for the enlisted deliveries
 
-	beats  bool        // has the link for an edge router's heartbeats
-	feeds  int         // incoming links that another router has attached so far
-	shared atomic.Bool // routerLinks > 1: 1.19 sends all its streams in one session
-	routed atomic.Bool // has routed links, so one blocked link must not block the others
+	carriesHeartbeats bool        // has the link for an edge router's heartbeats
+	routerLinks       int         // incoming links that another router has attached so far
+	shared            atomic.Bool // routerLinks > 1: 1.19 sends all its streams in one session
+	routed            atomic.Bool // has routed links, so one blocked link must not block the others
 
 	// Guarded by the connection's mutex.
 	client      *session // the client's session whose broker links this session carries
@@ -54,97 +54,97 @@ type session struct {
 }
 
 // newSession creates the router's half of a session. liftWindow explains the window that it gets if none is configured (RT E9).
-func (c *sender) newSession(s *amqp.Session) *session {
-	sess := &session{conn: c.Conn, s: s, frameSize: 256, wide: c.o.Role == RoleInterRouter} // routers may be far apart
+func (c *lockedConn) newSession(s *amqp.Session) *session {
+	sess := &session{conn: c.Conn, s: s, frameSize: 256, unlimitedWindow: c.o.Role == RoleInterRouter} // routers may be far apart
 	s.Owner = sess
 	switch {
-	case c.windowed:
-	case sess.wide:
+	case c.fixedWindow:
+	case sess.unlimitedWindow:
 		s.WindowTarget = amqp.UnlimitedWindow
 	default:
-		s.WindowTarget = windowMin
-		s.FirstWindow = windowFirst / c.eng.Config().MaxFrameSize
+		s.WindowTarget = minWindowFrames
+		s.FirstWindow = firstWindowBytes / c.eng.Config().MaxFrameSize
 	}
 	return sess
 }
 
-func (e engine) RemoteBegin(s *amqp.Session, _ *amqp.Begin) *amqp.Error {
+func (e frameHandler) RemoteBegin(s *amqp.Session, _ *amqp.Begin) *amqp.Error {
 	if s.Owner == nil { // otherwise the router began it
 		e.out.newSession(s)
 	}
-	e.in.b.touch(e.Conn)
+	e.in.b.scheduleFlush(e.Conn)
 	return e.out.chargeLinks()
 }
 
 // SessionFlow sends the deliveries that were waiting for the session window.
-func (e engine) SessionFlow(*amqp.Session) {
-	if len(e.out.waiting)+len(e.out.lanes) > 0 {
-		e.out.readyOut()
-		e.out.drainWaiting(e.in.b)
+func (e frameHandler) SessionFlow(*amqp.Session) {
+	if len(e.out.blockedLinks)+len(e.out.lanes) > 0 {
+		e.out.ensureOutputBuffer()
+		e.out.resumeBlockedLinks(e.in.b)
 	}
-	e.in.b.touch(e.Conn)
+	e.in.b.scheduleFlush(e.Conn)
 }
 
-func (e engine) RemoteEnd(s *amqp.Session, end *amqp.End) {
+func (e frameHandler) RemoteEnd(s *amqp.Session, end *amqp.End) {
 	if sess, ok := s.Owner.(*session); ok {
 		sess.endError = end.Error.Clone()
 	}
 	s.Links(func(l *amqp.Link) {
 		if in, ok := l.Owner.(*inLink); ok && in.withheld && l.CreditOut() > 0 && end.Error != nil {
-			e.out.undrained = true
+			e.out.rejectsDrain = true
 		}
 	})
-	e.out.orderly = end.Error == nil
-	e.loseSession(s)
-	e.out.orderly = false
-	e.in.b.touch(e.Conn)
+	e.out.closingCleanly = end.Error == nil
+	e.closeSessionLinks(s)
+	e.out.closingCleanly = false
+	e.in.b.scheduleFlush(e.Conn)
 }
 
 // backlogLimit returns the stream backlog above which the session's window is closed. It grows with the longest stream, so that a
 // sender is paused a few times per message rather than per megabyte, and one blocked message does not stop the session's other
 // links.
-func (s *session) holdAt() int64 {
+func (s *session) backlogLimit() int64 {
 	switch {
 	case s.routed.Load():
-		return routedHeld
+		return routedSessionLimit
 	case s.conn.r.budget.Tight():
-		return heldHigh
+		return minStreamBacklog
 	case s.shared.Load():
-		return heldShared
+		return sharedStreamBacklog
 	}
-	return min(max(heldHigh, s.longest.Load()), heldMax)
+	return min(max(minStreamBacklog, s.longestStream.Load()), maxStreamBacklog)
 }
 
 // renewWindows sends a flow for each session whose window is half used, and closes the window of those with too large a stream
 // backlog (RT F63). It also returns credit to other routers.
-func (c *reader) renewWindows() {
+func (c *connReader) renewWindows() {
 	for i, in := range c.b.links {
 		s := in.sess
-		switch held := s.held.Load(); {
-		case s.holding.Load():
-			c.holdOn(s, held)
-		case held > 0 && held > s.holdAt():
+		switch held := s.streamBacklog.Load(); {
+		case s.windowClosed.Load():
+			c.enforceClosedWindow(s, held)
+		case held > 0 && held > s.backlogLimit():
 			c.lock()
-			s.holding.Store(true)
+			s.windowClosed.Store(true)
 			s.s.Hold = true
-			s.s.HoldWindow = uint32(min(max(windowOctets/max(s.frameSize, 1), windowMin), windowMax))
+			s.s.HoldWindow = uint32(min(max(windowBytes/max(s.frameSize, 1), minWindowFrames), maxWindowFrames))
 			s.s.FlowDue()
 			c.unlock()
-			c.b.touch(c.Conn)
-			if s.held.Load() <= s.holdAt()/2 { // the backlog shrank meanwhile, and no other goroutine will reopen the window
-				c.b.resume(s)
+			c.b.scheduleFlush(c.Conn)
+			if s.streamBacklog.Load() <= s.backlogLimit()/2 { // the backlog shrank meanwhile, and no other goroutine will reopen the window
+				c.b.resumeSession(s)
 			}
 		case s.s.WindowLow():
 			c.lock()
-			if !c.windowed && !s.wide {
-				s.s.WindowTarget = uint32(max(windowOctets/max(s.frameSize, 1), windowMin))
+			if !c.fixedWindow && !s.unlimitedWindow {
+				s.s.WindowTarget = uint32(max(windowBytes/max(s.frameSize, 1), minWindowFrames))
 			}
 			s.s.FlowDue()
 			c.unlock()
-			c.b.touch(c.Conn)
+			c.b.scheduleFlush(c.Conn)
 		}
-		if in.owed > 0 {
-			c.replenish(in)
+		if in.owedCredit > 0 {
+			c.replenishRouterCredit(in)
 		}
 		in.listed = false
 		c.b.links[i] = nil
@@ -158,39 +158,39 @@ func (c *reader) renewWindows() {
 // A window of a few megabytes keeps in-flight data in the CPU caches: 1 MB messages cost a third more without it. But Proton
 // clients move the whole unsent rest of a message each time the window opens. So the first window fits most messages, though no
 // more, because a burst has to be buffered. A session that has sent a long message is no longer limited.
-func (c *reader) openWindow(s *session) {
-	s.wide = true
-	if c.windowed {
+func (c *connReader) liftWindow(s *session) {
+	s.unlimitedWindow = true
+	if c.fixedWindow {
 		return
 	}
 	c.lock()
 	s.s.WindowTarget = amqp.UnlimitedWindow
 	s.s.FlowDue()
 	c.unlock()
-	c.b.touch(c.Conn)
+	c.b.scheduleFlush(c.Conn)
 }
 
 // enforceClosedWindow handles transfers on a session whose window is closed. They were either in flight already or come from a peer
 // that ignores the window. The session is ended if its backlog is excessive and memory is exhausted.
-func (c *reader) holdOn(s *session, held int64) {
+func (c *connReader) enforceClosedWindow(s *session, held int64) {
 	c.lock()
-	if held > heldMax && c.r.budget.Full() && !s.s.Ended() {
+	if held > maxStreamBacklog && c.r.budget.Full() && !s.s.Ended() {
 		c.r.logf("ROUTER_CORE", Warning, "[C%d] Session ended: memory is exhausted and %d bytes from the session are waiting for slow receivers", c.o.ID, held)
-		engine{c.Conn}.endSession(s.s, errHeldWindow)
+		frameHandler{c.Conn}.endSession(s.s, errClosedWindow)
 	} else if s.s.HoldPassed() {
 		s.s.FlowDue()
-		c.b.touch(c.Conn)
+		c.b.scheduleFlush(c.Conn)
 	}
 	c.unlock()
 }
 
 // errClosedWindow ends a session whose peer kept sending after its window was closed.
-var errHeldWindow = &amqp.Error{Condition: amqp.ErrCondWindowViolation,
+var errClosedWindow = &amqp.Error{Condition: amqp.ErrCondWindowViolation,
 	Description: "the peer kept sending after the session window was closed, and the router has no memory for the data"}
 
 // endSession closes the links of a session and ends it with an error.
-func (e engine) endSession(s *amqp.Session, err *amqp.Error) {
-	e.loseSession(s)
+func (e frameHandler) endSession(s *amqp.Session, err *amqp.Error) {
+	e.closeSessionLinks(s)
 	s.End(err)
-	e.in.b.touch(e.Conn)
+	e.in.b.scheduleFlush(e.Conn)
 }

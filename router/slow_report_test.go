@@ -23,7 +23,7 @@ func TestReleasesForASlowConsumerAreReported(t *testing.T) {
 	g := newRig(t, nil)
 	slow := g.peer(nil)
 	slow.receiver("q", 1000)
-	slow.w.fill(0)
+	slow.w.fullAfter(0)
 	publisher := g.peer(nil).sender("q")
 	var all []*sent
 	for publisher.l.Credit() > 0 {
@@ -33,10 +33,10 @@ func TestReleasesForASlowConsumerAreReported(t *testing.T) {
 	if n := g.r.Stats().SlowConsumerSettlements; n != 0 || len(slowConsumerEvents(g.r)) != 0 {
 		t.Fatalf("%d settlements and events %v before the consumer counts as slow", n, slowConsumerEvents(g.r))
 	}
-	slow.later(2 * giveUpAfter)
+	slow.later(2 * abandonAfter)
 	var released uint64
 	for _, d := range all {
-		if len(d.said) > 0 {
+		if len(d.dispositions) > 0 {
 			released++
 		}
 	}
@@ -57,7 +57,7 @@ func TestBypassedCopiesAreReported(t *testing.T) {
 		all := publish(g.peer(nil).sender("all"), good, 1000, 1500*time.Millisecond, "all")
 		var settled uint64
 		for _, d := range all {
-			if len(d.said) > 0 {
+			if len(d.dispositions) > 0 {
 				settled++
 			}
 		}

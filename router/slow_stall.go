@@ -20,39 +20,39 @@ import (
 
 // Times in nanoseconds.
 const (
-	stallAfter  = slowconsumer.StallAfter
-	standAfter  = slowconsumer.UnwritableAfter
-	giveUpAfter = slowconsumer.AbandonAfter
-	moveEvery   = slowconsumer.PollInterval
+	stallAfter       = slowconsumer.StallAfter
+	unwritableAfter  = slowconsumer.UnwritableAfter
+	abandonAfter     = slowconsumer.AbandonAfter
+	slowPollInterval = slowconsumer.PollInterval
 
 	// releaseInterval is the pause between scans of a queue that keeps receiving deliveries to release. scanCostPerDelivery is
 	// added for each queued delivery, so that the scans take a bounded share of the CPU.
-	giveBackEvery = int64(20 * time.Millisecond)
-	weedEach      = int64(20 * time.Microsecond)
+	releaseInterval     = int64(20 * time.Millisecond)
+	scanCostPerDelivery = int64(20 * time.Microsecond)
 )
 
-// stall is the part of an outgoing link that tracks a slow consumer.
-type stall struct {
+// slowTracker is the part of an outgoing link that tracks a slow consumer.
+type slowTracker struct {
 	slow atomic.Uint32 // a slowconsumer.State; written with the connection's mutex held
 
 	// Guarded by the connection's mutex.
-	others        bool  // another consumer of the address was receiving at the last scan
+	othersFlowing bool  // another consumer of the address was receiving at the last scan
 	watched       bool  // the link is in the connection's list of links to check
-	heldUp        int64 // when the session window or the socket began to block the queue; 0 = neither does
-	restsTo       int64 // the queue is not scanned again before this time
+	blockedAt     int64 // when the session window or the socket began to block the queue; 0 = neither does
+	nextQueueScan int64 // the queue is not scanned again before this time
 	nextSlowEvent int64 // no SlowConsumer event is recorded before this time
-	swept         int   // number of deliveries at the head of the queue that an overload could not drop
-	octets        int   // memory charged for the queue
+	undroppable   int   // number of deliveries at the head of the queue that an overload could not drop
+	queuedBytes   int   // memory charged for the queue
 }
 
-func (s *stall) slowState() slowconsumer.State { return slowconsumer.State(s.slow.Load()) }
+func (s *slowTracker) slowState() slowconsumer.State { return slowconsumer.State(s.slow.Load()) }
 
 // isStalled reports whether distribution should avoid the link. It needs no lock.
-func (s *stall) isStalled() bool { return s.slowState() != slowconsumer.Flowing }
+func (s *slowTracker) isStalled() bool { return s.slowState() != slowconsumer.Flowing }
 
 // resume records that the session window and the socket accept data. canSend is true if the link also has or had credit.
-func (s *stall) resume(canSend bool) {
-	s.heldUp = 0
+func (s *slowTracker) resume(canSend bool) {
+	s.blockedAt = 0
 	if state := s.slowState(); state != slowconsumer.Flowing {
 		s.slow.Store(uint32(state.Resume(canSend)))
 	}
@@ -61,83 +61,83 @@ func (s *stall) resume(canSend bool) {
 // Limits on the queued presettled deliveries that hold no publisher's credit, in addition to the link's capacity (RT F93). More may
 // come from another router: its link has that much credit, and a consumer several hops away must survive a burst.
 const (
-	overloadOctets  = 8 << 20
-	overloadRouters = 8 * routerCapacity
+	overloadBytes       = 8 << 20
+	overloadFromRouters = 8 * routerCapacity
 )
 
 // overloadByteLimit returns how many bytes of presettled deliveries may be queued. A link that is still flowing gets more, because
 // it will catch up with a burst.
-func (c *sender) overloadOctets(out *outLink) int {
+func (c *lockedConn) overloadByteLimit(out *outLink) int {
 	if out.isStalled() {
-		return overloadOctets
+		return overloadBytes
 	}
-	return max(overloadOctets, int(c.r.budget.Limit.Load()/12))
+	return max(overloadBytes, int(c.r.budget.Limit.Load()/12))
 }
 
 // observe describes a link whose queue is not empty.
-func (c *sender) observe(out *outLink) slowconsumer.Observation {
-	o := slowconsumer.Observation{NextScan: out.restsTo, ToRouter: out.near != nil}
+func (c *lockedConn) observe(out *outLink) slowconsumer.Observation {
+	o := slowconsumer.Observation{NextScan: out.nextQueueScan, ToRouter: out.neighbour != nil}
 	if !out.queue.at(0).started {
-		o.NoCreditSince = out.zeroAt
+		o.NoCreditSince = out.noCreditSince
 	}
-	if out.heldUp != 0 {
-		o.BlockedSince = c.standsSince(out)
+	if out.blockedAt != 0 {
+		o.BlockedSince = c.blockedSince(out)
 	}
 	return o
 }
 
 // blockedSince returns when the peer last accepted data for the link. Socket space is freed in steps of a megabyte, so the kernel's
 // count of unacknowledged bytes is used as well.
-func (c *sender) standsSince(out *outLink) int64 { return max(out.heldUp, c.tookAt) }
+func (c *lockedConn) blockedSince(out *outLink) int64 { return max(out.blockedAt, c.socketProgressAt) }
 
 // watchForStall schedules a check of the link at that time or earlier.
-func (c *sender) watch(out *outLink, at int64) {
+func (c *lockedConn) watchForStall(out *outLink, at int64) {
 	if !out.watched {
 		out.watched = true
-		c.watched = append(c.watched, out)
+		c.stallWatch = append(c.stallWatch, out)
 	}
-	c.lookBy(at)
+	c.scheduleSlowCheck(at)
 }
 
 // scheduleSlowCheck makes checkSlowConsumers run no later than at.
-func (c *sender) lookBy(at int64) {
-	if next := c.lookAt.Load(); next == 0 || at < next {
-		c.lookAt.Store(at)
+func (c *lockedConn) scheduleSlowCheck(at int64) {
+	if next := c.slowCheckDue.Load(); next == 0 || at < next {
+		c.slowCheckDue.Store(at)
 		c.r.timers.wakeBy(c.Conn, at)
 	}
 }
 
 // checkSlowConsumers checks the connection's links that may be stalled or unresponsive, if a check is due.
-func (c *Conn) lookAtStalls(now int64) {
-	if at := c.lookAt.Load(); at == 0 || now < at {
+func (c *Conn) checkSlowConsumers(now int64) {
+	if at := c.slowCheckDue.Load(); at == 0 || now < at {
 		return
 	}
 	b := c.r.newBatch()
 	s := c.lock()
 	if s.writing {
-		if n := s.wire.Untaken(); n != s.untaken {
-			s.untaken, s.tookAt = n, now
+		if n := s.wire.Untaken(); n != s.unackedBytes {
+			s.unackedBytes, s.socketProgressAt = n, now
 		}
 	}
-	kept, next := s.watched[:0], s.lookAtSilences(now, b)
-	for _, out := range s.watched {
-		at := s.lookAtStall(out, now, b)
+	kept, next := s.stallWatch[:0], s.checkSuspects(now, b)
+	for _, out := range s.stallWatch {
+		at := s.checkStall(out, now, b)
 		out.watched = at != 0
 		if !out.watched {
 			continue
 		}
-		kept, next = append(kept, out), sooner(next, at)
+		kept, next = append(kept, out), earlierDeadline(next, at)
 	}
-	clear(s.watched[len(kept):])
-	s.watched = kept
-	c.lookAt.Store(next)
+	clear(s.stallWatch[len(kept):])
+	s.stallWatch = kept
+	c.slowCheckDue.Store(next)
 	s.unlock()
 	b.run()
-	b.done()
+	b.release()
 }
 
 // checkStall advances the state of one link and acts on it. It returns the time of the next check, or 0 if none is needed.
-func (c *sender) lookAtStall(out *outLink, now int64, b *batch) (next int64) {
+func (c *lockedConn) checkStall(out *outLink, now int64, b *batch) (next int64) {
 	if out.closed || out.queue.n == 0 {
 		return 0
 	}
@@ -154,32 +154,32 @@ func (c *sender) lookAtStall(out *outLink, now int64, b *batch) (next int64) {
 		return decision.NextStep
 	}
 	if !observed.ToRouter {
-		out.others = out.addr != nil && out.addr.fwd.Load().takes()
+		out.othersFlowing = out.addr != nil && out.addr.fwd.Load().hasFlowingConsumer()
 		if decision.State == slowconsumer.Abandoned && before != slowconsumer.Abandoned {
-			out.swept = 0 // skipped copies can be dropped from now on
+			out.undroppable = 0 // skipped copies can be dropped from now on
 		}
-		c.waitNoMore(out, b)
+		c.unblockPublishers(out, b)
 	}
-	out.restsTo = now + weedEach*int64(out.queue.n)
-	if now-observed.BlockedSince >= giveUpAfter || out.others {
-		if n := c.giveBack(out, now, b); n > 0 {
+	out.nextQueueScan = now + scanCostPerDelivery*int64(out.queue.n)
+	if now-observed.BlockedSince >= abandonAfter || out.othersFlowing {
+		if n := c.releaseUnsent(out, now, b); n > 0 {
 			c.noteSlowSettlements(out, n, b.now)
-			return out.restsTo + giveBackEvery
+			return out.nextQueueScan + releaseInterval
 		}
 	}
-	return onTheBeat(out.restsTo)
+	return roundUpToPoll(out.nextQueueScan)
 }
 
 // enterStalled returns the credit of the queued presettled deliveries, and drops those that exceed the limits.
-func (c *sender) enterStalled(out *outLink, b *batch) {
+func (c *lockedConn) enterStalled(out *outLink, b *batch) {
 	out.slow.Store(uint32(slowconsumer.Stalled))
 	for it := range out.queue.all() {
-		if it.settled && it.owes != nil {
-			b.credit(it.owes, false)
-			it.owes = nil
+		if it.settled && it.creditTo != nil {
+			b.returnCredit(it.creditTo, false)
+			it.creditTo = nil
 		}
 	}
-	if c.overloaded(out, int(out.capacity)+1) {
+	if c.isOverloaded(out, int(out.capacity)+1) {
 		c.dropOverload(out, b)
 	}
 }
@@ -188,13 +188,13 @@ func (c *sender) enterStalled(out *outLink, b *batch) {
 const slowEventInterval = int64(10 * time.Second)
 
 // noteSlowSettlements records that the router has settled n deliveries on behalf of the link's consumer.
-func (c *sender) noteSlowSettlements(out *outLink, n int, now int64) {
+func (c *lockedConn) noteSlowSettlements(out *outLink, n int, now int64) {
 	c.r.slowSettlements.Add(uint64(n))
 	if now < out.nextSlowEvent {
 		return
 	}
 	out.nextSlowEvent = now + slowEventInterval
-	f := c.peer(SlowConsumer, "the consumer does not read or settle, so the router settles its deliveries to unblock the senders")
+	f := c.peerEvent(SlowConsumer, "the consumer does not read or settle, so the router settles its deliveries to unblock the senders")
 	f.Link, f.Direction, f.Address = out.l.Name, "out", out.source
 	c.r.NoteEvent(f)
 }
@@ -202,54 +202,54 @@ func (c *sender) noteSlowSettlements(out *outLink, n int, now int64) {
 // canSkipCopy reports whether a multicast may be settled without this consumer's outcome (RT F36a). The link must be unwritable and
 // must not lead to a broker, and another consumer must be receiving. Until the link is abandoned there must also be space to queue
 // the copy, so that a short pause loses nothing.
-func (c *sender) spares(out *outLink) bool {
+func (c *lockedConn) canSkipCopy(out *outLink) bool {
 	state := out.slowState()
-	return state >= slowconsumer.Unwritable && out.others && !out.stores() && (state == slowconsumer.Abandoned || c.keepsMore(out))
+	return state >= slowconsumer.Unwritable && out.othersFlowing && !out.leadsToBroker() && (state == slowconsumer.Abandoned || c.canQueueMore(out))
 }
 
 // canQueueMore reports whether the link can queue deliveries beyond its publishers' credit without dropping any.
-func (c *sender) keepsMore(out *outLink) bool {
-	return out.octets < overloadOctets && !c.r.budget.Tight()
+func (c *lockedConn) canQueueMore(out *outLink) bool {
+	return out.queuedBytes < overloadBytes && !c.r.budget.Tight()
 }
 
 // exemptsStream reports whether the queued part of a streamed message no longer counts against its publisher's session window.
-func (c *sender) frees(out *outLink, s *stream) bool {
-	return (out.slowState() >= slowconsumer.Unwritable && s.settled) || (s.shared && c.spares(out))
+func (c *lockedConn) exemptsStream(out *outLink, s *stream) bool {
+	return (out.slowState() >= slowconsumer.Unwritable && s.settled) || (s.multicast && c.canSkipCopy(out))
 }
 
 // unblockPublishers settles the copies and exempts the streams that an unwritable link holds up.
-func (c *sender) waitNoMore(out *outLink, b *batch) {
+func (c *lockedConn) unblockPublishers(out *outLink, b *batch) {
 	for it := range out.queue.all() {
-		if c.spares(out) && it.waivable() {
+		if c.canSkipCopy(out) && it.skippable() {
 			c.skipCopy(out, it, b)
 		}
-		if s := it.stream; s != nil && c.frees(out, s) {
-			s.source.letGo(s.counted, b)
+		if s := it.stream; s != nil && c.exemptsStream(out, s) {
+			s.source.reduceBacklog(s.counted, b)
 			s.counted = 0
 		}
 	}
-	if c.overloaded(out, int(out.capacity)+1) {
+	if c.isOverloaded(out, int(out.capacity)+1) {
 		c.dropOverload(out, b)
 	}
 }
 
 // skippable reports whether the delivery is an unsent copy of a multicast whose publisher waits for the outcome.
-func (it *item) waivable() bool {
-	return !it.started && it.copy != nil && !it.copy.alone() && it.copy.d.in != nil
+func (it *queuedDelivery) skippable() bool {
+	return !it.started && it.copy != nil && !it.copy.isUnicast() && it.copy.d.in != nil
 }
 
 // skipCopy settles a queued copy for its publisher (RT F36a). The copy stays in the queue as a presettled delivery.
-func (c *sender) skipCopy(out *outLink, it *item, b *batch) {
+func (c *lockedConn) skipCopy(out *outLink, it *queuedDelivery, b *batch) {
 	c.noteSlowSettlements(out, 1, b.now)
 	st := it.copy
-	st.untrack()
+	st.releaseInFlight()
 	it.settled, it.waived, it.copy = true, true, nil
-	b.outcome(st, stateModifiedFailed, true)
+	b.reportOutcome(st, stateModifiedFailed, true)
 }
 
 // hasFlowingConsumer reports whether a consumer of the address is receiving. It samples only the first few local links.
-func (f *forwarding) takes() bool {
-	for i := range min(f.outs.len(), weighLinks) {
+func (f *forwarding) hasFlowingConsumer() bool {
+	for i := range min(f.outs.len(), maxComparedLinks) {
 		if !f.outs.at(i).isStalled() {
 			return true
 		}
@@ -258,46 +258,46 @@ func (f *forwarding) takes() bool {
 }
 
 // exceedsStreamLimit reports whether n more bytes of an exempt stream are too much to queue.
-func (c *sender) outgrown(out *outLink, n int) bool {
-	return out.octets+n > heldMax || !c.account.Fits(n)
+func (c *lockedConn) exceedsStreamLimit(out *outLink, n int) bool {
+	return out.queuedBytes+n > maxStreamBacklog || !c.account.Fits(n)
 }
 
 // isOverloaded reports whether the queue exceeds its limits and may contain deliveries to drop. After a scan that could not shorten
 // the queue, it must grow by a quarter before the next, which keeps the cost per delivery constant.
-func (c *sender) overloaded(out *outLink, most int) bool {
+func (c *lockedConn) isOverloaded(out *outLink, most int) bool {
 	n := out.queue.len()
-	if n-out.swept < max(1, out.swept/4) {
+	if n-out.undroppable < max(1, out.undroppable/4) {
 		return false
 	}
 	if n >= most {
 		return true
 	}
-	bound := c.overloadOctets(out)
-	if out.octets <= bound {
+	bound := c.overloadByteLimit(out)
+	if out.queuedBytes <= bound {
 		return false
 	}
 	head := out.queue.at(0)
-	beyond := out.octets - head.kept
+	beyond := out.queuedBytes - head.charged
 	if head.stream != nil {
-		beyond -= head.stream.held
+		beyond -= head.stream.buffered
 	}
 	return beyond > bound
 }
 
 // releaseUnsent releases the unsent deliveries of a blocked link whose publishers cannot continue, and returns their number.
 // Deliveries from another router wait twice as long, because the state of their publisher is unknown here.
-func (c *sender) giveBack(out *outLink, now int64, b *batch) int {
-	return c.weed(out, b, func(it *item) bool {
+func (c *lockedConn) releaseUnsent(out *outLink, now int64, b *batch) int {
+	return c.removeQueuedIf(out, b, func(it *queuedDelivery) bool {
 		if it.started || it.settled || it.copy == nil || it.copy.d.in == nil {
 			return false
 		}
-		in, stood := it.copy.d.in, now-c.standsSince(out)
+		in, stood := it.copy.d.in, now-c.blockedSince(out)
 		switch {
-		case !it.copy.alone() && (stood < giveUpAfter || out.stores()): // a released copy of a multicast is not sent again
+		case !it.copy.isUnicast() && (stood < abandonAfter || out.leadsToBroker()): // a released copy of a multicast is not sent again
 			return false
 		case in.conn.o.Role.OfRouters():
-			return out.others || !it.copy.alone() || stood >= 2*giveUpAfter
+			return out.othersFlowing || !it.copy.isUnicast() || stood >= 2*abandonAfter
 		}
-		return in.l.CreditOut() == 0 || in.sess.holding.Load()
+		return in.l.CreditOut() == 0 || in.sess.windowClosed.Load()
 	})
 }

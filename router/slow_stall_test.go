@@ -18,17 +18,17 @@ var waysToStand = []struct {
 	stop func(*peer)
 	on   func(*peer)
 }{
-	{"does not read", nil, func(p *peer) { p.w.fill(0) }, func(p *peer) { p.w.open(); p.settleWriter() }},
+	{"does not read", nil, func(p *peer) { p.w.fullAfter(0) }, func(p *peer) { p.w.unblock(); p.awaitWriter() }},
 	{"does not renew its window", func(_ *ConnOptions, cfg *amqp.ConnConfig) { cfg.SessionFrames = 5 },
-		func(p *peer) { p.holdWin = true }, func(p *peer) { p.holdWin = false; p.s.FlowDue() }},
+		func(p *peer) { p.holdWindow = true }, func(p *peer) { p.holdWindow = false; p.s.FlowDue() }},
 }
 
 // missAfter is how long a consumer must have stood still to miss messages of a multicast (RT F36a).
 func missAfter(settled bool) int64 {
 	if settled {
-		return standAfter
+		return unwritableAfter
 	}
-	return giveUpAfter
+	return abandonAfter
 }
 
 var large = strings.Repeat("x", 16000)
@@ -52,7 +52,7 @@ func TestStandingConsumer(t *testing.T) {
 					}
 					slow.stall()
 					a.wantCredit(t, 0, false) // it may be a slow one
-					slow.later(standAfter)
+					slow.later(unwritableAfter)
 					a.wantCredit(t, 250, false)
 					r := g.peer(nil).receiver("q", 1000000)
 					for i := range 1000 {
@@ -87,7 +87,7 @@ func TestStandingConsumer(t *testing.T) {
 func TestStandingUnsettled(t *testing.T) {
 	for _, way := range waysToStand {
 		for _, dist := range []Distribution{Balanced, Multicast} {
-			for _, size := range []int{16000, 2 * streamAt} {
+			for _, size := range []int{16000, 2 * streamThreshold} {
 				t.Run(fmt.Sprint(way.name, " ", dist, " ", size), func(t *testing.T) {
 					g := newRig(t, nil, AddressConfig{Prefix: "q", Distribution: dist, Priority: -1})
 					slow := g.peer(way.edit)
@@ -95,22 +95,22 @@ func TestStandingUnsettled(t *testing.T) {
 					way.stop(slow)
 					p := g.peer(func(o *ConnOptions, _ *amqp.ConnConfig) { o.LinkCapacity = 50 })
 					a := p.sender("q")
-					all := []*sent{a.send(string(octetPattern(size)))}
+					all := []*sent{a.send(string(bytePattern(size)))}
 					for len(all) < 49 {
-						all = append(all, a.send(string(octetPattern(size))))
+						all = append(all, a.send(string(bytePattern(size))))
 					}
 					g.run()
-					slow.later(giveUpAfter)
-					if size < streamAt { // else the window of its session is closed
-						wantSaid(t, all)
-						all = append(all, a.send(string(octetPattern(size))))
+					slow.later(abandonAfter)
+					if size < streamThreshold { // else the window of its session is closed
+						wantDispositions(t, all)
+						all = append(all, a.send(string(bytePattern(size))))
 						g.run()
-						slow.later(2 * giveUpAfter)
+						slow.later(2 * abandonAfter)
 					}
 					released := 0
 					for _, x := range all {
-						if len(x.said) > 0 {
-							wantSaid(t, []*sent{x}, "released settled")
+						if len(x.dispositions) > 0 {
+							wantDispositions(t, []*sent{x}, "released settled")
 							released++
 						}
 					}
@@ -122,7 +122,7 @@ func TestStandingUnsettled(t *testing.T) {
 					if len(s.bodies()) != len(all)-released {
 						t.Fatalf("it got %d, and %d of %d went back", len(s.bodies()), released, len(all))
 					}
-					s.say(0, len(s.got)-1, amqp.StateAccepted, true)
+					s.sendDisposition(0, len(s.got)-1, amqp.StateAccepted, true)
 					a.wantCredit(t, 50, false)
 					a.send("after")
 					g.run()
@@ -144,30 +144,30 @@ func TestSlowCredit(t *testing.T) {
 	a := g.peer(nil).sender("q")
 	all := a.sendN(250)
 	g.run()
-	p.later(10 * giveUpAfter)
-	wantSaid(t, all)
+	p.later(10 * abandonAfter)
+	wantDispositions(t, all)
 	r.grant(250)
-	r.say(0, 249, amqp.StateAccepted, true)
-	wantSaid(t, all, "accepted settled")
+	r.sendDisposition(0, 249, amqp.StateAccepted, true)
+	wantDispositions(t, all, "accepted settled")
 }
 
 // TestSettledOfRouters: settled messages that come from another router hold nobody's credit. What of
 // them waits for a consumer is bounded in number and in octets, whole and streamed, and one that is
 // merely slow goes on getting messages.
 func TestSettledOfRouters(t *testing.T) {
-	for _, size := range []int{10, 16000, 2 * streamAt} {
+	for _, size := range []int{10, 16000, 2 * streamThreshold} {
 		t.Run(fmt.Sprint(size), func(t *testing.T) {
 			g := newRig(t, lastingNeighbours)
-			g.r.SetMessageMemory(12 * overloadOctets) // so that as much may wait while it moves
+			g.r.SetMessageMemory(12 * overloadBytes) // so that as much may wait while it moves
 			from, _ := g.routerPeer("A")
 			caps := amqp.Raw(amqp.AppendSymbol(nil, capRouterData))
 			data := from.attach(amqp.RoleSender, amqp.Attach{Target: &amqp.Target{Capabilities: caps}})
 			slow := g.peer(nil)
 			r := slow.receiver("q", 1)
-			m := addressed("q", string(octetPattern(size)))
-			n, most := 3*overloadOctets/size, uint64(0)
+			m := addressed("q", string(bytePattern(size)))
+			n, most := 3*overloadBytes/size, uint64(0)
 			if size == 10 {
-				n = 3 * overloadRouters
+				n = 3 * overloadFromRouters
 			}
 			for i := range n {
 				data.transfer(&amqp.OutDelivery{Settled: true}, m)
@@ -181,7 +181,7 @@ func TestSettledOfRouters(t *testing.T) {
 			}
 			g.run()
 			kept := slow.c.account.Used.Load()
-			if most > overloadRouters+100 || kept > overloadOctets+int64(2*size)+4<<20 {
+			if most > overloadFromRouters+100 || kept > overloadBytes+int64(2*size)+4<<20 {
 				t.Errorf("up to %d waited, now %d octets", most, kept)
 			}
 			if i := r.info(); i.Undelivered+i.DroppedPresettled+uint64(len(r.got)) != uint64(n) || i.DroppedPresettled == 0 {
@@ -213,7 +213,7 @@ func TestStandingMulticast(t *testing.T) {
 				}
 				a := g.peer(nil).sender("q")
 				held := a.in().sess
-				body := string(octetPattern(400000))
+				body := string(bytePattern(400000))
 				n := 0
 				send := func() {
 					a.transfer(&amqp.OutDelivery{Settled: settled}, plain(body))
@@ -224,9 +224,9 @@ func TestStandingMulticast(t *testing.T) {
 					send()
 				}
 				for _, p := range slow {
-					p.later(standAfter)
+					p.later(unwritableAfter)
 				}
-				if held.holding.Load() {
+				if held.windowClosed.Load() {
 					t.Fatal("the sender's session is held for consumers that stand")
 				}
 				for _, p := range slow {
@@ -234,12 +234,12 @@ func TestStandingMulticast(t *testing.T) {
 				}
 				for range 50 {
 					send()
-					if held.holding.Load() {
+					if held.windowClosed.Load() {
 						t.Fatalf("held again after %d messages", n)
 					}
 				}
 				for _, p := range slow {
-					if k := p.c.account.Used.Load(); k > overloadOctets+1<<20 {
+					if k := p.c.account.Used.Load(); k > overloadBytes+1<<20 {
 						t.Errorf("%d octets wait for one of them", k)
 					}
 				}
@@ -261,7 +261,7 @@ func TestStandingMulticast(t *testing.T) {
 						t.Errorf("it got %d after it went on", len(e.got)-was)
 					}
 				}
-				if k := held.held.Load(); k != 0 {
+				if k := held.streamBacklog.Load(); k != 0 {
 					t.Errorf("%d octets held", k)
 				}
 			})
@@ -281,7 +281,7 @@ func TestStandingAborted(t *testing.T) {
 				r := slow.receiver("q", 10)
 				a := g.peer(nil).sender("q")
 				held := a.in().sess
-				m := bigMessage(heldMax + 4<<20)
+				m := bigMessage(maxStreamBacklog + 4<<20)
 				const piece = 200000
 				x, done := a.start(&amqp.OutDelivery{Settled: settled}), 0
 				next := func() {
@@ -296,7 +296,7 @@ func TestStandingAborted(t *testing.T) {
 				}
 				slow.later(missAfter(settled))
 				for done+piece < len(m) {
-					if held.holding.Load() {
+					if held.windowClosed.Load() {
 						t.Fatalf("held after %d octets", done)
 					}
 					next()
@@ -315,13 +315,13 @@ func TestStandingAborted(t *testing.T) {
 				if len(r.got) != 2 || !r.got[0].aborted || !r.got[1].whole {
 					t.Fatalf("the other got %d", len(r.got))
 				}
-				good.say(0, 1, amqp.StateAccepted, true)
+				good.sendDisposition(0, 1, amqp.StateAccepted, true)
 				if !settled {
-					wantSaid(t, []*sent{x.sent}, "accepted settled")
+					wantDispositions(t, []*sent{x.sent}, "accepted settled")
 				}
-				r.say(1, 1, amqp.StateAccepted, true)
-				if n := r.out().load.Load(); n != 0 || held.held.Load() != 0 {
-					t.Errorf("load %d, %d octets held", n, held.held.Load())
+				r.sendDisposition(1, 1, amqp.StateAccepted, true)
+				if n := r.out().load.Load(); n != 0 || held.streamBacklog.Load() != 0 {
+					t.Errorf("load %d, %d octets held", n, held.streamBacklog.Load())
 				}
 			})
 		}
@@ -335,7 +335,7 @@ func TestSlowIsNoStanding(t *testing.T) {
 	g.peer(nil).receiver("q", 1000)
 	slow := g.peer(nil)
 	r := slow.receiver("q", 1000)
-	slow.w.fill(0)
+	slow.w.fullAfter(0)
 	a := g.peer(nil).sender("q")
 	for range 40 {
 		a.send(large)
@@ -343,12 +343,12 @@ func TestSlowIsNoStanding(t *testing.T) {
 	g.run()
 	for i := range 10 {
 		slow.w.untaken.Store(int64(1000 - i))
-		slow.later(int64(i) * standAfter)
+		slow.later(int64(i) * unwritableAfter)
 	}
 	if r.out().slowState() >= slowconsumer.Unwritable {
 		t.Error("a slow one counts as standing still")
 	}
-	slow.later(10 * standAfter)
+	slow.later(10 * unwritableAfter)
 	if r.out().slowState() < slowconsumer.Unwritable {
 		t.Error("it does not count as standing still when it takes nothing any more")
 	}

@@ -18,190 +18,190 @@ import (
 // which Qpid Dispatch 1.19 ignores.
 
 // responsiveness is the part of an outgoing link that detects an unresponsive consumer. The connection's mutex guards it.
-type silence struct {
-	heeded   int64       // when the link was added to the connection's suspects; 0 = it is not one
-	due      int64       // time of the next check
-	passedAt int64       // when a publisher last continued without this consumer
-	readTo   amqp.Serial // the delivery-count in the peer's latest flow
+type responsiveness struct {
+	suspectSince   int64       // when the link was added to the connection's suspects; 0 = it is not one
+	nextCheck      int64       // time of the next check
+	bypassedAt     int64       // when a publisher last continued without this consumer
+	confirmedCount amqp.Serial // the delivery-count in the peer's latest flow
 }
 
 // A copyResponse says whether the router still expects a timely outcome for one copy of a delivery.
-type copySilence uint8
+type copyResponse uint8
 
 const (
-	copyAwaited  copySilence = iota
-	copySilent               // its consumer is unresponsive; the multicast counts it
-	copyReported             // also reported to the incoming link, and charged to the outgoing connection
-	copyOrphaned             // its incoming link has ended, so no publisher waits for it
+	copyAwaited      copyResponse = iota
+	copyUnresponsive              // its consumer is unresponsive; the multicast counts it
+	copyReported                  // also reported to the incoming link, and charged to the outgoing connection
+	copyOrphaned                  // its incoming link has ended, so no publisher waits for it
 )
 
 const (
 	// minBypassInterval is the shortest pause between two checks of an unresponsive link, in nanoseconds. bypassCostPerDelivery is
 	// added for each of its deliveries, so that the checks take a bounded share of the CPU.
-	passEvery = int64(2 * time.Millisecond)
-	passEach  = int64(500 * time.Nanosecond)
+	minBypassInterval     = int64(2 * time.Millisecond)
+	bypassCostPerDelivery = int64(500 * time.Nanosecond)
 	// advancedDeliveryBytes is the memory charged for a delivery whose credit was returned in advance.
-	deliveryOctets = 128
+	advancedDeliveryBytes = 128
 )
 
 // canBlockOtherConsumers reports whether waiting for this copy can keep its publisher from sending to other consumers. A balanced
 // address cannot, because it prefers less loaded consumers; but the address of a publisher on another router is unknown.
-func (st *copyState) shares() bool {
+func (st *deliveryCopy) canBlockOtherConsumers() bool {
 	in := st.d.in
-	if in == nil || in.pair != nil || in.far != nil || st.out.direct != nil || (!st.alone() && st.out.stores()) {
+	if in == nil || in.pair != nil || in.brokerLink != nil || st.out.direct != nil || (!st.isUnicast() && st.out.leadsToBroker()) {
 		return false
 	}
 	a := in.addr.Load()
-	return a == nil || a.dist != Balanced || in.edge != nil || !st.alone()
+	return a == nil || a.dist != Balanced || in.edgeConn != nil || !st.isUnicast()
 }
 
 // leadsToBroker reports whether the link's peer is a broker. Its copy of a multicast is always awaited, because the publisher takes
 // "accepted" to mean "stored".
-func (out *outLink) stores() bool { return out.conn.o.Role == RoleRouteContainer }
+func (out *outLink) leadsToBroker() bool { return out.conn.o.Role == RoleRouteContainer }
 
 // fewUnsettled deliveries are assumed not to block a publisher on another router, whose credit is unknown here.
 const fewUnsettled = linkCapacity / 16
 
 // watchUnresponsive starts checking the link if the copy that was just sent can block its publisher.
-func (c *sender) heed(out *outLink, st *copyState, now int64) {
-	if st.shares() && (!st.d.in.conn.o.Role.OfRouters() || out.sess.out.Len() > fewUnsettled) {
-		c.heedAt(out, now, onTheBeat(now+standAfter))
+func (c *lockedConn) watchUnresponsive(out *outLink, st *deliveryCopy, now int64) {
+	if st.canBlockOtherConsumers() && (!st.d.in.conn.o.Role.OfRouters() || out.sess.out.Len() > fewUnsettled) {
+		c.addSuspect(out, now, roundUpToPoll(now+unwritableAfter))
 	}
 }
 
 // addSuspect schedules a responsiveness check of the link no later than due.
-func (c *sender) heedAt(out *outLink, now, due int64) {
-	if out.heeded == 0 {
-		out.heeded = now
-		c.heeded = append(c.heeded, out)
+func (c *lockedConn) addSuspect(out *outLink, now, due int64) {
+	if out.suspectSince == 0 {
+		out.suspectSince = now
+		c.unresponsiveWatch = append(c.unresponsiveWatch, out)
 	}
-	out.due = sooner(out.due, due)
-	c.lookBy(due)
+	out.nextCheck = earlierDeadline(out.nextCheck, due)
+	c.scheduleSlowCheck(due)
 }
 
 // roundUpToPoll rounds a time up to the poll interval, so that many links are checked together.
-func onTheBeat(at int64) int64 { return at + moveEvery - at%moveEvery }
+func roundUpToPoll(at int64) int64 { return at + slowPollInterval - at%slowPollInterval }
 
 // noteRemoteUnresponsive handles another router's notice that the consumer of a copy is unresponsive.
-func (c *sender) silentAfar(st *copyState, now int64) {
-	if st.fallSilent() {
-		st.out.passedAt = now
-		c.heedAt(st.out, now, now+passEvery)
+func (c *lockedConn) noteRemoteUnresponsive(st *deliveryCopy, now int64) {
+	if st.markUnresponsive() {
+		st.out.bypassedAt = now
+		c.addSuspect(st.out, now, now+minBypassInterval)
 	}
 }
 
 // markUnresponsive records that the copy's consumer is unresponsive. It reports whether that is new and can affect a publisher.
-func (st *copyState) fallSilent() bool {
-	if st.silence != copyAwaited || !st.shares() {
+func (st *deliveryCopy) markUnresponsive() bool {
+	if st.silence != copyAwaited || !st.canBlockOtherConsumers() {
 		return false
 	}
-	st.silence = copySilent
-	if !st.alone() {
-		st.d.many.silent.Add(1)
+	st.silence = copyUnresponsive
+	if !st.isUnicast() {
+		st.d.multicast.unresponsive.Add(1)
 	}
 	return true
 }
 
 // clearUnresponsive undoes the accounting of markUnresponsive and reportUnresponsive.
-func (st *copyState) endSilence() {
+func (st *deliveryCopy) clearUnresponsive() {
 	if st.silence == copyReported {
-		st.out.conn.account.Charge(-deliveryOctets)
+		st.out.conn.account.Charge(-advancedDeliveryBytes)
 	}
-	if !st.alone() {
-		st.d.many.silent.Add(-1)
+	if !st.isUnicast() {
+		st.d.multicast.unresponsive.Add(-1)
 	}
 }
 
 // checkSuspects checks the suspect links that are due, and returns the time of the next check, or 0 if there is none.
-func (c *sender) lookAtSilences(now int64, b *batch) (next int64) {
-	kept := c.heeded[:0]
-	for _, out := range c.heeded {
-		if now >= out.due {
-			out.due = c.lookAtSilence(out, now, b)
+func (c *lockedConn) checkSuspects(now int64, b *batch) (next int64) {
+	kept := c.unresponsiveWatch[:0]
+	for _, out := range c.unresponsiveWatch {
+		if now >= out.nextCheck {
+			out.nextCheck = c.checkResponsiveness(out, now, b)
 		}
-		if out.due == 0 {
-			out.heeded = 0
+		if out.nextCheck == 0 {
+			out.suspectSince = 0
 			continue
 		}
-		kept, next = append(kept, out), sooner(next, out.due)
+		kept, next = append(kept, out), earlierDeadline(next, out.nextCheck)
 	}
-	clear(c.heeded[len(kept):])
-	c.heeded = kept
+	clear(c.unresponsiveWatch[len(kept):])
+	c.unresponsiveWatch = kept
 	return next
 }
 
 // checkResponsiveness checks one link and returns the time of its next check, or 0 if it is no longer a suspect. The link is
 // checked more often while publishers are bypassing it.
-func (c *sender) lookAtSilence(out *outLink, now int64, b *batch) (next int64) {
-	since, passed := max(out.heeded, out.sess.heardAt), false
+func (c *lockedConn) checkResponsiveness(out *outLink, now int64, b *batch) (next int64) {
+	since, passed := max(out.suspectSince, out.sess.lastResponseAt), false
 	switch {
-	case out.closed, out.first == nil && out.queue.n == 0 && now-out.passedAt > standAfter:
+	case out.closed, out.first == nil && out.queue.n == 0 && now-out.bypassedAt > unwritableAfter:
 		return 0
 	case c.o.Role.OfRouters():
-		passed = c.passOver(out, now-out.heeded, b)
-	case out.readTo == out.l.DeliveryCount():
+		passed = c.bypassUnresponsive(out, now-out.suspectSince, b)
+	case out.confirmedCount == out.l.DeliveryCount():
 		return 0
-	case now-since < standAfter:
-		return onTheBeat(since + standAfter)
+	case now-since < unwritableAfter:
+		return roundUpToPoll(since + unwritableAfter)
 	case out.l.Credit() > 0:
-		passed = c.passOver(out, now-since, b)
-	case out.passedAt > since: // its credit ran out while it was unresponsive
-		passed = c.passOver(out, now-since, b)
-		passed = c.passOverQueue(out, b) || passed
+		passed = c.bypassUnresponsive(out, now-since, b)
+	case out.bypassedAt > since: // its credit ran out while it was unresponsive
+		passed = c.bypassUnresponsive(out, now-since, b)
+		passed = c.bypassQueued(out, b) || passed
 	}
 	if passed {
-		out.passedAt = now
+		out.bypassedAt = now
 	}
-	next = now + passEach*int64(out.counts.Unsettled+out.counts.Undelivered)
-	if idle := now - out.passedAt; idle < standAfter {
-		return next + max(idle, passEvery)
+	next = now + bypassCostPerDelivery*int64(out.counts.Unsettled+out.counts.Undelivered)
+	if idle := now - out.bypassedAt; idle < unwritableAfter {
+		return next + max(idle, minBypassInterval)
 	}
-	return onTheBeat(next + standAfter)
+	return roundUpToPoll(next + unwritableAfter)
 }
 
 // bypassUnresponsive unblocks the publishers of the deliveries sent on a link that has been unresponsive for length nanoseconds. It
 // reports whether it unblocked any.
-func (c *sender) passOver(out *outLink, length int64, b *batch) (some bool) {
+func (c *lockedConn) bypassUnresponsive(out *outLink, length int64, b *batch) (some bool) {
 	unsettled := out.counts.Unsettled
-	heldAfar := (length >= giveUpAfter && unsettled > fewUnsettled) || unsettled >= uint64(min(out.capacity, linkCapacity))
-	var run settling
+	heldAfar := (length >= abandonAfter && unsettled > fewUnsettled) || unsettled >= uint64(min(out.capacity, linkCapacity))
+	var run settleRun
 	for next := out.first; next != nil; {
 		st := next
 		next = st.next
 		if !c.o.Role.OfRouters() {
-			st.fallSilent()
+			st.markUnresponsive()
 		}
-		if st.silence == copyAwaited || st.orphan() || st.terminal || (out.queue.n > 0 && out.queue.at(0).copy == st) {
+		if st.silence == copyAwaited || st.isOrphan() || st.terminal || (out.queue.n > 0 && out.queue.at(0).copy == st) {
 			continue
 		}
 		d := st.d
 		afar := d.in.conn.o.Role.OfRouters()
-		held := d.in.l.CreditOut() <= uint32(d.in.ahead.Load()) || (afar && heldAfar)
+		held := d.in.l.CreditOut() <= uint32(d.in.advancedUnsettled.Load()) || (afar && heldAfar)
 		switch {
-		case st.alone():
-			some = ((afar || (held && d.overtaken())) && c.report(st, b)) || some
-		case !d.many.taken():
-			some = (afar && d.many.silent.Load() >= d.many.unsettled.Load() && c.report(st, b)) || some
+		case st.isUnicast():
+			some = ((afar || (held && d.laterOneIsSettled())) && c.reportUnresponsive(st, b)) || some
+		case !d.multicast.hasFinalOutcome():
+			some = (afar && d.multicast.unresponsive.Load() >= d.multicast.unsettled.Load() && c.reportUnresponsive(st, b)) || some
 		case held:
 			some = true
 			c.noteSlowSettlements(out, 1, b.now)
 			out.sess.s.Dispose(amqp.RoleSender, st.id, st.id, true, nil)
-			b.touch(c.Conn)
-			c.settle(&run, st, 0, b.second)
-			b.outcome(st, stateModifiedFailed, true)
+			b.scheduleFlush(c.Conn)
+			c.settleCopy(&run, st, 0, b.second)
+			b.reportOutcome(st, stateModifiedFailed, true)
 		}
 	}
-	c.settled(&run, b.second)
+	c.flushSettleRun(&run, b.second)
 	return some
 }
 
 // bypassQueued settles the queued copies of multicasts that another consumer has taken, as long as they fit into memory.
-func (c *sender) passOverQueue(out *outLink, b *batch) (some bool) {
-	if !c.keepsMore(out) {
+func (c *lockedConn) bypassQueued(out *outLink, b *batch) (some bool) {
+	if !c.canQueueMore(out) {
 		return false
 	}
 	for it := range out.queue.all() {
-		if it.waivable() && it.copy.d.many.taken() {
+		if it.skippable() && it.copy.d.multicast.hasFinalOutcome() {
 			c.skipCopy(out, it, b)
 			some = true
 		}
@@ -210,30 +210,30 @@ func (c *sender) passOverQueue(out *outLink, b *batch) (some bool) {
 }
 
 // hasFinalOutcome reports whether a consumer has accepted or rejected its copy.
-func (m *multicast) taken() bool { return m.worst.Load() >= strengthAccepted }
+func (m *multicast) hasFinalOutcome() bool { return m.strongest.Load() >= strengthAccepted }
 
 // laterOneIsSettled reports whether a delivery that the publisher sent after d has been settled.
-func (d *delivery) overtaken() bool {
+func (d *delivery) laterOneIsSettled() bool {
 	to := d.in.settledTo.Load()
 	return to != 0 && d.id.Before(amqp.Serial(to-1))
 }
 
 // reportUnresponsive notifies the incoming link that a delivery waits only for unresponsive consumers, and reports whether it did.
 // It does so once, and not while memory is scarce or this connection holds more than its share.
-func (c *sender) report(st *copyState, b *batch) bool {
+func (c *lockedConn) reportUnresponsive(st *deliveryCopy, b *batch) bool {
 	if st.silence == copyReported || c.r.budget.Tight() || c.account.Used.Load() >= c.r.budget.Share() {
 		return false
 	}
 	st.silence = copyReported
-	c.account.Charge(deliveryOctets)
-	w := b.to(st.d.in.conn)
-	w.credits = append(w.credits, inCredit{in: st.d.in, silent: amqp.Some(st.d.id)})
+	c.account.Charge(advancedDeliveryBytes)
+	w := b.workFor(st.d.in.conn)
+	w.credits = append(w.credits, inCredit{in: st.d.in, unresponsive: amqp.Some(st.d.id)})
 	return true
 }
 
 // advanceCredit handles that notice on the incoming connection: it returns the delivery's credit early, and forwards the notice if
 // the peer is a router. It does nothing if the delivery has ended meanwhile.
-func (c *sender) reported(in *inLink, id amqp.Serial) {
+func (c *lockedConn) advanceCredit(in *inLink, id amqp.Serial) {
 	d := in.sess.in.Get(id)
 	if d == nil {
 		return
@@ -241,16 +241,16 @@ func (c *sender) reported(in *inLink, id amqp.Serial) {
 	if c.o.Role.OfRouters() {
 		in.sess.s.Dispose(amqp.RoleReceiver, id, id, false, nil)
 	}
-	if !d.spread {
-		d.advanced = true
-		in.ahead.Add(1)
-		c.credit(in, 1)
+	if !d.isMulticast {
+		d.creditAdvanced = true
+		in.advancedUnsettled.Add(1)
+		c.returnCredit(in, 1)
 	}
 }
 
 // deductAdvancedCredit subtracts the credit that the publisher received in advance from n, and returns the remainder.
-func (in *inLink) repay(n uint32) uint32 {
-	paid := min(n, in.advanced)
-	in.advanced -= paid
+func (in *inLink) deductAdvancedCredit(n uint32) uint32 {
+	paid := min(n, in.advancedCredit)
+	in.advancedCredit -= paid
 	return n - paid
 }

@@ -51,7 +51,7 @@ func TestSilentConsumer(t *testing.T) {
 					silent.close()
 				} else {
 					silent.accept()
-					wantSaid(t, all, "accepted settled")
+					wantDispositions(t, all, "accepted settled")
 				}
 				snd.wantCredit(t, 250, false)
 			})
@@ -80,7 +80,7 @@ func TestSilentConsumerAfar(t *testing.T) {
 					t.Fatalf("up %v, alone %v: the good one got %d, the silent one %d", up, alone, len(good.got), len(silent.got))
 				}
 				silent.accept()
-				wantSaid(t, all, "accepted settled")
+				wantDispositions(t, all, "accepted settled")
 			})
 		}
 	}
@@ -111,8 +111,8 @@ func TestBusyIsNotSilent(t *testing.T) {
 					busy.grant(1)
 				}
 				time.Sleep(9 * time.Second)
-				busy.say(0, c.n-1, statePlainRejected, true)
-				wantSaid(t, all, "rejected settled")
+				busy.sendDisposition(0, c.n-1, statePlainRejected, true)
+				wantDispositions(t, all, "rejected settled")
 			})
 		})
 	}
@@ -125,11 +125,11 @@ func TestAllBusy(t *testing.T) {
 		s.connect(0)
 		busy, nobody := s.edge.peer(nil).receiver("all", 1000), s.edge.peer(nil).receiver("else", 1)
 		all := publish(s.interiors[0].peer(nil).sender("all"), nobody, 1000, 9*time.Second, "all")
-		if wantSaid(t, all); len(all) != 250 {
+		if wantDispositions(t, all); len(all) != 250 {
 			t.Errorf("%d were sent", len(all))
 		}
 		busy.accept()
-		wantSaid(t, all, "accepted settled")
+		wantDispositions(t, all, "accepted settled")
 	})
 }
 
@@ -172,7 +172,7 @@ func TestManySilent(t *testing.T) {
 			g.peer(nil).receiver(fmt.Sprint(i), 10000)
 		}
 		all := publish(g.peer(nil).sender(""), g.peer(nil).receiver("good", 10000), 100000, 2*time.Second, to...)
-		if kept := g.r.budget.Used.Load(); len(all) < 2000 || kept > 1<<18+deliveryOctets {
+		if kept := g.r.budget.Used.Load(); len(all) < 2000 || kept > 1<<18+advancedDeliveryBytes {
 			t.Errorf("%d were sent, %d octets are kept", len(all), kept)
 		}
 	})

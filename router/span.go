@@ -28,7 +28,7 @@ type Tracing struct {
 }
 
 // maxOpenSpans limits how many messages have a span at a time.
-const mostSpans = 50_000
+const maxOpenSpans = 50_000
 
 // A Span describes one message at this router, from its first frame until it was settled or, if it was presettled, sent. It does
 // not change after it is passed to Done.
@@ -48,7 +48,7 @@ type Span struct {
 	tracing *Tracing
 	began   int64      // on the router's clock
 	mu      sync.Mutex // guards refs and, until the span ends, the exported fields
-	holders int        // one each for the reader, the unsettled delivery, and every copy that has not been sent
+	refs    int        // one each for the reader, the unsettled delivery, and every copy that has not been sent
 }
 
 // A Wait is a period for which a copy was queued, and the reason.
@@ -58,17 +58,17 @@ type Wait struct {
 	After time.Duration // offset from the start of the span
 	Took  time.Duration
 
-	over bool
+	ended bool
 }
 
 // minWait is the shortest wait that is reported. A large message passes through the queue even when nothing blocks it.
-const shortWait = 100 * time.Microsecond
+const minWait = 100 * time.Microsecond
 
 // maxSpanDetails limits how many receivers and how many waits a span lists.
-const mostOfSpan = 8
+const maxSpanDetails = 8
 
 // samples reports whether the trace is within Share.
-func (t *Tracing) takes(trace [16]byte) bool {
+func (t *Tracing) samples(trace [16]byte) bool {
 	random := binary.BigEndian.Uint64(trace[8:]) & (1<<56 - 1) // W3C Trace Context 2: the last seven bytes are random
 	return t.Share >= 1 || float64(random) < t.Share*math.Exp2(56)
 }
@@ -77,76 +77,76 @@ func (t *Tracing) takes(trace [16]byte) bool {
 func (r *Router) SetTracing(t *Tracing) { r.tracing.Store(t) }
 
 // beginSpan gives m a span if it has a sampled trace context. The reader holds the first reference.
-func (c *reader) beginSpan(m *message) {
+func (c *connReader) beginSpan(m *message) {
 	if m.in.seenUnsampled(m.payload) || amqp.BeginsBehind(m.payload, amqp.DepthApplicationProperties) {
 		return
 	}
-	s, err := amqp.WalkMessage(m.payload, amqp.DepthApplicationProperties, !m.part)
+	s, err := amqp.WalkMessage(m.payload, amqp.DepthApplicationProperties, !m.incomplete)
 	if (err != nil && err != amqp.ErrNeedMore) || (!s.MessageAnnotations.Present() && !m.in.mayBeSampled(m.payload, s.ApplicationProperties)) {
 		return
 	}
-	context, ok := traceContext(m.payload, &s)
+	context, ok := findTraceContext(m.payload, &s)
 	t := c.tracing
-	if !ok || !t.takes(context.Trace) {
+	if !ok || !t.samples(context.Trace) {
 		return
 	}
-	if t.open.Add(1) > mostSpans {
+	if t.open.Add(1) > maxOpenSpans {
 		t.open.Add(-1)
 		t.Missed.Add(1)
 		return
 	}
-	span := spans.Get().(*Span)
-	if span.Address != string(m.in.template) {
-		span.Address = string(m.in.template)
+	span := spanPool.Get().(*Span)
+	if span.Address != string(m.in.targetAddress) {
+		span.Address = string(m.in.targetAddress)
 	}
 	*span = Span{
 		TraceContext: context, Address: span.Address, Hop: m.notes.Hops, To: span.To[:0],
-		router: c.r, tracing: t, began: cmp.Or(m.since, c.b.now), holders: 1,
+		router: c.r, tracing: t, began: cmp.Or(m.startedAt, c.b.now), refs: 1,
 	}
 	m.span = span
 }
 
 // spanPool holds unused spans, which would be the only allocation in forwarding (BenchmarkTraced).
-var spans = sync.Pool{New: func() any { return new(Span) }}
+var spanPool = sync.Pool{New: func() any { return new(Span) }}
 
 // Release returns the span for reuse. The receiver of Done may call it once, and must not use any part of the span afterwards.
-func (s *Span) Release() { spans.Put(s) }
+func (s *Span) Release() { spanPool.Put(s) }
 
-func (s *Span) hold() {
+func (s *Span) ref() {
 	s.mu.Lock()
-	s.holders++
+	s.refs++
 	s.mu.Unlock()
 }
 
 // unref drops one reference to the span. Dropping the last one ends the span and passes it to Done.
-func (s *Span) letGo() {
+func (s *Span) unref() {
 	s.mu.Lock()
-	s.holders--
-	last := s.holders == 0
+	s.refs--
+	last := s.refs == 0
 	s.mu.Unlock()
 	if last {
 		s.Took = time.Duration(s.router.now() - s.began)
 		s.Start = time.Now().Add(-s.Took)
 		for i := range s.Waits {
-			if w := &s.Waits[i]; !w.over { // the copy was never sent
+			if w := &s.Waits[i]; !w.ended { // the copy was never sent
 				w.Took = s.Took - w.After
 			}
 		}
-		s.Waits = slices.DeleteFunc(s.Waits, func(w Wait) bool { return w.Took < shortWait })
+		s.Waits = slices.DeleteFunc(s.Waits, func(w Wait) bool { return w.Took < minWait })
 		s.tracing.open.Add(-1)
 		s.tracing.Done(s)
 	}
 }
 
 // recordLegs records the destinations of the message, of which there may be none.
-func (s *Span) goesTo(m *message, legs []leg) {
+func (s *Span) recordLegs(m *message, legs []leg) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.Address == "" && m.to != nil {
 		s.Address = m.to.key.Text()
 	}
 	s.Copies = len(legs)
-	for i := range legs[:min(len(legs), mostOfSpan)] {
+	for i := range legs[:min(len(legs), maxSpanDetails)] {
 		to := m.in.conn.r.opts.ID // an in-process subscriber
 		if out := legs[i].out; out != nil {
 			to = out.conn.remote.Load().container
@@ -159,29 +159,29 @@ func (s *Span) goesTo(m *message, legs []leg) {
 }
 
 // beginWait records that a copy has been queued at out.
-func (s *Span) waits(out *outLink, why string, now int64) {
+func (s *Span) beginWait(out *outLink, why string, now int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if len(s.Waits) < mostOfSpan {
+	if len(s.Waits) < maxSpanDetails {
 		s.Waits = append(s.Waits, Wait{For: out.conn.remote.Load().container, Why: why, After: time.Duration(now - s.began)})
 	}
 }
 
 // endWait records that the copy queued at out has started to be sent.
-func (s *Span) goes(out *outLink, now int64) {
+func (s *Span) endWait(out *outLink, now int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	to := out.conn.remote.Load().container
 	for i := range s.Waits {
-		if w := &s.Waits[i]; !w.over && w.For == to {
-			w.over, w.Took = true, time.Duration(now-s.began)-w.After
+		if w := &s.Waits[i]; !w.ended && w.For == to {
+			w.ended, w.Took = true, time.Duration(now-s.began)-w.After
 			return
 		}
 	}
 }
 
 // waitReason returns why a copy cannot be sent on out now.
-func (c *sender) whyHeld(out *outLink) string {
+func (c *lockedConn) waitReason(out *outLink) string {
 	switch {
 	case out.pair != nil && !out.up:
 		return "the link is not attached yet"
@@ -189,23 +189,23 @@ func (c *sender) whyHeld(out *outLink) string {
 		return "no credit"
 	case out.sess.s.OutWindow() == 0:
 		return "the session window is closed"
-	case len(c.eng.Out) >= outputRoom:
+	case len(c.eng.Out) >= outputHighWater:
 		return "the receiver reads its connection too slowly"
 	}
 	return "queued behind earlier messages"
 }
 
 // attachSpan keeps a reference to the span of d until d is settled.
-func (c *sender) follow(d *delivery, s *Span) {
+func (c *lockedConn) attachSpan(d *delivery, s *Span) {
 	if c.spans == nil {
 		c.spans = map[*delivery]*Span{}
 	}
-	s.hold()
+	s.ref()
 	d.traced, c.spans[d] = true, s
 }
 
 // endSpan records the outcome of d and drops its reference to the span. state is nil if there is no outcome.
-func (c *sender) endSpan(d *delivery, state amqp.Raw) {
+func (c *lockedConn) endSpan(d *delivery, state amqp.Raw) {
 	s := c.spans[d]
 	delete(c.spans, d)
 	d.traced = false
@@ -221,5 +221,5 @@ func (c *sender) endSpan(d *delivery, state amqp.Raw) {
 		}
 	}
 	s.mu.Unlock()
-	s.letGo()
+	s.unref()
 }

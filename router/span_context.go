@@ -18,8 +18,8 @@ type TraceContext struct {
 
 // findTraceContext returns the context of a sampled trace. It looks in the application properties, as W3C specifies, and then in
 // the message annotations that Proton and Hono use.
-func traceContext(b []byte, s *amqp.Sections) (c TraceContext, ok bool) {
-	if c, ok = contextOf(s.ApplicationProperties.Value(b)); ok {
+func findTraceContext(b []byte, s *amqp.Sections) (c TraceContext, ok bool) {
+	if c, ok = contextFromMap(s.ApplicationProperties.Value(b)); ok {
 		return c, true
 	}
 	it, err := amqp.IterMap(s.MessageAnnotations.Value(b))
@@ -32,7 +32,7 @@ func traceContext(b []byte, s *amqp.Sections) (c TraceContext, ok bool) {
 			return c, false
 		}
 		if key := string(annotation.SymbolText(k)); key == "x-opt-qpid-tracestate" || key == "x-opt-trace-context" {
-			if c, ok = contextOf(v); ok {
+			if c, ok = contextFromMap(v); ok {
 				return c, true
 			}
 		}
@@ -45,7 +45,7 @@ const traceparent = "traceparent"
 
 // seenUnsampled reports whether b has an unsampled traceparent, in the usual encoding, at the remembered offset.
 func (in *inLink) seenUnsampled(b []byte) bool {
-	at := int(in.contextAt)
+	at := int(in.traceparentAt)
 	const head = traceparent + "\xa1\x37" // a str8 of parentLength follows
 	last := at + len(head) + parentLength - 1
 	return at > 0 && last < len(b) && b[last] == '0' && string(b[at:at+len(head)]) == head
@@ -62,7 +62,7 @@ func (in *inLink) mayBeSampled(b []byte, properties amqp.Range) bool {
 		return false
 	}
 	i += properties.Start
-	in.contextAt = int32(i)
+	in.traceparentAt = int32(i)
 	return !isUnsampled(b[i+len(traceparent):])
 }
 
@@ -73,7 +73,7 @@ func isUnsampled(v amqp.Raw) bool {
 }
 
 // contextFromMap reads a sampled trace context from an encoded map.
-func contextOf(v amqp.Raw) (c TraceContext, ok bool) {
+func contextFromMap(v amqp.Raw) (c TraceContext, ok bool) {
 	it, err := amqp.IterMap(v)
 	if err != nil {
 		return c, false
@@ -91,7 +91,7 @@ func contextOf(v amqp.Raw) (c TraceContext, ok bool) {
 		text, _ := annotation.StringText(v)
 		switch string(key) {
 		case "traceparent":
-			ok = c.parse(text)
+			ok = c.parseTraceparent(text)
 		case "tracestate":
 			state = text
 		case "uber-trace-id": // Proton for Python
@@ -119,12 +119,12 @@ func truncateTraceState(state []byte) []byte {
 const parentLength = len("00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01")
 
 // parseTraceparent reads version-trace-parent-flags, in hexadecimal. It returns false if s is invalid or not sampled.
-func (c *TraceContext) parse(s []byte) bool {
+func (c *TraceContext) parseTraceparent(s []byte) bool {
 	const n = parentLength
 	if len(s) < n || s[2] != '-' || s[35] != '-' || s[52] != '-' || (len(s) > n && (s[n] != '-' || string(s[:2]) == "00")) || string(s[:2]) == "ff" {
 		return false
 	}
-	return isSampled(s[n-1]) && c.decode(s[3:35], s[36:52])
+	return isSampled(s[n-1]) && c.decodeIDs(s[3:35], s[36:52])
 }
 
 // isSampled reports whether the last hexadecimal digit of the trace flags has the sampled bit.
@@ -139,11 +139,11 @@ func (c *TraceContext) parseJaeger(s string) bool {
 		return false
 	}
 	fill := func(s string, n int) []byte { return []byte(strings.Repeat("0", n-len(s)) + s) }
-	return c.decode(fill(part[0], 32), fill(part[1], 16))
+	return c.decodeIDs(fill(part[0], 32), fill(part[1], 16))
 }
 
 // decodeIDs decodes the hexadecimal ids, and reports whether both are valid and not zero.
-func (c *TraceContext) decode(trace, parent []byte) bool {
+func (c *TraceContext) decodeIDs(trace, parent []byte) bool {
 	_, err := hex.Decode(c.Trace[:], trace)
 	_, also := hex.Decode(c.Parent[:], parent)
 	return err == nil && also == nil && c.Trace != [16]byte{} && c.Parent != [8]byte{}

@@ -64,7 +64,7 @@ func calledBy(container string) func(*ConnOptions, *amqp.ConnConfig) {
 }
 
 // A traced message has one span, which records its receivers, its outcome and its waits.
-func TestSpanTellsWhatBecameOfAMessage(t *testing.T) {
+func TestSpanRecordsOutcomeAndWaits(t *testing.T) {
 	refusal := amqp.Raw(amqp.AppendRejected(nil, &amqp.Error{Condition: "x:no", Description: "not today"}))
 	tests := []struct {
 		name    string
@@ -76,38 +76,38 @@ func TestSpanTellsWhatBecameOfAMessage(t *testing.T) {
 			r.grant(1)
 			s.transfer(&amqp.OutDelivery{}, traced("x"))
 			g.run()
-			r.say(0, 0, amqp.StateAccepted, true)
+			r.sendDisposition(0, 0, amqp.StateAccepted, true)
 		}, "a to [peer-2] accepted"},
 		{"rejected", "a", func(g *rig, s, r *end) {
 			r.grant(1)
 			s.transfer(&amqp.OutDelivery{}, traced("x"))
 			g.run()
-			r.say(0, 0, refusal, true)
+			r.sendDisposition(0, 0, refusal, true)
 		}, "a to [peer-2] rejected (x:no: not today)"},
 		{"settled by its sender", "a", func(g *rig, s, r *end) { r.grant(1); s.transfer(&amqp.OutDelivery{Settled: true}, traced("x")) }, "a to [peer-2] "},
 		{"no credit", "a", func(g *rig, s, r *end) {
 			s.transfer(&amqp.OutDelivery{}, traced("x"))
 			g.run()
-			time.Sleep(shortWait)
+			time.Sleep(minWait)
 			r.grant(1)
-			r.say(0, 0, amqp.StateAccepted, true)
+			r.sendDisposition(0, 0, amqp.StateAccepted, true)
 		}, "a to [peer-2] accepted, no credit of peer-2"},
 		{"settled, no credit", "a", func(g *rig, s, r *end) {
 			s.transfer(&amqp.OutDelivery{Settled: true}, traced("x"))
 			g.run()
-			time.Sleep(shortWait)
+			time.Sleep(minWait)
 			r.grant(1)
 		}, "a to [peer-2] , no credit of peer-2"},
 		{"its receiver has gone", "a", func(g *rig, s, r *end) {
 			s.transfer(&amqp.OutDelivery{}, traced("x"))
 			g.run()
-			time.Sleep(shortWait)
+			time.Sleep(minWait)
 			r.close()
 		}, "a to [peer-2] released, no credit of peer-2"},
 		{"settled, its receiver has gone", "a", func(g *rig, s, r *end) {
 			s.transfer(&amqp.OutDelivery{Settled: true}, traced("x"))
 			g.run()
-			time.Sleep(shortWait)
+			time.Sleep(minWait)
 			r.close()
 		}, "a to [peer-2] , no credit of peer-2"},
 		{"its sender has gone", "a", func(g *rig, s, r *end) {
@@ -119,15 +119,15 @@ func TestSpanTellsWhatBecameOfAMessage(t *testing.T) {
 		}, "a to [peer-2] "},
 		{"long", "a", func(g *rig, s, r *end) {
 			r.grant(1)
-			s.transfer(&amqp.OutDelivery{}, traced(string(bytes.Repeat([]byte("x"), 3*streamAt))))
+			s.transfer(&amqp.OutDelivery{}, traced(string(bytes.Repeat([]byte("x"), 3*streamThreshold))))
 			g.run()
-			r.say(0, 0, amqp.StateAccepted, true)
+			r.sendDisposition(0, 0, amqp.StateAccepted, true)
 		}, "a to [peer-2] accepted"},
 		{"multicast", "many", func(g *rig, s, r *end) {
 			r.grant(1)
 			s.transfer(&amqp.OutDelivery{}, traced("x"))
 			g.run()
-			r.say(0, 0, amqp.StateAccepted, true)
+			r.sendDisposition(0, 0, amqp.StateAccepted, true)
 		}, "many to [peer-2] accepted"},
 	}
 	for _, tt := range tests {
@@ -183,7 +183,7 @@ func TestTraceContextOfClients(t *testing.T) {
 				t.Fatal(err)
 			}
 			got := ""
-			if c, ok := traceContext(tt.message, &s); ok {
+			if c, ok := findTraceContext(tt.message, &s); ok {
 				got = hex.EncodeToString(c.Trace[:]) + " " + hex.EncodeToString(c.Parent[:])
 			}
 			if got != tt.want {
@@ -197,11 +197,11 @@ func TestTraceContextOfClients(t *testing.T) {
 func TestShareOfTraces(t *testing.T) {
 	half := &Tracing{Share: 0.5}
 	for last, want := range map[byte]bool{0: true, 0x7f: true, 0x80: false, 0xff: false} {
-		if got := half.takes([16]byte{8: 0xff, 9: last}); got != want {
+		if got := half.samples([16]byte{8: 0xff, 9: last}); got != want {
 			t.Errorf("half of the traces, one whose random octets begin with %#x: %v, want %v", last, got, want)
 		}
 	}
-	if all := (&Tracing{Share: 1}); !all.takes([16]byte{8: 0xff, 9: 0xff, 10: 0xff, 11: 0xff, 12: 0xff, 13: 0xff, 14: 0xff, 15: 0xff}) {
+	if all := (&Tracing{Share: 1}); !all.samples([16]byte{8: 0xff, 9: 0xff, 10: 0xff, 11: 0xff, 12: 0xff, 13: 0xff, 14: 0xff, 15: 0xff}) {
 		t.Error("a share of 1 leaves a trace out")
 	}
 }

@@ -32,7 +32,7 @@ type RouterStats struct {
 }
 
 // addLink adds the counters k of l. The link's connection must be locked unless k is a copy.
-func (s *RouterStats) add(l *link, k *linkCounts) {
+func (s *RouterStats) addLink(l *link, k *linkCounts) {
 	if l.in != nil {
 		s.addIn(l.in, k)
 	} else {
@@ -49,7 +49,7 @@ func (s *RouterStats) addIn(in *inLink, k *linkCounts) {
 	s.Delayed1Sec += k.Delayed1Sec
 	s.Delayed10Sec += k.Delayed10Sec
 	s.Stuck += k.Stuck
-	if in.near != nil || (in.conn.o.Role == RoleInterRouter && in.isBrokerLink()) {
+	if in.neighbour != nil || (in.conn.o.Role == RoleInterRouter && in.isBrokerLink()) {
 		return
 	}
 	s.Presettled += k.Presettled
@@ -67,7 +67,7 @@ func (s *RouterStats) addOut(out *outLink, k *linkCounts) {
 	switch {
 	case out.kind == linkControl:
 		return
-	case out.near != nil || (role == RoleInterRouter && (out.pair != nil || out.isBrokerLink())):
+	case out.neighbour != nil || (role == RoleInterRouter && (out.pair != nil || out.isBrokerLink())):
 		s.Transit += k.Deliveries
 		return
 	}
@@ -83,7 +83,7 @@ func (s *RouterStats) addOut(out *outLink, k *linkCounts) {
 }
 
 // addTotals adds the delivery counts of o.
-func (s *RouterStats) sum(o *RouterStats) {
+func (s *RouterStats) addTotals(o *RouterStats) {
 	s.Presettled += o.Presettled
 	s.DroppedPresettled += o.DroppedPresettled
 	s.Accepted += o.Accepted
@@ -105,7 +105,7 @@ func (r *Router) Stats() RouterStats {
 	links, s := r.links.all()
 	for _, l := range links {
 		l.conn.lock()
-		s.add(l, &l.counts)
+		s.addLink(l, &l.counts)
 		if l.blocked {
 			s.LinksBlocked++
 		}
@@ -193,7 +193,7 @@ func (r *Router) Connections(only ...uint64) []ConnectionInfo {
 	list := make([]ConnectionInfo, 0, len(conns))
 	for _, c := range conns {
 		p := c.remote.Load()
-		if p == nobody {
+		if p == peerBeforeOpen {
 			continue
 		}
 		s := c.lock()
@@ -206,7 +206,7 @@ func (r *Router) Connections(only ...uint64) []ConnectionInfo {
 			Active: r.opts.Mode != Edge || c.o.Role != RoleEdge || c == r.uplink.Load(), // EDGE 1.5
 
 			Closing: c.killed.Load(), Trace: c.trace.Load(),
-			UptimeSeconds: uint32((now - c.born) / 1e9), ConnectionCounts: counts, Now: now,
+			UptimeSeconds: uint32((now - c.createdAt) / 1e9), ConnectionCounts: counts, Now: now,
 		})
 	}
 	return r.withVisitors(list, only)
@@ -231,8 +231,8 @@ type LinkInfo struct {
 	ZeroCreditSeconds uint32
 	Up                bool
 
-	asked *inquiry // for Blocked
-	link  *link
+	diagnosis *diagnosis // for Blocked
+	link      *link
 }
 
 // LinkCounts are the counters that a link keeps and management shows unchanged.
@@ -247,22 +247,22 @@ type LinkCounts struct {
 func (r *Router) Links(only ...uint64) []LinkInfo {
 	var links []*link
 	if len(only) > 0 {
-		links = r.links.those(only)
+		links = r.links.lookup(only)
 	} else {
 		links, _ = r.links.all()
 		slices.SortFunc(links, func(a, b *link) int { return cmp.Compare(a.id, b.id) })
 	}
 	list := make([]LinkInfo, len(links))
 	now := r.now()
-	asked := r.inquire(now)
+	asked := r.newDiagnosis(now)
 	for i, l := range links {
 		list[i] = l.info(now)
-		list[i].asked, list[i].link = asked, l
+		list[i].diagnosis, list[i].link = asked, l
 	}
 	return r.withVisitorLinks(list, only)
 }
 
-func (k *linkCounts) fill(i *LinkInfo, now int64) {
+func (k *linkCounts) fillInfo(i *LinkInfo, now int64) {
 	i.LinkCounts = k.LinkCounts
 	i.Stuck = min(k.Stuck, k.Undelivered+k.Unsettled)
 	i.SettleRate = k.rate.perSecond(uint32(now / 1e9))
@@ -273,24 +273,24 @@ func (l *link) info(now int64) LinkInfo {
 	s := l.conn.lock()
 	defer s.unlock()
 	i := LinkInfo{ID: l.id, Name: l.l.Name, ConnectionID: l.conn.o.ID, Type: l.kind.String(), Priority: defaultPriority, Up: l.up}
-	if l.near != nil {
+	if l.neighbour != nil {
 		i.Priority = l.priority
 	} else if l.kind == linkStream {
 		i.Type = linkEndpoint.String()
 	}
-	l.counts.fill(&i, now)
+	l.counts.fillInfo(&i, now)
 	if l.in != nil {
-		s.fillIn(l.in, &i)
+		s.fillInLinkInfo(l.in, &i)
 	} else {
-		s.fillOut(l.out, &i)
+		s.fillOutLinkInfo(l.out, &i)
 	}
-	if i.CreditAvailable == 0 && l.zeroAt != 0 {
-		i.ZeroCreditSeconds = uint32((now - l.zeroAt) / 1e9)
+	if i.CreditAvailable == 0 && l.noCreditSince != 0 {
+		i.ZeroCreditSeconds = uint32((now - l.noCreditSince) / 1e9)
 	}
 	return i
 }
 
-func (c *sender) fillIn(in *inLink, i *LinkInfo) {
+func (c *lockedConn) fillInLinkInfo(in *inLink, i *LinkInfo) {
 	i.Incoming, i.Capacity = true, in.capacity
 	if a := in.addr.Load(); a != nil {
 		i.OwningAddr = string(a.key)
@@ -303,7 +303,7 @@ func (c *sender) fillIn(in *inLink, i *LinkInfo) {
 	}
 }
 
-func (c *sender) fillOut(out *outLink, i *LinkInfo) {
+func (c *lockedConn) fillOutLinkInfo(out *outLink, i *LinkInfo) {
 	i.Capacity, i.CreditAvailable = uint32(out.capacity), out.l.Credit()
 	if out.addr != nil {
 		i.OwningAddr = string(out.addr.key)
@@ -311,13 +311,13 @@ func (c *sender) fillOut(out *outLink, i *LinkInfo) {
 	if p := out.pair; p != nil {
 		i.Peer, i.OwningAddr = p.in.id, p.owningAddr
 	}
-	i.IngressHistogram = append([]uint64{}, out.from...)
+	i.IngressHistogram = append([]uint64{}, out.ingressCounts...)
 	here := i.Presettled + i.Accepted + i.Rejected + i.Released + i.Modified
-	for _, n := range out.from {
+	for _, n := range out.ingressCounts {
 		here -= min(here, n) // deliveries in flight are not in the outcome counters yet
 	}
 	switch {
-	case len(out.from) > 0:
+	case len(out.ingressCounts) > 0:
 		i.IngressHistogram[0] = here
 	case here > 0:
 		i.IngressHistogram = append(i.IngressHistogram, here)
@@ -338,8 +338,8 @@ type AddressInfo struct {
 	Tracked            int64
 	Priority           int32 // -1 = none
 
-	asked *inquiry // for Blocked
-	entry *entry
+	diagnosis *diagnosis // for Blocked
+	entry     *addressEntry
 }
 
 // AddressCounts are the delivery counters that an address keeps and management shows unchanged.
@@ -355,7 +355,7 @@ type AddressCounts struct {
 
 // Addresses returns the address table in order of creation, or only the entries with the given keys.
 func (r *Router) Addresses(only ...string) []AddressInfo {
-	var entries []*entry
+	var entries []*addressEntry
 	r.tableMu.RLock()
 	for _, key := range only {
 		if a := r.table[address.Key(key)]; a != nil {
@@ -366,9 +366,9 @@ func (r *Router) Addresses(only ...string) []AddressInfo {
 		entries = slices.Collect(maps.Values(r.table))
 	}
 	r.tableMu.RUnlock()
-	slices.SortFunc(entries, func(a, b *entry) int { return cmp.Compare(a.order, b.order) })
+	slices.SortFunc(entries, func(a, b *addressEntry) int { return cmp.Compare(a.order, b.order) })
 	list := make([]AddressInfo, len(entries))
-	asked := r.inquire(r.now())
+	asked := r.newDiagnosis(r.now())
 	for i, a := range entries {
 		f := a.fwd.Load()
 		remotes := make([]string, 0, len(f.remotes))
@@ -378,13 +378,13 @@ func (r *Router) Addresses(only ...string) []AddressInfo {
 		list[i] = AddressInfo{
 			Key: string(a.key), Distribution: a.dist, InProcess: uint32(len(f.subs)), Subscribers: uint32(f.outs.len()) + uint32(a.directConsumers.Load()),
 			Remotes: uint32(len(remotes)), RemoteHostRouters: remotes, Containers: uint32(a.containers.Load()),
-			AddressCounts: &a.AddressCounts, Priority: a.priority, asked: asked, entry: a,
+			AddressCounts: &a.AddressCounts, Priority: a.priority, diagnosis: asked, entry: a,
 		}
 		if a.key == address.NewKey(address.Local, helloName) {
 			list[i].Subscribers += uint32(r.neighbours.Load())
 		}
 		if a.dist == Balanced {
-			list[i].TransitOutstanding, list[i].Tracked = a.allUnderWay()
+			list[i].TransitOutstanding, list[i].Tracked = a.transitOutstanding()
 		}
 	}
 	return list
@@ -392,7 +392,7 @@ func (r *Router) Addresses(only ...string) []AddressInfo {
 
 // transitOutstanding returns the address's unsettled deliveries to other routers, by the index of the next hop, and their sum. The
 // slice is nil if there are none.
-func (a *entry) allUnderWay() (byRouter []int64, sum int64) {
+func (a *addressEntry) transitOutstanding() (byRouter []int64, sum int64) {
 	a.outstanding.Range(func(index, count any) bool {
 		if n := count.(*atomic.Int64).Load(); n > 0 {
 			i := int(index.(int32))
@@ -424,11 +424,11 @@ type NodeInfo struct {
 // none (IR 2.18).
 func (r *Router) Nodes() []NodeInfo {
 	var list []NodeInfo
-	r.call(func(r *core) {
-		if r.net == nil {
+	r.callCore(func(r *core) {
+		if r.linkState == nil {
 			return
 		}
-		for _, n := range r.net.Nodes() {
+		for _, n := range r.linkState.Nodes() {
 			i := NodeInfo{
 				ID: n.ID, ProtocolVersion: n.ProtocolVersion, Instance: n.Instance, LinkState: n.LinkState, NextHop: n.NextHop,
 				Origins: n.Origins, Address: n.Address, RouterLink: -1, Cost: n.Cost, Index: int64(n.Index),

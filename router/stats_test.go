@@ -23,10 +23,10 @@ func TestCounts(t *testing.T) {
 		s.sendSettled("settled")
 	}
 	g.run()
-	r.say(0, 0, amqp.StateAccepted, true)
-	r.say(1, 1, stateRejected, true)
-	r.say(2, 2, amqp.StateReleased, true)
-	r.say(3, 3, stateModified, true)
+	r.sendDisposition(0, 0, amqp.StateAccepted, true)
+	r.sendDisposition(1, 1, stateRejected, true)
+	r.sendDisposition(2, 2, amqp.StateReleased, true)
+	r.sendDisposition(3, 3, stateModified, true)
 	for name, i := range map[string]LinkInfo{"in": s.info(), "out": r.info()} {
 		if i.Deliveries != 8 || i.Accepted != 1 || i.Rejected != 1 || i.Released != 1 || i.Modified != 1 || i.Presettled != 3 ||
 			i.DroppedPresettled != 0 || i.Unsettled != 1 || i.Undelivered != 0 || !i.Up || i.OwningAddr != "M0q" || i.Capacity != 250 {
@@ -101,12 +101,12 @@ func TestZeroCreditSince(t *testing.T) {
 	in := s.in()
 	want := func(when string, inWithout, outWithout bool) {
 		t.Helper()
-		if got := in.zeroAt != 0; got != inWithout || in.l.CreditOut() == 0 != inWithout {
-			t.Errorf("%s: the in-link has credit %d, zeroAt %d", when, in.l.CreditOut(), in.zeroAt)
+		if got := in.noCreditSince != 0; got != inWithout || in.l.CreditOut() == 0 != inWithout {
+			t.Errorf("%s: the in-link has credit %d, zeroAt %d", when, in.l.CreditOut(), in.noCreditSince)
 		}
 		for _, x := range g.links() {
-			if out := x.out; out != nil && (out.zeroAt != 0 != outWithout || out.l.Credit() == 0 != outWithout) {
-				t.Errorf("%s: the out-link has credit %d, zeroAt %d", when, out.l.Credit(), out.zeroAt)
+			if out := x.out; out != nil && (out.noCreditSince != 0 != outWithout || out.l.Credit() == 0 != outWithout) {
+				t.Errorf("%s: the out-link has credit %d, zeroAt %d", when, out.l.Credit(), out.noCreditSince)
 			}
 		}
 	}
@@ -123,12 +123,12 @@ func TestZeroCreditSince(t *testing.T) {
 	want("two deliveries", true, true)
 	r.grant(5)
 	want("more credit for us", true, false)
-	r.say(0, 0, amqp.StateAccepted, true)
+	r.sendDisposition(0, 0, amqp.StateAccepted, true)
 	want("one settled", false, false)
 	s.transfer(&amqp.OutDelivery{}, plain(string(make([]byte, 100000))))
 	g.run()
 	want("a large delivery", true, false)
-	r.say(1, 2, amqp.StateAccepted, true)
+	r.sendDisposition(1, 2, amqp.StateAccepted, true)
 	want("all settled", false, false)
 	r.l.Draining = true
 	r.grant(0)

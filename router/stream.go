@@ -10,32 +10,32 @@ import (
 // A stream is one copy of a message that is forwarded while it is still arriving (RT 2.10). The connection of its outgoing link
 // guards it.
 type stream struct {
-	out     *outLink
-	source  *session // the session whose incoming window the buffered bytes count against
-	chunks  []chunk
-	held    int // bytes in chunks
-	counted int // the newest of the buffered bytes, which count against source
-	shared  bool
-	settled bool   // the message arrived presettled
-	place   uint32 // in the link's queue, while the stream is queued
-	ended   bool   // the last chunk has arrived
-	aborted bool
-	dead    bool // this copy was abandoned; later chunks are dropped
+	out       *outLink
+	source    *session // the session whose incoming window the buffered bytes count against
+	chunks    []chunk
+	buffered  int // bytes in chunks
+	counted   int // the newest of the buffered bytes, which count against source
+	multicast bool
+	settled   bool   // the message arrived presettled
+	position  uint32 // in the link's queue, while the stream is queued
+	ended     bool   // the last chunk has arrived
+	aborted   bool
+	dead      bool // this copy was abandoned; later chunks are dropped
 }
 
 // A chunk is buffered payload of a stream.
 type chunk struct {
-	data []byte
-	pool bool // data came from chunkPool
+	data   []byte
+	pooled bool // data came from chunkPool
 }
 
 // chunkPool holds the buffers of chunks.
 var chunkPool = sync.Pool{New: func() any { b := make([]byte, 0, 16384); return &b }}
 
 // appendCopy buffers a copy of p. It extends the last chunk if possible, so that tiny frames do not take a buffer each.
-func (s *stream) keep(p []byte) {
+func (s *stream) appendCopy(p []byte) {
 	if n := len(s.chunks); n > 0 {
-		if k := &s.chunks[n-1]; k.pool && len(p) <= cap(k.data)-len(k.data) {
+		if k := &s.chunks[n-1]; k.pooled && len(p) <= cap(k.data)-len(k.data) {
 			k.data = append(k.data, p...)
 			return
 		}
@@ -48,11 +48,11 @@ func newChunk(data []byte) chunk {
 		return chunk{data: append([]byte(nil), data...)}
 	}
 	b := *chunkPool.Get().(*[]byte)
-	return chunk{data: append(b[:0], data...), pool: true}
+	return chunk{data: append(b[:0], data...), pooled: true}
 }
 
 func (k *chunk) free() {
-	if k.pool {
+	if k.pooled {
 		b := k.data[:0]
 		if cap(b) >= 8192 {
 			chunkPool.Put(&b)
@@ -62,29 +62,29 @@ func (k *chunk) free() {
 }
 
 // releaseStreamBytes accounts for the first n buffered bytes of a stream having been sent or dropped.
-func (c *sender) release(s *stream, n int, b *batch) {
-	s.held -= n
-	c.charge(s.out, -n)
+func (c *lockedConn) releaseStreamBytes(s *stream, n int, b *batch) {
+	s.buffered -= n
+	c.chargeQueued(s.out, -n)
 	if s.out.pair != nil {
-		c.keep(s.out, -n, b)
+		c.addRoutedBacklog(s.out, -n, b)
 		return
 	}
-	if more := s.counted - s.held; more > 0 {
+	if more := s.counted - s.buffered; more > 0 {
 		s.counted -= more
-		s.source.letGo(more, b)
+		s.source.reduceBacklog(more, b)
 	}
 }
 
 // reduceBacklog subtracts n bytes from the session's stream backlog, and reopens its window at half the limit.
-func (s *session) letGo(n int, b *batch) {
-	if n > 0 && s.held.Add(int64(-n)) <= s.holdAt()/2 && s.holding.Load() {
-		b.resume(s)
+func (s *session) reduceBacklog(n int, b *batch) {
+	if n > 0 && s.streamBacklog.Add(int64(-n)) <= s.backlogLimit()/2 && s.windowClosed.Load() {
+		b.resumeSession(s)
 	}
 }
 
 // dropChunks discards the buffered payload of a stream.
-func (c *sender) drop(s *stream, b *batch) {
-	c.release(s, s.held, b)
+func (c *lockedConn) dropChunks(s *stream, b *batch) {
+	c.releaseStreamBytes(s, s.buffered, b)
 	for i := range s.chunks {
 		s.chunks[i].free()
 	}
@@ -92,24 +92,24 @@ func (c *sender) drop(s *stream, b *batch) {
 }
 
 // transmitStream sends or buffers one piece of a stream.
-func (c *sender) transmitStream(o *op, b *batch) {
+func (c *lockedConn) transmitStream(o *outTransfer, b *batch) {
 	out, s := o.out, o.stream
 	if o.last || o.aborted {
-		out.taken = false
-		defer c.rest(out)
+		out.streaming = false
+		defer c.markIfIdle(out)
 	}
 	if s.dead {
 		return
 	}
 	if out.closed || c.dead {
 		s.dead = true
-		if o.kind == opStream { // otherwise closeOut handles the queued delivery
-			c.undeliverable(o.copy, o.in, o.settled, out, amqp.StateReleased, b)
+		if o.kind == transferStreamStart { // otherwise closeOut handles the queued delivery
+			c.abandonCopy(o.copy, o.creditTo, o.settled, out, amqp.StateReleased, b)
 		}
 		return
 	}
-	if o.kind == opStream {
-		it := item{copy: o.copy, settled: o.settled, format: o.format, state: o.state, stream: s, owes: o.in, at: o.at}
+	if o.kind == transferStreamStart {
+		it := queuedDelivery{copy: o.copy, settled: o.settled, format: o.format, state: o.state, stream: s, creditTo: o.creditTo, arrivedAt: o.arrivedAt}
 		it.span, o.span = o.span, nil
 		if out.pair != nil {
 			it.tag, o.parts[2] = append([]byte{}, o.parts[2]...), nil
@@ -117,22 +117,22 @@ func (c *sender) transmitStream(o *op, b *batch) {
 		if c.messageLog != 0 {
 			c.logMessage("Sent", out.l.Name, out.source, out.target, slices.Concat(o.parts[:]...), o.last)
 		}
-		c.hold(out, it, b)
+		c.enqueue(out, it, b)
 	}
 	if o.aborted {
 		s.aborted = true
-		c.drain(out, b)
+		c.sendQueued(out, b)
 		c.dropAborted(out, s, b)
 		c.refreshDirect(&out.link, b)
 		return
 	}
 	s.ended = o.last
-	if c.sendDirect(out, o, b) {
+	if c.sendUnbuffered(out, o, b) {
 		return
 	}
-	free := c.frees(out, s)
-	if free && c.outgrown(out, o.size()) {
-		c.giveUp(out, s, b)
+	free := c.exemptsStream(out, s)
+	if free && c.exceedsStreamLimit(out, o.size()) {
+		c.abandonStream(out, s, b)
 		return
 	}
 	for i, p := range o.parts {
@@ -142,30 +142,30 @@ func (c *sender) transmitStream(o *op, b *batch) {
 		if o.owned && i == 0 && o.parts[1] == nil {
 			s.chunks = append(s.chunks, chunk{data: p})
 		} else {
-			s.keep(p)
+			s.appendCopy(p)
 		}
-		s.held += len(p)
-		c.charge(out, len(p))
+		s.buffered += len(p)
+		c.chargeQueued(out, len(p))
 		if out.pair != nil {
-			c.keep(out, len(p), b)
+			c.addRoutedBacklog(out, len(p), b)
 		} else if !free {
 			s.counted += len(p)
-			s.source.held.Add(int64(len(p)))
+			s.source.streamBacklog.Add(int64(len(p)))
 		}
 	}
-	c.drain(out, b)
+	c.sendQueued(out, b)
 }
 
 // sendUnbuffered encodes a piece of a stream straight from the read buffer, if the stream is at the head of the queue and has
 // nothing buffered. It removes the sent bytes from o.parts and reports whether all were sent.
-func (c *sender) sendDirect(out *outLink, o *op, b *batch) bool {
+func (c *lockedConn) sendUnbuffered(out *outLink, o *outTransfer, b *batch) bool {
 	s := o.stream
 	if out.queue.n == 0 || (out.pair != nil && !out.up) {
 		return false
 	}
 	head := out.queue.at(0)
 	if head.stream != s || len(s.chunks) != 0 || (!head.started && out.l.Credit() == 0) ||
-		!c.takes(out.sess) {
+		!c.canTransfer(out.sess) {
 		return false
 	}
 	final := -1
@@ -178,12 +178,12 @@ func (c *sender) sendDirect(out *outLink, o *op, b *batch) bool {
 		return false
 	}
 	var od amqp.OutDelivery
-	first := c.start(out, head, &od, b)
+	first := c.startDelivery(out, head, &od, b)
 	for i := range o.parts[:final+1] {
 		if len(o.parts[i]) == 0 {
 			continue
 		}
-		n, began := out.l.SendFrames(&od, first, s.ended && i == final, o.parts[i], outputRoom-len(c.eng.Out))
+		n, began := out.l.SendFrames(&od, first, s.ended && i == final, o.parts[i], outputHighWater-len(c.eng.Out))
 		first = first && !began
 		o.parts[i] = o.parts[i][n:]
 		if len(o.parts[i]) > 0 || !began {
@@ -191,22 +191,22 @@ func (c *sender) sendDirect(out *outLink, o *op, b *batch) bool {
 		}
 	}
 	if s.ended {
-		c.sent(out, head.copy, head.settled, head.owes, head.at, b)
+		c.finishSend(out, head.copy, head.settled, head.creditTo, head.arrivedAt, b)
 		c.popQueue(out)
-		c.drain(out, b)
+		c.sendQueued(out, b)
 	}
 	return true
 }
 
 // sendChunks sends the buffered chunks of a stream and reports whether its last frame has been sent.
-func (c *sender) sendChunks(out *outLink, it *item, od *amqp.OutDelivery, first bool, b *batch) bool {
+func (c *lockedConn) sendChunks(out *outLink, it *queuedDelivery, od *amqp.OutDelivery, first bool, b *batch) bool {
 	s := it.stream
 	for len(s.chunks) > 0 {
 		k := &s.chunks[0]
 		last := s.ended && len(s.chunks) == 1
-		n, began := out.l.SendFrames(od, first, last, k.data, outputRoom-len(c.eng.Out))
+		n, began := out.l.SendFrames(od, first, last, k.data, outputHighWater-len(c.eng.Out))
 		first = first && !began
-		c.release(s, n, b)
+		c.releaseStreamBytes(s, n, b)
 		k.data = k.data[n:]
 		if len(k.data) > 0 || !began {
 			return false
@@ -221,43 +221,43 @@ func (c *sender) sendChunks(out *outLink, it *item, od *amqp.OutDelivery, first 
 	if !s.ended {
 		return false
 	}
-	_, began := out.l.SendFrames(od, first, true, nil, outputRoom-len(c.eng.Out))
+	_, began := out.l.SendFrames(od, first, true, nil, outputHighWater-len(c.eng.Out))
 	return began
 }
 
 // abortQueued ends a stream that its sender aborted. If it had not started, the receiver sees nothing of it (RT F66).
-func (c *sender) abortItem(out *outLink, it *item, b *batch) {
+func (c *lockedConn) abortQueued(out *outLink, it *queuedDelivery, b *batch) {
 	if it.copy != nil || it.settled { // otherwise the load was released when the receiver settled
-		out.unload(it.copy)
+		out.releaseLoad(it.copy)
 	}
-	c.drop(it.stream, b)
-	if it.owes != nil {
-		b.credit(it.owes, false)
+	c.dropChunks(it.stream, b)
+	if it.creditTo != nil {
+		b.returnCredit(it.creditTo, false)
 	}
 	if !it.started {
 		if out.pair != nil { // the receiver keeps its credit, and so must the sender
-			b.unused(out.pair.in)
+			b.refundRoutedCredit(out.pair.in)
 		}
 		return
 	}
 	out.l.Abort(&amqp.OutDelivery{})
 	if it.copy != nil {
 		if out.sess.out.Get(it.copy.id) == it.copy {
-			out.leave(it.copy)
+			out.removeUnsettled(it.copy)
 		}
 	}
 }
 
 // dropAborted removes an aborted stream that waits behind others in the queue.
-func (c *sender) dropAborted(out *outLink, s *stream, b *batch) {
-	it := out.queue.find(s.place)
+func (c *lockedConn) dropAborted(out *outLink, s *stream, b *batch) {
+	it := out.queue.find(s.position)
 	if it == nil || it.stream != s || it.started {
 		return
 	}
-	c.abortItem(out, it, b)
-	c.discharge(out, it)
-	if it.listed {
-		c.delist(out)
+	c.abortQueued(out, it, b)
+	c.releaseQueued(out, it)
+	if it.enlisted {
+		c.delistQueued(out)
 	}
 	out.queue.remove(it)
 	out.counts.Undelivered--
@@ -265,27 +265,27 @@ func (c *sender) dropAborted(out *outLink, s *stream, b *batch) {
 
 // abandonStream ends one copy of a message that is still arriving. If it has started, its receiver sees an aborted delivery. The
 // other copies continue.
-func (c *sender) giveUp(out *outLink, s *stream, b *batch) {
+func (c *lockedConn) abandonStream(out *outLink, s *stream, b *batch) {
 	s.dead = true // later chunks are dropped
-	c.drop(s, b)
-	it := out.queue.find(s.place)
+	c.dropChunks(s, b)
+	it := out.queue.find(s.position)
 	gone := *it
 	if it.started {
 		out.l.Abort(&amqp.OutDelivery{})
-		if it.copy != nil && !out.settles {
+		if it.copy != nil && !out.presettles {
 			if out.sess.out.Get(it.copy.id) == it.copy {
-				out.leave(it.copy)
+				out.removeUnsettled(it.copy)
 			}
 		}
 	}
-	c.discharge(out, it)
+	c.releaseQueued(out, it)
 	out.queue.remove(it)
 	out.counts.Undelivered--
 	if gone.settled {
 		out.counts.Presettled++
 	}
 	if gone.copy != nil || gone.settled { // otherwise the receiver has settled it
-		c.undeliverable(gone.copy, gone.owes, gone.settled, out, amqp.StateReleased, b)
+		c.abandonCopy(gone.copy, gone.creditTo, gone.settled, out, amqp.StateReleased, b)
 	}
-	c.drain(out, b)
+	c.sendQueued(out, b)
 }

@@ -40,7 +40,7 @@ func (l *streamLinks) take() *outLink {
 
 // acquireStreamLink returns a link to another router for one streamed message, or nil. near is nil on an edge connection. No
 // connection may be locked.
-func (c *Conn) streamLink(near *neighbour) *outLink {
+func (c *Conn) acquireStreamLink(near *neighbour) *outLink {
 	s := c.lock()
 	defer s.unlock()
 	if s.dead {
@@ -54,18 +54,18 @@ func (c *Conn) streamLink(near *neighbour) *outLink {
 		}
 		out = s.attachRouterLink(near, sess, amqp.RoleSender, linkStream)
 	}
-	out.taken, out.idle = true, false
+	out.streaming, out.idle = true, false
 	return out
 }
 
 // streamSession returns the session for a new streaming link, or nil if none can be begun. Half of the connection's channels are
 // left to the peer, which attaches such links too.
-func (c *sender) streamSession() *session {
+func (c *lockedConn) streamSession() *session {
 	own := c.eng.FreeChannels() > c.eng.Channels()/2
 	if l := &c.streams; !own && l.shared != nil && !l.shared.s.Ended() {
 		return l.shared
 	}
-	sess, err := c.begin()
+	sess, err := c.beginSession()
 	if err != nil {
 		return nil
 	}
@@ -77,10 +77,10 @@ func (c *sender) streamSession() *session {
 
 // maxIdleStreamLinks is the number of idle streaming links that a connection keeps. Each sweep closes at most ten of the excess (IR
 // 1.8).
-const idleStreams = 128
+const maxIdleStreamLinks = 128
 
-func (r *core) scrubStreams() {
-	keep := idleStreams
+func (r *core) closeIdleStreamLinks() {
+	keep := maxIdleStreamLinks
 	if r.opts.TestHooks {
 		keep = 2
 	}
@@ -95,11 +95,11 @@ func (r *core) scrubStreams() {
 			if out.sess != l.shared {
 				out.sess.s.End(nil)
 			}
-			r.post(event{kind: eventLost, link: &out.link, lost: "Link detached"})
+			r.postEvent(event{kind: eventLost, link: &out.link, lossText: "Link detached"})
 		}
 		snd.unlock()
-		b.touch(c)
+		b.scheduleFlush(c)
 		b.run()
-		b.done()
+		b.release()
 	}
 }

@@ -13,8 +13,8 @@ import (
 	"qdrouter/router/linkstate"
 )
 
-// octetPattern returns n bytes in which a missing, repeated or moved piece can be detected.
-func octetPattern(n int) []byte {
+// bytePattern returns n bytes in which a missing, repeated or moved piece can be detected.
+func bytePattern(n int) []byte {
 	b := make([]byte, n)
 	for i := range b {
 		b[i] = byte(i*7 + i>>8*13 + i>>16*31)
@@ -24,7 +24,7 @@ func octetPattern(n int) []byte {
 
 // bigMessage returns a message with one data section of n bytes.
 func bigMessage(n int) []byte {
-	return amqp.AppendBinary([]byte{0, 0x53, amqp.CodeData}, octetPattern(n))
+	return amqp.AppendBinary([]byte{0, 0x53, amqp.CodeData}, bytePattern(n))
 }
 
 // streamRig has a sender and a receiver of one address.
@@ -60,9 +60,9 @@ func TestStreamBegins(t *testing.T) {
 	if d := r.got[0]; !d.whole || !bytes.Equal(d.payload, m) {
 		t.Errorf("whole %v, %d bytes", d.whole, len(d.payload))
 	}
-	wantSaid(t, []*sent{x.sent})
-	r.say(0, 0, amqp.StateAccepted, true)
-	wantSaid(t, []*sent{x.sent}, "accepted settled")
+	wantDispositions(t, []*sent{x.sent})
+	r.sendDisposition(0, 0, amqp.StateAccepted, true)
+	wantDispositions(t, []*sent{x.sent}, "accepted settled")
 	s.wantCredit(t, 250, false)
 
 	x = s.start(&amqp.OutDelivery{})
@@ -105,12 +105,12 @@ func TestStreamSizes(t *testing.T) {
 					o.MaxFrameSize = frame
 					cfg.MaxFrameSize = frame
 				})
-				a.read = once
+				a.readSize = once
 				b := g.peer(func(o *ConnOptions, cfg *amqp.ConnConfig) {
 					o.StripOut = strip
 					cfg.MaxFrameSize = 100512 - frame
 				})
-				b.w.once = once
+				b.w.maxTryWrite = once
 				r := b.receiver("q", 100)
 				s := a.sender("q")
 				for i, n := range []int{0, 1, 400, 16300, 16384, 131064, 131072, 131080, 500000} {
@@ -152,8 +152,8 @@ func TestStreamWaits(t *testing.T) {
 	if len(r.got) != 2 || !bytes.Equal(r.got[0].payload, m) || bodyOf(r.got[1].payload) != "after" {
 		t.Errorf("got %d deliveries", len(r.got))
 	}
-	r.say(0, 1, amqp.StateAccepted, true)
-	wantSaid(t, []*sent{x.sent, y}, "accepted settled")
+	r.sendDisposition(0, 1, amqp.StateAccepted, true)
+	wantDispositions(t, []*sent{x.sent, y}, "accepted settled")
 }
 
 // The sender's session window bounds the stream backlog, and reopens when the receiver resumes (RT F63). A message is paused once,
@@ -162,10 +162,10 @@ func TestStreamBackPressure(t *testing.T) {
 	g := newRig(t, nil)
 	a := g.peer(nil)
 	b := g.peer(func(_ *ConnOptions, cfg *amqp.ConnConfig) { cfg.SessionFrames = 1 })
-	b.holdWin = true
+	b.holdWindow = true
 	r := b.receiver("q", 10)
 	s := a.sender("q")
-	m := bigMessage(heldMax + 8<<20)
+	m := bigMessage(maxStreamBacklog + 8<<20)
 	x := s.start(&amqp.OutDelivery{})
 	fed := 0
 	sess := s.in().sess
@@ -173,23 +173,23 @@ func TestStreamBackPressure(t *testing.T) {
 	step := func() bool {
 		n := min(len(m)-fed, 60000)
 		if n > 0 {
-			n = x.some(m[fed:fed+n], fed+n == len(m))
+			n = x.sendSome(m[fed:fed+n], fed+n == len(m))
 		}
 		fed += n
 		return n > 0
 	}
 	for step() {
 		g.run()
-		most = max(most, sess.held.Load())
+		most = max(most, sess.streamBacklog.Load())
 	}
 	if fed == len(m) {
 		t.Fatal("the sender was never stopped")
 	}
-	if bound := int64(heldMax + windowOctets + 1<<20); most > bound || most < heldMax {
+	if bound := int64(maxStreamBacklog + windowBytes + 1<<20); most > bound || most < maxStreamBacklog {
 		t.Errorf("%d bytes waited, bound %d", most, bound)
 	}
-	if !sess.holding.Load() || !sess.s.Hold {
-		t.Errorf("holding %v, Hold %v", sess.holding.Load(), sess.s.Hold)
+	if !sess.windowClosed.Load() || !sess.s.Hold {
+		t.Errorf("holding %v, Hold %v", sess.windowClosed.Load(), sess.s.Hold)
 	}
 	for range 10000 {
 		b.s.FlowDue() // takes one more frame
@@ -202,13 +202,13 @@ func TestStreamBackPressure(t *testing.T) {
 		}
 	}
 	if d := r.got[0]; !d.whole || !bytes.Equal(d.payload, m) {
-		t.Fatalf("%d of %d bytes came, %d were fed; held %d", len(d.payload), len(m), fed, sess.held.Load())
+		t.Fatalf("%d of %d bytes came, %d were fed; held %d", len(d.payload), len(m), fed, sess.streamBacklog.Load())
 	}
-	if sess.held.Load() != 0 || sess.holding.Load() || sess.s.Hold {
-		t.Errorf("after all: held %d, holding %v, Hold %v", sess.held.Load(), sess.holding.Load(), sess.s.Hold)
+	if sess.streamBacklog.Load() != 0 || sess.windowClosed.Load() || sess.s.Hold {
+		t.Errorf("after all: held %d, holding %v, Hold %v", sess.streamBacklog.Load(), sess.windowClosed.Load(), sess.s.Hold)
 	}
-	r.say(0, 0, amqp.StateAccepted, true)
-	wantSaid(t, []*sent{x.sent}, "accepted settled")
+	r.sendDisposition(0, 0, amqp.StateAccepted, true)
+	wantDispositions(t, []*sent{x.sent}, "accepted settled")
 }
 
 // A client that sends 1 MB messages has a window of a few megabytes, which does not stop it. After a long message its window is
@@ -235,10 +235,10 @@ func TestSessionWindow(t *testing.T) {
 	for range 10 {
 		send(1 << 20)
 	}
-	if n := a.s.OutWindow(); least == 0 || n > windowOctets/16000+1 {
+	if n := a.s.OutWindow(); least == 0 || n > windowBytes/16000+1 {
 		t.Errorf("a window of %d frames, %d at least", n, least)
 	}
-	send(longAt + 100000)
+	send(longMessageSize + 100000)
 	if n := a.s.OutWindow(); n < amqp.UnlimitedWindow/2 {
 		t.Errorf("after a long message, a window of %d frames", n)
 	}
@@ -268,15 +268,15 @@ func TestStreamAborted(t *testing.T) {
 					x.more(bigMessage(length)[:length-5])
 					g.run()
 					abort(x)
-					if length < streamAt {
+					if length < streamThreshold {
 						if len(r.got) != 0 {
 							t.Errorf("a message that was never whole came out")
 						}
 					} else if len(r.got) != 1 || !r.got[0].aborted || r.got[0].whole {
 						t.Errorf("got %+v", r.got)
 					}
-					if x.said != nil {
-						t.Errorf("the sender heard %q", x.said)
+					if x.dispositions != nil {
+						t.Errorf("the sender heard %q", x.dispositions)
 					}
 					if way == "abort" {
 						s.wantCredit(t, 250, false)
@@ -292,9 +292,9 @@ func TestStreamAborted(t *testing.T) {
 						if i := e.info(); i.Unsettled != 1 || i.Undelivered != 0 || e.out().load.Load() != 1 {
 							t.Errorf("load %d, counts %+v", e.out().load.Load(), i)
 						}
-						e.say(len(e.got)-1, len(e.got)-1, amqp.StateAccepted, true)
+						e.sendDisposition(len(e.got)-1, len(e.got)-1, amqp.StateAccepted, true)
 					}
-					wantSaid(t, []*sent{y}, "accepted settled")
+					wantDispositions(t, []*sent{y}, "accepted settled")
 					if n := none.l.CreditOut(); n != 0 {
 						t.Errorf("credit %d is left", n)
 					}
@@ -306,7 +306,7 @@ func TestStreamAborted(t *testing.T) {
 }
 
 // A long message with no consumer is read to its end and then released or dropped, and the sender is drained (RT F69, E47).
-func TestStreamToNobody(t *testing.T) {
+func TestStreamWithoutConsumer(t *testing.T) {
 	for _, settled := range []bool{false, true} {
 		g, s, r := streamRig(t, 1)
 		r.close()
@@ -314,21 +314,21 @@ func TestStreamToNobody(t *testing.T) {
 		x := s.transfer(&amqp.OutDelivery{Settled: settled}, m)
 		g.run()
 		if !settled {
-			wantSaid(t, []*sent{x}, "released settled")
+			wantDispositions(t, []*sent{x}, "released settled")
 		}
 		s.wantCredit(t, 249, true)
 		if i := s.info(); i.Deliveries != 1 || settled && i.DroppedPresettled != 1 || !settled && i.Released != 1 || i.Unsettled != 0 {
 			t.Errorf("counts %+v", i)
 		}
-		if n := s.in().sess.held.Load(); n != 0 {
+		if n := s.in().sess.streamBacklog.Load(); n != 0 {
 			t.Errorf("%d bytes are held", n)
 		}
 		y := s.start(&amqp.OutDelivery{Settled: settled}) // to be aborted
 		y.more(m[:200000])
 		y.abort()
 		g.run()
-		if y.said != nil {
-			t.Errorf("of an aborted one the sender heard %q", y.said)
+		if y.dispositions != nil {
+			t.Errorf("of an aborted one the sender heard %q", y.dispositions)
 		}
 		r = r.p.receiver("q", 10)
 		s.wantCredit(t, 250, false)
@@ -355,18 +355,18 @@ func TestStreamReceiverGone(t *testing.T) {
 				out := r.out()
 				lose(r)
 				if settled {
-					wantSaid(t, []*sent{x.sent})
+					wantDispositions(t, []*sent{x.sent})
 				} else {
-					wantSaid(t, []*sent{x.sent}, "released")
+					wantDispositions(t, []*sent{x.sent}, "released")
 				}
 				x.more(m[1<<20 : 2<<20])
 				g.run()
 				x.last(m[2<<20:])
 				g.run()
 				if !settled {
-					wantSaid(t, []*sent{x.sent}, "released", "released settled")
+					wantDispositions(t, []*sent{x.sent}, "released", "released settled")
 				}
-				if n := s.in().sess.held.Load(); n != 0 || out.load.Load() != 0 {
+				if n := s.in().sess.streamBacklog.Load(); n != 0 || out.load.Load() != 0 {
 					t.Errorf("%d bytes are held, load %d", n, out.load.Load())
 				}
 				r = g.peer(nil).receiver("q", 10)
@@ -381,19 +381,19 @@ func TestStreamReceiverGone(t *testing.T) {
 
 // A receiver may send its outcome before the message ends. The state is forwarded at once, and settlement after the last frame (RT
 // F57).
-func TestStreamSettledOnTheWay(t *testing.T) {
+func TestStreamSettledEarlyByReceiver(t *testing.T) {
 	g, s, r := streamRig(t, 10)
 	m := bigMessage(400000)
 	x := s.start(&amqp.OutDelivery{})
 	x.more(m[:200000])
 	g.run()
-	r.say(0, 0, stateRejected, true)
-	wantSaid(t, []*sent{x.sent}, `rejected app:bad "no good"`)
+	r.sendDisposition(0, 0, stateRejected, true)
+	wantDispositions(t, []*sent{x.sent}, `rejected app:bad "no good"`)
 	x.more(m[200000:300000])
 	g.run()
 	x.last(m[300000:])
 	g.run()
-	wantSaid(t, []*sent{x.sent}, `rejected app:bad "no good"`, `rejected app:bad "no good" settled`)
+	wantDispositions(t, []*sent{x.sent}, `rejected app:bad "no good"`, `rejected app:bad "no good" settled`)
 	if !bytes.Equal(r.got[0].payload, m) || !r.got[0].whole {
 		t.Error("the rest was not sent")
 	}
@@ -403,7 +403,7 @@ func TestStreamSettledOnTheWay(t *testing.T) {
 	}
 	s.send("after")
 	g.run()
-	r.say(1, 1, amqp.StateAccepted, true)
+	r.sendDisposition(1, 1, amqp.StateAccepted, true)
 	if n := r.out().load.Load(); n != 0 {
 		t.Errorf("load %d", n)
 	}
@@ -424,9 +424,9 @@ func TestStreamSettledLate(t *testing.T) {
 					s.p.eng.Out = amqp.AppendTransferFrame(s.p.eng.Out, 0, &amqp.Transfer{Handle: s.l.Handle(), Settled: amqp.Some(true), More: true}, m[length-1000:length-500])
 					s.p.eng.Out = amqp.AppendTransferFrame(s.p.eng.Out, 0, &amqp.Transfer{Handle: s.l.Handle()}, m[length-500:])
 				} else {
-					x.say(s.p, nil, true)
-					if len(r.got) > 0 && r.got[0].said != nil {
-						t.Errorf("settled before it was complete: %q", r.got[0].said)
+					x.sendDisposition(s.p, nil, true)
+					if len(r.got) > 0 && r.got[0].dispositions != nil {
+						t.Errorf("settled before it was complete: %q", r.got[0].dispositions)
 					}
 					x.last(m[length-1000:])
 				}
@@ -435,10 +435,10 @@ func TestStreamSettledLate(t *testing.T) {
 				if !d.whole || !bytes.Equal(d.payload, m) {
 					t.Fatalf("got %d bytes, whole %v", len(d.payload), d.whole)
 				}
-				if !d.settled && !slices.Equal(d.said, []string{"nothing settled"}) {
-					t.Errorf("the receiver's delivery is not settled: %v %q", d.settled, d.said)
+				if !d.settled && !slices.Equal(d.dispositions, []string{"nothing settled"}) {
+					t.Errorf("the receiver's delivery is not settled: %v %q", d.settled, d.dispositions)
 				}
-				wantSaid(t, []*sent{x.sent})
+				wantDispositions(t, []*sent{x.sent})
 				if in, out := s.info(), r.info(); in.Unsettled != 0 || out.Unsettled != 0 || r.out().load.Load() != 0 {
 					t.Errorf("load %d, in %+v, out %+v", r.out().load.Load(), in, out)
 				}
@@ -458,27 +458,27 @@ func TestStreamForSubscriber(t *testing.T) {
 	cancel := g.r.Subscribe("q", false, func(q *Request) { took = append(took, q) })
 	defer cancel()
 	s := a.sender("q")
-	m := bigMessage(requestMax)
+	m := bigMessage(maxRequestSize)
 	x := s.start(&amqp.OutDelivery{})
-	x.more(m[:requestMax/2])
+	x.more(m[:maxRequestSize/2])
 	g.run()
 	if took != nil {
 		t.Fatal("part of a message came")
 	}
-	x.last(m[requestMax/2:])
+	x.last(m[maxRequestSize/2:])
 	g.run()
 	if len(took) != 1 || !bytes.Equal(took[0].Message, m) {
 		t.Fatalf("took %d messages", len(took))
 	}
 	took[0].Settle(amqp.StateAccepted)
 	g.run()
-	wantSaid(t, []*sent{x.sent}, "accepted settled")
+	wantDispositions(t, []*sent{x.sent}, "accepted settled")
 
 	x = s.start(&amqp.OutDelivery{}) // over the size limit
 	x.more(m)
 	x.last(m)
 	g.run()
-	wantSaid(t, []*sent{x.sent}, `rejected amqp:link:message-size-exceeded "Message size exceeded: this address accepts at most 8388608 bytes" settled`)
+	wantDispositions(t, []*sent{x.sent}, `rejected amqp:link:message-size-exceeded "Message size exceeded: this address accepts at most 8388608 bytes" settled`)
 	s.wantCredit(t, 250, false)
 	if len(took) != 1 {
 		t.Error("it was handed over")
@@ -510,10 +510,10 @@ func TestStreamRefused(t *testing.T) {
 			g.run()
 			x.more(bigMessage(400000))
 			g.run()
-			wantSaid(t, []*sent{x.sent})
+			wantDispositions(t, []*sent{x.sent})
 			x.last([]byte("x"))
 			g.run()
-			wantSaid(t, []*sent{x.sent}, tt.want)
+			wantDispositions(t, []*sent{x.sent}, tt.want)
 			s.wantCredit(t, 250, false)
 			if len(r.got) != 0 {
 				t.Errorf("it was forwarded: %+v", r.got)
@@ -561,11 +561,11 @@ func TestManyStreams(t *testing.T) {
 				t.Errorf("whole %v, %d bytes", d.whole, len(d.payload))
 			}
 		}
-		r.say(0, 2, amqp.StateAccepted, true)
+		r.sendDisposition(0, 2, amqp.StateAccepted, true)
 	}
 	for _, x := range all {
-		wantSaid(t, []*sent{x.sent}, "accepted settled")
-		if n := x.e.in().sess.held.Load(); n != 0 {
+		wantDispositions(t, []*sent{x.sent}, "accepted settled")
+		if n := x.e.in().sess.streamBacklog.Load(); n != 0 {
 			t.Errorf("%d bytes are held", n)
 		}
 	}
@@ -575,7 +575,7 @@ func TestManyStreams(t *testing.T) {
 func TestStreamToBrokenSocket(t *testing.T) {
 	for _, settled := range []bool{false, true} {
 		g, s, r := streamRig(t, 10)
-		s.p.read = 20000
+		s.p.readSize = 20000
 		m := bigMessage(600000)
 		x := s.start(&amqp.OutDelivery{Settled: settled})
 		x.more(m[:150000])
@@ -591,12 +591,12 @@ func TestStreamToBrokenSocket(t *testing.T) {
 		x.last(m[400000:])
 		g.run()
 		if !settled {
-			wantSaid(t, []*sent{x.sent}, "released", "released settled")
+			wantDispositions(t, []*sent{x.sent}, "released", "released settled")
 		}
 		if n := out.load.Load(); n != 0 {
 			t.Errorf("settled %v: load %d is left", settled, n)
 		}
-		if n := s.in().sess.held.Load(); n != 0 {
+		if n := s.in().sess.streamBacklog.Load(); n != 0 {
 			t.Errorf("%d bytes are held", n)
 		}
 		g.peer(nil).receiver("q", 10)
@@ -623,10 +623,10 @@ func TestStreamingLinkReturns(t *testing.T) {
 			s := a.sender("q")
 			out := r.out()
 			near := &neighbour{c: b.c}
-			b.c.remote.Store(&remote{streams: true})
-			out.kind, out.near = linkStream, near // as on a connection to another router
-			out.conn.out.rest(out)
-			defer func() { out.kind, out.near = linkEndpoint, nil }()
+			b.c.remote.Store(&remotePeer{offersStreamLinks: true})
+			out.kind, out.neighbour = linkStream, near // as on a connection to another router
+			out.conn.out.markIfIdle(out)
+			defer func() { out.kind, out.neighbour = linkEndpoint, nil }()
 			x := s.start(&amqp.OutDelivery{})
 			x.more(bigMessage(200000))
 			g.run()
@@ -652,7 +652,7 @@ func TestStreamingLinkReturns(t *testing.T) {
 				if len(b.c.out.streams.idle) != 0 {
 					t.Error("idle, though the receiver has not settled")
 				}
-				r.say(0, 0, amqp.StateAccepted, true)
+				r.sendDisposition(0, 0, amqp.StateAccepted, true)
 			}
 			if !slices.Equal(b.c.out.streams.idle, []*outLink{out}) {
 				t.Errorf("idle %v", b.c.out.streams.idle)
@@ -681,7 +681,7 @@ func TestStalledStreamAlone(t *testing.T) {
 	for range 20 {
 		m := bigMessage(8 << 20)
 		x := s.start(&amqp.OutDelivery{})
-		for x.some(m[:100000], false) == 100000 && len(m) > 200000 {
+		for x.sendSome(m[:100000], false) == 100000 && len(m) > 200000 {
 			m = m[100000:]
 			g.run()
 		}
@@ -690,19 +690,19 @@ func TestStalledStreamAlone(t *testing.T) {
 		}
 		x.last(nil)
 	}
-	if held := sess.held.Load(); a.s.OutWindow() != 0 || held > 8<<20+2*windowOctets {
+	if held := sess.streamBacklog.Load(); a.s.OutWindow() != 0 || held > 8<<20+2*windowBytes {
 		t.Errorf("%d bytes wait, the window is %d", held, a.s.OutWindow())
 	}
 }
 
 // A peer that ignores a closed window is tolerated as long as there is memory for its data. Then its session is ended.
-func TestDeafSender(t *testing.T) {
+func TestSenderIgnoresClosedWindow(t *testing.T) {
 	g := newRig(t, nil)
 	a := g.peer(nil)
 	g.peer(nil).receiver("q", 0)
 	s := a.sender("q")
 	x := s.start(&amqp.OutDelivery{})
-	x.some(bigMessage(1<<20), false)
+	x.sendSome(bigMessage(1<<20), false)
 	piece := make([]byte, 16000)
 	send := func(octets int) {
 		for n := 0; n < octets && a.ended == 0; n += len(piece) {
@@ -713,11 +713,11 @@ func TestDeafSender(t *testing.T) {
 		}
 		g.run()
 	}
-	send(heldMax + 2*windowOctets)
+	send(maxStreamBacklog + 2*windowBytes)
 	if a.ended != 0 {
 		t.Fatal("the session ended, though there is room")
 	}
-	g.r.SetMessageMemory(heldMax)
+	g.r.SetMessageMemory(maxStreamBacklog)
 	send(1 << 20)
 	if a.ended != 1 || a.endError == nil || a.endError.Condition != amqp.ErrCondWindowViolation {
 		t.Errorf("%d sessions ended, %v", a.ended, a.endError)
@@ -736,7 +736,7 @@ func TestDeafSender(t *testing.T) {
 func TestSmallPieces(t *testing.T) {
 	s := &stream{}
 	for range 40000 {
-		s.keep([]byte("x"))
+		s.appendCopy([]byte("x"))
 	}
 	if n := len(s.chunks); n != 3 {
 		t.Errorf("40000 bytes wait in %d buffers", n)
@@ -758,52 +758,52 @@ func TestStreamSessions(t *testing.T) {
 	g.run()
 	const streams = 8
 	own := a.eng.Channels() - 1 - a.eng.Channels()/2 // the peer has begun one itself
-	m := bigMessage(2 * streamAt)
+	m := bigMessage(2 * streamThreshold)
 	round := func() (list []*sent) {
 		var open []*sending
 		for range streams {
 			x := g.peer(nil).sender("q").start(&amqp.OutDelivery{})
-			x.more(m[:streamAt+1])
+			x.more(m[:streamThreshold+1])
 			open, list = append(open, x), append(list, x.sent)
 		}
 		for _, x := range open {
-			x.last(m[streamAt+1:])
+			x.last(m[streamThreshold+1:])
 		}
 		g.run()
 		return list
 	}
 	settle := func() {
-		for _, e := range a.asked {
+		for _, e := range a.routerLinks {
 			if n := len(e.got); n > 0 {
-				e.say(0, n-1, amqp.StateAccepted, true)
+				e.sendDisposition(0, n-1, amqp.StateAccepted, true)
 			}
 		}
 	}
 	sweep := func() {
-		g.r.call((*core).scrubStreams)
+		g.r.callCore((*core).closeIdleStreamLinks)
 		g.run()
 	}
 	first := round()
 	sessions := make(map[*amqp.Session]bool)
-	for _, e := range a.asked {
+	for _, e := range a.routerLinks {
 		sessions[e.l.Session] = true
 	}
-	if len(a.asked) != streams || len(sessions) != own+1 {
-		t.Fatalf("%d links in %d sessions, want %d in %d", len(a.asked), len(sessions), streams, own+1)
+	if len(a.routerLinks) != streams || len(sessions) != own+1 {
+		t.Fatalf("%d links in %d sessions, want %d in %d", len(a.routerLinks), len(sessions), streams, own+1)
 	}
 	sweep()
-	wantSaid(t, first)
+	wantDispositions(t, first)
 	settle()
-	wantSaid(t, first, "accepted settled")
+	wantDispositions(t, first, "accepted settled")
 	second := round()
-	if len(a.asked) != streams {
-		t.Errorf("%d links for streams one after the other", len(a.asked))
+	if len(a.routerLinks) != streams {
+		t.Errorf("%d links for streams one after the other", len(a.routerLinks))
 	}
 	settle()
-	wantSaid(t, second, "accepted settled")
+	wantDispositions(t, second, "accepted settled")
 	sweep()
 	closed := 0
-	for _, e := range a.asked {
+	for _, e := range a.routerLinks {
 		if e.detach != nil {
 			closed++
 		}
@@ -813,5 +813,5 @@ func TestStreamSessions(t *testing.T) {
 	}
 	third := round()
 	settle()
-	wantSaid(t, third, "accepted settled")
+	wantDispositions(t, third, "accepted settled")
 }

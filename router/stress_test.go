@@ -102,7 +102,7 @@ type held struct {
 
 func (w *world) client(seed uint64) *client {
 	p := &client{w: w, rng: rand.New(rand.NewPCG(seed, 1)), wire: newWire(), sent: make(map[amqp.Serial]*record), wake: make(chan struct{}, 1)}
-	p.wire.once = []int{0, 0, 1, 50, 1000}[p.rng.IntN(5)]
+	p.wire.maxTryWrite = []int{0, 0, 1, 50, 1000}[p.rng.IntN(5)]
 	o := ConnOptions{ID: w.r.NextConnectionID(), MaxFrameSize: 16384, LinkCapacity: uint32(5 + p.rng.IntN(100)), StripIn: true, StripOut: p.rng.IntN(2) == 0}
 	cfg := amqp.ConnConfig{ContainerID: "c", MaxFrameSize: uint32(512 + p.rng.IntN(20000)), SessionFrames: uint32(p.rng.IntN(3) * 20)}
 	p.eng = amqp.NewConn(cfg, p)
@@ -441,9 +441,9 @@ func (p *client) act() {
 			k.l.Grant(uint32(rng.IntN(30)))
 		}
 	case n < 94:
-		p.wire.fill(rng.IntN(3000))
+		p.wire.fullAfter(rng.IntN(3000))
 	default:
-		p.wire.open()
+		p.wire.unblock()
 	}
 }
 
@@ -509,7 +509,7 @@ func (p *client) live(steps int) {
 
 // calm makes a client receive and accept everything, and reports whether it has nothing outstanding.
 func (p *client) calm() bool {
-	p.wire.open()
+	p.wire.unblock()
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.dead {
@@ -600,7 +600,7 @@ func stress(t *testing.T, seed uint64) {
 					p.eng.Close(nil)
 					p.flush()
 					p.mu.Unlock()
-					p.wire.open()
+					p.wire.unblock()
 				default:
 					p.die()
 				}
@@ -704,8 +704,8 @@ func (w *world) check(stay []*client) {
 			in.conn.lock()
 			if !in.closed {
 				k := in.counts
-				if sum := in.l.CreditOut() + in.pending; sum != in.capacity || k.Unsettled != 0 {
-					t.Errorf("in-link %d: credit %d out and %d pending, of %d; %d unsettled", in.id, in.l.CreditOut(), in.pending, in.capacity, k.Unsettled)
+				if sum := in.l.CreditOut() + in.pendingCredit; sum != in.capacity || k.Unsettled != 0 {
+					t.Errorf("in-link %d: credit %d out and %d pending, of %d; %d unsettled", in.id, in.l.CreditOut(), in.pendingCredit, in.capacity, k.Unsettled)
 				}
 				if n := k.Accepted + k.Rejected + k.Released + k.Modified + k.Presettled; n > k.Deliveries {
 					t.Errorf("in-link %d: %d outcomes of %d deliveries", in.id, n, k.Deliveries)
@@ -725,8 +725,8 @@ func (w *world) check(stay []*client) {
 		snd := c.lock()
 		snd.eng.Sessions(func(s *amqp.Session) {
 			sess := s.Owner.(*session)
-			if sess.held.Load() != 0 || s.Hold || sess.holding.Load() || sess.in.Len() != 0 || sess.out.Len() != 0 {
-				t.Errorf("session: %d held, Hold %v, %d in, %d out", sess.held.Load(), s.Hold, sess.in.Len(), sess.out.Len())
+			if sess.streamBacklog.Load() != 0 || s.Hold || sess.windowClosed.Load() || sess.in.Len() != 0 || sess.out.Len() != 0 {
+				t.Errorf("session: %d held, Hold %v, %d in, %d out", sess.streamBacklog.Load(), s.Hold, sess.in.Len(), sess.out.Len())
 			}
 		})
 		snd.unlock()
@@ -742,7 +742,7 @@ func (w *world) forgotten(base RouterStats) {
 		watch(w, "out-link", e.out)
 	}
 	for range 2 {
-		w.r.call(func(*core) {})
+		w.r.callCore(func(*core) {})
 	}
 	s := w.r.Stats()
 	if s.AddrCount != base.AddrCount || s.LinkCount != 0 || s.ConnectionCount != 0 {

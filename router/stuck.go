@@ -11,34 +11,34 @@ func (r *Router) stuckAfter() uint32 {
 }
 
 // scanStuckDeliveries recounts the stuck deliveries of all links and finds blocked links.
-func (r *Router) sweep(now int64) {
+func (r *Router) scanStuckDeliveries(now int64) {
 	before := uint32(max(0, now/1e9-int64(r.stuckAfter())))
 	links, _ := r.links.all()
 	for _, l := range links {
-		r.sweepLink(l, before, now)
+		r.scanLink(l, before, now)
 	}
 }
 
-func (r *Router) sweepLink(l *link, before uint32, now int64) {
+func (r *Router) scanLink(l *link, before uint32, now int64) {
 	c := l.conn
 	s := c.lock()
-	for l.age(before) {
+	for l.markOld(before) {
 		c.unlock() // lets waiting goroutines use the connection
 		c.lock()
 	}
 	was, without := l.counts.Stuck, false
 	if in := l.in; in != nil {
-		l.counts.Stuck = uint64(in.old)
+		l.counts.Stuck = uint64(in.oldCount)
 		without = in.up && in.l.CreditOut() == 0
 	} else {
 		out := l.out
-		l.counts.Stuck = uint64(out.old + out.queue.old)
+		l.counts.Stuck = uint64(out.oldCount + out.queue.oldCount)
 		without = out.up && out.l.Credit() == 0
 	}
-	s.sweepBlocked(l, without, now)
+	s.updateBlocked(l, without, now)
 	whose := ""
 	if was == 0 && l.counts.Stuck > 0 {
-		whose = s.whose(l)
+		whose = s.describeLink(l)
 	}
 	c.unlock()
 	if whose != "" {
@@ -49,10 +49,10 @@ func (r *Router) sweepLink(l *link, before uint32, now int64) {
 
 // describeLink identifies a link and its peer for a log line. It uses the address of the attach, because the core may not have
 // resolved the link yet.
-func (c *sender) whose(l *link) string {
+func (c *lockedConn) describeLink(l *link) string {
 	var address string
 	if l.in != nil {
-		address = string(l.in.template)
+		address = string(l.in.targetAddress)
 	} else {
 		address = l.out.source
 	}
@@ -60,14 +60,14 @@ func (c *sender) whose(l *link) string {
 }
 
 // updateBlocked sets whether the link counts as blocked, and logs when it becomes so. without is true if it has no credit now.
-func (c *sender) sweepBlocked(l *link, without bool, now int64) {
-	if !without || l.zeroAt == 0 || l.waypoint || l.far != nil { // a waypoint is often idle; a broker link mirrors its client's
+func (c *lockedConn) updateBlocked(l *link, without bool, now int64) {
+	if !without || l.noCreditSince == 0 || l.waypoint || l.brokerLink != nil { // a waypoint is often idle; a broker link mirrors its client's
 		l.blocked = false
 		return
 	}
-	if n := (now - l.zeroAt) / 1e9; n > int64(c.r.stuckAfter()) {
+	if n := (now - l.noCreditSince) / 1e9; n > int64(c.r.stuckAfter()) {
 		if !l.blocked {
-			c.r.logf("ROUTER_CORE", Info, "[C%d][L%d] Link blocked with zero credit for %d seconds%s", c.o.ID, l.id, n, c.whose(l))
+			c.r.logf("ROUTER_CORE", Info, "[C%d][L%d] Link blocked with zero credit for %d seconds%s", c.o.ID, l.id, n, c.describeLink(l))
 		}
 		l.blocked = true
 	}
@@ -77,46 +77,46 @@ func (c *sender) sweepBlocked(l *link, without bool, now int64) {
 // after the last marked one.
 
 // scanBatchSize is how many deliveries a scan visits before it releases the connection's lock.
-const sweepAtOnce = 500
+const scanBatchSize = 500
 
 // markOld marks the deliveries that arrived before a second on the router's clock. If more is true, the caller must call it again.
-func (l *link) age(before uint32) (more bool) {
+func (l *link) markOld(before uint32) (more bool) {
 	if l.in != nil {
-		return l.in.age(before)
+		return l.in.markOld(before)
 	}
-	return l.out.age(before)
+	return l.out.markOld(before)
 }
 
-func (out *outLink) age(before uint32) (more bool) {
-	if out.queue.age(before) {
+func (out *outLink) markOld(before uint32) (more bool) {
+	if out.queue.markOld(before) {
 		return true
 	}
 	st := out.first
-	if out.aged != nil {
-		st = out.aged.next
+	if out.lastOld != nil {
+		st = out.lastOld.next
 	}
-	for range sweepAtOnce {
-		if st == nil || out.sess.out.Get(st.id).d.at >= before {
+	for range scanBatchSize {
+		if st == nil || out.sess.out.Get(st.id).d.arrivedAt >= before {
 			return false
 		}
-		st.old, out.aged = true, st
-		out.old++
+		st.old, out.lastOld = true, st
+		out.oldCount++
 		st = st.next
 	}
 	return true
 }
 
-func (in *inLink) age(before uint32) (more bool) {
+func (in *inLink) markOld(before uint32) (more bool) {
 	d := in.first
-	if in.aged != nil {
-		d = in.aged.next
+	if in.lastOld != nil {
+		d = in.lastOld.next
 	}
-	for range sweepAtOnce {
-		if d == nil || d.at >= before {
+	for range scanBatchSize {
+		if d == nil || d.arrivedAt >= before {
 			return false
 		}
-		d.old, in.aged = true, d
-		in.old++
+		d.old, in.lastOld = true, d
+		in.oldCount++
 		d = d.next
 	}
 	return true

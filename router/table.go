@@ -11,7 +11,7 @@ import (
 )
 
 // addressEntry is one entry of the address table.
-type entry struct {
+type addressEntry struct {
 	key      address.Key
 	dist     Distribution
 	priority int32 // 0..9, -1 = none
@@ -19,9 +19,9 @@ type entry struct {
 	endpoint *endpoint // the router service at this address, or nil
 
 	// Read by every reader that forwards to the address.
-	fwd  atomic.Pointer[forwarding]
-	next atomic.Uint32 // rotates over consumers
-	gone atomic.Bool   // no longer in the table; look the key up again
+	fwd     atomic.Pointer[forwarding]
+	next    atomic.Uint32 // rotates over consumers
+	removed atomic.Bool   // no longer in the table; look the key up again
 
 	AddressCounts
 
@@ -32,16 +32,16 @@ type entry struct {
 	outstanding     sync.Map // neighbour.index to *atomic.Int64: unsettled deliveries sent to that neighbour (RT F25)
 
 	// Owned by the core.
-	outs    consumers
+	outs    consumerSet
 	subs    []*subscriber
 	remotes []*node
 	pinned  bool // stays in the table even when unused
 	ins     map[*inLink]struct{}
 
-	fallback    *entry // takes the messages that this address has no consumer for (RT F42)
-	fallbackFor *entry // the address whose fallback this is
-	advertised  bool   // advertised to the network as having a local destination
-	followed    followed
+	fallback    *addressEntry // takes the messages that this address has no consumer for (RT F42)
+	fallbackFor *addressEntry // the address whose fallback this is
+	advertised  bool          // advertised to the network as having a local destination
+	tracking    addressTracking
 	exchange    *exchange
 	refs        int // references from exchange next hops and alternates, AddressHolds and RouteHolds
 	hops        int // the part of refs that comes from exchanges
@@ -49,19 +49,19 @@ type entry struct {
 
 // forwarding is the forwarding set: the destinations of an address. It is immutable.
 type forwarding struct {
-	outs    consumers
-	subs    []*subscriber
-	remotes []*node
-	away    []*node // routers that have consumers but are unreachable
+	outs        consumerSet
+	subs        []*subscriber
+	remotes     []*node
+	unreachable []*node // routers that have consumers but are unreachable
 
-	exchange *exchangeView // the exchange at this address, usually nil
-	bound    int           // number of the exchange's bindings, plus one for an alternate
-	fallback *hop          // used when there is no other destination; usually nil
+	exchange      *exchangeView // the exchange at this address, usually nil
+	exchangePaths int           // number of the exchange's bindings, plus one for an alternate
+	fallback      *hop          // used when there is no other destination; usually nil
 }
 
 // hop is another address to which messages are forwarded, with their values for x-opt-qd.to and x-opt-qd.phase.
 type hop struct {
-	addr  *entry
+	addr  *addressEntry
 	to    []byte
 	phase byte
 }
@@ -69,18 +69,20 @@ type hop struct {
 var noForwarding = &forwarding{}
 
 // paths returns the number of destinations (RT "path count of an address").
-func (f *forwarding) paths() int { return f.outs.len() + len(f.subs) + len(f.remotes) + f.bound }
+func (f *forwarding) paths() int {
+	return f.outs.len() + len(f.subs) + len(f.remotes) + f.exchangePaths
+}
 
-func (a *entry) reachable() bool { return a.fwd.Load().paths() > 0 }
+func (a *addressEntry) reachable() bool { return a.fwd.Load().paths() > 0 }
 
 // deliverable reports whether the address or its fallback has a destination (RT E44).
-func (a *entry) deliverable() bool {
+func (a *addressEntry) deliverable() bool {
 	f := a.fwd.Load()
 	return f.paths() > 0 || (f.fallback != nil && f.fallback.addr.reachable())
 }
 
 // lookup returns the table entry of a key, nil when there is none. Any goroutine may call it.
-func (r *Router) lookup(key address.Key) *entry {
+func (r *Router) lookup(key address.Key) *addressEntry {
 	r.tableMu.RLock()
 	a := r.table[key]
 	r.tableMu.RUnlock()
@@ -100,20 +102,20 @@ func fixedDistribution(key address.Key) (Distribution, bool) {
 }
 
 // ensureAddress returns the table entry of key. If there is none, it creates one with the given distribution and priority.
-func (r *core) addressFor(key address.Key, dist Distribution, priority int32) *entry {
+func (r *core) ensureAddress(key address.Key, dist Distribution, priority int32) *addressEntry {
 	if a := r.table[key]; a != nil {
 		return a
 	}
 	if always, ok := fixedDistribution(key); ok {
 		dist = always
 	}
-	r.order++
-	a := &entry{key: key, dist: dist, priority: priority, order: r.order}
+	r.entrySeq++
+	a := &addressEntry{key: key, dist: dist, priority: priority, order: r.entrySeq}
 	a.fwd.Store(noForwarding)
 	r.tableMu.Lock()
 	r.table[key] = a
 	r.tableMu.Unlock()
-	r.pairFallback(a)
+	r.createFallback(a)
 	return a
 }
 
@@ -125,7 +127,7 @@ func (r *core) addressFor(key address.Key, dist Distribution, priority int32) *e
 const capFallback amqp.Symbol = "qd.fallback"
 
 // createFallback creates the fallback entry of a new address that is configured to have one (RT F42).
-func (r *core) pairFallback(a *entry) {
+func (r *core) createFallback(a *addressEntry) {
 	if a.key.Class() != address.Mobile || a.key[1] != '0' {
 		return
 	}
@@ -133,18 +135,18 @@ func (r *core) pairFallback(a *entry) {
 	if cfg == nil || !cfg.Fallback {
 		return
 	}
-	a.fallback = r.addressFor(address.MobileKey(address.FallbackPhase, a.key.Text()), Balanced, int32(cfg.Priority))
+	a.fallback = r.ensureAddress(address.MobileKey(address.FallbackPhase, a.key.Text()), Balanced, int32(cfg.Priority))
 	a.fallback.fallbackFor = a
-	r.store(a)
+	r.storeForwarding(a)
 }
 
 // dropIfUnused removes an entry that nothing refers to any more (RT F7).
-func (r *core) dropIfUnused(a *entry) {
-	if a.outs.len() != 0 || len(a.subs) != 0 || len(a.ins) != 0 || len(a.remotes) != 0 || a.pinned || a.fallbackFor != nil || a.exchange != nil || a.refs != 0 || a.gone.Load() {
+func (r *core) dropIfUnused(a *addressEntry) {
+	if a.outs.len() != 0 || len(a.subs) != 0 || len(a.ins) != 0 || len(a.remotes) != 0 || a.pinned || a.fallbackFor != nil || a.exchange != nil || a.refs != 0 || a.removed.Load() {
 		return
 	}
-	a.gone.Store(true)
-	r.dropped++
+	a.removed.Store(true)
+	r.droppedEntries++
 	r.tableMu.Lock()
 	delete(r.table, a.key)
 	r.tableMu.Unlock()
@@ -156,13 +158,13 @@ func (r *core) dropIfUnused(a *entry) {
 
 // storeForwarding builds the forwarding set of a and makes it visible to readers. An unreachable router is not a destination, but
 // its addresses stay mapped in case it returns (IR 9.3).
-func (r *core) store(a *entry) {
+func (r *core) storeForwarding(a *addressEntry) {
 	f := &forwarding{outs: a.outs, subs: a.subs, remotes: a.remotes}
-	if slices.ContainsFunc(a.remotes, (*node).lost) {
+	if slices.ContainsFunc(a.remotes, (*node).unreachable) {
 		f.remotes = nil
 		for _, n := range a.remotes {
-			if n.lost() {
-				f.away = append(f.away, n)
+			if n.unreachable() {
+				f.unreachable = append(f.unreachable, n)
 			} else {
 				f.remotes = append(f.remotes, n)
 			}
@@ -172,9 +174,9 @@ func (r *core) store(a *entry) {
 		f.fallback = &hop{addr: a.fallback, to: []byte(a.key.Text()), phase: address.FallbackPhase - '0'}
 	}
 	if x := a.exchange; x != nil {
-		f.exchange, f.bound = x.view, len(x.bindings)-x.gone
+		f.exchange, f.exchangePaths = x.view, len(x.bindings)-x.deleted
 		if x.alternate != nil {
-			f.bound++
+			f.exchangePaths++
 		}
 	}
 	a.fwd.Store(f)
@@ -183,12 +185,12 @@ func (r *core) store(a *entry) {
 
 // publishAddress is storeForwarding plus the consequences of a change in reachability: withheld credit, updates for edge routers,
 // and the scan for strays.
-func (r *core) publish(a *entry) {
+func (r *core) publishAddress(a *addressEntry) {
 	was := a.reachable()
-	r.store(a)
-	r.reopen(a, was)
-	if a.followed.by != nil {
-		r.track(a)
+	r.storeForwarding(a)
+	r.resumeIfReachable(a, was)
+	if a.tracking.senders != nil {
+		r.updateTracking(a)
 	}
 	switch now := a.reachable(); {
 	case was && !now:
@@ -200,145 +202,145 @@ func (r *core) publish(a *entry) {
 
 // resumeIfReachable gives withheld credit to the senders of a, and of the address whose fallback it is, if a has just become
 // reachable (RT E45). was is its reachability before the change.
-func (r *core) reopen(a *entry, was bool) {
+func (r *core) resumeIfReachable(a *addressEntry, was bool) {
 	if was || !a.reachable() {
 		return
 	}
 	if r.queues.delaysWaypoint(a) {
-		(&Core{r}).After(joinDelay, func() { r.reopenLinks(a) })
+		(&Core{r}).After(joinDelay, func() { r.resumeSenders(a) })
 		return
 	}
-	r.reopenLinks(a)
+	r.resumeSenders(a)
 	if a.fallbackFor != nil {
-		r.reopenLinks(a.fallbackFor)
+		r.resumeSenders(a.fallbackFor)
 	}
 }
 
 // resumeSenders gives the senders of a their withheld credit. It yields the core after every sendersPerTurn links, because there
 // may be a hundred thousand.
-func (r *core) reopenLinks(a *entry) {
+func (r *core) resumeSenders(a *addressEntry) {
 	if !a.deliverable() { // no longer deliverable
 		return
 	}
 	if _, changed := r.queues.changed[a.key.Text()]; changed { // the senders may be about to move to a queue, and would lose the credit again
-		r.post(event{kind: eventCall, call: func(r *core) { r.reopenLinks(a) }})
+		r.postEvent(event{kind: eventCall, call: func(r *core) { r.resumeSenders(a) }})
 		return
 	}
-	links, more := a.waiting.take(reopenAtOnce)
+	links, more := a.waiting.take(sendersPerTurn)
 	for _, in := range links {
 		c := in.conn
 		s := c.lock()
-		s.reopen(in)
+		s.releaseWithheldCredit(in)
 		c.unlock()
-		r.touch(c)
+		r.scheduleFlush(c)
 	}
 	if more {
-		r.post(event{kind: eventCall, call: func(r *core) { r.reopenLinks(a) }})
+		r.postEvent(event{kind: eventCall, call: func(r *core) { r.resumeSenders(a) }})
 	}
 }
 
-const reopenAtOnce = 1000
+const sendersPerTurn = 1000
 
 // bindProducer binds an in-link to its address. The sender gets credit once the address has a destination (RT E44).
-func (r *core) produce(s *sender, in *inLink, a *entry) {
+func (r *core) bindProducer(s *lockedConn, in *inLink, a *addressEntry) {
 	in.up, in.bound = true, true
 	in.addr.Store(a)
-	r.addIn(a, in)
-	if a.deliverable() || a.exchange != nil || !a.withholds(in) {
-		s.credit(in, in.capacity)
+	r.addProducer(a, in)
+	if a.deliverable() || a.exchange != nil || !a.waitIfUnreachable(in) {
+		s.returnCredit(in, in.capacity)
 	} else {
-		in.pending, in.withheld = in.capacity, true
+		in.pendingCredit, in.withheld = in.capacity, true
 	}
 }
 
 // bindConsumer binds an out-link to its address and unlocks s. It then resumes the address's senders and notifies the network.
-func (r *core) consume(s *sender, out *outLink, a *entry) {
+func (r *core) bindConsumer(s *lockedConn, out *outLink, a *addressEntry) {
 	out.addr = a
 	out.up, out.bound = true, true
 	was := a.reachable()
 	a.outs = a.outs.with(out)
 	if out.conn.o.Role == RoleEdge {
-		r.count(out, a, 1)
+		r.countEdgeReceivers(out, a, 1)
 		if a.key.Class() == address.Edge {
-			r.lookForTwins(a, true)
+			r.checkDuplicateEdge(a, true)
 		}
 	}
-	r.store(a) // before the peer can see the router's attach
+	r.storeForwarding(a) // before the peer can see the router's attach
 	credit := out.l.Credit()
 	out.credit.Store(int32(min(credit, 1<<30)))
 	if credit > 0 {
-		out.zeroAt = 0
+		out.noCreditSince = 0
 	}
 	if out.l.Drain {
-		s.drained(out, r.now())
+		s.answerDrain(out, r.now())
 	}
 	s.unlock()
-	if a.followed.by != nil {
-		r.track(a)
+	if a.tracking.senders != nil {
+		r.updateTracking(a)
 	}
-	r.reopen(a, was)
+	r.resumeIfReachable(a, was)
 	if a.outs.len() == 1 {
-		r.localDestination(a, true)
+		r.setLocalDestination(a, true)
 	}
-	r.usersChanged(a)
+	r.updateEdgeProxies(a)
 }
 
-func (r *core) addIn(a *entry, in *inLink) {
+func (r *core) addProducer(a *addressEntry, in *inLink) {
 	if a.ins == nil {
 		a.ins = make(map[*inLink]struct{})
 	}
 	a.ins[in] = struct{}{}
 }
 
-func (r *core) removeIn(a *entry, in *inLink) {
+func (r *core) removeProducer(a *addressEntry, in *inLink) {
 	delete(a.ins, in)
 	a.waiting.remove(in)
-	r.unfollow(in, a)
-	r.usersChanged(a)
+	r.stopTracking(in, a)
+	r.updateEdgeProxies(a)
 	r.dropIfUnused(a)
 }
 
-func (r *core) removeOut(a *entry, out *outLink) {
+func (r *core) removeConsumer(a *addressEntry, out *outLink) {
 	a.outs = a.outs.without(out)
 	if out.conn.o.Role == RoleEdge {
-		r.count(out, a, -1)
+		r.countEdgeReceivers(out, a, -1)
 	}
-	r.publish(a)
+	r.publishAddress(a)
 	if a.outs.len() == 0 {
-		r.localDestination(a, false)
+		r.setLocalDestination(a, false)
 	}
-	r.usersChanged(a)
+	r.updateEdgeProxies(a)
 	r.dropIfUnused(a)
 }
 
 // setLocalDestination tells the network that an address has gained its first local consumer or lost its last (IR 2.12).
-func (r *core) localDestination(a *entry, has bool) {
+func (r *core) setLocalDestination(a *addressEntry, has bool) {
 	has = has || a.exchange != nil // RT X6
 	if !a.key.Synced() || a.endpoint != nil {
 		return
 	}
 	if r.edge != nil && a.key.Class().LinkRoute() {
-		r.edge.serves(a.key, has)
+		r.edge.setRouteServed(a.key, has)
 		return
 	}
-	if r.net == nil || has == a.advertised {
+	if r.linkState == nil || has == a.advertised {
 		return
 	}
 	a.advertised = has
 	if has {
-		r.step(linkstate.LocalAdded{Key: string(a.key), Treatment: treatmentOf(a.dist)})
+		r.stepLinkState(linkstate.LocalAdded{Key: string(a.key), Treatment: treatmentOf(a.dist)})
 	} else {
-		r.step(linkstate.LocalRemoved{Key: string(a.key)})
+		r.stepLinkState(linkstate.LocalRemoved{Key: string(a.key)})
 	}
 }
 
 // updateEdgeProxies makes an edge router reconcile its proxy links after the producers or consumers of a have changed.
-func (r *core) usersChanged(a *entry) {
+func (r *core) updateEdgeProxies(a *addressEntry) {
 	if r.edge == nil || r.edge.active() == nil {
 		return
 	}
-	r.edge.review(a)
+	r.edge.reconcileAddress(a)
 	if a.fallback != nil {
-		r.edge.review(a.fallback)
+		r.edge.reconcileAddress(a.fallback)
 	}
 }

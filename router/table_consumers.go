@@ -4,22 +4,22 @@ import "slices"
 
 // consumerSet holds the out-links of an address, in chunks. It is immutable for readers. The core derives new sets by with and
 // without, which copy only the affected chunks and the chunk list, because 50,000 consumers may leave one after another.
-type consumers struct {
+type consumerSet struct {
 	chunks [][]*outLink // all but the last are full
 	n      int
 }
 
 const chunkLinks = 256
 
-func (s *consumers) len() int { return s.n }
+func (s *consumerSet) len() int { return s.n }
 
 // at returns the i-th link. The links are in no particular order.
-func (s *consumers) at(i int) *outLink { return s.chunks[i/chunkLinks][i%chunkLinks] }
+func (s *consumerSet) at(i int) *outLink { return s.chunks[i/chunkLinks][i%chunkLinks] }
 
 // chunkFrom returns the i-th link and the later links of the same chunk.
-func (s *consumers) from(i int) []*outLink { return s.chunks[i/chunkLinks][i%chunkLinks:] }
+func (s *consumerSet) chunkFrom(i int) []*outLink { return s.chunks[i/chunkLinks][i%chunkLinks:] }
 
-func (s *consumers) appendTo(links []*outLink) []*outLink {
+func (s *consumerSet) appendTo(links []*outLink) []*outLink {
 	for _, chunk := range s.chunks {
 		links = append(links, chunk...)
 	}
@@ -27,21 +27,21 @@ func (s *consumers) appendTo(links []*outLink) []*outLink {
 }
 
 // with returns the set with out added. It appends in place, beyond the length that readers of s see.
-func (s consumers) with(out *outLink) consumers {
-	out.place = s.n
+func (s consumerSet) with(out *outLink) consumerSet {
+	out.consumerIndex = s.n
 	last := s.n / chunkLinks
 	chunks := make([][]*outLink, last+1)
 	copy(chunks, s.chunks)
 	chunks[last] = append(chunks[last], out)
-	return consumers{chunks, s.n + 1}
+	return consumerSet{chunks, s.n + 1}
 }
 
 // without returns the set with out removed, which must be a member. The last link takes its position.
-func (s consumers) without(out *outLink) consumers {
+func (s consumerSet) without(out *outLink) consumerSet {
 	s.n--
 	moved := s.at(s.n)
 	if s.n == 0 {
-		return consumers{}
+		return consumerSet{}
 	}
 	chunks := slices.Clone(s.chunks)
 	last := s.n / chunkLinks
@@ -52,12 +52,12 @@ func (s consumers) without(out *outLink) consumers {
 		chunks = chunks[:last]
 	}
 	if moved != out {
-		i := out.place / chunkLinks
+		i := out.consumerIndex / chunkLinks
 		if i != last {
 			chunks[i] = slices.Clone(chunks[i])
 		}
-		chunks[i][out.place%chunkLinks] = moved
-		moved.place = out.place
+		chunks[i][out.consumerIndex%chunkLinks] = moved
+		moved.consumerIndex = out.consumerIndex
 	}
-	return consumers{chunks, s.n}
+	return consumerSet{chunks, s.n}
 }

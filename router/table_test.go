@@ -12,11 +12,11 @@ import (
 func TestConsumers(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		type view struct {
-			s    consumers
+			s    consumerSet
 			want []*outLink
 		}
 		var views []view
-		var s consumers
+		var s consumerSet
 		var all []*outLink
 		for range rapid.IntRange(1, 12).Draw(t, "turns") {
 			for range rapid.IntRange(0, 2*chunkLinks).Draw(t, "coming") {
@@ -51,7 +51,7 @@ func TestConsumers(t *testing.T) {
 // TestConsumersCost: adding or removing one consumer does not copy the whole set. The test measures this by allocations.
 func TestConsumersCost(t *testing.T) {
 	octets := func(n int) uint64 {
-		var s consumers
+		var s consumerSet
 		all := make([]*outLink, n)
 		for i := range all {
 			all[i] = &outLink{}

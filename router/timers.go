@@ -12,15 +12,15 @@ import (
 // the core's timers, and runs the periodic housekeeping. Activity on a connection does not touch the heap: the connection computes
 // its next deadline when it is woken.
 type timers struct {
-	r       *Router
-	mu      sync.Mutex
-	heap    timerHeap[*Conn]
-	later   timerHeap[*Timer]
-	netDue  atomic.Int64 // time of the next link-state tick; 0 = none until the core sets one
-	ticking []*Conn      // scratch space of tickConnections
-	wake    chan struct{}
-	stop    chan struct{}
-	done    chan struct{}
+	r            *Router
+	mu           sync.Mutex
+	conns        timerHeap[*Conn]
+	coreTimers   timerHeap[*Timer]
+	linkStateDue atomic.Int64 // time of the next link-state tick; 0 = none until the core sets one
+	ticking      []*Conn      // scratch space of tickConnections
+	wake         chan struct{}
+	stop         chan struct{}
+	done         chan struct{}
 }
 
 // A Timer runs a function on the core, once, at a later time. Its methods must be called on the core.
@@ -36,11 +36,11 @@ func (k *Core) After(d time.Duration, f func()) *Timer {
 	t := &k.r.timers
 	x := &Timer{r: k.r.Router, f: f}
 	t.mu.Lock()
-	t.later.schedule(x, k.r.now()+int64(d))
-	first := t.later[0] == x
+	t.coreTimers.schedule(x, k.r.now()+int64(d))
+	first := t.coreTimers[0] == x
 	t.mu.Unlock()
 	if first {
-		t.nudge()
+		t.wakeLoop()
 	}
 	return x
 }
@@ -50,24 +50,24 @@ func (x *Timer) Stop() {
 	x.stopped = true
 	t := &x.r.timers
 	t.mu.Lock()
-	t.later.cancel(x)
+	t.coreTimers.cancel(x)
 	t.mu.Unlock()
 }
 
 // postDueTimers posts the core's timers that are due, and returns the time of the next one, or 0 if there is none.
-func (t *timers) runLater(now int64) (next int64) {
+func (t *timers) postDueTimers(now int64) (next int64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for len(t.later) > 0 && t.later[0].at <= now {
-		x := t.later[0]
-		t.later.cancel(x)
-		t.r.post(event{kind: eventCall, call: func(*core) {
+	for len(t.coreTimers) > 0 && t.coreTimers[0].at <= now {
+		x := t.coreTimers[0]
+		t.coreTimers.cancel(x)
+		t.r.postEvent(event{kind: eventCall, call: func(*core) {
 			if !x.stopped {
 				x.f()
 			}
 		}})
 	}
-	return t.later.next()
+	return t.coreTimers.next()
 }
 
 func (t *timers) init(r *Router) {
@@ -81,18 +81,18 @@ func (t *timers) init(r *Router) {
 func (t *timers) set(c *Conn, at int64) {
 	t.mu.Lock()
 	t.setLocked(c, at)
-	first := at != 0 && t.heap[0] == c
+	first := at != 0 && t.conns[0] == c
 	t.mu.Unlock()
 	if first {
-		t.nudge()
+		t.wakeLoop()
 	}
 }
 
 func (t *timers) setLocked(c *Conn, at int64) {
 	if at == 0 {
-		t.heap.cancel(c)
+		t.conns.cancel(c)
 	} else {
-		t.heap.schedule(c, at)
+		t.conns.schedule(c, at)
 	}
 }
 
@@ -102,18 +102,18 @@ func (t *timers) wakeBy(c *Conn, at int64) {
 	first := false
 	if c.timer.index == 0 || c.timer.at > at {
 		t.setLocked(c, at)
-		first = t.heap[0] == c
+		first = t.conns[0] == c
 	}
 	t.mu.Unlock()
 	if first {
-		t.nudge()
+		t.wakeLoop()
 	}
 }
 
 func (t *timers) remove(c *Conn) { t.set(c, 0) }
 
 // wakeLoop makes the timer goroutine recompute its deadline.
-func (t *timers) nudge() {
+func (t *timers) wakeLoop() {
 	select {
 	case t.wake <- struct{}{}:
 	default:
@@ -149,19 +149,19 @@ func (t *timers) duties() []duty {
 	var nextBeat int64
 	return []duty{
 		every(scanInterval, func(now int64) {
-			t.r.sweep(now)
-			t.r.post(event{kind: eventCall, call: (*core).scrubStreams})
+			t.r.scanStuckDeliveries(now)
+			t.r.postEvent(event{kind: eventCall, call: (*core).closeIdleStreamLinks})
 		}),
-		every(trimEvery, t.r.trim),
+		every(trimInterval, t.r.trimHeap),
 		func(now int64) int64 {
 			if now >= nextBeat {
-				nextBeat = t.r.checkBeats(now)
+				nextBeat = t.r.checkHeartbeats(now)
 			}
 			return nextBeat
 		},
 		t.tickLinkState,
-		t.runLater,
-		t.r.keepMemory,
+		t.postDueTimers,
+		t.r.handleMemoryPressure,
 		t.tickConnections,
 	}
 }
@@ -174,7 +174,7 @@ func (t *timers) run() {
 	for {
 		now, next := t.r.now(), int64(0)
 		for _, do := range duties {
-			next = sooner(next, do(now))
+			next = earlierDeadline(next, do(now))
 		}
 		next = max(next, t.r.now()+int64(time.Millisecond))
 		timer.Reset(time.Duration(next - t.r.now()))
@@ -184,50 +184,50 @@ func (t *timers) run() {
 		case <-t.stop:
 			return
 		}
-		if now := t.r.now(); now-next > int64(stoodStill) {
-			t.r.awake.Store(now)
+		if now := t.r.now(); now-next > int64(pauseThreshold) {
+			t.r.resumedAt.Store(now)
 		}
 	}
 }
 
 // tickLinkState posts the tick that the link-state protocol has asked for.
 func (t *timers) tickLinkState(now int64) (next int64) {
-	if due := t.netDue.Load(); due == 0 || now < due {
+	if due := t.linkStateDue.Load(); due == 0 || now < due {
 		return due
 	}
-	t.netDue.Store(0) // the core sets it again
-	t.r.post(event{kind: eventCall, call: func(r *core) { r.step(linkstate.Tick{}) }})
+	t.linkStateDue.Store(0) // the core sets it again
+	t.r.postEvent(event{kind: eventCall, call: func(r *core) { r.stepLinkState(linkstate.Tick{}) }})
 	return 0
 }
 
 // tickConnections wakes the connections that are due. It does not hold mu meanwhile, because a tick takes the connection's mutex.
 func (t *timers) tickConnections(now int64) (next int64) {
-	parked := now + int64(putOff)
+	parked := now + int64(parkedFor)
 	t.mu.Lock()
-	for len(t.heap) > 0 && t.heap[0].timer.at <= now {
-		t.ticking = append(t.ticking, t.heap[0])
-		t.heap.schedule(t.heap[0], parked)
+	for len(t.conns) > 0 && t.conns[0].timer.at <= now {
+		t.ticking = append(t.ticking, t.conns[0])
+		t.conns.schedule(t.conns[0], parked)
 	}
 	t.mu.Unlock()
 	for _, c := range t.ticking {
-		t.after(c, c.tick(now), parked)
+		t.reschedule(c, c.tick(now), parked)
 	}
 	clear(t.ticking)
 	t.ticking = t.ticking[:0]
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.heap.next()
+	return t.conns.next()
 }
 
 // pauseThreshold is how late the timer goroutine must wake to conclude that the process was suspended or starved of CPU.
-const stoodStill = time.Second
+const pauseThreshold = time.Second
 
 // parkedFor is the provisional deadline of a connection while its tick runs.
-const putOff = time.Hour
+const parkedFor = time.Hour
 
 // reschedule replaces the provisional deadline until by at, the result of the connection's tick. A connection that was removed
 // meanwhile stays removed, and an earlier deadline that was set meanwhile is kept.
-func (t *timers) after(c *Conn, at, until int64) {
+func (t *timers) reschedule(c *Conn, at, until int64) {
 	t.mu.Lock()
 	if c.timer.index != 0 && (c.timer.at == until || (at != 0 && at < c.timer.at)) {
 		t.setLocked(c, at)
@@ -236,7 +236,7 @@ func (t *timers) after(c *Conn, at, until int64) {
 }
 
 // earlierDeadline returns the earlier of two deadlines, where 0 means none.
-func sooner(a, b int64) int64 {
+func earlierDeadline(a, b int64) int64 {
 	if a == 0 || (b != 0 && b < a) {
 		return b
 	}

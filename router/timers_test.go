@@ -39,12 +39,12 @@ func TestTimerHeap(t *testing.T) {
 				want[c] = at
 			}
 		}
-		if len(x.heap) != len(want) {
-			t.Fatalf("%d in the heap, want %d", len(x.heap), len(want))
+		if len(x.conns) != len(want) {
+			t.Fatalf("%d in the heap, want %d", len(x.conns), len(want))
 		}
 		last := int64(0)
-		for len(x.heap) > 0 {
-			c := x.heap[0]
+		for len(x.conns) > 0 {
+			c := x.conns[0]
 			if c.timer.at != want[c] || c.timer.at < last || c.timer.index != 1 {
 				t.Fatalf("due at %d, want %d, after %d", c.timer.at, want[c], last)
 			}
@@ -80,7 +80,7 @@ func TestWokenMeanwhile(t *testing.T) {
 		c := &Conn{}
 		x.set(c, until) // as run has it
 		tt.meanwhile(&x, c)
-		x.after(c, tt.at, until)
+		x.reschedule(c, tt.at, until)
 		got := int64(0)
 		if c.timer.index != 0 {
 			got = c.timer.at
@@ -116,30 +116,30 @@ func TestSweep(t *testing.T) {
 	}
 	g.log.take("")
 	now := g.r.now()
-	g.r.sweep(now + 10e9)
+	g.r.scanStuckDeliveries(now + 10e9)
 	want("ten seconds", 0, 0, 0)
-	g.r.sweep(now + 12e9)
+	g.r.scanStuckDeliveries(now + 12e9)
 	const whose = ": address=q container=peer host=127.0.0.1:1"
 	want("twelve seconds", 3, 3, 2,
 		"[C1][L2] Link blocked with zero credit for 12 seconds"+whose,
 		"[C1][L2] Stuck delivery: At least one delivery on this link has been undelivered/unsettled for more than 10 seconds"+whose,
 		"[C2][L1] Link blocked with zero credit for 12 seconds"+whose,
 		"[C2][L1] Stuck delivery: At least one delivery on this link has been undelivered/unsettled for more than 10 seconds"+whose)
-	g.r.sweep(now + 42e9)
+	g.r.scanStuckDeliveries(now + 42e9)
 	want("and no news", 3, 3, 2)
 	r.grant(5)
-	r.say(0, 1, amqp.StateAccepted, true)
-	g.r.sweep(now + 72e9)
+	r.sendDisposition(0, 1, amqp.StateAccepted, true)
+	g.r.scanStuckDeliveries(now + 72e9)
 	want("two settled", 1, 1, 0)
-	r.say(2, 2, amqp.StateAccepted, true)
-	g.r.sweep(now + 102e9)
+	r.sendDisposition(2, 2, amqp.StateAccepted, true)
+	g.r.scanStuckDeliveries(now + 102e9)
 	want("all settled", 0, 0, 0)
 }
 
 // TestSweepOfMany: a sweep holds up a connection for some of its deliveries at a time, and looks only at
 // those that it has not found to be old before, wherever they wait and leave.
 func TestSweepOfMany(t *testing.T) {
-	const n = 3 * sweepAtOnce
+	const n = 3 * scanBatchSize
 	g := newRig(t, nil)
 	a := g.peer(func(o *ConnOptions, _ *amqp.ConnConfig) { o.LinkCapacity = 3 * n })
 	r := g.peer(nil).receiver("q", n)
@@ -156,33 +156,33 @@ func TestSweepOfMany(t *testing.T) {
 	before := uint32(now/1e9) + 1
 	for _, l := range []*link{&s.in().link, &r.out().link} {
 		looks := 1
-		for l.age(before) {
+		for l.markOld(before) {
 			looks++
 		}
-		if looks != 2*n/sweepAtOnce+1 {
+		if looks != 2*n/scanBatchSize+1 {
 			t.Errorf("%d looks", looks)
 		}
-		if l.age(before) {
+		if l.markOld(before) {
 			t.Error("it looks at them again")
 		}
 	}
-	g.r.sweep(now + 12e9)
+	g.r.scanStuckDeliveries(now + 12e9)
 	want("all old", 2*n, 2*n)
-	r.say(0, 9, amqp.StateAccepted, true)
-	r.say(n-10, n-1, amqp.StateAccepted, true)
-	r.say(100, 199, amqp.StateAccepted, true)
+	r.sendDisposition(0, 9, amqp.StateAccepted, true)
+	r.sendDisposition(n-10, n-1, amqp.StateAccepted, true)
+	r.sendDisposition(100, 199, amqp.StateAccepted, true)
 	r.grant(50) // out of the queue, and as old as before
-	g.r.sweep(now + 12e9)
+	g.r.scanStuckDeliveries(now + 12e9)
 	want("some settled", 2*n-120, 2*n-120)
 	s.sendN(10)
 	g.run()
-	g.r.sweep(now + 1e9)
+	g.r.scanStuckDeliveries(now + 1e9)
 	want("some new", 2*n-120, 2*n-120)
 	r.grant(n)
-	r.say(10, 99, amqp.StateAccepted, true)
-	r.say(200, n-11, amqp.StateAccepted, true)
-	r.say(n, len(r.got)-1, amqp.StateAccepted, true)
-	g.r.sweep(now + 12e9)
+	r.sendDisposition(10, 99, amqp.StateAccepted, true)
+	r.sendDisposition(200, n-11, amqp.StateAccepted, true)
+	r.sendDisposition(n, len(r.got)-1, amqp.StateAccepted, true)
+	g.r.scanStuckDeliveries(now + 12e9)
 	want("all settled", 0, 0)
 }
 
@@ -199,7 +199,7 @@ func TestSweepWhileAttaching(t *testing.T) {
 			case <-stop:
 				return
 			default:
-				g.r.sweep(now)
+				g.r.scanStuckDeliveries(now)
 			}
 		}
 	}()
@@ -230,8 +230,8 @@ func TestIdle(t *testing.T) {
 		if why != "local-idle-timeout expired" {
 			a.in = append(a.in, 0, 0, 0, 30, 2)
 			a.feed()
-			since := a.c.frameSince.Load()
-			now = since + frameIdles*int64(idle)
+			since := a.c.partialFrameSince.Load()
+			now = since + frameIdleTimeouts*int64(idle)
 			a.c.lastRead.Store(now - 1) // octets of it come now and then
 		}
 		next := a.c.tick(now)
@@ -245,7 +245,7 @@ func TestIdle(t *testing.T) {
 	}
 	g := newRig(t, nil) // and with a full socket, that cannot be told
 	a := g.peer(limited)
-	a.w.fill(0)
+	a.w.fullAfter(0)
 	a.eng.Out = amqp.AppendFlowFrame(a.eng.Out, 0, &amqp.Flow{NextIncomingID: amqp.Some(uint32(0)), IncomingWindow: 9, Echo: true})
 	g.run()
 	a.c.tick(a.c.lastRead.Load() + int64(idle))
@@ -267,7 +267,7 @@ func TestIdleAfterStop(t *testing.T) {
 		t.Errorf("with frames unread: next look after %v, error %v", time.Duration(next-now), a.c.Error())
 	}
 	a.w.unread.Store(false)
-	g.r.awake.Store(now - 1)
+	g.r.resumedAt.Store(now - 1)
 	if next := a.c.tick(now); next != now-1+int64(idle) || a.c.Error() != nil {
 		t.Errorf("after a stop: next look after %v, error %v", time.Duration(next-now), a.c.Error())
 	}

@@ -11,13 +11,13 @@ import (
 
 // A controlLink carries the commits and aborts of one client connection to one broker. The core owns it.
 type controlLink struct {
-	r        *core
-	conn     *Conn // the client's
-	all      *transactions
-	host     queuelink.Host
-	link     *Link
-	up       bool
-	position queuelink.Position // the latest that the broker has reported
+	r            *core
+	conn         *Conn // the client's
+	transactions *connTransactions
+	host         queuelink.Host
+	link         *Link
+	up           bool
+	position     queuelink.Position // the latest that the broker has reported
 
 	next    amqp.Serial
 	pending map[amqp.Serial]*discharge // commands without an answer
@@ -26,22 +26,22 @@ type controlLink struct {
 // controlLink returns the connection's control link to a host, and attaches it if necessary. It returns nil if there is no route.
 func (x *coordinator) controlLink(host queuelink.Host) *controlLink {
 	r := x.r
-	if c := x.all.controls[host]; c != nil {
+	if c := x.transactions.controls[host]; c != nil {
 		return c
 	}
 	to := r.queues.route(host)
 	if to == nil {
 		return nil
 	}
-	c := &controlLink{r: r, conn: x.conn, all: x.all, host: host, pending: map[amqp.Serial]*discharge{}}
-	target := &amqp.Target{Address: amqp.Some(queuelink.Address{Host: host, Client: x.all.client}.String())}
+	c := &controlLink{r: r, conn: x.conn, transactions: x.transactions, host: host, pending: map[amqp.Serial]*discharge{}}
+	target := &amqp.Target{Address: amqp.Some(queuelink.Address{Host: host, Client: x.transactions.client}.String())}
 	link, err := r.attachToBroker(to, x.link.sess, &amqp.Attach{Role: amqp.RoleSender, Source: &amqp.Source{}, Target: target}, c)
 	if err != nil {
 		return nil
 	}
-	c.link, x.all.controls[host] = link, c
+	c.link, x.transactions.controls[host] = link, c
 	r.queues.controls[c] = struct{}{}
-	r.locked(to, func(*sender, *batch) { link.direct = &directEnd{control: c} })
+	r.withConnLocked(to, func(*lockedConn, *batch) { link.direct = &directEnd{control: c} })
 	return c
 }
 
@@ -51,23 +51,23 @@ func (c *controlLink) send(d *discharge, command *queuelink.Command) {
 	c.pending[c.next], d.control = d, c
 	b := c.r.newBatch()
 	out := c.link.out
-	sent := &delivery{id: c.next, at: b.second}
-	st := &sent.one[0]
+	sent := &delivery{id: c.next, arrivedAt: b.second}
+	st := &sent.single[0]
 	st.d, st.out = sent, out
 	out.load.Add(1)
-	o := b.op(out.conn)
-	o.owned, o.out, o.copy, o.at = true, out, st, b.second
+	o := b.addTransfer(out.conn)
+	o.owned, o.out, o.copy, o.arrivedAt = true, out, st, b.second
 	o.parts[0] = command.Message()
 	b.run()
-	b.done()
+	b.release()
 }
 
 // commandSettled is called, with the link's connection locked, when a command has its outcome.
-func (c *controlLink) settled(id amqp.Serial, state amqp.Raw) {
-	c.r.post(event{kind: eventCall, call: func(*core) {
+func (c *controlLink) commandSettled(id amqp.Serial, state amqp.Raw) {
+	c.r.postEvent(event{kind: eventCall, call: func(*core) {
 		if d := c.pending[id]; d != nil {
 			delete(c.pending, id)
-			d.answered(c, state)
+			d.handleAnswer(c, state)
 		}
 	}})
 }
@@ -79,7 +79,7 @@ func (c *controlLink) Attached(a *amqp.Attach) {
 	}
 	c.up = true
 	_, c.position = queuelink.ParseProperties(a.Properties)
-	c.link.setUp()
+	c.link.putInService()
 	c.r.resumeCommits(c.conn)
 }
 
@@ -94,32 +94,32 @@ func (c *controlLink) fail(err *amqp.Error) {
 	c.close()
 	const lost = "the link to %v was lost during the transaction: %s"
 	c.conn.lock()
-	for _, t := range c.all.open {
+	for _, t := range c.transactions.open {
 		if t.host == c.host {
 			t.fail(lost, c.host, err.Description)
 		}
 	}
 	c.conn.unlock()
-	for _, d := range slices.Collect(maps.Keys(c.all.discharges)) {
+	for _, d := range slices.Collect(maps.Keys(c.transactions.discharges)) {
 		if d.state == dischargeWaiting && d.t.host == c.host {
-			d.finish(d.rolledBack(lost, c.host, err.Description))
+			d.finish(d.markRolledBack(lost, c.host, err.Description))
 		}
 	}
 	for id, d := range c.pending {
 		delete(c.pending, id)
-		d.answered(c, nil)
+		d.handleAnswer(c, nil)
 	}
 }
 
 func (c *controlLink) close() {
-	delete(c.all.controls, c.host)
+	delete(c.transactions.controls, c.host)
 	delete(c.r.queues.controls, c)
 	c.link.Detach(true, nil)
 	c.r.releaseSession(c.link.sess)
 }
 
 // closeControlsIfUnused ends the control links of a connection that has no coordinator link and no discharge left.
-func (s *transactions) closeControlsIfUnused() {
+func (s *connTransactions) closeControlsIfUnused() {
 	if s.coordinators == 0 && len(s.discharges) == 0 {
 		for _, c := range s.controls {
 			c.close()

@@ -10,12 +10,12 @@ import (
 
 // A coordinator serves a client's link to the transaction coordinator. The core owns it.
 type coordinator struct {
-	r        *core
-	conn     *Conn
-	link     *link
-	all      *transactions
-	requests []*coordinatorRequest // not answered yet, oldest first
-	closed   bool
+	r            *core
+	conn         *Conn
+	link         *link
+	transactions *connTransactions
+	requests     []*coordinatorRequest // not answered yet, oldest first
+	closed       bool
 }
 
 // A coordinatorRequest is a declare or a discharge. Requests are answered in order: Qpid JMS sends the next declare right
@@ -29,24 +29,24 @@ type coordinatorRequest struct {
 // attachCoordinator answers a client's attach to the coordinator.
 func (r *core) attachCoordinator(l *link, a *amqp.Attach) {
 	x := &coordinator{r: r, conn: l.conn, link: l}
-	inbox := &entry{key: address.NewKey(address.Local, "$coordinator"), dist: Closest, priority: -1, pinned: true} // in no table
+	inbox := &addressEntry{key: address.NewKey(address.Local, "$coordinator"), dist: Closest, priority: -1, pinned: true} // in no table
 	inbox.subs = []*subscriber{{addr: inbox, handler: func(q *Request) {
-		if !r.post(event{kind: eventCall, call: func(*core) { x.handle(q) }}) {
+		if !r.postEvent(event{kind: eventCall, call: func(*core) { x.handleRequest(q) }}) {
 			q.Settle(amqp.StateReleased)
 		}
 	}}}
 	inbox.endpoint = &endpoint{
 		credit: l.in.capacity,
-		begun: func(*core, *link) {
+		attached: func(*core, *link) {
 			s := l.conn.lock()
-			x.all = s.needTransactions()
+			x.transactions = s.ensureTransactions()
 			s.unlock()
-			x.all.coordinators++
+			x.transactions.coordinators++
 		},
 		// Requests that arrived before the detach are already in the core's queue.
-		ended: func(r *core, _ *link) { r.post(event{kind: eventCall, call: func(*core) { x.close() }}) },
+		detached: func(r *core, _ *link) { r.postEvent(event{kind: eventCall, call: func(*core) { x.close() }}) },
 	}
-	r.store(inbox)
+	r.storeForwarding(inbox)
 	own := *a
 	own.Coordinator = &amqp.Coordinator{Capabilities: queuelink.CoordinatorCapabilities}
 	r.answerAttach(l, &own, inbox, nil)
@@ -54,37 +54,37 @@ func (r *core) attachCoordinator(l *link, a *amqp.Attach) {
 
 // takeOverCoordinator replaces a routed link to an embedded broker's coordinator with the router's own coordinator, which alone
 // sees all the work of a transaction.
-func (x *chain) takeOverCoordinator() {
+func (x *linkChain) takeOverCoordinator() {
 	near := x.near.link.link
 	x.far.link.Detach(true, nil)
 	near.own = nil
 	near.conn.lock()
-	near.pair, near.in.pending = nil, 0
+	near.pair, near.in.pendingCredit = nil, 0
 	near.l.Choked = false
 	near.l.Allow(0, false)
 	near.conn.unlock()
 	x.r.attachCoordinator(near, x.attach)
-	x.r.touch(near.conn)
+	x.r.scheduleFlush(near.conn)
 }
 
 // handleRequest handles a declare or a discharge from the client.
-func (x *coordinator) handle(q *Request) {
+func (x *coordinator) handleRequest(q *Request) {
 	req := &coordinatorRequest{Request: q}
 	x.requests = append(x.requests, req)
 	request, err := queuelink.ParseRequest(q.Message)
 	if err != nil {
-		x.answer(req, amqp.AppendRejected(nil, err))
+		x.answerRequest(req, amqp.AppendRejected(nil, err))
 		return
 	}
 	x.conn.lock()
-	open := x.all.open
+	open := x.transactions.open
 	t := open[request.ID]
 	var answer amqp.Raw
 	switch {
 	case request.Declare && (len(open) >= queuelink.MaxTransactions || x.closed):
 		answer = rejection(amqp.ErrCondResourceLimitExceeded, fmt.Sprintf("%d transactions are open on this connection", len(open)))
 	case request.Declare:
-		t = &transaction{id: queuelink.NewID(x.all.client), coordinator: x}
+		t = &transaction{id: queuelink.NewID(x.transactions.client), coordinator: x}
 		open[t.id] = t
 		answer = queuelink.Declared([]byte(t.id))
 	case t == nil || t.coordinator != x || t.discharging:
@@ -94,14 +94,14 @@ func (x *coordinator) handle(q *Request) {
 	}
 	x.conn.unlock()
 	if answer != nil {
-		x.answer(req, answer)
+		x.answerRequest(req, answer)
 		return
 	}
 	x.startDischarge(t, req, request.Fail)
 }
 
 // answerRequest records the answer to a request, and sends all answers that no earlier request holds back.
-func (x *coordinator) answer(req *coordinatorRequest, state amqp.Raw) {
+func (x *coordinator) answerRequest(req *coordinatorRequest, state amqp.Raw) {
 	req.answer = state
 	for len(x.requests) > 0 && x.requests[0].answer != nil {
 		first := x.requests[0]
@@ -120,12 +120,12 @@ func (x *coordinator) detach(err *amqp.Error) {
 		return
 	}
 	x.closed = true
-	x.r.locked(x.conn, func(s *sender, b *batch) {
-		s.orphanAll(l.in, b)
+	x.r.withConnLocked(x.conn, func(s *lockedConn, b *batch) {
+		s.orphanDeliveries(l.in, b)
 		l.l.TellAnswer = true
 		l.l.Detach(true, err)
 	})
-	x.r.unbind(l, "Link detached", nil)
+	x.r.unbindLink(l, "Link detached", nil)
 }
 
 // close rolls back the transactions that the client has left open.
@@ -133,7 +133,7 @@ func (x *coordinator) close() {
 	x.closed = true
 	var abandoned []*transaction
 	x.conn.lock()
-	for _, t := range x.all.open {
+	for _, t := range x.transactions.open {
 		if t.coordinator == x && !t.discharging {
 			t.discharging = true
 			abandoned = append(abandoned, t)
@@ -143,6 +143,6 @@ func (x *coordinator) close() {
 	for _, t := range abandoned {
 		x.startDischarge(t, nil, true)
 	}
-	x.all.coordinators--
-	x.all.closeControlsIfUnused()
+	x.transactions.coordinators--
+	x.transactions.closeControlsIfUnused()
 }

@@ -10,11 +10,11 @@ import (
 // A deferredMessage was sent in a transaction to a multicast or dynamic address. No broker stores such a message, so the
 // router holds it and forwards it after the commit (QUEUE 5.4).
 type deferredMessage struct {
-	in      *inLink // stands for the client's link, which may be gone by then
-	needs   *entry  // the entry of a dynamic address, which must still have its consumer at the commit
-	address string
-	format  uint32
-	payload []byte
+	in           *inLink       // stands for the client's link, which may be gone by then
+	dynamicEntry *addressEntry // the entry of a dynamic address, which must still have its consumer at the commit
+	address      string
+	format       uint32
+	payload      []byte
 }
 
 // mustBeWhole reports whether a message of several frames is to be deferred, and so cannot be streamed.
@@ -24,38 +24,38 @@ func (m *message) mustBeWhole() bool {
 	}
 	id, _ := queuelink.ParseState(m.state)
 	_, ofRouter := queuelink.ClientOf(id)
-	return ofRouter && m.volatile()
+	return ofRouter && m.isVolatile()
 }
 
 // deferMessage keeps a message for the commit, or fails the transaction.
-func (c *sender) deferMessage(t *transaction, m *message) {
+func (c *lockedConn) deferMessage(t *transaction, m *message) {
 	x := &deferredMessage{address: m.address(), format: m.format}
-	size := len(m.payload) + 4*itemOctets
+	size := len(m.payload) + 4*queuedOverhead
 	key, _ := c.r.home.Key(x.address, '0')
 	if key != "" && isDynamic(key) {
-		x.needs = m.to
-		if !m.wanted() {
+		x.dynamicEntry = m.to
+		if !m.hasConsumer() {
 			t.fail("%q has no consumer", x.address)
 			return
 		}
 	}
-	if m.part || !c.account.Fits(size) {
+	if m.incomplete || !c.account.Fits(size) {
 		t.fail("a message to %q cannot be kept until the commit: %s", x.address, noMemory)
 		return
 	}
 	in := m.in
-	x.in = &inLink{link: link{conn: in.conn}, anon: in.anon, depth: in.depth, template: in.template, beyond: in.beyond}
+	x.in = &inLink{link: link{conn: in.conn}, anonymous: in.anonymous, depth: in.depth, targetAddress: in.targetAddress, beyond: in.beyond}
 	x.in.addr.Store(in.addr.Load())
 	x.payload = bytes.Clone(m.payload)
 	c.account.Charge(size)
-	t.kept += size
+	t.charged += size
 	t.deferred = append(t.deferred, x)
 }
 
 // checkDeferred returns the reason why the deferred messages of a transaction cannot be delivered, or nil.
 func (t *transaction) checkDeferred() *amqp.Error {
 	for _, x := range t.deferred {
-		if x.needs != nil && !x.needs.deliverable() {
+		if x.dynamicEntry != nil && !x.dynamicEntry.deliverable() {
 			return &amqp.Error{Condition: queuelink.Rollback, Description: "\"" + x.address + "\" has no consumer any more"}
 		}
 	}
@@ -65,24 +65,24 @@ func (t *transaction) checkDeferred() *amqp.Error {
 // endDeferred forwards the deferred messages of a transaction that has committed, or drops them.
 func (r *core) endDeferred(c *Conn, t *transaction, committed bool) {
 	deferred := t.deferred
-	c.account.Charge(-t.kept)
-	t.deferred, t.kept = nil, 0
+	c.account.Charge(-t.charged)
+	t.deferred, t.charged = nil, 0
 	if !committed || len(deferred) == 0 {
 		return
 	}
-	from := &reader{Conn: c, b: r.newBatch()}
+	from := &connReader{Conn: c, b: r.newBatch()}
 	for _, x := range deferred {
-		if a := x.in.addr.Load(); a != nil && a.gone.Load() {
+		if a := x.in.addr.Load(); a != nil && a.removed.Load() {
 			x.in.addr.Store(r.table[a.key])
 		}
 		// Unsettled, so that a burst waits for its consumers' credit instead of being dropped.
-		m := &message{in: x.in, format: x.format, payload: x.payload, owned: true, d: &delivery{at: from.b.second}}
-		from.walk(m, true)
-		m.find()
-		from.route(m)
+		m := &message{in: x.in, format: x.format, payload: x.payload, owned: true, d: &delivery{arrivedAt: from.b.second}}
+		from.parseSections(m, true)
+		m.lookUpForwarding()
+		from.routeMessage(m)
 	}
 	clear(from.b.legs)
 	from.b.legs = from.b.legs[:0]
 	from.b.run()
-	from.b.done()
+	from.b.release()
 }

@@ -12,11 +12,11 @@ import (
 
 // A discharge ends a transaction at its broker (QUEUE 5.5). The core owns it.
 type discharge struct {
-	x       *coordinator
-	t       *transaction
-	request *coordinatorRequest // nil if the client has detached
-	fail    bool                // the client asked for a rollback
-	state   dischargeState
+	coordinator *coordinator
+	t           *transaction
+	request     *coordinatorRequest // nil if the client has detached
+	rollback    bool                // the client asked for a rollback
+	state       dischargeState
 
 	since   queuelink.Position // of the broker's journal before the commit
 	control *controlLink       // the link on which an answer is awaited
@@ -67,8 +67,8 @@ func (r *core) resumeCommits(c *Conn) {
 }
 
 func (x *coordinator) startDischarge(t *transaction, request *coordinatorRequest, fail bool) {
-	d := &discharge{x: x, t: t, request: request, fail: fail}
-	x.all.discharges[d] = struct{}{}
+	d := &discharge{coordinator: x, t: t, request: request, rollback: fail}
+	x.transactions.discharges[d] = struct{}{}
 	if t.failure == nil {
 		t.failure = t.checkDeferred()
 	}
@@ -88,20 +88,20 @@ func (d *discharge) advance() {
 		d.finish(t.failure)
 		return
 	}
-	control := d.x.controlLink(t.host)
+	control := d.coordinator.controlLink(t.host)
 	if control == nil {
-		d.finish(d.rolledBack("%v is unreachable", t.host))
+		d.finish(d.markRolledBack("%v is unreachable", t.host))
 		return
 	}
 	attaching := !control.up
 	for _, x := range t.links {
 		if x.failure != nil {
-			d.rolledBack("the link to the queue %q ended during the transaction: %s", x.queue, x.failure.Description)
+			d.markRolledBack("the link to the queue %q ended during the transaction: %s", x.queue, x.failure.Description)
 		}
 		attaching = attaching || (!x.up && !x.ended)
 	}
 	switch command := (queuelink.Command{Op: queuelink.Abort, ID: t.id, Work: t.work}); {
-	case d.fail || t.failure != nil:
+	case d.rollback || t.failure != nil:
 		d.state = dischargeAborting
 		control.send(d, &command)
 	case !attaching:
@@ -111,9 +111,9 @@ func (d *discharge) advance() {
 }
 
 // markRolledBack records why the transaction cannot commit, unless it already has a reason, and returns the reason.
-func (d *discharge) rolledBack(format string, args ...any) *amqp.Error {
-	d.x.conn.lock()
-	defer d.x.conn.unlock()
+func (d *discharge) markRolledBack(format string, args ...any) *amqp.Error {
+	d.coordinator.conn.lock()
+	defer d.coordinator.conn.unlock()
 	if d.t.failure == nil {
 		d.t.failure = &amqp.Error{Condition: queuelink.Rollback, Description: fmt.Sprintf(format, args...)}
 	}
@@ -121,7 +121,7 @@ func (d *discharge) rolledBack(format string, args ...any) *amqp.Error {
 }
 
 // handleAnswer handles the broker's answer. state is nil if the control link was lost.
-func (d *discharge) answered(from *controlLink, state amqp.Raw) {
+func (d *discharge) handleAnswer(from *controlLink, state amqp.Raw) {
 	d.control = nil
 	code, _ := amqp.StateCode(state)
 	refusal, _ := amqp.DecodeRejected(state)
@@ -142,7 +142,7 @@ func (d *discharge) answered(from *controlLink, state amqp.Raw) {
 		}
 		if d.state == dischargeCommitting {
 			d.state = dischargeResolving
-			d.expiry = (&Core{d.x.r}).After(resolveTimeout, func() {
+			d.expiry = (&Core{d.coordinator.r}).After(resolveTimeout, func() {
 				d.finish(inDoubt(fmt.Sprintf("the link to %v was lost, and no broker has answered for it within %v", d.t.host, resolveTimeout)))
 			})
 		}
@@ -155,7 +155,7 @@ func inDoubt(reason string) *amqp.Error {
 }
 
 func (d *discharge) resolveLater() {
-	d.retry = (&Core{d.x.r}).After(resolveRetry, func() {
+	d.retry = (&Core{d.coordinator.r}).After(resolveRetry, func() {
 		d.retry = nil
 		d.advance()
 	})
@@ -166,16 +166,16 @@ func (d *discharge) resolve() {
 	if d.control != nil || d.retry != nil {
 		return
 	}
-	queues := &d.x.r.queues
+	queues := &d.coordinator.r.queues
 	hosts := []queuelink.Host{d.t.host}
 	if q := queues.lookup(d.t.queue); q != nil {
-		hosts = append(hosts, queues.hosts(q, false)...)
+		hosts = append(hosts, queues.onlineHosts(q, false)...)
 	}
 	for _, host := range hosts {
 		if slices.Contains(d.asked, host) {
 			continue
 		}
-		if control := d.x.controlLink(host); control != nil {
+		if control := d.coordinator.controlLink(host); control != nil {
 			control.send(d, &queuelink.Command{Op: queuelink.Resolve, ID: d.t.id, Work: d.t.work, Since: d.since})
 			return
 		}
@@ -191,19 +191,19 @@ func (d *discharge) finish(err *amqp.Error) {
 			t.Stop()
 		}
 	}
-	x := d.x
+	x := d.coordinator
 	x.conn.lock()
-	delete(x.all.open, d.t.id)
+	delete(x.transactions.open, d.t.id)
 	x.conn.unlock()
-	delete(x.all.discharges, d)
-	x.r.endDeferred(x.conn, d.t, err == nil && !d.fail)
+	delete(x.transactions.discharges, d)
+	x.r.endDeferred(x.conn, d.t, err == nil && !d.rollback)
 	switch {
 	case d.request == nil:
-	case err == nil || d.fail:
-		x.answer(d.request, amqp.StateAccepted)
+	case err == nil || d.rollback:
+		x.answerRequest(d.request, amqp.StateAccepted)
 	default:
 		d.request.failure = err
-		x.answer(d.request, amqp.AppendRejected(nil, err))
+		x.answerRequest(d.request, amqp.AppendRejected(nil, err))
 	}
-	x.all.closeControlsIfUnused()
+	x.transactions.closeControlsIfUnused()
 }

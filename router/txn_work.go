@@ -15,7 +15,7 @@ import (
 // transaction to the first broker that it touches, counts the work, and fails the transaction when a piece is refused.
 
 // connTransactions holds the transactions of one connection. The connection's lock guards open and foreign.
-type transactions struct {
+type connTransactions struct {
 	client string // the key under which brokers know the connection
 	open   map[string]*transaction
 
@@ -43,7 +43,7 @@ type transaction struct {
 	links []*brokerLink  // the links that carried the work
 
 	deferred []*deferredMessage
-	kept     int // bytes charged to the connection for the deferred messages
+	charged  int // bytes charged to the connection for the deferred messages
 }
 
 // fail marks the transaction as rollback-only, unless it has already failed or is being discharged.
@@ -53,9 +53,9 @@ func (t *transaction) fail(format string, args ...any) {
 	}
 }
 
-func (c *sender) needTransactions() *transactions {
+func (c *lockedConn) ensureTransactions() *connTransactions {
 	if c.transactions == nil {
-		c.transactions = &transactions{
+		c.transactions = &connTransactions{
 			client: queuelink.NewClient(), open: map[string]*transaction{}, foreign: map[string]struct{}{},
 			controls: map[queuelink.Host]*controlLink{}, discharges: map[*discharge]struct{}{},
 		}
@@ -65,7 +65,7 @@ func (c *sender) needTransactions() *transactions {
 
 // findTransaction returns the connection's transaction with an id, or nil. ofRouter reports whether the id is of the
 // kind that routers declare.
-func (c *sender) findTransaction(id string) (t *transaction, ofRouter bool) {
+func (c *lockedConn) findTransaction(id string) (t *transaction, ofRouter bool) {
 	_, ofRouter = queuelink.ClientOf(id)
 	if c.transactions != nil {
 		t = c.transactions.open[id]
@@ -85,7 +85,7 @@ func rejection(condition amqp.Symbol, description string) amqp.Raw {
 const foreignToQueue = "the transaction belongs to the coordinator of another broker, and cannot include an embedded queue"
 
 // transactionOf returns the transaction of a client's message, or nil. It refuses a message whose transaction is unknown.
-func (c *sender) transactionOf(m *message, toQueue bool) *transaction {
+func (c *lockedConn) transactionOf(m *message, toQueue bool) *transaction {
 	if !isTransactional(m.state) {
 		return nil
 	}
@@ -104,7 +104,7 @@ func (c *sender) transactionOf(m *message, toQueue bool) *transaction {
 }
 
 // enlistTransfer makes a message part of its transaction.
-func (c *sender) enlistTransfer(t *transaction, m *message, toQueue bool, b *batch) {
+func (c *lockedConn) enlistTransfer(t *transaction, m *message, toQueue bool, b *batch) {
 	switch {
 	case m.refusal != nil:
 		reason := "it was released"
@@ -120,7 +120,7 @@ func (c *sender) enlistTransfer(t *transaction, m *message, toQueue bool, b *bat
 		t.fail("the queue %q is unavailable", m.address())
 	case m.in.host != "":
 		c.addWork(t, m.in.host, nil, b)
-	case m.in.pair == nil && m.volatile():
+	case m.in.pair == nil && m.isVolatile():
 		c.deferMessage(t, m)
 	default:
 		t.fail("%q is not an embedded queue, a multicast address or a dynamic address, so a transaction cannot send to it", m.address())
@@ -137,7 +137,7 @@ func (c *sender) enlistTransfer(t *transaction, m *message, toQueue bool, b *bat
 }
 
 // addWork counts a piece of work for a broker, or fails the transaction when that is its second broker.
-func (c *sender) addWork(t *transaction, host queuelink.Host, via *brokerLink, b *batch) {
+func (c *lockedConn) addWork(t *transaction, host queuelink.Host, via *brokerLink, b *batch) {
 	switch t.host {
 	case host:
 	case "":
@@ -157,7 +157,7 @@ func (c *sender) addWork(t *transaction, host queuelink.Host, via *brokerLink, b
 }
 
 // withdrawTransfer removes a message that its sender has aborted from its transaction.
-func (c *reader) withdrawTransfer(p *partial) {
+func (c *connReader) withdrawTransfer(p *partialDelivery) {
 	if t := p.enlisted; t != nil {
 		c.lock()
 		if !t.discharging {
@@ -168,7 +168,7 @@ func (c *reader) withdrawTransfer(p *partial) {
 }
 
 // Discarded fails the transaction of a message that was sent on a link which the router had detached.
-func (e engine) Discarded(state amqp.Raw) {
+func (e frameHandler) Discarded(state amqp.Raw) {
 	id, _ := queuelink.ParseState(state)
 	if t, _ := e.out.findTransaction(id); t != nil {
 		t.fail("a message of the transaction was sent on a link that the router had detached")
@@ -185,7 +185,7 @@ type acknowledgement struct {
 	settled  bool
 }
 
-func (c *sender) parseAcknowledgement(state amqp.Raw, settled bool) *acknowledgement {
+func (c *lockedConn) parseAcknowledgement(state amqp.Raw, settled bool) *acknowledgement {
 	a := &acknowledgement{state: state, settled: settled}
 	a.id, a.outcome = queuelink.ParseState(state)
 	a.t, a.ofRouter = c.findTransaction(a.id)
@@ -194,10 +194,10 @@ func (c *sender) parseAcknowledgement(state amqp.Raw, settled bool) *acknowledge
 
 // enlistAcknowledgement makes the outcome of one copy part of its transaction, and returns the state to pass on. nil
 // means that the disposition has no effect.
-func (c *sender) enlistAcknowledgement(a *acknowledgement, st *copyState, b *batch) amqp.Raw {
+func (c *lockedConn) enlistAcknowledgement(a *acknowledgement, st *deliveryCopy, b *batch) amqp.Raw {
 	t, host, via := a.t, st.out.host, (*brokerLink)(nil)
-	if in := st.d.in; in != nil && in.far != nil {
-		host, via = in.far.host, in.far
+	if in := st.d.in; in != nil && in.brokerLink != nil {
+		host, via = in.brokerLink.host, in.brokerLink
 	}
 	switch {
 	case !a.ofRouter && via == nil:
@@ -205,22 +205,22 @@ func (c *sender) enlistAcknowledgement(a *acknowledgement, st *copyState, b *bat
 	case !a.ofRouter:
 		c.failForeign(a.id)
 	case t == nil:
-	case host != "" && bytes.Equal(st.state, a.state) && !st.orphan():
+	case host != "" && bytes.Equal(st.state, a.state) && !st.isOrphan():
 		return a.state // counted already
 	case t.discharging || t.failure != nil:
-	case host != "" && st.orphan():
+	case host != "" && st.isOrphan():
 		t.fail(lostDelivery)
 	case host != "":
 		c.addWork(t, host, via, b)
 		if t.failure == nil {
 			return a.state
 		}
-	case st.out.pair == nil && st.out.addr != nil && st.out.addr.volatile():
+	case st.out.pair == nil && st.out.addr != nil && st.out.addr.isVolatile():
 		return a.outcome // nothing has stored the message, so a rollback could not bring it back
 	default:
 		t.fail("a message from %q was acknowledged, which is not an embedded queue, a multicast address or a dynamic address", st.out.source)
 	}
-	if a.settled || st.orphan() {
+	if a.settled || st.isOrphan() {
 		return stateModifiedFailed // as after a rollback
 	}
 	return nil
@@ -229,8 +229,8 @@ func (c *sender) enlistAcknowledgement(a *acknowledgement, st *copyState, b *bat
 const lostDelivery = "the link to the queue was lost after an acknowledged message had been delivered; the message is delivered again"
 
 // failForeign notes that a transaction of an external coordinator must roll back.
-func (c *sender) failForeign(id string) {
-	s := c.needTransactions()
+func (c *lockedConn) failForeign(id string) {
+	s := c.ensureTransactions()
 	if len(s.foreign) < queuelink.MaxTransactions && len(id) <= amqp.MaxTag {
 		s.foreign[id] = struct{}{}
 	} else {
@@ -239,9 +239,9 @@ func (c *sender) failForeign(id string) {
 }
 
 // vetoCommit turns the commit of a transaction that failForeign has marked into a rollback, and rejects the client's request.
-func (c *sender) vetoCommit(m *message, b *batch) {
+func (c *lockedConn) vetoCommit(m *message, b *batch) {
 	s := c.transactions
-	if m.part || m.refusal != nil || (len(s.foreign) == 0 && !s.allForeign) {
+	if m.incomplete || m.refusal != nil || (len(s.foreign) == 0 && !s.allForeign) {
 		return
 	}
 	request, err := queuelink.ParseRequest(m.payload)
@@ -254,13 +254,13 @@ func (c *sender) vetoCommit(m *message, b *batch) {
 	}
 	m.payload, m.owned = queuelink.RollbackRequest(request.ID), true
 	if m.d != nil {
-		b.inState(m.d, rejection(queuelink.Rollback, foreignToQueue), true, false)
-		m.d = &delivery{id: m.id, at: b.second} // the coordinator's answer is discarded
+		b.addInDisposition(m.d, rejection(queuelink.Rollback, foreignToQueue), true, false)
+		m.d = &delivery{id: m.id, arrivedAt: b.second} // the coordinator's answer is discarded
 	}
 }
 
 // isVolatile reports whether an address is multicast or dynamic, so that no broker stores its messages.
-func (a *entry) volatile() bool { return a.dist == Multicast || isDynamic(a.key) }
+func (a *addressEntry) isVolatile() bool { return a.dist == Multicast || isDynamic(a.key) }
 
 func isDynamic(key address.Key) bool {
 	return key.Class() != address.Mobile || strings.HasPrefix(key.Text(), address.Temporary)
@@ -271,18 +271,18 @@ func (m *message) address() string {
 	switch {
 	case m.in.pair != nil:
 		return strings.TrimPrefix(m.in.pair.owningAddr, "M0")
-	case !m.in.anon:
-		return string(m.in.template)
+	case !m.in.anonymous:
+		return string(m.in.targetAddress)
 	}
-	s, _ := amqp.WalkMessage(m.payload, amqp.DepthProperties, !m.part)
+	s, _ := amqp.WalkMessage(m.payload, amqp.DepthProperties, !m.incomplete)
 	to, _, _ := s.To(m.payload)
 	return string(to)
 }
 
 // isVolatile reports whether the message's address is multicast or dynamic.
-func (m *message) volatile() bool {
-	if m.to != nil && (m.to != m.in.beyond || !m.in.anon) {
-		return m.to.volatile()
+func (m *message) isVolatile() bool {
+	if m.to != nil && (m.to != m.in.beyond || !m.in.anonymous) {
+		return m.to.isVolatile()
 	}
 	c := m.in.conn
 	key, ok := c.r.home.Key(m.address(), '0')
