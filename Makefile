@@ -1,145 +1,159 @@
-# make run              build, then start a router on 127.0.0.1:5672
-# make test             run everything that a change must pass
-# make interop          test Java clients and brokers through routers
-# make build            build the programs in ./bin
-# make dist             build packages, checksums and SBOMs in ./dist
-# make image            build a container image with buildah
-# make test-packages    install and start the packages, image and chart; needs root
-# make test-monitoring  check the cost of the console and metrics in large networks
-# make docs             regenerate docs/reference and docs/man
-# make demo             run the demo in examples/EXAMPLE
-# make soak             kill and pause routers among misbehaving clients, for SOAK
-# make check            inject random faults into a cluster, for CHECK
-# make fuzz             fuzz every decoder, for FUZZTIME each
-# make bench            benchmark the router; BENCH selects scenarios or adds other routers
-# make bench-queues     benchmark the queues against RabbitMQ, Artemis and NATS JetStream
-# make profile          regenerate the CPU profile that "make build" optimizes with
+# "make help" lists the targets. It prints the "##" comments beside them, under the "##@" headings.
 
 GO       ?= go
 CONF     ?= examples/qdrouterd.conf
 FUZZTIME ?= 10m
 SOAK     ?= 2m
 CHECK    ?= 1h
+CHAOS    ?= $(CHECK)
 EXAMPLE  ?= path-redundancy
 VERSION  := $(shell git describe --tags --always --dirty 2>/dev/null || echo unknown)
 
-# Used to install what the tests need; empty for root and where there is no sudo.
+# Used to install the tests' dependencies. Empty for root, and if sudo is not installed.
 SUDO := $(shell [ "$$(id -u)" = 0 ] || command -v sudo)
 
 CYRUS        := tests/interop/target/cyrus
 NODE_CLIENTS := tests/clients/node
-NODE_STAMP   := $(NODE_CLIENTS)/node_modules/.package-lock.json
+UI           := web/console/ui
+PAGE         := web/console/dist/index.html
+LINT         := .ci/lint
+LINT_VENV    := bin/lint
+
+# npm writes this file when it has installed a directory's packages.
+NPM_STAMP := node_modules/.package-lock.json
 
 .NOTPARALLEL:
-.PHONY: build console run test compile-tests lint unit system interop java fuzz fuzz-short clients python-client cpp-client rabbitmq chromium dist image test-packages test-monitoring docs demo soak check bench bench-limits bench-queues profile clean
+.PHONY: build console run demo docs profile dist image clean help
+.PHONY: test compile-tests lint lint-go lint-scripts lint-tools unit system interop test-old-tools test-packages test-monitoring
+.PHONY: fuzz fuzz-short soak chaos check bench bench-limits bench-queues clients python-client cpp-client java rabbitmq chromium
 
-# The web console needs npm. Without it, the programs are built without the console.
-build:
-	@! command -v npm >/dev/null || $(MAKE) --no-print-directory console || true
-	@[ -e $(PAGE) ] || echo "The programs are built without the web console's page, which needs npm and its packages."
+##@ Build
+
+# Without npm, the programs are built without the web console. With npm, a console that does not build is an error.
+build: $(if $(shell command -v npm),console) ## build the programs in ./bin
+	@[ -e $(PAGE) ] || echo "npm is not installed: building the programs without the web console."
 	$(GO) build -pgo=$(PROFILE) $$([ ! -e $(PAGE) ] || echo "-tags console") -ldflags "-X main.version=$(VERSION)" -o bin/ ./cmd/...
+
+console: $(PAGE)
+
+$(PAGE): $(UI)/$(NPM_STAMP) $(filter-out $(UI)/node_modules,$(wildcard $(UI)/*))
+	npm run build --silent --prefix $(UI)
+
+run: build ## build, then start a router on 127.0.0.1:5672, or with CONF
+	@echo "Starting a router with $(CONF). Ctrl-C stops it. In a second terminal, try:"
+	@echo "  ./bin/qdstat -b 127.0.0.1:5672 -c        list the connections"
+	@echo "  go run ./examples/go/receiver & go run ./examples/go/sender"
+	@echo "and in a browser: http://127.0.0.1:5673"
+	@echo "See README.md for more."
+	@exec ./bin/qdrouterd -c $(CONF)
+
+# Each example's README.md describes its demo. BROKER=rabbitmq uses RabbitMQ instead of embedded queues.
+demo: build python-client $(filter rabbitmq,$(BROKER) $(EXAMPLE:move-queue=rabbitmq)) ## run the demo in examples/EXAMPLE
+	@BROKER=$(BROKER) examples/$(EXAMPLE)/demo.sh
+
+docs: ## regenerate docs/reference and docs/man
+	$(GO) run ./management/client/docgen
 
 # Profile-guided optimization saves 7 to 10% of the instructions per message. The file is not named default.pgo,
 # because every "go build" would then compile all packages twice: with it for the router, and without for the tools.
 PROFILE := cmd/router.pgo
 
-profile:
+profile: ## regenerate the CPU profile that "make build" optimizes with
 	mkdir -p bin
 	$(GO) test -run '^$$' -bench '^Benchmark(Forward|Routed)$$' -cpuprofile bin/router.prof -o bin/router.test ./router
 	$(GO) test -run '^$$' -bench '^BenchmarkQueue$$' -benchtime 2000000x -cpuprofile bin/queue.prof -o bin/server.test ./server
 	$(GO) tool pprof -proto -output=$(PROFILE) bin/router.prof bin/queue.prof
 
 # The packages include the web console if npm is installed.
-dist: $(if $(shell command -v npm),console)
+dist: $(if $(shell command -v npm),console) ## build packages, checksums and SBOMs in ./dist
 	GO=$(GO) VERSION=$(VERSION) PROFILE=$(PROFILE) TAGS=$$([ ! -e $(PAGE) ] || echo console) packaging/dist.sh
 
-image: dist
+image: dist ## build a container image with buildah
 	buildah build --tag qdrouter:$(VERSION) --file packaging/Containerfile .
+
+clean: ## remove build output and installed test tools
+	rm -rf bin dist web/console/dist $(UI)/node_modules $(NODE_CLIENTS)/node_modules $(LINT)/node_modules tests/interop/target $(DEBIAN) $(KUBERNETES)
+
+help: ## list these targets
+	@awk -F ':.* ## ' '/^##@ / { printf "%s%s\n", gap, substr($$0, 5); gap = "\n" } /^[a-z-]+:.* ## / { printf "  %-16s %s\n", $$1, $$2 }' Makefile
+
+##@ Test
+
+# The system tests are idle half of the time, so linting and compiling the unit tests run alongside them.
+test: clients lint-tools ## run everything that a change must pass: lint, system and unit
+	@nice -n 19 $(MAKE) --no-print-directory lint compile-tests & background=$$!; \
+	  $(MAKE) --no-print-directory system; status=$$?; wait $$background && exit $$status
+	@$(MAKE) --no-print-directory unit
+
+UNIT = $$($(GO) list ./... | grep -v '^qdrouter/tests')
+
+compile-tests:
+	@$(GO) list -race -test -export $(UNIT) >/dev/null
+
+lint: lint-go lint-scripts ## lint Go, and the newer Python, JavaScript and shell files
+
+# gofmt gets its files from git, because node_modules contains Go files too.
+lint-go:
+	@files=$$(git ls-files --cached --others --exclude-standard '*.go' | xargs ls -d 2>/dev/null | xargs gofmt -l); \
+	  [ -z "$$files" ] || { echo "These files need gofmt:"; echo "$$files"; exit 1; }
+	@! git grep -nE '^(<{7}|>{7}) ' || { echo "These lines are merge conflict markers."; exit 1; }
+	$(GO) vet -tags interop,packages ./...
+	$(GO) tool staticcheck -tags interop,packages ./...
+
+lint-scripts: lint-tools
+	@$(LINT)/run.sh
+
+# Fuzz targets run their seed corpora here. The large network simulations are too slow for the race detector and run without it.
+unit: ## test every package outside tests/, with the race detector
+	$(GO) test -race $(UNIT)
+	$(GO) test -run '^TestConvergence$$' ./router/linkstate
+
+# A missing client library is an error here; plain "go test" skips its tests. Tests that mostly wait run four at a time.
+system: clients ## test the programs as processes, with real clients
+	QDROUTER_REQUIRE_CLIENTS=1 $(GO) test -count=1 -parallel 4 -timeout 15m ./tests/...
+
+# Qpid JMS, Spring, ActiveMQ, Artemis and the JORAM suite, at the versions of the two pom.xml files.
+interop: java python-client $(CYRUS)/bin/python ## test Java clients and brokers through routers
+	mvn -q -B -f tests/interop/pom.xml compile
+	mvn -q -B -f tests/interop/joram/pom.xml compile
+	QDROUTER_REQUIRE_CLIENTS=1 $(GO) test -tags interop -count=1 -timeout 15m ./tests/interop
+
+test-old-tools: python-client ## compare qdstat and qdmanage with those in QPID_DISPATCH_CHECKOUT
+	@[ -e "$(QPID_DISPATCH_CHECKOUT)/tools/qdstat" ] || \
+	  { echo "Set QPID_DISPATCH_CHECKOUT to a checkout of https://github.com/apache/qpid-dispatch at tag 1.19.0."; exit 1; }
+	QPID_DISPATCH_CHECKOUT="$$(cd "$(QPID_DISPATCH_CHECKOUT)" && pwd)" QDROUTER_REQUIRE_CLIENTS=1 \
+	  $(GO) test -count=1 -run '^TestToolsPrintWhatTheOldToolsPrint$$' ./tests
 
 DEBIAN     := tests/packages/debian.tar
 KUBERNETES := tests/packages/kubernetes
 
-test-packages: dist $(DEBIAN)
+test-packages: dist $(DEBIAN) ## install and start the packages, image and chart; needs root
 	$(SUDO) apt-get install -q -y --no-install-recommends --no-upgrade buildah curl lintian linux-perf openssl procps systemd-container
 	@[ -d $(KUBERNETES) ] || which helm kubectl kube-apiserver etcd >/dev/null || \
 	  micromamba create -q -y -p $(CURDIR)/$(KUBERNETES) -c conda-forge kubernetes-helm kubernetes-client kubernetes-server etcd || \
-	  { echo "This needs helm, kubectl, kube-apiserver and etcd, or micromamba to get them."; exit 1; }
+	  { echo "Install helm, kubectl, kube-apiserver and etcd, or micromamba, which can install them."; exit 1; }
 	$(GO) test -tags packages -exec "$(SUDO) env 'PATH=$(CURDIR)/$(KUBERNETES)/bin:$(PATH)'" -count=1 -timeout 30m -v ./tests/packages
 
-# A clean Debian of this machine's release.
+# A minimal root file system of this machine's Debian release.
 $(DEBIAN):
 	$(SUDO) apt-get update -q && $(SUDO) apt-get install -q -y --no-install-recommends debootstrap
 	. /etc/os-release && root=$$(mktemp -d) && chmod 755 $$root && \
 	  $(SUDO) debootstrap --variant=minbase --include=systemd-sysv,dbus,curl,dnf,rpm $$VERSION_CODENAME $$root && \
 	  $(SUDO) tar -c -C $$root --exclude='*.deb' . >$@.new && $(SUDO) rm -rf --one-file-system $$root && mv $@.new $@
 
-UI   := web/console/ui
-PAGE := web/console/dist/index.html
+# Checks time and CPU limits and the Grafana dashboard. Needs an idle machine and about five minutes.
+test-monitoring: chromium console ## check the cost of the console and metrics in large networks
+	@command -v prometheus >/dev/null || { echo "Install the Debian package prometheus."; exit 1; }
+	$(GO) test -count=1 -run '^TestEveryPanelHasData$$' ./server
+	QDROUTER_FULL=1 $(GO) test -count=1 -timeout 20m -run '^Test(Console|(Console|Page)OfALargeNetwork|ScrapeOfManyAddresses)$$' -v ./tests
 
-console: $(PAGE)
+##@ Long-running tests
 
-$(PAGE): $(filter-out $(UI)/node_modules,$(wildcard $(UI)/*))
-	npm ci --no-audit --no-fund --silent --prefix $(UI)
-	npm run build --silent --prefix $(UI)
+fuzz: ## fuzz every decoder, for FUZZTIME each
+	GO=$(GO) tests/fuzz.sh $(FUZZTIME)
 
-run: build
-	@echo "Starting a router with $(CONF). Ctrl-C stops it. In a second terminal, try:"
-	@echo "  ./bin/qdstat -b 127.0.0.1:5672 -c        who is connected"
-	@echo "  go run ./examples/go/receiver & go run ./examples/go/sender"
-	@echo "and in a browser: http://127.0.0.1:5673"
-	@echo "README.md has more."
-	@exec ./bin/qdrouterd -c $(CONF)
-
-# The system tests are idle half of the time, so linting and compiling the unit tests run alongside them.
-test: clients
-	@nice -n 19 $(MAKE) --no-print-directory lint compile-tests & beside=$$!; \
-	  $(MAKE) --no-print-directory system; status=$$?; wait $$beside && exit $$status
-	@$(MAKE) --no-print-directory unit fuzz-short
-
-UNIT = $$($(GO) list ./... | grep -v '^qdrouter/tests')
-
-compile-tests:
-	@$(GO) list -race -test -export $(UNIT) >/dev/null
-	@GO=$(GO) tests/fuzz.sh compile
-
-lint:
-	@files=$$(gofmt -l .); [ -z "$$files" ] || { echo "not formatted as gofmt does:"; echo "$$files"; exit 1; }
-	@! git grep -nE '^(<{7}|>{7}) ' || { echo "left of a merge"; exit 1; }
-	$(GO) vet -tags interop,packages ./...
-	$(GO) tool staticcheck -tags interop,packages ./...
-
-# All packages except the system tests, with the race detector. The large network
-# simulations are too slow under it and run without.
-unit:
-	$(GO) test -race $(UNIT)
-	$(GO) test -run '^TestConvergence$$' ./router/linkstate
-
-# Real processes and real clients. A missing client library is an error here;
-# plain "go test" skips its tests. Tests that mostly wait run four at a time.
-system: clients
-	QDROUTER_REQUIRE_CLIENTS=1 $(GO) test -count=1 -parallel 4 -timeout 15m ./tests/...
-
-# Qpid JMS, Spring, ActiveMQ, Artemis and the JORAM suite, at the versions of the two pom.xml files.
-interop: java python-client $(CYRUS)/bin/python
-	mvn -q -B -f tests/interop/pom.xml compile
-	mvn -q -B -f tests/interop/joram/pom.xml compile
-	QDROUTER_REQUIRE_CLIENTS=1 $(GO) test -tags interop -count=1 -timeout 15m ./tests/interop
-
-# Proton built with Cyrus SASL, which Debian's build lacks, and the tools that create Cyrus databases.
-$(CYRUS)/bin/python:
-	$(SUDO) apt-get update -q
-	$(SUDO) apt-get install -q -y --no-install-recommends gcc libsasl2-dev libsasl2-modules libssl-dev pkg-config python3-dev python3-venv sasl2-bin
-	/usr/bin/python3 -m venv $(CYRUS).new
-	$(CYRUS).new/bin/pip install -q python-qpid-proton==0.40.0
-	rm -rf $(CYRUS) && mv $(CYRUS).new $(CYRUS)
-
-java:
-	@command -v javac >/dev/null && command -v mvn >/dev/null || { \
-	  $(SUDO) apt-get update -q && $(SUDO) apt-get install -q -y --no-install-recommends default-jdk-headless maven; }
-
-# Each example's README.md describes its demo. BROKER=rabbitmq uses RabbitMQ instead of embedded queues.
-demo: build python-client $(filter rabbitmq,$(BROKER) $(EXAMPLE:move-queue=rabbitmq))
-	@BROKER=$(BROKER) examples/$(EXAMPLE)/demo.sh
+fuzz-short: FUZZTIME = 10s
+fuzz-short: fuzz ## fuzz every decoder for ten seconds
 
 # Long versions of the fault tests in "make test":
 # - broker: 200 kills checked against a ledger, senders paused on 1,000 queues, and
@@ -150,44 +164,38 @@ demo: build python-client $(filter rabbitmq,$(BROKER) $(EXAMPLE:move-queue=rabbi
 # - network: routers killed and paused for SOAK among misbehaving clients, which
 #   must not affect other clients; connection cuts and broker kills for up to a
 #   minute each; 500 edge routers losing their interior router
-soak:
+soak: ## kill and pause routers among misbehaving clients, for SOAK
 	QUEUE_STEPS=1000000 $(GO) test -count=1 -timeout 30m -run '^TestQueueIsLikeAPlainOne$$' ./broker/queue
 	QDROUTER_FULL=1 $(GO) test -count=1 -timeout 30m -run '^Test(KilledUnderLoad|SendersWaitAndGoOn|LimitByCountRefusesNothing|ClusterGoesOnWithoutItsLeader|MinorityStandsStill|RandomSchedules|PartitionsWithKills|NewMemberCatchesUp|CutLines|Backlogs|FailingDiskEndsItsMember|LongTransaction|ReplicasAreEqual)$$' -v ./broker ./broker/store
 	QDROUTER_SOAK=$(SOAK) $(GO) test -count=1 -timeout 30m -run '^Test((Network|Broker|Crowd|Edge)Soak|ClusterSurvivesItsLeaders|SitesSurviveKills|ClustersFollowClusters)$$' -v ./tests
 
-# Checks time and CPU limits and the Grafana dashboard. Needs an idle machine and about five minutes.
-test-monitoring: chromium console
-	@command -v prometheus >/dev/null || { echo "This needs Debian's package prometheus."; exit 1; }
-	$(GO) test -count=1 -run '^TestEveryPanelHasData$$' ./server
-	QDROUTER_FULL=1 $(GO) test -count=1 -timeout 20m -run '^Test(Console|(Console|Page)OfALargeNetwork|ScrapeOfManyAddresses)$$' -v ./tests
+# Each cluster member has its own network, disk and clock. QDROUTER_SEED=N repeats a schedule.
+chaos: ## inject random faults into a cluster, for CHAOS
+	QDROUTER_CHECK=$(CHAOS) $(GO) test -count=1 -timeout 0 -run '^TestClusterUnderRandomFaults$$' -v ./broker
 
-# A cluster under random faults; each member has its own network, disk and clock. QDROUTER_SEED=N repeats a schedule.
-check:
-	QDROUTER_CHECK=$(CHECK) $(GO) test -count=1 -timeout 0 -run '^TestClusterUnderRandomFaults$$' -v ./broker
+# "make check CHECK=10m" is the former spelling of "make chaos CHAOS=10m".
+check: chaos
+
+##@ Benchmarks
 
 # BENCH="--router old='/usr/sbin/qdrouterd -c {conf}' idle-links" compares another router in one scenario.
-bench: build
+bench: build ## benchmark the router; BENCH selects scenarios or adds other routers
 	$(GO) build -o bin/ ./tests/bench/amqpload
 	tests/bench/bench.py --router ours='$(CURDIR)/bin/qdrouterd -c {conf}' $(BENCH)
 
-# Each benchmark at a usual size and at ten times that (docs/limits.md).
-bench-limits:
+# Runs each benchmark at a typical size and at ten times that (docs/limits.md).
+bench-limits: ## show how time and memory grow below the limits
 	$(GO) test -p 1 -run '^$$' -bench 'Linear|Growth' -benchmem ./config ./management ./router ./broker/selector
 
-# The part "compare" installs the other brokers in bin/peers, and leaves out those that it cannot install.
-bench-queues: build
+# The part "compare" installs the other brokers in bin/peers, and skips any that it cannot install.
+bench-queues: build ## benchmark the queues against RabbitMQ, Artemis and NATS JetStream
 	$(GO) build -o bin/ ./tests/bench/amqpload
 	tests/bench/queues.py $(BENCH)
 
-fuzz-short: FUZZTIME = 10s
-fuzz-short: fuzz
+##@ Dependencies
 
-fuzz:
-	GO=$(GO) tests/fuzz.sh $(FUZZTIME)
-
-# The clients of the whole-system tests: Debian's Proton for /usr/bin/python3 and C++,
-# rhea at the version of package-lock.json, Debian's RabbitMQ and its Chromium.
-clients: python-client cpp-client $(NODE_STAMP) rabbitmq chromium console
+# Debian's Proton for /usr/bin/python3 and C++, rhea at the version of package-lock.json, and Debian's RabbitMQ and Chromium.
+clients: python-client cpp-client $(NODE_CLIENTS)/$(NPM_STAMP) rabbitmq chromium console ## install the clients and brokers of the system tests
 
 python-client:
 	@/usr/bin/python3 -c 'import proton' 2>/dev/null || { \
@@ -199,8 +207,8 @@ cpp-client:
 	  $(SUDO) apt-get update -q && \
 	  $(SUDO) apt-get install -q -y --no-install-recommends g++ libqpid-proton-cpp12-dev; }
 
-# The tests start servers of their own. Its package would start the system's
-# service; a policy keeps it from that where the machine has none of its own.
+# The tests start their own servers. Installing the package would start the system service,
+# so a temporary policy-rc.d prevents that, unless the machine already has one.
 RABBITMQ := /usr/lib/rabbitmq/bin/rabbitmq-server
 POLICY   := /usr/sbin/policy-rc.d
 
@@ -216,13 +224,30 @@ chromium:
 	@command -v chromium >/dev/null || { \
 	  $(SUDO) apt-get update -q && $(SUDO) apt-get install -q -y --no-install-recommends chromium; }
 
-$(NODE_STAMP): $(NODE_CLIENTS)/package.json $(NODE_CLIENTS)/package-lock.json
+java:
+	@command -v javac >/dev/null && command -v mvn >/dev/null || { \
+	  $(SUDO) apt-get update -q && $(SUDO) apt-get install -q -y --no-install-recommends default-jdk-headless maven; }
+
+# Proton built with Cyrus SASL, which Debian's build lacks, and the tools that create Cyrus databases.
+$(CYRUS)/bin/python:
+	$(SUDO) apt-get update -q
+	$(SUDO) apt-get install -q -y --no-install-recommends gcc libsasl2-dev libsasl2-modules libssl-dev pkg-config python3-dev python3-venv sasl2-bin
+	/usr/bin/python3 -m venv $(CYRUS).new
+	$(CYRUS).new/bin/pip install -q python-qpid-proton==0.40.0
+	rm -rf $(CYRUS) && mv $(CYRUS).new $(CYRUS)
+
+%/$(NPM_STAMP): %/package.json %/package-lock.json
 	@command -v npm >/dev/null || { \
 	  $(SUDO) apt-get update -q && $(SUDO) apt-get install -q -y --no-install-recommends nodejs npm; }
-	npm ci --no-audit --no-fund --prefix $(NODE_CLIENTS)
+	npm ci --no-audit --no-fund --include=dev --prefix $*
 	@touch $@
 
-docs: ; $(GO) run ./management/client/docgen
+# tsc needs the console's packages for their type declarations.
+lint-tools: $(LINT_VENV)/installed $(LINT)/$(NPM_STAMP) $(UI)/$(NPM_STAMP)
 
-clean:
-	rm -rf bin dist web/console/dist $(UI)/node_modules $(NODE_CLIENTS)/node_modules tests/interop/target $(DEBIAN) $(KUBERNETES)
+$(LINT_VENV)/installed: $(LINT)/requirements.txt
+	@python3 -c 'import ensurepip' 2>/dev/null || { \
+	  $(SUDO) apt-get update -q && $(SUDO) apt-get install -q -y --no-install-recommends python3-venv; }
+	python3 -m venv --clear $(LINT_VENV)
+	$(LINT_VENV)/bin/pip install -q --disable-pip-version-check -r $<
+	@touch $@

@@ -18,7 +18,7 @@ const TEXT_ONLY = new Set(["option", "text", "tspan", "title"]);
  */
 function escapeInvisible(text) {
   return text.replace(INVISIBLE, (character) => {
-    const hex = character.codePointAt(0).toString(16);
+    const hex = /** @type {number} */ (character.codePointAt(0)).toString(16);
     return hex.length <= 2 ? "\\x" + hex.padStart(2, "0") : hex.length <= 4 ? "\\u" + hex.padStart(4, "0") : "\\U" + hex.padStart(8, "0");
   });
 }
