@@ -1,5 +1,5 @@
-// Package freeport hands out TCP ports to programs under test that have to be told theirs: those whose peers need it before
-// they listen, and those that cannot say which one the system gave them.
+// Package freeport allocates TCP ports for programs under test that cannot listen on port 0: either a peer needs the port before
+// the program starts, or the program does not report which port it got.
 package freeport
 
 import (
@@ -10,8 +10,8 @@ import (
 	"testing"
 )
 
-// The ports are below those that systems give by themselves, so that neither a listener on port 0 nor an outgoing
-// connection has one when its program is ready to listen. A process takes them block by block.
+// The range is below the kernel's ephemeral ports, so no listener on port 0 and no outgoing connection can take a port before its
+// program listens. Each test process claims whole blocks, by listening on a block's first port.
 const (
 	lowest = 10000
 	blocks = 220
@@ -20,14 +20,13 @@ const (
 
 var (
 	mu   sync.Mutex
-	next int // the port to try next; at the end of a block a multiple of size
+	next int // the port to try next; a multiple of size when the block is used up
 
-	// claims keep other test processes off this one's blocks. The garbage collector would close a listener that nothing
-	// refers to.
+	// claims holds the listeners that reserve this process's blocks. Without a reference, the garbage collector would close them.
 	claims []net.Listener
 )
 
-// Get returns a port of 127.0.0.1 that is free and that no other test is given.
+// Get returns a free port of 127.0.0.1 that no other test receives, even in another process.
 func Get(t testing.TB) int {
 	t.Helper()
 	mu.Lock()

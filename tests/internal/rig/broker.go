@@ -12,16 +12,16 @@ import (
 	"qdrouter/tests/freeport"
 )
 
-// A Broker is a broker as a process of its own, which may be killed and started again with what its queues held: a router that
-// has one inside, with a listener that leads straight there.
+// A Broker is a broker in its own process: a router with an embedded broker and a listener with role broker. Its queues survive
+// [Broker.Kill] and [Broker.Start].
 type Broker struct {
-	router *Router // that runs now, or did last
-	conf   string  // path
-	port   int     // of the listener, the same after each start
+	router *Router // the current or most recent process
+	conf   string  // path of the configuration file
+	port   int     // the listener's port, unchanged by restarts
 }
 
-// StartBroker starts a broker with durable queues of these names. It takes anybody, and the user demo with the password demo. It
-// ends with the test.
+// StartBroker starts a broker with the named durable queues. It admits anonymous clients, and the user demo with the password demo.
+// It stops when the test ends.
 func StartBroker(t testing.TB, queues ...string) *Broker {
 	t.Helper()
 	dir := t.TempDir()
@@ -51,7 +51,7 @@ broker {
 	return b
 }
 
-// Start starts a broker that was killed, on its port. It returns once it listens.
+// Start restarts a killed broker on the same port, and waits until it listens.
 func (b *Broker) Start(t testing.TB) {
 	t.Helper()
 	b.router = Run(t, exec.Command(ownRouter(t), "-c", b.conf))
@@ -61,13 +61,13 @@ func (b *Broker) Start(t testing.TB) {
 	}
 }
 
-// Kill ends the process by SIGKILL.
+// Kill kills the process with SIGKILL.
 func (b *Broker) Kill() { b.router.Kill() }
 
-// Port is where clients and routers find the broker.
+// Port returns the port for clients and routers.
 func (b *Broker) Port() int { return b.port }
 
-// Add makes a queue.
+// Add creates a queue.
 func (b *Broker) Add(t testing.TB, queue string) {
 	t.Helper()
 	b.router.Qdmanage(t, "", "create", "--type", "queue", "--name", queue, "waypoint=no")
@@ -79,7 +79,7 @@ func (b *Broker) Remove(t testing.TB, queue string) {
 	b.router.Qdmanage(t, "", "delete", "--type", "queue", "--name", queue)
 }
 
-// Depth is how many messages a queue has.
+// Depth returns the number of messages in a queue.
 func (b *Broker) Depth(t testing.TB, queue string) int {
 	t.Helper()
 	for _, row := range b.router.Query(t, "queue", "name", "msgDepth") {
@@ -91,7 +91,7 @@ func (b *Broker) Depth(t testing.TB, queue string) int {
 	return 0
 }
 
-// Links is how many links lead to queues.
+// Links returns the number of links attached to queues.
 func (b *Broker) Links(t testing.TB) (n int) {
 	t.Helper()
 	for _, row := range b.router.Query(t, "queue", "producerCount", "consumerCount") {
@@ -100,7 +100,7 @@ func (b *Broker) Links(t testing.TB) (n int) {
 	return n
 }
 
-// ownRouter is the program of this repository, also where the tests are for another router.
+// ownRouter returns the path of this repository's qdrouterd, even if QDROUTER_BIN selects another router for the tests.
 func ownRouter(t testing.TB) string {
 	t.Helper()
 	if !Foreign() {
@@ -129,5 +129,5 @@ var buildRouter = sync.OnceValues(func() (string, error) {
 	return path, nil
 })
 
-// scratch has folders that Main removes. Only what runs once adds to it.
+// scratch lists the directories that Main removes. Only buildRouter, which runs once, appends to it.
 var scratch []string

@@ -16,13 +16,12 @@ func Chromium(t testing.TB) string {
 	return path
 }
 
-// Browse opens a page in Debian's Chromium, without a window, until the test
-// ends. What the page logs is shown if the test fails.
+// Browse opens a page in headless Chromium until the test ends. The browser's log is shown if the test fails.
 func Browse(t testing.TB, url string) {
 	t.Helper()
 	chromium := Chromium(t)
 	args := []string{"--headless", "--disable-gpu", "--user-data-dir=" + t.TempDir(), "--enable-logging=stderr",
-		// A test asks nothing of the internet.
+		// Keep the browser off the internet.
 		"--no-first-run", "--disable-background-networking", "--disable-component-update", "--disable-sync", "--disable-quic"}
 	if os.Geteuid() == 0 {
 		args = append(args, "--no-sandbox") // it does not start as root otherwise
@@ -38,7 +37,7 @@ func Browse(t testing.TB, url string) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) // it is many processes
+		syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) // kill the whole process group
 		cmd.Wait()
 		log.Close()
 		if t.Failed() {

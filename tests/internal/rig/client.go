@@ -13,11 +13,11 @@ import (
 	"time"
 )
 
-// clientLimit bounds the run of one client program. A program that meets it
-// hangs: its own waits end sooner, and say what they waited for.
+// clientLimit is the time limit for one client program. The programs' own timeouts are shorter, so one that reaches this limit has
+// hung.
 const clientLimit = 3 * time.Minute
 
-// A Report is the line of JSON a client program ends with.
+// A Report is the line of JSON that a client program prints before it exits.
 type Report map[string]any
 
 // Python runs tests/clients/python/PROGRAM with Debian's Python, which has
@@ -25,11 +25,10 @@ type Report map[string]any
 func Python(t testing.TB, program string, args ...string) Report {
 	t.Helper()
 	NeedProton(t)
-	return client(t, append([]string{"/usr/bin/python3", filepath.Join(Root(), "tests", "clients", "python", program)}, args...))
+	return runClient(t, append([]string{"/usr/bin/python3", filepath.Join(Root(), "tests", "clients", "python", program)}, args...))
 }
 
-// NeedProton skips or fails a test that runs a program with Debian's Proton
-// when that is missing.
+// NeedProton skips or fails the test if Debian's Proton for Python is not installed.
 func NeedProton(t testing.TB) {
 	t.Helper()
 	need(t, "python3-qpid-proton", protonMissing())
@@ -41,10 +40,10 @@ func Node(t testing.TB, program string, args ...string) Report {
 	t.Helper()
 	_, err := os.Stat(filepath.Join(nodeClients(), "node_modules/rhea"))
 	need(t, "rhea", err)
-	return client(t, append([]string{"node", filepath.Join(nodeClients(), program)}, args...))
+	return runClient(t, append([]string{"node", filepath.Join(nodeClients(), program)}, args...))
 }
 
-// Rhea returns rhea as pages load it.
+// Rhea returns the source of rhea's browser bundle.
 func Rhea(t testing.TB) string {
 	t.Helper()
 	library, err := os.ReadFile(filepath.Join(nodeClients(), "node_modules/rhea/dist/rhea.js"))
@@ -52,8 +51,8 @@ func Rhea(t testing.TB) string {
 	return string(library)
 }
 
-// CPP returns what runs tests/clients/cpp/client.cpp, which uses Debian's Proton for C++. It is compiled when it is first run,
-// and is there as long as t.
+// CPP returns a function that runs tests/clients/cpp/client.cpp, which uses Debian's Proton for C++. The program is compiled on
+// first use and removed when t ends.
 func CPP(t testing.TB) func(t testing.TB, args ...string) Report {
 	program := filepath.Join(t.TempDir(), "client")
 	compile := sync.OnceValues(func() ([]byte, error) {
@@ -66,7 +65,7 @@ func CPP(t testing.TB) func(t testing.TB, args ...string) Report {
 		if out, err := compile(); err != nil {
 			t.Fatalf("%v\n%s", err, out)
 		}
-		return client(t, append([]string{program}, args...))
+		return runClient(t, append([]string{program}, args...))
 	}
 }
 
@@ -88,7 +87,8 @@ func need(t testing.TB, library string, missing error) {
 	}
 }
 
-func client(t testing.TB, args []string) Report {
+// runClient runs a client program and returns its report.
+func runClient(t testing.TB, args []string) Report {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), clientLimit)
 	defer cancel()

@@ -12,9 +12,9 @@ import (
 	"qdrouter/tests/freeport"
 )
 
-// java returns the command that runs one of the programs of tests/interop,
-// which "make interop" compiles. Starting quickly matters more than speed.
-func java(t testing.TB, class string, args ...string) []string {
+// javaCommand returns the command line for one of the Java programs in tests/interop, which "make interop" compiles. The JVM
+// options favour a short startup time.
+func javaCommand(t testing.TB, class string, args ...string) []string {
 	t.Helper()
 	target := filepath.Join(Root(), "tests", "interop", "target")
 	if _, err := os.Stat(filepath.Join(target, "classes")); errors.Is(err, os.ErrNotExist) {
@@ -25,30 +25,29 @@ func java(t testing.TB, class string, args ...string) []string {
 		"-cp", filepath.Join(target, "classes") + ":" + filepath.Join(target, "lib", "*"), "interop." + class}, args...)
 }
 
-// A JavaBroker is one of other people's, as a process of its own, which may be
-// killed and started again with what its queues held.
+// A JavaBroker is an ActiveMQ or Artemis process. Its queues survive a kill and a restart.
 type JavaBroker struct {
 	*Process
 	args []string
-	port int // the same after each start
+	port int // unchanged by restarts
 }
 
-// StartJavaBroker starts ActiveMQ ("activemq") or Artemis ("artemis"), which
-// makes the queues that are attached to. It ends with the test.
+// StartJavaBroker starts ActiveMQ ("activemq") or Artemis ("artemis"), which creates queues on first attach. It stops when the test
+// ends.
 func StartJavaBroker(t testing.TB, kind string) *JavaBroker {
 	t.Helper()
-	b := &JavaBroker{newProcess(t, kind), java(t, "Broker", kind, t.TempDir()), freeport.Get(t)}
+	b := &JavaBroker{newProcess(t, kind), javaCommand(t, "Broker", kind, t.TempDir()), freeport.Get(t)}
 	b.Start(t)
 	return b
 }
 
-// Start starts a broker that was killed. It returns once it listens.
+// Start restarts a killed broker and waits until it listens.
 func (b *JavaBroker) Start(t testing.TB) {
 	t.Helper()
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.start(t, append(b.args[:len(b.args):len(b.args)], "-listen", fmt.Sprint("127.0.0.1:", b.port))...)
-	if line, err := b.line(); !strings.HasPrefix(line, "listening on ") {
+	if line, err := b.readLine(); !strings.HasPrefix(line, "listening on ") {
 		t.Fatalf("%s says %q, %v", b.name, line, err)
 	}
 }
@@ -56,7 +55,7 @@ func (b *JavaBroker) Start(t testing.TB) {
 // Port returns the port of the broker.
 func (b *JavaBroker) Port() int { return b.port }
 
-// Depth is how many messages a queue has.
+// Depth returns the number of messages in a queue.
 func (b *JavaBroker) Depth(t testing.TB, queue string) int {
 	t.Helper()
 	n, err := strconv.Atoi(b.Must(t, "depth", queue))
@@ -66,17 +65,15 @@ func (b *JavaBroker) Depth(t testing.TB, queue string) int {
 	return n
 }
 
-// StartJMS starts the client program that uses Qpid JMS (Client.java says what
-// it obeys). It ends with the test.
+// StartJMS starts the Qpid JMS client, whose commands are listed in Client.java. It stops when the test ends.
 func StartJMS(t testing.TB) *Process {
 	t.Helper()
 	p := newProcess(t, "Qpid JMS")
-	p.start(t, java(t, "Client")...)
+	p.start(t, javaCommand(t, "Client")...)
 	return p
 }
 
-// StartProton starts the client program that uses Proton's Python. It ends
-// with the test.
+// StartProton starts the Proton Python client. It stops when the test ends.
 func StartProton(t testing.TB) *Process {
 	t.Helper()
 	NeedProton(t)

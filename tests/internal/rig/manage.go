@@ -9,14 +9,12 @@ import (
 	"github.com/Azure/go-amqp"
 )
 
-// Counts are what a router says it holds. The connection and the links that
-// ask are among them.
+// Counts holds the numbers of a router's connections and links, including those of the query itself.
 type Counts struct {
 	Connections, Links int64
 }
 
-// Query returns the entities of one type, with the attributes named or, when
-// none is, with all.
+// Query returns the entities of one type with the named attributes, or with all attributes if none is named.
 func (r *Router) Query(t testing.TB, entityType string, attributes ...string) []map[string]any {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
@@ -28,8 +26,7 @@ func (r *Router) Query(t testing.TB, entityType string, attributes ...string) []
 	return rows
 }
 
-// Query asks the management agent that is at an address beyond the router at
-// url. It pages through QUERY answers of 500 rows (MG 11.4).
+// Query queries the management agent at the address agent, through the router at url. It requests 500 rows at a time (MG 11.4).
 func Query(ctx context.Context, url, agent, entityType string, attributes ...string) ([]map[string]any, error) {
 	const page = 500
 	conn, err := amqp.Dial(ctx, url, nil)
@@ -76,7 +73,7 @@ func Query(ctx context.Context, url, agent, entityType string, attributes ...str
 		if err := replies.AcceptMessage(ctx, reply); err != nil {
 			return nil, err
 		}
-		got, err := table(reply)
+		got, err := decodeRows(reply)
 		if err != nil {
 			return nil, err
 		}
@@ -87,8 +84,8 @@ func Query(ctx context.Context, url, agent, entityType string, attributes ...str
 	}
 }
 
-// table turns the body of a QUERY answer into a map for each row.
-func table(reply *amqp.Message) ([]map[string]any, error) {
+// decodeRows converts the body of a QUERY response to one map per row.
+func decodeRows(reply *amqp.Message) ([]map[string]any, error) {
 	if code := fmt.Sprint(reply.ApplicationProperties["statusCode"]); code != "200" {
 		return nil, fmt.Errorf("status %s %v", code, reply.ApplicationProperties["statusDescription"])
 	}
@@ -150,9 +147,8 @@ func (r *Router) Counts(t testing.TB) Counts {
 	return Counts{Number(rows[0]["connectionCount"]), Number(rows[0]["linkCount"])}
 }
 
-// CheckHealthy is what must hold after every case (FC, conventions): the
-// router lives, a fresh client passes a message within 2 s, and the numbers
-// of connections and links come back to what they were before.
+// CheckHealthy makes the final checks of every field case (FC, conventions): the router is running, a new client exchanges a
+// message within 2 s, and the connection and link counts return to before.
 func (r *Router) CheckHealthy(t testing.TB, before Counts) {
 	t.Helper()
 	if !r.Alive() {
@@ -173,7 +169,7 @@ func (r *Router) CheckHealthy(t testing.TB, before Counts) {
 	})
 }
 
-// passMessage sends and receives one message on a connection of its own.
+// passMessage sends and receives one message on a new connection.
 func passMessage(url string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 	defer cancel()
@@ -219,8 +215,7 @@ func passMessage(url string) error {
 	return nil
 }
 
-// Eventually waits until cond holds and fails the test with the text of
-// otherwise when it still does not at the limit.
+// Eventually polls cond until it returns true. After limit, it fails the test with the text that otherwise returns.
 func Eventually(t testing.TB, limit time.Duration, cond func() bool, otherwise func() string) {
 	t.Helper()
 	deadline := time.Now().Add(limit)
@@ -228,6 +223,6 @@ func Eventually(t testing.TB, limit time.Duration, cond func() bool, otherwise f
 		if time.Now().After(deadline) {
 			t.Fatalf("after %v: %s", limit, otherwise())
 		}
-		time.Sleep(50 * time.Millisecond) // between two looks at another process
+		time.Sleep(50 * time.Millisecond)
 	}
 }

@@ -15,25 +15,24 @@ import (
 	"time"
 )
 
-// answerLimit bounds how long a program may take for one command. One that
-// meets it hangs, and is killed: its own waits end sooner.
+// answerLimit is the time limit for one command. The programs' own timeouts are shorter, so one that reaches this limit has hung
+// and is killed.
 const answerLimit = 5 * time.Minute
 
-// A Process is a program that obeys commands. It reads one from each line of
-// its input, words with a space between them, and answers with a line, which
-// begins with "error: " where it could not. It ends when its input does.
+// A Process is a program driven by commands. It reads one command per line, as words separated by spaces, and replies with one
+// line, which starts with "error: " on failure. It exits when its input is closed.
 type Process struct {
 	name   string
 	stderr *os.File
 
 	mu  sync.Mutex // one command at a time
-	cmd *exec.Cmd  // nil while it does not run
+	cmd *exec.Cmd  // nil while the process is not running
 	in  io.WriteCloser
 	out *bufio.Reader
 }
 
-// newProcess returns a process that does not run yet. It ends with the test,
-// which shows the end of what it wrote to standard error if it failed.
+// newProcess returns a process that has not been started. It stops when the test ends, and the tail of its standard error is shown
+// if the test failed.
 func newProcess(t testing.TB, name string) *Process {
 	t.Helper()
 	stderr, err := os.Create(filepath.Join(t.TempDir(), "log"))
@@ -57,7 +56,7 @@ func newProcess(t testing.TB, name string) *Process {
 	return p
 }
 
-// start starts the process, which must not run.
+// start starts the process, which must not be running.
 func (p *Process) start(t testing.TB, args ...string) {
 	t.Helper()
 	cmd := exec.Command(args[0], args[1:]...)
@@ -77,9 +76,8 @@ func (p *Process) start(t testing.TB, args ...string) {
 	p.cmd, p.in, p.out = cmd, in, bufio.NewReader(out)
 }
 
-// line reads a line of the program's output; the process is killed if it does
-// not come.
-func (p *Process) line() (string, error) {
+// readLine reads a line of the program's output. It kills the process if none arrives within answerLimit.
+func (p *Process) readLine() (string, error) {
 	cmd := p.cmd
 	late := time.AfterFunc(answerLimit, func() { cmd.Process.Kill() })
 	defer late.Stop()
@@ -87,7 +85,7 @@ func (p *Process) line() (string, error) {
 	return strings.TrimSuffix(line, "\n"), err
 }
 
-// Kill ends the process by SIGKILL.
+// Kill kills the process with SIGKILL.
 func (p *Process) Kill(t testing.TB) {
 	t.Helper()
 	p.mu.Lock()
@@ -104,7 +102,7 @@ func (p *Process) Kill(t testing.TB) {
 // PID returns the id of the process.
 func (p *Process) PID() int { return p.cmd.Process.Pid }
 
-// Do has the program obey a command and returns what it answers.
+// Do sends a command to the program and returns its reply.
 func (p *Process) Do(command string, args ...any) (string, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -118,14 +116,14 @@ func (p *Process) Do(command string, args ...any) (string, error) {
 	if _, err := fmt.Fprintln(p.in, line); err != nil {
 		return "", err
 	}
-	answer, err := p.line()
+	answer, err := p.readLine()
 	if text, bad := strings.CutPrefix(answer, "error: "); bad {
 		return "", fmt.Errorf("%s: %s: %s", p.name, line, text)
 	}
 	return answer, err
 }
 
-// Must is [Process.Do] for a command that cannot fail.
+// Must is like [Process.Do], but fails the test on an error.
 func (p *Process) Must(t testing.TB, command string, args ...any) string {
 	t.Helper()
 	answer, err := p.Do(command, args...)

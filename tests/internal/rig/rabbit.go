@@ -23,55 +23,45 @@ import (
 	"qdrouter/tests/freeport"
 )
 
-// rabbitServer is where Debian has the server's own script. The one in
-// /usr/sbin changes to the system's user and its folders.
+// rabbitServer is RabbitMQ's own start script. Debian's wrapper in /usr/sbin would switch to the system's rabbitmq user and
+// directories.
 const rabbitServer = "/usr/lib/rabbitmq/bin/rabbitmq-server"
 
-// rabbitLimit bounds how long RabbitMQ may take to start, and to end: it runs
-// on a virtual machine that takes seconds for either.
+// rabbitLimit is the time limit for RabbitMQ to start or stop. The Erlang VM takes seconds for either.
 const rabbitLimit = 2 * time.Minute
 
-// rabbitCookie lets erl_call into the server, which listens on 127.0.0.1 only.
+// rabbitCookie authenticates erl_call to the server, which listens on 127.0.0.1 only.
 const rabbitCookie = "QDROUTERTESTS"
 
-// The user that a RabbitMQ of a test has, with all permissions. There is no
-// other, and nobody comes in without a password.
+// The only user of a test's RabbitMQ. It has all permissions. Anonymous clients are refused.
 const (
 	RabbitUser     = "tester"
 	RabbitPassword = "sEcret-1"
 )
 
-// A Rabbit is a running RabbitMQ server of Debian with AMQP 1.0 (its plug-in
-// rabbitmq_amqp1_0). It has all it writes in a folder of the test, and its own
-// port mapper, so that any number of them run beside each other and the
-// system's service.
+// A Rabbit is a running Debian RabbitMQ server with the plug-in rabbitmq_amqp1_0. It keeps all its files in a test directory and
+// has its own port mapper (epmd), so it can run beside other instances and the system service.
 //
-// With the plug-in, an attach to the address "/queue/NAME" declares the queue,
-// durable if the terminus is: one that differs in that ends the session. The
-// queue of "/amq/queue/NAME" must exist, of either kind.
+// An attach to "/queue/NAME" declares the queue, as durable if the terminus is durable. If the queue exists with a different
+// durability, the session ends. An attach to "/amq/queue/NAME" needs an existing queue, durable or not.
 //
-// The plug-in of 3.10.8 knows no error of a link. What it does not like ends
-// the session: an attach to receive from a queue that does not exist
-// (amqp:not-found), a coordinator and a dynamic source (amqp:not-implemented),
-// an anonymous target and the outcome modified (amqp:invalid-field), and a drain
-// that is to give credit back (amqp:internal-error). A disposition whose settled
-// field is absent or null drops the connection. A sender to a queue that does not
-// exist is attached, and what it sends is accepted and lost. Its answer to a
-// receiver has no target, and its detach never says closed. Filters are told
-// back and not obeyed.
+// The plug-in of 3.10.8 has no link errors. It ends the session instead: for a receiver on a missing queue (amqp:not-found), a
+// coordinator or a dynamic source (amqp:not-implemented), an anonymous target or the outcome modified (amqp:invalid-field), and a
+// drain that leaves unused credit (amqp:internal-error). A disposition whose settled field is absent or null drops the connection.
+// A sender to a missing queue is attached, and its messages are accepted and lost. The reply to a receiver's attach has no target,
+// and a detach never has closed set. Filters are echoed but not applied.
 type Rabbit struct {
 	dir              string
 	port, dist, epmd int
 	tlsPort          int
-	cmd, mapper      *exec.Cmd     // nil while it does not run
-	done             chan struct{} // closed when cmd has ended
-	err              error         // what its Wait returned; read after done
+	cmd, mapper      *exec.Cmd     // nil while the server is not running
+	done             chan struct{} // closed when cmd has exited
+	err              error         // the result of cmd.Wait; read it only after done is closed
 	log              *os.File
 }
 
-// StartRabbit starts a RabbitMQ with the given queues, not durable, and returns once
-// AMQP 1.0 works. It ends with the test, without leaving a process. The test is
-// skipped where RabbitMQ is not installed.
+// StartRabbit starts RabbitMQ with the given transient queues, and waits until it accepts AMQP 1.0 sessions. All its processes stop
+// when the test ends. The test is skipped if RabbitMQ is not installed.
 func StartRabbit(t testing.TB, queues ...string) *Rabbit {
 	t.Helper()
 	NeedRabbit(t)
@@ -118,14 +108,14 @@ disk_free_limit.absolute = 1MB
 	return r
 }
 
-// NeedRabbit skips or fails a test that runs RabbitMQ when that is missing.
+// NeedRabbit skips or fails the test if RabbitMQ is not installed.
 func NeedRabbit(t testing.TB) {
 	t.Helper()
 	_, err := os.Stat(rabbitServer)
 	need(t, "rabbitmq-server", err)
 }
 
-// rabbitDefinitions is what the server has when it starts.
+// rabbitDefinitions returns the vhost, user and queues that the server loads at startup.
 func rabbitDefinitions(t testing.TB, queues []string) string {
 	t.Helper()
 	salt := []byte("salt")
@@ -150,10 +140,10 @@ func rabbitDefinitions(t testing.TB, queues []string) string {
 // node is the name of the Erlang node.
 func (r *Rabbit) node() string { return fmt.Sprintf("rabbit%d@localhost", r.port) }
 
-// environ is what the server and its tools are told.
+// environ returns the environment of the server and its tools.
 func (r *Rabbit) environ() []string {
 	env := []string{
-		"PATH=" + os.Getenv("PATH"), "LANG=C.UTF-8", "HOME=" + r.dir, // where the cookie is
+		"PATH=" + os.Getenv("PATH"), "LANG=C.UTF-8", "HOME=" + r.dir, // HOME contains the cookie
 		"ERL_EPMD_ADDRESS=127.0.0.1", fmt.Sprint("ERL_EPMD_PORT=", r.epmd),
 		"RABBITMQ_CONF_ENV_FILE=" + filepath.Join(r.dir, "env.conf"), // not the system's
 		"RABBITMQ_NODENAME=" + r.node(),
@@ -164,13 +154,13 @@ func (r *Rabbit) environ() []string {
 		"RABBITMQ_ADVANCED_CONFIG_FILE=" + filepath.Join(r.dir, "advanced.config"),
 		"RABBITMQ_ENABLED_PLUGINS_FILE=" + filepath.Join(r.dir, "enabled_plugins"),
 		"RABBITMQ_PID_FILE=" + filepath.Join(r.dir, "pid"),
-		"RABBITMQ_ALLOW_INPUT=1", // the script becomes the server, and is no process beside it
+		"RABBITMQ_ALLOW_INPUT=1", // makes the script exec the server instead of forking it
 		"RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS=-noinput +B i +S 2:2 +A 4 -kernel inet_dist_use_interface {127,0,0,1}",
 	}
 	return env
 }
 
-// Start starts a server that was stopped or killed, on its ports.
+// Start restarts a stopped or killed server on the same ports.
 func (r *Rabbit) Start(t testing.TB) {
 	t.Helper()
 	run := func(name string, args ...string) *exec.Cmd {
@@ -192,10 +182,10 @@ func (r *Rabbit) Start(t testing.TB) {
 		r.err = cmd.Wait()
 		close(done)
 	}()
-	r.work(t)
+	r.awaitReady(t)
 }
 
-// waitPort waits until somebody listens.
+// waitPort waits until port accepts connections.
 func waitPort(t testing.TB, port int) {
 	t.Helper()
 	for deadline := time.Now().Add(startLimit); ; time.Sleep(10 * time.Millisecond) {
@@ -210,11 +200,11 @@ func waitPort(t testing.TB, port int) {
 	}
 }
 
-// work waits until AMQP 1.0 works.
-func (r *Rabbit) work(t testing.TB) {
+// awaitReady waits until the server accepts AMQP 1.0 sessions.
+func (r *Rabbit) awaitReady(t testing.TB) {
 	t.Helper()
 	for deadline := time.Now().Add(rabbitLimit); ; time.Sleep(50 * time.Millisecond) {
-		err := r.try()
+		err := r.probe()
 		if err == nil {
 			return
 		}
@@ -229,8 +219,8 @@ func (r *Rabbit) work(t testing.TB) {
 	}
 }
 
-// try opens a connection and a session.
-func (r *Rabbit) try() error {
+// probe opens a connection and a session.
+func (r *Rabbit) probe() error {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
 	conn, err := amqp.Dial(ctx, "amqp://"+r.Addr(), &amqp.ConnOptions{SASLType: amqp.SASLTypePlain(RabbitUser, RabbitPassword)})
@@ -242,19 +232,19 @@ func (r *Rabbit) try() error {
 	return err
 }
 
-// Stop ends the server in good order; a second call does nothing.
+// Stop shuts the server down with SIGTERM. A second call does nothing.
 func (r *Rabbit) Stop(t testing.TB) {
 	t.Helper()
-	r.end(t, syscall.SIGTERM)
+	r.signalAndWait(t, syscall.SIGTERM)
 }
 
-// Kill ends the server by SIGKILL.
+// Kill kills the server with SIGKILL.
 func (r *Rabbit) Kill(t testing.TB) {
 	t.Helper()
-	r.end(t, syscall.SIGKILL)
+	r.signalAndWait(t, syscall.SIGKILL)
 }
 
-func (r *Rabbit) end(t testing.TB, sig syscall.Signal) {
+func (r *Rabbit) signalAndWait(t testing.TB, sig syscall.Signal) {
 	t.Helper()
 	if r.cmd != nil {
 		r.cmd.Process.Signal(sig)
@@ -265,7 +255,7 @@ func (r *Rabbit) end(t testing.TB, sig syscall.Signal) {
 			r.cmd.Process.Kill()
 			<-r.done
 		}
-		// What it has as helpers end when it does; the group is theirs alone.
+		// Kill any helper processes. The process group belongs to this server alone.
 		syscall.Kill(-r.cmd.Process.Pid, syscall.SIGKILL)
 		r.cmd = nil
 	}
@@ -282,10 +272,10 @@ func (r *Rabbit) Addr() string { return fmt.Sprint("127.0.0.1:", r.port) }
 // Port returns the port for AMQP 1.0.
 func (r *Rabbit) Port() int { return r.port }
 
-// TLSPort returns the port for AMQP 1.0 over TLS, and CA the file of the authority that vouches for the server.
+// TLSPort returns the port for AMQP 1.0 over TLS.
 func (r *Rabbit) TLSPort() int { return r.tlsPort }
 
-// CA is TLSPort's.
+// CA returns the path of the CA certificate that signed the server's certificate.
 func (r *Rabbit) CA() string { return filepath.Join(r.dir, "ca.pem") }
 
 // URL returns the URL for AMQP 1.0, with user and password.
@@ -293,7 +283,7 @@ func (r *Rabbit) URL() string {
 	return fmt.Sprintf("amqp://%s:%s@%s", RabbitUser, RabbitPassword, r.Addr())
 }
 
-// AddQueue makes a queue while the server runs.
+// AddQueue creates a queue on the running server.
 func (r *Rabbit) AddQueue(t testing.TB, name string, durable bool) {
 	t.Helper()
 	r.eval(t, fmt.Sprintf(`rabbit_amqqueue:declare(%s, %t, false, [], none, <<"test">>)`, rabbitQueue(name), durable))
@@ -305,8 +295,7 @@ func (r *Rabbit) RemoveQueue(t testing.TB, name string) {
 	r.eval(t, fmt.Sprintf(`{ok, Q} = rabbit_amqqueue:lookup(%s), rabbit_amqqueue:delete(Q, false, false, <<"test">>)`, rabbitQueue(name)))
 }
 
-// Depth is how many messages a queue has, those included that a receiver has
-// and has not settled; -1 when there is no such queue.
+// Depth returns the number of messages in a queue, including unsettled ones, or -1 if the queue does not exist.
 func (r *Rabbit) Depth(t testing.TB, name string) int {
 	t.Helper()
 	answer := r.eval(t, fmt.Sprintf(`case rabbit_amqqueue:lookup(%s) of
@@ -319,7 +308,7 @@ func (r *Rabbit) Depth(t testing.TB, name string) int {
 	return n
 }
 
-// Ready is how many messages a queue has that no receiver has.
+// Ready returns the number of messages in a queue that have not been delivered to a receiver.
 func (r *Rabbit) Ready(t testing.TB, name string) int {
 	t.Helper()
 	n, err := strconv.Atoi(r.eval(t, fmt.Sprintf(`{ok, Q} = rabbit_amqqueue:lookup(%s),
@@ -334,8 +323,7 @@ func rabbitQueue(name string) string {
 	return fmt.Sprintf(`rabbit_misc:r(<<"/">>, queue, <<%q>>)`, name)
 }
 
-// eval has the server evaluate Erlang, and returns what comes of it. It takes
-// milliseconds, where rabbitmqctl takes seconds.
+// eval evaluates Erlang code on the server and returns the result. It takes milliseconds, whereas rabbitmqctl takes seconds.
 func (r *Rabbit) eval(t testing.TB, code string) string {
 	t.Helper()
 	cmd := exec.Command("erl_call", "-address", fmt.Sprint("127.0.0.1:", r.dist), "-c", rabbitCookie, "-timeout", "60", "-r", "-e")
@@ -350,5 +338,5 @@ func (r *Rabbit) eval(t testing.TB, code string) string {
 	return strings.TrimSuffix(result, "}")
 }
 
-// Dir returns the folder in which the server has all its files.
+// Dir returns the directory that contains all of the server's files.
 func (r *Rabbit) Dir() string { return r.dir }

@@ -27,11 +27,10 @@ import (
 	"testing"
 )
 
-// Version is stamped into the programs that [Main] builds.
+// Version is the version stamped into the programs that [Main] builds.
 const Version = "0.0.0-tests"
 
-// bin is the folder of the programs under test. Main sets it before any test
-// runs.
+// bin is the directory of the programs under test. Main sets it before any test runs.
 var bin string
 
 // Main builds the programs, runs the tests of m and returns the exit status
@@ -69,13 +68,13 @@ func Main(m *testing.M) int {
 	return m.Run()
 }
 
-// HasConsole reports whether the page of the web console is there to be built in.
+// HasConsole reports whether the web console has been built, so that the programs can embed it.
 func HasConsole() bool {
 	_, err := os.Stat(filepath.Join(Root(), "web", "console", "dist", "index.html"))
 	return err == nil
 }
 
-// Root returns the root folder of the repository.
+// Root returns the root directory of the repository.
 func Root() string { return root }
 
 // root is found from the test's working directory, because -trimpath removes it from source positions.
@@ -95,16 +94,13 @@ var root = func() string {
 // Program returns the path of one of the programs under test.
 func Program(name string) string { return filepath.Join(bin, name) }
 
-// Foreign reports whether the programs under test were built elsewhere, so
-// that nothing is known of their version.
+// Foreign reports whether the programs under test were built elsewhere, so that their version is unknown.
 func Foreign() bool { return os.Getenv("QDROUTER_BIN") != "" }
 
-// Raced reports whether the programs under test carry the race detector, so
-// that their memory says nothing.
+// Raced reports whether the programs under test were built with the race detector, which makes their memory use meaningless.
 func Raced() bool { return os.Getenv("QDROUTER_RACE") == "1" }
 
-// Scale returns full when QDROUTER_FULL=1 asks for a case's full counts, and
-// short otherwise.
+// Scale returns full if QDROUTER_FULL=1 is set, and short otherwise.
 func Scale(short, full int) int {
 	if os.Getenv("QDROUTER_FULL") == "1" {
 		return full

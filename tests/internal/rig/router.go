@@ -18,23 +18,21 @@ import (
 	"time"
 )
 
-// startLimit and stopLimit bound how long a router may take to say it
-// listens, and to end after SIGTERM. Both are far above what either takes.
+// startLimit and stopLimit are the time limits for a router to log that it listens, and to exit after SIGTERM. Both are generous.
 const (
 	startLimit = 20 * time.Second
 	stopLimit  = 20 * time.Second
 )
 
-// Config is what a test wants of a router, as lines of qdrouterd.conf.
+// Config holds a test's additions to the default qdrouterd.conf.
 type Config struct {
 	Router   string // attributes added to the router section
 	Listener string // attributes added to the section of the listener "clients"
 	Extra    string // further sections
 }
 
-// text returns the whole configuration file. The router is standalone and
-// named R. Its listener is called clients, asks for no authentication, and is
-// on a port the system chooses.
+// text returns the whole configuration file. The router is standalone and named R. Its listener "clients" requires no
+// authentication and uses an ephemeral port.
 func (c Config) text() string {
 	return fmt.Sprintf(`router {
     mode: standalone
@@ -65,22 +63,20 @@ log {
 type Router struct {
 	cmd  *exec.Cmd
 	log  *logLines
-	done chan struct{} // closed when the process has ended and its log is complete
-	err  error         // what Wait returned; read after done
+	done chan struct{} // closed when the process has exited and its log is complete
+	err  error         // the result of cmd.Wait; read it only after done is closed
 
-	killed atomic.Bool // by Kill, so that the test expects its end
+	killed atomic.Bool // set by Kill and Terminate: the test expects the exit
 }
 
-// Start runs a router with the configuration c and returns once it listens.
-// When the test ends the router is stopped by SIGTERM and must end with
-// status 0 (CFG A11).
+// Start runs a router with the configuration c and waits until it listens. When the test ends, the router receives SIGTERM and must
+// exit with status 0 (CFG A11).
 func Start(t testing.TB, c Config) *Router {
 	t.Helper()
 	return StartText(t, c.text())
 }
 
-// StartText is [Start] with the whole text of a configuration file, which has
-// a listener called clients.
+// StartText is like [Start], but takes a whole configuration file, which must have a listener named "clients".
 func StartText(t testing.TB, conf string) *Router {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "qdrouterd.conf")
@@ -92,8 +88,8 @@ func StartText(t testing.TB, conf string) *Router {
 	return r
 }
 
-// Run starts cmd, which runs a router in the foreground, and sees to its end
-// as [Start] does. It does not wait for anything.
+// Run starts cmd, which must run a router in the foreground, and stops it as [Start] does. It does not wait for the router to
+// listen.
 func Run(t testing.TB, cmd *exec.Cmd) *Router {
 	t.Helper()
 	r := &Router{cmd: cmd, log: newLogLines(), done: make(chan struct{})}
@@ -125,8 +121,7 @@ func Run(t testing.TB, cmd *exec.Cmd) *Router {
 	return r
 }
 
-// stop ends the process as an operator would, and reports what is wrong with
-// how it ended or what it wrote.
+// stop sends SIGTERM and waits. It fails the test if the router exited early or uncleanly, or logged a panic or a data race.
 func (r *Router) stop(t testing.TB) {
 	t.Helper()
 	select {
@@ -159,17 +154,17 @@ func (r *Router) stop(t testing.TB) {
 	}
 }
 
-// Kill ends the process by SIGKILL, as a crash would, and waits for its end.
+// Kill simulates a crash with SIGKILL, and waits until the process has exited.
 func (r *Router) Kill() {
 	r.killed.Store(true)
 	syscall.Kill(r.PID(), syscall.SIGKILL)
 	<-r.done
 }
 
-// Pause stops the process where it is, and Resume lets it go on.
+// Pause suspends the process with SIGSTOP.
 func (r *Router) Pause(t testing.TB) { r.signal(t, syscall.SIGSTOP) }
 
-// Resume is the end of [Router.Pause].
+// Resume continues the process after [Router.Pause].
 func (r *Router) Resume(t testing.TB) { r.signal(t, syscall.SIGCONT) }
 
 func (r *Router) signal(t testing.TB, s syscall.Signal) {
@@ -179,10 +174,10 @@ func (r *Router) signal(t testing.TB, s syscall.Signal) {
 	}
 }
 
-// listening matches the line CFG L2 promises.
+// listening matches the log line of CFG L2.
 var listening = regexp.MustCompile(`Listening (?:for HTTP )?on (?:.*):(\d+) \((.*)\)$`)
 
-// Port returns the port of the named listener, once the log has told it.
+// Port returns the port of the named listener, waiting until the router has logged it.
 func (r *Router) Port(t testing.TB, listener string) int {
 	t.Helper()
 	var port int
@@ -212,11 +207,10 @@ func (r *Router) URL(t testing.TB) string {
 	return "amqp://" + r.Addr(t)
 }
 
-// operational matches the line CFG A26 promises.
+// operational matches the log line of CFG A26.
 var operational = regexp.MustCompile(`Operational, \d+ Threads Running \(process ID (\d+)\)`)
 
-// PID returns the id of the router's process. When something else was told to
-// run the router, such as make, the router's log says it.
+// PID returns the router's process id. It prefers the id in the log, because the command may be a wrapper such as make.
 func (r *Router) PID() int {
 	for _, line := range r.log.all() {
 		if m := operational.FindStringSubmatch(line); m != nil {
@@ -228,7 +222,7 @@ func (r *Router) PID() int {
 	return r.cmd.Process.Pid
 }
 
-// Alive reports whether the process runs.
+// Alive reports whether the process is running.
 func (r *Router) Alive() bool {
 	select {
 	case <-r.done:
@@ -241,23 +235,23 @@ func (r *Router) Alive() bool {
 // Log returns the lines the router has written so far.
 func (r *Router) Log() []string { return r.log.all() }
 
-// RSS returns the resident memory of the process in bytes, without the pages of files: those of
-// its program stay once they are used, and can be read again.
+// RSS returns the resident memory of the process in bytes, without file-backed pages. Those stay resident once used, but the kernel
+// can reclaim them.
 func (r *Router) RSS(t testing.TB) int64 {
 	t.Helper()
-	all, files := r.pages(t)
+	all, files := r.residentBytes(t)
 	return all - files
 }
 
-// Resident returns the resident memory of the process in bytes, all of it, as ps shows it.
+// Resident returns the total resident memory of the process in bytes, as ps shows it.
 func (r *Router) Resident(t testing.TB) int64 {
 	t.Helper()
-	all, _ := r.pages(t)
+	all, _ := r.residentBytes(t)
 	return all
 }
 
-// pages returns how many bytes are resident, and how many of them are those of files.
-func (r *Router) pages(t testing.TB) (all, files int64) {
+// residentBytes returns the total resident memory and its file-backed part.
+func (r *Router) residentBytes(t testing.TB) (all, files int64) {
 	t.Helper()
 	statm, err := os.ReadFile(fmt.Sprintf("/proc/%d/statm", r.PID()))
 	if err != nil {
@@ -271,7 +265,7 @@ func (r *Router) pages(t testing.TB) (all, files int64) {
 	return all * page, files * page
 }
 
-// CPU returns how much processor time the process has had, to a hundredth of a second.
+// CPU returns the CPU time that the process has used, with a resolution of 10 ms.
 func (r *Router) CPU(t testing.TB) time.Duration {
 	t.Helper()
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", r.PID()))
@@ -284,21 +278,19 @@ func (r *Router) CPU(t testing.TB) time.Duration {
 	return time.Duration(user+system) * 10 * time.Millisecond
 }
 
-// Qdstat runs qdstat against the router and returns what it prints. It must
-// end with status 0.
+// Qdstat runs qdstat against the router and returns its output. It must exit with status 0.
 func (r *Router) Qdstat(t testing.TB, args ...string) string {
 	t.Helper()
-	return r.tool(t, "qdstat", nil, args)
+	return r.runTool(t, "qdstat", nil, args)
 }
 
-// Qdmanage runs qdmanage against the router, with input as its standard
-// input, and returns what it prints. It must end with status 0.
+// Qdmanage runs qdmanage against the router with input as its standard input, and returns its output. It must exit with status 0.
 func (r *Router) Qdmanage(t testing.TB, input string, args ...string) string {
 	t.Helper()
-	return r.tool(t, "qdmanage", strings.NewReader(input), args)
+	return r.runTool(t, "qdmanage", strings.NewReader(input), args)
 }
 
-func (r *Router) tool(t testing.TB, name string, input io.Reader, args []string) string {
+func (r *Router) runTool(t testing.TB, name string, input io.Reader, args []string) string {
 	t.Helper()
 	cmd := exec.Command(Program(name), append([]string{"-b", r.Addr(t)}, args...)...)
 	cmd.Stdin = input
@@ -311,7 +303,7 @@ func (r *Router) tool(t testing.TB, name string, input io.Reader, args []string)
 	return string(out)
 }
 
-// logLines collects what a process writes, line by line.
+// logLines collects the output of a process, line by line.
 type logLines struct {
 	mu    sync.Mutex
 	lines []string
@@ -337,8 +329,7 @@ func (l *logLines) readFrom(r io.Reader) {
 	}
 }
 
-// wait returns true once match accepts a line, and false at the limit or when
-// done is closed and no line matches.
+// wait returns true once match accepts a line. It returns false after limit, or when done is closed and no line matches.
 func (l *logLines) wait(limit time.Duration, done <-chan struct{}, match func(string) bool) bool {
 	deadline := time.After(limit)
 	seen := 0
