@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"qdrouter/amqp"
+	"qdrouter/tests/internal/rawpeer"
 	"qdrouter/tests/internal/rig"
 )
 
@@ -291,7 +292,7 @@ func sum(counts map[string]int) (n int) {
 }
 
 // dial connects to a router and begins a session. The connection is never idle.
-func (g *guest) dial(id string) *rawPeer {
+func (g *guest) dial(id string) *rawpeer.Peer {
 	nc, err := net.Dial("tcp", strings.TrimPrefix(g.crowd.n.url(id), "amqp://"))
 	if err != nil {
 		g.Fatalf("%v", err)
@@ -299,10 +300,10 @@ func (g *guest) dial(id string) *rawPeer {
 	g.mu.Lock()
 	g.conns = append(g.conns, nc)
 	g.mu.Unlock()
-	p := newRawPeer(g, nc)
-	p.wait, p.decided = patience, true
-	p.open()
-	p.begin(0)
+	p := rawpeer.New(g, nc)
+	p.Timeout, p.AllowUnsettled = patience, true
+	p.Open()
+	p.Begin(0)
 	gone := make(chan struct{})
 	g.Cleanup(func() { close(gone) })
 	go func() {
@@ -322,11 +323,11 @@ func (g *guest) dial(id string) *rawPeer {
 // is wrong with what the receiver got.
 func (g *guest) play(ctx context.Context, h habit, from, to string) (outcomes map[string]int, wrong string) {
 	c, p := g.dial(to), g.dial(from)
-	in, out := make([]*rawLink, h.links), make([]*rawLink, h.links)
+	in, out := make([]*rawpeer.Link, h.links), make([]*rawpeer.Link, h.links)
 	for i := range in {
 		address := fmt.Sprint("crowd/", g.crowd.serial.Add(1))
-		in[i] = c.attachReceiver(0, &amqp.Attach{Source: &amqp.Source{Address: amqp.Some(address)}}, 1000)
-		out[i] = p.sender(address)
+		in[i] = c.AttachReceiver(0, &amqp.Attach{Source: &amqp.Source{Address: amqp.Some(address)}}, 1000)
+		out[i] = p.Sender(address)
 	}
 	begun, finished := make(chan struct{}), make(chan struct{})
 	begin := sync.OnceFunc(func() { close(begun) })
@@ -341,32 +342,32 @@ func (g *guest) play(ctx context.Context, h habit, from, to string) (outcomes ma
 		g.over = true
 		g.mu.Unlock()
 		begin()
-		c.nc.Close()
+		c.Conn.Close()
 		<-finished
 	}()
-	defer context.AfterFunc(ctx, func() { p.nc.Close() })()
+	defer context.AfterFunc(ctx, func() { p.Conn.Close() })()
 
 	room := h.messages
 	for _, l := range out {
 		credit := 0
 		for f := (*amqp.Flow)(nil); credit == 0; {
-			f, credit = l.latest(f)
+			f, credit = l.LatestFlow(f)
 		}
 		room = min(room, credit)
 	}
 	begin()
-	session := p.sessions[0]
-	written := session.nextOutgoing
+	session := p.Sessions[0]
+	written := session.NextOutgoing
 	pour := func(frame []byte) {
-		for int32(session.inLimit-written) <= 0 {
-			f, err := p.read(time.Now().Add(p.wait))
+		for int32(session.WindowEnd-written) <= 0 {
+			f, err := p.Read(time.Now().Add(p.Timeout))
 			if err != nil {
-				p.t.Fatalf("waiting for a larger window: %v", err)
+				p.T.Fatalf("waiting for a larger window: %v", err)
 			}
-			p.hold(f)
+			p.Hold(f)
 		}
 		written++
-		p.write(frame)
+		p.Write(frame)
 	}
 	var ids []uint32
 	for k := range room {
@@ -374,7 +375,7 @@ func (g *guest) play(ctx context.Context, h habit, from, to string) (outcomes ma
 		rest := make([][][]byte, h.links)
 		for i, l := range out {
 			body := bytes.Repeat([]byte{byte(i + 1)}, h.octets)
-			frames, id := l.parts(split((&amqp.Message{Body: body, BodyKind: amqp.BodyData}).Append(nil), 16_000), nil)
+			frames, id := l.EncodeParts(rawpeer.Split((&amqp.Message{Body: body, BodyKind: amqp.BodyData}).Append(nil), 16_000), nil)
 			ids = append(ids, id)
 			pour(frames[0])
 			rest[i] = frames[1:]
@@ -393,7 +394,7 @@ func (g *guest) play(ctx context.Context, h habit, from, to string) (outcomes ma
 		}
 	}
 	outcomes = map[string]int{}
-	for _, state := range p.outcomes(ids...) {
+	for _, state := range p.Outcomes(ids...) {
 		outcomes[state]++
 	}
 	return outcomes, ""
@@ -401,10 +402,10 @@ func (g *guest) play(ctx context.Context, h habit, from, to string) (outcomes ma
 
 // receive is the receiver's part. It ends with the connection, and returns what
 // was wrong with a message.
-func (g *guest) receive(h habit, p *rawPeer, in []*rawLink, begun <-chan struct{}) error {
+func (g *guest) receive(h habit, p *rawpeer.Peer, in []*rawpeer.Link, begun <-chan struct{}) error {
 	links := map[uint32]int{}
 	for i, l := range in {
-		links[l.attach.Handle] = i
+		links[l.Attach.Handle] = i
 	}
 	var (
 		bodies = make([][]byte, len(in)) // of what is under way
@@ -423,7 +424,7 @@ func (g *guest) receive(h habit, p *rawPeer, in []*rawLink, begun <-chan struct{
 					time.Sleep(hold)
 				}
 			}
-			deadline = time.Now().Add(p.wait)
+			deadline = time.Now().Add(p.Timeout)
 			if h.late {
 				deadline = until
 			}
@@ -431,25 +432,25 @@ func (g *guest) receive(h habit, p *rawPeer, in []*rawLink, begun <-chan struct{
 		}
 		if !until.IsZero() && time.Now().After(until) {
 			if h.leaves {
-				p.nc.Close()
+				p.Conn.Close()
 				return nil
 			}
 			rand.Shuffle(len(kept), func(i, j int) { kept[i], kept[j] = kept[j], kept[i] })
 			for _, id := range kept {
-				in[0].dispose(id, id, true, amqp.StateAccepted)
+				in[0].Dispose(id, id, true, amqp.StateAccepted)
 			}
 			kept, h.late = nil, false
-			deadline = time.Now().Add(p.wait)
+			deadline = time.Now().Add(p.Timeout)
 		}
-		f, err := p.read(deadline)
-		if isTimeout(err) {
+		f, err := p.Read(deadline)
+		if rawpeer.IsTimeout(err) {
 			continue
 		}
 		if err != nil {
 			g.stop(fmt.Sprintf("the receiver's connection ended: %v", err))
 			return nil
 		}
-		switch b := f.body.(type) {
+		switch b := f.Body.(type) {
 		case *amqp.Close:
 			g.stop(fmt.Sprintf("the receiver's connection was closed: %v", b.Error))
 			return nil
@@ -461,7 +462,7 @@ func (g *guest) receive(h habit, p *rawPeer, in []*rawLink, begun <-chan struct{
 			if b.DeliveryID.Set {
 				ids[i] = b.DeliveryID.V
 			}
-			bodies[i] = append(bodies[i], f.payload...)
+			bodies[i] = append(bodies[i], f.Payload...)
 			if b.Aborted {
 				bodies[i] = nil
 			}
@@ -479,7 +480,7 @@ func (g *guest) receive(h habit, p *rawPeer, in []*rawLink, begun <-chan struct{
 			if h.late {
 				kept = append(kept, ids[i])
 			} else {
-				in[i].dispose(ids[i], ids[i], true, amqp.StateAccepted)
+				in[i].Dispose(ids[i], ids[i], true, amqp.StateAccepted)
 			}
 		}
 	}

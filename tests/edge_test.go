@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"qdrouter/tests/internal/rawpeer"
 	"qdrouter/tests/internal/rig"
 )
 
@@ -25,13 +26,13 @@ func TestLinkRoutesAcrossUplinks(t *testing.T) {
 		for _, id := range n.ids {
 			n.waitRoute(id, "Csite", "Dsite", "Ccore", "Dcore")
 		}
-		var across []*rawLink // by way of E's connection
+		var across []*rawpeer.Link // by way of E's connection
 		for _, client := range []string{"A", "B", "E", "F"} {
 			p := n.raw(t, n.url(client))
 			for _, address := range []string{"site.q", "core.q"} {
-				l := p.sender(address)
-				l.awaitCredit(100)
-				l.send(rawMessage(client), true)
+				l := p.Sender(address)
+				l.AwaitCredit(100)
+				l.Send(rawpeer.Message(client), true)
 				if (client == "E") != (address == "site.q") {
 					across = append(across, l)
 				}
@@ -42,7 +43,7 @@ func TestLinkRoutesAcrossUplinks(t *testing.T) {
 		until(t, "there is another connection to take over", func() bool { return n.uplinks("E") == 2 })
 		n.relays["E>"+interior].cut()
 		for _, l := range across {
-			if d := l.detached(); d.Error == nil || d.Error.Condition != "qd:routed-link-lost" {
+			if d := l.TakeDetach(); d.Error == nil || d.Error.Condition != "qd:routed-link-lost" {
 				t.Errorf("detached with %+v", d)
 			}
 		}

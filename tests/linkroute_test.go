@@ -13,6 +13,7 @@ import (
 	goamqp "github.com/Azure/go-amqp"
 
 	"qdrouter/amqp"
+	"qdrouter/tests/internal/rawpeer"
 	"qdrouter/tests/internal/rig"
 )
 
@@ -29,7 +30,7 @@ func routeNetwork(t testing.TB) (*network, *ownBroker) {
 }
 
 // scriptedRouteNetwork is routeNetwork with the test in the place of the broker.
-func scriptedRouteNetwork(t *testing.T) (*network, *rawPeer) {
+func scriptedRouteNetwork(t *testing.T) (*network, *rawpeer.Peer) {
 	t.Helper()
 	n := newNetwork(t, "A-B", netOptions{only: map[string]string{"B": listenerOf("broker", "route-container") + linkRouteSections(brokerRoutes...)}})
 	b := n.raw(t, n.nodes["B"].addr("broker").String())
@@ -94,28 +95,28 @@ func TestTerminiOfRoutedLinks(t *testing.T) {
 	for _, role := range []amqp.Role{amqp.RoleSender, amqp.RoleReceiver} {
 		a := &amqp.Attach{Name: fmt.Sprint("full ", role), Role: role, Source: source, Target: target, Properties: encoded(amqp.Map{{Key: amqp.Symbol("p"), Value: true}})}
 		finish := halfAttach(p, a)
-		far, came := b.answerAttach(0, func(reply *amqp.Attach) { reply.Source, reply.Target = theirs, theirTarget })
+		far, came := answerAttach(b, 0, func(reply *amqp.Attach) { reply.Source, reply.Target = theirs, theirTarget })
 		l := finish()
-		if far.name != a.Name+"@raw" {
-			t.Errorf("%v: the link is named %q", role, far.name)
+		if far.Name != a.Name+"@raw" {
+			t.Errorf("%v: the link is named %q", role, far.Name)
 		}
-		if want := target.Append(source.Append(nil)); !bytes.Contains(came, want) || !bytes.Equal(far.attach.Properties, a.Properties) {
+		if want := target.Append(source.Append(nil)); !bytes.Contains(came, want) || !bytes.Equal(far.Attach.Properties, a.Properties) {
 			t.Errorf("%v: the attach is\n%x, want the termini\n%x and the properties %x", role, came, want, a.Properties)
 		}
-		if got, want := l.attach.Source.Append(nil), theirs.Append(nil); role == amqp.RoleReceiver && !bytes.Equal(got, want) {
+		if got, want := l.Attach.Source.Append(nil), theirs.Append(nil); role == amqp.RoleReceiver && !bytes.Equal(got, want) {
 			t.Errorf("%v: the client was answered with source\n%x, want\n%x", role, got, want)
 		}
-		if got, want := l.attach.Target.Append(nil), theirTarget.Append(nil); role == amqp.RoleSender && !bytes.Equal(got, want) {
+		if got, want := l.Attach.Target.Append(nil), theirTarget.Append(nil); role == amqp.RoleSender && !bytes.Equal(got, want) {
 			t.Errorf("%v: the client was answered with target\n%x, want\n%x", role, got, want)
 		}
 	}
 	coordinator := &amqp.Coordinator{Capabilities: encoded([]amqp.Symbol{"amqp:local-transactions", "amqp:multi-txns-per-ssn"})}
 	finish := halfAttach(p, &amqp.Attach{Name: "c", Role: amqp.RoleSender, Source: &amqp.Source{}, Coordinator: coordinator})
-	if _, came := b.answerAttach(0, nil); !bytes.Contains(came, coordinator.Append(nil)) {
+	if _, came := answerAttach(b, 0, nil); !bytes.Contains(came, coordinator.Append(nil)) {
 		t.Errorf("the attach is\n%x, want the coordinator\n%x", came, coordinator.Append(nil))
 	}
 	finish()
-	p.close()
+	p.Close()
 }
 
 // FC U08 d and e: a refused attach by a link route, on A and on B.
@@ -124,36 +125,36 @@ func TestU08OfLinkRoutes(t *testing.T) {
 	fault := &amqp.Error{Condition: "broker:no", Description: "not today", Info: encoded(amqp.Map{{Key: amqp.Symbol("k"), Value: "v"}})}
 	n, b := scriptedRouteNetwork(t)
 	p := n.raw(t, n.url("B"))
-	refused := func(name string, role amqp.Role) *rawLink {
+	refused := func(name string, role amqp.Role) *rawpeer.Link {
 		finish := halfAttach(p, attachTo("lr.x", name, role))
-		far, _ := b.answerAttach(0, func(reply *amqp.Attach) {
+		far, _ := answerAttach(b, 0, func(reply *amqp.Attach) {
 			if role == amqp.RoleSender {
 				reply.Target = nil
 			} else {
 				reply.Source = nil
 			}
 		})
-		b.send(far.channel, &amqp.Detach{Handle: far.handle, Closed: true, Error: fault})
+		b.Send(far.Channel, &amqp.Detach{Handle: far.Handle, Closed: true, Error: fault})
 		return finish()
 	}
-	check := func(what string, l *rawLink, want *amqp.Error) {
+	check := func(what string, l *rawpeer.Link, want *amqp.Error) {
 		t.Helper()
-		if l.role == amqp.RoleReceiver && (l.attach.Source != nil || l.attach.Target == nil) || l.role == amqp.RoleSender && (l.attach.Target != nil || l.attach.Source == nil) {
-			t.Errorf("%s: the attach has %+v and %+v", what, l.attach.Source, l.attach.Target)
+		if l.Role == amqp.RoleReceiver && (l.Attach.Source != nil || l.Attach.Target == nil) || l.Role == amqp.RoleSender && (l.Attach.Target != nil || l.Attach.Source == nil) {
+			t.Errorf("%s: the attach has %+v and %+v", what, l.Attach.Source, l.Attach.Target)
 		}
-		d := l.detached()
+		d := l.TakeDetach()
 		if !d.Closed || d.Error == nil || d.Error.Condition != want.Condition || d.Error.Description != want.Description || !bytes.Equal(d.Error.Info, want.Info) {
 			t.Errorf("%s: detached with %+v, want %+v", what, d.Error, want)
 		}
 		finish := halfAttach(p, attachTo("lr.good", "after "+what, amqp.RoleReceiver))
-		b.answerAttach(0, nil)
-		if finish().attach.Source == nil {
+		answerAttach(b, 0, nil)
+		if finish().Attach.Source == nil {
 			t.Errorf("%s: the next link is refused too", what)
 		}
 	}
 	noRoute := &amqp.Error{Condition: "qd:no-route-to-dest", Description: "No route to the destination node"}
-	check("d, receiver", p.receiver("dead.x", 0), noRoute)
-	check("d, sender", p.sender("dead.x"), noRoute)
+	check("d, receiver", p.Receiver("dead.x", 0), noRoute)
+	check("d, sender", p.Sender("dead.x"), noRoute)
 	for _, id := range []string{"B", "A"} {
 		p = n.raw(t, n.url(id))
 		check("e, receiver at "+id, refused("refused 1"+id, amqp.RoleReceiver), fault)
@@ -171,13 +172,13 @@ func TestAttachedWhileTheBrokerWasAway(t *testing.T) {
 		return !slices.ContainsFunc(n.query("A", "router.address", "key"), func(a map[string]any) bool { return a["key"] == "Clr" })
 	})
 	p := n.raw(t, n.url("A"))
-	l := p.sender("lr.x")
+	l := p.Sender("lr.x")
 	b.listen()
-	d := p.take("a detach", func(f rawFrame) bool { d, ok := f.body.(*amqp.Detach); return ok && d.Handle == l.attach.Handle }).body.(*amqp.Detach)
+	d := p.Take("a detach", func(f rawpeer.Frame) bool { d, ok := f.Body.(*amqp.Detach); return ok && d.Handle == l.Attach.Handle }).Body.(*amqp.Detach)
 	if !d.Closed || d.Error == nil || d.Error.Condition != amqp.ErrCondDetachForced {
 		t.Errorf("told %+v, %v", d, d.Error)
 	}
-	p.sender("lr.x").awaitCredit(100)
+	p.Sender("lr.x").AwaitCredit(100)
 }
 
 // RT L9, G: a selector is the broker's affair, and works through two hops.
@@ -190,15 +191,15 @@ func TestSelectorThroughLinkRoute(t *testing.T) {
 	}
 	p := n.raw(t, n.url("A"))
 	filter := encoded(amqp.Map{{Key: amqp.Symbol("selector"), Value: amqp.Described{Descriptor: amqp.Symbol("apache.org:selector-filter:string"), Value: "colour = 'blue'"}}})
-	l := p.attachReceiver(0, &amqp.Attach{Source: &amqp.Source{Address: amqp.Some("lr.q"), Filter: filter}}, 10)
-	if got := l.bodies(3); !slices.Equal(got, []string{"1", "3", "5"}) {
+	l := p.AttachReceiver(0, &amqp.Attach{Source: &amqp.Source{Address: amqp.Some("lr.q"), Filter: filter}}, 10)
+	if got := l.ReceiveBodies(3); !slices.Equal(got, []string{"1", "3", "5"}) {
 		t.Errorf("received %q", got)
 	}
-	if !bytes.Equal(l.attach.Source.Filter, filter) {
-		t.Errorf("the filter in force is %x", l.attach.Source.Filter)
+	if !bytes.Equal(l.Attach.Source.Filter, filter) {
+		t.Errorf("the filter in force is %x", l.Attach.Source.Filter)
 	}
-	p.barrier()
-	if k := l.waiting(); k != 0 {
+	p.Barrier()
+	if k := l.PendingTransfers(); k != 0 {
 		t.Errorf("%d more messages came", k)
 	}
 }
@@ -209,7 +210,7 @@ func TestTransactionsThroughLinkRoutes(t *testing.T) {
 	t.Parallel()
 	n, b := routeNetwork(t)
 	p := n.raw(t, n.url("A"))
-	control := p.attachLink(0, &amqp.Attach{Name: "control", Role: amqp.RoleSender, Source: &amqp.Source{}, InitialDeliveryCount: amqp.Some(uint32(0)),
+	control := p.AttachLink(0, &amqp.Attach{Name: "control", Role: amqp.RoleSender, Source: &amqp.Source{}, InitialDeliveryCount: amqp.Some(uint32(0)),
 		Coordinator: &amqp.Coordinator{Capabilities: encoded([]amqp.Symbol{"amqp:local-transactions"})}})
 	described := func(code uint64, fields ...any) any {
 		return amqp.Described{Descriptor: code, Value: amqp.List(fields)}
@@ -217,12 +218,12 @@ func TestTransactionsThroughLinkRoutes(t *testing.T) {
 	command := func(v any, ahead ...byte) amqp.Raw { // ahead are frames that go with it, before it
 		t.Helper()
 		m := amqp.Message{Body: v, BodyKind: amqp.BodyValue}
-		frame, id := control.encode(m.Append(nil), false)
-		p.write(append(ahead, frame...))
-		d := p.take("the outcome", func(f rawFrame) bool {
-			d, ok := f.body.(*amqp.Disposition)
+		frame, id := control.EncodeDelivery(m.Append(nil), false)
+		p.Write(append(ahead, frame...))
+		d := p.Take("the outcome", func(f rawpeer.Frame) bool {
+			d, ok := f.Body.(*amqp.Disposition)
 			return ok && d.Role == amqp.RoleReceiver && d.First == id
-		}).body.(*amqp.Disposition)
+		}).Body.(*amqp.Disposition)
 		return d.State
 	}
 	declare := func() []byte {
@@ -231,28 +232,28 @@ func TestTransactionsThroughLinkRoutes(t *testing.T) {
 		v, _ := state.Value()
 		d, ok := v.(amqp.Described)
 		if code, _ := amqp.StateCode(state); code != amqp.CodeDeclared || !ok {
-			t.Fatalf("declare: %s", stateText(state))
+			t.Fatalf("declare: %s", rawpeer.StateText(state))
 		}
 		return d.Value.(amqp.List)[0].([]byte)
 	}
-	control.awaitCredit(100)
-	s := p.sender("lr.q")
-	s.awaitCredit(100)
+	control.AwaitCredit(100)
+	s := p.Sender("lr.q")
+	s.AwaitCredit(100)
 	for _, commit := range []bool{false, true} {
 		txn := declare()
 		var ids []uint32
 		for i := range 3 {
-			tr := s.start()
+			tr := s.NextDelivery()
 			tr.State = encoded(described(amqp.CodeTransactionalState, txn))
 			ids = append(ids, tr.DeliveryID.V)
-			p.write(s.frame(tr, rawMessage(fmt.Sprint(i))))
+			p.Write(s.EncodeTransfer(tr, rawpeer.Message(fmt.Sprint(i))))
 		}
-		p.outcomes(ids...)
+		p.Outcomes(ids...)
 		if d := b.depth("lr.q"); d != 0 {
 			t.Errorf("%d messages are there before the discharge", d)
 		}
-		if state := command(described(amqp.CodeDischarge, txn, !commit)); stateText(state) != "accepted" {
-			t.Errorf("discharge: %s", stateText(state))
+		if state := command(described(amqp.CodeDischarge, txn, !commit)); rawpeer.StateText(state) != "accepted" {
+			t.Errorf("discharge: %s", rawpeer.StateText(state))
 		}
 		want := 0
 		if commit {
@@ -260,24 +261,24 @@ func TestTransactionsThroughLinkRoutes(t *testing.T) {
 		}
 		until(t, "the depth after the discharge", func() bool { return b.depth("lr.q") == want })
 	}
-	r := p.receiver("lr.q", 3)
+	r := p.Receiver("lr.q", 3)
 	for _, commit := range []bool{false, true} {
 		txn := declare()
 		var answers []byte
 		for range 3 {
 			state := described(amqp.CodeTransactionalState, txn, amqp.Described{Descriptor: uint64(amqp.CodeAccepted), Value: amqp.List{}})
-			answers = amqp.AppendFrame(answers, 0, r.channel, &amqp.Disposition{Role: amqp.RoleReceiver, First: r.receive().id(), Settled: true, State: encoded(state)})
+			answers = amqp.AppendFrame(answers, 0, r.Channel, &amqp.Disposition{Role: amqp.RoleReceiver, First: r.Receive().ID(), Settled: true, State: encoded(state)})
 		}
-		if state := command(described(amqp.CodeDischarge, txn, !commit), answers...); stateText(state) != "accepted" {
-			t.Errorf("discharge: %s", stateText(state))
+		if state := command(described(amqp.CodeDischarge, txn, !commit), answers...); rawpeer.StateText(state) != "accepted" {
+			t.Errorf("discharge: %s", rawpeer.StateText(state))
 		}
 		until(t, "what is left after the discharge", func() bool { return b.depth("lr.q") == map[bool]int{false: 3, true: 0}[commit] })
-		r.flow(3) // what was rolled back comes again
+		r.Flow(3) // what was rolled back comes again
 	}
 	if n := b.Info().Transactions; n != 0 {
 		t.Errorf("%d transactions are left", n)
 	}
-	p.close()
+	p.Close()
 }
 
 // RT L29: what Proton acknowledges in a transaction is at the broker before the transaction is
@@ -305,20 +306,20 @@ func TestTransactionsOfProton(t *testing.T) {
 
 // service makes a link route of its own connection (RT L23) and returns how the next link that is
 // routed to it is taken.
-func service(t *testing.T, p *rawPeer, pattern string, directions ...string) func() *rawLink {
+func service(t *testing.T, p *rawpeer.Peer, pattern string, directions ...string) func() *rawpeer.Link {
 	t.Helper()
-	p.begin(1)
-	replies := p.attachReceiver(1, &amqp.Attach{Source: &amqp.Source{Dynamic: true}}, 10)
-	requests := p.attachSender(1, &amqp.Attach{Target: &amqp.Target{Address: amqp.Some("$management")}})
+	p.Begin(1)
+	replies := p.AttachReceiver(1, &amqp.Attach{Source: &amqp.Source{Dynamic: true}}, 10)
+	requests := p.AttachSender(1, &amqp.Attach{Target: &amqp.Target{Address: amqp.Some("$management")}})
 	for _, d := range directions {
 		m := amqp.Message{
-			Properties: &amqp.Properties{ReplyTo: amqp.Some(replies.attach.Source.Address.V), CorrelationID: uint64(1)},
+			Properties: &amqp.Properties{ReplyTo: amqp.Some(replies.Attach.Source.Address.V), CorrelationID: uint64(1)},
 			ApplicationProperties: amqp.Map{{Key: "operation", Value: "CREATE"},
 				{Key: "type", Value: "org.apache.qpid.dispatch.router.connection.linkRoute"}, {Key: "name", Value: "mine " + d}},
 			Body: amqp.Map{{Key: "pattern", Value: pattern}, {Key: "direction", Value: d}}, BodyKind: amqp.BodyValue,
 		}
-		requests.send(m.Append(nil), true)
-		reply, err := amqp.DecodeMessage(replies.receive().payload)
+		requests.Send(m.Append(nil), true)
+		reply, err := amqp.DecodeMessage(replies.Receive().Payload)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -326,42 +327,42 @@ func service(t *testing.T, p *rawPeer, pattern string, directions ...string) fun
 			t.Fatalf("CREATE: %v", reply.ApplicationProperties)
 		}
 	}
-	return func() *rawLink {
+	return func() *rawpeer.Link {
 		t.Helper()
-		l, _ := p.answerAttach(0, nil)
+		l, _ := answerAttach(p, 0, nil)
 		return l
 	}
 }
 
 // answerAttach answers the next attach of the router with the same termini, or as change says, and before it the begins. The
 // transfer ids of these sessions and the delivery-count of the link start at first. It returns the attach as it came too.
-func (p *rawPeer) answerAttach(first uint32, change func(reply *amqp.Attach)) (*rawLink, []byte) {
-	p.t.Helper()
+func answerAttach(p *rawpeer.Peer, first uint32, change func(reply *amqp.Attach)) (*rawpeer.Link, []byte) {
+	p.T.Helper()
 	for {
-		f := p.take("the router's begin or attach", func(f rawFrame) bool {
-			_, begins := f.body.(*amqp.Begin)
-			_, attaches := f.body.(*amqp.Attach)
+		f := p.Take("the router's begin or attach", func(f rawpeer.Frame) bool {
+			_, begins := f.Body.(*amqp.Begin)
+			_, attaches := f.Body.(*amqp.Attach)
 			return begins || attaches
 		})
-		if b, ok := f.body.(*amqp.Begin); ok { // both ends number their channels from 0 on, so that the same one is free here
-			p.sessions[f.channel] = &rawSession{window: 1 << 30, nextIncoming: b.NextOutgoingID, nextOutgoing: first, nextDelivery: first,
-				inLimit: first + b.IncomingWindow, links: map[uint32]*rawLink{}}
-			p.send(f.channel, &amqp.Begin{RemoteChannel: amqp.Some(f.channel), NextOutgoingID: first, IncomingWindow: 1 << 30, OutgoingWindow: 1 << 30})
+		if b, ok := f.Body.(*amqp.Begin); ok { // both ends number their channels from 0 on, so that the same one is free here
+			p.Sessions[f.Channel] = &rawpeer.Session{Window: 1 << 30, NextIncoming: b.NextOutgoingID, NextOutgoing: first, NextDelivery: first,
+				WindowEnd: first + b.IncomingWindow, Links: map[uint32]*rawpeer.Link{}}
+			p.Send(f.Channel, &amqp.Begin{RemoteChannel: amqp.Some(f.Channel), NextOutgoingID: first, IncomingWindow: 1 << 30, OutgoingWindow: 1 << 30})
 			continue
 		}
-		a, s := f.body.(*amqp.Attach), p.sessions[f.channel]
-		l := &rawLink{p: p, channel: f.channel, session: s, handle: s.handles, role: !a.Role, name: a.Name, attach: a, count: a.InitialDeliveryCount.V}
-		s.handles++
-		s.links[a.Handle] = l
-		reply := &amqp.Attach{Name: a.Name, Handle: l.handle, Role: l.role, Source: a.Source, Target: a.Target, Coordinator: a.Coordinator}
-		if l.role == amqp.RoleSender {
-			reply.InitialDeliveryCount, l.count = amqp.Some(first), first
+		a, s := f.Body.(*amqp.Attach), p.Sessions[f.Channel]
+		l := &rawpeer.Link{Peer: p, Channel: f.Channel, Session: s, Handle: s.NextHandle, Role: !a.Role, Name: a.Name, Attach: a, Count: a.InitialDeliveryCount.V}
+		s.NextHandle++
+		s.Links[a.Handle] = l
+		reply := &amqp.Attach{Name: a.Name, Handle: l.Handle, Role: l.Role, Source: a.Source, Target: a.Target, Coordinator: a.Coordinator}
+		if l.Role == amqp.RoleSender {
+			reply.InitialDeliveryCount, l.Count = amqp.Some(first), first
 		}
 		if change != nil {
 			change(reply)
 		}
-		p.send(f.channel, reply)
-		return l, f.octets
+		p.Send(f.Channel, reply)
+		return l, f.Encoded
 	}
 }
 
@@ -374,31 +375,31 @@ func attachTo(address, name string, role amqp.Role) *amqp.Attach {
 }
 
 // halfAttach sends an attach whose answer waits for the far end; finish takes it.
-func halfAttach(p *rawPeer, a *amqp.Attach) (finish func() *rawLink) {
-	s := p.sessions[0]
-	a.Handle = s.handles
-	s.handles++
+func halfAttach(p *rawpeer.Peer, a *amqp.Attach) (finish func() *rawpeer.Link) {
+	s := p.Sessions[0]
+	a.Handle = s.NextHandle
+	s.NextHandle++
 	if a.Role == amqp.RoleSender {
 		a.InitialDeliveryCount = amqp.Some(uint32(0))
 	}
-	p.send(0, a)
-	return func() *rawLink {
-		p.t.Helper()
-		l := &rawLink{p: p, session: s, handle: a.Handle, role: a.Role, name: a.Name}
-		l.attach = p.take("attach", func(f rawFrame) bool {
-			b, ok := f.body.(*amqp.Attach)
+	p.Send(0, a)
+	return func() *rawpeer.Link {
+		p.T.Helper()
+		l := &rawpeer.Link{Peer: p, Session: s, Handle: a.Handle, Role: a.Role, Name: a.Name}
+		l.Attach = p.Take("attach", func(f rawpeer.Frame) bool {
+			b, ok := f.Body.(*amqp.Attach)
 			return ok && b.Name == a.Name
-		}).body.(*amqp.Attach)
+		}).Body.(*amqp.Attach)
 		if a.Role == amqp.RoleReceiver {
-			l.count = l.attach.InitialDeliveryCount.V
+			l.Count = l.Attach.InitialDeliveryCount.V
 		}
-		s.links[l.attach.Handle] = l
+		s.Links[l.Attach.Handle] = l
 		return l
 	}
 }
 
 // serviceNetwork is two routers, a service connected to B and a client to A.
-func serviceNetwork(t *testing.T) (client *rawPeer, next func() *rawLink) {
+func serviceNetwork(t *testing.T) (client *rawpeer.Peer, next func() *rawpeer.Link) {
 	t.Helper()
 	n := newNetwork(t, "A-B", netOptions{})
 	svc := n.raw(t, n.url("B"))
@@ -420,8 +421,8 @@ func TestU18OfLinkRoutes(t *testing.T) {
 	finish := halfAttach(client, &amqp.Attach{Name: "u18", Role: amqp.RoleSender, Source: &amqp.Source{}, Target: &amqp.Target{Address: amqp.Some("svc/u18")}})
 	far := next()
 	near := finish()
-	far.flow(100)
-	near.awaitCredit(100)
+	far.Flow(100)
+	near.AwaitCredit(100)
 	for _, tt := range []struct {
 		name   string
 		states []amqp.Raw // the last one settles
@@ -434,15 +435,15 @@ func TestU18OfLinkRoutes(t *testing.T) {
 		{"declared", []amqp.Raw{described(amqp.CodeDeclared, []byte("txn-2"))}},
 		{"the same state with other data", []amqp.Raw{described(999, []byte("a")), described(999, []byte("b")), described(999, []byte("c"))}},
 	} {
-		id := near.send(rawMessage(tt.name), false)
-		d := far.receive()
-		if d.body() != tt.name || string(d.DeliveryTag) != fmt.Sprintf("t%d", id) {
-			t.Errorf("%s arrived as %q, tag %q", tt.name, d.body(), d.DeliveryTag)
+		id := near.Send(rawpeer.Message(tt.name), false)
+		d := far.Receive()
+		if d.Body() != tt.name || string(d.DeliveryTag) != fmt.Sprintf("t%d", id) {
+			t.Errorf("%s arrived as %q, tag %q", tt.name, d.Body(), d.DeliveryTag)
 		}
 		for i, state := range tt.states {
 			settled := i == len(tt.states)-1
-			far.dispose(d.id(), d.id(), settled, state)
-			got := client.disposition(tt.name)
+			far.Dispose(d.ID(), d.ID(), settled, state)
+			got := client.TakeDisposition(tt.name)
 			if got.First != id || got.Settled != settled || !bytes.Equal(got.State, state) {
 				t.Errorf("%s: delivery %d, settled %v, state\n%x, want\n%x", tt.name, got.First, got.Settled, got.State, state)
 			}
@@ -457,9 +458,9 @@ func TestU12OfLinkRoutes(t *testing.T) {
 	finish := halfAttach(client, &amqp.Attach{Name: "u12", Role: amqp.RoleSender, Source: &amqp.Source{}, Target: &amqp.Target{Address: amqp.Some("svc/u12")}})
 	far := next()
 	near := finish()
-	far.flow(50)
-	near.awaitCredit(50)
-	half := append(rawMessage(""), data(20000)...)
+	far.Flow(50)
+	near.AwaitCredit(50)
+	half := append(rawpeer.Message(""), rawpeer.DataMessage(20000)...)
 	rounds, settle := 3000, 1000
 	if testing.Short() {
 		rounds, settle = 300, 100
@@ -470,18 +471,18 @@ func TestU12OfLinkRoutes(t *testing.T) {
 			runtime.GC()
 			runtime.ReadMemStats(&before)
 		}
-		pieces := split(half, 10000)
-		frames, _ := near.parts(append(pieces, nil), func(i int, tr *amqp.Transfer) {
+		pieces := rawpeer.Split(half, 10000)
+		frames, _ := near.EncodeParts(append(pieces, nil), func(i int, tr *amqp.Transfer) {
 			tr.More = i < len(pieces)
 			tr.Aborted = i == len(pieces)
 		})
-		client.write(slices.Concat(frames...))
-		if d := far.receive(); !d.aborted {
-			t.Fatalf("delivery %d came whole, %d octets", i, len(d.payload))
+		client.Write(slices.Concat(frames...))
+		if d := far.Receive(); !d.WasAborted {
+			t.Fatalf("delivery %d came whole, %d octets", i, len(d.Payload))
 		}
 		if i%40 == 39 {
-			far.flow(50)
-			near.awaitCredit(50)
+			far.Flow(50)
+			near.AwaitCredit(50)
 		}
 	}
 	runtime.GC()
@@ -489,13 +490,13 @@ func TestU12OfLinkRoutes(t *testing.T) {
 	if before.HeapAlloc*11/10+1<<20 < after.HeapAlloc {
 		t.Errorf("the heap grew from %d to %d octets", before.HeapAlloc, after.HeapAlloc)
 	}
-	id := near.send(rawMessage("good"), false)
-	d := far.receive()
-	if d.body() != "good" {
-		t.Errorf("received %q", d.body())
+	id := near.Send(rawpeer.Message("good"), false)
+	d := far.Receive()
+	if d.Body() != "good" {
+		t.Errorf("received %q", d.Body())
 	}
-	far.settle(d, amqp.StateAccepted)
-	if got := client.outcomes(id); got[id] != "accepted" {
+	far.Settle(d, amqp.StateAccepted)
+	if got := client.Outcomes(id); got[id] != "accepted" {
 		t.Errorf("outcome %q", got[id])
 	}
 }
@@ -516,63 +517,63 @@ func TestU06StrictBroker(t *testing.T) {
 		autoLinkSection("out", 0, "broker", "lr.q") + autoLinkSection("in", 1, "broker", "lr.q")
 	n := newNetwork(t, "A-B", netOptions{conf: "address {\n    prefix: q\n    waypoint: yes\n}\n", only: map[string]string{"B": conf}})
 	b := acceptStrictly(t, listener)
-	b.check = func(f *rawFrame) {
-		if flow, ok := f.body.(*amqp.Flow); ok && flow.NextIncomingID.Set {
-			if s := b.sessions[f.channel]; s == nil || flow.NextIncomingID.V-first > s.nextOutgoing-first {
+	b.OnFrame = func(f *rawpeer.Frame) {
+		if flow, ok := f.Body.(*amqp.Flow); ok && flow.NextIncomingID.Set {
+			if s := b.Sessions[f.Channel]; s == nil || flow.NextIncomingID.V-first > s.NextOutgoing-first {
 				t.Errorf("%v tells of a transfer that was never sent", f)
 			}
 		}
 	}
-	auto := map[amqp.Role]*rawLink{}
+	auto := map[amqp.Role]*rawpeer.Link{}
 	for range 2 {
-		l, _ := b.answerAttach(first, nil)
-		auto[l.role] = l
+		l, _ := answerAttach(b, first, nil)
+		auto[l.Role] = l
 	}
 	n.waitRoute("A", "Clr", "Dlr")
 	n.autoLinks("B", "out 0 active", "in 1 active")
-	pass := func(from, to *rawLink) {
+	pass := func(from, to *rawpeer.Link) {
 		t.Helper()
-		to.flow(10)
-		from.p.take("credit", func(f rawFrame) bool { return from.isFlow(f) && from.creditOf(f.body.(*amqp.Flow)) >= 8 })
-		id := from.sendAll(numbered(8), false)
+		to.Flow(10)
+		from.Peer.Take("credit", func(f rawpeer.Frame) bool { return from.IsFlow(f) && from.CreditOf(f.Body.(*amqp.Flow)) >= 8 })
+		id := from.SendAll(rawpeer.Numbered(8), false)
 		for range 8 {
-			to.settle(to.receive(), amqp.StateAccepted)
+			to.Settle(to.Receive(), amqp.StateAccepted)
 		}
-		if got := from.p.outcomesFrom(id, 8); got["accepted"] != 8 {
-			t.Errorf("from %s to %s: outcomes %v", from.name, to.name, got)
+		if got := from.Peer.CountOutcomes(id, 8); got["accepted"] != 8 {
+			t.Errorf("from %s to %s: outcomes %v", from.Name, to.Name, got)
 		}
 	}
 	p := n.raw(t, n.url("A"))
-	routed := func(role amqp.Role) (near, far *rawLink) {
+	routed := func(role amqp.Role) (near, far *rawpeer.Link) {
 		finish := halfAttach(p, attachTo("lr.q", fmt.Sprint(role), role))
-		far, _ = b.answerAttach(first, nil)
+		far, _ = answerAttach(b, first, nil)
 		return finish(), far
 	}
 	pass(routed(amqp.RoleSender))
 	near, far := routed(amqp.RoleReceiver)
 	pass(far, near)
-	pass(p.sender("q"), auto[amqp.RoleReceiver])
-	pass(auto[amqp.RoleSender], p.receiver("q", 0))
+	pass(p.Sender("q"), auto[amqp.RoleReceiver])
+	pass(auto[amqp.RoleSender], p.Receiver("q", 0))
 }
 
 // acceptStrictly lets in a router that is the user "router", names no authorisation id, and no host but localhost.
-func acceptStrictly(t *testing.T, listener *net.TCPListener) *rawPeer {
+func acceptStrictly(t *testing.T, listener *net.TCPListener) *rawpeer.Peer {
 	t.Helper()
 	listener.SetDeadline(time.Now().Add(patience))
 	nc, err := listener.Accept()
 	if err != nil {
 		t.Fatal(err)
 	}
-	p := newRawPeer(t, nc)
-	p.wait, p.sasl = patience, true
-	p.header(amqp.HeaderSASL)
-	p.write(amqp.HeaderSASL[:], amqp.AppendFrame(nil, amqp.FrameSASL, 0, &amqp.SASLMechanisms{Mechanisms: []amqp.Symbol{"PLAIN"}}))
-	if init := expect[*amqp.SASLInit](p); string(init.InitialResponse.V) != "\x00router\x00secret" || init.Hostname.Or("localhost") != "localhost" {
+	p := rawpeer.New(t, nc)
+	p.Timeout, p.SASL = patience, true
+	p.ExpectHeader(amqp.HeaderSASL)
+	p.Write(amqp.HeaderSASL[:], amqp.AppendFrame(nil, amqp.FrameSASL, 0, &amqp.SASLMechanisms{Mechanisms: []amqp.Symbol{"PLAIN"}}))
+	if init := rawpeer.Expect[*amqp.SASLInit](p); string(init.InitialResponse.V) != "\x00router\x00secret" || init.Hostname.Or("localhost") != "localhost" {
 		t.Fatalf("the router says %q to %v", init.InitialResponse.V, init.Hostname)
 	}
-	p.write(amqp.AppendFrame(nil, amqp.FrameSASL, 0, &amqp.SASLOutcome{}))
-	p.sasl = false
-	if o := p.openWith(&amqp.Open{ContainerID: "broker"}); o.Hostname.Or("localhost") != "localhost" {
+	p.Write(amqp.AppendFrame(nil, amqp.FrameSASL, 0, &amqp.SASLOutcome{}))
+	p.SASL = false
+	if o := p.OpenWith(&amqp.Open{ContainerID: "broker"}); o.Hostname.Or("localhost") != "localhost" {
 		t.Fatalf("the router opens %v", o.Hostname)
 	}
 	return p
@@ -583,28 +584,28 @@ func acceptStrictly(t *testing.T, listener *net.TCPListener) *rawPeer {
 func TestStalledClientOfLinkRoute(t *testing.T) {
 	n, b := routeNetwork(t)
 	stalled, p := n.raw(t, n.url("A")), n.raw(t, n.url("A"))
-	r := p.receiver("lr.q", 1000)
-	stalled.receiver("lr.great", 1)
+	r := p.Receiver("lr.q", 1000)
+	stalled.Receiver("lr.great", 1)
 	put := b.sender("lr.q")
 	b.sender("lr.great")(goamqp.NewMessage(make([]byte, 96<<20)))
 	begun, since := 0, time.Now()
 	until(t, "the end of what the routers take of it", func() bool {
 		if k := int(b.sent.Load()); k != begun {
 			begun, since = k, time.Now()
-			stalled.write([]byte{0, 0, 0, 8, 2, 0, 0, 0}) // it writes, but does not read
-			p.write([]byte{0, 0, 0, 8, 2, 0, 0, 0})
+			stalled.Write([]byte{0, 0, 0, 8, 2, 0, 0, 0}) // it writes, but does not read
+			p.Write([]byte{0, 0, 0, 8, 2, 0, 0, 0})
 		}
 		return begun > 16<<20 && time.Since(since) > time.Second
 	})
 	for i := range 200 {
 		put(&goamqp.Message{Value: fmt.Sprint(i)})
-		d := r.receive()
-		if d.body() != fmt.Sprint(i) {
-			t.Fatalf("message %d is %q", i, d.body())
+		d := r.Receive()
+		if d.Body() != fmt.Sprint(i) {
+			t.Fatalf("message %d is %q", i, d.Body())
 		}
-		r.settle(d, amqp.StateAccepted)
+		r.Settle(d, amqp.StateAccepted)
 	}
-	stalled.nc.Close()
+	stalled.Conn.Close()
 	until(t, "the message is whole again", func() bool { q, _ := b.Queue("lr.great"); return q.Count == 1 && q.Acquired == 0 })
 }
 
@@ -614,16 +615,16 @@ func TestBrokerOfLinkRouteComesBack(t *testing.T) {
 	n, b := routeNetwork(t)
 	p := n.raw(t, n.url("A"))
 	for range 2 {
-		s := p.sender("lr.q")
-		s.awaitCredit(100)
+		s := p.Sender("lr.q")
+		s.AwaitCredit(100)
 		b.away()
 		// Otherwise A may still know the old route below, and lose it afterwards.
 		until(t, "the route is gone", func() bool { return !n.knowsRoutes("A", "Clr") })
 		b.listen()
-		if d := s.detached(); !d.Closed || d.Error == nil || d.Error.Condition != "qd:routed-link-lost" {
+		if d := s.TakeDetach(); !d.Closed || d.Error == nil || d.Error.Condition != "qd:routed-link-lost" {
 			t.Errorf("detached with %+v", d)
 		}
-		p.send(0, &amqp.Detach{Handle: s.handle, Closed: true})
+		p.Send(0, &amqp.Detach{Handle: s.Handle, Closed: true})
 		until(t, "the route is back", func() bool {
 			for _, a := range n.query("B", "router.config.linkRoute", "name", "operStatus") {
 				if a["name"] == "linkRoute/0" {

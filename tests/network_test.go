@@ -14,6 +14,7 @@ import (
 	goamqp "github.com/Azure/go-amqp"
 
 	"qdrouter/amqp"
+	"qdrouter/tests/internal/rawpeer"
 	"qdrouter/tests/internal/rig"
 )
 
@@ -28,16 +29,16 @@ func (n *network) gopher(t *testing.T, id string) *gopher {
 }
 
 // raw returns a scripted peer of a router's listener, with a session on channel 0.
-func (n *network) raw(t *testing.T, addr string) *rawPeer {
+func (n *network) raw(t *testing.T, addr string) *rawpeer.Peer {
 	t.Helper()
 	nc, err := net.Dial("tcp", strings.TrimPrefix(addr, "amqp://"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	p := newRawPeer(t, nc)
-	p.wait = patience
-	p.open()
-	p.begin(0)
+	p := rawpeer.New(t, nc)
+	p.Timeout = patience
+	p.Open()
+	p.Begin(0)
 	return p
 }
 
@@ -452,14 +453,14 @@ listener {
 	// RT E44, E47: credit follows consumers at other routers too.
 	t.Run("credit comes and goes", func(t *testing.T) {
 		p := n.raw(t, n.url("A"))
-		l := p.sender("remote/credit")
+		l := p.Sender("remote/credit")
 		n.waitAddress("A", "remote/credit", 0, 0)
 		c := n.consumer(t, "C", "remote/credit")
-		l.awaitCredit(250)
+		l.AwaitCredit(250)
 		c.close()
 		n.waitAddress("A", "remote/credit", 0, 0)
-		id := l.send(rawMessage("nobody"), false)
-		if got := p.outcomes(id)[id]; got != "released" {
+		id := l.Send(rawpeer.Message("nobody"), false)
+		if got := p.Outcomes(id)[id]; got != "released" {
 			t.Errorf("outcome without consumers %s, want released", got)
 		}
 	})
@@ -492,17 +493,17 @@ listener {
 	// RT F60, IR 1.8: a stream takes a link of its own at every hop.
 	t.Run("a stream holds up nobody", func(t *testing.T) {
 		out := n.raw(t, n.url("C"))
-		slow, fast := out.receiver("streams", 1), n.consumer(t, "C", "streams/small")
+		slow, fast := out.Receiver("streams", 1), n.consumer(t, "C", "streams/small")
 		n.waitAddress("A", "streams", 0, 1)
 		n.waitAddress("A", "streams/small", 0, 1)
 		in := n.raw(t, n.url("A"))
-		l := in.sender("streams")
-		l.awaitCredit(250)
-		frames, id := l.parts(split(rawMessage(strings.Repeat("s", 1<<20)), 16000), nil)
+		l := in.Sender("streams")
+		l.AwaitCredit(250)
+		frames, id := l.EncodeParts(rawpeer.Split(rawpeer.Message(strings.Repeat("s", 1<<20)), 16000), nil)
 		for _, f := range frames[:len(frames)/2] {
-			in.write(f)
+			in.Write(f)
 		}
-		slow.nextTransfer() // it has begun to arrive two routers away
+		slow.NextTransfer() // it has begun to arrive two routers away
 		p := n.producer(t, "A", "streams/small")
 		for i := range 50 {
 			receipt := p.send(text(fmt.Sprint(i)))
@@ -514,12 +515,12 @@ listener {
 			}
 		}
 		for _, f := range frames[len(frames)/2:] {
-			in.write(f)
+			in.Write(f)
 		}
-		for slow.nextTransfer().body.(*amqp.Transfer).More {
+		for slow.NextTransfer().Body.(*amqp.Transfer).More {
 		}
-		slow.dispose(0, 0, true, amqp.StateAccepted)
-		if got := in.outcomes(id)[id]; got != "accepted" {
+		slow.Dispose(0, 0, true, amqp.StateAccepted)
+		if got := in.Outcomes(id)[id]; got != "accepted" {
 			t.Errorf("outcome of the stream %s", got)
 		}
 		fast.close()
@@ -665,24 +666,24 @@ func TestNetworkConnectionLoss(t *testing.T) {
 
 	// B is made to stop giving credit, so that part of what A has stays with it.
 	n.relays["A-B"].stall()
-	var ps []*rawPeer
+	var ps []*rawpeer.Peer
 	var first []uint32
 	for range senders {
 		p := n.raw(t, n.url("A"))
-		l := p.sender("loss")
-		l.awaitCredit(count)
+		l := p.Sender("loss")
+		l.AwaitCredit(count)
 		var bodies [][]byte
 		for i := range count {
-			bodies = append(bodies, rawMessage(fmt.Sprint(i)))
+			bodies = append(bodies, rawpeer.Message(fmt.Sprint(i)))
 		}
-		first = append(first, l.sendAll(bodies, false))
-		p.barrier()
+		first = append(first, l.SendAll(bodies, false))
+		p.Barrier()
 		ps = append(ps, p)
 	}
 	n.relays["A-B"].sever()
 	sum := map[string]int{}
 	for i, p := range ps {
-		for name, k := range p.outcomesFrom(first[i], count) {
+		for name, k := range p.CountOutcomes(first[i], count) {
 			name, how, _ := strings.Cut(name, " ")
 			if name == "modified" && !strings.Contains(how, "failed=true") {
 				t.Errorf("%d modified %s, want delivery-failed", k, how)
@@ -828,13 +829,13 @@ func TestNetworkWrongRoles(t *testing.T) {
 	t.Run("a router's link on a client's connection", func(t *testing.T) {
 		for _, capability := range []amqp.Symbol{"qd.router", "qd.router-data"} {
 			p := n.raw(t, n.url("A"))
-			l := p.attachSender(0, &amqp.Attach{Target: &amqp.Target{Capabilities: amqp.Raw(amqp.AppendValue(nil, capability))}})
-			l.refused("qd:forbidden", "Connectivity to the node is forbidden")
+			l := p.AttachSender(0, &amqp.Attach{Target: &amqp.Target{Capabilities: amqp.Raw(amqp.AppendValue(nil, capability))}})
+			l.ExpectRefusal("qd:forbidden", "Connectivity to the node is forbidden")
 		}
 	})
 	t.Run("a client's link on a router's connection", func(t *testing.T) {
 		p := n.raw(t, n.nodes["A"].addrOf("routers"))
-		p.sender("x").refused("qd:connection-role", "Link attach forbidden on inter-router connection")
+		p.Sender("x").ExpectRefusal("qd:connection-role", "Link attach forbidden on inter-router connection")
 	})
 	t.Run("a router on a listener for clients", func(t *testing.T) {
 		host, port, err := net.SplitHostPort(strings.TrimPrefix(n.url("B"), "amqp://"))

@@ -16,6 +16,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/router"
+	"qdrouter/tests/internal/rawpeer"
 	"qdrouter/tests/internal/rig"
 )
 
@@ -204,7 +205,7 @@ func conversation(n int) []byte {
 	transfer(2, message[:20], false, true, false, true)
 	transfer(2, nil, false, false, true, false)
 	long := (&amqp.Message{Properties: &amqp.Properties{To: amqp.Some("abuse/q")}, Body: make([]byte, 150_000), BodyKind: amqp.BodyData}).Append(nil)
-	pieces := split(long, 16_000)
+	pieces := rawpeer.Split(long, 16_000)
 	for i, piece := range pieces {
 		transfer(2, piece, true, i < len(pieces)-1, false, i == 0)
 	}
@@ -229,12 +230,12 @@ func TestBadInputBegunWell(t *testing.T) {
 	r := startRouter(t, withStrip("no"))
 	before := r.counts()
 	p := r.dial(t)
-	p.write(conversation(1 << 10))
-	p.header(amqp.HeaderAMQP)
-	if c := take[*amqp.Close](p); c.Error != nil {
+	p.Write(conversation(1 << 10))
+	p.ExpectHeader(amqp.HeaderAMQP)
+	if c := rawpeer.Take[*amqp.Close](p); c.Error != nil {
 		t.Errorf("closed with %v", c.Error)
 	}
-	r.healthy(t, before)
+	r.checkHealthy(t, before)
 }
 
 // Thousands of connections that send rubbish leave memory, descriptors and
@@ -270,7 +271,7 @@ func TestBadInput(t *testing.T) {
 			})
 		}
 		peers.Wait()
-		r.holds(t, before.with(2, 2, 1)) // the bystander's
+		r.awaitCounts(t, before.plus(2, 2, 1)) // the bystander's
 	}
 	run(0, count/10)
 	early := hold(t)
@@ -282,7 +283,7 @@ func TestBadInput(t *testing.T) {
 	}, func() string { return fmt.Sprintf("holds %+v, early on %+v", late, early) })
 	t.Logf("held %+v early on and %+v at the end", early, late)
 	b.stop(t)
-	r.healthy(t, before)
+	r.checkHealthy(t, before)
 }
 
 // abuse sends octets on a connection of its own and leaves: in good order of
@@ -311,7 +312,7 @@ func (r *rawRouter) abuse(octets []byte, how int) error {
 		_ = nc.Close()
 	}
 	<-done
-	if how == 0 && err != nil && isTimeout(err) {
+	if how == 0 && err != nil && rawpeer.IsTimeout(err) {
 		return fmt.Errorf("the router did not end it: %w", err)
 	}
 	return nil

@@ -9,6 +9,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/router"
+	"qdrouter/tests/internal/rawpeer"
 )
 
 // everySource is a source with all its fields.
@@ -93,38 +94,38 @@ func TestE14AttachReply(t *testing.T) {
 	echoed := everySource("q")
 	echoed.DefaultOutcome = nil
 	t.Run("all fields, to a sender", func(t *testing.T) {
-		l := p.attachSender(0, fullAttach(everySource("q"), everyTarget("q")))
-		checkReply(t, l.attach, unsettledReply(echoed, everyTarget("q")))
+		l := p.AttachSender(0, fullAttach(everySource("q"), everyTarget("q")))
+		checkReply(t, l.Attach, unsettledReply(echoed, everyTarget("q")))
 	})
 	t.Run("all fields, to a receiver", func(t *testing.T) {
-		l := p.attachReceiver(0, fullAttach(everySource("q"), everyTarget("q")), 0)
-		checkReply(t, l.attach, reply(echoed, everyTarget("q")))
+		l := p.AttachReceiver(0, fullAttach(everySource("q"), everyTarget("q")), 0)
+		checkReply(t, l.Attach, reply(echoed, everyTarget("q")))
 	})
 	bareSource, bareTarget := &amqp.Source{ExpiryPolicy: "session-end"}, &amqp.Target{ExpiryPolicy: "session-end"}
 	t.Run("no fields, to a sender", func(t *testing.T) {
-		l := p.attachSender(0, &amqp.Attach{Source: &amqp.Source{}, Target: &amqp.Target{}})
-		checkReply(t, l.attach, reply(bareSource, bareTarget))
+		l := p.AttachSender(0, &amqp.Attach{Source: &amqp.Source{}, Target: &amqp.Target{}})
+		checkReply(t, l.Attach, reply(bareSource, bareTarget))
 	})
 	t.Run("no termini, to a sender", func(t *testing.T) {
-		a := &amqp.Attach{Name: "bare", Handle: p.sessions[0].handles, InitialDeliveryCount: amqp.Some(uint32(0))}
-		l := p.attachLink(0, a)
-		checkReply(t, l.attach, reply(nil, nil))
+		a := &amqp.Attach{Name: "bare", Handle: p.Sessions[0].NextHandle, InitialDeliveryCount: amqp.Some(uint32(0))}
+		l := p.AttachLink(0, a)
+		checkReply(t, l.Attach, reply(nil, nil))
 	})
 	t.Run("the address only, to a receiver", func(t *testing.T) {
-		l := p.receiver("q", 0)
-		checkReply(t, l.attach, reply(&amqp.Source{Address: amqp.Some("q"), ExpiryPolicy: "session-end"}, bareTarget))
+		l := p.Receiver("q", 0)
+		checkReply(t, l.Attach, reply(&amqp.Source{Address: amqp.Some("q"), ExpiryPolicy: "session-end"}, bareTarget))
 	})
 	t.Run("filters are not applied", func(t *testing.T) { // E14
-		in := p.attachReceiver(0, &amqp.Attach{Source: everySource("filtered")}, 10)
-		l := p.sender("filtered")
-		l.awaitCredit(250)
-		l.send(rawMessage("red"), true)
-		if got := in.receive().body(); got != "red" {
+		in := p.AttachReceiver(0, &amqp.Attach{Source: everySource("filtered")}, 10)
+		l := p.Sender("filtered")
+		l.AwaitCredit(250)
+		l.Send(rawpeer.Message("red"), true)
+		if got := in.Receive().Body(); got != "red" {
 			t.Errorf("received %q", got)
 		}
 	})
-	p.close()
-	r.healthy(t, before)
+	p.Close()
+	r.checkHealthy(t, before)
 }
 
 // RT E15: a link of the same name later is a new link.
@@ -132,27 +133,27 @@ func TestE15NoResumption(t *testing.T) {
 	r := startRouter(t)
 	before := r.counts()
 	p := r.session(t)
-	attach := func() *rawLink {
-		return p.attachReceiver(0, &amqp.Attach{Name: "durable", Source: &amqp.Source{Address: amqp.Some("q"), Durable: amqp.Some(uint32(2)), ExpiryPolicy: "never"}}, 10)
+	attach := func() *rawpeer.Link {
+		return p.AttachReceiver(0, &amqp.Attach{Name: "durable", Source: &amqp.Source{Address: amqp.Some("q"), Durable: amqp.Some(uint32(2)), ExpiryPolicy: "never"}}, 10)
 	}
 	in := attach()
-	l := p.sender("q")
-	l.awaitCredit(250)
-	id := l.send(rawMessage("x"), false)
-	in.receive()
-	in.detach(false)
-	if got := p.outcomes(id)[id]; got != modifiedFailed {
+	l := p.Sender("q")
+	l.AwaitCredit(250)
+	id := l.Send(rawpeer.Message("x"), false)
+	in.Receive()
+	in.Detach(false)
+	if got := p.Outcomes(id)[id]; got != modifiedFailed {
 		t.Errorf("outcome %s, want %s", got, modifiedFailed)
 	}
 	in = attach()
-	if in.attach.Unsettled != nil {
-		t.Errorf("attach with unsettled %x", []byte(in.attach.Unsettled))
+	if in.Attach.Unsettled != nil {
+		t.Errorf("attach with unsettled %x", []byte(in.Attach.Unsettled))
 	}
 	r.flush(t, p)
-	p.forgetFlows()
-	r.quiet(t, p)
-	p.close()
-	r.healthy(t, before)
+	p.DiscardFlows()
+	r.expectQuiet(t, p)
+	p.Close()
+	r.checkHealthy(t, before)
 }
 
 // RT E18, E19, E20, E21, E32: refusals; the rest is in TestU08RefusedAttach.
@@ -163,48 +164,48 @@ func TestE18RefusalForm(t *testing.T) {
 	echoed := everySource("mine")
 	echoed.DefaultOutcome = nil
 	t.Run("sender", func(t *testing.T) {
-		l := p.attachSender(0, fullAttach(everySource("mine"), everyTarget("unavailable/x")))
-		checkReply(t, l.attach, unsettledReply(echoed, nil))
-		l.refused("amqp:not-found", "Node not found")
+		l := p.AttachSender(0, fullAttach(everySource("mine"), everyTarget("unavailable/x")))
+		checkReply(t, l.Attach, unsettledReply(echoed, nil))
+		l.ExpectRefusal("amqp:not-found", "Node not found")
 	})
 	t.Run("receiver", func(t *testing.T) {
-		l := p.attachReceiver(0, fullAttach(everySource("unavailable/x"), everyTarget("mine")), 0)
-		checkReply(t, l.attach, reply(nil, everyTarget("mine")))
-		l.refused("amqp:not-found", "Node not found")
+		l := p.AttachReceiver(0, fullAttach(everySource("unavailable/x"), everyTarget("mine")), 0)
+		checkReply(t, l.Attach, reply(nil, everyTarget("mine")))
+		l.ExpectRefusal("amqp:not-found", "Node not found")
 	})
 	const noRoute = "No route to the destination node"
 	t.Run("receiver without a source address", func(t *testing.T) { // E20
-		l := p.attachReceiver(0, &amqp.Attach{Source: &amqp.Source{}}, 0)
-		l.refused("qd:no-route-to-dest", noRoute)
+		l := p.AttachReceiver(0, &amqp.Attach{Source: &amqp.Source{}}, 0)
+		l.ExpectRefusal("qd:no-route-to-dest", noRoute)
 	})
 	t.Run("receiver without termini", func(t *testing.T) { // E32
-		l := p.attachLink(0, &amqp.Attach{Role: amqp.RoleReceiver})
-		checkReply(t, l.attach, reply(nil, nil))
-		l.refused("qd:no-route-to-dest", noRoute)
+		l := p.AttachLink(0, &amqp.Attach{Role: amqp.RoleReceiver})
+		checkReply(t, l.Attach, reply(nil, nil))
+		l.ExpectRefusal("qd:no-route-to-dest", noRoute)
 	})
 	t.Run("receiver from another router", func(t *testing.T) { // E20
-		l := p.receiver("_topo/0/B/x", 0)
-		l.refused("qd:no-route-to-dest", noRoute)
+		l := p.Receiver("_topo/0/B/x", 0)
+		l.ExpectRefusal("qd:no-route-to-dest", noRoute)
 	})
 	t.Run("unknown local address", func(t *testing.T) { // E31
-		l := p.receiver("_local/x", 0)
-		l.refused("amqp:not-found", "Node not found")
+		l := p.Receiver("_local/x", 0)
+		l.ExpectRefusal("amqp:not-found", "Node not found")
 	})
 	t.Run("known though unavailable", func(t *testing.T) { // E30
 		cancel := r.Subscribe("unavailable/known", false, func(q *router.Request) { q.Settle(amqp.StateAccepted) })
 		defer cancel()
-		l := p.sender("unavailable/known")
-		l.awaitCredit(250)
-		id := l.send(rawMessage("x"), false)
-		if got := p.outcomes(id)[id]; got != "accepted" {
+		l := p.Sender("unavailable/known")
+		l.AwaitCredit(250)
+		id := l.Send(rawpeer.Message("x"), false)
+		if got := p.Outcomes(id)[id]; got != "accepted" {
 			t.Errorf("outcome %s", got)
 		}
-		l.awaitCredit(250)
-		l.detach(true)
+		l.AwaitCredit(250)
+		l.Detach(true)
 	})
-	r.quiet(t, p)
-	p.close()
-	r.healthy(t, before)
+	r.expectQuiet(t, p)
+	p.Close()
+	r.checkHealthy(t, before)
 }
 
 // RT E31: patterns compare with the full text of local addresses.
@@ -214,14 +215,14 @@ func TestE31LocalAddressesAndPatterns(t *testing.T) {
 		c.addresses = []router.AddressConfig{{Pattern: "_local/*", Distribution: router.Multicast, Priority: -1}}
 	})
 	p := r.session(t)
-	p.receiver("_topo/0/R/x", 0).refused("amqp:not-found", "Node not found") // the same address, but its text is another
-	a := p.receiver("_local/x", 10)
-	p.receiver("_topo/0/R/x", 0) // there is an entry now: E30
-	l := p.sender("_local/x")
-	l.awaitCredit(250)
-	l.send(rawMessage("x"), true)
-	a.receive()
-	p.sender("_topo/0/other/x") // its router may still come
+	p.Receiver("_topo/0/R/x", 0).ExpectRefusal("amqp:not-found", "Node not found") // the same address, but its text is another
+	a := p.Receiver("_local/x", 10)
+	p.Receiver("_topo/0/R/x", 0) // there is an entry now: E30
+	l := p.Sender("_local/x")
+	l.AwaitCredit(250)
+	l.Send(rawpeer.Message("x"), true)
+	a.Receive()
+	p.Sender("_topo/0/other/x") // its router may still come
 	want := map[string]router.Distribution{"Lx": router.Multicast, "Rother": router.Closest}
 	for _, i := range r.Addresses() {
 		if d, ok := want[i.Key]; ok && i.Distribution != d {
@@ -248,44 +249,44 @@ func TestE32AnonymousSender(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			a.InitialDeliveryCount = amqp.Some(uint32(0))
-			l := p.attachLink(0, a)
-			l.awaitCredit(250) // E44: at once
-			id := l.send(rawMessage("x"), false)
+			l := p.AttachLink(0, a)
+			l.AwaitCredit(250) // E44: at once
+			id := l.Send(rawpeer.Message("x"), false)
 			const want = `rejected amqp:precondition-failed "Routing failure: no address present"`
-			if got := p.outcomes(id)[id]; got != want { // E58
+			if got := p.Outcomes(id)[id]; got != want { // E58
 				t.Errorf("outcome without to: %s, want %s", got, want)
 			}
-			l.awaitCredit(250)
-			id = l.send(rawMessageTo("", "x"), false)
-			if got := p.outcomes(id)[id]; got != want {
+			l.AwaitCredit(250)
+			id = l.Send(rawpeer.MessageTo("", "x"), false)
+			if got := p.Outcomes(id)[id]; got != want {
 				t.Errorf("outcome with an empty to: %s, want %s", got, want)
 			}
-			l.awaitCredit(250)
-			if i := r.link(t, l.name); i.OwningAddr != "" || !i.Incoming {
+			l.AwaitCredit(250)
+			if i := r.link(t, l.Name); i.OwningAddr != "" || !i.Incoming {
 				t.Errorf("link is %+v", i)
 			}
-			l.detach(true)
+			l.Detach(true)
 		})
 	}
 	t.Run("messages go where they say", func(t *testing.T) {
-		in := map[string]*rawLink{}
+		in := map[string]*rawpeer.Link{}
 		for _, a := range []string{"balanced/a", "closest/b", "multicast/c"} {
-			in[a] = p.receiver(a, 10)
+			in[a] = p.Receiver(a, 10)
 		}
-		l := p.anonymous()
-		l.awaitCredit(250)
+		l := p.AnonymousSender()
+		l.AwaitCredit(250)
 		for a := range in {
 			for _, written := range []string{a, "/" + a, a + "/", "amqp:/" + a, "amqp://host:5672/" + a} { // E40
-				id := l.send(rawMessageTo(written, written), false)
-				d := in[a].receive()
-				if d.body() != written {
-					t.Errorf("%s received %q, want %q", a, d.body(), written)
+				id := l.Send(rawpeer.MessageTo(written, written), false)
+				d := in[a].Receive()
+				if d.Body() != written {
+					t.Errorf("%s received %q, want %q", a, d.Body(), written)
 				}
-				in[a].settle(d, amqp.StateAccepted)
-				if got := p.outcomes(id)[id]; got != "accepted" {
+				in[a].Settle(d, amqp.StateAccepted)
+				if got := p.Outcomes(id)[id]; got != "accepted" {
 					t.Errorf("outcome %s to %s", got, written)
 				}
-				l.awaitCredit(250)
+				l.AwaitCredit(250)
 			}
 		}
 		const notFound = `rejected amqp:not-found "Deliveries cannot be sent to an unavailable address"` // E60
@@ -293,16 +294,16 @@ func TestE32AnonymousSender(t *testing.T) {
 			"unknown": notFound, "unavailable/x": notFound, "balanced/nobody": "released", "closest/nobody": "released",
 			"multicast/nobody": "released", "_local/nobody": notFound, "_topo/0/B/x": notFound,
 		} {
-			id := l.send(rawMessageTo(to, "x"), false)
-			if got := p.outcomes(id)[id]; got != want {
+			id := l.Send(rawpeer.MessageTo(to, "x"), false)
+			if got := p.Outcomes(id)[id]; got != want {
 				t.Errorf("outcome to %s: %s, want %s", to, got, want)
 			}
-			l.awaitCredit(250) // E48
+			l.AwaitCredit(250) // E48
 		}
-		r.quiet(t, p)
+		r.expectQuiet(t, p)
 	})
-	p.close()
-	r.healthy(t, before)
+	p.Close()
+	r.checkHealthy(t, before)
 }
 
 // An address that appears, goes and appears again under an anonymous sender.
@@ -310,30 +311,30 @@ func TestE32AnonymousSenderAndConsumersThatGo(t *testing.T) {
 	r := startRouter(t)
 	before := r.counts()
 	p := r.session(t)
-	l := p.anonymous()
-	l.awaitCredit(250)
+	l := p.AnonymousSender()
+	l.AwaitCredit(250)
 	for i := range 5 {
-		id := l.send(rawMessageTo("q", "x"), false)
-		if got := p.outcomes(id)[id]; got != "released" {
+		id := l.Send(rawpeer.MessageTo("q", "x"), false)
+		if got := p.Outcomes(id)[id]; got != "released" {
 			t.Errorf("round %d: outcome %s without consumer", i, got)
 		}
-		l.awaitCredit(250)
-		in := p.receiver("q", 10)
-		id = l.send(rawMessageTo("q", fmt.Sprint(i)), false)
-		d := in.receive()
-		if d.body() != fmt.Sprint(i) {
-			t.Errorf("round %d: received %q", i, d.body())
+		l.AwaitCredit(250)
+		in := p.Receiver("q", 10)
+		id = l.Send(rawpeer.MessageTo("q", fmt.Sprint(i)), false)
+		d := in.Receive()
+		if d.Body() != fmt.Sprint(i) {
+			t.Errorf("round %d: received %q", i, d.Body())
 		}
-		in.settle(d, amqp.StateAccepted)
-		if got := p.outcomes(id)[id]; got != "accepted" {
+		in.Settle(d, amqp.StateAccepted)
+		if got := p.Outcomes(id)[id]; got != "accepted" {
 			t.Errorf("round %d: outcome %s with a consumer", i, got)
 		}
-		l.awaitCredit(250)
-		in.detach(true)
+		l.AwaitCredit(250)
+		in.Detach(true)
 	}
-	r.quiet(t, p)
-	p.close()
-	r.healthy(t, before)
+	r.expectQuiet(t, p)
+	p.Close()
+	r.checkHealthy(t, before)
 }
 
 // RT E33: dynamic sources.
@@ -351,15 +352,15 @@ func TestE33DynamicSource(t *testing.T) {
 				own[a.Key] = true
 			}
 			p := r.session(t)
-			in := p.attachReceiver(0, &amqp.Attach{Source: &amqp.Source{Dynamic: true, ExpiryPolicy: "link-detach", Durable: amqp.Some(uint32(0))}}, 10)
-			address := in.attach.Source.Address.V
+			in := p.AttachReceiver(0, &amqp.Attach{Source: &amqp.Source{Dynamic: true, ExpiryPolicy: "link-detach", Durable: amqp.Some(uint32(0))}}, 10)
+			address := in.Attach.Source.Address.V
 			if !want.MatchString(address) {
 				t.Errorf("address %q, want %s", address, want)
 			}
-			checkReply(t, in.attach, reply(&amqp.Source{Address: amqp.Some(address), Dynamic: true, ExpiryPolicy: "link-detach"},
+			checkReply(t, in.Attach, reply(&amqp.Source{Address: amqp.Some(address), Dynamic: true, ExpiryPolicy: "link-detach"},
 				&amqp.Target{ExpiryPolicy: "session-end"}))
-			other := p.attachReceiver(0, &amqp.Attach{Source: &amqp.Source{Dynamic: true}}, 0)
-			if other.attach.Source.Address.V == address {
+			other := p.AttachReceiver(0, &amqp.Attach{Source: &amqp.Source{Dynamic: true}}, 0)
+			if other.Attach.Source.Address.V == address {
 				t.Errorf("%q twice", address)
 			}
 			found := false
@@ -375,33 +376,33 @@ func TestE33DynamicSource(t *testing.T) {
 				t.Errorf("no entry for %s", address)
 			}
 			// As a target, and as the to of a message.
-			l, anonymous := p.sender(address), p.anonymous()
-			l.awaitCredit(250)
-			anonymous.awaitCredit(250)
-			l.send(rawMessage("targeted"), true)
-			anonymous.send(rawMessageTo(address, "anonymous"), true)
-			got := in.bodies(2)
+			l, anonymous := p.Sender(address), p.AnonymousSender()
+			l.AwaitCredit(250)
+			anonymous.AwaitCredit(250)
+			l.Send(rawpeer.Message("targeted"), true)
+			anonymous.Send(rawpeer.MessageTo(address, "anonymous"), true)
+			got := in.ReceiveBodies(2)
 			slices.Sort(got)
 			if !slices.Equal(got, []string{"anonymous", "targeted"}) {
 				t.Errorf("received %q", got)
 			}
-			p.forgetFlows()
-			in.detach(true)
-			other.detach(true)
+			p.DiscardFlows()
+			in.Detach(true)
+			other.Detach(true)
 			// The sender's link keeps the entry alive; nobody receives.
-			id := l.send(rawMessage("late"), false)
-			if got := p.outcomes(id)[id]; got != "released" {
+			id := l.Send(rawpeer.Message("late"), false)
+			if got := p.Outcomes(id)[id]; got != "released" {
 				t.Errorf("outcome %s without receiver", got)
 			}
-			l.detach(true)
-			r.core()
+			l.Detach(true)
+			r.syncCore()
 			for _, a := range r.Addresses() {
 				if a.Key[0] == 'L' && !own[a.Key] {
 					t.Errorf("%s is still there", a.Key)
 				}
 			}
-			p.close()
-			r.healthy(t, before)
+			p.Close()
+			r.checkHealthy(t, before)
 		})
 	}
 }
@@ -411,35 +412,35 @@ func TestE34DynamicTarget(t *testing.T) {
 	r := startRouter(t, withDistributions(router.Unavailable), withStrip("no"))
 	before := r.counts()
 	p, q := r.session(t), r.session(t)
-	l := p.attachSender(0, &amqp.Attach{Target: &amqp.Target{Dynamic: true}})
-	address := l.attach.Target.Address.V
+	l := p.AttachSender(0, &amqp.Attach{Target: &amqp.Target{Dynamic: true}})
+	address := l.Attach.Target.Address.V
 	if want := regexp.MustCompile(`^amqp:/_\$temp\.[a-zA-Z0-9+_]{15}$`); !want.MatchString(address) {
 		t.Errorf("address %q, want %s", address, want)
 	}
-	checkReply(t, l.attach, reply(&amqp.Source{ExpiryPolicy: "session-end"},
+	checkReply(t, l.Attach, reply(&amqp.Source{ExpiryPolicy: "session-end"},
 		&amqp.Target{Address: amqp.Some(address), Dynamic: true, ExpiryPolicy: "session-end"}))
-	if i := r.link(t, l.name); i.OwningAddr != "M0"+address[len("amqp:/"):] {
+	if i := r.link(t, l.Name); i.OwningAddr != "M0"+address[len("amqp:/"):] {
 		t.Errorf("owning address %q", i.OwningAddr)
 	}
-	r.quiet(t, p) // no credit yet
-	in := q.receiver(address, 10)
-	l.awaitCredit(250)
-	id := l.send(rawMessage("x"), false)
-	d := in.receive()
-	in.settle(d, amqp.StateAccepted)
-	if got := p.outcomes(id)[id]; d.body() != "x" || got != "accepted" {
-		t.Errorf("received %q, outcome %s", d.body(), got)
+	r.expectQuiet(t, p) // no credit yet
+	in := q.Receiver(address, 10)
+	l.AwaitCredit(250)
+	id := l.Send(rawpeer.Message("x"), false)
+	d := in.Receive()
+	in.Settle(d, amqp.StateAccepted)
+	if got := p.Outcomes(id)[id]; d.Body() != "x" || got != "accepted" {
+		t.Errorf("received %q, outcome %s", d.Body(), got)
 	}
-	m, err := amqp.DecodeMessage(d.payload)
+	m, err := amqp.DecodeMessage(d.Payload)
 	if err != nil {
 		t.Fatal(err)
 	}
 	if to, _ := m.MessageAnnotations.Get("x-opt-qd.to"); to != address { // F1: the next router needs it
 		t.Errorf("x-opt-qd.to %v, want %s", to, address)
 	}
-	p.close()
-	q.close()
-	r.healthy(t, before)
+	p.Close()
+	q.Close()
+	r.checkHealthy(t, before)
 }
 
 // RT E37: capabilities choose the phase of an address.
@@ -463,16 +464,16 @@ func TestE37WaypointCapabilities(t *testing.T) {
 	for _, tt := range tests {
 		v, _ := tt.capabilities.Value()
 		t.Run(fmt.Sprint(v), func(t *testing.T) {
-			s := p.attachSender(0, &amqp.Attach{Target: &amqp.Target{Address: amqp.Some("w"), Capabilities: tt.capabilities}})
-			in := p.attachReceiver(0, &amqp.Attach{Source: &amqp.Source{Address: amqp.Some("w"), Capabilities: tt.capabilities}}, 0)
-			if got := r.link(t, s.name).OwningAddr; got != tt.sender {
+			s := p.AttachSender(0, &amqp.Attach{Target: &amqp.Target{Address: amqp.Some("w"), Capabilities: tt.capabilities}})
+			in := p.AttachReceiver(0, &amqp.Attach{Source: &amqp.Source{Address: amqp.Some("w"), Capabilities: tt.capabilities}}, 0)
+			if got := r.link(t, s.Name).OwningAddr; got != tt.sender {
 				t.Errorf("sender's address %s, want %s", got, tt.sender)
 			}
-			if got := r.link(t, in.name).OwningAddr; got != tt.receive {
+			if got := r.link(t, in.Name).OwningAddr; got != tt.receive {
 				t.Errorf("receiver's address %s, want %s", got, tt.receive)
 			}
-			s.detach(true)
-			in.detach(true)
+			s.Detach(true)
+			in.Detach(true)
 		})
 	}
 }
@@ -484,26 +485,26 @@ func TestE65Detach(t *testing.T) {
 	p := r.session(t)
 	for _, closed := range []bool{true, false} {
 		t.Run(fmt.Sprint("closed ", closed), func(t *testing.T) {
-			in := p.receiver("q", 10)
-			l := p.sender("q")
-			l.awaitCredit(250)
-			b, _ := l.encode(rawMessage("last words"), true)
-			p.write(b, frame(0, &amqp.Detach{Handle: l.handle, Closed: closed}))
-			if d := l.detached(); d.Closed != closed || d.Error != nil {
+			in := p.Receiver("q", 10)
+			l := p.Sender("q")
+			l.AwaitCredit(250)
+			b, _ := l.EncodeDelivery(rawpeer.Message("last words"), true)
+			p.Write(b, frame(0, &amqp.Detach{Handle: l.Handle, Closed: closed}))
+			if d := l.TakeDetach(); d.Closed != closed || d.Error != nil {
 				t.Errorf("answered with %+v", d)
 			}
-			if got := in.receive().body(); got != "last words" {
+			if got := in.Receive().Body(); got != "last words" {
 				t.Errorf("received %q", got)
 			}
-			if d := in.detach(closed); d.Closed != closed || d.Error != nil {
+			if d := in.Detach(closed); d.Closed != closed || d.Error != nil {
 				t.Errorf("answered with %+v", d)
 			}
-			p.forgetFlows()
-			r.quiet(t, p)
+			p.DiscardFlows()
+			r.expectQuiet(t, p)
 		})
 	}
-	p.close()
-	r.healthy(t, before)
+	p.Close()
+	r.checkHealthy(t, before)
 }
 
 // RT E8, CFG R21: a name is free again once the link is gone, and its handle too.
@@ -512,11 +513,11 @@ func TestE65NamesAndHandlesAreFreeAgain(t *testing.T) {
 	before := r.counts()
 	p := r.session(t)
 	for range 50 {
-		p.sessions[0].handles = 0
-		l := p.attachSender(0, &amqp.Attach{Name: "same", Target: &amqp.Target{}})
-		l.awaitCredit(250)
-		l.detach(true)
-		delete(p.sessions[0].links, l.attach.Handle)
+		p.Sessions[0].NextHandle = 0
+		l := p.AttachSender(0, &amqp.Attach{Name: "same", Target: &amqp.Target{}})
+		l.AwaitCredit(250)
+		l.Detach(true)
+		delete(p.Sessions[0].Links, l.Attach.Handle)
 	}
 	// All in one write, without waiting for an answer.
 	var b []byte
@@ -524,14 +525,14 @@ func TestE65NamesAndHandlesAreFreeAgain(t *testing.T) {
 		b = append(b, frame(0, &amqp.Attach{Name: "same", Handle: 0, Source: &amqp.Source{}, Target: &amqp.Target{Address: amqp.Some("q")}, InitialDeliveryCount: amqp.Some(uint32(0))})...)
 		b = append(b, frame(0, &amqp.Detach{Handle: 0, Closed: true})...)
 	}
-	p.write(b)
+	p.Write(b)
 	for range 50 {
-		take[*amqp.Attach](p)
-		take[*amqp.Detach](p)
+		rawpeer.Take[*amqp.Attach](p)
+		rawpeer.Take[*amqp.Detach](p)
 	}
-	r.quiet(t, p)
-	p.close()
-	r.healthy(t, before)
+	r.expectQuiet(t, p)
+	p.Close()
+	r.checkHealthy(t, before)
 }
 
 // CFG R39: handles may be any number.
@@ -540,15 +541,15 @@ func TestR39AnyHandle(t *testing.T) {
 	before := r.counts()
 	p := r.session(t)
 	for _, h := range []uint32{70_000, 0xffffffff, 1 << 31, 5} {
-		p.sessions[0].handles = h
-		l := p.anonymous()
-		l.awaitCredit(250)
-		id := l.send(rawMessageTo("nobody", "x"), false)
-		if got := p.outcomes(id)[id]; got != "released" {
+		p.Sessions[0].NextHandle = h
+		l := p.AnonymousSender()
+		l.AwaitCredit(250)
+		id := l.Send(rawpeer.MessageTo("nobody", "x"), false)
+		if got := p.Outcomes(id)[id]; got != "released" {
 			t.Errorf("outcome %s on handle %d", got, h)
 		}
-		l.awaitCredit(250)
+		l.AwaitCredit(250)
 	}
-	p.close()
-	r.healthy(t, before)
+	p.Close()
+	r.checkHealthy(t, before)
 }

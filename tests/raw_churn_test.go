@@ -11,6 +11,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/router"
+	"qdrouter/tests/internal/rawpeer"
 	"qdrouter/tests/internal/rig"
 )
 
@@ -27,25 +28,6 @@ func (a *apart) Fatalf(format string, args ...any) {
 	default:
 	}
 	runtime.Goexit()
-}
-
-// latest takes all flows of a sending link that have come, or waits for one,
-// answers a drain, and returns the credit left.
-func (l *rawLink) latest(f *amqp.Flow) (*amqp.Flow, int) {
-	if f != nil && l.creditOf(f) > 0 {
-		if i := slices.IndexFunc(l.p.held, l.isFlow); i < 0 {
-			return f, l.creditOf(f)
-		}
-	}
-	for f = l.nextFlow(); slices.ContainsFunc(l.p.held, l.isFlow); {
-		f = l.nextFlow()
-	}
-	if n := l.creditOf(f); f.Drain && n > 0 {
-		l.count += uint32(n)
-		l.flow(0)
-		return f, 0
-	}
-	return f, l.creditOf(f)
 }
 
 // RT F58, 2.9: whatever receivers do, each delivery of a sender that stays has
@@ -92,39 +74,39 @@ func churn(t *testing.T, d router.Distribution, streamed bool) {
 		senders.Go(func() {
 			rnd := rand.New(rand.NewPCG(seed, uint64(100+i)))
 			p := r.session(t)
-			p.t, p.decided = a, true
-			var l *rawLink
+			p.T, p.AllowUnsettled = a, true
+			var l *rawpeer.Link
 			if i == 2 {
-				l = p.anonymous()
+				l = p.AnonymousSender()
 			} else {
-				l = p.sender(address)
+				l = p.Sender(address)
 			}
 			var f *amqp.Flow
 			for range batches {
 				var room int
 				for room == 0 {
-					if f, room = l.latest(f); room > capacity {
+					if f, room = l.LatestFlow(f); room > capacity {
 						a.Fatalf("credit of %d", room)
 					}
 				}
 				var ids []uint32
 				for range 1 + rnd.IntN(room) {
-					b, id := l.parts(split(payload, 16_000), nil)
-					p.write(b...)
+					b, id := l.EncodeParts(rawpeer.Split(payload, 16_000), nil)
+					p.Write(b...)
 					ids = append(ids, id)
 				}
-				for id, got := range p.outcomes(ids...) {
+				for id, got := range p.Outcomes(ids...) {
 					if got == "none" {
 						a.Fatalf("delivery %d was settled without outcome", id)
 					}
 				}
 			}
-			p.barrier()
-			p.forgetFlows()
-			if f, ok := p.peek(); ok {
+			p.Barrier()
+			p.DiscardFlows()
+			if f, ok := p.Peek(); ok {
 				a.Fatalf("left over: %s", f)
 			}
-			p.close()
+			p.Close()
 		})
 	}
 	senders.Wait()
@@ -135,26 +117,26 @@ func churn(t *testing.T, d router.Distribution, streamed bool) {
 		t.Error(why)
 	default:
 	}
-	r.healthy(t, before)
+	r.checkHealthy(t, before)
 }
 
 // receiveSome attaches a receiver, treats what comes one way or another, and
 // leaves one way or another.
-func receiveSome(p *rawPeer, t testing.TB, address string, rnd *rand.Rand) {
-	p.t = t
-	in := p.receiver(address, uint32(rnd.IntN(10)))
+func receiveSome(p *rawpeer.Peer, t testing.TB, address string, rnd *rand.Rand) {
+	p.T = t
+	in := p.Receiver(address, uint32(rnd.IntN(10)))
 	states := []amqp.Raw{amqp.StateAccepted, amqp.StateReleased, stateRejected, stateModified}
 	var kept []uint32
 	for range rnd.IntN(12) {
-		f, err := p.read(time.Now().Add(2 * time.Millisecond))
+		f, err := p.Read(time.Now().Add(2 * time.Millisecond))
 		if err != nil {
-			if !isTimeout(err) {
+			if !rawpeer.IsTimeout(err) {
 				t.Fatalf("receiver: %v", err)
 			}
-			in.flow(uint32(1 + rnd.IntN(10))) // nothing came: more credit
+			in.Flow(uint32(1 + rnd.IntN(10))) // nothing came: more credit
 			continue
 		}
-		tr, ok := f.body.(*amqp.Transfer)
+		tr, ok := f.Body.(*amqp.Transfer)
 		if !ok || !tr.DeliveryID.Set {
 			continue
 		}
@@ -162,30 +144,30 @@ func receiveSome(p *rawPeer, t testing.TB, address string, rnd *rand.Rand) {
 		case 0:
 			kept = append(kept, tr.DeliveryID.V)
 		case 1: // decided and not settled, perhaps for ever
-			in.dispose(tr.DeliveryID.V, tr.DeliveryID.V, false, states[rnd.IntN(4)])
+			in.Dispose(tr.DeliveryID.V, tr.DeliveryID.V, false, states[rnd.IntN(4)])
 			kept = append(kept, tr.DeliveryID.V)
 		default:
-			in.dispose(tr.DeliveryID.V, tr.DeliveryID.V, true, states[rnd.IntN(4)])
+			in.Dispose(tr.DeliveryID.V, tr.DeliveryID.V, true, states[rnd.IntN(4)])
 		}
 		if rnd.IntN(5) == 0 {
-			in.flowWith(amqp.Flow{LinkCredit: amqp.Some(uint32(rnd.IntN(10))), Drain: rnd.IntN(2) == 0})
+			in.FlowWith(amqp.Flow{LinkCredit: amqp.Some(uint32(rnd.IntN(10))), Drain: rnd.IntN(2) == 0})
 		}
 	}
 	if len(kept) > 0 && rnd.IntN(2) == 0 {
-		in.dispose(kept[0], kept[len(kept)-1], true, states[rnd.IntN(4)])
+		in.Dispose(kept[0], kept[len(kept)-1], true, states[rnd.IntN(4)])
 	}
 	switch rnd.IntN(5) {
 	case 0:
-		in.detach(true)
+		in.Detach(true)
 	case 1:
-		in.detach(false)
+		in.Detach(false)
 	case 2:
-		p.send(0, &amqp.End{})
-		take[*amqp.End](p)
+		p.Send(0, &amqp.End{})
+		rawpeer.Take[*amqp.End](p)
 	case 3:
-		p.close()
+		p.Close()
 	}
-	p.nc.Close()
+	p.Conn.Close()
 }
 
 // RT F56, F66: whatever senders do, a receiver that stays sees whole messages or
@@ -201,8 +183,8 @@ func TestF56SendersThatLeave(t *testing.T) {
 			before := r.counts()
 			a := &apart{t, make(chan string, 1)}
 			p := r.session(t)
-			p.t = a
-			in := p.receiver(address, 50)
+			p.T = a
+			in := p.Receiver(address, 50)
 			seed := uint64(time.Now().UnixNano())
 			t.Logf("seed %d", seed)
 			stop := make(chan struct{})
@@ -217,10 +199,10 @@ func TestF56SendersThatLeave(t *testing.T) {
 				})
 			}
 			senders.Wait()
-			r.holds(t, before.with(1, 1, 1))
+			r.awaitCounts(t, before.plus(1, 1, 1))
 			var link router.LinkInfo
 			rig.Eventually(t, 10*rawWait, func() bool {
-				link = r.link(t, in.name)
+				link = r.link(t, in.Name)
 				return link.Undelivered == 0 && link.Unsettled == 0 || len(a.failed) > 0
 			}, func() string {
 				return fmt.Sprintf("%d undelivered, %d unsettled on the link of the receiver", link.Undelivered, link.Unsettled)
@@ -232,50 +214,50 @@ func TestF56SendersThatLeave(t *testing.T) {
 				t.Fatal(why)
 			default:
 			}
-			p.t, p.held = t, nil
+			p.T, p.Pending = t, nil
 			if d == router.Balanced { // F26, as if nothing had been
 				f := r.fan(t, address, 100, 100)
 				f.peers, f.links = append(f.peers, p), append(f.links, in)
-				in.flow(100)
+				in.Flow(100)
 				q := r.session(t)
-				l := q.sender(address)
-				l.awaitCredit(20)
+				l := q.Sender(address)
+				l.AwaitCredit(20)
 				got := make([]int, 3)
 				for range 9 {
-					id := l.send(rawMessage("x"), false)
+					id := l.Send(rawpeer.Message("x"), false)
 					i := slices.Index(f.counts(t, r, q), 1)
 					if i < 0 {
 						t.Fatal("nobody has the message")
 					}
 					got[i]++
-					f.links[i].settle(f.links[i].receive(), amqp.StateAccepted)
-					q.outcomes(id)
+					f.links[i].Settle(f.links[i].Receive(), amqp.StateAccepted)
+					q.Outcomes(id)
 				}
 				if !slices.Equal(got, []int{3, 3, 3}) {
 					t.Errorf("shares %v, want 3 each", got)
 				}
 				f.close()
-				q.held = nil
-				q.close()
+				q.Pending = nil
+				q.Close()
 			} else {
-				p.close()
+				p.Close()
 			}
-			r.healthy(t, before)
+			r.checkHealthy(t, before)
 		})
 	}
 }
 
 // steady receives until stop is closed, accepts all that comes whole, and
 // checks that it is whole.
-func steady(p *rawPeer, in *rawLink, t testing.TB, stop <-chan struct{}) {
-	var current *rawDelivery
+func steady(p *rawpeer.Peer, in *rawpeer.Link, t testing.TB, stop <-chan struct{}) {
+	var current *rawpeer.Delivery
 	for {
-		f, err := p.read(time.Now().Add(20 * time.Millisecond))
+		f, err := p.Read(time.Now().Add(20 * time.Millisecond))
 		if err != nil {
-			if !isTimeout(err) {
+			if !rawpeer.IsTimeout(err) {
 				t.Fatalf("receiver: %v", err)
 			}
-			in.flow(50)
+			in.Flow(50)
 			select {
 			case <-stop:
 				return
@@ -283,7 +265,7 @@ func steady(p *rawPeer, in *rawLink, t testing.TB, stop <-chan struct{}) {
 				continue
 			}
 		}
-		tr, ok := f.body.(*amqp.Transfer)
+		tr, ok := f.Body.(*amqp.Transfer)
 		if !ok {
 			continue
 		}
@@ -291,50 +273,50 @@ func steady(p *rawPeer, in *rawLink, t testing.TB, stop <-chan struct{}) {
 			if !tr.DeliveryID.Set {
 				t.Fatalf("a delivery begins with %+v", tr)
 			}
-			current = &rawDelivery{Transfer: *tr}
+			current = &rawpeer.Delivery{Transfer: *tr}
 		}
-		current.payload = append(current.payload, f.payload...)
-		current.settled = current.settled || tr.Settled.V
+		current.Payload = append(current.Payload, f.Payload...)
+		current.WasSettled = current.WasSettled || tr.Settled.V
 		if tr.More && !tr.Aborted {
 			continue
 		}
 		if !tr.Aborted {
-			if m, err := amqp.DecodeMessage(current.payload); err != nil || m.BodyKind != amqp.BodyData {
-				t.Fatalf("a message of %d octets: %v", len(current.payload), err)
+			if m, err := amqp.DecodeMessage(current.Payload); err != nil || m.BodyKind != amqp.BodyData {
+				t.Fatalf("a message of %d octets: %v", len(current.Payload), err)
 			}
-			if !current.settled {
-				in.settle(current, amqp.StateAccepted)
+			if !current.WasSettled {
+				in.Settle(current, amqp.StateAccepted)
 			}
 		}
 		current = nil
-		in.flow(50)
+		in.Flow(50)
 	}
 }
 
 // sendSome sends, one way or another, and leaves in the middle of it.
-func sendSome(p *rawPeer, t testing.TB, address string, rnd *rand.Rand) {
-	p.t = t
-	var l *rawLink
+func sendSome(p *rawpeer.Peer, t testing.TB, address string, rnd *rand.Rand) {
+	p.T = t
+	var l *rawpeer.Link
 	if rnd.IntN(2) == 0 {
-		l = p.anonymous()
+		l = p.AnonymousSender()
 	} else {
-		l = p.sender(address)
+		l = p.Sender(address)
 	}
-	room := l.creditOf(l.nextFlow())
+	room := l.CreditOf(l.NextFlow())
 	whole := true
 	for range rnd.IntN(room) {
 		payload := (&amqp.Message{Properties: &amqp.Properties{To: amqp.Some(address)},
 			Body: make([]byte, []int{10, 20_000, 200_000}[rnd.IntN(3)]), BodyKind: amqp.BodyData}).Append(nil)
 		settled := rnd.IntN(2) == 0
-		frames, id := l.parts(split(payload, 10_000), func(_ int, t *amqp.Transfer) { t.Settled = amqp.Some(settled) })
+		frames, id := l.EncodeParts(rawpeer.Split(payload, 10_000), func(_ int, t *amqp.Transfer) { t.Settled = amqp.Some(settled) })
 		n := len(frames)
 		if rnd.IntN(4) == 0 {
 			n = rnd.IntN(n) // not the last
 		}
-		p.write(frames[:n]...)
+		p.Write(frames[:n]...)
 		if n == len(frames) {
 			if rnd.IntN(3) == 0 {
-				l.dispose(id, id, true, nil)
+				l.Dispose(id, id, true, nil)
 			}
 			continue
 		}
@@ -342,22 +324,22 @@ func sendSome(p *rawPeer, t testing.TB, address string, rnd *rand.Rand) {
 			break
 		}
 		if n > 0 {
-			p.write(l.frame(amqp.Transfer{Aborted: true}, nil))
+			p.Write(l.EncodeTransfer(amqp.Transfer{Aborted: true}, nil))
 		} else {
-			l.session.nextDelivery-- // nothing of it was sent
-			l.count--
+			l.Session.NextDelivery-- // nothing of it was sent
+			l.Count--
 		}
 	}
 	switch rnd.IntN(5) {
 	case 0:
-		l.detach(true)
+		l.Detach(true)
 	case 1:
-		l.detach(false)
+		l.Detach(false)
 	case 2:
-		p.send(0, &amqp.End{})
-		take[*amqp.End](p)
+		p.Send(0, &amqp.End{})
+		rawpeer.Take[*amqp.End](p)
 	case 3:
-		p.close()
+		p.Close()
 	}
-	p.nc.Close()
+	p.Conn.Close()
 }

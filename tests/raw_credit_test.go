@@ -7,6 +7,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/router"
+	"qdrouter/tests/internal/rawpeer"
 )
 
 // expectFlow checks a flow that the router sent for a link.
@@ -18,12 +19,6 @@ func expectFlow(t *testing.T, what string, f *amqp.Flow, count, credit uint32, d
 	}
 }
 
-// nextFlow takes the next flow of the link.
-func (l *rawLink) nextFlow() *amqp.Flow {
-	l.p.t.Helper()
-	return l.p.take("flow of the link", l.isFlow).body.(*amqp.Flow)
-}
-
 // RT E44: credit at attach.
 func TestE44InitialCredit(t *testing.T) {
 	tests := []struct {
@@ -33,34 +28,34 @@ func TestE44InitialCredit(t *testing.T) {
 		credit   bool
 	}{
 		{"nobody", 250, func(*testing.T, *rawRouter) {}, false},
-		{"another sender", 250, func(t *testing.T, r *rawRouter) { r.session(t).sender("balanced/q") }, false},
-		{"a consumer of another address", 250, func(t *testing.T, r *rawRouter) { r.session(t).receiver("balanced/p", 10) }, false},
-		{"a consumer", 250, func(t *testing.T, r *rawRouter) { r.session(t).receiver("balanced/q", 10) }, true},
-		{"a consumer without credit", 250, func(t *testing.T, r *rawRouter) { r.session(t).receiver("balanced/q", 0) }, true},
+		{"another sender", 250, func(t *testing.T, r *rawRouter) { r.session(t).Sender("balanced/q") }, false},
+		{"a consumer of another address", 250, func(t *testing.T, r *rawRouter) { r.session(t).Receiver("balanced/p", 10) }, false},
+		{"a consumer", 250, func(t *testing.T, r *rawRouter) { r.session(t).Receiver("balanced/q", 10) }, true},
+		{"a consumer without credit", 250, func(t *testing.T, r *rawRouter) { r.session(t).Receiver("balanced/q", 0) }, true},
 		{"a subscriber in the router", 250, func(t *testing.T, r *rawRouter) {
 			t.Cleanup(r.Subscribe("balanced/q", false, func(*router.Request) {}))
 		}, true},
-		{"little capacity", 3, func(t *testing.T, r *rawRouter) { r.session(t).receiver("balanced/q", 10) }, true},
+		{"little capacity", 3, func(t *testing.T, r *rawRouter) { r.session(t).Receiver("balanced/q", 10) }, true},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			r := startRouter(t, withDistributions(router.Balanced), withCapacity(tt.capacity))
 			tt.ready(t, r)
 			p := r.session(t)
-			l := p.sender("balanced/q")
+			l := p.Sender("balanced/q")
 			if tt.credit {
-				expectFlow(t, "at attach", l.nextFlow(), 0, tt.capacity, false)
+				expectFlow(t, "at attach", l.NextFlow(), 0, tt.capacity, false)
 			}
-			r.quiet(t, p)
+			r.expectQuiet(t, p)
 		})
 	}
 	t.Run("multicast", func(t *testing.T) { // F41
 		r := startRouter(t, withDistributions(router.Balanced))
 		p := r.session(t)
-		l := p.sender("multicast/q")
-		r.quiet(t, p)
-		r.session(t).receiver("multicast/q", 0)
-		expectFlow(t, "with a consumer", l.nextFlow(), 0, 250, false)
+		l := p.Sender("multicast/q")
+		r.expectQuiet(t, p)
+		r.session(t).Receiver("multicast/q", 0)
+		expectFlow(t, "with a consumer", l.NextFlow(), 0, 250, false)
 	})
 }
 
@@ -69,26 +64,26 @@ func TestE45FirstConsumer(t *testing.T) {
 	r := startRouter(t)
 	before := r.counts()
 	p, q := r.session(t), r.session(t)
-	links := []*rawLink{p.sender("q"), p.sender("q"), q.sender("q")}
-	other := q.sender("other")
-	r.quiet(t, p, q)
+	links := []*rawpeer.Link{p.Sender("q"), p.Sender("q"), q.Sender("q")}
+	other := q.Sender("other")
+	r.expectQuiet(t, p, q)
 	consumer := r.session(t)
-	in := consumer.receiver("q", 0)
+	in := consumer.Receiver("q", 0)
 	for _, l := range links {
-		expectFlow(t, "first consumer", l.nextFlow(), 0, 250, false)
+		expectFlow(t, "first consumer", l.NextFlow(), 0, 250, false)
 	}
-	second := consumer.receiver("q", 0)
-	r.quiet(t, p, q, consumer) // nothing for the second
-	in.detach(true)
-	second.detach(true)
-	r.quiet(t, p, q, consumer) // E47: and nothing is taken back
-	consumer.receiver("q", 0)
-	r.quiet(t, p, q, consumer) // nor given on top
-	other.detach(true)
-	for _, x := range []*rawPeer{p, q, consumer} {
-		x.close()
+	second := consumer.Receiver("q", 0)
+	r.expectQuiet(t, p, q, consumer) // nothing for the second
+	in.Detach(true)
+	second.Detach(true)
+	r.expectQuiet(t, p, q, consumer) // E47: and nothing is taken back
+	consumer.Receiver("q", 0)
+	r.expectQuiet(t, p, q, consumer) // nor given on top
+	other.Detach(true)
+	for _, x := range []*rawpeer.Peer{p, q, consumer} {
+		x.Close()
 	}
-	r.healthy(t, before)
+	r.checkHealthy(t, before)
 }
 
 // RT E46: credit comes back with the settlement, one for each.
@@ -96,29 +91,29 @@ func TestE46Unsettled(t *testing.T) {
 	r := startRouter(t, withCapacity(5))
 	before := r.counts()
 	p, consumer := r.session(t), r.session(t)
-	in := consumer.receiver("q", 100)
-	l := p.sender("q")
-	l.awaitCredit(5)
-	l.sendAll(numbered(5), false)
-	var got []*rawDelivery
+	in := consumer.Receiver("q", 100)
+	l := p.Sender("q")
+	l.AwaitCredit(5)
+	l.SendAll(rawpeer.Numbered(5), false)
+	var got []*rawpeer.Delivery
 	for range 5 {
-		got = append(got, in.receive())
+		got = append(got, in.Receive())
 	}
-	r.quiet(t, p, consumer)
-	in.dispose(got[0].id(), got[0].id(), false, amqp.StateAccepted) // decided, not settled
-	if d := take[*amqp.Disposition](p); d.Settled {
+	r.expectQuiet(t, p, consumer)
+	in.Dispose(got[0].ID(), got[0].ID(), false, amqp.StateAccepted) // decided, not settled
+	if d := rawpeer.Take[*amqp.Disposition](p); d.Settled {
 		t.Errorf("settled: %+v", d)
 	}
-	r.quiet(t, p, consumer)
+	r.expectQuiet(t, p, consumer)
 	for i, state := range []amqp.Raw{amqp.StateAccepted, amqp.StateReleased, nil, stateRejected, stateModified} {
-		in.settle(got[i], state)
-		l.awaitCredit(i + 1)
+		in.Settle(got[i], state)
+		l.AwaitCredit(i + 1)
 	}
-	p.outcomes(0, 1, 2, 3, 4)
-	r.quiet(t, p, consumer)
-	p.close()
-	consumer.close()
-	r.healthy(t, before)
+	p.Outcomes(0, 1, 2, 3, 4)
+	r.expectQuiet(t, p, consumer)
+	p.Close()
+	consumer.Close()
+	r.checkHealthy(t, before)
 }
 
 var (
@@ -130,25 +125,25 @@ var (
 func TestE46Presettled(t *testing.T) {
 	r := startRouter(t, withCapacity(5))
 	p, consumer := r.session(t), r.session(t)
-	in := consumer.receiver("q", 3)
-	l := p.sender("q")
-	l.awaitCredit(5)
-	l.sendAll(numbered(5), true)
-	l.awaitCredit(3)
-	in.flow(100)
-	l.awaitCredit(5)
-	if got := in.bodies(5); !slices.Equal(got, numbers(0, 5)) {
+	in := consumer.Receiver("q", 3)
+	l := p.Sender("q")
+	l.AwaitCredit(5)
+	l.SendAll(rawpeer.Numbered(5), true)
+	l.AwaitCredit(3)
+	in.Flow(100)
+	l.AwaitCredit(5)
+	if got := in.ReceiveBodies(5); !slices.Equal(got, rawpeer.Numbers(0, 5)) {
 		t.Errorf("received %q", got)
 	}
-	r.quiet(t, p, consumer)
-	in.detach(true)
-	l.send(rawMessage("nobody"), true) // dropped
-	expectFlow(t, "nobody", l.nextFlow(), 6, 4, true)
-	l.count += 4 // drained
-	l.flow(0)
+	r.expectQuiet(t, p, consumer)
+	in.Detach(true)
+	l.Send(rawpeer.Message("nobody"), true) // dropped
+	expectFlow(t, "nobody", l.NextFlow(), 6, 4, true)
+	l.Count += 4 // drained
+	l.Flow(0)
 	r.flush(t, p)
-	r.session(t).receiver("q", 10)
-	l.awaitCredit(5)
+	r.session(t).Receiver("q", 10)
+	l.AwaitCredit(5)
 	if i := r.Stats(); i.DroppedPresettled != 1 {
 		t.Errorf("%d dropped, want 1", i.DroppedPresettled)
 	}
@@ -161,50 +156,50 @@ func TestE47ConsumerLeaves(t *testing.T) {
 			r := startRouter(t)
 			before := r.counts()
 			p, consumer := r.session(t), r.session(t)
-			in := consumer.receiver("q", 10)
-			l := p.sender("q")
-			l.awaitCredit(250)
-			in.detach(true)
-			r.quiet(t, p, consumer)
-			id := l.send(rawMessage("x"), settled)
+			in := consumer.Receiver("q", 10)
+			l := p.Sender("q")
+			l.AwaitCredit(250)
+			in.Detach(true)
+			r.expectQuiet(t, p, consumer)
+			id := l.Send(rawpeer.Message("x"), settled)
 			if !settled {
-				if got := p.outcomes(id)[id]; got != "released" {
+				if got := p.Outcomes(id)[id]; got != "released" {
 					t.Errorf("outcome %s", got)
 				}
 			}
-			expectFlow(t, "the first nobody wants", l.nextFlow(), 1, 249, true)
+			expectFlow(t, "the first nobody wants", l.NextFlow(), 1, 249, true)
 			// The sender has three more under way before it drains.
-			first := l.sendAll(numbered(3), settled)
+			first := l.SendAll(rawpeer.Numbered(3), settled)
 			if !settled {
-				if got := p.outcomesFrom(first, 3)["released"]; got != 3 {
+				if got := p.CountOutcomes(first, 3)["released"]; got != 3 {
 					t.Errorf("%d released of 3", got)
 				}
 			}
-			r.quiet(t, p, consumer)
-			l.count += 246 // drained
-			l.flow(0)
-			r.quiet(t, p, consumer)
-			in = consumer.receiver("q", 1000)
-			expectFlow(t, "a consumer again", l.nextFlow(), 250, 250, false)
-			last := l.sendAll(numbered(250), settled)
-			got := in.bodies(250)
-			if !slices.Equal(got, numbers(0, 250)) {
+			r.expectQuiet(t, p, consumer)
+			l.Count += 246 // drained
+			l.Flow(0)
+			r.expectQuiet(t, p, consumer)
+			in = consumer.Receiver("q", 1000)
+			expectFlow(t, "a consumer again", l.NextFlow(), 250, 250, false)
+			last := l.SendAll(rawpeer.Numbered(250), settled)
+			got := in.ReceiveBodies(250)
+			if !slices.Equal(got, rawpeer.Numbers(0, 250)) {
 				t.Errorf("received %q", got)
 			}
 			if !settled {
-				in.dispose(0, 249, true, amqp.StateAccepted)
-				if got := p.outcomesFrom(last, 250)["accepted"]; got != 250 {
+				in.Dispose(0, 249, true, amqp.StateAccepted)
+				if got := p.CountOutcomes(last, 250)["accepted"]; got != 250 {
 					t.Errorf("%d accepted of 250", got)
 				}
 			}
-			l.awaitCredit(250)
-			r.quiet(t, p, consumer)
+			l.AwaitCredit(250)
+			r.expectQuiet(t, p, consumer)
 			if s := r.Stats(); settled && s.DroppedPresettled != 4 {
 				t.Errorf("%d dropped, want 4", s.DroppedPresettled)
 			}
-			p.close()
-			consumer.close()
-			r.healthy(t, before)
+			p.Close()
+			consumer.Close()
+			r.checkHealthy(t, before)
 		})
 	}
 	// A consumer that comes before the sender has answered the drain: there must
@@ -213,25 +208,25 @@ func TestE47ConsumerLeaves(t *testing.T) {
 		r := startRouter(t)
 		before := r.counts()
 		p, consumer := r.session(t), r.session(t)
-		in := consumer.receiver("q", 10)
-		l := p.sender("q")
-		l.awaitCredit(250)
-		in.detach(true)
-		first := l.sendAll(numbered(10), false)
-		p.outcomesFrom(first, 10)
-		if f := l.nextFlow(); !f.Drain {
+		in := consumer.Receiver("q", 10)
+		l := p.Sender("q")
+		l.AwaitCredit(250)
+		in.Detach(true)
+		first := l.SendAll(rawpeer.Numbered(10), false)
+		p.CountOutcomes(first, 10)
+		if f := l.NextFlow(); !f.Drain {
 			t.Errorf("flow %+v, want a drain", f)
 		}
-		consumer.receiver("q", 10)
-		expectFlow(t, "a consumer again", l.awaitCredit(250), 10, 250, false)
-		l.count += 240 // the answer to the drain, late
-		l.flow(10)
-		l.awaitCredit(250)
+		consumer.Receiver("q", 10)
+		expectFlow(t, "a consumer again", l.AwaitCredit(250), 10, 250, false)
+		l.Count += 240 // the answer to the drain, late
+		l.Flow(10)
+		l.AwaitCredit(250)
 		r.flush(t, p)
-		r.quiet(t, p)
-		p.close()
-		consumer.close()
-		r.healthy(t, before)
+		r.expectQuiet(t, p)
+		p.Close()
+		consumer.Close()
+		r.checkHealthy(t, before)
 	})
 	// All that are under way when the last consumer goes are released, without
 	// ever more credit than the capacity.
@@ -239,143 +234,143 @@ func TestE47ConsumerLeaves(t *testing.T) {
 		r := startRouter(t, withCapacity(10))
 		before := r.counts()
 		p, consumer := r.session(t), r.session(t)
-		l := p.sender("q")
+		l := p.Sender("q")
 		for round := range 20 {
-			in := consumer.receiver("q", 100)
-			l.awaitCredit(10)
-			first := l.sendAll(numbered(4), false)
-			in.dispose(uint32(0), in.receive().id(), true, amqp.StateAccepted)
-			in.detach(true)
-			consumer.held = nil // the other three
-			got := p.outcomesFrom(first, 4)
+			in := consumer.Receiver("q", 100)
+			l.AwaitCredit(10)
+			first := l.SendAll(rawpeer.Numbered(4), false)
+			in.Dispose(uint32(0), in.Receive().ID(), true, amqp.StateAccepted)
+			in.Detach(true)
+			consumer.Pending = nil // the other three
+			got := p.CountOutcomes(first, 4)
 			if n := got["accepted"] + got[modifiedFailed] + got["released"]; n != 4 {
 				t.Errorf("round %d: outcomes %v", round, got)
 			}
-			l.awaitCredit(10)
-			p.outcomesFrom(l.sendAll(numbered(2), false), 2)
-			for !l.nextFlow().Drain {
+			l.AwaitCredit(10)
+			p.CountOutcomes(l.SendAll(rawpeer.Numbered(2), false), 2)
+			for !l.NextFlow().Drain {
 			}
-			r.quiet(t, p, consumer)
-			l.count += 8
-			l.flow(0)
-			r.quiet(t, p, consumer)
+			r.expectQuiet(t, p, consumer)
+			l.Count += 8
+			l.Flow(0)
+			r.expectQuiet(t, p, consumer)
 		}
-		p.close()
-		consumer.close()
-		r.healthy(t, before)
+		p.Close()
+		consumer.Close()
+		r.checkHealthy(t, before)
 	})
 }
 
 // RT E50: a receiver that drains.
 func TestE50ReceiverDrains(t *testing.T) {
-	start := func(t *testing.T, credit uint32) (r *rawRouter, p, consumer *rawPeer, l, in *rawLink) {
+	start := func(t *testing.T, credit uint32) (r *rawRouter, p, consumer *rawpeer.Peer, l, in *rawpeer.Link) {
 		r = startRouter(t)
 		p, consumer = r.session(t), r.session(t)
-		in = consumer.receiver("q", credit)
-		l = p.sender("q")
-		l.awaitCredit(250)
+		in = consumer.Receiver("q", credit)
+		l = p.Sender("q")
+		l.AwaitCredit(250)
 		return
 	}
-	drain := func(in *rawLink, credit uint32) {
-		in.flowWith(amqp.Flow{LinkCredit: amqp.Some(credit), Drain: true})
+	drain := func(in *rawpeer.Link, credit uint32) {
+		in.FlowWith(amqp.Flow{LinkCredit: amqp.Some(credit), Drain: true})
 	}
 	t.Run("nothing queued", func(t *testing.T) {
 		r, p, consumer, _, in := start(t, 0)
 		drain(in, 10)
-		expectFlow(t, "drain", in.nextFlow(), 10, 0, true)
-		r.quiet(t, p, consumer)
+		expectFlow(t, "drain", in.NextFlow(), 10, 0, true)
+		r.expectQuiet(t, p, consumer)
 	})
 	t.Run("credit had before", func(t *testing.T) {
 		r, p, consumer, _, in := start(t, 7)
 		drain(in, 7)
-		expectFlow(t, "drain", in.nextFlow(), 7, 0, true)
-		r.quiet(t, p, consumer)
+		expectFlow(t, "drain", in.NextFlow(), 7, 0, true)
+		r.expectQuiet(t, p, consumer)
 	})
 	t.Run("less queued than credit", func(t *testing.T) {
 		r, p, consumer, l, in := start(t, 0)
-		l.sendAll(numbered(3), true)
+		l.SendAll(rawpeer.Numbered(3), true)
 		r.flush(t, p, consumer)
 		drain(in, 10)
-		if got := in.bodies(3); !slices.Equal(got, numbers(0, 3)) {
+		if got := in.ReceiveBodies(3); !slices.Equal(got, rawpeer.Numbers(0, 3)) {
 			t.Errorf("received %q", got)
 		}
-		expectFlow(t, "drain", in.nextFlow(), 10, 0, true)
+		expectFlow(t, "drain", in.NextFlow(), 10, 0, true)
 		r.flush(t, p, consumer)
-		p.forgetFlows()
-		r.quiet(t, p, consumer)
+		p.DiscardFlows()
+		r.expectQuiet(t, p, consumer)
 		// Later the link works as before.
-		in.count = 10
-		l.sendAll(numbered(2), true)
+		in.Count = 10
+		l.SendAll(rawpeer.Numbered(2), true)
 		r.flush(t, p, consumer)
-		if n := in.waiting(); n != 0 {
+		if n := in.PendingTransfers(); n != 0 {
 			t.Errorf("%d transfers without credit", n)
 		}
-		in.flow(5)
-		if got := in.bodies(2); !slices.Equal(got, numbers(0, 2)) {
+		in.Flow(5)
+		if got := in.ReceiveBodies(2); !slices.Equal(got, rawpeer.Numbers(0, 2)) {
 			t.Errorf("received %q", got)
 		}
-		l.sendAll(numbered(4), true)
-		if got := in.bodies(3); !slices.Equal(got, numbers(0, 3)) {
+		l.SendAll(rawpeer.Numbered(4), true)
+		if got := in.ReceiveBodies(3); !slices.Equal(got, rawpeer.Numbers(0, 3)) {
 			t.Errorf("received %q", got)
 		}
 		r.flush(t, p, consumer)
-		if n := in.waiting(); n != 0 {
+		if n := in.PendingTransfers(); n != 0 {
 			t.Errorf("%d transfers more than there was credit for", n)
 		}
 	})
 	t.Run("as much queued as credit", func(t *testing.T) {
 		r, p, consumer, l, in := start(t, 0)
-		l.sendAll(numbered(5), true)
+		l.SendAll(rawpeer.Numbered(5), true)
 		r.flush(t, p, consumer)
 		drain(in, 3)
-		if got := in.bodies(3); !slices.Equal(got, numbers(0, 3)) {
+		if got := in.ReceiveBodies(3); !slices.Equal(got, rawpeer.Numbers(0, 3)) {
 			t.Errorf("received %q", got)
 		}
 		// With no credit left nothing is to be given back.
-		in.flow(2)
-		if got := in.bodies(2); !slices.Equal(got, numbers(3, 2)) {
+		in.Flow(2)
+		if got := in.ReceiveBodies(2); !slices.Equal(got, rawpeer.Numbers(3, 2)) {
 			t.Errorf("received %q", got)
 		}
 	})
 	t.Run("in one breath with the attach", func(t *testing.T) {
 		r := startRouter(t)
 		p := r.session(t)
-		h := p.sessions[0].handles
-		p.write(frame(0, &amqp.Attach{Name: "fast", Handle: h, Role: amqp.RoleReceiver, Source: &amqp.Source{Address: amqp.Some("q")}, Target: &amqp.Target{}}),
+		h := p.Sessions[0].NextHandle
+		p.Write(frame(0, &amqp.Attach{Name: "fast", Handle: h, Role: amqp.RoleReceiver, Source: &amqp.Source{Address: amqp.Some("q")}, Target: &amqp.Target{}}),
 			frame(0, &amqp.Flow{Handle: amqp.Some(h), DeliveryCount: amqp.Some(uint32(0)), LinkCredit: amqp.Some(uint32(4)), Drain: true,
 				NextIncomingID: amqp.Some(uint32(0)), IncomingWindow: 100, OutgoingWindow: 100}))
-		a := take[*amqp.Attach](p)
-		l := &rawLink{p: p, attach: a}
-		expectFlow(t, "drain", l.nextFlow(), 4, 0, true)
-		r.quiet(t, p)
+		a := rawpeer.Take[*amqp.Attach](p)
+		l := &rawpeer.Link{Peer: p, Attach: a}
+		expectFlow(t, "drain", l.NextFlow(), 4, 0, true)
+		r.expectQuiet(t, p)
 	})
 	t.Run("twice", func(t *testing.T) {
 		r, p, consumer, _, in := start(t, 7)
 		drain(in, 7)
-		expectFlow(t, "drain", in.nextFlow(), 7, 0, true)
-		in.count = 7
+		expectFlow(t, "drain", in.NextFlow(), 7, 0, true)
+		in.Count = 7
 		drain(in, 9)
-		expectFlow(t, "drain", in.nextFlow(), 16, 0, true)
-		r.quiet(t, p, consumer)
+		expectFlow(t, "drain", in.NextFlow(), 16, 0, true)
+		r.expectQuiet(t, p, consumer)
 	})
 	t.Run("while a message streams", func(t *testing.T) {
 		r, p, consumer, l, in := start(t, 10)
-		payload := data(300_000)
-		parts := split(payload, 16000)
-		b, _ := l.parts(parts, func(_ int, t *amqp.Transfer) { t.Settled = amqp.Some(true) })
+		payload := rawpeer.DataMessage(300_000)
+		parts := rawpeer.Split(payload, 16000)
+		b, _ := l.EncodeParts(parts, func(_ int, t *amqp.Transfer) { t.Settled = amqp.Some(true) })
 		half := len(b) / 2
-		p.write(b[:half]...)
-		first := in.nextTransfer() // it has begun
-		in.p.held = slices.Insert(in.p.held, 0, first)
-		in.flowWith(amqp.Flow{DeliveryCount: amqp.Some(uint32(1)), LinkCredit: amqp.Some(uint32(9)), Drain: true})
-		p.write(b[half:]...)
-		if d := in.receive(); len(d.payload) != len(payload) {
-			t.Errorf("%d octets came, want %d", len(d.payload), len(payload))
+		p.Write(b[:half]...)
+		first := in.NextTransfer() // it has begun
+		in.Peer.Pending = slices.Insert(in.Peer.Pending, 0, first)
+		in.FlowWith(amqp.Flow{DeliveryCount: amqp.Some(uint32(1)), LinkCredit: amqp.Some(uint32(9)), Drain: true})
+		p.Write(b[half:]...)
+		if d := in.Receive(); len(d.Payload) != len(payload) {
+			t.Errorf("%d octets came, want %d", len(d.Payload), len(payload))
 		}
-		expectFlow(t, "drain", in.nextFlow(), 10, 0, true)
+		expectFlow(t, "drain", in.NextFlow(), 10, 0, true)
 		r.flush(t, p, consumer)
-		p.forgetFlows()
-		r.quiet(t, p, consumer)
+		p.DiscardFlows()
+		r.expectQuiet(t, p, consumer)
 	})
 }
 
@@ -383,21 +378,21 @@ func TestE50ReceiverDrains(t *testing.T) {
 func TestE52Echo(t *testing.T) {
 	r := startRouter(t)
 	p := r.session(t)
-	in := p.receiver("q", 5)
-	l := p.sender("q")
-	expectFlow(t, "at attach", l.nextFlow(), 0, 250, false)
-	in.flowWith(amqp.Flow{LinkCredit: amqp.Some(uint32(5)), Echo: true})
-	expectFlow(t, "echo of a receiver", in.nextFlow(), 0, 5, false)
-	l.flowWith(amqp.Flow{LinkCredit: amqp.Some(uint32(250)), Echo: true})
-	expectFlow(t, "echo of a sender", l.nextFlow(), 0, 250, false)
+	in := p.Receiver("q", 5)
+	l := p.Sender("q")
+	expectFlow(t, "at attach", l.NextFlow(), 0, 250, false)
+	in.FlowWith(amqp.Flow{LinkCredit: amqp.Some(uint32(5)), Echo: true})
+	expectFlow(t, "echo of a receiver", in.NextFlow(), 0, 5, false)
+	l.FlowWith(amqp.Flow{LinkCredit: amqp.Some(uint32(250)), Echo: true})
+	expectFlow(t, "echo of a sender", l.NextFlow(), 0, 250, false)
 	f := &amqp.Flow{Echo: true}
-	p.sessions[0].fill(f)
-	p.send(0, f)
-	p.take("flow of the session", func(f rawFrame) bool {
-		fl, ok := f.body.(*amqp.Flow)
+	p.Sessions[0].FillFlow(f)
+	p.Send(0, f)
+	p.Take("flow of the session", func(f rawpeer.Frame) bool {
+		fl, ok := f.Body.(*amqp.Flow)
 		return ok && !fl.Handle.Set && !fl.Available.Set && !fl.Echo
 	})
-	r.quiet(t, p)
+	r.expectQuiet(t, p)
 }
 
 // RT E53, AMQP 1.0 part 2 §2.6.7: credit is what the receiver says, counted
@@ -406,36 +401,36 @@ func TestE53CreditOfReceivers(t *testing.T) {
 	r := startRouter(t)
 	before := r.counts()
 	p, consumer := r.session(t), r.session(t)
-	in := consumer.receiver("q", 10)
-	l := p.sender("q")
-	l.awaitCredit(250)
-	in.flow(2) // less than before
-	consumer.barrier()
-	l.sendAll(numbered(20), true)
+	in := consumer.Receiver("q", 10)
+	l := p.Sender("q")
+	l.AwaitCredit(250)
+	in.Flow(2) // less than before
+	consumer.Barrier()
+	l.SendAll(rawpeer.Numbered(20), true)
 	r.flush(t, p, consumer)
-	if n := in.waiting(); n != 2 {
+	if n := in.PendingTransfers(); n != 2 {
 		t.Fatalf("%d transfers for a credit of 2", n)
 	}
 	// A flow from before those two: credit for 5 counted from the first.
-	in.flowWith(amqp.Flow{DeliveryCount: amqp.Some(uint32(0)), LinkCredit: amqp.Some(uint32(5))})
+	in.FlowWith(amqp.Flow{DeliveryCount: amqp.Some(uint32(0)), LinkCredit: amqp.Some(uint32(5))})
 	r.flush(t, p, consumer)
-	if n := in.waiting(); n != 5 {
+	if n := in.PendingTransfers(); n != 5 {
 		t.Fatalf("%d transfers, want 5", n)
 	}
-	in.flow(0)
+	in.Flow(0)
 	r.flush(t, p, consumer)
-	in.flowWith(amqp.Flow{DeliveryCount: amqp.Some(uint32(0)), LinkCredit: amqp.Some(uint32(3))}) // negative by now
+	in.FlowWith(amqp.Flow{DeliveryCount: amqp.Some(uint32(0)), LinkCredit: amqp.Some(uint32(3))}) // negative by now
 	r.flush(t, p, consumer)
-	if n := in.waiting(); n != 5 {
+	if n := in.PendingTransfers(); n != 5 {
 		t.Fatalf("%d transfers, want still 5", n)
 	}
-	in.flow(0x7fffffff)
-	if got := in.bodies(20); !slices.Equal(got, numbers(0, 20)) {
+	in.Flow(0x7fffffff)
+	if got := in.ReceiveBodies(20); !slices.Equal(got, rawpeer.Numbers(0, 20)) {
 		t.Errorf("received %q", got)
 	}
-	p.close()
-	consumer.close()
-	r.healthy(t, before)
+	p.Close()
+	consumer.Close()
+	r.checkHealthy(t, before)
 }
 
 // Credit beyond 2^31 is as good as 2^31-1 (serial numbers reach no further).
@@ -444,11 +439,11 @@ func TestE53HugeCredit(t *testing.T) {
 		t.Run(fmt.Sprint(credit), func(t *testing.T) {
 			r := startRouter(t)
 			p := r.session(t)
-			in := p.receiver("q", credit)
-			l := p.sender("q")
-			l.awaitCredit(250)
-			l.sendAll(numbered(5), true)
-			if got := in.bodies(5); !slices.Equal(got, numbers(0, 5)) {
+			in := p.Receiver("q", credit)
+			l := p.Sender("q")
+			l.AwaitCredit(250)
+			l.SendAll(rawpeer.Numbered(5), true)
+			if got := in.ReceiveBodies(5); !slices.Equal(got, rawpeer.Numbers(0, 5)) {
 				t.Errorf("received %q", got)
 			}
 		})
@@ -461,44 +456,44 @@ func TestSerialNumbersWrap(t *testing.T) {
 	r := startRouter(t)
 	before := r.counts()
 	p, consumer := r.open(t), r.session(t)
-	p.beginWith(0, &amqp.Begin{NextOutgoingID: 0xfffffffc, IncomingWindow: 100, OutgoingWindow: 100})
-	p.sessions[0].nextDelivery = 0xfffffffd
-	in := consumer.receiver("q", 100)
-	l := p.attachSender(0, &amqp.Attach{Target: &amqp.Target{Address: amqp.Some("q")}, InitialDeliveryCount: amqp.Some(uint32(0xfffffffe))})
-	expectFlow(t, "at attach", l.nextFlow(), 0xfffffffe, 250, false)
+	p.BeginWith(0, &amqp.Begin{NextOutgoingID: 0xfffffffc, IncomingWindow: 100, OutgoingWindow: 100})
+	p.Sessions[0].NextDelivery = 0xfffffffd
+	in := consumer.Receiver("q", 100)
+	l := p.AttachSender(0, &amqp.Attach{Target: &amqp.Target{Address: amqp.Some("q")}, InitialDeliveryCount: amqp.Some(uint32(0xfffffffe))})
+	expectFlow(t, "at attach", l.NextFlow(), 0xfffffffe, 250, false)
 	for i := range 10 {
-		id := l.send(rawMessage(fmt.Sprint(i)), false)
-		d := in.receive()
-		if d.body() != fmt.Sprint(i) {
-			t.Errorf("received %q, want %d", d.body(), i)
+		id := l.Send(rawpeer.Message(fmt.Sprint(i)), false)
+		d := in.Receive()
+		if d.Body() != fmt.Sprint(i) {
+			t.Errorf("received %q, want %d", d.Body(), i)
 		}
-		in.settle(d, amqp.StateAccepted)
-		if got := p.outcomes(id)[id]; got != "accepted" {
+		in.Settle(d, amqp.StateAccepted)
+		if got := p.Outcomes(id)[id]; got != "accepted" {
 			t.Errorf("outcome of %#x is %s", id, got)
 		}
-		l.awaitCredit(250)
+		l.AwaitCredit(250)
 	}
 	// And ranges over the edge.
 	p2 := r.open(t)
-	p2.beginWith(0, &amqp.Begin{NextOutgoingID: 0xffffffff, IncomingWindow: 100, OutgoingWindow: 100})
-	p2.sessions[0].nextDelivery = 0xfffffffa
-	l2 := p2.sender("q")
-	l2.awaitCredit(250)
-	first := l2.sendAll(numbered(20), false)
-	if got := in.bodies(20); !slices.Equal(got, numbers(0, 20)) {
+	p2.BeginWith(0, &amqp.Begin{NextOutgoingID: 0xffffffff, IncomingWindow: 100, OutgoingWindow: 100})
+	p2.Sessions[0].NextDelivery = 0xfffffffa
+	l2 := p2.Sender("q")
+	l2.AwaitCredit(250)
+	first := l2.SendAll(rawpeer.Numbered(20), false)
+	if got := in.ReceiveBodies(20); !slices.Equal(got, rawpeer.Numbers(0, 20)) {
 		t.Errorf("received %q", got)
 	}
-	in.dispose(10, 29, true, amqp.StateReleased)
-	if got := p2.outcomesFrom(first, 20)["released"]; got != 20 {
+	in.Dispose(10, 29, true, amqp.StateReleased)
+	if got := p2.CountOutcomes(first, 20)["released"]; got != 20 {
 		t.Errorf("%d released, want 20", got)
 	}
-	l2.awaitCredit(250)
-	first = l2.sendAll(numbered(5), false)
-	in.bodies(5)
-	l2.dispose(first, first+4, true, nil)
-	l2.awaitCredit(250)
-	for _, x := range []*rawPeer{p, p2, consumer} {
-		x.close()
+	l2.AwaitCredit(250)
+	first = l2.SendAll(rawpeer.Numbered(5), false)
+	in.ReceiveBodies(5)
+	l2.Dispose(first, first+4, true, nil)
+	l2.AwaitCredit(250)
+	for _, x := range []*rawpeer.Peer{p, p2, consumer} {
+		x.Close()
 	}
-	r.healthy(t, before)
+	r.checkHealthy(t, before)
 }

@@ -9,12 +9,13 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/router"
+	"qdrouter/tests/internal/rawpeer"
 )
 
 // fan is a number of receivers of one address, each with a connection of its own.
 type fan struct {
-	peers []*rawPeer
-	links []*rawLink
+	peers []*rawpeer.Peer
+	links []*rawpeer.Link
 }
 
 func (r *rawRouter) fan(t *testing.T, address string, credits ...uint32) *fan {
@@ -23,26 +24,26 @@ func (r *rawRouter) fan(t *testing.T, address string, credits ...uint32) *fan {
 	for _, credit := range credits {
 		p := r.session(t)
 		f.peers = append(f.peers, p)
-		f.links = append(f.links, p.receiver(address, credit))
+		f.links = append(f.links, p.Receiver(address, credit))
 	}
 	return f
 }
 
 // counts waits until all is delivered and returns how many transfers each has.
-func (f *fan) counts(t *testing.T, r *rawRouter, senders ...*rawPeer) []int {
+func (f *fan) counts(t *testing.T, r *rawRouter, senders ...*rawpeer.Peer) []int {
 	t.Helper()
 	r.flush(t, append(senders, f.peers...)...)
 	n := make([]int, len(f.links))
 	for i, l := range f.links {
-		n[i] = l.waiting()
+		n[i] = l.PendingTransfers()
 	}
 	return n
 }
 
 func (f *fan) close() {
 	for _, p := range f.peers {
-		p.held = nil
-		p.close()
+		p.Pending = nil
+		p.Close()
 	}
 }
 
@@ -54,28 +55,28 @@ func TestF26OneAtATime(t *testing.T) {
 			before := r.counts()
 			f := r.fan(t, "q", 100, 100, 100)
 			p := r.session(t)
-			l := p.sender("q")
-			l.awaitCredit(250)
+			l := p.Sender("q")
+			l.AwaitCredit(250)
 			got := make([]int, 3)
 			for range 9 {
-				id := l.send(rawMessage("x"), settled)
+				id := l.Send(rawpeer.Message("x"), settled)
 				i := slices.Index(f.counts(t, r, p), 1)
 				if i < 0 {
 					t.Fatal("nobody has the message")
 				}
 				got[i]++
-				d := f.links[i].receive()
+				d := f.links[i].Receive()
 				if !settled {
-					f.links[i].settle(d, amqp.StateAccepted)
-					p.outcomes(id)
+					f.links[i].Settle(d, amqp.StateAccepted)
+					p.Outcomes(id)
 				}
 			}
 			if !slices.Equal(got, []int{3, 3, 3}) {
 				t.Errorf("shares %v, want 3 each", got)
 			}
 			f.close()
-			p.close()
-			r.healthy(t, before)
+			p.Close()
+			r.checkHealthy(t, before)
 		})
 	}
 }
@@ -100,11 +101,11 @@ func TestF26aBursts(t *testing.T) {
 				before := r.counts()
 				f := r.fan(t, "q", slices.Repeat([]uint32{2000}, tt.receivers)...)
 				p := r.pipe(t) // one write is one read
-				p.open()
-				p.begin(0)
-				l := p.sender("q")
-				l.awaitCredit(2000)
-				l.sendAll(numbered(tt.messages), settled)
+				p.Open()
+				p.Begin(0)
+				l := p.Sender("q")
+				l.AwaitCredit(2000)
+				l.SendAll(rawpeer.Numbered(tt.messages), settled)
 				got := f.counts(t, r, p)
 				sum := 0
 				for i, n := range got {
@@ -115,7 +116,7 @@ func TestF26aBursts(t *testing.T) {
 					longest, run, last := 0, 0, -2
 					for range n {
 						var x int
-						if _, err := fmt.Sscan(f.links[i].receive().body(), &x); err != nil {
+						if _, err := fmt.Sscan(f.links[i].Receive().Body(), &x); err != nil {
 							t.Fatal(err)
 						}
 						if x <= last {
@@ -136,8 +137,8 @@ func TestF26aBursts(t *testing.T) {
 					t.Errorf("%d arrived of %d", sum, tt.messages)
 				}
 				f.close()
-				p.close()
-				r.healthy(t, before)
+				p.Close()
+				r.checkHealthy(t, before)
 			})
 		}
 	}
@@ -148,15 +149,15 @@ func TestF26aRunsStopAtCredit(t *testing.T) {
 	r := startRouter(t, withCapacity(400))
 	f := r.fan(t, "q", 5, 1000)
 	p := r.pipe(t)
-	p.open()
-	p.begin(0)
-	l := p.sender("q")
-	l.awaitCredit(400)
-	l.sendAll(numbered(8), false) // runs of one
+	p.Open()
+	p.Begin(0)
+	l := p.Sender("q")
+	l.AwaitCredit(400)
+	l.SendAll(rawpeer.Numbered(8), false) // runs of one
 	if got := f.counts(t, r, p); !slices.Equal(got, []int{4, 4}) {
 		t.Errorf("shares %v, want 4 and 4", got)
 	}
-	l.sendAll(numbered(256), false) // runs of 32, but there is credit for one only
+	l.SendAll(rawpeer.Numbered(256), false) // runs of 32, but there is credit for one only
 	got := f.counts(t, r, p)
 	if got[0] != 5 {
 		t.Errorf("shares %v, want the 5 that the first has credit for", got)
@@ -173,10 +174,10 @@ func TestF21LeastLoaded(t *testing.T) {
 	before := r.counts()
 	f := r.fan(t, "q", 100, 100, 0)
 	p := r.session(t)
-	l := p.sender("q")
-	l.awaitCredit(250)
+	l := p.Sender("q")
+	l.AwaitCredit(250)
 	send := func() []int {
-		l.send(rawMessage("x"), false)
+		l.Send(rawpeer.Message("x"), false)
 		return f.counts(t, r, p)
 	}
 	for range 3 {
@@ -186,8 +187,8 @@ func TestF21LeastLoaded(t *testing.T) {
 		t.Fatalf("shares %v, want 1 each, one of them queued", got)
 	}
 	// The first settles: it has the least load, twice.
-	f.links[0].settle(f.links[0].receive(), amqp.StateAccepted)
-	if d := p.disposition("the outcome"); !d.Settled {
+	f.links[0].Settle(f.links[0].Receive(), amqp.StateAccepted)
+	if d := p.TakeDisposition("the outcome"); !d.Settled {
 		t.Errorf("got %+v", d)
 	}
 	if got := send(); !slices.Equal(got, []int{1, 1, 0}) {
@@ -199,13 +200,13 @@ func TestF21LeastLoaded(t *testing.T) {
 	if got := f.counts(t, r, p); !slices.Equal(got, []int{2, 2, 0}) {
 		t.Errorf("shares %v, want 2 each, two of them queued", got)
 	}
-	f.links[2].flow(10)
+	f.links[2].Flow(10)
 	if got := f.counts(t, r, p); !slices.Equal(got, []int{2, 2, 2}) {
 		t.Errorf("shares %v, want 2 each", got)
 	}
 	f.close()
-	p.close()
-	r.healthy(t, before)
+	p.Close()
+	r.checkHealthy(t, before)
 }
 
 // RT F24: backlog beyond the capacity never causes a release.
@@ -214,28 +215,28 @@ func TestF24Backlog(t *testing.T) {
 	before := r.counts()
 	f := r.fan(t, "q", 3, 100)
 	p := r.session(t)
-	var links []*rawLink
+	var links []*rawpeer.Link
 	for range 6 {
-		l := p.sender("q")
-		l.awaitCredit(5)
+		l := p.Sender("q")
+		l.AwaitCredit(5)
 		links = append(links, l)
 	}
 	for _, l := range links {
-		l.sendAll(numbered(5), false)
+		l.SendAll(rawpeer.Numbered(5), false)
 	}
 	if got := f.counts(t, r, p); got[0] != 3 || got[1] < 12 || got[1] > 18 {
 		t.Errorf("shares %v of 30, want 3 with credit, and about half", got)
 	}
-	r.quiet(t, p)
-	f.links[0].flow(100)
+	r.expectQuiet(t, p)
+	f.links[0].Flow(100)
 	if got := f.counts(t, r, p); got[0]+got[1] != 30 {
 		t.Errorf("shares %v, want 30 in all", got)
 	}
 	f.close()
-	p.forgetFlows()
-	p.held = nil
-	p.close()
-	r.healthy(t, before)
+	p.DiscardFlows()
+	p.Pending = nil
+	p.Close()
+	r.checkHealthy(t, before)
 }
 
 // RT F28, F29: closest goes round, whatever credit the receivers have.
@@ -245,27 +246,27 @@ func TestF28Closest(t *testing.T) {
 		before := r.counts()
 		f := r.fan(t, "closest/q", 100, 0, 100)
 		p := r.session(t)
-		l := p.sender("closest/q")
-		l.awaitCredit(250)
-		l.sendAll(numbered(9), false)
+		l := p.Sender("closest/q")
+		l.AwaitCredit(250)
+		l.SendAll(rawpeer.Numbered(9), false)
 		if got := f.counts(t, r, p); !slices.Equal(got, []int{3, 0, 3}) {
 			t.Errorf("shares %v, want 3 for each with credit", got)
 		}
-		f.links[1].flow(100)
+		f.links[1].Flow(100)
 		if got := f.counts(t, r, p); !slices.Equal(got, []int{3, 3, 3}) {
 			t.Errorf("shares %v, want 3 each", got)
 		}
 		for range 6 { // one at a time, none settled
-			l.send(rawMessage("x"), true)
+			l.Send(rawpeer.Message("x"), true)
 			r.flush(t, p)
 		}
 		if got := f.counts(t, r, p); !slices.Equal(got, []int{5, 5, 5}) {
 			t.Errorf("shares %v, want 5 each", got)
 		}
 		f.close()
-		p.held = nil
-		p.close()
-		r.healthy(t, before)
+		p.Pending = nil
+		p.Close()
+		r.checkHealthy(t, before)
 	})
 	t.Run("subscribers come first", func(t *testing.T) {
 		r := startRouter(t, withDistributions(router.Balanced))
@@ -280,23 +281,23 @@ func TestF28Closest(t *testing.T) {
 		}
 		f := r.fan(t, "closest/q", 100)
 		p := r.session(t)
-		l := p.sender("closest/q")
-		l.awaitCredit(250)
-		p.outcomesFrom(l.sendAll(numbered(10), false), 10)
+		l := p.Sender("closest/q")
+		l.AwaitCredit(250)
+		p.CountOutcomes(l.SendAll(rawpeer.Numbered(10), false), 10)
 		if shares := f.counts(t, r, p); got != [2]int{5, 5} || shares[0] != 0 {
 			t.Errorf("subscribers got %v, receivers %v, want 5 each and none", got, shares)
 		}
 		for _, cancel := range cancels {
 			cancel()
 		}
-		l.send(rawMessage("x"), false)
+		l.Send(rawpeer.Message("x"), false)
 		if shares := f.counts(t, r, p); shares[0] != 1 {
 			t.Errorf("receivers got %v without subscribers, want one", shares)
 		}
 		f.close()
-		p.held = nil
-		p.close()
-		r.healthy(t, before)
+		p.Pending = nil
+		p.Close()
+		r.checkHealthy(t, before)
 	})
 }
 
@@ -307,34 +308,34 @@ func TestF31Multicast(t *testing.T) {
 			r := startRouter(t, withDistributions(router.Balanced))
 			before := r.counts()
 			f := r.fan(t, "multicast/q", 100, 100)
-			second := f.peers[1].receiver("multicast/q", 100) // on a connection that has one
+			second := f.peers[1].Receiver("multicast/q", 100) // on a connection that has one
 			p := r.session(t)
-			own := p.receiver("multicast/q", 100)
-			l := p.sender("multicast/q")
-			l.awaitCredit(250)
-			first := l.sendAll(numbered(20), settled)
-			all := append([]*rawLink{second, own}, f.links...)
+			own := p.Receiver("multicast/q", 100)
+			l := p.Sender("multicast/q")
+			l.AwaitCredit(250)
+			first := l.SendAll(rawpeer.Numbered(20), settled)
+			all := append([]*rawpeer.Link{second, own}, f.links...)
 			for i, in := range all {
 				for n := range 20 {
-					d := in.receive()
-					if d.body() != fmt.Sprint(n) || d.settled != settled {
-						t.Errorf("receiver %d got %q, settled %t", i, d.body(), d.settled)
+					d := in.Receive()
+					if d.Body() != fmt.Sprint(n) || d.WasSettled != settled {
+						t.Errorf("receiver %d got %q, settled %t", i, d.Body(), d.WasSettled)
 					}
 					if !settled {
-						in.settle(d, amqp.StateAccepted)
+						in.Settle(d, amqp.StateAccepted)
 					}
 				}
 			}
 			if !settled {
-				if got := p.outcomesFrom(first, 20); got["accepted"] != 20 {
+				if got := p.CountOutcomes(first, 20); got["accepted"] != 20 {
 					t.Errorf("outcomes %v", got)
 				}
 			}
-			l.awaitCredit(250)
-			r.quiet(t, append(f.peers, p)...)
+			l.AwaitCredit(250)
+			r.expectQuiet(t, append(f.peers, p)...)
 			f.close()
-			p.close()
-			r.healthy(t, before)
+			p.Close()
+			r.checkHealthy(t, before)
 		})
 	}
 }
@@ -367,60 +368,60 @@ func TestF36MulticastOutcome(t *testing.T) {
 	before := r.counts()
 	f := r.fan(t, "multicast/q", 1000, 1000, 1000)
 	p := r.session(t)
-	l := p.sender("multicast/q")
-	l.awaitCredit(250)
-	everybody := append([]*rawPeer{p}, f.peers...)
+	l := p.Sender("multicast/q")
+	l.AwaitCredit(250)
+	everybody := append([]*rawpeer.Peer{p}, f.peers...)
 	for _, tt := range tests {
 		var names []string
 		for _, s := range tt.states {
-			names = append(names, strings.Fields(stateText(s))[0])
+			names = append(names, strings.Fields(rawpeer.StateText(s))[0])
 		}
 		name := strings.Join(names, " ")
 		t.Run(name+", settled", func(t *testing.T) {
-			id := l.send(rawMessage("x"), false)
+			id := l.Send(rawpeer.Message("x"), false)
 			for i, s := range tt.states {
-				r.quiet(t, everybody[0]) // nothing before the last
-				f.links[i].settle(f.links[i].receive(), s)
-				f.peers[i].barrier()
+				r.expectQuiet(t, everybody[0]) // nothing before the last
+				f.links[i].Settle(f.links[i].Receive(), s)
+				f.peers[i].Barrier()
 			}
-			if got := p.outcomes(id)[id]; got != tt.want {
+			if got := p.Outcomes(id)[id]; got != tt.want {
 				t.Errorf("outcome %s, want %s", got, tt.want)
 			}
-			l.awaitCredit(250)
-			r.quiet(t, everybody...)
+			l.AwaitCredit(250)
+			r.expectQuiet(t, everybody...)
 		})
-		if tt.want == "none" || tt.states[0] != nil && stateText(tt.states[0]) == stateText(received) {
+		if tt.want == "none" || tt.states[0] != nil && rawpeer.StateText(tt.states[0]) == rawpeer.StateText(received) {
 			continue // these are only said with the settlement
 		}
 		t.Run(name+", decided and later settled", func(t *testing.T) {
-			id := l.send(rawMessage("x"), false)
-			var d []*rawDelivery
+			id := l.Send(rawpeer.Message("x"), false)
+			var d []*rawpeer.Delivery
 			for i, s := range tt.states {
-				d = append(d, f.links[i].receive())
-				f.links[i].dispose(d[i].id(), d[i].id(), false, s)
-				f.peers[i].barrier()
+				d = append(d, f.links[i].Receive())
+				f.links[i].Dispose(d[i].ID(), d[i].ID(), false, s)
+				f.peers[i].Barrier()
 			}
 			if tt.states[0] != nil {
-				if got := take[*amqp.Disposition](p); got.Settled || got.First != id || stateText(got.State) != tt.want {
-					t.Errorf("got %+v %s, want %s unsettled", got, stateText(got.State), tt.want)
+				if got := rawpeer.Take[*amqp.Disposition](p); got.Settled || got.First != id || rawpeer.StateText(got.State) != tt.want {
+					t.Errorf("got %+v %s, want %s unsettled", got, rawpeer.StateText(got.State), tt.want)
 				}
 			}
 			for i := range tt.states {
-				r.quiet(t, everybody...)
-				f.links[i].settle(d[i], tt.states[i])
-				f.peers[i].barrier()
+				r.expectQuiet(t, everybody...)
+				f.links[i].Settle(d[i], tt.states[i])
+				f.peers[i].Barrier()
 			}
-			if got := p.outcomes(id)[id]; got != tt.want {
+			if got := p.Outcomes(id)[id]; got != tt.want {
 				t.Errorf("outcome %s, want %s", got, tt.want)
 			}
-			l.awaitCredit(250)
-			r.quiet(t, everybody...)
+			l.AwaitCredit(250)
+			r.expectQuiet(t, everybody...)
 		})
 	}
 	r.log.wait(t, "ROUTER_CORE (warning)", "Transactions are not supported for multicast messages") // F37
 	f.close()
-	p.close()
-	r.healthy(t, before)
+	p.Close()
+	r.checkHealthy(t, before)
 }
 
 // RT F39: a receiver that goes away counts as released for what it was not
@@ -439,14 +440,14 @@ func TestF39MulticastReceiverLeaves(t *testing.T) {
 		{"sent, the other releases", 10, nil, amqp.StateReleased, modifiedFailed},
 		{"sent and rejected, the other accepts", 10, stateRejected, amqp.StateAccepted, "rejected"},
 	}
-	leave := map[string]func(t *testing.T, p *rawPeer, l *rawLink){
-		"detach": func(_ *testing.T, _ *rawPeer, l *rawLink) { l.detach(true) },
-		"end": func(_ *testing.T, p *rawPeer, _ *rawLink) {
-			p.send(0, &amqp.End{})
-			take[*amqp.End](p)
+	leave := map[string]func(t *testing.T, p *rawpeer.Peer, l *rawpeer.Link){
+		"detach": func(_ *testing.T, _ *rawpeer.Peer, l *rawpeer.Link) { l.Detach(true) },
+		"end": func(_ *testing.T, p *rawpeer.Peer, _ *rawpeer.Link) {
+			p.Send(0, &amqp.End{})
+			rawpeer.Take[*amqp.End](p)
 		},
-		"close": func(_ *testing.T, p *rawPeer, _ *rawLink) { p.close() },
-		"drop":  func(_ *testing.T, p *rawPeer, _ *rawLink) { p.nc.Close() },
+		"close": func(_ *testing.T, p *rawpeer.Peer, _ *rawpeer.Link) { p.Close() },
+		"drop":  func(_ *testing.T, p *rawpeer.Peer, _ *rawpeer.Link) { p.Conn.Close() },
 	}
 	for _, tt := range tests {
 		for how, leave := range leave {
@@ -455,36 +456,36 @@ func TestF39MulticastReceiverLeaves(t *testing.T) {
 				before := r.counts()
 				f := r.fan(t, "multicast/q", tt.credit, 10)
 				p := r.session(t)
-				l := p.sender("multicast/q")
-				l.awaitCredit(250)
-				id := l.send(rawMessage("x"), false)
+				l := p.Sender("multicast/q")
+				l.AwaitCredit(250)
+				id := l.Send(rawpeer.Message("x"), false)
 				r.flush(t, append(f.peers, p)...)
 				if tt.credit > 0 {
-					d := f.links[0].receive()
+					d := f.links[0].Receive()
 					if tt.settle != nil {
-						f.links[0].settle(d, tt.settle)
-						f.peers[0].barrier()
+						f.links[0].Settle(d, tt.settle)
+						f.peers[0].Barrier()
 					}
 				}
 				leave(t, f.peers[0], f.links[0])
-				f.links[1].settle(f.links[1].receive(), tt.stays)
-				if got := p.outcomes(id)[id]; got != tt.want {
+				f.links[1].Settle(f.links[1].Receive(), tt.stays)
+				if got := p.Outcomes(id)[id]; got != tt.want {
 					t.Errorf("outcome %s, want %s", got, tt.want)
 				}
-				l.awaitCredit(250)
+				l.AwaitCredit(250)
 				// The one that stays still works.
-				id = l.send(rawMessage("y"), false)
-				f.links[1].settle(f.links[1].receive(), amqp.StateAccepted)
-				if got := p.outcomes(id)[id]; got != "accepted" {
+				id = l.Send(rawpeer.Message("y"), false)
+				f.links[1].Settle(f.links[1].Receive(), amqp.StateAccepted)
+				if got := p.Outcomes(id)[id]; got != "accepted" {
 					t.Errorf("then outcome %s", got)
 				}
-				f.peers[1].close()
+				f.peers[1].Close()
 				if how == "detach" || how == "end" {
-					f.peers[0].held = nil
-					f.peers[0].close()
+					f.peers[0].Pending = nil
+					f.peers[0].Close()
 				}
-				p.close()
-				r.healthy(t, before)
+				p.Close()
+				r.checkHealthy(t, before)
 			})
 		}
 	}
@@ -498,46 +499,46 @@ func TestF40MulticastSenderLeaves(t *testing.T) {
 			before := r.counts()
 			f := r.fan(t, "multicast/q", 10, 10, 0)
 			p := r.session(t)
-			l := p.sender("multicast/q")
-			l.awaitCredit(250)
-			l.send(rawMessage("x"), false)
-			kept := f.links[0].receive()
-			gone := f.links[1].receive()
-			f.links[1].settle(gone, amqp.StateAccepted) // has nothing more to hear
-			f.peers[1].barrier()
+			l := p.Sender("multicast/q")
+			l.AwaitCredit(250)
+			l.Send(rawpeer.Message("x"), false)
+			kept := f.links[0].Receive()
+			gone := f.links[1].Receive()
+			f.links[1].Settle(gone, amqp.StateAccepted) // has nothing more to hear
+			f.peers[1].Barrier()
 			switch how {
 			case "detach":
-				l.detach(true)
-				p.close()
+				l.Detach(true)
+				p.Close()
 			case "end":
-				p.send(0, &amqp.End{})
-				take[*amqp.End](p)
-				p.close()
+				p.Send(0, &amqp.End{})
+				rawpeer.Take[*amqp.End](p)
+				p.Close()
 			case "close":
-				p.close()
+				p.Close()
 			case "drop":
-				p.nc.Close()
+				p.Conn.Close()
 			}
-			d := take[*amqp.Disposition](f.peers[0])
-			if d.Role != amqp.RoleSender || !d.Settled || d.First != kept.id() || stateText(d.State) != modifiedFailed {
-				t.Errorf("got %+v %s, want settled, modified", d, stateText(d.State))
+			d := rawpeer.Take[*amqp.Disposition](f.peers[0])
+			if d.Role != amqp.RoleSender || !d.Settled || d.First != kept.ID() || rawpeer.StateText(d.State) != modifiedFailed {
+				t.Errorf("got %+v %s, want settled, modified", d, rawpeer.StateText(d.State))
 			}
 			// The copy that waits for credit goes out settled, or not at all.
-			f.links[2].flow(10)
+			f.links[2].Flow(10)
 			r.flush(t, f.peers...)
-			if n := f.links[2].waiting(); n > 0 {
-				if d := f.links[2].receive(); !d.settled {
+			if n := f.links[2].PendingTransfers(); n > 0 {
+				if d := f.links[2].Receive(); !d.WasSettled {
 					t.Errorf("the third receiver got %+v, want it settled", d)
 				}
 			}
-			r.quiet(t, f.peers...)
+			r.expectQuiet(t, f.peers...)
 			for _, in := range f.links {
-				if i := r.link(t, in.name); i.Unsettled != 0 || i.Undelivered != 0 {
+				if i := r.link(t, in.Name); i.Unsettled != 0 || i.Undelivered != 0 {
 					t.Errorf("%d unsettled, %d undelivered", i.Unsettled, i.Undelivered)
 				}
 			}
 			f.close()
-			r.healthy(t, before)
+			r.checkHealthy(t, before)
 		})
 	}
 }
@@ -547,27 +548,27 @@ func TestF38MulticastSenderState(t *testing.T) {
 	r := startRouter(t, withDistributions(router.Balanced))
 	f := r.fan(t, "multicast/q", 10, 10, 0)
 	p := r.session(t)
-	l := p.sender("multicast/q")
-	l.awaitCredit(250)
+	l := p.Sender("multicast/q")
+	l.AwaitCredit(250)
 	custom := amqp.Raw(amqp.AppendValue(nil, amqp.Described{Descriptor: uint64(0x1234), Value: amqp.List{"of the sender"}}))
-	tr := l.start()
+	tr := l.NextDelivery()
 	tr.State = custom
-	p.write(l.frame(tr, rawMessage("x")))
-	f.links[2].flow(1)
+	p.Write(l.EncodeTransfer(tr, rawpeer.Message("x")))
+	f.links[2].Flow(1)
 	for i, in := range f.links {
-		d := in.receive()
-		if len(d.states) != 1 || stateText(d.states[0]) != stateText(custom) {
-			t.Errorf("receiver %d: states %x, want %x", i, d.states, custom)
+		d := in.Receive()
+		if len(d.States) != 1 || rawpeer.StateText(d.States[0]) != rawpeer.StateText(custom) {
+			t.Errorf("receiver %d: states %x, want %x", i, d.States, custom)
 		}
 	}
-	l.dispose(tr.DeliveryID.V, tr.DeliveryID.V, true, amqp.StateReleased)
+	l.Dispose(tr.DeliveryID.V, tr.DeliveryID.V, true, amqp.StateReleased)
 	for i, q := range f.peers {
-		if d := take[*amqp.Disposition](q); !d.Settled || d.Role != amqp.RoleSender || stateText(d.State) != "released" {
-			t.Errorf("receiver %d: %+v %s, want released", i, d, stateText(d.State))
+		if d := rawpeer.Take[*amqp.Disposition](q); !d.Settled || d.Role != amqp.RoleSender || rawpeer.StateText(d.State) != "released" {
+			t.Errorf("receiver %d: %+v %s, want released", i, d, rawpeer.StateText(d.State))
 		}
 	}
-	l.awaitCredit(250)
-	r.quiet(t, append(f.peers, p)...)
+	l.AwaitCredit(250)
+	r.expectQuiet(t, append(f.peers, p)...)
 }
 
 // RT F65, F93: a receiver without credit holds up neither the others nor the
@@ -577,31 +578,31 @@ func TestF31MulticastWithOneStalled(t *testing.T) {
 	before := r.counts()
 	f := r.fan(t, "multicast/q", 0, 1000, 1000)
 	p := r.session(t)
-	l := p.sender("multicast/q")
-	l.awaitCredit(10)
+	l := p.Sender("multicast/q")
+	l.AwaitCredit(10)
 	for i := range 30 {
-		l.sendAll(numbered(10), true)
+		l.SendAll(rawpeer.Numbered(10), true)
 		for n, in := range f.links[1:] {
-			if got := in.bodies(10); !slices.Equal(got, numbers(0, 10)) {
+			if got := in.ReceiveBodies(10); !slices.Equal(got, rawpeer.Numbers(0, 10)) {
 				t.Fatalf("round %d: receiver %d got %q", i, n+1, got)
 			}
 		}
-		l.awaitCredit(10)
+		l.AwaitCredit(10)
 	}
 	r.flush(t, append(f.peers, p)...)
-	f.links[0].flow(1000)
+	f.links[0].Flow(1000)
 	counts := f.counts(t, r, p)
 	if counts[0] > 11 || counts[0] == 0 {
 		t.Errorf("the stalled receiver got %d, want no more than its capacity and one", counts[0])
 	}
-	dropped := r.link(t, f.links[0].name).DroppedPresettled
+	dropped := r.link(t, f.links[0].Name).DroppedPresettled
 	if dropped+uint64(counts[0]) != 300 {
 		t.Errorf("%d dropped and %d delivered, want 300 together", dropped, counts[0])
 	}
 	f.close()
-	p.held = nil
-	p.close()
-	r.healthy(t, before)
+	p.Pending = nil
+	p.Close()
+	r.checkHealthy(t, before)
 }
 
 // RT F5, F6, F12: which distribution an address has.
@@ -621,7 +622,7 @@ func TestF12BestMatch(t *testing.T) {
 		"m.b.c.d": router.Multicast,
 	}
 	for address := range want {
-		p.receiver(address, 1)
+		p.Receiver(address, 1)
 	}
 	got := map[string]router.Distribution{}
 	for _, a := range r.Addresses() {

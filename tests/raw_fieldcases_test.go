@@ -9,6 +9,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/router"
+	"qdrouter/tests/internal/rawpeer"
 )
 
 // FC U02, CFG R29, RT E54: message sections that cannot be parsed.
@@ -19,7 +20,7 @@ func TestU02BrokenSections(t *testing.T) {
 		_, _ = source.Read(random)
 	}
 	properties := (&amqp.Properties{To: amqp.Some("q"), Subject: amqp.Some("cut off")}).Append(nil)
-	message := rawMessageTo("q", "whole")
+	message := rawpeer.MessageTo("q", "whole")
 	type broken struct {
 		name    string
 		payload []byte
@@ -37,62 +38,62 @@ func TestU02BrokenSections(t *testing.T) {
 		{"nothing", nil, false},
 		{"sections in the wrong order", append([]byte{0x00, 0x53, 0x72, 0xc1, 1, 0, 0x00, 0x53, 0x70, 0x45}, message...), true},
 		{"a section that does not exist", append([]byte{0x00, 0x53, 0x79, 0x45}, message...), false},
-		{"to is no string", append([]byte{0x00, 0x53, 0x73, 0xc0, 5, 3, 0x40, 0x40, 0x52, 1}, rawMessage("x")...), true},
+		{"to is no string", append([]byte{0x00, 0x53, 0x73, 0xc0, 5, 3, 0x40, 0x40, 0x52, 1}, rawpeer.Message("x")...), true},
 	}
 	r := startRouter(t)
 	before := r.counts()
 	consumer := r.session(t)
-	in := consumer.receiver("q", 1000)
+	in := consumer.Receiver("q", 1000)
 	p := r.session(t)
-	named, anonymous := p.sender("q"), p.anonymous()
-	named.awaitCredit(250)
-	anonymous.awaitCredit(250)
+	named, anonymous := p.Sender("q"), p.AnonymousSender()
+	named.AwaitCredit(250)
+	anonymous.AwaitCredit(250)
 	for _, tt := range tests {
-		for _, l := range []*rawLink{named, anonymous} {
+		for _, l := range []*rawpeer.Link{named, anonymous} {
 			if l == named && tt.behind {
 				continue
 			}
-			kind := map[*rawLink]string{named: "named", anonymous: "anonymous"}[l]
+			kind := map[*rawpeer.Link]string{named: "named", anonymous: "anonymous"}[l]
 			check := func(t *testing.T, id uint32) {
 				t.Helper()
-				if got := p.outcomes(id)[id]; got != invalidMessage {
+				if got := p.Outcomes(id)[id]; got != invalidMessage {
 					t.Errorf("outcome %s, want %s", got, invalidMessage)
 				}
-				l.awaitCredit(250)
-				r.quiet(t, p, consumer)
+				l.AwaitCredit(250)
+				r.expectQuiet(t, p, consumer)
 			}
 			t.Run(kind+"/"+tt.name, func(t *testing.T) {
-				check(t, l.send(tt.payload, false))
+				check(t, l.Send(tt.payload, false))
 			})
 			t.Run(kind+"/"+tt.name+", octet by octet", func(t *testing.T) {
-				pieces := append(split(tt.payload, 1), nil) // the end comes by itself
+				pieces := append(rawpeer.Split(tt.payload, 1), nil) // the end comes by itself
 				if len(pieces) == 1 {
 					pieces = append(pieces, nil)
 				}
-				b, id := l.parts(pieces, nil)
-				p.write(b[:len(b)-1]...)
-				r.quiet(t, p, consumer) // it waits, and says nothing before it has all
-				p.write(b[len(b)-1])
+				b, id := l.EncodeParts(pieces, nil)
+				p.Write(b[:len(b)-1]...)
+				r.expectQuiet(t, p, consumer) // it waits, and says nothing before it has all
+				p.Write(b[len(b)-1])
 				check(t, id)
 			})
 		}
 	}
 	// The links live, and a good message in small pieces is one.
-	for _, l := range []*rawLink{named, anonymous} {
-		b, id := l.parts(split(message, 1), nil)
-		p.write(b...)
-		d := in.receive()
-		if !bytes.Equal(d.payload, message) {
-			t.Errorf("the message came as %x, want %x", d.payload, message)
+	for _, l := range []*rawpeer.Link{named, anonymous} {
+		b, id := l.EncodeParts(rawpeer.Split(message, 1), nil)
+		p.Write(b...)
+		d := in.Receive()
+		if !bytes.Equal(d.Payload, message) {
+			t.Errorf("the message came as %x, want %x", d.Payload, message)
 		}
-		in.settle(d, amqp.StateAccepted)
-		if got := p.outcomes(id)[id]; got != "accepted" {
+		in.Settle(d, amqp.StateAccepted)
+		if got := p.Outcomes(id)[id]; got != "accepted" {
 			t.Errorf("outcome %s, want accepted", got)
 		}
 	}
-	p.close()
-	consumer.close()
-	r.healthy(t, before)
+	p.Close()
+	consumer.Close()
+	r.checkHealthy(t, before)
 }
 
 // Settled broken messages have no outcome, and their credit comes back too.
@@ -100,17 +101,17 @@ func TestU02BrokenSectionsSettled(t *testing.T) {
 	r := startRouter(t)
 	before := r.counts()
 	p := r.session(t)
-	in := p.receiver("q", 100)
-	l := p.sender("q")
-	l.awaitCredit(250)
-	l.send([]byte{0x80}, true)
-	l.awaitCredit(250)
-	l.send(rawMessage("good"), true)
-	if got := in.receive().body(); got != "good" {
+	in := p.Receiver("q", 100)
+	l := p.Sender("q")
+	l.AwaitCredit(250)
+	l.Send([]byte{0x80}, true)
+	l.AwaitCredit(250)
+	l.Send(rawpeer.Message("good"), true)
+	if got := in.Receive().Body(); got != "good" {
 		t.Errorf("received %q", got)
 	}
-	p.close()
-	r.healthy(t, before)
+	p.Close()
+	r.checkHealthy(t, before)
 }
 
 // FC U04: transfers of one delivery that leave out what only the first needs,
@@ -119,19 +120,19 @@ func TestU04ContinuationWithoutIDs(t *testing.T) {
 	r := startRouter(t, withConn(func(o *router.ConnOptions) { o.MaxFrameSize = 512 }))
 	before := r.counts()
 	consumer := r.session(t)
-	in := consumer.receiver("q", 100)
-	payload := data(4990)
-	pieces := split(payload, 500-20) // with room for the transfer
+	in := consumer.Receiver("q", 100)
+	payload := rawpeer.DataMessage(4990)
+	pieces := rawpeer.Split(payload, 500-20) // with room for the transfer
 	if len(pieces) < 10 {
 		t.Fatalf("%d pieces", len(pieces))
 	}
 	p := r.session(t)
-	l := p.sender("q")
-	l.awaitCredit(250)
+	l := p.Sender("q")
+	l.AwaitCredit(250)
 	for name, repeat := range map[string]bool{"left out": false, "repeated": true} {
 		t.Run(name, func(t *testing.T) {
 			var first amqp.Transfer
-			b, id := l.parts(pieces, func(i int, t *amqp.Transfer) {
+			b, id := l.EncodeParts(pieces, func(i int, t *amqp.Transfer) {
 				if i == 0 {
 					t.MessageFormat = amqp.Some(uint32(0))
 					first = *t
@@ -139,31 +140,31 @@ func TestU04ContinuationWithoutIDs(t *testing.T) {
 					t.DeliveryID, t.DeliveryTag, t.MessageFormat = first.DeliveryID, first.DeliveryTag, first.MessageFormat
 				}
 			})
-			p.write(b...)
-			d := in.receive()
-			if !bytes.Equal(d.payload, payload) {
-				t.Errorf("a message of %d octets came, sent were %d", len(d.payload), len(payload))
+			p.Write(b...)
+			d := in.Receive()
+			if !bytes.Equal(d.Payload, payload) {
+				t.Errorf("a message of %d octets came, sent were %d", len(d.Payload), len(payload))
 			}
-			in.settle(d, amqp.StateAccepted)
-			if got := p.outcomes(id)[id]; got != "accepted" {
+			in.Settle(d, amqp.StateAccepted)
+			if got := p.Outcomes(id)[id]; got != "accepted" {
 				t.Errorf("outcome %s", got)
 			}
-			l.awaitCredit(250)
-			r.quiet(t, consumer, p)
+			l.AwaitCredit(250)
+			r.expectQuiet(t, consumer, p)
 		})
 	}
 	t.Run("another id", func(t *testing.T) {
-		b, _ := l.parts(pieces, func(i int, t *amqp.Transfer) {
+		b, _ := l.EncodeParts(pieces, func(i int, t *amqp.Transfer) {
 			if i == 1 {
 				t.DeliveryID = amqp.Some(uint32(77))
 			}
 		})
-		p.write(b...)
-		p.closed("amqp:invalid-field", "invalid delivery-id for a continuation transfer")
-		r.quiet(t, consumer)
+		p.Write(b...)
+		p.ExpectClose("amqp:invalid-field", "invalid delivery-id for a continuation transfer")
+		r.expectQuiet(t, consumer)
 	})
-	consumer.close()
-	r.healthy(t, before)
+	consumer.Close()
+	r.checkHealthy(t, before)
 }
 
 // FC U07, part 1: a receiver with much credit and a small session window.
@@ -173,23 +174,23 @@ func TestU07SessionWindow(t *testing.T) {
 			r := startRouter(t)
 			before := r.counts()
 			p := r.dial(t)
-			p.openWith(&amqp.Open{ContainerID: "raw", MaxFrameSize: amqp.Some(uint32(1024))})
-			p.beginWith(0, &amqp.Begin{IncomingWindow: 5, OutgoingWindow: 1000})
-			in := p.attachReceiver(0, &amqp.Attach{Source: &amqp.Source{Address: amqp.Some("q")}}, 100)
+			p.OpenWith(&amqp.Open{ContainerID: "raw", MaxFrameSize: amqp.Some(uint32(1024))})
+			p.BeginWith(0, &amqp.Begin{IncomingWindow: 5, OutgoingWindow: 1000})
+			in := p.AttachReceiver(0, &amqp.Attach{Source: &amqp.Source{Address: amqp.Some("q")}}, 100)
 			sender := r.session(t)
-			l := sender.sender("q")
-			l.awaitCredit(250)
+			l := sender.Sender("q")
+			l.AwaitCredit(250)
 			const count = 30
 			messages := make([][]byte, count)
 			for i := range messages {
-				messages[i] = rawMessage(fmt.Sprintf("%0*d", octets, i))
+				messages[i] = rawpeer.Message(fmt.Sprintf("%0*d", octets, i))
 			}
-			l.sendAll(messages, true)
+			l.SendAll(messages, true)
 			var got []byte
 			var frames int
 			for whole := 0; whole < count; {
 				r.flush(t, sender, p)
-				n := in.waiting()
+				n := in.PendingTransfers()
 				if n > 5 {
 					t.Fatalf("%d transfers in a window of 5", n)
 				}
@@ -197,26 +198,26 @@ func TestU07SessionWindow(t *testing.T) {
 					t.Fatalf("no transfer in a window of 5, after %d messages", whole)
 				}
 				for range n {
-					f := in.nextTransfer()
-					got = append(got, f.payload...)
+					f := in.NextTransfer()
+					got = append(got, f.Payload...)
 					frames++
-					if !f.body.(*amqp.Transfer).More {
+					if !f.Body.(*amqp.Transfer).More {
 						whole++
 					}
 				}
 				var f amqp.Flow
-				in.session.fill(&f)
-				p.send(0, &f)
+				in.Session.FillFlow(&f)
+				p.Send(0, &f)
 			}
 			if !bytes.Equal(got, slices.Concat(messages...)) {
 				t.Errorf("%d octets came in %d frames, and are not what was sent", len(got), frames)
 			}
 			r.flush(t, sender, p)
-			sender.forgetFlows()
-			r.quiet(t, sender, p)
-			p.close()
-			sender.close()
-			r.healthy(t, before)
+			sender.DiscardFlows()
+			r.expectQuiet(t, sender, p)
+			p.Close()
+			sender.Close()
+			r.checkHealthy(t, before)
 		})
 	}
 }
@@ -226,35 +227,35 @@ func TestU07SessionWindow(t *testing.T) {
 func TestU07WindowClosedAndOpened(t *testing.T) {
 	r := startRouter(t)
 	p := r.open(t)
-	p.beginWith(0, &amqp.Begin{IncomingWindow: 5, OutgoingWindow: 1000})
-	in := p.receiver("q", 100)
+	p.BeginWith(0, &amqp.Begin{IncomingWindow: 5, OutgoingWindow: 1000})
+	in := p.Receiver("q", 100)
 	sender := r.session(t)
-	l := sender.sender("q")
-	l.awaitCredit(250)
-	l.sendAll(numbered(20), true)
+	l := sender.Sender("q")
+	l.AwaitCredit(250)
+	l.SendAll(rawpeer.Numbered(20), true)
 	r.flush(t, sender, p)
-	if n := in.waiting(); n != 5 {
+	if n := in.PendingTransfers(); n != 5 {
 		t.Fatalf("%d transfers in a window of 5", n)
 	}
 	// As if only two of the five had come: three are on the way, and the window
 	// of 2 is spent.
-	p.send(0, &amqp.Flow{NextIncomingID: amqp.Some(uint32(2)), IncomingWindow: 2, OutgoingWindow: 1000})
+	p.Send(0, &amqp.Flow{NextIncomingID: amqp.Some(uint32(2)), IncomingWindow: 2, OutgoingWindow: 1000})
 	r.flush(t, sender, p)
-	if n := in.waiting(); n != 5 {
+	if n := in.PendingTransfers(); n != 5 {
 		t.Fatalf("%d transfers, want still 5", n)
 	}
-	p.send(0, &amqp.Flow{NextIncomingID: amqp.Some(uint32(5)), IncomingWindow: 0, OutgoingWindow: 1000})
+	p.Send(0, &amqp.Flow{NextIncomingID: amqp.Some(uint32(5)), IncomingWindow: 0, OutgoingWindow: 1000})
 	r.flush(t, sender, p)
-	if n := in.waiting(); n != 5 {
+	if n := in.PendingTransfers(); n != 5 {
 		t.Fatalf("%d transfers, want still 5", n)
 	}
-	p.send(0, &amqp.Flow{NextIncomingID: amqp.Some(uint32(5)), IncomingWindow: 3, OutgoingWindow: 1000})
+	p.Send(0, &amqp.Flow{NextIncomingID: amqp.Some(uint32(5)), IncomingWindow: 3, OutgoingWindow: 1000})
 	r.flush(t, sender, p)
-	if n := in.waiting(); n != 8 {
+	if n := in.PendingTransfers(); n != 8 {
 		t.Fatalf("%d transfers, want 8", n)
 	}
-	p.send(0, &amqp.Flow{NextIncomingID: amqp.Some(uint32(8)), IncomingWindow: 0xffffffff, OutgoingWindow: 1000})
-	if got := in.bodies(20); !slices.Equal(got, numbers(0, 20)) {
+	p.Send(0, &amqp.Flow{NextIncomingID: amqp.Some(uint32(8)), IncomingWindow: 0xffffffff, OutgoingWindow: 1000})
+	if got := in.ReceiveBodies(20); !slices.Equal(got, rawpeer.Numbers(0, 20)) {
 		t.Errorf("received %q", got)
 	}
 }
@@ -266,43 +267,43 @@ func TestU07OneUnsettledAmongMany(t *testing.T) {
 	r := startRouter(t)
 	before := r.counts()
 	p := r.open(t)
-	p.beginWith(0, &amqp.Begin{IncomingWindow: window, OutgoingWindow: 1000})
-	a, b := p.receiver("a", 100), p.receiver("b", 500)
+	p.BeginWith(0, &amqp.Begin{IncomingWindow: window, OutgoingWindow: 1000})
+	a, b := p.Receiver("a", 100), p.Receiver("b", 500)
 	sender := r.session(t)
-	la, lb := sender.sender("a"), sender.sender("b")
-	la.awaitCredit(250)
-	lb.awaitCredit(250)
-	first := la.send(rawMessage("kept"), false)
-	kept := a.receive()
+	la, lb := sender.Sender("a"), sender.Sender("b")
+	la.AwaitCredit(250)
+	lb.AwaitCredit(250)
+	first := la.Send(rawpeer.Message("kept"), false)
+	kept := a.Receive()
 	sent, outcomes := 0, 0
 	for received := 0; received < count; {
 		n := min(100, count-sent)
-		id := lb.sendAll(numbered(n), false)
+		id := lb.SendAll(rawpeer.Numbered(n), false)
 		sent += n
 		for i := range n {
-			d := b.receive()
-			if got := d.body(); got != fmt.Sprint(i) {
+			d := b.Receive()
+			if got := d.Body(); got != fmt.Sprint(i) {
 				t.Fatalf("received %s, want %d, after %d", got, i, received)
 			}
-			b.settle(d, amqp.StateAccepted)
+			b.Settle(d, amqp.StateAccepted)
 			received++
 		}
-		b.flow(500) // and the window with it
-		if got := sender.outcomesFrom(id, n)["accepted"]; got != n {
+		b.Flow(500) // and the window with it
+		if got := sender.CountOutcomes(id, n)["accepted"]; got != n {
 			t.Fatalf("%d accepted, want %d", got, n)
 		}
 		outcomes += n
 	}
 	r.flush(t, p, sender)
-	sender.forgetFlows()
-	r.quiet(t, p, sender)
-	a.settle(kept, amqp.StateReleased)
-	if got := sender.outcomes(first)[first]; got != "released" {
+	sender.DiscardFlows()
+	r.expectQuiet(t, p, sender)
+	a.Settle(kept, amqp.StateReleased)
+	if got := sender.Outcomes(first)[first]; got != "released" {
 		t.Errorf("outcome of the one kept is %s", got)
 	}
-	p.close()
-	sender.close()
-	r.healthy(t, before)
+	p.Close()
+	sender.Close()
+	r.checkHealthy(t, before)
 }
 
 // FC U07, part 3: our own window never closes for good. The sender honours it
@@ -314,50 +315,50 @@ func TestU07OwnWindow(t *testing.T) {
 			r := startRouter(t, withConn(func(o *router.ConnOptions) { o.MaxSessionFrames = frames }))
 			before := r.counts()
 			consumer := r.session(t)
-			in := consumer.receiver("q", 1<<30)
+			in := consumer.Receiver("q", 1<<30)
 			got := make(chan int)
 			go func() {
 				n := 0
 				defer func() { got <- n }()
 				for n < count {
-					f, err := consumer.read(longAway())
+					f, err := consumer.Read(longDeadline())
 					if err != nil {
 						return
 					}
-					if tr, ok := f.body.(*amqp.Transfer); ok && tr.Handle == in.attach.Handle {
+					if tr, ok := f.Body.(*amqp.Transfer); ok && tr.Handle == in.Attach.Handle {
 						n++
 					}
 				}
 			}()
 			p := r.session(t)
-			l := p.sender("q")
-			f := l.awaitCredit(250)
+			l := p.Sender("q")
+			f := l.AwaitCredit(250)
 			if frames != 0 && f.IncomingWindow > frames {
 				t.Errorf("a window of %d", f.IncomingWindow)
 			}
 			for sent := 0; sent < count; {
-				room := min(int(int32(l.session.inLimit-l.session.nextOutgoing)), l.creditOf(f), count-sent)
+				room := min(int(int32(l.Session.WindowEnd-l.Session.NextOutgoing)), l.CreditOf(f), count-sent)
 				if room == 0 {
-					take := func(fr rawFrame) bool {
-						fl, ok := fr.body.(*amqp.Flow)
+					take := func(fr rawpeer.Frame) bool {
+						fl, ok := fr.Body.(*amqp.Flow)
 						if ok && fl.Handle.Set {
 							f = fl
 						}
 						return ok
 					}
-					p.take(fmt.Sprintf("a flow after %d messages", sent), take)
+					p.Take(fmt.Sprintf("a flow after %d messages", sent), take)
 					continue
 				}
-				l.sendAll(slices.Repeat([][]byte{rawMessage("x")}, room), true)
+				l.SendAll(slices.Repeat([][]byte{rawpeer.Message("x")}, room), true)
 				sent += room
 			}
 			if n := <-got; n != count {
 				t.Errorf("%d messages came, want %d", n, count)
 			}
-			consumer.held = nil
-			consumer.close()
-			p.close()
-			r.healthy(t, before)
+			consumer.Pending = nil
+			consumer.Close()
+			p.Close()
+			r.checkHealthy(t, before)
 		})
 	}
 }
@@ -370,94 +371,94 @@ func TestU08RefusedAttach(t *testing.T) {
 	p := r.session(t)
 	good := func(t *testing.T) {
 		t.Helper()
-		in := p.receiver("balanced/q", 10)
-		out := p.sender("balanced/q")
-		out.awaitCredit(250)
-		id := out.send(rawMessage("x"), false)
-		in.settle(in.receive(), amqp.StateAccepted)
-		if got := p.outcomes(id)[id]; got != "accepted" {
+		in := p.Receiver("balanced/q", 10)
+		out := p.Sender("balanced/q")
+		out.AwaitCredit(250)
+		id := out.Send(rawpeer.Message("x"), false)
+		in.Settle(in.Receive(), amqp.StateAccepted)
+		if got := p.Outcomes(id)[id]; got != "accepted" {
 			t.Errorf("outcome %s on the good link", got)
 		}
-		out.awaitCredit(250)
-		in.detach(true)
-		out.detach(true)
-		r.quiet(t, p)
+		out.AwaitCredit(250)
+		in.Detach(true)
+		out.Detach(true)
+		r.expectQuiet(t, p)
 	}
 	// first says which of attach and detach came first.
-	attachFirst := func(t *testing.T, a *amqp.Attach) *rawLink {
+	attachFirst := func(t *testing.T, a *amqp.Attach) *rawpeer.Link {
 		t.Helper()
-		a.Handle = p.sessions[0].handles
-		p.sessions[0].handles++
+		a.Handle = p.Sessions[0].NextHandle
+		p.Sessions[0].NextHandle++
 		a.Name = t.Name()
-		p.send(0, a)
-		reply := expect[*amqp.Attach](p)
+		p.Send(0, a)
+		reply := rawpeer.Expect[*amqp.Attach](p)
 		if reply.Name != a.Name || reply.Role == a.Role {
 			t.Errorf("answered with an attach of %q, role %s", reply.Name, reply.Role)
 		}
-		return &rawLink{p: p, handle: a.Handle, session: p.sessions[0], attach: reply, name: a.Name}
+		return &rawpeer.Link{Peer: p, Handle: a.Handle, Session: p.Sessions[0], Attach: reply, Name: a.Name}
 	}
 	source := &amqp.Source{Address: amqp.Some("mine"), Durable: amqp.Some(uint32(1)), ExpiryPolicy: "never"}
 	target := &amqp.Target{Address: amqp.Some("mine"), Durable: amqp.Some(uint32(1)), ExpiryPolicy: "never"}
 	t.Run("a: sender to an unknown address", func(t *testing.T) {
 		l := attachFirst(t, &amqp.Attach{Source: source, Target: &amqp.Target{Address: amqp.Some("unknown")}})
-		if l.attach.Target != nil {
-			t.Errorf("target %+v, want none", l.attach.Target)
+		if l.Attach.Target != nil {
+			t.Errorf("target %+v, want none", l.Attach.Target)
 		}
-		if s := l.attach.Source; s == nil || s.Address != source.Address || s.Durable != source.Durable || s.ExpiryPolicy != source.ExpiryPolicy {
+		if s := l.Attach.Source; s == nil || s.Address != source.Address || s.Durable != source.Durable || s.ExpiryPolicy != source.ExpiryPolicy {
 			t.Errorf("source %+v, want it as it was sent", s)
 		}
-		l.refused("amqp:not-found", "Node not found")
+		l.ExpectRefusal("amqp:not-found", "Node not found")
 		good(t)
 	})
 	t.Run("b: receiver from an unknown address", func(t *testing.T) {
 		l := attachFirst(t, &amqp.Attach{Role: amqp.RoleReceiver, Source: &amqp.Source{Address: amqp.Some("unknown")}, Target: target})
-		if l.attach.Source != nil {
-			t.Errorf("source %+v, want none", l.attach.Source)
+		if l.Attach.Source != nil {
+			t.Errorf("source %+v, want none", l.Attach.Source)
 		}
-		if s := l.attach.Target; s == nil || s.Address != target.Address || s.Durable != target.Durable || s.ExpiryPolicy != target.ExpiryPolicy {
+		if s := l.Attach.Target; s == nil || s.Address != target.Address || s.Durable != target.Durable || s.ExpiryPolicy != target.ExpiryPolicy {
 			t.Errorf("target %+v, want it as it was sent", s)
 		}
-		l.refused("amqp:not-found", "Node not found")
+		l.ExpectRefusal("amqp:not-found", "Node not found")
 		good(t)
 	})
 	t.Run("c: sender with a coordinator", func(t *testing.T) {
 		l := attachFirst(t, &amqp.Attach{Source: source, Coordinator: &amqp.Coordinator{
 			Capabilities: amqp.AppendValue(nil, amqp.Symbol("amqp:local-transactions"))}})
-		if l.attach.Target != nil || l.attach.Coordinator != nil {
-			t.Errorf("target %+v, coordinator %+v, want none", l.attach.Target, l.attach.Coordinator)
+		if l.Attach.Target != nil || l.Attach.Coordinator != nil {
+			t.Errorf("target %+v, coordinator %+v, want none", l.Attach.Target, l.Attach.Coordinator)
 		}
-		if s := l.attach.Source; s == nil || s.Address != source.Address {
+		if s := l.Attach.Source; s == nil || s.Address != source.Address {
 			t.Errorf("source %+v, want it as it was sent", s)
 		}
-		l.refused("amqp:precondition-failed",
+		l.ExpectRefusal("amqp:precondition-failed",
 			"The router can't coordinate transactions by itself, a linkRoute to a coordinator must be configured to use transactions.")
 		good(t)
 	})
 	t.Run("flows and transfers for a refused link", func(t *testing.T) {
-		p.sessions[0].handles += 2
-		h := p.sessions[0].handles
+		p.Sessions[0].NextHandle += 2
+		h := p.Sessions[0].NextHandle
 		var b []byte
 		b = append(b, frame(0, &amqp.Attach{Name: "hasty", Handle: h, Source: source, Target: &amqp.Target{Address: amqp.Some("unknown")},
 			InitialDeliveryCount: amqp.Some(uint32(0))})...)
 		b = append(b, frame(0, &amqp.Attach{Name: "hasty", Handle: h + 1, Role: amqp.RoleReceiver,
 			Source: &amqp.Source{Address: amqp.Some("unknown")}, Target: target})...)
 		f := &amqp.Flow{Handle: amqp.Some(h + 1), LinkCredit: amqp.Some(uint32(10))}
-		p.sessions[0].fill(f)
+		p.Sessions[0].FillFlow(f)
 		b = append(b, frame(0, f)...)
-		p.write(b)
+		p.Write(b)
 		for range 2 {
-			take[*amqp.Attach](p)
-			if d := take[*amqp.Detach](p); d.Error == nil || d.Error.Condition != "amqp:not-found" {
+			rawpeer.Take[*amqp.Attach](p)
+			if d := rawpeer.Take[*amqp.Detach](p); d.Error == nil || d.Error.Condition != "amqp:not-found" {
 				t.Errorf("detach with %v", d.Error)
 			}
 		}
 		f.Handle = amqp.Some(h + 1)
-		p.send(0, f, &amqp.Detach{Handle: h + 1, Closed: true}, &amqp.Detach{Handle: h, Closed: true})
-		p.sessions[0].handles += 2
+		p.Send(0, f, &amqp.Detach{Handle: h + 1, Closed: true}, &amqp.Detach{Handle: h, Closed: true})
+		p.Sessions[0].NextHandle += 2
 		good(t)
 	})
-	p.close()
-	r.healthy(t, before)
+	p.Close()
+	r.checkHealthy(t, before)
 }
 
 // FC U10: what a peer sends on a link before it has read our detach is ignored, frame by frame of a
@@ -466,35 +467,35 @@ func TestU10FramesBehindOurDetach(t *testing.T) {
 	r := startRouter(t, withDistributions(router.Unavailable))
 	before := r.counts()
 	p := r.session(t)
-	l := p.sender("unknown")
-	b, id := l.encode(rawMessage("late"), false)
-	first, second := l.start(), l.start()
+	l := p.Sender("unknown")
+	b, id := l.EncodeDelivery(rawpeer.Message("late"), false)
+	first, second := l.NextDelivery(), l.NextDelivery()
 	parts, end := first, first
 	parts.More, end.DeliveryID, end.DeliveryTag = true, amqp.Opt[uint32]{}, nil
 	second.More, second.Settled = true, amqp.Some(true) // never finished
-	message := data(20_000)
-	p.write(b, l.frame(parts, message[:10_000]), l.frame(end, message[10_000:]), l.frame(second, message[:10_000]))
-	l.flow(5)
-	l.flowWith(amqp.Flow{Drain: true, Echo: true, LinkCredit: amqp.Some(uint32(5))})
-	p.send(0, &amqp.Disposition{Role: amqp.RoleSender, First: id, Last: amqp.Some(id + 2), Settled: true})
-	p.barrier()
-	l.refused("amqp:not-found", "Node not found")
-	p.forgetFlows()
+	message := rawpeer.DataMessage(20_000)
+	p.Write(b, l.EncodeTransfer(parts, message[:10_000]), l.EncodeTransfer(end, message[10_000:]), l.EncodeTransfer(second, message[:10_000]))
+	l.Flow(5)
+	l.FlowWith(amqp.Flow{Drain: true, Echo: true, LinkCredit: amqp.Some(uint32(5))})
+	p.Send(0, &amqp.Disposition{Role: amqp.RoleSender, First: id, Last: amqp.Some(id + 2), Settled: true})
+	p.Barrier()
+	l.ExpectRefusal("amqp:not-found", "Node not found")
+	p.DiscardFlows()
 
-	in := p.receiver("balanced/q", 10)
-	out := p.sender("balanced/q")
-	out.awaitCredit(250)
-	good := out.send(rawMessage("good"), false)
-	if got := in.receive(); got.body() != "good" {
-		t.Errorf("received %q", got.body())
+	in := p.Receiver("balanced/q", 10)
+	out := p.Sender("balanced/q")
+	out.AwaitCredit(250)
+	good := out.Send(rawpeer.Message("good"), false)
+	if got := in.Receive(); got.Body() != "good" {
+		t.Errorf("received %q", got.Body())
 	} else {
-		in.settle(got, amqp.StateAccepted)
+		in.Settle(got, amqp.StateAccepted)
 	}
-	if got := p.outcomes(good)[good]; got != "accepted" {
+	if got := p.Outcomes(good)[good]; got != "accepted" {
 		t.Errorf("outcome %s on the good link", got)
 	}
-	p.close()
-	r.healthy(t, before)
+	p.Close()
+	r.checkHealthy(t, before)
 }
 
 // FC U17, RT F71: a sender settles what a consumer never does.
@@ -504,64 +505,64 @@ func TestU17SenderGivesUp(t *testing.T) {
 			r := startRouter(t, withCapacity(10))
 			before := r.counts()
 			consumer := r.session(t)
-			in := consumer.receiver("q", 1000)
+			in := consumer.Receiver("q", 1000)
 			p := r.session(t)
-			l := p.sender("q")
-			l.awaitCredit(10)
-			first := l.sendAll(numbered(10), false)
-			if got := in.bodies(10); !slices.Equal(got, numbers(0, 10)) {
+			l := p.Sender("q")
+			l.AwaitCredit(10)
+			first := l.SendAll(rawpeer.Numbered(10), false)
+			if got := in.ReceiveBodies(10); !slices.Equal(got, rawpeer.Numbers(0, 10)) {
 				t.Fatalf("received %q", got)
 			}
-			r.quiet(t, consumer, p) // no credit, no outcome
-			l.dispose(first, first+9, true, state)
-			l.awaitCredit(10)
+			r.expectQuiet(t, consumer, p) // no credit, no outcome
+			l.Dispose(first, first+9, true, state)
+			l.AwaitCredit(10)
 			settled := map[uint32]string{}
 			for len(settled) < 10 {
-				d := take[*amqp.Disposition](consumer)
+				d := rawpeer.Take[*amqp.Disposition](consumer)
 				if d.Role != amqp.RoleSender || !d.Settled {
 					t.Fatalf("consumer got %+v, want the sender's settlement", d)
 				}
 				for id := d.First; ; id++ {
-					settled[id] = stateText(d.State)
+					settled[id] = rawpeer.StateText(d.State)
 					if id == d.Last.Or(d.First) {
 						break
 					}
 				}
 			}
 			for id, got := range settled {
-				if got != stateText(state) {
-					t.Errorf("consumer's delivery %d settled with %s, want %s", id, got, stateText(state))
+				if got != rawpeer.StateText(state) {
+					t.Errorf("consumer's delivery %d settled with %s, want %s", id, got, rawpeer.StateText(state))
 				}
 			}
-			second := l.sendAll(numbered(10), false)
-			var held []*rawDelivery
+			second := l.SendAll(rawpeer.Numbered(10), false)
+			var held []*rawpeer.Delivery
 			for range 10 {
-				held = append(held, in.receive())
+				held = append(held, in.Receive())
 			}
-			r.quiet(t, consumer, p)
-			for _, name := range []string{l.name, in.name} {
+			r.expectQuiet(t, consumer, p)
+			for _, name := range []string{l.Name, in.Name} {
 				if i := r.link(t, name); i.Unsettled != 10 || i.Undelivered != 0 || i.Stuck != 0 {
 					t.Errorf("link %s: %d unsettled, %d undelivered, %d stuck, want 10, 0, 0", name, i.Unsettled, i.Undelivered, i.Stuck)
 				}
 			}
 			// The consumer's late word on what is settled means nothing.
-			in.dispose(0, 9, true, amqp.StateAccepted)
-			r.quiet(t, consumer, p)
+			in.Dispose(0, 9, true, amqp.StateAccepted)
+			r.expectQuiet(t, consumer, p)
 			for _, d := range held {
-				in.settle(d, amqp.StateAccepted)
+				in.Settle(d, amqp.StateAccepted)
 			}
-			if got := p.outcomesFrom(second, 10)["accepted"]; got != 10 {
+			if got := p.CountOutcomes(second, 10)["accepted"]; got != 10 {
 				t.Errorf("%d accepted of the second ten", got)
 			}
-			l.awaitCredit(10)
-			for _, name := range []string{l.name, in.name} {
+			l.AwaitCredit(10)
+			for _, name := range []string{l.Name, in.Name} {
 				if i := r.link(t, name); i.Unsettled != 0 {
 					t.Errorf("link %s: %d unsettled at the end", name, i.Unsettled)
 				}
 			}
-			consumer.close()
-			p.close()
-			r.healthy(t, before)
+			consumer.Close()
+			p.Close()
+			r.checkHealthy(t, before)
 		})
 	}
 }

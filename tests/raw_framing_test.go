@@ -13,6 +13,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/router"
+	"qdrouter/tests/internal/rawpeer"
 )
 
 // CFG 11.1: what goes out and what is logged when a peer is wrong.
@@ -34,25 +35,25 @@ func frame(channel uint16, p amqp.Performative) []byte {
 	return amqp.AppendFrame(nil, amqp.FrameAMQP, channel, p)
 }
 
-// all reads what comes until the end of the transport.
-func (p *rawPeer) all() []byte {
-	p.t.Helper()
-	_ = p.nc.SetReadDeadline(time.Now().Add(p.wait))
-	b, err := io.ReadAll(p.nc)
-	if err != nil && isTimeout(err) {
-		p.t.Fatalf("connection is still open after %v; read %q", p.wait, append(p.buf, b...))
+// readUntilEOF reads what comes until the end of the transport.
+func readUntilEOF(p *rawpeer.Peer) []byte {
+	p.T.Helper()
+	_ = p.Conn.SetReadDeadline(time.Now().Add(p.Timeout))
+	b, err := io.ReadAll(p.Conn)
+	if err != nil && rawpeer.IsTimeout(err) {
+		p.T.Fatalf("connection is still open after %v; read %q", p.Timeout, append(p.Buf, b...))
 	}
-	b = append(p.buf, b...)
-	p.buf = nil
+	b = append(p.Buf, b...)
+	p.Buf = nil
 	return b
 }
 
 // errorClose checks that a connection ends as CFG 11.1 says: with a close alone
 // after our open, before it with a header and an empty open too. An empty
 // description stands for any.
-func (r *rawRouter) errorClose(t *testing.T, p *rawPeer, opened bool, condition amqp.Symbol, description string) {
+func (r *rawRouter) errorClose(t *testing.T, p *rawpeer.Peer, opened bool, condition amqp.Symbol, description string) {
 	t.Helper()
-	got := p.all()
+	got := readUntilEOF(p)
 	if !opened {
 		head := append(amqp.HeaderAMQP[:], frame(0, &amqp.Open{})...)
 		if !bytes.HasPrefix(got, head) {
@@ -89,14 +90,14 @@ func wireError(t *testing.T, handshake string, input []byte, condition amqp.Symb
 	p := r.dial(t)
 	switch handshake {
 	case "open":
-		p.open()
+		p.Open()
 	case "session":
-		p.open()
-		p.begin(0)
+		p.Open()
+		p.Begin(0)
 	}
-	p.write(input)
+	p.Write(input)
 	r.errorClose(t, p, handshake != "", condition, description)
-	r.healthy(t, before)
+	r.checkHealthy(t, before)
 }
 
 // R1 is in TestL13HandshakeTimeout.
@@ -119,21 +120,21 @@ func TestR3IncompatibleVersion(t *testing.T) {
 		`Incompatible AMQP connection detected: 'AMQP\x00\x01\x01\x00'`)
 }
 
-// nothingBut checks that the transport ends after exactly these octets.
-func (p *rawPeer) nothingBut(want []byte) {
-	p.t.Helper()
-	if got := p.all(); !bytes.Equal(got, want) {
-		p.t.Errorf("got %q before the end, want %q", got, want)
+// expectOnly checks that the transport ends after exactly these octets.
+func expectOnly(p *rawpeer.Peer, want []byte) {
+	p.T.Helper()
+	if got := readUntilEOF(p); !bytes.Equal(got, want) {
+		p.T.Errorf("got %q before the end, want %q", got, want)
 	}
 }
 
 func TestR4AuthenticationSkipped(t *testing.T) {
 	r := startRouter(t, func(c *rawConfig) { c.auth = true })
 	p := r.dial(t)
-	p.write(amqp.HeaderAMQP[:])
-	p.nothingBut(nil)
+	p.Write(amqp.HeaderAMQP[:])
+	expectOnly(p, nil)
 	r.log.wait(t, "SERVER (info) [C1]", "failed: amqp:connection:policy-error Client skipped authentication - forbidden")
-	r.holds(t, r.empty)
+	r.awaitCounts(t, r.empty)
 }
 
 func TestR6TLSWithoutProfile(t *testing.T) {
@@ -144,10 +145,10 @@ func TestR6TLSWithoutProfile(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			r := startRouter(t)
 			p := r.dial(t)
-			p.write([]byte(input))
-			p.nothingBut(nil)
+			p.Write([]byte(input))
+			expectOnly(p, nil)
 			r.log.wait(t, "SERVER (info) [C1]", "failed: amqp:connection:policy-error")
-			r.holds(t, r.empty)
+			r.awaitCounts(t, r.empty)
 		})
 	}
 }
@@ -155,11 +156,11 @@ func TestR6TLSWithoutProfile(t *testing.T) {
 func TestR7SASLNotFinished(t *testing.T) {
 	r := startRouter(t)
 	p := r.dial(t)
-	p.write(amqp.HeaderSASL[:], amqp.HeaderAMQP[:], frame(0, &amqp.Open{ContainerID: "raw"}))
+	p.Write(amqp.HeaderSASL[:], amqp.HeaderAMQP[:], frame(0, &amqp.Open{ContainerID: "raw"}))
 	mechanisms := amqp.AppendFrame(nil, amqp.FrameSASL, 0, &amqp.SASLMechanisms{Mechanisms: []amqp.Symbol{"ANONYMOUS"}})
-	p.nothingBut(append(amqp.HeaderSASL[:], mechanisms...))
+	expectOnly(p, append(amqp.HeaderSASL[:], mechanisms...))
 	r.log.wait(t, "SERVER (info) [C1]", "failed: ")
-	r.holds(t, r.empty)
+	r.awaitCounts(t, r.empty)
 }
 
 func TestR8MalformedFrameHeader(t *testing.T) {
@@ -200,12 +201,12 @@ func TestR9FrameTooLarge(t *testing.T) {
 	t.Run("the largest is taken", func(t *testing.T) {
 		r := startRouter(t)
 		p := r.open(t)
-		if got := p.openSize(16384); len(got) != 16384 {
+		if got := paddedBegin(p, 16384); len(got) != 16384 {
 			t.Fatalf("frame of %d octets", len(got))
 		} else {
-			p.write(got)
+			p.Write(got)
 		}
-		p.barrier()
+		p.Barrier()
 	})
 }
 
@@ -213,26 +214,26 @@ func TestR9FrameTooLarge(t *testing.T) {
 func TestFrameLongerThanARead(t *testing.T) {
 	r := startRouter(t, func(c *rawConfig) { c.conn.MaxFrameSize = 1 << 20 })
 	p := r.open(t)
-	b := p.openSize(1 << 20)
+	b := paddedBegin(p, 1<<20)
 	for len(b) > 0 {
 		n := min(len(b), 300000)
-		p.write(b[:n])
+		p.Write(b[:n])
 		b = b[n:]
 	}
-	p.barrier()
-	p.write(octets(1<<20+1, 2, 0, 0)[:4])
+	p.Barrier()
+	p.Write(octets(1<<20+1, 2, 0, 0)[:4])
 	r.errorClose(t, p, true, "amqp:connection:framing-error", "malformed frame: 1048577 bytes exceed the maximum frame size of 1048576")
 }
 
-// openSize is a begin on channel 1 in a frame of n octets.
-func (p *rawPeer) openSize(n int) []byte {
-	p.t.Helper()
+// paddedBegin is a begin on channel 1 in a frame of n octets.
+func paddedBegin(p *rawpeer.Peer, n int) []byte {
+	p.T.Helper()
 	pad := n
 	for {
 		props := amqp.AppendValue(nil, amqp.Map{{Key: amqp.Symbol("pad"), Value: strings.Repeat("x", pad)}})
 		b := frame(1, &amqp.Begin{Properties: props})
 		if len(b) <= n {
-			p.sessions[1] = &rawSession{links: map[uint32]*rawLink{}}
+			p.Sessions[1] = &rawpeer.Session{Links: map[uint32]*rawpeer.Link{}}
 			return b
 		}
 		pad -= len(b) - n
@@ -245,8 +246,8 @@ func TestR10ExtendedHeader(t *testing.T) {
 	body := (&amqp.Begin{}).Append(nil)
 	b := octets(uint32(8+12+len(body)), 5, 0, 0)
 	b = append(b, "twelve bytes"...)
-	p.write(append(b, body...))
-	take[*amqp.Begin](p)
+	p.Write(append(b, body...))
+	rawpeer.Take[*amqp.Begin](p)
 }
 
 func TestR11FrameType(t *testing.T) {
@@ -311,8 +312,8 @@ func TestR16NoSuchChannel(t *testing.T) {
 		input := append(frame(0, &amqp.End{}), frame(0, &amqp.Flow{})...)
 		r := startRouter(t)
 		p := r.session(t)
-		p.write(input)
-		take[*amqp.End](p)
+		p.Write(input)
+		rawpeer.Take[*amqp.End](p)
 		r.errorClose(t, p, true, "amqp:not-allowed", "no such channel: 0")
 	})
 }
@@ -344,21 +345,21 @@ func TestR20WindowViolation(t *testing.T) {
 	r := startRouter(t, withConn(func(o *router.ConnOptions) { o.MaxSessionFrames = 4 }))
 	before := r.counts()
 	consumer := r.session(t)
-	in := consumer.receiver("q", 100)
+	in := consumer.Receiver("q", 100)
 	p := r.session(t)
-	l := p.sender("q")
-	l.awaitCredit(250)
+	l := p.Sender("q")
+	l.AwaitCredit(250)
 	// A message of six frames: the window is four, and opens only when half of it is used,
 	// which one write leaves no time for.
-	parts, _ := l.parts(split(data(600), 110), nil)
-	p.write(parts...)
-	p.closed("amqp:session:window-violation", "incoming session window exceeded")
+	parts, _ := l.EncodeParts(rawpeer.Split(rawpeer.DataMessage(600), 110), nil)
+	p.Write(parts...)
+	p.ExpectClose("amqp:session:window-violation", "incoming session window exceeded")
 	r.flush(t, consumer)
-	if n := in.waiting(); n != 0 {
+	if n := in.PendingTransfers(); n != 0 {
 		t.Errorf("the consumer has %d transfers of the message", n)
 	}
-	consumer.close()
-	r.healthy(t, before)
+	consumer.Close()
+	r.checkHealthy(t, before)
 }
 
 func TestR21LinkNameTwice(t *testing.T) {
@@ -366,17 +367,17 @@ func TestR21LinkNameTwice(t *testing.T) {
 	before := r.counts()
 	p := r.session(t)
 	attach := amqp.Attach{Name: "twice", Handle: 0, Source: &amqp.Source{}, Target: &amqp.Target{Address: amqp.Some("q")}}
-	p.send(0, &attach)
-	take[*amqp.Attach](p)
+	p.Send(0, &attach)
+	rawpeer.Take[*amqp.Attach](p)
 	// The same name the other way round is another link.
 	other := amqp.Attach{Name: "twice", Handle: 1, Role: amqp.RoleReceiver, Source: &amqp.Source{Address: amqp.Some("p")}, Target: &amqp.Target{}}
-	p.send(0, &other)
-	take[*amqp.Attach](p)
+	p.Send(0, &other)
+	rawpeer.Take[*amqp.Attach](p)
 	again := attach
 	again.Handle = 2
-	p.send(0, &again)
-	p.closed("amqp:invalid-field", "link name already attached: twice")
-	r.healthy(t, before)
+	p.Send(0, &again)
+	p.ExpectClose("amqp:invalid-field", "link name already attached: twice")
+	r.checkHealthy(t, before)
 }
 
 func TestR22HandleInUse(t *testing.T) {
@@ -386,45 +387,45 @@ func TestR22HandleInUse(t *testing.T) {
 	r := startRouter(t)
 	before := r.counts()
 	p := r.session(t)
-	p.write(attach("a"))
-	take[*amqp.Attach](p)
-	p.write(attach("b"))
-	p.closed("amqp:session:handle-in-use", "")
-	r.healthy(t, before)
+	p.Write(attach("a"))
+	rawpeer.Take[*amqp.Attach](p)
+	p.Write(attach("b"))
+	p.ExpectClose("amqp:session:handle-in-use", "")
+	r.checkHealthy(t, before)
 }
 
 // transferError sends frames on a link with credit whose first delivery has
 // gone well, and wants the connection closed for them.
-func transferError(t *testing.T, input func(l *rawLink) []byte, condition amqp.Symbol, description string) {
+func transferError(t *testing.T, input func(l *rawpeer.Link) []byte, condition amqp.Symbol, description string) {
 	t.Helper()
 	r := startRouter(t)
 	before := r.counts()
 	consumer := r.session(t)
-	in := consumer.receiver("q", 100)
+	in := consumer.Receiver("q", 100)
 	p := r.session(t)
-	l := p.sender("q")
-	l.awaitCredit(250)
-	l.send(rawMessage("first"), true)
-	if got := in.receive().body(); got != "first" {
+	l := p.Sender("q")
+	l.AwaitCredit(250)
+	l.Send(rawpeer.Message("first"), true)
+	if got := in.Receive().Body(); got != "first" {
 		t.Fatalf("received %q", got)
 	}
-	p.write(input(l))
-	p.closed(condition, description)
-	r.quiet(t, consumer)
-	consumer.close()
-	r.healthy(t, before)
+	p.Write(input(l))
+	p.ExpectClose(condition, description)
+	r.expectQuiet(t, consumer)
+	consumer.Close()
+	r.checkHealthy(t, before)
 }
 
 func TestR23DeliveryIDOutOfSequence(t *testing.T) {
-	transferError(t, func(l *rawLink) []byte {
-		return l.frame(amqp.Transfer{DeliveryID: amqp.Some(uint32(5)), DeliveryTag: []byte("x")}, rawMessage("x"))
+	transferError(t, func(l *rawpeer.Link) []byte {
+		return l.EncodeTransfer(amqp.Transfer{DeliveryID: amqp.Some(uint32(5)), DeliveryTag: []byte("x")}, rawpeer.Message("x"))
 	}, "amqp:session:invalid-field", "sequencing error, expected delivery-id 1, got 5")
 }
 
 func TestR24ContinuationChanges(t *testing.T) {
 	t.Run("delivery-id", func(t *testing.T) {
-		transferError(t, func(l *rawLink) []byte {
-			b, _ := l.parts(split(data(300), 100), func(i int, t *amqp.Transfer) {
+		transferError(t, func(l *rawpeer.Link) []byte {
+			b, _ := l.EncodeParts(rawpeer.Split(rawpeer.DataMessage(300), 100), func(i int, t *amqp.Transfer) {
 				if i == 1 {
 					t.DeliveryID = amqp.Some(uint32(2))
 				}
@@ -433,8 +434,8 @@ func TestR24ContinuationChanges(t *testing.T) {
 		}, "amqp:invalid-field", "invalid delivery-id for a continuation transfer")
 	})
 	t.Run("settled to unsettled", func(t *testing.T) {
-		transferError(t, func(l *rawLink) []byte {
-			b, _ := l.parts(split(data(300), 100), func(i int, t *amqp.Transfer) { t.Settled = amqp.Some(i == 0) })
+		transferError(t, func(l *rawpeer.Link) []byte {
+			b, _ := l.EncodeParts(rawpeer.Split(rawpeer.DataMessage(300), 100), func(i int, t *amqp.Transfer) { t.Settled = amqp.Some(i == 0) })
 			return slices.Concat(b...)
 		}, "amqp:invalid-field", "invalid transition from settled to unsettled")
 	})
@@ -446,15 +447,15 @@ func TestR25TransferWithoutCredit(t *testing.T) {
 		r := startRouter(t)
 		before := r.counts()
 		p := r.session(t)
-		l := p.sender("nobody")
-		l.send(rawMessage("x"), false)
-		if d := l.detached(); d.Error == nil || d.Error.Condition != text {
+		l := p.Sender("nobody")
+		l.Send(rawpeer.Message("x"), false)
+		if d := l.TakeDetach(); d.Error == nil || d.Error.Condition != text {
 			t.Fatalf("detach with %v, want %s", d.Error, text)
 		}
-		p.send(0, &amqp.Detach{Handle: l.handle, Closed: true})
-		r.quiet(t, p)
-		p.close()
-		r.healthy(t, before)
+		p.Send(0, &amqp.Detach{Handle: l.Handle, Closed: true})
+		r.expectQuiet(t, p)
+		p.Close()
+		r.checkHealthy(t, before)
 	})
 	// What else the peer has sent before it sees the detach is no new fault, and
 	// none of it is routed.
@@ -462,10 +463,10 @@ func TestR25TransferWithoutCredit(t *testing.T) {
 		r := startRouter(t, withCapacity(2))
 		before := r.counts()
 		consumer := r.session(t)
-		in := consumer.receiver("q", 100)
+		in := consumer.Receiver("q", 100)
 		p := r.session(t)
-		l := p.sender("q")
-		l.awaitCredit(2)
+		l := p.Sender("q")
+		l.AwaitCredit(2)
 		const most = 2 + 4*2 + 50 // that are taken: who sends a little more than its credit makes up for it later
 		var b []byte
 		var want []string
@@ -473,23 +474,23 @@ func TestR25TransferWithoutCredit(t *testing.T) {
 			if i < most {
 				want = append(want, fmt.Sprintf("message %d", i))
 			}
-			parts, _ := l.parts(split(rawMessage(fmt.Sprintf("message %d", i)), 7), nil)
+			parts, _ := l.EncodeParts(rawpeer.Split(rawpeer.Message(fmt.Sprintf("message %d", i)), 7), nil)
 			b = append(b, slices.Concat(parts...)...)
 		}
-		p.write(b)
-		if d := l.detached(); d.Error == nil || d.Error.Condition != text {
+		p.Write(b)
+		if d := l.TakeDetach(); d.Error == nil || d.Error.Condition != text {
 			t.Fatalf("detach with %v, want %s", d.Error, text)
 		}
-		if got := in.bodies(most); !slices.Equal(got, want) {
+		if got := in.ReceiveBodies(most); !slices.Equal(got, want) {
 			t.Errorf("received %q", got)
 		}
-		p.send(0, &amqp.Detach{Handle: l.handle, Closed: true})
-		again := p.sender("q")
-		again.awaitCredit(2)
-		r.quiet(t, p, consumer)
-		p.close()
-		consumer.close()
-		r.healthy(t, before)
+		p.Send(0, &amqp.Detach{Handle: l.Handle, Closed: true})
+		again := p.Sender("q")
+		again.AwaitCredit(2)
+		r.expectQuiet(t, p, consumer)
+		p.Close()
+		consumer.Close()
+		r.checkHealthy(t, before)
 	})
 }
 
@@ -502,37 +503,37 @@ func TestR27SmallMaxFrameSize(t *testing.T) {
 	r := startRouter(t)
 	before := r.counts()
 	p := r.dial(t)
-	p.openWith(&amqp.Open{ContainerID: "raw", MaxFrameSize: amqp.Some(uint32(100))})
+	p.OpenWith(&amqp.Open{ContainerID: "raw", MaxFrameSize: amqp.Some(uint32(100))})
 	r.log.wait(t, "[C1]", "max-frame-size", "100", "512")
-	p.begin(0)
-	in := p.receiver("q", 10)
+	p.Begin(0)
+	in := p.Receiver("q", 10)
 	sender := r.session(t)
-	l := sender.sender("q")
-	l.awaitCredit(250)
-	payload := data(2000)
-	l.send(payload, true)
-	d := in.receive()
-	if !bytes.Equal(d.payload, payload) {
-		t.Errorf("the message of %d octets came as %d others", len(payload), len(d.payload))
+	l := sender.Sender("q")
+	l.AwaitCredit(250)
+	payload := rawpeer.DataMessage(2000)
+	l.Send(payload, true)
+	d := in.Receive()
+	if !bytes.Equal(d.Payload, payload) {
+		t.Errorf("the message of %d octets came as %d others", len(payload), len(d.Payload))
 	}
-	if d.frames != 5 {
-		t.Errorf("%d frames, want 5 of at most 512 octets", d.frames)
+	if d.Frames != 5 {
+		t.Errorf("%d frames, want 5 of at most 512 octets", d.Frames)
 	}
-	p.close()
-	sender.close()
-	r.healthy(t, before)
+	p.Close()
+	sender.Close()
+	r.checkHealthy(t, before)
 }
 
 func TestR28OpenFields(t *testing.T) {
 	t.Run("without container-id", func(t *testing.T) {
 		r := startRouter(t)
 		p := r.dial(t)
-		p.write(amqp.HeaderAMQP[:], bodyFrame(0, 0x00, 0x53, 0x10, 0x45))
-		p.header(amqp.HeaderAMQP)
-		if o := take[*amqp.Open](p); o.ContainerID != "R" {
+		p.Write(amqp.HeaderAMQP[:], bodyFrame(0, 0x00, 0x53, 0x10, 0x45))
+		p.ExpectHeader(amqp.HeaderAMQP)
+		if o := rawpeer.Take[*amqp.Open](p); o.ContainerID != "R" {
 			t.Errorf("open with container-id %q", o.ContainerID)
 		}
-		p.close()
+		p.Close()
 	})
 	for name, fields := range map[string][]byte{
 		"container-id a number":    {0x52, 1},
@@ -579,38 +580,38 @@ func TestR30BadRouterAnnotations(t *testing.T) {
 	r := startRouter(t, withConn(func(o *router.ConnOptions) { o.StripIn = false }))
 	before := r.counts()
 	consumer := r.session(t)
-	in := consumer.receiver("q", 100)
+	in := consumer.Receiver("q", 100)
 	p := r.session(t)
-	l := p.sender("q")
-	l.awaitCredit(250)
+	l := p.Sender("q")
+	l.AwaitCredit(250)
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			id := l.send((&amqp.Message{MessageAnnotations: tt.annotations, Body: "x"}).Append(nil), false)
+			id := l.Send((&amqp.Message{MessageAnnotations: tt.annotations, Body: "x"}).Append(nil), false)
 			want := fmt.Sprintf("rejected amqp:invalid-field %q", tt.text)
-			if got := p.outcomes(id)[id]; got != want {
+			if got := p.Outcomes(id)[id]; got != want {
 				t.Errorf("outcome %s, want %s", got, want)
 			}
 			r.log.wait(t, "ROUTER (warning) [C", "Message rejected - invalid MA section: "+tt.text)
-			l.awaitCredit(250)
+			l.AwaitCredit(250)
 		})
 	}
-	l.send(rawMessage("good"), true)
-	if got := in.receive().body(); got != "good" {
+	l.Send(rawpeer.Message("good"), true)
+	if got := in.Receive().Body(); got != "good" {
 		t.Errorf("received %q, want the good one alone", got)
 	}
-	consumer.close()
-	p.close()
-	r.healthy(t, before)
+	consumer.Close()
+	p.Close()
+	r.checkHealthy(t, before)
 
 	t.Run("stripped ones are not looked at", func(t *testing.T) {
 		r := startRouter(t)
 		p := r.session(t)
-		in := p.receiver("q", 100)
-		l := p.sender("q")
-		l.awaitCredit(250)
+		in := p.Receiver("q", 100)
+		l := p.Sender("q")
+		l.AwaitCredit(250)
 		for _, tt := range tests {
-			l.send((&amqp.Message{MessageAnnotations: tt.annotations, Body: tt.name}).Append(nil), true)
-			if got := in.receive().body(); got != tt.name {
+			l.Send((&amqp.Message{MessageAnnotations: tt.annotations, Body: tt.name}).Append(nil), true)
+			if got := in.Receive().Body(); got != tt.name {
 				t.Errorf("received %q, want %q", got, tt.name)
 			}
 		}
@@ -622,24 +623,24 @@ func TestR32ConnectionAborted(t *testing.T) {
 		r := startRouter(t)
 		before := r.counts()
 		p := r.session(t)
-		p.receiver("q", 10)
-		if err := p.nc.(interface{ CloseWrite() error }).CloseWrite(); err != nil {
+		p.Receiver("q", 10)
+		if err := p.Conn.(interface{ CloseWrite() error }).CloseWrite(); err != nil {
 			t.Fatal(err)
 		}
 		r.errorClose(t, p, true, "amqp:connection:framing-error", "connection aborted")
-		r.healthy(t, before)
+		r.checkHealthy(t, before)
 	})
 	t.Run("reset", func(t *testing.T) {
 		r := startRouter(t)
 		before := r.counts()
 		p := r.session(t)
-		p.receiver("q", 10)
-		if err := p.nc.(interface{ SetLinger(int) error }).SetLinger(0); err != nil {
+		p.Receiver("q", 10)
+		if err := p.Conn.(interface{ SetLinger(int) error }).SetLinger(0); err != nil {
 			t.Fatal(err)
 		}
-		p.nc.Close()
+		p.Conn.Close()
 		r.log.wait(t, "SERVER (info) [C1]", "failed: the peer has gone: connection reset by peer")
-		r.healthy(t, before)
+		r.checkHealthy(t, before)
 	})
 }
 
@@ -650,26 +651,26 @@ func TestR34EndWithLinks(t *testing.T) {
 	before := r.counts()
 	p := r.session(t)
 	for i := range 3 {
-		p.receiver(fmt.Sprint("in", i), 10)
-		p.sender(fmt.Sprint("out", i))
+		p.Receiver(fmt.Sprint("in", i), 10)
+		p.Sender(fmt.Sprint("out", i))
 	}
-	p.send(0, &amqp.End{})
-	take[*amqp.End](p)
-	r.quiet(t, p) // no detach
-	r.holds(t, before.with(1, 0, 0))
-	p.begin(0) // the channel is free again
-	p.close()
-	r.healthy(t, before)
+	p.Send(0, &amqp.End{})
+	rawpeer.Take[*amqp.End](p)
+	r.expectQuiet(t, p) // no detach
+	r.awaitCounts(t, before.plus(1, 0, 0))
+	p.Begin(0) // the channel is free again
+	p.Close()
+	r.checkHealthy(t, before)
 }
 
 func TestR35DataAfterClose(t *testing.T) {
 	r := startRouter(t)
 	before := r.counts()
 	p := r.open(t)
-	p.write(frame(0, &amqp.Close{}), frame(0, &amqp.Begin{}))
-	p.nothingBut(frame(0, &amqp.Close{}))
+	p.Write(frame(0, &amqp.Close{}), frame(0, &amqp.Begin{}))
+	expectOnly(p, frame(0, &amqp.Close{}))
 	r.log.wait(t, "SERVER (info) [C1]", "failed: amqp:connection:framing-error data after close")
-	r.healthy(t, before)
+	r.checkHealthy(t, before)
 }
 
 func TestR36LinksOfTheWrongRole(t *testing.T) {
@@ -691,21 +692,21 @@ func TestR36LinksOfTheWrongRole(t *testing.T) {
 			r := startRouter(t, withConn(func(o *router.ConnOptions) { o.Role = tt.role }))
 			before := r.counts()
 			p := r.session(t)
-			s := p.attachSender(0, &amqp.Attach{Source: &amqp.Source{Address: amqp.Some("mine")},
+			s := p.AttachSender(0, &amqp.Attach{Source: &amqp.Source{Address: amqp.Some("mine")},
 				Target: &amqp.Target{Address: amqp.Some("qdrouter"), Capabilities: tt.capabilities}})
-			if s.attach.Target != nil || s.attach.Source == nil || s.attach.Source.Address.V != "mine" {
-				t.Errorf("sender answered with source %+v and target %+v", s.attach.Source, s.attach.Target)
+			if s.Attach.Target != nil || s.Attach.Source == nil || s.Attach.Source.Address.V != "mine" {
+				t.Errorf("sender answered with source %+v and target %+v", s.Attach.Source, s.Attach.Target)
 			}
-			s.refused(tt.condition, tt.description)
-			in := p.attachReceiver(0, &amqp.Attach{Source: &amqp.Source{Address: amqp.Some("qdrouter"), Capabilities: tt.capabilities},
+			s.ExpectRefusal(tt.condition, tt.description)
+			in := p.AttachReceiver(0, &amqp.Attach{Source: &amqp.Source{Address: amqp.Some("qdrouter"), Capabilities: tt.capabilities},
 				Target: &amqp.Target{Address: amqp.Some("mine")}}, 0)
-			if in.attach.Source != nil || in.attach.Target == nil || in.attach.Target.Address.V != "mine" {
-				t.Errorf("receiver answered with source %+v and target %+v", in.attach.Source, in.attach.Target)
+			if in.Attach.Source != nil || in.Attach.Target == nil || in.Attach.Target.Address.V != "mine" {
+				t.Errorf("receiver answered with source %+v and target %+v", in.Attach.Source, in.Attach.Target)
 			}
-			in.refused(tt.condition, tt.description)
-			r.quiet(t, p)
-			p.close()
-			r.holds(t, before)
+			in.ExpectRefusal(tt.condition, tt.description)
+			r.expectQuiet(t, p)
+			p.Close()
+			r.awaitCounts(t, before)
 		})
 	}
 }
@@ -722,33 +723,33 @@ type bystander struct {
 func (r *rawRouter) bystander(t testing.TB) *bystander {
 	b := &bystander{apart: apart{t, make(chan string, 1)}, end: make(chan struct{}), done: make(chan struct{})}
 	receiver, sender := r.session(t), r.session(t)
-	in := receiver.receiver("bystander", 1000)
-	out := sender.sender("bystander")
-	out.awaitCredit(250)
-	receiver.t, sender.t = b, b
+	in := receiver.Receiver("bystander", 1000)
+	out := sender.Sender("bystander")
+	out.AwaitCredit(250)
+	receiver.T, sender.T = b, b
 	go func() {
 		defer close(b.done)
 		beat := time.NewTicker(5 * time.Millisecond)
 		defer beat.Stop()
 		for {
 			start := time.Now()
-			id := out.send(rawMessage(fmt.Sprint(b.passed)), false)
-			d := in.receive()
-			if d.body() != fmt.Sprint(b.passed) {
-				b.Fatalf("message %d came as %q", b.passed, d.body())
+			id := out.Send(rawpeer.Message(fmt.Sprint(b.passed)), false)
+			d := in.Receive()
+			if d.Body() != fmt.Sprint(b.passed) {
+				b.Fatalf("message %d came as %q", b.passed, d.Body())
 			}
-			in.settle(d, amqp.StateAccepted)
-			if got := sender.outcomes(id)[id]; got != "accepted" {
+			in.Settle(d, amqp.StateAccepted)
+			if got := sender.Outcomes(id)[id]; got != "accepted" {
 				b.Fatalf("message %d was %s", b.passed, got)
 			}
-			in.flow(1000)
+			in.Flow(1000)
 			b.passed++
 			b.longest = max(b.longest, time.Since(start))
 			select {
 			case <-beat.C:
 			case <-b.end:
-				receiver.close()
-				sender.close()
+				receiver.Close()
+				sender.Close()
 				return
 			}
 		}
@@ -821,21 +822,21 @@ func TestU03BrokenFrameHeaders(t *testing.T) {
 				p := r.dial(t)
 				number++
 				if when == "after open" {
-					p.open()
+					p.Open()
 				} else {
-					p.write(amqp.HeaderAMQP[:])
-					p.header(amqp.HeaderAMQP)
+					p.Write(amqp.HeaderAMQP[:])
+					p.ExpectHeader(amqp.HeaderAMQP)
 				}
 				var m0, m1 runtime.MemStats
 				runtime.ReadMemStats(&m0)
 				start := time.Now()
-				p.write(tt.input)
+				p.Write(tt.input)
 				if when != "after open" {
-					if o := take[*amqp.Open](p); o.ContainerID != "" {
+					if o := rawpeer.Take[*amqp.Open](p); o.ContainerID != "" {
 						t.Errorf("open with container-id %q", o.ContainerID)
 					}
 				}
-				p.closed(tt.condition, "")
+				p.ExpectClose(tt.condition, "")
 				if took := time.Since(start); took > rawWait/2 { // a second on a machine with nothing else to do
 					t.Errorf("took %v", took)
 				}
@@ -853,5 +854,5 @@ func TestU03BrokenFrameHeaders(t *testing.T) {
 		}
 	}
 	b.stop(t)
-	r.healthy(t, before)
+	r.checkHealthy(t, before)
 }

@@ -9,6 +9,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/router"
+	"qdrouter/tests/internal/rawpeer"
 )
 
 // The tests of this file run on a clock of their own, with connections in
@@ -43,26 +44,26 @@ func TestL10IdleTimeout(t *testing.T) {
 		inBubble(t, fmt.Sprint("announced ", idle), func(t *testing.T) {
 			r := startRouter(t, withIdle(idle))
 			p := r.pipe(t)
-			if o := p.open(); o.IdleTimeout != told {
+			if o := p.Open(); o.IdleTimeout != told {
 				t.Errorf("idle-time-out %v, want %v", o.IdleTimeout, told)
 			}
 			if idle == 0 {
 				time.Sleep(24 * time.Hour)
-				p.begin(0)
+				p.Begin(0)
 			}
-			p.close()
-			r.holds(t, r.empty)
+			p.Close()
+			r.awaitCounts(t, r.empty)
 		})
 	}
 	inBubble(t, "silence", func(t *testing.T) {
 		r := startRouter(t, withIdle(4*time.Second))
 		p := r.pipe(t)
-		p.open()
+		p.Open()
 		start := time.Now()
-		p.closed("amqp:resource-limit-exceeded", idleExpired)
+		p.ExpectClose("amqp:resource-limit-exceeded", idleExpired)
 		after(t, start, 4*time.Second)
 		r.log.wait(t, "SERVER (info) [C1] Connection from", "failed: amqp:resource-limit-exceeded "+idleExpired)
-		r.holds(t, r.empty)
+		r.awaitCounts(t, r.empty)
 		synctest.Wait()
 		if lines, _ := r.log.matching("failed"); len(lines) != 1 {
 			t.Errorf("log lines: %q, want one", lines)
@@ -71,43 +72,43 @@ func TestL10IdleTimeout(t *testing.T) {
 	inBubble(t, "silence after links and messages", func(t *testing.T) {
 		r := startRouter(t, withIdle(4*time.Second))
 		p := r.pipe(t)
-		p.open()
-		p.begin(0)
-		in := p.receiver("q", 10)
-		l := p.sender("q")
-		l.awaitCredit(250)
-		l.send(rawMessage("x"), true)
-		in.receive()
+		p.Open()
+		p.Begin(0)
+		in := p.Receiver("q", 10)
+		l := p.Sender("q")
+		l.AwaitCredit(250)
+		l.Send(rawpeer.Message("x"), true)
+		in.Receive()
 		r.flush(t, p)
 		start := time.Now()
-		p.closed("amqp:resource-limit-exceeded", idleExpired)
+		p.ExpectClose("amqp:resource-limit-exceeded", idleExpired)
 		after(t, start, 4*time.Second)
-		r.holds(t, r.empty)
+		r.awaitCounts(t, r.empty)
 	})
 	inBubble(t, "a peer that does not read", func(t *testing.T) {
 		r := startRouter(t, withIdle(4*time.Second))
 		p := r.pipe(t)
-		p.open()
-		r.holds(t, r.empty) // the close is never read
+		p.Open()
+		r.awaitCounts(t, r.empty) // the close is never read
 	})
 	inBubble(t, "a peer that does not read, and is owed", func(t *testing.T) {
 		r := startRouter(t, withIdle(4*time.Second))
 		p := r.pipe(t)
-		p.open()
-		p.send(0, &amqp.Begin{})
-		r.holds(t, r.empty)
+		p.Open()
+		p.Send(0, &amqp.Begin{})
+		r.awaitCounts(t, r.empty)
 	})
 	inBubble(t, "empty frames keep it alive", func(t *testing.T) {
 		r := startRouter(t, withIdle(4*time.Second))
 		p := r.pipe(t)
-		p.open()
+		p.Open()
 		for range 100 {
 			time.Sleep(3900 * time.Millisecond)
-			p.write(amqp.AppendFrame(nil, amqp.FrameAMQP, 0, nil))
+			p.Write(amqp.AppendFrame(nil, amqp.FrameAMQP, 0, nil))
 		}
-		p.begin(0)
+		p.Begin(0)
 		start := time.Now()
-		p.closed("amqp:resource-limit-exceeded", idleExpired)
+		p.ExpectClose("amqp:resource-limit-exceeded", idleExpired)
 		after(t, start, 4*time.Second)
 	})
 }
@@ -118,24 +119,24 @@ func TestL11IdleBeforeOpen(t *testing.T) {
 		r := startRouter(t, withIdle(4*time.Second))
 		p := r.pipe(t)
 		time.Sleep(30 * time.Second)
-		p.write(amqp.HeaderAMQP[:])
+		p.Write(amqp.HeaderAMQP[:])
 		start := time.Now()
 		want := append(amqp.HeaderAMQP[:], frame(0, &amqp.Open{})...)
 		want = append(want, frame(0, &amqp.Close{Error: &amqp.Error{Condition: "amqp:resource-limit-exceeded", Description: idleExpired}})...)
-		p.nothingBut(want)
+		expectOnly(p, want)
 		after(t, start, 4*time.Second)
-		r.holds(t, r.empty)
+		r.awaitCounts(t, r.empty)
 	})
 	inBubble(t, "within SASL", func(t *testing.T) {
 		r := startRouter(t, withIdle(4*time.Second))
 		p := r.pipe(t)
-		p.wait = time.Hour
-		p.write(amqp.HeaderSASL[:])
+		p.Timeout = time.Hour
+		p.Write(amqp.HeaderSASL[:])
 		start := time.Now()
-		p.header(amqp.HeaderSASL)
-		p.all()
+		p.ExpectHeader(amqp.HeaderSASL)
+		readUntilEOF(p)
 		after(t, start, time.Minute) // the limit of the handshake
-		r.holds(t, r.empty)
+		r.awaitCounts(t, r.empty)
 	})
 }
 
@@ -162,38 +163,38 @@ func TestL13HandshakeTimeout(t *testing.T) {
 			p := r.pipe(t)
 			start := time.Now()
 			if tt.input != nil {
-				go func() { _, _ = p.nc.Write(tt.input) }() // is not taken whole before the answer is read
+				go func() { _, _ = p.Conn.Write(tt.input) }() // is not taken whole before the answer is read
 			}
-			p.nothingBut(tt.got)
+			expectOnly(p, tt.got)
 			after(t, start, limit)
 			r.log.wait(t, "ERROR (error) Run Time: Timeout waiting for initial handshake")
-			r.holds(t, r.empty)
+			r.awaitCounts(t, r.empty)
 		})
 	}
 	inBubble(t, "an open in time", func(t *testing.T) {
 		r := startRouter(t, func(c *rawConfig) { c.limit = limit })
 		p := r.pipe(t)
 		time.Sleep(limit - time.Second)
-		p.open()
+		p.Open()
 		time.Sleep(time.Hour)
-		p.begin(0)
-		p.close()
+		p.Begin(0)
+		p.Close()
 	})
 }
 
 // CFG L12: empty frames for a peer with an idle time-out.
 func TestL12Heartbeats(t *testing.T) {
-	open := func(t *testing.T, ms uint32) *rawPeer {
+	open := func(t *testing.T, ms uint32) *rawpeer.Peer {
 		r := startRouter(t)
 		p := r.pipe(t)
-		p.openWith(&amqp.Open{ContainerID: "raw", IdleTimeout: amqp.Some(ms)})
+		p.OpenWith(&amqp.Open{ContainerID: "raw", IdleTimeout: amqp.Some(ms)})
 		return p
 	}
 	// beat reads until the next empty frame.
-	beat := func(t *testing.T, p *rawPeer) {
+	beat := func(t *testing.T, p *rawpeer.Peer) {
 		t.Helper()
-		f, err := p.read(time.Now().Add(time.Hour))
-		if err != nil || f.body != nil {
+		f, err := p.Read(time.Now().Add(time.Hour))
+		if err != nil || f.Body != nil {
 			t.Fatalf("%s, %v, want an empty frame", f, err)
 		}
 	}
@@ -220,10 +221,10 @@ func TestL12Heartbeats(t *testing.T) {
 		p := open(t, 1000)
 		for range 20 {
 			time.Sleep(400 * time.Millisecond)
-			p.barrier()
+			p.Barrier()
 		}
-		if p.beats != 0 {
-			t.Errorf("%d empty frames besides others every 400 ms", p.beats)
+		if p.Heartbeats != 0 {
+			t.Errorf("%d empty frames besides others every 400 ms", p.Heartbeats)
 		}
 		start := time.Now()
 		beat(t, p)
@@ -233,8 +234,8 @@ func TestL12Heartbeats(t *testing.T) {
 		inBubble(t, fmt.Sprint("none for ", told), func(t *testing.T) {
 			r := startRouter(t)
 			p := r.pipe(t)
-			p.openWith(&amqp.Open{ContainerID: "raw", IdleTimeout: told})
-			if f, err := p.read(time.Now().Add(24 * time.Hour)); !isTimeout(err) {
+			p.OpenWith(&amqp.Open{ContainerID: "raw", IdleTimeout: told})
+			if f, err := p.Read(time.Now().Add(24 * time.Hour)); !rawpeer.IsTimeout(err) {
 				t.Errorf("%s, %v, want silence", f, err)
 			}
 		})
@@ -242,10 +243,10 @@ func TestL12Heartbeats(t *testing.T) {
 	inBubble(t, "both ways at once", func(t *testing.T) {
 		r := startRouter(t, withIdle(2*time.Second))
 		p := r.pipe(t)
-		p.openWith(&amqp.Open{ContainerID: "raw", IdleTimeout: amqp.Some(uint32(2000))})
+		p.OpenWith(&amqp.Open{ContainerID: "raw", IdleTimeout: amqp.Some(uint32(2000))})
 		for range 50 {
 			beat(t, p)
-			p.write(amqp.AppendFrame(nil, amqp.FrameAMQP, 0, nil))
+			p.Write(amqp.AppendFrame(nil, amqp.FrameAMQP, 0, nil))
 		}
 	})
 }
@@ -257,35 +258,35 @@ func TestR33HalfAFrame(t *testing.T) {
 	inBubble(t, "silence after half", func(t *testing.T) {
 		r := startRouter(t, withIdle(4*time.Second))
 		p := r.pipe(t)
-		p.open()
-		p.write(begin[:50])
+		p.Open()
+		p.Write(begin[:50])
 		start := time.Now()
-		p.closed("amqp:resource-limit-exceeded", idleExpired)
+		p.ExpectClose("amqp:resource-limit-exceeded", idleExpired)
 		after(t, start, 4*time.Second)
-		r.holds(t, r.empty)
+		r.awaitCounts(t, r.empty)
 	})
 	inBubble(t, "a slow frame", func(t *testing.T) {
 		r := startRouter(t, withIdle(4*time.Second))
 		p := r.pipe(t)
-		p.open()
-		for _, piece := range split(begin, 16) {
+		p.Open()
+		for _, piece := range rawpeer.Split(begin, 16) {
 			time.Sleep(3 * time.Second)
-			p.write(piece)
+			p.Write(piece)
 		}
-		take[*amqp.Begin](p)
-		r.holds(t, r.empty.with(1, 0, 0))
+		rawpeer.Take[*amqp.Begin](p)
+		r.awaitCounts(t, r.empty.plus(1, 0, 0))
 	})
 	inBubble(t, "a trickle", func(t *testing.T) {
 		r := startRouter(t, withIdle(4*time.Second))
 		p := r.pipe(t)
-		p.open()
+		p.Open()
 		start := time.Now()
 		stop := make(chan struct{})
 		defer close(stop)
-		_ = p.nc.SetWriteDeadline(time.Time{})
+		_ = p.Conn.SetWriteDeadline(time.Time{})
 		go func() {
 			for i := range begin {
-				if _, err := p.nc.Write(begin[i : i+1]); err != nil {
+				if _, err := p.Conn.Write(begin[i : i+1]); err != nil {
 					return
 				}
 				select {
@@ -295,23 +296,23 @@ func TestR33HalfAFrame(t *testing.T) {
 				}
 			}
 		}()
-		p.wait = time.Hour
-		p.closed("amqp:resource-limit-exceeded", "")
+		p.Timeout = time.Hour
+		p.ExpectClose("amqp:resource-limit-exceeded", "")
 		after(t, start, 40*time.Second)
-		r.holds(t, r.empty)
+		r.awaitCounts(t, r.empty)
 	})
 	inBubble(t, "a trickle of whole frames", func(t *testing.T) {
 		r := startRouter(t, withIdle(4*time.Second))
 		p := r.pipe(t)
-		p.open()
+		p.Open()
 		empty := amqp.AppendFrame(nil, amqp.FrameAMQP, 0, nil)
 		// Each write ends one frame and begins the next.
-		p.write(empty[:3])
+		p.Write(empty[:3])
 		for range 200 {
 			time.Sleep(time.Second)
-			p.write(empty[3:], empty[:3])
+			p.Write(empty[3:], empty[:3])
 		}
-		p.write(empty[3:])
-		p.begin(0)
+		p.Write(empty[3:])
+		p.Begin(0)
 	})
 }

@@ -10,6 +10,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/router"
+	"qdrouter/tests/internal/rawpeer"
 )
 
 // withStrip sets stripAnnotations.
@@ -96,24 +97,24 @@ func TestF81StripAnnotations(t *testing.T) {
 			r := startRouter(t, withStrip(mode))
 			before := r.counts()
 			p := r.session(t)
-			in := p.receiver("q", 1000)
-			links := map[string]*rawLink{"named": p.sender("q"), "anonymous": p.anonymous()}
+			in := p.Receiver("q", 1000)
+			links := map[string]*rawpeer.Link{"named": p.Sender("q"), "anonymous": p.AnonymousSender()}
 			for _, tt := range tests {
 				for kind, l := range links {
 					want := tt.want[mode]
 					if m, ok := tt.anon[mode]; ok && kind == "anonymous" {
 						want = m
 					}
-					check := func(t *testing.T, d *rawDelivery, head, tail []byte) {
+					check := func(t *testing.T, d *rawpeer.Delivery, head, tail []byte) {
 						t.Helper()
-						s, err := amqp.WalkMessage(d.payload, amqp.DepthAll, true)
+						s, err := amqp.WalkMessage(d.Payload, amqp.DepthAll, true)
 						if err != nil {
-							t.Fatalf("%v: %x", err, d.payload)
+							t.Fatalf("%v: %x", err, d.Payload)
 						}
 						section := s.MessageAnnotations
 						var got amqp.Map
 						if section.Present() {
-							v, err := section.Value(d.payload).Value()
+							v, err := section.Value(d.Payload).Value()
 							if err != nil {
 								t.Fatal(err)
 							}
@@ -124,36 +125,36 @@ func TestF81StripAnnotations(t *testing.T) {
 						if !reflect.DeepEqual(got, want) {
 							t.Errorf("annotations %v, want %v", got, want)
 						}
-						if !bytes.Equal(d.payload[:section.Start], head) {
-							t.Errorf("before the annotations %x, want %x", d.payload[:section.Start], head)
+						if !bytes.Equal(d.Payload[:section.Start], head) {
+							t.Errorf("before the annotations %x, want %x", d.Payload[:section.Start], head)
 						}
-						if !bytes.Equal(d.payload[section.End:], tail) {
-							t.Errorf("behind the annotations %d octets, not the %d as sent", len(d.payload)-section.End, len(tail))
+						if !bytes.Equal(d.Payload[section.End:], tail) {
+							t.Errorf("behind the annotations %d octets, not the %d as sent", len(d.Payload)-section.End, len(tail))
 						}
 					}
 					t.Run(kind+"/"+tt.name, func(t *testing.T) {
 						head, tail := oddSections("q")
 						payload := slices.Concat(head, annotationSection(tt.sent), tail)
-						l.send(payload, true)
-						check(t, in.receive(), head, tail)
+						l.Send(payload, true)
+						check(t, in.Receive(), head, tail)
 						// In pieces, and without anything before.
-						tail = rawMessageTo("q", "x")
-						b, _ := l.parts(split(slices.Concat(annotationSection(tt.sent), tail), 5), func(_ int, t *amqp.Transfer) { t.Settled = amqp.Some(true) })
-						p.write(b...)
-						check(t, in.receive(), nil, tail)
+						tail = rawpeer.MessageTo("q", "x")
+						b, _ := l.EncodeParts(rawpeer.Split(slices.Concat(annotationSection(tt.sent), tail), 5), func(_ int, t *amqp.Transfer) { t.Settled = amqp.Some(true) })
+						p.Write(b...)
+						check(t, in.Receive(), nil, tail)
 						// Streamed.
 						tail = (&amqp.Message{Properties: &amqp.Properties{To: amqp.Some("q")}, Body: make([]byte, 300_000), BodyKind: amqp.BodyData}).Append(nil)
-						b, _ = l.parts(split(slices.Concat(head, annotationSection(tt.sent), tail), 16_000), func(_ int, t *amqp.Transfer) { t.Settled = amqp.Some(true) })
-						p.write(b...)
-						check(t, in.receive(), head, tail)
+						b, _ = l.EncodeParts(rawpeer.Split(slices.Concat(head, annotationSection(tt.sent), tail), 16_000), func(_ int, t *amqp.Transfer) { t.Settled = amqp.Some(true) })
+						p.Write(b...)
+						check(t, in.Receive(), head, tail)
 					})
 				}
 			}
 			r.flush(t, p)
-			p.forgetFlows()
-			r.quiet(t, p)
-			p.close()
-			r.healthy(t, before)
+			p.DiscardFlows()
+			r.expectQuiet(t, p)
+			p.Close()
+			r.checkHealthy(t, before)
 		})
 	}
 }
@@ -164,7 +165,7 @@ func TestF79Preserved(t *testing.T) {
 	head, tail := oddSections("q")
 	tests := map[string][]byte{
 		"odd encodings":                slices.Concat(head, tail),
-		"one section":                  rawMessage("x"),
+		"one section":                  rawpeer.Message("x"),
 		"no body":                      (&amqp.Properties{To: amqp.Some("q")}).Append(nil),
 		"an application's own garbage": append((&amqp.Properties{To: amqp.Some("q")}).Append(nil), "\x00\x53\x75 what follows is no AMQP"...),
 		"sequence bodies":              (&amqp.Message{Properties: &amqp.Properties{To: amqp.Some("q")}, Body: []amqp.List{{int32(1)}, {}, {"two"}}, BodyKind: amqp.BodySequence}).Append(nil),
@@ -172,22 +173,22 @@ func TestF79Preserved(t *testing.T) {
 	r := startRouter(t)
 	before := r.counts()
 	p := r.session(t)
-	in := p.receiver("q", 1000)
-	for kind, l := range map[string]*rawLink{"named": p.sender("q"), "anonymous": p.anonymous()} {
+	in := p.Receiver("q", 1000)
+	for kind, l := range map[string]*rawpeer.Link{"named": p.Sender("q"), "anonymous": p.AnonymousSender()} {
 		for name, payload := range tests {
 			if kind == "anonymous" && name == "one section" {
 				continue
 			}
 			t.Run(kind+"/"+name, func(t *testing.T) {
 				for _, settled := range []bool{true, false} {
-					id := l.send(payload, settled)
-					d := in.receive()
-					if !bytes.Equal(d.payload, payload) {
-						t.Errorf("got  %x\nwant %x", d.payload, payload)
+					id := l.Send(payload, settled)
+					d := in.Receive()
+					if !bytes.Equal(d.Payload, payload) {
+						t.Errorf("got  %x\nwant %x", d.Payload, payload)
 					}
 					if !settled {
-						in.settle(d, amqp.StateAccepted)
-						if got := p.outcomes(id)[id]; got != "accepted" {
+						in.Settle(d, amqp.StateAccepted)
+						if got := p.Outcomes(id)[id]; got != "accepted" {
 							t.Errorf("outcome %s", got)
 						}
 					}
@@ -195,8 +196,8 @@ func TestF79Preserved(t *testing.T) {
 			})
 		}
 	}
-	p.close()
-	r.healthy(t, before)
+	p.Close()
+	r.checkHealthy(t, before)
 }
 
 // RT F17, F80: the phase is told when it is not 0, before the rest.
@@ -204,16 +205,16 @@ func TestF17Phase(t *testing.T) {
 	capability := func(s amqp.Symbol) amqp.Raw { return amqp.AppendValue(nil, s) }
 	r := startRouter(t, withStrip("no"))
 	p := r.session(t)
-	in := p.attachReceiver(0, &amqp.Attach{Source: &amqp.Source{Address: amqp.Some("w"), Capabilities: capability("qd.waypoint.3")}}, 100)
-	named := p.attachSender(0, &amqp.Attach{Target: &amqp.Target{Address: amqp.Some("w"), Capabilities: capability("qd.waypoint.2")}})
-	named.awaitCredit(250)
-	anonymous := p.anonymous()
-	anonymous.awaitCredit(250)
+	in := p.AttachReceiver(0, &amqp.Attach{Source: &amqp.Source{Address: amqp.Some("w"), Capabilities: capability("qd.waypoint.3")}}, 100)
+	named := p.AttachSender(0, &amqp.Attach{Target: &amqp.Target{Address: amqp.Some("w"), Capabilities: capability("qd.waypoint.2")}})
+	named.AwaitCredit(250)
+	anonymous := p.AnonymousSender()
+	anonymous.AwaitCredit(250)
 	want := amqp.Map{entry("u", "x"), entry("x-opt-qd.phase", int32(2)), entry("x-opt-qd.stream", int32(1)), entry("x-opt-qd.to", "w"),
 		entry("x-opt-qd.ingress", "0/R"), entry("x-opt-qd.trace", amqp.List{"0/R"})}
 	check := func(name string) {
 		t.Helper()
-		m, err := amqp.DecodeMessage(in.receive().payload)
+		m, err := amqp.DecodeMessage(in.Receive().Payload)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -221,13 +222,13 @@ func TestF17Phase(t *testing.T) {
 			t.Errorf("%s: annotations %v, want %v", name, m.MessageAnnotations, want)
 		}
 	}
-	named.send((&amqp.Message{MessageAnnotations: amqp.Map{entry("x-opt-qd.stream", int32(1)), entry("u", "x")}, Body: "x"}).Append(nil), true)
+	named.Send((&amqp.Message{MessageAnnotations: amqp.Map{entry("x-opt-qd.stream", int32(1)), entry("u", "x")}, Body: "x"}).Append(nil), true)
 	check("named")
-	anonymous.send((&amqp.Message{MessageAnnotations: amqp.Map{entry("x-opt-qd.to", "w"), entry("x-opt-qd.phase", int32(2)),
+	anonymous.Send((&amqp.Message{MessageAnnotations: amqp.Map{entry("x-opt-qd.to", "w"), entry("x-opt-qd.phase", int32(2)),
 		entry("x-opt-qd.stream", int32(1)), entry("u", "x")}, Properties: &amqp.Properties{To: amqp.Some("elsewhere")}, Body: "x"}).Append(nil), true)
 	check("anonymous")
-	id := anonymous.send((&amqp.Message{MessageAnnotations: amqp.Map{entry("x-opt-qd.to", "w")}, Body: "x"}).Append(nil), false)
-	if got := p.outcomes(id)[id]; got != "released" {
+	id := anonymous.Send((&amqp.Message{MessageAnnotations: amqp.Map{entry("x-opt-qd.to", "w")}, Body: "x"}).Append(nil), false)
+	if got := p.Outcomes(id)[id]; got != "released" {
 		t.Errorf("outcome %s at phase 0, where nobody is", got)
 	}
 }
@@ -238,14 +239,14 @@ func TestF59StreamAnnotation(t *testing.T) {
 	for mode, streams := range map[string]bool{"no": true, "both": false} {
 		t.Run(mode, func(t *testing.T) {
 			x := newPair(t, 10, withStrip(mode))
-			b, _ := x.out.parts(split(payload, 200), func(_ int, t *amqp.Transfer) { t.Settled = amqp.Some(true) })
-			x.p.write(b[:3]...)
+			b, _ := x.out.EncodeParts(rawpeer.Split(payload, 200), func(_ int, t *amqp.Transfer) { t.Settled = amqp.Some(true) })
+			x.p.Write(b[:3]...)
 			x.r.flush(t, x.p, x.c)
-			if n := x.in.waiting(); n > 0 != streams {
+			if n := x.in.PendingTransfers(); n > 0 != streams {
 				t.Errorf("%d transfers came of the half", n)
 			}
-			x.p.write(b[3:]...)
-			if got := x.in.receive().body(); got != strings.Repeat("x", 1000) {
+			x.p.Write(b[3:]...)
+			if got := x.in.Receive().Body(); got != strings.Repeat("x", 1000) {
 				t.Errorf("received %q", got)
 			}
 			x.end(t)
@@ -261,14 +262,14 @@ func TestE57HopLimit(t *testing.T) {
 		for i := range hops {
 			trace = append(trace, fmt.Sprint("0/", i))
 		}
-		id := x.out.send((&amqp.Message{MessageAnnotations: amqp.Map{entry("x-opt-qd.trace", trace)}, Body: "x"}).Append(nil), false)
+		id := x.out.Send((&amqp.Message{MessageAnnotations: amqp.Map{entry("x-opt-qd.trace", trace)}, Body: "x"}).Append(nil), false)
 		if want == "accepted" {
-			x.in.settle(x.in.receive(), amqp.StateAccepted)
+			x.in.Settle(x.in.Receive(), amqp.StateAccepted)
 		}
-		if got := x.p.outcomes(id)[id]; got != want {
+		if got := x.p.Outcomes(id)[id]; got != want {
 			t.Errorf("outcome with %d hops %s, want %s", hops, got, want)
 		}
-		x.out.awaitCredit(250)
+		x.out.AwaitCredit(250)
 	}
 	x.end(t)
 }
@@ -279,21 +280,21 @@ func TestF86TagAndFormat(t *testing.T) {
 	r := startRouter(t, withDistributions(router.Balanced))
 	f := r.fan(t, "multicast/q", 100, 100)
 	p := r.session(t)
-	l := p.sender("multicast/q")
-	l.awaitCredit(250)
+	l := p.Sender("multicast/q")
+	l.AwaitCredit(250)
 	seen := map[string]bool{}
 	for _, format := range []uint32{0, 1, 0x80013700, 0xffffffff} {
-		for _, payload := range [][]byte{rawMessage("x"), data(50_000), data(300_000)} {
-			b, _ := l.parts(split(payload, 16_000), func(i int, t *amqp.Transfer) {
+		for _, payload := range [][]byte{rawpeer.Message("x"), rawpeer.DataMessage(50_000), rawpeer.DataMessage(300_000)} {
+			b, _ := l.EncodeParts(rawpeer.Split(payload, 16_000), func(i int, t *amqp.Transfer) {
 				if i == 0 {
 					t.MessageFormat = amqp.Some(format)
 					t.RcvSettleMode = amqp.Some(amqp.RcvSettleModeSecond)
 				}
 				t.Batchable = true
 			})
-			p.write(b...)
+			p.Write(b...)
 			for i, in := range f.links {
-				d := in.receive()
+				d := in.Receive()
 				tag := fmt.Sprint(i, d.DeliveryTag)
 				if len(d.DeliveryTag) != 8 || seen[tag] {
 					t.Errorf("receiver %d: tag %x, seen %t", i, d.DeliveryTag, seen[tag])
@@ -305,10 +306,10 @@ func TestF86TagAndFormat(t *testing.T) {
 				if d.Batchable || d.RcvSettleMode.Set {
 					t.Errorf("receiver %d: batchable %t, rcv-settle-mode %v", i, d.Batchable, d.RcvSettleMode)
 				}
-				in.settle(d, amqp.StateAccepted)
+				in.Settle(d, amqp.StateAccepted)
 			}
 		}
-		l.awaitCredit(250)
+		l.AwaitCredit(250)
 	}
 }
 
@@ -316,44 +317,44 @@ func TestF86TagAndFormat(t *testing.T) {
 func TestE43MultiTenant(t *testing.T) {
 	r := startRouter(t, withConn(func(o *router.ConnOptions) { o.MultiTenant, o.StripIn, o.StripOut = true, false, false }))
 	before := r.counts()
-	tenant := func(host string) *rawPeer {
+	tenant := func(host string) *rawpeer.Peer {
 		p := r.dial(t)
 		o := &amqp.Open{ContainerID: "raw"}
 		if host != "" {
 			o.Hostname = amqp.Some(host)
 		}
-		p.openWith(o)
-		p.begin(0)
+		p.OpenWith(o)
+		p.Begin(0)
 		return p
 	}
 	blue, green, plain := tenant("blue"), tenant("green"), tenant("")
-	inBlue, inGreen, inPlain := blue.receiver("q", 100), green.receiver("q", 100), plain.receiver("q", 100)
-	outside := plain.receiver("blue/q", 0)
-	if got := r.link(t, inBlue.name).OwningAddr; got != "M0blue/q" {
+	inBlue, inGreen, inPlain := blue.Receiver("q", 100), green.Receiver("q", 100), plain.Receiver("q", 100)
+	outside := plain.Receiver("blue/q", 0)
+	if got := r.link(t, inBlue.Name).OwningAddr; got != "M0blue/q" {
 		t.Errorf("tenant's address is %s", got)
 	}
-	if got := r.link(t, outside.name).OwningAddr; got != "M0blue/q" {
+	if got := r.link(t, outside.Name).OwningAddr; got != "M0blue/q" {
 		t.Errorf("plain address is %s", got)
 	}
-	outside.detach(true)
+	outside.Detach(true)
 	for name, tt := range map[string]struct {
-		p    *rawPeer
-		in   *rawLink
+		p    *rawpeer.Peer
+		in   *rawpeer.Link
 		want string // x-opt-qd.to
 	}{
 		"blue": {blue, inBlue, "blue/q"}, "green": {green, inGreen, "green/q"}, "plain": {plain, inPlain, "q"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			l, a := tt.p.sender("q"), tt.p.anonymous()
-			l.awaitCredit(250)
-			a.awaitCredit(250)
-			for kind, out := range map[string]*rawLink{"named": l, "anonymous": a} {
-				out.send(rawMessageTo("q", name), true)
-				d := tt.in.receive()
-				if d.body() != name {
-					t.Errorf("received %q", d.body())
+			l, a := tt.p.Sender("q"), tt.p.AnonymousSender()
+			l.AwaitCredit(250)
+			a.AwaitCredit(250)
+			for kind, out := range map[string]*rawpeer.Link{"named": l, "anonymous": a} {
+				out.Send(rawpeer.MessageTo("q", name), true)
+				d := tt.in.Receive()
+				if d.Body() != name {
+					t.Errorf("received %q", d.Body())
 				}
-				m, err := amqp.DecodeMessage(d.payload)
+				m, err := amqp.DecodeMessage(d.Payload)
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -368,9 +369,9 @@ func TestE43MultiTenant(t *testing.T) {
 			}
 		})
 	}
-	for _, p := range []*rawPeer{blue, green, plain} {
-		p.held = nil
-		p.close()
+	for _, p := range []*rawpeer.Peer{blue, green, plain} {
+		p.Pending = nil
+		p.Close()
 	}
-	r.healthy(t, before)
+	r.checkHealthy(t, before)
 }

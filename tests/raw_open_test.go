@@ -12,6 +12,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/amqp/sasl"
 	"qdrouter/router"
+	"qdrouter/tests/internal/rawpeer"
 	"qdrouter/transport"
 )
 
@@ -50,7 +51,7 @@ func TestE2Open(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			r := startRouter(t, withConn(tt.change))
 			p := r.dial(t)
-			got := p.open()
+			got := p.Open()
 			want := tt.want
 			want.ContainerID, want.OfferedCapabilities, want.DesiredCapabilities = "R", openTerms, openTerms
 			props, err := got.Properties.Value()
@@ -65,7 +66,7 @@ func TestE2Open(t *testing.T) {
 			if !reflect.DeepEqual(*got, want) {
 				t.Errorf("open %+v, want %+v", *got, want)
 			}
-			p.close()
+			p.Close()
 		})
 	}
 }
@@ -82,9 +83,9 @@ func TestE1PeerCapabilities(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			r := startRouter(t)
 			p := r.dial(t)
-			p.openWith(&amqp.Open{ContainerID: "raw", OfferedCapabilities: offered})
-			p.begin(0)
-			p.close()
+			p.OpenWith(&amqp.Open{ContainerID: "raw", OfferedCapabilities: offered})
+			p.Begin(0)
+			p.Close()
 		})
 	}
 }
@@ -96,20 +97,20 @@ func TestE9Begin(t *testing.T) {
 			r := startRouter(t, withConn(func(o *router.ConnOptions) { o.MaxSessionFrames = frames }))
 			p := r.open(t)
 			for _, channel := range []uint16{5, 0, 32767} {
-				got := p.begin(channel)
+				got := p.Begin(channel)
 				want := &amqp.Begin{RemoteChannel: amqp.Some(channel), IncomingWindow: window, OutgoingWindow: 2147483647}
 				if !reflect.DeepEqual(got, want) {
 					t.Errorf("begin %+v, want %+v", got, want)
 				}
 			}
-			p.close()
+			p.Close()
 		})
 	}
 }
 
-// saslFrame sends a SASL frame.
-func (p *rawPeer) saslFrame(x amqp.Performative) {
-	p.write(amqp.AppendFrame(nil, amqp.FrameSASL, 0, x))
+// sendSASL sends a SASL frame.
+func sendSASL(p *rawpeer.Peer, x amqp.Performative) {
+	p.Write(amqp.AppendFrame(nil, amqp.FrameSASL, 0, x))
 }
 
 // CFG 5.1, M1 to M6: SASL on the listening side, and what is open after it.
@@ -139,44 +140,44 @@ func TestM3SASL(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			r := startRouter(t, func(c *rawConfig) { c.auth = tt.auth })
 			p := r.dial(t)
-			p.sasl = true
-			p.write(amqp.HeaderSASL[:])
-			p.header(amqp.HeaderSASL)
+			p.SASL = true
+			p.Write(amqp.HeaderSASL[:])
+			p.ExpectHeader(amqp.HeaderSASL)
 			offer := []amqp.Symbol{"ANONYMOUS"}
 			if tt.auth {
 				offer = []amqp.Symbol{"PLAIN"}
 			}
-			if m := take[*amqp.SASLMechanisms](p); !reflect.DeepEqual(m.Mechanisms, offer) {
+			if m := rawpeer.Take[*amqp.SASLMechanisms](p); !reflect.DeepEqual(m.Mechanisms, offer) {
 				t.Errorf("offered %v, want %v", m.Mechanisms, offer)
 			}
 			init := &amqp.SASLInit{Mechanism: tt.mechanism}
 			if tt.response != nil {
 				init.InitialResponse = amqp.Some(tt.response)
 			}
-			p.saslFrame(init)
+			sendSASL(p, init)
 			if tt.later != nil {
-				if c := take[*amqp.SASLChallenge](p); len(c.Challenge) != 0 {
+				if c := rawpeer.Take[*amqp.SASLChallenge](p); len(c.Challenge) != 0 {
 					t.Errorf("challenge %q", c.Challenge)
 				}
-				p.saslFrame(&amqp.SASLResponse{Response: tt.later})
+				sendSASL(p, &amqp.SASLResponse{Response: tt.later})
 			}
-			if o := take[*amqp.SASLOutcome](p); o.Code != tt.code {
+			if o := rawpeer.Take[*amqp.SASLOutcome](p); o.Code != tt.code {
 				t.Fatalf("outcome %d, want %d", o.Code, tt.code)
 			}
 			if tt.code != 0 {
-				p.ended()
+				p.ExpectEOF()
 				r.log.wait(t, "SERVER (info) [C1]", "failed: amqp:unauthorized-access",
 					fmt.Sprintf("(Failed to authenticate client [mech=%s])", tt.mechanism)) // M17
-				r.holds(t, r.empty)
+				r.awaitCounts(t, r.empty)
 				return
 			}
-			p.sasl = false
-			p.open()
+			p.SASL = false
+			p.Open()
 			if c := r.Connections(); len(c) != 1 || c[0].User != tt.user || !c[0].Authenticated || c[0].SASL != string(tt.mechanism) {
 				t.Errorf("connections %+v, want one of %s", c, tt.user)
 			}
-			p.close()
-			r.holds(t, r.empty)
+			p.Close()
+			r.awaitCounts(t, r.empty)
 		})
 	}
 }
@@ -206,49 +207,49 @@ func TestM18SASLOutOfOrder(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			r := startRouter(t)
 			p := r.dial(t)
-			p.write(amqp.HeaderSASL[:], input)
-			p.nothingBut(append(amqp.HeaderSASL[:], mechanisms...))
+			p.Write(amqp.HeaderSASL[:], input)
+			expectOnly(p, append(amqp.HeaderSASL[:], mechanisms...))
 			r.log.wait(t, "SERVER (info) [C1]", "failed: ")
 			if lines, _ := r.log.matching("Connection Opened"); len(lines) != 0 {
 				t.Errorf("the core saw it: %q", lines)
 			}
-			r.holds(t, r.empty)
+			r.awaitCounts(t, r.empty)
 		})
 	}
 	t.Run("a SASL header after success", func(t *testing.T) { // M20
 		r := startRouter(t)
 		p := r.dial(t)
-		p.write(amqp.HeaderSASL[:], sasl(&amqp.SASLInit{Mechanism: "ANONYMOUS"}), amqp.HeaderSASL[:])
+		p.Write(amqp.HeaderSASL[:], sasl(&amqp.SASLInit{Mechanism: "ANONYMOUS"}), amqp.HeaderSASL[:])
 		const text = `AMQP SASL protocol header not allowed (maybe detected twice): 'AMQP\x03\x01\x00\x00'`
 		want := append(amqp.HeaderSASL[:], mechanisms...)
 		want = append(want, sasl(&amqp.SASLOutcome{})...)
 		want = append(want, amqp.HeaderAMQP[:]...)
 		want = append(want, frame(0, &amqp.Open{})...)
 		want = append(want, frame(0, &amqp.Close{Error: &amqp.Error{Condition: "amqp:connection:framing-error", Description: text}})...)
-		p.nothingBut(want)
+		expectOnly(p, want)
 		r.log.wait(t, "SERVER (info) [C1]", "failed: amqp:connection:framing-error "+text)
-		r.holds(t, r.empty)
+		r.awaitCounts(t, r.empty)
 	})
 	t.Run("all in one write", func(t *testing.T) {
 		r := startRouter(t)
 		p := r.dial(t)
-		p.write(amqp.HeaderSASL[:], sasl(&amqp.SASLInit{Mechanism: "ANONYMOUS"}), amqp.HeaderAMQP[:], frame(0, open), frame(0, &amqp.Begin{}))
-		p.sasl = true
-		p.header(amqp.HeaderSASL)
-		take[*amqp.SASLMechanisms](p)
-		take[*amqp.SASLOutcome](p)
-		p.sasl = false
-		p.header(amqp.HeaderAMQP)
-		take[*amqp.Open](p)
-		take[*amqp.Begin](p)
-		p.close()
-		r.holds(t, r.empty)
+		p.Write(amqp.HeaderSASL[:], sasl(&amqp.SASLInit{Mechanism: "ANONYMOUS"}), amqp.HeaderAMQP[:], frame(0, open), frame(0, &amqp.Begin{}))
+		p.SASL = true
+		p.ExpectHeader(amqp.HeaderSASL)
+		rawpeer.Take[*amqp.SASLMechanisms](p)
+		rawpeer.Take[*amqp.SASLOutcome](p)
+		p.SASL = false
+		p.ExpectHeader(amqp.HeaderAMQP)
+		rawpeer.Take[*amqp.Open](p)
+		rawpeer.Take[*amqp.Begin](p)
+		p.Close()
+		r.awaitCounts(t, r.empty)
 	})
 }
 
 // outgoing connects the router to the test, as a connector does. The result
 // has the end of the connection, once there is one.
-func (r *rawRouter) outgoing(t *testing.T, o router.ConnOptions, mechanisms ...sasl.ClientMechanism) (p *rawPeer, ended chan error) {
+func (r *rawRouter) outgoing(t *testing.T, o router.ConnOptions, mechanisms ...sasl.ClientMechanism) (p *rawpeer.Peer, ended chan error) {
 	t.Helper()
 	ours, theirs := net.Pipe()
 	out := &transport.Outgoing{Router: r.Router, Options: o, Mechanisms: mechanisms, Limit: time.Minute}
@@ -256,24 +257,24 @@ func (r *rawRouter) outgoing(t *testing.T, o router.ConnOptions, mechanisms ...s
 	t.Cleanup(cancel)
 	ended = make(chan error, 1)
 	r.serve.Go(func() { ended <- out.Serve(ctx, theirs, r.NextConnectionID(), "broker.example", nil) })
-	return newRawPeer(t, ours), ended
+	return rawpeer.New(t, ours), ended
 }
 
 // acceptAnonymous takes a connector through SASL to its open.
-func (p *rawPeer) acceptAnonymous(t *testing.T) *amqp.Open {
+func acceptAnonymous(p *rawpeer.Peer, t *testing.T) *amqp.Open {
 	t.Helper()
-	p.sasl = true
-	p.header(amqp.HeaderSASL)
-	p.write(amqp.HeaderSASL[:])
-	p.saslFrame(&amqp.SASLMechanisms{Mechanisms: []amqp.Symbol{"PLAIN", "ANONYMOUS"}})
-	if i := take[*amqp.SASLInit](p); i.Mechanism != "ANONYMOUS" || i.Hostname.Set {
+	p.SASL = true
+	p.ExpectHeader(amqp.HeaderSASL)
+	p.Write(amqp.HeaderSASL[:])
+	sendSASL(p, &amqp.SASLMechanisms{Mechanisms: []amqp.Symbol{"PLAIN", "ANONYMOUS"}})
+	if i := rawpeer.Take[*amqp.SASLInit](p); i.Mechanism != "ANONYMOUS" || i.Hostname.Set {
 		t.Errorf("sasl-init %+v", i)
 	}
-	p.saslFrame(&amqp.SASLOutcome{})
-	p.sasl = false
-	p.header(amqp.HeaderAMQP) // M13: not before the outcome
-	p.write(amqp.HeaderAMQP[:])
-	return take[*amqp.Open](p)
+	sendSASL(p, &amqp.SASLOutcome{})
+	p.SASL = false
+	p.ExpectHeader(amqp.HeaderAMQP) // M13: not before the outcome
+	p.Write(amqp.HeaderAMQP[:])
+	return rawpeer.Take[*amqp.Open](p)
 }
 
 // CFG L8 to L12, M11 to M13: the connecting side.
@@ -282,70 +283,70 @@ func TestL10Connector(t *testing.T) {
 	inBubble(t, "open and idle", func(t *testing.T) {
 		r := startRouter(t)
 		p, ended := r.outgoing(t, options, sasl.AnonymousClient("me"))
-		o := p.acceptAnonymous(t)
+		o := acceptAnonymous(p, t)
 		if o.Hostname != amqp.Some("broker.example") || o.IdleTimeout != amqp.Some(uint32(2000)) || o.ContainerID != "R" {
 			t.Errorf("open %+v", o)
 		}
 		start := time.Now()
-		p.send(0, &amqp.Open{ContainerID: "broker", IdleTimeout: amqp.Some(uint32(1000))})
+		p.Send(0, &amqp.Open{ContainerID: "broker", IdleTimeout: amqp.Some(uint32(1000))})
 		for range 7 {
-			if f, err := p.read(time.Now().Add(time.Minute)); err != nil || f.body != nil {
+			if f, err := p.Read(time.Now().Add(time.Minute)); err != nil || f.Body != nil {
 				t.Fatalf("%s, %v, want an empty frame", f, err)
 			}
 		}
-		p.closed("amqp:resource-limit-exceeded", idleExpired)
+		p.ExpectClose("amqp:resource-limit-exceeded", idleExpired)
 		after(t, start, 4*time.Second)
 		if err := <-ended; err == nil || err.Error() != "amqp:resource-limit-exceeded: "+idleExpired {
 			t.Errorf("ended with %v", err)
 		}
-		r.holds(t, r.empty)
+		r.awaitCounts(t, r.empty)
 	})
 	inBubble(t, "no open in answer", func(t *testing.T) {
 		r := startRouter(t)
 		p, ended := r.outgoing(t, options, sasl.AnonymousClient("me"))
-		p.acceptAnonymous(t)
-		p.closed("amqp:resource-limit-exceeded", idleExpired)
+		acceptAnonymous(p, t)
+		p.ExpectClose("amqp:resource-limit-exceeded", idleExpired)
 		if err := <-ended; err == nil {
 			t.Error("ended without error")
 		}
-		r.holds(t, r.empty)
+		r.awaitCounts(t, r.empty)
 	})
 	inBubble(t, "AMQP instead of SASL", func(t *testing.T) { // M12
 		r := startRouter(t)
 		p, ended := r.outgoing(t, options, sasl.AnonymousClient("me"))
-		p.header(amqp.HeaderSASL)
-		p.write(amqp.HeaderAMQP[:])
-		p.ended()
+		p.ExpectHeader(amqp.HeaderSASL)
+		p.Write(amqp.HeaderAMQP[:])
+		p.ExpectEOF()
 		const want = `amqp:connection:framing-error: Expected SASL protocol header got: AMQP 1.0 layer ['AMQP\x00\x01\x00\x00']`
 		if err := <-ended; err == nil || err.Error() != want {
 			t.Errorf("ended with %v, want %s", err, want)
 		}
-		r.holds(t, r.empty)
+		r.awaitCounts(t, r.empty)
 	})
 	inBubble(t, "no common mechanism", func(t *testing.T) { // M12
 		r := startRouter(t)
 		p, ended := r.outgoing(t, options, sasl.AnonymousClient("me"))
-		p.header(amqp.HeaderSASL)
-		p.write(amqp.HeaderSASL[:])
-		p.saslFrame(&amqp.SASLMechanisms{Mechanisms: []amqp.Symbol{"PLAIN"}})
-		p.ended()
+		p.ExpectHeader(amqp.HeaderSASL)
+		p.Write(amqp.HeaderSASL[:])
+		sendSASL(p, &amqp.SASLMechanisms{Mechanisms: []amqp.Symbol{"PLAIN"}})
+		p.ExpectEOF()
 		const want = "amqp:unauthorized-access: Authentication failed [mech=none]"
 		if err := <-ended; err == nil || err.Error() != want {
 			t.Errorf("ended with %v, want %s", err, want)
 		}
-		r.holds(t, r.empty)
+		r.awaitCounts(t, r.empty)
 	})
 	inBubble(t, "a close with an error", func(t *testing.T) {
 		r := startRouter(t)
 		p, ended := r.outgoing(t, options, sasl.AnonymousClient("me"))
-		p.acceptAnonymous(t)
-		p.send(0, &amqp.Open{ContainerID: "broker"})
-		p.send(0, &amqp.Close{Error: &amqp.Error{Condition: "test:enough", Description: "go away"}})
-		take[*amqp.Close](p)
-		p.ended()
+		acceptAnonymous(p, t)
+		p.Send(0, &amqp.Open{ContainerID: "broker"})
+		p.Send(0, &amqp.Close{Error: &amqp.Error{Condition: "test:enough", Description: "go away"}})
+		rawpeer.Take[*amqp.Close](p)
+		p.ExpectEOF()
 		if err := <-ended; err == nil || err.Error() != "test:enough: go away" {
 			t.Errorf("ended with %v", err)
 		}
-		r.holds(t, r.empty)
+		r.awaitCounts(t, r.empty)
 	})
 }

@@ -9,15 +9,16 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/router"
+	"qdrouter/tests/internal/rawpeer"
 	"qdrouter/tests/internal/rig"
 )
 
 // pair is a sender and a receiver of the address q, on a connection each.
 type pair struct {
 	r      *rawRouter
-	p, c   *rawPeer // sending, consuming
-	out    *rawLink
-	in     *rawLink
+	p, c   *rawpeer.Peer // sending, consuming
+	out    *rawpeer.Link
+	in     *rawpeer.Link
 	before rawCounts
 }
 
@@ -26,9 +27,9 @@ func newPair(t *testing.T, credit uint32, change ...func(*rawConfig)) *pair {
 	r := startRouter(t, change...)
 	x := &pair{r: r, before: r.counts()}
 	x.c, x.p = r.session(t), r.session(t)
-	x.in = x.c.receiver("q", credit)
-	x.out = x.p.sender("q")
-	x.out.awaitCredit(int(r.in.Options.LinkCapacity))
+	x.in = x.c.Receiver("q", credit)
+	x.out = x.p.Sender("q")
+	x.out.AwaitCredit(int(r.in.Options.LinkCapacity))
 	return x
 }
 
@@ -36,29 +37,29 @@ func newPair(t *testing.T, credit uint32, change ...func(*rawConfig)) *pair {
 func (x *pair) quiet(t *testing.T) {
 	t.Helper()
 	x.r.flush(t, x.p, x.c)
-	x.p.forgetFlows()
-	x.r.quiet(t, x.p, x.c)
+	x.p.DiscardFlows()
+	x.r.expectQuiet(t, x.p, x.c)
 }
 
 // end closes both connections and makes the post-check.
 func (x *pair) end(t *testing.T) {
 	t.Helper()
 	x.quiet(t)
-	x.p.close()
-	x.c.close()
-	x.r.healthy(t, x.before)
+	x.p.Close()
+	x.c.Close()
+	x.r.checkHealthy(t, x.before)
 }
 
 // leaving is how a receiver may go away.
-var leaving = map[string]func(l *rawLink){
-	"detach":       func(l *rawLink) { l.detach(false) },
-	"close a link": func(l *rawLink) { l.detach(true) },
-	"end": func(l *rawLink) {
-		l.p.send(l.channel, &amqp.End{})
-		take[*amqp.End](l.p)
+var leaving = map[string]func(l *rawpeer.Link){
+	"detach":       func(l *rawpeer.Link) { l.Detach(false) },
+	"close a link": func(l *rawpeer.Link) { l.Detach(true) },
+	"end": func(l *rawpeer.Link) {
+		l.Peer.Send(l.Channel, &amqp.End{})
+		rawpeer.Take[*amqp.End](l.Peer)
 	},
-	"close": func(l *rawLink) { l.p.close() },
-	"drop":  func(l *rawLink) { l.p.nc.Close() },
+	"close": func(l *rawpeer.Link) { l.Peer.Close() },
+	"drop":  func(l *rawpeer.Link) { l.Peer.Conn.Close() },
 }
 
 // RT F54, F53: ten sent, six of them credited and received, none settled: four
@@ -67,14 +68,14 @@ func TestF54ReleasedAndModified(t *testing.T) {
 	for how, leave := range leaving {
 		t.Run(how, func(t *testing.T) {
 			x := newPair(t, 6)
-			first := x.out.sendAll(numbered(10), false)
-			if got := x.in.bodies(6); !slices.Equal(got, numbers(0, 6)) {
+			first := x.out.SendAll(rawpeer.Numbered(10), false)
+			if got := x.in.ReceiveBodies(6); !slices.Equal(got, rawpeer.Numbers(0, 6)) {
 				t.Errorf("received %q", got)
 			}
 			x.quiet(t)
 			leave(x.in)
 			ids := []uint32{0, 1, 2, 3, 4, 5, 6, 7, 8, 9}
-			for id, got := range x.p.outcomes(ids...) {
+			for id, got := range x.p.Outcomes(ids...) {
 				want := modifiedFailed
 				if id >= first+6 {
 					want = "released"
@@ -83,63 +84,63 @@ func TestF54ReleasedAndModified(t *testing.T) {
 					t.Errorf("delivery %d is %s, want %s", id, got, want)
 				}
 			}
-			s := x.r.link(t, x.out.name)
+			s := x.r.link(t, x.out.Name)
 			if s.Modified != 6 || s.Released != 4 || s.Unsettled != 0 {
 				t.Errorf("link counts %d modified, %d released, %d unsettled", s.Modified, s.Released, s.Unsettled)
 			}
-			x.p.held = nil
-			x.p.close()
-			x.c.nc.Close()
-			x.r.healthy(t, x.before)
+			x.p.Pending = nil
+			x.p.Close()
+			x.c.Conn.Close()
+			x.r.checkHealthy(t, x.before)
 		})
 		t.Run(how+", settled messages", func(t *testing.T) {
 			x := newPair(t, 6)
-			x.out.sendAll(numbered(10), true)
-			x.in.bodies(6)
+			x.out.SendAll(rawpeer.Numbered(10), true)
+			x.in.ReceiveBodies(6)
 			x.quiet(t)
 			leave(x.in)
 			rig.Eventually(t, rawWait, func() bool { return x.r.Stats().DroppedPresettled == 4 }, func() string {
 				return fmt.Sprintf("%d dropped, want 4", x.r.Stats().DroppedPresettled)
 			})
 			x.r.flush(t, x.p)
-			x.p.forgetFlows()
-			x.r.quiet(t, x.p)
-			x.p.close()
-			x.c.nc.Close()
-			x.r.healthy(t, x.before)
+			x.p.DiscardFlows()
+			x.r.expectQuiet(t, x.p)
+			x.p.Close()
+			x.c.Conn.Close()
+			x.r.checkHealthy(t, x.before)
 		})
 		t.Run(how+", decided and not settled", func(t *testing.T) {
 			x := newPair(t, 10)
-			id := x.out.send(rawMessage("x"), false)
-			d := x.in.receive()
-			x.in.dispose(d.id(), d.id(), false, amqp.StateAccepted)
-			if got := x.p.disposition("accepted"); got.Settled || stateText(got.State) != "accepted" {
+			id := x.out.Send(rawpeer.Message("x"), false)
+			d := x.in.Receive()
+			x.in.Dispose(d.ID(), d.ID(), false, amqp.StateAccepted)
+			if got := x.p.TakeDisposition("accepted"); got.Settled || rawpeer.StateText(got.State) != "accepted" {
 				t.Errorf("got %+v", got)
 			}
 			leave(x.in)
-			if got := x.p.outcomes(id)[id]; got != "accepted" { // F76: it stands
+			if got := x.p.Outcomes(id)[id]; got != "accepted" { // F76: it stands
 				t.Errorf("outcome %s, want accepted", got)
 			}
 		})
 	}
 	t.Run("only part was sent", func(t *testing.T) {
 		x := newPair(t, 10, withConn(func(o *router.ConnOptions) { o.MaxFrameSize = 4096 }))
-		b, id := x.out.parts(split(data(300_000), 4000), nil)
-		x.p.write(b[:len(b)*2/3]...)
-		x.in.nextTransfer()
+		b, id := x.out.EncodeParts(rawpeer.Split(rawpeer.DataMessage(300_000), 4000), nil)
+		x.p.Write(b[:len(b)*2/3]...)
+		x.in.NextTransfer()
 		x.r.flush(t, x.p, x.c)
-		x.c.held = nil
-		x.in.detach(true)
-		d := x.p.disposition("released") // F57: at once
-		if d.Settled || stateText(d.State) != "released" {
-			t.Errorf("got %+v %s, want released, unsettled", d, stateText(d.State))
+		x.c.Pending = nil
+		x.in.Detach(true)
+		d := x.p.TakeDisposition("released") // F57: at once
+		if d.Settled || rawpeer.StateText(d.State) != "released" {
+			t.Errorf("got %+v %s, want released, unsettled", d, rawpeer.StateText(d.State))
 		}
-		x.p.write(b[len(b)*2/3:]...)
-		if got := x.p.outcomes(id)[id]; got != "released" {
+		x.p.Write(b[len(b)*2/3:]...)
+		if got := x.p.Outcomes(id)[id]; got != "released" {
 			t.Errorf("outcome %s, want released", got)
 		}
 		x.r.flush(t, x.c)
-		x.c.held = nil
+		x.c.Pending = nil
 		x.end(t)
 	})
 }
@@ -149,36 +150,36 @@ func TestF56SenderLost(t *testing.T) {
 	for _, how := range []string{"detach", "end", "close", "drop"} {
 		t.Run(how, func(t *testing.T) {
 			x := newPair(t, 1)
-			x.out.sendAll(numbered(2), false)
-			d := x.in.receive()
+			x.out.SendAll(rawpeer.Numbered(2), false)
+			d := x.in.Receive()
 			x.quiet(t)
 			switch how {
 			case "detach":
-				x.out.detach(true)
+				x.out.Detach(true)
 			case "end":
-				x.p.send(0, &amqp.End{})
-				take[*amqp.End](x.p)
+				x.p.Send(0, &amqp.End{})
+				rawpeer.Take[*amqp.End](x.p)
 			case "close":
-				x.p.close()
+				x.p.Close()
 			case "drop":
-				x.p.nc.Close()
+				x.p.Conn.Close()
 			}
-			x.r.core()
-			x.r.quiet(t, x.c)
-			x.in.settle(d, amqp.StateAccepted)
-			x.in.flow(1) // the one queued is still delivered
-			if e := x.in.receive(); e.body() != "1" {
-				t.Errorf("received %q", e.body())
+			x.r.syncCore()
+			x.r.expectQuiet(t, x.c)
+			x.in.Settle(d, amqp.StateAccepted)
+			x.in.Flow(1) // the one queued is still delivered
+			if e := x.in.Receive(); e.Body() != "1" {
+				t.Errorf("received %q", e.Body())
 			} else {
-				x.in.settle(e, stateRejected)
+				x.in.Settle(e, stateRejected)
 			}
-			x.r.quiet(t, x.c)
-			if i := x.r.link(t, x.in.name); i.Unsettled != 0 || i.Undelivered != 0 || i.Deliveries != 2 {
+			x.r.expectQuiet(t, x.c)
+			if i := x.r.link(t, x.in.Name); i.Unsettled != 0 || i.Undelivered != 0 || i.Deliveries != 2 {
 				t.Errorf("link is %+v", i)
 			}
-			x.c.close()
-			x.p.nc.Close()
-			x.r.healthy(t, x.before)
+			x.c.Close()
+			x.p.Conn.Close()
+			x.r.checkHealthy(t, x.before)
 		})
 	}
 }
@@ -186,36 +187,36 @@ func TestF56SenderLost(t *testing.T) {
 // RT F57: an outcome while the message still arrives reaches the sender at
 // once, its settlement when all has come.
 func TestF57OutcomeWhileArriving(t *testing.T) {
-	payload := data(400_000)
+	payload := rawpeer.DataMessage(400_000)
 	for name, state := range map[string]amqp.Raw{
 		"accepted": amqp.StateAccepted, "rejected": stateRejected, "released": amqp.StateReleased,
 	} {
 		t.Run(name, func(t *testing.T) {
 			x := newPair(t, 10)
-			b, id := x.out.parts(split(payload, 10_000), nil)
-			x.p.write(b[:len(b)/2]...)
-			f := x.in.nextTransfer()
-			d := f.body.(*amqp.Transfer)
-			x.in.dispose(d.DeliveryID.V, d.DeliveryID.V, true, state)
-			got := x.p.disposition("the outcome")
-			if got.Settled || got.First != id || stateText(got.State) != name {
-				t.Errorf("got %+v %s, want %s, unsettled", got, stateText(got.State), name)
+			b, id := x.out.EncodeParts(rawpeer.Split(payload, 10_000), nil)
+			x.p.Write(b[:len(b)/2]...)
+			f := x.in.NextTransfer()
+			d := f.Body.(*amqp.Transfer)
+			x.in.Dispose(d.DeliveryID.V, d.DeliveryID.V, true, state)
+			got := x.p.TakeDisposition("the outcome")
+			if got.Settled || got.First != id || rawpeer.StateText(got.State) != name {
+				t.Errorf("got %+v %s, want %s, unsettled", got, rawpeer.StateText(got.State), name)
 			}
 			x.quietBut(t)
-			x.p.write(b[len(b)/2:]...)
-			if got := x.p.outcomes(id)[id]; got != name {
+			x.p.Write(b[len(b)/2:]...)
+			if got := x.p.Outcomes(id)[id]; got != name {
 				t.Errorf("outcome %s, want %s", got, name)
 			}
-			x.out.awaitCredit(250)
+			x.out.AwaitCredit(250)
 			// The link goes on.
 			x.quietBut(t)
-			id = x.out.send(rawMessage("next"), false)
-			if e := x.in.receive(); e.body() != "next" {
-				t.Errorf("received %q", e.body())
+			id = x.out.Send(rawpeer.Message("next"), false)
+			if e := x.in.Receive(); e.Body() != "next" {
+				t.Errorf("received %q", e.Body())
 			} else {
-				x.in.settle(e, amqp.StateAccepted)
+				x.in.Settle(e, amqp.StateAccepted)
 			}
-			if got := x.p.outcomes(id)[id]; got != "accepted" {
+			if got := x.p.Outcomes(id)[id]; got != "accepted" {
 				t.Errorf("outcome %s", got)
 			}
 			x.end(t)
@@ -228,68 +229,68 @@ func TestF57OutcomeWhileArriving(t *testing.T) {
 func (x *pair) quietBut(t *testing.T) {
 	t.Helper()
 	x.r.flush(t, x.p, x.c)
-	x.p.forgetFlows()
-	x.c.held = slices.DeleteFunc(x.c.held, x.in.isTransfer)
-	x.r.quiet(t, x.p, x.c)
+	x.p.DiscardFlows()
+	x.c.Pending = slices.DeleteFunc(x.c.Pending, x.in.IsTransfer)
+	x.r.expectQuiet(t, x.p, x.c)
 }
 
 // RT F66: aborted deliveries.
 func TestF66Abort(t *testing.T) {
-	long := data(400_000)
-	abort := func(x *pair) { x.p.write(x.out.frame(amqp.Transfer{Aborted: true}, nil)) }
+	long := rawpeer.DataMessage(400_000)
+	abort := func(x *pair) { x.p.Write(x.out.EncodeTransfer(amqp.Transfer{Aborted: true}, nil)) }
 	good := func(t *testing.T, x *pair) {
 		t.Helper()
-		id := x.out.send(rawMessage("good"), false)
-		d := x.in.receive()
-		if d.body() != "good" || d.aborted {
-			t.Errorf("received %q, aborted %t", d.body(), d.aborted)
+		id := x.out.Send(rawpeer.Message("good"), false)
+		d := x.in.Receive()
+		if d.Body() != "good" || d.WasAborted {
+			t.Errorf("received %q, aborted %t", d.Body(), d.WasAborted)
 		}
-		x.in.settle(d, amqp.StateAccepted)
-		if got := x.p.outcomes(id)[id]; got != "accepted" {
+		x.in.Settle(d, amqp.StateAccepted)
+		if got := x.p.Outcomes(id)[id]; got != "accepted" {
 			t.Errorf("outcome of the good one %s", got)
 		}
-		x.out.awaitCredit(250)
+		x.out.AwaitCredit(250)
 		x.end(t)
 	}
 	for _, settled := range []bool{false, true} {
 		begin := func(x *pair, payload []byte, n int) {
-			b, _ := x.out.parts(append(split(payload, n), nil), func(i int, t *amqp.Transfer) {
+			b, _ := x.out.EncodeParts(append(rawpeer.Split(payload, n), nil), func(i int, t *amqp.Transfer) {
 				t.Settled = amqp.Some(settled)
 				t.More = true
 			})
-			x.out.p.write(b...)
+			x.out.Peer.Write(b...)
 		}
 		name := fmt.Sprint(", settled ", settled)
 		t.Run("before anything is forwarded"+name, func(t *testing.T) {
 			x := newPair(t, 1)
 			for range 20 {
-				begin(x, data(1000), 100)
+				begin(x, rawpeer.DataMessage(1000), 100)
 				abort(x)
-				x.out.awaitCredit(250)
+				x.out.AwaitCredit(250)
 			}
 			x.quiet(t)
 			good(t, x)
 		})
 		t.Run("with the first frame"+name, func(t *testing.T) {
 			x := newPair(t, 1)
-			tr := x.out.start()
+			tr := x.out.NextDelivery()
 			tr.Settled = amqp.Some(settled)
 			tr.Aborted = true
-			x.p.write(x.out.frame(tr, nil))
-			x.out.awaitCredit(250)
+			x.p.Write(x.out.EncodeTransfer(tr, nil))
+			x.out.AwaitCredit(250)
 			x.quiet(t)
 			good(t, x)
 		})
 		t.Run("while it is forwarded"+name, func(t *testing.T) {
 			x := newPair(t, 2)
 			begin(x, long, 10_000)
-			x.in.nextTransfer()
+			x.in.NextTransfer()
 			abort(x)
-			d := x.in.receive()
-			if !d.aborted {
+			d := x.in.Receive()
+			if !d.WasAborted {
 				t.Errorf("the delivery ended without being aborted")
 			}
-			x.out.awaitCredit(250)
+			x.out.AwaitCredit(250)
 			good(t, x)
 		})
 		t.Run("without credit of the receiver"+name, func(t *testing.T) {
@@ -297,26 +298,26 @@ func TestF66Abort(t *testing.T) {
 			begin(x, long, 10_000)
 			x.quiet(t)
 			abort(x)
-			x.out.awaitCredit(250)
+			x.out.AwaitCredit(250)
 			x.quiet(t)
-			x.in.flow(1)
+			x.in.Flow(1)
 			x.quiet(t)
 			good(t, x)
 		})
 		t.Run("behind another in the queue"+name, func(t *testing.T) {
 			x := newPair(t, 0)
-			id := x.out.send(rawMessage("first"), false)
+			id := x.out.Send(rawpeer.Message("first"), false)
 			begin(x, long, 10_000)
 			x.quiet(t)
 			abort(x)
 			x.quiet(t)
-			x.in.flow(2)
-			d := x.in.receive()
-			if d.body() != "first" {
-				t.Errorf("received %q", d.body())
+			x.in.Flow(2)
+			d := x.in.Receive()
+			if d.Body() != "first" {
+				t.Errorf("received %q", d.Body())
 			}
-			x.in.settle(d, amqp.StateAccepted)
-			if got := x.p.outcomes(id)[id]; got != "accepted" {
+			x.in.Settle(d, amqp.StateAccepted)
+			if got := x.p.Outcomes(id)[id]; got != "accepted" {
 				t.Errorf("outcome %s", got)
 			}
 			x.quiet(t)
@@ -327,84 +328,84 @@ func TestF66Abort(t *testing.T) {
 			before := r.counts()
 			f := r.fan(t, "multicast/q", 2, 0, 2)
 			p := r.session(t)
-			l := p.sender("multicast/q")
-			l.awaitCredit(250)
+			l := p.Sender("multicast/q")
+			l.AwaitCredit(250)
 			x := &pair{r: r, p: p, out: l}
 			begin(x, long, 10_000)
 			for _, i := range []int{0, 2} {
-				f.links[i].nextTransfer()
+				f.links[i].NextTransfer()
 			}
 			abort(x)
 			for _, i := range []int{0, 2} {
-				if d := f.links[i].receive(); !d.aborted {
+				if d := f.links[i].Receive(); !d.WasAborted {
 					t.Errorf("receiver %d: not aborted", i)
 				}
 			}
-			l.awaitCredit(250)
-			f.links[1].flow(1)
-			id := l.send(rawMessage("good"), false)
+			l.AwaitCredit(250)
+			f.links[1].Flow(1)
+			id := l.Send(rawpeer.Message("good"), false)
 			for i, in := range f.links {
-				d := in.receive()
-				if d.body() != "good" {
-					t.Errorf("receiver %d: %q", i, d.body())
+				d := in.Receive()
+				if d.Body() != "good" {
+					t.Errorf("receiver %d: %q", i, d.Body())
 				}
-				in.settle(d, amqp.StateAccepted)
+				in.Settle(d, amqp.StateAccepted)
 			}
-			if got := p.outcomes(id)[id]; got != "accepted" {
+			if got := p.Outcomes(id)[id]; got != "accepted" {
 				t.Errorf("outcome %s", got)
 			}
-			l.awaitCredit(250)
-			r.quiet(t, append(f.peers, p)...)
+			l.AwaitCredit(250)
+			r.expectQuiet(t, append(f.peers, p)...)
 			f.close()
-			p.close()
-			r.healthy(t, before)
+			p.Close()
+			r.checkHealthy(t, before)
 		})
 		// A sender that goes in mid message has aborted it.
 		for _, how := range []string{"detach", "end", "close", "drop"} {
 			t.Run("the sender leaves by "+how+name, func(t *testing.T) {
 				x := newPair(t, 2)
 				begin(x, long, 10_000)
-				x.in.nextTransfer()
+				x.in.NextTransfer()
 				switch how {
 				case "detach":
-					x.out.detach(true)
+					x.out.Detach(true)
 				case "end":
-					x.p.send(0, &amqp.End{})
-					take[*amqp.End](x.p)
+					x.p.Send(0, &amqp.End{})
+					rawpeer.Take[*amqp.End](x.p)
 				case "close":
-					x.p.close()
+					x.p.Close()
 				case "drop":
-					x.p.nc.Close()
+					x.p.Conn.Close()
 				}
-				if d := x.in.receive(); !d.aborted {
+				if d := x.in.Receive(); !d.WasAborted {
 					t.Error("the delivery ended without being aborted")
 				}
 				if how == "close" || how == "drop" {
 					x.p = x.r.session(t)
 				} else if how == "end" {
-					x.p.held = nil
-					x.p.begin(0)
+					x.p.Pending = nil
+					x.p.Begin(0)
 				}
-				x.out = x.p.sender("q")
-				x.out.awaitCredit(250)
+				x.out = x.p.Sender("q")
+				x.out.AwaitCredit(250)
 				good(t, x)
 			})
 		}
 	}
 	t.Run("decided before", func(t *testing.T) {
 		x := newPair(t, 2)
-		b, id := x.out.parts(append(split(long, 10_000), nil), func(_ int, t *amqp.Transfer) { t.More = true })
-		x.p.write(b...)
-		d := x.in.nextTransfer().body.(*amqp.Transfer)
-		x.in.dispose(d.DeliveryID.V, d.DeliveryID.V, true, stateRejected)
-		if got := x.p.disposition("rejected"); got.First != id || got.Settled {
+		b, id := x.out.EncodeParts(append(rawpeer.Split(long, 10_000), nil), func(_ int, t *amqp.Transfer) { t.More = true })
+		x.p.Write(b...)
+		d := x.in.NextTransfer().Body.(*amqp.Transfer)
+		x.in.Dispose(d.DeliveryID.V, d.DeliveryID.V, true, stateRejected)
+		if got := x.p.TakeDisposition("rejected"); got.First != id || got.Settled {
 			t.Errorf("got %+v", got)
 		}
 		abort(x)
-		x.out.awaitCredit(250)
+		x.out.AwaitCredit(250)
 		x.r.flush(t, x.p, x.c)
-		for x.in.waiting() > 0 {
-			if f := x.in.nextTransfer().body.(*amqp.Transfer); x.in.waiting() == 0 && !f.Aborted {
+		for x.in.PendingTransfers() > 0 {
+			if f := x.in.NextTransfer().Body.(*amqp.Transfer); x.in.PendingTransfers() == 0 && !f.Aborted {
 				t.Errorf("the last frame is %+v, want it aborted", f)
 			}
 		}
@@ -414,7 +415,7 @@ func TestF66Abort(t *testing.T) {
 
 // RT F67: settled may come late.
 func TestF67SettledLate(t *testing.T) {
-	for name, payload := range map[string][]byte{"short": data(1000), "streamed": data(400_000)} {
+	for name, payload := range map[string][]byte{"short": rawpeer.DataMessage(1000), "streamed": rawpeer.DataMessage(400_000)} {
 		settleAt := func(at int) func(int, *amqp.Transfer) {
 			return func(i int, t *amqp.Transfer) {
 				if i >= at {
@@ -422,50 +423,50 @@ func TestF67SettledLate(t *testing.T) {
 				}
 			}
 		}
-		pieces := split(payload, len(payload)/40)
+		pieces := rawpeer.Split(payload, len(payload)/40)
 		for what, at := range map[string]int{"the second": 1, "the last": len(pieces) - 1} {
 			t.Run(name+", with "+what+" frame", func(t *testing.T) {
 				x := newPair(t, 10)
-				b, _ := x.out.parts(pieces, settleAt(at))
-				x.p.write(b...)
-				d := x.in.receive()
-				if !bytes.Equal(d.payload, payload) {
-					t.Errorf("%d octets came, want %d", len(d.payload), len(payload))
+				b, _ := x.out.EncodeParts(pieces, settleAt(at))
+				x.p.Write(b...)
+				d := x.in.Receive()
+				if !bytes.Equal(d.Payload, payload) {
+					t.Errorf("%d octets came, want %d", len(d.Payload), len(payload))
 				}
-				if !d.settled {
-					s := take[*amqp.Disposition](x.c)
-					if s.Role != amqp.RoleSender || !s.Settled || s.First != d.id() {
+				if !d.WasSettled {
+					s := rawpeer.Take[*amqp.Disposition](x.c)
+					if s.Role != amqp.RoleSender || !s.Settled || s.First != d.ID() {
 						t.Errorf("got %+v, want the sender's settlement", s)
 					}
 				}
-				x.out.awaitCredit(250)
+				x.out.AwaitCredit(250)
 				x.end(t)
 			})
 		}
 		t.Run(name+", with a disposition before the last frame", func(t *testing.T) {
 			x := newPair(t, 10)
-			b, id := x.out.parts(pieces, nil)
+			b, id := x.out.EncodeParts(pieces, nil)
 			last := len(b) - 1
-			x.p.write(b[:last]...)
-			x.out.dispose(id, id, true, amqp.StateAccepted)
+			x.p.Write(b[:last]...)
+			x.out.Dispose(id, id, true, amqp.StateAccepted)
 			x.r.flush(t, x.p, x.c)
-			for _, f := range x.c.held {
-				if d, ok := f.body.(*amqp.Disposition); ok {
+			for _, f := range x.c.Pending {
+				if d, ok := f.Body.(*amqp.Disposition); ok {
 					t.Errorf("the receiver got %+v before the last frame", d)
 				}
 			}
-			x.p.write(b[last])
-			d := x.in.receive()
-			if !bytes.Equal(d.payload, payload) {
-				t.Errorf("%d octets came, want %d", len(d.payload), len(payload))
+			x.p.Write(b[last])
+			d := x.in.Receive()
+			if !bytes.Equal(d.Payload, payload) {
+				t.Errorf("%d octets came, want %d", len(d.Payload), len(payload))
 			}
-			if !d.settled {
-				s := take[*amqp.Disposition](x.c)
-				if s.Role != amqp.RoleSender || !s.Settled || s.First != d.id() {
+			if !d.WasSettled {
+				s := rawpeer.Take[*amqp.Disposition](x.c)
+				if s.Role != amqp.RoleSender || !s.Settled || s.First != d.ID() {
 					t.Errorf("got %+v, want the sender's settlement", s)
 				}
 			}
-			x.out.awaitCredit(250)
+			x.out.AwaitCredit(250)
 			x.end(t)
 		})
 	}
@@ -479,23 +480,23 @@ func TestF69DiscardedStream(t *testing.T) {
 			r := startRouter(t, withCapacity(3))
 			before := r.counts()
 			p := r.session(t)
-			l := p.anonymous()
-			l.awaitCredit(3)
+			l := p.AnonymousSender()
+			l.AwaitCredit(3)
 			for range 10 {
-				b, id := l.parts(split(payload, 16_000), func(_ int, t *amqp.Transfer) { t.Settled = amqp.Some(settled) })
-				p.write(b...)
-				l.awaitCredit(3)
+				b, id := l.EncodeParts(rawpeer.Split(payload, 16_000), func(_ int, t *amqp.Transfer) { t.Settled = amqp.Some(settled) })
+				p.Write(b...)
+				l.AwaitCredit(3)
 				if !settled {
-					d := p.disposition("released")
-					if stateText(d.State) != "released" || !d.Settled {
-						t.Errorf("got %+v %s", d, stateText(d.State))
+					d := p.TakeDisposition("released")
+					if rawpeer.StateText(d.State) != "released" || !d.Settled {
+						t.Errorf("got %+v %s", d, rawpeer.StateText(d.State))
 					}
 					_ = id
 				}
 			}
-			r.quiet(t, p)
-			p.close()
-			r.healthy(t, before)
+			r.expectQuiet(t, p)
+			p.Close()
+			r.checkHealthy(t, before)
 		})
 	}
 }
@@ -507,83 +508,83 @@ func TestF70ThreeWay(t *testing.T) {
 			r := startRouter(t)
 			before := r.counts()
 			c, p := r.session(t), r.session(t)
-			in := c.attachReceiver(0, &amqp.Attach{Source: &amqp.Source{Address: amqp.Some("q")}, RcvSettleMode: amqp.Some(rcv)}, 100)
-			l := p.attachSender(0, &amqp.Attach{Target: &amqp.Target{Address: amqp.Some("q")}, RcvSettleMode: amqp.Some(rcv)})
-			l.awaitCredit(250)
+			in := c.AttachReceiver(0, &amqp.Attach{Source: &amqp.Source{Address: amqp.Some("q")}, RcvSettleMode: amqp.Some(rcv)}, 100)
+			l := p.AttachSender(0, &amqp.Attach{Target: &amqp.Target{Address: amqp.Some("q")}, RcvSettleMode: amqp.Some(rcv)})
+			l.AwaitCredit(250)
 			for i, state := range []amqp.Raw{amqp.StateAccepted, stateRejected, amqp.StateReleased} {
-				id := l.send(rawMessage(fmt.Sprint(i)), false)
-				d := in.receive()
-				r.quiet(t, p, c)
-				in.dispose(d.id(), d.id(), false, state)
-				got := p.disposition("state")
-				if got.Role != amqp.RoleReceiver || got.Settled || got.First != id || stateText(got.State) != stateText(state) {
-					t.Errorf("sender got %+v %s, want %s unsettled", got, stateText(got.State), stateText(state))
+				id := l.Send(rawpeer.Message(fmt.Sprint(i)), false)
+				d := in.Receive()
+				r.expectQuiet(t, p, c)
+				in.Dispose(d.ID(), d.ID(), false, state)
+				got := p.TakeDisposition("state")
+				if got.Role != amqp.RoleReceiver || got.Settled || got.First != id || rawpeer.StateText(got.State) != rawpeer.StateText(state) {
+					t.Errorf("sender got %+v %s, want %s unsettled", got, rawpeer.StateText(got.State), rawpeer.StateText(state))
 				}
-				r.quiet(t, p, c)
-				l.dispose(id, id, true, nil)
-				got = take[*amqp.Disposition](c)
-				if got.Role != amqp.RoleSender || !got.Settled || got.First != d.id() {
+				r.expectQuiet(t, p, c)
+				l.Dispose(id, id, true, nil)
+				got = rawpeer.Take[*amqp.Disposition](c)
+				if got.Role != amqp.RoleSender || !got.Settled || got.First != d.ID() {
 					t.Errorf("receiver got %+v, want the settlement", got)
 				}
-				l.awaitCredit(250)
-				r.quiet(t, p, c)
+				l.AwaitCredit(250)
+				r.expectQuiet(t, p, c)
 			}
-			if i := r.link(t, l.name); i.Unsettled != 0 {
+			if i := r.link(t, l.Name); i.Unsettled != 0 {
 				t.Errorf("%d unsettled", i.Unsettled)
 			}
-			p.close()
-			c.close()
-			r.healthy(t, before)
+			p.Close()
+			c.Close()
+			r.checkHealthy(t, before)
 		})
 	}
 	t.Run("ranges", func(t *testing.T) { // F78
 		x := newPair(t, 100)
-		first := x.out.sendAll(numbered(100), false)
-		x.in.bodies(100)
-		x.in.dispose(0, 99, false, amqp.StateAccepted)
+		first := x.out.SendAll(rawpeer.Numbered(100), false)
+		x.in.ReceiveBodies(100)
+		x.in.Dispose(0, 99, false, amqp.StateAccepted)
 		sum := 0
 		for sum < 100 {
-			d := x.p.disposition("accepted")
-			if d.Settled || stateText(d.State) != "accepted" {
+			d := x.p.TakeDisposition("accepted")
+			if d.Settled || rawpeer.StateText(d.State) != "accepted" {
 				t.Fatalf("got %+v", d)
 			}
 			sum += int(d.Last.Or(d.First)-d.First) + 1
 		}
-		x.out.dispose(first, first+99, true, nil)
+		x.out.Dispose(first, first+99, true, nil)
 		for sum = 0; sum < 100; {
-			d := take[*amqp.Disposition](x.c)
+			d := rawpeer.Take[*amqp.Disposition](x.c)
 			if !d.Settled || d.Role != amqp.RoleSender {
 				t.Fatalf("got %+v", d)
 			}
 			sum += int(d.Last.Or(d.First)-d.First) + 1
 		}
-		x.out.awaitCredit(250)
+		x.out.AwaitCredit(250)
 		x.end(t)
 	})
 	t.Run("both settle at once", func(t *testing.T) {
 		x := newPair(t, 100)
 		for range 50 {
-			id := x.out.send(rawMessage("x"), false)
-			d := x.in.receive()
-			x.in.settle(d, amqp.StateAccepted)
-			x.out.dispose(id, id, true, nil)
+			id := x.out.Send(rawpeer.Message("x"), false)
+			d := x.in.Receive()
+			x.in.Settle(d, amqp.StateAccepted)
+			x.out.Dispose(id, id, true, nil)
 			x.r.flush(t, x.p, x.c)
-			for _, p := range []*rawPeer{x.p, x.c} { // each may have heard the other
-				p.held = slices.DeleteFunc(p.held, func(f rawFrame) bool {
-					got, ok := f.body.(*amqp.Disposition)
+			for _, p := range []*rawpeer.Peer{x.p, x.c} { // each may have heard the other
+				p.Pending = slices.DeleteFunc(p.Pending, func(f rawpeer.Frame) bool {
+					got, ok := f.Body.(*amqp.Disposition)
 					return ok && got.Settled && got.First == got.Last.Or(got.First)
 				})
 			}
-			x.in.flow(100)
+			x.in.Flow(100)
 		}
 		x.quiet(t)
-		for _, name := range []string{x.out.name, x.in.name} {
+		for _, name := range []string{x.out.Name, x.in.Name} {
 			if i := x.r.link(t, name); i.Unsettled != 0 {
 				t.Errorf("%d unsettled", i.Unsettled)
 			}
 		}
-		x.out.flowWith(amqp.Flow{Echo: true})
-		x.out.awaitCredit(250)
+		x.out.FlowWith(amqp.Flow{Echo: true})
+		x.out.AwaitCredit(250)
 		x.end(t)
 	})
 }
@@ -624,14 +625,14 @@ func TestF72StatesRelayed(t *testing.T) {
 			t.Helper()
 			if want == "" && !bytes.Equal(got, tt.state) {
 				t.Errorf("state %x, want %x", []byte(got), []byte(tt.state))
-			} else if want != "" && stateText(got) != want {
-				t.Errorf("state %s, want %s", stateText(got), want)
+			} else if want != "" && rawpeer.StateText(got) != want {
+				t.Errorf("state %s, want %s", rawpeer.StateText(got), want)
 			}
 		}
 		t.Run("from the receiver, settled/"+tt.name, func(t *testing.T) {
-			x.out.send(rawMessage("x"), false)
-			x.in.settle(x.in.receive(), tt.state)
-			d := x.p.disposition("state")
+			x.out.Send(rawpeer.Message("x"), false)
+			x.in.Settle(x.in.Receive(), tt.state)
+			d := x.p.TakeDisposition("state")
 			check(t, d.State)
 			if !d.Settled {
 				t.Error("not settled")
@@ -639,53 +640,53 @@ func TestF72StatesRelayed(t *testing.T) {
 			x.quiet(t)
 		})
 		t.Run("from the receiver, unsettled/"+tt.name, func(t *testing.T) {
-			id := x.out.send(rawMessage("x"), false)
-			got := x.in.receive()
-			x.in.dispose(got.id(), got.id(), false, tt.state)
-			d := x.p.disposition("state")
+			id := x.out.Send(rawpeer.Message("x"), false)
+			got := x.in.Receive()
+			x.in.Dispose(got.ID(), got.ID(), false, tt.state)
+			d := x.p.TakeDisposition("state")
 			check(t, d.State)
 			if d.Settled {
 				t.Error("settled")
 			}
-			x.in.dispose(got.id(), got.id(), false, tt.state)
+			x.in.Dispose(got.ID(), got.ID(), false, tt.state)
 			x.quiet(t) // F76: the same again is no news
-			x.out.dispose(id, id, true, nil)
-			if d := take[*amqp.Disposition](x.c); !d.Settled {
+			x.out.Dispose(id, id, true, nil)
+			if d := rawpeer.Take[*amqp.Disposition](x.c); !d.Settled {
 				t.Errorf("receiver got %+v", d)
 			}
 			x.quiet(t)
 		})
 		t.Run("from the sender/"+tt.name, func(t *testing.T) {
-			id := x.out.send(rawMessage("x"), false)
-			got := x.in.receive()
-			x.out.dispose(id, id, false, tt.state)
-			d := take[*amqp.Disposition](x.c)
+			id := x.out.Send(rawpeer.Message("x"), false)
+			got := x.in.Receive()
+			x.out.Dispose(id, id, false, tt.state)
+			d := rawpeer.Take[*amqp.Disposition](x.c)
 			check(t, d.State)
 			if d.Settled || d.Role != amqp.RoleSender {
 				t.Errorf("receiver got %+v", d)
 			}
-			x.in.settle(got, amqp.StateAccepted)
-			if got := x.p.outcomes(id)[id]; got != "accepted" {
+			x.in.Settle(got, amqp.StateAccepted)
+			if got := x.p.Outcomes(id)[id]; got != "accepted" {
 				t.Errorf("outcome %s", got)
 			}
 			x.quiet(t)
 		})
 		t.Run("on the transfer/"+tt.name, func(t *testing.T) {
 			for _, settled := range []bool{false, true} {
-				tr := x.out.start()
+				tr := x.out.NextDelivery()
 				tr.State, tr.Settled = tt.state, amqp.Some(settled)
-				x.p.write(x.out.frame(tr, rawMessage("x")))
-				d := x.in.receive()
-				if len(d.states) != 1 {
-					t.Fatalf("%d states on the transfer, want one", len(d.states))
+				x.p.Write(x.out.EncodeTransfer(tr, rawpeer.Message("x")))
+				d := x.in.Receive()
+				if len(d.States) != 1 {
+					t.Fatalf("%d states on the transfer, want one", len(d.States))
 				}
-				check(t, d.states[0])
-				if d.settled != settled {
-					t.Errorf("settled %t, want %t", d.settled, settled)
+				check(t, d.States[0])
+				if d.WasSettled != settled {
+					t.Errorf("settled %t, want %t", d.WasSettled, settled)
 				}
 				if !settled {
-					x.in.settle(d, amqp.StateAccepted)
-					if got := x.p.outcomes(d.id0(tr))[d.id0(tr)]; got != "accepted" {
+					x.in.Settle(d, amqp.StateAccepted)
+					if got := x.p.Outcomes(tr.DeliveryID.V)[tr.DeliveryID.V]; got != "accepted" {
 						t.Errorf("outcome %s", got)
 					}
 				}
@@ -695,9 +696,6 @@ func TestF72StatesRelayed(t *testing.T) {
 	}
 	x.end(t)
 }
-
-// id0 is the sender's id of the delivery.
-func (d *rawDelivery) id0(t amqp.Transfer) uint32 { return t.DeliveryID.V }
 
 // F72, F76: a series of states of one delivery.
 func TestF76StatesInSeries(t *testing.T) {
@@ -714,34 +712,34 @@ func TestF76StatesInSeries(t *testing.T) {
 	}{
 		{"received, then accepted", []amqp.Raw{received(1), received(2), amqp.StateAccepted}, []string{"received 3 1", "received 3 2", "accepted"}},
 		{"different data of one code", []amqp.Raw{private("a"), private("b"), private("a")},
-			[]string{stateText(private("a")), stateText(private("b")), stateText(private("a"))}},
-		{"the same again", []amqp.Raw{received(1), received(1), private("a"), private("a")}, []string{"received 3 1", stateText(private("a"))}},
+			[]string{rawpeer.StateText(private("a")), rawpeer.StateText(private("b")), rawpeer.StateText(private("a"))}},
+		{"the same again", []amqp.Raw{received(1), received(1), private("a"), private("a")}, []string{"received 3 1", rawpeer.StateText(private("a"))}},
 		{"after a terminal state", []amqp.Raw{amqp.StateAccepted, amqp.StateReleased, received(1), stateRejected}, []string{"accepted"}},
 		{"terminal twice", []amqp.Raw{amqp.StateReleased, amqp.StateReleased}, []string{"released"}},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			x := newPair(t, 10)
-			id := x.out.send(rawMessage("x"), false)
-			d := x.in.receive()
+			id := x.out.Send(rawpeer.Message("x"), false)
+			d := x.in.Receive()
 			var got []string
 			for _, s := range tt.said {
-				x.in.dispose(d.id(), d.id(), false, s)
+				x.in.Dispose(d.ID(), d.ID(), false, s)
 				x.r.flush(t, x.c, x.p)
 			}
-			for len(x.p.held) > 0 {
-				s := take[*amqp.Disposition](x.p)
+			for len(x.p.Pending) > 0 {
+				s := rawpeer.Take[*amqp.Disposition](x.p)
 				if s.Settled || s.First != id {
 					t.Errorf("got %+v", s)
 				}
-				got = append(got, stateText(s.State))
+				got = append(got, rawpeer.StateText(s.State))
 			}
 			if !slices.Equal(got, tt.want) {
 				t.Errorf("sender got %q, want %q", got, tt.want)
 			}
-			x.in.settle(d, stateRejected)
+			x.in.Settle(d, stateRejected)
 			last := tt.want[len(tt.want)-1]
-			if got := x.p.outcomes(id)[id]; len(tt.said) > 0 && terminal(last) && got != last {
+			if got := x.p.Outcomes(id)[id]; len(tt.said) > 0 && terminal(last) && got != last {
 				t.Errorf("settled with %s, want %s to stand", got, last)
 			} else if !terminal(last) && got != "rejected" {
 				t.Errorf("settled with %s, want rejected", got)
@@ -755,41 +753,41 @@ func terminal(s string) bool { return s == "accepted" || s == "released" || s ==
 
 // RT F75: a receiver that wants settled deliveries.
 func TestF75SettledForReceiver(t *testing.T) {
-	for name, payload := range map[string][]byte{"short": rawMessage("x"), "long": data(50_000), "streamed": data(400_000)} {
+	for name, payload := range map[string][]byte{"short": rawpeer.Message("x"), "long": rawpeer.DataMessage(50_000), "streamed": rawpeer.DataMessage(400_000)} {
 		t.Run(name, func(t *testing.T) {
 			r := startRouter(t)
 			before := r.counts()
 			c, p := r.session(t), r.session(t)
-			in := c.attachReceiver(0, &amqp.Attach{Source: &amqp.Source{Address: amqp.Some("q")}, SndSettleMode: amqp.Some(amqp.SndSettleModeSettled)}, 2)
-			l := p.sender("q")
-			l.awaitCredit(250)
+			in := c.AttachReceiver(0, &amqp.Attach{Source: &amqp.Source{Address: amqp.Some("q")}, SndSettleMode: amqp.Some(amqp.SndSettleModeSettled)}, 2)
+			l := p.Sender("q")
+			l.AwaitCredit(250)
 			for i := range 2 {
-				b, id := l.parts(split(payload, 16_000), nil)
-				p.write(b...)
-				d := in.receive()
-				if !d.settled || !bytes.Equal(d.payload, payload) {
-					t.Errorf("delivery %d: settled %t, %d octets", i, d.settled, len(d.payload))
+				b, id := l.EncodeParts(rawpeer.Split(payload, 16_000), nil)
+				p.Write(b...)
+				d := in.Receive()
+				if !d.WasSettled || !bytes.Equal(d.Payload, payload) {
+					t.Errorf("delivery %d: settled %t, %d octets", i, d.WasSettled, len(d.Payload))
 				}
-				if got := p.outcomes(id)[id]; got != "accepted" {
+				if got := p.Outcomes(id)[id]; got != "accepted" {
 					t.Errorf("outcome %s, want accepted", got)
 				}
-				l.awaitCredit(250)
+				l.AwaitCredit(250)
 			}
 			// Without credit it is not sent, so not accepted either.
-			b, id := l.parts(split(payload, 16_000), nil)
-			p.write(b...)
+			b, id := l.EncodeParts(rawpeer.Split(payload, 16_000), nil)
+			p.Write(b...)
 			r.flush(t, p, c)
-			p.forgetFlows()
-			r.quiet(t, p, c)
-			in.detach(true)
-			if got := p.outcomes(id)[id]; got != "released" {
+			p.DiscardFlows()
+			r.expectQuiet(t, p, c)
+			in.Detach(true)
+			if got := p.Outcomes(id)[id]; got != "released" {
 				t.Errorf("outcome %s, want released", got)
 			}
 			r.flush(t, p, c)
-			p.forgetFlows()
-			p.close()
-			c.close()
-			r.healthy(t, before)
+			p.DiscardFlows()
+			p.Close()
+			c.Close()
+			r.checkHealthy(t, before)
 		})
 	}
 }
@@ -797,7 +795,7 @@ func TestF75SettledForReceiver(t *testing.T) {
 // RT F77, F62: subscribers in the router decide, at their leisure, and get
 // whole messages.
 func TestF77Subscribers(t *testing.T) {
-	payloads := map[string][]byte{"short": rawMessage("x"), "streamed": data(400_000)}
+	payloads := map[string][]byte{"short": rawpeer.Message("x"), "streamed": rawpeer.DataMessage(400_000)}
 	for name, payload := range payloads {
 		t.Run(name, func(t *testing.T) {
 			r := startRouter(t)
@@ -805,40 +803,40 @@ func TestF77Subscribers(t *testing.T) {
 			requests := make(chan *router.Request, 10)
 			cancel := r.Subscribe("service", false, func(q *router.Request) { requests <- q })
 			p := r.session(t)
-			l := p.sender("service")
-			l.awaitCredit(250)
+			l := p.Sender("service")
+			l.AwaitCredit(250)
 			for state, want := range map[string]amqp.Raw{
 				"accepted": amqp.StateAccepted,
 				`rejected test:no "because"`: amqp.AppendRejected(nil, &amqp.Error{
 					Condition: "test:no", Description: "because"}),
 			} {
-				b, id := l.parts(split(payload, 16_000), nil)
-				p.write(b...)
+				b, id := l.EncodeParts(rawpeer.Split(payload, 16_000), nil)
+				p.Write(b...)
 				q := <-requests
 				if !bytes.Equal(q.Message, payload) {
 					t.Errorf("%d octets came, want %d", len(q.Message), len(payload))
 				}
 				r.flush(t, p)
-				p.forgetFlows()
-				r.quiet(t, p)
+				p.DiscardFlows()
+				r.expectQuiet(t, p)
 				q.Settle(want)
-				if got := p.outcomes(id)[id]; got != state {
+				if got := p.Outcomes(id)[id]; got != state {
 					t.Errorf("outcome %s, want %s", got, state)
 				}
-				l.awaitCredit(250)
+				l.AwaitCredit(250)
 			}
 			// A settled one, and one whose sender is gone by then.
-			b, _ := l.parts(split(payload, 16_000), func(_ int, t *amqp.Transfer) { t.Settled = amqp.Some(true) })
-			p.write(b...)
+			b, _ := l.EncodeParts(rawpeer.Split(payload, 16_000), func(_ int, t *amqp.Transfer) { t.Settled = amqp.Some(true) })
+			p.Write(b...)
 			(<-requests).Settle(amqp.StateAccepted)
-			l.awaitCredit(250)
-			b, _ = l.parts(split(payload, 16_000), nil)
-			p.write(b...)
+			l.AwaitCredit(250)
+			b, _ = l.EncodeParts(rawpeer.Split(payload, 16_000), nil)
+			p.Write(b...)
 			late := <-requests
-			p.close()
+			p.Close()
 			late.Settle(amqp.StateAccepted)
 			cancel()
-			r.healthy(t, before)
+			r.checkHealthy(t, before)
 		})
 	}
 }
@@ -848,17 +846,17 @@ func TestF93PresettledOverload(t *testing.T) {
 	const capacity = 10
 	t.Run("the first and the last stay", func(t *testing.T) {
 		x := newPair(t, 0, withCapacity(capacity))
-		x.out.sendAll(numbered(capacity), true)
-		x.out.awaitCredit(capacity) // the receiver counts as stalled
-		x.out.send(rawMessage("last"), true)
-		x.out.awaitCredit(capacity)
+		x.out.SendAll(rawpeer.Numbered(capacity), true)
+		x.out.AwaitCredit(capacity) // the receiver counts as stalled
+		x.out.Send(rawpeer.Message("last"), true)
+		x.out.AwaitCredit(capacity)
 		x.quiet(t)
-		x.in.flow(100)
-		if got := x.in.bodies(2); !slices.Equal(got, []string{"0", "last"}) {
+		x.in.Flow(100)
+		if got := x.in.ReceiveBodies(2); !slices.Equal(got, []string{"0", "last"}) {
 			t.Errorf("received %q, want the first and the last", got)
 		}
 		x.quiet(t)
-		if s, i := x.r.Stats(), x.r.link(t, x.in.name); s.DroppedPresettled != capacity-1 || i.DroppedPresettled != capacity-1 || i.Undelivered != 0 {
+		if s, i := x.r.Stats(), x.r.link(t, x.in.Name); s.DroppedPresettled != capacity-1 || i.DroppedPresettled != capacity-1 || i.Undelivered != 0 {
 			t.Errorf("router dropped %d, link %d with %d undelivered, want %d each and none", s.DroppedPresettled, i.DroppedPresettled, i.Undelivered, capacity-1)
 		}
 		x.end(t)
@@ -867,57 +865,57 @@ func TestF93PresettledOverload(t *testing.T) {
 		r := startRouter(t, withCapacity(capacity))
 		before := r.counts()
 		c := r.open(t)
-		c.beginWith(0, &amqp.Begin{IncomingWindow: 2, OutgoingWindow: 100})
-		in := c.receiver("q", 1)
+		c.BeginWith(0, &amqp.Begin{IncomingWindow: 2, OutgoingWindow: 100})
+		in := c.Receiver("q", 1)
 		p := r.session(t)
-		l := p.sender("q")
-		l.awaitCredit(capacity)
-		payload := data(100_000) // of which two frames fit the window
-		b, _ := l.parts(split(payload, 16_000), func(_ int, t *amqp.Transfer) { t.Settled = amqp.Some(true) })
-		p.write(b...)
+		l := p.Sender("q")
+		l.AwaitCredit(capacity)
+		payload := rawpeer.DataMessage(100_000) // of which two frames fit the window
+		b, _ := l.EncodeParts(rawpeer.Split(payload, 16_000), func(_ int, t *amqp.Transfer) { t.Settled = amqp.Some(true) })
+		p.Write(b...)
 		for i := range 5 * capacity {
-			l.awaitCredit(capacity)
-			l.send(rawMessage(fmt.Sprint(i)), true)
+			l.AwaitCredit(capacity)
+			l.Send(rawpeer.Message(fmt.Sprint(i)), true)
 		}
 		r.flush(t, p)
-		c.sessions[0].window = 1000
-		in.flow(100)
-		if d := in.receive(); !bytes.Equal(d.payload, payload) {
-			t.Errorf("%d octets came, want %d", len(d.payload), len(payload))
+		c.Sessions[0].Window = 1000
+		in.Flow(100)
+		if d := in.Receive(); !bytes.Equal(d.Payload, payload) {
+			t.Errorf("%d octets came, want %d", len(d.Payload), len(payload))
 		}
-		if d := in.receive(); d.body() == "" {
+		if d := in.Receive(); d.Body() == "" {
 			t.Error("an empty message")
 		}
 		r.flush(t, p, c)
-		c.held = nil
-		p.forgetFlows()
-		r.quiet(t, p)
-		p.close()
-		c.close()
-		r.healthy(t, before)
+		c.Pending = nil
+		p.DiscardFlows()
+		r.expectQuiet(t, p)
+		p.Close()
+		c.Close()
+		r.checkHealthy(t, before)
 	})
 	t.Run("unsettled ones are not dropped", func(t *testing.T) {
 		x := newPair(t, 0, withCapacity(capacity))
 		var want []string
 		first := uint32(0)
 		for i := range capacity { // in turn
-			x.out.send(rawMessage(fmt.Sprint("settled ", i)), true)
-			x.out.awaitCredit(capacity - i)
-			id := x.out.send(rawMessage(fmt.Sprint("unsettled ", i)), false)
+			x.out.Send(rawpeer.Message(fmt.Sprint("settled ", i)), true)
+			x.out.AwaitCredit(capacity - i)
+			id := x.out.Send(rawpeer.Message(fmt.Sprint("unsettled ", i)), false)
 			if i == 0 {
 				first = id
 			}
 			want = append(want, fmt.Sprint("unsettled ", i))
 		}
 		x.quiet(t)
-		x.in.flow(100)
+		x.in.Flow(100)
 		x.r.flush(t, x.p, x.c)
 		var got []string
-		for x.in.waiting() > 0 {
-			d := x.in.receive()
-			if !d.settled {
-				got = append(got, d.body())
-				x.in.settle(d, amqp.StateAccepted)
+		for x.in.PendingTransfers() > 0 {
+			d := x.in.Receive()
+			if !d.WasSettled {
+				got = append(got, d.Body())
+				x.in.Settle(d, amqp.StateAccepted)
 			}
 		}
 		if !slices.Equal(got, want) {
@@ -925,7 +923,7 @@ func TestF93PresettledOverload(t *testing.T) {
 		}
 		for i := range capacity {
 			id := first + uint32(2*i)
-			if got := x.p.outcomes(id)[id]; got != "accepted" {
+			if got := x.p.Outcomes(id)[id]; got != "accepted" {
 				t.Errorf("outcome %s", got)
 			}
 		}
@@ -939,38 +937,38 @@ func TestF72SmallFrames(t *testing.T) {
 	r := startRouter(t)
 	before := r.counts()
 	c, p := r.session(t), r.dial(t)
-	p.openWith(&amqp.Open{ContainerID: "raw", MaxFrameSize: amqp.Some(uint32(512))})
-	p.begin(0)
-	in := c.receiver("q", 100)
-	l := p.sender("q")
-	l.awaitCredit(250)
+	p.OpenWith(&amqp.Open{ContainerID: "raw", MaxFrameSize: amqp.Some(uint32(512))})
+	p.Begin(0)
+	in := c.Receiver("q", 100)
+	l := p.Sender("q")
+	l.AwaitCredit(250)
 	long := strings.Repeat("because ", 500)
 	for name, state := range map[string]amqp.Raw{
 		"rejected": amqp.AppendRejected(nil, &amqp.Error{Condition: "test:refused", Description: long}),
 		"modified": amqp.AppendModified(nil, true, true, amqp.AppendValue(nil, amqp.Map{{Key: amqp.Symbol("x"), Value: long}})),
 		"private":  amqp.AppendValue(nil, amqp.Described{Descriptor: uint64(0x1234), Value: amqp.List{long}}),
 	} {
-		id := l.send(rawMessage("x"), false)
-		in.settle(in.receive(), state)
-		got := p.outcomes(id)[id]
+		id := l.Send(rawpeer.Message("x"), false)
+		in.Settle(in.Receive(), state)
+		got := p.Outcomes(id)[id]
 		if name != "private" && !strings.HasPrefix(got, name) {
 			t.Errorf("outcome %s, want %s", got, name)
 		}
-		l.awaitCredit(250)
+		l.AwaitCredit(250)
 	}
 	// The other way: a sender's state on the transfer, for a receiver of small frames.
-	small := p.receiver("small", 100)
-	big := c.sender("small")
-	big.awaitCredit(250)
-	tr := big.start()
+	small := p.Receiver("small", 100)
+	big := c.Sender("small")
+	big.AwaitCredit(250)
+	tr := big.NextDelivery()
 	tr.State = amqp.AppendValue(nil, amqp.Described{Descriptor: uint64(0x1234), Value: amqp.List{long}})
-	payload := data(3000)
-	c.write(big.frame(tr, payload))
-	if d := small.receive(); !bytes.Equal(d.payload, payload) {
-		t.Errorf("%d octets came, want %d", len(d.payload), len(payload))
+	payload := rawpeer.DataMessage(3000)
+	c.Write(big.EncodeTransfer(tr, payload))
+	if d := small.Receive(); !bytes.Equal(d.Payload, payload) {
+		t.Errorf("%d octets came, want %d", len(d.Payload), len(payload))
 	}
-	p.close()
-	c.held = nil
-	c.close()
-	r.healthy(t, before)
+	p.Close()
+	c.Pending = nil
+	c.Close()
+	r.checkHealthy(t, before)
 }

@@ -16,6 +16,7 @@ import (
 
 	wire "qdrouter/amqp"
 	"qdrouter/security/certs/testca"
+	"qdrouter/tests/internal/rawpeer"
 	"qdrouter/tests/internal/rig"
 )
 
@@ -102,7 +103,7 @@ listener {
 					return
 				}
 				nc.SetReadDeadline(time.Now().Add(time.Minute))
-				if _, err := io.Copy(io.Discard, nc); isTimeout(err) {
+				if _, err := io.Copy(io.Discard, nc); rawpeer.IsTimeout(err) {
 					t.Errorf("who sends %.10q to listener %s is not cut off", h.input, h.listener)
 				}
 			})
