@@ -111,7 +111,7 @@ func TestLinkRouteExample(t *testing.T) {
 // the place of RabbitMQ, and returns them and the folder of their files.
 func startExample(t *testing.T, name string, b *rig.Broker) (a, b2, c *rig.Router, dir string) {
 	t.Helper()
-	dir = exampleCopy(t, name, map[string]string{"5772": fmt.Sprint(b.Port())})
+	dir = rig.CopyExample(t, name, map[string]string{"5772": fmt.Sprint(b.Port())})
 	var routers []*rig.Router
 	for _, r := range []string{"a", "b", "c"} {
 		routers = append(routers, rig.Run(t, exec.Command(rig.Program("qdrouterd"), "-c", filepath.Join(dir, "router-"+r, "qdrouterd.conf"))))
@@ -122,34 +122,10 @@ func startExample(t *testing.T, name string, b *rig.Broker) (a, b2, c *rig.Route
 	return routers[0], routers[1], routers[2], dir
 }
 
-// sendTo sends messages with the bodies 0 to count-1 to an address until each is
-// accepted.
-func sendTo(t *testing.T, url, address string, count int) {
-	t.Helper()
-	s, ctx := dialAMQP(t, url, nil)
-	sender, err := s.NewSender(ctx, address, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	for i := range count {
-		for accepted := false; !accepted; {
-			receipt, err := sender.SendWithReceipt(ctx, kept(fmt.Sprint(i)), nil)
-			if err != nil {
-				t.Fatalf("message %d: %v", i, err)
-			}
-			state, err := receipt.Wait(ctx)
-			if err != nil {
-				t.Fatalf("message %d: %v", i, err)
-			}
-			_, accepted = state.(*goamqp.StateAccepted)
-		}
-	}
-}
-
-// receiveFrom receives the messages of sendTo, in order.
+// receiveFrom receives the messages of rig.SendAccepted, in order.
 func receiveFrom(t *testing.T, url, address string, count int) {
 	t.Helper()
-	s, ctx := dialAMQP(t, url, nil)
+	s, ctx := rig.Dial(t, url, nil)
 	receiver, err := s.NewReceiver(ctx, address, &goamqp.ReceiverOptions{Credit: int32(count)})
 	if err != nil {
 		t.Fatal(err)
@@ -176,7 +152,7 @@ func TestStoredMessagesOutliveTheRouter(t *testing.T) {
 	broker := rig.StartBroker(t, queue)
 	a, b, c, dir := startExample(t, "temporal-decoupling", broker)
 	const messages = 20
-	sendTo(t, a.URL(t), "my_queue", messages)
+	rig.SendAccepted(t, a.URL(t), "my_queue", messages)
 	if d := broker.Depth(t, queue); d != messages {
 		t.Fatalf("the queue has %d messages, want %d", d, messages)
 	}
@@ -214,7 +190,7 @@ func TestLinkRouteExampleLinks(t *testing.T) {
 		})
 	}
 	known(true)
-	s, ctx := dialAMQP(t, a.URL(t), nil)
+	s, ctx := rig.Dial(t, a.URL(t), nil)
 	links := func(want int) {
 		t.Helper()
 		until(t, fmt.Sprint(want, " links at the broker"), func() bool { return broker.Links(t) == want })
@@ -238,7 +214,7 @@ func TestLinkRouteExampleLinks(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	sendTo(t, a.URL(t), address, 10)
+	rig.SendAccepted(t, a.URL(t), address, 10)
 	if d := broker.Depth(t, queue); d != 10 {
 		t.Errorf("the queue has %d messages, want 10", d)
 	}

@@ -12,6 +12,7 @@ import (
 
 	"qdrouter/broker"
 	"qdrouter/tests/freeport"
+	"qdrouter/tests/internal/rig"
 )
 
 // brokerWait bounds every wait for a broker.
@@ -25,23 +26,6 @@ func until(t testing.TB, what string, cond func() bool) {
 			t.Fatalf("waited %v for %s", brokerWait, what)
 		}
 	}
-}
-
-// dialAMQP connects with go-amqp and begins a session.
-func dialAMQP(t testing.TB, url string, o *amqp.ConnOptions) (*amqp.Session, context.Context) {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), brokerWait)
-	t.Cleanup(cancel)
-	conn, err := amqp.Dial(ctx, url, o)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { conn.Close() })
-	s, err := conn.NewSession(ctx, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return s, ctx
 }
 
 // brokerScenarios is what tests/clients/python/broker.py has, and its reports. A
@@ -113,7 +97,7 @@ func (b *ownBroker) depth(name string) int {
 // sender returns what puts a message into a queue.
 func (b *ownBroker) sender(name string) (put func(*amqp.Message)) {
 	b.t.Helper()
-	session, ctx := dialAMQP(b.t, b.url(), nil)
+	session, ctx := rig.Dial(b.t, b.url(), nil)
 	s, err := session.NewSender(ctx, name, nil)
 	if err != nil {
 		b.t.Fatal(err)

@@ -74,7 +74,7 @@ func TestClientsOfAStoppedQueue(t *testing.T) {
 	}
 	checkReport(t, rig.Python(t, "broker.py", b.url(), "stopped", "q"), `{"received": [0, 1, 2]}`)
 
-	session, ctx := dialAMQP(t, b.url(), nil)
+	session, ctx := rig.Dial(t, b.url(), nil)
 	sender, err := session.NewSender(ctx, "q", nil)
 	if err != nil {
 		t.Fatal(err)

@@ -111,7 +111,7 @@ func TestClientsPage(t *testing.T) {
 		}
 		table += " |\n"
 	}
-	if !strings.Contains(readPage(t, "docs/clients.md"), "\n\n"+table+"\n") {
+	if !strings.Contains(rig.ReadFile(t, "docs/clients.md"), "\n\n"+table+"\n") {
 		t.Errorf("docs/clients.md has not this table:\n%s", table)
 	}
 }

@@ -15,7 +15,7 @@ func TestAMemberSaysHowItsClusterIs(t *testing.T) {
 	t.Parallel()
 	sections := clusterSections(t)
 	start := func(id string) *rig.Router {
-		return rig.StartText(t, "router {\n    id: "+id+"\n}\n"+listenerOf("clients", "normal")+sections[id]+
+		return rig.StartText(t, "router {\n    id: "+id+"\n}\n"+rig.ListenerSection("clients", "normal")+sections[id]+
 			"listener {\n    name: web\n    host: 127.0.0.1\n    port: 0\n    http: yes\n}\n")
 	}
 	a, b := start("A"), start("B")

@@ -49,8 +49,8 @@ func TestEveryCommandHasATest(t *testing.T) {
 		run["examples/"+name+"/README.md"] = "."
 	}
 	for _, name := range userPages(t) {
-		text := readPage(t, name)
-		if len(fenced(text, "sh")) > 0 && !slices.Contains(followed, name) {
+		text := rig.ReadFile(t, name)
+		if len(rig.FencedBlocks(text, "sh")) > 0 && !slices.Contains(followed, name) {
 			t.Errorf("no test follows %s", name)
 		}
 		for _, command := range indented(text) {
@@ -68,7 +68,7 @@ func TestExamplesByHand(t *testing.T) {
 	for name, queue := range byHand {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			page, me, ports := readPage(t, "examples/"+name+"/README.md"), newReader(t), map[string]string{}
+			page, me, ports := rig.ReadFile(t, "examples/"+name+"/README.md"), newReader(t), map[string]string{}
 			for _, port := range []string{"6000", "6001", "6002"} {
 				ports[port] = fmt.Sprint(freeport.Get(t))
 				me.instead[":"+port] = ":" + ports[port]
@@ -78,7 +78,7 @@ func TestExamplesByHand(t *testing.T) {
 					ports[port] = fmt.Sprint(rig.StartBroker(t, queue).Port())
 				}
 			}
-			dir := exampleCopy(t, name, ports)
+			dir := rig.CopyExample(t, name, ports)
 			me.instead[" examples/"+name], me.instead["bin/qd"] = " "+dir, "qd"
 			listens := regexp.MustCompile(fmt.Sprintf(`Listening on \S+:(%s|%s|%s)\b`, ports["6000"], ports["6001"], ports["6002"])).MatchString
 			routers, out := map[string]*rig.Router{}, ""
@@ -144,9 +144,9 @@ func (r *reader) quoted(page, command string) {
 // The commands of the cluster operations and recovery guides work on the cluster of the example.
 func TestClusterCommands(t *testing.T) {
 	t.Parallel()
-	dir := exampleCopy(t, "cluster", nil)
+	dir := rig.CopyExample(t, "cluster", nil)
 	routers, me := startRouters(t, dir, "a", "b", "c"), newReader(t)
-	page := readPage(t, "docs/cluster-operations.md") + readPage(t, "docs/cluster-recovery.md")
+	page := rig.ReadFile(t, "docs/cluster-operations.md") + rig.ReadFile(t, "docs/cluster-recovery.md")
 	me.instead["10.0.0.1"], me.instead["queues.backup"] = routers[0].Addr(t), filepath.Join(t.TempDir(), "queues.backup")
 	me.sees("qdcluster 10.0.0.1", `(?s)Status: ACTIVE(.*STATUS=(ACTIVE|READY)){3}`)
 	me.sees("qdcluster 10.0.0.1 -C", `ID=Router.C:`) // the routers know each other
@@ -191,7 +191,7 @@ func TestClusterCommands(t *testing.T) {
 // The commands of docs/site-failover.md work at the second site of the example.
 func TestReplicationCommands(t *testing.T) {
 	t.Parallel()
-	second, me, page := startRouters(t, exampleCopy(t, "two-sites", nil), "a", "b")[1].Addr(t), newReader(t), readPage(t, "docs/site-failover.md")
+	second, me, page := startRouters(t, rig.CopyExample(t, "two-sites", nil), "a", "b")[1].Addr(t), newReader(t), rig.ReadFile(t, "docs/site-failover.md")
 	me.instead["10.0.1.1"], me.instead["qdstat"] = second, "qdstat -b "+second
 	me.sees("qdstat --doctor && qdreplicate 10.0.1.1", `queue-a +site-b +copy`)
 	const resume = "qdreplicate 10.0.1.1 --resume from-a" // TestAGapIsTold runs it at a gap

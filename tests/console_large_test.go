@@ -122,7 +122,7 @@ func TestConsoleOfALargeNetwork(t *testing.T) {
 	t.Logf("%d routers know each other after %v, and %v of the processors", len(n.ids), time.Since(began), ownCPU(t))
 	for i := range addresses / 10 { // ten addresses for each of a hundred clients, of which one is busy
 		id := n.ids[2*i%len(n.ids)]
-		s, ctx := dialAMQP(t, n.url(id), nil)
+		s, ctx := rig.Dial(t, n.url(id), nil)
 		for j := range 10 {
 			r, err := s.NewReceiver(ctx, fmt.Sprintf("shop/%03d/%d", i, j), nil)
 			if err != nil {

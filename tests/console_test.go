@@ -136,7 +136,7 @@ const consoleListener = "listener {\n    name: web\n    host: 127.0.0.1\n    por
 // sender and receiver are links of new clients with a name.
 func (n *network) sender(id, name, address string) *amqp.Sender {
 	n.t.Helper()
-	s, ctx := dialAMQP(n.t, n.url(id), &amqp.ConnOptions{ContainerID: name})
+	s, ctx := rig.Dial(n.t, n.url(id), &amqp.ConnOptions{ContainerID: name})
 	sender, err := s.NewSender(ctx, address, nil)
 	if err != nil {
 		n.t.Fatal(err)
@@ -146,7 +146,7 @@ func (n *network) sender(id, name, address string) *amqp.Sender {
 
 func (n *network) receiver(id, name, address string, credit int32) *amqp.Receiver {
 	n.t.Helper()
-	s, ctx := dialAMQP(n.t, n.url(id), &amqp.ConnOptions{ContainerID: name})
+	s, ctx := rig.Dial(n.t, n.url(id), &amqp.ConnOptions{ContainerID: name})
 	r, err := s.NewReceiver(ctx, address, &amqp.ReceiverOptions{Credit: credit})
 	if err != nil {
 		n.t.Fatal(err)

@@ -17,7 +17,7 @@ func TestConsoleShowsClientTextSafely(t *testing.T) {
 	r := rig.Start(t, rig.Config{Extra: consoleListener})
 	long := strings.Repeat("W", 300)
 	for _, name := range []string{"abc\u202edef", long} {
-		session, ctx := dialAMQP(t, r.URL(t), &amqp.ConnOptions{ContainerID: name})
+		session, ctx := rig.Dial(t, r.URL(t), &amqp.ConnOptions{ContainerID: name})
 		if _, err := session.NewReceiver(ctx, name, &amqp.ReceiverOptions{Name: name}); err != nil {
 			t.Fatal(err)
 		}

@@ -161,11 +161,6 @@ func (g *gopher) sender(session *amqp.Session, address string) *amqp.Sender {
 
 func text(body string) *amqp.Message { return &amqp.Message{Value: body} }
 
-// kept is a message that outlives a broker's process.
-func kept(body string) *amqp.Message {
-	return &amqp.Message{Header: &amqp.MessageHeader{Durable: true}, Value: body}
-}
-
 // outcomeOf waits until the delivery is settled and returns its outcome and
 // the outcome's name.
 func (g *gopher) outcomeOf(receipt amqp.SendReceipt) (amqp.DeliveryState, string) {

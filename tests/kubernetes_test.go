@@ -61,7 +61,7 @@ func TestKubernetesDefaults(t *testing.T) {
 // checkClientRights checks that a client can exchange messages but cannot reach the agent, even if it names the vhost of
 // the operators.
 func checkClientRights(t *testing.T, url, routerID string) {
-	session, ctx := dialAMQP(t, url, &amqp.ConnOptions{HostName: "operators"})
+	session, ctx := rig.Dial(t, url, &amqp.ConnOptions{HostName: "operators"})
 	replies, err := session.NewReceiver(ctx, "", &amqp.ReceiverOptions{DynamicAddress: true})
 	if err != nil {
 		t.Fatal(err)

@@ -32,7 +32,7 @@ func routeNetwork(t testing.TB) (*network, *ownBroker) {
 // scriptedRouteNetwork is routeNetwork with the test in the place of the broker.
 func scriptedRouteNetwork(t *testing.T) (*network, *rawpeer.Peer) {
 	t.Helper()
-	n := newNetwork(t, "A-B", netOptions{only: map[string]string{"B": listenerOf("broker", "route-container") + linkRouteSections(brokerRoutes...)}})
+	n := newNetwork(t, "A-B", netOptions{only: map[string]string{"B": rig.ListenerSection("broker", "route-container") + linkRouteSections(brokerRoutes...)}})
 	b := n.raw(t, n.nodes["B"].addr("broker").String())
 	n.waitRoute("A", "Clr", "Dlr", "C$coordinator")
 	return n, b

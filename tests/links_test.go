@@ -86,7 +86,7 @@ func TestLinks(t *testing.T) {
 	}
 	pages := map[string]outline{}
 	for name := range strings.FieldsSeq(string(names)) {
-		pages[name] = parseOutline(readPage(t, name))
+		pages[name] = parseOutline(rig.ReadFile(t, name))
 	}
 	targets := map[string][]string{}
 	for name, page := range pages {

@@ -55,7 +55,7 @@ func wantAutoLinks(t *testing.T, r *rig.Router, want ...string) {
 // the session.
 func throughQueue(t *testing.T, r *rig.Router, address string) {
 	t.Helper()
-	s, ctx := dialAMQP(t, r.URL(t), nil)
+	s, ctx := rig.Dial(t, r.URL(t), nil)
 	receiver, err := s.NewReceiver(ctx, address, &goamqp.ReceiverOptions{Credit: 1})
 	if err != nil {
 		t.Fatal(err)
@@ -170,9 +170,9 @@ func TestSessionsEndedByRabbit(t *testing.T) {
 		rig.Eventually(t, patience, func() bool { before = links(); return len(before) == 2 }, func() string { return fmt.Sprintf("links %q", before) })
 		const messages = 5
 		was := released()
-		sendTo(t, r.URL(t), "queue.first", messages)
+		rig.SendAccepted(t, r.URL(t), "queue.first", messages)
 		until(t, "a message that goes back", func() bool { return released() > was })
-		s, ctx := dialAMQP(t, r.URL(t), nil)
+		s, ctx := rig.Dial(t, r.URL(t), nil)
 		receiver, err := s.NewReceiver(ctx, "queue.first", &goamqp.ReceiverOptions{Credit: 2 * messages})
 		if err != nil {
 			t.Fatal(err)

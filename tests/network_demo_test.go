@@ -7,11 +7,9 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
-	"strconv"
 	"strings"
 	"testing"
 
-	"qdrouter/tests/freeport"
 	"qdrouter/tests/internal/rig"
 )
 
@@ -22,7 +20,7 @@ import (
 func demo(t *testing.T, name string) string {
 	t.Helper()
 	rig.NeedProton(t)
-	out, err := demoCommand(name, exampleCopy(t, name, nil)).CombinedOutput()
+	out, err := demoCommand(name, rig.CopyExample(t, name, nil)).CombinedOutput()
 	if err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
@@ -34,54 +32,6 @@ func demoCommand(name, conf string) *exec.Cmd {
 	cmd := exec.Command(filepath.Join(rig.Root(), "examples", name, "demo.sh"), conf)
 	cmd.Env = append(os.Environ(), "BROKER=rabbitmq", "QDROUTER_BIN="+filepath.Dir(rig.Program("qdrouterd")))
 	return cmd
-}
-
-// exampleCopy returns a folder with the configuration files of an example. The
-// ports that are not in ports are replaced as demo says, and noted there.
-func exampleCopy(t *testing.T, name string, ports map[string]string) string {
-	t.Helper()
-	example := filepath.Join(rig.Root(), "examples", name)
-	if ports == nil {
-		ports = map[string]string{}
-	}
-	files, err := filepath.Glob(filepath.Join(example, "router-*", "qdrouterd.conf"))
-	if err != nil || len(files) == 0 {
-		t.Fatalf("no configuration files in %s: %v", example, err)
-	}
-	more, err := filepath.Glob(filepath.Join(example, "*.json"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	dir := t.TempDir()
-	port := regexp.MustCompile(`(port"?: ?|=127\.0\.0\.1:)(\d+)`)
-	for _, path := range append(files, more...) {
-		data, err := os.ReadFile(path)
-		if err != nil {
-			t.Fatal(err)
-		}
-		text := port.ReplaceAllStringFunc(string(data), func(s string) string {
-			m := port.FindStringSubmatch(s)
-			if ports[m[2]] == "" {
-				ports[m[2]] = "0"
-				if !strings.HasPrefix(m[2], "600") {
-					ports[m[2]] = strconv.Itoa(freeport.Get(t))
-				}
-			}
-			return m[1] + ports[m[2]]
-		})
-		relative, err := filepath.Rel(example, path)
-		if err != nil {
-			t.Fatal(err)
-		}
-		to := filepath.Join(dir, relative)
-		if err := os.MkdirAll(filepath.Dir(to), 0o755); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.WriteFile(to, []byte(text), 0o644); err != nil {
-			t.Fatal(err)
-		}
-	}
-	return dir
 }
 
 // passed checks that ten messages were confirmed, and each of them received,
@@ -160,7 +110,7 @@ func TestEdgeExample(t *testing.T) {
 // leaves no router and no file behind.
 func TestDemoNobodyReadsOn(t *testing.T) {
 	t.Parallel()
-	cmd := demoCommand("path-redundancy", exampleCopy(t, "path-redundancy", nil))
+	cmd := demoCommand("path-redundancy", rig.CopyExample(t, "path-redundancy", nil))
 	temp := t.TempDir()
 	cmd.Env = append(cmd.Env, "TMPDIR="+temp)
 	out, err := cmd.StdoutPipe()
@@ -190,7 +140,7 @@ func TestDemoPortTaken(t *testing.T) {
 	}
 	defer ln.Close()
 	_, port, _ := net.SplitHostPort(ln.Addr().String())
-	out, err := demoCommand("path-redundancy", exampleCopy(t, "path-redundancy", map[string]string{"6000": port})).CombinedOutput()
+	out, err := demoCommand("path-redundancy", rig.CopyExample(t, "path-redundancy", map[string]string{"6000": port})).CombinedOutput()
 	if want := ln.Addr().String() + " is taken: is another demo running?\n"; err == nil || string(out) != want {
 		t.Errorf("%v\n%s\nwant %s", err, out, want)
 	}

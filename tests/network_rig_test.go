@@ -107,9 +107,9 @@ func newNetwork(t testing.TB, topology string, opts netOptions) *network {
 		if n.apart(node) {
 			logs = "log {\n    module: DEFAULT\n    enable: notice+\n}\n"
 		}
-		mode, routers := "interior", listenerOf("routers", "inter-router")
+		mode, routers := "interior", rig.ListenerSection("routers", "inter-router")
 		if node.serves {
-			routers += listenerOf("edges", "edge")
+			routers += rig.ListenerSection("edges", "edge")
 		}
 		if node.edge {
 			mode, routers = "edge", ""
@@ -142,7 +142,7 @@ listener {
 // add starts one more interior router, with connectors to others.
 func (n *network) add(id, sections string, to ...string) {
 	n.t.Helper()
-	conf := fmt.Sprintf("router {\n    mode: interior\n    id: %s\n}\n", id) + listenerOf("clients", "normal") + listenerOf("routers", "inter-router")
+	conf := fmt.Sprintf("router {\n    mode: interior\n    id: %s\n}\n", id) + rig.ListenerSection("clients", "normal") + rig.ListenerSection("routers", "inter-router")
 	for _, other := range to {
 		target := n.nodes[other]
 		host, port, _ := net.SplitHostPort(newRelay(n.t, func() string { return target.addrOf("routers") }).addr)
@@ -150,10 +150,6 @@ func (n *network) add(id, sections string, to ...string) {
 	}
 	n.nodes[id], n.ids = &netNode{id: id, conf: conf + n.opts.conf + sections}, append(n.ids, id)
 	n.start(id)
-}
-
-func listenerOf(name, role string) string {
-	return fmt.Sprintf("listener {\n    name: %s\n    host: 127.0.0.1\n    port: 0\n    role: %s\n    authenticatePeer: no\n    saslMechanisms: ANONYMOUS\n}\n", name, role)
 }
 
 // waitUplink waits until an edge router has a connection in use and returns the id of the interior router there.

@@ -22,25 +22,6 @@ import (
 	"qdrouter/tests/internal/rig"
 )
 
-// readPage returns a page of the documentation.
-func readPage(t *testing.T, name string) string {
-	t.Helper()
-	text, err := os.ReadFile(filepath.Join(rig.Root(), name))
-	if err != nil {
-		t.Fatal(err)
-	}
-	return string(text)
-}
-
-// fenced returns the blocks of a page that are fenced with a language.
-func fenced(text, language string) []string {
-	var blocks []string
-	for _, m := range regexp.MustCompile("(?ms)^```"+language+"\n(.*?)^```$").FindAllStringSubmatch(text, -1) {
-		blocks = append(blocks, m[1])
-	}
-	return blocks
-}
-
 // A reader follows a page of the documentation from top to bottom in one shell. Background jobs keep running
 // between commands, and are killed when the test ends.
 type reader struct {
@@ -299,7 +280,7 @@ func TestTutorial(t *testing.T) {
 		t.Skip("the tutorial is about the programs of this tree")
 	}
 	t.Parallel()
-	text := readPage(t, "docs/tutorial.md")
+	text := rig.ReadFile(t, "docs/tutorial.md")
 	r := newReader(t)
 	r.useFreePorts(text)
 	r.instead["make build"] = "make -n build" // it was, into another folder
@@ -331,7 +312,7 @@ func TestGuides(t *testing.T) {
 	for _, name := range guides {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			text := readPage(t, "docs/"+name+".md")
+			text := rig.ReadFile(t, "docs/"+name+".md")
 			if strings.Contains(text, "from proton") {
 				rig.NeedProton(t)
 			}
@@ -355,7 +336,7 @@ func TestInstallGuide(t *testing.T) {
 	r := newReader(t)
 	r.instead["make build"] = "make -n build" // TestMain has built the programs
 	r.instead["-o bin/"], r.instead["$PWD/bin"], r.instead["~/"] = "-o "+home+"/", home, home+"/"
-	r.follows(readPage(t, "docs/install.md"))
+	r.follows(rig.ReadFile(t, "docs/install.md"))
 	for _, program := range []string{"qdrouterd", "qdstat", "qdmanage", "qdusers"} {
 		script, err := os.ReadFile(filepath.Join(home, ".local/share/bash-completion/completions", program))
 		if err != nil || !strings.Contains(string(script), program) {
@@ -373,7 +354,7 @@ func TestMigrationGuides(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	conf := filepath.Join(dir, "qdrouterd.conf")
-	if err := os.WriteFile(conf, []byte("router {\n    mode: interior\n    id: Old\n}\n"+listenerOf("clients", "normal")), 0o600); err != nil {
+	if err := os.WriteFile(conf, []byte("router {\n    mode: interior\n    id: Old\n}\n"+rig.ListenerSection("clients", "normal")), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	old := rig.Run(t, exec.Command(rig.Program("qdrouterd"), "-c", conf))
@@ -381,21 +362,21 @@ func TestMigrationGuides(t *testing.T) {
 	r.types(fmt.Sprintf("cd %q", dir))
 	r.instead["/etc/qpid-dispatch"] = dir
 	r.instead["5672"], r.instead["5682"] = fmt.Sprint(old.Port(t, "clients")), "0"
-	r.follows(readPage(t, "docs/migration.md"))
-	r.follows(readPage(t, "docs/migration-skupper.md"))
+	r.follows(rig.ReadFile(t, "docs/migration.md"))
+	r.follows(rig.ReadFile(t, "docs/migration-skupper.md"))
 
 	bridge := rig.Run(t, exec.Command(rig.Program("qdrouterd"), "-c", filepath.Join(dir, "bridge.conf")))
-	client, ctx := dialAMQP(t, bridge.URL(t), nil)
+	client, ctx := rig.Dial(t, bridge.URL(t), nil)
 	receiver, err := client.NewReceiver(ctx, "orders", nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	go func() { // sendTo waits until the message is accepted
+	go func() { // rig.SendAccepted waits until the message is accepted
 		if m, err := receiver.Receive(ctx, nil); err != nil || receiver.AcceptMessage(ctx, m) != nil {
 			t.Errorf("the message of the old network: %v", err)
 		}
 	}()
-	sendTo(t, old.URL(t), "orders", 1)
+	rig.SendAccepted(t, old.URL(t), "orders", 1)
 }
 
 // userPages returns the paths of the pages for users, relative to the root.
@@ -422,7 +403,7 @@ func TestConfigurationFragments(t *testing.T) {
 	certFile, keyFile := ca.For(t, "router").Write(t, dir, "router")
 	paths := strings.NewReplacer("/var/lib/qdrouterd", dir, "/var/log/qpid-dispatch", dir)
 	for _, name := range userPages(t) {
-		for _, block := range fenced(readPage(t, name), "conf") {
+		for _, block := range rig.FencedBlocks(rig.ReadFile(t, name), "conf") {
 			if fileHeader.MatchString(block) {
 				continue
 			}

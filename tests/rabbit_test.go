@@ -24,7 +24,7 @@ func TestRabbitRig(t *testing.T) {
 			if len(processesOf(t, r.Dir())) == 0 {
 				t.Fatal("no process has the server's folder in its environment")
 			}
-			s, ctx := dialAMQP(t, r.URL(), nil)
+			s, ctx := rig.Dial(t, r.URL(), nil)
 			sender, err := s.NewSender(ctx, "/queue/q1", nil)
 			if err != nil {
 				t.Fatal(err)
@@ -64,7 +64,7 @@ func TestRabbitRig(t *testing.T) {
 			t.Errorf("depth %d of a new queue", n)
 		}
 		// What is durable outlives the server.
-		s, ctx := dialAMQP(t, a.URL(), nil)
+		s, ctx := rig.Dial(t, a.URL(), nil)
 		sender, err := s.NewSender(ctx, "/amq/queue/later", nil)
 		if err != nil {
 			t.Fatal(err)

@@ -46,11 +46,11 @@ func TestREADMECommands(t *testing.T) {
 		t.Skip("the README is about the programs of this tree")
 	}
 	rig.NeedProton(t)
-	blocks := fenced(readPage(t, "README.md"), "sh")
+	blocks := rig.FencedBlocks(rig.ReadFile(t, "README.md"), "sh")
 	if len(blocks) == 0 {
 		t.Fatal("README.md has no commands")
 	}
-	blocks = append(blocks, fenced(readPage(t, "docs/clients.md"), "sh")...)
+	blocks = append(blocks, rig.FencedBlocks(rig.ReadFile(t, "docs/clients.md"), "sh")...)
 	me := newReader(t, "CONF="+exampleConf(t))
 	running := false
 	seen := map[string]bool{}
@@ -88,7 +88,7 @@ func TestREADMEListsEveryDemo(t *testing.T) {
 	if err != nil || len(demos) == 0 {
 		t.Fatalf("no demos: %v", err)
 	}
-	readme := readPage(t, "README.md")
+	readme := rig.ReadFile(t, "README.md")
 	for _, path := range demos {
 		name := filepath.Base(filepath.Dir(path))
 		if link := "[" + name + "](examples/" + name + "/README.md)"; !strings.Contains(readme, link) {

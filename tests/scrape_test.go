@@ -22,7 +22,7 @@ func TestScrapeOfManyAddresses(t *testing.T) {
 		t.Skip("it needs a machine that is idle otherwise: QDROUTER_FULL=1")
 	}
 	r := rig.Start(t, rig.Config{Extra: consoleListener})
-	s, ctx := dialAMQP(t, r.URL(t), nil)
+	s, ctx := rig.Dial(t, r.URL(t), nil)
 	for i := range 10_000 {
 		address := fmt.Sprint("shop/orders/", i)
 		if _, err := s.NewReceiver(ctx, address, nil); err != nil {
@@ -33,7 +33,7 @@ func TestScrapeOfManyAddresses(t *testing.T) {
 		}
 	}
 	dir, at := t.TempDir(), fmt.Sprint("127.0.0.1:", freeport.Get(t))
-	conf := regexp.MustCompile(`router\.example\.com:\d+`).ReplaceAllString(fenced(readPage(t, "docs/monitoring.md"), "yaml")[0], fmt.Sprint("127.0.0.1:", r.Port(t, "web")))
+	conf := regexp.MustCompile(`router\.example\.com:\d+`).ReplaceAllString(rig.FencedBlocks(rig.ReadFile(t, "docs/monitoring.md"), "yaml")[0], fmt.Sprint("127.0.0.1:", r.Port(t, "web")))
 	if err := os.WriteFile(dir+"/conf", []byte(conf+"global: {scrape_interval: 1s}\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}

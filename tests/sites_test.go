@@ -297,7 +297,7 @@ func TestTheBooksExampleOfReplication(t *testing.T) {
 	t.Parallel()
 	hosts := map[string]*rig.Router{}
 	for _, host := range []string{"host1", "host2"} {
-		hosts[host] = rig.StartText(t, "router {\n    id: "+host+"\n}\n"+listenerOf("clients", "normal"))
+		hosts[host] = rig.StartText(t, "router {\n    id: "+host+"\n}\n"+rig.ListenerSection("clients", "normal"))
 	}
 	page, err := os.ReadFile(rig.Root() + "/docs/migration-qpidd.md")
 	if err != nil {
@@ -325,7 +325,7 @@ func TestTheBooksExampleOfReplication(t *testing.T) {
 	run("qdmanage -b host1 create --type queue name=queue-b generateQueueEvents=1")
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
-	session, _ := dialAMQP(t, hosts["host1"].URL(t), nil)
+	session, _ := rig.Dial(t, hosts["host1"].URL(t), nil)
 	depth := func(host, queue string) int64 {
 		for _, row := range hosts[host].Query(t, "queue", "name", "msgDepth") {
 			if row["name"] == queue {
@@ -460,10 +460,10 @@ func autoLinkTo(address, direction string, phase int, container string) string {
 // The name of the source was wrong, and the file is read again.
 func TestABridgeFollowsItsFile(t *testing.T) {
 	t.Parallel()
-	a := rig.StartText(t, "router {\n    id: A\n}\nbroker {\n    name: sa\n}\nreplicationSource {\n    name: events\n}\n"+listenerOf("clients", "normal"))
+	a := rig.StartText(t, "router {\n    id: A\n}\nbroker {\n    name: sa\n}\nreplicationSource {\n    name: events\n}\n"+rig.ListenerSection("clients", "normal"))
 	file := filepath.Join(t.TempDir(), "qdrouterd.conf")
 	write := func(source string) {
-		text := "router {\n    id: B\n}\nbroker {\n    name: sb\n}\n" + listenerOf("clients", "normal") +
+		text := "router {\n    id: B\n}\nbroker {\n    name: sb\n}\n" + rig.ListenerSection("clients", "normal") +
 			fmt.Sprintf("connector {\n    name: a\n    role: route-container\n    host: 127.0.0.1\n    port: %d\n}\n", a.Port(t, "clients")) +
 			fmt.Sprintf("replicationBridge {\n    name: from-a\n    source: %s\n    connector: a\n}\n", source)
 		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {

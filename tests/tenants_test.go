@@ -16,7 +16,7 @@ func TestTenantsExample(t *testing.T) {
 	}
 	t.Parallel()
 	dir := t.TempDir()
-	page, conf := readPage(t, "examples/tenants/README.md"), readPage(t, "examples/tenants/qdrouterd.conf")
+	page, conf := rig.ReadFile(t, "examples/tenants/README.md"), rig.ReadFile(t, "examples/tenants/qdrouterd.conf")
 	r := newReader(t)
 	r.useFreePorts(conf)
 	if err := os.WriteFile(filepath.Join(dir, "qdrouterd.conf"), []byte(r.reads(conf)), 0o600); err != nil {

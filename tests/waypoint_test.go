@@ -160,7 +160,7 @@ func autoLinksFollow(t *testing.T, topology, id string) {
 		p := n.producer(t, "B", "q")
 		for i := range 20 {
 			body := fmt.Sprint(round, "-", i)
-			for p.outcome(p.send(kept(body))) != "accepted" {
+			for p.outcome(p.send(rig.DurableMessage(body))) != "accepted" {
 			}
 			accepted[body] = true
 		}

@@ -263,7 +263,7 @@ func TestDoctorBeginsWithTheFault(t *testing.T) {
 			create(n, "connector", "name=astray", "host=127.0.0.1", "port="+portOf(n.nodes["A"].addrOf("clients")), "role=inter-router")
 		}, []string{" C ", "a router wants a link", "role normal"}},
 		{"one id twice", func(n *network) {
-			rig.StartText(n.t, "router {\n    mode: interior\n    id: C\n}\n"+listenerOf("clients", "normal")+
+			rig.StartText(n.t, "router {\n    mode: interior\n    id: C\n}\n"+rig.ListenerSection("clients", "normal")+
 				"connector {\n    host: 127.0.0.1\n    role: inter-router\n    port: "+portOf(n.nodes["A"].addrOf("routers"))+"\n}\n")
 		}, []string{"Two routers have the id C"}},
 	} {

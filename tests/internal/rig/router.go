@@ -59,6 +59,11 @@ log {
 `, c.Router, c.Listener, c.Extra)
 }
 
+// ListenerSection returns the configuration of a listener that requires no authentication and uses an ephemeral port.
+func ListenerSection(name, role string) string {
+	return fmt.Sprintf("listener {\n    name: %s\n    host: 127.0.0.1\n    port: 0\n    role: %s\n    authenticatePeer: no\n    saslMechanisms: ANONYMOUS\n}\n", name, role)
+}
+
 // A Router is a running qdrouterd process.
 type Router struct {
 	cmd  *exec.Cmd
