@@ -1,4 +1,4 @@
-package tests
+package docs
 
 import (
 	"fmt"
@@ -120,25 +120,6 @@ func startRouters(t *testing.T, dir string, letters ...string) (routers []*rig.R
 		routers = append(routers, rig.Run(t, cmd))
 	}
 	return routers
-}
-
-// sees types a command until it prints what matches an expression.
-func (r *reader) sees(command, want string) {
-	r.t.Helper()
-	out := ""
-	rig.Eventually(r.t, patience, func() bool {
-		out = r.types(command + " || true")
-		return regexp.MustCompile(want).MatchString(out)
-	}, func() string { return fmt.Sprintf("%s prints\n%s\nwant %s", command, out, want) })
-}
-
-// quoted types a command that a page has within a sentence, and says yes if it asks.
-func (r *reader) quoted(page, command string) {
-	r.t.Helper()
-	if !strings.Contains(page, "`"+command+"`") {
-		r.t.Errorf("the page does not have %q", command)
-	}
-	r.types(command + " <<< y")
 }
 
 // The commands of the cluster operations and recovery guides work on the cluster of the example.

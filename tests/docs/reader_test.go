@@ -1,9 +1,10 @@
-package tests
+package docs
 
 import (
 	"bufio"
+	"context"
+	"errors"
 	"fmt"
-	"io/fs"
 	"net"
 	"net/http"
 	"os"
@@ -17,7 +18,8 @@ import (
 	"testing"
 	"time"
 
-	"qdrouter/security/certs/testca"
+	"github.com/Azure/go-amqp"
+
 	"qdrouter/tests/freeport"
 	"qdrouter/tests/internal/rig"
 )
@@ -274,151 +276,81 @@ func (r *reader) leaves() {
 	r.types("for job in $(jobs -p); do wait $job || [ $? -gt 128 ]; done") // those above were killed
 }
 
-// The tutorial runs to its end and prints the output that it shows.
-func TestTutorial(t *testing.T) {
-	if rig.Foreign() {
-		t.Skip("the tutorial is about the programs of this tree")
-	}
-	t.Parallel()
-	text := rig.ReadFile(t, "docs/tutorial.md")
-	r := newReader(t)
-	r.useFreePorts(text)
-	r.instead["make build"] = "make -n build" // it was, into another folder
-	r.instead[`PATH="$PWD/bin:$PATH"`] = `PATH="$PATH:$PWD/bin"`
-	r.instead["/tmp/tour"] = filepath.Join(t.TempDir(), "tour")
-	r.follows(text)
-	r.leaves()
+// sees types a command until it prints what matches an expression.
+func (r *reader) sees(command, want string) {
+	r.t.Helper()
+	out := ""
+	rig.Eventually(r.t, patience, func() bool {
+		out = r.types(command + " || true")
+		return regexp.MustCompile(want).MatchString(out)
+	}, func() string { return fmt.Sprintf("%s prints\n%s\nwant %s", command, out, want) })
 }
 
-// guides are the pages that TestGuides follows.
-var guides = []string{
-	"addresses", "authentication", "backup", "brokers", "clusters", "configuration", "console", "dead-letters", "edge",
-	"memory", "monitoring", "network", "policy", "queues", "reloading", "replication", "salvage", "tls", "tools", "tracing",
-	"transactions", "troubleshooting", "websocket",
+// quoted types a command that a page has within a sentence, and says yes if it asks.
+func (r *reader) quoted(page, command string) {
+	r.t.Helper()
+	if !strings.Contains(page, "`"+command+"`") {
+		r.t.Errorf("the page does not have %q", command)
+	}
+	r.types(command + " <<< y")
 }
 
-// Each guide works from top to bottom in an empty directory, and leaves no process running.
-func TestGuides(t *testing.T) {
-	if rig.Foreign() {
-		t.Skip("the guides are about the programs of this tree")
-	}
-	t.Parallel()
-	clients := t.TempDir()
-	build := exec.Command("go", "build", "-o", clients+"/", "./examples/go/...")
-	build.Dir = rig.Root()
-	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("%v\n%s", err, out)
-	}
-	for _, name := range guides {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			text := rig.ReadFile(t, "docs/"+name+".md")
-			if strings.Contains(text, "from proton") {
-				rig.NeedProton(t)
-			}
-			dir := t.TempDir() // before the reader, so that its processes are killed before dir is removed
-			r := newReader(t)
-			r.types(fmt.Sprintf("cd %q; PATH=%q:$PATH", dir, clients))
-			r.useFreePorts(text)
-			r.follows(text)
-			r.types("wait")
-		})
-	}
-}
-
-// The source build and the shell completion of the installation guide work. tests/packages runs its other commands.
-func TestInstallGuide(t *testing.T) {
-	if rig.Foreign() {
-		t.Skip("the guide is about the programs of this tree")
-	}
-	t.Parallel()
-	home := t.TempDir()
-	r := newReader(t)
-	r.instead["make build"] = "make -n build" // TestMain has built the programs
-	r.instead["-o bin/"], r.instead["$PWD/bin"], r.instead["~/"] = "-o "+home+"/", home, home+"/"
-	r.follows(rig.ReadFile(t, "docs/install.md"))
-	for _, program := range []string{"qdrouterd", "qdstat", "qdmanage", "qdusers"} {
-		script, err := os.ReadFile(filepath.Join(home, ".local/share/bash-completion/completions", program))
-		if err != nil || !strings.Contains(string(script), program) {
-			t.Errorf("completion of %s: %v, %q", program, err, script)
-		}
-	}
-}
-
-// The migration guides work beside a running router, which stands in for the old one, and the bridge of the
-// skupper-router guide receives that router's messages.
-func TestMigrationGuides(t *testing.T) {
-	if rig.Foreign() {
-		t.Skip("the guides are about the programs of this tree")
-	}
-	t.Parallel()
-	dir := t.TempDir()
-	conf := filepath.Join(dir, "qdrouterd.conf")
-	if err := os.WriteFile(conf, []byte("router {\n    mode: interior\n    id: Old\n}\n"+rig.ListenerSection("clients", "normal")), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	old := rig.Run(t, exec.Command(rig.Program("qdrouterd"), "-c", conf))
-	r := newReader(t)
-	r.types(fmt.Sprintf("cd %q", dir))
-	r.instead["/etc/qpid-dispatch"] = dir
-	r.instead["5672"], r.instead["5682"] = fmt.Sprint(old.Port(t, "clients")), "0"
-	r.follows(rig.ReadFile(t, "docs/migration.md"))
-	r.follows(rig.ReadFile(t, "docs/migration-skupper.md"))
-
-	bridge := rig.Run(t, exec.Command(rig.Program("qdrouterd"), "-c", filepath.Join(dir, "bridge.conf")))
-	client, ctx := rig.Dial(t, bridge.URL(t), nil)
-	receiver, err := client.NewReceiver(ctx, "orders", nil)
+// idleConnection opens a connection for a guide to trace or close, and returns its identity.
+func idleConnection(t *testing.T, url string) string {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	defer cancel()
+	conn, err := amqp.Dial(ctx, url, &amqp.ConnOptions{ContainerID: t.Name()})
 	if err != nil {
 		t.Fatal(err)
 	}
-	go func() { // rig.SendAccepted waits until the message is accepted
-		if m, err := receiver.Receive(ctx, nil); err != nil || receiver.AcceptMessage(ctx, m) != nil {
-			t.Errorf("the message of the old network: %v", err)
+	t.Cleanup(func() { conn.Close() })
+	rows, err := rig.Query(ctx, url, "$management", "connection", "identity", "container")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, row := range rows {
+		if row["container"] == t.Name() {
+			return fmt.Sprint(row["identity"])
 		}
-	}()
-	rig.SendAccepted(t, old.URL(t), "orders", 1)
+	}
+	t.Fatal("the router does not list the connection")
+	return ""
 }
 
-// userPages returns the paths of the pages for users, relative to the root.
-func userPages(t *testing.T) (names []string) {
+// watchUntilInterrupted lets a script show two reports, then sends the SIGINT of
+// a Ctrl-C. The tool must end as it does when interrupted: with an empty line and
+// status 1 (MG 11.5).
+func watchUntilInterrupted(t *testing.T, me *reader, script string) {
 	t.Helper()
-	for _, pattern := range []string{"README.md", "docs/*.md", "docs/reference/*.md", "examples/*/README.md"} {
-		matches, err := fs.Glob(os.DirFS(rig.Root()), pattern)
+	cmd := exec.Command("bash", "-c", "exec "+strings.TrimSpace(me.reads(script)))
+	cmd.Dir, cmd.Env = me.shell.Dir, me.shell.Env
+	out, err := cmd.StdoutPipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	limit := time.AfterFunc(time.Minute, func() { cmd.Process.Kill() })
+	defer limit.Stop()
+	var shown strings.Builder
+	buffer := make([]byte, 4096)
+	interrupted := false
+	for {
+		n, err := out.Read(buffer)
+		shown.Write(buffer[:n])
+		if !interrupted && strings.Count(shown.String(), "Router Links") == 2 {
+			interrupted = true
+			cmd.Process.Signal(os.Interrupt)
+		}
 		if err != nil {
-			t.Fatal(err)
+			break
 		}
-		names = append(names, matches...)
 	}
-	return names
-}
-
-// A conf block that names no file is a valid part of an interior router's configuration.
-func TestConfigurationFragments(t *testing.T) {
-	if rig.Foreign() {
-		t.Skip("the pages are about the programs of this tree")
-	}
-	dir := t.TempDir()
-	ca := testca.New(t, "Example CA")
-	caFile, _ := ca.Write(t, dir, "ca")
-	certFile, keyFile := ca.For(t, "router").Write(t, dir, "router")
-	paths := strings.NewReplacer("/var/lib/qdrouterd", dir, "/var/log/qpid-dispatch", dir)
-	for _, name := range userPages(t) {
-		for _, block := range rig.FencedBlocks(rig.ReadFile(t, name), "conf") {
-			if fileHeader.MatchString(block) {
-				continue
-			}
-			conf := "router {\n    mode: interior\n    id: Router.A\n}\n" + paths.Replace(block)
-			if m := regexp.MustCompile(`sslProfile: (\w+)`).FindStringSubmatch(block); m != nil {
-				conf += fmt.Sprintf("sslProfile {\n    name: %s\n    caCertFile: %s\n    certFile: %s\n    privateKeyFile: %s\n}\n", m[1], caFile, certFile, keyFile)
-			}
-			if err := os.WriteFile(filepath.Join(dir, "fragment.conf"), []byte(conf), 0o600); err != nil {
-				t.Fatal(err)
-			}
-			check := exec.Command(rig.Program("qdrouterd"), "--check", "-c", "fragment.conf")
-			check.Dir = dir
-			if out, err := check.CombinedOutput(); err != nil {
-				t.Errorf("%s: %v\n%s\n%s", name, err, block, out)
-			}
-		}
+	err = cmd.Wait()
+	var exit *exec.ExitError
+	if !errors.As(err, &exit) || exit.ExitCode() != 1 || !strings.HasSuffix(shown.String(), "\n\n") || !strings.Contains(shown.String(), "deliv/s") {
+		t.Errorf("%s: %v, want status 1, rates, and an empty line at the end of\n%s", script, err, shown.String())
 	}
 }

@@ -1,4 +1,5 @@
-package tests
+// Package guard checks the structure of the source tree: imports, pure packages, doc comments and go.mod.
+package guard
 
 import (
 	"encoding/json"

@@ -1,4 +1,6 @@
-package tests
+// Package protocol tests the router frame by frame: a scripted peer talks to a router that runs in this process behind
+// a socket. The tests are not parallel, because each one checks for leaked goroutines.
+package protocol
 
 import (
 	"errors"
@@ -20,8 +22,6 @@ import (
 	"qdrouter/tests/internal/rig"
 	"qdrouter/transport"
 )
-
-// The tests in this package script a peer frame by frame against a router that runs in this process behind a socket.
 
 // rawWait is the deadline of every wait for something that must arrive.
 const rawWait = rawpeer.DefaultTimeout
