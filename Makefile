@@ -109,7 +109,8 @@ unit: ## test every package outside tests/, with the race detector
 	$(GO) test -run '^TestConvergence$$' ./router/linkstate
 
 # A missing client library is an error here; plain "go test" skips its tests. Tests that mostly wait run four at a time.
-system: clients ## test the programs as processes, with real clients
+# The README's test runs "make build". Building first keeps that compilation away from the tests that measure latency.
+system: clients build ## test the programs as processes, with real clients
 	QDROUTER_REQUIRE_CLIENTS=1 $(GO) test -count=1 -parallel 4 -timeout 15m ./tests/...
 
 # Qpid JMS, Spring, ActiveMQ, Artemis and the JORAM suite, at the versions of the two pom.xml files.

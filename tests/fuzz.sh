@@ -1,6 +1,6 @@
 #!/bin/bash
 # fuzz.sh DURATION: every decoder under random input, each fuzz target for that long, as many at a
-# time as there are processors. "fuzz.sh compile" only fills the build cache for that.
+# time as there are processors.
 #
 # Go's fuzzer can end with "context deadline exceeded" just when its time is up, without an input
 # that fails; on a busy machine it does so now and then. Only such a run is made again, twice at most.
@@ -26,9 +26,6 @@ fuzz() {
 export -f fuzz
 
 packages=$(grep -l --include='*_test.go' -r '^func Fuzz' . | xargs -r -n1 dirname | sort -u)
-if [ "$1" = compile ]; then
-	exec xargs -n 1 "$GO" test -c -o /dev/null -fuzz . <<<"$packages"
-fi
 for pkg in $packages; do
 	sed -n "s|^func \(Fuzz[A-Za-z0-9_]*\)(.*|$pkg \1|p" "$pkg"/*_test.go
 done | xargs -P "$(nproc)" -L 1 bash -c 'fuzz "$@"' fuzz "$1"

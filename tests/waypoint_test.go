@@ -58,6 +58,7 @@ func (n *network) phases(id string, want map[string][3]int64) {
 // of A's broker, then through that of B's, and is received at phase 2 on A (RT F15 to F19, A11,
 // A12, A19).
 func TestMultiPhaseChainOverTwoRouters(t *testing.T) {
+	t.Parallel()
 	first, second := rig.StartBroker(t, "first"), rig.StartBroker(t)
 	n := newNetwork(t, "A-B", netOptions{
 		conf: "address {\n    prefix: q\n    ingressPhase: 0\n    egressPhase: 2\n}\n",

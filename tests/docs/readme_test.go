@@ -2,6 +2,7 @@ package docs
 
 import (
 	"bufio"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -9,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"qdrouter/tests/freeport"
 	"qdrouter/tests/internal/rig"
 )
 
@@ -184,7 +186,7 @@ func TestExampleSendersSayThatNobodyReceives(t *testing.T) {
 			cmd.Wait()
 		})
 	}
-	if out, err := exec.Command(python, "amqp://127.0.0.1:1/hello").CombinedOutput(); err == nil || !strings.Contains(string(out), "refused") {
+	if out, err := exec.Command(python, fmt.Sprintf("amqp://127.0.0.1:%d/hello", freeport.Get(t))).CombinedOutput(); err == nil || !strings.Contains(string(out), "refused") {
 		t.Errorf("with nobody at that port: %v, %q", err, out)
 	}
 }

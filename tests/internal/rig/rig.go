@@ -1,22 +1,18 @@
-// Package rig starts what the whole-system tests need: the programs of this
-// module as real processes, and clients written with the AMQP libraries their
-// users know.
+// Package rig starts the processes that system tests need: this module's programs, other brokers, and clients that use
+// common AMQP libraries.
 //
-// A test package calls [Main] from its TestMain, which builds the programs
-// once. A test then starts routers with [Start], each on a port the system
-// chooses, runs client programs against them with [Python] and [Node], and
-// looks into them with [Router.Query], [Router.Qdstat] and [Router.Qdmanage].
-// Whatever a test starts ends with the test.
+// A test package calls [Main] from its TestMain, which builds the programs. A test then starts routers on ephemeral
+// ports with [Start], runs client programs against them with [Python] and [Node], and inspects them with
+// [Router.Query], [Router.Qdstat] and [Router.Qdmanage]. Every process stops when its test ends.
 //
-// Client programs print one line of JSON, their report, and end with status 0;
-// anything else fails the test that ran them.
+// A client program must print its report, one line of JSON, and exit with status 0. Anything else fails the test.
 //
-// The environment changes what is run:
+// These environment variables apply:
 //
-//	QDROUTER_BIN              folder of qdrouterd, qdstat and qdmanage to test, built elsewhere
-//	QDROUTER_RACE=1           build them with the race detector
-//	QDROUTER_FULL=1           full counts where a test has a short form (see [Scale])
-//	QDROUTER_REQUIRE_CLIENTS=1  a missing client library fails a test instead of skipping it
+//	QDROUTER_BIN=DIR            test the qdrouterd, qdstat and qdmanage in DIR instead of building them
+//	QDROUTER_RACE=1             build the programs with the race detector
+//	QDROUTER_FULL=1             use the full counts of tests that have a short form (see [Scale])
+//	QDROUTER_REQUIRE_CLIENTS=1  fail a test whose client library is missing instead of skipping it
 package rig
 
 import (
@@ -24,6 +20,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"syscall"
 	"testing"
 )
 
@@ -44,17 +41,7 @@ func Main(m *testing.M) int {
 			return 1
 		}
 		defer os.RemoveAll(dir)
-		args := []string{"build", "-ldflags", "-X main.version=" + Version, "-o", dir + "/"}
-		if Raced() {
-			args = append(args, "-race")
-		}
-		if HasConsole() {
-			args = append(args, "-tags", "console")
-		}
-		build := exec.Command("go", append(args, "./cmd/...")...)
-		build.Dir = Root()
-		build.Stdout, build.Stderr = os.Stderr, os.Stderr
-		if err := build.Run(); err != nil {
+		if err := buildPrograms(dir); err != nil {
 			fmt.Fprintln(os.Stderr, "building the programs under test:", err)
 			return 1
 		}
@@ -66,6 +53,39 @@ func Main(m *testing.M) int {
 		}
 	}()
 	return m.Run()
+}
+
+// buildPrograms builds the programs and copies them to dir.
+//
+// All test packages build into one directory under bin/, so that only the first has to link: "go build" leaves an
+// up-to-date program alone. Each package runs its own copy, which a later build of changed sources cannot replace.
+func buildPrograms(dir string) error {
+	shared := filepath.Join(Root(), "bin", "tests")
+	if err := os.MkdirAll(shared, 0o755); err != nil {
+		return err
+	}
+	lock, err := os.Open(shared)
+	if err != nil {
+		return err
+	}
+	defer lock.Close()
+	if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX); err != nil {
+		return fmt.Errorf("locking %s: %w", shared, err)
+	}
+	args := []string{"build", "-ldflags", "-X main.version=" + Version, "-o", shared + "/"}
+	if Raced() {
+		args = append(args, "-race")
+	}
+	if HasConsole() {
+		args = append(args, "-tags", "console")
+	}
+	build := exec.Command("go", append(args, "./cmd/...")...)
+	build.Dir = Root()
+	build.Stdout, build.Stderr = os.Stderr, os.Stderr
+	if err := build.Run(); err != nil {
+		return err
+	}
+	return os.CopyFS(dir, os.DirFS(shared))
 }
 
 // HasConsole reports whether the web console has been built, so that the programs can embed it.
