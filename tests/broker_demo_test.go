@@ -14,15 +14,14 @@ import (
 	"qdrouter/tests/internal/rig"
 )
 
-// The example of temporal decoupling does what its README says, and qdstat tells
-// of it what the guide of Qpid Dispatch Router shows: ten messages out to the
-// queue at phase 0, and ten in from it at phase 1 which go on to another router;
-// the autolinks' links have ten deliveries each (MG 13.7, 13.9).
+// The temporal decoupling example works as its README says, and qdstat shows what the Qpid Dispatch guide shows: ten messages out
+// to the queue at phase 0, ten in from it at phase 1 that are forwarded to another router, and ten deliveries on each autolink (MG
+// 13.7, 13.9).
 func TestTemporalDecouplingExample(t *testing.T) {
 	rig.NeedRabbit(t)
 	t.Parallel()
-	out := demo(t, "temporal-decoupling")
-	passed(t, out, 2)
+	out := runDemo(t, "temporal-decoupling")
+	checkTenMessages(t, out, 2)
 	const (
 		unused   = `mobile my_queue 1 balanced - 0 0 0 0 0 0`
 		stored   = `mobile my_queue 0 balanced - 1 0 0 10 0 0`
@@ -36,22 +35,22 @@ func TestTemporalDecouplingExample(t *testing.T) {
 		stored, unused, stored, consumed, linkIn, linkOut) // Router.C
 }
 
-// The same without another product: what Router.B has stored is there after it was killed, and two brokers of one router
-// share a queue.
+// The examples also work with embedded queues instead of RabbitMQ: messages stored at Router.B survive a kill, and two brokers of
+// one router share a queue.
 func TestQueueExamples(t *testing.T) {
 	t.Parallel()
-	out := demo(t, "temporal-decoupling/queue")
-	passed(t, out, 1)
+	out := runDemo(t, "temporal-decoupling/queue")
+	checkTenMessages(t, out, 1)
 	wantRows(t, out, "my_queue",
 		`my_queue broker 10 \d+ 0 [0-9:]+ 0 0 10 0 0 no 0`, // and after the restart
 		`my_queue broker 10 \d+ 0 [0-9:]+ 0 0 10 0 0 no 0`)
-	out = demo(t, "sharded-queue/queue")
-	passed(t, out, 1)
+	out = runDemo(t, "sharded-queue/queue")
+	checkTenMessages(t, out, 1)
 	const link = `my_queue (in 1|out 0) \d+ active`
 	wantRows(t, out, "my_queue", link, link, link, link,
 		`my_queue b1 5 \d+ 0 [0-9:]+ 0 0 5 0 0 no 0`, `my_queue b2 5 \d+ 0 [0-9:]+ 0 0 5 0 0 no 0`,
 		`my_queue b1 0 0 [0-9:]+ 0 0 5 5 0 no 0`, `my_queue b2 0 0 [0-9:]+ 0 0 5 5 0 no 0`)
-	out = demo(t, "link-route/queue")
+	out = runDemo(t, "link-route/queue")
 	wantRows(t, out, "b2.event-queue", `b2.event-queue broker 3 127 0 [0-9:]+ 0 0 3 0 0 no 0`)
 	for text, times := range map[string]int{"committed: red green red\n": 1, "rolled back: red red\n": 1, "received: red\n": 2, `"body": "green"`: 1, "received:": 2} {
 		if n := strings.Count(out, text); n != times {
@@ -60,12 +59,11 @@ func TestQueueExamples(t *testing.T) {
 	}
 }
 
-// A queue of the router moves to a quorum queue of RabbitMQ while it is in use: every message that was confirmed arrives, and
-// the old queue goes.
+// An embedded queue moves to a RabbitMQ quorum queue while in use. Every confirmed message arrives, and the old queue is deleted.
 func TestMoveQueueExample(t *testing.T) {
 	rig.NeedRabbit(t)
 	t.Parallel()
-	out := demo(t, "move-queue")
+	out := runDemo(t, "move-queue")
 	if want := "\n2000 messages confirmed, 2000 received\n"; !strings.Contains(out, want) {
 		t.Errorf("no line %q\n%s", want, out)
 	}
@@ -74,13 +72,12 @@ func TestMoveQueueExample(t *testing.T) {
 		`mobile orders 0 balanced .*`, `mobile orders 1 balanced .*`, toRabbit, fromRabbit)
 }
 
-// The example of the sharded queue: five of ten messages go to each broker, and
-// all ten come back.
+// In the sharded queue example, each broker stores five of ten messages, and all ten are received.
 func TestShardedQueueExample(t *testing.T) {
 	rig.NeedRabbit(t)
 	t.Parallel()
-	out := demo(t, "sharded-queue")
-	passed(t, out, 1)
+	out := runDemo(t, "sharded-queue")
+	checkTenMessages(t, out, 1)
 	const (
 		autoIn  = `my_queue in 1 /queue/my_queue \d+ active`
 		autoOut = `my_queue out 0 /queue/my_queue \d+ active`
@@ -91,13 +88,12 @@ func TestShardedQueueExample(t *testing.T) {
 	wantRows(t, out, "my_queue", autoIn, autoOut, autoIn, autoOut, empty, out5, empty, out5, in, out5, in, out5)
 }
 
-// The example of the link route: clients on Router.A use the broker behind
-// Router.C, and are refused when it has gone.
+// In the link route example, clients on Router.A use the broker behind Router.C, and are refused once it has stopped.
 func TestLinkRouteExample(t *testing.T) {
 	rig.NeedRabbit(t)
 	t.Parallel()
-	out := demo(t, "link-route")
-	passed(t, out, 1)
+	out := runDemo(t, "link-route")
+	checkTenMessages(t, out, 1)
 	wantRows(t, out, "b2",
 		`b2 in linkBalanced active /queue/`, `b2 out linkBalanced active /queue/`,
 		`link-in b2 linkBalanced - 0 1 0 0 0 0`, `link-out b2 linkBalanced - 0 1 0 0 0 0`,
@@ -107,8 +103,8 @@ func TestLinkRouteExample(t *testing.T) {
 	}
 }
 
-// startExample starts the routers of an example, with a broker of ours in
-// the place of RabbitMQ, and returns them and the folder of their files.
+// startExample starts an example's routers, with the broker b in place of RabbitMQ. It returns them and their configuration
+// directory.
 func startExample(t *testing.T, name string, b *rig.Broker) (a, b2, c *rig.Router, dir string) {
 	t.Helper()
 	dir = rig.CopyExample(t, name, map[string]string{"5772": fmt.Sprint(b.Port())})
@@ -144,8 +140,7 @@ func receiveFrom(t *testing.T, url, address string, count int) {
 	}
 }
 
-// What was sent by way of Router.B is received by way of Router.C, when B is dead
-// and C has been told of the broker (RT A22).
+// Messages sent through Router.B are received through Router.C, after B is killed and C is connected to the broker (RT A22).
 func TestStoredMessagesOutliveTheRouter(t *testing.T) {
 	t.Parallel()
 	const queue = "/queue/my_queue"
@@ -163,21 +158,20 @@ func TestStoredMessagesOutliveTheRouter(t *testing.T) {
 	}
 	c.Qdmanage(t, string(data), "create", "--stdin")
 	receiveFrom(t, a.URL(t), "my_queue", messages)
-	until(t, "an empty queue", func() bool { return broker.Depth(t, queue) == 0 })
+	waitUntil(t, "an empty queue", func() bool { return broker.Depth(t, queue) == 0 })
 }
 
-// Each client of the link route example has a link of its own to the broker two
-// routers away, which goes with it; without the broker a link is refused, and when
-// it is back, it is not (RT 3, L16).
+// Each client of the link route example has its own link to the broker two routers away, which closes with the client's link. Links
+// are refused while the broker is down, and accepted again when it is back (RT 3, L16).
 func TestLinkRouteExampleLinks(t *testing.T) {
 	t.Parallel()
 	const address, queue = "b2.event-queue", "/queue/b2.event-queue"
 	broker := rig.StartBroker(t, queue)
 	a, b, _, _ := startExample(t, "link-route", broker)
-	// Router.B may hear of it after Router.A, and refuses links before it does.
+	// Router.B may learn the route later than Router.A, and refuses links until then.
 	known := func(want bool) {
 		t.Helper()
-		until(t, fmt.Sprintf("a route to the broker: %v", want), func() bool {
+		waitUntil(t, fmt.Sprintf("a route to the broker: %v", want), func() bool {
 			n := 0
 			for _, r := range []*rig.Router{a, b} {
 				for _, row := range r.Query(t, "router.address", "key", "remoteCount") {
@@ -193,7 +187,7 @@ func TestLinkRouteExampleLinks(t *testing.T) {
 	s, ctx := rig.Dial(t, a.URL(t), nil)
 	links := func(want int) {
 		t.Helper()
-		until(t, fmt.Sprint(want, " links at the broker"), func() bool { return broker.Links(t) == want })
+		waitUntil(t, fmt.Sprint(want, " links at the broker"), func() bool { return broker.Links(t) == want })
 	}
 	links(0)
 	var senders []*goamqp.Sender

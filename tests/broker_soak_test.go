@@ -12,13 +12,12 @@ import (
 )
 
 const (
-	outage  = 3 * time.Second // from one death of the broker to the next, unless its links take longer
-	relinks = 6 * time.Second // for the autolinks of a broker that is back (CFG L14)
-	grown   = 24 << 20        // octets that the memory of a router under load may go up and down
+	outage  = 3 * time.Second // time between two kills of the broker, unless its links take longer
+	relinks = 6 * time.Second // time limit for the autolinks of a restarted broker (CFG L14)
+	grown   = 24 << 20        // bytes by which a router's memory may vary under load
 )
 
-// brokerSoakTime is how long the broker is killed: 15 s, or with QDROUTER_SOAK
-// what that says, but no more than a minute.
+// brokerSoakTime returns the duration of the broker soak: 15 s, or QDROUTER_SOAK up to one minute.
 func brokerSoakTime(t *testing.T) time.Duration {
 	if os.Getenv("QDROUTER_SOAK") == "" {
 		return 15 * time.Second
@@ -26,10 +25,8 @@ func brokerSoakTime(t *testing.T) time.Duration {
 	return min(soakTime(t), time.Minute)
 }
 
-// A broker that both of two routers have autolinks to is killed again and again
-// under load, and started with what its queue had. What was accepted arrives,
-// the autolinks are active again in time, and the routers hold no more after the
-// last round than after the second.
+// Two routers have autolinks to a broker that is repeatedly killed and restarted under load. Every accepted message arrives, the
+// autolinks become active again in time, and the routers use no more resources after the last round than after the second.
 func TestBrokerSoak(t *testing.T) {
 	t.Parallel()
 	b := rig.StartBroker(t, "q")
@@ -39,7 +36,7 @@ func TestBrokerSoak(t *testing.T) {
 	relinked := func(since time.Time) {
 		t.Helper()
 		for _, id := range n.ids {
-			n.autoLinks(id, "out 0 active", "in 1 active")
+			n.waitAutoLinks(id, "out 0 active", "in 1 active")
 		}
 		if d := time.Since(since); d > relinks {
 			t.Errorf("the autolinks were active %v after the broker was back", d.Round(time.Millisecond))
@@ -51,7 +48,7 @@ func TestBrokerSoak(t *testing.T) {
 	defer cancel()
 	producing, stop := context.WithCancel(ctx)
 	defer stop()
-	// Both send to one queue and receive from it: numbers tell whose a message is.
+	// Both flows use the same queue. A message's number identifies its flow.
 	flows := []*flow{newFlow(n, "A", "B", "q"), newFlow(n, "B", "A", "q")}
 	flows[1].first = 1 << 30
 	var senders, receivers sync.WaitGroup
@@ -65,7 +62,7 @@ func TestBrokerSoak(t *testing.T) {
 		receivers.Wait()
 	}()
 
-	var early map[string]held
+	var early map[string]resourceUsage
 	end := time.Now().Add(brokerSoakTime(t))
 	rounds := 0
 	for ; rounds < 3 || time.Now().Before(end); rounds++ {
@@ -73,10 +70,10 @@ func TestBrokerSoak(t *testing.T) {
 		b.Kill()
 		b.Start(t)
 		relinked(time.Now())
-		if rounds == 1 { // all that is made once has been made
-			early = map[string]held{}
+		if rounds == 1 { // all one-time allocations are done
+			early = map[string]resourceUsage{}
 			for _, id := range n.ids {
-				early[id] = n.held(id)
+				early[id] = n.usage(id)
 			}
 		}
 		select {
@@ -85,10 +82,10 @@ func TestBrokerSoak(t *testing.T) {
 		}
 	}
 	for _, id := range n.ids {
-		var late held
+		var late resourceUsage
 		was := early[id]
 		rig.Eventually(t, patience, func() bool {
-			late = n.held(id)
+			late = n.usage(id)
 			return late.links == was.links && late.files == was.files && (rig.Raced() || late.memory <= was.memory+grown)
 		}, func() string { return fmt.Sprintf("router %s holds %+v, and held %+v after two rounds", id, late, was) })
 		t.Logf("router %s held %+v, holds %+v", id, was, late)
@@ -139,14 +136,14 @@ func TestBrokerSoak(t *testing.T) {
 	}
 }
 
-// held is what a router holds.
-type held struct {
+// resourceUsage is a router's use of resources.
+type resourceUsage struct {
 	links, files, goroutines int
-	memory                   int64 // octets
-	own                      int64 // those of them that are not pages of the program's file
+	memory                   int64 // resident bytes
+	own                      int64 // resident bytes, without file-backed pages
 }
 
-func (n *network) held(id string) (h held) {
+func (n *network) usage(id string) (h resourceUsage) {
 	n.t.Helper()
 	for _, row := range n.query(id, "router.link", "connectionId", "linkType") {
 		if row["linkType"] == "endpoint" {

@@ -15,11 +15,11 @@ import (
 	"qdrouter/tests/internal/rig"
 )
 
-// brokerWait bounds every wait for a broker.
+// brokerWait is the deadline of every wait for a broker.
 const brokerWait = 30 * time.Second
 
-// until waits until cond holds.
-func until(t testing.TB, what string, cond func() bool) {
+// waitUntil polls cond until it returns true. what describes the condition in the failure message.
+func waitUntil(t testing.TB, what string, cond func() bool) {
 	t.Helper()
 	for deadline := time.Now().Add(brokerWait); !cond(); time.Sleep(2 * time.Millisecond) {
 		if time.Now().After(deadline) {
@@ -28,8 +28,8 @@ func until(t testing.TB, what string, cond func() bool) {
 	}
 }
 
-// brokerScenarios is what tests/clients/python/broker.py has, and its reports. A
-// router with a link route to the broker must not change them.
+// brokerScenarios are the scenarios of tests/clients/python/broker.py and their reports. A link route to the broker must not change
+// the reports.
 var brokerScenarios = []scenario{
 	{name: "selector", want: `{"filters": {"selector": "colour = 'blue'"}, "received": [1, 3, 5]}`},
 	{name: "drain", want: `{"received": 3, "drained": 7, "credit": 0}`},
@@ -37,42 +37,42 @@ var brokerScenarios = []scenario{
 	{name: "dynamic", want: `{"dynamic": true, "named": true, "properties": {"x-opt-qd.address": "broker/dynamic"}}`},
 }
 
-// An ownBroker is the broker of this repository in the process of a test, with a port of its own.
-type ownBroker struct {
+// An inProcessBroker is this repository's broker, running in the test's process on its own port.
+type inProcessBroker struct {
 	*broker.Broker
-	t    testing.TB
-	port string
-	sent atomic.Int64 // octets, to all its peers
-	away func()       // closes the port and cuts all connections, until listen
+	t          testing.TB
+	port       string
+	sent       atomic.Int64 // bytes sent to all peers
+	disconnect func()       // closes the port and all connections; listen reopens the port
 }
 
-// startOwnBroker starts a broker that makes the queues it is asked for, if their names begin with prefix.
-func startOwnBroker(t testing.TB, prefix string) *ownBroker {
+// startInProcessBroker starts a broker that creates queues on demand if their names start with prefix.
+func startInProcessBroker(t testing.TB, prefix string) *inProcessBroker {
 	t.Helper()
 	inner, err := broker.New(broker.Options{Name: "broker", LinkCapacity: 100, Logf: t.Logf})
 	if err != nil {
 		t.Fatal(err)
 	}
 	inner.SetTemplates([]broker.Template{{Prefix: prefix}})
-	b := &ownBroker{Broker: inner, t: t, port: fmt.Sprint(freeport.Get(t))}
+	b := &inProcessBroker{Broker: inner, t: t, port: fmt.Sprint(freeport.Get(t))}
 	b.listen()
 	t.Cleanup(func() {
-		b.away()
+		b.disconnect()
 		b.Close()
 	})
 	return b
 }
 
-func (b *ownBroker) url() string { return "amqp://127.0.0.1:" + b.port }
+func (b *inProcessBroker) url() string { return "amqp://127.0.0.1:" + b.port }
 
-func (b *ownBroker) listen() {
+func (b *inProcessBroker) listen() {
 	b.t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:"+b.port)
 	if err != nil {
 		b.t.Fatal(err)
 	}
 	ctx, cut := context.WithCancel(context.Background())
-	b.away = func() {
+	b.disconnect = func() {
 		listener.Close()
 		cut()
 	}
@@ -88,14 +88,14 @@ func (b *ownBroker) listen() {
 	}()
 }
 
-// depth is how many messages a queue has.
-func (b *ownBroker) depth(name string) int {
+// depth returns the number of messages in a queue.
+func (b *inProcessBroker) depth(name string) int {
 	q, _ := b.Queue(name)
 	return int(q.Count)
 }
 
-// sender returns what puts a message into a queue.
-func (b *ownBroker) sender(name string) (put func(*amqp.Message)) {
+// sender returns a function that sends a message to a queue.
+func (b *inProcessBroker) sender(name string) (put func(*amqp.Message)) {
 	b.t.Helper()
 	session, ctx := rig.Dial(b.t, b.url(), nil)
 	s, err := session.NewSender(ctx, name, nil)
@@ -112,7 +112,7 @@ func (b *ownBroker) sender(name string) (put func(*amqp.Message)) {
 	}
 }
 
-// A countedConn counts the octets that were written to it.
+// A countedConn counts the bytes written to it.
 type countedConn struct {
 	net.Conn
 	written *atomic.Int64

@@ -12,11 +12,11 @@ import (
 	"qdrouter/tests/internal/rig"
 )
 
-// Every client library has its conversations with a broker too, straight and over a link route. The sender hears from the
-// broker, whatever the receiver makes of the message later.
+// Every client library also runs its scenarios against a broker, directly and over a link route. The sender gets its outcome from
+// the broker, regardless of the receiver's outcome later.
 func TestClientsOfTheBroker(t *testing.T) {
 	t.Parallel()
-	b := startOwnBroker(t, "broker/")
+	b := startInProcessBroker(t, "broker/")
 	routes := ""
 	for _, prefix := range []string{"broker", "$coordinator"} {
 		for _, direction := range []string{"in", "out"} {
@@ -34,13 +34,13 @@ func TestClientsOfTheBroker(t *testing.T) {
 			for _, s := range []scenario{
 				{name: "unsettled", want: `{"received": 20, "presettled": 0, "outcomes": {"accepted": 20}}`},
 				{name: "presettled", want: `{"received": 20, "presettled": 0, "outcomes": {}}`,
-					but: map[string]string{"go-amqp": `{"received": 20, "presettled": 20, "outcomes": {}}`}}, // which counts what it sent
+					but: map[string]string{"go-amqp": `{"received": 20, "presettled": 20, "outcomes": {}}`}}, // go-amqp counts the messages that it sent
 				{name: "rejected", want: `{"received": 20, "presettled": 0, "outcomes": {"accepted": 20}}`},
 				{name: "large", want: `{"received": 1, "presettled": 0, "outcomes": {"accepted": 1}, "bytes": 10485760, "intact": true}`},
 				{name: "selector", want: `{"received": [1, 3, 5]}`},
 			} {
 				if s.name == "selector" && (c.name == "proton-reactor" || c.name == "proton-blocking") {
-					continue // it comes below
+					continue // covered below
 				}
 				if other, ok := s.but[c.name]; ok {
 					s.want = other
@@ -54,7 +54,7 @@ func TestClientsOfTheBroker(t *testing.T) {
 			t.Run(way+"/proton/"+s.name, func(t *testing.T) {
 				address := "broker/" + way[:1] + "/" + s.name
 				if s.name == "dynamic" {
-					address = "broker/dynamic" // which comes back
+					address = "broker/dynamic" // the broker echoes this address
 				}
 				checkReport(t, rig.Python(t, "broker.py", url, s.name, address), s.want)
 			})
@@ -65,10 +65,11 @@ func TestClientsOfTheBroker(t *testing.T) {
 	}
 }
 
-// Of a queue that is stopped Proton has no credit, and Send of go-amqp waits until its context ends. Both go on when there is room.
+// A queue that has paused its senders gives Proton no credit, and makes go-amqp's Send block until its context ends. Both resume
+// when the queue has space.
 func TestClientsOfAStoppedQueue(t *testing.T) {
 	t.Parallel()
-	b := startOwnBroker(t, "q")
+	b := startInProcessBroker(t, "q")
 	if err := b.Declare(queue.Definition{Name: "q", FlowStopCount: 2, FlowResumeCount: 1}); err != nil {
 		t.Fatal(err)
 	}
@@ -87,7 +88,7 @@ func TestClientsOfAStoppedQueue(t *testing.T) {
 	}
 	brief, cancel := context.WithTimeout(ctx, 500*time.Millisecond)
 	defer cancel()
-	for err == nil { // the library may hear of the accept before the flow
+	for err == nil { // the library may process the accept before the flow
 		err = sender.Send(brief, m, nil)
 	}
 	if brief.Err() == nil || b.depth("q") > 10 {

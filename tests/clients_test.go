@@ -40,14 +40,13 @@ var clients = []client{
 	}},
 }
 
-// A scenario is the same conversation whatever the client, so that its report
-// is the same too. Where a library cannot see all of it, but names what it
-// reports instead.
+// A scenario is an exchange that every client performs in the same way, and so with the same report. The field "but" has the
+// reports of libraries that cannot observe all of it.
 type scenario struct {
 	name string
-	row  string            // what docs/clients.md calls it, if it does
+	row  string            // its row in docs/clients.md, if any
 	want string            // the report, as JSON
-	but  map[string]string // by client: another report
+	but  map[string]string // a different report, by client name
 }
 
 var scenarios = []scenario{
@@ -63,7 +62,7 @@ var scenarios = []scenario{
 	{name: "at-most-once", want: `{"received": 20, "presettled": 20, "outcomes": {}}`},
 	// RT F75: settled deliveries for a receiver that asks for them, accepted towards the sender.
 	{name: "settled-for-receiver", row: "receive settled messages only", want: `{"received": 20, "presettled": 20, "outcomes": {"accepted": 20}}`},
-	// RT 2.9: the receiver goes away with the message, the sender sends it again.
+	// RT 2.9: the receiver disconnects without settling, and the sender resends.
 	{name: "at-least-once", row: "at least once: a receiver leaves with a message", want: `{"received": 2, "outcomes": {"modified": 1, "accepted": 1}}`},
 	// RT F70: the receiver accepts, the sender settles, then the receiver.
 	{name: "exactly-once", row: "exactly once: the receiver settles second", want: `{"received": 20, "accepted_unsettled": 20, "settled_by_sender": 20}`,
@@ -73,7 +72,7 @@ var scenarios = []scenario{
 	{name: "large", row: "a message of 10 MB", want: `{"received": 1, "presettled": 0, "outcomes": {"accepted": 1}, "bytes": 10485760, "intact": true}`},
 	// RT E50.
 	{name: "drain", row: "drain", want: `{"received": 3, "drained": 7, "credit_after_drain": 0, "received_later": 1}`,
-		// go-amqp does not tell how much credit was drained.
+		// go-amqp does not report how much credit was drained.
 		but: map[string]string{"go-amqp": `{"received": 3, "received_later": 1}`}},
 	// RT E33: the form of a dynamic address.
 	{name: "request-response", row: "request and response", want: `{"replies": ["ONE", "TWO", "THREE"], "reply_to": "amqp:/_topo/0/R/temp.*"}`},
@@ -84,12 +83,12 @@ var scenarios = []scenario{
 			// No call of the blocking API answers a drain.
 			"proton-blocking": `{"without_consumer": 0, "with_consumer": 250, "consumer_left": 250,
 				"outcome_without_consumer": "released", "drain_wanted_of": 249}`,
-			// go-amqp shows credit only in that it sends or waits.
+			// go-amqp does not expose credit; a send either proceeds or blocks.
 			"go-amqp": `{"without_consumer": "waits", "with_consumer": "sends", "outcome_without_consumer": "released"}`,
 		}},
 }
 
-// docs/clients.md has the table of what TestClients does.
+// The table in docs/clients.md matches the scenarios of TestClients.
 func TestClientsPage(t *testing.T) {
 	names := map[string]string{"proton-reactor": "Proton Python, `MessagingHandler`", "proton-blocking": "Proton Python, `BlockingConnection`"}
 	heads, rule := "| ", "| ---"
@@ -137,8 +136,8 @@ func TestClients(t *testing.T) {
 	r.CheckHealthy(t, before)
 }
 
-// Fifty clients at the same time, by four libraries: each sends to the next
-// of its program and receives from the one before.
+// Fifty clients of four libraries run at the same time. Those of each library form a ring: each sends to the next and receives from
+// the previous one.
 func TestFiftyConcurrentClients(t *testing.T) {
 	r := rig.Start(t, rig.Config{})
 	before := r.Counts(t)
@@ -156,7 +155,7 @@ func TestFiftyConcurrentClients(t *testing.T) {
 	r.CheckHealthy(t, before)
 }
 
-// checkReport compares a report with the JSON of the one wanted.
+// checkReport compares a report with the expected JSON.
 func checkReport(t *testing.T, got rig.Report, want string) {
 	t.Helper()
 	var w rig.Report
@@ -176,7 +175,7 @@ func checkReport(t *testing.T, got rig.Report, want string) {
 	}
 }
 
-// tally counts outcomes by name, from many goroutines.
+// tally counts outcomes by name. It is safe for concurrent use.
 type tally struct {
 	mu    sync.Mutex
 	count map[string]any

@@ -84,7 +84,7 @@ func newBenchCluster(b *testing.B, delay time.Duration) *benchCluster {
 		sections := strings.Replace(memberSections(b, members), "    members:", fmt.Sprintf("    member: %s\n    listen: %s\n    members:", id, address), 1)
 		c.routers[id] = rig.Start(b, rig.Config{Extra: sections + "queue {\n    name: q\n    maxSize: 1G\n}\n"})
 	}
-	c.leader = whole(b, c.routers["A"].Addr(b), 3)
+	c.leader = waitMembers(b, c.routers["A"].Addr(b), 3)
 	leader := c.routers[c.leader]
 	rig.Eventually(b, patience, func() bool { return len(leader.Query(b, "queue", "name")) > 0 }, func() string { return "the leader has no queue" })
 	conn, err := amqp.Dial(b.Context(), leader.URL(b), nil)

@@ -10,8 +10,9 @@ import (
 	"qdrouter/tests/internal/rig"
 )
 
-// A member has no queues before all are there, nor without a majority. It says why to qdstat, and the metrics tell.
-func TestAMemberSaysHowItsClusterIs(t *testing.T) {
+// A member serves no queues until all members have joined, or while it has no majority. qdstat shows the reason, and the metrics
+// show the state.
+func TestMemberReportsClusterStatus(t *testing.T) {
 	t.Parallel()
 	sections := clusterSections(t)
 	start := func(id string) *rig.Router {
@@ -33,7 +34,7 @@ func TestAMemberSaysHowItsClusterIs(t *testing.T) {
 			got = a.Qdstat(t, "--cluster") + string(metrics)
 			return len(want.FindAllString(got, -1)) == 3
 		}, func() string { return fmt.Sprintf("want each of %s in\n%s", want, got) })
-		until(t, "no queues without a majority", func() bool { return stalled == 0 || len(a.Query(t, "queue", "name")) == 0 })
+		waitUntil(t, "no queues without a majority", func() bool { return stalled == 0 || len(a.Query(t, "queue", "name")) == 0 })
 	}
 	says("STARTING .*2 of 3 members are there", 1, 0)
 	c := start("C")

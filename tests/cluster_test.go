@@ -15,7 +15,7 @@ import (
 	"qdrouter/tests/internal/rig"
 )
 
-// clusterMembers gives the members of a cluster their addresses.
+// clusterMembers allocates an address for each member of a cluster.
 func clusterMembers(t testing.TB, ids ...string) (members []string) {
 	for _, id := range ids {
 		members = append(members, fmt.Sprintf("%s=127.0.0.1:%d", id, freeport.Get(t)))
@@ -23,12 +23,12 @@ func clusterMembers(t testing.TB, ids ...string) (members []string) {
 	return members
 }
 
-// memberSections are those of a member of a cluster whose disk is empty.
+// memberSections returns the configuration of a cluster member with an empty data directory.
 func memberSections(t testing.TB, members []string) string {
 	return fmt.Sprintf("broker {\n    name: b1\n    dataDir: %s\n}\nbrokerCluster {\n    name: c1\n    members: %s\n}\n", t.TempDir(), strings.Join(members, ","))
 }
 
-// clusterSections are the sections of the members A, B and C of a cluster that has the queues q and once.
+// clusterSections returns the configuration of the members A, B and C of a cluster with the queues "q" and "once".
 func clusterSections(t testing.TB) map[string]string {
 	ids, sections := []string{"A", "B", "C"}, map[string]string{}
 	members := clusterMembers(t, ids...)
@@ -38,8 +38,8 @@ func clusterSections(t testing.TB) map[string]string {
 	return sections
 }
 
-// whole waits until the router at addr knows of so many members that lead or follow, and returns the one that leads.
-func whole(t testing.TB, addr string, members int) (leader string) {
+// waitMembers waits until the router at addr reports the given number of members as leader or follower, and returns the leader.
+func waitMembers(t testing.TB, addr string, members int) (leader string) {
 	t.Helper()
 	var rows []map[string]any
 	var err error
@@ -60,8 +60,8 @@ func whole(t testing.TB, addr string, members int) (leader string) {
 	return leader
 }
 
-// leads waits until a member leads and its queue has its autolinks, and returns which.
-func (n *network) leads(ids ...string) (leader string) {
+// waitLeader waits until a member is the leader and its queue's autolinks are attached, and returns that member.
+func (n *network) waitLeader(ids ...string) (leader string) {
 	n.t.Helper()
 	rig.Eventually(n.t, patience, func() bool {
 		for _, id := range ids {
@@ -80,27 +80,27 @@ func (n *network) leads(ids ...string) (leader string) {
 	return leader
 }
 
-// The members of a cluster are killed in turn, each while it has the queue. Clients at another router keep their connections
-// and links, and get all that was accepted, also when all are killed at once. What comes twice says so, or its sender was left in
-// doubt and has sent it again; with a duplicateWindow that is there once.
+// The leaders of a cluster are killed in turn. Clients at another router keep their connections and links, and receive every
+// accepted message, even after all members are killed at once. A duplicate is either marked as redelivered, or was resent by a
+// sender that was left in doubt; a duplicateWindow removes the second kind.
 func TestClusterSurvivesItsLeaders(t *testing.T) {
 	t.Parallel()
-	n := newNetwork(t, "X-A X-B X-C A-B A-C B-C", netOptions{processes: true, conf: "address {\n    prefix: q\n    waypoint: yes\n}\naddress {\n    prefix: once\n    waypoint: yes\n}\n", only: clusterSections(t)})
+	n := newNetwork(t, "X-A X-B X-C A-B A-C B-C", netOptions{processes: true, conf: "address {\n    prefix: q\n    waypoint: yes\n}\naddress {\n    prefix: once\n    waypoint: yes\n}\n", perRouter: clusterSections(t)})
 	members := []string{"A", "B", "C"}
-	n.leads(members...)
+	n.waitLeader(members...)
 	f := newFlow(n, "X", "X", "q")
-	f.receives(t)
-	stop := f.sends(t)
+	f.startReceiver(t)
+	stop := f.startSender(t)
 	once := newFlow(n, "X", "X", "once")
 	once.small = true
-	stopOnce := once.sends(t)
+	stopOnce := once.startSender(t)
 	var gaps []time.Duration
 	kills := 2
 	if os.Getenv("QDROUTER_SOAK") != "" {
 		kills = 50
 	}
 	for range kills {
-		leader := n.leads(members...)
+		leader := n.waitLeader(members...)
 		before := f.arrived()
 		rig.Eventually(t, patience, func() bool { return f.arrived() > before+100 }, func() string { return "nothing arrives" })
 		killed := time.Now()
@@ -110,7 +110,7 @@ func TestClusterSurvivesItsLeaders(t *testing.T) {
 			f.mu.Lock()
 			defer f.mu.Unlock()
 			for _, a := range f.arrivals {
-				if d := a.at.Sub(killed); d > 50*time.Millisecond { // what was under way does not count
+				if d := a.at.Sub(killed); d > 50*time.Millisecond { // ignore messages that were already in flight
 					again = d
 					return true
 				}
@@ -130,16 +130,16 @@ func TestClusterSurvivesItsLeaders(t *testing.T) {
 	}
 	stop()
 	stopOnce()
-	once.receives(t)
-	until(t, "the queues to be empty", func() bool {
-		rows := n.query(n.leads(members...), "queue", "msgDepth")
+	once.startReceiver(t)
+	waitUntil(t, "the queues to be empty", func() bool {
+		rows := n.query(n.waitLeader(members...), "queue", "msgDepth")
 		return len(rows) == 2 && rig.Number(rows[0]["msgDepth"])+rig.Number(rows[1]["msgDepth"]) == 0
 	})
-	twice := f.complete(t)
-	if ids := f.doubled(); len(ids) > 0 {
+	twice := f.waitComplete(t)
+	if ids := f.unexplainedDuplicates(); len(ids) > 0 {
 		t.Errorf("the messages %v came twice, though their sender was in no doubt; outcomes of the first: %v", ids, f.tries[ids[0]])
 	}
-	if twice := once.complete(t); twice > 0 {
+	if twice := once.waitComplete(t); twice > 0 {
 		t.Errorf("%d messages of %d were there twice in spite of a duplicateWindow; outcomes %v", twice, len(once.sent), once.total)
 	}
 	if len(f.errors)+len(once.errors) > 0 {
@@ -148,10 +148,10 @@ func TestClusterSurvivesItsLeaders(t *testing.T) {
 	t.Logf("%d messages, %d of them twice; outcomes %v", len(f.sent), twice, f.total)
 }
 
-// Each option of qdcluster does what it says, and prints what testdata/qdcluster.txt has.
+// Each option of qdcluster has its documented effect, and prints the output in testdata/qdcluster.txt.
 func TestQdcluster(t *testing.T) {
 	t.Parallel()
-	n := newNetwork(t, "A-B A-C B-C", netOptions{processes: true, only: clusterSections(t)})
+	n := newNetwork(t, "A-B A-C B-C", netOptions{processes: true, perRouter: clusterSections(t)})
 	at := func() string { return n.nodes["A"].addrOf("clients") }
 	run := func(input, args string) string {
 		cmd := exec.Command(rig.Program("qdcluster"), strings.Fields(args)...)
@@ -184,11 +184,11 @@ func TestQdcluster(t *testing.T) {
 			t.Fatal(differs())
 		}
 	}
-	shows := func(args string) { // members hear of each other once a second
+	shows := func(args string) { // members exchange their status once a second
 		t.Helper()
 		rig.Eventually(t, patience, func() bool { return next("", args) }, differs)
 	}
-	ledByA := func() { // on a busy machine another one may be elected at any time
+	ledByA := func() { // on a busy machine, another member may be elected at any time
 		t.Helper()
 		rig.Eventually(t, patience, func() bool { run("", "--transfer A"); return next("", "") }, differs)
 	}
@@ -201,18 +201,18 @@ func TestQdcluster(t *testing.T) {
 	dir := func(id string) string {
 		return regexp.MustCompile("dataDir: (.*)").FindStringSubmatch(n.nodes[id].conf)[1]
 	}
-	whole(t, at(), 3)
+	waitMembers(t, at(), 3)
 	ledByA()
 	if got := fmt.Sprint(n.query("A", "brokerCluster", "clusterName", "clusterSize", "memberID", "memberIDs")); got != "[map[clusterName:c1 clusterSize:3 memberID:A memberIDs:A;B;C]]" {
 		t.Errorf("the cluster is %s", got)
 	}
-	client := n.raw(t, n.url("B"))
+	client := n.rawPeer(t, n.url("B"))
 	shows("-C -n")
 	shows("-c B -n")
 	does("", "-c X")
 	does("", "-d "+client.Conn.LocalAddr().String())
 	client.ExpectEOF()
-	client = n.raw(t, n.url("B"))
+	client = n.rawPeer(t, n.url("B"))
 	shows("-c B")
 	does("", "-d "+strings.Replace(client.Conn.LocalAddr().String(), "127.0.0.1", "localhost", 1))
 	client.ExpectEOF()
@@ -225,21 +225,21 @@ func TestQdcluster(t *testing.T) {
 	ledByA()
 	shows("--add B -f")
 	does("y\n", "--add C")
-	whole(t, at(), 3)
+	waitMembers(t, at(), 3)
 	does("n\n", "-k")
-	does("", "-s B -f") // which does not keep the others from stopping
+	does("", "-s B -f") // this must not keep the other members from stopping
 	ledByA()
 	tells(`FAIL +Member B of the cluster c1 is STOPPED`, "--doctor")
 	does("", "-k -f")
 	shows("")
-	for _, id := range n.ids { // nothing is to be done before the next start
+	for _, id := range n.ids { // the next start needs no manual step
 		n.stop(id)
 		does("", "store --check "+dir(id))
 		n.start(id)
 	}
-	whole(t, at(), 3)
+	waitMembers(t, at(), 3)
 
-	n.stop("B") // a majority is gone for good
+	n.stop("B") // the majority is now permanently lost
 	n.stop("C")
 	shows("")
 	tells(`^q: No member of the cluster c1 has the queue; that of router A is STALLED: no majority.*\nNext: qdstat .*--cluster`, "--why", "q")
@@ -252,17 +252,17 @@ func TestQdcluster(t *testing.T) {
 	does("", "store --check "+dir("B"))
 	does("", "--recover -f")
 	shows("")
-	n.leads("A")
+	n.waitLeader("A")
 	if left != "" {
 		t.Errorf("not seen:\n%s", left)
 	}
 }
 
-// The example of a cluster does what its README says.
+// The cluster example works as its README says.
 func TestClusterExample(t *testing.T) {
 	t.Parallel()
-	out := demo(t, "cluster")
-	passed(t, out, 2)
+	out := runDemo(t, "cluster")
+	checkTenMessages(t, out, 2)
 	const shown = `(?m)^  Cluster Name: c1\nCluster Status: ACTIVE\n  Cluster Size: 3\n       Members: ID=Router\.A URL=amqp:tcp:127\.0\.0\.1:\d+ STATUS=(ACTIVE|SILENT|READY)`
 	if n := len(regexp.MustCompile(shown).FindAllString(out, -1)); n != 3 {
 		t.Errorf("the cluster is shown %d times, want 3\n%s", n, out)

@@ -20,14 +20,14 @@ import (
 	"qdrouter/tests/internal/rig"
 )
 
-// The page of a network of 200 routers and 1,000 addresses does not stutter while all of it changes every second. That depends on
-// the machine: QDROUTER_FULL=1.
+// The page stays responsive for a network of 200 routers and 1,000 addresses that all change every second. The result depends on
+// the machine, so the test needs QDROUTER_FULL=1.
 func TestPageOfALargeNetwork(t *testing.T) {
 	if os.Getenv("QDROUTER_FULL") != "1" {
 		t.Skip("it needs a machine that is idle otherwise: QDROUTER_FULL=1")
 	}
 	c := browse(t, largeNetwork(t)+"/console/")
-	c.see("all routers", `document.querySelectorAll("[data-router]").length == 200`)
+	c.waitFor("all routers", `document.querySelectorAll("[data-router]").length == 200`)
 	for _, page := range []string{"network", "addresses", "network?router=R003"} {
 		c.open(page)
 		time.Sleep(3 * time.Second)
@@ -57,7 +57,7 @@ func TestPageOfALargeNetwork(t *testing.T) {
 	}
 }
 
-// largeNetwork serves the page with what a router would say of a large network.
+// largeNetwork serves the page with simulated data of a large network.
 func largeNetwork(t *testing.T) (url string) {
 	type row = map[string]any
 	look := 0
@@ -102,8 +102,8 @@ func largeNetwork(t *testing.T) (url string) {
 	return s.URL
 }
 
-// 200 routers that start together find each other. With 1,000 addresses and ten who look on, the console costs each of them under 1 %
-// of a core, that which serves it too. It takes minutes, and a machine that is idle otherwise: QDROUTER_FULL=1.
+// 200 routers that start together discover each other. With 1,000 addresses and ten viewers, the console costs each router,
+// including the serving one, less than 1% of a core. The test takes minutes and needs an idle machine, so it needs QDROUTER_FULL=1.
 func TestConsoleOfALargeNetwork(t *testing.T) {
 	if os.Getenv("QDROUTER_FULL") != "1" {
 		t.Skip("it takes minutes: QDROUTER_FULL=1")
@@ -118,7 +118,7 @@ func TestConsoleOfALargeNetwork(t *testing.T) {
 		}
 	}
 	began := time.Now()
-	n := newNetwork(t, strings.Join(ways, " "), netOptions{alone: "H0", routerA: "    helloMaxAgeSeconds: 30", only: map[string]string{"H0": consoleListener}})
+	n := newNetwork(t, strings.Join(ways, " "), netOptions{alone: "H0", routerAttrs: "    helloMaxAgeSeconds: 30", perRouter: map[string]string{"H0": consoleListener}})
 	t.Logf("%d routers know each other after %v, and %v of the processors", len(n.ids), time.Since(began), ownCPU(t))
 	for i := range addresses / 10 { // ten addresses for each of a hundred clients, of which one is busy
 		id := n.ids[2*i%len(n.ids)]
@@ -133,20 +133,20 @@ func TestConsoleOfALargeNetwork(t *testing.T) {
 		go sendSteadily(t, n.sender(id, fmt.Sprint("shop-", i), fmt.Sprintf("shop/%03d/0", i)), 1)
 	}
 	console := n.nodes["H0"].proc
-	share := func() (serving, others float64) { // of a core, in per cent
+	share := func() (serving, others float64) { // in percent of a core
 		spent := func() (a, b time.Duration) { return console.CPU(t), ownCPU(t) }
 		a0, b0 := spent()
 		time.Sleep(watched)
 		a1, b1 := spent()
 		return 100 * (a1 - a0).Seconds() / watched.Seconds(), 100 * (b1 - b0).Seconds() / watched.Seconds() / float64(len(n.ids)-1)
 	}
-	time.Sleep(20 * time.Second) // the addresses go round, and advertisements become rare
+	time.Sleep(20 * time.Second) // the addresses propagate, and advertisements become infrequent
 	servingBefore, othersBefore := share()
 	var complete atomic.Int32
 	first := console.CPU(t)
 	for range viewers {
 		sawAll := sync.OnceFunc(func() { complete.Add(1) })
-		go lookOn(t, fmt.Sprintf("http://127.0.0.1:%d/console/api/", console.Port(t, "web")), func(r, a int) {
+		go pollNetwork(t, fmt.Sprintf("http://127.0.0.1:%d/console/api/", console.Port(t, "web")), func(r, a int) {
 			if r == len(n.ids) && a == addresses {
 				sawAll()
 			}
@@ -161,8 +161,8 @@ func TestConsoleOfALargeNetwork(t *testing.T) {
 	}
 }
 
-// lookOn asks for the network as the page does, until the test ends.
-func lookOn(t *testing.T, api string, saw func(routers, addresses int)) {
+// pollNetwork requests the network's state as the page does, until the test ends.
+func pollNetwork(t *testing.T, api string, saw func(routers, addresses int)) {
 	jar, _ := cookiejar.New(nil)
 	c := http.Client{Jar: jar}
 	var view struct {
@@ -182,7 +182,7 @@ func lookOn(t *testing.T, api string, saw func(routers, addresses int)) {
 	}
 }
 
-// ownCPU is the time that this process has had of the processors.
+// ownCPU returns the CPU time that this process has used.
 func ownCPU(t *testing.T) time.Duration {
 	t.Helper()
 	var used syscall.Rusage

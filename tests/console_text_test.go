@@ -28,10 +28,10 @@ func TestConsoleShowsClientTextSafely(t *testing.T) {
 	}
 	for _, page := range []string{"clients", "addresses", "links"} {
 		c.open(page)
-		c.see("the page "+page, fmt.Sprintf(`document.querySelector("[aria-current=page]")?.hash == "#%s"`, page))
-		c.row(`abc\u202edef`)
-		c.row(long)
-		c.see("no direction override in "+page, `!document.body.innerText.includes("\u202e")`)
-		c.see("all columns of "+page, `[...document.querySelectorAll("th")].every(e => e.getBoundingClientRect().right <= 1280)`)
+		c.waitFor("the page "+page, fmt.Sprintf(`document.querySelector("[aria-current=page]")?.hash == "#%s"`, page))
+		c.waitRow(`abc\u202edef`)
+		c.waitRow(long)
+		c.waitFor("no direction override in "+page, `!document.body.innerText.includes("\u202e")`)
+		c.waitFor("all columns of "+page, `[...document.querySelectorAll("th")].every(e => e.getBoundingClientRect().right <= 1280)`)
 	}
 }

@@ -21,30 +21,29 @@ import (
 	"qdrouter/tests/internal/rig"
 )
 
-// Routers are killed and stopped in turn, and clients do all that clients should
-// not, while others work as they should. Those lose nothing and wait no longer
-// than a fault explains. When all have left, a router holds what it held before.
+// Routers are killed and paused in turn while some clients misbehave and others work correctly. The correct clients lose no
+// message, and wait no longer than the faults explain. After all clients have left, each router's resource use returns to its
+// baseline.
 //
-// Before means at rest after a little of the same work: a router that has never
-// had a load lacks the threads, the buffers' records and the tables of the heap
-// that Go keeps from then on.
+// The baseline is measured at rest after a short warm-up, because a router that has never had load lacks the threads, buffer
+// records and heap tables that Go keeps afterwards.
 func TestCrowdSoak(t *testing.T) {
 	length := soakTime(t)
-	memory := length > 0 && !rig.Raced() // it is given back within half a minute, which is too long for every day
+	memory := length > 0 && !rig.Raced() // returning memory takes up to half a minute, too long for "make test"
 	s := &soak{t: t, edges: strings.Fields("A-B B-C C-A D-A D-B D-C")}
 	s.n = newNetwork(t, strings.Join(s.edges, " "), netOptions{processes: true})
 	flows := []string{"A>B", "B>C", "C>D", "D>A"}
 	spell := func(length, hold, stopped time.Duration) {
-		// D lives through it all, and is stopped for longer than an idle time-out.
+		// D is never killed, but is paused for longer than an idle timeout.
 		faults := []fault{{router: "D", stopped: 4 * stopped}}
 		for _, id := range []string{"A", "B", "C"} {
 			faults = append(faults, fault{router: id}, fault{router: id, stopped: stopped})
 		}
 		s.crowd = newCrowd(t, s.n, hold)
-		s.begin(flows...)
-		leave := s.crowd.stay()
+		s.startFlows(flows...)
+		leave := s.crowd.runContinuously()
 		defer leave()
-		s.faultsFor(length, faults)
+		s.injectFaults(length, faults)
 		leave()
 		s.end()
 	}
@@ -52,10 +51,10 @@ func TestCrowdSoak(t *testing.T) {
 	if memory {
 		spell(length/10, time.Second, time.Second)
 	}
-	s.begin(flows...)
-	newCrowd(t, s.n, 300*time.Millisecond).visit() // at those, too, that were killed last
+	s.startFlows(flows...)
+	newCrowd(t, s.n, 300*time.Millisecond).runOnce() // also warms up the routers that were killed last
 	s.end()
-	before := s.settled(memory)
+	before := s.waitStableUsage(memory)
 	if length > 0 {
 		s.calm = 10 * time.Second
 		spell(length, 5*time.Second, 5*time.Second)
@@ -64,7 +63,7 @@ func TestCrowdSoak(t *testing.T) {
 	}
 	s.crowd.report()
 
-	after := s.settled(memory)
+	after := s.waitStableUsage(memory)
 	var memoryBefore, memoryAfter int64
 	for _, id := range s.n.ids {
 		was, now := before[id], after[id]
@@ -73,34 +72,34 @@ func TestCrowdSoak(t *testing.T) {
 			t.Errorf("router %s holds more than a tenth more than before", id)
 		}
 		memoryBefore += was.memory
-		memoryAfter += was.memory + now.own - was.own // pages of its file come and go by megabytes, as the system sees fit
+		memoryAfter += was.memory + now.own - was.own // file-backed pages vary by megabytes, so count only the others
 	}
-	// Go leaves up to 2 MB of free pages resident in one process or another, at either look.
+	// In either measurement, Go may leave up to 2 MB of free pages resident in any process.
 	if 10*memoryAfter > 11*memoryBefore {
 		t.Errorf("the routers take %d octets together, and took %d before", memoryAfter, memoryBefore)
 	}
 }
 
-// atRest is how long a router is left alone before its memory is looked at: it has given back by then what it can (FC U30).
-// Questions are work, too.
+// atRest is how long a router stays idle before its memory is measured, so that it has returned all it can (FC U30). Management
+// queries count as activity.
 const atRest = 35 * time.Second
 
-// settled waits until the routers hold no less than a while ago, and returns what
-// each holds. What it asks them with may still be there at one look or the other.
-func (s *soak) settled(memory bool) map[string]held {
+// waitStableUsage waits until the routers' resource use has not fallen for a second, and returns each router's minimum. It takes
+// the minimum because the querying connection may still be counted in any one sample.
+func (s *soak) waitStableUsage(memory bool) map[string]resourceUsage {
 	s.t.Helper()
-	least := map[string]held{}
+	least := map[string]resourceUsage{}
 	for _, id := range s.n.ids {
-		least[id] = s.n.held(id)
+		least[id] = s.n.usage(id)
 	}
 	last := time.Now()
 	rig.Eventually(s.t, 4*patience, func() bool {
 		for _, id := range s.n.ids {
-			now, was := s.n.held(id), least[id]
+			now, was := s.n.usage(id), least[id]
 			if now.links < was.links || now.files < was.files || now.goroutines < was.goroutines {
 				last = time.Now()
 			}
-			least[id] = held{links: min(now.links, was.links), files: min(now.files, was.files), goroutines: min(now.goroutines, was.goroutines)}
+			least[id] = resourceUsage{links: min(now.links, was.links), files: min(now.files, was.files), goroutines: min(now.goroutines, was.goroutines)}
 		}
 		return time.Since(last) > time.Second
 	}, func() string { return fmt.Sprintf("the routers hold less and less: %+v", least) })
@@ -115,51 +114,49 @@ func (s *soak) settled(memory bool) map[string]held {
 	return least
 }
 
-// A habit is how a pair of clients, one that sends and one that receives, makes
-// trouble for the routers between them.
-type habit struct {
+// A misbehaviour describes how a pair of clients, a sender and a receiver, stresses the routers between them.
+type misbehaviour struct {
 	name     string
-	links    int  // of the one session of each; the frames of their messages are mixed
-	messages int  // on each link, as far as there is credit
-	octets   int  // of a message's body
-	still    bool // the receiver does not read its socket for a while
-	late     bool // it settles after a while, in any order
-	leaves   bool // it goes away then, instead
-	halfway  bool // the sender goes away within its last messages
+	links    int  // links in each client's session; their frames are interleaved
+	messages int  // messages per link, as credit allows
+	bodySize int  // bytes in a message's body
+	still    bool // the receiver stops reading its socket for a while
+	late     bool // the receiver settles late, in random order
+	leaves   bool // the receiver disconnects instead of settling
+	halfway  bool // the sender disconnects in the middle of its last messages
 }
 
-var habits = []habit{
-	{name: "stands still", links: 1, messages: 200, octets: 50_000, still: true},
-	{name: "stands still and leaves", links: 1, messages: 200, octets: 50_000, still: true, leaves: true},
-	{name: "leaves with what it got", links: 20, messages: 10, octets: 100, late: true, leaves: true},
-	{name: "leaves within messages", links: 5, messages: 2, octets: 200_000, halfway: true},
-	{name: "settles late", links: 2, messages: 200, octets: 100, late: true},
-	{name: "settles large ones late", links: 1, messages: 5, octets: 300_000, late: true},
-	{name: "mixes frames", links: 4, messages: 50, octets: 40_000},
-	{name: "sends 20 MB", links: 1, messages: 1, octets: 20_000_000},
+var habits = []misbehaviour{
+	{name: "stands still", links: 1, messages: 200, bodySize: 50_000, still: true},
+	{name: "stands still and leaves", links: 1, messages: 200, bodySize: 50_000, still: true, leaves: true},
+	{name: "leaves with what it got", links: 20, messages: 10, bodySize: 100, late: true, leaves: true},
+	{name: "leaves within messages", links: 5, messages: 2, bodySize: 200_000, halfway: true},
+	{name: "settles late", links: 2, messages: 200, bodySize: 100, late: true},
+	{name: "settles large ones late", links: 1, messages: 5, bodySize: 300_000, late: true},
+	{name: "mixes frames", links: 4, messages: 50, bodySize: 40_000},
+	{name: "sends 20 MB", links: 1, messages: 1, bodySize: 20_000_000},
 }
 
-// A crowd is clients with every habit, all at once. Their connections may end
-// with a router. As long as they do not, each message has an outcome in the
-// end, and what arrives is whole.
+// A crowd runs clients with every misbehaviour at once. A router's death may end their connections. Otherwise every message must
+// get an outcome, and every message that arrives must be intact.
 type crowd struct {
 	t      *testing.T
 	n      *network
-	hold   time.Duration // how long they stand still at most
-	serial atomic.Int64  // for addresses of their own
-	faults atomic.Int64  // odd while there is one, and until the network is whole again
-	deaths atomic.Int64  // the same, for those in which a router dies
+	hold   time.Duration // the longest time that clients stall
+	serial atomic.Int64  // makes each round's addresses unique
+	faults atomic.Int64  // odd from the start of a fault until the network has recovered
+	deaths atomic.Int64  // like faults, but only for faults that kill a router
 
 	mu     sync.Mutex
-	rounds map[string]int // by habit and how it went
+	rounds map[string]int // number of rounds by misbehaviour and result
 }
 
 func newCrowd(t *testing.T, n *network, hold time.Duration) *crowd {
 	return &crowd{t: t, n: n, hold: hold, rounds: map[string]int{}}
 }
 
-// visit has each habit once from each router to the next.
-func (c *crowd) visit() {
+// runOnce runs each misbehaviour once from each router to the next.
+func (c *crowd) runOnce() {
 	var all sync.WaitGroup
 	for _, h := range habits {
 		all.Go(func() {
@@ -171,8 +168,8 @@ func (c *crowd) visit() {
 	all.Wait()
 }
 
-// stay has all habits, between any two routers, until leave is called.
-func (c *crowd) stay() (leave func()) {
+// runContinuously runs all misbehaviours between any two routers until leave is called.
+func (c *crowd) runContinuously() (leave func()) {
 	ctx, cancel := context.WithCancel(c.t.Context())
 	var all sync.WaitGroup
 	for _, h := range habits {
@@ -185,8 +182,8 @@ func (c *crowd) stay() (leave func()) {
 	return func() { cancel(); all.Wait() }
 }
 
-// trouble tells the crowd of a fault. Its end is when the network is whole again.
-func (c *crowd) trouble(f fault) (over func()) {
+// beginFault tells the crowd that a fault starts. The caller calls over when the network has recovered.
+func (c *crowd) beginFault(f fault) (over func()) {
 	change := func() {
 		c.faults.Add(1)
 		if f.kills() {
@@ -197,8 +194,7 @@ func (c *crowd) trouble(f fault) (over func()) {
 	return change
 }
 
-// report tells how the rounds went, and fails if a habit had none that ended
-// well.
+// report logs the results of the rounds, and fails the test if a misbehaviour had no successful round.
 func (c *crowd) report() {
 	for _, name := range slices.Sorted(maps.Keys(c.rounds)) {
 		c.t.Logf("%4d rounds: %s", c.rounds[name], name)
@@ -210,27 +206,26 @@ func (c *crowd) report() {
 	}
 }
 
-// A guest is the testing.TB of two clients in one round. What is fatal for a
-// test ends their round only.
-type guest struct {
+// A roundTB is the testing.TB of the two clients of one round. A fatal error ends only the round.
+type roundTB struct {
 	testing.TB
 	crowd *crowd
-	left  []func() // to be called at the end
+	left  []func() // cleanup functions
 
 	mu    sync.Mutex
-	end   string // why the round ended, if not by itself
-	over  bool   // what ends now was meant to
+	end   string // why the round was aborted, if it was
+	over  bool   // the round is finished, so later errors are expected
 	conns []net.Conn
 }
 
-// Fatalf is testing.TB's.
-func (g *guest) Fatalf(format string, args ...any) {
+// Fatalf implements testing.TB.
+func (g *roundTB) Fatalf(format string, args ...any) {
 	g.stop(fmt.Sprintf(format, args...))
 	runtime.Goexit()
 }
 
 // stop closes the connections of the round, unless it has ended.
-func (g *guest) stop(why string) {
+func (g *roundTB) stop(why string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.end != "" || g.over {
@@ -238,22 +233,22 @@ func (g *guest) stop(why string) {
 	}
 	g.end = why
 	for _, nc := range g.conns {
-		nc.Close() // the other one would wait for ever
+		nc.Close() // otherwise the other client would wait forever
 	}
 }
 
-// Cleanup is testing.TB's, for the end of the round.
-func (g *guest) Cleanup(f func()) { g.left = append(g.left, f) }
+// Cleanup implements testing.TB. f runs at the end of the round.
+func (g *roundTB) Cleanup(f func()) { g.left = append(g.left, f) }
 
-// round lets two new clients have their habit once, and judges how it went.
-func (c *crowd) round(ctx context.Context, h habit, from, to string) {
-	g := &guest{TB: c.t, crowd: c}
+// round runs one misbehaviour with two new clients, and checks the result.
+func (c *crowd) round(ctx context.Context, h misbehaviour, from, to string) {
+	g := &roundTB{TB: c.t, crowd: c}
 	faults, deaths := c.faults.Load(), c.deaths.Load()
 	start := time.Now()
 	var outcomes map[string]int
 	var wrong string
 	var playing sync.WaitGroup
-	playing.Go(func() { outcomes, wrong = g.play(ctx, h, from, to) }) // Fatalf ends the goroutine
+	playing.Go(func() { outcomes, wrong = g.run(ctx, h, from, to) }) // Fatalf ends the goroutine
 	playing.Wait()
 	for _, f := range slices.Backward(g.left) {
 		f()
@@ -269,7 +264,7 @@ func (c *crowd) round(ctx context.Context, h habit, from, to string) {
 	switch {
 	case wrong != "":
 		bad("%s", wrong)
-	case strings.Contains(g.end, os.ErrDeadlineExceeded.Error()): // whatever happens, an answer comes
+	case strings.Contains(g.end, os.ErrDeadlineExceeded.Error()): // a router must always reply
 		bad("%.400s", g.end)
 	case g.end != "" && alive && ctx.Err() == nil:
 		bad("while no router died: %.400s", g.end)
@@ -292,7 +287,7 @@ func sum(counts map[string]int) (n int) {
 }
 
 // dial connects to a router and begins a session. The connection is never idle.
-func (g *guest) dial(id string) *rawpeer.Peer {
+func (g *roundTB) dial(id string) *rawpeer.Peer {
 	nc, err := net.Dial("tcp", strings.TrimPrefix(g.crowd.n.url(id), "amqp://"))
 	if err != nil {
 		g.Fatalf("%v", err)
@@ -319,9 +314,8 @@ func (g *guest) dial(id string) *rawpeer.Peer {
 	return p
 }
 
-// play is one round. It returns the outcomes that the sender was told, and what
-// is wrong with what the receiver got.
-func (g *guest) play(ctx context.Context, h habit, from, to string) (outcomes map[string]int, wrong string) {
+// run performs one round. It returns the outcomes that the sender got, and a description of any fault in the received messages.
+func (g *roundTB) run(ctx context.Context, h misbehaviour, from, to string) (outcomes map[string]int, wrong string) {
 	c, p := g.dial(to), g.dial(from)
 	in, out := make([]*rawpeer.Link, h.links), make([]*rawpeer.Link, h.links)
 	for i := range in {
@@ -371,10 +365,10 @@ func (g *guest) play(ctx context.Context, h habit, from, to string) (outcomes ma
 	}
 	var ids []uint32
 	for k := range room {
-		// The first frames come in the order of their numbers, the others in any.
+		// First frames are sent in the order of their delivery ids, and the remaining frames in random order.
 		rest := make([][][]byte, h.links)
 		for i, l := range out {
-			body := bytes.Repeat([]byte{byte(i + 1)}, h.octets)
+			body := bytes.Repeat([]byte{byte(i + 1)}, h.bodySize)
 			frames, id := l.EncodeParts(rawpeer.Split((&amqp.Message{Body: body, BodyKind: amqp.BodyData}).Append(nil), 16_000), nil)
 			ids = append(ids, id)
 			pour(frames[0])
@@ -400,18 +394,17 @@ func (g *guest) play(ctx context.Context, h habit, from, to string) (outcomes ma
 	return outcomes, ""
 }
 
-// receive is the receiver's part. It ends with the connection, and returns what
-// was wrong with a message.
-func (g *guest) receive(h habit, p *rawpeer.Peer, in []*rawpeer.Link, begun <-chan struct{}) error {
+// receive runs the receiver until its connection ends, and returns an error for a damaged message.
+func (g *roundTB) receive(h misbehaviour, p *rawpeer.Peer, in []*rawpeer.Link, begun <-chan struct{}) error {
 	links := map[uint32]int{}
 	for i, l := range in {
 		links[l.Attach.Handle] = i
 	}
 	var (
-		bodies = make([][]byte, len(in)) // of what is under way
+		bodies = make([][]byte, len(in)) // the incomplete message of each link
 		ids    = make([]uint32, len(in))
-		kept   []uint32  // to be settled
-		until  time.Time // for what comes late; zero before the sender begins
+		kept   []uint32  // deliveries still to be settled
+		until  time.Time // when the late actions are due; zero until the sender starts
 	)
 	for {
 		deadline := time.Now().Add(20 * time.Millisecond)
@@ -474,8 +467,8 @@ func (g *guest) receive(h habit, p *rawpeer.Peer, in []*rawpeer.Link, begun <-ch
 				return fmt.Errorf("%d octets are no message: %w", len(bodies[i]), err)
 			}
 			bodies[i] = nil
-			if body, _ := m.Body.([]byte); len(body) != h.octets || bytes.Count(body, []byte{byte(i + 1)}) != len(body) {
-				return fmt.Errorf("a message came with %d octets, want %d, all %d", len(body), h.octets, i+1)
+			if body, _ := m.Body.([]byte); len(body) != h.bodySize || bytes.Count(body, []byte{byte(i + 1)}) != len(body) {
+				return fmt.Errorf("a message came with %d octets, want %d, all %d", len(body), h.bodySize, i+1)
 			}
 			if h.late {
 				kept = append(kept, ids[i])

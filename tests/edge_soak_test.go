@@ -9,9 +9,8 @@ import (
 	"qdrouter/tests/internal/rig"
 )
 
-// TestEdgeSoak has 500 edge routers, each with ten consumers, before one of two interior routers. When that is killed and
-// comes back, all are there again within ten seconds; it needs less than 100 KiB for each, and no more time at rest than
-// before.
+// 500 edge routers with ten consumers each connect to one of two interior routers. After that router is killed and restarted, all
+// reconnect within ten seconds. It needs less than 100 KiB for each, and no more idle CPU time than before.
 func TestEdgeSoak(t *testing.T) {
 	if soakTime(t) == 0 {
 		t.Skip("500 edge routers: make soak")
@@ -24,7 +23,7 @@ func TestEdgeSoak(t *testing.T) {
 	n := newNetwork(t, strings.Join(topology, " "), netOptions{processes: true, edgesHere: true})
 	idle := rig.StartText(t, n.nodes["B"].conf)
 	for _, id := range n.edges {
-		g := n.gopher(t, id)
+		g := n.goClient(t, id)
 		session := g.session()
 		for i := range addresses {
 			r := g.receiver(session, fmt.Sprint(id, "/", i), nil)
@@ -65,7 +64,7 @@ func TestEdgeSoak(t *testing.T) {
 	before := atRest("at the start")
 
 	n.stop("A")
-	time.Sleep(20 * time.Second) // by now each waits as long as it ever does between two attempts
+	time.Sleep(20 * time.Second) // by now every edge router has reached its longest reconnect delay
 	n.start("A")
 	back := time.Now()
 	all()
@@ -74,10 +73,10 @@ func TestEdgeSoak(t *testing.T) {
 	if took > 10*time.Second {
 		t.Error("that is too late")
 	}
-	g := n.gopher(t, "B")
+	g := n.goClient(t, "B")
 	session := g.session()
 	for _, id := range n.edges {
-		g.must(g.sender(session, id+"/0").Send(g.ctx, text("from B"), nil))
+		g.must(g.sender(session, id+"/0").Send(g.ctx, textMessage("from B"), nil))
 	}
 	if after := atRest("after the return"); after > 2*before+1 {
 		t.Errorf("A takes %.1f %% of a processor, and took %.1f %%", after, before)

@@ -12,13 +12,13 @@ import (
 	"qdrouter/tests/internal/rig"
 )
 
-// EDGE 1.2, 4.1, 4.3, RT L20 to L22: links are routed to a broker at an edge router from the network, and from an
-// edge router to a broker in the network. When the edge router loses its interior router, clients hear of it, and
-// all goes by way of the other.
+// EDGE 1.2, 4.1, 4.3, RT L20 to L22: links are routed from the network to a broker at an edge router, and from an edge router to a
+// broker in the network. When the edge router loses its interior router, the clients are notified and it fails over to the other
+// one.
 func TestLinkRoutesAcrossUplinks(t *testing.T) {
 	atE, confE := brokerWithRoutes(t, "site", "site in broker", "site out broker")
 	atA, confA := brokerWithRoutes(t, "core", "core in broker", "core out broker")
-	n := newNetwork(t, "A-B E>A E>B F>B", netOptions{only: map[string]string{"E": confE, "A": confA}})
+	n := newNetwork(t, "A-B E>A E>B F>B", netOptions{perRouter: map[string]string{"E": confE, "A": confA}})
 	n.checkTools(t)
 	sent := 0
 	for range 2 {
@@ -26,9 +26,9 @@ func TestLinkRoutesAcrossUplinks(t *testing.T) {
 		for _, id := range n.ids {
 			n.waitRoute(id, "Csite", "Dsite", "Ccore", "Dcore")
 		}
-		var across []*rawpeer.Link // by way of E's connection
+		var across []*rawpeer.Link // links routed over E's uplink
 		for _, client := range []string{"A", "B", "E", "F"} {
-			p := n.raw(t, n.url(client))
+			p := n.rawPeer(t, n.url(client))
 			for _, address := range []string{"site.q", "core.q"} {
 				l := p.Sender(address)
 				l.AwaitCredit(100)
@@ -39,20 +39,20 @@ func TestLinkRoutesAcrossUplinks(t *testing.T) {
 			}
 		}
 		sent += 4
-		until(t, "all is at the brokers", func() bool { return atE.depth("site.q") == sent && atA.depth("core.q") == sent })
-		until(t, "there is another connection to take over", func() bool { return n.uplinks("E") == 2 })
+		waitUntil(t, "all is at the brokers", func() bool { return atE.depth("site.q") == sent && atA.depth("core.q") == sent })
+		waitUntil(t, "there is another connection to take over", func() bool { return n.uplinks("E") == 2 })
 		n.relays["E>"+interior].cut()
 		for _, l := range across {
 			if d := l.TakeDetach(); d.Error == nil || d.Error.Condition != "qd:routed-link-lost" {
 				t.Errorf("detached with %+v", d)
 			}
 		}
-		until(t, "the other connection is in use", func() bool { return n.waitUplink("E") != interior })
+		waitUntil(t, "the other connection is in use", func() bool { return n.waitUplink("E") != interior })
 	}
 }
 
-// checkTools asks and changes each router by way of each other one, as qdstat and qdmanage do: edge routers by -d,
-// interior ones by -r (EDGE 1.5).
+// checkTools queries and changes each router through every other one, as qdstat and qdmanage do: edge routers with -d, interior
+// routers with -r (EDGE 1.5).
 func (n *network) checkTools(t *testing.T) {
 	tool := func(from, name string, args ...string) string {
 		t.Helper()
@@ -62,8 +62,8 @@ func (n *network) checkTools(t *testing.T) {
 		}
 		return string(out)
 	}
-	for _, id := range n.ids { // an answer to who asks at an edge router is lost where that is not known yet
-		until(t, "every edge router is known at "+id, func() bool {
+	for _, id := range n.ids { // a reply to an edge router's client is lost until the interior routers know that edge router
+		waitUntil(t, "every edge router is known at "+id, func() bool {
 			known := map[string]bool{}
 			for _, a := range n.query(id, "router.address", "key", "remoteCount", "subscriberCount") {
 				known[fmt.Sprint(a["key"])] = rig.Number(a["remoteCount"])+rig.Number(a["subscriberCount"]) > 0
@@ -90,20 +90,19 @@ func (n *network) checkTools(t *testing.T) {
 	}
 }
 
-// EDGE 1.2, RT F50, F58: while interior routers are killed one after the other, what edge routers send each other goes
-// on, and nothing that was accepted is lost. No consumer has a multicast message twice, and all have each that was sent
-// while the uplinks were there.
+// EDGE 1.2, RT F50, F58: traffic between edge routers continues while the interior routers are killed in turn, and no accepted
+// message is lost. No consumer receives a multicast twice, and all receive those sent while the uplinks were up.
 func TestEdgesSurviveInteriorRouters(t *testing.T) {
 	t.Parallel()
 	const address = "multicast/edges"
 	n := newNetwork(t, "A-B E>A E>B F>B F>A", netOptions{processes: true, conf: distributions})
 	s := &soak{t: t, n: n}
-	s.begin("E>F", "F>E")
-	listeners := []*listener{n.listen(t, "E", address), n.listen(t, "F", address), n.listen(t, "F", address)}
+	s.startFlows("E>F", "F>E")
+	listeners := []*countingConsumer{n.listen(t, "E", address), n.listen(t, "F", address), n.listen(t, "F", address)}
 	m := n.multicast(t, "E", address)
 	whole := func(when string) {
 		t.Helper()
-		for _, id := range n.edges { // a consumer beyond is the uplink, bound once somebody is there
+		for _, id := range n.edges { // the uplink stands for remote consumers, and is bound once one exists
 			rig.Eventually(t, patience, func() bool {
 				for _, a := range n.query(id, "router.address", "name", "subscriberCount") {
 					if a["name"] == "M0"+address {
@@ -113,31 +112,31 @@ func TestEdgesSurviveInteriorRouters(t *testing.T) {
 				return false
 			}, func() string { return id + " does not know all consumers" })
 		}
-		from, to := m.flow(100)
-		m.exactly(when, from, to, listeners)
+		from, to := m.waitSent(100)
+		m.checkExactlyOnce(when, from, to, listeners)
 	}
 	whole("at the start")
 	for range 2 {
 		id := n.waitUplink("E")
 		killed := time.Now()
 		n.stop(id)
-		s.flowing(id+" is gone", s.flows, killed, patience)
+		s.waitFlowing(id+" is gone", s.flows, killed, patience)
 		whole("while " + id + " is gone")
 		n.start(id)
 		n.waitRoutes(n.ids...)
-		until(t, "both connections are there", func() bool { return n.uplinks("E") == 2 && n.uplinks("F") == 2 })
+		waitUntil(t, "both connections are there", func() bool { return n.uplinks("E") == 2 && n.uplinks("F") == 2 })
 	}
 	s.end()
-	if outcomes := m.end(); outcomes["accepted"] != m.count() { // the consumer at E has had each
+	if outcomes := m.end(); outcomes["accepted"] != m.count() { // the consumer at E received every message
 		t.Errorf("outcomes %v of %d messages, want all accepted", outcomes, m.count())
 	}
-	if k := listeners[0].missing(0, m.count()); k > 0 {
+	if k := listeners[0].countMissing(0, m.count()); k > 0 {
 		t.Errorf("the consumer beside the sender missed %d messages", k)
 	}
-	noneTwice(t, listeners)
+	checkNoDuplicates(t, listeners)
 }
 
-// uplinks returns how many connections to interior routers an edge router has.
+// uplinks returns the number of an edge router's connections to interior routers.
 func (n *network) uplinks(id string) (k int) {
 	for _, c := range n.query(id, "connection", "role") {
 		if c["role"] == "edge" {

@@ -10,12 +10,10 @@ import (
 	"qdrouter/tests/internal/rig"
 )
 
-// The field cases of this file are played by tests/clients/python/field.py,
-// which says what it does. Their counts are cut so that the suite stays quick;
-// QDROUTER_FULL=1 runs the full ones.
+// tests/clients/python/field.py runs and describes the field cases of this file. Their counts are reduced to keep the suite fast;
+// QDROUTER_FULL=1 restores them.
 
-// distributions has an address entry for each distribution that can be
-// configured and that takes messages.
+// distributions configures an address prefix for each distribution that delivers messages.
 const distributions = `
 address {
     prefix: closest
@@ -31,10 +29,9 @@ address {
 }
 `
 
-// play starts a router and runs one case against it, followed by the checks
-// that every case ends with. The word PID in args becomes the router's
-// process id.
-func play(t *testing.T, c rig.Config, name string, args ...string) (*rig.Router, rig.Report) {
+// runFieldCase starts a router, runs one case against it, and makes the final health checks. The word PID in args is replaced by
+// the router's process id.
+func runFieldCase(t *testing.T, c rig.Config, name string, args ...string) (*rig.Router, rig.Report) {
 	t.Helper()
 	r := rig.Start(t, c)
 	before := r.Counts(t)
@@ -49,20 +46,20 @@ func play(t *testing.T, c rig.Config, name string, args ...string) (*rig.Router,
 	return r, report
 }
 
-// slack is how much resident memory may grow over a repetition without being
-// a leak, beside the 5% of the cases: what Go's collector leaves standing.
+// slack is the growth of resident memory that is not a leak, in addition to the 5% that the field cases allow. It covers memory
+// that Go's collector retains.
 const slack = 8 << 20
 
-// checkFlat checks that memory after many repetitions is as it was after few.
-func checkFlat(t *testing.T, few, many int64) {
+// checkNoGrowth checks that memory use after many repetitions is about the same as after a few.
+func checkNoGrowth(t *testing.T, few, many int64) {
 	t.Helper()
 	if many > few+max(few/20, slack) && !rig.Raced() {
 		t.Errorf("resident memory went from %d to %d KiB over the repetitions", few>>10, many>>10)
 	}
 }
 
-// memory returns the list of resident sizes that a report has under rss.
-func memory(t *testing.T, report rig.Report) []int64 {
+// reportedRSS returns the resident sizes in a report's field "rss".
+func reportedRSS(t *testing.T, report rig.Report) []int64 {
 	t.Helper()
 	list, _ := report["rss"].([]any)
 	var sizes []int64
@@ -75,21 +72,21 @@ func memory(t *testing.T, report rig.Report) []int64 {
 	return sizes
 }
 
-// FC U10: sessions torn down under load. The receiver sees none of the
-// unfinished messages, the connection goes on, and memory is flat.
+// FC U10: sessions are torn down under load. The receiver sees none of the unfinished messages, the connection stays open, and
+// memory does not grow.
 func TestU10SessionsTornDownUnderLoad(t *testing.T) {
 	const want = `{"error": null, "whole": ["good"], "outcomes": {"accepted": 1}}`
 	for _, end := range []string{"end", "close"} {
 		t.Run(end, func(t *testing.T) {
-			_, report := play(t, rig.Config{}, "u10", "PID", "10", "100", end)
-			sizes := memory(t, report)
-			checkFlat(t, sizes[1], sizes[9])
+			_, report := runFieldCase(t, rig.Config{}, "u10", "PID", "10", "100", end)
+			sizes := reportedRSS(t, report)
+			checkNoGrowth(t, sizes[1], sizes[9])
 			delete(report, "rss")
 			checkReport(t, report, want)
 		})
 	}
 	t.Run("while attaches are refused", func(t *testing.T) {
-		_, report := play(t, rig.Config{
+		_, report := runFieldCase(t, rig.Config{
 			Router: "defaultDistribution: unavailable",
 			Extra:  "address {\n    prefix: s\n    distribution: balanced\n}\n",
 		}, "u10_refused", "10", "100")
@@ -101,12 +98,12 @@ func TestU10SessionsTornDownUnderLoad(t *testing.T) {
 func TestU11TailOfALargeMessage(t *testing.T) {
 	for _, how := range []string{"close", "drop"} {
 		t.Run("a settled message, then "+how, func(t *testing.T) {
-			_, report := play(t, rig.Config{}, "u11_close", how)
+			_, report := runFieldCase(t, rig.Config{}, "u11_close", how)
 			checkReport(t, report, `{"intact": true, "aborted": 0}`)
 		})
 	}
 	t.Run("the receiver leaves after the first", func(t *testing.T) {
-		_, report := play(t, rig.Config{}, "u11_leave", "50")
+		_, report := runFieldCase(t, rig.Config{}, "u11_leave", "50")
 		var sum int64
 		outcomes, _ := report["outcomes"].(map[string]any)
 		for name, n := range outcomes {
@@ -126,7 +123,7 @@ func TestU11TailOfALargeMessage(t *testing.T) {
 		}
 	})
 	t.Run("settled, and a new receiver", func(t *testing.T) {
-		_, report := play(t, rig.Config{}, "u11_settled", "50")
+		_, report := runFieldCase(t, rig.Config{}, "u11_settled", "50")
 		checkReport(t, report, `{"later": 25}`)
 	})
 }
@@ -147,9 +144,9 @@ func TestU12AbortedDeliveries(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			_, report := play(t, rig.Config{Extra: distributions}, "u12", "PID", tt.address,
+			_, report := runFieldCase(t, rig.Config{Extra: distributions}, "u12", "PID", tt.address,
 				fmt.Sprint(tt.receivers), fmt.Sprint(tt.thirsty), fmt.Sprint(tt.count), fmt.Sprint(tt.size))
-			checkFlat(t, rig.Number(report["rss_early"]), rig.Number(report["rss_late"]))
+			checkNoGrowth(t, rig.Number(report["rss_early"]), rig.Number(report["rss_late"]))
 			delete(report, "rss_early")
 			delete(report, "rss_late")
 			whole := slices.Repeat([]any{[]any{"good"}}, tt.copies)
@@ -165,27 +162,27 @@ func TestU12AbortedDeliveries(t *testing.T) {
 	}
 }
 
-// FC U14: anonymous and named senders with nobody home.
-func TestU14NobodyHome(t *testing.T) {
+// FC U14: anonymous and named senders to addresses without a consumer.
+func TestU14NoConsumer(t *testing.T) {
 	c := rig.Config{Router: "defaultDistribution: unavailable", Extra: distributions}
 	t.Run("anonymous", func(t *testing.T) {
-		_, report := play(t, c, "u14_anonymous", "2000", "unsettled")
+		_, report := runFieldCase(t, c, "u14_anonymous", "2000", "unsettled")
 		checkReport(t, report, `{"detached": false, "conditions": {"amqp:not-found": 500}, "outcomes": {
 			"closest": {"released": 500}, "balanced": {"released": 500}, "multicast": {"released": 500},
 			"unknown": {"rejected": 500}}}`)
 	})
 	t.Run("anonymous and settled", func(t *testing.T) {
-		_, report := play(t, c, "u14_anonymous", "2000", "settled")
+		_, report := runFieldCase(t, c, "u14_anonymous", "2000", "settled")
 		if report["detached"] != false {
 			t.Error("the sender was detached")
 		}
-		// 1.19 does not count those it would have rejected, the 500 to the unknown address.
+		// 1.19 does not count the 500 messages to the unknown address, which it would have rejected.
 		if n := rig.Number(report["dropped"]); n != 1500 && n != 2000 {
 			t.Errorf("%d counted as dropped, want 1500 or 2000", n)
 		}
 	})
 	t.Run("named", func(t *testing.T) {
-		_, report := play(t, c, "u14_named")
+		_, report := runFieldCase(t, c, "u14_named")
 		checkReport(t, report, `{
 			"closest": {"outcomes": {"released": 1}, "credit": 249},
 			"balanced": {"outcomes": {"released": 1}, "credit": 249},
@@ -194,10 +191,9 @@ func TestU14NobodyHome(t *testing.T) {
 	})
 }
 
-// FC U19: what becomes of 20 messages when a receiver that holds 10 of them
-// and accepted one dies (RT 2.9, F54).
+// FC U19: the outcomes of 20 messages when their receiver dies after prefetching 10 and accepting one (RT 2.9, F54).
 func TestU19PrefetchAndSuddenDeath(t *testing.T) {
-	_, report := play(t, rig.Config{}, "u19")
+	_, report := runFieldCase(t, rig.Config{}, "u19")
 	outcomes, _ := report["outcomes"].(map[string]any)
 	n := func(name string) int64 { return rig.Number(outcomes[name]) }
 	second := rig.Number(report["to_second"])
@@ -210,11 +206,10 @@ func TestU19PrefetchAndSuddenDeath(t *testing.T) {
 	}
 }
 
-// FC U22 on one router: odd addresses. Each name takes a message from a named
-// and an anonymous sender, and is shown whole; the empty one is not dropped in
-// silence; the log line of the long one is cut.
+// FC U22 on one router: unusual addresses. Each one carries a message from a named and from an anonymous sender, and is displayed
+// in full. The empty address is not silently dropped, and the log line for the long one is truncated.
 func TestU22OddAddresses(t *testing.T) {
-	r, report := play(t, rig.Config{Extra: "log {\n    module: ROUTER_CORE\n    enable: info+\n}\n"}, "u22")
+	r, report := runFieldCase(t, rig.Config{Extra: "log {\n    module: ROUTER_CORE\n    enable: info+\n}\n"}, "u22")
 	good, err := json.Marshal(map[string]any{
 		"named": []any{"accepted"}, "anonymous": "accepted", "received": []any{"anonymous", "named"}, "shown": true,
 	})
@@ -233,7 +228,7 @@ func TestU22OddAddresses(t *testing.T) {
 			checkReport(t, got, string(good))
 		})
 	}
-	const longest = 2047 + 100 // bytes: the text (CFG G7), and time, module and level
+	const longest = 2047 + 100 // bytes: the text (CFG G7), plus time, module and level
 	for _, line := range r.Log() {
 		if len(line) > longest {
 			t.Errorf("a log line of %d bytes begins %s", len(line), line[:200])
@@ -272,16 +267,16 @@ func TestU30ManyLinks(t *testing.T) {
 		})
 	})
 	t.Run("churn", func(t *testing.T) {
-		_, report := play(t, rig.Config{}, "u30_churn", "PID", fmt.Sprint(rig.Scale(60, 200)), "100")
-		sizes := memory(t, report)
-		checkFlat(t, sizes[20], sizes[len(sizes)-1])
+		_, report := runFieldCase(t, rig.Config{}, "u30_churn", "PID", fmt.Sprint(rig.Scale(60, 200)), "100")
+		sizes := reportedRSS(t, report)
+		checkNoGrowth(t, sizes[20], sizes[len(sizes)-1])
 		if report["error"] != nil {
 			t.Errorf("connection failed: %v", report["error"])
 		}
 	})
 	t.Run("vanish", func(t *testing.T) {
 		n := rig.Scale(100, 2000)
-		_, report := play(t, rig.Config{Listener: "idleTimeoutSeconds: 2"}, "u30_vanish", fmt.Sprint(n))
+		_, report := runFieldCase(t, rig.Config{Listener: "idleTimeoutSeconds: 2"}, "u30_vanish", fmt.Sprint(n))
 		checkReport(t, report, fmt.Sprintf(`{"vanished": %d, "back": true}`, n))
 	})
 }

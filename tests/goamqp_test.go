@@ -21,23 +21,22 @@ import (
 	"qdrouter/tests/internal/rig"
 )
 
-// The counts of tests/clients/python/report.py and tests/clients/node/client.js.
+// These match tests/clients/python/report.py and tests/clients/node/client.js.
 const (
 	messageCount = 20
 	largeBody    = 10 << 20 // bytes
 )
 
-// silence is how long something must not happen before a test believes that it
-// will not. It can only make a test pass that should fail.
+// silence is how long a test waits to confirm that something does not happen. If it is too short, a test may wrongly pass but never
+// wrongly fail.
 const silence = 300 * time.Millisecond
 
-// goAMQP runs a scenario with go-amqp, in this process. Numbers in its report
-// are float64, as they are in a report that was JSON.
+// goAMQP runs a scenario with go-amqp in this process. Numbers in its report are float64, as in a report decoded from JSON.
 func goAMQP(t *testing.T, url, scenario string, args ...string) rig.Report {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	g := &gopher{t: t, ctx: ctx, url: url, address: args[0]}
+	g := &goClient{t: t, ctx: ctx, url: url, address: args[0]}
 	switch scenario {
 	case "unsettled":
 		return g.exchange(exchange{})
@@ -80,8 +79,8 @@ func goAMQP(t *testing.T, url, scenario string, args ...string) rig.Report {
 	return nil
 }
 
-// selector sends six messages of two colours, and has a receiver that wants one of them.
-func (g *gopher) selector() rig.Report {
+// selector sends six messages of two colours to a receiver that selects one colour.
+func (g *goClient) selector() rig.Report {
 	session := g.session()
 	sender, err := session.NewSender(g.ctx, g.address, nil)
 	g.must(err)
@@ -100,23 +99,23 @@ func (g *gopher) selector() rig.Report {
 	return rig.Report{"received": received}
 }
 
-// A gopher is one run of a scenario with go-amqp.
-type gopher struct {
+// A goClient is one run of a scenario with go-amqp.
+type goClient struct {
 	t       *testing.T
 	ctx     context.Context
 	url     string
 	address string
 }
 
-func (g *gopher) must(err error) {
+func (g *goClient) must(err error) {
 	g.t.Helper()
 	if err != nil {
 		g.t.Fatal(err)
 	}
 }
 
-// options are for TLS where the URL wants it, with a certificate of ours unless it names a user.
-func (g *gopher) options() *amqp.ConnOptions {
+// options enables TLS if the URL asks for it, with a client certificate unless the URL names a user.
+func (g *goClient) options() *amqp.ConnOptions {
 	g.t.Helper()
 	if !strings.HasPrefix(g.url, "amqps:") {
 		return nil
@@ -135,7 +134,7 @@ func (g *gopher) options() *amqp.ConnOptions {
 }
 
 // session opens a connection, which closes with the test, and a session on it.
-func (g *gopher) session() *amqp.Session {
+func (g *goClient) session() *amqp.Session {
 	g.t.Helper()
 	conn, err := amqp.Dial(g.ctx, g.url, g.options())
 	g.must(err)
@@ -145,25 +144,25 @@ func (g *gopher) session() *amqp.Session {
 	return session
 }
 
-func (g *gopher) receiver(session *amqp.Session, address string, options *amqp.ReceiverOptions) *amqp.Receiver {
+func (g *goClient) receiver(session *amqp.Session, address string, options *amqp.ReceiverOptions) *amqp.Receiver {
 	g.t.Helper()
 	receiver, err := session.NewReceiver(g.ctx, address, options)
 	g.must(err)
 	return receiver
 }
 
-func (g *gopher) sender(session *amqp.Session, address string) *amqp.Sender {
+func (g *goClient) sender(session *amqp.Session, address string) *amqp.Sender {
 	g.t.Helper()
 	sender, err := session.NewSender(g.ctx, address, nil)
 	g.must(err)
 	return sender
 }
 
-func text(body string) *amqp.Message { return &amqp.Message{Value: body} }
+func textMessage(body string) *amqp.Message { return &amqp.Message{Value: body} }
 
 // outcomeOf waits until the delivery is settled and returns its outcome and
 // the outcome's name.
-func (g *gopher) outcomeOf(receipt amqp.SendReceipt) (amqp.DeliveryState, string) {
+func (g *goClient) outcomeOf(receipt amqp.SendReceipt) (amqp.DeliveryState, string) {
 	g.t.Helper()
 	state, err := receipt.Wait(g.ctx)
 	g.must(err)
@@ -175,9 +174,8 @@ func outcomeName(state amqp.DeliveryState) string {
 	return strings.ToLower(strings.TrimPrefix(fmt.Sprintf("%T", state), "*encoding.State"))
 }
 
-// refused attaches a receiver in a mode the router does not answer with, and
-// reports what the library says of that.
-func (g *gopher) refused(options *amqp.ReceiverOptions) rig.Report {
+// refused attaches a receiver with a settle mode that the router does not grant, and reports the library's error.
+func (g *goClient) refused(options *amqp.ReceiverOptions) rig.Report {
 	_, err := g.session().NewReceiver(g.ctx, g.address, options)
 	if err == nil {
 		return rig.Report{"refused": "nothing"}
@@ -185,7 +183,7 @@ func (g *gopher) refused(options *amqp.ReceiverOptions) rig.Report {
 	return rig.Report{"refused": strings.TrimPrefix(err.Error(), "amqp: ")}
 }
 
-// exchange describes how messages are passed and answered.
+// exchange describes how messages are sent and settled.
 type exchange struct {
 	messages    int           // 0: messageCount
 	message     *amqp.Message // nil: a short text
@@ -195,14 +193,13 @@ type exchange struct {
 	look        func(rig.Report, *amqp.Message)           // sees each message received
 }
 
-// exchange passes messages to a receiver that answers each, and reports what
-// became of them.
-func (g *gopher) exchange(x exchange) rig.Report {
+// exchange sends messages to a receiver that settles each, and reports their outcomes.
+func (g *goClient) exchange(x exchange) rig.Report {
 	if x.messages == 0 {
 		x.messages = messageCount
 	}
 	if x.message == nil {
-		x.message = text("hello")
+		x.message = textMessage("hello")
 	}
 	if x.answer == nil {
 		x.answer = func(r *amqp.Receiver, m *amqp.Message) error { return r.AcceptMessage(g.ctx, m) }
@@ -235,7 +232,7 @@ func (g *gopher) exchange(x exchange) rig.Report {
 			x.look(report, m)
 		}
 		if x.presettle || x.settledMode {
-			presettled++ // go-amqp does not say; an answer to a settled message goes nowhere
+			presettled++ // go-amqp does not expose this, and ignores settling a settled message
 		}
 		g.must(x.answer(receiver, m))
 	}
@@ -258,7 +255,7 @@ func (g *gopher) exchange(x exchange) rig.Report {
 	return report
 }
 
-func (g *gopher) large() rig.Report {
+func (g *goClient) large() rig.Report {
 	body := make([]byte, largeBody)
 	rand.Read(body)
 	return g.exchange(exchange{messages: 1, message: amqp.NewMessage(body), look: func(report rig.Report, m *amqp.Message) {
@@ -267,9 +264,8 @@ func (g *gopher) large() rig.Report {
 	}})
 }
 
-// atLeastOnce lets the first receiver go away with the message, and sends it
-// again.
-func (g *gopher) atLeastOnce() rig.Report {
+// atLeastOnce disconnects the first receiver while it holds the message, and resends the message.
+func (g *goClient) atLeastOnce() rig.Report {
 	outcomes := &tally{count: map[string]any{}}
 	receiving, sender := g.session(), (*amqp.Sender)(nil)
 	for i, body := range []string{"once", "again"} {
@@ -277,7 +273,7 @@ func (g *gopher) atLeastOnce() rig.Report {
 		if sender == nil {
 			sender = g.sender(g.session(), g.address)
 		}
-		receipt, err := sender.SendWithReceipt(g.ctx, text(body), nil)
+		receipt, err := sender.SendWithReceipt(g.ctx, textMessage(body), nil)
 		g.must(err)
 		m, err := receiver.Receive(g.ctx, nil)
 		g.must(err)
@@ -292,13 +288,13 @@ func (g *gopher) atLeastOnce() rig.Report {
 	return rig.Report{"received": 2.0, "outcomes": outcomes.count}
 }
 
-// drain takes back the credit that is left over, then goes on.
-func (g *gopher) drain() rig.Report {
-	receiver := g.receiver(g.session(), g.address, &amqp.ReceiverOptions{Credit: -1}) // credit by hand
+// drain drains the unused credit, then receives again.
+func (g *goClient) drain() rig.Report {
+	receiver := g.receiver(g.session(), g.address, &amqp.ReceiverOptions{Credit: -1}) // manual credit
 	sender := g.sender(g.session(), g.address)
 	pass := func(n int) float64 {
 		for range n {
-			receipt, err := sender.SendWithReceipt(g.ctx, text("hello"), nil)
+			receipt, err := sender.SendWithReceipt(g.ctx, textMessage("hello"), nil)
 			g.must(err)
 			m, err := receiver.Receive(g.ctx, nil)
 			g.must(err)
@@ -318,8 +314,8 @@ func (g *gopher) drain() rig.Report {
 	return report
 }
 
-// requestResponse has a service answer to the dynamic address of whoever asks.
-func (g *gopher) requestResponse() rig.Report {
+// requestResponse runs a service that replies to the requester's dynamic address.
+func (g *goClient) requestResponse() rig.Report {
 	serving, asking := g.session(), g.session()
 	service := g.receiver(serving, g.address, nil)
 	answers := g.sender(serving, "")
@@ -335,7 +331,7 @@ func (g *gopher) requestResponse() rig.Report {
 				if err := service.AcceptMessage(g.ctx, m); err != nil {
 					return err
 				}
-				reply := text(strings.ToUpper(m.Value.(string)))
+				reply := textMessage(strings.ToUpper(m.Value.(string)))
 				reply.Properties = &amqp.MessageProperties{To: m.Properties.ReplyTo, CorrelationID: m.Properties.CorrelationID}
 				if err := answers.Send(g.ctx, reply, nil); err != nil {
 					return err
@@ -350,7 +346,7 @@ func (g *gopher) requestResponse() rig.Report {
 	replyTo := receiver.Address()
 	var replies []any
 	for i, body := range requests {
-		request := text(body)
+		request := textMessage(body)
 		request.Properties = &amqp.MessageProperties{ReplyTo: &replyTo, CorrelationID: uint64(i)}
 		g.must(sender.Send(g.ctx, request, nil))
 		m, err := receiver.Receive(g.ctx, nil)
@@ -365,21 +361,21 @@ func (g *gopher) requestResponse() rig.Report {
 	return rig.Report{"replies": replies, "reply_to": regexp.MustCompile(`[A-Za-z0-9+_]{15}$`).ReplaceAllString(replyTo, "*")}
 }
 
-// credit reports whether the sender waits or sends as consumers come and go.
-func (g *gopher) credit() rig.Report {
+// credit reports whether the sender blocks or sends as consumers attach and detach.
+func (g *goClient) credit() rig.Report {
 	sender, receiving := g.sender(g.session(), g.address), g.session()
 	report := rig.Report{"without_consumer": "sends", "with_consumer": "waits"}
 
 	short, cancel := context.WithTimeout(g.ctx, silence)
 	defer cancel()
-	_, err := sender.SendWithReceipt(short, text("nobody home"), nil)
+	_, err := sender.SendWithReceipt(short, textMessage("nobody home"), nil)
 	var condition *amqp.Error
 	if errors.As(err, &condition) && condition.Condition == amqp.ErrCondTransferLimitExceeded {
 		report["without_consumer"] = "waits" // for credit
 	}
 
 	receiver := g.receiver(receiving, g.address, nil)
-	receipt, err := sender.SendWithReceipt(g.ctx, text("hello"), nil)
+	receipt, err := sender.SendWithReceipt(g.ctx, textMessage("hello"), nil)
 	g.must(err)
 	m, err := receiver.Receive(g.ctx, nil)
 	g.must(err)
@@ -389,15 +385,14 @@ func (g *gopher) credit() rig.Report {
 	}
 
 	g.must(receiver.Close(g.ctx))
-	receipt, err = sender.SendWithReceipt(g.ctx, text("nobody home"), nil)
+	receipt, err = sender.SendWithReceipt(g.ctx, textMessage("nobody home"), nil)
 	g.must(err)
 	_, report["outcome_without_consumer"] = g.outcomeOf(receipt)
 	return report
 }
 
-// ring runs many clients, each sending to the next and receiving from the one
-// before.
-func (g *gopher) ring(number string) rig.Report {
+// ring runs many clients, each sending to the next and receiving from the previous one.
+func (g *goClient) ring(number string) rig.Report {
 	n, err := strconv.Atoi(number)
 	g.must(err)
 	address := func(i int) string { return fmt.Sprintf("%s.%d", g.address, i%n) }
@@ -425,7 +420,7 @@ func (g *gopher) ring(number string) rig.Report {
 		})
 		wg.Go(func() {
 			for range messageCount {
-				if err := sender.Send(g.ctx, text("hello"), nil); err != nil {
+				if err := sender.Send(g.ctx, textMessage("hello"), nil); err != nil {
 					g.t.Error(err)
 					return
 				}

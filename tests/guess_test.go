@@ -14,9 +14,9 @@ import (
 	"qdrouter/tests/internal/rig"
 )
 
-// Issue 11, part 7: thousands of wrong passwords cost the guesser, not the router. Another user of the same host logs in at once
-// meanwhile, and the log has one line.
-func TestGuessers(t *testing.T) {
+// Thousands of wrong passwords slow down the guessing client, not the router. Meanwhile another user from the same host logs in
+// without delay, and the log gets one line.
+func TestPasswordGuessing(t *testing.T) {
 	guesses := 60
 	if os.Getenv("QDROUTER_FULL") != "" {
 		guesses = 5000
@@ -35,7 +35,7 @@ listener {
 `})
 	r.Qdmanage(t, "", "update", "--type", "log", "--name", "log/SERVER", "enable=info+")
 	addr := fmt.Sprintf("127.0.0.1:%d", r.Port(t, "guarded"))
-	// login returns the code of the outcome.
+	// login returns the SASL outcome code.
 	login := func(user, password string) (code uint8, err error) {
 		nc, err := net.Dial("tcp", addr)
 		if err != nil {
@@ -66,7 +66,7 @@ listener {
 			}
 		}
 	}
-	before, memory, filesBefore := r.Counts(t), r.RSS(t), descriptors(t, r)
+	before, memory, filesBefore := r.Counts(t), r.RSS(t), openDescriptors(t, r)
 	var all sync.WaitGroup
 	places := make(chan struct{}, 100)
 	begin := time.Now()
@@ -92,7 +92,7 @@ listener {
 	}
 	var files int
 	rig.Eventually(t, 20*time.Second, func() bool {
-		files = descriptors(t, r)
+		files = openDescriptors(t, r)
 		return files <= filesBefore
 	}, func() string { return fmt.Sprintf("%d descriptors, %d before", files, filesBefore) })
 	grown := r.RSS(t) - memory
@@ -102,8 +102,8 @@ listener {
 	}
 }
 
-// descriptors counts what the router's process has open.
-func descriptors(t *testing.T, r *rig.Router) int {
+// openDescriptors counts the router's open file descriptors.
+func openDescriptors(t *testing.T, r *rig.Router) int {
 	t.Helper()
 	all, err := os.ReadDir(fmt.Sprintf("/proc/%d/fd", r.PID()))
 	if err != nil {

@@ -14,8 +14,8 @@ import (
 	"qdrouter/tests/internal/rig"
 )
 
-// With the configurations for Kubernetes, other pods can exchange messages and read the probes, but cannot use
-// management or learn who is connected.
+// With the Kubernetes configurations, other pods can exchange messages and read the probes, but cannot use management or list
+// connections.
 func TestKubernetesDefaults(t *testing.T) {
 	t.Parallel()
 	onLoopback := strings.NewReplacer("0.0.0.0", "127.0.0.1", "port: 5672", "port: 0", "port: 5673", "port: 0", "port: 8080", "port: 0")

@@ -9,9 +9,8 @@ import (
 	"qdrouter/tests/internal/rig"
 )
 
-// A table of 10,000 addresses reaches every client whole. Those of the Proton library
-// hold 65,535 values of one message and lose the rest without a word, so they ask for
-// fewer attributes or, as qdstat always has, for pages of 500 rows.
+// A table of 10,000 addresses reaches every client intact. Proton decodes at most 65,535 values per message and silently drops the
+// rest, so Proton clients request fewer attributes or, like qdstat, pages of 500 rows.
 func TestLargeReplies(t *testing.T) {
 	const addresses = 10_000
 	r := rig.Start(t, rig.Config{})
@@ -36,8 +35,8 @@ func TestLargeReplies(t *testing.T) {
 	})
 	t.Run("rhea", func(t *testing.T) { check("all", rig.Node(t, "client.js", r.URL(t), "query", table), 1) })
 	t.Run("go-amqp", func(t *testing.T) {
-		a := newAsker(t, ctx, r.URL(t), nil)
-		reply := a.ask("q", map[string]any{"operation": "QUERY", "type": "org.amqp.management", "name": "self", "entityType": table},
+		a := newManagementClient(t, ctx, r.URL(t), nil)
+		reply := a.request("q", map[string]any{"operation": "QUERY", "type": "org.amqp.management", "name": "self", "entityType": table},
 			map[string]any{"attributeNames": []any{}}, 200)
 		body, _ := reply.Value.(map[string]any)
 		names, _ := body["attributeNames"].([]any)

@@ -17,35 +17,35 @@ import (
 	"qdrouter/tests/internal/rig"
 )
 
-// brokerRoutes have links under "lr" and those of coordinators go to a broker; under "dead" they go nowhere.
+// brokerRoutes routes the prefix "lr" and coordinator links to a broker, and the prefix "dead" to a connection that does not exist.
 var brokerRoutes = []string{"lr in broker", "lr out broker", "dead in none", "dead out none", "$coordinator in broker"}
 
-// routeNetwork is two routers and a broker behind B, with brokerRoutes.
-func routeNetwork(t testing.TB) (*network, *ownBroker) {
+// routeNetwork starts two routers and a broker behind B, with brokerRoutes.
+func routeNetwork(t testing.TB) (*network, *inProcessBroker) {
 	t.Helper()
 	b, conf := brokerWithRoutes(t, "lr", brokerRoutes...)
-	n := newNetwork(t, "A-B", netOptions{only: map[string]string{"B": conf}})
+	n := newNetwork(t, "A-B", netOptions{perRouter: map[string]string{"B": conf}})
 	n.waitRoute("A", "Clr", "Dlr", "C$coordinator")
 	return n, b
 }
 
-// scriptedRouteNetwork is routeNetwork with the test in the place of the broker.
+// scriptedRouteNetwork is like routeNetwork, but the test scripts the broker.
 func scriptedRouteNetwork(t *testing.T) (*network, *rawpeer.Peer) {
 	t.Helper()
-	n := newNetwork(t, "A-B", netOptions{only: map[string]string{"B": rig.ListenerSection("broker", "route-container") + linkRouteSections(brokerRoutes...)}})
-	b := n.raw(t, n.nodes["B"].addr("broker").String())
+	n := newNetwork(t, "A-B", netOptions{perRouter: map[string]string{"B": rig.ListenerSection("broker", "route-container") + linkRouteSections(brokerRoutes...)}})
+	b := n.rawPeer(t, n.nodes["B"].addr("broker").String())
 	n.waitRoute("A", "Clr", "Dlr", "C$coordinator")
 	return n, b
 }
 
-// brokerWithRoutes starts a broker for the queues under prefix and returns what the file of its router has of it.
-func brokerWithRoutes(t testing.TB, prefix string, routes ...string) (b *ownBroker, conf string) {
+// brokerWithRoutes starts a broker for the queues under prefix, and returns the configuration that connects a router to it.
+func brokerWithRoutes(t testing.TB, prefix string, routes ...string) (b *inProcessBroker, conf string) {
 	t.Helper()
-	b = startOwnBroker(t, prefix)
+	b = startInProcessBroker(t, prefix)
 	return b, brokerConnector("broker", b.port) + linkRouteSections(routes...)
 }
 
-// linkRouteSections are those of routes, each of which is prefix, direction and connection.
+// linkRouteSections returns the configuration of routes, each given as "prefix direction connection".
 func linkRouteSections(routes ...string) (conf string) {
 	for _, route := range routes {
 		f := strings.Fields(route)
@@ -54,10 +54,10 @@ func linkRouteSections(routes ...string) (conf string) {
 	return conf
 }
 
-// waitRoute waits until a router knows where links of these keys go.
+// waitRoute waits until a router has a destination for each of the link route keys.
 func (n *network) waitRoute(id string, keys ...string) {
 	n.t.Helper()
-	until(n.t, fmt.Sprintf("destinations of %q at %s", keys, id), func() bool { return n.knowsRoutes(id, keys...) })
+	waitUntil(n.t, fmt.Sprintf("destinations of %q at %s", keys, id), func() bool { return n.knowsRoutes(id, keys...) })
 }
 
 func (n *network) knowsRoutes(id string, keys ...string) bool {
@@ -70,8 +70,8 @@ func (n *network) knowsRoutes(id string, keys ...string) bool {
 
 func encoded(v any) amqp.Raw { return amqp.AppendValue(nil, v) }
 
-// RT L8, L9, L11: every field of both termini arrives at the broker after two hops octet for octet,
-// and so does every field of its answer at the client.
+// RT L8, L9, L11: after two hops, every field of both termini reaches the broker byte for byte, and every field of its reply
+// reaches the client.
 func TestTerminiOfRoutedLinks(t *testing.T) {
 	t.Parallel()
 	filter := encoded(amqp.Map{{Key: amqp.Symbol("s"), Value: amqp.Described{Descriptor: amqp.Symbol("x:filter"), Value: amqp.List{int32(1), "two"}}}})
@@ -83,7 +83,7 @@ func TestTerminiOfRoutedLinks(t *testing.T) {
 		Address: amqp.Some("lr.there"), Durable: amqp.Some(uint32(2)), ExpiryPolicy: "never", Timeout: amqp.Some(uint32(4)), Capabilities: encoded(amqp.Symbol("one")),
 	}
 	n, b := scriptedRouteNetwork(t)
-	p := n.raw(t, n.url("A"))
+	p := n.rawPeer(t, n.url("A"))
 	source := &amqp.Source{
 		Address: amqp.Some("lr.s"), Durable: amqp.Some(uint32(2)), ExpiryPolicy: "never", Timeout: amqp.Some(uint32(70000)),
 		DistributionMode: "copy", Filter: filter, DefaultOutcome: amqp.AppendModified(nil, true, true, nil),
@@ -94,7 +94,7 @@ func TestTerminiOfRoutedLinks(t *testing.T) {
 	}
 	for _, role := range []amqp.Role{amqp.RoleSender, amqp.RoleReceiver} {
 		a := &amqp.Attach{Name: fmt.Sprint("full ", role), Role: role, Source: source, Target: target, Properties: encoded(amqp.Map{{Key: amqp.Symbol("p"), Value: true}})}
-		finish := halfAttach(p, a)
+		finish := startAttach(p, a)
 		far, came := answerAttach(b, 0, func(reply *amqp.Attach) { reply.Source, reply.Target = theirs, theirTarget })
 		l := finish()
 		if far.Name != a.Name+"@raw" {
@@ -111,7 +111,7 @@ func TestTerminiOfRoutedLinks(t *testing.T) {
 		}
 	}
 	coordinator := &amqp.Coordinator{Capabilities: encoded([]amqp.Symbol{"amqp:local-transactions", "amqp:multi-txns-per-ssn"})}
-	finish := halfAttach(p, &amqp.Attach{Name: "c", Role: amqp.RoleSender, Source: &amqp.Source{}, Coordinator: coordinator})
+	finish := startAttach(p, &amqp.Attach{Name: "c", Role: amqp.RoleSender, Source: &amqp.Source{}, Coordinator: coordinator})
 	if _, came := answerAttach(b, 0, nil); !bytes.Contains(came, coordinator.Append(nil)) {
 		t.Errorf("the attach is\n%x, want the coordinator\n%x", came, coordinator.Append(nil))
 	}
@@ -124,9 +124,9 @@ func TestU08OfLinkRoutes(t *testing.T) {
 	t.Parallel()
 	fault := &amqp.Error{Condition: "broker:no", Description: "not today", Info: encoded(amqp.Map{{Key: amqp.Symbol("k"), Value: "v"}})}
 	n, b := scriptedRouteNetwork(t)
-	p := n.raw(t, n.url("B"))
+	p := n.rawPeer(t, n.url("B"))
 	refused := func(name string, role amqp.Role) *rawpeer.Link {
-		finish := halfAttach(p, attachTo("lr.x", name, role))
+		finish := startAttach(p, attachTo("lr.x", name, role))
 		far, _ := answerAttach(b, 0, func(reply *amqp.Attach) {
 			if role == amqp.RoleSender {
 				reply.Target = nil
@@ -146,7 +146,7 @@ func TestU08OfLinkRoutes(t *testing.T) {
 		if !d.Closed || d.Error == nil || d.Error.Condition != want.Condition || d.Error.Description != want.Description || !bytes.Equal(d.Error.Info, want.Info) {
 			t.Errorf("%s: detached with %+v, want %+v", what, d.Error, want)
 		}
-		finish := halfAttach(p, attachTo("lr.good", "after "+what, amqp.RoleReceiver))
+		finish := startAttach(p, attachTo("lr.good", "after "+what, amqp.RoleReceiver))
 		answerAttach(b, 0, nil)
 		if finish().Attach.Source == nil {
 			t.Errorf("%s: the next link is refused too", what)
@@ -156,22 +156,22 @@ func TestU08OfLinkRoutes(t *testing.T) {
 	check("d, receiver", p.Receiver("dead.x", 0), noRoute)
 	check("d, sender", p.Sender("dead.x"), noRoute)
 	for _, id := range []string{"B", "A"} {
-		p = n.raw(t, n.url(id))
+		p = n.rawPeer(t, n.url(id))
 		check("e, receiver at "+id, refused("refused 1"+id, amqp.RoleReceiver), fault)
 		check("e, sender at "+id, refused("refused 2"+id, amqp.RoleSender), fault)
 	}
 }
 
-// RT L37: who attaches while the broker is away, at a router that only hears of the link route from
-// the one that has it, does not wait for ever.
-func TestAttachedWhileTheBrokerWasAway(t *testing.T) {
+// RT L37: a client that attaches while the broker is down does not wait forever, even at a router that learned the link route from
+// another router.
+func TestAttachWhileBrokerIsDown(t *testing.T) {
 	t.Parallel()
 	n, b := routeNetwork(t)
-	b.away()
-	until(t, "word at A that the broker is away", func() bool {
+	b.disconnect()
+	waitUntil(t, "word at A that the broker is away", func() bool {
 		return !slices.ContainsFunc(n.query("A", "router.address", "key"), func(a map[string]any) bool { return a["key"] == "Clr" })
 	})
-	p := n.raw(t, n.url("A"))
+	p := n.rawPeer(t, n.url("A"))
 	l := p.Sender("lr.x")
 	b.listen()
 	d := p.Take("a detach", func(f rawpeer.Frame) bool { d, ok := f.Body.(*amqp.Detach); return ok && d.Handle == l.Attach.Handle }).Body.(*amqp.Detach)
@@ -181,7 +181,7 @@ func TestAttachedWhileTheBrokerWasAway(t *testing.T) {
 	p.Sender("lr.x").AwaitCredit(100)
 }
 
-// RT L9, G: a selector is the broker's affair, and works through two hops.
+// RT L9, G: the broker evaluates a selector, which passes through two hops.
 func TestSelectorThroughLinkRoute(t *testing.T) {
 	t.Parallel()
 	n, b := routeNetwork(t)
@@ -189,7 +189,7 @@ func TestSelectorThroughLinkRoute(t *testing.T) {
 	for i := range 6 {
 		put(&goamqp.Message{ApplicationProperties: map[string]any{"colour": []string{"red", "blue"}[i%2]}, Value: fmt.Sprint(i)})
 	}
-	p := n.raw(t, n.url("A"))
+	p := n.rawPeer(t, n.url("A"))
 	filter := encoded(amqp.Map{{Key: amqp.Symbol("selector"), Value: amqp.Described{Descriptor: amqp.Symbol("apache.org:selector-filter:string"), Value: "colour = 'blue'"}}})
 	l := p.AttachReceiver(0, &amqp.Attach{Source: &amqp.Source{Address: amqp.Some("lr.q"), Filter: filter}}, 10)
 	if got := l.ReceiveBodies(3); !slices.Equal(got, []string{"1", "3", "5"}) {
@@ -204,18 +204,18 @@ func TestSelectorThroughLinkRoute(t *testing.T) {
 	}
 }
 
-// RT L29, E36: transactions through link routes: declare, work that is seen when it is committed and
-// not when it is rolled back, acknowledgements in a transaction.
+// RT L29, E36: transactions through link routes. Declare works, messages are visible after a commit but not after a rollback, and
+// acknowledgements can be transactional.
 func TestTransactionsThroughLinkRoutes(t *testing.T) {
 	t.Parallel()
 	n, b := routeNetwork(t)
-	p := n.raw(t, n.url("A"))
+	p := n.rawPeer(t, n.url("A"))
 	control := p.AttachLink(0, &amqp.Attach{Name: "control", Role: amqp.RoleSender, Source: &amqp.Source{}, InitialDeliveryCount: amqp.Some(uint32(0)),
 		Coordinator: &amqp.Coordinator{Capabilities: encoded([]amqp.Symbol{"amqp:local-transactions"})}})
 	described := func(code uint64, fields ...any) any {
 		return amqp.Described{Descriptor: code, Value: amqp.List(fields)}
 	}
-	command := func(v any, ahead ...byte) amqp.Raw { // ahead are frames that go with it, before it
+	command := func(v any, ahead ...byte) amqp.Raw { // ahead are frames sent before the command, in the same write
 		t.Helper()
 		m := amqp.Message{Body: v, BodyKind: amqp.BodyValue}
 		frame, id := control.EncodeDelivery(m.Append(nil), false)
@@ -259,7 +259,7 @@ func TestTransactionsThroughLinkRoutes(t *testing.T) {
 		if commit {
 			want = 3
 		}
-		until(t, "the depth after the discharge", func() bool { return b.depth("lr.q") == want })
+		waitUntil(t, "the depth after the discharge", func() bool { return b.depth("lr.q") == want })
 	}
 	r := p.Receiver("lr.q", 3)
 	for _, commit := range []bool{false, true} {
@@ -272,8 +272,8 @@ func TestTransactionsThroughLinkRoutes(t *testing.T) {
 		if state := command(described(amqp.CodeDischarge, txn, !commit), answers...); rawpeer.StateText(state) != "accepted" {
 			t.Errorf("discharge: %s", rawpeer.StateText(state))
 		}
-		until(t, "what is left after the discharge", func() bool { return b.depth("lr.q") == map[bool]int{false: 3, true: 0}[commit] })
-		r.Flow(3) // what was rolled back comes again
+		waitUntil(t, "what is left after the discharge", func() bool { return b.depth("lr.q") == map[bool]int{false: 3, true: 0}[commit] })
+		r.Flow(3) // the rolled-back messages are redelivered
 	}
 	if n := b.Info().Transactions; n != 0 {
 		t.Errorf("%d transactions are left", n)
@@ -281,8 +281,7 @@ func TestTransactionsThroughLinkRoutes(t *testing.T) {
 	p.Close()
 }
 
-// RT L29: what Proton acknowledges in a transaction is at the broker before the transaction is
-// discharged, through one router and through two.
+// RT L29: Proton's transactional acknowledgements reach the broker before the discharge, through one router and through two.
 func TestTransactionsOfProton(t *testing.T) {
 	t.Parallel()
 	n, b := routeNetwork(t)
@@ -304,9 +303,9 @@ func TestTransactionsOfProton(t *testing.T) {
 	}
 }
 
-// service makes a link route of its own connection (RT L23) and returns how the next link that is
-// routed to it is taken.
-func service(t *testing.T, p *rawpeer.Peer, pattern string, directions ...string) func() *rawpeer.Link {
+// serveLinkRoute creates a link route to the peer's own connection (RT L23), and returns a function that accepts the next link
+// routed there.
+func serveLinkRoute(t *testing.T, p *rawpeer.Peer, pattern string, directions ...string) func() *rawpeer.Link {
 	t.Helper()
 	p.Begin(1)
 	replies := p.AttachReceiver(1, &amqp.Attach{Source: &amqp.Source{Dynamic: true}}, 10)
@@ -334,8 +333,8 @@ func service(t *testing.T, p *rawpeer.Peer, pattern string, directions ...string
 	}
 }
 
-// answerAttach answers the next attach of the router with the same termini, or as change says, and before it the begins. The
-// transfer ids of these sessions and the delivery-count of the link start at first. It returns the attach as it came too.
+// answerAttach replies to the router's next attach, and to any begins before it. The reply has the same termini, unless change
+// alters it. The sessions' transfer ids and the link's delivery-count start at first. It also returns the router's encoded attach.
 func answerAttach(p *rawpeer.Peer, first uint32, change func(reply *amqp.Attach)) (*rawpeer.Link, []byte) {
 	p.T.Helper()
 	for {
@@ -344,7 +343,7 @@ func answerAttach(p *rawpeer.Peer, first uint32, change func(reply *amqp.Attach)
 			_, attaches := f.Body.(*amqp.Attach)
 			return begins || attaches
 		})
-		if b, ok := f.Body.(*amqp.Begin); ok { // both ends number their channels from 0 on, so that the same one is free here
+		if b, ok := f.Body.(*amqp.Begin); ok { // both ends number their channels from 0, so the same number is free here
 			p.Sessions[f.Channel] = &rawpeer.Session{Window: 1 << 30, NextIncoming: b.NextOutgoingID, NextOutgoing: first, NextDelivery: first,
 				WindowEnd: first + b.IncomingWindow, Links: map[uint32]*rawpeer.Link{}}
 			p.Send(f.Channel, &amqp.Begin{RemoteChannel: amqp.Some(f.Channel), NextOutgoingID: first, IncomingWindow: 1 << 30, OutgoingWindow: 1 << 30})
@@ -366,7 +365,7 @@ func answerAttach(p *rawpeer.Peer, first uint32, change func(reply *amqp.Attach)
 	}
 }
 
-// attachTo is the attach of a client that sends to an address, or receives from it.
+// attachTo returns the attach of a client that sends to or receives from an address.
 func attachTo(address, name string, role amqp.Role) *amqp.Attach {
 	if role == amqp.RoleSender {
 		return &amqp.Attach{Name: name, Role: role, Source: &amqp.Source{}, Target: &amqp.Target{Address: amqp.Some(address)}}
@@ -374,8 +373,8 @@ func attachTo(address, name string, role amqp.Role) *amqp.Attach {
 	return &amqp.Attach{Name: name, Role: role, Source: &amqp.Source{Address: amqp.Some(address)}, Target: &amqp.Target{}}
 }
 
-// halfAttach sends an attach whose answer waits for the far end; finish takes it.
-func halfAttach(p *rawpeer.Peer, a *amqp.Attach) (finish func() *rawpeer.Link) {
+// startAttach sends an attach whose reply depends on the far end. finish takes the reply.
+func startAttach(p *rawpeer.Peer, a *amqp.Attach) (finish func() *rawpeer.Link) {
 	s := p.Sessions[0]
 	a.Handle = s.NextHandle
 	s.NextHandle++
@@ -398,14 +397,14 @@ func halfAttach(p *rawpeer.Peer, a *amqp.Attach) (finish func() *rawpeer.Link) {
 	}
 }
 
-// serviceNetwork is two routers, a service connected to B and a client to A.
+// serviceNetwork starts two routers, with a service connected to B and a client connected to A.
 func serviceNetwork(t *testing.T) (client *rawpeer.Peer, next func() *rawpeer.Link) {
 	t.Helper()
 	n := newNetwork(t, "A-B", netOptions{})
-	svc := n.raw(t, n.url("B"))
-	next = service(t, svc, "svc/#", "in", "out")
+	svc := n.rawPeer(t, n.url("B"))
+	next = serveLinkRoute(t, svc, "svc/#", "in", "out")
 	n.waitRoute("A", "Csvc", "Dsvc")
-	return n.raw(t, n.url("A")), next
+	return n.rawPeer(t, n.url("A")), next
 }
 
 // FC U18: all details of all outcomes survive two hops of a link route, in both directions of it.
@@ -418,7 +417,7 @@ func TestU18OfLinkRoutes(t *testing.T) {
 	info := encoded(amqp.Map{{Key: amqp.Symbol("k"), Value: "v"}, {Key: amqp.Symbol("n"), Value: int64(-5)}})
 	notes := encoded(amqp.Map{{Key: amqp.Symbol("x-a"), Value: amqp.List{int32(1), "b"}}})
 	accepted := amqp.Described{Descriptor: uint64(amqp.CodeAccepted), Value: amqp.List{}}
-	finish := halfAttach(client, &amqp.Attach{Name: "u18", Role: amqp.RoleSender, Source: &amqp.Source{}, Target: &amqp.Target{Address: amqp.Some("svc/u18")}})
+	finish := startAttach(client, &amqp.Attach{Name: "u18", Role: amqp.RoleSender, Source: &amqp.Source{}, Target: &amqp.Target{Address: amqp.Some("svc/u18")}})
 	far := next()
 	near := finish()
 	far.Flow(100)
@@ -451,11 +450,11 @@ func TestU18OfLinkRoutes(t *testing.T) {
 	}
 }
 
-// FC U12 on a link route: of aborted deliveries no receiver sees a whole one; credit is as before,
-// and so is memory. It has the heap to itself for that.
+// FC U12 on a link route: no receiver sees an aborted delivery as complete, and credit and memory return to their initial values.
+// The test is not parallel, because it measures the process's heap.
 func TestU12OfLinkRoutes(t *testing.T) {
 	client, next := serviceNetwork(t)
-	finish := halfAttach(client, &amqp.Attach{Name: "u12", Role: amqp.RoleSender, Source: &amqp.Source{}, Target: &amqp.Target{Address: amqp.Some("svc/u12")}})
+	finish := startAttach(client, &amqp.Attach{Name: "u12", Role: amqp.RoleSender, Source: &amqp.Source{}, Target: &amqp.Target{Address: amqp.Some("svc/u12")}})
 	far := next()
 	near := finish()
 	far.Flow(50)
@@ -501,8 +500,8 @@ func TestU12OfLinkRoutes(t *testing.T) {
 	}
 }
 
-// FC U06: link routes and autolinks to a strict broker behind TLS, whose numbers wrap, which takes no
-// authorisation id and no host name but its own.
+// FC U06: link routes and autolinks to a strict broker behind TLS. Its serial numbers wrap, and it refuses authorization ids and
+// any host name but its own.
 func TestU06StrictBroker(t *testing.T) {
 	t.Parallel()
 	const first = 0xfffffffc
@@ -515,7 +514,7 @@ func TestU06StrictBroker(t *testing.T) {
 	conf := fmt.Sprintf("sslProfile {\n    name: p\n    caCertFile: %s\n}\nconnector {\n    name: broker\n    host: localhost\n    port: %s\n    sslProfile: p\n    role: route-container\n    saslMechanisms: PLAIN\n    saslUsername: router\n    saslPassword: secret\n}\n", caFile, port) +
 		"linkRoute {\n    prefix: lr\n    direction: in\n    connection: broker\n}\nlinkRoute {\n    prefix: lr\n    direction: out\n    containerId: broker\n}\n" +
 		autoLinkSection("out", 0, "broker", "lr.q") + autoLinkSection("in", 1, "broker", "lr.q")
-	n := newNetwork(t, "A-B", netOptions{conf: "address {\n    prefix: q\n    waypoint: yes\n}\n", only: map[string]string{"B": conf}})
+	n := newNetwork(t, "A-B", netOptions{conf: "address {\n    prefix: q\n    waypoint: yes\n}\n", perRouter: map[string]string{"B": conf}})
 	b := acceptStrictly(t, listener)
 	b.OnFrame = func(f *rawpeer.Frame) {
 		if flow, ok := f.Body.(*amqp.Flow); ok && flow.NextIncomingID.Set {
@@ -530,7 +529,7 @@ func TestU06StrictBroker(t *testing.T) {
 		auto[l.Role] = l
 	}
 	n.waitRoute("A", "Clr", "Dlr")
-	n.autoLinks("B", "out 0 active", "in 1 active")
+	n.waitAutoLinks("B", "out 0 active", "in 1 active")
 	pass := func(from, to *rawpeer.Link) {
 		t.Helper()
 		to.Flow(10)
@@ -543,9 +542,9 @@ func TestU06StrictBroker(t *testing.T) {
 			t.Errorf("from %s to %s: outcomes %v", from.Name, to.Name, got)
 		}
 	}
-	p := n.raw(t, n.url("A"))
+	p := n.rawPeer(t, n.url("A"))
 	routed := func(role amqp.Role) (near, far *rawpeer.Link) {
-		finish := halfAttach(p, attachTo("lr.q", fmt.Sprint(role), role))
+		finish := startAttach(p, attachTo("lr.q", fmt.Sprint(role), role))
 		far, _ = answerAttach(b, first, nil)
 		return finish(), far
 	}
@@ -556,7 +555,7 @@ func TestU06StrictBroker(t *testing.T) {
 	pass(auto[amqp.RoleSender], p.Receiver("q", 0))
 }
 
-// acceptStrictly lets in a router that is the user "router", names no authorisation id, and no host but localhost.
+// acceptStrictly admits a router that logs in as the user "router", without an authorization id, and names no host but localhost.
 func acceptStrictly(t *testing.T, listener *net.TCPListener) *rawpeer.Peer {
 	t.Helper()
 	listener.SetDeadline(time.Now().Add(patience))
@@ -579,17 +578,17 @@ func acceptStrictly(t *testing.T, listener *net.TCPListener) *rawpeer.Peer {
 	return p
 }
 
-// A client that stops reading in the middle of a message as large as it likes holds up no other
-// client's links, over two routers.
+// A client that stops reading in the middle of an arbitrarily large message does not block other clients' links, across two
+// routers.
 func TestStalledClientOfLinkRoute(t *testing.T) {
 	n, b := routeNetwork(t)
-	stalled, p := n.raw(t, n.url("A")), n.raw(t, n.url("A"))
+	stalled, p := n.rawPeer(t, n.url("A")), n.rawPeer(t, n.url("A"))
 	r := p.Receiver("lr.q", 1000)
 	stalled.Receiver("lr.great", 1)
 	put := b.sender("lr.q")
 	b.sender("lr.great")(goamqp.NewMessage(make([]byte, 96<<20)))
 	begun, since := 0, time.Now()
-	until(t, "the end of what the routers take of it", func() bool {
+	waitUntil(t, "the end of what the routers take of it", func() bool {
 		if k := int(b.sent.Load()); k != begun {
 			begun, since = k, time.Now()
 			stalled.Write([]byte{0, 0, 0, 8, 2, 0, 0, 0}) // it writes, but does not read
@@ -606,26 +605,26 @@ func TestStalledClientOfLinkRoute(t *testing.T) {
 		r.Settle(d, amqp.StateAccepted)
 	}
 	stalled.Conn.Close()
-	until(t, "the message is whole again", func() bool { q, _ := b.Queue("lr.great"); return q.Count == 1 && q.Acquired == 0 })
+	waitUntil(t, "the message is whole again", func() bool { q, _ := b.Queue("lr.great"); return q.Count == 1 && q.Acquired == 0 })
 }
 
-// RT L33, L36, L35: the broker goes and comes back: clients hear of it, and new links find it again.
+// RT L33, L36, L35: when the broker stops, its clients are notified. After it restarts, new links reach it.
 func TestBrokerOfLinkRouteComesBack(t *testing.T) {
 	t.Parallel()
 	n, b := routeNetwork(t)
-	p := n.raw(t, n.url("A"))
+	p := n.rawPeer(t, n.url("A"))
 	for range 2 {
 		s := p.Sender("lr.q")
 		s.AwaitCredit(100)
-		b.away()
+		b.disconnect()
 		// Otherwise A may still know the old route below, and lose it afterwards.
-		until(t, "the route is gone", func() bool { return !n.knowsRoutes("A", "Clr") })
+		waitUntil(t, "the route is gone", func() bool { return !n.knowsRoutes("A", "Clr") })
 		b.listen()
 		if d := s.TakeDetach(); !d.Closed || d.Error == nil || d.Error.Condition != "qd:routed-link-lost" {
 			t.Errorf("detached with %+v", d)
 		}
 		p.Send(0, &amqp.Detach{Handle: s.Handle, Closed: true})
-		until(t, "the route is back", func() bool {
+		waitUntil(t, "the route is back", func() bool {
 			for _, a := range n.query("B", "router.config.linkRoute", "name", "operStatus") {
 				if a["name"] == "linkRoute/0" {
 					return a["operStatus"] == "active"

@@ -15,8 +15,8 @@ import (
 	"qdrouter/tests/internal/rig"
 )
 
-// An asker is a client of $management.
-type asker struct {
+// A managementClient sends requests to $management.
+type managementClient struct {
 	t        *testing.T
 	ctx      context.Context
 	session  *amqp.Session
@@ -24,14 +24,14 @@ type asker struct {
 	replies  *amqp.Receiver
 }
 
-func newAsker(t *testing.T, ctx context.Context, url string, o *amqp.ConnOptions) *asker {
+func newManagementClient(t *testing.T, ctx context.Context, url string, o *amqp.ConnOptions) *managementClient {
 	t.Helper()
 	conn, err := amqp.Dial(ctx, url, o)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { conn.Close() })
-	a := &asker{t: t, ctx: ctx}
+	a := &managementClient{t: t, ctx: ctx}
 	if a.session, err = conn.NewSession(ctx, nil); err == nil {
 		if a.replies, err = a.session.NewReceiver(ctx, "", &amqp.ReceiverOptions{DynamicAddress: true, Credit: 200}); err == nil {
 			a.requests, err = a.session.NewSender(ctx, "$management", nil)
@@ -44,7 +44,7 @@ func newAsker(t *testing.T, ctx context.Context, url string, o *amqp.ConnOptions
 }
 
 // send sends a request without waiting for its reply.
-func (a *asker) send(replyTo string, correlation any, properties map[string]any, body any) error {
+func (a *managementClient) send(replyTo string, correlation any, properties map[string]any, body any) error {
 	m := &amqp.Message{Properties: &amqp.MessageProperties{CorrelationID: correlation}, ApplicationProperties: properties, Value: body}
 	if replyTo != "" {
 		m.Properties.ReplyTo = &replyTo
@@ -53,7 +53,7 @@ func (a *asker) send(replyTo string, correlation any, properties map[string]any,
 }
 
 // receive takes the next reply.
-func (a *asker) receive() (*amqp.Message, error) {
+func (a *managementClient) receive() (*amqp.Message, error) {
 	reply, err := a.replies.Receive(a.ctx, nil)
 	if err != nil {
 		return nil, err
@@ -61,9 +61,9 @@ func (a *asker) receive() (*amqp.Message, error) {
 	return reply, a.replies.AcceptMessage(a.ctx, reply)
 }
 
-// ask sends a request and returns its reply, whose status must be as said and
-// whose correlation-id must be that of the request, type and all.
-func (a *asker) ask(correlation any, properties map[string]any, body any, status int32) *amqp.Message {
+// request sends a request and returns the reply, which must have the given status and the request's correlation-id, with the same
+// type.
+func (a *managementClient) request(correlation any, properties map[string]any, body any, status int32) *amqp.Message {
 	a.t.Helper()
 	if err := a.send(a.replies.Address(), correlation, properties, body); err != nil {
 		a.t.Fatalf("%v: %v", properties, err)
@@ -81,16 +81,15 @@ func (a *asker) ask(correlation any, properties map[string]any, body any, status
 	return reply
 }
 
-// A pulse is one message after the other, each sent when the last was accepted,
-// and how long each took.
-type pulse struct {
+// A latencyProbe sends one message at a time, each after the previous one is accepted, and records the round-trip times.
+type latencyProbe struct {
 	stop context.CancelFunc
 	done chan struct{}
 	took []time.Duration
 	err  error
 }
 
-func startPulse(t *testing.T, ctx context.Context, url string) *pulse {
+func startLatencyProbe(t *testing.T, ctx context.Context, url string) *latencyProbe {
 	t.Helper()
 	conn, err := amqp.Dial(ctx, url, nil)
 	if err != nil {
@@ -108,7 +107,7 @@ func startPulse(t *testing.T, ctx context.Context, url string) *pulse {
 	if err != nil {
 		t.Fatal(err)
 	}
-	p := &pulse{done: make(chan struct{})}
+	p := &latencyProbe{done: make(chan struct{})}
 	running, stop := context.WithCancel(ctx)
 	p.stop = stop
 	go func() {
@@ -116,14 +115,14 @@ func startPulse(t *testing.T, ctx context.Context, url string) *pulse {
 		defer conn.Close()
 		for n := 0; running.Err() == nil && p.err == nil; n++ {
 			start := time.Now()
-			p.err = beat(ctx, sender, receiver, fmt.Sprint(n))
+			p.err = roundTrip(ctx, sender, receiver, fmt.Sprint(n))
 			p.took = append(p.took, time.Since(start))
 		}
 	}()
 	return p
 }
 
-func beat(ctx context.Context, sender *amqp.Sender, receiver *amqp.Receiver, text string) error {
+func roundTrip(ctx context.Context, sender *amqp.Sender, receiver *amqp.Receiver, text string) error {
 	receipt, err := sender.SendWithReceipt(ctx, amqp.NewMessage([]byte(text)), nil)
 	if err != nil {
 		return err
@@ -142,11 +141,9 @@ func beat(ctx context.Context, sender *amqp.Sender, receiver *amqp.Receiver, tex
 	return err
 }
 
-// end stops the pulse and checks that no message was held up: the case has 50 ms.
-// One message in a hundred may take longer: the client that sends 5 MB and 2,000
-// requests is in the process of the pulse, and shares its processors and its
-// garbage collector with it.
-func (p *pulse) end(t *testing.T) {
+// stopAndCheck stops the probe and checks that the p99 latency is within the field case's 50 ms. It does not check the maximum,
+// because the client that sends 5 MB and 2,000 requests shares the probe's CPUs and garbage collector.
+func (p *latencyProbe) stopAndCheck(t *testing.T) {
 	t.Helper()
 	p.stop()
 	<-p.done
@@ -158,12 +155,12 @@ func (p *pulse) end(t *testing.T) {
 	median, most, worst := p.took[n/2], p.took[n*99/100], p.took[n-1]
 	t.Logf("%d messages meanwhile: median %v, 99%% within %v, worst %v", n, median, most, worst)
 	const bound = 50 * time.Millisecond
-	if n < 20 || most > bound && !rig.Raced() {
+	if n < 20 || (most > bound && !rig.Raced()) {
 		t.Errorf("%d messages, 99%% of them within %v; want 20 at least, and %v", n, most, bound)
 	}
 }
 
-// FC U26: management under abuse, with data traffic all the while.
+// FC U26: management under abuse, with continuous data traffic.
 func TestU26ManagementUnderAbuse(t *testing.T) {
 	r := rig.Start(t, rig.Config{Extra: "log {\n module: AGENT\n enable: critical\n}\n"})
 	before := r.Counts(t)
@@ -176,7 +173,7 @@ func TestU26ManagementUnderAbuse(t *testing.T) {
 func abuseManagement(t *testing.T, ctx context.Context, r *rig.Router) {
 	const addresses = 1500
 	long := strings.Repeat("x", 10<<10)
-	a := newAsker(t, ctx, r.URL(t), &amqp.ConnOptions{Properties: map[string]any{
+	a := newManagementClient(t, ctx, r.URL(t), &amqp.ConnOptions{Properties: map[string]any{
 		"binary": []byte{0, 1, 255}, "list": []any{int32(1), "two"}, "map": map[string]any{"k": "v"},
 		"float": float32(1.5), "null": nil, "long": long,
 	}})
@@ -185,9 +182,9 @@ func abuseManagement(t *testing.T, ctx context.Context, r *rig.Router) {
 			t.Fatal(err)
 		}
 	}
-	p := startPulse(t, ctx, r.URL(t))
+	p := startLatencyProbe(t, ctx, r.URL(t))
 
-	// The client's own properties come back as they were.
+	// The client's own properties are returned unchanged.
 	var properties any
 	for _, row := range r.Query(t, "connection") {
 		if m, ok := row["properties"].(map[string]any); ok && m["long"] == long {
@@ -238,36 +235,35 @@ func abuseManagement(t *testing.T, ctx context.Context, r *rig.Router) {
 		{op("operation", "CREATE", "type", "listener", "name", "l"), map[string]any{"host": strings.Repeat("y", 5<<20), "nonsense": true}, 400},
 		{op("operation", "DELETE", "type", "connection", "identity", "1"), none, 403},
 	} {
-		a.ask("1", tt.properties, tt.body, tt.status)
+		a.request("1", tt.properties, tt.body, tt.status)
 	}
 	for _, correlation := range []any{
 		uint64(1) << 63, amqp.UUID{1, 2, 3}, []byte(long[:300]), long[:300], "",
 	} {
-		a.ask(correlation, op("operation", "READ"), none, 200)
-		a.ask(correlation, op("operation", "NONSENSE"), none, 501)
-		a.ask(correlation, query("count", int32(1)), none, 200)
-		a.ask(correlation, op("operation", "READ", "type", "router.address", "name", "M0nobody"), none, 404)
+		a.request(correlation, op("operation", "READ"), none, 200)
+		a.request(correlation, op("operation", "NONSENSE"), none, 501)
+		a.request(correlation, query("count", int32(1)), none, 200)
+		a.request(correlation, op("operation", "READ", "type", "router.address", "name", "M0nobody"), none, 404)
 	}
 
-	// What cannot be answered is not, and nothing comes of it.
+	// Requests with an unusable reply-to get no reply and do no harm.
 	for _, replyTo := range []string{"", "amqp:/_topo/0/R/temp.gone", "_topo/0/nobody/x", "amqp://", "$management"} {
 		if err := a.send(replyTo, "lost", op("operation", "READ"), none); err != nil {
 			t.Errorf("reply-to %q: %v", replyTo, err)
 		}
 	}
-	a.ask("after", op("operation", "READ"), none, 200)
+	a.request("after", op("operation", "READ"), none, 200)
 
 	// An entity that is deleted while it is read.
-	a.ask("1", op("operation", "CREATE", "type", "router.config.address", "name", "u26"), map[string]any{"prefix": "u26/gone"}, 201)
-	a.ask("1", op("operation", "DELETE", "type", "router.config.address", "name", "u26"), none, 204)
-	a.ask("1", op("operation", "READ", "type", "router.config.address", "name", "u26"), none, 404)
+	a.request("1", op("operation", "CREATE", "type", "router.config.address", "name", "u26"), map[string]any{"prefix": "u26/gone"}, 201)
+	a.request("1", op("operation", "DELETE", "type", "router.config.address", "name", "u26"), none, 204)
+	a.request("1", op("operation", "READ", "type", "router.config.address", "name", "u26"), none, 404)
 
-	// 2,000 CREATE requests in flight from several clients, every second one of
-	// which must fail.
+	// Several clients have 2,000 CREATE requests in flight, half of which must fail.
 	clients := rig.Scale(4, 8)
 	var working sync.WaitGroup
 	for c := range clients {
-		b := newAsker(t, ctx, r.URL(t), nil)
+		b := newManagementClient(t, ctx, r.URL(t), nil)
 		working.Go(func() { createAddresses(b, fmt.Sprintf("u26-%d", c), 2000/clients) })
 	}
 
@@ -275,7 +271,7 @@ func abuseManagement(t *testing.T, ctx context.Context, r *rig.Router) {
 	for _, page := range []int{7, 500} {
 		seen := map[string]int{}
 		for offset := 0; ; offset += page {
-			reply := a.ask("p", query("offset", int32(offset), "count", int32(page)), map[string]any{"attributeNames": []any{"name"}}, 200)
+			reply := a.request("p", query("offset", int32(offset), "count", int32(page)), map[string]any{"attributeNames": []any{"name"}}, 200)
 			results := reply.Value.(map[string]any)["results"].([]any)
 			for _, row := range results {
 				seen[row.([]any)[0].(string)]++
@@ -291,11 +287,11 @@ func abuseManagement(t *testing.T, ctx context.Context, r *rig.Router) {
 		}
 	}
 	working.Wait()
-	p.end(t)
+	p.stopAndCheck(t)
 }
 
-// createAddresses makes n entities, all requests in flight at once, and checks the replies.
-func createAddresses(a *asker, name string, n int) {
+// createAddresses creates n entities with all requests in flight at once, and checks the replies.
+func createAddresses(a *managementClient, name string, n int) {
 	address := a.replies.Address()
 	sent := make(chan error, 1)
 	go func() {

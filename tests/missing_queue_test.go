@@ -11,9 +11,8 @@ import (
 	"qdrouter/tests/internal/rig"
 )
 
-// queueAutoLinks is the guide's configuration of queue.first and queue.second,
-// which the broker calls so with before in front. Without out there is no
-// autolink to the second.
+// queueAutoLinks returns the guide's configuration of queue.first and queue.second, whose addresses at the broker start with
+// before. Unless out is set, the second queue has no outgoing autolink.
 func queueAutoLinks(before string, out bool) string {
 	text := "address {\n    prefix: queue\n    waypoint: yes\n}\n"
 	for _, queue := range []string{"queue.first", "queue.second"} {
@@ -28,15 +27,14 @@ func queueAutoLinks(before string, out bool) string {
 	return text
 }
 
-// wantAutoLinks waits until qdstat --autolinks has these rows, which are written
-// without the identity of the link.
+// wantAutoLinks waits until qdstat --autolinks shows these rows, which omit the link's identity.
 func wantAutoLinks(t *testing.T, r *rig.Router, want ...string) {
 	t.Helper()
 	var out string
 	rig.Eventually(t, patience, func() bool {
 		out = r.Qdstat(t, "--autolinks")
-		rows := tables(out, "queue.first")
-		rows = append(rows, tables(out, "queue.second")...)
+		rows := rowsWith(out, "queue.first")
+		rows = append(rows, rowsWith(out, "queue.second")...)
 		for i, row := range rows {
 			cells := strings.Fields(row)
 			if len(cells) > 4 && cells[4][0] >= '0' && cells[4][0] <= '9' {
@@ -49,11 +47,9 @@ func wantAutoLinks(t *testing.T, r *rig.Router, want ...string) {
 	}, func() string { return fmt.Sprintf("qdstat says\n%s\nwant\n%s", out, strings.Join(want, "\n")) })
 }
 
-// throughQueue sends a message to an address and receives it. The receiver is
-// there first: what RabbitMQ 3.10 sends on credit from before, when nobody is
-// there any more, ends in a drain, and RabbitMQ's answer to that in the end of
-// the session.
-func throughQueue(t *testing.T, r *rig.Router, address string) {
+// passThroughQueue sends a message to an address and receives it. The receiver attaches first: if RabbitMQ 3.10 delivered on old
+// credit without a consumer, the router would drain the link, and RabbitMQ would end the session.
+func passThroughQueue(t *testing.T, r *rig.Router, address string) {
 	t.Helper()
 	s, ctx := rig.Dial(t, r.URL(t), nil)
 	receiver, err := s.NewReceiver(ctx, address, &goamqp.ReceiverOptions{Credit: 1})
@@ -64,7 +60,7 @@ func throughQueue(t *testing.T, r *rig.Router, address string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := sender.Send(ctx, text("through "+address), nil); err != nil {
+	if err := sender.Send(ctx, textMessage("through "+address), nil); err != nil {
 		t.Fatalf("send to %s: %v", address, err)
 	}
 	m, err := receiver.Receive(ctx, nil)
@@ -82,8 +78,8 @@ func throughQueue(t *testing.T, r *rig.Router, address string) {
 	}
 }
 
-// The guide's second queue does not exist: its autolinks show failed and why,
-// and become active when it appears (RT A4, A5, A18; MG 13.10).
+// The guide's second queue does not exist. Its autolinks show "failed" with the reason, and become active when the queue is created
+// (RT A4, A5, A18; MG 13.10).
 func TestMissingQueue(t *testing.T) {
 	t.Parallel()
 	b := rig.StartBroker(t, "queue.first")
@@ -93,23 +89,21 @@ func TestMissingQueue(t *testing.T) {
 		"queue.first out 0 queue.first active",
 		`queue.second in 1 queue.second failed there is no queue "queue.second"`,
 		`queue.second out 0 queue.second failed there is no queue "queue.second"`)
-	throughQueue(t, r, "queue.first")
+	passThroughQueue(t, r, "queue.first")
 	b.Add(t, "queue.second")
 	wantAutoLinks(t, r,
 		"queue.first in 1 queue.first active",
 		"queue.first out 0 queue.first active",
 		`queue.second in 1 queue.second active there is no queue "queue.second"`, // RT A6
 		`queue.second out 0 queue.second active there is no queue "queue.second"`)
-	throughQueue(t, r, "queue.second")
+	passThroughQueue(t, r, "queue.second")
 }
 
-// RabbitMQ 3.10 ends the session of a link from a queue that does not exist, and
-// with it every autolink of the connection. That costs the others one retry;
-// after that the missing queue is asked for in a session of its own, and they
-// are left in peace. Its autolink shows what RabbitMQ said, and becomes active
-// when the queue appears.
+// RabbitMQ 3.10 ends the session of a receiver on a missing queue, and with it every autolink of the connection. The other
+// autolinks retry once; afterwards the router attaches to the missing queue in a separate session, so they stay up. The failed
+// autolink shows RabbitMQ's error, and becomes active when the queue is created.
 //
-// The same way it answers a drain, and gets no second one.
+// RabbitMQ also ends the session in reply to a drain, so the router does not send it a second one.
 func TestSessionsEndedByRabbit(t *testing.T) {
 	t.Parallel()
 	rabbit := rig.StartRabbit(t, "queue.first")
@@ -132,7 +126,7 @@ func TestSessionsEndedByRabbit(t *testing.T) {
 	}, func() string { return fmt.Sprintf("the autolink is %v", row) })
 	links := func() (ids []string) {
 		for _, row := range r.Query(t, "router.link", "identity", "owningAddr", "linkDir") {
-			// Clients have the other phase of each direction.
+			// Clients use the other phase of each direction.
 			if at := fmt.Sprint(row["linkDir"], " ", row["owningAddr"]); at == "in M1queue.first" || at == "out M0queue.first" {
 				ids = append(ids, fmt.Sprint(row["linkDir"], " ", row["identity"]))
 			}
@@ -150,28 +144,27 @@ func TestSessionsEndedByRabbit(t *testing.T) {
 		}
 		return n
 	}
-	// The attempts that follow fail alone.
+	// Later attempts fail without affecting the other autolinks.
 	at := failures()
 	rig.Eventually(t, patience, func() bool { return failures() >= at+3 }, func() string { return "the autolink is not tried again" })
 	if now := links(); !slices.Equal(now, before) {
 		t.Errorf("the links of queue.first are %q, and were %q", now, before)
 	}
-	throughQueue(t, r, "queue.first")
+	passThroughQueue(t, r, "queue.first")
 	rabbit.AddQueue(t, "queue.second", false)
 	rig.Eventually(t, patience, func() bool { return second()["operStatus"] == "active" }, func() string { return fmt.Sprintf("the autolink is %v", second()) })
-	throughQueue(t, r, "queue.first")
+	passThroughQueue(t, r, "queue.first")
 
 	released := func() int64 { return rig.Number(r.Query(t, "router", "releasedDeliveries")[0]["releasedDeliveries"]) }
-	// A message that comes while nobody receives any more goes back, and RabbitMQ is
-	// told to drain the link (RT E47). It ends the session for that; so it is not
-	// told again, and the next time the links stay.
+	// A message that arrives after the last consumer has left is released, and the router drains the link (RT E47). RabbitMQ ends
+	// the session in reply, so the router stops draining, and in the second round the links stay up.
 	for round := range 2 {
 		var before []string
 		rig.Eventually(t, patience, func() bool { before = links(); return len(before) == 2 }, func() string { return fmt.Sprintf("links %q", before) })
 		const messages = 5
 		was := released()
 		rig.SendAccepted(t, r.URL(t), "queue.first", messages)
-		until(t, "a message that goes back", func() bool { return released() > was })
+		waitUntil(t, "a message that goes back", func() bool { return released() > was })
 		s, ctx := rig.Dial(t, r.URL(t), nil)
 		receiver, err := s.NewReceiver(ctx, "queue.first", &goamqp.ReceiverOptions{Credit: 2 * messages})
 		if err != nil {
@@ -196,7 +189,7 @@ func TestSessionsEndedByRabbit(t *testing.T) {
 	}
 }
 
-// rabbitConnector is the configuration of a connector to a RabbitMQ.
+// rabbitConnector returns the configuration of a connector to RabbitMQ.
 func rabbitConnector(name string, r *rig.Rabbit) string {
 	return fmt.Sprintf("sslProfile {\n    name: rabbit\n    caCertFile: %s\n}\n"+
 		"connector {\n    name: %s\n    role: route-container\n    host: 127.0.0.1\n    port: %d\n    sslProfile: rabbit\n"+

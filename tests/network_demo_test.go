@@ -13,11 +13,8 @@ import (
 	"qdrouter/tests/internal/rig"
 )
 
-// demo runs an example as it is, but for the ports: those of the listeners for
-// clients, 6000 to 6002, are left to the system, and others, which somebody has
-// to know before they are there, are ones that are free. It returns what the
-// demo prints.
-func demo(t *testing.T, name string) string {
+// runDemo runs an example's demo on free ports (see [rig.CopyExample]) and returns its output.
+func runDemo(t *testing.T, name string) string {
 	t.Helper()
 	rig.NeedProton(t)
 	out, err := demoCommand(name, rig.CopyExample(t, name, nil)).CombinedOutput()
@@ -27,16 +24,16 @@ func demo(t *testing.T, name string) string {
 	return string(out)
 }
 
-// demoCommand is the demo of an example with the configuration files of a folder.
+// demoCommand returns the command that runs an example's demo with the configuration files in the directory conf.
 func demoCommand(name, conf string) *exec.Cmd {
 	cmd := exec.Command(filepath.Join(rig.Root(), "examples", name, "demo.sh"), conf)
 	cmd.Env = append(os.Environ(), "BROKER=rabbitmq", "QDROUTER_BIN="+filepath.Dir(rig.Program("qdrouterd")))
 	return cmd
 }
 
-// passed checks that ten messages were confirmed, and each of them received,
-// so many times.
-func passed(t *testing.T, out string, times int) {
+// checkTenMessages checks that a demo's output shows the ten messages confirmed, and each of them received, the given number of
+// times.
+func checkTenMessages(t *testing.T, out string, times int) {
 	t.Helper()
 	if k := strings.Count(out, "10 messages confirmed"); k != times {
 		t.Errorf("ten messages were confirmed %d times, want %d\n%s", k, times, out)
@@ -48,9 +45,8 @@ func passed(t *testing.T, out string, times int) {
 	}
 }
 
-// tables returns the cells of the rows of a demo's reports that have text in
-// them, each row with one blank between its cells.
-func tables(out, text string) (rows []string) {
+// rowsWith returns the table rows in a demo's output that contain text, with their cells separated by single spaces.
+func rowsWith(out, text string) (rows []string) {
 	for line := range strings.Lines(out) {
 		if fields := strings.Fields(line); strings.HasPrefix(line, "  ") && strings.Contains(line, " "+text+" ") {
 			rows = append(rows, strings.Join(fields, " "))
@@ -59,11 +55,10 @@ func tables(out, text string) (rows []string) {
 	return rows
 }
 
-// wantRows compares the rows of a demo's reports, from the first on, with
-// expressions for whole rows.
+// wantRows matches the table rows that contain text, in order, against regular expressions for whole rows.
 func wantRows(t *testing.T, out, text string, want ...string) {
 	t.Helper()
-	rows := tables(out, text)
+	rows := rowsWith(out, text)
 	if len(rows) != len(want) {
 		t.Fatalf("%d rows show %s, want %d\n%s", len(rows), text, len(want), out)
 	}
@@ -74,25 +69,23 @@ func wantRows(t *testing.T, out, text string, want ...string) {
 	}
 }
 
-// The example of path redundancy does what its README says, here on ports the
-// system chooses.
+// The path redundancy example works as its README says.
 func TestPathRedundancyExample(t *testing.T) {
 	t.Parallel()
-	out := demo(t, "path-redundancy")
-	passed(t, out, 2)
+	out := runDemo(t, "path-redundancy")
+	checkTenMessages(t, out, 2)
 	if k := strings.Count(out, "my_address"); k < 2 {
 		t.Errorf("qdstat -a shows the address %d times, want 2\n%s", k, out)
 	}
 }
 
-// The example of an edge router does what its README says: the site has two uplinks, and goes on through
-// the one that is left.
+// The edge router example works as its README says: the site has two uplinks, and fails over to the remaining one.
 func TestEdgeExample(t *testing.T) {
 	t.Parallel()
-	out := demo(t, "edge")
-	passed(t, out, 2)
-	rows := tables(out, "edge")
-	if len(rows) < 3 || len(rows) > 4 { // whether the dead one is still shown is a matter of milliseconds
+	out := runDemo(t, "edge")
+	checkTenMessages(t, out, 2)
+	rows := rowsWith(out, "edge")
+	if len(rows) < 3 || len(rows) > 4 { // the dead uplink may still be listed for a few milliseconds
 		t.Fatalf("%d uplinks are shown, want two and then the one that is left\n%s", len(rows), out)
 	}
 	used := map[string]bool{}
@@ -106,9 +99,8 @@ func TestEdgeExample(t *testing.T) {
 	}
 }
 
-// A demo of which only the beginning is read ("make demo | head") ends all the same, and
-// leaves no router and no file behind.
-func TestDemoNobodyReadsOn(t *testing.T) {
+// A demo whose output is closed early ("make demo | head") still exits, and leaves no router or file behind.
+func TestDemoWithClosedOutput(t *testing.T) {
 	t.Parallel()
 	cmd := demoCommand("path-redundancy", rig.CopyExample(t, "path-redundancy", nil))
 	temp := t.TempDir()
@@ -132,7 +124,7 @@ func TestDemoNobodyReadsOn(t *testing.T) {
 	}
 }
 
-// A demo whose port is taken says so, and at once.
+// A demo whose port is in use reports that at once.
 func TestDemoPortTaken(t *testing.T) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

@@ -15,11 +15,10 @@ import (
 	"qdrouter/tests/internal/rig"
 )
 
-// The field cases with more than one router. Those of one router that say
-// "then A-B" are played by the same program, the sender at A and the receiver
-// at B.
+// The field cases with more than one router. Single-router cases that say "then A-B" run the same program, with the sender at A and
+// the receiver at B.
 
-func (n *network) play(t *testing.T, name string, args ...string) rig.Report {
+func (n *network) runFieldCase(t *testing.T, name string, args ...string) rig.Report {
 	t.Helper()
 	for i, arg := range args {
 		if arg == "PID" {
@@ -36,11 +35,11 @@ func TestNetworkFieldCases(t *testing.T) {
 	n := newNetwork(t, "A-B", netOptions{processes: true, conf: distributions})
 	for _, how := range []string{"close", "drop"} {
 		t.Run("U11 a settled message, then "+how, func(t *testing.T) {
-			checkReport(t, n.play(t, "u11_close", how), `{"intact": true, "aborted": 0}`)
+			checkReport(t, n.runFieldCase(t, "u11_close", how), `{"intact": true, "aborted": 0}`)
 		})
 	}
 	t.Run("U11 the receiver leaves after the first", func(t *testing.T) {
-		report := n.play(t, "u11_leave", "50")
+		report := n.runFieldCase(t, "u11_leave", "50")
 		var sum int64
 		outcomes, _ := report["outcomes"].(map[string]any)
 		for name, k := range outcomes {
@@ -55,7 +54,7 @@ func TestNetworkFieldCases(t *testing.T) {
 		}
 	})
 	t.Run("U11 settled, and a new receiver", func(t *testing.T) {
-		checkReport(t, n.play(t, "u11_settled", "50"), `{"later": 25}`)
+		checkReport(t, n.runFieldCase(t, "u11_settled", "50"), `{"later": 25}`)
 	})
 	for i, tt := range []struct {
 		name, address       string
@@ -68,10 +67,10 @@ func TestNetworkFieldCases(t *testing.T) {
 		{"multicast with a receiver without credit", "multicast/abort", 3, 1, 300, 20000, 3},
 	} {
 		t.Run("U12 "+tt.name, func(t *testing.T) {
-			address := fmt.Sprint(tt.address, i) // the other router may still know of the receiver before, and give credit for that
-			report := n.play(t, "u12", "PID", address, fmt.Sprint(tt.receivers), fmt.Sprint(tt.thirsty),
+			address := fmt.Sprint(tt.address, i) // the other router may still know the previous receiver, and grant credit for it
+			report := n.runFieldCase(t, "u12", "PID", address, fmt.Sprint(tt.receivers), fmt.Sprint(tt.thirsty),
 				fmt.Sprint(tt.count), fmt.Sprint(tt.size))
-			checkFlat(t, rig.Number(report["rss_early"]), rig.Number(report["rss_late"]))
+			checkNoGrowth(t, rig.Number(report["rss_early"]), rig.Number(report["rss_late"]))
 			delete(report, "rss_early")
 			delete(report, "rss_late")
 			want, err := json.Marshal(map[string]any{
@@ -86,12 +85,10 @@ func TestNetworkFieldCases(t *testing.T) {
 	}
 }
 
-// FC U15: a consumer that hops round the triangle while a sender at C never
-// stops. It goes with a close, by the end of its TCP connection, or without a
-// trace: then all the sender has credit for is on its way to a receiver that is
-// no more, until its router has waited for the idle timeout. Each receiver gets
-// its five messages within 5 s of attaching, or of that; the sender never waits
-// longer; nothing comes twice.
+// FC U15: a consumer moves around the triangle while a sender at C sends continuously. The consumer leaves with a close, by
+// dropping its TCP connection, or silently. In the last case, all the sender's credit is spent on the dead receiver until its
+// router's idle timeout. Each receiver gets its five messages within 5 s of attaching, or of that timeout. The sender never waits
+// longer, and no message arrives twice.
 func TestNetworkU15HoppingConsumer(t *testing.T) {
 	t.Parallel()
 	const (
@@ -108,12 +105,12 @@ func TestNetworkU15HoppingConsumer(t *testing.T) {
 	}{
 		{"closes", func(c *consumer, _ *relay) { c.close() }, rig.Scale(12, 60), 5 * time.Second},
 		{"drops its connection", func(_ *consumer, way *relay) { way.cut() }, rig.Scale(12, 60), 5 * time.Second},
-		{"is not heard of any more", func(_ *consumer, way *relay) { way.lose() }, rig.Scale(3, 6), idle + 5*time.Second},
+		{"is not heard of any more", func(_ *consumer, way *relay) { way.blackhole() }, rig.Scale(3, 6), idle + 5*time.Second},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			n := newNetwork(t, "A-B B-C C-A", netOptions{
-				routerA: "    defaultDistribution: unavailable",
-				clients: fmt.Sprintf("    linkCapacity: 100\n    idleTimeoutSeconds: %.0f\n", idle.Seconds()), conf: distributions})
+				routerAttrs: "    defaultDistribution: unavailable",
+				clients:     fmt.Sprintf("    linkCapacity: 100\n    idleTimeoutSeconds: %.0f\n", idle.Seconds()), conf: distributions})
 			ways := map[string]*relay{}
 			for _, id := range n.ids {
 				ways[id] = newRelay(t, func() string { return strings.TrimPrefix(n.url(id), "amqp://") })
@@ -132,7 +129,7 @@ func TestNetworkU15HoppingConsumer(t *testing.T) {
 				for ; ; i++ {
 					<-tick.C
 					start := time.Now()
-					receipt, err := p.s.SendWithReceipt(ctx, text(fmt.Sprint(i)), nil)
+					receipt, err := p.s.SendWithReceipt(ctx, textMessage(fmt.Sprint(i)), nil)
 					if err != nil {
 						return
 					}
@@ -147,7 +144,7 @@ func TestNetworkU15HoppingConsumer(t *testing.T) {
 			seen := map[string]bool{}
 			for hop := range tt.hops {
 				id := n.ids[hop%3]
-				g := n.gopher(t, id)
+				g := n.goClient(t, id)
 				g.url = "amqp://" + ways[id].addr
 				c := &consumer{g: g, at: id, r: g.receiver(g.session(), address, &goamqp.ReceiverOptions{Credit: -1})}
 				start := time.Now()
@@ -196,7 +193,7 @@ func TestNetworkU21MulticastOutcomes(t *testing.T) {
 	for _, id := range []string{"A", "B", "C", "C", "B"} {
 		consumers = append(consumers, n.consumer(t, id, address))
 	}
-	// waitAll waits until all routers count all receivers, one more at extra.
+	// waitAll waits until all routers count all receivers, with one more at the router extra.
 	waitAll := func(extra string) {
 		t.Helper()
 		for id, local := range map[string]int64{"A": 1, "B": 2, "C": 2} {
@@ -222,7 +219,7 @@ func TestNetworkU21MulticastOutcomes(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			for i := range count {
-				receipt := p.send(text(fmt.Sprint(i)))
+				receipt := p.send(textMessage(fmt.Sprint(i)))
 				for k, c := range consumers {
 					m := c.next()
 					if m.Value != fmt.Sprint(i) {
@@ -240,11 +237,10 @@ func TestNetworkU21MulticastOutcomes(t *testing.T) {
 			}
 		})
 	}
-	none(t, consumers...)
+	checkNothingReceived(t, consumers...)
 
-	// One of them takes its copies and is gone: nothing is decided before that.
-	// What it had counts as modified, which goes before released and after
-	// accepted.
+	// One receiver takes its copies and disconnects, and no outcome is decided until then. Its copies count as modified, which
+	// outranks released but not accepted.
 	for _, tt := range []struct{ name, others, want string }{
 		{"one leaves, the others accept", "accept", "accepted"},
 		{"one leaves, the others release", "release", "modified"},
@@ -257,7 +253,7 @@ func TestNetworkU21MulticastOutcomes(t *testing.T) {
 				var receipts []goamqp.SendReceipt
 				for i := range 20 {
 					body := fmt.Sprint(k, "/", i)
-					receipts = append(receipts, p.send(text(body)))
+					receipts = append(receipts, p.send(textMessage(body)))
 					for _, c := range append(consumers[:len(consumers):len(consumers)], leaver) {
 						m := c.next()
 						if m.Value != body {
@@ -283,14 +279,14 @@ func TestNetworkU21MulticastOutcomes(t *testing.T) {
 			}
 		})
 	}
-	none(t, consumers...)
+	checkNothingReceived(t, consumers...)
 }
 
-// consumerByRelay is a consumer whose connection can be cut.
+// consumerByRelay returns a consumer whose connection can be cut.
 func (n *network) consumerByRelay(t *testing.T, id, address string) (*consumer, *relay) {
 	t.Helper()
 	way := newRelay(t, func() string { return strings.TrimPrefix(n.url(id), "amqp://") })
-	g := n.gopher(t, id)
+	g := n.goClient(t, id)
 	g.url = "amqp://" + way.addr
 	return &consumer{g: g, at: id, r: g.receiver(g.session(), address, &goamqp.ReceiverOptions{Credit: 200})}, way
 }
@@ -305,7 +301,7 @@ func TestNetworkU22OddAddresses(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for name, got := range n.play(t, "u22") {
+	for name, got := range n.runFieldCase(t, "u22") {
 		t.Run(name, func(t *testing.T) {
 			got, _ := got.(map[string]any)
 			if name == "empty" {

@@ -14,11 +14,10 @@ import (
 	"qdrouter/tests/internal/rig"
 )
 
-// A multicast in a ring of which one router after the other restarts, its
-// connections cut and mended with it. A consumer that lives gets every message
-// exactly once that was sent while the network was whole, and the one at the
-// sender's router all of them. Only a message that is in flight at the moment
-// when a router changes its path can arrive twice (RT F32). The sender gets an outcome for each, accepted as that one accepts it.
+// Multicast in a ring whose routers restart in turn, while their connections are cut and restored. A surviving consumer receives
+// each message sent while the network was intact exactly once, and the consumer at the sender's router receives all messages. Only
+// a message in flight while a router changes its path can arrive twice (RT F32). The sender gets an outcome for each message:
+// accepted, because the local consumer accepts it.
 func TestNetworkMulticastWhileRoutersRestart(t *testing.T) {
 	t.Parallel()
 	const address = "multicast/faults"
@@ -26,13 +25,13 @@ func TestNetworkMulticastWhileRoutersRestart(t *testing.T) {
 	n := newNetwork(t, topology, netOptions{conf: distributions})
 	s := &soak{t: t, n: n, edges: []string{"A-B", "B-C", "C-D", "D-E", "E-A"}}
 
-	var listeners []*listener
+	var listeners []*countingConsumer
 	listen := func(id string) { listeners = append(listeners, n.listen(t, id, address)) }
 	for _, id := range n.ids {
 		listen(id)
 	}
-	// whole waits until every router has the paths of the ring: of two neighbours
-	// each is the valid origin of what goes to the other.
+	// whole waits until every router has the ring's paths: each of its two neighbours is the valid origin for messages to the
+	// other.
 	paths := map[string]map[string]string{}
 	for i, id := range n.ids {
 		left, right := n.ids[(i+4)%5], n.ids[(i+1)%5]
@@ -41,7 +40,7 @@ func TestNetworkMulticastWhileRoutersRestart(t *testing.T) {
 	}
 	whole := func() {
 		t.Helper()
-		s.healed()
+		s.waitHealed()
 		for _, id := range n.ids {
 			var got map[string]string
 			rig.Eventually(t, patience, func() bool {
@@ -61,43 +60,43 @@ func TestNetworkMulticastWhileRoutersRestart(t *testing.T) {
 	m := n.multicast(t, "A", address)
 	exactly := func(when string, from, to int) {
 		t.Helper()
-		m.exactly(when, from, to, listeners)
+		m.checkExactlyOnce(when, from, to, listeners)
 	}
 	for _, id := range []string{"B", "C", "D", "E"}[:rig.Scale(2, 4)] {
-		from, to := m.flow(100)
+		from, to := m.waitSent(100)
 		exactly("before "+id+" stops", from, to)
 		n.stop(id)
-		m.flow(300)
+		m.waitSent(300)
 		n.start(id)
-		m.flow(300)
+		m.waitSent(300)
 		listen(id)
 		whole()
 	}
 	for _, edge := range []string{"C-D", "A-B", "B-C", "D-E", "E-A"}[:rig.Scale(2, 5)] {
-		from, to := m.flow(100)
+		from, to := m.waitSent(100)
 		exactly("before "+edge+" is cut", from, to)
 		n.relays[edge].cut()
-		m.flow(300)
+		m.waitSent(300)
 		whole()
 	}
-	from, to := m.flow(100)
+	from, to := m.waitSent(100)
 	exactly("at the end", from, to)
 	outcomes := m.end()
-	if all := listeners[0].missing(0, m.count()); all > 0 {
+	if all := listeners[0].countMissing(0, m.count()); all > 0 {
 		t.Errorf("the consumer at A missed %d messages", all)
 	}
 	if outcomes["accepted"] != m.count() {
 		t.Errorf("outcomes %v of %d messages, want all accepted", outcomes, m.count())
 	}
 	for _, l := range listeners {
-		if twice := l.repeated(0, m.count()); twice > m.count()/100 {
+		if twice := l.countDuplicates(0, m.count()); twice > m.count()/100 {
 			t.Errorf("%d of %d messages came to %s more than once", twice, m.count(), l.at)
 		}
 	}
 }
 
-// repeated counts the messages of a range that came more than once.
-func (l *listener) repeated(from, to int) (n int) {
+// countDuplicates counts the messages in a range that arrived more than once.
+func (l *countingConsumer) countDuplicates(from, to int) (n int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for id := from; id < to; id++ {
@@ -108,8 +107,8 @@ func (l *listener) repeated(from, to int) (n int) {
 	return n
 }
 
-// noneTwice checks that no message has come to a consumer more than once.
-func noneTwice(t *testing.T, listeners []*listener) {
+// checkNoDuplicates checks that no consumer received a message more than once.
+func checkNoDuplicates(t *testing.T, listeners []*countingConsumer) {
 	t.Helper()
 	for _, l := range listeners {
 		twice := 0
@@ -127,7 +126,7 @@ func noneTwice(t *testing.T, listeners []*listener) {
 	}
 }
 
-// A multicast sends numbered messages to an address, one each millisecond while there is credit.
+// A multicast sends numbered messages to an address, one per millisecond while it has credit.
 type multicast struct {
 	t        *testing.T
 	cancel   func()
@@ -149,7 +148,7 @@ func (n *network) multicast(t *testing.T, id, address string) *multicast {
 		defer tick.Stop()
 		for ctx.Err() == nil {
 			<-tick.C
-			receipt, err := p.s.SendWithReceipt(ctx, text(fmt.Sprint(m.count())), nil)
+			receipt, err := p.s.SendWithReceipt(ctx, textMessage(fmt.Sprint(m.count())), nil)
 			if err != nil {
 				return
 			}
@@ -177,28 +176,28 @@ func (m *multicast) count() int {
 	return m.sent
 }
 
-// flow waits until k more are sent and returns the first and the one behind the last.
-func (m *multicast) flow(k int) (from, to int) {
+// waitSent waits until k more messages are sent, and returns their half-open range.
+func (m *multicast) waitSent(k int) (from, to int) {
 	m.t.Helper()
 	from = m.count()
 	rig.Eventually(m.t, patience, func() bool { return m.count() >= from+k },
 		func() string { return fmt.Sprintf("%d messages sent since %d, want %d", m.count()-from, from, k) })
-	return from + 1, m.count() // the first may have been under way
+	return from + 1, m.count() // the first may have been in flight already
 }
 
-// exactly checks that those that were sent while the network was whole came to everybody who is there.
-func (m *multicast) exactly(when string, from, to int, listeners []*listener) {
+// checkExactlyOnce checks that each surviving consumer received the messages that were sent while the network was intact.
+func (m *multicast) checkExactlyOnce(when string, from, to int, listeners []*countingConsumer) {
 	m.t.Helper()
 	for _, l := range listeners {
 		if l.gone() {
 			continue
 		}
 		missing := 0
-		rig.Eventually(m.t, patience, func() bool { missing = l.missing(from, to); return missing == 0 },
+		rig.Eventually(m.t, patience, func() bool { missing = l.countMissing(from, to); return missing == 0 },
 			func() string {
 				return fmt.Sprintf("%s: %d of the messages %d to %d did not come to %s", when, missing, from, to-1, l.at)
 			})
-		if twice := l.repeated(from, to); twice > 0 {
+		if twice := l.countDuplicates(from, to); twice > 0 {
 			m.t.Errorf("%s: %d of the messages %d to %d came to %s more than once", when, twice, from, to-1, l.at)
 		}
 	}
@@ -213,8 +212,8 @@ func (m *multicast) end() map[string]int {
 	return m.outcomes
 }
 
-// A listener accepts what comes and counts it, until its router goes.
-type listener struct {
+// A countingConsumer accepts and counts messages until its router stops.
+type countingConsumer struct {
 	at   string
 	done chan struct{}
 
@@ -222,13 +221,13 @@ type listener struct {
 	got map[int]int
 }
 
-func (n *network) listen(t *testing.T, id, address string) *listener {
-	l := &listener{at: id, got: map[int]int{}, done: make(chan struct{})}
-	go l.run(t, n.gopher(t, id), address)
+func (n *network) listen(t *testing.T, id, address string) *countingConsumer {
+	l := &countingConsumer{at: id, got: map[int]int{}, done: make(chan struct{})}
+	go l.run(t, n.goClient(t, id), address)
 	return l
 }
 
-func (l *listener) run(t *testing.T, g *gopher, address string) {
+func (l *countingConsumer) run(t *testing.T, g *goClient, address string) {
 	defer close(l.done)
 	conn, err := goamqp.Dial(g.ctx, g.url, nil)
 	if err != nil {
@@ -272,7 +271,7 @@ func connectionLost(err error) bool {
 	return errors.As(err, &conn) || errors.As(err, &session) || errors.As(err, &link)
 }
 
-func (l *listener) gone() bool {
+func (l *countingConsumer) gone() bool {
 	select {
 	case <-l.done:
 		return true
@@ -281,8 +280,8 @@ func (l *listener) gone() bool {
 	}
 }
 
-// missing counts those of a range of messages that did not come.
-func (l *listener) missing(from, to int) (k int) {
+// countMissing counts the messages in a range that did not arrive.
+func (l *countingConsumer) countMissing(from, to int) (k int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for i := from; i < to; i++ {

@@ -19,52 +19,49 @@ import (
 	"qdrouter/tests/internal/rig"
 )
 
-// patience is how long a network test waits for what must come and has no
-// bound of its own.
+// patience is the default deadline of a wait for something that must happen.
 const patience = 60 * time.Second
 
-// A network is interior routers joined by connections that a test can cut. Each
-// router has two listeners, "clients" and "routers", those before edge routers
-// a third, "edges". A connector reaches the other router through a relay, which is what is cut, and which knows the port
-// a restarted router has got.
+// A network is a set of routers joined by connections that a test can cut. Each interior router has the listeners "clients" and
+// "routers", and also "edges" if edge routers connect to it. A connector reaches the other router through a relay, which the test
+// cuts and which follows a restarted router to its new port.
 type network struct {
 	t      testing.TB
 	opts   netOptions
 	nodes  map[string]*netNode
-	ids    []string          // of the interior ones, in the order of the topology
-	edges  []string          // likewise
-	relays map[string]*relay // by connection, as it is written in the topology
+	ids    []string          // the interior routers, in topology order
+	edges  []string          // the edge routers, in topology order
+	relays map[string]*relay // by connection, as written in the topology
 }
 
-// netOptions say what the routers of a network are.
+// netOptions configures the routers of a network.
 type netOptions struct {
-	processes bool              // each its own process; otherwise all in this one
-	edgesHere bool              // as are edge routers, even so
-	alone     string            // the only router that is its own process
-	patience  time.Duration     // until all routers know each other; that of all tests when 0
-	routerA   string            // attributes added to every router section
-	clients   string            // attributes added to the sections of the listeners "clients"
-	conf      string            // sections added to every file
-	only      map[string]string // sections added to the file of one router
+	processes   bool              // run each router as its own process instead of in this one
+	edgesHere   bool              // run edge routers in this process even if processes is set
+	alone       string            // run only this router as its own process
+	patience    time.Duration     // time limit for the routers to discover each other; 0 for the default
+	routerAttrs string            // attributes added to every router section
+	clients     string            // attributes added to the sections of the listeners "clients"
+	conf        string            // sections added to every file
+	perRouter   map[string]string // sections added to one router's file, by router id
 }
 
 // netNode is one router of a network.
 type netNode struct {
-	id, conf string
-	edge     bool // an edge router
-	serves   bool // edge routers
-	proc     *rig.Router
+	id, conf    string
+	edge        bool // it is an edge router
+	servesEdges bool // edge routers connect to it
+	proc        *rig.Router
 
 	mu    sync.Mutex
 	addrs map[string]string // HOST:PORT by listener, nil while it is down
 	halt  func()
-	addr  func(listener string) net.Addr // unless it is a process
+	addr  func(listener string) net.Addr // nil if the router is its own process
 }
 
-// newNetwork starts a network. The topology is connections with a space
-// between them, "A-B" for a connector of A to B, "A-B:3" when it has cost 3; a
-// repeated one gets a mark: "A-B", "A-B'". "E>A" is a connector of edge router E
-// to A. All routers know each other when it returns.
+// newNetwork starts a network and waits until all routers know each other. The topology lists connections, separated by spaces:
+// "A-B" is a connector from A to B, "A-B:3" has cost 3, "A-B'" is a second connection between the same routers, and "E>A" connects
+// the edge router E to A.
 func newNetwork(t testing.TB, topology string, opts netOptions) *network {
 	t.Helper()
 	n := &network{t: t, opts: opts, nodes: map[string]*netNode{}, relays: map[string]*relay{}}
@@ -93,7 +90,7 @@ func newNetwork(t testing.TB, topology string, opts netOptions) *network {
 		}
 		node(from, role == "edge").edge = role == "edge"
 		target := node(to, false)
-		target.serves = target.serves || role == "edge"
+		target.servesEdges = target.servesEdges || role == "edge"
 		r := newRelay(t, func() string { return target.addrOf(listener) })
 		n.relays[name] = r
 		host, port, _ := net.SplitHostPort(r.addr)
@@ -104,11 +101,11 @@ func newNetwork(t testing.TB, topology string, opts netOptions) *network {
 	}
 	for id, node := range n.nodes {
 		logs := ""
-		if n.apart(node) {
+		if n.isProcess(node) {
 			logs = "log {\n    module: DEFAULT\n    enable: notice+\n}\n"
 		}
 		mode, routers := "interior", rig.ListenerSection("routers", "inter-router")
-		if node.serves {
+		if node.servesEdges {
 			routers += rig.ListenerSection("edges", "edge")
 		}
 		if node.edge {
@@ -127,7 +124,7 @@ listener {
     saslMechanisms: ANONYMOUS
 %s
 }
-%s%s%s%s%s`, mode, id, opts.routerA, opts.clients, routers, logs, opts.conf, opts.only[id], connectors[id])
+%s%s%s%s%s`, mode, id, opts.routerAttrs, opts.clients, routers, logs, opts.conf, opts.perRouter[id], connectors[id])
 	}
 	for _, id := range slices.Concat(n.ids, n.edges) {
 		n.start(id)
@@ -139,7 +136,7 @@ listener {
 	return n
 }
 
-// add starts one more interior router, with connectors to others.
+// add starts another interior router, with connectors to the routers in to.
 func (n *network) add(id, sections string, to ...string) {
 	n.t.Helper()
 	conf := fmt.Sprintf("router {\n    mode: interior\n    id: %s\n}\n", id) + rig.ListenerSection("clients", "normal") + rig.ListenerSection("routers", "inter-router")
@@ -152,7 +149,7 @@ func (n *network) add(id, sections string, to ...string) {
 	n.start(id)
 }
 
-// waitUplink waits until an edge router has a connection in use and returns the id of the interior router there.
+// waitUplink waits until an edge router has an active uplink, and returns the id of its interior router.
 func (n *network) waitUplink(id string) (interior string) {
 	n.t.Helper()
 	rig.Eventually(n.t, patience, func() bool {
@@ -167,16 +164,16 @@ func (n *network) waitUplink(id string) (interior string) {
 	return interior
 }
 
-// apart reports whether a router is a process of its own.
-func (n *network) apart(d *netNode) bool {
-	return n.opts.processes && !(d.edge && n.opts.edgesHere) || d.id == n.opts.alone
+// isProcess reports whether a router runs as its own process.
+func (n *network) isProcess(d *netNode) bool {
+	return (n.opts.processes && !(d.edge && n.opts.edgesHere)) || d.id == n.opts.alone
 }
 
-// start starts a router that does not run.
+// start starts a router that is not running.
 func (n *network) start(id string) {
 	n.t.Helper()
 	node := n.nodes[id]
-	if n.apart(node) {
+	if n.isProcess(node) {
 		r := rig.StartText(n.t, node.conf)
 		addrs := map[string]string{"clients": r.Addr(n.t)}
 		for _, name := range node.listeners() {
@@ -226,7 +223,7 @@ func (n *network) start(id string) {
 	node.set(addrs, halt)
 }
 
-// stop ends a router: a process by SIGKILL, one in this process in good order.
+// stop stops a router: a separate process with SIGKILL, an in-process router gracefully.
 func (n *network) stop(id string) {
 	node := n.nodes[id]
 	node.mu.Lock()
@@ -236,12 +233,12 @@ func (n *network) stop(id string) {
 	halt()
 }
 
-// listeners names those for other routers.
+// listeners returns the names of the listeners for other routers.
 func (d *netNode) listeners() (names []string) {
 	if !d.edge {
 		names = append(names, "routers")
 	}
-	if d.serves {
+	if d.servesEdges {
 		names = append(names, "edges")
 	}
 	return names
@@ -253,14 +250,14 @@ func (d *netNode) set(addrs map[string]string, halt func()) {
 	d.addrs, d.halt = addrs, halt
 }
 
-// addrOf is where a listener is, "" while the router is down.
+// addrOf returns a listener's address, or "" while the router is down.
 func (d *netNode) addrOf(listener string) string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.addrs[listener]
 }
 
-// url is where clients reach a router, "" while it is down.
+// url returns a router's URL for clients, or "" while it is down.
 func (n *network) url(id string) string {
 	if addr := n.nodes[id].addrOf("clients"); addr != "" {
 		return "amqp://" + addr
@@ -268,7 +265,7 @@ func (n *network) url(id string) string {
 	return ""
 }
 
-// query asks the router id.
+// query sends a management query to the router id.
 func (n *network) query(id, entityType string, attributes ...string) []map[string]any {
 	n.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
@@ -280,8 +277,7 @@ func (n *network) query(id, entityType string, attributes ...string) []map[strin
 	return rows
 }
 
-// waitRoutes waits until each of the routers has a way to each other one and to
-// no further one.
+// waitRoutes waits until each of the routers has a route to all the others and to no other router.
 func (n *network) waitRoutes(ids ...string) {
 	n.t.Helper()
 	var seen map[string]any
@@ -306,7 +302,7 @@ func (n *network) waitRoutes(ids ...string) {
 	}
 }
 
-// waitAddress waits until a router counts these destinations of an address.
+// waitAddress waits until a router counts the given numbers of local and remote destinations for an address.
 func (n *network) waitAddress(id, address string, local, remote int64) {
 	n.t.Helper()
 	var l, r int64
@@ -323,9 +319,8 @@ func (n *network) waitAddress(id, address string, local, remote int64) {
 	})
 }
 
-// remoteEverywhere waits until every router but id itself counts one remote
-// router with consumers of address.
-func (n *network) remoteEverywhere(address, id string) {
+// waitRemoteEverywhere waits until every router except id counts one remote router with consumers of address.
+func (n *network) waitRemoteEverywhere(address, id string) {
 	n.t.Helper()
 	for _, other := range n.ids {
 		if other != id {
@@ -334,17 +329,16 @@ func (n *network) remoteEverywhere(address, id string) {
 	}
 }
 
-// A relay is a TCP port that passes bytes on to another one. It can be cut, and
-// told to stall or to lose what comes.
+// A relay is a TCP proxy that a test can cut, stall or make discard data.
 type relay struct {
 	addr   string
 	target func() string
 	ln     net.Listener
 
 	mu      sync.Mutex
-	conns   map[net.Conn]*atomic.Bool // true: what comes is thrown away
-	refused bool                      // nobody gets through
-	stalled chan struct{}             // while not nil nothing is passed on
+	conns   map[net.Conn]*atomic.Bool // true: discard the connection's data
+	refused bool                      // new connections are refused
+	stalled chan struct{}             // while not nil, no data is forwarded
 	closed  bool
 	done    sync.WaitGroup
 }
@@ -442,7 +436,7 @@ func (r *relay) register(lost *atomic.Bool, conns ...net.Conn) bool {
 	return true
 }
 
-// cut ends the connections there are. A new one gets through.
+// cut closes the current connections. New connections succeed.
 func (r *relay) cut() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -452,9 +446,8 @@ func (r *relay) cut() {
 	r.resumeLocked()
 }
 
-// lose throws away from now on what comes on the connections there are, both
-// ways, and keeps them open. New ones are not affected.
-func (r *relay) lose() {
+// blackhole keeps the current connections open, but discards their data in both directions. New connections are not affected.
+func (r *relay) blackhole() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, lost := range r.conns {
@@ -462,7 +455,7 @@ func (r *relay) lose() {
 	}
 }
 
-// sever cuts and lets nobody through until it is mended.
+// sever closes the current connections and refuses new ones until restore is called.
 func (r *relay) sever() {
 	r.mu.Lock()
 	r.refused = true
@@ -470,13 +463,13 @@ func (r *relay) sever() {
 	r.cut()
 }
 
-func (r *relay) mend() {
+func (r *relay) restore() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.refused = false
 }
 
-// stall passes nothing on until the relay is cut.
+// stall stops forwarding data until the relay is cut.
 func (r *relay) stall() {
 	r.mu.Lock()
 	defer r.mu.Unlock()

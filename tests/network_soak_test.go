@@ -18,18 +18,17 @@ import (
 	"qdrouter/tests/internal/rig"
 )
 
-// What the soak asks for.
+// The soak's requirements and load.
 const (
-	rerouted  = 3 * time.Second  // the longest silence where another path exists
-	restarted = 12 * time.Second // silence after a restart, or the mending of a connection, where none does
+	rerouted  = 3 * time.Second  // the longest gap in traffic if another path exists
+	restarted = 12 * time.Second // the longest gap after a restart or a restored connection, if no other path exists
 	pace      = 5 * time.Millisecond
-	resend    = 50 * time.Millisecond // until what came back is sent again
-	window    = 50                    // deliveries of a flow under way
-	largeEach = 100                   // every so many messages one is large enough to be streamed
+	resend    = 50 * time.Millisecond // delay before a returned message is resent
+	window    = 50                    // deliveries in flight per flow
+	largeEach = 100                   // one message in this many is large enough to be streamed
 )
 
-// soakTime is how long faults are made, 0 for as few as a test can do with.
-// QDROUTER_SOAK=2m makes it two minutes.
+// soakTime returns how long to inject faults, from QDROUTER_SOAK (for example 2m). 0 means the minimum number of faults.
 func soakTime(t *testing.T) time.Duration {
 	text := os.Getenv("QDROUTER_SOAK")
 	if text == "" {
@@ -42,9 +41,8 @@ func soakTime(t *testing.T) time.Duration {
 	return d
 }
 
-// Routers are killed and restarted and connections cut under steady traffic,
-// one after the other. Every message arrives, outcomes add up, nothing arrives
-// twice that was not in doubt, and traffic flows again in time.
+// Routers are killed and restarted, and connections are cut, one at a time under steady traffic. Every message arrives, the
+// outcomes add up, only in-doubt messages arrive twice, and traffic resumes in time.
 func TestNetworkSoak(t *testing.T) {
 	networks := []struct {
 		name, topology string
@@ -57,8 +55,8 @@ func TestNetworkSoak(t *testing.T) {
 	for _, tt := range networks {
 		t.Run(tt.name, func(t *testing.T) {
 			s := &soak{t: t, n: newNetwork(t, tt.topology, netOptions{processes: true}), edges: strings.Fields(tt.topology)}
-			s.begin(tt.flows...)
-			s.faultsFor(each, s.faults())
+			s.startFlows(tt.flows...)
+			s.injectFaults(each, s.faults())
 			s.end()
 		})
 	}
@@ -69,13 +67,13 @@ type soak struct {
 	n     *network
 	edges []string
 	flows []*flow
-	end   func()        // lets what was sent arrive, and compares
-	crowd *crowd        // that is there too, or nil
-	calm  time.Duration // between two faults
+	end   func()        // waits for the sent messages to arrive, and checks them
+	crowd *crowd        // misbehaving clients, or nil
+	calm  time.Duration // pause between two faults
 }
 
-// begin lets messages flow, each "A>B" from a router to another one.
-func (s *soak) begin(flows ...string) {
+// startFlows starts a flow of messages for each "A>B", from router A to router B.
+func (s *soak) startFlows(flows ...string) {
 	ctx, cancel := context.WithCancel(s.t.Context())
 	producing, stop := context.WithCancel(ctx)
 	var receivers, senders sync.WaitGroup
@@ -97,7 +95,7 @@ func (s *soak) begin(flows ...string) {
 			s.t.Error("senders still wait for outcomes or for credit")
 		}
 		if !s.t.Failed() {
-			// What was accepted has been received before.
+			// An accepted message has already been received.
 			for _, f := range s.flows {
 				f.check(s.t)
 			}
@@ -107,23 +105,23 @@ func (s *soak) begin(flows ...string) {
 		<-finished
 	})
 	s.t.Cleanup(s.end)
-	s.flowing("at the start", s.flows, time.Now(), patience)
+	s.waitFlowing("at the start", s.flows, time.Now(), patience)
 }
 
-// faultsFor makes faults one after the other, and two at least.
-func (s *soak) faultsFor(length time.Duration, faults []fault) {
+// injectFaults injects faults one after another for length, and at least two.
+func (s *soak) injectFaults(length time.Duration, faults []fault) {
 	seed := uint64(time.Now().UnixNano())
 	s.t.Logf("seed %d", seed)
 	rnd := rand.New(rand.NewPCG(seed, 0))
 	rnd.Shuffle(len(faults), func(i, j int) { faults[i], faults[j] = faults[j], faults[i] })
-	// However short the time, a router is killed, and there is another fault.
+	// However short the time, inject one kill and one other fault.
 	for i, kill := range []bool{true, false} {
 		j := i + slices.IndexFunc(faults[i:], func(f fault) bool { return f.kills() == kill })
 		faults[i], faults[j] = faults[j], faults[i]
 	}
 	end := time.Now().Add(length)
 	for i := 0; i < 2 || time.Now().Before(end); i++ {
-		s.fault(faults[i%len(faults)])
+		s.injectFault(faults[i%len(faults)])
 		if s.t.Failed() {
 			break
 		}
@@ -131,15 +129,14 @@ func (s *soak) faultsFor(length time.Duration, faults []fault) {
 	}
 }
 
-// A fault is a router killed, or stopped for a while, or a connection cut, for
-// good until it is mended or only once.
+// A fault is a killed or paused router, or a connection that is cut once or severed until it is restored.
 type fault struct {
 	router, edge string
 	stopped      time.Duration
 	once         bool
 }
 
-// kills reports whether a router loses what it has.
+// kills reports whether the fault kills a router, which loses its state.
 func (f fault) kills() bool { return f.router != "" && f.stopped == 0 }
 
 func (f fault) String() string {
@@ -166,14 +163,13 @@ func (s *soak) faults() []fault {
 	return list
 }
 
-// down is how long a killed router stays away, and a severed connection: long
-// enough to see the others find another way.
+// down is how long a killed router or a severed connection stays down: long enough to observe rerouting.
 const down = rerouted + 500*time.Millisecond
 
-// fault makes one fault and checks what follows.
-func (s *soak) fault(f fault) {
+// injectFault injects one fault and checks its effects.
+func (s *soak) injectFault(f fault) {
 	if s.crowd != nil {
-		defer s.crowd.trouble(f)()
+		defer s.crowd.beginFault(f)()
 	}
 	var through, broken []*flow
 	for _, flow := range s.flows {
@@ -204,16 +200,16 @@ func (s *soak) fault(f fault) {
 		start = time.Now()
 		s.pause(down)
 		mended = time.Now()
-		s.n.relays[f.edge].mend()
+		s.n.relays[f.edge].restore()
 	}
-	s.flowing(fmt.Sprintf("after %v", f), broken, mended, restarted)
-	if f.stopped == 0 { // the way back to the old paths is part of it
+	s.waitFlowing(fmt.Sprintf("after %v", f), broken, mended, restarted)
+	if f.stopped == 0 { // the return to the old paths counts as part of the fault
 		s.pause(time.Until(mended.Add(down)))
 	}
-	s.healed()
+	s.waitHealed()
 	end := time.Now()
 	for _, flow := range through {
-		if gap := flow.silence(start, end); gap > rerouted {
+		if gap := flow.longestGap(start, end); gap > rerouted {
 			s.t.Errorf("after %v no message came from %s to %s for %v, though a path was there", f, flow.from, flow.to, gap)
 		} else {
 			s.t.Logf("%v: %s to %s was silent for %v", f, flow.from, flow.to, gap.Round(time.Millisecond))
@@ -221,9 +217,8 @@ func (s *soak) fault(f fault) {
 	}
 }
 
-// healed waits until every router knows of every connection. The next fault
-// would cut off more than it says otherwise.
-func (s *soak) healed() {
+// waitHealed waits until every router knows every connection. Otherwise the next fault would disconnect more than intended.
+func (s *soak) waitHealed() {
 	s.t.Helper()
 	want := map[string][]string{}
 	for _, e := range s.edges {
@@ -259,8 +254,8 @@ func (s *soak) pause(d time.Duration) {
 	}
 }
 
-// flowing waits until a message of each flow that was sent after start arrives.
-func (s *soak) flowing(when string, flows []*flow, start time.Time, limit time.Duration) {
+// waitFlowing waits until each flow delivers a message that was sent after start.
+func (s *soak) waitFlowing(when string, flows []*flow, start time.Time, limit time.Duration) {
 	for _, f := range flows {
 		for f.firstAfter(start).IsZero() && time.Since(start) < limit {
 			s.pause(20 * time.Millisecond)
@@ -274,7 +269,7 @@ func (s *soak) flowing(when string, flows []*flow, start time.Time, limit time.D
 	}
 }
 
-// connected reports whether there is a path while the fault lasts.
+// connected reports whether a path exists during the fault.
 func (s *soak) connected(from, to string, f fault) bool {
 	if from == f.router || to == f.router {
 		return false
@@ -295,32 +290,32 @@ func (s *soak) connected(from, to string, f fault) bool {
 type flow struct {
 	n                 *network
 	from, to, address string
-	small             bool // no message is large
+	small             bool // send no large messages
 	first             int  // number of the first message
 
 	mu       sync.Mutex
-	sent     []time.Time       // by message: when it was first given to the library
-	tries    []map[string]int  // by message: outcomes of its deliveries, "lost" where the connection was
-	received map[int]int       // by message: how often
+	sent     []time.Time       // by message: when it was first passed to the library
+	tries    []map[string]int  // by message: its deliveries' outcomes, or "lost" if the connection failed
+	received map[int]int       // by message: number of arrivals
 	arrivals []arrival         // in order
-	underWay map[int]time.Time // deliveries without outcome
-	errors   map[string]int    // what reconnecting had to do with
+	inFlight map[int]time.Time // deliveries without an outcome
+	errors   map[string]int    // the errors that caused reconnects
 	total    map[string]int    // outcomes
 }
 
 type arrival struct {
 	at    time.Time
 	id    int
-	again bool // its delivery-count says that it may have come before
+	again bool // its delivery-count marks it as a possible duplicate
 }
 
 func newFlow(n *network, from, to, address string) *flow {
 	return &flow{n: n, from: from, to: to, address: address,
-		received: map[int]int{}, underWay: map[int]time.Time{}, errors: map[string]int{}, total: map[string]int{}}
+		received: map[int]int{}, inFlight: map[int]time.Time{}, errors: map[string]int{}, total: map[string]int{}}
 }
 
-// sends has the sender at work until stop, which waits for the outcomes of all that it has sent.
-func (f *flow) sends(t *testing.T) (stop func()) {
+// startSender runs the sender until stop is called. stop waits for the outcomes of all sent messages.
+func (f *flow) startSender(t *testing.T) (stop func()) {
 	ctx, cancel := context.WithCancel(t.Context())
 	producing, enough := context.WithCancel(ctx)
 	var sending sync.WaitGroup
@@ -335,8 +330,8 @@ func (f *flow) sends(t *testing.T) (stop func()) {
 	}
 }
 
-// receives has the receiver at work until stop.
-func (f *flow) receives(t *testing.T) (stop func()) {
+// startReceiver runs the receiver until stop is called.
+func (f *flow) startReceiver(t *testing.T) (stop func()) {
 	ctx, cancel := context.WithCancel(t.Context())
 	var receiving sync.WaitGroup
 	receiving.Go(func() { f.receive(ctx) })
@@ -348,15 +343,16 @@ func (f *flow) receives(t *testing.T) (stop func()) {
 	return stop
 }
 
-// arrived returns how many messages have come.
+// arrived returns the number of messages that have arrived.
 func (f *flow) arrived() int {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return len(f.arrivals)
 }
 
-// complete waits until all that was accepted has arrived, and returns how many messages came more than once. Nothing is sent any more.
-func (f *flow) complete(t *testing.T) (twice int) {
+// waitComplete waits until every accepted message has arrived, and returns the number of duplicated messages. The sender must have
+// stopped.
+func (f *flow) waitComplete(t *testing.T) (twice int) {
 	t.Helper()
 	missing := 0
 	rig.Eventually(t, patience, func() bool {
@@ -375,9 +371,9 @@ func (f *flow) complete(t *testing.T) (twice int) {
 	return twice
 }
 
-// doubled returns the messages that came as new ones more often than their sender may have made them: once, and once more each time
-// that it was left in doubt.
-func (f *flow) doubled() (ids []int) {
+// unexplainedDuplicates returns the messages that arrived as first deliveries more often than the sender can explain: once, plus
+// once for each time that it was left in doubt.
+func (f *flow) unexplainedDuplicates() (ids []int) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	fresh := make([]int, len(f.sent))
@@ -394,8 +390,8 @@ func (f *flow) doubled() (ids []int) {
 	return ids
 }
 
-// dial connects to a router again and again until it can.
-func dial(ctx context.Context, n *network, id string) (*amqp.Conn, *amqp.Session) {
+// dialWithRetry connects to a router, retrying until it succeeds.
+func dialWithRetry(ctx context.Context, n *network, id string) (*amqp.Conn, *amqp.Session) {
 	for ctx.Err() == nil {
 		if url := n.url(id); url != "" {
 			limit, cancel := context.WithTimeout(ctx, 5*time.Second)
@@ -420,7 +416,7 @@ func dial(ctx context.Context, n *network, id string) (*amqp.Conn, *amqp.Session
 
 func (f *flow) receive(ctx context.Context) {
 	for ctx.Err() == nil {
-		conn, session := dial(ctx, f.n, f.to)
+		conn, session := dialWithRetry(ctx, f.n, f.to)
 		if conn == nil {
 			return
 		}
@@ -459,11 +455,10 @@ func (f *flow) note(err error) {
 	f.errors[err.Error()]++
 }
 
-// send makes messages while producing lasts, and sends each until it is
-// accepted.
+// send creates messages until the context producing ends, and resends each until it is accepted.
 func (f *flow) send(ctx, producing context.Context) {
 	ids := make(chan int, window)        // to be sent
-	slots := make(chan struct{}, window) // one held by each message under way
+	slots := make(chan struct{}, window) // each message in flight holds one slot
 	again := make(chan int, window)
 	go func() {
 		defer close(ids)
@@ -486,7 +481,7 @@ func (f *flow) send(ctx, producing context.Context) {
 	news := (<-chan int)(ids)
 	done := func() bool { return news == nil && len(slots) == 0 }
 	for ctx.Err() == nil && !done() {
-		conn, session := dial(ctx, f.n, f.from)
+		conn, session := dialWithRetry(ctx, f.n, f.from)
 		if conn == nil {
 			return
 		}
@@ -505,7 +500,7 @@ func (f *flow) send(ctx, producing context.Context) {
 					continue
 				}
 				err = f.sendOne(ctx, sender, id, slots, again)
-			case <-time.After(pace): // look whether all is done
+			case <-time.After(pace): // check whether all messages are done
 			}
 		}
 		f.note(err)
@@ -513,15 +508,14 @@ func (f *flow) send(ctx, producing context.Context) {
 	}
 }
 
-// sendOne sends a message once; what comes of it decides whether it is sent
-// again.
+// sendOne sends a message once, and queues it for resending if its outcome requires that.
 func (f *flow) sendOne(ctx context.Context, sender *amqp.Sender, id int, slots chan struct{}, again chan int) error {
 	f.mu.Lock()
 	for len(f.sent) <= id {
 		f.sent = append(f.sent, time.Now())
 		f.tries = append(f.tries, map[string]int{})
 	}
-	f.underWay[id] = time.Now()
+	f.inFlight[id] = time.Now()
 	f.mu.Unlock()
 	body := "small"
 	if id%largeEach == largeEach-1 && !f.small {
@@ -549,13 +543,13 @@ func (f *flow) outcome(id int, name string, slots chan struct{}, again chan int)
 	f.mu.Lock()
 	f.tries[id][name]++
 	f.total[name]++
-	delete(f.underWay, id)
+	delete(f.inFlight, id)
 	f.mu.Unlock()
 	if name == "accepted" {
 		<-slots
 		return
 	}
-	time.AfterFunc(resend, func() { again <- id }) // has room for every slot
+	time.AfterFunc(resend, func() { again <- id }) // again has capacity for every slot
 }
 
 // firstAfter returns when the first message that was sent after start arrived.
@@ -563,7 +557,7 @@ func (f *flow) firstAfter(start time.Time) time.Time {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for i := len(f.arrivals) - 1; i >= 0 && f.arrivals[i].at.After(start); i-- {
-		// The first is the one to find; arrivals before start end the search.
+		// Search backwards for the earliest match. An arrival before start ends the search.
 		if i == 0 || !f.arrivals[i-1].at.After(start) {
 			for _, a := range f.arrivals[i:] {
 				if f.sent[a.id].After(start) {
@@ -575,8 +569,8 @@ func (f *flow) firstAfter(start time.Time) time.Time {
 	return time.Time{}
 }
 
-// silence returns the longest time without an arrival.
-func (f *flow) silence(start, end time.Time) time.Duration {
+// longestGap returns the longest time without an arrival.
+func (f *flow) longestGap(start, end time.Time) time.Duration {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	longest, last := time.Duration(0), start
@@ -611,7 +605,7 @@ func (f *flow) check(t *testing.T) {
 			t.Errorf("%s: message %d has the outcomes %v", name, id, tries)
 		}
 	}
-	if len(f.underWay) > 0 {
-		t.Errorf("%s: %d deliveries have no outcome", name, len(f.underWay))
+	if len(f.inFlight) > 0 {
+		t.Errorf("%s: %d deliveries have no outcome", name, len(f.inFlight))
 	}
 }

@@ -18,18 +18,18 @@ import (
 	"qdrouter/tests/internal/rig"
 )
 
-// The networks of this file run in this process; their connections are TCP.
+// The routers of this file run in this process, and are connected over TCP.
 
-// gopher returns a client of a router of the network.
-func (n *network) gopher(t *testing.T, id string) *gopher {
+// goClient returns a go-amqp client of one of the network's routers.
+func (n *network) goClient(t *testing.T, id string) *goClient {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
 	t.Cleanup(cancel)
-	return &gopher{t: t, ctx: ctx, url: n.url(id)}
+	return &goClient{t: t, ctx: ctx, url: n.url(id)}
 }
 
-// raw returns a scripted peer of a router's listener, with a session on channel 0.
-func (n *network) raw(t *testing.T, addr string) *rawpeer.Peer {
+// rawPeer connects a scripted peer to a router's listener, with a session on channel 0.
+func (n *network) rawPeer(t *testing.T, addr string) *rawpeer.Peer {
 	t.Helper()
 	nc, err := net.Dial("tcp", strings.TrimPrefix(addr, "amqp://"))
 	if err != nil {
@@ -44,14 +44,14 @@ func (n *network) raw(t *testing.T, addr string) *rawpeer.Peer {
 
 // A consumer receives from an address at one router.
 type consumer struct {
-	g  *gopher
+	g  *goClient
 	at string
 	r  *goamqp.Receiver
 }
 
 func (n *network) consumer(t *testing.T, id, address string) *consumer {
 	t.Helper()
-	g := n.gopher(t, id)
+	g := n.goClient(t, id)
 	return &consumer{g: g, at: id, r: g.receiver(g.session(), address, &goamqp.ReceiverOptions{Credit: 200})}
 }
 
@@ -73,7 +73,7 @@ func (c *consumer) take() *goamqp.Message {
 	return m
 }
 
-// acceptAll accepts what comes from now on.
+// acceptAll accepts all further messages.
 func (c *consumer) acceptAll() {
 	go func() {
 		for {
@@ -92,13 +92,13 @@ func (c *consumer) close() {
 
 // A producer sends to an address at one router.
 type producer struct {
-	g *gopher
+	g *goClient
 	s *goamqp.Sender
 }
 
 func (n *network) producer(t *testing.T, id, address string) *producer {
 	t.Helper()
-	g := n.gopher(t, id)
+	g := n.goClient(t, id)
 	return &producer{g, g.sender(g.session(), address)}
 }
 
@@ -116,13 +116,12 @@ func (p *producer) outcome(receipt goamqp.SendReceipt) string {
 	return name
 }
 
-// accepted sends messages, one after the outcome of the other, until k are
-// accepted, and counts the outcomes.
-func (p *producer) accepted(k int) map[string]int {
+// sendAccepted sends one message at a time until k are accepted, and counts the outcomes.
+func (p *producer) sendAccepted(k int) map[string]int {
 	p.g.t.Helper()
 	start, outcomes := time.Now(), map[string]int{}
 	for outcomes["accepted"] < k {
-		outcomes[p.outcome(p.send(text("x")))]++
+		outcomes[p.outcome(p.send(textMessage("x")))]++
 		if took := time.Since(start); took > patience {
 			p.g.t.Fatalf("outcomes %v after %v", outcomes, took)
 		}
@@ -131,8 +130,8 @@ func (p *producer) accepted(k int) map[string]int {
 	return outcomes
 }
 
-// none checks that consumers have nothing waiting.
-func none(t *testing.T, consumers ...*consumer) {
+// checkNothingReceived checks that no message is waiting at the consumers.
+func checkNothingReceived(t *testing.T, consumers ...*consumer) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), silence)
 	defer cancel()
@@ -145,19 +144,19 @@ func none(t *testing.T, consumers ...*consumer) {
 	}
 }
 
-// A line, a triangle and a ring: every distribution, from every router, and
-// what the messages and the answers to them carry.
+// Every distribution works from every router of a line, a triangle and a ring, and messages and replies carry the right
+// annotations.
 func TestNetworkShapes(t *testing.T) {
 	t.Parallel()
 	shapes := []struct {
 		name, topology string
 		from, to       string
-		trace          []any    // of a message from one to the other
-		nearest        []string // routers nearest to from, without it
+		trace          []any    // the trace annotation of a message from "from" to "to"
+		nearest        []string // the other routers nearest to "from"
 	}{
 		{"line", "A-B B-C", "A", "C", []any{"0/A", "0/B", "0/C"}, []string{"B"}},
 		{"triangle", "A-B B-C C-A", "A", "C", []any{"0/A", "0/C"}, []string{"B", "C"}},
-		// B and D are as near: the lower id is the way (IR 3.2).
+		// B and D are equally near, so the lower id wins (IR 3.2).
 		{"ring", "A-B B-C C-D D-A", "A", "C", []any{"0/A", "0/B", "0/C"}, []string{"B", "D"}},
 	}
 	for _, tt := range shapes {
@@ -173,7 +172,7 @@ func TestNetworkShapes(t *testing.T) {
 	}
 }
 
-// Every consumer has each message once, wherever it was sent (IR 3.4).
+// Every consumer receives each message once, wherever it was sent (IR 3.4).
 func (n *network) checkMulticast(t *testing.T) {
 	const address, count = "multicast/each", 20
 	var consumers []*consumer
@@ -192,7 +191,7 @@ func (n *network) checkMulticast(t *testing.T) {
 		p := n.producer(t, from, address)
 		var receipts []goamqp.SendReceipt
 		for i := range count {
-			receipts = append(receipts, p.send(text(fmt.Sprintf("%s %d", from, i))))
+			receipts = append(receipts, p.send(textMessage(fmt.Sprintf("%s %d", from, i))))
 		}
 		for _, c := range consumers {
 			for i := range count {
@@ -207,7 +206,7 @@ func (n *network) checkMulticast(t *testing.T) {
 			}
 		}
 	}
-	none(t, consumers...)
+	checkNothingReceived(t, consumers...)
 	for _, c := range consumers {
 		c.close()
 	}
@@ -216,7 +215,7 @@ func (n *network) checkMulticast(t *testing.T) {
 	}
 }
 
-// Closest goes to a consumer here, else to the nearest routers in turn (RT F28).
+// Closest delivers to a local consumer, or else to the nearest routers in turn (RT F28).
 func (n *network) checkClosest(t *testing.T, from string, nearest []string) {
 	const address, count = "closest/x", 12
 	consumers := map[string]*consumer{}
@@ -226,7 +225,7 @@ func (n *network) checkClosest(t *testing.T, from string, nearest []string) {
 	n.waitAddress(from, address, 1, int64(len(n.ids)-1))
 	p := n.producer(t, from, address)
 	for range count {
-		p.send(text("here"))
+		p.send(textMessage("here"))
 	}
 	for range count {
 		consumers[from].take()
@@ -234,14 +233,14 @@ func (n *network) checkClosest(t *testing.T, from string, nearest []string) {
 	consumers[from].close()
 	n.waitAddress(from, address, 0, int64(len(n.ids)-1))
 	for range count {
-		p.send(text("near"))
+		p.send(textMessage("near"))
 	}
 	for _, id := range nearest {
 		for range count / len(nearest) {
 			consumers[id].take()
 		}
 	}
-	none(t, slices.Collect(maps.Values(without(consumers, from)))...)
+	checkNothingReceived(t, slices.Collect(maps.Values(without(consumers, from)))...)
 	for id, c := range consumers {
 		if id != from {
 			c.close()
@@ -272,14 +271,14 @@ func (n *network) checkBalanced(t *testing.T, from string) {
 				if err != nil {
 					return
 				}
-				all <- got{id, fmt.Sprint(m.Value)} // and leave it
+				all <- got{id, fmt.Sprint(m.Value)} // leave it unsettled
 			}
 		}()
 	}
 	n.waitAddress(from, address, 1, int64(len(n.ids)-1))
 	p := n.producer(t, from, address)
 	for i := range count {
-		p.send(text(fmt.Sprint(i)))
+		p.send(textMessage(fmt.Sprint(i)))
 	}
 	share, bodies := map[string]int{}, map[string]int{}
 	for range count {
@@ -301,13 +300,13 @@ func (n *network) checkBalanced(t *testing.T, from string) {
 	n.waitAddress(from, address, 0, 0)
 }
 
-// Router annotations tell where to, where from and which way, behind the
-// sender's own (RT F80, IR 5.2).
+// The router annotations give the destination, the ingress router and the trace, after the sender's own annotations (RT F80, IR
+// 5.2).
 func (n *network) checkAnnotations(t *testing.T, from, to string, trace []any) {
 	c := n.consumer(t, to, "annotated")
-	n.remoteEverywhere("annotated", to)
+	n.waitRemoteEverywhere("annotated", to)
 	p := n.producer(t, from, "annotated")
-	m := text("x")
+	m := textMessage("x")
 	m.Annotations = goamqp.Annotations{"own": "kept"}
 	p.send(m)
 	got := c.take().Annotations
@@ -324,17 +323,16 @@ func (n *network) checkAnnotations(t *testing.T, from, to string, trace []any) {
 	c.close()
 }
 
-// A dynamic address is known at its router only and reached from every other
-// by the router's name in it (IR 4.4).
+// A dynamic address is known only at its own router. The other routers reach it by the router name that it contains (IR 4.4).
 func (n *network) checkReply(t *testing.T, from, to string) {
-	g := n.gopher(t, to)
+	g := n.goClient(t, to)
 	replies := g.receiver(g.session(), "", &goamqp.ReceiverOptions{DynamicAddress: true})
 	if want := "amqp:/_topo/0/" + to + "/temp."; !strings.HasPrefix(replies.Address(), want) {
 		t.Errorf("dynamic address %q, want %s…", replies.Address(), want)
 	}
 	for name, target := range map[string]string{"named": replies.Address(), "anonymous": ""} {
 		p := n.producer(t, from, target)
-		m := text(name)
+		m := textMessage(name)
 		address := replies.Address()
 		m.Properties = &goamqp.MessageProperties{To: &address}
 		receipt := p.send(m)
@@ -359,8 +357,8 @@ func (n *network) checkManagement(t *testing.T) {
 	}
 }
 
-// Outcomes pass two hops as they were given, in both settlement orders, and no
-// annotation of the routers leaves by a listener that strips them (RT F72, F81).
+// Outcomes cross two hops unchanged, in both settlement orders. A listener that strips annotations emits none of the routers' own
+// (RT F72, F81).
 func TestNetworkLine(t *testing.T) {
 	t.Parallel()
 	n := newNetwork(t, "A-B B-C", netOptions{conf: distributions + `
@@ -394,7 +392,7 @@ listener {
 			}, &goamqp.StateModified{DeliveryFailed: true, UndeliverableHere: true, MessageAnnotations: goamqp.Annotations{"why": "later"}}},
 		}
 		for _, tt := range tests {
-			m := text(tt.name)
+			m := textMessage(tt.name)
 			m.Annotations = goamqp.Annotations{"own": "kept"}
 			receipt := p.send(m)
 			got := c.next()
@@ -411,10 +409,10 @@ listener {
 		n.waitAddress("A", "outcomes", 0, 0)
 	})
 
-	// CFG U1 to U3: the tenant's addresses are its own on each router, and have its name for others.
+	// CFG U1 to U3: a tenant has its own addresses on each router. Other clients see them prefixed with the tenant's name.
 	t.Run("tenants", func(t *testing.T) {
-		tenant := func(id string) *gopher {
-			g := n.gopher(t, id)
+		tenant := func(id string) *goClient {
+			g := n.goClient(t, id)
 			g.url = "amqp://" + n.nodes[id].addr("acme").String()
 			return g
 		}
@@ -428,7 +426,7 @@ listener {
 			outside.take()
 		}
 		for _, p := range []*producer{{a, a.sender(session, "in")}, n.producer(t, "A", "acme/in")} {
-			p.send(text("x"))
+			p.send(textMessage("x"))
 			inside.take()
 		}
 		outside.close()
@@ -440,7 +438,7 @@ listener {
 		n.waitAddress("A", "settled", 0, 1)
 		p := n.producer(t, "A", "settled")
 		for i := range 100 {
-			p.g.must(p.s.Send(p.g.ctx, text(fmt.Sprint(i)), &goamqp.SendOptions{Settled: true}))
+			p.g.must(p.s.Send(p.g.ctx, textMessage(fmt.Sprint(i)), &goamqp.SendOptions{Settled: true}))
 		}
 		for i := range 100 {
 			if got := c.next().Value; got != fmt.Sprint(i) {
@@ -452,7 +450,7 @@ listener {
 
 	// RT E44, E47: credit follows consumers at other routers too.
 	t.Run("credit comes and goes", func(t *testing.T) {
-		p := n.raw(t, n.url("A"))
+		p := n.rawPeer(t, n.url("A"))
 		l := p.Sender("remote/credit")
 		n.waitAddress("A", "remote/credit", 0, 0)
 		c := n.consumer(t, "C", "remote/credit")
@@ -474,7 +472,7 @@ listener {
 		want := map[int64]int64{0: 3, 4: 2, 7: 2, 9: 1}
 		for priority, count := range want {
 			for i := range count {
-				m := text("x")
+				m := textMessage("x")
 				if priority != 4 || i == 0 {
 					m.Header = &goamqp.MessageHeader{Priority: uint8(priority)}
 				}
@@ -490,23 +488,23 @@ listener {
 		c.close()
 	})
 
-	// RT F60, IR 1.8: a stream takes a link of its own at every hop.
+	// RT F60, IR 1.8: a stream uses its own link at every hop.
 	t.Run("a stream holds up nobody", func(t *testing.T) {
-		out := n.raw(t, n.url("C"))
+		out := n.rawPeer(t, n.url("C"))
 		slow, fast := out.Receiver("streams", 1), n.consumer(t, "C", "streams/small")
 		n.waitAddress("A", "streams", 0, 1)
 		n.waitAddress("A", "streams/small", 0, 1)
-		in := n.raw(t, n.url("A"))
+		in := n.rawPeer(t, n.url("A"))
 		l := in.Sender("streams")
 		l.AwaitCredit(250)
 		frames, id := l.EncodeParts(rawpeer.Split(rawpeer.Message(strings.Repeat("s", 1<<20)), 16000), nil)
 		for _, f := range frames[:len(frames)/2] {
 			in.Write(f)
 		}
-		slow.NextTransfer() // it has begun to arrive two routers away
+		slow.NextTransfer() // it has started to arrive two routers away
 		p := n.producer(t, "A", "streams/small")
 		for i := range 50 {
-			receipt := p.send(text(fmt.Sprint(i)))
+			receipt := p.send(textMessage(fmt.Sprint(i)))
 			if got := fast.take().Value; got != fmt.Sprint(i) {
 				t.Errorf("got %v, want %d", got, i)
 			}
@@ -533,7 +531,7 @@ listener {
 		body := strings.Repeat("0123456789abcdef", 1<<16)
 		var receipts []goamqp.SendReceipt
 		for range 8 {
-			receipts = append(receipts, p.send(text(body)))
+			receipts = append(receipts, p.send(textMessage(body)))
 		}
 		for range receipts {
 			if got := c.take().Value; got != body {
@@ -549,7 +547,7 @@ listener {
 	})
 }
 
-// showState returns what a state says, without pointers.
+// showState returns the contents of a state, without pointers.
 func showState(s goamqp.DeliveryState) any {
 	switch s := s.(type) {
 	case *goamqp.StateRejected:
@@ -560,8 +558,7 @@ func showState(s goamqp.DeliveryState) any {
 	return ""
 }
 
-// sentByPriority counts what router A has sent to others by the links of each
-// priority.
+// sentByPriority counts the deliveries that router A has sent to other routers, by link priority.
 func (n *network) sentByPriority() map[int64]int64 {
 	n.t.Helper()
 	sent := map[int64]int64{}
@@ -573,8 +570,7 @@ func (n *network) sentByPriority() map[int64]int64 {
 	return sent
 }
 
-// A consumer at another router is as much busier as the way to it is longer
-// (RT F22).
+// A remote consumer's load is weighted by the cost of the path to it (RT F22).
 func TestNetworkBalancesByCost(t *testing.T) {
 	n := newNetwork(t, "A-B:5", netOptions{})
 	near, far := n.consumer(t, "A", "cost"), n.consumer(t, "B", "cost")
@@ -582,9 +578,9 @@ func TestNetworkBalancesByCost(t *testing.T) {
 	p := n.producer(t, "A", "cost")
 	here, there := 0, 0
 	for i := range 25 {
-		p.send(text(fmt.Sprint(i)))
-		// One at a time: what is decided next depends on what was before.
-		if c := either(t, near, far); c == near {
+		p.send(textMessage(fmt.Sprint(i)))
+		// Send one at a time, because each choice depends on the previous ones.
+		if c := nextReceiver(t, near, far); c == near {
 			here++
 		} else {
 			there++
@@ -598,9 +594,8 @@ func TestNetworkBalancesByCost(t *testing.T) {
 	}
 }
 
-// either waits until one of two consumers gets a message, and leaves it
-// unsettled.
-func either(t *testing.T, consumers ...*consumer) *consumer {
+// nextReceiver waits until one of the consumers gets a message, and returns that consumer. The message stays unsettled.
+func nextReceiver(t *testing.T, consumers ...*consumer) *consumer {
 	t.Helper()
 	deadline := time.Now().Add(patience)
 	for time.Now().Before(deadline) {
@@ -609,7 +604,7 @@ func either(t *testing.T, consumers ...*consumer) *consumer {
 				return c
 			}
 		}
-		time.Sleep(time.Millisecond) // between two looks at what has come
+		time.Sleep(time.Millisecond)
 	}
 	t.Fatal("nobody got the message")
 	return nil
@@ -631,8 +626,8 @@ func TestNetworkRingShowsItsPaths(t *testing.T) {
 	}, func() string { return fmt.Sprintf("router A has the paths %v, want %v", got, want) })
 }
 
-// A connection that goes down: what was sent and not settled comes back
-// modified, what was not sent is released, and the route heals (RT 2.9, IR 1.11).
+// When a connection fails, its sent but unsettled messages are returned as modified, unsent ones are released, and the route
+// recovers (RT 2.9, IR 1.11).
 func TestNetworkConnectionLoss(t *testing.T) {
 	t.Parallel()
 	const senders, count = 3, 1000
@@ -643,7 +638,7 @@ func TestNetworkConnectionLoss(t *testing.T) {
 	p := n.producer(t, "A", "loss")
 	var receipts []goamqp.SendReceipt
 	for range 5 {
-		receipts = append(receipts, p.send(text("in doubt")))
+		receipts = append(receipts, p.send(textMessage("in doubt")))
 	}
 	for range receipts {
 		c.next()
@@ -657,19 +652,19 @@ func TestNetworkConnectionLoss(t *testing.T) {
 		}
 	}
 	n.waitRoutes("A")
-	n.relays["A-B"].mend()
+	n.relays["A-B"].restore()
 	n.waitRoutes("A", "B")
 	n.waitAddress("A", "loss", 0, 1)
-	if got := p.accepted(1); got["released"]+got["accepted"] == 0 || len(got) > 2 {
+	if got := p.sendAccepted(1); got["released"]+got["accepted"] == 0 || len(got) > 2 {
 		t.Errorf("outcomes %v", got)
 	}
 
-	// B is made to stop giving credit, so that part of what A has stays with it.
+	// Stall the connection, so that B grants no more credit and some messages stay at A.
 	n.relays["A-B"].stall()
 	var ps []*rawpeer.Peer
 	var first []uint32
 	for range senders {
-		p := n.raw(t, n.url("A"))
+		p := n.rawPeer(t, n.url("A"))
 		l := p.Sender("loss")
 		l.AwaitCredit(count)
 		var bodies [][]byte
@@ -697,8 +692,7 @@ func TestNetworkConnectionLoss(t *testing.T) {
 	}
 }
 
-// A router that comes back is another instance: what it had is forgotten, what
-// it has now is learnt (IR 2.11).
+// A restarted router is a new instance: its old addresses are forgotten and its new ones are learned (IR 2.11).
 func TestNetworkRestart(t *testing.T) {
 	t.Parallel()
 	n := newNetwork(t, "A-B B-C", netOptions{})
@@ -714,7 +708,7 @@ func TestNetworkRestart(t *testing.T) {
 	n.waitAddress("A", "stays", 0, 1)
 	n.waitAddress("A", "before", 0, 0)
 	stays.acceptAll()
-	if got := p.accepted(10); got["modified"]+got["rejected"] > 0 {
+	if got := p.sendAccepted(10); got["modified"]+got["rejected"] > 0 {
 		t.Errorf("outcomes %v", got)
 	}
 	n.consumer(t, "B", "after")
@@ -722,8 +716,7 @@ func TestNetworkRestart(t *testing.T) {
 	n.waitAddress("C", "after", 0, 1)
 }
 
-// A router that is back within the second it started is another instance all
-// the same, and its neighbour forgets what it had.
+// A router that restarts within the same second is still a new instance, and its neighbour forgets its old addresses.
 func TestNetworkRestartAtOnce(t *testing.T) {
 	t.Parallel()
 	n := newNetwork(t, "A-B", netOptions{})
@@ -752,8 +745,7 @@ func TestNetworkRestartAtOnce(t *testing.T) {
 	}
 }
 
-// Two connections between a pair of routers: one is used, the loss of either
-// stops nothing (IR 1.11).
+// Of two connections between a pair of routers, one is used. Traffic survives the loss of either (IR 1.11).
 func TestNetworkParallelConnections(t *testing.T) {
 	t.Parallel()
 	n := newNetwork(t, "A-B A-B'", netOptions{})
@@ -763,7 +755,7 @@ func TestNetworkParallelConnections(t *testing.T) {
 	c.acceptAll()
 	pass := func() {
 		t.Helper()
-		if sent := p.accepted(20); sent["rejected"] > 0 || sent["modified"] > 1 {
+		if sent := p.sendAccepted(20); sent["rejected"] > 0 || sent["modified"] > 1 {
 			t.Errorf("outcomes %v", sent)
 		}
 	}
@@ -773,14 +765,13 @@ func TestNetworkParallelConnections(t *testing.T) {
 		n.waitConnections(2)
 		n.waitAddress("A", "parallel", 0, 1)
 		pass()
-		n.relays[cut].mend()
+		n.relays[cut].restore()
 		n.waitConnections(3)
 		pass()
 	}
 }
 
-// waitConnections waits until router A has one inter-router connection less
-// than k.
+// waitConnections waits until router A has k-1 inter-router connections.
 func (n *network) waitConnections(k int) {
 	n.t.Helper()
 	got := 0
@@ -795,7 +786,7 @@ func (n *network) waitConnections(k int) {
 	}, func() string { return fmt.Sprintf("router A has %d connections to routers, want %d", got-1, k-1) })
 }
 
-// A connection of a router to itself leads nowhere and disturbs nobody (IR 1.11).
+// A router's connection to itself creates no route and does no harm (IR 1.11).
 func TestNetworkConnectionToOneself(t *testing.T) {
 	t.Parallel()
 	n := newNetwork(t, "A-A A-B", netOptions{conf: distributions})
@@ -805,13 +796,13 @@ func TestNetworkConnectionToOneself(t *testing.T) {
 		n.waitAddress("A", address, map[string]int64{"self": 0, "multicast/self": 1}[address], 1)
 		p := n.producer(t, "A", address)
 		for range 10 {
-			p.send(text("x"))
+			p.send(textMessage("x"))
 			c.take()
 			if address == "multicast/self" {
 				local.take()
 			}
 		}
-		none(t, c, local)
+		checkNothingReceived(t, c, local)
 		c.close()
 		local.close()
 		n.waitAddress("A", "multicast/self", 0, 0)
@@ -828,13 +819,13 @@ func TestNetworkWrongRoles(t *testing.T) {
 
 	t.Run("a router's link on a client's connection", func(t *testing.T) {
 		for _, capability := range []amqp.Symbol{"qd.router", "qd.router-data"} {
-			p := n.raw(t, n.url("A"))
+			p := n.rawPeer(t, n.url("A"))
 			l := p.AttachSender(0, &amqp.Attach{Target: &amqp.Target{Capabilities: amqp.Raw(amqp.AppendValue(nil, capability))}})
 			l.ExpectRefusal("qd:forbidden", "Connectivity to the node is forbidden")
 		}
 	})
 	t.Run("a client's link on a router's connection", func(t *testing.T) {
-		p := n.raw(t, n.nodes["A"].addrOf("routers"))
+		p := n.rawPeer(t, n.nodes["A"].addrOf("routers"))
 		p.Sender("x").ExpectRefusal("qd:connection-role", "Link attach forbidden on inter-router connection")
 	})
 	t.Run("a router on a listener for clients", func(t *testing.T) {
@@ -842,7 +833,7 @@ func TestNetworkWrongRoles(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		one := newNetwork(t, "X-Y", netOptions{only: map[string]string{"X": fmt.Sprintf(
+		one := newNetwork(t, "X-Y", netOptions{perRouter: map[string]string{"X": fmt.Sprintf(
 			"connector {\n    name: wrong\n    host: %s\n    port: %s\n    role: inter-router\n}\n", host, port)}})
 		for id, want := range map[string]int{"X": 2, "Y": 2} {
 			if rows := one.query(id, "router.node", "id"); len(rows) != want {

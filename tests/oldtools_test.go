@@ -15,14 +15,14 @@ import (
 	"qdrouter/tests/internal/rig"
 )
 
-// checkoutVariable names a checkout of the retired router's repository, at
-// release 1.19.0, whose tools are to be compared with ours.
+// checkoutVariable is the environment variable that names a checkout of Qpid Dispatch 1.19.0, whose tools are compared with ours.
+// "make test-old-tools" runs the comparison.
 const checkoutVariable = "QPID_DISPATCH_CHECKOUT"
 
 // oldTools runs the tools of a checkout.
 type oldTools struct{ checkout, site string }
 
-// newOldTools skips the test unless there is a checkout and what its tools need.
+// newOldTools skips the test unless the checkout and its tools' dependencies exist.
 func newOldTools(t *testing.T) oldTools {
 	t.Helper()
 	checkout := os.Getenv(checkoutVariable)
@@ -30,7 +30,7 @@ func newOldTools(t *testing.T) oldTools {
 		t.Skip(checkoutVariable + " names no checkout of the old router's repository")
 	}
 	rig.NeedProton(t)
-	// The build of the old router would make this module.
+	// The old router's build would generate this module.
 	site := t.TempDir()
 	text := "VERSION = '1.19.0'\nSKIP_DELETE_HTTP_LISTENER = None\ndef populate_pythonpath(): pass\n"
 	if err := os.WriteFile(filepath.Join(site, "qpid_dispatch_site.py"), []byte(text), 0o644); err != nil {
@@ -43,13 +43,13 @@ func (o oldTools) command(tool string) *exec.Cmd {
 	cmd := exec.Command("/usr/bin/python3", filepath.Join(o.checkout, "tools", tool))
 	cmd.Env = append(os.Environ(),
 		"PYTHONPATH="+filepath.Join(o.checkout, "python")+":"+o.site,
-		"PYTHONDONTWRITEBYTECODE=1") // the checkout stays as it is
+		"PYTHONDONTWRITEBYTECODE=1") // leave the checkout unchanged
 	return cmd
 }
 
-// outcome is all a script sees of a tool. The text of a mistake in the usage is
-// not compared: only its last line says which.
-func outcome(t *testing.T, cmd *exec.Cmd, router string, command string) string {
+// observeTool runs a tool and returns everything that a script can observe: its exit status, the last line of its standard error,
+// and its normalized output. The usage text before that last line is not compared.
+func observeTool(t *testing.T, cmd *exec.Cmd, router string, command string) string {
 	t.Helper()
 	words := strings.Fields(command)[1:]
 	if i := strings.Index(command, " <<< "); i >= 0 {
@@ -65,14 +65,13 @@ func outcome(t *testing.T, cmd *exec.Cmd, router string, command string) string 
 		t.Fatal(err)
 	}
 	lines := strings.Split(strings.TrimSpace(stderr.String()), "\n")
-	return cmd.ProcessState.String() + "\n" + lines[len(lines)-1] + "\n" + alike(stdout.String())
+	return cmd.ProcessState.String() + "\n" + lines[len(lines)-1] + "\n" + normalizeOutput(stdout.String())
 }
 
-// What differs from one run of a tool to the next: dates, names made at random,
-// numbers given in turn, and what the runs themselves add to counters. Columns are
-// as wide as their content, so their widths go too; the golden files of
-// management/client/report hold those.
-var differs = []struct {
+// volatileOutput lists the output that varies between runs: dates, random names, sequence numbers, and counters that the tools
+// themselves increase. Column widths depend on the content, so they are normalized too; the report package's golden files check
+// them.
+var volatileOutput = []struct {
 	pattern *regexp.Regexp
 	by      string
 }{
@@ -95,7 +94,7 @@ var differs = []struct {
 	{regexp.MustCompile(`(?m)^"(\d+)","HOST"`), `"ID","HOST"`},
 	{regexp.MustCompile(`(?m)^("endpoint","\w+",)"\d+","\d+"`), `${1}"ID","ID"`},
 	{regexp.MustCompile(`"(\w*Count|\w*Deliveries|deliveries\w+|uptimeSeconds|memoryUsage|connectionsProcessed|refusedConnections|failedConnections)": \d+`), `"$1": N`},
-	// The old tools leave without a close, which the listener notes.
+	// The old tools disconnect without a close frame, which the listener records.
 	{regexp.MustCompile(`\s*"lastError": "[^"]*",`), ""},
 	{regexp.MustCompile(`"identity": "(dummy/)?\d+"`), `"identity": "${1}ID"`},
 	// The address of the management agent counts the requests.
@@ -103,15 +102,15 @@ var differs = []struct {
 	{regexp.MustCompile(`(?m)^("(?:mobile|local)","\$management".*)$`), "AGENT"},
 }
 
-func alike(text string) string {
-	for _, d := range differs {
+func normalizeOutput(text string) string {
+	for _, d := range volatileOutput {
 		text = d.pattern.ReplaceAllString(text, d.by)
 	}
 	return text
 }
 
-// refusedLink leaves the router with a failure that it tells of.
-func refusedLink(t *testing.T, url, address string) {
+// causeRefusedLink makes the router refuse a link, so that it has a failure to report.
+func causeRefusedLink(t *testing.T, url, address string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
@@ -129,8 +128,7 @@ func refusedLink(t *testing.T, url, address string) {
 	}
 }
 
-// Our tools print what the old tools print of the same router, in the same order
-// of commands (MG 11 to 13).
+// Our tools print the same output as the old tools, for the same router and sequence of commands (MG 11 to 13).
 func TestToolsPrintWhatTheOldToolsPrint(t *testing.T) {
 	old := newOldTools(t)
 	r := rig.Start(t, rig.Config{Extra: `
@@ -148,8 +146,8 @@ address {
     distribution: unavailable
 }
 `})
-	refusedLink(t, r.URL(t), "closed.q")
-	// Commands that find another router when they are run twice.
+	causeRefusedLink(t, r.URL(t), "closed.q")
+	// These commands change the router, so each run needs a preparing command.
 	before := map[string]string{
 		"qdmanage create --type=dummy name=x arg1=foo num1=5":                   "qdmanage delete --type dummy --name x",
 		"qdmanage delete --type dummy --name x":                                 "qdmanage create --type dummy name=x",
@@ -185,13 +183,13 @@ address {
 			tool := strings.Fields(command)[0]
 			prepare := func() {
 				if first, ok := before[command]; ok {
-					outcome(t, exec.Command(rig.Program("qdmanage")), r.Addr(t), first)
+					observeTool(t, exec.Command(rig.Program("qdmanage")), r.Addr(t), first)
 				}
 			}
 			prepare()
-			want := outcome(t, old.command(tool), r.Addr(t), command)
+			want := observeTool(t, old.command(tool), r.Addr(t), command)
 			prepare()
-			got := outcome(t, exec.Command(rig.Program(tool)), r.Addr(t), command)
+			got := observeTool(t, exec.Command(rig.Program(tool)), r.Addr(t), command)
 			if got != want {
 				t.Errorf("ours:\n%s\ntheirs:\n%s", got, want)
 			}

@@ -9,7 +9,7 @@ import (
 )
 
 // Both tools report why a client was refused.
-func TestToolsTellWhy(t *testing.T) {
+func TestToolsReportFailures(t *testing.T) {
 	r := rig.Start(t, rig.Config{Router: "    defaultDistribution: unavailable", Extra: `
 connector {
     name: broker
@@ -18,8 +18,8 @@ connector {
     role: route-container
 }
 `})
-	refusedLink(t, r.URL(t), "nowhere")
-	// The connector fails when it gets to it.
+	causeRefusedLink(t, r.URL(t), "nowhere")
+	// The connector fails asynchronously.
 	rig.Eventually(t, 20*time.Second, func() bool {
 		return strings.Contains(r.Qdstat(t, "--failures"), "Connection refused")
 	}, func() string { return "qdstat --failures does not say why the connector fails" })

@@ -23,8 +23,7 @@ func packagedConfiguration(t *testing.T, path string) string {
 	return text
 }
 
-// What is installed with the packages, by Kubernetes and by Helm is a configuration without fault, and has the
-// listeners that the rest of it counts on.
+// The configurations of the packages, Kubernetes and Helm are valid, and have the listeners that their other files depend on.
 func TestPackagedConfigurations(t *testing.T) {
 	for path, ports := range map[string][]string{
 		"../packaging/qdrouterd.conf":   {"5672", "5673"},

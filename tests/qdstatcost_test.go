@@ -21,20 +21,17 @@ import (
 //
 //	QDROUTER_MEASURE=1 go test -v -count=1 -timeout 30m -run TestCostOfQdstatLinks ./tests
 //
-// On a machine that does nothing else, windows with nothing but the load and
-// windows in which qdstat -l runs again and again without pause take turns. What
-// is shown is the median rate of each, the median of what each pair of windows
-// differs by, which a machine that changes its mind about its speed disturbs
-// least, and how long one qdstat -l takes. The load and qdstat share the machine
-// with the router, so with few cores the cost includes what qdstat takes for
-// itself.
+// Run it on an idle machine. Windows with only the load alternate with windows in which qdstat -l runs continuously. The
+// test prints the median rate of each kind, the duration of one qdstat -l, and the median difference within pairs of
+// windows, which is least sensitive to changes in the machine's speed. The load and qdstat share the machine with the
+// router, so with few cores the cost includes qdstat's own CPU time.
 func TestCostOfQdstatLinks(t *testing.T) {
 	if os.Getenv("QDROUTER_MEASURE") != "1" {
 		t.Skip("a measurement; QDROUTER_MEASURE=1 makes it")
 	}
 	const (
 		connections = 10
-		links       = 1000 // of each connection
+		links       = 1000 // per connection
 		window      = 3 * time.Second
 		turns       = 12
 	)
@@ -104,8 +101,7 @@ func newSession(t *testing.T, ctx context.Context, url string) *amqp.Session {
 	return session
 }
 
-// forward sends messages of 100 octets through the router, as many as credit
-// allows, until ctx ends, and counts those that were accepted.
+// forward sends 100-byte messages through the router as fast as credit allows until ctx ends, and counts the accepted ones.
 func forward(t *testing.T, ctx context.Context, url string) *atomic.Int64 {
 	t.Helper()
 	receiver, err := newSession(t, ctx, url).NewReceiver(ctx, "load", &amqp.ReceiverOptions{Credit: 250})
@@ -123,7 +119,7 @@ func forward(t *testing.T, ctx context.Context, url string) *atomic.Int64 {
 	work := func(step func() error) {
 		working.Go(func() {
 			for running.Err() == nil {
-				// go-amqp has several words for a context that ends.
+				// go-amqp reports a cancelled context with several different errors.
 				if err := step(); err != nil && running.Err() == nil {
 					t.Errorf("load: %v", err)
 					return

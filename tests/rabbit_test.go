@@ -12,8 +12,7 @@ import (
 	"qdrouter/tests/internal/rig"
 )
 
-// Two RabbitMQ servers run beside each other; messages go through a queue of
-// each. When they end they leave no process.
+// Two RabbitMQ servers run side by side, and each passes messages through a queue. They leave no process behind.
 func TestRabbitRig(t *testing.T) {
 	t.Parallel()
 	var dirs []string
@@ -34,7 +33,7 @@ func TestRabbitRig(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			until(t, "three messages", func() bool { return r.Depth(t, "q1") == 3 })
+			waitUntil(t, "three messages", func() bool { return r.Depth(t, "q1") == 3 })
 			receiver, err := s.NewReceiver(ctx, "/queue/q1", &amqp.ReceiverOptions{Credit: 3})
 			if err != nil {
 				t.Fatal(err)
@@ -54,7 +53,7 @@ func TestRabbitRig(t *testing.T) {
 			if !slices.Equal(got, []string{"a", "b", "c"}) {
 				t.Errorf("received %q", got)
 			}
-			until(t, "an empty queue", func() bool { return r.Depth(t, "q1") == 0 })
+			waitUntil(t, "an empty queue", func() bool { return r.Depth(t, "q1") == 0 })
 		}
 		if n := a.Depth(t, "later"); n != -1 {
 			t.Errorf("depth %d of a queue that does not exist", n)
@@ -63,7 +62,7 @@ func TestRabbitRig(t *testing.T) {
 		if n := a.Depth(t, "later"); n != 0 {
 			t.Errorf("depth %d of a new queue", n)
 		}
-		// What is durable outlives the server.
+		// A durable message survives a restart.
 		s, ctx := rig.Dial(t, a.URL(), nil)
 		sender, err := s.NewSender(ctx, "/amq/queue/later", nil)
 		if err != nil {
@@ -74,12 +73,12 @@ func TestRabbitRig(t *testing.T) {
 		}
 		a.Stop(t)
 		a.Start(t)
-		until(t, "the message", func() bool { return a.Depth(t, "later") == 1 })
+		waitUntil(t, "the message", func() bool { return a.Depth(t, "later") == 1 })
 		a.RemoveQueue(t, "later")
 		if n := a.Depth(t, "later"); n != -1 {
 			t.Errorf("depth %d of a deleted queue", n)
 		}
-		b.Kill(t) // what it keeps of its last second is its own affair
+		b.Kill(t) // RabbitMQ may lose its last second of writes, so only the restart is checked
 		b.Start(t)
 	})
 	for _, dir := range dirs {
@@ -101,7 +100,7 @@ func processesOf(t *testing.T, dir string) []string {
 	for _, path := range envs {
 		env, err := os.ReadFile(path)
 		if err != nil || !strings.Contains(string(env), dir) {
-			continue // it is another user's, or has ended
+			continue // the process belongs to another user, or has exited
 		}
 		line, _ := os.ReadFile(filepath.Join(filepath.Dir(path), "cmdline"))
 		list = append(list, string(line))

@@ -9,8 +9,7 @@ import (
 	"qdrouter/tests/internal/rig"
 )
 
-// Clients that are seen off again and again, by the tool that operators use, lose no message; for the router nothing
-// has failed.
+// Clients that an operator repeatedly asks to reconnect lose no message, and the router records no failure.
 func TestReconnect(t *testing.T) {
 	rig.NeedProton(t)
 	r := rig.Start(t, rig.Config{})

@@ -23,16 +23,16 @@ import (
 	"qdrouter/tests/internal/rig"
 )
 
-// An admission is what a client needs to be let in, and what the router's files have then.
+// An admission is one generation of credentials and limits: what a client needs to connect, and what the router's files contain.
 type admission struct {
-	ca       testca.Pair // of both ends
-	own      tls.Certificate
-	password string
-	room     int // connections of the vhost
+	ca             testca.Pair // signs the certificates of both ends
+	own            tls.Certificate
+	password       string
+	maxConnections int // the vhost's connection limit
 }
 
-// Issue 11, part 6: certificates, authority, password and limits change again and again under clients that are at work. None
-// of these notices, and who comes is judged by what the files hold then. QDROUTER_FULL=1 changes them 100 times under 100.
+// Certificates, CA, password and limits change repeatedly while clients are active. Connected clients are unaffected, and new
+// clients are checked against the current files. QDROUTER_FULL=1 makes 100 changes with 100 clients.
 func TestRenewalUnderTraffic(t *testing.T) {
 	clients, changes := rig.Scale(20, 100), rig.Scale(20, 100)
 	dir := t.TempDir()
@@ -41,7 +41,7 @@ func TestRenewalUnderTraffic(t *testing.T) {
 		a := admission{testca.New(t, "CA"), tls.Certificate{}, fmt.Sprint("secret", i), room}
 		a.own = a.ca.For(t, "app").TLS()
 		a.ca.Write(t, dir, "ca")
-		a.ca.Issue(t, x509.Certificate{DNSNames: []string{"localhost"}}).Write(t, dir, "server") // one file after the other
+		a.ca.Issue(t, x509.Certificate{DNSNames: []string{"localhost"}}).Write(t, dir, "server") // the files are replaced one at a time
 		change := security.ChangeUser
 		if i == 0 {
 			change = security.AddUser
@@ -88,7 +88,7 @@ listener {
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()
 
-	// Wrong passwords come from a host each: who has tried several has the next one wait, and the right ones too.
+	// Each wrong password comes from a different host, because repeated failures delay a host's later logins, even correct ones.
 	connect := func(a admission, from string) (*amqp.Conn, error) {
 		d := tls.Dialer{NetDialer: &net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(from)}},
 			Config: &tls.Config{RootCAs: a.ca.Pool(), ServerName: "localhost", Certificates: []tls.Certificate{a.own}}}
@@ -100,7 +100,7 @@ listener {
 		if err != nil {
 			return nil, err
 		}
-		if _, err := conn.NewSession(ctx, nil); err != nil { // who is refused by the policy is told after the open
+		if _, err := conn.NewSession(ctx, nil); err != nil { // a policy refusal arrives after the open
 			conn.Close()
 			return nil, err
 		}
@@ -135,7 +135,7 @@ listener {
 		}, func() string { return "the configuration was not read again" })
 
 		var more []*amqp.Conn
-		for range now.room - clients {
+		for range now.maxConnections - clients {
 			conn, err := connect(now, here)
 			if err != nil {
 				t.Errorf("change %d: who has the new files does not come in: %v", i, err)
@@ -168,14 +168,14 @@ listener {
 			return false
 		}, func() string { return "the vhost does not forget who has left" })
 	}
-	// All are at work to the end.
+	// All clients are still exchanging messages.
 	for i := range passed {
 		n := passed[i].Load()
 		rig.Eventually(t, time.Minute, func() bool { return t.Failed() || passed[i].Load() > n }, func() string { return fmt.Sprintf("client %d stands still", i) })
 	}
 }
 
-// exchangeUntil has a client send itself messages, one after the other, until stop.
+// exchangeUntil makes a client send messages to itself, one at a time, until stop is set.
 func exchangeUntil(ctx context.Context, conn *amqp.Conn, address string, passed *atomic.Int64, stop *atomic.Bool) error {
 	session, err := conn.NewSession(ctx, nil)
 	if err != nil {
@@ -211,7 +211,7 @@ func exchangeUntil(ctx context.Context, conn *amqp.Conn, address string, passed 
 			return fmt.Errorf("outcome %T", outcome)
 		}
 		passed.Add(1)
-		time.Sleep(10 * time.Millisecond) // the traffic is to be there, not to take all processors
+		time.Sleep(10 * time.Millisecond) // keep traffic flowing without using all CPUs
 	}
 	return nil
 }

@@ -15,8 +15,8 @@ import (
 	"qdrouter/tests/internal/rig"
 )
 
-// A scrape by Debian's Prometheus of 10,000 addresses, each with a sender and a receiver, takes the router less than 100 ms of
-// the processor. That depends on the machine: QDROUTER_FULL=1.
+// A Prometheus scrape of 10,000 addresses, each with a sender and a receiver, costs the router less than 100 ms of CPU time. The
+// result depends on the machine, so the test needs QDROUTER_FULL=1.
 func TestScrapeOfManyAddresses(t *testing.T) {
 	if os.Getenv("QDROUTER_FULL") != "1" {
 		t.Skip("it needs a machine that is idle otherwise: QDROUTER_FULL=1")

@@ -23,11 +23,11 @@ import (
 	"qdrouter/tests/internal/rig"
 )
 
-// The example of two sites does what its README says.
+// The two-sites example works as its README says.
 func TestTwoSitesExample(t *testing.T) {
 	t.Parallel()
-	out := demo(t, "two-sites")
-	passed(t, out, 1)
+	out := runDemo(t, "two-sites")
+	checkTenMessages(t, out, 1)
 	for _, shown := range []string{
 		`(?m)^  from-a +events-of-a +running +1 `,
 		`(?m)^  queue-a +site-b +copy +10 `,
@@ -39,8 +39,8 @@ func TestTwoSitesExample(t *testing.T) {
 	}
 }
 
-// browsed is what a router has in a queue, from the oldest message on: places and ids.
-func browsed(t testing.TB, addr, queue string) (list []string) {
+// browseQueue returns the position and id of each message in a router's queue, oldest first.
+func browseQueue(t testing.TB, addr, queue string) (list []string) {
 	t.Helper()
 	for from := 1; ; {
 		out, err := exec.Command(rig.Program("qdmanage"), "-b", addr, "browse", "--name", queue, "count=1000", fmt.Sprint("from=", from)).CombinedOutput()
@@ -64,21 +64,21 @@ func browsed(t testing.TB, addr, queue string) (list []string) {
 	}
 }
 
-// The site with the queue, the one with the copy and the router between them are killed in turn under load, and frozen. The copy is what the
-// queue is all the same.
+// The source site, the replica site and the router between them are killed and paused in turn under load. The replica still ends up
+// equal to the queue.
 func TestSitesSurviveKills(t *testing.T) {
 	t.Parallel()
-	n := newNetwork(t, "B-X X-A", netOptions{processes: true, only: map[string]string{
+	n := newNetwork(t, "B-X X-A", netOptions{processes: true, perRouter: map[string]string{
 		"A": fmt.Sprintf("broker {\n    name: sa\n    dataDir: %s\n}\nreplicationSource {\n    name: events\n}\nqueue {\n    name: q\n    generateQueueEvents: 2\n}\n", t.TempDir()) +
 			"queue {\n    name: kept\n    generateQueueEvents: 2\n}\n",
 		"B": fmt.Sprintf("broker {\n    name: sb\n    dataDir: %s\n}\nreplicationBridge {\n    name: from-a\n    source: events\n}\n", t.TempDir()),
 	}})
 	f := newFlow(n, "A", "A", "q")
-	leave := f.receives(t)
-	stop := f.sends(t)
-	kept := newFlow(n, "A", "A", "kept") // nobody takes these, so that the time of each kill is compared
+	leave := f.startReceiver(t)
+	stop := f.startSender(t)
+	kept := newFlow(n, "A", "A", "kept") // never consumed, so the comparison covers the time of each kill
 	kept.small = true
-	stopKept := kept.sends(t)
+	stopKept := kept.startSender(t)
 	bridge := map[string]any{}
 	follows := func(more int64) {
 		t.Helper()
@@ -111,7 +111,7 @@ func TestSitesSurviveKills(t *testing.T) {
 		n.stop(id)
 		n.start(id)
 	}
-	for _, id := range []string{"B", "X"} { // frozen, and then there again as if nothing had been
+	for _, id := range []string{"B", "X"} { // paused and then resumed, without a restart
 		follows(20)
 		n.nodes[id].proc.Pause(t)
 		rig.Eventually(t, patience, func() bool { return rig.Number(n.query("A", "replicationSource", "events")[0]["events"]) > 50 },
@@ -126,7 +126,7 @@ func TestSitesSurviveKills(t *testing.T) {
 	rig.Eventually(t, patience, func() bool { return rig.Number(n.query("A", "replicationSource", "events")[0]["events"]) == 0 },
 		func() string { return "events are left" })
 	for queue, least := range map[string]int{"q": 0, "kept": len(kept.sent)} {
-		at, copied := browsed(t, n.nodes["A"].addrOf("clients"), queue), browsed(t, n.nodes["B"].addrOf("clients"), queue)
+		at, copied := browseQueue(t, n.nodes["A"].addrOf("clients"), queue), browseQueue(t, n.nodes["B"].addrOf("clients"), queue)
 		if !slices.Equal(at, copied) || len(at) < least {
 			t.Errorf("%s has %d messages of at least %d, and the copy %d:\n%.500q\n%.500q", queue, len(at), least, len(copied), at, copied)
 		}
@@ -134,12 +134,13 @@ func TestSitesSurviveKills(t *testing.T) {
 	t.Logf("%d messages went through, %d were kept; the bridge: %v", len(f.sent), len(kept.sent), bridge)
 }
 
-// Both sites are clusters, and no network. Their leaders are killed in turn under load, and the copy is what the queue is. The bridge
-// is made once, and has none of the three limitations of the C++ broker's book: the first router that its connector names is not
-// there, a member that is added to its own cluster has it, and it finds one that is added at the source.
+// Both sites are clusters, in separate router networks. Their leaders are killed in turn under load, and the replica ends up equal
+// to the queue. The bridge is created once, and has none of the three limitations listed in the Qpid C++ broker's book: it works
+// although the first router that its connector names is down, a member added to its own cluster inherits it, and it discovers a
+// member added at the source.
 func TestClustersFollowClusters(t *testing.T) {
 	t.Parallel()
-	ids := []string{"A", "B", "C", "D"} // at either site; D is added
+	ids := []string{"A", "B", "C", "D"} // at each site; D is added later
 	sources, backups := clusterMembers(t, ids...), clusterMembers(t, ids...)
 	var ports []int
 	var urls []string
@@ -156,10 +157,10 @@ func TestClustersFollowClusters(t *testing.T) {
 		return memberSections(t, backups[:members]) + fmt.Sprintf("connector {\n    name: source\n    role: route-container\n    host: 127.0.0.1\n    port: %d\n    alternateUrls: %s\n}\n",
 			freeport.Get(t), strings.Join(urls[:3], ", "))
 	}
-	backup := newNetwork(t, "A-B A-C B-C", netOptions{processes: true, only: map[string]string{"A": atBackup(3), "B": atBackup(3), "C": atBackup(3)}})
-	source := newNetwork(t, "A-B A-C B-C", netOptions{processes: true, only: map[string]string{"A": atSource(0, 3), "B": atSource(1, 3), "C": atSource(2, 3)}})
-	leader := func(n *network) string { return whole(t, n.nodes["A"].addrOf("clients"), len(n.ids)) }
-	ask := func(n *network, entityType string) map[string]any { // whoever has the queues
+	backup := newNetwork(t, "A-B A-C B-C", netOptions{processes: true, perRouter: map[string]string{"A": atBackup(3), "B": atBackup(3), "C": atBackup(3)}})
+	source := newNetwork(t, "A-B A-C B-C", netOptions{processes: true, perRouter: map[string]string{"A": atSource(0, 3), "B": atSource(1, 3), "C": atSource(2, 3)}})
+	leader := func(n *network) string { return waitMembers(t, n.nodes["A"].addrOf("clients"), len(n.ids)) }
+	ask := func(n *network, entityType string) map[string]any { // asks the leader
 		for _, id := range n.ids {
 			if rows := n.query(id, entityType); len(rows) > 0 {
 				return rows[0]
@@ -167,7 +168,7 @@ func TestClustersFollowClusters(t *testing.T) {
 		}
 		return nil
 	}
-	until(t, "the bridge to be made", func() bool {
+	waitUntil(t, "the bridge to be made", func() bool {
 		exec.Command(rig.Program("qdmanage"), "-b", backup.url(leader(backup)), "create", "--type", "replicationBridge", "name=bridge", "source=events", "connector=source").Run()
 		return ask(backup, "replicationBridge") != nil
 	})
@@ -189,7 +190,7 @@ func TestClustersFollowClusters(t *testing.T) {
 	}
 	f := newFlow(source, "A", "B", "q")
 	f.small = true
-	leave, stop := f.receives(t), f.sends(t)
+	leave, stop := f.startReceiver(t), f.startSender(t)
 	follows("at first")
 	kills := 1
 	if os.Getenv("QDROUTER_SOAK") != "" {
@@ -204,15 +205,15 @@ func TestClustersFollowClusters(t *testing.T) {
 		}
 	}
 	stop()
-	f.complete(t)
+	f.waitComplete(t)
 	leave()
 
 	source.add("D", atSource(3, 4), ids[:3]...)
-	more := newFlow(source, "D", "D", "q") // these stay
+	more := newFlow(source, "D", "D", "q") // these messages stay in the queue
 	more.small, more.first = true, len(f.sent)
-	stop = more.sends(t)
+	stop = more.startSender(t)
 	for _, id := range ids[:3] {
-		whole(t, source.nodes[id].addrOf("clients"), 4)
+		waitMembers(t, source.nodes[id].addrOf("clients"), 4)
 	}
 	backup.add("D", atBackup(4), ids[:3]...)
 	rig.Eventually(t, patience, func() bool {
@@ -221,12 +222,12 @@ func TestClustersFollowClusters(t *testing.T) {
 	}, func() string { return "the new member does not lead" })
 	follows("at the new member")
 	// The bridge may run over an older member's connector, so it does not show that D's own has been connected yet.
-	until(t, "the new member to learn the address of the source's new member", func() bool {
+	waitUntil(t, "the new member to learn the address of the source's new member", func() bool {
 		return slices.ContainsFunc(backup.query("D", "connector", "name", "failoverUrls"), func(c map[string]any) bool {
 			return c["name"] == "source" && strings.Contains(fmt.Sprint(c["failoverUrls"]), urls[3])
 		})
 	})
-	for _, id := range ids[:3] { // the old ones at the source take it no more
+	for _, id := range ids[:3] { // the source's original members can no longer serve the bridge
 		source.nodes[id].proc.Qdmanage(t, "", "delete", "--type", "listener", "--name", "sites")
 	}
 	for _, id := range ids[:3] {
@@ -236,14 +237,14 @@ func TestClustersFollowClusters(t *testing.T) {
 			}
 		}
 	}
-	until(t, "the new members to find each other", func() bool {
+	waitUntil(t, "the new members to find each other", func() bool {
 		return slices.ContainsFunc(source.query("D", "connection", "container"), func(c map[string]any) bool { return c["container"] == "D" })
 	})
 	follows("from the new member")
 	stop()
 	var at, copied []string
 	rig.Eventually(t, patience, func() bool {
-		at, copied = browsed(t, source.url(leader(source)), "q"), browsed(t, backup.url(leader(backup)), "q")
+		at, copied = browseQueue(t, source.url(leader(source)), "q"), browseQueue(t, backup.url(leader(backup)), "q")
 		return slices.Equal(at, copied) && len(at) >= len(more.sent)
 	}, func() string {
 		return fmt.Sprintf("of %d messages the queue has %d, and the copy %d:\n%.500q\n%.500q", len(more.sent), len(at), len(copied), at, copied)
@@ -251,29 +252,29 @@ func TestClustersFollowClusters(t *testing.T) {
 	t.Logf("%d messages went through, %d wait at both sites", len(f.sent), len(at))
 }
 
-// A bridge that finds a gap stops, and says so in the log, to qdstat and in the metrics. It goes on when an operator tells it to.
-func TestAGapIsTold(t *testing.T) {
+// A bridge that detects a gap stops, and reports it in the log, qdstat and the metrics. It resumes on an operator's command.
+func TestBridgeReportsGap(t *testing.T) {
 	t.Parallel()
-	n := newNetwork(t, "B-A", netOptions{processes: true, only: map[string]string{
+	n := newNetwork(t, "B-A", netOptions{processes: true, perRouter: map[string]string{
 		"A": "broker {\n    name: sa\n}\nreplicationSource {\n    name: events\n    maxSize: 10000\n    onBacklog: drop\n}\nqueue {\n    name: q\n    generateQueueEvents: 2\n}\n",
 		"B": fmt.Sprintf("broker {\n    name: sb\n    dataDir: %s\n}\nreplicationBridge {\n    name: from-a\n    source: events\n}\n", t.TempDir()) +
 			"listener {\n    name: web\n    host: 127.0.0.1\n    port: 0\n    http: yes\n}\n",
 	}})
 	copied := func(depth int64) {
 		t.Helper()
-		until(t, "the copy", func() bool {
+		waitUntil(t, "the copy", func() bool {
 			rows := n.query("B", "queue", "msgDepth")
 			return len(rows) == 1 && rig.Number(rows[0]["msgDepth"]) == depth && rig.Number(n.query("A", "replicationSource", "events")[0]["events"]) == 0
 		})
 	}
 	p := n.producer(t, "A", "q")
-	p.accepted(1)
+	p.sendAccepted(1)
 	copied(1)
 	n.stop("B")
-	p.accepted(500)
+	p.sendAccepted(500)
 	n.start("B")
 	b := n.nodes["B"].proc
-	until(t, "the gap in the log", func() bool { return strings.Contains(strings.Join(b.Log(), "\n"), "bridge from-a: gap") })
+	waitUntil(t, "the gap in the log", func() bool { return strings.Contains(strings.Join(b.Log(), "\n"), "bridge from-a: gap") })
 	if out := b.Qdstat(t, "--replication"); !regexp.MustCompile(`from-a +events +gap .*events are missing`).MatchString(out) {
 		t.Errorf("qdstat says\n%s", out)
 	}
@@ -292,7 +293,8 @@ func TestAGapIsTold(t *testing.T) {
 	copied(501)
 }
 
-// The example of the C++ broker's book, with the commands of docs/migration-qpidd.md: two brokers that are no network.
+// The replication example of the Qpid C++ broker's book works with the commands of docs/migration-qpidd.md: two brokers without a
+// router network.
 func TestTheBooksExampleOfReplication(t *testing.T) {
 	t.Parallel()
 	hosts := map[string]*rig.Router{}
@@ -341,7 +343,7 @@ func TestTheBooksExampleOfReplication(t *testing.T) {
 				return fmt.Sprintf("%s has %d messages at host2, want %d; %v", queue, depth("host2", queue), n, hosts["host2"].Query(t, "replicationBridge", "state", "reason"))
 			})
 	}
-	for _, queue := range []string{"queue-b", "queue-a"} { // when the copy of the last is empty, all events have come
+	for _, queue := range []string{"queue-b", "queue-a"} { // once the last queue's replica is empty, all events have arrived
 		sender, err := session.NewSender(ctx, queue, nil)
 		if err != nil {
 			t.Fatal(err)
@@ -366,25 +368,25 @@ func TestTheBooksExampleOfReplication(t *testing.T) {
 			}
 		}
 	}
-	become("queue-a", 0) // it mirrors
-	become("queue-b", 5) // it keeps
+	become("queue-a", 0) // dequeues are replicated
+	become("queue-b", 5) // dequeues are not replicated
 }
 
-// Two sites that follow each other change places while clients send at one and receive at the other. Nothing is lost, nothing comes
-// twice, and nobody has to connect again.
-func TestSitesChangePlaces(t *testing.T) {
+// Two sites that replicate each other swap roles while clients send at one and receive at the other. No message is lost or
+// duplicated, and no client has to reconnect.
+func TestSitesSwapRoles(t *testing.T) {
 	t.Parallel()
 	site := func(id, other, more string) string {
 		return fmt.Sprintf("broker {\n    name: s%s\n    dataDir: %s\n}\nreplicationSource {\n    name: of-%s\n}\nreplicationBridge {\n    name: from-%s\n    source: of-%s\n}\n%s",
 			id, t.TempDir(), id, other, other, more)
 	}
-	n := newNetwork(t, "B-A", netOptions{conf: "address {\n    prefix: q\n    waypoint: yes\n}\n", only: map[string]string{
+	n := newNetwork(t, "B-A", netOptions{conf: "address {\n    prefix: q\n    waypoint: yes\n}\n", perRouter: map[string]string{
 		"A": site("A", "B", "queue {\n    name: q\n    generateQueueEvents: 2\n}\n"),
 		"B": site("B", "A", ""),
 	}})
 	f := newFlow(n, "A", "B", "q")
-	f.receives(t)
-	stop := f.sends(t)
+	f.startReceiver(t)
+	stop := f.startSender(t)
 	is := func(id string) (site string) {
 		for _, row := range n.query(id, "queue", "name", "site") {
 			if row["name"] == "q" {
@@ -409,23 +411,23 @@ func TestSitesChangePlaces(t *testing.T) {
 		live, copied = copied, live
 	}
 	stop()
-	twice := f.complete(t)
+	twice := f.waitComplete(t)
 	if twice > 0 || len(f.errors) > 0 {
 		t.Errorf("%d messages of %d came twice; clients had to connect again: %v", twice, len(f.sent), f.errors)
 	}
 	t.Logf("%d messages; outcomes %v", len(f.sent), f.total)
 }
 
-// Bridges go where messages go, too: over autolinks and several routers, which keep no order when a connection is lost.
+// Bridges also work over autolinks and several routers, which do not preserve order when a connection is lost.
 func TestSitesJoinedByAutoLinks(t *testing.T) {
 	t.Parallel()
 	const events = "address {\n    prefix: events\n    waypoint: yes\n}\n"
-	n := newNetwork(t, "B-X X-A", netOptions{conf: events, only: map[string]string{
+	n := newNetwork(t, "B-X X-A", netOptions{conf: events, perRouter: map[string]string{
 		"A": "broker {\n    name: sa\n}\nreplicationSource {\n    name: events\n    linkRoute: no\n}\nqueue {\n    name: q\n    generateQueueEvents: 2\n}\n" +
 			autoLinkTo("events", "out", 0, "sa") + autoLinkTo("events", "in", 1, "sa"),
 		"B": "broker {\n    name: sb\n}\nreplicationBridge {\n    name: from-a\n    source: events\n}\n",
 	}})
-	stop := newFlow(n, "A", "A", "q").sends(t)
+	stop := newFlow(n, "A", "A", "q").startSender(t)
 	bridge := map[string]any{}
 	for range 2 {
 		before := int64(-1)
@@ -444,7 +446,7 @@ func TestSitesJoinedByAutoLinks(t *testing.T) {
 		func() string {
 			return fmt.Sprintf("events are left; the bridge: %v", n.query("B", "replicationBridge"))
 		})
-	at, copied := browsed(t, n.nodes["A"].addrOf("clients"), "q"), browsed(t, n.nodes["B"].addrOf("clients"), "q")
+	at, copied := browseQueue(t, n.nodes["A"].addrOf("clients"), "q"), browseQueue(t, n.nodes["B"].addrOf("clients"), "q")
 	if !reflect.DeepEqual(at, copied) || len(at) < 200 {
 		t.Errorf("the queue has %d messages, and the copy %d", len(at), len(copied))
 	}
@@ -457,8 +459,8 @@ func autoLinkTo(address, direction string, phase int, container string) string {
 	return fmt.Sprintf("autoLink {\n    address: %s\n    direction: %s\n    phase: %d\n    containerId: %s\n}\n", address, direction, phase, container)
 }
 
-// The name of the source was wrong, and the file is read again.
-func TestABridgeFollowsItsFile(t *testing.T) {
+// A bridge with a wrong source name starts working after the corrected file is reloaded.
+func TestBridgeFollowsReload(t *testing.T) {
 	t.Parallel()
 	a := rig.StartText(t, "router {\n    id: A\n}\nbroker {\n    name: sa\n}\nreplicationSource {\n    name: events\n}\n"+rig.ListenerSection("clients", "normal"))
 	file := filepath.Join(t.TempDir(), "qdrouterd.conf")
@@ -472,8 +474,8 @@ func TestABridgeFollowsItsFile(t *testing.T) {
 	}
 	write("wrong")
 	b := rig.Run(t, exec.Command(rig.Program("qdrouterd"), "-c", file))
-	until(t, "the bridge", func() bool { return len(b.Query(t, "replicationBridge", "state")) > 0 })
+	waitUntil(t, "the bridge", func() bool { return len(b.Query(t, "replicationBridge", "state")) > 0 })
 	write("events")
 	syscall.Kill(b.PID(), syscall.SIGHUP)
-	until(t, "the bridge to run", func() bool { return b.Query(t, "replicationBridge", "state")[0]["state"] == "running" })
+	waitUntil(t, "the bridge to run", func() bool { return b.Query(t, "replicationBridge", "state")[0]["state"] == "running" })
 }

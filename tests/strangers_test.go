@@ -20,9 +20,9 @@ import (
 	"qdrouter/tests/internal/rig"
 )
 
-// Issue 11, part 7, and FC U29: who connects and never comes to his open costs nothing that stays, disturbs nobody, and has one log
-// line a minute for each thing that strangers do. QDROUTER_FULL=1 has 10,000 of them.
-func TestStrangers(t *testing.T) {
+// FC U29: connections that never send an open leak nothing, do not affect other clients, and cause one log line per minute for each
+// kind of failure. QDROUTER_FULL=1 makes 10,000 of them.
+func TestConnectionsThatNeverOpen(t *testing.T) {
 	const limit = 2 * time.Second
 	dir := t.TempDir()
 	testca.New(t, "CA").For(t, "localhost").Write(t, dir, "server")
@@ -53,7 +53,7 @@ listener {
 	const get = "GET / HTTP/1.1\r\nHost: localhost\r\n\r\n"
 	habits := []struct {
 		listener, input string
-		leaves          bool // at once
+		leaves          bool // disconnects at once
 		line            string
 	}{
 		{"plain", "", true, "the peer has gone"},
@@ -110,7 +110,7 @@ listener {
 		}
 		all.Wait()
 	}
-	until(t, "the bystander's first message", func() bool { return passed.Load() > 0 })
+	waitUntil(t, "the bystander's first message", func() bool { return passed.Load() > 0 })
 	before, begin := r.Counts(t), time.Now()
 	memory := func() int64 {
 		if rig.Scale(0, 1) == 0 {
@@ -119,17 +119,17 @@ listener {
 		time.Sleep(atRest)
 		return r.Resident(t)
 	}
-	// Go keeps 3 KB for each goroutine that there once was at the same time, so as many have been there before.
+	// Go keeps 3 KB for each goroutine of its peak count, so reach that peak before measuring.
 	visit(rig.Scale(len(habits), 2000))
-	memoryBefore, files := memory(), descriptors(t, r)
+	memoryBefore, files := memory(), openDescriptors(t, r)
 	visit(rig.Scale(10*len(habits), 10_000))
 	most := 1 + int(time.Since(begin).Minutes())
 	if now := memory(); 10*now > 11*memoryBefore {
 		t.Errorf("the router takes %d octets, and took %d before", now, memoryBefore)
 	}
 	r.CheckHealthy(t, before)
-	until(t, "as few descriptors as before", func() bool { return descriptors(t, r) <= files })
-	kinds := map[string]map[string]bool{} // the listeners of a line
+	waitUntil(t, "as few descriptors as before", func() bool { return openDescriptors(t, r) <= files })
+	kinds := map[string]map[string]bool{} // the listeners of each log line
 	for _, h := range habits {
 		if kinds[h.line] == nil {
 			kinds[h.line] = map[string]bool{}

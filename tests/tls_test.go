@@ -18,8 +18,8 @@ import (
 	"qdrouter/tests/internal/rig"
 )
 
-// The clients' libraries come in over TLS, with a certificate and EXTERNAL or with a password and PLAIN, and send what fills many
-// records.
+// The client libraries connect over TLS, with a certificate and EXTERNAL or with a password and PLAIN, and send a message that
+// spans many TLS records.
 func TestClientsOverTLS(t *testing.T) {
 	dir, without := t.TempDir(), t.TempDir()
 	ca := testca.New(t, "CA")
@@ -56,7 +56,7 @@ func TestClientsOverTLS(t *testing.T) {
 		}
 	}
 
-	// OpenSSL's own client comes in with a certificate; without one it learns why not (SEC 1.11).
+	// OpenSSL's client connects with a certificate. Without one, it is told the reason for the refusal (SEC 1.11).
 	if _, err := exec.LookPath("openssl"); err != nil {
 		t.Skip(err)
 	}
@@ -91,7 +91,7 @@ func TestClientsOverTLS(t *testing.T) {
 	}
 }
 
-// behindTLS puts TLS in front of a server. Only who asks for localhost, by that name, is let through to it.
+// behindTLS puts a TLS proxy in front of a server. It admits only clients that request the server name localhost.
 func behindTLS(t *testing.T, addr string) (port, caFile string) {
 	t.Helper()
 	ca := testca.New(t, "CA")

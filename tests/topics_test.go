@@ -9,7 +9,7 @@ import (
 	"qdrouter/tests/internal/rig"
 )
 
-// row is the row of an entity of that name.
+// row returns the management row of the named entity.
 func (n *network) row(id, entityType, name string) map[string]any {
 	n.t.Helper()
 	for _, row := range n.query(id, entityType) {
@@ -20,7 +20,7 @@ func (n *network) row(id, entityType, name string) map[string]any {
 	return nil
 }
 
-// waitKey waits until an address, by its key, has that many remote destinations at a router.
+// waitKey waits until a router counts the given number of remote destinations for an address key.
 func (n *network) waitKey(id, key string, remote int64) {
 	n.t.Helper()
 	var got any
@@ -30,12 +30,11 @@ func (n *network) waitKey(id, key string, remote int64) {
 	}, func() string { return fmt.Sprintf("router %s counts %v remote destinations of %s", id, got, key) })
 }
 
-// TestFallbackOverTheNetwork: what has no consumer anywhere goes to the fallback destination at
-// another router, comes back when there is one, and is counted where it was redirected (RT F42 to
-// F45, A16; 7 point 38).
+// A message without any consumer goes to the fallback destination at another router, returns once a consumer attaches, and is
+// counted at the router that redirected it (RT F42 to F45, A16; 7 point 38).
 func TestFallbackOverTheNetwork(t *testing.T) {
 	n := newNetwork(t, "B-A", netOptions{conf: "address {\n    prefix: dest\n    distribution: closest\n    enableFallback: yes\n}\n"})
-	a := n.gopher(t, "A")
+	a := n.goClient(t, "A")
 	store := &consumer{g: a, at: "A", r: a.receiver(a.session(), "dest.q", &goamqp.ReceiverOptions{Credit: 200, SourceCapabilities: []string{"qd.fallback"}})}
 	n.waitKey("B", "MFdest.q", 1)
 	p := n.producer(t, "B", "dest.q")
@@ -80,7 +79,7 @@ func TestFallbackOverTheNetwork(t *testing.T) {
 	}
 	direct.close()
 	n.waitAddress("A", "dest.q", 0, 0)
-	receipt, err = back.SendWithReceipt(a.ctx, goamqp.NewMessage([]byte("nobody")), nil) // never into where it came from
+	receipt, err = back.SendWithReceipt(a.ctx, goamqp.NewMessage([]byte("nobody")), nil) // never redirected to the fallback that it came from
 	a.must(err)
 	if _, got := a.outcomeOf(receipt); got != "released" {
 		t.Errorf("back to nobody: %s", got)
@@ -96,12 +95,12 @@ func TestFallbackOverTheNetwork(t *testing.T) {
 	wantRow("B", "router.address", "M0dest.q", map[string]int64{"deliveriesRedirectedToFallback": 2, "deliveriesIngress": 3, "deliveriesEgress": 2})
 }
 
-// TestExchangeOverTheNetwork: senders anywhere reach an exchange, whose bindings lead anywhere (RT
-// X1 to X7; 7 point 47); it can be taken down and changed by request.
+// Senders at any router reach an exchange, and its bindings reach consumers at any router (RT X1 to X7; 7 point 47). Management
+// requests can delete and change it.
 func TestExchangeOverTheNetwork(t *testing.T) {
 	n := newNetwork(t, "B-A", netOptions{
 		conf: "address {\n    prefix: many\n    distribution: multicast\n}\n",
-		only: map[string]string{"A": `exchange {
+		perRouter: map[string]string{"A": `exchange {
     name: ex
     address: news
     alternateAddress: rest
@@ -167,7 +166,7 @@ binding {
 	rest := n.consumer(t, "A", "rest")
 	send("nothing", "accepted")
 	got("nothing", rest)
-	direct := n.consumer(t, "A", "news") // at B it would be the nearer one
+	direct := n.consumer(t, "A", "news") // at B, this consumer would be the closer one
 	n.waitAddress("A", "news", 1, 0)
 	send("a.c", "accepted")
 	got("a.c", one, here, there, direct)

@@ -11,7 +11,7 @@ import (
 	"qdrouter/tests/internal/rig"
 )
 
-// brokerConnector is the configuration of a connector to a broker.
+// brokerConnector returns the configuration of a connector to a broker.
 func brokerConnector(name, port string) string {
 	return fmt.Sprintf("connector {\n    name: %s\n    role: route-container\n    host: 127.0.0.1\n    port: %s\n    saslMechanisms: ANONYMOUS\n}\n", name, port)
 }
@@ -21,8 +21,8 @@ func autoLinkSection(direction string, phase int, connection, external string) s
 		direction, phase, connection, external)
 }
 
-// autoLinks waits until the autolinks of a router stand like this, as "in 1 active".
-func (n *network) autoLinks(id string, want ...string) {
+// waitAutoLinks waits until a router's autolinks have the given states, such as "in 1 active".
+func (n *network) waitAutoLinks(id string, want ...string) {
 	n.t.Helper()
 	var got []string
 	rig.Eventually(n.t, patience, func() bool {
@@ -38,9 +38,9 @@ func (n *network) autoLinks(id string, want ...string) {
 	}, func() string { return fmt.Sprintf("the autolinks of %s are %q, want %q", id, got, want) })
 }
 
-// phases waits until the rows of address q at a router count like this: for each phase deliveries
-// in, out to consumers here, and on to the other router (RT F18).
-func (n *network) phases(id string, want map[string][3]int64) {
+// waitPhaseCounts waits until a router has the given counters for each phase of address q: ingress, egress and transit deliveries
+// (RT F18).
+func (n *network) waitPhaseCounts(id string, want map[string][3]int64) {
 	n.t.Helper()
 	var got map[string][3]int64
 	rig.Eventually(n.t, patience, func() bool {
@@ -62,22 +62,22 @@ func TestMultiPhaseChainOverTwoRouters(t *testing.T) {
 	first, second := rig.StartBroker(t, "first"), rig.StartBroker(t)
 	n := newNetwork(t, "A-B", netOptions{
 		conf: "address {\n    prefix: q\n    ingressPhase: 0\n    egressPhase: 2\n}\n",
-		only: map[string]string{
+		perRouter: map[string]string{
 			"A": brokerConnector("one", fmt.Sprint(first.Port())) + autoLinkSection("out", 0, "one", "first") + autoLinkSection("in", 1, "one", "first"),
 			"B": brokerConnector("two", fmt.Sprint(second.Port())) + autoLinkSection("out", 1, "two", "second") + autoLinkSection("in", 2, "two", "second"),
 		},
 	})
-	n.autoLinks("A", "out 0 active", "in 1 active")
-	n.autoLinks("B", `out 1 failed there is no queue "second"`, `in 2 failed there is no queue "second"`) // RT A4, A18
+	n.waitAutoLinks("A", "out 0 active", "in 1 active")
+	n.waitAutoLinks("B", `out 1 failed there is no queue "second"`, `in 2 failed there is no queue "second"`) // RT A4, A18
 	n.waitAddress("B", "q", 0, 1)
 	const messages = 10
 	p := n.producer(t, "B", "q")
-	p.accepted(messages)
-	if d := first.Depth(t, "first"); d != messages { // nothing takes phase 1 yet: it stays with the broker (A12)
+	p.sendAccepted(messages)
+	if d := first.Depth(t, "first"); d != messages { // phase 1 has no consumer yet, so the messages stay in the broker (A12)
 		t.Errorf("the first queue has %d messages", d)
 	}
 	second.Add(t, "second")
-	n.autoLinks("B", "out 1 active", "in 2 active")
+	n.waitAutoLinks("B", "out 1 active", "in 2 active")
 	rig.Eventually(t, patience, func() bool { return first.Depth(t, "first") == 0 && second.Depth(t, "second") == messages },
 		func() string {
 			return fmt.Sprintf("depths %d and %d", first.Depth(t, "first"), second.Depth(t, "second"))
@@ -88,24 +88,23 @@ func TestMultiPhaseChainOverTwoRouters(t *testing.T) {
 	}
 	rig.Eventually(t, patience, func() bool { return second.Depth(t, "second") == 0 },
 		func() string { return fmt.Sprintf("depth %d", second.Depth(t, "second")) })
-	none(t, c)
-	n.phases("A", map[string][3]int64{"M0q": {0, messages, 0}, "M1q": {messages, 0, messages}, "M2q": {0, messages, 0}})
-	n.phases("B", map[string][3]int64{"M0q": {messages, 0, messages}, "M1q": {0, messages, 0}, "M2q": {messages, 0, messages}})
+	checkNothingReceived(t, c)
+	n.waitPhaseCounts("A", map[string][3]int64{"M0q": {0, messages, 0}, "M1q": {messages, 0, messages}, "M2q": {0, messages, 0}})
+	n.waitPhaseCounts("B", map[string][3]int64{"M0q": {messages, 0, messages}, "M1q": {0, messages, 0}, "M2q": {messages, 0, messages}})
 
 	second.Remove(t, "second") // detaches the active links (RT A5)
-	n.autoLinks("B", `out 1 failed the queue "second" was deleted`, `in 2 failed the queue "second" was deleted`)
+	n.waitAutoLinks("B", `out 1 failed the queue "second" was deleted`, `in 2 failed the queue "second" was deleted`)
 	second.Add(t, "second")
-	n.autoLinks("B", "out 1 active", "in 2 active")
-	p.accepted(1)
+	n.waitAutoLinks("B", "out 1 active", "in 2 active")
+	p.sendAccepted(1)
 	c.take()
 }
 
-// Clients can be the waypoints: their capabilities say between which phases they stand (RT E37,
-// F17). Here one is on each of two routers.
+// Clients can act as waypoints, and their capabilities select the phases (RT E37, F17). This test has one on each of two routers.
 func TestWaypointClientsOverTwoRouters(t *testing.T) {
 	n := newNetwork(t, "A-B", netOptions{conf: "address {\n    prefix: q\n    ingressPhase: 0\n    egressPhase: 2\n}\n"})
 	for _, w := range []struct{ id, capability, mark string }{{"A", "qd.waypoint", "1"}, {"B", "qd.waypoint.2", "2"}} {
-		g := n.gopher(t, w.id)
+		g := n.goClient(t, w.id)
 		s := g.session()
 		from := g.receiver(s, "q", &goamqp.ReceiverOptions{Credit: 10, SourceCapabilities: []string{w.capability}})
 		to, err := s.NewSender(g.ctx, "q", &goamqp.SenderOptions{TargetCapabilities: []string{w.capability}})
@@ -116,7 +115,7 @@ func TestWaypointClientsOverTwoRouters(t *testing.T) {
 				if err != nil {
 					return
 				}
-				if to.Send(g.ctx, text(fmt.Sprint(m.Value, w.mark)), nil) != nil || from.AcceptMessage(g.ctx, m) != nil {
+				if to.Send(g.ctx, textMessage(fmt.Sprint(m.Value, w.mark)), nil) != nil || from.AcceptMessage(g.ctx, m) != nil {
 					return
 				}
 			}
@@ -125,7 +124,7 @@ func TestWaypointClientsOverTwoRouters(t *testing.T) {
 	c := n.consumer(t, "A", "q")
 	n.waitAddress("B", "q", 0, 1)
 	p := n.producer(t, "B", "q")
-	receipt := p.send(text("m"))
+	receipt := p.send(textMessage("m"))
 	if m := c.take(); m.Value != "m12" {
 		t.Errorf("received %v, want it to have passed the first waypoint and then the second", m.Value)
 	}
@@ -134,9 +133,8 @@ func TestWaypointClientsOverTwoRouters(t *testing.T) {
 	}
 }
 
-// A broker that is killed and comes back, and the queue with it: what was accepted is received, the
-// autolinks are inactive meanwhile and then active again (RT A7, A13, A14, 2.9). The router of the autolinks may be an
-// edge router (EDGE 3.6).
+// A broker is killed and restarted with its queue. Every accepted message is received, and the autolinks become inactive and then
+// active again (RT A7, A13, A14, 2.9). The autolinks' router may be an edge router (EDGE 3.6).
 func TestAutoLinksFollowTheBroker(t *testing.T) {
 	for topology, id := range map[string]string{"A-B": "A", "E>A A-B": "E"} {
 		t.Run(topology, func(t *testing.T) {
@@ -150,13 +148,13 @@ func autoLinksFollow(t *testing.T, topology, id string) {
 	b := rig.StartBroker(t, "q")
 	n := newNetwork(t, topology, netOptions{
 		conf: "address {\n    prefix: q\n    waypoint: yes\n}\n",
-		only: map[string]string{id: brokerConnector("broker", fmt.Sprint(b.Port())) +
+		perRouter: map[string]string{id: brokerConnector("broker", fmt.Sprint(b.Port())) +
 			autoLinkSection("out", 0, "broker", "q") + autoLinkSection("in", 1, "broker", "q")},
 	})
 	const rounds = 3
 	accepted := map[string]bool{}
 	for round := range rounds {
-		n.autoLinks(id, "out 0 active", "in 1 active")
+		n.waitAutoLinks(id, "out 0 active", "in 1 active")
 		n.waitAddress("B", "q", 0, 1)
 		p := n.producer(t, "B", "q")
 		for i := range 20 {
@@ -166,11 +164,11 @@ func autoLinksFollow(t *testing.T, topology, id string) {
 			accepted[body] = true
 		}
 		b.Kill()
-		n.autoLinks(id, "out 0 inactive", "in 1 inactive")
+		n.waitAutoLinks(id, "out 0 inactive", "in 1 inactive")
 		n.waitAddress("B", "q", 0, 0)
 		b.Start(t)
 	}
-	n.autoLinks(id, "out 0 active", "in 1 active")
+	n.waitAutoLinks(id, "out 0 active", "in 1 active")
 	c := n.consumer(t, "B", "q")
 	for len(accepted) > 0 {
 		delete(accepted, fmt.Sprint(c.take().Value))

@@ -17,7 +17,7 @@ func webListener(attrs string) rig.Config {
 	return rig.Config{Extra: "listener {\n    name: web\n    host: 127.0.0.1\n    port: 0\n    http: yes\n    saslMechanisms: ANONYMOUS\n" + attrs + "}\n"}
 }
 
-// rhea goes over websockets as over TCP.
+// rhea behaves the same over WebSocket as over TCP.
 func TestClientOverWebsocket(t *testing.T) {
 	r := rig.Start(t, webListener(""))
 	at := fmt.Sprintf("ws://127.0.0.1:%d/", r.Port(t, "web"))
@@ -28,7 +28,7 @@ func TestClientOverWebsocket(t *testing.T) {
 	}
 }
 
-// page is what a browser gets: it answers in capitals.
+// page is the browser's test page. It replies to each message in upper case.
 const page = `<script src="rhea.js"></script><script>
 const client = require("rhea").create_container();
 client.on('message', ({ message }) => answers.send({ body: message.body.toUpperCase() }));
@@ -39,7 +39,7 @@ const answers = connection.open_sender('from-browser');
 connection.open_receiver('to-browser');
 </script>`
 
-// A page that the router serves talks AMQP with it, in the browser that Debian has.
+// A page served by the router exchanges AMQP messages with it, in Debian's Chromium.
 func TestBrowser(t *testing.T) {
 	library := rig.Rhea(t)
 	root := t.TempDir()

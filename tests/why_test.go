@@ -19,8 +19,8 @@ import (
 	"qdrouter/tests/internal/rig"
 )
 
-// TestTwelveFaults: in a network of three routers and a broker, --why names in its first line why nothing arrives at an
-// address and whose fault it is, and --doctor has a line for each fault that is not one address's.
+// In a network of three routers and a broker, the first line of --why says why messages to an address do not arrive, and names the
+// responsible party. --doctor has a line for each fault that is not specific to one address.
 func TestTwelveFaults(t *testing.T) {
 	dir := t.TempDir()
 	users := filepath.Join(dir, "users")
@@ -33,8 +33,8 @@ func TestTwelveFaults(t *testing.T) {
 		conf += fmt.Sprintf("address {\n    prefix: %s\n    waypoint: yes\n}\nautoLink {\n    address: %[1]s\n    direction: out\n    connection: broker\n}\n", queue)
 	}
 	n := newNetwork(t, "A-B B-C E>B", netOptions{
-		routerA: "    usersFile: " + users,
-		only: map[string]string{
+		routerAttrs: "    usersFile: " + users,
+		perRouter: map[string]string{
 			"A": fmt.Sprintf("sslProfile {\n    name: old\n    certFile: %s/old.pem\n    privateKeyFile: %[1]s/old.key\n}\n", dir) +
 				"listener {\n    name: guarded\n    host: 127.0.0.1\n    port: 0\n    authenticatePeer: yes\n}\n",
 			"B": conf,
@@ -99,7 +99,7 @@ vhost {
 	}
 
 	shop := connect(n.url("A"), "shop")
-	// send sends without waiting for what becomes of the messages.
+	// send sends messages without waiting for their outcomes.
 	send := func(address string, count int) {
 		t.Helper()
 		sender, err := shop.NewSender(ctx, address, nil)
@@ -108,7 +108,7 @@ vhost {
 		}
 		go func() {
 			for range count {
-				if _, err := sender.SendWithReceipt(ctx, text("x"), nil); err != nil {
+				if _, err := sender.SendWithReceipt(ctx, textMessage("x"), nil); err != nil {
 					return
 				}
 			}
@@ -120,9 +120,9 @@ vhost {
 		if err != nil {
 			t.Fatal(err)
 		}
-		_ = r // nothing is taken from it, and nothing settled
+		_ = r // it never receives or settles
 		if url != n.url("E") {
-			n.remoteEverywhere(address, "C")
+			n.waitRemoteEverywhere(address, "C")
 		}
 	}
 
@@ -155,7 +155,7 @@ vhost {
 			_ = road.AcceptMessage(ctx, m)
 		}
 	}()
-	n.remoteEverywhere("road", "B")
+	n.waitRemoteEverywhere("road", "B")
 	if out := qdstat("--trace", "road", "--send"); !hasAll(out, []string{"To router E", "1  A ", "2  B ", "3  E ", "was accepted after", "by driver at", "(router E)"}) {
 		t.Errorf("--trace road --send says\n%s", out)
 	}
@@ -178,7 +178,7 @@ vhost {
 	why("missing", "broker", "refused", "missing")
 
 	send("orders", 1)
-	b.away()
+	b.disconnect()
 	why("orders", "broker", "not connected since", "refused")
 	doctor("Router B", "broker", "refused")
 
@@ -232,7 +232,7 @@ func hasAll(text string, words []string) bool {
 	return true
 }
 
-// Each of the twelve faults that is not one address's, alone in a network that was well: the first line of --doctor has cause and culprit.
+// With a single fault that is not specific to one address, the first line of --doctor names its cause and the responsible party.
 func TestDoctorBeginsWithTheFault(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -270,7 +270,7 @@ func TestDoctorBeginsWithTheFault(t *testing.T) {
 		t.Run(fault.name, func(t *testing.T) {
 			t.Parallel()
 			_, conf := brokerWithRoutes(t, "orders")
-			n := newNetwork(t, "B-A C-B E>B", netOptions{processes: true, routerA: "    usersFile: " + dir + "/users", only: map[string]string{
+			n := newNetwork(t, "B-A C-B E>B", netOptions{processes: true, routerAttrs: "    usersFile: " + dir + "/users", perRouter: map[string]string{
 				"B": conf, "C": "listener {\n    name: guarded\n    host: 127.0.0.1\n    port: 0\n    authenticatePeer: yes\n}\n",
 			}})
 			begins := func(status int, words ...string) {

@@ -13,9 +13,9 @@ import (
 	"qdrouter/tests/internal/rig"
 )
 
-// indented returns the commands of a page that stand in indented blocks, without their comments. Sections of configurations and what
-// programs print are none.
-func indented(text string) (commands []string) {
+// indentedCommands returns the commands in a page's indented blocks, without their comments. It skips configuration sections and
+// program output.
+func indentedCommands(text string) (commands []string) {
 	text = regexp.MustCompile("(?ms)^```.*?^```$").ReplaceAllString(text, "")
 	for _, m := range regexp.MustCompile(`(?m)^    ([a-z.][\w./-]* [^{#\n]+)(#.*)?$`).FindAllStringSubmatch(text, -1) {
 		commands = append(commands, strings.TrimSpace(m[1]))
@@ -23,13 +23,13 @@ func indented(text string) (commands []string) {
 	return commands
 }
 
-// byHand are the examples that tell how to do them by hand, with the queue that their brokers have.
+// byHand maps each example that has manual steps to the queue that its brokers need, if any.
 var byHand = map[string]string{
 	"edge": "", "path-redundancy": "", "link-route": "/queue/b2.event-queue", "move-queue": "/amq/queue/orders",
 	"sharded-queue": "/queue/my_queue", "temporal-decoupling": "/queue/my_queue",
 }
 
-// No page for users has a block of commands that no test runs.
+// Every block of commands in the user documentation is run by a test.
 func TestEveryCommandHasATest(t *testing.T) {
 	// The pages whose sh blocks are run.
 	followed := []string{"README.md", "docs/clients.md", "docs/install.md", "docs/migration.md", "docs/migration-skupper.md", "docs/tutorial.md",
@@ -53,7 +53,7 @@ func TestEveryCommandHasATest(t *testing.T) {
 		if len(rig.FencedBlocks(text, "sh")) > 0 && !slices.Contains(followed, name) {
 			t.Errorf("no test follows %s", name)
 		}
-		for _, command := range indented(text) {
+		for _, command := range indentedCommands(text) {
 			if run[name] == "" || !regexp.MustCompile(run[name]).MatchString(command) {
 				t.Errorf("%s: no test runs %q", name, command)
 			}
@@ -86,25 +86,25 @@ func TestExamplesByHand(t *testing.T) {
 				if i > 0 {
 					routers["router-b"].Kill()
 				}
-				for _, command := range indented(part) {
-					switch args := strings.Fields(me.reads(command)); {
+				for _, command := range indentedCommands(part) {
+					switch args := strings.Fields(me.substitute(command)); {
 					case args[0] == "qdrouterd":
 						cmd := exec.Command(rig.Program(args[0]), args[1:]...)
 						cmd.Dir = dir
 						r := rig.Run(t, cmd)
 						rig.Eventually(t, patience, func() bool { return slices.ContainsFunc(r.Log(), listens) }, func() string { return command + " does not listen" })
 						routers[filepath.Base(filepath.Dir(args[2]))] = r
-					case strings.HasSuffix(args[0], "receiver.py"): // in a terminal of its own
-						me.types(command + " >>" + dir + "/received &")
-					case name == "link-route" && strings.HasSuffix(command, " -a"): // he sees the route before he uses it
-						me.sees(command, `(?s)(link-(in|out) +b2 +linkBalanced +- +0 +1 .*){2}`)
+					case strings.HasSuffix(args[0], "receiver.py"): // runs in a separate terminal
+						me.exec(command + " >>" + dir + "/received &")
+					case name == "link-route" && strings.HasSuffix(command, " -a"): // a person would wait for the route before using it
+						me.waitOutput(command, `(?s)(link-(in|out) +b2 +linkBalanced +- +0 +1 .*){2}`)
 					default:
-						out += me.types(command)
+						out += me.exec(command)
 					}
 				}
-				me.leaves()
+				me.waitJobs()
 			}
-			out += me.types("cat " + dir + "/received")
+			out += me.exec("cat " + dir + "/received")
 			if got, want := strings.Count(out, "\nmessage 10\n"), strings.Count(page, "/receiver.py amqp"); got != want || want == 0 {
 				t.Errorf("%d receivers got the last message, want %d:\n%s", got, want, out)
 			}
@@ -112,7 +112,7 @@ func TestExamplesByHand(t *testing.T) {
 	}
 }
 
-// startRouters starts routers in the copy of an example, by the letters of their folders.
+// startRouters starts the routers in the directories router-LETTER of a copied example.
 func startRouters(t *testing.T, dir string, letters ...string) (routers []*rig.Router) {
 	for _, letter := range letters {
 		cmd := exec.Command(rig.Program("qdrouterd"), "-c", "router-"+letter+"/qdrouterd.conf")
@@ -129,43 +129,43 @@ func TestClusterCommands(t *testing.T) {
 	routers, me := startRouters(t, dir, "a", "b", "c"), newReader(t)
 	page := rig.ReadFile(t, "docs/cluster-operations.md") + rig.ReadFile(t, "docs/cluster-recovery.md")
 	me.instead["10.0.0.1"], me.instead["queues.backup"] = routers[0].Addr(t), filepath.Join(t.TempDir(), "queues.backup")
-	me.sees("qdcluster 10.0.0.1", `(?s)Status: ACTIVE(.*STATUS=(ACTIVE|READY)){3}`)
-	me.sees("qdcluster 10.0.0.1 -C", `ID=Router.C:`) // the routers know each other
+	me.waitOutput("qdcluster 10.0.0.1", `(?s)Status: ACTIVE(.*STATUS=(ACTIVE|READY)){3}`)
+	me.waitOutput("qdcluster 10.0.0.1 -C", `ID=Router.C:`) // the routers know each other
 	me.instead["qdstat"] = "qdstat -b " + routers[0].Addr(t)
 	var offline []string
-	for _, command := range indented(page) {
+	for _, command := range indentedCommands(page) {
 		command, _, _ = strings.Cut(command, "#")
 		switch {
 		case strings.Contains(command, " store "):
 			offline = append(offline, command)
-		case strings.Contains(command, "--doctor"): // which may tell of connectors that began before their peers
-			me.sees(command, `ok +all members of clusters`)
+		case strings.Contains(command, "--doctor"): // it may report connectors that started before their peers
+			me.waitOutput(command, `ok +all members of clusters`)
 		case strings.Contains(command, "=10.0.0.4:5770"): // the members connect to that address, where no router runs
 			me.instead["10.0.0.4:5770"] = fmt.Sprint("127.0.0.1:", freeport.Get(t))
-			me.sees(command+" <<< y", `Router.D has to run at 127.0.0.1`)
+			me.waitOutput(command+" <<< y", `Router.D has to run at 127.0.0.1`)
 		case strings.Contains(command, "--add"):
-			me.types("qdcluster 10.0.0.1 -f -s Router.C")
+			me.exec("qdcluster 10.0.0.1 -f -s Router.C")
 			fallthrough
 		default:
-			me.types(command + " <<< y")
+			me.exec(command + " <<< y")
 		}
 	}
-	me.sees("qdcluster 10.0.0.1", `Router.A .*READY.*\n.*Router.B .*ACTIVE`)
+	me.waitOutput("qdcluster 10.0.0.1", `Router.A .*READY.*\n.*Router.B .*ACTIVE`)
 	me.instead["qdmanage"] = "qdmanage -b " + routers[0].Addr(t)
-	me.quoted(page, "qdmanage query --type brokerMember")
-	me.sees("qdcluster 10.0.0.1", `Router.C .*READY`)
+	me.execQuoted(page, "qdmanage query --type brokerMember")
+	me.waitOutput("qdcluster 10.0.0.1", `Router.C .*READY`)
 	rows, err := rig.Query(t.Context(), routers[2].URL(t), "$management", "broker", "dataDir")
 	if err != nil {
 		t.Fatal(err)
 	}
 	me.instead["/var/lib/qdrouterd"] = filepath.Join(dir, fmt.Sprint(rows[0]["dataDir"]))
 	routers[2].Kill()
-	me.quoted(page, "qdcluster 10.0.0.1 --remove Router.C")
-	me.sees("qdcluster 10.0.0.1", `Size: 2`)
-	me.quoted(page, "qdcluster 10.0.0.1 -k")
-	me.sees("qdcluster 10.0.0.1", `STOPPED`)
+	me.execQuoted(page, "qdcluster 10.0.0.1 --remove Router.C")
+	me.waitOutput("qdcluster 10.0.0.1", `Size: 2`)
+	me.execQuoted(page, "qdcluster 10.0.0.1 -k")
+	me.waitOutput("qdcluster 10.0.0.1", `STOPPED`)
 	for _, command := range offline {
-		me.sees(command+" <<< y", `Store Status: dirty|The store is clean, with`)
+		me.waitOutput(command+" <<< y", `Store Status: dirty|The store is clean, with`)
 	}
 }
 
@@ -174,14 +174,14 @@ func TestReplicationCommands(t *testing.T) {
 	t.Parallel()
 	second, me, page := startRouters(t, rig.CopyExample(t, "two-sites", nil), "a", "b")[1].Addr(t), newReader(t), rig.ReadFile(t, "docs/site-failover.md")
 	me.instead["10.0.1.1"], me.instead["qdstat"] = second, "qdstat -b "+second
-	me.sees("qdstat --doctor && qdreplicate 10.0.1.1", `queue-a +site-b +copy`)
-	const resume = "qdreplicate 10.0.1.1 --resume from-a" // TestAGapIsTold runs it at a gap
+	me.waitOutput("qdstat --doctor && qdreplicate 10.0.1.1", `queue-a +site-b +copy`)
+	const resume = "qdreplicate 10.0.1.1 --resume from-a" // TestBridgeReportsGap runs it at a gap
 	if !strings.Contains(page, "`"+resume+"`") {
 		t.Errorf("the page does not have %q", resume)
 	}
-	me.sees(resume, `nothing to resume`)
-	for _, command := range indented(page) {
-		me.types(command)
+	me.waitOutput(resume, `nothing to resume`)
+	for _, command := range indentedCommands(page) {
+		me.exec(command)
 	}
-	me.sees("qdreplicate 10.0.1.1", `queue-a +site-b +live`)
+	me.waitOutput("qdreplicate 10.0.1.1", `queue-a +site-b +live`)
 }

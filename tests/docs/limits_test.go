@@ -26,7 +26,7 @@ var (
 	identifier = regexp.MustCompile(`\b[A-Za-z][\w.]*`)
 )
 
-// declarations has the top-level functions and constants of a folder, its tests included. A constant maps to its expression.
+// declarations holds the top-level functions and constants of a directory, including its tests. A constant maps to its expression.
 type declarations map[string]string
 
 func declarationsIn(t *testing.T, folder string) declarations {

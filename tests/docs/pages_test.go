@@ -23,11 +23,11 @@ func TestTutorial(t *testing.T) {
 	text := rig.ReadFile(t, "docs/tutorial.md")
 	r := newReader(t)
 	r.useFreePorts(text)
-	r.instead["make build"] = "make -n build" // it was, into another folder
+	r.instead["make build"] = "make -n build" // TestMain has built the programs
 	r.instead[`PATH="$PWD/bin:$PATH"`] = `PATH="$PATH:$PWD/bin"`
 	r.instead["/tmp/tour"] = filepath.Join(t.TempDir(), "tour")
-	r.follows(text)
-	r.leaves()
+	r.followPage(text)
+	r.waitJobs()
 }
 
 // guides are the pages that TestGuides follows.
@@ -58,10 +58,10 @@ func TestGuides(t *testing.T) {
 			}
 			dir := t.TempDir() // before the reader, so that its processes are killed before dir is removed
 			r := newReader(t)
-			r.types(fmt.Sprintf("cd %q; PATH=%q:$PATH", dir, clients))
+			r.exec(fmt.Sprintf("cd %q; PATH=%q:$PATH", dir, clients))
 			r.useFreePorts(text)
-			r.follows(text)
-			r.types("wait")
+			r.followPage(text)
+			r.exec("wait")
 		})
 	}
 }
@@ -76,7 +76,7 @@ func TestInstallGuide(t *testing.T) {
 	r := newReader(t)
 	r.instead["make build"] = "make -n build" // TestMain has built the programs
 	r.instead["-o bin/"], r.instead["$PWD/bin"], r.instead["~/"] = "-o "+home+"/", home, home+"/"
-	r.follows(rig.ReadFile(t, "docs/install.md"))
+	r.followPage(rig.ReadFile(t, "docs/install.md"))
 	for _, program := range []string{"qdrouterd", "qdstat", "qdmanage", "qdusers"} {
 		script, err := os.ReadFile(filepath.Join(home, ".local/share/bash-completion/completions", program))
 		if err != nil || !strings.Contains(string(script), program) {
@@ -99,11 +99,11 @@ func TestMigrationGuides(t *testing.T) {
 	}
 	old := rig.Run(t, exec.Command(rig.Program("qdrouterd"), "-c", conf))
 	r := newReader(t)
-	r.types(fmt.Sprintf("cd %q", dir))
+	r.exec(fmt.Sprintf("cd %q", dir))
 	r.instead["/etc/qpid-dispatch"] = dir
 	r.instead["5672"], r.instead["5682"] = fmt.Sprint(old.Port(t, "clients")), "0"
-	r.follows(rig.ReadFile(t, "docs/migration.md"))
-	r.follows(rig.ReadFile(t, "docs/migration-skupper.md"))
+	r.followPage(rig.ReadFile(t, "docs/migration.md"))
+	r.followPage(rig.ReadFile(t, "docs/migration-skupper.md"))
 
 	bridge := rig.Run(t, exec.Command(rig.Program("qdrouterd"), "-c", filepath.Join(dir, "bridge.conf")))
 	client, ctx := rig.Dial(t, bridge.URL(t), nil)

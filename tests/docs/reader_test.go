@@ -30,21 +30,21 @@ type reader struct {
 	// instead maps the page's ports, directories and files to those of this test.
 	instead map[string]string
 
-	t       *testing.T
-	dir     string // for what belongs to the shell
-	scripts *os.File
-	done    *bufio.Reader // has a line for each script that ended well
-	said    string        // what scripts have written
-	shell   *exec.Cmd
-	ports   map[string]bool // listener ports of the configurations written so far
+	t          *testing.T
+	dir        string // for the shell's scripts and output
+	scripts    *os.File
+	done       *bufio.Reader // yields a line for each script that succeeded
+	outputFile string        // the file that collects the scripts' output
+	shell      *exec.Cmd
+	ports      map[string]bool // listener ports of the configurations written so far
 }
 
-// newReader starts the shell, in the root of the repository. Programs are those under test.
+// newReader starts the shell in the repository's root, with the programs under test first in PATH.
 func newReader(t *testing.T, env ...string) *reader {
 	t.Helper()
 	r := &reader{t: t, dir: t.TempDir(), instead: map[string]string{}, ports: map[string]bool{}}
-	r.said = filepath.Join(r.dir, "said")
-	out, err := os.Create(r.said)
+	r.outputFile = filepath.Join(r.dir, "said")
+	out, err := os.Create(r.outputFile)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -71,7 +71,7 @@ done`)
 	r.shell.ExtraFiles = []*os.File{theirs, ended}
 	r.shell.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	bin := filepath.Dir(rig.Program("qdrouterd"))
-	r.shell.Env = slices.DeleteFunc(os.Environ(), func(v string) bool { // of the make that may be running this test
+	r.shell.Env = slices.DeleteFunc(os.Environ(), func(v string) bool { // from a make that may be running this test
 		return strings.HasPrefix(v, "MAKE") || strings.HasPrefix(v, "MFLAGS")
 	})
 	r.shell.Env = append(append(r.shell.Env, "PATH="+bin+":"+os.Getenv("PATH")), env...)
@@ -80,14 +80,14 @@ done`)
 	}
 	t.Cleanup(func() {
 		scripts.Close()
-		_ = r.shell.Wait() // killed by itself
+		_ = r.shell.Wait() // the shell kills its own process group
 		done.Close()
 	})
 	return r
 }
 
-// reads returns a text of the page with the names of this test.
-func (r *reader) reads(text string) string {
+// substitute applies r.instead to a text from the page.
+func (r *reader) substitute(text string) string {
 	var pairs []string
 	for old, now := range r.instead {
 		pairs = append(pairs, old, now)
@@ -95,15 +95,15 @@ func (r *reader) reads(text string) string {
 	return strings.NewReplacer(pairs...).Replace(text)
 }
 
-// types runs a script, which must end well, and returns what it prints.
-func (r *reader) types(script string) string {
+// exec runs a script, which must succeed, and returns its output.
+func (r *reader) exec(script string) string {
 	r.t.Helper()
-	script = r.reads(script)
+	script = r.substitute(script)
 	path := filepath.Join(r.dir, "script")
 	if err := os.WriteFile(path, []byte(script), 0o600); err != nil {
 		r.t.Fatal(err)
 	}
-	before, err := os.Stat(r.said)
+	before, err := os.Stat(r.outputFile)
 	if err != nil {
 		r.t.Fatal(err)
 	}
@@ -111,7 +111,7 @@ func (r *reader) types(script string) string {
 	defer late.Stop()
 	fmt.Fprintln(r.scripts, path)
 	_, failed := r.done.ReadString('\n')
-	said, err := os.ReadFile(r.said)
+	said, err := os.ReadFile(r.outputFile)
 	if err != nil {
 		r.t.Fatal(err)
 	}
@@ -131,7 +131,7 @@ var listenerPort = regexp.MustCompile(`(?m)^listener \{[^}]*^ +port: (\d+)$`)
 func (r *reader) awaitRouters(script string) {
 	r.t.Helper()
 	if m := regexp.MustCompile(`kill -KILL (\$\w+)`).FindStringSubmatch(script); m != nil {
-		r.types("wait " + m[1] + " || true")
+		r.exec("wait " + m[1] + " || true")
 	}
 	for _, m := range listenerPort.FindAllStringSubmatch(script, -1) {
 		r.ports[m[1]] = true
@@ -168,9 +168,9 @@ var (
 	statusCommand = regexp.MustCompile(`^(qdstat .*|(qdcluster|qdreplicate) \S+)\n$`)
 )
 
-// follows carries out a page: it saves the files, runs the commands, compares their output with the text blocks and
-// opens the local URLs. CONTRIBUTING.md describes these conventions.
-func (r *reader) follows(text string) {
+// followPage carries out a page: it saves the files, runs the commands, compares their output with the text blocks and opens the
+// local URLs. CONTRIBUTING.md describes these conventions.
+func (r *reader) followPage(text string) {
 	r.t.Helper()
 	steps := pageStep.FindAllStringSubmatch(text, -1)
 	if len(steps) == 0 {
@@ -182,21 +182,21 @@ func (r *reader) follows(text string) {
 			want := ""
 			if i+1 < len(steps) && steps[i+1][1] == "text" {
 				i++
-				want = r.reads(steps[i][2])
+				want = r.substitute(steps[i][2])
 			}
-			r.runs(block, want)
+			r.execAndCompare(block, want)
 		case "text":
 			r.t.Errorf("this output follows no command:\n%s", block)
 		case "conf", "yaml":
-			r.saves(block)
+			r.saveBlock(block)
 		default:
-			r.opens(steps[i][0])
+			r.checkURL(steps[i][0])
 		}
 	}
 }
 
-// saves writes a block to the file that its first line names. TestConfigurationFragments checks the other blocks.
-func (r *reader) saves(block string) {
+// saveBlock writes a block to the file that its first line names. TestConfigurationFragments checks the other blocks.
+func (r *reader) saveBlock(block string) {
 	r.t.Helper()
 	m := fileHeader.FindStringSubmatch(block)
 	if m == nil {
@@ -206,37 +206,37 @@ func (r *reader) saves(block string) {
 	if m[1] != "" {
 		redirect = ">>"
 	}
-	r.types(fmt.Sprintf("cat %s %s <<'END'\n%sEND\n", redirect, m[2], block))
+	r.exec(fmt.Sprintf("cat %s %s <<'END'\n%sEND\n", redirect, m[2], block))
 }
 
-// runs runs a script and looks for each line of want in its output. Spacing is ignored, and "…" matches anything.
-// A status command is repeated until it shows that output.
-func (r *reader) runs(script, want string) {
+// execAndCompare runs a script and looks for each line of want in its output. Spacing is ignored, and "…" matches anything. A
+// status command is repeated until it shows that output.
+func (r *reader) execAndCompare(script, want string) {
 	r.t.Helper()
 	if strings.Contains(script, "--watch") {
 		watchUntilInterrupted(r.t, r, script)
 		return
 	}
 	if strings.Contains(script, "--identity 7") {
-		script = strings.ReplaceAll(script, "--identity 7", "--identity "+idleConnection(r.t, r.reads("amqp://127.0.0.1:5672")))
+		script = strings.ReplaceAll(script, "--identity 7", "--identity "+idleConnection(r.t, r.substitute("amqp://127.0.0.1:5672")))
 	}
 	var out string
 	mismatch := func() string {
-		return fmt.Sprintf("no line %q in the output of\n%s\n%s", lacks(out, want), script, out)
+		return fmt.Sprintf("no line %q in the output of\n%s\n%s", firstMissingLine(out, want), script, out)
 	}
 	if want != "" && statusCommand.MatchString(script) {
 		rig.Eventually(r.t, patience, func() bool {
-			out = r.types(strings.TrimSpace(script) + " || true")
-			return lacks(out, want) == ""
+			out = r.exec(strings.TrimSpace(script) + " || true")
+			return firstMissingLine(out, want) == ""
 		}, mismatch)
 	}
-	if out = r.types(script); lacks(out, want) != "" {
+	if out = r.exec(script); firstMissingLine(out, want) != "" {
 		r.t.Error(mismatch())
 	}
 }
 
-// lacks returns the first line of a page's text that is not in an output.
-func lacks(out, text string) string {
+// firstMissingLine returns the first line of text that is not in out, or "".
+func firstMissingLine(out, text string) string {
 	plain := func(s string) string { return strings.Join(strings.Fields(s), " ") }
 	have := map[string]bool{}
 	for line := range strings.Lines(out) {
@@ -256,10 +256,10 @@ func lacks(out, text string) string {
 	return ""
 }
 
-// opens opens a page in a browser, or something like it.
-func (r *reader) opens(url string) {
+// checkURL requests a URL, as a browser would.
+func (r *reader) checkURL(url string) {
 	r.t.Helper()
-	resp, err := http.Get(r.reads(url))
+	resp, err := http.Get(r.substitute(url))
 	if err != nil {
 		r.t.Error(err)
 		return
@@ -270,29 +270,29 @@ func (r *reader) opens(url string) {
 	}
 }
 
-// leaves waits for what runs in the background: on good pages that has ended, or will.
-func (r *reader) leaves() {
+// waitJobs waits for the shell's background jobs, which must succeed or have been killed.
+func (r *reader) waitJobs() {
 	r.t.Helper()
-	r.types("for job in $(jobs -p); do wait $job || [ $? -gt 128 ]; done") // those above were killed
+	r.exec("for job in $(jobs -p); do wait $job || [ $? -gt 128 ]; done") // a status above 128 means killed by a signal
 }
 
-// sees types a command until it prints what matches an expression.
-func (r *reader) sees(command, want string) {
+// waitOutput repeats a command until its output matches the regular expression want.
+func (r *reader) waitOutput(command, want string) {
 	r.t.Helper()
 	out := ""
 	rig.Eventually(r.t, patience, func() bool {
-		out = r.types(command + " || true")
+		out = r.exec(command + " || true")
 		return regexp.MustCompile(want).MatchString(out)
 	}, func() string { return fmt.Sprintf("%s prints\n%s\nwant %s", command, out, want) })
 }
 
-// quoted types a command that a page has within a sentence, and says yes if it asks.
-func (r *reader) quoted(page, command string) {
+// execQuoted runs a command that the page quotes within a sentence, and answers yes to any prompt.
+func (r *reader) execQuoted(page, command string) {
 	r.t.Helper()
 	if !strings.Contains(page, "`"+command+"`") {
 		r.t.Errorf("the page does not have %q", command)
 	}
-	r.types(command + " <<< y")
+	r.exec(command + " <<< y")
 }
 
 // idleConnection opens a connection for a guide to trace or close, and returns its identity.
@@ -318,12 +318,11 @@ func idleConnection(t *testing.T, url string) string {
 	return ""
 }
 
-// watchUntilInterrupted lets a script show two reports, then sends the SIGINT of
-// a Ctrl-C. The tool must end as it does when interrupted: with an empty line and
-// status 1 (MG 11.5).
+// watchUntilInterrupted lets a script print two reports, then sends SIGINT as Ctrl-C does. The tool must print an empty line and
+// exit with status 1 (MG 11.5).
 func watchUntilInterrupted(t *testing.T, me *reader, script string) {
 	t.Helper()
-	cmd := exec.Command("bash", "-c", "exec "+strings.TrimSpace(me.reads(script)))
+	cmd := exec.Command("bash", "-c", "exec "+strings.TrimSpace(me.substitute(script)))
 	cmd.Dir, cmd.Env = me.shell.Dir, me.shell.Env
 	out, err := cmd.StdoutPipe()
 	if err != nil {

@@ -14,15 +14,13 @@ import (
 	"qdrouter/tests/internal/rig"
 )
 
-// The ports of examples/qdrouterd.conf and the README. Tests take others,
-// which the system chooses.
+// The ports of examples/qdrouterd.conf and the README. The tests replace them with ephemeral ports.
 const (
 	examplePort = "5672"
 	consolePort = "5673"
 )
 
-// exampleConf returns the path of a copy of examples/qdrouterd.conf with a
-// port the system chooses. Its listener is called clients.
+// exampleConf returns the path of a copy of examples/qdrouterd.conf with ephemeral ports. Its listener is named "clients".
 func exampleConf(t *testing.T) string {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join(rig.Root(), "examples", "qdrouterd.conf"))
@@ -61,22 +59,22 @@ func TestREADMECommands(t *testing.T) {
 		seen[script] = true
 		switch {
 		case script == "make run":
-			me.types("make build") // which takes its time the first time
+			me.exec("make build") // slow the first time, so keep it out of the router's start timeout
 			cmd := exec.Command("make", "run")
 			cmd.Dir, cmd.Env = me.shell.Dir, me.shell.Env
 			router := rig.Run(t, cmd)
 			me.instead["127.0.0.1:"+examplePort] = router.Addr(t)
 			running = true
 		case script == "make test":
-			// What it runs is running now: see that it is there to be run.
-			me.types("make -n test")
+			// This test is part of it, so only check that the target exists.
+			me.exec("make -n test")
 		case strings.Contains(script, examplePort) && !running:
 			t.Fatalf("README.md uses the router before it starts it: %s", script)
 		default:
-			me.types(script)
+			me.exec(script)
 		}
 	}
-	me.leaves()
+	me.waitJobs()
 	for _, command := range []string{"make run", "make test"} {
 		if !seen[command] {
 			t.Errorf("README.md does not give %q as a command of its own", command)
@@ -99,7 +97,7 @@ func TestREADMEListsEveryDemo(t *testing.T) {
 	}
 }
 
-// Each example sender is heard by each example receiver.
+// Each example receiver gets the messages of each example sender.
 func TestExamples(t *testing.T) {
 	rig.NeedProton(t)
 	bin := t.TempDir()
@@ -110,7 +108,7 @@ func TestExamples(t *testing.T) {
 	}
 	r := rig.Run(t, exec.Command(rig.Program("qdrouterd"), "-c", exampleConf(t)))
 	url := r.URL(t)
-	// program returns an example for three messages at an address.
+	// program returns the command of an example that sends or receives three messages at an address.
 	program := func(language, name, address string) *exec.Cmd {
 		if language == "go" {
 			return exec.Command(filepath.Join(bin, name), "-url", url, "-address", address, "-count", "3")
@@ -149,8 +147,8 @@ func TestExamples(t *testing.T) {
 	}
 }
 
-// The first mistake everybody makes: a sender without a receiver, or with another address
-// than it. The examples say so instead of waiting in silence.
+// A common first mistake is a sender without a receiver, or with a misspelled address. The examples report that instead of waiting
+// silently.
 func TestExampleSendersSayThatNobodyReceives(t *testing.T) {
 	rig.NeedProton(t)
 	sender := filepath.Join(t.TempDir(), "sender")
@@ -191,7 +189,7 @@ func TestExampleSendersSayThatNobodyReceives(t *testing.T) {
 	}
 }
 
-// The programs say the version they were built with (CFG A7, MG 11.1).
+// The programs report the version that they were built with (CFG A7, MG 11.1).
 func TestVersionIsStamped(t *testing.T) {
 	if rig.Foreign() {
 		t.Skip("nothing is known of their version")

@@ -11,15 +11,15 @@ import (
 	"qdrouter/tests/internal/rig"
 )
 
-// specFiles are the documents of docs/spec by the letters with which they are cited.
+// specFiles maps each citation prefix to its document in docs/spec.
 var specFiles = map[string]string{
 	"RT": "routing.md", "IR": "inter-router.md", "MG": "management.md", "CFG": "config-and-security.md",
 	"FC": "field-cases.md", "SEC": "security-details.md", "EDGE": "edge.md", "WEB": "web.md", "QUEUE": "queues.md",
 }
 
 var (
-	// defined finds what a line of a document defines: a section, a rule in a list, in a table or on a
-	// line of its own. A numbered item is cited with its section's number before its own.
+	// defined matches the id that a line of a document defines: a section, or a rule in a list, in a table or on its own line. A
+	// numbered item is cited as SECTION.ITEM.
 	defined = regexp.MustCompile(`^(#+ |[-|] *)?(?:\*\*)?(?:(?:SEC|EDGE|WEB|QUEUE) )?([A-Z]?\d+(?:\.\d+)*[a-z]?)\b`)
 	ruleID  = `(?:[A-Z]\d+[a-z]?|\d+(?:\.\d+)*)\b`
 	cited   = regexp.MustCompile(`\b(RT|IR|MG|CFG|FC|SEC|EDGE|WEB|QUEUE) (?:sections? )?(` + ruleID + `(?:(?:, | and | to |–)` + ruleID + `)*)`)

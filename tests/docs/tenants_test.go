@@ -19,14 +19,14 @@ func TestTenantsExample(t *testing.T) {
 	page, conf := rig.ReadFile(t, "examples/tenants/README.md"), rig.ReadFile(t, "examples/tenants/qdrouterd.conf")
 	r := newReader(t)
 	r.useFreePorts(conf)
-	if err := os.WriteFile(filepath.Join(dir, "qdrouterd.conf"), []byte(r.reads(conf)), 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(dir, "qdrouterd.conf"), []byte(r.substitute(conf)), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	for _, m := range listenerPort.FindAllStringSubmatch(r.reads(conf), -1) {
+	for _, m := range listenerPort.FindAllStringSubmatch(r.substitute(conf), -1) {
 		r.ports[m[1]] = true
 	}
 	r.instead["examples/tenants/"], r.instead["-o bin/"], r.instead["mktemp -d"] = dir+"/", "-o "+dir+"/", "mktemp -d -p "+dir
-	r.types(fmt.Sprintf("PATH=%q:$PATH", dir))
-	r.follows(page)
-	r.leaves()
+	r.exec(fmt.Sprintf("PATH=%q:$PATH", dir))
+	r.followPage(page)
+	r.waitJobs()
 }

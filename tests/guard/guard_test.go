@@ -18,15 +18,14 @@ import (
 	"qdrouter/tests/internal/rig"
 )
 
-// A rule says what the packages of one folder may import, besides the
-// standard library and each other. Folders end in no slash; a folder includes
-// those below it unless they have a rule of their own.
+// A rule lists the imports allowed to the packages in one directory, besides the standard library and each other. A directory has
+// no trailing slash, and includes its subdirectories unless they have their own rule.
 type rule struct {
 	folder  string
-	imports []string // folders of this module
-	modules []string // of others
-	pure    bool     // has no net, reads no clock, starts no goroutine
-	shared  bool     // every folder may import it
+	imports []string // directories of this module
+	modules []string // third-party modules
+	pure    bool     // uses no network, clock or goroutine
+	shared  bool     // every package may import it
 }
 
 // rules is the table of ARCHITECTURE.md.
@@ -76,8 +75,7 @@ var rules = []rule{
 	{folder: "tests", imports: []string{"amqp", "broker", "broker/selector", "security/certs", "config", "management/client", "router", "server"}, modules: []string{"github.com/Azure/go-amqp", "github.com/chromedp"}},
 }
 
-// ruleOf returns the rule of the longest folder that holds pkg, a path below
-// the module's.
+// ruleOf returns the rule of the deepest directory that contains pkg, a path relative to the module.
 func ruleOf(pkg string) (rule, bool) {
 	var best rule
 	found := false
@@ -91,14 +89,14 @@ func ruleOf(pkg string) (rule, bool) {
 
 const module = "qdrouter"
 
-// goPackage is what the guards use of "go list -json".
+// goPackage holds the fields of "go list -json" that the guards use.
 type goPackage struct {
 	Dir, ImportPath string
 	Imports, Deps   []string
-	GoFiles         []string // without those of tests
+	GoFiles         []string // without test files
 }
 
-// path returns the package's path below the module's.
+// path returns the package's path relative to the module.
 func (p goPackage) path() string {
 	return strings.TrimPrefix(strings.TrimPrefix(p.ImportPath, module), "/")
 }
@@ -124,7 +122,7 @@ func packages(t *testing.T) []goPackage {
 	}
 }
 
-// The import arrows are those of the architecture.
+// Every import is allowed by the table in ARCHITECTURE.md.
 func TestImportsAreThoseOfTheArchitecture(t *testing.T) {
 	for _, p := range packages(t) {
 		r, ok := ruleOf(p.path())
@@ -140,7 +138,7 @@ func TestImportsAreThoseOfTheArchitecture(t *testing.T) {
 	}
 }
 
-// forbidden says why a package under rule r may not import imp, or nothing.
+// forbidden returns the reason why a package under rule r may not import imp, or "" if it may.
 func forbidden(r rule, imp string) string {
 	if own, ok := strings.CutPrefix(imp, module+"/"); ok {
 		to, ok := ruleOf(own)
@@ -164,8 +162,7 @@ func forbidden(r rule, imp string) string {
 	return "the table has no such module for " + r.folder
 }
 
-// What is to be pure has no network, not even behind its imports, reads no
-// clock and starts no goroutine.
+// A pure package does not depend on net, even indirectly, reads no clock and starts no goroutine.
 func TestPurePackages(t *testing.T) {
 	for _, p := range packages(t) {
 		r, _ := ruleOf(p.path())
@@ -197,13 +194,13 @@ func TestPurePackages(t *testing.T) {
 	}
 }
 
-// readsClock has the names of package time that know what time it is.
+// readsClock lists the functions of package time that depend on the current time.
 var readsClock = map[string]bool{
 	"Now": true, "Since": true, "Until": true, "After": true, "AfterFunc": true,
 	"Sleep": true, "Tick": true, "NewTimer": true, "NewTicker": true,
 }
 
-// importName returns the name under which file has imported path, or nothing.
+// importName returns the name under which file imports path, or "".
 func importName(file *ast.File, path string) string {
 	for _, imp := range file.Imports {
 		if strings.Trim(imp.Path.Value, `"`) != path {
@@ -217,8 +214,7 @@ func importName(file *ast.File, path string) string {
 	return ""
 }
 
-// Every package says what it is for, and every exported name of the packages
-// others import has a comment.
+// Every package has a doc comment, and so does every exported function, type and method outside package main.
 func TestPackagesAreDocumented(t *testing.T) {
 	for _, p := range packages(t) {
 		if len(p.GoFiles) == 0 {
@@ -260,7 +256,7 @@ func TestPackagesAreDocumented(t *testing.T) {
 	}
 }
 
-// common has the methods whose name says all there is to say.
+// common lists the methods that need no doc comment.
 var common = map[string]bool{"String": true, "Error": true, "Unwrap": true, "Len": true, "Less": true, "Swap": true}
 
 func undocumented(t *testing.T, p goPackage, name, comment string) {
@@ -270,7 +266,7 @@ func undocumented(t *testing.T, p goPackage, name, comment string) {
 	}
 }
 
-// go.mod and go.sum are as "go mod tidy" leaves them: what is used is told apart from what that needs.
+// "go mod tidy" would not change go.mod or go.sum.
 func TestModulesAreTidy(t *testing.T) {
 	cmd := exec.Command("go", "mod", "tidy", "-diff")
 	cmd.Dir = rig.Root()

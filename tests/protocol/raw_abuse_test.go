@@ -20,17 +20,17 @@ import (
 	"qdrouter/tests/internal/rig"
 )
 
-// resources is what a process holds besides what a router counts.
+// resources is the process's resource use that the router does not count itself.
 type resources struct {
-	heap        uint64 // octets of live objects
+	heap        uint64 // bytes of live objects
 	descriptors int
 	goroutines  int
 }
 
-func hold(t *testing.T) (now resources) {
+func measureResources(t *testing.T) (now resources) {
 	t.Helper()
 	runtime.GC()
-	runtime.GC() // and what finalizers and pools have let go of
+	runtime.GC() // also collects objects released by finalizers and pools
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
 	fds, err := os.ReadDir("/proc/self/fd")
@@ -40,31 +40,31 @@ func hold(t *testing.T) (now resources) {
 	return resources{m.HeapAlloc, len(fds), runtime.NumGoroutine()}
 }
 
-// abuse is one peer's way of being wrong: what it sends, all told.
+// An abuse generates the complete input of one kind of misbehaving peer.
 type abuse struct {
 	name   string
 	octets func(rnd *rand.Rand) []byte
 }
 
 var abuses = []abuse{
-	{"random octets", func(rnd *rand.Rand) []byte { return randomOctets(rnd, 2000) }},
+	{"random octets", func(rnd *rand.Rand) []byte { return randomBytes(rnd, 2000) }},
 	{"random octets after a header", func(rnd *rand.Rand) []byte {
-		return append(amqp.HeaderAMQP[:], randomOctets(rnd, 2000)...)
+		return append(amqp.HeaderAMQP[:], randomBytes(rnd, 2000)...)
 	}},
 	{"random octets after a SASL header", func(rnd *rand.Rand) []byte {
-		return append(amqp.HeaderSASL[:], randomOctets(rnd, 2000)...)
+		return append(amqp.HeaderSASL[:], randomBytes(rnd, 2000)...)
 	}},
 	{"random frames after an open", func(rnd *rand.Rand) []byte {
-		b := conversation(1)
+		b := validConversation(1)
 		for range 1 + rnd.IntN(10) {
-			body := randomOctets(rnd, 300)
-			b = append(b, octets(uint32(8+len(body)), 2, 0, uint16(rnd.IntN(3)))...)
+			body := randomBytes(rnd, 300)
+			b = append(b, customFrame(uint32(8+len(body)), 2, 0, uint16(rnd.IntN(3)))...)
 			b = append(b, body...)
 		}
 		return b
 	}},
-	{"random performatives", func(rnd *rand.Rand) []byte { // right but for the fields
-		b := conversation(5)
+	{"random performatives", func(rnd *rand.Rand) []byte { // well-formed frames with random fields
+		b := validConversation(5)
 		for range 1 + rnd.IntN(10) {
 			body := []byte{0x00, 0x53, byte(0x10 + rnd.IntN(9)), 0xd0}
 			n := rnd.IntN(12)
@@ -75,25 +75,25 @@ var abuses = []abuse{
 			body = binary.BigEndian.AppendUint32(body, uint32(4+len(list)))
 			body = binary.BigEndian.AppendUint32(body, uint32(n))
 			body = append(body, list...)
-			b = append(b, octets(uint32(8+len(body)), 2, 0, uint16(rnd.IntN(2)))...)
+			b = append(b, customFrame(uint32(8+len(body)), 2, 0, uint16(rnd.IntN(2)))...)
 			b = append(b, body...)
 		}
 		return b
 	}},
 	{"a conversation with mistakes", func(rnd *rand.Rand) []byte {
-		b := conversation(1 << 10)
+		b := validConversation(1 << 10)
 		for range 1 + rnd.IntN(3) {
 			b[8+rnd.IntN(len(b)-8)] = byte(rnd.Uint32())
 		}
 		return b
 	}},
 	{"a conversation cut off", func(rnd *rand.Rand) []byte {
-		b := conversation(1 << 10)
+		b := validConversation(1 << 10)
 		return b[:rnd.IntN(len(b))]
 	}},
 	{"frames of a conversation out of order", func(rnd *rand.Rand) []byte {
 		var frames [][]byte
-		for rest := conversation(1 << 10)[8:]; len(rest) > 0; {
+		for rest := validConversation(1 << 10)[8:]; len(rest) > 0; {
 			n := binary.BigEndian.Uint32(rest)
 			frames = append(frames, rest[:n])
 			rest = rest[n:]
@@ -103,7 +103,7 @@ var abuses = []abuse{
 	}},
 }
 
-func randomOctets(rnd *rand.Rand, most int) []byte {
+func randomBytes(rnd *rand.Rand, most int) []byte {
 	b := make([]byte, rnd.IntN(most))
 	for i := range b {
 		b[i] = byte(rnd.Uint32())
@@ -111,7 +111,7 @@ func randomOctets(rnd *rand.Rand, most int) []byte {
 	return b
 }
 
-// randomValue is a value that is encoded as it should be.
+// randomValue returns a correctly encoded random value.
 func randomValue(rnd *rand.Rand, depth int) []byte {
 	var v any
 	switch rnd.IntN(12) {
@@ -130,7 +130,7 @@ func randomValue(rnd *rand.Rand, depth int) []byte {
 	case 6:
 		v = amqp.Symbol("amqp:accepted:list")
 	case 7:
-		v = randomOctets(rnd, 10)
+		v = randomBytes(rnd, 10)
 	case 8:
 		v = rnd.Uint64()
 	default:
@@ -161,14 +161,14 @@ func randomValue(rnd *rand.Rand, depth int) []byte {
 	return amqp.AppendValue(nil, v)
 }
 
-// conversation is the header and the first n frames of one that is right in
-// all: links both ways, messages short and long, settlements, a drain.
-func conversation(n int) []byte {
+// validConversation returns the protocol header and the first n frames of a valid conversation, which has links in both directions,
+// short and long messages, settlements and a drain.
+func validConversation(n int) []byte {
 	all := []amqp.Performative{
 		&amqp.Open{ContainerID: "abuse", IdleTimeout: amqp.Some(uint32(60_000))},
 		&amqp.Begin{IncomingWindow: 1000, OutgoingWindow: 1000},
-		&amqp.Attach{Name: "in", Handle: 0, Role: amqp.RoleReceiver, Source: everySource("abuse/q"), Target: everyTarget("abuse/q")},
-		&amqp.Attach{Name: "out", Handle: 1, Source: everySource("abuse/q"), Target: everyTarget("abuse/q"), InitialDeliveryCount: amqp.Some(uint32(0))},
+		&amqp.Attach{Name: "in", Handle: 0, Role: amqp.RoleReceiver, Source: fullSource("abuse/q"), Target: fullTarget("abuse/q")},
+		&amqp.Attach{Name: "out", Handle: 1, Source: fullSource("abuse/q"), Target: fullTarget("abuse/q"), InitialDeliveryCount: amqp.Some(uint32(0))},
 		&amqp.Attach{Name: "any", Handle: 2, Source: &amqp.Source{}, Target: &amqp.Target{}, InitialDeliveryCount: amqp.Some(uint32(0))},
 		&amqp.Attach{Name: "dynamic", Handle: 3, Role: amqp.RoleReceiver, Source: &amqp.Source{Dynamic: true}, Target: &amqp.Target{}},
 		&amqp.Flow{Handle: amqp.Some(uint32(0)), LinkCredit: amqp.Some(uint32(5)), DeliveryCount: amqp.Some(uint32(0)),
@@ -216,7 +216,7 @@ func conversation(n int) []byte {
 			NextIncomingID: amqp.Some(uint32(2)), IncomingWindow: 1000, OutgoingWindow: 1000},
 		&amqp.Detach{Handle: 0, Closed: true},
 		&amqp.Detach{Handle: 1},
-		&amqp.Attach{Name: "out", Handle: 1, Source: everySource("abuse/q"), Target: &amqp.Target{Dynamic: true}, InitialDeliveryCount: amqp.Some(uint32(0))},
+		&amqp.Attach{Name: "out", Handle: 1, Source: fullSource("abuse/q"), Target: &amqp.Target{Dynamic: true}, InitialDeliveryCount: amqp.Some(uint32(0))},
 		&amqp.End{},
 		&amqp.Close{},
 	} {
@@ -225,12 +225,12 @@ func conversation(n int) []byte {
 	return b
 }
 
-// The conversation that the mistakes are made in is right.
-func TestBadInputBegunWell(t *testing.T) {
+// The conversation that TestBadInput corrupts is valid.
+func TestValidConversation(t *testing.T) {
 	r := startRouter(t, withStrip("no"))
 	before := r.counts()
 	p := r.dial(t)
-	p.Write(conversation(1 << 10))
+	p.Write(validConversation(1 << 10))
 	p.ExpectHeader(amqp.HeaderAMQP)
 	if c := rawpeer.Take[*amqp.Close](p); c.Error != nil {
 		t.Errorf("closed with %v", c.Error)
@@ -238,12 +238,11 @@ func TestBadInputBegunWell(t *testing.T) {
 	r.checkHealthy(t, before)
 }
 
-// Thousands of connections that send rubbish leave memory, descriptors and
-// goroutines as they were, and do not disturb others. QDROUTER_FULL=1 makes
-// ten thousand.
+// Thousands of connections that send garbage leak no memory, descriptors or goroutines, and do not affect other clients.
+// QDROUTER_FULL=1 makes ten thousand.
 func TestBadInput(t *testing.T) {
 	r := startRouter(t, withStrip("no"), func(c *rawConfig) {
-		c.router.Log.(*rawLog).least = router.Critical + 1
+		c.router.Log.(*rawLog).minLevel = router.Critical + 1
 		c.conn.IdleTimeout = time.Minute
 	})
 	before := r.counts()
@@ -264,21 +263,21 @@ func TestBadInput(t *testing.T) {
 						return
 					}
 					a := abuses[i%len(abuses)]
-					if err := r.abuse(a.octets(rand.New(rand.NewPCG(seed, uint64(i)))), i%3); err != nil {
+					if err := r.sendGarbage(a.octets(rand.New(rand.NewPCG(seed, uint64(i)))), i%3); err != nil {
 						t.Errorf("connection %d, %s: %v", i, a.name, err)
 					}
 				}
 			})
 		}
 		peers.Wait()
-		r.awaitCounts(t, before.plus(2, 2, 1)) // the bystander's
+		r.awaitCounts(t, before.plus(2, 2, 1)) // the bystander's connections, links and address
 	}
 	run(0, count/10)
-	early := hold(t)
+	early := measureResources(t)
 	run(count/10, count)
 	var late resources
 	rig.Eventually(t, rawWait, func() bool {
-		late = hold(t)
+		late = measureResources(t)
 		return late.descriptors <= early.descriptors && late.goroutines <= early.goroutines && late.heap <= early.heap+4<<20
 	}, func() string { return fmt.Sprintf("holds %+v, early on %+v", late, early) })
 	t.Logf("held %+v early on and %+v at the end", early, late)
@@ -286,9 +285,8 @@ func TestBadInput(t *testing.T) {
 	r.checkHealthy(t, before)
 }
 
-// abuse sends octets on a connection of its own and leaves: in good order of
-// the transport, at once, or by a reset.
-func (r *rawRouter) abuse(octets []byte, how int) error {
+// sendGarbage sends bytes on a new connection, and then disconnects: gracefully, at once, or with a reset.
+func (r *rawRouter) sendGarbage(octets []byte, how int) error {
 	nc, err := net.Dial("tcp", r.ln.Addr().String())
 	if err != nil {
 		return err
@@ -297,7 +295,7 @@ func (r *rawRouter) abuse(octets []byte, how int) error {
 	_ = nc.SetDeadline(time.Now().Add(rawWait))
 	tcp := nc.(*net.TCPConn)
 	done := make(chan struct{})
-	go func() { // what the router answers must not hold it up
+	go func() { // discard the replies, so that the router's writes do not block
 		defer close(done)
 		_, err = io.Copy(io.Discard, nc)
 	}()

@@ -12,8 +12,8 @@ import (
 	"qdrouter/tests/internal/rawpeer"
 )
 
-// everySource is a source with all its fields.
-func everySource(address string) *amqp.Source {
+// fullSource returns a source with every field set.
+func fullSource(address string) *amqp.Source {
 	return &amqp.Source{
 		Address: amqp.Some(address), Durable: amqp.Some(uint32(2)), ExpiryPolicy: "connection-close", Timeout: amqp.Some(uint32(77)),
 		DistributionMode: "copy",
@@ -25,15 +25,15 @@ func everySource(address string) *amqp.Source {
 	}
 }
 
-// everyTarget is a target with all its fields.
-func everyTarget(address string) *amqp.Target {
+// fullTarget returns a target with every field set.
+func fullTarget(address string) *amqp.Target {
 	return &amqp.Target{
 		Address: amqp.Some(address), Durable: amqp.Some(uint32(1)), ExpiryPolicy: "never", Timeout: amqp.Some(uint32(55)),
 		Capabilities: amqp.AppendValue(nil, amqp.Symbol("topic")),
 	}
 }
 
-// fullAttach is an attach with all that a peer may ask for.
+// fullAttach returns an attach with every option that a peer may request.
 func fullAttach(source *amqp.Source, target *amqp.Target) *amqp.Attach {
 	return &amqp.Attach{
 		SndSettleMode: amqp.Some(amqp.SndSettleModeUnsettled), RcvSettleMode: amqp.Some(amqp.RcvSettleModeSecond),
@@ -47,9 +47,8 @@ func fullAttach(source *amqp.Source, target *amqp.Target) *amqp.Attach {
 	}
 }
 
-// checkReply compares the router's attach with the one wanted; what names the
-// link is taken from the former. No time-out is the same as one of 0, and so
-// on for what has a default.
+// checkReply compares the router's attach with want, ignoring the fields that identify the link. An absent field equals its default
+// value.
 func checkReply(t *testing.T, got, want *amqp.Attach) {
 	t.Helper()
 	want.Name, want.Handle, want.Role = got.Name, got.Handle, got.Role
@@ -70,8 +69,8 @@ func checkReply(t *testing.T, got, want *amqp.Attach) {
 	}
 }
 
-// reply is an attach as the router answers with these termini (RT E13, E16).
-func reply(source *amqp.Source, target *amqp.Target) *amqp.Attach {
+// attachReply returns the attach with which the router replies for these termini (RT E13, E16).
+func attachReply(source *amqp.Source, target *amqp.Target) *amqp.Attach {
 	return &amqp.Attach{
 		SndSettleMode: amqp.Some(amqp.SndSettleModeMixed), RcvSettleMode: amqp.Some(amqp.RcvSettleModeFirst),
 		MaxMessageSize: amqp.Some(uint64(0)),
@@ -79,44 +78,44 @@ func reply(source *amqp.Source, target *amqp.Target) *amqp.Attach {
 	}
 }
 
-// unsettledReply is the reply to a sender that has chosen the settle mode unsettled.
+// unsettledReply returns the reply to a sender with the settle mode unsettled.
 func unsettledReply(source *amqp.Source, target *amqp.Target) *amqp.Attach {
-	a := reply(source, target)
+	a := attachReply(source, target)
 	a.SndSettleMode.V = amqp.SndSettleModeUnsettled
 	return a
 }
 
-// RT E13, E14, E16: what the router answers an attach with.
+// RT E13, E14, E16: the router's reply to an attach.
 func TestE14AttachReply(t *testing.T) {
 	r := startRouter(t)
 	before := r.counts()
 	p := r.session(t)
-	echoed := everySource("q")
+	echoed := fullSource("q")
 	echoed.DefaultOutcome = nil
 	t.Run("all fields, to a sender", func(t *testing.T) {
-		l := p.AttachSender(0, fullAttach(everySource("q"), everyTarget("q")))
-		checkReply(t, l.Attach, unsettledReply(echoed, everyTarget("q")))
+		l := p.AttachSender(0, fullAttach(fullSource("q"), fullTarget("q")))
+		checkReply(t, l.Attach, unsettledReply(echoed, fullTarget("q")))
 	})
 	t.Run("all fields, to a receiver", func(t *testing.T) {
-		l := p.AttachReceiver(0, fullAttach(everySource("q"), everyTarget("q")), 0)
-		checkReply(t, l.Attach, reply(echoed, everyTarget("q")))
+		l := p.AttachReceiver(0, fullAttach(fullSource("q"), fullTarget("q")), 0)
+		checkReply(t, l.Attach, attachReply(echoed, fullTarget("q")))
 	})
 	bareSource, bareTarget := &amqp.Source{ExpiryPolicy: "session-end"}, &amqp.Target{ExpiryPolicy: "session-end"}
 	t.Run("no fields, to a sender", func(t *testing.T) {
 		l := p.AttachSender(0, &amqp.Attach{Source: &amqp.Source{}, Target: &amqp.Target{}})
-		checkReply(t, l.Attach, reply(bareSource, bareTarget))
+		checkReply(t, l.Attach, attachReply(bareSource, bareTarget))
 	})
 	t.Run("no termini, to a sender", func(t *testing.T) {
 		a := &amqp.Attach{Name: "bare", Handle: p.Sessions[0].NextHandle, InitialDeliveryCount: amqp.Some(uint32(0))}
 		l := p.AttachLink(0, a)
-		checkReply(t, l.Attach, reply(nil, nil))
+		checkReply(t, l.Attach, attachReply(nil, nil))
 	})
 	t.Run("the address only, to a receiver", func(t *testing.T) {
 		l := p.Receiver("q", 0)
-		checkReply(t, l.Attach, reply(&amqp.Source{Address: amqp.Some("q"), ExpiryPolicy: "session-end"}, bareTarget))
+		checkReply(t, l.Attach, attachReply(&amqp.Source{Address: amqp.Some("q"), ExpiryPolicy: "session-end"}, bareTarget))
 	})
 	t.Run("filters are not applied", func(t *testing.T) { // E14
-		in := p.AttachReceiver(0, &amqp.Attach{Source: everySource("filtered")}, 10)
+		in := p.AttachReceiver(0, &amqp.Attach{Source: fullSource("filtered")}, 10)
 		l := p.Sender("filtered")
 		l.AwaitCredit(250)
 		l.Send(rawpeer.Message("red"), true)
@@ -128,7 +127,7 @@ func TestE14AttachReply(t *testing.T) {
 	r.checkHealthy(t, before)
 }
 
-// RT E15: a link of the same name later is a new link.
+// RT E15: a later link with the same name is a new link.
 func TestE15NoResumption(t *testing.T) {
 	r := startRouter(t)
 	before := r.counts()
@@ -161,16 +160,16 @@ func TestE18RefusalForm(t *testing.T) {
 	r := startRouter(t, withDistributions(router.Unavailable))
 	before := r.counts()
 	p := r.session(t)
-	echoed := everySource("mine")
+	echoed := fullSource("mine")
 	echoed.DefaultOutcome = nil
 	t.Run("sender", func(t *testing.T) {
-		l := p.AttachSender(0, fullAttach(everySource("mine"), everyTarget("unavailable/x")))
+		l := p.AttachSender(0, fullAttach(fullSource("mine"), fullTarget("unavailable/x")))
 		checkReply(t, l.Attach, unsettledReply(echoed, nil))
 		l.ExpectRefusal("amqp:not-found", "Node not found")
 	})
 	t.Run("receiver", func(t *testing.T) {
-		l := p.AttachReceiver(0, fullAttach(everySource("unavailable/x"), everyTarget("mine")), 0)
-		checkReply(t, l.Attach, reply(nil, everyTarget("mine")))
+		l := p.AttachReceiver(0, fullAttach(fullSource("unavailable/x"), fullTarget("mine")), 0)
+		checkReply(t, l.Attach, attachReply(nil, fullTarget("mine")))
 		l.ExpectRefusal("amqp:not-found", "Node not found")
 	})
 	const noRoute = "No route to the destination node"
@@ -180,7 +179,7 @@ func TestE18RefusalForm(t *testing.T) {
 	})
 	t.Run("receiver without termini", func(t *testing.T) { // E32
 		l := p.AttachLink(0, &amqp.Attach{Role: amqp.RoleReceiver})
-		checkReply(t, l.Attach, reply(nil, nil))
+		checkReply(t, l.Attach, attachReply(nil, nil))
 		l.ExpectRefusal("qd:no-route-to-dest", noRoute)
 	})
 	t.Run("receiver from another router", func(t *testing.T) { // E20
@@ -215,14 +214,14 @@ func TestE31LocalAddressesAndPatterns(t *testing.T) {
 		c.addresses = []router.AddressConfig{{Pattern: "_local/*", Distribution: router.Multicast, Priority: -1}}
 	})
 	p := r.session(t)
-	p.Receiver("_topo/0/R/x", 0).ExpectRefusal("amqp:not-found", "Node not found") // the same address, but its text is another
+	p.Receiver("_topo/0/R/x", 0).ExpectRefusal("amqp:not-found", "Node not found") // the same address, spelled differently
 	a := p.Receiver("_local/x", 10)
 	p.Receiver("_topo/0/R/x", 0) // there is an entry now: E30
 	l := p.Sender("_local/x")
 	l.AwaitCredit(250)
 	l.Send(rawpeer.Message("x"), true)
 	a.Receive()
-	p.Sender("_topo/0/other/x") // its router may still come
+	p.Sender("_topo/0/other/x") // its router may still join
 	want := map[string]router.Distribution{"Lx": router.Multicast, "Rother": router.Closest}
 	for _, i := range r.Addresses() {
 		if d, ok := want[i.Key]; ok && i.Distribution != d {
@@ -306,7 +305,7 @@ func TestE32AnonymousSender(t *testing.T) {
 	r.checkHealthy(t, before)
 }
 
-// An address that appears, goes and appears again under an anonymous sender.
+// An anonymous sender keeps working while an address appears, disappears and reappears.
 func TestE32AnonymousSenderAndConsumersThatGo(t *testing.T) {
 	r := startRouter(t)
 	before := r.counts()
@@ -347,7 +346,7 @@ func TestE33DynamicSource(t *testing.T) {
 		t.Run(string(mode), func(t *testing.T) {
 			r := startRouter(t, withDistributions(router.Unavailable), func(c *rawConfig) { c.router.Mode = mode })
 			before := r.counts()
-			own := map[string]bool{} // entries that are there without clients
+			own := map[string]bool{} // entries that exist without clients
 			for _, a := range r.Addresses() {
 				own[a.Key] = true
 			}
@@ -357,7 +356,7 @@ func TestE33DynamicSource(t *testing.T) {
 			if !want.MatchString(address) {
 				t.Errorf("address %q, want %s", address, want)
 			}
-			checkReply(t, in.Attach, reply(&amqp.Source{Address: amqp.Some(address), Dynamic: true, ExpiryPolicy: "link-detach"},
+			checkReply(t, in.Attach, attachReply(&amqp.Source{Address: amqp.Some(address), Dynamic: true, ExpiryPolicy: "link-detach"},
 				&amqp.Target{ExpiryPolicy: "session-end"}))
 			other := p.AttachReceiver(0, &amqp.Attach{Source: &amqp.Source{Dynamic: true}}, 0)
 			if other.Attach.Source.Address.V == address {
@@ -375,7 +374,7 @@ func TestE33DynamicSource(t *testing.T) {
 			if !found {
 				t.Errorf("no entry for %s", address)
 			}
-			// As a target, and as the to of a message.
+			// The address works as a target, and as a message's "to".
 			l, anonymous := p.Sender(address), p.AnonymousSender()
 			l.AwaitCredit(250)
 			anonymous.AwaitCredit(250)
@@ -389,7 +388,7 @@ func TestE33DynamicSource(t *testing.T) {
 			p.DiscardFlows()
 			in.Detach(true)
 			other.Detach(true)
-			// The sender's link keeps the entry alive; nobody receives.
+			// The sender's link keeps the entry alive, but it has no consumer.
 			id := l.Send(rawpeer.Message("late"), false)
 			if got := p.Outcomes(id)[id]; got != "released" {
 				t.Errorf("outcome %s without receiver", got)
@@ -417,7 +416,7 @@ func TestE34DynamicTarget(t *testing.T) {
 	if want := regexp.MustCompile(`^amqp:/_\$temp\.[a-zA-Z0-9+_]{15}$`); !want.MatchString(address) {
 		t.Errorf("address %q, want %s", address, want)
 	}
-	checkReply(t, l.Attach, reply(&amqp.Source{ExpiryPolicy: "session-end"},
+	checkReply(t, l.Attach, attachReply(&amqp.Source{ExpiryPolicy: "session-end"},
 		&amqp.Target{Address: amqp.Some(address), Dynamic: true, ExpiryPolicy: "session-end"}))
 	if i := r.link(t, l.Name); i.OwningAddr != "M0"+address[len("amqp:/"):] {
 		t.Errorf("owning address %q", i.OwningAddr)
@@ -478,7 +477,7 @@ func TestE37WaypointCapabilities(t *testing.T) {
 	}
 }
 
-// RT E65, E66: detach is answered in kind, and what was sent before it counts.
+// RT E65, E66: the reply to a detach has the same closed flag, and frames sent before the detach take effect.
 func TestE65Detach(t *testing.T) {
 	r := startRouter(t)
 	before := r.counts()
@@ -519,7 +518,7 @@ func TestE65NamesAndHandlesAreFreeAgain(t *testing.T) {
 		l.Detach(true)
 		delete(p.Sessions[0].Links, l.Attach.Handle)
 	}
-	// All in one write, without waiting for an answer.
+	// Send everything in one write, without waiting for a reply.
 	var b []byte
 	for range 50 {
 		b = append(b, frame(0, &amqp.Attach{Name: "same", Handle: 0, Source: &amqp.Source{}, Target: &amqp.Target{Address: amqp.Some("q")}, InitialDeliveryCount: amqp.Some(uint32(0))})...)

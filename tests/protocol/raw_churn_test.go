@@ -15,14 +15,14 @@ import (
 	"qdrouter/tests/internal/rig"
 )
 
-// apart is the testing.TB of a goroutine other than the test's.
-type apart struct {
+// goroutineTB is the testing.TB of a goroutine other than the test's.
+type goroutineTB struct {
 	testing.TB
 	failed chan string // holds the first failure
 }
 
-// Fatalf is testing.TB's; it ends the goroutine.
-func (a *apart) Fatalf(format string, args ...any) {
+// Fatalf implements testing.TB. It ends the goroutine.
+func (a *goroutineTB) Fatalf(format string, args ...any) {
 	select {
 	case a.failed <- fmt.Sprintf(format, args...):
 	default:
@@ -30,8 +30,8 @@ func (a *apart) Fatalf(format string, args ...any) {
 	runtime.Goexit()
 }
 
-// RT F58, 2.9: whatever receivers do, each delivery of a sender that stays has
-// one outcome, credit never exceeds the capacity, and nothing is left behind.
+// RT F58, 2.9: whatever the receivers do, each delivery of a connected sender gets one outcome, credit never exceeds the capacity,
+// and nothing leaks.
 func TestF58OneOutcomeEach(t *testing.T) {
 	for _, d := range []router.Distribution{router.Balanced, router.Closest, router.Multicast} {
 		for _, streamed := range []bool{false, true} {
@@ -44,7 +44,7 @@ func churn(t *testing.T, d router.Distribution, streamed bool) {
 	const capacity = 20
 	address := d.String() + "/churn"
 	r := startRouter(t, withDistributions(router.Balanced), withCapacity(capacity), func(c *rawConfig) {
-		c.router.Log.(*rawLog).least = router.Warning
+		c.router.Log.(*rawLog).minLevel = router.Warning
 	})
 	before := r.counts()
 	octets, batches := 10, rig.Scale(20, 400)
@@ -54,7 +54,7 @@ func churn(t *testing.T, d router.Distribution, streamed bool) {
 	payload := (&amqp.Message{Properties: &amqp.Properties{To: amqp.Some(address)}, Body: make([]byte, octets), BodyKind: amqp.BodyData}).Append(nil)
 	seed := uint64(time.Now().UnixNano())
 	t.Logf("seed %d", seed)
-	a := &apart{t, make(chan string, 1)}
+	a := &goroutineTB{t, make(chan string, 1)}
 	stop := make(chan struct{})
 	var senders, receivers sync.WaitGroup
 	for i := range 3 {
@@ -120,8 +120,7 @@ func churn(t *testing.T, d router.Distribution, streamed bool) {
 	r.checkHealthy(t, before)
 }
 
-// receiveSome attaches a receiver, treats what comes one way or another, and
-// leaves one way or another.
+// receiveSome attaches a receiver, handles its deliveries in random ways, and leaves in a random way.
 func receiveSome(p *rawpeer.Peer, t testing.TB, address string, rnd *rand.Rand) {
 	p.T = t
 	in := p.Receiver(address, uint32(rnd.IntN(10)))
@@ -133,7 +132,7 @@ func receiveSome(p *rawpeer.Peer, t testing.TB, address string, rnd *rand.Rand) 
 			if !rawpeer.IsTimeout(err) {
 				t.Fatalf("receiver: %v", err)
 			}
-			in.Flow(uint32(1 + rnd.IntN(10))) // nothing came: more credit
+			in.Flow(uint32(1 + rnd.IntN(10))) // nothing arrived, so grant more credit
 			continue
 		}
 		tr, ok := f.Body.(*amqp.Transfer)
@@ -143,7 +142,7 @@ func receiveSome(p *rawpeer.Peer, t testing.TB, address string, rnd *rand.Rand) 
 		switch rnd.IntN(4) {
 		case 0:
 			kept = append(kept, tr.DeliveryID.V)
-		case 1: // decided and not settled, perhaps for ever
+		case 1: // an outcome without settlement, perhaps forever
 			in.Dispose(tr.DeliveryID.V, tr.DeliveryID.V, false, states[rnd.IntN(4)])
 			kept = append(kept, tr.DeliveryID.V)
 		default:
@@ -170,18 +169,17 @@ func receiveSome(p *rawpeer.Peer, t testing.TB, address string, rnd *rand.Rand) 
 	p.Conn.Close()
 }
 
-// RT F56, F66: whatever senders do, a receiver that stays sees whole messages or
-// aborted ones, and its link is as it was: nothing unsettled, and no load that
-// would keep deliveries from it.
+// RT F56, F66: whatever the senders do, a connected receiver sees only complete or aborted messages. Afterwards its link has no
+// unsettled deliveries, and no stale load that would divert deliveries from it.
 func TestF56SendersThatLeave(t *testing.T) {
 	for _, d := range []router.Distribution{router.Balanced, router.Closest, router.Multicast} {
 		t.Run(d.String(), func(t *testing.T) {
 			address := d.String() + "/churn"
 			r := startRouter(t, withDistributions(router.Balanced), withCapacity(20), func(c *rawConfig) {
-				c.router.Log.(*rawLog).least = router.Warning
+				c.router.Log.(*rawLog).minLevel = router.Warning
 			})
 			before := r.counts()
-			a := &apart{t, make(chan string, 1)}
+			a := &goroutineTB{t, make(chan string, 1)}
 			p := r.session(t)
 			p.T = a
 			in := p.Receiver(address, 50)
@@ -189,7 +187,7 @@ func TestF56SendersThatLeave(t *testing.T) {
 			t.Logf("seed %d", seed)
 			stop := make(chan struct{})
 			var receiver, senders sync.WaitGroup
-			receiver.Go(func() { steady(p, in, a, stop) })
+			receiver.Go(func() { receiveSteadily(p, in, a, stop) })
 			for i := range 4 {
 				senders.Go(func() {
 					rnd := rand.New(rand.NewPCG(seed, uint64(i)))
@@ -215,8 +213,8 @@ func TestF56SendersThatLeave(t *testing.T) {
 			default:
 			}
 			p.T, p.Pending = t, nil
-			if d == router.Balanced { // F26, as if nothing had been
-				f := r.fan(t, address, 100, 100)
+			if d == router.Balanced { // F26, as on a fresh link
+				f := r.receiverGroup(t, address, 100, 100)
 				f.peers, f.links = append(f.peers, p), append(f.links, in)
 				in.Flow(100)
 				q := r.session(t)
@@ -247,9 +245,8 @@ func TestF56SendersThatLeave(t *testing.T) {
 	}
 }
 
-// steady receives until stop is closed, accepts all that comes whole, and
-// checks that it is whole.
-func steady(p *rawpeer.Peer, in *rawpeer.Link, t testing.TB, stop <-chan struct{}) {
+// receiveSteadily receives until stop is closed. It accepts each complete message and checks that it is intact.
+func receiveSteadily(p *rawpeer.Peer, in *rawpeer.Link, t testing.TB, stop <-chan struct{}) {
 	var current *rawpeer.Delivery
 	for {
 		f, err := p.Read(time.Now().Add(20 * time.Millisecond))
@@ -293,7 +290,7 @@ func steady(p *rawpeer.Peer, in *rawpeer.Link, t testing.TB, stop <-chan struct{
 	}
 }
 
-// sendSome sends, one way or another, and leaves in the middle of it.
+// sendSome sends in random ways, and leaves in the middle of sending.
 func sendSome(p *rawpeer.Peer, t testing.TB, address string, rnd *rand.Rand) {
 	p.T = t
 	var l *rawpeer.Link
@@ -311,7 +308,7 @@ func sendSome(p *rawpeer.Peer, t testing.TB, address string, rnd *rand.Rand) {
 		frames, id := l.EncodeParts(rawpeer.Split(payload, 10_000), func(_ int, t *amqp.Transfer) { t.Settled = amqp.Some(settled) })
 		n := len(frames)
 		if rnd.IntN(4) == 0 {
-			n = rnd.IntN(n) // not the last
+			n = rnd.IntN(n) // omit the last frame
 		}
 		p.Write(frames[:n]...)
 		if n == len(frames) {
@@ -326,7 +323,7 @@ func sendSome(p *rawpeer.Peer, t testing.TB, address string, rnd *rand.Rand) {
 		if n > 0 {
 			p.Write(l.EncodeTransfer(amqp.Transfer{Aborted: true}, nil))
 		} else {
-			l.Session.NextDelivery-- // nothing of it was sent
+			l.Session.NextDelivery-- // none of its frames was sent
 			l.Count--
 		}
 	}

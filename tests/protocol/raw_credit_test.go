@@ -59,7 +59,7 @@ func TestE44InitialCredit(t *testing.T) {
 	})
 }
 
-// RT E45: the first consumer opens all starved senders.
+// RT E45: the first consumer gives credit to all waiting senders.
 func TestE45FirstConsumer(t *testing.T) {
 	r := startRouter(t)
 	before := r.counts()
@@ -76,9 +76,9 @@ func TestE45FirstConsumer(t *testing.T) {
 	r.expectQuiet(t, p, q, consumer) // nothing for the second
 	in.Detach(true)
 	second.Detach(true)
-	r.expectQuiet(t, p, q, consumer) // E47: and nothing is taken back
+	r.expectQuiet(t, p, q, consumer) // E47: and no credit is revoked
 	consumer.Receiver("q", 0)
-	r.expectQuiet(t, p, q, consumer) // nor given on top
+	r.expectQuiet(t, p, q, consumer) // nor is any added
 	other.Detach(true)
 	for _, x := range []*rawpeer.Peer{p, q, consumer} {
 		x.Close()
@@ -86,7 +86,7 @@ func TestE45FirstConsumer(t *testing.T) {
 	r.checkHealthy(t, before)
 }
 
-// RT E46: credit comes back with the settlement, one for each.
+// RT E46: each settlement returns one credit.
 func TestE46Unsettled(t *testing.T) {
 	r := startRouter(t, withCapacity(5))
 	before := r.counts()
@@ -100,7 +100,7 @@ func TestE46Unsettled(t *testing.T) {
 		got = append(got, in.Receive())
 	}
 	r.expectQuiet(t, p, consumer)
-	in.Dispose(got[0].ID(), got[0].ID(), false, amqp.StateAccepted) // decided, not settled
+	in.Dispose(got[0].ID(), got[0].ID(), false, amqp.StateAccepted) // an outcome without settlement
 	if d := rawpeer.Take[*amqp.Disposition](p); d.Settled {
 		t.Errorf("settled: %+v", d)
 	}
@@ -121,7 +121,7 @@ var (
 	stateModified = amqp.Raw(amqp.AppendModified(nil, false, false, nil))
 )
 
-// RT E46: credit of settled deliveries comes back when they have left.
+// RT E46: the credit of presettled deliveries returns when they have been sent on.
 func TestE46Presettled(t *testing.T) {
 	r := startRouter(t, withCapacity(5))
 	p, consumer := r.session(t), r.session(t)
@@ -149,7 +149,7 @@ func TestE46Presettled(t *testing.T) {
 	}
 }
 
-// RT E47, E51: what a named sender sees when its consumers leave and come.
+// RT E47, E51: the credit of a named sender as its consumers detach and attach.
 func TestE47ConsumerLeaves(t *testing.T) {
 	for _, settled := range []bool{false, true} {
 		t.Run(fmt.Sprint("settled ", settled), func(t *testing.T) {
@@ -168,7 +168,7 @@ func TestE47ConsumerLeaves(t *testing.T) {
 				}
 			}
 			expectFlow(t, "the first nobody wants", l.NextFlow(), 1, 249, true)
-			// The sender has three more under way before it drains.
+			// The sender has three more messages in flight before it drains.
 			first := l.SendAll(rawpeer.Numbered(3), settled)
 			if !settled {
 				if got := p.CountOutcomes(first, 3)["released"]; got != 3 {
@@ -202,8 +202,7 @@ func TestE47ConsumerLeaves(t *testing.T) {
 			r.checkHealthy(t, before)
 		})
 	}
-	// A consumer that comes before the sender has answered the drain: there must
-	// be no more credit than the capacity, whatever the order.
+	// If a consumer attaches before the sender has answered the drain, credit must not exceed the capacity, in any order of events.
 	t.Run("a consumer while draining", func(t *testing.T) {
 		r := startRouter(t)
 		before := r.counts()
@@ -219,7 +218,7 @@ func TestE47ConsumerLeaves(t *testing.T) {
 		}
 		consumer.Receiver("q", 10)
 		expectFlow(t, "a consumer again", l.AwaitCredit(250), 10, 250, false)
-		l.Count += 240 // the answer to the drain, late
+		l.Count += 240 // the late reply to the drain
 		l.Flow(10)
 		l.AwaitCredit(250)
 		r.flush(t, p)
@@ -228,8 +227,7 @@ func TestE47ConsumerLeaves(t *testing.T) {
 		consumer.Close()
 		r.checkHealthy(t, before)
 	})
-	// All that are under way when the last consumer goes are released, without
-	// ever more credit than the capacity.
+	// All messages in flight when the last consumer detaches are released, and credit never exceeds the capacity.
 	t.Run("many rounds", func(t *testing.T) {
 		r := startRouter(t, withCapacity(10))
 		before := r.counts()
@@ -326,7 +324,7 @@ func TestE50ReceiverDrains(t *testing.T) {
 		if got := in.ReceiveBodies(3); !slices.Equal(got, rawpeer.Numbers(0, 3)) {
 			t.Errorf("received %q", got)
 		}
-		// With no credit left nothing is to be given back.
+		// With no credit left, a drain has nothing to return.
 		in.Flow(2)
 		if got := in.ReceiveBodies(2); !slices.Equal(got, rawpeer.Numbers(3, 2)) {
 			t.Errorf("received %q", got)
@@ -360,7 +358,7 @@ func TestE50ReceiverDrains(t *testing.T) {
 		b, _ := l.EncodeParts(parts, func(_ int, t *amqp.Transfer) { t.Settled = amqp.Some(true) })
 		half := len(b) / 2
 		p.Write(b[:half]...)
-		first := in.NextTransfer() // it has begun
+		first := in.NextTransfer() // the delivery has started
 		in.Peer.Pending = slices.Insert(in.Peer.Pending, 0, first)
 		in.FlowWith(amqp.Flow{DeliveryCount: amqp.Some(uint32(1)), LinkCredit: amqp.Some(uint32(9)), Drain: true})
 		p.Write(b[half:]...)
@@ -374,7 +372,7 @@ func TestE50ReceiverDrains(t *testing.T) {
 	})
 }
 
-// RT E52: echo is answered, and available is never told.
+// RT E52: the router replies to echo, and never sets available.
 func TestE52Echo(t *testing.T) {
 	r := startRouter(t)
 	p := r.session(t)
@@ -395,8 +393,7 @@ func TestE52Echo(t *testing.T) {
 	r.expectQuiet(t, p)
 }
 
-// RT E53, AMQP 1.0 part 2 §2.6.7: credit is what the receiver says, counted
-// from its delivery-count.
+// RT E53, AMQP 1.0 part 2 §2.6.7: the receiver's flow sets the credit, relative to its delivery-count.
 func TestE53CreditOfReceivers(t *testing.T) {
 	r := startRouter(t)
 	before := r.counts()
@@ -411,7 +408,7 @@ func TestE53CreditOfReceivers(t *testing.T) {
 	if n := in.PendingTransfers(); n != 2 {
 		t.Fatalf("%d transfers for a credit of 2", n)
 	}
-	// A flow from before those two: credit for 5 counted from the first.
+	// A flow that predates those two deliveries: 5 credits, counted from the first.
 	in.FlowWith(amqp.Flow{DeliveryCount: amqp.Some(uint32(0)), LinkCredit: amqp.Some(uint32(5))})
 	r.flush(t, p, consumer)
 	if n := in.PendingTransfers(); n != 5 {
@@ -433,7 +430,7 @@ func TestE53CreditOfReceivers(t *testing.T) {
 	r.checkHealthy(t, before)
 }
 
-// Credit beyond 2^31 is as good as 2^31-1 (serial numbers reach no further).
+// Credit above 2^31 is treated as 2^31-1, the range of serial number arithmetic.
 func TestE53HugeCredit(t *testing.T) {
 	for _, credit := range []uint32{1 << 31, 1<<32 - 1} {
 		t.Run(fmt.Sprint(credit), func(t *testing.T) {
@@ -473,7 +470,7 @@ func TestSerialNumbersWrap(t *testing.T) {
 		}
 		l.AwaitCredit(250)
 	}
-	// And ranges over the edge.
+	// Disposition ranges may span the wrap too.
 	p2 := r.open(t)
 	p2.BeginWith(0, &amqp.Begin{NextOutgoingID: 0xffffffff, IncomingWindow: 100, OutgoingWindow: 100})
 	p2.Sessions[0].NextDelivery = 0xfffffffa

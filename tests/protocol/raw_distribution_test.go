@@ -12,15 +12,15 @@ import (
 	"qdrouter/tests/internal/rawpeer"
 )
 
-// fan is a number of receivers of one address, each with a connection of its own.
-type fan struct {
+// A receiverGroup is a set of receivers of one address, each on its own connection.
+type receiverGroup struct {
 	peers []*rawpeer.Peer
 	links []*rawpeer.Link
 }
 
-func (r *rawRouter) fan(t *testing.T, address string, credits ...uint32) *fan {
+func (r *rawRouter) receiverGroup(t *testing.T, address string, credits ...uint32) *receiverGroup {
 	t.Helper()
-	f := &fan{}
+	f := &receiverGroup{}
 	for _, credit := range credits {
 		p := r.session(t)
 		f.peers = append(f.peers, p)
@@ -29,8 +29,8 @@ func (r *rawRouter) fan(t *testing.T, address string, credits ...uint32) *fan {
 	return f
 }
 
-// counts waits until all is delivered and returns how many transfers each has.
-func (f *fan) counts(t *testing.T, r *rawRouter, senders ...*rawpeer.Peer) []int {
+// counts waits until all messages are delivered, and returns the number of transfers at each receiver.
+func (f *receiverGroup) counts(t *testing.T, r *rawRouter, senders ...*rawpeer.Peer) []int {
 	t.Helper()
 	r.flush(t, append(senders, f.peers...)...)
 	n := make([]int, len(f.links))
@@ -40,20 +40,20 @@ func (f *fan) counts(t *testing.T, r *rawRouter, senders ...*rawpeer.Peer) []int
 	return n
 }
 
-func (f *fan) close() {
+func (f *receiverGroup) close() {
 	for _, p := range f.peers {
 		p.Pending = nil
 		p.Close()
 	}
 }
 
-// RT F26: under light load balanced goes round.
+// RT F26: under light load, balanced is round-robin.
 func TestF26OneAtATime(t *testing.T) {
 	for _, settled := range []bool{false, true} {
 		t.Run(fmt.Sprint("settled ", settled), func(t *testing.T) {
 			r := startRouter(t)
 			before := r.counts()
-			f := r.fan(t, "q", 100, 100, 100)
+			f := r.receiverGroup(t, "q", 100, 100, 100)
 			p := r.session(t)
 			l := p.Sender("q")
 			l.AwaitCredit(250)
@@ -81,11 +81,11 @@ func TestF26OneAtATime(t *testing.T) {
 	}
 }
 
-// RT F26a: bursts within one read go in runs.
+// RT F26a: a burst that arrives in one read is distributed in runs.
 func TestF26aBursts(t *testing.T) {
 	tests := []struct {
 		messages, receivers int
-		want, spread, run   int // share of each, how far from it, and the longest run
+		want, spread, run   int // each receiver's share, its tolerance, and the longest run
 	}{
 		{9, 3, 3, 0, 1},
 		{12, 3, 4, 0, 1},
@@ -99,7 +99,7 @@ func TestF26aBursts(t *testing.T) {
 			t.Run(fmt.Sprintf("%d over %d, settled %t", tt.messages, tt.receivers, settled), func(t *testing.T) {
 				r := startRouter(t, withCapacity(2000))
 				before := r.counts()
-				f := r.fan(t, "q", slices.Repeat([]uint32{2000}, tt.receivers)...)
+				f := r.receiverGroup(t, "q", slices.Repeat([]uint32{2000}, tt.receivers)...)
 				p := r.pipe(t) // one write is one read
 				p.Open()
 				p.Begin(0)
@@ -147,7 +147,7 @@ func TestF26aBursts(t *testing.T) {
 // RT F26a: a run ends where the chosen link has no credit left or reaches its capacity.
 func TestF26aRunsStopAtCredit(t *testing.T) {
 	r := startRouter(t, withCapacity(400))
-	f := r.fan(t, "q", 5, 1000)
+	f := r.receiverGroup(t, "q", 5, 1000)
 	p := r.pipe(t)
 	p.Open()
 	p.Begin(0)
@@ -162,17 +162,17 @@ func TestF26aRunsStopAtCredit(t *testing.T) {
 	if got[0] != 5 {
 		t.Errorf("shares %v, want the 5 that the first has credit for", got)
 	}
-	// What else was for the first waits; it is less than a whole run more than its share.
+	// The rest of the first receiver's messages are queued. It gets less than one run more than its share.
 	if waits := 264 - got[0] - got[1]; waits > 132 {
 		t.Errorf("%d wait for the receiver without credit", waits)
 	}
 }
 
-// RT F21: the least loaded is chosen, by what it has not settled or not even got.
+// RT F21: the least loaded receiver is chosen, counting its unsettled and its queued deliveries.
 func TestF21LeastLoaded(t *testing.T) {
 	r := startRouter(t)
 	before := r.counts()
-	f := r.fan(t, "q", 100, 100, 0)
+	f := r.receiverGroup(t, "q", 100, 100, 0)
 	p := r.session(t)
 	l := p.Sender("q")
 	l.AwaitCredit(250)
@@ -186,7 +186,7 @@ func TestF21LeastLoaded(t *testing.T) {
 	if got := f.counts(t, r, p); !slices.Equal(got, []int{1, 1, 0}) {
 		t.Fatalf("shares %v, want 1 each, one of them queued", got)
 	}
-	// The first settles: it has the least load, twice.
+	// The first receiver settles, and so is the least loaded twice.
 	f.links[0].Settle(f.links[0].Receive(), amqp.StateAccepted)
 	if d := p.TakeDisposition("the outcome"); !d.Settled {
 		t.Errorf("got %+v", d)
@@ -213,7 +213,7 @@ func TestF21LeastLoaded(t *testing.T) {
 func TestF24Backlog(t *testing.T) {
 	r := startRouter(t, withCapacity(5))
 	before := r.counts()
-	f := r.fan(t, "q", 3, 100)
+	f := r.receiverGroup(t, "q", 3, 100)
 	p := r.session(t)
 	var links []*rawpeer.Link
 	for range 6 {
@@ -239,12 +239,12 @@ func TestF24Backlog(t *testing.T) {
 	r.checkHealthy(t, before)
 }
 
-// RT F28, F29: closest goes round, whatever credit the receivers have.
+// RT F28, F29: closest is round-robin, regardless of the receivers' credit.
 func TestF28Closest(t *testing.T) {
 	t.Run("receivers", func(t *testing.T) {
 		r := startRouter(t, withDistributions(router.Balanced))
 		before := r.counts()
-		f := r.fan(t, "closest/q", 100, 0, 100)
+		f := r.receiverGroup(t, "closest/q", 100, 0, 100)
 		p := r.session(t)
 		l := p.Sender("closest/q")
 		l.AwaitCredit(250)
@@ -275,11 +275,11 @@ func TestF28Closest(t *testing.T) {
 		var cancels []func()
 		for i := range got {
 			cancels = append(cancels, r.Subscribe("closest/q", false, func(q *router.Request) {
-				got[i]++ // in the reader of the one sender
+				got[i]++ // runs in the only sender's reader goroutine
 				q.Settle(amqp.StateAccepted)
 			}))
 		}
-		f := r.fan(t, "closest/q", 100)
+		f := r.receiverGroup(t, "closest/q", 100)
 		p := r.session(t)
 		l := p.Sender("closest/q")
 		l.AwaitCredit(250)
@@ -307,8 +307,8 @@ func TestF31Multicast(t *testing.T) {
 		t.Run(fmt.Sprint("settled ", settled), func(t *testing.T) {
 			r := startRouter(t, withDistributions(router.Balanced))
 			before := r.counts()
-			f := r.fan(t, "multicast/q", 100, 100)
-			second := f.peers[1].Receiver("multicast/q", 100) // on a connection that has one
+			f := r.receiverGroup(t, "multicast/q", 100, 100)
+			second := f.peers[1].Receiver("multicast/q", 100) // on a connection that already has a receiver
 			p := r.session(t)
 			own := p.Receiver("multicast/q", 100)
 			l := p.Sender("multicast/q")
@@ -340,8 +340,7 @@ func TestF31Multicast(t *testing.T) {
 	}
 }
 
-// RT F36, F37: the outcome of a multicast is the strongest of its copies', and
-// nothing of what they say besides.
+// RT F36, F37: a multicast's outcome is the strongest outcome of its copies, without their details.
 func TestF36MulticastOutcome(t *testing.T) {
 	detailed := amqp.Raw(amqp.AppendRejected(nil, &amqp.Error{Condition: "test:refused", Description: "not today"}))
 	undeliverable := amqp.Raw(amqp.AppendModified(nil, false, true, amqp.AppendValue(nil, amqp.Map{{Key: amqp.Symbol("k"), Value: "v"}})))
@@ -366,7 +365,7 @@ func TestF36MulticastOutcome(t *testing.T) {
 	}
 	r := startRouter(t, withDistributions(router.Balanced))
 	before := r.counts()
-	f := r.fan(t, "multicast/q", 1000, 1000, 1000)
+	f := r.receiverGroup(t, "multicast/q", 1000, 1000, 1000)
 	p := r.session(t)
 	l := p.Sender("multicast/q")
 	l.AwaitCredit(250)
@@ -380,7 +379,7 @@ func TestF36MulticastOutcome(t *testing.T) {
 		t.Run(name+", settled", func(t *testing.T) {
 			id := l.Send(rawpeer.Message("x"), false)
 			for i, s := range tt.states {
-				r.expectQuiet(t, everybody[0]) // nothing before the last
+				r.expectQuiet(t, everybody[0]) // no outcome before the last copy has one
 				f.links[i].Settle(f.links[i].Receive(), s)
 				f.peers[i].Barrier()
 			}
@@ -391,7 +390,7 @@ func TestF36MulticastOutcome(t *testing.T) {
 			r.expectQuiet(t, everybody...)
 		})
 		if tt.want == "none" || tt.states[0] != nil && rawpeer.StateText(tt.states[0]) == rawpeer.StateText(received) {
-			continue // these are only said with the settlement
+			continue // these outcomes are only sent with the settlement
 		}
 		t.Run(name+", decided and later settled", func(t *testing.T) {
 			id := l.Send(rawpeer.Message("x"), false)
@@ -424,14 +423,13 @@ func TestF36MulticastOutcome(t *testing.T) {
 	r.checkHealthy(t, before)
 }
 
-// RT F39: a receiver that goes away counts as released for what it was not
-// sent, and as modified for what it had and did not settle.
+// RT F39: when a receiver leaves, its unsent copies count as released and its unsettled copies as modified.
 func TestF39MulticastReceiverLeaves(t *testing.T) {
 	tests := []struct {
 		name   string
-		credit uint32 // of the one that leaves
+		credit uint32 // credit of the receiver that leaves
 		settle amqp.Raw
-		stays  amqp.Raw // outcome of the one that stays
+		stays  amqp.Raw // outcome from the receiver that stays
 		want   string
 	}{
 		{"not sent, the other accepts", 0, nil, amqp.StateAccepted, "accepted"},
@@ -454,7 +452,7 @@ func TestF39MulticastReceiverLeaves(t *testing.T) {
 			t.Run(tt.name+", "+how, func(t *testing.T) {
 				r := startRouter(t, withDistributions(router.Balanced))
 				before := r.counts()
-				f := r.fan(t, "multicast/q", tt.credit, 10)
+				f := r.receiverGroup(t, "multicast/q", tt.credit, 10)
 				p := r.session(t)
 				l := p.Sender("multicast/q")
 				l.AwaitCredit(250)
@@ -473,7 +471,7 @@ func TestF39MulticastReceiverLeaves(t *testing.T) {
 					t.Errorf("outcome %s, want %s", got, tt.want)
 				}
 				l.AwaitCredit(250)
-				// The one that stays still works.
+				// The remaining receiver still works.
 				id = l.Send(rawpeer.Message("y"), false)
 				f.links[1].Settle(f.links[1].Receive(), amqp.StateAccepted)
 				if got := p.Outcomes(id)[id]; got != "accepted" {
@@ -491,20 +489,20 @@ func TestF39MulticastReceiverLeaves(t *testing.T) {
 	}
 }
 
-// RT F40: the copies of a sender that goes away are settled as modified.
+// RT F40: when a sender leaves, the copies of its messages are settled as modified.
 func TestF40MulticastSenderLeaves(t *testing.T) {
 	for _, how := range []string{"detach", "end", "close", "drop"} {
 		t.Run(how, func(t *testing.T) {
 			r := startRouter(t, withDistributions(router.Balanced))
 			before := r.counts()
-			f := r.fan(t, "multicast/q", 10, 10, 0)
+			f := r.receiverGroup(t, "multicast/q", 10, 10, 0)
 			p := r.session(t)
 			l := p.Sender("multicast/q")
 			l.AwaitCredit(250)
 			l.Send(rawpeer.Message("x"), false)
 			kept := f.links[0].Receive()
 			gone := f.links[1].Receive()
-			f.links[1].Settle(gone, amqp.StateAccepted) // has nothing more to hear
+			f.links[1].Settle(gone, amqp.StateAccepted) // settled, so it gets no further disposition
 			f.peers[1].Barrier()
 			switch how {
 			case "detach":
@@ -523,7 +521,7 @@ func TestF40MulticastSenderLeaves(t *testing.T) {
 			if d.Role != amqp.RoleSender || !d.Settled || d.First != kept.ID() || rawpeer.StateText(d.State) != modifiedFailed {
 				t.Errorf("got %+v %s, want settled, modified", d, rawpeer.StateText(d.State))
 			}
-			// The copy that waits for credit goes out settled, or not at all.
+			// The copy that is waiting for credit is sent settled, or not at all.
 			f.links[2].Flow(10)
 			r.flush(t, f.peers...)
 			if n := f.links[2].PendingTransfers(); n > 0 {
@@ -546,7 +544,7 @@ func TestF40MulticastSenderLeaves(t *testing.T) {
 // RT F38: the sender's own state goes to all receivers.
 func TestF38MulticastSenderState(t *testing.T) {
 	r := startRouter(t, withDistributions(router.Balanced))
-	f := r.fan(t, "multicast/q", 10, 10, 0)
+	f := r.receiverGroup(t, "multicast/q", 10, 10, 0)
 	p := r.session(t)
 	l := p.Sender("multicast/q")
 	l.AwaitCredit(250)
@@ -571,12 +569,11 @@ func TestF38MulticastSenderState(t *testing.T) {
 	r.expectQuiet(t, append(f.peers, p)...)
 }
 
-// RT F65, F93: a receiver without credit holds up neither the others nor the
-// sender of settled messages.
+// RT F65, F93: a receiver without credit blocks neither the other receivers nor the sender of presettled messages.
 func TestF31MulticastWithOneStalled(t *testing.T) {
 	r := startRouter(t, withDistributions(router.Balanced), withCapacity(10))
 	before := r.counts()
-	f := r.fan(t, "multicast/q", 0, 1000, 1000)
+	f := r.receiverGroup(t, "multicast/q", 0, 1000, 1000)
 	p := r.session(t)
 	l := p.Sender("multicast/q")
 	l.AwaitCredit(10)
@@ -605,7 +602,7 @@ func TestF31MulticastWithOneStalled(t *testing.T) {
 	r.checkHealthy(t, before)
 }
 
-// RT F5, F6, F12: which distribution an address has.
+// RT F5, F6, F12: the best matching configuration determines an address's distribution.
 func TestF12BestMatch(t *testing.T) {
 	r := startRouter(t, func(c *rawConfig) {
 		for pattern, d := range map[string]router.Distribution{

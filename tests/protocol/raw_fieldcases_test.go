@@ -16,7 +16,7 @@ import (
 func TestU02BrokenSections(t *testing.T) {
 	random := make([]byte, 100)
 	source := rand.NewChaCha8([32]byte{1})
-	for range 3 { // of which none begins like a message
+	for range 3 { // none of these starts like a message
 		_, _ = source.Read(random)
 	}
 	properties := (&amqp.Properties{To: amqp.Some("q"), Subject: amqp.Some("cut off")}).Append(nil)
@@ -24,7 +24,7 @@ func TestU02BrokenSections(t *testing.T) {
 	type broken struct {
 		name    string
 		payload []byte
-		behind  bool // what a named target needs to be routed: may be passed on
+		behind  bool // the damage is after the sections that routing to a named target needs, so the message may be forwarded
 	}
 	tests := []broken{
 		{"random octets", random, false},
@@ -66,19 +66,19 @@ func TestU02BrokenSections(t *testing.T) {
 				check(t, l.Send(tt.payload, false))
 			})
 			t.Run(kind+"/"+tt.name+", octet by octet", func(t *testing.T) {
-				pieces := append(rawpeer.Split(tt.payload, 1), nil) // the end comes by itself
+				pieces := append(rawpeer.Split(tt.payload, 1), nil) // the last frame is empty
 				if len(pieces) == 1 {
 					pieces = append(pieces, nil)
 				}
 				b, id := l.EncodeParts(pieces, nil)
 				p.Write(b[:len(b)-1]...)
-				r.expectQuiet(t, p, consumer) // it waits, and says nothing before it has all
+				r.expectQuiet(t, p, consumer) // the router gives no outcome until the delivery is complete
 				p.Write(b[len(b)-1])
 				check(t, id)
 			})
 		}
 	}
-	// The links live, and a good message in small pieces is one.
+	// The links still work, and a valid message in small pieces is delivered.
 	for _, l := range []*rawpeer.Link{named, anonymous} {
 		b, id := l.EncodeParts(rawpeer.Split(message, 1), nil)
 		p.Write(b...)
@@ -96,7 +96,7 @@ func TestU02BrokenSections(t *testing.T) {
 	r.checkHealthy(t, before)
 }
 
-// Settled broken messages have no outcome, and their credit comes back too.
+// Broken presettled messages get no outcome, and their credit is returned too.
 func TestU02BrokenSectionsSettled(t *testing.T) {
 	r := startRouter(t)
 	before := r.counts()
@@ -114,15 +114,14 @@ func TestU02BrokenSectionsSettled(t *testing.T) {
 	r.checkHealthy(t, before)
 }
 
-// FC U04: transfers of one delivery that leave out what only the first needs,
-// repeat it, or contradict it.
+// FC U04: continuation transfers that omit, repeat or contradict the fields that only the first transfer needs.
 func TestU04ContinuationWithoutIDs(t *testing.T) {
 	r := startRouter(t, withConn(func(o *router.ConnOptions) { o.MaxFrameSize = 512 }))
 	before := r.counts()
 	consumer := r.session(t)
 	in := consumer.Receiver("q", 100)
 	payload := rawpeer.DataMessage(4990)
-	pieces := rawpeer.Split(payload, 500-20) // with room for the transfer
+	pieces := rawpeer.Split(payload, 500-20) // leave space for the transfer performative
 	if len(pieces) < 10 {
 		t.Fatalf("%d pieces", len(pieces))
 	}
@@ -169,7 +168,7 @@ func TestU04ContinuationWithoutIDs(t *testing.T) {
 
 // FC U07, part 1: a receiver with much credit and a small session window.
 func TestU07SessionWindow(t *testing.T) {
-	for _, octets := range []int{20, 3000} { // one frame a message, and several
+	for _, octets := range []int{20, 3000} { // one frame per message, and several
 		t.Run(fmt.Sprint(octets, " octets"), func(t *testing.T) {
 			r := startRouter(t)
 			before := r.counts()
@@ -222,8 +221,7 @@ func TestU07SessionWindow(t *testing.T) {
 	}
 }
 
-// A window that is narrowed and widened again: what the router may have sent
-// by then, and no more.
+// When a window is narrowed and widened again, the router sends exactly as much as it allows.
 func TestU07WindowClosedAndOpened(t *testing.T) {
 	r := startRouter(t)
 	p := r.open(t)
@@ -237,8 +235,7 @@ func TestU07WindowClosedAndOpened(t *testing.T) {
 	if n := in.PendingTransfers(); n != 5 {
 		t.Fatalf("%d transfers in a window of 5", n)
 	}
-	// As if only two of the five had come: three are on the way, and the window
-	// of 2 is spent.
+	// Pretend that only two of the five have arrived: three are in flight, so the window of 2 is used up.
 	p.Send(0, &amqp.Flow{NextIncomingID: amqp.Some(uint32(2)), IncomingWindow: 2, OutgoingWindow: 1000})
 	r.flush(t, sender, p)
 	if n := in.PendingTransfers(); n != 5 {
@@ -260,10 +257,10 @@ func TestU07WindowClosedAndOpened(t *testing.T) {
 	}
 }
 
-// FC U07, part 2: one delivery that is never settled holds up nothing.
+// FC U07, part 2: one delivery that is never settled does not block the others.
 func TestU07OneUnsettledAmongMany(t *testing.T) {
 	const window = 2048
-	const count = 12_000 // beyond any bound on what is kept for it
+	const count = 12_000 // more than any limit on the state kept for it
 	r := startRouter(t)
 	before := r.counts()
 	p := r.open(t)
@@ -288,7 +285,7 @@ func TestU07OneUnsettledAmongMany(t *testing.T) {
 			b.Settle(d, amqp.StateAccepted)
 			received++
 		}
-		b.Flow(500) // and the window with it
+		b.Flow(500) // this also reopens the session window
 		if got := sender.CountOutcomes(id, n)["accepted"]; got != n {
 			t.Fatalf("%d accepted, want %d", got, n)
 		}
@@ -306,8 +303,7 @@ func TestU07OneUnsettledAmongMany(t *testing.T) {
 	r.checkHealthy(t, before)
 }
 
-// FC U07, part 3: our own window never closes for good. The sender honours it
-// to the frame.
+// FC U07, part 3: the router's own window never closes permanently. The sender obeys it exactly.
 func TestU07OwnWindow(t *testing.T) {
 	const count = 70_000
 	for _, frames := range []uint32{0, 10} {
@@ -363,8 +359,7 @@ func TestU07OwnWindow(t *testing.T) {
 	}
 }
 
-// FC U08 a–c: the shape of a refused attach. After each a good one works, in
-// the same session.
+// FC U08 a–c: the frames of a refused attach. After each refusal, a valid attach works in the same session.
 func TestU08RefusedAttach(t *testing.T) {
 	r := startRouter(t, withDistributions(router.Unavailable))
 	before := r.counts()
@@ -384,7 +379,7 @@ func TestU08RefusedAttach(t *testing.T) {
 		out.Detach(true)
 		r.expectQuiet(t, p)
 	}
-	// first says which of attach and detach came first.
+	// attachFirst checks that the attach arrives before the detach.
 	attachFirst := func(t *testing.T, a *amqp.Attach) *rawpeer.Link {
 		t.Helper()
 		a.Handle = p.Sessions[0].NextHandle
@@ -461,8 +456,8 @@ func TestU08RefusedAttach(t *testing.T) {
 	r.checkHealthy(t, before)
 }
 
-// FC U10: what a peer sends on a link before it has read our detach is ignored, frame by frame of a
-// message too, and the session's window and delivery ids go on.
+// FC U10: frames that a peer sends on a link before it has read the router's detach are ignored, even partial messages. They still
+// advance the session's window and delivery ids.
 func TestU10FramesBehindOurDetach(t *testing.T) {
 	r := startRouter(t, withDistributions(router.Unavailable))
 	before := r.counts()
@@ -545,7 +540,7 @@ func TestU17SenderGivesUp(t *testing.T) {
 					t.Errorf("link %s: %d unsettled, %d undelivered, %d stuck, want 10, 0, 0", name, i.Unsettled, i.Undelivered, i.Stuck)
 				}
 			}
-			// The consumer's late word on what is settled means nothing.
+			// The consumer's late disposition for settled deliveries has no effect.
 			in.Dispose(0, 9, true, amqp.StateAccepted)
 			r.expectQuiet(t, consumer, p)
 			for _, d := range held {

@@ -16,26 +16,26 @@ import (
 	"qdrouter/tests/internal/rawpeer"
 )
 
-// CFG 11.1: what goes out and what is logged when a peer is wrong.
+// CFG 11.1: the frames and log lines that follow a peer's protocol error.
 
-// octets is a frame made by hand: nothing of it need be right.
-func octets(size uint32, doff, typ byte, channel uint16, body ...byte) []byte {
+// customFrame encodes a frame with arbitrary, possibly invalid header fields.
+func customFrame(size uint32, doff, typ byte, channel uint16, body ...byte) []byte {
 	b := binary.BigEndian.AppendUint32(nil, size)
 	b = append(b, doff, typ)
 	b = binary.BigEndian.AppendUint16(b, channel)
 	return append(b, body...)
 }
 
-// bodyFrame is a right frame header with any body.
+// bodyFrame encodes a frame with a valid header and an arbitrary body.
 func bodyFrame(channel uint16, body ...byte) []byte {
-	return octets(uint32(8+len(body)), 2, 0, channel, body...)
+	return customFrame(uint32(8+len(body)), 2, 0, channel, body...)
 }
 
 func frame(channel uint16, p amqp.Performative) []byte {
 	return amqp.AppendFrame(nil, amqp.FrameAMQP, channel, p)
 }
 
-// readUntilEOF reads what comes until the end of the transport.
+// readUntilEOF returns all bytes that arrive until the router closes the socket.
 func readUntilEOF(p *rawpeer.Peer) []byte {
 	p.T.Helper()
 	_ = p.Conn.SetReadDeadline(time.Now().Add(p.Timeout))
@@ -48,10 +48,9 @@ func readUntilEOF(p *rawpeer.Peer) []byte {
 	return b
 }
 
-// errorClose checks that a connection ends as CFG 11.1 says: with a close alone
-// after our open, before it with a header and an empty open too. An empty
-// description stands for any.
-func (r *rawRouter) errorClose(t *testing.T, p *rawpeer.Peer, opened bool, condition amqp.Symbol, description string) {
+// expectErrorClose checks that a connection ends as CFG 11.1 says. After the router's open, it sends only a close; before that, it
+// sends a header and an empty open first. An empty description matches any.
+func (r *rawRouter) expectErrorClose(t *testing.T, p *rawpeer.Peer, opened bool, condition amqp.Symbol, description string) {
 	t.Helper()
 	got := readUntilEOF(p)
 	if !opened {
@@ -81,9 +80,9 @@ func (r *rawRouter) errorClose(t *testing.T, p *rawpeer.Peer, opened bool, condi
 	r.log.wait(t, "SERVER (info) [C1] Connection from 127.0.0.1:", "failed: "+said)
 }
 
-// wireError runs one connection against a router of its own. input is sent
-// after the handshake, if there is one: "open", "session", or "" for none.
-func wireError(t *testing.T, handshake string, input []byte, condition amqp.Symbol, description string, change ...func(*rawConfig)) {
+// checkWireError runs one connection against a new router, and expects it to be closed with the given error. input is sent after
+// the handshake, which is "open", "session", or "" for none.
+func checkWireError(t *testing.T, handshake string, input []byte, condition amqp.Symbol, description string, change ...func(*rawConfig)) {
 	t.Helper()
 	r := startRouter(t, change...)
 	before := r.counts()
@@ -96,7 +95,7 @@ func wireError(t *testing.T, handshake string, input []byte, condition amqp.Symb
 		p.Begin(0)
 	}
 	p.Write(input)
-	r.errorClose(t, p, handshake != "", condition, description)
+	r.expectErrorClose(t, p, handshake != "", condition, description)
 	r.checkHealthy(t, before)
 }
 
@@ -110,17 +109,17 @@ func TestR2UnknownProtocol(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			wireError(t, "", []byte(tt.input), "amqp:connection:framing-error", "Unknown protocol detected: '"+tt.quoted+"'")
+			checkWireError(t, "", []byte(tt.input), "amqp:connection:framing-error", "Unknown protocol detected: '"+tt.quoted+"'")
 		})
 	}
 }
 
 func TestR3IncompatibleVersion(t *testing.T) {
-	wireError(t, "", []byte("AMQP\x00\x01\x01\x00"), "amqp:connection:framing-error",
+	checkWireError(t, "", []byte("AMQP\x00\x01\x01\x00"), "amqp:connection:framing-error",
 		`Incompatible AMQP connection detected: 'AMQP\x00\x01\x01\x00'`)
 }
 
-// expectOnly checks that the transport ends after exactly these octets.
+// expectOnly checks that the router sends exactly these bytes and then closes the socket.
 func expectOnly(p *rawpeer.Peer, want []byte) {
 	p.T.Helper()
 	if got := readUntilEOF(p); !bytes.Equal(got, want) {
@@ -168,34 +167,34 @@ func TestR8MalformedFrameHeader(t *testing.T) {
 		name  string
 		input []byte
 	}{
-		{"size 0", octets(0, 2, 0, 0)},
-		{"size 4", octets(4, 2, 0, 0)},
-		{"size 7", octets(7, 2, 0, 0)},
-		{"data offset 0", octets(8, 0, 0, 0)},
-		{"data offset 1", octets(8, 1, 0, 0)},
-		{"data offset beyond the frame", octets(8, 255, 0, 0)},
-		{"data offset just beyond the frame", octets(11, 3, 0, 0, 0, 0, 0)},
+		{"size 0", customFrame(0, 2, 0, 0)},
+		{"size 4", customFrame(4, 2, 0, 0)},
+		{"size 7", customFrame(7, 2, 0, 0)},
+		{"data offset 0", customFrame(8, 0, 0, 0)},
+		{"data offset 1", customFrame(8, 1, 0, 0)},
+		{"data offset beyond the frame", customFrame(8, 255, 0, 0)},
+		{"data offset just beyond the frame", customFrame(11, 3, 0, 0, 0, 0, 0)},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			wireError(t, "open", tt.input, "amqp:connection:framing-error", "malformed frame")
+			checkWireError(t, "open", tt.input, "amqp:connection:framing-error", "malformed frame")
 		})
 		t.Run(tt.name+" before open", func(t *testing.T) {
-			wireError(t, "", append(amqp.HeaderAMQP[:], tt.input...), "amqp:connection:framing-error", "malformed frame")
+			checkWireError(t, "", append(amqp.HeaderAMQP[:], tt.input...), "amqp:connection:framing-error", "malformed frame")
 		})
 	}
 }
 
-// Only the size goes over: the answer must not wait for more.
+// Only the frame's size is sent, because the router must reply without waiting for its body.
 func TestR9FrameTooLarge(t *testing.T) {
 	for _, size := range []uint32{16385, 1 << 20, 0xffffffff} {
-		input := octets(size, 2, 0, 0)[:4]
+		input := customFrame(size, 2, 0, 0)[:4]
 		want := fmt.Sprintf("malformed frame: %d bytes exceed the maximum frame size of 16384", size)
 		t.Run(fmt.Sprint(size), func(t *testing.T) {
-			wireError(t, "open", input, "amqp:connection:framing-error", want)
+			checkWireError(t, "open", input, "amqp:connection:framing-error", want)
 		})
 		t.Run(fmt.Sprint(size, " before open"), func(t *testing.T) {
-			wireError(t, "", append(amqp.HeaderAMQP[:], input...), "amqp:connection:framing-error", want)
+			checkWireError(t, "", append(amqp.HeaderAMQP[:], input...), "amqp:connection:framing-error", want)
 		})
 	}
 	t.Run("the largest is taken", func(t *testing.T) {
@@ -210,7 +209,7 @@ func TestR9FrameTooLarge(t *testing.T) {
 	})
 }
 
-// A max-frame-size larger than what the router reads at once is one it can live by.
+// The router handles a max-frame-size that is larger than its read buffer.
 func TestFrameLongerThanARead(t *testing.T) {
 	r := startRouter(t, func(c *rawConfig) { c.conn.MaxFrameSize = 1 << 20 })
 	p := r.open(t)
@@ -221,11 +220,11 @@ func TestFrameLongerThanARead(t *testing.T) {
 		b = b[n:]
 	}
 	p.Barrier()
-	p.Write(octets(1<<20+1, 2, 0, 0)[:4])
-	r.errorClose(t, p, true, "amqp:connection:framing-error", "malformed frame: 1048577 bytes exceed the maximum frame size of 1048576")
+	p.Write(customFrame(1<<20+1, 2, 0, 0)[:4])
+	r.expectErrorClose(t, p, true, "amqp:connection:framing-error", "malformed frame: 1048577 bytes exceed the maximum frame size of 1048576")
 }
 
-// paddedBegin is a begin on channel 1 in a frame of n octets.
+// paddedBegin encodes a begin on channel 1 in a frame of n bytes.
 func paddedBegin(p *rawpeer.Peer, n int) []byte {
 	p.T.Helper()
 	pad := n
@@ -244,7 +243,7 @@ func TestR10ExtendedHeader(t *testing.T) {
 	r := startRouter(t)
 	p := r.open(t)
 	body := (&amqp.Begin{}).Append(nil)
-	b := octets(uint32(8+12+len(body)), 5, 0, 0)
+	b := customFrame(uint32(8+12+len(body)), 5, 0, 0)
 	b = append(b, "twelve bytes"...)
 	p.Write(append(b, body...))
 	rawpeer.Take[*amqp.Begin](p)
@@ -254,7 +253,7 @@ func TestR11FrameType(t *testing.T) {
 	for _, typ := range []byte{1, 2, 9, 255} {
 		t.Run(fmt.Sprint(typ), func(t *testing.T) {
 			begin := (&amqp.Begin{}).Append(nil)
-			wireError(t, "open", octets(uint32(8+len(begin)), 2, typ, 0, begin...), "amqp:connection:framing-error", "")
+			checkWireError(t, "open", customFrame(uint32(8+len(begin)), 2, typ, 0, begin...), "amqp:connection:framing-error", "")
 		})
 	}
 }
@@ -278,21 +277,21 @@ func TestR12UndecodableBody(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			wireError(t, "open", bodyFrame(0, tt.body...), tt.condition, "")
+			checkWireError(t, "open", bodyFrame(0, tt.body...), tt.condition, "")
 		})
 	}
 }
 
 func TestR13BeginBeforeOpen(t *testing.T) {
-	wireError(t, "", append(amqp.HeaderAMQP[:], frame(0, &amqp.Begin{})...), "amqp:illegal-state", "")
+	checkWireError(t, "", append(amqp.HeaderAMQP[:], frame(0, &amqp.Begin{})...), "amqp:illegal-state", "")
 }
 
 func TestR14CloseBeforeOpen(t *testing.T) {
-	wireError(t, "", append(amqp.HeaderAMQP[:], frame(0, &amqp.Close{})...), "amqp:illegal-state", "")
+	checkWireError(t, "", append(amqp.HeaderAMQP[:], frame(0, &amqp.Close{})...), "amqp:illegal-state", "")
 }
 
 func TestR15SecondOpen(t *testing.T) {
-	wireError(t, "open", frame(0, &amqp.Open{ContainerID: "again"}), "amqp:illegal-state", "")
+	checkWireError(t, "open", frame(0, &amqp.Open{ContainerID: "again"}), "amqp:illegal-state", "")
 }
 
 func TestR16NoSuchChannel(t *testing.T) {
@@ -305,7 +304,7 @@ func TestR16NoSuchChannel(t *testing.T) {
 		"disposition": &amqp.Disposition{},
 	} {
 		t.Run(name, func(t *testing.T) {
-			wireError(t, "session", frame(7, p), "amqp:not-allowed", "no such channel: 7")
+			checkWireError(t, "session", frame(7, p), "amqp:not-allowed", "no such channel: 7")
 		})
 	}
 	t.Run("after end", func(t *testing.T) {
@@ -314,19 +313,19 @@ func TestR16NoSuchChannel(t *testing.T) {
 		p := r.session(t)
 		p.Write(input)
 		rawpeer.Take[*amqp.End](p)
-		r.errorClose(t, p, true, "amqp:not-allowed", "no such channel: 0")
+		r.expectErrorClose(t, p, true, "amqp:not-allowed", "no such channel: 0")
 	})
 }
 
 func TestR17ChannelAboveMax(t *testing.T) {
-	wireError(t, "open", frame(32768, &amqp.Begin{}), "amqp:connection:framing-error",
+	checkWireError(t, "open", frame(32768, &amqp.Begin{}), "amqp:connection:framing-error",
 		"remote channel 32768 is above negotiated channel_max 32767.")
-	wireError(t, "open", frame(3, &amqp.Begin{}), "amqp:connection:framing-error",
+	checkWireError(t, "open", frame(3, &amqp.Begin{}), "amqp:connection:framing-error",
 		"remote channel 3 is above negotiated channel_max 2.", withConn(func(o *router.ConnOptions) { o.MaxSessions = 3 }))
 }
 
 func TestR18ChannelInUse(t *testing.T) {
-	wireError(t, "session", frame(0, &amqp.Begin{}), "amqp:not-allowed", "")
+	checkWireError(t, "session", frame(0, &amqp.Begin{}), "amqp:not-allowed", "")
 }
 
 func TestR19NoSuchHandle(t *testing.T) {
@@ -336,7 +335,7 @@ func TestR19NoSuchHandle(t *testing.T) {
 		"detach":   &amqp.Detach{Handle: 70000},
 	} {
 		t.Run(name, func(t *testing.T) {
-			wireError(t, "session", frame(0, p), "amqp:invalid-field", "no such handle: 70000")
+			checkWireError(t, "session", frame(0, p), "amqp:invalid-field", "no such handle: 70000")
 		})
 	}
 }
@@ -349,8 +348,7 @@ func TestR20WindowViolation(t *testing.T) {
 	p := r.session(t)
 	l := p.Sender("q")
 	l.AwaitCredit(250)
-	// A message of six frames: the window is four, and opens only when half of it is used,
-	// which one write leaves no time for.
+	// The message has six frames. The window is four, and reopens only when half is used, which cannot happen within one write.
 	parts, _ := l.EncodeParts(rawpeer.Split(rawpeer.DataMessage(600), 110), nil)
 	p.Write(parts...)
 	p.ExpectClose("amqp:session:window-violation", "incoming session window exceeded")
@@ -369,7 +367,7 @@ func TestR21LinkNameTwice(t *testing.T) {
 	attach := amqp.Attach{Name: "twice", Handle: 0, Source: &amqp.Source{}, Target: &amqp.Target{Address: amqp.Some("q")}}
 	p.Send(0, &attach)
 	rawpeer.Take[*amqp.Attach](p)
-	// The same name the other way round is another link.
+	// The same name in the opposite direction is a different link.
 	other := amqp.Attach{Name: "twice", Handle: 1, Role: amqp.RoleReceiver, Source: &amqp.Source{Address: amqp.Some("p")}, Target: &amqp.Target{}}
 	p.Send(0, &other)
 	rawpeer.Take[*amqp.Attach](p)
@@ -394,9 +392,9 @@ func TestR22HandleInUse(t *testing.T) {
 	r.checkHealthy(t, before)
 }
 
-// transferError sends frames on a link with credit whose first delivery has
-// gone well, and wants the connection closed for them.
-func transferError(t *testing.T, input func(l *rawpeer.Link) []byte, condition amqp.Symbol, description string) {
+// checkTransferError sends frames on a link that has credit and one successful delivery, and expects the connection to be closed
+// with the given error.
+func checkTransferError(t *testing.T, input func(l *rawpeer.Link) []byte, condition amqp.Symbol, description string) {
 	t.Helper()
 	r := startRouter(t)
 	before := r.counts()
@@ -417,14 +415,14 @@ func transferError(t *testing.T, input func(l *rawpeer.Link) []byte, condition a
 }
 
 func TestR23DeliveryIDOutOfSequence(t *testing.T) {
-	transferError(t, func(l *rawpeer.Link) []byte {
+	checkTransferError(t, func(l *rawpeer.Link) []byte {
 		return l.EncodeTransfer(amqp.Transfer{DeliveryID: amqp.Some(uint32(5)), DeliveryTag: []byte("x")}, rawpeer.Message("x"))
 	}, "amqp:session:invalid-field", "sequencing error, expected delivery-id 1, got 5")
 }
 
 func TestR24ContinuationChanges(t *testing.T) {
 	t.Run("delivery-id", func(t *testing.T) {
-		transferError(t, func(l *rawpeer.Link) []byte {
+		checkTransferError(t, func(l *rawpeer.Link) []byte {
 			b, _ := l.EncodeParts(rawpeer.Split(rawpeer.DataMessage(300), 100), func(i int, t *amqp.Transfer) {
 				if i == 1 {
 					t.DeliveryID = amqp.Some(uint32(2))
@@ -434,7 +432,7 @@ func TestR24ContinuationChanges(t *testing.T) {
 		}, "amqp:invalid-field", "invalid delivery-id for a continuation transfer")
 	})
 	t.Run("settled to unsettled", func(t *testing.T) {
-		transferError(t, func(l *rawpeer.Link) []byte {
+		checkTransferError(t, func(l *rawpeer.Link) []byte {
 			b, _ := l.EncodeParts(rawpeer.Split(rawpeer.DataMessage(300), 100), func(i int, t *amqp.Transfer) { t.Settled = amqp.Some(i == 0) })
 			return slices.Concat(b...)
 		}, "amqp:invalid-field", "invalid transition from settled to unsettled")
@@ -457,8 +455,7 @@ func TestR25TransferWithoutCredit(t *testing.T) {
 		p.Close()
 		r.checkHealthy(t, before)
 	})
-	// What else the peer has sent before it sees the detach is no new fault, and
-	// none of it is routed.
+	// Frames that the peer sent before it saw the detach cause no further error, and are not routed.
 	t.Run("the rest of what was sent", func(t *testing.T) {
 		r := startRouter(t, withCapacity(2))
 		before := r.counts()
@@ -467,7 +464,7 @@ func TestR25TransferWithoutCredit(t *testing.T) {
 		p := r.session(t)
 		l := p.Sender("q")
 		l.AwaitCredit(2)
-		const most = 2 + 4*2 + 50 // that are taken: who sends a little more than its credit makes up for it later
+		const most = 2 + 4*2 + 50 // deliveries accepted: a sender may slightly exceed its credit and make up for it later
 		var b []byte
 		var want []string
 		for i := range most + 3 {
@@ -496,7 +493,7 @@ func TestR25TransferWithoutCredit(t *testing.T) {
 
 func TestR26AttachWithoutName(t *testing.T) {
 	// handle 0, role sender, no termini
-	wireError(t, "session", bodyFrame(0, 0x00, 0x53, 0x12, 0xc0, 4, 3, 0x40, 0x43, 0x42), "amqp:decode-error", "")
+	checkWireError(t, "session", bodyFrame(0, 0x00, 0x53, 0x12, 0xc0, 4, 3, 0x40, 0x43, 0x42), "amqp:decode-error", "")
 }
 
 func TestR27SmallMaxFrameSize(t *testing.T) {
@@ -546,7 +543,7 @@ func TestR28OpenFields(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			body := []byte{0x00, 0x53, 0x10, 0xc0, byte(len(fields) + 1), byte(countFields(t, fields))}
 			input := append(amqp.HeaderAMQP[:], bodyFrame(0, append(body, fields...)...)...)
-			wireError(t, "", input, "amqp:decode-error", "")
+			checkWireError(t, "", input, "amqp:decode-error", "")
 		})
 	}
 }
@@ -627,7 +624,7 @@ func TestR32ConnectionAborted(t *testing.T) {
 		if err := p.Conn.(interface{ CloseWrite() error }).CloseWrite(); err != nil {
 			t.Fatal(err)
 		}
-		r.errorClose(t, p, true, "amqp:connection:framing-error", "connection aborted")
+		r.expectErrorClose(t, p, true, "amqp:connection:framing-error", "connection aborted")
 		r.checkHealthy(t, before)
 	})
 	t.Run("reset", func(t *testing.T) {
@@ -711,17 +708,17 @@ func TestR36LinksOfTheWrongRole(t *testing.T) {
 	}
 }
 
-// A bystander passes a message every few milliseconds until stop says how it went.
+// A bystander exchanges a message every few milliseconds, until stop checks the result.
 type bystander struct {
-	apart
+	goroutineTB
 	end     chan struct{}
 	done    chan struct{}
-	longest time.Duration // that a message took there and back
+	longest time.Duration // the longest round trip
 	passed  int
 }
 
 func (r *rawRouter) bystander(t testing.TB) *bystander {
-	b := &bystander{apart: apart{t, make(chan string, 1)}, end: make(chan struct{}), done: make(chan struct{})}
+	b := &bystander{goroutineTB: goroutineTB{t, make(chan string, 1)}, end: make(chan struct{}), done: make(chan struct{})}
 	receiver, sender := r.session(t), r.session(t)
 	in := receiver.Receiver("bystander", 1000)
 	out := sender.Sender("bystander")
@@ -757,7 +754,7 @@ func (r *rawRouter) bystander(t testing.TB) *bystander {
 	return b
 }
 
-// stop ends the bystander, which must not have missed a beat.
+// stop stops the bystander, which must have exchanged every message in time.
 func (b *bystander) stop(t testing.TB) {
 	t.Helper()
 	close(b.end)
@@ -767,17 +764,17 @@ func (b *bystander) stop(t testing.TB) {
 		t.Errorf("bystander: %s", why)
 	default:
 	}
-	if b.longest > rawWait/2 { // far above what it takes, whatever else the machine does
+	if b.longest > rawWait/2 { // generous, even on a busy machine
 		t.Errorf("a message of the bystander took %v", b.longest)
 	}
 	t.Logf("the bystander passed %d messages, the slowest in %v", b.passed, b.longest)
 }
 
-// FC U03: broken frames. Each connection ends with an error within a second
-// and one log line, without much memory, and a bystander notices nothing.
+// FC U03: broken frames. Each connection ends within a second, with an error and one log line. It allocates little memory, and a
+// bystander is unaffected.
 func TestU03BrokenFrameHeaders(t *testing.T) {
 	const maxFrame = 1 << 18
-	open := func(field ...byte) []byte { // with these octets as the offered capabilities
+	open := func(field ...byte) []byte { // field is the encoded offered-capabilities
 		body := []byte{0xa1, 1, 'x', 0x40, 0x40, 0x40, 0x40, 0x40, 0x40}
 		body = append(body, field...)
 		list := binary.BigEndian.AppendUint32([]byte{0x00, 0x53, 0x10, 0xd0}, uint32(4+len(body)))
@@ -796,13 +793,13 @@ func TestU03BrokenFrameHeaders(t *testing.T) {
 		input     []byte
 		condition amqp.Symbol
 	}{
-		{"size 4", octets(4, 2, 0, 0), framing},
-		{"size 7", octets(7, 2, 0, 0), framing},
-		{"size 8 with data offset 255", octets(8, 255, 0, 0), framing},
-		{"size 0xFFFFFFFF", octets(0xffffffff, 2, 0, 0), framing},
-		{"size above our max-frame-size", octets(maxFrame+1, 2, 0, 0), framing},
-		{"data offset 1", octets(8, 1, 0, 0), framing},
-		{"frame type 9", octets(8, 2, 9, 0), framing},
+		{"size 4", customFrame(4, 2, 0, 0), framing},
+		{"size 7", customFrame(7, 2, 0, 0), framing},
+		{"size 8 with data offset 255", customFrame(8, 255, 0, 0), framing},
+		{"size 0xFFFFFFFF", customFrame(0xffffffff, 2, 0, 0), framing},
+		{"size above our max-frame-size", customFrame(maxFrame+1, 2, 0, 0), framing},
+		{"data offset 1", customFrame(8, 1, 0, 0), framing},
+		{"frame type 9", customFrame(8, 2, 9, 0), framing},
 		{"performative 0x99", bodyFrame(0, 0x00, 0x53, 0x99, 0x45), "amqp:not-implemented"},
 		{"list with a count of 2^31", bodyFrame(0, 0x00, 0x53, 0x10, 0xd0, 0, 0, 0, 5, 0x80, 0, 0, 0, 0x40), decode},
 		{"array of 2^31 elements of width 0", open(0xf0, 0, 0, 0, 5, 0x80, 0, 0, 0, 0x40), decode},
@@ -811,11 +808,11 @@ func TestU03BrokenFrameHeaders(t *testing.T) {
 		{"descriptors nested 10,000 deep", open(make([]byte, 10_000)...), decode},
 	}
 	r := startRouter(t, withConn(func(o *router.ConnOptions) { o.MaxFrameSize = maxFrame }), func(c *rawConfig) {
-		c.router.Log.(*rawLog).least = router.Debug // where each failure is, not one a minute (CFG M17)
+		c.router.Log.(*rawLog).minLevel = router.Debug // logs every failure instead of one per minute (CFG M17)
 	})
 	before := r.counts()
 	b := r.bystander(t)
-	number := 2 // of the connections so far
+	number := 2 // connections so far
 	for _, when := range []string{"after open", "instead of open"} {
 		for _, tt := range tests {
 			t.Run(tt.name+" "+when, func(t *testing.T) {
@@ -837,10 +834,10 @@ func TestU03BrokenFrameHeaders(t *testing.T) {
 					}
 				}
 				p.ExpectClose(tt.condition, "")
-				if took := time.Since(start); took > rawWait/2 { // a second on a machine with nothing else to do
+				if took := time.Since(start); took > rawWait/2 { // the field case allows one second on an idle machine
 					t.Errorf("took %v", took)
 				}
-				// All that was allocated meanwhile, the bystander's included, bounds what was in use.
+				// The total allocated meanwhile, including by the bystander, is an upper bound on the memory in use.
 				runtime.ReadMemStats(&m1)
 				if n := m1.TotalAlloc - m0.TotalAlloc; n > 10<<20 {
 					t.Errorf("%d octets allocated", n)

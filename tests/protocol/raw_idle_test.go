@@ -12,10 +12,9 @@ import (
 	"qdrouter/tests/internal/rawpeer"
 )
 
-// The tests of this file run on a clock of their own, with connections in
-// memory: times are exact and nobody waits for them.
+// The tests of this file use a fake clock and in-memory connections, so times are exact and no test really waits.
 
-// inBubble runs a test on a clock of its own.
+// inBubble runs a subtest in a synctest bubble, with a fake clock.
 func inBubble(t *testing.T, name string, test func(t *testing.T)) {
 	t.Helper()
 	t.Run(name, func(t *testing.T) { synctest.Test(t, test) })
@@ -25,8 +24,8 @@ func withIdle(d time.Duration) func(*rawConfig) {
 	return withConn(func(o *router.ConnOptions) { o.IdleTimeout = d })
 }
 
-// after checks that what ended now took as long as wanted, as exactly as timers go.
-func after(t *testing.T, start time.Time, want time.Duration) {
+// checkElapsed checks that want has elapsed since start, within the timers' resolution.
+func checkElapsed(t *testing.T, start time.Time, want time.Duration) {
 	t.Helper()
 	if took := time.Since(start); took < want || took > want+5*time.Millisecond {
 		t.Errorf("after %v, want %v", took, want)
@@ -61,7 +60,7 @@ func TestL10IdleTimeout(t *testing.T) {
 		p.Open()
 		start := time.Now()
 		p.ExpectClose("amqp:resource-limit-exceeded", idleExpired)
-		after(t, start, 4*time.Second)
+		checkElapsed(t, start, 4*time.Second)
 		r.log.wait(t, "SERVER (info) [C1] Connection from", "failed: amqp:resource-limit-exceeded "+idleExpired)
 		r.awaitCounts(t, r.empty)
 		synctest.Wait()
@@ -82,7 +81,7 @@ func TestL10IdleTimeout(t *testing.T) {
 		r.flush(t, p)
 		start := time.Now()
 		p.ExpectClose("amqp:resource-limit-exceeded", idleExpired)
-		after(t, start, 4*time.Second)
+		checkElapsed(t, start, 4*time.Second)
 		r.awaitCounts(t, r.empty)
 	})
 	inBubble(t, "a peer that does not read", func(t *testing.T) {
@@ -109,7 +108,7 @@ func TestL10IdleTimeout(t *testing.T) {
 		p.Begin(0)
 		start := time.Now()
 		p.ExpectClose("amqp:resource-limit-exceeded", idleExpired)
-		after(t, start, 4*time.Second)
+		checkElapsed(t, start, 4*time.Second)
 	})
 }
 
@@ -124,7 +123,7 @@ func TestL11IdleBeforeOpen(t *testing.T) {
 		want := append(amqp.HeaderAMQP[:], frame(0, &amqp.Open{})...)
 		want = append(want, frame(0, &amqp.Close{Error: &amqp.Error{Condition: "amqp:resource-limit-exceeded", Description: idleExpired}})...)
 		expectOnly(p, want)
-		after(t, start, 4*time.Second)
+		checkElapsed(t, start, 4*time.Second)
 		r.awaitCounts(t, r.empty)
 	})
 	inBubble(t, "within SASL", func(t *testing.T) {
@@ -135,13 +134,12 @@ func TestL11IdleBeforeOpen(t *testing.T) {
 		start := time.Now()
 		p.ExpectHeader(amqp.HeaderSASL)
 		readUntilEOF(p)
-		after(t, start, time.Minute) // the limit of the handshake
+		checkElapsed(t, start, time.Minute) // the handshake timeout
 		r.awaitCounts(t, r.empty)
 	})
 }
 
-// CFG L13, and R1: connections that never come to their open are cut without
-// a word when the time of the handshake is over.
+// CFG L13, R1: a connection that never sends an open is closed silently when the handshake timeout expires.
 func TestL13HandshakeTimeout(t *testing.T) {
 	const limit = 7 * time.Second
 	sasl := append(amqp.HeaderSASL[:], amqp.AppendFrame(nil, amqp.FrameSASL, 0, &amqp.SASLMechanisms{Mechanisms: []amqp.Symbol{"ANONYMOUS"}})...)
@@ -163,10 +161,10 @@ func TestL13HandshakeTimeout(t *testing.T) {
 			p := r.pipe(t)
 			start := time.Now()
 			if tt.input != nil {
-				go func() { _, _ = p.Conn.Write(tt.input) }() // is not taken whole before the answer is read
+				go func() { _, _ = p.Conn.Write(tt.input) }() // the write may block until the reply is read
 			}
 			expectOnly(p, tt.got)
-			after(t, start, limit)
+			checkElapsed(t, start, limit)
 			r.log.wait(t, "ERROR (error) Run Time: Timeout waiting for initial handshake")
 			r.awaitCounts(t, r.empty)
 		})
@@ -228,7 +226,7 @@ func TestL12Heartbeats(t *testing.T) {
 		}
 		start := time.Now()
 		beat(t, p)
-		after(t, start, 500*time.Millisecond)
+		checkElapsed(t, start, 500*time.Millisecond)
 	})
 	for _, told := range []amqp.Opt[uint32]{{}, amqp.Some(uint32(0))} {
 		inBubble(t, fmt.Sprint("none for ", told), func(t *testing.T) {
@@ -251,8 +249,7 @@ func TestL12Heartbeats(t *testing.T) {
 	})
 }
 
-// CFG R33: octets count, whole frames or not; but a frame must be there within
-// ten times the idle time.
+// CFG R33: any bytes count as activity, even partial frames. But a frame must be complete within ten times the idle timeout.
 func TestR33HalfAFrame(t *testing.T) {
 	begin := frame(0, &amqp.Begin{Properties: amqp.AppendValue(nil, amqp.Map{{Key: amqp.Symbol("pad"), Value: string(bytes.Repeat([]byte("x"), 100))}})})
 	inBubble(t, "silence after half", func(t *testing.T) {
@@ -262,7 +259,7 @@ func TestR33HalfAFrame(t *testing.T) {
 		p.Write(begin[:50])
 		start := time.Now()
 		p.ExpectClose("amqp:resource-limit-exceeded", idleExpired)
-		after(t, start, 4*time.Second)
+		checkElapsed(t, start, 4*time.Second)
 		r.awaitCounts(t, r.empty)
 	})
 	inBubble(t, "a slow frame", func(t *testing.T) {
@@ -298,7 +295,7 @@ func TestR33HalfAFrame(t *testing.T) {
 		}()
 		p.Timeout = time.Hour
 		p.ExpectClose("amqp:resource-limit-exceeded", "")
-		after(t, start, 40*time.Second)
+		checkElapsed(t, start, 40*time.Second)
 		r.awaitCounts(t, r.empty)
 	})
 	inBubble(t, "a trickle of whole frames", func(t *testing.T) {

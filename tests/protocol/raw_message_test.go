@@ -21,8 +21,7 @@ func withStrip(mode string) func(*rawConfig) {
 	})
 }
 
-// oddSections is a message encoded as nobody would, cut where message
-// annotations belong.
+// oddSections returns a message in unusual encodings, split where the message annotations belong.
 func oddSections(to string) (before, behind []byte) {
 	// A header with a long descriptor and a long list: durable, priority 7, ttl, first-acquirer, delivery-count.
 	before = append(before, 0x00, 0x80, 0, 0, 0, 0, 0, 0, 0, 0x70, 0xd0, 0, 0, 0, 20, 0, 0, 0, 5,
@@ -42,7 +41,7 @@ func oddSections(to string) (before, behind []byte) {
 	return before, behind
 }
 
-// annotationSection is a message annotations section.
+// annotationSection encodes a message annotations section.
 func annotationSection(m amqp.Map) []byte {
 	if m == nil {
 		return nil
@@ -54,8 +53,8 @@ func entry(key string, value any) amqp.MapEntry {
 	return amqp.MapEntry{Key: amqp.Symbol(key), Value: value}
 }
 
-// RT F79 to F83: the four ways of stripAnnotations, for named and anonymous
-// senders. All but the message annotations goes through octet by octet.
+// RT F79 to F83: the four modes of stripAnnotations, for named and anonymous senders. Everything except the message annotations
+// passes through byte for byte.
 func TestF81StripAnnotations(t *testing.T) {
 	user := amqp.Map{entry("first", int32(1)), entry("x-mine", amqp.List{"a", nil}), {Key: uint64(7), Value: "numbered"}}
 	foreign := amqp.Map{entry("x-opt-qd.to", "q"), entry("x-opt-qd.ingress", "0/OTHER"), entry("x-opt-qd.trace", amqp.List{"0/OTHER"})}
@@ -71,7 +70,7 @@ func TestF81StripAnnotations(t *testing.T) {
 		name string
 		sent amqp.Map
 		want map[string]amqp.Map // by mode; nil is no section
-		anon map[string]amqp.Map // where anonymous senders differ
+		anon map[string]amqp.Map // results that differ for anonymous senders
 	}{
 		{"none", nil,
 			map[string]amqp.Map{"no": cat(to, fresh), "in": cat(to, fresh), "out": nil, "both": nil},
@@ -137,7 +136,7 @@ func TestF81StripAnnotations(t *testing.T) {
 						payload := slices.Concat(head, annotationSection(tt.sent), tail)
 						l.Send(payload, true)
 						check(t, in.Receive(), head, tail)
-						// In pieces, and without anything before.
+						// In several frames, and without a preceding section.
 						tail = rawpeer.MessageTo("q", "x")
 						b, _ := l.EncodeParts(rawpeer.Split(slices.Concat(annotationSection(tt.sent), tail), 5), func(_ int, t *amqp.Transfer) { t.Settled = amqp.Some(true) })
 						p.Write(b...)
@@ -159,8 +158,8 @@ func TestF81StripAnnotations(t *testing.T) {
 	}
 }
 
-// RT F79: without annotations on either side a message is the same octets,
-// whatever they are behind what routing needs.
+// RT F79: a message without annotations on either side passes through byte for byte, whatever follows the sections that routing
+// needs.
 func TestF79Preserved(t *testing.T) {
 	head, tail := oddSections("q")
 	tests := map[string][]byte{
@@ -200,7 +199,7 @@ func TestF79Preserved(t *testing.T) {
 	r.checkHealthy(t, before)
 }
 
-// RT F17, F80: the phase is told when it is not 0, before the rest.
+// RT F17, F80: a nonzero phase is annotated, before the other annotations.
 func TestF17Phase(t *testing.T) {
 	capability := func(s amqp.Symbol) amqp.Raw { return amqp.AppendValue(nil, s) }
 	r := startRouter(t, withStrip("no"))
@@ -233,7 +232,7 @@ func TestF17Phase(t *testing.T) {
 	}
 }
 
-// RT F59: what carries x-opt-qd.stream is forwarded as it arrives, however short.
+// RT F59: a message with x-opt-qd.stream is forwarded as it arrives, however short it is.
 func TestF59StreamAnnotation(t *testing.T) {
 	payload := (&amqp.Message{MessageAnnotations: amqp.Map{entry("x-opt-qd.stream", int32(1))}, Body: strings.Repeat("x", 1000)}).Append(nil)
 	for mode, streams := range map[string]bool{"no": true, "both": false} {
@@ -249,12 +248,12 @@ func TestF59StreamAnnotation(t *testing.T) {
 			if got := x.in.Receive().Body(); got != strings.Repeat("x", 1000) {
 				t.Errorf("received %q", got)
 			}
-			x.end(t)
+			x.closeAndCheck(t)
 		})
 	}
 }
 
-// RT E57, F52: a message that has been around is released.
+// RT E57, F52: a message that exceeds the hop limit is released.
 func TestE57HopLimit(t *testing.T) {
 	x := newPair(t, 100, withStrip("no"))
 	for hops, want := range map[int]string{0: "accepted", 1: "accepted", 2: "released", 100: "released"} {
@@ -271,14 +270,13 @@ func TestE57HopLimit(t *testing.T) {
 		}
 		x.out.AwaitCredit(250)
 	}
-	x.end(t)
+	x.closeAndCheck(t)
 }
 
-// RT F86: each copy has a tag of eight octets of its own, and the message
-// format of its sender.
+// RT F86: each copy has its own eight-byte tag, and the sender's message format.
 func TestF86TagAndFormat(t *testing.T) {
 	r := startRouter(t, withDistributions(router.Balanced))
-	f := r.fan(t, "multicast/q", 100, 100)
+	f := r.receiverGroup(t, "multicast/q", 100, 100)
 	p := r.session(t)
 	l := p.Sender("multicast/q")
 	l.AwaitCredit(250)
@@ -313,7 +311,7 @@ func TestF86TagAndFormat(t *testing.T) {
 	}
 }
 
-// RT E43: the prefix of a tenant is visible to those who are none.
+// RT E43: a tenant's address prefix is visible to clients that are not tenants.
 func TestE43MultiTenant(t *testing.T) {
 	r := startRouter(t, withConn(func(o *router.ConnOptions) { o.MultiTenant, o.StripIn, o.StripOut = true, false, false }))
 	before := r.counts()

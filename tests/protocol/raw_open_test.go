@@ -16,8 +16,8 @@ import (
 	"qdrouter/transport"
 )
 
-// openTerms are what every open of the router says of itself (RT 1.1, CFG L8).
-var openTerms = amqp.AppendValue(nil, []amqp.Symbol{"ANONYMOUS-RELAY", "qd.streaming-links"})
+// offeredCapabilities are the capabilities in every open that the router sends (RT 1.1, CFG L8).
+var offeredCapabilities = amqp.AppendValue(nil, []amqp.Symbol{"ANONYMOUS-RELAY", "qd.streaming-links"})
 
 // RT 1.1, E2: the router's open, field by field.
 func TestE2Open(t *testing.T) {
@@ -25,7 +25,7 @@ func TestE2Open(t *testing.T) {
 		name   string
 		change func(*router.ConnOptions)
 		want   amqp.Open
-		props  amqp.Map // behind the three that are always there
+		props  amqp.Map // expected after the three properties that are always present
 	}{
 		{"defaults", func(*router.ConnOptions) {},
 			amqp.Open{MaxFrameSize: amqp.Some(uint32(16384)), ChannelMax: amqp.Some(uint16(32767))}, nil},
@@ -53,7 +53,7 @@ func TestE2Open(t *testing.T) {
 			p := r.dial(t)
 			got := p.Open()
 			want := tt.want
-			want.ContainerID, want.OfferedCapabilities, want.DesiredCapabilities = "R", openTerms, openTerms
+			want.ContainerID, want.OfferedCapabilities, want.DesiredCapabilities = "R", offeredCapabilities, offeredCapabilities
 			props, err := got.Properties.Value()
 			if err != nil {
 				t.Fatal(err)
@@ -71,7 +71,7 @@ func TestE2Open(t *testing.T) {
 	}
 }
 
-// RT E1: what a peer offers is no error, whatever its type.
+// RT E1: a peer's offered capabilities are never an error, whatever their type.
 func TestE1PeerCapabilities(t *testing.T) {
 	for name, offered := range map[string]amqp.Raw{
 		"null":              nil,
@@ -90,7 +90,7 @@ func TestE1PeerCapabilities(t *testing.T) {
 	}
 }
 
-// RT E9: the router's begin, as an answer.
+// RT E9: the router's reply to a begin.
 func TestE9Begin(t *testing.T) {
 	for frames, window := range map[uint32]uint32{0: 2147483647, 10: 10} {
 		t.Run(fmt.Sprint("maxSessionFrames ", frames), func(t *testing.T) {
@@ -113,7 +113,7 @@ func sendSASL(p *rawpeer.Peer, x amqp.Performative) {
 	p.Write(amqp.AppendFrame(nil, amqp.FrameSASL, 0, x))
 }
 
-// CFG 5.1, M1 to M6: SASL on the listening side, and what is open after it.
+// CFG 5.1, M1 to M6: SASL on the listening side, and the connection that results.
 func TestM3SASL(t *testing.T) {
 	tests := []struct {
 		name      string
@@ -182,7 +182,7 @@ func TestM3SASL(t *testing.T) {
 	}
 }
 
-// CFG M18 to M20, R7: what must not be within SASL, nor behind it.
+// CFG M18 to M20, R7: input that is invalid during or after SASL.
 func TestM18SASLOutOfOrder(t *testing.T) {
 	mechanisms := amqp.AppendFrame(nil, amqp.FrameSASL, 0, &amqp.SASLMechanisms{Mechanisms: []amqp.Symbol{"ANONYMOUS"}})
 	sasl := func(x amqp.Performative) []byte { return amqp.AppendFrame(nil, amqp.FrameSASL, 0, x) }
@@ -193,16 +193,16 @@ func TestM18SASLOutOfOrder(t *testing.T) {
 		"response before init":    sasl(&amqp.SASLResponse{Response: []byte("x")}),
 		"mechanisms":              mechanisms,
 		"outcome":                 sasl(&amqp.SASLOutcome{}),
-		"an empty frame":          octets(8, 2, 1, 0),
-		"size 4":                  octets(4, 2, 1, 0),
-		"size 2^32-1":             octets(0xffffffff, 2, 1, 0),
-		"size 16385":              octets(16385, 2, 1, 0),
-		"data offset 1":           octets(8, 1, 1, 0),
-		"data offset beyond":      octets(12, 200, 1, 0, 1, 2, 3, 4),
-		"rubbish":                 octets(12, 2, 1, 0, 1, 2, 3, 4),
+		"an empty frame":          customFrame(8, 2, 1, 0),
+		"size 4":                  customFrame(4, 2, 1, 0),
+		"size 2^32-1":             customFrame(0xffffffff, 2, 1, 0),
+		"size 16385":              customFrame(16385, 2, 1, 0),
+		"data offset 1":           customFrame(8, 1, 1, 0),
+		"data offset beyond":      customFrame(12, 200, 1, 0, 1, 2, 3, 4),
+		"rubbish":                 customFrame(12, 2, 1, 0, 1, 2, 3, 4),
 		"a second SASL header":    amqp.HeaderSASL[:],
 		"init in an AMQP frame":   frame(0, &amqp.SASLInit{Mechanism: "ANONYMOUS"}),
-		"init with the wrong arg": octets(16, 2, 1, 0, 0x00, 0x53, 0x41, 0xc0, 3, 1, 0x52, 7),
+		"init with the wrong arg": customFrame(16, 2, 1, 0, 0x00, 0x53, 0x41, 0xc0, 3, 1, 0x52, 7),
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := startRouter(t)
@@ -247,9 +247,8 @@ func TestM18SASLOutOfOrder(t *testing.T) {
 	})
 }
 
-// outgoing connects the router to the test, as a connector does. The result
-// has the end of the connection, once there is one.
-func (r *rawRouter) outgoing(t *testing.T, o router.ConnOptions, mechanisms ...sasl.ClientMechanism) (p *rawpeer.Peer, ended chan error) {
+// dialOut connects the router to the test, as a connector does. The returned channel yields the connection's result when it ends.
+func (r *rawRouter) dialOut(t *testing.T, o router.ConnOptions, mechanisms ...sasl.ClientMechanism) (p *rawpeer.Peer, ended chan error) {
 	t.Helper()
 	ours, theirs := net.Pipe()
 	out := &transport.Outgoing{Router: r.Router, Options: o, Mechanisms: mechanisms, Limit: time.Minute}
@@ -260,7 +259,7 @@ func (r *rawRouter) outgoing(t *testing.T, o router.ConnOptions, mechanisms ...s
 	return rawpeer.New(t, ours), ended
 }
 
-// acceptAnonymous takes a connector through SASL to its open.
+// acceptAnonymous completes SASL with a connector, and returns its open.
 func acceptAnonymous(p *rawpeer.Peer, t *testing.T) *amqp.Open {
 	t.Helper()
 	p.SASL = true
@@ -282,7 +281,7 @@ func TestL10Connector(t *testing.T) {
 	options := router.ConnOptions{Name: "out", Host: "broker:5672", MaxFrameSize: 16384, MaxSessions: 32768, LinkCapacity: 250, IdleTimeout: 4 * time.Second}
 	inBubble(t, "open and idle", func(t *testing.T) {
 		r := startRouter(t)
-		p, ended := r.outgoing(t, options, sasl.AnonymousClient("me"))
+		p, ended := r.dialOut(t, options, sasl.AnonymousClient("me"))
 		o := acceptAnonymous(p, t)
 		if o.Hostname != amqp.Some("broker.example") || o.IdleTimeout != amqp.Some(uint32(2000)) || o.ContainerID != "R" {
 			t.Errorf("open %+v", o)
@@ -295,7 +294,7 @@ func TestL10Connector(t *testing.T) {
 			}
 		}
 		p.ExpectClose("amqp:resource-limit-exceeded", idleExpired)
-		after(t, start, 4*time.Second)
+		checkElapsed(t, start, 4*time.Second)
 		if err := <-ended; err == nil || err.Error() != "amqp:resource-limit-exceeded: "+idleExpired {
 			t.Errorf("ended with %v", err)
 		}
@@ -303,7 +302,7 @@ func TestL10Connector(t *testing.T) {
 	})
 	inBubble(t, "no open in answer", func(t *testing.T) {
 		r := startRouter(t)
-		p, ended := r.outgoing(t, options, sasl.AnonymousClient("me"))
+		p, ended := r.dialOut(t, options, sasl.AnonymousClient("me"))
 		acceptAnonymous(p, t)
 		p.ExpectClose("amqp:resource-limit-exceeded", idleExpired)
 		if err := <-ended; err == nil {
@@ -313,7 +312,7 @@ func TestL10Connector(t *testing.T) {
 	})
 	inBubble(t, "AMQP instead of SASL", func(t *testing.T) { // M12
 		r := startRouter(t)
-		p, ended := r.outgoing(t, options, sasl.AnonymousClient("me"))
+		p, ended := r.dialOut(t, options, sasl.AnonymousClient("me"))
 		p.ExpectHeader(amqp.HeaderSASL)
 		p.Write(amqp.HeaderAMQP[:])
 		p.ExpectEOF()
@@ -325,7 +324,7 @@ func TestL10Connector(t *testing.T) {
 	})
 	inBubble(t, "no common mechanism", func(t *testing.T) { // M12
 		r := startRouter(t)
-		p, ended := r.outgoing(t, options, sasl.AnonymousClient("me"))
+		p, ended := r.dialOut(t, options, sasl.AnonymousClient("me"))
 		p.ExpectHeader(amqp.HeaderSASL)
 		p.Write(amqp.HeaderSASL[:])
 		sendSASL(p, &amqp.SASLMechanisms{Mechanisms: []amqp.Symbol{"PLAIN"}})
@@ -338,7 +337,7 @@ func TestL10Connector(t *testing.T) {
 	})
 	inBubble(t, "a close with an error", func(t *testing.T) {
 		r := startRouter(t)
-		p, ended := r.outgoing(t, options, sasl.AnonymousClient("me"))
+		p, ended := r.dialOut(t, options, sasl.AnonymousClient("me"))
 		acceptAnonymous(p, t)
 		p.Send(0, &amqp.Open{ContainerID: "broker"})
 		p.Send(0, &amqp.Close{Error: &amqp.Error{Condition: "test:enough", Description: "go away"}})

@@ -52,7 +52,7 @@ type rawRouter struct {
 // without leaking a goroutine.
 func startRouter(t testing.TB, change ...func(*rawConfig)) *rawRouter {
 	t.Helper()
-	log := &rawLog{more: make(chan struct{}), least: router.Info}
+	log := &rawLog{more: make(chan struct{}), minLevel: router.Info}
 	c := rawConfig{
 		router: router.Options{ID: "R", Mode: router.Standalone, Version: "test", WorkerThreads: 4, Log: log},
 		conn: router.ConnOptions{
@@ -72,7 +72,7 @@ func startRouter(t testing.TB, change ...func(*rawConfig)) *rawRouter {
 		}
 	}
 	if c.protocol {
-		log.least = router.Trace
+		log.minLevel = router.Trace
 		r.SetProtocolTrace(true)
 	}
 	r.listenOnce = sync.OnceValue(r.listen)
@@ -276,7 +276,7 @@ func (r *rawRouter) link(t testing.TB, name string) router.LinkInfo {
 
 // rawLog collects a router's log lines.
 type rawLog struct {
-	least router.Level
+	minLevel router.Level
 
 	mu    sync.Mutex
 	lines []string
@@ -286,7 +286,7 @@ type rawLog struct {
 var levelNames = [...]string{"trace", "debug", "info", "notice", "warning", "error", "critical"}
 
 // Enabled implements router.Logger.
-func (l *rawLog) Enabled(_ string, level router.Level) bool { return level >= l.least }
+func (l *rawLog) Enabled(_ string, level router.Level) bool { return level >= l.minLevel }
 
 // Log implements router.Logger. It formats the line as qdrouterd does, without the time.
 func (l *rawLog) Log(module string, level router.Level, text string) {

@@ -13,10 +13,10 @@ import (
 	"qdrouter/tests/internal/rig"
 )
 
-// pair is a sender and a receiver of the address q, on a connection each.
+// A pair is a sender and a receiver of the address q, each on its own connection.
 type pair struct {
 	r      *rawRouter
-	p, c   *rawpeer.Peer // sending, consuming
+	p, c   *rawpeer.Peer // the producer and the consumer
 	out    *rawpeer.Link
 	in     *rawpeer.Link
 	before rawCounts
@@ -33,25 +33,25 @@ func newPair(t *testing.T, credit uint32, change ...func(*rawConfig)) *pair {
 	return x
 }
 
-// quiet is as the router's, but for the flows that the sender may get.
-func (x *pair) quiet(t *testing.T) {
+// expectQuiet is like the router's expectQuiet, but ignores flows to the sender.
+func (x *pair) expectQuiet(t *testing.T) {
 	t.Helper()
 	x.r.flush(t, x.p, x.c)
 	x.p.DiscardFlows()
 	x.r.expectQuiet(t, x.p, x.c)
 }
 
-// end closes both connections and makes the post-check.
-func (x *pair) end(t *testing.T) {
+// closeAndCheck closes both connections and makes the final health check.
+func (x *pair) closeAndCheck(t *testing.T) {
 	t.Helper()
-	x.quiet(t)
+	x.expectQuiet(t)
 	x.p.Close()
 	x.c.Close()
 	x.r.checkHealthy(t, x.before)
 }
 
-// leaving is how a receiver may go away.
-var leaving = map[string]func(l *rawpeer.Link){
+// waysToLeave are the ways in which a receiver can disappear.
+var waysToLeave = map[string]func(l *rawpeer.Link){
 	"detach":       func(l *rawpeer.Link) { l.Detach(false) },
 	"close a link": func(l *rawpeer.Link) { l.Detach(true) },
 	"end": func(l *rawpeer.Link) {
@@ -62,17 +62,17 @@ var leaving = map[string]func(l *rawpeer.Link){
 	"drop":  func(l *rawpeer.Link) { l.Peer.Conn.Close() },
 }
 
-// RT F54, F53: ten sent, six of them credited and received, none settled: four
-// come back released and six modified.
+// RT F54, F53: of ten messages, six are delivered and none is settled. When the receiver leaves, four are released and six are
+// modified.
 func TestF54ReleasedAndModified(t *testing.T) {
-	for how, leave := range leaving {
+	for how, leave := range waysToLeave {
 		t.Run(how, func(t *testing.T) {
 			x := newPair(t, 6)
 			first := x.out.SendAll(rawpeer.Numbered(10), false)
 			if got := x.in.ReceiveBodies(6); !slices.Equal(got, rawpeer.Numbers(0, 6)) {
 				t.Errorf("received %q", got)
 			}
-			x.quiet(t)
+			x.expectQuiet(t)
 			leave(x.in)
 			ids := []uint32{0, 1, 2, 3, 4, 5, 6, 7, 8, 9}
 			for id, got := range x.p.Outcomes(ids...) {
@@ -97,7 +97,7 @@ func TestF54ReleasedAndModified(t *testing.T) {
 			x := newPair(t, 6)
 			x.out.SendAll(rawpeer.Numbered(10), true)
 			x.in.ReceiveBodies(6)
-			x.quiet(t)
+			x.expectQuiet(t)
 			leave(x.in)
 			rig.Eventually(t, rawWait, func() bool { return x.r.Stats().DroppedPresettled == 4 }, func() string {
 				return fmt.Sprintf("%d dropped, want 4", x.r.Stats().DroppedPresettled)
@@ -118,7 +118,7 @@ func TestF54ReleasedAndModified(t *testing.T) {
 				t.Errorf("got %+v", got)
 			}
 			leave(x.in)
-			if got := x.p.Outcomes(id)[id]; got != "accepted" { // F76: it stands
+			if got := x.p.Outcomes(id)[id]; got != "accepted" { // F76: the earlier outcome stands
 				t.Errorf("outcome %s, want accepted", got)
 			}
 		})
@@ -141,18 +141,18 @@ func TestF54ReleasedAndModified(t *testing.T) {
 		}
 		x.r.flush(t, x.c)
 		x.c.Pending = nil
-		x.end(t)
+		x.closeAndCheck(t)
 	})
 }
 
-// RT F56: the deliveries of a sender that is gone stay with their receiver.
+// RT F56: a receiver keeps its deliveries after their sender has left.
 func TestF56SenderLost(t *testing.T) {
 	for _, how := range []string{"detach", "end", "close", "drop"} {
 		t.Run(how, func(t *testing.T) {
 			x := newPair(t, 1)
 			x.out.SendAll(rawpeer.Numbered(2), false)
 			d := x.in.Receive()
-			x.quiet(t)
+			x.expectQuiet(t)
 			switch how {
 			case "detach":
 				x.out.Detach(true)
@@ -184,8 +184,8 @@ func TestF56SenderLost(t *testing.T) {
 	}
 }
 
-// RT F57: an outcome while the message still arrives reaches the sender at
-// once, its settlement when all has come.
+// RT F57: an outcome for a message that is still arriving reaches the sender at once. The settlement follows when the message is
+// complete.
 func TestF57OutcomeWhileArriving(t *testing.T) {
 	payload := rawpeer.DataMessage(400_000)
 	for name, state := range map[string]amqp.Raw{
@@ -202,14 +202,14 @@ func TestF57OutcomeWhileArriving(t *testing.T) {
 			if got.Settled || got.First != id || rawpeer.StateText(got.State) != name {
 				t.Errorf("got %+v %s, want %s, unsettled", got, rawpeer.StateText(got.State), name)
 			}
-			x.quietBut(t)
+			x.discardTransfers(t)
 			x.p.Write(b[len(b)/2:]...)
 			if got := x.p.Outcomes(id)[id]; got != name {
 				t.Errorf("outcome %s, want %s", got, name)
 			}
 			x.out.AwaitCredit(250)
-			// The link goes on.
-			x.quietBut(t)
+			// The link still works.
+			x.discardTransfers(t)
 			id = x.out.Send(rawpeer.Message("next"), false)
 			if e := x.in.Receive(); e.Body() != "next" {
 				t.Errorf("received %q", e.Body())
@@ -219,14 +219,13 @@ func TestF57OutcomeWhileArriving(t *testing.T) {
 			if got := x.p.Outcomes(id)[id]; got != "accepted" {
 				t.Errorf("outcome %s", got)
 			}
-			x.end(t)
+			x.closeAndCheck(t)
 		})
 	}
 }
 
-// quietBut waits until nothing is under way and throws away the transfers that
-// have come, and the flows.
-func (x *pair) quietBut(t *testing.T) {
+// discardTransfers waits until no frame is in flight, and discards the pending transfers and flows.
+func (x *pair) discardTransfers(t *testing.T) {
 	t.Helper()
 	x.r.flush(t, x.p, x.c)
 	x.p.DiscardFlows()
@@ -250,7 +249,7 @@ func TestF66Abort(t *testing.T) {
 			t.Errorf("outcome of the good one %s", got)
 		}
 		x.out.AwaitCredit(250)
-		x.end(t)
+		x.closeAndCheck(t)
 	}
 	for _, settled := range []bool{false, true} {
 		begin := func(x *pair, payload []byte, n int) {
@@ -268,7 +267,7 @@ func TestF66Abort(t *testing.T) {
 				abort(x)
 				x.out.AwaitCredit(250)
 			}
-			x.quiet(t)
+			x.expectQuiet(t)
 			good(t, x)
 		})
 		t.Run("with the first frame"+name, func(t *testing.T) {
@@ -278,7 +277,7 @@ func TestF66Abort(t *testing.T) {
 			tr.Aborted = true
 			x.p.Write(x.out.EncodeTransfer(tr, nil))
 			x.out.AwaitCredit(250)
-			x.quiet(t)
+			x.expectQuiet(t)
 			good(t, x)
 		})
 		t.Run("while it is forwarded"+name, func(t *testing.T) {
@@ -296,21 +295,21 @@ func TestF66Abort(t *testing.T) {
 		t.Run("without credit of the receiver"+name, func(t *testing.T) {
 			x := newPair(t, 0)
 			begin(x, long, 10_000)
-			x.quiet(t)
+			x.expectQuiet(t)
 			abort(x)
 			x.out.AwaitCredit(250)
-			x.quiet(t)
+			x.expectQuiet(t)
 			x.in.Flow(1)
-			x.quiet(t)
+			x.expectQuiet(t)
 			good(t, x)
 		})
 		t.Run("behind another in the queue"+name, func(t *testing.T) {
 			x := newPair(t, 0)
 			id := x.out.Send(rawpeer.Message("first"), false)
 			begin(x, long, 10_000)
-			x.quiet(t)
+			x.expectQuiet(t)
 			abort(x)
-			x.quiet(t)
+			x.expectQuiet(t)
 			x.in.Flow(2)
 			d := x.in.Receive()
 			if d.Body() != "first" {
@@ -320,13 +319,13 @@ func TestF66Abort(t *testing.T) {
 			if got := x.p.Outcomes(id)[id]; got != "accepted" {
 				t.Errorf("outcome %s", got)
 			}
-			x.quiet(t)
+			x.expectQuiet(t)
 			good(t, x)
 		})
 		t.Run("multicast, one without credit"+name, func(t *testing.T) {
 			r := startRouter(t, withDistributions(router.Balanced))
 			before := r.counts()
-			f := r.fan(t, "multicast/q", 2, 0, 2)
+			f := r.receiverGroup(t, "multicast/q", 2, 0, 2)
 			p := r.session(t)
 			l := p.Sender("multicast/q")
 			l.AwaitCredit(250)
@@ -360,7 +359,7 @@ func TestF66Abort(t *testing.T) {
 			p.Close()
 			r.checkHealthy(t, before)
 		})
-		// A sender that goes in mid message has aborted it.
+		// A sender that leaves in the middle of a message aborts it.
 		for _, how := range []string{"detach", "end", "close", "drop"} {
 			t.Run("the sender leaves by "+how+name, func(t *testing.T) {
 				x := newPair(t, 2)
@@ -413,7 +412,7 @@ func TestF66Abort(t *testing.T) {
 	})
 }
 
-// RT F67: settled may come late.
+// RT F67: the settled flag may be set on a later transfer.
 func TestF67SettledLate(t *testing.T) {
 	for name, payload := range map[string][]byte{"short": rawpeer.DataMessage(1000), "streamed": rawpeer.DataMessage(400_000)} {
 		settleAt := func(at int) func(int, *amqp.Transfer) {
@@ -440,7 +439,7 @@ func TestF67SettledLate(t *testing.T) {
 					}
 				}
 				x.out.AwaitCredit(250)
-				x.end(t)
+				x.closeAndCheck(t)
 			})
 		}
 		t.Run(name+", with a disposition before the last frame", func(t *testing.T) {
@@ -467,12 +466,12 @@ func TestF67SettledLate(t *testing.T) {
 				}
 			}
 			x.out.AwaitCredit(250)
-			x.end(t)
+			x.closeAndCheck(t)
 		})
 	}
 }
 
-// RT F69: what nobody wants is read and thrown away.
+// RT F69: a stream without a consumer is read and discarded.
 func TestF69DiscardedStream(t *testing.T) {
 	payload := (&amqp.Message{Properties: &amqp.Properties{To: amqp.Some("nobody")}, Body: make([]byte, 600_000), BodyKind: amqp.BodyData}).Append(nil)
 	for _, settled := range []bool{true, false} {
@@ -559,7 +558,7 @@ func TestF70ThreeWay(t *testing.T) {
 			sum += int(d.Last.Or(d.First)-d.First) + 1
 		}
 		x.out.AwaitCredit(250)
-		x.end(t)
+		x.closeAndCheck(t)
 	})
 	t.Run("both settle at once", func(t *testing.T) {
 		x := newPair(t, 100)
@@ -569,7 +568,7 @@ func TestF70ThreeWay(t *testing.T) {
 			x.in.Settle(d, amqp.StateAccepted)
 			x.out.Dispose(id, id, true, nil)
 			x.r.flush(t, x.p, x.c)
-			for _, p := range []*rawpeer.Peer{x.p, x.c} { // each may have heard the other
+			for _, p := range []*rawpeer.Peer{x.p, x.c} { // each may have received the other's disposition
 				p.Pending = slices.DeleteFunc(p.Pending, func(f rawpeer.Frame) bool {
 					got, ok := f.Body.(*amqp.Disposition)
 					return ok && got.Settled && got.First == got.Last.Or(got.First)
@@ -577,7 +576,7 @@ func TestF70ThreeWay(t *testing.T) {
 			}
 			x.in.Flow(100)
 		}
-		x.quiet(t)
+		x.expectQuiet(t)
 		for _, name := range []string{x.out.Name, x.in.Name} {
 			if i := x.r.link(t, name); i.Unsettled != 0 {
 				t.Errorf("%d unsettled", i.Unsettled)
@@ -585,11 +584,11 @@ func TestF70ThreeWay(t *testing.T) {
 		}
 		x.out.FlowWith(amqp.Flow{Echo: true})
 		x.out.AwaitCredit(250)
-		x.end(t)
+		x.closeAndCheck(t)
 	})
 }
 
-// F72, F73, F74: what of a state goes over to the other side.
+// F72, F73, F74: the parts of a delivery state that are relayed to the other side.
 func TestF72StatesRelayed(t *testing.T) {
 	annotations := amqp.AppendValue(nil, amqp.Map{{Key: amqp.Symbol("x"), Value: "y"}, {Key: amqp.Symbol("n"), Value: int32(7)}})
 	info := amqp.AppendValue(nil, amqp.Map{{Key: amqp.Symbol("detail"), Value: amqp.List{int32(1), "two"}}})
@@ -599,7 +598,7 @@ func TestF72StatesRelayed(t *testing.T) {
 	tests := []struct {
 		name  string
 		state amqp.Raw
-		want  string // "" is the same octets
+		want  string // "" means the same bytes
 	}{
 		{"received", amqp.AppendReceived(nil, amqp.Received{SectionNumber: 3, SectionOffset: 77}), "received 3 77"},
 		{"accepted", amqp.StateAccepted, "accepted"},
@@ -637,7 +636,7 @@ func TestF72StatesRelayed(t *testing.T) {
 			if !d.Settled {
 				t.Error("not settled")
 			}
-			x.quiet(t)
+			x.expectQuiet(t)
 		})
 		t.Run("from the receiver, unsettled/"+tt.name, func(t *testing.T) {
 			id := x.out.Send(rawpeer.Message("x"), false)
@@ -649,12 +648,12 @@ func TestF72StatesRelayed(t *testing.T) {
 				t.Error("settled")
 			}
 			x.in.Dispose(got.ID(), got.ID(), false, tt.state)
-			x.quiet(t) // F76: the same again is no news
+			x.expectQuiet(t) // F76: a repeated state is not relayed
 			x.out.Dispose(id, id, true, nil)
 			if d := rawpeer.Take[*amqp.Disposition](x.c); !d.Settled {
 				t.Errorf("receiver got %+v", d)
 			}
-			x.quiet(t)
+			x.expectQuiet(t)
 		})
 		t.Run("from the sender/"+tt.name, func(t *testing.T) {
 			id := x.out.Send(rawpeer.Message("x"), false)
@@ -669,7 +668,7 @@ func TestF72StatesRelayed(t *testing.T) {
 			if got := x.p.Outcomes(id)[id]; got != "accepted" {
 				t.Errorf("outcome %s", got)
 			}
-			x.quiet(t)
+			x.expectQuiet(t)
 		})
 		t.Run("on the transfer/"+tt.name, func(t *testing.T) {
 			for _, settled := range []bool{false, true} {
@@ -690,11 +689,11 @@ func TestF72StatesRelayed(t *testing.T) {
 						t.Errorf("outcome %s", got)
 					}
 				}
-				x.quiet(t)
+				x.expectQuiet(t)
 			}
 		})
 	}
-	x.end(t)
+	x.closeAndCheck(t)
 }
 
 // F72, F76: a series of states of one delivery.
@@ -744,7 +743,7 @@ func TestF76StatesInSeries(t *testing.T) {
 			} else if !terminal(last) && got != "rejected" {
 				t.Errorf("settled with %s, want rejected", got)
 			}
-			x.end(t)
+			x.closeAndCheck(t)
 		})
 	}
 }
@@ -773,7 +772,7 @@ func TestF75SettledForReceiver(t *testing.T) {
 				}
 				l.AwaitCredit(250)
 			}
-			// Without credit it is not sent, so not accepted either.
+			// Without credit the message is not sent, and so not accepted either.
 			b, id := l.EncodeParts(rawpeer.Split(payload, 16_000), nil)
 			p.Write(b...)
 			r.flush(t, p, c)
@@ -792,8 +791,7 @@ func TestF75SettledForReceiver(t *testing.T) {
 	}
 }
 
-// RT F77, F62: subscribers in the router decide, at their leisure, and get
-// whole messages.
+// RT F77, F62: in-process subscribers get whole messages, and may settle them at any time.
 func TestF77Subscribers(t *testing.T) {
 	payloads := map[string][]byte{"short": rawpeer.Message("x"), "streamed": rawpeer.DataMessage(400_000)}
 	for name, payload := range payloads {
@@ -825,7 +823,7 @@ func TestF77Subscribers(t *testing.T) {
 				}
 				l.AwaitCredit(250)
 			}
-			// A settled one, and one whose sender is gone by then.
+			// A presettled message, and one whose sender has left by then.
 			b, _ := l.EncodeParts(rawpeer.Split(payload, 16_000), func(_ int, t *amqp.Transfer) { t.Settled = amqp.Some(true) })
 			p.Write(b...)
 			(<-requests).Settle(amqp.StateAccepted)
@@ -841,7 +839,7 @@ func TestF77Subscribers(t *testing.T) {
 	}
 }
 
-// RT F93, F94: settled messages for a receiver that has stalled.
+// RT F93, F94: presettled messages for a stalled receiver.
 func TestF93PresettledOverload(t *testing.T) {
 	const capacity = 10
 	t.Run("the first and the last stay", func(t *testing.T) {
@@ -850,16 +848,16 @@ func TestF93PresettledOverload(t *testing.T) {
 		x.out.AwaitCredit(capacity) // the receiver counts as stalled
 		x.out.Send(rawpeer.Message("last"), true)
 		x.out.AwaitCredit(capacity)
-		x.quiet(t)
+		x.expectQuiet(t)
 		x.in.Flow(100)
 		if got := x.in.ReceiveBodies(2); !slices.Equal(got, []string{"0", "last"}) {
 			t.Errorf("received %q, want the first and the last", got)
 		}
-		x.quiet(t)
+		x.expectQuiet(t)
 		if s, i := x.r.Stats(), x.r.link(t, x.in.Name); s.DroppedPresettled != capacity-1 || i.DroppedPresettled != capacity-1 || i.Undelivered != 0 {
 			t.Errorf("router dropped %d, link %d with %d undelivered, want %d each and none", s.DroppedPresettled, i.DroppedPresettled, i.Undelivered, capacity-1)
 		}
-		x.end(t)
+		x.closeAndCheck(t)
 	})
 	t.Run("a message that is half sent stays whole", func(t *testing.T) {
 		r := startRouter(t, withCapacity(capacity))
@@ -870,7 +868,7 @@ func TestF93PresettledOverload(t *testing.T) {
 		p := r.session(t)
 		l := p.Sender("q")
 		l.AwaitCredit(capacity)
-		payload := rawpeer.DataMessage(100_000) // of which two frames fit the window
+		payload := rawpeer.DataMessage(100_000) // two of its frames fit the window
 		b, _ := l.EncodeParts(rawpeer.Split(payload, 16_000), func(_ int, t *amqp.Transfer) { t.Settled = amqp.Some(true) })
 		p.Write(b...)
 		for i := range 5 * capacity {
@@ -907,7 +905,7 @@ func TestF93PresettledOverload(t *testing.T) {
 			}
 			want = append(want, fmt.Sprint("unsettled ", i))
 		}
-		x.quiet(t)
+		x.expectQuiet(t)
 		x.in.Flow(100)
 		x.r.flush(t, x.p, x.c)
 		var got []string
@@ -927,12 +925,11 @@ func TestF93PresettledOverload(t *testing.T) {
 				t.Errorf("outcome %s", got)
 			}
 		}
-		x.end(t)
+		x.closeAndCheck(t)
 	})
 }
 
-// AMQP 1.0 part 2 §2.7.1: no frame is larger than its receiver takes, whatever
-// others say in larger ones.
+// AMQP 1.0 part 2 §2.7.1: no frame exceeds its receiver's max-frame-size, even if it relays data from a larger frame.
 func TestF72SmallFrames(t *testing.T) {
 	r := startRouter(t)
 	before := r.counts()
@@ -956,7 +953,7 @@ func TestF72SmallFrames(t *testing.T) {
 		}
 		l.AwaitCredit(250)
 	}
-	// The other way: a sender's state on the transfer, for a receiver of small frames.
+	// The opposite direction: a sender's state on a transfer, for a receiver with a small max-frame-size.
 	small := p.Receiver("small", 100)
 	big := c.Sender("small")
 	big.AwaitCredit(250)
