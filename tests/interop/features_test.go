@@ -16,11 +16,11 @@ import (
 	"qdrouter/tests/internal/rig"
 )
 
-// A client is a program that obeys the commands of Client.java.
+// A client is a program that accepts the commands of Client.java.
 type client struct {
 	name     string
 	start    func(testing.TB) *rig.Process
-	prefixes bool // adds the prefixes of addresses that the connection tells
+	prefixes bool // it adds the address prefixes that the connection advertises
 }
 
 var clients = []client{
@@ -28,19 +28,19 @@ var clients = []client{
 	{name: "Proton Python", start: rig.StartProton},
 }
 
-// A visit is a client at one of the routers, trying one feature.
-type visit struct {
+// A featureRun is one client at one router, testing one feature.
+type featureRun struct {
 	*testing.T
 	site    *site
 	client  client
 	process *rig.Process
 	url     string
-	name    string // part of the names of its queues and topics, which are its own
-	want    string // part of the error that a command must end with, until one does
+	name    string // makes the names of its queues and topics unique
+	want    string // text of the error that a command must fail with; cleared once one has
 }
 
-// do has the client obey a command, and wants an answer.
-func (v *visit) do(want any, command string, args ...any) {
+// do sends a command to the client and checks the reply.
+func (v *featureRun) do(want any, command string, args ...any) {
 	v.Helper()
 	got, err := v.process.Do(command, append([]any{v.url}, args...)...)
 	switch {
@@ -53,21 +53,21 @@ func (v *visit) do(want any, command string, args ...any) {
 	}
 }
 
-// queue is how the client calls the queue orders.NAME.
-func (v *visit) queue() string { return v.address(queuePrefix, "orders."+v.name) }
+// queue returns the client's address for the queue orders.NAME.
+func (v *featureRun) queue() string { return v.address(queuePrefix, "orders."+v.name) }
 
-// topic is how the client calls the topic news.NAME.
-func (v *visit) topic() string { return v.address(topicPrefix, "news."+v.name) }
+// topic returns the client's address for the topic news.NAME.
+func (v *featureRun) topic() string { return v.address(topicPrefix, "news."+v.name) }
 
-func (v *visit) address(prefix, name string) string {
+func (v *featureRun) address(prefix, name string) string {
 	if v.client.prefixes {
 		return name
 	}
 	return prefix + name
 }
 
-// depth wants a number of messages in the queue, whose name may have an ending.
-func (v *visit) depth(want int, ending string) {
+// depth checks the number of messages in the queue whose name has the given ending.
+func (v *featureRun) depth(want int, ending string) {
 	v.Helper()
 	v.site.waitDepth(v.T, "orders."+v.name+ending, fmt.Sprint(want), func(got int) bool { return got == want })
 }
@@ -75,25 +75,25 @@ func (v *visit) depth(want int, ending string) {
 // A feature is a row of the table in docs/clients.md.
 type feature struct {
 	name string
-	try  func(v *visit)
-	// By client: what is otherwise.
+	try  func(v *featureRun)
+	// Exceptions, by client name.
 	but map[string]exception
 }
 
-// An exception is a cell of the table that says more than that all is well.
+// An exception is a cell of the table with a footnote.
 type exception struct {
-	mark string // the cell, with the number of a note in the page
-	err  string // part of the error that is to come, if one is
+	mark string // the cell's text, with the footnote's number
+	err  string // text of the expected error, if any
 }
 
 var features = []feature{
-	{name: "send and receive", try: func(v *visit) {
+	{name: "send and receive", try: func(v *featureRun) {
 		v.do(200, "send", v.queue(), 200, "auto")
 		v.depth(200, "")
 		v.do(200, "receive", v.queue(), 200, "auto")
 		v.depth(0, "")
 	}},
-	{name: "send in a transaction", try: func(v *visit) {
+	{name: "send in a transaction", try: func(v *featureRun) {
 		transactions(func(n int) {
 			v.do(n, "send", v.queue(), n, "rollback")
 			v.depth(0, "")
@@ -102,7 +102,7 @@ var features = []feature{
 			v.do(n, "receive", v.queue(), n, "auto")
 		})
 	}},
-	{name: "receive in a transaction", try: func(v *visit) {
+	{name: "receive in a transaction", try: func(v *featureRun) {
 		transactions(func(n int) {
 			v.do(n, "send", v.queue(), n, "auto")
 			v.do(n, "receive", v.queue(), n, "rollback")
@@ -111,7 +111,7 @@ var features = []feature{
 			v.depth(0, "")
 		})
 	}},
-	{name: "receive and send in one transaction", try: func(v *visit) {
+	{name: "receive and send in one transaction", try: func(v *featureRun) {
 		transactions(func(n int) {
 			v.do(n, "send", v.queue(), n, "auto")
 			v.do(n, "move", v.queue(), v.queue()+"-2", n, "rollback")
@@ -123,40 +123,39 @@ var features = []feature{
 			v.do(n, "receive", v.queue()+"-2", n, "auto")
 		})
 	}},
-	{name: "a message of 30 MB", try: func(v *visit) { v.do(30_000_000, "large", v.queue(), 30_000_000) }},
-	{name: "selector", try: func(v *visit) {
+	{name: "a message of 30 MB", try: func(v *featureRun) { v.do(30_000_000, "large", v.queue(), 30_000_000) }},
+	{name: "selector", try: func(v *featureRun) {
 		v.do("1 3 5 7 9", "select", v.queue())
 		v.depth(5, "")
 	}},
-	{name: "browse", try: func(v *visit) {
+	{name: "browse", try: func(v *featureRun) {
 		v.do(20, "send", v.queue(), 20, "auto")
 		v.do(20, "browse", v.queue())
 		v.depth(20, "")
 	}},
-	{name: "request and response", try: func(v *visit) { v.do("ONE TWO THREE", "request", v.queue()) }},
-	{name: "topic with two subscribers", try: func(v *visit) { v.do("3 3", "topic", v.topic()) }},
-	{name: "durable subscription", try: func(v *visit) { v.do(3, "durable", v.topic()) }},
-	{name: "end of a durable subscription", try: func(v *visit) {
+	{name: "request and response", try: func(v *featureRun) { v.do("ONE TWO THREE", "request", v.queue()) }},
+	{name: "topic with two subscribers", try: func(v *featureRun) { v.do("3 3", "topic", v.topic()) }},
+	{name: "durable subscription", try: func(v *featureRun) { v.do(3, "durable", v.topic()) }},
+	{name: "end of a durable subscription", try: func(v *featureRun) {
 		v.do(3, "durable", v.topic())
 		v.do("unsubscribed", "unsubscribe", v.topic())
 	}, but: map[string]exception{"Qpid JMS": {mark: "✓ ¹"}}},
-	{name: "shared subscription", try: func(v *visit) { v.do(20, "shared", v.topic()) },
+	{name: "shared subscription", try: func(v *featureRun) { v.do(20, "shared", v.topic()) },
 		but: map[string]exception{"Qpid JMS": {mark: "✗ ²", err: "does not support shared subscriptions"}, "Proton Python": {mark: "–"}}},
-	{name: "sends without waiting, message listener", try: func(v *visit) { v.do(200, "listen", v.queue(), 200) },
+	{name: "sends without waiting, message listener", try: func(v *featureRun) { v.do(200, "listen", v.queue(), 200) },
 		but: map[string]exception{"Proton Python": {mark: "–"}}},
-	{name: "`JMSContext`", try: func(v *visit) { v.do(20, "context", "kept", 20) },
+	{name: "`JMSContext`", try: func(v *featureRun) { v.do(20, "context", "kept", 20) },
 		but: map[string]exception{"Qpid JMS": {mark: "✓ ³"}, "Proton Python": {mark: "–"}}},
 }
 
-// transactions tries conversations of one message and of many.
+// transactions calls try for a transaction of one message and for one of many.
 func transactions(try func(n int)) {
 	for _, n := range []int{1, 200} {
 		try(n)
 	}
 }
 
-// Every client does what it can with every broker, through one router and
-// through two (RT 3; the table of docs/clients.md).
+// Every client uses its features with every broker, through one router and through two (RT 3; the table of docs/clients.md).
 func TestFeatures(t *testing.T) {
 	for _, kind := range []string{"activemq", "artemis"} {
 		t.Run(kind, func(t *testing.T) {
@@ -168,7 +167,7 @@ func TestFeatures(t *testing.T) {
 					for i, f := range features {
 						for hops, r := range []*rig.Router{s.a, s.b} {
 							t.Run(fmt.Sprint(f.name, "/", hops+1), func(t *testing.T) {
-								f.run(&visit{T: t, site: s, client: c, process: process, url: r.URL(t),
+								f.run(&featureRun{T: t, site: s, client: c, process: process, url: r.URL(t),
 									name: fmt.Sprintf("%s.%d.%d", strings.Fields(c.name)[0], i, hops+1)}, f.but[c.name])
 							})
 						}
@@ -181,8 +180,8 @@ func TestFeatures(t *testing.T) {
 	}
 }
 
-// run tries the feature, or checks that the exception from it is as the table says.
-func (f feature) run(v *visit, but exception) {
+// run tests the feature, or checks that it fails as the table says.
+func (f feature) run(v *featureRun, but exception) {
 	switch {
 	case but.mark == "–":
 		v.Skip("the client has no such thing")
@@ -195,8 +194,7 @@ func (f feature) run(v *visit, but exception) {
 	}
 }
 
-// docs/clients.md has the table of the features as they are tried here, and the
-// versions that pom.xml asks for.
+// docs/clients.md has the table of these features, and the versions in pom.xml.
 func TestPage(t *testing.T) {
 	text, err := os.ReadFile(filepath.Join(rig.Root(), "docs", "clients.md"))
 	if err != nil {
@@ -240,7 +238,7 @@ func TestPage(t *testing.T) {
 	}
 }
 
-// The program that docs/clients.md begins with does what it says, with the queue that it needs.
+// The first program of docs/clients.md works as described, with the queue that it needs.
 func TestHelloOfThePage(t *testing.T) {
 	text, err := os.ReadFile(filepath.Join(rig.Root(), "docs", "clients.md"))
 	if err != nil {

@@ -13,8 +13,8 @@ import (
 	"qdrouter/tests/internal/rig"
 )
 
-// Clients with Cyrus SASL log in by every mechanism with a password, as a user that saslpasswd2 has made. With a wrong
-// password none does.
+// Cyrus SASL clients log in with every password mechanism, as a user created by saslpasswd2. Every mechanism refuses a wrong
+// password.
 func TestCyrusClientsLogIn(t *testing.T) {
 	dir := t.TempDir()
 	db := filepath.Join(dir, "users.sasldb")

@@ -9,12 +9,11 @@ import (
 	"qdrouter/tests/internal/rig"
 )
 
-// load is how many messages a client sends while something is killed, and
-// underWay how many the broker has by then.
-const load, underWay = 300, 50
+// A client sends load messages, and the kill happens when the broker has killAfter of them.
+const load, killAfter = 300, 50
 
-// produce has Qpid JMS send to url while kill does what it does, and returns how
-// many producers that took. Every message must be there in the end.
+// produce makes Qpid JMS send to url while kill runs, and returns the number of producers that it needed. Every message must
+// arrive.
 func (s *site) produce(t *testing.T, url, queue string, kill func()) string {
 	t.Helper()
 	jms := rig.StartJMS(t)
@@ -27,7 +26,7 @@ func (s *site) produce(t *testing.T, url, queue string, kill func()) string {
 		producers, err := jms.Do("produce", url, queue, load)
 		done <- result{producers, err}
 	}()
-	s.waitDepth(t, queue, fmt.Sprint("at least ", underWay), func(got int) bool { return got >= underWay })
+	s.waitDepth(t, queue, fmt.Sprint("at least ", killAfter), func(got int) bool { return got >= killAfter })
 	kill()
 	r := <-done
 	if r.err != nil {
@@ -37,9 +36,8 @@ func (s *site) produce(t *testing.T, url, queue string, kill func()) string {
 	return r.producers
 }
 
-// A killed broker closes the links that are routed to it (RT L33), and a JMS
-// producer never attaches again: the program makes another, on the connection
-// it has, and no accepted message is lost.
+// Killing a broker closes the links routed to it (RT L33), and a JMS producer never reattaches. The program creates another
+// producer on the same connection, and no accepted message is lost.
 func (s *site) brokerKilled(t *testing.T) {
 	producers := s.produce(t, s.b.URL(t), "orders.broker", func() {
 		s.broker.Kill(t)
@@ -51,8 +49,7 @@ func (s *site) brokerKilled(t *testing.T) {
 	s.waitRoutes(t)
 }
 
-// A client whose router is killed goes on with the other one, with the same
-// producer.
+// A client whose router is killed fails over to the other router, with the same producer.
 func (s *site) routerKilled(t *testing.T) {
 	url := fmt.Sprintf("failover:(%s,%s)", s.b.URL(t), s.a.URL(t))
 	if producers := s.produce(t, url, "orders.router", s.b.Kill); producers != "1" {

@@ -1,7 +1,7 @@
 //go:build interop
 
-// Package interop has the brokers and clients of Java users, and Proton's,
-// behind routers. "make interop" compiles what is Java, and runs the tests.
+// Package interop tests Java clients and brokers, and Proton, through routers. "make interop" compiles the Java programs and runs
+// the tests.
 package interop
 
 import (
@@ -16,12 +16,11 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(rig.Main(m)) }
 
-// patience is how long a test waits for what must come.
+// patience is the deadline of a wait for something that must happen.
 const patience = time.Minute
 
-// The brokers know a queue and a topic by the prefix of its address. ActiveMQ
-// tells its clients so when they connect, and Qpid JMS then adds the prefix by
-// itself. Whoever is connected to a router has to be told by the router.
+// The brokers tell queues from topics by an address prefix. ActiveMQ advertises the prefixes when a client connects, and Qpid JMS
+// then adds them itself. For a client of a router, the router has to advertise them.
 const (
 	queuePrefix, topicPrefix = "queue://", "topic://"
 
@@ -31,10 +30,9 @@ const (
     }`
 )
 
-// A site is a broker and two routers: A is connected to it, B is one hop away.
-// Links of the queues "orders" and the topics "news" are routed to the broker,
-// and so are those of transactions and those that end a subscription. "kept" is a waypoint: its messages pass
-// through the broker's queue, whoever receives.
+// A site is a broker and two routers: A is connected to the broker, and B is one hop away. Links for the queues "orders", the
+// topics "news", transactions and unsubscribing are routed to the broker. "kept" is a waypoint, whose messages pass through the
+// broker's queue.
 type site struct {
 	broker *rig.JavaBroker
 	a, b   *rig.Router
@@ -107,8 +105,7 @@ autoLink {
     connection: broker
 }
 `, s.broker.Port(), queuePrefix))
-	// Without routes of its own, B would take the addresses for ones of messages
-	// while the broker is away (RT L3).
+	// Without its own link routes, B would treat the addresses as message-routed while the broker is down (RT L3).
 	s.b = rig.StartText(t, router("B")+routes("")+fmt.Sprintf(`connector {
     name: A
     host: 127.0.0.1
@@ -120,7 +117,7 @@ autoLink {
 	return s
 }
 
-// waitRoutes waits until both routers know that the broker is there.
+// waitRoutes waits until both routers have a route to the broker.
 func (s *site) waitRoutes(t *testing.T) {
 	t.Helper()
 	for _, r := range []*rig.Router{s.a, s.b} {
@@ -140,8 +137,7 @@ func (s *site) waitRoutes(t *testing.T) {
 	}
 }
 
-// waitDepth waits until a queue of the broker has at least, or exactly, so many
-// messages: its count may come after its answer to a client.
+// waitDepth waits until enough accepts the depth of a queue. The broker may update the depth after it has replied to a client.
 func (s *site) waitDepth(t *testing.T, queue string, what string, enough func(int) bool) {
 	t.Helper()
 	var got int

@@ -17,7 +17,7 @@ import (
 // start runs a script until the test ends.
 func start(t *testing.T, script string) {
 	t.Helper()
-	cmd := exec.Command("unshare", "--pid", "--mount-proc", "--kill-child", "bash", "-ec", script) // so that all it starts ends with it
+	cmd := exec.Command("unshare", "--pid", "--mount-proc", "--kill-child", "bash", "-ec", script) // a PID namespace, so that its children die with it
 	var said strings.Builder
 	cmd.Dir, cmd.Stdout, cmd.Stderr = rig.Root(), &said, &said
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
@@ -33,14 +33,14 @@ func start(t *testing.T, script string) {
 	})
 }
 
-// The image has one file, a static program. With the chart's configuration it starts, and answers the chart's probes.
+// The image contains one file, a static program. It starts with the chart's configuration, and answers the chart's probes.
 func TestImage(t *testing.T) {
-	m, dir := here(t), t.TempDir()
+	m, dir := localMachine(t), t.TempDir()
 	t.Setenv("CONTAINERS_STORAGE_CONF", dir+"/storage.conf")
 	m.run(fmt.Sprintf(`printf '[storage]\ndriver="vfs"\ngraphroot="%s/images"\nrunroot="%[1]s/run"\n' >$CONTAINERS_STORAGE_CONF`, dir))
 	m.run("make -o dist image VERSION=test; buildah from --name router qdrouter:test")
 	root := m.run("buildah mount router")
-	m.shows("cd "+root+"; find . -mindepth 1", `^\./qdrouterd$`)
+	m.waitOutput("cd "+root+"; find . -mindepth 1", `^\./qdrouterd$`)
 	program, err := elf.Open(root + "/qdrouterd")
 	if err != nil {
 		t.Fatal(err)
@@ -55,15 +55,15 @@ func TestImage(t *testing.T) {
 	entry := m.run(`buildah inspect --format '{{range .OCIv1.Config.Entrypoint}}{{.}} {{end}}' router`)
 	start(t, "buildah run --isolation chroot --cap-drop all --volume "+dir+"/etc:/etc/qpid-dispatch:ro router -- "+entry)
 	for _, probe := range []string{"healthz", "readyz", "metrics"} {
-		m.shows(fmt.Sprintf("curl -si 127.0.0.1:%d/%s", monitor, probe), "^HTTP/1.1 200")
+		m.waitOutput(fmt.Sprintf("curl -si 127.0.0.1:%d/%s", monitor, probe), "^HTTP/1.1 200")
 	}
 	m.run(fmt.Sprint("dist/bin/qdstat --doctor -b 127.0.0.1:", management))
 }
 
-// The API server of Kubernetes takes the manifest and the chart, with no unknown field and under its strictest rules for pods.
-// It has no node to run them on.
+// The Kubernetes API server accepts the manifest and the chart, with strict field validation and its strictest pod security rules.
+// There is no node to run them on.
 func TestKubernetes(t *testing.T) {
-	m, dir := here(t), t.TempDir()
+	m, dir := localMachine(t), t.TempDir()
 	t.Setenv("HOME", dir)
 	t.Setenv("KUBECONFIG", dir+"/config")
 	store, peers, api := freeport.Get(t), freeport.Get(t), freeport.Get(t)
@@ -75,13 +75,13 @@ kubectl config set-context test --cluster test --user test; kubectl config use-c
 etcd --listen-client-urls $store --advertise-client-urls $store --listen-peer-urls http://127.0.0.1:%d &
 kube-apiserver --etcd-servers $store --bind-address 127.0.0.1 --secure-port %d --advertise-address 192.0.2.1 --cert-dir . --token-auth-file tokens \
     --service-account-issuer test --service-account-key-file key --service-account-signing-key-file key`, store, peers, api))
-	m.shows("kubectl get --raw /readyz", "^ok$")
-	m.shows("kubectl label namespace default pod-security.kubernetes.io/warn=restricted", "labeled")
+	m.waitOutput("kubectl get --raw /readyz", "^ok$")
+	m.waitOutput("kubectl label namespace default pod-security.kubernetes.io/warn=restricted", "labeled")
 
 	const apply = "kubectl apply --validate=strict --warnings-as-errors -f "
 	m.run(apply + "packaging/kubernetes.yaml")
 	m.run("helm lint --strict packaging/helm; helm template packaging/helm | " + apply + "- --dry-run=server")
-	m.run(guide(t, "helm install"))
-	m.shows("kubectl get deployments -o jsonpath={..image}", `^qdrouter \S+/qdrouter:\S+$`)
+	m.run(guideCommand(t, "helm install"))
+	m.waitOutput("kubectl get deployments -o jsonpath={..image}", `^qdrouter \S+/qdrouter:\S+$`)
 	m.run(`kubectl get configmap router -o jsonpath='{.data.qdrouterd\.conf}' >~/conf; dist/bin/qdrouterd --check --strict -c ~/conf`)
 }

@@ -12,30 +12,30 @@ import (
 const (
 	conf    = "/etc/qpid-dispatch/qdrouterd.conf"
 	mainPID = "systemctl show --value -p MainPID qdrouterd"
-	// What an upgrade keeps.
+	// Prints the state that an upgrade must preserve.
 	kept = "id qdrouterd; for f in " + conf + " /etc/sasl2/qdrouterd.conf; do [ ! -e $f ] || { stat -c '%U %G %a' $f; cat $f; }; done"
 )
 
-// serves checks that the installed router runs, as its user, and will after a reboot.
-func (m machine) serves() {
+// checkServing checks that the installed router runs as its own user, and is enabled at boot.
+func (m machine) checkServing() {
 	m.t.Helper()
-	m.shows("systemctl is-active qdrouterd; systemctl is-enabled qdrouterd", "^active\nenabled$")
-	m.shows("p=/proc/$("+mainPID+"); stat -c %U $p; readlink $p/exe", "^qdrouterd\n/usr/sbin/qdrouterd$")
+	m.waitOutput("systemctl is-active qdrouterd; systemctl is-enabled qdrouterd", "^active\nenabled$")
+	m.waitOutput("p=/proc/$("+mainPID+"); stat -c %U $p; readlink $p/exe", "^qdrouterd\n/usr/sbin/qdrouterd$")
 	m.run("qdstat --doctor")
 }
 
-// upgrades runs a script after which another process serves, with the same configuration and user.
-func (m machine) upgrades(script string) {
+// checkUpgrade runs a script, after which a new process must be serving with the same configuration and user.
+func (m machine) checkUpgrade(script string) {
 	m.t.Helper()
 	before, pid := m.run(kept), m.run(mainPID)
 	m.run(script)
-	m.serves()
+	m.checkServing()
 	if after := m.run(kept); after != before || m.run(mainPID) == pid {
 		m.t.Errorf("process %s with\n%s\nhas become %s with\n%s", pid, before, m.run(mainPID), after)
 	}
 }
 
-// A package is installed, used, upgraded and removed. Debian's dnf does that with the rpm.
+// A package is installed, used, upgraded and removed. The rpm is handled by Debian's dnf.
 func TestLifeOfAPackage(t *testing.T) {
 	for _, p := range []struct{ tool, upgrade string }{
 		{"apt", "dpkg-deb -R dist/*.deb /tmp/next; sed -i '/^Version:/s/$/.1/' /tmp/next/DEBIAN/control; dpkg-deb -Znone -b /tmp/next; apt install /tmp/next.deb"},
@@ -46,76 +46,77 @@ func TestLifeOfAPackage(t *testing.T) {
 			if p.tool == "dnf" {
 				m.run("tests/packages/testdata/before.sh base")
 			}
-			m.run(guide(t, p.tool+" install"))
+			m.run(guideCommand(t, p.tool+" install"))
 			if p.tool == "apt" {
-				m.serves() // Debian starts what is installed
+				m.checkServing() // Debian starts a service when it is installed
 			}
-			m.run(guide(t, "systemctl enable"))
-			m.serves()
+			m.run(guideCommand(t, "systemctl enable"))
+			m.checkServing()
 			m.run(`for p in $(ls dist/bin); do $p --version; ls /usr/share/man/man8/$p.8.gz; . /usr/share/bash-completion/completions/$p; complete -p $p; done`)
-			m.shows("curl -sL 127.0.0.1:5673", `<div id="app"`)
-			m.shows("curl -s 127.0.0.1:5673/metrics", "process_cpu_seconds_total")
-			m.shows("systemd-analyze verify --man=no qdrouterd.service", "^$")
+			m.waitOutput("curl -sL 127.0.0.1:5673", `<div id="app"`)
+			m.waitOutput("curl -s 127.0.0.1:5673/metrics", "process_cpu_seconds_total")
+			m.waitOutput("systemd-analyze verify --man=no qdrouterd.service", "^$")
 			t.Log(m.run("systemd-analyze security --threshold=19 qdrouterd | tail -1"))
 
 			add := func(sections string) { m.run(fmt.Sprintf("printf %q >>%s; qdrouterd --check", sections, conf)) }
 			pid := m.run(mainPID)
 			add("address {\n prefix: news\n}\n")
-			m.run(guide(t, "systemctl reload"))
-			m.shows("qdmanage query --type address; "+mainPID, `(?s)"news".*\n`+pid+"$")
+			m.run(guideCommand(t, "systemctl reload"))
+			m.waitOutput("qdmanage query --type address; "+mainPID, `(?s)"news".*\n`+pid+"$")
 
-			// The hardened unit lets it write where the guide says, and what it has stored outlives a crash and an upgrade.
+			// The hardened unit can write to the directories that the guide names, and stored messages survive a crash and an
+			// upgrade.
 			add("broker {\n dataDir: /var/lib/qdrouterd\n}\nqueue {\n name: orders\n}\nlog {\n module: DEFAULT\n outputFile: /var/log/qpid-dispatch/log\n}\n")
 			m.run("systemctl restart qdrouterd; test -s /var/log/qpid-dispatch/log")
-			m.shows(`api=127.0.0.1:5673/console/api; curl -sc /tmp/jar -d {} $api/login; curl -sb /tmp/jar -d '{"address": "orders", "body": "kept", "durable": true}' $api/send`, "accepted")
+			m.waitOutput(`api=127.0.0.1:5673/console/api; curl -sc /tmp/jar -d {} $api/login; curl -sb /tmp/jar -d '{"address": "orders", "body": "kept", "durable": true}' $api/send`, "accepted")
 			m.run("kill -KILL $(" + mainPID + ")")
-			m.shows("qdmanage browse --name orders", `"kept"`)
-			m.upgrades(p.upgrade)
-			m.shows("qdmanage browse --name orders", `"kept"`)
+			m.waitOutput("qdmanage browse --name orders", `"kept"`)
+			m.checkUpgrade(p.upgrade)
+			m.waitOutput("qdmanage browse --name orders", `"kept"`)
 
 			m.run(p.tool + " remove qdrouter; test ! -e /usr/sbin/qdrouterd; grep news " + conf)
-			m.shows("systemctl is-active qdrouterd", "^inactive$")
+			m.waitOutput("systemctl is-active qdrouterd", "^inactive$")
 			if p.tool == "apt" {
-				m.upgrades(guide(t, "apt install"))
+				m.checkUpgrade(guideCommand(t, "apt install"))
 				m.run("apt purge qdrouter")
-				m.shows("find /etc /usr -name '*qdrouter*' -o -name 'qpid*'", "^$")
+				m.waitOutput("find /etc /usr -name '*qdrouter*' -o -name 'qpid*'", "^$")
 			}
 			m.run(`test -n "$(ls /var/lib/qdrouterd)"`)
 		})
 	}
 }
 
-// Over the packages of Qpid Dispatch 1.19: they go, and the router serves with their configuration and their user.
+// Installing over the Qpid Dispatch 1.19 packages removes them. The router runs with their configuration and user.
 func TestUpgradeFromDispatch(t *testing.T) {
 	for tool, installed := range map[string]string{"apt": "dpkg -l | awk '/^ii/ {print $2}'", "dnf": `rpm -qa --qf '%{name}\n'`} {
 		t.Run(tool, func(t *testing.T) {
 			m := boot(t)
 			m.run("tests/packages/testdata/before.sh " + tool + "; sed -i s/Packaged/Mine/ " + conf + "; systemctl is-active qdrouterd")
-			m.upgrades(guide(t, tool+" install"))
-			m.shows("qdstat -g", `Router Id +Mine`)
-			m.shows(installed+" | grep ^q", "^qdrouter$")
+			m.checkUpgrade(guideCommand(t, tool+" install"))
+			m.waitOutput("qdstat -g", `Router Id +Mine`)
+			m.waitOutput(installed+" | grep ^q", "^qdrouter$")
 		})
 	}
 }
 
 func TestLintian(t *testing.T) {
-	here(t).run("lintian --allow-root --fail-on error,warning dist/*.deb")
+	localMachine(t).run("lintian --allow-root --fail-on error,warning dist/*.deb")
 }
 
-// The checksums are right, and the SBOM of each program names all modules that are in it.
+// The checksums are correct, and each program's SBOM lists all its modules.
 func TestChecksumsAndSBOM(t *testing.T) {
-	here(t).run(`cd dist; sha256sum -c SHA256SUMS
+	localMachine(t).run(`cd dist; sha256sum -c SHA256SUMS
 for p in $(ls bin); do
     modules=$(go version -m bin/$p | awk '$1 == "dep" {print $2 "@" $3}' | grep .)
     for m in $modules; do grep -qiF "pkg:golang/$m" $p.cdx.json || { echo "$p lacks $m"; exit 1; }; done
 done`)
 }
 
-// The command of docs/performance.md makes a profile of the service.
+// The command in docs/performance.md profiles the service.
 func TestProfileCommand(t *testing.T) {
-	boot(t).run(guide(t, "apt install"))
-	m := here(t)
+	boot(t).run(guideCommand(t, "apt install"))
+	m := localMachine(t)
 	pid := m.run(fmt.Sprintf("pgrep --ns $(pgrep -x systemd -P $(pgrep -x systemd-nspawn -P %d)) --nslist pid -x qdrouterd", os.Getpid()))
-	command := strings.Replace(m.run("grep '^    perf ' docs/performance.md"), "$(pgrep qdrouterd)", pid, 1) // this machine may have others
+	command := strings.Replace(m.run("grep '^    perf ' docs/performance.md"), "$(pgrep qdrouterd)", pid, 1) // other routers may run on this machine
 	m.run("cd " + t.TempDir() + "; HOME=$PWD " + command + " >said; test -s perf.data")
 }

@@ -1,7 +1,7 @@
 //go:build packages
 
-// Package packages tries what "make dist" has made where users put it: in a clean Debian with a running systemd, and in a container.
-// It needs root; "make test-packages" runs it.
+// Package packages installs and runs the output of "make dist" as users do: in a clean Debian with systemd, and in a container. It
+// needs root; "make test-packages" runs it.
 package packages
 
 import (
@@ -24,22 +24,22 @@ const patience = 5 * time.Minute
 // A machine runs scripts, in the root of the repository.
 type machine struct {
 	t     *testing.T
-	enter []string // what a command begins with to run there
-	root  string   // of the repository, there
+	enter []string // the prefix that runs a command on the machine
+	root  string   // the repository's root on the machine
 }
 
-// here is the machine that the test runs on.
-func here(t *testing.T) machine { return machine{t, []string{"env"}, rig.Root()} }
+// localMachine returns the machine that the test runs on.
+func localMachine(t *testing.T) machine { return machine{t, []string{"env"}, rig.Root()} }
 
 // boot starts a copy of the clean Debian, without a network, until the test ends.
 func boot(t *testing.T) machine {
 	t.Helper()
 	root := filepath.Join(t.TempDir(), "root")
-	here(t).run("mkdir " + root + "; tar -xf tests/packages/debian.tar -C " + root)
+	localMachine(t).run("mkdir " + root + "; tar -xf tests/packages/debian.tar -C " + root)
 	cmd := exec.Command("systemd-nspawn", "--boot", "--directory", root, "--machine", fmt.Sprint("qdrouter-", os.Getpid()),
 		"--register=no", "--link-journal=no", "--private-network", "--bind-ro", rig.Root()+":/src")
 	if _, err := os.Stat("/run/systemd/system"); err != nil {
-		cmd.Args = append(cmd.Args, "--keep-unit") // there is nobody to ask for one
+		cmd.Args = append(cmd.Args, "--keep-unit") // no systemd is running that could create a unit
 	}
 	var console strings.Builder
 	cmd.Stdout, cmd.Stderr = &console, &console
@@ -52,7 +52,7 @@ func boot(t *testing.T) machine {
 		if t.Failed() && up {
 			t.Log(m.try("journalctl --no-pager -n 40 -u qdrouterd"))
 		}
-		cmd.Process.Signal(syscall.SIGTERM) // which shuts it down
+		cmd.Process.Signal(syscall.SIGTERM) // shuts the machine down
 		if err := cmd.Wait(); !up {
 			t.Log(err, console.String())
 		}
@@ -77,7 +77,7 @@ func (m machine) try(script string) (string, error) {
 	return strings.TrimSpace(string(out)), err
 }
 
-// run runs a script, which must end well, and returns what it prints.
+// run runs a script, which must succeed, and returns its output.
 func (m machine) run(script string) string {
 	m.t.Helper()
 	out, err := m.try(script)
@@ -87,8 +87,8 @@ func (m machine) run(script string) string {
 	return out
 }
 
-// shows waits until what a script prints matches an expression.
-func (m machine) shows(script, want string) {
+// waitOutput waits until a script's output matches a regular expression.
+func (m machine) waitOutput(script, want string) {
 	m.t.Helper()
 	out := ""
 	rig.Eventually(m.t, 30*time.Second, func() bool {
@@ -97,9 +97,9 @@ func (m machine) shows(script, want string) {
 	}, func() string { return fmt.Sprintf("%s prints\n%s\nwant %s", script, out, want) })
 }
 
-// guide is the command of docs/install.md that begins so.
-func guide(t *testing.T, begin string) string {
+// guideCommand returns the command of docs/install.md that starts with begin.
+func guideCommand(t *testing.T, begin string) string {
 	t.Helper()
-	command, _, _ := strings.Cut(here(t).run("grep -m1 '^    "+begin+"' docs/install.md"), "#")
+	command, _, _ := strings.Cut(localMachine(t).run("grep -m1 '^    "+begin+"' docs/install.md"), "#")
 	return command
 }

@@ -16,9 +16,9 @@ import (
 	"unsafe"
 )
 
-// holdIdle opens connections one after the other, each with its links, and holds them. What it says is made before the
-// clock runs, and its plain sockets block, so that it is the router that is measured: through the runtime's poller, with a
-// buffer and goroutines for each connection, the load took 300 us for each and the router half of that.
+// holdIdle opens connections one at a time, each with its links, and keeps them open. It encodes its frames before the clock starts
+// and uses blocking sockets, so that it measures the router and not itself. With the runtime's poller, and a buffer and goroutines
+// per connection, the load generator took 300 us per connection and the router half of that.
 func holdIdle(at, address string) {
 	type script struct{ open, attach []byte }
 	scripts := make([]script, *idle)
@@ -30,7 +30,7 @@ func holdIdle(at, address string) {
 		}
 	}
 	conns := make([]*conn, *idle)
-	r := bufio.NewReaderSize(nil, 1<<16) // whatever a connection is answered is read before the next one begins
+	r := bufio.NewReaderSize(nil, 1<<16) // shared: each connection's replies are read before the next one starts
 	runtime.GC()
 	debug.SetGCPercent(-1)
 	t0 := time.Now()
@@ -57,7 +57,7 @@ func holdIdle(at, address string) {
 	}
 }
 
-// dialIdle connects, to use the buffer of those before.
+// dialIdle connects, reusing the read buffer r.
 func dialIdle(at string, r *bufio.Reader) *conn {
 	if *useTLS {
 		nc, err := net.Dial("tcp", at)
@@ -76,7 +76,7 @@ func dialIdle(at string, r *bufio.Reader) *conn {
 	return c
 }
 
-// blocking is a socket of which whoever reads or writes it waits in the system.
+// blocking is a socket whose reads and writes block in the kernel.
 type blocking struct {
 	net.Conn
 	fd int
@@ -86,7 +86,7 @@ func (b blocking) Read(p []byte) (int, error) { return b.call(syscall.SYS_READ, 
 
 func (b blocking) Write(p []byte) (int, error) { return b.call(syscall.SYS_WRITE, p) }
 
-// call does not tell the runtime that it may take long: the others of its threads would take turns with this one.
+// call makes a raw system call without notifying the runtime, which would otherwise hand the work to other threads.
 func (b blocking) call(what uintptr, p []byte) (int, error) {
 	for {
 		n, _, no := syscall.RawSyscall(what, uintptr(b.fd), uintptr(unsafe.Pointer(&p[0])), uintptr(len(p)))

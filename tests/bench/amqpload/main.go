@@ -65,7 +65,7 @@ func now() uint64 { return uint64(time.Since(start)) }
 
 type tally struct {
 	sent, accepted, rejected, released, modified, received atomic.Int64
-	first, last                                            atomic.Int64 // ns after start, of receipts
+	first, last                                            atomic.Int64 // first and last receipt, in ns after start
 	mu                                                     sync.Mutex
 	latency                                                []uint32 // microseconds * 10
 }
@@ -167,8 +167,7 @@ func (s *sender) allowance() int {
 	return min(int(s.credit), *unsettled-int(s.deliveryID-s.settled))
 }
 
-// takeWindow takes one frame of the session window; when there is none, or much is waiting, it first
-// writes out what waits.
+// takeWindow takes one frame of the session window. If the window is closed or much output is buffered, it first writes the buffer.
 func (s *sender) takeWindow(out *[]byte) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -393,7 +392,7 @@ func serveDirect(l net.Listener, t *tally, got func(int)) {
 	receive(c, 0, t, got)
 }
 
-// selfSigned is what -direct shows with -tls.
+// selfSigned returns the server configuration for -direct with -tls.
 func selfSigned() *tls.Config {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	check(err)
@@ -433,7 +432,7 @@ func main() {
 	if *multicast {
 		want *= int64(*receivers)
 	}
-	if *receivers == 0 { // they are to wait
+	if *receivers == 0 { // the messages stay in the queue
 		want = 0
 	}
 	finished := make(chan struct{})
@@ -470,13 +469,13 @@ func main() {
 			rconns = append(rconns, c)
 			rwg.Go(func() { receive(c, 0, &t, got) })
 		}
-		time.Sleep(300 * time.Millisecond) // let the address spread
+		time.Sleep(300 * time.Millisecond) // let the address propagate
 	}
 	var ss []*sender
 	for i := range *senders {
 		c, err := dial(at, fmt.Sprintf("send-%d-%d", os.Getpid(), i))
 		check(err)
-		s := &sender{c: c, window: 1} // until the first flow tells more
+		s := &sender{c: c, window: 1} // until the first flow sets the window
 		s.cond = sync.NewCond(&s.mu)
 		check(c.write(attachFrame("s0", 0, false, *presettled, address)))
 		_, err = c.expect(codeAttach)

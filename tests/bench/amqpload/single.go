@@ -10,14 +10,14 @@ import (
 	"time"
 )
 
-// sendSingly sends each message when the one before is accepted, and tells how long that takes.
+// sendSingly sends each message after the previous one is accepted, and reports the latency.
 func sendSingly(at, address string) {
 	c, err := dial(at, fmt.Sprintf("single-%d", os.Getpid()))
 	check(err)
 	defer c.Close()
 	check(c.SetDeadline(time.Now().Add(*deadline)))
 	check(c.write(attachFrame("s0", 0, false, false, address)))
-	_, err = c.expect(codeFlow) // with one message under way, credit does not run out
+	_, err = c.expect(codeFlow) // with one message in flight, credit does not run out
 	check(err)
 
 	frame := []byte{0, 0, 0, 0, 2, 0, 0, 0, 0x00, 0x53, codeTransfer, 0xc0, 11, 4, 0x43, 0x70}

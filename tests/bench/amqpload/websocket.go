@@ -9,15 +9,15 @@ import (
 	"net/http"
 )
 
-// websocket is AMQP in the binary messages of a websocket (RFC 6455), one for each write.
+// websocket carries AMQP in binary WebSocket messages (RFC 6455), one per write.
 type websocket struct {
 	net.Conn
 	r    *bufio.Reader
-	left int64 // of the message being read
+	left int64 // bytes left in the message being read
 	out  []byte
 }
 
-var mask = [4]byte{0x5a, 0x17, 0xc3, 0x88} // any will do: nothing between us and the router keeps what it sees
+var mask = [4]byte{0x5a, 0x17, 0xc3, 0x88} // a constant mask is safe: there is no caching proxy before the router
 
 func upgrade(nc net.Conn) (net.Conn, error) {
 	fmt.Fprintf(nc, "GET / HTTP/1.1\r\nHost: %s\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n"+
@@ -62,7 +62,7 @@ func (w *websocket) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// Write is called by one goroutine at a time, as conn.write sees to.
+// Write is not safe for concurrent use; conn.write serializes its callers.
 func (w *websocket) Write(p []byte) (int, error) {
 	b := append(w.out[:0], 0x82)
 	switch {

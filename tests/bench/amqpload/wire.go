@@ -153,7 +153,7 @@ type conn struct {
 	remoteMax uint32
 	buf       []byte
 	lastWrite time.Time
-	closing   atomic.Bool // we end it: what the peer says then is no news
+	closing   atomic.Bool // this side is closing, so the peer's close is not an error
 }
 
 const bigWindow = 1 << 20
@@ -290,7 +290,7 @@ func dial(addr, id string) (*conn, error) {
 		return nil, err
 	}
 	if *useTLS {
-		nc = tls.Client(nc, &tls.Config{InsecureSkipVerify: true}) // the load measures, it trusts nobody
+		nc = tls.Client(nc, &tls.Config{InsecureSkipVerify: true}) // a benchmark does not need to verify the server
 	}
 	if *useWS {
 		if nc, err = upgrade(nc); err != nil {
