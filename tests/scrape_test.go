@@ -15,14 +15,14 @@ import (
 	"qdrouter/tests/internal/rig"
 )
 
-// A scrape by Debian's Prometheus of 10,000 addresses, each with a sender and a receiver, takes the router less than 100 ms of
-// the processor. That depends on the machine: QDROUTER_FULL=1.
+// A Prometheus scrape of 10,000 addresses, each with a sender and a receiver, costs the router less than 100 ms of CPU time. The
+// result depends on the machine, so the test needs QDROUTER_FULL=1.
 func TestScrapeOfManyAddresses(t *testing.T) {
 	if os.Getenv("QDROUTER_FULL") != "1" {
 		t.Skip("it needs a machine that is idle otherwise: QDROUTER_FULL=1")
 	}
 	r := rig.Start(t, rig.Config{Extra: consoleListener})
-	s, ctx := dialAMQP(t, r.URL(t), nil)
+	s, ctx := rig.Dial(t, r.URL(t), nil)
 	for i := range 10_000 {
 		address := fmt.Sprint("shop/orders/", i)
 		if _, err := s.NewReceiver(ctx, address, nil); err != nil {
@@ -33,7 +33,7 @@ func TestScrapeOfManyAddresses(t *testing.T) {
 		}
 	}
 	dir, at := t.TempDir(), fmt.Sprint("127.0.0.1:", freeport.Get(t))
-	conf := regexp.MustCompile(`router\.example\.com:\d+`).ReplaceAllString(fenced(readPage(t, "docs/monitoring.md"), "yaml")[0], fmt.Sprint("127.0.0.1:", r.Port(t, "web")))
+	conf := regexp.MustCompile(`router\.example\.com:\d+`).ReplaceAllString(rig.FencedBlocks(rig.ReadFile(t, "docs/monitoring.md"), "yaml")[0], fmt.Sprint("127.0.0.1:", r.Port(t, "web")))
 	if err := os.WriteFile(dir+"/conf", []byte(conf+"global: {scrape_interval: 1s}\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}

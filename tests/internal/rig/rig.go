@@ -1,22 +1,18 @@
-// Package rig starts what the whole-system tests need: the programs of this
-// module as real processes, and clients written with the AMQP libraries their
-// users know.
+// Package rig starts the processes that system tests need: this module's programs, other brokers, and clients that use
+// common AMQP libraries.
 //
-// A test package calls [Main] from its TestMain, which builds the programs
-// once. A test then starts routers with [Start], each on a port the system
-// chooses, runs client programs against them with [Python] and [Node], and
-// looks into them with [Router.Query], [Router.Qdstat] and [Router.Qdmanage].
-// Whatever a test starts ends with the test.
+// A test package calls [Main] from its TestMain, which builds the programs. A test then starts routers on ephemeral
+// ports with [Start], runs client programs against them with [Python] and [Node], and inspects them with
+// [Router.Query], [Router.Qdstat] and [Router.Qdmanage]. Every process stops when its test ends.
 //
-// Client programs print one line of JSON, their report, and end with status 0;
-// anything else fails the test that ran them.
+// A client program must print its report, one line of JSON, and exit with status 0. Anything else fails the test.
 //
-// The environment changes what is run:
+// These environment variables apply:
 //
-//	QDROUTER_BIN              folder of qdrouterd, qdstat and qdmanage to test, built elsewhere
-//	QDROUTER_RACE=1           build them with the race detector
-//	QDROUTER_FULL=1           full counts where a test has a short form (see [Scale])
-//	QDROUTER_REQUIRE_CLIENTS=1  a missing client library fails a test instead of skipping it
+//	QDROUTER_BIN=DIR            test the qdrouterd, qdstat and qdmanage in DIR instead of building them
+//	QDROUTER_RACE=1             build the programs with the race detector
+//	QDROUTER_FULL=1             use the full counts of tests that have a short form (see [Scale])
+//	QDROUTER_REQUIRE_CLIENTS=1  fail a test whose client library is missing instead of skipping it
 package rig
 
 import (
@@ -24,14 +20,14 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"syscall"
 	"testing"
 )
 
-// Version is stamped into the programs that [Main] builds.
+// Version is the version stamped into the programs that [Main] builds.
 const Version = "0.0.0-tests"
 
-// bin is the folder of the programs under test. Main sets it before any test
-// runs.
+// bin is the directory of the programs under test. Main sets it before any test runs.
 var bin string
 
 // Main builds the programs, runs the tests of m and returns the exit status
@@ -45,17 +41,7 @@ func Main(m *testing.M) int {
 			return 1
 		}
 		defer os.RemoveAll(dir)
-		args := []string{"build", "-ldflags", "-X main.version=" + Version, "-o", dir + "/"}
-		if Raced() {
-			args = append(args, "-race")
-		}
-		if HasConsole() {
-			args = append(args, "-tags", "console")
-		}
-		build := exec.Command("go", append(args, "./cmd/...")...)
-		build.Dir = Root()
-		build.Stdout, build.Stderr = os.Stderr, os.Stderr
-		if err := build.Run(); err != nil {
+		if err := buildPrograms(dir); err != nil {
 			fmt.Fprintln(os.Stderr, "building the programs under test:", err)
 			return 1
 		}
@@ -69,13 +55,46 @@ func Main(m *testing.M) int {
 	return m.Run()
 }
 
-// HasConsole reports whether the page of the web console is there to be built in.
+// buildPrograms builds the programs and copies them to dir.
+//
+// All test packages build into one directory under bin/, so that only the first has to link: "go build" leaves an
+// up-to-date program alone. Each package runs its own copy, which a later build of changed sources cannot replace.
+func buildPrograms(dir string) error {
+	shared := filepath.Join(Root(), "bin", "tests")
+	if err := os.MkdirAll(shared, 0o755); err != nil {
+		return err
+	}
+	lock, err := os.Open(shared)
+	if err != nil {
+		return err
+	}
+	defer lock.Close()
+	if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX); err != nil {
+		return fmt.Errorf("locking %s: %w", shared, err)
+	}
+	args := []string{"build", "-ldflags", "-X main.version=" + Version, "-o", shared + "/"}
+	if Raced() {
+		args = append(args, "-race")
+	}
+	if HasConsole() {
+		args = append(args, "-tags", "console")
+	}
+	build := exec.Command("go", append(args, "./cmd/...")...)
+	build.Dir = Root()
+	build.Stdout, build.Stderr = os.Stderr, os.Stderr
+	if err := build.Run(); err != nil {
+		return err
+	}
+	return os.CopyFS(dir, os.DirFS(shared))
+}
+
+// HasConsole reports whether the web console has been built, so that the programs can embed it.
 func HasConsole() bool {
 	_, err := os.Stat(filepath.Join(Root(), "web", "console", "dist", "index.html"))
 	return err == nil
 }
 
-// Root returns the root folder of the repository.
+// Root returns the root directory of the repository.
 func Root() string { return root }
 
 // root is found from the test's working directory, because -trimpath removes it from source positions.
@@ -95,16 +114,13 @@ var root = func() string {
 // Program returns the path of one of the programs under test.
 func Program(name string) string { return filepath.Join(bin, name) }
 
-// Foreign reports whether the programs under test were built elsewhere, so
-// that nothing is known of their version.
+// Foreign reports whether the programs under test were built elsewhere, so that their version is unknown.
 func Foreign() bool { return os.Getenv("QDROUTER_BIN") != "" }
 
-// Raced reports whether the programs under test carry the race detector, so
-// that their memory says nothing.
+// Raced reports whether the programs under test were built with the race detector, which makes their memory use meaningless.
 func Raced() bool { return os.Getenv("QDROUTER_RACE") == "1" }
 
-// Scale returns full when QDROUTER_FULL=1 asks for a case's full counts, and
-// short otherwise.
+// Scale returns full if QDROUTER_FULL=1 is set, and short otherwise.
 func Scale(short, full int) int {
 	if os.Getenv("QDROUTER_FULL") == "1" {
 		return full

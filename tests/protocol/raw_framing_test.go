@@ -1,4 +1,4 @@
-package tests
+package protocol
 
 import (
 	"bytes"
@@ -13,46 +13,46 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/router"
+	"qdrouter/tests/internal/rawpeer"
 )
 
-// CFG 11.1: what goes out and what is logged when a peer is wrong.
+// CFG 11.1: the frames and log lines that follow a peer's protocol error.
 
-// octets is a frame made by hand: nothing of it need be right.
-func octets(size uint32, doff, typ byte, channel uint16, body ...byte) []byte {
+// customFrame encodes a frame with arbitrary, possibly invalid header fields.
+func customFrame(size uint32, doff, typ byte, channel uint16, body ...byte) []byte {
 	b := binary.BigEndian.AppendUint32(nil, size)
 	b = append(b, doff, typ)
 	b = binary.BigEndian.AppendUint16(b, channel)
 	return append(b, body...)
 }
 
-// bodyFrame is a right frame header with any body.
+// bodyFrame encodes a frame with a valid header and an arbitrary body.
 func bodyFrame(channel uint16, body ...byte) []byte {
-	return octets(uint32(8+len(body)), 2, 0, channel, body...)
+	return customFrame(uint32(8+len(body)), 2, 0, channel, body...)
 }
 
 func frame(channel uint16, p amqp.Performative) []byte {
 	return amqp.AppendFrame(nil, amqp.FrameAMQP, channel, p)
 }
 
-// all reads what comes until the end of the transport.
-func (p *rawPeer) all() []byte {
-	p.t.Helper()
-	_ = p.nc.SetReadDeadline(time.Now().Add(p.wait))
-	b, err := io.ReadAll(p.nc)
-	if err != nil && isTimeout(err) {
-		p.t.Fatalf("connection is still open after %v; read %q", p.wait, append(p.buf, b...))
+// readUntilEOF returns all bytes that arrive until the router closes the socket.
+func readUntilEOF(p *rawpeer.Peer) []byte {
+	p.T.Helper()
+	_ = p.Conn.SetReadDeadline(time.Now().Add(p.Timeout))
+	b, err := io.ReadAll(p.Conn)
+	if err != nil && rawpeer.IsTimeout(err) {
+		p.T.Fatalf("connection is still open after %v; read %q", p.Timeout, append(p.Buf, b...))
 	}
-	b = append(p.buf, b...)
-	p.buf = nil
+	b = append(p.Buf, b...)
+	p.Buf = nil
 	return b
 }
 
-// errorClose checks that a connection ends as CFG 11.1 says: with a close alone
-// after our open, before it with a header and an empty open too. An empty
-// description stands for any.
-func (r *rawRouter) errorClose(t *testing.T, p *rawPeer, opened bool, condition amqp.Symbol, description string) {
+// expectErrorClose checks that a connection ends as CFG 11.1 says. After the router's open, it sends only a close; before that, it
+// sends a header and an empty open first. An empty description matches any.
+func (r *rawRouter) expectErrorClose(t *testing.T, p *rawpeer.Peer, opened bool, condition amqp.Symbol, description string) {
 	t.Helper()
-	got := p.all()
+	got := readUntilEOF(p)
 	if !opened {
 		head := append(amqp.HeaderAMQP[:], frame(0, &amqp.Open{})...)
 		if !bytes.HasPrefix(got, head) {
@@ -80,23 +80,23 @@ func (r *rawRouter) errorClose(t *testing.T, p *rawPeer, opened bool, condition 
 	r.log.wait(t, "SERVER (info) [C1] Connection from 127.0.0.1:", "failed: "+said)
 }
 
-// wireError runs one connection against a router of its own. input is sent
-// after the handshake, if there is one: "open", "session", or "" for none.
-func wireError(t *testing.T, handshake string, input []byte, condition amqp.Symbol, description string, change ...func(*rawConfig)) {
+// checkWireError runs one connection against a new router, and expects it to be closed with the given error. input is sent after
+// the handshake, which is "open", "session", or "" for none.
+func checkWireError(t *testing.T, handshake string, input []byte, condition amqp.Symbol, description string, change ...func(*rawConfig)) {
 	t.Helper()
 	r := startRouter(t, change...)
 	before := r.counts()
 	p := r.dial(t)
 	switch handshake {
 	case "open":
-		p.open()
+		p.Open()
 	case "session":
-		p.open()
-		p.begin(0)
+		p.Open()
+		p.Begin(0)
 	}
-	p.write(input)
-	r.errorClose(t, p, handshake != "", condition, description)
-	r.healthy(t, before)
+	p.Write(input)
+	r.expectErrorClose(t, p, handshake != "", condition, description)
+	r.checkHealthy(t, before)
 }
 
 // R1 is in TestL13HandshakeTimeout.
@@ -109,31 +109,31 @@ func TestR2UnknownProtocol(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			wireError(t, "", []byte(tt.input), "amqp:connection:framing-error", "Unknown protocol detected: '"+tt.quoted+"'")
+			checkWireError(t, "", []byte(tt.input), "amqp:connection:framing-error", "Unknown protocol detected: '"+tt.quoted+"'")
 		})
 	}
 }
 
 func TestR3IncompatibleVersion(t *testing.T) {
-	wireError(t, "", []byte("AMQP\x00\x01\x01\x00"), "amqp:connection:framing-error",
+	checkWireError(t, "", []byte("AMQP\x00\x01\x01\x00"), "amqp:connection:framing-error",
 		`Incompatible AMQP connection detected: 'AMQP\x00\x01\x01\x00'`)
 }
 
-// nothingBut checks that the transport ends after exactly these octets.
-func (p *rawPeer) nothingBut(want []byte) {
-	p.t.Helper()
-	if got := p.all(); !bytes.Equal(got, want) {
-		p.t.Errorf("got %q before the end, want %q", got, want)
+// expectOnly checks that the router sends exactly these bytes and then closes the socket.
+func expectOnly(p *rawpeer.Peer, want []byte) {
+	p.T.Helper()
+	if got := readUntilEOF(p); !bytes.Equal(got, want) {
+		p.T.Errorf("got %q before the end, want %q", got, want)
 	}
 }
 
 func TestR4AuthenticationSkipped(t *testing.T) {
 	r := startRouter(t, func(c *rawConfig) { c.auth = true })
 	p := r.dial(t)
-	p.write(amqp.HeaderAMQP[:])
-	p.nothingBut(nil)
+	p.Write(amqp.HeaderAMQP[:])
+	expectOnly(p, nil)
 	r.log.wait(t, "SERVER (info) [C1]", "failed: amqp:connection:policy-error Client skipped authentication - forbidden")
-	r.holds(t, r.empty)
+	r.awaitCounts(t, r.empty)
 }
 
 func TestR6TLSWithoutProfile(t *testing.T) {
@@ -144,10 +144,10 @@ func TestR6TLSWithoutProfile(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			r := startRouter(t)
 			p := r.dial(t)
-			p.write([]byte(input))
-			p.nothingBut(nil)
+			p.Write([]byte(input))
+			expectOnly(p, nil)
 			r.log.wait(t, "SERVER (info) [C1]", "failed: amqp:connection:policy-error")
-			r.holds(t, r.empty)
+			r.awaitCounts(t, r.empty)
 		})
 	}
 }
@@ -155,11 +155,11 @@ func TestR6TLSWithoutProfile(t *testing.T) {
 func TestR7SASLNotFinished(t *testing.T) {
 	r := startRouter(t)
 	p := r.dial(t)
-	p.write(amqp.HeaderSASL[:], amqp.HeaderAMQP[:], frame(0, &amqp.Open{ContainerID: "raw"}))
+	p.Write(amqp.HeaderSASL[:], amqp.HeaderAMQP[:], frame(0, &amqp.Open{ContainerID: "raw"}))
 	mechanisms := amqp.AppendFrame(nil, amqp.FrameSASL, 0, &amqp.SASLMechanisms{Mechanisms: []amqp.Symbol{"ANONYMOUS"}})
-	p.nothingBut(append(amqp.HeaderSASL[:], mechanisms...))
+	expectOnly(p, append(amqp.HeaderSASL[:], mechanisms...))
 	r.log.wait(t, "SERVER (info) [C1]", "failed: ")
-	r.holds(t, r.empty)
+	r.awaitCounts(t, r.empty)
 }
 
 func TestR8MalformedFrameHeader(t *testing.T) {
@@ -167,72 +167,72 @@ func TestR8MalformedFrameHeader(t *testing.T) {
 		name  string
 		input []byte
 	}{
-		{"size 0", octets(0, 2, 0, 0)},
-		{"size 4", octets(4, 2, 0, 0)},
-		{"size 7", octets(7, 2, 0, 0)},
-		{"data offset 0", octets(8, 0, 0, 0)},
-		{"data offset 1", octets(8, 1, 0, 0)},
-		{"data offset beyond the frame", octets(8, 255, 0, 0)},
-		{"data offset just beyond the frame", octets(11, 3, 0, 0, 0, 0, 0)},
+		{"size 0", customFrame(0, 2, 0, 0)},
+		{"size 4", customFrame(4, 2, 0, 0)},
+		{"size 7", customFrame(7, 2, 0, 0)},
+		{"data offset 0", customFrame(8, 0, 0, 0)},
+		{"data offset 1", customFrame(8, 1, 0, 0)},
+		{"data offset beyond the frame", customFrame(8, 255, 0, 0)},
+		{"data offset just beyond the frame", customFrame(11, 3, 0, 0, 0, 0, 0)},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			wireError(t, "open", tt.input, "amqp:connection:framing-error", "malformed frame")
+			checkWireError(t, "open", tt.input, "amqp:connection:framing-error", "malformed frame")
 		})
 		t.Run(tt.name+" before open", func(t *testing.T) {
-			wireError(t, "", append(amqp.HeaderAMQP[:], tt.input...), "amqp:connection:framing-error", "malformed frame")
+			checkWireError(t, "", append(amqp.HeaderAMQP[:], tt.input...), "amqp:connection:framing-error", "malformed frame")
 		})
 	}
 }
 
-// Only the size goes over: the answer must not wait for more.
+// Only the frame's size is sent, because the router must reply without waiting for its body.
 func TestR9FrameTooLarge(t *testing.T) {
 	for _, size := range []uint32{16385, 1 << 20, 0xffffffff} {
-		input := octets(size, 2, 0, 0)[:4]
+		input := customFrame(size, 2, 0, 0)[:4]
 		want := fmt.Sprintf("malformed frame: %d bytes exceed the maximum frame size of 16384", size)
 		t.Run(fmt.Sprint(size), func(t *testing.T) {
-			wireError(t, "open", input, "amqp:connection:framing-error", want)
+			checkWireError(t, "open", input, "amqp:connection:framing-error", want)
 		})
 		t.Run(fmt.Sprint(size, " before open"), func(t *testing.T) {
-			wireError(t, "", append(amqp.HeaderAMQP[:], input...), "amqp:connection:framing-error", want)
+			checkWireError(t, "", append(amqp.HeaderAMQP[:], input...), "amqp:connection:framing-error", want)
 		})
 	}
 	t.Run("the largest is taken", func(t *testing.T) {
 		r := startRouter(t)
 		p := r.open(t)
-		if got := p.openSize(16384); len(got) != 16384 {
+		if got := paddedBegin(p, 16384); len(got) != 16384 {
 			t.Fatalf("frame of %d octets", len(got))
 		} else {
-			p.write(got)
+			p.Write(got)
 		}
-		p.barrier()
+		p.Barrier()
 	})
 }
 
-// A max-frame-size larger than what the router reads at once is one it can live by.
+// The router handles a max-frame-size that is larger than its read buffer.
 func TestFrameLongerThanARead(t *testing.T) {
 	r := startRouter(t, func(c *rawConfig) { c.conn.MaxFrameSize = 1 << 20 })
 	p := r.open(t)
-	b := p.openSize(1 << 20)
+	b := paddedBegin(p, 1<<20)
 	for len(b) > 0 {
 		n := min(len(b), 300000)
-		p.write(b[:n])
+		p.Write(b[:n])
 		b = b[n:]
 	}
-	p.barrier()
-	p.write(octets(1<<20+1, 2, 0, 0)[:4])
-	r.errorClose(t, p, true, "amqp:connection:framing-error", "malformed frame: 1048577 bytes exceed the maximum frame size of 1048576")
+	p.Barrier()
+	p.Write(customFrame(1<<20+1, 2, 0, 0)[:4])
+	r.expectErrorClose(t, p, true, "amqp:connection:framing-error", "malformed frame: 1048577 bytes exceed the maximum frame size of 1048576")
 }
 
-// openSize is a begin on channel 1 in a frame of n octets.
-func (p *rawPeer) openSize(n int) []byte {
-	p.t.Helper()
+// paddedBegin encodes a begin on channel 1 in a frame of n bytes.
+func paddedBegin(p *rawpeer.Peer, n int) []byte {
+	p.T.Helper()
 	pad := n
 	for {
 		props := amqp.AppendValue(nil, amqp.Map{{Key: amqp.Symbol("pad"), Value: strings.Repeat("x", pad)}})
 		b := frame(1, &amqp.Begin{Properties: props})
 		if len(b) <= n {
-			p.sessions[1] = &rawSession{links: map[uint32]*rawLink{}}
+			p.Sessions[1] = &rawpeer.Session{Links: map[uint32]*rawpeer.Link{}}
 			return b
 		}
 		pad -= len(b) - n
@@ -243,17 +243,17 @@ func TestR10ExtendedHeader(t *testing.T) {
 	r := startRouter(t)
 	p := r.open(t)
 	body := (&amqp.Begin{}).Append(nil)
-	b := octets(uint32(8+12+len(body)), 5, 0, 0)
+	b := customFrame(uint32(8+12+len(body)), 5, 0, 0)
 	b = append(b, "twelve bytes"...)
-	p.write(append(b, body...))
-	take[*amqp.Begin](p)
+	p.Write(append(b, body...))
+	rawpeer.Take[*amqp.Begin](p)
 }
 
 func TestR11FrameType(t *testing.T) {
 	for _, typ := range []byte{1, 2, 9, 255} {
 		t.Run(fmt.Sprint(typ), func(t *testing.T) {
 			begin := (&amqp.Begin{}).Append(nil)
-			wireError(t, "open", octets(uint32(8+len(begin)), 2, typ, 0, begin...), "amqp:connection:framing-error", "")
+			checkWireError(t, "open", customFrame(uint32(8+len(begin)), 2, typ, 0, begin...), "amqp:connection:framing-error", "")
 		})
 	}
 }
@@ -277,21 +277,21 @@ func TestR12UndecodableBody(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			wireError(t, "open", bodyFrame(0, tt.body...), tt.condition, "")
+			checkWireError(t, "open", bodyFrame(0, tt.body...), tt.condition, "")
 		})
 	}
 }
 
 func TestR13BeginBeforeOpen(t *testing.T) {
-	wireError(t, "", append(amqp.HeaderAMQP[:], frame(0, &amqp.Begin{})...), "amqp:illegal-state", "")
+	checkWireError(t, "", append(amqp.HeaderAMQP[:], frame(0, &amqp.Begin{})...), "amqp:illegal-state", "")
 }
 
 func TestR14CloseBeforeOpen(t *testing.T) {
-	wireError(t, "", append(amqp.HeaderAMQP[:], frame(0, &amqp.Close{})...), "amqp:illegal-state", "")
+	checkWireError(t, "", append(amqp.HeaderAMQP[:], frame(0, &amqp.Close{})...), "amqp:illegal-state", "")
 }
 
 func TestR15SecondOpen(t *testing.T) {
-	wireError(t, "open", frame(0, &amqp.Open{ContainerID: "again"}), "amqp:illegal-state", "")
+	checkWireError(t, "open", frame(0, &amqp.Open{ContainerID: "again"}), "amqp:illegal-state", "")
 }
 
 func TestR16NoSuchChannel(t *testing.T) {
@@ -304,28 +304,28 @@ func TestR16NoSuchChannel(t *testing.T) {
 		"disposition": &amqp.Disposition{},
 	} {
 		t.Run(name, func(t *testing.T) {
-			wireError(t, "session", frame(7, p), "amqp:not-allowed", "no such channel: 7")
+			checkWireError(t, "session", frame(7, p), "amqp:not-allowed", "no such channel: 7")
 		})
 	}
 	t.Run("after end", func(t *testing.T) {
 		input := append(frame(0, &amqp.End{}), frame(0, &amqp.Flow{})...)
 		r := startRouter(t)
 		p := r.session(t)
-		p.write(input)
-		take[*amqp.End](p)
-		r.errorClose(t, p, true, "amqp:not-allowed", "no such channel: 0")
+		p.Write(input)
+		rawpeer.Take[*amqp.End](p)
+		r.expectErrorClose(t, p, true, "amqp:not-allowed", "no such channel: 0")
 	})
 }
 
 func TestR17ChannelAboveMax(t *testing.T) {
-	wireError(t, "open", frame(32768, &amqp.Begin{}), "amqp:connection:framing-error",
+	checkWireError(t, "open", frame(32768, &amqp.Begin{}), "amqp:connection:framing-error",
 		"remote channel 32768 is above negotiated channel_max 32767.")
-	wireError(t, "open", frame(3, &amqp.Begin{}), "amqp:connection:framing-error",
+	checkWireError(t, "open", frame(3, &amqp.Begin{}), "amqp:connection:framing-error",
 		"remote channel 3 is above negotiated channel_max 2.", withConn(func(o *router.ConnOptions) { o.MaxSessions = 3 }))
 }
 
 func TestR18ChannelInUse(t *testing.T) {
-	wireError(t, "session", frame(0, &amqp.Begin{}), "amqp:not-allowed", "")
+	checkWireError(t, "session", frame(0, &amqp.Begin{}), "amqp:not-allowed", "")
 }
 
 func TestR19NoSuchHandle(t *testing.T) {
@@ -335,7 +335,7 @@ func TestR19NoSuchHandle(t *testing.T) {
 		"detach":   &amqp.Detach{Handle: 70000},
 	} {
 		t.Run(name, func(t *testing.T) {
-			wireError(t, "session", frame(0, p), "amqp:invalid-field", "no such handle: 70000")
+			checkWireError(t, "session", frame(0, p), "amqp:invalid-field", "no such handle: 70000")
 		})
 	}
 }
@@ -344,21 +344,20 @@ func TestR20WindowViolation(t *testing.T) {
 	r := startRouter(t, withConn(func(o *router.ConnOptions) { o.MaxSessionFrames = 4 }))
 	before := r.counts()
 	consumer := r.session(t)
-	in := consumer.receiver("q", 100)
+	in := consumer.Receiver("q", 100)
 	p := r.session(t)
-	l := p.sender("q")
-	l.awaitCredit(250)
-	// A message of six frames: the window is four, and opens only when half of it is used,
-	// which one write leaves no time for.
-	parts, _ := l.parts(split(data(600), 110), nil)
-	p.write(parts...)
-	p.closed("amqp:session:window-violation", "incoming session window exceeded")
+	l := p.Sender("q")
+	l.AwaitCredit(250)
+	// The message has six frames. The window is four, and reopens only when half is used, which cannot happen within one write.
+	parts, _ := l.EncodeParts(rawpeer.Split(rawpeer.DataMessage(600), 110), nil)
+	p.Write(parts...)
+	p.ExpectClose("amqp:session:window-violation", "incoming session window exceeded")
 	r.flush(t, consumer)
-	if n := in.waiting(); n != 0 {
+	if n := in.PendingTransfers(); n != 0 {
 		t.Errorf("the consumer has %d transfers of the message", n)
 	}
-	consumer.close()
-	r.healthy(t, before)
+	consumer.Close()
+	r.checkHealthy(t, before)
 }
 
 func TestR21LinkNameTwice(t *testing.T) {
@@ -366,17 +365,17 @@ func TestR21LinkNameTwice(t *testing.T) {
 	before := r.counts()
 	p := r.session(t)
 	attach := amqp.Attach{Name: "twice", Handle: 0, Source: &amqp.Source{}, Target: &amqp.Target{Address: amqp.Some("q")}}
-	p.send(0, &attach)
-	take[*amqp.Attach](p)
-	// The same name the other way round is another link.
+	p.Send(0, &attach)
+	rawpeer.Take[*amqp.Attach](p)
+	// The same name in the opposite direction is a different link.
 	other := amqp.Attach{Name: "twice", Handle: 1, Role: amqp.RoleReceiver, Source: &amqp.Source{Address: amqp.Some("p")}, Target: &amqp.Target{}}
-	p.send(0, &other)
-	take[*amqp.Attach](p)
+	p.Send(0, &other)
+	rawpeer.Take[*amqp.Attach](p)
 	again := attach
 	again.Handle = 2
-	p.send(0, &again)
-	p.closed("amqp:invalid-field", "link name already attached: twice")
-	r.healthy(t, before)
+	p.Send(0, &again)
+	p.ExpectClose("amqp:invalid-field", "link name already attached: twice")
+	r.checkHealthy(t, before)
 }
 
 func TestR22HandleInUse(t *testing.T) {
@@ -386,45 +385,45 @@ func TestR22HandleInUse(t *testing.T) {
 	r := startRouter(t)
 	before := r.counts()
 	p := r.session(t)
-	p.write(attach("a"))
-	take[*amqp.Attach](p)
-	p.write(attach("b"))
-	p.closed("amqp:session:handle-in-use", "")
-	r.healthy(t, before)
+	p.Write(attach("a"))
+	rawpeer.Take[*amqp.Attach](p)
+	p.Write(attach("b"))
+	p.ExpectClose("amqp:session:handle-in-use", "")
+	r.checkHealthy(t, before)
 }
 
-// transferError sends frames on a link with credit whose first delivery has
-// gone well, and wants the connection closed for them.
-func transferError(t *testing.T, input func(l *rawLink) []byte, condition amqp.Symbol, description string) {
+// checkTransferError sends frames on a link that has credit and one successful delivery, and expects the connection to be closed
+// with the given error.
+func checkTransferError(t *testing.T, input func(l *rawpeer.Link) []byte, condition amqp.Symbol, description string) {
 	t.Helper()
 	r := startRouter(t)
 	before := r.counts()
 	consumer := r.session(t)
-	in := consumer.receiver("q", 100)
+	in := consumer.Receiver("q", 100)
 	p := r.session(t)
-	l := p.sender("q")
-	l.awaitCredit(250)
-	l.send(rawMessage("first"), true)
-	if got := in.receive().body(); got != "first" {
+	l := p.Sender("q")
+	l.AwaitCredit(250)
+	l.Send(rawpeer.Message("first"), true)
+	if got := in.Receive().Body(); got != "first" {
 		t.Fatalf("received %q", got)
 	}
-	p.write(input(l))
-	p.closed(condition, description)
-	r.quiet(t, consumer)
-	consumer.close()
-	r.healthy(t, before)
+	p.Write(input(l))
+	p.ExpectClose(condition, description)
+	r.expectQuiet(t, consumer)
+	consumer.Close()
+	r.checkHealthy(t, before)
 }
 
 func TestR23DeliveryIDOutOfSequence(t *testing.T) {
-	transferError(t, func(l *rawLink) []byte {
-		return l.frame(amqp.Transfer{DeliveryID: amqp.Some(uint32(5)), DeliveryTag: []byte("x")}, rawMessage("x"))
+	checkTransferError(t, func(l *rawpeer.Link) []byte {
+		return l.EncodeTransfer(amqp.Transfer{DeliveryID: amqp.Some(uint32(5)), DeliveryTag: []byte("x")}, rawpeer.Message("x"))
 	}, "amqp:session:invalid-field", "sequencing error, expected delivery-id 1, got 5")
 }
 
 func TestR24ContinuationChanges(t *testing.T) {
 	t.Run("delivery-id", func(t *testing.T) {
-		transferError(t, func(l *rawLink) []byte {
-			b, _ := l.parts(split(data(300), 100), func(i int, t *amqp.Transfer) {
+		checkTransferError(t, func(l *rawpeer.Link) []byte {
+			b, _ := l.EncodeParts(rawpeer.Split(rawpeer.DataMessage(300), 100), func(i int, t *amqp.Transfer) {
 				if i == 1 {
 					t.DeliveryID = amqp.Some(uint32(2))
 				}
@@ -433,8 +432,8 @@ func TestR24ContinuationChanges(t *testing.T) {
 		}, "amqp:invalid-field", "invalid delivery-id for a continuation transfer")
 	})
 	t.Run("settled to unsettled", func(t *testing.T) {
-		transferError(t, func(l *rawLink) []byte {
-			b, _ := l.parts(split(data(300), 100), func(i int, t *amqp.Transfer) { t.Settled = amqp.Some(i == 0) })
+		checkTransferError(t, func(l *rawpeer.Link) []byte {
+			b, _ := l.EncodeParts(rawpeer.Split(rawpeer.DataMessage(300), 100), func(i int, t *amqp.Transfer) { t.Settled = amqp.Some(i == 0) })
 			return slices.Concat(b...)
 		}, "amqp:invalid-field", "invalid transition from settled to unsettled")
 	})
@@ -446,93 +445,92 @@ func TestR25TransferWithoutCredit(t *testing.T) {
 		r := startRouter(t)
 		before := r.counts()
 		p := r.session(t)
-		l := p.sender("nobody")
-		l.send(rawMessage("x"), false)
-		if d := l.detached(); d.Error == nil || d.Error.Condition != text {
+		l := p.Sender("nobody")
+		l.Send(rawpeer.Message("x"), false)
+		if d := l.TakeDetach(); d.Error == nil || d.Error.Condition != text {
 			t.Fatalf("detach with %v, want %s", d.Error, text)
 		}
-		p.send(0, &amqp.Detach{Handle: l.handle, Closed: true})
-		r.quiet(t, p)
-		p.close()
-		r.healthy(t, before)
+		p.Send(0, &amqp.Detach{Handle: l.Handle, Closed: true})
+		r.expectQuiet(t, p)
+		p.Close()
+		r.checkHealthy(t, before)
 	})
-	// What else the peer has sent before it sees the detach is no new fault, and
-	// none of it is routed.
+	// Frames that the peer sent before it saw the detach cause no further error, and are not routed.
 	t.Run("the rest of what was sent", func(t *testing.T) {
 		r := startRouter(t, withCapacity(2))
 		before := r.counts()
 		consumer := r.session(t)
-		in := consumer.receiver("q", 100)
+		in := consumer.Receiver("q", 100)
 		p := r.session(t)
-		l := p.sender("q")
-		l.awaitCredit(2)
-		const most = 2 + 4*2 + 50 // that are taken: who sends a little more than its credit makes up for it later
+		l := p.Sender("q")
+		l.AwaitCredit(2)
+		const most = 2 + 4*2 + 50 // deliveries accepted: a sender may slightly exceed its credit and make up for it later
 		var b []byte
 		var want []string
 		for i := range most + 3 {
 			if i < most {
 				want = append(want, fmt.Sprintf("message %d", i))
 			}
-			parts, _ := l.parts(split(rawMessage(fmt.Sprintf("message %d", i)), 7), nil)
+			parts, _ := l.EncodeParts(rawpeer.Split(rawpeer.Message(fmt.Sprintf("message %d", i)), 7), nil)
 			b = append(b, slices.Concat(parts...)...)
 		}
-		p.write(b)
-		if d := l.detached(); d.Error == nil || d.Error.Condition != text {
+		p.Write(b)
+		if d := l.TakeDetach(); d.Error == nil || d.Error.Condition != text {
 			t.Fatalf("detach with %v, want %s", d.Error, text)
 		}
-		if got := in.bodies(most); !slices.Equal(got, want) {
+		if got := in.ReceiveBodies(most); !slices.Equal(got, want) {
 			t.Errorf("received %q", got)
 		}
-		p.send(0, &amqp.Detach{Handle: l.handle, Closed: true})
-		again := p.sender("q")
-		again.awaitCredit(2)
-		r.quiet(t, p, consumer)
-		p.close()
-		consumer.close()
-		r.healthy(t, before)
+		p.Send(0, &amqp.Detach{Handle: l.Handle, Closed: true})
+		again := p.Sender("q")
+		again.AwaitCredit(2)
+		r.expectQuiet(t, p, consumer)
+		p.Close()
+		consumer.Close()
+		r.checkHealthy(t, before)
 	})
 }
 
 func TestR26AttachWithoutName(t *testing.T) {
 	// handle 0, role sender, no termini
-	wireError(t, "session", bodyFrame(0, 0x00, 0x53, 0x12, 0xc0, 4, 3, 0x40, 0x43, 0x42), "amqp:decode-error", "")
+	checkWireError(t, "session", bodyFrame(0, 0x00, 0x53, 0x12, 0xc0, 4, 3, 0x40, 0x43, 0x42), "amqp:decode-error", "")
 }
 
 func TestR27SmallMaxFrameSize(t *testing.T) {
 	r := startRouter(t)
 	before := r.counts()
 	p := r.dial(t)
-	p.openWith(&amqp.Open{ContainerID: "raw", MaxFrameSize: amqp.Some(uint32(100))})
+	p.OpenWith(&amqp.Open{ContainerID: "raw", MaxFrameSize: amqp.Some(uint32(100))})
 	r.log.wait(t, "[C1]", "max-frame-size", "100", "512")
-	p.begin(0)
-	in := p.receiver("q", 10)
+	p.Begin(0)
+	in := p.Receiver("q", 10)
 	sender := r.session(t)
-	l := sender.sender("q")
-	l.awaitCredit(250)
-	payload := data(2000)
-	l.send(payload, true)
-	d := in.receive()
-	if !bytes.Equal(d.payload, payload) {
-		t.Errorf("the message of %d octets came as %d others", len(payload), len(d.payload))
+	l := sender.Sender("q")
+	l.AwaitCredit(250)
+	payload := rawpeer.DataMessage(2000)
+	l.Send(payload, true)
+	d := in.Receive()
+	if !bytes.Equal(d.Payload, payload) {
+		t.Errorf("the message of %d octets came as %d others", len(payload), len(d.Payload))
 	}
-	if d.frames != 5 {
-		t.Errorf("%d frames, want 5 of at most 512 octets", d.frames)
+	if d.Frames != 5 {
+		t.Errorf("%d frames, want 5 of at most 512 octets", d.Frames)
 	}
-	p.close()
-	sender.close()
-	r.healthy(t, before)
+	p.Close()
+	sender.Close()
+	r.checkHealthy(t, before)
 }
 
 func TestR28OpenFields(t *testing.T) {
 	t.Run("without container-id", func(t *testing.T) {
 		r := startRouter(t)
 		p := r.dial(t)
-		p.write(amqp.HeaderAMQP[:], bodyFrame(0, 0x00, 0x53, 0x10, 0x45))
-		p.header(amqp.HeaderAMQP)
-		if o := take[*amqp.Open](p); o.ContainerID != "R" {
+		p.Write(amqp.HeaderAMQP[:], bodyFrame(0, 0x00, 0x53, 0x10, 0x45))
+		p.ExpectHeader(amqp.HeaderAMQP)
+		if o := rawpeer.Take[*amqp.Open](p); o.ContainerID != "R" {
 			t.Errorf("open with container-id %q", o.ContainerID)
 		}
-		p.close()
+		p.Close()
 	})
 	for name, fields := range map[string][]byte{
 		"container-id a number":    {0x52, 1},
@@ -545,7 +543,7 @@ func TestR28OpenFields(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			body := []byte{0x00, 0x53, 0x10, 0xc0, byte(len(fields) + 1), byte(countFields(t, fields))}
 			input := append(amqp.HeaderAMQP[:], bodyFrame(0, append(body, fields...)...)...)
-			wireError(t, "", input, "amqp:decode-error", "")
+			checkWireError(t, "", input, "amqp:decode-error", "")
 		})
 	}
 }
@@ -579,38 +577,38 @@ func TestR30BadRouterAnnotations(t *testing.T) {
 	r := startRouter(t, withConn(func(o *router.ConnOptions) { o.StripIn = false }))
 	before := r.counts()
 	consumer := r.session(t)
-	in := consumer.receiver("q", 100)
+	in := consumer.Receiver("q", 100)
 	p := r.session(t)
-	l := p.sender("q")
-	l.awaitCredit(250)
+	l := p.Sender("q")
+	l.AwaitCredit(250)
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			id := l.send((&amqp.Message{MessageAnnotations: tt.annotations, Body: "x"}).Append(nil), false)
+			id := l.Send((&amqp.Message{MessageAnnotations: tt.annotations, Body: "x"}).Append(nil), false)
 			want := fmt.Sprintf("rejected amqp:invalid-field %q", tt.text)
-			if got := p.outcomes(id)[id]; got != want {
+			if got := p.Outcomes(id)[id]; got != want {
 				t.Errorf("outcome %s, want %s", got, want)
 			}
 			r.log.wait(t, "ROUTER (warning) [C", "Message rejected - invalid MA section: "+tt.text)
-			l.awaitCredit(250)
+			l.AwaitCredit(250)
 		})
 	}
-	l.send(rawMessage("good"), true)
-	if got := in.receive().body(); got != "good" {
+	l.Send(rawpeer.Message("good"), true)
+	if got := in.Receive().Body(); got != "good" {
 		t.Errorf("received %q, want the good one alone", got)
 	}
-	consumer.close()
-	p.close()
-	r.healthy(t, before)
+	consumer.Close()
+	p.Close()
+	r.checkHealthy(t, before)
 
 	t.Run("stripped ones are not looked at", func(t *testing.T) {
 		r := startRouter(t)
 		p := r.session(t)
-		in := p.receiver("q", 100)
-		l := p.sender("q")
-		l.awaitCredit(250)
+		in := p.Receiver("q", 100)
+		l := p.Sender("q")
+		l.AwaitCredit(250)
 		for _, tt := range tests {
-			l.send((&amqp.Message{MessageAnnotations: tt.annotations, Body: tt.name}).Append(nil), true)
-			if got := in.receive().body(); got != tt.name {
+			l.Send((&amqp.Message{MessageAnnotations: tt.annotations, Body: tt.name}).Append(nil), true)
+			if got := in.Receive().Body(); got != tt.name {
 				t.Errorf("received %q, want %q", got, tt.name)
 			}
 		}
@@ -622,24 +620,24 @@ func TestR32ConnectionAborted(t *testing.T) {
 		r := startRouter(t)
 		before := r.counts()
 		p := r.session(t)
-		p.receiver("q", 10)
-		if err := p.nc.(interface{ CloseWrite() error }).CloseWrite(); err != nil {
+		p.Receiver("q", 10)
+		if err := p.Conn.(interface{ CloseWrite() error }).CloseWrite(); err != nil {
 			t.Fatal(err)
 		}
-		r.errorClose(t, p, true, "amqp:connection:framing-error", "connection aborted")
-		r.healthy(t, before)
+		r.expectErrorClose(t, p, true, "amqp:connection:framing-error", "connection aborted")
+		r.checkHealthy(t, before)
 	})
 	t.Run("reset", func(t *testing.T) {
 		r := startRouter(t)
 		before := r.counts()
 		p := r.session(t)
-		p.receiver("q", 10)
-		if err := p.nc.(interface{ SetLinger(int) error }).SetLinger(0); err != nil {
+		p.Receiver("q", 10)
+		if err := p.Conn.(interface{ SetLinger(int) error }).SetLinger(0); err != nil {
 			t.Fatal(err)
 		}
-		p.nc.Close()
+		p.Conn.Close()
 		r.log.wait(t, "SERVER (info) [C1]", "failed: the peer has gone: connection reset by peer")
-		r.healthy(t, before)
+		r.checkHealthy(t, before)
 	})
 }
 
@@ -650,26 +648,26 @@ func TestR34EndWithLinks(t *testing.T) {
 	before := r.counts()
 	p := r.session(t)
 	for i := range 3 {
-		p.receiver(fmt.Sprint("in", i), 10)
-		p.sender(fmt.Sprint("out", i))
+		p.Receiver(fmt.Sprint("in", i), 10)
+		p.Sender(fmt.Sprint("out", i))
 	}
-	p.send(0, &amqp.End{})
-	take[*amqp.End](p)
-	r.quiet(t, p) // no detach
-	r.holds(t, before.with(1, 0, 0))
-	p.begin(0) // the channel is free again
-	p.close()
-	r.healthy(t, before)
+	p.Send(0, &amqp.End{})
+	rawpeer.Take[*amqp.End](p)
+	r.expectQuiet(t, p) // no detach
+	r.awaitCounts(t, before.plus(1, 0, 0))
+	p.Begin(0) // the channel is free again
+	p.Close()
+	r.checkHealthy(t, before)
 }
 
 func TestR35DataAfterClose(t *testing.T) {
 	r := startRouter(t)
 	before := r.counts()
 	p := r.open(t)
-	p.write(frame(0, &amqp.Close{}), frame(0, &amqp.Begin{}))
-	p.nothingBut(frame(0, &amqp.Close{}))
+	p.Write(frame(0, &amqp.Close{}), frame(0, &amqp.Begin{}))
+	expectOnly(p, frame(0, &amqp.Close{}))
 	r.log.wait(t, "SERVER (info) [C1]", "failed: amqp:connection:framing-error data after close")
-	r.healthy(t, before)
+	r.checkHealthy(t, before)
 }
 
 func TestR36LinksOfTheWrongRole(t *testing.T) {
@@ -691,64 +689,64 @@ func TestR36LinksOfTheWrongRole(t *testing.T) {
 			r := startRouter(t, withConn(func(o *router.ConnOptions) { o.Role = tt.role }))
 			before := r.counts()
 			p := r.session(t)
-			s := p.attachSender(0, &amqp.Attach{Source: &amqp.Source{Address: amqp.Some("mine")},
+			s := p.AttachSender(0, &amqp.Attach{Source: &amqp.Source{Address: amqp.Some("mine")},
 				Target: &amqp.Target{Address: amqp.Some("qdrouter"), Capabilities: tt.capabilities}})
-			if s.attach.Target != nil || s.attach.Source == nil || s.attach.Source.Address.V != "mine" {
-				t.Errorf("sender answered with source %+v and target %+v", s.attach.Source, s.attach.Target)
+			if s.Attach.Target != nil || s.Attach.Source == nil || s.Attach.Source.Address.V != "mine" {
+				t.Errorf("sender answered with source %+v and target %+v", s.Attach.Source, s.Attach.Target)
 			}
-			s.refused(tt.condition, tt.description)
-			in := p.attachReceiver(0, &amqp.Attach{Source: &amqp.Source{Address: amqp.Some("qdrouter"), Capabilities: tt.capabilities},
+			s.ExpectRefusal(tt.condition, tt.description)
+			in := p.AttachReceiver(0, &amqp.Attach{Source: &amqp.Source{Address: amqp.Some("qdrouter"), Capabilities: tt.capabilities},
 				Target: &amqp.Target{Address: amqp.Some("mine")}}, 0)
-			if in.attach.Source != nil || in.attach.Target == nil || in.attach.Target.Address.V != "mine" {
-				t.Errorf("receiver answered with source %+v and target %+v", in.attach.Source, in.attach.Target)
+			if in.Attach.Source != nil || in.Attach.Target == nil || in.Attach.Target.Address.V != "mine" {
+				t.Errorf("receiver answered with source %+v and target %+v", in.Attach.Source, in.Attach.Target)
 			}
-			in.refused(tt.condition, tt.description)
-			r.quiet(t, p)
-			p.close()
-			r.holds(t, before)
+			in.ExpectRefusal(tt.condition, tt.description)
+			r.expectQuiet(t, p)
+			p.Close()
+			r.awaitCounts(t, before)
 		})
 	}
 }
 
-// A bystander passes a message every few milliseconds until stop says how it went.
+// A bystander exchanges a message every few milliseconds, until stop checks the result.
 type bystander struct {
-	apart
+	goroutineTB
 	end     chan struct{}
 	done    chan struct{}
-	longest time.Duration // that a message took there and back
+	longest time.Duration // the longest round trip
 	passed  int
 }
 
 func (r *rawRouter) bystander(t testing.TB) *bystander {
-	b := &bystander{apart: apart{t, make(chan string, 1)}, end: make(chan struct{}), done: make(chan struct{})}
+	b := &bystander{goroutineTB: goroutineTB{t, make(chan string, 1)}, end: make(chan struct{}), done: make(chan struct{})}
 	receiver, sender := r.session(t), r.session(t)
-	in := receiver.receiver("bystander", 1000)
-	out := sender.sender("bystander")
-	out.awaitCredit(250)
-	receiver.t, sender.t = b, b
+	in := receiver.Receiver("bystander", 1000)
+	out := sender.Sender("bystander")
+	out.AwaitCredit(250)
+	receiver.T, sender.T = b, b
 	go func() {
 		defer close(b.done)
 		beat := time.NewTicker(5 * time.Millisecond)
 		defer beat.Stop()
 		for {
 			start := time.Now()
-			id := out.send(rawMessage(fmt.Sprint(b.passed)), false)
-			d := in.receive()
-			if d.body() != fmt.Sprint(b.passed) {
-				b.Fatalf("message %d came as %q", b.passed, d.body())
+			id := out.Send(rawpeer.Message(fmt.Sprint(b.passed)), false)
+			d := in.Receive()
+			if d.Body() != fmt.Sprint(b.passed) {
+				b.Fatalf("message %d came as %q", b.passed, d.Body())
 			}
-			in.settle(d, amqp.StateAccepted)
-			if got := sender.outcomes(id)[id]; got != "accepted" {
+			in.Settle(d, amqp.StateAccepted)
+			if got := sender.Outcomes(id)[id]; got != "accepted" {
 				b.Fatalf("message %d was %s", b.passed, got)
 			}
-			in.flow(1000)
+			in.Flow(1000)
 			b.passed++
 			b.longest = max(b.longest, time.Since(start))
 			select {
 			case <-beat.C:
 			case <-b.end:
-				receiver.close()
-				sender.close()
+				receiver.Close()
+				sender.Close()
 				return
 			}
 		}
@@ -756,7 +754,7 @@ func (r *rawRouter) bystander(t testing.TB) *bystander {
 	return b
 }
 
-// stop ends the bystander, which must not have missed a beat.
+// stop stops the bystander, which must have exchanged every message in time.
 func (b *bystander) stop(t testing.TB) {
 	t.Helper()
 	close(b.end)
@@ -766,17 +764,17 @@ func (b *bystander) stop(t testing.TB) {
 		t.Errorf("bystander: %s", why)
 	default:
 	}
-	if b.longest > rawWait/2 { // far above what it takes, whatever else the machine does
+	if b.longest > rawWait/2 { // generous, even on a busy machine
 		t.Errorf("a message of the bystander took %v", b.longest)
 	}
 	t.Logf("the bystander passed %d messages, the slowest in %v", b.passed, b.longest)
 }
 
-// FC U03: broken frames. Each connection ends with an error within a second
-// and one log line, without much memory, and a bystander notices nothing.
+// FC U03: broken frames. Each connection ends within a second, with an error and one log line. It allocates little memory, and a
+// bystander is unaffected.
 func TestU03BrokenFrameHeaders(t *testing.T) {
 	const maxFrame = 1 << 18
-	open := func(field ...byte) []byte { // with these octets as the offered capabilities
+	open := func(field ...byte) []byte { // field is the encoded offered-capabilities
 		body := []byte{0xa1, 1, 'x', 0x40, 0x40, 0x40, 0x40, 0x40, 0x40}
 		body = append(body, field...)
 		list := binary.BigEndian.AppendUint32([]byte{0x00, 0x53, 0x10, 0xd0}, uint32(4+len(body)))
@@ -795,13 +793,13 @@ func TestU03BrokenFrameHeaders(t *testing.T) {
 		input     []byte
 		condition amqp.Symbol
 	}{
-		{"size 4", octets(4, 2, 0, 0), framing},
-		{"size 7", octets(7, 2, 0, 0), framing},
-		{"size 8 with data offset 255", octets(8, 255, 0, 0), framing},
-		{"size 0xFFFFFFFF", octets(0xffffffff, 2, 0, 0), framing},
-		{"size above our max-frame-size", octets(maxFrame+1, 2, 0, 0), framing},
-		{"data offset 1", octets(8, 1, 0, 0), framing},
-		{"frame type 9", octets(8, 2, 9, 0), framing},
+		{"size 4", customFrame(4, 2, 0, 0), framing},
+		{"size 7", customFrame(7, 2, 0, 0), framing},
+		{"size 8 with data offset 255", customFrame(8, 255, 0, 0), framing},
+		{"size 0xFFFFFFFF", customFrame(0xffffffff, 2, 0, 0), framing},
+		{"size above our max-frame-size", customFrame(maxFrame+1, 2, 0, 0), framing},
+		{"data offset 1", customFrame(8, 1, 0, 0), framing},
+		{"frame type 9", customFrame(8, 2, 9, 0), framing},
 		{"performative 0x99", bodyFrame(0, 0x00, 0x53, 0x99, 0x45), "amqp:not-implemented"},
 		{"list with a count of 2^31", bodyFrame(0, 0x00, 0x53, 0x10, 0xd0, 0, 0, 0, 5, 0x80, 0, 0, 0, 0x40), decode},
 		{"array of 2^31 elements of width 0", open(0xf0, 0, 0, 0, 5, 0x80, 0, 0, 0, 0x40), decode},
@@ -810,36 +808,36 @@ func TestU03BrokenFrameHeaders(t *testing.T) {
 		{"descriptors nested 10,000 deep", open(make([]byte, 10_000)...), decode},
 	}
 	r := startRouter(t, withConn(func(o *router.ConnOptions) { o.MaxFrameSize = maxFrame }), func(c *rawConfig) {
-		c.router.Log.(*rawLog).least = router.Debug // where each failure is, not one a minute (CFG M17)
+		c.router.Log.(*rawLog).minLevel = router.Debug // logs every failure instead of one per minute (CFG M17)
 	})
 	before := r.counts()
 	b := r.bystander(t)
-	number := 2 // of the connections so far
+	number := 2 // connections so far
 	for _, when := range []string{"after open", "instead of open"} {
 		for _, tt := range tests {
 			t.Run(tt.name+" "+when, func(t *testing.T) {
 				p := r.dial(t)
 				number++
 				if when == "after open" {
-					p.open()
+					p.Open()
 				} else {
-					p.write(amqp.HeaderAMQP[:])
-					p.header(amqp.HeaderAMQP)
+					p.Write(amqp.HeaderAMQP[:])
+					p.ExpectHeader(amqp.HeaderAMQP)
 				}
 				var m0, m1 runtime.MemStats
 				runtime.ReadMemStats(&m0)
 				start := time.Now()
-				p.write(tt.input)
+				p.Write(tt.input)
 				if when != "after open" {
-					if o := take[*amqp.Open](p); o.ContainerID != "" {
+					if o := rawpeer.Take[*amqp.Open](p); o.ContainerID != "" {
 						t.Errorf("open with container-id %q", o.ContainerID)
 					}
 				}
-				p.closed(tt.condition, "")
-				if took := time.Since(start); took > rawWait/2 { // a second on a machine with nothing else to do
+				p.ExpectClose(tt.condition, "")
+				if took := time.Since(start); took > rawWait/2 { // the field case allows one second on an idle machine
 					t.Errorf("took %v", took)
 				}
-				// All that was allocated meanwhile, the bystander's included, bounds what was in use.
+				// The total allocated meanwhile, including by the bystander, is an upper bound on the memory in use.
 				runtime.ReadMemStats(&m1)
 				if n := m1.TotalAlloc - m0.TotalAlloc; n > 10<<20 {
 					t.Errorf("%d octets allocated", n)
@@ -853,5 +851,5 @@ func TestU03BrokenFrameHeaders(t *testing.T) {
 		}
 	}
 	b.stop(t)
-	r.healthy(t, before)
+	r.checkHealthy(t, before)
 }

@@ -1,7 +1,8 @@
-package tests
+package docs
 
 import (
 	"bufio"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -9,18 +10,17 @@ import (
 	"testing"
 	"time"
 
+	"qdrouter/tests/freeport"
 	"qdrouter/tests/internal/rig"
 )
 
-// The ports of examples/qdrouterd.conf and the README. Tests take others,
-// which the system chooses.
+// The ports of examples/qdrouterd.conf and the README. The tests replace them with ephemeral ports.
 const (
 	examplePort = "5672"
 	consolePort = "5673"
 )
 
-// exampleConf returns the path of a copy of examples/qdrouterd.conf with a
-// port the system chooses. Its listener is called clients.
+// exampleConf returns the path of a copy of examples/qdrouterd.conf with ephemeral ports. Its listener is named "clients".
 func exampleConf(t *testing.T) string {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join(rig.Root(), "examples", "qdrouterd.conf"))
@@ -46,11 +46,11 @@ func TestREADMECommands(t *testing.T) {
 		t.Skip("the README is about the programs of this tree")
 	}
 	rig.NeedProton(t)
-	blocks := fenced(readPage(t, "README.md"), "sh")
+	blocks := rig.FencedBlocks(rig.ReadFile(t, "README.md"), "sh")
 	if len(blocks) == 0 {
 		t.Fatal("README.md has no commands")
 	}
-	blocks = append(blocks, fenced(readPage(t, "docs/clients.md"), "sh")...)
+	blocks = append(blocks, rig.FencedBlocks(rig.ReadFile(t, "docs/clients.md"), "sh")...)
 	me := newReader(t, "CONF="+exampleConf(t))
 	running := false
 	seen := map[string]bool{}
@@ -59,22 +59,22 @@ func TestREADMECommands(t *testing.T) {
 		seen[script] = true
 		switch {
 		case script == "make run":
-			me.types("make build") // which takes its time the first time
+			me.exec("make build") // slow the first time, so keep it out of the router's start timeout
 			cmd := exec.Command("make", "run")
 			cmd.Dir, cmd.Env = me.shell.Dir, me.shell.Env
 			router := rig.Run(t, cmd)
 			me.instead["127.0.0.1:"+examplePort] = router.Addr(t)
 			running = true
 		case script == "make test":
-			// What it runs is running now: see that it is there to be run.
-			me.types("make -n test")
+			// This test is part of it, so only check that the target exists.
+			me.exec("make -n test")
 		case strings.Contains(script, examplePort) && !running:
 			t.Fatalf("README.md uses the router before it starts it: %s", script)
 		default:
-			me.types(script)
+			me.exec(script)
 		}
 	}
-	me.leaves()
+	me.waitJobs()
 	for _, command := range []string{"make run", "make test"} {
 		if !seen[command] {
 			t.Errorf("README.md does not give %q as a command of its own", command)
@@ -88,7 +88,7 @@ func TestREADMEListsEveryDemo(t *testing.T) {
 	if err != nil || len(demos) == 0 {
 		t.Fatalf("no demos: %v", err)
 	}
-	readme := readPage(t, "README.md")
+	readme := rig.ReadFile(t, "README.md")
 	for _, path := range demos {
 		name := filepath.Base(filepath.Dir(path))
 		if link := "[" + name + "](examples/" + name + "/README.md)"; !strings.Contains(readme, link) {
@@ -97,7 +97,7 @@ func TestREADMEListsEveryDemo(t *testing.T) {
 	}
 }
 
-// Each example sender is heard by each example receiver.
+// Each example receiver gets the messages of each example sender.
 func TestExamples(t *testing.T) {
 	rig.NeedProton(t)
 	bin := t.TempDir()
@@ -108,7 +108,7 @@ func TestExamples(t *testing.T) {
 	}
 	r := rig.Run(t, exec.Command(rig.Program("qdrouterd"), "-c", exampleConf(t)))
 	url := r.URL(t)
-	// program returns an example for three messages at an address.
+	// program returns the command of an example that sends or receives three messages at an address.
 	program := func(language, name, address string) *exec.Cmd {
 		if language == "go" {
 			return exec.Command(filepath.Join(bin, name), "-url", url, "-address", address, "-count", "3")
@@ -147,8 +147,8 @@ func TestExamples(t *testing.T) {
 	}
 }
 
-// The first mistake everybody makes: a sender without a receiver, or with another address
-// than it. The examples say so instead of waiting in silence.
+// A common first mistake is a sender without a receiver, or with a misspelled address. The examples report that instead of waiting
+// silently.
 func TestExampleSendersSayThatNobodyReceives(t *testing.T) {
 	rig.NeedProton(t)
 	sender := filepath.Join(t.TempDir(), "sender")
@@ -184,12 +184,12 @@ func TestExampleSendersSayThatNobodyReceives(t *testing.T) {
 			cmd.Wait()
 		})
 	}
-	if out, err := exec.Command(python, "amqp://127.0.0.1:1/hello").CombinedOutput(); err == nil || !strings.Contains(string(out), "refused") {
+	if out, err := exec.Command(python, fmt.Sprintf("amqp://127.0.0.1:%d/hello", freeport.Get(t))).CombinedOutput(); err == nil || !strings.Contains(string(out), "refused") {
 		t.Errorf("with nobody at that port: %v, %q", err, out)
 	}
 }
 
-// The programs say the version they were built with (CFG A7, MG 11.1).
+// The programs report the version that they were built with (CFG A7, MG 11.1).
 func TestVersionIsStamped(t *testing.T) {
 	if rig.Foreign() {
 		t.Skip("nothing is known of their version")
