@@ -87,7 +87,7 @@ func (e *Error) decode(v Raw) error {
 
 // ErrNeedMore is returned by WalkMessage for a message that has not yet arrived
 // as far as it was to be walked.
-var ErrNeedMore = errors.New("amqp: more octets needed")
+var ErrNeedMore = errors.New("amqp: more bytes needed")
 
 // invalidMessage is the error of a message whose sections cannot be walked (RT
 // E54, CFG R29).

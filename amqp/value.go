@@ -114,7 +114,7 @@ func (r Raw) Value() (any, error) {
 	}
 	v, n, err := DecodeValue(r)
 	if err == nil && n != len(r) {
-		return nil, decodeErrorf("%d octets behind a value", len(r)-n)
+		return nil, decodeErrorf("%d trailing bytes after a value", len(r)-n)
 	}
 	return v, err
 }

@@ -206,7 +206,7 @@ func (r *Registry) closeSinks(sinks []*sink) error {
 	for _, s := range sinks {
 		lost, err := s.close(limit.Done())
 		if lost > 0 {
-			r.modules[Main].Log(Warning, "%d lines lost: %s did not take them in time", lost, s.path)
+			r.modules[Main].Log(Warning, "%d lines lost: writing to %s was too slow", lost, s.path)
 		}
 		errs = append(errs, err)
 	}

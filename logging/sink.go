@@ -120,7 +120,7 @@ const (
 	flushLimit = time.Second
 )
 
-var errSlow = errors.New("it does not answer")
+var errSlow = errors.New("timed out opening the output")
 
 // A queue is lines on their way to an output.
 type queue struct {
@@ -197,7 +197,7 @@ func (s *sink) openOutput(open opener) (err error) {
 		var none error
 		if s.log, none = open.syslog(); none != nil {
 			s.log = nil
-			s.waiting.text = s.main.line(nil, s, Warning, fmt.Sprintf("What is for syslog goes to stderr: %v", none))
+			s.waiting.text = s.main.line(nil, s, Warning, fmt.Sprintf("Syslog is unavailable, logging to stderr instead: %v", none))
 			s.waiting.lines = []line{{s.main, Warning, len(s.waiting.text)}}
 			break
 		}
@@ -252,7 +252,7 @@ func (s *sink) write() {
 			s.waiting, s.spare, s.lost = s.spare, queue{}, 0
 			s.mu.Unlock()
 			if lost > 0 {
-				q.text = s.main.line(q.text, s, Warning, fmt.Sprintf("%d lines lost here: %s did not take them in time", lost, s.path))
+				q.text = s.main.line(q.text, s, Warning, fmt.Sprintf("%d lines lost here: writing to %s was too slow", lost, s.path))
 				q.lines = append(q.lines, line{s.main, Warning, len(q.text)})
 			}
 			s.put(q)

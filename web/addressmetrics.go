@@ -26,13 +26,13 @@ var addressMetrics = [len(addressUse{})]struct {
 }{
 	usedIn:           {"qdr_address_deliveries_total", "messages from senders (in) and to receivers (out) of this router", true, [2]string{"direction", "in"}},
 	usedOut:          {"qdr_address_deliveries_total", "", true, [2]string{"direction", "out"}},
-	usedOutcomes:     {"qdr_address_outcomes_total", "messages by what receivers at this router, or it when there were none, said of them", true, [2]string{"outcome", "accepted"}},
+	usedOutcomes:     {"qdr_address_outcomes_total", "messages by outcome, as settled by receivers at this router, or by the router itself if there was no receiver", true, [2]string{"outcome", "accepted"}},
 	usedOutcomes + 1: {"qdr_address_outcomes_total", "", true, [2]string{"outcome", "rejected"}},
 	usedOutcomes + 2: {"qdr_address_outcomes_total", "", true, [2]string{"outcome", "released"}},
 	usedOutcomes + 3: {"qdr_address_outcomes_total", "", true, [2]string{"outcome", "modified"}},
 	usedConsumers:    {"qdr_address_consumers", "receivers at this router", false, [2]string{}},
-	usedUndelivered:  {"qdr_address_undelivered", "messages that wait for receivers of this router", false, [2]string{}},
-	usedUnsettled:    {"qdr_address_unsettled", "messages that receivers of this router have and have not settled", false, [2]string{}},
+	usedUndelivered:  {"qdr_address_undelivered", "messages waiting to be delivered to receivers at this router", false, [2]string{}},
+	usedUnsettled:    {"qdr_address_unsettled", "messages delivered to receivers at this router and not yet settled", false, [2]string{}},
 	usedBlocked:      {"qdr_address_blocked_senders", "senders at this router that have no credit", false, [2]string{}},
 }
 

@@ -129,7 +129,7 @@ func (c *conn) begin() error {
 		c.client.Refused(err)
 		return err
 	case string(first) == "AMQP":
-		why = "this listener is for HTTP: AMQP goes over a websocket here, or to another listener"
+		why = "this listener is for HTTP: connect with AMQP over a websocket, or use an AMQP listener"
 	case c.site.o.RequireTLS:
 		why = "this listener is for https only"
 	default:

@@ -74,7 +74,7 @@ func (s *Site) detailed(w http.ResponseWriter, r *http.Request) {
 	asked := slices.Compact(slices.Sorted(slices.Values(r.URL.Query()["family"])))
 	known := strings.Join(slices.Sorted(maps.Keys(detailedFamilies)), ", ")
 	if len(asked) == 0 || slices.ContainsFunc(asked, func(name string) bool { return detailedFamilies[name] == nil }) {
-		http.Error(w, "choose by ?family= one of "+known+", or several: ?family=link&family=connection", http.StatusBadRequest)
+		http.Error(w, "set ?family= to one of "+known+"; repeat it to select several: ?family=link&family=connection", http.StatusBadRequest)
 		return
 	}
 	question := fmt.Sprintf("detailed %q %q %q", asked, v.may.Scope, v.may.Space) // concurrent askers share the answer
@@ -124,11 +124,11 @@ func linkSamples(r visible) []Sample {
 		return [][2]string{{"link", strconv.FormatUint(l.ID, 10)}, {"connection", strconv.FormatUint(l.ConnectionID, 10)},
 			{"container", containers[l.ConnectionID]}, {"address", name}, {"direction", direction}}
 	}, []measure[router.LinkInfo]{
-		{"qdr_link_deliveries_total", "messages of the link", true, func(l *router.LinkInfo) uint64 { return l.Deliveries }},
-		{"qdr_link_undelivered", "messages that wait for it", false, func(l *router.LinkInfo) uint64 { return l.Undelivered }},
-		{"qdr_link_unsettled", "messages that have passed and are not settled", false, func(l *router.LinkInfo) uint64 { return l.Unsettled }},
-		{"qdr_link_credit", "messages that it may have now", false, func(l *router.LinkInfo) uint64 { return uint64(l.CreditAvailable) }},
-		{"qdr_link_blocked_seconds", "seconds without credit", false, func(l *router.LinkInfo) uint64 { return uint64(l.ZeroCreditSeconds) }},
+		{"qdr_link_deliveries_total", "messages transferred on the link", true, func(l *router.LinkInfo) uint64 { return l.Deliveries }},
+		{"qdr_link_undelivered", "messages waiting to be sent on the link", false, func(l *router.LinkInfo) uint64 { return l.Undelivered }},
+		{"qdr_link_unsettled", "messages transferred on the link and not yet settled", false, func(l *router.LinkInfo) uint64 { return l.Unsettled }},
+		{"qdr_link_credit", "credit currently available on the link", false, func(l *router.LinkInfo) uint64 { return uint64(l.CreditAvailable) }},
+		{"qdr_link_blocked_seconds", "seconds for which the link has had no credit", false, func(l *router.LinkInfo) uint64 { return uint64(l.ZeroCreditSeconds) }},
 	})
 }
 
@@ -149,10 +149,10 @@ func connectionSamples(r visible) []Sample {
 	return measured(r.Connections(), func(c *router.ConnectionInfo) [][2]string {
 		return [][2]string{{"connection", strconv.FormatUint(c.ID, 10)}, {"container", c.Container}, {"host", c.Host}, {"user", cmp.Or(c.User, "anonymous")}, {"role", c.Role.String()}}
 	}, []measure[router.ConnectionInfo]{
-		{"qdr_connection_received_total", "messages that came by the connection", true, func(c *router.ConnectionInfo) uint64 { return of[c.ID].in }},
-		{"qdr_connection_sent_total", "messages that left by it", true, func(c *router.ConnectionInfo) uint64 { return of[c.ID].out }},
-		{"qdr_connection_unsettled", "messages that its client has and has not settled", false, func(c *router.ConnectionInfo) uint64 { return of[c.ID].unsettled }},
-		{"qdr_connection_links", "links of it", false, func(c *router.ConnectionInfo) uint64 { return of[c.ID].links }},
-		{"qdr_connection_uptime_seconds", "seconds since it was opened", false, func(c *router.ConnectionInfo) uint64 { return uint64(c.UptimeSeconds) }},
+		{"qdr_connection_received_total", "messages received on the connection", true, func(c *router.ConnectionInfo) uint64 { return of[c.ID].in }},
+		{"qdr_connection_sent_total", "messages sent on the connection", true, func(c *router.ConnectionInfo) uint64 { return of[c.ID].out }},
+		{"qdr_connection_unsettled", "messages sent on the connection that the client has not yet settled", false, func(c *router.ConnectionInfo) uint64 { return of[c.ID].unsettled }},
+		{"qdr_connection_links", "open links on the connection", false, func(c *router.ConnectionInfo) uint64 { return of[c.ID].links }},
+		{"qdr_connection_uptime_seconds", "seconds since the connection was opened", false, func(c *router.ConnectionInfo) uint64 { return uint64(c.UptimeSeconds) }},
 	})
 }

@@ -28,9 +28,9 @@ func (s files) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	name := cmp.Or(strings.TrimPrefix(r.URL.Path, "/"), "index.html")
 	f, info := s.open(name)
 	if f == nil {
-		text := "404: there is no " + r.URL.Path + " here"
+		text := "404: " + r.URL.Path + " not found"
 		if len(s.pages) > 0 {
-			text += "; there is " + strings.Join(s.pages, ", ")
+			text += "; available pages: " + strings.Join(s.pages, ", ")
 		}
 		http.Error(w, text, http.StatusNotFound)
 		return

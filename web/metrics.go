@@ -66,7 +66,7 @@ var statistics = []statistic{
 	{"qdr_routers_total", "other interior routers known; 0 on standalone and edge routers", gauge, func(s *router.RouterStats) uint64 { return s.NodeCount }},
 	{"qdr_link_routes_total", "configured link routes", gauge, func(s *router.RouterStats) uint64 { return s.LinkRouteCount }},
 	{"qdr_auto_links_total", "configured autolinks", gauge, func(s *router.RouterStats) uint64 { return s.AutoLinkCount }},
-	{"qdr_presettled_deliveries_total", "presettled deliveries finished", counter, func(s *router.RouterStats) uint64 { return s.Presettled }},
+	{"qdr_presettled_deliveries_total", "presettled deliveries completed", counter, func(s *router.RouterStats) uint64 { return s.Presettled }},
 	{"qdr_dropped_presettled_deliveries_total", "presettled deliveries dropped", counter, func(s *router.RouterStats) uint64 { return s.DroppedPresettled }},
 	{"qdr_accepted_deliveries_total", "deliveries accepted", counter, func(s *router.RouterStats) uint64 { return s.Accepted }},
 	{"qdr_released_deliveries_total", "deliveries released", counter, func(s *router.RouterStats) uint64 { return s.Released }},
@@ -74,14 +74,14 @@ var statistics = []statistic{
 	{"qdr_modified_deliveries_total", "deliveries modified", counter, func(s *router.RouterStats) uint64 { return s.Modified }},
 	{"qdr_deliveries_ingress_total", "deliveries received from endpoints", counter, func(s *router.RouterStats) uint64 { return s.Ingress }},
 	{"qdr_deliveries_egress_total", "deliveries sent to endpoints", counter, func(s *router.RouterStats) uint64 { return s.Egress }},
-	{"qdr_deliveries_transit_total", "deliveries sent on to other routers", counter, func(s *router.RouterStats) uint64 { return s.Transit }},
+	{"qdr_deliveries_transit_total", "deliveries forwarded to other routers", counter, func(s *router.RouterStats) uint64 { return s.Transit }},
 	{"qdr_deliveries_ingress_route_container_total", "deliveries received from route containers", counter, func(s *router.RouterStats) uint64 { return s.IngressRouteContainer }},
 	{"qdr_deliveries_egress_route_container_total", "deliveries sent to route containers", counter, func(s *router.RouterStats) uint64 { return s.EgressRouteContainer }},
 	{"qdr_deliveries_delayed_1sec_total", "deliveries settled after more than one second, at most ten", counter, func(s *router.RouterStats) uint64 { return s.Delayed1Sec }},
 	{"qdr_deliveries_delayed_10sec_total", "deliveries settled after more than ten seconds", counter, func(s *router.RouterStats) uint64 { return s.Delayed10Sec }},
-	{"qdr_deliveries_stuck_total", "deliveries unsettled for more than ten seconds at present", gauge, func(s *router.RouterStats) uint64 { return s.Stuck }},
-	{"qdr_links_blocked_total", "links without credit for more than ten seconds at present", gauge, func(s *router.RouterStats) uint64 { return uint64(s.LinksBlocked) }},
-	{"qdr_deliveries_redirected_to_fallback_total", "deliveries that went to a fallback destination", counter, func(s *router.RouterStats) uint64 { return s.RedirectedToFallback }},
+	{"qdr_deliveries_stuck_total", "deliveries currently unsettled for more than ten seconds", gauge, func(s *router.RouterStats) uint64 { return s.Stuck }},
+	{"qdr_links_blocked_total", "links currently without credit for more than ten seconds", gauge, func(s *router.RouterStats) uint64 { return uint64(s.LinksBlocked) }},
+	{"qdr_deliveries_redirected_to_fallback_total", "deliveries redirected to a fallback destination", counter, func(s *router.RouterStats) uint64 { return s.RedirectedToFallback }},
 }
 
 // family is the metric as Prometheus has it.

@@ -39,7 +39,7 @@ func NewMonitor(r *router.Router, missing func() []string) *Monitor {
 	return m
 }
 
-var errCore = errors.New("the router's core does not answer")
+var errCore = errors.New("the router's core is not responding")
 
 // ask waits until the core has answered, and then f.
 func ask[T any](m *Monitor, question string, f func() T) (answer T, err error) {

@@ -16,14 +16,14 @@ func (s *Site) refusal(r *http.Request) (status int, why string) {
 	key, err := base64.StdEncoding.DecodeString(r.Header.Get("Sec-WebSocket-Key"))
 	switch {
 	case s.o.NoWebsockets != "":
-		return http.StatusForbidden, "no AMQP over websockets here: " + s.o.NoWebsockets
+		return http.StatusForbidden, "AMQP over websockets is disabled on this listener: " + s.o.NoWebsockets
 	case s.o.Console != nil && s.o.Console.Foreign(r):
-		return http.StatusForbidden, "a listener with the console has no websockets for the pages of other servers"
+		return http.StatusForbidden, "a console listener refuses cross-origin websockets; use a separate listener for browser applications"
 	case r.Method != http.MethodGet || !r.ProtoAtLeast(1, 1) || err != nil || len(key) != 16 ||
 		!slices.ContainsFunc(listed(r, "Connection"), func(name string) bool { return strings.EqualFold(name, "upgrade") }):
-		return http.StatusBadRequest, "not the request of a websocket"
+		return http.StatusBadRequest, "invalid websocket upgrade request"
 	case r.Header.Get("Sec-WebSocket-Version") != "13":
-		return http.StatusUpgradeRequired, "websockets are of version 13 here"
+		return http.StatusUpgradeRequired, "unsupported websocket version: use version 13"
 	case subprotocol(r) == "":
 		return http.StatusBadRequest, "a websocket needs the sub-protocol amqp (or binary)"
 	}

@@ -170,7 +170,7 @@ func decode(body []byte) (amqp.Performative, error) {
 		return nil, framingError("invalid frame in SASL exchange: %v", err)
 	}
 	if n != len(body) {
-		return nil, framingError("%d octets after the performative of a SASL frame", len(body)-n)
+		return nil, framingError("%d bytes after the performative of a SASL frame", len(body)-n)
 	}
 	return p, nil
 }

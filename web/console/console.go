@@ -69,7 +69,7 @@ func New(o Options) *Console {
 	api.Handle("POST /api/send", c.known(c.send))
 	api.Handle("POST /api/receive", c.known(c.receive))
 	api.HandleFunc("/api/", func(w http.ResponseWriter, r *http.Request) {
-		refuse(w, http.StatusNotFound, "there is no "+r.Method+" "+r.URL.Path)
+		refuse(w, http.StatusNotFound, "unknown API endpoint: "+r.Method+" "+r.URL.Path)
 	})
 	c.api = http.NewCrossOriginProtection().Handler(api)
 	return c
@@ -101,7 +101,7 @@ func (c *Console) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 func (c *Console) serveFile(w http.ResponseWriter, r *http.Request) {
 	if c.page == nil {
-		http.Error(w, "This qdrouterd was built without its console. \"make\" with npm installed builds it in; qdstat shows the same in a terminal.", http.StatusNotFound)
+		http.Error(w, "This qdrouterd was built without its console. To include it, install npm and run \"make\". qdstat shows the same information in a terminal.", http.StatusNotFound)
 		return
 	}
 	name := strings.TrimPrefix(r.URL.Path, "/")
@@ -164,7 +164,7 @@ func fail(w http.ResponseWriter, err error) {
 	case errors.As(err, &status) && status.Status >= 400 && status.Status < 600:
 		refuse(w, status.Status, status.Description)
 	case errors.Is(err, context.DeadlineExceeded):
-		refuse(w, http.StatusGatewayTimeout, "no answer in time")
+		refuse(w, http.StatusGatewayTimeout, "timed out waiting for a response")
 	default:
 		refuse(w, http.StatusBadGateway, err.Error())
 	}
@@ -177,7 +177,7 @@ const maxBody = 1 << 20
 func read(w http.ResponseWriter, r *http.Request, into any) bool {
 	in := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxBody))
 	if err := in.Decode(into); err != nil {
-		refuse(w, http.StatusBadRequest, fmt.Sprintf("the request is no JSON as expected: %v", err))
+		refuse(w, http.StatusBadRequest, fmt.Sprintf("invalid JSON in the request body: %v", err))
 		return false
 	}
 	return true

@@ -45,7 +45,7 @@ func (c *Console) login(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if who.User == "" && !c.ownName(r) {
-		refuse(w, http.StatusForbidden, "without a password the console is open by the machine's address or own name only, not as "+r.Host)
+		refuse(w, http.StatusForbidden, "anonymous login requires the console to be opened by IP address or by the router's own host name, not as "+r.Host)
 		return
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), loginLimit)
@@ -87,7 +87,7 @@ func (c *Console) permissions(ctx context.Context, l *line) (access.Permissions,
 		may.Change = c.o.MayChange(l.conn.ContainerID())
 	}
 	if _, err := l.agent(ctx, localAgent(may)); err != nil {
-		return may, errors.New("you may not ask the router about itself: " + err.Error())
+		return may, errors.New("cannot access the router's management agent: " + err.Error())
 	}
 	return may, nil
 }
@@ -124,7 +124,7 @@ func (c *Console) Authorize(w http.ResponseWriter, r *http.Request) (may access.
 func loginFailure(err error, user string) string {
 	var refusal *amqp.Error
 	if user != "" && ((errors.As(err, &refusal) && refusal.Condition == amqp.ErrCondUnauthorizedAccess) || strings.Contains(err.Error(), "unauthorized")) {
-		return "The router does not know this user and password."
+		return "Incorrect user name or password."
 	}
 	return err.Error()
 }
@@ -140,7 +140,7 @@ func (c *Console) dial(ctx context.Context, r *http.Request, user, password stri
 	conn, err := client.Dial(ctx, o)
 	if err == nil && user != "" && conn.Anonymous() { // or any name would do in place of the machine's own, see ownName
 		conn.Close()
-		return nil, errors.New("this listener takes no passwords")
+		return nil, errors.New("this listener does not support password authentication")
 	}
 	return conn, err
 }

@@ -16,7 +16,7 @@ const maxShown = 16 << 10
 func shown(encoded []byte) map[string]any {
 	m, err := amqp.DecodeCompactMessage(encoded)
 	if err != nil {
-		return map[string]any{"body": fmt.Sprintf("%d octets that are no message: %v", len(encoded), err)}
+		return map[string]any{"body": fmt.Sprintf("%d bytes that are not a valid AMQP message: %v", len(encoded), err)}
 	}
 	said := map[string]any{"body": bodyText(m.Body)}
 	if p := m.Properties; p != nil && p.Subject.V != "" {
@@ -34,14 +34,14 @@ func bodyText(body any) string {
 		text = body
 	case []byte:
 		if !utf8.Valid(body) {
-			return fmt.Sprintf("%d octets: %s", len(body), hex.Dump(body[:min(len(body), 1<<10)]))
+			return fmt.Sprintf("%d bytes: %s", len(body), hex.Dump(body[:min(len(body), 1<<10)]))
 		}
 		text = string(body)
 	default:
 		text = fmt.Sprint(body)
 	}
 	if len(text) > maxShown {
-		return fmt.Sprintf("%s… (%d octets)", safetext.Truncate(text, maxShown), len(text))
+		return fmt.Sprintf("%s… (%d bytes)", safetext.Truncate(text, maxShown), len(text))
 	}
 	return text
 }

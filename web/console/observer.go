@@ -389,7 +389,7 @@ func (o *observer) lookAt(ctx context.Context, l *line, r *seen) {
 
 func trouble(err error) string {
 	if errors.Is(err, context.DeadlineExceeded) {
-		return "no answer in time"
+		return "timed out waiting for a response"
 	}
 	return err.Error()
 }

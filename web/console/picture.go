@@ -405,7 +405,7 @@ func (s *seen) addLink(c *clientRow, l linkRow, r record) {
 	}
 	at := s.here(l.Address)
 	if _, tells := r.columns["blockedReason"]; !tells && l.Direction == "in" && l.Credit == 0 && l.Rate == 0 {
-		l.Why = "Sender " + l.Client + " has no credit; router " + s.id + " is older and does not tell why"
+		l.Why = "Sender " + l.Client + " has no credit; router " + s.id + " runs an older version that does not report the reason"
 		at.why = &why{Code: "unknown", Text: l.Why}
 	}
 	s.links = append(s.links, l)

@@ -96,7 +96,7 @@ func (c *Console) manage(w http.ResponseWriter, r *http.Request, one *session) {
 	value, err := client.ParseJSON(q.Attributes)
 	attributes, ok := value.(client.Map)
 	if err != nil || !ok && value != nil {
-		refuse(w, http.StatusBadRequest, "the attributes are no JSON object")
+		refuse(w, http.StatusBadRequest, "attributes must be a JSON object")
 		return
 	}
 	q.Operation = strings.ToUpper(q.Operation)
@@ -104,7 +104,7 @@ func (c *Console) manage(w http.ResponseWriter, r *http.Request, one *session) {
 	defer cancel()
 	l, address := &one.manage, one.agentOf(q.Router)
 	if !one.may.Change && !config.Looks(q.Operation) {
-		refuse(w, http.StatusForbidden, "you may look at the configuration, not change it")
+		refuse(w, http.StatusForbidden, "permission denied: this user has read-only management access")
 		return
 	}
 	if !one.may.Change && one.may.Scope == access.Network && address != localAgent(one.may) {
@@ -205,7 +205,7 @@ func (c *Console) send(w http.ResponseWriter, r *http.Request, one *session) {
 	state, err := l.conn.Send(ctx, q.Address, m.Append(nil))
 	switch {
 	case errors.Is(err, context.DeadlineExceeded):
-		refuse(w, http.StatusGatewayTimeout, "no credit: nobody takes messages from "+q.Address+" now")
+		refuse(w, http.StatusGatewayTimeout, "no credit: no receiver is accepting messages from "+q.Address)
 		return
 	case err != nil:
 		fail(w, err)
@@ -225,9 +225,9 @@ func outcomeOf(state amqp.Raw) (outcome, reason string) {
 		}
 		return "rejected", reason
 	case amqp.CodeReleased:
-		return "released", "nobody took it"
+		return "released", "no receiver accepted the message"
 	}
-	return "modified", "its receiver has gone or did not want it"
+	return "modified", "the receiver disconnected or declined the message"
 }
 
 // receive takes one message as the user.

@@ -15,9 +15,9 @@ import (
 )
 
 func main() {
-	url := flag.String("url", "amqp://127.0.0.1:5672", "the router")
-	address := flag.String("address", "hello", "where to receive from")
-	count := flag.Int("count", 0, "how many messages to receive; 0 goes on until stopped")
+	url := flag.String("url", "amqp://127.0.0.1:5672", "URL of the router")
+	address := flag.String("address", "hello", "address to receive from")
+	count := flag.Int("count", 0, "number of messages to receive; 0 means no limit")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
@@ -28,7 +28,7 @@ func main() {
 }
 
 func receive(ctx context.Context, url, address string, count int) error {
-	conn, err := amqp.Dial(ctx, url, &amqp.ConnOptions{ContainerID: "receiver"}) // so qdstat calls it
+	conn, err := amqp.Dial(ctx, url, &amqp.ConnOptions{ContainerID: "receiver"}) // the name that qdstat shows
 	if err != nil {
 		return err
 	}

@@ -1,4 +1,4 @@
-// Sender sends messages to an address and prints what became of each.
+// Sender sends messages to an address and prints the outcome of each.
 //
 //	go run ./examples/go/sender [-url amqp://127.0.0.1:5672] [-address hello] [-count 1]
 package main
@@ -16,15 +16,15 @@ import (
 )
 
 func main() {
-	url := flag.String("url", "amqp://127.0.0.1:5672", "the router")
-	address := flag.String("address", "hello", "where to send to")
-	count := flag.Int("count", 1, "how many messages to send")
+	url := flag.String("url", "amqp://127.0.0.1:5672", "URL of the router")
+	address := flag.String("address", "hello", "address to send to")
+	count := flag.Int("count", 1, "number of messages to send")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
 	err := send(ctx, *url, *address, *count)
 	if ctx.Err() != nil {
-		os.Exit(1) // Ctrl-C; the library has an error of its own for it
+		os.Exit(1) // Ctrl-C; the library reports it with its own error
 	}
 	if err != nil {
 		log.Fatal(err)
@@ -32,7 +32,7 @@ func main() {
 }
 
 func send(ctx context.Context, url, address string, count int) error {
-	conn, err := amqp.Dial(ctx, url, &amqp.ConnOptions{ContainerID: "sender"}) // so qdstat calls it
+	conn, err := amqp.Dial(ctx, url, &amqp.ConnOptions{ContainerID: "sender"}) // the name that qdstat shows
 	if err != nil {
 		return err
 	}
@@ -46,14 +46,14 @@ func send(ctx context.Context, url, address string, count int) error {
 		return err
 	}
 	waiting := time.AfterFunc(2*time.Second, func() {
-		log.Printf("nobody receives from %q yet; waiting", address)
+		log.Printf("no receiver on %q yet; waiting", address)
 	})
 	defer waiting.Stop()
 	for i := range count {
-		// Waits for credit: the router grants it once somebody receives from
+		// Waits for credit: the router grants it once a receiver attaches to
 		// the address.
 		receipt, err := sender.SendWithReceipt(ctx, &amqp.Message{
-			Header: &amqp.MessageHeader{Durable: true}, // a queue that has a disk stores it, then accepts
+			Header: &amqp.MessageHeader{Durable: true}, // a durable queue stores the message before accepting it
 			Value:  fmt.Sprintf("message %d", i+1),
 		}, nil)
 		if err != nil {
@@ -67,7 +67,7 @@ func send(ctx context.Context, url, address string, count int) error {
 		if _, accepted := outcome.(*amqp.StateAccepted); accepted {
 			fmt.Printf("message %d was accepted\n", i+1)
 		} else {
-			fmt.Printf("message %d was not: %+v\n", i+1, outcome)
+			fmt.Printf("message %d was not accepted: %+v\n", i+1, outcome)
 		}
 	}
 	return nil

@@ -18,7 +18,7 @@ async function call(method, path, body) {
       signal: AbortSignal.timeout(20_000),
     });
   } catch {
-    throw new Refusal(0, "The router does not answer.");
+    throw new Refusal(0, "The router is not responding.");
   }
   const value = answer.headers.get("Content-Type")?.startsWith("application/json") ? await answer.json() : null;
   if (!answer.ok) throw new Refusal(answer.status, value?.error ?? answer.statusText);

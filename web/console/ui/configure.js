@@ -30,7 +30,7 @@ export function Configure({ store, at, go }) {
     <p class="quiet">${shape.description}</p>
     ${error && html`<${Verdict} state="bad">${error}<//>`}
     ${rows && html`<${Table} key=${type} rows=${rows} filter=${at.filter} rowKey=${(r) => r.identity} sort=${{ name: "name" }} columns=${columns} chosen=${at.entity}
-      choose=${(r) => go({ ...at, page: "configure", router, type, entity: r.identity })} empty=${`There is no ${type} yet.`} />`}
+      choose=${(r) => go({ ...at, page: "configure", router, type, entity: r.identity })} empty=${`No ${type} entities are configured.`} />`}
     ${mayCreate && html`<p><button class="primary" onclick=${() => go({ page: "configure", router, type, entity: "" })}>New ${type}</button></p>`}</div>
     ${entity && html`<${Panel} of=${"entity " + at.entity}><${Form} key=${`${router} ${type} ${at.entity}`} shape=${shape} entity=${entity} router=${router} mayChange=${session.mayChange}
       done=${() => (load(), go({ page: "configure", router, type }))} cancel=${() => go({ page: "configure", router, type })} /><//>`}

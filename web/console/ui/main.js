@@ -61,8 +61,8 @@ function Login({ session }) {
     <h1><${Mark} /> ${session.router}</h1>
     ${session.passwords && html`<label>User <input name="user" autocomplete="username" autofocus required /></label>
       <label>Password <input name="password" type="password" autocomplete="current-password" required /></label>
-      <button class="primary" disabled=${busy}>${busy ? "One moment" : "Log in"}</button>`}
-    ${session.anonymous && html`<button type="button" class=${session.passwords ? "plain" : "primary"} disabled=${busy} onclick=${() => enter("", "")}>${session.passwords ? "Look without a name" : "Look at the network"}</button>`}
+      <button class="primary" disabled=${busy}>${busy ? "Logging in…" : "Log in"}</button>`}
+    ${session.anonymous && html`<button type="button" class=${session.passwords ? "plain" : "primary"} disabled=${busy} onclick=${() => enter("", "")}>${session.passwords ? "Continue anonymously" : "Open the console"}</button>`}
     ${refusal && html`<p class="error" role="alert">${refusal}</p>`}
   </form></main>`;
 }
@@ -109,28 +109,28 @@ function App() {
     return () => removeEventListener("keydown", pressed);
   });
 
-  if (!session) return html`<p class="center quiet">${error || "One moment"}</p>`;
+  if (!session) return html`<p class="center quiet">${error || "Loading…"}</p>`;
   if (!session.open) return html`<${Login} session=${session} />`;
-  if (!network) return html`<p class="center quiet">${error || "Looking at the network"}</p>`;
+  if (!network) return html`<p class="center quiet">${error || "Loading the network…"}</p>`;
   const [, , Page] = pages.find(([name]) => name === at.page) ?? pages[0];
   const wrong = problemsOf(network).length;
   return html`
     <header>
       <a class="home" href="#network" aria-label="network"><${Mark} /> <b>${network.self}</b></a>
       <nav>${pages.map(([name, title]) => html`<a href=${"#" + name} aria-current=${Page === pages.find((p) => p[0] === name)[2] ? "page" : undefined}>${title}${
-        name === "network" && wrong > 0 && html` <span class="badge" title="things that are wrong">${wrong}</span>`}</a>`)}</nav>
+        name === "network" && wrong > 0 && html` <span class="badge" title="current problems">${wrong}</span>`}</a>`)}</nav>
       <input ref=${search} type="search" placeholder="Filter  /" aria-label="filter" value=${at.filter ?? ""}
         oninput=${(e) => go({ ...(at.page === "network" ? { page: "addresses" } : { page: at.page, router: at.router, type: at.type }), filter: e.target.value || undefined })} />
-      <button class="plain" title="keys (?)" aria-label="keys" onclick=${() => setHelp(true)}>?</button>
-      <button class="plain" title="light or dark (t)" aria-label=${`colours: ${theme}`} onclick=${nextTheme}>${{ auto: "◐", dark: "●", light: "○" }[theme]}</button>
-      ${session.user && html`<button class="plain" title=${session.mayChange ? "" : "you may look, not change"} onclick=${() => api.logout().then(whoAmI)}>Log out ${session.user}</button>`}
+      <button class="plain" title="Keyboard shortcuts (?)" aria-label="keyboard shortcuts" onclick=${() => setHelp(true)}>?</button>
+      <button class="plain" title="Switch theme (t)" aria-label=${`theme: ${theme}`} onclick=${nextTheme}>${{ auto: "◐", dark: "●", light: "○" }[theme]}</button>
+      ${session.user && html`<button class="plain" title=${session.mayChange ? "" : "Read-only access"} onclick=${() => api.logout().then(whoAmI)}>Log out ${session.user}</button>`}
     </header>
-    ${error && html`<p class="lost" role="status">${error} What you see is from ${new Date(network.time * 1000).toLocaleTimeString()}.</p>`}
+    ${error && html`<p class="lost" role="status">${error} Showing data from ${new Date(network.time * 1000).toLocaleTimeString()}.</p>`}
     <main><${Page} store=${store} at=${at} go=${go} Table=${Table} /></main>
-    ${help && html`<dialog ref=${(d) => d && !d.open && d.showModal()} onclose=${() => setHelp(false)} onclick=${() => setHelp(false)}><h2>Keys</h2><dl>
+    ${help && html`<dialog ref=${(d) => d && !d.open && d.showModal()} onclose=${() => setHelp(false)} onclick=${() => setHelp(false)}><h2>Keyboard shortcuts</h2><dl>
       ${pages.map(([, title], i) => html`<dt><kbd>${i + 1}</kbd></dt><dd>${title}</dd>`)}
-      <dt><kbd>/</kbd></dt><dd>filter</dd><dt><kbd>t</kbd></dt><dd>light or dark</dd><dt><kbd>↑</kbd> <kbd>↓</kbd></dt><dd>from row to row, from node to node</dd>
-      <dt><kbd>Esc</kbd></dt><dd>close</dd></dl><button onclick=${() => setHelp(false)}>Close</button></dialog>`}`;
+      <dt><kbd>/</kbd></dt><dd>Filter</dd><dt><kbd>t</kbd></dt><dd>Switch theme</dd><dt><kbd>↑</kbd> <kbd>↓</kbd></dt><dd>Move between rows or nodes</dd>
+      <dt><kbd>Esc</kbd></dt><dd>Close</dd></dl><button onclick=${() => setHelp(false)}>Close</button></dialog>`}`;
 }
 
 render(html`<${App} />`, document.getElementById("app"));

@@ -12,7 +12,7 @@ import { Topology } from "./topology.js";
 export function problemsOf(network) {
   const list = [];
   for (const r of network.routers) {
-    if (r.error) list.push({ state: "bad", text: `Router ${r.id} does not answer: ${r.error}`, go: { page: "network", router: r.id } });
+    if (r.error) list.push({ state: "bad", text: `Router ${r.id} is not responding: ${r.error}`, go: { page: "network", router: r.id } });
   }
   const holders = network.clients.filter((c) => c.stuck > 0).sort((a, b) => b.stuck - a.stuck);
   for (const c of holders.slice(0, 5)) {
@@ -21,16 +21,16 @@ export function problemsOf(network) {
   const waiting = network.addresses.filter((a) => a.why && !holders.slice(0, 5).some((c) => a.why.client === `${c.router} ${c.id}`));
   for (const a of waiting.slice(0, 5)) list.push({ state: "busy", text: `${a.name}: ${a.why.text}`, go: { page: "addresses", address: a.name } });
   for (const q of network.queues.filter((q) => q.flowStopped).slice(0, 5)) {
-    list.push({ state: "busy", text: `Queue ${q.name} is nearly full: its senders wait. ${count(q.messages)} messages are in it.`, go: { page: "queues", queue: q.name } });
+    list.push({ state: "busy", text: `Queue ${q.name} is nearly full (${count(q.messages)} messages), so its senders are blocked.`, go: { page: "queues", queue: q.name } });
   }
   const recent = network.failures.filter((f) => network.time * 1000 - new Date(f.time) < 300_000);
-  if (recent.length) list.push({ state: "busy", text: `${sum(recent, "count")} refused or failed in the last five minutes, last: ${recent[0].reason}`, go: { page: "refused" } });
+  if (recent.length) list.push({ state: "busy", text: `${sum(recent, "count")} refused or failed in the last five minutes. Most recent: ${recent[0].reason}`, go: { page: "refused" } });
   return list;
 }
 
 function Problems({ network, go }) {
   const list = problemsOf(network);
-  if (!list.length) return html`<${Verdict} state="good">Everything is well.<//>`;
+  if (!list.length) return html`<${Verdict} state="good">No problems found.<//>`;
   return html`<ul class="problems">${list.map((p) => html`<li class=${p.state}><button class="plain" onclick=${() => go(p.go)}>${p.text}</button></li>`)}</ul>`;
 }
 
@@ -41,10 +41,10 @@ function RouterPanel({ router, network, history, go }) {
     ${router.error && html`<${Verdict} state="bad">${router.error}<//>`}
     <${Chart} key=${router.id} history=${history.get("router " + router.id)} />
     <${Facts} of=${[
-      ["As it was", router.age > 3 ? `${duration(router.age)} ago` : null],
+      ["Last updated", router.age > 3 ? `${duration(router.age)} ago` : null],
       ["Mode", router.mode],
       ["Version", router.version],
-      ["Up for", duration(router.uptime)],
+      ["Uptime", duration(router.uptime)],
       ["Memory", octets(router.memory)],
       ["Connections", count(router.connections)],
       ["Links", count(router.links)],
@@ -67,11 +67,11 @@ export function Network({ store, at, go }) {
       : html`<h2>${network.routers.length === 1 ? `Router ${network.routers[0].id}` : `${count(network.routers.length)} routers`}</h2>
         <${Problems} network=${network} go=${go} />
         <${Chart} key="network" history=${history.get("network")} />
-        <${Facts} of=${[["Not settled yet", count(sum(network.addresses, "unsettled"))]]} />
+        <${Facts} of=${[["Unsettled messages", count(sum(network.addresses, "unsettled"))]]} />
         <h3>Busiest addresses</h3>
         <ol class="busiest">${network.addresses.filter((a) => a.rateIn + a.rateOut > 0).sort((a, b) => b.rateIn + b.rateOut - a.rateIn - a.rateOut).slice(0, 6)
           .map((a) => html`<li><button class="plain" onclick=${() => go({ page: "addresses", address: a.name })}>${a.name}</button> <span>${rate(Math.max(a.rateIn, a.rateOut))}/s</span></li>`)}</ol>
-        ${!network.addresses.some((a) => a.rateIn + a.rateOut > 0) && html`<p class="quiet">No messages at the moment.</p>`}`}
+        ${!network.addresses.some((a) => a.rateIn + a.rateOut > 0) && html`<p class="quiet">No traffic at the moment.</p>`}`}
     <//>
   </section>`;
 }
@@ -79,16 +79,16 @@ export function Network({ store, at, go }) {
 /** What was refused or has failed, the newest first. */
 export function Refused({ store, at, Table }) {
   const { failures } = store.network;
-  return html`<section><h2>Refused and failed</h2>
+  return html`<section><h2>Refusals and failures</h2>
     <${Table} rows=${failures} filter=${at.filter} rowKey=${(f) => `${f.time} ${f.router} ${f.what} ${f.reason} ${f.host}`} sort=${{ name: "time", down: true }}
-      empty="Nothing was refused, and nothing has failed." columns=${[
-        { name: "time", title: "Last", value: (f) => f.time, show: (f) => clock(f.time) },
-        { name: "count", title: "Times", number: true, value: (f) => f.count },
+      empty="No recent refusals or failures." columns=${[
+        { name: "time", title: "Last seen", value: (f) => f.time, show: (f) => clock(f.time) },
+        { name: "count", title: "Count", number: true, value: (f) => f.count },
         { name: "router", title: "Router", value: (f) => f.router },
-        { name: "what", title: "What", value: (f) => f.what },
-        { name: "reason", title: "Why", prose: true, value: (f) => f.reason },
-        { name: "who", title: "Who", value: (f) => [f.user, f.container, f.host].filter(Boolean).join(", ") },
-        { name: "where", title: "Where", value: (f) => [f.address, f.where].filter(Boolean).join(", ") },
+        { name: "what", title: "Event", value: (f) => f.what },
+        { name: "reason", title: "Reason", prose: true, value: (f) => f.reason },
+        { name: "who", title: "Client", value: (f) => [f.user, f.container, f.host].filter(Boolean).join(", ") },
+        { name: "where", title: "Location", value: (f) => [f.address, f.where].filter(Boolean).join(", ") },
       ]} /></section>`;
 }
 
@@ -102,13 +102,13 @@ export function Log({ store: { network }, at, go, Table }) {
 function LogLines({ router, filter, Table }) {
   const [reads, setReads] = useState(0);
   const [lines, error] = useAnswer(() => api.manage({ router, operation: "GET-LOG" }), [reads]);
-  return html`<p><button onclick=${() => setReads(reads + 1)}>Read again</button></p>
+  return html`<p><button onclick=${() => setReads(reads + 1)}>Refresh</button></p>
     ${error && html`<${Verdict} state="bad">${error}<//>`}
     ${lines && html`<${Table} rows=${lines.map(([module, level, text, , , time], n) => ({ module, level, text, time, n }))} filter=${filter} rowKey=${(l) => l.n}
-      sort=${{ name: "time", down: true }} empty="Nothing was logged." columns=${[
+      sort=${{ name: "time", down: true }} empty="The log is empty." columns=${[
         { name: "time", title: "Time", value: (l) => l.n, show: (l) => clock(l.time * 1000) },
         { name: "module", title: "Module", value: (l) => l.module },
         { name: "level", title: "Level", value: (l) => l.level },
-        { name: "text", title: "Text", prose: true, value: (l) => l.text },
+        { name: "text", title: "Message", prose: true, value: (l) => l.text },
       ]} />`}`;
 }

@@ -118,7 +118,7 @@ export function Doing({ label, work, danger, disabled, type = "button" }) {
     }
   }
   return html`<span class="doing"><button type=${type} class=${danger ? "danger" : ""} disabled=${state.busy || disabled} onclick=${run} onblur=${() => state.sure && setState({})}>
-    ${state.sure ? `${label}: sure?` : label}</button>${state.error && html` <span class="error" role="alert">${state.error}</span>`}</span>`;
+    ${state.sure ? `${label}: confirm` : label}</button>${state.error && html` <span class="error" role="alert">${state.error}</span>`}</span>`;
 }
 
 /** The router that a page is about, to be changed where there are others. */

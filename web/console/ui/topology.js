@@ -126,7 +126,7 @@ function Line({ line, lit, few, label }) {
   const width = 2 + Math.min(7, Math.log10(1 + flow) * 1.6);
   const moving = flow > 0 && few;
   return html`<g class=${`hop ${health(hop)} ${hop.spare ? "spare" : ""} ${lit ? "lit" : ""}`} data-hop=${`${hop.from} ${hop.to}`}>
-    <title>${hop.from} → ${hop.to}: ${rate(hop.rate)}/s, back ${rate(hop.back)}/s; cost ${hop.cost}; ${count(hop.waiting)} waiting</title>
+    <title>${hop.from} → ${hop.to}: ${rate(hop.rate)}/s, reverse ${rate(hop.back)}/s; cost ${hop.cost}; ${count(hop.waiting)} waiting</title>
     <line x1=${a.x} y1=${a.y} x2=${b.x} y2=${b.y} stroke-width=${width} />
     ${moving && html`<line class=${hop.rate >= hop.back ? "stream" : "stream reverse"} x1=${a.x} y1=${a.y} x2=${b.x} y2=${b.y} />`}
     ${flow > 0 && few && html`<text class="rate" x=${label.x} y=${label.y} dy="0.35em">${rate(Math.max(hop.rate, hop.back))}/s</text>`}
@@ -211,7 +211,7 @@ export function Topology({ network, selected, path, select }) {
 
   const lit = (id) => path?.has(id);
   return html`<div class="topology">
-    <svg ref=${svg} viewBox=${box.join(" ")} role="group" aria-label="the network: arrow keys lead from node to node" onkeydown=${walk} onfocusin=${(e) => e.target.dataset.node && setReached(e.target.dataset.node)}
+    <svg ref=${svg} viewBox=${box.join(" ")} role="group" aria-label="network topology: use the arrow keys to move between nodes" onkeydown=${walk} onfocusin=${(e) => e.target.dataset.node && setReached(e.target.dataset.node)}
       onpointerdown=${(e) => (drag.current = { x: e.clientX, y: e.clientY, box })}
       onpointermove=${(e) => {
         const d = drag.current;
@@ -225,8 +225,8 @@ export function Topology({ network, selected, path, select }) {
       </g>
     </svg>
     <div class="tools">
-      <button title="Nearer" aria-label="nearer" onclick=${() => zoom(0.8)}>+</button>
-      <button title="Farther" aria-label="farther" onclick=${() => zoom(1.25)}>−</button>
+      <button title="Zoom in" aria-label="zoom in" onclick=${() => zoom(0.8)}>+</button>
+      <button title="Zoom out" aria-label="zoom out" onclick=${() => zoom(1.25)}>−</button>
       <button title="Show all" aria-label="show all" onclick=${() => setView(null)}>⤢</button>
       ${few && html`<button title="Clients and brokers" aria-label="clients and brokers" aria-pressed=${grouped} onclick=${() => setGrouped(!grouped)}>◎</button>`}
     </div>
