@@ -11,10 +11,10 @@ import (
 	"go.uber.org/zap/zapcore"
 )
 
-// A lineFormat is the form of log lines (CFG G8).
+// A lineFormat encodes zap entries as the log lines of Qpid Dispatch 1.19 (CFG G8).
 type lineFormat struct {
 	utc      bool
-	strftime string // of the time stamp; "" is the built-in one
+	strftime string // timestamp format; "" selects builtinFormat
 }
 
 // builtinFormat is the time stamp of CFG G8 in Go's notation.

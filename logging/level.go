@@ -43,7 +43,7 @@ func ParseLevel(name string) (Level, bool) {
 	return 0, false
 }
 
-// zapOffset puts our levels behind those of zap, which end the program at some.
+// zapOffset places our levels above zap's own, some of which panic or exit.
 const zapOffset = zapcore.FatalLevel + 1
 
 func (l Level) zap() zapcore.Level { return zapOffset + zapcore.Level(l) }
@@ -72,10 +72,10 @@ type mask uint32
 
 func (m mask) has(l Level) bool { return m&(1<<l) != 0 }
 
-// from is the set of l and all levels above.
-func from(l Level) mask { return (1<<levels - 1) &^ (1<<l - 1) }
+// maskFrom returns the set of l and all higher levels.
+func maskFrom(l Level) mask { return (1<<levels - 1) &^ (1<<l - 1) }
 
-// A LevelError is an enable value that is not understood (CFG G3).
+// A LevelError reports an invalid enable value (CFG G3).
 type LevelError struct {
 	Value string
 }
@@ -85,8 +85,7 @@ func (e *LevelError) Error() string {
 		e.Value, strings.Join(levelNames[:], ", "))
 }
 
-// CheckEnable tells whether an enable value is understood; the error is a
-// *LevelError.
+// CheckEnable validates an enable value. The error is a *LevelError.
 func CheckEnable(value string) error {
 	_, _, err := parseEnable(value)
 	return err
@@ -119,7 +118,7 @@ func parseEnable(value string) (m mask, follow bool, err error) {
 		case level < 0:
 			return 0, false, &LevelError{value}
 		case above:
-			m |= from(Level(level))
+			m |= maskFrom(Level(level))
 		default:
 			m |= 1 << level
 		}

@@ -629,7 +629,7 @@ func TestStuckOutput(t *testing.T) {
 				t.Fatalf("line %d = %.40q, want %q", i, l, want)
 			}
 		}
-		want := []string{"MAIN (warning) 11 lines lost here: a.log did not take them in time", "AGENT (info) after"}
+		want := []string{"MAIN (warning) 11 lines lost here: writing to a.log was too slow", "AGENT (info) after"}
 		if got := lines[logged-10:]; !slices.Equal(got, want) {
 			t.Errorf("the log goes on with %.100q, want %q", got, want)
 		}
@@ -668,7 +668,7 @@ func TestLeaveStuckFile(t *testing.T) {
 					t.Errorf("%d lines lost, want the one that waited", got)
 				}
 				for path, files := range s.files {
-					if got := files[0].String(); !strings.Contains(got, "MAIN (warning) 1 lines lost: a.log ") || !strings.Contains(got, "goes on") {
+					if got := files[0].String(); !strings.Contains(got, "MAIN (warning) 1 lines lost: writing to a.log ") || !strings.Contains(got, "goes on") {
 						t.Errorf("%s = %q, want the loss and what came later", path, got)
 					}
 				}
@@ -689,8 +689,8 @@ func TestOpenHangs(t *testing.T) {
 		answer := make(chan struct{})
 		f := &fakeFile{}
 		r.open.file = func(string) (io.WriteCloser, error) { <-answer; return f, nil }
-		if err := r.Configure(Default, Settings{OutputFile: ptr("a.log")}); !errors.Is(err, errSlow) {
-			t.Errorf("Configure = %v, want %v", err, errSlow)
+		if err := r.Configure(Default, Settings{OutputFile: ptr("a.log")}); !errors.Is(err, errOpenTimeout) {
+			t.Errorf("Configure = %v, want %v", err, errOpenTimeout)
 		}
 		close(answer)
 		synctest.Wait()
@@ -803,7 +803,7 @@ func TestNoSyslog(t *testing.T) {
 	r.Log(Agent, Info, "all the same")
 	r.Flush(time.Second)
 	got := s.stderr.String()
-	if !strings.Contains(got, "MAIN (warning) What is for syslog goes to stderr: no socket") || !strings.Contains(got, "AGENT (info) all the same") {
+	if !strings.Contains(got, "MAIN (warning) Syslog is unavailable, logging to stderr instead: no socket") || !strings.Contains(got, "AGENT (info) all the same") {
 		t.Errorf("stderr has %q", got)
 	}
 }

@@ -47,8 +47,8 @@ var moduleNames = []string{
 	ErrorModule, Policy, HTTP, ConnMgr, Python, Protocol, Default, Main, DisplayName,
 }
 
-// Settings says how a module logs; what is nil is as in module DEFAULT, and for
-// DEFAULT itself as built in: info+, time stamp, no source, stderr.
+// Settings configures a module. A nil field is inherited from the module DEFAULT, whose own defaults are info+, timestamps, no
+// source and stderr.
 type Settings struct {
 	Enable           *string // CFG G2, for instance "warning+"
 	IncludeTimestamp *bool
@@ -56,7 +56,7 @@ type Settings struct {
 	OutputFile       *string // a path, "stderr", "stdout" or "syslog"
 }
 
-// maxText is how many octets of an event's text are kept (CFG G7).
+// maxText is the length in bytes at which an event's text is truncated (CFG G7).
 const maxText = 2047
 
 // Registry is a set of modules with their settings.
@@ -65,32 +65,32 @@ type Registry struct {
 	ring    ring
 	open    opener
 
-	// changing is held while settings or outputs change, which may wait for a disk. It guards
-	// what follows and what the modules were given.
-	changing sync.Mutex
+	// configMu is held while settings or outputs change, which may block on a disk. It guards sinks and the modules' settings.
+	configMu sync.Mutex
 	sinks    map[string]*sink
 
-	// mu is held for reading while an event is queued, so that its output is not closed before,
-	// and for writing while what is in effect is replaced. It guards that and the format.
+	// mu guards format and the modules' effective settings. It is read-locked while an event is queued, so that the event's output
+	// cannot be closed first.
 	mu     sync.RWMutex
 	format lineFormat
 }
 
 // Module is one module of a Registry.
 type Module struct {
-	r    *Registry
-	name string
+	r      *Registry
+	name   string
+	logger *zap.Logger // writes the events that pass the level check
 
 	enabled atomic.Uint32 // the mask in effect
 	counts  [levels]atomic.Uint64
-	lost    atomic.Uint64 // lines that no output took
+	lost    atomic.Uint64 // lines that were dropped
 
-	// Guarded by the registry's changing.
-	settings Settings
-	own      mask // of settings.Enable
-	follow   bool // settings.Enable is absent or says "default"
+	// Guarded by Registry.configMu.
+	settings       Settings
+	ownLevels      mask // levels parsed from settings.Enable
+	followsDefault bool // settings.Enable is absent or says "default"
 
-	// In effect; guarded by the registry's mu.
+	// Effective settings; guarded by Registry.mu.
 	sink      *sink
 	timestamp bool
 	source    bool
@@ -108,20 +108,20 @@ func newRegistry(open opener) *Registry {
 	}
 	r.ring.entries = make([]Entry, 0, ringSize)
 	for _, name := range moduleNames {
-		r.modules[name] = &Module{r: r, name: name, follow: true}
+		m := &Module{r: r, name: name, followsDefault: true}
+		m.logger = newLogger(m)
+		r.modules[name] = m
 	}
-	r.changing.Lock()
-	defer r.changing.Unlock()
+	r.configMu.Lock()
+	defer r.configMu.Unlock()
 	if err := r.applyLocked(); err != nil {
 		panic("logging: stderr cannot be opened: " + err.Error())
 	}
 	return r
 }
 
-// Configure replaces the settings of a module, all of them or, with an error, none
-// (CFG G5). A new output file is opened before an old one is closed. The text of
-// the error is that of 1.19's CError: a *LevelError or an *OutputError, or another
-// one if there is no such module.
+// Configure atomically replaces the settings of a module (CFG G5). A new output file is opened before the old one is closed. A
+// *LevelError or *OutputError has the text of 1.19's CError; any other error means that the module cannot be configured.
 func (r *Registry) Configure(module string, s Settings) error {
 	m := r.modules[module]
 	if m == nil || module == Main || module == DisplayName {
@@ -134,19 +134,18 @@ func (r *Registry) Configure(module string, s Settings) error {
 			return err
 		}
 	}
-	r.changing.Lock()
-	defer r.changing.Unlock()
-	oldSettings, oldOwn, oldFollow := m.settings, m.own, m.follow
-	m.settings, m.own, m.follow = s, own, follow
+	r.configMu.Lock()
+	defer r.configMu.Unlock()
+	oldSettings, oldOwn, oldFollow := m.settings, m.ownLevels, m.followsDefault
+	m.settings, m.ownLevels, m.followsDefault = s, own, follow
 	if err := r.applyLocked(); err != nil {
-		m.settings, m.own, m.follow = oldSettings, oldOwn, oldFollow
+		m.settings, m.ownLevels, m.followsDefault = oldSettings, oldOwn, oldFollow
 		return err
 	}
 	return nil
 }
 
-// applyLocked works out what is in effect for each module (CFG G1). With an error
-// nothing has changed.
+// applyLocked computes each module's effective settings (CFG G1). On error, nothing changes.
 func (r *Registry) applyLocked() error {
 	def := r.modules[Default]
 	used := map[string]*sink{}
@@ -169,19 +168,19 @@ func (r *Registry) applyLocked() error {
 		}
 		used[path] = s
 	}
-	levels := from(Info)
-	if !def.follow {
-		levels = def.own
+	levels := maskFrom(Info)
+	if !def.followsDefault {
+		levels = def.ownLevels
 	}
 	r.mu.Lock()
 	for _, m := range r.modules {
 		m.sink = used[m.output(def)]
-		m.timestamp = either(m.settings.IncludeTimestamp, def.settings.IncludeTimestamp, true)
-		m.source = either(m.settings.IncludeSource, def.settings.IncludeSource, false)
-		if m.follow {
+		m.timestamp = inheritBool(m.settings.IncludeTimestamp, def.settings.IncludeTimestamp, true)
+		m.source = inheritBool(m.settings.IncludeSource, def.settings.IncludeSource, false)
+		if m.followsDefault {
 			m.enabled.Store(uint32(levels))
 		} else {
-			m.enabled.Store(uint32(m.own))
+			m.enabled.Store(uint32(m.ownLevels))
 		}
 	}
 	r.mu.Unlock()
@@ -193,12 +192,11 @@ func (r *Registry) applyLocked() error {
 			unused = append(unused, s)
 		}
 	}
-	_ = r.closeSinks(unused) // all of theirs is in the files
+	_ = r.closeSinks(unused) // their lines have been written
 	return nil
 }
 
-// closeSinks closes outputs that no module uses any more, once their lines are written. Those
-// that do not take them are left behind after flushLimit.
+// closeSinks closes unused outputs once their lines are written. Outputs that are still blocked after flushLimit are abandoned.
 func (r *Registry) closeSinks(sinks []*sink) error {
 	var errs []error
 	limit, stop := context.WithTimeout(context.Background(), flushLimit)
@@ -224,7 +222,7 @@ func (m *Module) output(def *Module) string {
 	return "stderr"
 }
 
-func either(own, def *bool, builtin bool) bool {
+func inheritBool(own, def *bool, builtin bool) bool {
 	switch {
 	case own != nil:
 		return *own
@@ -278,7 +276,7 @@ func (r *Registry) Counts(module string) map[Level]uint64 {
 	return counts
 }
 
-// Lost returns how many of the module's lines no output took.
+// Lost returns how many of the module's lines were dropped.
 func (r *Registry) Lost(module string) uint64 { return r.Module(module).lost.Load() }
 
 // Enabled reports whether events of level l are logged. It is one atomic load.
@@ -291,20 +289,19 @@ func (m *Module) Log(l Level, format string, args ...any) { m.log(l, format, arg
 // such as the frames of a connection that is traced (CFG G6).
 func (m *Module) Force(skip int, l Level, text string) {
 	m.counts[l].Add(1)
-	m.event(skip+1, l, safetext.Escape(text))
+	m.emit(skip+1, l, safetext.Escape(text))
 }
 
-// Output logs an event with a finished text. Its source is the caller, or the one
-// skip calls above it; helpers that log for others use it. The text is one line
-// whatever names of peers are in it.
+// Output logs an event with preformatted text, escaped so that it stays on one line. Its source is skip calls above the caller, for
+// use by logging helpers.
 func (m *Module) Output(skip int, l Level, text string) {
 	m.counts[l].Add(1)
 	if m.Enabled(l) {
-		m.event(skip+1, l, safetext.Escape(text))
+		m.emit(skip+1, l, safetext.Escape(text))
 	}
 }
 
-// log is to be called by the exported functions alone: the source is their caller.
+// log must be called directly by an exported method, whose caller it records as the source.
 func (m *Module) log(l Level, format string, args []any) {
 	m.counts[l].Add(1)
 	if !m.Enabled(l) {
@@ -313,76 +310,31 @@ func (m *Module) log(l Level, format string, args []any) {
 	if len(args) > 0 {
 		format = fmt.Sprintf(format, args...)
 	}
-	m.event(2, l, format)
+	m.emit(2, l, format)
 }
 
-// event writes an event; the source is skip calls above the caller.
-func (m *Module) event(skip int, l Level, text string) {
-	m.write(zapcore.Entry{
-		Level:   l.zap(),
-		Time:    time.Now(),
-		Message: text,
-		Caller:  zapcore.NewEntryCaller(runtime.Caller(skip + 1)),
-	}, nil)
+// emit logs an event that has already been counted and has passed the level check. Its source is skip calls above the
+// caller. The source is set here because zap.AddCallerSkip is fixed for a logger, while skip varies between calls.
+func (m *Module) emit(skip int, l Level, text string) {
+	entry := m.logger.Check(l.zap(), text) // never nil: a lineCore accepts every level
+	entry.Caller = zapcore.NewEntryCaller(runtime.Caller(skip + 1))
+	entry.Write()
 }
 
-// write puts an event into the ring and the module's output. Peers choose some of the text, so it must not be able to
-// control the reader's terminal (CFG G8).
-func (m *Module) write(e zapcore.Entry, fields []zapcore.Field) {
-	e.LoggerName = m.name
-	e.Message = safetext.Truncate(safetext.EscapeLines(safetext.RedactURLs(e.Message+fieldText(fields))), maxText)
-	m.r.ring.add(e)
-	m.r.mu.RLock()
-	defer m.r.mu.RUnlock()
-	var room [512]byte
-	m.sink.add(m, fromZap(e.Level), m.r.format.append(room[:0], e, m.timestamp && !m.sink.syslog, m.source))
-}
-
-// line appends the line of an event that is for one output alone.
-func (m *Module) line(b []byte, s *sink, l Level, text string) []byte {
+// appendNotice appends a line about the output s itself. It bypasses the logger, because the line belongs in that output only.
+func (m *Module) appendNotice(b []byte, s *sink, l Level, text string) []byte {
 	m.r.mu.RLock()
 	defer m.r.mu.RUnlock()
 	return m.r.format.append(b, zapcore.Entry{Level: l.zap(), Time: time.Now(), LoggerName: m.name, Message: text}, m.timestamp && !s.syslog, false)
 }
 
-// Zap returns a zap logger that logs events of the module. Fields are put behind
-// the text as key=value.
-func (m *Module) Zap() *zap.Logger { return zap.New(&core{module: m}, zap.AddCaller()) }
+// Zap returns a zap logger for the module. Fields follow the text as key=value.
+func (m *Module) Zap() *zap.Logger { return zap.New(&levelCore{lineCore{module: m}}, zap.AddCaller()) }
 
-// A core makes a module a zapcore.Core.
-type core struct {
-	module *Module
-	fields []zapcore.Field
-}
-
-// Enabled holds for every level, so that Check sees and counts all events.
-func (c *core) Enabled(zapcore.Level) bool { return true }
-
-func (c *core) With(fields []zapcore.Field) zapcore.Core {
-	return &core{c.module, slices.Concat(c.fields, fields)}
-}
-
-func (c *core) Check(e zapcore.Entry, ce *zapcore.CheckedEntry) *zapcore.CheckedEntry {
-	l := fromZap(e.Level)
-	c.module.counts[l].Add(1)
-	if c.module.Enabled(l) {
-		return ce.AddCore(e, c)
-	}
-	return ce
-}
-
-func (c *core) Write(e zapcore.Entry, fields []zapcore.Field) error {
-	c.module.write(e, slices.Concat(c.fields, fields))
-	return nil
-}
-
-func (c *core) Sync() error { return nil }
-
-// Reopen opens all output files anew, for the rotation of logs. A file that cannot
-// be opened stays as it is; the error tells which.
+// Reopen reopens all output files, for log rotation. A file that cannot be reopened stays in use, and the error names it.
 func (r *Registry) Reopen() error {
-	r.changing.Lock()
-	defer r.changing.Unlock()
+	r.configMu.Lock()
+	defer r.configMu.Unlock()
 	var errs []error
 	for path, old := range r.sinks {
 		if path == "stderr" || path == "stdout" {
@@ -393,7 +345,7 @@ func (r *Registry) Reopen() error {
 			errs = append(errs, &OutputError{Path: path, Err: err})
 			continue
 		}
-		// It may be the same file still: what comes now waits until the old lines are in it.
+		// The path may still be the same file, so hold back new lines until the old ones are written.
 		fresh.writer = make(chan struct{})
 		r.sinks[path] = fresh
 		r.mu.Lock()
@@ -404,15 +356,15 @@ func (r *Registry) Reopen() error {
 		}
 		r.mu.Unlock()
 		errs = append(errs, r.closeSinks([]*sink{old}))
-		go fresh.write()
+		go fresh.writeLoop()
 	}
 	return errors.Join(errs...)
 }
 
-// Flush waits until all that was logged is written, for the given time at the most.
+// Flush waits until all queued lines are written, for at most the given time.
 func (r *Registry) Flush(most time.Duration) {
-	r.changing.Lock()
-	defer r.changing.Unlock()
+	r.configMu.Lock()
+	defer r.configMu.Unlock()
 	limit, stop := context.WithTimeout(context.Background(), most)
 	defer stop()
 	for _, s := range r.sinks {
@@ -420,10 +372,9 @@ func (r *Registry) Flush(most time.Duration) {
 	}
 }
 
-// Close writes what was logged, for a second at the most, and closes all output files. Later
-// events go to stderr.
+// Close flushes the queued lines, for at most a second, and closes all output files. Later events go to stderr.
 func (r *Registry) Close() error {
-	r.changing.Lock()
-	defer r.changing.Unlock()
+	r.configMu.Lock()
+	defer r.configMu.Unlock()
 	return r.closeSinks(slices.Collect(maps.Values(r.sinks)))
 }

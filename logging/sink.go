@@ -13,7 +13,7 @@ import (
 	"time"
 )
 
-// An OutputError tells that a log file cannot be opened.
+// An OutputError reports that a log file cannot be opened.
 type OutputError struct {
 	Path string
 	Err  error
@@ -23,7 +23,7 @@ func (e *OutputError) Error() string {
 	return fmt.Sprintf("Configuration: Failed to open log file '%s'", e.Path)
 }
 
-// Unwrap returns why.
+// Unwrap returns the underlying error.
 func (e *OutputError) Unwrap() error { return e.Err }
 
 // A syslogWriter is the part of *syslog.Writer that is used.
@@ -58,8 +58,8 @@ func systemOpener() opener {
 // errBlockDevice refuses a log that would overwrite a disk. Character devices, such as /dev/null and terminals, are allowed.
 var errBlockDevice = errors.New("is a block device")
 
-// openFile opens a log file. A named pipe that nobody reads yet is no reason to wait or to
-// fail: it is opened for reading too, which Linux allows at any time.
+// openFile opens a log file. A named pipe without a reader must neither block nor fail, so it is opened read-write, which Linux
+// always allows.
 func openFile(path string) (io.WriteCloser, error) {
 	flags := os.O_APPEND | os.O_CREATE | os.O_WRONLY | syscall.O_NOCTTY
 	switch info, err := os.Stat(path); {
@@ -72,7 +72,7 @@ func openFile(path string) (io.WriteCloser, error) {
 	return os.OpenFile(path, flags, 0o640) // traces include message contents
 }
 
-// CheckOutput tells whether an output can be opened, without making a file. The error is an *OutputError.
+// CheckOutput checks that an output can be opened, without creating a file. The error is an *OutputError.
 func CheckOutput(path string) error {
 	var err error
 	info, missing := os.Stat(path)
@@ -100,62 +100,59 @@ func CheckOutput(path string) error {
 	return nil
 }
 
-// What access(2) is asked for.
+// Mode bits of access(2).
 const (
 	mayEnter = 1
 	mayWrite = 2
 )
 
 const (
-	// queueMax is how many octets of lines wait for an output while as many, at the most, are
-	// being written. What comes beyond that is lost, and counted.
+	// queueMax limits the bytes queued for an output; as many again may be in the current write. Further lines are dropped and
+	// counted.
 	queueMax = 4 << 20
 
-	// openLimit is how long opening an output may take: a disk that hangs must not stop
-	// management for ever.
+	// openLimit is the timeout for opening an output, so that a hung disk cannot block management forever.
 	openLimit = 5 * time.Second
 
-	// flushLimit is how long the end of the program, or a change of outputs, waits for lines
-	// to be written.
+	// flushLimit is how long shutdown, or a change of outputs, waits for queued lines to be written.
 	flushLimit = time.Second
 )
 
-var errSlow = errors.New("timed out opening the output")
+var errOpenTimeout = errors.New("timed out opening the output")
 
-// A queue is lines on their way to an output.
+// A queue holds lines that have not been written yet.
 type queue struct {
 	text  []byte
 	lines []line
 }
 
-// A line is one event in a queue's text, which may have several lines to the eye.
+// A line is one event in a queue's text. It may contain newlines.
 type line struct {
 	module *Module
 	level  Level
-	end    int // in text
+	end    int // offset in queue.text
 }
 
-// A sink is one output, shared by all modules that name it (CFG G4). Those who log put their
-// lines into its queue; a goroutine that lives while there are any writes them. So an output
-// that takes nothing costs lines, never the time of those who log.
+// A sink is one output, shared by all modules that name it (CFG G4). Callers append lines to its queue, and a writer goroutine runs
+// while the queue is not empty. A blocked output therefore loses lines but never blocks a caller.
 type sink struct {
 	path   string
 	syslog bool
 	stderr io.Writer
-	main   *Module // tells of lost lines
+	main   *Module // reports lost lines
 
-	// Owned by the writer; by who made the sink until it is started.
-	file io.WriteCloser // nil unless path is a file, and when that was given up
-	log  syslogWriter   // nil unless path is "syslog", and when that was given up
-	out  io.Writer      // what is written to when neither is there: stdout or stderr
+	// Owned by the writer goroutine, or by the sink's creator until the writer starts.
+	file io.WriteCloser // nil unless path is a file; nil after a write error
+	log  syslogWriter   // nil unless path is "syslog"; nil after a write error
+	out  io.Writer      // stdout or stderr; used if file and log are nil
 
-	mu      sync.Mutex // guards what follows; never held while writing
+	mu      sync.Mutex // guards the fields below; never held while writing
 	waiting queue
 	spare   queue
-	lost    uint64        // lines that came since waiting was full
+	lost    uint64        // lines dropped since waiting filled up
 	writer  chan struct{} // closed when the writer ends; nil when there is none
-	closing bool          // the writer closes the output when nothing waits
-	err     error         // of closing it
+	closing bool          // the writer closes the output once the queue is empty
+	err     error         // result of closing the output
 }
 
 // newSink opens an output, within openLimit.
@@ -184,7 +181,7 @@ func newSink(path string, open opener, main *Module) (*sink, error) {
 		return r.s, r.err
 	case <-limit.C:
 		close(late)
-		return nil, errSlow
+		return nil, errOpenTimeout
 	}
 }
 
@@ -193,11 +190,11 @@ func (s *sink) openOutput(open opener) (err error) {
 	case "stderr":
 	case "stdout":
 		s.out = open.stdout
-	case "syslog": // where there is none, as in a container, the lines go to stderr
+	case "syslog": // without a syslog daemon, as in a container, the lines go to stderr
 		var none error
 		if s.log, none = open.syslog(); none != nil {
 			s.log = nil
-			s.waiting.text = s.main.line(nil, s, Warning, fmt.Sprintf("Syslog is unavailable, logging to stderr instead: %v", none))
+			s.waiting.text = s.main.appendNotice(nil, s, Warning, fmt.Sprintf("Syslog is unavailable, logging to stderr instead: %v", none))
 			s.waiting.lines = []line{{s.main, Warning, len(s.waiting.text)}}
 			break
 		}
@@ -219,8 +216,8 @@ func (s *sink) closeOutput() (err error) {
 	return err
 }
 
-// add queues the text of one event. With one lost, all are until the writer has taken what
-// waits: so the log has one gap, and says where.
+// add queues the text of one event. After one line is dropped, all are dropped until the writer takes the queue, so that the log
+// has a single gap and can mark it.
 func (s *sink) add(m *Module, l Level, text []byte) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -237,12 +234,12 @@ func (s *sink) add(m *Module, l Level, text []byte) {
 func (s *sink) startLocked() {
 	if s.writer == nil {
 		s.writer = make(chan struct{})
-		go s.write()
+		go s.writeLoop()
 	}
 }
 
-// write is the writer: it lives until nothing waits.
-func (s *sink) write() {
+// writeLoop is the writer goroutine. It exits when the queue is empty.
+func (s *sink) writeLoop() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for {
@@ -252,10 +249,10 @@ func (s *sink) write() {
 			s.waiting, s.spare, s.lost = s.spare, queue{}, 0
 			s.mu.Unlock()
 			if lost > 0 {
-				q.text = s.main.line(q.text, s, Warning, fmt.Sprintf("%d lines lost here: writing to %s was too slow", lost, s.path))
+				q.text = s.main.appendNotice(q.text, s, Warning, fmt.Sprintf("%d lines lost here: writing to %s was too slow", lost, s.path))
 				q.lines = append(q.lines, line{s.main, Warning, len(q.text)})
 			}
-			s.put(q)
+			s.writeBatch(q)
 			s.mu.Lock()
 			if cap(q.text) <= spareMax {
 				s.spare = queue{q.text[:0], q.lines[:0]}
@@ -277,10 +274,10 @@ func (s *sink) write() {
 // spareMax keeps a rare long queue from staying in memory.
 const spareMax = 64 << 10
 
-// put writes lines, as soon as they are there (CFG G4). An output that fails is replaced by
-// stderr (CFG A17), until it is reopened.
-func (s *sink) put(q queue) {
-	done := 0 // octets
+// writeBatch writes lines without further buffering (CFG G4). An output that fails is replaced by stderr (CFG A17) until it is
+// reopened.
+func (s *sink) writeBatch(q queue) {
+	done := 0 // bytes written
 	var err error
 	switch {
 	case s.log != nil:
@@ -298,20 +295,20 @@ func (s *sink) put(q queue) {
 	if err == nil {
 		return
 	}
-	if s.path == "stderr" { // and nobody is left to tell
-		count(q, done)
+	if s.path == "stderr" { // there is no other output to report the error on
+		countLost(q, done)
 		return
 	}
 	_ = s.closeOutput()
 	s.out = s.stderr
 	rest := q.text[bytes.LastIndexByte(q.text[:done], '\n')+1:]
 	if n, err := fmt.Fprintf(s.out, "Cannot write log output to '%s': %v\n%s", s.path, err, rest); err != nil {
-		count(q, len(q.text)-max(len(rest)-n, 0))
+		countLost(q, len(q.text)-max(len(rest)-n, 0))
 	}
 }
 
-// count adds the lines that end after done to the lost ones of their modules.
-func count(q queue, done int) {
+// countLost counts the lines that end after offset done as lost in their modules.
+func countLost(q queue, done int) {
 	for _, l := range q.lines {
 		if l.end > done {
 			l.module.lost.Add(1)
@@ -336,7 +333,7 @@ func (s *sink) toSyslog(l Level, line string) error {
 	return s.log.Debug(line)
 }
 
-// flush waits until nothing waits to be written, or until late is closed, and reports which.
+// flush waits until the queue has been written or late is closed. It reports whether the queue was written.
 func (s *sink) flush(late <-chan struct{}) bool {
 	s.mu.Lock()
 	writer := s.writer
@@ -352,8 +349,8 @@ func (s *sink) flush(late <-chan struct{}) bool {
 	}
 }
 
-// close has the output closed after its last line and waits for that as flush does. Lines that
-// are too late are lost; it returns how many.
+// close closes the output after its last line, waiting as flush does. It returns the number of lines dropped because late was
+// closed first.
 func (s *sink) close(late <-chan struct{}) (lost int, err error) {
 	s.mu.Lock()
 	s.closing = true
@@ -367,7 +364,7 @@ func (s *sink) close(late <-chan struct{}) (lost int, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	lost = len(s.waiting.lines) + int(s.lost)
-	count(s.waiting, 0)
+	countLost(s.waiting, 0)
 	s.waiting, s.lost = queue{}, 0
 	return lost, nil
 }
