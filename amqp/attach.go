@@ -2,7 +2,7 @@ package amqp
 
 import "sync"
 
-// Role tells the two ends of a link apart (AMQP 1.0 part 2 §2.8.1).
+// Role distinguishes the two ends of a link (AMQP 1.0 part 2 §2.8.1).
 type Role bool
 
 // The roles.
@@ -49,10 +49,10 @@ type Attach struct {
 	DesiredCapabilities  Raw         // symbols
 	Properties           Raw         // a map
 
-	store *attachStore // what a lies in, when it is to be used again
+	store *attachStore // the pooled storage that contains this attach, if any
 }
 
-// attachStore is an attach and room for its termini, for decoding without allocation.
+// attachStore holds an attach and its termini, for decoding without allocation.
 type attachStore struct {
 	attach Attach
 	source Source
@@ -67,8 +67,8 @@ func newStoredAttach() *Attach {
 	return &s.attach
 }
 
-// Release gives the storage of an attach that a Handler was told of back for the next one.
-// Nothing of a may be used after that, but the strings. It need not be called.
+// Release recycles the storage of an attach that was passed to a Handler. Afterwards only its strings remain valid. Calling it is
+// optional.
 func (a *Attach) Release() {
 	if s := a.store; s != nil {
 		*s = attachStore{}
@@ -141,18 +141,18 @@ func (a *Attach) Decode(body []byte) (n int, err error) {
 		return 0, err
 	}
 	*a = Attach{
-		Name:          need(&f, "name", rawString), // CFG R26
-		Handle:        need(&f, "handle", rawUint),
-		Role:          Role(need(&f, "role", rawBool)),
-		SndSettleMode: opt(&f, "snd-settle-mode", rawUbyte),
-		RcvSettleMode: opt(&f, "rcv-settle-mode", rawUbyte),
+		Name:          requiredField(&f, "name", rawString), // CFG R26
+		Handle:        requiredField(&f, "handle", rawUint),
+		Role:          Role(requiredField(&f, "role", rawBool)),
+		SndSettleMode: optionalField(&f, "snd-settle-mode", rawUbyte),
+		RcvSettleMode: optionalField(&f, "rcv-settle-mode", rawUbyte),
 		store:         a.store,
 	}
 	a.decodeTermini(&f)
 	a.Unsettled = f.raw("unsettled", isMap)
-	a.IncompleteUnsettled = opt(&f, "incomplete-unsettled", rawBool).V
-	a.InitialDeliveryCount = opt(&f, "initial-delivery-count", rawUint)
-	a.MaxMessageSize = opt(&f, "max-message-size", rawUlong)
+	a.IncompleteUnsettled = optionalField(&f, "incomplete-unsettled", rawBool).V
+	a.InitialDeliveryCount = optionalField(&f, "initial-delivery-count", rawUint)
+	a.MaxMessageSize = optionalField(&f, "max-message-size", rawUlong)
 	a.OfferedCapabilities = f.raw("offered-capabilities", isCapabilities)
 	a.DesiredCapabilities = f.raw("desired-capabilities", isCapabilities)
 	a.Properties = f.raw("properties", isMap)
@@ -235,20 +235,20 @@ func (s *Source) Append(b []byte) []byte {
 	return c.done()
 }
 
-// decode sets s to the source that a field has.
+// decode decodes the encoded source v into s.
 func (s *Source) decode(v Raw) error {
 	f, err := openComposite(v, CodeSource, "source", 11)
 	if err != nil {
 		return err
 	}
 	*s = Source{
-		Address:               opt(&f, "address", rawString),
-		Durable:               opt(&f, "durable", rawUint),
-		ExpiryPolicy:          opt(&f, "expiry-policy", rawSymbol).V,
-		Timeout:               opt(&f, "timeout", rawUint),
-		Dynamic:               opt(&f, "dynamic", rawBool).V,
+		Address:               optionalField(&f, "address", rawString),
+		Durable:               optionalField(&f, "durable", rawUint),
+		ExpiryPolicy:          optionalField(&f, "expiry-policy", rawSymbol).V,
+		Timeout:               optionalField(&f, "timeout", rawUint),
+		Dynamic:               optionalField(&f, "dynamic", rawBool).V,
 		DynamicNodeProperties: f.raw("dynamic-node-properties", isMap),
-		DistributionMode:      opt(&f, "distribution-mode", rawSymbol).V,
+		DistributionMode:      optionalField(&f, "distribution-mode", rawSymbol).V,
 		Filter:                f.raw("filter", isMap),
 		DefaultOutcome:        f.raw("default-outcome", isDescribed),
 		Outcomes:              f.raw("outcomes", isSymbols),
@@ -281,18 +281,18 @@ func (t *Target) Append(b []byte) []byte {
 	return c.done()
 }
 
-// decode sets t to the target that a field has.
+// decode decodes the encoded target v into t.
 func (t *Target) decode(v Raw) error {
 	f, err := openComposite(v, CodeTarget, "target", 7)
 	if err != nil {
 		return err
 	}
 	*t = Target{
-		Address:               opt(&f, "address", rawString),
-		Durable:               opt(&f, "durable", rawUint),
-		ExpiryPolicy:          opt(&f, "expiry-policy", rawSymbol).V,
-		Timeout:               opt(&f, "timeout", rawUint),
-		Dynamic:               opt(&f, "dynamic", rawBool).V,
+		Address:               optionalField(&f, "address", rawString),
+		Durable:               optionalField(&f, "durable", rawUint),
+		ExpiryPolicy:          optionalField(&f, "expiry-policy", rawSymbol).V,
+		Timeout:               optionalField(&f, "timeout", rawUint),
+		Dynamic:               optionalField(&f, "dynamic", rawBool).V,
 		DynamicNodeProperties: f.raw("dynamic-node-properties", isMap),
 		Capabilities:          f.raw("capabilities", isCapabilities),
 	}
@@ -312,7 +312,7 @@ func (c *Coordinator) Append(b []byte) []byte {
 	return w.done()
 }
 
-// decode sets c to the coordinator that a field has.
+// decode decodes the encoded coordinator v into c.
 func (c *Coordinator) decode(v Raw) error {
 	f, err := openComposite(v, CodeCoordinator, "coordinator", 1)
 	if err != nil {

@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 )
 
-// ConnConfig is what one end of a connection says in its open, and lives by.
+// ConnConfig holds the settings that one end announces in its open frame, and the limits that it enforces.
 type ConnConfig struct {
 	ContainerID         string
 	Hostname            string // "" = not sent
@@ -16,31 +16,28 @@ type ConnConfig struct {
 	OfferedCapabilities Raw
 	DesiredCapabilities Raw
 	Properties          Raw
-	// SessionFrames is the incoming window of each session in frames. 0 announces no limit at
-	// begin; what is lived by is then Session.WindowTarget, told with the first flow, which
-	// always comes before the first link credit.
+	// SessionFrames is the incoming window of each session in frames. With 0, begin announces no limit and Session.WindowTarget
+	// applies instead. It is sent with the first flow, which always precedes the first link credit.
 	SessionFrames uint32
 	// FirstTransferID is the transfer id that each session begins with, FirstDeliveryCount the
 	// initial delivery count of each link on which this end sends. Both wrap (part 2 §2.8.8),
 	// so that any value will do; some peers start just below 2^32.
 	FirstTransferID    uint32
 	FirstDeliveryCount uint32
-	// HandleMax is the highest link handle that this end takes in a session; 0 = no limit.
+	// HandleMax is the highest link handle that this end accepts in a session; 0 = no limit.
 	HandleMax uint32
 }
 
-// Handler is told what the peer did. Lock and Unlock guard everything of the connection that
-// other goroutines may touch: Out, the sending halves of sessions and links, credit. The
-// reader's own frames take two roads:
+// Handler receives the peer's frames. Lock and Unlock guard all connection state that other goroutines may touch: Out, the sending
+// halves of sessions and links, and credit. The reader calls the other methods as follows:
 //
-//   - Transfer runs without the lock: the receiving halves belong to the reader alone.
-//   - All other methods run with the lock held, except two: Flush comes without it before any
-//     frame that must not overtake the transfers seen so far; Follow before dispositions and
-//     flows, for an owner who passes things on in the order in which they came.
+//   - Transfer runs without the lock, because only the reader uses the receiving halves.
+//   - Flush runs without the lock, before any frame that must not overtake the transfers seen so far.
+//   - Follow runs without the lock before dispositions and flows, so that the owner can keep arrival order.
+//   - All other methods run with the lock held.
 //
-// What a method is given aliases the input and is good until it returns; an attach may be kept
-// until Input returns. An *Error returned by
-// a method closes the connection with it.
+// Arguments alias the input and are valid until the method returns; an attach is valid until Input returns. If a method returns an
+// *Error, the connection closes with it.
 type Handler interface {
 	Lock()
 	Unlock()
@@ -52,45 +49,44 @@ type Handler interface {
 	// LinkFlow reports new credit (we send) or credit that the peer used up by draining (we
 	// receive); drained counts the latter.
 	LinkFlow(l *Link, f *Flow, drained uint32)
-	// SessionFlow reports a new window to send in, or that a flow is due which nobody asked for.
+	// SessionFlow reports a new outgoing window, or that the engine has scheduled a flow on its own.
 	SessionFlow(s *Session)
 	Transfer(l *Link, t *Transfer, payload []byte) *Error
 	Disposition(s *Session, d *Disposition)
-	// LinkFailed reports a link that the engine detached for the peer's fault.
+	// LinkFailed reports a link that the engine detached because the peer violated the protocol.
 	LinkFailed(l *Link, err *Error)
 	RemoteDetach(l *Link, d *Detach)
 	RemoteEnd(s *Session, e *End)
 	RemoteClose(cl *Close)
 }
 
-// Tracer is told every frame, when one is set; p is nil for an empty frame.
+// Tracer is called for every frame sent or received; p is nil for an empty frame.
 type Tracer func(out bool, channel uint16, p Performative, payload []byte)
 
-// Conn is one end of an AMQP 1.0 connection from the open on, acceptor or initiator alike
-// (AMQP 1.0 part 2). It has no socket, clock, goroutine or lock. Its owner feeds octets to
-// Input from one goroutine, calls everything else with Handler's lock held, and writes what
-// gathers in Out.
+// Conn is one end of an AMQP 1.0 connection from the open frame on, as acceptor or initiator (AMQP 1.0 part 2). It has no socket,
+// clock, goroutine or lock. Its owner feeds octets to Input from one goroutine, calls all other methods with Handler's lock held,
+// and writes the frames that accumulate in Out.
 type Conn struct {
 	Out    []byte // encoded frames, in order; the owner takes them after Prepare
-	Urgent []byte // frames that may go before those; see urgent.go
-	Remote *Open  // the peer's open, nil before it came
+	Urgent []byte // frames that may be written ahead of Out; see urgent.go
+	Remote *Open  // the peer's open, nil until it arrives
 	Trace  Tracer
-	Beyond bool // the peer has used a channel above ours, which ended the connection
-	Kept   int  // octets that sessions and links take, roughly, until the peer has ended or detached them
+	Beyond bool // the connection failed because the peer used a channel above our channel-max
+	Kept   int  // estimated memory of sessions and links, in octets, until the peer ends or detaches them
 
-	cfg       ConnConfig
-	h         Handler
-	state     atomic.Uint32 // bits of how far the connection is; written under the lock
-	maxOut    uint32        // octets the peer accepts in one frame
-	maxChan   uint16        // highest channel we may use
-	maxHandle uint32        // what a session is taken to have room for until its begin is here
-	freeChan  uint32        // all channels below are in use
-	byRemote  table[*Session]
-	byLocal   table[*Session]
-	dirty     []*Session // with dispositions or flows to encode
+	cfg                ConnConfig
+	h                  Handler
+	state              atomic.Uint32 // bit set of openSent to closeReceived; written under the lock
+	remoteMaxFrameSize uint32        // octets the peer accepts in one frame
+	maxChan            uint16        // highest channel we may use
+	maxHandle          uint32        // handle-max assumed for a session until the peer's begin arrives
+	freeChan           uint32        // all local channels below this are in use
+	byRemote           idTable[*Session]
+	byLocal            idTable[*Session]
+	dirty              []*Session // sessions with dispositions or flows to encode
 
-	log        outLog
-	overtaking bool // Out and Urgent have changed places
+	progress   outProgress
+	overtaking bool // Out and Urgent are swapped; see Overtake
 
 	// Owned by the reader, so that decoding allocates nothing.
 	transfer    Transfer
@@ -98,7 +94,7 @@ type Conn struct {
 	flow        Flow
 }
 
-// How far the connection is.
+// Bits of Conn.state.
 const (
 	openSent uint32 = 1 << iota
 	openReceived
@@ -106,45 +102,45 @@ const (
 	closeReceived
 )
 
-// UnlimitedWindow is the largest session window that serial numbers can tell before from after in.
+// UnlimitedWindow is the largest session window within which serial numbers can be compared.
 const UnlimitedWindow = 2147483647
 
 // Defaults of the open's fields (AMQP 1.0 part 2 §2.7.1).
 const (
 	minMaxFrameSize   = 512
 	defaultFlowWindow = 2048
-	usualHandleMax    = 255 // of brokers that have a limit
+	usualHandleMax    = 255 // typical of brokers that have a limit
 )
 
 // NewConn returns an end that has sent and received nothing.
 func NewConn(cfg ConnConfig, h Handler) *Conn {
-	c := &Conn{h: h, maxOut: minMaxFrameSize, maxHandle: usualHandleMax}
+	c := &Conn{h: h, remoteMaxFrameSize: minMaxFrameSize, maxHandle: usualHandleMax}
 	c.SetConfig(cfg)
 	return c
 }
 
-// Config returns what this end says in its open.
+// Config returns the configuration of this end.
 func (c *Conn) Config() ConnConfig { return c.cfg }
 
-// SetConfig replaces what this end will say; it must come before Open.
+// SetConfig replaces the configuration. It must be called before Open.
 func (c *Conn) SetConfig(cfg ConnConfig) {
 	cfg.MaxFrameSize = max(cfg.MaxFrameSize, minMaxFrameSize)
-	cfg.SessionFrames = min(cfg.SessionFrames, UnlimitedWindow) // as far as serial numbers can tell before from after
+	cfg.SessionFrames = min(cfg.SessionFrames, UnlimitedWindow) // serial numbers cannot be compared beyond this
 	c.cfg = cfg
 	c.maxChan = cfg.ChannelMax
 }
 
-// OpenSent reports whether our open has gone out. Like the next three it may be called without
-// the lock.
+// OpenSent reports whether our open has been sent. It may be called without the lock, as may OpenReceived, CloseSent and
+// CloseReceived.
 func (c *Conn) OpenSent() bool { return c.state.Load()&openSent != 0 }
 
-// OpenReceived reports whether the peer's open has come.
+// OpenReceived reports whether the peer's open has arrived.
 func (c *Conn) OpenReceived() bool { return c.state.Load()&openReceived != 0 }
 
-// CloseSent reports whether our close has gone out.
+// CloseSent reports whether our close has been sent.
 func (c *Conn) CloseSent() bool { return c.state.Load()&closeSent != 0 }
 
-// CloseReceived reports whether the peer's close has come.
+// CloseReceived reports whether the peer's close has arrived.
 func (c *Conn) CloseReceived() bool { return c.state.Load()&closeReceived != 0 }
 
 // Open sends our open.
@@ -193,18 +189,18 @@ func (c *Conn) Heartbeat() {
 	}
 }
 
-// send appends a frame, unless our close has gone.
+// send appends a frame, shortened to the peer's max-frame-size if necessary. It does nothing after our close.
 func (c *Conn) send(channel uint16, p Performative) {
 	if c.CloseSent() {
 		return
 	}
 	if s := c.byLocal.get(uint32(channel)); s != nil && !c.overtaking {
-		s.inOrder()
+		s.markOrdered()
 	}
 	start := len(c.Out)
 	c.Out = AppendFrame(c.Out, 0, channel, p)
-	if len(c.Out)-start > c.frameRoom() {
-		p = fitFrame(p, c.frameRoom())
+	if len(c.Out)-start > c.frameLimit() {
+		p = fitFrame(p, c.frameLimit())
 		c.Out = AppendFrame(c.Out[:start], 0, channel, p)
 	}
 	if c.Trace != nil {
@@ -212,11 +208,11 @@ func (c *Conn) send(channel uint16, p Performative) {
 	}
 }
 
-// frameRoom is how many octets a frame of ours may have.
-func (c *Conn) frameRoom() int { return int(min(c.maxOut, 1<<30)) }
+// frameLimit returns the size of the largest frame that we may send, in octets.
+func (c *Conn) frameLimit() int { return int(min(c.remoteMaxFrameSize, 1<<30)) }
 
-// Input takes in as many whole frames as b holds and returns the octets they had. An error is
-// an *Error for the peer: the owner calls Close with it and gives the connection up.
+// Input processes all complete frames in b and returns the number of octets consumed. An error is an *Error for the peer: the owner
+// calls Close with it and abandons the connection.
 func (c *Conn) Input(b []byte) (n int, err error) {
 	for {
 		hdr, ok, err := ParseFrameHeader(b[n:], c.cfg.MaxFrameSize)
@@ -228,7 +224,7 @@ func (c *Conn) Input(b []byte) (n int, err error) {
 		}
 		frame := b[n : n+int(hdr.Size)]
 		n += int(hdr.Size)
-		if err := c.frame(hdr, frame[4*int(hdr.DataOffset):]); err != nil {
+		if err := c.handleFrame(hdr, frame[4*int(hdr.DataOffset):]); err != nil {
 			return n, err
 		}
 	}
@@ -238,8 +234,8 @@ func errorf(cond Symbol, format string, args ...any) *Error {
 	return &Error{Condition: cond, Description: fmt.Sprintf(format, args...)}
 }
 
-// frame takes in one frame with that body.
-func (c *Conn) frame(hdr FrameHeader, body []byte) error {
+// handleFrame decodes and dispatches one frame.
+func (c *Conn) handleFrame(hdr FrameHeader, body []byte) error {
 	if hdr.Type != 0 { // CFG R11
 		return errorf(ErrCondFramingError, "unexpected frame type %d", hdr.Type)
 	}
@@ -259,23 +255,23 @@ func (c *Conn) frame(hdr FrameHeader, body []byte) error {
 			if err != nil {
 				return err
 			}
-			return asError(c.inTransfer(hdr.Channel, &c.transfer, body[n:]))
+			return asError(c.handleTransfer(hdr.Channel, &c.transfer, body[n:]))
 		case CodeDisposition:
 			if _, err := c.disposition.Decode(body); err != nil {
 				return err
 			}
-			return asError(c.inDisposition(hdr.Channel, &c.disposition))
+			return asError(c.handleDisposition(hdr.Channel, &c.disposition))
 		case CodeFlow:
 			if _, err := c.flow.Decode(body); err != nil {
 				return err
 			}
-			return asError(c.inFlow(hdr.Channel, &c.flow))
+			return asError(c.handleFlow(hdr.Channel, &c.flow))
 		case CodeAttach:
 			a := newStoredAttach()
 			if _, err := a.Decode(body); err != nil {
 				return err
 			}
-			return asError(c.inAttach(hdr.Channel, a))
+			return asError(c.handleAttach(hdr.Channel, a))
 		}
 	}
 	p, n, err := DecodePerformative(body)
@@ -287,13 +283,13 @@ func (c *Conn) frame(hdr FrameHeader, body []byte) error {
 	}
 	if !c.OpenReceived() {
 		if o, ok := p.(*Open); ok {
-			return asError(c.inOpen(o))
+			return asError(c.handleOpen(o))
 		}
 		return errorf(ErrCondIllegalState, "%s before open", performativeName(p)) // CFG R13, R14
 	}
-	if c.CloseSent() { // discarding: only the peer's close matters any more (part 2 §2.4.6)
+	if c.CloseSent() { // discarding: only the peer's close still matters (part 2 §2.4.6)
 		if cl, ok := p.(*Close); ok {
-			return c.inClose(cl)
+			return c.handleClose(cl)
 		}
 		return nil
 	}
@@ -301,21 +297,21 @@ func (c *Conn) frame(hdr FrameHeader, body []byte) error {
 	case *Open: // CFG R15
 		return errorf(ErrCondIllegalState, "second open")
 	case *Begin:
-		return asError(c.inBegin(hdr.Channel, p))
+		return asError(c.handleBegin(hdr.Channel, p))
 	case *Attach:
-		return asError(c.inAttach(hdr.Channel, p))
+		return asError(c.handleAttach(hdr.Channel, p))
 	case *Flow:
-		return asError(c.inFlow(hdr.Channel, p))
+		return asError(c.handleFlow(hdr.Channel, p))
 	case *Transfer:
-		return asError(c.inTransfer(hdr.Channel, p, body[n:]))
+		return asError(c.handleTransfer(hdr.Channel, p, body[n:]))
 	case *Disposition:
-		return asError(c.inDisposition(hdr.Channel, p))
+		return asError(c.handleDisposition(hdr.Channel, p))
 	case *Detach:
-		return asError(c.inDetach(hdr.Channel, p))
+		return asError(c.handleDetach(hdr.Channel, p))
 	case *End:
-		return asError(c.inEnd(hdr.Channel, p))
+		return asError(c.handleEnd(hdr.Channel, p))
 	case *Close:
-		return c.inClose(p)
+		return c.handleClose(p)
 	}
 	return errorf(ErrCondNotImplemented, "unexpected performative %T", p)
 }
@@ -352,12 +348,12 @@ func performativeName(p Performative) string {
 	return "frame"
 }
 
-func (c *Conn) inOpen(o *Open) *Error {
+func (c *Conn) handleOpen(o *Open) *Error {
 	c.h.Lock()
 	defer c.h.Unlock()
 	c.state.Or(openReceived)
 	c.Remote = o
-	c.maxOut = max(o.MaxFrameSize.Or(4294967295), minMaxFrameSize) // CFG R27
+	c.remoteMaxFrameSize = max(o.MaxFrameSize.Or(4294967295), minMaxFrameSize) // CFG R27
 	c.maxChan = min(c.cfg.ChannelMax, o.ChannelMax.Or(65535))
 	if c.CloseSent() {
 		return nil
@@ -365,7 +361,7 @@ func (c *Conn) inOpen(o *Open) *Error {
 	return c.h.RemoteOpen(o)
 }
 
-func (c *Conn) inClose(cl *Close) error {
+func (c *Conn) handleClose(cl *Close) error {
 	c.h.Flush()
 	c.h.Lock()
 	defer c.h.Unlock()
@@ -375,9 +371,9 @@ func (c *Conn) inClose(cl *Close) error {
 	return nil
 }
 
-// session returns the session of a frame's channel. skip means that we ended it and what the
-// peer sent before it knew is to be ignored.
-func (c *Conn) session(channel uint16) (s *Session, skip bool, err *Error) {
+// sessionForChannel returns the session of an incoming frame. skip means that we have ended the session, so the frame must be
+// ignored.
+func (c *Conn) sessionForChannel(channel uint16) (s *Session, skip bool, err *Error) {
 	if channel > c.cfg.ChannelMax { // CFG R17
 		c.Beyond = true
 		return nil, false, errorf(ErrCondFramingError, "remote channel %d is above negotiated channel_max %d.", channel, c.cfg.ChannelMax)
@@ -389,9 +385,9 @@ func (c *Conn) session(channel uint16) (s *Session, skip bool, err *Error) {
 	return s, s.endSent.Load(), nil
 }
 
-func (c *Conn) inBegin(channel uint16, b *Begin) *Error {
+func (c *Conn) handleBegin(channel uint16, b *Begin) *Error {
 	if channel > c.cfg.ChannelMax {
-		_, _, err := c.session(channel)
+		_, _, err := c.sessionForChannel(channel)
 		return err
 	}
 	c.h.Flush()
@@ -413,11 +409,11 @@ func (c *Conn) inBegin(channel uint16, b *Begin) *Error {
 		}
 	}
 	s.begun = true
-	s.octets = recordOctets
-	c.Kept += s.octets
+	s.memory = recordOctets
+	c.Kept += s.memory
 	s.remoteChannel = channel
-	s.maxOut = b.HandleMax.Or(math.MaxUint32)
-	c.maxHandle = s.maxOut
+	s.remoteHandleMax = b.HandleMax.Or(math.MaxUint32)
+	c.maxHandle = s.remoteHandleMax
 	s.nextIncomingID.Store(b.NextOutgoingID)
 	s.inLimit.Add(b.NextOutgoingID)
 	s.remoteLimit = s.nextOutgoingID + Serial(min(b.IncomingWindow, UnlimitedWindow))
@@ -431,7 +427,7 @@ func (c *Conn) inBegin(channel uint16, b *Begin) *Error {
 	return c.h.RemoteBegin(s, b)
 }
 
-// Begin opens a session of our own. It is usable at once; the peer's begin may come later.
+// Begin starts a session from this end. It is usable at once, before the peer's begin arrives.
 func (c *Conn) Begin() (*Session, *Error) {
 	s, err := c.newSession()
 	if err != nil {
@@ -441,17 +437,17 @@ func (c *Conn) Begin() (*Session, *Error) {
 	return s, nil
 }
 
-// Channels returns how many sessions there may be.
+// Channels returns the maximum number of sessions.
 func (c *Conn) Channels() int { return int(c.maxChan) + 1 }
 
-// FreeChannels returns how many sessions more there may be.
+// FreeChannels returns how many more sessions may be started.
 func (c *Conn) FreeChannels() int { return int(c.maxChan) + 1 - c.byLocal.n }
 
 func (c *Conn) newSession() (*Session, *Error) {
 	for ch := c.freeChan; ch <= uint32(c.maxChan); ch++ {
 		if c.byLocal.get(ch) == nil {
 			c.freeChan = ch + 1
-			s := &Session{Conn: c, channel: uint16(ch), WindowTarget: defaultFlowWindow, nextOutgoingID: Serial(c.cfg.FirstTransferID), maxOut: c.maxHandle}
+			s := &Session{Conn: c, channel: uint16(ch), WindowTarget: defaultFlowWindow, nextOutgoingID: Serial(c.cfg.FirstTransferID), remoteHandleMax: c.maxHandle}
 			if c.cfg.SessionFrames != 0 {
 				s.WindowTarget = c.cfg.SessionFrames
 			}
@@ -463,8 +459,8 @@ func (c *Conn) newSession() (*Session, *Error) {
 	return nil, errorf(ErrCondNotAllowed, "no channel left below %d", c.maxChan)
 }
 
-func (c *Conn) inEnd(channel uint16, e *End) *Error {
-	s, _, err := c.session(channel)
+func (c *Conn) handleEnd(channel uint16, e *End) *Error {
+	s, _, err := c.sessionForChannel(channel)
 	if err != nil {
 		return err
 	}
@@ -475,10 +471,10 @@ func (c *Conn) inEnd(channel uint16, e *End) *Error {
 	if !s.endSent.Load() {
 		c.h.RemoteEnd(s, e)
 	}
-	if !s.endSent.Load() { // CFG R34: answered at once, links go with it
+	if !s.endSent.Load() { // CFG R34: answer at once; the links end with the session
 		s.End(nil)
 	}
-	c.Kept -= s.octets
+	c.Kept -= s.memory
 	c.byRemote.del(uint32(channel))
 	c.byLocal.del(uint32(s.channel))
 	c.freeChan = min(c.freeChan, uint32(s.channel))
@@ -494,7 +490,7 @@ func (c *Conn) Sessions(f func(*Session)) {
 	})
 }
 
-// Prepare encodes the dispositions and flows that wait. The owner calls it before it takes Out.
+// Prepare encodes the pending dispositions and flows. The owner calls it before it takes Out.
 func (c *Conn) Prepare() {
 	for i, s := range c.dirty {
 		s.prepare()
@@ -503,24 +499,23 @@ func (c *Conn) Prepare() {
 	c.dirty = c.dirty[:0]
 }
 
-// table maps numbers that one end gives out, usually from 0 on, to what they stand for. Those
-// that are small for how many there are are in a slice; what it takes is bounded by how many
-// there have been at a time, whatever the numbers.
-type table[T comparable] struct {
+// An idTable maps channel numbers or link handles to values. IDs that are small relative to the number of entries index a slice,
+// and the rest are in a map. Memory is therefore bounded by the peak number of entries, whichever IDs the peer chooses.
+type idTable[T comparable] struct {
 	low  []T
 	high map[uint32]T
 	n    int // entries
 }
 
-func (t *table[T]) get(i uint32) (v T) {
+func (t *idTable[T]) get(i uint32) (v T) {
 	if i < uint32(len(t.low)) {
 		return t.low[i]
 	}
 	return t.high[i]
 }
 
-// put enters v, which is not zero.
-func (t *table[T]) put(i uint32, v T) {
+// put stores v, which must not be the zero value.
+func (t *idTable[T]) put(i uint32, v T) {
 	var zero T
 	if t.get(i) == zero {
 		t.n++
@@ -541,7 +536,7 @@ func (t *table[T]) put(i uint32, v T) {
 	t.high[i] = v
 }
 
-func (t *table[T]) del(i uint32) {
+func (t *idTable[T]) del(i uint32) {
 	var zero T
 	if t.get(i) == zero {
 		return
@@ -554,7 +549,7 @@ func (t *table[T]) del(i uint32) {
 	delete(t.high, i)
 }
 
-func (t *table[T]) each(f func(T)) {
+func (t *idTable[T]) each(f func(T)) {
 	var zero T
 	for _, v := range t.low {
 		if v != zero {

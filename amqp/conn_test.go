@@ -187,9 +187,9 @@ func (v *talk) next() (channel uint16, p Performative, payload []byte, ok bool) 
 	if len(v.unread) == 0 {
 		return 0, nil, nil, false
 	}
-	hdr, ok, err := ParseFrameHeader(v.unread, v.c.maxOut)
+	hdr, ok, err := ParseFrameHeader(v.unread, v.c.remoteMaxFrameSize)
 	if err != nil || !ok || int(hdr.Size) > len(v.unread) {
-		v.t.Fatalf("the engine sent no whole frame of at most %d octets: %.100x", v.c.maxOut, v.unread)
+		v.t.Fatalf("the engine sent no whole frame of at most %d octets: %.100x", v.c.remoteMaxFrameSize, v.unread)
 	}
 	frame := v.unread[:hdr.Size]
 	v.unread = v.unread[hdr.Size:]
@@ -870,12 +870,12 @@ func TestPeerMaxFrameSize(t *testing.T) {
 	}
 	for _, tt := range tests {
 		v := newTalk(t, testConfig)
-		if v.c.maxOut != 512 {
-			t.Errorf("before the open: %d", v.c.maxOut)
+		if v.c.remoteMaxFrameSize != 512 {
+			t.Errorf("before the open: %d", v.c.remoteMaxFrameSize)
 		}
 		v.open(&Open{MaxFrameSize: tt.said})
-		if v.c.maxOut != tt.want {
-			t.Errorf("said %+v: %d, want %d", tt.said, v.c.maxOut, tt.want)
+		if v.c.remoteMaxFrameSize != tt.want {
+			t.Errorf("said %+v: %d, want %d", tt.said, v.c.remoteMaxFrameSize, tt.want)
 		}
 	}
 }

@@ -9,10 +9,8 @@ import (
 // MaxDepth is how deep compound, array and described values may nest (CFG R40).
 const MaxDepth = 32
 
-// Constructors (AMQP 1.0 part 1 §1.6). The high nibble tells what follows: 4 to
-// 9 a value of fixed width (0, 1, 2, 4, 8, 16 octets), a and b octets behind
-// their length, c and d a size, a count and elements, e and f the same with one
-// constructor for all elements.
+// Constructors (AMQP 1.0 part 1 §1.6). The high nibble gives the layout: 4 to 9 a fixed width (0, 1, 2, 4, 8, 16 octets), a and b
+// a length followed by octets, c and d a size, a count and elements, e and f the same with one constructor for all elements.
 const (
 	codeDescribed  = 0x00
 	codeNull       = 0x40
@@ -56,11 +54,10 @@ const (
 	codeArray32    = 0xf0
 )
 
-// What skip and skipBody return instead of a length. Elements of zero width
-// make 0 a length for skipBody, so the failures are negative.
+// Failure results of skip and skipBody. They are negative because 0 is a valid length for skipBody.
 const (
 	skipShort = -1 // the octets end before the value does
-	skipBad   = -2 // no value begins like this
+	skipBad   = -2 // invalid encoding
 	skipDeep  = -3 // nested deeper than MaxDepth
 )
 
@@ -105,7 +102,7 @@ func skip(b []byte, depth int) int {
 	if len(b) == 0 {
 		return skipShort
 	}
-	// What is skipped most by far: a value of fixed width.
+	// Fast path: most values have a fixed width.
 	if w := int(layouts[b[0]]); w != layoutUnknown && w < layoutVar8 {
 		if w > len(b) {
 			return skipShort
@@ -136,7 +133,7 @@ func skip(b []byte, depth int) int {
 // skipBody returns the length of what follows the constructor code at the start
 // of b, all of it checked, or one of the failures.
 func skipBody(code byte, b []byte, depth int) int {
-	var size, head int // octets behind the size field; its width
+	var size, head int // octets after the size field; width of the size field
 	layout := layouts[code]
 	switch layout {
 	case layoutVar8, layoutCompound8, layoutArray8:
@@ -187,8 +184,8 @@ func skipBody(code byte, b []byte, depth int) int {
 	return end
 }
 
-// skipItems checks the items of a list or map: so many values fill body. Within
-// a compound nothing can be short any more, only bad.
+// skipItems checks that exactly count items fill the body of a list or map. A truncated item is skipBad, because the compound
+// itself is complete.
 func skipItems(body []byte, count int, isMap bool, depth int) (failure int) {
 	if count < 0 || count > len(body) || isMap && count%2 != 0 {
 		return skipBad
@@ -211,16 +208,14 @@ func skipItems(body []byte, count int, isMap bool, depth int) (failure int) {
 	return 0
 }
 
-// maxEmptyElements is how many elements an array may have whose elements take no
-// octets, so that nothing else bounds their count.
+// maxEmptyElements limits the length of an array of zero-width elements, which the input length does not bound.
 const maxEmptyElements = 16
 
-// skipElements checks the elements of an array: body is the constructor of the
-// elements and so many elements.
+// skipElements checks an array's body: the element constructor followed by count elements.
 func skipElements(body []byte, count, depth int) (failure int) {
 	if len(body) > 0 && body[0] == codeDescribed {
-		// A constructor may be described more than once by the grammar of part
-		// 1 §1.2; Array has no room for that and nobody sends it.
+		// The grammar of part 1 §1.2 allows several descriptors on a constructor. Array cannot represent that, and no known peer
+		// sends it.
 		n := skip(body[1:], depth)
 		if n < 0 {
 			return min(n, skipBad)
@@ -478,7 +473,7 @@ func descriptor(b []byte) (code uint64, n int) {
 	return codeUnknown, n
 }
 
-// MapIter goes over the entries of an encoded map without allocation.
+// MapIter iterates over the entries of an encoded map without allocation.
 type MapIter struct {
 	rest []byte
 	left int // keys and values still to come
@@ -501,8 +496,7 @@ func IterMap(v Raw) (MapIter, error) {
 	return MapIter{rest: body, left: count}, nil
 }
 
-// Next returns the next entry, sharing memory with the map; ok is false at the
-// end, and where the encoding is broken, which Err then tells.
+// Next returns the next entry, sharing memory with the map. ok is false at the end or on a malformed entry; see Err.
 func (it *MapIter) Next() (key, value Raw, ok bool) {
 	if it.left < 2 {
 		return nil, nil, false
@@ -534,7 +528,7 @@ func (it *MapIter) Len() int { return it.left / 2 }
 // of this package handed out.
 func (it *MapIter) Err() error { return it.err }
 
-// ListIter goes over the items of an encoded list without allocation.
+// ListIter iterates over the items of an encoded list without allocation.
 type ListIter struct {
 	rest []byte
 	left int // items still to come
@@ -557,8 +551,7 @@ func IterList(v Raw) (ListIter, error) {
 	return ListIter{rest: body, left: count}, nil
 }
 
-// Next returns the next item, sharing memory with the list; ok is false at the
-// end, and where the encoding is broken, which Err then tells.
+// Next returns the next item, sharing memory with the list. ok is false at the end or on a malformed item; see Err.
 func (it *ListIter) Next() (item Raw, ok bool) {
 	if it.left == 0 {
 		return nil, false
@@ -608,7 +601,7 @@ type symbolArray struct {
 	body  []byte // the elements
 }
 
-// rawSymbols checks v and returns the array of symbols that it is.
+// rawSymbols validates v as an array of symbols.
 func rawSymbols(v Raw) (a symbolArray, ok bool) {
 	if len(v) == 0 || v[0] != codeArray8 && v[0] != codeArray32 || skip(v, MaxDepth) != len(v) {
 		return a, false
@@ -631,8 +624,8 @@ func (a *symbolArray) nextText() (text []byte, ok bool) {
 	return text, true
 }
 
-// toString is string(b) in pieces: a goroutine that copies megabytes at once cannot be stopped for as
-// long, and all others of its program may have to wait.
+// toString is string(b), copied in chunks. A single copy of several megabytes cannot be preempted and could stall all other
+// goroutines.
 func toString(b []byte) string {
 	const piece = 64 << 10
 	if len(b) <= piece {
@@ -671,8 +664,7 @@ func rawSymbol(v Raw) (Symbol, bool) {
 // rawBinary returns octets that share memory with v and are not nil.
 func rawBinary(v Raw) ([]byte, bool) { return rawText(v, codeBin8, codeBin32) }
 
-// rawUint, unlike the generic way below, costs no allocation, and so do rawBool
-// and rawUbyte: Transfer, Disposition and Flow depend on it.
+// rawUint does not allocate, unlike rawScalar. Neither do rawBool and rawUbyte. Transfer, Disposition and Flow depend on that.
 func rawUint(v Raw) (uint32, bool) {
 	u, n := uintAt(v, 0)
 	return uint32(u), n > 0 && u != noUint
@@ -705,14 +697,14 @@ func rawUshort(v Raw) (uint16, bool)       { return rawScalar[uint16](v) }
 func rawUlong(v Raw) (uint64, bool)        { return rawScalar[uint64](v) }
 func rawTimestamp(v Raw) (Timestamp, bool) { return rawScalar[Timestamp](v) }
 
-// What a field that stays encoded must be.
+// Type checks for fields that stay encoded.
 
 func isMap(v Raw) bool { return v[0] == codeMap8 || v[0] == codeMap32 }
 
 func isDescribed(v Raw) bool { return v[0] == codeDescribed }
 
-// isCapabilities accepts symbols and, as clients send such, arrays of any other type
-// and lists: they name no capability that anybody knows, and are no fault (RT E1).
+// isCapabilities accepts symbols. It also accepts lists and arrays of other types, because clients send them; they name no
+// capability and are not an error (RT E1).
 func isCapabilities(v Raw) bool {
 	if isSymbols(v) || len(v) == 0 {
 		return true
@@ -724,7 +716,7 @@ func isCapabilities(v Raw) bool {
 	return false
 }
 
-// isSymbols accepts what a field of several symbols may be: one, or an array.
+// isSymbols accepts a single symbol or an array of symbols.
 func isSymbols(v Raw) bool {
 	if v[0] == codeSym8 || v[0] == codeSym32 {
 		return true
@@ -741,11 +733,11 @@ type fields struct {
 	err  *Error
 }
 
-// readComposite checks the described list at the start of b, which must have
-// the descriptor code and at most so many fields, and returns its length.
+// readComposite validates the described list at the start of b, which must have the descriptor code and at most maxFields fields,
+// and returns its length.
 func readComposite(b []byte, code uint64, name string, maxFields int) (f fields, n int, err error) {
 	if n = skip(b, MaxDepth); n < 0 {
-		return f, 0, named(name, skipError(n))
+		return f, 0, withTypeName(name, skipError(n))
 	}
 	if f, err = openComposite(b[:n], code, name, maxFields); err != nil {
 		return f, 0, err
@@ -753,11 +745,11 @@ func readComposite(b []byte, code uint64, name string, maxFields int) (f fields,
 	return f, n, nil
 }
 
-// openComposite is readComposite for a value that has been checked, as that of a field has.
+// openComposite is readComposite for a value that has already been validated, such as a field.
 func openComposite(v Raw, code uint64, name string, maxFields int) (f fields, err error) {
 	got, d := descriptor(v)
 	if d < 0 {
-		return f, named(name, skipError(d))
+		return f, withTypeName(name, skipError(d))
 	}
 	if got != code {
 		return f, decodeErrorf("%s: wrong descriptor", name)
@@ -772,8 +764,8 @@ func openComposite(v Raw, code uint64, name string, maxFields int) (f fields, er
 	return fields{name: name, it: it}, nil
 }
 
-// named adds to an error what it was that could not be decoded.
-func named(name string, e *Error) *Error {
+// withTypeName adds to an error the name of the type that could not be decoded.
+func withTypeName(name string, e *Error) *Error {
 	e.Description = name + ": " + e.Description
 	return e
 }
@@ -819,8 +811,8 @@ func (f *fields) raw(field string, is func(Raw) bool) Raw {
 	return v
 }
 
-// opt returns the next field, which may be absent.
-func opt[T any](f *fields, field string, read func(Raw) (T, bool)) Opt[T] {
+// optionalField returns the next field, which may be absent.
+func optionalField[T any](f *fields, field string, read func(Raw) (T, bool)) Opt[T] {
 	v := f.next()
 	if v == nil {
 		return Opt[T]{}
@@ -832,9 +824,9 @@ func opt[T any](f *fields, field string, read func(Raw) (T, bool)) Opt[T] {
 	return Opt[T]{t, ok}
 }
 
-// need returns the next field, which must be there.
-func need[T any](f *fields, field string, read func(Raw) (T, bool)) T {
-	o := opt(f, field, read)
+// requiredField returns the next field, and records an error if it is absent.
+func requiredField[T any](f *fields, field string, read func(Raw) (T, bool)) T {
+	o := optionalField(f, field, read)
 	if !o.Set {
 		f.fail(field, "is missing")
 	}

@@ -2,7 +2,7 @@ package amqp
 
 import "slices"
 
-// Disposition tells the state of a range of deliveries (AMQP 1.0 part 2 §2.7.6).
+// Disposition reports the state of a range of deliveries (AMQP 1.0 part 2 §2.7.6).
 type Disposition struct {
 	Role      Role
 	First     uint32
@@ -44,7 +44,7 @@ const dispositionFixed = 3 + 3 + // descriptor, list
 	2*5 + // first, last
 	4 // role, settled, state if absent, batchable
 
-// put writes d, which fits a list8, to p, which has room for it.
+// put writes d, which must fit a list8, to p, which must be large enough.
 func (d *Disposition) put(p []byte) int {
 	_ = p[dispositionFixed-1]
 	p[0], p[1], p[2], p[3] = codeDescribed, codeSmallUlong, CodeDisposition, codeList8
@@ -83,7 +83,7 @@ func (d *Disposition) Decode(body []byte) (n int, err error) {
 	return d.decodeAny(body)
 }
 
-// decodeHot decodes a disposition that is encoded as usual; 0 is any other.
+// decodeHot decodes a disposition in the usual encoding. It returns 0 for any other.
 func (d *Disposition) decodeHot(body []byte) int {
 	i, count, n := hotList(body, CodeDisposition)
 	if count < 2 || count > 6 {
@@ -135,12 +135,12 @@ func (d *Disposition) decodeAny(body []byte) (n int, err error) {
 		return 0, err
 	}
 	*d = Disposition{
-		Role:      Role(need(&f, "role", rawBool)),
-		First:     need(&f, "first", rawUint),
-		Last:      opt(&f, "last", rawUint),
-		Settled:   opt(&f, "settled", rawBool).V,
+		Role:      Role(requiredField(&f, "role", rawBool)),
+		First:     requiredField(&f, "first", rawUint),
+		Last:      optionalField(&f, "last", rawUint),
+		Settled:   optionalField(&f, "settled", rawBool).V,
 		State:     f.raw("state", isDescribed),
-		Batchable: opt(&f, "batchable", rawBool).V,
+		Batchable: optionalField(&f, "batchable", rawBool).V,
 	}
 	return n, f.done()
 }

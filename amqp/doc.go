@@ -1,7 +1,6 @@
-// Package amqp is AMQP 1.0 for either end of a connection: the type system and
-// its wire encoding, the performatives, the SASL frames, the sections of a
-// message, and the engine that decides what connections, sessions, links and
-// deliveries do. Nothing in it has a socket, a clock, a goroutine or a lock.
+// Package amqp implements AMQP 1.0 for either end of a connection: the type system and its wire encoding, the performatives, the
+// SASL frames, the sections of a message, and the protocol engine for connections, sessions, links and deliveries. It has no
+// sockets, clocks, goroutines or locks.
 //
 // # The codec
 //
@@ -12,34 +11,24 @@
 //	|  size  | doff | type | channel | extended | body             |
 //	+--------+------+------+---------+----------+------------------+
 //
-// (AMQP 1.0 part 2 §2.3.1) and its body is one performative, behind which a
-// transfer carries its payload. Encoders append to a slice and return it.
-// Decoders take octets and return the value, how many octets it took, and an
-// error; the error is always an [*Error] that can be sent to the peer as it is,
-// except [ErrNeedMore]. A Decode method that fails leaves its receiver in no
-// particular state.
+// (AMQP 1.0 part 2 §2.3.1). Its body is one performative, followed by the payload in the case of a transfer. Encoders append to a
+// slice and return it. Decoders return the value, the number of octets consumed, and an error. Except for [ErrNeedMore], the error
+// is an [*Error] that can be sent to the peer unchanged. A Decode method that fails leaves its receiver in an unspecified state.
 //
-// What a decoder returns shares memory with its input where the type is []byte
-// or [Raw]; it is valid as long as the input is left alone. Strings and symbols
-// are copies, and so is everything [DecodeValue], [Raw.Value] and
-// [DecodeMessage] return.
+// Decoded values of type []byte or [Raw] share memory with the input and are valid while the input is unchanged. Strings and
+// symbols are copies, and so is everything that [DecodeValue], [Raw.Value] and [DecodeMessage] return.
 //
-// A Raw holds the encoding of one value that nobody needed to look into. Every
-// Raw a decoder hands out has been checked in structure: all lengths and counts
-// inside fit, no constructor is unknown, and nesting is at most [MaxDepth]. Its
-// type has been checked too where the standard fixes one.
+// A Raw holds one value in its encoded form. Every Raw from a decoder has been validated structurally: all lengths and counts fit,
+// all constructors are known, and nesting is at most [MaxDepth]. Its type has also been checked where the standard specifies one.
 //
 // # Limits
 //
-// No length or count from the peer sizes an allocation before it is compared
-// with the octets at hand (CFG R40). Values nested deeper than MaxDepth are
-// refused. An array whose elements take no octets (null, true, list0, ...) may
-// have 16 of them, because their count is otherwise bounded by nothing. Decoding
-// allocates at most a constant multiple of the length of the input.
+// No length or count from the peer sizes an allocation before it is compared with the available input (CFG R40). Values nested
+// deeper than MaxDepth are refused. An array of zero-width elements (null, true, list0, ...) may have 16 of them, because the input
+// length does not bound their count. Decoding allocates at most a constant multiple of the length of the input.
 //
 // # Leniency
 //
-// Text is not checked to be UTF-8, nor symbols to be ASCII, nor the keys of a
-// map to differ; a boolean octet other than 0 and 1 is true. The router passes
-// such values on as they came.
+// Decoders do not check that text is UTF-8, that symbols are ASCII, or that map keys are unique. A boolean octet other than 0 is
+// true. The router forwards such values unchanged.
 package amqp

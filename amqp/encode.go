@@ -92,8 +92,7 @@ func appendVarHeader(b []byte, code byte, n int) []byte {
 	return binary.BigEndian.AppendUint32(append(b, code+0x10), checkedLen(n))
 }
 
-// checkedLen is the length of something as the wire has it. Nothing that comes
-// to this package is longer than a uint32 counts.
+// checkedLen converts a length to its wire type. Callers never pass more than a uint32 holds.
 func checkedLen(n int) uint32 {
 	if uint64(n) > math.MaxUint32 {
 		panic("amqp: value longer than 4 GiB")
@@ -101,8 +100,7 @@ func checkedLen(n int) uint32 {
 	return uint32(n)
 }
 
-// BeginCompound makes room for the constructor of a list or map. Append the
-// elements, then call EndList or EndMap with mark.
+// BeginCompound reserves space for the constructor of a list or map. Append the elements, then call EndList or EndMap with mark.
 func BeginCompound(b []byte) (_ []byte, mark int) {
 	return append(b, 0, 0, 0), len(b)
 }
@@ -456,7 +454,7 @@ type composite struct {
 	mark int // where the list begins
 	n    int // fields written
 	last int // fields up to the last that is not null
-	end  int // length of b behind that one
+	end  int // length of b after the last non-null field
 }
 
 func beginComposite(b []byte, code byte) composite {

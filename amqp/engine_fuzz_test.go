@@ -174,7 +174,7 @@ func checkListening(t *testing.T, b []byte, opened bool) {
 
 	out := o.out
 	for closed := false; len(out) > 0; {
-		hdr, ok, err := ParseFrameHeader(out, o.c.maxOut)
+		hdr, ok, err := ParseFrameHeader(out, o.c.remoteMaxFrameSize)
 		if err != nil || !ok || int(hdr.Size) > len(out) {
 			t.Fatalf("the engine sent no whole frame: %x", out)
 		}

@@ -71,22 +71,21 @@ func (e *Error) Append(b []byte) []byte {
 	return c.done()
 }
 
-// decode sets e to the error that a field has.
+// decode decodes the encoded error v into e.
 func (e *Error) decode(v Raw) error {
 	f, err := openComposite(v, CodeError, "error", 3)
 	if err != nil {
 		return err
 	}
 	*e = Error{
-		Condition:   need(&f, "condition", rawSymbol),
-		Description: opt(&f, "description", rawString).V,
+		Condition:   requiredField(&f, "condition", rawSymbol),
+		Description: optionalField(&f, "description", rawString).V,
 		Info:        f.raw("info", isMap),
 	}
 	return f.done()
 }
 
-// ErrNeedMore is returned by WalkMessage for a message that has not yet arrived
-// as far as it was to be walked.
+// ErrNeedMore is returned by WalkMessage when the message has not yet arrived up to the requested depth.
 var ErrNeedMore = errors.New("amqp: more bytes needed")
 
 // invalidMessage is the error of a message whose sections cannot be walked (RT
@@ -95,12 +94,12 @@ func invalidMessage() *Error {
 	return &Error{Condition: ErrCondDecodeError, Description: "invalid message format"}
 }
 
-// malformedFrame is the error of a frame header that cannot be (CFG R8, R9).
+// malformedFrame is the error for an invalid frame header (CFG R8, R9).
 func malformedFrame() *Error {
 	return &Error{Condition: ErrCondFramingError, Description: "malformed frame"}
 }
 
-// frameTooLarge begins as malformedFrame does, which is all that 1.19 says (CFG R9).
+// frameTooLarge's description starts with that of malformedFrame, which is all that 1.19 sends (CFG R9).
 func frameTooLarge(size, limit uint32) *Error {
 	return errorf(ErrCondFramingError, "malformed frame: %d bytes exceed the maximum frame size of %d", size, limit)
 }

@@ -6,12 +6,11 @@ import (
 	"qdrouter/internal/safetext"
 )
 
-// A peer is free to take frames of 512 octets only, while what it is to be told came from one
-// with larger frames. A message is cut into frames; these words cannot be, so that what matters
-// least of them is left out.
+// A peer may accept frames of only 512 octets, while a performative forwarded to it came from a peer with larger frames. Unlike
+// messages, performatives cannot be split across frames, so their least important fields are dropped instead.
 
-// fitHead bounds what a frame, its performative and the composites within take besides the
-// symbols and strings of an error, or besides a state.
+// fitHead bounds the overhead of a frame, its performative and nested composites, excluding a state or the symbols and strings of
+// an error.
 const fitHead = 64
 
 // fitState returns a state that takes at most n octets.
@@ -36,8 +35,8 @@ func fitState(state Raw, n int) Raw {
 	return nil
 }
 
-// fitError returns e without its info, its description cut to what condition and description
-// together may have of n octets. It is nil when there is no room for the condition.
+// fitError returns e without its info, and with its description truncated so that condition and description take at most n octets.
+// It returns nil if the condition does not fit.
 func fitError(e *Error, n int) *Error {
 	if e == nil || len(e.Condition) > n {
 		return nil
@@ -45,10 +44,9 @@ func fitError(e *Error, n int) *Error {
 	return &Error{Condition: e.Condition, Description: safetext.Truncate(e.Description, n-len(e.Condition))}
 }
 
-// fitAttach returns a without what can be told least of all, until its frame has no more than n
-// octets: first what the link can do without, then what describes its ends, then the ends, without
-// which it is a refusal (TakesAnswer tells beforehand). Of the unsettled deliveries it then says that
-// they are not all there. What is left may still be too long, as names are not to be cut.
+// fitAttach returns a copy of a with fields dropped until its frame takes at most n octets. It drops optional link fields first and
+// marks the unsettled map incomplete, then drops terminus details, and finally the termini, which makes the attach a refusal
+// (TakesAnswer predicts this). The result may still be too long, because the name is never truncated.
 func fitAttach(a *Attach, n int) *Attach {
 	fit := *a
 	if a.Source != nil {
@@ -91,23 +89,22 @@ func fitAttach(a *Attach, n int) *Attach {
 	return &fit
 }
 
-// TakesAttach reports whether the peer has room for an attach in which nothing is left out of what
-// describes the two ends of the link. One that the link can do without may have to go.
+// TakesAttach reports whether a fits in the peer's max-frame-size with both termini complete. Properties and capabilities of the
+// link may have to be dropped.
 func (c *Conn) TakesAttach(a *Attach) bool {
-	if attachHead+a.variable() <= c.frameRoom() { // nearly always
+	if attachHead+a.variableSize() <= c.frameLimit() { // nearly always
 		return true
 	}
 	fit := *a
 	fit.Handle, fit.InitialDeliveryCount = math.MaxUint32, Some[uint32](math.MaxUint32)
 	fit.Properties, fit.OfferedCapabilities, fit.DesiredCapabilities = nil, nil, nil
-	return len(AppendFrame(nil, 0, 0, &fit)) <= c.frameRoom()
+	return len(AppendFrame(nil, 0, 0, &fit)) <= c.frameLimit()
 }
 
-// TakesAnswer reports whether the peer has room for the answer to its attach, or for as much of it as
-// tells the two ends of the link.
+// TakesAnswer reports whether the answer a fits in the peer's max-frame-size without losing a terminus.
 func (l *Link) TakesAnswer(a *Attach) bool {
-	n := l.Session.Conn.frameRoom()
-	if attachHead+len(l.Name)+a.variable() <= n {
+	n := l.Session.Conn.frameLimit()
+	if attachHead+len(l.Name)+a.variableSize() <= n {
 		return true
 	}
 	named := *a
@@ -116,11 +113,11 @@ func (l *Link) TakesAnswer(a *Attach) bool {
 	return (fit.Source != nil || a.Source == nil) && (fit.Target != nil || a.Target == nil) && len(AppendFrame(nil, 0, 0, fit)) <= n
 }
 
-// attachHead bounds what the frame of an attach takes besides what variable counts.
+// attachHead bounds the size of an attach frame excluding variableSize.
 const attachHead = 256
 
-// variable is how many octets the parts of a have that may be of any length.
-func (a *Attach) variable() int {
+// variableSize returns the total length of the variable-length fields of a.
+func (a *Attach) variableSize() int {
 	n := len(a.Name) + len(a.Unsettled) + len(a.OfferedCapabilities) + len(a.DesiredCapabilities) + len(a.Properties)
 	if s := a.Source; s != nil {
 		n += len(s.Address.V) + len(s.ExpiryPolicy) + len(s.DynamicNodeProperties) + len(s.DistributionMode) +
@@ -137,7 +134,7 @@ func (a *Attach) variable() int {
 
 var emptyMap = Raw(AppendValue(nil, Map{}))
 
-// fitFrame returns p without what makes its frame larger than n octets.
+// fitFrame returns p with fields dropped so that its frame fits in n octets.
 func fitFrame(p Performative, n int) Performative {
 	switch p := p.(type) {
 	case *Attach:

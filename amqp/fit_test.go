@@ -52,7 +52,7 @@ func TestAttachFits(t *testing.T) {
 		{full - 400, ""},
 	} {
 		v := newTalk(t, testConfig)
-		v.c.maxOut = uint32(tt.room)
+		v.c.remoteMaxFrameSize = uint32(tt.room)
 		before := whole()
 		v.c.send(0, before)
 		if len(v.c.Out) > tt.room {
@@ -112,7 +112,7 @@ func TestBoundsHold(t *testing.T) {
 		{"detach", &Detach{Handle: most.V, Closed: true, Error: failed}, 2 * len(long), fitHead},
 		{"end", &End{Error: failed}, 2 * len(long), fitHead},
 		{"close", &Close{Error: failed}, 2 * len(long), fitHead},
-		{"attach", attach, attach.variable(), attachHead},
+		{"attach", attach, attach.variableSize(), attachHead},
 	} {
 		if got := len(AppendFrame(nil, FrameAMQP, math.MaxUint16, tt.p)) - tt.apart; got > tt.bound {
 			t.Errorf("%s: %d octets, the bound is %d", tt.name, got, tt.bound)
@@ -132,7 +132,7 @@ func TestSendFits(t *testing.T) {
 	out := v.attachReceiver("out", 300)
 	v.giveCredit(out, 1000)
 	s.nextDeliveryID = 1000
-	v.c.maxOut = MinMaxFrameSize
+	v.c.remoteMaxFrameSize = MinMaxFrameSize
 	for _, state := range []Raw{nil, StateAccepted, AppendRejected(nil, &Error{Description: strings.Repeat("x", 230)})} {
 		for _, resume := range []bool{false, true} {
 			n := 0

@@ -52,8 +52,7 @@ const flowFixed = 3 + 3 + // descriptor, list
 	8*5 + // the uints
 	2 // drain, echo
 
-// put writes f, which has no properties, to p, which has room for flowFixed
-// octets.
+// put writes f, which has no properties, to p, which must hold flowFixed octets.
 func (f *Flow) put(p []byte) int {
 	_ = p[flowFixed-1]
 	p[0], p[1], p[2], p[3] = codeDescribed, codeSmallUlong, CodeFlow, codeList8
@@ -105,7 +104,7 @@ func (f *Flow) Decode(body []byte) (n int, err error) {
 	return f.decodeAny(body)
 }
 
-// decodeHot decodes a flow that is encoded as usual; 0 is any other.
+// decodeHot decodes a flow in the usual encoding. It returns 0 for any other.
 func (f *Flow) decodeHot(body []byte) int {
 	i, count, n := hotList(body, CodeFlow)
 	if count < 4 || count > 10 {
@@ -159,16 +158,16 @@ func (f *Flow) decodeAny(body []byte) (n int, err error) {
 		return 0, err
 	}
 	*f = Flow{
-		NextIncomingID: opt(&r, "next-incoming-id", rawUint),
-		IncomingWindow: need(&r, "incoming-window", rawUint),
-		NextOutgoingID: need(&r, "next-outgoing-id", rawUint),
-		OutgoingWindow: need(&r, "outgoing-window", rawUint),
-		Handle:         opt(&r, "handle", rawUint),
-		DeliveryCount:  opt(&r, "delivery-count", rawUint),
-		LinkCredit:     opt(&r, "link-credit", rawUint),
-		Available:      opt(&r, "available", rawUint),
-		Drain:          opt(&r, "drain", rawBool).V,
-		Echo:           opt(&r, "echo", rawBool).V,
+		NextIncomingID: optionalField(&r, "next-incoming-id", rawUint),
+		IncomingWindow: requiredField(&r, "incoming-window", rawUint),
+		NextOutgoingID: requiredField(&r, "next-outgoing-id", rawUint),
+		OutgoingWindow: requiredField(&r, "outgoing-window", rawUint),
+		Handle:         optionalField(&r, "handle", rawUint),
+		DeliveryCount:  optionalField(&r, "delivery-count", rawUint),
+		LinkCredit:     optionalField(&r, "link-credit", rawUint),
+		Available:      optionalField(&r, "available", rawUint),
+		Drain:          optionalField(&r, "drain", rawBool).V,
+		Echo:           optionalField(&r, "echo", rawBool).V,
 		Properties:     r.raw("properties", isMap),
 	}
 	return n, r.done()

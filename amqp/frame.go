@@ -38,13 +38,11 @@ type FrameHeader struct {
 	Channel    uint16 // means nothing in a SASL frame
 }
 
-// ParseFrameHeader parses the header at the start of b. ok is false as long as
-// more octets are needed for the header; whether the rest of the frame is there
-// is for the caller to see, who finds the body in b[4*h.DataOffset:h.Size].
+// ParseFrameHeader parses the header at the start of b. ok is false while the header is incomplete. The caller must check that the
+// rest of the frame has arrived; the body is b[4*h.DataOffset:h.Size].
 //
-// A frame that is larger than maxFrameSize, or that cannot be, is a framing
-// error (CFG R8, R9); the size is looked at as soon as its four octets are
-// there. The type is not looked at.
+// A malformed frame, or one larger than maxFrameSize, is a framing error (CFG R8, R9). The size is checked as soon as its four
+// octets are available. The type is not checked.
 func ParseFrameHeader(b []byte, maxFrameSize uint32) (h FrameHeader, ok bool, err error) {
 	if len(b) < 4 {
 		return FrameHeader{}, false, nil
@@ -66,8 +64,7 @@ func ParseFrameHeader(b []byte, maxFrameSize uint32) (h FrameHeader, ok bool, er
 	return h, true, nil
 }
 
-// AppendFrame appends a frame; p may be nil for one without a body, which only
-// shows the peer that we live (AMQP 1.0 part 2 §2.4.5).
+// AppendFrame appends a frame. A nil p gives an empty frame, which serves as a heartbeat (AMQP 1.0 part 2 §2.4.5).
 func AppendFrame(b []byte, typ uint8, channel uint16, p Performative) []byte {
 	start := len(b)
 	b = append(b, 0, 0, 0, 0, 2, typ, byte(channel>>8), byte(channel))
@@ -92,11 +89,11 @@ func AppendTransferFrame(b []byte, channel uint16, t *Transfer, payload []byte) 
 	return b[:start+n]
 }
 
-// AppendTransferFrameHeader appends the part of a frame with a transfer that is
-// before its payload of so many octets, for a caller who sends these himself.
+// AppendTransferFrameHeader appends a transfer frame without its payload, which has the given length and which the caller sends
+// separately.
 func AppendTransferFrameHeader(b []byte, channel uint16, t *Transfer, payload int) []byte {
 	start := len(b)
-	b = t.Append(append(b, frameRoom...))
+	b = t.Append(append(b, frameHeaderPlaceholder...))
 	putFrameHeader(b[start:], channel, len(b)-start+payload)
 	return b
 }
@@ -104,7 +101,7 @@ func AppendTransferFrameHeader(b []byte, channel uint16, t *Transfer, payload in
 // AppendDispositionFrame appends a frame with a disposition.
 func AppendDispositionFrame(b []byte, channel uint16, d *Disposition) []byte {
 	start := len(b)
-	b = d.Append(append(b, frameRoom...))
+	b = d.Append(append(b, frameHeaderPlaceholder...))
 	putFrameHeader(b[start:], channel, len(b)-start)
 	return b
 }
@@ -112,15 +109,15 @@ func AppendDispositionFrame(b []byte, channel uint16, d *Disposition) []byte {
 // AppendFlowFrame appends a frame with a flow.
 func AppendFlowFrame(b []byte, channel uint16, f *Flow) []byte {
 	start := len(b)
-	b = f.Append(append(b, frameRoom...))
+	b = f.Append(append(b, frameHeaderPlaceholder...))
 	putFrameHeader(b[start:], channel, len(b)-start)
 	return b
 }
 
-// frameRoom keeps the place of a frame header.
-const frameRoom = "\x00\x00\x00\x00\x00\x00\x00\x00"
+// frameHeaderPlaceholder reserves space for a frame header.
+const frameHeaderPlaceholder = "\x00\x00\x00\x00\x00\x00\x00\x00"
 
-// putFrameHeader writes the header of an AMQP frame of so many octets.
+// putFrameHeader writes the header of an AMQP frame of the given size.
 func putFrameHeader(p []byte, channel uint16, size int) {
 	binary.BigEndian.PutUint64(p, uint64(checkedLen(size))<<32|2<<24|uint64(channel))
 }

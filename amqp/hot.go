@@ -2,11 +2,9 @@ package amqp
 
 import "encoding/binary"
 
-// Transfer, Disposition and Flow are the frames of a busy connection, several a
-// message. Each is decoded twice over here: by a hand-written pass over the way
-// everybody encodes it, which gives up at the first thing it does not know, and
-// then by the one the other performatives have, which takes every legal encoding
-// and says what is wrong with the rest. They are encoded likewise.
+// Transfer, Disposition and Flow are sent for every message, so each has two decoders. A hand-written fast path handles the usual
+// encoding and stops at anything unexpected. The general decoder then accepts every legal encoding and reports errors. Encoding has
+// a fast path in the same way.
 
 // noUint is what uintAt returns for null.
 const noUint = 1 << 32

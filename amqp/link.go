@@ -11,42 +11,41 @@ type Link struct {
 	Session *Session
 	Name    string
 	Role    Role // ours: RoleReceiver means that the peer sends
-	Owner   any  // the owner's own half
+	Owner   any  // the owner's state for this link
 
-	// TellAnswer has RemoteDetach called also for a detach that answers ours.
+	// TellAnswer makes the engine call RemoteDetach also for a detach that answers ours.
 	TellAnswer bool
 
-	// Revocable says that the owner revokes credit. The peer may then drain credit that it no longer has, and its
-	// delivery-count is still right.
+	// Revocable means that the owner may revoke credit. The peer's delivery-count is then accepted even if it drains credit that
+	// has been revoked.
 	Revocable bool
 
 	handle, remoteHandle uint32
 	localAttached        bool
 	remoteAttached       bool
 	remoteDetached       bool
-	octets               int  // its part of Session.octets
+	memory               int  // this link's share of Session.memory
 	flowDue              bool // in Session.flowLinks, or to be put there by Attach
 	localDetached        atomic.Bool
 
-	// Receiving half. received is delivery-count; the reader writes it, flows tell it.
-	// creditLimit is the delivery-count at which the peer must stop: only their difference,
-	// link-credit, is on the wire, so a flow that tells a stale delivery-count is still right.
-	received    atomic.Uint32
-	creditLimit atomic.Uint32
-	told        atomic.Uint32 // the most credit that a flow has told; written under the lock
-	Draining    bool          // the drain flag of our flows
-	Choked      bool          // our flows tell no credit, though the peer may use what it has been told of
-	echo        bool          // our next flow asks for one of the peer
-	inProgress  bool          // the reader is within a delivery of several frames
-	inSettled   bool
-	inID        Serial
+	// Receiving half. received is the delivery-count, written by the reader. creditLimit is the delivery-count at which the peer
+	// must stop. Flows carry their difference as link-credit, so a flow with a stale delivery-count is still correct.
+	received     atomic.Uint32
+	creditLimit  atomic.Uint32
+	maxAnnounced atomic.Uint32 // the highest credit announced in any flow; written under the lock
+	Draining     bool          // the drain flag of our flows
+	Choked       bool          // our flows announce zero credit, but the peer may still use credit announced earlier
+	echo         bool          // our next flow requests a flow from the peer
+	inProgress   bool          // a multi-frame delivery is being received
+	inSettled    bool
+	inID         Serial
 
 	// Sending half.
 	deliveryCount Serial
-	credit        uint32      // all 32 bits are used: peers without a limit say 2^32-1
-	Available     Opt[uint32] // deliveries that wait for credit, as our flows tell; the owner keeps it
-	Drain         bool        // the peer's last word on drain
-	outID         Serial      // of the delivery in progress
+	credit        uint32      // all 32 bits are used: peers without a limit send 2^32-1
+	Available     Opt[uint32] // deliveries waiting for credit, as announced in our flows; maintained by the owner
+	Drain         bool        // the drain flag of the peer's last flow
+	outID         Serial      // ID of the outgoing delivery in progress
 }
 
 // Attached reports whether both ends are attached and neither has detached.
@@ -64,17 +63,17 @@ func (l *Link) LocalDetached() bool { return l.localDetached.Load() }
 func (l *Link) Handle() uint32 { return l.handle }
 
 func (s *Session) newHandle() uint32 {
-	if n := len(s.free); n > 0 {
-		h := s.free[n-1]
-		s.free = s.free[:n-1]
+	if n := len(s.freeHandles); n > 0 {
+		h := s.freeHandles[n-1]
+		s.freeHandles = s.freeHandles[:n-1]
 		return h
 	}
 	s.handles++
 	return s.handles - 1
 }
 
-func (c *Conn) inAttach(channel uint16, a *Attach) *Error {
-	s, skip, err := c.session(channel)
+func (c *Conn) handleAttach(channel uint16, a *Attach) *Error {
+	s, skip, err := c.sessionForChannel(channel)
 	if err != nil || skip {
 		return err
 	}
@@ -90,7 +89,7 @@ func (c *Conn) inAttach(channel uint16, a *Attach) *Error {
 	name := linkName{a.Name, !a.Role}
 	l := s.names[name]
 	switch {
-	case l == nil || l.remoteDetached: // the peer is done with the old one, if we are not yet
+	case l == nil || l.remoteDetached: // the peer has detached the old link, even if we have not yet
 		l = &Link{Session: s, Name: a.Name, Role: !a.Role, deliveryCount: Serial(c.cfg.FirstDeliveryCount)}
 		if s.names == nil {
 			s.names = make(map[linkName]*Link)
@@ -106,20 +105,20 @@ func (c *Conn) inAttach(channel uint16, a *Attach) *Error {
 		l.creditLimit.Store(a.InitialDeliveryCount.V + l.creditLimit.Load())
 	}
 	s.byRemote.put(a.Handle, l)
-	l.octets = attachOctets(a)
-	s.octets += l.octets
-	c.Kept += l.octets
+	l.memory = attachOctets(a)
+	s.memory += l.memory
+	c.Kept += l.memory
 	if l.localDetached.Load() {
 		return nil
 	}
 	return c.h.RemoteAttach(l, a)
 }
 
-// recordOctets is what a session takes, and a link that says nothing long.
+// recordOctets estimates the memory of a session, or of a link without its variable-length fields.
 const recordOctets = 1 << 10
 
-// attachOctets estimates the memory of a link that a peer has attached. Who has to ask others for an answer
-// keeps all of the attach until then.
+// attachOctets estimates the memory of a link that a peer has attached. The owner may keep the whole attach frame until it can
+// answer.
 func attachOctets(a *Attach) int {
 	n := recordOctets + len(a.Name) + len(a.Unsettled) + len(a.Properties)
 	if s := a.Source; s != nil {
@@ -137,9 +136,9 @@ func (l *Link) KeepCopies(n int) {
 	if l.remoteDetached || l.Session.Ended() {
 		return
 	}
-	more := n * l.octets
-	l.octets += more
-	l.Session.octets += more
+	more := n * l.memory
+	l.memory += more
+	l.Session.memory += more
 	l.Session.Conn.Kept += more
 }
 
@@ -153,8 +152,8 @@ func (s *Session) NewLink(name string, role Role) *Link {
 	return l
 }
 
-// Attach sends our attach: the answer to the peer's, or the first. Name, handle, role and
-// initial delivery count are filled in. It does nothing when the session is over.
+// Attach sends our attach, either first or in answer to the peer's. It fills in the name, handle, role and initial delivery count.
+// It does nothing if the session has ended.
 func (l *Link) Attach(a *Attach) {
 	s := l.Session
 	if s.Ended() {
@@ -169,7 +168,7 @@ func (l *Link) Attach(a *Attach) {
 		a.InitialDeliveryCount = Some(uint32(l.deliveryCount))
 	}
 	s.Conn.send(s.channel, a)
-	if l.localDetached.Load() { // by overrun, when there was no link to detach yet
+	if l.localDetached.Load() { // failOverrun ran before our attach and could not send the detach
 		l.sendDetach(true, errNoCredit())
 		return
 	}
@@ -179,7 +178,7 @@ func (l *Link) Attach(a *Attach) {
 	}
 }
 
-// Detach sends our detach. When the peer has sent its own the link is forgotten.
+// Detach sends our detach. The link is removed from the session once both ends have detached.
 func (l *Link) Detach(closed bool, err *Error) {
 	s := l.Session
 	if l.localDetached.Load() || !l.localAttached || s.Ended() {
@@ -193,22 +192,22 @@ func (l *Link) Detach(closed bool, err *Error) {
 func (l *Link) sendDetach(closed bool, err *Error) {
 	l.Session.Conn.send(l.Session.channel, &Detach{Handle: l.handle, Closed: closed, Error: err})
 	if l.remoteDetached {
-		l.forget()
+		l.unregister()
 	}
 }
 
-// forget frees what the link's names stood for at our end.
-func (l *Link) forget() {
+// unregister frees the link's local handle and name.
+func (l *Link) unregister() {
 	s := l.Session
 	s.byLocal.del(l.handle)
-	s.free = append(s.free, l.handle)
+	s.freeHandles = append(s.freeHandles, l.handle)
 	if name := (linkName{l.Name, l.Role}); s.names[name] == l {
 		delete(s.names, name)
 	}
 }
 
-func (c *Conn) inDetach(channel uint16, d *Detach) *Error {
-	s, skip, err := c.session(channel)
+func (c *Conn) handleDetach(channel uint16, d *Detach) *Error {
+	s, skip, err := c.sessionForChannel(channel)
 	if err != nil || skip {
 		return err
 	}
@@ -221,11 +220,11 @@ func (c *Conn) inDetach(channel uint16, d *Detach) *Error {
 	defer c.h.Unlock()
 	l.remoteDetached = true
 	s.byRemote.del(d.Handle) // the peer may use it again at once
-	s.octets -= l.octets
-	c.Kept -= l.octets
+	s.memory -= l.memory
+	c.Kept -= l.memory
 	if l.localDetached.Load() {
 		if l.localAttached {
-			l.forget()
+			l.unregister()
 		}
 		if !l.TellAnswer {
 			return nil
@@ -235,30 +234,30 @@ func (c *Conn) inDetach(channel uint16, d *Detach) *Error {
 	return nil
 }
 
-// Grant gives the sending peer n more credit; a flow tells it.
+// Grant gives the sending peer n more credit and schedules a flow.
 func (l *Link) Grant(n uint32) {
 	l.creditLimit.Add(n)
 	l.FlowDue()
 }
 
-// Allow gives the sending peer that much credit in all. That may be less than it had (part 2 §2.6.7): what it sent before
-// it knew comes all the same. With ask, the flow wants an answer, which shows that the peer knows.
+// Allow sets the sending peer's total credit, which may revoke some (part 2 §2.6.7). Deliveries that are already in flight still
+// arrive. With ask, the flow requests an echo, which confirms that the peer has seen it.
 func (l *Link) Allow(credit uint32, ask bool) {
 	l.creditLimit.Store(l.received.Load() + credit)
 	l.echo = l.echo || ask
 	l.FlowDue()
 }
 
-// SetLimit lets the sending peer send until its delivery-count reaches limit, which may revoke credit. A flow tells
-// the peer if that is a change.
+// SetLimit lets the sending peer send until its delivery-count reaches limit, which may revoke credit. It schedules a flow if the
+// limit changed.
 func (l *Link) SetLimit(limit Serial) {
 	if l.creditLimit.Swap(uint32(limit)) != uint32(limit) {
 		l.FlowDue()
 	}
 }
 
-// Overdrawn reports whether more has come than there was credit for. Some peers reckon without sign: what they had sent
-// when credit was taken back leaves them with endless credit, until a flow tells them where they are.
+// Overdrawn reports whether more deliveries have arrived than there was credit for. Some peers use unsigned arithmetic: deliveries
+// in flight when credit is revoked leave them with unlimited credit, until another flow corrects it.
 func (l *Link) Overdrawn() bool {
 	return Serial(l.creditLimit.Load()).Before(Serial(l.received.Load()))
 }
@@ -275,23 +274,23 @@ func (l *Link) FlowDue() {
 		if !l.localAttached {
 			return
 		}
-		if s := l.Session; s.Ordered && len(s.runs) > 0 {
-			s.sendWaiting()
+		if s := l.Session; s.Ordered && len(s.dispositions) > 0 {
+			s.sendPending()
 		}
 		l.Session.flowLinks = append(l.Session.flowLinks, l)
 		l.Session.enqueue()
 	}
 }
 
-// inTransfer runs in the reader without the lock.
-func (c *Conn) inTransfer(channel uint16, t *Transfer, payload []byte) *Error {
-	s, skip, err := c.session(channel)
+// handleTransfer runs in the reader without the lock.
+func (c *Conn) handleTransfer(channel uint16, t *Transfer, payload []byte) *Error {
+	s, skip, err := c.sessionForChannel(channel)
 	if err != nil || skip {
 		return err
 	}
 	id := s.nextIncomingID.Load()
-	// Begin told it of a window without end if there is no other: then a smaller one that flows tell is
-	// a wish, as peers that reckon without sign take it for endless when more is under way.
+	// Enforce the window only if begin announced one. Otherwise the window in our flows is advisory, because peers with unsigned
+	// arithmetic treat it as unlimited when more frames than that are in flight.
 	if c.cfg.SessionFrames != 0 && !Serial(id).Before(Serial(s.inLimit.Load())) { // CFG R20
 		return errorf(ErrCondWindowViolation, "incoming session window exceeded")
 	}
@@ -324,14 +323,14 @@ func (c *Conn) inTransfer(channel uint16, t *Transfer, payload []byte) *Error {
 		if l.localDetached.Load() {
 			l.inID, l.inSettled, l.inProgress = did, t.Settled.V, t.More && !t.Aborted
 			c.reportDiscard(t)
-			c.discard(s)
-			return nil // the peer did not know yet
+			c.renewWindowAfterDiscard(s)
+			return nil // sent before the peer saw our detach
 		}
 		dc := l.received.Load()
-		if l.overdrawn(Serial(dc).Diff(Serial(l.creditLimit.Load()))) { // CFG R25
+		if l.exceedsOverdraft(Serial(dc).Diff(Serial(l.creditLimit.Load()))) { // CFG R25
 			l.inID, l.inSettled, l.inProgress = did, t.Settled.V, t.More && !t.Aborted
 			c.reportDiscard(t)
-			return c.overrun(l)
+			return c.failOverrun(l)
 		}
 		l.received.Store(dc + 1)
 		l.inID = did
@@ -339,7 +338,7 @@ func (c *Conn) inTransfer(channel uint16, t *Transfer, payload []byte) *Error {
 	}
 	l.inProgress = t.More && !t.Aborted
 	if l.localDetached.Load() {
-		c.discard(s)
+		c.renewWindowAfterDiscard(s)
 		return nil
 	}
 	t.DeliveryID = Some(uint32(l.inID))
@@ -347,27 +346,26 @@ func (c *Conn) inTransfer(channel uint16, t *Transfer, payload []byte) *Error {
 	return c.h.Transfer(l, t, payload)
 }
 
-// overdrawn reports whether a peer that has sent beyond deliveries more than its credit may not send
-// another. RabbitMQ counts its credit where the messages are not, and sends some more than it has.
-// They are taken, and the credit given next makes up for them: so there is never more under way than
-// a few times what was once told. Who was never told of any has no such excuse.
-func (l *Link) overdrawn(beyond int32) bool {
+// exceedsOverdraft reports whether a peer that is already beyond deliveries over its credit may not send another. RabbitMQ accounts
+// for credit asynchronously and sends somewhat more than it has. The excess is accepted and deducted from the next grant, so
+// deliveries in flight stay within a few times the highest credit announced. A peer that was never given credit gets no overdraft.
+func (l *Link) exceedsOverdraft(beyond int32) bool {
 	if beyond < 0 {
 		return false
 	}
-	told := uint64(l.told.Load())
+	told := uint64(l.maxAnnounced.Load())
 	return told == 0 || uint64(beyond) >= overdraft*told+overdraftLeast
 }
 
-// What a peer may send beyond its credit: so many times the most that it ever had, and some more.
+// A peer may exceed its credit by overdraft times the highest credit announced, plus overdraftLeast.
 const (
 	overdraft      = 4
 	overdraftLeast = 50
 )
 
-// A DiscardHandler is a [Handler] that wants to know of deliveries which the engine drops because their link is
-// detached. One of them may belong to a transaction, which must not commit then. Discarded is called with the lock
-// held, and only for a delivery with a state.
+// A DiscardHandler is a [Handler] that is notified of deliveries which the engine drops because their link is detached. Such a
+// delivery may belong to a transaction, which then must not commit. Discarded is called with the lock held, and only for a delivery
+// with a state.
 type DiscardHandler interface {
 	Discarded(state Raw)
 }
@@ -380,8 +378,9 @@ func (c *Conn) reportDiscard(t *Transfer) {
 	}
 }
 
-// discard renews the window for a transfer that the owner, who else sees to it, is not told of.
-func (c *Conn) discard(s *Session) {
+// renewWindowAfterDiscard renews the session window after a dropped transfer. The owner normally renews it, but does not see this
+// transfer.
+func (c *Conn) renewWindowAfterDiscard(s *Session) {
 	if !s.WindowLow() {
 		return
 	}
@@ -393,9 +392,8 @@ func (c *Conn) discard(s *Session) {
 	}
 }
 
-// overrun detaches a link whose peer sends without credit; behind our attach, if that is still
-// to come.
-func (c *Conn) overrun(l *Link) *Error {
+// failOverrun detaches a link whose peer sends without credit. If we have not attached yet, the detach follows our attach.
+func (c *Conn) failOverrun(l *Link) *Error {
 	c.h.Flush()
 	c.h.Lock()
 	defer c.h.Unlock()
@@ -413,20 +411,19 @@ func errNoCredit() *Error {
 	return &Error{Condition: ErrCondTransferLimitExceeded, Description: "transfer without link credit"}
 }
 
-// Credit returns how many deliveries the receiving peer has room for.
+// Credit returns how many more deliveries we may send.
 func (l *Link) Credit() uint32 { return l.credit }
 
-// setCredit takes in that the receiver had so much credit left when it had seen count deliveries
-// (part 2 §2.6.7).
+// setCredit applies a flow in which the receiver had the given credit left after count deliveries (part 2 §2.6.7).
 func (l *Link) setCredit(count Serial, credit uint32) {
 	unseen := int64(l.deliveryCount.Diff(count))
 	l.credit = uint32(min(max(int64(credit)-unseen, 0), 1<<32-1))
 }
 
-// Drained gives all remaining credit back, as a drain asks (part 2 §2.6.7); a flow tells it.
+// Drained returns all remaining credit in response to a drain (part 2 §2.6.7) and schedules a flow.
 func (l *Link) Drained() { l.DrainedBy(l.credit) }
 
-// DrainedBy gives n of the credit back, or what there is; a flow tells it.
+// DrainedBy returns up to n credit and schedules a flow.
 func (l *Link) DrainedBy(n uint32) {
 	n = min(n, l.credit)
 	l.deliveryCount += Serial(n)
@@ -434,36 +431,36 @@ func (l *Link) DrainedBy(n uint32) {
 	l.FlowDue()
 }
 
-// DeliveryCount is how many deliveries the receiving peer knows, or will know, as sent.
+// DeliveryCount returns the delivery-count of a sending link.
 func (l *Link) DeliveryCount() Serial { return l.deliveryCount }
 
-// OutDelivery is what a transfer says of a delivery besides its payload.
+// OutDelivery holds the transfer fields of an outgoing delivery.
 type OutDelivery struct {
 	Tag     uint64 // sent as 8 octets; unique on the link among unsettled deliveries
 	RawTag  []byte // sent instead of Tag, when not nil; at most MaxTag octets
 	Format  uint32
 	Settled bool
-	State   Raw  // sent with the first frame, or behind it if that has no room
-	Resume  bool // an unsettled delivery of the link's earlier attachment goes on (part 2 §2.6.13)
+	State   Raw  // sent with the first frame, or in a disposition if it does not fit
+	Resume  bool // resumes an unsettled delivery of the link's earlier attachment (part 2 §2.6.13)
 }
 
-// MaxTag is the most octets that a delivery tag may have (AMQP 1.0 part 2 §2.8.7).
+// MaxTag is the maximum length of a delivery tag in octets (AMQP 1.0 part 2 §2.8.7).
 const MaxTag = 32
 
 // maxTransferHead bounds the octets before the payload of a transfer without state.
 const maxTransferHead = FrameHeaderSize + transferFixed + MaxTag
 
-// Fits reports whether a delivery of that many payload octets goes in one frame.
-func (l *Link) Fits(octets int) bool { return octets <= l.Session.Conn.frameRoom()-maxTransferHead }
+// Fits reports whether a delivery with that many payload octets fits in one frame.
+func (l *Link) Fits(octets int) bool { return octets <= l.Session.Conn.frameLimit()-maxTransferHead }
 
-// Send encodes a whole delivery in one frame and returns its id. The caller has looked at
-// Credit, Session.OutWindow and Fits; the payload is p1, p2 and p3 in a row.
+// Send encodes a whole delivery in one frame and returns its ID. The payload is the concatenation of p1, p2 and p3. The caller must
+// have checked Credit, Session.OutWindow and Fits.
 func (l *Link) Send(d *OutDelivery, p1, p2, p3 []byte) Serial {
 	l.Session.keepOrder()
 	if d.State != nil || d.Resume || l.Session.Conn.Trace != nil {
 		l.Start(d)
 		if d.State != nil && !l.Fits(len(p1)+len(p2)+len(p3)+len(d.State)) {
-			l.stateApart(d)
+			l.sendStateSeparately(d)
 			d = &OutDelivery{Tag: d.Tag, RawTag: d.RawTag, Format: d.Format, Settled: d.Settled, Resume: d.Resume}
 		}
 		if rest := l.sendFrame(d, true, true, false, p1, p2, p3); rest > 0 {
@@ -483,7 +480,7 @@ func (l *Link) Send(d *OutDelivery, p1, p2, p3 []byte) Serial {
 		c.Out = slices.Grow(c.Out, most)
 	}
 	b := c.Out[start:cap(c.Out)]
-	n := l.putHead(b, id, d)
+	n := l.putTransferHead(b, id, d)
 	n += copy(b[n:], p1)
 	if p2 != nil {
 		n += copy(b[n:], p2)
@@ -496,13 +493,13 @@ func (l *Link) Send(d *OutDelivery, p1, p2, p3 []byte) Serial {
 	return id
 }
 
-// putHead writes to b, which has room for it, what goes before the payload of a delivery that is whole
-// and has no state, and returns its length. The size of the frame is left out.
-func (l *Link) putHead(b []byte, id Serial, d *OutDelivery) int {
+// putTransferHead writes the frame header, except its size field, and the transfer of a single-frame delivery without state. It
+// returns their length. b must hold maxTransferHead octets.
+func (l *Link) putTransferHead(b []byte, id Serial, d *OutDelivery) int {
 	const head = FrameHeaderSize + 6
 	_ = b[maxTransferHead-1]
 	binary.BigEndian.PutUint64(b[4:], 2<<56|uint64(l.Session.channel)<<32|codeDescribed<<24|codeSmallUlong<<16|CodeTransfer<<8|codeList8)
-	if d.RawTag == nil && l.handle < 256 && d.Format == 0 { // nearly all: nothing depends on what there is
+	if d.RawTag == nil && l.handle < 256 && d.Format == 0 { // the common case has a fixed layout
 		const elements = 2 + 5 + 10 + 1 + 1
 		binary.BigEndian.PutUint32(b[12:], (elements+1)<<24|5<<16|codeSmallUint<<8|l.handle)
 		b[head+2] = codeUint
@@ -531,15 +528,15 @@ func (l *Link) putHead(b []byte, id Serial, d *OutDelivery) int {
 	return i
 }
 
-// stateApart tells the state of a delivery that its own frames have no room for. The state of a
-// settled one is of no use to the receiver.
-func (l *Link) stateApart(d *OutDelivery) {
+// sendStateSeparately sends a state that does not fit in the transfer as a disposition. The receiver has no use for the state of a
+// settled delivery.
+func (l *Link) sendStateSeparately(d *OutDelivery) {
 	if !d.Settled {
 		l.Session.Dispose(RoleSender, l.outID, l.outID, false, append(Raw(nil), d.State...))
 	}
 }
 
-// Start begins a delivery of several frames: it takes an id and one credit. SendFrames follows.
+// Start begins a multi-frame delivery, consuming an ID and one credit. Call SendFrames next.
 func (l *Link) Start(d *OutDelivery) Serial {
 	s := l.Session
 	l.outID = s.nextDeliveryID
@@ -549,10 +546,9 @@ func (l *Link) Start(d *OutDelivery) Serial {
 	return l.outID
 }
 
-// SendFrames encodes payload of the delivery begun with Start, as many frames as the session
-// window and room octets of output allow, and returns how much of the payload went. first says
-// that no frame of it went before; last that payload ends the delivery. When all went and last
-// is true the delivery is complete.
+// SendFrames encodes payload for the delivery begun with Start, in as many frames as the session window and room octets of output
+// allow. It returns the number of payload octets sent. first means that no frame of the delivery has been sent yet, and last that
+// payload ends the delivery. The delivery is complete when last is set and all of payload was sent.
 func (l *Link) SendFrames(d *OutDelivery, first, last bool, payload []byte, room int) (sent int, started bool) {
 	l.Session.keepOrder()
 	c := l.Session.Conn
@@ -569,8 +565,8 @@ func (l *Link) SendFrames(d *OutDelivery, first, last bool, payload []byte, room
 	return sent, started
 }
 
-// Abort ends the delivery in progress as aborted (part 2 §2.6.14); with the peer's next flow, if
-// the window is closed. Nothing else is sent before that.
+// Abort aborts the delivery in progress (part 2 §2.6.14). If the session window is closed, the abort is the first transfer sent
+// when it reopens.
 func (l *Link) Abort(*OutDelivery) {
 	if l.Session.OutWindow() == 0 {
 		l.Session.aborts = append(l.Session.aborts, l)
@@ -608,16 +604,16 @@ func (l *Link) sendFrame(d *OutDelivery, first, last, aborted bool, p1, p2, p3 [
 		t.MessageFormat = Some(d.Format)
 		t.Settled = Some(d.Settled)
 		t.Resume = d.Resume
-		if len(d.State) < c.frameRoom()/2 {
+		if len(d.State) < c.frameLimit()/2 {
 			t.State = d.State
-		} else { // it would leave no room for the message
-			l.stateApart(d)
+		} else { // the state would leave too little space for the payload
+			l.sendStateSeparately(d)
 		}
 	}
 	start := len(c.Out)
 	total := len(p1) + len(p2) + len(p3)
 	b := AppendTransferFrameHeader(c.Out, s.channel, &t, 0)
-	room := max(c.frameRoom()-(len(b)-start), 0)
+	room := max(c.frameLimit()-(len(b)-start), 0)
 	if total <= room && last {
 		t.More = false
 		b = AppendTransferFrameHeader(b[:start], s.channel, &t, 0)

@@ -853,7 +853,7 @@ func TestWithoutCreditBeforeAttach(t *testing.T) {
 		}
 		v.wantEvents()
 		v.wantIdle()
-		if len(s.names) != 1 || !slices.Equal(s.free, []uint32{1}) {
+		if len(s.names) != 1 || !slices.Equal(s.freeHandles, []uint32{1}) {
 			t.Errorf("the link is still known")
 		}
 	}
@@ -917,7 +917,7 @@ func TestLongWordsFitTheFrame(t *testing.T) {
 	short := func(d string) *Error { return &Error{Condition: "x:y", Description: d} }
 	v := newTalk(t, testConfig)
 	v.open(&Open{ContainerID: "peer"})
-	v.c.maxOut = 512
+	v.c.remoteMaxFrameSize = 512
 	s := v.begin(0, &Begin{IncomingWindow: 1000})
 	in := v.attachSender("in", 1, 0)
 

@@ -27,20 +27,19 @@ func (h *Header) Decode(b []byte) (n int, err error) {
 		return 0, err
 	}
 	*h = Header{
-		Durable:       opt(&f, "durable", rawBool).V,
-		Priority:      opt(&f, "priority", rawUbyte),
-		TTL:           opt(&f, "ttl", rawUint),
-		FirstAcquirer: opt(&f, "first-acquirer", rawBool).V,
-		DeliveryCount: opt(&f, "delivery-count", rawUint).V,
+		Durable:       optionalField(&f, "durable", rawBool).V,
+		Priority:      optionalField(&f, "priority", rawUbyte),
+		TTL:           optionalField(&f, "ttl", rawUint),
+		FirstAcquirer: optionalField(&f, "first-acquirer", rawBool).V,
+		DeliveryCount: optionalField(&f, "delivery-count", rawUint).V,
 	}
 	return n, f.done()
 }
 
 // Properties are the immutable properties of a message (AMQP 1.0 part 3 §3.2.4).
 type Properties struct {
-	// MessageID and CorrelationID are a uint64, a UUID, a []byte or a string. On
-	// decoding any other scalar is taken as well: a correlation id is to be
-	// given back as it came. nil is absent.
+	// MessageID and CorrelationID are a uint64, a UUID, a []byte or a string; nil is absent. Decoding also accepts any other
+	// scalar, so that a correlation ID can be returned unchanged.
 	MessageID          any
 	UserID             []byte // nil is absent
 	To                 Opt[string]
@@ -83,19 +82,19 @@ func (p *Properties) Decode(b []byte) (n int, err error) {
 		return 0, err
 	}
 	*p = Properties{
-		MessageID:          opt(&f, "message-id", rawID).V,
-		UserID:             opt(&f, "user-id", rawBinary).V,
-		To:                 opt(&f, "to", rawString),
-		Subject:            opt(&f, "subject", rawString),
-		ReplyTo:            opt(&f, "reply-to", rawString),
-		CorrelationID:      opt(&f, "correlation-id", rawID).V,
-		ContentType:        opt(&f, "content-type", rawSymbol).V,
-		ContentEncoding:    opt(&f, "content-encoding", rawSymbol).V,
-		AbsoluteExpiryTime: opt(&f, "absolute-expiry-time", rawTimestamp),
-		CreationTime:       opt(&f, "creation-time", rawTimestamp),
-		GroupID:            opt(&f, "group-id", rawString),
-		GroupSequence:      opt(&f, "group-sequence", rawUint),
-		ReplyToGroupID:     opt(&f, "reply-to-group-id", rawString),
+		MessageID:          optionalField(&f, "message-id", rawID).V,
+		UserID:             optionalField(&f, "user-id", rawBinary).V,
+		To:                 optionalField(&f, "to", rawString),
+		Subject:            optionalField(&f, "subject", rawString),
+		ReplyTo:            optionalField(&f, "reply-to", rawString),
+		CorrelationID:      optionalField(&f, "correlation-id", rawID).V,
+		ContentType:        optionalField(&f, "content-type", rawSymbol).V,
+		ContentEncoding:    optionalField(&f, "content-encoding", rawSymbol).V,
+		AbsoluteExpiryTime: optionalField(&f, "absolute-expiry-time", rawTimestamp),
+		CreationTime:       optionalField(&f, "creation-time", rawTimestamp),
+		GroupID:            optionalField(&f, "group-id", rawString),
+		GroupSequence:      optionalField(&f, "group-sequence", rawUint),
+		ReplyToGroupID:     optionalField(&f, "reply-to-group-id", rawString),
 	}
 	return n, f.done()
 }
@@ -123,7 +122,7 @@ func (c *composite) value(v any) {
 	c.wrote()
 }
 
-// BodyKind tells which kind of sections the body of a message has.
+// BodyKind is the kind of sections in the body of a message.
 type BodyKind uint8
 
 // The kinds of body.
@@ -131,7 +130,7 @@ const (
 	BodyValue    BodyKind = iota // one value
 	BodyData                     // octets
 	BodySequence                 // lists
-	BodyNone                     // no body, which the standard does not have
+	BodyNone                     // no body, which the standard does not allow
 )
 
 // Message is a message, decoded (AMQP 1.0 part 3 §3.2). Sections that are nil are
@@ -205,8 +204,8 @@ func appendMapSection(b []byte, code byte, m Map) []byte {
 	return appendMap(append(b, codeDescribed, codeSmallUlong, code), m)
 }
 
-// DecodeMessage decodes the message that b is. Nothing of it shares memory with
-// b. The memory is bounded as for DecodeValue. The error is always amqp:decode-error.
+// DecodeMessage decodes the message b. The result shares no memory with b, and its size is bounded as for DecodeValue. The error is
+// always amqp:decode-error.
 func DecodeMessage(b []byte) (*Message, error) {
 	s, err := WalkMessage(b, DepthAll, true)
 	if err != nil {

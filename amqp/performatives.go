@@ -138,10 +138,8 @@ func symbolCode(name []byte) uint64 {
 	return codeUnknown
 }
 
-// PerformativeCode returns the descriptor of the performative at the start of
-// body as a number, whichever way it is encoded. ok is false if body does not
-// begin with a described value, or one whose descriptor is no number and no
-// name of the standard. The code may be one of no performative.
+// PerformativeCode returns the descriptor at the start of body as a number, however it is encoded. ok is false unless body begins
+// with a described value whose descriptor is a number or a standard name. The code is not necessarily that of a performative.
 func PerformativeCode(body []byte) (code uint64, ok bool) {
 	if len(body) >= 3 && body[0] == codeDescribed && body[1] == codeSmallUlong {
 		return uint64(body[2]), true
@@ -157,14 +155,12 @@ type Performative interface {
 	Append(b []byte) []byte
 }
 
-// DecodePerformative decodes the performative at the start of the body of an
-// AMQP frame; what is behind its n octets is the payload of a transfer. The
-// error is amqp:not-implemented for a descriptor of no performative, else
-// amqp:decode-error (CFG R12).
+// DecodePerformative decodes the performative at the start of an AMQP frame's body. body[n:] is the payload of a transfer. The
+// error is amqp:not-implemented for an unknown descriptor, and otherwise amqp:decode-error (CFG R12).
 func DecodePerformative(body []byte) (p Performative, n int, err error) {
 	code, n := descriptor(body)
 	if n < 0 {
-		return nil, 0, named("frame body", skipError(n))
+		return nil, 0, withTypeName("frame body", skipError(n))
 	}
 	switch code {
 	case CodeOpen:
@@ -189,7 +185,7 @@ func DecodePerformative(body []byte) (p Performative, n int, err error) {
 	return nil, 0, unknownDescriptor(code)
 }
 
-// unknownDescriptor is the error for a frame body that is none we know.
+// unknownDescriptor returns the error for an unknown performative.
 func unknownDescriptor(code uint64) *Error {
 	e := decodeErrorf("unknown performative %#02x", code)
 	if code == codeUnknown {
@@ -257,11 +253,11 @@ func (o *Open) Decode(body []byte) (n int, err error) {
 		return 0, err
 	}
 	*o = Open{
-		ContainerID:         opt(&f, "container-id", rawString).V,
-		Hostname:            opt(&f, "hostname", rawString),
-		MaxFrameSize:        opt(&f, "max-frame-size", rawUint),
-		ChannelMax:          opt(&f, "channel-max", rawUshort),
-		IdleTimeout:         opt(&f, "idle-time-out", rawUint),
+		ContainerID:         optionalField(&f, "container-id", rawString).V,
+		Hostname:            optionalField(&f, "hostname", rawString),
+		MaxFrameSize:        optionalField(&f, "max-frame-size", rawUint),
+		ChannelMax:          optionalField(&f, "channel-max", rawUshort),
+		IdleTimeout:         optionalField(&f, "idle-time-out", rawUint),
 		OutgoingLocales:     f.raw("outgoing-locales", isSymbols),
 		IncomingLocales:     f.raw("incoming-locales", isSymbols),
 		OfferedCapabilities: f.raw("offered-capabilities", isCapabilities),
@@ -305,11 +301,11 @@ func (g *Begin) Decode(body []byte) (n int, err error) {
 		return 0, err
 	}
 	*g = Begin{
-		RemoteChannel:       opt(&f, "remote-channel", rawUshort),
-		NextOutgoingID:      need(&f, "next-outgoing-id", rawUint),
-		IncomingWindow:      need(&f, "incoming-window", rawUint),
-		OutgoingWindow:      need(&f, "outgoing-window", rawUint),
-		HandleMax:           opt(&f, "handle-max", rawUint),
+		RemoteChannel:       optionalField(&f, "remote-channel", rawUshort),
+		NextOutgoingID:      requiredField(&f, "next-outgoing-id", rawUint),
+		IncomingWindow:      requiredField(&f, "incoming-window", rawUint),
+		OutgoingWindow:      requiredField(&f, "outgoing-window", rawUint),
+		HandleMax:           optionalField(&f, "handle-max", rawUint),
 		OfferedCapabilities: f.raw("offered-capabilities", isCapabilities),
 		DesiredCapabilities: f.raw("desired-capabilities", isCapabilities),
 		Properties:          f.raw("properties", isMap),
@@ -340,8 +336,8 @@ func (d *Detach) Decode(body []byte) (n int, err error) {
 		return 0, err
 	}
 	*d = Detach{
-		Handle: need(&f, "handle", rawUint),
-		Closed: opt(&f, "closed", rawBool).V,
+		Handle: requiredField(&f, "handle", rawUint),
+		Closed: optionalField(&f, "closed", rawBool).V,
 		Error:  f.error("error"),
 	}
 	return n, f.done()
@@ -411,6 +407,6 @@ func (f *fields) error(field string) *Error {
 // nested decodes the composite v that is a field of f.
 func (f *fields) nested(field string, v Raw, decode func(Raw) error) {
 	if err := decode(v); err != nil && f.err == nil {
-		f.err = named(f.name+": "+field, err.(*Error))
+		f.err = withTypeName(f.name+": "+field, err.(*Error))
 	}
 }

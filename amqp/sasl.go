@@ -5,8 +5,8 @@ const (
 	SASLCodeOK      uint8 = 0 // authenticated
 	SASLCodeAuth    uint8 = 1 // the credentials are wrong
 	SASLCodeSys     uint8 = 2 // the system failed
-	SASLCodeSysPerm uint8 = 3 // the system failed, and will again
-	SASLCodeSysTemp uint8 = 4 // the system failed, and may not again
+	SASLCodeSysPerm uint8 = 3 // permanent system error
+	SASLCodeSysTemp uint8 = 4 // transient system error
 )
 
 // DecodeSASL decodes the body of a SASL frame and returns the length of the
@@ -14,7 +14,7 @@ const (
 func DecodeSASL(body []byte) (p Performative, n int, err error) {
 	code, n := descriptor(body)
 	if n < 0 {
-		return nil, 0, named("frame body", skipError(n))
+		return nil, 0, withTypeName("frame body", skipError(n))
 	}
 	switch code {
 	case CodeSASLMechanisms:
@@ -49,7 +49,7 @@ func (m *SASLMechanisms) Decode(body []byte) (n int, err error) {
 	if err != nil {
 		return 0, err
 	}
-	*m = SASLMechanisms{Mechanisms: need(&f, "sasl-server-mechanisms", func(v Raw) ([]Symbol, bool) {
+	*m = SASLMechanisms{Mechanisms: requiredField(&f, "sasl-server-mechanisms", func(v Raw) ([]Symbol, bool) {
 		s := v.Symbols()
 		return s, s != nil
 	})}
@@ -83,9 +83,9 @@ func (i *SASLInit) Decode(body []byte) (n int, err error) {
 		return 0, err
 	}
 	*i = SASLInit{
-		Mechanism:       need(&f, "mechanism", rawSymbol),
-		InitialResponse: opt(&f, "initial-response", rawBinary),
-		Hostname:        opt(&f, "hostname", rawString),
+		Mechanism:       requiredField(&f, "mechanism", rawSymbol),
+		InitialResponse: optionalField(&f, "initial-response", rawBinary),
+		Hostname:        optionalField(&f, "hostname", rawString),
 	}
 	return n, f.done()
 }
@@ -106,7 +106,7 @@ func (c *SASLChallenge) Decode(body []byte) (n int, err error) {
 	if err != nil {
 		return 0, err
 	}
-	*c = SASLChallenge{Challenge: need(&f, "challenge", rawBinary)}
+	*c = SASLChallenge{Challenge: requiredField(&f, "challenge", rawBinary)}
 	return n, f.done()
 }
 
@@ -126,7 +126,7 @@ func (r *SASLResponse) Decode(body []byte) (n int, err error) {
 	if err != nil {
 		return 0, err
 	}
-	*r = SASLResponse{Response: need(&f, "response", rawBinary)}
+	*r = SASLResponse{Response: requiredField(&f, "response", rawBinary)}
 	return n, f.done()
 }
 
@@ -151,8 +151,8 @@ func (o *SASLOutcome) Decode(body []byte) (n int, err error) {
 		return 0, err
 	}
 	*o = SASLOutcome{
-		Code:           need(&f, "code", rawUbyte),
-		AdditionalData: opt(&f, "additional-data", rawBinary).V,
+		Code:           requiredField(&f, "code", rawUbyte),
+		AdditionalData: optionalField(&f, "additional-data", rawBinary).V,
 	}
 	return n, f.done()
 }

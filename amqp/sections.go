@@ -21,15 +21,13 @@ var lastCode = [...]uint64{
 	DepthAll:                   CodeFooter,
 }
 
-// Range is where a section is in the octets of a message, its constructor
-// included. The zero Range is a section that is absent.
+// Range is the position of a section in an encoded message, including its constructor. The zero Range is an absent section.
 type Range struct{ Start, End int }
 
-// Present reports whether the section is there.
+// Present reports whether the message has the section.
 func (r Range) Present() bool { return r.End > r.Start }
 
-// Value returns what the section consists of without its descriptor: a list or a
-// map, for example. b is the message that was walked.
+// Value returns the section without its descriptor, for example a list or a map. b is the message that was walked.
 func (r Range) Value(b []byte) Raw {
 	if !r.Present() {
 		return nil
@@ -56,9 +54,8 @@ type Sections struct {
 	// the end. It is -1 if the walk ended before it was known.
 	Body int
 
-	// End is where the walk ended: the first octet behind the last section in
-	// the ranges above. Whatever sections the message lacks up to the depth
-	// would belong at or before it.
+	// End is the offset after the last section in the ranges above. Any missing section up to the walk's depth would belong at or
+	// before it.
 	End int
 }
 
@@ -89,7 +86,7 @@ func WalkMessage(b []byte, depth Depth, complete bool) (s Sections, err error) {
 				s.Body = pos
 			}
 			return s, nil
-		case n < 0 || code < CodeHeader || code > CodeFooter || !follows(prev, code):
+		case n < 0 || code < CodeHeader || code > CodeFooter || !mayFollow(prev, code):
 			return Sections{Body: -1}, invalidMessage()
 		}
 		if code > last {
@@ -120,14 +117,13 @@ func WalkMessage(b []byte, depth Depth, complete bool) (s Sections, err error) {
 	}
 }
 
-// BeginsBehind reports whether the first section of the message at b is one behind depth, as WalkMessage would
-// find: there is nothing up to there.
+// BeginsBehind reports whether the first section of the message b comes after depth, so that WalkMessage would find no sections.
 func BeginsBehind(b []byte, depth Depth) bool {
 	code, _ := sectionCode(b)
 	return code > lastCode[depth] && code <= CodeFooter
 }
 
-// sectionCode is descriptor with a short way for how everybody encodes it.
+// sectionCode is descriptor with a fast path for the usual encoding.
 func sectionCode(b []byte) (code uint64, n int) {
 	if len(b) >= 3 && b[0] == codeDescribed && b[1] == codeSmallUlong {
 		return uint64(b[2]), 3
@@ -135,17 +131,16 @@ func sectionCode(b []byte) (code uint64, n int) {
 	return descriptor(b)
 }
 
-// follows reports whether a section may come behind another: in the order of
-// their codes, one kind of body only, and only data and sequence repeated.
-func follows(prev, code uint64) bool {
+// mayFollow reports whether section code may follow section prev. Sections are in the order of their codes, there is one kind of
+// body, and only data and sequence sections repeat.
+func mayFollow(prev, code uint64) bool {
 	if prev >= CodeData && code < CodeFooter {
 		return code == prev && code != CodeValue
 	}
 	return code > prev
 }
 
-// skipSection returns the length of a section whose value is at b behind a
-// descriptor of n octets, or a failure of skip.
+// skipSection returns the length of a section whose value follows a descriptor of n octets at b, or a failure of skip.
 func skipSection(code uint64, b []byte, n int) int {
 	if len(b) == 0 {
 		return skipShort
@@ -198,8 +193,8 @@ func (s *Sections) set(code uint64, r Range) {
 	}
 }
 
-// Priority returns the priority in the header of the message b. ok is false if
-// there is no header, or no priority in it, or one that is no ubyte.
+// Priority returns the priority in the header of the message b. ok is false if the header or priority is absent, or the priority is
+// not a ubyte.
 func (s *Sections) Priority(b []byte) (priority uint8, ok bool) {
 	v := listField(s.Header.Value(b), 1)
 	if len(v) != 2 || v[0] != codeUbyte {
@@ -208,23 +203,20 @@ func (s *Sections) Priority(b []byte) (priority uint8, ok bool) {
 	return v[1], true
 }
 
-// To returns the address in the properties of the message b, sharing memory with
-// it. ok is false if there is none. One that is no string is an error as that of
-// WalkMessage.
+// To returns the address in the properties of the message b, sharing memory with it. ok is false if there is none. A value that is
+// not a string gives the same error as WalkMessage.
 func (s *Sections) To(b []byte) (to []byte, ok bool, err error) {
 	return textField(listField(s.Properties.Value(b), 2), codeStr8, codeStr32)
 }
 
-// UserID returns the user id in the properties of the message b, sharing memory
-// with it. ok is false if there is none. One that is no binary is an error as
-// that of WalkMessage.
+// UserID returns the user ID in the properties of the message b, sharing memory with it. ok is false if there is none. A value that
+// is not a binary gives the same error as WalkMessage.
 func (s *Sections) UserID(b []byte) (id []byte, ok bool, err error) {
 	return textField(listField(s.Properties.Value(b), 1), codeBin8, codeBin32)
 }
 
-// Subject returns the subject in the properties of the message b, sharing memory
-// with it. ok is false if there is none. One that is no string is an error as
-// that of WalkMessage.
+// Subject returns the subject in the properties of the message b, sharing memory with it. ok is false if there is none. A value
+// that is not a string gives the same error as WalkMessage.
 func (s *Sections) Subject(b []byte) (subject []byte, ok bool, err error) {
 	return textField(listField(s.Properties.Value(b), 3), codeStr8, codeStr32)
 }

@@ -5,31 +5,29 @@ import (
 	"sync/atomic"
 )
 
-// Session is one session of a connection, begun by either end (AMQP 1.0 part 2 §2.5). Its
-// receiving half belongs to the reader; the numbers of it that flows must tell are atomics.
-// All else is guarded by the owner's lock.
+// Session is one session of a connection, begun by either end (AMQP 1.0 part 2 §2.5). Its receiving half belongs to the reader,
+// and the counters that outgoing flows need from it are atomic. Everything else is guarded by the owner's lock.
 type Session struct {
 	Conn  *Conn
-	Owner any // the owner's own half
+	Owner any // the owner's state for this session
 
-	// WindowTarget is the incoming window in frames that flows restore, as long as Hold is
-	// false. While Hold is true nothing is granted beyond what the peer has. What it has is told
-	// as HoldWindow frames from the first flow on, if that is not 0 and less: the peer is to stop
-	// there, though all that it had been told of before may be under way and is taken.
+	// WindowTarget is the incoming window in frames that flows restore while Hold is false. While Hold is true the window is not
+	// renewed. A nonzero HoldWindow then also shrinks the announced window to that many frames from the next flow on. Frames within
+	// the window announced earlier may be in flight and are still accepted.
 	WindowTarget uint32
-	FirstWindow  uint32 // granted by the first flow, if it is more
+	FirstWindow  uint32 // granted by the first flow, if larger than WindowTarget
 	Hold         bool
 	HoldWindow   uint32
-	Express      bool // what it says as a receiver may overtake other frames: see Conn.Urgent
+	Express      bool // the session's frames as a receiver may overtake other frames; see Conn.Urgent
 
-	// Ordered has dispositions, flows of links and transfers leave in the order in which they were
-	// asked for. Without it the first two wait for Prepare, which makes fewer frames of them.
+	// Ordered sends dispositions, link flows and transfers in the order in which they were requested. Otherwise dispositions and
+	// flows wait for Prepare, which coalesces them into fewer frames.
 	Ordered bool
 
 	channel       uint16 // ours
 	remoteChannel uint16
-	begun         bool // the peer's begin is here
-	octets        int  // its part of Conn.Kept
+	begun         bool // the peer's begin has arrived
+	memory        int  // this session's share of Conn.Kept
 	endReceived   bool
 	flowSent      bool
 	queued        bool // in Conn.dirty
@@ -37,35 +35,35 @@ type Session struct {
 
 	// Written by the reader.
 	nextIncomingID atomic.Uint32
-	deliveryID     Serial // expected next, once deliveryInit
+	deliveryID     Serial // the next expected delivery ID, once deliveryInit is set
 	deliveryInit   bool
 
-	// The first transfer id that the peer may not use; until its begin is here, how many it may
-	// use. Written under the lock.
+	// inLimit is the first transfer ID that the peer may not use. Until the peer's begin arrives, it is relative to the peer's
+	// first ID. Written under the lock.
 	inLimit atomic.Uint32
-	// The limit that flows tell while the session is held, once heldAt is set.
-	holdLimit Serial
-	heldAt    bool
+	// holdLimit is the limit that flows announce while the session is held. It is valid if holdLimitSet.
+	holdLimit    Serial
+	holdLimitSet bool
 
 	// Sending half.
 	nextOutgoingID Serial
 	remoteLimit    Serial  // first transfer id that we may not use
-	firstWindow    uint32  // that a flow of the peer told
-	aborts         []*Link // with a delivery to be ended when the window opens
+	firstWindow    uint32  // the first nonzero incoming window in a flow from the peer
+	aborts         []*Link // links whose abort waits for the window to open
 	nextDeliveryID Serial
 
-	ordered uint32 // when it last sent what nothing may overtake, by outLog
+	orderedBatch uint32 // the last batch of Out with a frame that must not be overtaken; see outProgress
 
-	byRemote table[*Link]
-	byLocal  table[*Link]
-	handles  uint32 // local handles below this have been used
-	maxOut   uint32 // the highest handle that the peer takes
-	free     []uint32
-	names    map[linkName]*Link
+	byRemote        idTable[*Link]
+	byLocal         idTable[*Link]
+	handles         uint32 // local handles below this have been used
+	remoteHandleMax uint32 // the peer's handle-max
+	freeHandles     []uint32
+	names           map[linkName]*Link
 
-	runs      []run
-	flowDue   bool
-	flowLinks []*Link
+	dispositions []dispositionRange
+	flowDue      bool
+	flowLinks    []*Link
 }
 
 type linkName struct {
@@ -73,8 +71,8 @@ type linkName struct {
 	role Role // ours
 }
 
-// run is a range of deliveries with one disposition.
-type run struct {
+// A dispositionRange is a pending disposition for consecutive deliveries.
+type dispositionRange struct {
 	first, last Serial
 	role        Role
 	settled     bool
@@ -111,7 +109,7 @@ func (s *Session) NextIncomingID() Serial { return Serial(s.nextIncomingID.Load(
 // Ended reports whether either end has ended the session.
 func (s *Session) Ended() bool { return s.endReceived || s.endSent.Load() }
 
-// End ends the session. Links are gone with it; the owner takes back what they held first.
+// End ends the session and all its links. The owner must first reclaim the deliveries that they hold.
 func (s *Session) End(err *Error) {
 	if s.endSent.Load() {
 		return
@@ -121,8 +119,7 @@ func (s *Session) End(err *Error) {
 	s.Conn.send(s.channel, &End{Error: err})
 }
 
-// OutWindow returns how many transfer frames may be sent: what the peer's window has room for,
-// none when the session is over.
+// OutWindow returns how many transfer frames the peer's window allows, or 0 if the session has ended.
 func (s *Session) OutWindow() int {
 	if !s.begun || s.Ended() || s.Conn.CloseSent() {
 		return 0
@@ -130,7 +127,7 @@ func (s *Session) OutWindow() int {
 	return int(max(s.remoteLimit.Diff(s.nextOutgoingID), 0))
 }
 
-// OutHeld reports whether the peer's window is so much smaller than at first that it may be held.
+// OutHeld reports whether the peer's window is below half its first size, which suggests that the peer is applying backpressure.
 func (s *Session) OutHeld() bool { return s.OutWindow() < int(s.firstWindow/2) }
 
 // WindowLow reports, to the reader, that a flow should renew the incoming window.
@@ -152,16 +149,14 @@ func (s *Session) enqueue() {
 	}
 }
 
-// HasLink reports whether a link of that name and role of ours is not forgotten yet: a new one of
-// the same name would be taken for it.
+// HasLink reports whether a link with that name and local role still exists. A new link of the same name would be confused with it.
 func (s *Session) HasLink(name string, role Role) bool { return s.names[linkName{name, role}] != nil }
 
-// Room reports whether one more link of ours may be attached: the peer has a highest handle (part
-// 2 §2.7.2). As long as its begin is not here that is taken to be the one of the last
-// session, and at first one that peers with a limit have.
-func (s *Session) Room() bool { return len(s.free) > 0 || s.handles <= s.maxOut }
+// Room reports whether the peer's handle-max allows one more link (part 2 §2.7.2). Until the peer's begin arrives, it assumes the
+// handle-max of the previous session, or usualHandleMax for the first.
+func (s *Session) Room() bool { return len(s.freeHandles) > 0 || s.handles <= s.remoteHandleMax }
 
-// LinkCount returns how many links are not forgotten yet.
+// LinkCount returns the number of links that have not been detached at both ends.
 func (s *Session) LinkCount() int { return len(s.names) }
 
 // Links calls f for every link that is attached on either side.
@@ -174,46 +169,45 @@ func (s *Session) Links(f func(*Link)) {
 	})
 }
 
-// Dispose tells the peer the state of deliveries first..last: those it sent us when role is
-// RoleReceiver. state must not change afterwards. Neighbouring ranges of equal state become one
-// frame.
+// Dispose queues a disposition for deliveries first..last, which the peer sent if role is RoleReceiver. state must not change
+// afterwards. Adjacent ranges with equal state are merged into one frame.
 func (s *Session) Dispose(role Role, first, last Serial, settled bool, state Raw) {
 	if s.Ordered && len(s.flowLinks) > 0 {
-		s.sendWaiting()
+		s.sendPending()
 	}
 	s.enqueue()
 	near := 8
 	if s.Ordered {
 		near = 1
 	}
-	for i := len(s.runs) - 1; i >= 0 && i >= len(s.runs)-near; i-- {
-		r := &s.runs[i]
+	for i := len(s.dispositions) - 1; i >= 0 && i >= len(s.dispositions)-near; i-- {
+		r := &s.dispositions[i]
 		if r.role == role && r.last+1 == first && r.settled == settled && sameState(r.state, state) {
 			r.last = last
 			return
 		}
 		if r.role == role && !last.Before(r.first) && !r.last.Before(first) {
-			break // must not overtake an earlier word on the same delivery
+			break // must not overtake an earlier disposition of the same delivery
 		}
 	}
-	s.runs = append(s.runs, run{first, last, role, settled, state})
+	s.dispositions = append(s.dispositions, dispositionRange{first, last, role, settled, state})
 }
 
 func sameState(a, b Raw) bool {
 	return len(a) == len(b) && (len(a) == 0 || &a[0] == &b[0] || bytes.Equal(a, b))
 }
 
-// keepOrder encodes what a transfer, an attach or a detach must not overtake.
+// keepOrder encodes the pending frames of an Ordered session, so that a transfer, attach or detach does not overtake them.
 func (s *Session) keepOrder() {
 	if s.queued && s.Ordered {
-		s.sendWaiting()
+		s.sendPending()
 	}
 }
 
-// prepare encodes what Dispose and the FlowDue calls left.
+// prepare encodes the frames queued by Dispose and FlowDue.
 func (s *Session) prepare() {
 	s.queued = false
-	s.sendWaiting()
+	s.sendPending()
 	if s.flowDue {
 		s.flowDue = false
 		if !s.endSent.Load() && !s.Conn.CloseSent() {
@@ -222,19 +216,18 @@ func (s *Session) prepare() {
 	}
 }
 
-// sendWaiting encodes the dispositions and the flows of links that wait. In an ordered session
-// there is only one of these kinds at a time.
-func (s *Session) sendWaiting() {
+// sendPending encodes the pending dispositions and link flows. An Ordered session has only one of the two kinds pending at a time.
+func (s *Session) sendPending() {
 	c := s.Conn
 	ended := s.endSent.Load() || c.CloseSent()
-	for i := range s.runs {
-		r := &s.runs[i]
+	for i := range s.dispositions {
+		r := &s.dispositions[i]
 		if !ended {
-			s.sendRun(r)
+			s.sendDisposition(r)
 		}
 		r.state = nil
 	}
-	s.runs = s.runs[:0]
+	s.dispositions = s.dispositions[:0]
 	for i, l := range s.flowLinks {
 		l.flowDue = false
 		if !ended && !l.localDetached.Load() {
@@ -245,9 +238,9 @@ func (s *Session) sendWaiting() {
 	s.flowLinks = s.flowLinks[:0]
 }
 
-func (s *Session) sendRun(r *run) {
+func (s *Session) sendDisposition(r *dispositionRange) {
 	c := s.Conn
-	d := Disposition{Role: r.role, First: uint32(r.first), Settled: r.settled, State: fitState(r.state, c.frameRoom()-fitHead)}
+	d := Disposition{Role: r.role, First: uint32(r.first), Settled: r.settled, State: fitState(r.state, c.frameLimit()-fitHead)}
 	if r.last != r.first {
 		d.Last = Some(uint32(r.last))
 	}
@@ -258,28 +251,28 @@ func (s *Session) sendRun(r *run) {
 	}
 }
 
-// sendFlow sends a flow, of the link too when it is not nil.
+// sendFlow sends a session flow, with the state of l unless it is nil.
 func (s *Session) sendFlow(l *Link) {
 	s.flowDue = false
 	if !s.Conn.overtaking {
-		s.inOrder() // one that comes later must not tell what was before
+		s.markOrdered() // if a later flow overtook this one, the peer would end up with stale state
 	}
 	nextIn := Serial(s.nextIncomingID.Load())
 	limit := Serial(s.inLimit.Load())
 	want := nextIn + Serial(s.WindowTarget)
 	if !s.flowSent {
 		want = nextIn + Serial(max(s.FirstWindow, s.WindowTarget))
-	} else if limit.Before(nextIn) { // it did not see the limit: one beyond all that is under way
+	} else if limit.Before(nextIn) { // the peer overran the limit: announce one beyond all frames in flight
 		want = nextIn + Serial(min(8*uint64(s.WindowTarget), UnlimitedWindow))
 	}
 	if !s.Hold && (!s.flowSent || limit.Before(want)) {
-		// The first flow may tell less than begin did: no credit was out before it.
+		// The first flow may announce less than begin did, because no credit was granted before it.
 		limit = want
 		s.inLimit.Store(uint32(limit))
 		s.flowSent = true
 	}
 	f := Flow{
-		IncomingWindow: uint32(max(s.told(nextIn, limit).Diff(nextIn), 0)),
+		IncomingWindow: uint32(max(s.announcedLimit(nextIn, limit).Diff(nextIn), 0)),
 		NextOutgoingID: uint32(s.nextOutgoingID),
 		OutgoingWindow: UnlimitedWindow,
 	}
@@ -302,7 +295,7 @@ func (s *Session) sendFlow(l *Link) {
 			}
 			f.Drain = l.Draining
 			f.Echo, l.echo = l.echo, false
-			l.told.Store(max(l.told.Load(), f.LinkCredit.V))
+			l.maxAnnounced.Store(max(l.maxAnnounced.Load(), f.LinkCredit.V))
 		}
 	}
 	c := s.Conn
@@ -313,25 +306,25 @@ func (s *Session) sendFlow(l *Link) {
 	}
 }
 
-// HoldPassed reports, with the lock held, that more has come than the peer was told to send of a
-// session that is held. A flow tells peers that cannot know of this where they are.
+// HoldPassed reports whether the peer has sent beyond the window announced for a held session. Another flow then corrects peers
+// with unsigned arithmetic. The caller holds the lock.
 func (s *Session) HoldPassed() bool {
-	return s.Hold && s.heldAt && s.holdLimit.Before(Serial(s.nextIncomingID.Load()))
+	return s.Hold && s.holdLimitSet && s.holdLimit.Before(Serial(s.nextIncomingID.Load()))
 }
 
-// told returns the limit that a flow tells of a window which ends at limit.
-func (s *Session) told(nextIn, limit Serial) Serial {
+// announcedLimit returns the limit to announce in a flow when the real window ends at limit. It is lower while the session is held.
+func (s *Session) announcedLimit(nextIn, limit Serial) Serial {
 	if !s.Hold || s.HoldWindow == 0 {
-		s.heldAt = false
+		s.holdLimitSet = false
 		return limit
 	}
-	// Many peers reckon without sign, and what is under way beyond a window that was made smaller
-	// is an endless window to them. So they get one that is larger when more has come than it had.
-	if !s.heldAt || s.holdLimit.Before(nextIn) {
-		if s.heldAt {
+	// Many peers use unsigned arithmetic, so frames in flight beyond a reduced window make the window look unlimited to them.
+	// Double the window whenever it has been overrun.
+	if !s.holdLimitSet || s.holdLimit.Before(nextIn) {
+		if s.holdLimitSet {
 			s.HoldWindow = min(2*s.HoldWindow, UnlimitedWindow/2)
 		}
-		s.heldAt = true
+		s.holdLimitSet = true
 		s.holdLimit = nextIn + Serial(s.HoldWindow)
 	}
 	if limit.Before(s.holdLimit) && !limit.Before(nextIn) {
@@ -340,15 +333,15 @@ func (s *Session) told(nextIn, limit Serial) Serial {
 	return s.holdLimit
 }
 
-func (c *Conn) inFlow(channel uint16, f *Flow) *Error {
-	s, skip, err := c.session(channel)
+func (c *Conn) handleFlow(channel uint16, f *Flow) *Error {
+	s, skip, err := c.sessionForChannel(channel)
 	if err != nil || skip {
 		return err
 	}
 	c.h.Follow(s)
 	c.h.Lock()
 	defer c.h.Unlock()
-	// A window that does not reach what we have sent is no negative one.
+	// The limit may lie before frames that we have already sent; OutWindow treats that as 0.
 	s.remoteLimit = Serial(f.NextIncomingID.Or(c.cfg.FirstTransferID)) + Serial(min(f.IncomingWindow, UnlimitedWindow))
 	if s.firstWindow == 0 {
 		s.firstWindow = min(f.IncomingWindow, UnlimitedWindow)
@@ -380,7 +373,7 @@ func (c *Conn) inFlow(channel uint16, f *Flow) *Error {
 		l.Drain = f.Drain
 	} else if f.DeliveryCount.Set {
 		dc := Serial(l.received.Load())
-		if k := Serial(f.DeliveryCount.V).Diff(dc); k > 0 && (k <= Serial(l.creditLimit.Load()).Diff(dc) || l.Revocable && uint32(k) <= l.told.Load()) {
+		if k := Serial(f.DeliveryCount.V).Diff(dc); k > 0 && (k <= Serial(l.creditLimit.Load()).Diff(dc) || (l.Revocable && uint32(k) <= l.maxAnnounced.Load())) {
 			l.received.Store(f.DeliveryCount.V)
 			drained = uint32(k)
 		}
@@ -392,8 +385,8 @@ func (c *Conn) inFlow(channel uint16, f *Flow) *Error {
 	return nil
 }
 
-func (c *Conn) inDisposition(channel uint16, d *Disposition) *Error {
-	s, skip, err := c.session(channel)
+func (c *Conn) handleDisposition(channel uint16, d *Disposition) *Error {
+	s, skip, err := c.sessionForChannel(channel)
 	if err != nil || skip {
 		return err
 	}

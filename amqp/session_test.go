@@ -489,7 +489,7 @@ func TestDispositionsReported(t *testing.T) {
 
 // TestTable against a map.
 func TestTable(t *testing.T) {
-	var table table[*int]
+	var table idTable[*int]
 	model := make(map[uint32]*int)
 	indices := []uint32{0, 1, 2, 3, 9, 8, 70000, 4294967295, 5, 4, 100, 24, 1 << 20, 40, 10, 11, 12, 13, 99, 98}
 	check := func() {
@@ -603,7 +603,7 @@ func TestHoldBeforeFirstFlow(t *testing.T) {
 
 // TestTableIsSmall: a few far-apart numbers cost no more than close ones (CFG R38).
 func TestTableIsSmall(t *testing.T) {
-	var table table[*int]
+	var table idTable[*int]
 	for i := uint32(1); i != 0; i *= 2 {
 		table.put(i, new(int))
 		table.put(i-1, new(int))

@@ -9,9 +9,8 @@ var (
 	StateReleased = Raw{codeDescribed, codeSmallUlong, CodeReleased, codeList0}
 )
 
-// StateCode returns the descriptor of a delivery state as a number, whichever
-// way it is encoded. ok is false for an absent state, and for one whose
-// descriptor is no number and no name of the standard.
+// StateCode returns the descriptor of a delivery state as a number, however it is encoded. ok is false for an absent state, and if
+// the descriptor is neither a number nor a standard name.
 func StateCode(state Raw) (code uint64, ok bool) { return PerformativeCode(state) }
 
 // AppendRejected appends the outcome rejected, with an error unless e is nil
@@ -55,8 +54,8 @@ func DecodeModified(state Raw) (Modified, error) {
 		return Modified{}, err
 	}
 	m := Modified{
-		DeliveryFailed:     opt(&f, "delivery-failed", rawBool).V,
-		UndeliverableHere:  opt(&f, "undeliverable-here", rawBool).V,
+		DeliveryFailed:     optionalField(&f, "delivery-failed", rawBool).V,
+		UndeliverableHere:  optionalField(&f, "undeliverable-here", rawBool).V,
 		MessageAnnotations: f.raw("message-annotations", isMap),
 	}
 	return m, f.done()
@@ -84,8 +83,8 @@ func DecodeReceived(state Raw) (Received, error) {
 		return Received{}, err
 	}
 	r := Received{
-		SectionNumber: need(&f, "section-number", rawUint),
-		SectionOffset: need(&f, "section-offset", rawUlong),
+		SectionNumber: requiredField(&f, "section-number", rawUint),
+		SectionOffset: requiredField(&f, "section-offset", rawUlong),
 	}
 	return r, f.done()
 }

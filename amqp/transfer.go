@@ -57,8 +57,7 @@ const transferFixed = 3 + 9 + // descriptor, list
 	2 + // rcv-settle-mode
 	6 // settled, more, state if absent, resume, aborted, batchable
 
-// MaxSize returns a bound on the length of what Append appends: what is to be
-// left for it in a frame.
+// MaxSize returns an upper bound on the encoded length of t.
 func (t *Transfer) MaxSize() int {
 	return transferFixed + len(t.DeliveryTag) + len(t.State)
 }
@@ -66,7 +65,7 @@ func (t *Transfer) MaxSize() int {
 // short reports whether t fits a list8 whatever its other fields are.
 func (t *Transfer) short() bool { return len(t.DeliveryTag)+len(t.State) <= 200 }
 
-// put writes t, which is short, to p, which has room for MaxSize octets.
+// put writes t, which must be short, to p, which must hold MaxSize octets.
 func (t *Transfer) put(p []byte) int {
 	_ = p[transferFixed-1]
 	p[0], p[1], p[2], p[3] = codeDescribed, codeSmallUlong, CodeTransfer, codeList8
@@ -168,7 +167,7 @@ func (t *Transfer) Decode(body []byte) (n int, err error) {
 	return t.decodeAny(body)
 }
 
-// decodeHot decodes a transfer that is encoded as usual; 0 is any other.
+// decodeHot decodes a transfer in the usual encoding. It returns 0 for any other.
 func (t *Transfer) decodeHot(body []byte) int {
 	i, count, n := hotList(body, CodeTransfer)
 	if count < 1 || count > 11 {
@@ -235,8 +234,7 @@ func (t *Transfer) decodeHot(body []byte) int {
 	return n
 }
 
-// decodeRare decodes the fields from rcv-settle-mode on and returns where they
-// end, -1 for what it does not know.
+// decodeRare decodes the fields from rcv-settle-mode on and returns where they end, or -1 for an unusual encoding.
 func (t *Transfer) decodeRare(p []byte, i, count int) int {
 	if i >= len(p) {
 		return -1
@@ -282,17 +280,17 @@ func (t *Transfer) decodeAny(body []byte) (n int, err error) {
 		return 0, err
 	}
 	*t = Transfer{
-		Handle:        need(&f, "handle", rawUint),
-		DeliveryID:    opt(&f, "delivery-id", rawUint),
-		DeliveryTag:   opt(&f, "delivery-tag", rawBinary).V,
-		MessageFormat: opt(&f, "message-format", rawUint),
-		Settled:       opt(&f, "settled", rawBool),
-		More:          opt(&f, "more", rawBool).V,
-		RcvSettleMode: opt(&f, "rcv-settle-mode", rawUbyte),
+		Handle:        requiredField(&f, "handle", rawUint),
+		DeliveryID:    optionalField(&f, "delivery-id", rawUint),
+		DeliveryTag:   optionalField(&f, "delivery-tag", rawBinary).V,
+		MessageFormat: optionalField(&f, "message-format", rawUint),
+		Settled:       optionalField(&f, "settled", rawBool),
+		More:          optionalField(&f, "more", rawBool).V,
+		RcvSettleMode: optionalField(&f, "rcv-settle-mode", rawUbyte),
 		State:         f.raw("state", isDescribed),
-		Resume:        opt(&f, "resume", rawBool).V,
-		Aborted:       opt(&f, "aborted", rawBool).V,
-		Batchable:     opt(&f, "batchable", rawBool).V,
+		Resume:        optionalField(&f, "resume", rawBool).V,
+		Aborted:       optionalField(&f, "aborted", rawBool).V,
+		Batchable:     optionalField(&f, "batchable", rawBool).V,
 	}
 	return n, f.done()
 }

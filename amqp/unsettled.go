@@ -6,40 +6,37 @@ import (
 	"sort"
 )
 
-// Unsettled maps the delivery ids of one direction of a session to what their owner keeps of
-// them. Ids are put in any order: a delivery has its id from its first frame, and those of other
-// links may be whole before it. Mostly they come and go in ascending order, and that is what it is
-// fast for: a few nanoseconds for a put and a take. Otherwise an operation costs the logarithm of
-// how many there are.
+// Unsettled maps the delivery IDs of one direction of a session to the owner's state for them. IDs may be added in any order,
+// because a multi-frame delivery can complete after later ones on other links. It is optimized for ascending order, where Put and
+// Take cost a few nanoseconds. Other operations take logarithmic time.
 //
-// Live ids lie within 2^32 of each other, as they must to be told apart, and a new one within 2^31
-// of the highest there is. The zero value is empty and ready. T's zero value means "no delivery
-// here".
+// Live IDs must lie within 2^32 of each other, and a new ID within 2^31 of the highest. The zero value is an empty map. T's zero
+// value means "no delivery".
 type Unsettled[T any] struct {
-	newest *page[T]   // the last of pages: what comes goes there, mostly
-	recent *page[T]   // the one that was last looked at: the next delivery is mostly there too
-	pages  []entry[T] // in the order of their ids; at most half of them are empty, or a few
-	n      int        // deliveries
-	empty  int        // entries without a page
-	spare  []*page[T] // to be used again
+	newest *page[T]       // the last of pages, which receives most new IDs
+	recent *page[T]       // the page of the last lookup, which usually has the next ID too
+	pages  []pageEntry[T] // sorted by ID; at most half of the entries, or a few, have no page
+	n      int            // deliveries
+	empty  int            // entries without a page
+	spare  []*page[T]     // empty pages for reuse
 }
 
-// page has the deliveries of pageIDs successive ids.
+// A page holds the deliveries of pageIDs consecutive IDs.
 type page[T any] struct {
 	base  Serial // the first id, a multiple of pageIDs
-	used  uint64 // a bit for each id that is here
+	used  uint64 // one bit for each occupied slot
 	slots [pageIDs]T
 }
 
-// entry is the place of a page among the others, which stays for a while when the page is empty.
-type entry[T any] struct {
+// A pageEntry is a page's position in Unsettled.pages. It remains for a while, with a nil page, after the page has emptied.
+type pageEntry[T any] struct {
 	base Serial
 	*page[T]
 }
 
 const (
 	pageIDs  = 64
-	spareMax = 4 // pages kept: as many as a link's usual credit fills
+	spareMax = 4 // spare pages kept; enough for a link's usual credit
 )
 
 // pageOf returns the first id of the page that id belongs to.
@@ -88,7 +85,7 @@ func (u *Unsettled[T]) Take(id Serial) (v T) {
 	p.used &^= bit
 	u.n--
 	if p.used == 0 {
-		u.emptied(p)
+		u.releasePage(p)
 	}
 	return v
 }
@@ -108,17 +105,17 @@ func (u *Unsettled[T]) Next(first, last Serial) (id Serial, v T, ok bool) {
 			return id, p.slots[id%pageIDs], true
 		}
 	}
-	return u.next(first, last)
+	return u.nextSlow(first, last)
 }
 
-// next is Next for whatever is not where it was last looked.
-func (u *Unsettled[T]) next(first, last Serial) (id Serial, v T, ok bool) {
+// nextSlow is Next for an ID outside the recent page.
+func (u *Unsettled[T]) nextSlow(first, last Serial) (id Serial, v T, ok bool) {
 	if u.n == 0 {
 		return 0, v, false
 	}
 	i, here := u.search(pageOf(first))
 	for range u.pages {
-		if i == len(u.pages) { // behind the newest come the oldest again
+		if i == len(u.pages) { // wrap around to the oldest page
 			i = 0
 		}
 		e := &u.pages[i]
@@ -163,10 +160,10 @@ func (u *Unsettled[T]) All(f func(id Serial, v T) bool) {
 	}
 }
 
-// Reset forgets every delivery and gives back the memory.
+// Reset removes all deliveries and releases the memory.
 func (u *Unsettled[T]) Reset() { *u = Unsettled[T]{} }
 
-// find returns the page of that id, nil if there is none. It is the recent one then.
+// find returns the page of id and makes it the recent page. It returns nil if there is none.
 func (u *Unsettled[T]) find(id Serial) *page[T] {
 	i, ok := u.search(pageOf(id))
 	if !ok || u.pages[i].page == nil {
@@ -176,14 +173,14 @@ func (u *Unsettled[T]) find(id Serial) *page[T] {
 	return u.recent
 }
 
-// search returns where the page of that first id is among the others, or where it would be.
+// search returns the index of the entry with that base, or the index at which to insert it.
 func (u *Unsettled[T]) search(base Serial) (i int, ok bool) {
 	last := len(u.pages) - 1
 	if last < 0 {
 		return 0, false
 	}
 	newest := u.pages[last].base
-	i = last - int(uint32(newest-base)/pageIDs) // mostly none is missing between it and the last
+	i = last - int(uint32(newest-base)/pageIDs) // correct if no page is missing in between, as is usual
 	if i >= 0 && u.pages[i].base == base {
 		return i, true
 	}
@@ -191,14 +188,14 @@ func (u *Unsettled[T]) search(base Serial) (i int, ok bool) {
 	return i, i < len(u.pages) && u.pages[i].base == base
 }
 
-// makePage returns the page of that first id, which is not the newest or the first ever.
+// makePage finds or creates the page with that base, which is not the current newest page.
 func (u *Unsettled[T]) makePage(base Serial) *page[T] {
 	last := len(u.pages) - 1
 	i, ok := last+1, false
 	switch {
 	case last < 0:
 	case u.newest.used == 0 && (last == 0 || u.newest.base.Before(base)):
-		// It was kept for what came next, which has gone there or never comes.
+		// Reuse the empty newest page.
 		u.newest.base, u.pages[last].base = base, base
 		return u.newest
 	case base.Before(u.newest.base):
@@ -217,35 +214,35 @@ func (u *Unsettled[T]) makePage(base Serial) *page[T] {
 		u.pages[i].page = p
 		u.empty--
 	} else {
-		u.pages = slices.Insert(u.pages, i, entry[T]{base, p})
+		u.pages = slices.Insert(u.pages, i, pageEntry[T]{base, p})
 	}
 	u.newest = u.pages[len(u.pages)-1].page
 	return p
 }
 
-// emptied gives back a page that has no delivery any more. The newest is kept for those to come.
-func (u *Unsettled[T]) emptied(p *page[T]) {
+// releasePage recycles a page that has become empty. The newest page is kept for further deliveries.
+func (u *Unsettled[T]) releasePage(p *page[T]) {
 	last := len(u.pages) - 1
 	if p != u.newest {
 		i, _ := u.search(p.base)
 		u.pages[i].page = nil
 		u.empty++
-		u.recent = u.pages[i+1].page // what is settled next, if it is there
+		u.recent = u.pages[i+1].page // probably settled next; may be nil
 		if len(u.spare) < spareMax {
 			u.spare = append(u.spare, p)
 		}
 	}
 	switch {
 	case u.n == 0:
-		if len(u.pages) > 64 { // there were many: do not keep room for them
-			u.pages = make([]entry[T], 1, 8)
+		if len(u.pages) > 64 { // release the large slice
+			u.pages = make([]pageEntry[T], 1, 8)
 		} else {
 			clear(u.pages[:last])
 			u.pages = u.pages[:1]
 		}
-		u.pages[0], u.empty = entry[T]{u.newest.base, u.newest}, 0
+		u.pages[0], u.empty = pageEntry[T]{u.newest.base, u.newest}, 0
 	case u.empty > 8 && u.empty > len(u.pages)/2:
-		u.pages = slices.DeleteFunc(u.pages, func(e entry[T]) bool { return e.page == nil })
+		u.pages = slices.DeleteFunc(u.pages, func(e pageEntry[T]) bool { return e.page == nil })
 		u.empty = 0
 	}
 }

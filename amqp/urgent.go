@@ -1,47 +1,45 @@
 package amqp
 
-// While a peer takes long to read what is in Out, some frames need not wait behind it: what a session
-// says of deliveries that it received, its credit and its window have no order with the transfers
-// before them. On connections between routers, where everybody's messages are, the owner lets them
-// overtake: it puts Urgent between frames that it is writing.
+// When a peer reads slowly, some frames need not wait behind the transfers in Out: a receiver's dispositions, credit and session
+// window are independent of earlier outgoing transfers. On inter-router connections, which carry the messages of all clients, the
+// owner lets these frames overtake by writing Urgent between the frames of Out.
 //
-// Frames of one session whose order matters never change it. What goes to Out in a session counts as
-// not there until all that was taken before, and it, is written; until then all of the session goes to
-// Out.
+// Order-dependent frames of one session are never reordered. Once such a frame is in Out, all frames of its session go to Out until
+// that batch, and every earlier one, has been written.
 
-// outLog tells apart what has been written of Out and what has not.
-type outLog struct {
-	now     uint32 // of what goes to Out, less one; grows when the owner takes Out
-	written uint32 // what went to Out up to this one is written
+// outProgress tracks which batches of Out have been written. A batch is the content of Out when the owner takes it.
+type outProgress struct {
+	taken   uint32 // batches taken; the batch being filled has this number plus one
+	written uint32 // batches up to this number have been written
 }
 
-// OutTaken tells that the owner has taken Out, to write it.
-func (c *Conn) OutTaken() { c.log.now++ }
+// OutTaken records that the owner has taken Out in order to write it.
+func (c *Conn) OutTaken() { c.progress.taken++ }
 
-// OutWritten tells that all that was taken is written.
-func (c *Conn) OutWritten() { c.log.written = c.log.now }
+// OutWritten records that everything taken from Out has been written.
+func (c *Conn) OutWritten() { c.progress.written = c.progress.taken }
 
-// inOrder notes that something of the session went to Out that nothing may overtake.
-func (s *Session) inOrder() { s.ordered = s.Conn.log.now + 1 }
+// markOrdered records that Out holds a frame of the session that must not be overtaken.
+func (s *Session) markOrdered() { s.orderedBatch = s.Conn.progress.taken + 1 }
 
 func (s *Session) mayOvertake() bool {
-	return s.Express && !s.Ordered && s.ordered <= s.Conn.log.written && !s.Ended() && !s.Conn.CloseSent()
+	return s.Express && !s.Ordered && s.orderedBatch <= s.Conn.progress.written && !s.Ended() && !s.Conn.CloseSent()
 }
 
-// Overtake makes what is sent in the session urgent until EndOvertake, if that is wanted and may be.
-// Otherwise nothing of the session will overtake it.
+// Overtake directs the session's frames to Urgent until EndOvertake, if wanted is set and ordering allows it, and reports whether
+// it did. Otherwise the frames go to Out, and no later frame of the session overtakes them.
 func (c *Conn) Overtake(s *Session, wanted bool) bool {
 	if c.overtaking {
 		return false
 	}
-	if wanted && c.overtake(s) {
+	if wanted && c.tryOvertake(s) {
 		return true
 	}
-	s.inOrder()
+	s.markOrdered()
 	return false
 }
 
-func (c *Conn) overtake(s *Session) bool {
+func (c *Conn) tryOvertake(s *Session) bool {
 	if !s.mayOvertake() {
 		return false
 	}
@@ -50,21 +48,21 @@ func (c *Conn) overtake(s *Session) bool {
 	return true
 }
 
-// EndOvertake ends what Overtake began.
+// EndOvertake directs frames to Out again after a successful Overtake.
 func (c *Conn) EndOvertake() {
 	c.overtaking = false
 	c.Out, c.Urgent = c.Urgent, c.Out
 }
 
-// PrepareUrgent encodes into Urgent what waits of dispositions and flows and may overtake.
+// PrepareUrgent encodes into Urgent the pending dispositions and flows that may overtake.
 func (c *Conn) PrepareUrgent() {
 	left := c.dirty[:0]
 	for _, s := range c.dirty {
-		if c.overtake(s) {
+		if c.tryOvertake(s) {
 			s.sendUrgent()
 			c.EndOvertake()
 		}
-		if s.flowDue || len(s.runs)+len(s.flowLinks) > 0 {
+		if s.flowDue || len(s.dispositions)+len(s.flowLinks) > 0 {
 			left = append(left, s)
 		} else {
 			s.queued = false
@@ -74,21 +72,21 @@ func (c *Conn) PrepareUrgent() {
 	c.dirty = left
 }
 
-// sendUrgent encodes what the session has to say as a receiver. What it says as a sender is about
-// transfers that may not have gone.
+// sendUrgent encodes the session's pending frames as a receiver. Its frames as a sender stay pending, because they refer to
+// transfers that may not have been written yet.
 func (s *Session) sendUrgent() {
-	runs, links := s.runs, s.flowLinks
+	runs, links := s.dispositions, s.flowLinks
 	asSender := 0
 	for i := range runs {
 		if r := &runs[i]; r.role == RoleReceiver {
-			s.sendRun(r)
+			s.sendDisposition(r)
 		} else {
 			runs[asSender] = *r
 			asSender++
 		}
 	}
 	clear(runs[asSender:])
-	s.runs = runs[:asSender]
+	s.dispositions = runs[:asSender]
 	asSender = 0
 	for _, l := range links {
 		switch {

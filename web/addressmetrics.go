@@ -8,21 +8,21 @@ import (
 	"qdrouter/router"
 )
 
-// maxAddresses is how many addresses have metrics of their own: each is a time series for good where they are kept. The
-// others are counted together, as otherAddresses.
+// maxAddresses limits how many addresses have their own metrics, because each becomes a permanent time series in the monitoring
+// system. The rest are summed under the label otherAddresses.
 const (
 	maxAddresses   = 1000
 	otherAddresses = "other"
 )
 
-// An addressUse is what is told of an address, in the order of addressMetrics.
+// An addressUse holds the metric values of one address, in the order of addressMetrics.
 type addressUse [10]uint64
 
 // addressMetrics are the metrics of each address.
 var addressMetrics = [len(addressUse{})]struct {
 	name, help string
 	counter    bool
-	label      [2]string // beside the address; none without a name
+	label      [2]string // name and value of a label in addition to the address, if any
 }{
 	usedIn:           {"qdr_address_deliveries_total", "messages from senders (in) and to receivers (out) of this router", true, [2]string{"direction", "in"}},
 	usedOut:          {"qdr_address_deliveries_total", "", true, [2]string{"direction", "out"}},
@@ -49,14 +49,14 @@ const (
 	usedBlocked
 )
 
-// An addressBook remembers which addresses have metrics of their own, so that one keeps them for as long as it is there.
+// An addressBook remembers which addresses have their own metrics, so that an address keeps them for as long as it exists.
 type addressBook struct {
-	all   bool // all of them do
+	all   bool // ignore maxAddresses
 	mu    sync.Mutex
 	named map[string]bool
 }
 
-// samples are the metrics of the addresses of a router.
+// samples returns the per-address metrics of a router.
 func (b *addressBook) samples(addresses []router.AddressInfo, links []router.LinkInfo) (samples []Sample) {
 	uses := map[string]*addressUse{}
 	for i := range addresses {
@@ -66,7 +66,7 @@ func (b *addressBook) samples(addresses []router.AddressInfo, links []router.Lin
 			continue
 		}
 		u := uses[name]
-		if u == nil { // its phases count as one
+		if u == nil { // all phases of an address are summed
 			u = &addressUse{}
 			uses[name] = u
 		}
@@ -90,7 +90,7 @@ func (b *addressBook) samples(addresses []router.AddressInfo, links []router.Lin
 			u[usedBlocked]++
 		}
 	}
-	names := b.choose(uses)
+	names := b.selectAddresses(uses)
 	for i, m := range addressMetrics {
 		for _, name := range names {
 			labels := [][2]string{{"address", name}}
@@ -103,8 +103,9 @@ func (b *addressBook) samples(addresses []router.AddressInfo, links []router.Lin
 	return samples
 }
 
-// choose returns the names that have metrics, in order, and adds up the others under theirs.
-func (b *addressBook) choose(uses map[string]*addressUse) []string {
+// selectAddresses returns the sorted names of the addresses that have their own metrics. It sums the rest into
+// uses[otherAddresses], which comes last.
+func (b *addressBook) selectAddresses(uses map[string]*addressUse) []string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for name := range b.named {
@@ -123,7 +124,7 @@ func (b *addressBook) choose(uses map[string]*addressUse) []string {
 	var names []string
 	var others addressUse
 	for _, name := range all {
-		if name == otherAddresses || !b.all && !b.named[name] && len(b.named) >= maxAddresses {
+		if name == otherAddresses || (!b.all && !b.named[name] && len(b.named) >= maxAddresses) {
 			u := uses[name]
 			for i := range others {
 				others[i] += u[i]

@@ -13,27 +13,26 @@ import (
 	"qdrouter/transport"
 )
 
-// A conn is a connection as net/http has it. Its first read tells whether the client speaks TLS, so that the limit of
-// the header is that of the handshake as well.
+// A conn is the net.Conn that net/http serves. Its first read detects TLS, so that the header timeout also covers the handshake.
 type conn struct {
 	tcp    net.Conn
-	tls    atomic.Pointer[tls.Conn] // over tcp, if the client speaks it
+	tls    atomic.Pointer[tls.Conn] // wraps tcp if the client uses TLS
 	site   *Site
 	client Client
 	ended  sync.Once
 
-	parsing   atomic.Bool // it has the monitor's turn
-	answering atomic.Bool // a page is at work, and what comes meanwhile waits
+	parsing   atomic.Bool // this connection holds Monitor.parseSlot
+	inHandler atomic.Bool // a handler is running, so input is not a request header
 
-	// Owned by who reads.
-	begun  bool
-	due    int    // octets of that which are the rest of a header
-	unread []byte // what was read and not given on: to find out, or with a header
+	// Owned by the reading goroutine.
+	protocolChecked bool
+	headerLeft      int    // bytes at the start of unread that belong to the current header
+	unread          []byte // read from the socket but not yet passed to net/http
 }
 
-type connKey struct{} // of a request's context
+type connKey struct{} // context key of a request's *conn
 
-// stream is what HTTP goes over.
+// stream returns the TLS connection, or the TCP connection without TLS.
 func (c *conn) stream() net.Conn {
 	if tc := c.tls.Load(); tc != nil {
 		return tc
@@ -41,33 +40,33 @@ func (c *conn) stream() net.Conn {
 	return c.tcp
 }
 
-// Read is net.Conn's. What it gives to net/http is parsed while no other connection's is: a header of thousands of
-// lines takes a millisecond, and thousands of those at a time would take the processors from AMQP for seconds.
+// Read implements net.Conn. Only one connection's header is parsed at a time: a header of thousands of lines takes a millisecond,
+// and thousands of those at once would starve AMQP of CPU for seconds.
 func (c *conn) Read(p []byte) (int, error) {
-	c.parsed()
+	c.releaseParseSlot()
 	n, err := c.read(p)
-	if n > 0 && !c.answering.Load() {
-		c.site.o.Monitor.turn <- struct{}{}
+	if n > 0 && !c.inHandler.Load() {
+		c.site.o.Monitor.parseSlot <- struct{}{}
 		c.parsing.Store(true)
 	}
 	return n, err
 }
 
-// parsed gives the turn to the next, if the connection has it.
-func (c *conn) parsed() {
+// releaseParseSlot releases Monitor.parseSlot if this connection holds it.
+func (c *conn) releaseParseSlot() {
 	if c.parsing.Swap(false) {
-		<-c.site.o.Monitor.turn
+		<-c.site.o.Monitor.parseSlot
 	}
 }
 
 func (c *conn) read(p []byte) (int, error) {
-	if !c.begun {
-		c.begun = true
-		if err := c.begin(); err != nil {
-			return 0, io.EOF // to which net/http says nothing: the client knows already
+	if !c.protocolChecked {
+		c.protocolChecked = true
+		if err := c.detectProtocol(); err != nil {
+			return 0, io.EOF // net/http sends no response to EOF; the client has already been refused
 		}
 	}
-	if c.answering.Load() { // what comes is a body, or tells that the client has gone
+	if c.inHandler.Load() { // a request body, or the client's disconnect
 		if len(c.unread) == 0 {
 			return c.stream().Read(p)
 		}
@@ -75,29 +74,29 @@ func (c *conn) read(p []byte) (int, error) {
 		c.unread = c.unread[n:]
 		return n, nil
 	}
-	if c.due == 0 {
-		if err := c.header(); err != nil {
+	if c.headerLeft == 0 {
+		if err := c.bufferHeader(); err != nil {
 			return 0, err
 		}
 	}
-	n := copy(p, c.unread[:c.due])
-	c.unread, c.due = c.unread[n:], c.due-n
+	n := copy(p, c.unread[:c.headerLeft])
+	c.unread, c.headerLeft = c.unread[n:], c.headerLeft-n
 	return n, nil
 }
 
-// header reads on to the empty line after a header, or to more than any header may have. What net/http makes of half a
-// header takes twenty times as much memory, for as long as the rest does not come.
-func (c *conn) header() error {
+// bufferHeader reads up to the empty line that ends a header, or beyond maxHeaderTotal. Passing on half a header would make
+// net/http hold twenty times as much memory until the rest arrives.
+func (c *conn) bufferHeader() error {
 	piece := make([]byte, 1<<10)
 	for {
 		for _, end := range []string{"\n\r\n", "\n\n"} {
 			if i := bytes.Index(c.unread, []byte(end)); i >= 0 {
-				c.due = i + len(end)
+				c.headerLeft = i + len(end)
 				return nil
 			}
 		}
-		if len(c.unread) > mostHeader {
-			c.due = len(c.unread)
+		if len(c.unread) > maxHeaderTotal {
+			c.headerLeft = len(c.unread)
 			return nil
 		}
 		n, err := c.stream().Read(piece)
@@ -108,8 +107,8 @@ func (c *conn) header() error {
 	}
 }
 
-// begin looks at the first octets: TLS, HTTP or, by mistake, AMQP.
-func (c *conn) begin() error {
+// detectProtocol inspects the first bytes: TLS, HTTP or, by mistake, AMQP. It starts TLS or refuses the client as needed.
+func (c *conn) detectProtocol() error {
 	first := make([]byte, 4)
 	if _, err := io.ReadFull(c.tcp, first); err != nil {
 		return err
@@ -145,20 +144,20 @@ func (c *conn) begin() error {
 }
 
 func (c *conn) Write(p []byte) (int, error) {
-	c.parsed()
+	c.releaseParseSlot()
 	return c.stream().Write(p)
 }
 
 // CloseWrite is called by net/http after it has refused a request without reading all of it, as with status 431. The rest is
 // discarded first, because closing a socket with unread data resets the connection and the client may lose the answer.
 func (c *conn) CloseWrite() error {
-	c.parsed()
+	c.releaseParseSlot()
 	transport.Dismiss(c.stream())
 	return nil
 }
 
 func (c *conn) Close() error {
-	c.parsed()
+	c.releaseParseSlot()
 	err := c.stream().Close()
 	c.ended.Do(c.client.Ended)
 	return err

@@ -18,29 +18,29 @@ import (
 	"qdrouter/router"
 )
 
-// Metrics of each link and connection come and go with clients, and there may be very many: only who asks for a family of them
-// gets it.
-var detailedFamilies = map[string]func(visible) []Sample{
-	"address": func(v visible) []Sample {
+// detailedFamilies are the metric families that are served only on request, because they can be very large and change as clients
+// connect and disconnect.
+var detailedFamilies = map[string]func(visibleTables) []Sample{
+	"address": func(v visibleTables) []Sample {
 		return (&addressBook{all: true}).samples(v.Addresses(), v.Links())
 	},
 	"connection": connectionSamples,
 	"link":       linkSamples,
 }
 
-// visible is the part of a router's tables that a client may see.
-type visible struct {
+// visibleTables is the part of a router's tables that a client may see.
+type visibleTables struct {
 	router *router.Router
 	may    access.Permissions
 }
 
-func (v visible) Connections() []router.ConnectionInfo {
+func (v visibleTables) Connections() []router.ConnectionInfo {
 	return slices.DeleteFunc(v.router.Connections(), func(c router.ConnectionInfo) bool {
 		return v.may.Confined() && c.Tenant != string(v.may.Space)
 	})
 }
 
-func (v visible) Links() []router.LinkInfo {
+func (v visibleTables) Links() []router.LinkInfo {
 	if !v.may.Confined() {
 		return v.router.Links()
 	}
@@ -51,20 +51,20 @@ func (v visible) Links() []router.LinkInfo {
 	return slices.DeleteFunc(v.router.Links(), func(l router.LinkInfo) bool { return !own[l.ConnectionID] })
 }
 
-func (v visible) Addresses() []router.AddressInfo {
+func (v visibleTables) Addresses() []router.AddressInfo {
 	return slices.DeleteFunc(v.router.Addresses(), func(a router.AddressInfo) bool {
 		name, _ := address.ProgramName(a.Key)
 		return v.may.Confined() && !v.may.Owns(name)
 	})
 }
 
-// mostDetailed is how many links or connections a scrape has, the oldest.
-const mostDetailed = 20_000
+// maxDetailed limits the links or connections in one scrape. The oldest are kept.
+const maxDetailed = 20_000
 
-// detailed answers /metrics/detailed?family=link&family=connection.
-func (s *Site) detailed(w http.ResponseWriter, r *http.Request) {
+// serveDetailed serves /metrics/detailed?family=link&family=connection.
+func (s *Site) serveDetailed(w http.ResponseWriter, r *http.Request) {
 	m := s.o.Monitor
-	v := visible{m.router, access.All}
+	v := visibleTables{m.router, access.All}
 	if s.o.Authorizer != nil {
 		var ok bool
 		if v.may, ok = s.o.Authorizer.Authorize(w, r); !ok {
@@ -77,27 +77,27 @@ func (s *Site) detailed(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "set ?family= to one of "+known+"; repeat it to select several: ?family=link&family=connection", http.StatusBadRequest)
 		return
 	}
-	question := fmt.Sprintf("detailed %q %q %q", asked, v.may.Scope, v.may.Space) // concurrent askers share the answer
-	samples, err := ask(m, question, func() (all []Sample) {
+	question := fmt.Sprintf("detailed %q %q %q", asked, v.may.Scope, v.may.Space) // concurrent requests share one result
+	samples, err := queryCore(m, question, func() (all []Sample) {
 		for _, name := range asked {
 			all = append(all, detailedFamilies[name](v)...)
 		}
 		return all
 	})
-	gather := prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) { return families(samples), err })
+	gather := prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) { return toFamilies(samples), err })
 	promhttp.HandlerFor(gather, promhttp.HandlerOpts{}).ServeHTTP(w, r)
 }
 
-// A measure is one metric of things that are listed.
-type measure[T any] struct {
+// An itemMetric defines a metric that has one value for each link or connection.
+type itemMetric[T any] struct {
 	name, help string
 	counter    bool
 	value      func(*T) uint64
 }
 
-// measured gives the metrics of a list, each of all things.
-func measured[T any](list []T, labels func(*T) [][2]string, measures []measure[T]) (samples []Sample) {
-	list = list[:min(len(list), mostDetailed)]
+// itemSamples returns the samples of every metric for every item, grouped by metric.
+func itemSamples[T any](list []T, labels func(*T) [][2]string, measures []itemMetric[T]) (samples []Sample) {
+	list = list[:min(len(list), maxDetailed)]
 	all := make([][][2]string, len(list))
 	for i := range list {
 		all[i] = labels(&list[i])
@@ -110,12 +110,12 @@ func measured[T any](list []T, labels func(*T) [][2]string, measures []measure[T
 	return samples
 }
 
-func linkSamples(r visible) []Sample {
+func linkSamples(r visibleTables) []Sample {
 	containers := map[uint64]string{}
 	for _, c := range r.Connections() {
 		containers[c.ID] = c.Container
 	}
-	return measured(r.Links(), func(l *router.LinkInfo) [][2]string {
+	return itemSamples(r.Links(), func(l *router.LinkInfo) [][2]string {
 		name, _ := address.ProgramName(l.OwningAddr)
 		direction := "out"
 		if l.Incoming {
@@ -123,7 +123,7 @@ func linkSamples(r visible) []Sample {
 		}
 		return [][2]string{{"link", strconv.FormatUint(l.ID, 10)}, {"connection", strconv.FormatUint(l.ConnectionID, 10)},
 			{"container", containers[l.ConnectionID]}, {"address", name}, {"direction", direction}}
-	}, []measure[router.LinkInfo]{
+	}, []itemMetric[router.LinkInfo]{
 		{"qdr_link_deliveries_total", "messages transferred on the link", true, func(l *router.LinkInfo) uint64 { return l.Deliveries }},
 		{"qdr_link_undelivered", "messages waiting to be sent on the link", false, func(l *router.LinkInfo) uint64 { return l.Undelivered }},
 		{"qdr_link_unsettled", "messages transferred on the link and not yet settled", false, func(l *router.LinkInfo) uint64 { return l.Unsettled }},
@@ -132,7 +132,7 @@ func linkSamples(r visible) []Sample {
 	})
 }
 
-func connectionSamples(r visible) []Sample {
+func connectionSamples(r visibleTables) []Sample {
 	type sums struct{ in, out, unsettled, links uint64 }
 	of := map[uint64]sums{}
 	for _, l := range r.Links() {
@@ -146,9 +146,9 @@ func connectionSamples(r visible) []Sample {
 		}
 		of[l.ConnectionID] = s
 	}
-	return measured(r.Connections(), func(c *router.ConnectionInfo) [][2]string {
+	return itemSamples(r.Connections(), func(c *router.ConnectionInfo) [][2]string {
 		return [][2]string{{"connection", strconv.FormatUint(c.ID, 10)}, {"container", c.Container}, {"host", c.Host}, {"user", cmp.Or(c.User, "anonymous")}, {"role", c.Role.String()}}
-	}, []measure[router.ConnectionInfo]{
+	}, []itemMetric[router.ConnectionInfo]{
 		{"qdr_connection_received_total", "messages received on the connection", true, func(c *router.ConnectionInfo) uint64 { return of[c.ID].in }},
 		{"qdr_connection_sent_total", "messages sent on the connection", true, func(c *router.ConnectionInfo) uint64 { return of[c.ID].out }},
 		{"qdr_connection_unsettled", "messages sent on the connection that the client has not yet settled", false, func(c *router.ConnectionInfo) uint64 { return of[c.ID].unsettled }},

@@ -1,10 +1,8 @@
-// Package web serves what a listener with http has: whether the router lives and is ready, its statistics for
-// Prometheus, files, and AMQP over websockets.
+// Package web serves HTTP listeners: liveness and readiness checks, Prometheus metrics, static files, and AMQP over websockets.
 //
-// A Monitor answers for one router, on any number of listeners. Each of them has a Site, which is given the connections
-// that the listener accepts. A connection whose client asks for a websocket leaves the site: from then on it is a
-// net.Conn for package transport, like those of AMQP listeners.
+// A Monitor reports on one router, for any number of listeners. Each listener has a Site, which serves the connections that the
+// listener accepts. A connection that upgrades to a websocket leaves the site and becomes a net.Conn for package transport, like
+// those of AMQP listeners.
 //
-// What comes later has its place: a page is one more line in New, and statistics of another kind are one more collector
-// in NewMonitor.
+// Register a new page in New, and a new Prometheus collector in Monitor.newMetrics.
 package web

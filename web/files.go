@@ -11,20 +11,20 @@ import (
 	"syscall"
 )
 
-// types are those of files that not every machine knows.
-var types = map[string]string{
+// contentTypes covers extensions that the system's MIME table may lack.
+var contentTypes = map[string]string{
 	".html": "text/html; charset=utf-8", ".js": "text/javascript; charset=utf-8", ".css": "text/css; charset=utf-8",
 	".json": "application/json", ".map": "application/json", ".txt": "text/plain; charset=utf-8", ".svg": "image/svg+xml",
 	".ico": "image/x-icon", ".woff": "font/woff", ".woff2": "font/woff2", ".ttf": "font/ttf",
 }
 
-// files serves what is below a folder, and nothing else: no list, no way out of it (CFG H6).
-type files struct {
+// A fileServer serves the files below a directory, without directory listings or paths that escape it (CFG H6).
+type fileServer struct {
 	root  string   // "" for none
-	pages []string // what there is besides, for who looks for something that is not there
+	pages []string // the site's other pages, listed in 404 responses
 }
 
-func (s files) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (s fileServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	name := cmp.Or(strings.TrimPrefix(r.URL.Path, "/"), "index.html")
 	f, info := s.open(name)
 	if f == nil {
@@ -38,15 +38,15 @@ func (s files) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	defer f.Close()
 	h := w.Header()
 	ext := path.Ext(name)
-	h.Set("Content-Type", cmp.Or(types[ext], mime.TypeByExtension(ext), "application/octet-stream"))
+	h.Set("Content-Type", cmp.Or(contentTypes[ext], mime.TypeByExtension(ext), "application/octet-stream"))
 	h.Set("X-Content-Type-Options", "nosniff")
 	h.Set("Cache-Control", "no-store")
 	h.Set("ETag", fmt.Sprintf(`"%x-%x"`, info.ModTime().UnixNano(), info.Size()))
 	http.ServeContent(w, r, "", info.ModTime(), f)
 }
 
-// open opens a file, or returns nil. The root may come and go while the router runs.
-func (s files) open(name string) (*os.File, os.FileInfo) {
+// open opens a regular file, or returns nil. The root may be created or removed while the router runs.
+func (s fileServer) open(name string) (*os.File, os.FileInfo) {
 	if s.root == "" {
 		return nil, nil
 	}
@@ -55,7 +55,7 @@ func (s files) open(name string) (*os.File, os.FileInfo) {
 		return nil, nil
 	}
 	defer root.Close()
-	f, err := root.OpenFile(name, os.O_RDONLY|syscall.O_NONBLOCK, 0) // which a pipe would make wait
+	f, err := root.OpenFile(name, os.O_RDONLY|syscall.O_NONBLOCK, 0) // opening a pipe would otherwise block
 	if err != nil {
 		return nil, nil
 	}

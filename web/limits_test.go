@@ -48,15 +48,15 @@ func TestOversizedHeaderGets431(t *testing.T) {
 }
 
 func TestDetailedMetricsAreLimited(t *testing.T) {
-	one := []measure[int]{{name: "one", value: func(*int) uint64 { return 1 }}}
-	if samples := measured(make([]int, mostDetailed+1), func(*int) [][2]string { return nil }, one); len(samples) != mostDetailed {
-		t.Errorf("%d samples, want %d", len(samples), mostDetailed)
+	one := []itemMetric[int]{{name: "one", value: func(*int) uint64 { return 1 }}}
+	if samples := itemSamples(make([]int, maxDetailed+1), func(*int) [][2]string { return nil }, one); len(samples) != maxDetailed {
+		t.Errorf("%d samples, want %d", len(samples), maxDetailed)
 	}
 }
 
 func TestProbesReportAStuckPart(t *testing.T) {
 	m := newMonitor(t)
-	m.limit = time.Minute
+	m.timeout = time.Minute
 	for _, stalled := range []error{errors.New("the broker b is stuck"), nil} {
 		m.Stalled = func() error { return stalled }
 		for _, probe := range []http.HandlerFunc{m.healthz, m.readyz} {

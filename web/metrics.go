@@ -15,38 +15,39 @@ import (
 	"qdrouter/router"
 )
 
-// maxScrapes is how many scrapes are answered at a time. One more, and the oldest of them is cut: it is from a client that
-// does not read, who would keep the others out.
+// maxScrapes limits concurrent scrapes. A further scrape aborts the oldest, so that clients that do not read their responses cannot
+// lock others out.
 const maxScrapes = 20
 
-// scrapes are those that are being answered, the oldest first.
-type scrapes struct {
-	mu  sync.Mutex
-	all []*http.ResponseController
+// A scrapeLimiter tracks the scrapes in progress, oldest first.
+type scrapeLimiter struct {
+	mu     sync.Mutex
+	active []*http.ResponseController
 }
 
-// limited answers by h, at most maxScrapes at a time.
-func (s *scrapes) limited(h http.Handler) http.Handler {
+// wrap returns a handler that runs h for at most maxScrapes requests at a time.
+func (s *scrapeLimiter) wrap(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		mine := http.NewResponseController(w)
 		s.mu.Lock()
-		if s.all = append(s.all, mine); len(s.all) > maxScrapes {
-			_ = s.all[0].SetWriteDeadline(time.Now()) // which ends its handler
-			s.all = s.all[1:]
+		s.active = append(s.active, mine)
+		if len(s.active) > maxScrapes {
+			_ = s.active[0].SetWriteDeadline(time.Now()) // makes its handler return
+			s.active = s.active[1:]
 		}
 		s.mu.Unlock()
 		defer func() {
 			s.mu.Lock()
 			defer s.mu.Unlock()
-			if i := slices.Index(s.all, mine); i >= 0 {
-				s.all = slices.Delete(s.all, i, i+1)
+			if i := slices.Index(s.active, mine); i >= 0 {
+				s.active = slices.Delete(s.active, i, i+1)
 			}
 		}()
 		h.ServeHTTP(w, r)
 	})
 }
 
-// A statistic is one of the metrics that dashboards know from the retired router.
+// A statistic is one of the metrics that Qpid Dispatch 1.19 exports.
 type statistic struct {
 	name, help string
 	kind       dto.MetricType
@@ -58,7 +59,7 @@ const (
 	counter = dto.MetricType_COUNTER
 )
 
-// statistics stand in the order of WEB 2.2.
+// statistics are in the order of WEB 2.2.
 var statistics = []statistic{
 	{"qdr_connections_total", "open connections of all roles", gauge, func(s *router.RouterStats) uint64 { return s.ConnectionCount }},
 	{"qdr_links_total", "open links of all kinds", gauge, func(s *router.RouterStats) uint64 { return s.LinkCount }},
@@ -84,7 +85,7 @@ var statistics = []statistic{
 	{"qdr_deliveries_redirected_to_fallback_total", "deliveries redirected to a fallback destination", counter, func(s *router.RouterStats) uint64 { return s.RedirectedToFallback }},
 }
 
-// family is the metric as Prometheus has it.
+// family returns the statistic as a Prometheus metric family.
 func (s *statistic) family(stats *router.RouterStats) *dto.MetricFamily {
 	value := float64(s.value(stats))
 	m := &dto.Metric{}
@@ -96,16 +97,16 @@ func (s *statistic) family(stats *router.RouterStats) *dto.MetricFamily {
 	return &dto.MetricFamily{Name: &s.name, Help: &s.help, Type: &s.kind, Metric: []*dto.Metric{m}}
 }
 
-// A Sample is one value of a metric about something beside the router. Samples of one metric stand together.
+// A Sample is one value of a metric. In a list, the samples of one metric must be adjacent.
 type Sample struct {
 	Name, Help string
-	Counter    bool // it only grows
+	Counter    bool // a counter rather than a gauge
 	Labels     [][2]string
 	Value      float64
 }
 
-// families are the samples as Prometheus has them.
-func families(samples []Sample) (all []*dto.MetricFamily) {
+// toFamilies groups samples into Prometheus metric families.
+func toFamilies(samples []Sample) (all []*dto.MetricFamily) {
 	for i := range samples {
 		s := &samples[i]
 		if len(all) == 0 || all[len(all)-1].GetName() != s.Name {
@@ -117,7 +118,7 @@ func families(samples []Sample) (all []*dto.MetricFamily) {
 		}
 		m := &dto.Metric{}
 		for j := range s.Labels {
-			text := strings.ToValidUTF8(s.Labels[j][1], "�") // or nothing of the scrape would count
+			text := strings.ToValidUTF8(s.Labels[j][1], "�") // invalid UTF-8 would fail the whole scrape
 			m.Label = append(m.Label, &dto.LabelPair{Name: &s.Labels[j][0], Value: &text})
 		}
 		if s.Counter {
@@ -130,13 +131,13 @@ func families(samples []Sample) (all []*dto.MetricFamily) {
 	return all
 }
 
-// newMetrics makes the answer to a scrape: first the statistics, of one look at the router, then what the collectors
-// have (WEB 2.3, 2.7). Without named, it leaves out the metrics whose labels name addresses, queues or brokers.
+// newMetrics returns the /metrics handler. It serves one snapshot of the router's statistics, followed by the collectors' metrics
+// (WEB 2.3, 2.7). Unless named is set, it omits the metrics whose labels name addresses, queues or brokers.
 func (m *Monitor) newMetrics(named bool) http.Handler {
 	more := prometheus.NewRegistry()
 	more.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	gather := prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) {
-		stats, err := ask(m, "stats", m.router.Stats)
+		stats, err := queryCore(m, "stats", m.router.Stats)
 		if err != nil {
 			return nil, err
 		}
@@ -145,13 +146,13 @@ func (m *Monitor) newMetrics(named bool) http.Handler {
 			all = append(all, statistics[i].family(&stats))
 		}
 		if named {
-			all = append(all, families(m.addresses.samples(m.router.Addresses(), m.router.Links()))...)
+			all = append(all, toFamilies(m.addresses.samples(m.router.Addresses(), m.router.Links()))...)
 		}
 		if named && m.Samples != nil {
-			all = append(all, families(m.Samples())...)
+			all = append(all, toFamilies(m.Samples())...)
 		}
 		others, err := more.Gather()
 		return append(all, others...), err
 	})
-	return m.scrapes.limited(promhttp.HandlerFor(gather, promhttp.HandlerOpts{}))
+	return m.scrapes.wrap(promhttp.HandlerFor(gather, promhttp.HandlerOpts{}))
 }

@@ -13,54 +13,56 @@ import (
 	"qdrouter/router"
 )
 
-// coreLimit is how long the core may take to answer (WEB 2.1).
-const coreLimit = 5 * time.Second
+// coreTimeout is how long the core may take to respond (WEB 2.1).
+const coreTimeout = 5 * time.Second
 
-// A Monitor tells of one router whether it lives, whether it is ready, and what it has done.
+// A Monitor reports the liveness, readiness and metrics of one router.
 type Monitor struct {
-	Samples func() []Sample // what else there is to tell; nil = nothing. It is set before the first request.
-	// Stalled says which other part of the router is stuck, nil if none is. It may be nil, and is set before the first request.
+	Samples func() []Sample // returns additional metrics; optional, and set before the first request
+	// Stalled returns an error if a part of the router other than the core is stuck. It is optional, and set before the first
+	// request.
 	Stalled func() error
 
 	router    *router.Router
 	missing   func() []string
 	metrics   http.Handler
-	scrapes   scrapes
-	limit     time.Duration // coreLimit but in tests
-	turn      chan struct{} // holds a token while a connection's octets are parsed
+	scrapes   scrapeLimiter
+	timeout   time.Duration // coreTimeout, except in tests
+	parseSlot chan struct{} // semaphore, held while one connection's request header is parsed
 	addresses addressBook
-	asked     singleflight.Group // however many ask, the core has one question at a time, of each kind
+	queries   singleflight.Group // merges concurrent queries of the same kind to the core
 }
 
-// NewMonitor makes a monitor. missing says what the router still lacks to be of use to clients, a line each.
+// NewMonitor returns a monitor. missing lists the reasons why the router is not ready for clients, one per line.
 func NewMonitor(r *router.Router, missing func() []string) *Monitor {
-	m := &Monitor{router: r, missing: missing, limit: coreLimit, turn: make(chan struct{}, 1)}
+	m := &Monitor{router: r, missing: missing, timeout: coreTimeout, parseSlot: make(chan struct{}, 1)}
 	m.metrics = m.newMetrics(true)
 	return m
 }
 
-var errCore = errors.New("the router's core is not responding")
+var errCoreTimeout = errors.New("the router's core is not responding")
 
-// ask waits until the core has answered, and then f.
-func ask[T any](m *Monitor, question string, f func() T) (answer T, err error) {
-	answered := m.asked.DoChan(question, func() (any, error) {
+// queryCore waits for a round trip through the core and then returns the result of f. Concurrent calls with the same question share
+// one result.
+func queryCore[T any](m *Monitor, question string, f func() T) (answer T, err error) {
+	answered := m.queries.DoChan(question, func() (any, error) {
 		m.router.InCore(func(*router.Core) {})
 		return f(), nil
 	})
-	limit := time.NewTimer(m.limit)
+	limit := time.NewTimer(m.timeout)
 	defer limit.Stop()
 	select {
 	case a := <-answered:
 		return a.Val.(T), nil
 	case <-limit.C:
-		return answer, errCore
+		return answer, errCoreTimeout
 	}
 }
 
-// alive returns why the core, or another part of the router, is stuck.
-func (m *Monitor) alive() error {
+// checkAlive returns an error if the core, or another part of the router, is stuck.
+func (m *Monitor) checkAlive() error {
 	type verdict struct{ stalled error }
-	v, err := ask(m, "alive", func() (v verdict) {
+	v, err := queryCore(m, "alive", func() (v verdict) {
 		if m.Stalled != nil {
 			v.stalled = m.Stalled()
 		}
@@ -69,29 +71,29 @@ func (m *Monitor) alive() error {
 	return cmp.Or(err, v.stalled)
 }
 
-// healthz says whether the router works, and nothing of its neighbours: who does not get an OK will start it anew.
+// healthz is the liveness check. It ignores neighbouring routers, because a supervisor restarts a router that fails it.
 func (m *Monitor) healthz(w http.ResponseWriter, _ *http.Request) {
-	if err := m.alive(); err != nil {
+	if err := m.checkAlive(); err != nil {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		return
 	}
-	sayOK(w)
+	writeOK(w)
 }
 
-// readyz says whether clients should be sent here.
+// readyz is the readiness check: it reports whether clients should be sent to this router.
 func (m *Monitor) readyz(w http.ResponseWriter, _ *http.Request) {
 	missing := m.missing()
-	if err := m.alive(); err != nil {
+	if err := m.checkAlive(); err != nil {
 		missing = append(missing, err.Error())
 	}
 	if len(missing) > 0 {
 		http.Error(w, "not ready\n"+strings.Join(missing, "\n"), http.StatusServiceUnavailable)
 		return
 	}
-	sayOK(w)
+	writeOK(w)
 }
 
-func sayOK(w http.ResponseWriter) {
+func writeOK(w http.ResponseWriter) {
 	w.Header().Set("Content-Type", "text/plain")
 	fmt.Fprintln(w, "OK")
 }

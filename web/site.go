@@ -13,33 +13,32 @@ import (
 	"qdrouter/internal/access"
 )
 
-// Limits of HTTP clients. What they hold while they use them up is some kilobytes each, and the server that accepts
-// them bounds how many there are.
+// Limits on HTTP clients. A client within them holds a few kilobytes, and the accepting server limits the number of clients.
 const (
-	headerLimit = 10 * time.Second // from the connection, or the first octet of a further request, to the end of its header
-	writeLimit  = 5 * time.Minute  // for an answer
-	idleLimit   = time.Minute      // between requests
-	maxHeader   = 4 << 10          // octets; net/http adds as many
-	mostHeader  = 2 * maxHeader    // with those
+	headerTimeout  = 10 * time.Second // from connecting, or the first byte of a later request, to the end of the header
+	writeTimeout   = 5 * time.Minute  // for a response
+	idleTimeout    = time.Minute      // between requests
+	maxHeader      = 4 << 10          // bytes; net/http allows as many again
+	maxHeaderTotal = 2 * maxHeader    // including net/http's allowance
 )
 
-// serverName is how the retired router calls itself, which some checks look for (CFG H2).
+// serverName is the Server header of Qpid Dispatch 1.19, which some health checks look for (CFG H2).
 const serverName = "qpid-dispatch-router"
 
 // Options are the settings of one listener.
 type Options struct {
 	Monitor          *Monitor
-	Healthz, Metrics bool   // whether there are /healthz and /readyz, and /metrics
-	Root             string // folder of the files; "" for none
-	NoWebsockets     string // why there are none; "" if there are
-	// Secure begins TLS with a client of which seen was read; nil without TLS.
+	Healthz, Metrics bool   // serve /healthz and /readyz; serve /metrics
+	Root             string // directory of static files; "" for none
+	NoWebsockets     string // the reason why websockets are disabled; "" if they are enabled
+	// Secure starts TLS with a client from which the bytes in seen have already been read. It is nil without TLS.
 	Secure     func(nc net.Conn, seen []byte) (*tls.Conn, error)
 	RequireTLS bool
-	ErrorLog   *log.Logger // of what is wrong with the answers
+	ErrorLog   *log.Logger // receives the errors of net/http
 
 	Console Console // nil for none
 
-	// Authorizer, if not nil, judges requests for detailed metrics, which name users, hosts and addresses.
+	// Authorizer, if not nil, authorizes requests for detailed metrics, which name users, hosts and addresses.
 	Authorizer Authorizer
 	// MultiTenant limits /metrics to the router's totals, without the addresses and queues of any tenant.
 	MultiTenant bool
@@ -50,34 +49,34 @@ type Authorizer interface {
 	Authorize(http.ResponseWriter, *http.Request) (may access.Permissions, ok bool)
 }
 
-// A Console is what is under /console/.
+// A Console serves /console/.
 type Console interface {
 	http.Handler
-	// Foreign reports whether a request is that of another server's page, which gets no websocket (WEB 3.2).
+	// Foreign reports whether a request is cross-origin, in which case it may not open a websocket (WEB 3.2).
 	Foreign(*http.Request) bool
 }
 
-// Browser returns the connection that a request came over, as a handler of Options.Console gets it.
+// Browser returns the connection of a request that was passed to Options.Console.
 func Browser(r *http.Request) net.Conn { return r.Context().Value(connKey{}).(*conn).stream() }
 
-// A Client is what the owner of a connection wants to hear of it.
+// A Client holds the callbacks that notify a connection's owner.
 type Client struct {
-	Refused   func(error)    // it did not begin as it should; the end follows
-	Websocket func(net.Conn) // it is one now, and the owner's, who serves it on another goroutine
-	Ended     func()         // it is closed, and was no websocket
+	Refused   func(error)    // the TLS handshake or protocol check failed; Ended follows
+	Websocket func(net.Conn) // the connection was upgraded; the owner must serve it on another goroutine
+	Ended     func()         // the connection closed without being upgraded
 }
 
 // A Site is the HTTP side of one listener.
 type Site struct {
 	o     Options
 	http  http.Server
-	conns handover
-	done  chan struct{} // closed when http takes no connections any more
+	conns handoverListener
+	done  chan struct{} // closed when the HTTP server has stopped accepting
 }
 
-// New starts a site, which Close ends.
+// New starts a site. Call Close to stop it.
 func New(o Options) *Site {
-	s := &Site{o: o, conns: handover{conns: make(chan net.Conn), closed: make(chan struct{})}, done: make(chan struct{})}
+	s := &Site{o: o, conns: handoverListener{conns: make(chan net.Conn), closed: make(chan struct{})}, done: make(chan struct{})}
 	pages := http.NewServeMux()
 	var listed []string
 	page := func(path string, h http.Handler) {
@@ -95,7 +94,7 @@ func New(o Options) *Site {
 			metrics = o.Monitor.newMetrics(false)
 		}
 		page("/metrics", metrics)
-		pages.HandleFunc("/metrics/detailed", s.detailed)
+		pages.HandleFunc("/metrics/detailed", s.serveDetailed)
 	}
 	if o.Console != nil {
 		page("/console/", http.StripPrefix("/console", o.Console))
@@ -103,10 +102,10 @@ func New(o Options) *Site {
 			pages.Handle("GET /{$}", http.RedirectHandler("/console/", http.StatusSeeOther))
 		}
 	}
-	pages.Handle("/", files{o.Root, listed})
+	pages.Handle("/", fileServer{o.Root, listed})
 	s.http = http.Server{
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			r.Context().Value(connKey{}).(*conn).parsed()
+			r.Context().Value(connKey{}).(*conn).releaseParseSlot()
 			w.Header().Set("Server", serverName)
 			if strings.EqualFold(r.Header.Get("Upgrade"), "websocket") { // on any path (CFG H7)
 				s.upgrade(w, r)
@@ -114,12 +113,12 @@ func New(o Options) *Site {
 			}
 			pages.ServeHTTP(w, r)
 		}),
-		ReadTimeout:    headerLimit, // nobody sends a body that matters
-		WriteTimeout:   writeLimit,
-		IdleTimeout:    idleLimit,
+		ReadTimeout:    headerTimeout, // request bodies are small
+		WriteTimeout:   writeTimeout,
+		IdleTimeout:    idleTimeout,
 		MaxHeaderBytes: maxHeader,
 		ErrorLog:       o.ErrorLog,
-		ConnState:      func(nc net.Conn, state http.ConnState) { nc.(*conn).answering.Store(state == http.StateActive) },
+		ConnState:      func(nc net.Conn, state http.ConnState) { nc.(*conn).inHandler.Store(state == http.StateActive) },
 		ConnContext:    func(ctx context.Context, nc net.Conn) context.Context { return context.WithValue(ctx, connKey{}, nc) },
 	}
 	go func() {
@@ -139,23 +138,22 @@ func (s *Site) Take(nc net.Conn, c Client) {
 	}
 }
 
-// Close takes no more connections and ends those that wait for a request. Answers are finished, and websockets left
-// alone (WEB 1.3).
+// Close stops accepting connections and closes idle ones. Responses in progress complete, and websockets stay open (WEB 1.3).
 func (s *Site) Close() {
 	s.http.SetKeepAlivesEnabled(false)
 	s.conns.Close()
 	<-s.done
 }
 
-// A handover is the net.Listener of connections that somebody else accepts.
-type handover struct {
+// A handoverListener is a net.Listener for connections that were accepted elsewhere and passed to Site.Take.
+type handoverListener struct {
 	conns  chan net.Conn
 	closed chan struct{}
 	once   sync.Once
 }
 
-// Accept is net.Listener's.
-func (h *handover) Accept() (net.Conn, error) {
+// Accept implements net.Listener.
+func (h *handoverListener) Accept() (net.Conn, error) {
 	select {
 	case nc := <-h.conns:
 		return nc, nil
@@ -164,11 +162,11 @@ func (h *handover) Accept() (net.Conn, error) {
 	}
 }
 
-// Close is net.Listener's; Serve calls it too.
-func (h *handover) Close() error {
+// Close implements net.Listener. Both Site.Close and http.Server.Serve call it.
+func (h *handoverListener) Close() error {
 	h.once.Do(func() { close(h.closed) })
 	return nil
 }
 
-// Addr is net.Listener's.
-func (h *handover) Addr() net.Addr { return &net.TCPAddr{} }
+// Addr implements net.Listener.
+func (h *handoverListener) Addr() net.Addr { return &net.TCPAddr{} }

@@ -35,13 +35,13 @@ func newMonitor(t *testing.T) *Monitor {
 // WEB 2.1: a core that stands is told of, and however many ask meanwhile, one question waits for it.
 func TestCoreStands(t *testing.T) {
 	m := newMonitor(t)
-	m.limit = time.Millisecond
+	m.timeout = time.Millisecond
 	stands, goOn := make(chan struct{}), make(chan struct{})
 	go m.router.InCore(func(*router.Core) { close(stands); <-goOn })
 	<-stands
 	before := runtime.NumGoroutine()
 	for range 50 {
-		for path, want := range map[string]string{"/healthz": "503 the router's core does not answer\n", "/readyz": "503 not ready\nthe router's core does not answer\n"} {
+		for path, want := range map[string]string{"/healthz": "503 the router's core is not responding\n", "/readyz": "503 not ready\nthe router's core is not responding\n"} {
 			w := httptest.NewRecorder()
 			map[string]http.HandlerFunc{"/healthz": m.healthz, "/readyz": m.readyz}[path](w, httptest.NewRequest("GET", path, nil))
 			if got := fmt.Sprintf("%d %s", w.Code, w.Body); got != want {
@@ -50,7 +50,7 @@ func TestCoreStands(t *testing.T) {
 		}
 		w := httptest.NewRecorder()
 		m.metrics.ServeHTTP(w, httptest.NewRequest("GET", "/metrics", nil))
-		if w.Code != 500 || !strings.Contains(w.Body.String(), errCore.Error()) {
+		if w.Code != 500 || !strings.Contains(w.Body.String(), errCoreTimeout.Error()) {
 			t.Fatalf("metrics: %d %s", w.Code, w.Body)
 		}
 	}
@@ -58,7 +58,7 @@ func TestCoreStands(t *testing.T) {
 		t.Errorf("%d goroutines wait for the core", n)
 	}
 	close(goOn)
-	m.limit = time.Minute
+	m.timeout = time.Minute
 	w := httptest.NewRecorder()
 	if m.healthz(w, nil); w.Code != 200 {
 		t.Errorf("when it goes on: %d %s", w.Code, w.Body)
@@ -124,7 +124,7 @@ func TestTurns(t *testing.T) {
 func TestHalfHeaderIsNotParsed(t *testing.T) {
 	ours, theirs := net.Pipe()
 	defer theirs.Close()
-	c := &conn{tcp: ours, begun: true}
+	c := &conn{tcp: ours, protocolChecked: true}
 	got := make(chan string)
 	go func() {
 		for p := make([]byte, 4<<10); ; {
@@ -150,7 +150,7 @@ func TestHalfHeaderIsNotParsed(t *testing.T) {
 	if text := <-got; text != "GET / HTTP/1.1\r\na: b\r\nc: d\r\n\r\n" {
 		t.Errorf("given on %q, want the header to its end", text)
 	}
-	go theirs.Write([]byte(strings.Repeat("x", mostHeader+1)))
+	go theirs.Write([]byte(strings.Repeat("x", maxHeaderTotal+1)))
 	if text := <-got; !strings.HasPrefix(text, "GET /nextxxx") {
 		t.Errorf("a header without end: given on %.20q, want its beginning", text)
 	}
@@ -181,7 +181,7 @@ func TestScrapersThatDoNotRead(t *testing.T) {
 		defer ask().Close()
 		for under := 0; under <= i; time.Sleep(time.Millisecond) {
 			m.scrapes.mu.Lock()
-			under = len(m.scrapes.all)
+			under = len(m.scrapes.active)
 			m.scrapes.mu.Unlock()
 		}
 	}

@@ -11,8 +11,8 @@ import (
 	"qdrouter/transport"
 )
 
-// refusal says why a request does not get a websocket; "" if it does (RFC 6455 §4.2.1).
-func (s *Site) refusal(r *http.Request) (status int, why string) {
+// checkUpgrade returns the status and reason for refusing a websocket request, or "" if it is acceptable (RFC 6455 §4.2.1).
+func (s *Site) checkUpgrade(r *http.Request) (status int, why string) {
 	key, err := base64.StdEncoding.DecodeString(r.Header.Get("Sec-WebSocket-Key"))
 	switch {
 	case s.o.NoWebsockets != "":
@@ -20,7 +20,7 @@ func (s *Site) refusal(r *http.Request) (status int, why string) {
 	case s.o.Console != nil && s.o.Console.Foreign(r):
 		return http.StatusForbidden, "a console listener refuses cross-origin websockets; use a separate listener for browser applications"
 	case r.Method != http.MethodGet || !r.ProtoAtLeast(1, 1) || err != nil || len(key) != 16 ||
-		!slices.ContainsFunc(listed(r, "Connection"), func(name string) bool { return strings.EqualFold(name, "upgrade") }):
+		!slices.ContainsFunc(headerValues(r, "Connection"), func(name string) bool { return strings.EqualFold(name, "upgrade") }):
 		return http.StatusBadRequest, "invalid websocket upgrade request"
 	case r.Header.Get("Sec-WebSocket-Version") != "13":
 		return http.StatusUpgradeRequired, "unsupported websocket version: use version 13"
@@ -30,8 +30,8 @@ func (s *Site) refusal(r *http.Request) (status int, why string) {
 	return 0, ""
 }
 
-// listed gives the values of a header that is a list.
-func listed(r *http.Request, header string) []string {
+// headerValues returns the elements of a comma-separated header.
+func headerValues(r *http.Request, header string) []string {
 	values := strings.Split(strings.Join(r.Header.Values(header), ","), ",")
 	for i, v := range values {
 		values[i] = strings.TrimSpace(v)
@@ -39,19 +39,19 @@ func listed(r *http.Request, header string) []string {
 	return values
 }
 
-// subprotocol is the first of the client's names that means AMQP; "" when none does (WEB 3.1).
+// subprotocol returns the first of the client's subprotocols that means AMQP, or "" (WEB 3.1).
 func subprotocol(r *http.Request) string {
-	names := listed(r, "Sec-WebSocket-Protocol")
+	names := headerValues(r, "Sec-WebSocket-Protocol")
 	if i := slices.IndexFunc(names, func(name string) bool { return name == "amqp" || name == "binary" }); i >= 0 {
 		return names[i]
 	}
 	return ""
 }
 
-// upgrade makes a websocket of the connection of a request. Without a console the page that asks may be another server's
-// (WEB 3.2). No extension is agreed on (WEB 3.3).
+// upgrade turns the connection of a request into a websocket. Cross-origin requests are allowed unless the listener has a console
+// (WEB 3.2). No extension is negotiated (WEB 3.3).
 func (s *Site) upgrade(w http.ResponseWriter, r *http.Request) {
-	if status, why := s.refusal(r); why != "" {
+	if status, why := s.checkUpgrade(r); why != "" {
 		w.Header().Set("Sec-WebSocket-Version", "13")
 		http.Error(w, why, status)
 		return

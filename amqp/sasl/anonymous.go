@@ -8,7 +8,7 @@ const Anonymous = "ANONYMOUS"
 // AnonymousUser is the name of a client that came without credentials (CFG M5).
 const AnonymousUser = "anonymous"
 
-// OfferAnonymous lets everybody in as AnonymousUser.
+// OfferAnonymous admits every client as AnonymousUser.
 func OfferAnonymous() Choice {
 	return Choice{Name: Anonymous, New: func() Mechanism { return anonymous{} }}
 }
@@ -25,7 +25,7 @@ func (anonymous) User() string { return AnonymousUser }
 func AnonymousClient(trace string) ClientMechanism { return anonymousClient{trace: trace} }
 
 type anonymousClient struct {
-	trusting
+	noServerProof
 	trace string
 }
 

@@ -19,15 +19,15 @@ type ClientMechanism interface {
 	// Respond answers a challenge. An error ends the exchange.
 	Respond(challenge []byte) ([]byte, error)
 
-	// Finish is told that the server lets us in, and what it has added to that; nil is nothing. An
-	// error is a server that we do not believe.
+	// Finish is called when the server reports success, with the outcome's additional data or nil. An error means that the server
+	// failed to authenticate itself.
 	Finish(additional []byte) error
 }
 
-// trusting is embedded in mechanisms in which the server proves nothing.
-type trusting struct{}
+// noServerProof is embedded in mechanisms that do not authenticate the server.
+type noServerProof struct{}
 
-func (trusting) Finish([]byte) error { return nil }
+func (noServerProof) Finish([]byte) error { return nil }
 
 type clientState uint8
 
@@ -119,7 +119,7 @@ func (c *Client) fail() error {
 	}
 }
 
-// Offered are the mechanisms that the server has; nil before it said so.
+// Offered returns the server's mechanisms, or nil before sasl-mechanisms has arrived.
 func (c *Client) Offered() []amqp.Symbol { return c.offered }
 
 // Mechanism is the name of the mechanism chosen; empty before that.

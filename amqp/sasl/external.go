@@ -5,18 +5,15 @@ import (
 	"slices"
 )
 
-// External is the name of the mechanism of RFC 4422 appendix A: the client is whom its certificate
-// names.
+// External is the name of the mechanism of RFC 4422 appendix A, which identifies a client by its certificate.
 const External = "EXTERNAL"
 
-// OfferExternal is EXTERNAL's place in what a listener offers. Offer.To makes of it what a client
-// can choose.
+// OfferExternal returns a placeholder for EXTERNAL in a listener's offer. Offer.To completes it for each client.
 func OfferExternal() Choice {
 	return Choice{Name: External, New: func() Mechanism { return external("") }}
 }
 
-// To is the offer to one client. user is the name that its certificate gives it, "" if it has shown
-// none: EXTERNAL is not for those (CFG M4).
+// To returns the offer for one client. user is the name from its certificate. If that is "", EXTERNAL is not offered (CFG M4).
 func (o Offer) To(user string) Offer {
 	i := slices.IndexFunc(o, func(c Choice) bool { return c.Name == External })
 	if i < 0 {
@@ -45,7 +42,7 @@ func (e external) User() string { return string(e) }
 // ExternalClient is the client's half of EXTERNAL.
 func ExternalClient() ClientMechanism { return externalClient{} }
 
-type externalClient struct{ trusting }
+type externalClient struct{ noServerProof }
 
 func (externalClient) Name() string    { return External }
 func (externalClient) Initial() []byte { return []byte{} }

@@ -12,7 +12,7 @@ const Plain = "PLAIN"
 // unknown user as for a wrong password. The error's text is for the log.
 type Verifier func(user, password string) error
 
-// OfferPlain lets those in whose name and password verify accepts.
+// OfferPlain admits the clients whose name and password verify accepts.
 func OfferPlain(verify Verifier) Choice {
 	return Choice{Name: Plain, New: func() Mechanism { return &plain{verify: verify} }}
 }
@@ -49,7 +49,7 @@ func PlainClient(user, password string) ClientMechanism {
 }
 
 type plainClient struct {
-	trusting
+	noServerProof
 	user, password string
 }
 
@@ -57,5 +57,5 @@ func (plainClient) Name() string { return Plain }
 
 func (c plainClient) Initial() []byte { return []byte("\x00" + c.user + "\x00" + c.password) }
 
-// Respond refuses: with the initial response all is said.
+// Respond fails, because PLAIN has no step after the initial response.
 func (plainClient) Respond([]byte) ([]byte, error) { return nil, errors.New("challenge in PLAIN") }

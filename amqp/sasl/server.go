@@ -9,17 +9,14 @@ import (
 
 // A Mechanism is the server's half of one exchange.
 type Mechanism interface {
-	// Step takes the client's next response. On the first call response is nil
-	// when sasl-init carried no initial response, which is not the same as an
-	// empty one.
+	// Step processes the client's next response. On the first call, response is nil if sasl-init had no initial response, which
+	// differs from an empty one.
 	//
-	// The exchange goes on with the challenge returned until Step says done or
-	// returns an error, which is a failed authentication; its text goes to the
-	// log and never to the peer.
+	// The exchange continues with the returned challenge until Step reports done or returns an error. An error fails the
+	// authentication; its text is logged and never sent to the peer.
 	Step(response []byte) (challenge []byte, done bool, err error)
 
-	// User is the authenticated name, once Step has said done, and after an
-	// error whom the client said it was.
+	// User returns the authenticated name once Step has reported done. After an error it returns the name that the client claimed.
 	User() string
 }
 
@@ -66,7 +63,7 @@ type Server struct {
 	state     serverState
 	mechanism Mechanism // nil until sasl-init has chosen one of the offer
 	name      string    // as the client wrote it
-	claimed   string    // the name of who was not let in
+	claimed   string    // the user name of a client that failed to authenticate
 }
 
 // NewServer returns the exchange of a connection that was just accepted.
@@ -139,7 +136,7 @@ func (s *Server) fail(out []byte, detail string) ([]byte, bool, error) {
 		s.claimed = s.mechanism.User()
 	}
 	s.mechanism = nil
-	// The codes for trouble that is not the client's are not used (CFG M3).
+	// The system error codes are never used (CFG M3).
 	out = amqp.AppendFrame(out, amqp.FrameSASL, 0, &amqp.SASLOutcome{Code: amqp.SASLCodeAuth})
 	return out, false, &amqp.Error{
 		Condition:   amqp.ErrCondUnauthorizedAccess,
@@ -155,7 +152,7 @@ func (s *Server) User() string {
 	return s.mechanism.User()
 }
 
-// Claimed is whom a client said it was that Frame did not let in, for the log; it may be empty.
+// Claimed returns the user name of a client that failed to authenticate, for the log. It may be empty.
 func (s *Server) Claimed() string { return s.claimed }
 
 // Mechanism is the mechanism's name as the client wrote it (CFG M4); empty

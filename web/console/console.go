@@ -22,38 +22,38 @@ import (
 	"qdrouter/management/client"
 )
 
-// Options are what a console needs of its router.
+// Options connect a console to its router.
 type Options struct {
-	Router string // its id
+	Router string // the router's ID
 
-	// Connect begins an AMQP connection to the router whose client is the console. With browser it is judged as that
-	// connection is: its address, TLS and certificate. With nil it may look at everything and is used for that only.
+	// Connect opens an in-process AMQP connection to the router. The router applies the address, TLS state and certificate of
+	// browser to it. With a nil browser the connection may read everything, and the console uses it only for reading.
 	Connect func(ctx context.Context, browser net.Conn) (net.Conn, error)
 
-	// Browser is the connection that a request came over.
+	// Browser returns the connection of a request.
 	Browser func(*http.Request) net.Conn
 
-	// MayChange reports whether the user of an open connection, known by its container id, may do more by management
-	// than look. It is used only if Permissions is nil.
+	// MayChange reports whether the user of an open connection, identified by its container ID, may make management changes. It is
+	// used only if Permissions is nil.
 	MayChange func(container string) bool
 	// Permissions returns the management rights of that user. For a tenant, Connect with nil must put the connection in
 	// the address space that its open names as the host.
 	Permissions func(container string) access.Permissions
 
-	Anonymous, Passwords bool   // how users may log in
-	Host                 string // the name by which the listener is bound, if it is one
+	Anonymous, Passwords bool   // the available login methods
+	Host                 string // the listener's host name, if it is bound by name
 }
 
 // A Console serves the page and its API on one listener.
 type Console struct {
 	o         Options
 	page      fs.FS // nil when the program was built without it
-	sessions  sessions
+	sessions  sessionTable
 	observers observerPool
 	api       http.Handler
 }
 
-// New makes a console, which Close ends.
+// New returns a console. Call Close to release its sessions.
 func New(o Options) *Console {
 	c := &Console{o: o, page: page()}
 	c.observers.self, c.observers.byScope = o.Router, map[access.Permissions]*sharedObserver{}
@@ -62,30 +62,30 @@ func New(o Options) *Console {
 	api.HandleFunc("GET /api/session", c.getSession)
 	api.HandleFunc("POST /api/login", c.login)
 	api.HandleFunc("POST /api/logout", c.logout)
-	api.Handle("GET /api/network", c.known(c.getNetwork))
-	api.Handle("GET /api/links", c.known(c.getLinks))
-	api.Handle("GET /api/schema", c.known(c.getSchema))
-	api.Handle("POST /api/manage", c.known(c.manage))
-	api.Handle("POST /api/send", c.known(c.send))
-	api.Handle("POST /api/receive", c.known(c.receive))
+	api.Handle("GET /api/network", c.requireSession(c.getNetwork))
+	api.Handle("GET /api/links", c.requireSession(c.getLinks))
+	api.Handle("GET /api/schema", c.requireSession(c.getSchema))
+	api.Handle("POST /api/manage", c.requireSession(c.manage))
+	api.Handle("POST /api/send", c.requireSession(c.send))
+	api.Handle("POST /api/receive", c.requireSession(c.receive))
 	api.HandleFunc("/api/", func(w http.ResponseWriter, r *http.Request) {
-		refuse(w, http.StatusNotFound, "unknown API endpoint: "+r.Method+" "+r.URL.Path)
+		writeError(w, http.StatusNotFound, "unknown API endpoint: "+r.Method+" "+r.URL.Path)
 	})
 	c.api = http.NewCrossOriginProtection().Handler(api)
 	return c
 }
 
-// Close ends what was begun for users and waits for it.
+// Close ends all sessions and waits for them.
 func (c *Console) Close() { c.sessions.close() }
 
-// Built reports whether the program has the page. The API is there in any case.
+// Built reports whether the page is embedded in the program. The API is always available.
 func Built() bool { return page() != nil }
 
-// policy forbids the page everything that is not its own: it needs no other host.
-const policy = "default-src 'none'; script-src 'self'; style-src 'self' 'unsafe-inline'; img-src 'self' data:; connect-src 'self'; " +
+// contentSecurityPolicy forbids the page to load anything from other hosts.
+const contentSecurityPolicy = "default-src 'none'; script-src 'self'; style-src 'self' 'unsafe-inline'; img-src 'self' data:; connect-src 'self'; " +
 	"base-uri 'none'; form-action 'self'; frame-ancestors 'none'"
 
-// ServeHTTP is http.Handler's: the page, and the API below api/.
+// ServeHTTP serves the page, and the API below api/.
 func (c *Console) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	h := w.Header()
 	h.Set("X-Content-Type-Options", "nosniff")
@@ -95,7 +95,7 @@ func (c *Console) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		c.api.ServeHTTP(w, r)
 		return
 	}
-	h.Set("Content-Security-Policy", policy)
+	h.Set("Content-Security-Policy", contentSecurityPolicy)
 	c.serveFile(w, r)
 }
 
@@ -120,9 +120,9 @@ func (c *Console) serveFile(w http.ResponseWriter, r *http.Request) {
 	http.ServeContent(w, r, "", time.Time{}, bytes.NewReader(content))
 }
 
-// ownName reports whether a request names this machine by an address or a name that is surely its own. A page of somebody
-// else whose name was made to lead here is told apart by that, where no password does it (DNS rebinding).
-func (c *Console) ownName(r *http.Request) bool {
+// isOwnHost reports whether a request's Host is an IP address or a known name of this machine. This protects anonymous login
+// against DNS rebinding.
+func (c *Console) isOwnHost(r *http.Request) bool {
 	host := r.Host
 	if name, _, err := net.SplitHostPort(host); err == nil {
 		host = name
@@ -132,52 +132,51 @@ func (c *Console) ownName(r *http.Request) bool {
 		return true
 	}
 	name, _ := os.Hostname()
-	return strings.EqualFold(host, "localhost") || strings.EqualFold(host, name) || c.o.Host != "" && strings.EqualFold(host, c.o.Host)
+	return strings.EqualFold(host, "localhost") || strings.EqualFold(host, name) || (c.o.Host != "" && strings.EqualFold(host, c.o.Host))
 }
 
-// Foreign reports whether a browser asks on behalf of somebody else's page. A websocket would give that all which the API denies it.
+// Foreign reports whether a request is cross-origin. A websocket would give such a page the access that the API denies it.
 func (c *Console) Foreign(r *http.Request) bool {
 	origin := r.Header.Get("Origin")
 	_, host, _ := strings.Cut(origin, "://")
-	return origin != "" && (!strings.EqualFold(host, r.Host) || c.o.Anonymous && !c.ownName(r))
+	return origin != "" && (!strings.EqualFold(host, r.Host) || (c.o.Anonymous && !c.isOwnHost(r)))
 }
 
-// answer writes a value as JSON.
-func answer(w http.ResponseWriter, value any) {
+func writeJSON(w http.ResponseWriter, value any) {
 	w.Header().Set("Content-Type", "application/json")
 	if err := json.NewEncoder(w).Encode(value); err != nil {
-		panic(http.ErrAbortHandler) // the browser has gone
+		panic(http.ErrAbortHandler) // the browser has disconnected
 	}
 }
 
-// refuse says why something was not done.
-func refuse(w http.ResponseWriter, status int, why string) {
+// writeError writes a JSON error response.
+func writeError(w http.ResponseWriter, status int, why string) {
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(status)
 	json.NewEncoder(w).Encode(map[string]string{"error": why})
 }
 
-// fail answers with what the router said against a request.
-func fail(w http.ResponseWriter, err error) {
+// writeRouterError translates the error of a request to the router into an HTTP response.
+func writeRouterError(w http.ResponseWriter, err error) {
 	var status *client.StatusError
 	switch {
 	case errors.As(err, &status) && status.Status >= 400 && status.Status < 600:
-		refuse(w, status.Status, status.Description)
+		writeError(w, status.Status, status.Description)
 	case errors.Is(err, context.DeadlineExceeded):
-		refuse(w, http.StatusGatewayTimeout, "timed out waiting for a response")
+		writeError(w, http.StatusGatewayTimeout, "timed out waiting for a response")
 	default:
-		refuse(w, http.StatusBadGateway, err.Error())
+		writeError(w, http.StatusBadGateway, err.Error())
 	}
 }
 
-// maxBody is how long the body of a request may be, in octets.
+// maxBody limits the size of a request body, in bytes.
 const maxBody = 1 << 20
 
-// read takes a request's body apart.
-func read(w http.ResponseWriter, r *http.Request, into any) bool {
+// readJSON decodes a request's body. On failure it writes the error response and returns false.
+func readJSON(w http.ResponseWriter, r *http.Request, into any) bool {
 	in := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxBody))
 	if err := in.Decode(into); err != nil {
-		refuse(w, http.StatusBadRequest, fmt.Sprintf("invalid JSON in the request body: %v", err))
+		writeError(w, http.StatusBadRequest, fmt.Sprintf("invalid JSON in the request body: %v", err))
 		return false
 	}
 	return true
@@ -185,9 +184,9 @@ func read(w http.ResponseWriter, r *http.Request, into any) bool {
 
 func (c *Console) getNetwork(w http.ResponseWriter, r *http.Request, one *session) {
 	known, _ := strconv.ParseFloat(r.URL.Query().Get("after"), 64)
-	seen, err := one.observer.look(r.Context(), known)
+	seen, err := one.observer.latestView(r.Context(), known)
 	if err != nil {
-		fail(w, err)
+		writeRouterError(w, err)
 		return
 	}
 	if seen == nil {
@@ -200,21 +199,21 @@ func (c *Console) getNetwork(w http.ResponseWriter, r *http.Request, one *sessio
 		return
 	}
 	w.Header().Set("Content-Encoding", "gzip")
-	w.Write(seen.packed())
+	w.Write(seen.gzipped())
 }
 
-// packers are kept: each has a megabyte of tables.
-var packers = sync.Pool{New: func() any {
+// gzipWriters are pooled because each holds a megabyte of tables.
+var gzipWriters = sync.Pool{New: func() any {
 	z, _ := gzip.NewWriterLevel(nil, gzip.BestSpeed)
 	return z
 }}
 
-// packed is the view as browsers like it, packed once for all.
-func (v *view) packed() []byte {
+// gzipped returns the compressed view. It is compressed once for all viewers.
+func (v *view) gzipped() []byte {
 	v.once.Do(func() {
 		var b bytes.Buffer
-		z := packers.Get().(*gzip.Writer)
-		defer packers.Put(z)
+		z := gzipWriters.Get().(*gzip.Writer)
+		defer gzipWriters.Put(z)
 		z.Reset(&b)
 		z.Write(v.plain)
 		z.Close()
@@ -225,5 +224,5 @@ func (v *view) packed() []byte {
 
 func (c *Console) getLinks(w http.ResponseWriter, r *http.Request, one *session) {
 	q := r.URL.Query()
-	answer(w, one.observer.links(q.Get("router"), q.Get("connection"), q.Get("address")))
+	writeJSON(w, one.observer.links(q.Get("router"), q.Get("connection"), q.Get("address")))
 }

@@ -18,9 +18,9 @@ import (
 // CPU time before any authentication.
 const maxCredentials = 16 << 10
 
-const loginLimit = 15 * time.Second
+const loginTimeout = 15 * time.Second
 
-// cookieName has the port in it, as browsers keep one set of cookies for all ports of a host.
+// cookieName includes the port, because browsers share cookies between all ports of a host.
 func cookieName(r *http.Request) string {
 	_, port, _ := net.SplitHostPort(r.Host)
 	return "qdrouter" + port
@@ -28,34 +28,34 @@ func cookieName(r *http.Request) string {
 
 func (c *Console) getSession(w http.ResponseWriter, r *http.Request) {
 	one := c.sessions.get(r)
-	said := map[string]any{"router": c.o.Router, "open": one != nil, "passwords": c.o.Passwords, "anonymous": c.o.Anonymous && c.ownName(r)}
+	said := map[string]any{"router": c.o.Router, "open": one != nil, "passwords": c.o.Passwords, "anonymous": c.o.Anonymous && c.isOwnHost(r)}
 	if one != nil {
 		said["user"], said["mayChange"], said["scope"] = one.user, one.may.Change, one.may.Scope.String()
 	}
-	answer(w, said)
+	writeJSON(w, said)
 }
 
 func (c *Console) login(w http.ResponseWriter, r *http.Request) {
 	var who struct{ User, Password string }
-	if !read(w, r, &who) {
+	if !readJSON(w, r, &who) {
 		return
 	}
 	if len(who.User)+len(who.Password) > maxCredentials {
-		refuse(w, http.StatusBadRequest, fmt.Sprintf("the user name and password together may have at most %d bytes", maxCredentials))
+		writeError(w, http.StatusBadRequest, fmt.Sprintf("the user name and password together may have at most %d bytes", maxCredentials))
 		return
 	}
-	if who.User == "" && !c.ownName(r) {
-		refuse(w, http.StatusForbidden, "anonymous login requires the console to be opened by IP address or by the router's own host name, not as "+r.Host)
+	if who.User == "" && !c.isOwnHost(r) {
+		writeError(w, http.StatusForbidden, "anonymous login requires the console to be opened by IP address or by the router's own host name, not as "+r.Host)
 		return
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), loginLimit)
+	ctx, cancel := context.WithTimeout(r.Context(), loginTimeout)
 	defer cancel()
 	one := &session{user: who.User}
-	for _, l := range []*line{&one.manage, &one.messages} {
+	for _, l := range []*exclusiveConn{&one.manage, &one.messages} {
 		conn, err := c.dial(ctx, r, who.User, who.Password, "ANONYMOUS")
 		if err != nil {
 			one.close()
-			refuse(w, http.StatusUnauthorized, loginFailure(err, who.User))
+			writeError(w, http.StatusUnauthorized, loginFailure(err, who.User))
 			return
 		}
 		l.conn, l.agents = conn, map[string]*client.Agent{}
@@ -63,23 +63,23 @@ func (c *Console) login(w http.ResponseWriter, r *http.Request) {
 	var err error
 	if one.may, err = c.permissions(ctx, &one.manage); err != nil {
 		one.close()
-		refuse(w, http.StatusForbidden, err.Error())
+		writeError(w, http.StatusForbidden, err.Error())
 		return
 	}
 	one.observer, one.leave = c.observers.join(one.may)
 	token := c.sessions.add(one)
 	if token == "" {
 		one.close()
-		refuse(w, http.StatusServiceUnavailable, "the router is stopping")
+		writeError(w, http.StatusServiceUnavailable, "the router is stopping")
 		return
 	}
 	http.SetCookie(w, &http.Cookie{Name: cookieName(r), Value: token, Path: "/console/", HttpOnly: true, Secure: r.TLS != nil, SameSite: http.SameSiteStrictMode})
-	answer(w, struct{}{})
+	writeJSON(w, struct{}{})
 }
 
 // permissions returns the management rights of a user's connection. It fails unless the router lets the connection
 // attach to the agent, so the console shows nothing to a user whom management would refuse.
-func (c *Console) permissions(ctx context.Context, l *line) (access.Permissions, error) {
+func (c *Console) permissions(ctx context.Context, l *exclusiveConn) (access.Permissions, error) {
 	may := access.All
 	if c.o.Permissions != nil {
 		may = c.o.Permissions(l.conn.ContainerID())
@@ -100,11 +100,11 @@ func localAgent(may access.Permissions) string {
 	return access.Agent
 }
 
-// Authorize judges a request outside the console that reveals what management would. The client logs in with HTTP Basic
-// authentication, its TLS certificate, or anonymously, as far as the listener allows. If it is refused, Authorize has
-// written the answer.
+// Authorize authorizes a request outside the console that reveals management data. The client logs in with HTTP Basic
+// authentication, its TLS certificate, or anonymously, as far as the listener allows. If the client is refused, Authorize has
+// written the response.
 func (c *Console) Authorize(w http.ResponseWriter, r *http.Request) (may access.Permissions, ok bool) {
-	ctx, cancel := context.WithTimeout(r.Context(), loginLimit)
+	ctx, cancel := context.WithTimeout(r.Context(), loginTimeout)
 	defer cancel()
 	user, password, _ := r.BasicAuth()
 	conn, err := c.dial(ctx, r, user, password, "EXTERNAL", "ANONYMOUS")
@@ -114,13 +114,13 @@ func (c *Console) Authorize(w http.ResponseWriter, r *http.Request) (may access.
 		return may, false
 	}
 	defer conn.Close()
-	if may, err = c.permissions(ctx, &line{conn: conn, agents: map[string]*client.Agent{}}); err != nil {
+	if may, err = c.permissions(ctx, &exclusiveConn{conn: conn, agents: map[string]*client.Agent{}}); err != nil {
 		http.Error(w, err.Error(), http.StatusForbidden)
 	}
 	return may, err == nil
 }
 
-// loginFailure is the reason that a refused user is given.
+// loginFailure returns the message that a refused user sees.
 func loginFailure(err error, user string) string {
 	var refusal *amqp.Error
 	if user != "" && ((errors.As(err, &refusal) && refusal.Condition == amqp.ErrCondUnauthorizedAccess) || strings.Contains(err.Error(), "unauthorized")) {
@@ -131,14 +131,14 @@ func loginFailure(err error, user string) string {
 
 // dial opens an AMQP connection for the client of an HTTP request. Without a user name it tries the given mechanisms.
 func (c *Console) dial(ctx context.Context, r *http.Request, user, password string, withoutUser ...string) (*client.Conn, error) {
-	o := client.Options{Timeout: loginLimit, Product: productName, User: user, Password: password}
+	o := client.Options{Timeout: loginTimeout, Product: productName, User: user, Password: password}
 	if user == "" {
 		o.Mechanisms = withoutUser
 	}
 	browser := c.o.Browser(r)
 	o.Connect = func(ctx context.Context) (net.Conn, error) { return c.o.Connect(ctx, browser) }
 	conn, err := client.Dial(ctx, o)
-	if err == nil && user != "" && conn.Anonymous() { // or any name would do in place of the machine's own, see ownName
+	if err == nil && user != "" && conn.Anonymous() { // otherwise any user name would bypass the isOwnHost check
 		conn.Close()
 		return nil, errors.New("this listener does not support password authentication")
 	}
@@ -152,15 +152,15 @@ func (c *Console) logout(w http.ResponseWriter, r *http.Request) {
 		c.sessions.mu.Unlock()
 	}
 	http.SetCookie(w, &http.Cookie{Name: cookieName(r), Path: "/console/", MaxAge: -1})
-	answer(w, struct{}{})
+	writeJSON(w, struct{}{})
 }
 
-// known serves the users who have logged in.
-func (c *Console) known(serve func(http.ResponseWriter, *http.Request, *session)) http.Handler {
+// requireSession wraps a handler that needs a logged-in user.
+func (c *Console) requireSession(serve func(http.ResponseWriter, *http.Request, *session)) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		one := c.sessions.get(r)
 		if one == nil {
-			refuse(w, http.StatusUnauthorized, "log in first")
+			writeError(w, http.StatusUnauthorized, "log in first")
 			return
 		}
 		serve(w, r, one)

@@ -9,11 +9,11 @@ import (
 	"qdrouter/internal/safetext"
 )
 
-// maxShown is how much of a message's body the page gets, in octets.
+// maxShown limits the message body that is sent to the page, in bytes.
 const maxShown = 16 << 10
 
-// shown is a message as the page has it: its body as text as far as it is some.
-func shown(encoded []byte) map[string]any {
+// messageForDisplay returns the body of a message as text, and its subject.
+func messageForDisplay(encoded []byte) map[string]any {
 	m, err := amqp.DecodeCompactMessage(encoded)
 	if err != nil {
 		return map[string]any{"body": fmt.Sprintf("%d bytes that are not a valid AMQP message: %v", len(encoded), err)}

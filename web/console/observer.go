@@ -19,67 +19,69 @@ import (
 )
 
 const (
-	period    = time.Second      // between two looks at which routers there are
-	watched   = 10 * time.Second // the observer rests when nobody has asked for so long
-	newsLimit = 8 * time.Second  // a request waits so long for a newer view
-	lookLimit = 3 * time.Second  // for a router's answer
-	giveUp    = 10 * time.Second // before a router that did not answer is asked again
-	observers = 4                // connections, so that a router that does not answer holds up few others
-	maxDue    = 100              // routers that wait for one of them; others do for the next period
-	maxEdges  = 16               // edge routers that are looked for in one period; more take turns
+	pollPeriod      = time.Second      // between queries of the router list
+	viewerTimeout   = 10 * time.Second // the observer stops after this long without a viewer's request
+	longPollTimeout = 8 * time.Second  // how long a request waits for a newer view
+	pollTimeout     = 3 * time.Second  // for a router's response
+	retryDelay      = 10 * time.Second // before an unresponsive router is polled again
+	pollWorkers     = 4                // polling connections, so that an unresponsive router delays few others
+	maxDue          = 100              // polls queued for the workers; the rest wait for the next period
+	maxEdges        = 16               // edge routers checked for reachability in one period, in rotation
 )
 
-// The console takes less than 1 % of a core from each router: what costs more is done less often. The costs are estimates, which
-// TestConsoleOfALargeNetwork holds to that limit. Going by the clock instead would take a slow line, or a busy machine, for work.
+// The console uses less than 1% of a core on each router, by doing expensive work less often. The costs are estimates, which
+// TestConsoleOfALargeNetwork checks against that limit. Measuring elapsed time instead would mistake network latency or a busy
+// machine for work.
 const (
-	lookCost  = 800 * time.Microsecond // to us, of asking a router
-	rowCost   = 6 * time.Microsecond   // to us, of a row of its answer
-	entryCost = 3 * time.Microsecond   // to it, of a link or an address that it has
-	octetCost = 20 * time.Nanosecond   // to us, of an octet of a view
+	pollCost  = 800 * time.Microsecond // to this router, per poll
+	rowCost   = 6 * time.Microsecond   // to this router, per row of a response
+	entryCost = 3 * time.Microsecond   // to the polled router, per link or address
+	byteCost  = 20 * time.Nanosecond   // to this router, per byte of a view
 
-	// One part in so many of the time is for each.
-	lookShare, answerShare, viewShare = 350, 400, 700
+	// Polling, responding and building views may each take 1/n of the time.
+	pollShare, answerShare, viewShare = 350, 400, 700
 )
 
-// A view is the network at one time, as the page gets it.
+// A view is a JSON snapshot of the network, as served to the page.
 type view struct {
-	time  float64 // as in it
+	time  float64 // network.Time of the snapshot
 	plain []byte
 	once  sync.Once
 	gzip  []byte
 }
 
-// An observer polls the routers in one management scope for all its viewers. What it saw last of a router stays until the next look.
+// An observer polls the routers in one management scope for all its viewers. It keeps each router's last result until the next
+// poll.
 type observer struct {
 	self    string
 	scope   access.Permissions // only Scope and Space are set
-	connect func(context.Context, *line) error
+	connect func(context.Context, *exclusiveConn) error
 
-	asked line // for those who may only look
+	readOnlyConn exclusiveConn // carries the requests of read-only users to other routers
 
-	mu      sync.Mutex
-	routers map[string]*seen
-	last    *view
-	changed bool          // which routers there are, their neighbours, or who does not answer, since then
-	next    time.Time     // when a view is due otherwise
-	fresh   chan struct{} // closed with the next view
-	wanted  time.Time     // somebody asked last
-	running bool
-	closed  bool
-	stop    context.CancelFunc
-	done    sync.WaitGroup
+	mu          sync.Mutex
+	routers     map[string]*polledRouter
+	last        *view
+	changed     bool          // the set of routers, their neighbours or their errors changed since last was published
+	next        time.Time     // when the next view is due if nothing changes
+	published   chan struct{} // closed when the next view is published
+	lastRequest time.Time     // time of the last request from a viewer
+	running     bool
+	closed      bool
+	stop        context.CancelFunc
+	done        sync.WaitGroup
 }
 
 func newObserver(self string, scope access.Permissions, connect func(context.Context) (net.Conn, error)) *observer {
-	o := &observer{self: self, scope: scope, routers: map[string]*seen{}, fresh: make(chan struct{})}
-	o.connect = func(ctx context.Context, l *line) error {
+	o := &observer{self: self, scope: scope, routers: map[string]*polledRouter{}, published: make(chan struct{})}
+	o.connect = func(ctx context.Context, l *exclusiveConn) error {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		if l.conn != nil && l.conn.Err() == nil {
 			return nil
 		}
 		tenant := client.URL{Host: strings.TrimSuffix(string(scope.Space), "/")}
-		conn, err := client.Dial(ctx, client.Options{URL: tenant, Timeout: lookLimit, Product: productName, Connect: connect})
+		conn, err := client.Dial(ctx, client.Options{URL: tenant, Timeout: pollTimeout, Product: productName, Connect: connect})
 		if err == nil {
 			l.conn, l.agents = conn, map[string]*client.Agent{}
 		}
@@ -96,13 +98,14 @@ func (o *observer) close() {
 	}
 	o.mu.Unlock()
 	o.done.Wait()
-	o.asked.close()
+	o.readOnlyConn.close()
 }
 
-// look returns the newest view. If that is of the time which the caller knows, it waits for the next: nil when none comes soon.
-func (o *observer) look(ctx context.Context, known float64) (*view, error) {
+// latestView returns the newest view, and starts polling if necessary. If the caller already has that view (known is its time), it
+// waits for the next one, and returns nil after longPollTimeout.
+func (o *observer) latestView(ctx context.Context, known float64) (*view, error) {
 	o.mu.Lock()
-	o.wanted = time.Now()
+	o.lastRequest = time.Now()
 	if o.closed {
 		o.mu.Unlock()
 		return nil, errors.New("the session has ended")
@@ -113,13 +116,13 @@ func (o *observer) look(ctx context.Context, known float64) (*view, error) {
 		running, o.stop = context.WithCancel(context.Background())
 		o.done.Go(func() { o.run(running) })
 	}
-	last, fresh := o.last, o.fresh
+	last, fresh := o.last, o.published
 	o.mu.Unlock()
 	if last != nil && last.time != known {
 		return last, nil
 	}
 	select {
-	case <-time.After(newsLimit):
+	case <-time.After(longPollTimeout):
 		return nil, nil
 	case <-fresh:
 		o.mu.Lock()
@@ -133,27 +136,27 @@ func (o *observer) look(ctx context.Context, known float64) (*view, error) {
 	}
 }
 
-// run looks until nobody watches any more.
+// run polls until the observer is closed or has no viewers.
 func (o *observer) run(ctx context.Context) {
-	var own line
+	var own exclusiveConn
 	defer own.close()
-	work := make([]chan func(*line), observers)
+	work := make([]chan func(*exclusiveConn), pollWorkers)
 	for i := range work {
-		work[i] = make(chan func(*line), maxDue)
+		work[i] = make(chan func(*exclusiveConn), maxDue)
 		defer close(work[i])
 		o.done.Go(func() {
-			var l line
+			var l exclusiveConn
 			defer l.close()
 			for do := range work[i] {
 				do(&l)
 			}
 		})
 	}
-	tick := time.NewTicker(period)
+	tick := time.NewTicker(pollPeriod)
 	defer tick.Stop()
-	for !o.rests(ctx) {
-		if near, err := o.network(ctx, &own); err == nil { // or the next look may find it
-			o.lookAround(ctx, near, work)
+	for !o.stopIfIdle(ctx) {
+		if near, err := o.queryTopology(ctx, &own); err == nil { // on error, retry in the next period
+			o.pollRound(ctx, near, work)
 		}
 		select {
 		case <-ctx.Done():
@@ -162,35 +165,35 @@ func (o *observer) run(ctx context.Context) {
 	}
 }
 
-// rests ends the looking if it is time to.
-func (o *observer) rests(ctx context.Context) bool {
+// stopIfIdle marks the observer as stopped, and returns true, if it is closed or has no viewers.
+func (o *observer) stopIfIdle(ctx context.Context) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if ctx.Err() == nil && time.Since(o.wanted) <= watched {
+	if ctx.Err() == nil && time.Since(o.lastRequest) <= viewerTimeout {
 		return false
 	}
-	close(o.fresh)
-	clear(o.routers) // who looks next is not shown what was long ago
-	o.running, o.last, o.fresh = false, nil, make(chan struct{})
+	close(o.published)
+	clear(o.routers) // the next viewer must not see stale data
+	o.running, o.last, o.published = false, nil, make(chan struct{})
 	return true
 }
 
-// lookAround has every router looked at whose turn it is, and makes a view of what is known.
-func (o *observer) lookAround(ctx context.Context, near map[string][]string, work []chan func(*line)) {
+// pollRound polls the routers that are due and publishes a view.
+func (o *observer) pollRound(ctx context.Context, near map[string][]string, work []chan func(*exclusiveConn)) {
 	room := maxDue
 	for _, w := range work {
 		room -= len(w)
 	}
-	due := o.due(near, room)
+	due := o.selectDue(near, room)
 	answered := make(chan struct{}, len(due))
 	for _, r := range due {
-		work[r.line] <- func(l *line) {
-			o.lookAt(ctx, l, r)
+		work[r.worker] <- func(l *exclusiveConn) {
+			o.poll(ctx, l, r)
 			answered <- struct{}{}
 		}
 	}
-	// A router that is slow to answer is not waited for: the picture of the others is due.
-	soon, cancel := context.WithTimeout(ctx, period/4)
+	// Do not let a slow router delay the view of the others.
+	soon, cancel := context.WithTimeout(ctx, pollPeriod/4)
 	defer cancel()
 	for range due {
 		select {
@@ -201,23 +204,24 @@ func (o *observer) lookAround(ctx context.Context, near map[string][]string, wor
 	o.publish()
 }
 
-// due takes in which interior routers there are, and returns some routers whose turn it is.
-func (o *observer) due(near map[string][]string, most int) (due []*seen) {
+// selectDue updates the set of routers from near, which maps each interior router to its neighbours. It returns at most most
+// routers that are due for a poll.
+func (o *observer) selectDue(near map[string][]string, most int) (due []*polledRouter) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	there := make(map[string]bool, len(o.routers))
-	find := func(id, address string) *seen {
+	find := func(id, address string) *polledRouter {
 		there[id] = true
 		if o.routers[id] == nil {
-			o.routers[id], o.changed = &seen{id: id, address: address + id + "/$management", line: len(o.routers) % observers}, true
+			o.routers[id], o.changed = &polledRouter{id: id, address: address + id + "/$management", worker: len(o.routers) % pollWorkers}, true
 		}
 		return o.routers[id]
 	}
 	find(o.self, "")
 	for id, neighbours := range near {
 		r := find(id, "_topo/0/")
-		o.changed = o.changed || !slices.Equal(r.near, neighbours)
-		r.near = neighbours
+		o.changed = o.changed || !slices.Equal(r.neighbours, neighbours)
+		r.neighbours = neighbours
 		for _, edge := range r.edges {
 			find(edge, "_edge/").state.Mode = "edge"
 		}
@@ -227,15 +231,15 @@ func (o *observer) due(near map[string][]string, most int) (due []*seen) {
 		if !there[id] {
 			delete(o.routers, id)
 			o.changed = true
-		} else if !r.asked && !r.lost && !now.Before(r.next) && len(due) < most {
-			r.asked = true
+		} else if !r.polling && !r.unreachable && !now.Before(r.nextPoll) && len(due) < most {
+			r.polling = true
 			due = append(due, r)
 		}
 	}
 	return due
 }
 
-// publish makes a view of what is known, if one is due.
+// publish builds a new view, if one is due.
 func (o *observer) publish() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -244,19 +248,19 @@ func (o *observer) publish() {
 		return
 	}
 	there := maps.Clone(o.routers)
-	maps.DeleteFunc(there, func(_ string, r *seen) bool { return r.lost })
-	n := picture(o.self, there, now)
+	maps.DeleteFunc(there, func(_ string, r *polledRouter) bool { return r.unreachable })
+	n := buildSnapshot(o.self, there, now)
 	plain, err := json.Marshal(n)
 	if err != nil {
-		panic(err) // it is all of our making
+		panic(err) // every field of the snapshot is encodable
 	}
 	o.last, o.changed = &view{time: n.Time, plain: plain}, false
-	o.next = now.Add(viewShare*octetCost*time.Duration(len(plain)) - period/2)
-	close(o.fresh)
-	o.fresh = make(chan struct{})
+	o.next = now.Add(viewShare*byteCost*time.Duration(len(plain)) - pollPeriod/2)
+	close(o.published)
+	o.published = make(chan struct{})
 }
 
-// agentOf is where the agent of a router is reached; "" is this one.
+// agentOf returns the address of a router's agent; "" is this router.
 func (o *observer) agentOf(id string) string {
 	if id == "" || id == o.self {
 		return localAgent(o.scope)
@@ -269,9 +273,9 @@ func (o *observer) agentOf(id string) string {
 	return "_topo/0/" + id + "/$management"
 }
 
-// with gives the agent of a router to who has questions for it.
-func (o *observer) with(ctx context.Context, l *line, id string, ask func(context.Context, *client.Agent) error) error {
-	ctx, cancel := context.WithTimeout(ctx, lookLimit)
+// withAgent calls ask with a router's management agent, under pollTimeout.
+func (o *observer) withAgent(ctx context.Context, l *exclusiveConn, id string, ask func(context.Context, *client.Agent) error) error {
+	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()
 	if err := o.connect(ctx, l); err != nil {
 		return err
@@ -282,15 +286,15 @@ func (o *observer) with(ctx context.Context, l *line, id string, ask func(contex
 	if err == nil {
 		err = ask(ctx, agent)
 	}
-	if err != nil { // a late reply must not be taken for the next, nor links be left behind
+	if err != nil { // reconnect, so that no late reply is mistaken for the next one and no links leak
 		l.conn.Close()
 		l.conn = nil
 	}
 	return err
 }
 
-// network returns the interior routers, each with its neighbours. An edge router has to ask the one that it is connected to.
-func (o *observer) network(ctx context.Context, l *line) (map[string][]string, error) {
+// queryTopology returns the interior routers, each with its neighbours. An edge router asks its uplink router.
+func (o *observer) queryTopology(ctx context.Context, l *exclusiveConn) (map[string][]string, error) {
 	if o.scope.Scope != access.Network {
 		return nil, nil
 	}
@@ -301,14 +305,14 @@ func (o *observer) network(ctx context.Context, l *line) (map[string][]string, e
 	}
 	o.mu.Unlock()
 	near := map[string][]string{}
-	err := o.with(ctx, l, uplink, func(ctx context.Context, agent *client.Agent) error {
+	err := o.withAgent(ctx, l, uplink, func(ctx context.Context, agent *client.Agent) error {
 		nodes, err := agent.Query(ctx, config.LongName("router.node"), []string{"id", "linkState", "nextHop", "routerLink"}, 0)
 		if err != nil {
 			return err
 		}
 		for row := range nodes.All() {
 			if row[2] == nil && row[3] == nil {
-				continue // out of reach: it is remembered for a minute (MG 7.14)
+				continue // unreachable, but still listed for a minute (MG 7.14)
 			}
 			id, _ := row[0].(string)
 			list, _ := row[1].([]any)
@@ -317,20 +321,21 @@ func (o *observer) network(ctx context.Context, l *line) (map[string][]string, e
 				near[id][i], _ = one.(string)
 			}
 		}
-		return o.findEdges(ctx, agent, time.Now().Add(period/4))
+		return o.checkEdges(ctx, agent, time.Now().Add(pollPeriod/4))
 	})
 	if err != nil && uplink != "" {
-		return map[string][]string{uplink: nil}, nil // a look at it tells why
+		return map[string][]string{uplink: nil}, nil // polling the uplink router will report the error
 	}
 	return near, err
 }
 
-// findEdges learns which edge routers are lost, long before their interior routers are asked again: every interior router has an
-// address for each edge router of the network that it can reach. Over a slow line it stops at a time, and the rest come next.
-func (o *observer) findEdges(ctx context.Context, interior *client.Agent, until time.Time) error {
+// checkEdges detects unreachable edge routers long before their interior routers are polled again. It relies on every interior
+// router having an address for each reachable edge router. It stops at the deadline until, and the next call continues with the
+// rest.
+func (o *observer) checkEdges(ctx context.Context, interior *client.Agent, until time.Time) error {
 	o.mu.Lock()
-	edges := slices.DeleteFunc(slices.Collect(maps.Values(o.routers)), func(r *seen) bool { return r.state.Mode != "edge" || r.id == o.self })
-	slices.SortFunc(edges, func(a, b *seen) int { return a.sought.Compare(b.sought) })
+	edges := slices.DeleteFunc(slices.Collect(maps.Values(o.routers)), func(r *polledRouter) bool { return r.state.Mode != "edge" || r.id == o.self })
+	slices.SortFunc(edges, func(a, b *polledRouter) int { return a.lastEdgeCheck.Compare(b.lastEdgeCheck) })
 	o.mu.Unlock()
 	for _, r := range edges[:min(len(edges), maxEdges)] {
 		found, err := interior.Read(ctx, client.Selector{Type: config.LongName("router.address"), Name: string(address.NewKey(address.Edge, r.id))})
@@ -341,9 +346,9 @@ func (o *observer) findEdges(ctx context.Context, interior *client.Agent, until 
 		here, _ := a.Get("subscriberCount")
 		elsewhere, _ := a.Get("remoteCount")
 		o.mu.Lock()
-		r.sought = time.Now()
-		if lost := number(here)+number(elsewhere) == 0; lost != r.lost {
-			r.lost, r.next, o.changed = lost, r.sought, true
+		r.lastEdgeCheck = time.Now()
+		if lost := number(here)+number(elsewhere) == 0; lost != r.unreachable {
+			r.unreachable, r.nextPoll, o.changed = lost, r.lastEdgeCheck, true
 		}
 		o.mu.Unlock()
 		if time.Now().After(until) {
@@ -353,52 +358,53 @@ func (o *observer) findEdges(ctx context.Context, interior *client.Agent, until 
 	return nil
 }
 
-// lookAt asks one router for what it has.
-func (o *observer) lookAt(ctx context.Context, l *line, r *seen) {
+// poll queries one router, stores the result and schedules its next poll.
+func (o *observer) poll(ctx context.Context, l *exclusiveConn, r *polledRouter) {
 	var t *tables
-	err := o.with(ctx, l, r.id, func(ctx context.Context, agent *client.Agent) (err error) {
-		t, err = ask(ctx, agent, &r.lacks)
+	err := o.withAgent(ctx, l, r.id, func(ctx context.Context, agent *client.Agent) (err error) {
+		t, err = queryTables(ctx, agent, &r.unsupported)
 		return err
 	})
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	now := time.Now()
-	r.asked = false
+	r.polling = false
 	if err != nil {
-		o.changed = o.changed || r.trouble == ""
-		r.trouble, r.next = trouble(err), now.Add(giveUp)
+		o.changed = o.changed || r.pollError == ""
+		r.pollError, r.nextPoll = pollErrorText(err), now.Add(retryDelay)
 		return
 	}
-	o.changed = o.changed || r.looks < 2 || r.trouble != ""
-	r.trouble = ""
-	r.take(t, now)
+	o.changed = o.changed || r.polls < 2 || r.pollError != ""
+	r.pollError = ""
+	r.update(t, now)
 	r.rows = t.connections.Len() + t.links.Len() + t.addresses.Len() + t.queues.Len() + len(r.failed)
 	all := time.Duration(0)
 	for _, r := range o.routers {
-		all += lookCost + rowCost*time.Duration(r.rows)
+		all += pollCost + rowCost*time.Duration(r.rows)
 	}
-	pause := max(lookShare*all, answerShare*entryCost*time.Duration(r.state.Links+r.state.Addresses))
-	switch r.looks++; r.looks {
-	case 1: // rates take a second look
-		pause = 2 * period
-	case 2: // all were asked at once: from now on a few all the time
+	pause := max(pollShare*all, answerShare*entryCost*time.Duration(r.state.Links+r.state.Addresses))
+	r.polls++
+	switch r.polls {
+	case 1: // rates need a second sample
+		pause = 2 * pollPeriod
+	case 2: // all routers were polled at once so far; spread them out
 		pause = rand.N(pause)
 	}
-	r.next = now.Add(pause - period/2)
+	r.nextPoll = now.Add(pause - pollPeriod/2)
 }
 
-func trouble(err error) string {
+func pollErrorText(err error) string {
 	if errors.Is(err, context.DeadlineExceeded) {
 		return "timed out waiting for a response"
 	}
 	return err.Error()
 }
 
-// tables are what a router says of itself.
+// tables holds the results of one poll of a router.
 type tables struct{ router, connections, links, addresses, queues *client.Table }
 
-// wantedColumns are the attributes that are looked at, by type. Old routers lack some of them, which is why those are asked for
-// by all names that a type has.
+// wantedColumns are the attributes to query, by entity type. If an older router rejects them, queryTables requests all attributes
+// instead.
 var wantedColumns = map[string][]string{
 	"router": {"id", "mode", "version", "uptimeSeconds", "connectionCount", "linkCount", "addrCount",
 		"deliveriesStuck", "linksBlocked", "residentMemoryUsage", "memoryUsage", "recentFailures"},
@@ -410,14 +416,15 @@ var wantedColumns = map[string][]string{
 	"queue": nil,
 }
 
-// usedColumns tell, by type, of the rows that have to do with the router that is asked: every router knows all addresses of its
-// network.
+// usedColumns filter rows, by entity type, to those in use at the polled router. Without the filter every router would return all
+// addresses of the network.
 var usedColumns = map[string][]string{
 	"router.address": {"subscriberCount", "deliveriesIngress", "deliveriesEgress", "deliveriesTransit", "deliveriesToContainer", "deliveriesFromContainer", "blockedReason"},
 }
 
-// ask gets the tables of a router. lacks has the types that it does not have, or of which it lacks attributes.
-func ask(ctx context.Context, agent *client.Agent, lacks *map[string]bool) (t *tables, err error) {
+// queryTables queries the tables of a router. lacks records the entity types that the router does not support, or supports without
+// some of wantedColumns.
+func queryTables(ctx context.Context, agent *client.Agent, lacks *map[string]bool) (t *tables, err error) {
 	t = &tables{}
 	for _, q := range []struct {
 		name string

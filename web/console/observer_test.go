@@ -16,7 +16,7 @@ func TestLostEdges(t *testing.T) {
 	o := newObserver("A", access.All, nil)
 	for i := range maxEdges + 1 {
 		id := fmt.Sprint("E", i)
-		o.routers[id] = &seen{id: id, state: routerRow{Mode: "edge"}}
+		o.routers[id] = &polledRouter{id: id, state: routerRow{Mode: "edge"}}
 	}
 	for _, step := range []struct {
 		status int
@@ -33,7 +33,7 @@ func TestLostEdges(t *testing.T) {
 		interior := client.NewAgent(func(context.Context, client.Request) (client.Reply, error) {
 			return client.Reply{Status: step.status, Body: client.Encode(client.Map{{Key: "remoteCount", Value: step.ways}})}, nil
 		})
-		if err := o.findEdges(t.Context(), interior, time.Now().Add(step.limit)); err != nil {
+		if err := o.checkEdges(t.Context(), interior, time.Now().Add(step.limit)); err != nil {
 			t.Fatal(err)
 		}
 		o.publish()

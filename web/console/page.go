@@ -10,11 +10,11 @@ import (
 //go:embed dist
 var built embed.FS
 
-// page is what npm made of ui.
+// page returns the files that npm built from ui.
 func page() fs.FS {
 	dist, err := fs.Sub(built, "dist")
 	if err != nil {
-		panic(err) // the folder is there, or this would not have been built
+		panic(err) // go:embed guarantees that the directory exists
 	}
 	return dist
 }

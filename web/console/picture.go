@@ -11,65 +11,65 @@ import (
 	"qdrouter/management/client"
 )
 
-// What the page gets has at most so many clients, links and failures.
+// Limits on the rows that are sent to the page.
 const (
 	maxClients  = 2000
 	maxLinks    = 500
 	maxFailures = 200
 )
 
-// seen is what is known of one router. Guarded by the lock of the observer.
-type seen struct {
-	id, address string
-	line        int      // which of the observer's connections has links to it
-	near        []string // its neighbours
-	next        time.Time
-	sought      time.Time       // when findEdges looked for it last
-	lost        bool            // and found no way to it
-	asked       bool            // and the answer is still to come
-	looks       int             // that it has answered
-	rows        int             // of its last answer
-	trouble     string          // why it did not answer; "" if it did
-	lacks       map[string]bool // types, see ask; of who looks
+// A polledRouter is the observer's state for one router. It is guarded by observer.mu.
+type polledRouter struct {
+	id, address   string
+	worker        int      // index of the worker whose connection has links to this router
+	neighbours    []string // IDs of the neighbouring interior routers
+	nextPoll      time.Time
+	lastEdgeCheck time.Time       // when checkEdges last checked this edge router
+	unreachable   bool            // checkEdges found no route to this edge router
+	polling       bool            // a poll is queued or in flight
+	polls         int             // number of successful polls
+	rows          int             // rows in the last response
+	pollError     string          // error of the last poll, or ""
+	unsupported   map[string]bool // see queryTables; owned by the polling worker
 
-	at      time.Time // of the tables
-	rates   rates
-	state   routerRow
-	clients []*clientRow
-	links   []linkRow
-	hops    map[string]*hopRow    // by the router at the other end
-	edges   []string              // the edge routers that are connected to it
-	uplink  string                // the interior router that it uses, if it is one itself
-	passed  float64               // messages of programs a second, at most
-	replies float64               // those to temporary addresses of its clients
-	local   map[string]*addressAt // by the name of the address
-	queues  []queueRow
-	failed  []failureRow
+	polledAt    time.Time // time of the last successful poll
+	rates       rates
+	state       routerRow
+	clients     []*clientRow
+	links       []linkRow
+	hops        map[string]*hopRow    // keyed by the ID of the router at the other end
+	edges       []string              // IDs of the connected edge routers
+	uplink      string                // for an edge router, the ID of its active interior router
+	trafficRate float64               // upper bound on application messages per second through this router
+	replyRate   float64               // messages per second to its clients' temporary addresses
+	addresses   map[string]*addressAt // keyed by address name
+	queues      []queueRow
+	failed      []failureRow
 }
 
-// rates turns counters into messages a second.
+// rates converts counters to messages per second.
 type rates struct {
 	before, now map[string]float64
 	seconds     float64
 }
 
-func (r *rates) of(key string, count int64) float64 {
+func (r *rates) observe(key string, count int64) float64 {
 	r.now[key] = float64(count)
-	last := r.before[key] // 0 of what is new since
+	last := r.before[key] // 0 for a counter that is new since the last poll
 	if r.before == nil || r.seconds <= 0 || float64(count) < last {
 		return 0
 	}
-	return math.Round((float64(count)-last)/r.seconds*64) / 64 // few digits, also in sums
+	return math.Round((float64(count)-last)/r.seconds*64) / 64 // keeps the JSON short, even after summing
 }
 
-// The rows of the page's picture. Rates are messages a second.
+// The rows of a network snapshot. Rates are in messages per second.
 type (
 	routerRow struct {
 		ID          string  `json:"id"`
 		Mode        string  `json:"mode"`
 		Version     string  `json:"version"`
 		Error       string  `json:"error,omitempty"`
-		Age         int64   `json:"age"` // seconds since it told this
+		Age         int64   `json:"age"` // seconds since the last successful poll
 		Uptime      int64   `json:"uptime"`
 		Connections int64   `json:"connections"`
 		Links       int64   `json:"links"`
@@ -85,7 +85,7 @@ type (
 		To       string  `json:"to"`
 		Rate     float64 `json:"rate"`
 		Back     float64 `json:"back"`
-		Spare    bool    `json:"spare,omitempty"` // to an edge router that uses another
+		Spare    bool    `json:"spare,omitempty"` // a standby connection of an edge router
 		Cost     int64   `json:"cost"`
 		Waiting  int64   `json:"waiting"`
 		Capacity int64   `json:"capacity"`
@@ -106,7 +106,7 @@ type (
 		RateIn    float64 `json:"rateIn"`
 		RateOut   float64 `json:"rateOut"`
 
-		ours bool // of a console
+		isConsole bool // the connection belongs to a console
 	}
 	linkRow struct {
 		ID         string  `json:"id"`
@@ -121,22 +121,22 @@ type (
 		Count      int64   `json:"count"`
 		Why        string  `json:"why,omitempty"`
 	}
-	why struct {
+	blockedReason struct {
 		Code   string `json:"code"`
 		Text   string `json:"text"`
 		Client string `json:"client,omitempty"`
 	}
 	addressRow struct {
-		Name         string       `json:"name"`
-		Distribution string       `json:"distribution"`
-		Senders      int64        `json:"senders"`
-		Receivers    int64        `json:"receivers"`
-		RateIn       float64      `json:"rateIn"`
-		RateOut      float64      `json:"rateOut"`
-		Unsettled    int64        `json:"unsettled"`
-		Total        int64        `json:"total"`
-		Why          *why         `json:"why,omitempty"`
-		At           []*addressAt `json:"at"`
+		Name         string         `json:"name"`
+		Distribution string         `json:"distribution"`
+		Senders      int64          `json:"senders"`
+		Receivers    int64          `json:"receivers"`
+		RateIn       float64        `json:"rateIn"`
+		RateOut      float64        `json:"rateOut"`
+		Unsettled    int64          `json:"unsettled"`
+		Total        int64          `json:"total"`
+		Why          *blockedReason `json:"why,omitempty"`
+		At           []*addressAt   `json:"at"`
 	}
 	addressAt struct {
 		Router    string  `json:"router"`
@@ -144,14 +144,14 @@ type (
 		Receivers int64   `json:"receivers"`
 		In        int64   `json:"in"`
 		Out       int64   `json:"out"`
-		Transit   float64 `json:"transit,omitempty"` // a rate
+		Transit   float64 `json:"transit,omitempty"` // messages per second
 
 		distribution    string
 		rateIn, rateOut float64
-		stored          float64 // of rateOut, at phase 0
-		queued          bool    // it has a later phase
+		stored          float64 // the part of rateOut at phase 0
+		queued          bool    // the address has a phase behind a waypoint
 		unsettled       int64
-		why             *why
+		why             *blockedReason
 	}
 	queueRow struct {
 		Name         string `json:"name"`
@@ -180,7 +180,7 @@ type (
 	}
 	network struct {
 		Time           float64       `json:"time"`  // seconds since 1970
-		Rated          bool          `json:"rated"` // all that answer were looked at twice, so that there are rates
+		Rated          bool          `json:"rated"` // every responding router has been polled twice, so rates are available
 		Self           string        `json:"self"`
 		Routers        []routerRow   `json:"routers"`
 		Hops           []hopRow      `json:"hops"`
@@ -192,13 +192,13 @@ type (
 	}
 )
 
-// A record reads one row of a table by the names of its columns.
+// A record gives access to one row of a table by column name.
 type record struct {
 	columns map[string]int
 	row     []any
 }
 
-func records(t *client.Table, each func(record)) {
+func forEachRecord(t *client.Table, each func(record)) {
 	r := record{columns: make(map[string]int, len(t.Names))}
 	for i, name := range t.Names {
 		r.columns[name] = i
@@ -235,31 +235,32 @@ func number(v any) int64 {
 	return 0
 }
 
-// take makes the rows of a router from its tables.
-func (s *seen) take(t *tables, now time.Time) {
-	s.rates = rates{before: s.rates.now, now: map[string]float64{}, seconds: now.Sub(s.at).Seconds()}
-	s.at, s.passed, s.replies = now, 0, 0
-	s.takeRouter(t.router)
-	byID := s.takeClients(t.connections)
-	s.takeAddresses(t.addresses, byID)
-	s.takeLinks(t.links, byID)
-	s.takeQueues(t.queues)
+// update rebuilds the router's rows from the result of a poll.
+func (s *polledRouter) update(t *tables, now time.Time) {
+	s.rates = rates{before: s.rates.now, now: map[string]float64{}, seconds: now.Sub(s.polledAt).Seconds()}
+	s.polledAt, s.trafficRate, s.replyRate = now, 0, 0
+	s.updateRouter(t.router)
+	byID := s.updateClients(t.connections)
+	s.updateAddresses(t.addresses, byID)
+	s.updateLinks(t.links, byID)
+	s.updateQueues(t.queues)
 	s.sumRates()
 }
 
-// sumRates gives the router the rates of its programs: its own counters have management in them, ours too. Addresses know of
-// links that came and went between two looks, and links of messages that have no address here.
-func (s *seen) sumRates() {
+// sumRates sets the router's rates of application traffic; its own counters would include management traffic, such as the
+// console's. It takes the larger of two sums: address counters include links that closed between polls, and link counters include
+// messages without a local address.
+func (s *polledRouter) sumRates() {
 	var in, out float64
-	for _, a := range s.local {
+	for _, a := range s.addresses {
 		in, out = in+a.rateIn, out+a.rateOut
 	}
 	s.state.RateIn, s.state.RateOut = max(in, s.state.RateIn), max(out, s.state.RateOut)
-	s.passed = max(s.passed, s.state.RateIn)
+	s.trafficRate = max(s.trafficRate, s.state.RateIn)
 }
 
-func (s *seen) takeRouter(t *client.Table) {
-	records(t, func(r record) {
+func (s *polledRouter) updateRouter(t *client.Table) {
+	forEachRecord(t, func(r record) {
 		s.state = routerRow{
 			ID: s.id, Mode: r.text("mode"), Version: r.text("version"), Uptime: r.number("uptimeSeconds"),
 			Connections: r.number("connectionCount"), Links: r.number("linkCount"), Addresses: r.number("addrCount"),
@@ -278,10 +279,10 @@ func (s *seen) takeRouter(t *client.Table) {
 	})
 }
 
-func (s *seen) takeClients(t *client.Table) map[string]*clientRow {
+func (s *polledRouter) updateClients(t *client.Table) map[string]*clientRow {
 	s.clients, s.edges, s.uplink, s.hops = nil, nil, "", map[string]*hopRow{}
 	byID := map[string]*clientRow{}
-	records(t, func(r record) {
+	forEachRecord(t, func(r record) {
 		c := &clientRow{
 			ID: r.text("identity"), Router: s.id, Container: r.text("container"), Host: r.text("host"), User: r.text("user"), Role: r.text("role"), Uptime: r.number("uptimeSeconds"),
 		}
@@ -297,7 +298,8 @@ func (s *seen) takeClients(t *client.Table) map[string]*clientRow {
 		properties, _ := r.value("properties").(client.Map)
 		c.Product = strings.TrimSpace(properties.Text("product") + " " + properties.Text("version"))
 		byID[c.ID] = c
-		if c.ours = properties.Text("product") == productName; !c.ours && c.Role != "inter-router" {
+		c.isConsole = properties.Text("product") == productName
+		if !c.isConsole && c.Role != "inter-router" {
 			s.clients = append(s.clients, c)
 		}
 		if c.isRouter() {
@@ -315,37 +317,37 @@ func (s *seen) takeClients(t *client.Table) map[string]*clientRow {
 
 func (c *clientRow) isRouter() bool { return c.Role == "inter-router" || c.Role == "edge" }
 
-// productName is how the observer's connections call themselves.
+// productName is the product property of the console's connections.
 const productName = "qdrouter console"
 
-// takeAddresses takes the addresses that programs use, with their phases as one.
-func (s *seen) takeAddresses(t *client.Table, clients map[string]*clientRow) {
-	s.local = map[string]*addressAt{}
-	records(t, func(r record) {
+// updateAddresses reads the application addresses, summing the phases of each.
+func (s *polledRouter) updateAddresses(t *client.Table, clients map[string]*clientRow) {
+	s.addresses = map[string]*addressAt{}
+	forEachRecord(t, func(r record) {
 		key := r.text("key")
 		name, ok := address.ProgramName(key)
 		if !ok {
 			return
 		}
-		a := s.here(name)
+		a := s.addressEntry(name)
 		a.distribution = r.text("distribution")
 		into := r.number("deliveriesIngress") + r.number("deliveriesFromContainer")
 		out := r.number("deliveriesEgress") + r.number("deliveriesToContainer")
-		rateOut, transit := s.rates.of("out "+key, out), s.rates.of("on "+key, r.number("deliveriesTransit"))
+		rateOut, transit := s.rates.observe("out "+key, out), s.rates.observe("on "+key, r.number("deliveriesTransit"))
 		a.Out += out
 		a.rateOut += rateOut
 		a.Transit += transit
-		s.passed += rateOut + transit
+		s.trafficRate += rateOut + transit
 		if fromQueue(key) {
 			a.queued = true
 		} else {
 			a.In += into
-			a.rateIn += s.rates.of("in "+key, into)
+			a.rateIn += s.rates.observe("in "+key, into)
 			a.stored += rateOut
 		}
-		// What nobody takes out of a queue waits in it, which is what it is for.
+		// A queue without a consumer is not blocked: holding messages is its purpose.
 		if reason, ok := r.value("blockedReason").(client.Map); ok && !(fromQueue(key) && reason.Text("code") == "no-consumer") {
-			a.why = &why{Code: reason.Text("code"), Text: reason.Text("text")}
+			a.why = &blockedReason{Code: reason.Text("code"), Text: reason.Text("text")}
 			if id := reason.Text("connection"); id != "" && (clients[id] == nil || !clients[id].isRouter()) {
 				a.why.Client = cmp.Or(reason.Text("router"), s.id) + " " + id
 			}
@@ -356,21 +358,22 @@ func (s *seen) takeAddresses(t *client.Table, clients map[string]*clientRow) {
 // fromQueue reports whether the key of a mobile address has a phase behind a waypoint.
 func fromQueue(key string) bool { return key[1] != '0' && key[1] != address.FallbackPhase }
 
-// here is what is known of an address at the router; nobody will ask for that of "", which is any address.
-func (s *seen) here(name string) *addressAt {
-	a := s.local[name]
+// addressEntry returns the entry for an address at this router, creating it if needed. The entry for "", the anonymous address, is
+// not stored.
+func (s *polledRouter) addressEntry(name string) *addressAt {
+	a := s.addresses[name]
 	if a == nil {
 		a = &addressAt{Router: s.id}
 		if name != "" {
-			s.local[name] = a
+			s.addresses[name] = a
 		}
 	}
 	return a
 }
 
-func (s *seen) takeLinks(t *client.Table, clients map[string]*clientRow) {
+func (s *polledRouter) updateLinks(t *client.Table, clients map[string]*clientRow) {
 	s.links = nil
-	records(t, func(r record) {
+	forEachRecord(t, func(r record) {
 		c := clients[r.text("connectionId")]
 		if c == nil || r.text("linkType") == "router-control" {
 			return
@@ -380,33 +383,33 @@ func (s *seen) takeLinks(t *client.Table, clients map[string]*clientRow) {
 			Credit: r.number("creditAvailable"), Unsettled: r.number("unsettledCount"), Count: r.number("deliveryCount"),
 		}
 		if l.Count > 0 {
-			l.Rate = s.rates.of("link "+l.ID, l.Count)
+			l.Rate = s.rates.observe("link "+l.ID, l.Count)
 		}
 		key, routed := r.text("owningAddr"), r.value("peer") != nil
 		l.Address, _ = address.ProgramName(key)
 		if routed && l.Direction == "in" {
-			s.passed += l.Rate
+			s.trafficRate += l.Rate
 		}
 		switch {
 		case c.isRouter():
 			s.addHop(s.hops[c.Container], &l, r)
-		case l.Address != "" || !c.ours && (key == "" || routed):
+		case l.Address != "" || (!c.isConsole && (key == "" || routed)):
 			s.addLink(c, l, r)
-		case !c.ours && l.Direction == "out":
-			s.replies += l.Rate
+		case !c.isConsole && l.Direction == "out":
+			s.replyRate += l.Rate
 		}
 	})
 }
 
 // addLink counts a link of a client.
-func (s *seen) addLink(c *clientRow, l linkRow, r record) {
+func (s *polledRouter) addLink(c *clientRow, l linkRow, r record) {
 	if reason, ok := r.value("blockedReason").(client.Map); ok {
 		l.Why = reason.Text("text")
 	}
-	at := s.here(l.Address)
+	at := s.addressEntry(l.Address)
 	if _, tells := r.columns["blockedReason"]; !tells && l.Direction == "in" && l.Credit == 0 && l.Rate == 0 {
 		l.Why = "Sender " + l.Client + " has no credit; router " + s.id + " runs an older version that does not report the reason"
-		at.why = &why{Code: "unknown", Text: l.Why}
+		at.why = &blockedReason{Code: "unknown", Text: l.Why}
 	}
 	s.links = append(s.links, l)
 	if l.Direction == "in" {
@@ -423,10 +426,10 @@ func (s *seen) addLink(c *clientRow, l linkRow, r record) {
 	at.unsettled += l.Unsettled
 }
 
-// addHop counts a link between routers for the line in the picture. One to or from an edge router has an address, which has
-// counted its messages as those of a client: they are so at the ends of their way only.
-func (s *seen) addHop(h *hopRow, l *linkRow, r record) {
-	at := cmp.Or(s.local[l.Address], &addressAt{})
+// addHop adds a link between routers to its hop. A link to or from an edge router has an address, whose counters treat it as a
+// client's link. Its messages are subtracted there, so that they count only at the ends of their route.
+func (s *polledRouter) addHop(h *hopRow, l *linkRow, r record) {
+	at := cmp.Or(s.addresses[l.Address], &addressAt{})
 	if l.Direction == "in" {
 		h.Back += l.Rate
 		if l.Address != "" && !fromQueue(r.text("owningAddr")) {
@@ -444,9 +447,9 @@ func (s *seen) addHop(h *hopRow, l *linkRow, r record) {
 	}
 }
 
-func (s *seen) takeQueues(t *client.Table) {
+func (s *polledRouter) updateQueues(t *client.Table) {
 	s.queues = nil
-	records(t, func(r record) {
+	forEachRecord(t, func(r record) {
 		stopped, _ := r.value("flowStopped").(bool)
 		s.queues = append(s.queues, queueRow{
 			Name: r.text("name"), Router: s.id, Messages: r.number("msgDepth"), Octets: r.number("byteDepth"), Producers: r.number("producerCount"), Consumers: r.number("consumerCount"),
@@ -455,8 +458,8 @@ func (s *seen) takeQueues(t *client.Table) {
 	})
 }
 
-// picture puts together what is known of all routers.
-func picture(self string, routers map[string]*seen, now time.Time) *network {
+// buildSnapshot combines the state of all routers.
+func buildSnapshot(self string, routers map[string]*polledRouter, now time.Time) *network {
 	n := &network{
 		Time: float64(now.UnixMilli()) / 1000, Self: self, Rated: true,
 		Routers: []routerRow{}, Clients: []*clientRow{}, Addresses: []*addressRow{}, Queues: []queueRow{}, Failures: []failureRow{},
@@ -466,16 +469,16 @@ func picture(self string, routers map[string]*seen, now time.Time) *network {
 	for _, id := range sortedKeys(routers) {
 		s := routers[id]
 		row := s.state
-		row.ID, row.Error = id, s.trouble
-		if !s.at.IsZero() {
-			row.Age = int64(now.Sub(s.at).Seconds())
+		row.ID, row.Error = id, s.pollError
+		if !s.polledAt.IsZero() {
+			row.Age = int64(now.Sub(s.polledAt).Seconds())
 		}
-		n.Rated = n.Rated && (s.rates.before != nil || s.trouble != "")
+		n.Rated = n.Rated && (s.rates.before != nil || s.pollError != "")
 		n.Routers = append(n.Routers, row)
 		n.Clients = append(n.Clients, s.clients...)
 		n.Queues = append(n.Queues, s.queues...)
 		n.Failures = append(n.Failures, s.failed...)
-		for name, at := range s.local {
+		for name, at := range s.addresses {
 			a := addresses[name]
 			if a == nil {
 				a = &addressRow{Name: name}
@@ -491,17 +494,19 @@ func picture(self string, routers map[string]*seen, now time.Time) *network {
 		}
 		queued := slices.ContainsFunc(a.At, func(at *addressAt) bool { return at.queued })
 		for _, at := range a.At {
-			if a.RateOut += at.rateOut; queued { // what goes into a queue has not arrived
+			a.RateOut += at.rateOut
+			if queued { // messages entering a queue have not reached a receiver
 				a.RateOut -= min(at.stored, at.rateOut)
 			}
 		}
 		n.Addresses = append(n.Addresses, a)
 	}
-	// Who holds messages is never left out.
+	// Sort first, so that truncation keeps the clients that hold unsettled messages.
 	slices.SortStableFunc(n.Clients, func(a, b *clientRow) int {
 		return cmp.Or(cmp.Compare(b.Stuck, a.Stuck), cmp.Compare(b.Unsettled, a.Unsettled))
 	})
-	if n.ClientsLeftOut = max(0, len(n.Clients)-maxClients); n.ClientsLeftOut > 0 {
+	n.ClientsLeftOut = max(0, len(n.Clients)-maxClients)
+	if n.ClientsLeftOut > 0 {
 		n.Clients = n.Clients[:maxClients]
 	}
 	slices.SortStableFunc(n.Failures, func(a, b failureRow) int { return cmp.Compare(b.Time, a.Time) })
@@ -509,30 +514,31 @@ func picture(self string, routers map[string]*seen, now time.Time) *network {
 	return n
 }
 
-// hopsOf are the lines between routers, each once.
-func hopsOf(routers map[string]*seen) []hopRow {
+// hopsOf returns the connections between routers, each once.
+func hopsOf(routers map[string]*polledRouter) []hopRow {
 	replies := 0.0
 	for _, s := range routers {
-		replies += s.replies
+		replies += s.replyRate
 	}
 	hops := []hopRow{}
 	for _, id := range sortedKeys(routers) {
 		s := routers[id]
-		for _, to := range slices.Compact(slices.Sorted(slices.Values(slices.Concat(s.near, s.edges)))) {
+		for _, to := range slices.Compact(slices.Sorted(slices.Values(slices.Concat(s.neighbours, s.edges)))) {
 			other := routers[to]
-			if other == nil || other.state.Mode != "edge" && (id > to || !slices.Contains(other.near, id)) {
+			if other == nil || (other.state.Mode != "edge" && (id > to || !slices.Contains(other.neighbours, id))) {
 				continue
 			}
 			h := *cmp.Or(s.hops[to], &hopRow{From: id, To: to, Cost: 1})
 			h.Spare = other.uplink != "" && other.uplink != id
 			if back := other.hops[id]; back != nil {
-				h.Cost = max(h.Cost, back.Cost) // each end knows what the other has asked for
+				h.Cost = max(h.Cost, back.Cost) // each end knows only the cost that the other requested
 				if back.Waiting > h.Waiting {
 					h.Waiting, h.Capacity = back.Waiting, back.Capacity
 				}
 			}
-			// Our own questions and their answers pass here too. A line that programs do not use is shown as idle.
-			most := min(s.passed, other.passed) + replies
+			// The hop also carries the console's own queries. Cap its rates, so that a hop without application traffic is shown as
+			// idle.
+			most := min(s.trafficRate, other.trafficRate) + replies
 			h.Rate, h.Back = min(h.Rate, most), min(h.Back, most)
 			hops = append(hops, h)
 		}
@@ -548,18 +554,19 @@ func (a *addressRow) add(at *addressAt) {
 	a.RateIn += at.rateIn
 	a.Unsettled += at.unsettled
 	a.Total += at.In
-	if a.Why == nil || a.Why.Client == "" && at.why != nil && at.why.Client != "" { // who it is, where a router knows
+	if a.Why == nil || (a.Why.Client == "" && at.why != nil && at.why.Client != "") { // prefer a reason that names the client
 		a.Why = at.why
 	}
 }
 
-// links are those of a connection of a router, or of an address, or all. Of too many, those that wait or are busy.
+// links returns the links that match router, connection and address; "" matches all. Beyond maxLinks, it keeps the blocked and the
+// busiest links.
 func (o *observer) links(router, connection, address string) []linkRow {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	list := []linkRow{}
 	for _, id := range sortedKeys(o.routers) {
-		if router != "" && id != router || o.routers[id].lost {
+		if (router != "" && id != router) || o.routers[id].unreachable {
 			continue
 		}
 		for _, l := range o.routers[id].links {

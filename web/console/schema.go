@@ -6,7 +6,7 @@ import (
 	"qdrouter/config"
 )
 
-// A formType is an entity type as the page makes lists and forms of it.
+// A formType describes an entity type, from which the page builds its tables and forms.
 type formType struct {
 	Name        string     `json:"name"`
 	LongName    string     `json:"longName"`
@@ -27,11 +27,11 @@ type formItem struct {
 	Description string   `json:"description"`
 }
 
-// getSchema gives the types that can be made or changed while a router runs.
+// getSchema serves the entity types that can be created or updated at run time.
 func (c *Console) getSchema(w http.ResponseWriter, _ *http.Request, _ *session) {
 	list := []formType{}
 	for _, t := range config.Types() {
-		if t.Kind != config.KindConfiguration || !t.Allows("CREATE") && !t.Allows("UPDATE") || t.Deprecated {
+		if t.Kind != config.KindConfiguration || (!t.Allows("CREATE") && !t.Allows("UPDATE")) || t.Deprecated {
 			continue
 		}
 		f := formType{Name: t.ShortName(), LongName: t.LongName, Description: t.Description, Operations: t.Operations}
@@ -45,5 +45,5 @@ func (c *Console) getSchema(w http.ResponseWriter, _ *http.Request, _ *session) 
 		}
 		list = append(list, f)
 	}
-	answer(w, list)
+	writeJSON(w, list)
 }

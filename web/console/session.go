@@ -16,22 +16,22 @@ import (
 )
 
 const (
-	replyLimit  = 10 * time.Second // of management, and for the outcome of a test message
-	arriveLimit = 5 * time.Second  // until a test message has come
+	replyTimeout   = 10 * time.Second // for a management reply or the outcome of a test message
+	receiveTimeout = 5 * time.Second  // for receiving a test message
 )
 
 // A session is a user who has logged in.
 type session struct {
-	user string // "" without a name
+	user string // "" if anonymous
 	may  access.Permissions
 
 	observer *observer // polls what the user may see
 	leave    func()    // releases the observer
 
-	// Two connections, so that waiting for a message holds up nothing else.
-	manage, messages line
+	// Two connections, so that waiting for a message blocks no other request.
+	manage, messages exclusiveConn
 
-	used time.Time // guarded by the lock of sessions
+	lastUsed time.Time // time of the last request; guarded by sessionTable.mu
 }
 
 func (s *session) close() {
@@ -55,14 +55,14 @@ func (s *session) relative(address string) string {
 	return strings.TrimPrefix(address, string(s.may.Space))
 }
 
-// A line is an AMQP connection that is used by one request at a time.
-type line struct {
+// An exclusiveConn is an AMQP connection that is used by one request at a time.
+type exclusiveConn struct {
 	mu     sync.Mutex
 	conn   *client.Conn
 	agents map[string]*client.Agent // by address
 }
 
-func (l *line) close() {
+func (l *exclusiveConn) close() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.conn != nil {
@@ -70,8 +70,8 @@ func (l *line) close() {
 	}
 }
 
-// agent returns the management agent of a router, which may be the nearest: "". The lock is held.
-func (l *line) agent(ctx context.Context, address string) (*client.Agent, error) {
+// agent returns a client for the management agent at address, attaching on first use. The caller holds l.mu.
+func (l *exclusiveConn) agent(ctx context.Context, address string) (*client.Agent, error) {
 	if a := l.agents[address]; a != nil {
 		return a, nil
 	}
@@ -90,28 +90,28 @@ func (c *Console) manage(w http.ResponseWriter, r *http.Request, one *session) {
 		Attributes                              json.RawMessage
 	}
 	q.Attributes = []byte("{}")
-	if !read(w, r, &q) {
+	if !readJSON(w, r, &q) {
 		return
 	}
 	value, err := client.ParseJSON(q.Attributes)
 	attributes, ok := value.(client.Map)
-	if err != nil || !ok && value != nil {
-		refuse(w, http.StatusBadRequest, "attributes must be a JSON object")
+	if err != nil || (!ok && value != nil) {
+		writeError(w, http.StatusBadRequest, "attributes must be a JSON object")
 		return
 	}
 	q.Operation = strings.ToUpper(q.Operation)
-	ctx, cancel := context.WithTimeout(r.Context(), replyLimit)
+	ctx, cancel := context.WithTimeout(r.Context(), replyTimeout)
 	defer cancel()
 	l, address := &one.manage, one.agentOf(q.Router)
 	if !one.may.Change && !config.Looks(q.Operation) {
-		refuse(w, http.StatusForbidden, "permission denied: this user has read-only management access")
+		writeError(w, http.StatusForbidden, "permission denied: this user has read-only management access")
 		return
 	}
 	if !one.may.Change && one.may.Scope == access.Network && address != localAgent(one.may) {
 		// Another router would not know that the user is read-only, so the user's own connection may not reach it.
-		l = &one.observer.asked
+		l = &one.observer.readOnlyConn
 		if err := one.observer.connect(ctx, l); err != nil {
-			fail(w, err)
+			writeRouterError(w, err)
 			return
 		}
 	}
@@ -119,19 +119,19 @@ func (c *Console) manage(w http.ResponseWriter, r *http.Request, one *session) {
 	defer l.mu.Unlock()
 	agent, err := l.agent(ctx, address)
 	if err != nil {
-		fail(w, err)
+		writeRouterError(w, err)
 		return
 	}
-	body, err := operate(ctx, agent, q.Operation, client.Selector{Type: q.Type, Name: q.Name, Identity: q.Identity}, attributes)
+	body, err := runOperation(ctx, agent, q.Operation, client.Selector{Type: q.Type, Name: q.Name, Identity: q.Identity}, attributes)
 	if err != nil {
-		fail(w, err)
+		writeRouterError(w, err)
 		return
 	}
 	w.Header().Set("Content-Type", "application/json")
 	w.Write(client.AppendJSON(nil, body, client.OneLine))
 }
 
-func operate(ctx context.Context, a *client.Agent, operation string, s client.Selector, attributes client.Map) (any, error) {
+func runOperation(ctx context.Context, a *client.Agent, operation string, s client.Selector, attributes client.Map) (any, error) {
 	switch operation {
 	case "QUERY":
 		table, err := a.Query(ctx, s.Type, nil, maxRows)
@@ -160,10 +160,10 @@ func operate(ctx context.Context, a *client.Agent, operation string, s client.Se
 	return a.Invoke(ctx, operation, selected, attributes)
 }
 
-// maxRows is how many entities of a type the page can have at once.
+// maxRows limits the entities that one query returns to the page.
 const maxRows = 2000
 
-// entities are the rows of a table as objects, without what is null.
+// entities converts the rows of a table to objects, omitting null attributes.
 func entities(table *client.Table) []any {
 	list := []any{}
 	for row := range table.All() {
@@ -178,13 +178,13 @@ func entities(table *client.Table) []any {
 	return list
 }
 
-// send sends a test message as the user and tells its outcome.
+// send sends a test message as the user and reports its outcome.
 func (c *Console) send(w http.ResponseWriter, r *http.Request, one *session) {
 	var q struct {
 		Address, Body, Subject string
 		Durable                bool
 	}
-	if !read(w, r, &q) {
+	if !readJSON(w, r, &q) {
 		return
 	}
 	q.Address = one.relative(q.Address)
@@ -196,23 +196,23 @@ func (c *Console) send(w http.ResponseWriter, r *http.Request, one *session) {
 	if q.Subject != "" {
 		m.Properties.Subject = amqp.Some(q.Subject)
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), replyLimit)
+	ctx, cancel := context.WithTimeout(r.Context(), replyTimeout)
 	defer cancel()
-	l := &one.manage // he may be waiting for this very message
+	l := &one.manage // one.messages may be busy waiting for this very message
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	began := time.Now()
 	state, err := l.conn.Send(ctx, q.Address, m.Append(nil))
 	switch {
 	case errors.Is(err, context.DeadlineExceeded):
-		refuse(w, http.StatusGatewayTimeout, "no credit: no receiver is accepting messages from "+q.Address)
+		writeError(w, http.StatusGatewayTimeout, "no credit: no receiver is accepting messages from "+q.Address)
 		return
 	case err != nil:
-		fail(w, err)
+		writeRouterError(w, err)
 		return
 	}
 	outcome, reason := outcomeOf(state)
-	answer(w, map[string]any{"outcome": outcome, "reason": reason, "milliseconds": time.Since(began).Milliseconds()})
+	writeJSON(w, map[string]any{"outcome": outcome, "reason": reason, "milliseconds": time.Since(began).Milliseconds()})
 }
 
 func outcomeOf(state amqp.Raw) (outcome, reason string) {
@@ -233,10 +233,10 @@ func outcomeOf(state amqp.Raw) (outcome, reason string) {
 // receive takes one message as the user.
 func (c *Console) receive(w http.ResponseWriter, r *http.Request, one *session) {
 	var q struct{ Address string }
-	if !read(w, r, &q) {
+	if !readJSON(w, r, &q) {
 		return
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), arriveLimit)
+	ctx, cancel := context.WithTimeout(r.Context(), receiveTimeout)
 	defer cancel()
 	l := &one.messages
 	l.mu.Lock()
@@ -244,10 +244,10 @@ func (c *Console) receive(w http.ResponseWriter, r *http.Request, one *session) 
 	encoded, err := l.conn.Receive(ctx, one.relative(q.Address))
 	switch {
 	case err != nil:
-		fail(w, err)
+		writeRouterError(w, err)
 	case encoded == nil:
-		answer(w, nil)
+		writeJSON(w, nil)
 	default:
-		answer(w, shown(encoded))
+		writeJSON(w, messageForDisplay(encoded))
 	}
 }

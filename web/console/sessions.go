@@ -8,20 +8,20 @@ import (
 )
 
 const (
-	sessionIdle = 30 * time.Minute // a session that is not used for so long ends
+	sessionIdle = 30 * time.Minute // a session expires after this long without a request
 	maxSessions = 100
 )
 
-// sessions are those of one console, by the token in their cookie.
-type sessions struct {
+// A sessionTable holds the sessions of one console, keyed by cookie token.
+type sessionTable struct {
 	mu      sync.Mutex
 	byToken map[string]*session
 	ending  sync.WaitGroup
 	closed  bool
 }
 
-// add enters a session and returns its token, or "" if the console is closed.
-func (s *sessions) add(new *session) string {
+// add registers a session and returns its token, or "" if the console is closed.
+func (s *sessionTable) add(new *session) string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.closed {
@@ -35,28 +35,28 @@ func (s *sessions) add(new *session) string {
 		s.drop(s.victim(new.user))
 	}
 	token := rand.Text()
-	new.used = time.Now()
+	new.lastUsed = time.Now()
 	s.byToken[token] = new
 	return token
 }
 
-// victim returns the session that makes room for a user's new one: the longest idle session of the user who has the
-// most. Repeated log-ins therefore displace only their own user's sessions.
-func (s *sessions) victim(arriving string) (token string) {
+// victim returns the session to evict for a user's new one: the longest idle session of the user who has the most. Repeated logins
+// therefore displace only their own user's sessions.
+func (s *sessionTable) victim(arriving string) (token string) {
 	count := map[string]int{arriving: 1}
 	for _, one := range s.byToken {
 		count[one.user]++
 	}
 	var worst *session
 	for t, one := range s.byToken {
-		if worst == nil || count[one.user] > count[worst.user] || (count[one.user] == count[worst.user] && one.used.Before(worst.used)) {
+		if worst == nil || count[one.user] > count[worst.user] || (count[one.user] == count[worst.user] && one.lastUsed.Before(worst.lastUsed)) {
 			token, worst = t, one
 		}
 	}
 	return token
 }
 
-func (s *sessions) get(r *http.Request) *session {
+func (s *sessionTable) get(r *http.Request) *session {
 	cookie, err := r.Cookie(cookieName(r))
 	if err != nil {
 		return nil
@@ -66,29 +66,29 @@ func (s *sessions) get(r *http.Request) *session {
 	s.expire()
 	one := s.byToken[cookie.Value]
 	if one != nil {
-		one.used = time.Now()
+		one.lastUsed = time.Now()
 	}
 	return one
 }
 
 // expire ends the sessions that are idle, or have lost a connection.
-func (s *sessions) expire() {
+func (s *sessionTable) expire() {
 	for token, one := range s.byToken {
-		if time.Since(one.used) > sessionIdle || one.manage.conn.Err() != nil || one.messages.conn.Err() != nil {
+		if time.Since(one.lastUsed) > sessionIdle || one.manage.conn.Err() != nil || one.messages.conn.Err() != nil {
 			s.drop(token)
 		}
 	}
 }
 
 // drop ends a session. It is closed on another goroutine, because that waits for its requests.
-func (s *sessions) drop(token string) {
+func (s *sessionTable) drop(token string) {
 	if one := s.byToken[token]; one != nil {
 		delete(s.byToken, token)
 		s.ending.Go(one.close)
 	}
 }
 
-func (s *sessions) close() {
+func (s *sessionTable) close() {
 	s.mu.Lock()
 	s.closed = true
 	for token := range s.byToken {

@@ -7,9 +7,9 @@ import (
 )
 
 func TestRepeatedLoginsDisplaceOnlyTheirOwnSessions(t *testing.T) {
-	s := sessions{byToken: map[string]*session{"operator": {user: "operator"}}} // idle for longest
+	s := sessionTable{byToken: map[string]*session{"operator": {user: "operator"}}} // idle for longest
 	for i := range maxSessions - 1 {
-		s.byToken[fmt.Sprint("script", i)] = &session{user: "script", used: time.Unix(int64(i+1), 0)}
+		s.byToken[fmt.Sprint("script", i)] = &session{user: "script", lastUsed: time.Unix(int64(i+1), 0)}
 	}
 	for _, arriving := range []string{"script", "operator", "another"} {
 		if got := s.victim(arriving); got != "script0" {

@@ -12,14 +12,14 @@ import (
 	"qdrouter/amqp/sasl"
 )
 
-// DigestMD5 is the name of the mechanism of RFC 2831. It is obsolete (RFC 6331) and here for those
-// whom 1.19 had use it. Only authentication is done, no security layer (SEC 4.4).
+// DigestMD5 is the name of the mechanism of RFC 2831. It is obsolete (RFC 6331) and is supported for compatibility with 1.19. It
+// provides authentication only, without a security layer (SEC 4.4).
 const DigestMD5 = "DIGEST-MD5"
 
 // digestService is the service in the digest-uri (SEC 4.4).
 const digestService = "amqp"
 
-// OfferDigestMD5 lets those in who prove that they know the password that accounts has.
+// OfferDigestMD5 admits the clients that prove that they know their password in accounts.
 func OfferDigestMD5(realm string, accounts Accounts[string]) sasl.Choice {
 	return sasl.Choice{Name: DigestMD5, New: func() sasl.Mechanism {
 		return &digestServer{accounts: accounts, realm: realm}
@@ -41,7 +41,7 @@ func (m *digestServer) Step(response []byte) ([]byte, bool, error) {
 	case m.proven:
 		return nil, true, nil
 	case m.nonce == "":
-		if len(response) > 0 { // an earlier session goes on (RFC 2831 §2.2): we keep none, and ask anew
+		if len(response) > 0 { // subsequent authentication (RFC 2831 §2.2) is not supported, so send a new challenge
 			response = nil
 		}
 		m.nonce = rand.Text()
@@ -86,8 +86,7 @@ func digest(d map[string]string, password, method string) string {
 
 func hash(s string) string { return fmt.Sprintf("%x", md5.Sum([]byte(s))) }
 
-// latin1 writes s in ISO 8859-1, if it can: so what is hashed is the same for clients that know nothing
-// else (RFC 2831 §2.1.2.1).
+// latin1 converts s to ISO 8859-1 if possible, so that the hash matches that of clients without UTF-8 (RFC 2831 §2.1.2.1).
 func latin1(s string) string {
 	b := make([]byte, 0, len(s))
 	for _, r := range s {
@@ -104,9 +103,8 @@ func quoted(s string) string {
 	return `"` + strings.NewReplacer(`\`, `\\`, `"`, `\"`).Replace(s) + `"`
 }
 
-// parseDirectives reads name=value or name="value", separated by commas. One that comes twice is an
-// error, for we would not know which of them the peer has hashed; but a server may offer several realms,
-// of which the first will do.
+// parseDirectives reads name=value or name="value", separated by commas. A repeated name is an error, because it is unknown which
+// value the peer hashed. Only realm may repeat, and the first is used.
 func parseDirectives(s string) (map[string]string, error) {
 	d := map[string]string{}
 	for {

@@ -1,17 +1,16 @@
-// Package proof has the SASL mechanisms by which a client proves that it knows a password without
-// telling it: SCRAM (RFC 5802, RFC 7677) and DIGEST-MD5 (RFC 2831), for either end.
+// Package proof implements the SASL mechanisms by which a client proves that it knows a password without sending it: SCRAM (RFC
+// 5802, RFC 7677) and DIGEST-MD5 (RFC 2831), for either end.
 //
-// A server needs the clear password for DIGEST-MD5, and for SCRAM only Keys, from which nobody can
-// read it. What the server knows of its users is not this package's concern: it asks an Accounts.
+// A server needs the cleartext password for DIGEST-MD5. For SCRAM it needs only Keys, which do not reveal the password. It looks up
+// users through Accounts.
 package proof
 
-// Accounts is what the server's half of an exchange asks. Of a user who does not exist it is to give
-// what no client can prove, and to take as long for that: an exchange never ends before the proof.
-// An error ends it at once; its text goes to the log.
+// Accounts is the server's user database. For an unknown user, Find must take the usual time and return a secret that no client can
+// prove, so that the exchange does not reveal which users exist. An error ends the exchange at once, and its text is logged.
 type Accounts[Secret any] struct {
 	// Find returns the secret of a user.
 	Find func(user string) (Secret, error)
 
-	// Wrong is told that somebody who says he is user has proven nothing, and words it for the log.
+	// Wrong is called when a client that claims to be user fails the proof. It returns the error to log.
 	Wrong func(user string) error
 }

@@ -16,7 +16,7 @@ type SCRAM struct {
 	hash scram.HashGeneratorFcn
 }
 
-// The mechanisms there are, strongest first. None binds to the TLS connection (CFG M9).
+// SCRAMs are the supported mechanisms, strongest first. None uses channel binding (CFG M9).
 var SCRAMs = []SCRAM{
 	{"SCRAM-SHA-512", scram.SHA512},
 	{"SCRAM-SHA-256", scram.SHA256},
@@ -26,8 +26,8 @@ var SCRAMs = []SCRAM{
 // Keys are what a server keeps of a password (RFC 5802 §3). They belong to one SCRAM.
 type Keys = scram.StoredCredentials
 
-// The rounds of key derivation that a server may ask of a client, and a file of a server. Fewer protect
-// no password (RFC 7677 §4), more let one connection occupy a processor.
+// Limits on the iteration count that a server or a users file may specify. Fewer iterations do not protect a password (RFC 7677
+// §4), and more let one connection occupy a CPU.
 const (
 	MinIterations = 4096
 	MaxIterations = 1 << 20
@@ -36,7 +36,7 @@ const (
 // Size is how many octets each of the keys has.
 func (s SCRAM) Size() int { return s.hash().Size() }
 
-// Keys makes the keys of a password. That takes about a millisecond for 5,000 iterations.
+// Keys derives the keys of a password. That takes about a millisecond for 5,000 iterations.
 func (s SCRAM) Keys(password, salt string, iterations int) (Keys, error) {
 	return s.client("", password).GetStoredCredentialsWithError(scram.KeyFactors{Salt: salt, Iters: iterations})
 }
@@ -51,7 +51,7 @@ func (s SCRAM) client(user, password string) *scram.Client {
 	return c.WithMinIterations(MinIterations)
 }
 
-// Offer lets those in who prove that they know the password of which accounts has the keys.
+// Offer admits the clients that prove that they know the password whose keys are in accounts.
 func (s SCRAM) Offer(accounts Accounts[Keys]) sasl.Choice {
 	return sasl.Choice{Name: s.Name, New: func() sasl.Mechanism {
 		m := &scramServer{accounts: accounts}
@@ -66,7 +66,7 @@ type scramServer struct {
 	conversation *scram.ServerConversation
 	asked        bool
 	found        bool
-	cause        error // why find gave no keys
+	cause        error // the error of find
 }
 
 func (m *scramServer) find(user string) (Keys, error) {
@@ -111,7 +111,7 @@ type scramClient struct {
 	name         string
 	conversation *scram.ClientConversation
 	answered     bool
-	failed       bool // for good: the conversation would take an empty proof after a message that it refused
+	failed       bool // permanent: after a refused message, the conversation would accept an empty proof
 }
 
 func (c *scramClient) Name() string { return c.name }
@@ -137,7 +137,7 @@ func (c *scramClient) Respond(challenge []byte) ([]byte, error) {
 	return []byte(response), err
 }
 
-// iterations is the number of them in a server's first message, 0 if there is none.
+// iterations returns the iteration count in a server-first message, or 0 if there is none.
 func iterations(first string) int {
 	_, rest, _ := strings.Cut(first, ",i=")
 	count, _, _ := strings.Cut(rest, ",")
@@ -148,8 +148,8 @@ func iterations(first string) int {
 	return n
 }
 
-// Finish demands the server's own proof, which came as a challenge or comes with the outcome: who does not know
-// the password's keys only pretends to be the server.
+// Finish verifies the server's proof, from a challenge or from the outcome. A server that does not know the password's keys is an
+// impostor.
 func (c *scramClient) Finish(additional []byte) error {
 	if !c.conversation.Valid() && c.answered && !c.failed && len(additional) > 0 {
 		c.conversation.Step(string(additional))

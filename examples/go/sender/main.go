@@ -46,7 +46,7 @@ func send(ctx context.Context, url, address string, count int) error {
 		return err
 	}
 	waiting := time.AfterFunc(2*time.Second, func() {
-		log.Printf("no receiver on %q yet; waiting", address)
+		log.Printf("nobody receives from %q yet; waiting", address)
 	})
 	defer waiting.Stop()
 	for i := range count {
