@@ -1,0 +1,163 @@
+package amqp
+
+// Grant gives the sending peer n more credit and schedules a flow.
+func (l *Link) Grant(n uint32) {
+	l.creditLimit.Add(n)
+	l.FlowDue()
+}
+
+// Allow sets the sending peer's total credit, which may revoke some (part 2 §2.6.7). Deliveries that are already in flight still
+// arrive. With ask, the flow requests an echo, which confirms that the peer has seen it.
+func (l *Link) Allow(credit uint32, ask bool) {
+	l.creditLimit.Store(l.received.Load() + credit)
+	l.echo = l.echo || ask
+	l.FlowDue()
+}
+
+// SetLimit lets the sending peer send until its delivery-count reaches limit, which may revoke credit. It schedules a flow if the
+// limit changed.
+func (l *Link) SetLimit(limit Serial) {
+	if l.creditLimit.Swap(uint32(limit)) != uint32(limit) {
+		l.FlowDue()
+	}
+}
+
+// Overdrawn reports whether more deliveries have arrived than there was credit for. Some peers use unsigned arithmetic: deliveries
+// in flight when credit is revoked leave them with unlimited credit, until another flow corrects it.
+func (l *Link) Overdrawn() bool {
+	return Serial(l.creditLimit.Load()).Before(Serial(l.received.Load()))
+}
+
+// CreditOut returns the credit that the sending peer has.
+func (l *Link) CreditOut() uint32 {
+	return uint32(max(Serial(l.creditLimit.Load()).Diff(Serial(l.received.Load())), 0))
+}
+
+// handleTransfer runs in the reader without the lock.
+func (c *Conn) handleTransfer(channel uint16, t *Transfer, payload []byte) *Error {
+	s, skip, err := c.sessionForChannel(channel)
+	if err != nil || skip {
+		return err
+	}
+	id := s.nextIncomingID.Load()
+	// Enforce the window only if begin announced one. Otherwise the window in our flows is advisory, because peers with unsigned
+	// arithmetic treat it as unlimited when more frames than that are in flight.
+	if c.cfg.SessionFrames != 0 && !Serial(id).Before(Serial(s.inLimit.Load())) { // CFG R20
+		return errorf(ErrCondWindowViolation, "incoming session window exceeded")
+	}
+	s.nextIncomingID.Store(id + 1)
+	l := s.byRemote.get(t.Handle)
+	if l == nil { // CFG R19
+		return errorf(ErrCondInvalidField, "no such handle: %d", t.Handle)
+	}
+	if l.Role != RoleReceiver {
+		return errorf(ErrCondNotAllowed, "transfer on a link whose sender is this end: handle %d", t.Handle)
+	}
+	if l.inProgress {
+		if t.DeliveryID.Set && Serial(t.DeliveryID.V) != l.inID { // CFG R24
+			return errorf(ErrCondInvalidField, "invalid delivery-id for a continuation transfer")
+		}
+		if t.Settled.Set && !t.Settled.V && l.inSettled {
+			return errorf(ErrCondInvalidField, "invalid transition from settled to unsettled")
+		}
+		l.inSettled = l.inSettled || t.Settled.V
+	} else {
+		if !t.DeliveryID.Set {
+			return errorf(ErrCondInvalidField, "delivery-id required on initial transfer")
+		}
+		did := Serial(t.DeliveryID.V)
+		if s.deliveryInit && did != s.deliveryID { // CFG R23
+			return errorf("amqp:session:invalid-field", "sequencing error, expected delivery-id %d, got %d", uint32(s.deliveryID), t.DeliveryID.V)
+		}
+		s.deliveryInit = true
+		s.deliveryID = did + 1
+		if l.localDetached.Load() {
+			l.inID, l.inSettled, l.inProgress = did, t.Settled.V, t.More && !t.Aborted
+			c.reportDiscard(t)
+			c.renewWindowAfterDiscard(s)
+			return nil // sent before the peer saw our detach
+		}
+		dc := l.received.Load()
+		if l.exceedsOverdraft(Serial(dc).Diff(Serial(l.creditLimit.Load()))) { // CFG R25
+			l.inID, l.inSettled, l.inProgress = did, t.Settled.V, t.More && !t.Aborted
+			c.reportDiscard(t)
+			return c.failOverrun(l)
+		}
+		l.received.Store(dc + 1)
+		l.inID = did
+		l.inSettled = t.Settled.V
+	}
+	l.inProgress = t.More && !t.Aborted
+	if l.localDetached.Load() {
+		c.renewWindowAfterDiscard(s)
+		return nil
+	}
+	t.DeliveryID = Some(uint32(l.inID))
+	t.Settled = Some(l.inSettled)
+	return c.h.Transfer(l, t, payload)
+}
+
+// exceedsOverdraft reports whether a peer that is already beyond deliveries over its credit may not send another. RabbitMQ accounts
+// for credit asynchronously and sends somewhat more than it has. The excess is accepted and deducted from the next grant, so
+// deliveries in flight stay within a few times the highest credit announced. A peer that was never given credit gets no overdraft.
+func (l *Link) exceedsOverdraft(beyond int32) bool {
+	if beyond < 0 {
+		return false
+	}
+	told := uint64(l.maxAnnounced.Load())
+	return told == 0 || uint64(beyond) >= overdraft*told+overdraftLeast
+}
+
+// A peer may exceed its credit by overdraft times the highest credit announced, plus overdraftLeast.
+const (
+	overdraft      = 4
+	overdraftLeast = 50
+)
+
+// A DiscardHandler is a [Handler] that is notified of deliveries which the engine drops because their link is detached. Such a
+// delivery may belong to a transaction, which then must not commit. Discarded is called with the lock held, and only for a delivery
+// with a state.
+type DiscardHandler interface {
+	Discarded(state Raw)
+}
+
+func (c *Conn) reportDiscard(t *Transfer) {
+	if h, ok := c.h.(DiscardHandler); ok && t.State != nil && !t.Aborted {
+		c.h.Lock()
+		defer c.h.Unlock()
+		h.Discarded(t.State)
+	}
+}
+
+// renewWindowAfterDiscard renews the session window after a dropped transfer. The owner normally renews it, but does not see this
+// transfer.
+func (c *Conn) renewWindowAfterDiscard(s *Session) {
+	if !s.WindowLow() {
+		return
+	}
+	c.h.Lock()
+	defer c.h.Unlock()
+	if !s.Hold {
+		s.FlowDue()
+		c.h.SessionFlow(s)
+	}
+}
+
+// failOverrun detaches a link whose peer sends without credit. If we have not attached yet, the detach follows our attach.
+func (c *Conn) failOverrun(l *Link) *Error {
+	c.h.Flush()
+	c.h.Lock()
+	defer c.h.Unlock()
+	if l.localDetached.Load() {
+		return nil
+	}
+	err := errNoCredit()
+	l.Detach(true, err)
+	l.localDetached.Store(true)
+	c.h.LinkFailed(l, err)
+	return nil
+}
+
+func errNoCredit() *Error {
+	return &Error{Condition: ErrCondTransferLimitExceeded, Description: "transfer without link credit"}
+}
