@@ -10,42 +10,41 @@ import (
 	"testing"
 )
 
-// talk is a conversation between the end under test and a scripted peer. The test is the peer:
-// it sends frames and says which frames are due from the engine, and when none is. As the
-// engine's Handler, talk notes what the engine reports, answers as an obliging owner does, and
-// holds the engine to what Handler promises about the lock.
-type talk struct {
+// A harness connects the engine under test to a scripted peer. The test plays the peer: it sends frames and asserts which frames
+// the engine sends. As the engine's Handler, the harness records events, answers like a cooperative owner, and checks Handler's
+// locking rules.
+type harness struct {
 	t      *testing.T
 	c      *Conn
 	events []string
 	links  map[string]*Link
 	begun  []*Session
 
-	// The session that the shorthands below are about.
+	// The session that the helpers below use.
 	channel uint16 // the peer's
 	session *Session
 
 	manual       bool        // the test answers attaches, detaches and drains itself
 	ready        func(*Link) // is called for each link that has been answered
 	flushes      int         // calls of Flush
-	sessionFlows int         // and of SessionFlow
+	sessionFlows int         // calls of SessionFlow
 	locked       bool
-	unread       []byte // what the engine has sent and the peer not read
+	unread       []byte // engine output that the peer has not read yet
 }
 
 // unlimited is the incoming window of our begin when nothing else is configured (RT E9).
 const unlimited = 2147483647
 
-func newTalk(t *testing.T, cfg ConnConfig) *talk {
-	v := &talk{t: t, links: make(map[string]*Link)}
+func newTalk(t *testing.T, cfg ConnConfig) *harness {
+	v := &harness{t: t, links: make(map[string]*Link)}
 	v.c = NewConn(cfg, v)
 	return v
 }
 
 var testConfig = ConnConfig{ContainerID: "us", MaxFrameSize: 16384, ChannelMax: 32767}
 
-// opened returns a conversation in which the peer has opened and we have answered.
-func opened(t *testing.T) *talk {
+// opened returns a harness in which the peer has opened and we have answered.
+func opened(t *testing.T) *harness {
 	t.Helper()
 	v := newTalk(t, testConfig)
 	v.open(&Open{ContainerID: "peer"})
@@ -53,22 +52,22 @@ func opened(t *testing.T) *talk {
 }
 
 // open exchanges opens, the peer's first.
-func (v *talk) open(o *Open) {
+func (v *harness) open(o *Open) {
 	v.t.Helper()
 	v.send(0, o)
 	v.wantFrame(0, &Open{ContainerID: "us", MaxFrameSize: Some(v.c.cfg.MaxFrameSize), ChannelMax: Some(v.c.cfg.ChannelMax)})
 	v.wantEvents("open " + o.ContainerID)
 }
 
-// inSession returns a conversation in which the peer has begun channel 0 with wide windows.
-func inSession(t *testing.T) (*talk, *Session) {
+// inSession returns a harness in which the peer has begun channel 0 with wide windows.
+func inSession(t *testing.T) (*harness, *Session) {
 	t.Helper()
 	v := opened(t)
 	return v, v.begin(0, &Begin{IncomingWindow: 1000, OutgoingWindow: 1000})
 }
 
 // begin has the peer begin a session.
-func (v *talk) begin(channel uint16, b *Begin) *Session {
+func (v *harness) begin(channel uint16, b *Begin) *Session {
 	v.t.Helper()
 	v.send(channel, b)
 	s := v.begun[len(v.begun)-1]
@@ -79,7 +78,7 @@ func (v *talk) begin(channel uint16, b *Begin) *Session {
 }
 
 // attachSender has the peer attach a link on which it sends, with this delivery count.
-func (v *talk) attachSender(name string, handle, count uint32) *Link {
+func (v *harness) attachSender(name string, handle, count uint32) *Link {
 	v.t.Helper()
 	v.peer(&Attach{Name: name, Handle: handle, Role: RoleSender, InitialDeliveryCount: Some(count)})
 	l := v.links[name]
@@ -89,7 +88,7 @@ func (v *talk) attachSender(name string, handle, count uint32) *Link {
 }
 
 // attachReceiver has the peer attach a link on which it receives.
-func (v *talk) attachReceiver(name string, handle uint32) *Link {
+func (v *harness) attachReceiver(name string, handle uint32) *Link {
 	v.t.Helper()
 	v.peer(&Attach{Name: name, Handle: handle, Role: RoleReceiver})
 	l := v.links[name]
@@ -98,15 +97,15 @@ func (v *talk) attachReceiver(name string, handle uint32) *Link {
 	return l
 }
 
-// grant has the owner grant credit, and reads the flow that tells it.
-func (v *talk) grant(l *Link, n uint32) {
+// grant grants credit as the owner and reads the resulting flow.
+func (v *harness) grant(l *Link, n uint32) {
 	v.t.Helper()
 	l.Grant(n)
 	v.wantAny(&Flow{})
 }
 
 // giveCredit has the peer give credit on a link on which we send and have sent nothing.
-func (v *talk) giveCredit(l *Link, n uint32) {
+func (v *harness) giveCredit(l *Link, n uint32) {
 	v.t.Helper()
 	v.peer(&Flow{NextIncomingID: Some[uint32](0), IncomingWindow: 1000, OutgoingWindow: 1000,
 		Handle: Some(l.remoteHandle), DeliveryCount: Some[uint32](0), LinkCredit: Some(n)})
@@ -121,7 +120,7 @@ func roleName(r Role) string {
 }
 
 // input hands octets to the engine.
-func (v *talk) input(b []byte) error {
+func (v *harness) input(b []byte) error {
 	v.t.Helper()
 	n, err := v.c.Input(b)
 	if v.locked {
@@ -134,13 +133,13 @@ func (v *talk) input(b []byte) error {
 }
 
 // peer sends frames of the session, which the engine must accept.
-func (v *talk) peer(ps ...Performative) {
+func (v *harness) peer(ps ...Performative) {
 	v.t.Helper()
 	v.send(v.channel, ps...)
 }
 
 // send sends frames that the engine must accept.
-func (v *talk) send(channel uint16, ps ...Performative) {
+func (v *harness) send(channel uint16, ps ...Performative) {
 	v.t.Helper()
 	for _, p := range ps {
 		if err := v.input(AppendFrame(nil, FrameAMQP, channel, p)); err != nil {
@@ -150,15 +149,15 @@ func (v *talk) send(channel uint16, ps ...Performative) {
 }
 
 // peerTransfer sends a transfer on the session.
-func (v *talk) peerTransfer(t *Transfer, payload string) {
+func (v *harness) peerTransfer(t *Transfer, payload string) {
 	v.t.Helper()
 	if err := v.input(AppendTransferFrame(nil, v.channel, t, []byte(payload))); err != nil {
 		v.t.Fatalf("%s %q: %v", show(t), payload, err)
 	}
 }
 
-// refused sends octets that must end the connection, as the owner ends it, with this error.
-func (v *talk) refused(b []byte, cond Symbol, description string) {
+// refused sends octets that must fail the connection with this error, and closes it as the owner would.
+func (v *harness) refused(b []byte, cond Symbol, description string) {
 	v.t.Helper()
 	err := v.input(b)
 	want := &Error{Condition: cond, Description: description}
@@ -173,13 +172,13 @@ func (v *talk) refused(b []byte, cond Symbol, description string) {
 	v.wantIdle()
 }
 
-func (v *talk) sendRefused(channel uint16, p Performative, cond Symbol, description string) {
+func (v *harness) sendRefused(channel uint16, p Performative, cond Symbol, description string) {
 	v.t.Helper()
 	v.refused(AppendFrame(nil, FrameAMQP, channel, p), cond, description)
 }
 
 // next reads one frame of the engine.
-func (v *talk) next() (channel uint16, p Performative, payload []byte, ok bool) {
+func (v *harness) next() (channel uint16, p Performative, payload []byte, ok bool) {
 	v.t.Helper()
 	v.c.Prepare()
 	v.unread = append(v.unread, v.c.Out...)
@@ -204,19 +203,19 @@ func (v *talk) next() (channel uint16, p Performative, payload []byte, ok bool) 
 }
 
 // wantFrame reads the next frame, which must be that one.
-func (v *talk) wantFrame(channel uint16, want Performative) {
+func (v *harness) wantFrame(channel uint16, want Performative) {
 	v.t.Helper()
 	v.wantTransfer(channel, want, "")
 }
 
 // want is wantFrame on the session.
-func (v *talk) want(want Performative) {
+func (v *harness) want(want Performative) {
 	v.t.Helper()
 	v.wantFrame(v.session.Channel(), want)
 }
 
 // wantTransfer is wantFrame for a frame with a payload.
-func (v *talk) wantTransfer(channel uint16, want Performative, payload string) {
+func (v *harness) wantTransfer(channel uint16, want Performative, payload string) {
 	v.t.Helper()
 	ch, got, p, ok := v.next()
 	if !ok {
@@ -231,7 +230,7 @@ func (v *talk) wantTransfer(channel uint16, want Performative, payload string) {
 }
 
 // wantAny reads the next frame, which must be of want's type.
-func (v *talk) wantAny(want Performative) Performative {
+func (v *harness) wantAny(want Performative) Performative {
 	v.t.Helper()
 	_, got, _, ok := v.next()
 	if !ok || reflect.TypeOf(got) != reflect.TypeOf(want) {
@@ -240,8 +239,8 @@ func (v *talk) wantAny(want Performative) Performative {
 	return got
 }
 
-// wantIdle checks that the engine has nothing to say.
-func (v *talk) wantIdle() {
+// wantIdle checks that the engine has no output.
+func (v *harness) wantIdle() {
 	v.t.Helper()
 	if ch, got, payload, ok := v.next(); ok {
 		v.t.Fatalf("unexpected frame: channel %d %s %q", ch, show(got), payload)
@@ -249,7 +248,7 @@ func (v *talk) wantIdle() {
 }
 
 // wantEvents checks what the engine has reported since the last call.
-func (v *talk) wantEvents(want ...string) {
+func (v *harness) wantEvents(want ...string) {
 	v.t.Helper()
 	if got := strings.Join(v.events, "\n"); got != strings.Join(want, "\n") {
 		v.t.Fatalf("reported:\n%s\nwant:\n%s", got, strings.Join(want, "\n"))
@@ -264,42 +263,42 @@ func show(p Performative) string {
 	return fmt.Sprintf("%T%+v", p, reflect.ValueOf(p).Elem())
 }
 
-// noted adds an event; held is whether the lock must be.
-func (v *talk) noted(held bool, format string, args ...any) {
+// noted records an event; held is whether the lock must be held.
+func (v *harness) noted(held bool, format string, args ...any) {
 	if v.locked != held {
 		v.t.Fatalf("%q with the lock held: %t", fmt.Sprintf(format, args...), v.locked)
 	}
 	v.events = append(v.events, fmt.Sprintf(format, args...))
 }
 
-func (v *talk) Lock() {
+func (v *harness) Lock() {
 	if v.locked {
 		v.t.Fatal("locked twice")
 	}
 	v.locked = true
 }
 
-func (v *talk) Unlock() {
+func (v *harness) Unlock() {
 	if !v.locked {
 		v.t.Fatal("unlocked twice")
 	}
 	v.locked = false
 }
 
-func (v *talk) Flush() {
+func (v *harness) Flush() {
 	if v.locked {
 		v.t.Fatal("Flush with the lock held")
 	}
 	v.flushes++
 }
 
-func (v *talk) Follow(*Session) {
+func (v *harness) Follow(*Session) {
 	if v.locked {
 		v.t.Fatal("Follow with the lock held")
 	}
 }
 
-func (v *talk) RemoteOpen(o *Open) *Error {
+func (v *harness) RemoteOpen(o *Open) *Error {
 	v.noted(true, "open %s", o.ContainerID)
 	if !v.c.OpenSent() {
 		v.c.Open()
@@ -307,13 +306,13 @@ func (v *talk) RemoteOpen(o *Open) *Error {
 	return nil
 }
 
-func (v *talk) RemoteBegin(s *Session, b *Begin) *Error {
+func (v *harness) RemoteBegin(s *Session, b *Begin) *Error {
 	v.noted(true, "begin %d", s.Channel())
 	v.begun = append(v.begun, s)
 	return nil
 }
 
-func (v *talk) RemoteAttach(l *Link, a *Attach) *Error {
+func (v *harness) RemoteAttach(l *Link, a *Attach) *Error {
 	v.noted(true, "attach %s %s", roleName(l.Role), l.Name)
 	v.links[l.Name] = l
 	if !v.manual && !l.localAttached {
@@ -325,7 +324,7 @@ func (v *talk) RemoteAttach(l *Link, a *Attach) *Error {
 	return nil
 }
 
-func (v *talk) LinkFlow(l *Link, f *Flow, drained uint32) {
+func (v *harness) LinkFlow(l *Link, f *Flow, drained uint32) {
 	if l.Role == RoleReceiver {
 		v.noted(true, "flow %s drained=%d", l.Name, drained)
 		return
@@ -336,14 +335,14 @@ func (v *talk) LinkFlow(l *Link, f *Flow, drained uint32) {
 	}
 }
 
-func (v *talk) SessionFlow(*Session) {
+func (v *harness) SessionFlow(*Session) {
 	if !v.locked {
 		v.t.Fatal("SessionFlow without the lock")
 	}
 	v.sessionFlows++
 }
 
-func (v *talk) Transfer(l *Link, t *Transfer, payload []byte) *Error {
+func (v *harness) Transfer(l *Link, t *Transfer, payload []byte) *Error {
 	text := fmt.Sprintf("transfer %s id=%d settled=%t", l.Name, t.DeliveryID.V, t.Settled.V)
 	if t.More {
 		text += " more"
@@ -355,24 +354,26 @@ func (v *talk) Transfer(l *Link, t *Transfer, payload []byte) *Error {
 	return nil
 }
 
-func (v *talk) Disposition(s *Session, d *Disposition) {
+func (v *harness) Disposition(s *Session, d *Disposition) {
 	v.noted(true, "disposition %s %d..%d settled=%t %x", roleName(d.Role), d.First, d.Last.Or(d.First), d.Settled, d.State)
 }
 
-func (v *talk) LinkFailed(l *Link, err *Error) { v.noted(true, "failed %s %s", l.Name, err.Condition) }
+func (v *harness) LinkFailed(l *Link, err *Error) {
+	v.noted(true, "failed %s %s", l.Name, err.Condition)
+}
 
-func (v *talk) RemoteDetach(l *Link, d *Detach) {
+func (v *harness) RemoteDetach(l *Link, d *Detach) {
 	v.noted(true, "detach %s closed=%t %s", l.Name, d.Closed, errorText(d.Error))
 	if !v.manual {
 		l.Detach(d.Closed, nil)
 	}
 }
 
-func (v *talk) RemoteEnd(s *Session, e *End) {
+func (v *harness) RemoteEnd(s *Session, e *End) {
 	v.noted(true, "end %d %s", s.Channel(), errorText(e.Error))
 }
 
-func (v *talk) RemoteClose(cl *Close) { v.noted(true, "close %s", errorText(cl.Error)) }
+func (v *harness) RemoteClose(cl *Close) { v.noted(true, "close %s", errorText(cl.Error)) }
 
 func errorText(e *Error) string {
 	if e == nil {
@@ -397,7 +398,7 @@ func TestAcceptor(t *testing.T) {
 		ContainerID: "us", MaxFrameSize: 1024, ChannelMax: 9, IdleTimeout: 8000,
 		OfferedCapabilities: capabilities, DesiredCapabilities: capabilities, Properties: properties,
 	})
-	v.wantIdle() // an acceptor does not speak first
+	v.wantIdle() // an acceptor sends nothing first
 	v.send(0, &Open{ContainerID: "peer", MaxFrameSize: Some[uint32](600)})
 	v.wantFrame(0, &Open{
 		ContainerID: "us", MaxFrameSize: Some[uint32](1024), ChannelMax: Some[uint16](9), IdleTimeout: Some[uint32](8000),
@@ -443,8 +444,7 @@ func TestAcceptor(t *testing.T) {
 	}
 }
 
-// TestInitiator: the whole life of a connection that we open, nothing of ours waiting for an
-// answer of the peer's.
+// TestInitiator: the whole life of a connection that we open, pipelining our frames without waiting for the peer.
 func TestInitiator(t *testing.T) {
 	v := newTalk(t, ConnConfig{ContainerID: "us", Hostname: "host", MaxFrameSize: 100, ChannelMax: 3})
 	v.c.Open()
@@ -579,8 +579,8 @@ func TestUndecodable(t *testing.T) {
 	}
 }
 
-// TestErrorBeforeOpen: a peer that errs before we have opened gets an open without a name and
-// then the reason (CFG 11.1 "error close", R9, R11 to R14).
+// TestErrorBeforeOpen: a protocol error before our open is answered with a minimal open and then a close with the reason (CFG 11.1
+// "error close", R9, R11 to R14).
 func TestErrorBeforeOpen(t *testing.T) {
 	tests := []struct {
 		name        string
@@ -610,16 +610,15 @@ func TestErrorBeforeOpen(t *testing.T) {
 			v.c.Close(want)
 			v.wantFrame(0, &Open{})
 			v.wantFrame(0, &Close{Error: want})
-			v.c.Close(nil) // a second time says nothing
+			v.c.Close(nil) // a second close sends nothing
 			v.wantIdle()
 		})
 	}
 }
 
-// TestOpenFields: an open need not say who it is from; what it says must be of the right type
-// (CFG R28).
+// TestOpenFields: an open may omit the container ID, but its fields must have the right types (CFG R28).
 func TestOpenFields(t *testing.T) {
-	open := func(body string) ([]byte, *talk) {
+	open := func(body string) ([]byte, *harness) {
 		b := wire(body)
 		return append([]byte{0, 0, 0, byte(len(b) + 8), 2, 0, 0, 0}, b...), newTalk(t, testConfig)
 	}
@@ -638,13 +637,13 @@ func TestOpenFields(t *testing.T) {
 	}
 }
 
-// TestHandlerErrors: what the owner refuses with an error ends the connection with it.
+// TestHandlerErrors: an error from the Handler closes the connection with that error.
 func TestHandlerErrors(t *testing.T) {
 	no := &Error{Condition: ErrCondResourceLimitExceeded, Description: "no"}
-	setUp := func(t *testing.T) (*talk, *refuser) {
-		r := &refuser{talk: newTalk(t, testConfig)}
+	setUp := func(t *testing.T) (*harness, *refuser) {
+		r := &refuser{harness: newTalk(t, testConfig)}
 		r.c = NewConn(testConfig, r)
-		return r.talk, r
+		return r.harness, r
 	}
 	open, begin := &Open{ContainerID: "peer"}, &Begin{IncomingWindow: 9}
 	attach := &Attach{Name: "in", Handle: 1, Role: RoleSender}
@@ -663,19 +662,19 @@ func TestHandlerErrors(t *testing.T) {
 	}
 }
 
-// refuser is a talk that answers with an error.
+// A refuser is a harness that answers with an error.
 type refuser struct {
-	*talk
+	*harness
 	err *Error
 }
 
-func (r *refuser) RemoteOpen(o *Open) *Error                { r.talk.RemoteOpen(o); return r.err }
-func (r *refuser) RemoteBegin(s *Session, b *Begin) *Error  { r.talk.RemoteBegin(s, b); return r.err }
-func (r *refuser) RemoteAttach(l *Link, a *Attach) *Error   { r.talk.RemoteAttach(l, a); return r.err }
+func (r *refuser) RemoteOpen(o *Open) *Error                { r.harness.RemoteOpen(o); return r.err }
+func (r *refuser) RemoteBegin(s *Session, b *Begin) *Error  { r.harness.RemoteBegin(s, b); return r.err }
+func (r *refuser) RemoteAttach(l *Link, a *Attach) *Error   { r.harness.RemoteAttach(l, a); return r.err }
 func (r *refuser) Transfer(*Link, *Transfer, []byte) *Error { return r.err }
 
-// TestEmptyFrames: frames without a body only show that somebody lives; on any channel, with an
-// extended header or without, before the open and after (part 2 §2.4.5).
+// TestEmptyFrames: heartbeats are accepted on any channel, with or without an extended header, before and after the open (part 2
+// §2.4.5).
 func TestEmptyFrames(t *testing.T) {
 	v := newTalk(t, testConfig)
 	empty := wire("00 00 00 08 02 00 00 00 00 00 00 0c 03 00 00 05 01 02 03 04")
@@ -704,8 +703,8 @@ func TestExtendedHeader(t *testing.T) {
 	v.wantFrame(0, &Begin{RemoteChannel: Some[uint16](3), IncomingWindow: unlimited, OutgoingWindow: unlimited})
 }
 
-// TestPeerClose: the answer comes after what had still to be said (part 2 §2.4.3); nothing may
-// follow from the peer (CFG R35), nor from us.
+// TestPeerClose: our close follows the pending frames (part 2 §2.4.3). Neither the peer (CFG R35) nor we may send anything
+// afterwards.
 func TestPeerClose(t *testing.T) {
 	v, s := inSession(t)
 	in := v.attachSender("in", 1, 0)
@@ -727,8 +726,7 @@ func TestPeerClose(t *testing.T) {
 	}
 }
 
-// TestOurClose: whatever was on its way when we closed is read and not heeded, up to the peer's
-// close (part 2 §2.4.6, FC U10).
+// TestOurClose: frames in flight when we closed are read and ignored, up to the peer's close (part 2 §2.4.6, FC U10).
 func TestOurClose(t *testing.T) {
 	v, _ := inSession(t)
 	v.grant(v.attachSender("in", 1, 0), 9)
@@ -745,8 +743,8 @@ func TestOurClose(t *testing.T) {
 	v.wantIdle()
 }
 
-// aboutEverything is a peer's whole conversation, pipelined.
-func aboutEverything() []byte {
+// fullConversation is a peer's whole conversation, pipelined.
+func fullConversation() []byte {
 	b := frames(&Open{ContainerID: "peer"}, &Begin{IncomingWindow: 1000, OutgoingWindow: 1000, NextOutgoingID: 4294967290},
 		&Attach{Name: "in", Handle: 0, Role: RoleSender, InitialDeliveryCount: Some[uint32](4294967295)},
 		&Attach{Name: "out", Handle: 1, Role: RoleReceiver},
@@ -761,9 +759,8 @@ func aboutEverything() []byte {
 	return append(b, frames(&Disposition{Role: RoleSender, First: 4294967295, Settled: true}, &Detach{Handle: 0, Closed: true}, &End{}, &Close{})...)
 }
 
-// hearAll has a new engine hear a whole conversation in pieces, and returns what it reported
-// and answered.
-func hearAll(t *testing.T, traced bool, pieces ...[]byte) (events []string, out []byte, trace []string) {
+// feedInPieces feeds a conversation to a new engine in pieces, and returns its events and output.
+func feedInPieces(t *testing.T, traced bool, pieces ...[]byte) (events []string, out []byte, trace []string) {
 	t.Helper()
 	v := newTalk(t, testConfig)
 	v.ready = func(l *Link) {
@@ -792,9 +789,9 @@ func hearAll(t *testing.T, traced bool, pieces ...[]byte) (events []string, out 
 	return v.events, v.c.Out, trace
 }
 
-// TestPipelined: a peer may say everything at once.
+// TestPipelined: a peer may send all its frames at once.
 func TestPipelined(t *testing.T) {
-	events, _, _ := hearAll(t, false, aboutEverything())
+	events, _, _ := feedInPieces(t, false, fullConversation())
 	want := []string{
 		"open peer", "begin 0", "attach receiver in", "attach sender out", "flow out credit=10 drain=true", "begin 1",
 		`transfer in id=4294967295 settled=false more "first"`, `transfer in id=4294967295 settled=false more "second"`,
@@ -809,10 +806,10 @@ func TestPipelined(t *testing.T) {
 
 // TestCutAtEveryByte: where the network cuts the octets makes no difference.
 func TestCutAtEveryByte(t *testing.T) {
-	all := aboutEverything()
-	wantEvents, _, _ := hearAll(t, false, all)
+	all := fullConversation()
+	wantEvents, _, _ := feedInPieces(t, false, all)
 	for i := range all {
-		if events, _, _ := hearAll(t, false, all[:i], all[i:]); !reflect.DeepEqual(events, wantEvents) {
+		if events, _, _ := feedInPieces(t, false, all[:i], all[i:]); !reflect.DeepEqual(events, wantEvents) {
 			t.Errorf("cut at %d: reported:\n%s\nwant:\n%s", i, strings.Join(events, "\n"), strings.Join(wantEvents, "\n"))
 		}
 	}
@@ -820,20 +817,20 @@ func TestCutAtEveryByte(t *testing.T) {
 	for i := range all {
 		single = append(single, all[i:i+1])
 	}
-	if events, _, _ := hearAll(t, false, single...); !reflect.DeepEqual(events, wantEvents) {
+	if events, _, _ := feedInPieces(t, false, single...); !reflect.DeepEqual(events, wantEvents) {
 		t.Errorf("octet by octet: reported:\n%s\nwant:\n%s", strings.Join(events, "\n"), strings.Join(wantEvents, "\n"))
 	}
 }
 
-// TestTrace: every frame is told, both ways, and telling changes nothing.
+// TestTrace: every frame is traced in both directions, and tracing does not change behaviour.
 func TestTrace(t *testing.T) {
-	all := aboutEverything()
-	wantEvents, wantOut, _ := hearAll(t, false, all)
-	events, out, trace := hearAll(t, true, all)
+	all := fullConversation()
+	wantEvents, wantOut, _ := feedInPieces(t, false, all)
+	events, out, trace := feedInPieces(t, true, all)
 	if !reflect.DeepEqual(events, wantEvents) || !bytes.Equal(out, wantOut) {
 		t.Errorf("traced: reported %q, sent %x\nuntraced: reported %q, sent %x", events, out, wantEvents, wantOut)
 	}
-	var want [2][]string // told of what came in and what went out, in order
+	var want [2][]string // expected incoming and outgoing traces, in order
 	for i, b := range [][]byte{all, out} {
 		for len(b) > 0 {
 			hdr, _, _ := ParseFrameHeader(b, 1<<20)
@@ -859,8 +856,7 @@ func TestTrace(t *testing.T) {
 	}
 }
 
-// TestPeerMaxFrameSize: 512 is the least that a peer can say (CFG R27), and what holds before it
-// has said anything.
+// TestPeerMaxFrameSize: 512 is the minimum max-frame-size (CFG R27), and applies until the peer's open arrives.
 func TestPeerMaxFrameSize(t *testing.T) {
 	tests := []struct {
 		said Opt[uint32]
@@ -880,7 +876,7 @@ func TestPeerMaxFrameSize(t *testing.T) {
 	}
 }
 
-// TestOurMaxFrameSize: frames up to the size we said are taken, the next octet is not (CFG R9).
+// TestOurMaxFrameSize: frames up to our announced size are accepted, and one octet more is refused (CFG R9).
 func TestOurMaxFrameSize(t *testing.T) {
 	for _, size := range []int{512, 16384} {
 		v := newTalk(t, ConnConfig{ContainerID: "us", MaxFrameSize: uint32(size), ChannelMax: 1})
@@ -960,8 +956,8 @@ func TestManySessions(t *testing.T) {
 	}
 }
 
-// TestOwnerGoroutines: while the reader takes in frames, others grant credit, send, tell
-// dispositions and close, each with the lock held. The race detector is the judge.
+// TestOwnerGoroutines: while the reader processes frames, other goroutines grant credit, send, settle and close under the lock. Run
+// it with the race detector.
 func TestOwnerGoroutines(t *testing.T) {
 	h := new(lockedHandler)
 	c := NewConn(testConfig, h)
@@ -1078,8 +1074,8 @@ func TestNothingAfterEnd(t *testing.T) {
 	}
 }
 
-// TestCloseBeforeAnswers: we may close before the peer's open and end or detach before its begin
-// or attach; the owner is then not told of the answers.
+// TestCloseBeforeAnswers: we may close before the peer's open, and end or detach before its begin or attach. The owner is then not
+// notified of the answers.
 func TestCloseBeforeAnswers(t *testing.T) {
 	v := newTalk(t, testConfig)
 	v.c.Open()
@@ -1118,8 +1114,7 @@ func TestCloseBeforeAnswers(t *testing.T) {
 	v.wantIdle()
 }
 
-// TestConfigBounds: what cannot be said or counted is brought within what can, in NewConn as in
-// SetConfig.
+// TestConfigBounds: NewConn and SetConfig clamp out-of-range settings.
 func TestConfigBounds(t *testing.T) {
 	for _, later := range []bool{false, true} {
 		cfg := ConnConfig{ContainerID: "us", MaxFrameSize: 1, ChannelMax: 1, SessionFrames: 4294967295}
@@ -1150,8 +1145,8 @@ func TestConfigBounds(t *testing.T) {
 	}
 }
 
-// TestFlush: the owner routes what it has gathered before it hears of anything that must not
-// overtake it, and need not before what is about the other direction.
+// TestFlush: Flush is called before every frame that must not overtake earlier transfers, but not before frames about the other
+// direction.
 func TestFlush(t *testing.T) {
 	for _, tt := range []struct {
 		p    Performative

@@ -9,10 +9,9 @@ import (
 	"testing"
 )
 
-// What the engine is held to whatever a peer sends: it does not panic; its error is an *Error;
-// what it allocates is bounded by what came in; what it sends are whole frames that decode, of no
-// more octets than the peer takes, nothing behind its close; and none of it depends on where the
-// network cut the octets.
+// Invariants of the engine for any input: it does not panic; its errors are *Error; its allocation is bounded by the input; its
+// output is whole, decodable frames within the peer's max-frame-size, with nothing after its close; and none of this depends on how
+// the input is split.
 
 // busyOwner answers, grants, settles and sends at every opportunity, at once, so that what it does
 // depends on the frames alone.
@@ -39,7 +38,7 @@ func listen(b []byte, first int) (o *busyOwner, err error) {
 	return o, err
 }
 
-// tell takes what the engine has to send.
+// tell collects the engine's output.
 func (o *busyOwner) tell() {
 	o.c.Prepare()
 	o.out = append(o.out, o.c.Out...)
@@ -155,8 +154,8 @@ func checkListening(t *testing.T, b []byte, opened bool) {
 	}
 	var o *busyOwner
 	var err error
-	// A begin or an attach takes some 30 octets; what they make, and what is answered and noted
-	// here, some hundred times as much at the worst.
+	// A begin or attach takes about 30 octets. The resulting state, answers and recorded events take at worst a few hundred times
+	// as much.
 	if n, limit := allocated(func() { o, err = listen(b, len(b)) }), uint64(64<<10+200*len(b)); n > limit {
 		t.Errorf("%d octets made the engine allocate %d, limit %d", len(b), n, limit)
 	}
@@ -190,10 +189,10 @@ func checkListening(t *testing.T, b []byte, opened bool) {
 	}
 }
 
-// FuzzConnInput has an engine hear octets, behind a good open or not.
+// FuzzConnInput feeds arbitrary octets to an engine, with or without a valid open first.
 func FuzzConnInput(f *testing.F) {
-	f.Add(aboutEverything(), false)
-	f.Add(aboutEverything()[len(frames(&Open{ContainerID: "peer"})):], true)
+	f.Add(fullConversation(), false)
+	f.Add(fullConversation()[len(frames(&Open{ContainerID: "peer"})):], true)
 	setUp := frames(&Begin{IncomingWindow: 1000, OutgoingWindow: 1000}, &Attach{Name: "in", Handle: 1, Role: RoleSender}, &Attach{Name: "out", Handle: 2, Role: RoleReceiver},
 		&Flow{IncomingWindow: 1000, Handle: Some[uint32](2), LinkCredit: Some[uint32](9)})
 	for _, tt := range connectionErrors {
@@ -210,8 +209,8 @@ func FuzzConnInput(f *testing.F) {
 	})
 }
 
-// fuzzPeer makes frames of a peer that keeps to the rules unless its program says otherwise. It
-// cannot hear: what the engine answers is late for it, as for any peer.
+// A fuzzPeer generates frames that follow the protocol unless its program says otherwise. It never reads the engine's answers, as
+// if they were all still in flight.
 type fuzzPeer struct {
 	b        []byte
 	sessions [4]*fuzzSession
@@ -227,7 +226,7 @@ func (p *fuzzPeer) frame(channel uint16, f Performative) {
 	p.b = AppendFrame(p.b, FrameAMQP, channel, f)
 }
 
-// do makes the frames of one instruction. Every sixteenth is heedless of what went before.
+// do generates the frames of one instruction. Every sixteenth ignores the protocol state.
 func (p *fuzzPeer) do(op byte, channel uint16, x, y uint32) {
 	heedless := x>>4 == 15
 	handle, number := x%8, uint32(binary.BigEndian.Uint16([]byte{byte(y), byte(x)}))<<16|uint32(y)
@@ -309,7 +308,7 @@ func (p *fuzzPeer) do(op byte, channel uint16, x, y uint32) {
 	}
 }
 
-// FuzzConnFrames has an engine hear a peer that mostly keeps to the rules.
+// FuzzConnFrames feeds an engine with frames that mostly follow the protocol.
 func FuzzConnFrames(f *testing.F) {
 	var everything []byte
 	for op := range byte(15) {

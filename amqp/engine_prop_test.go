@@ -10,34 +10,33 @@ import (
 	"pgregory.net/rapid"
 )
 
-// end is one of two engines that talk to each other over queues of octets. It keeps books about
-// each link beside the engine's own.
+// An end is one of two engines connected by byte queues. It keeps an independent model of each link.
 type end struct {
 	t       *rapid.T
 	c       *Conn
 	s       *Session
-	queue   []byte // on its way to the other end
+	queue   []byte // in flight to the other end
 	pending []byte // arrived, not a whole frame yet
-	links   []*book
-	said    map[wordOn][]string // of our dispositions
-	heard   map[wordOn][]string // of the other end's
+	links   []*linkModel
+	said    map[dispositionKey][]string // dispositions sent
+	heard   map[dispositionKey][]string // dispositions received
 }
 
-// wordOn is the delivery that a disposition is about, of those that the role's end received.
-type wordOn struct {
+// A dispositionKey identifies the delivery that a disposition refers to.
+type dispositionKey struct {
 	role Role
 	id   Serial
 }
 
-// book is what is known of one link at one end without looking into the engine.
-type book struct {
+// A linkModel is the expected state of one link at one end, tracked independently of the engine.
+type linkModel struct {
 	l *Link
 
 	// Of the sender.
 	sent    [][]byte // whole deliveries, in order
 	current []byte   // the one in progress, nil when there is none
-	left    []byte   // of it
-	opened  bool     // a frame of it has gone
+	left    []byte   // the unsent rest of current
+	opened  bool     // a frame of current has been sent
 	started uint32   // deliveries, aborted ones too
 
 	// Of the receiver.
@@ -72,18 +71,18 @@ func (e *end) RemoteAttach(l *Link, _ *Attach) *Error {
 	return nil
 }
 
-func (e *end) own(l *Link) *book {
-	k := &book{l: l}
+func (e *end) own(l *Link) *linkModel {
+	k := &linkModel{l: l}
 	l.Owner = k
 	e.links = append(e.links, k)
 	return k
 }
 
-func (e *end) LinkFlow(l *Link, _ *Flow, drained uint32) { l.Owner.(*book).drained += drained }
+func (e *end) LinkFlow(l *Link, _ *Flow, drained uint32) { l.Owner.(*linkModel).drained += drained }
 func (e *end) SessionFlow(*Session)                      {}
 
 func (e *end) Transfer(l *Link, t *Transfer, payload []byte) *Error {
-	k := l.Owner.(*book)
+	k := l.Owner.(*linkModel)
 	if k.partial == nil {
 		k.partial = []byte{}
 		k.received++
@@ -102,7 +101,7 @@ func (e *end) Transfer(l *Link, t *Transfer, payload []byte) *Error {
 
 func (e *end) Disposition(_ *Session, d *Disposition) {
 	for id := Serial(d.First); ; id++ {
-		on := wordOn{d.Role, id}
+		on := dispositionKey{d.Role, id}
 		e.heard[on] = append(e.heard[on], word(d.Settled, d.State))
 		if id == Serial(d.Last.Or(d.First)) {
 			return
@@ -117,11 +116,11 @@ func (e *end) RemoteDetach(l *Link, _ *Detach) { e.t.Fatalf("link %s detached", 
 func (e *end) RemoteEnd(_ *Session, x *End)    { e.t.Fatalf("session ended: %v", x.Error) }
 func (e *end) RemoteClose(x *Close)            { e.t.Fatalf("connection closed: %v", x.Error) }
 
-// dispose has the end say something about a delivery.
+// dispose sends a disposition for a delivery.
 func (e *end) dispose(role Role, first, last Serial, settled bool, state Raw) {
 	e.s.Dispose(role, first, last, settled, state)
 	for id := first; ; id++ {
-		on := wordOn{role, id}
+		on := dispositionKey{role, id}
 		e.said[on] = append(e.said[on], word(settled, state))
 		if id == last {
 			return
@@ -129,8 +128,8 @@ func (e *end) dispose(role Role, first, last Serial, settled bool, state Raw) {
 	}
 }
 
-// work sends what it may of the delivery in progress.
-func (k *book) work(room int) {
+// work sends as much of the delivery in progress as is allowed.
+func (k *linkModel) work(room int) {
 	if k.current == nil {
 		return
 	}
@@ -143,14 +142,14 @@ func (k *book) work(room int) {
 	}
 }
 
-// flush puts what the engine has to say on its way.
+// flush queues the engine's output for the other end.
 func (e *end) flush() {
 	e.c.Prepare()
 	e.queue = append(e.queue, e.c.Out...)
 	e.c.Out = e.c.Out[:0]
 }
 
-// hear gives the end what has arrived.
+// hear feeds arrived octets to the engine.
 func (e *end) hear(b []byte) {
 	e.pending = append(e.pending, b...)
 	n, err := e.c.Input(e.pending)
@@ -160,17 +159,17 @@ func (e *end) hear(b []byte) {
 	e.pending = append([]byte(nil), e.pending[n:]...) // Input's callee may not keep the old one
 }
 
-// pair is two ends in touch, with sending links both ways.
+// A pair is two connected ends, with sending links in both directions.
 type pair struct {
 	t        *rapid.T
 	ends     [2]*end
-	payloads byte // tells them apart
+	payloads byte // counter that makes payloads distinct
 }
 
 func newPair(t *rapid.T) *pair {
 	p := &pair{t: t}
 	for i := range p.ends {
-		e := &end{t: t, said: make(map[wordOn][]string), heard: make(map[wordOn][]string)}
+		e := &end{t: t, said: make(map[dispositionKey][]string), heard: make(map[dispositionKey][]string)}
 		e.c = NewConn(ConnConfig{
 			MaxFrameSize:  rapid.SampledFrom([]uint32{512, 513, 700, 2000}).Draw(t, "max-frame-size"),
 			ChannelMax:    10,
@@ -208,7 +207,7 @@ func (p *pair) deliver(from, n int) {
 	e.queue = e.queue[n:]
 }
 
-// settle brings everything that is on its way to its end, until nothing moves.
+// settle delivers all octets in flight until neither end has output.
 func (p *pair) settle() {
 	for moved := true; moved; {
 		moved = false
@@ -230,8 +229,8 @@ func (p *pair) settle() {
 	}
 }
 
-// other returns the book of the same link at the other end, nil before it has heard of it.
-func (p *pair) other(from int, k *book) *book {
+// other returns the model of the same link at the other end, or nil before the attach has arrived.
+func (p *pair) other(from int, k *linkModel) *linkModel {
 	for _, o := range p.ends[1-from].links {
 		if o.l.Name == k.l.Name {
 			return o
@@ -240,7 +239,7 @@ func (p *pair) other(from int, k *book) *book {
 	return nil
 }
 
-// check compares the books of both ends with each other and with the engines.
+// check compares the models of both ends with each other and with the engines.
 func (p *pair) check() {
 	t := p.t
 	for i, e := range p.ends {
@@ -279,10 +278,10 @@ func (p *pair) end(t *rapid.T) *end {
 	return e
 }
 
-// book draws an end's book of a link of which it has that role.
-func (p *pair) book(t *rapid.T, role Role) (*end, *book) {
+// book draws the model of a link on which the end has that role.
+func (p *pair) book(t *rapid.T, role Role) (*end, *linkModel) {
 	e := p.end(t)
-	var books []*book
+	var books []*linkModel
 	for _, k := range e.links {
 		if k.l.Role == role {
 			books = append(books, k)
@@ -354,7 +353,7 @@ func (p *pair) drain(t *rapid.T) {
 	}
 }
 
-// word has a receiver say something about what it received, or a sender about what it sent.
+// word sends a disposition from a receiver or a sender.
 func (p *pair) word(t *rapid.T) {
 	e, k := p.book(t, Role(rapid.Bool().Draw(t, "receiver")))
 	id := e.s.nextDeliveryID - Serial(rapid.Uint32Range(1, 20).Draw(t, "back"))
@@ -375,9 +374,9 @@ func (p *pair) hold(t *rapid.T) {
 	}
 }
 
-// TestTwoEngines: two engines under any schedule of sends, grants, drains, aborts, holds and
-// words, their octets cut anywhere, never overspend credit nor a session window; credit is
-// conserved; deliveries arrive whole, in order and once; and so do the words about them.
+// TestTwoEngines runs two engines under any schedule of sends, grants, drains, aborts, holds and dispositions, with their octets
+// split anywhere. They never exceed credit or a session window, credit is conserved, and deliveries and dispositions arrive whole,
+// in order and once.
 func TestTwoEngines(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		p := newPair(t)
@@ -424,12 +423,11 @@ func TestTwoEngines(t *testing.T) {
 	})
 }
 
-// TestDisposeKeepsOrder: however words are gathered into frames, each delivery hears its own, all
-// of them and in order.
+// TestDisposeKeepsOrder: however dispositions are merged into frames, each delivery gets all of its own, in order.
 func TestDisposeKeepsOrder(t *testing.T) {
 	states := []Raw{nil, StateAccepted, StateReleased, AppendRejected(nil, nil)}
 	rapid.Check(t, func(t *rapid.T) {
-		e := &end{t: t, said: make(map[wordOn][]string), heard: make(map[wordOn][]string)}
+		e := &end{t: t, said: make(map[dispositionKey][]string), heard: make(map[dispositionKey][]string)}
 		e.c = NewConn(testConfig, e)
 		e.c.Open()
 		e.s, _ = e.c.Begin()

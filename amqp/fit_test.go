@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// TestAttachFits: an attach that is longer than the peer takes loses what a link can do without,
-// no more of it than need be, and never its name, addresses and modes (CFG R27).
+// TestAttachFits: an attach above the peer's max-frame-size loses as few optional fields as possible, and never its name, addresses
+// or modes (CFG R27).
 func TestAttachFits(t *testing.T) {
 	long := func(n int) string { return strings.Repeat("x", n) }
 	whole := func() *Attach {
@@ -74,7 +74,7 @@ func TestAttachFits(t *testing.T) {
 	}
 }
 
-// TestBoundsHold: what is set aside for the head of a frame is enough for the largest there can be.
+// TestBoundsHold: the constants that bound frame overhead cover the worst case.
 func TestBoundsHold(t *testing.T) {
 	most := Some[uint32](math.MaxUint32)
 	tag := make([]byte, MaxTag)
@@ -123,7 +123,7 @@ func TestBoundsHold(t *testing.T) {
 	}
 }
 
-// TestSendFits: a delivery that is said to go in one frame does, whatever its head has.
+// TestSendFits: a delivery for which Fits is true takes one frame, whatever its transfer fields are.
 func TestSendFits(t *testing.T) {
 	v, s := inSession(t)
 	for i := range uint32(300) { // the handles of which take five octets

@@ -7,9 +7,8 @@ import (
 	"testing"
 )
 
-// What every decoder is held to: it does not panic, it takes no more octets than
-// there are, it allocates no more than a multiple of them, and what it returns
-// encodes to something that decodes to the same.
+// Invariants of every decoder: it does not panic, it consumes no more than its input, it allocates at most a multiple of the input,
+// and its result survives an encode and decode round trip.
 
 // checkAllocation calls f, which decodes so many octets.
 func checkAllocation(t *testing.T, octets int, f func()) {

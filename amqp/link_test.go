@@ -29,8 +29,7 @@ func TestLinkPairs(t *testing.T) {
 	v.wantEvents("flow pair credit=1 drain=false", `transfer pair id=1 settled=false "x"`)
 }
 
-// TestTellAnswer: an owner who has still to end its half of a link it detached hears when the peer
-// has answered.
+// TestTellAnswer: with TellAnswer, the owner is notified when the peer answers our detach.
 func TestTellAnswer(t *testing.T) {
 	v, s := inSession(t)
 	v.peer(&Attach{Name: "l", Handle: 5, Role: RoleSender})
@@ -97,7 +96,7 @@ func TestHandlesReused(t *testing.T) {
 		v.wantEvents(fmt.Sprintf("detach a%d closed=false without error", i))
 		s.Dispose(RoleSender, 0, 0, true, nil)
 		out.Detach(true, nil)
-		v.want(&Disposition{Role: RoleSender, Settled: true}) // said before the detach, heard before it
+		v.want(&Disposition{Role: RoleSender, Settled: true}) // queued before the detach, so sent before it
 		v.want(&Detach{Handle: out.Handle(), Closed: true})
 		v.peer(&Detach{Handle: 4, Closed: true})
 		v.wantEvents()
@@ -111,8 +110,8 @@ func TestHandlesReused(t *testing.T) {
 	}
 }
 
-// TestLateForClosingLink: what the peer sent before it saw our detach is ignored; a delivery on
-// its way keeps the ids in step (FC U10).
+// TestLateForClosingLink: frames that the peer sent before it saw our detach are ignored, but a delivery in flight still advances
+// the IDs (FC U10).
 func TestLateForClosingLink(t *testing.T) {
 	v, _ := inSession(t)
 	a, b := v.attachSender("a", 1, 0), v.attachSender("b", 2, 0)
@@ -145,8 +144,7 @@ func TestLateForClosingLink(t *testing.T) {
 	v.sendRefused(0, &Transfer{Handle: 1, DeliveryID: Some[uint32](12)}, ErrCondInvalidField, "no such handle: 1")
 }
 
-// TestCreditGiven: each flow tells the delivery-count and what is left; the peer may use it up
-// and no more.
+// TestCreditGiven: each flow carries the delivery-count and the remaining credit, which the peer may use up but not exceed.
 func TestCreditGiven(t *testing.T) {
 	const count = 4294967294
 	v, _ := inSession(t)
@@ -173,9 +171,8 @@ func TestCreditGiven(t *testing.T) {
 	flow(3, 2)
 }
 
-// TestBeyondCredit: some transfers more than there is credit are taken, and what is granted next makes
-// up for them; one too many detaches the link, and nothing more of it is seen; other links go on
-// (CFG R25).
+// TestBeyondCredit: a few transfers beyond the credit are accepted and deducted from the next grant. One too many detaches the link
+// and drops its further frames; other links are unaffected (CFG R25).
 func TestBeyondCredit(t *testing.T) {
 	v, _ := inSession(t)
 	in, other := v.attachSender("in", 1, 4294967295), v.attachSender("other", 2, 0)
@@ -272,16 +269,16 @@ func TestCreditUsed(t *testing.T) {
 	}
 	flow(0, 3, 1)
 	flow(1, 3, 2)
-	flow(0, 1, 0) // taken back when too late (RT E53)
+	flow(0, 1, 0) // revoked too late (RT E53)
 	flow(2, 0, 0)
 	flow(2, 5, 5)
 	send(5)
 	flow(7, 1, 1)
 	v.peer(&Flow{NextIncomingID: Some[uint32](0), IncomingWindow: 1000, Handle: Some[uint32](1), DeliveryCount: Some[uint32](7)})
-	v.wantEvents("flow out credit=1 drain=false") // none told, none changed
+	v.wantEvents("flow out credit=1 drain=false") // a flow without link-credit leaves the credit unchanged
 }
 
-// TestDrainOut: a drained receiver is told that all credit is used, and may give new one (RT E50).
+// TestDrainOut: a draining receiver learns that all credit is used, and may grant more (RT E50).
 func TestDrainOut(t *testing.T) {
 	v, _ := inSession(t)
 	out := v.attachReceiver("out", 1)
@@ -327,8 +324,7 @@ func TestDrainedInPart(t *testing.T) {
 	}
 }
 
-// TestAllow: credit that was given is taken back (part 2 §2.6.7), and what comes before the sender knew
-// is still taken.
+// TestAllow: credit can be revoked (part 2 §2.6.7), and deliveries already in flight are still accepted.
 func TestAllow(t *testing.T) {
 	v, _ := inSession(t)
 	l := v.attachSender("l", 0, 0)
@@ -346,7 +342,7 @@ func TestAllow(t *testing.T) {
 		Handle: Some[uint32](0), DeliveryCount: Some[uint32](1), LinkCredit: Some[uint32](2)})
 }
 
-// TestAvailable: a receiver is told how much waits for its credit.
+// TestAvailable: flows announce how many deliveries wait for credit.
 func TestAvailable(t *testing.T) {
 	v, _ := inSession(t)
 	l := v.attachReceiver("l", 0)
@@ -356,8 +352,7 @@ func TestAvailable(t *testing.T) {
 		Handle: Some[uint32](0), DeliveryCount: Some[uint32](0), LinkCredit: Some[uint32](0), Available: Some[uint32](7)})
 }
 
-// TestChoked: a sender is told that there is no credit, and may still use what it has been told of
-// before.
+// TestChoked: flows announce zero credit, but the sender may still use credit announced earlier.
 func TestChoked(t *testing.T) {
 	v, _ := inSession(t)
 	in := v.attachSender("in", 1, 0)
@@ -417,7 +412,7 @@ func TestHasLink(t *testing.T) {
 	}
 }
 
-// TestAttachClone: a copy says the same and shares nothing.
+// TestAttachClone: a clone is equal and shares no memory.
 func TestAttachClone(t *testing.T) {
 	a := &Attach{Name: "n", Role: RoleReceiver, Source: &Source{Address: Some("a"), Capabilities: AppendValue(nil, Symbol("c"))}, Target: &Target{}, Properties: AppendValue(nil, Map{})}
 	c := a.Clone()
@@ -551,7 +546,7 @@ func TestFits(t *testing.T) {
 	}
 }
 
-// TestSendFramesInPieces: a stream is sent as it comes, within the room for output.
+// TestSendFramesInPieces: a stream is sent as it arrives, within the output limit.
 func TestSendFramesInPieces(t *testing.T) {
 	v := newTalk(t, testConfig)
 	v.open(&Open{ContainerID: "peer", MaxFrameSize: Some[uint32](512)})
@@ -804,8 +799,8 @@ func TestRenewedByUs(t *testing.T) {
 	}
 }
 
-// TestWithoutCreditManyFrames: the frames behind the first of a delivery beyond the credit are
-// ignored as it is, whether they repeat its id or not.
+// TestWithoutCreditManyFrames: the continuation frames of a delivery beyond the credit are ignored too, whether or not they repeat
+// its ID.
 func TestWithoutCreditManyFrames(t *testing.T) {
 	for _, id := range []Opt[uint32]{{}, Some[uint32](5)} {
 		v, _ := inSession(t)
@@ -824,8 +819,8 @@ func TestWithoutCreditManyFrames(t *testing.T) {
 	}
 }
 
-// TestWithoutCreditBeforeAttach: a peer that sends right behind its attach gets our attach before
-// the detach, whoever is first: the owner to answer or the peer to detach.
+// TestWithoutCreditBeforeAttach: a peer that sends without credit right after its attach gets our attach before our detach, whether
+// the owner answers first or the peer detaches first.
 func TestWithoutCreditBeforeAttach(t *testing.T) {
 	for _, peerFirst := range []bool{false, true} {
 		v, s := inSession(t)
@@ -859,8 +854,7 @@ func TestWithoutCreditBeforeAttach(t *testing.T) {
 	}
 }
 
-// TestSendLongState: a state of a delivery that its frame has no room for follows it; the message
-// goes as it would without one.
+// TestSendLongState: a state that does not fit in the transfer follows in a disposition, and the message is sent unchanged.
 func TestSendLongState(t *testing.T) {
 	state := func(n int) Raw {
 		return AppendModified(nil, false, true, AppendValue(nil, Map{{Symbol("k"), strings.Repeat("v", n)}}))
@@ -909,8 +903,8 @@ func TestSendLongState(t *testing.T) {
 	}
 }
 
-// TestLongWordsFitTheFrame: what a peer with larger frames said is cut to what this one can read;
-// the condition stays.
+// TestLongWordsFitTheFrame: errors and states from a peer with larger frames are truncated to this peer's max-frame-size, keeping
+// the condition.
 func TestLongWordsFitTheFrame(t *testing.T) {
 	long := strings.Repeat("ä", 2000)
 	info := Raw(AppendValue(nil, Map{{Symbol("k"), long}}))

@@ -14,7 +14,7 @@ func presettled(handle, id uint32) *Transfer {
 
 // sessionOf returns a conversation whose session has that incoming window at our end, 0 for one
 // without a limit, and a sender "in" on handle 1 with much credit.
-func sessionOf(t *testing.T, frames, nextOutgoing uint32) (*talk, *Session, *Link) {
+func sessionOf(t *testing.T, frames, nextOutgoing uint32) (*harness, *Session, *Link) {
 	t.Helper()
 	cfg := testConfig
 	cfg.SessionFrames = frames
@@ -97,9 +97,8 @@ func TestIncomingWindowRenewed(t *testing.T) {
 	v.want(flow(4))
 }
 
-// TestHoldWindow: a peer of a session that is held is told to stop, and what was under way is taken.
-// Peers that reckon without sign find an endless window in one that ends before what they have sent,
-// so the window is told anew, and larger, when more has come than it had.
+// TestHoldWindow: a held session announces a reduced window and still accepts frames in flight. Peers with unsigned arithmetic see
+// an overrun window as unlimited, so a larger window is announced after an overrun.
 func TestHoldWindow(t *testing.T) {
 	v, s, _ := sessionOf(t, UnlimitedWindow, 0)
 	id := uint32(0)
@@ -136,9 +135,8 @@ func TestHoldWindow(t *testing.T) {
 	v.want(flow(UnlimitedWindow))
 }
 
-// TestUnlimitedWindow: without a limit begin tells 2147483647 (RT E9), and the first flow, before
-// which no transfer can come, the window that is lived by. A peer that has not seen it is not in the
-// wrong, and is told of one that reaches beyond what it has sent.
+// TestUnlimitedWindow: without a limit, begin announces 2147483647 (RT E9). The first flow, which precedes any transfer, announces
+// the real window. A peer that exceeds it is not in error, and gets a window beyond what it has sent.
 func TestUnlimitedWindow(t *testing.T) {
 	v, s := inSession(t)
 	if s.WindowLow() {
@@ -352,8 +350,7 @@ func TestSessionEcho(t *testing.T) {
 	_ = s
 }
 
-// TestPeerEnd: an end is answered at once, after what was still to be said; the links go with it
-// without a detach (CFG R34, RT E11).
+// TestPeerEnd: an end is answered at once, after the pending frames. The links end without a detach (CFG R34, RT E11).
 func TestPeerEnd(t *testing.T) {
 	v, s := inSession(t)
 	in := v.attachSender("in", 1, 0)
@@ -396,7 +393,7 @@ func TestOurEnd(t *testing.T) {
 	v.begin(0, &Begin{})
 }
 
-// TestManySessionsInterleaved: numbers of one session are no business of another.
+// TestManySessionsInterleaved: the IDs of each session are independent.
 func TestManySessionsInterleaved(t *testing.T) {
 	const n = 20
 	v := opened(t)
@@ -426,7 +423,7 @@ func TestManySessionsInterleaved(t *testing.T) {
 	})
 }
 
-// TestDispose: neighbouring words become one frame, and words on one delivery stay in order.
+// TestDispose: adjacent dispositions merge into one frame, and those of one delivery stay in order.
 func TestDispose(t *testing.T) {
 	type word struct {
 		role        Role
@@ -534,8 +531,8 @@ func TestTable(t *testing.T) {
 	}
 }
 
-// TestCreditBeforeBegin: a session of ours whose first flow went before the peer's begin lives by
-// the window that flow told; it is renewed in time.
+// TestCreditBeforeBegin: a session whose first flow was sent before the peer's begin keeps the window of that flow, and renews it
+// in time.
 func TestCreditBeforeBegin(t *testing.T) {
 	v := newTalk(t, testConfig)
 	v.c.Open()
@@ -545,7 +542,7 @@ func TestCreditBeforeBegin(t *testing.T) {
 	v.wantAny(&Begin{})
 	s.WindowTarget = 4
 	in := s.NewLink("in", RoleReceiver)
-	in.Grant(100) // before the attach even: told after it
+	in.Grant(100) // granted before the attach, announced after it
 	v.wantIdle()
 	in.Attach(&Attach{})
 	v.wantAny(&Attach{})
@@ -646,9 +643,8 @@ func TestWindowOfDetachedLink(t *testing.T) {
 	v.wantEvents()
 }
 
-// TestFirstNumbers: an end that is told to starts its transfer ids and delivery counts where it
-// is told, and takes a flow that says neither yet for one that counts from there (part 2
-// §2.5.6, §2.7.4).
+// TestFirstNumbers: FirstTransferID and FirstDeliveryCount set the initial numbers, and are the defaults for a flow that omits them
+// (part 2 §2.5.6, §2.7.4).
 func TestFirstNumbers(t *testing.T) {
 	const id, count = 4294967292, 4294967291
 	cfg := testConfig

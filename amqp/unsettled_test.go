@@ -39,7 +39,7 @@ func rangeOf(u *Unsettled[int], first, last Serial) (ids []Serial) {
 	return ids
 }
 
-// checkSize holds the memory of u to how many deliveries there are.
+// checkSize checks that the memory of u is proportional to its number of deliveries.
 func checkSize(t interface{ Fatalf(string, ...any) }, u *Unsettled[int]) {
 	used := 0
 	for _, p := range u.pages {
@@ -149,8 +149,8 @@ func TestUnsettledIsAMap(t *testing.T) {
 	})
 }
 
-// TestStragglers: one delivery that stays takes no room for those that pass it, however many, and is
-// found all the same, by itself and in ranges (FC U07 part two).
+// TestStragglers: one long-lived delivery retains no memory for the deliveries that pass it, and is still found by ID and by range
+// (FC U07 part two).
 func TestStragglers(t *testing.T) {
 	var u Unsettled[int]
 	model := map[Serial]int{}

@@ -206,8 +206,8 @@ func TestMalformedValues(t *testing.T) {
 	}
 }
 
-// allocated returns how many octets f allocates. More than a few are measured again: others of the process, Go itself to
-// begin with, may have allocated meanwhile.
+// allocated returns how many octets f allocates. A result above a few octets is measured again, because other goroutines or the
+// runtime may have allocated meanwhile.
 func allocated(f func()) uint64 {
 	least := uint64(math.MaxUint64)
 	for i := 0; i < 3 && least > 1<<10; i++ {

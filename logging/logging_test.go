@@ -88,7 +88,7 @@ func configure(t *testing.T, r *Registry, module string, s Settings) {
 	}
 }
 
-// The words of enable (CFG G2) and what is no such word (CFG G3).
+// Valid (CFG G2) and invalid (CFG G3) enable values.
 func TestEnable(t *testing.T) {
 	const invalid = "invalid"
 	tests := []struct{ enable, want string }{
@@ -253,7 +253,7 @@ func TestConfigureUnknownModule(t *testing.T) {
 	}
 }
 
-// Names that peers choose write no lines of their own.
+// Names chosen by peers cannot inject log lines.
 func TestTextOfOthersIsOneLine(t *testing.T) {
 	s, r := newSystem()
 	configure(t, r, Router, Settings{IncludeTimestamp: ptr(false), OutputFile: ptr("a.log")})
@@ -388,7 +388,7 @@ func TestRecentBeforeTheRingIsFull(t *testing.T) {
 	}
 }
 
-// A text is cut at 2047 octets, not inside of a character (CFG G7).
+// A text is truncated to 2047 bytes, at a character boundary (CFG G7).
 func TestTextLimit(t *testing.T) {
 	s, r := newSystem()
 	configure(t, r, Default, Settings{IncludeTimestamp: ptr(false)})
@@ -546,7 +546,7 @@ func TestForce(t *testing.T) {
 	}
 }
 
-// zap's levels have their place among ours, and none of them ends the program.
+// zap's levels map to ours, and none of them exits the program.
 func TestZap(t *testing.T) {
 	s, r := newSystem()
 	configure(t, r, Agent, Settings{Enable: ptr("info+"), IncludeTimestamp: ptr(false)})
@@ -590,7 +590,7 @@ func TestUnknownModulePanics(t *testing.T) {
 	r.Module("NOSUCH")
 }
 
-// stuckFile takes nothing until it is released.
+// stuckFile blocks writes until it is released.
 type stuckFile struct {
 	fakeFile
 	released chan struct{}
@@ -601,8 +601,7 @@ func (f *stuckFile) Write(p []byte) (int, error) {
 	return f.fakeFile.Write(p)
 }
 
-// Nobody who logs waits for an output that takes nothing: the log has a gap, says where and how
-// great it is, and the ring has all.
+// Logging never waits for a blocked output. The log marks the position and size of the gap, and the ring keeps every event.
 func TestStuckOutput(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, r := newSystem()
@@ -639,8 +638,7 @@ func TestStuckOutput(t *testing.T) {
 	})
 }
 
-// A file whose disk hangs is left behind: by another file, by its own opened anew, and by the
-// end of the program.
+// A file on a hung disk is abandoned when the output changes, when it is reopened, and at shutdown.
 func TestLeaveStuckFile(t *testing.T) {
 	leave := map[string]func(r *Registry) error{
 		"configured": func(r *Registry) error { return r.Configure(Default, Settings{OutputFile: ptr("b.log")}) },
@@ -682,7 +680,7 @@ func TestLeaveStuckFile(t *testing.T) {
 	}
 }
 
-// A disk that does not answer an open is an error after a while.
+// Opening a file on a hung disk times out.
 func TestOpenHangs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, r := newSystem()
@@ -700,7 +698,7 @@ func TestOpenHangs(t *testing.T) {
 	})
 }
 
-// A named pipe is a log file before somebody reads it, and after.
+// A named pipe works as a log file before and after it has a reader.
 func TestNamedPipe(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "log")
 	if err := syscall.Mkfifo(path, 0o600); err != nil {
@@ -782,7 +780,7 @@ func BenchmarkEnabled(b *testing.B) {
 	})
 }
 
-// What a line costs those who log it.
+// The cost of one line to the caller.
 func BenchmarkLog(b *testing.B) {
 	r := New()
 	if err := r.Configure(Default, Settings{OutputFile: ptr(filepath.Join(b.TempDir(), "log"))}); err != nil {
@@ -795,7 +793,7 @@ func BenchmarkLog(b *testing.B) {
 	r.Close()
 }
 
-// Where there is no syslog its lines go to stderr, and the router runs (1.19 does).
+// Without a syslog daemon, lines go to stderr and the router still runs, as in 1.19.
 func TestNoSyslog(t *testing.T) {
 	s, r := newSystem()
 	r.open.syslog = func() (syslogWriter, error) { return nil, errors.New("no socket") }
@@ -808,7 +806,7 @@ func TestNoSyslog(t *testing.T) {
 	}
 }
 
-// CheckOutput finds what Configure would, and makes no file.
+// CheckOutput reports the same errors as Configure, and creates no file.
 func TestCheckOutput(t *testing.T) {
 	dir := t.TempDir()
 	for path, good := range map[string]bool{

@@ -32,7 +32,7 @@ func newMonitor(t *testing.T) *Monitor {
 	return NewMonitor(r, func() []string { return nil })
 }
 
-// WEB 2.1: a core that stands is told of, and however many ask meanwhile, one question waits for it.
+// WEB 2.1: a stalled core is reported, and concurrent requests share one query to it.
 func TestCoreStands(t *testing.T) {
 	m := newMonitor(t)
 	m.timeout = time.Millisecond
@@ -65,7 +65,7 @@ func TestCoreStands(t *testing.T) {
 	}
 }
 
-// Connections that stop anywhere, send what is no HTTP, or send ahead do not keep the others from being served.
+// Connections that stall, send invalid HTTP or pipeline requests do not block other clients.
 func TestTurns(t *testing.T) {
 	m := newMonitor(t)
 	s := New(Options{Monitor: m, Healthz: true})
@@ -120,7 +120,7 @@ func TestTurns(t *testing.T) {
 	}
 }
 
-// Clients that send half a header and stop cost what they have sent, not what net/http makes of it.
+// A client that sends half a header costs only the bytes that it sent, not net/http's parsed form.
 func TestHalfHeaderIsNotParsed(t *testing.T) {
 	ours, theirs := net.Pipe()
 	defer theirs.Close()
@@ -159,7 +159,7 @@ func TestHalfHeaderIsNotParsed(t *testing.T) {
 	}
 }
 
-// Scrapers that do not read what they have asked for keep nobody else from it.
+// Scrapers that do not read their responses do not block other scrapers.
 func TestScrapersThatDoNotRead(t *testing.T) {
 	m := newMonitor(t)
 	s := New(Options{Monitor: m, Metrics: true})
@@ -169,7 +169,7 @@ func TestScrapersThatDoNotRead(t *testing.T) {
 	ask := func() net.Conn {
 		t.Helper()
 		ended.Add(1)
-		ours, theirs := net.Pipe() // which takes nothing that is not read
+		ours, theirs := net.Pipe() // unbuffered, so writes block until they are read
 		s.Take(ours, Client{Refused: func(error) {}, Ended: ended.Done})
 		theirs.SetDeadline(time.Now().Add(time.Minute))
 		if _, err := io.WriteString(theirs, "GET /metrics HTTP/1.1\r\nHost: x\r\n\r\n"); err != nil {

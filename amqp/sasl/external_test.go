@@ -6,8 +6,7 @@ import (
 	"qdrouter/amqp"
 )
 
-// CFG M4, M8: only who has shown a certificate is offered EXTERNAL, and is whom it names whatever
-// else he says.
+// CFG M4, M8: EXTERNAL is offered only to a client with a certificate, which alone determines its identity.
 func TestExternalIsForWhoHasACertificate(t *testing.T) {
 	offer := Offer{OfferExternal(), OfferAnonymous()}
 	init := func(response string) []byte {

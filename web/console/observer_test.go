@@ -11,7 +11,8 @@ import (
 	"qdrouter/management/client"
 )
 
-// Edge routers leave the picture and come back by their addresses alone, without a look at their interior router. Many take turns.
+// Edge routers leave and rejoin the view based on their addresses alone, without a poll of their interior router. More than
+// maxEdges are checked in rotation.
 func TestLostEdges(t *testing.T) {
 	o := newObserver("A", access.All, nil)
 	for i := range maxEdges + 1 {

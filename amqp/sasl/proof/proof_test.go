@@ -16,7 +16,7 @@ const (
 
 var errWrong = errors.New("wrong")
 
-// knowing lets alice in by each mechanism.
+// knowing admits alice by each mechanism.
 func knowing(t testing.TB) sasl.Offer {
 	t.Helper()
 	wrong := func(string) error { return errWrong }
@@ -42,7 +42,7 @@ func knowing(t testing.TB) sasl.Offer {
 	return offer
 }
 
-// talk runs an exchange and returns what the server and the client say of it.
+// talk runs an exchange and returns the results of the server and the client.
 func talk(t *testing.T, offer sasl.Offer, m sasl.ClientMechanism) (user string, server, client error) {
 	t.Helper()
 	s, c := sasl.NewServer(offer), sasl.NewClient([]sasl.ClientMechanism{m})
@@ -60,7 +60,7 @@ func talk(t *testing.T, offer sasl.Offer, m sasl.ClientMechanism) (user string, 
 	return
 }
 
-// CFG M9, SEC 4.4: both ends understand each other, and only who knows the password comes in.
+// CFG M9, SEC 4.4: both ends interoperate, and only the right password is accepted.
 func TestProof(t *testing.T) {
 	clients := func(user, password string) []sasl.ClientMechanism {
 		all := []sasl.ClientMechanism{DigestMD5Client(user, password, "host")}
@@ -91,7 +91,7 @@ func TestProof(t *testing.T) {
 	}
 }
 
-// RFC 5802 §3: a server that does not know the password's keys is none, whatever it says.
+// RFC 5802 §3: the client rejects a server that does not know the password's keys.
 func TestServerThatProvesNothing(t *testing.T) {
 	for _, m := range []sasl.ClientMechanism{DigestMD5Client(alice, secret, "host"), SCRAMs[0].Client(alice, secret)} {
 		c := sasl.NewClient([]sasl.ClientMechanism{m})
@@ -127,8 +127,7 @@ func TestProofWithTheOutcome(t *testing.T) {
 	}
 }
 
-// A server may not have its client derive keys for minutes, or with so little effort that anybody can try
-// all passwords (RFC 7677 §4).
+// The client rejects iteration counts that would take minutes, or that would make guessing the password cheap (RFC 7677 §4).
 func TestIterationsAreBounded(t *testing.T) {
 	for n, ok := range map[string]bool{"1": false, "4095": false, "4096": true, "1048577": false, "99999999999999999999999": false} {
 		m := SCRAMs[1].Client(alice, secret)
@@ -172,8 +171,8 @@ func TestDirectives(t *testing.T) {
 	}
 }
 
-// No response makes a server panic or lets anybody in who has not the password, and no challenge makes a
-// client panic or trust.
+// No response makes a server panic or admit a client without the password, and no challenge makes a client panic or trust the
+// server.
 func FuzzProof(f *testing.F) {
 	offer := knowing(f)
 	f.Add(uint8(0), `username="alice@example.com",realm="a",nonce="x",cnonce="y",nc=00000001,qop=auth,digest-uri="amqp/h",response=00`, "")
