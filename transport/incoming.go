@@ -18,6 +18,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/amqp/sasl"
+	"qdrouter/internal/socket"
 	"qdrouter/router"
 	"qdrouter/security"
 	"qdrouter/security/certs"
@@ -164,7 +165,7 @@ const lateReader = time.Second
 // afterUnread calls f now or, when the peer has sent something that is not read yet, a moment
 // later: the router may have stood still and its readers be about to come to it.
 func afterUnread(nc net.Conn, f func()) {
-	if unread(nc) {
+	if socket.Unread(nc) {
 		time.AfterFunc(lateReader, f)
 		return
 	}
@@ -298,9 +299,9 @@ func (in *Incoming) serve(nc net.Conn, o *router.ConnOptions) error {
 		return lostError{err}
 	}
 	if o.Role.OfRouters() {
-		expectUrgent(nc)
+		socket.LimitUnsent(nc)
 	}
-	s := newSocket(nc)
+	s := socket.New(nc)
 	return run(nc, s, in.Router.NewConn(*o, s), h.rest())
 }
 
@@ -388,7 +389,7 @@ func refuse(nc net.Conn, text string) error {
 	b := append([]byte(nil), amqp.HeaderAMQP[:]...)
 	b = amqp.AppendFrame(b, amqp.FrameAMQP, 0, &amqp.Open{})
 	b = amqp.AppendFrame(b, amqp.FrameAMQP, 0, &amqp.Close{Error: e})
-	nc.SetWriteDeadline(time.Now().Add(lingerLimit))
+	nc.SetWriteDeadline(time.Now().Add(socket.LingerTimeout))
 	nc.Write(b)
 	Dismiss(nc)
 	return e

@@ -10,6 +10,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/amqp/sasl"
+	"qdrouter/internal/socket"
 	"qdrouter/router"
 )
 
@@ -72,14 +73,14 @@ func (out *Outgoing) Serve(ctx context.Context, nc net.Conn, id uint64, hostname
 	}
 	stop()
 	if o.Role.OfRouters() {
-		expectUrgent(nc)
+		socket.LimitUnsent(nc)
 	}
-	s := newSocket(top)
+	s := socket.New(top)
 	c := out.Router.NewConn(o, s)
 	ended := make(chan struct{})
 	closing := context.AfterFunc(ctx, func() {
 		c.Close(nil)
-		t := time.NewTimer(lingerLimit)
+		t := time.NewTimer(socket.LingerTimeout)
 		defer t.Stop()
 		select {
 		case <-t.C:

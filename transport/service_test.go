@@ -12,6 +12,7 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/amqp/sasl"
+	"qdrouter/internal/socket/sockettest"
 	"qdrouter/router"
 )
 
@@ -90,7 +91,7 @@ func TestAuthenticationService(t *testing.T) {
 		{"saslMechanisms", "secret", only, "", ""},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			ours, theirs := tcpPair(t)
+			ours, theirs := sockettest.TCPPair(t)
 			defer theirs.Close()
 			opened := make(chan string, 1)
 			in := &Incoming{Router: newRouter(t), Service: tt.service, RequireAuth: true, Limit: patience, Log: noLog{},

@@ -15,6 +15,8 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/amqp/sasl"
+	"qdrouter/internal/socket"
+	"qdrouter/internal/socket/sockettest"
 	"qdrouter/router"
 )
 
@@ -26,7 +28,7 @@ func TestFullSocket(t *testing.T) {
 		t.Run(road.name, func(t *testing.T) {
 			ours, theirs := road.pair(t)
 			defer theirs.Close()
-			s := newSocket(ours)
+			s := socket.New(ours)
 			sent := sha256.New()
 			p := make([]byte, 1<<20+1)
 			source := rand.NewChaCha8([32]byte{1})
@@ -67,7 +69,7 @@ func TestFullSocket(t *testing.T) {
 			if !bytes.Equal(got.Sum(nil), sent.Sum(nil)) {
 				t.Error("other octets have come than were written")
 			}
-			s.close()
+			s.Close()
 		})
 	}
 }
@@ -81,7 +83,7 @@ func TestUntaken(t *testing.T) {
 		t.Run(road.name, func(t *testing.T) {
 			ours, theirs := road.pair(t)
 			defer theirs.Close()
-			s := newSocket(ours)
+			s := socket.New(ours)
 			written := make(chan struct{})
 			go func() {
 				defer close(written)
@@ -164,6 +166,17 @@ func heap() int {
 	return int(m.HeapAlloc)
 }
 
+// An observedTCP is a TCP connection whose raw connection is a waitingConn.
+type observedTCP struct {
+	*net.TCPConn
+	waits func()
+}
+
+func (o observedTCP) SyscallConn() (syscall.RawConn, error) {
+	raw, err := o.TCPConn.SyscallConn()
+	return waitingConn{raw, o.waits}, err
+}
+
 // A waitingConn calls waits when its reader is about to wait.
 type waitingConn struct {
 	syscall.RawConn
@@ -187,22 +200,22 @@ func TestRestIsAskedFor(t *testing.T) {
 		t.Skip("the system has no way to do so")
 	}
 	const rounds = 40
-	ours, theirs := tcpPair(t)
-	s := newTCPSocket(ours, system(ours))
-	c := newRouter(t).NewConn(router.ConnOptions{Incoming: true, MaxFrameSize: longest}, s)
+	ours, theirs := sockettest.TCPPair(t)
+	var c *router.Conn
 	asked := make(chan bool, 1)
-	raw := waitingConn{s.out.raw, func() {
+	s := socket.NewPolled(observedTCP{ours, func() {
 		if c.Unfinished() {
-			asked <- untaken(theirs) == 0
+			asked <- socket.New(theirs).Untaken() == 0
 		}
-	}}
+	}})
+	c = newRouter(t).NewConn(router.ConnOptions{Incoming: true, MaxFrameSize: longest}, s)
 	ended := make(chan error, 1)
-	go func() { ended <- readReady(raw, s.in.read, c, nil) }()
+	go func() { ended <- s.ReadLoop(c, nil) }()
 	defer func() {
 		theirs.Close()
 		<-ended
 		c.Done()
-		s.close()
+		s.Close()
 	}()
 
 	theirs.SetDeadline(time.Now().Add(patience))
@@ -240,4 +253,8 @@ func TestRestIsAskedFor(t *testing.T) {
 	if at < rounds/2 { // a busy system may take a moment
 		t.Errorf("%d of %d beginnings of messages were acknowledged before the wait", at, rounds)
 	}
+}
+
+func webPair(ours, theirs net.Conn) (a, b net.Conn) {
+	return NewWebsocket(ours, nil), sockettest.NewWebsocketClient(theirs)
 }

@@ -5,13 +5,15 @@ import (
 	"net"
 	"testing"
 
+	"qdrouter/internal/socket"
+	"qdrouter/internal/socket/sockettest"
 	"qdrouter/security/certs/testca"
 )
 
 // tlsPair puts TLS, established, over a TCP connection. ours is made by server.
 func tlsPair(t testing.TB, server func(*net.TCPConn, *tls.Config) *tls.Conn) (ours, theirs *tls.Conn) {
 	t.Helper()
-	a, b := tcpPair(t)
+	a, b := sockettest.TCPPair(t)
 	ours = server(a, &tls.Config{Certificates: []tls.Certificate{testca.New(t, "x").TLS()}})
 	theirs = tls.Client(b, &tls.Config{InsecureSkipVerify: true})
 	done := make(chan error, 1)
@@ -27,7 +29,7 @@ func tlsPair(t testing.TB, server func(*net.TCPConn, *tls.Config) *tls.Conn) (ou
 
 // tlsServer gives what a tlsSocket serves.
 func tlsServer(nc *net.TCPConn, config *tls.Config) *tls.Conn {
-	return tls.Server(&beneath{TCPConn: nc}, config)
+	return tls.Server(socket.ForTLS(nc, nil), config)
 }
 
 // plainServer is tls.Server, which gives what a streamSocket serves.
@@ -41,7 +43,7 @@ func TestPeerLeavesInHandshake(t *testing.T) {
 		"reset":            func(nc *net.TCPConn) { nc.SetLinger(0) },
 		"within a message": func(nc *net.TCPConn) { nc.Write([]byte{1, 2}) },
 	} {
-		a, b := tcpPair(t)
+		a, b := sockettest.TCPPair(t)
 		leave(b)
 		b.Close()
 		_, err := secure(a, []byte("\x16\x03\x01\x02\x00\x01"), tls.Server, config)

@@ -17,6 +17,8 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/amqp/sasl"
+	"qdrouter/internal/socket"
+	"qdrouter/internal/socket/sockettest"
 	"qdrouter/router"
 	"qdrouter/security"
 )
@@ -53,7 +55,7 @@ type road struct {
 
 // roads are the ways of a socket: each type of its own, and a streamSocket with TLS in it.
 var roads = []road{
-	{"TCP", func(t *testing.T) (ours, theirs net.Conn) { return tcpPair(t) }},
+	{"TCP", func(t *testing.T) (ours, theirs net.Conn) { return sockettest.TCPPair(t) }},
 	{"stream", func(*testing.T) (ours, theirs net.Conn) { return net.Pipe() }},
 	{"pipe", func(*testing.T) (ours, theirs net.Conn) { return NewPipe() }},
 	{"TLS", func(t *testing.T) (ours, theirs net.Conn) { return tlsPair(t, tlsServer) }},
@@ -63,7 +65,7 @@ var roads = []road{
 // clientRoads are those of a listener: websockets besides.
 var clientRoads = append(roads[:len(roads):len(roads)], []road{
 	{"websocket", func(t *testing.T) (ours, theirs net.Conn) {
-		a, b := tcpPair(t)
+		a, b := sockettest.TCPPair(t)
 		return webPair(a, b)
 	}},
 	{"websocket over TLS", func(t *testing.T) (ours, theirs net.Conn) {
@@ -71,24 +73,6 @@ var clientRoads = append(roads[:len(roads):len(roads)], []road{
 		return webPair(a, b)
 	}},
 }...)
-
-func tcpPair(t testing.TB) (ours, theirs *net.TCPConn) {
-	t.Helper()
-	ln, err := net.Listen("tcp4", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer ln.Close()
-	a, err := net.Dial("tcp4", ln.Addr().String())
-	if err != nil {
-		t.Fatal(err)
-	}
-	b, err := ln.Accept()
-	if err != nil {
-		t.Fatal(err)
-	}
-	return b.(*net.TCPConn), a.(*net.TCPConn)
-}
 
 func frame(channel uint16, p amqp.Performative) []byte {
 	return amqp.AppendFrame(nil, amqp.FrameAMQP, channel, p)
@@ -113,7 +97,7 @@ func conversation(n int) (head, tail []byte) {
 	b = append(b, frame(0, &amqp.Attach{Name: "l", Role: amqp.RoleSender, Source: &amqp.Source{}, Target: &amqp.Target{},
 		InitialDeliveryCount: amqp.Some[uint32](0)})...)
 	head, b = b, nil
-	sizes := []int{1, 100, 16_000, readSize - 100, readSize, readSize + 1, 2 * readSize, longest - 200}
+	sizes := []int{1, 100, 16_000, socket.ReadSize - 100, socket.ReadSize, socket.ReadSize + 1, 2 * socket.ReadSize, longest - 200}
 	for id := range n {
 		m := (&amqp.Message{Properties: &amqp.Properties{To: amqp.Some("nobody")}, BodyKind: amqp.BodyData,
 			Body: [][]byte{bytes.Repeat([]byte{byte(id)}, sizes[id%len(sizes)])}}).Append(nil)
@@ -198,7 +182,7 @@ var cuts = []struct {
 		return 1 << 30
 	}},
 	{"small pieces", func(r *rand.Rand, _ int) int { return 1 + r.IntN(2000) }},
-	{"pieces around a read", func(r *rand.Rand, _ int) int { return readSize - 3 + r.IntN(6) }},
+	{"pieces around a read", func(r *rand.Rand, _ int) int { return socket.ReadSize - 3 + r.IntN(6) }},
 	{"pieces of any size", func(r *rand.Rand, _ int) int { return 1 + r.IntN(1<<r.IntN(19)) }},
 }
 
@@ -466,7 +450,7 @@ func TestOutgoingRefusals(t *testing.T) {
 func TestUnread(t *testing.T) {
 	ours, theirs := roads[0].pair(t)
 	defer ours.Close()
-	if unread(ours) {
+	if socket.Unread(ours) {
 		t.Error("something is unread of a peer that said nothing")
 	}
 	if _, err := theirs.Write([]byte("ab")); err != nil {
@@ -475,7 +459,7 @@ func TestUnread(t *testing.T) {
 	theirs.Close()
 	got := make([]byte, 1)
 	for range 2 {
-		for deadline := time.Now().Add(patience); !unread(ours); {
+		for deadline := time.Now().Add(patience); !socket.Unread(ours); {
 			if time.Now().After(deadline) {
 				t.Fatal("nothing is unread")
 			}
@@ -484,8 +468,8 @@ func TestUnread(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if _, err := ours.Read(got); err != io.EOF || unread(ours) {
-		t.Errorf("at the end: %v, unread %v", err, unread(ours))
+	if _, err := ours.Read(got); err != io.EOF || socket.Unread(ours) {
+		t.Errorf("at the end: %v, unread %v", err, socket.Unread(ours))
 	}
 }
 
@@ -496,7 +480,7 @@ func TestHandshakeLimitAfterStop(t *testing.T) {
 	if _, err := theirs.Write(amqp.HeaderSASL[:]); err != nil {
 		t.Fatal(err)
 	}
-	for deadline := time.Now().Add(patience); !unread(ours); {
+	for deadline := time.Now().Add(patience); !socket.Unread(ours); {
 		if time.Now().After(deadline) {
 			t.Fatal("nothing is unread")
 		}

@@ -1,4 +1,4 @@
-package transport
+package socket
 
 import (
 	"crypto/subtle"

@@ -1,4 +1,4 @@
-package transport
+package socket
 
 import (
 	"cmp"
@@ -9,40 +9,39 @@ import (
 	"unsafe"
 
 	"qdrouter/internal/bufpool"
-	"qdrouter/router"
 )
 
 // A tcpSocket is the socket of a connection that is TCP and nothing else.
 type tcpSocket struct {
-	nc  *net.TCPConn
+	nc  net.Conn
 	out rawWriter
 	in  rawReader
 }
 
-func newTCPSocket(nc *net.TCPConn, raw syscall.RawConn) *tcpSocket {
+func newTCPSocket(nc net.Conn, raw syscall.RawConn) *tcpSocket {
 	s := &tcpSocket{nc: nc}
 	s.out.init(raw)
 	return s
 }
 
-// TryWrite is router.Wire's.
+// TryWrite implements Socket.
 func (s *tcpSocket) TryWrite(p []byte) (int, error) { return s.out.write(p) }
 
-// Write is router.Wire's.
+// Write implements Socket.
 func (s *tcpSocket) Write(p []byte) (int, error) { return s.nc.Write(p) }
 
-// Cut is router.Wire's.
+// Cut implements Socket.
 func (s *tcpSocket) Cut() { shutdown(s.out.raw) }
 
-// Unread is router.Wire's.
-func (s *tcpSocket) Unread() bool { return unread(s.nc) }
+// Unread implements Socket.
+func (s *tcpSocket) Unread() bool { return Unread(s.nc) }
 
-// Untaken is router.Wire's.
+// Untaken implements Socket.
 func (s *tcpSocket) Untaken() int { return untaken(s.nc) }
 
-func (s *tcpSocket) close() { s.nc.Close() }
+func (s *tcpSocket) Close() error { return s.nc.Close() }
 
-func (s *tcpSocket) read(c *router.Conn, rest []byte) error {
+func (s *tcpSocket) ReadLoop(c Receiver, rest []byte) error {
 	raw, read := s.source()
 	return readReady(raw, read, c, rest)
 }
@@ -154,7 +153,7 @@ type waiter interface {
 // readReady feeds c, first with rest, with what read brings, until that fails or c has enough. read
 // does not block, and returns syscall.EAGAIN when there is nothing. The readiness that the
 // runtime's poller reports is edge-triggered, so each wait comes after a read that found nothing.
-func readReady(raw waiter, read func(fd uintptr, p []byte) (int, error), c *router.Conn, rest []byte) error {
+func readReady(raw waiter, read func(fd uintptr, p []byte) (int, error), c Receiver, rest []byte) error {
 	r := &readLoop{c: c, read: read, rest: rest}
 	_, r.overTCP = raw.(syscall.RawConn)
 	err := raw.Read(func(fd uintptr) bool {
@@ -170,7 +169,7 @@ const readsPerTurn = 4
 
 // A readLoop reads one connection. It holds a read buffer only while the socket has data.
 type readLoop struct {
-	c       *router.Conn
+	c       Receiver
 	read    func(fd uintptr, p []byte) (int, error)
 	overTCP bool            // not in a pipe
 	rest    []byte          // an incomplete frame, between turns

@@ -1,4 +1,4 @@
-package transport
+package socket
 
 import (
 	"encoding/binary"
@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"qdrouter/amqp"
-	"qdrouter/router"
 )
 
 // A streamSocket is the socket of a connection of which nothing is known but that it is a
@@ -33,7 +32,7 @@ func newStreamSocket(nc net.Conn) *streamSocket {
 	return s
 }
 
-// TryWrite is router.Wire's. What it takes is left to the writer, as to the system elsewhere.
+// TryWrite implements Socket. What it takes is left to the writer, as to the system elsewhere.
 func (s *streamSocket) TryWrite(p []byte) (int, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -54,7 +53,7 @@ func (s *streamSocket) TryWrite(p []byte) (int, error) {
 	return n, nil
 }
 
-// Write is router.Wire's. Behind what waits for the writer it writes by itself.
+// Write implements Socket. Behind what waits for the writer it writes by itself.
 func (s *streamSocket) Write(p []byte) (int, error) {
 	s.mu.Lock()
 	for s.endLocked() == nil && (s.box != nil || s.busy) {
@@ -101,7 +100,7 @@ func (s *streamSocket) write() {
 	s.changed.Broadcast()
 }
 
-// Cut is router.Wire's. As on TCP, what was taken still goes out if it does so soon.
+// Cut implements Socket. As on TCP, what was taken still goes out if it does so soon.
 func (s *streamSocket) Cut() {
 	s.mu.Lock()
 	first, started := !s.cut, s.started
@@ -112,7 +111,7 @@ func (s *streamSocket) Cut() {
 	case !started:
 		s.nc.Close()
 	case first:
-		s.nc.SetWriteDeadline(time.Now().Add(lingerLimit))
+		s.nc.SetWriteDeadline(time.Now().Add(LingerTimeout))
 	}
 }
 
@@ -122,29 +121,30 @@ func (s *streamSocket) isCut() bool {
 	return s.cut
 }
 
-func (s *streamSocket) close() {
+func (s *streamSocket) Close() error {
 	s.Cut()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for s.started && !s.gone {
 		s.changed.Wait()
 	}
+	return nil
 }
 
-// Unread is router.Wire's.
-func (s *streamSocket) Unread() bool { return unread(s.nc) }
+// Unread implements Socket.
+func (s *streamSocket) Unread() bool { return Unread(s.nc) }
 
-// Untaken is router.Wire's.
+// Untaken implements Socket.
 func (s *streamSocket) Untaken() int { return untaken(s.nc) }
 
 // waitSize is how much an idle connection has room for: most of what a quiet one brings.
 const waitSize = 1 << 10
 
-// read waits with a small buffer. One that is filled tells that there is more to come, for which a
+// ReadLoop waits with a small buffer. One that is filled tells that there is more to come, for which a
 // pooled one is taken, until a read leaves room there and no long frame is under way. When the small
 // one ends within a frame the rest is there or close, and all is taken in together: the shares
 // of consumers are made for each read (RT F26a).
-func (s *streamSocket) read(c *router.Conn, rest []byte) error {
+func (s *streamSocket) ReadLoop(c Receiver, rest []byte) error {
 	small := make([]byte, waitSize)
 	buf := small
 	var box *[]byte // of the pooled buffer, while there is one

@@ -1,4 +1,4 @@
-package transport
+package socket
 
 import (
 	"crypto/tls"
@@ -6,8 +6,6 @@ import (
 	"sync"
 	"syscall"
 	"time"
-
-	"qdrouter/router"
 )
 
 // A Websocket is the connection of a client that was told to go on with AMQP in the messages of a websocket, over TCP
@@ -40,7 +38,7 @@ func (b blocking) TryWrite(p []byte) (int, error) { return b.Write(p) }
 
 // A polled socket can be read without waiting.
 type polled interface {
-	socket
+	Socket
 	source() (raw syscall.RawConn, read func(fd uintptr, p []byte) (int, error))
 }
 
@@ -50,8 +48,8 @@ func NewWebsocket(nc net.Conn, unread []byte) *Websocket {
 }
 
 // newWebsocket makes a socket of a websocket on which AMQP is about to begin, if that is over one that can be polled.
-func newWebsocket(w *Websocket) socket {
-	low, ok := newSocket(w.nc).(polled)
+func newWebsocket(w *Websocket) Socket {
+	low, ok := New(w.nc).(polled)
 	if !ok {
 		return newStreamSocket(w)
 	}
@@ -120,7 +118,7 @@ func (w *Websocket) tryLocked(p []byte) (int, error) {
 	return w.out.gone(before, n), err
 }
 
-// TryWrite is router.Wire's.
+// TryWrite implements Socket.
 func (w *Websocket) TryWrite(p []byte) (n int, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -166,7 +164,7 @@ func (w *Websocket) Write(p []byte) (n int, err error) {
 // Close tells the client, unless it has left, and gives it a moment to answer (WEB 3.6, 3.7).
 func (w *Websocket) Close() error {
 	w.once.Do(func() {
-		w.nc.SetDeadline(time.Now().Add(lingerLimit))
+		w.nc.SetDeadline(time.Now().Add(LingerTimeout))
 		w.answer(closing(closeNormal), true)
 		nc := w.nc
 		if tc, ok := nc.(*tls.Conn); ok {
@@ -201,18 +199,16 @@ type webSocket struct {
 	low polled
 }
 
-// Cut is router.Wire's.
+// Cut implements Socket.
 func (s *webSocket) Cut() { s.low.Cut() }
 
-// Unread is router.Wire's.
+// Unread implements Socket.
 func (s *webSocket) Unread() bool { return s.low.Unread() }
 
-// Untaken is router.Wire's.
+// Untaken implements Socket.
 func (s *webSocket) Untaken() int { return s.low.Untaken() }
 
-func (s *webSocket) close() { s.Close() }
-
-func (s *webSocket) read(c *router.Conn, rest []byte) error {
+func (s *webSocket) ReadLoop(c Receiver, rest []byte) error {
 	raw, read := s.low.source()
 	return readReady(raw, func(fd uintptr, p []byte) (int, error) {
 		return s.take(func() (int, error) { return read(fd, p) }, p)

@@ -1,4 +1,4 @@
-package transport
+package socket
 
 import (
 	"io"
@@ -7,8 +7,6 @@ import (
 	"sync"
 	"syscall"
 	"time"
-
-	"qdrouter/router"
 )
 
 // pipeRoom is how many octets wait in one direction of a pipe before its writer does.
@@ -240,17 +238,15 @@ func (here) String() string  { return "in-process" }
 // A pipeSocket is the socket of a connection that is a Pipe.
 type pipeSocket struct{ *Pipe }
 
-// Cut is router.Wire's.
+// Cut implements Socket.
 func (s pipeSocket) Cut() { s.Close() }
 
-// Unread is router.Wire's.
+// Unread implements Socket.
 func (s pipeSocket) Unread() bool { return s.in.waiting() > 0 }
 
-// Untaken is router.Wire's.
+// Untaken implements Socket.
 func (s pipeSocket) Untaken() int { return s.out.waiting() }
 
-func (s pipeSocket) close() { s.Close() }
-
-func (s pipeSocket) read(c *router.Conn, rest []byte) error {
+func (s pipeSocket) ReadLoop(c Receiver, rest []byte) error {
 	return readReady(s.in, func(_ uintptr, p []byte) (int, error) { return s.in.tryRead(p) }, c, rest)
 }

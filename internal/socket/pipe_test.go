@@ -1,4 +1,4 @@
-package transport
+package socket
 
 import (
 	"errors"
@@ -8,6 +8,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"qdrouter/internal/socket/sockettest"
 )
 
 // Both ends of a pipe can write more than the other reads, up to its room, and what was written before the end is read.
@@ -48,7 +50,7 @@ func BenchmarkRoad(b *testing.B) {
 	}{
 		{"pipe", func() (net.Conn, net.Conn) { return NewPipe() }},
 		{"socketpair", func() (net.Conn, net.Conn) { return socketPair(b) }},
-		{"TCP", func() (net.Conn, net.Conn) { return tcpPair(b) }},
+		{"TCP", func() (net.Conn, net.Conn) { return sockettest.TCPPair(b) }},
 	}
 	for _, road := range roads {
 		b.Run(road.name+"/there and back", func(b *testing.B) {
@@ -64,7 +66,7 @@ func BenchmarkRoad(b *testing.B) {
 		b.Run(road.name+"/stream", func(b *testing.B) {
 			x, y := road.pair()
 			defer x.Close()
-			go io.CopyBuffer(io.Discard, struct{ io.Reader }{y}, make([]byte, readSize))
+			go io.CopyBuffer(io.Discard, struct{ io.Reader }{y}, make([]byte, ReadSize))
 			p := make([]byte, 20<<10)
 			b.SetBytes(int64(len(p)))
 			for b.Loop() {

@@ -1,0 +1,164 @@
+package socket
+
+import (
+	"crypto/tls"
+	"io"
+	"net"
+	"runtime"
+	"sync"
+	"syscall"
+	"time"
+	"unsafe"
+)
+
+// ReadSize is how much is read at once.
+const ReadSize = 128 << 10
+
+var slabs = sync.Pool{New: func() any { b := make([]byte, ReadSize); return &b }}
+
+// A Socket is the I/O of one connection after its handshake. Only one goroutine at a time may write.
+type Socket interface {
+	// TryWrite writes as much of p as possible without blocking. A short write with a nil error means that the socket is
+	// full; the caller must then continue with Write.
+	TryWrite(p []byte) (n int, err error)
+	// Write blocks until all of p is written.
+	Write(p []byte) (n int, err error)
+	// ReadLoop passes incoming bytes to r until a read or r.Input fails, and returns that error. rest is the start of a
+	// frame that the caller has already read.
+	ReadLoop(r Receiver, rest []byte) error
+	// Unread reports whether the peer has sent data that has not been read yet.
+	Unread() bool
+	// Untaken returns the number of written bytes that the peer's host has not acknowledged, or 0 if that is unknown.
+	Untaken() int
+	// Cut shuts the connection down, which ends ReadLoop. Unlike Close, it may be called from within Receiver.Input.
+	Cut()
+	// Close closes the connection after the data that has been written.
+	Close() error
+}
+
+// A Receiver consumes the bytes of one connection. It is called per read, never per frame or message, and only by the
+// goroutine that runs ReadLoop.
+type Receiver interface {
+	// Begin is called before each Input.
+	Begin()
+	// Input consumes the complete frames at the start of buf and returns their total length. The remainder is passed again
+	// with the next read. Input must not retain buf.
+	Input(buf []byte) (n int, err error)
+	// End is called after a burst of reads, before the loop waits for more data.
+	End()
+	// Unfinished reports whether the last message has arrived only in part.
+	Unfinished() bool
+
+	// BorrowBuffer returns the buffer to read into. It may block until one is free.
+	BorrowBuffer() []byte
+	// ReturnBuffer releases that buffer. It is called before the loop waits for more data.
+	ReturnBuffer()
+	// BufferWanted reports whether another connection is waiting for a buffer.
+	BufferWanted() bool
+}
+
+// New makes the socket of a connection on which AMQP is about to begin.
+func New(nc net.Conn) Socket {
+	raw := system(nc)
+	switch nc := nc.(type) {
+	case *net.TCPConn:
+		if raw != nil {
+			return newTCPSocket(nc, raw)
+		}
+	case *tls.Conn:
+		if tcp, ok := nc.NetConn().(*beneath); ok && raw != nil {
+			return newTLSSocket(nc, tcp, raw)
+		}
+	case *Websocket:
+		return newWebsocket(nc)
+	case *Pipe:
+		return pipeSocket{nc}
+	}
+	return newStreamSocket(nc)
+}
+
+// NewPolled returns a Socket for a Pipe or for a connection that is itself an operating system socket. For any other
+// connection, such as TLS, it returns nil. The Socket starts no goroutine.
+func NewPolled(nc net.Conn) Socket {
+	switch c := nc.(type) {
+	case *Pipe:
+		return pipeSocket{c}
+	case syscall.Conn:
+		if raw, err := c.SyscallConn(); err == nil {
+			return newTCPSocket(nc, raw)
+		}
+	}
+	return nil
+}
+
+// system returns the system's socket beneath whatever a connection is, nil where there is none.
+func system(nc net.Conn) syscall.RawConn {
+	if over, ok := nc.(interface{ NetConn() net.Conn }); ok {
+		return system(over.NetConn())
+	}
+	if has, ok := nc.(syscall.Conn); ok {
+		if raw, err := has.SyscallConn(); err == nil {
+			return raw
+		}
+	}
+	return nil
+}
+
+// Unread reports whether the peer has sent something that was not read yet. Without a socket of the
+// system's it knows nothing.
+func Unread(nc net.Conn) (some bool) {
+	if raw := system(nc); raw != nil {
+		_ = raw.Control(func(fd uintptr) {
+			n, _, err := syscall.Recvfrom(int(fd), make([]byte, 1), syscall.MSG_PEEK|syscall.MSG_DONTWAIT)
+			some = err == nil && n > 0
+		})
+	}
+	return some
+}
+
+// untaken is router.Wire's Untaken. Without a socket of the system's it knows nothing.
+func untaken(nc net.Conn) (octets int) {
+	if raw := system(nc); raw != nil {
+		_ = raw.Control(func(fd uintptr) {
+			var n int32
+			if _, _, no := syscall.Syscall(syscall.SYS_IOCTL, fd, syscall.TIOCOUTQ, uintptr(unsafe.Pointer(&n))); no == 0 {
+				octets = int(n)
+			}
+		})
+	}
+	return octets
+}
+
+// unsentMax is how much a connection to another router leaves unsent with the system, in octets. What is
+// urgent waits behind it, and otherwise it is megabytes.
+const unsentMax = 64 << 10
+
+// LimitUnsent keeps what the system has unsent small, where it lets us.
+func LimitUnsent(nc net.Conn) {
+	const notSentLowAt = 25 // TCP_NOTSENT_LOWAT
+	if raw := system(nc); raw != nil && runtime.GOOS == "linux" {
+		_ = raw.Control(func(fd uintptr) { syscall.SetsockoptInt(int(fd), syscall.IPPROTO_TCP, notSentLowAt, unsentMax) })
+	}
+}
+
+// LingerTimeout is how long what is left to write may take once the reader has ended.
+const LingerTimeout = time.Second
+
+// grown makes room for the rest of a frame that is longer than what is read at once. Frames are
+// no longer than our max-frame-size: the router ends the connection at the header of one that is.
+func grown(slab []byte) []byte {
+	return append(slab, make([]byte, len(slab))...)
+}
+
+// Dismiss ends a connection so that the peer can read what it was told last: what is not read when a socket is
+// closed makes the system cut it, and drop what is on its way (SEC 1.11).
+func Dismiss(nc net.Conn) {
+	if half, ok := nc.(interface{ CloseWrite() error }); ok && half.CloseWrite() == nil {
+		nc.SetReadDeadline(time.Now().Add(LingerTimeout))
+		io.Copy(io.Discard, io.LimitReader(nc, dismissMax))
+	}
+	nc.Close()
+}
+
+// dismissMax is how much is read of a peer that is sent away, in octets.
+const dismissMax = 1 << 20

@@ -1,0 +1,153 @@
+package socket
+
+import (
+	"bytes"
+	"io"
+	"net"
+	"testing"
+	"time"
+
+	"go.uber.org/goleak"
+
+	"qdrouter/internal/socket/sockettest"
+)
+
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+
+// testTimeout bounds every wait for an expected event.
+const testTimeout = 30 * time.Second
+
+// What is no websocket's ends it, with the code that says so (RFC 6455 §5).
+func TestWebsocketFaults(t *testing.T) {
+	unmasked := []byte{finalFrame | opBinary, 1, 'x'}
+	for _, tt := range []struct {
+		name string
+		sent []byte
+		code uint16
+	}{
+		{"not masked", unmasked, closeProtocol},
+		{"an extension", sockettest.MaskedFrame(finalFrame|0x40|opBinary, []byte("x")), closeProtocol},
+		{"an unknown kind", sockettest.MaskedFrame(finalFrame|0x3, []byte("x")), closeProtocol},
+		{"an unknown control frame", sockettest.MaskedFrame(finalFrame|0xb, nil), closeProtocol},
+		{"a long ping", sockettest.MaskedFrame(finalFrame|opPing, make([]byte, 126)), closeProtocol},
+		{"a ping in pieces", sockettest.MaskedFrame(opPing, nil), closeProtocol},
+		{"the rest of nothing", sockettest.MaskedFrame(finalFrame|opContinuation, nil), closeProtocol},
+		{"a message within another", append(sockettest.MaskedFrame(opBinary, nil), sockettest.MaskedFrame(opBinary, nil)...), closeProtocol},
+		{"a close", sockettest.MaskedFrame(finalFrame|opClose, []byte{0x03, 0xe9}), 1001},
+		{"a close without a code", sockettest.MaskedFrame(finalFrame|opClose, nil), closeNormal},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			ours, theirs := sockettest.TCPPair(t)
+			defer theirs.Close()
+			ours.SetDeadline(time.Now().Add(testTimeout))
+			w := NewWebsocket(ours, sockettest.MaskedFrame(finalFrame|opBinary, []byte("before")))
+			if _, err := theirs.Write(tt.sent); err != nil {
+				t.Fatal(err)
+			}
+			p := make([]byte, 100)
+			if n, err := w.Read(p); string(p[:n]) != "before" || err != nil {
+				t.Errorf("read %q, %v, want what came before", p[:n], err)
+			}
+			if n, err := w.Read(p); n != 0 || err == nil {
+				t.Errorf("read %q, %v, want an error", p[:n], err)
+			}
+			if n, err := w.Write([]byte("x")); n != 0 || err == nil {
+				t.Errorf("wrote %d, %v behind the close, want an error", n, err)
+			}
+			go w.Close()
+			theirs.SetReadDeadline(time.Now().Add(testTimeout))
+			got := make([]byte, 4)
+			if _, err := io.ReadFull(theirs, got); err != nil || !bytes.Equal(got, closing(tt.code)) {
+				t.Errorf("answer %x, %v, want %x", got, err, closing(tt.code))
+			}
+			if n, err := theirs.Read(got); err != io.EOF {
+				t.Errorf("%x, %v behind the close, want the end", got[:n], err)
+			}
+		})
+	}
+}
+
+// A client that makes the router answer and reads nothing costs it no more than a frame, and hears the last answer
+// when it reads again.
+func TestPingsWithoutReading(t *testing.T) {
+	ours, theirs := sockettest.TCPPair(t)
+	w := NewWebsocket(ours, nil)
+	s := New(w).(*webSocket)
+	defer s.Close()
+	defer theirs.Close()
+	total := 0
+	for full := false; !full; { // the system's buffers
+		n, err := s.TryWrite(make([]byte, 100_000))
+		if err != nil {
+			t.Fatal(err)
+		}
+		total += n
+		full = n < 100_000
+	}
+	for i := range 1000 {
+		_, answer, err := w.in.take(sockettest.MaskedFrame(finalFrame|opPing, []byte{byte(i)}))
+		if err != nil {
+			t.Fatal(err)
+		}
+		w.answer(answer, false)
+	}
+	written := make(chan error, 1)
+	go func() {
+		_, err := s.Write(make([]byte, 100_000))
+		written <- err
+	}()
+	c := sockettest.NewWebsocketClient(theirs)
+	theirs.SetReadDeadline(time.Now().Add(testTimeout))
+	for want := total + 100_000; want > 0; {
+		op, size, err := c.ReadHeader()
+		if err != nil {
+			t.Fatal(err)
+		}
+		if op == opPong {
+			if p, _ := c.In.Peek(1); p[0] != byte(999%256) {
+				t.Errorf("answer to ping %d, want the last", p[0])
+			}
+			c.Pongs++
+		} else {
+			want -= size
+		}
+		c.In.Discard(size)
+	}
+	if err := <-written; err != nil || c.Pongs != 1 {
+		t.Errorf("%v, %d answers, want 1", err, c.Pongs)
+	}
+}
+
+// However frames are cut, the same octets come out of them.
+func FuzzFrames(f *testing.F) {
+	c := &sockettest.WebsocketClient{}
+	for _, p := range []string{"AMQP\x00\x01\x00\x00", string(make([]byte, 200)), string(make([]byte, 70_000))} {
+		for range 3 {
+			a, b := net.Pipe()
+			c.Conn = a
+			go func() { c.Write([]byte(p)); a.Close() }()
+			all, _ := io.ReadAll(b)
+			f.Add(all, uint16(7))
+		}
+	}
+	f.Fuzz(func(t *testing.T, input []byte, cut uint16) {
+		read := func(size int) (out []byte, failed error) {
+			var u unframer
+			for b := bytes.Clone(input); len(b) > 0 && failed == nil; {
+				piece := b[:min(size, len(b))]
+				b = b[len(piece):]
+				n, answer, err := u.take(piece)
+				if len(answer) > 2+maxControl {
+					t.Fatalf("an answer of %d octets", len(answer))
+				}
+				out, failed = append(out, piece[:n]...), err
+			}
+			return out, failed
+		}
+		whole, err := read(len(input) + 1)
+		parts, perr := read(int(cut) + 1)
+		if !bytes.Equal(whole, parts) || (err == nil) != (perr == nil) {
+			t.Errorf("%x, %v in one piece, %x, %v in pieces of %d", whole, err, parts, perr, int(cut)+1)
+		}
+	})
+}
