@@ -67,7 +67,7 @@ const (
 func newConn(b *Broker, nc net.Conn, guard Guard) *conn {
 	c := &conn{b: b, wire: newWire(nc), guard: guard}
 	c.supervisor, _ = guard.(brokerconn.Supervisor)
-	c.wire.anyFrameSize = guard != nil
+	c.wire.blockingReads = guard != nil
 	s := c.settings()
 	c.idleTimeout, c.capacity = s.IdleTimeout, s.LinkCapacity
 	c.e = amqp.NewConn(connConfig(b.opts.Name, &s), engine{c})

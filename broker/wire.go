@@ -4,141 +4,52 @@ import (
 	"errors"
 	"io"
 	"net"
-	"sync"
-	"syscall"
 
 	"qdrouter/amqp"
 	"qdrouter/amqp/sasl"
+	"qdrouter/internal/socket"
 )
 
-// A wire is the socket of a connection. Where the system has one, reading holds no buffer while there is nothing to
-// read, and what is written is first tried without waiting.
+// A wire is the socket of a connection.
 type wire struct {
-	nc  net.Conn
-	raw syscall.RawConn // nil where nothing is known but the net.Conn
-	try trier           // nil likewise
+	nc     net.Conn
+	polled socket.Socket // nil unless nc is a pipe or an operating system socket
+	writer tryWriter     // nil if every write may block
 
-	anyFrameSize bool // the peer may be allowed frames that are larger than a slab
+	// blockingReads selects socket.ReadBlocking even for a polled socket. It is set for untrusted clients, because the
+	// broker ends a connection through its deadline, and a polled loop misses that while the peer keeps sending.
+	blockingReads bool
 }
 
-// A trier is a connection within the process, which needs no system to write without waiting.
-type trier interface {
+// A tryWriter can write without blocking.
+type tryWriter interface {
 	TryWrite([]byte) (int, error)
 }
 
 func newWire(nc net.Conn) wire {
-	w := wire{nc: nc}
-	w.try, _ = nc.(trier)
-	if s, ok := nc.(syscall.Conn); ok {
-		if raw, err := s.SyscallConn(); err == nil {
-			w.raw = raw
-		}
+	w := wire{nc: nc, polled: socket.NewPolled(nc)}
+	if own, ok := nc.(tryWriter); ok {
+		w.writer = own
+	} else if w.polled != nil {
+		w.writer = w.polled
 	}
 	return w
 }
 
-// tryWrite writes what can be written without waiting: maybe nothing.
+// tryWrite writes as much of p as possible without blocking, which may be nothing.
 func (w *wire) tryWrite(p []byte) (n int, err error) {
-	switch {
-	case w.try != nil:
-		return w.try.TryWrite(p)
-	case w.raw == nil:
+	if w.writer == nil {
 		return 0, nil
 	}
-	outer := w.raw.Write(func(fd uintptr) bool {
-		for {
-			n, err = syscall.Write(int(fd), p)
-			switch err {
-			case syscall.EINTR:
-				continue
-			case syscall.EAGAIN:
-				n, err = 0, nil
-			}
-			return true
-		}
-	})
-	return max(n, 0), errors.Join(err, outer)
+	return w.writer.TryWrite(p)
 }
 
-// slabSize is how much is read at once. It has room for more than a frame.
-const slabSize = 128 << 10
-
-var slabs = sync.Pool{New: func() any { return new([slabSize]byte) }}
-
-// read calls take with all that there is, as often as something comes, until one of them fails. take returns how much it
-// wants to see no more; the rest is there again before what comes next.
-func (w *wire) read(take func([]byte) (int, error)) error {
-	if w.raw == nil || w.anyFrameSize {
-		return w.readStream(take)
+// read passes incoming bytes to input until a read or input fails.
+func (w *wire) read(input socket.InputFunc) error {
+	if w.polled == nil || w.blockingReads {
+		return socket.ReadBlocking(w.nc, input)
 	}
-	var rest []byte
-	var end error
-	outer := w.raw.Read(func(fd uintptr) bool {
-		slab := slabs.Get().(*[slabSize]byte)
-		defer slabs.Put(slab)
-		n := copy(slab[:], rest)
-		for {
-			m, err := syscall.Read(int(fd), slab[n:])
-			switch {
-			case err == syscall.EINTR:
-				continue
-			case err == syscall.EAGAIN:
-				rest = append(rest[:0], slab[:n]...)
-				return false
-			case err != nil:
-				end = err
-			case m == 0:
-				end = io.EOF
-			default:
-				n += m
-				var used int
-				used, end = take(slab[:n])
-				n = copy(slab[:], slab[used:n])
-			}
-			if end != nil {
-				return true
-			}
-		}
-	})
-	if end == nil {
-		end = outer
-	}
-	return end
-}
-
-// readStream is read for any net.Conn. It waits with a small buffer, and takes a slab while there is more to read.
-// The buffer grows for a frame that is larger than a slab.
-func (w *wire) readStream(take func([]byte) (int, error)) error {
-	small := make([]byte, 4096)
-	buf, n := small, 0
-	var slab *[slabSize]byte
-	for {
-		m, err := w.nc.Read(buf[n:])
-		n += m
-		full := n == len(buf)
-		if m > 0 {
-			used, end := take(buf[:n])
-			if end != nil {
-				return end
-			}
-			n = copy(buf, buf[used:n])
-		}
-		if err != nil {
-			return err
-		}
-		switch {
-		case slab == nil && full:
-			slab = slabs.Get().(*[slabSize]byte)
-			copy(slab[:], buf[:n])
-			buf = slab[:]
-		case n == len(buf):
-			buf = append(buf, make([]byte, n)...)
-		case slab != nil && n < len(small)/2 && m < len(small):
-			copy(small, buf[:n])
-			slabs.Put(slab)
-			buf, slab = small, nil
-		}
-	}
+	return socket.ReadPolled(w.polled, input)
 }
 
 // greet exchanges the protocol headers up to that of AMQP (AMQP 1.0 part 2 §2.2).
