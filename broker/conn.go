@@ -14,50 +14,50 @@ import (
 	"qdrouter/internal/brokerconn"
 )
 
-// Bounds of a connection.
+// Limits of a connection.
 const (
-	handshakeLimit = 20 * time.Second // until the headers are exchanged, and again until the peer's open
-	closeLimit     = 2 * time.Second  // for the last words
-	maxFrame       = 64 << 10         // octets
-	outputRoom     = 256 << 10        // octets in front of which deliveries wait in their queues
-	outputMax      = 32 << 20         // octets that wait for a peer which does not read and yet has us answer
+	handshakeLimit = 20 * time.Second // for the header exchange, and again for the peer's open
+	closeLimit     = 2 * time.Second  // for writing the last frames
+	maxFrame       = 64 << 10         // in bytes
+	outputRoom     = 256 << 10        // bytes of pending output above which deliveries stay in their queues
+	outputMax      = 32 << 20         // bytes of pending output at which a peer that does not read its replies is disconnected
 )
 
-// conn is one connection.
+// conn is one AMQP connection of the broker.
 type conn struct {
 	b      *Broker
 	wire   wire
-	guard  Guard // nil = the peer may do everything
-	uplink bool  // it leads to the router that the broker belongs to
+	guard  Guard // nil if the peer is unrestricted
+	uplink bool  // the peer is the router that embeds this broker
 
-	supervisor  brokerconn.Supervisor // the guard, if it is one
+	supervisor  brokerconn.Supervisor // the guard, if it implements Supervisor
 	idleTimeout time.Duration         // 0 = none
-	capacity    uint32                // of each link on which the peer sends
+	capacity    uint32                // the credit of each link on which the peer sends
 
-	turn      atomic.Uint32 // of the output: who has it writes
+	turn      atomic.Uint32 // writerIdle, writerActive or writerPending; at most one goroutine writes
 	writers   sync.WaitGroup
-	heartbeat int64 // milliseconds within which it wants to hear from us; 0 = any
+	heartbeat int64 // the peer's idle timeout in milliseconds; 0 = none
 
-	// What the broker's lock guards.
+	// Guarded by the broker's lock.
 	e *amqp.Conn
 	account
-	links   int             // bytes of the account that are for sessions and links
-	txns    map[string]*txn // that are open
-	dirty   bool            // in core.dirty
+	links   int             // bytes charged to the account for sessions and links
+	txns    map[string]*txn // open transactions
+	dirty   bool            // the connection is in core.dirty
 	ended   bool
-	broken  bool       // nothing can be written any more
-	heard   int64      // the tick at which the peer was last heard
-	said    int64      // that at which we last wrote
-	starved []*outLink // that had no room in the output
+	broken  bool       // a write has failed, so no more output is possible
+	heard   int64      // the tick of the last read
+	said    int64      // the tick of the last write
+	starved []*outLink // links that wait for space in the output buffer
 
 	tenant    address.Space
 	delivered int64 // core.elapsed+1 at the last delivery; 0 = none yet
 	quiesced  bool  // its senders get no credit and its receivers no messages
-	dismissed bool  // its supervisor has closed it
+	dismissed bool  // closed by its supervisor
 	timedOut  bool
 }
 
-// The turns of a connection's output. With more, its writer is to look again when it is done.
+// States of conn.writeState. writerPending tells the active writer to check for more output before it goes idle.
 const (
 	turnFree uint32 = iota
 	turnTaken
@@ -74,7 +74,8 @@ func newConn(b *Broker, nc net.Conn, guard Guard) *conn {
 	return c
 }
 
-// run reads the connection until it ends.
+// run reads the connection until it ends, and then releases its sessions and its account. It returns nil after an orderly close or
+// EOF.
 func (c *conn) run() error {
 	err := c.wire.read(c.input)
 	k := c.b.lock()
@@ -101,27 +102,27 @@ func (c *conn) run() error {
 	}
 	k.unlock()
 	c.wire.nc.SetDeadline(time.Now().Add(closeLimit))
-	c.writers.Wait() // for the last words, which have their limit now
+	c.writers.Wait() // the deadline bounds the last writes
 	if err == errDone || errors.Is(err, io.EOF) {
 		return nil
 	}
 	return err
 }
 
-var errIdle = &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded, Description: "nothing was heard within the idle time-out"}
+var errIdle = &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded, Description: "no frame was received within the idle timeout"}
 
-// errDone ends reading after a close in good order.
+// errClosedByPeer stops the read loop after the peer's close frame.
 var errDone = errors.New("closed")
 
-// piece is how many octets of a read are taken in, about, before others have their turn.
+// inputChunk is roughly how many bytes of a read are processed before the broker's lock is released for other goroutines.
 const piece = 32 << 10
 
-// input takes in the frames of one read.
+// input processes the complete frames of one read, in chunks, and returns the bytes consumed.
 func (c *conn) input(b []byte) (n int, err error) {
 	for err == nil {
 		end := min(len(b), n+piece)
 		used, e := c.frames(b[n:end])
-		if used == 0 && e == nil && end < len(b) { // it is a long one
+		if used == 0 && e == nil && end < len(b) { // the next frame is larger than a chunk
 			used, e = c.frames(b[n:])
 		}
 		if n, err = n+used, e; used == 0 {
@@ -131,6 +132,7 @@ func (c *conn) input(b []byte) (n int, err error) {
 	return n, err
 }
 
+// processFrames passes b to the AMQP engine under the broker's lock.
 func (c *conn) frames(b []byte) (n int, err error) {
 	k := c.b.lock()
 	defer k.unlock()
@@ -145,7 +147,7 @@ func (c *conn) frames(b []byte) (n int, err error) {
 	return n, err
 }
 
-// closeConn tells a peer that its connection is over, and sees that it soon is.
+// closeConn sends a close frame with e, and sets a deadline so that the connection ends even if the peer does not answer.
 func (k *core) closeConn(c *conn, e *amqp.Error) {
 	if c.ended || c.e.CloseSent() {
 		return
@@ -155,10 +157,10 @@ func (k *core) closeConn(c *conn, e *amqp.Error) {
 	c.wire.nc.SetDeadline(time.Now().Add(closeLimit))
 }
 
-// cut ends a connection without a word: there is no room for one.
+// abort ends the connection without a close frame, by letting its deadline expire.
 func (c *conn) cut() { c.wire.nc.SetDeadline(time.Now()) }
 
-// keepAlive ends the connection of a peer that is silent, and lets others know that we are not.
+// keepAlive closes a connection that has exceeded its idle timeout, and sends a heartbeat if the peer needs one.
 func (k *core) keepAlive(c *conn) {
 	if c.idleTimeout > 0 && c.e.OpenReceived() && !c.e.CloseSent() && time.Duration(k.ticks-c.heard)*tickEvery > c.idleTimeout {
 		c.timedOut = true
@@ -170,7 +172,8 @@ func (k *core) keepAlive(c *conn) {
 	}
 }
 
-// touch readies the connection for output, which unlock then looks for.
+// markDirty gives the connection an output buffer and schedules it to be written when the broker's lock is released. Call it before
+// generating frames.
 func (c *conn) touch(k *core) {
 	if !c.dirty && !c.broken {
 		c.dirty = true
@@ -183,7 +186,8 @@ func (c *conn) touch(k *core) {
 
 var buffers = sync.Pool{New: func() any { b := make([]byte, 0, 32<<10); return &b }}
 
-// take takes the turn and the output there is. While another has the turn, that one is to see to it.
+// takeOutput makes the caller the connection's writer and returns the pending output. If another goroutine is writing, it flags the
+// output for that one and returns false. The caller holds the broker's lock.
 func (c *conn) take() (out []byte, ok bool) {
 	for !c.turn.CompareAndSwap(turnFree, turnTaken) {
 		if c.turn.Load() == turnMore || c.turn.CompareAndSwap(turnTaken, turnMore) {
@@ -203,8 +207,8 @@ func (c *conn) take() (out []byte, ok bool) {
 	return out, true
 }
 
-// write writes output, for who has the turn, and what came meanwhile. Only what the socket does not take at once waits,
-// in a goroutine of its own.
+// write sends out, which came from takeOutput, and then any output that was generated meanwhile. It does not block: if the socket
+// is full, a new goroutine continues.
 func (c *conn) write(out []byte) {
 	for {
 		n, err := 0, error(nil)
@@ -227,14 +231,15 @@ func (c *conn) write(out []byte) {
 	}
 }
 
-// next gives the turn back behind a write, or returns what is to be written next.
+// finishWrite recycles the written buffer and gives up the writer role. If more output is pending or links are waiting for buffer
+// space, it resumes them and returns the next output, and the caller remains the writer.
 func (c *conn) next(written []byte, err error) (out []byte, ok bool) {
 	defer c.writers.Done()
 	if cap(written) > 0 && cap(written) <= 1<<20 {
 		buffers.Put(&written)
 	}
 	if err != nil {
-		c.cut() // the reader ends the connection
+		c.cut() // the reader then cleans up
 	} else if c.turn.CompareAndSwap(turnTaken, turnFree) {
 		return nil, false
 	}
@@ -262,8 +267,8 @@ func (c *conn) next(written []byte, err error) (out []byte, ok bool) {
 	return out, ok
 }
 
-// engine is how the AMQP engine reaches a connection. It is called by the reader, which has the broker's lock: there is
-// nothing for Lock and Unlock to do, and nothing that waits for Flush and Follow.
+// frameHandler receives the callbacks of the AMQP engine. They run on the connection's reader, which holds the broker's lock, so
+// Lock, Unlock, Flush and Follow have nothing to do.
 type engine struct{ *conn }
 
 func (engine) Lock()                {}
@@ -299,7 +304,7 @@ func (e engine) RemoteOpen(o *amqp.Open) *amqp.Error {
 	return refusal
 }
 
-// RemoteClose answers the peer's close and gives back what the peer had. A close that answers the broker's is not orderly.
+// RemoteClose answers the peer's close and releases its sessions. A close that answers the broker's own does not count as orderly.
 func (e engine) RemoteClose(cl *amqp.Close) {
 	k := e.core()
 	orderly := cl.Error == nil && !e.e.CloseSent()
@@ -308,17 +313,17 @@ func (e engine) RemoteClose(cl *amqp.Close) {
 	e.e.Sessions(func(s *amqp.Session) { s.Owner.(*session).lose(k, orderly) })
 }
 
-// RemoteBegin makes the broker's half of a session.
+// RemoteBegin creates the broker's state for a session that the peer begins.
 func (e engine) RemoteBegin(s *amqp.Session, _ *amqp.Begin) *amqp.Error {
 	if s.Owner != nil {
-		return nil // it is our own
+		return nil // the broker began this session
 	}
 	s.Owner = &session{c: e.conn, e: s, free: map[*queue.Sender]*inLink{}}
 	e.touch(e.core())
 	return e.chargeLinks()
 }
 
-// RemoteEnd gives back what the peer had in the session.
+// RemoteEnd releases the links and deliveries of the session.
 func (e engine) RemoteEnd(s *amqp.Session, end *amqp.End) {
 	k := e.core()
 	e.touch(k)
@@ -342,7 +347,7 @@ func (e engine) chargeLinks() *amqp.Error {
 	return nil
 }
 
-// SessionFlow goes on where the peer's window was closed.
+// SessionFlow resumes the links that were blocked by the peer's session window.
 func (e engine) SessionFlow(s *amqp.Session) {
 	k := e.core()
 	e.touch(k)

@@ -16,7 +16,7 @@ type wire struct {
 	polled socket.Socket // nil unless nc is a pipe or an operating system socket
 	writer tryWriter     // nil if every write may block
 
-	// blockingReads selects socket.ReadBlocking even for a polled socket. It is set for untrusted clients, because the
+	// blockingReads selects socket.ReadBlocking even for a polled socket. It is set for guarded clients, because the
 	// broker ends a connection through its deadline, and a polled loop misses that while the peer keeps sending.
 	blockingReads bool
 }
@@ -52,7 +52,7 @@ func (w *wire) read(input socket.InputFunc) error {
 	return socket.ReadPolled(w.polled, input)
 }
 
-// greet exchanges the protocol headers up to that of AMQP (AMQP 1.0 part 2 §2.2).
+// exchangeHeaders runs the handshake up to the AMQP protocol header, with SASL if the peer starts it (AMQP 1.0 part 2 §2.2).
 func greet(nc net.Conn) error {
 	h, err := readHeader(nc)
 	if err != nil {
@@ -70,7 +70,7 @@ func greet(nc net.Conn) error {
 		return err
 	}
 	if h != amqp.HeaderAMQP {
-		return errors.New("the peer speaks another protocol")
+		return errors.New("the peer did not send the AMQP 1.0 protocol header")
 	}
 	return nil
 }
@@ -80,7 +80,8 @@ func readHeader(nc net.Conn) (h amqp.ProtocolHeader, err error) {
 	return h, err
 }
 
-// letIn takes a peer as anonymous: who he is was asked before he came here, or does not matter.
+// acceptAnonymous runs a SASL exchange that offers only ANONYMOUS. Any authentication is done by the listener, before the
+// connection reaches the broker.
 func letIn(nc net.Conn) error {
 	server := sasl.NewServer(sasl.Offer{sasl.OfferAnonymous()})
 	out := server.Start(amqp.HeaderSASL[:])
@@ -99,7 +100,7 @@ func letIn(nc net.Conn) error {
 	}
 }
 
-// readSASL reads the body of one frame, of which nothing may be read beyond its end.
+// readSASLFrame returns the body of the next frame. It does not read beyond the frame's end.
 func readSASL(nc net.Conn) ([]byte, error) {
 	var head [amqp.FrameHeaderSize]byte
 	if _, err := io.ReadFull(nc, head[:]); err != nil {
@@ -110,7 +111,7 @@ func readSASL(nc net.Conn) ([]byte, error) {
 		return nil, err
 	}
 	if h.Type != amqp.FrameSASL {
-		return nil, errors.New("not a frame of SASL")
+		return nil, errors.New("expected a SASL frame")
 	}
 	rest := make([]byte, h.Size-amqp.FrameHeaderSize)
 	_, err = io.ReadFull(nc, rest)

@@ -7,21 +7,21 @@ import (
 )
 
 // A Berkeley DB hash file is pages of one size. Page 0 describes the file; each
-// page starts with a header of 26 octets, in the byte order of the machine that
+// page starts with a header of 26 bytes, in the byte order of the machine that
 // wrote the file:
 //
 //	0   log sequence number (8)      20  number of items (2)
 //	8   page number (4)              22  where the items start (2), or the
-//	12  previous page (4)                octets used in an overflow page
+//	12  previous page (4)                bytes used in an overflow page
 //	16  next page (4)                24  level (1)
 //	                                 25  page type (1)
 //
-// In a hash page the header is followed by a 2-octet offset for each item, and
+// In a hash page the header is followed by a 2-byte offset for each item, and
 // the items fill the page from its end: item i reaches from its offset to that
 // of item i-1. Keys have even numbers, each followed by its value. An item is a
-// type octet and data. Data that does not fit is in a chain of overflow pages.
+// type byte and data. Data that does not fit is in a chain of overflow pages.
 const (
-	bdbMagic = 0x061561 // of a hash file, at 12 in page 0
+	bdbMagic = 0x061561 // identifies a hash file; at offset 12 of page 0
 
 	bdbPageHeader = 26
 
@@ -31,21 +31,20 @@ const (
 	bdbHashUnsorted    = 2 // hash page of versions before 9
 	bdbItemData        = 1
 	bdbItemOffPage     = 3
-	bdbOffPageItemSize = 12 // type, 3 unused, first page (4), octets in all (4)
+	bdbOffPageItemSize = 12 // type (1), unused (3), first page (4), total bytes (4)
 )
 
 var errBDB = errors.New("malformed Berkeley DB hash file")
 
 type bdb struct {
 	data  []byte
-	size  int // of a page
+	size  int // in bytes
 	order binary.ByteOrder
 }
 
-// readHash gives each key and value of a Berkeley DB hash file, versions 7 to
-// 10, to yield. The slices are valid during the call only. It walks the pages in
-// file order and needs no hash function. Duplicate keys, encryption and
-// checksums are not read: sasldb has none of them.
+// readBDBHash calls yield for each key and value of a Berkeley DB hash file of version 7 to 10. The slices are valid only during
+// the call. It walks the pages in file order, so it needs no hash function. Duplicate keys, encryption and checksums are not
+// supported; sasldb uses none of them.
 func readHash(data []byte, yield func(key, value []byte)) error {
 	if len(data) < 72 {
 		return errors.New("not a Berkeley DB file")
@@ -63,7 +62,7 @@ func readHash(data []byte, yield func(key, value []byte)) error {
 		return fmt.Errorf("unknown version %d of the Berkeley DB hash format", v)
 	}
 	if data[24] != 0 || data[26]&1 != 0 {
-		return errors.New("encrypted or with checksums, which saslpasswd2 never writes")
+		return errors.New("the file is encrypted or has checksums, which saslpasswd2 never writes")
 	}
 	size := f.order.Uint32(data[20:])
 	if size < 512 || size > 65536 || size&(size-1) != 0 || data[25] != bdbMetaPage {
@@ -73,7 +72,7 @@ func readHash(data []byte, yield func(key, value []byte)) error {
 	for n := 1; n < len(data)/f.size; n++ {
 		page := f.page(n)
 		if t := page[25]; t != bdbHashPage && t != bdbHashUnsorted {
-			continue // free, an overflow page, or beyond what was ever used
+			continue // a free, overflow or unused page
 		}
 		if err := f.hashPage(page, yield); err != nil {
 			return fmt.Errorf("page %d: %w", n, err)
@@ -82,7 +81,7 @@ func readHash(data []byte, yield func(key, value []byte)) error {
 	return nil
 }
 
-// page returns page n, which must be whole.
+// page returns page n, which must lie within the file.
 func (f *bdb) page(n int) []byte { return f.data[n*f.size : (n+1)*f.size] }
 
 func (f *bdb) hashPage(page []byte, yield func(key, value []byte)) error {
@@ -116,7 +115,7 @@ func (f *bdb) hashPage(page []byte, yield func(key, value []byte)) error {
 	return nil
 }
 
-// item returns an item's data, nil for a kind of item that sasldb never has.
+// itemData returns an item's data, or nil for a kind of item that sasldb does not use.
 func (f *bdb) item(item []byte) ([]byte, error) {
 	switch item[0] {
 	case bdbItemData:
@@ -131,7 +130,7 @@ func (f *bdb) item(item []byte) ([]byte, error) {
 	}
 }
 
-// chain gathers total octets from the overflow pages that start at n.
+// readOverflow collects total bytes from the chain of overflow pages that starts at page n.
 func (f *bdb) chain(n, total uint32) ([]byte, error) {
 	if uint64(total) > uint64(len(f.data)) {
 		return nil, errBDB
@@ -143,7 +142,7 @@ func (f *bdb) chain(n, total uint32) ([]byte, error) {
 		}
 		page := f.page(int(n))
 		used := int(f.order.Uint16(page[22:]))
-		// A page without data would let a ring of pages go on for ever.
+		// Empty pages are refused, because a cycle of them would never end.
 		if page[25] != bdbOverflowPage || used == 0 || bdbPageHeader+used > f.size || len(data)+used > int(total) {
 			return nil, errBDB
 		}

@@ -10,8 +10,8 @@ import (
 	"qdrouter/security/certs"
 )
 
-// User is the name of a client with that certificate, which EXTERNAL gives it (CFG S13 to S16). unknown is a letter
-// of the uidFormat that means nothing, 0 if there is none.
+// User returns the user name that SASL EXTERNAL gives to a client with certificate c (CFG S13 to S16). unknown is an invalid letter
+// in the profile's uidFormat, or 0.
 func (p *Profile) User(c *x509.Certificate) (user string, unknown rune) {
 	if p.format != "" {
 		user, unknown = p.format.User(c)

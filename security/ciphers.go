@@ -7,15 +7,15 @@ import (
 	"strings"
 )
 
-// A suite is a cipher suite of TLS up to 1.2 that Go has, under its OpenSSL name.
+// A cipherSuite is a cipher suite of TLS 1.2 or earlier that Go supports, with its OpenSSL name.
 type suite struct {
 	id    uint16
 	name  string
-	bits  int    // of the key
-	words string // of cipher strings that stand for it, besides ALL, HIGH and DEFAULT
+	bits  int    // the key length
+	words string // the OpenSSL keywords that select it, besides ALL, HIGH and DEFAULT
 }
 
-// What the parts of a suite are called.
+// OpenSSL keywords for the components of a suite.
 const (
 	kxECDHE   = " ECDH ECDHE EECDH kECDHE kEECDH "
 	kxRSA     = " RSA kRSA aRSA "
@@ -32,7 +32,7 @@ const (
 	sinceSSL3 = " SSLv3 "
 )
 
-// suites are those a cipher string may allow. RC4 and 3DES are not among them, whatever it says.
+// cipherSuites are the suites that a cipher string can enable. RC4 and 3DES are never enabled.
 var suites = []suite{
 	{tls.TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384, "ECDHE-ECDSA-AES256-GCM-SHA384", 256, kxECDHE + auECDSA + gcm256},
 	{tls.TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384, "ECDHE-RSA-AES256-GCM-SHA384", 256, kxECDHE + auRSA + gcm256},
@@ -53,32 +53,32 @@ var suites = []suite{
 	{tls.TLS_RSA_WITH_AES_128_CBC_SHA, "AES128-SHA", 128, kxRSA + cbc128 + macSHA1 + sinceSSL3},
 }
 
-// absent are words of OpenSSL for what Go has not, or we do not want.
+// unsupportedKeywords are valid OpenSSL keywords for algorithms that Go lacks or that the router does not allow.
 var absent = strings.Fields(`COMPLEMENTOFALL COMPLEMENTOFDEFAULT MEDIUM LOW EXP EXPORT EXPORT40 EXPORT56 FIPS
 	aNULL eNULL NULL DH DHE EDH kDH kDHE kEDH kDHr kDHd aDH ADH AECDH kECDH kECDHr kECDHe aECDH DSS aDSS
 	AESCCM AESCCM8 CAMELLIA CAMELLIA128 CAMELLIA256 ARIA ARIA128 ARIA256 ARIAGCM SEED IDEA 3DES DES RC4 RC2 MD5 SHA384
 	PSK kPSK aPSK kECDHEPSK kDHEPSK kRSAPSK SRP kSRP aSRP KRB5 kKRB5 aKRB5 GOST aGOST aGOST01 aGOST12 kGOST kGOST18 GOST94 GOST89MAC CBC`)
 
-// word tells whether a word of a cipher string stands for the suite, and whether it means anything at all.
+// matches reports whether a keyword of a cipher string selects the suite.
 func (s *suite) word(word string) bool {
 	return word == s.name || word == "ALL" || word == "HIGH" || strings.Contains(s.words, " "+word+" ")
 }
 
 func knownWord(word string) bool {
-	return slices.Contains(absent, word) || // a suite of OpenSSL's that we have not
-		strings.Contains(word, "-") && strings.ToUpper(word) == word ||
+	return slices.Contains(absent, word) ||
+		(strings.Contains(word, "-") && strings.ToUpper(word) == word) || // the name of a suite, supported or not
 		slices.ContainsFunc(suites, func(s suite) bool { return s.word(word) })
 }
 
-// parseCiphers gives the suites of TLS up to 1.2 that a cipher string of OpenSSL allows. Their order is not
-// the string's: Go has its own (CFG S11). unknown are the words that mean nothing, which OpenSSL ignores too.
+// parseCiphers returns the suites of TLS 1.2 and earlier that an OpenSSL cipher string allows. The string's order is ignored,
+// because Go has its own (CFG S11). unknown lists the invalid keywords, which OpenSSL ignores too.
 func parseCiphers(text string) (allowed []uint16, unknown []string, err error) {
 	on, killed := make([]bool, len(suites)), make([]bool, len(suites))
 	some := false
 	items := strings.FieldsFunc(text, func(r rune) bool { return strings.ContainsRune(":,; \t", r) })
 	for i, item := range items {
 		if item == "@STRENGTH" || strings.HasPrefix(item, "@SECLEVEL=") {
-			continue // an order, and limits that Go has by itself
+			continue // Go chooses the order and the minimum strength itself
 		}
 		operator := byte(0)
 		if strings.IndexByte("!-+", item[0]) >= 0 {
@@ -113,12 +113,12 @@ func parseCiphers(text string) (allowed []uint16, unknown []string, err error) {
 		}
 	}
 	if !some {
-		return nil, unknown, fmt.Errorf("cannot set ciphers: %.200q names none", text)
+		return nil, unknown, fmt.Errorf("cannot set ciphers: %.200q selects no cipher", text)
 	}
 	return allowed, unknown, nil
 }
 
-// CipherName gives a cipher suite as OpenSSL does, with the bits of its key (CFG S12).
+// CipherName returns OpenSSL's name for a cipher suite, and its key length in bits (CFG S12).
 func CipherName(id uint16) (name string, bits int) {
 	if i := slices.IndexFunc(suites, func(s suite) bool { return s.id == id }); i >= 0 {
 		return suites[i].name, suites[i].bits

@@ -1,11 +1,10 @@
-// Package security decides who may come in: which SASL mechanisms a listener
-// offers and a connector uses, and whose password is right (CFG sections 5.1 to
-// 5.3). The exchange itself is package amqp/sasl.
+// Package security authenticates peers. It decides which SASL mechanisms a listener offers and a connector uses, verifies
+// passwords (CFG sections 5.1 to 5.3), and builds TLS configurations from sslProfiles. The SASL exchange itself is in
+// package amqp/sasl.
 //
-// LoadSASL reads the SASL configuration once; the result is safe for concurrent
-// use. Credentials are read again whenever their file changes.
+// LoadSASL reads the SASL configuration once; the result is safe for concurrent use. Credentials are reloaded whenever
+// their file changes.
 //
-// Nothing runs more open than its file says. What a listener demands and this
-// version cannot do is named by SASL.Lacking, and such a listener must not
-// listen.
+// The package fails closed. SASL.Lacking reports a listener that requires mechanisms which this version does not support,
+// and such a listener must not listen.
 package security

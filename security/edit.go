@@ -18,11 +18,11 @@ import (
 	"qdrouter/internal/safefile"
 )
 
-// newIterations are the rounds of the keys that we make: what RFC 7677 §4 advises for whom 4,096 are too
-// few. Each log-in by PLAIN costs the router that much, and each by SCRAM its client.
+// defaultIterations is the PBKDF2 iteration count of new keys, above the minimum of 4,096 in RFC 7677 §4. The router pays this
+// cost for a PLAIN login, and the client for a SCRAM login.
 const newIterations = 15_000
 
-// keysLine is a user's line of a users file, with keys for every SCRAM mechanism.
+// formatUserLine returns a line of a users file with new keys for every SCRAM mechanism.
 func keysLine(user, password string) (string, error) {
 	var words []string
 	for _, m := range proof.SCRAMs {
@@ -38,14 +38,14 @@ func keysLine(user, password string) (string, error) {
 	return user + ":" + strings.Join(words, " ") + "\n", nil
 }
 
-// What EditUsers and ListUsers say of users.
+// Errors of AddUser, ChangeUser and RemoveUser.
 var (
 	ErrNoUser   = errors.New("there is no such user")
-	ErrIsUser   = errors.New("there is such a user already")
-	errUserName = errors.New("a user's name has no colon, no control character, and no # in front")
+	ErrIsUser   = errors.New("the user already exists")
+	errUserName = errors.New("a user name must not be empty, start with #, or contain a colon or a control character")
 )
 
-// AddUser adds a user to the file, which it makes if there is none.
+// AddUser adds a user to the file, and creates the file if necessary.
 func AddUser(path, user, password string) error {
 	if user == "" || user[0] == '#' || strings.ContainsFunc(user, func(r rune) bool { return r == ':' || unicode.IsControl(r) }) {
 		return errUserName
@@ -58,7 +58,7 @@ func AddUser(path, user, password string) error {
 	})
 }
 
-// ChangeUser gives a user of the file another password.
+// ChangeUser sets the password of an existing user.
 func ChangeUser(path, user, password string) error {
 	return editUsers(path, user, false, func(old string) (string, error) {
 		if old == "" {
@@ -68,7 +68,7 @@ func ChangeUser(path, user, password string) error {
 	})
 }
 
-// RemoveUser takes a user out of the file.
+// RemoveUser removes a user from the file.
 func RemoveUser(path, user string) error {
 	return editUsers(path, user, false, func(old string) (string, error) {
 		if old == "" {
@@ -78,8 +78,7 @@ func RemoveUser(path, user string) error {
 	})
 }
 
-// ListUsers returns the users of the file in its order, and of each whether anybody who reads the file knows
-// his password.
+// ListUsers returns the users of the file in order and, for each, whether the password is stored in plain text.
 func ListUsers(path string) (users []string, clear []bool, err error) {
 	data, err := safefile.ReadArgument(path, safefile.Large)
 	if err != nil {
@@ -97,12 +96,11 @@ func ListUsers(path string) (users []string, clear []bool, err error) {
 	return users, clear, nil
 }
 
-// editUsers has change replace a user's line, "" being none. All others stay as they are, comments included.
-// A router sees the file before or after it, never half of it; two who edit at a time do so one after the
-// other.
+// editUsers replaces a user's line by the result of change; "" stands for no line. All other lines are kept, including comments.
+// The file is replaced atomically, and concurrent edits are serialized by a file lock.
 func editUsers(path, user string, create bool, change func(old string) (string, error)) error {
 	if real, err := filepath.EvalSymlinks(path); err == nil {
-		path = real // the file is replaced, not what leads to it
+		path = real // replace the target, not the symbolic link
 	}
 	if err := safefile.Check(path); err != nil {
 		return err
@@ -140,7 +138,7 @@ func editUsers(path, user string, create bool, change func(old string) (string, 
 	return replace(f, path, before+line+after)
 }
 
-// openLocked opens a users file for one who edits it, and makes one that only its owner can read.
+// openLocked opens a users file and locks it exclusively. With create, a missing file is created with mode 0600.
 func openLocked(path string, create bool) (*os.File, error) {
 	flags := os.O_RDWR
 	if create {
@@ -160,14 +158,14 @@ func openLocked(path string, create bool) (*os.File, error) {
 		if err1 == nil && err2 == nil && os.SameFile(mine, now) {
 			return f, nil
 		}
-		f.Close() // another has replaced it meanwhile
+		f.Close() // another editor replaced the file while this one waited for the lock
 		if err := cmp.Or(err1, err2); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return nil, err
 		}
 	}
 }
 
-// replace puts a file with text in the place of old, with its owner and mode.
+// replaceFile atomically replaces the file at path by one that contains text and has the owner and mode of old.
 func replace(old *os.File, path, text string) error {
 	info, err := old.Stat()
 	if err != nil {
@@ -177,7 +175,7 @@ func replace(old *os.File, path, text string) error {
 	if err != nil {
 		return err
 	}
-	defer os.Remove(f.Name()) // in vain once it is renamed
+	defer os.Remove(f.Name()) // fails harmlessly after the rename
 	defer f.Close()
 	if owner, ok := info.Sys().(*syscall.Stat_t); ok {
 		if err := f.Chown(int(owner.Uid), int(owner.Gid)); err != nil {

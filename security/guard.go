@@ -8,45 +8,45 @@ import (
 	"time"
 )
 
-// A guard makes guessing passwords slow for the guesser, not for the router. Wrong passwords are counted for each name at each
-// host. The first of a name cost nothing; from then on everybody who claims that name from there
-// waits before his password is looked at, whether it is right or not: so breaking off early and
-// trying again tells and gains nothing. Others from the same host, which may be a whole data centre behind
-// one address, do not wait, unless many names are tried from there.
+// A loginThrottle slows down password guessing without loading the router. It counts wrong passwords per user name and host. The
+// first few are free. After that, every login with that name from that host is delayed before its password is checked, even a
+// correct one, so an attacker gains nothing by disconnecting early. Other users of the host, which may be a whole data centre
+// behind one address, are delayed only if many names are tried from it.
 type guard struct {
 	seed maphash.Seed
 
-	mu    sync.Mutex // guards what follows
+	mu    sync.Mutex // guards failures
 	tried map[claim]*tries
 }
 
-// A claim is a name at a host; a host alone has none.
+// A throttleKey identifies a user name at a host, or the host as a whole if name is 0.
 type claim struct {
-	host netip.Addr // of IPv6 the network: a single machine has all of its addresses
-	name uint64     // hashed, so that a long one takes no room
+	host netip.Addr // for IPv6 the /64 network, because one machine can use all of its addresses
+	name uint64     // hashed, so that a long name takes no more memory
 }
 
-// tries are wrong passwords, of which one is forgotten every while.
+// A failureCount counts wrong passwords. It decays by one every failureDecay.
 type tries struct {
 	count int
-	since time.Time // when the last one was forgotten or counted first
-	busy  int       // attempts that are not decided yet; of hosts only
+	since time.Time // the time of the first failure or of the last decay
+	busy  int       // logins in progress; counted only for a host as a whole
 }
 
 const (
-	freeTries     = 5                // of a name at a host
-	freeHostTries = 50               // of a host, where only the free ones of each name count
-	forgetTry     = 10 * time.Second // for one
+	freeTries     = 5                // wrong passwords for one name and host before delays start
+	freeHostTries = 50               // wrong passwords from one host before delays start; only the free ones of each name count
+	forgetTry     = 10 * time.Second // the time in which a count drops by one
 	firstWait     = 100 * time.Millisecond
 	longestWait   = 2 * time.Second
-	doublings     = 5      // from the one to the other
-	atOnce        = 50     // attempts of a host whose end nobody waits for
-	mostBusy      = 250    // attempts of a host of which somebody guesses
-	mostClaims    = 10_000 // remembered: about a megabyte
+	doublings     = 5      // from initialDelay to maxDelay
+	atOnce        = 50     // concurrent logins of a host above which all of them wait for initialDelay
+	mostBusy      = 250    // concurrent logins of a host above which delayed ones are refused
+	mostClaims    = 10_000 // entries of the failures map: about a megabyte
 )
 
 func newGuard() *guard { return &guard{seed: maphash.MakeSeed(), tried: map[claim]*tries{}} }
 
+// keys returns the key of the user at the host, and the key of the host as a whole.
 func (g *guard) claims(host netip.Addr, user string) (name, all claim) {
 	host = host.Unmap().WithZone("")
 	if host.Is6() {
@@ -56,7 +56,7 @@ func (g *guard) claims(host netip.Addr, user string) (name, all claim) {
 	return claim{host, maphash.String(g.seed, user) | 1}, claim{host: host}
 }
 
-// now forgets what is old.
+// decay applies the decay up to now and returns the count. A nil t counts as zero.
 func (t *tries) now(now time.Time) int {
 	if t == nil {
 		return 0
@@ -68,7 +68,7 @@ func (t *tries) now(now time.Time) int {
 	return t.count
 }
 
-// wait is how long who has tried that often waits.
+// delayAfter returns the login delay after count failures, of which the first free cause none.
 func wait(count, free int) time.Duration {
 	if count < free {
 		return 0
@@ -76,9 +76,9 @@ func wait(count, free int) time.Duration {
 	return min(firstWait<<min(count-free, doublings), longestWait)
 }
 
-var errTooMany = errors.New("too many wrong passwords from this host: not looked at")
+var errTooMany = errors.New("too many wrong passwords from this host: the password was not checked")
 
-// arrive begins an attempt of a host, which ends with leave.
+// beginLogin counts a login in progress from host. endLogin must follow.
 func (g *guard) arrive(host netip.Addr, now time.Time) {
 	_, all := g.claims(host, "")
 	g.mu.Lock()
@@ -91,13 +91,14 @@ func (g *guard) leave(host netip.Addr) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	t := g.tried[all]
-	if t.busy--; t.busy == 0 && t.count == 0 {
+	t.busy--
+	if t.busy == 0 && t.count == 0 {
 		delete(g.tried, all)
 	}
 }
 
-// enter says how much longer somebody has to wait before his password is looked at, who has waited already. Of many
-// who come at once most wait a little in any case: by then it is known whether the first were guessing.
+// remainingDelay returns how much longer a login that has already waited must wait before its password is checked. If a host has
+// many logins in progress, they all wait briefly: by then the first results show whether the host is guessing.
 func (g *guard) enter(host netip.Addr, user string, waited time.Duration, now time.Time) (time.Duration, error) {
 	name, all := g.claims(host, user)
 	g.mu.Lock()
@@ -113,7 +114,7 @@ func (g *guard) enter(host netip.Addr, user string, waited time.Duration, now ti
 	return max(0, d-waited), nil
 }
 
-// wrong counts a wrong password.
+// recordFailure counts a wrong password.
 func (g *guard) wrong(host netip.Addr, user string, now time.Time) {
 	name, all := g.claims(host, user)
 	g.mu.Lock()
@@ -126,8 +127,8 @@ func (g *guard) wrong(host netip.Addr, user string, now time.Time) {
 	t.count = min(t.count+1, freeTries+doublings)
 }
 
-// of makes a place for a claim. When there is none left, that of any other is taken, but not of a host
-// that is busy: there are no more of these than connections short of their open.
+// entry returns the count for a key, and creates it if necessary. If the map is full, it evicts an arbitrary entry without logins
+// in progress. Entries with logins in progress are bounded by the limit on concurrent handshakes.
 func (g *guard) of(c claim, now time.Time) *tries {
 	if t := g.tried[c]; t != nil {
 		return t

@@ -12,10 +12,10 @@ import (
 	"qdrouter/amqp/sasl/proof"
 )
 
-// mechanisms are those of this version, strongest first (CFG M4).
+// supportedMechanisms lists the SASL mechanisms of this version, strongest first (CFG M4).
 var mechanisms = slices.Concat([]string{sasl.External}, withPassword, []string{sasl.Anonymous})
 
-// withPassword are those for which a user needs one.
+// passwordMechanisms lists the mechanisms that need a password.
 var withPassword = append(scrams(), proof.DigestMD5, sasl.Plain)
 
 func scrams() []string {
@@ -26,14 +26,14 @@ func scrams() []string {
 	return names
 }
 
-// TakesPassword tells whether a client needs a name and a password for a mechanism of this version.
+// TakesPassword reports whether name is a supported mechanism that needs a user name and a password.
 func TakesPassword(name string) bool { return slices.Contains(withPassword, name) }
 
 func supported(name string) bool { return slices.Contains(mechanisms, name) }
 
-// ListenerSettings are the attributes of a listener that decide who may come in.
+// ListenerSettings are the attributes of a listener that control authentication and encryption.
 type ListenerSettings struct {
-	SASLMechanisms    string // blank-separated, empty for all
+	SASLMechanisms    string // separated by spaces; empty for all
 	AuthenticatePeer  bool
 	RequireEncryption bool
 	RequireSSL        bool
@@ -42,9 +42,8 @@ type ListenerSettings struct {
 	HTTP              bool
 }
 
-// TLS gives the settings of the next connection with TLS, by the listener's profile. Clients must show a certificate if
-// EXTERNAL is one of the mechanisms (CFG S8); those of HTTP if they must authenticate and there are authorities to tell
-// by (CFG H8).
+// TLS returns the configuration for the listener's next TLS connection. An AMQP client must present a certificate if EXTERNAL is
+// among the mechanisms (CFG S8). An HTTP client must if authentication is required and the profile has CAs (CFG H8).
 func (l ListenerSettings) TLS(p *Profile) (*tls.Config, error) {
 	if l.HTTP {
 		return p.Server(l.AuthenticatePeer && p.HasAuthorities())
@@ -52,12 +51,12 @@ func (l ListenerSettings) TLS(p *Profile) (*tls.Config, error) {
 	return p.Server(l.external())
 }
 
-// external tells whether EXTERNAL is asked for by name.
+// usesExternal reports whether the listener has an sslProfile and names EXTERNAL in saslMechanisms.
 func (l ListenerSettings) external() bool {
 	return l.SSLProfile != "" && slices.Contains(strings.Fields(strings.ToUpper(l.SASLMechanisms)), sasl.External)
 }
 
-// offered are the mechanisms that the listener offers, in order (CFG M4).
+// offeredMechanisms returns the mechanisms that the listener offers, in order (CFG M4).
 func (s *SASL) offered(l ListenerSettings) []string {
 	configured := s.mechList
 	if configured == nil {
@@ -71,7 +70,7 @@ func (s *SASL) offered(l ListenerSettings) []string {
 		case len(wanted) > 0 && !asked:
 		case name == sasl.External && !l.external():
 		case name == sasl.Anonymous && l.AuthenticatePeer:
-		case name == proof.DigestMD5 && !asked && s.mechList == nil: // nobody new is to use it (RFC 6331)
+		case name == proof.DigestMD5 && !asked && s.mechList == nil: // obsolete, so offered only on request (RFC 6331)
 		case TakesPassword(name) && (s.users == nil || !s.users.allHave(name)):
 		case supported(name):
 			names = append(names, name)
@@ -80,24 +79,24 @@ func (s *SASL) offered(l ListenerSettings) []string {
 	return names
 }
 
-// A Peer is a client that wants to come in.
+// A Peer is a client that is authenticating.
 type Peer struct {
 	Host netip.Addr
 
-	// Pause waits. It fails when the client leaves meanwhile.
+	// Pause waits for the given time. It fails if the client disconnects meanwhile.
 	Pause func(time.Duration) error
 
-	leave func() // nil before he has claimed to be somebody
+	leave func() // ends the login in the throttle; nil until the client has sent a user name
 }
 
-// Leave is called when it is decided whether p comes in, or when he has gone.
+// Leave must be called when the client's authentication has succeeded, failed or been abandoned.
 func (p *Peer) Leave() {
 	if p.leave != nil {
 		p.leave()
 	}
 }
 
-// Offer is what the listener offers p; To says it for p's certificate.
+// Offer returns the mechanisms that the listener offers to p. Use the result's To method to apply p's certificate.
 func (s *SASL) Offer(l ListenerSettings, p *Peer) sasl.Offer {
 	var offer sasl.Offer
 	for _, name := range s.offered(l) {
@@ -126,7 +125,7 @@ func (s *SASL) Offer(l ListenerSettings, p *Peer) sasl.Offer {
 	return offer
 }
 
-// accounts are the users of s as they are shown to p.
+// accountsFor returns the user lookup for a challenge-response mechanism, throttled for p. of extracts the mechanism's secret.
 func accounts[Secret any](s *SASL, p *Peer, of func(*account) (Secret, error)) proof.Accounts[Secret] {
 	return proof.Accounts[Secret]{
 		Find: func(user string) (secret Secret, err error) {
@@ -140,7 +139,7 @@ func accounts[Secret any](s *SASL, p *Peer, of func(*account) (Secret, error)) p
 	}
 }
 
-// ask finds what is known of a user, for a peer that may have to wait for that.
+// lookUpAccount returns the account of a user, after any delay that the throttle imposes on p.
 func (s *SASL) ask(p *Peer, user string) (*account, error) {
 	if p.leave == nil {
 		s.guard.arrive(p.Host, time.Now())
@@ -162,27 +161,27 @@ func (s *SASL) ask(p *Peer, user string) (*account, error) {
 	return s.users.find(user), nil
 }
 
-// wrong takes in that p is not user, and words it for the log.
+// loginFailed counts a wrong password from p and returns the error to log.
 func (s *SASL) wrong(p *Peer, user string) error {
 	s.guard.wrong(p.Host, user, time.Now())
 	return s.users.wrong(user)
 }
 
-// Lacking says why the listener must not listen; "" if it may. It has mechanisms of 1.19 that this version lacks, and nothing
-// else to offer (SEC 4.5).
+// Lacking returns why the listener must not listen, or "" if it may. That is the case if it names mechanisms of 1.19 that this
+// version does not support, and has no other to offer (SEC 4.5).
 func (s *SASL) Lacking(l ListenerSettings) string {
 	named := strings.Fields(strings.ToUpper(l.SASLMechanisms))
 	if len(named) == 0 && l.AuthenticatePeer {
 		named = slices.Clone(s.mechList)
 	}
 	named = slices.DeleteFunc(named, supported)
-	if l.SASLPlugin != "" || len(named) == 0 || len(s.offered(l)) > 0 { // what is offered is the service's matter
+	if l.SASLPlugin != "" || len(named) == 0 || len(s.offered(l)) > 0 { // with a plugin, the authentication service supplies the mechanisms
 		return ""
 	}
-	return fmt.Sprintf("there is nothing to log in by: this version lacks %s; it has %s", strings.Join(named, " "), strings.Join(mechanisms, " "))
+	return fmt.Sprintf("no SASL mechanism can be offered: this version lacks %s; it has %s", strings.Join(named, " "), strings.Join(mechanisms, " "))
 }
 
-// Refusal says why nobody can come in by the listener; "" if somebody can.
+// Refusal returns why the listener would refuse every connection, or "" if it would not.
 func (s *SASL) Refusal(l ListenerSettings) string {
 	if why := s.Lacking(l); why != "" {
 		return why
@@ -197,7 +196,7 @@ func (s *SASL) Refusal(l ListenerSettings) string {
 	return ""
 }
 
-// whyNone explains an empty offer.
+// explainEmptyOffer lists the reasons why the listener can offer no mechanism.
 func (s *SASL) whyNone(l ListenerSettings) string {
 	var why []string
 	wanted := strings.Fields(strings.ToUpper(l.SASLMechanisms))
@@ -211,7 +210,7 @@ func (s *SASL) whyNone(l ListenerSettings) string {
 		why = append(why, "EXTERNAL needs an sslProfile")
 	}
 	if slices.Contains(wanted, sasl.Anonymous) {
-		why = append(why, "ANONYMOUS is no authentication")
+		why = append(why, "ANONYMOUS does not authenticate")
 	}
 	if s.users == nil && (len(wanted) == 0 || slices.ContainsFunc(wanted, TakesPassword)) {
 		if s.path == "" {
@@ -222,14 +221,13 @@ func (s *SASL) whyNone(l ListenerSettings) string {
 	}
 	for _, name := range wanted {
 		if TakesPassword(name) && s.users != nil && !s.users.allHave(name) {
-			why = append(why, "not every user can log in by "+name)
+			why = append(why, "not every user has credentials for "+name)
 		}
 	}
 	return strings.Join(why, ", ")
 }
 
-// Warnings names what the listener asks for without demanding it and will not
-// get (CFG M10).
+// Warnings returns a warning for each unsupported mechanism that the listener names (CFG M10).
 func (s *SASL) Warnings(l ListenerSettings) []string {
 	var warnings []string
 	for _, name := range strings.Fields(strings.ToUpper(l.SASLMechanisms)) {
@@ -240,17 +238,16 @@ func (s *SASL) Warnings(l ListenerSettings) []string {
 	return warnings
 }
 
-// ConnectorSettings are the attributes of a connector that decide how we
-// introduce ourselves.
+// ConnectorSettings are the attributes of a connector that control how it authenticates.
 type ConnectorSettings struct {
-	SASLMechanisms string // blank-separated, empty for all
-	Username       string // empty for none of the mechanisms with a password
+	SASLMechanisms string // separated by spaces; empty for all
+	Username       string // if empty, no password mechanism is used
 	Password       string
-	TLS            bool   // there is an sslProfile
-	Host           string // that it connects to
+	TLS            bool   // the connector has an sslProfile
+	Host           string // the host that it connects to
 }
 
-// Warnings names what the connector is to use and cannot (CFG M11).
+// Warnings returns a warning for each unsupported mechanism that the connector names, and one if it can use none (CFG M11).
 func (c ConnectorSettings) Warnings() []string {
 	var warnings []string
 	for _, name := range strings.Fields(strings.ToUpper(c.SASLMechanisms)) {
@@ -259,7 +256,7 @@ func (c ConnectorSettings) Warnings() []string {
 		}
 	}
 	if len(ClientMechanisms(c)) == 0 {
-		text := "no SASL mechanism is left: authentication will fail"
+		text := "no usable SASL mechanism: authentication will fail"
 		if c.Username == "" {
 			text += "; all but EXTERNAL and ANONYMOUS need saslUsername and saslPassword"
 		}
@@ -268,10 +265,10 @@ func (c ConnectorSettings) Warnings() []string {
 	return warnings
 }
 
-// ClientMechanisms are those a connector may use, best first (CFG M11).
+// ClientMechanisms returns the mechanisms that a connector may use, strongest first (CFG M11).
 func ClientMechanisms(c ConnectorSettings) []sasl.ClientMechanism {
 	var all []sasl.ClientMechanism
-	if c.TLS { // with a certificate of ours or without (CFG M11)
+	if c.TLS { // even without a client certificate (CFG M11)
 		all = append(all, sasl.ExternalClient())
 	}
 	if c.Username != "" {

@@ -20,40 +20,40 @@ import (
 type ProfileSettings struct {
 	Ciphers, Protocols                   string
 	CACertFile, CertFile, PrivateKeyFile string
-	Password                             func() (string, error) // of the private key; asked when that is read
-	PasswordFile                         string                 // whose change may change it; "" for none
+	Password                             func() (string, error) // returns the private key's password; called each time the key is read
+	PasswordFile                         string                 // the key is reloaded when this file changes; "" for none
 	UIDFormat, UIDNameMappingFile        string
 }
 
-// A Profile gives the TLS settings of each new connection, by what its files hold then. It may be used by many
-// goroutines.
+// A Profile builds the TLS configuration of each new connection from the current contents of an sslProfile's files. It is safe for
+// concurrent use.
 type Profile struct {
-	versions []uint16 // allowed, lowest first
-	suites   []uint16 // nil for Go's own choice
-	err      error    // why neither can be: a *SetupError
+	versions []uint16 // the allowed TLS versions, lowest first
+	suites   []uint16 // nil for Go's defaults
+	err      error    // a *SetupError if the settings are invalid
 	format   certs.UIDFormat
-	unused   []string // words of the cipher string that mean nothing
+	unused   []string // invalid keywords in the cipher string
 
-	mu     sync.Mutex // guards what follows
+	mu     sync.Mutex // guards the fields below
 	pair   source[tls.Certificate]
 	trust  source[[]*x509.Certificate]
 	names  source[map[string]string]
-	server [2]*tls.Config // made of those: without and with a client certificate; nil when it is to be made anew
+	server [2]*tls.Config // cached configurations without and with client certificates; nil after a file has changed
 }
 
-// A SetupError says which part of a profile is of no use, in the words that are looked for in logs (SEC 1.9).
+// A SetupError reports an unusable part of a profile, in the wording that log parsers expect (SEC 1.9).
 type SetupError struct {
 	Part string
-	Attr string // of the profile, for who has to change it
+	Attr string // the sslProfile attribute to correct
 	Err  error
 }
 
 func (e *SetupError) Error() string { return e.What() + ": " + e.Err.Error() }
 
-// What is the error without its reason.
+// What returns the error text without its cause.
 func (e *SetupError) What() string { return "SSL " + e.Part + " configuration failed" }
 
-// Unwrap gives the reason.
+// Unwrap returns the cause.
 func (e *SetupError) Unwrap() error { return e.Err }
 
 const (
@@ -63,18 +63,21 @@ const (
 	partProfile     = "profile"
 )
 
-// NewProfile makes a profile. What is wrong with it or its files spoils connections, and is their error.
+// NewProfile creates a profile. It never fails: invalid settings or files are reported by Faults, and as the error of each
+// connection.
 func NewProfile(s ProfileSettings) *Profile {
 	p := &Profile{format: certs.UIDFormat(s.UIDFormat)}
 	var err error
-	if p.versions, err = parseProtocols(s.Protocols); err != nil {
+	p.versions, err = parseProtocols(s.Protocols)
+	if err != nil {
 		p.err = &SetupError{partCiphers, "protocols", err}
 	} else if s.Ciphers != "" {
-		if p.suites, p.unused, err = parseCiphers(s.Ciphers); err == nil && len(p.suites) == 0 {
-			// Of TLS up to 1.2 nothing is left (SEC 1.4).
+		p.suites, p.unused, err = parseCiphers(s.Ciphers)
+		if err == nil && len(p.suites) == 0 {
+			// No suite of TLS 1.2 or earlier is left, so only TLS 1.3 can be used (SEC 1.4).
 			p.versions = slices.DeleteFunc(p.versions, func(v uint16) bool { return v < tls.VersionTLS13 })
 			if len(p.versions) == 0 {
-				err = fmt.Errorf("cannot set ciphers: this version has none of %.200q", s.Ciphers)
+				err = fmt.Errorf("cannot set ciphers: this version supports none of %.200q", s.Ciphers)
 			}
 		}
 		if err != nil {
@@ -96,7 +99,7 @@ func NewProfile(s ProfileSettings) *Profile {
 	return p
 }
 
-// NoProfile stands in for a profile that is named and not there.
+// NoProfile returns a placeholder for an sslProfile that does not exist. Every use of it fails.
 func NoProfile(name string) *Profile {
 	return &Profile{err: &SetupError{partProfile, "name", fmt.Errorf("there is no sslProfile %s", name)}}
 }
@@ -109,10 +112,10 @@ func loadPair(s ProfileSettings) (tls.Certificate, error) {
 	return certs.LoadRegularPair(s.CertFile, s.PrivateKeyFile, password)
 }
 
-// A passwordError is why there is no password for the key.
+// A passwordError means that the private key's password could not be obtained.
 type passwordError struct{ error }
 
-// pairError says what is wrong with the certificate and its key.
+// keyPairError wraps the error of loading the certificate and key, with the attribute that caused it.
 func (p *Profile) pairError() error {
 	attr := "certFile"
 	if _, ok := errors.AsType[*certs.KeyError](p.pair.err); ok {
@@ -123,10 +126,10 @@ func (p *Profile) pairError() error {
 	return &SetupError{partCertificate, attr, p.pair.err}
 }
 
-// trustError says what is wrong with the authorities.
+// caError wraps the error of loading the CA certificates.
 func (p *Profile) trustError() error { return &SetupError{partCA, "caCertFile", p.trust.err} }
 
-// loadAuthorities reads a file, or all that are in a folder.
+// loadCAs reads the certificates of a file, or of all files in a directory.
 func loadAuthorities(path string) (all []*x509.Certificate, err error) {
 	files := []string{path}
 	if info, err := os.Stat(path); err == nil && info.IsDir() {
@@ -146,12 +149,12 @@ func loadAuthorities(path string) (all []*x509.Certificate, err error) {
 	return all, nil
 }
 
-// protocolVersions are the words of an sslProfile's protocols.
+// protocolVersions maps the keywords of an sslProfile's protocols attribute to TLS versions.
 var protocolVersions = map[string]uint16{
 	"TLSv1": tls.VersionTLS10, "TLSv1.1": tls.VersionTLS11, "TLSv1.2": tls.VersionTLS12, "TLSv1.3": tls.VersionTLS13,
 }
 
-// parseProtocols reads a set of versions, which may have gaps (SEC 1.1, 1.2). An absent one has all.
+// parseProtocols returns the sorted TLS versions in text, which may have gaps (SEC 1.1, 1.2). An empty text allows all versions.
 func parseProtocols(text string) (versions []uint16, err error) {
 	if text == "" {
 		return []uint16{tls.VersionTLS10, tls.VersionTLS11, tls.VersionTLS12, tls.VersionTLS13}, nil
@@ -170,8 +173,8 @@ func parseProtocols(text string) (versions []uint16, err error) {
 	return slices.Compact(versions), nil
 }
 
-// Server gives the settings of the next incoming connection. A client that is asked for a certificate must have one
-// of an authority of the profile's, and not just of the system's (CFG 4).
+// Server returns the configuration for the next incoming connection. With askCertificate, the client must present a certificate
+// from one of the profile's CAs; the system's CAs are not trusted for this (CFG 4).
 func (p *Profile) Server(askCertificate bool) (*tls.Config, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -204,10 +207,11 @@ func (p *Profile) Server(askCertificate bool) (*tls.Config, error) {
 	return p.server[which], nil
 }
 
-// HasAuthorities tells whether the profile names authorities of its own.
+// HasAuthorities reports whether the profile has a caCertFile.
 func (p *Profile) HasAuthorities() bool { return p.trust.make != nil }
 
-// setup brings what is made of the profile's files up to date.
+// refresh reloads the files that have changed, and returns an error if the profile is unusable. A server needs a certificate. The
+// caller holds p.mu.
 func (p *Profile) setup(server bool) error {
 	if p.err != nil {
 		return p.err
@@ -225,15 +229,15 @@ func (p *Profile) setup(server bool) error {
 	return nil
 }
 
-// config is what both ends have in common.
+// baseConfig returns the settings that clients and servers share.
 func (p *Profile) config(versions []uint16) *tls.Config {
 	config := &tls.Config{
 		MinVersion:   versions[0],
 		MaxVersion:   versions[len(versions)-1],
 		CipherSuites: p.suites,
-		// Who comes back is judged by the files of then (SEC 2.5).
+		// No session resumption: a returning client is verified against the current files (SEC 2.5).
 		SessionTicketsDisabled:      true,
-		DynamicRecordSizingDisabled: true, // a record is for a batch of frames, not for a browser's first line
+		DynamicRecordSizingDisabled: true, // small initial records help web pages, not batches of frames
 	}
 	if p.pair.ok {
 		config.Certificates = []tls.Certificate{p.pair.value}
@@ -241,7 +245,8 @@ func (p *Profile) config(versions []uint16) *tls.Config {
 	return config
 }
 
-// choose takes the highest version that both ends have: Go itself knows only ranges (SEC 1.1).
+// versionSelector returns a GetConfigForClient callback that picks the highest version which both ends allow. It is needed for a
+// set of versions with gaps, because tls.Config takes only a range (SEC 1.1).
 func choose(config *tls.Config, versions []uint16) func(*tls.ClientHelloInfo) (*tls.Config, error) {
 	each := map[uint16]*tls.Config{}
 	for _, v := range versions {
@@ -259,8 +264,8 @@ func choose(config *tls.Config, versions []uint16) func(*tls.ClientHelloInfo) (*
 	}
 }
 
-// Client gives the settings of the next connection to a server. Its chain is always verified, its name only if
-// wanted (CFG S9, S10).
+// Client returns the configuration for the next connection to host. The server's chain is always verified, and its name only with
+// verifyHost (CFG S9, S10).
 func (p *Profile) Client(host string, verifyHost bool) (*tls.Config, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -277,13 +282,13 @@ func (p *Profile) Client(host string, verifyHost bool) (*tls.Config, error) {
 	for _, c := range p.trust.value {
 		roots.AddCert(c)
 	}
-	run := len(p.versions) - 1 // the highest versions without a gap
+	run := len(p.versions) - 1 // find the highest range of versions without a gap
 	for run > 0 && p.versions[run-1] == p.versions[run]-1 {
 		run--
 	}
 	config := p.config(p.versions[run:])
 	config.ServerName = strings.Trim(host, "[]")
-	config.InsecureSkipVerify = true // Go knows only all or nothing, and no names in the subject
+	config.InsecureSkipVerify = true // replaced by VerifyConnection: Go cannot skip only the name check, and ignores the common name
 	config.VerifyConnection = func(s tls.ConnectionState) error {
 		err := certs.VerifyServer(s.PeerCertificates, roots)
 		if err == nil && verifyHost {
@@ -297,11 +302,11 @@ func (p *Profile) Client(host string, verifyHost bool) (*tls.Config, error) {
 	return config, nil
 }
 
-// A Fault is what is wrong with an attribute of a profile, or with what it names.
+// A Fault is a problem with a configuration attribute or with the file that it names.
 type Fault struct{ Attr, Text string }
 
-// Faults says what is wrong with the profile as its files are now. Where there was something of use
-// before, that goes on serving.
+// Faults returns the current problems of the profile and its files. If a file has become invalid, its last valid contents stay in
+// use.
 func (p *Profile) Faults() (faults []Fault) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -313,7 +318,7 @@ func (p *Profile) Faults() (faults []Fault) {
 		add(p.err)
 		return faults
 	}
-	_ = p.setup(false) // told with the rest
+	_ = p.setup(false) // its errors are collected below
 	p.names.load()
 	if p.trust.err != nil {
 		add(p.trustError())
@@ -325,24 +330,24 @@ func (p *Profile) Faults() (faults []Fault) {
 		faults = append(faults, Fault{"uidNameMappingFile", p.names.err.Error()})
 	}
 	if len(p.unused) > 0 {
-		faults = append(faults, Fault{"ciphers", fmt.Sprintf("%.200q means nothing", strings.Join(p.unused, " "))})
+		faults = append(faults, Fault{"ciphers", fmt.Sprintf("unknown cipher keywords are ignored: %.200q", strings.Join(p.unused, " "))})
 	}
 	if _, unknown := p.format.User(&x509.Certificate{}); unknown != 0 { // CFG S15
-		faults = append(faults, Fault{"uidFormat", fmt.Sprintf("%q is none of its letters c s l o u n 1 2 5: users are called by the whole subject", unknown)})
+		faults = append(faults, Fault{"uidFormat", fmt.Sprintf("%q is not one of the letters c s l o u n 1 2 5: the whole subject is used as the user name", unknown)})
 	}
 	return faults
 }
 
-// ExpiryWarning is how long before its end a certificate is warned of.
+// ExpiryWarning is how long before a certificate expires the warnings start.
 const ExpiryWarning = 30 * 24 * time.Hour
 
-// Expires tells when the first certificate of the profile's own chain ends, the zero time when it has none, and
-// of which there is something to say: those that do not hold yet, are about to end or, if they are its own, have done
-// so. Authorities are kept for years after their end.
+// Expires returns the earliest expiry in the profile's own certificate chain, or the zero time if it has none. The remarks name the
+// certificates that are not valid yet, expire soon or have expired. Expired CAs are not reported, because CA files keep them for
+// years.
 func (p *Profile) Expires(now time.Time) (first time.Time, remarks []Fault) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	_ = p.setup(false) // is Faults'
+	_ = p.setup(false) // Faults reports the error
 	for _, der := range p.pair.value.Certificate {
 		c, err := x509.ParseCertificate(der)
 		if err != nil {
@@ -363,32 +368,32 @@ func (p *Profile) Expires(now time.Time) (first time.Time, remarks []Fault) {
 	return first, remarks
 }
 
-// Certificate returns the profile's own certificate, nil when it has none that is of use.
+// Certificate returns the profile's own certificate, or nil if it has no usable one.
 func (p *Profile) Certificate() *x509.Certificate {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	_ = p.setup(false) // is Faults'
+	_ = p.setup(false) // Faults reports the error
 	if !p.pair.ok {
 		return nil
 	}
-	c, _ := x509.ParseCertificate(p.pair.value.Certificate[0]) // it was when it was loaded
+	c, _ := x509.ParseCertificate(p.pair.value.Certificate[0]) // it was parsed successfully when it was loaded
 	return c
 }
 
-// remark says what is to be known of the time for which a certificate holds.
+// validityWarning returns a warning if c is not valid yet, has expired or expires soon, and otherwise "".
 func remark(c *x509.Certificate, now time.Time) string {
 	text := fmt.Sprintf("the certificate of %.200s", certs.Shown(c))
 	end := c.NotAfter.UTC().Format(time.DateOnly)
 	switch {
 	case c.NotBefore.After(now):
-		return text + " does not hold before " + c.NotBefore.UTC().Format(time.DateTime) + " UTC"
+		return text + " is not valid before " + c.NotBefore.UTC().Format(time.DateTime) + " UTC"
 	case c.NotAfter.Before(now):
-		return text + " has expired on " + end
+		return text + " expired on " + end
 	case c.NotAfter.Before(now.Add(ExpiryWarning)):
 		return fmt.Sprintf("%s expires in %d days, on %s", text, DaysLeft(c.NotAfter, now), end)
 	}
 	return ""
 }
 
-// DaysLeft is in whole days, negative from the end on.
+// DaysLeft returns the whole days from now until end, rounded down. It is negative once end has passed.
 func DaysLeft(end, now time.Time) int64 { return int64(math.Floor(end.Sub(now).Hours() / 24)) }

@@ -277,11 +277,11 @@ func TestFaultsNameTheirAttribute(t *testing.T) {
 	}{
 		{func(s *ProfileSettings) { s.CertFile = dir }, "certFile is a directory"},
 		{func(s *ProfileSettings) { s.CertFile = otherFile }, "certFile does not match"},
-		{func(s *ProfileSettings) { s.CertFile = otherKey }, "certFile no certificate in it"},
+		{func(s *ProfileSettings) { s.CertFile = otherKey }, "certFile the file contains no certificate"},
 		{func(s *ProfileSettings) { s.PrivateKeyFile = dir + "/none" }, "privateKeyFile no such file"},
-		{func(s *ProfileSettings) { s.PrivateKeyFile = "" }, "privateKeyFile no private key in it"},
+		{func(s *ProfileSettings) { s.PrivateKeyFile = "" }, "privateKeyFile the file contains no private key"},
 		{func(s *ProfileSettings) { s.Password = func() (string, error) { return "", errors.New("no file") } }, "password no file"},
-		{func(s *ProfileSettings) { s.CACertFile = keyFile }, "caCertFile no certificate in it"},
+		{func(s *ProfileSettings) { s.CACertFile = keyFile }, "caCertFile the file contains no certificate"},
 		{func(s *ProfileSettings) { s.Protocols = "TLSv1.4" }, "protocols TLSv1.4"},
 		{func(s *ProfileSettings) { s.Ciphers = "NONE" }, "ciphers NONE"},
 		{func(s *ProfileSettings) { s.Ciphers = "HIGH:NONE" }, "ciphers NONE"},
@@ -328,7 +328,7 @@ func TestNotYetValid(t *testing.T) {
 	now := time.Now()
 	certFile, keyFile := testca.New(t, "CA").Issue(t, x509.Certificate{DNSNames: []string{"a.example"}, NotBefore: now.Add(time.Hour), NotAfter: now.Add(1000 * time.Hour)}).Write(t, t.TempDir(), "p")
 	_, remarks := NewProfile(ProfileSettings{CertFile: certFile, PrivateKeyFile: keyFile, Password: noPassword}).Expires(now)
-	if len(remarks) != 1 || !strings.HasPrefix(remarks[0].Text, "the certificate of a.example does not hold before ") {
+	if len(remarks) != 1 || !strings.HasPrefix(remarks[0].Text, "the certificate of a.example is not valid before ") {
 		t.Errorf("remarks %q", remarks)
 	}
 }

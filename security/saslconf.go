@@ -18,24 +18,23 @@ import (
 // configuration when saslConfigDir is absent (CFG A29).
 const EnvSASLPath = "PN_SASL_CONFIG_PATH"
 
-// systemSASLDirs are where the configuration is looked for when nobody names a
-// directory.
+// systemSASLDirs are searched for the SASL configuration if no directory is configured.
 var systemSASLDirs = []string{"/etc/sasl2", "/etc/sasl", "/usr/lib/sasl2", "/usr/lib64/sasl2"}
 
-// systemSASLDB is where saslpasswd2 keeps names when it is given no file.
+// systemSASLDB is the default database of saslpasswd2.
 const systemSASLDB = "/etc/sasldb2"
 
 // SASL is the process-wide SASL configuration (CFG M14).
 type SASL struct {
-	path     string   // of the file read; empty when there is none
-	mechList []string // of mech_list, upper case; nil when the key is absent
+	path     string   // the configuration file; empty if there is none
+	mechList []string // mech_list in upper case; nil if the key is absent
 	users    *users   // nil when no password can be checked
 	guard    *guard
 }
 
-// LoadSASL reads <dir>/<name>.conf, an empty dir meaning the system's directories, and looks for users
-// where that says and in usersPath, if there is one. Without any only what needs no password is offered.
-// The faults, of attributes of the router section, are for the log.
+// LoadSASL reads <dir>/<name>.conf, or searches the system's directories if dir is empty. Users come from the stores that this file
+// names and from usersPath, if set. Without any store, only mechanisms that need no password are offered. The faults are warnings
+// for the log; each names an attribute of the router section.
 func LoadSASL(dir, name, usersPath string) (s *SASL, faults []Fault, err error) {
 	path, data, err := findSASLConf(dir, name)
 	if err != nil {
@@ -60,9 +59,9 @@ func LoadSASL(dir, name, usersPath string) (s *SASL, faults []Fault, err error) 
 		files = append(files, keys["credentials_file"])
 		switch check, plugin := keys["pwcheck_method"], keys["auxprop_plugin"]; {
 		case check != "" && check != "auxprop":
-			warn("pwcheck_method %s in %s is not supported: no password is checked by it", check, path)
+			warn("pwcheck_method %s in %s is not supported and is not used to check passwords", check, path)
 		case plugin != "" && plugin != "sasldb":
-			warn("auxprop_plugin %s in %s is not supported: no password is checked by it", plugin, path)
+			warn("auxprop_plugin %s in %s is not supported and is not used to check passwords", plugin, path)
 		case keys["sasldb_path"] != "":
 			stores = append(stores, newSASLDB(keys["sasldb_path"], localRealms()))
 		case strings.Join(files, "") == "":
@@ -96,7 +95,7 @@ func LoadSASL(dir, name, usersPath string) (s *SASL, faults []Fault, err error) 
 	return s, faults, nil
 }
 
-// findSASLConf returns the first configuration file there is, path "" if none.
+// findSASLConf returns the first configuration file that exists. path is "" if there is none.
 func findSASLConf(dir, name string) (path string, data []byte, err error) {
 	dirs := systemSASLDirs
 	if dir != "" {
@@ -115,9 +114,8 @@ func findSASLConf(dir, name string) (path string, data []byte, err error) {
 	return "", nil, nil
 }
 
-// parseSASLConf reads lines `key: value`. Lines that are none, blank ones and
-// comments are skipped, as are keys nobody asks for (CFG M14). The last of
-// several equal keys holds.
+// parseSASLConf parses lines of the form `key: value` and skips all others, including comments. Unknown keys are harmless (CFG
+// M14). If a key is repeated, the last value wins.
 func parseSASLConf(text string) map[string]string {
 	keys := make(map[string]string)
 	for line := range strings.Lines(text) {
@@ -131,8 +129,8 @@ func parseSASLConf(text string) map[string]string {
 	return keys
 }
 
-// localRealms are the realms of a user name without `@`: the host's name, and
-// its full name, which is what saslpasswd2 takes where there is one (CFG M7).
+// localRealms returns the realms to try for a user name without `@`: the host name and, if there is one, the fully qualified name,
+// which saslpasswd2 prefers (CFG M7).
 func localRealms() []string {
 	host := hostname()
 	realms := []string{host}

@@ -17,15 +17,13 @@ import (
 	"qdrouter/amqp/sasl/proof"
 )
 
-// A secret is what is known of one user: the password, or keys made from it for one or more of the
-// SCRAM mechanisms, from which nobody can read it.
+// A secret is one user's stored credential: either a plain-text password, or SCRAM keys derived from it for one or more mechanisms.
 type secret struct {
 	password string
-	keys     map[string]proof.Keys // by mechanism; nil when the password itself is known
+	keys     map[string]proof.Keys // by mechanism; nil for a plain-text password
 }
 
-// byFile is the mechanism whose keys PLAIN is checked with if there are several: the one that takes
-// processors the least for the same rounds.
+// preferredSCRAM is the mechanism whose keys verify a PLAIN login if a user has several. It needs the least CPU per iteration.
 const byFile = "SCRAM-SHA-256"
 
 func scramOf(name string) (proof.SCRAM, bool) {
@@ -36,10 +34,11 @@ func scramOf(name string) (proof.SCRAM, bool) {
 	return proof.SCRAMs[i], true
 }
 
-// parseSecret reads what stands behind a user's name in a text file: keys for one mechanism or several,
-// with a blank between them, or a plain-text password. The error is errUnknownScheme for keys or a hash of any other
-// scheme. Keys are written as in RFC 5803:
-// SCRAM-SHA-256$<iterations>:<salt>$<StoredKey>:<ServerKey>, the last three in base64.
+// parseSecret parses the text after the user name in a users file: a plain-text password, or the keys of one or more SCRAM
+// mechanisms, separated by spaces. It returns errUnknownScheme for keys or a hash of any other scheme. Keys have the form of RFC
+// 5803, with the last three fields in base64:
+//
+//	SCRAM-SHA-256$<iterations>:<salt>$<StoredKey>:<ServerKey>
 func parseSecret(text string) (secret, error) {
 	first, _, _ := strings.Cut(text, "$")
 	if _, ok := scramOf(first); !ok {
@@ -56,7 +55,7 @@ func parseSecret(text string) (secret, error) {
 			return secret{}, errUnknownScheme
 		}
 		if _, twice := s.keys[name]; !ok || twice {
-			return secret{}, errors.New("malformed keys: want those of one SCRAM mechanism or of several")
+			return secret{}, errors.New("malformed keys: expected one entry for each of one or more SCRAM mechanisms")
 		}
 		keys, ok := parseKeys(rest, m.Size())
 		if !ok {
@@ -76,18 +75,18 @@ func parseKeys(text string, size int) (k proof.Keys, ok bool) {
 		return k, false
 	}
 	var errs [3]error
-	var octets [3][]byte
+	var fields [3][]byte
 	for i, s := range []string{salt, stored, server} {
-		octets[i], errs[i] = base64.StdEncoding.DecodeString(s)
+		fields[i], errs[i] = base64.StdEncoding.DecodeString(s)
 	}
-	if errors.Join(errs[:]...) != nil || len(octets[0]) == 0 || len(octets[1]) != size || len(octets[2]) != size {
+	if errors.Join(errs[:]...) != nil || len(fields[0]) == 0 || len(fields[1]) != size || len(fields[2]) != size {
 		return k, false
 	}
-	k.Salt, k.Iters, k.StoredKey, k.ServerKey = string(octets[0]), iterations, octets[1], octets[2]
+	k.Salt, k.Iters, k.StoredKey, k.ServerKey = string(fields[0]), iterations, fields[1], fields[2]
 	return k, true
 }
 
-// has tells whether the user can log in by a mechanism that needs a password.
+// supports reports whether the secret can verify a login with the given password mechanism.
 func (s secret) has(mechanism string) bool {
 	if s.keys == nil {
 		return true
@@ -96,24 +95,23 @@ func (s secret) has(mechanism string) bool {
 	return ok || mechanism == sasl.Plain
 }
 
-// An account is what PLAIN, SCRAM and DIGEST-MD5 are decided with. There is one for every name that
-// somebody may claim, and who does not know whether it is a user's cannot tell by answers or by the
-// time they take.
+// An account holds the data that verifies a PLAIN, SCRAM or DIGEST-MD5 login. Unknown user names get an account too, so that
+// neither the replies nor their timing reveal whether a user exists.
 type account struct {
 	secret
 	found bool
-	name  string // as claimed
-	seed  []byte // of what is made up for names that are nobody's
-	work  int    // most iterations that any user's keys need; 0 when there are none
-	clear bool   // some user's password is known
-	memo  *memo  // of the file that the user is in
+	name  string // the user name that the client sent
+	seed  []byte // the key from which fake credentials are derived
+	work  int    // the highest iteration count among all users' keys; 0 if there are no keys
+	clear bool   // some user has a plain-text password
+	memo  *memo  // the cache of the file that contains the user
 }
 
-// A memo knows the passwords with which users of a file have come in, as digests under a key of this
-// process. Deriving keys is slow on purpose: when thousands come back at once, it would take minutes.
+// A passwordCache remembers the passwords of successful logins, as HMACs under a random per-process key. Key derivation is slow by
+// design, and would take minutes when thousands of clients reconnect at once.
 type memo struct {
 	key     [sha256.Size]byte
-	digests sync.Map // of a user's name; there are no more than users in the file
+	digests sync.Map // by user name; bounded by the number of users in the file
 }
 
 func newMemo() *memo {
@@ -129,12 +127,12 @@ func (m *memo) digest(password string) []byte {
 }
 
 func (m *memo) knows(user, password string) bool {
-	digest := m.digest(password) // in any case: see account
+	digest := m.digest(password) // computed even for an unknown user, to keep the timing uniform
 	known, ok := m.digests.Load(user)
 	return ok && hmac.Equal(known.([]byte), digest)
 }
 
-// madeUp is something of n octets that is always the same for the name and that nobody else can know.
+// fakeBytes returns n bytes that are constant for the user name and purpose, and that a client cannot predict.
 func (a *account) madeUp(what string, n int) []byte {
 	var b []byte
 	for len(b) < n {
@@ -145,11 +143,11 @@ func (a *account) madeUp(what string, n int) []byte {
 	return b[:n]
 }
 
-// saltSize is how many octets the salts have that we make.
+// saltSize is the length in bytes of generated salts.
 const saltSize = 16
 
-// matches is PLAIN's question. It derives a key whatever is known, if that is needed for any user; only
-// who has the right password may notice a difference.
+// verifyPassword checks the password of a PLAIN login. If any user has SCRAM keys, it derives a key for every login, so that only a
+// client with the correct password can observe a difference in timing.
 func (a *account) matches(password string) bool {
 	if a.memo != nil && a.memo.knows(a.name, password) && a.found {
 		return true
@@ -169,7 +167,7 @@ func (a *account) matches(password string) bool {
 	}
 	var got proof.Keys
 	if want.Iters > 0 {
-		got, _ = m.Keys(password, want.Salt, want.Iters) // no keys on an error
+		got, _ = m.Keys(password, want.Salt, want.Iters) // an error leaves got empty, which does not match
 	}
 	if hasKeys {
 		if subtle.ConstantTimeCompare(got.StoredKey, want.StoredKey) != 1 {
@@ -183,8 +181,8 @@ func (a *account) matches(password string) bool {
 	return subtle.ConstantTimeCompare(known[:], claimed[:]) == 1 && a.found
 }
 
-// keysFor is SCRAM's question. Where some user's password is known, and keys have to be made from it, they are
-// made for everybody.
+// scramKeys returns the keys that verify a SCRAM login, which are fake for an unknown user. If any user has a plain-text password,
+// keys are derived for every login to keep the timing uniform.
 func (a *account) keysFor(m proof.SCRAM) (proof.Keys, error) {
 	keys, hasKeys := a.keys[m.Name]
 	made := proof.Keys{StoredKey: a.madeUp("stored key", m.Size()), ServerKey: a.madeUp("server key", m.Size())}
@@ -204,7 +202,7 @@ func (a *account) keysFor(m proof.SCRAM) (proof.Keys, error) {
 	return made, nil
 }
 
-// clearPassword is DIGEST-MD5's question.
+// plaintextPassword returns the password that verifies a DIGEST-MD5 login. It is fake if the user is unknown or has only keys.
 func (a *account) clearPassword() string {
 	if a.found && a.keys == nil {
 		return a.password

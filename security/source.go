@@ -7,21 +7,21 @@ import (
 	"time"
 )
 
-// A source is what was made of some files, and is made anew when one of them has changed (SEC 2.2). Its owner
-// locks it. Without make there is nothing to load.
+// A fileCache holds a value that is built from files, and rebuilds it when one of them changes (SEC 2.2). The owner provides the
+// locking. If build is nil, there is nothing to load.
 type source[T any] struct {
 	files []string
 	make  func() (T, error)
 
 	value T
-	ok    bool  // there is a value
-	err   error // why what the files hold now is of no use
+	ok    bool  // value is set
+	err   error // the error of the last build
 	tried bool
 	seen  []look
 }
 
-// load makes the value anew if it must and reports whether it did. What is of no use leaves the value that there
-// is: files that belong together are replaced one after the other (SEC 2.3).
+// load rebuilds the value if a file has changed, and reports whether there is a new value. A failed build keeps the previous value,
+// because related files such as a certificate and its key are replaced one at a time (SEC 2.3).
 func (s *source[T]) load() (changed bool) {
 	if s.make == nil {
 		return false
@@ -32,22 +32,23 @@ func (s *source[T]) load() (changed bool) {
 	}
 	s.tried, s.seen = true, now
 	value, err := s.make()
-	if s.err = err; err == nil {
+	s.err = err
+	if err == nil {
 		s.value, s.ok = value, true
 	}
 	return err == nil
 }
 
-// settled is how old a change must be before the times of the system tell it from the next one.
+// mtimeGranularity is the age from which a file's modification time is sure to differ from that of the next change.
 const settled = 100 * time.Millisecond
 
-// A look is what a file was when it was looked at: the one that the name leads to, as mounted secrets are changed
-// by changing links.
+// A fileStamp identifies one version of a file. It follows symbolic links, because mounted secrets are updated by switching links.
 type look struct {
-	info    os.FileInfo // nil when there is none
-	settled bool
+	info    os.FileInfo // nil if the file does not exist
+	settled bool        // the file was older than mtimeGranularity
 }
 
+// unchanged reports whether the file is certainly the same at the later stamp now.
 func (l look) same(now look) bool {
 	if l.info == nil || now.info == nil {
 		return l.info == nil && now.info == nil
@@ -55,7 +56,7 @@ func (l look) same(now look) bool {
 	return l.settled && os.SameFile(l.info, now.info) && l.info.Size() == now.info.Size() && l.info.ModTime().Equal(now.info.ModTime())
 }
 
-// lookAt looks at files and, of folders, at all that is in them.
+// stampFiles returns the stamps of the files and, for a directory, also of the files in it.
 func lookAt(files []string) []look {
 	var looks []look
 	for _, name := range files {
@@ -72,7 +73,7 @@ func lookAt(files []string) []look {
 	return looks
 }
 
-// filesIn lists what is in a folder but for the folders there.
+// filesIn lists the files in a directory, without its subdirectories.
 func filesIn(folder string) (files []string) {
 	entries, _ := os.ReadDir(folder)
 	for _, e := range entries {

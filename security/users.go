@@ -12,15 +12,15 @@ import (
 	"qdrouter/internal/safefile"
 )
 
-// A table is one file of users as read.
+// A userTable is the parsed contents of one credentials file.
 type table struct {
 	secrets map[string]secret
 	refused map[string]error // users whose entry has an unknown scheme; they are not in secrets
-	seed    []byte           // as account has it; the same for the same file, and as secret as that
-	work    int              // most iterations of any keys in it
-	clear   bool             // some password is known
-	lacking map[string]bool  // mechanisms by which not every user can log in
-	memo    *memo            // forgotten when the file changes
+	seed    []byte           // for account.seed: a hash of the file, so it is as stable and as secret as the file
+	work    int              // the highest iteration count among the keys
+	clear   bool             // some user has a plain-text password
+	lacking map[string]bool  // mechanisms for which some user has no credentials
+	memo    *memo            // discarded when the file changes
 }
 
 func newTable(data []byte) table {
@@ -41,28 +41,28 @@ func (t *table) add(name string, s secret) {
 	}
 }
 
-// A store is where secrets of users are kept.
+// A credentialStore is a source of users and their secrets.
 type store interface {
-	// load returns the users as they are now. An error means that none of them can be verified.
+	// load returns the current users. After an error, none of them can be verified.
 	load() (table, error)
-	// names are those that a user is looked up by in the table.
+	// lookupKeys returns the keys under which the table may hold a user.
 	names(user string) []string
-	// shown is one of these names as log readers know it.
+	// displayName formats one of those keys for the log.
 	shown(name string) string
 }
 
-// users asks several stores for one user.
+// A userDirectory looks up users in several stores. The first store that has a user wins.
 type users struct{ stores []store }
 
 var errNoMatch = errors.New("user not found or wrong password")
 
-// find gathers what the question whether somebody is user is decided with.
+// findAccount returns the account that verifies a login as user, whether or not the user exists.
 func (u *users) find(user string) *account {
 	a := &account{name: user}
 	for _, st := range u.stores {
 		t, err := st.load()
 		if err != nil {
-			continue // wrong tells of it
+			continue // loginError reports it
 		}
 		a.seed = append(a.seed, t.seed...)
 		if !a.found {
@@ -78,7 +78,7 @@ func (u *users) find(user string) *account {
 	return a
 }
 
-// wrong words for the log that nobody is user, or somebody else.
+// loginError returns the error to log for a failed login. It includes any errors of the stores and of the user's entry.
 func (u *users) wrong(user string) error {
 	var names []string
 	var errs []error
@@ -93,8 +93,8 @@ func (u *users) wrong(user string) error {
 	return errors.Join(append(errs, fmt.Errorf("%w: %.200q", errNoMatch, strings.Join(slices.Compact(names), ", ")))...)
 }
 
-// allHave tells whether every user can log in by a mechanism. One that is offered and fails for some would
-// keep their clients from trying what works.
+// allSupport reports whether every user can log in with a mechanism. Offering one that fails for some users would keep their
+// clients from trying a mechanism that works.
 func (u *users) allHave(mechanism string) bool {
 	for _, st := range u.stores {
 		if t, err := st.load(); err == nil && t.lacking[mechanism] {
@@ -104,18 +104,18 @@ func (u *users) allHave(mechanism string) bool {
 	return true
 }
 
-// A file is a credentials file that is read again when it has changed.
+// A credentialsFile is reloaded when it changes.
 type file struct {
 	path  string
 	parse func([]byte) (table, error)
 
-	mu    sync.Mutex // guards what follows
-	table table      // the last good one
-	seen  look       // of the file that it was read from; none when that is of no use
+	mu    sync.Mutex // guards the fields below
+	table table      // the last table that was parsed successfully
+	seen  look       // the file version that table came from; zero after an error
 }
 
-// load returns the contents as they are now. What cannot be read is an error,
-// not the state before: a removed user must not come back by a broken file.
+// load returns the file's current contents. An unreadable file is an error, with no fallback to the previous table: a broken file
+// must not restore a removed user.
 func (f *file) load() (table, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -128,7 +128,7 @@ func (f *file) load() (table, error) {
 	if err != nil {
 		return table{}, err
 	}
-	if seed := sha256.Sum256(data); !bytes.Equal(seed[:], f.table.seed) { // else what is remembered of users is good
+	if seed := sha256.Sum256(data); !bytes.Equal(seed[:], f.table.seed) { // unchanged contents keep their password cache
 		t, err := f.parse(data)
 		if err != nil {
 			return table{}, fmt.Errorf("%s: %w", f.path, err)
@@ -142,14 +142,14 @@ func (f *file) load() (table, error) {
 // sasldb is a store in the format of Cyrus SASL (CFG M15).
 type sasldb struct {
 	file
-	realms []string // of names without `@`
+	realms []string // tried for user names without `@`
 }
 
 func newSASLDB(path string, realms []string) *sasldb {
 	return &sasldb{file: file{path: path, parse: parseSASLDB}, realms: realms}
 }
 
-// names are the keys of the database: user NUL realm (CFG M7).
+// lookupKeys returns database keys of the form user NUL realm (CFG M7).
 func (d *sasldb) names(user string) []string {
 	if name, realm, ok := strings.Cut(user, "@"); ok {
 		return []string{name + "\x00" + realm}
@@ -163,7 +163,7 @@ func (d *sasldb) names(user string) []string {
 
 func (d *sasldb) shown(name string) string { return strings.Replace(name, "\x00", "@", 1) }
 
-// parseSASLDB keeps the clear-text passwords.
+// parseSASLDB extracts the plain-text passwords from a sasldb file.
 func parseSASLDB(data []byte) (table, error) {
 	t := newTable(data)
 	err := readHash(data, func(key, value []byte) {
@@ -175,7 +175,7 @@ func parseSASLDB(data []byte) (table, error) {
 	return t, err
 }
 
-// A usersFile is a store in lines `user:keys` or `user:password` (CFG M16).
+// A usersFile is a text store with lines of the form `user:keys` or `user:password` (CFG M16).
 type usersFile struct{ file }
 
 func newUsersFile(path string) *usersFile {
@@ -217,8 +217,7 @@ func parseUsers(data []byte) (table, error) {
 	return t, nil
 }
 
-// userLine takes a line of a users file apart. Blank lines and those that start with # are of no user.
-// Blanks belong to the password.
+// splitUserLine splits a line of a users file. ok is false for blank lines and comments. Spaces are part of the password.
 func userLine(line string) (user, secret string, ok bool) {
 	line = strings.TrimRight(line, "\r\n")
 	if strings.TrimSpace(line) == "" || strings.HasPrefix(line, "#") {

@@ -13,7 +13,7 @@ import (
 	"unicode/utf8"
 )
 
-// Families of socketAddressFamily and protocolFamily.
+// Values of the attributes socketAddressFamily and protocolFamily.
 const (
 	familyIPv4 = "IPv4"
 	familyIPv6 = "IPv6"
@@ -23,7 +23,7 @@ const (
 // services database has (CFG 3.2).
 var wellKnownPorts = map[string]uint16{"amqp": 5672, "amqps": 5671}
 
-// lookupPort turns the port of a listener or connector into its number.
+// lookupPort converts the port of a listener or connector, a number or a service name, to a number.
 func lookupPort(port string) (uint16, error) {
 	if n, ok := wellKnownPorts[port]; ok {
 		return n, nil
@@ -35,15 +35,14 @@ func lookupPort(port string) (uint16, error) {
 	return uint16(n), err
 }
 
-// A place to bind: the network tells IPv4 from IPv6, and a socket of tcp6 never
-// takes IPv4 (CFG L5).
+// A bindAddr is an IP address to listen on. A tcp6 socket never accepts IPv4 connections (CFG L5).
 type bindAddr struct {
 	network string // tcp4 or tcp6
 	ip      netip.Addr
 }
 
-// bindAddrs are the addresses that the host of a listener stands for (CFG L5):
-// every one of both families for none, or what a name resolves to.
+// bindAddrs resolves the host of a listener to the addresses of the given family (CFG L5). An empty host means the wildcard
+// addresses of both families.
 func bindAddrs(ctx context.Context, host, family string) ([]bindAddr, error) {
 	var ips []netip.Addr
 	if host == "" {
@@ -61,19 +60,19 @@ func bindAddrs(ctx context.Context, host, family string) ([]bindAddr, error) {
 		if ip.Is6() {
 			a.network = "tcp6"
 		}
-		if seen[ip] || family == familyIPv4 && !ip.Is4() || family == familyIPv6 && !ip.Is6() {
+		if seen[ip] || (family == familyIPv4 && !ip.Is4()) || (family == familyIPv6 && !ip.Is6()) {
 			continue
 		}
 		seen[ip] = true
 		addrs = append(addrs, a)
 	}
 	if len(addrs) == 0 {
-		return nil, fmt.Errorf("no %s address of %s", family, host)
+		return nil, fmt.Errorf("host %s has no %s address", host, family)
 	}
 	return addrs, nil
 }
 
-// overlaps reports whether the two cannot have the same port.
+// overlaps reports whether a and b would conflict if they were bound to the same port.
 func (a bindAddr) overlaps(b bindAddr) bool {
 	return a.network == b.network && (a.ip == b.ip || a.ip.IsUnspecified() || b.ip.IsUnspecified())
 }
@@ -85,13 +84,11 @@ func trimBrackets(host string) string {
 	return host
 }
 
-// bind opens the sockets of a listener, all on one port. A family that this
-// machine does not have is left out as long as another address can be bound.
-// On an error no socket stays open.
+// listenAll opens the sockets of a listener, all on one port. It skips an address or family that this host lacks, provided that
+// another address can be bound. After an error no socket stays open. keepAlive enables TCP keepalive on accepted connections.
 //
-// The backlog is the system's, not the 50 of 1.19 (CFG L7): a burst of clients
-// need not wait for a second SYN. Go sets SO_REUSEADDR and TCP_NODELAY. keepAlive has
-// TCP look after peers that fall silent.
+// The backlog is the system's default, not the 50 of 1.19 (CFG L7), so that a burst of clients need not retransmit SYNs. Go sets
+// SO_REUSEADDR and TCP_NODELAY.
 func bind(ctx context.Context, host, port, family string, keepAlive bool) ([]net.Listener, error) {
 	number, err := lookupPort(port)
 	if err != nil {
@@ -104,7 +101,7 @@ func bind(ctx context.Context, host, port, family string, keepAlive bool) ([]net
 	var sockets []net.Listener
 	var missing error
 	var lc net.ListenConfig
-	lc.SetMultipathTCP(false) // as 1.19: it makes each accept dearer
+	lc.SetMultipathTCP(false) // as in 1.19; multipath makes each accept slower
 	if !keepAlive {
 		lc.KeepAlive = -1
 	}
@@ -129,7 +126,7 @@ func bind(ctx context.Context, host, port, family string, keepAlive bool) ([]net
 	return sockets, nil
 }
 
-// numericAddr is the address and port of one end of a TCP connection.
+// numericAddr returns the IP address and port of a TCP address, or the zero value for any other.
 func numericAddr(a net.Addr) netip.AddrPort {
 	if tcp, ok := a.(*net.TCPAddr); ok {
 		ap := tcp.AddrPort()
@@ -138,15 +135,13 @@ func numericAddr(a net.Addr) netip.AddrPort {
 	return netip.AddrPort{}
 }
 
-// showAddr is the form of an address in logs and management: ip:port, IPv6
-// without brackets (CFG L18).
+// formatAddr formats an address for logs and management as ip:port, IPv6 without brackets (CFG L18).
 func showAddr(a net.Addr) string {
 	ap := numericAddr(a)
 	return fmt.Sprintf("%s:%d", ap.Addr(), ap.Port())
 }
 
-// reason is the innermost text of a network error, as the system says it:
-// "Address already in use".
+// systemErrorText returns the innermost text of err, worded as the C library does: "Address already in use".
 func reason(err error) string {
 	text := err.Error()
 	var errno syscall.Errno

@@ -12,16 +12,16 @@ import (
 	"qdrouter/transport"
 )
 
-// CreateAuthService makes an authentication service known to listeners yet to come (CFG V1).
+// CreateAuthService registers an authentication service for listeners that are created later (CFG V1).
 func (s *Server) CreateAuthService(e *config.Entity) {
 	s.services.Store(e.Str("name"), e)
 	s.logf(logging.ConnMgr, logging.Info, "Created SASL plugin config with name %s", e.Str("name"))
 }
 
-// DeleteAuthService forgets one. Listeners that have it keep it.
+// DeleteAuthService unregisters an authentication service. Existing listeners continue to use it.
 func (s *Server) DeleteAuthService(name string) { s.services.Delete(name) }
 
-// serviceAddress is where an authentication service is: its host and port, or the old form of both.
+// authServiceTarget returns the address of an authentication service, from host and port or from the older authService attribute.
 func serviceAddress(e *config.Entity) target {
 	t := target{host: e.Str("host"), port: e.Str("port")}
 	if t.host == "" {
@@ -33,7 +33,7 @@ func serviceAddress(e *config.Entity) target {
 	return t
 }
 
-// authService is the service that the listener has its clients authenticated by; nil for none.
+// authService returns the service that authenticates the listener's clients, or nil if it has none.
 func (s *Server) authService(l security.ListenerSettings) *transport.Service {
 	known, ok := s.services.Load(l.SASLPlugin)
 	if !ok {
@@ -53,7 +53,7 @@ func (s *Server) authService(l security.ListenerSettings) *transport.Service {
 		service.Mechanisms = strings.Fields(strings.ToUpper(l.SASLMechanisms))
 	}
 	if profile := s.profiles.follow(e.Str("sslProfile")); profile != nil {
-		service.TLS = func() (*tls.Config, error) { return profile().Client(t.host, false) } // CFG 6: the chain, not the name
+		service.TLS = func() (*tls.Config, error) { return profile().Client(t.host, false) } // verifies the chain but not the host name (CFG 6)
 	}
 	s.logf(logging.ConnMgr, logging.Info, "Using auth service %s from  SASL Plugin %s", service.Name, l.SASLPlugin)
 	return service

@@ -17,18 +17,18 @@ import (
 	"qdrouter/transport"
 )
 
-// A member is a broker of this process and the connection by which the router reaches it, which is that of a connector
-// of role route-container: the router knows no difference.
+// An embeddedBroker is a broker in this process and the router's connection to it. The router treats that connection like any
+// connector of role route-container.
 type member struct {
 	*broker.Broker
-	link    *connector      // nil while the queues are elsewhere
-	cluster *cluster.Member // nil: it has them alone
+	link    *connector      // nil while this cluster member is not the leader
+	cluster *cluster.Member // nil if the broker is not clustered
 }
 
-// syncInterval is how long a message may be accepted before it is on the disk, with sync: interval.
+// syncInterval is the longest that an accepted message stays unsynced with "sync: interval".
 const syncInterval = 20 * time.Millisecond
 
-// CreateBroker opens a broker, with the queues that its directory has, and joins it to the router.
+// CreateBroker opens a broker, loads the queues in its data directory, and connects it to the router.
 func (s *Server) CreateBroker(e *config.Entity) error {
 	name := e.Str("name")
 	o := broker.Options{
@@ -39,9 +39,9 @@ func (s *Server) CreateBroker(e *config.Entity) error {
 			s.router.NoteEvent(router.Failure{What: router.BrokerWarning, Container: name, Reason: text})
 		},
 		Flow: func(queue string, stopped bool) {
-			e := router.Failure{What: router.QueueResumed, Container: name, Address: queue, Reason: "its senders may go on"}
+			e := router.Failure{What: router.QueueResumed, Container: name, Address: queue, Reason: "flow control released its senders"}
 			if stopped {
-				e.What, e.Reason = router.QueueStopped, "it is full enough for its senders to wait"
+				e.What, e.Reason = router.QueueStopped, "the queue reached its flow control threshold, so its senders are paused"
 			}
 			s.router.NoteEvent(e)
 		},
@@ -60,7 +60,7 @@ func (s *Server) CreateBroker(e *config.Entity) error {
 		}
 	}
 	if o.Dir != "" && cluster.HasLog(o.Dir) {
-		return fmt.Errorf("%s is the dataDir of a member of a cluster, and there is no brokerCluster section; to have its queues here alone: qdcluster store --mark-clean %[1]s", o.Dir)
+		return fmt.Errorf("%s is the dataDir of a cluster member, but there is no brokerCluster section; to use its queues without the cluster, run: qdcluster store --mark-clean %[1]s", o.Dir)
 	}
 	b, err := broker.New(o)
 	if err != nil {
@@ -82,7 +82,7 @@ func (s *Server) CreateBroker(e *config.Entity) error {
 	return nil
 }
 
-// newBrokerLink makes the connector to a broker of this process.
+// newBrokerConnector returns a connector that reaches an embedded broker through a pipe.
 func (s *Server) newBrokerLink(name string, b *broker.Broker) *connector {
 	return &connector{
 		identity: "broker/" + name,
@@ -101,7 +101,7 @@ func (s *Server) newBrokerLink(name string, b *broker.Broker) *connector {
 			served := make(chan struct{})
 			go func() {
 				defer close(served)
-				_ = b.Join(context.Background(), theirs) // the router is told the same
+				_ = b.Join(context.Background(), theirs) // the router's end of the pipe reports the same error
 			}()
 			defer func() { <-served }()
 			out := &transport.Outgoing{
@@ -118,7 +118,7 @@ func (s *Server) newBrokerLink(name string, b *broker.Broker) *connector {
 	}
 }
 
-// join starts the connection between the router and a broker.
+// connectBroker starts the router's connection to a broker, unless it is started already or the server is not running.
 func (s *Server) join(m *member) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -130,7 +130,7 @@ func (s *Server) join(m *member) {
 	s.connecting.Go(func() { m.link.run(ctx) })
 }
 
-// DeleteBroker closes a broker. What it has stored stays in its directory.
+// DeleteBroker closes a broker. Its data directory is kept.
 func (s *Server) DeleteBroker(name string) error {
 	s.mu.Lock()
 	m := s.brokers[name]
@@ -143,7 +143,7 @@ func (s *Server) DeleteBroker(name string) error {
 	return m.Close()
 }
 
-// part ends the connection between the router and a broker.
+// disconnectBroker closes the router's connection to a broker and waits for it to end.
 func (s *Server) part(link *connector) {
 	s.mu.Lock()
 	cancel := link.cancel
@@ -154,7 +154,7 @@ func (s *Server) part(link *connector) {
 	}
 }
 
-// Broker returns a broker by its name, nil when there is none.
+// Broker returns the broker with the given name, or nil.
 func (s *Server) Broker(name string) *broker.Broker {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -164,11 +164,12 @@ func (s *Server) Broker(name string) *broker.Broker {
 	return nil
 }
 
-// closeBrokers comes last: what they have accepted is on the disk then.
+// closeBrokers closes the brokers that are not clustered. It runs after their connections have ended, so that every accepted
+// message is on disk when it returns.
 func (s *Server) closeBrokers() {
 	for name, m := range s.brokers {
 		if m.cluster != nil {
-			continue // it is closed already
+			continue // leaveClusters has closed it
 		}
 		if err := m.Close(); err != nil {
 			s.logf(logging.Container, logging.Error, "Broker %s: %v", name, err)
@@ -176,8 +177,8 @@ func (s *Server) closeBrokers() {
 	}
 }
 
-// serveBroker gives a connection of a listener of role broker to its broker, once the listener has let the peer in. Policy holds
-// there too.
+// brokerHandler returns the function that passes an authenticated connection of a listener of role broker to the named broker.
+// Policy applies to these connections too.
 func (s *Server) serveBroker(name string) func(net.Conn, *router.ConnOptions) error {
 	return func(nc net.Conn, o *router.ConnOptions) error {
 		b := s.Broker(name)

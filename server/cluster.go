@@ -16,11 +16,11 @@ import (
 	"qdrouter/web"
 )
 
-// brokerMemory is how many octets of stored messages a clustered broker keeps in memory.
+// clusterCacheSize is how many bytes of stored messages a clustered broker keeps in memory.
 const brokerMemory = 64 << 20
 
-// createClustered makes this router a member of the cluster that has the queues of a broker. While it leads, the broker is
-// opened and joined to the router, as one that stands alone is.
+// createClusteredBroker makes this router a member of the cluster c that replicates a broker's queues. While the member is the
+// leader, the broker is open and connected to the router like a standalone one.
 func (s *Server) createClustered(e, c *config.Entity, o broker.Options) error {
 	m := &member{}
 	opt := cluster.Options{
@@ -33,7 +33,7 @@ func (s *Server) createClustered(e, c *config.Entity, o broker.Options) error {
 		},
 		Lead: func(ctx context.Context, t *cluster.Term) { s.lead(ctx, m, o, t) },
 	}
-	members, _ := config.ParseMembers(c.Str("members")) // it was checked
+	members, _ := config.ParseMembers(c.Str("members")) // validated with the configuration
 	listen := c.Str("listen")
 	for _, p := range members {
 		opt.Members = append(opt.Members, cluster.Peer{ID: p.ID, Address: p.Address})
@@ -86,7 +86,8 @@ func (s *Server) createClustered(e, c *config.Entity, o broker.Options) error {
 	return nil
 }
 
-// announcer returns what lists the other members of a cluster for the clients of a listener; nil when no cluster announces it.
+// clusterFailoverList returns a function that lists the other cluster members as failover targets for a listener's clients. It
+// returns nil if no cluster announces that listener.
 func (s *Server) announcer(listener string) func() amqp.List {
 	for _, c := range s.cfg.Of("brokerCluster") {
 		if c.Str("announce") != listener {
@@ -95,7 +96,7 @@ func (s *Server) announcer(listener string) func() amqp.List {
 		return func() (list amqp.List) {
 			if m := s.Cluster(c.Str("broker")); m != nil {
 				for _, other := range m.Others() {
-					one, _ := failoverList(other.Announced) // none of a member that was not heard yet
+					one, _ := failoverList(other.Announced) // empty for a member that has not been heard from yet
 					list = append(list, one...)
 				}
 			}
@@ -105,22 +106,22 @@ func (s *Server) announcer(listener string) func() amqp.List {
 	return nil
 }
 
-// splitHostPort takes an address apart, "" when there is none.
+// splitHostPort splits an address. It returns zero values for an empty or invalid one.
 func splitHostPort(address string) (host string, port uint16) {
 	host, text, _ := net.SplitHostPort(address)
-	n, _ := net.LookupPort("tcp", text) // it may be a name
+	n, _ := net.LookupPort("tcp", text) // the port may be a service name
 	return host, uint16(n)
 }
 
-// elsewhere says where the queues of a broker are.
+// notLeaderError tells a client of a member that is not the leader where the broker's queues are.
 func elsewhere(name string, s cluster.Status) error {
 	if s.Leader == "" || s.Leader == s.Member {
-		return fmt.Errorf("no member of its cluster has the queues of broker %s now: %s", name, s.Why)
+		return fmt.Errorf("the cluster of broker %s has no leader that serves its queues: %s", name, s.Why)
 	}
-	return fmt.Errorf("the queues of broker %s are at member %s of its cluster now", name, s.Leader)
+	return fmt.Errorf("the queues of broker %s are at member %s, the leader of its cluster", name, s.Leader)
 }
 
-// lead has the queues of a broker here until ctx ends.
+// serveAsLeader opens the broker on the cluster's store and serves its queues until ctx ends with the leadership term.
 func (s *Server) lead(ctx context.Context, m *member, o broker.Options, t *cluster.Term) {
 	o.Store, o.Dir, o.Memory = t, "", brokerMemory
 	b, err := broker.New(o)
@@ -135,7 +136,7 @@ func (s *Server) lead(ctx context.Context, m *member, o broker.Options, t *clust
 	m.Broker, m.link = b, link
 	s.mu.Unlock()
 	s.agent.BrokerOpened(o.Name)
-	s.logf(logging.Container, logging.Info, "Broker %s: %d queues are here", o.Name, b.Info().Queues)
+	s.logf(logging.Container, logging.Info, "Broker %s: serving %d queues as the cluster leader", o.Name, b.Info().Queues)
 	s.join(m)
 	<-ctx.Done()
 	s.part(link)
@@ -145,7 +146,7 @@ func (s *Server) lead(ctx context.Context, m *member, o broker.Options, t *clust
 	if err := b.Close(); err != nil {
 		s.logf(logging.Container, logging.Error, "Broker %s: %v", o.Name, err)
 	}
-	s.logf(logging.Container, logging.Info, "Broker %s: its queues are not here any more", o.Name)
+	s.logf(logging.Container, logging.Info, "Broker %s: no longer the cluster leader, stopped serving its queues", o.Name)
 	s.agent.BrokerFollows(o.Name, m.cluster.Definitions())
 }
 
@@ -171,7 +172,7 @@ func (m *member) notReady() string {
 	return ""
 }
 
-// clusterSamples are the metrics of this router's part in a cluster, if it has one.
+// clusterSamples returns the metrics of a cluster member, or nil if m is nil.
 func clusterSamples(m *cluster.Member) []web.Sample {
 	if m == nil {
 		return nil
@@ -191,14 +192,14 @@ func clusterSamples(m *cluster.Member) []web.Sample {
 		stalled = 0
 	}
 	return []web.Sample{
-		{Name: "qdr_cluster_leads", Help: "1 while this member has the queues of the cluster", Labels: labels, Value: leads},
-		{Name: "qdr_cluster_stalled", Help: "1 while this member is not among a majority", Labels: labels, Value: stalled},
-		{Name: "qdr_cluster_members_ready", Help: "members that lead or follow, as this one knows them", Labels: labels, Value: float64(ready)},
+		{Name: "qdr_cluster_leads", Help: "1 while this member is the leader of the cluster", Labels: labels, Value: leads},
+		{Name: "qdr_cluster_stalled", Help: "1 while this member is not part of a quorum", Labels: labels, Value: stalled},
+		{Name: "qdr_cluster_members_ready", Help: "members that are the leader or an in-sync follower, as seen by this member", Labels: labels, Value: float64(ready)},
 		{Name: "qdr_cluster_log_bytes", Help: "size of this member's Raft log on disk", Labels: labels, Value: float64(m.LogSize())},
 	}
 }
 
-// Cluster returns the part that this router has in the cluster of a broker, nil when there is none.
+// Cluster returns this router's member of the named broker's cluster, or nil if the broker is not clustered.
 func (s *Server) Cluster(name string) *cluster.Member {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -218,7 +219,8 @@ func (s *Server) followsLeader(broker string) bool {
 	return state == cluster.Ready || state == cluster.CatchUp
 }
 
-// leaveClusters hands over what this router leads, while it is there.
+// leaveClusters closes this router's cluster members. A leader hands over its leadership, so this must run while the router still
+// works.
 func (s *Server) leaveClusters() {
 	s.mu.Lock()
 	var members []*cluster.Member

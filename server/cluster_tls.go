@@ -15,7 +15,7 @@ import (
 	"qdrouter/security/certs"
 )
 
-// secureMembers sets how the members of a cluster connect to each other and, with an sslProfile, how they prove who they are.
+// configureMemberTLS sets how the members of a cluster connect to each other and, with an sslProfile, how they authenticate.
 func (s *Server) secureMembers(profile string, o *cluster.Options) {
 	o.Dial = dialTCP
 	if profile == "" {

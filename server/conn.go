@@ -12,13 +12,12 @@ import (
 	"qdrouter/transport"
 )
 
-// noteRefused remembers a connection that a listener turned away at once.
+// recordRefusal records a connection that a listener refused before its handshake.
 func (s *Server) noteRefused(l *listener, from, reason string) {
 	s.router.NoteFailure(router.Failure{What: router.ConnectionRefused, Reason: reason, Where: l.hostPort(), Host: from})
 }
 
-// serve sees an accepted connection to its end, on a goroutine of its own, if
-// there is room for it.
+// serveAMQP runs an accepted connection on a new goroutine, if the connection limit allows it.
 func (s *Server) serve(l *listener, in *transport.Incoming, nc net.Conn) {
 	p := s.admit(l, nc)
 	if p == nil {
@@ -30,10 +29,10 @@ func (s *Server) serve(l *listener, in *transport.Incoming, nc net.Conn) {
 	})
 }
 
-// admit gives an accepted connection its place in the gate, or closes it and returns nil.
+// admit counts an accepted connection against maxConnections. At the limit it closes the connection and returns nil.
 func (s *Server) admit(l *listener, nc net.Conn) *pass {
 	p, n := s.gate.enter(func() { cut(nc) })
-	if p == nil { // no octet goes out: CFG P3
+	if p == nil { // nothing is sent to the peer (CFG P3)
 		nc.Close()
 		l.refused(showAddr(nc.RemoteAddr()), fmt.Sprintf("maxConnections reached: %d connections", n))
 		s.logf(logging.Policy, logging.Info, "DENY Connection '%s' based on global connection count. nConnections= %d",
@@ -42,8 +41,7 @@ func (s *Server) admit(l *listener, nc net.Conn) *pass {
 	return p
 }
 
-// cut ends a connection without waiting for whoever reads from it, which closing
-// it would do.
+// abortConn ends a connection without waiting for its reader, as Close would.
 func cut(nc net.Conn) {
 	if tcp, ok := nc.(*net.TCPConn); ok {
 		tcp.CloseRead()
@@ -63,8 +61,7 @@ func dialNetwork(family string) string {
 	return "tcp"
 }
 
-// dial connects to t, its addresses tried in the resolver's order. The error is
-// worded as log readers know it.
+// dial connects to t and tries its addresses in the resolver's order. The error has the wording of 1.19, which log parsers expect.
 func dial(ctx context.Context, network string, t target) (net.Conn, error) {
 	number, err := lookupPort(t.port)
 	if err != nil {
@@ -78,7 +75,7 @@ func dial(ctx context.Context, network string, t target) (net.Conn, error) {
 	return nc, nil
 }
 
-// core is the router as the management agent wants it.
+// agentCore adapts the router to the interface that the management agent uses.
 type core struct{ *router.Router }
 
 func (c core) NextID() uint64 { return c.NextIdentity() }

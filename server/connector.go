@@ -21,65 +21,62 @@ import (
 	"qdrouter/transport"
 )
 
-// What management shows of a connector (CFG 3.3).
+// Values of a connector's connectionStatus attribute (CFG 3.3).
 const (
 	statusInitializing = "INITIALIZING" // not started yet
-	statusConnecting   = "CONNECTING"   // trying, or waiting for the next try
-	statusSuccess      = "SUCCESS"      // the peer's open came
+	statusConnecting   = "CONNECTING"   // connecting, or waiting for the next attempt
+	statusSuccess      = "SUCCESS"      // the peer's open has arrived
 	statusClosing      = "CLOSING"      // deleted
 )
 
-// maxConnectionMsg bounds connectionMsg, in octets (CFG 3.3).
+// maxConnectionMsg is the maximum length of connectionMsg in bytes (CFG 3.3).
 const maxConnectionMsg = 299
 
-// A dialFunc is one attempt of a connector: it connects to t, calls opened when
-// the peer's open was accepted, with
-// the text of the connection's log line, and returns when the connection has ended. A nil
-// error means that it ended in an orderly way. When ctx ends it sends an AMQP
-// close and gives the peer a moment to answer.
+// A dialFunc makes one connection attempt to t and returns when the connection has ended, with nil after an orderly close. It calls
+// opened once the peer's open is accepted; text describes the connection for the log. When ctx ends, it sends a close frame and
+// waits briefly for the reply.
 type dialFunc func(ctx context.Context, id uint64, t target, opened func(o *amqp.Open, text func() string)) error
 
 // A connector keeps one connection alive.
 type connector struct {
 	identity string
-	number   uint64 // among those of the server
-	name     string // given, or made up from the address
+	number   uint64 // the key in Server.connectors
+	name     string // configured, or derived from the address
 	hostPort string // as configured, for log lines (CFG L14)
-	uplink   bool   // of an edge router
-	toBroker bool   // of role route-container
+	uplink   bool   // connects this edge router to an interior router
+	toBroker bool   // has role route-container
 	required bool   // the router is not ready without it
 	nextID   func() uint64
 	dial     dialFunc
 	note     func(router.Failure)
 	logf     func(module string, level logging.Level, format string, args ...any)
 
-	cancel context.CancelFunc // ends run; set when it is started
-	quit   <-chan struct{}    // closed when there are to be no more attempts
+	cancel context.CancelFunc // stops run; nil until the connector is started
+	quit   <-chan struct{}    // closed to stop further attempts
 	done   chan struct{}      // closed when run has returned
 
-	mu       sync.Mutex // guards what follows, which management reads
+	mu       sync.Mutex // guards the fields below, which management reads
 	failover *failover
 	streak   streak
 	status   string
 	msg      string
 	attempts int64
-	failures int64     // of attempts, and of the connections they made
-	last     string    // why the last of them failed
-	opened   time.Time // when the last connection was
-	since    time.Time // it has had no connection that was more than brief
+	failures int64     // failed attempts and failed connections
+	last     string    // the reason for the last failure
+	opened   time.Time // when the last connection was opened
+	since    time.Time // the first attempt, or the end of the last connection that outlasted briefConnection
 }
 
-// A streak is the failures of a connector since it last had a connection. Each reason is told when it
-// is new, and after that the number of attempts at growing intervals: 4, 16, 64 and so on (CFG L14).
+// A failureStreak limits the log lines about a connector's consecutive failures. Each new reason is logged once. Repeats are logged
+// only at the 4th, 16th, 64th failure and so on (CFG L14).
 type streak struct {
 	failed int
-	next   int      // when to tell again
-	said   []string // reasons, the latest few
+	next   int      // the value of failed at which a repeat is logged next
+	said   []string // the last eight reasons that were logged
 }
 
-// add takes in a failure and returns whether to tell of it, and after how many: 0 of one whose reason is
-// new.
-func (s *streak) add(reason string) (tell bool, after int) {
+// add counts a failure and reports whether to log it. after is the number of failures so far, or 0 if the reason is new.
+func (s *streak) add(reason string) (shouldLog bool, after int) {
 	s.failed++
 	due := s.failed == max(s.next, 4)
 	if due {
@@ -93,8 +90,7 @@ func (s *streak) add(reason string) (tell bool, after int) {
 	return due, s.failed
 }
 
-// run tries until ctx ends, which closes the connection there is, or until quit
-// is closed, which does not.
+// run connects and reconnects until ctx ends or quit is closed. Only the end of ctx closes the current connection.
 func (c *connector) run(ctx context.Context) {
 	defer close(c.done)
 	pause := time.NewTimer(0)
@@ -112,10 +108,9 @@ func (c *connector) run(ctx context.Context) {
 	}
 }
 
-// attempt makes one connection, sees it to its end and returns how long to wait
-// before the next one.
+// attempt makes one connection, serves it until it ends, and returns the delay before the next attempt.
 func (c *connector) attempt(ctx context.Context) time.Duration {
-	id := c.nextID() // each attempt is a connection of its own (CFG L14)
+	id := c.nextID() // each attempt has its own connection id (CFG L14)
 	c.mu.Lock()
 	t := c.failover.start()
 	c.status = statusConnecting
@@ -136,7 +131,8 @@ func (c *connector) attempt(ctx context.Context) time.Duration {
 		c.msg = shorten(fmt.Sprintf("[C%d] %s", id, text()))
 	})
 	c.mu.Lock()
-	if c.failover.brief = time.Since(c.opened) < briefConnection; c.failover.opened && !c.failover.brief {
+	c.failover.brief = time.Since(c.opened) < briefConnection
+	if c.failover.opened && !c.failover.brief {
 		c.streak = streak{}
 		c.since = time.Now()
 	}
@@ -146,18 +142,18 @@ func (c *connector) attempt(ctx context.Context) time.Duration {
 		text := fmt.Sprintf("[C%d] Connection to %s failed: %s", id, c.hostPort, failureText(err))
 		setup, isSetup := errors.AsType[*security.SetupError](err)
 		c.mu.Lock()
-		tell, after := c.streak.add(failureText(err))
+		shouldLog, after := c.streak.add(failureText(err))
 		c.mu.Unlock()
-		if tell && isSetup {
+		if shouldLog && isSetup {
 			c.logf(logging.Server, logging.Error, "%s for connection [C%d] to %s: %v", setup.What(), id, c.hostPort, setup.Err)
 		}
 		switch {
-		case !tell:
+		case !shouldLog:
 			c.logf(logging.Server, logging.Debug, "%s", text)
 		case after == 0:
 			c.logf(logging.Server, logging.Info, "%s", text)
 		default:
-			c.logf(logging.Server, logging.Info, "%s (still, after %d attempts)", text, after)
+			c.logf(logging.Server, logging.Info, "%s (still failing after %d attempts)", text, after)
 		}
 		c.set(statusConnecting, text)
 		if !transport.Stopped(err) {
@@ -170,7 +166,7 @@ func (c *connector) attempt(ctx context.Context) time.Duration {
 	return c.failover.end(err != nil)
 }
 
-// set changes what management shows; an empty msg leaves the last one.
+// setStatus sets connectionStatus and, unless msg is empty, connectionMsg.
 func (c *connector) set(status, msg string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -180,7 +176,7 @@ func (c *connector) set(status, msg string) {
 	}
 }
 
-// failed counts a failure and remembers why.
+// recordFailure counts a failure and records its reason with the router.
 func (c *connector) failed(id uint64, why string) {
 	c.note(router.Failure{What: router.ConnectorFailed, Reason: why, Where: c.hostPort, ConnectionID: id})
 	c.mu.Lock()
@@ -189,24 +185,24 @@ func (c *connector) failed(id uint64, why string) {
 	c.last = why
 }
 
-// connected tells whether there is a connection.
+// connected reports whether the connector has an open connection.
 func (c *connector) connected() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.status == statusSuccess
 }
 
-// refusedWithin is how soon after its open a peer closes a connection that its policy refuses, at the latest.
+// refusalWindow is how long after its open a peer may still refuse the connection by policy, with a close frame.
 const refusedWithin = time.Second
 
-// stands tells whether there is a connection that the peer has not refused.
+// established reports whether the connection has been open for longer than refusalWindow.
 func (c *connector) stands() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.status == statusSuccess && time.Since(c.opened) >= refusedWithin
 }
 
-// info is the read-only part of the connector entity (CFG 3.3).
+// info returns the read-only attributes of the connector entity (CFG 3.3).
 func (c *connector) info() management.ConnectorStatus {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -216,11 +212,9 @@ func (c *connector) info() management.ConnectorStatus {
 	}
 }
 
-// shorten cuts text to what connectionMsg may hold.
 func shorten(text string) string { return safetext.Truncate(text, maxConnectionMsg) }
 
-// failureText is the condition and description of a connection's end, as they
-// stand in log lines.
+// failureText formats the error that ended a connection for the log, as "condition description".
 func failureText(err error) string {
 	var e *amqp.Error
 	if errors.As(err, &e) {
@@ -229,8 +223,8 @@ func failureText(err error) string {
 	return err.Error()
 }
 
-// newConnector makes a connector, which startConnector starts. Its password is read for each attempt: a
-// file may come later, or change.
+// newConnector creates a connector without starting it. The password is read for each attempt, because its file may appear or
+// change later.
 func (s *Server) newConnector(e *config.Entity) *connector {
 	identity, name := config.Identity(e, nil)
 	o := connOptions(e)
@@ -265,7 +259,7 @@ func (s *Server) newConnector(e *config.Entity) *connector {
 				}
 			}
 			if missing != nil {
-				password = rand.Text() // nobody's: the peer refuses us, and that is told (SEC 4.1)
+				password = rand.Text() // a wrong password makes the peer refuse the connection, which is then reported (SEC 4.1)
 			}
 			nc, err := dial(ctx, network, t)
 			if err != nil {
@@ -274,7 +268,7 @@ func (s *Server) newConnector(e *config.Entity) *connector {
 			settings := connectorSecurity(e, password)
 			settings.Host = t.host
 			mechanisms := security.ClientMechanisms(settings)
-			if missing != nil { // nor do we come in as nobody
+			if missing != nil { // do not fall back to a mechanism without a password, such as ANONYMOUS
 				mechanisms = slices.DeleteFunc(mechanisms, func(m sasl.ClientMechanism) bool { return !security.TakesPassword(m.Name()) })
 			}
 			out := &transport.Outgoing{

@@ -15,10 +15,10 @@ import (
 	"qdrouter/web/console"
 )
 
-// newConsole makes the web console of a listener. Its users come in by the listener's mechanisms and have the rights of its
-// policy: their connections are served as if their browsers spoke AMQP.
+// newConsole creates the web console of a listener. Each user gets an in-process AMQP connection, served like any other connection
+// of the listener, so the listener's SASL mechanisms and policy apply.
 func (s *Server) newConsole(e *config.Entity, in *transport.Incoming) *console.Console {
-	look := &transport.Incoming{ // with all rights, as has who the router itself connects to (CFG P12)
+	internal := &transport.Incoming{ // unrestricted, like the connections that the router itself opens (CFG P12)
 		Router:  s.router,
 		Options: router.ConnOptions{Role: router.RoleNormal, Listener: "console", MultiTenant: true},
 		Limit:   defaultHandshake,
@@ -37,11 +37,11 @@ func (s *Server) newConsole(e *config.Entity, in *transport.Incoming) *console.C
 		Host:      e.Str("host"),
 		Connect: func(_ context.Context, browser net.Conn) (net.Conn, error) {
 			near, end := transport.NewPipe()
-			by, far := in, net.Conn(seat{end, browser})
+			incoming, far := in, net.Conn(seat{end, browser})
 			if browser == nil {
-				by, far = look, end
+				incoming, far = internal, end
 			}
-			s.serving.Go(func() { by.Serve(far, nil) })
+			s.serving.Go(func() { incoming.Serve(far, nil) })
 			return near, nil
 		},
 		Permissions: s.consolePermissions,
@@ -66,7 +66,8 @@ func (s *Server) consolePermissions(container string) access.Permissions {
 	return access.Permissions{}
 }
 
-// A seat is the AMQP connection of a user at a browser: what is known of the browser's counts for it too.
+// A browserConn is the in-process AMQP connection of a console user. It takes its remote address and TLS state from the browser's
+// connection.
 type seat struct {
 	net.Conn
 	browser net.Conn
@@ -74,5 +75,5 @@ type seat struct {
 
 func (s seat) RemoteAddr() net.Addr { return s.browser.RemoteAddr() }
 
-// NetConn gives the browser's connection, whose TLS protects both (WEB 1.9).
+// NetConn returns the browser's connection, whose TLS counts for this one too (WEB 1.9).
 func (s seat) NetConn() net.Conn { return s.browser }

@@ -1,30 +1,24 @@
-// Package server makes a running router out of a configuration: it puts the
-// router core, the management agent, the listeners and the connectors together
-// and runs them. A test starts it as a program does:
+// Package server assembles a running router from a configuration: the router core, the management agent, the embedded
+// brokers, the listeners and the connectors. A test starts it in the same way as a program:
 //
 //	srv, err := server.New(cfg, server.Options{Version: "test"})
 //	go srv.Run(ctx)
 //	<-srv.Ready()
 //	addr := srv.Addr("my-listener")
 //
-// New puts the whole configuration into force but touches no network; Run binds
-// the listeners, starts the connectors and returns once everything has ended
-// (CFG A25). Close does it for a server that never ran.
+// New applies the whole configuration but starts no listener or connector. Run binds the listeners, starts the connectors
+// and returns after shutdown is complete (CFG A25). Close shuts down a server that never ran.
 //
-// # Who does what
+// # Components
 //
-//	listener   one for each listener entity: its sockets, one accepting
-//	           goroutine each, retries of what could not be bound
-//	connector  one goroutine for each connector entity: attempt, connection,
-//	           pause, next attempt (CFG L14); where to is decided by failover
-//	gate       what comes in: how many connections, how many unfinished ones
+//	listener     one per listener entity: its sockets, an accept goroutine for each, and retries of a failed bind
+//	connector    one goroutine per connector entity: connect, serve, wait, retry (CFG L14); failover picks the target
+//	connLimiter  limits the incoming connections, and those among them that are still in their handshake
 //
-// A connection itself is package transport's business, what flows over it package
-// router's.
+// Package transport runs each connection, and package router handles its frames.
 //
-// # Not more open than the file says
+// # Failing closed
 //
-// A listener that demands what this version cannot do binds its port, so that its
-// owner sees the conflict or the firewall, and closes every connection with the
-// reason in the log.
+// A listener is never more permissive than its configuration. If its requirements cannot be met, it does not listen or
+// refuses every connection, and logs the reason.
 package server

@@ -12,25 +12,24 @@ import (
 	"qdrouter/security"
 )
 
-// defaultHandshake bounds how long a peer may take from the accepted connection
-// to its open where initialHandshakeTimeoutSeconds does not (CFG L11).
+// defaultHandshakeTimeout bounds the time from accept to the peer's open if initialHandshakeTimeoutSeconds is not set (CFG L11).
 const defaultHandshake = 60 * time.Second
 
-// limits of what an entity may ask for (CFG 3.2).
+// Bounds on the attributes of listeners and connectors (CFG 3.2).
 const (
 	minFrameSize = 512
 	mostSessions = 32768
-	mostCapacity = math.MaxInt32 // more credit than that is none to many clients
-	mostCost     = math.MaxInt32 // it travels as an int (RT E2)
+	mostCapacity = math.MaxInt32 // many clients read a larger credit as none
+	mostCost     = math.MaxInt32 // the cost is sent as an AMQP int (RT E2)
 )
 
 // brokerFrameSize is the default maxFrameSize of a listener of role broker.
 const brokerFrameSize = 64 << 10
 
-// hostPort is how an entity's address stands in log lines.
+// hostPort formats an entity's address for log lines.
 func hostPort(e *config.Entity) string { return e.Str("host") + ":" + e.Str("port") }
 
-// connOptions translates what listeners and connectors have in common.
+// connOptions returns the connection options from the attributes that listeners and connectors share.
 func connOptions(e *config.Entity) router.ConnOptions {
 	role, _ := router.ParseRole(e.Str("role"))
 	o := router.ConnOptions{
@@ -61,7 +60,7 @@ func connOptions(e *config.Entity) router.ConnOptions {
 	return o
 }
 
-// listenerOptions are those of the connections that a listener takes.
+// listenerOptions returns the options for a listener's connections.
 func listenerOptions(e *config.Entity) (router.ConnOptions, error) {
 	o := connOptions(e)
 	o.Incoming = true
@@ -78,8 +77,7 @@ func listenerOptions(e *config.Entity) (router.ConnOptions, error) {
 	return o, nil
 }
 
-// handshakeTimeout is the time a peer has from the accepted connection to its
-// open (CFG L11, L13).
+// handshakeTimeout returns the time allowed from accept to the peer's open (CFG L11, L13).
 func handshakeTimeout(e *config.Entity) time.Duration {
 	if s := e.Int("initialHandshakeTimeoutSeconds"); s > 0 {
 		return time.Duration(clamp(s)) * time.Second
@@ -99,7 +97,7 @@ func listenerSecurity(e *config.Entity) security.ListenerSettings {
 	}
 }
 
-// connectorSecurity is how a connector introduces itself with its password as it is now.
+// connectorSecurity returns a connector's SASL settings for the given password.
 func connectorSecurity(e *config.Entity, password string) security.ConnectorSettings {
 	c := security.ConnectorSettings{SASLMechanisms: e.Str("saslMechanisms"), Password: password, TLS: e.Str("sslProfile") != ""}
 	if password != "" { // both are needed (CFG M11)
@@ -108,20 +106,20 @@ func connectorSecurity(e *config.Entity, password string) security.ConnectorSett
 	return c
 }
 
-// isHTTP tells a listener of HTTP from one of AMQP (CFG 3.2).
+// isHTTP reports whether a listener speaks HTTP, as opposed to plain AMQP (CFG 3.2).
 func isHTTP(e *config.Entity) bool {
 	return e.Bool("http") || e.Bool("console") || e.Str("httpRootDir") != ""
 }
 
-// listenerLacking says why a listener must not listen; "" if it may.
+// listenerCannotListen returns why a listener must not listen, or "" if it may.
 func listenerLacking(settings security.ListenerSettings, sasl *security.SASL) string {
-	if settings.HTTP { // who only asks how the router is needs no user (CFG H10)
+	if settings.HTTP { // health checks and metrics need no login (CFG H10)
 		return ""
 	}
 	return sasl.Lacking(settings)
 }
 
-// listenerRefusal says why nobody can come in by a listener; "" if somebody can.
+// listenerRefusal returns why a listener would refuse every connection, or "" if it would not.
 func listenerRefusal(settings security.ListenerSettings, sasl *security.SASL) string {
 	if !settings.HTTP {
 		return sasl.Refusal(settings)
@@ -132,8 +130,7 @@ func listenerRefusal(settings security.ListenerSettings, sasl *security.SASL) st
 	return ""
 }
 
-// openProperties turns the JSON values of openProperties into AMQP ones, the
-// keys as symbols in order (CFG L8).
+// openProperties converts the JSON values of the openProperties attribute to an AMQP map with sorted symbol keys (CFG L8).
 func openProperties(props map[string]any) amqp.Map {
 	var m amqp.Map
 	for _, key := range slices.Sorted(maps.Keys(props)) {
@@ -166,5 +163,5 @@ func fromJSON(v any) any {
 	}
 }
 
-// clamp fits an integer attribute, which is never negative, into 32 bits.
+// clampUint32 limits an integer attribute to the range of a uint32.
 func clamp(n int64) uint32 { return uint32(min(max(n, 0), math.MaxUint32)) }

@@ -11,7 +11,7 @@ import (
 	"qdrouter/config"
 )
 
-// Keys of the open properties that tell a client where else to go (CFG L8, L15).
+// Keys of the failover list in the properties of an open frame (CFG L8, L15).
 const (
 	keyFailoverList = "failover-server-list"
 	keyNetworkHost  = "network-host"
@@ -20,15 +20,15 @@ const (
 	keyHostname     = "hostname"
 )
 
-// Of a target that does not name them.
+// Defaults for an entry of a failover list.
 const (
 	defaultScheme = "amqp"
 	defaultPort   = "5672"
 )
 
-// A target is one place that a connector may connect to.
+// A target is an address that a connector may connect to.
 type target struct {
-	scheme string // shown only: the connector's sslProfile decides about TLS (CFG L15)
+	scheme string // for display only: the connector's sslProfile decides whether TLS is used (CFG L15)
 	host   string
 	port   string
 }
@@ -37,7 +37,7 @@ func (t target) hostPort() string { return t.host + ":" + t.port }
 
 func (t target) url() string { return t.scheme + "://" + t.hostPort() }
 
-// configuredTargets are the places that a connector's section names (CFG L15a).
+// configuredTargets returns a connector's host and port, followed by its alternateUrls (CFG L15a).
 func configuredTargets(e *config.Entity) []target {
 	scheme := defaultScheme
 	if e.Str("sslProfile") != "" {
@@ -45,7 +45,7 @@ func configuredTargets(e *config.Entity) []target {
 	}
 	list := []target{{scheme, e.Str("host"), e.Str("port")}}
 	if urls := e.Str("alternateUrls"); urls != "" {
-		others, _ := config.ParseFailoverURLs(urls) // it was checked
+		others, _ := config.ParseFailoverURLs(urls) // validated with the configuration
 		for _, u := range others {
 			list = append(list, target{scheme, u.Host, u.Port})
 		}
@@ -55,52 +55,50 @@ func configuredTargets(e *config.Entity) []target {
 
 // Delays before the next attempt of a connector (CFG L14).
 const (
-	delayNotOpened = 5 * time.Second // the last attempt got no open from the peer
-	delayOpened    = 2 * time.Second // it got one
+	delayNotOpened = 5 * time.Second // the last attempt received no open from the peer
+	delayOpened    = 2 * time.Second // the last attempt received an open
 	delayFailover  = time.Second     // there is more than one target
 )
 
-// briefConnection is how long a connection lasts at most that counts for nothing when it has ended.
+// briefConnection is the lifetime below which a connection does not reset the backoff or the failure streak.
 const briefConnection = 5 * time.Second
 
-// triesPerTarget is how often a target fails in a row before the next one is
-// tried (CFG L15).
+// triesPerTarget is the number of consecutive failures after which the next target is tried (CFG L15).
 const triesPerTarget = 2
 
-// failover decides where a connector connects next, and when (CFG L14, L15). It
-// has no clock and no lock. The configured targets come first, and stay.
+// failover decides where and when a connector connects next (CFG L14, L15). It has no clock and no lock. The configured targets
+// come first in targets and are never removed.
 type failover struct {
 	targets    []target
-	configured int   // how many of them are
-	next       int   // index of the target of this attempt, or of the next one
-	failed     []int // failures in a row of each target
-	opened     bool  // the peer's open came in this attempt
-	brief      bool  // and the connection ended soon after: a policy refuses by open and close
+	configured int   // the number of configured targets
+	next       int   // index of the target of the current or next attempt
+	failed     []int // consecutive failures of each target
+	opened     bool  // the peer's open arrived in this attempt
+	brief      bool  // the connection ended within briefConnection, as it does when policy refuses it
 
-	// Of the connector of an edge router: the pauses are of another kind, and chance draws from [0, 1).
+	// jitter returns a random number in [0, 1). It is set only for edge connectors, which use edgeBackoff.
 	chance func() float64
-	vain   int // attempts since the last connection that was more than brief
+	vain   int // attempts since the last connection that outlasted briefConnection
 }
 
 func newFailover(configured ...target) *failover {
 	return &failover{targets: configured, configured: len(configured), failed: make([]int, len(configured))}
 }
 
-// byChance makes the pauses those of an edge router.
+// useEdgeBackoff selects the randomized delays of an edge router.
 func (f *failover) byChance() { f.chance = rand.Float64 }
 
-// target is where this attempt goes.
+// target returns the target of the current attempt.
 func (f *failover) target() target { return f.targets[f.next] }
 
-// start begins an attempt.
+// startAttempt resets the state of the last attempt and returns the target for the next.
 func (f *failover) start() target {
 	f.opened, f.brief = false, false
 	return f.target()
 }
 
-// open takes in the peer's open. A peer that sends a list, even an empty one,
-// replaces all targets but the configured and the present one; one that sends none
-// changes nothing.
+// handleOpen records the peer's open. If the peer sent a failover list, even an empty one, that list replaces all targets except
+// the configured ones and the current one.
 func (f *failover) open(list []target, sent bool) {
 	f.opened = true
 	f.failed[f.next] = 0
@@ -121,8 +119,8 @@ func (f *failover) open(list []target, sent bool) {
 	f.targets, f.failed = keep, make([]int, len(keep))
 }
 
-// end takes in the end of an attempt and returns how long to wait before the
-// next. A connection that the peer closed in an orderly way has not failed.
+// endAttempt records the end of an attempt and returns the delay before the next. An orderly close by the peer does not count as
+// failed.
 func (f *failover) end(failed bool) time.Duration {
 	if failed {
 		f.failed[f.next]++
@@ -148,26 +146,25 @@ func (f *failover) end(failed bool) time.Duration {
 	}
 }
 
-// Pauses of edge routers, of which there may be thousands before one interior router (CFG L14a).
+// Reconnection delays of edge routers, thousands of which may share one interior router (CFG L14a).
 const (
-	edgeFirst   = 100 * time.Millisecond // at least, after a connection was lost
-	edgeSpread  = 2 * time.Second        // at most
+	edgeFirst   = 100 * time.Millisecond // minimum delay after a lost connection
+	edgeSpread  = 2 * time.Second        // maximum delay after a lost connection or the first failed attempt
 	edgeLongest = 8 * time.Second
 )
 
-// edgePause is how long an edge router waits before it connects again, after so many attempts in vain. Those
-// who lost the same interior router do not come back all at once, nor does a dead one see them all in step.
-func edgePause(vain int, chance float64) time.Duration {
+// edgeBackoff returns an edge router's delay after the given number of unsuccessful attempts. The delay grows exponentially and is
+// randomized, so that edges that lost the same interior router do not reconnect in step.
+func edgePause(attempts int, jitter float64) time.Duration {
 	least, most := edgeFirst, edgeSpread
-	if vain > 0 {
-		most = min(edgeSpread<<min(vain-1, 10), edgeLongest)
+	if attempts > 0 {
+		most = min(edgeSpread<<min(attempts-1, 10), edgeLongest)
 		least = most / 2
 	}
-	return least + time.Duration(chance*float64(most-least))
+	return least + time.Duration(jitter*float64(most-least))
 }
 
-// urls lists the targets, the next one to try first, as management shows them
-// (CFG 3.3).
+// urls formats the targets for management, starting with the next one to try (CFG 3.3).
 func (f *failover) urls() string {
 	urls := make([]string, len(f.targets))
 	for i := range urls {
@@ -176,8 +173,8 @@ func (f *failover) urls() string {
 	return strings.Join(urls, ", ")
 }
 
-// readFailoverList finds the failover list in the properties of a peer's open.
-// Entries without a host are left out, and whatever is no list counts as none.
+// readFailoverList extracts the failover list from the properties of a peer's open. It skips entries without a host. sent is false
+// if the property is absent or is not a list.
 func readFailoverList(properties amqp.Raw) (list []target, sent bool) {
 	v, err := properties.Value()
 	if err != nil {
@@ -206,7 +203,7 @@ func readFailoverList(properties amqp.Raw) (list []target, sent bool) {
 	return list, true
 }
 
-// text is the string or whole number under key, "" for anything else.
+// mapText returns the string, symbol or integer under key as text, or "" for any other value.
 func text(m amqp.Map, key string) string {
 	v, _ := m.Get(key)
 	switch v := v.(type) {
@@ -220,7 +217,7 @@ func text(m amqp.Map, key string) string {
 	return ""
 }
 
-// failoverList is a listener's failoverUrls as clients are sent them (CFG L16).
+// failoverList converts a listener's failoverUrls to the list that is sent to clients (CFG L16).
 func failoverList(urls string) (amqp.List, error) {
 	if strings.TrimSpace(urls) == "" {
 		return nil, nil

@@ -7,50 +7,50 @@ import (
 	"qdrouter/config"
 )
 
-// maxUnfinished is how many incoming connections may be short of their open at a
-// time (CFG 11.2). One more, and the oldest of them is cut: a peer in earnest is
-// through in milliseconds, so the oldest is the one that only holds its place.
+// maxHandshakes is the most incoming connections that may be waiting for their open (CFG 11.2). Beyond it the oldest is aborted: a
+// real client finishes in milliseconds, so the oldest is the one most likely to be idle or hostile.
 const maxUnfinished = 2000
 
-// A gate counts the incoming connections of all listeners (CFG P3, P25).
+// A connLimiter counts and limits the incoming connections of all listeners (CFG P3, P25).
 type gate struct {
 	mu                         sync.Mutex
-	limit                      int // of current
+	limit                      int // the maximum of current
 	current, processed, denied int64
-	unfinished                 list.List // of *pass, oldest first
-	most                       int       // of unfinished; maxUnfinished but in tests
+	unfinished                 list.List // the *connSlot of each connection in its handshake, oldest first
+	most                       int       // the maximum length of handshaking; tests lower it
 }
 
-// A pass is one admitted connection's place in the gate.
+// A connSlot represents one admitted connection.
 type pass struct {
 	gate *gate
 	cut  func()
-	el   *list.Element // nil once the handshake is over
+	el   *list.Element // the entry in connLimiter.handshaking; nil after the handshake
 }
 
 func newGate(limit int) *gate { return &gate{limit: limit, most: maxUnfinished} }
 
-// setLimit changes how many connections there may be. Those that there are stay.
+// setLimit changes the connection limit. Existing connections stay open.
 func (g *gate) setLimit(n int) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.limit = n
 }
 
-// connectionLimit is how many a configuration allows.
+// connectionLimit returns the maxConnections of the policy section.
 func connectionLimit(cfg *config.Config) int { return int(clamp(cfg.Policy().Int("maxConnections"))) }
 
-// enter admits a connection, which cut ends at once, and returns nil when there
-// are too many. n is how many there are, without a new one.
-func (g *gate) enter(cut func()) (p *pass, n int64) {
-	p, n, oldest := g.admit(cut)
+// acquire admits a connection, or returns nil at the limit. n is the number of connections before this one. abort is called if the
+// connection is evicted during its handshake, and must not block.
+func (g *gate) enter(abort func()) (p *pass, n int64) {
+	p, n, oldest := g.admit(abort)
 	if oldest != nil {
 		oldest.cut()
 	}
 	return p, n
 }
 
-func (g *gate) admit(cut func()) (p *pass, n int64, oldest *pass) {
+// admit is the part of acquire that needs the lock. It returns the connection to evict, if any.
+func (g *gate) admit(abort func()) (p *pass, n int64, oldest *pass) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	n = g.current
@@ -60,7 +60,7 @@ func (g *gate) admit(cut func()) (p *pass, n int64, oldest *pass) {
 		return nil, n, nil
 	}
 	g.current++
-	p = &pass{gate: g, cut: cut}
+	p = &pass{gate: g, cut: abort}
 	p.el = g.unfinished.PushBack(p)
 	if g.unfinished.Len() > g.most {
 		oldest = g.unfinished.Front().Value.(*pass)
@@ -69,7 +69,7 @@ func (g *gate) admit(cut func()) (p *pass, n int64, oldest *pass) {
 	return p, n, oldest
 }
 
-// finish takes p off the unfinished ones; the gate is locked.
+// endHandshakeLocked removes p from the list of handshaking connections.
 func (p *pass) finish() {
 	if p.el != nil {
 		p.gate.unfinished.Remove(p.el)
@@ -77,14 +77,14 @@ func (p *pass) finish() {
 	}
 }
 
-// opened says that the connection's handshake is over.
+// opened marks the connection's handshake as complete.
 func (p *pass) opened() {
 	p.gate.mu.Lock()
 	defer p.gate.mu.Unlock()
 	p.finish()
 }
 
-// leave gives the place back, once.
+// release frees the slot. Call it exactly once.
 func (p *pass) leave() {
 	p.gate.mu.Lock()
 	defer p.gate.mu.Unlock()
@@ -92,20 +92,20 @@ func (p *pass) leave() {
 	p.gate.current--
 }
 
-// cutUnfinished ends all connections short of their open.
+// abortHandshakes ends all connections that are still in their handshake.
 func (g *gate) cutUnfinished() {
 	g.mu.Lock()
-	var cut []*pass
+	var slots []*pass
 	for el := g.unfinished.Front(); el != nil; el = el.Next() {
-		cut = append(cut, el.Value.(*pass))
+		slots = append(slots, el.Value.(*pass))
 	}
 	g.mu.Unlock()
-	for _, p := range cut {
+	for _, p := range slots {
 		p.cut()
 	}
 }
 
-// counts are the socket-level counters of the policy entity (CFG P25).
+// counts returns the socket-level counters of the policy entity (CFG P25).
 func (g *gate) counts() (processed, denied, current int64) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -8,11 +8,11 @@ import (
 // stallLimit is how long the management agent or a broker may make no progress before /healthz fails.
 const stallLimit = 30 * time.Second
 
-// stallGrace is how long a part that seems stuck has to show that it is not. After the process was suspended, or a broker has
-// loaded its store, the last progress is old although the part works.
+// stallGrace is the delay before a stall is confirmed by a second check. After the process was suspended, or a broker has loaded
+// its store, the last progress is old although the component works.
 const stallGrace = time.Second
 
-// stalled returns why the management agent or a broker is stuck, nil if none is.
+// checkStalled returns an error if the management agent or a broker is stuck.
 func (s *Server) stalled() error {
 	if s.stalledFor(stallLimit) == nil {
 		return nil

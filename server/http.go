@@ -12,7 +12,7 @@ import (
 	"qdrouter/web"
 )
 
-// newSite makes the HTTP side of a listener, and what ends it.
+// newSite creates the HTTP side of a listener, and a function that closes it.
 func (s *Server) newSite(e *config.Entity, p listenerPlan, in *transport.Incoming) (site *web.Site, end func()) {
 	o := web.Options{
 		Monitor:      s.monitor,
@@ -36,12 +36,12 @@ func (s *Server) newSite(e *config.Entity, p listenerPlan, in *transport.Incomin
 	}
 	site = web.New(o)
 	return site, func() {
-		c.Close() // or an answer might be waited for that comes from there
+		c.Close() // first, or site.Close could wait for a request that is blocked in the console
 		site.Close()
 	}
 }
 
-// webLog takes the lines of net/http, which are about faults of ours and clients that break off.
+// httpErrorLog passes the error log of net/http, which reports handler faults and aborted requests, to the router's log.
 type webLog struct{ *Server }
 
 func (l webLog) Write(line []byte) (int, error) {
@@ -49,8 +49,8 @@ func (l webLog) Write(line []byte) (int, error) {
 	return len(line), nil
 }
 
-// serveHTTP gives an accepted connection to the site, and AMQP what becomes a websocket. Its handshake lasts until then
-// and until AMQP's open.
+// serveHTTP passes an accepted connection to the site, and serves AMQP on it if it is upgraded to a WebSocket. The connection
+// counts as handshaking until an AMQP open arrives.
 func (s *Server) serveHTTP(l *listener, in *transport.Incoming, site *web.Site, nc net.Conn) {
 	p := s.admit(l, nc)
 	if p == nil {
@@ -74,8 +74,8 @@ func (s *Server) serveHTTP(l *listener, in *transport.Incoming, site *web.Site, 
 	})
 }
 
-// missing says what the router lacks to be of use to clients: its listeners, at an edge an uplink, and the connectors
-// that are marked as required.
+// notReadyReasons lists why the router is not ready for clients: it is starting, a required connector or a broker is not connected,
+// or it is an edge router without a working uplink.
 func (s *Server) missing() (missing []string) {
 	select {
 	case <-s.ready:

@@ -21,51 +21,51 @@ import (
 )
 
 const (
-	// rebindEvery is how often a listener that could not bind is tried again,
-	// besides whenever one is created (CFG L4).
+	// rebindInterval is how often a failed bind is retried. It is also retried whenever a listener or connector is created (CFG
+	// L4).
 	rebindEvery = 3 * time.Second
 
-	// rebindSaid is the pause between log lines about that.
+	// bindLogInterval is the minimum interval between log lines about a failed bind.
 	rebindSaid = time.Minute
 
-	// acceptSaid is the pause between log lines about connections that cannot be accepted.
+	// acceptLogInterval is the minimum interval between log lines about a failed accept.
 	acceptSaid = 10 * time.Second
 
-	// acceptPause follows a failed accept, which is mostly for want of descriptors.
+	// acceptRetryDelay is the delay after a failed accept, which usually means that the process is out of file descriptors.
 	acceptPause = 100 * time.Millisecond
 )
 
-// A listener is one listener entity.
+// A listener holds the sockets and counters of one listener entity.
 type listener struct {
 	identity string
-	number   uint64 // among those of the server
-	name     string // given, or made up from the address (CFG L2)
+	number   uint64 // the key in Server.listeners
+	name     string // configured, or derived from the address (CFG L2)
 	host     string
 	port     string
 	family   string
 	http     bool
-	// keepAlive is set where AMQP has no idle time-out of ours to find dead peers; elsewhere
-	// its four system calls a connection are saved.
+	// keepAlive enables TCP keepalive. It is set only if there is no AMQP idle timeout to detect dead peers, because it costs four
+	// system calls per connection.
 	keepAlive bool
-	lacking   func() string // why it must not listen; "" if it may
-	trouble   func() string // why nobody can come in, or nobody with TLS; "" if somebody can
+	lacking   func() string // why the listener must not listen; "" if it may
+	trouble   func() string // why every connection, or every TLS connection, would fail; "" otherwise
 	serve     func(net.Conn)
-	end       func()                                 // of HTTP, when no connection comes any more; else nil
-	note      func(l *listener, from, reason string) // of a refused connection
+	end       func()                                 // closes the HTTP site after the last accept; nil for AMQP
+	note      func(l *listener, from, reason string) // records a refused connection with the router
 	logf      func(module string, level logging.Level, format string, args ...any)
 
-	mu       sync.Mutex // guards what follows
+	mu       sync.Mutex // guards the fields below
 	sockets  []net.Listener
-	accepts  sync.WaitGroup // one for each socket
+	accepts  sync.WaitGroup // counts the accept goroutines, one per socket
 	closed   bool
-	failing  transport.Quiet // to bind
-	unbound  string          // why it is not bound; "" when it is
-	last     string          // why a connection was refused or failed last
-	refusals int64           // connections turned away before their open
-	failures int64           // connections that ended with an error after it
+	failing  transport.Quiet // limits the log lines about a failed bind
+	unbound  string          // why the last bind failed; "" once bound
+	last     string          // why a connection was last refused or failed
+	refusals int64           // connections refused before their open
+	failures int64           // connections that ended with an error after their open
 }
 
-// newListener makes a listener that serves AMQP or HTTP.
+// newListener creates an unbound listener that serves AMQP or HTTP.
 func (s *Server) newListener(e *config.Entity, p listenerPlan) *listener {
 	identity, name := config.Identity(e, nil)
 	p.options.MoreFailover = s.announcer(name)
@@ -121,8 +121,7 @@ func (s *Server) newListener(e *config.Entity, p listenerPlan) *listener {
 
 func (l *listener) hostPort() string { return l.host + ":" + l.port }
 
-// bind opens the sockets and starts accepting, unless that was done before or
-// the listener is closed.
+// bind opens the sockets and starts accepting, unless the listener is already bound or is closed.
 func (l *listener) bind(ctx context.Context) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -145,7 +144,7 @@ func (l *listener) bind(ctx context.Context) error {
 	return nil
 }
 
-// open opens the sockets, of which a listener that lacks what it is to demand gets none (CFG M10, SEC 4.5).
+// openSockets binds the listener's address, unless none of its required SASL mechanisms is supported (CFG M10, SEC 4.5).
 func (l *listener) open(ctx context.Context) ([]net.Listener, error) {
 	if why := l.lacking(); why != "" {
 		return nil, errors.New(why)
@@ -153,7 +152,7 @@ func (l *listener) open(ctx context.Context) ([]net.Listener, error) {
 	return bind(ctx, l.host, l.port, l.family, l.keepAlive)
 }
 
-// announcement is the line that scripts wait for (CFG L1, L2, H1).
+// listeningLogLine returns the log line that scripts wait for (CFG L1, L2, H1).
 func (l *listener) announcement() string {
 	where := l.hostPort()
 	if l.port == "0" {
@@ -169,7 +168,7 @@ func (l *listener) announcement() string {
 	}
 }
 
-// accept takes connections until the socket is closed.
+// acceptLoop accepts connections until the socket is closed.
 func (l *listener) accept(ctx context.Context, ln net.Listener) {
 	var trouble transport.Quiet
 	for {
@@ -193,7 +192,7 @@ func (l *listener) accept(ctx context.Context, ln net.Listener) {
 	}
 }
 
-// refused counts a connection that was turned away at once.
+// countRefusal counts and records a connection that was refused before its handshake.
 func (l *listener) refused(from, why string) {
 	l.note(l, from, why)
 	l.mu.Lock()
@@ -202,7 +201,7 @@ func (l *listener) refused(from, why string) {
 	l.last = why
 }
 
-// ended counts what became of a connection; nil is nothing worth it.
+// countFailure counts a refused or failed connection. It does nothing if f is nil.
 func (l *listener) ended(f *router.Failure) {
 	if f == nil {
 		return
@@ -217,15 +216,15 @@ func (l *listener) ended(f *router.Failure) {
 	l.last = f.Reason
 }
 
-// info is the read-only part of the listener entity.
+// info returns the read-only attributes of the listener entity.
 func (l *listener) info() management.ListenerStatus {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	// Whoever asks need not wait for the first client to find out.
+	// A configuration error is reported even before a client has run into it.
 	return management.ListenerStatus{LastError: cmp.Or(l.unbound, l.trouble(), l.last), Refused: l.refusals, Failed: l.failures}
 }
 
-// addr is the address of the first socket, nil when there is none.
+// addr returns the address of the first socket, or nil if the listener is not bound.
 func (l *listener) addr() net.Addr {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -235,8 +234,7 @@ func (l *listener) addr() net.Addr {
 	return l.sockets[0].Addr()
 }
 
-// close closes the sockets and waits for the accepting goroutines. Connections
-// that were taken live on (CFG L7).
+// close closes the sockets and waits for the accept goroutines. Established connections stay open (CFG L7).
 func (l *listener) close() {
 	l.mu.Lock()
 	l.closed = true

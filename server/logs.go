@@ -8,39 +8,36 @@ import (
 	"qdrouter/router"
 )
 
-// routerLog writes the router's events. The levels of both packages are the same
-// in the same order.
+// routerLog adapts the log registry to router.Logger. Both packages number their levels identically.
 type routerLog struct{ r *logging.Registry }
 
 func (l routerLog) Enabled(module string, level router.Level) bool {
 	return l.r.Enabled(module, logging.Level(level))
 }
 
-// Log logs an event, with the caller of the router's own log function as source.
-// The router sends frames only for connections whose trace is on, so those are
-// written whatever the module's level (CFG G6).
+// Log logs an event, with the caller of the router's own log function as its source. The router logs frames only for connections
+// that are being traced, so those lines are written at any level of the module (CFG G6).
 func (l routerLog) Log(module string, level router.Level, text string) {
 	m := l.r.Module(module)
 	if module == logging.Protocol {
-		m.Force(1, logging.Level(level), text) // by what traces frames itself
+		m.Force(1, logging.Level(level), text) // the frame tracer calls Log directly
 		return
 	}
 	m.Output(2, logging.Level(level), text)
 }
 
-// agentLog is what the management agent sees of the log.
+// agentLog is the management agent's interface to the log.
 type agentLog struct {
 	routerLog
 	router *router.Router
 }
 
-// Log logs an event of the agent, whose log functions are two deep.
+// Log logs an event of the agent. The source is found by skipping the agent's two log functions.
 func (l agentLog) Log(module string, level router.Level, text string) {
 	l.r.Module(module).Output(3, logging.Level(level), text)
 }
 
-// Configure changes a module's settings. Frames are traced as soon as, and as
-// long as, PROTOCOL logs them (CFG G6).
+// Configure changes a module's settings. Frame tracing follows the trace level of the PROTOCOL module (CFG G6).
 func (l agentLog) Configure(module string, s management.LogSettings) error {
 	if err := l.r.Configure(module, logging.Settings(s)); err != nil {
 		return err

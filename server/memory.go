@@ -15,24 +15,24 @@ import (
 	"qdrouter/logging"
 )
 
-// announceMemory writes the second line of CFG A26, where the system tells.
+// logMemory logs the memory line of CFG A26, if /proc has the figures.
 func (s *Server) announceMemory() {
 	vm := kibibytes("/proc/self/status", "VmSize:")
 	ram := kibibytes("/proc/meminfo", "MemTotal:")
 	if vm > 0 && ram > 0 {
-		s.logf(logging.Server, logging.Notice, "Process memory %s, VmSize %s (%s available memory); at most %s for messages that wait",
+		s.logf(logging.Server, logging.Notice, "Process memory %s, VmSize %s (%s available memory); at most %s for buffered messages",
 			showSize(kibibytes("/proc/self/status", "VmRSS:")), showSize(vm), showSize(ram), showSize(uint64(messageMemory(s.cfg))>>10))
 	}
 }
 
-// mostMemory is how much waiting messages may take at the most where that is not configured.
+// maxDefaultMessageMemory caps the default of messageMemory.
 const mostMemory = 512 << 20
 
-// messageMemory is how many octets waiting messages may take: what is configured, or a quarter of what
-// the process may have.
+// messageMemory returns the memory limit for buffered messages in bytes: the configured value, or else a quarter of the available
+// memory up to maxDefaultMessageMemory.
 func messageMemory(cfg *config.Config) int64 {
 	if s := cfg.Router().Str("messageMemory"); s != "" {
-		n, _ := config.ParseOctets(s) // checked with the configuration
+		n, _ := config.ParseOctets(s) // validated with the configuration
 		return n
 	}
 	return min(availableMemory()/4, mostMemory)
@@ -61,8 +61,8 @@ func availableMemory() int64 {
 	return limit
 }
 
-// memoryLimit is the least limit of memory, in octets, of the control groups that the process is in.
-// read gives the contents of a file, "" when there is none.
+// cgroupMemoryLimit returns the lowest memory limit of the process's control groups in bytes, or MaxInt64 if there is none. read
+// returns the contents of a file, or "" if it does not exist.
 func memoryLimit(read func(path string) string) int64 {
 	limit := int64(math.MaxInt64)
 	for line := range strings.Lines(read("/proc/self/cgroup")) {
@@ -77,7 +77,7 @@ func memoryLimit(read func(path string) string) int64 {
 			}
 			root, file = "/sys/fs/cgroup/memory", "memory.limit_in_bytes"
 		}
-		// In a container the files of its group may be at the root, whatever the path says.
+		// In a container, the group's files may be at the root regardless of its path.
 		for dir := path.Join("/", group[2]); ; dir = path.Dir(dir) {
 			if n, err := strconv.ParseInt(strings.TrimSpace(read(path.Join(root, dir, file))), 10, 64); err == nil && n > 0 {
 				limit = min(limit, n)
@@ -90,7 +90,7 @@ func memoryLimit(read func(path string) string) int64 {
 	return limit
 }
 
-// kibibytes reads a line such as "VmSize:   1234 kB"; 0 if there is none.
+// readProcKiB returns the number in a line such as "VmSize: 1234 kB", or 0 if the file has no such line.
 func kibibytes(path, key string) uint64 {
 	data, err := os.ReadFile(path)
 	if err != nil {
@@ -115,7 +115,7 @@ func showSize(kib uint64) string {
 	return fmt.Sprintf("%.2f %s", size, units[0])
 }
 
-// processorTime is what this process has used of the machine's processors so far.
+// cpuTime returns the user and system CPU time that this process has used.
 func processorTime() time.Duration {
 	var used syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &used); err != nil {

@@ -4,18 +4,19 @@ import (
 	"qdrouter/web"
 )
 
-// samples are the metrics of what stands beside the router: the program, its certificates, its queues.
+// samples returns the metrics that package web cannot get from the router core alone: the version, refusals, spans, certificates
+// and brokers.
 func (s *Server) samples() []web.Sample {
 	f := s.router.Failures()
 	const refusals = "links and connections refused, and connections that failed"
 	list := []web.Sample{
-		{Name: "qdr_build_info", Help: "1, with the version of the program", Labels: [][2]string{{"version", s.opts.Version}}, Value: 1},
+		{Name: "qdr_build_info", Help: "always 1; the label gives the router's version", Labels: [][2]string{{"version", s.opts.Version}}, Value: 1},
 		{Name: "qdr_refusals_total", Help: refusals, Counter: true, Labels: [][2]string{{"what", "link"}}, Value: float64(f.LinksRefused)},
 		{Name: "qdr_refusals_total", Help: refusals, Counter: true, Labels: [][2]string{{"what", "connection"}}, Value: float64(f.ConnectionsRefused)},
 		{Name: "qdr_refusals_total", Help: refusals, Counter: true, Labels: [][2]string{{"what", "connection failed"}}, Value: float64(f.ConnectionsFailed)},
 	}
 	if t := s.Tracing(); t.Endpoint != "" {
-		const spans = "spans of traced messages, by what became of them"
+		const spans = "spans of traced messages, by outcome"
 		list = append(list,
 			web.Sample{Name: "qdr_spans_total", Help: spans, Counter: true, Labels: [][2]string{{"outcome", "sent"}}, Value: float64(t.Spans)},
 			web.Sample{Name: "qdr_spans_total", Help: spans, Counter: true, Labels: [][2]string{{"outcome", "dropped"}}, Value: float64(t.Dropped)})

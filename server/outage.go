@@ -9,8 +9,8 @@ import (
 	"qdrouter/router"
 )
 
-// outages says of each address that an autolink joins to a broker, by its key, why the broker does not have
-// it now: it is not connected, or it refused the link.
+// outages returns, by address key, the reason why each autolink to a broker is down: the broker is not connected, or it refused the
+// link.
 func (s *Server) outages() map[string]*router.Blocked {
 	found := map[string]*router.Blocked{}
 	for _, al := range s.autoLinks.List() {
@@ -18,7 +18,7 @@ func (s *Server) outages() map[string]*router.Blocked {
 		switch al.Status {
 		case "inactive":
 			if s.followsLeader(al.ContainerID) {
-				continue // the leader's router has the autolinks that count
+				continue // the autolinks are active on the leader's router
 			}
 			b = s.brokerDown(&al)
 		case "failed":
@@ -35,7 +35,7 @@ func (s *Server) outages() map[string]*router.Blocked {
 	return found
 }
 
-// brokerDown tells of the broker that an autolink waits for, and of what became of connecting to it.
+// brokerDown describes an autolink's disconnected broker, with the last error of its connector.
 func (s *Server) brokerDown(al *linkroute.AutoLink) *router.Blocked {
 	b := &router.Blocked{
 		Code: router.BlockedBrokerDown, Router: s.cfg.Router().Str("id"),
@@ -44,7 +44,7 @@ func (s *Server) brokerDown(al *linkroute.AutoLink) *router.Blocked {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for c := range s.connectors.All() {
-		if !c.toBroker || al.Connection != "" && c.name != al.Connection {
+		if !c.toBroker || (al.Connection != "" && c.name != al.Connection) {
 			continue
 		}
 		if since, last := c.outage(); !since.IsZero() {
@@ -58,8 +58,7 @@ func (s *Server) brokerDown(al *linkroute.AutoLink) *router.Blocked {
 	return b
 }
 
-// outage tells since when the connector has had no connection, zero while it has one, and why the last
-// attempt failed.
+// outage returns the time since which the connector has been disconnected, zero if it is connected, and its last error.
 func (c *connector) outage() (since time.Time, last string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

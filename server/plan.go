@@ -18,16 +18,16 @@ import (
 	"qdrouter/security"
 )
 
-// What becomes of a configuration is decided here, without a listener or connector running: the start, a reload, a CREATE
-// request and --check all go by it, so that none finds what another does not.
+// The functions in this file evaluate a configuration without running a listener or connector. Startup, reload, CREATE requests and
+// --check all use them, so they report the same problems.
 
-// A listenerPlan is what becomes of a listener.
+// A listenerPlan is the validated configuration of a listener.
 type listenerPlan struct {
 	options  router.ConnOptions
 	settings security.ListenerSettings
-	profile  func() *security.Profile // its sslProfile as it is now; nil without one
-	noAMQP   string                   // why AMQP over websockets is; "" if it is not
-	warnings []string                 // what it will do otherwise than its section says
+	profile  func() *security.Profile // returns the current sslProfile; nil without one
+	noAMQP   string                   // why AMQP over WebSockets is refused; "" if it is allowed
+	warnings []string                 // the ways in which the listener will differ from its configuration
 }
 
 func planListener(e *config.Entity, sasl *security.SASL, profiles *profiles) (listenerPlan, error) {
@@ -48,7 +48,8 @@ func planListener(e *config.Entity, sasl *security.SASL, profiles *profiles) (li
 	case !e.Bool("websockets"):
 		p.noAMQP = "websockets is no"
 	default:
-		if p.noAMQP = sasl.Refusal(p.settings); p.noAMQP != "" {
+		p.noAMQP = sasl.Refusal(p.settings)
+		if p.noAMQP != "" {
 			p.warnings = append(p.warnings, "it refuses AMQP over websockets: "+p.noAMQP)
 		}
 	}
@@ -65,8 +66,8 @@ func planListener(e *config.Entity, sasl *security.SASL, profiles *profiles) (li
 	return p, nil
 }
 
-// rootFault says why no files can be served from a directory, "" if they can. A name without a path, as disabled, is how some
-// ask for none (WEB 1.4).
+// httpRootFault returns why no files can be served from dir, or "". A relative name such as "disabled" is a common way to serve no
+// files, and is not a fault (WEB 1.4).
 func rootFault(dir string) string {
 	if !filepath.IsAbs(dir) {
 		return ""
@@ -76,7 +77,7 @@ func rootFault(dir string) string {
 		return dir + " is not a directory"
 	}
 	if err == nil {
-		err = syscall.Access(dir, 1) // may search (access(2): X_OK)
+		err = syscall.Access(dir, 1) // search permission (access(2): X_OK)
 	}
 	if err != nil {
 		return dir + ": " + reason(err)
@@ -84,34 +85,34 @@ func rootFault(dir string) string {
 	return ""
 }
 
-// connectorWarnings says what a connector of a router of that mode will do otherwise than its section says.
+// connectorWarnings returns the ways in which a connector will differ from its configuration, on a router of the given mode.
 func connectorWarnings(mode router.Mode, e *config.Entity, profiles *profiles) (list []config.Warning) {
 	warn := func(level, format string, args ...any) {
 		list = append(list, config.Warning{Module: logging.ConnMgr, Level: level, Text: fmt.Sprintf(format, args...)})
 	}
 	password, list, err := e.Password()
 	if err != nil {
-		warn("error", "%v: no attempt to connect succeeds before that", err)
-		password = "-" // it may come
+		warn("error", "%v: every connection attempt fails until this is fixed", err)
+		password = "-" // the password may become available later
 	}
 	for _, text := range append(connectorSecurity(e, password).Warnings(), unusedAttributes(e)...) {
 		warn("warning", "%s", text)
 	}
 	if profile := profiles.follow(e.Str("sslProfile")); profile != nil {
 		if _, err := profile().Client(e.Str("host"), e.Bool("verifyHostname")); err != nil {
-			warn("error", "no attempt to connect succeeds: %v", err)
+			warn("error", "every connection attempt fails: %v", err)
 		}
 	}
 	if why := portFault(e); why != "" {
 		warn("error", "it cannot connect: %s", why)
 	}
 	if mode == router.Interior && e.Str("role") == router.RoleEdge.String() {
-		warn("warning", "it is of no use: role edge is for routers of mode edge, and those of mode interior connect by role inter-router")
+		warn("warning", "it has no effect: role edge is for routers of mode edge; an interior router connects with role inter-router")
 	}
 	return list
 }
 
-// portFault says what is wrong with the port of a listener or connector.
+// portFault returns why the port of a listener or connector is invalid, or "".
 func portFault(e *config.Entity) string {
 	if _, err := lookupPort(e.Str("port")); err != nil {
 		return fmt.Sprintf("port '%s' is neither a number nor the name of a service", e.Str("port"))
@@ -119,8 +120,8 @@ func portFault(e *config.Entity) string {
 	return ""
 }
 
-// hostFault says why a listener cannot be on its host, which may be another machine's. Its port may be in use by the
-// router that runs, so any port will do.
+// hostFault returns why a listener's host cannot be bound on this machine, or "". It binds a random port, because a running router
+// may be using the configured one.
 func hostFault(e *config.Entity) string {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
@@ -134,7 +135,7 @@ func hostFault(e *config.Entity) string {
 	return ""
 }
 
-// sharedPorts names the listeners whose port one before them has taken.
+// portConflicts returns a warning for each listener whose address and port an earlier listener uses.
 func sharedPorts(cfg *config.Config) (remarks []*config.Problem) {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
@@ -144,7 +145,7 @@ func sharedPorts(cfg *config.Config) (remarks []*config.Problem) {
 	}
 	taken := map[uint16][]socket{}
 	for _, e := range cfg.Of("listener") {
-		port, _ := lookupPort(e.Str("port")) // portFault and hostFault tell of errors
+		port, _ := lookupPort(e.Str("port")) // portFault and hostFault report the errors
 		addrs, _ := bindAddrs(ctx, e.Str("host"), e.Str("socketAddressFamily"))
 		i := slices.IndexFunc(taken[port], func(s socket) bool { return slices.ContainsFunc(addrs, s.overlaps) })
 		if port != 0 && i >= 0 {
@@ -158,8 +159,8 @@ func sharedPorts(cfg *config.Config) (remarks []*config.Problem) {
 	return remarks
 }
 
-// Check finds what New would refuse, without starting anything. The remarks tell
-// what would run otherwise than its file says, or not at all.
+// Check returns the error with which New would refuse cfg, without starting anything. The remarks are warnings about settings that
+// would not work as configured.
 func Check(cfg *config.Config) (remarks []*config.Problem, err error) {
 	if err := judge(cfg); err != nil {
 		return nil, err
@@ -189,7 +190,7 @@ func Check(cfg *config.Config) (remarks []*config.Problem, err error) {
 	for _, e := range cfg.Entities {
 		switch e.Type.Name {
 		case "listener":
-			p, _ := planListener(e, sasl, profiles) // of no error: judge has seen to that
+			p, _ := planListener(e, sasl, profiles) // validateConfig has ruled out an error
 			if why := listenerLacking(p.settings, sasl); why != "" {
 				remark(e, "", "%s: it does not listen: %s", hostPort(e), why)
 			} else if why := listenerRefusal(p.settings, sasl); why != "" {
@@ -211,19 +212,19 @@ func Check(cfg *config.Config) (remarks []*config.Problem, err error) {
 			}
 		case "broker":
 			if why := dirFault(e.Str("dataDir")); why != "" {
-				remark(e, "dataDir", "%s: it cannot store anything there: %s", e.Str("name"), why)
+				remark(e, "dataDir", "%s: the directory is not writable: %s", e.Str("name"), why)
 			}
 		case "log":
 			if e.Str("outputFile") == "syslog" && logging.CheckOutput("syslog") != nil {
-				remark(e, "outputFile", "there is no syslog here: its lines would go to stderr")
+				remark(e, "outputFile", "syslog is not available on this host: the log would go to stderr")
 			}
 		}
 	}
 	return remarks, nil
 }
 
-// dirFault says why this process could not make files in a directory, which is made itself when it is not there; "" if it
-// could, or none is named.
+// dataDirFault returns why this process could not create files in dir, or create dir itself if it does not exist. It returns "" if
+// it could, or if dir is empty.
 func dirFault(dir string) string {
 	if dir == "" {
 		return ""
@@ -238,7 +239,7 @@ func dirFault(dir string) string {
 		return path + " is not a directory"
 	}
 	if err == nil {
-		err = syscall.Access(path, 3) // may write and search (access(2): W_OK, X_OK)
+		err = syscall.Access(path, 3) // write and search permission (access(2): W_OK, X_OK)
 	}
 	if err != nil {
 		return path + ": " + reason(err)
@@ -246,7 +247,7 @@ func dirFault(dir string) string {
 	return ""
 }
 
-// loadSASL reads the SASL configuration. The required listener must not lack anything.
+// loadSASL reads the SASL configuration. It fails if the required listener could not listen with it.
 func loadSASL(cfg *config.Config) (*security.SASL, []security.Fault, error) {
 	rt := cfg.Router()
 	sasl, warnings, err := security.LoadSASL(saslDir(rt), rt.Str("saslConfigName"), rt.Str("usersFile"))
@@ -261,7 +262,7 @@ func loadSASL(cfg *config.Config) (*security.SASL, []security.Fault, error) {
 	return sasl, warnings, nil
 }
 
-// requiredListener is the one without which the router does not start; nil when there is none (CFG L4).
+// requiredListener returns the listener without which the router does not start, or nil (CFG L4).
 func requiredListener(cfg *config.Config) *config.Entity {
 	if listeners := cfg.Of("listener"); len(listeners) > 0 && len(cfg.Of("connector")) == 0 {
 		return listeners[0]
@@ -269,8 +270,7 @@ func requiredListener(cfg *config.Config) *config.Entity {
 	return nil
 }
 
-// newPolicy makes the policy of a configuration, for which hosts are looked up. The error is a
-// *config.LoadError.
+// newPolicy builds the policy of a configuration, which resolves host names. The error is a *config.LoadError.
 func newPolicy(cfg *config.Config, log router.Logger) (*policy.Policy, error) {
 	p, err := policy.New(cfg, log)
 	if err == nil {
@@ -283,8 +283,7 @@ func newPolicy(cfg *config.Config, log router.Logger) (*policy.Policy, error) {
 	return nil, refused(problems...)
 }
 
-// judge finds what keeps the router from starting beyond the configuration's own rules. The error is a
-// *config.LoadError.
+// validateConfig finds the problems that prevent a start and that package config cannot detect. The error is a *config.LoadError.
 func judge(cfg *config.Config) error {
 	var problems []*config.Problem
 	add := func(e *config.Entity, attr, kind, text string) {
@@ -310,11 +309,11 @@ func judge(cfg *config.Config) error {
 			add(e, "uidNameMappingFile", "CError", err.Error())
 		}
 	}
-	owners := map[string]string{} // of directories
+	owners := map[string]string{} // broker name by data directory
 	for _, e := range cfg.Of("broker") {
 		if dir := filepath.Clean(e.Str("dataDir")); e.Has("dataDir") {
 			if owner, taken := owners[dir]; taken {
-				add(e, "dataDir", "CError", fmt.Sprintf("broker '%s' has %s already: each needs a directory of its own", owner, dir))
+				add(e, "dataDir", "CError", fmt.Sprintf("broker '%s' already uses %s: each broker needs its own directory", owner, dir))
 			}
 			owners[dir] = e.Str("name")
 		}
@@ -335,7 +334,7 @@ func judge(cfg *config.Config) error {
 	return refused(problems...)
 }
 
-// brokerListenerFault says why a listener cannot lead to a broker; "" if it does, or does not want to.
+// brokerListenerFault returns why a listener cannot have role broker. It returns "" for a valid listener of any role.
 func brokerListenerFault(e *config.Entity) string {
 	if e.Str("role") == "broker" && isHTTP(e) {
 		return "a broker does not speak HTTP"
@@ -343,7 +342,7 @@ func brokerListenerFault(e *config.Entity) string {
 	return ""
 }
 
-// refused is the error of a configuration with these problems, nil when there are none.
+// loadError returns a *config.LoadError with the given problems, or nil if there are none.
 func refused(problems ...*config.Problem) error {
 	if len(problems) == 0 {
 		return nil

@@ -16,15 +16,15 @@ import (
 )
 
 const (
-	// watchEvery is the pause between looks at the profiles' files, besides those of connections, and so
-	// between log lines about what is wrong with them.
+	// profileCheckInterval is how often the files of each sslProfile are checked and their faults logged. New connections check the
+	// files too.
 	watchEvery = time.Minute
 
-	// expirySaid is the pause between log lines about a certificate that is about to expire.
+	// expiryLogInterval is the minimum interval between warnings about an expiring certificate.
 	expirySaid = 24 * time.Hour
 )
 
-// profiles are the sslProfiles there are, by name.
+// A profileSet holds the sslProfiles by name.
 type profiles struct {
 	mu     sync.Mutex
 	byName map[string]*profile
@@ -33,12 +33,12 @@ type profiles struct {
 type profile struct {
 	*security.Profile
 
-	// Owned by who watches.
-	warned time.Time         // last, that a certificate expires
-	served *x509.Certificate // when it was looked at last; nil = none
+	// Owned by checkProfile.
+	warned time.Time         // the time of the last expiry warning
+	served *x509.Certificate // the certificate at the last check; nil if there was none
 }
 
-// profilesOf makes those of a configuration.
+// profilesOf returns the sslProfiles of a configuration.
 func profilesOf(cfg *config.Config) *profiles {
 	ps := &profiles{byName: map[string]*profile{}}
 	for _, e := range cfg.Of("sslProfile") {
@@ -71,7 +71,7 @@ func (ps *profiles) remove(name string) {
 	delete(ps.byName, name)
 }
 
-// names are those of all profiles, in order.
+// names returns the sorted names of all profiles.
 func (ps *profiles) names() []string {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
@@ -84,7 +84,8 @@ func (ps *profiles) get(name string) *profile {
 	return ps.byName[name]
 }
 
-// follow gives the profile of that name as it is at each call. Who has one keeps it when it is deleted (CFG S1).
+// resolver returns a function that yields the current profile with the given name, or nil if name is empty. After the profile is
+// deleted, the function keeps returning the last one (CFG S1).
 func (ps *profiles) follow(name string) func() *security.Profile {
 	if name == "" {
 		return nil
@@ -103,13 +104,12 @@ func (ps *profiles) follow(name string) func() *security.Profile {
 	return current
 }
 
-// CreateProfile puts an sslProfile into force, or other settings for it: for connections yet to come, of whatever
-// names it.
+// CreateProfile adds or replaces an sslProfile. It applies to the future connections of every entity that names the profile.
 func (s *Server) CreateProfile(e *config.Entity) error {
 	if err := checkNames(e); err != nil {
 		return err
 	}
-	_, warnings, _ := e.Password() // an error is one of the certificate
+	_, warnings, _ := e.Password() // an error is reported when the key is loaded
 	for _, w := range warnings {
 		level, _ := logging.ParseLevel(w.Level)
 		s.logf(w.Module, level, "%s (sslProfile %s)", w.Text, e.Str("name"))
@@ -120,10 +120,10 @@ func (s *Server) CreateProfile(e *config.Entity) error {
 	return nil
 }
 
-// DeleteProfile forgets an sslProfile.
+// DeleteProfile removes an sslProfile.
 func (s *Server) DeleteProfile(name string) { s.profiles.remove(name) }
 
-// ProfileDaysLeft tells how long the profile's own certificate holds; ok is false when it has none.
+// ProfileDaysLeft returns the days until the profile's certificate chain expires. ok is false if it has no certificate.
 func (s *Server) ProfileDaysLeft(name string) (days int64, ok bool) {
 	p := s.profiles.get(name)
 	if p == nil {
@@ -134,7 +134,7 @@ func (s *Server) ProfileDaysLeft(name string) (days int64, ok bool) {
 	return security.DaysLeft(first, now), !first.IsZero()
 }
 
-// checkNames finds a uidNameMappingFile that is of no use (CFG S16).
+// checkNameMappingFile returns an error if the profile's uidNameMappingFile cannot be read or parsed (CFG S16).
 func checkNames(e *config.Entity) error {
 	if file := e.Str("uidNameMappingFile"); file != "" {
 		if _, err := security.ReadNames(file); err != nil {
@@ -144,7 +144,7 @@ func checkNames(e *config.Entity) error {
 	return nil
 }
 
-// watchProfiles says in the log what is wrong with the profiles' files, and what will be.
+// checkProfiles runs checkProfile on every sslProfile.
 func (s *Server) watchProfiles(now time.Time) {
 	s.profiles.mu.Lock()
 	all := maps.Clone(s.profiles.byName)
@@ -154,13 +154,15 @@ func (s *Server) watchProfiles(now time.Time) {
 	}
 }
 
+// checkProfile logs the faults of a profile's files and the certificates that expire soon, and records an event if the certificate
+// has been replaced.
 func (s *Server) watchProfile(name string, p *profile, now time.Time) {
 	for _, fault := range p.Faults() {
 		s.warnOfProfile(name, fault)
 	}
 	if now := p.Certificate(); now != nil {
 		if p.served != nil && !now.Equal(p.served) {
-			s.router.NoteEvent(router.Failure{What: router.CertificateRead, Reason: fmt.Sprintf("sslProfile %s has a new one, of %.200s, until %s",
+			s.router.NoteEvent(router.Failure{What: router.CertificateRead, Reason: fmt.Sprintf("sslProfile %s has a new certificate for %.200s, valid until %s",
 				name, certs.Shown(now), now.NotAfter.UTC().Format(time.DateOnly))})
 		}
 		p.served = now
@@ -182,7 +184,7 @@ func (s *Server) warnOfProfile(name string, f security.Fault) {
 	s.router.NoteEvent(router.Failure{What: router.ProfileWarning, Reason: text})
 }
 
-// remarks are what there is to say of a profile before it is used.
+// allFaults returns the profile's faults and expiry warnings, for Check.
 func (p *profile) remarks(now time.Time) []security.Fault {
 	_, remarks := p.Expires(now)
 	return append(p.Faults(), remarks...)

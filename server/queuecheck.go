@@ -34,13 +34,13 @@ func queueRemarks(cfg *config.Config) (remarks []*config.Problem) {
 	for _, e := range cfg.Of("queue") {
 		broker := e.Str("broker")
 		if e.Bool("durable") && !brokers[broker].Has("dataDir") {
-			warn(e, "durable", "it is durable, and its broker has no dataDir to store it in: its messages end with the router")
+			warn(e, "durable", "the queue is durable, but its broker has no dataDir: its messages are lost when the router stops")
 		}
 		for _, attr := range []string{"deadLetterAddress", "expiryAddress"} {
 			to := e.Str(attr)
 			plain := address.Plain(to)
 			if _, templated := templates[broker].Match(plain); to != "" && !templated && queues[queueKey{broker, plain}] == nil {
-				warn(e, attr, "its broker has no queue '%s' in this file: without one, what is to go there is dropped", to)
+				warn(e, attr, "its broker has no queue '%s' in this file: unless that queue exists, messages sent to it are dropped", to)
 			}
 		}
 	}

@@ -10,7 +10,7 @@ import (
 	"qdrouter/web"
 )
 
-// mostMeasured is how many queues have metrics of their own, the first by the names of broker and queue.
+// maxQueuesWithMetrics is how many queues get their own metrics. The first ones by broker name and queue name are chosen.
 const mostMeasured = 200
 
 // queueMetrics are the metrics of each queue.
@@ -20,16 +20,16 @@ var queueMetrics = []struct {
 	value      func(q *broker.QueueInfo) float64
 }{
 	{"qdr_queue_messages", "messages in the queue", false, func(q *broker.QueueInfo) float64 { return float64(q.Count) }},
-	{"qdr_queue_octets", "octets of the messages in the queue", false, func(q *broker.QueueInfo) float64 { return float64(q.Size) }},
-	{"qdr_queue_flow_stopped", "1 while its senders have to wait", false, func(q *broker.QueueInfo) float64 {
+	{"qdr_queue_octets", "bytes of the messages in the queue", false, func(q *broker.QueueInfo) float64 { return float64(q.Size) }},
+	{"qdr_queue_flow_stopped", "1 while flow control pauses the queue's senders", false, func(q *broker.QueueInfo) float64 {
 		if q.FlowStopped {
 			return 1
 		}
 		return 0
 	}},
-	{"qdr_queue_flow_stops_total", "times that its senders had to wait", true, func(q *broker.QueueInfo) float64 { return float64(q.FlowStoppedCount) }},
-	{"qdr_queue_enqueued_total", "messages that came", true, func(q *broker.QueueInfo) float64 { return float64(q.Enqueued) }},
-	{"qdr_queue_dequeued_total", "messages that left", true, func(q *broker.QueueInfo) float64 {
+	{"qdr_queue_flow_stops_total", "times that flow control paused the queue's senders", true, func(q *broker.QueueInfo) float64 { return float64(q.FlowStoppedCount) }},
+	{"qdr_queue_enqueued_total", "messages enqueued", true, func(q *broker.QueueInfo) float64 { return float64(q.Enqueued) }},
+	{"qdr_queue_dequeued_total", "messages dequeued, for any reason", true, func(q *broker.QueueInfo) float64 {
 		n := uint64(0)
 		for _, of := range q.Dequeued {
 			n += of
@@ -38,7 +38,7 @@ var queueMetrics = []struct {
 	}},
 }
 
-// usageSamples are the metrics of a broker's limits.
+// usageSamples returns the metrics of a broker's limits.
 func usageSamples(name string, u broker.Usage) []web.Sample {
 	labels := [][2]string{{"broker", name}}
 	return []web.Sample{
@@ -49,13 +49,13 @@ func usageSamples(name string, u broker.Usage) []web.Sample {
 	}
 }
 
-// queueSamples are the metrics of the brokers of this process.
+// brokerSamples returns the metrics of the embedded brokers and their queues.
 func (s *Server) queueSamples() (samples []web.Sample) {
 	brokers := map[string]*broker.Broker{}
 	clusters := map[string]*cluster.Member{}
 	s.mu.Lock()
 	for name, m := range s.brokers {
-		brokers[name] = m.Broker // of a cluster it is another one later
+		brokers[name] = m.Broker // read under the lock: a change of leader replaces it
 		clusters[name] = m.cluster
 		samples = append(samples, clusterSamples(m.cluster)...)
 	}

@@ -24,12 +24,11 @@ import (
 	"qdrouter/web"
 )
 
-// Options are what a server needs beyond its configuration. The zero value will
-// do.
+// Options are the settings of a server that are not in its configuration. The zero value is valid.
 type Options struct {
 	Version   string
 	TestHooks bool              // -T (CFG A6)
-	Logs      *logging.Registry // configured by New; nil makes one
+	Logs      *logging.Registry // configured by New; if nil, New creates one
 }
 
 // A Server is one router with its listeners and connectors.
@@ -53,34 +52,34 @@ type Server struct {
 	profiles *profiles
 	tracer   tracer
 
-	// ctx ends when the server stops taking and making connections.
+	// ctx is cancelled at shutdown, and closes the connections that remain.
 	ctx  context.Context
 	stop context.CancelFunc
 
-	// quit is closed before that: no new attempt of a connector.
+	// quit is closed before ctx is cancelled. It stops connectors from making new attempts.
 	quit chan struct{}
 
-	serving   sync.WaitGroup // one for each incoming connection
-	following sync.WaitGroup // one for each cluster
+	serving   sync.WaitGroup // counts the incoming connections
+	following sync.WaitGroup // counts the goroutines that watch a cluster's queue definitions
 
 	reload sync.Mutex // held by Reload
-	warned []string   // what was last warned of as without effect; of New, then of Reload
+	warned []string   // the unimplemented settings that the last warning listed
 
-	mu         sync.Mutex               // guards what follows
-	listeners  router.Roster[*listener] // named by their identities
+	mu         sync.Mutex               // guards the fields below
+	listeners  router.Roster[*listener] // keyed by identity
 	connectors router.Roster[*connector]
 	brokers    map[string]*member
-	made       uint64 // of both
+	made       uint64 // the last number given to a listener or connector
 	running    bool
-	connecting sync.WaitGroup // one for each running connector
+	connecting sync.WaitGroup // counts the running connectors
 	closeOnce  sync.Once
 }
 
-// errRequired ends Run when the first listener cannot be bound (CFG L4).
+// errRequiredListener ends Run if the first listener cannot be bound and there is no connector (CFG L4).
 var errRequired = errors.New("required listener failed")
 
-// New puts a configuration into force and starts the core and the management
-// agent; the network is left alone. The error is the reason of CFG A19.
+// New applies a configuration and starts the router core and the management agent. It starts no listener or connector. The error is
+// the reason for a failed start (CFG A19).
 func New(cfg *config.Config, opts Options) (*Server, error) {
 	s := &Server{cfg: cfg, opts: opts, logs: opts.Logs, ready: make(chan struct{}), quit: make(chan struct{}),
 		profiles: &profiles{byName: map[string]*profile{}}, brokers: map[string]*member{}}
@@ -95,7 +94,7 @@ func New(cfg *config.Config, opts Options) (*Server, error) {
 	return s, nil
 }
 
-// apply follows the order of CFG A25, steps 3 to 9.
+// applyConfig creates the server's components in the order of CFG A25, steps 3 to 9.
 func (s *Server) apply() error {
 	if err := judge(s.cfg); err != nil {
 		return err
@@ -220,7 +219,7 @@ func (s *Server) configureLogs() error {
 	return nil
 }
 
-// given is the value of an attribute, nil when there is none.
+// optionalAttr returns a pointer to the value of an attribute, or nil if it is not set.
 func given[T any](e *config.Entity, name string) *T {
 	if v, ok := e.Attrs[name].(T); ok {
 		return &v
@@ -228,7 +227,7 @@ func given[T any](e *config.Entity, name string) *T {
 	return nil
 }
 
-// saslDir is the directory of the SASL configuration (CFG A29, M14).
+// saslDir returns the directory of the SASL configuration (CFG A29, M14).
 func saslDir(rt *config.Entity) string {
 	if dir := rt.Str("saslConfigDir"); dir != "" {
 		return dir
@@ -238,7 +237,7 @@ func saslDir(rt *config.Entity) string {
 
 func (s *Server) mode() router.Mode { return router.Mode(s.cfg.Router().Str("mode")) }
 
-// announceRouter writes the lines of CFG G14 about the router.
+// logRouterStart logs the router's mode and version (CFG G14).
 func (s *Server) announceRouter(rt *config.Entity) {
 	text := "Router started in Standalone mode"
 	switch router.Mode(rt.Str("mode")) {
@@ -251,7 +250,7 @@ func (s *Server) announceRouter(rt *config.Entity) {
 	s.logf(logging.Router, logging.Info, "Version: %s", s.opts.Version)
 }
 
-// announcePolicy writes the lines of CFG G14 about the policy.
+// logPolicy logs the policy settings (CFG G14).
 func (s *Server) announcePolicy(p *config.Entity) {
 	s.logf(logging.Policy, logging.Info,
 		"Policy configured maxConnections: %d, policyDir: '%s',access rules enabled: '%t', use hostname patterns: '%t'",
@@ -271,12 +270,10 @@ func (s *Server) logf(module string, level logging.Level, format string, args ..
 	m.Output(1, level, text)
 }
 
-// Ready is closed once Run has bound what can be bound and started the
-// connectors.
+// Ready returns a channel that is closed once Run has tried to bind every listener and has started the connectors.
 func (s *Server) Ready() <-chan struct{} { return s.ready }
 
-// Addr is where the listener of that name or identity listens, nil when it does
-// not.
+// Addr returns the bound address of the listener with the given name or identity, or nil if it is not listening.
 func (s *Server) Addr(name string) net.Addr {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -288,10 +285,8 @@ func (s *Server) Addr(name string) net.Addr {
 	return nil
 }
 
-// Run binds the listeners, starts the connectors and serves until ctx ends. All
-// connections are closed in good order then, for at most about a second (CFG
-// A28). It fails only when the required listener cannot be bound (CFG L4). A
-// server runs once.
+// Run binds the listeners, starts the connectors and serves until ctx ends. It then closes all connections gracefully, which takes
+// about a second at most (CFG A28). It fails only if the required listener cannot be bound (CFG L4). Run may be called once.
 func (s *Server) Run(ctx context.Context) error {
 	defer s.Close()
 	s.logf(logging.Server, logging.Notice, "Operational, %d Threads Running (process ID %d)",
@@ -335,13 +330,11 @@ func (s *Server) Run(ctx context.Context) error {
 	}
 }
 
-// mostListed is how many changes a log line names.
+// maxListedChanges is the most changes that one log line names.
 const mostListed = 50
 
-// Reload puts the difference between the configuration that was read last and a
-// new one into force (CFG A27). What cannot change while the router runs is left
-// as it is, and one warning names it. With an error nothing has changed; it may
-// join several.
+// Reload applies the differences between the current configuration and cfg (CFG A27). Settings that need a restart keep their
+// values and are listed in one warning. If Reload returns an error, which may join several, nothing has changed.
 func (s *Server) Reload(cfg *config.Config) error {
 	s.reload.Lock()
 	defer s.reload.Unlock()
@@ -357,8 +350,8 @@ func (s *Server) Reload(cfg *config.Config) error {
 	}
 	s.gate.setLimit(connectionLimit(cfg))
 	s.brokerLimit.Store(defaultBrokerLimit(cfg, availableMemory()))
-	if octets := messageMemory(cfg); s.router.SetMessageMemory(octets) {
-		r.Done = append(r.Done, "router messageMemory changed to "+showSize(uint64(octets)>>10))
+	if size := messageMemory(cfg); s.router.SetMessageMemory(size) {
+		r.Done = append(r.Done, "router messageMemory changed to "+showSize(uint64(size)>>10))
 	}
 	s.warnOfUnreached(cfg)
 	done := "nothing to change"
@@ -384,7 +377,7 @@ func (s *Server) Reload(cfg *config.Config) error {
 	return nil
 }
 
-// listed joins the first mostListed items and counts the rest.
+// joinTruncated joins the first maxListedChanges items and counts the rest.
 func listed(items []string, separator string) string {
 	if n := len(items) - mostListed; n > 0 {
 		return fmt.Sprintf("%s and %d more", strings.Join(items[:mostListed], separator), n)
@@ -392,14 +385,15 @@ func listed(items []string, separator string) string {
 	return strings.Join(items, separator)
 }
 
-// warnOfEffect says what the configuration asks for in vain.
-func (s *Server) warnOfEffect(later []string) {
-	s.warned = later
-	if len(later) > 0 {
-		s.logf(logging.Server, logging.Warning, "Accepted but without effect in this version: %s", strings.Join(later, ", "))
+// warnUnimplemented logs the configured settings that this version ignores.
+func (s *Server) warnOfEffect(settings []string) {
+	s.warned = settings
+	if len(settings) > 0 {
+		s.logf(logging.Server, logging.Warning, "Accepted but without effect in this version: %s", strings.Join(settings, ", "))
 	}
 }
 
+// logConfigWarnings logs the likely mistakes in a valid configuration's addresses, queues and policy.
 func (s *Server) warnOfUnreached(cfg *config.Config) {
 	for _, p := range cfg.Unreached() {
 		s.logf(logging.RouterCore, logging.Warning, "%v", p)
@@ -412,20 +406,20 @@ func (s *Server) warnOfUnreached(cfg *config.Config) {
 	}
 }
 
-// bindAll tries again what could not be bound (CFG L4).
+// bindAll retries every listener that is not bound yet (CFG L4).
 func (s *Server) bindAll() {
 	s.mu.Lock()
 	listeners := slices.Collect(s.listeners.All())
 	s.mu.Unlock()
 	for _, l := range listeners {
-		_ = l.bind(s.ctx) // said in the log
+		_ = l.bind(s.ctx) // bind logs the error
 	}
 }
 
-// Close ends everything the server started and waits for it. Run does it itself.
+// Close stops everything that the server started and waits for it. Run calls Close before it returns.
 //
-// Who could add something goes first, then the connections: those that are open
-// are told (CFG A28), those that are not are cut.
+// The sources of new work stop first: the agent, the clusters and the listeners. Open connections are then sent a close frame (CFG
+// A28), and those still in their handshake are aborted.
 func (s *Server) Close() {
 	s.closeOnce.Do(func() {
 		if s.agent != nil {
@@ -457,8 +451,7 @@ func (s *Server) Close() {
 	})
 }
 
-// CreateListener adds a listener and, in a running server, binds it. That it
-// cannot be bound is no error (CFG L7).
+// CreateListener adds a listener, and binds it if the server is running. A failure to bind is logged, not returned (CFG L7).
 func (s *Server) CreateListener(e *config.Entity) error {
 	if why := brokerListenerFault(e); why != "" {
 		return errors.New(why)
@@ -487,7 +480,7 @@ func (s *Server) CreateListener(e *config.Entity) error {
 	return nil
 }
 
-// DeleteListener closes a listener's sockets; its connections live on (CFG L7).
+// DeleteListener closes a listener's sockets. Its established connections stay open (CFG L7).
 func (s *Server) DeleteListener(identity string) error {
 	s.mu.Lock()
 	l, ok := s.listeners.Named(identity)
@@ -526,15 +519,15 @@ func (s *Server) CreateConnector(e *config.Entity) error {
 func (s *Server) startConnector(c *connector) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if there, _ := s.connectors.Named(c.identity); !s.running || c.cancel != nil || there != c {
-		return // stopped, started before, or deleted meanwhile
+	if current, _ := s.connectors.Named(c.identity); !s.running || c.cancel != nil || current != c {
+		return // shutting down, already started, or deleted meanwhile
 	}
 	var ctx context.Context
 	ctx, c.cancel = context.WithCancel(s.ctx)
 	s.connecting.Go(func() { c.run(ctx) })
 }
 
-// DeleteConnector closes a connector's connection and tries no more (CFG L7).
+// DeleteConnector closes a connector's connection and stops it from reconnecting (CFG L7).
 func (s *Server) DeleteConnector(identity string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -549,7 +542,7 @@ func (s *Server) DeleteConnector(identity string) error {
 	return nil
 }
 
-// ConnectorStatus is the read-only part of a connector entity (CFG 3.3).
+// ConnectorStatus returns the read-only attributes of a connector entity (CFG 3.3).
 func (s *Server) ConnectorStatus(identity string) management.ConnectorStatus {
 	s.mu.Lock()
 	c, ok := s.connectors.Named(identity)
@@ -560,7 +553,7 @@ func (s *Server) ConnectorStatus(identity string) management.ConnectorStatus {
 	return c.info()
 }
 
-// ListenerStatus is the read-only part of a listener entity.
+// ListenerStatus returns the read-only attributes of a listener entity.
 func (s *Server) ListenerStatus(identity string) management.ListenerStatus {
 	s.mu.Lock()
 	l, ok := s.listeners.Named(identity)
@@ -571,7 +564,7 @@ func (s *Server) ListenerStatus(identity string) management.ListenerStatus {
 	return l.info()
 }
 
-// configured writes the line of CFG L1.
+// logConfigured logs the creation of a listener or connector (CFG L1). what is "Listener" or "Connector".
 func (s *Server) configured(what string, e *config.Entity) {
 	family := e.Str("socketAddressFamily")
 	if what == "Connector" {

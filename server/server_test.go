@@ -388,7 +388,7 @@ func TestLookupPort(t *testing.T) {
 // CFG M10, SEC 4.5: a listener whose only mechanism this version lacks does not listen and says why. That is the end of a
 // router that needs it, and --check says it before.
 func TestListenerThatLacksItsMechanism(t *testing.T) {
-	const why = "there is nothing to log in by: this version lacks GSSAPI; it has "
+	const why = "no SASL mechanism can be offered: this version lacks GSSAPI; it has "
 	kerberos := section("listener", "host: 127.0.0.1", "port: 0", "name: kerberos", "saslMechanisms: GSSAPI")
 	r := start(t, listenerL+kerberos)
 	r.logged("SERVER (error) Listener error on 127.0.0.1:0: T" + why[1:])

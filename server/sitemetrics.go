@@ -5,25 +5,25 @@ import (
 	"qdrouter/web"
 )
 
-// bridgeMetrics are the metrics of each bridge from another site. How far behind that is, the log of the other site says, which is a
-// queue like any other.
+// bridgeMetrics are the metrics of each replication bridge. The backlog is not among them: it is the depth of the source site's
+// replication log, which has the metrics of a queue.
 var bridgeMetrics = []struct {
 	name, help string
 	counter    bool
 	value      func(b *broker.BridgeInfo) float64
 }{
-	{"qdr_replication_running", "1 while copies follow the queues of the other site", false, func(b *broker.BridgeInfo) float64 {
+	{"qdr_replication_running", "1 while the bridge is replicating the queues of the source site", false, func(b *broker.BridgeInfo) float64 {
 		if b.State == broker.BridgeRunning {
 			return 1
 		}
 		return 0
 	}},
 	{"qdr_replication_promoting", "replicas that wait for the other site's handover", false, func(b *broker.BridgeInfo) float64 { return float64(b.Promoting) }},
-	{"qdr_replication_lag_seconds", "time from what happened there until it had happened here, for the last event", false,
+	{"qdr_replication_lag_seconds", "delay between the last event at the source site and its application here", false,
 		func(b *broker.BridgeInfo) float64 { return float64(b.Lag) / 1000 }},
-	{"qdr_replication_events_total", "events that have taken effect", true, func(b *broker.BridgeInfo) float64 { return float64(b.Applied) }},
-	{"qdr_replication_duplicates_total", "events that came again and were dropped", true, func(b *broker.BridgeInfo) float64 { return float64(b.Duplicates) }},
-	{"qdr_replication_gaps_total", "times that events were missing", true, func(b *broker.BridgeInfo) float64 { return float64(b.Gaps) }},
+	{"qdr_replication_events_total", "replication events applied", true, func(b *broker.BridgeInfo) float64 { return float64(b.Applied) }},
+	{"qdr_replication_duplicates_total", "duplicate replication events dropped", true, func(b *broker.BridgeInfo) float64 { return float64(b.Duplicates) }},
+	{"qdr_replication_gaps_total", "gaps detected in the sequence of replication events", true, func(b *broker.BridgeInfo) float64 { return float64(b.Gaps) }},
 }
 
 func bridgeSamples(name string, b *broker.Broker) (samples []web.Sample) {

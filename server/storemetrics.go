@@ -5,7 +5,7 @@ import (
 	"qdrouter/web"
 )
 
-// storeSamples are the metrics of a broker's data directory. A broker without one has none.
+// storeSamples returns the metrics of a broker's data directory, or nil if it has none.
 func storeSamples(name string, st store.Stats) []web.Sample {
 	if st.Reserve == 0 {
 		return nil

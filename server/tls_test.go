@@ -226,7 +226,7 @@ func TestProfileChangesWhileItServes(t *testing.T) {
 		t.Errorf("while its file is broken the certificate is %q", got)
 	}
 	r.watchProfiles(time.Now())
-	r.logged("CONN_MGR (warning) sslProfile p certFile: SSL local certificate configuration failed: " + dir + "/third.pem: it ends within a certificate or key")
+	r.logged("CONN_MGR (warning) sslProfile p certFile: SSL local certificate configuration failed: " + dir + "/third.pem: the file ends within a certificate or key")
 
 	first.Write(amqp.AppendFrame(nil, amqp.FrameAMQP, 0, &amqp.Close{}))
 	for {

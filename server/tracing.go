@@ -12,15 +12,15 @@ import (
 	"qdrouter/tracing"
 )
 
-// A tracer sends the router's spans. The zero value sends none.
+// A tracer exports the router's spans. The zero value exports none.
 type tracer struct {
 	mu       sync.Mutex
-	exporter *tracing.Exporter // nil = none
-	missed   *router.Tracing
-	ending   sync.WaitGroup // those that were replaced
+	exporter *tracing.Exporter // nil if tracing is off
+	missed   *router.Tracing   // the router's side, which counts the spans that it could not record
+	ending   sync.WaitGroup    // counts the replaced exporters that are still flushing
 }
 
-// SetTracing has spans sent as the entity says, or none when it is nil.
+// SetTracing starts exporting spans as e specifies, or stops if e is nil.
 func (s *Server) SetTracing(e *config.Entity) error {
 	s.tracer.mu.Lock()
 	defer s.tracer.mu.Unlock()
@@ -32,9 +32,9 @@ func (s *Server) SetTracing(e *config.Entity) error {
 			Previous: s.tracer.exporter,
 			Note: func(err error) {
 				if err != nil {
-					s.logf(logging.Router, logging.Warning, "No spans reach the collector: %v", err)
+					s.logf(logging.Router, logging.Warning, "Cannot export spans to the collector: %v", err)
 				} else {
-					s.logf(logging.Router, logging.Info, "Spans reach the collector again")
+					s.logf(logging.Router, logging.Info, "Span export to the collector has recovered")
 				}
 			},
 		}
@@ -46,7 +46,7 @@ func (s *Server) SetTracing(e *config.Entity) error {
 			return err
 		}
 		t = &router.Tracing{Share: float64(e.Int("share")) / 100, Done: exporter.Take}
-		s.logf(logging.Router, logging.Info, "Spans of traced messages go to %s", exporter.Status().Endpoint)
+		s.logf(logging.Router, logging.Info, "Exporting the spans of traced messages to %s", exporter.Status().Endpoint)
 	}
 	s.router.SetTracing(t)
 	s.tracer.end()
@@ -54,7 +54,7 @@ func (s *Server) SetTracing(e *config.Entity) error {
 	return nil
 }
 
-// Tracing tells what became of the spans; the zero value while there are none.
+// Tracing returns the counters of the span exporter, or the zero value if tracing is off.
 func (s *Server) Tracing() management.TracingStatus {
 	s.tracer.mu.Lock()
 	defer s.tracer.mu.Unlock()
@@ -65,7 +65,7 @@ func (s *Server) Tracing() management.TracingStatus {
 	return management.TracingStatus{Endpoint: is.Endpoint, Spans: is.Sent, Dropped: is.Dropped + s.tracer.missed.Missed.Load(), LastError: is.LastError}
 }
 
-// end has the exporter send what it has, which takes a moment.
+// retireExporter flushes and closes the current exporter in the background.
 func (t *tracer) end() {
 	if t.exporter != nil {
 		t.ending.Go(t.exporter.Close)

@@ -165,7 +165,7 @@ func TestTracingWithoutItsCollector(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	r.logged("No spans reach the collector: ")
+	r.logged("Cannot export spans to the collector: ")
 	eventually(t, "told by management", func() bool { return strings.Contains(r.Tracing().LastError, "refused") })
 	begin := time.Now()
 	r.end()

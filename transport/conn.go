@@ -11,8 +11,8 @@ import (
 	"qdrouter/router"
 )
 
-// run feeds c, first with rest, until the connection ends, and then sees it off. It returns
-// what ended it: nil after a close in good order.
+// runConn passes rest and then the socket's data to c until the connection ends, and closes both. It returns the reason, or nil
+// after an orderly close.
 func run(nc net.Conn, s socket.Socket, c *router.Conn, rest []byte) error {
 	var err error
 	if len(rest) > 0 {
@@ -23,7 +23,7 @@ func run(nc net.Conn, s socket.Socket, c *router.Conn, rest []byte) error {
 	}
 	nc.SetWriteDeadline(time.Now().Add(socket.LingerTimeout))
 	lost := err == io.EOF && c.Error() == nil
-	if lost { // the peer may still read, and learn why (CFG R32)
+	if lost { // the peer may have closed only its sending side, and can read the error (CFG R32)
 		c.Fail(errAborted)
 	}
 	c.Done()
@@ -49,7 +49,7 @@ func run(nc net.Conn, s socket.Socket, c *router.Conn, rest []byte) error {
 	return lostError{err}
 }
 
-// feed gives what is in b to c and returns a copy of what is left.
+// inputBuffered passes b to c and returns a copy of the bytes that c did not consume.
 func feed(c *router.Conn, b []byte) (rest []byte, err error) {
 	c.Begin()
 	n, err := c.Input(b)

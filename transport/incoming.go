@@ -24,35 +24,34 @@ import (
 	"qdrouter/security/certs"
 )
 
-// Incoming is what the connections of one listener have in common.
+// Incoming serves the connections of one listener and holds the settings that they share.
 type Incoming struct {
 	Router  *router.Router
-	Options router.ConnOptions // ID, Host and the security fields are filled in for each
-	// Offer is what SASL mechanisms a client may choose from.
+	Options router.ConnOptions // ID, Host and the security fields are set for each connection
+	// Offer returns the SASL mechanisms that a client may choose from.
 	Offer func(*security.Peer) sasl.Offer
-	// Service has the mechanisms in place of Offer; nil for none.
+	// Service, if not nil, authenticates clients in place of Offer.
 	Service *Service
-	// User says whom EXTERNAL takes the owner of a certificate for; unknown as in security.Profile.User. nil without TLS.
+	// User maps a client certificate to the user name for SASL EXTERNAL, as security.Profile.User does. It is nil without TLS.
 	User func(*x509.Certificate) (user string, unknown rune)
-	// TLS has the settings of the next connection that is to begin with TLS; nil without TLS.
+	// TLS returns the configuration for the next TLS connection. It is nil without TLS.
 	TLS func() (*tls.Config, error)
-	// RequireTLS refuses peers that do not begin with TLS, and RequireEncryption those that do not use it.
+	// RequireTLS refuses a peer whose first bytes do not start TLS. RequireEncryption refuses any unencrypted connection.
 	RequireTLS, RequireEncryption bool
-	// RequireAuth refuses peers that skip SASL (CFG R4). ANONYMOUS is not in Offer then.
+	// RequireAuth refuses peers that skip SASL (CFG R4). Offer must then not include ANONYMOUS.
 	RequireAuth bool
 	// Limit bounds the time from accept to the peer's open (CFG L11, L13).
 	Limit time.Duration
 	Log   router.Logger
-	// Instead, if not nil, serves the connections in place of the router, from the peer's AMQP header on. It calls Opened of
-	// the peer when that is admitted.
+	// Instead, if not nil, serves each connection in place of the router, starting with the peer's AMQP header. It must call
+	// peer.Opened when it admits the peer.
 	Instead func(nc net.Conn, peer *router.ConnOptions) error
 
 	strangers strangers
 }
 
-// Serve runs an accepted connection until it ends. opened is called once the peer's open is in.
-// The failure, which the router and the log know of, is nil after a close in good order and when
-// the peer left without a word.
+// Serve runs an accepted connection until it ends, and calls opened when the peer's open arrives. It records a failure with the
+// router, logs it and returns it. The result is nil after an orderly close, and when a client simply disconnects.
 func (in *Incoming) Serve(nc net.Conn, opened func()) *router.Failure {
 	deepen(0)
 	o := in.Options
@@ -61,9 +60,9 @@ func (in *Incoming) Serve(nc net.Conn, opened func()) *router.Failure {
 	accepted := func() {
 		in.logf("SERVER", router.Info, "[C%d] Accepted connection to %s from %s", o.ID, o.Listener, o.Host)
 	}
-	// Of who never opens there is a line a minute, unless somebody looks closely.
-	closely := in.Log.Enabled("SERVER", router.Debug)
-	if closely {
+	// Connections that never open are logged once a minute, except at debug level.
+	debug := in.Log.Enabled("SERVER", router.Debug)
+	if debug {
 		accepted()
 	}
 	var late atomic.Bool
@@ -81,7 +80,7 @@ func (in *Incoming) Serve(nc net.Conn, opened func()) *router.Failure {
 	o.Opened = func(open *amqp.Open, text func() string) {
 		isOpen.Store(true)
 		limit.Stop()
-		if !closely {
+		if !debug {
 			accepted()
 		}
 		container = open.ContainerID
@@ -99,12 +98,12 @@ func (in *Incoming) Serve(nc net.Conn, opened func()) *router.Failure {
 		err = errLate
 	}
 	if err != nil {
-		more, tell := "", true
+		more, shouldLog := "", true
 		if !isOpen.Load() {
-			more, tell = in.strangers.speak(err, time.Now())
+			more, shouldLog = in.strangers.speak(err, time.Now())
 		}
 		switch {
-		case !tell && !closely:
+		case !shouldLog && !debug:
 		case err == errLate:
 			in.logf("ERROR", router.Error, "Run Time: Timeout waiting for initial handshake%s", more)
 		default:
@@ -121,13 +120,14 @@ func (in *Incoming) Serve(nc net.Conn, opened func()) *router.Failure {
 	var disallowed *router.Disallowed
 	switch {
 	case errors.As(err, &disallowed):
-		if f.Container = disallowed.Container; !isOpen.Load() {
+		f.Container = disallowed.Container
+		if !isOpen.Load() {
 			f.What = router.ConnectionRefused
 		}
 	case isLost(err) && isOpen.Load() && o.Role == router.RoleInterRouter:
 		f.Container = container
 	case isLost(err):
-		return nil // many clients leave so, and all that only look whether somebody listens
+		return nil // many clients disconnect without a close frame, as do all port probes
 	case isOpen.Load():
 		f.Container = container
 	default:
@@ -140,18 +140,18 @@ func (in *Incoming) Serve(nc net.Conn, opened func()) *router.Failure {
 	return &f
 }
 
-// Refuse notes a client that did not begin as those of the listener do, where Serve would have come later. Whoever
-// calls it closes the connection.
+// Refuse records and logs a connection that failed before Serve could be called, for example in its HTTP request. The caller closes
+// the connection.
 func (in *Incoming) Refuse(nc net.Conn, err error) *router.Failure {
 	f := router.Failure{What: router.ConnectionRefused, Reason: FailureReason(err), Where: in.Options.Listener, Host: hostOf(nc)}
-	if more, tell := in.strangers.speak(err, time.Now()); tell {
+	if more, shouldLog := in.strangers.speak(err, time.Now()); shouldLog {
 		in.logf("SERVER", router.Info, "Connection from %s (to %s) failed: %s%s", f.Host, f.Where, failureText(err), more)
 	}
 	in.Router.NoteFailure(f)
 	return &f
 }
 
-// hostOf is the peer's address as logs and management have it, IPv6 without brackets (CFG L18).
+// peerAddress formats the peer's address for logs and management, IPv6 without brackets (CFG L18).
 func hostOf(nc net.Conn) string {
 	if tcp, ok := nc.RemoteAddr().(*net.TCPAddr); ok {
 		return tcp.IP.String() + ":" + strconv.Itoa(tcp.Port)
@@ -159,11 +159,11 @@ func hostOf(nc net.Conn) string {
 	return nc.RemoteAddr().String()
 }
 
-// lateReader is how long after the limit of a handshake may be read what had come before it.
+// unreadGrace extends the handshake timeout for data that has arrived but has not been read yet.
 const lateReader = time.Second
 
-// afterUnread calls f now or, when the peer has sent something that is not read yet, a moment
-// later: the router may have stood still and its readers be about to come to it.
+// afterUnread calls f at once, or after unreadGrace if nc has unread data. The process may have been suspended, in which case the
+// peer was not late and the reader is about to catch up.
 func afterUnread(nc net.Conn, f func()) {
 	if socket.Unread(nc) {
 		time.AfterFunc(lateReader, f)
@@ -172,22 +172,19 @@ func afterUnread(nc net.Conn, f func()) {
 	f()
 }
 
-// errLate is why a connection ended whose open did not come in time.
 var errLate = errors.New("timeout waiting for initial handshake")
 
-// Stopped reports whether what ended a connection is that the peer, a router or broker, was stopped
-// in good order.
+// Stopped reports whether err means that the peer, a router or broker, closed the connection because it is shutting down.
 func Stopped(err error) bool {
 	var e *amqp.Error
 	return errors.As(err, &e) && e.Condition == amqp.ErrCondConnectionForced && e.Description == router.ShuttingDown
 }
 
-// FailureReason is the condition and description of what ended a connection, as management shows
-// them.
+// FailureReason formats the error that ended a connection for management, as "condition: description".
 func FailureReason(err error) string {
 	var e *amqp.Error
 	if errors.As(err, new(*router.Disallowed)) {
-		return err.Error() // with more than the peer was told
+		return err.Error() // has details that the peer was not sent
 	}
 	if errors.As(err, &e) {
 		return string(e.Condition) + ": " + e.Description
@@ -201,7 +198,7 @@ func (in *Incoming) logf(module string, level router.Level, format string, args 
 	}
 }
 
-// failureText is condition and description, as log lines have them.
+// failureText formats the error that ended a connection for the log, as "condition description".
 func failureText(err error) string {
 	var e *amqp.Error
 	if errors.As(err, &e) {
@@ -210,21 +207,21 @@ func failureText(err error) string {
 	return err.Error()
 }
 
-// errAborted is what the peer is told whose socket ended first (CFG R32).
+// errAborted is sent to a peer that closes its socket without a close frame (CFG R32).
 var errAborted = &amqp.Error{Condition: amqp.ErrCondFramingError, Description: "connection aborted"}
 
-// lostError is the end of a connection whose socket ended first. It holds why.
+// A disconnectError means that the socket ended before the AMQP connection was closed.
 type lostError struct{ cause error }
 
 func (e lostError) Error() string {
 	if errors.Is(e.cause, io.EOF) || errors.Is(e.cause, io.ErrUnexpectedEOF) {
-		return "the peer has gone without a word"
+		return "the peer disconnected without a close frame"
 	}
 	why := e.cause.Error()
 	if no, ok := errors.AsType[syscall.Errno](e.cause); ok {
 		why = no.Error()
 	}
-	return "the peer has gone: " + why
+	return "the peer disconnected: " + why
 }
 
 func isLost(err error) bool {
@@ -232,7 +229,7 @@ func isLost(err error) bool {
 	return lost
 }
 
-// PolicyError is a refusal of which nothing goes over the wire (CFG R4 to R6).
+// PolicyError returns the error for a refusal that is logged but not sent to the peer (CFG R4 to R6).
 func PolicyError(text string) error {
 	return &amqp.Error{Condition: "amqp:connection:policy-error", Description: text}
 }
@@ -245,10 +242,10 @@ func (in *Incoming) serve(nc net.Conn, o *router.ConnOptions) error {
 		return err
 	}
 	o.User = sasl.AnonymousUser // CFG L17
-	certified := ""             // whom EXTERNAL takes the client for
+	certified := ""             // the user name for SASL EXTERNAL
 	outer := tlsBeneath(nc)
 	switch {
-	case outer != nil: // of a websocket, which counts (WEB 1.9)
+	case outer != nil: // the TLS under a WebSocket counts as the connection's own (WEB 1.9)
 		certified = in.identify(outer, o)
 	case in.TLS == nil:
 	case isTLS(header):
@@ -305,7 +302,7 @@ func (in *Incoming) serve(nc net.Conn, o *router.ConnOptions) error {
 	return run(nc, s, in.Router.NewConn(*o, s), h.rest())
 }
 
-// A begun connection is one of which something was read already, which is read again.
+// A replayConn returns bytes that the handshake has already read before it reads from the connection.
 type begun struct {
 	net.Conn
 	seen []byte
@@ -320,13 +317,13 @@ func (b *begun) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// isTLS tells what a client begins with that wants TLS: a handshake record, or AMQP's header for it.
+// isTLS reports whether header starts a TLS handshake record or is AMQP's TLS protocol header.
 func isTLS(header amqp.ProtocolHeader) bool {
-	return header[0] == 0x16 && header[1] == 3 || header == amqp.HeaderTLS
+	return (header[0] == 0x16 && header[1] == 3) || header == amqp.HeaderTLS
 }
 
-// secure begins TLS with a client that has sent header and maybe more. AMQP's own is answered, unless the client has
-// gone on without waiting for that (CFG S3).
+// acceptTLS starts TLS with a client that has sent header and possibly more. AMQP's TLS header is echoed, unless the client has
+// continued without waiting for the reply (CFG S3).
 func (in *Incoming) secure(h *handshake, header amqp.ProtocolHeader) (*tls.Conn, error) {
 	seen := h.rest()
 	if header != amqp.HeaderTLS {
@@ -339,7 +336,7 @@ func (in *Incoming) secure(h *handshake, header amqp.ProtocolHeader) (*tls.Conn,
 	return in.Secure(h.nc, seen)
 }
 
-// Secure begins TLS with a client of which seen was read already.
+// Secure performs the server's TLS handshake on nc, from which seen has already been read.
 func (in *Incoming) Secure(nc net.Conn, seen []byte) (*tls.Conn, error) {
 	config, err := in.TLS()
 	if err != nil {
@@ -353,7 +350,7 @@ func (in *Incoming) Secure(nc net.Conn, seen []byte) (*tls.Conn, error) {
 	return tc, nil
 }
 
-// tlsBeneath returns the TLS that a connection goes over, nil when there is none.
+// underlyingTLS returns the TLS connection that nc wraps, or nil.
 func tlsBeneath(nc net.Conn) *tls.Conn {
 	for {
 		over, ok := nc.(interface{ NetConn() net.Conn })
@@ -367,8 +364,8 @@ func tlsBeneath(nc net.Conn) *tls.Conn {
 	}
 }
 
-// identify says what protects a connection and who the client is before SASL. It returns whom EXTERNAL takes it for
-// (SEC 3.1).
+// identifyTLSPeer sets the security fields of o and, if the client has a certificate, its user before SASL. It returns the user
+// name for SASL EXTERNAL (SEC 3.1).
 func (in *Incoming) identify(tc *tls.Conn, o *router.ConnOptions) (certified string) {
 	o.Security = securityOf(tc)
 	chain := tc.ConnectionState().PeerCertificates
@@ -383,7 +380,8 @@ func (in *Incoming) identify(tc *tls.Conn, o *router.ConnOptions) (certified str
 	return certified
 }
 
-// refuse answers a peer that does not speak our protocol, so that it can read why (CFG 11.1).
+// refuseProtocol sends a header, an open and a close with the reason to a peer that does not speak AMQP 1.0, and closes the
+// connection (CFG 11.1).
 func refuse(nc net.Conn, text string) error {
 	e := &amqp.Error{Condition: amqp.ErrCondFramingError, Description: text}
 	b := append([]byte(nil), amqp.HeaderAMQP[:]...)
@@ -449,7 +447,7 @@ func (in *Incoming) authenticate(h *handshake, o *router.ConnOptions, certified 
 	}
 }
 
-// offered says what a client could choose from.
+// describeOffer completes the error text for a client that left without choosing a mechanism.
 func offered(offer sasl.Offer) string {
 	if len(offer) == 0 {
 		return "a mechanism: none is offered here"
@@ -461,19 +459,18 @@ func offered(offer sasl.Offer) string {
 	return "one of the mechanisms offered: " + strings.Join(names, " ")
 }
 
-// maxSASLFrame is how long a frame of SASL may be, in octets. The standard lets a peer count on 512 (AMQP
-// 1.0 part 5 §5.3.1).
+// maxSASLFrame is the maximum size of a SASL frame in bytes. The standard guarantees a peer only 512 (AMQP 1.0 part 5 §5.3.1).
 const maxSASLFrame = 4 << 10
 
-// handshake reads what comes before the AMQP frames, in small pieces.
+// A handshake reads the protocol headers and SASL frames that precede the AMQP frames. It uses a small buffer.
 type handshake struct {
 	nc    net.Conn
-	max   uint32 // octets of a SASL frame
+	max   uint32 // maximum frame size in bytes
 	buf   []byte
-	start int // of what is not used yet
+	start int // offset of the first unconsumed byte in buf
 }
 
-// need makes n octets available.
+// peek reads until n bytes are buffered, and returns them without consuming them.
 func (h *handshake) need(n int) ([]byte, error) {
 	for len(h.buf)-h.start < n {
 		if err := h.fill(); err != nil && len(h.buf)-h.start < n {
@@ -483,7 +480,7 @@ func (h *handshake) need(n int) ([]byte, error) {
 	return h.buf[h.start : h.start+n], nil
 }
 
-// fill reads once.
+// fill reads from the connection once.
 func (h *handshake) fill() error {
 	if h.start > 0 {
 		h.buf = h.buf[:copy(h.buf, h.buf[h.start:])]
@@ -497,8 +494,8 @@ func (h *handshake) fill() error {
 	return err
 }
 
-// pause waits for d, and fails when the peer leaves before that. Some send their next header without
-// waiting for the answer; one who goes on and on is cut.
+// pause waits for d, and fails if the peer disconnects first. Some clients send their next header without waiting for the SASL
+// outcome, so input is buffered, up to the size of one frame.
 func (h *handshake) pause(d time.Duration) error {
 	h.nc.SetReadDeadline(time.Now().Add(d))
 	defer h.nc.SetReadDeadline(time.Time{})
@@ -509,7 +506,7 @@ func (h *handshake) pause(d time.Duration) error {
 			return lostError{err}
 		}
 	}
-	return &amqp.Error{Condition: amqp.ErrCondFramingError, Description: "data before the outcome of SASL"}
+	return &amqp.Error{Condition: amqp.ErrCondFramingError, Description: "data received before the SASL outcome exceeds the frame size limit"}
 }
 
 func (h *handshake) header() (p amqp.ProtocolHeader, err error) {
@@ -522,16 +519,16 @@ func (h *handshake) header() (p amqp.ProtocolHeader, err error) {
 	return p, nil
 }
 
-// seen is all that was read, for error texts.
+// firstBytes returns up to 64 bytes from the start of the buffer, for error texts.
 func (h *handshake) seen() []byte { return h.buf[:min(len(h.buf), 64)] }
 
-// rest is what was read beyond the handshake.
+// rest returns the bytes that were read but not consumed.
 func (h *handshake) rest() []byte { return h.buf[h.start:] }
 
-// saslFrame returns the body of the next frame, which must be a SASL frame (CFG M18).
+// readSASLFrame returns the body of the next frame, which must be a SASL frame (CFG M18).
 func (h *handshake) saslFrame() ([]byte, error) { return h.frame(amqp.FrameSASL) }
 
-// frame returns the body of the next frame, which must be of that type.
+// readFrame returns the body of the next frame, which must be of the given kind.
 func (h *handshake) frame(kind uint8) ([]byte, error) {
 	b, err := h.need(4)
 	if err != nil {
@@ -540,7 +537,7 @@ func (h *handshake) frame(kind uint8) ([]byte, error) {
 	if string(b) == "AMQP" { // CFG R7
 		return nil, &amqp.Error{Condition: amqp.ErrCondFramingError, Description: "AMQP header before the end of SASL"}
 	}
-	if _, _, err := amqp.ParseFrameHeader(b, h.max); err != nil { // the size alone may be wrong
+	if _, _, err := amqp.ParseFrameHeader(b, h.max); err != nil { // check the size before buffering that much
 		return nil, err
 	}
 	size := binary.BigEndian.Uint32(b)
@@ -555,13 +552,13 @@ func (h *handshake) frame(kind uint8) ([]byte, error) {
 		return nil, &amqp.Error{Condition: amqp.ErrCondFramingError, Description: "a SASL frame after the end of SASL"}
 	}
 	if !ok || hdr.Type != kind {
-		return nil, &amqp.Error{Condition: amqp.ErrCondFramingError, Description: "frame within SASL is no SASL frame"}
+		return nil, &amqp.Error{Condition: amqp.ErrCondFramingError, Description: "frame within the SASL exchange is not a SASL frame"}
 	}
 	h.start += int(size)
-	return bytes.Clone(b[4*int(hdr.DataOffset):]), nil // more may be read while it is looked at: see pause
+	return bytes.Clone(b[4*int(hdr.DataOffset):]), nil // a copy, because pause may refill the buffer while the body is in use
 }
 
-// quote shows octets as log lines and error texts do.
+// escapeBytes formats bytes for logs and error texts, with \x escapes for the unprintable ones.
 func quote(b []byte) string {
 	var s strings.Builder
 	for _, x := range b {

@@ -10,14 +10,14 @@ import (
 	"qdrouter/amqp"
 )
 
-// A Quiet keeps a repeated log line down to one in a while.
+// A Quiet rate-limits a repeated log line. The zero value is ready to use; it is not safe for concurrent use.
 type Quiet struct {
 	next    time.Time
 	skipped int
 }
 
-// Speak says whether the line may be written now, and what to put behind it: how many were skipped since the
-// last one.
+// Speak reports whether the line may be logged now, given a minimum interval of every. more is a suffix for the line that counts
+// the occurrences suppressed since the last one.
 func (q *Quiet) Speak(now time.Time, every time.Duration) (more string, ok bool) {
 	if now.Before(q.next) {
 		q.skipped++
@@ -30,19 +30,20 @@ func (q *Quiet) Speak(now time.Time, every time.Duration) (more string, ok bool)
 	return more, true
 }
 
-// strangerSaid is the pause between log lines of one kind about connections that never opened: anybody who reaches
-// the port can cause them, as fast as he likes.
+// handshakeLogInterval is the minimum interval between log lines about one kind of failed handshake. Any host that can reach the
+// port can cause these failures at any rate.
 const strangerSaid = time.Minute
 
-// mostKinds is how many kinds are told apart. There are fewer.
+// maxFailureKinds bounds the kinds of failure that are limited separately. In practice there are fewer.
 const mostKinds = 64
 
-// strangers has a Quiet for each kind of failure.
+// A failureLogLimiter rate-limits the log lines for each kind of failure.
 type strangers struct {
 	mu    sync.Mutex
 	kinds map[string]*Quiet
 }
 
+// allow is Quiet.Speak for the kind of err.
 func (s *strangers) speak(err error, now time.Time) (more string, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -61,8 +62,8 @@ func (s *strangers) speak(err error, now time.Time) (more string, ok bool) {
 	return q.Speak(now, strangerSaid)
 }
 
-// kindOf is a failure's condition, if it has one, and the two words that its text begins with. Those are ours, not the
-// peer's, so there are few.
+// failureKind returns the condition of err, if it has one, and the first two words of its text. The peer cannot choose those words,
+// so the number of kinds is small.
 func kindOf(err error) string {
 	condition, text := "", err.Error()
 	var e *amqp.Error

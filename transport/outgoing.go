@@ -14,22 +14,23 @@ import (
 	"qdrouter/router"
 )
 
-// Outgoing is what the attempts of one connector have in common.
+// Outgoing serves the connections of one connector and holds the settings that they share.
 type Outgoing struct {
 	Router     *router.Router
-	Options    router.ConnOptions // ID, Hostname and the security fields are filled in for each
+	Options    router.ConnOptions // ID, Hostname and the security fields are set for each connection
 	Mechanisms []sasl.ClientMechanism
-	NoSASL     bool        // the peer is this process: no layer but AMQP's
-	User       string      // whom the peer knows us as if the mechanism has a password
+	NoSASL     bool        // skip SASL, for a peer in this process
+	User       string      // the user to report if a password mechanism is chosen
 	TLS        *tls.Config // nil without TLS
 	// Limit bounds the time from the connected socket to the peer's open.
 	Limit time.Duration
 }
 
-// Serve runs an established socket as connection number id until it ends. hostname is what our
-// open says; opened is told the peer's open and how the log describes the connection. The error is what ended the connection, nil after
-// a close in good order. When ctx ends the connection is closed with a word to the peer, and
-// cut when that does not answer within a second.
+// Serve runs the connected socket nc as connection number id until it ends. hostname is sent in the open frame. opened is called
+// with the peer's open and a function that describes the connection for the log. Serve returns the error that ended the connection,
+// or nil after an orderly close.
+//
+// When ctx ends, Serve sends a close frame, and closes the socket if the peer does not answer within a second.
 func (out *Outgoing) Serve(ctx context.Context, nc net.Conn, id uint64, hostname string, opened func(o *amqp.Open, text func() string)) error {
 	defer nc.Close()
 	o := out.Options
@@ -51,7 +52,7 @@ func (out *Outgoing) Serve(ctx context.Context, nc net.Conn, id uint64, hostname
 		}
 	}
 	stop := context.AfterFunc(ctx, func() { nc.Close() })
-	top := nc // what AMQP goes over
+	top := nc // the layer that carries AMQP: nc, or TLS over it
 	if out.TLS != nil {
 		tc, err := secure(nc, nil, tls.Client, out.TLS)
 		if err != nil {
@@ -95,7 +96,7 @@ func (out *Outgoing) Serve(ctx context.Context, nc net.Conn, id uint64, hostname
 	return err
 }
 
-// exchangeHeader sends a protocol header and takes in the peer's.
+// exchangeHeader sends a protocol header and checks that the peer replies with the same one.
 func exchangeHeader(h *handshake, want amqp.ProtocolHeader, layer string) error {
 	if _, err := h.nc.Write(want[:]); err != nil {
 		return lostError{err}

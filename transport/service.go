@@ -15,46 +15,46 @@ import (
 	"qdrouter/router"
 )
 
-// A Service is an AMQP server that authenticates the clients of a listener in our place (CFG 6). For each
-// client there is a connection to it, over which SASL is handed through one for one; what the service then says of
-// the client in its open is all that we know of him.
+// A Service is an external AMQP server that authenticates the clients of a listener (CFG 6). The router opens one connection to it
+// for each client and relays the SASL exchange frame by frame. The service's open frame then supplies the client's identity and
+// permissions.
 type Service struct {
 	Name       string // host:port
 	Host       string
-	Realm      string   // that sasl-init names, "" for none
-	Mechanisms []string // those that may be handed through, upper case; nil for all
-	Version    string   // ours
+	Realm      string   // sent as the hostname of sasl-init; "" for none
+	Mechanisms []string // the mechanisms that may be relayed, in upper case; nil for all
+	Version    string   // the router's version, sent in its open frame
 
-	// Dial connects. What it returns is closed when its context ends.
+	// Dial connects to the service. The connection is closed when Context ends.
 	Dial    func(context.Context) (net.Conn, error)
 	Context context.Context
 	TLS     func() (*tls.Config, error) // nil without TLS
 }
 
-// serviceLimit is how long the service may take for each of its answers (CFG V9).
+// serviceTimeout bounds the wait for each reply of the service (CFG V9).
 const serviceLimit = 10 * time.Second
 
-// maxRelayed is how long a frame of SASL may be that is handed through, in octets: some of them are tokens.
+// maxRelayedFrame is the maximum size of a relayed SASL frame in bytes. It exceeds maxSASLFrame because frames may carry tokens.
 const maxRelayed = 16 << 10
 
-// A relay is the connection to the service for one client.
+// A saslRelay is the connection to the service for one client.
 type relay struct {
 	service *Service
 	h       *handshake
 	stop    func() bool
 	offered []amqp.Symbol
 
-	// Once the client is authenticated.
+	// Set once the client is authenticated.
 	user   string
 	grants *router.Grants
 }
 
-// serviceError is the service's failure, not the client's.
+// A serviceError is a failure of the service, as opposed to a refusal of the client.
 type serviceError struct{ err error }
 
 func (e serviceError) Error() string { return "authentication service: " + e.err.Error() }
 
-// call connects to the service and learns what mechanisms it has.
+// connect opens a connection to the service and reads its list of mechanisms.
 func (s *Service) call() (*relay, error) {
 	ctx, cancel := context.WithTimeout(s.Context, serviceLimit)
 	defer cancel()
@@ -84,6 +84,7 @@ func (s *Service) call() (*relay, error) {
 	return r, nil
 }
 
+// readMechanisms exchanges the SASL header and reads the sasl-mechanisms frame.
 func (r *relay) meet() error {
 	if err := exchangeHeader(r.h, amqp.HeaderSASL, "SASL"); err != nil {
 		return err
@@ -94,7 +95,7 @@ func (r *relay) meet() error {
 	}
 	m, ok := p.(*amqp.SASLMechanisms)
 	if !ok {
-		return fmt.Errorf("%T in place of its mechanisms", p)
+		return fmt.Errorf("expected sasl-mechanisms, got %T", p)
 	}
 	r.offered = m.Mechanisms
 	return nil
@@ -105,7 +106,7 @@ func (r *relay) close() {
 	r.h.nc.Close()
 }
 
-// receive reads one SASL frame.
+// readSASL reads and decodes one SASL frame.
 func (r *relay) receive() (amqp.Performative, error) {
 	body, err := r.h.saslFrame()
 	if err != nil {
@@ -115,8 +116,8 @@ func (r *relay) receive() (amqp.Performative, error) {
 	return p, err
 }
 
-// offer is what the service has and may be handed through (SEC 5.1). Mechanisms that are bound to the client's own TLS
-// connection, or wrap what follows, end here.
+// offer returns the service's mechanisms that may be relayed (SEC 5.1). It omits those that are bound to the client's own TLS
+// connection or that add a security layer, and ANONYMOUS if authenticate is set.
 func (r *relay) offer(authenticate bool) sasl.Offer {
 	var offer sasl.Offer
 	for _, name := range r.offered {
@@ -132,7 +133,7 @@ func (r *relay) offer(authenticate bool) sasl.Offer {
 	return offer
 }
 
-// relayed is a mechanism of which only the client and the service know anything.
+// A relayedMechanism passes a SASL exchange between the client and the service without interpreting it.
 type relayed struct {
 	*relay
 	name  amqp.Symbol
@@ -141,13 +142,13 @@ type relayed struct {
 
 var errNotAuthenticated = errors.New("refused by the authentication service")
 
-// Step hands one response through and brings the answer (CFG V4).
+// Step forwards one response to the service and returns its reply (CFG V4).
 func (m *relayed) Step(response []byte) (challenge []byte, done bool, err error) {
 	var p amqp.Performative = &amqp.SASLResponse{Response: response}
 	if !m.begun {
 		m.begun = true
 		init := &amqp.SASLInit{Mechanism: m.name}
-		if response != nil { // absent is not empty (SEC 5.6)
+		if response != nil { // an absent response differs from an empty one (SEC 5.6)
 			init.InitialResponse = amqp.Some(response)
 		}
 		if m.service.Realm != "" {
@@ -170,7 +171,7 @@ func (m *relayed) Step(response []byte) (challenge []byte, done bool, err error)
 		if answer.Code != amqp.SASLCodeOK {
 			return nil, false, errNotAuthenticated
 		}
-		// The client learns of it when we know who he is (CFG V5, SEC 5.2).
+		// The client gets its outcome only after the service has supplied its identity (CFG V5, SEC 5.2).
 		if err := m.introduce(); err != nil {
 			return nil, false, serviceError{err}
 		}
@@ -181,7 +182,7 @@ func (m *relayed) Step(response []byte) (challenge []byte, done bool, err error)
 
 func (m *relayed) User() string { return m.user }
 
-// introduce opens the connection to the service and takes from its open who the client is (CFG V5, V6).
+// fetchIdentity exchanges open frames with the service and takes the client's identity and permissions from the reply (CFG V5, V6).
 func (r *relay) introduce() error {
 	if err := exchangeHeader(r.h, amqp.HeaderAMQP, "AMQP"); err != nil {
 		return err
@@ -206,7 +207,7 @@ func (r *relay) introduce() error {
 	}
 	theirs, ok := p.(*amqp.Open)
 	if !ok {
-		return fmt.Errorf("%T in place of its open", p)
+		return fmt.Errorf("expected an open frame, got %T", p)
 	}
 	properties, err := theirs.Properties.Value()
 	if err != nil {
@@ -216,8 +217,8 @@ func (r *relay) introduce() error {
 	return nil
 }
 
-// introduced reads the properties of the service's open. Who is not named there has an empty name (SEC 5.5).
-// Permissions that are there and not understood permit nothing.
+// parseIdentity reads the properties of the service's open. The user is empty if they name none (SEC 5.5). Malformed permissions
+// grant nothing; grants is nil only if there is no address-authz property.
 func introduced(properties any) (user string, grants *router.Grants) {
 	m, _ := properties.(amqp.Map)
 	identity, _ := m.Get("authenticated-identity")

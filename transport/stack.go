@@ -1,10 +1,10 @@
 package transport
 
-// deepen gives the goroutine that calls it the stack that reading a connection takes, at once. It would grow by doubling
-// otherwise, and be copied each time, which is a twentieth of what a client costs that comes and attaches a few links.
+// growStack grows the caller's stack in one step to the size that reading a connection needs. Otherwise the stack is doubled
+// and copied several times, which is 5% of the cost of a client that connects and attaches a few links.
 //
 //go:noinline
 func deepen(i int) byte {
-	var room [5 << 10]byte
-	return room[i]
+	var frame [5 << 10]byte
+	return frame[i]
 }

@@ -14,12 +14,11 @@ import (
 	"qdrouter/security"
 )
 
-// secure puts TLS over a connection of which seen was read already. Over TCP it waits, once it is established, for
-// the socket no more than TCP does; any other connection gets a streamSocket.
+// startTLS performs the TLS handshake on a TCP connection from which seen has already been read. end is tls.Server or tls.Client.
 func secure(nc net.Conn, seen []byte, end func(net.Conn, *tls.Config) *tls.Conn, config *tls.Config) (*tls.Conn, error) {
 	tcp, ok := nc.(*net.TCPConn)
 	if !ok {
-		return nil, errors.New("there is no TCP beneath")
+		return nil, errors.New("TLS requires a TCP connection")
 	}
 	tc := end(socket.ForTLS(tcp, seen), config)
 	if err := apart(tc.Handshake); err != nil {
@@ -31,22 +30,23 @@ func secure(nc net.Conn, seen []byte, end func(net.Conn, *tls.Config) *tls.Conn,
 	return tc, nil
 }
 
-// departures are the errors of a socket whose peer has gone, all of which are one to who reads of it.
+// disconnectErrors are the ways in which a socket reports that the peer disconnected. They are logged as one kind of failure.
 var departures = []error{io.EOF, io.ErrUnexpectedEOF, syscall.ECONNRESET, syscall.EPIPE}
 
-var errDeparted = errors.New("the peer has gone before the end of the handshake")
+var errDeparted = errors.New("the peer disconnected during the handshake")
 
-// sslFailure is what descriptions of failures of TLS begin with (CFG R37).
+// sslFailure is the prefix of the description of a TLS error (CFG R37).
 const sslFailure = "SSL Failure: "
 
-// apart runs f on a goroutine of its own: a handshake needs a large stack, which would stay with the reader.
+// onOwnStack runs f on a new goroutine and waits for it. A TLS handshake grows the stack, and the connection's reader would keep
+// that memory.
 func apart(f func() error) error {
 	done := make(chan error, 1)
 	go func() { done <- f() }()
 	return <-done
 }
 
-// securityOf says what protects a connection (CFG S12).
+// securityOf returns the TLS version and cipher of a connection (CFG S12).
 func securityOf(tc *tls.Conn) router.Security {
 	state := tc.ConnectionState()
 	s := router.Security{Encrypted: true, SSLProto: protocolNames[state.Version]}
@@ -54,7 +54,7 @@ func securityOf(tc *tls.Conn) router.Security {
 	return s
 }
 
-// protocolNames are OpenSSL's.
+// protocolNames are OpenSSL's names of the TLS versions.
 var protocolNames = map[uint16]string{
 	tls.VersionTLS10: "TLSv1", tls.VersionTLS11: "TLSv1.1", tls.VersionTLS12: "TLSv1.2", tls.VersionTLS13: "TLSv1.3",
 }

@@ -47,7 +47,7 @@ func TestPeerLeavesInHandshake(t *testing.T) {
 		leave(b)
 		b.Close()
 		_, err := secure(a, []byte("\x16\x03\x01\x02\x00\x01"), tls.Server, config)
-		if want := "amqp:connection:framing-error: SSL Failure: the peer has gone before the end of the handshake"; err == nil || err.Error() != want {
+		if want := "amqp:connection:framing-error: SSL Failure: the peer disconnected during the handshake"; err == nil || err.Error() != want {
 			t.Errorf("%s: error %v, want %s", name, err, want)
 		}
 	}

@@ -418,7 +418,7 @@ func TestOutgoingRefusals(t *testing.T) {
 		{"TLS for SASL", 0, amqp.HeaderTLS[:], framing, `Expected SASL protocol header got: AMQP 1.0 TLS layer ['AMQP\x02\x01\x00\x00']`},
 		{"HTTP for SASL", 0, []byte("HTTP/1.1 400 Bad Request\r\n"), framing, `Expected SASL protocol header got: Unknown protocol ['HTTP/1.1']`},
 		{"no mechanism of ours", 1, saslFrame(&amqp.SASLMechanisms{Mechanisms: []amqp.Symbol{"EXTERNAL"}}), unauthorized, "Authentication failed [mech=none]"},
-		{"AMQP frame in SASL", 1, frame(0, &amqp.Open{ContainerID: "x"}), framing, "frame within SASL is no SASL frame"},
+		{"AMQP frame in SASL", 1, frame(0, &amqp.Open{ContainerID: "x"}), framing, "frame within the SASL exchange is not a SASL frame"},
 		{"frame too long", 1, []byte{0, 1, 0, 0, 2, 1, 0, 0}, framing, "malformed frame: 65536 bytes exceed the maximum frame size of 4096"},
 		{"frame too short", 1, []byte{0, 0, 0, 7, 2, 1, 0, 0}, framing, "malformed frame"},
 		{"header in the middle", 1, amqp.HeaderAMQP[:], framing, "AMQP header before the end of SASL"},
@@ -532,7 +532,7 @@ func TestWhoFailed(t *testing.T) {
 			router.Failure{What: router.ConnectionRefused, Reason: "amqp:unauthorized-access: the client left without choosing a mechanism: none is offered here"}},
 		{"client gone", router.RoleNormal, usual, hello(open), 5, router.Failure{}},
 		{"router gone", router.RoleInterRouter, usual, hello(open), 5,
-			router.Failure{What: router.ConnectionFailed, Container: "C", User: "anonymous", Reason: "the peer has gone without a word"}},
+			router.Failure{What: router.ConnectionFailed, Container: "C", User: "anonymous", Reason: "the peer disconnected without a close frame"}},
 		{"router stopped", router.RoleInterRouter, usual, hello(open, stopped), 6, router.Failure{}},
 	}
 	for _, tt := range tests {

@@ -9,32 +9,32 @@ import (
 	"time"
 )
 
-// pipeRoom is how many octets wait in one direction of a pipe before its writer does.
+// pipeCapacity is how many bytes each direction of a pipe buffers before its writer blocks.
 const pipeRoom = 256 << 10
 
-// A Pipe is one end of a connection within this process. Unlike net.Pipe it has room for what is under way, so that
-// whoever writes goes on, and unlike a socket of the system's it costs no system call.
+// A Pipe is one end of an in-process connection. Unlike net.Pipe it is buffered, so a writer need not wait for the reader, and
+// unlike a socket pair it makes no system calls.
 type Pipe struct{ in, out *current }
 
-// NewPipe makes a connection and returns both of its ends.
+// NewPipe returns both ends of a new connection.
 func NewPipe() (a, b *Pipe) {
 	x, y := newCurrent(), newCurrent()
 	return &Pipe{x, y}, &Pipe{y, x}
 }
 
-// A current is one direction of a pipe.
+// A pipeBuffer is one direction of a pipe.
 type current struct {
 	mu      sync.Mutex
-	changed sync.Cond // octets or room came, or an end
+	changed sync.Cond // signals new data, free space, a close or an expired deadline
 	b       []byte
-	read    int  // of b
-	ended   bool // no more is written: the reader gets what is left
-	gone    bool // nobody reads
+	read    int  // offset of the first unread byte in b
+	ended   bool // the writing end is closed; the remaining data can still be read
+	gone    bool // the reading end is closed
 
 	readLimit, writeLimit limit
 }
 
-// A limit is a deadline.
+// A deadline is a read or write deadline of a pipeBuffer.
 type limit struct {
 	passed bool
 	timer  *time.Timer
@@ -46,7 +46,7 @@ func newCurrent() *current {
 	return c
 }
 
-// tryRead returns syscall.EAGAIN when there is nothing for now.
+// tryRead returns syscall.EAGAIN if the buffer is empty.
 func (c *current) tryRead(p []byte) (int, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -65,7 +65,8 @@ func (c *current) readLocked(p []byte) (int, error) {
 	}
 	full := len(c.b)-c.read == pipeRoom
 	n := copy(p, c.b[c.read:])
-	if c.read += n; c.read == len(c.b) {
+	c.read += n
+	if c.read == len(c.b) {
 		c.b, c.read = c.b[:0], 0
 	}
 	if full {
@@ -74,7 +75,7 @@ func (c *current) readLocked(p []byte) (int, error) {
 	return n, nil
 }
 
-// tryWrite returns n < len(p) without an error when there is no room.
+// tryWrite returns n < len(p) without an error if the buffer is full.
 func (c *current) tryWrite(p []byte) (int, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -103,7 +104,7 @@ func (c *current) writeLocked(p []byte) (int, error) {
 	return n, nil
 }
 
-// Read is a waiter's.
+// Read implements poller.
 func (c *current) Read(f func(fd uintptr) bool) error {
 	for !f(0) {
 		if err := c.waitRead(); err != nil {
@@ -113,7 +114,7 @@ func (c *current) Read(f func(fd uintptr) bool) error {
 	return nil
 }
 
-// waitRead waits until a read says something.
+// waitReadable blocks until there is data, either end is closed, or the read deadline expires.
 func (c *current) waitRead() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -143,6 +144,7 @@ func (c *current) write(p []byte) (n int, err error) {
 	}
 }
 
+// closeEnd sets which, a pointer to writerClosed or readerClosed, and wakes both ends.
 func (c *current) end(which *bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -181,7 +183,7 @@ func (c *current) waiting() int {
 	return len(c.b) - c.read
 }
 
-// Read waits for octets.
+// Read blocks until data is available.
 func (p *Pipe) Read(b []byte) (int, error) {
 	for {
 		if n, err := p.in.tryRead(b); err != syscall.EAGAIN {
@@ -193,41 +195,41 @@ func (p *Pipe) Read(b []byte) (int, error) {
 	}
 }
 
-// Write waits for room.
+// Write blocks until all of b is buffered.
 func (p *Pipe) Write(b []byte) (int, error) { return p.out.write(b) }
 
-// TryWrite takes what there is room for, and does not wait.
+// TryWrite buffers as much of b as fits, without blocking.
 func (p *Pipe) TryWrite(b []byte) (int, error) { return p.out.tryWrite(b) }
 
-// Close ends both directions at once. The other end still reads what was written.
+// Close closes both directions. The other end can still read the data that was written.
 func (p *Pipe) Close() error {
 	p.out.end(&p.out.ended)
 	p.in.end(&p.in.gone)
 	return nil
 }
 
-// SetDeadline is net.Conn's.
+// SetDeadline implements net.Conn.
 func (p *Pipe) SetDeadline(t time.Time) error {
 	p.SetReadDeadline(t)
 	return p.SetWriteDeadline(t)
 }
 
-// SetReadDeadline is net.Conn's.
+// SetReadDeadline implements net.Conn.
 func (p *Pipe) SetReadDeadline(t time.Time) error {
 	p.in.setLimit(&p.in.readLimit, t)
 	return nil
 }
 
-// SetWriteDeadline is net.Conn's.
+// SetWriteDeadline implements net.Conn.
 func (p *Pipe) SetWriteDeadline(t time.Time) error {
 	p.out.setLimit(&p.out.writeLimit, t)
 	return nil
 }
 
-// LocalAddr says that there is no network between the ends.
+// LocalAddr returns the placeholder address "in-process".
 func (p *Pipe) LocalAddr() net.Addr { return here{} }
 
-// RemoteAddr says the same.
+// RemoteAddr returns the placeholder address "in-process".
 func (p *Pipe) RemoteAddr() net.Addr { return here{} }
 
 type here struct{}
@@ -235,7 +237,7 @@ type here struct{}
 func (here) Network() string { return "pipe" }
 func (here) String() string  { return "in-process" }
 
-// A pipeSocket is the socket of a connection that is a Pipe.
+// A pipeSocket is the Socket of a Pipe.
 type pipeSocket struct{ *Pipe }
 
 // Cut implements Socket.

@@ -11,9 +11,10 @@ import (
 	"unsafe"
 )
 
-// ReadSize is how much is read at once.
+// ReadSize is the size of a pooled buffer, and so the most bytes that one read returns.
 const ReadSize = 128 << 10
 
+// bufferPool holds buffers of ReadSize bytes.
 var slabs = sync.Pool{New: func() any { b := make([]byte, ReadSize); return &b }}
 
 // A Socket is the I/O of one connection after its handshake. Only one goroutine at a time may write.
@@ -57,7 +58,7 @@ type Receiver interface {
 	BufferWanted() bool
 }
 
-// New makes the socket of a connection on which AMQP is about to begin.
+// New returns the best Socket for nc. Call it once, after the handshake, when AMQP frames are about to flow.
 func New(nc net.Conn) Socket {
 	raw := system(nc)
 	switch nc := nc.(type) {
@@ -91,7 +92,7 @@ func NewPolled(nc net.Conn) Socket {
 	return nil
 }
 
-// system returns the system's socket beneath whatever a connection is, nil where there is none.
+// rawConnOf unwraps TLS and WebSocket layers and returns the operating system socket, or nil if there is none.
 func system(nc net.Conn) syscall.RawConn {
 	if over, ok := nc.(interface{ NetConn() net.Conn }); ok {
 		return system(over.NetConn())
@@ -104,8 +105,7 @@ func system(nc net.Conn) syscall.RawConn {
 	return nil
 }
 
-// Unread reports whether the peer has sent something that was not read yet. Without a socket of the
-// system's it knows nothing.
+// Unread reports whether the peer has sent data that has not been read yet. It is false if nc has no operating system socket.
 func Unread(nc net.Conn) (some bool) {
 	if raw := system(nc); raw != nil {
 		_ = raw.Control(func(fd uintptr) {
@@ -116,24 +116,24 @@ func Unread(nc net.Conn) (some bool) {
 	return some
 }
 
-// untaken is router.Wire's Untaken. Without a socket of the system's it knows nothing.
-func untaken(nc net.Conn) (octets int) {
+// sendQueueLen returns the bytes in the kernel's send queue, or 0 if nc has no operating system socket.
+func untaken(nc net.Conn) (size int) {
 	if raw := system(nc); raw != nil {
 		_ = raw.Control(func(fd uintptr) {
 			var n int32
 			if _, _, no := syscall.Syscall(syscall.SYS_IOCTL, fd, syscall.TIOCOUTQ, uintptr(unsafe.Pointer(&n))); no == 0 {
-				octets = int(n)
+				size = int(n)
 			}
 		})
 	}
-	return octets
+	return size
 }
 
-// unsentMax is how much a connection to another router leaves unsent with the system, in octets. What is
-// urgent waits behind it, and otherwise it is megabytes.
+// maxUnsent is how many unsent bytes an inter-router connection may leave in the kernel. High-priority frames queue behind them,
+// and the kernel's default is megabytes.
 const unsentMax = 64 << 10
 
-// LimitUnsent keeps what the system has unsent small, where it lets us.
+// LimitUnsent caps the unsent bytes in the kernel at maxUnsent. It has an effect only on Linux.
 func LimitUnsent(nc net.Conn) {
 	const notSentLowAt = 25 // TCP_NOTSENT_LOWAT
 	if raw := system(nc); raw != nil && runtime.GOOS == "linux" {
@@ -141,17 +141,17 @@ func LimitUnsent(nc net.Conn) {
 	}
 }
 
-// LingerTimeout is how long what is left to write may take once the reader has ended.
+// LingerTimeout bounds the final writes and reads of a connection that is closing.
 const LingerTimeout = time.Second
 
-// grown makes room for the rest of a frame that is longer than what is read at once. Frames are
-// no longer than our max-frame-size: the router ends the connection at the header of one that is.
-func grown(slab []byte) []byte {
-	return append(slab, make([]byte, len(slab))...)
+// doubleBuffer makes space for a frame that is larger than the read buffer. Growth is bounded: the receiver ends the connection at
+// the header of a frame that exceeds its max-frame-size.
+func grown(buf []byte) []byte {
+	return append(buf, make([]byte, len(buf))...)
 }
 
-// Dismiss ends a connection so that the peer can read what it was told last: what is not read when a socket is
-// closed makes the system cut it, and drop what is on its way (SEC 1.11).
+// Dismiss half-closes nc, discards the peer's remaining input, and then closes it. Closing a socket with unread data would make the
+// kernel reset the connection, and the peer could lose our last bytes (SEC 1.11).
 func Dismiss(nc net.Conn) {
 	if half, ok := nc.(interface{ CloseWrite() error }); ok && half.CloseWrite() == nil {
 		nc.SetReadDeadline(time.Now().Add(LingerTimeout))
@@ -160,5 +160,5 @@ func Dismiss(nc net.Conn) {
 	nc.Close()
 }
 
-// dismissMax is how much is read of a peer that is sent away, in octets.
+// maxDiscard is the most bytes that Dismiss reads.
 const dismissMax = 1 << 20

@@ -9,21 +9,20 @@ import (
 	"qdrouter/amqp"
 )
 
-// A streamSocket is the socket of a connection of which nothing is known but that it is a
-// net.Conn: a pipe, or a protocol of which the router does not see the socket. As writing there may
-// block at any time, a goroutine does it that stays for as long as the connection.
+// A streamSocket is the Socket of an arbitrary net.Conn. Any write may block, so a writer goroutine runs for the life of the
+// connection.
 type streamSocket struct {
 	nc net.Conn
 
-	mu      sync.Mutex // never held while nc is called
+	mu      sync.Mutex // guards the fields below; never held during a call to nc
 	changed sync.Cond
-	started bool    // the writer is
-	box     *[]byte // from slabs, while something waits for the writer
-	out     []byte  // of that
-	busy    bool    // the writer writes
-	cut     bool    // nothing comes after what waits
-	gone    bool    // the writer is, and the connection closed
-	err     error   // what the writer ended with
+	started bool    // the writer goroutine has been started
+	box     *[]byte // from bufferPool; nil while no data is queued for the writer
+	out     []byte  // the data queued for the writer, in buf
+	busy    bool    // the writer is in nc.Write
+	cut     bool    // Cut was called: no more data is accepted
+	gone    bool    // the writer has closed the connection and exited
+	err     error   // the writer's error
 }
 
 func newStreamSocket(nc net.Conn) *streamSocket {
@@ -32,7 +31,7 @@ func newStreamSocket(nc net.Conn) *streamSocket {
 	return s
 }
 
-// TryWrite implements Socket. What it takes is left to the writer, as to the system elsewhere.
+// TryWrite implements Socket. It queues up to maxUnsent bytes for the writer, which stands in for the kernel's send buffer.
 func (s *streamSocket) TryWrite(p []byte) (int, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -53,7 +52,7 @@ func (s *streamSocket) TryWrite(p []byte) (int, error) {
 	return n, nil
 }
 
-// Write implements Socket. Behind what waits for the writer it writes by itself.
+// Write implements Socket. It waits until the writer has drained its queue, and then writes directly.
 func (s *streamSocket) Write(p []byte) (int, error) {
 	s.mu.Lock()
 	for s.endLocked() == nil && (s.box != nil || s.busy) {
@@ -67,7 +66,7 @@ func (s *streamSocket) Write(p []byte) (int, error) {
 	return s.nc.Write(p)
 }
 
-// endLocked returns why nothing more is written, nil while it is.
+// writeErrLocked returns the reason why writes are no longer accepted, or nil.
 func (s *streamSocket) endLocked() error {
 	if s.err == nil && s.cut {
 		return net.ErrClosed
@@ -75,7 +74,7 @@ func (s *streamSocket) endLocked() error {
 	return s.err
 }
 
-// write is the writer. It closes the connection behind the last octets, or when they do not go out.
+// writeLoop is the writer goroutine. It closes the connection after a failed write, or once Cut was called and the queue is empty.
 func (s *streamSocket) write() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -100,7 +99,7 @@ func (s *streamSocket) write() {
 	s.changed.Broadcast()
 }
 
-// Cut implements Socket. As on TCP, what was taken still goes out if it does so soon.
+// Cut implements Socket. As with TCP, queued data is still sent, for up to LingerTimeout.
 func (s *streamSocket) Cut() {
 	s.mu.Lock()
 	first, started := !s.cut, s.started
@@ -121,6 +120,7 @@ func (s *streamSocket) isCut() bool {
 	return s.cut
 }
 
+// Close implements Socket. It waits for the writer to exit.
 func (s *streamSocket) Close() error {
 	s.Cut()
 	s.mu.Lock()
@@ -137,17 +137,18 @@ func (s *streamSocket) Unread() bool { return Unread(s.nc) }
 // Untaken implements Socket.
 func (s *streamSocket) Untaken() int { return untaken(s.nc) }
 
-// waitSize is how much an idle connection has room for: most of what a quiet one brings.
+// idleBufferSize is the read buffer of an idle streamSocket. Most reads of a quiet connection fit into it.
 const waitSize = 1 << 10
 
-// ReadLoop waits with a small buffer. One that is filled tells that there is more to come, for which a
-// pooled one is taken, until a read leaves room there and no long frame is under way. When the small
-// one ends within a frame the rest is there or close, and all is taken in together: the shares
-// of consumers are made for each read (RT F26a).
+// ReadLoop implements Socket. It waits with a small buffer. When a read fills that, it switches to a pooled buffer until a read is
+// short and no large frame is incomplete.
+//
+// If the full small buffer ends within a frame, the remainder is about to arrive, and both parts are passed to one Input call: the
+// router divides deliveries among consumers once per read (RT F26a).
 func (s *streamSocket) ReadLoop(c Receiver, rest []byte) error {
 	small := make([]byte, waitSize)
 	buf := small
-	var box *[]byte // of the pooled buffer, while there is one
+	var box *[]byte // the pooled buffer; nil while the small one is in use
 	more := false
 	for {
 		done := box
@@ -165,7 +166,7 @@ func (s *streamSocket) ReadLoop(c Receiver, rest []byte) error {
 		if done != nil && box == nil {
 			slabs.Put(done)
 		}
-		rest = nil // it would keep the pooled buffer
+		rest = nil // or it would keep the pooled buffer alive while Read waits
 		m, err := s.nc.Read(buf[n:])
 		n += m
 		rest, more = buf[:n], n == len(buf)
@@ -187,12 +188,12 @@ func (s *streamSocket) ReadLoop(c Receiver, rest []byte) error {
 	}
 }
 
-// endsWithin reports whether b, which begins with a frame, ends within one.
+// endsMidFrame reports whether b, which starts at a frame boundary, ends with an incomplete frame.
 func endsWithin(b []byte) bool {
 	for len(b) >= amqp.FrameHeaderSize {
 		size := binary.BigEndian.Uint32(b)
 		if size < amqp.FrameHeaderSize {
-			return false // which the router is to see
+			return false // malformed: let the receiver report it
 		}
 		if uint64(size) > uint64(len(b)) {
 			return true

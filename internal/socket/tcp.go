@@ -11,7 +11,7 @@ import (
 	"qdrouter/internal/bufpool"
 )
 
-// A tcpSocket is the socket of a connection that is TCP and nothing else.
+// A tcpSocket is the Socket of a plain TCP connection, or of another operating system stream socket.
 type tcpSocket struct {
 	nc  net.Conn
 	out rawWriter
@@ -46,28 +46,29 @@ func (s *tcpSocket) ReadLoop(c Receiver, rest []byte) error {
 	return readReady(raw, read, c, rest)
 }
 
+// rawSource implements polledSocket.
 func (s *tcpSocket) source() (syscall.RawConn, func(uintptr, []byte) (int, error)) {
 	return s.out.raw, s.in.read
 }
 
-// shutdown ends a connection without closing it: Close waits for the raw read to end, from within
-// which this may be called. The reader finds the end and closes.
+// shutdown ends a connection without closing its descriptor. Close would wait for the raw read to return, and shutdown may be
+// called from within that read. The reader then sees EOF and closes the connection.
 func shutdown(raw syscall.RawConn) {
 	raw.Control(func(fd uintptr) { syscall.Shutdown(int(fd), syscall.SHUT_RDWR) })
 }
 
-// The sockets are non-blocking, so reads and writes need not be announced to the scheduler: that
-// would wake its monitor thread, which then polls at short intervals until all is idle again, at
-// every message of a quiet connection. But a reader that finds more and more to read must be
-// seen, so that others get their turn: it does announce itself after rawStreak reads.
+// maxRawReads is how many consecutive reads may bypass the Go scheduler. The sockets are non-blocking, so RawSyscall is safe. An
+// ordinary system call would wake the runtime's monitor thread for every message of a quiet connection, and that thread then polls
+// at short intervals until the process is idle. A reader that keeps finding data switches to ordinary calls, so that other
+// goroutines get to run.
 const rawStreak = 8
 
 // A rawReader reads from a socket without blocking.
 type rawReader struct {
-	streak int // reads since there was nothing
+	streak int // consecutive reads that did not fail with EAGAIN or another error
 }
 
-// read returns syscall.EAGAIN when there is nothing for now, and io.EOF at the end.
+// read returns syscall.EAGAIN if no data is available, and io.EOF at the end of the stream.
 func (r *rawReader) read(fd uintptr, p []byte) (int, error) {
 	for {
 		var n int
@@ -94,7 +95,8 @@ func (r *rawReader) read(fd uintptr, p []byte) (int, error) {
 	}
 }
 
-// A rawWriter writes what a socket takes at once. One write may be tried at a time.
+// A rawWriter writes to a socket without blocking. It is not safe for concurrent use: the arguments and results of a write are kept
+// in its fields to avoid allocating a closure.
 type rawWriter struct {
 	raw  syscall.RawConn
 	once func(fd uintptr) bool
@@ -119,6 +121,7 @@ func (w *rawWriter) write(p []byte) (int, error) {
 	return w.n, err
 }
 
+// writeOnce is the callback of RawConn.Write. It always returns true, so the poller never waits.
 func (w *rawWriter) try(fd uintptr) bool {
 	for {
 		n, _, no := syscall.RawSyscall(syscall.SYS_WRITE, fd, uintptr(unsafe.Pointer(&w.p[0])), uintptr(len(w.p)))
@@ -135,24 +138,22 @@ func (w *rawWriter) try(fd uintptr) bool {
 	}
 }
 
-// acknowledge has the system tell the peer at once what has come. Else it waits for something to send with that, 40 ms
-// at most, and as long the peer's system may keep the end of a long message (Nagle's algorithm).
+// quickAck makes the kernel acknowledge received data at once. A delayed ACK takes up to 40 ms, and Nagle's algorithm at the peer
+// can hold back the end of a long message for that long.
 func acknowledge(fd uintptr) {
-	const quickAck = 12 // TCP_QUICKACK
+	const tcpQuickAck = 12 // TCP_QUICKACK
 	if runtime.GOOS == "linux" {
-		_ = syscall.SetsockoptInt(int(fd), syscall.IPPROTO_TCP, quickAck, 1)
+		_ = syscall.SetsockoptInt(int(fd), syscall.IPPROTO_TCP, tcpQuickAck, 1)
 	}
 }
 
-// A waiter calls f, and again whenever there may be something to read, until it returns true. It is what
-// readReady uses of a syscall.RawConn.
+// A poller calls f, and calls it again whenever data may be available, until f returns true. syscall.RawConn is a poller.
 type waiter interface {
 	Read(f func(fd uintptr) bool) error
 }
 
-// readReady feeds c, first with rest, with what read brings, until that fails or c has enough. read
-// does not block, and returns syscall.EAGAIN when there is nothing. The readiness that the
-// runtime's poller reports is edge-triggered, so each wait comes after a read that found nothing.
+// pollLoop passes rest and then the data from read to c, until read or c.Input fails. read must not block, and returns
+// syscall.EAGAIN if no data is available. The runtime's poller is edge-triggered, so the loop waits only after such a read.
 func readReady(raw waiter, read func(fd uintptr, p []byte) (int, error), c Receiver, rest []byte) error {
 	r := &readLoop{c: c, read: read, rest: rest}
 	_, r.overTCP = raw.(syscall.RawConn)
@@ -164,20 +165,21 @@ func readReady(raw waiter, read func(fd uintptr, p []byte) (int, error), c Recei
 	return cmp.Or(r.end, err)
 }
 
-// readsPerTurn is how often a socket is read before the connection lets others have its buffer.
+// readsPerTurn is the number of reads after which a busy connection checks whether another one needs its buffer.
 const readsPerTurn = 4
 
 // A readLoop reads one connection. It holds a read buffer only while the socket has data.
 type readLoop struct {
 	c       Receiver
 	read    func(fd uintptr, p []byte) (int, error)
-	overTCP bool            // not in a pipe
+	overTCP bool            // false for a pipe
 	rest    []byte          // an incomplete frame, between turns
-	pooled  *bufpool.Buffer // that rest is in, or nil
+	pooled  *bufpool.Buffer // holds rest; nil if rest is not pooled
 	end     error
 }
 
-// takeTurn reads with one borrowed buffer, and reports whether it stopped for others' sake, with more to read.
+// takeTurn borrows a buffer and reads until the socket is empty or an error occurs. It returns true if it stopped early to yield
+// the buffer to another connection.
 func (r *readLoop) takeTurn(fd uintptr) (again bool) {
 	c := r.c
 	buf := c.BorrowBuffer()
@@ -215,7 +217,7 @@ func (r *readLoop) takeTurn(fd uintptr) (again bool) {
 	return again
 }
 
-// keep copies an incomplete frame out of the read buffer.
+// savePartialFrame copies an incomplete frame out of the read buffer.
 func (r *readLoop) keep(part []byte) {
 	if len(part) >= bufpool.Min && len(part) <= bufpool.Max {
 		r.pooled = bufpool.Get(len(part))

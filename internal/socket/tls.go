@@ -8,17 +8,17 @@ import (
 	"syscall"
 )
 
-// A tlsSocket is the socket of a connection that is TLS over TCP. Like a tcpSocket it stays in
-// one raw read while it waits, without a buffer, and writes without blocking.
+// A tlsSocket is the Socket of TLS over TCP. Like a tcpSocket, it waits in one raw read without a buffer, and writes without
+// blocking.
 type tlsSocket struct {
 	nc  *tls.Conn
 	tcp *beneath
 
-	// Owned by who writes; there is one at a time.
-	owed bool // the first octet of what is to be written next is on its way already
+	// Owned by the current writer; there is one at a time.
+	owed bool // the first byte of the next Write is already encrypted; see TryWrite
 
 	// Owned by the reader.
-	end error // what came behind the octets that were read last
+	end error // the error to return after the data that has been read
 }
 
 func newTLSSocket(nc *tls.Conn, tcp *beneath, raw syscall.RawConn) *tlsSocket {
@@ -29,8 +29,8 @@ func newTLSSocket(nc *tls.Conn, tcp *beneath, raw syscall.RawConn) *tlsSocket {
 	return &tlsSocket{nc: nc, tcp: tcp}
 }
 
-// TryWrite implements Socket. When the socket is full while something waits that is encrypted, the last
-// octet of that counts as not written: so somebody comes to write the rest.
+// TryWrite implements Socket. If the socket fills up while ciphertext is pending, it reports the last encrypted byte as not
+// written. The caller then calls Write, which flushes the ciphertext and skips that byte.
 func (s *tlsSocket) TryWrite(p []byte) (n int, err error) {
 	for {
 		clear, err := s.tcp.flush()
@@ -67,18 +67,17 @@ func (s *tlsSocket) Write(p []byte) (n int, err error) {
 	}
 }
 
-// sealedMax is how much is encrypted before it is written, in octets: four of the longest records.
+// maxEncryptBatch is the most bytes that are encrypted for one write: four records of the maximum size.
 const sealedMax = 64 << 10
 
-// seal encrypts the next piece of p.
+// encrypt appends the records for up to maxEncryptBatch bytes of p to the pending ciphertext.
 func (s *tlsSocket) seal(p []byte) (int, error) {
 	s.tcp.gather(true)
 	defer s.tcp.gather(false)
 	return s.nc.Write(p[:min(len(p), sealedMax)])
 }
 
-// Cut implements Socket. The peer is told that TLS ends here: some take a connection that ends
-// without that for an attack.
+// Cut implements Socket. It sends close_notify first, because some peers treat its absence as a truncation attack.
 func (s *tlsSocket) Cut() {
 	s.nc.CloseWrite()
 	shutdown(s.tcp.out.raw)
@@ -97,11 +96,13 @@ func (s *tlsSocket) ReadLoop(c Receiver, rest []byte) error {
 	return readReady(raw, read, c, rest)
 }
 
+// rawSource implements polledSocket.
 func (s *tlsSocket) source() (syscall.RawConn, func(uintptr, []byte) (int, error)) {
 	return s.tcp.out.raw, s.open
 }
 
-// open is one read of the socket and all that can be decrypted after it.
+// readDecrypted reads the socket without blocking until it has some plaintext, and decrypts all complete records that fit into p.
+// It returns syscall.EAGAIN if there is none.
 func (s *tlsSocket) open(fd uintptr, p []byte) (n int, err error) {
 	for s.end == nil {
 		s.tcp.fd, s.tcp.mayRead = fd, true
@@ -113,7 +114,7 @@ func (s *tlsSocket) open(fd uintptr, p []byte) (n int, err error) {
 		switch err {
 		case nil:
 			return n, nil
-		case errSpent: // maybe within a record
+		case errSpent: // the last record may be incomplete
 			if n > 0 {
 				return n, nil
 			}
@@ -124,7 +125,8 @@ func (s *tlsSocket) open(fd uintptr, p []byte) (n int, err error) {
 			}
 			return 0, syscall.EAGAIN
 		default:
-			if s.end = err; n > 0 {
+			s.end = err
+			if n > 0 {
 				return n, nil
 			}
 		}
@@ -132,31 +134,31 @@ func (s *tlsSocket) open(fd uintptr, p []byte) (n int, err error) {
 	return 0, s.end
 }
 
-// beneath is the TCP connection under a tls.Conn. Once it is polled, no call of TLS blocks there.
+// A tlsRawConn is the TCP connection under a tls.Conn. After polled is set, its Read and Write never block.
 type beneath struct {
 	*net.TCPConn
 
 	// Owned by the reader.
 	fd      uintptr
-	mayRead bool // once more
+	mayRead bool // Read may read the socket one more time
 	in      rawReader
-	inBox   *[]byte // from slabs, while something is in it
-	unused  []byte  // of that
+	inBox   *[]byte // from bufferPool; nil once the socket is empty
+	unused  []byte  // ciphertext that tls.Conn has not consumed yet
 
-	mu        sync.Mutex // never held while the socket is waited for
+	mu        sync.Mutex // guards the fields below; never held while blocking on the socket
 	polled    bool
-	gathering bool // more follows at once
-	finishing bool // somebody is in a write that may block
+	gathering bool // Write only buffers, because more records follow
+	finishing bool // flushBlocking is writing
 	out       rawWriter
-	outBox    *[]byte // from slabs, while something waits to be written
-	waits     []byte  // of that
+	outBox    *[]byte // from bufferPool; nil while no ciphertext is pending
+	waits     []byte  // ciphertext that is not written yet, in outBuf
 }
 
 // ForTLS wraps tcp for tls.Server or tls.Client, so that New can later drive the tls.Conn without blocking. seen holds
 // the bytes that have already been read from tcp.
 func ForTLS(tcp *net.TCPConn, seen []byte) net.Conn { return &beneath{TCPConn: tcp, unused: seen} }
 
-// pause is an error after which TLS can be asked to go on reading, as after a deadline.
+// A retryError is a temporary error. As after a deadline, tls.Conn can continue to read after it.
 type pause string
 
 func (p pause) Error() string   { return string(p) }
@@ -164,12 +166,11 @@ func (p pause) Timeout() bool   { return true }
 func (p pause) Temporary() bool { return true }
 
 const (
-	errSpent pause = "all that was read is decrypted"
+	errSpent pause = "the buffered ciphertext is used up"
 	errEmpty pause = "the socket is empty"
 )
 
-// Read is how TLS reads its records: each small piece of them that it asks for comes from one read
-// of the socket.
+// Read supplies ciphertext to tls.Conn. It reads the socket in large chunks and serves the many small reads of tls.Conn from them.
 func (b *beneath) Read(p []byte) (int, error) {
 	if len(b.unused) == 0 {
 		if !b.polled {
@@ -198,11 +199,10 @@ func (b *beneath) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// errNotRead ends a connection whose peer makes TLS answer and does not read the answers.
-var errNotRead = errors.New("the peer does not read what TLS answers")
+// errTLSBacklog ends a connection whose peer provokes TLS replies, such as key updates, and does not read them.
+var errNotRead = errors.New("the peer does not read its TLS replies")
 
-// Write is how TLS writes its records, whoever makes it do so: the writer, or the reader that has
-// to answer something of TLS itself.
+// Write takes ciphertext from tls.Conn. The caller is the connection's writer, or its reader when TLS itself must reply.
 func (b *beneath) Write(p []byte) (int, error) {
 	b.mu.Lock()
 	if !b.polled {
@@ -231,7 +231,7 @@ func (b *beneath) gather(on bool) {
 	b.mu.Unlock()
 }
 
-// flush writes what the socket takes at once and reports whether that was all.
+// flush writes pending ciphertext without blocking, and reports whether none is left.
 func (b *beneath) flush() (clear bool, err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -252,7 +252,7 @@ func (b *beneath) flushLocked() (clear bool, err error) {
 	return true, err
 }
 
-// finish writes all that waits, however long it takes.
+// flushBlocking writes all pending ciphertext.
 func (b *beneath) finish() error {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -8,46 +8,47 @@ import (
 	"time"
 )
 
-// A Websocket is the connection of a client that was told to go on with AMQP in the messages of a websocket, over TCP
-// or TLS. Like the sockets of those it waits without a buffer and writes without blocking.
+// A Websocket is the server side of a WebSocket that carries AMQP, over TCP or TLS. It implements net.Conn for the handshake. After
+// that, New turns it into a Socket that waits without a buffer and writes without blocking.
 type Websocket struct {
 	nc   net.Conn
-	once sync.Once // of Close
+	once sync.Once // makes Close idempotent
 
 	// Owned by the reader.
-	unread []byte // what came with the request
+	unread []byte // bytes that were read together with the HTTP request
 	in     unframer
-	end    error // what came behind the octets that were read last
+	end    error // the error to return after the data that has been read
 
-	mu   sync.Mutex // guards what follows; never held while the socket is waited for
+	mu   sync.Mutex // guards the fields below; never held while blocking on the socket
 	out  framer
 	low  lower
-	full bool // somebody writes, or is yet to write, what the socket has not taken
+	full bool // a Write is running, or must follow a short TryWrite
 }
 
-// A lower is what the frames of a websocket go over.
+// A frameWriter is the layer to which WebSocket frames are written.
 type lower interface {
 	TryWrite(p []byte) (int, error)
 	Write(p []byte) (int, error)
 }
 
-// blocking is a connection on which AMQP has not begun.
+// A blockingWriter is the frameWriter during the handshake, when writes may block.
 type blocking struct{ net.Conn }
 
 func (b blocking) TryWrite(p []byte) (int, error) { return b.Write(p) }
 
-// A polled socket can be read without waiting.
+// A polledSocket exposes its non-blocking read function, so that a WebSocket can be layered on it.
 type polled interface {
 	Socket
 	source() (raw syscall.RawConn, read func(fd uintptr, p []byte) (int, error))
 }
 
-// NewWebsocket makes a websocket of a connection. What was read of it behind the request is unread.
+// NewWebsocket wraps nc after the HTTP upgrade. unread holds the bytes that were read after the HTTP request.
 func NewWebsocket(nc net.Conn, unread []byte) *Websocket {
 	return &Websocket{nc: nc, unread: unread, low: blocking{nc}}
 }
 
-// newWebsocket makes a socket of a websocket on which AMQP is about to begin, if that is over one that can be polled.
+// newWebsocketSocket returns the Socket of w after the handshake. It is a streamSocket if the underlying connection cannot be
+// polled.
 func newWebsocket(w *Websocket) Socket {
 	low, ok := New(w.nc).(polled)
 	if !ok {
@@ -59,10 +60,10 @@ func newWebsocket(w *Websocket) Socket {
 	return &webSocket{Websocket: w, low: low}
 }
 
-// NetConn leads to TLS and to the system's socket.
+// NetConn returns the underlying TCP or TLS connection.
 func (w *Websocket) NetConn() net.Conn { return w.nc }
 
-// Read is net.Conn's, for the time before AMQP begins.
+// Read implements net.Conn. It is used only during the handshake.
 func (w *Websocket) Read(p []byte) (int, error) {
 	return w.take(func() (n int, err error) {
 		if len(w.unread) > 0 {
@@ -74,7 +75,8 @@ func (w *Websocket) Read(p []byte) (int, error) {
 	}, p)
 }
 
-// take reads until there is some of AMQP.
+// readPayload calls read, which fills p, until a data frame yields payload, and leaves that at the start of p. It replies to
+// control frames.
 func (w *Websocket) take(read func() (int, error), p []byte) (int, error) {
 	for w.end == nil {
 		n, err := read()
@@ -93,7 +95,8 @@ func (w *Websocket) take(read func() (int, error), p []byte) (int, error) {
 	return 0, w.end
 }
 
-// answer sends a frame that is not AMQP's. When the socket is full it goes out before what is written next.
+// sendControl sends a pong or close frame. If the socket is full, the frame precedes the next data frame. No frame is sent after
+// the one that is marked as last.
 func (w *Websocket) answer(frame []byte, last bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -102,12 +105,12 @@ func (w *Websocket) answer(frame []byte, last bool) {
 	}
 	w.out.answer = frame
 	if !w.full && w.out.left == 0 {
-		_, _ = w.tryLocked(nil) // who reads or writes next learns of an error
+		_, _ = w.tryLocked(nil) // the next read or write reports any error
 	}
 	w.out.closed = last
 }
 
-// tryLocked writes what the socket takes of the next frame.
+// tryWriteLocked writes as much of the next frame as possible without blocking, and returns the bytes of p that it wrote.
 func (w *Websocket) tryLocked(p []byte) (int, error) {
 	box := slabs.Get().(*[]byte)
 	defer slabs.Put(box)
@@ -133,7 +136,7 @@ func (w *Websocket) TryWrite(p []byte) (n int, err error) {
 	return n, err
 }
 
-// Write is net.Conn's, and router.Wire's.
+// Write implements net.Conn and Socket.
 func (w *Websocket) Write(p []byte) (n int, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -161,7 +164,7 @@ func (w *Websocket) Write(p []byte) (n int, err error) {
 	return n, err
 }
 
-// Close tells the client, unless it has left, and gives it a moment to answer (WEB 3.6, 3.7).
+// Close sends a close frame, unless one was sent already, and waits briefly for the client to close (WEB 3.6, 3.7).
 func (w *Websocket) Close() error {
 	w.once.Do(func() {
 		w.nc.SetDeadline(time.Now().Add(LingerTimeout))
@@ -170,7 +173,7 @@ func (w *Websocket) Close() error {
 		if tc, ok := nc.(*tls.Conn); ok {
 			tc.CloseWrite()
 			if tcp, ok := tc.NetConn().(*beneath); ok {
-				nc = tcp.TCPConn // what still comes need not be decrypted
+				nc = tcp.TCPConn // the remaining input is discarded, so it need not be decrypted
 			}
 		}
 		Dismiss(nc)
@@ -178,22 +181,22 @@ func (w *Websocket) Close() error {
 	return nil
 }
 
-// LocalAddr is net.Conn's.
+// LocalAddr implements net.Conn.
 func (w *Websocket) LocalAddr() net.Addr { return w.nc.LocalAddr() }
 
-// RemoteAddr is net.Conn's.
+// RemoteAddr implements net.Conn.
 func (w *Websocket) RemoteAddr() net.Addr { return w.nc.RemoteAddr() }
 
-// SetDeadline is net.Conn's.
+// SetDeadline implements net.Conn.
 func (w *Websocket) SetDeadline(t time.Time) error { return w.nc.SetDeadline(t) }
 
-// SetReadDeadline is net.Conn's.
+// SetReadDeadline implements net.Conn.
 func (w *Websocket) SetReadDeadline(t time.Time) error { return w.nc.SetReadDeadline(t) }
 
-// SetWriteDeadline is net.Conn's.
+// SetWriteDeadline implements net.Conn.
 func (w *Websocket) SetWriteDeadline(t time.Time) error { return w.nc.SetWriteDeadline(t) }
 
-// A webSocket is the socket of AMQP on a websocket.
+// A websocketSocket is the Socket of a Websocket over a polled socket.
 type webSocket struct {
 	*Websocket
 	low polled

@@ -9,7 +9,7 @@ import (
 	"qdrouter/amqp"
 )
 
-// Opcodes of a websocket's frames (RFC 6455 §5.2).
+// WebSocket opcodes and header fields (RFC 6455 §5.2).
 const (
 	opContinuation = 0x0
 	opText         = 0x1
@@ -18,36 +18,35 @@ const (
 	opPing         = 0x9
 	opPong         = 0xa
 
-	finalFrame = 0x80 // in the first octet, with the opcode
-	masked     = 0x80 // in the second, with the length
-	maxControl = 125  // octets that a control frame may have
+	finalFrame = 0x80 // in the first byte, with the opcode
+	masked     = 0x80 // in the second byte, with the length
+	maxControl = 125  // maximum payload of a control frame, in bytes
 )
 
-// Codes of a close (RFC 6455 §7.4.1).
+// Close status codes (RFC 6455 §7.4.1).
 const (
 	closeNormal   = 1000
 	closeProtocol = 1002
 )
 
-// closing is a close frame.
 func closing(code uint16) []byte {
 	return []byte{finalFrame | opClose, 2, byte(code >> 8), byte(code)}
 }
 
-// An unframer takes AMQP out of the frames that a websocket's client sends. How the octets are cut into frames and
-// messages means nothing, nor does it whether they are called text (WEB 3.4, 3.5).
+// A frameDecoder extracts the AMQP byte stream from a client's WebSocket frames. Frame and message boundaries have no meaning, and
+// text frames are treated as binary (WEB 3.4, 3.5).
 type unframer struct {
-	head    [14]byte // of the next frame, as far as it is in
+	head    [14]byte // the part of the next frame's header that has arrived
 	have    int
 	op      byte
-	left    uint64 // octets of the frame that are yet to come
-	key     uint32 // for them
-	within  bool   // a message of several frames
-	control []byte // what came of a control frame
+	left    uint64 // payload bytes of the current frame that are still to come
+	key     uint32 // the masking key, rotated to match the next payload byte
+	within  bool   // a fragmented message is in progress
+	control []byte // the payload of the current control frame so far
 }
 
-// take leaves in the first n octets of b what is AMQP of it. answer is a frame that the client is owed: of several pings
-// only the last needs one (RFC 6455 §5.5.3). The error is io.EOF behind a close.
+// decode unmasks b in place and moves the payload of its data frames to b[:n]. answer is a control frame to send, or nil; of
+// several pings only the last needs a pong (RFC 6455 §5.5.3). After a close frame the error is io.EOF.
 func (u *unframer) take(b []byte) (n int, answer []byte, err error) {
 	for i := 0; i < len(b); {
 		if u.left == 0 {
@@ -87,9 +86,9 @@ func (u *unframer) take(b []byte) (n int, answer []byte, err error) {
 	return n, answer, nil
 }
 
-// size is how long the header is, as far as that is known.
+// headerSize returns the length of the current header, as far as the bytes received so far determine it.
 func (u *unframer) size() int {
-	if u.have < 2 || u.head[1]&masked == 0 { // which is the end of it
+	if u.have < 2 || u.head[1]&masked == 0 { // startFrame refuses an unmasked frame
 		return 2
 	}
 	switch u.head[1] &^ masked {
@@ -101,7 +100,7 @@ func (u *unframer) size() int {
 	return 6
 }
 
-// header takes in what b has of the header and returns how much that is.
+// readHeader consumes header bytes from b and returns their number.
 func (u *unframer) header(b []byte) (n int) {
 	for u.have < u.size() && n < len(b) {
 		m := copy(u.head[u.have:u.size()], b[n:])
@@ -115,24 +114,25 @@ func malformed(what string) error {
 	return &amqp.Error{Condition: amqp.ErrCondFramingError, Description: "websocket: " + what}
 }
 
-// begin starts with the frame whose header is in.
+// startFrame validates the complete header and prepares to read the payload.
 func (u *unframer) begin() error {
 	first, size := u.head[0], u.head[1]&^masked
 	u.op = first & 0x0f
 	control, final := u.op >= opClose, first&finalFrame != 0
 	switch {
 	case first&0x70 != 0:
-		return malformed("a frame of an extension that was not agreed on")
+		return malformed("frame uses an extension that was not negotiated")
 	case u.head[1]&masked == 0:
-		return malformed("a client's frame that is not masked")
-	case u.op > opPong, u.op > opBinary && !control:
-		return malformed("a frame of an unknown kind")
+		return malformed("client frame is not masked")
+	case u.op > opPong, (u.op > opBinary && !control):
+		return malformed("unknown opcode")
 	case control && (!final || size > maxControl):
-		return malformed("a control frame that is too long")
+		return malformed("control frame is fragmented or longer than 125 bytes")
 	case !control && (u.op == opContinuation) != u.within:
-		return malformed("frames of two messages among each other")
+		return malformed("unexpected or missing continuation frame")
 	}
-	switch u.left = uint64(size); size {
+	u.left = uint64(size)
+	switch size {
 	case 126:
 		u.left = uint64(binary.BigEndian.Uint16(u.head[2:]))
 	case 127:
@@ -148,7 +148,8 @@ func (u *unframer) begin() error {
 	return nil
 }
 
-// unmask undoes the masking of from (RFC 6455 §5.3). to is as long and may begin before it in the same array.
+// unmask writes the unmasked bytes of from to to (RFC 6455 §5.3). Both have the same length, and to may overlap from if it starts
+// earlier.
 func unmask(to, from []byte, key uint32) {
 	if len(from) >= 2*stretch {
 		var keys [stretch]byte
@@ -157,7 +158,7 @@ func unmask(to, from []byte, key uint32) {
 			copy(keys[n:], keys[:n])
 		}
 		for len(from) > 0 {
-			n := subtle.XORBytes(from, from, keys[:]) // exactly in place, which is all it can do
+			n := subtle.XORBytes(from, from, keys[:]) // XORBytes allows only an exact overlap
 			copy(to, from[:n])
 			to, from = to[n:], from[n:]
 		}
@@ -173,32 +174,34 @@ func unmask(to, from []byte, key uint32) {
 	}
 }
 
-// stretch is how much is unmasked at once where there is much, in octets: then it takes a third of the time.
+// unmaskChunk is the block size in bytes for unmasking large payloads, which takes a third of the time of the simple loop.
 const stretch = 4 << 10
 
-// A framer puts what is written into binary messages. Its state is what is left of a frame of which the
-// socket has not taken all: the octets of AMQP come again from who writes.
+// A frameEncoder wraps outgoing bytes in binary messages. It remembers how much of a frame is unwritten after a short write, but
+// does not store the payload: the caller passes that again.
 type framer struct {
-	rest   []byte // of a header or an answer
-	left   int    // octets of AMQP that the frame is still to have
-	answer []byte // a frame that waits for the end of this one
-	closed bool   // the last frame was a close
+	rest   []byte // the unwritten part of a header or control frame
+	left   int    // payload bytes that the current frame still needs
+	answer []byte // a control frame to send after the current frame
+	closed bool   // a close frame has been queued, so no more data may follow
 }
 
-// next appends to b what has to go out before the next of p, and says how much of p goes with it.
+// appendPrefix appends to b the header and control bytes that must precede p, and returns how many bytes of p belong to the current
+// frame.
 func (f *framer) next(b, p []byte) ([]byte, int) {
 	b = append(b, f.rest...)
 	if f.left == 0 {
 		b = append(b, f.answer...)
 		f.answer = nil
-		if f.left = len(p); f.left > 0 {
+		f.left = len(p)
+		if f.left > 0 {
 			b = appendHeader(b, f.left)
 		}
 	}
 	return b, min(f.left, len(p))
 }
 
-// gone notes that of the octets before AMQP, and then of AMQP, n have gone. It returns how many those of AMQP are.
+// advance records that n bytes of before and the payload after it were written. It returns the number of payload bytes among them.
 func (f *framer) gone(before []byte, n int) int {
 	if n < len(before) {
 		f.rest = append([]byte(nil), before[n:]...)

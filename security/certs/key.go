@@ -22,13 +22,13 @@ import (
 	"qdrouter/internal/safefile"
 )
 
-// LoadPair reads a certificate with its chain, and its private key, which may be encrypted. With no file for
-// the key it is looked for beside the certificate. What is wrong with the key alone is a *KeyError.
+// LoadPair reads a certificate chain and its private key, which may be encrypted. If keyFile is empty, the key is read from
+// certFile. An error that concerns only the key is a *KeyError.
 func LoadPair(certFile, keyFile, password string) (tls.Certificate, error) {
 	return loadPair(safefile.ReadArgument, certFile, keyFile, password)
 }
 
-// LoadRegularPair is LoadPair for a server, which must not wait for a pipe: it takes regular files only.
+// LoadRegularPair is like LoadPair but accepts only regular files, because a server must not block on a pipe.
 func LoadRegularPair(certFile, keyFile, password string) (tls.Certificate, error) {
 	return loadPair(safefile.Read, certFile, keyFile, password)
 }
@@ -57,16 +57,16 @@ func loadPair(read func(path string, limit int64) ([]byte, error), certFile, key
 	return pair, nil
 }
 
-// A KeyError is what is wrong with a private key or its file.
+// A KeyError reports a problem with a private key or its file.
 type KeyError struct{ Err error }
 
 func (e *KeyError) Error() string { return e.Err.Error() }
 
-// Unwrap gives the reason.
+// Unwrap returns the cause.
 func (e *KeyError) Unwrap() error { return e.Err }
 
-// ParseAll gives the certificates in the text of a file, but for those that Go cannot read: one of them must not
-// spoil a long list. A file that ends within one is being written.
+// ParseAll returns the certificates in PEM text. It skips those that Go cannot parse, so that one bad entry does not invalidate a
+// CA bundle. A truncated block is an error, because the file is probably still being written.
 func ParseAll(text []byte) (list []*x509.Certificate, err error) {
 	for {
 		block, rest := pem.Decode(text)
@@ -80,9 +80,9 @@ func ParseAll(text []byte) (list []*x509.Certificate, err error) {
 	}
 	switch {
 	case bytes.Contains(text, []byte("-----BEGIN")):
-		return nil, errors.New("it ends within a certificate or key")
+		return nil, errors.New("the file ends within a certificate or key")
 	case len(list) == 0:
-		return nil, errors.New("no certificate in it")
+		return nil, errors.New("the file contains no certificate")
 	}
 	return list, nil
 }
@@ -121,15 +121,15 @@ func decryptKeys(data []byte, password string) ([]byte, error) {
 }
 
 var (
-	errNoKey      = errors.New("no private key in it")
+	errNoKey      = errors.New("the file contains no private key")
 	errNoPassword = errors.New("it is encrypted, and no password is given")
 )
 
-// decryptPKCS8 decrypts a private key in the form PBES2 of RFC 8018 §6.2, the one that OpenSSL has written since its
-// release 1.1, and returns it as an unencrypted one.
+// decryptPKCS8 decrypts a private key in PBES2 form (RFC 8018 §6.2), the default since OpenSSL 1.1, and returns it as unencrypted
+// PKCS #8.
 func decryptPKCS8(der []byte, password string) (plain []byte, err error) {
 	defer func() {
-		if recover() != nil { // the library does not look whether the cipher's vector and the data have the right length
+		if recover() != nil { // the library does not check the lengths of the IV and the data
 			err = errors.New("malformed encrypted key")
 		}
 	}()
@@ -141,12 +141,12 @@ func decryptPKCS8(der []byte, password string) (plain []byte, err error) {
 	return x509.MarshalPKCS8PrivateKey(key)
 }
 
-// registerPBKDF2 puts ours in place of the library's, which has but two of the pseudorandom functions.
+// registerPBKDF2 replaces the library's PBKDF2, which supports only two pseudorandom functions.
 var registerPBKDF2 = sync.OnceFunc(func() {
 	pkcs8.RegisterKDF(asn1.ObjectIdentifier{1, 2, 840, 113549, 1, 5, 12}, func() pkcs8.KDFParameters { return &pbkdf2Params{} })
 })
 
-// pbkdf2Params are those of RFC 8018 appendix A.2.
+// pbkdf2Params is PBKDF2-params of RFC 8018 appendix A.2.
 type pbkdf2Params struct {
 	Salt       []byte
 	Iterations int
@@ -154,13 +154,14 @@ type pbkdf2Params struct {
 	PRF        pkix.AlgorithmIdentifier `asn1:"optional"`
 }
 
-// prfs are the pseudorandom functions of RFC 8018 appendix B.1.2 by their last number; the others are common to all.
+// prfs maps the last component of an OID to its pseudorandom function (RFC 8018 appendix B.1.2). The OIDs share all other
+// components.
 var prfs = map[int]func() hash.Hash{7: sha1.New, 8: sha256.New224, 9: sha256.New, 10: sha512.New384, 11: sha512.New}
 
 // maxIterations bounds the work that a key file can ask for.
 const maxIterations = 10_000_000
 
-// DeriveKey is pkcs8.KDFParameters'.
+// DeriveKey implements pkcs8.KDFParameters.
 func (p *pbkdf2Params) DeriveKey(password []byte, size int) ([]byte, error) {
 	if p.Iterations < 1 || p.Iterations > maxIterations {
 		return nil, fmt.Errorf("%d iterations are not supported", p.Iterations)

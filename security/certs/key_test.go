@@ -28,7 +28,7 @@ func TestLoadPair(t *testing.T) {
 		{"key-scrypt.pem", "secret", ""},
 		{"key-scrypt.pem", "wrong", "private key: "},
 		{"key-pbes1.pem", "secret", "only PBES2 supported"},
-		{"key-certificate.pem", "", "no private key in it"},
+		{"key-certificate.pem", "", "the file contains no private key"},
 	} {
 		_, err := LoadPair(filepath.Join("testdata", "key-certificate.pem"), filepath.Join("testdata", tt.key), tt.password)
 		switch {

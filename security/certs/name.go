@@ -10,13 +10,13 @@ import (
 	"unicode/utf16"
 )
 
-// The names of X.501 as they stand in a certificate, with each value as it was written.
+// The ASN.1 structure of an X.501 name, with each value in its original encoding.
 type (
 	attribute struct {
 		Type  asn1.ObjectIdentifier
 		Value asn1.RawValue
 	}
-	relativeNameSET []attribute // encoding/asn1 takes what ends so for a set
+	relativeNameSET []attribute // encoding/asn1 treats a type whose name ends in SET as a set
 	sequence        []relativeNameSET
 )
 
@@ -29,7 +29,7 @@ var (
 	oidOrganizationalUnit = asn1.ObjectIdentifier{2, 5, 4, 11}
 )
 
-// shortNames are those of OpenSSL for what is found in subjects.
+// shortNames maps the OIDs of subject attributes to OpenSSL's names.
 var shortNames = map[string]string{
 	"2.5.4.3": "CN", "2.5.4.4": "SN", "2.5.4.5": "serialNumber", "2.5.4.6": "C", "2.5.4.7": "L", "2.5.4.8": "ST",
 	"2.5.4.9": "street", "2.5.4.10": "O", "2.5.4.11": "OU", "2.5.4.12": "title", "2.5.4.13": "description",
@@ -45,8 +45,8 @@ var shortNames = map[string]string{
 	"1.3.6.1.4.1.311.60.2.1.3": "jurisdictionC",
 }
 
-// DistinguishedName writes a subject as OpenSSL does in the form of RFC 2253, which is how the retired router
-// names who comes with a certificate (SEC 3.3). It is "" of what is no name.
+// DistinguishedName formats a subject in RFC 2253 form as OpenSSL does. Qpid Dispatch uses this as the user name of a client with a
+// certificate (SEC 3.3). It returns "" for a malformed subject.
 func DistinguishedName(rawSubject []byte) string {
 	var text strings.Builder
 	for _, set := range slices.Backward(parseName(rawSubject)) {
@@ -72,7 +72,7 @@ func DistinguishedName(rawSubject []byte) string {
 	return text.String()
 }
 
-// Shown is what people know a certificate by: its subject or, as many have none today, the names that it is for.
+// Shown returns a certificate's name for messages: its subject or, if that is empty, its alternative names.
 func Shown(c *x509.Certificate) string {
 	return cmp.Or(DistinguishedName(c.RawSubject), strings.Join(hostNames(c), ", "), "no name")
 }
@@ -85,7 +85,7 @@ func parseName(raw []byte) sequence {
 	return name
 }
 
-// values are the texts of that type in a subject, in the order of the certificate.
+// subjectValues returns the text values of one attribute type in a subject, in the certificate's order.
 func values(rawSubject []byte, oid asn1.ObjectIdentifier) (texts []string) {
 	for _, set := range parseName(rawSubject) {
 		for _, a := range set {
@@ -97,7 +97,7 @@ func values(rawSubject []byte, oid asn1.ObjectIdentifier) (texts []string) {
 	return texts
 }
 
-// textOf gives the text of the string types that certificates have.
+// decodeString decodes the ASN.1 string types that occur in certificates.
 func textOf(v asn1.RawValue) (text string, ok bool) {
 	if v.Class != asn1.ClassUniversal || v.IsCompound {
 		return "", false
@@ -105,7 +105,7 @@ func textOf(v asn1.RawValue) (text string, ok bool) {
 	switch v.Tag {
 	case asn1.TagUTF8String, asn1.TagPrintableString, asn1.TagIA5String, asn1.TagNumericString:
 		return string(v.Bytes), true
-	case asn1.TagT61String: // which everybody takes for Latin-1
+	case asn1.TagT61String: // treated as Latin-1 by convention
 		runes := make([]rune, len(v.Bytes))
 		for i, b := range v.Bytes {
 			runes[i] = rune(b)
@@ -121,7 +121,7 @@ func textOf(v asn1.RawValue) (text string, ok bool) {
 	return "", false
 }
 
-// escape writes a value so that it cannot be taken for more than one.
+// writeEscaped writes an attribute value with the escapes of RFC 2253, so that it cannot be mistaken for several attributes.
 func escape(w *strings.Builder, value string) {
 	for i := range len(value) {
 		switch b := value[i]; {

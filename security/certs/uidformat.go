@@ -10,18 +10,18 @@ import (
 	"strings"
 )
 
-// A UIDFormat is the uidFormat of an sslProfile: what the name of a user is made of who shows a certificate. Each
-// letter stands for a part of the subject, each digit for a digest of the whole (CFG S14).
+// A UIDFormat is the uidFormat of an sslProfile, which builds a user name from a client certificate. Each letter selects an
+// attribute of the subject, and each digit a fingerprint of the certificate (CFG S14).
 type UIDFormat string
 
-// components are the letters that stand for parts of the subject.
+// subjectAttributes maps the letters of a UIDFormat to attribute types.
 var components = map[rune]asn1.ObjectIdentifier{
 	'c': oidCountry, 's': oidProvince, 'l': oidLocality, 'o': oidOrganization, 'u': oidOrganizationalUnit, 'n': oidCommonName,
 }
 
-// User is the name that f makes of a certificate: the first of each component, as it stands there, those that are
-// absent left out (SEC 3.4). unknown is a letter that means nothing, 0 if there is none. Without any component, or with
-// an unknown one, the name is "" (CFG S15).
+// User returns the user name for a certificate. It joins the first value of each selected attribute, unescaped, and omits absent
+// attributes (SEC 3.4). unknown is an invalid letter of f, or 0. The name is "" if no component is present or a letter is invalid
+// (CFG S15).
 func (f UIDFormat) User(c *x509.Certificate) (user string, unknown rune) {
 	var parts []string
 	for _, letter := range f {

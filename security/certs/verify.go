@@ -8,8 +8,8 @@ import (
 	"strings"
 )
 
-// VerifyServer checks the chain that a server has shown, its own certificate first. Trust hangs on the signatures;
-// no certificate has to name a use, or a host otherwise than in its subject (SEC 1.6, 1.7).
+// VerifyServer verifies a server's chain, leaf first, against roots. It requires neither an extended key usage nor subject
+// alternative names (SEC 1.6, 1.7).
 func VerifyServer(chain []*x509.Certificate, roots *x509.CertPool) error {
 	intermediates := x509.NewCertPool()
 	for _, c := range chain[1:] {
@@ -23,8 +23,7 @@ func VerifyServer(chain []*x509.Certificate, roots *x509.CertPool) error {
 	return err
 }
 
-// VerifyHost checks that a certificate was made for a host: one of its alternative names is the
-// host's or, if none is, one of its common names (CFG S9).
+// VerifyHost checks that one of a certificate's alternative names or common names matches host (CFG S9).
 func VerifyHost(c *x509.Certificate, host string) error {
 	host = strings.TrimSuffix(strings.Trim(host, "[]"), ".")
 	if ip := net.ParseIP(host); ip != nil && slices.ContainsFunc(c.IPAddresses, ip.Equal) {
@@ -37,7 +36,7 @@ func VerifyHost(c *x509.Certificate, host string) error {
 	return fmt.Errorf("certificate is for %.200q, not %q", strings.Join(append(hostNames(c), common...), ", "), host)
 }
 
-// hostNames are the alternative names that are hosts.
+// hostNames returns the DNS names and IP addresses among the subject alternative names.
 func hostNames(c *x509.Certificate) []string {
 	names := slices.Clone(c.DNSNames)
 	for _, ip := range c.IPAddresses {
@@ -46,7 +45,7 @@ func hostNames(c *x509.Certificate) []string {
 	return names
 }
 
-// matchHost compares label by label, in any case. A `*` stands for any part of its label.
+// matchHost compares label by label, ignoring case. A `*` matches any part of one label.
 func matchHost(pattern, host string) bool {
 	want, have := strings.Split(strings.ToLower(pattern), "."), strings.Split(strings.ToLower(host), ".")
 	return slices.EqualFunc(want, have, func(pattern, label string) bool {

@@ -1,4 +1,4 @@
-// Package testca makes authorities and certificates for the tests of other packages.
+// Package testca creates CAs and certificates for the tests of other packages.
 package testca
 
 import (
@@ -17,32 +17,32 @@ import (
 	"time"
 )
 
-// A Pair is a certificate and its key. That of an authority issues others.
+// A Pair is a certificate and its private key. The Pair of a CA can issue certificates.
 type Pair struct {
 	Cert *x509.Certificate
 	Key  crypto.Signer
 }
 
-// New makes an authority.
+// New creates a CA with the given common name.
 func New(t testing.TB, name string) Pair {
 	t.Helper()
 	return Authority(t, x509.Certificate{Subject: pkix.Name{CommonName: name}})
 }
 
-// Authority makes one from a template, which may say for how long it holds.
+// Authority creates a CA from a template, which may set the validity period.
 func Authority(t testing.TB, template x509.Certificate) Pair {
 	t.Helper()
 	template.IsCA, template.BasicConstraintsValid, template.KeyUsage = true, true, x509.KeyUsageCertSign
 	return issue(t, template, nil)
 }
 
-// Issue signs a certificate. What the template does not say is left out, but for the time: it holds for an hour.
+// Issue signs a certificate from a template. By default it is valid from an hour ago until an hour from now.
 func (a Pair) Issue(t testing.TB, template x509.Certificate) Pair {
 	t.Helper()
 	return issue(t, template, &a)
 }
 
-// For issues a certificate with that common name and no more.
+// For issues a certificate that has only the given common name.
 func (a Pair) For(t testing.TB, name string) Pair {
 	t.Helper()
 	return a.Issue(t, x509.Certificate{Subject: pkix.Name{CommonName: name}})
@@ -72,12 +72,12 @@ func issue(t testing.TB, template x509.Certificate, issuer *Pair) Pair {
 	return Pair{c, key}
 }
 
-// TLS is the pair as TLS wants it.
+// TLS returns the pair as a tls.Certificate.
 func (p Pair) TLS() tls.Certificate {
 	return tls.Certificate{Certificate: [][]byte{p.Cert.Raw}, PrivateKey: p.Key, Leaf: p.Cert}
 }
 
-// Pool has the certificate alone.
+// Pool returns a pool that contains only this certificate.
 func (p Pair) Pool() *x509.CertPool {
 	pool := x509.NewCertPool()
 	pool.AddCert(p.Cert)
