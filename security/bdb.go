@@ -37,15 +37,15 @@ const (
 var errBDB = errors.New("malformed Berkeley DB hash file")
 
 type bdb struct {
-	data  []byte
-	size  int // in bytes
-	order binary.ByteOrder
+	data     []byte
+	pageSize int // in bytes
+	order    binary.ByteOrder
 }
 
 // readBDBHash calls yield for each key and value of a Berkeley DB hash file of version 7 to 10. The slices are valid only during
 // the call. It walks the pages in file order, so it needs no hash function. Duplicate keys, encryption and checksums are not
 // supported; sasldb uses none of them.
-func readHash(data []byte, yield func(key, value []byte)) error {
+func readBDBHash(data []byte, yield func(key, value []byte)) error {
 	if len(data) < 72 {
 		return errors.New("not a Berkeley DB file")
 	}
@@ -68,13 +68,13 @@ func readHash(data []byte, yield func(key, value []byte)) error {
 	if size < 512 || size > 65536 || size&(size-1) != 0 || data[25] != bdbMetaPage {
 		return errBDB
 	}
-	f.size = int(size)
-	for n := 1; n < len(data)/f.size; n++ {
+	f.pageSize = int(size)
+	for n := 1; n < len(data)/f.pageSize; n++ {
 		page := f.page(n)
 		if t := page[25]; t != bdbHashPage && t != bdbHashUnsorted {
 			continue // a free, overflow or unused page
 		}
-		if err := f.hashPage(page, yield); err != nil {
+		if err := f.readHashPage(page, yield); err != nil {
 			return fmt.Errorf("page %d: %w", n, err)
 		}
 	}
@@ -82,14 +82,14 @@ func readHash(data []byte, yield func(key, value []byte)) error {
 }
 
 // page returns page n, which must lie within the file.
-func (f *bdb) page(n int) []byte { return f.data[n*f.size : (n+1)*f.size] }
+func (f *bdb) page(n int) []byte { return f.data[n*f.pageSize : (n+1)*f.pageSize] }
 
-func (f *bdb) hashPage(page []byte, yield func(key, value []byte)) error {
+func (f *bdb) readHashPage(page []byte, yield func(key, value []byte)) error {
 	items := int(f.order.Uint16(page[20:]))
-	if items%2 != 0 || bdbPageHeader+2*items > f.size {
+	if items%2 != 0 || bdbPageHeader+2*items > f.pageSize {
 		return errBDB
 	}
-	end := f.size
+	end := f.pageSize
 	next := func(i int) ([]byte, error) {
 		start := int(f.order.Uint16(page[bdbPageHeader+2*i:]))
 		if start < bdbPageHeader+2*items || start >= end {
@@ -97,7 +97,7 @@ func (f *bdb) hashPage(page []byte, yield func(key, value []byte)) error {
 		}
 		item := page[start:end]
 		end = start
-		return f.item(item)
+		return f.itemData(item)
 	}
 	for i := 0; i < items; i += 2 {
 		key, err := next(i)
@@ -116,7 +116,7 @@ func (f *bdb) hashPage(page []byte, yield func(key, value []byte)) error {
 }
 
 // itemData returns an item's data, or nil for a kind of item that sasldb does not use.
-func (f *bdb) item(item []byte) ([]byte, error) {
+func (f *bdb) itemData(item []byte) ([]byte, error) {
 	switch item[0] {
 	case bdbItemData:
 		return item[1:], nil
@@ -124,26 +124,26 @@ func (f *bdb) item(item []byte) ([]byte, error) {
 		if len(item) != bdbOffPageItemSize {
 			return nil, errBDB
 		}
-		return f.chain(f.order.Uint32(item[4:]), f.order.Uint32(item[8:]))
+		return f.readOverflow(f.order.Uint32(item[4:]), f.order.Uint32(item[8:]))
 	default:
 		return nil, nil
 	}
 }
 
 // readOverflow collects total bytes from the chain of overflow pages that starts at page n.
-func (f *bdb) chain(n, total uint32) ([]byte, error) {
+func (f *bdb) readOverflow(n, total uint32) ([]byte, error) {
 	if uint64(total) > uint64(len(f.data)) {
 		return nil, errBDB
 	}
 	data := make([]byte, 0, total)
 	for uint32(len(data)) < total {
-		if uint64(n) >= uint64(len(f.data)/f.size) {
+		if uint64(n) >= uint64(len(f.data)/f.pageSize) {
 			return nil, errBDB
 		}
 		page := f.page(int(n))
 		used := int(f.order.Uint16(page[22:]))
 		// Empty pages are refused, because a cycle of them would never end.
-		if page[25] != bdbOverflowPage || used == 0 || bdbPageHeader+used > f.size || len(data)+used > int(total) {
+		if page[25] != bdbOverflowPage || used == 0 || bdbPageHeader+used > f.pageSize || len(data)+used > int(total) {
 			return nil, errBDB
 		}
 		data = append(data, page[bdbPageHeader:bdbPageHeader+used]...)

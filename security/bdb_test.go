@@ -77,7 +77,7 @@ func TestReadHash(t *testing.T) {
 	for _, order := range []binary.ByteOrder{binary.LittleEndian, binary.BigEndian} {
 		got := make(map[string]string)
 		data := hashFileOf(order, "a", "1", "bb", long, "", "")
-		if err := readHash(data, func(k, v []byte) { got[string(k)] = string(v) }); err != nil {
+		if err := readBDBHash(data, func(k, v []byte) { got[string(k)] = string(v) }); err != nil {
 			t.Errorf("%v: %v", order, err)
 		}
 		if len(got) != 3 || got["a"] != "1" || got["bb"] != long {
@@ -157,7 +157,7 @@ func TestReadHashRefuses(t *testing.T) {
 		"an overfull overflow page":   change(page2+22, 0xff, 0xff),
 	}
 	for name, data := range tests {
-		if err := readHash(data, func(_, _ []byte) {}); err == nil {
+		if err := readBDBHash(data, func(_, _ []byte) {}); err == nil {
 			t.Errorf("%s: no error", name)
 		}
 	}
@@ -168,7 +168,7 @@ func FuzzReadHash(f *testing.F) {
 	f.Add(hashFileOf(binary.BigEndian, "a", "1"))
 	f.Add(realSASLDB(f))
 	f.Fuzz(func(t *testing.T, data []byte) {
-		_ = readHash(data, func(k, v []byte) {
+		_ = readBDBHash(data, func(k, v []byte) {
 			if len(k) > len(data) || len(v) > len(data) {
 				t.Fatal("item is larger than the file")
 			}

@@ -9,11 +9,11 @@ func BenchmarkPlain(b *testing.B) {
 	if err := AddUser(path, "alice", "secret"); err != nil {
 		b.Fatal(err)
 	}
-	u := users{[]store{newUsersFile(path)}}
+	u := userDirectory{[]credentialStore{newUsersFile(path)}}
 	for _, password := range []string{"secret", "guess"} {
 		b.Run(password, func(b *testing.B) {
 			for b.Loop() {
-				if u.find("alice").matches(password) != (password == "secret") {
+				if u.findAccount("alice").verifyPassword(password) != (password == "secret") {
 					b.Fatal("misjudged")
 				}
 			}

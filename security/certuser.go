@@ -21,8 +21,8 @@ func (p *Profile) User(c *x509.Certificate) (user string, unknown rune) {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.names.load()
-	return cmp.Or(p.names.value[user], user), 0
+	p.nameMapping.load()
+	return cmp.Or(p.nameMapping.value[user], user), 0
 }
 
 // ReadNames reads a uidNameMappingFile (CFG S16).

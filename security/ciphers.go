@@ -8,11 +8,11 @@ import (
 )
 
 // A cipherSuite is a cipher suite of TLS 1.2 or earlier that Go supports, with its OpenSSL name.
-type suite struct {
-	id    uint16
-	name  string
-	bits  int    // the key length
-	words string // the OpenSSL keywords that select it, besides ALL, HIGH and DEFAULT
+type cipherSuite struct {
+	id       uint16
+	name     string
+	bits     int    // the key length
+	keywords string // the OpenSSL keywords that select it, besides ALL, HIGH and DEFAULT
 }
 
 // OpenSSL keywords for the components of a suite.
@@ -33,7 +33,7 @@ const (
 )
 
 // cipherSuites are the suites that a cipher string can enable. RC4 and 3DES are never enabled.
-var suites = []suite{
+var cipherSuites = []cipherSuite{
 	{tls.TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384, "ECDHE-ECDSA-AES256-GCM-SHA384", 256, kxECDHE + auECDSA + gcm256},
 	{tls.TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384, "ECDHE-RSA-AES256-GCM-SHA384", 256, kxECDHE + auRSA + gcm256},
 	{tls.TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256, "ECDHE-ECDSA-CHACHA20-POLY1305", 256, kxECDHE + auECDSA + chacha},
@@ -54,26 +54,26 @@ var suites = []suite{
 }
 
 // unsupportedKeywords are valid OpenSSL keywords for algorithms that Go lacks or that the router does not allow.
-var absent = strings.Fields(`COMPLEMENTOFALL COMPLEMENTOFDEFAULT MEDIUM LOW EXP EXPORT EXPORT40 EXPORT56 FIPS
+var unsupportedKeywords = strings.Fields(`COMPLEMENTOFALL COMPLEMENTOFDEFAULT MEDIUM LOW EXP EXPORT EXPORT40 EXPORT56 FIPS
 	aNULL eNULL NULL DH DHE EDH kDH kDHE kEDH kDHr kDHd aDH ADH AECDH kECDH kECDHr kECDHe aECDH DSS aDSS
 	AESCCM AESCCM8 CAMELLIA CAMELLIA128 CAMELLIA256 ARIA ARIA128 ARIA256 ARIAGCM SEED IDEA 3DES DES RC4 RC2 MD5 SHA384
 	PSK kPSK aPSK kECDHEPSK kDHEPSK kRSAPSK SRP kSRP aSRP KRB5 kKRB5 aKRB5 GOST aGOST aGOST01 aGOST12 kGOST kGOST18 GOST94 GOST89MAC CBC`)
 
 // matches reports whether a keyword of a cipher string selects the suite.
-func (s *suite) word(word string) bool {
-	return word == s.name || word == "ALL" || word == "HIGH" || strings.Contains(s.words, " "+word+" ")
+func (s *cipherSuite) matches(word string) bool {
+	return word == s.name || word == "ALL" || word == "HIGH" || strings.Contains(s.keywords, " "+word+" ")
 }
 
-func knownWord(word string) bool {
-	return slices.Contains(absent, word) ||
+func isKnownKeyword(word string) bool {
+	return slices.Contains(unsupportedKeywords, word) ||
 		(strings.Contains(word, "-") && strings.ToUpper(word) == word) || // the name of a suite, supported or not
-		slices.ContainsFunc(suites, func(s suite) bool { return s.word(word) })
+		slices.ContainsFunc(cipherSuites, func(s cipherSuite) bool { return s.matches(word) })
 }
 
 // parseCiphers returns the suites of TLS 1.2 and earlier that an OpenSSL cipher string allows. The string's order is ignored,
 // because Go has its own (CFG S11). unknown lists the invalid keywords, which OpenSSL ignores too.
 func parseCiphers(text string) (allowed []uint16, unknown []string, err error) {
-	on, killed := make([]bool, len(suites)), make([]bool, len(suites))
+	on, killed := make([]bool, len(cipherSuites)), make([]bool, len(cipherSuites))
 	some := false
 	items := strings.FieldsFunc(text, func(r rune) bool { return strings.ContainsRune(":,; \t", r) })
 	for i, item := range items {
@@ -88,13 +88,13 @@ func parseCiphers(text string) (allowed []uint16, unknown []string, err error) {
 			item = "ALL"
 		}
 		words := strings.Split(item, "+")
-		if j := slices.IndexFunc(words, func(w string) bool { return !knownWord(w) }); j >= 0 {
+		if j := slices.IndexFunc(words, func(w string) bool { return !isKnownKeyword(w) }); j >= 0 {
 			unknown = append(unknown, words[j])
 			continue
 		}
 		some = some || operator == 0
-		for j := range suites {
-			if slices.ContainsFunc(words, func(w string) bool { return !suites[j].word(w) }) {
+		for j := range cipherSuites {
+			if slices.ContainsFunc(words, func(w string) bool { return !cipherSuites[j].matches(w) }) {
 				continue
 			}
 			switch operator {
@@ -107,7 +107,7 @@ func parseCiphers(text string) (allowed []uint16, unknown []string, err error) {
 			}
 		}
 	}
-	for j, s := range suites {
+	for j, s := range cipherSuites {
 		if on[j] && !killed[j] {
 			allowed = append(allowed, s.id)
 		}
@@ -120,8 +120,8 @@ func parseCiphers(text string) (allowed []uint16, unknown []string, err error) {
 
 // CipherName returns OpenSSL's name for a cipher suite, and its key length in bits (CFG S12).
 func CipherName(id uint16) (name string, bits int) {
-	if i := slices.IndexFunc(suites, func(s suite) bool { return s.id == id }); i >= 0 {
-		return suites[i].name, suites[i].bits
+	if i := slices.IndexFunc(cipherSuites, func(s cipherSuite) bool { return s.id == id }); i >= 0 {
+		return cipherSuites[i].name, cipherSuites[i].bits
 	}
 	bits = 256
 	if id == tls.TLS_AES_128_GCM_SHA256 {

@@ -63,7 +63,7 @@ func TestCipherStringsAreOpenSSLs(t *testing.T) {
 		out, _ := exec.Command("openssl", "ciphers", ":"+text+":@SECLEVEL=0").Output() // which takes a dash in front for an option
 		var want []string
 		for name := range strings.SplitSeq(strings.TrimSpace(string(out)), ":") {
-			if slices.ContainsFunc(suites, func(s suite) bool { return s.name == name }) {
+			if slices.ContainsFunc(cipherSuites, func(s cipherSuite) bool { return s.name == name }) {
 				want = append(want, name)
 			}
 		}
@@ -77,7 +77,7 @@ func TestCipherStringsAreOpenSSLs(t *testing.T) {
 
 // Every suite of the table is one that Go has, and the names of those of TLS 1.3 are the same everywhere.
 func TestCipherName(t *testing.T) {
-	for _, s := range suites {
+	for _, s := range cipherSuites {
 		if !slices.ContainsFunc(slices.Concat(tls.CipherSuites(), tls.InsecureCipherSuites()), func(c *tls.CipherSuite) bool { return c.ID == s.id }) {
 			t.Errorf("Go has no %s", s.name)
 		}

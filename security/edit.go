@@ -20,15 +20,15 @@ import (
 
 // defaultIterations is the PBKDF2 iteration count of new keys, above the minimum of 4,096 in RFC 7677 §4. The router pays this
 // cost for a PLAIN login, and the client for a SCRAM login.
-const newIterations = 15_000
+const defaultIterations = 15_000
 
 // formatUserLine returns a line of a users file with new keys for every SCRAM mechanism.
-func keysLine(user, password string) (string, error) {
+func formatUserLine(user, password string) (string, error) {
 	var words []string
 	for _, m := range proof.SCRAMs {
 		salt := make([]byte, saltSize)
 		rand.Read(salt)
-		k, err := m.Keys(password, string(salt), newIterations)
+		k, err := m.Keys(password, string(salt), defaultIterations)
 		if err != nil {
 			return "", err
 		}
@@ -54,7 +54,7 @@ func AddUser(path, user, password string) error {
 		if old != "" {
 			return "", ErrIsUser
 		}
-		return keysLine(user, password)
+		return formatUserLine(user, password)
 	})
 }
 
@@ -64,7 +64,7 @@ func ChangeUser(path, user, password string) error {
 		if old == "" {
 			return "", ErrNoUser
 		}
-		return keysLine(user, password)
+		return formatUserLine(user, password)
 	})
 }
 
@@ -89,7 +89,7 @@ func ListUsers(path string) (users []string, clear []bool, err error) {
 		return nil, nil, fmt.Errorf("%s: %w", path, err)
 	}
 	for line := range strings.Lines(string(data)) {
-		if user, _, ok := userLine(line); ok {
+		if user, _, ok := splitUserLine(line); ok {
 			users, clear = append(users, user), append(clear, t.secrets[user].keys == nil && t.refused[user] == nil)
 		}
 	}
@@ -119,7 +119,7 @@ func editUsers(path, user string, create bool, change func(old string) (string, 
 	}
 	var before, after, old string
 	for line := range strings.Lines(data.String()) {
-		switch name, _, ok := userLine(line); {
+		switch name, _, ok := splitUserLine(line); {
 		case ok && name == user:
 			old = line
 		case old == "":
@@ -135,7 +135,7 @@ func editUsers(path, user string, create bool, change func(old string) (string, 
 	if old == "" && before != "" && !strings.HasSuffix(before, "\n") {
 		before += "\n"
 	}
-	return replace(f, path, before+line+after)
+	return replaceFile(f, path, before+line+after)
 }
 
 // openLocked opens a users file and locks it exclusively. With create, a missing file is created with mode 0600.
@@ -166,7 +166,7 @@ func openLocked(path string, create bool) (*os.File, error) {
 }
 
 // replaceFile atomically replaces the file at path by one that contains text and has the owner and mode of old.
-func replace(old *os.File, path, text string) error {
+func replaceFile(old *os.File, path, text string) error {
 	info, err := old.Stat()
 	if err != nil {
 		return err

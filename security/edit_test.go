@@ -20,7 +20,7 @@ func TestEditUsers(t *testing.T) {
 	if err := os.Symlink(path, link); err != nil {
 		t.Fatal(err)
 	}
-	u := users{[]store{newUsersFile(link)}}
+	u := userDirectory{[]credentialStore{newUsersFile(link)}}
 	for _, step := range []struct {
 		what     string
 		err      error
@@ -43,8 +43,8 @@ func TestEditUsers(t *testing.T) {
 			t.Errorf("%s: %s cannot log in: %v", step.what, step.user, err)
 		}
 	}
-	for _, m := range withPassword {
-		if want := m != "DIGEST-MD5"; u.allHave(m) != want {
+	for _, m := range passwordMechanisms {
+		if want := m != "DIGEST-MD5"; u.allSupport(m) != want {
 			t.Errorf("%s for all: %v, want %v", m, !want, want)
 		}
 	}

@@ -47,7 +47,7 @@ func TestSASLFilesMustBeRegular(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, _, confErr := findSASLConf(dir, "pipe")
-	_, usersErr := (&file{path: pipe, parse: parseUsers}).load()
+	_, usersErr := (&credentialsFile{path: pipe, parse: parseUsers}).load()
 	_, sasldbErr := newSASLDB(pipe, nil).load()
 	for name, err := range map[string]error{"SASL configuration": confErr, "users file": usersErr, "sasldb": sasldbErr} {
 		if err == nil || !strings.Contains(err.Error(), "not a regular file") {

@@ -12,19 +12,19 @@ import (
 // Who guesses waits longer and longer, for that name; others at the same host do not, until
 // many names were tried from there. All is forgotten in time.
 func TestGuessingIsSlow(t *testing.T) {
-	g := newGuard()
+	g := newLoginThrottle()
 	now := time.Unix(1e9, 0)
 	here, there := netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("192.0.2.2")
 	waits := func(host netip.Addr, user string, want time.Duration) {
 		t.Helper()
-		d, err := g.enter(host, user, 0, now)
+		d, err := g.remainingDelay(host, user, 0, now)
 		if d != want || err != nil {
 			t.Errorf("%s at %s waits %v, %v, want %v", user, host, d, err, want)
 		}
 	}
 	for i, want := range []time.Duration{0, 0, 0, 0, 0, 100e6, 200e6, 400e6, 800e6, 1600e6, 2e9, 2e9} {
 		waits(here, "alice", want)
-		g.wrong(here, "alice", now.Add(time.Duration(i)))
+		g.recordFailure(here, "alice", now.Add(time.Duration(i)))
 	}
 	waits(here, "bob", 0)
 	waits(there, "alice", 0)
@@ -32,7 +32,7 @@ func TestGuessingIsSlow(t *testing.T) {
 	waits(here, "alice", 0)
 
 	for i := range 60 {
-		g.wrong(there, fmt.Sprint("user", i), now)
+		g.recordFailure(there, fmt.Sprint("user", i), now)
 	}
 	waits(there, "bob", 2*time.Second)
 	waits(here, "bob", 0)
@@ -42,47 +42,47 @@ func TestGuessingIsSlow(t *testing.T) {
 
 // A single machine has a whole IPv6 network to come from.
 func TestHostsOfANetworkAreOne(t *testing.T) {
-	g := newGuard()
+	g := newLoginThrottle()
 	now := time.Unix(1e9, 0)
 	for i := range 20 {
-		g.wrong(netip.MustParseAddr(fmt.Sprintf("2001:db8::%x", i+1)), "alice", now)
+		g.recordFailure(netip.MustParseAddr(fmt.Sprintf("2001:db8::%x", i+1)), "alice", now)
 	}
-	if d, _ := g.enter(netip.MustParseAddr("2001:db8::ffff"), "alice", 0, now); d == 0 {
+	if d, _ := g.remainingDelay(netip.MustParseAddr("2001:db8::ffff"), "alice", 0, now); d == 0 {
 		t.Error("the next address of the network does not wait")
 	}
-	if d, _ := g.enter(netip.MustParseAddr("2001:db8:0:1::1"), "alice", 0, now); d != 0 {
+	if d, _ := g.remainingDelay(netip.MustParseAddr("2001:db8:0:1::1"), "alice", 0, now); d != 0 {
 		t.Error("another network waits")
 	}
 }
 
 // What is remembered and who waits is bounded.
 func TestGuardIsBounded(t *testing.T) {
-	g := newGuard()
+	g := newLoginThrottle()
 	now := time.Unix(1e9, 0)
 	here := netip.MustParseAddr("192.0.2.1")
 	for range 20 {
-		g.wrong(here, "alice", now)
+		g.recordFailure(here, "alice", now)
 	}
-	for i := range mostBusy + 1 {
-		g.arrive(here, now)
-		if _, err := g.enter(here, "alice", 0, now); errors.Is(err, errTooMany) != (i == mostBusy) {
+	for i := range maxDelayedLogins + 1 {
+		g.beginLogin(here, now)
+		if _, err := g.remainingDelay(here, "alice", 0, now); errors.Is(err, errTooManyFailures) != (i == maxDelayedLogins) {
 			t.Fatalf("number %d: %v", i, err)
 		}
 	}
-	if d, err := g.enter(here, "bob", 0, now); err != nil || d != firstWait {
-		t.Errorf("another user of the host waits %v, %v, want %v", d, err, firstWait)
+	if d, err := g.remainingDelay(here, "bob", 0, now); err != nil || d != initialDelay {
+		t.Errorf("another user of the host waits %v, %v, want %v", d, err, initialDelay)
 	}
-	if d, err := g.enter(here, "bob", firstWait, now); err != nil || d != 0 {
+	if d, err := g.remainingDelay(here, "bob", initialDelay, now); err != nil || d != 0 {
 		t.Errorf("who has waited waits %v, %v", d, err)
 	}
-	for i := range 3 * mostClaims {
-		g.wrong(netip.AddrFrom4([4]byte{10, byte(i >> 16), byte(i >> 8), byte(i)}), "alice", now)
+	for i := range 3 * maxThrottleEntries {
+		g.recordFailure(netip.AddrFrom4([4]byte{10, byte(i >> 16), byte(i >> 8), byte(i)}), "alice", now)
 	}
-	if n := len(g.tried); n > mostClaims {
-		t.Errorf("%d claims remembered, want at most %d", n, mostClaims)
+	if n := len(g.failures); n > maxThrottleEntries {
+		t.Errorf("%d claims remembered, want at most %d", n, maxThrottleEntries)
 	}
-	for range mostBusy + 1 { // a busy host is not forgotten
-		g.leave(here)
+	for range maxDelayedLogins + 1 { // a busy host is not forgotten
+		g.endLogin(here)
 	}
 }
 
@@ -102,13 +102,13 @@ func TestWhoLeavesLearnsNothing(t *testing.T) {
 		}
 		return errors.New("no PLAIN")
 	}
-	for range freeTries {
+	for range freeFailures {
 		if err := plain("guess"); !errors.Is(err, errNoMatch) {
 			t.Fatal(err)
 		}
 	}
-	if err := plain("secret"); err != left || len(paused) != 1 || paused[0] != firstWait {
-		t.Errorf("%v after %v, want him gone after %v", err, paused, firstWait)
+	if err := plain("secret"); err != left || len(paused) != 1 || paused[0] != initialDelay {
+		t.Errorf("%v after %v, want him gone after %v", err, paused, initialDelay)
 	}
 }
 

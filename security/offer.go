@@ -13,12 +13,12 @@ import (
 )
 
 // supportedMechanisms lists the SASL mechanisms of this version, strongest first (CFG M4).
-var mechanisms = slices.Concat([]string{sasl.External}, withPassword, []string{sasl.Anonymous})
+var supportedMechanisms = slices.Concat([]string{sasl.External}, passwordMechanisms, []string{sasl.Anonymous})
 
 // passwordMechanisms lists the mechanisms that need a password.
-var withPassword = append(scrams(), proof.DigestMD5, sasl.Plain)
+var passwordMechanisms = append(scramNames(), proof.DigestMD5, sasl.Plain)
 
-func scrams() []string {
+func scramNames() []string {
 	var names []string
 	for _, m := range proof.SCRAMs {
 		names = append(names, m.Name)
@@ -27,9 +27,9 @@ func scrams() []string {
 }
 
 // TakesPassword reports whether name is a supported mechanism that needs a user name and a password.
-func TakesPassword(name string) bool { return slices.Contains(withPassword, name) }
+func TakesPassword(name string) bool { return slices.Contains(passwordMechanisms, name) }
 
-func supported(name string) bool { return slices.Contains(mechanisms, name) }
+func isSupported(name string) bool { return slices.Contains(supportedMechanisms, name) }
 
 // ListenerSettings are the attributes of a listener that control authentication and encryption.
 type ListenerSettings struct {
@@ -48,19 +48,19 @@ func (l ListenerSettings) TLS(p *Profile) (*tls.Config, error) {
 	if l.HTTP {
 		return p.Server(l.AuthenticatePeer && p.HasAuthorities())
 	}
-	return p.Server(l.external())
+	return p.Server(l.usesExternal())
 }
 
 // usesExternal reports whether the listener has an sslProfile and names EXTERNAL in saslMechanisms.
-func (l ListenerSettings) external() bool {
+func (l ListenerSettings) usesExternal() bool {
 	return l.SSLProfile != "" && slices.Contains(strings.Fields(strings.ToUpper(l.SASLMechanisms)), sasl.External)
 }
 
 // offeredMechanisms returns the mechanisms that the listener offers, in order (CFG M4).
-func (s *SASL) offered(l ListenerSettings) []string {
+func (s *SASL) offeredMechanisms(l ListenerSettings) []string {
 	configured := s.mechList
 	if configured == nil {
-		configured = mechanisms
+		configured = supportedMechanisms
 	}
 	wanted := strings.Fields(strings.ToUpper(l.SASLMechanisms))
 	var names []string
@@ -68,11 +68,11 @@ func (s *SASL) offered(l ListenerSettings) []string {
 		asked := slices.Contains(wanted, name)
 		switch {
 		case len(wanted) > 0 && !asked:
-		case name == sasl.External && !l.external():
+		case name == sasl.External && !l.usesExternal():
 		case name == sasl.Anonymous && l.AuthenticatePeer:
 		case name == proof.DigestMD5 && !asked && s.mechList == nil: // obsolete, so offered only on request (RFC 6331)
-		case TakesPassword(name) && (s.users == nil || !s.users.allHave(name)):
-		case supported(name):
+		case TakesPassword(name) && (s.users == nil || !s.users.allSupport(name)):
+		case isSupported(name):
 			names = append(names, name)
 		}
 	}
@@ -86,20 +86,20 @@ type Peer struct {
 	// Pause waits for the given time. It fails if the client disconnects meanwhile.
 	Pause func(time.Duration) error
 
-	leave func() // ends the login in the throttle; nil until the client has sent a user name
+	endLogin func() // ends the login in the throttle; nil until the client has sent a user name
 }
 
 // Leave must be called when the client's authentication has succeeded, failed or been abandoned.
 func (p *Peer) Leave() {
-	if p.leave != nil {
-		p.leave()
+	if p.endLogin != nil {
+		p.endLogin()
 	}
 }
 
 // Offer returns the mechanisms that the listener offers to p. Use the result's To method to apply p's certificate.
 func (s *SASL) Offer(l ListenerSettings, p *Peer) sasl.Offer {
 	var offer sasl.Offer
-	for _, name := range s.offered(l) {
+	for _, name := range s.offeredMechanisms(l) {
 		switch name {
 		case sasl.External:
 			offer = append(offer, sasl.OfferExternal())
@@ -107,46 +107,46 @@ func (s *SASL) Offer(l ListenerSettings, p *Peer) sasl.Offer {
 			offer = append(offer, sasl.OfferAnonymous())
 		case sasl.Plain:
 			offer = append(offer, sasl.OfferPlain(func(user, password string) error {
-				a, err := s.ask(p, user)
-				if err == nil && !a.matches(password) {
-					err = s.wrong(p, user)
+				a, err := s.lookUpAccount(p, user)
+				if err == nil && !a.verifyPassword(password) {
+					err = s.loginFailed(p, user)
 				}
 				return err
 			}))
 		case proof.DigestMD5:
-			offer = append(offer, proof.OfferDigestMD5(hostname(), accounts(s, p, func(a *account) (string, error) {
-				return a.clearPassword(), nil
+			offer = append(offer, proof.OfferDigestMD5(hostname(), accountsFor(s, p, func(a *account) (string, error) {
+				return a.plaintextPassword(), nil
 			})))
 		default:
-			m, _ := scramOf(name)
-			offer = append(offer, m.Offer(accounts(s, p, func(a *account) (proof.Keys, error) { return a.keysFor(m) })))
+			m, _ := scramByName(name)
+			offer = append(offer, m.Offer(accountsFor(s, p, func(a *account) (proof.Keys, error) { return a.scramKeys(m) })))
 		}
 	}
 	return offer
 }
 
 // accountsFor returns the user lookup for a challenge-response mechanism, throttled for p. of extracts the mechanism's secret.
-func accounts[Secret any](s *SASL, p *Peer, of func(*account) (Secret, error)) proof.Accounts[Secret] {
+func accountsFor[Secret any](s *SASL, p *Peer, of func(*account) (Secret, error)) proof.Accounts[Secret] {
 	return proof.Accounts[Secret]{
 		Find: func(user string) (secret Secret, err error) {
-			a, err := s.ask(p, user)
+			a, err := s.lookUpAccount(p, user)
 			if err != nil {
 				return secret, err
 			}
 			return of(a)
 		},
-		Wrong: func(user string) error { return s.wrong(p, user) },
+		Wrong: func(user string) error { return s.loginFailed(p, user) },
 	}
 }
 
 // lookUpAccount returns the account of a user, after any delay that the throttle imposes on p.
-func (s *SASL) ask(p *Peer, user string) (*account, error) {
-	if p.leave == nil {
-		s.guard.arrive(p.Host, time.Now())
-		p.leave = func() { s.guard.leave(p.Host) }
+func (s *SASL) lookUpAccount(p *Peer, user string) (*account, error) {
+	if p.endLogin == nil {
+		s.throttle.beginLogin(p.Host, time.Now())
+		p.endLogin = func() { s.throttle.endLogin(p.Host) }
 	}
 	for waited := time.Duration(0); ; {
-		d, err := s.guard.enter(p.Host, user, waited, time.Now())
+		d, err := s.throttle.remainingDelay(p.Host, user, waited, time.Now())
 		if err != nil {
 			return nil, err
 		}
@@ -158,13 +158,13 @@ func (s *SASL) ask(p *Peer, user string) (*account, error) {
 		}
 		waited += d
 	}
-	return s.users.find(user), nil
+	return s.users.findAccount(user), nil
 }
 
 // loginFailed counts a wrong password from p and returns the error to log.
-func (s *SASL) wrong(p *Peer, user string) error {
-	s.guard.wrong(p.Host, user, time.Now())
-	return s.users.wrong(user)
+func (s *SASL) loginFailed(p *Peer, user string) error {
+	s.throttle.recordFailure(p.Host, user, time.Now())
+	return s.users.loginError(user)
 }
 
 // Lacking returns why the listener must not listen, or "" if it may. That is the case if it names mechanisms of 1.19 that this
@@ -174,11 +174,11 @@ func (s *SASL) Lacking(l ListenerSettings) string {
 	if len(named) == 0 && l.AuthenticatePeer {
 		named = slices.Clone(s.mechList)
 	}
-	named = slices.DeleteFunc(named, supported)
-	if l.SASLPlugin != "" || len(named) == 0 || len(s.offered(l)) > 0 { // with a plugin, the authentication service supplies the mechanisms
+	named = slices.DeleteFunc(named, isSupported)
+	if l.SASLPlugin != "" || len(named) == 0 || len(s.offeredMechanisms(l)) > 0 { // with a plugin, the authentication service supplies the mechanisms
 		return ""
 	}
-	return fmt.Sprintf("no SASL mechanism can be offered: this version lacks %s; it has %s", strings.Join(named, " "), strings.Join(mechanisms, " "))
+	return fmt.Sprintf("no SASL mechanism can be offered: this version lacks %s; it has %s", strings.Join(named, " "), strings.Join(supportedMechanisms, " "))
 }
 
 // Refusal returns why the listener would refuse every connection, or "" if it would not.
@@ -190,14 +190,14 @@ func (s *SASL) Refusal(l ListenerSettings) string {
 	case l.SSLProfile == "" && (l.RequireEncryption || l.RequireSSL):
 		return "encryption is required, but the listener has no sslProfile"
 	case l.SASLPlugin != "":
-	case l.AuthenticatePeer && len(s.offered(l)) == 0:
-		return "authentication is required, but no mechanism can be offered: " + s.whyNone(l)
+	case l.AuthenticatePeer && len(s.offeredMechanisms(l)) == 0:
+		return "authentication is required, but no mechanism can be offered: " + s.explainEmptyOffer(l)
 	}
 	return ""
 }
 
 // explainEmptyOffer lists the reasons why the listener can offer no mechanism.
-func (s *SASL) whyNone(l ListenerSettings) string {
+func (s *SASL) explainEmptyOffer(l ListenerSettings) string {
 	var why []string
 	wanted := strings.Fields(strings.ToUpper(l.SASLMechanisms))
 	if len(wanted) > 0 {
@@ -220,7 +220,7 @@ func (s *SASL) whyNone(l ListenerSettings) string {
 		}
 	}
 	for _, name := range wanted {
-		if TakesPassword(name) && s.users != nil && !s.users.allHave(name) {
+		if TakesPassword(name) && s.users != nil && !s.users.allSupport(name) {
 			why = append(why, "not every user has credentials for "+name)
 		}
 	}
@@ -231,7 +231,7 @@ func (s *SASL) whyNone(l ListenerSettings) string {
 func (s *SASL) Warnings(l ListenerSettings) []string {
 	var warnings []string
 	for _, name := range strings.Fields(strings.ToUpper(l.SASLMechanisms)) {
-		if !supported(name) {
+		if !isSupported(name) {
 			warnings = append(warnings, fmt.Sprintf("SASL mechanism %s is not supported and not offered", name))
 		}
 	}
@@ -251,7 +251,7 @@ type ConnectorSettings struct {
 func (c ConnectorSettings) Warnings() []string {
 	var warnings []string
 	for _, name := range strings.Fields(strings.ToUpper(c.SASLMechanisms)) {
-		if !supported(name) {
+		if !isSupported(name) {
 			warnings = append(warnings, fmt.Sprintf("SASL mechanism %s is not supported and not used", name))
 		}
 	}

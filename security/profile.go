@@ -28,17 +28,17 @@ type ProfileSettings struct {
 // A Profile builds the TLS configuration of each new connection from the current contents of an sslProfile's files. It is safe for
 // concurrent use.
 type Profile struct {
-	versions []uint16 // the allowed TLS versions, lowest first
-	suites   []uint16 // nil for Go's defaults
-	err      error    // a *SetupError if the settings are invalid
-	format   certs.UIDFormat
-	unused   []string // invalid keywords in the cipher string
+	versions        []uint16 // the allowed TLS versions, lowest first
+	suites          []uint16 // nil for Go's defaults
+	err             error    // a *SetupError if the settings are invalid
+	format          certs.UIDFormat
+	unknownKeywords []string // invalid keywords in the cipher string
 
-	mu     sync.Mutex // guards the fields below
-	pair   source[tls.Certificate]
-	trust  source[[]*x509.Certificate]
-	names  source[map[string]string]
-	server [2]*tls.Config // cached configurations without and with client certificates; nil after a file has changed
+	mu            sync.Mutex // guards the fields below
+	keyPair       fileCache[tls.Certificate]
+	cas           fileCache[[]*x509.Certificate]
+	nameMapping   fileCache[map[string]string]
+	serverConfigs [2]*tls.Config // cached configurations without and with client certificates; nil after a file has changed
 }
 
 // A SetupError reports an unusable part of a profile, in the wording that log parsers expect (SEC 1.9).
@@ -72,7 +72,7 @@ func NewProfile(s ProfileSettings) *Profile {
 	if err != nil {
 		p.err = &SetupError{partCiphers, "protocols", err}
 	} else if s.Ciphers != "" {
-		p.suites, p.unused, err = parseCiphers(s.Ciphers)
+		p.suites, p.unknownKeywords, err = parseCiphers(s.Ciphers)
 		if err == nil && len(p.suites) == 0 {
 			// No suite of TLS 1.2 or earlier is left, so only TLS 1.3 can be used (SEC 1.4).
 			p.versions = slices.DeleteFunc(p.versions, func(v uint16) bool { return v < tls.VersionTLS13 })
@@ -85,16 +85,16 @@ func NewProfile(s ProfileSettings) *Profile {
 		}
 	}
 	if s.CertFile != "" {
-		p.pair.files = slices.DeleteFunc([]string{s.CertFile, s.PrivateKeyFile, s.PasswordFile}, func(f string) bool { return f == "" })
-		p.pair.make = func() (tls.Certificate, error) { return loadPair(s) }
+		p.keyPair.files = slices.DeleteFunc([]string{s.CertFile, s.PrivateKeyFile, s.PasswordFile}, func(f string) bool { return f == "" })
+		p.keyPair.build = func() (tls.Certificate, error) { return loadPair(s) }
 	}
 	if s.CACertFile != "" {
-		p.trust.files = []string{s.CACertFile}
-		p.trust.make = func() ([]*x509.Certificate, error) { return loadAuthorities(s.CACertFile) }
+		p.cas.files = []string{s.CACertFile}
+		p.cas.build = func() ([]*x509.Certificate, error) { return loadCAs(s.CACertFile) }
 	}
 	if s.UIDNameMappingFile != "" {
-		p.names.files = []string{s.UIDNameMappingFile}
-		p.names.make = func() (map[string]string, error) { return ReadNames(s.UIDNameMappingFile) }
+		p.nameMapping.files = []string{s.UIDNameMappingFile}
+		p.nameMapping.build = func() (map[string]string, error) { return ReadNames(s.UIDNameMappingFile) }
 	}
 	return p
 }
@@ -116,21 +116,21 @@ func loadPair(s ProfileSettings) (tls.Certificate, error) {
 type passwordError struct{ error }
 
 // keyPairError wraps the error of loading the certificate and key, with the attribute that caused it.
-func (p *Profile) pairError() error {
+func (p *Profile) keyPairError() error {
 	attr := "certFile"
-	if _, ok := errors.AsType[*certs.KeyError](p.pair.err); ok {
+	if _, ok := errors.AsType[*certs.KeyError](p.keyPair.err); ok {
 		attr = "privateKeyFile"
-	} else if _, ok := errors.AsType[*passwordError](p.pair.err); ok {
+	} else if _, ok := errors.AsType[*passwordError](p.keyPair.err); ok {
 		attr = "password"
 	}
-	return &SetupError{partCertificate, attr, p.pair.err}
+	return &SetupError{partCertificate, attr, p.keyPair.err}
 }
 
 // caError wraps the error of loading the CA certificates.
-func (p *Profile) trustError() error { return &SetupError{partCA, "caCertFile", p.trust.err} }
+func (p *Profile) caError() error { return &SetupError{partCA, "caCertFile", p.cas.err} }
 
 // loadCAs reads the certificates of a file, or of all files in a directory.
-func loadAuthorities(path string) (all []*x509.Certificate, err error) {
+func loadCAs(path string) (all []*x509.Certificate, err error) {
 	files := []string{path}
 	if info, err := os.Stat(path); err == nil && info.IsDir() {
 		files = filesIn(path)
@@ -178,59 +178,59 @@ func parseProtocols(text string) (versions []uint16, err error) {
 func (p *Profile) Server(askCertificate bool) (*tls.Config, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if err := p.setup(true); err != nil {
+	if err := p.refresh(true); err != nil {
 		return nil, err
 	}
 	which := 0
 	if askCertificate {
 		which = 1
 		switch {
-		case p.trust.make == nil:
+		case p.cas.build == nil:
 			return nil, &SetupError{partCA, "caCertFile", errors.New("client certificates need a caCertFile")}
-		case !p.trust.ok:
-			return nil, p.trustError()
+		case !p.cas.ok:
+			return nil, p.caError()
 		}
 	}
-	if p.server[which] == nil {
-		config := p.config(p.versions)
+	if p.serverConfigs[which] == nil {
+		config := p.baseConfig(p.versions)
 		if askCertificate {
 			config.ClientAuth, config.ClientCAs = tls.RequireAndVerifyClientCert, x509.NewCertPool()
-			for _, c := range p.trust.value {
+			for _, c := range p.cas.value {
 				config.ClientCAs.AddCert(c)
 			}
 		}
 		if len(p.versions) <= int(p.versions[len(p.versions)-1]-p.versions[0]) {
-			config.GetConfigForClient = choose(config, p.versions)
+			config.GetConfigForClient = versionSelector(config, p.versions)
 		}
-		p.server[which] = config
+		p.serverConfigs[which] = config
 	}
-	return p.server[which], nil
+	return p.serverConfigs[which], nil
 }
 
 // HasAuthorities reports whether the profile has a caCertFile.
-func (p *Profile) HasAuthorities() bool { return p.trust.make != nil }
+func (p *Profile) HasAuthorities() bool { return p.cas.build != nil }
 
 // refresh reloads the files that have changed, and returns an error if the profile is unusable. A server needs a certificate. The
 // caller holds p.mu.
-func (p *Profile) setup(server bool) error {
+func (p *Profile) refresh(server bool) error {
 	if p.err != nil {
 		return p.err
 	}
-	trust, pair := p.trust.load(), p.pair.load()
+	trust, pair := p.cas.load(), p.keyPair.load()
 	if trust || pair {
-		p.server = [2]*tls.Config{}
+		p.serverConfigs = [2]*tls.Config{}
 	}
 	switch {
-	case p.pair.make == nil && server:
+	case p.keyPair.build == nil && server:
 		return &SetupError{partCertificate, "certFile", errors.New("a listener needs a certFile")}
-	case p.pair.make != nil && !p.pair.ok:
-		return p.pairError()
+	case p.keyPair.build != nil && !p.keyPair.ok:
+		return p.keyPairError()
 	}
 	return nil
 }
 
 // baseConfig returns the settings that clients and servers share.
-func (p *Profile) config(versions []uint16) *tls.Config {
+func (p *Profile) baseConfig(versions []uint16) *tls.Config {
 	config := &tls.Config{
 		MinVersion:   versions[0],
 		MaxVersion:   versions[len(versions)-1],
@@ -239,15 +239,15 @@ func (p *Profile) config(versions []uint16) *tls.Config {
 		SessionTicketsDisabled:      true,
 		DynamicRecordSizingDisabled: true, // small initial records help web pages, not batches of frames
 	}
-	if p.pair.ok {
-		config.Certificates = []tls.Certificate{p.pair.value}
+	if p.keyPair.ok {
+		config.Certificates = []tls.Certificate{p.keyPair.value}
 	}
 	return config
 }
 
 // versionSelector returns a GetConfigForClient callback that picks the highest version which both ends allow. It is needed for a
 // set of versions with gaps, because tls.Config takes only a range (SEC 1.1).
-func choose(config *tls.Config, versions []uint16) func(*tls.ClientHelloInfo) (*tls.Config, error) {
+func versionSelector(config *tls.Config, versions []uint16) func(*tls.ClientHelloInfo) (*tls.Config, error) {
 	each := map[uint16]*tls.Config{}
 	for _, v := range versions {
 		one := config.Clone()
@@ -269,24 +269,24 @@ func choose(config *tls.Config, versions []uint16) func(*tls.ClientHelloInfo) (*
 func (p *Profile) Client(host string, verifyHost bool) (*tls.Config, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if err := p.setup(false); err != nil {
+	if err := p.refresh(false); err != nil {
 		return nil, err
 	}
-	if p.trust.make != nil && !p.trust.ok {
-		return nil, p.trustError()
+	if p.cas.build != nil && !p.cas.ok {
+		return nil, p.caError()
 	}
 	roots, err := x509.SystemCertPool()
 	if err != nil {
 		roots = x509.NewCertPool()
 	}
-	for _, c := range p.trust.value {
+	for _, c := range p.cas.value {
 		roots.AddCert(c)
 	}
 	run := len(p.versions) - 1 // find the highest range of versions without a gap
 	for run > 0 && p.versions[run-1] == p.versions[run]-1 {
 		run--
 	}
-	config := p.config(p.versions[run:])
+	config := p.baseConfig(p.versions[run:])
 	config.ServerName = strings.Trim(host, "[]")
 	config.InsecureSkipVerify = true // replaced by VerifyConnection: Go cannot skip only the name check, and ignores the common name
 	config.VerifyConnection = func(s tls.ConnectionState) error {
@@ -318,19 +318,19 @@ func (p *Profile) Faults() (faults []Fault) {
 		add(p.err)
 		return faults
 	}
-	_ = p.setup(false) // its errors are collected below
-	p.names.load()
-	if p.trust.err != nil {
-		add(p.trustError())
+	_ = p.refresh(false) // its errors are collected below
+	p.nameMapping.load()
+	if p.cas.err != nil {
+		add(p.caError())
 	}
-	if p.pair.err != nil {
-		add(p.pairError())
+	if p.keyPair.err != nil {
+		add(p.keyPairError())
 	}
-	if p.names.err != nil {
-		faults = append(faults, Fault{"uidNameMappingFile", p.names.err.Error()})
+	if p.nameMapping.err != nil {
+		faults = append(faults, Fault{"uidNameMappingFile", p.nameMapping.err.Error()})
 	}
-	if len(p.unused) > 0 {
-		faults = append(faults, Fault{"ciphers", fmt.Sprintf("unknown cipher keywords are ignored: %.200q", strings.Join(p.unused, " "))})
+	if len(p.unknownKeywords) > 0 {
+		faults = append(faults, Fault{"ciphers", fmt.Sprintf("unknown cipher keywords are ignored: %.200q", strings.Join(p.unknownKeywords, " "))})
 	}
 	if _, unknown := p.format.User(&x509.Certificate{}); unknown != 0 { // CFG S15
 		faults = append(faults, Fault{"uidFormat", fmt.Sprintf("%q is not one of the letters c s l o u n 1 2 5: the whole subject is used as the user name", unknown)})
@@ -347,8 +347,8 @@ const ExpiryWarning = 30 * 24 * time.Hour
 func (p *Profile) Expires(now time.Time) (first time.Time, remarks []Fault) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	_ = p.setup(false) // Faults reports the error
-	for _, der := range p.pair.value.Certificate {
+	_ = p.refresh(false) // Faults reports the error
+	for _, der := range p.keyPair.value.Certificate {
 		c, err := x509.ParseCertificate(der)
 		if err != nil {
 			continue
@@ -356,12 +356,12 @@ func (p *Profile) Expires(now time.Time) (first time.Time, remarks []Fault) {
 		if first.IsZero() || c.NotAfter.Before(first) {
 			first = c.NotAfter
 		}
-		if text := remark(c, now); text != "" {
+		if text := validityWarning(c, now); text != "" {
 			remarks = append(remarks, Fault{"certFile", text})
 		}
 	}
-	for _, c := range p.trust.value {
-		if text := remark(c, now); text != "" && c.NotAfter.After(now) {
+	for _, c := range p.cas.value {
+		if text := validityWarning(c, now); text != "" && c.NotAfter.After(now) {
 			remarks = append(remarks, Fault{"caCertFile", text})
 		}
 	}
@@ -372,16 +372,16 @@ func (p *Profile) Expires(now time.Time) (first time.Time, remarks []Fault) {
 func (p *Profile) Certificate() *x509.Certificate {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	_ = p.setup(false) // Faults reports the error
-	if !p.pair.ok {
+	_ = p.refresh(false) // Faults reports the error
+	if !p.keyPair.ok {
 		return nil
 	}
-	c, _ := x509.ParseCertificate(p.pair.value.Certificate[0]) // it was parsed successfully when it was loaded
+	c, _ := x509.ParseCertificate(p.keyPair.value.Certificate[0]) // it was parsed successfully when it was loaded
 	return c
 }
 
 // validityWarning returns a warning if c is not valid yet, has expired or expires soon, and otherwise "".
-func remark(c *x509.Certificate, now time.Time) string {
+func validityWarning(c *x509.Certificate, now time.Time) string {
 	text := fmt.Sprintf("the certificate of %.200s", certs.Shown(c))
 	end := c.NotAfter.UTC().Format(time.DateOnly)
 	switch {

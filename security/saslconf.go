@@ -26,10 +26,10 @@ const systemSASLDB = "/etc/sasldb2"
 
 // SASL is the process-wide SASL configuration (CFG M14).
 type SASL struct {
-	path     string   // the configuration file; empty if there is none
-	mechList []string // mech_list in upper case; nil if the key is absent
-	users    *users   // nil when no password can be checked
-	guard    *guard
+	path     string         // the configuration file; empty if there is none
+	mechList []string       // mech_list in upper case; nil if the key is absent
+	users    *userDirectory // nil when no password can be checked
+	throttle *loginThrottle
 }
 
 // LoadSASL reads <dir>/<name>.conf, or searches the system's directories if dir is empty. Users come from the stores that this file
@@ -40,18 +40,18 @@ func LoadSASL(dir, name, usersPath string) (s *SASL, faults []Fault, err error) 
 	if err != nil {
 		return nil, nil, err
 	}
-	s = &SASL{path: path, guard: newGuard()}
+	s = &SASL{path: path, throttle: newLoginThrottle()}
 	warn := func(format string, args ...any) {
 		faults = append(faults, Fault{"saslConfigDir", fmt.Sprintf(format, args...)})
 	}
 	files := []string{usersPath}
-	var stores []store
+	var stores []credentialStore
 	if path != "" {
 		keys := parseSASLConf(string(data))
 		if list, ok := keys["mech_list"]; ok {
 			s.mechList = append([]string{}, strings.Fields(strings.ToUpper(list))...)
 			for _, m := range s.mechList {
-				if !supported(m) {
+				if !isSupported(m) {
 					warn("SASL mechanism %s in %s is not supported and not offered", m, path)
 				}
 			}
@@ -78,7 +78,7 @@ func LoadSASL(dir, name, usersPath string) (s *SASL, faults []Fault, err error) 
 	if len(stores) == 0 {
 		return s, faults, nil
 	}
-	s.users = &users{stores: stores}
+	s.users = &userDirectory{stores: stores}
 	for _, st := range stores {
 		t, err := st.load()
 		errs := t.refusals()

@@ -31,7 +31,7 @@ func checkVersion(line string) error {
 }
 
 // refusals returns an error for each refused entry, sorted by user.
-func (t *table) refusals() (errs []error) {
+func (t *userTable) refusals() (errs []error) {
 	for _, user := range slices.Sorted(maps.Keys(t.refused)) {
 		errs = append(errs, t.refused[user])
 	}

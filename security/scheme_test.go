@@ -11,7 +11,7 @@ import (
 	"qdrouter/internal/format"
 )
 
-func loadUsers(t *testing.T, text string) (path string, u *users, faults []Fault) {
+func loadUsers(t *testing.T, text string) (path string, u *userDirectory, faults []Fault) {
 	t.Helper()
 	path = filepath.Join(t.TempDir(), "users")
 	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
@@ -37,7 +37,7 @@ func TestUsersFileOfRelease7557758(t *testing.T) {
 		"alice": "correct horse", "plain": "battery staple", "dollars": "pa$$word", "leading": "$ecret$auce", "price": "US$100",
 		"phrase": "pw$correct-horse-battery-staple", "braces": "{OPEN}sesame", "colons": "a:b$c:d",
 	} {
-		if !users.find(user).matches(password) || users.find(user).matches("wrong") {
+		if !users.findAccount(user).verifyPassword(password) || users.findAccount(user).verifyPassword("wrong") {
 			t.Errorf("%s does not log in with exactly the password %q", user, password)
 		}
 	}
@@ -45,7 +45,7 @@ func TestUsersFileOfRelease7557758(t *testing.T) {
 
 func TestUnknownSchemeIsNotAPassword(t *testing.T) {
 	const digest = "c2FsdHNhbHRzYWx0c2FsdHNhbHQ="
-	line, err := keysLine("new", "secret")
+	line, err := formatUserLine("new", "secret")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -56,14 +56,14 @@ func TestUnknownSchemeIsNotAPassword(t *testing.T) {
 		" " + keys, keys + " SCRAM-SHA3-512$4096:c2FsdA==$a2V5:a2V5",
 	} {
 		path, users, faults := loadUsers(t, "old:secret\nnew:"+entry+"\n")
-		if users.find("new").matches(entry) || users.find("new").matches("") || !users.find("old").matches("secret") {
+		if users.findAccount("new").verifyPassword(entry) || users.findAccount("new").verifyPassword("") || !users.findAccount("old").verifyPassword("secret") {
 			t.Errorf("%q: the entry logs in, or the other user does not", entry)
 		}
 		if len(faults) != 1 || faults[0].Attr != "usersFile" || !strings.Contains(faults[0].Text, "line 2: user new") || strings.Contains(faults[0].Text, entry) {
 			t.Errorf("%q: faults %v", entry, faults)
 		}
-		if !errors.Is(users.wrong("new"), errUnknownScheme) || !errors.Is(CheckUsers(path), errUnknownScheme) {
-			t.Errorf("%q: a failed login says %v, and the check %v", entry, users.wrong("new"), CheckUsers(path))
+		if !errors.Is(users.loginError("new"), errUnknownScheme) || !errors.Is(CheckUsers(path), errUnknownScheme) {
+			t.Errorf("%q: a failed login says %v, and the check %v", entry, users.loginError("new"), CheckUsers(path))
 		}
 		if _, clear, err := ListUsers(path); err != nil || !slices.Equal(clear, []bool{true, false}) {
 			t.Errorf("%q: listed as plain text: %v, %v", entry, clear, err)
@@ -74,17 +74,17 @@ func TestUnknownSchemeIsNotAPassword(t *testing.T) {
 func TestPasswordThatLooksLikeAHashCanBeSet(t *testing.T) {
 	const password = "bcrypt$fan"
 	path, users, _ := loadUsers(t, "fan:"+password+"\n")
-	if err := ChangeUser(path, "fan", password); err != nil || !users.find("fan").matches(password) {
+	if err := ChangeUser(path, "fan", password); err != nil || !users.findAccount("fan").verifyPassword(password) {
 		t.Errorf("the user cannot log in after a change: %v", err)
 	}
 }
 
 func TestUsersFileVersion(t *testing.T) {
-	if _, users, _ := loadUsers(t, versionPrefix+" 1\nuser:secret\n"); !users.find("user").matches("secret") {
+	if _, users, _ := loadUsers(t, versionPrefix+" 1\nuser:secret\n"); !users.findAccount("user").verifyPassword("secret") {
 		t.Error("version 1 is refused")
 	}
 	path, users, faults := loadUsers(t, versionPrefix+" 2\nuser:secret\n")
-	if users.find("user").matches("secret") || len(faults) != 1 {
+	if users.findAccount("user").verifyPassword("secret") || len(faults) != 1 {
 		t.Errorf("version 2 is accepted; faults %v", faults)
 	}
 	if err := AddUser(path, "other", "secret"); !errors.Is(err, format.ErrNewer) {

@@ -24,9 +24,9 @@ type secret struct {
 }
 
 // preferredSCRAM is the mechanism whose keys verify a PLAIN login if a user has several. It needs the least CPU per iteration.
-const byFile = "SCRAM-SHA-256"
+const preferredSCRAM = "SCRAM-SHA-256"
 
-func scramOf(name string) (proof.SCRAM, bool) {
+func scramByName(name string) (proof.SCRAM, bool) {
 	i := slices.IndexFunc(proof.SCRAMs, func(m proof.SCRAM) bool { return m.Name == name })
 	if i < 0 {
 		return proof.SCRAM{}, false
@@ -41,7 +41,7 @@ func scramOf(name string) (proof.SCRAM, bool) {
 //	SCRAM-SHA-256$<iterations>:<salt>$<StoredKey>:<ServerKey>
 func parseSecret(text string) (secret, error) {
 	first, _, _ := strings.Cut(text, "$")
-	if _, ok := scramOf(first); !ok {
+	if _, ok := scramByName(first); !ok {
 		if passwordHash.MatchString(text) {
 			return secret{}, errUnknownScheme
 		}
@@ -50,7 +50,7 @@ func parseSecret(text string) (secret, error) {
 	s := secret{keys: map[string]proof.Keys{}}
 	for word := range strings.FieldsSeq(text) {
 		name, rest, _ := strings.Cut(word, "$")
-		m, ok := scramOf(name)
+		m, ok := scramByName(name)
 		if !ok && passwordHash.MatchString(word) {
 			return secret{}, errUnknownScheme
 		}
@@ -87,7 +87,7 @@ func parseKeys(text string, size int) (k proof.Keys, ok bool) {
 }
 
 // supports reports whether the secret can verify a login with the given password mechanism.
-func (s secret) has(mechanism string) bool {
+func (s secret) supports(mechanism string) bool {
 	if s.keys == nil {
 		return true
 	}
@@ -99,41 +99,41 @@ func (s secret) has(mechanism string) bool {
 // neither the replies nor their timing reveal whether a user exists.
 type account struct {
 	secret
-	found bool
-	name  string // the user name that the client sent
-	seed  []byte // the key from which fake credentials are derived
-	work  int    // the highest iteration count among all users' keys; 0 if there are no keys
-	clear bool   // some user has a plain-text password
-	memo  *memo  // the cache of the file that contains the user
+	found         bool
+	name          string         // the user name that the client sent
+	seed          []byte         // the key from which fake credentials are derived
+	maxIterations int            // the highest iteration count among all users' keys; 0 if there are no keys
+	anyPlaintext  bool           // some user has a plain-text password
+	cache         *passwordCache // the cache of the file that contains the user
 }
 
 // A passwordCache remembers the passwords of successful logins, as HMACs under a random per-process key. Key derivation is slow by
 // design, and would take minutes when thousands of clients reconnect at once.
-type memo struct {
+type passwordCache struct {
 	key     [sha256.Size]byte
 	digests sync.Map // by user name; bounded by the number of users in the file
 }
 
-func newMemo() *memo {
-	m := &memo{}
+func newPasswordCache() *passwordCache {
+	m := &passwordCache{}
 	rand.Read(m.key[:])
 	return m
 }
 
-func (m *memo) digest(password string) []byte {
+func (m *passwordCache) digest(password string) []byte {
 	mac := hmac.New(sha256.New, m.key[:])
 	mac.Write([]byte(password))
 	return mac.Sum(nil)
 }
 
-func (m *memo) knows(user, password string) bool {
+func (m *passwordCache) contains(user, password string) bool {
 	digest := m.digest(password) // computed even for an unknown user, to keep the timing uniform
 	known, ok := m.digests.Load(user)
 	return ok && hmac.Equal(known.([]byte), digest)
 }
 
 // fakeBytes returns n bytes that are constant for the user name and purpose, and that a client cannot predict.
-func (a *account) madeUp(what string, n int) []byte {
+func (a *account) fakeBytes(what string, n int) []byte {
 	var b []byte
 	for len(b) < n {
 		mac := hmac.New(sha256.New, a.seed)
@@ -148,11 +148,11 @@ const saltSize = 16
 
 // verifyPassword checks the password of a PLAIN login. If any user has SCRAM keys, it derives a key for every login, so that only a
 // client with the correct password can observe a difference in timing.
-func (a *account) matches(password string) bool {
-	if a.memo != nil && a.memo.knows(a.name, password) && a.found {
+func (a *account) verifyPassword(password string) bool {
+	if a.cache != nil && a.cache.contains(a.name, password) && a.found {
 		return true
 	}
-	name := byFile
+	name := preferredSCRAM
 	if _, ok := a.keys[name]; !ok && len(a.keys) > 0 {
 		for _, m := range proof.SCRAMs {
 			if _, ok := a.keys[m.Name]; ok {
@@ -160,10 +160,10 @@ func (a *account) matches(password string) bool {
 			}
 		}
 	}
-	m, _ := scramOf(name)
+	m, _ := scramByName(name)
 	want, hasKeys := a.keys[name]
 	if !hasKeys {
-		want.Salt, want.Iters = string(a.madeUp("salt", saltSize)), a.work
+		want.Salt, want.Iters = string(a.fakeBytes("salt", saltSize)), a.maxIterations
 	}
 	var got proof.Keys
 	if want.Iters > 0 {
@@ -173,7 +173,7 @@ func (a *account) matches(password string) bool {
 		if subtle.ConstantTimeCompare(got.StoredKey, want.StoredKey) != 1 {
 			return false
 		}
-		a.memo.digests.Store(a.name, a.memo.digest(password))
+		a.cache.digests.Store(a.name, a.cache.digest(password))
 		return true
 	}
 	// Hashing hides the length, which ConstantTimeCompare alone does not.
@@ -183,11 +183,11 @@ func (a *account) matches(password string) bool {
 
 // scramKeys returns the keys that verify a SCRAM login, which are fake for an unknown user. If any user has a plain-text password,
 // keys are derived for every login to keep the timing uniform.
-func (a *account) keysFor(m proof.SCRAM) (proof.Keys, error) {
+func (a *account) scramKeys(m proof.SCRAM) (proof.Keys, error) {
 	keys, hasKeys := a.keys[m.Name]
-	made := proof.Keys{StoredKey: a.madeUp("stored key", m.Size()), ServerKey: a.madeUp("server key", m.Size())}
-	made.Salt, made.Iters = string(a.madeUp("salt "+m.Name, saltSize)), max(a.work, proof.MinIterations)
-	if a.clear {
+	made := proof.Keys{StoredKey: a.fakeBytes("stored key", m.Size()), ServerKey: a.fakeBytes("server key", m.Size())}
+	made.Salt, made.Iters = string(a.fakeBytes("salt "+m.Name, saltSize)), max(a.maxIterations, proof.MinIterations)
+	if a.anyPlaintext {
 		derived, err := m.Keys(a.password, made.Salt, made.Iters)
 		if err != nil {
 			return made, err
@@ -203,9 +203,9 @@ func (a *account) keysFor(m proof.SCRAM) (proof.Keys, error) {
 }
 
 // plaintextPassword returns the password that verifies a DIGEST-MD5 login. It is fake if the user is unknown or has only keys.
-func (a *account) clearPassword() string {
+func (a *account) plaintextPassword() string {
 	if a.found && a.keys == nil {
 		return a.password
 	}
-	return string(a.madeUp("password", saltSize))
+	return string(a.fakeBytes("password", saltSize))
 }

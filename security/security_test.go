@@ -51,9 +51,9 @@ func load(t *testing.T, dir string) *SASL {
 }
 
 // verify is what PLAIN does for a peer that never has to wait.
-func (u *users) verify(user, password string) error {
-	if !u.find(user).matches(password) {
-		return u.wrong(user)
+func (u *userDirectory) verify(user, password string) error {
+	if !u.findAccount(user).verifyPassword(password) {
+		return u.loginError(user)
 	}
 	return nil
 }
@@ -100,7 +100,7 @@ func TestOffer(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			s := load(t, tt.dir)
-			if got := strings.Join(s.offered(tt.listener), " "); got != tt.want {
+			if got := strings.Join(s.offeredMechanisms(tt.listener), " "); got != tt.want {
 				t.Errorf("offered %q, want %q", got, tt.want)
 			}
 			got := s.Refusal(tt.listener)
@@ -159,7 +159,7 @@ func TestSASLDBRealms(t *testing.T) {
 		"alice\x00domain.com\x00userPassword", "secret",
 		"dave\x00vm\x00cmusaslsecretOTP", "otp",
 		"erin\x00vm\x00userPassword", ""))
-	u := users{[]store{newSASLDB(path, []string{"vm", "vm.example.com"})}}
+	u := userDirectory{[]credentialStore{newSASLDB(path, []string{"vm", "vm.example.com"})}}
 	tests := []struct {
 		user, password string
 		ok             bool
@@ -188,7 +188,7 @@ func TestSASLDBRealms(t *testing.T) {
 func TestCredentialsFile(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "users")
 	sasldbOf(t, path, []byte("# users\n\nbob: pass:word \r\ncarol@example.com:"+pencil256+"\n"))
-	u := users{[]store{newUsersFile(path)}}
+	u := userDirectory{[]credentialStore{newUsersFile(path)}}
 	tests := []struct {
 		user, password string
 		ok             bool
@@ -230,7 +230,7 @@ func TestReload(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	u := users{[]store{newUsersFile(path)}}
+	u := userDirectory{[]credentialStore{newUsersFile(path)}}
 	check := func(what, user, password string, ok bool) {
 		t.Helper()
 		if err := u.verify(user, password); (err == nil) != ok {
@@ -244,7 +244,7 @@ func TestReload(t *testing.T) {
 	write("alice:Secret\n")
 	check("changed, same size", "alice", "secret", false)
 	check("changed, same size", "alice", "Secret", true)
-	for begin := (time.Time{}); time.Since(begin) > settled; { // the clock of a file system stands still for some milliseconds
+	for begin := (time.Time{}); time.Since(begin) > mtimeGranularity; { // the clock of a file system stands still for some milliseconds
 		begin = time.Now()
 		stamp = begin.Add(-time.Second)
 		write("alice:secret\n")
@@ -271,7 +271,7 @@ func TestErrorsHoldNoPassword(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "users")
 	for _, text := range []string{"alice:hunter2\n", "alice:hunter2\nalice:hunter2\n", "alice:SCRAM-SHA-256$hunter2\n"} {
 		sasldbOf(t, path, []byte(text))
-		u := users{[]store{newUsersFile(path)}}
+		u := userDirectory{[]credentialStore{newUsersFile(path)}}
 		if err := u.verify("alice", "wrong-hunter2"); err == nil || strings.Contains(err.Error(), "hunter2") {
 			t.Errorf("contents %q: error %v", text, err)
 		}
@@ -283,7 +283,7 @@ func TestOneOfTwoStores(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "users")
 	sasldbOf(t, path, []byte("alice:secret\n"))
-	u := users{[]store{newSASLDB(filepath.Join(dir, "none"), []string{"vm"}), newUsersFile(path)}}
+	u := userDirectory{[]credentialStore{newSASLDB(filepath.Join(dir, "none"), []string{"vm"}), newUsersFile(path)}}
 	if err := u.verify("alice", "secret"); err != nil {
 		t.Error(err)
 	}
@@ -300,12 +300,12 @@ func TestClientMechanisms(t *testing.T) {
 		want []string
 	}{
 		{"no credentials", ConnectorSettings{}, []string{"ANONYMOUS"}},
-		{"credentials", ConnectorSettings{Username: "u", Password: "p"}, slices.Concat(withPassword, []string{"ANONYMOUS"})},
+		{"credentials", ConnectorSettings{Username: "u", Password: "p"}, slices.Concat(passwordMechanisms, []string{"ANONYMOUS"})},
 		{"password alone", ConnectorSettings{Password: "p"}, []string{"ANONYMOUS"}},
 		{"saslMechanisms", ConnectorSettings{SASLMechanisms: "plain", Username: "u", Password: "p"}, []string{"PLAIN"}},
 		{"saslMechanisms without credentials", ConnectorSettings{SASLMechanisms: "PLAIN"}, nil},
 		{"EXTERNAL without TLS", ConnectorSettings{SASLMechanisms: "EXTERNAL"}, nil},
-		{"TLS", ConnectorSettings{TLS: true, Username: "u", Password: "p"}, mechanisms},
+		{"TLS", ConnectorSettings{TLS: true, Username: "u", Password: "p"}, supportedMechanisms},
 	}
 	for _, tt := range tests {
 		var got []string

@@ -89,7 +89,7 @@ func trimBrackets(host string) string {
 //
 // The backlog is the system's default, not the 50 of 1.19 (CFG L7), so that a burst of clients need not retransmit SYNs. Go sets
 // SO_REUSEADDR and TCP_NODELAY.
-func bind(ctx context.Context, host, port, family string, keepAlive bool) ([]net.Listener, error) {
+func listenAll(ctx context.Context, host, port, family string, keepAlive bool) ([]net.Listener, error) {
 	number, err := lookupPort(port)
 	if err != nil {
 		return nil, err
@@ -136,13 +136,13 @@ func numericAddr(a net.Addr) netip.AddrPort {
 }
 
 // formatAddr formats an address for logs and management as ip:port, IPv6 without brackets (CFG L18).
-func showAddr(a net.Addr) string {
+func formatAddr(a net.Addr) string {
 	ap := numericAddr(a)
 	return fmt.Sprintf("%s:%d", ap.Addr(), ap.Port())
 }
 
 // systemErrorText returns the innermost text of err, worded as the C library does: "Address already in use".
-func reason(err error) string {
+func systemErrorText(err error) string {
 	text := err.Error()
 	var errno syscall.Errno
 	var dns *net.DNSError

@@ -19,10 +19,10 @@ import (
 
 // An embeddedBroker is a broker in this process and the router's connection to it. The router treats that connection like any
 // connector of role route-container.
-type member struct {
+type embeddedBroker struct {
 	*broker.Broker
-	link    *connector      // nil while this cluster member is not the leader
-	cluster *cluster.Member // nil if the broker is not clustered
+	connector *connector      // nil while this cluster member is not the leader
+	cluster   *cluster.Member // nil if the broker is not clustered
 }
 
 // syncInterval is the longest that an accepted message stays unsynced with "sync: interval".
@@ -56,7 +56,7 @@ func (s *Server) CreateBroker(e *config.Entity) error {
 	}
 	for _, c := range s.cfg.Of("brokerCluster") {
 		if c.Str("broker") == name {
-			return s.createClustered(e, c, o)
+			return s.createClusteredBroker(e, c, o)
 		}
 	}
 	if o.Dir != "" && cluster.HasLog(o.Dir) {
@@ -66,7 +66,7 @@ func (s *Server) CreateBroker(e *config.Entity) error {
 	if err != nil {
 		return err
 	}
-	m := &member{Broker: b, link: s.newBrokerLink(name, b)}
+	m := &embeddedBroker{Broker: b, connector: s.newBrokerConnector(name, b)}
 	s.mu.Lock()
 	s.brokers[name] = m
 	running := s.running
@@ -77,25 +77,25 @@ func (s *Server) CreateBroker(e *config.Entity) error {
 	}
 	s.logf(logging.Container, logging.Info, "Broker %s: %d queues, %s", name, b.Info().Queues, where)
 	if running {
-		s.join(m)
+		s.connectBroker(m)
 	}
 	return nil
 }
 
 // newBrokerConnector returns a connector that reaches an embedded broker through a pipe.
-func (s *Server) newBrokerLink(name string, b *broker.Broker) *connector {
+func (s *Server) newBrokerConnector(name string, b *broker.Broker) *connector {
 	return &connector{
-		identity: "broker/" + name,
-		name:     "broker " + name,
-		hostPort: "broker " + name,
-		required: true,
-		nextID:   s.router.NextConnectionID,
-		note:     s.router.NoteFailure,
-		logf:     s.logf,
-		quit:     s.quit,
-		done:     make(chan struct{}),
-		failover: newFailover(target{defaultScheme, "in-process", name}),
-		status:   statusInitializing,
+		identity:    "broker/" + name,
+		name:        "broker " + name,
+		hostPort:    "broker " + name,
+		required:    true,
+		nextID:      s.router.NextConnectionID,
+		noteFailure: s.router.NoteFailure,
+		logf:        s.logf,
+		quit:        s.quit,
+		done:        make(chan struct{}),
+		failover:    newFailover(target{defaultScheme, "in-process", name}),
+		status:      statusInitializing,
 		dial: func(ctx context.Context, id uint64, _ target, opened func(*amqp.Open, func() string)) error {
 			ours, theirs := transport.NewPipe()
 			served := make(chan struct{})
@@ -108,10 +108,10 @@ func (s *Server) newBrokerLink(name string, b *broker.Broker) *connector {
 				Router: s.router,
 				Options: router.ConnOptions{
 					Role: router.RoleRouteContainer, Name: "broker/" + name, Broker: name, Host: "in-process", MaxFrameSize: 64 << 10,
-					MaxSessions: mostSessions, StripIn: true, StripOut: true, Protocol: "amqp",
+					MaxSessions: maxSessions, StripIn: true, StripOut: true, Protocol: "amqp",
 				},
 				NoSASL: true,
-				Limit:  defaultHandshake,
+				Limit:  defaultHandshakeTimeout,
 			}
 			return out.Serve(ctx, ours, id, name, opened)
 		},
@@ -119,15 +119,15 @@ func (s *Server) newBrokerLink(name string, b *broker.Broker) *connector {
 }
 
 // connectBroker starts the router's connection to a broker, unless it is started already or the server is not running.
-func (s *Server) join(m *member) {
+func (s *Server) connectBroker(m *embeddedBroker) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !s.running || m.link == nil || m.link.cancel != nil {
+	if !s.running || m.connector == nil || m.connector.cancel != nil {
 		return
 	}
 	var ctx context.Context
-	ctx, m.link.cancel = context.WithCancel(s.ctx)
-	s.connecting.Go(func() { m.link.run(ctx) })
+	ctx, m.connector.cancel = context.WithCancel(s.ctx)
+	s.connecting.Go(func() { m.connector.run(ctx) })
 }
 
 // DeleteBroker closes a broker. Its data directory is kept.
@@ -139,12 +139,12 @@ func (s *Server) DeleteBroker(name string) error {
 	if m == nil {
 		return fmt.Errorf("no broker %s", name)
 	}
-	s.part(m.link)
+	s.disconnectBroker(m.connector)
 	return m.Close()
 }
 
 // disconnectBroker closes the router's connection to a broker and waits for it to end.
-func (s *Server) part(link *connector) {
+func (s *Server) disconnectBroker(link *connector) {
 	s.mu.Lock()
 	cancel := link.cancel
 	s.mu.Unlock()
@@ -179,7 +179,7 @@ func (s *Server) closeBrokers() {
 
 // brokerHandler returns the function that passes an authenticated connection of a listener of role broker to the named broker.
 // Policy applies to these connections too.
-func (s *Server) serveBroker(name string) func(net.Conn, *router.ConnOptions) error {
+func (s *Server) brokerHandler(name string) func(net.Conn, *router.ConnOptions) error {
 	return func(nc net.Conn, o *router.ConnOptions) error {
 		b := s.Broker(name)
 		if b == nil {

@@ -69,10 +69,10 @@ func TestQueueOfOneLine(t *testing.T) {
 // Queues have metrics, and there are none without them.
 func TestQueueMetrics(t *testing.T) {
 	listener := section("listener", "name: l", "host: 127.0.0.1", "port: 0")
-	if got := start(t, listener).queueSamples(); got != nil {
+	if got := start(t, listener).brokerSamples(); got != nil {
 		t.Errorf("without a broker there are %v", got)
 	}
-	got := start(t, listener+section("queue", "name: a")+section("queue", "name: b")).queueSamples()
+	got := start(t, listener+section("queue", "name: a")+section("queue", "name: b")).brokerSamples()
 	if want := 5 + 2*len(queueMetrics); len(got) != want || got[5].Name != "qdr_queue_messages" || got[6].Labels[1] != [2]string{"queue", "b"} {
 		t.Errorf("%d samples, want %d: %v", len(got), want, got)
 	}

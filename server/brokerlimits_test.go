@@ -39,7 +39,7 @@ func TestBrokerLimitsFollowTheConfiguration(t *testing.T) {
 	ctx, _, s := r.brokerSession(t, nil)
 	check := func(limit, dynamicSize int64) {
 		t.Helper()
-		samples := r.queueSamples()
+		samples := r.brokerSamples()
 		i := slices.IndexFunc(samples, func(s web.Sample) bool { return s.Name == "qdr_broker_memory_limit_bytes" })
 		if i < 0 || samples[i].Value != float64(limit) {
 			t.Errorf("the metrics are %v, want the limit %d", samples, limit)

@@ -17,21 +17,21 @@ import (
 )
 
 // clusterCacheSize is how many bytes of stored messages a clustered broker keeps in memory.
-const brokerMemory = 64 << 20
+const clusterCacheSize = 64 << 20
 
 // createClusteredBroker makes this router a member of the cluster c that replicates a broker's queues. While the member is the
 // leader, the broker is open and connected to the router like a standalone one.
-func (s *Server) createClustered(e, c *config.Entity, o broker.Options) error {
-	m := &member{}
+func (s *Server) createClusteredBroker(e, c *config.Entity, o broker.Options) error {
+	m := &embeddedBroker{}
 	opt := cluster.Options{
 		Name: c.Str("name"), Member: c.Str("member"), Router: s.cfg.Router().Str("id"), URL: c.Str("url"), Size: int(c.Int("size")), Dir: o.Dir,
 		ElectionTimeout: time.Duration(c.Int("electionTimeout")) * time.Millisecond,
 		Watchdog:        time.Duration(c.Int("watchdogInterval")) * time.Second,
-		Store:           store.Options{Memory: brokerMemory, Logf: o.Logf},
+		Store:           store.Options{Memory: clusterCacheSize, Logf: o.Logf},
 		Logf: func(format string, args ...any) {
 			s.logf(logging.Container, logging.Notice, "Cluster %s: %s", c.Str("name"), fmt.Sprintf(format, args...))
 		},
-		Lead: func(ctx context.Context, t *cluster.Term) { s.lead(ctx, m, o, t) },
+		Lead: func(ctx context.Context, t *cluster.Term) { s.serveAsLeader(ctx, m, o, t) },
 	}
 	members, _ := config.ParseMembers(c.Str("members")) // validated with the configuration
 	listen := c.Str("listen")
@@ -59,9 +59,9 @@ func (s *Server) createClustered(e, c *config.Entity, o broker.Options) error {
 	}
 	var err error
 	if opt.Listener, err = net.Listen("tcp", listen); err != nil {
-		return fmt.Errorf("brokerCluster %s cannot listen on %s: %s", opt.Name, listen, reason(err))
+		return fmt.Errorf("brokerCluster %s cannot listen on %s: %s", opt.Name, listen, systemErrorText(err))
 	}
-	s.secureMembers(c.Str("sslProfile"), &opt)
+	s.configureMemberTLS(c.Str("sslProfile"), &opt)
 	m.Broker = broker.Elsewhere(o.Name, func() (host string, port uint16, why error) {
 		self := m.cluster.Status()
 		for _, other := range m.cluster.Others() {
@@ -69,7 +69,7 @@ func (s *Server) createClustered(e, c *config.Entity, o broker.Options) error {
 				host, port = splitHostPort(other.Queues)
 			}
 		}
-		return host, port, elsewhere(o.Name, self)
+		return host, port, notLeaderError(o.Name, self)
 	})
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -78,7 +78,7 @@ func (s *Server) createClustered(e, c *config.Entity, o broker.Options) error {
 		return err
 	}
 	s.brokers[o.Name] = m
-	s.following.Go(func() {
+	s.clusterWatchers.Go(func() {
 		for range m.cluster.Changed() {
 			s.agent.BrokerFollows(o.Name, m.cluster.Definitions())
 		}
@@ -88,7 +88,7 @@ func (s *Server) createClustered(e, c *config.Entity, o broker.Options) error {
 
 // clusterFailoverList returns a function that lists the other cluster members as failover targets for a listener's clients. It
 // returns nil if no cluster announces that listener.
-func (s *Server) announcer(listener string) func() amqp.List {
+func (s *Server) clusterFailoverList(listener string) func() amqp.List {
 	for _, c := range s.cfg.Of("brokerCluster") {
 		if c.Str("announce") != listener {
 			continue
@@ -114,7 +114,7 @@ func splitHostPort(address string) (host string, port uint16) {
 }
 
 // notLeaderError tells a client of a member that is not the leader where the broker's queues are.
-func elsewhere(name string, s cluster.Status) error {
+func notLeaderError(name string, s cluster.Status) error {
 	if s.Leader == "" || s.Leader == s.Member {
 		return fmt.Errorf("the cluster of broker %s has no leader that serves its queues: %s", name, s.Why)
 	}
@@ -122,26 +122,26 @@ func elsewhere(name string, s cluster.Status) error {
 }
 
 // serveAsLeader opens the broker on the cluster's store and serves its queues until ctx ends with the leadership term.
-func (s *Server) lead(ctx context.Context, m *member, o broker.Options, t *cluster.Term) {
-	o.Store, o.Dir, o.Memory = t, "", brokerMemory
+func (s *Server) serveAsLeader(ctx context.Context, m *embeddedBroker, o broker.Options, t *cluster.Term) {
+	o.Store, o.Dir, o.Memory = t, "", clusterCacheSize
 	b, err := broker.New(o)
 	if err != nil {
 		s.logf(logging.Container, logging.Error, "Broker %s: %v", o.Name, err)
 		t.Close()
 		return
 	}
-	link := s.newBrokerLink(o.Name, b)
+	link := s.newBrokerConnector(o.Name, b)
 	s.mu.Lock()
 	away := m.Broker
-	m.Broker, m.link = b, link
+	m.Broker, m.connector = b, link
 	s.mu.Unlock()
 	s.agent.BrokerOpened(o.Name)
 	s.logf(logging.Container, logging.Info, "Broker %s: serving %d queues as the cluster leader", o.Name, b.Info().Queues)
-	s.join(m)
+	s.connectBroker(m)
 	<-ctx.Done()
-	s.part(link)
+	s.disconnectBroker(link)
 	s.mu.Lock()
-	m.Broker, m.link = away, nil
+	m.Broker, m.connector = away, nil
 	s.mu.Unlock()
 	if err := b.Close(); err != nil {
 		s.logf(logging.Container, logging.Error, "Broker %s: %v", o.Name, err)
@@ -151,7 +151,7 @@ func (s *Server) lead(ctx context.Context, m *member, o broker.Options, t *clust
 }
 
 // notReady returns why a broker keeps its router from being ready, or "". The caller holds Server.mu.
-func (m *member) notReady() string {
+func (m *embeddedBroker) notReady() string {
 	if m.cluster != nil {
 		s := m.cluster.Status()
 		why := fmt.Sprintf("member %s of cluster %s is %s", s.Member, m.cluster.Name(), s.State)
@@ -162,12 +162,12 @@ func (m *member) notReady() string {
 			return why
 		case s.State == cluster.Ready:
 			return ""
-		case m.link == nil:
+		case m.connector == nil:
 			return why + ", and is loading its queues"
 		}
 	}
-	if !m.link.connected() {
-		return m.link.name + " is not connected"
+	if !m.connector.connected() {
+		return m.connector.name + " is not connected"
 	}
 	return ""
 }
@@ -235,5 +235,5 @@ func (s *Server) leaveClusters() {
 			s.logf(logging.Container, logging.Error, "%v", err)
 		}
 	}
-	s.following.Wait()
+	s.clusterWatchers.Wait()
 }

@@ -16,12 +16,12 @@ import (
 )
 
 // configureMemberTLS sets how the members of a cluster connect to each other and, with an sslProfile, how they authenticate.
-func (s *Server) secureMembers(profile string, o *cluster.Options) {
+func (s *Server) configureMemberTLS(profile string, o *cluster.Options) {
 	o.Dial = dialTCP
 	if profile == "" {
 		return
 	}
-	t := memberTLS{s.profiles.follow(profile)}
+	t := memberTLS{s.profiles.resolver(profile)}
 	o.Dial, o.Authorize = t.dial, t.authorize
 	o.Listener = tls.NewListener(o.Listener, &tls.Config{GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) {
 		return t.profile().Server(true)

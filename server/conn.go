@@ -13,28 +13,28 @@ import (
 )
 
 // recordRefusal records a connection that a listener refused before its handshake.
-func (s *Server) noteRefused(l *listener, from, reason string) {
+func (s *Server) recordRefusal(l *listener, from, reason string) {
 	s.router.NoteFailure(router.Failure{What: router.ConnectionRefused, Reason: reason, Where: l.hostPort(), Host: from})
 }
 
 // serveAMQP runs an accepted connection on a new goroutine, if the connection limit allows it.
-func (s *Server) serve(l *listener, in *transport.Incoming, nc net.Conn) {
+func (s *Server) serveAMQP(l *listener, in *transport.Incoming, nc net.Conn) {
 	p := s.admit(l, nc)
 	if p == nil {
 		return
 	}
 	s.serving.Go(func() {
-		defer p.leave()
-		l.ended(in.Serve(nc, p.opened))
+		defer p.release()
+		l.countFailure(in.Serve(nc, p.opened))
 	})
 }
 
 // admit counts an accepted connection against maxConnections. At the limit it closes the connection and returns nil.
-func (s *Server) admit(l *listener, nc net.Conn) *pass {
-	p, n := s.gate.enter(func() { cut(nc) })
+func (s *Server) admit(l *listener, nc net.Conn) *connSlot {
+	p, n := s.limiter.acquire(func() { abortConn(nc) })
 	if p == nil { // nothing is sent to the peer (CFG P3)
 		nc.Close()
-		l.refused(showAddr(nc.RemoteAddr()), fmt.Sprintf("maxConnections reached: %d connections", n))
+		l.countRefusal(formatAddr(nc.RemoteAddr()), fmt.Sprintf("maxConnections reached: %d connections", n))
 		s.logf(logging.Policy, logging.Info, "DENY Connection '%s' based on global connection count. nConnections= %d",
 			numericAddr(nc.RemoteAddr()).Addr(), n)
 	}
@@ -42,7 +42,7 @@ func (s *Server) admit(l *listener, nc net.Conn) *pass {
 }
 
 // abortConn ends a connection without waiting for its reader, as Close would.
-func cut(nc net.Conn) {
+func abortConn(nc net.Conn) {
 	if tcp, ok := nc.(*net.TCPConn); ok {
 		tcp.CloseRead()
 		tcp.CloseWrite()
@@ -65,20 +65,20 @@ func dialNetwork(family string) string {
 func dial(ctx context.Context, network string, t target) (net.Conn, error) {
 	number, err := lookupPort(t.port)
 	if err != nil {
-		return nil, fmt.Errorf("proton:io %s - connect to %s", reason(err), t.hostPort())
+		return nil, fmt.Errorf("proton:io %s - connect to %s", systemErrorText(err), t.hostPort())
 	}
-	d := net.Dialer{Timeout: defaultHandshake, FallbackDelay: -1}
+	d := net.Dialer{Timeout: defaultHandshakeTimeout, FallbackDelay: -1}
 	nc, err := d.DialContext(ctx, network, net.JoinHostPort(trimBrackets(t.host), strconv.Itoa(int(number))))
 	if err != nil {
-		return nil, fmt.Errorf("proton:io %s - disconnected %s", reason(err), t.hostPort())
+		return nil, fmt.Errorf("proton:io %s - disconnected %s", systemErrorText(err), t.hostPort())
 	}
 	return nc, nil
 }
 
 // agentCore adapts the router to the interface that the management agent uses.
-type core struct{ *router.Router }
+type agentCore struct{ *router.Router }
 
-func (c core) NextID() uint64 { return c.NextIdentity() }
+func (c agentCore) NextID() uint64 { return c.NextIdentity() }
 
 func hostname() string {
 	name, err := os.Hostname()

@@ -39,52 +39,52 @@ type dialFunc func(ctx context.Context, id uint64, t target, opened func(o *amqp
 
 // A connector keeps one connection alive.
 type connector struct {
-	identity string
-	number   uint64 // the key in Server.connectors
-	name     string // configured, or derived from the address
-	hostPort string // as configured, for log lines (CFG L14)
-	uplink   bool   // connects this edge router to an interior router
-	toBroker bool   // has role route-container
-	required bool   // the router is not ready without it
-	nextID   func() uint64
-	dial     dialFunc
-	note     func(router.Failure)
-	logf     func(module string, level logging.Level, format string, args ...any)
+	identity    string
+	number      uint64 // the key in Server.connectors
+	name        string // configured, or derived from the address
+	hostPort    string // as configured, for log lines (CFG L14)
+	uplink      bool   // connects this edge router to an interior router
+	toBroker    bool   // has role route-container
+	required    bool   // the router is not ready without it
+	nextID      func() uint64
+	dial        dialFunc
+	noteFailure func(router.Failure)
+	logf        func(module string, level logging.Level, format string, args ...any)
 
 	cancel context.CancelFunc // stops run; nil until the connector is started
 	quit   <-chan struct{}    // closed to stop further attempts
 	done   chan struct{}      // closed when run has returned
 
-	mu       sync.Mutex // guards the fields below, which management reads
-	failover *failover
-	streak   streak
-	status   string
-	msg      string
-	attempts int64
-	failures int64     // failed attempts and failed connections
-	last     string    // the reason for the last failure
-	opened   time.Time // when the last connection was opened
-	since    time.Time // the first attempt, or the end of the last connection that outlasted briefConnection
+	mu        sync.Mutex // guards the fields below, which management reads
+	failover  *failover
+	streak    failureStreak
+	status    string
+	msg       string
+	attempts  int64
+	failures  int64     // failed attempts and failed connections
+	lastError string    // the reason for the last failure
+	openedAt  time.Time // when the last connection was opened
+	downSince time.Time // the first attempt, or the end of the last connection that outlasted briefConnection
 }
 
 // A failureStreak limits the log lines about a connector's consecutive failures. Each new reason is logged once. Repeats are logged
 // only at the 4th, 16th, 64th failure and so on (CFG L14).
-type streak struct {
-	failed int
-	next   int      // the value of failed at which a repeat is logged next
-	said   []string // the last eight reasons that were logged
+type failureStreak struct {
+	failed  int
+	nextLog int      // the value of failed at which a repeat is logged next
+	logged  []string // the last eight reasons that were logged
 }
 
 // add counts a failure and reports whether to log it. after is the number of failures so far, or 0 if the reason is new.
-func (s *streak) add(reason string) (shouldLog bool, after int) {
+func (s *failureStreak) add(reason string) (shouldLog bool, after int) {
 	s.failed++
-	due := s.failed == max(s.next, 4)
+	due := s.failed == max(s.nextLog, 4)
 	if due {
-		s.next = 4 * s.failed
+		s.nextLog = 4 * s.failed
 	}
-	if !slices.Contains(s.said, reason) {
-		s.said = append(s.said, reason)
-		s.said = s.said[max(0, len(s.said)-8):]
+	if !slices.Contains(s.logged, reason) {
+		s.logged = append(s.logged, reason)
+		s.logged = s.logged[max(0, len(s.logged)-8):]
 		return true, 0
 	}
 	return due, s.failed
@@ -98,7 +98,7 @@ func (c *connector) run(ctx context.Context) {
 	for {
 		select {
 		case <-ctx.Done():
-			c.set(statusClosing, "")
+			c.setStatus(statusClosing, "")
 			return
 		case <-c.quit:
 			return
@@ -112,10 +112,10 @@ func (c *connector) run(ctx context.Context) {
 func (c *connector) attempt(ctx context.Context) time.Duration {
 	id := c.nextID() // each attempt has its own connection id (CFG L14)
 	c.mu.Lock()
-	t := c.failover.start()
+	t := c.failover.startAttempt()
 	c.status = statusConnecting
-	if c.since.IsZero() {
-		c.since = time.Now()
+	if c.downSince.IsZero() {
+		c.downSince = time.Now()
 	}
 	c.attempts++
 	c.mu.Unlock()
@@ -125,16 +125,16 @@ func (c *connector) attempt(ctx context.Context) time.Duration {
 		list, sent := readFailoverList(open.Properties)
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		c.opened = time.Now()
-		c.failover.open(list, sent)
+		c.openedAt = time.Now()
+		c.failover.handleOpen(list, sent)
 		c.status = statusSuccess
-		c.msg = shorten(fmt.Sprintf("[C%d] %s", id, text()))
+		c.msg = truncateConnectionMsg(fmt.Sprintf("[C%d] %s", id, text()))
 	})
 	c.mu.Lock()
-	c.failover.brief = time.Since(c.opened) < briefConnection
+	c.failover.brief = time.Since(c.openedAt) < briefConnection
 	if c.failover.opened && !c.failover.brief {
-		c.streak = streak{}
-		c.since = time.Now()
+		c.streak = failureStreak{}
+		c.downSince = time.Now()
 	}
 	c.mu.Unlock()
 
@@ -155,34 +155,34 @@ func (c *connector) attempt(ctx context.Context) time.Duration {
 		default:
 			c.logf(logging.Server, logging.Info, "%s (still failing after %d attempts)", text, after)
 		}
-		c.set(statusConnecting, text)
+		c.setStatus(statusConnecting, text)
 		if !transport.Stopped(err) {
-			c.failed(id, transport.FailureReason(err))
+			c.recordFailure(id, transport.FailureReason(err))
 		}
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.status = statusConnecting
-	return c.failover.end(err != nil)
+	return c.failover.endAttempt(err != nil)
 }
 
 // setStatus sets connectionStatus and, unless msg is empty, connectionMsg.
-func (c *connector) set(status, msg string) {
+func (c *connector) setStatus(status, msg string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.status = status
 	if msg != "" {
-		c.msg = shorten(msg)
+		c.msg = truncateConnectionMsg(msg)
 	}
 }
 
 // recordFailure counts a failure and records its reason with the router.
-func (c *connector) failed(id uint64, why string) {
-	c.note(router.Failure{What: router.ConnectorFailed, Reason: why, Where: c.hostPort, ConnectionID: id})
+func (c *connector) recordFailure(id uint64, why string) {
+	c.noteFailure(router.Failure{What: router.ConnectorFailed, Reason: why, Where: c.hostPort, ConnectionID: id})
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.failures++
-	c.last = why
+	c.lastError = why
 }
 
 // connected reports whether the connector has an open connection.
@@ -193,13 +193,13 @@ func (c *connector) connected() bool {
 }
 
 // refusalWindow is how long after its open a peer may still refuse the connection by policy, with a close frame.
-const refusedWithin = time.Second
+const refusalWindow = time.Second
 
 // established reports whether the connection has been open for longer than refusalWindow.
-func (c *connector) stands() bool {
+func (c *connector) established() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.status == statusSuccess && time.Since(c.opened) >= refusedWithin
+	return c.status == statusSuccess && time.Since(c.openedAt) >= refusalWindow
 }
 
 // info returns the read-only attributes of the connector entity (CFG 3.3).
@@ -208,11 +208,11 @@ func (c *connector) info() management.ConnectorStatus {
 	defer c.mu.Unlock()
 	return management.ConnectorStatus{
 		Status: c.status, Message: c.msg, FailoverURLs: c.failover.urls(),
-		Attempts: c.attempts, Failures: c.failures, LastError: c.last,
+		Attempts: c.attempts, Failures: c.failures, LastError: c.lastError,
 	}
 }
 
-func shorten(text string) string { return safetext.Truncate(text, maxConnectionMsg) }
+func truncateConnectionMsg(text string) string { return safetext.Truncate(text, maxConnectionMsg) }
 
 // failureText formats the error that ended a connection for the log, as "condition description".
 func failureText(err error) string {
@@ -230,25 +230,25 @@ func (s *Server) newConnector(e *config.Entity) *connector {
 	o := connOptions(e)
 	o.Host = hostPort(e)
 	network := dialNetwork(e.Str("protocolFamily"))
-	profile := s.profiles.follow(e.Str("sslProfile"))
+	profile := s.profiles.resolver(e.Str("sslProfile"))
 	where := newFailover(configuredTargets(e)...)
 	if o.Role == router.RoleEdge {
-		where.byChance()
+		where.useEdgeBackoff()
 	}
 	return &connector{
-		identity: identity,
-		name:     name,
-		hostPort: hostPort(e),
-		uplink:   o.Role == router.RoleEdge && s.mode() == router.Edge,
-		toBroker: o.Role == router.RoleRouteContainer,
-		required: e.Bool("required"),
-		nextID:   s.router.NextConnectionID,
-		note:     s.router.NoteFailure,
-		logf:     s.logf,
-		quit:     s.quit,
-		done:     make(chan struct{}),
-		failover: where,
-		status:   statusInitializing,
+		identity:    identity,
+		name:        name,
+		hostPort:    hostPort(e),
+		uplink:      o.Role == router.RoleEdge && s.mode() == router.Edge,
+		toBroker:    o.Role == router.RoleRouteContainer,
+		required:    e.Bool("required"),
+		nextID:      s.router.NextConnectionID,
+		noteFailure: s.router.NoteFailure,
+		logf:        s.logf,
+		quit:        s.quit,
+		done:        make(chan struct{}),
+		failover:    where,
+		status:      statusInitializing,
 		dial: func(ctx context.Context, id uint64, t target, opened func(*amqp.Open, func() string)) error {
 			password, _, missing := e.Password()
 			var err error
@@ -277,7 +277,7 @@ func (s *Server) newConnector(e *config.Entity) *connector {
 				Mechanisms: mechanisms,
 				TLS:        secure,
 				User:       settings.Username,
-				Limit:      defaultHandshake,
+				Limit:      defaultHandshakeTimeout,
 			}
 			err = out.Serve(ctx, nc, id, t.host, opened)
 			if refusal, ok := errors.AsType[*amqp.Error](err); ok && missing != nil && refusal.Condition == amqp.ErrCondUnauthorizedAccess {

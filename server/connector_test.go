@@ -40,12 +40,12 @@ func scripted(t *testing.T, log *[]string, script ...attempt) *connector {
 		*log = append(*log, fmt.Sprintf("%v ", time.Since(start))+fmt.Sprintf(format, args...))
 	}
 	return &connector{
-		hostPort: "c:1",
-		failover: newFailover(target{defaultScheme, "c", "1"}),
-		status:   statusInitializing,
-		note:     func(router.Failure) {},
-		done:     make(chan struct{}),
-		nextID:   func() uint64 { n++; return uint64(n) },
+		hostPort:    "c:1",
+		failover:    newFailover(target{defaultScheme, "c", "1"}),
+		status:      statusInitializing,
+		noteFailure: func(router.Failure) {},
+		done:        make(chan struct{}),
+		nextID:      func() uint64 { n++; return uint64(n) },
 		logf: func(module string, level logging.Level, format string, args ...any) {
 			if level > logging.Debug {
 				note(module+": "+format, args...)
@@ -116,7 +116,7 @@ func TestConnectorTimes(t *testing.T) {
 // CFG L14: a broker that is down for a day is not 17,280 lines of the log, nor is one of two addresses
 // that fail in turn; a new reason is told at once.
 func TestStreak(t *testing.T) {
-	var s streak
+	var s failureStreak
 	var told []int
 	for i := range 17280 {
 		if tell, n := s.add([]string{"refused by a", "refused by b"}[i%2]); tell {
@@ -174,25 +174,25 @@ func TestConnectorStatus(t *testing.T) {
 func TestRefusedIsNotConnected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log []string
-		refused := attempt{open: openWith(nil), lasts: refusedWithin / 2, err: &amqp.Error{Condition: amqp.ErrCondUnauthorizedAccess}}
+		refused := attempt{open: openWith(nil), lasts: refusalWindow / 2, err: &amqp.Error{Condition: amqp.ErrCondUnauthorizedAccess}}
 		c := scripted(t, &log, refused, refused, attempt{open: openWith(nil), lasts: time.Minute})
 		ctx, cancel := context.WithCancel(t.Context())
 		begun := time.Now()
 		go c.run(ctx)
 		time.Sleep(time.Millisecond)
 		for c.info().Attempts < 3 {
-			if since, _ := c.outage(); c.stands() || !c.connected() && !since.Equal(begun) {
-				t.Fatalf("after %v: it stands %v, was away since %v", time.Since(begun), c.stands(), since.Sub(begun))
+			if since, _ := c.outage(); c.established() || !c.connected() && !since.Equal(begun) {
+				t.Fatalf("after %v: it stands %v, was away since %v", time.Since(begun), c.established(), since.Sub(begun))
 			}
-			time.Sleep(refusedWithin / 4)
+			time.Sleep(refusalWindow / 4)
 		}
-		time.Sleep(refusedWithin)
-		if since, _ := c.outage(); !c.stands() || !since.IsZero() {
-			t.Errorf("it is let in: stands %v, away since %v", c.stands(), since)
+		time.Sleep(refusalWindow)
+		if since, _ := c.outage(); !c.established() || !since.IsZero() {
+			t.Errorf("it is let in: stands %v, away since %v", c.established(), since)
 		}
 		time.Sleep(time.Minute)
-		if since, _ := c.outage(); c.stands() || time.Since(since) > time.Minute {
-			t.Errorf("it is lost: stands %v, away since %v", c.stands(), since)
+		if since, _ := c.outage(); c.established() || time.Since(since) > time.Minute {
+			t.Errorf("it is lost: stands %v, away since %v", c.established(), since)
 		}
 		cancel()
 		<-c.done

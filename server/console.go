@@ -21,7 +21,7 @@ func (s *Server) newConsole(e *config.Entity, in *transport.Incoming) *console.C
 	internal := &transport.Incoming{ // unrestricted, like the connections that the router itself opens (CFG P12)
 		Router:  s.router,
 		Options: router.ConnOptions{Role: router.RoleNormal, Listener: "console", MultiTenant: true},
-		Limit:   defaultHandshake,
+		Limit:   defaultHandshakeTimeout,
 		Log:     routerLog{s.logs},
 	}
 	anonymous, passwords := !in.RequireAuth, in.Service != nil
@@ -37,7 +37,7 @@ func (s *Server) newConsole(e *config.Entity, in *transport.Incoming) *console.C
 		Host:      e.Str("host"),
 		Connect: func(_ context.Context, browser net.Conn) (net.Conn, error) {
 			near, end := transport.NewPipe()
-			incoming, far := in, net.Conn(seat{end, browser})
+			incoming, far := in, net.Conn(browserConn{end, browser})
 			if browser == nil {
 				incoming, far = internal, end
 			}
@@ -68,12 +68,12 @@ func (s *Server) consolePermissions(container string) access.Permissions {
 
 // A browserConn is the in-process AMQP connection of a console user. It takes its remote address and TLS state from the browser's
 // connection.
-type seat struct {
+type browserConn struct {
 	net.Conn
 	browser net.Conn
 }
 
-func (s seat) RemoteAddr() net.Addr { return s.browser.RemoteAddr() }
+func (s browserConn) RemoteAddr() net.Addr { return s.browser.RemoteAddr() }
 
 // NetConn returns the browser's connection, whose TLS counts for this one too (WEB 1.9).
-func (s seat) NetConn() net.Conn { return s.browser }
+func (s browserConn) NetConn() net.Conn { return s.browser }

@@ -30,7 +30,7 @@ func TestMetricsFollowADiskThatOthersFill(t *testing.T) {
 	disk := smalldisk.New(t, 170<<20)
 	r := start(t, section("broker", "dataDir: "+disk.Dir)+section("queue", "name: orders"))
 	metric := func(name string) float64 {
-		samples := r.queueSamples()
+		samples := r.brokerSamples()
 		i := slices.IndexFunc(samples, func(s web.Sample) bool { return s.Name == name })
 		if i < 0 {
 			t.Fatalf("there is no metric %s", name)

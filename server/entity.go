@@ -13,14 +13,14 @@ import (
 )
 
 // defaultHandshakeTimeout bounds the time from accept to the peer's open if initialHandshakeTimeoutSeconds is not set (CFG L11).
-const defaultHandshake = 60 * time.Second
+const defaultHandshakeTimeout = 60 * time.Second
 
 // Bounds on the attributes of listeners and connectors (CFG 3.2).
 const (
-	minFrameSize = 512
-	mostSessions = 32768
-	mostCapacity = math.MaxInt32 // many clients read a larger credit as none
-	mostCost     = math.MaxInt32 // the cost is sent as an AMQP int (RT E2)
+	minFrameSize    = 512
+	maxSessions     = 32768
+	maxLinkCapacity = math.MaxInt32 // many clients read a larger credit as none
+	maxCost         = math.MaxInt32 // the cost is sent as an AMQP int (RT E2)
 )
 
 // brokerFrameSize is the default maxFrameSize of a listener of role broker.
@@ -35,12 +35,12 @@ func connOptions(e *config.Entity) router.ConnOptions {
 	o := router.ConnOptions{
 		Role:             role,
 		Name:             e.Str("name"),
-		MaxFrameSize:     max(clamp(e.Int("maxFrameSize")), minFrameSize),
-		MaxSessions:      clamp(e.Int("maxSessions")),
-		MaxSessionFrames: clamp(e.Int("maxSessionFrames")),
-		IdleTimeout:      time.Duration(clamp(e.Int("idleTimeoutSeconds"))) * time.Second,
-		LinkCapacity:     min(clamp(e.Int("linkCapacity")), mostCapacity),
-		Cost:             min(max(clamp(e.Int("cost")), 1), mostCost),
+		MaxFrameSize:     max(clampUint32(e.Int("maxFrameSize")), minFrameSize),
+		MaxSessions:      clampUint32(e.Int("maxSessions")),
+		MaxSessionFrames: clampUint32(e.Int("maxSessionFrames")),
+		IdleTimeout:      time.Duration(clampUint32(e.Int("idleTimeoutSeconds"))) * time.Second,
+		LinkCapacity:     min(clampUint32(e.Int("linkCapacity")), maxLinkCapacity),
+		Cost:             min(max(clampUint32(e.Int("cost")), 1), maxCost),
 		OpenProperties:   openProperties(e.Map("openProperties")),
 		MessageLog:       e.Str("messageLoggingComponents"),
 		PolicyVhost:      e.Str("policyVhost"),
@@ -49,8 +49,8 @@ func connOptions(e *config.Entity) router.ConnOptions {
 	if e.Str("role") == "broker" && !e.IsGiven("maxFrameSize") {
 		o.MaxFrameSize = brokerFrameSize
 	}
-	if o.MaxSessions == 0 || o.MaxSessions > mostSessions {
-		o.MaxSessions = mostSessions
+	if o.MaxSessions == 0 || o.MaxSessions > maxSessions {
+		o.MaxSessions = maxSessions
 	}
 	if !role.OfRouters() {
 		strip := e.Str("stripAnnotations")
@@ -80,9 +80,9 @@ func listenerOptions(e *config.Entity) (router.ConnOptions, error) {
 // handshakeTimeout returns the time allowed from accept to the peer's open (CFG L11, L13).
 func handshakeTimeout(e *config.Entity) time.Duration {
 	if s := e.Int("initialHandshakeTimeoutSeconds"); s > 0 {
-		return time.Duration(clamp(s)) * time.Second
+		return time.Duration(clampUint32(s)) * time.Second
 	}
-	return defaultHandshake
+	return defaultHandshakeTimeout
 }
 
 func listenerSecurity(e *config.Entity) security.ListenerSettings {
@@ -112,7 +112,7 @@ func isHTTP(e *config.Entity) bool {
 }
 
 // listenerCannotListen returns why a listener must not listen, or "" if it may.
-func listenerLacking(settings security.ListenerSettings, sasl *security.SASL) string {
+func listenerCannotListen(settings security.ListenerSettings, sasl *security.SASL) string {
 	if settings.HTTP { // health checks and metrics need no login (CFG H10)
 		return ""
 	}
@@ -164,4 +164,4 @@ func fromJSON(v any) any {
 }
 
 // clampUint32 limits an integer attribute to the range of a uint32.
-func clamp(n int64) uint32 { return uint32(min(max(n, 0), math.MaxUint32)) }
+func clampUint32(n int64) uint32 { return uint32(min(max(n, 0), math.MaxUint32)) }

@@ -77,8 +77,8 @@ type failover struct {
 	brief      bool  // the connection ended within briefConnection, as it does when policy refuses it
 
 	// jitter returns a random number in [0, 1). It is set only for edge connectors, which use edgeBackoff.
-	chance func() float64
-	vain   int // attempts since the last connection that outlasted briefConnection
+	jitter       func() float64
+	unsuccessful int // attempts since the last connection that outlasted briefConnection
 }
 
 func newFailover(configured ...target) *failover {
@@ -86,20 +86,20 @@ func newFailover(configured ...target) *failover {
 }
 
 // useEdgeBackoff selects the randomized delays of an edge router.
-func (f *failover) byChance() { f.chance = rand.Float64 }
+func (f *failover) useEdgeBackoff() { f.jitter = rand.Float64 }
 
 // target returns the target of the current attempt.
 func (f *failover) target() target { return f.targets[f.next] }
 
 // startAttempt resets the state of the last attempt and returns the target for the next.
-func (f *failover) start() target {
+func (f *failover) startAttempt() target {
 	f.opened, f.brief = false, false
 	return f.target()
 }
 
 // handleOpen records the peer's open. If the peer sent a failover list, even an empty one, that list replaces all targets except
 // the configured ones and the current one.
-func (f *failover) open(list []target, sent bool) {
+func (f *failover) handleOpen(list []target, sent bool) {
 	f.opened = true
 	f.failed[f.next] = 0
 	if !sent {
@@ -121,7 +121,7 @@ func (f *failover) open(list []target, sent bool) {
 
 // endAttempt records the end of an attempt and returns the delay before the next. An orderly close by the peer does not count as
 // failed.
-func (f *failover) end(failed bool) time.Duration {
+func (f *failover) endAttempt(failed bool) time.Duration {
 	if failed {
 		f.failed[f.next]++
 		if f.failed[f.next] == triesPerTarget {
@@ -130,13 +130,13 @@ func (f *failover) end(failed bool) time.Duration {
 		}
 	}
 	if f.opened && !f.brief {
-		f.vain = 0
+		f.unsuccessful = 0
 	} else {
-		f.vain++
+		f.unsuccessful++
 	}
 	switch {
-	case f.chance != nil:
-		return edgePause(f.vain, f.chance())
+	case f.jitter != nil:
+		return edgeBackoff(f.unsuccessful, f.jitter())
 	case len(f.targets) > 1:
 		return delayFailover
 	case f.opened:
@@ -148,17 +148,17 @@ func (f *failover) end(failed bool) time.Duration {
 
 // Reconnection delays of edge routers, thousands of which may share one interior router (CFG L14a).
 const (
-	edgeFirst   = 100 * time.Millisecond // minimum delay after a lost connection
-	edgeSpread  = 2 * time.Second        // maximum delay after a lost connection or the first failed attempt
-	edgeLongest = 8 * time.Second
+	edgeMinDelay  = 100 * time.Millisecond // minimum delay after a lost connection
+	edgeBaseDelay = 2 * time.Second        // maximum delay after a lost connection or the first failed attempt
+	edgeMaxDelay  = 8 * time.Second
 )
 
 // edgeBackoff returns an edge router's delay after the given number of unsuccessful attempts. The delay grows exponentially and is
 // randomized, so that edges that lost the same interior router do not reconnect in step.
-func edgePause(attempts int, jitter float64) time.Duration {
-	least, most := edgeFirst, edgeSpread
+func edgeBackoff(attempts int, jitter float64) time.Duration {
+	least, most := edgeMinDelay, edgeBaseDelay
 	if attempts > 0 {
-		most = min(edgeSpread<<min(attempts-1, 10), edgeLongest)
+		most = min(edgeBaseDelay<<min(attempts-1, 10), edgeMaxDelay)
 		least = most / 2
 	}
 	return least + time.Duration(jitter*float64(most-least))
@@ -188,7 +188,7 @@ func readFailoverList(properties amqp.Raw) (list []target, sent bool) {
 	}
 	for _, item := range items {
 		m, _ := item.(amqp.Map)
-		t := target{scheme: text(m, keyScheme), host: text(m, keyNetworkHost), port: text(m, keyPort)}
+		t := target{scheme: mapText(m, keyScheme), host: mapText(m, keyNetworkHost), port: mapText(m, keyPort)}
 		if t.host == "" {
 			continue
 		}
@@ -204,7 +204,7 @@ func readFailoverList(properties amqp.Raw) (list []target, sent bool) {
 }
 
 // mapText returns the string, symbol or integer under key as text, or "" for any other value.
-func text(m amqp.Map, key string) string {
+func mapText(m amqp.Map, key string) string {
 	v, _ := m.Get(key)
 	switch v := v.(type) {
 	case string:

@@ -50,18 +50,18 @@ func TestFailover(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			f := newFailover(target{defaultScheme, "c", "1"})
-			f.start()
+			f.startAttempt()
 			got := []string{f.urls()}
 			var delays []string
 			for step := range strings.SplitSeq(tt.steps, ",") {
 				switch list, sent := strings.CutPrefix(step, "open="); {
 				case sent:
-					f.open(targetsOf(list), true)
+					f.handleOpen(targetsOf(list), true)
 				case step == "open":
-					f.open(nil, false)
+					f.handleOpen(nil, false)
 				default:
-					delays = append(delays, f.end(step != "closed").String())
-					f.start()
+					delays = append(delays, f.endAttempt(step != "closed").String())
+					f.startAttempt()
 				}
 				got = append(got, f.urls())
 			}
@@ -166,13 +166,13 @@ func TestFailoverList(t *testing.T) {
 func TestEdgePause(t *testing.T) {
 	f := newFailover(target{defaultScheme, "c", "1"})
 	attempt := func(opens, brief bool, chance float64) time.Duration {
-		f.chance = func() float64 { return chance }
-		f.start()
+		f.jitter = func() float64 { return chance }
+		f.startAttempt()
 		if opens {
-			f.open(nil, false)
+			f.handleOpen(nil, false)
 		}
 		f.brief = brief
-		return f.end(true)
+		return f.endAttempt(true)
 	}
 	for i, tt := range []struct {
 		opens, brief bool
@@ -186,15 +186,15 @@ func TestEdgePause(t *testing.T) {
 		{true, false, 100 * time.Millisecond, 2 * time.Second},
 		{false, false, time.Second, 2 * time.Second},
 	} {
-		vain := f.vain
+		vain := f.unsuccessful
 		least := attempt(tt.opens, tt.brief, 0)
-		f.vain = vain
+		f.unsuccessful = vain
 		if most := attempt(tt.opens, tt.brief, 1); least != tt.least || most != tt.most {
 			t.Errorf("attempt %d: a pause of %v to %v, want %v to %v", i, least, most, tt.least, tt.most)
 		}
 	}
 	for i := range 100000 { // it never gives up
-		if d := attempt(false, false, 0.5); i > 2 && (d > edgeLongest || d < edgeLongest/2) {
+		if d := attempt(false, false, 0.5); i > 2 && (d > edgeMaxDelay || d < edgeMaxDelay/2) {
 			t.Fatalf("a pause of %v", d)
 		}
 	}
@@ -204,11 +204,11 @@ func TestEdgePause(t *testing.T) {
 func TestConfiguredTargetsStay(t *testing.T) {
 	f := newFailover(configuredTargets(parse(t, section("connector", "host: a", "port: 1", "alternateUrls: b:2, c")).Of("connector")[0])...)
 	for range triesPerTarget {
-		f.start()
-		f.end(true)
+		f.startAttempt()
+		f.endAttempt(true)
 	}
-	f.start()
-	f.open([]target{{"amqp", "d", "4"}, {"amqp", "a", "1"}}, true)
+	f.startAttempt()
+	f.handleOpen([]target{{"amqp", "d", "4"}, {"amqp", "a", "1"}}, true)
 	if got, want := f.urls(), "amqp://b:2, amqp://c:5672, amqp://d:4, amqp://a:1"; got != want {
 		t.Errorf("targets %s, want %s", got, want)
 	}

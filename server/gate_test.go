@@ -4,36 +4,36 @@ import "testing"
 
 // CFG P3, P25.
 func TestGateCounts(t *testing.T) {
-	g := newGate(2)
+	g := newConnLimiter(2)
 	nothing := func() {}
-	a, _ := g.enter(nothing)
-	b, _ := g.enter(nothing)
+	a, _ := g.acquire(nothing)
+	b, _ := g.acquire(nothing)
 	if a == nil || b == nil {
 		t.Fatal("two of two were refused")
 	}
-	if p, n := g.enter(nothing); p != nil || n != 2 {
+	if p, n := g.acquire(nothing); p != nil || n != 2 {
 		t.Errorf("third of two: %v with %d connections, want nil with 2", p, n)
 	}
-	a.leave()
-	if p, _ := g.enter(nothing); p == nil {
+	a.release()
+	if p, _ := g.acquire(nothing); p == nil {
 		t.Error("the place given back was not found")
 	}
 	processed, denied, current := g.counts()
 	if processed != 4 || denied != 1 || current != 2 {
 		t.Errorf("processed %d, denied %d, current %d, want 4, 1, 2", processed, denied, current)
 	}
-	if p, _ := newGate(0).enter(nothing); p != nil {
+	if p, _ := newConnLimiter(0).acquire(nothing); p != nil {
 		t.Error("maxConnections 0 admitted one")
 	}
 }
 
 // CFG 11.2: of too many unfinished connections the oldest is cut.
 func TestGateCutsTheOldestUnfinished(t *testing.T) {
-	g := newGate(100)
-	g.most = 2
+	g := newConnLimiter(100)
+	g.handshakeLimit = 2
 	var cut []int
-	enter := func(i int) *pass {
-		p, _ := g.enter(func() { cut = append(cut, i) })
+	enter := func(i int) *connSlot {
+		p, _ := g.acquire(func() { cut = append(cut, i) })
 		return p
 	}
 	enter(0)
@@ -45,12 +45,12 @@ func TestGateCutsTheOldestUnfinished(t *testing.T) {
 	}
 	enter(3)
 	p4 := enter(4)
-	p4.leave()
+	p4.release()
 	enter(5)
 	if len(cut) != 2 || cut[0] != 0 || cut[1] != 2 {
 		t.Errorf("cut %v, want 0 and 2", cut)
 	}
-	p1.leave()
+	p1.release()
 	if _, _, current := g.counts(); current != 4 {
 		t.Errorf("%d connections, want 4: those cut leave when they end", current)
 	}

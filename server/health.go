@@ -13,7 +13,7 @@ const stallLimit = 30 * time.Second
 const stallGrace = time.Second
 
 // checkStalled returns an error if the management agent or a broker is stuck.
-func (s *Server) stalled() error {
+func (s *Server) checkStalled() error {
 	if s.stalledFor(stallLimit) == nil {
 		return nil
 	}

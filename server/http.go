@@ -19,9 +19,9 @@ func (s *Server) newSite(e *config.Entity, p listenerPlan, in *transport.Incomin
 		Healthz:      e.Bool("healthz"),
 		Metrics:      e.Bool("metrics"),
 		Root:         e.Str("httpRootDir"),
-		NoWebsockets: p.noAMQP,
+		NoWebsockets: p.websocketRefusal,
 		RequireTLS:   p.settings.RequireSSL,
-		ErrorLog:     log.New(webLog{s}, "", 0),
+		ErrorLog:     log.New(httpErrorLog{s}, "", 0),
 	}
 	if in.TLS != nil {
 		o.Secure = in.Secure
@@ -42,9 +42,9 @@ func (s *Server) newSite(e *config.Entity, p listenerPlan, in *transport.Incomin
 }
 
 // httpErrorLog passes the error log of net/http, which reports handler faults and aborted requests, to the router's log.
-type webLog struct{ *Server }
+type httpErrorLog struct{ *Server }
 
-func (l webLog) Write(line []byte) (int, error) {
+func (l httpErrorLog) Write(line []byte) (int, error) {
 	l.logf(logging.Server, logging.Warning, "HTTP: %s", strings.TrimSpace(string(line)))
 	return len(line), nil
 }
@@ -58,16 +58,16 @@ func (s *Server) serveHTTP(l *listener, in *transport.Incoming, site *web.Site, 
 	}
 	s.serving.Add(1)
 	end := func() {
-		p.leave()
+		p.release()
 		s.serving.Done()
 	}
 	site.Take(nc, web.Client{
-		Refused: func(err error) { l.ended(in.Refuse(nc, err)) },
+		Refused: func(err error) { l.countFailure(in.Refuse(nc, err)) },
 		Websocket: func(ws net.Conn) {
 			s.logf(logging.Server, logging.Debug, "upgraded HTTP connection from %s to AMQPWS", numericAddr(nc.RemoteAddr()).Addr())
 			go func() {
 				defer end()
-				l.ended(in.Serve(ws, p.opened))
+				l.countFailure(in.Serve(ws, p.opened))
 			}()
 		},
 		Ended: end,
@@ -76,7 +76,7 @@ func (s *Server) serveHTTP(l *listener, in *transport.Incoming, site *web.Site, 
 
 // notReadyReasons lists why the router is not ready for clients: it is starting, a required connector or a broker is not connected,
 // or it is an edge router without a working uplink.
-func (s *Server) missing() (missing []string) {
+func (s *Server) notReadyReasons() (missing []string) {
 	select {
 	case <-s.ready:
 	default:
@@ -92,7 +92,7 @@ func (s *Server) missing() (missing []string) {
 				up++
 			}
 		}
-		if c.required && !c.stands() {
+		if c.required && !c.established() {
 			missing = append(missing, fmt.Sprintf("connector %s is not connected", c.name))
 		}
 	}

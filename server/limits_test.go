@@ -105,17 +105,17 @@ func TestConsoleTablesAreLimited(t *testing.T) {
 
 func TestQueueMetricsAreLimited(t *testing.T) {
 	conf := listenerL
-	for i := range mostMeasured + 1 {
+	for i := range maxQueuesWithMetrics + 1 {
 		conf += section("queue", fmt.Sprint("name: q", i))
 	}
 	queues := 0
-	for _, s := range start(t, conf).queueSamples() {
+	for _, s := range start(t, conf).brokerSamples() {
 		if s.Name == "qdr_queue_messages" {
 			queues++
 		}
 	}
-	if queues != mostMeasured {
-		t.Errorf("%d queues have metrics, want %d", queues, mostMeasured)
+	if queues != maxQueuesWithMetrics {
+		t.Errorf("%d queues have metrics, want %d", queues, maxQueuesWithMetrics)
 	}
 }
 

@@ -23,16 +23,16 @@ import (
 const (
 	// rebindInterval is how often a failed bind is retried. It is also retried whenever a listener or connector is created (CFG
 	// L4).
-	rebindEvery = 3 * time.Second
+	rebindInterval = 3 * time.Second
 
 	// bindLogInterval is the minimum interval between log lines about a failed bind.
-	rebindSaid = time.Minute
+	bindLogInterval = time.Minute
 
 	// acceptLogInterval is the minimum interval between log lines about a failed accept.
-	acceptSaid = 10 * time.Second
+	acceptLogInterval = 10 * time.Second
 
 	// acceptRetryDelay is the delay after a failed accept, which usually means that the process is out of file descriptors.
-	acceptPause = 100 * time.Millisecond
+	acceptRetryDelay = 100 * time.Millisecond
 )
 
 // A listener holds the sockets and counters of one listener entity.
@@ -46,29 +46,29 @@ type listener struct {
 	http     bool
 	// keepAlive enables TCP keepalive. It is set only if there is no AMQP idle timeout to detect dead peers, because it costs four
 	// system calls per connection.
-	keepAlive bool
-	lacking   func() string // why the listener must not listen; "" if it may
-	trouble   func() string // why every connection, or every TLS connection, would fail; "" otherwise
-	serve     func(net.Conn)
-	end       func()                                 // closes the HTTP site after the last accept; nil for AMQP
-	note      func(l *listener, from, reason string) // records a refused connection with the router
-	logf      func(module string, level logging.Level, format string, args ...any)
+	keepAlive    bool
+	cannotListen func() string // why the listener must not listen; "" if it may
+	configFault  func() string // why every connection, or every TLS connection, would fail; "" otherwise
+	serve        func(net.Conn)
+	closeSite    func()                                 // closes the HTTP site after the last accept; nil for AMQP
+	noteRefusal  func(l *listener, from, reason string) // records a refused connection with the router
+	logf         func(module string, level logging.Level, format string, args ...any)
 
-	mu       sync.Mutex // guards the fields below
-	sockets  []net.Listener
-	accepts  sync.WaitGroup // counts the accept goroutines, one per socket
-	closed   bool
-	failing  transport.Quiet // limits the log lines about a failed bind
-	unbound  string          // why the last bind failed; "" once bound
-	last     string          // why a connection was last refused or failed
-	refusals int64           // connections refused before their open
-	failures int64           // connections that ended with an error after their open
+	mu        sync.Mutex // guards the fields below
+	sockets   []net.Listener
+	accepts   sync.WaitGroup // counts the accept goroutines, one per socket
+	closed    bool
+	bindLog   transport.Quiet // limits the log lines about a failed bind
+	bindError string          // why the last bind failed; "" once bound
+	lastError string          // why a connection was last refused or failed
+	refusals  int64           // connections refused before their open
+	failures  int64           // connections that ended with an error after their open
 }
 
 // newListener creates an unbound listener that serves AMQP or HTTP.
 func (s *Server) newListener(e *config.Entity, p listenerPlan) *listener {
 	identity, name := config.Identity(e, nil)
-	p.options.MoreFailover = s.announcer(name)
+	p.options.MoreFailover = s.clusterFailoverList(name)
 	in := &transport.Incoming{
 		Router:      s.router,
 		Options:     p.options,
@@ -81,28 +81,28 @@ func (s *Server) newListener(e *config.Entity, p listenerPlan) *listener {
 		RequireEncryption: p.settings.RequireEncryption || p.settings.RequireSSL,
 	}
 	if e.Str("role") == "broker" {
-		in.Instead = s.serveBroker(e.Str("broker"))
+		in.Instead = s.brokerHandler(e.Str("broker"))
 	}
 	if p.settings.SASLPlugin != "" {
 		in.Service = s.authService(p.settings)
 	}
 	l := &listener{
-		identity:  identity,
-		name:      name,
-		host:      e.Str("host"),
-		port:      e.Str("port"),
-		family:    e.Str("socketAddressFamily"),
-		http:      p.settings.HTTP,
-		keepAlive: p.options.IdleTimeout == 0,
-		lacking:   func() string { return listenerLacking(p.settings, s.sasl) },
-		note:      s.noteRefused,
-		logf:      s.logf,
+		identity:     identity,
+		name:         name,
+		host:         e.Str("host"),
+		port:         e.Str("port"),
+		family:       e.Str("socketAddressFamily"),
+		http:         p.settings.HTTP,
+		keepAlive:    p.options.IdleTimeout == 0,
+		cannotListen: func() string { return listenerCannotListen(p.settings, s.sasl) },
+		noteRefusal:  s.recordRefusal,
+		logf:         s.logf,
 	}
 	if p.profile != nil {
 		in.TLS = func() (*tls.Config, error) { return p.settings.TLS(p.profile()) }
 		in.User = func(c *x509.Certificate) (string, rune) { return p.profile().User(c) }
 	}
-	l.trouble = func() string {
+	l.configFault = func() string {
 		why := listenerRefusal(p.settings, s.sasl)
 		if why == "" && in.TLS != nil {
 			if _, err := in.TLS(); err != nil {
@@ -111,10 +111,10 @@ func (s *Server) newListener(e *config.Entity, p listenerPlan) *listener {
 		}
 		return why
 	}
-	l.serve = func(nc net.Conn) { s.serve(l, in, nc) }
+	l.serve = func(nc net.Conn) { s.serveAMQP(l, in, nc) }
 	if l.http {
 		site, end := s.newSite(e, p, in)
-		l.serve, l.end = func(nc net.Conn) { s.serveHTTP(l, in, site, nc) }, end
+		l.serve, l.closeSite = func(nc net.Conn) { s.serveHTTP(l, in, site, nc) }, end
 	}
 	return l
 }
@@ -128,35 +128,35 @@ func (l *listener) bind(ctx context.Context) error {
 	if l.closed || l.sockets != nil {
 		return nil
 	}
-	sockets, err := l.open(ctx)
+	sockets, err := l.openSockets(ctx)
 	if err != nil {
-		l.unbound = reason(err)
-		if _, ok := l.failing.Speak(time.Now(), rebindSaid); ok {
-			l.logf(logging.Server, logging.Error, "Listener error on %s: %s - listen on %s (proton:io)", l.hostPort(), reason(err), l.hostPort())
+		l.bindError = systemErrorText(err)
+		if _, ok := l.bindLog.Speak(time.Now(), bindLogInterval); ok {
+			l.logf(logging.Server, logging.Error, "Listener error on %s: %s - listen on %s (proton:io)", l.hostPort(), systemErrorText(err), l.hostPort())
 		}
 		return err
 	}
-	l.sockets, l.unbound = sockets, ""
-	l.logf(logging.Server, logging.Notice, "%s", l.announcement())
+	l.sockets, l.bindError = sockets, ""
+	l.logf(logging.Server, logging.Notice, "%s", l.listeningLogLine())
 	for _, ln := range sockets {
-		l.accepts.Go(func() { l.accept(ctx, ln) })
+		l.accepts.Go(func() { l.acceptLoop(ctx, ln) })
 	}
 	return nil
 }
 
 // openSockets binds the listener's address, unless none of its required SASL mechanisms is supported (CFG M10, SEC 4.5).
-func (l *listener) open(ctx context.Context) ([]net.Listener, error) {
-	if why := l.lacking(); why != "" {
+func (l *listener) openSockets(ctx context.Context) ([]net.Listener, error) {
+	if why := l.cannotListen(); why != "" {
 		return nil, errors.New(why)
 	}
-	return bind(ctx, l.host, l.port, l.family, l.keepAlive)
+	return listenAll(ctx, l.host, l.port, l.family, l.keepAlive)
 }
 
 // listeningLogLine returns the log line that scripts wait for (CFG L1, L2, H1).
-func (l *listener) announcement() string {
+func (l *listener) listeningLogLine() string {
 	where := l.hostPort()
 	if l.port == "0" {
-		where = showAddr(l.sockets[0].Addr())
+		where = formatAddr(l.sockets[0].Addr())
 	}
 	switch {
 	case l.http:
@@ -169,7 +169,7 @@ func (l *listener) announcement() string {
 }
 
 // acceptLoop accepts connections until the socket is closed.
-func (l *listener) accept(ctx context.Context, ln net.Listener) {
+func (l *listener) acceptLoop(ctx context.Context, ln net.Listener) {
 	var trouble transport.Quiet
 	for {
 		nc, err := ln.Accept()
@@ -181,28 +181,28 @@ func (l *listener) accept(ctx context.Context, ln net.Listener) {
 			l.logf(logging.Server, logging.Trace, "Listener closed on %s", l.hostPort())
 			return
 		default:
-			if more, ok := trouble.Speak(time.Now(), acceptSaid); ok {
-				l.logf(logging.Server, logging.Error, "Listener error on %s: %s%s", l.hostPort(), reason(err), more)
+			if more, ok := trouble.Speak(time.Now(), acceptLogInterval); ok {
+				l.logf(logging.Server, logging.Error, "Listener error on %s: %s%s", l.hostPort(), systemErrorText(err), more)
 			}
 			select {
 			case <-ctx.Done():
-			case <-time.After(acceptPause):
+			case <-time.After(acceptRetryDelay):
 			}
 		}
 	}
 }
 
 // countRefusal counts and records a connection that was refused before its handshake.
-func (l *listener) refused(from, why string) {
-	l.note(l, from, why)
+func (l *listener) countRefusal(from, why string) {
+	l.noteRefusal(l, from, why)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.refusals++
-	l.last = why
+	l.lastError = why
 }
 
 // countFailure counts a refused or failed connection. It does nothing if f is nil.
-func (l *listener) ended(f *router.Failure) {
+func (l *listener) countFailure(f *router.Failure) {
 	if f == nil {
 		return
 	}
@@ -213,7 +213,7 @@ func (l *listener) ended(f *router.Failure) {
 	} else {
 		l.failures++
 	}
-	l.last = f.Reason
+	l.lastError = f.Reason
 }
 
 // info returns the read-only attributes of the listener entity.
@@ -221,7 +221,7 @@ func (l *listener) info() management.ListenerStatus {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	// A configuration error is reported even before a client has run into it.
-	return management.ListenerStatus{LastError: cmp.Or(l.unbound, l.trouble(), l.last), Refused: l.refusals, Failed: l.failures}
+	return management.ListenerStatus{LastError: cmp.Or(l.bindError, l.configFault(), l.lastError), Refused: l.refusals, Failed: l.failures}
 }
 
 // addr returns the address of the first socket, or nil if the listener is not bound.
@@ -245,8 +245,8 @@ func (l *listener) close() {
 		ln.Close()
 	}
 	l.accepts.Wait()
-	if l.end != nil {
-		l.end()
+	if l.closeSite != nil {
+		l.closeSite()
 	}
 	if l.http && sockets != nil {
 		l.logf(logging.Server, logging.Notice, "Stopped listening for HTTP on %s", l.hostPort())

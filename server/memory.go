@@ -16,17 +16,17 @@ import (
 )
 
 // logMemory logs the memory line of CFG A26, if /proc has the figures.
-func (s *Server) announceMemory() {
-	vm := kibibytes("/proc/self/status", "VmSize:")
-	ram := kibibytes("/proc/meminfo", "MemTotal:")
+func (s *Server) logMemory() {
+	vm := readProcKiB("/proc/self/status", "VmSize:")
+	ram := readProcKiB("/proc/meminfo", "MemTotal:")
 	if vm > 0 && ram > 0 {
 		s.logf(logging.Server, logging.Notice, "Process memory %s, VmSize %s (%s available memory); at most %s for buffered messages",
-			showSize(kibibytes("/proc/self/status", "VmRSS:")), showSize(vm), showSize(ram), showSize(uint64(messageMemory(s.cfg))>>10))
+			formatKiB(readProcKiB("/proc/self/status", "VmRSS:")), formatKiB(vm), formatKiB(ram), formatKiB(uint64(messageMemory(s.cfg))>>10))
 	}
 }
 
 // maxDefaultMessageMemory caps the default of messageMemory.
-const mostMemory = 512 << 20
+const maxDefaultMessageMemory = 512 << 20
 
 // messageMemory returns the memory limit for buffered messages in bytes: the configured value, or else a quarter of the available
 // memory up to maxDefaultMessageMemory.
@@ -35,27 +35,27 @@ func messageMemory(cfg *config.Config) int64 {
 		n, _ := config.ParseOctets(s) // validated with the configuration
 		return n
 	}
-	return min(availableMemory()/4, mostMemory)
+	return min(availableMemory()/4, maxDefaultMessageMemory)
 }
 
-// leastBrokerLimit keeps a small messageMemory from refusing ordinary transactions and large messages at a broker.
-const leastBrokerLimit = 128 << 20
+// minBrokerLimit keeps a small messageMemory from refusing ordinary transactions and large messages at a broker.
+const minBrokerLimit = 128 << 20
 
 // defaultBrokerLimit returns the default of a broker's maxMemory, for a process that may use the available bytes.
 func defaultBrokerLimit(cfg *config.Config, available int64) int64 {
 	if available != math.MaxInt64 && cfg.Router().Str("messageMemory") == "" {
 		return available / 4
 	}
-	return min(available/4, max(messageMemory(cfg), leastBrokerLimit))
+	return min(available/4, max(messageMemory(cfg), minBrokerLimit))
 }
 
 // availableMemory returns the memory of the machine or the limit of the container in bytes, or MaxInt64 if unknown.
 func availableMemory() int64 {
-	limit := memoryLimit(func(path string) string {
+	limit := cgroupMemoryLimit(func(path string) string {
 		b, _ := os.ReadFile(path)
 		return string(b)
 	})
-	if ram := int64(kibibytes("/proc/meminfo", "MemTotal:")) << 10; ram > 0 {
+	if ram := int64(readProcKiB("/proc/meminfo", "MemTotal:")) << 10; ram > 0 {
 		limit = min(limit, ram)
 	}
 	return limit
@@ -63,7 +63,7 @@ func availableMemory() int64 {
 
 // cgroupMemoryLimit returns the lowest memory limit of the process's control groups in bytes, or MaxInt64 if there is none. read
 // returns the contents of a file, or "" if it does not exist.
-func memoryLimit(read func(path string) string) int64 {
+func cgroupMemoryLimit(read func(path string) string) int64 {
 	limit := int64(math.MaxInt64)
 	for line := range strings.Lines(read("/proc/self/cgroup")) {
 		group := strings.SplitN(strings.TrimSpace(line), ":", 3)
@@ -91,7 +91,7 @@ func memoryLimit(read func(path string) string) int64 {
 }
 
 // readProcKiB returns the number in a line such as "VmSize: 1234 kB", or 0 if the file has no such line.
-func kibibytes(path, key string) uint64 {
+func readProcKiB(path, key string) uint64 {
 	data, err := os.ReadFile(path)
 	if err != nil {
 		return 0
@@ -107,7 +107,7 @@ func kibibytes(path, key string) uint64 {
 	return 0
 }
 
-func showSize(kib uint64) string {
+func formatKiB(kib uint64) string {
 	size, units := float64(kib), []string{"KiB", "MiB", "GiB", "TiB"}
 	for size >= 1024 && len(units) > 1 {
 		size, units = size/1024, units[1:]
@@ -116,7 +116,7 @@ func showSize(kib uint64) string {
 }
 
 // cpuTime returns the user and system CPU time that this process has used.
-func processorTime() time.Duration {
+func cpuTime() time.Duration {
 	var used syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &used); err != nil {
 		return 0

@@ -20,7 +20,7 @@ func TestMemoryLimit(t *testing.T) {
 		{"v1 in a container", map[string]string{"/proc/self/cgroup": "2:memory:/docker/0123\n", "/sys/fs/cgroup/memory/memory.limit_in_bytes": "4000\n"}, 4000},
 	}
 	for _, tt := range tests {
-		if got := memoryLimit(func(path string) string { return tt.files[path] }); got != tt.want {
+		if got := cgroupMemoryLimit(func(path string) string { return tt.files[path] }); got != tt.want {
 			t.Errorf("%s: %d, want %d", tt.name, got, tt.want)
 		}
 	}

@@ -27,5 +27,5 @@ func (s *Server) samples() []web.Sample {
 				Labels: [][2]string{{"profile", name}}, Value: float64(days)})
 		}
 	}
-	return append(list, s.queueSamples()...)
+	return append(list, s.brokerSamples()...)
 }

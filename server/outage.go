@@ -63,7 +63,7 @@ func (c *connector) outage() (since time.Time, last string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.status == statusSuccess {
-		return time.Time{}, c.last
+		return time.Time{}, c.lastError
 	}
-	return c.since, c.last
+	return c.downSince, c.lastError
 }

@@ -23,14 +23,14 @@ import (
 
 // A listenerPlan is the validated configuration of a listener.
 type listenerPlan struct {
-	options  router.ConnOptions
-	settings security.ListenerSettings
-	profile  func() *security.Profile // returns the current sslProfile; nil without one
-	noAMQP   string                   // why AMQP over WebSockets is refused; "" if it is allowed
-	warnings []string                 // the ways in which the listener will differ from its configuration
+	options          router.ConnOptions
+	settings         security.ListenerSettings
+	profile          func() *security.Profile // returns the current sslProfile; nil without one
+	websocketRefusal string                   // why AMQP over WebSockets is refused; "" if it is allowed
+	warnings         []string                 // the ways in which the listener will differ from its configuration
 }
 
-func planListener(e *config.Entity, sasl *security.SASL, profiles *profiles) (listenerPlan, error) {
+func planListener(e *config.Entity, sasl *security.SASL, profiles *profileSet) (listenerPlan, error) {
 	options, err := listenerOptions(e)
 	if err != nil {
 		return listenerPlan{}, err
@@ -38,7 +38,7 @@ func planListener(e *config.Entity, sasl *security.SASL, profiles *profiles) (li
 	p := listenerPlan{options: options, settings: listenerSecurity(e)}
 	p.warnings = sasl.Warnings(p.settings)
 	if p.settings.SSLProfile != "" {
-		p.profile = profiles.follow(p.settings.SSLProfile)
+		p.profile = profiles.resolver(p.settings.SSLProfile)
 		if _, err := p.settings.TLS(p.profile()); err != nil {
 			p.warnings = append(p.warnings, fmt.Sprintf("every TLS connection fails: %v", err))
 		}
@@ -46,11 +46,11 @@ func planListener(e *config.Entity, sasl *security.SASL, profiles *profiles) (li
 	switch {
 	case !p.settings.HTTP:
 	case !e.Bool("websockets"):
-		p.noAMQP = "websockets is no"
+		p.websocketRefusal = "websockets is no"
 	default:
-		p.noAMQP = sasl.Refusal(p.settings)
-		if p.noAMQP != "" {
-			p.warnings = append(p.warnings, "it refuses AMQP over websockets: "+p.noAMQP)
+		p.websocketRefusal = sasl.Refusal(p.settings)
+		if p.websocketRefusal != "" {
+			p.warnings = append(p.warnings, "it refuses AMQP over websockets: "+p.websocketRefusal)
 		}
 	}
 	if e.Has("trustedCertsFile") {
@@ -60,7 +60,7 @@ func planListener(e *config.Entity, sasl *security.SASL, profiles *profiles) (li
 	if why := portFault(e); why != "" {
 		p.warnings = append(p.warnings, "it cannot listen: "+why)
 	}
-	if why := rootFault(e.Str("httpRootDir")); why != "" {
+	if why := httpRootFault(e.Str("httpRootDir")); why != "" {
 		p.warnings = append(p.warnings, "it has no files to serve: "+why)
 	}
 	return p, nil
@@ -68,7 +68,7 @@ func planListener(e *config.Entity, sasl *security.SASL, profiles *profiles) (li
 
 // httpRootFault returns why no files can be served from dir, or "". A relative name such as "disabled" is a common way to serve no
 // files, and is not a fault (WEB 1.4).
-func rootFault(dir string) string {
+func httpRootFault(dir string) string {
 	if !filepath.IsAbs(dir) {
 		return ""
 	}
@@ -80,13 +80,13 @@ func rootFault(dir string) string {
 		err = syscall.Access(dir, 1) // search permission (access(2): X_OK)
 	}
 	if err != nil {
-		return dir + ": " + reason(err)
+		return dir + ": " + systemErrorText(err)
 	}
 	return ""
 }
 
 // connectorWarnings returns the ways in which a connector will differ from its configuration, on a router of the given mode.
-func connectorWarnings(mode router.Mode, e *config.Entity, profiles *profiles) (list []config.Warning) {
+func connectorWarnings(mode router.Mode, e *config.Entity, profiles *profileSet) (list []config.Warning) {
 	warn := func(level, format string, args ...any) {
 		list = append(list, config.Warning{Module: logging.ConnMgr, Level: level, Text: fmt.Sprintf(format, args...)})
 	}
@@ -98,7 +98,7 @@ func connectorWarnings(mode router.Mode, e *config.Entity, profiles *profiles) (
 	for _, text := range append(connectorSecurity(e, password).Warnings(), unusedAttributes(e)...) {
 		warn("warning", "%s", text)
 	}
-	if profile := profiles.follow(e.Str("sslProfile")); profile != nil {
+	if profile := profiles.resolver(e.Str("sslProfile")); profile != nil {
 		if _, err := profile().Client(e.Str("host"), e.Bool("verifyHostname")); err != nil {
 			warn("error", "every connection attempt fails: %v", err)
 		}
@@ -125,9 +125,9 @@ func portFault(e *config.Entity) string {
 func hostFault(e *config.Entity) string {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
-	sockets, err := bind(ctx, e.Str("host"), "0", e.Str("socketAddressFamily"), false)
+	sockets, err := listenAll(ctx, e.Str("host"), "0", e.Str("socketAddressFamily"), false)
 	if err != nil {
-		return reason(err)
+		return systemErrorText(err)
 	}
 	for _, ln := range sockets {
 		ln.Close()
@@ -136,7 +136,7 @@ func hostFault(e *config.Entity) string {
 }
 
 // portConflicts returns a warning for each listener whose address and port an earlier listener uses.
-func sharedPorts(cfg *config.Config) (remarks []*config.Problem) {
+func portConflicts(cfg *config.Config) (remarks []*config.Problem) {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
 	type socket struct {
@@ -162,7 +162,7 @@ func sharedPorts(cfg *config.Config) (remarks []*config.Problem) {
 // Check returns the error with which New would refuse cfg, without starting anything. The remarks are warnings about settings that
 // would not work as configured.
 func Check(cfg *config.Config) (remarks []*config.Problem, err error) {
-	if err := judge(cfg); err != nil {
+	if err := validateConfig(cfg); err != nil {
 		return nil, err
 	}
 	rt := cfg.Router()
@@ -173,7 +173,7 @@ func Check(cfg *config.Config) (remarks []*config.Problem, err error) {
 	if _, err := newPolicy(cfg, nil); err != nil {
 		return nil, err
 	}
-	remarks = slices.Concat(cfg.Unreached(), cfg.Unadmitted(), queueRemarks(cfg), sharedPorts(cfg))
+	remarks = slices.Concat(cfg.Unreached(), cfg.Unadmitted(), queueWarnings(cfg), portConflicts(cfg))
 	remark := func(e *config.Entity, attr, format string, args ...any) {
 		remarks = append(remarks, e.Problem(attr, "", fmt.Sprintf(format, args...)))
 	}
@@ -191,7 +191,7 @@ func Check(cfg *config.Config) (remarks []*config.Problem, err error) {
 		switch e.Type.Name {
 		case "listener":
 			p, _ := planListener(e, sasl, profiles) // validateConfig has ruled out an error
-			if why := listenerLacking(p.settings, sasl); why != "" {
+			if why := listenerCannotListen(p.settings, sasl); why != "" {
 				remark(e, "", "%s: it does not listen: %s", hostPort(e), why)
 			} else if why := listenerRefusal(p.settings, sasl); why != "" {
 				remark(e, "", "%s would refuse every connection: %s", hostPort(e), why)
@@ -207,11 +207,11 @@ func Check(cfg *config.Config) (remarks []*config.Problem, err error) {
 				remark(e, "", "%s: %s", hostPort(e), w.Text)
 			}
 		case "sslProfile":
-			for _, fault := range profiles.get(e.Str("name")).remarks(time.Now()) {
+			for _, fault := range profiles.get(e.Str("name")).allFaults(time.Now()) {
 				remark(e, fault.Attr, "%s: %s", e.Str("name"), fault.Text)
 			}
 		case "broker":
-			if why := dirFault(e.Str("dataDir")); why != "" {
+			if why := dataDirFault(e.Str("dataDir")); why != "" {
 				remark(e, "dataDir", "%s: the directory is not writable: %s", e.Str("name"), why)
 			}
 		case "log":
@@ -225,7 +225,7 @@ func Check(cfg *config.Config) (remarks []*config.Problem, err error) {
 
 // dataDirFault returns why this process could not create files in dir, or create dir itself if it does not exist. It returns "" if
 // it could, or if dir is empty.
-func dirFault(dir string) string {
+func dataDirFault(dir string) string {
 	if dir == "" {
 		return ""
 	}
@@ -242,7 +242,7 @@ func dirFault(dir string) string {
 		err = syscall.Access(path, 3) // write and search permission (access(2): W_OK, X_OK)
 	}
 	if err != nil {
-		return path + ": " + reason(err)
+		return path + ": " + systemErrorText(err)
 	}
 	return ""
 }
@@ -252,11 +252,11 @@ func loadSASL(cfg *config.Config) (*security.SASL, []security.Fault, error) {
 	rt := cfg.Router()
 	sasl, warnings, err := security.LoadSASL(saslDir(rt), rt.Str("saslConfigName"), rt.Str("usersFile"))
 	if err != nil {
-		return nil, nil, refused(rt.Problem("saslConfigDir", "CError", err.Error()))
+		return nil, nil, loadError(rt.Problem("saslConfigDir", "CError", err.Error()))
 	}
 	if e := requiredListener(cfg); e != nil {
-		if why := listenerLacking(listenerSecurity(e), sasl); why != "" {
-			return nil, nil, refused(e.Problem("", "CError", "it cannot listen, and the router does not start without it: "+why))
+		if why := listenerCannotListen(listenerSecurity(e), sasl); why != "" {
+			return nil, nil, loadError(e.Problem("", "CError", "it cannot listen, and the router does not start without it: "+why))
 		}
 	}
 	return sasl, warnings, nil
@@ -280,11 +280,11 @@ func newPolicy(cfg *config.Config, log router.Logger) (*policy.Policy, error) {
 	for _, err := range err.(interface{ Unwrap() []error }).Unwrap() {
 		problems = append(problems, err.(*config.Problem))
 	}
-	return nil, refused(problems...)
+	return nil, loadError(problems...)
 }
 
 // validateConfig finds the problems that prevent a start and that package config cannot detect. The error is a *config.LoadError.
-func judge(cfg *config.Config) error {
+func validateConfig(cfg *config.Config) error {
 	var problems []*config.Problem
 	add := func(e *config.Entity, attr, kind, text string) {
 		problems = append(problems, e.Problem(attr, kind, text))
@@ -295,7 +295,7 @@ func judge(cfg *config.Config) error {
 		}
 		if file := e.Str("outputFile"); e.Has("outputFile") && file != "syslog" {
 			if err := logging.CheckOutput(file); err != nil {
-				add(e, "outputFile", "CError", err.Error()+": "+reason(err))
+				add(e, "outputFile", "CError", err.Error()+": "+systemErrorText(err))
 			}
 		}
 	}
@@ -305,7 +305,7 @@ func judge(cfg *config.Config) error {
 		}
 	}
 	for _, e := range cfg.Of("sslProfile") {
-		if err := checkNames(e); err != nil {
+		if err := checkNameMappingFile(e); err != nil {
 			add(e, "uidNameMappingFile", "CError", err.Error())
 		}
 	}
@@ -331,7 +331,7 @@ func judge(cfg *config.Config) error {
 			add(e, "port", "CError", why)
 		}
 	}
-	return refused(problems...)
+	return loadError(problems...)
 }
 
 // brokerListenerFault returns why a listener cannot have role broker. It returns "" for a valid listener of any role.
@@ -343,7 +343,7 @@ func brokerListenerFault(e *config.Entity) string {
 }
 
 // loadError returns a *config.LoadError with the given problems, or nil if there are none.
-func refused(problems ...*config.Problem) error {
+func loadError(problems ...*config.Problem) error {
 	if len(problems) == 0 {
 		return nil
 	}

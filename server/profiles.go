@@ -18,14 +18,14 @@ import (
 const (
 	// profileCheckInterval is how often the files of each sslProfile are checked and their faults logged. New connections check the
 	// files too.
-	watchEvery = time.Minute
+	profileCheckInterval = time.Minute
 
 	// expiryLogInterval is the minimum interval between warnings about an expiring certificate.
-	expirySaid = 24 * time.Hour
+	expiryLogInterval = 24 * time.Hour
 )
 
 // A profileSet holds the sslProfiles by name.
-type profiles struct {
+type profileSet struct {
 	mu     sync.Mutex
 	byName map[string]*profile
 }
@@ -34,20 +34,20 @@ type profile struct {
 	*security.Profile
 
 	// Owned by checkProfile.
-	warned time.Time         // the time of the last expiry warning
-	served *x509.Certificate // the certificate at the last check; nil if there was none
+	expiryWarnedAt  time.Time         // the time of the last expiry warning
+	lastCertificate *x509.Certificate // the certificate at the last check; nil if there was none
 }
 
 // profilesOf returns the sslProfiles of a configuration.
-func profilesOf(cfg *config.Config) *profiles {
-	ps := &profiles{byName: map[string]*profile{}}
+func profilesOf(cfg *config.Config) *profileSet {
+	ps := &profileSet{byName: map[string]*profile{}}
 	for _, e := range cfg.Of("sslProfile") {
 		ps.set(e)
 	}
 	return ps
 }
 
-func (ps *profiles) set(e *config.Entity) *profile {
+func (ps *profileSet) set(e *config.Entity) *profile {
 	p := &profile{Profile: security.NewProfile(security.ProfileSettings{
 		Ciphers:            e.Str("ciphers"),
 		Protocols:          e.Str("protocols"),
@@ -65,20 +65,20 @@ func (ps *profiles) set(e *config.Entity) *profile {
 	return p
 }
 
-func (ps *profiles) remove(name string) {
+func (ps *profileSet) remove(name string) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
 	delete(ps.byName, name)
 }
 
 // names returns the sorted names of all profiles.
-func (ps *profiles) names() []string {
+func (ps *profileSet) names() []string {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
 	return slices.Sorted(maps.Keys(ps.byName))
 }
 
-func (ps *profiles) get(name string) *profile {
+func (ps *profileSet) get(name string) *profile {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
 	return ps.byName[name]
@@ -86,7 +86,7 @@ func (ps *profiles) get(name string) *profile {
 
 // resolver returns a function that yields the current profile with the given name, or nil if name is empty. After the profile is
 // deleted, the function keeps returning the last one (CFG S1).
-func (ps *profiles) follow(name string) func() *security.Profile {
+func (ps *profileSet) resolver(name string) func() *security.Profile {
 	if name == "" {
 		return nil
 	}
@@ -106,7 +106,7 @@ func (ps *profiles) follow(name string) func() *security.Profile {
 
 // CreateProfile adds or replaces an sslProfile. It applies to the future connections of every entity that names the profile.
 func (s *Server) CreateProfile(e *config.Entity) error {
-	if err := checkNames(e); err != nil {
+	if err := checkNameMappingFile(e); err != nil {
 		return err
 	}
 	_, warnings, _ := e.Password() // an error is reported when the key is loaded
@@ -116,7 +116,7 @@ func (s *Server) CreateProfile(e *config.Entity) error {
 	}
 	p := s.profiles.set(e)
 	s.logf(logging.ConnMgr, logging.Info, "Created SSL Profile with name %s ", e.Str("name"))
-	s.watchProfile(e.Str("name"), p, time.Now())
+	s.checkProfile(e.Str("name"), p, time.Now())
 	return nil
 }
 
@@ -135,7 +135,7 @@ func (s *Server) ProfileDaysLeft(name string) (days int64, ok bool) {
 }
 
 // checkNameMappingFile returns an error if the profile's uidNameMappingFile cannot be read or parsed (CFG S16).
-func checkNames(e *config.Entity) error {
+func checkNameMappingFile(e *config.Entity) error {
 	if file := e.Str("uidNameMappingFile"); file != "" {
 		if _, err := security.ReadNames(file); err != nil {
 			return err
@@ -145,47 +145,47 @@ func checkNames(e *config.Entity) error {
 }
 
 // checkProfiles runs checkProfile on every sslProfile.
-func (s *Server) watchProfiles(now time.Time) {
+func (s *Server) checkProfiles(now time.Time) {
 	s.profiles.mu.Lock()
 	all := maps.Clone(s.profiles.byName)
 	s.profiles.mu.Unlock()
 	for _, name := range slices.Sorted(maps.Keys(all)) {
-		s.watchProfile(name, all[name], now)
+		s.checkProfile(name, all[name], now)
 	}
 }
 
 // checkProfile logs the faults of a profile's files and the certificates that expire soon, and records an event if the certificate
 // has been replaced.
-func (s *Server) watchProfile(name string, p *profile, now time.Time) {
+func (s *Server) checkProfile(name string, p *profile, now time.Time) {
 	for _, fault := range p.Faults() {
-		s.warnOfProfile(name, fault)
+		s.reportProfileFault(name, fault)
 	}
 	if now := p.Certificate(); now != nil {
-		if p.served != nil && !now.Equal(p.served) {
+		if p.lastCertificate != nil && !now.Equal(p.lastCertificate) {
 			s.router.NoteEvent(router.Failure{What: router.CertificateRead, Reason: fmt.Sprintf("sslProfile %s has a new certificate for %.200s, valid until %s",
 				name, certs.Shown(now), now.NotAfter.UTC().Format(time.DateOnly))})
 		}
-		p.served = now
+		p.lastCertificate = now
 	}
-	if now.Sub(p.warned) < expirySaid {
+	if now.Sub(p.expiryWarnedAt) < expiryLogInterval {
 		return
 	}
 	if _, soon := p.Expires(now); len(soon) > 0 {
-		p.warned = now
+		p.expiryWarnedAt = now
 		for _, r := range soon {
-			s.warnOfProfile(name, r)
+			s.reportProfileFault(name, r)
 		}
 	}
 }
 
-func (s *Server) warnOfProfile(name string, f security.Fault) {
+func (s *Server) reportProfileFault(name string, f security.Fault) {
 	text := fmt.Sprintf("sslProfile %s %s: %s", name, f.Attr, f.Text)
 	s.logf(logging.ConnMgr, logging.Warning, "%s", text)
 	s.router.NoteEvent(router.Failure{What: router.ProfileWarning, Reason: text})
 }
 
 // allFaults returns the profile's faults and expiry warnings, for Check.
-func (p *profile) remarks(now time.Time) []security.Fault {
+func (p *profile) allFaults(now time.Time) []security.Fault {
 	_, remarks := p.Expires(now)
 	return append(p.Faults(), remarks...)
 }

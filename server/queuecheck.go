@@ -8,9 +8,9 @@ import (
 	"qdrouter/internal/queuelink"
 )
 
-// queueRemarks warns about queues that would lose messages, or that clients cannot tell apart, and about replication
+// queueWarnings warns about queues that would lose messages, or that clients cannot tell apart, and about replication
 // sources that any client may use. It reads names as the broker does.
-func queueRemarks(cfg *config.Config) (remarks []*config.Problem) {
+func queueWarnings(cfg *config.Config) (remarks []*config.Problem) {
 	warn := func(e *config.Entity, attr, format string, args ...any) {
 		remarks = append(remarks, e.Problem(attr, "", e.Str("name")+": "+fmt.Sprintf(format, args...)))
 	}

@@ -11,7 +11,7 @@ import (
 )
 
 // maxQueuesWithMetrics is how many queues get their own metrics. The first ones by broker name and queue name are chosen.
-const mostMeasured = 200
+const maxQueuesWithMetrics = 200
 
 // queueMetrics are the metrics of each queue.
 var queueMetrics = []struct {
@@ -50,7 +50,7 @@ func usageSamples(name string, u broker.Usage) []web.Sample {
 }
 
 // brokerSamples returns the metrics of the embedded brokers and their queues.
-func (s *Server) queueSamples() (samples []web.Sample) {
+func (s *Server) brokerSamples() (samples []web.Sample) {
 	brokers := map[string]*broker.Broker{}
 	clusters := map[string]*cluster.Member{}
 	s.mu.Lock()
@@ -83,7 +83,7 @@ func (s *Server) queueSamples() (samples []web.Sample) {
 		samples = append(samples, usageSamples(name, brokers[name].Usage())...)
 		samples = append(samples, bridgeSamples(name, brokers[name])...)
 		for _, q := range brokers[name].Queues() {
-			if len(queues) < mostMeasured {
+			if len(queues) < maxQueuesWithMetrics {
 				queues = append(queues, measured{[][2]string{{"broker", name}, {"queue", q.Definition.Name}}, q})
 			}
 		}

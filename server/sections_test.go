@@ -186,7 +186,7 @@ func TestFailoverKeepsLiveChanges(t *testing.T) {
 			}
 			r.mu.Lock()
 			defer r.mu.Unlock()
-			link := r.brokers["broker"].link
+			link := r.brokers["broker"].connector
 			return link != nil && link.cancel != nil // it is joined after the file was applied
 		})
 		return r

@@ -33,23 +33,23 @@ type Options struct {
 
 // A Server is one router with its listeners and connectors.
 type Server struct {
-	cfg       *config.Config
-	opts      Options
-	logs      *logging.Registry
-	ownLogs   bool
-	sasl      *security.SASL
-	gate      *gate
-	policy    *policy.Policy
-	services  sync.Map // authServicePlugin entities by name
-	router    *router.Router
-	autoLinks *linkroute.AutoLinks
-	agent     *management.Agent
-	monitor   *web.Monitor
-	ready     chan struct{}
+	cfg          *config.Config
+	opts         Options
+	logs         *logging.Registry
+	ownLogs      bool
+	sasl         *security.SASL
+	limiter      *connLimiter
+	policy       *policy.Policy
+	authServices sync.Map // authServicePlugin entities by name
+	router       *router.Router
+	autoLinks    *linkroute.AutoLinks
+	agent        *management.Agent
+	monitor      *web.Monitor
+	ready        chan struct{}
 
 	brokerLimit atomic.Int64 // the default of a broker's maxMemory
 
-	profiles *profiles
+	profiles *profileSet
 	tracer   tracer
 
 	// ctx is cancelled at shutdown, and closes the connections that remain.
@@ -59,35 +59,35 @@ type Server struct {
 	// quit is closed before ctx is cancelled. It stops connectors from making new attempts.
 	quit chan struct{}
 
-	serving   sync.WaitGroup // counts the incoming connections
-	following sync.WaitGroup // counts the goroutines that watch a cluster's queue definitions
+	serving         sync.WaitGroup // counts the incoming connections
+	clusterWatchers sync.WaitGroup // counts the goroutines that watch a cluster's queue definitions
 
-	reload sync.Mutex // held by Reload
-	warned []string   // the unimplemented settings that the last warning listed
+	reloadMu      sync.Mutex // held by Reload
+	unimplemented []string   // the unimplemented settings that the last warning listed
 
 	mu         sync.Mutex               // guards the fields below
 	listeners  router.Roster[*listener] // keyed by identity
 	connectors router.Roster[*connector]
-	brokers    map[string]*member
-	made       uint64 // the last number given to a listener or connector
+	brokers    map[string]*embeddedBroker
+	lastNumber uint64 // the last number given to a listener or connector
 	running    bool
 	connecting sync.WaitGroup // counts the running connectors
 	closeOnce  sync.Once
 }
 
 // errRequiredListener ends Run if the first listener cannot be bound and there is no connector (CFG L4).
-var errRequired = errors.New("required listener failed")
+var errRequiredListener = errors.New("required listener failed")
 
 // New applies a configuration and starts the router core and the management agent. It starts no listener or connector. The error is
 // the reason for a failed start (CFG A19).
 func New(cfg *config.Config, opts Options) (*Server, error) {
 	s := &Server{cfg: cfg, opts: opts, logs: opts.Logs, ready: make(chan struct{}), quit: make(chan struct{}),
-		profiles: &profiles{byName: map[string]*profile{}}, brokers: map[string]*member{}}
+		profiles: &profileSet{byName: map[string]*profile{}}, brokers: map[string]*embeddedBroker{}}
 	if s.logs == nil {
 		s.logs, s.ownLogs = logging.New(), true
 	}
 	s.ctx, s.stop = context.WithCancel(context.Background())
-	if err := s.apply(); err != nil {
+	if err := s.applyConfig(); err != nil {
 		s.Close()
 		return nil, err
 	}
@@ -95,15 +95,15 @@ func New(cfg *config.Config, opts Options) (*Server, error) {
 }
 
 // applyConfig creates the server's components in the order of CFG A25, steps 3 to 9.
-func (s *Server) apply() error {
-	if err := judge(s.cfg); err != nil {
+func (s *Server) applyConfig() error {
+	if err := validateConfig(s.cfg); err != nil {
 		return err
 	}
 	if err := s.configureLogs(); err != nil {
 		return err
 	}
-	s.warnOfEffect(s.cfg.Unimplemented)
-	s.warnOfUnreached(s.cfg)
+	s.warnUnimplemented(s.cfg.Unimplemented)
+	s.logConfigWarnings(s.cfg)
 	rt := s.cfg.Router()
 	sasl, warnings, err := loadSASL(s.cfg)
 	if err != nil {
@@ -116,7 +116,7 @@ func (s *Server) apply() error {
 	if s.policy, err = newPolicy(s.cfg, routerLog{s.logs}); err != nil {
 		return err
 	}
-	s.gate = newGate(connectionLimit(s.cfg))
+	s.limiter = newConnLimiter(connectionLimit(s.cfg))
 
 	s.logf(logging.Server, logging.Info, "Container Name: %s", rt.Str("id"))
 	distribution, _ := router.ParseDistribution(rt.Str("defaultDistribution"))
@@ -143,14 +143,14 @@ func (s *Server) apply() error {
 		},
 	})
 	s.autoLinks = linkroute.NewAutoLinks(s.router)
-	s.monitor = web.NewMonitor(s.router, s.missing)
-	s.monitor.Samples, s.monitor.Stalled = s.samples, s.stalled
+	s.monitor = web.NewMonitor(s.router, s.notReadyReasons)
+	s.monitor.Samples, s.monitor.Stalled = s.samples, s.checkStalled
 	s.router.SetProtocolTrace(s.logs.Enabled(logging.Protocol, logging.Trace))
-	s.announceRouter(rt)
+	s.logRouterStart(rt)
 	if s.agent, err = s.newAgent(); err != nil {
 		return err
 	}
-	s.announcePolicy(s.cfg.Policy())
+	s.logPolicy(s.cfg.Policy())
 	s.agent.LoadObjects()
 	for _, e := range s.cfg.Of("sslProfile") { // before the brokers, whose cluster members connect at once
 		if err := s.CreateProfile(e); err != nil {
@@ -183,7 +183,7 @@ func (s *Server) apply() error {
 
 func (s *Server) newAgent() (*management.Agent, error) {
 	return management.New(management.Options{
-		Core:       core{s.router},
+		Core:       agentCore{s.router},
 		AutoLinks:  s.autoLinks,
 		LinkRoutes: linkroute.NewLinkRoutes(s.router, s.cfg.Router().Bool("allowResumableLinkRoute")),
 		Server:     s,
@@ -192,10 +192,10 @@ func (s *Server) newAgent() (*management.Agent, error) {
 		RouterID:   s.cfg.Router().Str("id"),
 		Version:    s.opts.Version,
 		HostName:   hostname(),
-		Processor:  processorTime,
+		Processor:  cpuTime,
 		Policy:     s.policy,
 		Connections: func() (c management.ConnectionCounts) {
-			c.Processed, c.Denied, c.Current = s.gate.counts()
+			c.Processed, c.Denied, c.Current = s.limiter.counts()
 			return c
 		},
 	})
@@ -207,20 +207,20 @@ func (s *Server) configureLogs() error {
 	s.logs.SetFormat(rt.Bool("timestampsInUTC"), rt.Str("timestampFormat"))
 	for _, e := range s.cfg.Of("log") {
 		err := s.logs.Configure(e.Str("module"), logging.Settings{
-			Enable:           given[string](e, "enable"),
-			IncludeTimestamp: given[bool](e, "includeTimestamp"),
-			IncludeSource:    given[bool](e, "includeSource"),
-			OutputFile:       given[string](e, "outputFile"),
+			Enable:           optionalAttr[string](e, "enable"),
+			IncludeTimestamp: optionalAttr[bool](e, "includeTimestamp"),
+			IncludeSource:    optionalAttr[bool](e, "includeSource"),
+			OutputFile:       optionalAttr[string](e, "outputFile"),
 		})
 		if err != nil {
-			return refused(e.Problem("outputFile", "CError", err.Error()))
+			return loadError(e.Problem("outputFile", "CError", err.Error()))
 		}
 	}
 	return nil
 }
 
 // optionalAttr returns a pointer to the value of an attribute, or nil if it is not set.
-func given[T any](e *config.Entity, name string) *T {
+func optionalAttr[T any](e *config.Entity, name string) *T {
 	if v, ok := e.Attrs[name].(T); ok {
 		return &v
 	}
@@ -238,7 +238,7 @@ func saslDir(rt *config.Entity) string {
 func (s *Server) mode() router.Mode { return router.Mode(s.cfg.Router().Str("mode")) }
 
 // logRouterStart logs the router's mode and version (CFG G14).
-func (s *Server) announceRouter(rt *config.Entity) {
+func (s *Server) logRouterStart(rt *config.Entity) {
 	text := "Router started in Standalone mode"
 	switch router.Mode(rt.Str("mode")) {
 	case router.Interior:
@@ -251,7 +251,7 @@ func (s *Server) announceRouter(rt *config.Entity) {
 }
 
 // logPolicy logs the policy settings (CFG G14).
-func (s *Server) announcePolicy(p *config.Entity) {
+func (s *Server) logPolicy(p *config.Entity) {
 	s.logf(logging.Policy, logging.Info,
 		"Policy configured maxConnections: %d, policyDir: '%s',access rules enabled: '%t', use hostname patterns: '%t'",
 		p.Int("maxConnections"), p.Str("policyDir"), p.Bool("enableVhostPolicy"), p.Bool("enableVhostNamePatterns"))
@@ -292,20 +292,20 @@ func (s *Server) Run(ctx context.Context) error {
 	s.logf(logging.Server, logging.Notice, "Operational, %d Threads Running (process ID %d)",
 		s.cfg.Router().Int("workerThreads"), os.Getpid())
 	s.router.NoteEvent(router.Failure{What: router.RouterStarted, Reason: "version " + s.opts.Version})
-	s.announceMemory()
+	s.logMemory()
 
 	s.mu.Lock()
 	s.running = true
 	listeners, connectors, brokers := slices.Collect(s.listeners.All()), slices.Collect(s.connectors.All()), slices.Collect(maps.Values(s.brokers))
 	s.mu.Unlock()
 	for _, m := range brokers {
-		s.join(m)
+		s.connectBroker(m)
 	}
 	for i, l := range listeners {
 		err := l.bind(s.ctx)
 		if err != nil && i == 0 && len(connectors) == 0 {
 			s.logf(logging.Server, logging.Critical, "Shutting down, required listener failed %s", l.hostPort())
-			return fmt.Errorf("%w: %w", errRequired, err)
+			return fmt.Errorf("%w: %w", errRequiredListener, err)
 		}
 	}
 	for _, c := range connectors {
@@ -313,9 +313,9 @@ func (s *Server) Run(ctx context.Context) error {
 	}
 	close(s.ready)
 
-	retry := time.NewTicker(rebindEvery)
+	retry := time.NewTicker(rebindInterval)
 	defer retry.Stop()
-	watch := time.NewTicker(watchEvery)
+	watch := time.NewTicker(profileCheckInterval)
 	defer watch.Stop()
 	for {
 		select {
@@ -325,38 +325,38 @@ func (s *Server) Run(ctx context.Context) error {
 		case <-retry.C:
 			s.bindAll()
 		case now := <-watch.C:
-			s.watchProfiles(now)
+			s.checkProfiles(now)
 		}
 	}
 }
 
 // maxListedChanges is the most changes that one log line names.
-const mostListed = 50
+const maxListedChanges = 50
 
 // Reload applies the differences between the current configuration and cfg (CFG A27). Settings that need a restart keep their
 // values and are listed in one warning. If Reload returns an error, which may join several, nothing has changed.
 func (s *Server) Reload(cfg *config.Config) error {
-	s.reload.Lock()
-	defer s.reload.Unlock()
-	if err := judge(cfg); err != nil {
+	s.reloadMu.Lock()
+	defer s.reloadMu.Unlock()
+	if err := validateConfig(cfg); err != nil {
 		return err
 	}
 	r, err := s.agent.Reload(cfg)
 	if err != nil {
 		return err
 	}
-	if !slices.Equal(cfg.Unimplemented, s.warned) {
-		s.warnOfEffect(cfg.Unimplemented)
+	if !slices.Equal(cfg.Unimplemented, s.unimplemented) {
+		s.warnUnimplemented(cfg.Unimplemented)
 	}
-	s.gate.setLimit(connectionLimit(cfg))
+	s.limiter.setLimit(connectionLimit(cfg))
 	s.brokerLimit.Store(defaultBrokerLimit(cfg, availableMemory()))
 	if size := messageMemory(cfg); s.router.SetMessageMemory(size) {
-		r.Done = append(r.Done, "router messageMemory changed to "+showSize(uint64(size)>>10))
+		r.Done = append(r.Done, "router messageMemory changed to "+formatKiB(uint64(size)>>10))
 	}
-	s.warnOfUnreached(cfg)
+	s.logConfigWarnings(cfg)
 	done := "nothing to change"
 	if len(r.Done) > 0 {
-		done = listed(r.Done, ", ")
+		done = joinTruncated(r.Done, ", ")
 	} else if len(r.Left)+len(r.Pending)+len(r.Failed) > 0 {
 		done = "no change is in force yet"
 	}
@@ -366,39 +366,39 @@ func (s *Server) Reload(cfg *config.Config) error {
 	s.logf(logging.Server, logging.Notice, "Configuration read again: %s", done)
 	s.router.NoteEvent(router.Failure{What: router.ConfigurationRead, Reason: done})
 	if len(r.Pending) > 0 {
-		s.logf(logging.Server, logging.Notice, "In progress: %s", listed(r.Pending, "; "))
+		s.logf(logging.Server, logging.Notice, "In progress: %s", joinTruncated(r.Pending, "; "))
 	}
 	if len(r.Left) > 0 {
 		s.logf(logging.Server, logging.Warning, "Not changed before a restart: %s", strings.Join(r.Left, ", "))
 	}
 	if len(r.Failed) > 0 {
-		s.logf(logging.Server, logging.Error, "Not applied: %s", listed(r.Failed, "; "))
+		s.logf(logging.Server, logging.Error, "Not applied: %s", joinTruncated(r.Failed, "; "))
 	}
 	return nil
 }
 
 // joinTruncated joins the first maxListedChanges items and counts the rest.
-func listed(items []string, separator string) string {
-	if n := len(items) - mostListed; n > 0 {
-		return fmt.Sprintf("%s and %d more", strings.Join(items[:mostListed], separator), n)
+func joinTruncated(items []string, separator string) string {
+	if n := len(items) - maxListedChanges; n > 0 {
+		return fmt.Sprintf("%s and %d more", strings.Join(items[:maxListedChanges], separator), n)
 	}
 	return strings.Join(items, separator)
 }
 
 // warnUnimplemented logs the configured settings that this version ignores.
-func (s *Server) warnOfEffect(settings []string) {
-	s.warned = settings
+func (s *Server) warnUnimplemented(settings []string) {
+	s.unimplemented = settings
 	if len(settings) > 0 {
 		s.logf(logging.Server, logging.Warning, "Accepted but without effect in this version: %s", strings.Join(settings, ", "))
 	}
 }
 
 // logConfigWarnings logs the likely mistakes in a valid configuration's addresses, queues and policy.
-func (s *Server) warnOfUnreached(cfg *config.Config) {
+func (s *Server) logConfigWarnings(cfg *config.Config) {
 	for _, p := range cfg.Unreached() {
 		s.logf(logging.RouterCore, logging.Warning, "%v", p)
 	}
-	for _, p := range queueRemarks(cfg) {
+	for _, p := range queueWarnings(cfg) {
 		s.logf(logging.Container, logging.Warning, "%v", p)
 	}
 	for _, p := range cfg.Unadmitted() {
@@ -434,8 +434,8 @@ func (s *Server) Close() {
 			l.close()
 		}
 		close(s.quit)
-		if s.gate != nil {
-			s.gate.cutUnfinished()
+		if s.limiter != nil {
+			s.limiter.abortHandshakes()
 		}
 		if s.router != nil {
 			s.router.Close()
@@ -461,16 +461,16 @@ func (s *Server) CreateListener(e *config.Entity) error {
 		return err
 	}
 	l := s.newListener(e, p)
-	s.configured("Listener", e)
-	if why := listenerRefusal(p.settings, s.sasl); why != "" && l.lacking() == "" {
+	s.logConfigured("Listener", e)
+	if why := listenerRefusal(p.settings, s.sasl); why != "" && l.cannotListen() == "" {
 		s.logf(logging.ConnMgr, logging.Error, "Listener %s refuses every connection: %s", l.name, why)
 	}
 	for _, w := range p.warnings {
 		s.logf(logging.ConnMgr, logging.Warning, "Listener %s: %s", l.name, w)
 	}
 	s.mu.Lock()
-	s.made++
-	l.number = s.made
+	s.lastNumber++
+	l.number = s.lastNumber
 	s.listeners.Add(l.number, l.identity, l)
 	running := s.running
 	s.mu.Unlock()
@@ -502,10 +502,10 @@ func (s *Server) CreateConnector(e *config.Entity) error {
 		level, _ := logging.ParseLevel(w.Level)
 		s.logf(w.Module, level, "%s (connector to %s)", w.Text, c.hostPort)
 	}
-	s.configured("Connector", e)
+	s.logConfigured("Connector", e)
 	s.mu.Lock()
-	s.made++
-	c.number = s.made
+	s.lastNumber++
+	c.number = s.lastNumber
 	s.connectors.Add(c.number, c.identity, c)
 	running := s.running
 	s.mu.Unlock()
@@ -565,7 +565,7 @@ func (s *Server) ListenerStatus(identity string) management.ListenerStatus {
 }
 
 // logConfigured logs the creation of a listener or connector (CFG L1). what is "Listener" or "Connector".
-func (s *Server) configured(what string, e *config.Entity) {
+func (s *Server) logConfigured(what string, e *config.Entity) {
 	family := e.Str("socketAddressFamily")
 	if what == "Connector" {
 		family = e.Str("protocolFamily")

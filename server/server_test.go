@@ -260,7 +260,7 @@ func TestRequiredListener(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := srv.Run(t.Context()); !errors.Is(err, errRequired) {
+	if err := srv.Run(t.Context()); !errors.Is(err, errRequiredListener) {
 		t.Errorf("conflict on the only listener: %v", err)
 	}
 	srv, err = New(parse(t, section("connector", "port: 1")+conflict), Options{Logs: logs})
@@ -338,7 +338,7 @@ func TestHostForms(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.host+" "+tt.family, func(t *testing.T) {
-			sockets, err := bind(t.Context(), tt.host, "0", tt.family, false)
+			sockets, err := listenAll(t.Context(), tt.host, "0", tt.family, false)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -360,10 +360,10 @@ func TestHostForms(t *testing.T) {
 			}
 		})
 	}
-	if _, err := bind(t.Context(), "127.0.0.1", "0", "IPv6", true); err == nil {
+	if _, err := listenAll(t.Context(), "127.0.0.1", "0", "IPv6", true); err == nil {
 		t.Error("an IPv4 address was bound as IPv6")
 	}
-	if _, err := bind(t.Context(), "unresolvable.invalid", "0", "", true); err == nil {
+	if _, err := listenAll(t.Context(), "unresolvable.invalid", "0", "", true); err == nil {
 		t.Error("an unknown host was bound")
 	}
 }
@@ -444,13 +444,13 @@ func TestMaxConnections(t *testing.T) {
 	r.logged("POLICY (info) DENY Connection '127.0.0.1' based on global connection count. nConnections= 1")
 	first.Close()
 	eventually(t, "the place is free", func() bool {
-		_, _, current := r.gate.counts()
+		_, _, current := r.limiter.counts()
 		return current == 0
 	})
 	if _, err := r.client("l", nil); err != nil {
 		t.Error(err)
 	}
-	processed, denied, _ := r.gate.counts()
+	processed, denied, _ := r.limiter.counts()
 	if processed != 3 || denied != 1 {
 		t.Errorf("processed %d, denied %d, want 3, 1", processed, denied)
 	}

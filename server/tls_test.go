@@ -225,7 +225,7 @@ func TestProfileChangesWhileItServes(t *testing.T) {
 	if got := served(); got != "" {
 		t.Errorf("while its file is broken the certificate is %q", got)
 	}
-	r.watchProfiles(time.Now())
+	r.checkProfiles(time.Now())
 	r.logged("CONN_MGR (warning) sslProfile p certFile: SSL local certificate configuration failed: " + dir + "/third.pem: the file ends within a certificate or key")
 
 	first.Write(amqp.AppendFrame(nil, amqp.FrameAMQP, 0, &amqp.Close{}))
@@ -296,7 +296,7 @@ func TestStrangersAreALineAMinute(t *testing.T) {
 		io.WriteString(half, "\x16\x03\x01\x02\x00\x01")
 		half.Close()
 	}
-	eventually(t, "all are gone", func() bool { _, _, current := r.gate.counts(); return current == 0 })
+	eventually(t, "all are gone", func() bool { _, _, current := r.limiter.counts(); return current == 0 })
 	lines := 0
 	for _, e := range r.logs.Recent(0) {
 		if strings.Contains(e.Text, "failed: ") || strings.Contains(e.Text, "Accepted") {

@@ -14,10 +14,10 @@ import (
 
 // A tracer exports the router's spans. The zero value exports none.
 type tracer struct {
-	mu       sync.Mutex
-	exporter *tracing.Exporter // nil if tracing is off
-	missed   *router.Tracing   // the router's side, which counts the spans that it could not record
-	ending   sync.WaitGroup    // counts the replaced exporters that are still flushing
+	mu            sync.Mutex
+	exporter      *tracing.Exporter // nil if tracing is off
+	routerTracing *router.Tracing   // the router's side, which counts the spans that it could not record
+	retiring      sync.WaitGroup    // counts the replaced exporters that are still flushing
 }
 
 // SetTracing starts exporting spans as e specifies, or stops if e is nil.
@@ -38,7 +38,7 @@ func (s *Server) SetTracing(e *config.Entity) error {
 				}
 			},
 		}
-		if profile := s.profiles.follow(e.Str("sslProfile")); profile != nil {
+		if profile := s.profiles.resolver(e.Str("sslProfile")); profile != nil {
 			o.TLS = func(host string) (*tls.Config, error) { return profile().Client(host, true) }
 		}
 		var err error
@@ -49,8 +49,8 @@ func (s *Server) SetTracing(e *config.Entity) error {
 		s.logf(logging.Router, logging.Info, "Exporting the spans of traced messages to %s", exporter.Status().Endpoint)
 	}
 	s.router.SetTracing(t)
-	s.tracer.end()
-	s.tracer.exporter, s.tracer.missed = exporter, t
+	s.tracer.retireExporter()
+	s.tracer.exporter, s.tracer.routerTracing = exporter, t
 	return nil
 }
 
@@ -62,20 +62,20 @@ func (s *Server) Tracing() management.TracingStatus {
 		return management.TracingStatus{}
 	}
 	is := s.tracer.exporter.Status()
-	return management.TracingStatus{Endpoint: is.Endpoint, Spans: is.Sent, Dropped: is.Dropped + s.tracer.missed.Missed.Load(), LastError: is.LastError}
+	return management.TracingStatus{Endpoint: is.Endpoint, Spans: is.Sent, Dropped: is.Dropped + s.tracer.routerTracing.Missed.Load(), LastError: is.LastError}
 }
 
 // retireExporter flushes and closes the current exporter in the background.
-func (t *tracer) end() {
+func (t *tracer) retireExporter() {
 	if t.exporter != nil {
-		t.ending.Go(t.exporter.Close)
+		t.retiring.Go(t.exporter.Close)
 	}
 }
 
 func (t *tracer) close() {
 	t.mu.Lock()
-	t.end()
+	t.retireExporter()
 	t.exporter = nil
 	t.mu.Unlock()
-	t.ending.Wait()
+	t.retiring.Wait()
 }

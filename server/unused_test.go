@@ -146,7 +146,9 @@ var connectorCases = map[string]attributeCase{
 	"alternateUrls": {value: func(x *socketTrial) any { return newPeer(x.t).ln.Addr().String() }, applied: func(x *socketTrial) bool {
 		return strings.Contains(x.connectorStatus("failoverUrls"), x.attrs["alternateUrls"].(string))
 	}},
-	"required":      {value: true, applied: func(x *socketTrial) bool { return strings.Contains(fmt.Sprint(x.r.missing()), "connector "+trialName) }},
+	"required": {value: true, applied: func(x *socketTrial) bool {
+		return strings.Contains(fmt.Sprint(x.r.notReadyReasons()), "connector "+trialName)
+	}},
 	"allowRedirect": {value: true},
 }
 

@@ -13,10 +13,10 @@ import (
 
 // runConn passes rest and then the socket's data to c until the connection ends, and closes both. It returns the reason, or nil
 // after an orderly close.
-func run(nc net.Conn, s socket.Socket, c *router.Conn, rest []byte) error {
+func runConn(nc net.Conn, s socket.Socket, c *router.Conn, rest []byte) error {
 	var err error
 	if len(rest) > 0 {
-		rest, err = feed(c, rest)
+		rest, err = inputBuffered(c, rest)
 	}
 	if err == nil {
 		err = s.ReadLoop(c, rest)
@@ -35,7 +35,7 @@ func run(nc net.Conn, s socket.Socket, c *router.Conn, rest []byte) error {
 	case c.SeenOff():
 		return nil
 	case lost:
-		return lostError{err}
+		return disconnectError{err}
 	case err == router.ErrClosed:
 		if e := c.Error(); e != nil {
 			return e
@@ -46,11 +46,11 @@ func run(nc net.Conn, s socket.Socket, c *router.Conn, rest []byte) error {
 	case c.Error() != nil:
 		return c.Error()
 	}
-	return lostError{err}
+	return disconnectError{err}
 }
 
 // inputBuffered passes b to c and returns a copy of the bytes that c did not consume.
-func feed(c *router.Conn, b []byte) (rest []byte, err error) {
+func inputBuffered(c *router.Conn, b []byte) (rest []byte, err error) {
 	c.Begin()
 	n, err := c.Input(b)
 	c.End()

@@ -47,16 +47,16 @@ type Incoming struct {
 	// peer.Opened when it admits the peer.
 	Instead func(nc net.Conn, peer *router.ConnOptions) error
 
-	strangers strangers
+	logLimiter failureLogLimiter
 }
 
 // Serve runs an accepted connection until it ends, and calls opened when the peer's open arrives. It records a failure with the
 // router, logs it and returns it. The result is nil after an orderly close, and when a client simply disconnects.
 func (in *Incoming) Serve(nc net.Conn, opened func()) *router.Failure {
-	deepen(0)
+	growStack(0)
 	o := in.Options
 	o.ID = in.Router.NextConnectionID()
-	o.Host = hostOf(nc)
+	o.Host = peerAddress(nc)
 	accepted := func() {
 		in.logf("SERVER", router.Info, "[C%d] Accepted connection to %s from %s", o.ID, o.Listener, o.Host)
 	}
@@ -95,16 +95,16 @@ func (in *Incoming) Serve(nc net.Conn, opened func()) *router.Failure {
 	limit.Stop()
 	nc.Close()
 	if late.Load() {
-		err = errLate
+		err = errHandshakeTimeout
 	}
 	if err != nil {
 		more, shouldLog := "", true
 		if !isOpen.Load() {
-			more, shouldLog = in.strangers.speak(err, time.Now())
+			more, shouldLog = in.logLimiter.allow(err, time.Now())
 		}
 		switch {
 		case !shouldLog && !debug:
-		case err == errLate:
+		case err == errHandshakeTimeout:
 			in.logf("ERROR", router.Error, "Run Time: Timeout waiting for initial handshake%s", more)
 		default:
 			in.logf("SERVER", router.Info, "[C%d] Connection from %s (to %s) failed: %s%s", o.ID, o.Host, o.Listener, failureText(err), more)
@@ -124,9 +124,9 @@ func (in *Incoming) Serve(nc net.Conn, opened func()) *router.Failure {
 		if !isOpen.Load() {
 			f.What = router.ConnectionRefused
 		}
-	case isLost(err) && isOpen.Load() && o.Role == router.RoleInterRouter:
+	case isDisconnect(err) && isOpen.Load() && o.Role == router.RoleInterRouter:
 		f.Container = container
-	case isLost(err):
+	case isDisconnect(err):
 		return nil // many clients disconnect without a close frame, as do all port probes
 	case isOpen.Load():
 		f.Container = container
@@ -143,8 +143,8 @@ func (in *Incoming) Serve(nc net.Conn, opened func()) *router.Failure {
 // Refuse records and logs a connection that failed before Serve could be called, for example in its HTTP request. The caller closes
 // the connection.
 func (in *Incoming) Refuse(nc net.Conn, err error) *router.Failure {
-	f := router.Failure{What: router.ConnectionRefused, Reason: FailureReason(err), Where: in.Options.Listener, Host: hostOf(nc)}
-	if more, shouldLog := in.strangers.speak(err, time.Now()); shouldLog {
+	f := router.Failure{What: router.ConnectionRefused, Reason: FailureReason(err), Where: in.Options.Listener, Host: peerAddress(nc)}
+	if more, shouldLog := in.logLimiter.allow(err, time.Now()); shouldLog {
 		in.logf("SERVER", router.Info, "Connection from %s (to %s) failed: %s%s", f.Host, f.Where, failureText(err), more)
 	}
 	in.Router.NoteFailure(f)
@@ -152,7 +152,7 @@ func (in *Incoming) Refuse(nc net.Conn, err error) *router.Failure {
 }
 
 // peerAddress formats the peer's address for logs and management, IPv6 without brackets (CFG L18).
-func hostOf(nc net.Conn) string {
+func peerAddress(nc net.Conn) string {
 	if tcp, ok := nc.RemoteAddr().(*net.TCPAddr); ok {
 		return tcp.IP.String() + ":" + strconv.Itoa(tcp.Port)
 	}
@@ -160,19 +160,19 @@ func hostOf(nc net.Conn) string {
 }
 
 // unreadGrace extends the handshake timeout for data that has arrived but has not been read yet.
-const lateReader = time.Second
+const unreadGrace = time.Second
 
 // afterUnread calls f at once, or after unreadGrace if nc has unread data. The process may have been suspended, in which case the
 // peer was not late and the reader is about to catch up.
 func afterUnread(nc net.Conn, f func()) {
 	if socket.Unread(nc) {
-		time.AfterFunc(lateReader, f)
+		time.AfterFunc(unreadGrace, f)
 		return
 	}
 	f()
 }
 
-var errLate = errors.New("timeout waiting for initial handshake")
+var errHandshakeTimeout = errors.New("timeout waiting for initial handshake")
 
 // Stopped reports whether err means that the peer, a router or broker, closed the connection because it is shutting down.
 func Stopped(err error) bool {
@@ -211,9 +211,9 @@ func failureText(err error) string {
 var errAborted = &amqp.Error{Condition: amqp.ErrCondFramingError, Description: "connection aborted"}
 
 // A disconnectError means that the socket ended before the AMQP connection was closed.
-type lostError struct{ cause error }
+type disconnectError struct{ cause error }
 
-func (e lostError) Error() string {
+func (e disconnectError) Error() string {
 	if errors.Is(e.cause, io.EOF) || errors.Is(e.cause, io.ErrUnexpectedEOF) {
 		return "the peer disconnected without a close frame"
 	}
@@ -224,8 +224,8 @@ func (e lostError) Error() string {
 	return "the peer disconnected: " + why
 }
 
-func isLost(err error) bool {
-	_, lost := err.(lostError)
+func isDisconnect(err error) bool {
+	_, lost := err.(disconnectError)
 	return lost
 }
 
@@ -236,31 +236,31 @@ func PolicyError(text string) error {
 
 // serve exchanges headers, TLS and SASL and then runs the AMQP connection.
 func (in *Incoming) serve(nc net.Conn, o *router.ConnOptions) error {
-	h := &handshake{nc: nc, max: maxSASLFrame}
-	header, err := h.header()
+	h := &handshake{nc: nc, maxFrame: maxSASLFrame}
+	header, err := h.readHeader()
 	if err != nil {
 		return err
 	}
 	o.User = sasl.AnonymousUser // CFG L17
 	certified := ""             // the user name for SASL EXTERNAL
-	outer := tlsBeneath(nc)
+	outer := underlyingTLS(nc)
 	switch {
 	case outer != nil: // the TLS under a WebSocket counts as the connection's own (WEB 1.9)
-		certified = in.identify(outer, o)
+		certified = in.identifyTLSPeer(outer, o)
 	case in.TLS == nil:
 	case isTLS(header):
-		tc, err := in.secure(h, header)
+		tc, err := in.acceptTLS(h, header)
 		if err != nil {
 			return err
 		}
-		certified = in.identify(tc, o)
-		nc, h = tc, &handshake{nc: tc, max: h.max}
-		if header, err = h.header(); err != nil {
+		certified = in.identifyTLSPeer(tc, o)
+		nc, h = tc, &handshake{nc: tc, maxFrame: h.maxFrame}
+		if header, err = h.readHeader(); err != nil {
 			return err
 		}
 	case in.RequireTLS:
 		return &amqp.Error{Condition: amqp.ErrCondFramingError,
-			Description: fmt.Sprintf("SSL Failure: the client does not begin with TLS: '%s'", quote(header[:]))}
+			Description: fmt.Sprintf("SSL Failure: the client does not begin with TLS: '%s'", escapeBytes(header[:]))}
 	}
 	if in.RequireEncryption && !o.Encrypted { // before a password crosses the wire (CFG R5)
 		return PolicyError("Client connection unencrypted - forbidden")
@@ -269,11 +269,11 @@ func (in *Incoming) serve(nc net.Conn, o *router.ConnOptions) error {
 		if err := in.authenticate(h, o, certified); err != nil {
 			return err
 		}
-		if header, err = h.header(); err != nil {
+		if header, err = h.readHeader(); err != nil {
 			return err
 		}
 		if header == amqp.HeaderSASL { // CFG M20
-			return refuse(nc, fmt.Sprintf("AMQP SASL protocol header not allowed (maybe detected twice): '%s'", quote(header[:])))
+			return refuseProtocol(nc, fmt.Sprintf("AMQP SASL protocol header not allowed (maybe detected twice): '%s'", escapeBytes(header[:])))
 		}
 	} else if header == amqp.HeaderAMQP && in.RequireAuth {
 		return PolicyError("Client skipped authentication - forbidden")
@@ -285,30 +285,30 @@ func (in *Incoming) serve(nc net.Conn, o *router.ConnOptions) error {
 	case isTLS(header): // CFG R6
 		return PolicyError("TLS is not configured on this listener")
 	case strings.HasPrefix(string(header[:]), "AMQP\x00\x01"): // CFG R3; 0-9-1 has no 1 there (R2)
-		return refuse(nc, fmt.Sprintf("Incompatible AMQP connection detected: '%s'", quote(header[:])))
+		return refuseProtocol(nc, fmt.Sprintf("Incompatible AMQP connection detected: '%s'", escapeBytes(header[:])))
 	default: // CFG R2
-		return refuse(nc, fmt.Sprintf("Unknown protocol detected: '%s'", quote(h.seen())))
+		return refuseProtocol(nc, fmt.Sprintf("Unknown protocol detected: '%s'", escapeBytes(h.firstBytes())))
 	}
 	if in.Instead != nil {
-		return in.Instead(&begun{nc, append(header[:], h.rest()...)}, o)
+		return in.Instead(&replayConn{nc, append(header[:], h.rest()...)}, o)
 	}
 	if _, err := nc.Write(amqp.HeaderAMQP[:]); err != nil {
-		return lostError{err}
+		return disconnectError{err}
 	}
 	if o.Role.OfRouters() {
 		socket.LimitUnsent(nc)
 	}
 	s := socket.New(nc)
-	return run(nc, s, in.Router.NewConn(*o, s), h.rest())
+	return runConn(nc, s, in.Router.NewConn(*o, s), h.rest())
 }
 
 // A replayConn returns bytes that the handshake has already read before it reads from the connection.
-type begun struct {
+type replayConn struct {
 	net.Conn
 	seen []byte
 }
 
-func (b *begun) Read(p []byte) (int, error) {
+func (b *replayConn) Read(p []byte) (int, error) {
 	if len(b.seen) == 0 {
 		return b.Conn.Read(p)
 	}
@@ -324,13 +324,13 @@ func isTLS(header amqp.ProtocolHeader) bool {
 
 // acceptTLS starts TLS with a client that has sent header and possibly more. AMQP's TLS header is echoed, unless the client has
 // continued without waiting for the reply (CFG S3).
-func (in *Incoming) secure(h *handshake, header amqp.ProtocolHeader) (*tls.Conn, error) {
+func (in *Incoming) acceptTLS(h *handshake, header amqp.ProtocolHeader) (*tls.Conn, error) {
 	seen := h.rest()
 	if header != amqp.HeaderTLS {
 		seen = append(header[:], seen...)
 	} else if len(seen) == 0 {
 		if _, err := h.nc.Write(header[:]); err != nil {
-			return nil, lostError{err}
+			return nil, disconnectError{err}
 		}
 	}
 	return in.Secure(h.nc, seen)
@@ -342,7 +342,7 @@ func (in *Incoming) Secure(nc net.Conn, seen []byte) (*tls.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	tc, err := secure(nc, seen, tls.Server, config)
+	tc, err := startTLS(nc, seen, tls.Server, config)
 	if err != nil {
 		Dismiss(nc)
 		return nil, err
@@ -351,7 +351,7 @@ func (in *Incoming) Secure(nc net.Conn, seen []byte) (*tls.Conn, error) {
 }
 
 // underlyingTLS returns the TLS connection that nc wraps, or nil.
-func tlsBeneath(nc net.Conn) *tls.Conn {
+func underlyingTLS(nc net.Conn) *tls.Conn {
 	for {
 		over, ok := nc.(interface{ NetConn() net.Conn })
 		if !ok {
@@ -366,7 +366,7 @@ func tlsBeneath(nc net.Conn) *tls.Conn {
 
 // identifyTLSPeer sets the security fields of o and, if the client has a certificate, its user before SASL. It returns the user
 // name for SASL EXTERNAL (SEC 3.1).
-func (in *Incoming) identify(tc *tls.Conn, o *router.ConnOptions) (certified string) {
+func (in *Incoming) identifyTLSPeer(tc *tls.Conn, o *router.ConnOptions) (certified string) {
 	o.Security = securityOf(tc)
 	chain := tc.ConnectionState().PeerCertificates
 	if len(chain) == 0 {
@@ -382,7 +382,7 @@ func (in *Incoming) identify(tc *tls.Conn, o *router.ConnOptions) (certified str
 
 // refuseProtocol sends a header, an open and a close with the reason to a peer that does not speak AMQP 1.0, and closes the
 // connection (CFG 11.1).
-func refuse(nc net.Conn, text string) error {
+func refuseProtocol(nc net.Conn, text string) error {
 	e := &amqp.Error{Condition: amqp.ErrCondFramingError, Description: text}
 	b := append([]byte(nil), amqp.HeaderAMQP[:]...)
 	b = amqp.AppendFrame(b, amqp.FrameAMQP, 0, &amqp.Open{})
@@ -401,27 +401,27 @@ func (in *Incoming) authenticate(h *handshake, o *router.ConnOptions, certified 
 		peer.Host = tcp.AddrPort().Addr()
 	}
 	var offer sasl.Offer
-	var service *relay
+	var service *saslRelay
 	if in.Service == nil {
 		offer = in.Offer(peer).To(certified)
 	} else {
 		var err error
-		if service, err = in.Service.call(); err != nil { // CFG V8
+		if service, err = in.Service.connect(); err != nil { // CFG V8
 			none := sasl.NewServer(nil).Start(amqp.HeaderSASL[:])
 			h.nc.Write(amqp.AppendFrame(none, amqp.FrameSASL, 0, &amqp.SASLOutcome{Code: amqp.SASLCodeAuth}))
 			return &amqp.Error{Condition: amqp.ErrCondUnauthorizedAccess, Description: err.Error()}
 		}
 		defer service.close()
-		offer, h.max = service.offer(in.RequireAuth), maxRelayed
+		offer, h.maxFrame = service.offer(in.RequireAuth), maxRelayedFrame
 	}
 	server := sasl.NewServer(offer)
 	if _, err := h.nc.Write(server.Start(amqp.HeaderSASL[:])); err != nil {
-		return lostError{err}
+		return disconnectError{err}
 	}
 	for {
-		body, err := h.saslFrame()
-		if isLost(err) && server.Mechanism() == "" && len(h.rest()) == 0 {
-			return &amqp.Error{Condition: amqp.ErrCondUnauthorizedAccess, Description: "the client left without choosing " + offered(offer)}
+		body, err := h.readSASLFrame()
+		if isDisconnect(err) && server.Mechanism() == "" && len(h.rest()) == 0 {
+			return &amqp.Error{Condition: amqp.ErrCondUnauthorizedAccess, Description: "the client left without choosing " + describeOffer(offer)}
 		}
 		if err != nil {
 			return err
@@ -429,7 +429,7 @@ func (in *Incoming) authenticate(h *handshake, o *router.ConnOptions, certified 
 		out, done, err := server.Frame(body, nil)
 		if len(out) > 0 {
 			if _, werr := h.nc.Write(out); werr != nil && err == nil {
-				return lostError{werr}
+				return disconnectError{werr}
 			}
 		}
 		if err != nil {
@@ -448,7 +448,7 @@ func (in *Incoming) authenticate(h *handshake, o *router.ConnOptions, certified 
 }
 
 // describeOffer completes the error text for a client that left without choosing a mechanism.
-func offered(offer sasl.Offer) string {
+func describeOffer(offer sasl.Offer) string {
 	if len(offer) == 0 {
 		return "a mechanism: none is offered here"
 	}
@@ -464,17 +464,17 @@ const maxSASLFrame = 4 << 10
 
 // A handshake reads the protocol headers and SASL frames that precede the AMQP frames. It uses a small buffer.
 type handshake struct {
-	nc    net.Conn
-	max   uint32 // maximum frame size in bytes
-	buf   []byte
-	start int // offset of the first unconsumed byte in buf
+	nc       net.Conn
+	maxFrame uint32 // maximum frame size in bytes
+	buf      []byte
+	start    int // offset of the first unconsumed byte in buf
 }
 
 // peek reads until n bytes are buffered, and returns them without consuming them.
-func (h *handshake) need(n int) ([]byte, error) {
+func (h *handshake) peek(n int) ([]byte, error) {
 	for len(h.buf)-h.start < n {
 		if err := h.fill(); err != nil && len(h.buf)-h.start < n {
-			return nil, lostError{err}
+			return nil, disconnectError{err}
 		}
 	}
 	return h.buf[h.start : h.start+n], nil
@@ -499,18 +499,18 @@ func (h *handshake) fill() error {
 func (h *handshake) pause(d time.Duration) error {
 	h.nc.SetReadDeadline(time.Now().Add(d))
 	defer h.nc.SetReadDeadline(time.Time{})
-	for uint32(len(h.buf)-h.start) <= h.max {
+	for uint32(len(h.buf)-h.start) <= h.maxFrame {
 		if err := h.fill(); errors.Is(err, os.ErrDeadlineExceeded) {
 			return nil
 		} else if err != nil {
-			return lostError{err}
+			return disconnectError{err}
 		}
 	}
 	return &amqp.Error{Condition: amqp.ErrCondFramingError, Description: "data received before the SASL outcome exceeds the frame size limit"}
 }
 
-func (h *handshake) header() (p amqp.ProtocolHeader, err error) {
-	b, err := h.need(len(p))
+func (h *handshake) readHeader() (p amqp.ProtocolHeader, err error) {
+	b, err := h.peek(len(p))
 	if err != nil {
 		return p, err
 	}
@@ -520,31 +520,31 @@ func (h *handshake) header() (p amqp.ProtocolHeader, err error) {
 }
 
 // firstBytes returns up to 64 bytes from the start of the buffer, for error texts.
-func (h *handshake) seen() []byte { return h.buf[:min(len(h.buf), 64)] }
+func (h *handshake) firstBytes() []byte { return h.buf[:min(len(h.buf), 64)] }
 
 // rest returns the bytes that were read but not consumed.
 func (h *handshake) rest() []byte { return h.buf[h.start:] }
 
 // readSASLFrame returns the body of the next frame, which must be a SASL frame (CFG M18).
-func (h *handshake) saslFrame() ([]byte, error) { return h.frame(amqp.FrameSASL) }
+func (h *handshake) readSASLFrame() ([]byte, error) { return h.readFrame(amqp.FrameSASL) }
 
 // readFrame returns the body of the next frame, which must be of the given kind.
-func (h *handshake) frame(kind uint8) ([]byte, error) {
-	b, err := h.need(4)
+func (h *handshake) readFrame(kind uint8) ([]byte, error) {
+	b, err := h.peek(4)
 	if err != nil {
 		return nil, err
 	}
 	if string(b) == "AMQP" { // CFG R7
 		return nil, &amqp.Error{Condition: amqp.ErrCondFramingError, Description: "AMQP header before the end of SASL"}
 	}
-	if _, _, err := amqp.ParseFrameHeader(b, h.max); err != nil { // check the size before buffering that much
+	if _, _, err := amqp.ParseFrameHeader(b, h.maxFrame); err != nil { // check the size before buffering that much
 		return nil, err
 	}
 	size := binary.BigEndian.Uint32(b)
-	if b, err = h.need(int(size)); err != nil {
+	if b, err = h.peek(int(size)); err != nil {
 		return nil, err
 	}
-	hdr, ok, err := amqp.ParseFrameHeader(b, h.max)
+	hdr, ok, err := amqp.ParseFrameHeader(b, h.maxFrame)
 	if err != nil {
 		return nil, err
 	}
@@ -559,7 +559,7 @@ func (h *handshake) frame(kind uint8) ([]byte, error) {
 }
 
 // escapeBytes formats bytes for logs and error texts, with \x escapes for the unprintable ones.
-func quote(b []byte) string {
+func escapeBytes(b []byte) string {
 	var s strings.Builder
 	for _, x := range b {
 		if x < 0x20 || x > 0x7e {

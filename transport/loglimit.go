@@ -32,23 +32,23 @@ func (q *Quiet) Speak(now time.Time, every time.Duration) (more string, ok bool)
 
 // handshakeLogInterval is the minimum interval between log lines about one kind of failed handshake. Any host that can reach the
 // port can cause these failures at any rate.
-const strangerSaid = time.Minute
+const handshakeLogInterval = time.Minute
 
 // maxFailureKinds bounds the kinds of failure that are limited separately. In practice there are fewer.
-const mostKinds = 64
+const maxFailureKinds = 64
 
 // A failureLogLimiter rate-limits the log lines for each kind of failure.
-type strangers struct {
+type failureLogLimiter struct {
 	mu    sync.Mutex
 	kinds map[string]*Quiet
 }
 
 // allow is Quiet.Speak for the kind of err.
-func (s *strangers) speak(err error, now time.Time) (more string, ok bool) {
+func (s *failureLogLimiter) allow(err error, now time.Time) (more string, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	kind := kindOf(err)
-	if len(s.kinds) >= mostKinds {
+	kind := failureKind(err)
+	if len(s.kinds) >= maxFailureKinds {
 		kind = ""
 	}
 	q := s.kinds[kind]
@@ -59,12 +59,12 @@ func (s *strangers) speak(err error, now time.Time) (more string, ok bool) {
 		q = new(Quiet)
 		s.kinds[kind] = q
 	}
-	return q.Speak(now, strangerSaid)
+	return q.Speak(now, handshakeLogInterval)
 }
 
 // failureKind returns the condition of err, if it has one, and the first two words of its text. The peer cannot choose those words,
 // so the number of kinds is small.
-func kindOf(err error) string {
+func failureKind(err error) string {
 	condition, text := "", err.Error()
 	var e *amqp.Error
 	if errors.As(err, &e) {

@@ -54,14 +54,14 @@ func (out *Outgoing) Serve(ctx context.Context, nc net.Conn, id uint64, hostname
 	stop := context.AfterFunc(ctx, func() { nc.Close() })
 	top := nc // the layer that carries AMQP: nc, or TLS over it
 	if out.TLS != nil {
-		tc, err := secure(nc, nil, tls.Client, out.TLS)
+		tc, err := startTLS(nc, nil, tls.Client, out.TLS)
 		if err != nil {
 			stop()
 			return err
 		}
 		o.Security, top = securityOf(tc), tc
 	}
-	h := &handshake{nc: top, max: max(o.MaxFrameSize, maxSASLFrame)}
+	h := &handshake{nc: top, maxFrame: max(o.MaxFrameSize, maxSASLFrame)}
 	if !out.NoSASL {
 		if err := out.authenticate(h, &o); err != nil {
 			stop()
@@ -90,7 +90,7 @@ func (out *Outgoing) Serve(ctx context.Context, nc net.Conn, id uint64, hostname
 		}
 	})
 	c.Start()
-	err := run(top, s, c, h.rest())
+	err := runConn(top, s, c, h.rest())
 	close(ended)
 	closing()
 	return err
@@ -99,16 +99,16 @@ func (out *Outgoing) Serve(ctx context.Context, nc net.Conn, id uint64, hostname
 // exchangeHeader sends a protocol header and checks that the peer replies with the same one.
 func exchangeHeader(h *handshake, want amqp.ProtocolHeader, layer string) error {
 	if _, err := h.nc.Write(want[:]); err != nil {
-		return lostError{err}
+		return disconnectError{err}
 	}
-	got, err := h.header()
+	got, err := h.readHeader()
 	if err != nil {
 		return err
 	}
 	if got == want {
 		return nil
 	}
-	text := fmt.Sprintf("%s protocol header got: %s ['%s']", layer, layerName(got), quote(got[:]))
+	text := fmt.Sprintf("%s protocol header got: %s ['%s']", layer, layerName(got), escapeBytes(got[:]))
 	return &amqp.Error{Condition: amqp.ErrCondFramingError, Description: "Expected " + text} // CFG M12
 }
 
@@ -131,7 +131,7 @@ func (out *Outgoing) authenticate(h *handshake, o *router.ConnOptions) error {
 	}
 	client := sasl.NewClient(out.Mechanisms)
 	for {
-		body, err := h.saslFrame()
+		body, err := h.readSASLFrame()
 		if err != nil {
 			return err
 		}
@@ -141,7 +141,7 @@ func (out *Outgoing) authenticate(h *handshake, o *router.ConnOptions) error {
 		}
 		if len(answer) > 0 {
 			if _, err := h.nc.Write(answer); err != nil {
-				return lostError{err}
+				return disconnectError{err}
 			}
 		}
 		if done {

@@ -32,13 +32,13 @@ type Service struct {
 }
 
 // serviceTimeout bounds the wait for each reply of the service (CFG V9).
-const serviceLimit = 10 * time.Second
+const serviceTimeout = 10 * time.Second
 
 // maxRelayedFrame is the maximum size of a relayed SASL frame in bytes. It exceeds maxSASLFrame because frames may carry tokens.
-const maxRelayed = 16 << 10
+const maxRelayedFrame = 16 << 10
 
 // A saslRelay is the connection to the service for one client.
-type relay struct {
+type saslRelay struct {
 	service *Service
 	h       *handshake
 	stop    func() bool
@@ -55,20 +55,20 @@ type serviceError struct{ err error }
 func (e serviceError) Error() string { return "authentication service: " + e.err.Error() }
 
 // connect opens a connection to the service and reads its list of mechanisms.
-func (s *Service) call() (*relay, error) {
-	ctx, cancel := context.WithTimeout(s.Context, serviceLimit)
+func (s *Service) connect() (*saslRelay, error) {
+	ctx, cancel := context.WithTimeout(s.Context, serviceTimeout)
 	defer cancel()
 	nc, err := s.Dial(ctx)
 	if err != nil {
 		return nil, serviceError{err}
 	}
 	raw := nc
-	r := &relay{service: s, stop: context.AfterFunc(s.Context, func() { raw.Close() })}
-	nc.SetDeadline(time.Now().Add(serviceLimit))
+	r := &saslRelay{service: s, stop: context.AfterFunc(s.Context, func() { raw.Close() })}
+	nc.SetDeadline(time.Now().Add(serviceTimeout))
 	if s.TLS != nil {
 		config, err := s.TLS()
 		if err == nil {
-			nc, err = secure(nc, nil, tls.Client, config)
+			nc, err = startTLS(nc, nil, tls.Client, config)
 		}
 		if err != nil {
 			r.stop()
@@ -76,8 +76,8 @@ func (s *Service) call() (*relay, error) {
 			return nil, serviceError{err}
 		}
 	}
-	r.h = &handshake{nc: nc, max: maxRelayed}
-	if err := r.meet(); err != nil {
+	r.h = &handshake{nc: nc, maxFrame: maxRelayedFrame}
+	if err := r.readMechanisms(); err != nil {
 		r.close()
 		return nil, serviceError{err}
 	}
@@ -85,11 +85,11 @@ func (s *Service) call() (*relay, error) {
 }
 
 // readMechanisms exchanges the SASL header and reads the sasl-mechanisms frame.
-func (r *relay) meet() error {
+func (r *saslRelay) readMechanisms() error {
 	if err := exchangeHeader(r.h, amqp.HeaderSASL, "SASL"); err != nil {
 		return err
 	}
-	p, err := r.receive()
+	p, err := r.readSASL()
 	if err != nil {
 		return err
 	}
@@ -101,14 +101,14 @@ func (r *relay) meet() error {
 	return nil
 }
 
-func (r *relay) close() {
+func (r *saslRelay) close() {
 	r.stop()
 	r.h.nc.Close()
 }
 
 // readSASL reads and decodes one SASL frame.
-func (r *relay) receive() (amqp.Performative, error) {
-	body, err := r.h.saslFrame()
+func (r *saslRelay) readSASL() (amqp.Performative, error) {
+	body, err := r.h.readSASLFrame()
 	if err != nil {
 		return nil, err
 	}
@@ -118,7 +118,7 @@ func (r *relay) receive() (amqp.Performative, error) {
 
 // offer returns the service's mechanisms that may be relayed (SEC 5.1). It omits those that are bound to the client's own TLS
 // connection or that add a security layer, and ANONYMOUS if authenticate is set.
-func (r *relay) offer(authenticate bool) sasl.Offer {
+func (r *saslRelay) offer(authenticate bool) sasl.Offer {
 	var offer sasl.Offer
 	for _, name := range r.offered {
 		upper := strings.ToUpper(string(name))
@@ -127,26 +127,26 @@ func (r *relay) offer(authenticate bool) sasl.Offer {
 		case upper == sasl.Anonymous && authenticate:
 		case r.service.Mechanisms != nil && !slices.Contains(r.service.Mechanisms, upper):
 		default:
-			offer = append(offer, sasl.Choice{Name: string(name), New: func() sasl.Mechanism { return &relayed{relay: r, name: name} }})
+			offer = append(offer, sasl.Choice{Name: string(name), New: func() sasl.Mechanism { return &relayedMechanism{saslRelay: r, name: name} }})
 		}
 	}
 	return offer
 }
 
 // A relayedMechanism passes a SASL exchange between the client and the service without interpreting it.
-type relayed struct {
-	*relay
-	name  amqp.Symbol
-	begun bool
+type relayedMechanism struct {
+	*saslRelay
+	name     amqp.Symbol
+	initSent bool
 }
 
 var errNotAuthenticated = errors.New("refused by the authentication service")
 
 // Step forwards one response to the service and returns its reply (CFG V4).
-func (m *relayed) Step(response []byte) (challenge []byte, done bool, err error) {
+func (m *relayedMechanism) Step(response []byte) (challenge []byte, done bool, err error) {
 	var p amqp.Performative = &amqp.SASLResponse{Response: response}
-	if !m.begun {
-		m.begun = true
+	if !m.initSent {
+		m.initSent = true
 		init := &amqp.SASLInit{Mechanism: m.name}
 		if response != nil { // an absent response differs from an empty one (SEC 5.6)
 			init.InitialResponse = amqp.Some(response)
@@ -156,11 +156,11 @@ func (m *relayed) Step(response []byte) (challenge []byte, done bool, err error)
 		}
 		p = init
 	}
-	m.h.nc.SetDeadline(time.Now().Add(serviceLimit))
+	m.h.nc.SetDeadline(time.Now().Add(serviceTimeout))
 	if _, err := m.h.nc.Write(amqp.AppendFrame(nil, amqp.FrameSASL, 0, p)); err != nil {
 		return nil, false, serviceError{err}
 	}
-	answer, err := m.receive()
+	answer, err := m.readSASL()
 	if err != nil {
 		return nil, false, serviceError{err}
 	}
@@ -172,7 +172,7 @@ func (m *relayed) Step(response []byte) (challenge []byte, done bool, err error)
 			return nil, false, errNotAuthenticated
 		}
 		// The client gets its outcome only after the service has supplied its identity (CFG V5, SEC 5.2).
-		if err := m.introduce(); err != nil {
+		if err := m.fetchIdentity(); err != nil {
 			return nil, false, serviceError{err}
 		}
 		return nil, true, nil
@@ -180,10 +180,10 @@ func (m *relayed) Step(response []byte) (challenge []byte, done bool, err error)
 	return nil, false, serviceError{fmt.Errorf("unexpected %T", answer)}
 }
 
-func (m *relayed) User() string { return m.user }
+func (m *relayedMechanism) User() string { return m.user }
 
 // fetchIdentity exchanges open frames with the service and takes the client's identity and permissions from the reply (CFG V5, V6).
-func (r *relay) introduce() error {
+func (r *saslRelay) fetchIdentity() error {
 	if err := exchangeHeader(r.h, amqp.HeaderAMQP, "AMQP"); err != nil {
 		return err
 	}
@@ -195,9 +195,9 @@ func (r *relay) introduce() error {
 		}),
 	}
 	if _, err := r.h.nc.Write(amqp.AppendFrame(nil, amqp.FrameAMQP, 0, open)); err != nil {
-		return lostError{err}
+		return disconnectError{err}
 	}
-	body, err := r.h.frame(amqp.FrameAMQP)
+	body, err := r.h.readFrame(amqp.FrameAMQP)
 	if err != nil {
 		return err
 	}
@@ -213,13 +213,13 @@ func (r *relay) introduce() error {
 	if err != nil {
 		return err
 	}
-	r.user, r.grants = introduced(properties)
+	r.user, r.grants = parseIdentity(properties)
 	return nil
 }
 
 // parseIdentity reads the properties of the service's open. The user is empty if they name none (SEC 5.5). Malformed permissions
 // grant nothing; grants is nil only if there is no address-authz property.
-func introduced(properties any) (user string, grants *router.Grants) {
+func parseIdentity(properties any) (user string, grants *router.Grants) {
 	m, _ := properties.(amqp.Map)
 	identity, _ := m.Get("authenticated-identity")
 	if id, ok := identity.(amqp.Map); ok {

@@ -33,19 +33,19 @@ func scriptedService(t *testing.T, introduce amqp.Map) *Service {
 			}
 			go func() {
 				defer nc.Close()
-				h := &handshake{nc: nc, max: maxRelayed}
+				h := &handshake{nc: nc, maxFrame: maxRelayedFrame}
 				server := sasl.NewServer(sasl.Offer{sasl.OfferPlain(func(_, password string) error {
 					if password != "secret" {
 						return errors.New("wrong")
 					}
 					return nil
 				}), sasl.OfferAnonymous(), sasl.OfferExternal()})
-				if _, err := h.header(); err != nil {
+				if _, err := h.readHeader(); err != nil {
 					return
 				}
 				nc.Write(server.Start(amqp.HeaderSASL[:]))
 				for done := false; !done; {
-					body, err := h.saslFrame()
+					body, err := h.readSASLFrame()
 					if err != nil {
 						return
 					}
@@ -59,9 +59,9 @@ func scriptedService(t *testing.T, introduce amqp.Map) *Service {
 				if introduce == nil {
 					return
 				}
-				h.header()
+				h.readHeader()
 				nc.Write(append(amqp.HeaderAMQP[:], frame(0, &amqp.Open{Properties: amqp.AppendValue(nil, introduce)})...))
-				h.frame(amqp.FrameAMQP)
+				h.readFrame(amqp.FrameAMQP)
 			}()
 		}
 	}()
@@ -94,19 +94,19 @@ func TestAuthenticationService(t *testing.T) {
 			ours, theirs := sockettest.TCPPair(t)
 			defer theirs.Close()
 			opened := make(chan string, 1)
-			in := &Incoming{Router: newRouter(t), Service: tt.service, RequireAuth: true, Limit: patience, Log: noLog{},
+			in := &Incoming{Router: newRouter(t), Service: tt.service, RequireAuth: true, Limit: testTimeout, Log: noLog{},
 				Options: router.ConnOptions{Incoming: true, MaxFrameSize: 512, Opened: func(_ *amqp.Open, text func() string) { opened <- text() }}}
 			served := make(chan *router.Failure, 1)
 			go func() { served <- in.Serve(ours, nil) }()
-			theirs.SetDeadline(time.Now().Add(patience))
+			theirs.SetDeadline(time.Now().Add(testTimeout))
 			out := &Outgoing{Mechanisms: []sasl.ClientMechanism{sasl.PlainClient("u", tt.password)}}
-			h := &handshake{nc: theirs, max: maxRelayed}
+			h := &handshake{nc: theirs, maxFrame: maxRelayedFrame}
 			client := sasl.NewClient(out.Mechanisms)
 			exchangeHeader(h, amqp.HeaderSASL, "SASL")
 			var err error
 			for done := false; !done && err == nil; {
 				var body, answer []byte
-				if body, err = h.saslFrame(); err == nil {
+				if body, err = h.readSASLFrame(); err == nil {
 					answer, done, err = client.Frame(body, nil)
 					theirs.Write(answer)
 				}
@@ -133,7 +133,7 @@ func TestAuthenticationService(t *testing.T) {
 }
 
 // CFG V6, SEC 5.3 to 5.5.
-func TestWhatAServiceSaysOfAClient(t *testing.T) {
+func TestParseIdentity(t *testing.T) {
 	permit := func(what ...any) amqp.Array { return amqp.Array{Items: what} }
 	authz := func(v any) amqp.Map { return amqp.Map{{Key: amqp.Symbol("address-authz"), Value: v}} }
 	for _, tt := range []struct {
@@ -151,7 +151,7 @@ func TestWhatAServiceSaysOfAClient(t *testing.T) {
 			{Key: "foo", Value: permit("send", "recv")}, {Key: "bar", Value: permit("recv", "sending")}, {Key: "baz", Value: "send"}}),
 			"", &router.Grants{Send: []string{"foo"}, Receive: []string{"foo", "bar"}}},
 	} {
-		user, grants := introduced(tt.properties)
+		user, grants := parseIdentity(tt.properties)
 		if user != tt.user || !reflect.DeepEqual(grants, tt.grants) {
 			t.Errorf("%s: %q, %s, want %q, %s", tt.name, user, fmt.Sprint(grants), tt.user, fmt.Sprint(tt.grants))
 		}

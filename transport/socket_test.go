@@ -24,7 +24,7 @@ import (
 // though something urgent comes between the pieces in which the rest is written, and what was taken
 // when the socket was cut.
 func TestFullSocket(t *testing.T) {
-	for _, road := range clientRoads {
+	for _, road := range listenerSocketKinds {
 		t.Run(road.name, func(t *testing.T) {
 			ours, theirs := road.pair(t)
 			defer theirs.Close()
@@ -58,7 +58,7 @@ func TestFullSocket(t *testing.T) {
 				sent.Write(p[:100])
 				written <- err
 			}()
-			theirs.SetReadDeadline(time.Now().Add(patience))
+			theirs.SetReadDeadline(time.Now().Add(testTimeout))
 			got := sha256.New()
 			if _, err := io.Copy(got, theirs); err != nil {
 				t.Error(err)
@@ -76,7 +76,7 @@ func TestFullSocket(t *testing.T) {
 
 // A peer that reads is seen to do so before the socket has room again, which comes in large steps.
 func TestUntaken(t *testing.T) {
-	for _, road := range roads {
+	for _, road := range socketKinds {
 		if road.name == "stream" {
 			continue
 		}
@@ -94,7 +94,7 @@ func TestUntaken(t *testing.T) {
 				<-written
 			}()
 			p := make([]byte, 1<<20)
-			waits, deadline := 0, time.Now().Add(patience)
+			waits, deadline := 0, time.Now().Add(testTimeout)
 			for was := -1; waits == 0 || waits != was; time.Sleep(10 * time.Millisecond) { // until their system is full as well
 				was, waits = waits, s.Untaken()
 				if time.Now().After(deadline) {
@@ -114,16 +114,16 @@ func TestUntaken(t *testing.T) {
 // A connection that waits has no buffers, whatever it has carried before.
 func TestIdleMemory(t *testing.T) {
 	const n, most = 20, 64 << 10 // octets, both ends and the router's part together
-	for _, road := range clientRoads {
+	for _, road := range listenerSocketKinds {
 		t.Run(road.name, func(t *testing.T) {
-			in := &Incoming{Router: newRouter(t), Options: router.ConnOptions{Incoming: true, MaxFrameSize: longest},
-				Offer: offering(sasl.OfferAnonymous()), Limit: patience, Log: noLog{}}
+			in := &Incoming{Router: newRouter(t), Options: router.ConnOptions{Incoming: true, MaxFrameSize: maxTestFrame},
+				Offer: offering(sasl.OfferAnonymous()), Limit: testTimeout, Log: noLog{}}
 			hello := append(append([]byte(nil), amqp.HeaderAMQP[:]...), frame(0, &amqp.Open{ContainerID: "c"})...)
 			// A frame of which nothing is kept, longer than what an idle connection has room for.
 			begin := frame(0, &amqp.Begin{IncomingWindow: 1, OutgoingWindow: 1, Properties: amqp.Raw(amqp.AppendValue(nil, amqp.Map{{Key: amqp.Symbol("x"), Value: string(make([]byte, 3000))}}))})
 			served := make(chan *router.Failure, n)
 			var peers []net.Conn
-			before := heap()
+			before := heapInUse()
 			for range n {
 				ours, theirs := road.pair(t)
 				go func() { served <- in.Serve(ours, nil) }()
@@ -133,14 +133,14 @@ func TestIdleMemory(t *testing.T) {
 					theirs.Write(begin)
 				}()
 				for range 3 { // header, open, begin
-					if _, err := next(theirs); err != nil {
+					if _, err := readNext(theirs); err != nil {
 						t.Fatal(err)
 					}
 				}
-				heap() // or all would have the same buffer from the pool, and share what they keep of it
+				heapInUse() // or all would have the same buffer from the pool, and share what they keep of it
 			}
-			for deadline := time.Now().Add(patience); ; {
-				each := (heap() - before) / n
+			for deadline := time.Now().Add(testTimeout); ; {
+				each := (heapInUse() - before) / n
 				if each < most {
 					t.Logf("%d octets each", each)
 					break
@@ -157,8 +157,8 @@ func TestIdleMemory(t *testing.T) {
 	}
 }
 
-// heap is how many octets are in use, without what pools hold.
-func heap() int {
+// heapInUse is how many octets are in use, without what pools hold.
+func heapInUse() int {
 	runtime.GC()
 	runtime.GC()
 	var m runtime.MemStats
@@ -195,7 +195,7 @@ func (w waitingConn) Read(f func(fd uintptr) bool) error {
 
 // Who waits for the rest of a message has acknowledged what came of it: else the peer's system keeps a short end
 // back until ours tires of waiting for something to send with the acknowledgement (Nagle's algorithm).
-func TestRestIsAskedFor(t *testing.T) {
+func TestPartialMessageIsAcknowledgedAtOnce(t *testing.T) {
 	if runtime.GOOS != "linux" {
 		t.Skip("the system has no way to do so")
 	}
@@ -208,7 +208,7 @@ func TestRestIsAskedFor(t *testing.T) {
 			asked <- socket.New(theirs).Untaken() == 0
 		}
 	}})
-	c = newRouter(t).NewConn(router.ConnOptions{Incoming: true, MaxFrameSize: longest}, s)
+	c = newRouter(t).NewConn(router.ConnOptions{Incoming: true, MaxFrameSize: maxTestFrame}, s)
 	ended := make(chan error, 1)
 	go func() { ended <- s.ReadLoop(c, nil) }()
 	defer func() {
@@ -218,12 +218,12 @@ func TestRestIsAskedFor(t *testing.T) {
 		s.Close()
 	}()
 
-	theirs.SetDeadline(time.Now().Add(patience))
+	theirs.SetDeadline(time.Now().Add(testTimeout))
 	theirs.Write(slices.Concat(frame(0, &amqp.Open{ContainerID: "c"}), frame(0, &amqp.Begin{IncomingWindow: 1000, OutgoingWindow: 1000}),
 		frame(0, &amqp.Attach{Name: "l", Role: amqp.RoleSender, Source: &amqp.Source{}, Target: &amqp.Target{}, InitialDeliveryCount: amqp.Some[uint32](0)})))
 	answer := func(last func(p any) bool) {
 		for {
-			p, err := next(theirs)
+			p, err := readNext(theirs)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -243,7 +243,7 @@ func TestRestIsAskedFor(t *testing.T) {
 			if ok {
 				at++
 			}
-		case <-time.After(patience):
+		case <-time.After(testTimeout):
 			t.Fatal("the router does not wait for the rest")
 		}
 		f.More = false
@@ -255,6 +255,6 @@ func TestRestIsAskedFor(t *testing.T) {
 	}
 }
 
-func webPair(ours, theirs net.Conn) (a, b net.Conn) {
+func websocketPair(ours, theirs net.Conn) (a, b net.Conn) {
 	return NewWebsocket(ours, nil), sockettest.NewWebsocketClient(theirs)
 }

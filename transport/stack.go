@@ -4,7 +4,7 @@ package transport
 // and copied several times, which is 5% of the cost of a client that connects and attaches a few links.
 //
 //go:noinline
-func deepen(i int) byte {
+func growStack(i int) byte {
 	var frame [5 << 10]byte
 	return frame[i]
 }

@@ -15,15 +15,15 @@ import (
 )
 
 // startTLS performs the TLS handshake on a TCP connection from which seen has already been read. end is tls.Server or tls.Client.
-func secure(nc net.Conn, seen []byte, end func(net.Conn, *tls.Config) *tls.Conn, config *tls.Config) (*tls.Conn, error) {
+func startTLS(nc net.Conn, seen []byte, end func(net.Conn, *tls.Config) *tls.Conn, config *tls.Config) (*tls.Conn, error) {
 	tcp, ok := nc.(*net.TCPConn)
 	if !ok {
 		return nil, errors.New("TLS requires a TCP connection")
 	}
 	tc := end(socket.ForTLS(tcp, seen), config)
-	if err := apart(tc.Handshake); err != nil {
-		if slices.ContainsFunc(departures, func(e error) bool { return errors.Is(err, e) }) {
-			err = errDeparted
+	if err := onOwnStack(tc.Handshake); err != nil {
+		if slices.ContainsFunc(disconnectErrors, func(e error) bool { return errors.Is(err, e) }) {
+			err = errHandshakeDisconnect
 		}
 		return nil, &amqp.Error{Condition: amqp.ErrCondFramingError, Description: sslFailure + err.Error()}
 	}
@@ -31,16 +31,16 @@ func secure(nc net.Conn, seen []byte, end func(net.Conn, *tls.Config) *tls.Conn,
 }
 
 // disconnectErrors are the ways in which a socket reports that the peer disconnected. They are logged as one kind of failure.
-var departures = []error{io.EOF, io.ErrUnexpectedEOF, syscall.ECONNRESET, syscall.EPIPE}
+var disconnectErrors = []error{io.EOF, io.ErrUnexpectedEOF, syscall.ECONNRESET, syscall.EPIPE}
 
-var errDeparted = errors.New("the peer disconnected during the handshake")
+var errHandshakeDisconnect = errors.New("the peer disconnected during the handshake")
 
 // sslFailure is the prefix of the description of a TLS error (CFG R37).
 const sslFailure = "SSL Failure: "
 
 // onOwnStack runs f on a new goroutine and waits for it. A TLS handshake grows the stack, and the connection's reader would keep
 // that memory.
-func apart(f func() error) error {
+func onOwnStack(f func() error) error {
 	done := make(chan error, 1)
 	go func() { done <- f() }()
 	return <-done

@@ -46,7 +46,7 @@ func TestPeerLeavesInHandshake(t *testing.T) {
 		a, b := sockettest.TCPPair(t)
 		leave(b)
 		b.Close()
-		_, err := secure(a, []byte("\x16\x03\x01\x02\x00\x01"), tls.Server, config)
+		_, err := startTLS(a, []byte("\x16\x03\x01\x02\x00\x01"), tls.Server, config)
 		if want := "amqp:connection:framing-error: SSL Failure: the peer disconnected during the handshake"; err == nil || err.Error() != want {
 			t.Errorf("%s: error %v, want %s", name, err, want)
 		}

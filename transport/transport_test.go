@@ -28,8 +28,8 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// patience is how long a test waits for what must come.
-const patience = 30 * time.Second
+// testTimeout is how long a test waits for what must come.
+const testTimeout = 30 * time.Second
 
 // offering makes every peer the same offer.
 func offering(choices ...sasl.Choice) func(*security.Peer) sasl.Offer {
@@ -48,13 +48,13 @@ func newRouter(t *testing.T) *router.Router {
 	return r
 }
 
-type road struct {
+type socketKind struct {
 	name string
 	pair func(t *testing.T) (ours, theirs net.Conn)
 }
 
-// roads are the ways of a socket: each type of its own, and a streamSocket with TLS in it.
-var roads = []road{
+// socketKinds are the ways of a socket: each type of its own, and a streamSocket with TLS in it.
+var socketKinds = []socketKind{
 	{"TCP", func(t *testing.T) (ours, theirs net.Conn) { return sockettest.TCPPair(t) }},
 	{"stream", func(*testing.T) (ours, theirs net.Conn) { return net.Pipe() }},
 	{"pipe", func(*testing.T) (ours, theirs net.Conn) { return NewPipe() }},
@@ -62,15 +62,15 @@ var roads = []road{
 	{"TLS as a stream", func(t *testing.T) (ours, theirs net.Conn) { return tlsPair(t, plainServer) }},
 }
 
-// clientRoads are those of a listener: websockets besides.
-var clientRoads = append(roads[:len(roads):len(roads)], []road{
+// listenerSocketKinds are those of a listener: websockets besides.
+var listenerSocketKinds = append(socketKinds[:len(socketKinds):len(socketKinds)], []socketKind{
 	{"websocket", func(t *testing.T) (ours, theirs net.Conn) {
 		a, b := sockettest.TCPPair(t)
-		return webPair(a, b)
+		return websocketPair(a, b)
 	}},
 	{"websocket over TLS", func(t *testing.T) (ours, theirs net.Conn) {
 		a, b := tlsPair(t, tlsServer)
-		return webPair(a, b)
+		return websocketPair(a, b)
 	}},
 }...)
 
@@ -82,8 +82,8 @@ func saslFrame(p amqp.Performative) []byte {
 	return amqp.AppendFrame(nil, amqp.FrameSASL, 0, p)
 }
 
-// longest is the size of the longest frame of the conversation, more than two reads of a socket.
-const longest = 300_000
+// maxTestFrame is the size of the longest frame of the conversation, more than two reads of a socket.
+const maxTestFrame = 300_000
 
 // conversation is all that a client of ANONYMOUS sends that has n messages for nobody, of
 // sizes around those where frames, reads and streamed messages end. It may send what is in tail
@@ -92,12 +92,12 @@ func conversation(n int) (head, tail []byte) {
 	b := append([]byte(nil), amqp.HeaderSASL[:]...)
 	b = append(b, saslFrame(&amqp.SASLInit{Mechanism: "ANONYMOUS"})...)
 	b = append(b, amqp.HeaderAMQP[:]...)
-	b = append(b, frame(0, &amqp.Open{ContainerID: "client", MaxFrameSize: amqp.Some[uint32](longest)})...)
+	b = append(b, frame(0, &amqp.Open{ContainerID: "client", MaxFrameSize: amqp.Some[uint32](maxTestFrame)})...)
 	b = append(b, frame(0, &amqp.Begin{IncomingWindow: 1000, OutgoingWindow: 1000})...)
 	b = append(b, frame(0, &amqp.Attach{Name: "l", Role: amqp.RoleSender, Source: &amqp.Source{}, Target: &amqp.Target{},
 		InitialDeliveryCount: amqp.Some[uint32](0)})...)
 	head, b = b, nil
-	sizes := []int{1, 100, 16_000, socket.ReadSize - 100, socket.ReadSize, socket.ReadSize + 1, 2 * socket.ReadSize, longest - 200}
+	sizes := []int{1, 100, 16_000, socket.ReadSize - 100, socket.ReadSize, socket.ReadSize + 1, 2 * socket.ReadSize, maxTestFrame - 200}
 	for id := range n {
 		m := (&amqp.Message{Properties: &amqp.Properties{To: amqp.Some("nobody")}, BodyKind: amqp.BodyData,
 			Body: [][]byte{bytes.Repeat([]byte{byte(id)}, sizes[id%len(sizes)])}}).Append(nil)
@@ -106,14 +106,14 @@ func conversation(n int) (head, tail []byte) {
 	return head, append(b, frame(0, &amqp.Close{})...)
 }
 
-// answers reads what the router sends to the end and lists it: "SASL mechanisms outcome AMQP open
+// readReplies reads what the router sends to the end and lists it: "SASL mechanisms outcome AMQP open
 // …", with what may come in one frame or in several told once for each delivery. It calls credit at
 // the first flow.
-func answers(nc net.Conn, credit func()) (string, error) {
-	nc.SetReadDeadline(time.Now().Add(patience))
+func readReplies(nc net.Conn, credit func()) (string, error) {
+	nc.SetReadDeadline(time.Now().Add(testTimeout))
 	var list []string
 	for {
-		p, err := next(nc)
+		p, err := readNext(nc)
 		switch p := p.(type) {
 		case nil:
 			if err == io.EOF {
@@ -143,9 +143,9 @@ func answers(nc net.Conn, credit func()) (string, error) {
 	}
 }
 
-// next reads one protocol header or frame: an amqp.ProtocolHeader or amqp.Performative, nil at an
+// readNext reads one protocol header or frame: an amqp.ProtocolHeader or amqp.Performative, nil at an
 // error, which is io.EOF where the connection ends.
-func next(nc net.Conn) (any, error) {
+func readNext(nc net.Conn) (any, error) {
 	head := make([]byte, 8)
 	if _, err := io.ReadFull(nc, head); err != nil {
 		return nil, err
@@ -153,7 +153,7 @@ func next(nc net.Conn) (any, error) {
 	if p := amqp.ProtocolHeader(head); p == amqp.HeaderSASL || p == amqp.HeaderAMQP {
 		return p, nil
 	}
-	h, _, err := amqp.ParseFrameHeader(head, longest)
+	h, _, err := amqp.ParseFrameHeader(head, maxTestFrame)
 	if err != nil {
 		return nil, err
 	}
@@ -169,8 +169,8 @@ func next(nc net.Conn) (any, error) {
 	return p, err
 }
 
-// cuts divides n octets into pieces.
-var cuts = []struct {
+// splits divides n octets into pieces.
+var splits = []struct {
 	name string
 	next func(r *rand.Rand, done int) int // octets of the next piece
 }{
@@ -188,7 +188,7 @@ var cuts = []struct {
 
 // The answers are the same however the stream of octets is cut, from the first header to the
 // close: nothing is read twice, lost at the end of the handshake, or kept for ever.
-func TestAnyCut(t *testing.T) {
+func TestRepliesDoNotDependOnReadBoundaries(t *testing.T) {
 	const n = 24
 	head, tail := conversation(n)
 	want := "SASL saslmechanisms sasloutcome AMQP open begin attach"
@@ -196,11 +196,11 @@ func TestAnyCut(t *testing.T) {
 		want += fmt.Sprintf(" %d:%#x,true", id, amqp.CodeReleased)
 	}
 	want += " close"
-	for _, road := range clientRoads {
-		for i, cut := range cuts {
+	for _, road := range listenerSocketKinds {
+		for i, cut := range splits {
 			t.Run(road.name+"/"+cut.name, func(t *testing.T) {
-				in := &Incoming{Router: newRouter(t), Options: router.ConnOptions{Incoming: true, MaxFrameSize: longest, StripIn: true, StripOut: true},
-					Offer: offering(sasl.OfferAnonymous()), Limit: patience, Log: noLog{}}
+				in := &Incoming{Router: newRouter(t), Options: router.ConnOptions{Incoming: true, MaxFrameSize: maxTestFrame, StripIn: true, StripOut: true},
+					Offer: offering(sasl.OfferAnonymous()), Limit: testTimeout, Log: noLog{}}
 				ours, theirs := road.pair(t)
 				opened := 0
 				served := make(chan *router.Failure, 1)
@@ -223,7 +223,7 @@ func TestAnyCut(t *testing.T) {
 						}
 					}
 				}()
-				got, err := answers(theirs, func() { close(credit) })
+				got, err := readReplies(theirs, func() { close(credit) })
 				theirs.Close()
 				if got != want || err != nil {
 					t.Errorf("answers\n got %s, %v\nwant %s", got, err, want)
@@ -241,12 +241,12 @@ func TestAnyCut(t *testing.T) {
 func TestPeerLeaves(t *testing.T) {
 	head, _ := conversation(0)
 	all := append(head, frame(0, &amqp.Flow{IncomingWindow: 1, OutgoingWindow: 1})...)
-	for _, road := range clientRoads {
+	for _, road := range listenerSocketKinds {
 		for _, after := range []int{0, 3, 8, 12, 30, 60, len(all) - 10, len(all)} {
 			t.Run(fmt.Sprintf("%s/%d octets", road.name, after), func(t *testing.T) {
 				r := newRouter(t)
-				in := &Incoming{Router: r, Options: router.ConnOptions{Incoming: true, MaxFrameSize: longest},
-					Offer: offering(sasl.OfferAnonymous()), Limit: patience, Log: noLog{}}
+				in := &Incoming{Router: r, Options: router.ConnOptions{Incoming: true, MaxFrameSize: maxTestFrame},
+					Offer: offering(sasl.OfferAnonymous()), Limit: testTimeout, Log: noLog{}}
 				ours, theirs := road.pair(t)
 				served := make(chan *router.Failure, 1)
 				go func() { served <- in.Serve(ours, nil) }()
@@ -260,7 +260,7 @@ func TestPeerLeaves(t *testing.T) {
 					if f != nil && after != len(amqp.HeaderSASL) { // that one was offered mechanisms, if it was still there
 						t.Errorf("failure %+v, want none", f)
 					}
-				case <-time.After(patience):
+				case <-time.After(testTimeout):
 					t.Fatal("the connection does not end")
 				}
 				if left := r.Connections(); len(left) > 0 {
@@ -278,29 +278,29 @@ func TestHandshakeLimit(t *testing.T) {
 		t.Run(fmt.Sprintf("%d octets", after), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				in := &Incoming{Router: newRouter(t), Options: router.ConnOptions{Incoming: true},
-					Offer: offering(sasl.OfferAnonymous()), Limit: patience / 2, Log: noLog{}}
+					Offer: offering(sasl.OfferAnonymous()), Limit: testTimeout / 2, Log: noLog{}}
 				ours, theirs := net.Pipe()
 				served := make(chan *router.Failure, 1)
 				go func() { served <- in.Serve(ours, func() { t.Error("opened") }) }()
 				go theirs.Write(all[:after])
-				got, err := answers(theirs, nil)
+				got, err := readReplies(theirs, nil)
 				if err != nil || strings.Contains(got, "open") || strings.Contains(got, "close") {
 					t.Errorf("answers %s, %v, want neither open nor close", got, err)
 				}
-				if f := <-served; f == nil || f.What != router.ConnectionRefused || f.Reason != errLate.Error() {
-					t.Errorf("failure %+v, want %q of a refused connection", f, errLate)
+				if f := <-served; f == nil || f.What != router.ConnectionRefused || f.Reason != errHandshakeTimeout.Error() {
+					t.Errorf("failure %+v, want %q of a refused connection", f, errHandshakeTimeout)
 				}
 			})
 		})
 	}
 }
 
-// outgoing starts Serve on one end and returns the other.
-func outgoing(t *testing.T, ctx context.Context, limit time.Duration, pair func(*testing.T) (net.Conn, net.Conn)) (theirs net.Conn, ended chan error) {
+// startOutgoing starts Serve on one end and returns the other.
+func startOutgoing(t *testing.T, ctx context.Context, limit time.Duration, pair func(*testing.T) (net.Conn, net.Conn)) (theirs net.Conn, ended chan error) {
 	t.Helper()
 	out := &Outgoing{Router: newRouter(t), Limit: limit, Mechanisms: []sasl.ClientMechanism{sasl.AnonymousClient("a@b")}}
 	ours, theirs := pair(t)
-	theirs.SetDeadline(time.Now().Add(patience))
+	theirs.SetDeadline(time.Now().Add(testTimeout))
 	t.Cleanup(func() { theirs.Close() })
 	ended = make(chan error, 1)
 	go func() { ended <- out.Serve(ctx, ours, 7, "host", nil) }()
@@ -310,8 +310,8 @@ func outgoing(t *testing.T, ctx context.Context, limit time.Duration, pair func(
 // must drops the error of next, whose first result is nil then.
 func must(p any, _ error) any { return p }
 
-// read takes exactly what is wanted from the wire.
-func read(t *testing.T, nc net.Conn, want []byte) {
+// expectBytes takes exactly what is wanted from the wire.
+func expectBytes(t *testing.T, nc net.Conn, want []byte) {
 	t.Helper()
 	got := make([]byte, len(want))
 	if _, err := io.ReadFull(nc, got); err != nil || !bytes.Equal(got, want) {
@@ -319,30 +319,30 @@ func read(t *testing.T, nc net.Conn, want []byte) {
 	}
 }
 
-// steps are those of a peer that a connector finds: each reads what the connector sends there and
+// handshakeSteps are those of a peer that a connector finds: each reads what the connector sends there and
 // answers. The pipe lets nothing be written ahead that nobody reads, so the connector sends its
 // AMQP header only when it has the outcome (CFG M13).
-var steps = []struct {
+var handshakeSteps = []struct {
 	name string
 	run  func(t *testing.T, nc net.Conn)
 }{
 	{"SASL header", func(t *testing.T, nc net.Conn) {
-		read(t, nc, amqp.HeaderSASL[:])
+		expectBytes(t, nc, amqp.HeaderSASL[:])
 		nc.Write(amqp.HeaderSASL[:])
 	}},
 	{"mechanisms", func(t *testing.T, nc net.Conn) {
 		nc.Write(saslFrame(&amqp.SASLMechanisms{Mechanisms: []amqp.Symbol{"ANONYMOUS"}}))
-		if p, ok := must(next(nc)).(*amqp.SASLInit); !ok || p.Mechanism != "ANONYMOUS" {
+		if p, ok := must(readNext(nc)).(*amqp.SASLInit); !ok || p.Mechanism != "ANONYMOUS" {
 			t.Fatalf("got %+v, want sasl-init", p)
 		}
 	}},
 	{"outcome", func(t *testing.T, nc net.Conn) {
 		nc.Write(saslFrame(&amqp.SASLOutcome{}))
-		read(t, nc, amqp.HeaderAMQP[:])
+		expectBytes(t, nc, amqp.HeaderAMQP[:])
 	}},
 	{"AMQP header", func(t *testing.T, nc net.Conn) {
 		nc.Write(amqp.HeaderAMQP[:])
-		if p, ok := must(next(nc)).(*amqp.Open); !ok || p.ContainerID != "R" || p.Hostname.V != "host" {
+		if p, ok := must(readNext(nc)).(*amqp.Open); !ok || p.ContainerID != "R" || p.Hostname.V != "host" {
 			t.Fatalf("got %+v, want the router's open", p)
 		}
 	}},
@@ -354,30 +354,30 @@ var steps = []struct {
 // A connector that is deleted ends at once, however far its peer has come (CFG L7), and tells a
 // peer that has opened. One that does not hear it is not waited for.
 func TestOutgoingStops(t *testing.T) {
-	for _, road := range roads {
-		for n := range len(steps) + 1 {
+	for _, road := range socketKinds {
+		for n := range len(handshakeSteps) + 1 {
 			name := "before any"
 			if n > 0 {
-				name = steps[n-1].name
+				name = handshakeSteps[n-1].name
 			}
 			t.Run(road.name+"/"+name, func(t *testing.T) {
 				t.Parallel()
 				ctx, cancel := context.WithCancel(t.Context())
 				defer cancel()
-				nc, ended := outgoing(t, ctx, patience, road.pair)
-				for _, s := range steps[:n] {
+				nc, ended := startOutgoing(t, ctx, testTimeout, road.pair)
+				for _, s := range handshakeSteps[:n] {
 					s.run(t, nc)
 				}
 				cancel()
-				if n == len(steps) {
-					if p, ok := must(next(nc)).(*amqp.Close); !ok || p.Error != nil {
+				if n == len(handshakeSteps) {
+					if p, ok := must(readNext(nc)).(*amqp.Close); !ok || p.Error != nil {
 						t.Errorf("got %+v, want a close without an error", p)
 					}
 					// No answer.
 				}
 				select {
 				case <-ended:
-				case <-time.After(patience / 2):
+				case <-time.After(testTimeout / 2):
 					t.Error("Serve goes on")
 				}
 			})
@@ -387,17 +387,17 @@ func TestOutgoingStops(t *testing.T) {
 
 // A peer that says nothing before its open is not waited for longer than the limit.
 func TestOutgoingLimit(t *testing.T) {
-	pipe := roads[1].pair
-	for n := range steps {
+	pipe := socketKinds[1].pair
+	for n := range handshakeSteps {
 		t.Run(fmt.Sprintf("after %d steps", n), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				start := time.Now()
-				nc, ended := outgoing(t, t.Context(), patience/2, pipe)
-				for _, s := range steps[:n] {
+				nc, ended := startOutgoing(t, t.Context(), testTimeout/2, pipe)
+				for _, s := range handshakeSteps[:n] {
 					s.run(t, nc)
 				}
-				if err, took := <-ended, time.Since(start); err == nil || took != patience/2 {
-					t.Errorf("Serve ended after %v with %v, want an error after %v", took, err, patience/2)
+				if err, took := <-ended, time.Since(start); err == nil || took != testTimeout/2 {
+					t.Errorf("Serve ended after %v with %v, want an error after %v", took, err, testTimeout/2)
 				}
 			})
 		})
@@ -426,11 +426,11 @@ func TestOutgoingRefusals(t *testing.T) {
 		{"SASL again", 3, amqp.HeaderSASL[:], framing, `Expected AMQP protocol header got: AMQP 1.0 SASL layer ['AMQP\x03\x01\x00\x00']`},
 		{"no frame", 4, []byte{0, 0, 0, 7, 2, 0, 0, 0}, framing, "malformed frame"},
 	}
-	for _, road := range roads {
+	for _, road := range socketKinds {
 		for _, tt := range tests {
 			t.Run(road.name+"/"+tt.name, func(t *testing.T) {
-				nc, ended := outgoing(t, t.Context(), patience, road.pair)
-				for _, s := range steps[:tt.steps] {
+				nc, ended := startOutgoing(t, t.Context(), testTimeout, road.pair)
+				for _, s := range handshakeSteps[:tt.steps] {
 					s.run(t, nc)
 				}
 				go io.Copy(io.Discard, nc)
@@ -448,7 +448,7 @@ func TestOutgoingRefusals(t *testing.T) {
 // What has come and was not read is known without reading it, and the end of the stream is nothing
 // of the kind.
 func TestUnread(t *testing.T) {
-	ours, theirs := roads[0].pair(t)
+	ours, theirs := socketKinds[0].pair(t)
 	defer ours.Close()
 	if socket.Unread(ours) {
 		t.Error("something is unread of a peer that said nothing")
@@ -459,7 +459,7 @@ func TestUnread(t *testing.T) {
 	theirs.Close()
 	got := make([]byte, 1)
 	for range 2 {
-		for deadline := time.Now().Add(patience); !socket.Unread(ours); {
+		for deadline := time.Now().Add(testTimeout); !socket.Unread(ours); {
 			if time.Now().After(deadline) {
 				t.Fatal("nothing is unread")
 			}
@@ -474,13 +474,13 @@ func TestUnread(t *testing.T) {
 }
 
 // An open that lies in the socket when the limit is over is taken: the router stood still.
-func TestHandshakeLimitAfterStop(t *testing.T) {
-	ours, theirs := roads[0].pair(t)
+func TestHandshakeTimeoutWaitsForUnreadData(t *testing.T) {
+	ours, theirs := socketKinds[0].pair(t)
 	defer theirs.Close()
 	if _, err := theirs.Write(amqp.HeaderSASL[:]); err != nil {
 		t.Fatal(err)
 	}
-	for deadline := time.Now().Add(patience); !socket.Unread(ours); {
+	for deadline := time.Now().Add(testTimeout); !socket.Unread(ours); {
 		if time.Now().After(deadline) {
 			t.Fatal("nothing is unread")
 		}
@@ -505,7 +505,7 @@ func TestHandshakeLimitAfterStop(t *testing.T) {
 
 // Who is not let in is told apart afterwards: the name that was given, or what was on offer for a
 // client that found nothing in it; a router that is gone is a failure, one that was stopped is none.
-func TestWhoFailed(t *testing.T) {
+func TestFailureIdentifiesThePeer(t *testing.T) {
 	usual := offering(sasl.OfferPlain(func(string, string) error { return errors.New("wrong") }), sasl.OfferAnonymous())
 	hello := func(p ...amqp.Performative) []byte {
 		b := append(append(append([]byte(nil), amqp.HeaderSASL[:]...), saslFrame(&amqp.SASLInit{Mechanism: "ANONYMOUS"})...), amqp.HeaderAMQP[:]...)
@@ -537,16 +537,16 @@ func TestWhoFailed(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			in := &Incoming{Router: newRouter(t), Options: router.ConnOptions{Incoming: true, Role: tt.role, MaxFrameSize: longest},
-				Offer: tt.offer, Limit: patience, Log: noLog{}}
-			ours, theirs := roads[0].pair(t)
+			in := &Incoming{Router: newRouter(t), Options: router.ConnOptions{Incoming: true, Role: tt.role, MaxFrameSize: maxTestFrame},
+				Offer: tt.offer, Limit: testTimeout, Log: noLog{}}
+			ours, theirs := socketKinds[0].pair(t)
 			served := make(chan *router.Failure, 1)
 			go func() { served <- in.Serve(ours, nil) }()
 			if _, err := theirs.Write(tt.input); err != nil {
 				t.Fatal(err)
 			}
 			for range tt.replies {
-				if p, err := next(theirs); err != nil {
+				if p, err := readNext(theirs); err != nil {
 					t.Fatalf("after %v: %v", p, err)
 				}
 			}

@@ -24,12 +24,12 @@ func (r *pooledReceiver) Unfinished() bool              { return false }
 func (r *pooledReceiver) BufferWanted() bool            { return false }
 
 func (r *pooledReceiver) BorrowBuffer() []byte {
-	r.buf = slabs.Get().(*[]byte)
+	r.buf = bufferPool.Get().(*[]byte)
 	return *r.buf
 }
 
 func (r *pooledReceiver) ReturnBuffer() {
-	slabs.Put(r.buf)
+	bufferPool.Put(r.buf)
 	r.buf = nil
 }
 
@@ -59,14 +59,14 @@ func ReadBlocking(nc net.Conn, input InputFunc) error {
 		}
 		switch {
 		case pooled == nil && full:
-			pooled = slabs.Get().(*[]byte)
+			pooled = bufferPool.Get().(*[]byte)
 			copy(*pooled, buf[:n])
 			buf = *pooled
 		case n == len(buf):
 			buf = append(buf, make([]byte, n)...)
 		case pooled != nil && n < len(small)/2 && m < len(small):
 			copy(small, buf[:n])
-			slabs.Put(pooled)
+			bufferPool.Put(pooled)
 			buf, pooled = small, nil
 		}
 	}

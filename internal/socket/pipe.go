@@ -10,64 +10,64 @@ import (
 )
 
 // pipeCapacity is how many bytes each direction of a pipe buffers before its writer blocks.
-const pipeRoom = 256 << 10
+const pipeCapacity = 256 << 10
 
 // A Pipe is one end of an in-process connection. Unlike net.Pipe it is buffered, so a writer need not wait for the reader, and
 // unlike a socket pair it makes no system calls.
-type Pipe struct{ in, out *current }
+type Pipe struct{ in, out *pipeBuffer }
 
 // NewPipe returns both ends of a new connection.
 func NewPipe() (a, b *Pipe) {
-	x, y := newCurrent(), newCurrent()
+	x, y := newPipeBuffer(), newPipeBuffer()
 	return &Pipe{x, y}, &Pipe{y, x}
 }
 
 // A pipeBuffer is one direction of a pipe.
-type current struct {
-	mu      sync.Mutex
-	changed sync.Cond // signals new data, free space, a close or an expired deadline
-	b       []byte
-	read    int  // offset of the first unread byte in b
-	ended   bool // the writing end is closed; the remaining data can still be read
-	gone    bool // the reading end is closed
+type pipeBuffer struct {
+	mu           sync.Mutex
+	changed      sync.Cond // signals new data, free space, a close or an expired deadline
+	b            []byte
+	offset       int  // offset of the first unread byte in b
+	writerClosed bool // the writing end is closed; the remaining data can still be read
+	readerClosed bool // the reading end is closed
 
-	readLimit, writeLimit limit
+	readDeadline, writeDeadline deadline
 }
 
 // A deadline is a read or write deadline of a pipeBuffer.
-type limit struct {
-	passed bool
-	timer  *time.Timer
+type deadline struct {
+	expired bool
+	timer   *time.Timer
 }
 
-func newCurrent() *current {
-	c := &current{}
+func newPipeBuffer() *pipeBuffer {
+	c := &pipeBuffer{}
 	c.changed.L = &c.mu
 	return c
 }
 
 // tryRead returns syscall.EAGAIN if the buffer is empty.
-func (c *current) tryRead(p []byte) (int, error) {
+func (c *pipeBuffer) tryRead(p []byte) (int, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.readLocked(p)
 }
 
-func (c *current) readLocked(p []byte) (int, error) {
+func (c *pipeBuffer) readLocked(p []byte) (int, error) {
 	switch {
-	case c.gone:
+	case c.readerClosed:
 		return 0, net.ErrClosed
-	case c.read < len(c.b):
-	case c.ended:
+	case c.offset < len(c.b):
+	case c.writerClosed:
 		return 0, io.EOF
 	default:
 		return 0, syscall.EAGAIN
 	}
-	full := len(c.b)-c.read == pipeRoom
-	n := copy(p, c.b[c.read:])
-	c.read += n
-	if c.read == len(c.b) {
-		c.b, c.read = c.b[:0], 0
+	full := len(c.b)-c.offset == pipeCapacity
+	n := copy(p, c.b[c.offset:])
+	c.offset += n
+	if c.offset == len(c.b) {
+		c.b, c.offset = c.b[:0], 0
 	}
 	if full {
 		c.changed.Broadcast()
@@ -76,26 +76,26 @@ func (c *current) readLocked(p []byte) (int, error) {
 }
 
 // tryWrite returns n < len(p) without an error if the buffer is full.
-func (c *current) tryWrite(p []byte) (int, error) {
+func (c *pipeBuffer) tryWrite(p []byte) (int, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.writeLocked(p)
 }
 
-func (c *current) writeLocked(p []byte) (int, error) {
-	if c.ended {
+func (c *pipeBuffer) writeLocked(p []byte) (int, error) {
+	if c.writerClosed {
 		return 0, net.ErrClosed
 	}
-	if c.gone {
+	if c.readerClosed {
 		return 0, syscall.EPIPE
 	}
-	waiting := len(c.b) - c.read
-	n := min(len(p), pipeRoom-waiting)
+	waiting := len(c.b) - c.offset
+	n := min(len(p), pipeCapacity-waiting)
 	if n == 0 {
 		return 0, nil
 	}
-	if c.read > 0 && len(c.b)+n > cap(c.b) {
-		c.b, c.read = c.b[:copy(c.b, c.b[c.read:])], 0
+	if c.offset > 0 && len(c.b)+n > cap(c.b) {
+		c.b, c.offset = c.b[:copy(c.b, c.b[c.offset:])], 0
 	}
 	c.b = append(c.b, p[:n]...)
 	if waiting == 0 {
@@ -105,9 +105,9 @@ func (c *current) writeLocked(p []byte) (int, error) {
 }
 
 // Read implements poller.
-func (c *current) Read(f func(fd uintptr) bool) error {
+func (c *pipeBuffer) Read(f func(fd uintptr) bool) error {
 	for !f(0) {
-		if err := c.waitRead(); err != nil {
+		if err := c.waitReadable(); err != nil {
 			return err
 		}
 	}
@@ -115,11 +115,11 @@ func (c *current) Read(f func(fd uintptr) bool) error {
 }
 
 // waitReadable blocks until there is data, either end is closed, or the read deadline expires.
-func (c *current) waitRead() error {
+func (c *pipeBuffer) waitReadable() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for c.read == len(c.b) && !c.ended && !c.gone {
-		if c.readLimit.passed {
+	for c.offset == len(c.b) && !c.writerClosed && !c.readerClosed {
+		if c.readDeadline.expired {
 			return os.ErrDeadlineExceeded
 		}
 		c.changed.Wait()
@@ -127,7 +127,7 @@ func (c *current) waitRead() error {
 	return nil
 }
 
-func (c *current) write(p []byte) (n int, err error) {
+func (c *pipeBuffer) write(p []byte) (n int, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for {
@@ -135,7 +135,7 @@ func (c *current) write(p []byte) (n int, err error) {
 		if n += m; err != nil || n == len(p) {
 			return n, err
 		}
-		if c.writeLimit.passed {
+		if c.writeDeadline.expired {
 			return n, os.ErrDeadlineExceeded
 		}
 		if m == 0 {
@@ -145,23 +145,23 @@ func (c *current) write(p []byte) (n int, err error) {
 }
 
 // closeEnd sets which, a pointer to writerClosed or readerClosed, and wakes both ends.
-func (c *current) end(which *bool) {
+func (c *pipeBuffer) closeEnd(which *bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	*which = true
-	if c.gone {
-		c.b, c.read = nil, 0
+	if c.readerClosed {
+		c.b, c.offset = nil, 0
 	}
 	c.changed.Broadcast()
 }
 
-func (c *current) setLimit(l *limit, t time.Time) {
+func (c *pipeBuffer) setDeadline(l *deadline, t time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if l.timer != nil {
 		l.timer.Stop()
 	}
-	l.passed, l.timer = false, nil
+	l.expired, l.timer = false, nil
 	if t.IsZero() {
 		return
 	}
@@ -170,17 +170,17 @@ func (c *current) setLimit(l *limit, t time.Time) {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		if l.timer == timer {
-			l.passed = true
+			l.expired = true
 			c.changed.Broadcast()
 		}
 	})
 	l.timer = timer
 }
 
-func (c *current) waiting() int {
+func (c *pipeBuffer) buffered() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return len(c.b) - c.read
+	return len(c.b) - c.offset
 }
 
 // Read blocks until data is available.
@@ -189,7 +189,7 @@ func (p *Pipe) Read(b []byte) (int, error) {
 		if n, err := p.in.tryRead(b); err != syscall.EAGAIN {
 			return n, err
 		}
-		if err := p.in.waitRead(); err != nil {
+		if err := p.in.waitReadable(); err != nil {
 			return 0, err
 		}
 	}
@@ -203,8 +203,8 @@ func (p *Pipe) TryWrite(b []byte) (int, error) { return p.out.tryWrite(b) }
 
 // Close closes both directions. The other end can still read the data that was written.
 func (p *Pipe) Close() error {
-	p.out.end(&p.out.ended)
-	p.in.end(&p.in.gone)
+	p.out.closeEnd(&p.out.writerClosed)
+	p.in.closeEnd(&p.in.readerClosed)
 	return nil
 }
 
@@ -216,26 +216,26 @@ func (p *Pipe) SetDeadline(t time.Time) error {
 
 // SetReadDeadline implements net.Conn.
 func (p *Pipe) SetReadDeadline(t time.Time) error {
-	p.in.setLimit(&p.in.readLimit, t)
+	p.in.setDeadline(&p.in.readDeadline, t)
 	return nil
 }
 
 // SetWriteDeadline implements net.Conn.
 func (p *Pipe) SetWriteDeadline(t time.Time) error {
-	p.out.setLimit(&p.out.writeLimit, t)
+	p.out.setDeadline(&p.out.writeDeadline, t)
 	return nil
 }
 
 // LocalAddr returns the placeholder address "in-process".
-func (p *Pipe) LocalAddr() net.Addr { return here{} }
+func (p *Pipe) LocalAddr() net.Addr { return pipeAddr{} }
 
 // RemoteAddr returns the placeholder address "in-process".
-func (p *Pipe) RemoteAddr() net.Addr { return here{} }
+func (p *Pipe) RemoteAddr() net.Addr { return pipeAddr{} }
 
-type here struct{}
+type pipeAddr struct{}
 
-func (here) Network() string { return "pipe" }
-func (here) String() string  { return "in-process" }
+func (pipeAddr) Network() string { return "pipe" }
+func (pipeAddr) String() string  { return "in-process" }
 
 // A pipeSocket is the Socket of a Pipe.
 type pipeSocket struct{ *Pipe }
@@ -244,11 +244,11 @@ type pipeSocket struct{ *Pipe }
 func (s pipeSocket) Cut() { s.Close() }
 
 // Unread implements Socket.
-func (s pipeSocket) Unread() bool { return s.in.waiting() > 0 }
+func (s pipeSocket) Unread() bool { return s.in.buffered() > 0 }
 
 // Untaken implements Socket.
-func (s pipeSocket) Untaken() int { return s.out.waiting() }
+func (s pipeSocket) Untaken() int { return s.out.buffered() }
 
 func (s pipeSocket) ReadLoop(c Receiver, rest []byte) error {
-	return readReady(s.in, func(_ uintptr, p []byte) (int, error) { return s.in.tryRead(p) }, c, rest)
+	return pollLoop(s.in, func(_ uintptr, p []byte) (int, error) { return s.in.tryRead(p) }, c, rest)
 }

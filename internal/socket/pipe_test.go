@@ -15,9 +15,9 @@ import (
 // Both ends of a pipe can write more than the other reads, up to its room, and what was written before the end is read.
 func TestPipeEnds(t *testing.T) {
 	a, b := NewPipe()
-	p := make([]byte, pipeRoom+1)
-	if n, err := a.TryWrite(p); n != pipeRoom || err != nil {
-		t.Fatalf("first write: %d, %v; want %d", n, err, pipeRoom)
+	p := make([]byte, pipeCapacity+1)
+	if n, err := a.TryWrite(p); n != pipeCapacity || err != nil {
+		t.Fatalf("first write: %d, %v; want %d", n, err, pipeCapacity)
 	}
 	if n, err := a.TryWrite(p); n != 0 || err != nil {
 		t.Fatalf("write to a full pipe: %d, %v; want 0", n, err)
@@ -31,8 +31,8 @@ func TestPipeEnds(t *testing.T) {
 		t.Errorf("read of what is there, beyond its deadline: %v", err)
 	}
 	a.Close()
-	if got, err := io.ReadAll(b); len(got) != pipeRoom-1 || err != nil {
-		t.Errorf("read %d octets of a closed pipe, %v; want %d", len(got), err, pipeRoom-1)
+	if got, err := io.ReadAll(b); len(got) != pipeCapacity-1 || err != nil {
+		t.Errorf("read %d octets of a closed pipe, %v; want %d", len(got), err, pipeCapacity-1)
 	}
 	if _, err := b.Write(p); err != syscall.EPIPE {
 		t.Errorf("write to nobody: %v", err)
@@ -42,8 +42,8 @@ func TestPipeEnds(t *testing.T) {
 	}
 }
 
-// BenchmarkRoad compares what connections within the machine cost: a short message there and back, and long writes.
-func BenchmarkRoad(b *testing.B) {
+// BenchmarkLocalTransports compares what connections within the machine cost: a short message there and back, and long writes.
+func BenchmarkLocalTransports(b *testing.B) {
 	roads := []struct {
 		name string
 		pair func() (net.Conn, net.Conn)

@@ -15,7 +15,7 @@ import (
 const ReadSize = 128 << 10
 
 // bufferPool holds buffers of ReadSize bytes.
-var slabs = sync.Pool{New: func() any { b := make([]byte, ReadSize); return &b }}
+var bufferPool = sync.Pool{New: func() any { b := make([]byte, ReadSize); return &b }}
 
 // A Socket is the I/O of one connection after its handshake. Only one goroutine at a time may write.
 type Socket interface {
@@ -60,18 +60,18 @@ type Receiver interface {
 
 // New returns the best Socket for nc. Call it once, after the handshake, when AMQP frames are about to flow.
 func New(nc net.Conn) Socket {
-	raw := system(nc)
+	raw := rawConnOf(nc)
 	switch nc := nc.(type) {
 	case *net.TCPConn:
 		if raw != nil {
 			return newTCPSocket(nc, raw)
 		}
 	case *tls.Conn:
-		if tcp, ok := nc.NetConn().(*beneath); ok && raw != nil {
+		if tcp, ok := nc.NetConn().(*tlsRawConn); ok && raw != nil {
 			return newTLSSocket(nc, tcp, raw)
 		}
 	case *Websocket:
-		return newWebsocket(nc)
+		return newWebsocketSocket(nc)
 	case *Pipe:
 		return pipeSocket{nc}
 	}
@@ -93,9 +93,9 @@ func NewPolled(nc net.Conn) Socket {
 }
 
 // rawConnOf unwraps TLS and WebSocket layers and returns the operating system socket, or nil if there is none.
-func system(nc net.Conn) syscall.RawConn {
+func rawConnOf(nc net.Conn) syscall.RawConn {
 	if over, ok := nc.(interface{ NetConn() net.Conn }); ok {
-		return system(over.NetConn())
+		return rawConnOf(over.NetConn())
 	}
 	if has, ok := nc.(syscall.Conn); ok {
 		if raw, err := has.SyscallConn(); err == nil {
@@ -107,7 +107,7 @@ func system(nc net.Conn) syscall.RawConn {
 
 // Unread reports whether the peer has sent data that has not been read yet. It is false if nc has no operating system socket.
 func Unread(nc net.Conn) (some bool) {
-	if raw := system(nc); raw != nil {
+	if raw := rawConnOf(nc); raw != nil {
 		_ = raw.Control(func(fd uintptr) {
 			n, _, err := syscall.Recvfrom(int(fd), make([]byte, 1), syscall.MSG_PEEK|syscall.MSG_DONTWAIT)
 			some = err == nil && n > 0
@@ -117,8 +117,8 @@ func Unread(nc net.Conn) (some bool) {
 }
 
 // sendQueueLen returns the bytes in the kernel's send queue, or 0 if nc has no operating system socket.
-func untaken(nc net.Conn) (size int) {
-	if raw := system(nc); raw != nil {
+func sendQueueLen(nc net.Conn) (size int) {
+	if raw := rawConnOf(nc); raw != nil {
 		_ = raw.Control(func(fd uintptr) {
 			var n int32
 			if _, _, no := syscall.Syscall(syscall.SYS_IOCTL, fd, syscall.TIOCOUTQ, uintptr(unsafe.Pointer(&n))); no == 0 {
@@ -131,13 +131,13 @@ func untaken(nc net.Conn) (size int) {
 
 // maxUnsent is how many unsent bytes an inter-router connection may leave in the kernel. High-priority frames queue behind them,
 // and the kernel's default is megabytes.
-const unsentMax = 64 << 10
+const maxUnsent = 64 << 10
 
 // LimitUnsent caps the unsent bytes in the kernel at maxUnsent. It has an effect only on Linux.
 func LimitUnsent(nc net.Conn) {
 	const notSentLowAt = 25 // TCP_NOTSENT_LOWAT
-	if raw := system(nc); raw != nil && runtime.GOOS == "linux" {
-		_ = raw.Control(func(fd uintptr) { syscall.SetsockoptInt(int(fd), syscall.IPPROTO_TCP, notSentLowAt, unsentMax) })
+	if raw := rawConnOf(nc); raw != nil && runtime.GOOS == "linux" {
+		_ = raw.Control(func(fd uintptr) { syscall.SetsockoptInt(int(fd), syscall.IPPROTO_TCP, notSentLowAt, maxUnsent) })
 	}
 }
 
@@ -146,7 +146,7 @@ const LingerTimeout = time.Second
 
 // doubleBuffer makes space for a frame that is larger than the read buffer. Growth is bounded: the receiver ends the connection at
 // the header of a frame that exceeds its max-frame-size.
-func grown(buf []byte) []byte {
+func doubleBuffer(buf []byte) []byte {
 	return append(buf, make([]byte, len(buf))...)
 }
 
@@ -155,10 +155,10 @@ func grown(buf []byte) []byte {
 func Dismiss(nc net.Conn) {
 	if half, ok := nc.(interface{ CloseWrite() error }); ok && half.CloseWrite() == nil {
 		nc.SetReadDeadline(time.Now().Add(LingerTimeout))
-		io.Copy(io.Discard, io.LimitReader(nc, dismissMax))
+		io.Copy(io.Discard, io.LimitReader(nc, maxDiscard))
 	}
 	nc.Close()
 }
 
 // maxDiscard is the most bytes that Dismiss reads.
-const dismissMax = 1 << 20
+const maxDiscard = 1 << 20

@@ -17,11 +17,11 @@ type streamSocket struct {
 	mu      sync.Mutex // guards the fields below; never held during a call to nc
 	changed sync.Cond
 	started bool    // the writer goroutine has been started
-	box     *[]byte // from bufferPool; nil while no data is queued for the writer
-	out     []byte  // the data queued for the writer, in buf
-	busy    bool    // the writer is in nc.Write
+	buf     *[]byte // from bufferPool; nil while no data is queued for the writer
+	queued  []byte  // the data queued for the writer, in buf
+	writing bool    // the writer is in nc.Write
 	cut     bool    // Cut was called: no more data is accepted
-	gone    bool    // the writer has closed the connection and exited
+	exited  bool    // the writer has closed the connection and exited
 	err     error   // the writer's error
 }
 
@@ -35,30 +35,30 @@ func newStreamSocket(nc net.Conn) *streamSocket {
 func (s *streamSocket) TryWrite(p []byte) (int, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if err := s.endLocked(); err != nil {
+	if err := s.writeErrLocked(); err != nil {
 		return 0, err
 	}
 	if !s.started {
 		s.started = true
-		go s.write()
+		go s.writeLoop()
 	}
-	if s.box == nil {
-		s.box = slabs.Get().(*[]byte)
-		s.out = (*s.box)[:0]
+	if s.buf == nil {
+		s.buf = bufferPool.Get().(*[]byte)
+		s.queued = (*s.buf)[:0]
 		s.changed.Broadcast()
 	}
-	n := min(len(p), unsentMax-len(s.out))
-	s.out = append(s.out, p[:n]...)
+	n := min(len(p), maxUnsent-len(s.queued))
+	s.queued = append(s.queued, p[:n]...)
 	return n, nil
 }
 
 // Write implements Socket. It waits until the writer has drained its queue, and then writes directly.
 func (s *streamSocket) Write(p []byte) (int, error) {
 	s.mu.Lock()
-	for s.endLocked() == nil && (s.box != nil || s.busy) {
+	for s.writeErrLocked() == nil && (s.buf != nil || s.writing) {
 		s.changed.Wait()
 	}
-	err := s.endLocked()
+	err := s.writeErrLocked()
 	s.mu.Unlock()
 	if err != nil {
 		return 0, err
@@ -67,7 +67,7 @@ func (s *streamSocket) Write(p []byte) (int, error) {
 }
 
 // writeErrLocked returns the reason why writes are no longer accepted, or nil.
-func (s *streamSocket) endLocked() error {
+func (s *streamSocket) writeErrLocked() error {
 	if s.err == nil && s.cut {
 		return net.ErrClosed
 	}
@@ -75,27 +75,27 @@ func (s *streamSocket) endLocked() error {
 }
 
 // writeLoop is the writer goroutine. It closes the connection after a failed write, or once Cut was called and the queue is empty.
-func (s *streamSocket) write() {
+func (s *streamSocket) writeLoop() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for s.err == nil && (s.box != nil || !s.cut) {
-		if s.box == nil {
+	for s.err == nil && (s.buf != nil || !s.cut) {
+		if s.buf == nil {
 			s.changed.Wait()
 			continue
 		}
-		box, out := s.box, s.out
-		s.box, s.out, s.busy = nil, nil, true
+		box, out := s.buf, s.queued
+		s.buf, s.queued, s.writing = nil, nil, true
 		s.mu.Unlock()
 		_, err := s.nc.Write(out)
-		slabs.Put(box)
+		bufferPool.Put(box)
 		s.mu.Lock()
-		s.busy, s.err = false, err
+		s.writing, s.err = false, err
 		s.changed.Broadcast()
 	}
 	s.mu.Unlock()
 	s.nc.Close()
 	s.mu.Lock()
-	s.gone = true
+	s.exited = true
 	s.changed.Broadcast()
 }
 
@@ -125,7 +125,7 @@ func (s *streamSocket) Close() error {
 	s.Cut()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for s.started && !s.gone {
+	for s.started && !s.exited {
 		s.changed.Wait()
 	}
 	return nil
@@ -135,10 +135,10 @@ func (s *streamSocket) Close() error {
 func (s *streamSocket) Unread() bool { return Unread(s.nc) }
 
 // Untaken implements Socket.
-func (s *streamSocket) Untaken() int { return untaken(s.nc) }
+func (s *streamSocket) Untaken() int { return sendQueueLen(s.nc) }
 
 // idleBufferSize is the read buffer of an idle streamSocket. Most reads of a quiet connection fit into it.
-const waitSize = 1 << 10
+const idleBufferSize = 1 << 10
 
 // ReadLoop implements Socket. It waits with a small buffer. When a read fills that, it switches to a pooled buffer until a read is
 // short and no large frame is incomplete.
@@ -146,7 +146,7 @@ const waitSize = 1 << 10
 // If the full small buffer ends within a frame, the remainder is about to arrive, and both parts are passed to one Input call: the
 // router divides deliveries among consumers once per read (RT F26a).
 func (s *streamSocket) ReadLoop(c Receiver, rest []byte) error {
-	small := make([]byte, waitSize)
+	small := make([]byte, idleBufferSize)
 	buf := small
 	var box *[]byte // the pooled buffer; nil while the small one is in use
 	more := false
@@ -154,9 +154,9 @@ func (s *streamSocket) ReadLoop(c Receiver, rest []byte) error {
 		done := box
 		switch {
 		case more && box == nil:
-			box = slabs.Get().(*[]byte)
+			box = bufferPool.Get().(*[]byte)
 			buf = *box
-		case !more && len(rest) < waitSize/2:
+		case !more && len(rest) < idleBufferSize/2:
 			box, buf = nil, small
 		}
 		if len(rest) >= len(buf) {
@@ -164,13 +164,13 @@ func (s *streamSocket) ReadLoop(c Receiver, rest []byte) error {
 		}
 		n := copy(buf, rest)
 		if done != nil && box == nil {
-			slabs.Put(done)
+			bufferPool.Put(done)
 		}
 		rest = nil // or it would keep the pooled buffer alive while Read waits
 		m, err := s.nc.Read(buf[n:])
 		n += m
 		rest, more = buf[:n], n == len(buf)
-		if m > 0 && (!more || box != nil || err != nil || !endsWithin(rest)) {
+		if m > 0 && (!more || box != nil || err != nil || !endsMidFrame(rest)) {
 			if s.isCut() {
 				return net.ErrClosed
 			}
@@ -189,7 +189,7 @@ func (s *streamSocket) ReadLoop(c Receiver, rest []byte) error {
 }
 
 // endsMidFrame reports whether b, which starts at a frame boundary, ends with an incomplete frame.
-func endsWithin(b []byte) bool {
+func endsMidFrame(b []byte) bool {
 	for len(b) >= amqp.FrameHeaderSize {
 		size := binary.BigEndian.Uint32(b)
 		if size < amqp.FrameHeaderSize {

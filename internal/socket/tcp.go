@@ -37,17 +37,17 @@ func (s *tcpSocket) Cut() { shutdown(s.out.raw) }
 func (s *tcpSocket) Unread() bool { return Unread(s.nc) }
 
 // Untaken implements Socket.
-func (s *tcpSocket) Untaken() int { return untaken(s.nc) }
+func (s *tcpSocket) Untaken() int { return sendQueueLen(s.nc) }
 
 func (s *tcpSocket) Close() error { return s.nc.Close() }
 
 func (s *tcpSocket) ReadLoop(c Receiver, rest []byte) error {
-	raw, read := s.source()
-	return readReady(raw, read, c, rest)
+	raw, read := s.rawSource()
+	return pollLoop(raw, read, c, rest)
 }
 
 // rawSource implements polledSocket.
-func (s *tcpSocket) source() (syscall.RawConn, func(uintptr, []byte) (int, error)) {
+func (s *tcpSocket) rawSource() (syscall.RawConn, func(uintptr, []byte) (int, error)) {
 	return s.out.raw, s.in.read
 }
 
@@ -61,7 +61,7 @@ func shutdown(raw syscall.RawConn) {
 // ordinary system call would wake the runtime's monitor thread for every message of a quiet connection, and that thread then polls
 // at short intervals until the process is idle. A reader that keeps finding data switches to ordinary calls, so that other
 // goroutines get to run.
-const rawStreak = 8
+const maxRawReads = 8
 
 // A rawReader reads from a socket without blocking.
 type rawReader struct {
@@ -73,7 +73,7 @@ func (r *rawReader) read(fd uintptr, p []byte) (int, error) {
 	for {
 		var n int
 		var err error
-		if r.streak < rawStreak {
+		if r.streak < maxRawReads {
 			m, _, no := syscall.RawSyscall(syscall.SYS_READ, fd, uintptr(unsafe.Pointer(&p[0])), uintptr(len(p)))
 			if n = int(m); no != 0 {
 				err = no
@@ -98,22 +98,22 @@ func (r *rawReader) read(fd uintptr, p []byte) (int, error) {
 // A rawWriter writes to a socket without blocking. It is not safe for concurrent use: the arguments and results of a write are kept
 // in its fields to avoid allocating a closure.
 type rawWriter struct {
-	raw  syscall.RawConn
-	once func(fd uintptr) bool
-	p    []byte
-	n    int
-	err  error
+	raw      syscall.RawConn
+	callback func(fd uintptr) bool
+	p        []byte
+	n        int
+	err      error
 }
 
 func (w *rawWriter) init(raw syscall.RawConn) {
 	w.raw = raw
-	w.once = w.try // bound once: a method value allocates
+	w.callback = w.writeOnce // bound once: a method value allocates
 }
 
 // write returns n < len(p) without an error when the socket is full.
 func (w *rawWriter) write(p []byte) (int, error) {
 	w.p, w.n, w.err = p, 0, nil
-	err := w.raw.Write(w.once)
+	err := w.raw.Write(w.callback)
 	w.p = nil
 	if err == nil {
 		err = w.err
@@ -122,7 +122,7 @@ func (w *rawWriter) write(p []byte) (int, error) {
 }
 
 // writeOnce is the callback of RawConn.Write. It always returns true, so the poller never waits.
-func (w *rawWriter) try(fd uintptr) bool {
+func (w *rawWriter) writeOnce(fd uintptr) bool {
 	for {
 		n, _, no := syscall.RawSyscall(syscall.SYS_WRITE, fd, uintptr(unsafe.Pointer(&w.p[0])), uintptr(len(w.p)))
 		switch no {
@@ -140,7 +140,7 @@ func (w *rawWriter) try(fd uintptr) bool {
 
 // quickAck makes the kernel acknowledge received data at once. A delayed ACK takes up to 40 ms, and Nagle's algorithm at the peer
 // can hold back the end of a long message for that long.
-func acknowledge(fd uintptr) {
+func quickAck(fd uintptr) {
 	const tcpQuickAck = 12 // TCP_QUICKACK
 	if runtime.GOOS == "linux" {
 		_ = syscall.SetsockoptInt(int(fd), syscall.IPPROTO_TCP, tcpQuickAck, 1)
@@ -148,21 +148,21 @@ func acknowledge(fd uintptr) {
 }
 
 // A poller calls f, and calls it again whenever data may be available, until f returns true. syscall.RawConn is a poller.
-type waiter interface {
+type poller interface {
 	Read(f func(fd uintptr) bool) error
 }
 
 // pollLoop passes rest and then the data from read to c, until read or c.Input fails. read must not block, and returns
 // syscall.EAGAIN if no data is available. The runtime's poller is edge-triggered, so the loop waits only after such a read.
-func readReady(raw waiter, read func(fd uintptr, p []byte) (int, error), c Receiver, rest []byte) error {
+func pollLoop(raw poller, read func(fd uintptr, p []byte) (int, error), c Receiver, rest []byte) error {
 	r := &readLoop{c: c, read: read, rest: rest}
 	_, r.overTCP = raw.(syscall.RawConn)
 	err := raw.Read(func(fd uintptr) bool {
 		for r.takeTurn(fd) {
 		}
-		return r.end != nil
+		return r.err != nil
 	})
-	return cmp.Or(r.end, err)
+	return cmp.Or(r.err, err)
 }
 
 // readsPerTurn is the number of reads after which a busy connection checks whether another one needs its buffer.
@@ -175,7 +175,7 @@ type readLoop struct {
 	overTCP bool            // false for a pipe
 	rest    []byte          // an incomplete frame, between turns
 	pooled  *bufpool.Buffer // holds rest; nil if rest is not pooled
-	end     error
+	err     error
 }
 
 // takeTurn borrows a buffer and reads until the socket is empty or an error occurs. It returns true if it stopped early to yield
@@ -189,36 +189,36 @@ func (r *readLoop) takeTurn(fd uintptr) (again bool) {
 	n := copy(buf, r.rest)
 	r.pooled.Release()
 	r.rest, r.pooled = nil, nil
-	for reads := 1; r.end == nil && !again; reads++ {
+	for reads := 1; r.err == nil && !again; reads++ {
 		if n == len(buf) {
-			buf = grown(buf)
+			buf = doubleBuffer(buf)
 		}
 		m, err := r.read(fd, buf[n:])
 		if err != nil {
 			if err != syscall.EAGAIN {
-				r.end = err
+				r.err = err
 			}
 			break
 		}
 		c.Begin()
 		var used int
-		used, r.end = c.Input(buf[:n+m])
+		used, r.err = c.Input(buf[:n+m])
 		n = copy(buf, buf[used:n+m])
-		again = r.end == nil && reads%readsPerTurn == 0 && c.BufferWanted()
+		again = r.err == nil && reads%readsPerTurn == 0 && c.BufferWanted()
 	}
 	c.End()
-	if r.end == nil {
+	if r.err == nil {
 		if !again && r.overTCP && (n > 0 || c.Unfinished()) {
-			acknowledge(fd)
+			quickAck(fd)
 		}
-		r.keep(buf[:n])
+		r.savePartialFrame(buf[:n])
 	}
 	c.ReturnBuffer()
 	return again
 }
 
 // savePartialFrame copies an incomplete frame out of the read buffer.
-func (r *readLoop) keep(part []byte) {
+func (r *readLoop) savePartialFrame(part []byte) {
 	if len(part) >= bufpool.Min && len(part) <= bufpool.Max {
 		r.pooled = bufpool.Get(len(part))
 		r.rest = r.pooled.B

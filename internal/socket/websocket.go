@@ -11,53 +11,53 @@ import (
 // A Websocket is the server side of a WebSocket that carries AMQP, over TCP or TLS. It implements net.Conn for the handshake. After
 // that, New turns it into a Socket that waits without a buffer and writes without blocking.
 type Websocket struct {
-	nc   net.Conn
-	once sync.Once // makes Close idempotent
+	nc        net.Conn
+	closeOnce sync.Once // makes Close idempotent
 
 	// Owned by the reader.
-	unread []byte // bytes that were read together with the HTTP request
-	in     unframer
-	end    error // the error to return after the data that has been read
+	unread  []byte // bytes that were read together with the HTTP request
+	in      frameDecoder
+	readErr error // the error to return after the data that has been read
 
-	mu   sync.Mutex // guards the fields below; never held while blocking on the socket
-	out  framer
-	low  lower
-	full bool // a Write is running, or must follow a short TryWrite
+	mu           sync.Mutex // guards the fields below; never held while blocking on the socket
+	out          frameEncoder
+	lower        frameWriter
+	writeBlocked bool // a Write is running, or must follow a short TryWrite
 }
 
 // A frameWriter is the layer to which WebSocket frames are written.
-type lower interface {
+type frameWriter interface {
 	TryWrite(p []byte) (int, error)
 	Write(p []byte) (int, error)
 }
 
 // A blockingWriter is the frameWriter during the handshake, when writes may block.
-type blocking struct{ net.Conn }
+type blockingWriter struct{ net.Conn }
 
-func (b blocking) TryWrite(p []byte) (int, error) { return b.Write(p) }
+func (b blockingWriter) TryWrite(p []byte) (int, error) { return b.Write(p) }
 
 // A polledSocket exposes its non-blocking read function, so that a WebSocket can be layered on it.
-type polled interface {
+type polledSocket interface {
 	Socket
-	source() (raw syscall.RawConn, read func(fd uintptr, p []byte) (int, error))
+	rawSource() (raw syscall.RawConn, read func(fd uintptr, p []byte) (int, error))
 }
 
 // NewWebsocket wraps nc after the HTTP upgrade. unread holds the bytes that were read after the HTTP request.
 func NewWebsocket(nc net.Conn, unread []byte) *Websocket {
-	return &Websocket{nc: nc, unread: unread, low: blocking{nc}}
+	return &Websocket{nc: nc, unread: unread, lower: blockingWriter{nc}}
 }
 
 // newWebsocketSocket returns the Socket of w after the handshake. It is a streamSocket if the underlying connection cannot be
 // polled.
-func newWebsocket(w *Websocket) Socket {
-	low, ok := New(w.nc).(polled)
+func newWebsocketSocket(w *Websocket) Socket {
+	low, ok := New(w.nc).(polledSocket)
 	if !ok {
 		return newStreamSocket(w)
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.low = low
-	return &webSocket{Websocket: w, low: low}
+	w.lower = low
+	return &websocketSocket{Websocket: w, lower: low}
 }
 
 // NetConn returns the underlying TCP or TLS connection.
@@ -65,7 +65,7 @@ func (w *Websocket) NetConn() net.Conn { return w.nc }
 
 // Read implements net.Conn. It is used only during the handshake.
 func (w *Websocket) Read(p []byte) (int, error) {
-	return w.take(func() (n int, err error) {
+	return w.readPayload(func() (n int, err error) {
 		if len(w.unread) > 0 {
 			n = copy(p, w.unread)
 			w.unread = w.unread[n:]
@@ -77,60 +77,60 @@ func (w *Websocket) Read(p []byte) (int, error) {
 
 // readPayload calls read, which fills p, until a data frame yields payload, and leaves that at the start of p. It replies to
 // control frames.
-func (w *Websocket) take(read func() (int, error), p []byte) (int, error) {
-	for w.end == nil {
+func (w *Websocket) readPayload(read func() (int, error), p []byte) (int, error) {
+	for w.readErr == nil {
 		n, err := read()
 		if err != nil {
 			return 0, err
 		}
-		n, answer, err := w.in.take(p[:n])
-		w.end = err
+		n, answer, err := w.in.decode(p[:n])
+		w.readErr = err
 		if answer != nil {
-			w.answer(answer, err != nil)
+			w.sendControl(answer, err != nil)
 		}
 		if n > 0 {
 			return n, nil
 		}
 	}
-	return 0, w.end
+	return 0, w.readErr
 }
 
 // sendControl sends a pong or close frame. If the socket is full, the frame precedes the next data frame. No frame is sent after
 // the one that is marked as last.
-func (w *Websocket) answer(frame []byte, last bool) {
+func (w *Websocket) sendControl(frame []byte, last bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.out.closed {
 		return
 	}
-	w.out.answer = frame
-	if !w.full && w.out.left == 0 {
-		_, _ = w.tryLocked(nil) // the next read or write reports any error
+	w.out.control = frame
+	if !w.writeBlocked && w.out.remaining == 0 {
+		_, _ = w.tryWriteLocked(nil) // the next read or write reports any error
 	}
 	w.out.closed = last
 }
 
 // tryWriteLocked writes as much of the next frame as possible without blocking, and returns the bytes of p that it wrote.
-func (w *Websocket) tryLocked(p []byte) (int, error) {
-	box := slabs.Get().(*[]byte)
-	defer slabs.Put(box)
-	before, m := w.out.next((*box)[:0], p)
+func (w *Websocket) tryWriteLocked(p []byte) (int, error) {
+	box := bufferPool.Get().(*[]byte)
+	defer bufferPool.Put(box)
+	before, m := w.out.appendPrefix((*box)[:0], p)
 	all := append(before, p[:min(m, cap(before)-len(before))]...)
-	n, err := w.low.TryWrite(all)
-	w.full = n < len(all)
-	return w.out.gone(before, n), err
+	n, err := w.lower.TryWrite(all)
+	w.writeBlocked = n < len(all)
+	return w.out.advance(before, n), err
 }
 
 // TryWrite implements Socket.
 func (w *Websocket) TryWrite(p []byte) (n int, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	for err == nil && n < len(p) && !w.full {
+	for err == nil && n < len(p) && !w.writeBlocked {
 		if w.out.closed {
 			return n, net.ErrClosed
 		}
 		var m int
-		m, err = w.tryLocked(p[n:])
+		m, err = w.tryWriteLocked(p[n:])
 		n += m
 	}
 	return n, err
@@ -140,39 +140,39 @@ func (w *Websocket) TryWrite(p []byte) (n int, err error) {
 func (w *Websocket) Write(p []byte) (n int, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.full = true
+	w.writeBlocked = true
 	for err == nil {
-		before, m := w.out.next(nil, p[n:])
+		before, m := w.out.appendPrefix(nil, p[n:])
 		switch {
 		case w.out.closed:
 			return n, net.ErrClosed
 		case len(before) == 0 && m == 0:
-			w.full = false
+			w.writeBlocked = false
 			return n, nil
 		}
 		w.mu.Unlock()
 		var gone, more int
 		if len(before) > 0 {
-			gone, err = w.low.Write(before)
+			gone, err = w.lower.Write(before)
 		}
 		if err == nil && m > 0 {
-			more, err = w.low.Write(p[n : n+m])
+			more, err = w.lower.Write(p[n : n+m])
 		}
 		w.mu.Lock()
-		n += w.out.gone(before, gone+more)
+		n += w.out.advance(before, gone+more)
 	}
 	return n, err
 }
 
 // Close sends a close frame, unless one was sent already, and waits briefly for the client to close (WEB 3.6, 3.7).
 func (w *Websocket) Close() error {
-	w.once.Do(func() {
+	w.closeOnce.Do(func() {
 		w.nc.SetDeadline(time.Now().Add(LingerTimeout))
-		w.answer(closing(closeNormal), true)
+		w.sendControl(closeFrame(closeNormal), true)
 		nc := w.nc
 		if tc, ok := nc.(*tls.Conn); ok {
 			tc.CloseWrite()
-			if tcp, ok := tc.NetConn().(*beneath); ok {
+			if tcp, ok := tc.NetConn().(*tlsRawConn); ok {
 				nc = tcp.TCPConn // the remaining input is discarded, so it need not be decrypted
 			}
 		}
@@ -197,23 +197,23 @@ func (w *Websocket) SetReadDeadline(t time.Time) error { return w.nc.SetReadDead
 func (w *Websocket) SetWriteDeadline(t time.Time) error { return w.nc.SetWriteDeadline(t) }
 
 // A websocketSocket is the Socket of a Websocket over a polled socket.
-type webSocket struct {
+type websocketSocket struct {
 	*Websocket
-	low polled
+	lower polledSocket
 }
 
 // Cut implements Socket.
-func (s *webSocket) Cut() { s.low.Cut() }
+func (s *websocketSocket) Cut() { s.lower.Cut() }
 
 // Unread implements Socket.
-func (s *webSocket) Unread() bool { return s.low.Unread() }
+func (s *websocketSocket) Unread() bool { return s.lower.Unread() }
 
 // Untaken implements Socket.
-func (s *webSocket) Untaken() int { return s.low.Untaken() }
+func (s *websocketSocket) Untaken() int { return s.lower.Untaken() }
 
-func (s *webSocket) ReadLoop(c Receiver, rest []byte) error {
-	raw, read := s.low.source()
-	return readReady(raw, func(fd uintptr, p []byte) (int, error) {
-		return s.take(func() (int, error) { return read(fd, p) }, p)
+func (s *websocketSocket) ReadLoop(c Receiver, rest []byte) error {
+	raw, read := s.lower.rawSource()
+	return pollLoop(raw, func(fd uintptr, p []byte) (int, error) {
+		return s.readPayload(func() (int, error) { return read(fd, p) }, p)
 	}, c, rest)
 }

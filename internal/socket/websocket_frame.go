@@ -29,47 +29,47 @@ const (
 	closeProtocol = 1002
 )
 
-func closing(code uint16) []byte {
+func closeFrame(code uint16) []byte {
 	return []byte{finalFrame | opClose, 2, byte(code >> 8), byte(code)}
 }
 
 // A frameDecoder extracts the AMQP byte stream from a client's WebSocket frames. Frame and message boundaries have no meaning, and
 // text frames are treated as binary (WEB 3.4, 3.5).
-type unframer struct {
-	head    [14]byte // the part of the next frame's header that has arrived
-	have    int
-	op      byte
-	left    uint64 // payload bytes of the current frame that are still to come
-	key     uint32 // the masking key, rotated to match the next payload byte
-	within  bool   // a fragmented message is in progress
-	control []byte // the payload of the current control frame so far
+type frameDecoder struct {
+	head       [14]byte // the part of the next frame's header that has arrived
+	headLen    int
+	op         byte
+	remaining  uint64 // payload bytes of the current frame that are still to come
+	key        uint32 // the masking key, rotated to match the next payload byte
+	fragmented bool   // a fragmented message is in progress
+	control    []byte // the payload of the current control frame so far
 }
 
 // decode unmasks b in place and moves the payload of its data frames to b[:n]. answer is a control frame to send, or nil; of
 // several pings only the last needs a pong (RFC 6455 §5.5.3). After a close frame the error is io.EOF.
-func (u *unframer) take(b []byte) (n int, answer []byte, err error) {
+func (u *frameDecoder) decode(b []byte) (n int, answer []byte, err error) {
 	for i := 0; i < len(b); {
-		if u.left == 0 {
-			i += u.header(b[i:])
-			if u.have < u.size() {
+		if u.remaining == 0 {
+			i += u.readHeader(b[i:])
+			if u.headLen < u.headerSize() {
 				break
 			}
-			if err := u.begin(); err != nil {
-				return n, closing(closeProtocol), err
+			if err := u.startFrame(); err != nil {
+				return n, closeFrame(closeProtocol), err
 			}
 		}
-		m := int(min(u.left, uint64(len(b)-i)))
+		m := int(min(u.remaining, uint64(len(b)-i)))
 		to := b[n : n+m]
 		unmask(to, b[i:i+m], u.key)
 		i += m
-		u.left -= uint64(m)
+		u.remaining -= uint64(m)
 		u.key = bits.RotateLeft32(u.key, -8*(m%4))
 		if u.op < opClose {
 			n += m
 			continue
 		}
 		u.control = append(u.control, to...)
-		if u.left > 0 {
+		if u.remaining > 0 {
 			break
 		}
 		switch u.op {
@@ -78,7 +78,7 @@ func (u *unframer) take(b []byte) (n int, answer []byte, err error) {
 			if len(u.control) >= 2 {
 				code = binary.BigEndian.Uint16(u.control)
 			}
-			return n, closing(code), io.EOF
+			return n, closeFrame(code), io.EOF
 		case opPing:
 			answer = append([]byte{finalFrame | opPong, byte(len(u.control))}, u.control...)
 		}
@@ -87,8 +87,8 @@ func (u *unframer) take(b []byte) (n int, answer []byte, err error) {
 }
 
 // headerSize returns the length of the current header, as far as the bytes received so far determine it.
-func (u *unframer) size() int {
-	if u.have < 2 || u.head[1]&masked == 0 { // startFrame refuses an unmasked frame
+func (u *frameDecoder) headerSize() int {
+	if u.headLen < 2 || u.head[1]&masked == 0 { // startFrame refuses an unmasked frame
 		return 2
 	}
 	switch u.head[1] &^ masked {
@@ -101,49 +101,49 @@ func (u *unframer) size() int {
 }
 
 // readHeader consumes header bytes from b and returns their number.
-func (u *unframer) header(b []byte) (n int) {
-	for u.have < u.size() && n < len(b) {
-		m := copy(u.head[u.have:u.size()], b[n:])
-		u.have += m
+func (u *frameDecoder) readHeader(b []byte) (n int) {
+	for u.headLen < u.headerSize() && n < len(b) {
+		m := copy(u.head[u.headLen:u.headerSize()], b[n:])
+		u.headLen += m
 		n += m
 	}
 	return n
 }
 
-func malformed(what string) error {
+func framingError(what string) error {
 	return &amqp.Error{Condition: amqp.ErrCondFramingError, Description: "websocket: " + what}
 }
 
 // startFrame validates the complete header and prepares to read the payload.
-func (u *unframer) begin() error {
+func (u *frameDecoder) startFrame() error {
 	first, size := u.head[0], u.head[1]&^masked
 	u.op = first & 0x0f
 	control, final := u.op >= opClose, first&finalFrame != 0
 	switch {
 	case first&0x70 != 0:
-		return malformed("frame uses an extension that was not negotiated")
+		return framingError("frame uses an extension that was not negotiated")
 	case u.head[1]&masked == 0:
-		return malformed("client frame is not masked")
+		return framingError("client frame is not masked")
 	case u.op > opPong, (u.op > opBinary && !control):
-		return malformed("unknown opcode")
+		return framingError("unknown opcode")
 	case control && (!final || size > maxControl):
-		return malformed("control frame is fragmented or longer than 125 bytes")
-	case !control && (u.op == opContinuation) != u.within:
-		return malformed("unexpected or missing continuation frame")
+		return framingError("control frame is fragmented or longer than 125 bytes")
+	case !control && (u.op == opContinuation) != u.fragmented:
+		return framingError("unexpected or missing continuation frame")
 	}
-	u.left = uint64(size)
+	u.remaining = uint64(size)
 	switch size {
 	case 126:
-		u.left = uint64(binary.BigEndian.Uint16(u.head[2:]))
+		u.remaining = uint64(binary.BigEndian.Uint16(u.head[2:]))
 	case 127:
-		u.left = binary.BigEndian.Uint64(u.head[2:])
+		u.remaining = binary.BigEndian.Uint64(u.head[2:])
 	}
-	u.key = binary.LittleEndian.Uint32(u.head[u.have-4:])
-	u.have = 0
+	u.key = binary.LittleEndian.Uint32(u.head[u.headLen-4:])
+	u.headLen = 0
 	if control {
 		u.control = u.control[:0]
 	} else {
-		u.within = !final
+		u.fragmented = !final
 	}
 	return nil
 }
@@ -151,8 +151,8 @@ func (u *unframer) begin() error {
 // unmask writes the unmasked bytes of from to to (RFC 6455 §5.3). Both have the same length, and to may overlap from if it starts
 // earlier.
 func unmask(to, from []byte, key uint32) {
-	if len(from) >= 2*stretch {
-		var keys [stretch]byte
+	if len(from) >= 2*unmaskChunk {
+		var keys [unmaskChunk]byte
 		binary.LittleEndian.PutUint32(keys[:], key)
 		for n := 4; n < len(keys); n *= 2 {
 			copy(keys[n:], keys[:n])
@@ -175,40 +175,40 @@ func unmask(to, from []byte, key uint32) {
 }
 
 // unmaskChunk is the block size in bytes for unmasking large payloads, which takes a third of the time of the simple loop.
-const stretch = 4 << 10
+const unmaskChunk = 4 << 10
 
 // A frameEncoder wraps outgoing bytes in binary messages. It remembers how much of a frame is unwritten after a short write, but
 // does not store the payload: the caller passes that again.
-type framer struct {
-	rest   []byte // the unwritten part of a header or control frame
-	left   int    // payload bytes that the current frame still needs
-	answer []byte // a control frame to send after the current frame
-	closed bool   // a close frame has been queued, so no more data may follow
+type frameEncoder struct {
+	unwritten []byte // the unwritten part of a header or control frame
+	remaining int    // payload bytes that the current frame still needs
+	control   []byte // a control frame to send after the current frame
+	closed    bool   // a close frame has been queued, so no more data may follow
 }
 
 // appendPrefix appends to b the header and control bytes that must precede p, and returns how many bytes of p belong to the current
 // frame.
-func (f *framer) next(b, p []byte) ([]byte, int) {
-	b = append(b, f.rest...)
-	if f.left == 0 {
-		b = append(b, f.answer...)
-		f.answer = nil
-		f.left = len(p)
-		if f.left > 0 {
-			b = appendHeader(b, f.left)
+func (f *frameEncoder) appendPrefix(b, p []byte) ([]byte, int) {
+	b = append(b, f.unwritten...)
+	if f.remaining == 0 {
+		b = append(b, f.control...)
+		f.control = nil
+		f.remaining = len(p)
+		if f.remaining > 0 {
+			b = appendHeader(b, f.remaining)
 		}
 	}
-	return b, min(f.left, len(p))
+	return b, min(f.remaining, len(p))
 }
 
 // advance records that n bytes of before and the payload after it were written. It returns the number of payload bytes among them.
-func (f *framer) gone(before []byte, n int) int {
+func (f *frameEncoder) advance(before []byte, n int) int {
 	if n < len(before) {
-		f.rest = append([]byte(nil), before[n:]...)
+		f.unwritten = append([]byte(nil), before[n:]...)
 		return 0
 	}
-	f.rest = nil
-	f.left -= n - len(before)
+	f.unwritten = nil
+	f.remaining -= n - len(before)
 	return n - len(before)
 }
 

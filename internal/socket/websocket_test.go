@@ -57,8 +57,8 @@ func TestWebsocketFaults(t *testing.T) {
 			go w.Close()
 			theirs.SetReadDeadline(time.Now().Add(testTimeout))
 			got := make([]byte, 4)
-			if _, err := io.ReadFull(theirs, got); err != nil || !bytes.Equal(got, closing(tt.code)) {
-				t.Errorf("answer %x, %v, want %x", got, err, closing(tt.code))
+			if _, err := io.ReadFull(theirs, got); err != nil || !bytes.Equal(got, closeFrame(tt.code)) {
+				t.Errorf("answer %x, %v, want %x", got, err, closeFrame(tt.code))
 			}
 			if n, err := theirs.Read(got); err != io.EOF {
 				t.Errorf("%x, %v behind the close, want the end", got[:n], err)
@@ -72,7 +72,7 @@ func TestWebsocketFaults(t *testing.T) {
 func TestPingsWithoutReading(t *testing.T) {
 	ours, theirs := sockettest.TCPPair(t)
 	w := NewWebsocket(ours, nil)
-	s := New(w).(*webSocket)
+	s := New(w).(*websocketSocket)
 	defer s.Close()
 	defer theirs.Close()
 	total := 0
@@ -85,11 +85,11 @@ func TestPingsWithoutReading(t *testing.T) {
 		full = n < 100_000
 	}
 	for i := range 1000 {
-		_, answer, err := w.in.take(sockettest.MaskedFrame(finalFrame|opPing, []byte{byte(i)}))
+		_, answer, err := w.in.decode(sockettest.MaskedFrame(finalFrame|opPing, []byte{byte(i)}))
 		if err != nil {
 			t.Fatal(err)
 		}
-		w.answer(answer, false)
+		w.sendControl(answer, false)
 	}
 	written := make(chan error, 1)
 	go func() {
@@ -132,11 +132,11 @@ func FuzzFrames(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, input []byte, cut uint16) {
 		read := func(size int) (out []byte, failed error) {
-			var u unframer
+			var u frameDecoder
 			for b := bytes.Clone(input); len(b) > 0 && failed == nil; {
 				piece := b[:min(size, len(b))]
 				b = b[len(piece):]
-				n, answer, err := u.take(piece)
+				n, answer, err := u.decode(piece)
 				if len(answer) > 2+maxControl {
 					t.Fatalf("an answer of %d octets", len(answer))
 				}

@@ -17,7 +17,7 @@ type (
 		Value asn1.RawValue
 	}
 	relativeNameSET []attribute // encoding/asn1 treats a type whose name ends in SET as a set
-	sequence        []relativeNameSET
+	rdnSequence     []relativeNameSET
 )
 
 var (
@@ -57,10 +57,10 @@ func DistinguishedName(rawSubject []byte) string {
 			}
 			separator = "+"
 			oid := a.Type.String()
-			value, isText := textOf(a.Value)
+			value, isText := decodeString(a.Value)
 			if short := shortNames[oid]; short != "" && isText {
 				text.WriteString(short + "=")
-				escape(&text, value)
+				writeEscaped(&text, value)
 			} else {
 				if short != "" {
 					oid = short
@@ -77,8 +77,8 @@ func Shown(c *x509.Certificate) string {
 	return cmp.Or(DistinguishedName(c.RawSubject), strings.Join(hostNames(c), ", "), "no name")
 }
 
-func parseName(raw []byte) sequence {
-	var name sequence
+func parseName(raw []byte) rdnSequence {
+	var name rdnSequence
 	if rest, err := asn1.Unmarshal(raw, &name); err != nil || len(rest) > 0 {
 		return nil
 	}
@@ -86,10 +86,10 @@ func parseName(raw []byte) sequence {
 }
 
 // subjectValues returns the text values of one attribute type in a subject, in the certificate's order.
-func values(rawSubject []byte, oid asn1.ObjectIdentifier) (texts []string) {
+func subjectValues(rawSubject []byte, oid asn1.ObjectIdentifier) (texts []string) {
 	for _, set := range parseName(rawSubject) {
 		for _, a := range set {
-			if text, ok := textOf(a.Value); ok && a.Type.Equal(oid) {
+			if text, ok := decodeString(a.Value); ok && a.Type.Equal(oid) {
 				texts = append(texts, text)
 			}
 		}
@@ -98,7 +98,7 @@ func values(rawSubject []byte, oid asn1.ObjectIdentifier) (texts []string) {
 }
 
 // decodeString decodes the ASN.1 string types that occur in certificates.
-func textOf(v asn1.RawValue) (text string, ok bool) {
+func decodeString(v asn1.RawValue) (text string, ok bool) {
 	if v.Class != asn1.ClassUniversal || v.IsCompound {
 		return "", false
 	}
@@ -122,7 +122,7 @@ func textOf(v asn1.RawValue) (text string, ok bool) {
 }
 
 // writeEscaped writes an attribute value with the escapes of RFC 2253, so that it cannot be mistaken for several attributes.
-func escape(w *strings.Builder, value string) {
+func writeEscaped(w *strings.Builder, value string) {
 	for i := range len(value) {
 		switch b := value[i]; {
 		case b < ' ' || b > '~':

@@ -14,7 +14,7 @@ import (
 // subject encodes attributes, each "oid=value", as a name. One that starts with + joins the one before.
 func subject(t testing.TB, attributes ...string) []byte {
 	t.Helper()
-	var name sequence
+	var name rdnSequence
 	for _, text := range attributes {
 		text, joins := strings.CutPrefix(text, "+")
 		oid, value, _ := strings.Cut(text, "=")

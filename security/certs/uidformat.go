@@ -15,7 +15,7 @@ import (
 type UIDFormat string
 
 // subjectAttributes maps the letters of a UIDFormat to attribute types.
-var components = map[rune]asn1.ObjectIdentifier{
+var subjectAttributes = map[rune]asn1.ObjectIdentifier{
 	'c': oidCountry, 's': oidProvince, 'l': oidLocality, 'o': oidOrganization, 'u': oidOrganizationalUnit, 'n': oidCommonName,
 }
 
@@ -36,11 +36,11 @@ func (f UIDFormat) User(c *x509.Certificate) (user string, unknown rune) {
 			sum := sha512.Sum512(c.Raw)
 			parts = append(parts, hex.EncodeToString(sum[:]))
 		default:
-			oid := components[letter]
+			oid := subjectAttributes[letter]
 			if oid == nil {
 				return "", letter
 			}
-			if found := values(c.RawSubject, oid); len(found) > 0 {
+			if found := subjectValues(c.RawSubject, oid); len(found) > 0 {
 				parts = append(parts, found[0])
 			}
 		}

@@ -29,7 +29,7 @@ func VerifyHost(c *x509.Certificate, host string) error {
 	if ip := net.ParseIP(host); ip != nil && slices.ContainsFunc(c.IPAddresses, ip.Equal) {
 		return nil
 	}
-	common := values(c.RawSubject, oidCommonName)
+	common := subjectValues(c.RawSubject, oidCommonName)
 	if slices.ContainsFunc(slices.Concat(c.DNSNames, common), func(name string) bool { return matchHost(name, host) }) {
 		return nil
 	}
