@@ -86,8 +86,8 @@ func TestReadHash(t *testing.T) {
 	}
 }
 
-// realSASLDB was written by saslpasswd2 of Cyrus SASL 2.1.28: 150 names, some
-// more in other realms, one deleted again, one with a password of 2048 octets, which is all saslpasswd2 takes.
+// realSASLDB was written by saslpasswd2 of Cyrus SASL 2.1.28. It has 150 users, a few more in other realms, one that was deleted,
+// and one with a password of 2048 bytes, the maximum of saslpasswd2.
 func realSASLDB(t testing.TB) []byte {
 	t.Helper()
 	f, err := os.Open("testdata/sasldb2.gz")

@@ -2,8 +2,7 @@ package security
 
 import "testing"
 
-// What a log-in by PLAIN costs the router, with a file that qdusers made: of one who comes back, and of
-// who guesses.
+// Measures a PLAIN login against a file written by qdusers, for a returning user and for a wrong password.
 func BenchmarkPlain(b *testing.B) {
 	path := b.TempDir() + "/users"
 	if err := AddUser(path, "alice", "secret"); err != nil {

@@ -41,7 +41,7 @@ func TestParseCiphers(t *testing.T) {
 	}
 }
 
-// OpenSSL itself is the judge of strings made of its words, where it is installed.
+// Cipher strings select the same suites as in OpenSSL, if it is installed.
 func TestCipherStringsAreOpenSSLs(t *testing.T) {
 	if _, err := exec.LookPath("openssl"); err != nil {
 		t.Skip(err)
@@ -60,7 +60,7 @@ func TestCipherStringsAreOpenSSLs(t *testing.T) {
 			items = append(items, []string{"", "", "", "!", "-", "+"}[random.IntN(6)]+item)
 		}
 		text := strings.Join(items, ":")
-		out, _ := exec.Command("openssl", "ciphers", ":"+text+":@SECLEVEL=0").Output() // which takes a dash in front for an option
+		out, _ := exec.Command("openssl", "ciphers", ":"+text+":@SECLEVEL=0").Output() // OpenSSL would read a leading dash as an option
 		var want []string
 		for name := range strings.SplitSeq(strings.TrimSpace(string(out)), ":") {
 			if slices.ContainsFunc(cipherSuites, func(s cipherSuite) bool { return s.name == name }) {
@@ -75,7 +75,7 @@ func TestCipherStringsAreOpenSSLs(t *testing.T) {
 	}
 }
 
-// Every suite of the table is one that Go has, and the names of those of TLS 1.3 are the same everywhere.
+// Go supports every suite in the table, and TLS 1.3 suites keep their standard names.
 func TestCipherName(t *testing.T) {
 	for _, s := range cipherSuites {
 		if !slices.ContainsFunc(slices.Concat(tls.CipherSuites(), tls.InsecureCipherSuites()), func(c *tls.CipherSuite) bool { return c.ID == s.id }) {
@@ -97,7 +97,7 @@ func TestCipherName(t *testing.T) {
 	}
 }
 
-// No string panics, and what it kills stays away whatever comes behind.
+// No cipher string causes a panic, and a suite excluded with ! cannot be enabled again.
 func FuzzCiphers(f *testing.F) {
 	f.Add("ECDH+AESGCM:DH+AESGCM:ECDH+AES256:!aNULL:!MD5:!DSS")
 	f.Add("DEFAULT:-kRSA:+ECDHE @STRENGTH")

@@ -10,7 +10,7 @@ import (
 	"testing"
 )
 
-// Users are added, changed and removed without a trace of their passwords, and what else is in the file stays.
+// Adding, changing and removing users stores no plain-text password and preserves the rest of the file.
 func TestEditUsers(t *testing.T) {
 	path := usersOf(t, "# staff\nbob:clear\n\n# guests")
 	if err := os.Chmod(path, 0o640); err != nil {
@@ -25,7 +25,7 @@ func TestEditUsers(t *testing.T) {
 		what     string
 		err      error
 		want     error
-		user, pw string // who can log in then
+		user, pw string // a login that must succeed afterwards
 	}{
 		{"add", AddUser(link, "alice@x", "first"), nil, "alice@x", "first"},
 		{"add again", AddUser(link, "alice@x", "second"), ErrIsUser, "alice@x", "first"},
@@ -70,7 +70,7 @@ func TestEditUsers(t *testing.T) {
 	}
 }
 
-// Of two who edit at a time neither's work is lost.
+// Concurrent edits lose no change.
 func TestEditorsWaitForEachOther(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "users")
 	var all sync.WaitGroup
@@ -90,7 +90,7 @@ func TestEditorsWaitForEachOther(t *testing.T) {
 	}
 }
 
-// No file makes the parser panic, and what it takes is judged as it stands.
+// No file makes the parser panic, and the entries that it accepts verify as written.
 func FuzzUsersFile(f *testing.F) {
 	f.Add("# users\nalice:secret\nbob:" + pencil256 + "\n")
 	f.Add("carol:SCRAM-SHA-1$1:YQ==$YQ==:YQ== SCRAM-SHA-256$")

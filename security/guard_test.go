@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// Who guesses waits longer and longer, for that name; others at the same host do not, until
-// many names were tried from there. All is forgotten in time.
+// The delay grows with each wrong password for a name. Other users of the host are not delayed until many names have been tried
+// from it. The counts decay over time.
 func TestGuessingIsSlow(t *testing.T) {
 	g := newLoginThrottle()
 	now := time.Unix(1e9, 0)
@@ -40,8 +40,8 @@ func TestGuessingIsSlow(t *testing.T) {
 	waits(there, "bob", 0)
 }
 
-// A single machine has a whole IPv6 network to come from.
-func TestHostsOfANetworkAreOne(t *testing.T) {
+// The addresses of an IPv6 /64 count as one host.
+func TestIPv6NetworkCountsAsOneHost(t *testing.T) {
 	g := newLoginThrottle()
 	now := time.Unix(1e9, 0)
 	for i := range 20 {
@@ -55,8 +55,8 @@ func TestHostsOfANetworkAreOne(t *testing.T) {
 	}
 }
 
-// What is remembered and who waits is bounded.
-func TestGuardIsBounded(t *testing.T) {
+// The throttle's entries and its delayed logins are bounded.
+func TestThrottleIsBounded(t *testing.T) {
 	g := newLoginThrottle()
 	now := time.Unix(1e9, 0)
 	here := netip.MustParseAddr("192.0.2.1")
@@ -81,13 +81,13 @@ func TestGuardIsBounded(t *testing.T) {
 	if n := len(g.failures); n > maxThrottleEntries {
 		t.Errorf("%d claims remembered, want at most %d", n, maxThrottleEntries)
 	}
-	for range maxDelayedLogins + 1 { // a busy host is not forgotten
+	for range maxDelayedLogins + 1 { // a host with logins in progress is not evicted
 		g.endLogin(here)
 	}
 }
 
-// A password is not looked at before the wait is over, and not at all for who has left.
-func TestWhoLeavesLearnsNothing(t *testing.T) {
+// A password is checked only after the delay, and never if the client disconnects during it.
+func TestPasswordIsNotCheckedAfterDisconnect(t *testing.T) {
 	s := load(t, withUser(t))
 	left := errors.New("left")
 	var paused []time.Duration
@@ -112,9 +112,8 @@ func TestWhoLeavesLearnsNothing(t *testing.T) {
 	}
 }
 
-// Who asks SCRAM for a name that is nobody's is answered as for one that is somebody's: the same each time,
-// with as many iterations.
-func TestNobodyHasASaltToo(t *testing.T) {
+// SCRAM answers an unknown user like a known one: with a constant salt and the same iteration count.
+func TestUnknownUserGetsAStableSalt(t *testing.T) {
 	for _, text := range []string{"alice:" + pencil256, "alice:secret"} {
 		s := load(t, saslDir(t, "credentials_file: "+usersOf(t, text)))
 		ask := func(user string) (salt, iterations string) {

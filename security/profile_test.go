@@ -17,8 +17,8 @@ import (
 
 func noPassword() (string, error) { return "", nil }
 
-// meet lets a client and a server shake hands and exchange an octet.
-func meet(t *testing.T, server, client *tls.Config) (state tls.ConnectionState, err error) {
+// handshake performs a TLS handshake between a client and a server, and exchanges one byte.
+func handshake(t *testing.T, server, client *tls.Config) (state tls.ConnectionState, err error) {
 	t.Helper()
 	a, b := net.Pipe()
 	defer a.Close()
@@ -44,15 +44,14 @@ func server(t *testing.T, p *Profile, askCertificate bool) *tls.Config {
 	return config
 }
 
-// SEC 2.1 to 2.3: the next connection has the files of now, and while a pair is replaced, or for as long as it is
-// broken, the old one.
+// SEC 2.1 to 2.3: a new connection uses the current files. While a key pair is half replaced or broken, the old one stays in use.
 func TestProfileFollowsItsFiles(t *testing.T) {
 	ca, dir := testca.New(t, "CA"), t.TempDir()
 	certFile, keyFile := ca.For(t, "first").Write(t, dir, "p")
 	p := NewProfile(ProfileSettings{CertFile: certFile, PrivateKeyFile: keyFile, Password: noPassword})
 	serves := func(when, want string) {
 		t.Helper()
-		state, err := meet(t, server(t, p, false), &tls.Config{InsecureSkipVerify: true})
+		state, err := handshake(t, server(t, p, false), &tls.Config{InsecureSkipVerify: true})
 		if err != nil {
 			t.Fatalf("%s: %v", when, err)
 		}
@@ -99,7 +98,7 @@ func TestProfileFollowsItsFiles(t *testing.T) {
 	}
 	serves("removed", "second")
 
-	// Secret mounts swap the folder that a link leads to.
+	// A mounted secret is updated by switching a symbolic link to another directory.
 	for _, name := range []string{"one", "two"} {
 		if err := os.Mkdir(filepath.Join(dir, name), 0o700); err != nil {
 			t.Fatal(err)
@@ -117,8 +116,8 @@ func TestProfileFollowsItsFiles(t *testing.T) {
 	}
 }
 
-// CFG S8: who is asked for a certificate is judged by the authorities of now, and by no others.
-func TestClientsAreJudgedByTheAuthoritiesOfNow(t *testing.T) {
+// CFG S8: a client certificate is verified against the profile's current CAs only.
+func TestClientsAreVerifiedAgainstCurrentCAs(t *testing.T) {
 	old, next, dir := testca.New(t, "CA"), testca.New(t, "CA"), t.TempDir()
 	certFile, keyFile := old.For(t, "server").Write(t, dir, "p")
 	caFile, _ := old.Write(t, dir, "ca")
@@ -127,10 +126,10 @@ func TestClientsAreJudgedByTheAuthoritiesOfNow(t *testing.T) {
 		t.Helper()
 		config := &tls.Config{InsecureSkipVerify: true}
 		if who.Cert != nil {
-			own := who.TLS() // of whatever authority the server asks for
+			own := who.TLS() // presented whichever CAs the server asks for
 			config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &own, nil }
 		}
-		if _, err := meet(t, server(t, p, true), config); (err == nil) != want {
+		if _, err := handshake(t, server(t, p, true), config); (err == nil) != want {
 			t.Errorf("%s: %v, want admission %v", when, err, want)
 		}
 	}
@@ -183,11 +182,11 @@ func TestProtocols(t *testing.T) {
 		var served, asked []string
 		for _, word := range strings.Fields(all) {
 			v := protocolVersions[word]
-			if _, err := meet(t, ours, &tls.Config{InsecureSkipVerify: true, MinVersion: v, MaxVersion: v}); err == nil {
+			if _, err := handshake(t, ours, &tls.Config{InsecureSkipVerify: true, MinVersion: v, MaxVersion: v}); err == nil {
 				served = append(served, word)
 			}
 			theirs := &tls.Config{Certificates: []tls.Certificate{ca.For(t, "localhost").TLS()}, MinVersion: v, MaxVersion: v}
-			if _, err := meet(t, theirs, client); err == nil {
+			if _, err := handshake(t, theirs, client); err == nil {
 				asked = append(asked, word)
 			}
 		}
@@ -200,7 +199,7 @@ func TestProtocols(t *testing.T) {
 	}
 }
 
-// CFG S9, SEC 1.7: the chain always counts, the name only if it is wanted.
+// CFG S9, SEC 1.7: the chain is always verified, the host name only on request.
 func TestServersAreVerified(t *testing.T) {
 	ca, other, dir := testca.New(t, "CA"), testca.New(t, "CA"), t.TempDir()
 	caFile, _ := ca.Write(t, dir, "ca")
@@ -220,7 +219,7 @@ func TestServersAreVerified(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := meet(t, &tls.Config{Certificates: []tls.Certificate{tt.server.TLS()}}, client); (err == nil) != tt.ok {
+		if _, err := handshake(t, &tls.Config{Certificates: []tls.Certificate{tt.server.TLS()}}, client); (err == nil) != tt.ok {
 			t.Errorf("%s: %v", tt.name, err)
 		}
 	}
@@ -310,7 +309,7 @@ func TestExpires(t *testing.T) {
 	}{
 		{31 * day, 31 * day, 0},
 		{29 * day, 31 * day, 1},
-		{-day, -day, 1}, // an authority that has ended does no harm
+		{-day, -day, 1}, // an expired CA causes no warning
 		{29 * day, 29 * day, 2},
 	} {
 		certFile, keyFile := until(tt.own).Write(t, dir, "p")
@@ -323,7 +322,7 @@ func TestExpires(t *testing.T) {
 	}
 }
 
-// A certificate may not hold yet, and have its names beside its subject alone.
+// A certificate may not be valid yet, and may have alternative names but no subject.
 func TestNotYetValid(t *testing.T) {
 	now := time.Now()
 	certFile, keyFile := testca.New(t, "CA").Issue(t, x509.Certificate{DNSNames: []string{"a.example"}, NotBefore: now.Add(time.Hour), NotAfter: now.Add(1000 * time.Hour)}).Write(t, t.TempDir(), "p")

@@ -31,7 +31,7 @@ func withUser(t *testing.T, lines ...string) string {
 	return saslDir(t, append(lines, "credentials_file: "+usersOf(t, "alice:secret\n"))...)
 }
 
-// usersOf makes a users file.
+// usersOf writes a users file.
 func usersOf(t *testing.T, text string) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "users")
@@ -50,7 +50,7 @@ func load(t *testing.T, dir string) *SASL {
 	return s
 }
 
-// verify is what PLAIN does for a peer that never has to wait.
+// verify checks a password as PLAIN does, without the throttle.
 func (u *userDirectory) verify(user, password string) error {
 	if !u.findAccount(user).verifyPassword(password) {
 		return u.loginError(user)
@@ -111,7 +111,7 @@ func TestOffer(t *testing.T) {
 	}
 }
 
-// CFG M10, M14: what cannot be done is said at load.
+// CFG M10, M14: unsupported settings are reported at load time.
 func TestWarnings(t *testing.T) {
 	tests := []struct {
 		name, dir string
@@ -244,7 +244,7 @@ func TestReload(t *testing.T) {
 	write("alice:Secret\n")
 	check("changed, same size", "alice", "secret", false)
 	check("changed, same size", "alice", "Secret", true)
-	for begin := (time.Time{}); time.Since(begin) > mtimeGranularity; { // the clock of a file system stands still for some milliseconds
+	for begin := (time.Time{}); time.Since(begin) > mtimeGranularity; { // file timestamps have a granularity of several milliseconds
 		begin = time.Now()
 		stamp = begin.Add(-time.Second)
 		write("alice:secret\n")

@@ -24,7 +24,7 @@ import (
 )
 
 // qdcluster runs the tool against the listener l, and returns its output and exit status.
-func (r *running) qdcluster(args ...string) (string, int) {
+func (r *testServer) qdcluster(args ...string) (string, int) {
 	var out strings.Builder
 	args = append([]string{"-t", "60", "-b", r.Addr("l").String()}, args...)
 	status := tool.Qdcluster("test", tool.Stores{}).Main(args, cli.Streams{In: strings.NewReader(""), Out: &out, Err: &out})
@@ -32,7 +32,7 @@ func (r *running) qdcluster(args ...string) (string, int) {
 }
 
 // backup takes a backup and returns its file.
-func (r *running) backup(args ...string) string {
+func (r *testServer) backup(args ...string) string {
 	r.t.Helper()
 	path := filepath.Join(r.t.TempDir(), "backup")
 	if out, status := r.qdcluster(append(args, "--backup", path)...); status != 0 || !strings.Contains(out, "Received ") {
@@ -56,12 +56,12 @@ func storedQueue(dir string) string {
 }
 
 // startMembers starts a cluster with one member for each directory. Its routers are not connected to each other.
-func startMembers(t *testing.T, dirs ...string) (leader *running, followers []*running) {
+func startMembers(t *testing.T, dirs ...string) (leader *testServer, followers []*testServer) {
 	var members []string
 	for i := range dirs {
 		members = append(members, fmt.Sprintf("m%d=127.0.0.1:%d", i, freeport.Get(t)))
 	}
-	var all []*running
+	var all []*testServer
 	for i, dir := range dirs {
 		all = append(all, start(t, section("router", fmt.Sprint("id: m", i))+storedQueue(dir)+
 			section("brokerCluster", "name: c1", "electionTimeout: 1000", "members: "+strings.Join(members, ","))))
@@ -92,7 +92,7 @@ func idOf(m *amqp.Message) string {
 // backUpUnderLoad takes a backup at one router while clients use the queue at another, restores it, and starts the result
 // with restart. That must deliver every message accepted before the backup and not received until its end, and none whose
 // consumption was confirmed before it.
-func backUpUnderLoad(t *testing.T, host, asked *running, restart func(dir string) *running) {
+func backUpUnderLoad(t *testing.T, host, asked *testServer, restart func(dir string) *testServer) {
 	ctx, stop := context.WithCancel(t.Context())
 	var clients sync.WaitGroup
 	defer clients.Wait()
@@ -147,7 +147,7 @@ func backUpUnderLoad(t *testing.T, host, asked *running, restart func(dir string
 	stop()
 
 	dir, summary := restoreBackup(t, path)
-	draining, cancel := context.WithTimeout(t.Context(), 3*patience)
+	draining, cancel := context.WithTimeout(t.Context(), 3*testTimeout)
 	defer cancel()
 	drain, err := restart(dir).session(draining, t).NewReceiver(draining, "q", &amqp.ReceiverOptions{Credit: int32(summary.Messages)})
 	if err != nil {
@@ -179,7 +179,7 @@ func backUpUnderLoad(t *testing.T, host, asked *running, restart func(dir string
 func TestBackupUnderLoad(t *testing.T) {
 	t.Parallel()
 	r := start(t, storedQueue(t.TempDir()))
-	backUpUnderLoad(t, r, r, func(dir string) *running { return start(t, storedQueue(dir)) })
+	backUpUnderLoad(t, r, r, func(dir string) *testServer { return start(t, storedQueue(dir)) })
 }
 
 func TestBackupOfAClusterAtAFollower(t *testing.T) {
@@ -200,9 +200,9 @@ func TestBackupOfAClusterAtAFollower(t *testing.T) {
 		}
 	}
 
-	backUpUnderLoad(t, leader, followers[0], func(dir string) *running {
+	backUpUnderLoad(t, leader, followers[0], func(dir string) *testServer {
 		for _, r := range append(followers, leader) {
-			r.end()
+			r.shutDown()
 		}
 		leader, _ := startMembers(t, t.TempDir(), dir, t.TempDir())
 		return leader
@@ -213,10 +213,10 @@ func TestBackupOfAClusterAtAFollower(t *testing.T) {
 func TestCheckOfAStoreChangesNothing(t *testing.T) {
 	t.Parallel()
 	single, member := t.TempDir(), t.TempDir()
-	start(t, storedQueue(single)).end()
+	start(t, storedQueue(single)).shutDown()
 	leader, _ := startMembers(t, member)
 	eventually(t, "the queue in the store", func() bool { return len(leader.Cluster("b1").Definitions()) == 2 }) // with the commit journal
-	leader.end()
+	leader.shutDown()
 	for _, dir := range []string{single, member} {
 		list := func() (files []string) {
 			filepath.Walk(dir, func(path string, info os.FileInfo, _ error) error {
@@ -251,7 +251,7 @@ func TestBackupNeedsFullRightsAndIsLoggedOnce(t *testing.T) {
 		section("listener", "name: l", "host: 127.0.0.1", "port: 0", "authenticatePeer: yes", "saslMechanisms: PLAIN"))
 
 	r.backup("--sasl-username", "boss", "--sasl-password", "secret")
-	r.logged("user 'boss'")
+	r.awaitLog("user 'boss'")
 	var lines []string
 	for _, e := range r.logs.Recent(0) {
 		if strings.HasPrefix(e.Text, "Performed backup") {

@@ -13,8 +13,8 @@ import (
 	"github.com/Azure/go-amqp"
 )
 
-// A queue needs one line: what is sent to its address waits there, outlives the router when its broker has a directory, and
-// is the same through the router and by a listener of role broker.
+// A queue needs one line of configuration. It stores the messages sent to its address, survives a restart if its broker has a
+// dataDir, and is the same queue through the router and through a listener of role broker.
 func TestQueueOfOneLine(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
@@ -66,7 +66,7 @@ func TestQueueOfOneLine(t *testing.T) {
 	}
 }
 
-// Queues have metrics, and there are none without them.
+// Queue metrics exist only if there are queues.
 func TestQueueMetrics(t *testing.T) {
 	listener := section("listener", "name: l", "host: 127.0.0.1", "port: 0")
 	if got := start(t, listener).brokerSamples(); got != nil {
@@ -78,7 +78,7 @@ func TestQueueMetrics(t *testing.T) {
 	}
 }
 
-// A reload takes a queue away only when it is empty, and says what is durable in vain.
+// A reload removes a queue only when it is empty, and warns about a durable queue that cannot be stored.
 func TestReloadOfQueues(t *testing.T) {
 	listener := section("listener", "name: l", "host: 127.0.0.1", "port: 0")
 	r := start(t, listener+section("queue", "name: a")+section("queue", "name: b"))
@@ -101,10 +101,10 @@ func TestReloadOfQueues(t *testing.T) {
 	}
 }
 
-// A queue with messages that leaves the file, or is deleted so, gives them to receivers, takes nothing more, and goes when it is
-// empty; so it does after a restart. One that comes back into the file meanwhile is as before.
+// A non-empty queue that is removed from the file, or deleted with draining, keeps delivering, accepts no more messages, and is
+// deleted when it is empty, even after a restart. If it returns to the file meanwhile, it works as before.
 func TestQueueDrains(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	conf := section("listener", "name: l", "host: 127.0.0.1", "port: 0", "saslMechanisms: ANONYMOUS") + section("broker", "dataDir: "+t.TempDir())
 	with := conf + section("queue", "name: q")
@@ -138,7 +138,7 @@ func TestQueueDrains(t *testing.T) {
 	reload(conf, "in")
 	reload(with, "in out")
 	reload(conf, "in")
-	r.end()
+	r.shutDown()
 	r = start(t, conf)
 	if got := links(); got != "in" {
 		t.Errorf("after a restart the autolinks are %q", got)
@@ -159,13 +159,13 @@ func TestQueueDrains(t *testing.T) {
 	eventually(t, "the queue goes", func() bool { return len(r.Broker("broker").Queues()) == 0 && links() == "" })
 }
 
-// session begins one of a client.
-func (r *running) session(ctx context.Context, t *testing.T) *amqp.Session {
+// session opens a client connection and begins a session.
+func (r *testServer) session(ctx context.Context, t *testing.T) *amqp.Session {
 	t.Helper()
 	return r.sessionAs(ctx, t, nil)
 }
 
-func (r *running) sessionAs(ctx context.Context, t *testing.T, o *amqp.ConnOptions) *amqp.Session {
+func (r *testServer) sessionAs(ctx context.Context, t *testing.T, o *amqp.ConnOptions) *amqp.Session {
 	t.Helper()
 	c, err := r.client("l", o)
 	if err != nil {
@@ -178,17 +178,17 @@ func (r *running) sessionAs(ctx context.Context, t *testing.T, o *amqp.ConnOptio
 	return s
 }
 
-// A broker that leaves the file together with its queue, while messages come and go, leaves when the queue has drained, and what
-// was accepted arrives. One that is deleted at once has it again when it is back.
-func TestBrokerGoesUnderTraffic(t *testing.T) {
+// A broker that is removed from the file with its queue, under traffic, closes once the queue has drained, and every accepted
+// message is delivered. A broker that is deleted at once still has its messages when it is recreated.
+func TestBrokerIsRemovedUnderTraffic(t *testing.T) {
 	listener := section("listener", "name: l", "host: 127.0.0.1", "port: 0", "saslMechanisms: ANONYMOUS")
-	for name, end := range map[string]func(r *running, own string){
-		"with its queue": func(r *running, _ string) {
+	for name, end := range map[string]func(r *testServer, own string){
+		"with its queue": func(r *testServer, _ string) {
 			if err := r.Reload(parse(t, listener)); err != nil {
 				t.Fatal(err)
 			}
 		},
-		"deleted": func(r *running, own string) {
+		"deleted": func(r *testServer, own string) {
 			if err := r.DeleteBroker("b1"); err != nil {
 				t.Fatal(err)
 			}
@@ -198,7 +198,7 @@ func TestBrokerGoesUnderTraffic(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			ctx, cancel := context.WithTimeout(t.Context(), patience)
+			ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 			defer cancel()
 			own := section("broker", "name: b1", "dataDir: "+t.TempDir())
 			r := start(t, listener+own+section("queue", "name: q"))
@@ -229,7 +229,7 @@ func TestBrokerGoesUnderTraffic(t *testing.T) {
 					if err != nil {
 						return
 					}
-					if _, ok := state.(*amqp.StateAccepted); ok { // else it came back
+					if _, ok := state.(*amqp.StateAccepted); ok { // otherwise the message was returned
 						accepted[i] = true
 					}
 				}
@@ -263,7 +263,8 @@ func TestBrokerGoesUnderTraffic(t *testing.T) {
 				}
 			}
 			if name == "with its queue" {
-				// What was under way when the queue left may be in it, although its sender was told that it came back.
+				// A message that was in flight when the queue was removed may be in it, although its sender was told that it was
+				// returned.
 				go func() {
 					for {
 						m, err := rcv.Receive(ctx, nil)
@@ -278,9 +279,9 @@ func TestBrokerGoesUnderTraffic(t *testing.T) {
 	}
 }
 
-// Clients reach the queues of a template by the router, which makes them when they are first asked for, until the template is gone.
+// Clients reach template queues through the router. Each is created on first use, until the template is removed.
 func TestQueuesOfTemplate(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	conf := section("listener", "name: l", "host: 127.0.0.1", "port: 0", "saslMechanisms: ANONYMOUS") + section("broker", "name: b1")
 	r := start(t, section("router", "defaultDistribution: unavailable")+conf+
@@ -330,8 +331,7 @@ func TestQueuesOfTemplate(t *testing.T) {
 	}
 }
 
-// The queues of a file are stored together, and those that are stored as the file has them cost nothing: each by itself
-// would wait for the disk.
+// The queues of a file are stored in one batch, and unchanged ones are not rewritten. Otherwise each would wait for the disk.
 func TestQueuesOfAFileAreStoredTogether(t *testing.T) {
 	var conf strings.Builder
 	conf.WriteString(section("listener", "name: l", "host: 127.0.0.1", "port: 0") + section("broker", "dataDir: "+t.TempDir()))
@@ -359,8 +359,7 @@ func TestQueuesOfAFileAreStoredTogether(t *testing.T) {
 	}
 }
 
-// Who looks for mistakes is told what would lose messages: a directory that is of no use, or that two brokers want, and an
-// address without a queue.
+// Check warns about settings that would lose messages: an unusable or shared dataDir, and an address without a queue.
 func TestCheckOfQueues(t *testing.T) {
 	dir := t.TempDir()
 	file := dir + "/file"
@@ -385,8 +384,8 @@ func TestCheckOfQueues(t *testing.T) {
 	}
 }
 
-// A queue that has stopped its senders stalls those two routers away, which hold no more of their messages than a link may
-// have under way; nothing is settled that did not arrive, and nothing else on their connection waits.
+// A flow-stopped queue stalls its senders two routers away. The routers buffer no more than a link's capacity, settle no message
+// that has not arrived, and do not block other links of the connection.
 func TestStoppedQueueStallsItsSendersOnly(t *testing.T) {
 	listener := section("listener", "name: l", "host: 127.0.0.1", "port: 0", "saslMechanisms: ANONYMOUS")
 	for name, tt := range map[string]struct{ waypoint, near, far string }{
@@ -394,7 +393,7 @@ func TestStoppedQueueStallsItsSendersOnly(t *testing.T) {
 		"links":    {"no", section("linkRoute", "pattern: *", "direction: in", "containerId: b1"), section("linkRoute", "pattern: *", "direction: in")},
 	} {
 		t.Run(name, func(t *testing.T) {
-			ctx, cancel := context.WithTimeout(t.Context(), patience)
+			ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 			defer cancel()
 			queue := func(attrs ...string) string { return section("queue", append(attrs, "waypoint: "+tt.waypoint)...) }
 			b := start(t, section("router", "mode: interior", "id: B")+section("broker", "name: b1")+tt.near+
@@ -436,9 +435,9 @@ func TestStoppedQueueStallsItsSendersOnly(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			for _, r := range []*running{a, b} {
+			for _, r := range []*testServer{a, b} {
 				for _, l := range r.router.Links() {
-					// go-amqp takes credit that is revoked while it sends for unlimited, until the next flow. One
+					// If credit is revoked while go-amqp is sending, it treats the credit as unlimited until the next flow. One
 					// sender's link may then hold all of its messages, within the engine's overdraft.
 					if held := l.Undelivered + l.Unsettled; held > max(producers*capacity, each) {
 						t.Errorf("%d messages are under way on link %s", held, l.Name)

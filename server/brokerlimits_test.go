@@ -64,7 +64,7 @@ func TestBrokerLimitsFollowTheConfiguration(t *testing.T) {
 
 // A user's quota is the same at the broker's router, at an edge router and at a listener of role broker.
 func TestQuotaFollowsTheUserThroughTheNetwork(t *testing.T) {
-	users := "saslConfigDir: " + passwords(t)
+	users := "saslConfigDir: " + saslDirWithAlice(t)
 	clients := section("listener", "name: l", "host: 127.0.0.1", "port: 0")
 	host := start(t, section("router", "mode: interior", "id: A", users)+clients+brokerListener()+
 		section("listener", "name: routers", "host: 127.0.0.1", "port: 0", "role: inter-router")+
@@ -75,7 +75,7 @@ func TestQuotaFollowsTheUserThroughTheNetwork(t *testing.T) {
 	edge := start(t, section("router", "mode: edge", "id: E", users)+clients+
 		section("connector", "host: 127.0.0.1", "port: "+port(second.Addr("edges")), "role: edge"))
 	alice := &goamqp.ConnOptions{SASLType: goamqp.SASLTypePlain("alice", "secret")}
-	session := func(r *running, listener string, o *goamqp.ConnOptions) *goamqp.Session {
+	session := func(r *testServer, listener string, o *goamqp.ConnOptions) *goamqp.Session {
 		return must(must(r.client(listener, o))(t).NewSession(t.Context(), nil))(t)
 	}
 	anonymous := must(session(edge, "l", alice).NewSender(t.Context(), "", nil))(t)

@@ -27,15 +27,15 @@ func must[T any](v T, err error) func(*testing.T) T {
 	}
 }
 
-func (r *running) brokerSession(t *testing.T, o *goamqp.ConnOptions) (context.Context, *goamqp.Conn, *goamqp.Session) {
+func (r *testServer) brokerSession(t *testing.T, o *goamqp.ConnOptions) (context.Context, *goamqp.Conn, *goamqp.Session) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	t.Cleanup(cancel)
 	c := must(r.client("b", o))(t)
 	return ctx, c, must(c.NewSession(ctx, nil))(t)
 }
 
-func (r *running) connectionOf(container string) (router.ConnectionInfo, bool) {
+func (r *testServer) connectionOf(container string) (router.ConnectionInfo, bool) {
 	for _, c := range r.router.Connections() {
 		if c.Container == container {
 			return c, true
@@ -106,7 +106,7 @@ func TestBrokerListenerWarnsOfSettingsThatCannotApply(t *testing.T) {
 		if remarks := must(Check(parse(t, conf)))(t); !strings.Contains(fmt.Sprint(remarks), warning) {
 			t.Errorf("%s: warnings %v", attr, remarks)
 		}
-		start(t, conf).logged(warning)
+		start(t, conf).awaitLog(warning)
 	}
 }
 

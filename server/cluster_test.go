@@ -17,7 +17,7 @@ import (
 	"qdrouter/tests/freeport"
 )
 
-// Members believe nobody without a certificate of their authority, and router and cluster end without a trace.
+// Members trust only certificates from their CA, and router and cluster shut down cleanly.
 func TestClusterOverTLS(t *testing.T) {
 	_, _, profile := tlsFiles(t)
 	ids, ports, queues := []string{"A", "B", "C"}, map[string]int{}, map[string]int{}
@@ -26,7 +26,7 @@ func TestClusterOverTLS(t *testing.T) {
 		ports[id], queues[id] = freeport.Get(t), freeport.Get(t)
 		members = append(members, fmt.Sprintf("%s=localhost:%d", id, ports[id]))
 	}
-	routers := map[string]*running{}
+	routers := map[string]*testServer{}
 	for _, id := range ids {
 		routers[id] = start(t, section("router", "id: "+id)+profile+section("broker", "name: b1", "dataDir: "+t.TempDir())+
 			section("brokerCluster", "name: c1", "sslProfile: p", "members: "+strings.Join(members, ","))+section("queue", "name: q")+
@@ -76,7 +76,7 @@ func TestClusterOverTLS(t *testing.T) {
 	}
 	defer nc.Close()
 	nc.SetDeadline(time.Now().Add(10 * time.Second))
-	tc := secure(t, nc, &stranger)
+	tc := tlsClient(t, nc, &stranger)
 	fmt.Fprintln(tc, `{"Name":"c1","Member":"B","Want":"status"}`)
 	if said, err := io.ReadAll(tc); err == nil || len(said) > 0 {
 		t.Errorf("a stranger is told %q", said)
@@ -87,12 +87,12 @@ func TestClusterOverTLS(t *testing.T) {
 func TestReadinessOfMembers(t *testing.T) {
 	t.Parallel()
 	members := fmt.Sprintf("members: A=127.0.0.1:%d,B=127.0.0.1:%d", freeport.Get(t), freeport.Get(t))
-	member := func(id string) *running {
+	member := func(id string) *testServer {
 		return start(t, section("router", "id: "+id)+httpListener("web")+section("broker", "name: b1", "dataDir: "+t.TempDir())+
 			section("brokerCluster", "name: c1", members))
 	}
 	c := browser(t, nil)
-	answers := func(r *running, status int, text string) {
+	answers := func(r *testServer, status int, text string) {
 		t.Helper()
 		eventually(t, fmt.Sprint("/readyz with ", status, " ", text), func() bool {
 			got, body, _ := r.get(c, "web", "http", "/readyz")
@@ -104,22 +104,22 @@ func TestReadinessOfMembers(t *testing.T) {
 	b := member("B")
 	answers(a, 200, "OK")
 	answers(b, 200, "OK")
-	b.end()
+	b.shutDown()
 	answers(a, 503, "member A of cluster c1 is STALLED")
 }
 
-// What a member has may be less than its cluster has accepted: no router has it alone until somebody says so.
+// A member's store may lack messages that the cluster accepted, so it does not start standalone until an operator marks it clean.
 func TestMemberIsNotStartedAlone(t *testing.T) {
 	dir := t.TempDir()
 	alone := section("router", "id: A") + section("broker", "name: b1", "dataDir: "+dir)
 	r := start(t, alone+section("queue", "name: q")+
 		section("brokerCluster", "name: c1", "electionTimeout: 50", fmt.Sprint("members: A=127.0.0.1:", freeport.Get(t))))
 	eventually(t, "the queue in the store", func() bool { return r.Cluster("b1").Status().Stored })
-	r.end()
+	r.shutDown()
 
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
-	srv, err := New(parse(t, alone), Options{Logs: quietly(t)})
+	srv, err := New(parse(t, alone), Options{Logs: memoryLog(t)})
 	if err == nil {
 		err = srv.Run(ctx)
 	}

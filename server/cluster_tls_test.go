@@ -22,7 +22,7 @@ func certificateFor(t *testing.T, ca testca.Pair, name string, uses ...x509.ExtK
 }
 
 // startMember starts a router that is a member of cluster c1. Without a certificate it does not use TLS.
-func startMember(t *testing.T, id string, ca testca.Pair, own *testca.Pair, members ...string) *running {
+func startMember(t *testing.T, id string, ca testca.Pair, own *testca.Pair, members ...string) *testServer {
 	t.Helper()
 	dir := t.TempDir()
 	conf := section("router", "id: "+id) + section("broker", "name: b1", "dataDir: "+t.TempDir())
@@ -36,7 +36,7 @@ func startMember(t *testing.T, id string, ca testca.Pair, own *testca.Pair, memb
 	return start(t, conf+section("brokerCluster", attrs...))
 }
 
-func (r *running) memberBecomes(state, reason string) {
+func (r *testServer) memberBecomes(state, reason string) {
 	r.t.Helper()
 	var s cluster.Status
 	defer func() {
@@ -61,8 +61,8 @@ func TestApplicationCertificateCannotActAsAMember(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer nc.Close()
-		nc.SetDeadline(time.Now().Add(patience))
-		tc := secure(t, nc, who)
+		nc.SetDeadline(time.Now().Add(testTimeout))
+		tc := tlsClient(t, nc, who)
 		fmt.Fprintf(tc, `{"Name":"c1","Member":%q,"Want":%q,"Address":%q}`+"\n", member, want, address)
 		answer, _ := io.ReadAll(tc)
 		return string(answer)
@@ -86,7 +86,7 @@ func TestApplicationCertificateCannotActAsAMember(t *testing.T) {
 	if s := r.Cluster("b1").Status(); s.State != cluster.Active || len(s.Members) != 1 {
 		t.Errorf("the member is %s, and the members are %v", s.State, s.Members)
 	}
-	r.logged("claims to be member A")
+	r.awaitLog("claims to be member A")
 }
 
 // A router that the members do not list joins by itself only if it has a member's certificate. Otherwise an operator admits it.
@@ -104,7 +104,7 @@ func TestUnlistedRouterJoins(t *testing.T) {
 		first.Cluster("b1").As("alice").Add("B", addressOfB) // it can time out on a busy machine
 		return second.Cluster("b1").Status().Logged
 	})
-	first.logged(`adding member B at ` + addressOfB + ` without a vote, requested by user "alice" at member "B" from 127.`)
+	first.awaitLog(`adding member B at ` + addressOfB + ` without a vote, requested by user "alice" at member "B" from 127.`)
 	eventually(t, "B in sync", func() bool { s := second.Cluster("b1").Status(); return s.InSync() })
 
 	third := startMember(t, "C", ca, shared, a, b, c)
@@ -113,7 +113,7 @@ func TestUnlistedRouterJoins(t *testing.T) {
 		m := first.Cluster("b1")
 		return m.Transfer("A") == nil && (len(m.Status().Members) == 2 || m.As("bob").Remove("B") == nil)
 	})
-	first.logged(`removing member B, requested by user "bob" at member "A"`)
+	first.awaitLog(`removing member B, requested by user "bob" at member "A"`)
 	second.memberBecomes(cluster.Removed, "qdcluster --add")
 }
 
@@ -135,7 +135,7 @@ func TestTLSFailureBetweenMembersIsNamed(t *testing.T) {
 			a, b := startMember(t, "A", ca, certificateFor(t, ca, "127.0.0.1"), members), startMember(t, "B", ca, tt.ofB, members)
 			a.memberBecomes(cluster.Starting, tt.atA)
 			b.memberBecomes(cluster.Starting, tt.atB)
-			a.logged("cannot connect to member B: " + tt.atA)
+			a.awaitLog("cannot connect to member B: " + tt.atA)
 		})
 	}
 }

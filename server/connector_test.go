@@ -15,7 +15,7 @@ import (
 	"qdrouter/router"
 )
 
-// A script of attempts: each entry is what dial does with one.
+// An attempt scripts the result of one call of dial.
 type attempt struct {
 	open  *amqp.Open    // nil: the peer's open never comes
 	lasts time.Duration // how long the connection is open
@@ -30,9 +30,9 @@ func openWith(list amqp.List) *amqp.Open {
 	return o
 }
 
-// scripted is a connector to c:1 whose attempts follow a script; each adds a
+// scriptedConnector is a connector to c:1 whose attempts follow a script; each adds a
 // line with its time, connection number and target to log.
-func scripted(t *testing.T, log *[]string, script ...attempt) *connector {
+func scriptedConnector(t *testing.T, log *[]string, script ...attempt) *connector {
 	t.Helper()
 	start := time.Now()
 	n := 0
@@ -71,15 +71,15 @@ func scripted(t *testing.T, log *[]string, script ...attempt) *connector {
 	}
 }
 
-// CFG L14: 5 s after an attempt without open, 2 s after one with, 1 s with
-// failover targets; no growth, and a new number each time.
+// CFG L14: the delay is 5 s after an attempt without an open, 2 s after one with an open, and 1 s with failover targets. It does
+// not grow, and each attempt has a new connection id.
 func TestConnectorTimes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		refused := errors.New("proton:io Connection refused - disconnected c:1")
 		lost := &amqp.Error{Condition: amqp.ErrCondConnectionForced, Description: "no more"}
 		list := amqp.List{amqp.Map{{Key: amqp.Symbol(keyNetworkHost), Value: "d"}}}
 		var log []string
-		c := scripted(t, &log,
+		c := scriptedConnector(t, &log,
 			attempt{err: refused},
 			attempt{err: refused},
 			attempt{open: openWith(nil), lasts: time.Hour, err: lost},
@@ -113,9 +113,9 @@ func TestConnectorTimes(t *testing.T) {
 	})
 }
 
-// CFG L14: a broker that is down for a day is not 17,280 lines of the log, nor is one of two addresses
-// that fail in turn; a new reason is told at once.
-func TestStreak(t *testing.T) {
+// CFG L14: a broker that is down for a day does not cause 17,280 log lines, nor do two targets that fail alternately. A new reason
+// is logged at once.
+func TestFailureStreak(t *testing.T) {
 	var s failureStreak
 	var told []int
 	for i := range 17280 {
@@ -135,7 +135,7 @@ func TestStreak(t *testing.T) {
 func TestConnectorStatus(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log []string
-		c := scripted(t, &log,
+		c := scriptedConnector(t, &log,
 			attempt{lasts: time.Second, err: errors.New("proton:io " + strings.Repeat("é", 400))},
 			attempt{open: openWith(nil), lasts: time.Second},
 		)
@@ -145,7 +145,7 @@ func TestConnectorStatus(t *testing.T) {
 			i := c.info()
 			s, m, urls := i.Status, i.Message, i.FailoverURLs
 			if s != status || !strings.HasPrefix(m, msg) || (m == "") != (msg == "") || len(m) > maxConnectionMsg {
-				t.Errorf("%s: status %s, message %q of %d octets, want %s, %q…", when, s, m, len(m), status, msg)
+				t.Errorf("%s: status %s, message %q of %d bytes, want %s, %q…", when, s, m, len(m), status, msg)
 			}
 			if urls != "amqp://c:1" {
 				t.Errorf("%s: failoverUrls %q", when, urls)
@@ -170,12 +170,12 @@ func TestConnectorStatus(t *testing.T) {
 	})
 }
 
-// A peer whose policy refuses the connection opens it first: to the router that is no connection at all, however often.
+// A peer whose policy refuses a connection opens it first. The router never counts that as connected.
 func TestRefusedIsNotConnected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log []string
 		refused := attempt{open: openWith(nil), lasts: refusalWindow / 2, err: &amqp.Error{Condition: amqp.ErrCondUnauthorizedAccess}}
-		c := scripted(t, &log, refused, refused, attempt{open: openWith(nil), lasts: time.Minute})
+		c := scriptedConnector(t, &log, refused, refused, attempt{open: openWith(nil), lasts: time.Minute})
 		ctx, cancel := context.WithCancel(t.Context())
 		begun := time.Now()
 		go c.run(ctx)

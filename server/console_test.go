@@ -13,25 +13,25 @@ import (
 	"qdrouter/security"
 )
 
-// A visitor of the web console, with the cookies of his browser.
-type visitor struct {
+// A consoleUser is a user of the web console, with the browser's cookies.
+type consoleUser struct {
 	t    *testing.T
 	http *http.Client
 	base string
 }
 
-func (r *running) visit(listener string) *visitor {
+func (r *testServer) visit(listener string) *consoleUser {
 	jar, err := cookiejar.New(nil)
 	if err != nil {
 		r.t.Fatal(err)
 	}
 	c := browser(r.t, nil)
 	c.Jar = jar
-	return &visitor{r.t, c, "http://" + r.Addr(listener).String() + "/console/api/"}
+	return &consoleUser{r.t, c, "http://" + r.Addr(listener).String() + "/console/api/"}
 }
 
-// ask gives the status and the answer of a request, whose body is JSON.
-func (v *visitor) ask(path, body string, header ...string) (status int, answer string) {
+// request sends a request with a JSON body and returns the status and body of the response.
+func (v *consoleUser) request(path, body string, header ...string) (status int, answer string) {
 	v.t.Helper()
 	method := http.MethodGet
 	if body != "" {
@@ -58,7 +58,7 @@ func (v *visitor) ask(path, body string, header ...string) (status int, answer s
 	return resp.StatusCode, strings.TrimSpace(string(text))
 }
 
-// Who comes to the console is the user he would be with an AMQP client, and may do no more than that.
+// A console user has the same identity and rights as with an AMQP client.
 func TestConsoleUsers(t *testing.T) {
 	users := filepath.Join(t.TempDir(), "users")
 	for _, name := range []string{"boss", "viewer", "stranger"} {
@@ -77,12 +77,12 @@ func TestConsoleUsers(t *testing.T) {
 
 	boss, viewer := r.visit("web"), r.visit("web")
 	for _, step := range []struct {
-		who    *visitor
+		who    *consoleUser
 		path   string
 		body   string
 		header []string
 		status int
-		answer string // is in it
+		answer string // a substring of the response
 	}{
 		{who: boss, path: "session", status: 200, answer: `"anonymous":false,"open":false,"passwords":true,"router":"R"`},
 		{who: boss, path: "network", status: 401, answer: "log in first"},
@@ -108,28 +108,28 @@ func TestConsoleUsers(t *testing.T) {
 		{who: viewer, path: "logout", body: `{}`, status: 200},
 		{who: viewer, path: "network", status: 401},
 	} {
-		if status, answer := step.who.ask(step.path, step.body, step.header...); status != step.status || !strings.Contains(answer, step.answer) {
+		if status, answer := step.who.request(step.path, step.body, step.header...); status != step.status || !strings.Contains(answer, step.answer) {
 			t.Errorf("%s %s: %d %.200s, want %d %s", step.path, step.body, status, answer, step.status, step.answer)
 		}
 	}
 }
 
-// Without a password a name that somebody else made lead here opens nothing (DNS rebinding).
-func TestConsoleByForeignName(t *testing.T) {
+// Without a login, a request for a foreign host name that resolves to the router is refused (DNS rebinding).
+func TestConsoleRefusesDNSRebinding(t *testing.T) {
 	r := start(t, section("listener", "name: web", "host: 127.0.0.1", "port: 0", "console: yes"))
 	v := r.visit("web")
-	if status, answer := v.ask("login", `{"user": ""}`, "Host", "evil.example"); status != 403 {
+	if status, answer := v.request("login", `{"user": ""}`, "Host", "evil.example"); status != 403 {
 		t.Errorf("by a foreign name: %d %s", status, answer)
 	}
-	if status, answer := v.ask("login", `{"user": "any", "password": "thing"}`, "Host", "evil.example"); status != 401 {
+	if status, answer := v.request("login", `{"user": "any", "password": "thing"}`, "Host", "evil.example"); status != 401 {
 		t.Errorf("by a foreign name, with a password that nobody checks: %d %s", status, answer)
 	}
-	if status, answer := v.ask("login", `{"user": ""}`); status != 200 {
+	if status, answer := v.request("login", `{"user": ""}`); status != 200 {
 		t.Errorf("by address: %d %s", status, answer)
 	}
 }
 
-// WEB 3.2: what the API denies the pages of others they do not get by a websocket.
+// WEB 3.2: a cross-origin page cannot use a WebSocket to get what the API denies it.
 func TestConsoleHasNoWebsocketsForForeignPages(t *testing.T) {
 	v := start(t, section("listener", "name: web", "host: 127.0.0.1", "port: 0", "console: yes")).visit("web")
 	for _, tt := range []struct {
@@ -142,27 +142,27 @@ func TestConsoleHasNoWebsocketsForForeignPages(t *testing.T) {
 		{"localhost:1", "http://localhost:1", false},
 		{"router.example:1", "", false},
 	} {
-		status, answer := v.ask("", "", "Upgrade", "websocket", "Host", tt.host, "Origin", tt.origin)
+		status, answer := v.request("", "", "Upgrade", "websocket", "Host", tt.host, "Origin", tt.origin)
 		if (status == 403) != tt.refused {
 			t.Errorf("%+v: %d %s", tt, status, answer)
 		}
 	}
 }
 
-// A test message goes the way of all others, and its outcome is told.
+// A test message is routed like any other, and its outcome is reported.
 func TestConsoleMessages(t *testing.T) {
 	r := start(t, listenerL+section("listener", "name: web", "host: 127.0.0.1", "port: 0", "console: yes"))
 	v := r.visit("web")
-	v.ask("login", `{"user": ""}`)
+	v.request("login", `{"user": ""}`)
 	got := make(chan string)
 	go func() {
-		_, answer := v.ask("receive", `{"address": "q"}`)
+		_, answer := v.request("receive", `{"address": "q"}`)
 		got <- answer
 	}()
-	other := r.visit("web") // one who waits for a message does not send any meanwhile
-	other.ask("login", `{"user": ""}`)
+	other := r.visit("web") // a session that is waiting for a message cannot send one
+	other.request("login", `{"user": ""}`)
 	var outcome struct{ Outcome, Reason string }
-	status, answer := other.ask("send", `{"address": "q", "body": "hello", "subject": "s"}`)
+	status, answer := other.request("send", `{"address": "q", "body": "hello", "subject": "s"}`)
 	if json.Unmarshal([]byte(answer), &outcome); status != 200 || outcome.Outcome != "accepted" {
 		t.Errorf("sent: %d %s", status, answer)
 	}
@@ -171,22 +171,22 @@ func TestConsoleMessages(t *testing.T) {
 	}
 }
 
-// One browser has the consoles of two routers of a host open. Whose connection is closed is logged out, there alone.
+// One browser has the consoles of two routers on one host open. Closing a user's connection logs the user out of that router only.
 func TestConsoleSessions(t *testing.T) {
 	conf := section("listener", "name: web", "host: 127.0.0.1", "port: 0", "console: yes")
 	a, b := start(t, conf).visit("web"), start(t, conf).visit("web")
 	b.http = a.http
-	a.ask("login", `{}`)
-	b.ask("login", `{}`)
-	b.ask("manage", `{"operation": "UPDATE", "type": "connection", "identity": "1", "attributes": {"adminStatus": "deleted"}}`)
+	a.request("login", `{}`)
+	b.request("login", `{}`)
+	b.request("manage", `{"operation": "UPDATE", "type": "connection", "identity": "1", "attributes": {"adminStatus": "deleted"}}`)
 	for end := time.Now().Add(30 * time.Second); ; time.Sleep(10 * time.Millisecond) {
-		if status, _ := b.ask("links", ""); status == 401 {
+		if status, _ := b.request("links", ""); status == 401 {
 			break
 		} else if time.Now().After(end) {
 			t.Fatal("the session outlives its connection")
 		}
 	}
-	if status, answer := a.ask("links", ""); status != 200 {
+	if status, answer := a.request("links", ""); status != 200 {
 		t.Errorf("the other console: %d %s", status, answer)
 	}
 }

@@ -14,10 +14,10 @@ func TestANewDataDirIsAnnounced(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "new", "data")
 	conf := section("broker", "dataDir: "+dir)
 	first := start(t, conf)
-	first.logged("(warning) Broker broker: " + dir + " holds no store")
-	first.end()
+	first.awaitLog("(warning) Broker broker: " + dir + " holds no store")
+	first.shutDown()
 	second := start(t, conf)
-	second.logged("queues, in " + dir)
+	second.awaitLog("queues, in " + dir)
 	if log := second.logText(); strings.Contains(log, "holds no store") {
 		t.Errorf("the second start logged:\n%s", log)
 	}

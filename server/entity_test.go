@@ -86,7 +86,7 @@ func TestOpenProperties(t *testing.T) {
 	}
 }
 
-// Issue 2, part 3: nothing runs more open than its file says.
+// A listener is never more permissive than its configuration.
 func TestRefusals(t *testing.T) {
 	sasl, _, err := security.LoadSASL(t.TempDir(), "none", "")
 	if err != nil {

@@ -10,8 +10,8 @@ import (
 	"qdrouter/router"
 )
 
-// happened waits for an event whose reason has that text.
-func (r *running) happened(what, about string) {
+// awaitEvent waits for an event whose reason contains about.
+func (r *testServer) awaitEvent(what, about string) {
 	r.t.Helper()
 	eventually(r.t, "told as an event: "+what+" "+about, func() bool {
 		all, _ := r.router.Events()
@@ -24,15 +24,14 @@ func (r *running) happened(what, about string) {
 	})
 }
 
-// What the server itself goes through is among the events: a certificate that expires, a queue that stops its senders and lets
-// them go on, a file that was read again.
+// The server records its own events: an expiring certificate, a queue that pauses and resumes its senders, and a reload.
 func TestEventsOfTheServer(t *testing.T) {
-	_, _, profile := tlsFiles(t) // whose certificates hold for hours
+	_, _, profile := tlsFiles(t) // the certificates expire within hours
 	conf := profile + listenerL + section("queue", "name: orders", "maxCount: 10", "flowStopCount: 2", "flowResumeCount: 1")
 	r := start(t, conf)
-	r.happened(router.ProfileWarning, "expires in 0 days")
+	r.awaitEvent(router.ProfileWarning, "expires in 0 days")
 
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 	defer cancel()
 	s := r.session(ctx, t)
 	sender, err := s.NewSender(ctx, "orders", nil)
@@ -44,7 +43,7 @@ func TestEventsOfTheServer(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	r.happened(router.QueueStopped, "orders")
+	r.awaitEvent(router.QueueStopped, "orders")
 	receiver, err := s.NewReceiver(ctx, "orders", nil)
 	if err != nil {
 		t.Fatal(err)
@@ -58,10 +57,10 @@ func TestEventsOfTheServer(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	r.happened(router.QueueResumed, "orders")
+	r.awaitEvent(router.QueueResumed, "orders")
 
 	if err := r.Reload(parse(t, conf+section("address", "prefix: news", "distribution: multicast"))); err != nil {
 		t.Fatal(err)
 	}
-	r.happened(router.ConfigurationRead, "news")
+	r.awaitEvent(router.ConfigurationRead, "news")
 }

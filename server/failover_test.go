@@ -163,7 +163,7 @@ func TestFailoverList(t *testing.T) {
 }
 
 // CFG L14a.
-func TestEdgePause(t *testing.T) {
+func TestEdgeBackoff(t *testing.T) {
 	f := newFailover(target{defaultScheme, "c", "1"})
 	attempt := func(opens, brief bool, chance float64) time.Duration {
 		f.jitter = func() float64 { return chance }
@@ -200,7 +200,7 @@ func TestEdgePause(t *testing.T) {
 	}
 }
 
-// CFG L15a: all configured targets are tried before any peer was heard, and no peer's list takes them away.
+// CFG L15a: all configured targets are tried even before any peer has answered, and no peer's failover list removes them.
 func TestConfiguredTargetsStay(t *testing.T) {
 	f := newFailover(configuredTargets(parse(t, section("connector", "host: a", "port: 1", "alternateUrls: b:2, c")).Of("connector")[0])...)
 	for range triesPerTarget {

@@ -12,7 +12,7 @@ import (
 	"qdrouter/router"
 )
 
-// Why a link or a connection was refused or has failed can be read afterwards.
+// Management shows why a link or connection was refused or failed.
 func TestReasonsAreKept(t *testing.T) {
 	taken, err := net.Listen("tcp4", "127.0.0.1:0")
 	if err != nil {
@@ -41,7 +41,7 @@ func TestReasonsAreKept(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer client.Close()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	session, err := client.NewSession(ctx, nil)
 	if err != nil {
@@ -73,7 +73,7 @@ func TestReasonsAreKept(t *testing.T) {
 		t.Errorf("the listener that cannot listen: %+v", st)
 	}
 
-	// A look whether somebody listens is no failure, other protocols are.
+	// A port probe is not a failure, but another protocol is.
 	r.dialTo("l").Close()
 	nc = r.dialTo("l")
 	if _, err := nc.Write([]byte("GET / HTTP/1.1\r\n\r\n")); err != nil {
@@ -81,11 +81,11 @@ func TestReasonsAreKept(t *testing.T) {
 	}
 	eventually(t, "the wrong protocol is counted, the look is not", func() bool { return r.ListenerStatus("listener/127.0.0.1:0:l").Refused == 1 })
 
-	// Nor is it to leave without a close, as the old tools do.
+	// Disconnecting without a close, as the old tools do, is not a failure either.
 	before := len(r.router.Connections())
 	nc = r.dialTo("l")
 	open(t, nc)
-	readFrame(t, nc) // its open: to close with that unread would be a reset, which is a failure
+	readFrame(t, nc) // read the router's open: closing with unread data would cause a reset, which is a failure
 	eventually(t, "the connection is there", func() bool { return len(r.router.Connections()) > before })
 	nc.Close()
 	eventually(t, "the connection is gone", func() bool { return len(r.router.Connections()) == before })
@@ -103,14 +103,13 @@ func TestReasonsAreKept(t *testing.T) {
 	}
 }
 
-// A connector for routers that leads to a listener for clients looks well: both ends say that it is
-// not, and why.
+// An inter-router connector that reaches a client listener connects successfully, so both ends must report the mistake.
 func TestConnectorToTheWrongListener(t *testing.T) {
 	clients := start(t, section("router", "mode: interior", "id: A")+section("listener", "host: 127.0.0.1", "port: 0", "name: l"))
 	eventually(t, "A listens", func() bool { return clients.Addr("l") != nil })
 	other := start(t, section("router", "mode: interior", "id: B")+
 		section("connector", "name: to-a", "host: 127.0.0.1", "port: "+port(clients.Addr("l")), "role: inter-router"))
-	for r, want := range map[*running]string{
+	for r, want := range map[*testServer]string{
 		clients: "qd:forbidden: Connectivity to the node is forbidden (a router wants a link, and this listener has role normal)",
 		other:   "by the peer, which is to be a router: qd:forbidden: Connectivity to the node is forbidden",
 	} {
@@ -118,5 +117,5 @@ func TestConnectorToTheWrongListener(t *testing.T) {
 			return slices.ContainsFunc(r.router.Failures().Recent, func(f router.Failure) bool { return f.What == router.LinkRefused && f.Reason == want })
 		})
 	}
-	other.logged("blocked=no reason=qd:forbidden: Connectivity to the node is forbidden")
+	other.awaitLog("blocked=no reason=qd:forbidden: Connectivity to the node is forbidden")
 }

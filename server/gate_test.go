@@ -3,7 +3,7 @@ package server
 import "testing"
 
 // CFG P3, P25.
-func TestGateCounts(t *testing.T) {
+func TestConnLimiterCounts(t *testing.T) {
 	g := newConnLimiter(2)
 	nothing := func() {}
 	a, _ := g.acquire(nothing)
@@ -27,8 +27,8 @@ func TestGateCounts(t *testing.T) {
 	}
 }
 
-// CFG 11.2: of too many unfinished connections the oldest is cut.
-func TestGateCutsTheOldestUnfinished(t *testing.T) {
+// CFG 11.2: if too many connections are in their handshake, the oldest is aborted.
+func TestOldestHandshakeIsEvicted(t *testing.T) {
 	g := newConnLimiter(100)
 	g.handshakeLimit = 2
 	var cut []int

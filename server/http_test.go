@@ -29,7 +29,7 @@ func httpListener(name string, attrs ...string) string {
 	return section("listener", append([]string{"host: 127.0.0.1", "port: 0", "http: yes", "name: " + name}, attrs...)...)
 }
 
-// browser is an HTTP client of a test, which shows a certificate if it has one.
+// browser returns an HTTP client that presents the certificate who, if it is not nil.
 func browser(t *testing.T, who *testca.Pair) *http.Client {
 	config := &tls.Config{InsecureSkipVerify: true}
 	if who != nil {
@@ -37,11 +37,11 @@ func browser(t *testing.T, who *testca.Pair) *http.Client {
 	}
 	transport := &http.Transport{TLSClientConfig: config}
 	t.Cleanup(transport.CloseIdleConnections)
-	return &http.Client{Transport: transport, Timeout: patience}
+	return &http.Client{Transport: transport, Timeout: testTimeout}
 }
 
-// get gives status, body and header of a page.
-func (r *running) get(c *http.Client, listener, scheme, path string) (int, string, http.Header) {
+// get returns the status, body and header of a page.
+func (r *testServer) get(c *http.Client, listener, scheme, path string) (int, string, http.Header) {
 	r.t.Helper()
 	resp, err := c.Get(scheme + "://" + r.Addr(listener).String() + path)
 	if err != nil {
@@ -62,7 +62,7 @@ func TestPages(t *testing.T) {
 	for _, tt := range []struct {
 		listener, path string
 		status         int
-		body           string // how it begins
+		body           string // a prefix of the body
 	}{
 		{"all", "/healthz", 200, "OK\n"},
 		{"all", "/healthz/below", 200, "OK\n"},
@@ -79,7 +79,7 @@ func TestPages(t *testing.T) {
 	}
 }
 
-// WEB 2.2: the names, types and order that dashboards know; the table of the specification is the list.
+// WEB 2.2: the metrics have the names, types and order of the specification's table, on which dashboards rely.
 func TestMetrics(t *testing.T) {
 	spec, err := os.ReadFile("../docs/spec/web.md")
 	if err != nil {
@@ -87,7 +87,7 @@ func TestMetrics(t *testing.T) {
 	}
 	r := start(t, listenerL+httpListener("web")+section("autoLink", "address: a", "direction: in")+section("linkRoute", "prefix: b", "direction: in"))
 	open(t, r.dialTo("l"))
-	r.newest("test")
+	r.awaitNewestConnection("test")
 	status, body, header := r.get(browser(t, nil), "web", "http", "/metrics")
 	if status != 200 || !strings.HasPrefix(header.Get("Content-Type"), "text/plain; version=0.0.4") {
 		t.Fatalf("%d, %s", status, header)
@@ -122,10 +122,10 @@ func TestMetrics(t *testing.T) {
 	}
 }
 
-// What became of the messages of an address is told, and of links and connections to who asks for them.
+// Message outcomes are reported per address and, on request, per link and connection.
 func TestMetricsInDetail(t *testing.T) {
 	r := start(t, listenerL+httpListener("web"))
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 	defer cancel()
 	s := r.session(ctx, t)
 	receiver, err := s.NewReceiver(ctx, "a", nil)
@@ -179,7 +179,7 @@ func TestMetricsInDetail(t *testing.T) {
 	}
 }
 
-// Every metric that a panel of the Grafana board asks for is there.
+// Every metric that the Grafana dashboard uses exists.
 func TestGrafanaBoard(t *testing.T) {
 	board, err := os.ReadFile("../packaging/grafana/qdrouter.json")
 	if err != nil {
@@ -204,7 +204,7 @@ func TestGrafanaBoard(t *testing.T) {
 	}
 }
 
-// CFG H6: what is below the root, and nothing else.
+// CFG H6: only files below the root are served.
 func TestFiles(t *testing.T) {
 	dir := t.TempDir()
 	root := filepath.Join(dir, "root")
@@ -221,7 +221,7 @@ func TestFiles(t *testing.T) {
 	write("secret", "secret")
 	r := start(t, httpListener("web", "httpRootDir: "+root))
 	c := browser(t, nil)
-	if status, _, _ := r.get(c, "web", "http", "/"); status != 404 { // and no reason not to start (WEB 1.4)
+	if status, _, _ := r.get(c, "web", "http", "/"); status != 404 { // a missing root does not prevent the start (WEB 1.4)
 		t.Errorf("status %d without a root", status)
 	}
 	write("root/index.html", "<p>hello")
@@ -237,7 +237,7 @@ func TestFiles(t *testing.T) {
 	for _, tt := range []struct {
 		path   string
 		status int
-		what   string // type of the content
+		what   string // the content type
 	}{
 		{"/", 200, "text/html; charset=utf-8"},
 		{"/data/countries.json", 200, "application/json"},
@@ -263,7 +263,7 @@ func TestFiles(t *testing.T) {
 	}
 }
 
-// WEB 1.6 to 1.9, CFG H8: what a listener speaks, and to whom.
+// WEB 1.6 to 1.9, CFG H8: the protocols and clients that a listener accepts.
 func TestHTTPS(t *testing.T) {
 	ca, _, profile := tlsFiles(t)
 	alice, mallory := ca.For(t, "alice"), testca.New(t, "mallory")
@@ -293,19 +293,19 @@ func TestHTTPS(t *testing.T) {
 		return st.Refused == 2 && strings.Contains(st.LastError, "certificate")
 	})
 
-	// Within TLS the user of the certificate is that of AMQP (WEB 1.9, 1.10).
+	// Over TLS, the certificate's user is the AMQP user (WEB 1.9, 1.10).
 	nc := r.websocket(browser(t, &alice), "known", "wss")
 	nc.Write(amqp.AppendFrame(amqp.HeaderSASL[:], amqp.FrameSASL, 0, &amqp.SASLInit{Mechanism: "EXTERNAL", InitialResponse: amqp.Some([]byte{})}))
 	io.ReadFull(nc, make([]byte, 8))
 	readSASL(t, nc)
 	readSASL(t, nc)
 	open(t, nc)
-	if got := r.newest("test"); got.User != "CN=alice" || got.SASL != "EXTERNAL" || !got.Encrypted || got.SSLProto != "TLSv1.3" || !strings.HasPrefix(got.Host, "127.0.0.1:") {
+	if got := r.awaitNewestConnection("test"); got.User != "CN=alice" || got.SASL != "EXTERNAL" || !got.Encrypted || got.SSLProto != "TLSv1.3" || !strings.HasPrefix(got.Host, "127.0.0.1:") {
 		t.Errorf("connection %+v", got)
 	}
 }
 
-func (r *running) listenerNamed(name string) *listener {
+func (r *testServer) listenerNamed(name string) *listener {
 	r.t.Helper()
 	for l := range r.listeners.All() {
 		if l.name == name {
@@ -316,9 +316,9 @@ func (r *running) listenerNamed(name string) *listener {
 	return nil
 }
 
-// dialWebsocket opens one with an independent client.
-func (r *running) dialWebsocket(c *http.Client, listener, scheme string) (net.Conn, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+// dialWebsocket opens a WebSocket with an independent client.
+func (r *testServer) dialWebsocket(c *http.Client, listener, scheme string) (net.Conn, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 	r.t.Cleanup(cancel)
 	ws, _, err := websocket.Dial(ctx, scheme+"://"+r.Addr(listener).String()+"/any?path", &websocket.DialOptions{
 		HTTPClient: c, Subprotocols: []string{"soap", "binary", "amqp"}, HTTPHeader: http.Header{"Origin": {"http://elsewhere"}}, CompressionMode: websocket.CompressionContextTakeover,
@@ -333,7 +333,7 @@ func (r *running) dialWebsocket(c *http.Client, listener, scheme string) (net.Co
 	return websocket.NetConn(ctx, ws, websocket.MessageBinary), nil
 }
 
-func (r *running) websocket(c *http.Client, listener, scheme string) net.Conn {
+func (r *testServer) websocket(c *http.Client, listener, scheme string) net.Conn {
 	r.t.Helper()
 	nc, err := r.dialWebsocket(c, listener, scheme)
 	if err != nil {
@@ -342,23 +342,23 @@ func (r *running) websocket(c *http.Client, listener, scheme string) net.Conn {
 	return nc
 }
 
-// websocketClient is client over a websocket.
-func (r *running) websocketClient(listener string, o *goamqp.ConnOptions) (*goamqp.Conn, error) {
+// websocketClient is like client, but over a WebSocket.
+func (r *testServer) websocketClient(listener string, o *goamqp.ConnOptions) (*goamqp.Conn, error) {
 	r.t.Helper()
 	nc, err := r.dialWebsocket(browser(r.t, nil), listener, "ws")
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 	defer cancel()
 	return goamqp.NewConn(ctx, nc, o)
 }
 
-// CFG H7, WEB 3: messages of any size cross websockets both ways, and the close is told.
+// CFG H7, WEB 3: messages of any size cross a WebSocket in both directions, and the router sends a close.
 func TestMessageOverWebsocket(t *testing.T) {
 	_, _, profile := tlsFiles(t)
 	r := start(t, profile+httpListener("web", "sslProfile: p", "saslMechanisms: ANONYMOUS"))
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 	defer cancel()
 	session := func(scheme string) *goamqp.Session {
 		t.Helper()
@@ -374,10 +374,10 @@ func TestMessageOverWebsocket(t *testing.T) {
 		return s
 	}
 	sendThrough(ctx, t, session("ws"), session("wss"))
-	r.logged("SERVER (debug) upgraded HTTP connection from 127.0.0.1 to AMQPWS")
+	r.awaitLog("SERVER (debug) upgraded HTTP connection from 127.0.0.1 to AMQPWS")
 }
 
-// Who asks for a websocket and does not get one is told why.
+// A refused WebSocket upgrade gives the reason.
 func TestNoWebsocket(t *testing.T) {
 	r := start(t, httpListener("web")+httpListener("off", "websockets: no")+httpListener("closed", "authenticatePeer: yes"))
 	for _, tt := range []struct {
@@ -402,7 +402,7 @@ func TestNoWebsocket(t *testing.T) {
 	}
 }
 
-// CFG H1: a client of AMQP hears at once that it is wrong here.
+// CFG H1: a plain AMQP client of an HTTP listener is refused at once.
 func TestAMQPToHTTP(t *testing.T) {
 	r := start(t, httpListener("web"))
 	nc := r.dialTo("web")
@@ -411,12 +411,12 @@ func TestAMQPToHTTP(t *testing.T) {
 	if !bytes.HasPrefix(answer, []byte("HTTP/1.1 403 Forbidden\r\n")) || err != nil {
 		t.Errorf("answer %q, %v", answer, err)
 	}
-	r.logged("failed: amqp:connection:policy-error this listener is for HTTP: AMQP goes over a websocket here, or to another listener")
+	r.awaitLog("failed: amqp:connection:policy-error this listener is for HTTP: AMQP goes over a websocket here, or to another listener")
 }
 
-// WEB 3.7: clients that say nothing, neither as HTTP nor after the upgrade nor to the close, do not hold up the end. WEB
-// 1.3: when its listener is deleted a client that waits is let go, and websockets stay.
-func TestEndOfHTTP(t *testing.T) {
+// WEB 3.7: silent clients do not delay the shutdown, whether before HTTP, after the upgrade or after the close. WEB 1.3: deleting a
+// listener disconnects its waiting HTTP clients and keeps its WebSockets.
+func TestHTTPShutdown(t *testing.T) {
 	r := start(t, httpListener("web")+httpListener("other"))
 	silent, upgraded, opened := r.dialTo("web"), r.dialTo("web"), r.dialTo("web")
 	for _, nc := range []net.Conn{upgraded, opened} {
@@ -428,7 +428,7 @@ func TestEndOfHTTP(t *testing.T) {
 	}
 	hello := amqp.AppendFrame(amqp.HeaderAMQP[:], amqp.FrameAMQP, 0, &amqp.Open{ContainerID: "test"})
 	opened.Write(append([]byte{0x82, 0x80 | byte(len(hello)), 0, 0, 0, 0}, hello...))
-	r.newest("test")
+	r.awaitNewestConnection("test")
 
 	waiting := r.dialTo("web")
 	fmt.Fprint(waiting, "GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n")
@@ -445,12 +445,12 @@ func TestEndOfHTTP(t *testing.T) {
 		t.Errorf("%d connections, want that of the websocket", len(got))
 	}
 	begun := time.Now()
-	r.end()
+	r.shutDown()
 	t.Logf("ended after %v", time.Since(begun))
 	silent.Close()
 }
 
-// Readiness is what keeps clients from being sent here; /healthz does not care.
+// /readyz fails while the router cannot serve clients; /healthz is not affected.
 func TestReady(t *testing.T) {
 	broker := start(t, listenerL)
 	interior := start(t, section("router", "mode: interior", "id: I")+section("listener", "host: 127.0.0.1", "port: 0", "name: edges", "role: edge"))
@@ -470,17 +470,17 @@ func TestReady(t *testing.T) {
 		})
 	}
 	ready(200, "OK\n")
-	broker.end()
+	broker.shutDown()
 	ready(503, "not ready\nconnector broker is not connected\n")
-	interior.end()
+	interior.shutDown()
 	ready(503, "not ready\nconnector broker is not connected\nno connector of role edge is connected\n")
 	if status, body, _ := r.get(c, "web", "http", "/healthz"); status != 200 {
 		t.Errorf("health %d %s", status, body)
 	}
 }
 
-// WEB 1.4: a listener serves pages without its files, and says that there are none, but where none are asked for.
-func TestRootThatIsNotThere(t *testing.T) {
+// WEB 1.4: a listener with a missing root still serves its other pages, and warns unless no files were wanted.
+func TestMissingHTTPRoot(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "file")
 	if err := os.WriteFile(file, nil, 0o600); err != nil {
 		t.Fatal(err)
@@ -492,9 +492,8 @@ func TestRootThatIsNotThere(t *testing.T) {
 	}
 }
 
-// An interior router may have a connector of role edge, which connects its clients with nobody: it does not lack that, and
-// the operator is told.
-func TestReadyWithoutUseOfUplink(t *testing.T) {
+// A connector of role edge has no effect on an interior router. It causes a warning, and does not affect readiness.
+func TestEdgeConnectorDoesNotAffectInteriorReadiness(t *testing.T) {
 	conf := section("router", "mode: interior", "id: I") + httpListener("web") + section("connector", "host: 127.0.0.1", "port: 1", "role: edge")
 	r := start(t, conf)
 	if status, body, _ := r.get(browser(t, nil), "web", "http", "/readyz"); status != 200 {
@@ -505,7 +504,7 @@ func TestReadyWithoutUseOfUplink(t *testing.T) {
 	}
 }
 
-// EDGE 5.6: an edge router whose interior router refuses what its clients need is not ready, and says why.
+// EDGE 5.6: an edge router is not ready if its interior router refuses the links that its clients need, and it reports why.
 func TestNotReadyWhereRefused(t *testing.T) {
 	interior := start(t, section("router", "mode: interior", "id: I")+section("policy", "enableVhostPolicy: yes")+
 		section("listener", "host: 127.0.0.1", "port: 0", "name: edges", "role: edge")+
@@ -520,7 +519,7 @@ func TestNotReadyWhereRefused(t *testing.T) {
 	})
 }
 
-// An interior router whose policy refuses an edge router opens the connection first: that is no uplink yet.
+// An interior router whose policy refuses an edge router opens the connection first. That does not count as an uplink.
 func TestNotReadyBeforeServed(t *testing.T) {
 	p := newPeer(t)
 	r := start(t, section("router", "mode: edge", "id: E")+httpListener("web")+section("connector", append(p.attrs(), "role: edge")...))
@@ -532,7 +531,7 @@ func TestNotReadyBeforeServed(t *testing.T) {
 	}
 }
 
-// The example is whole, and nothing in it runs otherwise than it says.
+// The example configuration is complete and causes no warnings.
 func TestHTTPExample(t *testing.T) {
 	text, err := os.ReadFile("../examples/http.conf")
 	if err != nil {
@@ -543,14 +542,14 @@ func TestHTTPExample(t *testing.T) {
 	}
 }
 
-// A frozen connection reads nothing more once it is told so.
-type frozen struct {
+// A freezableConn connection stops reading on request.
+type freezableConn struct {
 	net.Conn
-	still chan struct{} // closed from then on
+	still chan struct{} // closed to stop reading
 	ended chan struct{}
 }
 
-func (f *frozen) Read(p []byte) (int, error) {
+func (f *freezableConn) Read(p []byte) (int, error) {
 	select {
 	case <-f.still:
 		<-f.ended
@@ -560,10 +559,10 @@ func (f *frozen) Read(p []byte) (int, error) {
 	}
 }
 
-// A websocket that does not read holds up nobody else, and can be closed as any other connection.
-func TestWebsocketStandsStill(t *testing.T) {
+// A WebSocket client that does not read blocks no other client, and can be closed like any connection.
+func TestStalledWebsocketBlocksNoOtherClient(t *testing.T) {
 	r := start(t, listenerL+httpListener("web", "saslMechanisms: ANONYMOUS"))
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 	defer cancel()
 	session := func(c *goamqp.Conn, err error) *goamqp.Session {
 		t.Helper()
@@ -576,21 +575,21 @@ func TestWebsocketStandsStill(t *testing.T) {
 		}
 		return s
 	}
-	nc := &frozen{r.websocket(browser(t, nil), "web", "ws"), make(chan struct{}), make(chan struct{})}
+	nc := &freezableConn{r.websocket(browser(t, nil), "web", "ws"), make(chan struct{}), make(chan struct{})}
 	defer close(nc.ended)
 	if _, err := session(goamqp.NewConn(ctx, nc, &goamqp.ConnOptions{ContainerID: "still", SASLType: goamqp.SASLTypeAnonymous()})).
 		NewReceiver(ctx, "still", &goamqp.ReceiverOptions{Credit: 1000}); err != nil {
 		t.Fatal(err)
 	}
 	close(nc.still)
-	still := r.newest("still").ID
+	still := r.awaitNewestConnection("still").ID
 
 	clients := session(r.client("l", nil))
 	sender, err := clients.NewSender(ctx, "still", nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	for range 100 { // more than the system's buffers take
+	for range 100 { // more than the kernel's buffers hold
 		if _, err := sender.SendWithReceipt(ctx, goamqp.NewMessage(make([]byte, 100_000)), nil); err != nil {
 			t.Fatal(err)
 		}

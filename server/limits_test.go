@@ -19,11 +19,11 @@ func TestOversizedSASLFrameIsRefused(t *testing.T) {
 	nc := r.dialTo("l")
 	must(nc.Write([]byte("AMQP\x03\x01\x00\x00\x00\x00\x10\x01")))(t)
 	must(io.ReadAll(nc))(t)
-	r.logged("4097 bytes exceed the maximum frame size of 4096")
+	r.awaitLog("4097 bytes exceed the maximum frame size of 4096")
 }
 
 func TestBrowseIsLimited(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), 4*patience) // for more than a thousand round trips
+	ctx, cancel := context.WithTimeout(t.Context(), 4*testTimeout) // for more than a thousand round trips
 	defer cancel()
 	r := start(t, section("listener", "name: l", "host: 127.0.0.1", "port: 0")+
 		section("queue", "name: many")+section("queue", "name: wide")+section("queue", "name: dense"))
@@ -59,17 +59,17 @@ func TestBrowseIsLimited(t *testing.T) {
 
 func TestConsoleRequestsAreLimited(t *testing.T) {
 	v := start(t, section("listener", "name: web", "host: 127.0.0.1", "port: 0", "console: yes")).visit("web")
-	if status, answer := v.ask("login", `{"user": "`+strings.Repeat("x", 1<<20)+`"}`); status != 400 || !strings.Contains(answer, "too large") {
+	if status, answer := v.request("login", `{"user": "`+strings.Repeat("x", 1<<20)+`"}`); status != 400 || !strings.Contains(answer, "too large") {
 		t.Errorf("a body of more than 1 MiB: %d %.200s", status, answer)
 	}
-	if status, answer := v.ask("login", `{"user": "`+strings.Repeat("x", 20_000)+`"}`); status != 400 || !strings.Contains(answer, "at most 16384 bytes") {
+	if status, answer := v.request("login", `{"user": "`+strings.Repeat("x", 20_000)+`"}`); status != 400 || !strings.Contains(answer, "at most 16384 bytes") {
 		t.Errorf("a long user name: %d %.200s", status, answer)
 	}
 }
 
 // A request and its reply are charged to messageMemory, and nothing stays charged afterwards.
 func TestManagementIsChargedToMessageMemory(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	r := start(t, section("router", "mode: standalone", "id: R", "messageMemory: 4M")+section("listener", "name: l", "host: 127.0.0.1", "port: 0"))
 	r.router.SetProtocolTrace(false) // tracing these frames would take most of the time
@@ -97,8 +97,8 @@ func TestConsoleTablesAreLimited(t *testing.T) {
 		conf.WriteString(section("address", fmt.Sprint("prefix: p", i)))
 	}
 	v := start(t, conf.String()+section("listener", "name: web", "host: 127.0.0.1", "port: 0", "console: yes")).visit("web")
-	v.ask("login", `{}`)
-	if status, answer := v.ask("manage", `{"operation": "QUERY", "type": "router.config.address"}`); strings.Count(answer, `"prefix"`) != 2000 {
+	v.request("login", `{}`)
+	if status, answer := v.request("manage", `{"operation": "QUERY", "type": "router.config.address"}`); strings.Count(answer, `"prefix"`) != 2000 {
 		t.Errorf("status %d with %d rows, want 2000: %.200s", status, strings.Count(answer, `"prefix"`), answer)
 	}
 }
@@ -121,16 +121,16 @@ func TestQueueMetricsAreLimited(t *testing.T) {
 
 func TestConsoleSessionsAreLimited(t *testing.T) {
 	r := start(t, section("listener", "name: web", "host: 127.0.0.1", "port: 0", "console: yes"))
-	var visitors []*visitor
+	var visitors []*consoleUser
 	for range 101 {
 		v := r.visit("web")
-		if status, answer := v.ask("login", `{}`); status != 200 {
+		if status, answer := v.request("login", `{}`); status != 200 {
 			t.Fatalf("log-in: %d %s", status, answer)
 		}
 		visitors = append(visitors, v)
 	}
 	for i, want := range []string{`"open":false`, `"open":true`} {
-		if _, answer := visitors[i].ask("session", ""); !strings.Contains(answer, want) {
+		if _, answer := visitors[i].request("session", ""); !strings.Contains(answer, want) {
 			t.Errorf("session %d: %s, want %s", i, answer, want)
 		}
 	}

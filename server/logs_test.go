@@ -23,7 +23,7 @@ func TestLogLinesNameTheirSource(t *testing.T) {
 		"Router started in":           "server/server.go",
 		"Listening on":                "server/listener.go",
 	} {
-		r.logged(text)
+		r.awaitLog(text)
 		for _, e := range r.logs.Recent(0) {
 			if strings.Contains(e.Text, text) && e.File != file {
 				t.Errorf("%q comes from %s:%d, want %s", e.Text, e.File, e.Line, file)

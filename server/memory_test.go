@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// TestMemoryLimit: of the control groups around the process the narrowest counts, in either version and
-// in a container, where the path of the group is one of the host.
+// The lowest limit among the process's control groups applies, with cgroup v1 or v2, and in a container, where the group's path is
+// that of the host.
 func TestMemoryLimit(t *testing.T) {
 	tests := []struct {
 		name  string

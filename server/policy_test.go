@@ -12,17 +12,17 @@ import (
 	"qdrouter/router"
 )
 
-// Who is refused by policy is told that and no more; operators find the setting, its group and the user. A
-// new limit holds for the next client, and who is connected does not notice (CFG P11).
+// A client that policy refuses learns only that; operators see the setting, its group and the user. A new limit applies to new
+// connections only (CFG P11).
 func TestPolicy(t *testing.T) {
-	t.Run("router", func(t *testing.T) { testPolicy(t, "role: normal", "", (*running).client) })
+	t.Run("router", func(t *testing.T) { testPolicy(t, "role: normal", "", (*testServer).client) })
 	t.Run("broker", func(t *testing.T) {
-		testPolicy(t, "role: broker", section("queue", "name: mine")+section("queue", "name: other")+section("queue", "name: anything"), (*running).client)
+		testPolicy(t, "role: broker", section("queue", "name: mine")+section("queue", "name: other")+section("queue", "name: anything"), (*testServer).client)
 	})
-	t.Run("websocket", func(t *testing.T) { testPolicy(t, "http: yes", "", (*running).websocketClient) }) // WEB 3.9
+	t.Run("websocket", func(t *testing.T) { testPolicy(t, "http: yes", "", (*testServer).websocketClient) }) // WEB 3.9
 }
 
-func testPolicy(t *testing.T, role, more string, client func(*running, string, *goamqp.ConnOptions) (*goamqp.Conn, error)) {
+func testPolicy(t *testing.T, role, more string, client func(*testServer, string, *goamqp.ConnOptions) (*goamqp.Conn, error)) {
 	conf := func(perUser int, sources string) string {
 		return section("policy", "enableVhostPolicy: yes") + section("listener", "name: l", "host: 127.0.0.1", "port: 0", role) + more +
 			section("vhost", "hostname: $default", "groups: {\n\"all\": {\"users\": \"*\", \"remoteHosts\": \"127.0.0.1\", \"sources\": \""+sources+"\", "+
@@ -30,7 +30,7 @@ func testPolicy(t *testing.T, role, more string, client func(*running, string, *
 	}
 	r := start(t, conf(1, "mine"))
 	attach := func(c *goamqp.Conn, address string) error {
-		ctx, cancel := context.WithTimeout(context.Background(), patience)
+		ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 		defer cancel()
 		s, err := c.NewSession(ctx, nil)
 		if err != nil {
@@ -57,8 +57,8 @@ func testPolicy(t *testing.T, role, more string, client func(*running, string, *
 	refused := func() {
 		t.Helper()
 		c, err := client(r, "l", &goamqp.ConnOptions{ContainerID: "second"})
-		if err == nil { // the close comes behind the open
-			ctx, cancel := context.WithTimeout(context.Background(), patience)
+		if err == nil { // the close follows the open
+			ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 			defer cancel()
 			_, err = c.NewSession(ctx, nil)
 		}
@@ -96,7 +96,7 @@ func testPolicy(t *testing.T, role, more string, client func(*running, string, *
 	}
 	refused()
 
-	// The policy section is taken over too.
+	// The policy section is reloaded too.
 	if err := r.Reload(parse(t, strings.Replace(conf(2, "other"), "enableVhostPolicy: yes", "maxConnections: 3", 1))); err != nil {
 		t.Fatal(err)
 	}

@@ -18,7 +18,7 @@ import (
 	"qdrouter/tests/freeport"
 )
 
-// Debian's Prometheus scrapes a router in which something of everything happens, and each panel of the Grafana board has data.
+// Debian's Prometheus scrapes a router with every kind of activity, and each panel of the Grafana dashboard has data.
 func TestEveryPanelHasData(t *testing.T) {
 	program, err := exec.LookPath("prometheus")
 	if err != nil {
@@ -26,7 +26,7 @@ func TestEveryPanelHasData(t *testing.T) {
 	}
 	_, _, profile := tlsFiles(t)
 	r := start(t, profile+listenerL+httpListener("web")+section("queue", "name: orders", "maxCount: 10", "flowStopCount: 2"))
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 	defer cancel()
 	s := r.session(ctx, t)
 	sender := func(address string) *goamqp.Sender {
@@ -84,7 +84,7 @@ func TestEveryPanelHasData(t *testing.T) {
 			queries++
 			query := strings.NewReplacer("$job", ".+", "$instance", ".+", "$__rate_interval", "10s").Replace(target.Expr)
 			answer := ""
-			for end := time.Now().Add(patience); !strings.Contains(answer, `"value":`); time.Sleep(100 * time.Millisecond) {
+			for end := time.Now().Add(testTimeout); !strings.Contains(answer, `"value":`); time.Sleep(100 * time.Millisecond) {
 				if time.Now().After(end) {
 					t.Errorf("panel %q has no data: %s: %s", panel.Title, query, answer)
 					break

@@ -11,21 +11,21 @@ import (
 	"qdrouter/amqp"
 )
 
-// A load is one end of BenchmarkQueue: a client that does little, so that the profile is the router's.
-type load struct {
+// A benchClient is one client of BenchmarkQueue. It does little work, so that the router dominates the profile.
+type benchClient struct {
 	b  *testing.B
 	nc net.Conn
 	in *bufio.Reader
 	f  []byte
 }
 
-// newLoad attaches a link to the queue.
-func newLoad(b *testing.B, addr string, role amqp.Role) *load {
+// newBenchClient attaches a link to the queue.
+func newBenchClient(b *testing.B, addr string, role amqp.Role) *benchClient {
 	nc, err := net.Dial("tcp", addr)
 	if err != nil {
 		b.Fatal(err)
 	}
-	l := &load{b: b, nc: nc, in: bufio.NewReaderSize(nc, 64<<10)}
+	l := &benchClient{b: b, nc: nc, in: bufio.NewReaderSize(nc, 64<<10)}
 	nc.Write(amqp.HeaderAMQP[:])
 	if _, err := io.ReadFull(l.in, make([]byte, len(amqp.HeaderAMQP))); err != nil {
 		b.Fatal(err)
@@ -36,7 +36,7 @@ func newLoad(b *testing.B, addr string, role amqp.Role) *load {
 	return l
 }
 
-func (l *load) send(list ...amqp.Performative) {
+func (l *benchClient) send(list ...amqp.Performative) {
 	var out []byte
 	for _, p := range list {
 		out = amqp.AppendFrame(out, amqp.FrameAMQP, 0, p)
@@ -47,7 +47,7 @@ func (l *load) send(list ...amqp.Performative) {
 }
 
 // next reads a frame; a transfer is not decoded.
-func (l *load) next() (amqp.Performative, error) {
+func (l *benchClient) next() (amqp.Performative, error) {
 	for {
 		var head [amqp.FrameHeaderSize]byte
 		if _, err := io.ReadFull(l.in, head[:]); err != nil {
@@ -72,7 +72,7 @@ func (l *load) next() (amqp.Performative, error) {
 }
 
 // produce sends n messages as credit allows.
-func (l *load) produce(n uint32) {
+func (l *benchClient) produce(n uint32) {
 	payload := (&amqp.Message{Body: make([]byte, 100)}).Append(nil)
 	var out []byte
 	for id := uint32(0); id < n; {
@@ -95,7 +95,7 @@ func (l *load) produce(n uint32) {
 	}
 }
 
-// BenchmarkQueue is a message that goes through the router into a queue of its own broker, and from there through it to a
+// BenchmarkQueue measures a message that passes through the router into an embedded queue, and back through the router to a
 // receiver. "make profile" runs it.
 func BenchmarkQueue(b *testing.B) {
 	s, err := New(parse(b, section("broker", "name: b")+section("queue", "name: q", "maxSize: 0")+
@@ -108,7 +108,7 @@ func BenchmarkQueue(b *testing.B) {
 	go func() { done <- s.Run(ctx) }()
 	defer func() { stop(); <-done }()
 	<-s.Ready()
-	from, to := newLoad(b, s.Addr("l").String(), amqp.RoleSender), newLoad(b, s.Addr("l").String(), amqp.RoleReceiver)
+	from, to := newBenchClient(b, s.Addr("l").String(), amqp.RoleSender), newBenchClient(b, s.Addr("l").String(), amqp.RoleReceiver)
 	defer from.nc.Close()
 	defer to.nc.Close()
 	const window, some = 1000, 100

@@ -8,13 +8,13 @@ import (
 	"qdrouter/logging"
 )
 
-// CFG A27 and beyond: a new configuration opens, closes and re-tunes what it can.
+// CFG A27: a reload creates, deletes and updates the entities that can change at run time.
 func TestReload(t *testing.T) {
 	listener := func(name string, more ...string) string {
 		return section("listener", append([]string{"name: " + name, "host: 127.0.0.1", "port: 0"}, more...)...)
 	}
 	router := section("router", "mode: standalone", "id: r")
-	// Two listeners of port 0 are one address to the configuration but for their names.
+	// Two listeners with port 0 differ only in their names.
 	r := start(t, router+listener("stays")+listener("goes"))
 	stays, goes := r.Addr("stays"), r.Addr("goes")
 
@@ -44,12 +44,12 @@ func TestReload(t *testing.T) {
 	if a := r.router.AddressConfigs(); len(a) != 1 || a[0].Prefix != "multicast" {
 		t.Errorf("address configurations %+v", a)
 	}
-	r.logged("SERVER (warning) Not changed before a restart: router id")
+	r.awaitLog("SERVER (warning) Not changed before a restart: router id")
 	if n := r.router.Stats().MessageMemoryLimit; n != 8<<20 {
-		t.Errorf("messages may take %d octets, want 8 MiB", n)
+		t.Errorf("messages may take %d bytes, want 8 MiB", n)
 	}
 
-	// One that cannot be started with is refused whole.
+	// A configuration that could not start is refused as a whole.
 	cfg := parse(t, next+listener("more"))
 	cfg.Of("listener")[0].Attrs["failoverUrls"] = "["
 	if err := r.Reload(cfg); err == nil || !strings.Contains(err.Error(), "failover") {
@@ -59,11 +59,11 @@ func TestReload(t *testing.T) {
 		t.Error("the refused configuration opened a listener")
 	}
 
-	// A level may go and with it the frames of PROTOCOL (CFG G6).
+	// Removing the trace level of PROTOCOL stops frame tracing (CFG G6).
 	if err := r.Reload(parse(t, router+listener("stays")+section("log", "module: PROTOCOL", "enable: trace+")+section("console", "proxy: p", "home: h"))); err != nil {
 		t.Fatal(err)
 	}
-	r.logged("SERVER (warning) Accepted but without effect in this version: console")
+	r.awaitLog("SERVER (warning) Accepted but without effect in this version: console")
 	if !r.logs.Enabled(logging.Protocol, logging.Trace) {
 		t.Error("PROTOCOL does not trace")
 	}

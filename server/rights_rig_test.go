@@ -30,7 +30,7 @@ var identities = map[string]string{
 
 // guardedNetwork is interior routers A and B, and edge router E at A. The queues are at A. A link route at A leads the
 // prefix "far" to a client listener of B.
-type guardedNetwork map[string]*running
+type guardedNetwork map[string]*testServer
 
 func identityListeners(brokerRole bool) (conf string) {
 	for name, settings := range identities {
@@ -48,7 +48,7 @@ func identityListeners(brokerRole bool) (conf string) {
 
 func newGuardedNetwork(t *testing.T) guardedNetwork {
 	t.Helper()
-	to := func(r *running, listener, role string) string {
+	to := func(r *testServer, listener, role string) string {
 		_, port, _ := net.SplitHostPort(r.Addr(listener).String())
 		return section("connector", "name: to-"+listener, "host: 127.0.0.1", "port: "+port, "role: "+role)
 	}
@@ -103,7 +103,7 @@ func (n guardedNetwork) connect(t *testing.T, at, listener string) *guardedClien
 	if err != nil {
 		t.Fatal(err)
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 	t.Cleanup(cancel)
 	s, err := conn.NewSession(ctx, nil)
 	if err != nil {
@@ -210,26 +210,26 @@ func request(operation, entityType string, more ...string) map[string]any {
 }
 
 // console logs an identity in, and returns nil if it is refused.
-func (n guardedNetwork) console(t *testing.T, at, identity string) *visitor {
+func (n guardedNetwork) console(t *testing.T, at, identity string) *consoleUser {
 	t.Helper()
 	v := n[at].visit(identity + "-web")
 	v.t = t
-	switch status, answer := v.ask("login", "{}"); status {
+	switch status, answer := v.request("login", "{}"); status {
 	case 403:
 		return nil
 	case 200:
-		t.Cleanup(func() { v.ask("logout", "{}") })
+		t.Cleanup(func() { v.request("logout", "{}") })
 	default:
 		t.Fatalf("console of %s: %d %s", identity, status, answer)
 	}
 	return v
 }
 
-func (v *visitor) manage(at, operation, entityType, name string, attributes map[string]any) (status int, answer string) {
+func (v *consoleUser) manage(at, operation, entityType, name string, attributes map[string]any) (status int, answer string) {
 	v.t.Helper()
 	body, err := json.Marshal(map[string]any{"router": at, "operation": operation, "type": entityType, "name": name, "attributes": attributes})
 	if err != nil {
 		v.t.Fatal(err)
 	}
-	return v.ask("manage", string(body))
+	return v.request("manage", string(body))
 }

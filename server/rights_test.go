@@ -152,22 +152,22 @@ func (n guardedNetwork) inspectionRoutes() (routes []guardedRoute) {
 			return ask(t, identity, request("MOVE", "queue", "name", move[0], "to", move[1])).status == 200
 		}})
 	}
-	inConsole := func(sees func(*visitor) bool) accessAttempt {
+	inConsole := func(sees func(*consoleUser) bool) accessAttempt {
 		return func(t *testing.T, identity string) bool {
 			v := n.console(t, "A", identity)
 			return v != nil && sees(v)
 		}
 	}
 	return append(routes,
-		guardedRoute{"console query", looking, inConsole(func(v *visitor) bool {
+		guardedRoute{"console query", looking, inConsole(func(v *consoleUser) bool {
 			_, answer := v.manage("", "QUERY", "queue", "", nil)
 			return strings.Contains(answer, "beta/orders")
 		})},
-		guardedRoute{"console overview", looking, inConsole(func(v *visitor) bool { return strings.Contains(v.overview("acme/orders"), "beta/orders") })},
-		guardedRoute{"console overview of the network", []string{"admin", "readonly"}, inConsole(func(v *visitor) bool {
+		guardedRoute{"console overview", looking, inConsole(func(v *consoleUser) bool { return strings.Contains(v.overview("acme/orders"), "beta/orders") })},
+		guardedRoute{"console overview of the network", []string{"admin", "readonly"}, inConsole(func(v *consoleUser) bool {
 			return strings.Contains(v.overview("acme/orders"), `"id":"B"`)
 		})},
-		guardedRoute{"console log of another router", []string{"admin", "readonly"}, inConsole(func(v *visitor) bool {
+		guardedRoute{"console log of another router", []string{"admin", "readonly"}, inConsole(func(v *consoleUser) bool {
 			status, _ := v.manage("B", "GET-LOG", "", "", nil)
 			return status == 200
 		})},
@@ -175,10 +175,10 @@ func (n guardedNetwork) inspectionRoutes() (routes []guardedRoute) {
 }
 
 // overview returns the console's picture of the network, once it has the text.
-func (v *visitor) overview(text string) (answer string) {
+func (v *consoleUser) overview(text string) (answer string) {
 	v.t.Helper()
 	eventually(v.t, "the console shows "+text, func() bool {
-		_, answer = v.ask("network", "")
+		_, answer = v.request("network", "")
 		return strings.Contains(answer, text)
 	})
 	return answer
@@ -344,7 +344,7 @@ func TestTenantManagesItsOwnSpace(t *testing.T) {
 	}
 
 	v := n.console(t, "A", "acme") // it shows full addresses, and takes them
-	if _, answer := v.ask("send", `{"address": "acme/orders", "body": "x"}`); !strings.Contains(answer, "accepted") {
+	if _, answer := v.request("send", `{"address": "acme/orders", "body": "x"}`); !strings.Contains(answer, "accepted") {
 		t.Errorf("test message: %s", answer)
 	}
 }
@@ -391,7 +391,7 @@ func TestChangesAreLoggedWithTheirUser(t *testing.T) {
 			if err := c.send(route, "_topo/0/B/$management", m); err != nil {
 				t.Fatal(err)
 			}
-			n["B"].logged(fmt.Sprintf("Performed create address %s {prefix=%[1]s} for user 'anonymous' ", name))
+			n["B"].awaitLog(fmt.Sprintf("Performed create address %s {prefix=%[1]s} for user 'anonymous' ", name))
 		}
 	}
 	events, _ := n["B"].router.Events()
@@ -399,7 +399,7 @@ func TestChangesAreLoggedWithTheirUser(t *testing.T) {
 		t.Errorf("event %+v does not name the user", events[i])
 	}
 	n.connect(t, "B", "readonly").ask(addressed, "$management", request("DELETE", "router.config.address", "name", "Bl"), nil)
-	n["B"].logged("Refused delete address Bl for user 'anonymous' at 127.0.0.1")
+	n["B"].awaitLog("Refused delete address Bl for user 'anonymous' at 127.0.0.1")
 }
 
 func TestClosedConnectionHasNoRights(t *testing.T) {
@@ -408,7 +408,7 @@ func TestClosedConnectionHasNoRights(t *testing.T) {
 	}
 }
 
-func twoUserListener(t *testing.T) *running {
+func twoUserListener(t *testing.T) *testServer {
 	t.Helper()
 	users := filepath.Join(t.TempDir(), "users")
 	for _, name := range []string{"operator", "app"} {

@@ -16,13 +16,13 @@ import (
 )
 
 // manage runs qdmanage at listener l.
-func (r *running) manage(args string) string {
+func (r *testServer) manage(args string) string {
 	r.t.Helper()
 	return r.tool(tool.Qdmanage("test"), "l", strings.Fields(args)...)
 }
 
 // enqueue sends durable messages through listener l.
-func (r *running) enqueue(queue string, count int) {
+func (r *testServer) enqueue(queue string, count int) {
 	r.t.Helper()
 	ctx := r.t.Context()
 	sender := must(r.session(ctx, r.t).NewSender(ctx, queue, nil))(r.t)
@@ -34,12 +34,12 @@ func (r *running) enqueue(queue string, count int) {
 }
 
 // storedQueue returns a queue of the broker with the default name; the zero value if there is none.
-func (r *running) storedQueue(name string) broker.QueueInfo {
+func (r *testServer) storedQueue(name string) broker.QueueInfo {
 	q, _ := r.Broker("broker").Queue(name)
 	return q
 }
 
-func (r *running) mustReload(conf string) {
+func (r *testServer) mustReload(conf string) {
 	r.t.Helper()
 	if err := r.Reload(parse(r.t, conf)); err != nil {
 		r.t.Fatal(err)
@@ -87,8 +87,8 @@ func TestQueueInMemoryIsNotDurable(t *testing.T) {
 	conf := listenerL + section("queue", "name: first", "durable: yes")
 	r := start(t, conf)
 	r.mustReload(conf + section("broker", "dataDir: "+t.TempDir()) + section("queue", "name: second"))
-	r.logged("Configuration read again: broker/second created")
-	r.logged("Not changed before a restart: broker/broker dataDir")
+	r.awaitLog("Configuration read again: broker/second created")
+	r.awaitLog("Not changed before a restart: broker/broker dataDir")
 	for _, name := range []string{"first", "second"} {
 		if r.storedQueue(name).Definition.Durable {
 			t.Errorf("queue %s claims to be durable", name)
@@ -110,11 +110,11 @@ func TestChangeOfDurableKeepsTheOtherChanges(t *testing.T) {
 		}
 	}
 	r.mustReload(edited("7"))
-	r.logged("Not applied: queue broker/q keeps durable=true")
+	r.awaitLog("Not applied: queue broker/q keeps durable=true")
 	check(true, 7)
-	r.end()
+	r.shutDown()
 	r = start(t, edited("8"))
-	r.logged("queue broker/q keeps durable=true")
+	r.awaitLog("queue broker/q keeps durable=true")
 	check(true, 8)
 	r.manage("delete --type queue --name q")
 	r.mustReload(edited("8"))
@@ -129,9 +129,9 @@ func TestReloadReportsDrainingAndRefusedSections(t *testing.T) {
 	r.manage("create --type address name=mine pattern=new")
 	conf += section("queue", "name: new")
 	r.mustReload(conf)
-	r.logged("Configuration read again: no change is in force yet; 1 not applied")
-	r.logged("In progress: queue broker/old is draining, and is deleted once consumers have received its 2 messages")
-	r.logged("Not applied: broker/new: ")
+	r.awaitLog("Configuration read again: no change is in force yet; 1 not applied")
+	r.awaitLog("In progress: queue broker/old is draining, and is deleted once consumers have received its 2 messages")
+	r.awaitLog("Not applied: broker/new: ")
 	r.manage("delete --type address --name mine")
 	r.mustReload(conf)
 	r.enqueue("new", 1)
@@ -148,21 +148,21 @@ func TestRestartAppliesTheFileAndLogsDisagreements(t *testing.T) {
 	r.manage("update --type queue --name plain generateQueueEvents=2")
 	r.manage("update --type queue --name ring maxCount=100")
 	r.enqueue("ring", 5)
-	r.end()
+	r.shutDown()
 
 	r = start(t, conf+ring("2"))
-	r.logged("generateQueueEvents is 2 in the store and 0 in the file. The file is applied")
-	r.logged("The store is kept, because the file's limit would drop messages")
+	r.awaitLog("generateQueueEvents is 2 in the store and 0 in the file. The file is applied")
+	r.awaitLog("The store is kept, because the file's limit would drop messages")
 	for _, what := range []string{"queue broker/gone", "replicationSource broker/events", "replicationBridge broker/bridge"} {
-		r.logged("(warning) The " + what + " is in the store and not in the file")
+		r.awaitLog("(warning) The " + what + " is in the store and not in the file")
 	}
 	if events, count := r.storedQueue("plain").Definition.Events, r.storedQueue("ring").Count; events != 0 || count != 5 {
 		t.Errorf("generateQueueEvents=%d and %d messages, want 0 and 5", events, count)
 	}
-	r.end()
+	r.shutDown()
 
 	r = start(t, conf+ring("3"))
-	r.logged("The file is applied, which drops the oldest messages")
+	r.awaitLog("The file is applied, which drops the oldest messages")
 	if n := r.storedQueue("ring").Count; n != 3 {
 		t.Errorf("%d messages after the section was edited, want 3", n)
 	}
@@ -171,14 +171,14 @@ func TestRestartAppliesTheFileAndLogsDisagreements(t *testing.T) {
 func TestFailoverKeepsLiveChanges(t *testing.T) {
 	t.Parallel()
 	members := fmt.Sprintf("members: A=127.0.0.1:%d, B=127.0.0.1:%d", freeport.Get(t), freeport.Get(t))
-	routers, base := map[string]*running{}, map[string]string{}
+	routers, base := map[string]*testServer{}, map[string]string{}
 	unedited := section("queue", "name: updated", "maxCount: 2") + section("queue", "name: deleted")
 	edited := func(maxCount string) string { return section("queue", "name: edited", "maxCount: "+maxCount) }
 	for _, id := range []string{"A", "B"} {
 		base[id] = section("router", "id: "+id) + listenerL + section("broker", "dataDir: "+t.TempDir()) + section("brokerCluster", "name: c", members)
 		routers[id] = start(t, base[id]+unedited+edited("1")+section("queue", "name: removed"))
 	}
-	leads := func(id string) *running {
+	leads := func(id string) *testServer {
 		r := routers[id]
 		eventually(t, id+" to lead", func() bool {
 			if m := r.Cluster("broker"); m.Status().State == cluster.Ready {
@@ -191,7 +191,7 @@ func TestFailoverKeepsLiveChanges(t *testing.T) {
 		})
 		return r
 	}
-	check := func(r *running, wantEdited int64) {
+	check := func(r *testServer, wantEdited int64) {
 		t.Helper()
 		for name, want := range map[string]int64{"updated": 100, "edited": wantEdited} {
 			if got := r.storedQueue(name).Definition.MaxCount; got != want {
@@ -211,10 +211,10 @@ func TestFailoverKeepsLiveChanges(t *testing.T) {
 
 	b := leads("B") // with the older file
 	check(b, 2)
-	b.logged("maxCount is 100 in the store and 2 in the file")
+	b.awaitLog("maxCount is 100 in the store and 2 in the file")
 
 	eventually(t, "A to follow", func() bool { return a.Broker("broker").Where() != nil })
 	a.mustReload(base["A"] + unedited + edited("3"))
-	a.logged("In progress: queue broker/edited is stored by the cluster's leader")
+	a.awaitLog("In progress: queue broker/edited is stored by the cluster's leader")
 	check(leads("A"), 3)
 }

@@ -23,10 +23,10 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// patience is how long a test waits for what must come.
-const patience = 30 * time.Second
+// testTimeout bounds every wait for an expected event.
+const testTimeout = 30 * time.Second
 
-// parse makes a configuration out of sections.
+// parse parses the text of a configuration.
 func parse(t testing.TB, conf string) *config.Config {
 	t.Helper()
 	cfg, err := config.Parse("test.conf", config.FormatConf, []byte(conf))
@@ -41,8 +41,8 @@ func section(name string, attrs ...string) string {
 	return name + " {\n" + strings.Join(attrs, "\n") + "\n}\n"
 }
 
-// quietly sends the log nowhere but into memory.
-func quietly(t *testing.T) *logging.Registry {
+// memoryLog returns a log registry that writes only to memory.
+func memoryLog(t *testing.T) *logging.Registry {
 	t.Helper()
 	logs := logging.New()
 	file := filepath.Join(t.TempDir(), "log")
@@ -54,8 +54,8 @@ func quietly(t *testing.T) *logging.Registry {
 	return logs
 }
 
-// A running server of a test.
-type running struct {
+// A testServer server of a test.
+type testServer struct {
 	*Server
 	t    *testing.T
 	logs *logging.Registry
@@ -63,20 +63,20 @@ type running struct {
 	done chan error
 }
 
-func start(t *testing.T, conf string) *running {
+func start(t *testing.T, conf string) *testServer {
 	t.Helper()
-	logs := quietly(t)
+	logs := memoryLog(t)
 	srv, err := New(parse(t, conf), Options{Version: "test", Logs: logs})
 	if err != nil {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithCancel(context.Background())
-	r := &running{Server: srv, t: t, logs: logs, stop: cancel, done: make(chan error, 1)}
+	r := &testServer{Server: srv, t: t, logs: logs, stop: cancel, done: make(chan error, 1)}
 	go func() {
 		r.done <- srv.Run(ctx)
 		close(r.done)
 	}()
-	t.Cleanup(r.end)
+	t.Cleanup(r.shutDown)
 	select {
 	case <-srv.Ready():
 	case err := <-r.done:
@@ -85,19 +85,19 @@ func start(t *testing.T, conf string) *running {
 	return r
 }
 
-// end stops the server and waits for it; once more does no harm.
-func (r *running) end() {
+// shutDown stops the server and waits for it. It may be called again.
+func (r *testServer) shutDown() {
 	r.t.Helper()
 	r.stop()
 	select {
 	case <-r.done:
-	case <-time.After(patience):
+	case <-time.After(testTimeout):
 		r.t.Error("the server does not stop")
 	}
 }
 
-// logged waits for a log event with this text.
-func (r *running) logged(text string) {
+// awaitLog waits for a log event with this text.
+func (r *testServer) awaitLog(text string) {
 	r.t.Helper()
 	eventually(r.t, "logged: "+text, func() bool {
 		for _, e := range r.logs.Recent(0) {
@@ -111,7 +111,7 @@ func (r *running) logged(text string) {
 
 func eventually(t *testing.T, what string, ok func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(patience); !ok(); time.Sleep(time.Millisecond) {
+	for deadline := time.Now().Add(testTimeout); !ok(); time.Sleep(time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatalf("never %s", what)
 		}
@@ -119,7 +119,7 @@ func eventually(t *testing.T, what string, ok func() bool) {
 }
 
 // dialTo connects to a listener of r.
-func (r *running) dialTo(listener string) net.Conn {
+func (r *testServer) dialTo(listener string) net.Conn {
 	r.t.Helper()
 	addr := r.Addr(listener)
 	if addr == nil {
@@ -130,13 +130,13 @@ func (r *running) dialTo(listener string) net.Conn {
 		r.t.Fatal(err)
 	}
 	r.t.Cleanup(func() { nc.Close() })
-	if err := nc.SetDeadline(time.Now().Add(patience)); err != nil {
+	if err := nc.SetDeadline(time.Now().Add(testTimeout)); err != nil {
 		r.t.Fatal(err)
 	}
 	return nc
 }
 
-// wantEOF checks that nc ends without another octet.
+// wantEOF checks that nc ends without another byte.
 func wantEOF(t *testing.T, nc net.Conn) {
 	t.Helper()
 	b, err := io.ReadAll(nc)
@@ -147,9 +147,9 @@ func wantEOF(t *testing.T, nc net.Conn) {
 }
 
 // client opens an AMQP connection with an independent client.
-func (r *running) client(listener string, o *goamqp.ConnOptions) (*goamqp.Conn, error) {
+func (r *testServer) client(listener string, o *goamqp.ConnOptions) (*goamqp.Conn, error) {
 	r.t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 	defer cancel()
 	c, err := goamqp.Dial(ctx, "amqp://"+r.Addr(listener).String(), o)
 	if err == nil {
@@ -175,16 +175,16 @@ func TestStartLines(t *testing.T) {
 		fmt.Sprintf("SERVER (notice) Operational, 3 Threads Running (process ID %d)", os.Getpid()),
 		fmt.Sprintf("SERVER (notice) Listening on %s (l)", r.Addr("l")),
 	} {
-		r.logged(text)
+		r.awaitLog(text)
 	}
 	if got := r.router.AddressConfigs(); len(got) != 1 || got[0].Prefix != "a" || got[0].Name != "address/0" {
 		t.Errorf("address configurations %+v", got)
 	}
-	r.end()
-	r.logged("SERVER (notice) Shut Down")
+	r.shutDown()
+	r.awaitLog("SERVER (notice) Shut Down")
 }
 
-// CFG A28: peers are told.
+// CFG A28: peers are sent a close frame.
 func TestShutdownClosesConnections(t *testing.T) {
 	r := start(t, listenerL)
 	nc := r.dialTo("l")
@@ -244,8 +244,7 @@ func readFrame(t *testing.T, nc net.Conn) amqp.Performative {
 	}
 }
 
-// CFG L3, L4: the first listener of a file without connectors must bind; another
-// is tried again.
+// CFG L3, L4: the first listener of a file without connectors must bind. Any other listener is retried.
 func TestRequiredListener(t *testing.T) {
 	taken, err := net.Listen("tcp4", "127.0.0.1:0")
 	if err != nil {
@@ -255,7 +254,7 @@ func TestRequiredListener(t *testing.T) {
 	port := taken.Addr().(*net.TCPAddr).Port
 	conflict := section("listener", "host: 127.0.0.1", fmt.Sprintf("port: %d", port), "name: c")
 
-	logs := quietly(t)
+	logs := memoryLog(t)
 	srv, err := New(parse(t, conflict+listenerL), Options{Logs: logs})
 	if err != nil {
 		t.Fatal(err)
@@ -274,13 +273,13 @@ func TestRequiredListener(t *testing.T) {
 	}
 
 	r := start(t, listenerL+conflict)
-	r.logged(fmt.Sprintf("SERVER (error) Listener error on 127.0.0.1:%d: Address already in use - listen on 127.0.0.1:%d (proton:io)", port, port))
+	r.awaitLog(fmt.Sprintf("SERVER (error) Listener error on 127.0.0.1:%d: Address already in use - listen on 127.0.0.1:%d (proton:io)", port, port))
 	taken.Close()
 	// Creating any listener tries the others again too.
 	if err := r.CreateListener(entityOf(t, "listener", map[string]any{"host": "127.0.0.1", "port": "0", "name": "new"})); err != nil {
 		t.Fatal(err)
 	}
-	r.logged(fmt.Sprintf("SERVER (notice) Listening on 127.0.0.1:%d", port))
+	r.awaitLog(fmt.Sprintf("SERVER (notice) Listening on 127.0.0.1:%d", port))
 }
 
 // CFG L7: listeners come and go while the router runs; connections outlive them.
@@ -306,7 +305,7 @@ func TestLiveListeners(t *testing.T) {
 	if r.Addr("live") != nil {
 		t.Error("a deleted listener has an address")
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	if _, err := c.NewSession(ctx, nil); err != nil {
 		t.Errorf("its connection ended with the listener: %v", err)
@@ -385,13 +384,13 @@ func TestLookupPort(t *testing.T) {
 	}
 }
 
-// CFG M10, SEC 4.5: a listener whose only mechanism this version lacks does not listen and says why. That is the end of a
-// router that needs it, and --check says it before.
+// CFG M10, SEC 4.5: a listener whose only mechanism is unsupported does not listen, and logs why. If it is the required listener
+// the router does not start, which --check reports.
 func TestListenerThatLacksItsMechanism(t *testing.T) {
 	const why = "no SASL mechanism can be offered: this version lacks GSSAPI; it has "
 	kerberos := section("listener", "host: 127.0.0.1", "port: 0", "name: kerberos", "saslMechanisms: GSSAPI")
 	r := start(t, listenerL+kerberos)
-	r.logged("SERVER (error) Listener error on 127.0.0.1:0: T" + why[1:])
+	r.awaitLog("SERVER (error) Listener error on 127.0.0.1:0: T" + why[1:])
 	if st := r.ListenerStatus("listener/127.0.0.1:0:kerberos"); !strings.HasPrefix(st.LastError, "T"+why[1:]) || r.Addr("kerberos") != nil {
 		t.Errorf("it listens on %v, last error %q", r.Addr("kerberos"), st.LastError)
 	}
@@ -400,7 +399,7 @@ func TestListenerThatLacksItsMechanism(t *testing.T) {
 	}
 	required := parse(t, kerberos+listenerL)
 	_, errCheck := Check(required)
-	_, errNew := New(required, Options{Logs: quietly(t)})
+	_, errNew := New(required, Options{Logs: memoryLog(t)})
 	for _, err := range []error{errCheck, errNew} {
 		if err == nil || !strings.Contains(err.Error(), "test.conf:1: listener: ") || !strings.Contains(err.Error(), why) {
 			t.Errorf("where the router needs it: error %v, want %q", err, why)
@@ -408,13 +407,13 @@ func TestListenerThatLacksItsMechanism(t *testing.T) {
 	}
 }
 
-// Nothing runs more open than its file says. A listener that demands what the file does not give refuses everybody, as in 1.19.
+// A listener whose requirements the configuration cannot meet refuses every connection, as in 1.19.
 func TestRefusingListener(t *testing.T) {
 	r := start(t, listenerL+
 		section("listener", "host: 127.0.0.1", "port: 0", "name: tls", "requireSsl: yes")+
 		section("listener", "host: 127.0.0.1", "port: 0", "name: auth", "authenticatePeer: yes", "saslMechanisms: EXTERNAL"))
 	for name, why := range map[string]string{"tls": "encryption is required", "auth": "authentication is required"} {
-		r.logged("Listener " + name + " refuses every connection: " + why)
+		r.awaitLog("Listener " + name + " refuses every connection: " + why)
 		if st := r.ListenerStatus("listener/127.0.0.1:0:" + name); !strings.HasPrefix(st.LastError, why) {
 			t.Errorf("listener %s: last error %q before anybody came, want %q", name, st.LastError, why)
 		}
@@ -432,7 +431,7 @@ func TestRefusingListener(t *testing.T) {
 	}
 }
 
-// CFG P3, P25: maxConnections holds without vhost policy too.
+// CFG P3, P25: maxConnections also applies without vhost policy.
 func TestMaxConnections(t *testing.T) {
 	r := start(t, listenerL+section("policy", "maxConnections: 1"))
 	first, err := r.client("l", nil)
@@ -441,7 +440,7 @@ func TestMaxConnections(t *testing.T) {
 	}
 	nc := r.dialTo("l")
 	wantEOF(t, nc)
-	r.logged("POLICY (info) DENY Connection '127.0.0.1' based on global connection count. nConnections= 1")
+	r.awaitLog("POLICY (info) DENY Connection '127.0.0.1' based on global connection count. nConnections= 1")
 	first.Close()
 	eventually(t, "the place is free", func() bool {
 		_, _, current := r.limiter.counts()
@@ -456,8 +455,8 @@ func TestMaxConnections(t *testing.T) {
 	}
 }
 
-// passwords makes a saslConfigDir in which alice has the password secret.
-func passwords(t *testing.T) string {
+// saslDirWithAlice creates a saslConfigDir in which alice has the password "secret".
+func saslDirWithAlice(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()
 	write := func(name, text string) {
@@ -470,10 +469,10 @@ func passwords(t *testing.T) string {
 	return dir
 }
 
-// authenticating is a router whose listener l wants alice's password.
-func authenticating(t *testing.T) *running {
+// startAuthenticatingRouter starts a router whose listener l requires alice's password.
+func startAuthenticatingRouter(t *testing.T) *testServer {
 	t.Helper()
-	return start(t, section("router", "saslConfigDir: "+passwords(t))+
+	return start(t, section("router", "saslConfigDir: "+saslDirWithAlice(t))+
 		section("listener", "host: 127.0.0.1", "port: 0", "name: l", "authenticatePeer: yes"))
 }
 
@@ -482,9 +481,9 @@ func connectorOf(s *Server, i int) string {
 	return slices.Collect(s.connectors.All())[i].identity
 }
 
-// CFG M11, M12: a connector shows its password to whoever offers PLAIN.
+// CFG M11, M12: a connector sends its password to any peer that offers PLAIN.
 func TestConnectorAuthenticates(t *testing.T) {
-	broker := authenticating(t)
+	broker := startAuthenticatingRouter(t)
 	to := numericAddr(broker.Addr("l"))
 	connector := func(name, password string) string {
 		return section("connector", "host: "+to.Addr().String(), fmt.Sprintf("port: %d", to.Port()),
@@ -495,10 +494,10 @@ func TestConnectorAuthenticates(t *testing.T) {
 	eventually(t, "the one with the right password is in", func() bool {
 		return r.ConnectorStatus(connectorOf(r.Server, 0)).Status == statusSuccess
 	})
-	broker.logged("auth=PLAIN user=alice")
-	r.logged("auth=PLAIN user=alice") // as in 1.19, for qdstat -c
-	r.logged(fmt.Sprintf("Connection to %s failed: amqp:unauthorized-access Authentication failed [mech=PLAIN]", to))
-	r.logged("CONN_MGR (warning) It is unsafe to provide plain text passwords in the config file")
+	broker.awaitLog("auth=PLAIN user=alice")
+	r.awaitLog("auth=PLAIN user=alice") // as in 1.19, for qdstat -c
+	r.awaitLog(fmt.Sprintf("Connection to %s failed: amqp:unauthorized-access Authentication failed [mech=PLAIN]", to))
+	r.awaitLog("CONN_MGR (warning) It is unsafe to provide plain text passwords in the config file")
 	eventually(t, "the other one tells why not", func() bool {
 		st := r.ConnectorStatus(connectorOf(r.Server, 1))
 		return st.Status == statusConnecting && strings.Contains(st.Message, "Authentication failed [mech=PLAIN]") && st.Failures > 0 &&
@@ -508,14 +507,14 @@ func TestConnectorAuthenticates(t *testing.T) {
 
 // CFG M3, M6, R4: with authenticatePeer a password is needed.
 func TestAuthenticatingListener(t *testing.T) {
-	r := authenticating(t)
+	r := startAuthenticatingRouter(t)
 	if _, err := r.client("l", &goamqp.ConnOptions{SASLType: goamqp.SASLTypePlain("alice", "secret")}); err != nil {
 		t.Errorf("the right password: %v", err)
 	}
 	if _, err := r.client("l", &goamqp.ConnOptions{SASLType: goamqp.SASLTypePlain("alice", "wrong")}); err == nil {
 		t.Error("a wrong password got in")
 	}
-	r.logged("(Failed to authenticate client [mech=PLAIN])")
+	r.awaitLog("(Failed to authenticate client [mech=PLAIN])")
 	if _, err := r.client("l", &goamqp.ConnOptions{SASLType: goamqp.SASLTypeAnonymous()}); err == nil {
 		t.Error("ANONYMOUS got in")
 	}
@@ -524,15 +523,15 @@ func TestAuthenticatingListener(t *testing.T) {
 		t.Fatal(err)
 	}
 	wantEOF(t, nc)
-	r.logged("amqp:connection:policy-error Client skipped authentication - forbidden")
+	r.awaitLog("amqp:connection:policy-error Client skipped authentication - forbidden")
 }
 
-// CFG L13: a silent peer is cut without a word.
+// CFG L13: a silent peer is disconnected without a close frame.
 func TestHandshakeTimeout(t *testing.T) {
 	r := start(t, section("listener", "host: 127.0.0.1", "port: 0", "name: l", "initialHandshakeTimeoutSeconds: 1"))
 	nc := r.dialTo("l")
 	wantEOF(t, nc)
-	r.logged("ERROR (error) Run Time: Timeout waiting for initial handshake")
+	r.awaitLog("ERROR (error) Run Time: Timeout waiting for initial handshake")
 }
 
 // A peer that a connector of the test connects to.
@@ -557,11 +556,10 @@ func (p *peer) attrs() []string {
 	return []string{"host: " + a.Addr().String(), fmt.Sprintf("port: %d", a.Port())}
 }
 
-// accept takes a connection and sees it through SASL ANONYMOUS and both opens. It
-// returns the router's open.
+// accept accepts a connection, runs SASL ANONYMOUS and exchanges opens. It returns the router's open.
 func (p *peer) accept(mine *amqp.Open) (net.Conn, *amqp.Open) {
 	p.t.Helper()
-	if err := p.ln.(*net.TCPListener).SetDeadline(time.Now().Add(patience)); err != nil {
+	if err := p.ln.(*net.TCPListener).SetDeadline(time.Now().Add(testTimeout)); err != nil {
 		p.t.Fatal(err)
 	}
 	nc, err := p.ln.Accept()
@@ -569,7 +567,7 @@ func (p *peer) accept(mine *amqp.Open) (net.Conn, *amqp.Open) {
 		p.t.Fatal(err)
 	}
 	p.t.Cleanup(func() { nc.Close() })
-	if err := nc.SetDeadline(time.Now().Add(patience)); err != nil {
+	if err := nc.SetDeadline(time.Now().Add(testTimeout)); err != nil {
 		p.t.Fatal(err)
 	}
 	p.header(nc, amqp.HeaderSASL)
@@ -606,8 +604,7 @@ func (p *peer) send(nc net.Conn, kind uint8, m amqp.Performative) {
 	}
 }
 
-// CFG L7, L8, 3.3: a connector connects, shows how it is, and closes its
-// connection in good order when it is deleted.
+// CFG L7, L8, 3.3: a connector connects, reports its status, and closes its connection gracefully when it is deleted.
 func TestConnector(t *testing.T) {
 	p := newPeer(t)
 	r := start(t, listenerL+section("connector", append(p.attrs(), "name: c")...))
@@ -633,7 +630,7 @@ func TestConnector(t *testing.T) {
 	}
 }
 
-// CFG L14, L15: a lost connection is made anew, at the place the peer named.
+// CFG L14, L15: after losing a connection, a connector fails over to the target that the peer named.
 func TestConnectorFollowsFailoverList(t *testing.T) {
 	first, second := newPeer(t), newPeer(t)
 	r := start(t, listenerL)
@@ -660,13 +657,13 @@ func TestConnectorFollowsFailoverList(t *testing.T) {
 		return st.Status == statusSuccess && strings.Contains(st.Message, "container_id=second") &&
 			st.FailoverURLs == "amqp://"+b.String()+", amqp://"+a.String()
 	})
-	r.logged("SERVER (info) [C2] Connection to " + a.String() + " failed: proton:io Connection refused - disconnected " + a.String())
+	r.awaitLog("SERVER (info) [C2] Connection to " + a.String() + " failed: proton:io Connection refused - disconnected " + a.String())
 }
 
-// CFG A25: nothing is bound and nobody connected to before Run.
+// CFG A25: the server neither listens nor connects before Run.
 func TestNewTouchesNoNetwork(t *testing.T) {
 	p := newPeer(t)
-	srv, err := New(parse(t, listenerL+section("connector", p.attrs()...)), Options{Logs: quietly(t)})
+	srv, err := New(parse(t, listenerL+section("connector", p.attrs()...)), Options{Logs: memoryLog(t)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -679,7 +676,7 @@ func TestNewTouchesNoNetwork(t *testing.T) {
 	}
 }
 
-// What start-up refuses (CFG A19), and Check in the same words.
+// New refuses invalid configurations (CFG A19), and Check reports the same errors.
 func TestNewRefuses(t *testing.T) {
 	tests := []struct{ name, conf, want string }{
 		{"policy", section("vhost", "hostname: v", "groups: {\n \"g\": {\"users\": \"*\", \"remoteHosts\": \"10.0.0.9-10.0.0.1\"}\n}"),
@@ -690,7 +687,7 @@ func TestNewRefuses(t *testing.T) {
 		{"port", section("listener", "port: amqpz"), "test.conf:2: listener port: port 'amqpz' is neither a number nor the name of a service"},
 	}
 	for _, tt := range tests {
-		srv, err := New(parse(t, tt.conf), Options{Logs: quietly(t)})
+		srv, err := New(parse(t, tt.conf), Options{Logs: memoryLog(t)})
 		if err == nil {
 			srv.Close()
 		}
@@ -703,8 +700,8 @@ func TestNewRefuses(t *testing.T) {
 	}
 }
 
-// What is wrong with a listener or connector counts once.
-func TestOneRemarkForEach(t *testing.T) {
+// Each problem of a listener or connector is reported once.
+func TestEachProblemIsReportedOnce(t *testing.T) {
 	for _, conf := range []string{
 		section("listener", "host: 127.0.0.1", "port: 0", "requireSsl: yes"),
 		section("connector", "host: 127.0.0.1", "port: amqpz"),
@@ -720,9 +717,9 @@ func TestOneRemarkForEach(t *testing.T) {
 	}
 }
 
-// A listener that refuses everybody, and a connector that cannot connect, say so before anybody has tried;
-// Check says it too. Neither keeps the router from running, nor does a password file that is not there yet.
-func TestWhatWillNotServe(t *testing.T) {
+// A listener that refuses every connection and a connector that cannot connect are reported at startup and by Check. Neither
+// prevents the start, nor does a missing password file.
+func TestUnusableListenersAndConnectorsAreReported(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "password")
 	p := newPeer(t)
 	conf := section("listener", "name: tls", "host: 127.0.0.1", "port: 0", "sslProfile: p") + section("listener", "host: 192.0.2.1", "port: 0") + section("sslProfile", "name: p", "certFile: c.pem", "password: file:"+file) +
@@ -743,7 +740,7 @@ func TestWhatWillNotServe(t *testing.T) {
 		t.Errorf("the listener's last error is %q", st.LastError)
 	}
 	identity := connectorOf(r.Server, 0)
-	// SEC 4.1: the attempt is made, and never as nobody.
+	// SEC 4.1: the connector still tries, but never anonymously.
 	nc, err := p.ln.Accept()
 	if err != nil {
 		t.Fatal(err)

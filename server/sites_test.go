@@ -25,16 +25,16 @@ func loopback(name string, attrs ...string) string {
 	return section("listener", append([]string{"name: " + name, "host: 127.0.0.1", "port: 0"}, attrs...)...)
 }
 
-func connectorTo(r *running, listener string, attrs ...string) string {
+func connectorTo(r *testServer, listener string, attrs ...string) string {
 	return section("connector", append([]string{"name: other", "host: 127.0.0.1", "port: " + port(r.Addr(listener))}, attrs...)...)
 }
 
-func bridgeOverConnector(r *running, listener string, attrs ...string) string {
+func bridgeOverConnector(r *testServer, listener string, attrs ...string) string {
 	return section("router", "id: B") + listenerL + connectorTo(r, listener, append(attrs, "role: route-container")...) +
 		section("replicationBridge", "name: from-a", "source: events", "connector: other")
 }
 
-func (r *running) awaitReplica(state broker.ReplicaState, messages int64) {
+func (r *testServer) awaitReplica(state broker.ReplicaState, messages int64) {
 	r.t.Helper()
 	eventually(r.t, fmt.Sprintf("a replica that is %s with %d messages", state, messages), func() bool {
 		q := r.storedQueue("orders")
@@ -43,7 +43,7 @@ func (r *running) awaitReplica(state broker.ReplicaState, messages int64) {
 }
 
 // qdreplicate runs the tool at listener l, and checks its exit status and output.
-func (r *running) qdreplicate(args string, succeeds bool, want string) {
+func (r *testServer) qdreplicate(args string, succeeds bool, want string) {
 	r.t.Helper()
 	var out strings.Builder
 	status := tool.Qdreplicate("test").Main(append([]string{"-t", "60", r.Addr("l").String()}, strings.Fields(args)...),
@@ -56,9 +56,9 @@ func (r *running) qdreplicate(args string, succeeds bool, want string) {
 var takeOrders = []byte(`{"take":["orders"]}`)
 
 // refusedAsBridge has an anonymous client imitate a bridge's links, with the origin of the real bridge.
-func (r *running) refusedAsBridge(listener string) {
+func (r *testServer) refusedAsBridge(listener string) {
 	r.t.Helper()
-	ctx, cancel := context.WithTimeout(r.t.Context(), patience)
+	ctx, cancel := context.WithTimeout(r.t.Context(), testTimeout)
 	defer cancel()
 	session := func() *amqp.Session {
 		return must(must(r.client(listener, nil))(r.t).NewSession(ctx, nil))(r.t)
@@ -84,7 +84,7 @@ func (r *running) refusedAsBridge(listener string) {
 
 func TestOnlyTheBridgeUserReachesASource(t *testing.T) {
 	t.Parallel()
-	passwordDir := "saslConfigDir: " + passwords(t)
+	passwordDir := "saslConfigDir: " + saslDirWithAlice(t)
 	a := start(t, section("router", "mode: interior", "id: A", passwordDir)+listenerL+loopback("routers", "role: inter-router")+
 		loopback("queues", "role: broker")+
 		section("replicationSource", "name: events", "bridgeUser: alice")+replicatedOrders)
@@ -106,7 +106,7 @@ func TestOnlyTheBridgeUserReachesASource(t *testing.T) {
 	alice := []string{"saslMechanisms: PLAIN", "saslUsername: alice", "saslPassword: secret"}
 	direct := start(t, bridgeOverConnector(a, "queues", alice...))
 	direct.awaitReplica(broker.ReplicaFollowing, 1)
-	direct.end()
+	direct.shutDown()
 
 	b := start(t, bridgeOverConnector(edge, "l", alice...))
 	a.enqueue("orders", 1)
@@ -119,7 +119,7 @@ func TestOnlyTheBridgeUserReachesASource(t *testing.T) {
 	if role := b.storedQueue("orders").Definition.Role; role != queue.Live {
 		t.Errorf("the role is %d after --promote has succeeded", role)
 	}
-	a.logged(`queue "orders": handing it over to another site, at the request of user "alice"`)
+	a.awaitLog(`queue "orders": handing it over to another site, at the request of user "alice"`)
 	b.qdreplicate("--promote from-a", false, "nothing to promote")
 }
 
@@ -135,7 +135,7 @@ func TestOnlyTheBridgeRouterReachesASource(t *testing.T) {
 	b.awaitReplica(broker.ReplicaFollowing, 0)
 	b.refusedAsBridge("l")
 	a.mustReload(siteA("C"))
-	b.logged(`serves only its bridge, and not broker "broker" of router "B"`)
+	b.awaitLog(`serves only its bridge, and not broker "broker" of router "B"`)
 }
 
 func TestAnOpenSourceWarnsAndHandsOverOnlyToItsConsumer(t *testing.T) {
@@ -145,7 +145,7 @@ func TestAnOpenSourceWarnsAndHandsOverOnlyToItsConsumer(t *testing.T) {
 		t.Errorf("--check says %v, %v; want a warning", remarks, err)
 	}
 	a := start(t, conf)
-	a.logged("set bridgeUser")
+	a.awaitLog("set bridgeUser")
 	b := start(t, bridgeOverConnector(a, "l"))
 	b.awaitReplica(broker.ReplicaFollowing, 0)
 	ctx := t.Context()

@@ -18,15 +18,15 @@ import (
 )
 
 // managementAgent connects to the management agent through the listener l.
-func (r *running) managementAgent() *client.Agent {
+func (r *testServer) managementAgent() *client.Agent {
 	t := r.t
 	url := must(client.ParseURL(r.Addr("l").String()))(t)
-	conn := must(client.Dial(t.Context(), client.Options{URL: url, Timeout: patience}))(t)
+	conn := must(client.Dial(t.Context(), client.Options{URL: url, Timeout: testTimeout}))(t)
 	t.Cleanup(func() { conn.Close() })
 	return must(conn.Open(t.Context(), "$management"))(t)
 }
 
-func (r *running) logText() string {
+func (r *testServer) logText() string {
 	var b strings.Builder
 	for _, e := range r.logs.Recent(0) {
 		b.WriteString(e.Text + "\n")
@@ -62,7 +62,7 @@ func TestClientTextInReportsAndLog(t *testing.T) {
 	for _, container := range []string{"=1+2", "abc\u202edef"} {
 		must(r.client("l", &goamqp.ConnOptions{ContainerID: container}))(t)
 	}
-	r.logged(`container_id=abc\u202edef`)
+	r.awaitLog(`container_id=abc\u202edef`)
 	for args, want := range map[string]string{"-c": `abc\u202edef`, "-c --csv": `"'=1+2"`, "--log": `abc\u202edef`} {
 		if out := r.tool(tool.Qdstat("test"), "l", strings.Fields(args)...); !strings.Contains(out, want) || strings.Contains(out, "\u202e") {
 			t.Errorf("qdstat %s lacks %s or has a direction override:\n%s", args, want, out)
@@ -104,7 +104,7 @@ func TestPasswordsAreNotShown(t *testing.T) {
 		}
 		fmt.Fprintln(&shown, reply, err, r.logText())
 	}
-	r.logged("The user name and password in attribute 'failoverUrls' of entity 'listener' are ignored")
+	r.awaitLog("The user name and password in attribute 'failoverUrls' of entity 'listener' are ignored")
 	for _, entityType := range []string{"tracing", "listener", "connector", "event"} {
 		shown.WriteString(r.tool(tool.Qdmanage("test"), "l", "query", "--type", entityType))
 	}

@@ -23,7 +23,7 @@ import (
 	"qdrouter/security/certs/testca"
 )
 
-// tlsFiles writes an authority and a pair for localhost, and gives the section of the profile p with them.
+// tlsFiles writes a CA and a key pair for localhost, and returns the section of an sslProfile p that uses them.
 func tlsFiles(t *testing.T) (ca testca.Pair, dir, profile string) {
 	t.Helper()
 	ca, dir = testca.New(t, "CA"), t.TempDir()
@@ -36,8 +36,8 @@ func tlsListener(name string, attrs ...string) string {
 	return section("listener", append([]string{"host: 127.0.0.1", "port: 0", "name: " + name, "sslProfile: p"}, attrs...)...)
 }
 
-// secure puts TLS over a connection, which gives the octets in front of its own first ones.
-func secure(t *testing.T, nc net.Conn, who *testca.Pair) *tls.Conn {
+// tlsClient starts a TLS client on nc, with the certificate who if it is not nil.
+func tlsClient(t *testing.T, nc net.Conn, who *testca.Pair) *tls.Conn {
 	t.Helper()
 	config := &tls.Config{InsecureSkipVerify: true}
 	if who != nil {
@@ -50,8 +50,8 @@ func secure(t *testing.T, nc net.Conn, who *testca.Pair) *tls.Conn {
 	return tc
 }
 
-// newest waits until the connection that was opened last is that of a client, and gives what is known of it.
-func (r *running) newest(container string) (c router.ConnectionInfo) {
+// awaitNewestConnection waits until the newest connection has the given container id, and returns it.
+func (r *testServer) awaitNewestConnection(container string) (c router.ConnectionInfo) {
 	r.t.Helper()
 	eventually(r.t, "a connection of "+container, func() bool {
 		all := r.router.Connections()
@@ -64,7 +64,7 @@ func (r *running) newest(container string) (c router.ConnectionInfo) {
 	return c
 }
 
-// SEC 3.1: who a client is by the layers it uses. CFG S12: how it is protected.
+// SEC 3.1: a client's identity depends on its TLS and SASL layers. CFG S12: the reported encryption.
 func TestUserByLayers(t *testing.T) {
 	ca, _, profile := tlsFiles(t)
 	alice := ca.For(t, "alice")
@@ -85,7 +85,7 @@ func TestUserByLayers(t *testing.T) {
 	} {
 		nc := r.dialTo(tt.listener)
 		if tt.tls {
-			nc = secure(t, nc, tt.who)
+			nc = tlsClient(t, nc, tt.who)
 		}
 		if tt.sasl != "" {
 			nc.Write(amqp.AppendFrame(amqp.HeaderSASL[:], amqp.FrameSASL, 0, &amqp.SASLInit{Mechanism: amqp.Symbol(tt.sasl), InitialResponse: amqp.Some([]byte{})}))
@@ -98,7 +98,7 @@ func TestUserByLayers(t *testing.T) {
 			}
 		}
 		open(t, nc)
-		c := r.newest("test")
+		c := r.awaitNewestConnection("test")
 		if c.User != tt.user || c.Authenticated != tt.authenticated || c.SASL != tt.sasl {
 			t.Errorf("%s: user %q, authenticated %v by %q, want %q, %v by %q", tt.name, c.User, c.Authenticated, c.SASL, tt.user, tt.authenticated, tt.sasl)
 		}
@@ -129,7 +129,7 @@ func readSASL(t *testing.T, nc net.Conn) amqp.Performative {
 	return p
 }
 
-// CFG S3: AMQP's own header for TLS is answered, but not if the client has gone on already.
+// CFG S3: AMQP's TLS header is echoed, unless the client has continued without waiting.
 func TestTLSHeader(t *testing.T) {
 	_, _, profile := tlsFiles(t)
 	r := start(t, profile+tlsListener("l", "requireSsl: yes"))
@@ -139,25 +139,25 @@ func TestTLSHeader(t *testing.T) {
 	if _, err := io.ReadFull(waits, got); err != nil || !bytes.Equal(got, amqp.HeaderTLS[:]) {
 		t.Fatalf("answer %q, %v", got, err)
 	}
-	open(t, secure(t, waits, nil))
+	open(t, tlsClient(t, waits, nil))
 
-	open(t, secure(t, &headed{Conn: r.dialTo("l"), header: amqp.HeaderTLS[:]}, nil))
+	open(t, tlsClient(t, &prefixedConn{Conn: r.dialTo("l"), header: amqp.HeaderTLS[:]}, nil))
 }
 
-// A headed connection has a header in front of the first octets that are written.
-type headed struct {
+// A prefixedConn connection prepends a header to its first write.
+type prefixedConn struct {
 	net.Conn
 	header []byte
 }
 
-func (h *headed) Write(p []byte) (int, error) {
+func (h *prefixedConn) Write(p []byte) (int, error) {
 	n := len(h.header)
 	m, err := h.Conn.Write(append(h.header, p...))
 	h.header = nil
 	return m - n, err
 }
 
-// CFG R5, R6, R37: who speaks another protocol than the listener wants gets nothing, and the log says why.
+// CFG R5, R6, R37: a client that speaks the wrong protocol gets no reply, and the log gives the reason.
 func TestWrongLayer(t *testing.T) {
 	_, _, profile := tlsFiles(t)
 	r := start(t, listenerL+profile+tlsListener("tls", "requireSsl: yes")+tlsListener("encrypted", "requireEncryption: yes"))
@@ -176,28 +176,28 @@ func TestWrongLayer(t *testing.T) {
 		nc := r.dialTo(tt.listener)
 		nc.Write(tt.sent)
 		wantEOF(t, nc)
-		r.logged(tt.logged)
+		r.awaitLog(tt.logged)
 	}
 }
 
-// The next connection has the certificate of now, and the profile of now; those that there are stay.
+// A new connection uses the current certificate and profile. Existing connections stay open.
 func TestProfileChangesWhileItServes(t *testing.T) {
 	ca, dir, profile := tlsFiles(t)
 	r := start(t, profile+tlsListener("l"))
 	served := func() string {
 		t.Helper()
-		tc := secure(t, r.dialTo("l"), nil)
+		tc := tlsClient(t, r.dialTo("l"), nil)
 		defer tc.Close()
 		return tc.ConnectionState().PeerCertificates[0].Subject.CommonName
 	}
-	first := secure(t, r.dialTo("l"), nil)
+	first := tlsClient(t, r.dialTo("l"), nil)
 	open(t, first)
 	ca.For(t, "second").Write(t, dir, "server")
 	if got := served(); got != "second" {
 		t.Errorf("after its file has changed the certificate is %q", got)
 	}
 
-	// Another one by request: UPDATE, and DELETE with CREATE.
+	// Replace the profile through management: by UPDATE, and by DELETE and CREATE.
 	ca.Issue(t, x509.Certificate{DNSNames: []string{"third.example"}, NotAfter: time.Now().Add(10 * 24 * time.Hour)}).Write(t, dir, "third")
 	third := entityOf(t, "sslProfile", map[string]any{"name": "p", "certFile": dir + "/third.pem", "privateKeyFile": dir + "/third.key"})
 	if err := r.CreateProfile(third); err != nil {
@@ -206,7 +206,7 @@ func TestProfileChangesWhileItServes(t *testing.T) {
 	if got := served(); got != "" {
 		t.Errorf("after an UPDATE the certificate is %q", got)
 	}
-	r.logged("CONN_MGR (warning) sslProfile p certFile: the certificate of third.example expires in 9 days, on ")
+	r.awaitLog("CONN_MGR (warning) sslProfile p certFile: the certificate of third.example expires in 9 days, on ")
 	if days, ok := r.ProfileDaysLeft("p"); days != 9 || !ok {
 		t.Errorf("%d days left, %v", days, ok)
 	}
@@ -215,7 +215,7 @@ func TestProfileChangesWhileItServes(t *testing.T) {
 		t.Errorf("after a DELETE the certificate is %q", got)
 	}
 
-	// What is broken goes on, and is said once a minute.
+	// After a file breaks, the old certificate stays in use and the fault is logged once a minute.
 	if err := r.CreateProfile(third); err != nil {
 		t.Fatal(err)
 	}
@@ -226,7 +226,7 @@ func TestProfileChangesWhileItServes(t *testing.T) {
 		t.Errorf("while its file is broken the certificate is %q", got)
 	}
 	r.checkProfiles(time.Now())
-	r.logged("CONN_MGR (warning) sslProfile p certFile: SSL local certificate configuration failed: " + dir + "/third.pem: the file ends within a certificate or key")
+	r.awaitLog("CONN_MGR (warning) sslProfile p certFile: SSL local certificate configuration failed: " + dir + "/third.pem: the file ends within a certificate or key")
 
 	first.Write(amqp.AppendFrame(nil, amqp.FrameAMQP, 0, &amqp.Close{}))
 	for {
@@ -244,15 +244,15 @@ func TestMessageOverTLS(t *testing.T) {
 	at := numericAddr(b.Addr("ir"))
 	a := start(t, section("router", "id: A", "mode: interior")+profile+tlsListener("l", "requireSsl: yes")+
 		section("connector", "name: c", "host: localhost", fmt.Sprintf("port: %d", at.Port()), "role: inter-router", "sslProfile: p"))
-	c := b.newest("A")
+	c := b.awaitNewestConnection("A")
 	if c.User != "CN=localhost" || c.SASL != "EXTERNAL" {
 		t.Errorf("the other router is %q by %q", c.User, c.SASL)
 	}
 
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 	defer cancel()
 	config := &tls.Config{RootCAs: ca.Pool(), InsecureSkipVerify: true}
-	session := func(r *running) *goamqp.Session {
+	session := func(r *testServer) *goamqp.Session {
 		t.Helper()
 		conn, err := goamqp.Dial(ctx, "amqps://"+r.Addr("l").String(), &goamqp.ConnOptions{TLSConfig: config})
 		if err != nil {
@@ -267,18 +267,18 @@ func TestMessageOverTLS(t *testing.T) {
 	}
 	sendThrough(ctx, t, session(a), session(b))
 
-	// SEC 1.8, 1.9: why a connector cannot, in the words that are looked for.
+	// SEC 1.8, 1.9: a connector's TLS errors have the wording that log parsers expect.
 	if err := os.Remove(dir + "/ca.pem"); err != nil {
 		t.Fatal(err)
 	}
-	a.end()
+	a.shutDown()
 	a = start(t, profile+section("connector", "name: c", "host: localhost", fmt.Sprintf("port: %d", at.Port()), "role: route-container", "sslProfile: p"))
-	a.logged("SERVER (error) SSL CA configuration failed for connection [C1] to localhost:" + fmt.Sprint(at.Port()))
-	a.logged("SERVER (info) [C1] Connection to localhost:" + fmt.Sprint(at.Port()) + " failed: ")
+	a.awaitLog("SERVER (error) SSL CA configuration failed for connection [C1] to localhost:" + fmt.Sprint(at.Port()))
+	a.awaitLog("SERVER (info) [C1] Connection to localhost:" + fmt.Sprint(at.Port()) + " failed: ")
 }
 
-// FC U29: whoever reaches the port can make the router write a line a minute for each kind of nonsense, and no more.
-func TestStrangersAreALineAMinute(t *testing.T) {
+// FC U29: unauthenticated peers can cause at most one log line a minute for each kind of failure.
+func TestFailedHandshakeLogIsRateLimited(t *testing.T) {
 	_, _, profile := tlsFiles(t)
 	r := start(t, listenerL+profile+tlsListener("tls", "requireSsl: yes"))
 	info := "info+"
@@ -308,7 +308,7 @@ func TestStrangersAreALineAMinute(t *testing.T) {
 	}
 }
 
-// sendThrough sends messages of one frame, of many, and one that is forwarded while it arrives, and has them accepted.
+// sendThrough sends a single-frame, a multi-frame and a streamed message, and checks that they are accepted.
 func sendThrough(ctx context.Context, t *testing.T, from, to *goamqp.Session) {
 	t.Helper()
 	receiver, err := to.NewReceiver(ctx, "q", nil)
@@ -328,7 +328,7 @@ func sendThrough(ctx context.Context, t *testing.T, from, to *goamqp.Session) {
 			t.Fatal(err)
 		}
 		if !bytes.Equal(m.GetData(), body) {
-			t.Errorf("%d octets arrive as %d", size, len(m.GetData()))
+			t.Errorf("%d bytes arrive as %d", size, len(m.GetData()))
 		}
 		if err := receiver.AcceptMessage(ctx, m); err != nil {
 			t.Fatal(err)

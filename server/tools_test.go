@@ -10,7 +10,7 @@ import (
 )
 
 // tool runs a tool against a listener and returns what it prints.
-func (r *running) tool(c *cli.Command, listener string, args ...string) string {
+func (r *testServer) tool(c *cli.Command, listener string, args ...string) string {
 	r.t.Helper()
 	var out strings.Builder
 	args = append([]string{"-t", "60", "-b", r.Addr(listener).String()}, args...)
@@ -18,13 +18,13 @@ func (r *running) tool(c *cli.Command, listener string, args ...string) string {
 	return out.String()
 }
 
-// The tools work at every listener that clients may use, also where the router takes
-// them for a broker, with links of its own for it. Where they may not, they say why.
+// The tools work at every listener that clients may use, including one where the router treats them as a broker and attaches its
+// own links. At other listeners they report why they are refused.
 func TestToolsAtEveryListener(t *testing.T) {
 	listener := func(name string, attrs ...string) string {
 		return section("listener", append([]string{"host: 127.0.0.1", "port: 0", "name: " + name}, attrs...)...)
 	}
-	r := start(t, section("router", "mode: interior", "id: R1", "saslConfigDir: "+passwords(t))+
+	r := start(t, section("router", "mode: interior", "id: R1", "saslConfigDir: "+saslDirWithAlice(t))+
 		listener("normal")+listener("brokers", "role: route-container")+listener("routers", "role: inter-router")+
 		listener("plain", "authenticatePeer: yes", "saslMechanisms: PLAIN")+
 		section("autoLink", "address: queue", "direction: in", "connection: brokers")+
@@ -59,7 +59,7 @@ func TestToolsAtEveryListener(t *testing.T) {
 	}
 }
 
-// A mistyped id of a router is no reason to wait until time is up.
+// A mistyped router id fails at once, not after the timeout.
 func TestNoSuchRouter(t *testing.T) {
 	t.Parallel()
 	r := start(t, section("router", "id: R1")+listenerL)
@@ -69,8 +69,7 @@ func TestNoSuchRouter(t *testing.T) {
 	}
 }
 
-// A request that is larger than a frame and than the session's window goes in pieces,
-// as the router makes room; so does a reply.
+// A request or reply that exceeds the frame size and the session window is sent in parts as the window opens.
 func TestLargeRequestsAndReplies(t *testing.T) {
 	r := start(t, section("listener", "host: 127.0.0.1", "port: 0", "name: l", "maxFrameSize: 512", "maxSessionFrames: 5"))
 	url, err := client.ParseURL(r.Addr("l").String())
@@ -98,7 +97,7 @@ func TestLargeRequestsAndReplies(t *testing.T) {
 			t.Fatal(err)
 		}
 		if m, _ := got.(client.Map); m.Text("prefix") != strings.TrimSuffix(prefix, "/") && m.Text("prefix") != prefix {
-			t.Errorf("a prefix of %d octets has come back with %d", len(prefix), len(m.Text("prefix")))
+			t.Errorf("a prefix of %d bytes has come back with %d", len(prefix), len(m.Text("prefix")))
 		}
 	}
 }

@@ -16,7 +16,7 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// newCollector starts a receiver of OTLP that says each span as "instance span-name to hop outcome".
+// newCollector starts an OTLP receiver that reports each span as "instance span-name to hop outcome".
 func newCollector(t *testing.T) (url string, spans chan string) {
 	spans = make(chan string, 100)
 	c := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, q *http.Request) {
@@ -53,9 +53,9 @@ func newCollector(t *testing.T) (url string, spans chan string) {
 	return c.URL, spans
 }
 
-// Each router on the way of a traced message tells its part of it. The section can come, change and go while they run.
+// Each router on the path of a traced message exports its span. The tracing section can be added, changed and removed at run time.
 func TestTracesOfANetwork(t *testing.T) {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 	defer cancel()
 	url, spans := newCollector(t)
 	conf := func(id, more string) string {
@@ -132,12 +132,12 @@ func TestTracesOfANetwork(t *testing.T) {
 	want("B 0003 forward orders hop 1 to taker accepted")
 }
 
-// A collector that is not there is told of once, and messages pass as before.
+// An unreachable collector is logged once, and does not affect messages.
 func TestTracingWithoutItsCollector(t *testing.T) {
 	gone := httptest.NewServer(http.NotFoundHandler())
 	gone.Close()
 	r := start(t, listenerL+section("tracing", "endpoint: "+gone.URL))
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 	defer cancel()
 	s := r.session(ctx, t)
 	receiver, err := s.NewReceiver(ctx, "a", &goamqp.ReceiverOptions{Credit: 100})
@@ -165,11 +165,11 @@ func TestTracingWithoutItsCollector(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	r.logged("Cannot export spans to the collector: ")
+	r.awaitLog("Cannot export spans to the collector: ")
 	eventually(t, "told by management", func() bool { return strings.Contains(r.Tracing().LastError, "refused") })
 	begin := time.Now()
-	r.end()
-	if took := time.Since(begin); took > patience/2 {
+	r.shutDown()
+	if took := time.Since(begin); took > testTimeout/2 {
 		t.Errorf("the end took %v", took)
 	}
 }

@@ -49,7 +49,7 @@ var connectionCases = map[string]attributeCase{
 	"messageLoggingComponents": {value: "subject", applied: func(x *socketTrial) bool {
 		x.attachSender("")
 		x.send()
-		x.r.logged(`Received Message{subject="trial"}`)
+		x.r.awaitLog(`Received Message{subject="trial"}`)
 		return true
 	}},
 	"policyVhost": {
@@ -71,7 +71,7 @@ var listenerCases = map[string]attributeCase{
 		return port(x.r.Addr(trialName)) == x.attrs["port"]
 	}},
 	"socketAddressFamily": {value: "IPv6", applied: func(x *socketTrial) bool { return x.r.Addr(trialName) == nil }},
-	"sslProfile":          {value: "p", applied: func(x *socketTrial) bool { return secure(x.t, x.r.dialTo(trialName), nil) != nil }},
+	"sslProfile":          {value: "p", applied: func(x *socketTrial) bool { return tlsClient(x.t, x.r.dialTo(trialName), nil) != nil }},
 	"requireSsl":          {value: true, with: withTLS, applied: (*socketTrial).refused},
 	"requireEncryption":   {value: true, with: withTLS, applied: (*socketTrial).refused},
 	"authenticatePeer":    {value: true, applied: (*socketTrial).refused},
@@ -116,8 +116,8 @@ var listenerCases = map[string]attributeCase{
 	"httpRootDir": {value: ".", applied: func(x *socketTrial) bool { return x.status("/doc.go") == http.StatusOK }},
 	"console": {value: true, applied: func(x *socketTrial) bool {
 		user := x.r.visit(trialName)
-		user.ask("login", "{}", "Content-Type", "application/json")
-		_, answer := user.ask("manage", `{"router": "R", "operation": "QUERY", "type": "listener"}`, "Content-Type", "application/json")
+		user.request("login", "{}", "Content-Type", "application/json")
+		_, answer := user.request("manage", `{"router": "R", "operation": "QUERY", "type": "listener"}`, "Content-Type", "application/json")
 		return strings.Contains(answer, trialName)
 	}},
 }
@@ -156,7 +156,7 @@ var connectorCases = map[string]attributeCase{
 // both --check and a management CREATE. A new attribute fails this test until it has a case.
 func TestEveryAttributeIsAppliedOrReported(t *testing.T) {
 	_, dir, profile := tlsFiles(t)
-	saslDir := passwords(t)
+	saslDir := saslDirWithAlice(t)
 	var trials sync.WaitGroup // not t.Parallel, which would limit how many can wait for a timeout at once
 	defer trials.Wait()
 	for entityType, own := range map[string]map[string]attributeCase{"listener": listenerCases, "connector": connectorCases} {

@@ -27,7 +27,7 @@ type socketTrial struct {
 	attrs            map[string]any
 	certDir          string // of tlsFiles
 
-	r       *running
+	r       *testServer
 	agent   *client.Agent
 	peer    *peer // what a connector or an authentication service connects to
 	nc      net.Conn
@@ -42,17 +42,17 @@ func (x *socketTrial) dial() (net.Conn, error) {
 	}
 	nc, err := x.r.dialWebsocket(browser(x.t, nil), trialName, "ws")
 	if err == nil {
-		err = nc.SetDeadline(time.Now().Add(patience / 2)) // before that of the WebSocket's context
+		err = nc.SetDeadline(time.Now().Add(testTimeout / 2)) // before that of the WebSocket's context
 	}
 	return nc, err
 }
 
 // accept takes the connection that the router opens.
 func (x *socketTrial) accept() net.Conn {
-	must(0, x.peer.ln.(*net.TCPListener).SetDeadline(time.Now().Add(patience)))(x.t)
+	must(0, x.peer.ln.(*net.TCPListener).SetDeadline(time.Now().Add(testTimeout)))(x.t)
 	nc := must(x.peer.ln.Accept())(x.t)
 	x.t.Cleanup(func() { nc.Close() })
-	must(0, nc.SetDeadline(time.Now().Add(patience)))(x.t)
+	must(0, nc.SetDeadline(time.Now().Add(testTimeout)))(x.t)
 	return nc
 }
 

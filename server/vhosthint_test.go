@@ -35,5 +35,5 @@ func TestMisspeltGroupSettingGetsAHint(t *testing.T) {
 	r := start(t, listenerL)
 	attrs := client.Map{{Key: "hostname", Value: "v"}, {Key: "groups", Value: must(client.ParseJSON([]byte(groups)))(t)}}
 	must(r.managementAgent().Create(t.Context(), config.LongName("vhost"), "v", attrs))(t)
-	r.logged(hint)
+	r.awaitLog(hint)
 }

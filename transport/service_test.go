@@ -16,8 +16,8 @@ import (
 	"qdrouter/router"
 )
 
-// scriptedService accepts connections and authenticates by PLAIN whose password is secret; introduce are the properties
-// of its open, nil for leaving before that.
+// scriptedService starts a service that accepts PLAIN with the password "secret". introduce holds the properties of its open frame;
+// if it is nil, the service disconnects before its open.
 func scriptedService(t *testing.T, introduce amqp.Map) *Service {
 	t.Helper()
 	ln, err := net.Listen("tcp4", "127.0.0.1:0")
@@ -70,7 +70,7 @@ func scriptedService(t *testing.T, introduce amqp.Map) *Service {
 	}}
 }
 
-// CFG 6, SEC 5: the client is let in as whom the service names, and only when it has.
+// CFG 6, SEC 5: a client is admitted only after the service has opened, and under the name that the service gives.
 func TestAuthenticationService(t *testing.T) {
 	alice := amqp.Map{{Key: amqp.Symbol("authenticated-identity"), Value: amqp.Map{{Key: amqp.Symbol("sub"), Value: "alice"}}}}
 	gone := scriptedService(t, alice)
@@ -81,7 +81,7 @@ func TestAuthenticationService(t *testing.T) {
 		name, password string
 		service        *Service
 		offered        string
-		user           string // in the text of the opened connection; "" for who is refused
+		user           string // expected in the connection's description; "" if the client is refused
 	}{
 		{"right", "secret", scriptedService(t, alice), "PLAIN", "user=alice"},
 		{"wrong password", "guess", scriptedService(t, alice), "PLAIN", ""},

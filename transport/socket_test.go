@@ -20,13 +20,12 @@ import (
 	"qdrouter/router"
 )
 
-// A socket takes what there is room for and does not wait for more. All of it arrives, in order,
-// though something urgent comes between the pieces in which the rest is written, and what was taken
-// when the socket was cut.
+// TryWrite does not block on a full socket. All data arrives in order, even if other bytes are written between the parts of the
+// remainder, and including the data accepted just before Cut.
 func TestFullSocket(t *testing.T) {
-	for _, road := range listenerSocketKinds {
-		t.Run(road.name, func(t *testing.T) {
-			ours, theirs := road.pair(t)
+	for _, kind := range listenerSocketKinds {
+		t.Run(kind.name, func(t *testing.T) {
+			ours, theirs := kind.pair(t)
 			defer theirs.Close()
 			s := socket.New(ours)
 			sent := sha256.New()
@@ -46,7 +45,7 @@ func TestFullSocket(t *testing.T) {
 				defer s.Cut()
 				for _, piece := range [][]byte{p[n : n+1], []byte("urgent"), p[n+1:]} {
 					if m, err := s.Write(piece); m != len(piece) || err != nil {
-						written <- fmt.Errorf("Write(%d octets) = %d, %w", len(piece), m, err)
+						written <- fmt.Errorf("Write(%d bytes) = %d, %w", len(piece), m, err)
 						return
 					}
 					sent.Write(piece)
@@ -67,21 +66,21 @@ func TestFullSocket(t *testing.T) {
 				t.Error(err)
 			}
 			if !bytes.Equal(got.Sum(nil), sent.Sum(nil)) {
-				t.Error("other octets have come than were written")
+				t.Error("the bytes received differ from those written")
 			}
 			s.Close()
 		})
 	}
 }
 
-// A peer that reads is seen to do so before the socket has room again, which comes in large steps.
+// Untaken shows that the peer is reading before the socket becomes writable again, which happens only in large steps.
 func TestUntaken(t *testing.T) {
-	for _, road := range socketKinds {
-		if road.name == "stream" {
+	for _, kind := range socketKinds {
+		if kind.name == "stream" {
 			continue
 		}
-		t.Run(road.name, func(t *testing.T) {
-			ours, theirs := road.pair(t)
+		t.Run(kind.name, func(t *testing.T) {
+			ours, theirs := kind.pair(t)
 			defer theirs.Close()
 			s := socket.New(ours)
 			written := make(chan struct{})
@@ -95,10 +94,10 @@ func TestUntaken(t *testing.T) {
 			}()
 			p := make([]byte, 1<<20)
 			waits, deadline := 0, time.Now().Add(testTimeout)
-			for was := -1; waits == 0 || waits != was; time.Sleep(10 * time.Millisecond) { // until their system is full as well
+			for was := -1; waits == 0 || waits != was; time.Sleep(10 * time.Millisecond) { // until the peer's receive buffer is full too
 				was, waits = waits, s.Untaken()
 				if time.Now().After(deadline) {
-					t.Fatalf("%d octets wait", waits)
+					t.Fatalf("%d bytes wait", waits)
 				}
 			}
 			theirs.SetReadDeadline(deadline)
@@ -111,24 +110,24 @@ func TestUntaken(t *testing.T) {
 	}
 }
 
-// A connection that waits has no buffers, whatever it has carried before.
+// An idle connection holds no buffers, whatever it has carried before.
 func TestIdleMemory(t *testing.T) {
-	const n, most = 20, 64 << 10 // octets, both ends and the router's part together
-	for _, road := range listenerSocketKinds {
-		t.Run(road.name, func(t *testing.T) {
+	const n, most = 20, 64 << 10 // bytes per connection, for both ends and the router
+	for _, kind := range listenerSocketKinds {
+		t.Run(kind.name, func(t *testing.T) {
 			in := &Incoming{Router: newRouter(t), Options: router.ConnOptions{Incoming: true, MaxFrameSize: maxTestFrame},
 				Offer: offering(sasl.OfferAnonymous()), Limit: testTimeout, Log: noLog{}}
 			hello := append(append([]byte(nil), amqp.HeaderAMQP[:]...), frame(0, &amqp.Open{ContainerID: "c"})...)
-			// A frame of which nothing is kept, longer than what an idle connection has room for.
+			// A frame that the router does not retain, and that is larger than an idle connection's buffer.
 			begin := frame(0, &amqp.Begin{IncomingWindow: 1, OutgoingWindow: 1, Properties: amqp.Raw(amqp.AppendValue(nil, amqp.Map{{Key: amqp.Symbol("x"), Value: string(make([]byte, 3000))}}))})
 			served := make(chan *router.Failure, n)
 			var peers []net.Conn
 			before := heapInUse()
 			for range n {
-				ours, theirs := road.pair(t)
+				ours, theirs := kind.pair(t)
 				go func() { served <- in.Serve(ours, nil) }()
 				peers = append(peers, theirs)
-				go func() { // the reader below sees it if this fails
+				go func() { // the reads below notice a failure
 					theirs.Write(hello)
 					theirs.Write(begin)
 				}()
@@ -137,16 +136,16 @@ func TestIdleMemory(t *testing.T) {
 						t.Fatal(err)
 					}
 				}
-				heapInUse() // or all would have the same buffer from the pool, and share what they keep of it
+				heapInUse() // empty the pools, or all connections would share one retained buffer
 			}
 			for deadline := time.Now().Add(testTimeout); ; {
 				each := (heapInUse() - before) / n
 				if each < most {
-					t.Logf("%d octets each", each)
+					t.Logf("%d bytes each", each)
 					break
 				}
 				if time.Now().After(deadline) {
-					t.Fatalf("an idle connection takes %d octets, want less than %d", each, most)
+					t.Fatalf("an idle connection takes %d bytes, want less than %d", each, most)
 				}
 			}
 			for _, nc := range peers {
@@ -157,7 +156,7 @@ func TestIdleMemory(t *testing.T) {
 	}
 }
 
-// heapInUse is how many octets are in use, without what pools hold.
+// heapInUse returns the live heap in bytes, after emptying the pools.
 func heapInUse() int {
 	runtime.GC()
 	runtime.GC()
@@ -193,8 +192,8 @@ func (w waitingConn) Read(f func(fd uintptr) bool) error {
 	})
 }
 
-// Who waits for the rest of a message has acknowledged what came of it: else the peer's system keeps a short end
-// back until ours tires of waiting for something to send with the acknowledgement (Nagle's algorithm).
+// The reader acknowledges a partial message before it waits for the rest. Otherwise Nagle's algorithm at the peer holds back the
+// short final segment until the delayed ACK is sent.
 func TestPartialMessageIsAcknowledgedAtOnce(t *testing.T) {
 	if runtime.GOOS != "linux" {
 		t.Skip("the system has no way to do so")

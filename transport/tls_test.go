@@ -10,7 +10,7 @@ import (
 	"qdrouter/security/certs/testca"
 )
 
-// tlsPair puts TLS, established, over a TCP connection. ours is made by server.
+// tlsPair returns both ends of an established TLS connection. server creates the end called ours.
 func tlsPair(t testing.TB, server func(*net.TCPConn, *tls.Config) *tls.Conn) (ours, theirs *tls.Conn) {
 	t.Helper()
 	a, b := sockettest.TCPPair(t)
@@ -27,15 +27,15 @@ func tlsPair(t testing.TB, server func(*net.TCPConn, *tls.Config) *tls.Conn) (ou
 	return ours, theirs
 }
 
-// tlsServer gives what a tlsSocket serves.
+// tlsServer creates a TLS connection that gets a polled socket.
 func tlsServer(nc *net.TCPConn, config *tls.Config) *tls.Conn {
 	return tls.Server(socket.ForTLS(nc, nil), config)
 }
 
-// plainServer is tls.Server, which gives what a streamSocket serves.
+// plainServer creates a TLS connection that gets a stream socket.
 func plainServer(nc *net.TCPConn, config *tls.Config) *tls.Conn { return tls.Server(nc, config) }
 
-// However a peer leaves in the handshake, that is one kind of failure for the log (FC U29).
+// Every way of disconnecting during the TLS handshake is logged as the same kind of failure (FC U29).
 func TestPeerLeavesInHandshake(t *testing.T) {
 	config := &tls.Config{Certificates: []tls.Certificate{testca.New(t, "x").TLS()}}
 	for name, leave := range map[string]func(*net.TCPConn){

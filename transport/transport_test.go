@@ -23,15 +23,15 @@ import (
 	"qdrouter/security"
 )
 
-// What goes over the wire rule by rule is tested in tests/, with a whole router. Here is
-// what depends on how a socket cuts a stream of octets and on who ends a connection when.
+// The wire protocol is tested rule by rule in tests/, with a whole router. These tests cover how reads split the byte stream, and
+// which side ends a connection when.
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// testTimeout is how long a test waits for what must come.
+// testTimeout bounds every wait for an expected event.
 const testTimeout = 30 * time.Second
 
-// offering makes every peer the same offer.
+// offering returns an Offer function with the same mechanisms for every peer.
 func offering(choices ...sasl.Choice) func(*security.Peer) sasl.Offer {
 	return func(*security.Peer) sasl.Offer { return choices }
 }
@@ -53,7 +53,7 @@ type socketKind struct {
 	pair func(t *testing.T) (ours, theirs net.Conn)
 }
 
-// socketKinds are the ways of a socket: each type of its own, and a streamSocket with TLS in it.
+// socketKinds has one entry for each Socket implementation that a connector can use, and TLS over a stream socket.
 var socketKinds = []socketKind{
 	{"TCP", func(t *testing.T) (ours, theirs net.Conn) { return sockettest.TCPPair(t) }},
 	{"stream", func(*testing.T) (ours, theirs net.Conn) { return net.Pipe() }},
@@ -62,7 +62,7 @@ var socketKinds = []socketKind{
 	{"TLS as a stream", func(t *testing.T) (ours, theirs net.Conn) { return tlsPair(t, plainServer) }},
 }
 
-// listenerSocketKinds are those of a listener: websockets besides.
+// listenerSocketKinds adds the WebSockets, which only listeners use.
 var listenerSocketKinds = append(socketKinds[:len(socketKinds):len(socketKinds)], []socketKind{
 	{"websocket", func(t *testing.T) (ours, theirs net.Conn) {
 		a, b := sockettest.TCPPair(t)
@@ -85,9 +85,8 @@ func saslFrame(p amqp.Performative) []byte {
 // maxTestFrame is the size of the longest frame of the conversation, more than two reads of a socket.
 const maxTestFrame = 300_000
 
-// conversation is all that a client of ANONYMOUS sends that has n messages for nobody, of
-// sizes around those where frames, reads and streamed messages end. It may send what is in tail
-// once it has credit.
+// conversation returns the bytes of an ANONYMOUS client that sends n unroutable messages, with sizes near the boundaries of frames,
+// reads and streamed messages. tail may be sent once the client has credit.
 func conversation(n int) (head, tail []byte) {
 	b := append([]byte(nil), amqp.HeaderSASL[:]...)
 	b = append(b, saslFrame(&amqp.SASLInit{Mechanism: "ANONYMOUS"})...)
@@ -106,9 +105,8 @@ func conversation(n int) (head, tail []byte) {
 	return head, append(b, frame(0, &amqp.Close{})...)
 }
 
-// readReplies reads what the router sends to the end and lists it: "SASL mechanisms outcome AMQP open
-// …", with what may come in one frame or in several told once for each delivery. It calls credit at
-// the first flow.
+// readReplies reads the router's output until the connection ends, and lists it: "SASL mechanisms outcome AMQP open …".
+// Dispositions are listed per delivery, however they are batched. It calls credit at the first flow.
 func readReplies(nc net.Conn, credit func()) (string, error) {
 	nc.SetReadDeadline(time.Now().Add(testTimeout))
 	var list []string
@@ -122,7 +120,7 @@ func readReplies(nc net.Conn, credit func()) (string, error) {
 			return strings.Join(list, " "), err
 		case amqp.ProtocolHeader:
 			list = append(list, map[amqp.ProtocolHeader]string{amqp.HeaderSASL: "SASL", amqp.HeaderAMQP: "AMQP"}[p])
-		case *amqp.Flow: // when credit comes back depends on when reads end
+		case *amqp.Flow: // the timing of credit depends on read boundaries
 			if credit != nil {
 				credit()
 				credit = nil
@@ -143,8 +141,8 @@ func readReplies(nc net.Conn, credit func()) (string, error) {
 	}
 }
 
-// readNext reads one protocol header or frame: an amqp.ProtocolHeader or amqp.Performative, nil at an
-// error, which is io.EOF where the connection ends.
+// readNext reads one amqp.ProtocolHeader or amqp.Performative. It returns nil with an error, which is io.EOF at the end of the
+// connection.
 func readNext(nc net.Conn) (any, error) {
 	head := make([]byte, 8)
 	if _, err := io.ReadFull(nc, head); err != nil {
@@ -169,13 +167,13 @@ func readNext(nc net.Conn) (any, error) {
 	return p, err
 }
 
-// splits divides n octets into pieces.
+// splits are the ways of dividing a byte stream into writes.
 var splits = []struct {
 	name string
-	next func(r *rand.Rand, done int) int // octets of the next piece
+	next func(r *rand.Rand, done int) int // the size of the next write
 }{
 	{"in one piece", func(*rand.Rand, int) int { return 1 << 30 }},
-	{"octet by octet at first", func(_ *rand.Rand, done int) int {
+	{"byte by byte at first", func(_ *rand.Rand, done int) int {
 		if done < 600 {
 			return 1
 		}
@@ -186,8 +184,8 @@ var splits = []struct {
 	{"pieces of any size", func(r *rand.Rand, _ int) int { return 1 + r.IntN(1<<r.IntN(19)) }},
 }
 
-// The answers are the same however the stream of octets is cut, from the first header to the
-// close: nothing is read twice, lost at the end of the handshake, or kept for ever.
+// The router's replies do not depend on how the byte stream is split, from the first header to the close: no byte is read twice,
+// lost at the end of the handshake, or left unprocessed.
 func TestRepliesDoNotDependOnReadBoundaries(t *testing.T) {
 	const n = 24
 	head, tail := conversation(n)
@@ -196,12 +194,12 @@ func TestRepliesDoNotDependOnReadBoundaries(t *testing.T) {
 		want += fmt.Sprintf(" %d:%#x,true", id, amqp.CodeReleased)
 	}
 	want += " close"
-	for _, road := range listenerSocketKinds {
+	for _, kind := range listenerSocketKinds {
 		for i, cut := range splits {
-			t.Run(road.name+"/"+cut.name, func(t *testing.T) {
+			t.Run(kind.name+"/"+cut.name, func(t *testing.T) {
 				in := &Incoming{Router: newRouter(t), Options: router.ConnOptions{Incoming: true, MaxFrameSize: maxTestFrame, StripIn: true, StripOut: true},
 					Offer: offering(sasl.OfferAnonymous()), Limit: testTimeout, Log: noLog{}}
-				ours, theirs := road.pair(t)
+				ours, theirs := kind.pair(t)
 				opened := 0
 				served := make(chan *router.Failure, 1)
 				go func() { served <- in.Serve(ours, func() { opened++ }) }()
@@ -236,18 +234,18 @@ func TestRepliesDoNotDependOnReadBoundaries(t *testing.T) {
 	}
 }
 
-// Who goes before the open is in, as a port probe does, has not failed; whoever has opened and
-// does not say close has not either, and the router does not keep it.
+// A peer that disconnects before its open, as a port probe does, or afterwards without a close, is not recorded as a failure, and
+// the router drops its connection.
 func TestPeerLeaves(t *testing.T) {
 	head, _ := conversation(0)
 	all := append(head, frame(0, &amqp.Flow{IncomingWindow: 1, OutgoingWindow: 1})...)
-	for _, road := range listenerSocketKinds {
+	for _, kind := range listenerSocketKinds {
 		for _, after := range []int{0, 3, 8, 12, 30, 60, len(all) - 10, len(all)} {
-			t.Run(fmt.Sprintf("%s/%d octets", road.name, after), func(t *testing.T) {
+			t.Run(fmt.Sprintf("%s/%d bytes", kind.name, after), func(t *testing.T) {
 				r := newRouter(t)
 				in := &Incoming{Router: r, Options: router.ConnOptions{Incoming: true, MaxFrameSize: maxTestFrame},
 					Offer: offering(sasl.OfferAnonymous()), Limit: testTimeout, Log: noLog{}}
-				ours, theirs := road.pair(t)
+				ours, theirs := kind.pair(t)
 				served := make(chan *router.Failure, 1)
 				go func() { served <- in.Serve(ours, nil) }()
 				go io.Copy(io.Discard, theirs)
@@ -257,7 +255,7 @@ func TestPeerLeaves(t *testing.T) {
 				theirs.Close()
 				select {
 				case f := <-served:
-					if f != nil && after != len(amqp.HeaderSASL) { // that one was offered mechanisms, if it was still there
+					if f != nil && after != len(amqp.HeaderSASL) { // this peer may have been offered mechanisms before it left
 						t.Errorf("failure %+v, want none", f)
 					}
 				case <-time.After(testTimeout):
@@ -271,11 +269,11 @@ func TestPeerLeaves(t *testing.T) {
 	}
 }
 
-// A peer whose open does not come in time is cut without a word, wherever it stops (CFG L13).
+// A peer whose open is late is disconnected without a close frame, at any stage of the handshake (CFG L13).
 func TestHandshakeLimit(t *testing.T) {
 	all, _ := conversation(0)
 	for _, after := range []int{0, 5, 8, 20, 50} {
-		t.Run(fmt.Sprintf("%d octets", after), func(t *testing.T) {
+		t.Run(fmt.Sprintf("%d bytes", after), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				in := &Incoming{Router: newRouter(t), Options: router.ConnOptions{Incoming: true},
 					Offer: offering(sasl.OfferAnonymous()), Limit: testTimeout / 2, Log: noLog{}}
@@ -307,10 +305,10 @@ func startOutgoing(t *testing.T, ctx context.Context, limit time.Duration, pair 
 	return theirs, ended
 }
 
-// must drops the error of next, whose first result is nil then.
+// must discards the error of readNext, whose first result is then nil.
 func must(p any, _ error) any { return p }
 
-// expectBytes takes exactly what is wanted from the wire.
+// expectBytes reads len(want) bytes and fails unless they equal want.
 func expectBytes(t *testing.T, nc net.Conn, want []byte) {
 	t.Helper()
 	got := make([]byte, len(want))
@@ -319,9 +317,8 @@ func expectBytes(t *testing.T, nc net.Conn, want []byte) {
 	}
 }
 
-// handshakeSteps are those of a peer that a connector finds: each reads what the connector sends there and
-// answers. The pipe lets nothing be written ahead that nobody reads, so the connector sends its
-// AMQP header only when it has the outcome (CFG M13).
+// handshakeSteps script the peer of a connector: each step reads what the connector sends, and replies. net.Pipe is unbuffered,
+// which shows that the connector sends its AMQP header only after the SASL outcome (CFG M13).
 var handshakeSteps = []struct {
 	name string
 	run  func(t *testing.T, nc net.Conn)
@@ -351,20 +348,20 @@ var handshakeSteps = []struct {
 	}},
 }
 
-// A connector that is deleted ends at once, however far its peer has come (CFG L7), and tells a
-// peer that has opened. One that does not hear it is not waited for.
+// A deleted connector stops at once at any stage of the handshake (CFG L7). It sends a close to a peer that has opened, but does
+// not wait indefinitely for the reply.
 func TestOutgoingStops(t *testing.T) {
-	for _, road := range socketKinds {
+	for _, kind := range socketKinds {
 		for n := range len(handshakeSteps) + 1 {
 			name := "before any"
 			if n > 0 {
 				name = handshakeSteps[n-1].name
 			}
-			t.Run(road.name+"/"+name, func(t *testing.T) {
+			t.Run(kind.name+"/"+name, func(t *testing.T) {
 				t.Parallel()
 				ctx, cancel := context.WithCancel(t.Context())
 				defer cancel()
-				nc, ended := startOutgoing(t, ctx, testTimeout, road.pair)
+				nc, ended := startOutgoing(t, ctx, testTimeout, kind.pair)
 				for _, s := range handshakeSteps[:n] {
 					s.run(t, nc)
 				}
@@ -385,7 +382,7 @@ func TestOutgoingStops(t *testing.T) {
 	}
 }
 
-// A peer that says nothing before its open is not waited for longer than the limit.
+// A connector waits for the peer's open no longer than its limit.
 func TestOutgoingLimit(t *testing.T) {
 	pipe := socketKinds[1].pair
 	for n := range handshakeSteps {
@@ -404,7 +401,7 @@ func TestOutgoingLimit(t *testing.T) {
 	}
 }
 
-// What a connector says of a peer that does not answer as it should (CFG M12, M18).
+// A connector reports each kind of invalid reply from its peer (CFG M12, M18).
 func TestOutgoingRefusals(t *testing.T) {
 	const framing, unauthorized = amqp.ErrCondFramingError, amqp.ErrCondUnauthorizedAccess
 	tests := []struct {
@@ -426,10 +423,10 @@ func TestOutgoingRefusals(t *testing.T) {
 		{"SASL again", 3, amqp.HeaderSASL[:], framing, `Expected AMQP protocol header got: AMQP 1.0 SASL layer ['AMQP\x03\x01\x00\x00']`},
 		{"no frame", 4, []byte{0, 0, 0, 7, 2, 0, 0, 0}, framing, "malformed frame"},
 	}
-	for _, road := range socketKinds {
+	for _, kind := range socketKinds {
 		for _, tt := range tests {
-			t.Run(road.name+"/"+tt.name, func(t *testing.T) {
-				nc, ended := startOutgoing(t, t.Context(), testTimeout, road.pair)
+			t.Run(kind.name+"/"+tt.name, func(t *testing.T) {
+				nc, ended := startOutgoing(t, t.Context(), testTimeout, kind.pair)
 				for _, s := range handshakeSteps[:tt.steps] {
 					s.run(t, nc)
 				}
@@ -445,8 +442,7 @@ func TestOutgoingRefusals(t *testing.T) {
 	}
 }
 
-// What has come and was not read is known without reading it, and the end of the stream is nothing
-// of the kind.
+// Unread detects pending data without consuming it, and does not mistake EOF for data.
 func TestUnread(t *testing.T) {
 	ours, theirs := socketKinds[0].pair(t)
 	defer ours.Close()
@@ -473,7 +469,7 @@ func TestUnread(t *testing.T) {
 	}
 }
 
-// An open that lies in the socket when the limit is over is taken: the router stood still.
+// Data that is already in the socket when the handshake timeout expires is still read: the router may have been suspended.
 func TestHandshakeTimeoutWaitsForUnreadData(t *testing.T) {
 	ours, theirs := socketKinds[0].pair(t)
 	defer theirs.Close()
@@ -503,8 +499,8 @@ func TestHandshakeTimeoutWaitsForUnreadData(t *testing.T) {
 	ours.Close()
 }
 
-// Who is not let in is told apart afterwards: the name that was given, or what was on offer for a
-// client that found nothing in it; a router that is gone is a failure, one that was stopped is none.
+// A refusal records the user name that the client gave, or the mechanisms that it did not choose from. A router that disconnects is
+// a failure; one that shuts down is not.
 func TestFailureIdentifiesThePeer(t *testing.T) {
 	usual := offering(sasl.OfferPlain(func(string, string) error { return errors.New("wrong") }), sasl.OfferAnonymous())
 	hello := func(p ...amqp.Performative) []byte {

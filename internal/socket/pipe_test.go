@@ -12,7 +12,7 @@ import (
 	"qdrouter/internal/socket/sockettest"
 )
 
-// Both ends of a pipe can write more than the other reads, up to its room, and what was written before the end is read.
+// A pipe buffers writes up to its capacity, honours deadlines, and delivers the data that was written before Close.
 func TestPipeEnds(t *testing.T) {
 	a, b := NewPipe()
 	p := make([]byte, pipeCapacity+1)
@@ -32,7 +32,7 @@ func TestPipeEnds(t *testing.T) {
 	}
 	a.Close()
 	if got, err := io.ReadAll(b); len(got) != pipeCapacity-1 || err != nil {
-		t.Errorf("read %d octets of a closed pipe, %v; want %d", len(got), err, pipeCapacity-1)
+		t.Errorf("read %d bytes of a closed pipe, %v; want %d", len(got), err, pipeCapacity-1)
 	}
 	if _, err := b.Write(p); err != syscall.EPIPE {
 		t.Errorf("write to nobody: %v", err)
@@ -42,9 +42,9 @@ func TestPipeEnds(t *testing.T) {
 	}
 }
 
-// BenchmarkLocalTransports compares what connections within the machine cost: a short message there and back, and long writes.
+// BenchmarkLocalTransports compares pipes, socket pairs and loopback TCP, for a short round trip and for streaming.
 func BenchmarkLocalTransports(b *testing.B) {
-	roads := []struct {
+	kinds := []struct {
 		name string
 		pair func() (net.Conn, net.Conn)
 	}{
@@ -52,9 +52,9 @@ func BenchmarkLocalTransports(b *testing.B) {
 		{"socketpair", func() (net.Conn, net.Conn) { return socketPair(b) }},
 		{"TCP", func() (net.Conn, net.Conn) { return sockettest.TCPPair(b) }},
 	}
-	for _, road := range roads {
-		b.Run(road.name+"/there and back", func(b *testing.B) {
-			x, y := road.pair()
+	for _, kind := range kinds {
+		b.Run(kind.name+"/there and back", func(b *testing.B) {
+			x, y := kind.pair()
 			defer x.Close()
 			go io.Copy(struct{ io.Writer }{y}, struct{ io.Reader }{y})
 			p := make([]byte, 200)
@@ -63,8 +63,8 @@ func BenchmarkLocalTransports(b *testing.B) {
 				io.ReadFull(x, p)
 			}
 		})
-		b.Run(road.name+"/stream", func(b *testing.B) {
-			x, y := road.pair()
+		b.Run(kind.name+"/stream", func(b *testing.B) {
+			x, y := kind.pair()
 			defer x.Close()
 			go io.CopyBuffer(io.Discard, struct{ io.Reader }{y}, make([]byte, ReadSize))
 			p := make([]byte, 20<<10)

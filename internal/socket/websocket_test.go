@@ -17,7 +17,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 // testTimeout bounds every wait for an expected event.
 const testTimeout = 30 * time.Second
 
-// What is no websocket's ends it, with the code that says so (RFC 6455 §5).
+// An invalid frame or a close frame ends the WebSocket with the right status code (RFC 6455 §5).
 func TestWebsocketFaults(t *testing.T) {
 	unmasked := []byte{finalFrame | opBinary, 1, 'x'}
 	for _, tt := range []struct {
@@ -67,8 +67,8 @@ func TestWebsocketFaults(t *testing.T) {
 	}
 }
 
-// A client that makes the router answer and reads nothing costs it no more than a frame, and hears the last answer
-// when it reads again.
+// If a client sends pings without reading, the router keeps only one pong, and the client gets that last pong when it resumes
+// reading.
 func TestPingsWithoutReading(t *testing.T) {
 	ours, theirs := sockettest.TCPPair(t)
 	w := NewWebsocket(ours, nil)
@@ -76,7 +76,7 @@ func TestPingsWithoutReading(t *testing.T) {
 	defer s.Close()
 	defer theirs.Close()
 	total := 0
-	for full := false; !full; { // the system's buffers
+	for full := false; !full; { // fill the kernel's buffers
 		n, err := s.TryWrite(make([]byte, 100_000))
 		if err != nil {
 			t.Fatal(err)
@@ -118,7 +118,7 @@ func TestPingsWithoutReading(t *testing.T) {
 	}
 }
 
-// However frames are cut, the same octets come out of them.
+// The decoded payload does not depend on how the input is split.
 func FuzzFrames(f *testing.F) {
 	c := &sockettest.WebsocketClient{}
 	for _, p := range []string{"AMQP\x00\x01\x00\x00", string(make([]byte, 200)), string(make([]byte, 70_000))} {
@@ -138,7 +138,7 @@ func FuzzFrames(f *testing.F) {
 				b = b[len(piece):]
 				n, answer, err := u.decode(piece)
 				if len(answer) > 2+maxControl {
-					t.Fatalf("an answer of %d octets", len(answer))
+					t.Fatalf("an answer of %d bytes", len(answer))
 				}
 				out, failed = append(out, piece[:n]...), err
 			}

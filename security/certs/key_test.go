@@ -65,7 +65,7 @@ func TestKeyBesideTheCertificate(t *testing.T) {
 	}
 }
 
-// Whatever stands in a key file, it is an error and no panic.
+// A damaged key file causes an error, never a panic.
 func TestDecryptPKCS8OfDamagedKeys(t *testing.T) {
 	text, err := os.ReadFile(filepath.Join("testdata", "key-des3-sha1.pem"))
 	if err != nil {

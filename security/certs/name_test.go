@@ -63,7 +63,7 @@ func TestDistinguishedName(t *testing.T) {
 	}
 }
 
-// OpenSSL itself is the judge where it is installed.
+// Subjects are formatted as by OpenSSL, if it is installed.
 func TestDistinguishedNameIsOpenSSLs(t *testing.T) {
 	if _, err := exec.LookPath("openssl"); err != nil {
 		t.Skip(err)
@@ -119,7 +119,7 @@ func TestUser(t *testing.T) {
 	}
 }
 
-// No subject panics, and none can be written so that it reads as another with more parts.
+// No subject causes a panic, and none can be crafted to read as a subject with more attributes.
 func FuzzDistinguishedName(f *testing.F) {
 	f.Add(subject(f, "2.5.4.3=alice", "+0.9.2342.19200300.100.1.1=b", "1.2.3.4=zz"))
 	f.Add(subject(f, `2.5.4.3= a,b+c"d\e<f>;`, "2.5.4.6=#DE "))

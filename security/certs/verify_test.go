@@ -9,7 +9,7 @@ import (
 	"qdrouter/security/certs/testca"
 )
 
-// SEC 1.6, 1.7: trust hangs on the signature; no certificate has to say what it is for.
+// SEC 1.6, 1.7: trust depends on the signatures; a certificate needs no extended key usage.
 func TestVerifyServer(t *testing.T) {
 	right, wrong := testca.New(t, "Authority"), testca.New(t, "Authority")
 	for _, tt := range []struct {

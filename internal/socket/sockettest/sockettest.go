@@ -22,12 +22,12 @@ const (
 	masked         = 0x80
 )
 
-// A WebsocketClient is the client's end of a websocket. It cuts what is written into messages and frames of all kinds.
+// A WebsocketClient is the client end of a WebSocket. Its writes alternate between whole, fragmented and empty messages.
 type WebsocketClient struct {
 	net.Conn
 	In    *bufio.Reader
-	left  int // octets of the frame that is being read
-	sent  int // messages
+	left  int // unread payload bytes of the current frame
+	sent  int // messages written
 	Pongs int
 }
 
@@ -36,7 +36,7 @@ func NewWebsocketClient(nc net.Conn) *WebsocketClient {
 	return &WebsocketClient{Conn: nc, In: bufio.NewReader(nc)}
 }
 
-// MaskedFrame is a frame as clients send them.
+// MaskedFrame returns a client frame. first holds its opcode and flags.
 func MaskedFrame(first byte, payload []byte) []byte {
 	b := []byte{first}
 	switch size := len(payload); {
@@ -62,10 +62,10 @@ func (c *WebsocketClient) Write(p []byte) (int, error) {
 	switch c.sent % 3 {
 	case 0:
 		b = MaskedFrame(finalFrame|opBinary, p)
-	case 1: // cut in two, with a ping between them
+	case 1: // two fragments with a ping between them
 		b = append(MaskedFrame(opText, p[:half]), MaskedFrame(finalFrame|opPing, []byte("still there?"))...)
 		b = append(b, MaskedFrame(finalFrame|opContinuation, p[half:])...)
-	case 2: // after an empty one
+	case 2: // preceded by an empty message
 		b = append(MaskedFrame(finalFrame|opBinary, nil), MaskedFrame(finalFrame|opBinary, p)...)
 	}
 	if _, err := c.Conn.Write(b); err != nil {
