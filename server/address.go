@@ -158,3 +158,27 @@ func systemErrorText(err error) string {
 	first, size := utf8.DecodeRuneInString(text)
 	return string(unicode.ToUpper(first)) + text[size:]
 }
+
+func dialNetwork(family string) string {
+	switch family {
+	case familyIPv4:
+		return "tcp4"
+	case familyIPv6:
+		return "tcp6"
+	}
+	return "tcp"
+}
+
+// dial connects to t and tries its addresses in the resolver's order. The error has the wording of 1.19, which log parsers expect.
+func dial(ctx context.Context, network string, t target) (net.Conn, error) {
+	number, err := lookupPort(t.port)
+	if err != nil {
+		return nil, fmt.Errorf("proton:io %s - connect to %s", systemErrorText(err), t.hostPort())
+	}
+	d := net.Dialer{Timeout: defaultHandshakeTimeout, FallbackDelay: -1}
+	nc, err := d.DialContext(ctx, network, net.JoinHostPort(trimBrackets(t.host), strconv.Itoa(int(number))))
+	if err != nil {
+		return nil, fmt.Errorf("proton:io %s - disconnected %s", systemErrorText(err), t.hostPort())
+	}
+	return nc, nil
+}

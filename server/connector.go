@@ -287,3 +287,61 @@ func (s *Server) newConnector(e *config.Entity) *connector {
 		},
 	}
 }
+
+// CreateConnector adds a connector and, in a running server, starts it.
+func (s *Server) CreateConnector(e *config.Entity) error {
+	c := s.newConnector(e)
+	for _, w := range connectorWarnings(s.mode(), e, s.profiles) {
+		level, _ := logging.ParseLevel(w.Level)
+		s.logf(w.Module, level, "%s (connector to %s)", w.Text, c.hostPort)
+	}
+	s.logConfigured("Connector", e)
+	s.mu.Lock()
+	s.lastNumber++
+	c.number = s.lastNumber
+	s.connectors.Add(c.number, c.identity, c)
+	running := s.running
+	s.mu.Unlock()
+	if running {
+		s.startConnector(c)
+		s.bindAll()
+	}
+	return nil
+}
+
+func (s *Server) startConnector(c *connector) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if current, _ := s.connectors.Named(c.identity); !s.running || c.cancel != nil || current != c {
+		return // shutting down, already started, or deleted meanwhile
+	}
+	var ctx context.Context
+	ctx, c.cancel = context.WithCancel(s.ctx)
+	s.connecting.Go(func() { c.run(ctx) })
+}
+
+// DeleteConnector closes a connector's connection and stops it from reconnecting (CFG L7).
+func (s *Server) DeleteConnector(identity string) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	c, ok := s.connectors.Named(identity)
+	if !ok {
+		return fmt.Errorf("no connector %s", identity)
+	}
+	if c.cancel != nil {
+		c.cancel()
+	}
+	s.connectors.Remove(c.number)
+	return nil
+}
+
+// ConnectorStatus returns the read-only attributes of a connector entity (CFG 3.3).
+func (s *Server) ConnectorStatus(identity string) management.ConnectorStatus {
+	s.mu.Lock()
+	c, ok := s.connectors.Named(identity)
+	s.mu.Unlock()
+	if !ok {
+		return management.ConnectorStatus{}
+	}
+	return c.info()
+}

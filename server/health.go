@@ -2,6 +2,7 @@ package server
 
 import (
 	"errors"
+	"fmt"
 	"time"
 )
 
@@ -29,4 +30,39 @@ func (s *Server) stalledFor(limit time.Duration) error {
 		errs = append(errs, m.Stalled(limit))
 	}
 	return errors.Join(errs...)
+}
+
+// notReadyReasons lists why the router is not ready for clients: it is starting, a required connector or a broker is not connected,
+// or it is an edge router without a working uplink.
+func (s *Server) notReadyReasons() (missing []string) {
+	select {
+	case <-s.ready:
+	default:
+		missing = append(missing, "the router is starting")
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	uplinks, up := 0, 0
+	for c := range s.connectors.All() {
+		if c.uplink {
+			uplinks++
+			if c.connected() {
+				up++
+			}
+		}
+		if c.required && !c.established() {
+			missing = append(missing, fmt.Sprintf("connector %s is not connected", c.name))
+		}
+	}
+	for _, m := range s.brokers {
+		if why := m.notReady(); why != "" {
+			missing = append(missing, why)
+		}
+	}
+	if uplinks > 0 && up == 0 {
+		missing = append(missing, "no connector of role edge is connected")
+	} else if why := s.router.CutOff(); uplinks > 0 && why != "" {
+		missing = append(missing, why)
+	}
+	return missing
 }

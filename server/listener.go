@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"sync"
 	"time"
 
@@ -251,4 +252,81 @@ func (l *listener) close() {
 	if l.http && sockets != nil {
 		l.logf(logging.Server, logging.Notice, "Stopped listening for HTTP on %s", l.hostPort())
 	}
+}
+
+// Addr returns the bound address of the listener with the given name or identity, or nil if it is not listening.
+func (s *Server) Addr(name string) net.Addr {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for l := range s.listeners.All() {
+		if l.name == name || l.identity == name {
+			return l.addr()
+		}
+	}
+	return nil
+}
+
+// bindAll retries every listener that is not bound yet (CFG L4).
+func (s *Server) bindAll() {
+	s.mu.Lock()
+	listeners := slices.Collect(s.listeners.All())
+	s.mu.Unlock()
+	for _, l := range listeners {
+		_ = l.bind(s.ctx) // bind logs the error
+	}
+}
+
+// CreateListener adds a listener, and binds it if the server is running. A failure to bind is logged, not returned (CFG L7).
+func (s *Server) CreateListener(e *config.Entity) error {
+	if why := brokerListenerFault(e); why != "" {
+		return errors.New(why)
+	}
+	p, err := planListener(e, s.sasl, s.profiles)
+	if err != nil {
+		return err
+	}
+	l := s.newListener(e, p)
+	s.logConfigured("Listener", e)
+	if why := listenerRefusal(p.settings, s.sasl); why != "" && l.cannotListen() == "" {
+		s.logf(logging.ConnMgr, logging.Error, "Listener %s refuses every connection: %s", l.name, why)
+	}
+	for _, w := range p.warnings {
+		s.logf(logging.ConnMgr, logging.Warning, "Listener %s: %s", l.name, w)
+	}
+	s.mu.Lock()
+	s.lastNumber++
+	l.number = s.lastNumber
+	s.listeners.Add(l.number, l.identity, l)
+	running := s.running
+	s.mu.Unlock()
+	if running {
+		s.bindAll()
+	}
+	return nil
+}
+
+// DeleteListener closes a listener's sockets. Its established connections stay open (CFG L7).
+func (s *Server) DeleteListener(identity string) error {
+	s.mu.Lock()
+	l, ok := s.listeners.Named(identity)
+	if ok {
+		s.listeners.Remove(l.number)
+	}
+	s.mu.Unlock()
+	if !ok {
+		return fmt.Errorf("no listener %s", identity)
+	}
+	l.close()
+	return nil
+}
+
+// ListenerStatus returns the read-only attributes of a listener entity.
+func (s *Server) ListenerStatus(identity string) management.ListenerStatus {
+	s.mu.Lock()
+	l, ok := s.listeners.Named(identity)
+	s.mu.Unlock()
+	if !ok {
+		return management.ListenerStatus{}
+	}
+	return l.info()
 }

@@ -5,10 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"net"
 	"os"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -201,32 +199,6 @@ func (s *Server) newAgent() (*management.Agent, error) {
 	})
 }
 
-// configureLogs applies the log sections in file order (CFG A25, 9.1).
-func (s *Server) configureLogs() error {
-	rt := s.cfg.Router()
-	s.logs.SetFormat(rt.Bool("timestampsInUTC"), rt.Str("timestampFormat"))
-	for _, e := range s.cfg.Of("log") {
-		err := s.logs.Configure(e.Str("module"), logging.Settings{
-			Enable:           optionalAttr[string](e, "enable"),
-			IncludeTimestamp: optionalAttr[bool](e, "includeTimestamp"),
-			IncludeSource:    optionalAttr[bool](e, "includeSource"),
-			OutputFile:       optionalAttr[string](e, "outputFile"),
-		})
-		if err != nil {
-			return loadError(e.Problem("outputFile", "CError", err.Error()))
-		}
-	}
-	return nil
-}
-
-// optionalAttr returns a pointer to the value of an attribute, or nil if it is not set.
-func optionalAttr[T any](e *config.Entity, name string) *T {
-	if v, ok := e.Attrs[name].(T); ok {
-		return &v
-	}
-	return nil
-}
-
 // saslDir returns the directory of the SASL configuration (CFG A29, M14).
 func saslDir(rt *config.Entity) string {
 	if dir := rt.Str("saslConfigDir"); dir != "" {
@@ -237,53 +209,8 @@ func saslDir(rt *config.Entity) string {
 
 func (s *Server) mode() router.Mode { return router.Mode(s.cfg.Router().Str("mode")) }
 
-// logRouterStart logs the router's mode and version (CFG G14).
-func (s *Server) logRouterStart(rt *config.Entity) {
-	text := "Router started in Standalone mode"
-	switch router.Mode(rt.Str("mode")) {
-	case router.Interior:
-		text = "Router started in Interior mode, area=0 id=" + rt.Str("id")
-	case router.Edge:
-		text = "Router started in Edge mode"
-	}
-	s.logf(logging.Router, logging.Info, "%s", text)
-	s.logf(logging.Router, logging.Info, "Version: %s", s.opts.Version)
-}
-
-// logPolicy logs the policy settings (CFG G14).
-func (s *Server) logPolicy(p *config.Entity) {
-	s.logf(logging.Policy, logging.Info,
-		"Policy configured maxConnections: %d, policyDir: '%s',access rules enabled: '%t', use hostname patterns: '%t'",
-		p.Int("maxConnections"), p.Str("policyDir"), p.Bool("enableVhostPolicy"), p.Bool("enableVhostNamePatterns"))
-	if vhost := p.Str("defaultVhost"); vhost != "" {
-		s.logf(logging.Policy, logging.Info, "Policy fallback defaultVhost is defined: '%s'", vhost)
-	}
-}
-
-// logf logs an event, with its caller as source.
-func (s *Server) logf(module string, level logging.Level, format string, args ...any) {
-	m := s.logs.Module(module)
-	text := format // not worth formatting for an event that is only counted
-	if m.Enabled(level) {
-		text = fmt.Sprintf(format, args...)
-	}
-	m.Output(1, level, text)
-}
-
 // Ready returns a channel that is closed once Run has tried to bind every listener and has started the connectors.
 func (s *Server) Ready() <-chan struct{} { return s.ready }
-
-// Addr returns the bound address of the listener with the given name or identity, or nil if it is not listening.
-func (s *Server) Addr(name string) net.Addr {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for l := range s.listeners.All() {
-		if l.name == name || l.identity == name {
-			return l.addr()
-		}
-	}
-	return nil
-}
 
 // Run binds the listeners, starts the connectors and serves until ctx ends. It then closes all connections gracefully, which takes
 // about a second at most (CFG A28). It fails only if the required listener cannot be bound (CFG L4). Run may be called once.
@@ -330,92 +257,6 @@ func (s *Server) Run(ctx context.Context) error {
 	}
 }
 
-// maxListedChanges is the most changes that one log line names.
-const maxListedChanges = 50
-
-// Reload applies the differences between the current configuration and cfg (CFG A27). Settings that need a restart keep their
-// values and are listed in one warning. If Reload returns an error, which may join several, nothing has changed.
-func (s *Server) Reload(cfg *config.Config) error {
-	s.reloadMu.Lock()
-	defer s.reloadMu.Unlock()
-	if err := validateConfig(cfg); err != nil {
-		return err
-	}
-	r, err := s.agent.Reload(cfg)
-	if err != nil {
-		return err
-	}
-	if !slices.Equal(cfg.Unimplemented, s.unimplemented) {
-		s.warnUnimplemented(cfg.Unimplemented)
-	}
-	s.limiter.setLimit(connectionLimit(cfg))
-	s.brokerLimit.Store(defaultBrokerLimit(cfg, availableMemory()))
-	if size := messageMemory(cfg); s.router.SetMessageMemory(size) {
-		r.Done = append(r.Done, "router messageMemory changed to "+formatKiB(uint64(size)>>10))
-	}
-	s.logConfigWarnings(cfg)
-	done := "nothing to change"
-	if len(r.Done) > 0 {
-		done = joinTruncated(r.Done, ", ")
-	} else if len(r.Left)+len(r.Pending)+len(r.Failed) > 0 {
-		done = "no change is in force yet"
-	}
-	if len(r.Failed) > 0 {
-		done += fmt.Sprintf("; %d not applied", len(r.Failed))
-	}
-	s.logf(logging.Server, logging.Notice, "Configuration read again: %s", done)
-	s.router.NoteEvent(router.Failure{What: router.ConfigurationRead, Reason: done})
-	if len(r.Pending) > 0 {
-		s.logf(logging.Server, logging.Notice, "In progress: %s", joinTruncated(r.Pending, "; "))
-	}
-	if len(r.Left) > 0 {
-		s.logf(logging.Server, logging.Warning, "Not changed before a restart: %s", strings.Join(r.Left, ", "))
-	}
-	if len(r.Failed) > 0 {
-		s.logf(logging.Server, logging.Error, "Not applied: %s", joinTruncated(r.Failed, "; "))
-	}
-	return nil
-}
-
-// joinTruncated joins the first maxListedChanges items and counts the rest.
-func joinTruncated(items []string, separator string) string {
-	if n := len(items) - maxListedChanges; n > 0 {
-		return fmt.Sprintf("%s and %d more", strings.Join(items[:maxListedChanges], separator), n)
-	}
-	return strings.Join(items, separator)
-}
-
-// warnUnimplemented logs the configured settings that this version ignores.
-func (s *Server) warnUnimplemented(settings []string) {
-	s.unimplemented = settings
-	if len(settings) > 0 {
-		s.logf(logging.Server, logging.Warning, "Accepted but without effect in this version: %s", strings.Join(settings, ", "))
-	}
-}
-
-// logConfigWarnings logs the likely mistakes in a valid configuration's addresses, queues and policy.
-func (s *Server) logConfigWarnings(cfg *config.Config) {
-	for _, p := range cfg.Unreached() {
-		s.logf(logging.RouterCore, logging.Warning, "%v", p)
-	}
-	for _, p := range queueWarnings(cfg) {
-		s.logf(logging.Container, logging.Warning, "%v", p)
-	}
-	for _, p := range cfg.Unadmitted() {
-		s.logf(logging.Policy, logging.Warning, "%v", p)
-	}
-}
-
-// bindAll retries every listener that is not bound yet (CFG L4).
-func (s *Server) bindAll() {
-	s.mu.Lock()
-	listeners := slices.Collect(s.listeners.All())
-	s.mu.Unlock()
-	for _, l := range listeners {
-		_ = l.bind(s.ctx) // bind logs the error
-	}
-}
-
 // Close stops everything that the server started and waits for it. Run calls Close before it returns.
 //
 // The sources of new work stop first: the agent, the clusters and the listeners. Open connections are then sent a close frame (CFG
@@ -451,134 +292,15 @@ func (s *Server) Close() {
 	})
 }
 
-// CreateListener adds a listener, and binds it if the server is running. A failure to bind is logged, not returned (CFG L7).
-func (s *Server) CreateListener(e *config.Entity) error {
-	if why := brokerListenerFault(e); why != "" {
-		return errors.New(why)
-	}
-	p, err := planListener(e, s.sasl, s.profiles)
+// agentCore adapts the router to the interface that the management agent uses.
+type agentCore struct{ *router.Router }
+
+func (c agentCore) NextID() uint64 { return c.NextIdentity() }
+
+func hostname() string {
+	name, err := os.Hostname()
 	if err != nil {
-		return err
+		return ""
 	}
-	l := s.newListener(e, p)
-	s.logConfigured("Listener", e)
-	if why := listenerRefusal(p.settings, s.sasl); why != "" && l.cannotListen() == "" {
-		s.logf(logging.ConnMgr, logging.Error, "Listener %s refuses every connection: %s", l.name, why)
-	}
-	for _, w := range p.warnings {
-		s.logf(logging.ConnMgr, logging.Warning, "Listener %s: %s", l.name, w)
-	}
-	s.mu.Lock()
-	s.lastNumber++
-	l.number = s.lastNumber
-	s.listeners.Add(l.number, l.identity, l)
-	running := s.running
-	s.mu.Unlock()
-	if running {
-		s.bindAll()
-	}
-	return nil
-}
-
-// DeleteListener closes a listener's sockets. Its established connections stay open (CFG L7).
-func (s *Server) DeleteListener(identity string) error {
-	s.mu.Lock()
-	l, ok := s.listeners.Named(identity)
-	if ok {
-		s.listeners.Remove(l.number)
-	}
-	s.mu.Unlock()
-	if !ok {
-		return fmt.Errorf("no listener %s", identity)
-	}
-	l.close()
-	return nil
-}
-
-// CreateConnector adds a connector and, in a running server, starts it.
-func (s *Server) CreateConnector(e *config.Entity) error {
-	c := s.newConnector(e)
-	for _, w := range connectorWarnings(s.mode(), e, s.profiles) {
-		level, _ := logging.ParseLevel(w.Level)
-		s.logf(w.Module, level, "%s (connector to %s)", w.Text, c.hostPort)
-	}
-	s.logConfigured("Connector", e)
-	s.mu.Lock()
-	s.lastNumber++
-	c.number = s.lastNumber
-	s.connectors.Add(c.number, c.identity, c)
-	running := s.running
-	s.mu.Unlock()
-	if running {
-		s.startConnector(c)
-		s.bindAll()
-	}
-	return nil
-}
-
-func (s *Server) startConnector(c *connector) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if current, _ := s.connectors.Named(c.identity); !s.running || c.cancel != nil || current != c {
-		return // shutting down, already started, or deleted meanwhile
-	}
-	var ctx context.Context
-	ctx, c.cancel = context.WithCancel(s.ctx)
-	s.connecting.Go(func() { c.run(ctx) })
-}
-
-// DeleteConnector closes a connector's connection and stops it from reconnecting (CFG L7).
-func (s *Server) DeleteConnector(identity string) error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	c, ok := s.connectors.Named(identity)
-	if !ok {
-		return fmt.Errorf("no connector %s", identity)
-	}
-	if c.cancel != nil {
-		c.cancel()
-	}
-	s.connectors.Remove(c.number)
-	return nil
-}
-
-// ConnectorStatus returns the read-only attributes of a connector entity (CFG 3.3).
-func (s *Server) ConnectorStatus(identity string) management.ConnectorStatus {
-	s.mu.Lock()
-	c, ok := s.connectors.Named(identity)
-	s.mu.Unlock()
-	if !ok {
-		return management.ConnectorStatus{}
-	}
-	return c.info()
-}
-
-// ListenerStatus returns the read-only attributes of a listener entity.
-func (s *Server) ListenerStatus(identity string) management.ListenerStatus {
-	s.mu.Lock()
-	l, ok := s.listeners.Named(identity)
-	s.mu.Unlock()
-	if !ok {
-		return management.ListenerStatus{}
-	}
-	return l.info()
-}
-
-// logConfigured logs the creation of a listener or connector (CFG L1). what is "Listener" or "Connector".
-func (s *Server) logConfigured(what string, e *config.Entity) {
-	family := e.Str("socketAddressFamily")
-	if what == "Connector" {
-		family = e.Str("protocolFamily")
-	}
-	if family == "" {
-		family = "any"
-	}
-	text := fmt.Sprintf("Configured %s: %s proto=%s, role=%s", what, hostPort(e), family, e.Str("role"))
-	if what == "Listener" && isHTTP(e) {
-		text += ", http"
-	}
-	if p := e.Str("sslProfile"); p != "" {
-		text += ", sslProfile=" + p
-	}
-	s.logf(logging.ConnMgr, logging.Info, "%s", text)
+	return name
 }

@@ -1,19 +1,14 @@
 package transport
 
 import (
-	"bytes"
 	"crypto/tls"
 	"crypto/x509"
-	"encoding/binary"
 	"errors"
 	"fmt"
-	"io"
 	"net"
-	"os"
 	"strconv"
 	"strings"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	"qdrouter/amqp"
@@ -21,7 +16,6 @@ import (
 	"qdrouter/internal/socket"
 	"qdrouter/router"
 	"qdrouter/security"
-	"qdrouter/security/certs"
 )
 
 // Incoming serves the connections of one listener and holds the settings that they share.
@@ -159,79 +153,10 @@ func peerAddress(nc net.Conn) string {
 	return nc.RemoteAddr().String()
 }
 
-// unreadGrace extends the handshake timeout for data that has arrived but has not been read yet.
-const unreadGrace = time.Second
-
-// afterUnread calls f at once, or after unreadGrace if nc has unread data. The process may have been suspended, in which case the
-// peer was not late and the reader is about to catch up.
-func afterUnread(nc net.Conn, f func()) {
-	if socket.Unread(nc) {
-		time.AfterFunc(unreadGrace, f)
-		return
-	}
-	f()
-}
-
-var errHandshakeTimeout = errors.New("timeout waiting for initial handshake")
-
-// Stopped reports whether err means that the peer, a router or broker, closed the connection because it is shutting down.
-func Stopped(err error) bool {
-	var e *amqp.Error
-	return errors.As(err, &e) && e.Condition == amqp.ErrCondConnectionForced && e.Description == router.ShuttingDown
-}
-
-// FailureReason formats the error that ended a connection for management, as "condition: description".
-func FailureReason(err error) string {
-	var e *amqp.Error
-	if errors.As(err, new(*router.Disallowed)) {
-		return err.Error() // has details that the peer was not sent
-	}
-	if errors.As(err, &e) {
-		return string(e.Condition) + ": " + e.Description
-	}
-	return err.Error()
-}
-
 func (in *Incoming) logf(module string, level router.Level, format string, args ...any) {
 	if in.Log.Enabled(module, level) {
 		in.Log.Log(module, level, fmt.Sprintf(format, args...))
 	}
-}
-
-// failureText formats the error that ended a connection for the log, as "condition description".
-func failureText(err error) string {
-	var e *amqp.Error
-	if errors.As(err, &e) {
-		return string(e.Condition) + " " + e.Description
-	}
-	return err.Error()
-}
-
-// errAborted is sent to a peer that closes its socket without a close frame (CFG R32).
-var errAborted = &amqp.Error{Condition: amqp.ErrCondFramingError, Description: "connection aborted"}
-
-// A disconnectError means that the socket ended before the AMQP connection was closed.
-type disconnectError struct{ cause error }
-
-func (e disconnectError) Error() string {
-	if errors.Is(e.cause, io.EOF) || errors.Is(e.cause, io.ErrUnexpectedEOF) {
-		return "the peer disconnected without a close frame"
-	}
-	why := e.cause.Error()
-	if no, ok := errors.AsType[syscall.Errno](e.cause); ok {
-		why = no.Error()
-	}
-	return "the peer disconnected: " + why
-}
-
-func isDisconnect(err error) bool {
-	_, lost := err.(disconnectError)
-	return lost
-}
-
-// PolicyError returns the error for a refusal that is logged but not sent to the peer (CFG R4 to R6).
-func PolicyError(text string) error {
-	return &amqp.Error{Condition: "amqp:connection:policy-error", Description: text}
 }
 
 // serve exchanges headers, TLS and SASL and then runs the AMQP connection.
@@ -300,84 +225,6 @@ func (in *Incoming) serve(nc net.Conn, o *router.ConnOptions) error {
 	}
 	s := socket.New(nc)
 	return runConn(nc, s, in.Router.NewConn(*o, s), h.rest())
-}
-
-// A replayConn returns bytes that the handshake has already read before it reads from the connection.
-type replayConn struct {
-	net.Conn
-	seen []byte
-}
-
-func (b *replayConn) Read(p []byte) (int, error) {
-	if len(b.seen) == 0 {
-		return b.Conn.Read(p)
-	}
-	n := copy(p, b.seen)
-	b.seen = b.seen[n:]
-	return n, nil
-}
-
-// isTLS reports whether header starts a TLS handshake record or is AMQP's TLS protocol header.
-func isTLS(header amqp.ProtocolHeader) bool {
-	return (header[0] == 0x16 && header[1] == 3) || header == amqp.HeaderTLS
-}
-
-// acceptTLS starts TLS with a client that has sent header and possibly more. AMQP's TLS header is echoed, unless the client has
-// continued without waiting for the reply (CFG S3).
-func (in *Incoming) acceptTLS(h *handshake, header amqp.ProtocolHeader) (*tls.Conn, error) {
-	seen := h.rest()
-	if header != amqp.HeaderTLS {
-		seen = append(header[:], seen...)
-	} else if len(seen) == 0 {
-		if _, err := h.nc.Write(header[:]); err != nil {
-			return nil, disconnectError{err}
-		}
-	}
-	return in.Secure(h.nc, seen)
-}
-
-// Secure performs the server's TLS handshake on nc, from which seen has already been read.
-func (in *Incoming) Secure(nc net.Conn, seen []byte) (*tls.Conn, error) {
-	config, err := in.TLS()
-	if err != nil {
-		return nil, err
-	}
-	tc, err := startTLS(nc, seen, tls.Server, config)
-	if err != nil {
-		Dismiss(nc)
-		return nil, err
-	}
-	return tc, nil
-}
-
-// underlyingTLS returns the TLS connection that nc wraps, or nil.
-func underlyingTLS(nc net.Conn) *tls.Conn {
-	for {
-		over, ok := nc.(interface{ NetConn() net.Conn })
-		if !ok {
-			return nil
-		}
-		nc = over.NetConn()
-		if tc, ok := nc.(*tls.Conn); ok {
-			return tc
-		}
-	}
-}
-
-// identifyTLSPeer sets the security fields of o and, if the client has a certificate, its user before SASL. It returns the user
-// name for SASL EXTERNAL (SEC 3.1).
-func (in *Incoming) identifyTLSPeer(tc *tls.Conn, o *router.ConnOptions) (certified string) {
-	o.Security = securityOf(tc)
-	chain := tc.ConnectionState().PeerCertificates
-	if len(chain) == 0 {
-		return ""
-	}
-	o.User = certs.DistinguishedName(chain[0].RawSubject)
-	certified, unknown := in.User(chain[0])
-	if unknown != 0 { // CFG S15
-		in.logf("SERVER", router.Critical, "[C%d] Unrecognized component '%c' in uidFormat ", o.ID, unknown)
-	}
-	return certified
 }
 
 // refuseProtocol sends a header, an open and a close with the reason to a peer that does not speak AMQP 1.0, and closes the
@@ -457,116 +304,4 @@ func describeOffer(offer sasl.Offer) string {
 		names[i] = c.Name
 	}
 	return "one of the mechanisms offered: " + strings.Join(names, " ")
-}
-
-// maxSASLFrame is the maximum size of a SASL frame in bytes. The standard guarantees a peer only 512 (AMQP 1.0 part 5 §5.3.1).
-const maxSASLFrame = 4 << 10
-
-// A handshake reads the protocol headers and SASL frames that precede the AMQP frames. It uses a small buffer.
-type handshake struct {
-	nc       net.Conn
-	maxFrame uint32 // maximum frame size in bytes
-	buf      []byte
-	start    int // offset of the first unconsumed byte in buf
-}
-
-// peek reads until n bytes are buffered, and returns them without consuming them.
-func (h *handshake) peek(n int) ([]byte, error) {
-	for len(h.buf)-h.start < n {
-		if err := h.fill(); err != nil && len(h.buf)-h.start < n {
-			return nil, disconnectError{err}
-		}
-	}
-	return h.buf[h.start : h.start+n], nil
-}
-
-// fill reads from the connection once.
-func (h *handshake) fill() error {
-	if h.start > 0 {
-		h.buf = h.buf[:copy(h.buf, h.buf[h.start:])]
-		h.start = 0
-	}
-	if cap(h.buf)-len(h.buf) < 512 {
-		h.buf = append(make([]byte, 0, max(2*cap(h.buf), 512)+512), h.buf...)
-	}
-	m, err := h.nc.Read(h.buf[len(h.buf):cap(h.buf)])
-	h.buf = h.buf[:len(h.buf)+m]
-	return err
-}
-
-// pause waits for d, and fails if the peer disconnects first. Some clients send their next header without waiting for the SASL
-// outcome, so input is buffered, up to the size of one frame.
-func (h *handshake) pause(d time.Duration) error {
-	h.nc.SetReadDeadline(time.Now().Add(d))
-	defer h.nc.SetReadDeadline(time.Time{})
-	for uint32(len(h.buf)-h.start) <= h.maxFrame {
-		if err := h.fill(); errors.Is(err, os.ErrDeadlineExceeded) {
-			return nil
-		} else if err != nil {
-			return disconnectError{err}
-		}
-	}
-	return &amqp.Error{Condition: amqp.ErrCondFramingError, Description: "data received before the SASL outcome exceeds the frame size limit"}
-}
-
-func (h *handshake) readHeader() (p amqp.ProtocolHeader, err error) {
-	b, err := h.peek(len(p))
-	if err != nil {
-		return p, err
-	}
-	copy(p[:], b)
-	h.start += len(p)
-	return p, nil
-}
-
-// firstBytes returns up to 64 bytes from the start of the buffer, for error texts.
-func (h *handshake) firstBytes() []byte { return h.buf[:min(len(h.buf), 64)] }
-
-// rest returns the bytes that were read but not consumed.
-func (h *handshake) rest() []byte { return h.buf[h.start:] }
-
-// readSASLFrame returns the body of the next frame, which must be a SASL frame (CFG M18).
-func (h *handshake) readSASLFrame() ([]byte, error) { return h.readFrame(amqp.FrameSASL) }
-
-// readFrame returns the body of the next frame, which must be of the given kind.
-func (h *handshake) readFrame(kind uint8) ([]byte, error) {
-	b, err := h.peek(4)
-	if err != nil {
-		return nil, err
-	}
-	if string(b) == "AMQP" { // CFG R7
-		return nil, &amqp.Error{Condition: amqp.ErrCondFramingError, Description: "AMQP header before the end of SASL"}
-	}
-	if _, _, err := amqp.ParseFrameHeader(b, h.maxFrame); err != nil { // check the size before buffering that much
-		return nil, err
-	}
-	size := binary.BigEndian.Uint32(b)
-	if b, err = h.peek(int(size)); err != nil {
-		return nil, err
-	}
-	hdr, ok, err := amqp.ParseFrameHeader(b, h.maxFrame)
-	if err != nil {
-		return nil, err
-	}
-	if ok && kind != amqp.FrameSASL && hdr.Type != kind {
-		return nil, &amqp.Error{Condition: amqp.ErrCondFramingError, Description: "a SASL frame after the end of SASL"}
-	}
-	if !ok || hdr.Type != kind {
-		return nil, &amqp.Error{Condition: amqp.ErrCondFramingError, Description: "frame within the SASL exchange is not a SASL frame"}
-	}
-	h.start += int(size)
-	return bytes.Clone(b[4*int(hdr.DataOffset):]), nil // a copy, because pause may refill the buffer while the body is in use
-}
-
-// escapeBytes formats bytes for logs and error texts, with \x escapes for the unprintable ones.
-func escapeBytes(b []byte) string {
-	var s strings.Builder
-	for _, x := range b {
-		if x < 0x20 || x > 0x7e {
-			fmt.Fprintf(&s, `\x%02x`, x)
-		} else {
-			s.WriteByte(x)
-		}
-	}
-	return s.String()
 }

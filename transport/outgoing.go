@@ -3,7 +3,6 @@ package transport
 import (
 	"context"
 	"crypto/tls"
-	"fmt"
 	"net"
 	"sync/atomic"
 	"time"
@@ -94,34 +93,6 @@ func (out *Outgoing) Serve(ctx context.Context, nc net.Conn, id uint64, hostname
 	close(ended)
 	closing()
 	return err
-}
-
-// exchangeHeader sends a protocol header and checks that the peer replies with the same one.
-func exchangeHeader(h *handshake, want amqp.ProtocolHeader, layer string) error {
-	if _, err := h.nc.Write(want[:]); err != nil {
-		return disconnectError{err}
-	}
-	got, err := h.readHeader()
-	if err != nil {
-		return err
-	}
-	if got == want {
-		return nil
-	}
-	text := fmt.Sprintf("%s protocol header got: %s ['%s']", layer, layerName(got), escapeBytes(got[:]))
-	return &amqp.Error{Condition: amqp.ErrCondFramingError, Description: "Expected " + text} // CFG M12
-}
-
-func layerName(h amqp.ProtocolHeader) string {
-	switch h {
-	case amqp.HeaderAMQP:
-		return "AMQP 1.0 layer"
-	case amqp.HeaderSASL:
-		return "AMQP 1.0 SASL layer"
-	case amqp.HeaderTLS:
-		return "AMQP 1.0 TLS layer"
-	}
-	return "Unknown protocol"
 }
 
 // authenticate runs the client's side of SASL (CFG 5.2).

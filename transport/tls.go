@@ -12,6 +12,7 @@ import (
 	"qdrouter/internal/socket"
 	"qdrouter/router"
 	"qdrouter/security"
+	"qdrouter/security/certs"
 )
 
 // startTLS performs the TLS handshake on a TCP connection from which seen has already been read. end is tls.Server or tls.Client.
@@ -57,4 +58,67 @@ func securityOf(tc *tls.Conn) router.Security {
 // protocolNames are OpenSSL's names of the TLS versions.
 var protocolNames = map[uint16]string{
 	tls.VersionTLS10: "TLSv1", tls.VersionTLS11: "TLSv1.1", tls.VersionTLS12: "TLSv1.2", tls.VersionTLS13: "TLSv1.3",
+}
+
+// isTLS reports whether header starts a TLS handshake record or is AMQP's TLS protocol header.
+func isTLS(header amqp.ProtocolHeader) bool {
+	return (header[0] == 0x16 && header[1] == 3) || header == amqp.HeaderTLS
+}
+
+// acceptTLS starts TLS with a client that has sent header and possibly more. AMQP's TLS header is echoed, unless the client has
+// continued without waiting for the reply (CFG S3).
+func (in *Incoming) acceptTLS(h *handshake, header amqp.ProtocolHeader) (*tls.Conn, error) {
+	seen := h.rest()
+	if header != amqp.HeaderTLS {
+		seen = append(header[:], seen...)
+	} else if len(seen) == 0 {
+		if _, err := h.nc.Write(header[:]); err != nil {
+			return nil, disconnectError{err}
+		}
+	}
+	return in.Secure(h.nc, seen)
+}
+
+// Secure performs the server's TLS handshake on nc, from which seen has already been read.
+func (in *Incoming) Secure(nc net.Conn, seen []byte) (*tls.Conn, error) {
+	config, err := in.TLS()
+	if err != nil {
+		return nil, err
+	}
+	tc, err := startTLS(nc, seen, tls.Server, config)
+	if err != nil {
+		Dismiss(nc)
+		return nil, err
+	}
+	return tc, nil
+}
+
+// underlyingTLS returns the TLS connection that nc wraps, or nil.
+func underlyingTLS(nc net.Conn) *tls.Conn {
+	for {
+		over, ok := nc.(interface{ NetConn() net.Conn })
+		if !ok {
+			return nil
+		}
+		nc = over.NetConn()
+		if tc, ok := nc.(*tls.Conn); ok {
+			return tc
+		}
+	}
+}
+
+// identifyTLSPeer sets the security fields of o and, if the client has a certificate, its user before SASL. It returns the user
+// name for SASL EXTERNAL (SEC 3.1).
+func (in *Incoming) identifyTLSPeer(tc *tls.Conn, o *router.ConnOptions) (certified string) {
+	o.Security = securityOf(tc)
+	chain := tc.ConnectionState().PeerCertificates
+	if len(chain) == 0 {
+		return ""
+	}
+	o.User = certs.DistinguishedName(chain[0].RawSubject)
+	certified, unknown := in.User(chain[0])
+	if unknown != 0 { // CFG S15
+		in.logf("SERVER", router.Critical, "[C%d] Unrecognized component '%c' in uidFormat ", o.ID, unknown)
+	}
+	return certified
 }

@@ -1,11 +1,8 @@
 package server
 
 import (
-	"context"
 	"fmt"
 	"net"
-	"os"
-	"strconv"
 
 	"qdrouter/logging"
 	"qdrouter/router"
@@ -49,41 +46,4 @@ func abortConn(nc net.Conn) {
 		return
 	}
 	nc.Close()
-}
-
-func dialNetwork(family string) string {
-	switch family {
-	case familyIPv4:
-		return "tcp4"
-	case familyIPv6:
-		return "tcp6"
-	}
-	return "tcp"
-}
-
-// dial connects to t and tries its addresses in the resolver's order. The error has the wording of 1.19, which log parsers expect.
-func dial(ctx context.Context, network string, t target) (net.Conn, error) {
-	number, err := lookupPort(t.port)
-	if err != nil {
-		return nil, fmt.Errorf("proton:io %s - connect to %s", systemErrorText(err), t.hostPort())
-	}
-	d := net.Dialer{Timeout: defaultHandshakeTimeout, FallbackDelay: -1}
-	nc, err := d.DialContext(ctx, network, net.JoinHostPort(trimBrackets(t.host), strconv.Itoa(int(number))))
-	if err != nil {
-		return nil, fmt.Errorf("proton:io %s - disconnected %s", systemErrorText(err), t.hostPort())
-	}
-	return nc, nil
-}
-
-// agentCore adapts the router to the interface that the management agent uses.
-type agentCore struct{ *router.Router }
-
-func (c agentCore) NextID() uint64 { return c.NextIdentity() }
-
-func hostname() string {
-	name, err := os.Hostname()
-	if err != nil {
-		return ""
-	}
-	return name
 }

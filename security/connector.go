@@ -1,0 +1,56 @@
+package security
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"qdrouter/amqp/sasl"
+	"qdrouter/amqp/sasl/proof"
+)
+
+// ConnectorSettings are the attributes of a connector that control how it authenticates.
+type ConnectorSettings struct {
+	SASLMechanisms string // separated by spaces; empty for all
+	Username       string // if empty, no password mechanism is used
+	Password       string
+	TLS            bool   // the connector has an sslProfile
+	Host           string // the host that it connects to
+}
+
+// Warnings returns a warning for each unsupported mechanism that the connector names, and one if it can use none (CFG M11).
+func (c ConnectorSettings) Warnings() []string {
+	var warnings []string
+	for _, name := range strings.Fields(strings.ToUpper(c.SASLMechanisms)) {
+		if !isSupported(name) {
+			warnings = append(warnings, fmt.Sprintf("SASL mechanism %s is not supported and not used", name))
+		}
+	}
+	if len(ClientMechanisms(c)) == 0 {
+		text := "no usable SASL mechanism: authentication will fail"
+		if c.Username == "" {
+			text += "; all but EXTERNAL and ANONYMOUS need saslUsername and saslPassword"
+		}
+		warnings = append(warnings, text)
+	}
+	return warnings
+}
+
+// ClientMechanisms returns the mechanisms that a connector may use, strongest first (CFG M11).
+func ClientMechanisms(c ConnectorSettings) []sasl.ClientMechanism {
+	var all []sasl.ClientMechanism
+	if c.TLS { // even without a client certificate (CFG M11)
+		all = append(all, sasl.ExternalClient())
+	}
+	if c.Username != "" {
+		for _, m := range proof.SCRAMs {
+			all = append(all, m.Client(c.Username, c.Password))
+		}
+		all = append(all, proof.DigestMD5Client(c.Username, c.Password, c.Host), sasl.PlainClient(c.Username, c.Password))
+	}
+	all = append(all, sasl.AnonymousClient(sasl.AnonymousUser+"@"+hostname()))
+	allowed := strings.Fields(strings.ToUpper(c.SASLMechanisms))
+	return slices.DeleteFunc(all, func(m sasl.ClientMechanism) bool {
+		return len(allowed) > 0 && !slices.Contains(allowed, m.Name())
+	})
+}
