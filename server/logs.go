@@ -1,7 +1,6 @@
 package server
 
 import (
-	"fmt"
 	"time"
 
 	"qdrouter/config"
@@ -98,56 +97,4 @@ func optionalAttr[T any](e *config.Entity, name string) *T {
 		return &v
 	}
 	return nil
-}
-
-// logRouterStart logs the router's mode and version (CFG G14).
-func (s *Server) logRouterStart(rt *config.Entity) {
-	text := "Router started in Standalone mode"
-	switch router.Mode(rt.Str("mode")) {
-	case router.Interior:
-		text = "Router started in Interior mode, area=0 id=" + rt.Str("id")
-	case router.Edge:
-		text = "Router started in Edge mode"
-	}
-	s.logf(logging.Router, logging.Info, "%s", text)
-	s.logf(logging.Router, logging.Info, "Version: %s", s.opts.Version)
-}
-
-// logPolicy logs the policy settings (CFG G14).
-func (s *Server) logPolicy(p *config.Entity) {
-	s.logf(logging.Policy, logging.Info,
-		"Policy configured maxConnections: %d, policyDir: '%s',access rules enabled: '%t', use hostname patterns: '%t'",
-		p.Int("maxConnections"), p.Str("policyDir"), p.Bool("enableVhostPolicy"), p.Bool("enableVhostNamePatterns"))
-	if vhost := p.Str("defaultVhost"); vhost != "" {
-		s.logf(logging.Policy, logging.Info, "Policy fallback defaultVhost is defined: '%s'", vhost)
-	}
-}
-
-// logf logs an event, with its caller as source.
-func (s *Server) logf(module string, level logging.Level, format string, args ...any) {
-	m := s.logs.Module(module)
-	text := format // not worth formatting for an event that is only counted
-	if m.Enabled(level) {
-		text = fmt.Sprintf(format, args...)
-	}
-	m.Output(1, level, text)
-}
-
-// logConfigured logs the creation of a listener or connector (CFG L1). what is "Listener" or "Connector".
-func (s *Server) logConfigured(what string, e *config.Entity) {
-	family := e.Str("socketAddressFamily")
-	if what == "Connector" {
-		family = e.Str("protocolFamily")
-	}
-	if family == "" {
-		family = "any"
-	}
-	text := fmt.Sprintf("Configured %s: %s proto=%s, role=%s", what, hostPort(e), family, e.Str("role"))
-	if what == "Listener" && isHTTP(e) {
-		text += ", http"
-	}
-	if p := e.Str("sslProfile"); p != "" {
-		text += ", sslProfile=" + p
-	}
-	s.logf(logging.ConnMgr, logging.Info, "%s", text)
 }
