@@ -3,16 +3,13 @@ package amqp
 import (
 	"encoding/binary"
 	"math"
-	"strings"
 )
 
 // MaxDepth is how deep compound, array and described values may nest (CFG R40).
 const MaxDepth = 32
 
-// Constructors (AMQP 1.0 part 1 §1.6). The high nibble tells what follows: 4 to
-// 9 a value of fixed width (0, 1, 2, 4, 8, 16 octets), a and b octets behind
-// their length, c and d a size, a count and elements, e and f the same with one
-// constructor for all elements.
+// Constructors (AMQP 1.0 part 1 §1.6). The high nibble gives the layout: 4 to 9 a fixed width (0, 1, 2, 4, 8, 16 octets), a and b
+// a length followed by octets, c and d a size, a count and elements, e and f the same with one constructor for all elements.
 const (
 	codeDescribed  = 0x00
 	codeNull       = 0x40
@@ -56,11 +53,10 @@ const (
 	codeArray32    = 0xf0
 )
 
-// What skip and skipBody return instead of a length. Elements of zero width
-// make 0 a length for skipBody, so the failures are negative.
+// Failure results of skip and skipBody. They are negative because 0 is a valid length for skipBody.
 const (
 	skipShort = -1 // the octets end before the value does
-	skipBad   = -2 // no value begins like this
+	skipBad   = -2 // invalid encoding
 	skipDeep  = -3 // nested deeper than MaxDepth
 )
 
@@ -105,7 +101,7 @@ func skip(b []byte, depth int) int {
 	if len(b) == 0 {
 		return skipShort
 	}
-	// What is skipped most by far: a value of fixed width.
+	// Fast path: most values have a fixed width.
 	if w := int(layouts[b[0]]); w != layoutUnknown && w < layoutVar8 {
 		if w > len(b) {
 			return skipShort
@@ -136,7 +132,7 @@ func skip(b []byte, depth int) int {
 // skipBody returns the length of what follows the constructor code at the start
 // of b, all of it checked, or one of the failures.
 func skipBody(code byte, b []byte, depth int) int {
-	var size, head int // octets behind the size field; its width
+	var size, head int // octets after the size field; width of the size field
 	layout := layouts[code]
 	switch layout {
 	case layoutVar8, layoutCompound8, layoutArray8:
@@ -187,8 +183,8 @@ func skipBody(code byte, b []byte, depth int) int {
 	return end
 }
 
-// skipItems checks the items of a list or map: so many values fill body. Within
-// a compound nothing can be short any more, only bad.
+// skipItems checks that exactly count items fill the body of a list or map. A truncated item is skipBad, because the compound
+// itself is complete.
 func skipItems(body []byte, count int, isMap bool, depth int) (failure int) {
 	if count < 0 || count > len(body) || isMap && count%2 != 0 {
 		return skipBad
@@ -211,16 +207,14 @@ func skipItems(body []byte, count int, isMap bool, depth int) (failure int) {
 	return 0
 }
 
-// maxEmptyElements is how many elements an array may have whose elements take no
-// octets, so that nothing else bounds their count.
+// maxEmptyElements limits the length of an array of zero-width elements, which the input length does not bound.
 const maxEmptyElements = 16
 
-// skipElements checks the elements of an array: body is the constructor of the
-// elements and so many elements.
+// skipElements checks an array's body: the element constructor followed by count elements.
 func skipElements(body []byte, count, depth int) (failure int) {
 	if len(body) > 0 && body[0] == codeDescribed {
-		// A constructor may be described more than once by the grammar of part
-		// 1 §1.2; Array has no room for that and nobody sends it.
+		// The grammar of part 1 §1.2 allows several descriptors on a constructor. Array cannot represent that, and no known peer
+		// sends it.
 		n := skip(body[1:], depth)
 		if n < 0 {
 			return min(n, skipBad)
@@ -478,365 +472,4 @@ func descriptor(b []byte) (code uint64, n int) {
 	return codeUnknown, n
 }
 
-// MapIter goes over the entries of an encoded map without allocation.
-type MapIter struct {
-	rest []byte
-	left int // keys and values still to come
-	err  error
-}
-
-// IterMap returns an iterator over the map v; an absent or null v has no
-// entries. It is an error if v is not a map. Only Next looks at the entries.
-func IterMap(v Raw) (MapIter, error) {
-	if v.IsNull() {
-		return MapIter{}, nil
-	}
-	if v[0] != codeMap8 && v[0] != codeMap32 {
-		return MapIter{}, decodeErrorf("not a map")
-	}
-	count, body, ok := compoundHeader(v)
-	if !ok || count%2 != 0 {
-		return MapIter{}, decodeErrorf("malformed map")
-	}
-	return MapIter{rest: body, left: count}, nil
-}
-
-// Next returns the next entry, sharing memory with the map; ok is false at the
-// end, and where the encoding is broken, which Err then tells.
-func (it *MapIter) Next() (key, value Raw, ok bool) {
-	if it.left < 2 {
-		return nil, nil, false
-	}
-	k := skip(it.rest, MaxDepth)
-	if k < 0 {
-		return nil, nil, it.fail(k)
-	}
-	v := skip(it.rest[k:], MaxDepth)
-	if v < 0 {
-		return nil, nil, it.fail(v)
-	}
-	key, value = Raw(it.rest[:k:k]), Raw(it.rest[k:k+v:k+v])
-	it.rest = it.rest[k+v:]
-	it.left -= 2
-	return key, value, true
-}
-
-func (it *MapIter) fail(failure int) bool {
-	it.err = skipError(failure)
-	it.left = 0
-	return false
-}
-
-// Len returns how many entries are still to come.
-func (it *MapIter) Len() int { return it.left / 2 }
-
-// Err returns why Next ended early. It is always nil for a map that a decoder
-// of this package handed out.
-func (it *MapIter) Err() error { return it.err }
-
-// ListIter goes over the items of an encoded list without allocation.
-type ListIter struct {
-	rest []byte
-	left int // items still to come
-	err  error
-}
-
-// IterList returns an iterator over the list v; an absent or null v has no
-// items. It is an error if v is not a list. Only Next looks at the items.
-func IterList(v Raw) (ListIter, error) {
-	if v.IsNull() || v[0] == codeList0 {
-		return ListIter{}, nil
-	}
-	if v[0] != codeList8 && v[0] != codeList32 {
-		return ListIter{}, decodeErrorf("not a list")
-	}
-	count, body, ok := compoundHeader(v)
-	if !ok {
-		return ListIter{}, decodeErrorf("malformed list")
-	}
-	return ListIter{rest: body, left: count}, nil
-}
-
-// Next returns the next item, sharing memory with the list; ok is false at the
-// end, and where the encoding is broken, which Err then tells.
-func (it *ListIter) Next() (item Raw, ok bool) {
-	if it.left == 0 {
-		return nil, false
-	}
-	n := skip(it.rest, MaxDepth)
-	if n < 0 {
-		it.err = skipError(n)
-		it.left = 0
-		return nil, false
-	}
-	item = Raw(it.rest[:n:n])
-	it.rest = it.rest[n:]
-	it.left--
-	return item, true
-}
-
-// Len returns how many items are still to come.
-func (it *ListIter) Len() int { return it.left }
-
-// Err returns why Next ended early. It is always nil for a list that a decoder
-// of this package handed out.
-func (it *ListIter) Err() error { return it.err }
-
-// compoundHeader splits an encoded list8, list32, map8 or map32.
-func compoundHeader(v Raw) (count int, body []byte, ok bool) {
-	head := 1
-	if v[0] >= codeList32 {
-		head = 4
-	}
-	if len(v) < 1+2*head {
-		return 0, nil, false
-	}
-	size, count := int(v[1]), int(v[2])
-	if head == 4 {
-		size, count = int(binary.BigEndian.Uint32(v[1:])), int(binary.BigEndian.Uint32(v[5:]))
-	}
-	if size < head || size > len(v)-1-head || count < 0 || count > size-head {
-		return 0, nil, false
-	}
-	return count, v[1+2*head : 1+head+size], true
-}
-
-// symbolArray is an encoded array of symbols.
-type symbolArray struct {
-	code  byte // constructor of the elements
-	count int
-	body  []byte // the elements
-}
-
-// rawSymbols checks v and returns the array of symbols that it is.
-func rawSymbols(v Raw) (a symbolArray, ok bool) {
-	if len(v) == 0 || v[0] != codeArray8 && v[0] != codeArray32 || skip(v, MaxDepth) != len(v) {
-		return a, false
-	}
-	count, body, _ := compoundBody(v[0], v[1:])
-	if body[0] != codeSym8 && body[0] != codeSym32 {
-		return a, false
-	}
-	return symbolArray{body[0], count, body[1:]}, true
-}
-
-// nextText takes the next symbol off the array.
-func (a *symbolArray) nextText() (text []byte, ok bool) {
-	if a.count == 0 {
-		return nil, false
-	}
-	text, n := varBody(a.code, a.body)
-	a.body = a.body[n:]
-	a.count--
-	return text, true
-}
-
-// toString is string(b) in pieces: a goroutine that copies megabytes at once cannot be stopped for as
-// long, and all others of its program may have to wait.
-func toString(b []byte) string {
-	const piece = 64 << 10
-	if len(b) <= piece {
-		return string(b)
-	}
-	var s strings.Builder
-	s.Grow(len(b))
-	for len(b) > 0 {
-		n := min(len(b), piece)
-		s.Write(b[:n])
-		b = b[n:]
-	}
-	return s.String()
-}
-
-// rawText returns the octets of a string, symbol or binary: a value with one of
-// these two constructors.
-func rawText(v Raw, code8, code32 byte) (text []byte, ok bool) {
-	if len(v) == 0 || v[0] != code8 && v[0] != code32 || skip(v, 0) != len(v) {
-		return nil, false
-	}
-	text, _ = varBody(v[0], v[1:])
-	return text, true
-}
-
-func rawString(v Raw) (string, bool) {
-	s, ok := rawText(v, codeStr8, codeStr32)
-	return string(s), ok
-}
-
-func rawSymbol(v Raw) (Symbol, bool) {
-	s, ok := rawText(v, codeSym8, codeSym32)
-	return Symbol(s), ok
-}
-
-// rawBinary returns octets that share memory with v and are not nil.
-func rawBinary(v Raw) ([]byte, bool) { return rawText(v, codeBin8, codeBin32) }
-
-// rawUint, unlike the generic way below, costs no allocation, and so do rawBool
-// and rawUbyte: Transfer, Disposition and Flow depend on it.
-func rawUint(v Raw) (uint32, bool) {
-	u, n := uintAt(v, 0)
-	return uint32(u), n > 0 && u != noUint
-}
-
-func rawBool(v Raw) (bool, bool) {
-	b, _ := boolAt(v, 0)
-	return b.V, b.Set
-}
-
-func rawUbyte(v Raw) (uint8, bool) {
-	if v[0] != codeUbyte {
-		return 0, false
-	}
-	return v[1], true
-}
-
-// rawScalar returns the value if it has the Go type T.
-func rawScalar[T any](v Raw) (T, bool) {
-	var zero T
-	if layouts[v[0]] >= layoutVar8 || layouts[v[0]] == layoutUnknown {
-		return zero, false
-	}
-	value, _ := build(v[0], v[1:])
-	t, ok := value.(T)
-	return t, ok
-}
-
-func rawUshort(v Raw) (uint16, bool)       { return rawScalar[uint16](v) }
-func rawUlong(v Raw) (uint64, bool)        { return rawScalar[uint64](v) }
-func rawTimestamp(v Raw) (Timestamp, bool) { return rawScalar[Timestamp](v) }
-
-// What a field that stays encoded must be.
-
-func isMap(v Raw) bool { return v[0] == codeMap8 || v[0] == codeMap32 }
-
-func isDescribed(v Raw) bool { return v[0] == codeDescribed }
-
-// isCapabilities accepts symbols and, as clients send such, arrays of any other type
-// and lists: they name no capability that anybody knows, and are no fault (RT E1).
-func isCapabilities(v Raw) bool {
-	if isSymbols(v) || len(v) == 0 {
-		return true
-	}
-	switch v[0] {
-	case codeArray8, codeArray32, codeList0, codeList8, codeList32:
-		return true
-	}
-	return false
-}
-
-// isSymbols accepts what a field of several symbols may be: one, or an array.
-func isSymbols(v Raw) bool {
-	if v[0] == codeSym8 || v[0] == codeSym32 {
-		return true
-	}
-	_, ok := rawSymbols(v)
-	return ok
-}
-
-// fields reads the fields of a composite one after the other. The first error
-// sticks; done returns it.
-type fields struct {
-	name string // of the composite
-	it   ListIter
-	err  *Error
-}
-
-// readComposite checks the described list at the start of b, which must have
-// the descriptor code and at most so many fields, and returns its length.
-func readComposite(b []byte, code uint64, name string, maxFields int) (f fields, n int, err error) {
-	if n = skip(b, MaxDepth); n < 0 {
-		return f, 0, named(name, skipError(n))
-	}
-	if f, err = openComposite(b[:n], code, name, maxFields); err != nil {
-		return f, 0, err
-	}
-	return f, n, nil
-}
-
-// openComposite is readComposite for a value that has been checked, as that of a field has.
-func openComposite(v Raw, code uint64, name string, maxFields int) (f fields, err error) {
-	got, d := descriptor(v)
-	if d < 0 {
-		return f, named(name, skipError(d))
-	}
-	if got != code {
-		return f, decodeErrorf("%s: wrong descriptor", name)
-	}
-	it, err := IterList(v[d:])
-	if err != nil || v[d] == codeNull {
-		return f, decodeErrorf("%s: not a list", name)
-	}
-	if it.Len() > maxFields {
-		return f, decodeErrorf("%s: %d fields, only %d are defined", name, it.Len(), maxFields)
-	}
-	return fields{name: name, it: it}, nil
-}
-
-// named adds to an error what it was that could not be decoded.
-func named(name string, e *Error) *Error {
-	e.Description = name + ": " + e.Description
-	return e
-}
-
-// next returns the next field, nil for one that is absent or null. readComposite has checked them all.
-func (f *fields) next() Raw {
-	if f.it.left == 0 {
-		return nil
-	}
-	n := width(f.it.rest)
-	v := Raw(f.it.rest[:n:n])
-	f.it.rest = f.it.rest[n:]
-	f.it.left--
-	if v.IsNull() {
-		return nil
-	}
-	return v
-}
-
-func (f *fields) fail(field, what string) {
-	if f.err == nil {
-		f.err = decodeErrorf("%s: %s %s", f.name, field, what)
-	}
-}
-
-func (f *fields) done() error {
-	if f.err != nil {
-		return f.err
-	}
-	return nil
-}
-
-// raw returns the next field as it is, if it is of the right type.
-func (f *fields) raw(field string, is func(Raw) bool) Raw {
-	v := f.next()
-	if v == nil {
-		return nil
-	}
-	if !is(v) {
-		f.fail(field, "has the wrong type")
-		return nil
-	}
-	return v
-}
-
-// opt returns the next field, which may be absent.
-func opt[T any](f *fields, field string, read func(Raw) (T, bool)) Opt[T] {
-	v := f.next()
-	if v == nil {
-		return Opt[T]{}
-	}
-	t, ok := read(v)
-	if !ok {
-		f.fail(field, "has the wrong type")
-	}
-	return Opt[T]{t, ok}
-}
-
-// need returns the next field, which must be there.
-func need[T any](f *fields, field string, read func(Raw) (T, bool)) T {
-	o := opt(f, field, read)
-	if !o.Set {
-		f.fail(field, "is missing")
-	}
-	return o.V
-}
+// Type checks for fields that stay encoded.

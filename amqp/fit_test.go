@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// TestAttachFits: an attach that is longer than the peer takes loses what a link can do without,
-// no more of it than need be, and never its name, addresses and modes (CFG R27).
+// TestAttachFits: an attach above the peer's max-frame-size loses as few optional fields as possible, and never its name, addresses
+// or modes (CFG R27).
 func TestAttachFits(t *testing.T) {
 	long := func(n int) string { return strings.Repeat("x", n) }
 	whole := func() *Attach {
@@ -52,7 +52,7 @@ func TestAttachFits(t *testing.T) {
 		{full - 400, ""},
 	} {
 		v := newTalk(t, testConfig)
-		v.c.maxOut = uint32(tt.room)
+		v.c.remoteMaxFrameSize = uint32(tt.room)
 		before := whole()
 		v.c.send(0, before)
 		if len(v.c.Out) > tt.room {
@@ -74,7 +74,7 @@ func TestAttachFits(t *testing.T) {
 	}
 }
 
-// TestBoundsHold: what is set aside for the head of a frame is enough for the largest there can be.
+// TestBoundsHold: the constants that bound frame overhead cover the worst case.
 func TestBoundsHold(t *testing.T) {
 	most := Some[uint32](math.MaxUint32)
 	tag := make([]byte, MaxTag)
@@ -112,7 +112,7 @@ func TestBoundsHold(t *testing.T) {
 		{"detach", &Detach{Handle: most.V, Closed: true, Error: failed}, 2 * len(long), fitHead},
 		{"end", &End{Error: failed}, 2 * len(long), fitHead},
 		{"close", &Close{Error: failed}, 2 * len(long), fitHead},
-		{"attach", attach, attach.variable(), attachHead},
+		{"attach", attach, attach.variableSize(), attachHead},
 	} {
 		if got := len(AppendFrame(nil, FrameAMQP, math.MaxUint16, tt.p)) - tt.apart; got > tt.bound {
 			t.Errorf("%s: %d octets, the bound is %d", tt.name, got, tt.bound)
@@ -123,7 +123,7 @@ func TestBoundsHold(t *testing.T) {
 	}
 }
 
-// TestSendFits: a delivery that is said to go in one frame does, whatever its head has.
+// TestSendFits: a delivery for which Fits is true takes one frame, whatever its transfer fields are.
 func TestSendFits(t *testing.T) {
 	v, s := inSession(t)
 	for i := range uint32(300) { // the handles of which take five octets
@@ -132,7 +132,7 @@ func TestSendFits(t *testing.T) {
 	out := v.attachReceiver("out", 300)
 	v.giveCredit(out, 1000)
 	s.nextDeliveryID = 1000
-	v.c.maxOut = MinMaxFrameSize
+	v.c.remoteMaxFrameSize = MinMaxFrameSize
 	for _, state := range []Raw{nil, StateAccepted, AppendRejected(nil, &Error{Description: strings.Repeat("x", 230)})} {
 		for _, resume := range []bool{false, true} {
 			n := 0

@@ -12,13 +12,13 @@ import (
 	"qdrouter/amqp/sasl/proof"
 )
 
-// mechanisms are those of this version, strongest first (CFG M4).
-var mechanisms = slices.Concat([]string{sasl.External}, withPassword, []string{sasl.Anonymous})
+// supportedMechanisms lists the SASL mechanisms of this version, strongest first (CFG M4).
+var supportedMechanisms = slices.Concat([]string{sasl.External}, passwordMechanisms, []string{sasl.Anonymous})
 
-// withPassword are those for which a user needs one.
-var withPassword = append(scrams(), proof.DigestMD5, sasl.Plain)
+// passwordMechanisms lists the mechanisms that need a password.
+var passwordMechanisms = append(scramNames(), proof.DigestMD5, sasl.Plain)
 
-func scrams() []string {
+func scramNames() []string {
 	var names []string
 	for _, m := range proof.SCRAMs {
 		names = append(names, m.Name)
@@ -26,14 +26,14 @@ func scrams() []string {
 	return names
 }
 
-// TakesPassword tells whether a client needs a name and a password for a mechanism of this version.
-func TakesPassword(name string) bool { return slices.Contains(withPassword, name) }
+// TakesPassword reports whether name is a supported mechanism that needs a user name and a password.
+func TakesPassword(name string) bool { return slices.Contains(passwordMechanisms, name) }
 
-func supported(name string) bool { return slices.Contains(mechanisms, name) }
+func isSupported(name string) bool { return slices.Contains(supportedMechanisms, name) }
 
-// ListenerSettings are the attributes of a listener that decide who may come in.
+// ListenerSettings are the attributes of a listener that control authentication and encryption.
 type ListenerSettings struct {
-	SASLMechanisms    string // blank-separated, empty for all
+	SASLMechanisms    string // separated by spaces; empty for all
 	AuthenticatePeer  bool
 	RequireEncryption bool
 	RequireSSL        bool
@@ -42,26 +42,25 @@ type ListenerSettings struct {
 	HTTP              bool
 }
 
-// TLS gives the settings of the next connection with TLS, by the listener's profile. Clients must show a certificate if
-// EXTERNAL is one of the mechanisms (CFG S8); those of HTTP if they must authenticate and there are authorities to tell
-// by (CFG H8).
+// TLS returns the configuration for the listener's next TLS connection. An AMQP client must present a certificate if EXTERNAL is
+// among the mechanisms (CFG S8). An HTTP client must if authentication is required and the profile has CAs (CFG H8).
 func (l ListenerSettings) TLS(p *Profile) (*tls.Config, error) {
 	if l.HTTP {
 		return p.Server(l.AuthenticatePeer && p.HasAuthorities())
 	}
-	return p.Server(l.external())
+	return p.Server(l.usesExternal())
 }
 
-// external tells whether EXTERNAL is asked for by name.
-func (l ListenerSettings) external() bool {
+// usesExternal reports whether the listener has an sslProfile and names EXTERNAL in saslMechanisms.
+func (l ListenerSettings) usesExternal() bool {
 	return l.SSLProfile != "" && slices.Contains(strings.Fields(strings.ToUpper(l.SASLMechanisms)), sasl.External)
 }
 
-// offered are the mechanisms that the listener offers, in order (CFG M4).
-func (s *SASL) offered(l ListenerSettings) []string {
+// offeredMechanisms returns the mechanisms that the listener offers, in order (CFG M4).
+func (s *SASL) offeredMechanisms(l ListenerSettings) []string {
 	configured := s.mechList
 	if configured == nil {
-		configured = mechanisms
+		configured = supportedMechanisms
 	}
 	wanted := strings.Fields(strings.ToUpper(l.SASLMechanisms))
 	var names []string
@@ -69,38 +68,38 @@ func (s *SASL) offered(l ListenerSettings) []string {
 		asked := slices.Contains(wanted, name)
 		switch {
 		case len(wanted) > 0 && !asked:
-		case name == sasl.External && !l.external():
+		case name == sasl.External && !l.usesExternal():
 		case name == sasl.Anonymous && l.AuthenticatePeer:
-		case name == proof.DigestMD5 && !asked && s.mechList == nil: // nobody new is to use it (RFC 6331)
-		case TakesPassword(name) && (s.users == nil || !s.users.allHave(name)):
-		case supported(name):
+		case name == proof.DigestMD5 && !asked && s.mechList == nil: // obsolete, so offered only on request (RFC 6331)
+		case TakesPassword(name) && (s.users == nil || !s.users.allSupport(name)):
+		case isSupported(name):
 			names = append(names, name)
 		}
 	}
 	return names
 }
 
-// A Peer is a client that wants to come in.
+// A Peer is a client that is authenticating.
 type Peer struct {
 	Host netip.Addr
 
-	// Pause waits. It fails when the client leaves meanwhile.
+	// Pause waits for the given time. It fails if the client disconnects meanwhile.
 	Pause func(time.Duration) error
 
-	leave func() // nil before he has claimed to be somebody
+	endLogin func() // ends the login in the throttle; nil until the client has sent a user name
 }
 
-// Leave is called when it is decided whether p comes in, or when he has gone.
+// Leave must be called when the client's authentication has succeeded, failed or been abandoned.
 func (p *Peer) Leave() {
-	if p.leave != nil {
-		p.leave()
+	if p.endLogin != nil {
+		p.endLogin()
 	}
 }
 
-// Offer is what the listener offers p; To says it for p's certificate.
+// Offer returns the mechanisms that the listener offers to p. Use the result's To method to apply p's certificate.
 func (s *SASL) Offer(l ListenerSettings, p *Peer) sasl.Offer {
 	var offer sasl.Offer
-	for _, name := range s.offered(l) {
+	for _, name := range s.offeredMechanisms(l) {
 		switch name {
 		case sasl.External:
 			offer = append(offer, sasl.OfferExternal())
@@ -108,46 +107,46 @@ func (s *SASL) Offer(l ListenerSettings, p *Peer) sasl.Offer {
 			offer = append(offer, sasl.OfferAnonymous())
 		case sasl.Plain:
 			offer = append(offer, sasl.OfferPlain(func(user, password string) error {
-				a, err := s.ask(p, user)
-				if err == nil && !a.matches(password) {
-					err = s.wrong(p, user)
+				a, err := s.lookUpAccount(p, user)
+				if err == nil && !a.verifyPassword(password) {
+					err = s.loginFailed(p, user)
 				}
 				return err
 			}))
 		case proof.DigestMD5:
-			offer = append(offer, proof.OfferDigestMD5(hostname(), accounts(s, p, func(a *account) (string, error) {
-				return a.clearPassword(), nil
+			offer = append(offer, proof.OfferDigestMD5(hostname(), accountsFor(s, p, func(a *account) (string, error) {
+				return a.plaintextPassword(), nil
 			})))
 		default:
-			m, _ := scramOf(name)
-			offer = append(offer, m.Offer(accounts(s, p, func(a *account) (proof.Keys, error) { return a.keysFor(m) })))
+			m, _ := scramByName(name)
+			offer = append(offer, m.Offer(accountsFor(s, p, func(a *account) (proof.Keys, error) { return a.scramKeys(m) })))
 		}
 	}
 	return offer
 }
 
-// accounts are the users of s as they are shown to p.
-func accounts[Secret any](s *SASL, p *Peer, of func(*account) (Secret, error)) proof.Accounts[Secret] {
+// accountsFor returns the user lookup for a challenge-response mechanism, throttled for p. of extracts the mechanism's secret.
+func accountsFor[Secret any](s *SASL, p *Peer, of func(*account) (Secret, error)) proof.Accounts[Secret] {
 	return proof.Accounts[Secret]{
 		Find: func(user string) (secret Secret, err error) {
-			a, err := s.ask(p, user)
+			a, err := s.lookUpAccount(p, user)
 			if err != nil {
 				return secret, err
 			}
 			return of(a)
 		},
-		Wrong: func(user string) error { return s.wrong(p, user) },
+		Wrong: func(user string) error { return s.loginFailed(p, user) },
 	}
 }
 
-// ask finds what is known of a user, for a peer that may have to wait for that.
-func (s *SASL) ask(p *Peer, user string) (*account, error) {
-	if p.leave == nil {
-		s.guard.arrive(p.Host, time.Now())
-		p.leave = func() { s.guard.leave(p.Host) }
+// lookUpAccount returns the account of a user, after any delay that the throttle imposes on p.
+func (s *SASL) lookUpAccount(p *Peer, user string) (*account, error) {
+	if p.endLogin == nil {
+		s.throttle.beginLogin(p.Host, time.Now())
+		p.endLogin = func() { s.throttle.endLogin(p.Host) }
 	}
 	for waited := time.Duration(0); ; {
-		d, err := s.guard.enter(p.Host, user, waited, time.Now())
+		d, err := s.throttle.remainingDelay(p.Host, user, waited, time.Now())
 		if err != nil {
 			return nil, err
 		}
@@ -159,30 +158,30 @@ func (s *SASL) ask(p *Peer, user string) (*account, error) {
 		}
 		waited += d
 	}
-	return s.users.find(user), nil
+	return s.users.findAccount(user), nil
 }
 
-// wrong takes in that p is not user, and words it for the log.
-func (s *SASL) wrong(p *Peer, user string) error {
-	s.guard.wrong(p.Host, user, time.Now())
-	return s.users.wrong(user)
+// loginFailed counts a wrong password from p and returns the error to log.
+func (s *SASL) loginFailed(p *Peer, user string) error {
+	s.throttle.recordFailure(p.Host, user, time.Now())
+	return s.users.loginError(user)
 }
 
-// Lacking says why the listener must not listen; "" if it may. It has mechanisms of 1.19 that this version lacks, and nothing
-// else to offer (SEC 4.5).
+// Lacking returns why the listener must not listen, or "" if it may. That is the case if it names mechanisms of 1.19 that this
+// version does not support, and has no other to offer (SEC 4.5).
 func (s *SASL) Lacking(l ListenerSettings) string {
 	named := strings.Fields(strings.ToUpper(l.SASLMechanisms))
 	if len(named) == 0 && l.AuthenticatePeer {
 		named = slices.Clone(s.mechList)
 	}
-	named = slices.DeleteFunc(named, supported)
-	if l.SASLPlugin != "" || len(named) == 0 || len(s.offered(l)) > 0 { // what is offered is the service's matter
+	named = slices.DeleteFunc(named, isSupported)
+	if l.SASLPlugin != "" || len(named) == 0 || len(s.offeredMechanisms(l)) > 0 { // with a plugin, the authentication service supplies the mechanisms
 		return ""
 	}
-	return fmt.Sprintf("there is nothing to log in by: this version lacks %s; it has %s", strings.Join(named, " "), strings.Join(mechanisms, " "))
+	return fmt.Sprintf("no SASL mechanism can be offered: this version lacks %s; it has %s", strings.Join(named, " "), strings.Join(supportedMechanisms, " "))
 }
 
-// Refusal says why nobody can come in by the listener; "" if somebody can.
+// Refusal returns why the listener would refuse every connection, or "" if it would not.
 func (s *SASL) Refusal(l ListenerSettings) string {
 	if why := s.Lacking(l); why != "" {
 		return why
@@ -191,14 +190,14 @@ func (s *SASL) Refusal(l ListenerSettings) string {
 	case l.SSLProfile == "" && (l.RequireEncryption || l.RequireSSL):
 		return "encryption is required, but the listener has no sslProfile"
 	case l.SASLPlugin != "":
-	case l.AuthenticatePeer && len(s.offered(l)) == 0:
-		return "authentication is required, but no mechanism can be offered: " + s.whyNone(l)
+	case l.AuthenticatePeer && len(s.offeredMechanisms(l)) == 0:
+		return "authentication is required, but no mechanism can be offered: " + s.explainEmptyOffer(l)
 	}
 	return ""
 }
 
-// whyNone explains an empty offer.
-func (s *SASL) whyNone(l ListenerSettings) string {
+// explainEmptyOffer lists the reasons why the listener can offer no mechanism.
+func (s *SASL) explainEmptyOffer(l ListenerSettings) string {
 	var why []string
 	wanted := strings.Fields(strings.ToUpper(l.SASLMechanisms))
 	if len(wanted) > 0 {
@@ -211,7 +210,7 @@ func (s *SASL) whyNone(l ListenerSettings) string {
 		why = append(why, "EXTERNAL needs an sslProfile")
 	}
 	if slices.Contains(wanted, sasl.Anonymous) {
-		why = append(why, "ANONYMOUS is no authentication")
+		why = append(why, "ANONYMOUS does not authenticate")
 	}
 	if s.users == nil && (len(wanted) == 0 || slices.ContainsFunc(wanted, TakesPassword)) {
 		if s.path == "" {
@@ -221,68 +220,20 @@ func (s *SASL) whyNone(l ListenerSettings) string {
 		}
 	}
 	for _, name := range wanted {
-		if TakesPassword(name) && s.users != nil && !s.users.allHave(name) {
-			why = append(why, "not every user can log in by "+name)
+		if TakesPassword(name) && s.users != nil && !s.users.allSupport(name) {
+			why = append(why, "not every user has credentials for "+name)
 		}
 	}
 	return strings.Join(why, ", ")
 }
 
-// Warnings names what the listener asks for without demanding it and will not
-// get (CFG M10).
+// Warnings returns a warning for each unsupported mechanism that the listener names (CFG M10).
 func (s *SASL) Warnings(l ListenerSettings) []string {
 	var warnings []string
 	for _, name := range strings.Fields(strings.ToUpper(l.SASLMechanisms)) {
-		if !supported(name) {
+		if !isSupported(name) {
 			warnings = append(warnings, fmt.Sprintf("SASL mechanism %s is not supported and not offered", name))
 		}
 	}
 	return warnings
-}
-
-// ConnectorSettings are the attributes of a connector that decide how we
-// introduce ourselves.
-type ConnectorSettings struct {
-	SASLMechanisms string // blank-separated, empty for all
-	Username       string // empty for none of the mechanisms with a password
-	Password       string
-	TLS            bool   // there is an sslProfile
-	Host           string // that it connects to
-}
-
-// Warnings names what the connector is to use and cannot (CFG M11).
-func (c ConnectorSettings) Warnings() []string {
-	var warnings []string
-	for _, name := range strings.Fields(strings.ToUpper(c.SASLMechanisms)) {
-		if !supported(name) {
-			warnings = append(warnings, fmt.Sprintf("SASL mechanism %s is not supported and not used", name))
-		}
-	}
-	if len(ClientMechanisms(c)) == 0 {
-		text := "no SASL mechanism is left: authentication will fail"
-		if c.Username == "" {
-			text += "; all but EXTERNAL and ANONYMOUS need saslUsername and saslPassword"
-		}
-		warnings = append(warnings, text)
-	}
-	return warnings
-}
-
-// ClientMechanisms are those a connector may use, best first (CFG M11).
-func ClientMechanisms(c ConnectorSettings) []sasl.ClientMechanism {
-	var all []sasl.ClientMechanism
-	if c.TLS { // with a certificate of ours or without (CFG M11)
-		all = append(all, sasl.ExternalClient())
-	}
-	if c.Username != "" {
-		for _, m := range proof.SCRAMs {
-			all = append(all, m.Client(c.Username, c.Password))
-		}
-		all = append(all, proof.DigestMD5Client(c.Username, c.Password, c.Host), sasl.PlainClient(c.Username, c.Password))
-	}
-	all = append(all, sasl.AnonymousClient(sasl.AnonymousUser+"@"+hostname()))
-	allowed := strings.Fields(strings.ToUpper(c.SASLMechanisms))
-	return slices.DeleteFunc(all, func(m sasl.ClientMechanism) bool {
-		return len(allowed) > 0 && !slices.Contains(allowed, m.Name())
-	})
 }

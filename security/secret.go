@@ -17,18 +17,16 @@ import (
 	"qdrouter/amqp/sasl/proof"
 )
 
-// A secret is what is known of one user: the password, or keys made from it for one or more of the
-// SCRAM mechanisms, from which nobody can read it.
+// A secret is one user's stored credential: either a plain-text password, or SCRAM keys derived from it for one or more mechanisms.
 type secret struct {
 	password string
-	keys     map[string]proof.Keys // by mechanism; nil when the password itself is known
+	keys     map[string]proof.Keys // by mechanism; nil for a plain-text password
 }
 
-// byFile is the mechanism whose keys PLAIN is checked with if there are several: the one that takes
-// processors the least for the same rounds.
-const byFile = "SCRAM-SHA-256"
+// preferredSCRAM is the mechanism whose keys verify a PLAIN login if a user has several. It needs the least CPU per iteration.
+const preferredSCRAM = "SCRAM-SHA-256"
 
-func scramOf(name string) (proof.SCRAM, bool) {
+func scramByName(name string) (proof.SCRAM, bool) {
 	i := slices.IndexFunc(proof.SCRAMs, func(m proof.SCRAM) bool { return m.Name == name })
 	if i < 0 {
 		return proof.SCRAM{}, false
@@ -36,13 +34,14 @@ func scramOf(name string) (proof.SCRAM, bool) {
 	return proof.SCRAMs[i], true
 }
 
-// parseSecret reads what stands behind a user's name in a text file: keys for one mechanism or several,
-// with a blank between them, or a plain-text password. The error is errUnknownScheme for keys or a hash of any other
-// scheme. Keys are written as in RFC 5803:
-// SCRAM-SHA-256$<iterations>:<salt>$<StoredKey>:<ServerKey>, the last three in base64.
+// parseSecret parses the text after the user name in a users file: a plain-text password, or the keys of one or more SCRAM
+// mechanisms, separated by spaces. It returns errUnknownScheme for keys or a hash of any other scheme. Keys have the form of RFC
+// 5803, with the last three fields in base64:
+//
+//	SCRAM-SHA-256$<iterations>:<salt>$<StoredKey>:<ServerKey>
 func parseSecret(text string) (secret, error) {
 	first, _, _ := strings.Cut(text, "$")
-	if _, ok := scramOf(first); !ok {
+	if _, ok := scramByName(first); !ok {
 		if passwordHash.MatchString(text) {
 			return secret{}, errUnknownScheme
 		}
@@ -51,12 +50,12 @@ func parseSecret(text string) (secret, error) {
 	s := secret{keys: map[string]proof.Keys{}}
 	for word := range strings.FieldsSeq(text) {
 		name, rest, _ := strings.Cut(word, "$")
-		m, ok := scramOf(name)
+		m, ok := scramByName(name)
 		if !ok && passwordHash.MatchString(word) {
 			return secret{}, errUnknownScheme
 		}
 		if _, twice := s.keys[name]; !ok || twice {
-			return secret{}, errors.New("malformed keys: want those of one SCRAM mechanism or of several")
+			return secret{}, errors.New("malformed keys: expected one entry for each of one or more SCRAM mechanisms")
 		}
 		keys, ok := parseKeys(rest, m.Size())
 		if !ok {
@@ -76,19 +75,19 @@ func parseKeys(text string, size int) (k proof.Keys, ok bool) {
 		return k, false
 	}
 	var errs [3]error
-	var octets [3][]byte
+	var fields [3][]byte
 	for i, s := range []string{salt, stored, server} {
-		octets[i], errs[i] = base64.StdEncoding.DecodeString(s)
+		fields[i], errs[i] = base64.StdEncoding.DecodeString(s)
 	}
-	if errors.Join(errs[:]...) != nil || len(octets[0]) == 0 || len(octets[1]) != size || len(octets[2]) != size {
+	if errors.Join(errs[:]...) != nil || len(fields[0]) == 0 || len(fields[1]) != size || len(fields[2]) != size {
 		return k, false
 	}
-	k.Salt, k.Iters, k.StoredKey, k.ServerKey = string(octets[0]), iterations, octets[1], octets[2]
+	k.Salt, k.Iters, k.StoredKey, k.ServerKey = string(fields[0]), iterations, fields[1], fields[2]
 	return k, true
 }
 
-// has tells whether the user can log in by a mechanism that needs a password.
-func (s secret) has(mechanism string) bool {
+// supports reports whether the secret can verify a login with the given password mechanism.
+func (s secret) supports(mechanism string) bool {
 	if s.keys == nil {
 		return true
 	}
@@ -96,46 +95,45 @@ func (s secret) has(mechanism string) bool {
 	return ok || mechanism == sasl.Plain
 }
 
-// An account is what PLAIN, SCRAM and DIGEST-MD5 are decided with. There is one for every name that
-// somebody may claim, and who does not know whether it is a user's cannot tell by answers or by the
-// time they take.
+// An account holds the data that verifies a PLAIN, SCRAM or DIGEST-MD5 login. Unknown user names get an account too, so that
+// neither the replies nor their timing reveal whether a user exists.
 type account struct {
 	secret
-	found bool
-	name  string // as claimed
-	seed  []byte // of what is made up for names that are nobody's
-	work  int    // most iterations that any user's keys need; 0 when there are none
-	clear bool   // some user's password is known
-	memo  *memo  // of the file that the user is in
+	found         bool
+	name          string         // the user name that the client sent
+	seed          []byte         // the key from which fake credentials are derived
+	maxIterations int            // the highest iteration count among all users' keys; 0 if there are no keys
+	anyPlaintext  bool           // some user has a plain-text password
+	cache         *passwordCache // the cache of the file that contains the user
 }
 
-// A memo knows the passwords with which users of a file have come in, as digests under a key of this
-// process. Deriving keys is slow on purpose: when thousands come back at once, it would take minutes.
-type memo struct {
+// A passwordCache remembers the passwords of successful logins, as HMACs under a random per-process key. Key derivation is slow by
+// design, and would take minutes when thousands of clients reconnect at once.
+type passwordCache struct {
 	key     [sha256.Size]byte
-	digests sync.Map // of a user's name; there are no more than users in the file
+	digests sync.Map // by user name; bounded by the number of users in the file
 }
 
-func newMemo() *memo {
-	m := &memo{}
+func newPasswordCache() *passwordCache {
+	m := &passwordCache{}
 	rand.Read(m.key[:])
 	return m
 }
 
-func (m *memo) digest(password string) []byte {
+func (m *passwordCache) digest(password string) []byte {
 	mac := hmac.New(sha256.New, m.key[:])
 	mac.Write([]byte(password))
 	return mac.Sum(nil)
 }
 
-func (m *memo) knows(user, password string) bool {
-	digest := m.digest(password) // in any case: see account
+func (m *passwordCache) contains(user, password string) bool {
+	digest := m.digest(password) // computed even for an unknown user, to keep the timing uniform
 	known, ok := m.digests.Load(user)
 	return ok && hmac.Equal(known.([]byte), digest)
 }
 
-// madeUp is something of n octets that is always the same for the name and that nobody else can know.
-func (a *account) madeUp(what string, n int) []byte {
+// fakeBytes returns n bytes that are constant for the user name and purpose, and that a client cannot predict.
+func (a *account) fakeBytes(what string, n int) []byte {
 	var b []byte
 	for len(b) < n {
 		mac := hmac.New(sha256.New, a.seed)
@@ -145,16 +143,16 @@ func (a *account) madeUp(what string, n int) []byte {
 	return b[:n]
 }
 
-// saltSize is how many octets the salts have that we make.
+// saltSize is the length in bytes of generated salts.
 const saltSize = 16
 
-// matches is PLAIN's question. It derives a key whatever is known, if that is needed for any user; only
-// who has the right password may notice a difference.
-func (a *account) matches(password string) bool {
-	if a.memo != nil && a.memo.knows(a.name, password) && a.found {
+// verifyPassword checks the password of a PLAIN login. If any user has SCRAM keys, it derives a key for every login, so that only a
+// client with the correct password can observe a difference in timing.
+func (a *account) verifyPassword(password string) bool {
+	if a.cache != nil && a.cache.contains(a.name, password) && a.found {
 		return true
 	}
-	name := byFile
+	name := preferredSCRAM
 	if _, ok := a.keys[name]; !ok && len(a.keys) > 0 {
 		for _, m := range proof.SCRAMs {
 			if _, ok := a.keys[m.Name]; ok {
@@ -162,20 +160,20 @@ func (a *account) matches(password string) bool {
 			}
 		}
 	}
-	m, _ := scramOf(name)
+	m, _ := scramByName(name)
 	want, hasKeys := a.keys[name]
 	if !hasKeys {
-		want.Salt, want.Iters = string(a.madeUp("salt", saltSize)), a.work
+		want.Salt, want.Iters = string(a.fakeBytes("salt", saltSize)), a.maxIterations
 	}
 	var got proof.Keys
 	if want.Iters > 0 {
-		got, _ = m.Keys(password, want.Salt, want.Iters) // no keys on an error
+		got, _ = m.Keys(password, want.Salt, want.Iters) // an error leaves got empty, which does not match
 	}
 	if hasKeys {
 		if subtle.ConstantTimeCompare(got.StoredKey, want.StoredKey) != 1 {
 			return false
 		}
-		a.memo.digests.Store(a.name, a.memo.digest(password))
+		a.cache.digests.Store(a.name, a.cache.digest(password))
 		return true
 	}
 	// Hashing hides the length, which ConstantTimeCompare alone does not.
@@ -183,13 +181,13 @@ func (a *account) matches(password string) bool {
 	return subtle.ConstantTimeCompare(known[:], claimed[:]) == 1 && a.found
 }
 
-// keysFor is SCRAM's question. Where some user's password is known, and keys have to be made from it, they are
-// made for everybody.
-func (a *account) keysFor(m proof.SCRAM) (proof.Keys, error) {
+// scramKeys returns the keys that verify a SCRAM login, which are fake for an unknown user. If any user has a plain-text password,
+// keys are derived for every login to keep the timing uniform.
+func (a *account) scramKeys(m proof.SCRAM) (proof.Keys, error) {
 	keys, hasKeys := a.keys[m.Name]
-	made := proof.Keys{StoredKey: a.madeUp("stored key", m.Size()), ServerKey: a.madeUp("server key", m.Size())}
-	made.Salt, made.Iters = string(a.madeUp("salt "+m.Name, saltSize)), max(a.work, proof.MinIterations)
-	if a.clear {
+	made := proof.Keys{StoredKey: a.fakeBytes("stored key", m.Size()), ServerKey: a.fakeBytes("server key", m.Size())}
+	made.Salt, made.Iters = string(a.fakeBytes("salt "+m.Name, saltSize)), max(a.maxIterations, proof.MinIterations)
+	if a.anyPlaintext {
 		derived, err := m.Keys(a.password, made.Salt, made.Iters)
 		if err != nil {
 			return made, err
@@ -204,10 +202,10 @@ func (a *account) keysFor(m proof.SCRAM) (proof.Keys, error) {
 	return made, nil
 }
 
-// clearPassword is DIGEST-MD5's question.
-func (a *account) clearPassword() string {
+// plaintextPassword returns the password that verifies a DIGEST-MD5 login. It is fake if the user is unknown or has only keys.
+func (a *account) plaintextPassword() string {
 	if a.found && a.keys == nil {
 		return a.password
 	}
-	return string(a.madeUp("password", saltSize))
+	return string(a.fakeBytes("password", saltSize))
 }

@@ -12,64 +12,64 @@ import (
 	"qdrouter/internal/safefile"
 )
 
-// A table is one file of users as read.
-type table struct {
-	secrets map[string]secret
-	refused map[string]error // users whose entry has an unknown scheme; they are not in secrets
-	seed    []byte           // as account has it; the same for the same file, and as secret as that
-	work    int              // most iterations of any keys in it
-	clear   bool             // some password is known
-	lacking map[string]bool  // mechanisms by which not every user can log in
-	memo    *memo            // forgotten when the file changes
+// A userTable is the parsed contents of one credentials file.
+type userTable struct {
+	secrets       map[string]secret
+	refused       map[string]error // users whose entry has an unknown scheme; they are not in secrets
+	seed          []byte           // for account.seed: a hash of the file, so it is as stable and as secret as the file
+	maxIterations int              // the highest iteration count among the keys
+	anyPlaintext  bool             // some user has a plain-text password
+	unsupported   map[string]bool  // mechanisms for which some user has no credentials
+	cache         *passwordCache   // discarded when the file changes
 }
 
-func newTable(data []byte) table {
+func newUserTable(data []byte) userTable {
 	seed := sha256.Sum256(data)
-	return table{secrets: map[string]secret{}, refused: map[string]error{}, seed: seed[:], lacking: map[string]bool{}, memo: newMemo()}
+	return userTable{secrets: map[string]secret{}, refused: map[string]error{}, seed: seed[:], unsupported: map[string]bool{}, cache: newPasswordCache()}
 }
 
-func (t *table) add(name string, s secret) {
+func (t *userTable) add(name string, s secret) {
 	t.secrets[name] = s
-	t.clear = t.clear || s.keys == nil
+	t.anyPlaintext = t.anyPlaintext || s.keys == nil
 	for _, k := range s.keys {
-		t.work = max(t.work, k.Iters)
+		t.maxIterations = max(t.maxIterations, k.Iters)
 	}
-	for _, m := range withPassword {
-		if !s.has(m) {
-			t.lacking[m] = true
+	for _, m := range passwordMechanisms {
+		if !s.supports(m) {
+			t.unsupported[m] = true
 		}
 	}
 }
 
-// A store is where secrets of users are kept.
-type store interface {
-	// load returns the users as they are now. An error means that none of them can be verified.
-	load() (table, error)
-	// names are those that a user is looked up by in the table.
-	names(user string) []string
-	// shown is one of these names as log readers know it.
-	shown(name string) string
+// A credentialStore is a source of users and their secrets.
+type credentialStore interface {
+	// load returns the current users. After an error, none of them can be verified.
+	load() (userTable, error)
+	// lookupKeys returns the keys under which the table may hold a user.
+	lookupKeys(user string) []string
+	// displayName formats one of those keys for the log.
+	displayName(name string) string
 }
 
-// users asks several stores for one user.
-type users struct{ stores []store }
+// A userDirectory looks up users in several stores. The first store that has a user wins.
+type userDirectory struct{ stores []credentialStore }
 
 var errNoMatch = errors.New("user not found or wrong password")
 
-// find gathers what the question whether somebody is user is decided with.
-func (u *users) find(user string) *account {
+// findAccount returns the account that verifies a login as user, whether or not the user exists.
+func (u *userDirectory) findAccount(user string) *account {
 	a := &account{name: user}
 	for _, st := range u.stores {
 		t, err := st.load()
 		if err != nil {
-			continue // wrong tells of it
+			continue // loginError reports it
 		}
 		a.seed = append(a.seed, t.seed...)
 		if !a.found {
-			a.memo = t.memo
+			a.cache = t.cache
 		}
-		a.work, a.clear = max(a.work, t.work), a.clear || t.clear
-		for _, name := range st.names(user) {
+		a.maxIterations, a.anyPlaintext = max(a.maxIterations, t.maxIterations), a.anyPlaintext || t.anyPlaintext
+		for _, name := range st.lookupKeys(user) {
 			if s, ok := t.secrets[name]; ok && !a.found {
 				a.secret, a.found = s, true
 			}
@@ -78,79 +78,79 @@ func (u *users) find(user string) *account {
 	return a
 }
 
-// wrong words for the log that nobody is user, or somebody else.
-func (u *users) wrong(user string) error {
+// loginError returns the error to log for a failed login. It includes any errors of the stores and of the user's entry.
+func (u *userDirectory) loginError(user string) error {
 	var names []string
 	var errs []error
 	for _, st := range u.stores {
 		t, err := st.load()
 		errs = append(errs, err)
-		for _, name := range st.names(user) {
-			names, errs = append(names, st.shown(name)), append(errs, t.refused[name])
+		for _, name := range st.lookupKeys(user) {
+			names, errs = append(names, st.displayName(name)), append(errs, t.refused[name])
 		}
 	}
 	slices.Sort(names)
 	return errors.Join(append(errs, fmt.Errorf("%w: %.200q", errNoMatch, strings.Join(slices.Compact(names), ", ")))...)
 }
 
-// allHave tells whether every user can log in by a mechanism. One that is offered and fails for some would
-// keep their clients from trying what works.
-func (u *users) allHave(mechanism string) bool {
+// allSupport reports whether every user can log in with a mechanism. Offering one that fails for some users would keep their
+// clients from trying a mechanism that works.
+func (u *userDirectory) allSupport(mechanism string) bool {
 	for _, st := range u.stores {
-		if t, err := st.load(); err == nil && t.lacking[mechanism] {
+		if t, err := st.load(); err == nil && t.unsupported[mechanism] {
 			return false
 		}
 	}
 	return true
 }
 
-// A file is a credentials file that is read again when it has changed.
-type file struct {
+// A credentialsFile is reloaded when it changes.
+type credentialsFile struct {
 	path  string
-	parse func([]byte) (table, error)
+	parse func([]byte) (userTable, error)
 
-	mu    sync.Mutex // guards what follows
-	table table      // the last good one
-	seen  look       // of the file that it was read from; none when that is of no use
+	mu    sync.Mutex // guards the fields below
+	table userTable  // the last table that was parsed successfully
+	stamp fileStamp  // the file version that table came from; zero after an error
 }
 
-// load returns the contents as they are now. What cannot be read is an error,
-// not the state before: a removed user must not come back by a broken file.
-func (f *file) load() (table, error) {
+// load returns the file's current contents. An unreadable file is an error, with no fallback to the previous table: a broken file
+// must not restore a removed user.
+func (f *credentialsFile) load() (userTable, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	now := lookAt([]string{f.path})[0]
-	if f.seen.info != nil && f.seen.same(now) {
+	now := stampFiles([]string{f.path})[0]
+	if f.stamp.info != nil && f.stamp.unchanged(now) {
 		return f.table, nil
 	}
-	f.seen = look{}
+	f.stamp = fileStamp{}
 	data, err := safefile.Read(f.path, safefile.Large)
 	if err != nil {
-		return table{}, err
+		return userTable{}, err
 	}
-	if seed := sha256.Sum256(data); !bytes.Equal(seed[:], f.table.seed) { // else what is remembered of users is good
+	if seed := sha256.Sum256(data); !bytes.Equal(seed[:], f.table.seed) { // unchanged contents keep their password cache
 		t, err := f.parse(data)
 		if err != nil {
-			return table{}, fmt.Errorf("%s: %w", f.path, err)
+			return userTable{}, fmt.Errorf("%s: %w", f.path, err)
 		}
 		f.table = t
 	}
-	f.seen = now
+	f.stamp = now
 	return f.table, nil
 }
 
 // sasldb is a store in the format of Cyrus SASL (CFG M15).
 type sasldb struct {
-	file
-	realms []string // of names without `@`
+	credentialsFile
+	realms []string // tried for user names without `@`
 }
 
 func newSASLDB(path string, realms []string) *sasldb {
-	return &sasldb{file: file{path: path, parse: parseSASLDB}, realms: realms}
+	return &sasldb{credentialsFile: credentialsFile{path: path, parse: parseSASLDB}, realms: realms}
 }
 
-// names are the keys of the database: user NUL realm (CFG M7).
-func (d *sasldb) names(user string) []string {
+// lookupKeys returns database keys of the form user NUL realm (CFG M7).
+func (d *sasldb) lookupKeys(user string) []string {
 	if name, realm, ok := strings.Cut(user, "@"); ok {
 		return []string{name + "\x00" + realm}
 	}
@@ -161,12 +161,12 @@ func (d *sasldb) names(user string) []string {
 	return names
 }
 
-func (d *sasldb) shown(name string) string { return strings.Replace(name, "\x00", "@", 1) }
+func (d *sasldb) displayName(name string) string { return strings.Replace(name, "\x00", "@", 1) }
 
-// parseSASLDB keeps the clear-text passwords.
-func parseSASLDB(data []byte) (table, error) {
-	t := newTable(data)
-	err := readHash(data, func(key, value []byte) {
+// parseSASLDB extracts the plain-text passwords from a sasldb file.
+func parseSASLDB(data []byte) (userTable, error) {
+	t := newUserTable(data)
+	err := readBDBHash(data, func(key, value []byte) {
 		name, ok := strings.CutSuffix(string(key), "\x00userPassword")
 		if ok && strings.Count(name, "\x00") == 1 && len(value) > 0 {
 			t.add(name, secret{password: string(value)})
@@ -175,34 +175,34 @@ func parseSASLDB(data []byte) (table, error) {
 	return t, err
 }
 
-// A usersFile is a store in lines `user:keys` or `user:password` (CFG M16).
-type usersFile struct{ file }
+// A usersFile is a text store with lines of the form `user:keys` or `user:password` (CFG M16).
+type usersFile struct{ credentialsFile }
 
 func newUsersFile(path string) *usersFile {
-	return &usersFile{file{path: path, parse: parseUsers}}
+	return &usersFile{credentialsFile{path: path, parse: parseUsers}}
 }
 
-func (*usersFile) names(user string) []string { return []string{user} }
+func (*usersFile) lookupKeys(user string) []string { return []string{user} }
 
-func (*usersFile) shown(name string) string { return name }
+func (*usersFile) displayName(name string) string { return name }
 
-func parseUsers(data []byte) (table, error) {
-	t := newTable(data)
+func parseUsers(data []byte) (userTable, error) {
+	t := newUserTable(data)
 	n := 0
 	for line := range strings.Lines(string(data)) {
 		n++
 		if err := checkVersion(line); err != nil {
-			return table{}, fmt.Errorf("line %d: %w", n, err)
+			return userTable{}, fmt.Errorf("line %d: %w", n, err)
 		}
-		user, rest, ok := userLine(line)
+		user, rest, ok := splitUserLine(line)
 		if !ok {
 			continue
 		}
 		if user == "" || rest == "" {
-			return table{}, fmt.Errorf("line %d: want user:password", n)
+			return userTable{}, fmt.Errorf("line %d: want user:password", n)
 		}
 		if _, twice := t.secrets[user]; twice || t.refused[user] != nil {
-			return table{}, fmt.Errorf("line %d: user %s is listed twice", n, user)
+			return userTable{}, fmt.Errorf("line %d: user %s is listed twice", n, user)
 		}
 		s, err := parseSecret(rest)
 		if errors.Is(err, errUnknownScheme) {
@@ -210,16 +210,15 @@ func parseUsers(data []byte) (table, error) {
 			continue
 		}
 		if err != nil {
-			return table{}, fmt.Errorf("line %d: %w", n, err)
+			return userTable{}, fmt.Errorf("line %d: %w", n, err)
 		}
 		t.add(user, s)
 	}
 	return t, nil
 }
 
-// userLine takes a line of a users file apart. Blank lines and those that start with # are of no user.
-// Blanks belong to the password.
-func userLine(line string) (user, secret string, ok bool) {
+// splitUserLine splits a line of a users file. ok is false for blank lines and comments. Spaces are part of the password.
+func splitUserLine(line string) (user, secret string, ok bool) {
 	line = strings.TrimRight(line, "\r\n")
 	if strings.TrimSpace(line) == "" || strings.HasPrefix(line, "#") {
 		return "", "", false

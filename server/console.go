@@ -15,13 +15,13 @@ import (
 	"qdrouter/web/console"
 )
 
-// newConsole makes the web console of a listener. Its users come in by the listener's mechanisms and have the rights of its
-// policy: their connections are served as if their browsers spoke AMQP.
+// newConsole creates the web console of a listener. Each user gets an in-process AMQP connection, served like any other connection
+// of the listener, so the listener's SASL mechanisms and policy apply.
 func (s *Server) newConsole(e *config.Entity, in *transport.Incoming) *console.Console {
-	look := &transport.Incoming{ // with all rights, as has who the router itself connects to (CFG P12)
+	internal := &transport.Incoming{ // unrestricted, like the connections that the router itself opens (CFG P12)
 		Router:  s.router,
 		Options: router.ConnOptions{Role: router.RoleNormal, Listener: "console", MultiTenant: true},
-		Limit:   defaultHandshake,
+		Limit:   defaultHandshakeTimeout,
 		Log:     routerLog{s.logs},
 	}
 	anonymous, passwords := !in.RequireAuth, in.Service != nil
@@ -37,11 +37,11 @@ func (s *Server) newConsole(e *config.Entity, in *transport.Incoming) *console.C
 		Host:      e.Str("host"),
 		Connect: func(_ context.Context, browser net.Conn) (net.Conn, error) {
 			near, end := transport.NewPipe()
-			by, far := in, net.Conn(seat{end, browser})
+			incoming, far := in, net.Conn(browserConn{end, browser})
 			if browser == nil {
-				by, far = look, end
+				incoming, far = internal, end
 			}
-			s.serving.Go(func() { by.Serve(far, nil) })
+			s.serving.Go(func() { incoming.Serve(far, nil) })
 			return near, nil
 		},
 		Permissions: s.consolePermissions,
@@ -66,13 +66,14 @@ func (s *Server) consolePermissions(container string) access.Permissions {
 	return access.Permissions{}
 }
 
-// A seat is the AMQP connection of a user at a browser: what is known of the browser's counts for it too.
-type seat struct {
+// A browserConn is the in-process AMQP connection of a console user. It takes its remote address and TLS state from the browser's
+// connection.
+type browserConn struct {
 	net.Conn
 	browser net.Conn
 }
 
-func (s seat) RemoteAddr() net.Addr { return s.browser.RemoteAddr() }
+func (s browserConn) RemoteAddr() net.Addr { return s.browser.RemoteAddr() }
 
-// NetConn gives the browser's connection, whose TLS protects both (WEB 1.9).
-func (s seat) NetConn() net.Conn { return s.browser }
+// NetConn returns the browser's connection, whose TLS counts for this one too (WEB 1.9).
+func (s browserConn) NetConn() net.Conn { return s.browser }

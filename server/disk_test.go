@@ -14,10 +14,10 @@ func TestANewDataDirIsAnnounced(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "new", "data")
 	conf := section("broker", "dataDir: "+dir)
 	first := start(t, conf)
-	first.logged("(warning) Broker broker: " + dir + " holds no store")
-	first.end()
+	first.awaitLog("(warning) Broker broker: " + dir + " holds no store")
+	first.shutDown()
 	second := start(t, conf)
-	second.logged("queues, in " + dir)
+	second.awaitLog("queues, in " + dir)
 	if log := second.logText(); strings.Contains(log, "holds no store") {
 		t.Errorf("the second start logged:\n%s", log)
 	}
@@ -30,7 +30,7 @@ func TestMetricsFollowADiskThatOthersFill(t *testing.T) {
 	disk := smalldisk.New(t, 170<<20)
 	r := start(t, section("broker", "dataDir: "+disk.Dir)+section("queue", "name: orders"))
 	metric := func(name string) float64 {
-		samples := r.queueSamples()
+		samples := r.brokerSamples()
 		i := slices.IndexFunc(samples, func(s web.Sample) bool { return s.Name == name })
 		if i < 0 {
 			t.Fatalf("there is no metric %s", name)

@@ -2,18 +2,19 @@ package server
 
 import (
 	"errors"
+	"fmt"
 	"time"
 )
 
 // stallLimit is how long the management agent or a broker may make no progress before /healthz fails.
 const stallLimit = 30 * time.Second
 
-// stallGrace is how long a part that seems stuck has to show that it is not. After the process was suspended, or a broker has
-// loaded its store, the last progress is old although the part works.
+// stallGrace is the delay before a stall is confirmed by a second check. After the process was suspended, or a broker has loaded
+// its store, the last progress is old although the component works.
 const stallGrace = time.Second
 
-// stalled returns why the management agent or a broker is stuck, nil if none is.
-func (s *Server) stalled() error {
+// checkStalled returns an error if the management agent or a broker is stuck.
+func (s *Server) checkStalled() error {
 	if s.stalledFor(stallLimit) == nil {
 		return nil
 	}
@@ -29,4 +30,39 @@ func (s *Server) stalledFor(limit time.Duration) error {
 		errs = append(errs, m.Stalled(limit))
 	}
 	return errors.Join(errs...)
+}
+
+// notReadyReasons lists why the router is not ready for clients: it is starting, a required connector or a broker is not connected,
+// or it is an edge router without a working uplink.
+func (s *Server) notReadyReasons() (missing []string) {
+	select {
+	case <-s.ready:
+	default:
+		missing = append(missing, "the router is starting")
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	uplinks, up := 0, 0
+	for c := range s.connectors.All() {
+		if c.uplink {
+			uplinks++
+			if c.connected() {
+				up++
+			}
+		}
+		if c.required && !c.established() {
+			missing = append(missing, fmt.Sprintf("connector %s is not connected", c.name))
+		}
+	}
+	for _, m := range s.brokers {
+		if why := m.notReady(); why != "" {
+			missing = append(missing, why)
+		}
+	}
+	if uplinks > 0 && up == 0 {
+		missing = append(missing, "no connector of role edge is connected")
+	} else if why := s.router.CutOff(); uplinks > 0 && why != "" {
+		missing = append(missing, why)
+	}
+	return missing
 }

@@ -1,7 +1,6 @@
 package server
 
 import (
-	"fmt"
 	"log"
 	"net"
 	"strings"
@@ -12,16 +11,16 @@ import (
 	"qdrouter/web"
 )
 
-// newSite makes the HTTP side of a listener, and what ends it.
+// newSite creates the HTTP side of a listener, and a function that closes it.
 func (s *Server) newSite(e *config.Entity, p listenerPlan, in *transport.Incoming) (site *web.Site, end func()) {
 	o := web.Options{
 		Monitor:      s.monitor,
 		Healthz:      e.Bool("healthz"),
 		Metrics:      e.Bool("metrics"),
 		Root:         e.Str("httpRootDir"),
-		NoWebsockets: p.noAMQP,
+		NoWebsockets: p.websocketRefusal,
 		RequireTLS:   p.settings.RequireSSL,
-		ErrorLog:     log.New(webLog{s}, "", 0),
+		ErrorLog:     log.New(httpErrorLog{s}, "", 0),
 	}
 	if in.TLS != nil {
 		o.Secure = in.Secure
@@ -36,21 +35,21 @@ func (s *Server) newSite(e *config.Entity, p listenerPlan, in *transport.Incomin
 	}
 	site = web.New(o)
 	return site, func() {
-		c.Close() // or an answer might be waited for that comes from there
+		c.Close() // first, or site.Close could wait for a request that is blocked in the console
 		site.Close()
 	}
 }
 
-// webLog takes the lines of net/http, which are about faults of ours and clients that break off.
-type webLog struct{ *Server }
+// httpErrorLog passes the error log of net/http, which reports handler faults and aborted requests, to the router's log.
+type httpErrorLog struct{ *Server }
 
-func (l webLog) Write(line []byte) (int, error) {
+func (l httpErrorLog) Write(line []byte) (int, error) {
 	l.logf(logging.Server, logging.Warning, "HTTP: %s", strings.TrimSpace(string(line)))
 	return len(line), nil
 }
 
-// serveHTTP gives an accepted connection to the site, and AMQP what becomes a websocket. Its handshake lasts until then
-// and until AMQP's open.
+// serveHTTP passes an accepted connection to the site, and serves AMQP on it if it is upgraded to a WebSocket. The connection
+// counts as handshaking until an AMQP open arrives.
 func (s *Server) serveHTTP(l *listener, in *transport.Incoming, site *web.Site, nc net.Conn) {
 	p := s.admit(l, nc)
 	if p == nil {
@@ -58,53 +57,18 @@ func (s *Server) serveHTTP(l *listener, in *transport.Incoming, site *web.Site, 
 	}
 	s.serving.Add(1)
 	end := func() {
-		p.leave()
+		p.release()
 		s.serving.Done()
 	}
 	site.Take(nc, web.Client{
-		Refused: func(err error) { l.ended(in.Refuse(nc, err)) },
+		Refused: func(err error) { l.countFailure(in.Refuse(nc, err)) },
 		Websocket: func(ws net.Conn) {
 			s.logf(logging.Server, logging.Debug, "upgraded HTTP connection from %s to AMQPWS", numericAddr(nc.RemoteAddr()).Addr())
 			go func() {
 				defer end()
-				l.ended(in.Serve(ws, p.opened))
+				l.countFailure(in.Serve(ws, p.opened))
 			}()
 		},
 		Ended: end,
 	})
-}
-
-// missing says what the router lacks to be of use to clients: its listeners, at an edge an uplink, and the connectors
-// that are marked as required.
-func (s *Server) missing() (missing []string) {
-	select {
-	case <-s.ready:
-	default:
-		missing = append(missing, "the router is starting")
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	uplinks, up := 0, 0
-	for c := range s.connectors.All() {
-		if c.uplink {
-			uplinks++
-			if c.connected() {
-				up++
-			}
-		}
-		if c.required && !c.stands() {
-			missing = append(missing, fmt.Sprintf("connector %s is not connected", c.name))
-		}
-	}
-	for _, m := range s.brokers {
-		if why := m.notReady(); why != "" {
-			missing = append(missing, why)
-		}
-	}
-	if uplinks > 0 && up == 0 {
-		missing = append(missing, "no connector of role edge is connected")
-	} else if why := s.router.CutOff(); uplinks > 0 && why != "" {
-		missing = append(missing, why)
-	}
-	return missing
 }

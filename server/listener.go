@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"sync"
 	"time"
 
@@ -21,54 +22,54 @@ import (
 )
 
 const (
-	// rebindEvery is how often a listener that could not bind is tried again,
-	// besides whenever one is created (CFG L4).
-	rebindEvery = 3 * time.Second
+	// rebindInterval is how often a failed bind is retried. It is also retried whenever a listener or connector is created (CFG
+	// L4).
+	rebindInterval = 3 * time.Second
 
-	// rebindSaid is the pause between log lines about that.
-	rebindSaid = time.Minute
+	// bindLogInterval is the minimum interval between log lines about a failed bind.
+	bindLogInterval = time.Minute
 
-	// acceptSaid is the pause between log lines about connections that cannot be accepted.
-	acceptSaid = 10 * time.Second
+	// acceptLogInterval is the minimum interval between log lines about a failed accept.
+	acceptLogInterval = 10 * time.Second
 
-	// acceptPause follows a failed accept, which is mostly for want of descriptors.
-	acceptPause = 100 * time.Millisecond
+	// acceptRetryDelay is the delay after a failed accept, which usually means that the process is out of file descriptors.
+	acceptRetryDelay = 100 * time.Millisecond
 )
 
-// A listener is one listener entity.
+// A listener holds the sockets and counters of one listener entity.
 type listener struct {
 	identity string
-	number   uint64 // among those of the server
-	name     string // given, or made up from the address (CFG L2)
+	number   uint64 // the key in Server.listeners
+	name     string // configured, or derived from the address (CFG L2)
 	host     string
 	port     string
 	family   string
 	http     bool
-	// keepAlive is set where AMQP has no idle time-out of ours to find dead peers; elsewhere
-	// its four system calls a connection are saved.
-	keepAlive bool
-	lacking   func() string // why it must not listen; "" if it may
-	trouble   func() string // why nobody can come in, or nobody with TLS; "" if somebody can
-	serve     func(net.Conn)
-	end       func()                                 // of HTTP, when no connection comes any more; else nil
-	note      func(l *listener, from, reason string) // of a refused connection
-	logf      func(module string, level logging.Level, format string, args ...any)
+	// keepAlive enables TCP keepalive. It is set only if there is no AMQP idle timeout to detect dead peers, because it costs four
+	// system calls per connection.
+	keepAlive    bool
+	cannotListen func() string // why the listener must not listen; "" if it may
+	configFault  func() string // why every connection, or every TLS connection, would fail; "" otherwise
+	serve        func(net.Conn)
+	closeSite    func()                                 // closes the HTTP site after the last accept; nil for AMQP
+	noteRefusal  func(l *listener, from, reason string) // records a refused connection with the router
+	logf         func(module string, level logging.Level, format string, args ...any)
 
-	mu       sync.Mutex // guards what follows
-	sockets  []net.Listener
-	accepts  sync.WaitGroup // one for each socket
-	closed   bool
-	failing  transport.Quiet // to bind
-	unbound  string          // why it is not bound; "" when it is
-	last     string          // why a connection was refused or failed last
-	refusals int64           // connections turned away before their open
-	failures int64           // connections that ended with an error after it
+	mu        sync.Mutex // guards the fields below
+	sockets   []net.Listener
+	accepts   sync.WaitGroup // counts the accept goroutines, one per socket
+	closed    bool
+	bindLog   transport.Quiet // limits the log lines about a failed bind
+	bindError string          // why the last bind failed; "" once bound
+	lastError string          // why a connection was last refused or failed
+	refusals  int64           // connections refused before their open
+	failures  int64           // connections that ended with an error after their open
 }
 
-// newListener makes a listener that serves AMQP or HTTP.
+// newListener creates an unbound listener that serves AMQP or HTTP.
 func (s *Server) newListener(e *config.Entity, p listenerPlan) *listener {
 	identity, name := config.Identity(e, nil)
-	p.options.MoreFailover = s.announcer(name)
+	p.options.MoreFailover = s.clusterFailoverList(name)
 	in := &transport.Incoming{
 		Router:      s.router,
 		Options:     p.options,
@@ -81,28 +82,28 @@ func (s *Server) newListener(e *config.Entity, p listenerPlan) *listener {
 		RequireEncryption: p.settings.RequireEncryption || p.settings.RequireSSL,
 	}
 	if e.Str("role") == "broker" {
-		in.Instead = s.serveBroker(e.Str("broker"))
+		in.Instead = s.brokerHandler(e.Str("broker"))
 	}
 	if p.settings.SASLPlugin != "" {
 		in.Service = s.authService(p.settings)
 	}
 	l := &listener{
-		identity:  identity,
-		name:      name,
-		host:      e.Str("host"),
-		port:      e.Str("port"),
-		family:    e.Str("socketAddressFamily"),
-		http:      p.settings.HTTP,
-		keepAlive: p.options.IdleTimeout == 0,
-		lacking:   func() string { return listenerLacking(p.settings, s.sasl) },
-		note:      s.noteRefused,
-		logf:      s.logf,
+		identity:     identity,
+		name:         name,
+		host:         e.Str("host"),
+		port:         e.Str("port"),
+		family:       e.Str("socketAddressFamily"),
+		http:         p.settings.HTTP,
+		keepAlive:    p.options.IdleTimeout == 0,
+		cannotListen: func() string { return listenerCannotListen(p.settings, s.sasl) },
+		noteRefusal:  s.recordRefusal,
+		logf:         s.logf,
 	}
 	if p.profile != nil {
 		in.TLS = func() (*tls.Config, error) { return p.settings.TLS(p.profile()) }
 		in.User = func(c *x509.Certificate) (string, rune) { return p.profile().User(c) }
 	}
-	l.trouble = func() string {
+	l.configFault = func() string {
 		why := listenerRefusal(p.settings, s.sasl)
 		if why == "" && in.TLS != nil {
 			if _, err := in.TLS(); err != nil {
@@ -111,53 +112,52 @@ func (s *Server) newListener(e *config.Entity, p listenerPlan) *listener {
 		}
 		return why
 	}
-	l.serve = func(nc net.Conn) { s.serve(l, in, nc) }
+	l.serve = func(nc net.Conn) { s.serveAMQP(l, in, nc) }
 	if l.http {
 		site, end := s.newSite(e, p, in)
-		l.serve, l.end = func(nc net.Conn) { s.serveHTTP(l, in, site, nc) }, end
+		l.serve, l.closeSite = func(nc net.Conn) { s.serveHTTP(l, in, site, nc) }, end
 	}
 	return l
 }
 
 func (l *listener) hostPort() string { return l.host + ":" + l.port }
 
-// bind opens the sockets and starts accepting, unless that was done before or
-// the listener is closed.
+// bind opens the sockets and starts accepting, unless the listener is already bound or is closed.
 func (l *listener) bind(ctx context.Context) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.closed || l.sockets != nil {
 		return nil
 	}
-	sockets, err := l.open(ctx)
+	sockets, err := l.openSockets(ctx)
 	if err != nil {
-		l.unbound = reason(err)
-		if _, ok := l.failing.Speak(time.Now(), rebindSaid); ok {
-			l.logf(logging.Server, logging.Error, "Listener error on %s: %s - listen on %s (proton:io)", l.hostPort(), reason(err), l.hostPort())
+		l.bindError = systemErrorText(err)
+		if _, ok := l.bindLog.Speak(time.Now(), bindLogInterval); ok {
+			l.logf(logging.Server, logging.Error, "Listener error on %s: %s - listen on %s (proton:io)", l.hostPort(), systemErrorText(err), l.hostPort())
 		}
 		return err
 	}
-	l.sockets, l.unbound = sockets, ""
-	l.logf(logging.Server, logging.Notice, "%s", l.announcement())
+	l.sockets, l.bindError = sockets, ""
+	l.logf(logging.Server, logging.Notice, "%s", l.listeningLogLine())
 	for _, ln := range sockets {
-		l.accepts.Go(func() { l.accept(ctx, ln) })
+		l.accepts.Go(func() { l.acceptLoop(ctx, ln) })
 	}
 	return nil
 }
 
-// open opens the sockets, of which a listener that lacks what it is to demand gets none (CFG M10, SEC 4.5).
-func (l *listener) open(ctx context.Context) ([]net.Listener, error) {
-	if why := l.lacking(); why != "" {
+// openSockets binds the listener's address, unless none of its required SASL mechanisms is supported (CFG M10, SEC 4.5).
+func (l *listener) openSockets(ctx context.Context) ([]net.Listener, error) {
+	if why := l.cannotListen(); why != "" {
 		return nil, errors.New(why)
 	}
-	return bind(ctx, l.host, l.port, l.family, l.keepAlive)
+	return listenAll(ctx, l.host, l.port, l.family, l.keepAlive)
 }
 
-// announcement is the line that scripts wait for (CFG L1, L2, H1).
-func (l *listener) announcement() string {
+// listeningLogLine returns the log line that scripts wait for (CFG L1, L2, H1).
+func (l *listener) listeningLogLine() string {
 	where := l.hostPort()
 	if l.port == "0" {
-		where = showAddr(l.sockets[0].Addr())
+		where = formatAddr(l.sockets[0].Addr())
 	}
 	switch {
 	case l.http:
@@ -169,8 +169,8 @@ func (l *listener) announcement() string {
 	}
 }
 
-// accept takes connections until the socket is closed.
-func (l *listener) accept(ctx context.Context, ln net.Listener) {
+// acceptLoop accepts connections until the socket is closed.
+func (l *listener) acceptLoop(ctx context.Context, ln net.Listener) {
 	var trouble transport.Quiet
 	for {
 		nc, err := ln.Accept()
@@ -182,28 +182,28 @@ func (l *listener) accept(ctx context.Context, ln net.Listener) {
 			l.logf(logging.Server, logging.Trace, "Listener closed on %s", l.hostPort())
 			return
 		default:
-			if more, ok := trouble.Speak(time.Now(), acceptSaid); ok {
-				l.logf(logging.Server, logging.Error, "Listener error on %s: %s%s", l.hostPort(), reason(err), more)
+			if more, ok := trouble.Speak(time.Now(), acceptLogInterval); ok {
+				l.logf(logging.Server, logging.Error, "Listener error on %s: %s%s", l.hostPort(), systemErrorText(err), more)
 			}
 			select {
 			case <-ctx.Done():
-			case <-time.After(acceptPause):
+			case <-time.After(acceptRetryDelay):
 			}
 		}
 	}
 }
 
-// refused counts a connection that was turned away at once.
-func (l *listener) refused(from, why string) {
-	l.note(l, from, why)
+// countRefusal counts and records a connection that was refused before its handshake.
+func (l *listener) countRefusal(from, why string) {
+	l.noteRefusal(l, from, why)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.refusals++
-	l.last = why
+	l.lastError = why
 }
 
-// ended counts what became of a connection; nil is nothing worth it.
-func (l *listener) ended(f *router.Failure) {
+// countFailure counts a refused or failed connection. It does nothing if f is nil.
+func (l *listener) countFailure(f *router.Failure) {
 	if f == nil {
 		return
 	}
@@ -214,18 +214,18 @@ func (l *listener) ended(f *router.Failure) {
 	} else {
 		l.failures++
 	}
-	l.last = f.Reason
+	l.lastError = f.Reason
 }
 
-// info is the read-only part of the listener entity.
+// info returns the read-only attributes of the listener entity.
 func (l *listener) info() management.ListenerStatus {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	// Whoever asks need not wait for the first client to find out.
-	return management.ListenerStatus{LastError: cmp.Or(l.unbound, l.trouble(), l.last), Refused: l.refusals, Failed: l.failures}
+	// A configuration error is reported even before a client has run into it.
+	return management.ListenerStatus{LastError: cmp.Or(l.bindError, l.configFault(), l.lastError), Refused: l.refusals, Failed: l.failures}
 }
 
-// addr is the address of the first socket, nil when there is none.
+// addr returns the address of the first socket, or nil if the listener is not bound.
 func (l *listener) addr() net.Addr {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -235,8 +235,7 @@ func (l *listener) addr() net.Addr {
 	return l.sockets[0].Addr()
 }
 
-// close closes the sockets and waits for the accepting goroutines. Connections
-// that were taken live on (CFG L7).
+// close closes the sockets and waits for the accept goroutines. Established connections stay open (CFG L7).
 func (l *listener) close() {
 	l.mu.Lock()
 	l.closed = true
@@ -247,10 +246,87 @@ func (l *listener) close() {
 		ln.Close()
 	}
 	l.accepts.Wait()
-	if l.end != nil {
-		l.end()
+	if l.closeSite != nil {
+		l.closeSite()
 	}
 	if l.http && sockets != nil {
 		l.logf(logging.Server, logging.Notice, "Stopped listening for HTTP on %s", l.hostPort())
 	}
+}
+
+// Addr returns the bound address of the listener with the given name or identity, or nil if it is not listening.
+func (s *Server) Addr(name string) net.Addr {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for l := range s.listeners.All() {
+		if l.name == name || l.identity == name {
+			return l.addr()
+		}
+	}
+	return nil
+}
+
+// bindAll retries every listener that is not bound yet (CFG L4).
+func (s *Server) bindAll() {
+	s.mu.Lock()
+	listeners := slices.Collect(s.listeners.All())
+	s.mu.Unlock()
+	for _, l := range listeners {
+		_ = l.bind(s.ctx) // bind logs the error
+	}
+}
+
+// CreateListener adds a listener, and binds it if the server is running. A failure to bind is logged, not returned (CFG L7).
+func (s *Server) CreateListener(e *config.Entity) error {
+	if why := brokerListenerFault(e); why != "" {
+		return errors.New(why)
+	}
+	p, err := planListener(e, s.sasl, s.profiles)
+	if err != nil {
+		return err
+	}
+	l := s.newListener(e, p)
+	s.logConfigured("Listener", e)
+	if why := listenerRefusal(p.settings, s.sasl); why != "" && l.cannotListen() == "" {
+		s.logf(logging.ConnMgr, logging.Error, "Listener %s refuses every connection: %s", l.name, why)
+	}
+	for _, w := range p.warnings {
+		s.logf(logging.ConnMgr, logging.Warning, "Listener %s: %s", l.name, w)
+	}
+	s.mu.Lock()
+	s.lastNumber++
+	l.number = s.lastNumber
+	s.listeners.Add(l.number, l.identity, l)
+	running := s.running
+	s.mu.Unlock()
+	if running {
+		s.bindAll()
+	}
+	return nil
+}
+
+// DeleteListener closes a listener's sockets. Its established connections stay open (CFG L7).
+func (s *Server) DeleteListener(identity string) error {
+	s.mu.Lock()
+	l, ok := s.listeners.Named(identity)
+	if ok {
+		s.listeners.Remove(l.number)
+	}
+	s.mu.Unlock()
+	if !ok {
+		return fmt.Errorf("no listener %s", identity)
+	}
+	l.close()
+	return nil
+}
+
+// ListenerStatus returns the read-only attributes of a listener entity.
+func (s *Server) ListenerStatus(identity string) management.ListenerStatus {
+	s.mu.Lock()
+	l, ok := s.listeners.Named(identity)
+	s.mu.Unlock()
+	if !ok {
+		return management.ListenerStatus{}
+	}
+	return l.info()
 }

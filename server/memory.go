@@ -15,55 +15,55 @@ import (
 	"qdrouter/logging"
 )
 
-// announceMemory writes the second line of CFG A26, where the system tells.
-func (s *Server) announceMemory() {
-	vm := kibibytes("/proc/self/status", "VmSize:")
-	ram := kibibytes("/proc/meminfo", "MemTotal:")
+// logMemory logs the memory line of CFG A26, if /proc has the figures.
+func (s *Server) logMemory() {
+	vm := readProcKiB("/proc/self/status", "VmSize:")
+	ram := readProcKiB("/proc/meminfo", "MemTotal:")
 	if vm > 0 && ram > 0 {
-		s.logf(logging.Server, logging.Notice, "Process memory %s, VmSize %s (%s available memory); at most %s for messages that wait",
-			showSize(kibibytes("/proc/self/status", "VmRSS:")), showSize(vm), showSize(ram), showSize(uint64(messageMemory(s.cfg))>>10))
+		s.logf(logging.Server, logging.Notice, "Process memory %s, VmSize %s (%s available memory); at most %s for buffered messages",
+			formatKiB(readProcKiB("/proc/self/status", "VmRSS:")), formatKiB(vm), formatKiB(ram), formatKiB(uint64(messageMemory(s.cfg))>>10))
 	}
 }
 
-// mostMemory is how much waiting messages may take at the most where that is not configured.
-const mostMemory = 512 << 20
+// maxDefaultMessageMemory caps the default of messageMemory.
+const maxDefaultMessageMemory = 512 << 20
 
-// messageMemory is how many octets waiting messages may take: what is configured, or a quarter of what
-// the process may have.
+// messageMemory returns the memory limit for buffered messages in bytes: the configured value, or else a quarter of the available
+// memory up to maxDefaultMessageMemory.
 func messageMemory(cfg *config.Config) int64 {
 	if s := cfg.Router().Str("messageMemory"); s != "" {
-		n, _ := config.ParseOctets(s) // checked with the configuration
+		n, _ := config.ParseOctets(s) // validated with the configuration
 		return n
 	}
-	return min(availableMemory()/4, mostMemory)
+	return min(availableMemory()/4, maxDefaultMessageMemory)
 }
 
-// leastBrokerLimit keeps a small messageMemory from refusing ordinary transactions and large messages at a broker.
-const leastBrokerLimit = 128 << 20
+// minBrokerLimit keeps a small messageMemory from refusing ordinary transactions and large messages at a broker.
+const minBrokerLimit = 128 << 20
 
 // defaultBrokerLimit returns the default of a broker's maxMemory, for a process that may use the available bytes.
 func defaultBrokerLimit(cfg *config.Config, available int64) int64 {
 	if available != math.MaxInt64 && cfg.Router().Str("messageMemory") == "" {
 		return available / 4
 	}
-	return min(available/4, max(messageMemory(cfg), leastBrokerLimit))
+	return min(available/4, max(messageMemory(cfg), minBrokerLimit))
 }
 
 // availableMemory returns the memory of the machine or the limit of the container in bytes, or MaxInt64 if unknown.
 func availableMemory() int64 {
-	limit := memoryLimit(func(path string) string {
+	limit := cgroupMemoryLimit(func(path string) string {
 		b, _ := os.ReadFile(path)
 		return string(b)
 	})
-	if ram := int64(kibibytes("/proc/meminfo", "MemTotal:")) << 10; ram > 0 {
+	if ram := int64(readProcKiB("/proc/meminfo", "MemTotal:")) << 10; ram > 0 {
 		limit = min(limit, ram)
 	}
 	return limit
 }
 
-// memoryLimit is the least limit of memory, in octets, of the control groups that the process is in.
-// read gives the contents of a file, "" when there is none.
-func memoryLimit(read func(path string) string) int64 {
+// cgroupMemoryLimit returns the lowest memory limit of the process's control groups in bytes, or MaxInt64 if there is none. read
+// returns the contents of a file, or "" if it does not exist.
+func cgroupMemoryLimit(read func(path string) string) int64 {
 	limit := int64(math.MaxInt64)
 	for line := range strings.Lines(read("/proc/self/cgroup")) {
 		group := strings.SplitN(strings.TrimSpace(line), ":", 3)
@@ -77,7 +77,7 @@ func memoryLimit(read func(path string) string) int64 {
 			}
 			root, file = "/sys/fs/cgroup/memory", "memory.limit_in_bytes"
 		}
-		// In a container the files of its group may be at the root, whatever the path says.
+		// In a container, the group's files may be at the root regardless of its path.
 		for dir := path.Join("/", group[2]); ; dir = path.Dir(dir) {
 			if n, err := strconv.ParseInt(strings.TrimSpace(read(path.Join(root, dir, file))), 10, 64); err == nil && n > 0 {
 				limit = min(limit, n)
@@ -90,8 +90,8 @@ func memoryLimit(read func(path string) string) int64 {
 	return limit
 }
 
-// kibibytes reads a line such as "VmSize:   1234 kB"; 0 if there is none.
-func kibibytes(path, key string) uint64 {
+// readProcKiB returns the number in a line such as "VmSize: 1234 kB", or 0 if the file has no such line.
+func readProcKiB(path, key string) uint64 {
 	data, err := os.ReadFile(path)
 	if err != nil {
 		return 0
@@ -107,7 +107,7 @@ func kibibytes(path, key string) uint64 {
 	return 0
 }
 
-func showSize(kib uint64) string {
+func formatKiB(kib uint64) string {
 	size, units := float64(kib), []string{"KiB", "MiB", "GiB", "TiB"}
 	for size >= 1024 && len(units) > 1 {
 		size, units = size/1024, units[1:]
@@ -115,8 +115,8 @@ func showSize(kib uint64) string {
 	return fmt.Sprintf("%.2f %s", size, units[0])
 }
 
-// processorTime is what this process has used of the machine's processors so far.
-func processorTime() time.Duration {
+// cpuTime returns the user and system CPU time that this process has used.
+func cpuTime() time.Duration {
 	var used syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &used); err != nil {
 		return 0

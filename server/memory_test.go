@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// TestMemoryLimit: of the control groups around the process the narrowest counts, in either version and
-// in a container, where the path of the group is one of the host.
+// The lowest limit among the process's control groups applies, with cgroup v1 or v2, and in a container, where the group's path is
+// that of the host.
 func TestMemoryLimit(t *testing.T) {
 	tests := []struct {
 		name  string
@@ -20,7 +20,7 @@ func TestMemoryLimit(t *testing.T) {
 		{"v1 in a container", map[string]string{"/proc/self/cgroup": "2:memory:/docker/0123\n", "/sys/fs/cgroup/memory/memory.limit_in_bytes": "4000\n"}, 4000},
 	}
 	for _, tt := range tests {
-		if got := memoryLimit(func(path string) string { return tt.files[path] }); got != tt.want {
+		if got := cgroupMemoryLimit(func(path string) string { return tt.files[path] }); got != tt.want {
 			t.Errorf("%s: %d, want %d", tt.name, got, tt.want)
 		}
 	}

@@ -1,15 +1,12 @@
 package server
 
 import (
-	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
 	"syscall"
-	"time"
 
 	"qdrouter/config"
 	"qdrouter/logging"
@@ -18,19 +15,19 @@ import (
 	"qdrouter/security"
 )
 
-// What becomes of a configuration is decided here, without a listener or connector running: the start, a reload, a CREATE
-// request and --check all go by it, so that none finds what another does not.
+// The functions in this file evaluate a configuration without running a listener or connector. Startup, reload, CREATE requests and
+// --check all use them, so they report the same problems.
 
-// A listenerPlan is what becomes of a listener.
+// A listenerPlan is the validated configuration of a listener.
 type listenerPlan struct {
-	options  router.ConnOptions
-	settings security.ListenerSettings
-	profile  func() *security.Profile // its sslProfile as it is now; nil without one
-	noAMQP   string                   // why AMQP over websockets is; "" if it is not
-	warnings []string                 // what it will do otherwise than its section says
+	options          router.ConnOptions
+	settings         security.ListenerSettings
+	profile          func() *security.Profile // returns the current sslProfile; nil without one
+	websocketRefusal string                   // why AMQP over WebSockets is refused; "" if it is allowed
+	warnings         []string                 // the ways in which the listener will differ from its configuration
 }
 
-func planListener(e *config.Entity, sasl *security.SASL, profiles *profiles) (listenerPlan, error) {
+func planListener(e *config.Entity, sasl *security.SASL, profiles *profileSet) (listenerPlan, error) {
 	options, err := listenerOptions(e)
 	if err != nil {
 		return listenerPlan{}, err
@@ -38,7 +35,7 @@ func planListener(e *config.Entity, sasl *security.SASL, profiles *profiles) (li
 	p := listenerPlan{options: options, settings: listenerSecurity(e)}
 	p.warnings = sasl.Warnings(p.settings)
 	if p.settings.SSLProfile != "" {
-		p.profile = profiles.follow(p.settings.SSLProfile)
+		p.profile = profiles.resolver(p.settings.SSLProfile)
 		if _, err := p.settings.TLS(p.profile()); err != nil {
 			p.warnings = append(p.warnings, fmt.Sprintf("every TLS connection fails: %v", err))
 		}
@@ -46,10 +43,11 @@ func planListener(e *config.Entity, sasl *security.SASL, profiles *profiles) (li
 	switch {
 	case !p.settings.HTTP:
 	case !e.Bool("websockets"):
-		p.noAMQP = "websockets is no"
+		p.websocketRefusal = "websockets is no"
 	default:
-		if p.noAMQP = sasl.Refusal(p.settings); p.noAMQP != "" {
-			p.warnings = append(p.warnings, "it refuses AMQP over websockets: "+p.noAMQP)
+		p.websocketRefusal = sasl.Refusal(p.settings)
+		if p.websocketRefusal != "" {
+			p.warnings = append(p.warnings, "it refuses AMQP over websockets: "+p.websocketRefusal)
 		}
 	}
 	if e.Has("trustedCertsFile") {
@@ -59,15 +57,15 @@ func planListener(e *config.Entity, sasl *security.SASL, profiles *profiles) (li
 	if why := portFault(e); why != "" {
 		p.warnings = append(p.warnings, "it cannot listen: "+why)
 	}
-	if why := rootFault(e.Str("httpRootDir")); why != "" {
+	if why := httpRootFault(e.Str("httpRootDir")); why != "" {
 		p.warnings = append(p.warnings, "it has no files to serve: "+why)
 	}
 	return p, nil
 }
 
-// rootFault says why no files can be served from a directory, "" if they can. A name without a path, as disabled, is how some
-// ask for none (WEB 1.4).
-func rootFault(dir string) string {
+// httpRootFault returns why no files can be served from dir, or "". A relative name such as "disabled" is a common way to serve no
+// files, and is not a fault (WEB 1.4).
+func httpRootFault(dir string) string {
 	if !filepath.IsAbs(dir) {
 		return ""
 	}
@@ -76,42 +74,42 @@ func rootFault(dir string) string {
 		return dir + " is not a directory"
 	}
 	if err == nil {
-		err = syscall.Access(dir, 1) // may search (access(2): X_OK)
+		err = syscall.Access(dir, 1) // search permission (access(2): X_OK)
 	}
 	if err != nil {
-		return dir + ": " + reason(err)
+		return dir + ": " + systemErrorText(err)
 	}
 	return ""
 }
 
-// connectorWarnings says what a connector of a router of that mode will do otherwise than its section says.
-func connectorWarnings(mode router.Mode, e *config.Entity, profiles *profiles) (list []config.Warning) {
+// connectorWarnings returns the ways in which a connector will differ from its configuration, on a router of the given mode.
+func connectorWarnings(mode router.Mode, e *config.Entity, profiles *profileSet) (list []config.Warning) {
 	warn := func(level, format string, args ...any) {
 		list = append(list, config.Warning{Module: logging.ConnMgr, Level: level, Text: fmt.Sprintf(format, args...)})
 	}
 	password, list, err := e.Password()
 	if err != nil {
-		warn("error", "%v: no attempt to connect succeeds before that", err)
-		password = "-" // it may come
+		warn("error", "%v: every connection attempt fails until this is fixed", err)
+		password = "-" // the password may become available later
 	}
 	for _, text := range append(connectorSecurity(e, password).Warnings(), unusedAttributes(e)...) {
 		warn("warning", "%s", text)
 	}
-	if profile := profiles.follow(e.Str("sslProfile")); profile != nil {
+	if profile := profiles.resolver(e.Str("sslProfile")); profile != nil {
 		if _, err := profile().Client(e.Str("host"), e.Bool("verifyHostname")); err != nil {
-			warn("error", "no attempt to connect succeeds: %v", err)
+			warn("error", "every connection attempt fails: %v", err)
 		}
 	}
 	if why := portFault(e); why != "" {
 		warn("error", "it cannot connect: %s", why)
 	}
 	if mode == router.Interior && e.Str("role") == router.RoleEdge.String() {
-		warn("warning", "it is of no use: role edge is for routers of mode edge, and those of mode interior connect by role inter-router")
+		warn("warning", "it has no effect: role edge is for routers of mode edge; an interior router connects with role inter-router")
 	}
 	return list
 }
 
-// portFault says what is wrong with the port of a listener or connector.
+// portFault returns why the port of a listener or connector is invalid, or "".
 func portFault(e *config.Entity) string {
 	if _, err := lookupPort(e.Str("port")); err != nil {
 		return fmt.Sprintf("port '%s' is neither a number nor the name of a service", e.Str("port"))
@@ -119,149 +117,22 @@ func portFault(e *config.Entity) string {
 	return ""
 }
 
-// hostFault says why a listener cannot be on its host, which may be another machine's. Its port may be in use by the
-// router that runs, so any port will do.
-func hostFault(e *config.Entity) string {
-	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
-	defer cancel()
-	sockets, err := bind(ctx, e.Str("host"), "0", e.Str("socketAddressFamily"), false)
-	if err != nil {
-		return reason(err)
-	}
-	for _, ln := range sockets {
-		ln.Close()
-	}
-	return ""
-}
-
-// sharedPorts names the listeners whose port one before them has taken.
-func sharedPorts(cfg *config.Config) (remarks []*config.Problem) {
-	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
-	defer cancel()
-	type socket struct {
-		bindAddr
-		of *config.Entity
-	}
-	taken := map[uint16][]socket{}
-	for _, e := range cfg.Of("listener") {
-		port, _ := lookupPort(e.Str("port")) // portFault and hostFault tell of errors
-		addrs, _ := bindAddrs(ctx, e.Str("host"), e.Str("socketAddressFamily"))
-		i := slices.IndexFunc(taken[port], func(s socket) bool { return slices.ContainsFunc(addrs, s.overlaps) })
-		if port != 0 && i >= 0 {
-			remarks = append(remarks, e.Problem("port", "", fmt.Sprintf("%s: it cannot listen: the listener on %s has that port", hostPort(e), hostPort(taken[port][i].of))))
-			continue
-		}
-		for _, a := range addrs {
-			taken[port] = append(taken[port], socket{a, e})
-		}
-	}
-	return remarks
-}
-
-// Check finds what New would refuse, without starting anything. The remarks tell
-// what would run otherwise than its file says, or not at all.
-func Check(cfg *config.Config) (remarks []*config.Problem, err error) {
-	if err := judge(cfg); err != nil {
-		return nil, err
-	}
-	rt := cfg.Router()
-	sasl, warnings, err := loadSASL(cfg)
-	if err != nil {
-		return nil, err
-	}
-	if _, err := newPolicy(cfg, nil); err != nil {
-		return nil, err
-	}
-	remarks = slices.Concat(cfg.Unreached(), cfg.Unadmitted(), queueRemarks(cfg), sharedPorts(cfg))
-	remark := func(e *config.Entity, attr, format string, args ...any) {
-		remarks = append(remarks, e.Problem(attr, "", fmt.Sprintf(format, args...)))
-	}
-	for _, w := range warnings {
-		remark(rt, w.Attr, "%s", w.Text)
-	}
-	if connectionLimit(cfg) == 0 {
-		remark(cfg.Policy(), "maxConnections", "it is 0: every listener would refuse every connection")
-	}
-	for _, name := range cfg.Unimplemented {
-		remarks = append(remarks, &config.Problem{File: cfg.Path, Text: name + " has no effect in this version"})
-	}
-	profiles := profilesOf(cfg)
-	for _, e := range cfg.Entities {
-		switch e.Type.Name {
-		case "listener":
-			p, _ := planListener(e, sasl, profiles) // of no error: judge has seen to that
-			if why := listenerLacking(p.settings, sasl); why != "" {
-				remark(e, "", "%s: it does not listen: %s", hostPort(e), why)
-			} else if why := listenerRefusal(p.settings, sasl); why != "" {
-				remark(e, "", "%s would refuse every connection: %s", hostPort(e), why)
-			}
-			if why := hostFault(e); why != "" {
-				remark(e, "host", "%s: it cannot listen here: %s", hostPort(e), why)
-			}
-			for _, w := range p.warnings {
-				remark(e, "", "%s: %s", hostPort(e), w)
-			}
-		case "connector":
-			for _, w := range connectorWarnings(router.Mode(rt.Str("mode")), e, profiles) {
-				remark(e, "", "%s: %s", hostPort(e), w.Text)
-			}
-		case "sslProfile":
-			for _, fault := range profiles.get(e.Str("name")).remarks(time.Now()) {
-				remark(e, fault.Attr, "%s: %s", e.Str("name"), fault.Text)
-			}
-		case "broker":
-			if why := dirFault(e.Str("dataDir")); why != "" {
-				remark(e, "dataDir", "%s: it cannot store anything there: %s", e.Str("name"), why)
-			}
-		case "log":
-			if e.Str("outputFile") == "syslog" && logging.CheckOutput("syslog") != nil {
-				remark(e, "outputFile", "there is no syslog here: its lines would go to stderr")
-			}
-		}
-	}
-	return remarks, nil
-}
-
-// dirFault says why this process could not make files in a directory, which is made itself when it is not there; "" if it
-// could, or none is named.
-func dirFault(dir string) string {
-	if dir == "" {
-		return ""
-	}
-	path := filepath.Clean(dir)
-	info, err := os.Stat(path)
-	for errors.Is(err, fs.ErrNotExist) && path != filepath.Dir(path) {
-		path = filepath.Dir(path)
-		info, err = os.Stat(path)
-	}
-	if err == nil && !info.IsDir() {
-		return path + " is not a directory"
-	}
-	if err == nil {
-		err = syscall.Access(path, 3) // may write and search (access(2): W_OK, X_OK)
-	}
-	if err != nil {
-		return path + ": " + reason(err)
-	}
-	return ""
-}
-
-// loadSASL reads the SASL configuration. The required listener must not lack anything.
+// loadSASL reads the SASL configuration. It fails if the required listener could not listen with it.
 func loadSASL(cfg *config.Config) (*security.SASL, []security.Fault, error) {
 	rt := cfg.Router()
 	sasl, warnings, err := security.LoadSASL(saslDir(rt), rt.Str("saslConfigName"), rt.Str("usersFile"))
 	if err != nil {
-		return nil, nil, refused(rt.Problem("saslConfigDir", "CError", err.Error()))
+		return nil, nil, loadError(rt.Problem("saslConfigDir", "CError", err.Error()))
 	}
 	if e := requiredListener(cfg); e != nil {
-		if why := listenerLacking(listenerSecurity(e), sasl); why != "" {
-			return nil, nil, refused(e.Problem("", "CError", "it cannot listen, and the router does not start without it: "+why))
+		if why := listenerCannotListen(listenerSecurity(e), sasl); why != "" {
+			return nil, nil, loadError(e.Problem("", "CError", "it cannot listen, and the router does not start without it: "+why))
 		}
 	}
 	return sasl, warnings, nil
 }
 
-// requiredListener is the one without which the router does not start; nil when there is none (CFG L4).
+// requiredListener returns the listener without which the router does not start, or nil (CFG L4).
 func requiredListener(cfg *config.Config) *config.Entity {
 	if listeners := cfg.Of("listener"); len(listeners) > 0 && len(cfg.Of("connector")) == 0 {
 		return listeners[0]
@@ -269,8 +140,7 @@ func requiredListener(cfg *config.Config) *config.Entity {
 	return nil
 }
 
-// newPolicy makes the policy of a configuration, for which hosts are looked up. The error is a
-// *config.LoadError.
+// newPolicy builds the policy of a configuration, which resolves host names. The error is a *config.LoadError.
 func newPolicy(cfg *config.Config, log router.Logger) (*policy.Policy, error) {
 	p, err := policy.New(cfg, log)
 	if err == nil {
@@ -280,12 +150,11 @@ func newPolicy(cfg *config.Config, log router.Logger) (*policy.Policy, error) {
 	for _, err := range err.(interface{ Unwrap() []error }).Unwrap() {
 		problems = append(problems, err.(*config.Problem))
 	}
-	return nil, refused(problems...)
+	return nil, loadError(problems...)
 }
 
-// judge finds what keeps the router from starting beyond the configuration's own rules. The error is a
-// *config.LoadError.
-func judge(cfg *config.Config) error {
+// validateConfig finds the problems that prevent a start and that package config cannot detect. The error is a *config.LoadError.
+func validateConfig(cfg *config.Config) error {
 	var problems []*config.Problem
 	add := func(e *config.Entity, attr, kind, text string) {
 		problems = append(problems, e.Problem(attr, kind, text))
@@ -296,7 +165,7 @@ func judge(cfg *config.Config) error {
 		}
 		if file := e.Str("outputFile"); e.Has("outputFile") && file != "syslog" {
 			if err := logging.CheckOutput(file); err != nil {
-				add(e, "outputFile", "CError", err.Error()+": "+reason(err))
+				add(e, "outputFile", "CError", err.Error()+": "+systemErrorText(err))
 			}
 		}
 	}
@@ -306,15 +175,15 @@ func judge(cfg *config.Config) error {
 		}
 	}
 	for _, e := range cfg.Of("sslProfile") {
-		if err := checkNames(e); err != nil {
+		if err := checkNameMappingFile(e); err != nil {
 			add(e, "uidNameMappingFile", "CError", err.Error())
 		}
 	}
-	owners := map[string]string{} // of directories
+	owners := map[string]string{} // broker name by data directory
 	for _, e := range cfg.Of("broker") {
 		if dir := filepath.Clean(e.Str("dataDir")); e.Has("dataDir") {
 			if owner, taken := owners[dir]; taken {
-				add(e, "dataDir", "CError", fmt.Sprintf("broker '%s' has %s already: each needs a directory of its own", owner, dir))
+				add(e, "dataDir", "CError", fmt.Sprintf("broker '%s' already uses %s: each broker needs its own directory", owner, dir))
 			}
 			owners[dir] = e.Str("name")
 		}
@@ -332,10 +201,10 @@ func judge(cfg *config.Config) error {
 			add(e, "port", "CError", why)
 		}
 	}
-	return refused(problems...)
+	return loadError(problems...)
 }
 
-// brokerListenerFault says why a listener cannot lead to a broker; "" if it does, or does not want to.
+// brokerListenerFault returns why a listener cannot have role broker. It returns "" for a valid listener of any role.
 func brokerListenerFault(e *config.Entity) string {
 	if e.Str("role") == "broker" && isHTTP(e) {
 		return "a broker does not speak HTTP"
@@ -343,8 +212,8 @@ func brokerListenerFault(e *config.Entity) string {
 	return ""
 }
 
-// refused is the error of a configuration with these problems, nil when there are none.
-func refused(problems ...*config.Problem) error {
+// loadError returns a *config.LoadError with the given problems, or nil if there are none.
+func loadError(problems ...*config.Problem) error {
 	if len(problems) == 0 {
 		return nil
 	}

@@ -5,10 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"net"
 	"os"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -24,87 +22,86 @@ import (
 	"qdrouter/web"
 )
 
-// Options are what a server needs beyond its configuration. The zero value will
-// do.
+// Options are the settings of a server that are not in its configuration. The zero value is valid.
 type Options struct {
 	Version   string
 	TestHooks bool              // -T (CFG A6)
-	Logs      *logging.Registry // configured by New; nil makes one
+	Logs      *logging.Registry // configured by New; if nil, New creates one
 }
 
 // A Server is one router with its listeners and connectors.
 type Server struct {
-	cfg       *config.Config
-	opts      Options
-	logs      *logging.Registry
-	ownLogs   bool
-	sasl      *security.SASL
-	gate      *gate
-	policy    *policy.Policy
-	services  sync.Map // authServicePlugin entities by name
-	router    *router.Router
-	autoLinks *linkroute.AutoLinks
-	agent     *management.Agent
-	monitor   *web.Monitor
-	ready     chan struct{}
+	cfg          *config.Config
+	opts         Options
+	logs         *logging.Registry
+	ownLogs      bool
+	sasl         *security.SASL
+	limiter      *connLimiter
+	policy       *policy.Policy
+	authServices sync.Map // authServicePlugin entities by name
+	router       *router.Router
+	autoLinks    *linkroute.AutoLinks
+	agent        *management.Agent
+	monitor      *web.Monitor
+	ready        chan struct{}
 
 	brokerLimit atomic.Int64 // the default of a broker's maxMemory
 
-	profiles *profiles
+	profiles *profileSet
 	tracer   tracer
 
-	// ctx ends when the server stops taking and making connections.
+	// ctx is cancelled at shutdown, and closes the connections that remain.
 	ctx  context.Context
 	stop context.CancelFunc
 
-	// quit is closed before that: no new attempt of a connector.
+	// quit is closed before ctx is cancelled. It stops connectors from making new attempts.
 	quit chan struct{}
 
-	serving   sync.WaitGroup // one for each incoming connection
-	following sync.WaitGroup // one for each cluster
+	serving         sync.WaitGroup // counts the incoming connections
+	clusterWatchers sync.WaitGroup // counts the goroutines that watch a cluster's queue definitions
 
-	reload sync.Mutex // held by Reload
-	warned []string   // what was last warned of as without effect; of New, then of Reload
+	reloadMu      sync.Mutex // held by Reload
+	unimplemented []string   // the unimplemented settings that the last warning listed
 
-	mu         sync.Mutex               // guards what follows
-	listeners  router.Roster[*listener] // named by their identities
+	mu         sync.Mutex               // guards the fields below
+	listeners  router.Roster[*listener] // keyed by identity
 	connectors router.Roster[*connector]
-	brokers    map[string]*member
-	made       uint64 // of both
+	brokers    map[string]*embeddedBroker
+	lastNumber uint64 // the last number given to a listener or connector
 	running    bool
-	connecting sync.WaitGroup // one for each running connector
+	connecting sync.WaitGroup // counts the running connectors
 	closeOnce  sync.Once
 }
 
-// errRequired ends Run when the first listener cannot be bound (CFG L4).
-var errRequired = errors.New("required listener failed")
+// errRequiredListener ends Run if the first listener cannot be bound and there is no connector (CFG L4).
+var errRequiredListener = errors.New("required listener failed")
 
-// New puts a configuration into force and starts the core and the management
-// agent; the network is left alone. The error is the reason of CFG A19.
+// New applies a configuration and starts the router core and the management agent. It starts no listener or connector. The error is
+// the reason for a failed start (CFG A19).
 func New(cfg *config.Config, opts Options) (*Server, error) {
 	s := &Server{cfg: cfg, opts: opts, logs: opts.Logs, ready: make(chan struct{}), quit: make(chan struct{}),
-		profiles: &profiles{byName: map[string]*profile{}}, brokers: map[string]*member{}}
+		profiles: &profileSet{byName: map[string]*profile{}}, brokers: map[string]*embeddedBroker{}}
 	if s.logs == nil {
 		s.logs, s.ownLogs = logging.New(), true
 	}
 	s.ctx, s.stop = context.WithCancel(context.Background())
-	if err := s.apply(); err != nil {
+	if err := s.applyConfig(); err != nil {
 		s.Close()
 		return nil, err
 	}
 	return s, nil
 }
 
-// apply follows the order of CFG A25, steps 3 to 9.
-func (s *Server) apply() error {
-	if err := judge(s.cfg); err != nil {
+// applyConfig creates the server's components in the order of CFG A25, steps 3 to 9.
+func (s *Server) applyConfig() error {
+	if err := validateConfig(s.cfg); err != nil {
 		return err
 	}
 	if err := s.configureLogs(); err != nil {
 		return err
 	}
-	s.warnOfEffect(s.cfg.Unimplemented)
-	s.warnOfUnreached(s.cfg)
+	s.warnUnimplemented(s.cfg.Unimplemented)
+	s.logConfigWarnings(s.cfg)
 	rt := s.cfg.Router()
 	sasl, warnings, err := loadSASL(s.cfg)
 	if err != nil {
@@ -117,7 +114,7 @@ func (s *Server) apply() error {
 	if s.policy, err = newPolicy(s.cfg, routerLog{s.logs}); err != nil {
 		return err
 	}
-	s.gate = newGate(connectionLimit(s.cfg))
+	s.limiter = newConnLimiter(connectionLimit(s.cfg))
 
 	s.logf(logging.Server, logging.Info, "Container Name: %s", rt.Str("id"))
 	distribution, _ := router.ParseDistribution(rt.Str("defaultDistribution"))
@@ -144,14 +141,14 @@ func (s *Server) apply() error {
 		},
 	})
 	s.autoLinks = linkroute.NewAutoLinks(s.router)
-	s.monitor = web.NewMonitor(s.router, s.missing)
-	s.monitor.Samples, s.monitor.Stalled = s.samples, s.stalled
+	s.monitor = web.NewMonitor(s.router, s.notReadyReasons)
+	s.monitor.Samples, s.monitor.Stalled = s.samples, s.checkStalled
 	s.router.SetProtocolTrace(s.logs.Enabled(logging.Protocol, logging.Trace))
-	s.announceRouter(rt)
+	s.logRouterStart(rt)
 	if s.agent, err = s.newAgent(); err != nil {
 		return err
 	}
-	s.announcePolicy(s.cfg.Policy())
+	s.logPolicy(s.cfg.Policy())
 	s.agent.LoadObjects()
 	for _, e := range s.cfg.Of("sslProfile") { // before the brokers, whose cluster members connect at once
 		if err := s.CreateProfile(e); err != nil {
@@ -184,7 +181,7 @@ func (s *Server) apply() error {
 
 func (s *Server) newAgent() (*management.Agent, error) {
 	return management.New(management.Options{
-		Core:       core{s.router},
+		Core:       agentCore{s.router},
 		AutoLinks:  s.autoLinks,
 		LinkRoutes: linkroute.NewLinkRoutes(s.router, s.cfg.Router().Bool("allowResumableLinkRoute")),
 		Server:     s,
@@ -193,42 +190,16 @@ func (s *Server) newAgent() (*management.Agent, error) {
 		RouterID:   s.cfg.Router().Str("id"),
 		Version:    s.opts.Version,
 		HostName:   hostname(),
-		Processor:  processorTime,
+		Processor:  cpuTime,
 		Policy:     s.policy,
 		Connections: func() (c management.ConnectionCounts) {
-			c.Processed, c.Denied, c.Current = s.gate.counts()
+			c.Processed, c.Denied, c.Current = s.limiter.counts()
 			return c
 		},
 	})
 }
 
-// configureLogs applies the log sections in file order (CFG A25, 9.1).
-func (s *Server) configureLogs() error {
-	rt := s.cfg.Router()
-	s.logs.SetFormat(rt.Bool("timestampsInUTC"), rt.Str("timestampFormat"))
-	for _, e := range s.cfg.Of("log") {
-		err := s.logs.Configure(e.Str("module"), logging.Settings{
-			Enable:           given[string](e, "enable"),
-			IncludeTimestamp: given[bool](e, "includeTimestamp"),
-			IncludeSource:    given[bool](e, "includeSource"),
-			OutputFile:       given[string](e, "outputFile"),
-		})
-		if err != nil {
-			return refused(e.Problem("outputFile", "CError", err.Error()))
-		}
-	}
-	return nil
-}
-
-// given is the value of an attribute, nil when there is none.
-func given[T any](e *config.Entity, name string) *T {
-	if v, ok := e.Attrs[name].(T); ok {
-		return &v
-	}
-	return nil
-}
-
-// saslDir is the directory of the SASL configuration (CFG A29, M14).
+// saslDir returns the directory of the SASL configuration (CFG A29, M14).
 func saslDir(rt *config.Entity) string {
 	if dir := rt.Str("saslConfigDir"); dir != "" {
 		return dir
@@ -238,8 +209,104 @@ func saslDir(rt *config.Entity) string {
 
 func (s *Server) mode() router.Mode { return router.Mode(s.cfg.Router().Str("mode")) }
 
-// announceRouter writes the lines of CFG G14 about the router.
-func (s *Server) announceRouter(rt *config.Entity) {
+// Ready returns a channel that is closed once Run has tried to bind every listener and has started the connectors.
+func (s *Server) Ready() <-chan struct{} { return s.ready }
+
+// Run binds the listeners, starts the connectors and serves until ctx ends. It then closes all connections gracefully, which takes
+// about a second at most (CFG A28). It fails only if the required listener cannot be bound (CFG L4). Run may be called once.
+func (s *Server) Run(ctx context.Context) error {
+	defer s.Close()
+	s.logf(logging.Server, logging.Notice, "Operational, %d Threads Running (process ID %d)",
+		s.cfg.Router().Int("workerThreads"), os.Getpid())
+	s.router.NoteEvent(router.Failure{What: router.RouterStarted, Reason: "version " + s.opts.Version})
+	s.logMemory()
+
+	s.mu.Lock()
+	s.running = true
+	listeners, connectors, brokers := slices.Collect(s.listeners.All()), slices.Collect(s.connectors.All()), slices.Collect(maps.Values(s.brokers))
+	s.mu.Unlock()
+	for _, m := range brokers {
+		s.connectBroker(m)
+	}
+	for i, l := range listeners {
+		err := l.bind(s.ctx)
+		if err != nil && i == 0 && len(connectors) == 0 {
+			s.logf(logging.Server, logging.Critical, "Shutting down, required listener failed %s", l.hostPort())
+			return fmt.Errorf("%w: %w", errRequiredListener, err)
+		}
+	}
+	for _, c := range connectors {
+		s.startConnector(c)
+	}
+	close(s.ready)
+
+	retry := time.NewTicker(rebindInterval)
+	defer retry.Stop()
+	watch := time.NewTicker(profileCheckInterval)
+	defer watch.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			s.logf(logging.Server, logging.Notice, "Shut Down")
+			return nil
+		case <-retry.C:
+			s.bindAll()
+		case now := <-watch.C:
+			s.checkProfiles(now)
+		}
+	}
+}
+
+// Close stops everything that the server started and waits for it. Run calls Close before it returns.
+//
+// The sources of new work stop first: the agent, the clusters and the listeners. Open connections are then sent a close frame (CFG
+// A28), and those still in their handshake are aborted.
+func (s *Server) Close() {
+	s.closeOnce.Do(func() {
+		if s.agent != nil {
+			s.agent.Close()
+		}
+		s.mu.Lock()
+		s.running = false
+		listeners := slices.Collect(s.listeners.All())
+		s.mu.Unlock()
+		s.leaveClusters()
+		for _, l := range listeners {
+			l.close()
+		}
+		close(s.quit)
+		if s.limiter != nil {
+			s.limiter.abortHandshakes()
+		}
+		if s.router != nil {
+			s.router.Close()
+		}
+		s.stop()
+		s.connecting.Wait()
+		s.serving.Wait()
+		s.closeBrokers()
+		s.tracer.close()
+		if s.ownLogs {
+			s.logs.Close()
+		}
+	})
+}
+
+// agentCore adapts the router to the interface that the management agent uses.
+type agentCore struct{ *router.Router }
+
+func (c agentCore) NextID() uint64 { return c.NextIdentity() }
+
+func hostname() string {
+	name, err := os.Hostname()
+	if err != nil {
+		return ""
+	}
+	return name
+}
+
+// logRouterStart logs the router's mode and version (CFG G14).
+func (s *Server) logRouterStart(rt *config.Entity) {
 	text := "Router started in Standalone mode"
 	switch router.Mode(rt.Str("mode")) {
 	case router.Interior:
@@ -251,8 +318,8 @@ func (s *Server) announceRouter(rt *config.Entity) {
 	s.logf(logging.Router, logging.Info, "Version: %s", s.opts.Version)
 }
 
-// announcePolicy writes the lines of CFG G14 about the policy.
-func (s *Server) announcePolicy(p *config.Entity) {
+// logPolicy logs the policy settings (CFG G14).
+func (s *Server) logPolicy(p *config.Entity) {
 	s.logf(logging.Policy, logging.Info,
 		"Policy configured maxConnections: %d, policyDir: '%s',access rules enabled: '%t', use hostname patterns: '%t'",
 		p.Int("maxConnections"), p.Str("policyDir"), p.Bool("enableVhostPolicy"), p.Bool("enableVhostNamePatterns"))
@@ -271,308 +338,8 @@ func (s *Server) logf(module string, level logging.Level, format string, args ..
 	m.Output(1, level, text)
 }
 
-// Ready is closed once Run has bound what can be bound and started the
-// connectors.
-func (s *Server) Ready() <-chan struct{} { return s.ready }
-
-// Addr is where the listener of that name or identity listens, nil when it does
-// not.
-func (s *Server) Addr(name string) net.Addr {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for l := range s.listeners.All() {
-		if l.name == name || l.identity == name {
-			return l.addr()
-		}
-	}
-	return nil
-}
-
-// Run binds the listeners, starts the connectors and serves until ctx ends. All
-// connections are closed in good order then, for at most about a second (CFG
-// A28). It fails only when the required listener cannot be bound (CFG L4). A
-// server runs once.
-func (s *Server) Run(ctx context.Context) error {
-	defer s.Close()
-	s.logf(logging.Server, logging.Notice, "Operational, %d Threads Running (process ID %d)",
-		s.cfg.Router().Int("workerThreads"), os.Getpid())
-	s.router.NoteEvent(router.Failure{What: router.RouterStarted, Reason: "version " + s.opts.Version})
-	s.announceMemory()
-
-	s.mu.Lock()
-	s.running = true
-	listeners, connectors, brokers := slices.Collect(s.listeners.All()), slices.Collect(s.connectors.All()), slices.Collect(maps.Values(s.brokers))
-	s.mu.Unlock()
-	for _, m := range brokers {
-		s.join(m)
-	}
-	for i, l := range listeners {
-		err := l.bind(s.ctx)
-		if err != nil && i == 0 && len(connectors) == 0 {
-			s.logf(logging.Server, logging.Critical, "Shutting down, required listener failed %s", l.hostPort())
-			return fmt.Errorf("%w: %w", errRequired, err)
-		}
-	}
-	for _, c := range connectors {
-		s.startConnector(c)
-	}
-	close(s.ready)
-
-	retry := time.NewTicker(rebindEvery)
-	defer retry.Stop()
-	watch := time.NewTicker(watchEvery)
-	defer watch.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			s.logf(logging.Server, logging.Notice, "Shut Down")
-			return nil
-		case <-retry.C:
-			s.bindAll()
-		case now := <-watch.C:
-			s.watchProfiles(now)
-		}
-	}
-}
-
-// mostListed is how many changes a log line names.
-const mostListed = 50
-
-// Reload puts the difference between the configuration that was read last and a
-// new one into force (CFG A27). What cannot change while the router runs is left
-// as it is, and one warning names it. With an error nothing has changed; it may
-// join several.
-func (s *Server) Reload(cfg *config.Config) error {
-	s.reload.Lock()
-	defer s.reload.Unlock()
-	if err := judge(cfg); err != nil {
-		return err
-	}
-	r, err := s.agent.Reload(cfg)
-	if err != nil {
-		return err
-	}
-	if !slices.Equal(cfg.Unimplemented, s.warned) {
-		s.warnOfEffect(cfg.Unimplemented)
-	}
-	s.gate.setLimit(connectionLimit(cfg))
-	s.brokerLimit.Store(defaultBrokerLimit(cfg, availableMemory()))
-	if octets := messageMemory(cfg); s.router.SetMessageMemory(octets) {
-		r.Done = append(r.Done, "router messageMemory changed to "+showSize(uint64(octets)>>10))
-	}
-	s.warnOfUnreached(cfg)
-	done := "nothing to change"
-	if len(r.Done) > 0 {
-		done = listed(r.Done, ", ")
-	} else if len(r.Left)+len(r.Pending)+len(r.Failed) > 0 {
-		done = "no change is in force yet"
-	}
-	if len(r.Failed) > 0 {
-		done += fmt.Sprintf("; %d not applied", len(r.Failed))
-	}
-	s.logf(logging.Server, logging.Notice, "Configuration read again: %s", done)
-	s.router.NoteEvent(router.Failure{What: router.ConfigurationRead, Reason: done})
-	if len(r.Pending) > 0 {
-		s.logf(logging.Server, logging.Notice, "In progress: %s", listed(r.Pending, "; "))
-	}
-	if len(r.Left) > 0 {
-		s.logf(logging.Server, logging.Warning, "Not changed before a restart: %s", strings.Join(r.Left, ", "))
-	}
-	if len(r.Failed) > 0 {
-		s.logf(logging.Server, logging.Error, "Not applied: %s", listed(r.Failed, "; "))
-	}
-	return nil
-}
-
-// listed joins the first mostListed items and counts the rest.
-func listed(items []string, separator string) string {
-	if n := len(items) - mostListed; n > 0 {
-		return fmt.Sprintf("%s and %d more", strings.Join(items[:mostListed], separator), n)
-	}
-	return strings.Join(items, separator)
-}
-
-// warnOfEffect says what the configuration asks for in vain.
-func (s *Server) warnOfEffect(later []string) {
-	s.warned = later
-	if len(later) > 0 {
-		s.logf(logging.Server, logging.Warning, "Accepted but without effect in this version: %s", strings.Join(later, ", "))
-	}
-}
-
-func (s *Server) warnOfUnreached(cfg *config.Config) {
-	for _, p := range cfg.Unreached() {
-		s.logf(logging.RouterCore, logging.Warning, "%v", p)
-	}
-	for _, p := range queueRemarks(cfg) {
-		s.logf(logging.Container, logging.Warning, "%v", p)
-	}
-	for _, p := range cfg.Unadmitted() {
-		s.logf(logging.Policy, logging.Warning, "%v", p)
-	}
-}
-
-// bindAll tries again what could not be bound (CFG L4).
-func (s *Server) bindAll() {
-	s.mu.Lock()
-	listeners := slices.Collect(s.listeners.All())
-	s.mu.Unlock()
-	for _, l := range listeners {
-		_ = l.bind(s.ctx) // said in the log
-	}
-}
-
-// Close ends everything the server started and waits for it. Run does it itself.
-//
-// Who could add something goes first, then the connections: those that are open
-// are told (CFG A28), those that are not are cut.
-func (s *Server) Close() {
-	s.closeOnce.Do(func() {
-		if s.agent != nil {
-			s.agent.Close()
-		}
-		s.mu.Lock()
-		s.running = false
-		listeners := slices.Collect(s.listeners.All())
-		s.mu.Unlock()
-		s.leaveClusters()
-		for _, l := range listeners {
-			l.close()
-		}
-		close(s.quit)
-		if s.gate != nil {
-			s.gate.cutUnfinished()
-		}
-		if s.router != nil {
-			s.router.Close()
-		}
-		s.stop()
-		s.connecting.Wait()
-		s.serving.Wait()
-		s.closeBrokers()
-		s.tracer.close()
-		if s.ownLogs {
-			s.logs.Close()
-		}
-	})
-}
-
-// CreateListener adds a listener and, in a running server, binds it. That it
-// cannot be bound is no error (CFG L7).
-func (s *Server) CreateListener(e *config.Entity) error {
-	if why := brokerListenerFault(e); why != "" {
-		return errors.New(why)
-	}
-	p, err := planListener(e, s.sasl, s.profiles)
-	if err != nil {
-		return err
-	}
-	l := s.newListener(e, p)
-	s.configured("Listener", e)
-	if why := listenerRefusal(p.settings, s.sasl); why != "" && l.lacking() == "" {
-		s.logf(logging.ConnMgr, logging.Error, "Listener %s refuses every connection: %s", l.name, why)
-	}
-	for _, w := range p.warnings {
-		s.logf(logging.ConnMgr, logging.Warning, "Listener %s: %s", l.name, w)
-	}
-	s.mu.Lock()
-	s.made++
-	l.number = s.made
-	s.listeners.Add(l.number, l.identity, l)
-	running := s.running
-	s.mu.Unlock()
-	if running {
-		s.bindAll()
-	}
-	return nil
-}
-
-// DeleteListener closes a listener's sockets; its connections live on (CFG L7).
-func (s *Server) DeleteListener(identity string) error {
-	s.mu.Lock()
-	l, ok := s.listeners.Named(identity)
-	if ok {
-		s.listeners.Remove(l.number)
-	}
-	s.mu.Unlock()
-	if !ok {
-		return fmt.Errorf("no listener %s", identity)
-	}
-	l.close()
-	return nil
-}
-
-// CreateConnector adds a connector and, in a running server, starts it.
-func (s *Server) CreateConnector(e *config.Entity) error {
-	c := s.newConnector(e)
-	for _, w := range connectorWarnings(s.mode(), e, s.profiles) {
-		level, _ := logging.ParseLevel(w.Level)
-		s.logf(w.Module, level, "%s (connector to %s)", w.Text, c.hostPort)
-	}
-	s.configured("Connector", e)
-	s.mu.Lock()
-	s.made++
-	c.number = s.made
-	s.connectors.Add(c.number, c.identity, c)
-	running := s.running
-	s.mu.Unlock()
-	if running {
-		s.startConnector(c)
-		s.bindAll()
-	}
-	return nil
-}
-
-func (s *Server) startConnector(c *connector) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if there, _ := s.connectors.Named(c.identity); !s.running || c.cancel != nil || there != c {
-		return // stopped, started before, or deleted meanwhile
-	}
-	var ctx context.Context
-	ctx, c.cancel = context.WithCancel(s.ctx)
-	s.connecting.Go(func() { c.run(ctx) })
-}
-
-// DeleteConnector closes a connector's connection and tries no more (CFG L7).
-func (s *Server) DeleteConnector(identity string) error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	c, ok := s.connectors.Named(identity)
-	if !ok {
-		return fmt.Errorf("no connector %s", identity)
-	}
-	if c.cancel != nil {
-		c.cancel()
-	}
-	s.connectors.Remove(c.number)
-	return nil
-}
-
-// ConnectorStatus is the read-only part of a connector entity (CFG 3.3).
-func (s *Server) ConnectorStatus(identity string) management.ConnectorStatus {
-	s.mu.Lock()
-	c, ok := s.connectors.Named(identity)
-	s.mu.Unlock()
-	if !ok {
-		return management.ConnectorStatus{}
-	}
-	return c.info()
-}
-
-// ListenerStatus is the read-only part of a listener entity.
-func (s *Server) ListenerStatus(identity string) management.ListenerStatus {
-	s.mu.Lock()
-	l, ok := s.listeners.Named(identity)
-	s.mu.Unlock()
-	if !ok {
-		return management.ListenerStatus{}
-	}
-	return l.info()
-}
-
-// configured writes the line of CFG L1.
-func (s *Server) configured(what string, e *config.Entity) {
+// logConfigured logs the creation of a listener or connector (CFG L1). what is "Listener" or "Connector".
+func (s *Server) logConfigured(what string, e *config.Entity) {
 	family := e.Str("socketAddressFamily")
 	if what == "Connector" {
 		family = e.Str("protocolFamily")

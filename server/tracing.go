@@ -12,15 +12,15 @@ import (
 	"qdrouter/tracing"
 )
 
-// A tracer sends the router's spans. The zero value sends none.
+// A tracer exports the router's spans. The zero value exports none.
 type tracer struct {
-	mu       sync.Mutex
-	exporter *tracing.Exporter // nil = none
-	missed   *router.Tracing
-	ending   sync.WaitGroup // those that were replaced
+	mu            sync.Mutex
+	exporter      *tracing.Exporter // nil if tracing is off
+	routerTracing *router.Tracing   // the router's side, which counts the spans that it could not record
+	retiring      sync.WaitGroup    // counts the replaced exporters that are still flushing
 }
 
-// SetTracing has spans sent as the entity says, or none when it is nil.
+// SetTracing starts exporting spans as e specifies, or stops if e is nil.
 func (s *Server) SetTracing(e *config.Entity) error {
 	s.tracer.mu.Lock()
 	defer s.tracer.mu.Unlock()
@@ -32,13 +32,13 @@ func (s *Server) SetTracing(e *config.Entity) error {
 			Previous: s.tracer.exporter,
 			Note: func(err error) {
 				if err != nil {
-					s.logf(logging.Router, logging.Warning, "No spans reach the collector: %v", err)
+					s.logf(logging.Router, logging.Warning, "Cannot export spans to the collector: %v", err)
 				} else {
-					s.logf(logging.Router, logging.Info, "Spans reach the collector again")
+					s.logf(logging.Router, logging.Info, "Span export to the collector has recovered")
 				}
 			},
 		}
-		if profile := s.profiles.follow(e.Str("sslProfile")); profile != nil {
+		if profile := s.profiles.resolver(e.Str("sslProfile")); profile != nil {
 			o.TLS = func(host string) (*tls.Config, error) { return profile().Client(host, true) }
 		}
 		var err error
@@ -46,15 +46,15 @@ func (s *Server) SetTracing(e *config.Entity) error {
 			return err
 		}
 		t = &router.Tracing{Share: float64(e.Int("share")) / 100, Done: exporter.Take}
-		s.logf(logging.Router, logging.Info, "Spans of traced messages go to %s", exporter.Status().Endpoint)
+		s.logf(logging.Router, logging.Info, "Exporting the spans of traced messages to %s", exporter.Status().Endpoint)
 	}
 	s.router.SetTracing(t)
-	s.tracer.end()
-	s.tracer.exporter, s.tracer.missed = exporter, t
+	s.tracer.retireExporter()
+	s.tracer.exporter, s.tracer.routerTracing = exporter, t
 	return nil
 }
 
-// Tracing tells what became of the spans; the zero value while there are none.
+// Tracing returns the counters of the span exporter, or the zero value if tracing is off.
 func (s *Server) Tracing() management.TracingStatus {
 	s.tracer.mu.Lock()
 	defer s.tracer.mu.Unlock()
@@ -62,20 +62,20 @@ func (s *Server) Tracing() management.TracingStatus {
 		return management.TracingStatus{}
 	}
 	is := s.tracer.exporter.Status()
-	return management.TracingStatus{Endpoint: is.Endpoint, Spans: is.Sent, Dropped: is.Dropped + s.tracer.missed.Missed.Load(), LastError: is.LastError}
+	return management.TracingStatus{Endpoint: is.Endpoint, Spans: is.Sent, Dropped: is.Dropped + s.tracer.routerTracing.Missed.Load(), LastError: is.LastError}
 }
 
-// end has the exporter send what it has, which takes a moment.
-func (t *tracer) end() {
+// retireExporter flushes and closes the current exporter in the background.
+func (t *tracer) retireExporter() {
 	if t.exporter != nil {
-		t.ending.Go(t.exporter.Close)
+		t.retiring.Go(t.exporter.Close)
 	}
 }
 
 func (t *tracer) close() {
 	t.mu.Lock()
-	t.end()
+	t.retireExporter()
 	t.exporter = nil
 	t.mu.Unlock()
-	t.ending.Wait()
+	t.retiring.Wait()
 }

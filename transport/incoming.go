@@ -1,68 +1,62 @@
 package transport
 
 import (
-	"bytes"
 	"crypto/tls"
 	"crypto/x509"
-	"encoding/binary"
 	"errors"
 	"fmt"
-	"io"
 	"net"
-	"os"
 	"strconv"
 	"strings"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	"qdrouter/amqp"
 	"qdrouter/amqp/sasl"
+	"qdrouter/internal/socket"
 	"qdrouter/router"
 	"qdrouter/security"
-	"qdrouter/security/certs"
 )
 
-// Incoming is what the connections of one listener have in common.
+// Incoming serves the connections of one listener and holds the settings that they share.
 type Incoming struct {
 	Router  *router.Router
-	Options router.ConnOptions // ID, Host and the security fields are filled in for each
-	// Offer is what SASL mechanisms a client may choose from.
+	Options router.ConnOptions // ID, Host and the security fields are set for each connection
+	// Offer returns the SASL mechanisms that a client may choose from.
 	Offer func(*security.Peer) sasl.Offer
-	// Service has the mechanisms in place of Offer; nil for none.
+	// Service, if not nil, authenticates clients in place of Offer.
 	Service *Service
-	// User says whom EXTERNAL takes the owner of a certificate for; unknown as in security.Profile.User. nil without TLS.
+	// User maps a client certificate to the user name for SASL EXTERNAL, as security.Profile.User does. It is nil without TLS.
 	User func(*x509.Certificate) (user string, unknown rune)
-	// TLS has the settings of the next connection that is to begin with TLS; nil without TLS.
+	// TLS returns the configuration for the next TLS connection. It is nil without TLS.
 	TLS func() (*tls.Config, error)
-	// RequireTLS refuses peers that do not begin with TLS, and RequireEncryption those that do not use it.
+	// RequireTLS refuses a peer whose first bytes do not start TLS. RequireEncryption refuses any unencrypted connection.
 	RequireTLS, RequireEncryption bool
-	// RequireAuth refuses peers that skip SASL (CFG R4). ANONYMOUS is not in Offer then.
+	// RequireAuth refuses peers that skip SASL (CFG R4). Offer must then not include ANONYMOUS.
 	RequireAuth bool
 	// Limit bounds the time from accept to the peer's open (CFG L11, L13).
 	Limit time.Duration
 	Log   router.Logger
-	// Instead, if not nil, serves the connections in place of the router, from the peer's AMQP header on. It calls Opened of
-	// the peer when that is admitted.
+	// Instead, if not nil, serves each connection in place of the router, starting with the peer's AMQP header. It must call
+	// peer.Opened when it admits the peer.
 	Instead func(nc net.Conn, peer *router.ConnOptions) error
 
-	strangers strangers
+	logLimiter failureLogLimiter
 }
 
-// Serve runs an accepted connection until it ends. opened is called once the peer's open is in.
-// The failure, which the router and the log know of, is nil after a close in good order and when
-// the peer left without a word.
+// Serve runs an accepted connection until it ends, and calls opened when the peer's open arrives. It records a failure with the
+// router, logs it and returns it. The result is nil after an orderly close, and when a client simply disconnects.
 func (in *Incoming) Serve(nc net.Conn, opened func()) *router.Failure {
-	deepen(0)
+	growStack(0)
 	o := in.Options
 	o.ID = in.Router.NextConnectionID()
-	o.Host = hostOf(nc)
+	o.Host = peerAddress(nc)
 	accepted := func() {
 		in.logf("SERVER", router.Info, "[C%d] Accepted connection to %s from %s", o.ID, o.Listener, o.Host)
 	}
-	// Of who never opens there is a line a minute, unless somebody looks closely.
-	closely := in.Log.Enabled("SERVER", router.Debug)
-	if closely {
+	// Connections that never open are logged once a minute, except at debug level.
+	debug := in.Log.Enabled("SERVER", router.Debug)
+	if debug {
 		accepted()
 	}
 	var late atomic.Bool
@@ -80,7 +74,7 @@ func (in *Incoming) Serve(nc net.Conn, opened func()) *router.Failure {
 	o.Opened = func(open *amqp.Open, text func() string) {
 		isOpen.Store(true)
 		limit.Stop()
-		if !closely {
+		if !debug {
 			accepted()
 		}
 		container = open.ContainerID
@@ -95,16 +89,16 @@ func (in *Incoming) Serve(nc net.Conn, opened func()) *router.Failure {
 	limit.Stop()
 	nc.Close()
 	if late.Load() {
-		err = errLate
+		err = errHandshakeTimeout
 	}
 	if err != nil {
-		more, tell := "", true
+		more, shouldLog := "", true
 		if !isOpen.Load() {
-			more, tell = in.strangers.speak(err, time.Now())
+			more, shouldLog = in.logLimiter.allow(err, time.Now())
 		}
 		switch {
-		case !tell && !closely:
-		case err == errLate:
+		case !shouldLog && !debug:
+		case err == errHandshakeTimeout:
 			in.logf("ERROR", router.Error, "Run Time: Timeout waiting for initial handshake%s", more)
 		default:
 			in.logf("SERVER", router.Info, "[C%d] Connection from %s (to %s) failed: %s%s", o.ID, o.Host, o.Listener, failureText(err), more)
@@ -120,13 +114,14 @@ func (in *Incoming) Serve(nc net.Conn, opened func()) *router.Failure {
 	var disallowed *router.Disallowed
 	switch {
 	case errors.As(err, &disallowed):
-		if f.Container = disallowed.Container; !isOpen.Load() {
+		f.Container = disallowed.Container
+		if !isOpen.Load() {
 			f.What = router.ConnectionRefused
 		}
-	case isLost(err) && isOpen.Load() && o.Role == router.RoleInterRouter:
+	case isDisconnect(err) && isOpen.Load() && o.Role == router.RoleInterRouter:
 		f.Container = container
-	case isLost(err):
-		return nil // many clients leave so, and all that only look whether somebody listens
+	case isDisconnect(err):
+		return nil // many clients disconnect without a close frame, as do all port probes
 	case isOpen.Load():
 		f.Container = container
 	default:
@@ -139,59 +134,23 @@ func (in *Incoming) Serve(nc net.Conn, opened func()) *router.Failure {
 	return &f
 }
 
-// Refuse notes a client that did not begin as those of the listener do, where Serve would have come later. Whoever
-// calls it closes the connection.
+// Refuse records and logs a connection that failed before Serve could be called, for example in its HTTP request. The caller closes
+// the connection.
 func (in *Incoming) Refuse(nc net.Conn, err error) *router.Failure {
-	f := router.Failure{What: router.ConnectionRefused, Reason: FailureReason(err), Where: in.Options.Listener, Host: hostOf(nc)}
-	if more, tell := in.strangers.speak(err, time.Now()); tell {
+	f := router.Failure{What: router.ConnectionRefused, Reason: FailureReason(err), Where: in.Options.Listener, Host: peerAddress(nc)}
+	if more, shouldLog := in.logLimiter.allow(err, time.Now()); shouldLog {
 		in.logf("SERVER", router.Info, "Connection from %s (to %s) failed: %s%s", f.Host, f.Where, failureText(err), more)
 	}
 	in.Router.NoteFailure(f)
 	return &f
 }
 
-// hostOf is the peer's address as logs and management have it, IPv6 without brackets (CFG L18).
-func hostOf(nc net.Conn) string {
+// peerAddress formats the peer's address for logs and management, IPv6 without brackets (CFG L18).
+func peerAddress(nc net.Conn) string {
 	if tcp, ok := nc.RemoteAddr().(*net.TCPAddr); ok {
 		return tcp.IP.String() + ":" + strconv.Itoa(tcp.Port)
 	}
 	return nc.RemoteAddr().String()
-}
-
-// lateReader is how long after the limit of a handshake may be read what had come before it.
-const lateReader = time.Second
-
-// afterUnread calls f now or, when the peer has sent something that is not read yet, a moment
-// later: the router may have stood still and its readers be about to come to it.
-func afterUnread(nc net.Conn, f func()) {
-	if unread(nc) {
-		time.AfterFunc(lateReader, f)
-		return
-	}
-	f()
-}
-
-// errLate is why a connection ended whose open did not come in time.
-var errLate = errors.New("timeout waiting for initial handshake")
-
-// Stopped reports whether what ended a connection is that the peer, a router or broker, was stopped
-// in good order.
-func Stopped(err error) bool {
-	var e *amqp.Error
-	return errors.As(err, &e) && e.Condition == amqp.ErrCondConnectionForced && e.Description == router.ShuttingDown
-}
-
-// FailureReason is the condition and description of what ended a connection, as management shows
-// them.
-func FailureReason(err error) string {
-	var e *amqp.Error
-	if errors.As(err, new(*router.Disallowed)) {
-		return err.Error() // with more than the peer was told
-	}
-	if errors.As(err, &e) {
-		return string(e.Condition) + ": " + e.Description
-	}
-	return err.Error()
 }
 
 func (in *Incoming) logf(module string, level router.Level, format string, args ...any) {
@@ -200,69 +159,33 @@ func (in *Incoming) logf(module string, level router.Level, format string, args 
 	}
 }
 
-// failureText is condition and description, as log lines have them.
-func failureText(err error) string {
-	var e *amqp.Error
-	if errors.As(err, &e) {
-		return string(e.Condition) + " " + e.Description
-	}
-	return err.Error()
-}
-
-// errAborted is what the peer is told whose socket ended first (CFG R32).
-var errAborted = &amqp.Error{Condition: amqp.ErrCondFramingError, Description: "connection aborted"}
-
-// lostError is the end of a connection whose socket ended first. It holds why.
-type lostError struct{ cause error }
-
-func (e lostError) Error() string {
-	if errors.Is(e.cause, io.EOF) || errors.Is(e.cause, io.ErrUnexpectedEOF) {
-		return "the peer has gone without a word"
-	}
-	why := e.cause.Error()
-	if no, ok := errors.AsType[syscall.Errno](e.cause); ok {
-		why = no.Error()
-	}
-	return "the peer has gone: " + why
-}
-
-func isLost(err error) bool {
-	_, lost := err.(lostError)
-	return lost
-}
-
-// PolicyError is a refusal of which nothing goes over the wire (CFG R4 to R6).
-func PolicyError(text string) error {
-	return &amqp.Error{Condition: "amqp:connection:policy-error", Description: text}
-}
-
 // serve exchanges headers, TLS and SASL and then runs the AMQP connection.
 func (in *Incoming) serve(nc net.Conn, o *router.ConnOptions) error {
-	h := &handshake{nc: nc, max: maxSASLFrame}
-	header, err := h.header()
+	h := &handshake{nc: nc, maxFrame: maxSASLFrame}
+	header, err := h.readHeader()
 	if err != nil {
 		return err
 	}
 	o.User = sasl.AnonymousUser // CFG L17
-	certified := ""             // whom EXTERNAL takes the client for
-	outer := tlsBeneath(nc)
+	certified := ""             // the user name for SASL EXTERNAL
+	outer := underlyingTLS(nc)
 	switch {
-	case outer != nil: // of a websocket, which counts (WEB 1.9)
-		certified = in.identify(outer, o)
+	case outer != nil: // the TLS under a WebSocket counts as the connection's own (WEB 1.9)
+		certified = in.identifyTLSPeer(outer, o)
 	case in.TLS == nil:
 	case isTLS(header):
-		tc, err := in.secure(h, header)
+		tc, err := in.acceptTLS(h, header)
 		if err != nil {
 			return err
 		}
-		certified = in.identify(tc, o)
-		nc, h = tc, &handshake{nc: tc, max: h.max}
-		if header, err = h.header(); err != nil {
+		certified = in.identifyTLSPeer(tc, o)
+		nc, h = tc, &handshake{nc: tc, maxFrame: h.maxFrame}
+		if header, err = h.readHeader(); err != nil {
 			return err
 		}
 	case in.RequireTLS:
 		return &amqp.Error{Condition: amqp.ErrCondFramingError,
-			Description: fmt.Sprintf("SSL Failure: the client does not begin with TLS: '%s'", quote(header[:]))}
+			Description: fmt.Sprintf("SSL Failure: the client does not begin with TLS: '%s'", escapeBytes(header[:]))}
 	}
 	if in.RequireEncryption && !o.Encrypted { // before a password crosses the wire (CFG R5)
 		return PolicyError("Client connection unencrypted - forbidden")
@@ -271,11 +194,11 @@ func (in *Incoming) serve(nc net.Conn, o *router.ConnOptions) error {
 		if err := in.authenticate(h, o, certified); err != nil {
 			return err
 		}
-		if header, err = h.header(); err != nil {
+		if header, err = h.readHeader(); err != nil {
 			return err
 		}
 		if header == amqp.HeaderSASL { // CFG M20
-			return refuse(nc, fmt.Sprintf("AMQP SASL protocol header not allowed (maybe detected twice): '%s'", quote(header[:])))
+			return refuseProtocol(nc, fmt.Sprintf("AMQP SASL protocol header not allowed (maybe detected twice): '%s'", escapeBytes(header[:])))
 		}
 	} else if header == amqp.HeaderAMQP && in.RequireAuth {
 		return PolicyError("Client skipped authentication - forbidden")
@@ -287,108 +210,31 @@ func (in *Incoming) serve(nc net.Conn, o *router.ConnOptions) error {
 	case isTLS(header): // CFG R6
 		return PolicyError("TLS is not configured on this listener")
 	case strings.HasPrefix(string(header[:]), "AMQP\x00\x01"): // CFG R3; 0-9-1 has no 1 there (R2)
-		return refuse(nc, fmt.Sprintf("Incompatible AMQP connection detected: '%s'", quote(header[:])))
+		return refuseProtocol(nc, fmt.Sprintf("Incompatible AMQP connection detected: '%s'", escapeBytes(header[:])))
 	default: // CFG R2
-		return refuse(nc, fmt.Sprintf("Unknown protocol detected: '%s'", quote(h.seen())))
+		return refuseProtocol(nc, fmt.Sprintf("Unknown protocol detected: '%s'", escapeBytes(h.firstBytes())))
 	}
 	if in.Instead != nil {
-		return in.Instead(&begun{nc, append(header[:], h.rest()...)}, o)
+		return in.Instead(&replayConn{nc, append(header[:], h.rest()...)}, o)
 	}
 	if _, err := nc.Write(amqp.HeaderAMQP[:]); err != nil {
-		return lostError{err}
+		return disconnectError{err}
 	}
 	if o.Role.OfRouters() {
-		expectUrgent(nc)
+		socket.LimitUnsent(nc)
 	}
-	s := newSocket(nc)
-	return run(nc, s, in.Router.NewConn(*o, s), h.rest())
+	s := socket.New(nc)
+	return runConn(nc, s, in.Router.NewConn(*o, s), h.rest())
 }
 
-// A begun connection is one of which something was read already, which is read again.
-type begun struct {
-	net.Conn
-	seen []byte
-}
-
-func (b *begun) Read(p []byte) (int, error) {
-	if len(b.seen) == 0 {
-		return b.Conn.Read(p)
-	}
-	n := copy(p, b.seen)
-	b.seen = b.seen[n:]
-	return n, nil
-}
-
-// isTLS tells what a client begins with that wants TLS: a handshake record, or AMQP's header for it.
-func isTLS(header amqp.ProtocolHeader) bool {
-	return header[0] == 0x16 && header[1] == 3 || header == amqp.HeaderTLS
-}
-
-// secure begins TLS with a client that has sent header and maybe more. AMQP's own is answered, unless the client has
-// gone on without waiting for that (CFG S3).
-func (in *Incoming) secure(h *handshake, header amqp.ProtocolHeader) (*tls.Conn, error) {
-	seen := h.rest()
-	if header != amqp.HeaderTLS {
-		seen = append(header[:], seen...)
-	} else if len(seen) == 0 {
-		if _, err := h.nc.Write(header[:]); err != nil {
-			return nil, lostError{err}
-		}
-	}
-	return in.Secure(h.nc, seen)
-}
-
-// Secure begins TLS with a client of which seen was read already.
-func (in *Incoming) Secure(nc net.Conn, seen []byte) (*tls.Conn, error) {
-	config, err := in.TLS()
-	if err != nil {
-		return nil, err
-	}
-	tc, err := secure(nc, seen, tls.Server, config)
-	if err != nil {
-		Dismiss(nc)
-		return nil, err
-	}
-	return tc, nil
-}
-
-// tlsBeneath returns the TLS that a connection goes over, nil when there is none.
-func tlsBeneath(nc net.Conn) *tls.Conn {
-	for {
-		over, ok := nc.(interface{ NetConn() net.Conn })
-		if !ok {
-			return nil
-		}
-		nc = over.NetConn()
-		if tc, ok := nc.(*tls.Conn); ok {
-			return tc
-		}
-	}
-}
-
-// identify says what protects a connection and who the client is before SASL. It returns whom EXTERNAL takes it for
-// (SEC 3.1).
-func (in *Incoming) identify(tc *tls.Conn, o *router.ConnOptions) (certified string) {
-	o.Security = securityOf(tc)
-	chain := tc.ConnectionState().PeerCertificates
-	if len(chain) == 0 {
-		return ""
-	}
-	o.User = certs.DistinguishedName(chain[0].RawSubject)
-	certified, unknown := in.User(chain[0])
-	if unknown != 0 { // CFG S15
-		in.logf("SERVER", router.Critical, "[C%d] Unrecognized component '%c' in uidFormat ", o.ID, unknown)
-	}
-	return certified
-}
-
-// refuse answers a peer that does not speak our protocol, so that it can read why (CFG 11.1).
-func refuse(nc net.Conn, text string) error {
+// refuseProtocol sends a header, an open and a close with the reason to a peer that does not speak AMQP 1.0, and closes the
+// connection (CFG 11.1).
+func refuseProtocol(nc net.Conn, text string) error {
 	e := &amqp.Error{Condition: amqp.ErrCondFramingError, Description: text}
 	b := append([]byte(nil), amqp.HeaderAMQP[:]...)
 	b = amqp.AppendFrame(b, amqp.FrameAMQP, 0, &amqp.Open{})
 	b = amqp.AppendFrame(b, amqp.FrameAMQP, 0, &amqp.Close{Error: e})
-	nc.SetWriteDeadline(time.Now().Add(lingerLimit))
+	nc.SetWriteDeadline(time.Now().Add(socket.LingerTimeout))
 	nc.Write(b)
 	Dismiss(nc)
 	return e
@@ -402,27 +248,27 @@ func (in *Incoming) authenticate(h *handshake, o *router.ConnOptions, certified 
 		peer.Host = tcp.AddrPort().Addr()
 	}
 	var offer sasl.Offer
-	var service *relay
+	var service *saslRelay
 	if in.Service == nil {
 		offer = in.Offer(peer).To(certified)
 	} else {
 		var err error
-		if service, err = in.Service.call(); err != nil { // CFG V8
+		if service, err = in.Service.connect(); err != nil { // CFG V8
 			none := sasl.NewServer(nil).Start(amqp.HeaderSASL[:])
 			h.nc.Write(amqp.AppendFrame(none, amqp.FrameSASL, 0, &amqp.SASLOutcome{Code: amqp.SASLCodeAuth}))
 			return &amqp.Error{Condition: amqp.ErrCondUnauthorizedAccess, Description: err.Error()}
 		}
 		defer service.close()
-		offer, h.max = service.offer(in.RequireAuth), maxRelayed
+		offer, h.maxFrame = service.offer(in.RequireAuth), maxRelayedFrame
 	}
 	server := sasl.NewServer(offer)
 	if _, err := h.nc.Write(server.Start(amqp.HeaderSASL[:])); err != nil {
-		return lostError{err}
+		return disconnectError{err}
 	}
 	for {
-		body, err := h.saslFrame()
-		if isLost(err) && server.Mechanism() == "" && len(h.rest()) == 0 {
-			return &amqp.Error{Condition: amqp.ErrCondUnauthorizedAccess, Description: "the client left without choosing " + offered(offer)}
+		body, err := h.readSASLFrame()
+		if isDisconnect(err) && server.Mechanism() == "" && len(h.rest()) == 0 {
+			return &amqp.Error{Condition: amqp.ErrCondUnauthorizedAccess, Description: "the client left without choosing " + describeOffer(offer)}
 		}
 		if err != nil {
 			return err
@@ -430,7 +276,7 @@ func (in *Incoming) authenticate(h *handshake, o *router.ConnOptions, certified 
 		out, done, err := server.Frame(body, nil)
 		if len(out) > 0 {
 			if _, werr := h.nc.Write(out); werr != nil && err == nil {
-				return lostError{werr}
+				return disconnectError{werr}
 			}
 		}
 		if err != nil {
@@ -448,8 +294,8 @@ func (in *Incoming) authenticate(h *handshake, o *router.ConnOptions, certified 
 	}
 }
 
-// offered says what a client could choose from.
-func offered(offer sasl.Offer) string {
+// describeOffer completes the error text for a client that left without choosing a mechanism.
+func describeOffer(offer sasl.Offer) string {
 	if len(offer) == 0 {
 		return "a mechanism: none is offered here"
 	}
@@ -458,117 +304,4 @@ func offered(offer sasl.Offer) string {
 		names[i] = c.Name
 	}
 	return "one of the mechanisms offered: " + strings.Join(names, " ")
-}
-
-// maxSASLFrame is how long a frame of SASL may be, in octets. The standard lets a peer count on 512 (AMQP
-// 1.0 part 5 §5.3.1).
-const maxSASLFrame = 4 << 10
-
-// handshake reads what comes before the AMQP frames, in small pieces.
-type handshake struct {
-	nc    net.Conn
-	max   uint32 // octets of a SASL frame
-	buf   []byte
-	start int // of what is not used yet
-}
-
-// need makes n octets available.
-func (h *handshake) need(n int) ([]byte, error) {
-	for len(h.buf)-h.start < n {
-		if err := h.fill(); err != nil && len(h.buf)-h.start < n {
-			return nil, lostError{err}
-		}
-	}
-	return h.buf[h.start : h.start+n], nil
-}
-
-// fill reads once.
-func (h *handshake) fill() error {
-	if h.start > 0 {
-		h.buf = h.buf[:copy(h.buf, h.buf[h.start:])]
-		h.start = 0
-	}
-	if cap(h.buf)-len(h.buf) < 512 {
-		h.buf = append(make([]byte, 0, max(2*cap(h.buf), 512)+512), h.buf...)
-	}
-	m, err := h.nc.Read(h.buf[len(h.buf):cap(h.buf)])
-	h.buf = h.buf[:len(h.buf)+m]
-	return err
-}
-
-// pause waits for d, and fails when the peer leaves before that. Some send their next header without
-// waiting for the answer; one who goes on and on is cut.
-func (h *handshake) pause(d time.Duration) error {
-	h.nc.SetReadDeadline(time.Now().Add(d))
-	defer h.nc.SetReadDeadline(time.Time{})
-	for uint32(len(h.buf)-h.start) <= h.max {
-		if err := h.fill(); errors.Is(err, os.ErrDeadlineExceeded) {
-			return nil
-		} else if err != nil {
-			return lostError{err}
-		}
-	}
-	return &amqp.Error{Condition: amqp.ErrCondFramingError, Description: "data before the outcome of SASL"}
-}
-
-func (h *handshake) header() (p amqp.ProtocolHeader, err error) {
-	b, err := h.need(len(p))
-	if err != nil {
-		return p, err
-	}
-	copy(p[:], b)
-	h.start += len(p)
-	return p, nil
-}
-
-// seen is all that was read, for error texts.
-func (h *handshake) seen() []byte { return h.buf[:min(len(h.buf), 64)] }
-
-// rest is what was read beyond the handshake.
-func (h *handshake) rest() []byte { return h.buf[h.start:] }
-
-// saslFrame returns the body of the next frame, which must be a SASL frame (CFG M18).
-func (h *handshake) saslFrame() ([]byte, error) { return h.frame(amqp.FrameSASL) }
-
-// frame returns the body of the next frame, which must be of that type.
-func (h *handshake) frame(kind uint8) ([]byte, error) {
-	b, err := h.need(4)
-	if err != nil {
-		return nil, err
-	}
-	if string(b) == "AMQP" { // CFG R7
-		return nil, &amqp.Error{Condition: amqp.ErrCondFramingError, Description: "AMQP header before the end of SASL"}
-	}
-	if _, _, err := amqp.ParseFrameHeader(b, h.max); err != nil { // the size alone may be wrong
-		return nil, err
-	}
-	size := binary.BigEndian.Uint32(b)
-	if b, err = h.need(int(size)); err != nil {
-		return nil, err
-	}
-	hdr, ok, err := amqp.ParseFrameHeader(b, h.max)
-	if err != nil {
-		return nil, err
-	}
-	if ok && kind != amqp.FrameSASL && hdr.Type != kind {
-		return nil, &amqp.Error{Condition: amqp.ErrCondFramingError, Description: "a SASL frame after the end of SASL"}
-	}
-	if !ok || hdr.Type != kind {
-		return nil, &amqp.Error{Condition: amqp.ErrCondFramingError, Description: "frame within SASL is no SASL frame"}
-	}
-	h.start += int(size)
-	return bytes.Clone(b[4*int(hdr.DataOffset):]), nil // more may be read while it is looked at: see pause
-}
-
-// quote shows octets as log lines and error texts do.
-func quote(b []byte) string {
-	var s strings.Builder
-	for _, x := range b {
-		if x < 0x20 || x > 0x7e {
-			fmt.Fprintf(&s, `\x%02x`, x)
-		} else {
-			s.WriteByte(x)
-		}
-	}
-	return s.String()
 }

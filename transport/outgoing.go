@@ -3,32 +3,33 @@ package transport
 import (
 	"context"
 	"crypto/tls"
-	"fmt"
 	"net"
 	"sync/atomic"
 	"time"
 
 	"qdrouter/amqp"
 	"qdrouter/amqp/sasl"
+	"qdrouter/internal/socket"
 	"qdrouter/router"
 )
 
-// Outgoing is what the attempts of one connector have in common.
+// Outgoing serves the connections of one connector and holds the settings that they share.
 type Outgoing struct {
 	Router     *router.Router
-	Options    router.ConnOptions // ID, Hostname and the security fields are filled in for each
+	Options    router.ConnOptions // ID, Hostname and the security fields are set for each connection
 	Mechanisms []sasl.ClientMechanism
-	NoSASL     bool        // the peer is this process: no layer but AMQP's
-	User       string      // whom the peer knows us as if the mechanism has a password
+	NoSASL     bool        // skip SASL, for a peer in this process
+	User       string      // the user to report if a password mechanism is chosen
 	TLS        *tls.Config // nil without TLS
 	// Limit bounds the time from the connected socket to the peer's open.
 	Limit time.Duration
 }
 
-// Serve runs an established socket as connection number id until it ends. hostname is what our
-// open says; opened is told the peer's open and how the log describes the connection. The error is what ended the connection, nil after
-// a close in good order. When ctx ends the connection is closed with a word to the peer, and
-// cut when that does not answer within a second.
+// Serve runs the connected socket nc as connection number id until it ends. hostname is sent in the open frame. opened is called
+// with the peer's open and a function that describes the connection for the log. Serve returns the error that ended the connection,
+// or nil after an orderly close.
+//
+// When ctx ends, Serve sends a close frame, and closes the socket if the peer does not answer within a second.
 func (out *Outgoing) Serve(ctx context.Context, nc net.Conn, id uint64, hostname string, opened func(o *amqp.Open, text func() string)) error {
 	defer nc.Close()
 	o := out.Options
@@ -50,16 +51,16 @@ func (out *Outgoing) Serve(ctx context.Context, nc net.Conn, id uint64, hostname
 		}
 	}
 	stop := context.AfterFunc(ctx, func() { nc.Close() })
-	top := nc // what AMQP goes over
+	top := nc // the layer that carries AMQP: nc, or TLS over it
 	if out.TLS != nil {
-		tc, err := secure(nc, nil, tls.Client, out.TLS)
+		tc, err := startTLS(nc, nil, tls.Client, out.TLS)
 		if err != nil {
 			stop()
 			return err
 		}
 		o.Security, top = securityOf(tc), tc
 	}
-	h := &handshake{nc: top, max: max(o.MaxFrameSize, maxSASLFrame)}
+	h := &handshake{nc: top, maxFrame: max(o.MaxFrameSize, maxSASLFrame)}
 	if !out.NoSASL {
 		if err := out.authenticate(h, &o); err != nil {
 			stop()
@@ -72,14 +73,14 @@ func (out *Outgoing) Serve(ctx context.Context, nc net.Conn, id uint64, hostname
 	}
 	stop()
 	if o.Role.OfRouters() {
-		expectUrgent(nc)
+		socket.LimitUnsent(nc)
 	}
-	s := newSocket(top)
+	s := socket.New(top)
 	c := out.Router.NewConn(o, s)
 	ended := make(chan struct{})
 	closing := context.AfterFunc(ctx, func() {
 		c.Close(nil)
-		t := time.NewTimer(lingerLimit)
+		t := time.NewTimer(socket.LingerTimeout)
 		defer t.Stop()
 		select {
 		case <-t.C:
@@ -88,38 +89,10 @@ func (out *Outgoing) Serve(ctx context.Context, nc net.Conn, id uint64, hostname
 		}
 	})
 	c.Start()
-	err := run(top, s, c, h.rest())
+	err := runConn(top, s, c, h.rest())
 	close(ended)
 	closing()
 	return err
-}
-
-// exchangeHeader sends a protocol header and takes in the peer's.
-func exchangeHeader(h *handshake, want amqp.ProtocolHeader, layer string) error {
-	if _, err := h.nc.Write(want[:]); err != nil {
-		return lostError{err}
-	}
-	got, err := h.header()
-	if err != nil {
-		return err
-	}
-	if got == want {
-		return nil
-	}
-	text := fmt.Sprintf("%s protocol header got: %s ['%s']", layer, layerName(got), quote(got[:]))
-	return &amqp.Error{Condition: amqp.ErrCondFramingError, Description: "Expected " + text} // CFG M12
-}
-
-func layerName(h amqp.ProtocolHeader) string {
-	switch h {
-	case amqp.HeaderAMQP:
-		return "AMQP 1.0 layer"
-	case amqp.HeaderSASL:
-		return "AMQP 1.0 SASL layer"
-	case amqp.HeaderTLS:
-		return "AMQP 1.0 TLS layer"
-	}
-	return "Unknown protocol"
 }
 
 // authenticate runs the client's side of SASL (CFG 5.2).
@@ -129,7 +102,7 @@ func (out *Outgoing) authenticate(h *handshake, o *router.ConnOptions) error {
 	}
 	client := sasl.NewClient(out.Mechanisms)
 	for {
-		body, err := h.saslFrame()
+		body, err := h.readSASLFrame()
 		if err != nil {
 			return err
 		}
@@ -139,7 +112,7 @@ func (out *Outgoing) authenticate(h *handshake, o *router.ConnOptions) error {
 		}
 		if len(answer) > 0 {
 			if _, err := h.nc.Write(answer); err != nil {
-				return lostError{err}
+				return disconnectError{err}
 			}
 		}
 		if done {

@@ -15,18 +15,19 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/amqp/sasl"
+	"qdrouter/internal/socket"
+	"qdrouter/internal/socket/sockettest"
 	"qdrouter/router"
 )
 
-// A socket takes what there is room for and does not wait for more. All of it arrives, in order,
-// though something urgent comes between the pieces in which the rest is written, and what was taken
-// when the socket was cut.
+// TryWrite does not block on a full socket. All data arrives in order, even if other bytes are written between the parts of the
+// remainder, and including the data accepted just before Cut.
 func TestFullSocket(t *testing.T) {
-	for _, road := range clientRoads {
-		t.Run(road.name, func(t *testing.T) {
-			ours, theirs := road.pair(t)
+	for _, kind := range listenerSocketKinds {
+		t.Run(kind.name, func(t *testing.T) {
+			ours, theirs := kind.pair(t)
 			defer theirs.Close()
-			s := newSocket(ours)
+			s := socket.New(ours)
 			sent := sha256.New()
 			p := make([]byte, 1<<20+1)
 			source := rand.NewChaCha8([32]byte{1})
@@ -44,7 +45,7 @@ func TestFullSocket(t *testing.T) {
 				defer s.Cut()
 				for _, piece := range [][]byte{p[n : n+1], []byte("urgent"), p[n+1:]} {
 					if m, err := s.Write(piece); m != len(piece) || err != nil {
-						written <- fmt.Errorf("Write(%d octets) = %d, %w", len(piece), m, err)
+						written <- fmt.Errorf("Write(%d bytes) = %d, %w", len(piece), m, err)
 						return
 					}
 					sent.Write(piece)
@@ -56,7 +57,7 @@ func TestFullSocket(t *testing.T) {
 				sent.Write(p[:100])
 				written <- err
 			}()
-			theirs.SetReadDeadline(time.Now().Add(patience))
+			theirs.SetReadDeadline(time.Now().Add(testTimeout))
 			got := sha256.New()
 			if _, err := io.Copy(got, theirs); err != nil {
 				t.Error(err)
@@ -65,23 +66,23 @@ func TestFullSocket(t *testing.T) {
 				t.Error(err)
 			}
 			if !bytes.Equal(got.Sum(nil), sent.Sum(nil)) {
-				t.Error("other octets have come than were written")
+				t.Error("the bytes received differ from those written")
 			}
-			s.close()
+			s.Close()
 		})
 	}
 }
 
-// A peer that reads is seen to do so before the socket has room again, which comes in large steps.
+// Untaken shows that the peer is reading before the socket becomes writable again, which happens only in large steps.
 func TestUntaken(t *testing.T) {
-	for _, road := range roads {
-		if road.name == "stream" {
+	for _, kind := range socketKinds {
+		if kind.name == "stream" {
 			continue
 		}
-		t.Run(road.name, func(t *testing.T) {
-			ours, theirs := road.pair(t)
+		t.Run(kind.name, func(t *testing.T) {
+			ours, theirs := kind.pair(t)
 			defer theirs.Close()
-			s := newSocket(ours)
+			s := socket.New(ours)
 			written := make(chan struct{})
 			go func() {
 				defer close(written)
@@ -92,11 +93,11 @@ func TestUntaken(t *testing.T) {
 				<-written
 			}()
 			p := make([]byte, 1<<20)
-			waits, deadline := 0, time.Now().Add(patience)
-			for was := -1; waits == 0 || waits != was; time.Sleep(10 * time.Millisecond) { // until their system is full as well
+			waits, deadline := 0, time.Now().Add(testTimeout)
+			for was := -1; waits == 0 || waits != was; time.Sleep(10 * time.Millisecond) { // until the peer's receive buffer is full too
 				was, waits = waits, s.Untaken()
 				if time.Now().After(deadline) {
-					t.Fatalf("%d octets wait", waits)
+					t.Fatalf("%d bytes wait", waits)
 				}
 			}
 			theirs.SetReadDeadline(deadline)
@@ -109,42 +110,42 @@ func TestUntaken(t *testing.T) {
 	}
 }
 
-// A connection that waits has no buffers, whatever it has carried before.
+// An idle connection holds no buffers, whatever it has carried before.
 func TestIdleMemory(t *testing.T) {
-	const n, most = 20, 64 << 10 // octets, both ends and the router's part together
-	for _, road := range clientRoads {
-		t.Run(road.name, func(t *testing.T) {
-			in := &Incoming{Router: newRouter(t), Options: router.ConnOptions{Incoming: true, MaxFrameSize: longest},
-				Offer: offering(sasl.OfferAnonymous()), Limit: patience, Log: noLog{}}
+	const n, most = 20, 64 << 10 // bytes per connection, for both ends and the router
+	for _, kind := range listenerSocketKinds {
+		t.Run(kind.name, func(t *testing.T) {
+			in := &Incoming{Router: newRouter(t), Options: router.ConnOptions{Incoming: true, MaxFrameSize: maxTestFrame},
+				Offer: offering(sasl.OfferAnonymous()), Limit: testTimeout, Log: noLog{}}
 			hello := append(append([]byte(nil), amqp.HeaderAMQP[:]...), frame(0, &amqp.Open{ContainerID: "c"})...)
-			// A frame of which nothing is kept, longer than what an idle connection has room for.
+			// A frame that the router does not retain, and that is larger than an idle connection's buffer.
 			begin := frame(0, &amqp.Begin{IncomingWindow: 1, OutgoingWindow: 1, Properties: amqp.Raw(amqp.AppendValue(nil, amqp.Map{{Key: amqp.Symbol("x"), Value: string(make([]byte, 3000))}}))})
 			served := make(chan *router.Failure, n)
 			var peers []net.Conn
-			before := heap()
+			before := heapInUse()
 			for range n {
-				ours, theirs := road.pair(t)
+				ours, theirs := kind.pair(t)
 				go func() { served <- in.Serve(ours, nil) }()
 				peers = append(peers, theirs)
-				go func() { // the reader below sees it if this fails
+				go func() { // the reads below notice a failure
 					theirs.Write(hello)
 					theirs.Write(begin)
 				}()
 				for range 3 { // header, open, begin
-					if _, err := next(theirs); err != nil {
+					if _, err := readNext(theirs); err != nil {
 						t.Fatal(err)
 					}
 				}
-				heap() // or all would have the same buffer from the pool, and share what they keep of it
+				heapInUse() // empty the pools, or all connections would share one retained buffer
 			}
-			for deadline := time.Now().Add(patience); ; {
-				each := (heap() - before) / n
+			for deadline := time.Now().Add(testTimeout); ; {
+				each := (heapInUse() - before) / n
 				if each < most {
-					t.Logf("%d octets each", each)
+					t.Logf("%d bytes each", each)
 					break
 				}
 				if time.Now().After(deadline) {
-					t.Fatalf("an idle connection takes %d octets, want less than %d", each, most)
+					t.Fatalf("an idle connection takes %d bytes, want less than %d", each, most)
 				}
 			}
 			for _, nc := range peers {
@@ -155,13 +156,24 @@ func TestIdleMemory(t *testing.T) {
 	}
 }
 
-// heap is how many octets are in use, without what pools hold.
-func heap() int {
+// heapInUse returns the live heap in bytes, after emptying the pools.
+func heapInUse() int {
 	runtime.GC()
 	runtime.GC()
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
 	return int(m.HeapAlloc)
+}
+
+// An observedTCP is a TCP connection whose raw connection is a waitingConn.
+type observedTCP struct {
+	*net.TCPConn
+	waits func()
+}
+
+func (o observedTCP) SyscallConn() (syscall.RawConn, error) {
+	raw, err := o.TCPConn.SyscallConn()
+	return waitingConn{raw, o.waits}, err
 }
 
 // A waitingConn calls waits when its reader is about to wait.
@@ -180,37 +192,37 @@ func (w waitingConn) Read(f func(fd uintptr) bool) error {
 	})
 }
 
-// Who waits for the rest of a message has acknowledged what came of it: else the peer's system keeps a short end
-// back until ours tires of waiting for something to send with the acknowledgement (Nagle's algorithm).
-func TestRestIsAskedFor(t *testing.T) {
+// The reader acknowledges a partial message before it waits for the rest. Otherwise Nagle's algorithm at the peer holds back the
+// short final segment until the delayed ACK is sent.
+func TestPartialMessageIsAcknowledgedAtOnce(t *testing.T) {
 	if runtime.GOOS != "linux" {
 		t.Skip("the system has no way to do so")
 	}
 	const rounds = 40
-	ours, theirs := tcpPair(t)
-	s := newTCPSocket(ours, system(ours))
-	c := newRouter(t).NewConn(router.ConnOptions{Incoming: true, MaxFrameSize: longest}, s)
+	ours, theirs := sockettest.TCPPair(t)
+	var c *router.Conn
 	asked := make(chan bool, 1)
-	raw := waitingConn{s.out.raw, func() {
+	s := socket.NewPolled(observedTCP{ours, func() {
 		if c.Unfinished() {
-			asked <- untaken(theirs) == 0
+			asked <- socket.New(theirs).Untaken() == 0
 		}
-	}}
+	}})
+	c = newRouter(t).NewConn(router.ConnOptions{Incoming: true, MaxFrameSize: maxTestFrame}, s)
 	ended := make(chan error, 1)
-	go func() { ended <- readReady(raw, s.in.read, c, nil) }()
+	go func() { ended <- s.ReadLoop(c, nil) }()
 	defer func() {
 		theirs.Close()
 		<-ended
 		c.Done()
-		s.close()
+		s.Close()
 	}()
 
-	theirs.SetDeadline(time.Now().Add(patience))
+	theirs.SetDeadline(time.Now().Add(testTimeout))
 	theirs.Write(slices.Concat(frame(0, &amqp.Open{ContainerID: "c"}), frame(0, &amqp.Begin{IncomingWindow: 1000, OutgoingWindow: 1000}),
 		frame(0, &amqp.Attach{Name: "l", Role: amqp.RoleSender, Source: &amqp.Source{}, Target: &amqp.Target{}, InitialDeliveryCount: amqp.Some[uint32](0)})))
 	answer := func(last func(p any) bool) {
 		for {
-			p, err := next(theirs)
+			p, err := readNext(theirs)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -230,7 +242,7 @@ func TestRestIsAskedFor(t *testing.T) {
 			if ok {
 				at++
 			}
-		case <-time.After(patience):
+		case <-time.After(testTimeout):
 			t.Fatal("the router does not wait for the rest")
 		}
 		f.More = false
@@ -240,4 +252,8 @@ func TestRestIsAskedFor(t *testing.T) {
 	if at < rounds/2 { // a busy system may take a moment
 		t.Errorf("%d of %d beginnings of messages were acknowledged before the wait", at, rounds)
 	}
+}
+
+func websocketPair(ours, theirs net.Conn) (a, b net.Conn) {
+	return NewWebsocket(ours, nil), sockettest.NewWebsocketClient(theirs)
 }

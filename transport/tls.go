@@ -6,48 +6,48 @@ import (
 	"io"
 	"net"
 	"slices"
-	"sync"
 	"syscall"
-	"time"
 
 	"qdrouter/amqp"
+	"qdrouter/internal/socket"
 	"qdrouter/router"
 	"qdrouter/security"
+	"qdrouter/security/certs"
 )
 
-// secure puts TLS over a connection of which seen was read already. Over TCP it waits, once it is established, for
-// the socket no more than TCP does; any other connection gets a streamSocket.
-func secure(nc net.Conn, seen []byte, end func(net.Conn, *tls.Config) *tls.Conn, config *tls.Config) (*tls.Conn, error) {
+// startTLS performs the TLS handshake on a TCP connection from which seen has already been read. end is tls.Server or tls.Client.
+func startTLS(nc net.Conn, seen []byte, end func(net.Conn, *tls.Config) *tls.Conn, config *tls.Config) (*tls.Conn, error) {
 	tcp, ok := nc.(*net.TCPConn)
 	if !ok {
-		return nil, errors.New("there is no TCP beneath")
+		return nil, errors.New("TLS requires a TCP connection")
 	}
-	tc := end(&beneath{TCPConn: tcp, unused: seen}, config)
-	if err := apart(tc.Handshake); err != nil {
-		if slices.ContainsFunc(departures, func(e error) bool { return errors.Is(err, e) }) {
-			err = errDeparted
+	tc := end(socket.ForTLS(tcp, seen), config)
+	if err := onOwnStack(tc.Handshake); err != nil {
+		if slices.ContainsFunc(disconnectErrors, func(e error) bool { return errors.Is(err, e) }) {
+			err = errHandshakeDisconnect
 		}
 		return nil, &amqp.Error{Condition: amqp.ErrCondFramingError, Description: sslFailure + err.Error()}
 	}
 	return tc, nil
 }
 
-// departures are the errors of a socket whose peer has gone, all of which are one to who reads of it.
-var departures = []error{io.EOF, io.ErrUnexpectedEOF, syscall.ECONNRESET, syscall.EPIPE}
+// disconnectErrors are the ways in which a socket reports that the peer disconnected. They are logged as one kind of failure.
+var disconnectErrors = []error{io.EOF, io.ErrUnexpectedEOF, syscall.ECONNRESET, syscall.EPIPE}
 
-var errDeparted = errors.New("the peer has gone before the end of the handshake")
+var errHandshakeDisconnect = errors.New("the peer disconnected during the handshake")
 
-// sslFailure is what descriptions of failures of TLS begin with (CFG R37).
+// sslFailure is the prefix of the description of a TLS error (CFG R37).
 const sslFailure = "SSL Failure: "
 
-// apart runs f on a goroutine of its own: a handshake needs a large stack, which would stay with the reader.
-func apart(f func() error) error {
+// onOwnStack runs f on a new goroutine and waits for it. A TLS handshake grows the stack, and the connection's reader would keep
+// that memory.
+func onOwnStack(f func() error) error {
 	done := make(chan error, 1)
 	go func() { done <- f() }()
 	return <-done
 }
 
-// securityOf says what protects a connection (CFG S12).
+// securityOf returns the TLS version and cipher of a connection (CFG S12).
 func securityOf(tc *tls.Conn) router.Security {
 	state := tc.ConnectionState()
 	s := router.Security{Encrypted: true, SSLProto: protocolNames[state.Version]}
@@ -55,279 +55,70 @@ func securityOf(tc *tls.Conn) router.Security {
 	return s
 }
 
-// protocolNames are OpenSSL's.
+// protocolNames are OpenSSL's names of the TLS versions.
 var protocolNames = map[uint16]string{
 	tls.VersionTLS10: "TLSv1", tls.VersionTLS11: "TLSv1.1", tls.VersionTLS12: "TLSv1.2", tls.VersionTLS13: "TLSv1.3",
 }
 
-// Dismiss ends a connection so that the peer can read what it was told last: what is not read when a socket is
-// closed makes the system cut it, and drop what is on its way (SEC 1.11).
-func Dismiss(nc net.Conn) {
-	if half, ok := nc.(interface{ CloseWrite() error }); ok && half.CloseWrite() == nil {
-		nc.SetReadDeadline(time.Now().Add(lingerLimit))
-		io.Copy(io.Discard, io.LimitReader(nc, dismissMax))
+// isTLS reports whether header starts a TLS handshake record or is AMQP's TLS protocol header.
+func isTLS(header amqp.ProtocolHeader) bool {
+	return (header[0] == 0x16 && header[1] == 3) || header == amqp.HeaderTLS
+}
+
+// acceptTLS starts TLS with a client that has sent header and possibly more. AMQP's TLS header is echoed, unless the client has
+// continued without waiting for the reply (CFG S3).
+func (in *Incoming) acceptTLS(h *handshake, header amqp.ProtocolHeader) (*tls.Conn, error) {
+	seen := h.rest()
+	if header != amqp.HeaderTLS {
+		seen = append(header[:], seen...)
+	} else if len(seen) == 0 {
+		if _, err := h.nc.Write(header[:]); err != nil {
+			return nil, disconnectError{err}
+		}
 	}
-	nc.Close()
+	return in.Secure(h.nc, seen)
 }
 
-// dismissMax is how much is read of a peer that is sent away, in octets.
-const dismissMax = 1 << 20
-
-// A tlsSocket is the socket of a connection that is TLS over TCP. Like a tcpSocket it stays in
-// one raw read while it waits, without a buffer, and writes without blocking.
-type tlsSocket struct {
-	nc  *tls.Conn
-	tcp *beneath
-
-	// Owned by who writes; there is one at a time.
-	owed bool // the first octet of what is to be written next is on its way already
-
-	// Owned by the reader.
-	end error // what came behind the octets that were read last
+// Secure performs the server's TLS handshake on nc, from which seen has already been read.
+func (in *Incoming) Secure(nc net.Conn, seen []byte) (*tls.Conn, error) {
+	config, err := in.TLS()
+	if err != nil {
+		return nil, err
+	}
+	tc, err := startTLS(nc, seen, tls.Server, config)
+	if err != nil {
+		Dismiss(nc)
+		return nil, err
+	}
+	return tc, nil
 }
 
-func newTLSSocket(nc *tls.Conn, tcp *beneath, raw syscall.RawConn) *tlsSocket {
-	tcp.mu.Lock()
-	tcp.out.init(raw)
-	tcp.polled = true
-	tcp.mu.Unlock()
-	return &tlsSocket{nc: nc, tcp: tcp}
-}
-
-// TryWrite is router.Wire's. When the socket is full while something waits that is encrypted, the last
-// octet of that counts as not written: so somebody comes to write the rest.
-func (s *tlsSocket) TryWrite(p []byte) (n int, err error) {
+// underlyingTLS returns the TLS connection that nc wraps, or nil.
+func underlyingTLS(nc net.Conn) *tls.Conn {
 	for {
-		clear, err := s.tcp.flush()
-		switch {
-		case err != nil:
-			return n, err
-		case !clear && n > 0:
-			s.owed = true
-			return n - 1, nil
-		case !clear || n == len(p):
-			return n, nil
+		over, ok := nc.(interface{ NetConn() net.Conn })
+		if !ok {
+			return nil
 		}
-		m, err := s.seal(p[n:])
-		if n += m; err != nil {
-			return n, err
+		nc = over.NetConn()
+		if tc, ok := nc.(*tls.Conn); ok {
+			return tc
 		}
 	}
 }
 
-// Write is router.Wire's.
-func (s *tlsSocket) Write(p []byte) (n int, err error) {
-	if s.owed {
-		s.owed = false
-		n = 1
+// identifyTLSPeer sets the security fields of o and, if the client has a certificate, its user before SASL. It returns the user
+// name for SASL EXTERNAL (SEC 3.1).
+func (in *Incoming) identifyTLSPeer(tc *tls.Conn, o *router.ConnOptions) (certified string) {
+	o.Security = securityOf(tc)
+	chain := tc.ConnectionState().PeerCertificates
+	if len(chain) == 0 {
+		return ""
 	}
-	for {
-		if err := s.tcp.finish(); err != nil || n == len(p) {
-			return n, err
-		}
-		m, err := s.seal(p[n:])
-		if n += m; err != nil {
-			return n, err
-		}
+	o.User = certs.DistinguishedName(chain[0].RawSubject)
+	certified, unknown := in.User(chain[0])
+	if unknown != 0 { // CFG S15
+		in.logf("SERVER", router.Critical, "[C%d] Unrecognized component '%c' in uidFormat ", o.ID, unknown)
 	}
-}
-
-// sealedMax is how much is encrypted before it is written, in octets: four of the longest records.
-const sealedMax = 64 << 10
-
-// seal encrypts the next piece of p.
-func (s *tlsSocket) seal(p []byte) (int, error) {
-	s.tcp.gather(true)
-	defer s.tcp.gather(false)
-	return s.nc.Write(p[:min(len(p), sealedMax)])
-}
-
-// Cut is router.Wire's. The peer is told that TLS ends here: some take a connection that ends
-// without that for an attack.
-func (s *tlsSocket) Cut() {
-	s.nc.CloseWrite()
-	shutdown(s.tcp.out.raw)
-}
-
-// Unread is router.Wire's.
-func (s *tlsSocket) Unread() bool { return unread(s.nc) }
-
-// Untaken is router.Wire's.
-func (s *tlsSocket) Untaken() int { return untaken(s.nc) }
-
-func (s *tlsSocket) close() { s.nc.Close() }
-
-func (s *tlsSocket) read(c *router.Conn, rest []byte) error {
-	raw, read := s.source()
-	return readReady(raw, read, c, rest)
-}
-
-func (s *tlsSocket) source() (syscall.RawConn, func(uintptr, []byte) (int, error)) {
-	return s.tcp.out.raw, s.open
-}
-
-// open is one read of the socket and all that can be decrypted after it.
-func (s *tlsSocket) open(fd uintptr, p []byte) (n int, err error) {
-	for s.end == nil {
-		s.tcp.fd, s.tcp.mayRead = fd, true
-		for n < len(p) && err == nil {
-			var m int
-			m, err = s.nc.Read(p[n:])
-			n += m
-		}
-		switch err {
-		case nil:
-			return n, nil
-		case errSpent: // maybe within a record
-			if n > 0 {
-				return n, nil
-			}
-			err = nil
-		case errEmpty:
-			if n > 0 {
-				return n, nil
-			}
-			return 0, syscall.EAGAIN
-		default:
-			if s.end = err; n > 0 {
-				return n, nil
-			}
-		}
-	}
-	return 0, s.end
-}
-
-// beneath is the TCP connection under a tls.Conn. Once it is polled, no call of TLS blocks there.
-type beneath struct {
-	*net.TCPConn
-
-	// Owned by the reader.
-	fd      uintptr
-	mayRead bool // once more
-	in      rawReader
-	inBox   *[]byte // from slabs, while something is in it
-	unused  []byte  // of that
-
-	mu        sync.Mutex // never held while the socket is waited for
-	polled    bool
-	gathering bool // more follows at once
-	finishing bool // somebody is in a write that may block
-	out       rawWriter
-	outBox    *[]byte // from slabs, while something waits to be written
-	waits     []byte  // of that
-}
-
-// pause is an error after which TLS can be asked to go on reading, as after a deadline.
-type pause string
-
-func (p pause) Error() string   { return string(p) }
-func (p pause) Timeout() bool   { return true }
-func (p pause) Temporary() bool { return true }
-
-const (
-	errSpent pause = "all that was read is decrypted"
-	errEmpty pause = "the socket is empty"
-)
-
-// Read is how TLS reads its records: each small piece of them that it asks for comes from one read
-// of the socket.
-func (b *beneath) Read(p []byte) (int, error) {
-	if len(b.unused) == 0 {
-		if !b.polled {
-			return b.TCPConn.Read(p)
-		}
-		if !b.mayRead {
-			return 0, errSpent
-		}
-		b.mayRead = false
-		if b.inBox == nil {
-			b.inBox = slabs.Get().(*[]byte)
-		}
-		n, err := b.in.read(b.fd, *b.inBox)
-		if err != nil {
-			slabs.Put(b.inBox)
-			b.inBox, b.unused = nil, nil
-			if err == syscall.EAGAIN {
-				err = errEmpty
-			}
-			return 0, err
-		}
-		b.unused = (*b.inBox)[:n]
-	}
-	n := copy(p, b.unused)
-	b.unused = b.unused[n:]
-	return n, nil
-}
-
-// errNotRead ends a connection whose peer makes TLS answer and does not read the answers.
-var errNotRead = errors.New("the peer does not read what TLS answers")
-
-// Write is how TLS writes its records, whoever makes it do so: the writer, or the reader that has
-// to answer something of TLS itself.
-func (b *beneath) Write(p []byte) (int, error) {
-	b.mu.Lock()
-	if !b.polled {
-		b.mu.Unlock()
-		return b.TCPConn.Write(p)
-	}
-	defer b.mu.Unlock()
-	if b.outBox == nil {
-		b.outBox = slabs.Get().(*[]byte)
-		b.waits = (*b.outBox)[:0]
-	}
-	if len(b.waits)+len(p) > cap(b.waits) {
-		return 0, errNotRead
-	}
-	b.waits = append(b.waits, p...)
-	if b.gathering {
-		return len(p), nil
-	}
-	_, err := b.flushLocked()
-	return len(p), err
-}
-
-func (b *beneath) gather(on bool) {
-	b.mu.Lock()
-	b.gathering = on
-	b.mu.Unlock()
-}
-
-// flush writes what the socket takes at once and reports whether that was all.
-func (b *beneath) flush() (clear bool, err error) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.flushLocked()
-}
-
-func (b *beneath) flushLocked() (clear bool, err error) {
-	if len(b.waits) == 0 || b.finishing {
-		return !b.finishing, nil
-	}
-	n, err := b.out.write(b.waits)
-	b.waits = b.waits[:copy(b.waits, b.waits[n:])]
-	if len(b.waits) > 0 {
-		return false, err
-	}
-	slabs.Put(b.outBox)
-	b.outBox, b.waits = nil, nil
-	return true, err
-}
-
-// finish writes all that waits, however long it takes.
-func (b *beneath) finish() error {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	for len(b.waits) > 0 {
-		box, p := b.outBox, b.waits
-		b.outBox, b.waits, b.finishing = nil, nil, true
-		b.mu.Unlock()
-		_, err := b.TCPConn.Write(p)
-		slabs.Put(box)
-		b.mu.Lock()
-		b.finishing = false
-		if err != nil {
-			return err
-		}
-	}
-	return nil
+	return certified
 }

@@ -5,13 +5,15 @@ import (
 	"net"
 	"testing"
 
+	"qdrouter/internal/socket"
+	"qdrouter/internal/socket/sockettest"
 	"qdrouter/security/certs/testca"
 )
 
-// tlsPair puts TLS, established, over a TCP connection. ours is made by server.
+// tlsPair returns both ends of an established TLS connection. server creates the end called ours.
 func tlsPair(t testing.TB, server func(*net.TCPConn, *tls.Config) *tls.Conn) (ours, theirs *tls.Conn) {
 	t.Helper()
-	a, b := tcpPair(t)
+	a, b := sockettest.TCPPair(t)
 	ours = server(a, &tls.Config{Certificates: []tls.Certificate{testca.New(t, "x").TLS()}})
 	theirs = tls.Client(b, &tls.Config{InsecureSkipVerify: true})
 	done := make(chan error, 1)
@@ -25,15 +27,15 @@ func tlsPair(t testing.TB, server func(*net.TCPConn, *tls.Config) *tls.Conn) (ou
 	return ours, theirs
 }
 
-// tlsServer gives what a tlsSocket serves.
+// tlsServer creates a TLS connection that gets a polled socket.
 func tlsServer(nc *net.TCPConn, config *tls.Config) *tls.Conn {
-	return tls.Server(&beneath{TCPConn: nc}, config)
+	return tls.Server(socket.ForTLS(nc, nil), config)
 }
 
-// plainServer is tls.Server, which gives what a streamSocket serves.
+// plainServer creates a TLS connection that gets a stream socket.
 func plainServer(nc *net.TCPConn, config *tls.Config) *tls.Conn { return tls.Server(nc, config) }
 
-// However a peer leaves in the handshake, that is one kind of failure for the log (FC U29).
+// Every way of disconnecting during the TLS handshake is logged as the same kind of failure (FC U29).
 func TestPeerLeavesInHandshake(t *testing.T) {
 	config := &tls.Config{Certificates: []tls.Certificate{testca.New(t, "x").TLS()}}
 	for name, leave := range map[string]func(*net.TCPConn){
@@ -41,11 +43,11 @@ func TestPeerLeavesInHandshake(t *testing.T) {
 		"reset":            func(nc *net.TCPConn) { nc.SetLinger(0) },
 		"within a message": func(nc *net.TCPConn) { nc.Write([]byte{1, 2}) },
 	} {
-		a, b := tcpPair(t)
+		a, b := sockettest.TCPPair(t)
 		leave(b)
 		b.Close()
-		_, err := secure(a, []byte("\x16\x03\x01\x02\x00\x01"), tls.Server, config)
-		if want := "amqp:connection:framing-error: SSL Failure: the peer has gone before the end of the handshake"; err == nil || err.Error() != want {
+		_, err := startTLS(a, []byte("\x16\x03\x01\x02\x00\x01"), tls.Server, config)
+		if want := "amqp:connection:framing-error: SSL Failure: the peer disconnected during the handshake"; err == nil || err.Error() != want {
 			t.Errorf("%s: error %v, want %s", name, err, want)
 		}
 	}

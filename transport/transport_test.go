@@ -17,19 +17,21 @@ import (
 
 	"qdrouter/amqp"
 	"qdrouter/amqp/sasl"
+	"qdrouter/internal/socket"
+	"qdrouter/internal/socket/sockettest"
 	"qdrouter/router"
 	"qdrouter/security"
 )
 
-// What goes over the wire rule by rule is tested in tests/, with a whole router. Here is
-// what depends on how a socket cuts a stream of octets and on who ends a connection when.
+// The wire protocol is tested rule by rule in tests/, with a whole router. These tests cover how reads split the byte stream, and
+// which side ends a connection when.
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// patience is how long a test waits for what must come.
-const patience = 30 * time.Second
+// testTimeout bounds every wait for an expected event.
+const testTimeout = 30 * time.Second
 
-// offering makes every peer the same offer.
+// offering returns an Offer function with the same mechanisms for every peer.
 func offering(choices ...sasl.Choice) func(*security.Peer) sasl.Offer {
 	return func(*security.Peer) sasl.Offer { return choices }
 }
@@ -46,49 +48,31 @@ func newRouter(t *testing.T) *router.Router {
 	return r
 }
 
-type road struct {
+type socketKind struct {
 	name string
 	pair func(t *testing.T) (ours, theirs net.Conn)
 }
 
-// roads are the ways of a socket: each type of its own, and a streamSocket with TLS in it.
-var roads = []road{
-	{"TCP", func(t *testing.T) (ours, theirs net.Conn) { return tcpPair(t) }},
+// socketKinds has one entry for each Socket implementation that a connector can use, and TLS over a stream socket.
+var socketKinds = []socketKind{
+	{"TCP", func(t *testing.T) (ours, theirs net.Conn) { return sockettest.TCPPair(t) }},
 	{"stream", func(*testing.T) (ours, theirs net.Conn) { return net.Pipe() }},
 	{"pipe", func(*testing.T) (ours, theirs net.Conn) { return NewPipe() }},
 	{"TLS", func(t *testing.T) (ours, theirs net.Conn) { return tlsPair(t, tlsServer) }},
 	{"TLS as a stream", func(t *testing.T) (ours, theirs net.Conn) { return tlsPair(t, plainServer) }},
 }
 
-// clientRoads are those of a listener: websockets besides.
-var clientRoads = append(roads[:len(roads):len(roads)], []road{
+// listenerSocketKinds adds the WebSockets, which only listeners use.
+var listenerSocketKinds = append(socketKinds[:len(socketKinds):len(socketKinds)], []socketKind{
 	{"websocket", func(t *testing.T) (ours, theirs net.Conn) {
-		a, b := tcpPair(t)
-		return webPair(a, b)
+		a, b := sockettest.TCPPair(t)
+		return websocketPair(a, b)
 	}},
 	{"websocket over TLS", func(t *testing.T) (ours, theirs net.Conn) {
 		a, b := tlsPair(t, tlsServer)
-		return webPair(a, b)
+		return websocketPair(a, b)
 	}},
 }...)
-
-func tcpPair(t testing.TB) (ours, theirs *net.TCPConn) {
-	t.Helper()
-	ln, err := net.Listen("tcp4", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer ln.Close()
-	a, err := net.Dial("tcp4", ln.Addr().String())
-	if err != nil {
-		t.Fatal(err)
-	}
-	b, err := ln.Accept()
-	if err != nil {
-		t.Fatal(err)
-	}
-	return b.(*net.TCPConn), a.(*net.TCPConn)
-}
 
 func frame(channel uint16, p amqp.Performative) []byte {
 	return amqp.AppendFrame(nil, amqp.FrameAMQP, channel, p)
@@ -98,22 +82,21 @@ func saslFrame(p amqp.Performative) []byte {
 	return amqp.AppendFrame(nil, amqp.FrameSASL, 0, p)
 }
 
-// longest is the size of the longest frame of the conversation, more than two reads of a socket.
-const longest = 300_000
+// maxTestFrame is the size of the longest frame of the conversation, more than two reads of a socket.
+const maxTestFrame = 300_000
 
-// conversation is all that a client of ANONYMOUS sends that has n messages for nobody, of
-// sizes around those where frames, reads and streamed messages end. It may send what is in tail
-// once it has credit.
+// conversation returns the bytes of an ANONYMOUS client that sends n unroutable messages, with sizes near the boundaries of frames,
+// reads and streamed messages. tail may be sent once the client has credit.
 func conversation(n int) (head, tail []byte) {
 	b := append([]byte(nil), amqp.HeaderSASL[:]...)
 	b = append(b, saslFrame(&amqp.SASLInit{Mechanism: "ANONYMOUS"})...)
 	b = append(b, amqp.HeaderAMQP[:]...)
-	b = append(b, frame(0, &amqp.Open{ContainerID: "client", MaxFrameSize: amqp.Some[uint32](longest)})...)
+	b = append(b, frame(0, &amqp.Open{ContainerID: "client", MaxFrameSize: amqp.Some[uint32](maxTestFrame)})...)
 	b = append(b, frame(0, &amqp.Begin{IncomingWindow: 1000, OutgoingWindow: 1000})...)
 	b = append(b, frame(0, &amqp.Attach{Name: "l", Role: amqp.RoleSender, Source: &amqp.Source{}, Target: &amqp.Target{},
 		InitialDeliveryCount: amqp.Some[uint32](0)})...)
 	head, b = b, nil
-	sizes := []int{1, 100, 16_000, readSize - 100, readSize, readSize + 1, 2 * readSize, longest - 200}
+	sizes := []int{1, 100, 16_000, socket.ReadSize - 100, socket.ReadSize, socket.ReadSize + 1, 2 * socket.ReadSize, maxTestFrame - 200}
 	for id := range n {
 		m := (&amqp.Message{Properties: &amqp.Properties{To: amqp.Some("nobody")}, BodyKind: amqp.BodyData,
 			Body: [][]byte{bytes.Repeat([]byte{byte(id)}, sizes[id%len(sizes)])}}).Append(nil)
@@ -122,14 +105,13 @@ func conversation(n int) (head, tail []byte) {
 	return head, append(b, frame(0, &amqp.Close{})...)
 }
 
-// answers reads what the router sends to the end and lists it: "SASL mechanisms outcome AMQP open
-// …", with what may come in one frame or in several told once for each delivery. It calls credit at
-// the first flow.
-func answers(nc net.Conn, credit func()) (string, error) {
-	nc.SetReadDeadline(time.Now().Add(patience))
+// readReplies reads the router's output until the connection ends, and lists it: "SASL mechanisms outcome AMQP open …".
+// Dispositions are listed per delivery, however they are batched. It calls credit at the first flow.
+func readReplies(nc net.Conn, credit func()) (string, error) {
+	nc.SetReadDeadline(time.Now().Add(testTimeout))
 	var list []string
 	for {
-		p, err := next(nc)
+		p, err := readNext(nc)
 		switch p := p.(type) {
 		case nil:
 			if err == io.EOF {
@@ -138,7 +120,7 @@ func answers(nc net.Conn, credit func()) (string, error) {
 			return strings.Join(list, " "), err
 		case amqp.ProtocolHeader:
 			list = append(list, map[amqp.ProtocolHeader]string{amqp.HeaderSASL: "SASL", amqp.HeaderAMQP: "AMQP"}[p])
-		case *amqp.Flow: // when credit comes back depends on when reads end
+		case *amqp.Flow: // the timing of credit depends on read boundaries
 			if credit != nil {
 				credit()
 				credit = nil
@@ -159,9 +141,9 @@ func answers(nc net.Conn, credit func()) (string, error) {
 	}
 }
 
-// next reads one protocol header or frame: an amqp.ProtocolHeader or amqp.Performative, nil at an
-// error, which is io.EOF where the connection ends.
-func next(nc net.Conn) (any, error) {
+// readNext reads one amqp.ProtocolHeader or amqp.Performative. It returns nil with an error, which is io.EOF at the end of the
+// connection.
+func readNext(nc net.Conn) (any, error) {
 	head := make([]byte, 8)
 	if _, err := io.ReadFull(nc, head); err != nil {
 		return nil, err
@@ -169,7 +151,7 @@ func next(nc net.Conn) (any, error) {
 	if p := amqp.ProtocolHeader(head); p == amqp.HeaderSASL || p == amqp.HeaderAMQP {
 		return p, nil
 	}
-	h, _, err := amqp.ParseFrameHeader(head, longest)
+	h, _, err := amqp.ParseFrameHeader(head, maxTestFrame)
 	if err != nil {
 		return nil, err
 	}
@@ -185,26 +167,26 @@ func next(nc net.Conn) (any, error) {
 	return p, err
 }
 
-// cuts divides n octets into pieces.
-var cuts = []struct {
+// splits are the ways of dividing a byte stream into writes.
+var splits = []struct {
 	name string
-	next func(r *rand.Rand, done int) int // octets of the next piece
+	next func(r *rand.Rand, done int) int // the size of the next write
 }{
 	{"in one piece", func(*rand.Rand, int) int { return 1 << 30 }},
-	{"octet by octet at first", func(_ *rand.Rand, done int) int {
+	{"byte by byte at first", func(_ *rand.Rand, done int) int {
 		if done < 600 {
 			return 1
 		}
 		return 1 << 30
 	}},
 	{"small pieces", func(r *rand.Rand, _ int) int { return 1 + r.IntN(2000) }},
-	{"pieces around a read", func(r *rand.Rand, _ int) int { return readSize - 3 + r.IntN(6) }},
+	{"pieces around a read", func(r *rand.Rand, _ int) int { return socket.ReadSize - 3 + r.IntN(6) }},
 	{"pieces of any size", func(r *rand.Rand, _ int) int { return 1 + r.IntN(1<<r.IntN(19)) }},
 }
 
-// The answers are the same however the stream of octets is cut, from the first header to the
-// close: nothing is read twice, lost at the end of the handshake, or kept for ever.
-func TestAnyCut(t *testing.T) {
+// The router's replies do not depend on how the byte stream is split, from the first header to the close: no byte is read twice,
+// lost at the end of the handshake, or left unprocessed.
+func TestRepliesDoNotDependOnReadBoundaries(t *testing.T) {
 	const n = 24
 	head, tail := conversation(n)
 	want := "SASL saslmechanisms sasloutcome AMQP open begin attach"
@@ -212,12 +194,12 @@ func TestAnyCut(t *testing.T) {
 		want += fmt.Sprintf(" %d:%#x,true", id, amqp.CodeReleased)
 	}
 	want += " close"
-	for _, road := range clientRoads {
-		for i, cut := range cuts {
-			t.Run(road.name+"/"+cut.name, func(t *testing.T) {
-				in := &Incoming{Router: newRouter(t), Options: router.ConnOptions{Incoming: true, MaxFrameSize: longest, StripIn: true, StripOut: true},
-					Offer: offering(sasl.OfferAnonymous()), Limit: patience, Log: noLog{}}
-				ours, theirs := road.pair(t)
+	for _, kind := range listenerSocketKinds {
+		for i, cut := range splits {
+			t.Run(kind.name+"/"+cut.name, func(t *testing.T) {
+				in := &Incoming{Router: newRouter(t), Options: router.ConnOptions{Incoming: true, MaxFrameSize: maxTestFrame, StripIn: true, StripOut: true},
+					Offer: offering(sasl.OfferAnonymous()), Limit: testTimeout, Log: noLog{}}
+				ours, theirs := kind.pair(t)
 				opened := 0
 				served := make(chan *router.Failure, 1)
 				go func() { served <- in.Serve(ours, func() { opened++ }) }()
@@ -239,7 +221,7 @@ func TestAnyCut(t *testing.T) {
 						}
 					}
 				}()
-				got, err := answers(theirs, func() { close(credit) })
+				got, err := readReplies(theirs, func() { close(credit) })
 				theirs.Close()
 				if got != want || err != nil {
 					t.Errorf("answers\n got %s, %v\nwant %s", got, err, want)
@@ -252,18 +234,18 @@ func TestAnyCut(t *testing.T) {
 	}
 }
 
-// Who goes before the open is in, as a port probe does, has not failed; whoever has opened and
-// does not say close has not either, and the router does not keep it.
+// A peer that disconnects before its open, as a port probe does, or afterwards without a close, is not recorded as a failure, and
+// the router drops its connection.
 func TestPeerLeaves(t *testing.T) {
 	head, _ := conversation(0)
 	all := append(head, frame(0, &amqp.Flow{IncomingWindow: 1, OutgoingWindow: 1})...)
-	for _, road := range clientRoads {
+	for _, kind := range listenerSocketKinds {
 		for _, after := range []int{0, 3, 8, 12, 30, 60, len(all) - 10, len(all)} {
-			t.Run(fmt.Sprintf("%s/%d octets", road.name, after), func(t *testing.T) {
+			t.Run(fmt.Sprintf("%s/%d bytes", kind.name, after), func(t *testing.T) {
 				r := newRouter(t)
-				in := &Incoming{Router: r, Options: router.ConnOptions{Incoming: true, MaxFrameSize: longest},
-					Offer: offering(sasl.OfferAnonymous()), Limit: patience, Log: noLog{}}
-				ours, theirs := road.pair(t)
+				in := &Incoming{Router: r, Options: router.ConnOptions{Incoming: true, MaxFrameSize: maxTestFrame},
+					Offer: offering(sasl.OfferAnonymous()), Limit: testTimeout, Log: noLog{}}
+				ours, theirs := kind.pair(t)
 				served := make(chan *router.Failure, 1)
 				go func() { served <- in.Serve(ours, nil) }()
 				go io.Copy(io.Discard, theirs)
@@ -273,10 +255,10 @@ func TestPeerLeaves(t *testing.T) {
 				theirs.Close()
 				select {
 				case f := <-served:
-					if f != nil && after != len(amqp.HeaderSASL) { // that one was offered mechanisms, if it was still there
+					if f != nil && after != len(amqp.HeaderSASL) { // this peer may have been offered mechanisms before it left
 						t.Errorf("failure %+v, want none", f)
 					}
-				case <-time.After(patience):
+				case <-time.After(testTimeout):
 					t.Fatal("the connection does not end")
 				}
 				if left := r.Connections(); len(left) > 0 {
@@ -287,47 +269,47 @@ func TestPeerLeaves(t *testing.T) {
 	}
 }
 
-// A peer whose open does not come in time is cut without a word, wherever it stops (CFG L13).
+// A peer whose open is late is disconnected without a close frame, at any stage of the handshake (CFG L13).
 func TestHandshakeLimit(t *testing.T) {
 	all, _ := conversation(0)
 	for _, after := range []int{0, 5, 8, 20, 50} {
-		t.Run(fmt.Sprintf("%d octets", after), func(t *testing.T) {
+		t.Run(fmt.Sprintf("%d bytes", after), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				in := &Incoming{Router: newRouter(t), Options: router.ConnOptions{Incoming: true},
-					Offer: offering(sasl.OfferAnonymous()), Limit: patience / 2, Log: noLog{}}
+					Offer: offering(sasl.OfferAnonymous()), Limit: testTimeout / 2, Log: noLog{}}
 				ours, theirs := net.Pipe()
 				served := make(chan *router.Failure, 1)
 				go func() { served <- in.Serve(ours, func() { t.Error("opened") }) }()
 				go theirs.Write(all[:after])
-				got, err := answers(theirs, nil)
+				got, err := readReplies(theirs, nil)
 				if err != nil || strings.Contains(got, "open") || strings.Contains(got, "close") {
 					t.Errorf("answers %s, %v, want neither open nor close", got, err)
 				}
-				if f := <-served; f == nil || f.What != router.ConnectionRefused || f.Reason != errLate.Error() {
-					t.Errorf("failure %+v, want %q of a refused connection", f, errLate)
+				if f := <-served; f == nil || f.What != router.ConnectionRefused || f.Reason != errHandshakeTimeout.Error() {
+					t.Errorf("failure %+v, want %q of a refused connection", f, errHandshakeTimeout)
 				}
 			})
 		})
 	}
 }
 
-// outgoing starts Serve on one end and returns the other.
-func outgoing(t *testing.T, ctx context.Context, limit time.Duration, pair func(*testing.T) (net.Conn, net.Conn)) (theirs net.Conn, ended chan error) {
+// startOutgoing starts Serve on one end and returns the other.
+func startOutgoing(t *testing.T, ctx context.Context, limit time.Duration, pair func(*testing.T) (net.Conn, net.Conn)) (theirs net.Conn, ended chan error) {
 	t.Helper()
 	out := &Outgoing{Router: newRouter(t), Limit: limit, Mechanisms: []sasl.ClientMechanism{sasl.AnonymousClient("a@b")}}
 	ours, theirs := pair(t)
-	theirs.SetDeadline(time.Now().Add(patience))
+	theirs.SetDeadline(time.Now().Add(testTimeout))
 	t.Cleanup(func() { theirs.Close() })
 	ended = make(chan error, 1)
 	go func() { ended <- out.Serve(ctx, ours, 7, "host", nil) }()
 	return theirs, ended
 }
 
-// must drops the error of next, whose first result is nil then.
+// must discards the error of readNext, whose first result is then nil.
 func must(p any, _ error) any { return p }
 
-// read takes exactly what is wanted from the wire.
-func read(t *testing.T, nc net.Conn, want []byte) {
+// expectBytes reads len(want) bytes and fails unless they equal want.
+func expectBytes(t *testing.T, nc net.Conn, want []byte) {
 	t.Helper()
 	got := make([]byte, len(want))
 	if _, err := io.ReadFull(nc, got); err != nil || !bytes.Equal(got, want) {
@@ -335,30 +317,29 @@ func read(t *testing.T, nc net.Conn, want []byte) {
 	}
 }
 
-// steps are those of a peer that a connector finds: each reads what the connector sends there and
-// answers. The pipe lets nothing be written ahead that nobody reads, so the connector sends its
-// AMQP header only when it has the outcome (CFG M13).
-var steps = []struct {
+// handshakeSteps script the peer of a connector: each step reads what the connector sends, and replies. net.Pipe is unbuffered,
+// which shows that the connector sends its AMQP header only after the SASL outcome (CFG M13).
+var handshakeSteps = []struct {
 	name string
 	run  func(t *testing.T, nc net.Conn)
 }{
 	{"SASL header", func(t *testing.T, nc net.Conn) {
-		read(t, nc, amqp.HeaderSASL[:])
+		expectBytes(t, nc, amqp.HeaderSASL[:])
 		nc.Write(amqp.HeaderSASL[:])
 	}},
 	{"mechanisms", func(t *testing.T, nc net.Conn) {
 		nc.Write(saslFrame(&amqp.SASLMechanisms{Mechanisms: []amqp.Symbol{"ANONYMOUS"}}))
-		if p, ok := must(next(nc)).(*amqp.SASLInit); !ok || p.Mechanism != "ANONYMOUS" {
+		if p, ok := must(readNext(nc)).(*amqp.SASLInit); !ok || p.Mechanism != "ANONYMOUS" {
 			t.Fatalf("got %+v, want sasl-init", p)
 		}
 	}},
 	{"outcome", func(t *testing.T, nc net.Conn) {
 		nc.Write(saslFrame(&amqp.SASLOutcome{}))
-		read(t, nc, amqp.HeaderAMQP[:])
+		expectBytes(t, nc, amqp.HeaderAMQP[:])
 	}},
 	{"AMQP header", func(t *testing.T, nc net.Conn) {
 		nc.Write(amqp.HeaderAMQP[:])
-		if p, ok := must(next(nc)).(*amqp.Open); !ok || p.ContainerID != "R" || p.Hostname.V != "host" {
+		if p, ok := must(readNext(nc)).(*amqp.Open); !ok || p.ContainerID != "R" || p.Hostname.V != "host" {
 			t.Fatalf("got %+v, want the router's open", p)
 		}
 	}},
@@ -367,33 +348,33 @@ var steps = []struct {
 	}},
 }
 
-// A connector that is deleted ends at once, however far its peer has come (CFG L7), and tells a
-// peer that has opened. One that does not hear it is not waited for.
+// A deleted connector stops at once at any stage of the handshake (CFG L7). It sends a close to a peer that has opened, but does
+// not wait indefinitely for the reply.
 func TestOutgoingStops(t *testing.T) {
-	for _, road := range roads {
-		for n := range len(steps) + 1 {
+	for _, kind := range socketKinds {
+		for n := range len(handshakeSteps) + 1 {
 			name := "before any"
 			if n > 0 {
-				name = steps[n-1].name
+				name = handshakeSteps[n-1].name
 			}
-			t.Run(road.name+"/"+name, func(t *testing.T) {
+			t.Run(kind.name+"/"+name, func(t *testing.T) {
 				t.Parallel()
 				ctx, cancel := context.WithCancel(t.Context())
 				defer cancel()
-				nc, ended := outgoing(t, ctx, patience, road.pair)
-				for _, s := range steps[:n] {
+				nc, ended := startOutgoing(t, ctx, testTimeout, kind.pair)
+				for _, s := range handshakeSteps[:n] {
 					s.run(t, nc)
 				}
 				cancel()
-				if n == len(steps) {
-					if p, ok := must(next(nc)).(*amqp.Close); !ok || p.Error != nil {
+				if n == len(handshakeSteps) {
+					if p, ok := must(readNext(nc)).(*amqp.Close); !ok || p.Error != nil {
 						t.Errorf("got %+v, want a close without an error", p)
 					}
 					// No answer.
 				}
 				select {
 				case <-ended:
-				case <-time.After(patience / 2):
+				case <-time.After(testTimeout / 2):
 					t.Error("Serve goes on")
 				}
 			})
@@ -401,26 +382,26 @@ func TestOutgoingStops(t *testing.T) {
 	}
 }
 
-// A peer that says nothing before its open is not waited for longer than the limit.
+// A connector waits for the peer's open no longer than its limit.
 func TestOutgoingLimit(t *testing.T) {
-	pipe := roads[1].pair
-	for n := range steps {
+	pipe := socketKinds[1].pair
+	for n := range handshakeSteps {
 		t.Run(fmt.Sprintf("after %d steps", n), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				start := time.Now()
-				nc, ended := outgoing(t, t.Context(), patience/2, pipe)
-				for _, s := range steps[:n] {
+				nc, ended := startOutgoing(t, t.Context(), testTimeout/2, pipe)
+				for _, s := range handshakeSteps[:n] {
 					s.run(t, nc)
 				}
-				if err, took := <-ended, time.Since(start); err == nil || took != patience/2 {
-					t.Errorf("Serve ended after %v with %v, want an error after %v", took, err, patience/2)
+				if err, took := <-ended, time.Since(start); err == nil || took != testTimeout/2 {
+					t.Errorf("Serve ended after %v with %v, want an error after %v", took, err, testTimeout/2)
 				}
 			})
 		})
 	}
 }
 
-// What a connector says of a peer that does not answer as it should (CFG M12, M18).
+// A connector reports each kind of invalid reply from its peer (CFG M12, M18).
 func TestOutgoingRefusals(t *testing.T) {
 	const framing, unauthorized = amqp.ErrCondFramingError, amqp.ErrCondUnauthorizedAccess
 	tests := []struct {
@@ -434,7 +415,7 @@ func TestOutgoingRefusals(t *testing.T) {
 		{"TLS for SASL", 0, amqp.HeaderTLS[:], framing, `Expected SASL protocol header got: AMQP 1.0 TLS layer ['AMQP\x02\x01\x00\x00']`},
 		{"HTTP for SASL", 0, []byte("HTTP/1.1 400 Bad Request\r\n"), framing, `Expected SASL protocol header got: Unknown protocol ['HTTP/1.1']`},
 		{"no mechanism of ours", 1, saslFrame(&amqp.SASLMechanisms{Mechanisms: []amqp.Symbol{"EXTERNAL"}}), unauthorized, "Authentication failed [mech=none]"},
-		{"AMQP frame in SASL", 1, frame(0, &amqp.Open{ContainerID: "x"}), framing, "frame within SASL is no SASL frame"},
+		{"AMQP frame in SASL", 1, frame(0, &amqp.Open{ContainerID: "x"}), framing, "frame within the SASL exchange is not a SASL frame"},
 		{"frame too long", 1, []byte{0, 1, 0, 0, 2, 1, 0, 0}, framing, "malformed frame: 65536 bytes exceed the maximum frame size of 4096"},
 		{"frame too short", 1, []byte{0, 0, 0, 7, 2, 1, 0, 0}, framing, "malformed frame"},
 		{"header in the middle", 1, amqp.HeaderAMQP[:], framing, "AMQP header before the end of SASL"},
@@ -442,11 +423,11 @@ func TestOutgoingRefusals(t *testing.T) {
 		{"SASL again", 3, amqp.HeaderSASL[:], framing, `Expected AMQP protocol header got: AMQP 1.0 SASL layer ['AMQP\x03\x01\x00\x00']`},
 		{"no frame", 4, []byte{0, 0, 0, 7, 2, 0, 0, 0}, framing, "malformed frame"},
 	}
-	for _, road := range roads {
+	for _, kind := range socketKinds {
 		for _, tt := range tests {
-			t.Run(road.name+"/"+tt.name, func(t *testing.T) {
-				nc, ended := outgoing(t, t.Context(), patience, road.pair)
-				for _, s := range steps[:tt.steps] {
+			t.Run(kind.name+"/"+tt.name, func(t *testing.T) {
+				nc, ended := startOutgoing(t, t.Context(), testTimeout, kind.pair)
+				for _, s := range handshakeSteps[:tt.steps] {
 					s.run(t, nc)
 				}
 				go io.Copy(io.Discard, nc)
@@ -461,12 +442,11 @@ func TestOutgoingRefusals(t *testing.T) {
 	}
 }
 
-// What has come and was not read is known without reading it, and the end of the stream is nothing
-// of the kind.
+// Unread detects pending data without consuming it, and does not mistake EOF for data.
 func TestUnread(t *testing.T) {
-	ours, theirs := roads[0].pair(t)
+	ours, theirs := socketKinds[0].pair(t)
 	defer ours.Close()
-	if unread(ours) {
+	if socket.Unread(ours) {
 		t.Error("something is unread of a peer that said nothing")
 	}
 	if _, err := theirs.Write([]byte("ab")); err != nil {
@@ -475,7 +455,7 @@ func TestUnread(t *testing.T) {
 	theirs.Close()
 	got := make([]byte, 1)
 	for range 2 {
-		for deadline := time.Now().Add(patience); !unread(ours); {
+		for deadline := time.Now().Add(testTimeout); !socket.Unread(ours); {
 			if time.Now().After(deadline) {
 				t.Fatal("nothing is unread")
 			}
@@ -484,19 +464,19 @@ func TestUnread(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if _, err := ours.Read(got); err != io.EOF || unread(ours) {
-		t.Errorf("at the end: %v, unread %v", err, unread(ours))
+	if _, err := ours.Read(got); err != io.EOF || socket.Unread(ours) {
+		t.Errorf("at the end: %v, unread %v", err, socket.Unread(ours))
 	}
 }
 
-// An open that lies in the socket when the limit is over is taken: the router stood still.
-func TestHandshakeLimitAfterStop(t *testing.T) {
-	ours, theirs := roads[0].pair(t)
+// Data that is already in the socket when the handshake timeout expires is still read: the router may have been suspended.
+func TestHandshakeTimeoutWaitsForUnreadData(t *testing.T) {
+	ours, theirs := socketKinds[0].pair(t)
 	defer theirs.Close()
 	if _, err := theirs.Write(amqp.HeaderSASL[:]); err != nil {
 		t.Fatal(err)
 	}
-	for deadline := time.Now().Add(patience); !unread(ours); {
+	for deadline := time.Now().Add(testTimeout); !socket.Unread(ours); {
 		if time.Now().After(deadline) {
 			t.Fatal("nothing is unread")
 		}
@@ -519,9 +499,9 @@ func TestHandshakeLimitAfterStop(t *testing.T) {
 	ours.Close()
 }
 
-// Who is not let in is told apart afterwards: the name that was given, or what was on offer for a
-// client that found nothing in it; a router that is gone is a failure, one that was stopped is none.
-func TestWhoFailed(t *testing.T) {
+// A refusal records the user name that the client gave, or the mechanisms that it did not choose from. A router that disconnects is
+// a failure; one that shuts down is not.
+func TestFailureIdentifiesThePeer(t *testing.T) {
 	usual := offering(sasl.OfferPlain(func(string, string) error { return errors.New("wrong") }), sasl.OfferAnonymous())
 	hello := func(p ...amqp.Performative) []byte {
 		b := append(append(append([]byte(nil), amqp.HeaderSASL[:]...), saslFrame(&amqp.SASLInit{Mechanism: "ANONYMOUS"})...), amqp.HeaderAMQP[:]...)
@@ -548,21 +528,21 @@ func TestWhoFailed(t *testing.T) {
 			router.Failure{What: router.ConnectionRefused, Reason: "amqp:unauthorized-access: the client left without choosing a mechanism: none is offered here"}},
 		{"client gone", router.RoleNormal, usual, hello(open), 5, router.Failure{}},
 		{"router gone", router.RoleInterRouter, usual, hello(open), 5,
-			router.Failure{What: router.ConnectionFailed, Container: "C", User: "anonymous", Reason: "the peer has gone without a word"}},
+			router.Failure{What: router.ConnectionFailed, Container: "C", User: "anonymous", Reason: "the peer disconnected without a close frame"}},
 		{"router stopped", router.RoleInterRouter, usual, hello(open, stopped), 6, router.Failure{}},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			in := &Incoming{Router: newRouter(t), Options: router.ConnOptions{Incoming: true, Role: tt.role, MaxFrameSize: longest},
-				Offer: tt.offer, Limit: patience, Log: noLog{}}
-			ours, theirs := roads[0].pair(t)
+			in := &Incoming{Router: newRouter(t), Options: router.ConnOptions{Incoming: true, Role: tt.role, MaxFrameSize: maxTestFrame},
+				Offer: tt.offer, Limit: testTimeout, Log: noLog{}}
+			ours, theirs := socketKinds[0].pair(t)
 			served := make(chan *router.Failure, 1)
 			go func() { served <- in.Serve(ours, nil) }()
 			if _, err := theirs.Write(tt.input); err != nil {
 				t.Fatal(err)
 			}
 			for range tt.replies {
-				if p, err := next(theirs); err != nil {
+				if p, err := readNext(theirs); err != nil {
 					t.Fatalf("after %v: %v", p, err)
 				}
 			}

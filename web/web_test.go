@@ -32,16 +32,16 @@ func newMonitor(t *testing.T) *Monitor {
 	return NewMonitor(r, func() []string { return nil })
 }
 
-// WEB 2.1: a core that stands is told of, and however many ask meanwhile, one question waits for it.
+// WEB 2.1: a stalled core is reported, and concurrent requests share one query to it.
 func TestCoreStands(t *testing.T) {
 	m := newMonitor(t)
-	m.limit = time.Millisecond
+	m.timeout = time.Millisecond
 	stands, goOn := make(chan struct{}), make(chan struct{})
 	go m.router.InCore(func(*router.Core) { close(stands); <-goOn })
 	<-stands
 	before := runtime.NumGoroutine()
 	for range 50 {
-		for path, want := range map[string]string{"/healthz": "503 the router's core does not answer\n", "/readyz": "503 not ready\nthe router's core does not answer\n"} {
+		for path, want := range map[string]string{"/healthz": "503 the router's core is not responding\n", "/readyz": "503 not ready\nthe router's core is not responding\n"} {
 			w := httptest.NewRecorder()
 			map[string]http.HandlerFunc{"/healthz": m.healthz, "/readyz": m.readyz}[path](w, httptest.NewRequest("GET", path, nil))
 			if got := fmt.Sprintf("%d %s", w.Code, w.Body); got != want {
@@ -50,7 +50,7 @@ func TestCoreStands(t *testing.T) {
 		}
 		w := httptest.NewRecorder()
 		m.metrics.ServeHTTP(w, httptest.NewRequest("GET", "/metrics", nil))
-		if w.Code != 500 || !strings.Contains(w.Body.String(), errCore.Error()) {
+		if w.Code != 500 || !strings.Contains(w.Body.String(), errCoreTimeout.Error()) {
 			t.Fatalf("metrics: %d %s", w.Code, w.Body)
 		}
 	}
@@ -58,14 +58,14 @@ func TestCoreStands(t *testing.T) {
 		t.Errorf("%d goroutines wait for the core", n)
 	}
 	close(goOn)
-	m.limit = time.Minute
+	m.timeout = time.Minute
 	w := httptest.NewRecorder()
 	if m.healthz(w, nil); w.Code != 200 {
 		t.Errorf("when it goes on: %d %s", w.Code, w.Body)
 	}
 }
 
-// Connections that stop anywhere, send what is no HTTP, or send ahead do not keep the others from being served.
+// Connections that stall, send invalid HTTP or pipeline requests do not block other clients.
 func TestTurns(t *testing.T) {
 	m := newMonitor(t)
 	s := New(Options{Monitor: m, Healthz: true})
@@ -120,11 +120,11 @@ func TestTurns(t *testing.T) {
 	}
 }
 
-// Clients that send half a header and stop cost what they have sent, not what net/http makes of it.
+// A client that sends half a header costs only the bytes that it sent, not net/http's parsed form.
 func TestHalfHeaderIsNotParsed(t *testing.T) {
 	ours, theirs := net.Pipe()
 	defer theirs.Close()
-	c := &conn{tcp: ours, begun: true}
+	c := &conn{tcp: ours, protocolChecked: true}
 	got := make(chan string)
 	go func() {
 		for p := make([]byte, 4<<10); ; {
@@ -150,7 +150,7 @@ func TestHalfHeaderIsNotParsed(t *testing.T) {
 	if text := <-got; text != "GET / HTTP/1.1\r\na: b\r\nc: d\r\n\r\n" {
 		t.Errorf("given on %q, want the header to its end", text)
 	}
-	go theirs.Write([]byte(strings.Repeat("x", mostHeader+1)))
+	go theirs.Write([]byte(strings.Repeat("x", maxHeaderTotal+1)))
 	if text := <-got; !strings.HasPrefix(text, "GET /nextxxx") {
 		t.Errorf("a header without end: given on %.20q, want its beginning", text)
 	}
@@ -159,7 +159,7 @@ func TestHalfHeaderIsNotParsed(t *testing.T) {
 	}
 }
 
-// Scrapers that do not read what they have asked for keep nobody else from it.
+// Scrapers that do not read their responses do not block other scrapers.
 func TestScrapersThatDoNotRead(t *testing.T) {
 	m := newMonitor(t)
 	s := New(Options{Monitor: m, Metrics: true})
@@ -169,7 +169,7 @@ func TestScrapersThatDoNotRead(t *testing.T) {
 	ask := func() net.Conn {
 		t.Helper()
 		ended.Add(1)
-		ours, theirs := net.Pipe() // which takes nothing that is not read
+		ours, theirs := net.Pipe() // unbuffered, so writes block until they are read
 		s.Take(ours, Client{Refused: func(error) {}, Ended: ended.Done})
 		theirs.SetDeadline(time.Now().Add(time.Minute))
 		if _, err := io.WriteString(theirs, "GET /metrics HTTP/1.1\r\nHost: x\r\n\r\n"); err != nil {
@@ -181,7 +181,7 @@ func TestScrapersThatDoNotRead(t *testing.T) {
 		defer ask().Close()
 		for under := 0; under <= i; time.Sleep(time.Millisecond) {
 			m.scrapes.mu.Lock()
-			under = len(m.scrapes.all)
+			under = len(m.scrapes.active)
 			m.scrapes.mu.Unlock()
 		}
 	}

@@ -28,7 +28,7 @@ func TestLoadPair(t *testing.T) {
 		{"key-scrypt.pem", "secret", ""},
 		{"key-scrypt.pem", "wrong", "private key: "},
 		{"key-pbes1.pem", "secret", "only PBES2 supported"},
-		{"key-certificate.pem", "", "no private key in it"},
+		{"key-certificate.pem", "", "the file contains no private key"},
 	} {
 		_, err := LoadPair(filepath.Join("testdata", "key-certificate.pem"), filepath.Join("testdata", tt.key), tt.password)
 		switch {
@@ -65,7 +65,7 @@ func TestKeyBesideTheCertificate(t *testing.T) {
 	}
 }
 
-// Whatever stands in a key file, it is an error and no panic.
+// A damaged key file causes an error, never a panic.
 func TestDecryptPKCS8OfDamagedKeys(t *testing.T) {
 	text, err := os.ReadFile(filepath.Join("testdata", "key-des3-sha1.pem"))
 	if err != nil {

@@ -10,14 +10,14 @@ import (
 	"unicode/utf16"
 )
 
-// The names of X.501 as they stand in a certificate, with each value as it was written.
+// The ASN.1 structure of an X.501 name, with each value in its original encoding.
 type (
 	attribute struct {
 		Type  asn1.ObjectIdentifier
 		Value asn1.RawValue
 	}
-	relativeNameSET []attribute // encoding/asn1 takes what ends so for a set
-	sequence        []relativeNameSET
+	relativeNameSET []attribute // encoding/asn1 treats a type whose name ends in SET as a set
+	rdnSequence     []relativeNameSET
 )
 
 var (
@@ -29,7 +29,7 @@ var (
 	oidOrganizationalUnit = asn1.ObjectIdentifier{2, 5, 4, 11}
 )
 
-// shortNames are those of OpenSSL for what is found in subjects.
+// shortNames maps the OIDs of subject attributes to OpenSSL's names.
 var shortNames = map[string]string{
 	"2.5.4.3": "CN", "2.5.4.4": "SN", "2.5.4.5": "serialNumber", "2.5.4.6": "C", "2.5.4.7": "L", "2.5.4.8": "ST",
 	"2.5.4.9": "street", "2.5.4.10": "O", "2.5.4.11": "OU", "2.5.4.12": "title", "2.5.4.13": "description",
@@ -45,8 +45,8 @@ var shortNames = map[string]string{
 	"1.3.6.1.4.1.311.60.2.1.3": "jurisdictionC",
 }
 
-// DistinguishedName writes a subject as OpenSSL does in the form of RFC 2253, which is how the retired router
-// names who comes with a certificate (SEC 3.3). It is "" of what is no name.
+// DistinguishedName formats a subject in RFC 2253 form as OpenSSL does. Qpid Dispatch uses this as the user name of a client with a
+// certificate (SEC 3.3). It returns "" for a malformed subject.
 func DistinguishedName(rawSubject []byte) string {
 	var text strings.Builder
 	for _, set := range slices.Backward(parseName(rawSubject)) {
@@ -57,10 +57,10 @@ func DistinguishedName(rawSubject []byte) string {
 			}
 			separator = "+"
 			oid := a.Type.String()
-			value, isText := textOf(a.Value)
+			value, isText := decodeString(a.Value)
 			if short := shortNames[oid]; short != "" && isText {
 				text.WriteString(short + "=")
-				escape(&text, value)
+				writeEscaped(&text, value)
 			} else {
 				if short != "" {
 					oid = short
@@ -72,24 +72,24 @@ func DistinguishedName(rawSubject []byte) string {
 	return text.String()
 }
 
-// Shown is what people know a certificate by: its subject or, as many have none today, the names that it is for.
+// Shown returns a certificate's name for messages: its subject or, if that is empty, its alternative names.
 func Shown(c *x509.Certificate) string {
 	return cmp.Or(DistinguishedName(c.RawSubject), strings.Join(hostNames(c), ", "), "no name")
 }
 
-func parseName(raw []byte) sequence {
-	var name sequence
+func parseName(raw []byte) rdnSequence {
+	var name rdnSequence
 	if rest, err := asn1.Unmarshal(raw, &name); err != nil || len(rest) > 0 {
 		return nil
 	}
 	return name
 }
 
-// values are the texts of that type in a subject, in the order of the certificate.
-func values(rawSubject []byte, oid asn1.ObjectIdentifier) (texts []string) {
+// subjectValues returns the text values of one attribute type in a subject, in the certificate's order.
+func subjectValues(rawSubject []byte, oid asn1.ObjectIdentifier) (texts []string) {
 	for _, set := range parseName(rawSubject) {
 		for _, a := range set {
-			if text, ok := textOf(a.Value); ok && a.Type.Equal(oid) {
+			if text, ok := decodeString(a.Value); ok && a.Type.Equal(oid) {
 				texts = append(texts, text)
 			}
 		}
@@ -97,15 +97,15 @@ func values(rawSubject []byte, oid asn1.ObjectIdentifier) (texts []string) {
 	return texts
 }
 
-// textOf gives the text of the string types that certificates have.
-func textOf(v asn1.RawValue) (text string, ok bool) {
+// decodeString decodes the ASN.1 string types that occur in certificates.
+func decodeString(v asn1.RawValue) (text string, ok bool) {
 	if v.Class != asn1.ClassUniversal || v.IsCompound {
 		return "", false
 	}
 	switch v.Tag {
 	case asn1.TagUTF8String, asn1.TagPrintableString, asn1.TagIA5String, asn1.TagNumericString:
 		return string(v.Bytes), true
-	case asn1.TagT61String: // which everybody takes for Latin-1
+	case asn1.TagT61String: // treated as Latin-1 by convention
 		runes := make([]rune, len(v.Bytes))
 		for i, b := range v.Bytes {
 			runes[i] = rune(b)
@@ -121,8 +121,8 @@ func textOf(v asn1.RawValue) (text string, ok bool) {
 	return "", false
 }
 
-// escape writes a value so that it cannot be taken for more than one.
-func escape(w *strings.Builder, value string) {
+// writeEscaped writes an attribute value with the escapes of RFC 2253, so that it cannot be mistaken for several attributes.
+func writeEscaped(w *strings.Builder, value string) {
 	for i := range len(value) {
 		switch b := value[i]; {
 		case b < ' ' || b > '~':

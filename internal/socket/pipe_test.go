@@ -1,4 +1,4 @@
-package transport
+package socket
 
 import (
 	"errors"
@@ -8,14 +8,16 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"qdrouter/internal/socket/sockettest"
 )
 
-// Both ends of a pipe can write more than the other reads, up to its room, and what was written before the end is read.
+// A pipe buffers writes up to its capacity, honours deadlines, and delivers the data that was written before Close.
 func TestPipeEnds(t *testing.T) {
 	a, b := NewPipe()
-	p := make([]byte, pipeRoom+1)
-	if n, err := a.TryWrite(p); n != pipeRoom || err != nil {
-		t.Fatalf("first write: %d, %v; want %d", n, err, pipeRoom)
+	p := make([]byte, pipeCapacity+1)
+	if n, err := a.TryWrite(p); n != pipeCapacity || err != nil {
+		t.Fatalf("first write: %d, %v; want %d", n, err, pipeCapacity)
 	}
 	if n, err := a.TryWrite(p); n != 0 || err != nil {
 		t.Fatalf("write to a full pipe: %d, %v; want 0", n, err)
@@ -29,8 +31,8 @@ func TestPipeEnds(t *testing.T) {
 		t.Errorf("read of what is there, beyond its deadline: %v", err)
 	}
 	a.Close()
-	if got, err := io.ReadAll(b); len(got) != pipeRoom-1 || err != nil {
-		t.Errorf("read %d octets of a closed pipe, %v; want %d", len(got), err, pipeRoom-1)
+	if got, err := io.ReadAll(b); len(got) != pipeCapacity-1 || err != nil {
+		t.Errorf("read %d bytes of a closed pipe, %v; want %d", len(got), err, pipeCapacity-1)
 	}
 	if _, err := b.Write(p); err != syscall.EPIPE {
 		t.Errorf("write to nobody: %v", err)
@@ -40,19 +42,19 @@ func TestPipeEnds(t *testing.T) {
 	}
 }
 
-// BenchmarkRoad compares what connections within the machine cost: a short message there and back, and long writes.
-func BenchmarkRoad(b *testing.B) {
-	roads := []struct {
+// BenchmarkLocalTransports compares pipes, socket pairs and loopback TCP, for a short round trip and for streaming.
+func BenchmarkLocalTransports(b *testing.B) {
+	kinds := []struct {
 		name string
 		pair func() (net.Conn, net.Conn)
 	}{
 		{"pipe", func() (net.Conn, net.Conn) { return NewPipe() }},
 		{"socketpair", func() (net.Conn, net.Conn) { return socketPair(b) }},
-		{"TCP", func() (net.Conn, net.Conn) { return tcpPair(b) }},
+		{"TCP", func() (net.Conn, net.Conn) { return sockettest.TCPPair(b) }},
 	}
-	for _, road := range roads {
-		b.Run(road.name+"/there and back", func(b *testing.B) {
-			x, y := road.pair()
+	for _, kind := range kinds {
+		b.Run(kind.name+"/there and back", func(b *testing.B) {
+			x, y := kind.pair()
 			defer x.Close()
 			go io.Copy(struct{ io.Writer }{y}, struct{ io.Reader }{y})
 			p := make([]byte, 200)
@@ -61,10 +63,10 @@ func BenchmarkRoad(b *testing.B) {
 				io.ReadFull(x, p)
 			}
 		})
-		b.Run(road.name+"/stream", func(b *testing.B) {
-			x, y := road.pair()
+		b.Run(kind.name+"/stream", func(b *testing.B) {
+			x, y := kind.pair()
 			defer x.Close()
-			go io.CopyBuffer(io.Discard, struct{ io.Reader }{y}, make([]byte, readSize))
+			go io.CopyBuffer(io.Discard, struct{ io.Reader }{y}, make([]byte, ReadSize))
 			p := make([]byte, 20<<10)
 			b.SetBytes(int64(len(p)))
 			for b.Loop() {

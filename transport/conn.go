@@ -1,0 +1,58 @@
+package transport
+
+import (
+	"errors"
+	"io"
+	"net"
+	"time"
+
+	"qdrouter/amqp"
+	"qdrouter/internal/socket"
+	"qdrouter/router"
+)
+
+// runConn passes rest and then the socket's data to c until the connection ends, and closes both. It returns the reason, or nil
+// after an orderly close.
+func runConn(nc net.Conn, s socket.Socket, c *router.Conn, rest []byte) error {
+	var err error
+	if len(rest) > 0 {
+		rest, err = inputBuffered(c, rest)
+	}
+	if err == nil {
+		err = s.ReadLoop(c, rest)
+	}
+	nc.SetWriteDeadline(time.Now().Add(socket.LingerTimeout))
+	lost := err == io.EOF && c.Error() == nil
+	if lost { // the peer may have closed only its sending side, and can read the error (CFG R32)
+		c.Fail(errAborted)
+	}
+	c.Done()
+	s.Close()
+	var e *amqp.Error
+	switch {
+	case c.Disallowed() != nil:
+		return c.Disallowed()
+	case c.SeenOff():
+		return nil
+	case lost:
+		return disconnectError{err}
+	case err == router.ErrClosed:
+		if e := c.Error(); e != nil {
+			return e
+		}
+		return nil
+	case errors.As(err, &e):
+		return e
+	case c.Error() != nil:
+		return c.Error()
+	}
+	return disconnectError{err}
+}
+
+// inputBuffered passes b to c and returns a copy of the bytes that c did not consume.
+func inputBuffered(c *router.Conn, b []byte) (rest []byte, err error) {
+	c.Begin()
+	n, err := c.Input(b)
+	c.End()
+	return append([]byte(nil), b[n:]...), err
+}

@@ -1,0 +1,328 @@
+package console
+
+import (
+	"cmp"
+	"math"
+	"strings"
+	"time"
+
+	"qdrouter/address"
+	"qdrouter/management/client"
+)
+
+// Limits on the rows that are sent to the page.
+const (
+	maxClients  = 2000
+	maxLinks    = 500
+	maxFailures = 200
+)
+
+// A polledRouter is the observer's state for one router. It is guarded by observer.mu.
+type polledRouter struct {
+	id, address   string
+	worker        int      // index of the worker whose connection has links to this router
+	neighbours    []string // IDs of the neighbouring interior routers
+	nextPoll      time.Time
+	lastEdgeCheck time.Time       // when checkEdges last checked this edge router
+	unreachable   bool            // checkEdges found no route to this edge router
+	polling       bool            // a poll is queued or in flight
+	polls         int             // number of successful polls
+	rows          int             // rows in the last response
+	pollError     string          // error of the last poll, or ""
+	unsupported   map[string]bool // see queryTables; owned by the polling worker
+
+	polledAt    time.Time // time of the last successful poll
+	rates       rates
+	state       routerRow
+	clients     []*clientRow
+	links       []linkRow
+	hops        map[string]*hopRow    // keyed by the ID of the router at the other end
+	edges       []string              // IDs of the connected edge routers
+	uplink      string                // for an edge router, the ID of its active interior router
+	trafficRate float64               // upper bound on application messages per second through this router
+	replyRate   float64               // messages per second to its clients' temporary addresses
+	addresses   map[string]*addressAt // keyed by address name
+	queues      []queueRow
+	failed      []failureRow
+}
+
+// rates converts counters to messages per second.
+type rates struct {
+	before, now map[string]float64
+	seconds     float64
+}
+
+func (r *rates) observe(key string, count int64) float64 {
+	r.now[key] = float64(count)
+	last := r.before[key] // 0 for a counter that is new since the last poll
+	if r.before == nil || r.seconds <= 0 || float64(count) < last {
+		return 0
+	}
+	return math.Round((float64(count)-last)/r.seconds*64) / 64 // keeps the JSON short, even after summing
+}
+
+// A record gives access to one row of a table by column name.
+type record struct {
+	columns map[string]int
+	row     []any
+}
+
+func forEachRecord(t *client.Table, each func(record)) {
+	r := record{columns: make(map[string]int, len(t.Names))}
+	for i, name := range t.Names {
+		r.columns[name] = i
+	}
+	for row := range t.All() {
+		r.row = row
+		each(r)
+	}
+}
+
+func (r record) value(name string) any {
+	if i, ok := r.columns[name]; ok {
+		return r.row[i]
+	}
+	return nil
+}
+
+func (r record) text(name string) string {
+	if s, ok := r.value(name).(string); ok {
+		return s
+	}
+	return ""
+}
+
+func (r record) number(name string) int64 { return number(r.value(name)) }
+
+func number(v any) int64 {
+	switch v := v.(type) {
+	case int64:
+		return v
+	case uint64:
+		return int64(v)
+	}
+	return 0
+}
+
+// update rebuilds the router's rows from the result of a poll.
+func (s *polledRouter) update(t *tables, now time.Time) {
+	s.rates = rates{before: s.rates.now, now: map[string]float64{}, seconds: now.Sub(s.polledAt).Seconds()}
+	s.polledAt, s.trafficRate, s.replyRate = now, 0, 0
+	s.updateRouter(t.router)
+	byID := s.updateClients(t.connections)
+	s.updateAddresses(t.addresses, byID)
+	s.updateLinks(t.links, byID)
+	s.updateQueues(t.queues)
+	s.sumRates()
+}
+
+// sumRates sets the router's rates of application traffic; its own counters would include management traffic, such as the
+// console's. It takes the larger of two sums: address counters include links that closed between polls, and link counters include
+// messages without a local address.
+func (s *polledRouter) sumRates() {
+	var in, out float64
+	for _, a := range s.addresses {
+		in, out = in+a.rateIn, out+a.rateOut
+	}
+	s.state.RateIn, s.state.RateOut = max(in, s.state.RateIn), max(out, s.state.RateOut)
+	s.trafficRate = max(s.trafficRate, s.state.RateIn)
+}
+
+func (s *polledRouter) updateRouter(t *client.Table) {
+	forEachRecord(t, func(r record) {
+		s.state = routerRow{
+			ID: s.id, Mode: r.text("mode"), Version: r.text("version"), Uptime: r.number("uptimeSeconds"),
+			Connections: r.number("connectionCount"), Links: r.number("linkCount"), Addresses: r.number("addrCount"),
+			Memory: cmp.Or(r.number("residentMemoryUsage"), r.number("memoryUsage")), Stuck: r.number("deliveriesStuck"), Blocked: r.number("linksBlocked"),
+		}
+		s.failed = s.failed[:0]
+		list, _ := r.value("recentFailures").([]any)
+		for _, one := range list {
+			m, _ := one.(client.Map)
+			count, _ := m.Get("count")
+			s.failed = append(s.failed, failureRow{
+				Time: m.Text("time"), Router: s.id, Count: number(count), What: m.Text("what"), Reason: m.Text("reason"), Where: m.Text("where"),
+				Host: m.Text("host"), Container: m.Text("container"), User: m.Text("user"), Address: m.Text("address"),
+			})
+		}
+	})
+}
+
+func (s *polledRouter) updateClients(t *client.Table) map[string]*clientRow {
+	s.clients, s.edges, s.uplink, s.hops = nil, nil, "", map[string]*hopRow{}
+	byID := map[string]*clientRow{}
+	forEachRecord(t, func(r record) {
+		c := &clientRow{
+			ID: r.text("identity"), Router: s.id, Container: r.text("container"), Host: r.text("host"), User: r.text("user"), Role: r.text("role"), Uptime: r.number("uptimeSeconds"),
+		}
+		if encrypted, _ := r.value("isEncrypted").(bool); encrypted {
+			c.Security = cmp.Or(r.text("sslProto"), "TLS")
+		}
+		if mechanism := r.text("sasl"); mechanism != "" && mechanism != "ANONYMOUS" {
+			c.Security = strings.TrimPrefix(c.Security+", "+mechanism, ", ")
+		}
+		if idle, ok := r.value("lastDlvSeconds").(int64); ok {
+			c.Idle = &idle
+		}
+		properties, _ := r.value("properties").(client.Map)
+		c.Product = strings.TrimSpace(properties.Text("product") + " " + properties.Text("version"))
+		byID[c.ID] = c
+		c.isConsole = properties.Text("product") == productName
+		if !c.isConsole && c.Role != "inter-router" {
+			s.clients = append(s.clients, c)
+		}
+		if c.isRouter() {
+			cost, _ := properties.Get("qd.inter-router-cost")
+			s.hops[c.Container] = &hopRow{From: s.id, To: c.Container, Cost: max(1, number(cost))}
+		}
+		if c.Role == "edge" && s.state.Mode != "edge" {
+			s.edges = append(s.edges, c.Container)
+		} else if c.Role == "edge" && r.value("active") == true {
+			s.uplink = c.Container
+		}
+	})
+	return byID
+}
+
+func (c *clientRow) isRouter() bool { return c.Role == "inter-router" || c.Role == "edge" }
+
+// productName is the product property of the console's connections.
+const productName = "qdrouter console"
+
+// updateAddresses reads the application addresses, summing the phases of each.
+func (s *polledRouter) updateAddresses(t *client.Table, clients map[string]*clientRow) {
+	s.addresses = map[string]*addressAt{}
+	forEachRecord(t, func(r record) {
+		key := r.text("key")
+		name, ok := address.ProgramName(key)
+		if !ok {
+			return
+		}
+		a := s.addressEntry(name)
+		a.distribution = r.text("distribution")
+		into := r.number("deliveriesIngress") + r.number("deliveriesFromContainer")
+		out := r.number("deliveriesEgress") + r.number("deliveriesToContainer")
+		rateOut, transit := s.rates.observe("out "+key, out), s.rates.observe("on "+key, r.number("deliveriesTransit"))
+		a.Out += out
+		a.rateOut += rateOut
+		a.Transit += transit
+		s.trafficRate += rateOut + transit
+		if fromQueue(key) {
+			a.queued = true
+		} else {
+			a.In += into
+			a.rateIn += s.rates.observe("in "+key, into)
+			a.stored += rateOut
+		}
+		// A queue without a consumer is not blocked: holding messages is its purpose.
+		if reason, ok := r.value("blockedReason").(client.Map); ok && !(fromQueue(key) && reason.Text("code") == "no-consumer") {
+			a.why = &blockedReason{Code: reason.Text("code"), Text: reason.Text("text")}
+			if id := reason.Text("connection"); id != "" && (clients[id] == nil || !clients[id].isRouter()) {
+				a.why.Client = cmp.Or(reason.Text("router"), s.id) + " " + id
+			}
+		}
+	})
+}
+
+// fromQueue reports whether the key of a mobile address has a phase behind a waypoint.
+func fromQueue(key string) bool { return key[1] != '0' && key[1] != address.FallbackPhase }
+
+// addressEntry returns the entry for an address at this router, creating it if needed. The entry for "", the anonymous address, is
+// not stored.
+func (s *polledRouter) addressEntry(name string) *addressAt {
+	a := s.addresses[name]
+	if a == nil {
+		a = &addressAt{Router: s.id}
+		if name != "" {
+			s.addresses[name] = a
+		}
+	}
+	return a
+}
+
+func (s *polledRouter) updateLinks(t *client.Table, clients map[string]*clientRow) {
+	s.links = nil
+	forEachRecord(t, func(r record) {
+		c := clients[r.text("connectionId")]
+		if c == nil || r.text("linkType") == "router-control" {
+			return
+		}
+		l := linkRow{
+			ID: r.text("identity"), Router: s.id, Connection: c.ID, Client: cmp.Or(c.Container, c.Host), Direction: r.text("linkDir"),
+			Credit: r.number("creditAvailable"), Unsettled: r.number("unsettledCount"), Count: r.number("deliveryCount"),
+		}
+		if l.Count > 0 {
+			l.Rate = s.rates.observe("link "+l.ID, l.Count)
+		}
+		key, routed := r.text("owningAddr"), r.value("peer") != nil
+		l.Address, _ = address.ProgramName(key)
+		if routed && l.Direction == "in" {
+			s.trafficRate += l.Rate
+		}
+		switch {
+		case c.isRouter():
+			s.addHop(s.hops[c.Container], &l, r)
+		case l.Address != "" || (!c.isConsole && (key == "" || routed)):
+			s.addLink(c, l, r)
+		case !c.isConsole && l.Direction == "out":
+			s.replyRate += l.Rate
+		}
+	})
+}
+
+// addLink counts a link of a client.
+func (s *polledRouter) addLink(c *clientRow, l linkRow, r record) {
+	if reason, ok := r.value("blockedReason").(client.Map); ok {
+		l.Why = reason.Text("text")
+	}
+	at := s.addressEntry(l.Address)
+	if _, tells := r.columns["blockedReason"]; !tells && l.Direction == "in" && l.Credit == 0 && l.Rate == 0 {
+		l.Why = "Sender " + l.Client + " has no credit; router " + s.id + " runs an older version that does not report the reason"
+		at.why = &blockedReason{Code: "unknown", Text: l.Why}
+	}
+	s.links = append(s.links, l)
+	if l.Direction == "in" {
+		c.RateIn += l.Rate
+		s.state.RateIn += l.Rate
+		at.Senders++
+		return
+	}
+	c.RateOut += l.Rate
+	s.state.RateOut += l.Rate
+	c.Unsettled += l.Unsettled
+	c.Stuck += r.number("deliveriesStuck")
+	at.Receivers++
+	at.unsettled += l.Unsettled
+}
+
+// addHop adds a link between routers to its hop. A link to or from an edge router has an address, whose counters treat it as a
+// client's link. Its messages are subtracted there, so that they count only at the ends of their route.
+func (s *polledRouter) addHop(h *hopRow, l *linkRow, r record) {
+	at := cmp.Or(s.addresses[l.Address], &addressAt{})
+	if l.Direction == "in" {
+		h.Back += l.Rate
+		if l.Address != "" && !fromQueue(r.text("owningAddr")) {
+			at.In, at.rateIn = max(0, at.In-l.Count), max(0, at.rateIn-l.Rate)
+		}
+		return
+	}
+	h.Rate += l.Rate
+	at.Out, at.rateOut = max(0, at.Out-l.Count), max(0, at.rateOut-l.Rate)
+	if l.Address != "" && !fromQueue(r.text("owningAddr")) {
+		at.stored = max(0, at.stored-l.Rate)
+	}
+	if waiting := l.Unsettled + r.number("undeliveredCount"); waiting >= h.Waiting {
+		h.Waiting, h.Capacity = waiting, r.number("capacity")
+	}
+}
+
+func (s *polledRouter) updateQueues(t *client.Table) {
+	s.queues = nil
+	forEachRecord(t, func(r record) {
+		stopped, _ := r.value("flowStopped").(bool)
+		s.queues = append(s.queues, queueRow{
+			Name: r.text("name"), Router: s.id, Messages: r.number("msgDepth"), Octets: r.number("byteDepth"), Producers: r.number("producerCount"), Consumers: r.number("consumerCount"),
+			FlowStopped: stopped, Enqueued: r.number("msgTotalEnqueues"), Dequeued: r.number("msgTotalDequeues"), DeadLettered: r.number("deadLettered"), Oldest: r.number("oldestAgeSeconds"),
+		})
+	})
+}
