@@ -14,9 +14,9 @@ import (
 func takeBackup(t *testing.T, b *broker.Broker) (dir string) {
 	t.Helper()
 	path, dir := filepath.Join(t.TempDir(), "backup"), t.TempDir()
-	succeed(t, backupfile.Save(path, false, func(w io.Writer) error { return b.Backup(t.Context(), backupfile.Header{}, w) }))
+	mustSucceed(t, backupfile.Save(path, false, func(w io.Writer) error { return b.Backup(t.Context(), backupfile.Header{}, w) }))
 	_, _, err := store.Restore(path, dir)
-	succeed(t, err)
+	mustSucceed(t, err)
 	return dir
 }
 
@@ -31,7 +31,7 @@ func TestABridgeNoticesARestoredSite(t *testing.T) {
 			sourceDir, replicaDir := takeBackup(t, source), takeBackup(t, replica)
 			fillEach(t, addr, "queue-a", 4, 6)
 			caughtUp(t, source, replica)
-			away(t, source, l)
+			disconnectBridge(t, source, l)
 
 			want := int64(7)
 			if restored == "source" {
@@ -41,9 +41,9 @@ func TestABridgeNoticesARestoredSite(t *testing.T) {
 				replica, _ = start(t, broker.Options{Dir: replicaDir})
 			}
 			fillEach(t, addr, "queue-a", 7, 7)
-			lineTo(t, replica, addr)
+			bridgePathTo(t, replica, addr)
 			until(t, "the gap", func() bool { return bridgeState(replica).State == broker.BridgeGap })
-			succeed(t, replica.ResumeBridge("bridge"))
+			mustSucceed(t, replica.ResumeBridge("bridge"))
 			equal(t, source, replica, "queue-a")
 			if got := depth(replica, "queue-a"); got != want {
 				t.Errorf("the replica has %d messages, want %d", got, want)

@@ -9,17 +9,17 @@ import (
 
 // A batch is a set of queue operations that take effect atomically, and the actions that follow once they have.
 type batch struct {
-	ops      []queue.Op
-	nodes    []*node // the queues that ops affect; only set for a store batch
-	messages []queue.Message
-	accepts  []accept
-	settles  []settle
-	returns  []back
-	then     []func(error) // called with nil once the batch is applied, or with the store's error
+	ops       []queue.Op
+	nodes     []*node // the queues that ops affect; only set for a store batch
+	messages  []queue.Message
+	accepts   []pendingAccept
+	settles   []pendingSettle
+	returns   []returnedMessage
+	callbacks []func(error) // called with nil once the batch is applied, or with the store's error
 }
 
 // A pendingAccept is the outcome that a sender is due for the deliveries first to last.
-type accept struct {
+type pendingAccept struct {
 	l           *inLink
 	n           *node // the queue whose flow control may delay the outcome; nil = none
 	first, last amqp.Serial
@@ -27,14 +27,14 @@ type accept struct {
 }
 
 // A pendingSettle is the settlement that a consumer is due after it has sent an outcome without settling.
-type settle struct {
+type pendingSettle struct {
 	s     *session
 	id    amqp.Serial
 	state amqp.Raw
 }
 
 // A returnedMessage is an acquired message that becomes available again.
-type back struct {
+type returnedMessage struct {
 	n       *node
 	seq     queue.Seq
 	from    *queue.Consumer // the consumer that had it; nil = none
@@ -42,18 +42,18 @@ type back struct {
 }
 
 func (b *batch) empty() bool {
-	return len(b.ops)+len(b.accepts)+len(b.settles)+len(b.returns)+len(b.then) == 0
+	return len(b.ops)+len(b.accepts)+len(b.settles)+len(b.returns)+len(b.callbacks) == 0
 }
 
 // needsSync reports whether a peer or caller waits for the batch to be on disk. None does if the batch only dequeues messages that
 // their consumers have already settled.
-func (b *batch) promises() bool {
-	return len(b.accepts)+len(b.settles)+len(b.returns)+len(b.then) > 0 ||
+func (b *batch) needsSync() bool {
+	return len(b.accepts)+len(b.settles)+len(b.returns)+len(b.callbacks) > 0 ||
 		slices.ContainsFunc(b.ops, func(op queue.Op) bool { return op.Kind != queue.Dequeue })
 }
 
 // newMessage allocates a message that lives as long as the batch. Pointers returned earlier stay valid.
-func (b *batch) message() *queue.Message {
+func (b *batch) newMessage() *queue.Message {
 	if len(b.messages) == cap(b.messages) {
 		b.messages = make([]queue.Message, 0, min(max(8, 2*cap(b.messages)), 1024))
 	}
@@ -69,73 +69,73 @@ func (b *batch) reset() {
 	clear(b.accepts)
 	clear(b.settles)
 	clear(b.returns)
-	clear(b.then)
+	clear(b.callbacks)
 	b.ops, b.nodes, b.messages, b.accepts = b.ops[:0], b.nodes[:0], b.messages[:0], b.accepts[:0]
-	b.settles, b.returns, b.then = b.settles[:0], b.returns[:0], b.then[:0]
+	b.settles, b.returns, b.callbacks = b.settles[:0], b.returns[:0], b.callbacks[:0]
 }
 
 // batchFor returns the batch for the next operation on a queue. A transient operation goes into memoryBatch, unless the queue is
 // replicated or has a pending store batch: operations must be applied in the order in which they were proposed.
-func (k *core) batchOf(n *node, durable bool) *batch {
-	if k.store == nil || (!(durable && n.q.Definition.Durable) && n.pending == 0 && !k.tells(n.q)) {
-		return k.fast
+func (k *core) batchFor(n *node, durable bool) *batch {
+	if k.store == nil || (!(durable && n.q.Definition.Durable) && n.pendingBatches == 0 && !k.replicates(n.q)) {
+		return k.memoryBatch
 	}
-	k.join(n)
-	return k.slow
+	k.joinStoreBatch(n)
+	return k.storeBatch
 }
 
 // joinStoreBatch records that the current store batch affects n.
-func (k *core) join(n *node) {
-	if n.joined != k.slow {
-		n.joined = k.slow
-		n.pending++
-		k.slow.nodes = append(k.slow.nodes, n)
+func (k *core) joinStoreBatch(n *node) {
+	if n.lastBatch != k.storeBatch {
+		n.lastBatch = k.storeBatch
+		n.pendingBatches++
+		k.storeBatch.nodes = append(k.storeBatch.nodes, n)
 	}
 }
 
 // releaseNodes records in the batch's nodes that it is no longer pending.
-func (b *batch) leave(k *core) {
+func (b *batch) releaseNodes(k *core) {
 	for _, n := range b.nodes {
-		n.pending--
-		n.returned(b)
-		if n.joined == b { // the batch will be reused
-			n.joined = nil
+		n.pendingBatches--
+		n.finishReturns(b)
+		if n.lastBatch == b { // the batch will be reused
+			n.lastBatch = nil
 		}
-		n.touch(k)
+		n.schedule(k)
 	}
 }
 
 // proposeOps calls propose to append operations on n to the right batch, and returns that batch.
-func (k *core) operate(n *node, durable bool, propose func([]queue.Op) []queue.Op) *batch {
-	b := k.batchOf(n, durable)
+func (k *core) proposeOps(n *node, durable bool, propose func([]queue.Op) []queue.Op) *batch {
+	b := k.batchFor(n, durable)
 	b.ops = propose(b.ops)
-	n.touch(k)
+	n.schedule(k)
 	return b
 }
 
 // newBatch returns an empty batch, reusing one if possible.
-func (k *core) spare() *batch {
-	if n := len(k.batches); n > 0 {
-		b := k.batches[n-1]
-		k.batches = k.batches[:n-1]
+func (k *core) newBatch() *batch {
+	if n := len(k.freeBatches); n > 0 {
+		b := k.freeBatches[n-1]
+		k.freeBatches = k.freeBatches[:n-1]
 		return b
 	}
 	return &batch{}
 }
 
-func (k *core) putBack(b *batch) {
-	if len(k.batches) < 16 && cap(b.ops) <= 8192 {
+func (k *core) recycleBatch(b *batch) {
+	if len(k.freeBatches) < 16 && cap(b.ops) <= 8192 {
 		b.reset()
-		k.batches = append(k.batches, b)
+		k.freeBatches = append(k.freeBatches, b)
 	}
 }
 
 // batchForMove is batchFor for an atomic change to two queues.
-func (k *core) moving(a, b *node, durable bool) *batch {
-	if k.store == nil || (!(durable && (a.q.Definition.Durable || b.q.Definition.Durable)) && a.pending == 0 && b.pending == 0 && !k.tells(a.q) && !k.tells(b.q)) {
-		return k.fast
+func (k *core) batchForMove(a, b *node, durable bool) *batch {
+	if k.store == nil || (!(durable && (a.q.Definition.Durable || b.q.Definition.Durable)) && a.pendingBatches == 0 && b.pendingBatches == 0 && !k.replicates(a.q) && !k.replicates(b.q)) {
+		return k.memoryBatch
 	}
-	k.join(a)
-	k.join(b)
-	return k.slow
+	k.joinStoreBatch(a)
+	k.joinStoreBatch(b)
+	return k.storeBatch
 }

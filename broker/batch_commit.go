@@ -9,37 +9,37 @@ import (
 )
 
 // submitBatches sends storeBatch to the store and applies memoryBatch. It reports whether there was anything to submit.
-func (k *core) submit() bool {
-	slow := !k.slow.empty() && k.gathering == 0
-	if k.fast.empty() && !slow {
+func (k *core) submitBatches() bool {
+	slow := !k.storeBatch.empty() && k.committingTxns == 0
+	if k.memoryBatch.empty() && !slow {
 		return false
 	}
 	if slow {
-		k.slow.offerComing()
-		k.record(k.slow)
-		b := k.slow
-		k.slow = k.spare()
+		k.storeBatch.offerNewMessages()
+		k.recordEvents(k.storeBatch)
+		b := k.storeBatch
+		k.storeBatch = k.newBatch()
 		k.progress.pending++
-		if done := func(err error) { k.commits.add(b, err) }; b.promises() {
+		if done := func(err error) { k.commits.add(b, err) }; b.needsSync() {
 			k.store.Apply(b.ops, done)
 		} else {
 			k.store.ApplyLazily(b.ops, done) // a sync now would only delay the next sender's commit
 		}
 	}
-	if b := k.fast; !b.empty() {
+	if b := k.memoryBatch; !b.empty() {
 		if k.store == nil {
-			k.record(b)
+			k.recordEvents(b)
 		}
-		k.fast = k.spare()
-		k.apply(b)
+		k.memoryBatch = k.newBatch()
+		k.applyBatch(b)
 	}
 	return true
 }
 
 // applyBatch applies a batch's operations and sends its outcomes. A long batch yields the lock at intervals; dispatch from its
 // queues is suspended meanwhile, so consumers never see part of it.
-func (k *core) apply(b *batch) {
-	long := len(b.ops)+len(b.returns) > mostSent
+func (k *core) applyBatch(b *batch) {
+	long := len(b.ops)+len(b.returns) > maxDispatchWork
 	if long {
 		for _, n := range b.nodes {
 			defer n.suspend(k)()
@@ -47,49 +47,49 @@ func (k *core) apply(b *batch) {
 	}
 	worked := func(n int) {
 		if k.work += n; long {
-			k.pause()
+			k.maybeYield()
 		}
 	}
-	for ops := range slices.Chunk(b.ops, portion) {
+	for ops := range slices.Chunk(b.ops, workQuantum) {
 		k.state.Apply(ops)
 		worked(len(ops))
 	}
 	for _, r := range b.returns {
 		r.n.q.Release(r.seq, r.from, r.notHere)
-		r.n.touch(k)
+		r.n.schedule(k)
 		worked(1)
 	}
 	for i := range b.accepts {
-		b.accepts[i].answer(k)
+		b.accepts[i].sendOrWithhold(k)
 	}
 	for _, s := range b.settles {
-		s.s.dispose(k, amqp.RoleSender, s.id, s.id, s.state)
+		s.s.settle(k, amqp.RoleSender, s.id, s.id, s.state)
 		worked(1)
 	}
-	b.leave(k)
-	for _, f := range b.then {
+	b.releaseNodes(k)
+	for _, f := range b.callbacks {
 		f(nil)
 	}
-	k.putBack(b)
+	k.recycleBatch(b)
 }
 
 // abandonBatch handles a batch that the store has failed to commit. Its enqueues and dequeues are undone, also in transient queues,
 // so a transaction that involves a durable queue takes effect nowhere. Senders get a rejection.
-func (k *core) abandon(b *batch) {
+func (k *core) abandonBatch(b *batch) {
 	if k.opts.Store != nil { // in a cluster, peers get no outcome: only the new leader knows whether the batch was committed
-		for _, f := range b.then {
-			f(k.failed)
+		for _, f := range b.callbacks {
+			f(k.storeErr)
 		}
 		return
 	}
 	k.state.Abandon(b.ops)
-	b.leave(k)
+	b.releaseNodes(k)
 	for _, r := range b.returns {
 		r.n.q.Release(r.seq, r.from, r.notHere)
 	}
 	for i := range b.accepts {
 		a := &b.accepts[i]
-		e := k.errFailed()
+		e := k.errStoreFailed()
 		if a.l.control {
 			e.Condition = queuelink.InDoubt // the disk may have the commit although the write failed
 			if a.l.failByDetach(k, e) {
@@ -99,34 +99,34 @@ func (k *core) abandon(b *batch) {
 		if a.state != nil {
 			a.state = amqp.AppendRejected(nil, e)
 		}
-		a.say(k)
+		a.send(k)
 	}
 	for _, s := range b.settles {
-		s.s.dispose(k, amqp.RoleSender, s.id, s.id, amqp.StateReleased)
+		s.s.settle(k, amqp.RoleSender, s.id, s.id, amqp.StateReleased)
 	}
-	for _, f := range b.then {
-		f(k.failed)
+	for _, f := range b.callbacks {
+		f(k.storeErr)
 	}
-	k.putBack(b)
+	k.recycleBatch(b)
 }
 
 // A commitQueue holds the store's results until applyCommitted takes them.
-type commits struct {
+type commitQueue struct {
 	wake chan struct{} // signals that done is not empty
 
 	mu   sync.Mutex
-	done []commit
+	done []commitResult
 }
 
-type commit struct {
+type commitResult struct {
 	b   *batch
 	err error
 }
 
 // add is called by the store, in the order of the batches.
-func (c *commits) add(b *batch, err error) {
+func (c *commitQueue) add(b *batch, err error) {
 	c.mu.Lock()
-	c.done = append(c.done, commit{b, err})
+	c.done = append(c.done, commitResult{b, err})
 	c.mu.Unlock()
 	select {
 	case c.wake <- struct{}{}:
@@ -137,7 +137,7 @@ func (c *commits) add(b *batch, err error) {
 // applyCommitted applies committed batches until the broker closes. It takes all finished batches at once, while the store writes
 // the next ones.
 func (b *Broker) applyCommitted() {
-	var spare []commit
+	var spare []commitResult
 	for {
 		select {
 		case <-b.stop:
@@ -153,14 +153,14 @@ func (b *Broker) applyCommitted() {
 			k.progress.pending--
 			k.progress.finished = true
 			if c.err != nil {
-				k.fail(c.err)
-				k.abandon(c.b)
+				k.failStore(c.err)
+				k.abandonBatch(c.b)
 				continue
 			}
-			k.apply(c.b)
-			k.pause()
+			k.applyBatch(c.b)
+			k.maybeYield()
 		}
-		k.heedDisk()
+		k.checkDiskSpace()
 		k.unlock()
 		clear(done)
 		spare = done[:0]
@@ -169,11 +169,11 @@ func (b *Broker) applyCommitted() {
 
 // failStore makes the durable queues unusable, because the contents of the disk are unknown after an error. Their links are
 // detached, and senders stay responsible for the messages that were not accepted. Transient queues keep working.
-func (k *core) fail(err error) {
-	if k.failed != nil {
+func (k *core) failStore(err error) {
+	if k.storeErr != nil {
 		return
 	}
-	k.failed = err
+	k.storeErr = err
 	if k.opts.Store != nil { // in a cluster, another member takes over the queues
 		for c := range k.conns {
 			k.closeConn(c, &amqp.Error{Condition: amqp.ErrCondConnectionForced, Description: "the queues of the broker have moved: " + err.Error()})
@@ -182,16 +182,16 @@ func (k *core) fail(err error) {
 	}
 	k.opts.Logf("broker %s: its store failed, so its durable queues no longer accept or deliver messages: %v", k.opts.Name, err)
 	for _, n := range k.nodes {
-		if n.dead(k) {
+		if n.storeFailed(k) {
 			n.unpark(k)
-			n.endLinks(k, k.errFailed())
+			n.detachLinks(k, k.errStoreFailed())
 		}
 	}
 }
 
 // storeFailed reports whether the queue is durable and the store has failed, so that its contents are unknown.
-func (n *node) dead(k *core) bool { return k.failed != nil && n.q.Definition.Durable }
+func (n *node) storeFailed(k *core) bool { return k.storeErr != nil && n.q.Definition.Durable }
 
-func (k *core) errFailed() *amqp.Error {
-	return &amqp.Error{Condition: amqp.ErrCondInternalError, Description: "the store of the broker failed: " + k.failed.Error()}
+func (k *core) errStoreFailed() *amqp.Error {
+	return &amqp.Error{Condition: amqp.ErrCondInternalError, Description: "the store of the broker failed: " + k.storeErr.Error()}
 }

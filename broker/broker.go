@@ -19,13 +19,13 @@ type Broker struct {
 	mu   sync.Mutex
 	core core // access it through lock
 
-	commits  commits
-	progress progress
-	more     chan struct{}  // signals that core.deferredNodes is not empty
-	stop     chan struct{}  // closed by Close
-	running  sync.WaitGroup // the broker's own goroutines
-	serving  sync.WaitGroup // connections and their writers
-	closeOne sync.Once
+	commits      commitQueue
+	progress     progress
+	wakeDeferred chan struct{}  // signals that core.deferredNodes is not empty
+	stop         chan struct{}  // closed by Close
+	running      sync.WaitGroup // the broker's own goroutines
+	serving      sync.WaitGroup // connections and their writers
+	closeOnce    sync.Once
 }
 
 // New starts a broker and recovers the queues in its store.
@@ -54,17 +54,17 @@ func New(o Options) (*Broker, error) {
 	if o.Moved == nil {
 		o.Moved = func(string) {}
 	}
-	b := &Broker{opts: o, stop: make(chan struct{}), more: make(chan struct{}, 1)}
+	b := &Broker{opts: o, stop: make(chan struct{}), wakeDeferred: make(chan struct{}, 1)}
 	k := &b.core
 	k.Broker, k.nodes, k.conns = b, map[string]*node{}, map[*conn]struct{}{}
-	k.aliases, k.clients.byKey = map[string]*node{}, map[string]*client{}
-	k.fast, k.slow = &batch{}, &batch{}
-	k.begun = time.Now()
-	k.state.Patience, k.state.Offers = portion, o.Store != nil
-	k.clock()
+	k.aliases, k.clients.byKey = map[string]*node{}, map[string]*txnClient{}
+	k.memoryBatch, k.storeBatch = &batch{}, &batch{}
+	k.startTime = time.Now()
+	k.state.Patience, k.state.Offers = workQuantum, o.Store != nil
+	k.readClock()
 	k.quotas = quotas{Limits: initialLimits, users: map[string]*userUsage{}, templates: map[string]int{}}
 	k.updateMemoryLimit()
-	k.born, k.run = k.now, rand.Uint32()
+	k.startMillis, k.runID = k.now, rand.Uint32()
 	s := o.Store
 	if s == nil && o.Dir != "" {
 		own, err := store.Open(o.Dir, store.Options{
@@ -75,12 +75,12 @@ func New(o Options) (*Broker, error) {
 		s = own
 	}
 	if s != nil {
-		if err := b.load(s); err != nil {
+		if err := b.recoverFrom(s); err != nil {
 			return nil, err
 		}
 	}
-	b.running.Go(b.tick)
-	b.running.Go(b.goOn)
+	b.running.Go(b.runTicker)
+	b.running.Go(b.runDeferred)
 	return b, nil
 }
 
@@ -89,7 +89,7 @@ func New(o Options) (*Broker, error) {
 func Elsewhere(name string, where func() (host string, port uint16, why error)) *Broker {
 	b := &Broker{opts: Options{Name: name, Logf: func(string, ...any) {}}, elsewhere: where}
 	b.core.Broker, b.core.closed, b.core.nodes, b.core.conns = b, true, map[string]*node{}, map[*conn]struct{}{}
-	b.core.fast, b.core.slow = &batch{}, &batch{}
+	b.core.memoryBatch, b.core.storeBatch = &batch{}, &batch{}
 	return b
 }
 
@@ -103,7 +103,7 @@ func (b *Broker) Where() error {
 }
 
 // closedError returns the error for a peer that connects to a closed broker or a placeholder.
-func (b *Broker) refusal() *amqp.Error {
+func (b *Broker) closedError() *amqp.Error {
 	if b.elsewhere == nil {
 		return errStopped
 	}
@@ -116,7 +116,7 @@ func (b *Broker) refusal() *amqp.Error {
 }
 
 // recoverFrom loads the queues of a store and starts to use it. It closes the store if loading fails.
-func (b *Broker) load(s Store) error {
+func (b *Broker) recoverFrom(s Store) error {
 	k := b.lock()
 	k.state.Memory = b.opts.Memory
 	k.updateMemoryLimit()
@@ -128,13 +128,13 @@ func (b *Broker) load(s Store) error {
 		k.unlock()
 		return errors.Join(err, s.Close())
 	}
-	k.store, k.full = s, s.Full()
+	k.store, k.diskFull = s, s.Full()
 	b.commits.wake = make(chan struct{}, 1)
 	b.running.Go(b.applyCommitted)
 	for _, q := range k.state.All() {
 		n := k.addNode(q)
-		n.stopped = q.Stopped()
-		k.operate(n, q.Definition.Durable, q.Flow)
+		n.flowStopped = q.Stopped()
+		k.proposeOps(n, q.Definition.Durable, q.Flow)
 	}
 	k.unlock()
 	return nil
@@ -143,14 +143,14 @@ func (b *Broker) load(s Store) error {
 // Close sends a close frame on every connection and waits for the connections to end. It then closes the store, which first commits
 // its pending batches.
 func (b *Broker) Close() (err error) {
-	b.closeOne.Do(func() {
+	b.closeOnce.Do(func() {
 		k := b.lock()
 		k.closed = true
 		for c := range k.conns {
 			k.closeConn(c, errStopped)
 		}
 		for _, n := range k.nodes {
-			n.tellGone()
+			n.signalGone()
 		}
 		k.unlock()
 		b.serving.Wait()

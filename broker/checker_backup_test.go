@@ -15,7 +15,7 @@ import (
 )
 
 // takeBackups takes one backup when the faults of a round begin, and one when they end.
-func (s *site) takeBackups() (heal func()) {
+func (s *checkerSite) takeBackups() (heal func()) {
 	first, second := s.all[s.rand.IntN(3)], s.all[s.rand.IntN(3)]
 	s.checkBackup(first)
 	return func() { s.checkBackup(second) }
@@ -23,7 +23,7 @@ func (s *site) takeBackups() (heal func()) {
 
 // checkBackup asks a member for a backup, and returns the ids in it, or nil if it failed, as it may during faults. A backup
 // that succeeds must restore with the messages that the ledger requires.
-func (s *site) checkBackup(at *machine) (restored map[uint64]bool) {
+func (s *checkerSite) checkBackup(at *machine) (restored map[uint64]bool) {
 	dir := filepath.Join(s.dir, "restored")
 	s.sh("rm -rf " + s.backupFile())
 	defer os.RemoveAll(dir)
@@ -46,15 +46,15 @@ func (s *site) checkBackup(at *machine) (restored map[uint64]bool) {
 	return restored
 }
 
-func (s *site) backupFile() string { return filepath.Join(s.dir, "backup") }
+func (s *checkerSite) backupFile() string { return filepath.Join(s.dir, "backup") }
 
-func (s *site) restore(dir string) {
+func (s *checkerSite) restore(dir string) {
 	_, _, err := store.Restore(s.backupFile(), dir)
-	succeed(s.t, err)
+	mustSucceed(s.t, err)
 }
 
 // awaitBackup is checkBackup for a healthy cluster, where only an election can delay it.
-func (s *site) awaitBackup(at *machine) (restored map[uint64]bool) {
+func (s *checkerSite) awaitBackup(at *machine) (restored map[uint64]bool) {
 	s.await("a backup", func() bool {
 		restored = s.checkBackup(at)
 		return restored != nil
@@ -62,14 +62,14 @@ func (s *site) awaitBackup(at *machine) (restored map[uint64]bool) {
 	return restored
 }
 
-func (s *site) wipe(m *machine) {
+func (s *checkerSite) wipe(m *machine) {
 	s.kill(m)
 	s.sh("find " + m.dir + " -mindepth 1 -delete")
 }
 
 // restoreMember plays an operator who restores a backup into one member of a running cluster. The member must stay out
 // until it starts with an empty directory.
-func (s *site) restoreMember() (heal func()) {
+func (s *checkerSite) restoreMember() (heal func()) {
 	from, m := s.all[s.rand.IntN(3)], s.all[s.rand.IntN(3)]
 	s.awaitBackup(from)
 	s.each("restored alone", []*machine{m}, s.wipe)
@@ -83,7 +83,7 @@ func (s *site) restoreMember() (heal func()) {
 }
 
 // restoreCluster destroys all disks, and seeds a new cluster from a backup. Every message in the backup must be delivered.
-func (s *site) restoreCluster() (heal func()) {
+func (s *checkerSite) restoreCluster() (heal func()) {
 	from, seed := s.all[s.rand.IntN(3)], s.all[s.rand.IntN(3)]
 	s.drain()
 	restored := s.awaitBackup(from)
@@ -91,14 +91,14 @@ func (s *site) restoreCluster() (heal func()) {
 	s.each("destroyed", s.all[:3], s.wipe)
 	s.restore(seed.dir)
 	return func() {
-		s.await("the clients to process what they have received", s.ledger.quiet)
+		s.await("the clients to process what they have received", s.ledger.staysUnchanged)
 		s.ledger.rewind(restored)
 		s.each("started", s.all[:], s.start)
 	}
 }
 
 // staysUnchanged reports whether no client records anything in the ledger for a second.
-func (l *ledger) quiet() bool {
+func (l *ledger) staysUnchanged() bool {
 	before := l.fates()
 	time.Sleep(time.Second)
 	return maps.Equal(before, l.fates())
@@ -113,24 +113,24 @@ func (l *ledger) rewind(restored map[uint64]bool) {
 		l.messages[id] = f
 	}
 	for id := range restored {
-		l.messages[id] = fate{accepted: true}
+		l.messages[id] = messageFate{accepted: true}
 	}
 	l.left = len(restored)
 }
 
-func (l *ledger) fates() map[uint64]fate {
+func (l *ledger) fates() map[uint64]messageFate {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return maps.Clone(l.messages)
 }
 
 // storedIDs returns the ledger ids of the messages in the queue q of a store.
-func (s *site) storedIDs(dir string) map[uint64]bool {
+func (s *checkerSite) storedIDs(dir string) map[uint64]bool {
 	opened, err := store.Open(dir, store.Options{Memory: math.MaxInt64})
-	succeed(s.t, err)
+	mustSucceed(s.t, err)
 	defer opened.Close()
 	ids, names := map[uint64]bool{}, map[queue.ID]string{}
-	succeed(s.t, opened.Load(func(ops []queue.Op) error {
+	mustSucceed(s.t, opened.Load(func(ops []queue.Op) error {
 		for _, op := range ops {
 			if op.Kind == queue.Declare {
 				names[op.Queue] = op.Definition.Name

@@ -61,7 +61,7 @@ func bulkBody(id uint64, size int) []byte {
 const bulkTimeout = 30 * time.Second
 
 // withSessions calls use with sessions to random routers, until ctx ends or use returns nil.
-func (s *site) withSessions(ctx context.Context, use func(*goamqp.Session) error) {
+func (s *checkerSite) withSessions(ctx context.Context, use func(*goamqp.Session) error) {
 	for ; ctx.Err() == nil; time.Sleep(200 * time.Millisecond) {
 		err := withTimeout(ctx, func(setup context.Context) error {
 			c, err := goamqp.Dial(setup, "amqp://"+s.all[rand.IntN(len(s.all))].address(), &goamqp.ConnOptions{WriteTimeout: bulkTimeout})
@@ -91,7 +91,7 @@ func withTimeout(ctx context.Context, do func(context.Context) error) error {
 }
 
 // sendBulk sends messages of the sizes that next returns, each until it is accepted. It returns when next returns 0 or ctx ends.
-func (s *site) sendBulk(ctx context.Context, next func() int) {
+func (s *checkerSite) sendBulk(ctx context.Context, next func() int) {
 	size := next()
 	s.withSessions(ctx, func(session *goamqp.Session) error {
 		var sender *goamqp.Sender
@@ -123,7 +123,7 @@ func (s *site) sendBulk(ctx context.Context, next func() int) {
 }
 
 // sendInBackground runs senders until stop is called.
-func (s *site) sendInBackground(senders int, next func() int) (stop func()) {
+func (s *checkerSite) sendInBackground(senders int, next func() int) (stop func()) {
 	ctx, cancel := context.WithCancel(s.t.Context())
 	var sending sync.WaitGroup
 	for range senders {
@@ -136,7 +136,7 @@ func (s *site) sendInBackground(senders int, next func() int) (stop func()) {
 }
 
 // startSending sends messages of these sizes in the background. wait requires that all of them are accepted.
-func (s *site) startSending(sizes []int) (wait func()) {
+func (s *checkerSite) startSending(sizes []int) (wait func()) {
 	var taken atomic.Int64
 	stop := s.sendInBackground(1, func() int {
 		if i := int(taken.Add(1)) - 1; i < len(sizes) {
@@ -151,7 +151,7 @@ func (s *site) startSending(sizes []int) (wait func()) {
 }
 
 // drain consumes bulkQueue, and requires that every accepted message arrives intact.
-func (s *site) drain() {
+func (s *checkerSite) drain() {
 	ctx, cancel := context.WithCancel(s.t.Context())
 	var receiving sync.WaitGroup
 	defer receiving.Wait()
@@ -182,7 +182,7 @@ func (s *site) drain() {
 	s.logf("all %d accepted messages of %s have arrived", total, bulkQueue)
 }
 
-func (s *site) verifyBulk(body []byte) {
+func (s *checkerSite) verifyBulk(body []byte) {
 	if len(body) < 16 || !bytes.Equal(body, bulkBody(binary.BigEndian.Uint64(body), len(body))) {
 		s.t.Errorf("a message of %d bytes was altered; it starts with %.16x", len(body), body)
 		return

@@ -16,26 +16,26 @@ import (
 // random values whatever state it finds.
 type fault struct {
 	name   string
-	inject func(*site) (heal func())
+	inject func(*checkerSite) (heal func())
 	alone  bool // it needs a healthy cluster and a round of its own
 }
 
 var faults = []fault{
-	{name: "kill", inject: (*site).killSome},
-	{name: "terminate", inject: (*site).terminateOne},
-	{name: "pause", inject: (*site).pauseSome},
-	{name: "isolate", inject: (*site).isolateOne},
-	{name: "split", inject: (*site).splitInHalves},
-	{name: "one-way", inject: (*site).cutOneWay},
-	{name: "clock", inject: (*site).setClocks},
-	{name: "operator", inject: (*site).operate},
-	{name: "ballast", inject: (*site).fillWithBallast},
-	{name: "backlog", inject: (*site).fillWithBacklog},
-	{name: "large", inject: (*site).sendLargeMessages},
-	{name: "damage", inject: (*site).damagePage, alone: true},
-	{name: "backup", inject: (*site).takeBackups},
-	{name: "restore-member", inject: (*site).restoreMember, alone: true},
-	{name: "restore-cluster", inject: (*site).restoreCluster, alone: true},
+	{name: "kill", inject: (*checkerSite).killSome},
+	{name: "terminate", inject: (*checkerSite).terminateOne},
+	{name: "pause", inject: (*checkerSite).pauseSome},
+	{name: "isolate", inject: (*checkerSite).isolateOne},
+	{name: "split", inject: (*checkerSite).splitInHalves},
+	{name: "one-way", inject: (*checkerSite).cutOneWay},
+	{name: "clock", inject: (*checkerSite).setClocks},
+	{name: "operator", inject: (*checkerSite).transferOrRemove},
+	{name: "ballast", inject: (*checkerSite).fillWithBallast},
+	{name: "backlog", inject: (*checkerSite).fillWithBacklog},
+	{name: "large", inject: (*checkerSite).sendLargeMessages},
+	{name: "damage", inject: (*checkerSite).damagePage, alone: true},
+	{name: "backup", inject: (*checkerSite).takeBackups},
+	{name: "restore-member", inject: (*checkerSite).restoreMember, alone: true},
+	{name: "restore-cluster", inject: (*checkerSite).restoreCluster, alone: true},
 }
 
 // chosenFaults returns the faults that QDROUTER_FAULTS names, by default all, and whether the run starts with a rolling upgrade.
@@ -58,41 +58,41 @@ func chosenFaults(t *testing.T) (chosen []fault, upgrade bool) {
 }
 
 // rollingUpgrade replaces the routers one at a time. In each mixed cluster every member is the leader once, and some routers crash.
-func (s *site) rollingUpgrade() {
+func (s *checkerSite) rollingUpgrade() {
 	for _, m := range s.pick(len(s.all)) {
 		s.logf("upgrading machine %d", m.n)
-		[]func(*machine){s.end, s.kill}[s.rand.IntN(2)](m)
+		[]func(*machine){s.terminate, s.kill}[s.rand.IntN(2)](m)
 		m.program = os.Getenv("QDROUTER_PROGRAM")
 		s.start(m)
-		s.recovers()
+		s.awaitRecovery()
 		for _, i := range s.rand.Perm(3) {
 			s.qdcluster(s.all[i], "--transfer", s.all[i].id())
-			s.flows()
+			s.awaitMessageFlow()
 		}
-		s.lasts(3*time.Second, s.killSome())
-		s.recovers()
+		s.afterRandomDelay(3*time.Second, s.killSome())
+		s.awaitRecovery()
 	}
 }
 
 // pick returns n machines in random order.
-func (s *site) pick(n int) (some []*machine) {
+func (s *checkerSite) pick(n int) (some []*machine) {
 	for _, i := range s.rand.Perm(len(s.all))[:n] {
 		some = append(some, s.all[i])
 	}
 	return some
 }
 
-func (s *site) pickOneOrTwo() []*machine { return s.pick(1 + s.rand.IntN(2)) }
+func (s *checkerSite) pickOneOrTwo() []*machine { return s.pick(1 + s.rand.IntN(2)) }
 
 // each logs an action, and applies it to some machines.
-func (s *site) each(action string, some []*machine, do func(*machine)) {
+func (s *checkerSite) each(action string, some []*machine, do func(*machine)) {
 	for _, m := range some {
 		s.logf("machine %d: %s", m.n, action)
 		do(m)
 	}
 }
 
-func (s *site) killSome() (heal func()) {
+func (s *checkerSite) killSome() (heal func()) {
 	some := s.pickOneOrTwo()
 	if s.rand.IntN(4) == 0 {
 		some = s.all[:]
@@ -102,33 +102,33 @@ func (s *site) killSome() (heal func()) {
 }
 
 // terminateOne waits a moment first, so that it overlaps with the effects of another fault.
-func (s *site) terminateOne() (heal func()) {
+func (s *checkerSite) terminateOne() (heal func()) {
 	one := s.pick(1)
-	s.lasts(3*time.Second, func() { s.each("terminated", one, s.end) })
+	s.afterRandomDelay(3*time.Second, func() { s.each("terminated", one, s.terminate) })
 	return func() { s.each("started", one, s.start) }
 }
 
-func (s *site) pauseSome() (heal func()) {
+func (s *checkerSite) pauseSome() (heal func()) {
 	some := s.pickOneOrTwo()
 	s.each("paused", some, func(m *machine) { m.process.Process.Signal(syscall.SIGSTOP) })
 	return func() { s.each("resumed", some, func(m *machine) { m.process.Process.Signal(syscall.SIGCONT) }) }
 }
 
-func (s *site) isolateOne() (heal func()) {
+func (s *checkerSite) isolateOne() (heal func()) {
 	one := s.rand.IntN(len(s.all))
-	return s.cut(func(from, to int) bool { return from == one || to == one })
+	return s.cutLinks(func(from, to int) bool { return from == one || to == one })
 }
 
-func (s *site) splitInHalves() (heal func()) {
+func (s *checkerSite) splitInHalves() (heal func()) {
 	place := s.rand.Perm(len(s.all))
-	return s.cut(func(from, to int) bool { return place[from]%2 != place[to]%2 })
+	return s.cutLinks(func(from, to int) bool { return place[from]%2 != place[to]%2 })
 }
 
-func (s *site) cutOneWay() (heal func()) {
-	return s.cut(func(int, int) bool { return s.rand.IntN(3) == 0 })
+func (s *checkerSite) cutOneWay() (heal func()) {
+	return s.cutLinks(func(int, int) bool { return s.rand.IntN(3) == 0 })
 }
 
-func (s *site) setClocks() (heal func()) {
+func (s *checkerSite) setClocks() (heal func()) {
 	limit := []int64{60, 30 * 24 * 3600}[s.rand.IntN(2)]
 	ahead := s.rand.Int64N(2*limit) - limit
 	s.each(fmt.Sprintf("clock set by %ds", ahead), s.pickOneOrTwo(), func(m *machine) {
@@ -140,7 +140,7 @@ func (s *site) setClocks() (heal func()) {
 }
 
 // transferOrRemove transfers the leadership or removes a member, which [checkerSite.awaitHealthy] adds again.
-func (s *site) operate() (heal func()) {
+func (s *checkerSite) transferOrRemove() (heal func()) {
 	at, target, option := s.all[s.rand.IntN(3)], s.all[s.rand.IntN(3)], "--transfer"
 	if s.rand.IntN(2) == 0 {
 		option, target.mayResync = "--remove", true
@@ -149,7 +149,7 @@ func (s *site) operate() (heal func()) {
 	return func() {}
 }
 
-func (s *site) fillWithBallast() (heal func()) {
+func (s *checkerSite) fillWithBallast() (heal func()) {
 	some, left := s.pickOneOrTwo(), max(0, s.rand.IntN(300)-100)
 	s.each(fmt.Sprintf("disk full but for %d MiB", left), some, func(m *machine) {
 		s.sh(fmt.Sprintf(`free=$(df -m --output=avail %[1]s | tail -1)
@@ -162,7 +162,7 @@ func (s *site) fillWithBallast() (heal func()) {
 
 // fillWithBacklog shrinks the members' disks and sends until the cluster accepts no more. Consuming the backlog is the only cure: the
 // disks get their size back only after messages flow again.
-func (s *site) fillWithBacklog() (heal func()) {
+func (s *checkerSite) fillWithBacklog() (heal func()) {
 	size := []int{16 << 10, 100 << 10, 900 << 10}[s.rand.IntN(3)]
 	for _, m := range s.all[:3] {
 		free := 256 + s.rand.IntN(128)
@@ -182,7 +182,7 @@ func (s *site) fillWithBacklog() (heal func()) {
 		stop()
 		s.logf("the cluster accepts no more after %d MiB", accepted*size>>20)
 		s.drain()
-		s.flows()
+		s.awaitMessageFlow()
 		for _, m := range s.all[:3] {
 			s.sh(fmt.Sprintf("mount -o remount,size=%s %s", diskSize, m.dir))
 		}
@@ -191,7 +191,7 @@ func (s *site) fillWithBacklog() (heal func()) {
 }
 
 // sendLargeMessages sends a few messages of up to 50 MB, each until it is accepted.
-func (s *site) sendLargeMessages() (heal func()) {
+func (s *checkerSite) sendLargeMessages() (heal func()) {
 	sizes := []int{1<<20 + s.rand.IntN(4<<20), 50_000_000, 1<<20 + s.rand.IntN(30<<20)}
 	s.logf("sending messages of %v bytes", sizes)
 	s.followUps = append(s.followUps, s.startSending(sizes), s.drain)
@@ -200,11 +200,11 @@ func (s *site) sendLargeMessages() (heal func()) {
 
 // damagePage zeroes a page that is in use in one member's store or log, while its router runs or is down. The member is then made the
 // leader, so that it reads its whole store.
-func (s *site) damagePage() (heal func()) {
+func (s *checkerSite) damagePage() (heal func()) {
 	m, down, inLog := s.all[s.rand.IntN(3)], s.rand.IntN(2) == 0, s.rand.IntN(3) == 0
 	whichFile, whichPage := s.rand.Uint32(), s.rand.Uint32()
 	s.startSending(slices.Repeat([]int{10_000}, 200))()
-	s.whole()
+	s.awaitHealthy()
 	if down {
 		s.each("killed", []*machine{m}, s.kill)
 	}
@@ -222,7 +222,7 @@ func (s *site) damagePage() (heal func()) {
 }
 
 // zeroPage overwrites one of the pages of a file that are not empty.
-func (s *site) zeroPage(path string, which int) {
+func (s *checkerSite) zeroPage(path string, which int) {
 	zeros := make([]byte, 4096)
 	data, _ := os.ReadFile(path) // the router may just have deleted it
 	var used []int

@@ -35,7 +35,7 @@ func TestClusterUnderRandomFaults(t *testing.T) {
 		t.Skip("QDROUTER_CHECK does not say how long")
 	}
 	chosen, upgrade := chosenFaults(t)
-	check(t, upgrade, func(s *site) {
+	runChecker(t, upgrade, func(s *checkerSite) {
 		end := time.Now().Add(length)
 		if upgrade {
 			s.rollingUpgrade()
@@ -47,17 +47,17 @@ func TestClusterUnderRandomFaults(t *testing.T) {
 				if s.rand.IntN(2) == 0 && len(deck) > 1 && !deck[0].alone && !deck[1].alone {
 					n = 2
 				}
-				s.round(deck[:n]...)
+				s.runRound(deck[:n]...)
 				deck = deck[n:]
 			}
 		}
 	})
 }
 
-// round injects faults together, and ends them after a random time.
-func (s *site) round(together ...fault) {
+// runRound injects faults together, and ends them after a random time.
+func (s *checkerSite) runRound(together ...fault) {
 	if together[0].alone {
-		s.recovers()
+		s.awaitRecovery()
 	}
 	s.rounds++
 	var heal []func()
@@ -66,10 +66,10 @@ func (s *site) round(together ...fault) {
 		s.injected[f.name]++
 		heal = append(heal, f.inject(s))
 	}
-	s.lasts(12*time.Second, heal...)
+	s.afterRandomDelay(12*time.Second, heal...)
 	s.logf("round %d: the faults have ended", s.rounds)
 	if s.rand.IntN(3) > 0 || together[0].alone || len(s.followUps) > 0 { // otherwise the next faults hit a cluster that is still recovering
-		s.recovers()
+		s.awaitRecovery()
 	}
 }
 
@@ -79,7 +79,7 @@ func TestPartitionsWithKills(t *testing.T) {
 	if schedules == 0 {
 		t.Skip("TestRandomSchedules is the short form")
 	}
-	check(t, false, func(s *site) {
+	runChecker(t, false, func(s *checkerSite) {
 		for range schedules {
 			var group [len(s.all)]int
 			for group[0] == group[1] && group[1] == group[2] {
@@ -87,30 +87,30 @@ func TestPartitionsWithKills(t *testing.T) {
 					group[i] = s.rand.IntN(3)
 				}
 			}
-			mend := s.cut(func(from, to int) bool { return group[from] != group[to] })
+			mend := s.cutLinks(func(from, to int) bool { return group[from] != group[to] })
 			m := s.all[s.rand.IntN(3)]
-			s.lasts(2*time.Second, func() { s.logf("killed: %d", m.n); s.kill(m) })
-			s.lasts(time.Second, func() { s.start(m) })
-			s.lasts(time.Second, mend)
-			s.recovers()
+			s.afterRandomDelay(2*time.Second, func() { s.logf("killed: %d", m.n); s.kill(m) })
+			s.afterRandomDelay(time.Second, func() { s.start(m) })
+			s.afterRandomDelay(time.Second, mend)
+			s.awaitRecovery()
 		}
 	})
 }
 
 // runChecker runs a schedule of faults under client load, on routers that start as the previous release if old is set. Afterwards
 // the clients' ledger must have no violations, and the stores of all members must be equal.
-func check(t *testing.T, old bool, schedule func(*site)) {
+func runChecker(t *testing.T, old bool, schedule func(*checkerSite)) {
 	seed := chosenSeed()
 	if os.Getpid() != 1 {
-		inNamespaces(t, seed, old)
+		rerunInNamespaces(t, seed, old)
 		return
 	}
 	t.Logf("QDROUTER_SEED=%d", seed)
-	s := newSite(t, rand.New(rand.NewPCG(seed, 0)), old)
-	finish := load(t, s.ledger, s.attach, 3, 3, 20)
-	s.recovers()
+	s := newCheckerSite(t, rand.New(rand.NewPCG(seed, 0)), old)
+	finish := startLoad(t, s.ledger, s.attach, 3, 3, 20)
+	s.awaitRecovery()
 	schedule(s)
-	s.recovers()
+	s.awaitRecovery()
 	finish()
 	s.logf("%d rounds: %v; %d copies came late", s.rounds, s.injected, s.ledger.late)
 
@@ -121,19 +121,19 @@ func check(t *testing.T, old bool, schedule func(*site)) {
 	defer p.nc.Close()
 	go produce(p, backlog, 20)
 	until(t, "a backlog", func() bool { return backlog.count() > 100 })
-	s.whole()
+	s.awaitHealthy()
 	s.qdcluster(s.all[0], "--all-stop")
 	for _, m := range s.all {
 		s.kill(m)
 	}
-	r := cleanAlike(t, s.all[0].dir, s.all[1].dir, s.all[2].dir)
+	r := requireCleanEqualStores(t, s.all[0].dir, s.all[1].dir, s.all[2].dir)
 	if t.Logf("the stores:\n%v", r); r.Messages < backlog.count() {
 		t.Errorf("%d messages were accepted", backlog.count())
 	}
 }
 
 // afterRandomDelay sleeps for a random time below most, and then calls the functions.
-func (s *site) lasts(most time.Duration, then ...func()) {
+func (s *checkerSite) afterRandomDelay(most time.Duration, then ...func()) {
 	time.Sleep(time.Duration(s.rand.Int64N(int64(most))))
 	for _, f := range then {
 		f()
@@ -141,7 +141,7 @@ func (s *site) lasts(most time.Duration, then ...func()) {
 }
 
 // qdcluster runs the tool against a machine and returns its output. Failures are ignored, because faults may be active.
-func (s *site) qdcluster(at *machine, args ...string) string {
+func (s *checkerSite) qdcluster(at *machine, args ...string) string {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second) // also used after the test has failed
 	defer cancel()
 	tool := filepath.Join(filepath.Dir(os.Getenv("QDROUTER_PROGRAM")), "qdcluster")
@@ -153,7 +153,7 @@ func (s *site) qdcluster(at *machine, args ...string) string {
 }
 
 // state returns the state that a machine reports for its own member.
-func (s *site) state(m *machine) string {
+func (s *checkerSite) state(m *machine) string {
 	return regexp.MustCompile(fmt.Sprintf(`ID=m%d \S+ STATUS=(\S+)|$`, m.n)).FindStringSubmatch(s.qdcluster(m))[1]
 }
 
@@ -166,8 +166,8 @@ func (m *machine) lackedSpaceForSnapshot() bool {
 	return m.spaceResyncs > before
 }
 
-// whole waits until each member is the leader or has caught up. A member that the schedule has removed is added again.
-func (s *site) whole() {
+// awaitHealthy waits until each member is the leader or has caught up. A member that the schedule has removed is added again.
+func (s *checkerSite) awaitHealthy() {
 	s.t.Helper()
 	s.await("all members to be ACTIVE or READY", func() bool {
 		ready := 0
@@ -205,7 +205,7 @@ func chosenSeed() uint64 {
 }
 
 // rerunInNamespaces runs this test again as the first process of new user, network, mount and PID namespaces.
-func inNamespaces(t *testing.T, seed uint64, old bool) {
+func rerunInNamespaces(t *testing.T, seed uint64, old bool) {
 	program, previous := buildWithClock(t), ""
 	if old {
 		previous = buildPreviousRelease(t)
@@ -314,7 +314,7 @@ func init() {
 const diskSize = "2g"
 
 // A checkerSite is four machines on one network: 1 to 3 are the cluster's members, and 4 is a router that only serves clients.
-type site struct {
+type checkerSite struct {
 	t    *testing.T
 	rand *rand.Rand
 	dir  string
@@ -331,7 +331,7 @@ type machine struct {
 	n            int
 	dir          string // its disk
 	process      *exec.Cmd
-	ended        chan struct{} // closed when the process has exited
+	exited       chan struct{} // closed when the process has exited
 	program      string
 	mayResync    bool // it was damaged or removed
 	spaceResyncs int  // see lackedSpaceForSnapshot
@@ -342,8 +342,8 @@ func (m *machine) log() string     { return filepath.Join(os.Getenv("QDROUTER_LO
 func (m *machine) address() string { return fmt.Sprint("10.9.0.", m.n) }
 func (m *machine) clock() string   { return m.dir + ".clock" }
 
-func newSite(t *testing.T, r *rand.Rand, old bool) *site {
-	s := &site{t: t, rand: r, dir: t.TempDir(), ledger: newLedger(), injected: map[string]int{}}
+func newCheckerSite(t *testing.T, r *rand.Rand, old bool) *checkerSite {
+	s := &checkerSite{t: t, rand: r, dir: t.TempDir(), ledger: newLedger(), injected: map[string]int{}}
 	s.ledger.far = true
 	program := os.Getenv("QDROUTER_PROGRAM")
 	if old {
@@ -390,7 +390,7 @@ func newSite(t *testing.T, r *rand.Rand, old bool) *site {
 	}
 	t.Cleanup(func() {
 		if t.Failed() {
-			s.explain()
+			s.logDiagnostics()
 		}
 		for _, m := range s.all {
 			s.kill(m)
@@ -403,7 +403,7 @@ func newSite(t *testing.T, r *rand.Rand, old bool) *site {
 	return s
 }
 
-func (s *site) sh(script string) {
+func (s *checkerSite) sh(script string) {
 	s.t.Helper()
 	if out, err := exec.Command("sh", "-ec", script).CombinedOutput(); err != nil {
 		s.t.Fatalf("%s\n%v: %s", script, err, out)
@@ -411,10 +411,10 @@ func (s *site) sh(script string) {
 }
 
 // start starts a machine's router, unless it runs.
-func (s *site) start(m *machine) {
-	if m.ended != nil {
+func (s *checkerSite) start(m *machine) {
+	if m.exited != nil {
 		select {
-		case <-m.ended:
+		case <-m.exited:
 		default:
 			return
 		}
@@ -430,33 +430,33 @@ func (s *site) start(m *machine) {
 	if err := m.process.Start(); err != nil {
 		s.t.Fatal(err)
 	}
-	m.ended = make(chan struct{})
+	m.exited = make(chan struct{})
 	go func() {
 		m.process.Wait()
-		close(m.ended)
+		close(m.exited)
 	}()
 }
 
-func (s *site) kill(m *machine) {
+func (s *checkerSite) kill(m *machine) {
 	m.process.Process.Kill()
-	<-m.ended
+	<-m.exited
 }
 
 // terminate stops a router with SIGTERM, as a service manager does.
-func (s *site) end(m *machine) {
+func (s *checkerSite) terminate(m *machine) {
 	m.process.Process.Signal(syscall.SIGTERM)
 	m.process.Process.Signal(syscall.SIGCONT)
 	select {
-	case <-m.ended:
-	case <-time.After(checkPatience):
+	case <-m.exited:
+	case <-time.After(checkerTimeout):
 		m.process.Process.Signal(syscall.SIGQUIT) // its log gets the stacks
-		<-m.ended
-		s.t.Fatalf("machine %d did not exit within %v of SIGTERM", m.n, checkPatience)
+		<-m.exited
+		s.t.Fatalf("machine %d did not exit within %v of SIGTERM", m.n, checkerTimeout)
 	}
 }
 
 // cutLinks silently drops the packets between the machines that between selects. Each direction is selected separately.
-func (s *site) cut(between func(from, to int) bool) (heal func()) {
+func (s *checkerSite) cutLinks(between func(from, to int) bool) (heal func()) {
 	script, mend, list := "", "", ""
 	for i, from := range s.all {
 		for j, to := range s.all {
@@ -473,7 +473,7 @@ func (s *site) cut(between func(from, to int) bool) (heal func()) {
 }
 
 // attach attaches a client to a random machine.
-func (s *site) attach(role amqp.Role) *peer {
+func (s *checkerSite) attach(role amqp.Role) *peer {
 	ctx, cancel := context.WithTimeout(s.t.Context(), time.Second)
 	defer cancel()
 	to := s.all[rand.IntN(len(s.all))]
@@ -481,44 +481,44 @@ func (s *site) attach(role amqp.Role) *peer {
 	if err != nil {
 		return nil
 	}
-	return attach(s.t, slow{nc}, role)
+	return attach(s.t, slowConn{nc}, role)
 }
 
 // A slowConn delays each write, so that the ledger can hold the messages of an hour.
-type slow struct{ net.Conn }
+type slowConn struct{ net.Conn }
 
-func (c slow) Write(b []byte) (int, error) {
+func (c slowConn) Write(b []byte) (int, error) {
 	time.Sleep(20 * time.Millisecond)
 	return c.Conn.Write(b)
 }
 
-const checkPatience = 2 * time.Minute
+const checkerTimeout = 2 * time.Minute
 
 // logf logs with the time, in the format of the routers' logs.
-func (s *site) logf(format string, args ...any) {
+func (s *checkerSite) logf(format string, args ...any) {
 	s.t.Helper()
 	s.t.Log(time.Now().Format("15:04:05.000"), fmt.Sprintf(format, args...))
 }
 
 // await waits for a condition that must come true by itself, now that no fault is active. No router may exit meanwhile.
-func (s *site) await(what string, done func() bool) {
+func (s *checkerSite) await(what string, done func() bool) {
 	s.t.Helper()
-	for end := time.Now().Add(checkPatience); !done(); time.Sleep(50 * time.Millisecond) {
+	for end := time.Now().Add(checkerTimeout); !done(); time.Sleep(50 * time.Millisecond) {
 		for _, m := range s.all {
 			select {
-			case <-m.ended:
+			case <-m.exited:
 				s.t.Fatalf("round %d: the router of machine %d has exited by itself: %v", s.rounds, m.n, m.process.ProcessState)
 			default:
 			}
 		}
 		if time.Now().After(end) {
-			s.t.Fatalf("round %d: waited %v without a fault for %s", s.rounds, checkPatience, what)
+			s.t.Fatalf("round %d: waited %v without a fault for %s", s.rounds, checkerTimeout, what)
 		}
 	}
 }
 
 // awaitMessageFlow waits until messages are accepted and consumed.
-func (s *site) flows() {
+func (s *checkerSite) awaitMessageFlow() {
 	s.t.Helper()
 	l := s.ledger
 	start, accepted, settled := time.Now(), l.count(), l.done()
@@ -528,18 +528,18 @@ func (s *site) flows() {
 }
 
 // awaitRecovery runs the follow-ups, and requires that the cluster returns to full health.
-func (s *site) recovers() {
+func (s *checkerSite) awaitRecovery() {
 	s.t.Helper()
 	for _, f := range s.followUps {
 		f()
 	}
 	s.followUps = nil
-	s.flows()
-	s.whole()
+	s.awaitMessageFlow()
+	s.awaitHealthy()
 }
 
 // logDiagnostics logs the state of the site after a failure.
-func (s *site) explain() {
+func (s *checkerSite) logDiagnostics() {
 	var missing []uint64
 	s.ledger.mu.Lock()
 	for id, f := range s.ledger.messages {

@@ -11,12 +11,12 @@ import (
 // A restarted follower that hears the leader's heartbeats but cannot store its entries is not READY.
 func TestMemberIsReadyOnlyWhenItHasCaughtUp(t *testing.T) {
 	t.Parallel()
-	f := newFleet(t, 3)
+	f := newTestCluster(t, 3)
 	f.election = time.Second // the leader must stay
 	f.start()
-	f.agree()
-	leader := f.whole()
-	m := f.all[f.other(leader)]
+	f.awaitEqualDigests()
+	leader := f.awaitHealthy()
+	m := f.all[f.otherMember(leader)]
 	f.stop(m.id)
 	f.sendOne(newLedger(), 1)
 	committed := f.all[leader].Status().Committed
@@ -24,7 +24,7 @@ func TestMemberIsReadyOnlyWhenItHasCaughtUp(t *testing.T) {
 	slowDisk, recovers := context.WithCancel(t.Context())
 	defer recovers()
 	f.start(m.id)
-	m.at(stepLog, func() error { <-slowDisk.Done(); return nil })
+	m.injectAt(stepLog, func() error { <-slowDisk.Done(); return nil })
 	var s cluster.Status
 	until(t, "contact with the leader", func() bool { s = m.Status(); return s.Leader != "" })
 	if s.State == cluster.Ready && s.Applied < committed {

@@ -12,30 +12,30 @@ import (
 )
 
 // A member that cannot install a received snapshot fails, and installs it at its next start.
-func TestCopyThatIsNotPutInPlace(t *testing.T) {
+func TestSnapshotThatCannotBeInstalled(t *testing.T) {
 	t.Parallel()
-	f := newFleet(t, 2)
+	f := newTestCluster(t, 2)
 	obstacle := filepath.Join(f.all["n2"].dir, "snapshot.json.new")
 	if err := os.Mkdir(obstacle, 0o700); err != nil {
 		t.Fatal(err)
 	}
 	f.start()
-	f.state("n2", cluster.Failed)
+	f.awaitState("n2", cluster.Failed)
 	f.stop("n2")
 	os.Remove(obstacle)
 	f.start("n2")
 	f.sendOne(newLedger(), 1)
-	f.agree()
+	f.awaitEqualDigests()
 }
 
 // A member with a full disk does not count towards the quorum that must remain after a removal.
 func TestRemoveBesideAFullDisk(t *testing.T) {
 	t.Parallel()
-	f := newFleet(t, 3)
+	f := newTestCluster(t, 3)
 	f.start()
-	f.agree()
+	f.awaitEqualDigests()
 	m := f.all["n3"]
-	m.at(stepLog, func() error { return syscall.ENOSPC })
+	m.injectAt(stepLog, func() error { return syscall.ENOSPC })
 	until(t, "a follower with a full disk", func() bool {
 		s := m.Status()
 		return (s.Full && s.State == cluster.Ready) || s.State == cluster.Failed // an election meanwhile makes it fail
@@ -57,7 +57,7 @@ func TestAddOfASilentMember(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer silent.Close()
-	f := newFleet(t, 1)
+	f := newTestCluster(t, 1)
 	f.start()
 	until(t, "the reason", func() bool {
 		err := f.all["n1"].Add("n2", silent.Addr().String())
@@ -68,10 +68,10 @@ func TestAddOfASilentMember(t *testing.T) {
 // Leadership is not transferred to a non-voter.
 func TestTransferToAMemberThatCatchesUp(t *testing.T) {
 	t.Parallel()
-	f := newFleet(t, 2)
+	f := newTestCluster(t, 2)
 	f.known = f.peers[:1]
 	f.start("n1")
-	f.state("n1", cluster.Active)
+	f.awaitState("n1", cluster.Active)
 	f.mu.Lock()
 	f.cut[[2]string{"n1", "n2"}] = true // n2 can ask to join, but receives no entries
 	f.mu.Unlock()

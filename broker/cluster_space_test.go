@@ -16,25 +16,25 @@ import (
 )
 
 // startOnDisks starts a three-member cluster on file systems of these sizes in MiB, with n1 as its leader.
-func startOnDisks(t *testing.T, sizes ...int64) *fleet {
+func startOnDisks(t *testing.T, sizes ...int64) *testCluster {
 	var disks []*smalldisk.Disk // created first, so that they are unmounted after the members have stopped
 	for _, size := range sizes {
 		disks = append(disks, smalldisk.New(t, size<<20))
 	}
-	f := newFleet(t, len(sizes))
+	f := newTestCluster(t, len(sizes))
 	f.queues = []queue.Definition{{Name: "q", Durable: true}}
 	for i, p := range f.peers {
 		m := f.all[p.ID]
 		m.disk, m.dir = disks[i], disks[i].Dir
 	}
 	f.start()
-	until(t, "n1 to be the leader", func() bool { return f.whole() == "n1" || f.all["n1"].Transfer("n1") == nil })
-	f.state("n1", cluster.Active)
+	until(t, "n1 to be the leader", func() bool { return f.awaitHealthy() == "n1" || f.all["n1"].Transfer("n1") == nil })
+	f.awaitState("n1", cluster.Active)
 	return f
 }
 
 // withSession calls use with new sessions to the leader until ctx ends.
-func (f *fleet) withSession(ctx context.Context, use func(*goamqp.Session)) {
+func (f *testCluster) withSession(ctx context.Context, use func(*goamqp.Session)) {
 	for ctx.Err() == nil {
 		c, err := goamqp.Dial(ctx, "amqp://"+f.front.Addr().String(), nil)
 		if err != nil {
@@ -48,7 +48,7 @@ func (f *fleet) withSession(ctx context.Context, use func(*goamqp.Session)) {
 }
 
 // sendUntil sends durable messages of that size from four clients until done returns true, and returns how many were accepted.
-func (f *fleet) sendUntil(what string, size int, done func(accepted int64) bool) int64 {
+func (f *testCluster) sendUntil(what string, size int, done func(accepted int64) bool) int64 {
 	var accepted atomic.Int64
 	ctx, cancel := context.WithCancel(f.t.Context())
 	var sending sync.WaitGroup
@@ -73,7 +73,7 @@ func (f *fleet) sendUntil(what string, size int, done func(accepted int64) bool)
 }
 
 // consumeAll empties the queue, which must deliver at least the accepted messages.
-func (f *fleet) consumeAll(accepted int64) {
+func (f *testCluster) consumeAll(accepted int64) {
 	var received atomic.Int64
 	ctx, cancel := context.WithCancel(f.t.Context())
 	var receiving sync.WaitGroup

@@ -28,17 +28,17 @@ import (
 )
 
 // A testCluster is an in-process cluster on a network that can be partitioned. Clients reach the leader's broker at one address.
-type fleet struct {
+type testCluster struct {
 	t     *testing.T
 	front net.Listener // accepts clients for the current leader
 	peers []cluster.Peer
 	known []cluster.Peer // the member list that start configures
-	all   map[string]*mate
+	all   map[string]*testMember
 
 	watchdog time.Duration // 0 = the default
 	election time.Duration // 0 = the default
 	queues   []queue.Definition
-	line     func(net.Conn) net.Conn // if not nil, wraps each connection between members
+	wrapConn func(net.Conn) net.Conn // if not nil, wraps each connection between members
 
 	mu      sync.Mutex
 	cut     map[[2]string]bool
@@ -47,7 +47,7 @@ type fleet struct {
 }
 
 // A testMember is one member of a testCluster.
-type mate struct {
+type testMember struct {
 	id, dir string
 	full    atomic.Bool                            // its store sees no free disk space
 	fault   atomic.Pointer[func(store.Step) error] // injects faults into its store and, at stepLog, into its Raft log
@@ -59,7 +59,7 @@ type mate struct {
 const stepLog store.Step = "log"
 
 // injectAt makes the member call do at a step, and fail the step with its error.
-func (m *mate) at(step store.Step, do func() error) {
+func (m *testMember) injectAt(step store.Step, do func() error) {
 	fault := func(s store.Step) error {
 		if s != step {
 			return nil
@@ -69,7 +69,7 @@ func (m *mate) at(step store.Step, do func() error) {
 	m.fault.Store(&fault)
 }
 
-func (m *mate) step(s store.Step) error {
+func (m *testMember) runFault(s store.Step) error {
 	if fault := m.fault.Load(); fault != nil {
 		return (*fault)(s)
 	}
@@ -77,13 +77,13 @@ func (m *mate) step(s store.Step) error {
 }
 
 // newTestCluster creates n members without starting them.
-func newFleet(t *testing.T, n int) *fleet {
+func newTestCluster(t *testing.T, n int) *testCluster {
 	t.Helper()
-	f := &fleet{t: t, queues: []queue.Definition{{Name: "q", Durable: true, DuplicateWindow: 100}}, all: map[string]*mate{}, cut: map[[2]string]bool{}, conns: map[net.Conn][2]string{}, leading: map[string]*broker.Broker{}}
+	f := &testCluster{t: t, queues: []queue.Definition{{Name: "q", Durable: true, DuplicateWindow: 100}}, all: map[string]*testMember{}, cut: map[[2]string]bool{}, conns: map[net.Conn][2]string{}, leading: map[string]*broker.Broker{}}
 	for i := range n {
 		id := fmt.Sprintf("n%d", i+1)
 		f.peers = append(f.peers, cluster.Peer{ID: id, Address: fmt.Sprintf("127.0.0.1:%d", freeport.Get(t))})
-		f.all[id] = &mate{id: id, dir: t.TempDir()}
+		f.all[id] = &testMember{id: id, dir: t.TempDir()}
 	}
 	f.known = f.peers
 	var err error
@@ -113,7 +113,7 @@ func newFleet(t *testing.T, n int) *fleet {
 }
 
 // leader returns the leader's broker. While a partitioned leader has not stepped down yet, it may return either one.
-func (f *fleet) leader() *broker.Broker {
+func (f *testCluster) leader() *broker.Broker {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, b := range f.leading {
@@ -123,7 +123,7 @@ func (f *fleet) leader() *broker.Broker {
 }
 
 // start starts the named members, or all if none is named.
-func (f *fleet) start(ids ...string) {
+func (f *testCluster) start(ids ...string) {
 	f.t.Helper()
 	if len(ids) == 0 {
 		for _, p := range f.peers {
@@ -142,8 +142,8 @@ func (f *fleet) start(ids ...string) {
 		m.Member, err = cluster.New(cluster.Options{
 			Name: "c1", Member: id, Members: f.known, Dir: m.dir, Listener: listener, Logf: f.t.Logf,
 			Dial: func(ctx context.Context, address string) (net.Conn, error) { return f.dial(ctx, id, address) },
-			Lead: func(ctx context.Context, s *cluster.Term) { f.lead(ctx, id, s) },
-			Store: store.Options{Fault: m.step, Free: func(string) (int64, error) {
+			Lead: func(ctx context.Context, s *cluster.Term) { f.runBroker(ctx, id, s) },
+			Store: store.Options{Fault: m.runFault, Free: func(string) (int64, error) {
 				if m.disk != nil {
 					return m.disk.Free(), nil
 				}
@@ -155,7 +155,7 @@ func (f *fleet) start(ids ...string) {
 			ElectionTimeout: f.election,
 			Watchdog:        f.watchdog,
 			Compare:         300 * time.Millisecond,
-			Fault:           func() error { return m.step(stepLog) },
+			Fault:           func() error { return m.runFault(stepLog) },
 		})
 		if err != nil {
 			f.t.Fatal(err)
@@ -163,7 +163,7 @@ func (f *fleet) start(ids ...string) {
 	}
 }
 
-func (f *fleet) address(id string) string {
+func (f *testCluster) address(id string) string {
 	for _, p := range f.known {
 		if p.ID == id {
 			return p.Address
@@ -172,7 +172,7 @@ func (f *fleet) address(id string) string {
 	return ""
 }
 
-func (f *fleet) lead(ctx context.Context, id string, s *cluster.Term) {
+func (f *testCluster) runBroker(ctx context.Context, id string, s *cluster.Term) {
 	b, err := broker.New(broker.Options{Name: "b1", Store: s, Logf: f.t.Logf, Memory: 1 << 10})
 	if err != nil {
 		f.t.Logf("%s cannot open the broker: %v", id, err)
@@ -191,7 +191,7 @@ func (f *fleet) lead(ctx context.Context, id string, s *cluster.Term) {
 	b.Close()
 }
 
-func (f *fleet) stop(id string) {
+func (f *testCluster) stop(id string) {
 	m := f.all[id]
 	if m.Member == nil {
 		return
@@ -209,7 +209,7 @@ func (f *fleet) stop(id string) {
 	m.Member = nil
 }
 
-func (f *fleet) dial(ctx context.Context, from, address string) (net.Conn, error) {
+func (f *testCluster) dial(ctx context.Context, from, address string) (net.Conn, error) {
 	to := ""
 	for _, p := range f.peers {
 		if p.Address == address {
@@ -227,14 +227,14 @@ func (f *fleet) dial(ctx context.Context, from, address string) (net.Conn, error
 		return nil, errors.New("the network is cut")
 	}
 	f.conns[c] = [2]string{from, to}
-	if f.line != nil {
-		c = f.line(c)
+	if f.wrapConn != nil {
+		c = f.wrapConn(c)
 	}
 	return c, nil
 }
 
 // partition splits the network into groups. Unlisted members are in the first group; without arguments it heals the network.
-func (f *fleet) divide(groups ...[]string) {
+func (f *testCluster) partition(groups ...[]string) {
 	group := map[string]int{}
 	for i, g := range groups {
 		for _, id := range g {
@@ -258,7 +258,7 @@ func (f *fleet) divide(groups ...[]string) {
 }
 
 // awaitState waits until a member reports one of the states.
-func (f *fleet) state(id string, states ...string) {
+func (f *testCluster) awaitState(id string, states ...string) {
 	f.t.Helper()
 	until(f.t, fmt.Sprint(id, " being ", states), func() bool {
 		s := f.all[id].Status()
@@ -272,7 +272,7 @@ func (f *fleet) state(id string, states ...string) {
 }
 
 // awaitHealthy waits until one member is the leader and all others are READY, and returns the leader's id.
-func (f *fleet) whole() (leader string) {
+func (f *testCluster) awaitHealthy() (leader string) {
 	f.t.Helper()
 	until(f.t, "a leader and followers", func() bool {
 		n := 0
@@ -292,7 +292,7 @@ func (f *fleet) whole() (leader string) {
 }
 
 // attach attaches a link to the leader's broker, and returns nil if that fails.
-func (f *fleet) attach(role amqp.Role) *peer {
+func (f *testCluster) attach(role amqp.Role) *peer {
 	nc, err := net.Dial("tcp", f.front.Addr().String())
 	if err != nil {
 		return nil
@@ -335,13 +335,13 @@ func attach(t *testing.T, nc net.Conn, role amqp.Role) *peer {
 	return nil
 }
 
-func (f *fleet) load(l *ledger, producers, consumers int) (finish func()) {
-	return load(f.t, l, f.attach, producers, consumers, 100)
+func (f *testCluster) startLoad(l *ledger, producers, consumers int) (finish func()) {
+	return startLoad(f.t, l, f.attach, producers, consumers, 100)
 }
 
 // startLoad starts producers, each with window messages in flight, and consumers. finish stops the producers, waits until every
 // accepted message is consumed, and reports the ledger's violations.
-func load(t *testing.T, l *ledger, attach func(amqp.Role) *peer, producers, consumers, window int) (finish func()) {
+func startLoad(t *testing.T, l *ledger, attach func(amqp.Role) *peer, producers, consumers, window int) (finish func()) {
 	ctx, cancel := context.WithCancel(t.Context())
 	var sending, receiving sync.WaitGroup
 	work := func(ctx context.Context, role amqp.Role, do func(p *peer)) {
@@ -381,15 +381,15 @@ func load(t *testing.T, l *ledger, attach func(amqp.Role) *peer, producers, cons
 }
 
 // The queue fails over when the leader stops, and no message is lost or redelivered after its settlement.
-func TestClusterGoesOnWithoutItsLeader(t *testing.T) {
+func TestClusterFailsOver(t *testing.T) {
 	t.Parallel()
-	f := newFleet(t, 3)
+	f := newTestCluster(t, 3)
 	f.start()
 	l := newLedger()
 	l.counts = map[uint64]uint32{}
-	finish := f.load(l, 2, 2)
+	finish := f.startLoad(l, 2, 2)
 	for range scale(3, 50) {
-		leader := f.whole()
+		leader := f.awaitHealthy()
 		time.Sleep(rand.N(200 * time.Millisecond)) // stop it at a random point of its work
 		f.stop(leader)
 		gone := time.Now()
@@ -397,12 +397,12 @@ func TestClusterGoesOnWithoutItsLeader(t *testing.T) {
 		t.Logf("a new leader after %v", time.Since(gone).Round(time.Millisecond))
 		f.start(leader)
 	}
-	f.whole()
+	f.awaitHealthy()
 	finish()
 }
 
 // sendOne sends a message and records it in the ledger, retrying until it is accepted.
-func (f *fleet) sendOne(l *ledger, size int) {
+func (f *testCluster) sendOne(l *ledger, size int) {
 	f.t.Helper()
 	id := l.id()
 	once := &amqp.Properties{MessageID: rand.Uint64()} // it is sent again when the leader changes
@@ -411,7 +411,7 @@ func (f *fleet) sendOne(l *ledger, size int) {
 }
 
 // put sends a message until it is accepted.
-func (f *fleet) put(m *amqp.Message) {
+func (f *testCluster) put(m *amqp.Message) {
 	f.t.Helper()
 	until(f.t, "an accepted message", func() bool {
 		p := f.attach(amqp.RoleSender)
@@ -439,7 +439,7 @@ func (f *fleet) put(m *amqp.Message) {
 }
 
 // depth returns the number of messages in the queue, once there is a leader.
-func (f *fleet) depth() (n int64) {
+func (f *testCluster) depth() (n int64) {
 	f.t.Helper()
 	until(f.t, "a leader with the queue", func() bool {
 		b := f.leader()
@@ -454,15 +454,15 @@ func (f *fleet) depth() (n int64) {
 }
 
 // A partitioned leader becomes STALLED and the majority continues. Without any majority all members stall until the network heals.
-func TestMinorityStandsStill(t *testing.T) {
+func TestMinorityIsStalled(t *testing.T) {
 	t.Parallel()
-	f := newFleet(t, 3)
+	f := newTestCluster(t, 3)
 	f.start()
 	l := newLedger()
 	l.counts = map[uint64]uint32{}
-	finish := f.load(l, 2, 2)
+	finish := f.startLoad(l, 2, 2)
 	for i := range scale(2, 30) {
-		leader := f.whole()
+		leader := f.awaitHealthy()
 		until(t, "messages", func() bool { return l.count() > 1000*i })
 		var others []string
 		for id := range f.all {
@@ -470,32 +470,32 @@ func TestMinorityStandsStill(t *testing.T) {
 				others = append(others, id)
 			}
 		}
-		f.divide([]string{leader}, others)
-		f.state(leader, cluster.Stalled)
+		f.partition([]string{leader}, others)
+		f.awaitState(leader, cluster.Stalled)
 		until(t, "another leader", func() bool {
 			return f.all[others[0]].Status().State == cluster.Active || f.all[others[1]].Status().State == cluster.Active
 		})
-		f.goesOn(l)
-		f.divide([]string{leader}, others[:1], others[1:])
+		f.awaitProgress(l)
+		f.partition([]string{leader}, others[:1], others[1:])
 		for id := range f.all {
-			f.state(id, cluster.Stalled)
+			f.awaitState(id, cluster.Stalled)
 		}
 		until(t, "no leader", func() bool { return f.leader() == nil })
-		f.divide()
+		f.partition()
 	}
-	f.whole()
+	f.awaitHealthy()
 	finish()
-	f.agree()
+	f.awaitEqualDigests()
 }
 
 // A partitioned leader accepts no message sent after the partition, and no earlier one later than a second after its lease has
 // expired. It closes its client connections.
 func TestCutOffLeaderAcceptsNothing(t *testing.T) {
 	t.Parallel()
-	f := newFleet(t, 3)
+	f := newTestCluster(t, 3)
 	f.election = time.Second // the client connections need a stable leader
 	f.start()
-	leader := f.whole()
+	leader := f.awaitHealthy()
 	busy, late := f.attach(amqp.RoleSender), f.attach(amqp.RoleSender)
 	if busy == nil || late == nil {
 		t.Fatal("the leader takes no senders")
@@ -505,12 +505,12 @@ func TestCutOffLeaderAcceptsNothing(t *testing.T) {
 	before, after := newLedger(), newLedger()
 	var sending sync.WaitGroup
 	sending.Go(func() { produce(busy, before, 10) })
-	f.goesOn(before)
-	f.divide(nil, []string{leader})
+	f.awaitProgress(before)
+	f.partition(nil, []string{leader})
 	sending.Go(func() { produce(late, after, 10) })
 	time.Sleep(f.election/2 + time.Second)
 	inTime := before.count()
-	f.state(leader, cluster.Stalled)
+	f.awaitState(leader, cluster.Stalled)
 	sending.Wait()
 	if n := before.count() - inTime; n > 0 || after.count() > 0 {
 		t.Errorf("%d messages were accepted too late, and %d that were sent after the cut", n, after.count())
@@ -524,27 +524,27 @@ func TestRandomSchedules(t *testing.T) {
 	seed := chosenSeed()
 	t.Logf("QDROUTER_SEED=%d", seed)
 	r := rand.New(rand.NewPCG(seed, 0))
-	f := newFleet(t, 3)
+	f := newTestCluster(t, 3)
 	f.start()
-	f.agree() // every member has received the initial snapshot
+	f.awaitEqualDigests() // every member has received the initial snapshot
 	l := newLedger()
 	l.counts = map[uint64]uint32{}
-	finish := f.trickle(l)
+	finish := f.startLightLoad(l)
 	for i := range scale(3, 90) {
-		f.goesOn(l)
+		f.awaitProgress(l)
 		groups := make([][]string, 3)
 		for _, p := range f.peers {
 			g := r.IntN(len(groups))
 			groups[g] = append(groups[g], p.ID)
 		}
-		f.divide(groups...)
+		f.partition(groups...)
 		m := f.all[f.peers[r.IntN(len(f.peers))].ID]
 		lasts, cancel := context.WithTimeout(t.Context(), time.Duration(r.IntN(1500))*time.Millisecond)
 		switch i % 3 {
 		case 0:
 			f.stop(m.id)
 		case 1:
-			m.at(stepLog, func() error { <-lasts.Done(); return nil })
+			m.injectAt(stepLog, func() error { <-lasts.Done(); return nil })
 		case 2:
 			m.full.Store(true)
 		}
@@ -554,20 +554,20 @@ func TestRandomSchedules(t *testing.T) {
 		if m.Member == nil {
 			f.start(m.id)
 		}
-		f.divide()
+		f.partition()
 	}
-	f.goesOn(l)
+	f.awaitProgress(l)
 	finish()
-	f.agree()
+	f.awaitEqualDigests()
 }
 
 // After all members were shut down, the cluster restarts without an operator and has every accepted message.
-func TestClusterIsStartedAgain(t *testing.T) {
+func TestClusterSurvivesAFullRestart(t *testing.T) {
 	t.Parallel()
-	f := newFleet(t, 3)
+	f := newTestCluster(t, 3)
 	f.start()
 	l := newLedger()
-	f.whole()
+	f.awaitHealthy()
 	for _, size := range []int{0, 100, 3 << 20, 10} { // one takes several entries of the log
 		f.sendOne(l, size)
 	}
@@ -576,7 +576,7 @@ func TestClusterIsStartedAgain(t *testing.T) {
 			f.stop(id)
 		}
 		f.start()
-		f.whole()
+		f.awaitHealthy()
 	}
 	if n := f.depth(); n != 4 {
 		t.Errorf("%d messages are left of 4", n)
@@ -586,19 +586,19 @@ func TestClusterIsStartedAgain(t *testing.T) {
 // Stopping a cluster under load leaves identical stores, and the cluster resumes from them.
 func TestAllStopLeavesEqualStores(t *testing.T) {
 	t.Parallel()
-	f := newFleet(t, 3)
+	f := newTestCluster(t, 3)
 	f.election = time.Second // the leader must stay
 	f.start()
-	f.agree()
+	f.awaitEqualDigests()
 	l := newLedger()
-	finish := f.trickle(l)
-	f.goesOn(l)
-	if err := f.all[f.other(f.whole())].StopAll(); err != nil {
+	finish := f.startLightLoad(l)
+	f.awaitProgress(l)
+	if err := f.all[f.otherMember(f.awaitHealthy())].StopAll(); err != nil {
 		t.Fatal(err)
 	}
 	found := map[string]bool{}
 	for id, m := range f.all {
-		f.state(id, cluster.Stopped)
+		f.awaitState(id, cluster.Stopped)
 		alone := t.TempDir() // with empty journals and no log
 		data, err := os.ReadFile(filepath.Join(m.dir, "queues.db"))
 		if err := errors.Join(err, os.WriteFile(filepath.Join(alone, "queues.db"), data, 0o600)); err != nil {
@@ -623,21 +623,21 @@ func TestAllStopLeavesEqualStores(t *testing.T) {
 	if len(found) != 1 {
 		t.Errorf("the stores differ: %v", found)
 	}
-	cleanAlike(t, f.all["n1"].dir, f.all["n2"].dir, f.all["n3"].dir)
+	requireCleanEqualStores(t, f.all["n1"].dir, f.all["n2"].dir, f.all["n3"].dir)
 	f.election = 0
 	f.start()
-	f.goesOn(l)
+	f.awaitProgress(l)
 	finish()
 }
 
 // A failed transfer reports the leader's error, not a follower's "is not the leader".
 func TestTransferIsAnsweredByTheLeader(t *testing.T) {
 	t.Parallel()
-	f := newFleet(t, 3)
+	f := newTestCluster(t, 3)
 	f.election = time.Second // the leader must stay
 	f.start()
 	m := f.all["n1"]
-	until(t, "n1 leading", func() bool { m.Transfer("n1"); return f.whole() == "n1" })
+	until(t, "n1 leading", func() bool { m.Transfer("n1"); return f.awaitHealthy() == "n1" })
 	if err := m.Transfer("n1"); err != nil {
 		t.Errorf("transfer to the leader: %v", err)
 	}
@@ -650,23 +650,23 @@ func TestTransferIsAnsweredByTheLeader(t *testing.T) {
 // A member whose disk was replaced catches up from the leader, and only then votes.
 func TestNewMemberCatchesUp(t *testing.T) {
 	t.Parallel()
-	f := newFleet(t, 3)
+	f := newTestCluster(t, 3)
 	f.start()
 	l := newLedger()
-	f.whole()
-	finish := f.load(l, 2, 0)
+	f.awaitHealthy()
+	finish := f.startLoad(l, 2, 0)
 	until(t, "a backlog", func() bool { return f.depth() > int64(scale(3000, 400_000)) })
 	f.stop("n2")
 	f.all["n2"].dir = t.TempDir()
 	began := time.Now()
 	f.start("n2")
-	f.whole()
+	f.awaitHealthy()
 	t.Logf("it is ready after %v, with %d messages", time.Since(began).Round(time.Millisecond), f.depth())
 	f.stop("n1") // the quorum now depends on n2
 	f.sendOne(l, 1)
 	f.start("n1")
-	f.whole()
-	stop := f.load(l, 0, 2)
+	f.awaitHealthy()
+	stop := f.startLoad(l, 0, 2)
 	finish()
 	stop()
 	if n := l.refused.Load(); n > 0 {
@@ -677,35 +677,35 @@ func TestNewMemberCatchesUp(t *testing.T) {
 // The store of a standalone broker bootstraps a cluster with all its messages.
 func TestOneStoreBecomesACluster(t *testing.T) {
 	t.Parallel()
-	f := newFleet(t, 3)
+	f := newTestCluster(t, 3)
 	b, addr := start(t, broker.Options{Dir: f.all["n2"].dir}, queue.Definition{Name: "q", Durable: true})
 	p := open(t, addr)
 	p.sender(0, "q")
 	for i := range uint32(5) {
-		p.put(0, i, nil, durably("m"))
+		p.put(0, i, nil, durableMessage("m"))
 	}
 	if err := b.Close(); err != nil {
 		t.Fatal(err)
 	}
 	f.start()
-	f.stop(f.whole())
+	f.stop(f.awaitHealthy())
 	until(t, "the messages at another member", func() bool { return f.depth() == 5 })
 }
 
 // A member with the store of another cluster is refused, and reports why.
 func TestStoresOfTwoClustersDoNotMix(t *testing.T) {
 	t.Parallel()
-	f, other := newFleet(t, 3), newFleet(t, 3)
-	for _, x := range []*fleet{f, other} {
+	f, other := newTestCluster(t, 3), newTestCluster(t, 3)
+	for _, x := range []*testCluster{f, other} {
 		x.start()
-		x.whole()
+		x.awaitHealthy()
 		for id := range x.all {
 			x.stop(id)
 		}
 	}
 	f.all["n3"].dir = other.all["n3"].dir
 	f.start()
-	f.state("n1", cluster.Active, cluster.Ready)
+	f.awaitState("n1", cluster.Active, cluster.Ready)
 	until(t, "the reason", func() bool {
 		s := f.all["n3"].Status()
 		return s.State == cluster.Stalled && strings.Contains(s.Why, "another cluster")
@@ -715,23 +715,23 @@ func TestStoresOfTwoClustersDoNotMix(t *testing.T) {
 // After the majority is lost, Recover makes the survivor a cluster of one, which other members can join.
 func TestLostMajorityIsRecovered(t *testing.T) {
 	t.Parallel()
-	f := newFleet(t, 3)
+	f := newTestCluster(t, 3)
 	f.start()
 	l := newLedger()
-	f.whole()
+	f.awaitHealthy()
 	for range 5 {
 		f.sendOne(l, 1)
 	}
-	f.agree()
+	f.awaitEqualDigests()
 	f.stop("n1")
 	f.stop("n2")
-	f.state("n3", cluster.Stalled)
+	f.awaitState("n3", cluster.Stalled)
 	until(t, "advice to recover", func() bool { return strings.Contains(f.all["n3"].Status().Why, "qdcluster --recover") })
 	index, err := f.all["n3"].Recover()
 	if err != nil || index == 0 {
 		t.Fatal(index, err)
 	}
-	f.state("n3", cluster.Active)
+	f.awaitState("n3", cluster.Active)
 	until(t, "the messages", func() bool { return f.depth() == 5 })
 	f.start("n1") // with its old data
 	until(t, "the reason", func() bool { return strings.Contains(f.all["n1"].Status().Why, "another cluster") })
@@ -743,7 +743,7 @@ func TestLostMajorityIsRecovered(t *testing.T) {
 	}
 	f.all["n2"].dir = t.TempDir()
 	f.start("n2")
-	f.whole()
+	f.awaitHealthy()
 	f.stop("n3")
 	until(t, "the messages elsewhere", func() bool { return f.depth() == 5 })
 	if _, err := f.all["n1"].Recover(); err == nil {
@@ -752,7 +752,7 @@ func TestLostMajorityIsRecovered(t *testing.T) {
 }
 
 // otherMember returns the id of a member other than id.
-func (f *fleet) other(id string) string {
+func (f *testCluster) otherMember(id string) string {
 	if id == "n1" {
 		return "n2"
 	}
@@ -760,18 +760,18 @@ func (f *fleet) other(id string) string {
 }
 
 // startLightLoad is startLoad at a low rate, which leaves CPU time for parallel tests.
-func (f *fleet) trickle(l *ledger) (finish func()) {
-	return load(f.t, l, func(role amqp.Role) *peer {
+func (f *testCluster) startLightLoad(l *ledger) (finish func()) {
+	return startLoad(f.t, l, func(role amqp.Role) *peer {
 		nc, err := net.Dial("tcp", f.front.Addr().String())
 		if err != nil {
 			return nil
 		}
-		return attach(f.t, slow{nc}, role)
+		return attach(f.t, slowConn{nc}, role)
 	}, 1, 1, 10)
 }
 
 // awaitProgress waits until more messages were accepted.
-func (f *fleet) goesOn(l *ledger) {
+func (f *testCluster) awaitProgress(l *ledger) {
 	f.t.Helper()
 	before := l.count()
 	until(f.t, "more messages", func() bool { return l.count() > before+20 })
@@ -779,9 +779,9 @@ func (f *fleet) goesOn(l *ledger) {
 
 // awaitEqualDigests waits until all members report the same digest at an index after the current commit index. No member may have
 // resynced to get there.
-func (f *fleet) agree() {
+func (f *testCluster) awaitEqualDigests() {
 	f.t.Helper()
-	done := f.all[f.whole()].Status().Committed
+	done := f.all[f.awaitHealthy()].Status().Committed
 	until(f.t, "equal digests", func() bool {
 		count := map[[2]uint64]int{}
 		for _, m := range f.all {
@@ -802,36 +802,36 @@ func (f *fleet) agree() {
 }
 
 // A leader whose disk hangs is replaced.
-func TestHangingDiskCostsTheLead(t *testing.T) {
+func TestLeaderWithHangingDiskIsReplaced(t *testing.T) {
 	t.Parallel()
-	f := newFleet(t, 3)
+	f := newTestCluster(t, 3)
 	f.watchdog = 500 * time.Millisecond
 	f.start()
 	l := newLedger()
-	finish := f.trickle(l)
+	finish := f.startLightLoad(l)
 	for _, step := range []store.Step{stepLog, store.StepWrite, store.StepCarry} {
-		leader := f.whole()
+		leader := f.awaitHealthy()
 		hangs, heal := context.WithCancel(t.Context())
-		f.all[leader].at(step, func() error { <-hangs.Done(); return nil })
+		f.all[leader].injectAt(step, func() error { <-hangs.Done(); return nil })
 		until(t, fmt.Sprint("another leader while a disk hangs at ", step), func() bool {
-			next := f.all[f.other(leader)].Status().Leader
+			next := f.all[f.otherMember(leader)].Status().Leader
 			return next != "" && next != leader
 		})
 		heal()
-		f.goesOn(l)
+		f.awaitProgress(l)
 	}
 	finish()
-	f.agree()
+	f.awaitEqualDigests()
 }
 
 // A member fails at its first disk error and reports it. The cluster continues without loss, and the member rejoins after a
 // restart.
 func TestFailingDiskEndsItsMember(t *testing.T) {
 	t.Parallel()
-	f := newFleet(t, 3)
+	f := newTestCluster(t, 3)
 	f.start()
 	l := newLedger()
-	finish := f.trickle(l)
+	finish := f.startLightLoad(l)
 	for _, tt := range []struct {
 		step  store.Step
 		leads bool
@@ -839,17 +839,17 @@ func TestFailingDiskEndsItsMember(t *testing.T) {
 		{stepLog, true}, {store.StepSync, true}, {stepLog, false}, {store.StepSync, false},
 		{store.StepWrite, true}, {store.StepCarry, true}, {store.StepWrite, false}, {store.StepCarry, false},
 	}[:scale(3, 8)] {
-		id := f.whole()
+		id := f.awaitHealthy()
 		if !tt.leads {
-			id = f.other(id)
+			id = f.otherMember(id)
 		}
 		m := f.all[id]
-		m.at(tt.step, func() error {
+		m.injectAt(tt.step, func() error {
 			m.fault.Store(nil)
 			return syscall.EIO
 		})
-		f.state(id, cluster.Failed)
-		f.goesOn(l)
+		f.awaitState(id, cluster.Failed)
+		f.awaitProgress(l)
 		if s := m.Status(); s.State != cluster.Failed || !strings.Contains(s.Why, syscall.EIO.Error()) {
 			t.Errorf("%+v: the member is %s: %s", tt, s.State, s.Why)
 		}
@@ -859,16 +859,16 @@ func TestFailingDiskEndsItsMember(t *testing.T) {
 		f.start(id)
 	}
 	finish()
-	f.agree()
+	f.awaitEqualDigests()
 }
 
 // A member that cannot store its term fails without crashing the process.
 func TestElectionOnAFullDisk(t *testing.T) {
 	t.Parallel()
-	f := newFleet(t, 1)
-	f.all["n1"].at(stepLog, func() error { return syscall.ENOSPC })
+	f := newTestCluster(t, 1)
+	f.all["n1"].injectAt(stepLog, func() error { return syscall.ENOSPC })
 	f.start()
-	f.state("n1", cluster.Failed)
+	f.awaitState("n1", cluster.Failed)
 	f.stop("n1")
 	f.all["n1"].fault.Store(nil)
 	f.start()
@@ -879,16 +879,16 @@ func TestElectionOnAFullDisk(t *testing.T) {
 // work of an open transaction is rolled back.
 func TestNextLeaderHasTheQueueAsItWas(t *testing.T) {
 	t.Parallel()
-	f := newFleet(t, 3)
+	f := newTestCluster(t, 3)
 	f.election = time.Second // the client connection needs a stable leader
 	f.queues = []queue.Definition{{Name: "q", Durable: true, FlowStopCount: 3, FlowResumeCount: 2}, {Name: "brief", Durable: true}}
 	f.start()
-	leader := f.whole()
+	leader := f.awaitHealthy()
 	p := open(t, f.front.Addr().String())
 	p.coordinator(0)
 	txn := p.declare(0, 0)
 	p.sender(1, "q")
-	p.put(1, 1, within(txn, nil), message("never committed"))
+	p.put(1, 1, txnState(txn, nil), message("never committed"))
 	for i, body := range []string{"taken", "failed", "taken in the transaction", "waits"} {
 		p.put(1, 2+uint32(i), nil, message(body))
 	}
@@ -897,7 +897,7 @@ func TestNextLeaderHasTheQueueAsItWas(t *testing.T) {
 	for range 3 {
 		want[*amqp.Transfer](p)
 	}
-	for i, outcome := range []amqp.Raw{amqp.StateAccepted, amqp.AppendModified(nil, true, false, nil), within(txn, amqp.StateAccepted)} {
+	for i, outcome := range []amqp.Raw{amqp.StateAccepted, amqp.AppendModified(nil, true, false, nil), txnState(txn, amqp.StateAccepted)} {
 		p.send(&amqp.Disposition{Role: amqp.RoleReceiver, First: uint32(i), Settled: true, State: outcome})
 	}
 	p.sender(3, "brief")
@@ -905,7 +905,7 @@ func TestNextLeaderHasTheQueueAsItWas(t *testing.T) {
 		p.put(3, 6+uint32(i), nil, (&amqp.Message{Header: &amqp.Header{TTL: amqp.Some(ttl)}, Body: "m"}).Append(nil))
 	}
 	old := f.leader()
-	f.divide(nil, []string{leader})
+	f.partition(nil, []string{leader})
 	var b *broker.Broker
 	until(t, "another leader", func() bool { b = f.leader(); return b != nil && b != old })
 	if q, _ := b.Queue("q"); !q.FlowStopped || q.FlowStoppedCount != 1 {
@@ -930,11 +930,11 @@ func TestNextLeaderHasTheQueueAsItWas(t *testing.T) {
 // were released, skipped by a selector, browsed or beyond the credit keep their count.
 func TestFailoverCountsWhatWasUnsettled(t *testing.T) {
 	t.Parallel()
-	f := newFleet(t, 3)
+	f := newTestCluster(t, 3)
 	f.election = time.Second // the client connections need a stable leader
 	f.queues = []queue.Definition{{Name: "q", Durable: true, Priorities: 10}}
 	f.start()
-	f.whole()
+	f.awaitHealthy()
 	consumer := func(s *amqp.Source, n uint32) *peer {
 		p := open(t, f.front.Addr().String())
 		p.receiver(0, s)
@@ -943,9 +943,9 @@ func TestFailoverCountsWhatWasUnsettled(t *testing.T) {
 	}
 	failover := func(want string) {
 		t.Helper()
-		leader, old := f.whole(), f.leader()
-		f.divide(nil, []string{leader})
-		f.state(leader, cluster.Stalled)
+		leader, old := f.awaitHealthy(), f.leader()
+		f.partition(nil, []string{leader})
+		f.awaitState(leader, cluster.Stalled)
 		var b *broker.Broker
 		until(t, "another leader", func() bool { b = f.leader(); return b != nil && b != old })
 		list, err := b.Browse("q", 0, 10)
@@ -957,7 +957,7 @@ func TestFailoverCountsWhatWasUnsettled(t *testing.T) {
 		if got != want || err != nil {
 			t.Fatalf("the queue has %q, %v, want %q", got, err, want)
 		}
-		f.divide()
+		f.partition()
 	}
 	gets := func(p *peer, body string, count uint32) *amqp.Transfer {
 		t.Helper()
@@ -985,7 +985,7 @@ func TestFailoverCountsWhatWasUnsettled(t *testing.T) {
 	gets(consumer(browses, 10), "released", 0)
 	failover("awaited 1; released 0; passed 0; selected 1; last 0; urgent 1; ")
 
-	f.whole()
+	f.awaitHealthy()
 	p = consumer(from("q"), 0)
 	drain := credit(0, 0, 1)
 	drain.Drain = true
@@ -995,14 +995,14 @@ func TestFailoverCountsWhatWasUnsettled(t *testing.T) {
 }
 
 // A message that is resent to the new leader after a failover is detected as a duplicate.
-func TestNextLeaderTellsDuplicates(t *testing.T) {
+func TestNextLeaderDetectsDuplicates(t *testing.T) {
 	t.Parallel()
-	f := newFleet(t, 3)
+	f := newTestCluster(t, 3)
 	f.start()
-	f.whole()
+	f.awaitHealthy()
 	m := &amqp.Message{Properties: &amqp.Properties{MessageID: "once"}, Body: []byte("12345678")}
 	f.put(m)
-	f.stop(f.whole())
+	f.stop(f.awaitHealthy())
 	f.put(m)
 	if n := f.depth(); n != 1 {
 		t.Errorf("the queue has %d messages, want 1", n)
@@ -1010,34 +1010,34 @@ func TestNextLeaderTellsDuplicates(t *testing.T) {
 }
 
 // A leader whose disk is full transfers leadership to a member with free space.
-func TestFullDiskCostsTheLead(t *testing.T) {
+func TestLeaderWithFullDiskStepsDown(t *testing.T) {
 	t.Parallel()
-	f := newFleet(t, 3)
+	f := newTestCluster(t, 3)
 	f.start()
 	l := newLedger()
-	leader := f.whole()
+	leader := f.awaitHealthy()
 	f.all[leader].full.Store(true)
 	until(t, "another leader", func() bool {
 		f.sendOne(l, 1)
 		s := f.all[leader].Status()
 		return s.State == cluster.Ready && strings.Contains(s.Why, "nearly full")
 	})
-	f.whole()
+	f.awaitHealthy()
 	f.sendOne(l, 1)
-	f.load(l, 0, 1)()
+	f.startLoad(l, 0, 1)()
 }
 
 // A message that is damaged on one member's disk is served from another replica, and that member resyncs.
 func TestFlippedBitCostsNothing(t *testing.T) {
 	t.Parallel()
-	f := newFleet(t, 3)
+	f := newTestCluster(t, 3)
 	f.start()
 	l := newLedger()
-	f.whole()
+	f.awaitHealthy()
 	for range 20 {
 		f.sendOne(l, 2000)
 	}
-	f.agree()
+	f.awaitEqualDigests()
 	const id = "n2"
 	f.stop(id)
 	path := filepath.Join(f.all[id].dir, "queues.db")
@@ -1058,26 +1058,26 @@ func TestFlippedBitCostsNothing(t *testing.T) {
 		}
 	}
 	f.start(id)
-	until(t, id+" leading", func() bool { return f.whole() == id || f.all[id].Transfer(id) != nil })
-	f.load(l, 0, 1)()
+	until(t, id+" leading", func() bool { return f.awaitHealthy() == id || f.all[id].Transfer(id) != nil })
+	f.startLoad(l, 0, 1)()
 	until(t, "the damaged data to be quarantined", func() bool {
 		_, err := os.Stat(filepath.Join(f.all[id].dir, "_cluster.bak.0001"))
 		return err == nil
 	})
-	f.whole()
+	f.awaitHealthy()
 }
 
 // A member whose store has diverged detects that from the digests, and resyncs.
-func TestMembersCompareNotes(t *testing.T) {
+func TestDivergedMemberResyncs(t *testing.T) {
 	t.Parallel()
-	f := newFleet(t, 3)
+	f := newTestCluster(t, 3)
 	f.start()
 	l := newLedger()
-	f.whole()
+	f.awaitHealthy()
 	for range 3 {
 		f.sendOne(l, 10)
 	}
-	sent := f.all[f.whole()].Status().Committed
+	sent := f.all[f.awaitHealthy()].Status().Committed
 	until(t, "n2 having them", func() bool {
 		notes := f.all["n2"].Status().Notes // digests, of which one must follow the messages
 		return len(notes) > 0 && notes[len(notes)-1].Index > sent
@@ -1098,12 +1098,12 @@ func TestMembersCompareNotes(t *testing.T) {
 		_, err := os.Stat(filepath.Join(dir, "_cluster.bak.0001"))
 		return err == nil
 	})
-	f.whole()
+	f.awaitHealthy()
 	for _, id := range []string{"n1", "n3"} {
 		if _, err := os.Stat(filepath.Join(f.all[id].dir, "_cluster.bak.0001")); err == nil {
 			t.Errorf("%s has resynced too", id)
 		}
 	}
-	until(t, "n2 leading", func() bool { return f.whole() == "n2" || f.all["n2"].Transfer("n2") != nil })
+	until(t, "n2 leading", func() bool { return f.awaitHealthy() == "n2" || f.all["n2"].Transfer("n2") != nil })
 	until(t, "all messages there", func() bool { return f.depth() == 3 })
 }

@@ -15,11 +15,11 @@ import (
 
 // Limits of a connection.
 const (
-	handshakeLimit = 20 * time.Second // for the header exchange, and again for the peer's open
-	closeLimit     = 2 * time.Second  // for writing the last frames
-	maxFrame       = 64 << 10         // in bytes
-	outputRoom     = 256 << 10        // bytes of pending output above which deliveries stay in their queues
-	outputMax      = 32 << 20         // bytes of pending output at which a peer that does not read its replies is disconnected
+	handshakeTimeout    = 20 * time.Second // for the header exchange, and again for the peer's open
+	closeTimeout        = 2 * time.Second  // for writing the last frames
+	defaultMaxFrameSize = 64 << 10         // in bytes
+	outputHighWater     = 256 << 10        // bytes of pending output above which deliveries stay in their queues
+	maxPendingOutput    = 32 << 20         // bytes of pending output at which a peer that does not read its replies is disconnected
 )
 
 // conn is one AMQP connection of the broker.
@@ -29,31 +29,31 @@ type conn struct {
 	guard  Guard // nil if the peer is unrestricted
 	uplink bool  // the peer is the router that embeds this broker
 
-	supervisor  brokerconn.Supervisor // the guard, if it implements Supervisor
-	idleTimeout time.Duration         // 0 = none
-	capacity    uint32                // the credit of each link on which the peer sends
+	supervisor   brokerconn.Supervisor // the guard, if it implements Supervisor
+	idleTimeout  time.Duration         // 0 = none
+	linkCapacity uint32                // the credit of each link on which the peer sends
 
-	turn      atomic.Uint32 // writerIdle, writerActive or writerPending; at most one goroutine writes
-	writers   sync.WaitGroup
-	heartbeat int64 // the peer's idle timeout in milliseconds; 0 = none
+	writeState      atomic.Uint32 // writerIdle, writerActive or writerPending; at most one goroutine writes
+	writers         sync.WaitGroup
+	peerIdleTimeout int64 // the peer's idle timeout in milliseconds; 0 = none
 
 	// Guarded by the broker's lock.
 	e *amqp.Conn
 	account
-	links   int             // bytes charged to the account for sessions and links
-	txns    map[string]*txn // open transactions
-	dirty   bool            // the connection is in core.dirty
-	ended   bool
-	broken  bool       // a write has failed, so no more output is possible
-	heard   int64      // the tick of the last read
-	said    int64      // the tick of the last write
-	starved []*outLink // links that wait for space in the output buffer
+	linkBytes     int             // bytes charged to the account for sessions and links
+	txns          map[string]*txn // open transactions
+	dirty         bool            // the connection is in core.dirty
+	ended         bool
+	writeFailed   bool       // a write has failed, so no more output is possible
+	lastReadTick  int64      // the tick of the last read
+	lastWriteTick int64      // the tick of the last write
+	blockedLinks  []*outLink // links that wait for space in the output buffer
 
-	tenant    address.Space
-	delivered int64 // core.elapsed+1 at the last delivery; 0 = none yet
-	quiesced  bool  // its senders get no credit and its receivers no messages
-	dismissed bool  // closed by its supervisor
-	timedOut  bool
+	tenant             address.Space
+	delivered          int64 // core.elapsed+1 at the last delivery; 0 = none yet
+	quiesced           bool  // its senders get no credit and its receivers no messages
+	closedBySupervisor bool  // closed by its supervisor
+	timedOut           bool
 }
 
 func newConn(b *Broker, nc net.Conn, guard Guard) *conn {
@@ -61,8 +61,8 @@ func newConn(b *Broker, nc net.Conn, guard Guard) *conn {
 	c.supervisor, _ = guard.(brokerconn.Supervisor)
 	c.wire.blockingReads = guard != nil
 	s := c.settings()
-	c.idleTimeout, c.capacity = s.IdleTimeout, s.LinkCapacity
-	c.e = amqp.NewConn(connConfig(b.opts.Name, &s), engine{c})
+	c.idleTimeout, c.linkCapacity = s.IdleTimeout, s.LinkCapacity
+	c.e = amqp.NewConn(connConfig(b.opts.Name, &s), frameHandler{c})
 	return c
 }
 
@@ -73,11 +73,11 @@ func (c *conn) run() error {
 	k := c.b.lock()
 	var e *amqp.Error
 	if errors.As(err, &e) {
-		c.touch(k)
+		c.markDirty(k)
 		c.e.Close(e)
 	}
 	c.ended = true
-	c.e.Sessions(func(s *amqp.Session) { s.Owner.(*session).lose(k, false) })
+	c.e.Sessions(func(s *amqp.Session) { s.Owner.(*session).cleanUp(k, false) })
 	delete(k.conns, c)
 	if k.uplink == c {
 		k.uplink = nil
@@ -87,35 +87,35 @@ func (c *conn) run() error {
 		c.guard.Leave()
 	}
 	switch {
-	case c.dismissed:
+	case c.closedBySupervisor:
 		err = nil
 	case c.timedOut:
-		err = errIdle
+		err = errIdleTimeout
 	}
 	k.unlock()
-	c.wire.nc.SetDeadline(time.Now().Add(closeLimit))
+	c.wire.nc.SetDeadline(time.Now().Add(closeTimeout))
 	c.writers.Wait() // the deadline bounds the last writes
-	if err == errDone || errors.Is(err, io.EOF) {
+	if err == errClosedByPeer || errors.Is(err, io.EOF) {
 		return nil
 	}
 	return err
 }
 
-var errIdle = &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded, Description: "no frame was received within the idle timeout"}
+var errIdleTimeout = &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded, Description: "no frame was received within the idle timeout"}
 
 // errClosedByPeer stops the read loop after the peer's close frame.
-var errDone = errors.New("closed")
+var errClosedByPeer = errors.New("closed")
 
 // inputChunk is roughly how many bytes of a read are processed before the broker's lock is released for other goroutines.
-const piece = 32 << 10
+const inputChunk = 32 << 10
 
 // input processes the complete frames of one read, in chunks, and returns the bytes consumed.
 func (c *conn) input(b []byte) (n int, err error) {
 	for err == nil {
-		end := min(len(b), n+piece)
-		used, e := c.frames(b[n:end])
+		end := min(len(b), n+inputChunk)
+		used, e := c.processFrames(b[n:end])
 		if used == 0 && e == nil && end < len(b) { // the next frame is larger than a chunk
-			used, e = c.frames(b[n:])
+			used, e = c.processFrames(b[n:])
 		}
 		if n, err = n+used, e; used == 0 {
 			break
@@ -125,16 +125,16 @@ func (c *conn) input(b []byte) (n int, err error) {
 }
 
 // processFrames passes b to the AMQP engine under the broker's lock.
-func (c *conn) frames(b []byte) (n int, err error) {
+func (c *conn) processFrames(b []byte) (n int, err error) {
 	k := c.b.lock()
 	defer k.unlock()
-	c.heard = k.ticks
+	c.lastReadTick = k.ticks
 	if c.ended {
 		return 0, net.ErrClosed
 	}
 	n, err = c.e.Input(b)
 	if err == nil && c.e.CloseReceived() {
-		err = errDone
+		err = errClosedByPeer
 	}
 	return n, err
 }
@@ -144,22 +144,22 @@ func (k *core) closeConn(c *conn, e *amqp.Error) {
 	if c.ended || c.e.CloseSent() {
 		return
 	}
-	c.touch(k)
+	c.markDirty(k)
 	c.e.Close(e)
-	c.wire.nc.SetDeadline(time.Now().Add(closeLimit))
+	c.wire.nc.SetDeadline(time.Now().Add(closeTimeout))
 }
 
 // abort ends the connection without a close frame, by letting its deadline expire.
-func (c *conn) cut() { c.wire.nc.SetDeadline(time.Now()) }
+func (c *conn) abort() { c.wire.nc.SetDeadline(time.Now()) }
 
 // keepAlive closes a connection that has exceeded its idle timeout, and sends a heartbeat if the peer needs one.
 func (k *core) keepAlive(c *conn) {
-	if c.idleTimeout > 0 && c.e.OpenReceived() && !c.e.CloseSent() && time.Duration(k.ticks-c.heard)*tickEvery > c.idleTimeout {
+	if c.idleTimeout > 0 && c.e.OpenReceived() && !c.e.CloseSent() && time.Duration(k.ticks-c.lastReadTick)*tickInterval > c.idleTimeout {
 		c.timedOut = true
-		k.closeConn(c, errIdle)
+		k.closeConn(c, errIdleTimeout)
 	}
-	if c.heartbeat > 0 && (k.ticks-c.said+2)*tickEvery.Milliseconds() >= c.heartbeat/2 {
-		c.touch(k)
+	if c.peerIdleTimeout > 0 && (k.ticks-c.lastWriteTick+2)*tickInterval.Milliseconds() >= c.peerIdleTimeout/2 {
+		c.markDirty(k)
 		c.e.Heartbeat()
 	}
 }

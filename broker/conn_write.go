@@ -4,43 +4,43 @@ import "sync"
 
 // States of conn.writeState. writerPending tells the active writer to check for more output before it goes idle.
 const (
-	turnFree uint32 = iota
-	turnTaken
-	turnMore
+	writerIdle uint32 = iota
+	writerActive
+	writerPending
 )
 
 // markDirty gives the connection an output buffer and schedules it to be written when the broker's lock is released. Call it before
 // generating frames.
-func (c *conn) touch(k *core) {
-	if !c.dirty && !c.broken {
+func (c *conn) markDirty(k *core) {
+	if !c.dirty && !c.writeFailed {
 		c.dirty = true
 		k.dirty = append(k.dirty, c)
 		if c.e.Out == nil {
-			c.e.Out = (*buffers.Get().(*[]byte))[:0]
+			c.e.Out = (*outputBuffers.Get().(*[]byte))[:0]
 		}
 	}
 }
 
-var buffers = sync.Pool{New: func() any { b := make([]byte, 0, 32<<10); return &b }}
+var outputBuffers = sync.Pool{New: func() any { b := make([]byte, 0, 32<<10); return &b }}
 
 // takeOutput makes the caller the connection's writer and returns the pending output. If another goroutine is writing, it flags the
 // output for that one and returns false. The caller holds the broker's lock.
-func (c *conn) take() (out []byte, ok bool) {
-	for !c.turn.CompareAndSwap(turnFree, turnTaken) {
-		if c.turn.Load() == turnMore || c.turn.CompareAndSwap(turnTaken, turnMore) {
-			if len(c.e.Out) > outputMax {
-				c.cut()
+func (c *conn) takeOutput() (out []byte, ok bool) {
+	for !c.writeState.CompareAndSwap(writerIdle, writerActive) {
+		if c.writeState.Load() == writerPending || c.writeState.CompareAndSwap(writerActive, writerPending) {
+			if len(c.e.Out) > maxPendingOutput {
+				c.abort()
 			}
 			return nil, false
 		}
 	}
 	c.writers.Add(1)
-	if len(c.starved) > 0 {
-		c.turn.Store(turnMore)
+	if len(c.blockedLinks) > 0 {
+		c.writeState.Store(writerPending)
 	}
 	c.e.Prepare()
 	out, c.e.Out = c.e.Out, nil
-	c.said = c.b.core.ticks
+	c.lastWriteTick = c.b.core.ticks
 	return out, true
 }
 
@@ -55,14 +55,14 @@ func (c *conn) write(out []byte) {
 		if err == nil && n < len(out) {
 			go func() {
 				_, err := c.wire.nc.Write(out[n:])
-				if next, ok := c.next(out, err); ok {
+				if next, ok := c.finishWrite(out, err); ok {
 					c.write(next)
 				}
 			}()
 			return
 		}
 		var ok bool
-		if out, ok = c.next(out, err); !ok {
+		if out, ok = c.finishWrite(out, err); !ok {
 			return
 		}
 	}
@@ -70,35 +70,35 @@ func (c *conn) write(out []byte) {
 
 // finishWrite recycles the written buffer and gives up the writer role. If more output is pending or links are waiting for buffer
 // space, it resumes them and returns the next output, and the caller remains the writer.
-func (c *conn) next(written []byte, err error) (out []byte, ok bool) {
+func (c *conn) finishWrite(written []byte, err error) (out []byte, ok bool) {
 	defer c.writers.Done()
 	if cap(written) > 0 && cap(written) <= 1<<20 {
-		buffers.Put(&written)
+		outputBuffers.Put(&written)
 	}
 	if err != nil {
-		c.cut() // the reader then cleans up
-	} else if c.turn.CompareAndSwap(turnTaken, turnFree) {
+		c.abort() // the reader then cleans up
+	} else if c.writeState.CompareAndSwap(writerActive, writerIdle) {
 		return nil, false
 	}
 	k := c.b.lock()
-	c.turn.Store(turnFree)
+	c.writeState.Store(writerIdle)
 	if err != nil {
-		c.broken = true
+		c.writeFailed = true
 		k.unlock()
 		return nil, false
 	}
-	c.touch(k)
-	for _, l := range c.starved {
-		l.starved = false
-		l.want(k)
+	c.markDirty(k)
+	for _, l := range c.blockedLinks {
+		l.outputBlocked = false
+		l.markReady(k)
 	}
-	c.starved = c.starved[:0]
-	var few [4]output
-	for _, o := range k.release(few[:0]) {
+	c.blockedLinks = c.blockedLinks[:0]
+	var few [4]pendingWrite
+	for _, o := range k.unlockAndTakeOutput(few[:0]) {
 		if o.conn == c {
-			out, ok = o.octets, true
+			out, ok = o.data, true
 		} else {
-			o.conn.write(o.octets)
+			o.conn.write(o.data)
 		}
 	}
 	return out, ok

@@ -11,100 +11,100 @@ import (
 // core is the state that the broker's lock guards. Work that the lock holder schedules in it is completed by unlock.
 type core struct {
 	*Broker
-	state  queue.State
-	store  Store // nil = memory only
-	failed error // the store's first error; once it is set, durable queues are unusable
-	full   bool  // senders to durable queues get no credit until the disk has space
-	closed bool
+	state    queue.State
+	store    Store // nil = memory only
+	storeErr error // the store's first error; once it is set, durable queues are unusable
+	diskFull bool  // senders to durable queues get no credit until the disk has space
+	closed   bool
 
-	nodes     map[string]*node
-	logs      []*node // the queues of replicationSources
-	leaving   []*node // queues that are being handed over to their replicas
-	recorder  replica.Recorder
-	bridges   []*bridge
-	uplink    *conn // the connection to the hosting router; nil = none
-	templates queuelink.Templates[*Template]
-	aliases   map[string]*node // queues by address.Plain(name), where that differs from the name
-	clients   clients
-	tags      uint64 // the last delivery tag used
-	open      int
-	born      int64  // Unix milliseconds; makes generated names differ from those of earlier processes
-	run       uint32 // random; distinguishes this process's replication events from those of earlier ones
-	names     uint64 // counter for the names of dynamic queues and bridge links
-	conns     map[*conn]struct{}
-	quotas    quotas
+	nodes           map[string]*node
+	replicationLogs []*node // the queues of replicationSources
+	handovers       []*node // queues that are being handed over to their replicas
+	recorder        replica.Recorder
+	bridges         []*bridge
+	uplink          *conn // the connection to the hosting router; nil = none
+	templates       queuelink.Templates[*Template]
+	aliases         map[string]*node // queues by address.Plain(name), where that differs from the name
+	clients         txnClients
+	lastTag         uint64 // the last delivery tag used
+	openTxns        int
+	startMillis     int64  // Unix milliseconds; makes generated names differ from those of earlier processes
+	runID           uint32 // random; distinguishes this process's replication events from those of earlier ones
+	nameCounter     uint64 // counter for the names of dynamic queues and bridge links
+	conns           map[*conn]struct{}
+	quotas          quotas
 
 	discardReads discardReads
 
-	begun     time.Time
-	now       int64   // Unix milliseconds when the lock was taken; can jump, so it is used only for timestamps and expiry
-	elapsed   int64   // monotonic milliseconds since startTime, when the lock was taken
-	ticks     int64   // ticker runs so far; does not advance while the process is suspended
-	work      int     // roughly how many messages were processed since the lock was taken
-	whole     bool    // the current operation must not be interrupted, so maybeYield does nothing
-	fast      *batch  // collects operations that are applied without waiting for the store
-	slow      *batch  // collects operations that are applied once the store has committed them
-	gathering int     // transactions that are still being added to storeBatch, which is not submitted meanwhile
-	busy      []*node // nodes to service before the lock is released
-	aging     []*node // nodes that the ticker checks; see node.needsTicks
+	startTime      time.Time
+	now            int64   // Unix milliseconds when the lock was taken; can jump, so it is used only for timestamps and expiry
+	elapsed        int64   // monotonic milliseconds since startTime, when the lock was taken
+	ticks          int64   // ticker runs so far; does not advance while the process is suspended
+	work           int     // roughly how many messages were processed since the lock was taken
+	noYield        bool    // the current operation must not be interrupted, so maybeYield does nothing
+	memoryBatch    *batch  // collects operations that are applied without waiting for the store
+	storeBatch     *batch  // collects operations that are applied once the store has committed them
+	committingTxns int     // transactions that are still being added to storeBatch, which is not submitted meanwhile
+	scheduledNodes []*node // nodes to service before the lock is released
+	timedNodes     []*node // nodes that the ticker checks; see node.needsTicks
 	// deferredNodes have work left over from an earlier turn; see runDeferred.
-	unfinished []*node
-	batches    []*batch        // empty batches for reuse
-	changed    []*queue.Sender // reusable buffer for the result of Budget.Balance
-	dirty      []*conn         // connections that may have output to write
+	deferredNodes []*node
+	freeBatches   []*batch        // empty batches for reuse
+	creditChanges []*queue.Sender // reusable buffer for the result of Budget.Balance
+	dirty         []*conn         // connections that may have output to write
 }
 
 // lock takes the broker's lock, reads the clock and resets the work counters.
 func (b *Broker) lock() *core {
 	b.mu.Lock()
-	b.core.clock()
+	b.core.readClock()
 	b.core.work = 0
 	b.core.state.Refresh()
 	return &b.core
 }
 
 // workQuantum is roughly how many messages are processed before the lock is yielded. That takes a fraction of a millisecond.
-const portion = 500
+const workQuantum = 500
 
 // shouldYield reports whether the lock holder has used up its work quantum and may be interrupted.
-func (k *core) due() bool { return k.work >= portion && !k.whole }
+func (k *core) shouldYield() bool { return k.work >= workQuantum && !k.noYield }
 
 // maybeYield releases and retakes the lock if the work quantum is used up. After a yield, the batches collected so far have been
 // submitted, and any state may have changed.
-func (k *core) pause() {
-	if k.due() {
+func (k *core) maybeYield() {
+	if k.shouldYield() {
 		k.unlock()
 		k.Broker.lock()
 	}
 }
 
 // deferService has the node serviced again after other goroutines have had a chance to take the lock.
-func (n *node) again(k *core) {
-	if n.unfinished {
+func (n *node) deferService(k *core) {
+	if n.deferred {
 		return
 	}
-	n.unfinished = true
-	k.unfinished = append(k.unfinished, n)
+	n.deferred = true
+	k.deferredNodes = append(k.deferredNodes, n)
 	select {
-	case k.more <- struct{}{}:
+	case k.wakeDeferred <- struct{}{}:
 	default:
 	}
 }
 
 // runDeferred services the deferred nodes until the broker closes.
-func (b *Broker) goOn() {
+func (b *Broker) runDeferred() {
 	for {
 		select {
 		case <-b.stop:
 			return
-		case <-b.more:
+		case <-b.wakeDeferred:
 		}
 		k := b.lock()
-		for range len(k.unfinished) { // each node gets a whole work quantum, so a busy one cannot starve the rest
-			n := k.unfinished[0]
-			k.unfinished[0], k.unfinished = nil, k.unfinished[1:]
-			n.unfinished = false
-			n.touch(k)
+		for range len(k.deferredNodes) { // each node gets a whole work quantum, so a busy one cannot starve the rest
+			n := k.deferredNodes[0]
+			k.deferredNodes[0], k.deferredNodes = nil, k.deferredNodes[1:]
+			n.deferred = false
+			n.schedule(k)
 			k.unlock()
 			b.lock()
 		}
@@ -112,38 +112,38 @@ func (b *Broker) goOn() {
 	}
 }
 
-func (k *core) clock() {
+func (k *core) readClock() {
 	now := time.Now()
-	k.now, k.elapsed = now.UnixMilli(), now.Sub(k.begun).Milliseconds()
+	k.now, k.elapsed = now.UnixMilli(), now.Sub(k.startTime).Milliseconds()
 }
 
 // unlock submits the collected batches, services the scheduled nodes, releases the lock, and then writes the resulting output.
 func (k *core) unlock() {
-	var few [4]output
-	for _, o := range k.release(few[:0]) {
-		o.conn.write(o.octets)
+	var few [4]pendingWrite
+	for _, o := range k.unlockAndTakeOutput(few[:0]) {
+		o.conn.write(o.data)
 	}
 }
 
 // unlockAndTakeOutput is unlock for a caller that does the writing itself. It appends the pending writes to outputs.
-func (k *core) release(outputs []output) []output {
-	k.whole = true
-	for k.submit() || len(k.busy) > 0 {
-		busy := k.busy
-		k.busy = nil
+func (k *core) unlockAndTakeOutput(outputs []pendingWrite) []pendingWrite {
+	k.noYield = true
+	for k.submitBatches() || len(k.scheduledNodes) > 0 {
+		busy := k.scheduledNodes
+		k.scheduledNodes = nil
 		for _, n := range busy {
-			n.busy = false
-			n.attend(k)
+			n.scheduled = false
+			n.service(k)
 		}
-		if k.busy == nil {
-			k.busy = busy[:0]
+		if k.scheduledNodes == nil {
+			k.scheduledNodes = busy[:0]
 		}
 	}
-	k.whole = false
+	k.noYield = false
 	for i, c := range k.dirty {
 		c.dirty = false
-		if out, ok := c.take(); ok {
-			outputs = append(outputs, output{c, out})
+		if out, ok := c.takeOutput(); ok {
+			outputs = append(outputs, pendingWrite{c, out})
 		}
 		k.dirty[i] = nil
 	}
@@ -153,7 +153,7 @@ func (k *core) release(outputs []output) []output {
 }
 
 // A pendingWrite is output that was taken from a connection. Its holder is the connection's only writer and must write it.
-type output struct {
-	conn   *conn
-	octets []byte
+type pendingWrite struct {
+	conn *conn
+	data []byte
 }

@@ -16,7 +16,7 @@ import (
 
 // startSenders starts one client for each capacity. Each sends numbered messages to q as fast as it may until the context ends,
 // with at most that many unsettled. The returned function waits for the clients, and returns how many messages were accepted.
-func crowd(t *testing.T, ctx context.Context, addr string, capacities ...int) (accepted func() int) {
+func startSenders(t *testing.T, ctx context.Context, addr string, capacities ...int) (accepted func() int) {
 	t.Helper()
 	var all sync.WaitGroup
 	var number, count atomic.Int64
@@ -63,7 +63,7 @@ func stopAndGo(t *testing.T, cycles int) {
 	const stop = 100
 	b, addr := start(t, broker.Options{LinkCapacity: 50}, queue.Definition{Name: "q", FlowStopCount: stop, FlowResumeCount: 50})
 	ctx, cancel := context.WithCancel(context.Background())
-	accepted := crowd(t, ctx, addr, 50, 15)
+	accepted := startSenders(t, ctx, addr, 50, 15)
 	defer accepted()
 	defer cancel()
 	_, s := dial(t, addr)
@@ -120,7 +120,7 @@ func TestLimitByCountRefusesNothing(t *testing.T) {
 	for i := range capacities {
 		capacities[i] = 1 + i
 	}
-	accepted := crowd(t, ctx, addr, capacities...)
+	accepted := startSenders(t, ctx, addr, capacities...)
 	_, s := dial(t, addr)
 	rcv, err := s.NewReceiver(ctx, "q", &amqp.ReceiverOptions{Credit: 5})
 	if err != nil {

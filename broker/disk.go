@@ -21,7 +21,7 @@ func (k *core) errDisk(n *node, size int64) *amqp.Error {
 func (t *txn) errDisk(k *core) *amqp.Error {
 	var size int64
 	var target *node
-	for n, s := range t.shares {
+	for n, s := range t.queues {
 		if s.count > 0 && s.durable && n.q.Definition.Durable {
 			size, target = size+s.size, n
 		}
@@ -33,16 +33,16 @@ func (t *txn) errDisk(k *core) *amqp.Error {
 }
 
 // checkDiskSpace pauses or resumes the senders to durable queues when the disk becomes full or has space again.
-func (k *core) heedDisk() {
-	if k.store == nil || k.store.Full() == k.full {
+func (k *core) checkDiskSpace() {
+	if k.store == nil || k.store.Full() == k.diskFull {
 		return
 	}
-	k.full = !k.full
+	k.diskFull = !k.diskFull
 	for _, n := range k.nodes {
 		if n.q.Definition.Durable {
-			n.touch(k)
+			n.schedule(k)
 		}
 		k.work++
-		k.pause()
+		k.maybeYield()
 	}
 }

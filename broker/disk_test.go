@@ -18,7 +18,7 @@ import (
 	"qdrouter/broker/store"
 )
 
-func durably(body any) []byte {
+func durableMessage(body any) []byte {
 	return (&amqp.Message{Header: &amqp.Header{Durable: true}, Body: body}).Append(nil)
 }
 
@@ -50,7 +50,7 @@ func TestFullDisk(t *testing.T) {
 	})
 	free.Store(1 << 40)
 	p.flow(func(f *amqp.Flow) bool { return f.Handle == amqp.Some[uint32](1) && f.LinkCredit.V > 0 })
-	if d := p.put(1, 2, nil, durably("m")); string(d.State) != string(amqp.StateAccepted) {
+	if d := p.put(1, 2, nil, durableMessage("m")); string(d.State) != string(amqp.StateAccepted) {
 		t.Errorf("with room there is the outcome %x", d.State)
 	}
 }
@@ -67,22 +67,22 @@ func TestFailedDiskEndsDurableQueues(t *testing.T) {
 	}}, queue.Definition{Name: "q", Durable: true}, queue.Definition{Name: "memory", DeadLetterAddress: "q"})
 	p := open(t, addr)
 	p.sender(0, "q")
-	p.put(0, 0, nil, durably("kept"))
+	p.put(0, 0, nil, durableMessage("kept"))
 	p.receiver(1, from("q"))
 	p.send(credit(1, 0, 1))
 	want[*amqp.Transfer](p)
 	p.sender(2, "memory")
-	p.put(2, 1, nil, durably("one"))
-	p.put(2, 2, nil, durably("two"))
+	p.put(2, 1, nil, durableMessage("one"))
+	p.put(2, 2, nil, durableMessage("two"))
 	p.receiver(3, from("memory"))
 	p.send(credit(3, 0, 1))
 	one := want[*amqp.Transfer](p)
 	p.send(&amqp.Attach{Name: "control", Handle: 4, Source: &amqp.Source{}, Coordinator: &amqp.Coordinator{}, InitialDeliveryCount: amqp.Some[uint32](0)})
 	want[*amqp.Attach](p)
 	txn := p.declare(4, 3)
-	p.put(0, 4, within(txn, nil), durably("not committed"))
-	p.put(2, 5, within(txn, nil), durably("not committed"))
-	p.send(&amqp.Disposition{Role: amqp.RoleReceiver, First: one.DeliveryID.V, Settled: true, State: within(txn, amqp.StateAccepted)})
+	p.put(0, 4, txnState(txn, nil), durableMessage("not committed"))
+	p.put(2, 5, txnState(txn, nil), durableMessage("not committed"))
+	p.send(&amqp.Disposition{Role: amqp.RoleReceiver, First: one.DeliveryID.V, Settled: true, State: txnState(txn, amqp.StateAccepted)})
 
 	fails.Store(true)
 	p.transfer(&amqp.Transfer{Handle: 4, DeliveryID: amqp.Some[uint32](6), DeliveryTag: []byte{6}}, discharge(txn, false))
@@ -143,7 +143,7 @@ func TestFailedDiskEndsDurableQueues(t *testing.T) {
 
 // While the disk is stalled, the outcomes of durable messages are delayed and management requests report it. Other traffic
 // continues, and the durable messages are accepted once the disk recovers.
-func TestDiskThatStandsStill(t *testing.T) {
+func TestStalledDiskDelaysOnlyDurableMessages(t *testing.T) {
 	t.Parallel()
 	disk := make(chan struct{}) // closed while the disk works
 	close(disk)
@@ -163,8 +163,8 @@ func TestDiskThatStandsStill(t *testing.T) {
 	mu.Lock()
 	disk = make(chan struct{})
 	mu.Unlock()
-	p.transfer(&amqp.Transfer{DeliveryID: amqp.Some[uint32](0), DeliveryTag: []byte{0}}, durably("m"))
-	if d := p.put(1, 1, nil, durably("m")); d.First != 1 {
+	p.transfer(&amqp.Transfer{DeliveryID: amqp.Some[uint32](0), DeliveryTag: []byte{0}}, durableMessage("m"))
+	if d := p.put(1, 1, nil, durableMessage("m")); d.First != 1 {
 		t.Errorf("delivery %d was accepted first", d.First)
 	}
 	if err := b.Declare(queue.Definition{Name: "new", Durable: true}); err == nil || !strings.Contains(err.Error(), "has not answered") {
@@ -190,10 +190,10 @@ func TestOrderOfDurableAndOtherMessages(t *testing.T) {
 	id := uint32(0)
 	for round := range int32(300) {
 		for range round % 4 {
-			p.put(1, id, nil, durably("m"))
+			p.put(1, id, nil, durableMessage("m"))
 			id++
 		}
-		b := amqp.AppendTransferFrame(nil, 0, &amqp.Transfer{DeliveryID: amqp.Some(id), DeliveryTag: []byte{0}, Settled: amqp.Some(true)}, durably(2*round))
+		b := amqp.AppendTransferFrame(nil, 0, &amqp.Transfer{DeliveryID: amqp.Some(id), DeliveryTag: []byte{0}, Settled: amqp.Some(true)}, durableMessage(2*round))
 		b = amqp.AppendTransferFrame(b, 0, &amqp.Transfer{DeliveryID: amqp.Some(id + 1), DeliveryTag: []byte{1}, Settled: amqp.Some(true)}, message(2*round+1))
 		p.nc.Write(b)
 		id += 2
@@ -214,7 +214,7 @@ func TestFlowStateSurvivesRestart(t *testing.T) {
 	p := open(t, addr)
 	p.sender(0, "q")
 	for i := range uint32(5) {
-		p.put(0, i, nil, durably("m"))
+		p.put(0, i, nil, durableMessage("m"))
 	}
 	b.Purge("q", 2)
 	if err := b.Close(); err != nil {
@@ -282,7 +282,7 @@ func TestOneSyncForEachMessage(t *testing.T) {
 	before := syncs.Load()
 	const n = 100
 	for i := range uint32(n) {
-		p.put(0, i, nil, durably("m"))
+		p.put(0, i, nil, durableMessage("m"))
 		if got := syncs.Load() - before; got != int64(i)+1 {
 			t.Fatalf("%d syncs until message %d was accepted", got, i+1)
 		}
@@ -324,7 +324,7 @@ func TestMemoryOfIdleQueues(t *testing.T) {
 		queues = append(queues, queue.Definition{Name: strconv.Itoa(i), Durable: true})
 	}
 	for ; len(queues) > 0; queues = queues[500:] { // on a busy machine, declaring all at once would time out
-		succeed(t, b.Declare(queues[:500]...))
+		mustSucceed(t, b.Declare(queues[:500]...))
 	}
 	each := int64(0)
 	defer func() { t.Logf("each takes %d octets", each) }()
@@ -371,8 +371,8 @@ func TestDeadLetterIsStoredBeforeTheAnswer(t *testing.T) {
 	p.coordinator(0)
 	txn := p.declare(0, 0)
 	p.sender(1, "q")
-	p.put(1, 1, nil, durably("alone"))
-	p.put(1, 2, nil, durably("in a transaction"))
+	p.put(1, 1, nil, durableMessage("alone"))
+	p.put(1, 2, nil, durableMessage("in a transaction"))
 	p.receiver(2, from("q"))
 	p.send(credit(2, 0, 2))
 	first, second := want[*amqp.Transfer](p), want[*amqp.Transfer](p)
@@ -380,7 +380,7 @@ func TestDeadLetterIsStoredBeforeTheAnswer(t *testing.T) {
 	p.send(&amqp.Disposition{Role: amqp.RoleReceiver, First: first.DeliveryID.V, State: rejected})
 	want[*amqp.Disposition](p)
 	stored(1)
-	p.settle(second, within(txn, amqp.Raw(rejected)))
+	p.settle(second, txnState(txn, amqp.Raw(rejected)))
 	if d := p.put(0, 3, nil, discharge(txn, false)); string(d.State) != string(amqp.StateAccepted) {
 		t.Fatalf("the commit is answered with %q", d.State)
 	}

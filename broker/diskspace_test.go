@@ -15,7 +15,7 @@ type tightStore struct{ *store.Store }
 
 func (tightStore) Fits(size int64) bool { return size <= 500 }
 
-func TestWhatDoesNotFitOnTheDiskIsRefused(t *testing.T) {
+func TestMessageTooLargeForTheDiskIsRefused(t *testing.T) {
 	s, err := store.Open(t.TempDir(), store.Options{})
 	if err != nil {
 		t.Fatal(err)
@@ -27,13 +27,13 @@ func TestWhatDoesNotFitOnTheDiskIsRefused(t *testing.T) {
 			t.Errorf("the outcome is %v, %v; want %s", e, err, want)
 		}
 	}
-	p, fitting := open(t, addr), durably(strings.Repeat("x", 300))
+	p, fitting := open(t, addr), durableMessage(strings.Repeat("x", 300))
 	p.coordinator(0)
 	txn := p.declare(0, 0)
 	p.sender(1, "q")
-	refused(p.put(1, 1, nil, durably(strings.Repeat("x", 600))), amqp.ErrCondResourceLimitExceeded)
-	p.put(1, 2, within(txn, nil), fitting)
-	p.put(1, 3, within(txn, nil), fitting)
+	refused(p.put(1, 1, nil, durableMessage(strings.Repeat("x", 600))), amqp.ErrCondResourceLimitExceeded)
+	p.put(1, 2, txnState(txn, nil), fitting)
+	p.put(1, 3, txnState(txn, nil), fitting)
 	refused(p.put(0, 4, nil, discharge(txn, false)), "amqp:transaction:rollback")
 	p.put(1, 5, nil, fitting)
 	if q, _ := b.Queue("q"); q.Count != 1 {

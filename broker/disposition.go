@@ -16,20 +16,20 @@ type delivery struct {
 
 // Disposition handles the outcomes that a consumer sends. A sender's dispositions are ignored, because the broker settles each
 // incoming message when it sends the outcome.
-func (e engine) Disposition(es *amqp.Session, d *amqp.Disposition) {
+func (e frameHandler) Disposition(es *amqp.Session, d *amqp.Disposition) {
 	if d.Role == amqp.RoleSender {
 		return
 	}
 	k := e.core()
 	s := es.Owner.(*session)
 	if s.bridge != nil {
-		s.bridge.answered(k, d.State)
+		s.bridge.handleRequestOutcome(k, d.State)
 		return
 	}
 	code, terminal := amqp.StateCode(d.State)
 	terminal = terminal && code >= amqp.CodeAccepted && code <= amqp.CodeModified
 	if code == amqp.CodeTransactionalState {
-		s.enlist(k, d)
+		s.ackInTxn(k, d)
 		return
 	}
 	if !terminal && !d.Settled {
@@ -41,32 +41,32 @@ func (e engine) Disposition(es *amqp.Session, d *amqp.Disposition) {
 		state = state.Clone() // the settlement repeats it after the frame is gone
 	}
 	for {
-		id, sent, ok := s.out.Next(first, last)
+		id, sent, ok := s.unsettled.Next(first, last)
 		if !ok {
 			return
 		}
-		s.out.Take(id)
+		s.unsettled.Take(id)
 		outcome := state
 		if !terminal {
-			outcome = sent.l.outcome
+			outcome = sent.l.defaultOutcome
 		}
-		sent.leaveTxn(taking{s, id})
-		var answer *settle
+		sent.leaveTxn(deliveryKey{s, id})
+		var answer *pendingSettle
 		if !d.Settled {
-			answer = &settle{s: s, id: id, state: outcome}
+			answer = &pendingSettle{s: s, id: id, state: outcome}
 		}
 		sent.l.unsettled--
 		if answer != nil {
-			sent.fetch(k, outcome)
+			sent.loadForDeadLetter(k, outcome)
 		}
-		sent.finish(k, outcome, answer)
+		sent.applyOutcome(k, outcome, answer)
 		if id == last {
 			return
 		}
 		if code == amqp.CodeAccepted || code == amqp.CodeRejected {
-			k.pause()
+			k.maybeYield()
 		} else {
-			sent.l.n.pauseReturning(k)
+			sent.l.n.yieldSuspended(k)
 		}
 		first = id + 1
 	}
@@ -74,9 +74,9 @@ func (e engine) Disposition(es *amqp.Session, d *amqp.Disposition) {
 
 // loadForDeadLetter reads the payload from the store if the outcome may dead-letter the message. The move is then part of the batch
 // that the consumer's settlement waits for. The lock is released during the read.
-func (d *delivery) fetch(k *core, outcome amqp.Raw) {
+func (d *delivery) loadForDeadLetter(k *core, outcome amqp.Raw) {
 	n := d.l.n
-	if n.q.Definition.DeadLetterAddress == "" || d.l.consumer.Browse || k.whole {
+	if n.q.Definition.DeadLetterAddress == "" || d.l.consumer.Browse || k.noYield {
 		return
 	}
 	m, ok := n.q.Get(d.seq)
@@ -91,27 +91,27 @@ func (d *delivery) fetch(k *core, outcome amqp.Raw) {
 	err := k.store.Read(n.q.ID, []queue.Seq{d.seq}, func(_ queue.Seq, read []byte) { payload = read })
 	k.Broker.lock()
 	if err != nil {
-		k.fail(err)
+		k.failStore(err)
 		return
 	}
-	n.loaded(k, d.seq, payload)
+	n.restorePayload(k, d.seq, payload)
 }
 
 // applyOutcome removes, requeues or dead-letters the message (AMQP 1.0 part 3 §3.4). If answer is not nil, the delivery is settled
 // once that change is applied.
-func (d *delivery) finish(k *core, outcome amqp.Raw, answer *settle) {
+func (d *delivery) applyOutcome(k *core, outcome amqp.Raw, answer *pendingSettle) {
 	k.work++
 	n := d.l.n
 	d.l.counts.Outcome(outcome, 1)
-	b := k.fast
+	b := k.memoryBatch
 	switch code, _ := amqp.StateCode(outcome); {
 	case d.l.consumer.Browse:
 	case code == amqp.CodeAccepted:
-		b = n.remove(k, d.seq, d.durable, queue.Taken)
+		b = n.removeMessage(k, d.seq, d.durable, queue.Taken)
 	case code == amqp.CodeReleased:
 		b = d.requeue(k, &amqp.Modified{})
 	case code == amqp.CodeRejected:
-		b = k.batchOf(n, d.durable)
+		b = k.batchFor(n, d.durable)
 		d.discard(k, queue.DeadLettered)
 	default:
 		m, err := amqp.DecodeModified(outcome)
@@ -124,7 +124,7 @@ func (d *delivery) finish(k *core, outcome amqp.Raw, answer *settle) {
 		answer.state = outcome
 		b.settles = append(b.settles, *answer)
 	}
-	n.touch(k)
+	n.schedule(k)
 }
 
 func (d *delivery) discard(k *core, r queue.Reason) {

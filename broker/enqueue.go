@@ -10,9 +10,9 @@ import (
 
 // enqueueOrPark enqueues a message, or parks it if it is within credit and the queue is full. own reports that payload need not be
 // copied.
-func (l *inLink) put(k *core, n *node, id amqp.Serial, settled bool, payload []byte, own bool) *amqp.Error {
-	a := incoming{l: l, id: id, settled: settled}
-	if err := read(&a.m, payload, own, k.now, n.q.Definition.DuplicateWindow > 0); err != nil {
+func (l *inLink) enqueueOrPark(k *core, n *node, id amqp.Serial, settled bool, payload []byte, own bool) *amqp.Error {
+	a := incomingMessage{l: l, id: id, settled: settled}
+	if err := parseMessage(&a.m, payload, own, k.now, n.q.Definition.DuplicateWindow > 0); err != nil {
 		return asRefusal(err)
 	}
 	a.m.Format = l.format
@@ -24,34 +24,36 @@ func (l *inLink) put(k *core, n *node, id amqp.Serial, settled bool, payload []b
 }
 
 // enqueue proposes a message to the queue. The sender gets the outcome accepted when the batch is applied.
-func (n *node) enqueue(k *core, in *incoming) *amqp.Error {
-	in.m.Durable = in.m.Durable || k.keepsAll(n)
+func (n *node) enqueue(k *core, in *incomingMessage) *amqp.Error {
+	in.m.Durable = in.m.Durable || k.forcesDurable(n)
 	if e := k.errStorage(n, &in.m); e != nil {
 		return e
 	}
 	if e := n.admitMessage(k, &in.m); e != nil {
 		return e
 	}
-	b := k.batchOf(n, in.m.Durable)
-	m := b.message()
+	b := k.batchFor(n, in.m.Durable)
+	m := b.newMessage()
 	*m = in.m
 	var v queue.Verdict
 	b.ops, v = n.q.Propose(b.ops, m)
-	n.touch(k)
+	n.schedule(k)
 	if v != queue.OK && v != queue.Duplicate {
 		return errFull(n, v)
 	}
-	a := accept{l: in.l, n: n, first: in.id, last: in.id, state: amqp.StateAccepted}
+	a := pendingAccept{l: in.l, n: n, first: in.id, last: in.id, state: amqp.StateAccepted}
 	if in.settled {
 		a.state = nil
 	}
-	b.accept(a)
+	b.addAccept(a)
 	return nil
 }
 
 // forcesDurable reports whether every message for the queue is stored, even one that is not marked durable. That is so in a
 // cluster, and for a queue that is replicated to another site.
-func (k *core) keepsAll(n *node) bool { return k.opts.Store != nil || (k.store != nil && k.tells(n.q)) }
+func (k *core) forcesDurable(n *node) bool {
+	return k.opts.Store != nil || (k.store != nil && k.replicates(n.q))
+}
 
 func asRefusal(err error) *amqp.Error {
 	if e, ok := err.(*amqp.Error); ok {
@@ -62,13 +64,13 @@ func asRefusal(err error) *amqp.Error {
 
 // errStorage returns why the store or a replication log cannot take a message, or nil. It does not check the queue's limits.
 func (k *core) errStorage(n *node, m *queue.Message) *amqp.Error {
-	if n.dead(k) {
-		return k.errFailed()
+	if n.storeFailed(k) {
+		return k.errStoreFailed()
 	}
 	if !m.Durable || !n.q.Definition.Durable {
 		return k.errBacklog(n)
 	}
-	if !k.full {
+	if !k.diskFull {
 		return cmp.Or(k.errDisk(n, int64(m.Size)), k.errBacklog(n))
 	}
 	return errLimit(n, "disk", "the disk of the broker is full: durable messages are refused until space is freed")

@@ -9,7 +9,7 @@ import (
 	"qdrouter/broker/queue"
 )
 
-func expiring(ttl uint32, at int64) []byte {
+func expiringMessage(ttl uint32, at int64) []byte {
 	return (&amqp.Message{
 		Header:             &amqp.Header{Durable: true, TTL: amqp.Opt[uint32]{V: ttl, Set: ttl > 0}},
 		MessageAnnotations: amqp.Map{{Key: amqp.Symbol("x-kept"), Value: true}},
@@ -25,14 +25,14 @@ func receiveOne(t *testing.T, addr, name string) (*peer, *amqp.Message) {
 	p.send(credit(0, 0, 1))
 	_, payload := wantPayload[*amqp.Transfer](p)
 	m, err := amqp.DecodeMessage(payload)
-	succeed(t, err)
+	mustSucceed(t, err)
 	return p, m
 }
 
 func TestUnsetExpiryTimeMeansNone(t *testing.T) {
 	const unsetDotNetDate = -62135596800000
 	b, addr := start(t, broker.Options{}, queue.Definition{Name: "q"})
-	enqueueAll(t, addr, "q", expiring(0, 0), expiring(0, unsetDotNetDate), expiring(3_600_000, 0))
+	enqueueAll(t, addr, "q", expiringMessage(0, 0), expiringMessage(0, unsetDotNetDate), expiringMessage(3_600_000, 0))
 	list, err := b.Browse("q", 0, 10)
 	if err != nil || len(list) != 3 || list[0].Expires != 0 || list[1].Expires != 0 || list[2].Expires < time.Now().UnixMilli() {
 		t.Errorf("the queue has %+v, %v", list, err)
@@ -46,14 +46,14 @@ func TestDeadLettersAreDeliveredWithoutExpiry(t *testing.T) {
 			b, addr := start(t, o, queue.Definition{Name: "q", Durable: true, ExpiryAddress: "dead", DeadLetterAddress: "dead"},
 				queue.Definition{Name: "dead", Durable: true})
 			if how == "rejected" {
-				enqueueAll(t, addr, "q", expiring(3_600_000, time.Now().Add(time.Hour).UnixMilli()))
+				enqueueAll(t, addr, "q", expiringMessage(3_600_000, time.Now().Add(time.Hour).UnixMilli()))
 				p, m := receiveOne(t, addr, "q")
 				if !m.Header.TTL.Set || !m.Properties.AbsoluteExpiryTime.Set {
 					t.Errorf("a live message has lost its expiry: %+v, %+v", m.Header, m.Properties)
 				}
 				p.send(&amqp.Disposition{Role: amqp.RoleReceiver, Settled: true, State: amqp.AppendRejected(nil, nil)})
 			} else {
-				enqueueAll(t, addr, "q", expiring(1, time.Now().UnixMilli()))
+				enqueueAll(t, addr, "q", expiringMessage(1, time.Now().UnixMilli()))
 			}
 			until(t, "the dead letter", func() bool { q, _ := b.Queue("dead"); return q.Enqueued == 1 })
 			name := "dead"
@@ -61,9 +61,9 @@ func TestDeadLettersAreDeliveredWithoutExpiry(t *testing.T) {
 			case "moved back":
 				name = "q"
 				_, err := b.Move("dead", "q", 0)
-				succeed(t, err)
+				mustSucceed(t, err)
 			case "restarted":
-				succeed(t, b.Close())
+				mustSucceed(t, b.Close())
 				_, addr = start(t, o)
 			}
 			_, m := receiveOne(t, addr, name)

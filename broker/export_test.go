@@ -4,7 +4,7 @@ package broker
 func (b *Broker) AtRest() bool {
 	k := b.lock()
 	defer k.unlock()
-	return len(k.unfinished) == 0
+	return len(k.deferredNodes) == 0
 }
 
 // ExpireHandover makes the deadline of a queue's handover pass.
@@ -12,14 +12,14 @@ func (b *Broker) ExpireHandover(name string) {
 	k := b.lock()
 	defer k.unlock()
 	n := k.nodes[name]
-	n.leaves = min(n.leaves, 1)
+	n.handoverDeadline = min(n.handoverDeadline, 1)
 }
 
 // ExpireGapTimeout makes a bridge stop waiting for missing events.
 func (b *Broker) ExpireGapTimeout(name string) {
 	k := b.lock()
 	defer k.unlock()
-	if g := k.nodes[name].bridge; len(g.ahead) > 0 {
-		g.missed, g.moved = gapTries, -gapPatience
+	if g := k.nodes[name].bridge; len(g.buffered) > 0 {
+		g.gapRetries, g.lastProgress = maxGapRetries, -gapTimeout
 	}
 }

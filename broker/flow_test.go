@@ -12,7 +12,7 @@ import (
 
 // Above the stop threshold, the senders' credit is revoked. They get new credit below the resume threshold. A sender that attaches
 // in between gets none.
-func TestFlowStopTakesCreditBack(t *testing.T) {
+func TestFlowStopRevokesCredit(t *testing.T) {
 	b, addr := start(t, broker.Options{LinkCapacity: 8}, queue.Definition{Name: "q", FlowStopCount: 4, FlowResumeCount: 2})
 	p := open(t, addr)
 	p.sender(0, "q")
@@ -135,7 +135,7 @@ func discharge(txn []byte, fail bool) []byte {
 	return message(amqp.Described{Descriptor: uint64(amqp.CodeDischarge), Value: amqp.List{txn, fail}})
 }
 
-func within(txn []byte, outcome any) amqp.Raw {
+func txnState(txn []byte, outcome any) amqp.Raw {
 	return amqp.AppendValue(nil, amqp.Described{Descriptor: uint64(amqp.CodeTransactionalState), Value: amqp.List{txn, outcome}})
 }
 
@@ -157,11 +157,11 @@ func TestTransactions(t *testing.T) {
 					p.coordinator(1)
 					txn, other := p.declare(1, 1), p.declare(1, 2)
 					p.sender(2, "out")
-					p.put(2, 3, within(txn, nil), message("posted"))
+					p.put(2, 3, txnState(txn, nil), message("posted"))
 					p.receiver(3, from("in"))
 					p.send(credit(3, 0, 1))
 					tr := want[*amqp.Transfer](p)
-					p.send(&amqp.Disposition{Role: amqp.RoleReceiver, First: tr.DeliveryID.V, Settled: settled, State: within(txn, amqp.StateAccepted)})
+					p.send(&amqp.Disposition{Role: amqp.RoleReceiver, First: tr.DeliveryID.V, Settled: settled, State: txnState(txn, amqp.StateAccepted)})
 					count := func(name string) int64 { q, _ := b.Queue(name); return q.Count }
 					p.put(1, 4, nil, discharge(other, false)) // a round trip, so all earlier frames are processed
 					if count("in") != 1 || count("out") != 0 || b.Info().Transactions != 1 {
@@ -208,10 +208,10 @@ func TestTransactionErrors(t *testing.T) {
 		}
 	}
 	refused(p.put(0, 0, nil, discharge([]byte("no"), false)), "amqp:transaction:unknown-id")
-	refused(p.put(1, 1, within([]byte("no"), nil), message("m")), "amqp:transaction:unknown-id")
+	refused(p.put(1, 1, txnState([]byte("no"), nil), message("m")), "amqp:transaction:unknown-id")
 	txn := p.declare(0, 2)
-	p.put(1, 3, within(txn, nil), message("a"))
-	p.put(1, 4, within(txn, nil), message("b"))
+	p.put(1, 3, txnState(txn, nil), message("a"))
+	p.put(1, 4, txnState(txn, nil), message("b"))
 	refused(p.put(0, 5, nil, discharge(txn, false)), "amqp:transaction:rollback")
 	id := uint32(6)
 	for ; id < 2000; id++ {
@@ -235,8 +235,8 @@ func TestCommitToQueueThatFilledUp(t *testing.T) {
 	want[*amqp.Attach](p)
 	p.sender(1, "")
 	txn := p.declare(0, 0)
-	p.put(1, 1, within(txn, nil), to("a"))
-	p.put(1, 2, within(txn, nil), to("b"))
+	p.put(1, 1, txnState(txn, nil), to("a"))
+	p.put(1, 2, txnState(txn, nil), to("b"))
 	p.put(1, 3, nil, to("b"))
 	d := p.put(0, 4, nil, discharge(txn, false))
 	if e, err := amqp.DecodeRejected(d.State); err != nil || e.Condition != "amqp:transaction:rollback" || !strings.Contains(e.Description, `"b"`) {
@@ -247,8 +247,8 @@ func TestCommitToQueueThatFilledUp(t *testing.T) {
 	}
 	b.Purge("b", 0)
 	txn = p.declare(0, 5)
-	p.put(1, 6, within(txn, nil), to("a"))
-	p.put(1, 7, within(txn, nil), to("b"))
+	p.put(1, 6, txnState(txn, nil), to("a"))
+	p.put(1, 7, txnState(txn, nil), to("b"))
 	if d := p.put(0, 8, nil, discharge(txn, false)); string(d.State) != string(amqp.StateAccepted) {
 		t.Errorf("with room the commit is answered with %x", d.State)
 	}
@@ -267,11 +267,11 @@ func TestTransactionWaitsForAStoppedQueue(t *testing.T) {
 	p.coordinator(0)
 	txn := p.declare(0, 0)
 	p.sender(1, "")
-	p.transfer(&amqp.Transfer{Handle: 1, DeliveryID: amqp.Some[uint32](1), DeliveryTag: []byte{1}, State: within(txn, nil)},
+	p.transfer(&amqp.Transfer{Handle: 1, DeliveryID: amqp.Some[uint32](1), DeliveryTag: []byte{1}, State: txnState(txn, nil)},
 		(&amqp.Message{Properties: &amqp.Properties{To: amqp.Some("q")}, Body: "m"}).Append(nil))
 	p.declare(0, 2) // its response arrives first
 	b.Purge("q", 0)
-	if d := want[*amqp.Disposition](p); d.First != 1 || string(d.State) != string(within(txn, amqp.StateAccepted)) {
+	if d := want[*amqp.Disposition](p); d.First != 1 || string(d.State) != string(txnState(txn, amqp.StateAccepted)) {
 		t.Errorf("then %+v", d)
 	}
 	if p.put(0, 3, nil, discharge(txn, false)); depth(b, "q") != 1 {

@@ -22,7 +22,7 @@ type progress struct {
 func (k *core) noteProgress() {
 	p := &k.progress
 	p.locked.Store(k.elapsed)
-	if p.pending == 0 || p.finished || k.full || k.opts.Store != nil {
+	if p.pending == 0 || p.finished || k.diskFull || k.opts.Store != nil {
 		p.stored.Store(k.elapsed)
 	}
 	p.finished = false
@@ -40,7 +40,7 @@ func (b *Broker) Stalled(limit time.Duration) error {
 	default:
 	}
 	age := func(at *atomic.Int64) time.Duration {
-		return time.Since(b.core.begun) - time.Duration(at.Load())*time.Millisecond
+		return time.Since(b.core.startTime) - time.Duration(at.Load())*time.Millisecond
 	}
 	if d := age(&b.progress.locked); d > limit {
 		return fmt.Errorf("the broker %s is stuck: one operation has blocked all queues for %v", b.opts.Name, d.Round(time.Second))

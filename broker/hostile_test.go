@@ -44,7 +44,7 @@ func TestPeerThatDoesNotRead(t *testing.T) {
 }
 
 // A consumer that disconnects with thousands of unsettled messages leaves them in order, and detached links leak nothing.
-func TestComingAndGoing(t *testing.T) {
+func TestConsumerChurnLeaksNothing(t *testing.T) {
 	b, addr := start(t, broker.Options{}, queue.Definition{Name: "q"})
 	p := open(t, addr)
 	p.sender(0, "q")

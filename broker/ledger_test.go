@@ -19,16 +19,16 @@ type ledger struct {
 	refused  atomic.Int64      // messages with an outcome other than accepted
 	mu       sync.Mutex
 	last     uint64
-	messages map[uint64]fate
+	messages map[uint64]messageFate
 	accepted int // messages that the broker has accepted
 	left     int // accepted messages that must still be delivered
 	answered int // receiver outcomes that the broker has settled
 	wrong    []string
 }
 
-type fate struct{ accepted, taken, settled bool }
+type messageFate struct{ accepted, taken, settled bool }
 
-func newLedger() *ledger { return &ledger{messages: map[uint64]fate{}} }
+func newLedger() *ledger { return &ledger{messages: map[uint64]messageFate{}} }
 
 // id returns an unused message id.
 func (l *ledger) id() uint64 {
@@ -39,15 +39,15 @@ func (l *ledger) id() uint64 {
 }
 
 // accept records that the broker has accepted a message.
-func (l *ledger) accept(id uint64) { l.note(id, fate{accepted: true}) }
+func (l *ledger) accept(id uint64) { l.note(id, messageFate{accepted: true}) }
 
 // take records that the receiver is about to accept a message.
-func (l *ledger) take(id uint64) { l.note(id, fate{taken: true}) }
+func (l *ledger) take(id uint64) { l.note(id, messageFate{taken: true}) }
 
 // settle records that the broker has settled the receiver's outcome.
-func (l *ledger) settle(id uint64) { l.note(id, fate{settled: true}) }
+func (l *ledger) settle(id uint64) { l.note(id, messageFate{settled: true}) }
 
-func (l *ledger) note(id uint64, now fate) {
+func (l *ledger) note(id uint64, now messageFate) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	f := l.messages[id]
@@ -58,7 +58,7 @@ func (l *ledger) note(id uint64, now fate) {
 	if now.accepted {
 		l.accepted++
 	}
-	f = fate{f.accepted || now.accepted, f.taken || now.taken, f.settled || now.settled}
+	f = messageFate{f.accepted || now.accepted, f.taken || now.taken, f.settled || now.settled}
 	l.messages[id] = f
 	if now.settled {
 		l.answered++

@@ -11,11 +11,11 @@ import (
 
 // RemoteAttach answers a peer's attach. A refusal is an attach without the broker's terminus, followed by a detach with the error
 // (AMQP 1.0 part 2 §2.6.3).
-func (e engine) RemoteAttach(el *amqp.Link, a *amqp.Attach) *amqp.Error {
+func (e frameHandler) RemoteAttach(el *amqp.Link, a *amqp.Attach) *amqp.Error {
 	k := e.core()
-	e.touch(k)
+	e.markDirty(k)
 	s := el.Session.Owner.(*session)
-	if _, ours := el.Owner.(ownLink); ours {
+	if _, ours := el.Owner.(brokerInitiatedLink); ours {
 		return e.chargeLinks()
 	}
 	r := &amqp.Attach{SndSettleMode: a.SndSettleMode, Source: a.Source, Target: a.Target, Coordinator: a.Coordinator}
@@ -50,14 +50,14 @@ func (e engine) RemoteAttach(el *amqp.Link, a *amqp.Attach) *amqp.Error {
 		el.Attach(r)
 		el.Detach(true, refusal)
 		if denial == nil {
-			e.left(a.Role)
+			e.notifyGuardDetach(a.Role)
 		}
 	}
 	return e.chargeLinks()
 }
 
 // notifyGuardDetach reports the end of a link to the connection's guard.
-func (c *conn) left(peerRole amqp.Role) {
+func (c *conn) notifyGuardDetach(peerRole amqp.Role) {
 	if c.guard != nil {
 		c.guard.Detach(peerRole)
 	}
@@ -78,12 +78,12 @@ func (c *conn) maxMessageSize() uint64 {
 // attachIn attaches a link on which the peer sends. a is the peer's attach, and r the response to complete.
 func (s *session) attachIn(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal *amqp.Error) {
 	user := account{user: s.c.userOf(k, a)}
-	l := &inLink{s: s, e: el, id: s.c.nextLinkID(), own: user, record: user}
-	if refusal = s.c.chargeLink(k, &l.record, a, nil); refusal != nil {
+	l := &inLink{s: s, e: el, id: s.c.nextLinkID(), ownAccount: user, linkAccount: user}
+	if refusal = s.c.chargeLink(k, &l.linkAccount, a, nil); refusal != nil {
 		return refusal
 	}
-	defer l.record.closeIfRefused(k, &refusal)
-	l.sender.Capacity = int64(s.c.capacity)
+	defer l.linkAccount.closeIfRefused(k, &refusal)
+	l.sender.Capacity = int64(s.c.linkCapacity)
 	switch {
 	case a.Coordinator != nil:
 		l.control = true
@@ -101,21 +101,21 @@ func (s *session) attachIn(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal *
 			r.Properties = queuelink.Properties(k.host(), k.journalPosition())
 			break
 		}
-		n, err := s.c.terminus(k, &user, to.Queue, forClient, t.Dynamic, t.DynamicNodeProperties)
+		n, err := s.c.resolveTerminus(k, &user, to.Queue, forClient, t.Dynamic, t.DynamicNodeProperties)
 		if err != nil && err.Condition == amqp.ErrCondResourceLimitExceeded && forClient && isAnonymousSender(a) {
-			l.uncreated = to.Queue
+			l.uncreatedQueue = to.Queue
 			break
 		}
 		if err == nil {
 			l.logPeer, err = s.c.admitToLog(n, a, forClient)
 		}
 		if err == nil {
-			err = passing(n.refuses(amqp.RoleSender, false), forClient)
+			err = asTemporary(n.checkRole(amqp.RoleSender, false), forClient)
 		}
 		if err != nil {
 			return err
 		}
-		l.n, l.made, l.forClient, l.waypoint = n, t.Dynamic, forClient, s.c.isWaypoint(a)
+		l.n, l.createdQueue, l.forClient, l.waypoint = n, t.Dynamic, forClient, s.c.isWaypoint(a)
 		if t.Dynamic {
 			t.Address = amqp.Some(strings.TrimPrefix(n.q.Definition.Name, string(s.c.tenant)))
 		}
@@ -126,8 +126,8 @@ func (s *session) attachIn(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal *
 	el.Attach(r)
 	l.budget().Attach(&l.sender, a.InitialDeliveryCount.V, k.elapsed)
 	if l.n == nil {
-		s.free[&l.sender] = l
-		l.grant(k)
+		s.unboundLinks[&l.sender] = l
+		l.grantUnboundCredit(k)
 		return nil
 	}
 	l.n.senders[&l.sender] = l
@@ -135,7 +135,7 @@ func (s *session) attachIn(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal *
 	if l.waypoint {
 		l.n.waypoints.producers++
 	}
-	l.n.touch(k)
+	l.n.schedule(k)
 	return nil
 }
 
@@ -148,11 +148,11 @@ func (s *session) attachOut(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal 
 	if !src.Dynamic && src.Address.V == "" {
 		return &amqp.Error{Condition: amqp.ErrCondInvalidField, Description: "the source has no address"}
 	}
-	l := &outLink{s: s, e: el, id: s.c.nextLinkID(), outcome: src.DefaultOutcome.Clone()}
-	if l.outcome == nil {
-		l.outcome = stateFailed
+	l := &outLink{s: s, e: el, id: s.c.nextLinkID(), defaultOutcome: src.DefaultOutcome.Clone()}
+	if l.defaultOutcome == nil {
+		l.defaultOutcome = stateFailed
 	}
-	l.settles = a.SndSettleMode.Set && a.SndSettleMode.V == amqp.SndSettleModeSettled
+	l.presettled = a.SndSettleMode.Set && a.SndSettleMode.V == amqp.SndSettleModeSettled
 	var err *amqp.Error
 	if l.filter, err = newFilter(&k.state, src.Filter); err != nil {
 		return err
@@ -160,16 +160,16 @@ func (s *session) attachOut(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal 
 	if l.filter != nil {
 		l.consumer.Match = l.filter.match
 	}
-	l.record.user = s.c.userOf(k, a)
-	if err = s.c.chargeLink(k, &l.record, a, l.filter); err != nil {
+	l.linkAccount.user = s.c.userOf(k, a)
+	if err = s.c.chargeLink(k, &l.linkAccount, a, l.filter); err != nil {
 		return err
 	}
-	defer l.record.closeIfRefused(k, &refusal)
+	defer l.linkAccount.closeIfRefused(k, &refusal)
 	from, forClient := s.c.brokerAddress(k, a)
-	if l.n, err = s.c.terminus(k, &l.record, from.Queue, forClient, src.Dynamic, src.DynamicNodeProperties); err != nil {
+	if l.n, err = s.c.resolveTerminus(k, &l.linkAccount, from.Queue, forClient, src.Dynamic, src.DynamicNodeProperties); err != nil {
 		return err
 	}
-	l.made, l.forClient, l.waypoint = src.Dynamic, forClient, s.c.isWaypoint(a)
+	l.createdQueue, l.forClient, l.waypoint = src.Dynamic, forClient, s.c.isWaypoint(a)
 	if src.Dynamic {
 		src.Address = amqp.Some(strings.TrimPrefix(l.n.q.Definition.Name, string(s.c.tenant)))
 	}
@@ -177,11 +177,11 @@ func (s *session) attachOut(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal 
 		return err
 	}
 	l.consumer.Browse = src.DistributionMode == "copy"
-	if err = l.n.refuses(amqp.RoleReceiver, l.consumer.Browse && !forClient); err != nil { // a router's client browses the live queue
-		return passing(err, forClient)
+	if err = l.n.checkRole(amqp.RoleReceiver, l.consumer.Browse && !forClient); err != nil { // a router's client browses the live queue
+		return asTemporary(err, forClient)
 	}
 	if l.n.log != nil && src.DefaultOutcome == nil {
-		l.outcome = amqp.StateReleased // a lost link must not count as a failed delivery of an event
+		l.defaultOutcome = amqp.StateReleased // a lost link must not count as a failed delivery of an event
 	}
 	r.Source = src
 	if l.waypoint {
@@ -191,7 +191,7 @@ func (s *session) attachOut(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal 
 	el.Attach(r)
 	l.n.q.Attach(&l.consumer)
 	l.n.receivers[l] = struct{}{}
-	l.n.touch(k)
+	l.n.schedule(k)
 	return nil
 }
 
@@ -199,27 +199,27 @@ func (s *session) attachOut(k *core, el *amqp.Link, a, r *amqp.Attach) (refusal 
 var stateFailed = amqp.Raw(amqp.AppendModified(nil, true, false, nil))
 
 // resolveTerminus returns the queue for a link's source or target. It creates a dynamic queue, or one that a template covers.
-func (c *conn) terminus(k *core, creator *account, address string, forClient, dynamic bool, properties amqp.Raw) (*node, *amqp.Error) {
+func (c *conn) resolveTerminus(k *core, creator *account, address string, forClient, dynamic bool, properties amqp.Raw) (*node, *amqp.Error) {
 	if forClient {
 		return k.findForClient(address, creator)
 	}
 	if !dynamic {
-		return k.find(c.queueName(address), creator)
+		return k.findOrCreate(c.queueName(address), creator)
 	}
 	d := k.opts.Dynamic
-	d.Durable, d.Lifetime = false, lifetime(properties)
-	d.Name = c.queueName(k.name(d.Name))
+	d.Durable, d.Lifetime = false, parseLifetime(properties)
+	d.Name = c.queueName(k.uniqueName(d.Name))
 	return k.createOnDemand(&d, nil, creator)
 }
 
 // uniqueName generates a name that starts with prefix and that no other queue has.
-func (k *core) name(prefix string) string {
-	k.names++
-	return fmt.Sprintf("%s%x-%d", prefix, k.born, k.names)
+func (k *core) uniqueName(prefix string) string {
+	k.nameCounter++
+	return fmt.Sprintf("%s%x-%d", prefix, k.startMillis, k.nameCounter)
 }
 
 // parseLifetime reads the lifetime-policy of dynamic-node-properties (AMQP 1.0 part 3 §3.5.10).
-func lifetime(properties amqp.Raw) queue.Lifetime {
+func parseLifetime(properties amqp.Raw) queue.Lifetime {
 	it, err := amqp.IterMap(properties)
 	if err != nil {
 		return queue.WithLink
@@ -241,32 +241,32 @@ func lifetime(properties amqp.Raw) queue.Lifetime {
 }
 
 // RemoteDetach answers a peer's detach.
-func (e engine) RemoteDetach(el *amqp.Link, d *amqp.Detach) {
+func (e frameHandler) RemoteDetach(el *amqp.Link, d *amqp.Detach) {
 	k := e.core()
-	e.touch(k)
-	if own, ok := el.Owner.(ownLink); ok {
-		own.refused(k, d.Error)
+	e.markDirty(k)
+	if own, ok := el.Owner.(brokerInitiatedLink); ok {
+		own.remoteDetached(k, d.Error)
 	}
-	if l, ok := el.Owner.(*outLink); ok && !l.gone {
+	if l, ok := el.Owner.(*outLink); ok && !l.detached {
 		l.orderly = d.Error == nil
 	}
-	if l, ok := el.Owner.(closer); ok {
-		l.lose(k)
+	if l, ok := el.Owner.(linkOwner); ok {
+		l.cleanUp(k)
 	}
 	el.Detach(d.Closed, nil)
 	e.chargeLinks()
 }
 
 // LinkFailed releases a link that the engine has detached because its peer sent without credit.
-func (e engine) LinkFailed(el *amqp.Link, _ *amqp.Error) {
+func (e frameHandler) LinkFailed(el *amqp.Link, _ *amqp.Error) {
 	k := e.core()
-	e.touch(k)
-	if l, ok := el.Owner.(closer); ok {
-		l.lose(k)
+	e.markDirty(k)
+	if l, ok := el.Owner.(linkOwner); ok {
+		l.cleanUp(k)
 	}
 }
 
 // A linkOwner is the broker's state for an AMQP link of either direction.
-type closer interface {
-	lose(*core) // the link has ended: unregister it and release what it holds
+type linkOwner interface {
+	cleanUp(*core) // the link has ended: unregister it and release what it holds
 }

@@ -10,30 +10,30 @@ import (
 
 // An inLink is a link on which the peer sends: to one queue, to the address in each message, or to the transaction coordinator.
 type inLink struct {
-	s       *session
-	e       *amqp.Link
-	n       *node        // nil for an anonymous link and for a coordinator link
-	control bool         // a link to the coordinator, or a router's control link
-	sender  queue.Sender // the link's credit, within the budget that the budget method returns
-	gone    bool
-	made    bool // the link created its dynamic queue
+	s            *session
+	e            *amqp.Link
+	n            *node        // nil for an anonymous link and for a coordinator link
+	control      bool         // a link to the coordinator, or a router's control link
+	sender       queue.Sender // the link's credit, within the budget that the budget method returns
+	detached     bool
+	createdQueue bool // the link created its dynamic queue
 
-	forClient bool     // a router attached it for one of its clients
-	uncreated string   // the queue of a broker link without n, which a limit kept from being created
-	waypoint  bool     // the router's own link for message-routed traffic
-	client    *client  // nil unless this is a router's control link
-	declared  int      // open transactions that were declared on this link
-	own       account  // see payer
-	record    account  // see chargeLink
-	logPeer   *logPeer // nil unless the link leads to a replicationSource
+	forClient      bool       // a router attached it for one of its clients
+	uncreatedQueue string     // the queue of a broker link without n, which a limit kept from being created
+	waypoint       bool       // the router's own link for message-routed traffic
+	client         *txnClient // nil unless this is a router's control link
+	declared       int        // open transactions that were declared on this link
+	ownAccount     account    // see payer
+	linkAccount    account    // see chargeLink
+	logPeer        *logPeer   // nil unless the link leads to a replicationSource
 
 	id     uint64 // management identity; 0 = not listed
 	counts brokerconn.Counts
 
-	withheld []accept // accepts delayed by flow control until the link's credit is revoked
+	withheld []pendingAccept // accepts delayed by flow control until the link's credit is revoked
 
-	partial *partial // nil between deliveries
-	state   amqp.Raw // delivery state of the message that is arriving
+	partial *partialMessage // nil between deliveries
+	state   amqp.Raw        // delivery state of the message that is arriving
 
 	// The first frame of the latest delivery decides these.
 	format   uint32
@@ -43,52 +43,52 @@ type inLink struct {
 // payer returns the account for the link's incomplete messages and transactions.
 func (l *inLink) payer() *account {
 	if l.s.c.uplink {
-		return &l.own
+		return &l.ownAccount
 	}
 	return &l.s.c.account
 }
 
 // grantUnboundCredit issues credit to the session's links that have no queue. Only their unsettled deliveries limit it. It does
 // nothing if l has a queue.
-func (l *inLink) grant(k *core) {
-	if l.n == nil && !l.gone {
+func (l *inLink) grantUnboundCredit(k *core) {
+	if l.n == nil && !l.detached {
 		for _, s := range l.s.budget.Balance(nil, 1<<62, false, k.elapsed) {
-			l.s.free[s].allow(k, false)
+			l.s.unboundLinks[s].sendCredit(k, false)
 		}
 	}
 }
 
 // sendCredit sends a flow with the link's credit. With echo, the flow asks the peer to reply.
-func (l *inLink) allow(k *core, echo bool) {
+func (l *inLink) sendCredit(k *core, echo bool) {
 	credit := l.sender.Credit()
 	if l.s.c.quiesced && !l.control {
 		credit = 0
 	} else if l.partial != nil && credit > 0 {
 		credit-- // the budget counts a message when it is complete, the peer when it starts
 	}
-	l.s.c.touch(k)
+	l.s.c.markDirty(k)
 	l.e.Allow(credit, echo)
 }
 
 // Transfer handles one frame of an incoming message.
-func (e engine) Transfer(el *amqp.Link, t *amqp.Transfer, payload []byte) *amqp.Error {
+func (e frameHandler) Transfer(el *amqp.Link, t *amqp.Transfer, payload []byte) *amqp.Error {
 	k := e.core()
 	if el.Session.WindowLow() {
-		e.touch(k)
+		e.markDirty(k)
 		el.Session.FlowDue()
 	}
 	l, ok := el.Owner.(*inLink)
-	if feed, ours := el.Owner.(feed); ours {
-		feed.transfer(k, t, payload)
+	if feed, ours := el.Owner.(eventLink); ours {
+		feed.handleTransfer(k, t, payload)
 	}
-	if !ok || l.gone {
+	if !ok || l.detached {
 		return nil
 	}
 	if t.Aborted {
-		l.forgetPart(k)
+		l.dropPartial(k)
 		l.state = nil
-		l.received(k)
-		l.settled(k, 1)
+		l.countReceived(k)
+		l.returnCredit(k, 1)
 		return nil
 	}
 	if l.partial == nil {
@@ -102,28 +102,28 @@ func (e engine) Transfer(el *amqp.Link, t *amqp.Transfer, payload []byte) *amqp.
 		size += l.partial.size
 	}
 	if most := e.maxMessageSize(); most > 0 && uint64(size) > most {
-		l.end(k, &amqp.Error{Condition: amqp.ErrCondMessageSizeExceeded, Description: fmt.Sprintf("the message exceeds the maximum message size of %d bytes", most)})
+		l.detachWithError(k, &amqp.Error{Condition: amqp.ErrCondMessageSizeExceeded, Description: fmt.Sprintf("the message exceeds the maximum message size of %d bytes", most)})
 		return nil
 	}
 	if l.partial == nil {
 		if !t.More {
-			l.arrive(k, t, payload, nil)
+			l.handleMessage(k, t, payload, nil)
 			return nil
 		}
 		l.partial = l.newPartial(k, payload)
 	}
 	p := l.partial
-	l.gather(k, payload)
-	if t.More || l.gone {
+	l.addFrame(k, payload)
+	if t.More || l.detached {
 		return nil
 	}
 	payload = nil
 	if p.refusal == nil {
-		payload = p.whole(k)
+		payload = p.assemble(k)
 	}
-	if !l.gone {
-		l.forgetPart(k)
-		l.arrive(k, t, payload, p)
+	if !l.detached {
+		l.dropPartial(k)
+		l.handleMessage(k, t, payload, p)
 	}
 	return nil
 }
@@ -135,30 +135,30 @@ func (l *inLink) budget() *queue.Budget {
 	return &l.s.budget
 }
 
-func (l *inLink) received(k *core) {
+func (l *inLink) countReceived(k *core) {
 	l.budget().Received(&l.sender, k.elapsed)
 	if l.e.Overdrawn() {
-		l.s.c.touch(k)
+		l.s.c.markDirty(k)
 		l.e.FlowDue()
 	}
 }
 
 // returnCredit records that n deliveries are settled, so the peer can get credit for as many again if there is space.
-func (l *inLink) settled(k *core, n int64) {
-	if l.gone {
+func (l *inLink) returnCredit(k *core, n int64) {
+	if l.detached {
 		return
 	}
 	l.budget().Settled(&l.sender, n)
 	if l.n != nil {
-		l.n.touch(k)
+		l.n.schedule(k)
 	} else {
-		l.grant(k)
+		l.grantUnboundCredit(k)
 	}
 }
 
 // handleMessage processes a complete message. p is nil if it had one frame, whose payload still belongs to the connection's reader.
-func (l *inLink) arrive(k *core, t *amqp.Transfer, payload []byte, p *partial) {
-	l.received(k)
+func (l *inLink) handleMessage(k *core, t *amqp.Transfer, payload []byte, p *partialMessage) {
+	l.countReceived(k)
 	l.counts.Delivery(t.Settled.V)
 	l.s.c.delivered = k.elapsed + 1
 	id := amqp.Serial(t.DeliveryID.V)
@@ -166,7 +166,7 @@ func (l *inLink) arrive(k *core, t *amqp.Transfer, payload []byte, p *partial) {
 	l.state = nil
 	own, dropped := p != nil, p != nil && p.refusal != nil
 	if l.control && !dropped {
-		l.command(k, id, t.Settled.V, payload)
+		l.handleTxnCommand(k, id, t.Settled.V, payload)
 		return
 	}
 	tx, unknown := l.s.c.transactionOf(k, state)
@@ -174,39 +174,39 @@ func (l *inLink) arrive(k *core, t *amqp.Transfer, payload []byte, p *partial) {
 	if guard := l.s.c.guard; dropped {
 		n, refusal = p.target, p.refusal
 	} else if n == nil {
-		n, refusal = l.recipient(k, payload)
+		n, refusal = l.resolveRecipient(k, payload)
 	} else if guard != nil {
 		refusal = guard.Message(payload, "")
 	}
 	if refusal == nil {
-		refusal = n.refuses(amqp.RoleSender, false)
+		refusal = n.checkRole(amqp.RoleSender, false)
 	}
 	if refusal == nil {
 		if n.log != nil {
-			refusal = l.heed(k, n, id, t.Settled.V, tx != nil || unknown != nil, payload)
+			refusal = l.handleBridgeRequest(k, n, id, t.Settled.V, tx != nil || unknown != nil, payload)
 		} else if unknown != nil {
 			refusal = unknown
 		} else if tx != nil {
-			refusal = l.post(k, n, id, t.Settled.V, tx, payload, own)
+			refusal = l.sendInTxn(k, n, id, t.Settled.V, tx, payload, own)
 		} else {
-			refusal = l.put(k, n, id, t.Settled.V, payload, own)
+			refusal = l.enqueueOrPark(k, n, id, t.Settled.V, payload, own)
 		}
 	}
 	if refusal != nil {
-		l.decline(k, n, id, t.Settled.V, refusal)
+		l.refuseByPolicy(k, n, id, t.Settled.V, refusal)
 	}
 	if tx != nil {
 		tx.work++
 		tx.fail(k, refusal)
-		tx.resume(k)
+		tx.tryCommit(k)
 	}
 }
 
 // resolveRecipient returns the queue for a message on a link that has none: uncreatedQueue if that is set, or else the queue that
 // the message's to field names.
-func (l *inLink) recipient(k *core, payload []byte) (*node, *amqp.Error) {
-	if l.uncreated != "" {
-		return k.findForClient(l.uncreated, &l.own)
+func (l *inLink) resolveRecipient(k *core, payload []byte) (*node, *amqp.Error) {
+	if l.uncreatedQueue != "" {
+		return k.findForClient(l.uncreatedQueue, &l.ownAccount)
 	}
 	c := l.s.c
 	s, err := amqp.WalkMessage(payload, amqp.DepthProperties, true)
@@ -228,18 +228,18 @@ func (l *inLink) recipient(k *core, payload []byte) (*node, *amqp.Error) {
 	if n := k.nodes[string(to)]; n != nil && c.tenant == "" {
 		return n, nil
 	}
-	return k.find(c.queueName(string(to)), &l.own)
+	return k.findOrCreate(c.queueName(string(to)), &l.ownAccount)
 }
 
 // cleanUp releases the state of a link that has ended, and rolls back the transactions that depend on it.
-func (l *inLink) lose(k *core) {
-	if l.gone {
+func (l *inLink) cleanUp(k *core) {
+	if l.detached {
 		return
 	}
-	l.gone = true
-	l.s.c.left(amqp.RoleSender)
-	l.forgetPart(k)
-	l.record.close(k)
+	l.detached = true
+	l.s.c.notifyGuardDetach(amqp.RoleSender)
+	l.dropPartial(k)
+	l.linkAccount.close(k)
 	l.budget().Detach(&l.sender)
 	if l.control {
 		l.rollBackAll(k)
@@ -250,20 +250,20 @@ func (l *inLink) lose(k *core) {
 		if l.waypoint {
 			n.waypoints.producers--
 		}
-		n.left(k, l.made)
-		n.touch(k)
+		n.deleteWithCreator(k, l.createdQueue)
+		n.schedule(k)
 	} else {
-		delete(l.s.free, &l.sender)
+		delete(l.s.unboundLinks, &l.sender)
 	}
 }
 
 // detachWithError closes the link from the broker's side.
-func (l *inLink) end(k *core, e *amqp.Error) {
+func (l *inLink) detachWithError(k *core, e *amqp.Error) {
 	if t, _ := l.s.c.transactionOf(k, l.state); t != nil { // the transaction of a partly received message
 		t.fail(k, e)
-		defer t.resume(k)
+		defer t.tryCommit(k)
 	}
-	l.lose(k)
-	l.s.c.touch(k)
+	l.cleanUp(k)
+	l.s.c.markDirty(k)
 	l.e.Detach(true, e)
 }

@@ -6,32 +6,32 @@ import (
 )
 
 // limitOutcomes maps the limit policies other than reject to their outcomes.
-var refusals = [...]amqp.Raw{queue.Release: amqp.StateReleased, queue.Modify: stateFailed}
+var limitOutcomes = [...]amqp.Raw{queue.Release: amqp.StateReleased, queue.Modify: stateFailed}
 
 // refuseByPolicy refuses a message for n, which may be nil. At a limit, the queue's limit policy selects the outcome.
-func (l *inLink) decline(k *core, n *node, id amqp.Serial, settled bool, e *amqp.Error) {
+func (l *inLink) refuseByPolicy(k *core, n *node, id amqp.Serial, settled bool, e *amqp.Error) {
 	if n != nil && e.Condition == amqp.ErrCondResourceLimitExceeded && n.q.Definition.Refusal != queue.Reject {
-		l.giveBack(k, id, settled, refusals[n.q.Definition.Refusal])
+		l.settleUnaccepted(k, id, settled, limitOutcomes[n.q.Definition.Refusal])
 		return
 	}
-	l.refuse(k, id, settled, e)
+	l.reject(k, id, settled, e)
 }
 
-func (l *inLink) refuse(k *core, id amqp.Serial, settled bool, e *amqp.Error) {
-	l.giveBack(k, id, settled, amqp.AppendRejected(nil, e))
+func (l *inLink) reject(k *core, id amqp.Serial, settled bool, e *amqp.Error) {
+	l.settleUnaccepted(k, id, settled, amqp.AppendRejected(nil, e))
 }
 
 // settleUnaccepted settles a message that the broker does not keep. A presettled message is dropped without an outcome.
-func (l *inLink) giveBack(k *core, id amqp.Serial, settled bool, outcome amqp.Raw) {
+func (l *inLink) settleUnaccepted(k *core, id amqp.Serial, settled bool, outcome amqp.Raw) {
 	if !settled {
 		l.counts.Outcome(outcome, 1)
-		l.s.dispose(k, amqp.RoleReceiver, id, id, outcome)
+		l.s.settle(k, amqp.RoleReceiver, id, id, outcome)
 	}
-	l.settled(k, 1)
+	l.returnCredit(k, 1)
 }
 
 // addAccept adds an outcome to the batch, and merges it with the previous one if their deliveries are consecutive.
-func (b *batch) accept(a accept) {
+func (b *batch) addAccept(a pendingAccept) {
 	if i := len(b.accepts) - 1; i >= 0 {
 		last := &b.accepts[i]
 		if last.l == a.l && last.n == a.n && last.last+1 == a.first && len(last.state) == len(a.state) && (len(a.state) == 0 || &last.state[0] == &a.state[0]) {
@@ -44,10 +44,10 @@ func (b *batch) accept(a accept) {
 
 // sendOrWithhold sends the outcome, unless flow control has stopped the queue. A sender with credit then waits for it until that
 // credit is revoked. A sender that credit does not stop (an anonymous link, or a ByOutcome queue) waits until flow resumes.
-func (a *accept) answer(k *core) {
+func (a *pendingAccept) sendOrWithhold(k *core) {
 	l, n := a.l, a.n
 	switch {
-	case n == nil || n.log != nil || !n.stops(k) || l.gone:
+	case n == nil || n.log != nil || !n.mustStopSenders(k) || l.detached:
 	case l.n == nil || n.q.Definition.ByOutcome:
 		n.withhold(a)
 		return
@@ -55,23 +55,23 @@ func (a *accept) answer(k *core) {
 		l.withheld = append(l.withheld, *a)
 		return
 	}
-	l.acceptWithheld(k)
-	a.say(k)
+	l.sendWithheld(k)
+	a.send(k)
 }
 
 // sendWithheld sends the outcomes that flow control has delayed.
-func (l *inLink) acceptWithheld(k *core) {
+func (l *inLink) sendWithheld(k *core) {
 	withheld := l.withheld
 	l.withheld = nil
 	for i := range withheld {
-		withheld[i].say(k)
+		withheld[i].send(k)
 	}
 }
 
-func (a *accept) say(k *core) {
+func (a *pendingAccept) send(k *core) {
 	if a.state != nil {
 		a.l.counts.Outcome(a.state, uint64(a.last-a.first)+1)
-		a.l.s.dispose(k, amqp.RoleReceiver, a.first, a.last, a.state)
+		a.l.s.settle(k, amqp.RoleReceiver, a.first, a.last, a.state)
 	}
-	a.l.settled(k, int64(a.last-a.first)+1)
+	a.l.returnCredit(k, int64(a.last-a.first)+1)
 }

@@ -11,7 +11,7 @@ import (
 )
 
 // A partialMessage is a message that is arriving in several frames.
-type partial struct {
+type partialMessage struct {
 	parts    [][]byte
 	size     int   // bytes that have arrived
 	held     int   // bytes that are allocated and charged
@@ -25,10 +25,10 @@ type partial struct {
 const longMessage = 256 << 10
 
 // newPartial starts a partial message, and reads its size and target from the first frame if it can.
-func (l *inLink) newPartial(k *core, first []byte) *partial {
-	p := &partial{target: l.n, expected: expectedSize(first)}
+func (l *inLink) newPartial(k *core, first []byte) *partialMessage {
+	p := &partialMessage{target: l.n, expected: expectedSize(first)}
 	if l.n == nil && !l.control {
-		p.target, _ = l.recipient(k, first) // an error recurs when the message is complete
+		p.target, _ = l.resolveRecipient(k, first) // an error recurs when the message is complete
 	}
 	return p
 }
@@ -47,17 +47,17 @@ func expectedSize(first []byte) int {
 }
 
 // addFrame adds a frame to the link's partial message. It may detach the link.
-func (l *inLink) gather(k *core, payload []byte) {
+func (l *inLink) addFrame(k *core, payload []byte) {
 	p := l.partial
 	p.size += len(payload)
 	if p.refusal != nil {
 		return
 	}
-	p.refusal = p.tooLong()
+	p.refusal = p.checkSize()
 	if p.refusal == nil {
-		p.refusal = l.keep(k, payload)
+		p.refusal = l.bufferFrame(k, payload)
 		if p.refusal != nil && !l.s.c.uplink { // a router's link may carry other clients, and would hide the reason
-			l.end(k, p.refusal)
+			l.detachWithError(k, p.refusal)
 		}
 	}
 	if p.refusal != nil {
@@ -67,9 +67,9 @@ func (l *inLink) gather(k *core, payload []byte) {
 
 // checkSize returns the refusal for a message that its queue could not take even when empty, or nil. It allows for a frame of
 // delivery annotations, which the queue does not keep.
-func (p *partial) tooLong() *amqp.Error {
+func (p *partialMessage) checkSize() *amqp.Error {
 	size := int64(max(p.size, p.expected))
-	if n := p.target; n != nil && n.log == nil && n.q.Definition.MaxSize > 0 && size-maxFrame > n.q.Definition.MaxSize {
+	if n := p.target; n != nil && n.log == nil && n.q.Definition.MaxSize > 0 && size-defaultMaxFrameSize > n.q.Definition.MaxSize {
 		n.q.CountRefusal()
 		return errFull(n, queue.FullSize)
 	}
@@ -81,7 +81,7 @@ func (p *partial) tooLong() *amqp.Error {
 
 // bufferFrame copies a frame and charges its memory. Once an eighth of a long message has arrived, it allocates the expected size,
 // so that the message is not held twice at the end. Waiting until then keeps a peer from allocating memory by a mere announcement.
-func (l *inLink) keep(k *core, payload []byte) *amqp.Error {
+func (l *inLink) bufferFrame(k *core, payload []byte) *amqp.Error {
 	p := l.partial
 	if last := len(p.parts) - 1; last >= 0 && p.size <= p.held {
 		p.parts[last] = append(p.parts[last], payload...)
@@ -91,20 +91,20 @@ func (l *inLink) keep(k *core, payload []byte) *amqp.Error {
 	if allocate {
 		held = p.expected
 	}
-	if e := k.admit(l.payer(), int64(held-p.held)); e != nil {
+	if e := k.checkMemory(l.payer(), int64(held-p.held)); e != nil {
 		return e
 	}
 	l.payer().charge(k, int64(held-p.held))
 	p.parts, p.held = append(p.parts, bytes.Clone(payload)), held
 	if allocate {
-		p.parts = [][]byte{p.join(k, held)}
+		p.parts = [][]byte{p.concat(k, held)}
 	}
 	return nil
 }
 
 // concat copies the parts into one buffer of the given capacity. Only the connection's reader uses the parts, so the lock is
 // released while a long message is copied.
-func (p *partial) join(k *core, capacity int) []byte {
+func (p *partialMessage) concat(k *core, capacity int) []byte {
 	parts := p.parts
 	if capacity >= longMessage {
 		k.unlock()
@@ -118,20 +118,20 @@ func (p *partial) join(k *core, capacity int) []byte {
 }
 
 // assemble returns the complete message. It may release the lock.
-func (p *partial) whole(k *core) []byte {
+func (p *partialMessage) assemble(k *core) []byte {
 	if len(p.parts) == 1 && p.size == p.held {
 		return p.parts[0]
 	}
-	return p.join(k, p.size)
+	return p.concat(k, p.size)
 }
 
-func (p *partial) release(k *core, payer *account) {
+func (p *partialMessage) release(k *core, payer *account) {
 	payer.charge(k, -int64(p.held))
 	p.parts, p.held = nil, 0
 }
 
 // dropPartial drops the link's partial message, if it has one.
-func (l *inLink) forgetPart(k *core) {
+func (l *inLink) dropPartial(k *core) {
 	if l.partial != nil {
 		l.partial.release(k, l.payer())
 		l.partial = nil

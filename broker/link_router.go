@@ -55,14 +55,14 @@ func isAnonymousSender(a *amqp.Attach) bool {
 // findForClient is findOrCreate for a router's client, which reaches only the queues and templates that the router advertises.
 func (k *core) findForClient(name string, creator *account) (*node, *amqp.Error) {
 	t, templated := k.templates.Match(address.Plain(name))
-	if n := k.named(name); (n == nil || !n.q.Definition.Waypoint) && (!templated || t.Unlisted) {
+	if n := k.lookup(name); (n == nil || !n.q.Definition.Waypoint) && (!templated || t.Unlisted) {
 		return nil, &amqp.Error{Condition: queuelink.Unavailable, Description: fmt.Sprintf("there is no queue %q", name)}
 	}
-	return k.find(name, creator)
+	return k.findOrCreate(name, creator)
 }
 
 // asTemporary marks an error as temporary for a router's client, whose router then keeps the link and tries again.
-func passing(e *amqp.Error, forClient bool) *amqp.Error {
+func asTemporary(e *amqp.Error, forClient bool) *amqp.Error {
 	if e == nil || !forClient {
 		return e
 	}

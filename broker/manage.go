@@ -22,7 +22,7 @@ func (b *Broker) SetTemplates(t []Template) {
 }
 
 // execute calls f with the lock held, and waits until the operations that it has proposed are applied.
-func (b *Broker) do(f func(*core) error) error {
+func (b *Broker) execute(f func(*core) error) error {
 	if err := b.Where(); err != nil {
 		return err
 	}
@@ -33,11 +33,11 @@ func (b *Broker) do(f func(*core) error) error {
 	}
 	err := f(k)
 	done := make(chan error, 1)
-	last := k.fast
-	if !k.slow.empty() {
-		last = k.slow
+	last := k.memoryBatch
+	if !k.storeBatch.empty() {
+		last = k.storeBatch
 	}
-	last.then = append(last.then, func(err error) { done <- err })
+	last.callbacks = append(last.callbacks, func(err error) { done <- err })
 	k.unlock()
 	select {
 	case failed := <-done:
@@ -45,23 +45,23 @@ func (b *Broker) do(f func(*core) error) error {
 			return fmt.Errorf("the store of the broker failed: %w", failed)
 		}
 		return err
-	case <-time.After(diskLimit):
-		return fmt.Errorf("the disk of the broker has not answered for %v; the request will take effect when it does", diskLimit)
+	case <-time.After(diskTimeout):
+		return fmt.Errorf("the disk of the broker has not answered for %v; the request will take effect when it does", diskTimeout)
 	}
 }
 
 // diskTimeout is how long a management request waits for the store.
-const diskLimit = 5 * time.Second
+const diskTimeout = 5 * time.Second
 
 // executeOnQueue is execute for one queue, which must exist and be usable.
-func (b *Broker) about(name string, f func(*core, *node) error) error {
-	return b.do(func(k *core) error {
+func (b *Broker) executeOnQueue(name string, f func(*core, *node) error) error {
+	return b.execute(func(k *core) error {
 		n := k.nodes[name]
 		if n == nil {
 			return fmt.Errorf("there is no queue %q", name)
 		}
-		if n.dead(k) {
-			return k.errFailed()
+		if n.storeFailed(k) {
+			return k.errStoreFailed()
 		}
 		return f(k, n)
 	})
@@ -69,7 +69,7 @@ func (b *Broker) about(name string, f func(*core, *node) error) error {
 
 // Declare creates queues. If one of the names is in use, it creates none.
 func (b *Broker) Declare(definitions ...queue.Definition) error {
-	return b.do(func(k *core) error {
+	return b.execute(func(k *core) error {
 		names := make(map[string]bool, len(definitions))
 		for _, d := range definitions {
 			if k.nodes[d.Name] != nil {
@@ -78,8 +78,8 @@ func (b *Broker) Declare(definitions ...queue.Definition) error {
 			if names[d.Name] {
 				return fmt.Errorf("the queue %q is listed twice", d.Name)
 			}
-			if k.failed != nil && d.Durable {
-				return k.errFailed()
+			if k.storeErr != nil && d.Durable {
+				return k.errStoreFailed()
 			}
 			names[d.Name] = true
 		}
@@ -94,7 +94,7 @@ func (b *Broker) Declare(definitions ...queue.Definition) error {
 
 // Update changes the definition of a queue. The queue keeps its messages, and its durability cannot change.
 func (b *Broker) Update(d queue.Definition) error {
-	return b.inPortions(d.Name, func(k *core, n *node) (done bool, err error) {
+	return b.executeInChunks(d.Name, func(k *core, n *node) (done bool, err error) {
 		was := n.q.Definition // an update keeps the replication state
 		d.Feed, d.Missing, d.Until, d.Claims = was.Feed, was.Missing, was.Until, was.Claims
 		d.Bridge.Behind, d.Bridge.Run = was.Bridge.Behind, was.Bridge.Run
@@ -108,14 +108,14 @@ func (b *Broker) Update(d queue.Definition) error {
 		if d == *n.q.Definition {
 			return true, nil
 		}
-		k.operate(n, d.Durable, func(ops []queue.Op) []queue.Op {
-			if ops, done = n.q.Trim(ops, &d, operated); done {
+		k.proposeOps(n, d.Durable, func(ops []queue.Op) []queue.Op {
+			if ops, done = n.q.Trim(ops, &d, chunkMessages); done {
 				ops, err = n.q.Set(ops, &d)
 			}
 			return ops
 		})
 		if n.bridge != nil && (d.Bridge.Source != was.Bridge.Source || d.Bridge.Connector != was.Bridge.Connector) {
-			n.bridge.retry(k, "")
+			n.bridge.retryLater(k, "")
 		}
 		if n.log != nil {
 			n.expelUnauthorized(k)
@@ -127,13 +127,13 @@ func (b *Broker) Update(d queue.Definition) error {
 
 // chunkMessages is how many messages a bulk operation handles before it releases the lock. A management request waits for each
 // chunk to be stored before it starts the next.
-const operated = 4 * portion
+const chunkMessages = 4 * workQuantum
 
 // executeInChunks is executeOnQueue for a long operation: it calls f until f is done or fails.
-func (b *Broker) inPortions(name string, f func(*core, *node) (done bool, err error)) error {
+func (b *Broker) executeInChunks(name string, f func(*core, *node) (done bool, err error)) error {
 	for {
 		done := false
-		err := b.about(name, func(k *core, n *node) (err error) {
+		err := b.executeOnQueue(name, func(k *core, n *node) (err error) {
 			done, err = f(k, n)
 			return err
 		})
@@ -145,7 +145,7 @@ func (b *Broker) inPortions(name string, f func(*core, *node) (done bool, err er
 
 // Delete deletes a queue and its messages. With ifEmpty the queue must have no messages, and with ifUnused no links.
 func (b *Broker) Delete(name string, ifEmpty, ifUnused bool) error {
-	return b.about(name, func(k *core, n *node) error {
+	return b.executeOnQueue(name, func(k *core, n *node) error {
 		if s := n.q.Stats(); ifEmpty && s.Count > 0 {
 			return fmt.Errorf("the queue %q has %d messages", name, s.Count)
 		}
@@ -160,13 +160,13 @@ func (b *Broker) Delete(name string, ifEmpty, ifUnused bool) error {
 // ResumeFlow resumes a queue's stopped senders although the queue is not below its resume threshold yet. The next message above the
 // stop threshold stops them again.
 func (b *Broker) ResumeFlow(name string) error {
-	return b.about(name, func(k *core, n *node) error {
+	return b.executeOnQueue(name, func(k *core, n *node) error {
 		if !n.q.Stopped() {
 			return nil
 		}
-		b := k.batchOf(n, n.q.Definition.Durable)
+		b := k.batchFor(n, n.q.Definition.Durable)
 		b.ops = n.q.Resume(b.ops)
-		n.touch(k)
+		n.schedule(k)
 		return nil
 	})
 }

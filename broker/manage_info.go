@@ -29,7 +29,7 @@ type Info struct {
 // Info returns the broker's current statistics.
 func (b *Broker) Info() Info {
 	k := b.lock()
-	i := Info{Queues: len(k.nodes), Connections: len(k.conns), Transactions: k.open}
+	i := Info{Queues: len(k.nodes), Connections: len(k.conns), Transactions: k.openTxns}
 	for _, hidden := range []string{journalName, appliedName} {
 		if k.nodes[hidden] != nil {
 			i.Queues--
@@ -55,7 +55,7 @@ func (b *Broker) Queues() []QueueInfo {
 			list = append(list, n.info(k))
 		}
 		k.work++
-		k.pause()
+		k.maybeYield()
 	}
 	k.unlock()
 	slices.SortFunc(list, func(a, b QueueInfo) int { return strings.Compare(a.Definition.Name, b.Definition.Name) })
@@ -66,18 +66,18 @@ func (b *Broker) Queues() []QueueInfo {
 func (b *Broker) Queue(name string) (i QueueInfo, ok bool) {
 	k := b.lock()
 	defer k.unlock()
-	return k.nodes[name].listed(k)
+	return k.nodes[name].publicInfo(k)
 }
 
 // QueueAt is Queue for an address as clients write it: "/orders" and "orders" name the same queue.
 func (b *Broker) QueueAt(address string) (i QueueInfo, ok bool) {
 	k := b.lock()
 	defer k.unlock()
-	return k.named(address).listed(k)
+	return k.lookup(address).publicInfo(k)
 }
 
 // publicInfo returns the queue's statistics. ok is false if n is nil or an internal queue.
-func (n *node) listed(k *core) (i QueueInfo, ok bool) {
+func (n *node) publicInfo(k *core) (i QueueInfo, ok bool) {
 	if n == nil || n.role == queue.Bridging || n.role == queue.Counting {
 		return i, false
 	}
@@ -90,7 +90,7 @@ func (n *node) info(k *core) QueueInfo {
 	i.Producers -= int(n.waypoints.producers)
 	i.Consumers -= int(n.waypoints.consumers)
 	if i.FlowStopped {
-		i.StoppedSince = n.since
+		i.StoppedSince = n.flowChangedAt
 	}
 	return i
 }

@@ -16,19 +16,19 @@ type Browsed struct {
 // all that were in the queue at the start.
 func (b *Broker) Purge(name string, most int) (count int, err error) {
 	last := queue.Seq(0)
-	err = b.inPortions(name, func(k *core, n *node) (done bool, err error) {
+	err = b.executeInChunks(name, func(k *core, n *node) (done bool, err error) {
 		if n.role == queue.Copy {
-			return false, errCopy(name)
+			return false, errIsReplica(name)
 		}
 		if last == 0 {
 			last = n.q.Last()
 		}
-		left := operated
+		left := chunkMessages
 		for seq, m := range n.q.Waiting(0) {
 			if seq > last {
 				return true, nil
 			}
-			n.remove(k, seq, m.Durable, queue.Purged)
+			n.removeMessage(k, seq, m.Durable, queue.Purged)
 			if count++; count == most {
 				return true, nil
 			}
@@ -41,7 +41,7 @@ func (b *Broker) Purge(name string, most int) (count int, err error) {
 	return count, err
 }
 
-func errCopy(name string) error {
+func errIsReplica(name string) error {
 	return fmt.Errorf("the queue %q is a replica: until it is promoted, its messages can only be removed at the source site", name)
 }
 
@@ -53,24 +53,24 @@ func (b *Broker) Move(from, to string, most int) (count int, err error) {
 		var missing []queue.Seq
 		size := 0 // bytes of the missing payloads
 		more = false
-		err = b.about(from, func(k *core, n *node) error {
-			target := k.named(to)
+		err = b.executeOnQueue(from, func(k *core, n *node) error {
+			target := k.lookup(to)
 			switch {
 			case target == nil:
 				return fmt.Errorf("there is no queue %q", to)
 			case target == n:
 				return fmt.Errorf("cannot move messages from %q to the same queue", to)
 			case n.role == queue.Copy:
-				return errCopy(from)
+				return errIsReplica(from)
 			case target.role != queue.Live:
 				return fmt.Errorf("%q is not a live queue: it accepts no messages at this site", to)
-			case target.dead(k):
-				return k.errFailed()
+			case target.storeFailed(k):
+				return k.errStoreFailed()
 			}
 			if last == 0 {
 				last = n.q.Last()
 			}
-			left := operated
+			left := chunkMessages
 			for seq, m := range n.q.Waiting(0) {
 				if seq > last {
 					break
@@ -81,7 +81,7 @@ func (b *Broker) Move(from, to string, most int) (count int, err error) {
 				left--
 				if m.Payload == nil && m.Size > 0 {
 					missing = append(missing, seq)
-					if size += int(m.Size); len(missing) == 256 || size >= readAhead {
+					if size += int(m.Size); len(missing) == 256 || size >= readAheadBytes {
 						break
 					}
 					continue
@@ -89,7 +89,7 @@ func (b *Broker) Move(from, to string, most int) (count int, err error) {
 				if len(missing) > 0 {
 					break // load the earlier payloads first, to keep the order
 				}
-				if !n.move(k, target, seq, &m) {
+				if !n.moveMessage(k, target, seq, &m) {
 					return fmt.Errorf("the queue %q is full", to)
 				}
 				if count++; count == most {
@@ -99,14 +99,14 @@ func (b *Broker) Move(from, to string, most int) (count int, err error) {
 			return nil
 		})
 		if err == nil && len(missing) > 0 && (most == 0 || count < most) {
-			more, err = true, b.readBack(from, missing)
+			more, err = true, b.loadPayloads(from, missing)
 		}
 	}
 	return count, err
 }
 
 // loadPayloads reads the payloads of messages from the store into memory, and removes the messages that are damaged.
-func (b *Broker) readBack(name string, seqs []queue.Seq) error {
+func (b *Broker) loadPayloads(name string, seqs []queue.Seq) error {
 	k := b.lock()
 	n, s := k.nodes[name], k.store
 	k.unlock()
@@ -117,7 +117,7 @@ func (b *Broker) readBack(name string, seqs []queue.Seq) error {
 		k := b.lock()
 		defer k.unlock()
 		if payload == nil {
-			n.remove(k, seq, true, queue.Purged)
+			n.removeMessage(k, seq, true, queue.Purged)
 			return
 		}
 		n.q.Load(seq, payload)
@@ -125,20 +125,20 @@ func (b *Broker) readBack(name string, seqs []queue.Seq) error {
 }
 
 // moveMessage proposes to move a message to the end of another queue. It reports false if that queue refuses it.
-func (n *node) move(k *core, target *node, seq queue.Seq, m *queue.Message) bool {
-	b := k.moving(n, target, m.Durable)
-	moved := b.message()
+func (n *node) moveMessage(k *core, target *node, seq queue.Seq, m *queue.Message) bool {
+	b := k.batchForMove(n, target, m.Durable)
+	moved := b.newMessage()
 	*moved = *m
 	moved.Arrived, moved.Duplicate = k.now, 0
-	moved.Durable = m.Durable || k.keepsAll(target)
+	moved.Durable = m.Durable || k.forcesDurable(target)
 	ops, v := target.q.Propose(b.ops, moved)
 	b.ops = ops
 	if v != queue.OK {
 		return false
 	}
 	b.ops = n.q.Remove(b.ops, seq, queue.Moved)
-	n.touch(k)
-	target.touch(k)
+	n.schedule(k)
+	target.schedule(k)
 	return true
 }
 
@@ -161,7 +161,7 @@ func (b *Broker) Browse(name string, from queue.Seq, most int) (list []Browsed, 
 		}
 		list = append(list, Browsed{seq, m})
 		k.work++
-		k.pause()
+		k.maybeYield()
 	}
 	k.unlock()
 	if len(missing) == 0 {

@@ -23,7 +23,7 @@ func (b *Broker) AppliedSections() string {
 // SetAppliedSections stores the caller's record of the configuration that it has applied. The broker does not read it.
 // A broker without a store keeps no record.
 func (b *Broker) SetAppliedSections(record string) error {
-	return b.do(func(k *core) error {
+	return b.execute(func(k *core) error {
 		d := &queue.Definition{Name: appliedName, Role: queue.Counting, Durable: true, Feed: queue.Feed{Origin: record}}
 		switch n := k.nodes[appliedName]; {
 		case k.store == nil:

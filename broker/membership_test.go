@@ -25,11 +25,11 @@ import (
 // refused.
 func TestRemovedAndAddedAgain(t *testing.T) {
 	t.Parallel()
-	f := newFleet(t, 3)
+	f := newTestCluster(t, 3)
 	f.start()
-	f.agree()
+	f.awaitEqualDigests()
 	l := newLedger()
-	finish := f.trickle(l)
+	finish := f.startLightLoad(l)
 	m := f.all["n1"]
 	answers := func(want string, do func() error) { // it retries, because there is no leader during an election
 		t.Helper()
@@ -38,22 +38,22 @@ func TestRemovedAndAddedAgain(t *testing.T) {
 	answers("in a cluster; to resync it", func() error { return m.Add("n1", "") })
 	answers("give its host:port", func() error { return m.Add("n4", "") })
 	answers("<nil>", func() error { return m.Remove("n3") })
-	f.state("n3", cluster.Removed)
+	f.awaitState("n3", cluster.Removed)
 	answers("was itself removed from the cluster", func() error { return f.all["n3"].Remove("n4") })
-	f.goesOn(l)
+	f.awaitProgress(l)
 	if got := m.Status().Members; !slices.Equal(got, []string{"n1", "n2"}) {
 		t.Errorf("the members are %v", got)
 	}
 	answers("is n3, not n4", func() error { return m.Add("n4", f.address("n3")) })
 	until(t, "n3 added", func() bool { m.Add("n3", ""); return len(m.Status().Members) == 3 })
-	f.whole()
+	f.awaitHealthy()
 	if r, err := cluster.Inspect(filepath.Join(f.all["n3"].dir, "_cluster.bak.0001")); err != nil || r.Queues != 1 {
 		t.Errorf("the quarantined data is %v, %v", r, err)
 	}
 	f.stop("n2")
 	answers("n2 does not answer, and was not stopped", func() error { return m.Stop("n2") })
 	answers("1 of 2 members would be up", func() error { return m.Remove("n3") })
-	f.goesOn(l)
+	f.awaitProgress(l)
 	finish()
 	if n := l.refused.Load(); n > 0 {
 		t.Errorf("%d messages were refused", n)
@@ -61,9 +61,9 @@ func TestRemovedAndAddedAgain(t *testing.T) {
 }
 
 // MarkClean applies the entries that only the log had, and the store then bootstraps a new cluster.
-func TestMarkedStoreBeginsACluster(t *testing.T) {
+func TestCleanStoreBootstrapsACluster(t *testing.T) {
 	t.Parallel()
-	old := newFleet(t, 1)
+	old := newTestCluster(t, 1)
 	dir := old.all["n1"].dir
 	var early []byte
 	for range 2 {
@@ -83,34 +83,34 @@ func TestMarkedStoreBeginsACluster(t *testing.T) {
 			t.Errorf("marked, it is\n%v%v", r, err)
 		}
 	}
-	f := newFleet(t, 3)
+	f := newTestCluster(t, 3)
 	f.all["n2"].dir = dir
 	f.start()
-	f.agree()
+	f.awaitEqualDigests()
 	f.stop("n2")
 	until(t, "the messages at another member", func() bool { return f.depth() == 2 })
 }
 
 // A member that has lost one of its files does not take part in Raft with the rest. It resyncs.
-func TestHalfADirectory(t *testing.T) {
+func TestMemberWithAMissingFileResyncs(t *testing.T) {
 	t.Parallel()
-	f := newFleet(t, 3)
+	f := newTestCluster(t, 3)
 	f.start()
 	f.sendOne(newLedger(), 1)
-	f.agree()
-	m := f.all[f.other(f.whole())]
+	f.awaitEqualDigests()
+	m := f.all[f.otherMember(f.awaitHealthy())]
 	for _, lost := range []string{"log.db", "log", "snapshot.json", "queues.db"} {
 		f.stop(m.id)
 		if err := os.RemoveAll(filepath.Join(m.dir, lost)); err != nil {
 			t.Fatal(err)
 		}
-		f.divide(nil, []string{m.id})
+		f.partition(nil, []string{m.id})
 		f.start(m.id)
 		if s := m.Status(); s.Logged {
 			t.Errorf("without %s it is %s", lost, s.State)
 		}
-		f.divide()
-		f.whole()
+		f.partition()
+		f.awaitHealthy()
 		joined := m.Status().Last
 		until(t, "entries in its new log", func() bool { return m.Status().Last > joined })
 	}
@@ -124,12 +124,12 @@ func TestHalfADirectory(t *testing.T) {
 // resyncs.
 func TestFlippedBitInTheLog(t *testing.T) {
 	t.Parallel()
-	f := newFleet(t, 3)
+	f := newTestCluster(t, 3)
 	f.election = time.Second // the leader must stay
 	f.start()
-	f.agree()
-	l, leader := newLedger(), f.whole()
-	behind := f.other(leader)
+	f.awaitEqualDigests()
+	l, leader := newLedger(), f.awaitHealthy()
+	behind := f.otherMember(leader)
 	f.stop(behind)
 	f.sendOne(l, 2000)
 	for range 70 { // more than are kept in memory
@@ -148,7 +148,7 @@ func TestFlippedBitInTheLog(t *testing.T) {
 	}
 	flip(leader)
 	f.start(behind)
-	f.agree()
+	f.awaitEqualDigests()
 
 	for id, m := range f.all {
 		if id != leader && id != behind {
@@ -158,9 +158,9 @@ func TestFlippedBitInTheLog(t *testing.T) {
 			until(t, "the damaged log to be quarantined", func() bool { return cluster.HasLog(filepath.Join(m.dir, "_cluster.bak.0001")) })
 		}
 	}
-	f.whole()
+	f.awaitHealthy()
 	f.stop(leader)
-	f.load(l, 0, 1)()
+	f.startLoad(l, 0, 1)()
 }
 
 // lastSegment returns the path of the newest file of a member's Raft log.
@@ -174,7 +174,7 @@ func lastSegment(t *testing.T, dir string) string {
 }
 
 // requireCleanEqualStores checks that the stores were stopped together and have the same contents.
-func cleanAlike(t *testing.T, dirs ...string) (first cluster.Report) {
+func requireCleanEqualStores(t *testing.T, dirs ...string) (first cluster.Report) {
 	t.Helper()
 	for i, dir := range dirs {
 		r, err := cluster.Inspect(dir)
@@ -191,21 +191,21 @@ func cleanAlike(t *testing.T, dirs ...string) (first cluster.Report) {
 // A follower that refuses entries while more are in flight receives them later, and the leader can still be stopped.
 func TestRefusedEntriesComeAgain(t *testing.T) {
 	t.Parallel()
-	f := newFleet(t, 3)
+	f := newTestCluster(t, 3)
 	f.start()
-	f.agree()
+	f.awaitEqualDigests()
 	var writes atomic.Int64
-	m := f.all[f.other(f.whole())]
-	m.at(stepLog, func() error {
+	m := f.all[f.otherMember(f.awaitHealthy())]
+	m.injectAt(stepLog, func() error {
 		if writes.Add(1)%4 > 0 {
 			return nil
 		}
 		time.Sleep(5 * time.Millisecond) // a disk takes its time
 		return syscall.ENOSPC
 	})
-	finish := load(t, newLedger(), f.attach, 2, 1, 1)
+	finish := startLoad(t, newLedger(), f.attach, 2, 1, 1)
 	until(t, "more entries", func() bool { return writes.Load() > 150 })
-	m.at(stepLog, func() error { return syscall.ENOSPC })
+	m.injectAt(stepLog, func() error { return syscall.ENOSPC })
 	until(t, "the member to report a full disk", func() bool { return m.Status().Full })
 	finish()
 }
@@ -213,20 +213,20 @@ func TestRefusedEntriesComeAgain(t *testing.T) {
 // A new member finds a leader that is not in its configuration.
 func TestJoinBehindAnUnknownLeader(t *testing.T) {
 	t.Parallel()
-	f := newFleet(t, 3)
+	f := newTestCluster(t, 3)
 	f.known = f.peers[:2]
 	f.start("n1", "n2")
 	until(t, "n1 leading", func() bool { f.all["n1"].Transfer("n1"); return f.all["n2"].Status().Leader == "n1" })
 	f.known = f.peers[1:]
 	f.start("n3")
-	f.whole()
+	f.awaitHealthy()
 }
 
 // Copied files may be from different moments. A member neither becomes the leader with them nor discards them, and MarkClean
 // recovers all messages.
 func TestFilesOfDifferentAges(t *testing.T) {
 	t.Parallel()
-	f := newFleet(t, 1)
+	f := newTestCluster(t, 1)
 	f.election = 50 * time.Millisecond
 	m := f.all["n1"]
 	var early []byte
@@ -242,7 +242,7 @@ func TestFilesOfDifferentAges(t *testing.T) {
 		t.Fatal(err)
 	}
 	f.start()
-	f.state("n1", cluster.Failed)
+	f.awaitState("n1", cluster.Failed)
 	f.stop("n1")
 	if r, err := cluster.MarkClean(m.dir); err != nil || r.Messages != 10 {
 		t.Errorf("marked, it is\n%v%v", r, err)
@@ -251,16 +251,16 @@ func TestFilesOfDifferentAges(t *testing.T) {
 
 // A member whose store is ahead of its log, as it is after a snapshot, can be recovered. If its log is then damaged, it keeps its
 // data, which is the only replica.
-func TestLastMemberKeepsWhatItHas(t *testing.T) {
+func TestLastMemberKeepsItsData(t *testing.T) {
 	t.Parallel()
-	f := newFleet(t, 2)
+	f := newTestCluster(t, 2)
 	f.start()
-	m := f.all[f.whole()]
+	m := f.all[f.awaitHealthy()]
 	for range 5 {
 		f.sendOne(newLedger(), 1)
 	}
 	f.stop(m.id)
-	f.stop(f.other(m.id))
+	f.stop(f.otherMember(m.id))
 	logs, err := raftlog.Open(m.dir)
 	if err != nil || errors.Join(logs.DeleteRange(3, 1000), logs.Close()) != nil {
 		t.Fatal("the log cannot be cut", err)
@@ -288,12 +288,12 @@ func TestLastMemberKeepsWhatItHas(t *testing.T) {
 // Raft steps back by one entry for each refusal. A follower resumes even if that has led back to the start of its log.
 func TestRefusalsBackToTheSnapshot(t *testing.T) {
 	t.Parallel()
-	f := newFleet(t, 3)
+	f := newTestCluster(t, 3)
 	f.start()
-	m := f.all[f.other(f.whole())]
+	m := f.all[f.otherMember(f.awaitHealthy())]
 	until(t, "an entry", func() bool { return m.Status().Last > 1 })
 	var refused, written atomic.Uint64
-	m.at(stepLog, func() error {
+	m.injectAt(stepLog, func() error {
 		if written.Load() == 0 && refused.Add(1) < min(m.Status().Last, 9) {
 			return syscall.ENOSPC
 		}
@@ -307,32 +307,32 @@ func TestRefusalsBackToTheSnapshot(t *testing.T) {
 // accepted message is lost.
 func TestMajorityThatStoresNothing(t *testing.T) {
 	t.Parallel()
-	for name, end := range map[string]func(f *fleet, leader string){
-		"closed": func(f *fleet, leader string) {
+	for name, end := range map[string]func(f *testCluster, leader string){
+		"closed": func(f *testCluster, leader string) {
 			if err := f.all[leader].Remove("n9"); err == nil {
 				f.t.Error("the members were changed")
 			}
 		},
-		"stopped": func(f *fleet, leader string) {
+		"stopped": func(f *testCluster, leader string) {
 			go f.all[leader].StopAll()
-			f.state(leader, cluster.Stopped)
-			f.state(f.other(leader), cluster.Stopped, cluster.Failed)
+			f.awaitState(leader, cluster.Stopped)
+			f.awaitState(f.otherMember(leader), cluster.Stopped, cluster.Failed)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			f := newFleet(t, 2)
+			f := newTestCluster(t, 2)
 			f.watchdog = time.Second
 			f.start()
-			f.agree()
+			f.awaitEqualDigests()
 			l := newLedger()
-			finish := f.trickle(l)
-			f.goesOn(l)
-			leader := f.jam()
+			finish := f.startLightLoad(l)
+			f.awaitProgress(l)
+			leader := f.fillFollowerDisk()
 			end(f, leader)
 			f.stop(leader)
-			f.stop(f.other(leader))
-			f.all[f.other(leader)].fault.Store(nil)
+			f.stop(f.otherMember(leader))
+			f.all[f.otherMember(leader)].fault.Store(nil)
 			f.start()
 			finish()
 		})
@@ -340,12 +340,12 @@ func TestMajorityThatStoresNothing(t *testing.T) {
 }
 
 // fillFollowerDisk fills the follower's disk in a cluster of two, and returns the leader once it reports that commits are stalled.
-func (f *fleet) jam() (leader string) {
+func (f *testCluster) fillFollowerDisk() (leader string) {
 	f.t.Helper()
 	for {
-		leader = f.whole()
-		follower := f.all[f.other(leader)]
-		follower.at(stepLog, func() error { return syscall.ENOSPC })
+		leader = f.awaitHealthy()
+		follower := f.all[f.otherMember(leader)]
+		follower.injectAt(stepLog, func() error { return syscall.ENOSPC })
 		var s cluster.Status
 		until(f.t, "the reason", func() bool {
 			s = f.all[leader].Status()
@@ -363,27 +363,27 @@ func (f *fleet) jam() (leader string) {
 // A follower whose disk hangs does not count towards the quorum, and reports why.
 func TestHangingDiskOfTheLastFollower(t *testing.T) {
 	t.Parallel()
-	f := newFleet(t, 2)
+	f := newTestCluster(t, 2)
 	f.watchdog = time.Second
 	f.start()
-	f.agree()
-	leader := f.whole()
-	m := f.all[f.other(leader)]
+	f.awaitEqualDigests()
+	leader := f.awaitHealthy()
+	m := f.all[f.otherMember(leader)]
 	hangs, heal := context.WithCancel(t.Context())
-	m.at(stepLog, func() error { <-hangs.Done(); return nil })
+	m.injectAt(stepLog, func() error { <-hangs.Done(); return nil })
 	until(t, "the reason", func() bool { return m.Status().Why == "its disk is not responding" })
-	f.state(leader, cluster.Stalled)
+	f.awaitState(leader, cluster.Stalled)
 	heal()
 	f.sendOne(newLedger(), 1)
 }
 
 // A stallingConn sends half of the first large write in a cluster, and then blocks until the connection is closed.
-type stalling struct {
+type stallingConn struct {
 	net.Conn
 	stalled *atomic.Bool
 }
 
-func (c stalling) Write(b []byte) (int, error) {
+func (c stallingConn) Write(b []byte) (int, error) {
 	if len(b) < 16<<10 || c.stalled.Swap(true) {
 		return c.Conn.Write(b)
 	}
@@ -394,12 +394,12 @@ func (c stalling) Write(b []byte) (int, error) {
 }
 
 // A follower does not wait forever for the rest of a snapshot, and both members can be stopped meanwhile.
-func TestCopyThatStandsStill(t *testing.T) {
+func TestStalledSnapshotTimesOut(t *testing.T) {
 	t.Parallel()
 	for _, watchdog := range []time.Duration{time.Second, time.Hour} {
-		f := newFleet(t, 2)
+		f := newTestCluster(t, 2)
 		var stalled atomic.Bool
-		f.watchdog, f.line = watchdog, func(c net.Conn) net.Conn { return stalling{c, &stalled} }
+		f.watchdog, f.wrapConn = watchdog, func(c net.Conn) net.Conn { return stallingConn{c, &stalled} }
 		f.start()
 		until(t, "half of the snapshot", stalled.Load)
 		if watchdog == time.Second {
@@ -413,11 +413,11 @@ func TestCopyThatStandsStill(t *testing.T) {
 // A new machine that uses a member's id at another address is refused, and reports why.
 func TestMemberAtAnotherAddress(t *testing.T) {
 	t.Parallel()
-	f := newFleet(t, 4)
+	f := newTestCluster(t, 4)
 	f.known = f.peers[:3]
 	f.start("n1", "n2", "n3")
 	for _, p := range f.known {
-		f.state(p.ID, cluster.Active, cluster.Ready)
+		f.awaitState(p.ID, cluster.Active, cluster.Ready)
 	}
 	f.stop("n3")
 	f.known = []cluster.Peer{f.peers[0], f.peers[1], {ID: "n3", Address: f.peers[3].Address}}

@@ -10,7 +10,7 @@ import (
 
 // parseMessage fills m from an encoded message. It drops the delivery annotations, which are meant for this hop only. payload is
 // copied unless own is set. With duplicates, it also computes the id for duplicate detection.
-func read(m *queue.Message, payload []byte, own bool, now int64, duplicates bool) error {
+func parseMessage(m *queue.Message, payload []byte, own bool, now int64, duplicates bool) error {
 	depth := amqp.DepthProperties
 	if duplicates {
 		depth = amqp.DepthApplicationProperties
@@ -31,12 +31,12 @@ func read(m *queue.Message, payload []byte, own bool, now int64, duplicates bool
 		}
 	}
 	if s.Properties.Present() {
-		if err := readProperties(m, s.Properties.Value(payload), duplicates); err != nil {
+		if err := parseProperties(m, s.Properties.Value(payload), duplicates); err != nil {
 			return err
 		}
 	}
 	if duplicates && s.ApplicationProperties.Present() {
-		if id := propertyOf(s.ApplicationProperties.Value(payload), duplicateProperty); !id.IsNull() {
+		if id := lookupProperty(s.ApplicationProperties.Value(payload), duplicateProperty); !id.IsNull() {
 			m.Duplicate = duplicateID(id)
 		}
 	}
@@ -57,7 +57,7 @@ func read(m *queue.Message, payload []byte, own bool, now int64, duplicates bool
 	return nil
 }
 
-func readProperties(m *queue.Message, properties amqp.Raw, duplicates bool) error {
+func parseProperties(m *queue.Message, properties amqp.Raw, duplicates bool) error {
 	it, err := amqp.IterList(properties)
 	if err != nil {
 		return err
@@ -83,7 +83,7 @@ func readProperties(m *queue.Message, properties amqp.Raw, duplicates bool) erro
 const duplicateProperty = "x-opt-qd-duplicate-id"
 
 // lookupProperty returns the value of a name in an encoded map, or nil.
-func propertyOf(properties amqp.Raw, name string) amqp.Raw {
+func lookupProperty(properties amqp.Raw, name string) amqp.Raw {
 	it, err := amqp.IterMap(properties)
 	if err != nil {
 		return nil
@@ -105,7 +105,7 @@ func duplicateID(id amqp.Raw) uint64 {
 
 // deliveryParts returns the bytes of a message to deliver, in three consecutive parts. They are the bytes that arrived, except for
 // a header, annotations or expiry time that have changed since.
-func parts(m *queue.Message, now int64) (p [3][]byte) {
+func deliveryParts(m *queue.Message, now int64) (p [3][]byte) {
 	p[0] = m.Payload
 	unchanged := !m.Returned && m.DeliveryCount == 0 && m.Annotations == nil
 	if unchanged && m.NoExpiry && m.Expires == 0 {
@@ -141,7 +141,7 @@ func parts(m *queue.Message, now int64) (p [3][]byte) {
 	if m.Annotations != nil {
 		all := m.Annotations
 		if s.MessageAnnotations.Present() {
-			all, rest = annotated(s.MessageAnnotations.Value(m.Payload), all), s.MessageAnnotations.End
+			all, rest = mergeAnnotations(s.MessageAnnotations.Value(m.Payload), all), s.MessageAnnotations.End
 		}
 		p[1] = append([]byte{0, 0x53, amqp.CodeMessageAnnotations}, all...)
 	}
@@ -154,7 +154,7 @@ func parts(m *queue.Message, now int64) (p [3][]byte) {
 }
 
 // mergeAnnotations encodes the message annotations old, with those of an outcome added or replacing them (AMQP 1.0 part 3 §3.4.5).
-func annotated(old, added amqp.Raw) []byte {
+func mergeAnnotations(old, added amqp.Raw) []byte {
 	v, _ := added.Value()
 	more, _ := v.(amqp.Map)
 	v, _ = old.Value()

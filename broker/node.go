@@ -4,22 +4,22 @@ import "qdrouter/broker/queue"
 
 // A node is a queue together with its links and delivery state.
 type node struct {
-	q      *queue.Queue
-	joined *batch // the latest store batch that involves this queue, while it is pending
+	q         *queue.Queue
+	lastBatch *batch // the latest store batch that involves this queue, while it is pending
 
 	// The small fields are together because an idle queue may take 2 KB in all.
-	pending      int32      // uncommitted store batches that involve this queue
-	transactions int32      // open transactions that use the queue; they keep it from deleting itself
-	suspended    int32      // operations in progress whose partial effect consumers must not see
-	role         queue.Role // the role that the links reflect; applyRoleChange updates it from the definition
-	busy         bool       // in core.scheduledNodes
-	aging        bool       // in core.timedNodes
-	unfinished   bool       // in core.deferredNodes
-	loading      bool       // payloads are being read for consumers
-	unclassified bool       // it was recovered or replicated, and may be a template's; see classifyQueues
-	stopped      bool       // flow control has stopped the senders
-	parted       bool       // readyConsumers may contain detached links
-	unclaimed    bool       // a consumer has detached, so offered messages may have no consumer
+	pendingBatches       int32      // uncommitted store batches that involve this queue
+	transactions         int32      // open transactions that use the queue; they keep it from deleting itself
+	suspended            int32      // operations in progress whose partial effect consumers must not see
+	role                 queue.Role // the role that the links reflect; applyRoleChange updates it from the definition
+	scheduled            bool       // in core.scheduledNodes
+	timed                bool       // in core.timedNodes
+	deferred             bool       // in core.deferredNodes
+	loading              bool       // payloads are being read for consumers
+	unclassified         bool       // it was recovered or replicated, and may be a template's; see classifyQueues
+	flowStopped          bool       // flow control has stopped the senders
+	hasDetachedConsumers bool       // readyConsumers may contain detached links
+	hasUnclaimedOffers   bool       // a consumer has detached, so offered messages may have no consumer
 
 	gone chan struct{} // closed when the queue is deleted; nil until Broker.Gone is called
 
@@ -29,63 +29,63 @@ type node struct {
 
 	onDemand *onDemand // nil unless a client has created the queue
 
-	producers int
-	budget    queue.Budget
-	parked    parking
-	senders   map[*queue.Sender]*inLink
-	since     int64    // Unix milliseconds at which flowStopped last changed
-	withheld  []accept // accepts delayed by flow control, for senders that credit cannot stop
+	producers     int
+	budget        queue.Budget
+	parked        parkedMessages
+	senders       map[*queue.Sender]*inLink
+	flowChangedAt int64           // Unix milliseconds at which flowStopped last changed
+	withheld      []pendingAccept // accepts delayed by flow control, for senders that credit cannot stop
 
-	discards      discards
-	undeliverable uint64 // messages lost because the dead-letter or expiry queue refused them
-	told          int64  // core.elapsed when such a loss was last logged
+	discards              discardState
+	undeliverable         uint64 // messages lost because the dead-letter or expiry queue refused them
+	undeliverableLoggedAt int64  // core.elapsed when such a loss was last logged
 
-	receivers map[*outLink]struct{}
-	hungry    []*outLink // consumers with credit and space in their connection's output
-	turn      int        // round-robin index into readyConsumers
-	returning []*outLink // detached consumers whose unsettled messages are still to be requeued
+	receivers      map[*outLink]struct{}
+	readyConsumers []*outLink // consumers with credit and space in their connection's output
+	nextConsumer   int        // round-robin index into readyConsumers
+	returning      []*outLink // detached consumers whose unsettled messages are still to be requeued
 
 	pendingReturns []pendingReturn // one for each pending store batch that requeues messages
-	first          queue.Seq       // the first message, in delivery order, that is being requeued; 0 = none
+	firstReturning queue.Seq       // the first message, in delivery order, that is being requeued; 0 = none
 
-	leaves int64       // core.elapsed by which the queue is handed over to its replica; 0 = no handover
-	log    *journalist // nil unless the role is queue.Log
-	bridge *bridge     // nil unless the role is queue.Bridging
+	handoverDeadline int64           // core.elapsed by which the queue is handed over to its replica; 0 = no handover
+	log              *replicationLog // nil unless the role is queue.Log
+	bridge           *bridge         // nil unless the role is queue.Bridging
 }
 
 // schedule has the node serviced before the lock is released.
-func (n *node) touch(k *core) {
-	if !n.busy {
-		n.busy = true
-		k.busy = append(k.busy, n)
+func (n *node) schedule(k *core) {
+	if !n.scheduled {
+		n.scheduled = true
+		k.scheduledNodes = append(k.scheduledNodes, n)
 	}
 }
 
 // service brings the node up to date after any change: it applies flow control, expires messages, issues credit to senders,
 // dispatches messages to consumers, and deletes the queue if its lifetime policy says so.
-func (n *node) attend(k *core) {
-	if n.leaves != 0 {
-		k.mayLeave()
+func (n *node) service(k *core) {
+	if n.handoverDeadline != 0 {
+		k.tryCompleteHandovers()
 	}
 	if n.role != n.q.Definition.Role {
-		n.changeRole(k)
+		n.applyRoleChange(k)
 	}
 	n.unpark(k)
-	if stopped := n.stops(k); stopped != n.stopped {
-		n.stopped, n.since = stopped, k.now
+	if stopped := n.mustStopSenders(k); stopped != n.flowStopped {
+		n.flowStopped, n.flowChangedAt = stopped, k.now
 		k.opts.Flow(n.q.Definition.Name, stopped)
 		if !stopped {
-			n.acceptWithheld(k)
+			n.sendWithheld(k)
 		}
 		if n.log != nil {
-			k.tellSources()
+			k.scheduleReplicatedQueues()
 		}
 	}
 	if n.log != nil {
-		n.scan(k)
+		n.continueSync(k)
 	}
 	n.expire(k)
-	n.balance(k)
+	n.balanceCredit(k)
 	if n.log != nil {
 		n.dispatchEvents(k)
 	} else {
@@ -93,23 +93,23 @@ func (n *node) attend(k *core) {
 	}
 	n.readDiscards(k)
 	n.retractOffers(k)
-	n.meter(k)
-	n.mayGo(k)
-	if !n.aging && n.ages() {
-		n.aging = true
-		k.aging = append(k.aging, n)
+	n.updateCharge(k)
+	n.applyLifetimePolicy(k)
+	if !n.timed && n.needsTicks() {
+		n.timed = true
+		k.timedNodes = append(k.timedNodes, n)
 	}
 }
 
 // needsTicks reports whether the node has timed work: message expiry, a handover deadline, or credit to rebalance.
-func (n *node) ages() bool {
-	return !n.q.Gone() && ((n.role == queue.Live && n.q.NextExpiry() != 0) || n.leaves != 0 || n.budget.Waits())
+func (n *node) needsTicks() bool {
+	return !n.q.Gone() && ((n.role == queue.Live && n.q.NextExpiry() != 0) || n.handoverDeadline != 0 || n.budget.Waits())
 }
 
 // removeMessage proposes to dequeue a message, and returns the batch that does so.
-func (n *node) remove(k *core, seq queue.Seq, durable bool, r queue.Reason) *batch {
-	b := k.batchOf(n, durable)
+func (n *node) removeMessage(k *core, seq queue.Seq, durable bool, r queue.Reason) *batch {
+	b := k.batchFor(n, durable)
 	b.ops = n.q.Remove(b.ops, seq, r)
-	n.touch(k)
+	n.schedule(k)
 	return b
 }

@@ -11,7 +11,7 @@ import (
 // memory in use does not depend on their number.
 
 // discardState is the progress of discarding in one queue.
-type discards struct {
+type discardState struct {
 	unread   []unreadMessage // acquired, and waiting for their payloads
 	reading  bool            // the queue is in discardReads.waiting, or one of its reads is in flight
 	expiring int             // batches of expired messages that the store has not committed yet
@@ -37,19 +37,21 @@ const (
 )
 
 // backlogged reports whether expiry has to wait for the store.
-func (d *discards) behind() bool { return d.expiring >= maxExpiring || len(d.unread) >= operated }
+func (d *discardState) backlogged() bool {
+	return d.expiring >= maxExpiring || len(d.unread) >= chunkMessages
+}
 
 // expire discards messages whose TTL has passed, up to one work quantum. A replica expires nothing: its source site does.
 func (n *node) expire(k *core) {
-	if next := n.q.NextExpiry(); next == 0 || next > k.now || n.dead(k) || n.role != queue.Live {
+	if next := n.q.NextExpiry(); next == 0 || next > k.now || n.storeFailed(k) || n.role != queue.Live {
 		return
 	}
-	for !n.discards.behind() {
+	for !n.discards.backlogged() {
 		seq, ok := n.q.Expired(k.now)
 		if !ok {
 			return
 		}
-		if k.work >= portion {
+		if k.work >= workQuantum {
 			n.expireLater(k)
 			return
 		}
@@ -61,10 +63,10 @@ func (n *node) expire(k *core) {
 
 // expireLater defers the rest of the expiry, and counts the current batch until it is committed.
 func (n *node) expireLater(k *core) {
-	n.again(k)
-	if n.joined == k.slow {
+	n.deferService(k)
+	if n.lastBatch == k.storeBatch {
 		n.discards.expiring++
-		k.slow.then = append(k.slow.then, func(error) { n.discards.expiring-- })
+		k.storeBatch.callbacks = append(k.storeBatch.callbacks, func(error) { n.discards.expiring-- })
 	}
 }
 
@@ -85,13 +87,13 @@ func (n *node) readDiscards(k *core) {
 // startDiscardRead reads the oldest unread messages and discards them.
 func (n *node) startDiscardRead(k *core) {
 	d := &n.discards
-	if n.q.Gone() || n.dead(k) || k.closed {
+	if n.q.Gone() || n.storeFailed(k) || k.closed {
 		d.unread, d.reading = nil, false
 		return
 	}
 	var seqs []queue.Seq
 	reasons, size := map[queue.Seq]queue.Reason{}, readOverhead
-	for len(d.unread) > 0 && len(seqs) < operated && size < readAhead {
+	for len(d.unread) > 0 && len(seqs) < chunkMessages && size < readAheadBytes {
 		u := d.unread[0]
 		m, _ := n.q.Get(u.seq)
 		seqs, reasons[u.seq] = append(seqs, u.seq), u.reason
@@ -103,16 +105,16 @@ func (n *node) startDiscardRead(k *core) {
 	}
 	slices.Sort(seqs)
 	k.discardReads.inFlight += size
-	n.read(k, seqs, func(k *core, seq queue.Seq, payload []byte) {
+	n.readPayloads(k, seqs, func(k *core, seq queue.Seq, payload []byte) {
 		if m, ok := n.q.Get(seq); payload == nil {
-			n.loaded(k, seq, nil)
+			n.restorePayload(k, seq, nil)
 		} else if ok {
 			m.Payload = payload
 			n.discard(k, seq, &m, reasons[seq])
 		}
 	}, func() {
-		b := k.batchOf(n, true)
-		b.then = append(b.then, func(error) {
+		b := k.batchFor(n, true)
+		b.callbacks = append(b.callbacks, func(error) {
 			k.discardReads.inFlight -= size
 			d.reading = false
 		})
@@ -132,46 +134,46 @@ func (n *node) discard(k *core, seq queue.Seq, m *queue.Message, r queue.Reason)
 		to = n.q.Definition.ExpiryAddress
 	}
 	if to == "" {
-		n.remove(k, seq, m.Durable, r)
+		n.removeMessage(k, seq, m.Durable, r)
 		return
 	}
 	if m.Payload == nil && m.Size > 0 {
 		n.discards.unread = append(n.discards.unread, unreadMessage{seq, r})
-		n.touch(k)
+		n.schedule(k)
 		return
 	}
-	target, err := k.find(to, nil)
+	target, err := k.findOrCreate(to, nil)
 	if target == n {
 		err = &amqp.Error{Description: "a queue cannot be its own dead-letter or expiry queue"}
 	} else if err == nil {
-		err = target.refuses(amqp.RoleSender, false)
+		err = target.checkRole(amqp.RoleSender, false)
 	}
 	if err != nil {
-		n.dropped(k, to, err)
-		n.remove(k, seq, m.Durable, r)
+		n.countUndeliverable(k, to, err)
+		n.removeMessage(k, seq, m.Durable, r)
 		return
 	}
-	b := k.moving(n, target, m.Durable)
-	moved := b.message()
+	b := k.batchForMove(n, target, m.Durable)
+	moved := b.newMessage()
 	*moved = *m
 	moved.Expires, moved.Arrived, moved.Duplicate = 0, k.now, 0
-	moved.Durable = m.Durable || k.keepsAll(target)
+	moved.Durable = m.Durable || k.forcesDurable(target)
 	var v queue.Verdict
 	if b.ops, v = target.q.Propose(b.ops, moved); v != queue.OK {
-		n.dropped(k, to, errFull(target, v))
+		n.countUndeliverable(k, to, errFull(target, v))
 	}
 	b.ops = n.q.Remove(b.ops, seq, r)
-	target.touch(k)
-	n.touch(k)
+	target.schedule(k)
+	n.schedule(k)
 }
 
 // countUndeliverable counts a message that is lost because its dead-letter or expiry queue refused it. It logs at most one such
 // loss a minute.
-func (n *node) dropped(k *core, to string, why *amqp.Error) {
+func (n *node) countUndeliverable(k *core, to string, why *amqp.Error) {
 	n.undeliverable++
-	if n.told != 0 && k.elapsed-n.told < 60_000 {
+	if n.undeliverableLoggedAt != 0 && k.elapsed-n.undeliverableLoggedAt < 60_000 {
 		return
 	}
-	n.told = k.elapsed
+	n.undeliverableLoggedAt = k.elapsed
 	k.opts.Logf("queue %q: a message is lost because it could not be moved to %q: %s (%d lost so far)", n.q.Definition.Name, to, why.Description, n.undeliverable)
 }

@@ -40,24 +40,24 @@ func TestMassExpiryKeepsPaceWithTheStore(t *testing.T) {
 	for _, to := range []string{"", "expired"} {
 		dir := t.TempDir()
 		s, err := store.Open(dir, store.Options{})
-		succeed(t, err)
-		succeed(t, s.Load(func([]queue.Op) error { return nil }))
+		mustSucceed(t, err)
+		mustSucceed(t, s.Load(func([]queue.Op) error { return nil }))
 		ops := []queue.Op{
 			{Kind: queue.Declare, Queue: 1, Seq: 1, Definition: &queue.Definition{Name: "q", Durable: true, ExpiryAddress: to}},
 			{Kind: queue.Declare, Queue: 2, Seq: 1, Definition: &queue.Definition{Name: "expired", Durable: true}},
 		}
-		payload := durably("m")
+		payload := durableMessage("m")
 		m := &queue.Message{Payload: payload, Size: uint32(len(payload)), Durable: true, Expires: time.Now().UnixMilli()}
 		for seq := range queue.Seq(n) {
 			ops = append(ops, queue.Op{Kind: queue.Enqueue, Queue: 1, Seq: seq + 1, Message: m})
 		}
 		stored := make(chan error)
 		s.Apply(ops, func(err error) { stored <- err })
-		succeed(t, <-stored)
-		succeed(t, s.Close())
+		mustSucceed(t, <-stored)
+		mustSucceed(t, s.Close())
 
 		s, err = store.Open(dir, store.Options{Memory: 1})
-		succeed(t, err)
+		mustSucceed(t, err)
 		watched := &watchedStore{Store: s}
 		b, _ := start(t, broker.Options{Store: watched, Memory: 1})
 		until(t, "all messages to expire", func() bool { q, _ := b.Queue("q"); return q.Dequeued[queue.Expired] == n })
@@ -74,8 +74,8 @@ func TestRejectedMessagesOnDiskAreDeadLetteredInOrder(t *testing.T) {
 	const n = 5000
 	b, addr := start(t, broker.Options{Dir: t.TempDir(), Memory: 1, LinkCapacity: n},
 		queue.Definition{Name: "q", Durable: true, DeadLetterAddress: "dead"}, queue.Definition{Name: "dead", Durable: true})
-	enqueueAll(t, addr, "q", durably("first"), durably("second"))
-	fill(t, b, addr, "q", n-2, durably("m"))
+	enqueueAll(t, addr, "q", durableMessage("first"), durableMessage("second"))
+	fill(t, b, addr, "q", n-2, durableMessage("m"))
 	p := takeAll(t, addr, n)
 	p.send(&amqp.Disposition{Role: amqp.RoleReceiver, Last: amqp.Some[uint32](n - 1), Settled: true, State: amqp.AppendRejected(nil, nil)})
 	until(t, "the dead letters", func() bool { q, _ := b.Queue("dead"); return q.Enqueued == n })
@@ -84,7 +84,7 @@ func TestRejectedMessagesOnDiskAreDeadLetteredInOrder(t *testing.T) {
 	}
 }
 
-func selecting(name, text string) *amqp.Source {
+func selectorSource(name, text string) *amqp.Source {
 	s := from(name)
 	s.Filter = amqp.AppendValue(nil, amqp.Map{{Key: amqp.Symbol("s"), Value: amqp.Described{Descriptor: selector.Filter, Value: text}}})
 	return s
@@ -94,7 +94,7 @@ func TestSelectorOverItsStepBudgetEndsOnlyItsLink(t *testing.T) {
 	_, addr := start(t, broker.Options{}, queue.Definition{Name: "q"})
 	enqueueAll(t, addr, "q", (&amqp.Message{ApplicationProperties: amqp.Map{{Key: "p", Value: strings.Repeat("a", 50_000)}}, Body: "m"}).Append(nil))
 	p := open(t, addr)
-	p.receiver(0, selecting("q", "p LIKE '%"+strings.Repeat("a_", 5000)+"b'"))
+	p.receiver(0, selectorSource("q", "p LIKE '%"+strings.Repeat("a_", 5000)+"b'"))
 	p.send(credit(0, 0, 1))
 	if e := want[*amqp.Detach](p).Error; e.Condition != amqp.ErrCondResourceLimitExceeded || !strings.Contains(e.Description, "steps") {
 		t.Errorf("the link ended with %v", e)

@@ -7,7 +7,7 @@ func (n *node) suspend(k *core) (resume func()) {
 	n.suspended++
 	return func() {
 		n.suspended--
-		n.touch(k)
+		n.schedule(k)
 	}
 }
 
@@ -20,50 +20,50 @@ const (
 
 // runLength is how many messages each consumer may get in its turn of the next round.
 func (n *node) runLength() int {
-	if len(n.hungry) <= fewConsumers {
+	if len(n.readyConsumers) <= fewConsumers {
 		return 1
 	}
-	return int(min(max(n.q.Available()/int64(len(n.hungry)), 1), maxRun))
+	return int(min(max(n.q.Available()/int64(len(n.readyConsumers)), 1), maxRun))
 }
 
 // dispatch delivers messages to the ready consumers round-robin, until no messages are left or no consumer can take one.
 func (n *node) dispatch(k *core) {
-	if n.leaves != 0 || n.suspended > 0 {
+	if n.handoverDeadline != 0 || n.suspended > 0 {
 		return
 	}
-	if n.parted {
-		n.parted = false
-		n.hungry = slices.DeleteFunc(n.hungry, func(l *outLink) bool { return l.gone })
+	if n.hasDetachedConsumers {
+		n.hasDetachedConsumers = false
+		n.readyConsumers = slices.DeleteFunc(n.readyConsumers, func(l *outLink) bool { return l.detached })
 	}
 	run, turns := 1, 0 // turns counts down the current round
-	for idle := 0; len(n.hungry) > 0 && idle < len(n.hungry); turns-- {
+	for idle := 0; len(n.readyConsumers) > 0 && idle < len(n.readyConsumers); turns-- {
 		if turns == 0 {
-			run, turns = n.runLength(), len(n.hungry)
+			run, turns = n.runLength(), len(n.readyConsumers)
 		}
-		if n.turn >= len(n.hungry) {
-			n.turn = 0
+		if n.nextConsumer >= len(n.readyConsumers) {
+			n.nextConsumer = 0
 		}
-		l := n.hungry[n.turn]
-		result := sent
-		for i := 0; i < run && result == sent; i++ {
-			if result = l.deliver(k); result == sent {
+		l := n.readyConsumers[n.nextConsumer]
+		result := deliverSent
+		for i := 0; i < run && result == deliverSent; i++ {
+			if result = l.deliver(k); result == deliverSent {
 				k.work += idle / 16 // polling many consumers with selectors counts as work
 				idle = 0
 			}
 		}
 		switch result {
-		case sent:
-			n.turn++
-		case nothing:
+		case deliverSent:
+			n.nextConsumer++
+		case deliverNoMessage:
 			idle++
-			n.turn++
-		case unfinished:
-			n.turn++
-			n.again(k)
+			n.nextConsumer++
+		case deliverDeferred:
+			n.nextConsumer++
+			n.deferService(k)
 			return
-		case full:
-			l.hungry = false
-			n.hungry = slices.Delete(n.hungry, n.turn, n.turn+1)
+		case deliverBlocked:
+			l.ready = false
+			n.readyConsumers = slices.Delete(n.readyConsumers, n.nextConsumer, n.nextConsumer+1)
 		}
 	}
 }

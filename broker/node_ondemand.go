@@ -19,7 +19,7 @@ type onDemand struct {
 // queueOverhead is the memory that an empty queue takes besides its name, in bytes.
 const queueOverhead = 2048
 
-func recordSize(name string) int64 { return queueOverhead + 2*int64(len(name)) }
+func emptyQueueSize(name string) int64 { return queueOverhead + 2*int64(len(name)) }
 
 // AddTemplate adds a template, or replaces the one with the same prefix.
 func (b *Broker) AddTemplate(t Template) {
@@ -35,7 +35,7 @@ func (k *core) createOnDemand(d *queue.Definition, t *Template, creator *account
 	k.classifyQueues()
 	var user string
 	if creator == nil {
-		user = t.user()
+		user = t.quotaUser()
 	} else {
 		user = creator.user
 		if e := k.admitQueue(d.Name, t, user); e != nil {
@@ -53,18 +53,18 @@ func (k *core) admitQueue(name string, t *Template, user string) *amqp.Error {
 	q := &k.quotas
 	const refused = "cannot create the queue %q: %s has reached its limit of %d queues (%s); delete unused queues or set a lifetimePolicy"
 	switch {
-	case q.UserQueues > 0 && q.of(user).queues >= q.UserQueues:
+	case q.UserQueues > 0 && q.usageOf(user).queues >= q.UserQueues:
 		return k.refuseAtLimit(user, refused, name, "the user", q.UserQueues, "maxQueuesPerUser")
 	case t != nil && t.MaxQueues > 0 && q.templates[t.Prefix] >= t.MaxQueues:
 		return k.refuseAtLimit(user, refused, name, "its template", t.MaxQueues, "maxQueues of the queueTemplate")
 	case q.Queues > 0 && q.usage.Queues >= q.Queues:
 		return k.refuseAtLimit(user, refused, name, "the broker", q.Queues, "maxQueues")
 	}
-	return k.admitWith(noHeadroom, &account{user: user}, recordSize(name))
+	return k.checkMemoryWith(noHeadroom, &account{user: user}, emptyQueueSize(name))
 }
 
 // quotaUser returns the pseudo-user that is charged for the template's queues whose creator is unknown.
-func (t *Template) user() string { return fmt.Sprintf("the queues of template %q", t.Prefix) }
+func (t *Template) quotaUser() string { return fmt.Sprintf("the queues of template %q", t.Prefix) }
 
 func (n *node) startMetering(k *core, user string, t *Template) {
 	n.onDemand = &onDemand{account: account{user: user}, template: t, dynamic: t == nil}
@@ -72,7 +72,7 @@ func (n *node) startMetering(k *core, user string, t *Template) {
 	if t != nil {
 		k.quotas.templates[t.Prefix]++
 	}
-	n.meter(k)
+	n.updateCharge(k)
 }
 
 // stopMetering releases the charges of a queue that is deleted, or that an operator has defined explicitly.
@@ -91,9 +91,9 @@ func (n *node) stopMetering(k *core) {
 }
 
 // updateCharge brings the memory charge of an on-demand queue up to date.
-func (n *node) meter(k *core) {
+func (n *node) updateCharge(k *core) {
 	if d := n.onDemand; d != nil {
-		d.charge(k, recordSize(n.q.Definition.Name)+n.q.Resident()-d.charged)
+		d.charge(k, emptyQueueSize(n.q.Definition.Name)+n.q.Resident()-d.charged)
 	}
 }
 
@@ -102,8 +102,8 @@ func (n *node) admitMessage(k *core, m *queue.Message) *amqp.Error {
 	if n.onDemand == nil {
 		return nil
 	}
-	n.meter(k)
-	if e := k.admitWith(queueHeadroom, &n.onDemand.account, n.q.Footprint(m)); e != nil {
+	n.updateCharge(k)
+	if e := k.checkMemoryWith(queueHeadroom, &n.onDemand.account, n.q.Footprint(m)); e != nil {
 		return errLimit(n, "memory", fmt.Sprintf("the queue %q counts against the user who created it: %s", n.q.Definition.Name, e.Description))
 	}
 	return nil
@@ -132,7 +132,7 @@ func (k *core) classifyQueues() {
 				q.templates[t.Prefix]++
 			}
 		} else if covered {
-			n.startMetering(k, t.user(), t)
+			n.startMetering(k, t.quotaUser(), t)
 		}
 	}
 }

@@ -10,7 +10,7 @@ import (
 // an outcome, until there is space. No credit is issued meanwhile.
 
 // An incomingMessage has arrived from a sender and is not in its queue yet.
-type incoming struct {
+type incomingMessage struct {
 	l       *inLink
 	id      amqp.Serial
 	settled bool
@@ -18,30 +18,30 @@ type incoming struct {
 }
 
 // parkedMessages holds the parked messages of a queue, oldest first. They outlive their links, as enqueued messages do.
-type parking struct {
+type parkedMessages struct {
 	size     int64 // bytes; each message is charged to the user who sent it
-	messages []incoming
+	messages []incomingMessage
 }
 
 // parkOverhead is the memory that a parked message takes besides its payload, in bytes.
 const parkOverhead = 256
 
-func (p *parking) charge(k *core, a *incoming, size int64) {
+func (p *parkedMessages) charge(k *core, a *incomingMessage, size int64) {
 	p.size += size
-	k.quotas.add(a.l.own.user, size, 0)
+	k.quotas.add(a.l.ownAccount.user, size, 0)
 }
 
 // mustPark reports whether a message within credit has to wait for space, or behind other parked messages.
 func (n *node) mustPark() bool { return len(n.parked.messages) > 0 || n.q.Room() == 0 }
 
-func (n *node) park(k *core, a *incoming) *amqp.Error {
+func (n *node) park(k *core, a *incomingMessage) *amqp.Error {
 	size := int64(a.m.Size) + parkOverhead
-	if e := k.admitWith(queueHeadroom, &account{user: a.l.own.user, charged: n.parked.size}, size); e != nil {
+	if e := k.checkMemoryWith(queueHeadroom, &account{user: a.l.ownAccount.user, charged: n.parked.size}, size); e != nil {
 		return e
 	}
 	n.parked.charge(k, a, size)
 	n.parked.messages = append(n.parked.messages, *a)
-	n.touch(k)
+	n.schedule(k)
 	return nil
 }
 
@@ -51,11 +51,11 @@ func (n *node) unpark(k *core) {
 	p := &n.parked
 	for len(p.messages) > 0 {
 		refusal := n.closedToSenders(k)
-		if refusal == nil && (n.q.Room() == 0 || (k.full && n.q.Definition.Durable) || k.blocked(n)) {
+		if refusal == nil && (n.q.Room() == 0 || (k.diskFull && n.q.Definition.Durable) || k.blockedByReplication(n)) {
 			return
 		}
 		a := p.messages[0]
-		p.messages[0] = incoming{}
+		p.messages[0] = incomingMessage{}
 		p.messages = p.messages[1:]
 		if len(p.messages) == 0 {
 			p.messages = nil
@@ -65,8 +65,8 @@ func (n *node) unpark(k *core) {
 		if refusal == nil {
 			refusal = n.enqueue(k, &a)
 		}
-		if refusal != nil && !a.l.gone {
-			a.l.decline(k, n, a.id, a.settled, refusal)
+		if refusal != nil && !a.l.detached {
+			a.l.refuseByPolicy(k, n, a.id, a.settled, refusal)
 		}
 	}
 }
@@ -76,8 +76,8 @@ func (n *node) closedToSenders(k *core) *amqp.Error {
 	switch {
 	case n.q.Gone():
 		return errFull(n, queue.Gone)
-	case n.dead(k):
-		return k.errFailed()
+	case n.storeFailed(k):
+		return k.errStoreFailed()
 	}
-	return n.refuses(amqp.RoleSender, false)
+	return n.checkRole(amqp.RoleSender, false)
 }

@@ -53,12 +53,12 @@ func TestIdleSendersDoNotBlockAnother(t *testing.T) {
 func TestMessagesWithinCreditWaitForSpaceInOrder(t *testing.T) {
 	b, addr := start(t, broker.Options{Dir: t.TempDir()}, queue.Definition{Name: "q", Durable: true, MaxCount: 1})
 	senders := sendersWithCredit(t, addr, 4)
-	senders[0].put(0, 0, nil, durably("m0"))
-	senders[1].sendUnanswered(false, durably("m1"))
-	senders[2].sendUnanswered(true, durably("m2"))
+	senders[0].put(0, 0, nil, durableMessage("m0"))
+	senders[1].sendUnanswered(false, durableMessage("m1"))
+	senders[2].sendUnanswered(true, durableMessage("m2"))
 	senders[2].send(&amqp.Close{})
-	senders[3].sendUnanswered(false, durably("m3"))
-	if d := senders[0].put(0, 1, nil, durably("without credit")); string(d.State) == string(amqp.StateAccepted) {
+	senders[3].sendUnanswered(false, durableMessage("m3"))
+	if d := senders[0].put(0, 1, nil, durableMessage("without credit")); string(d.State) == string(amqp.StateAccepted) {
 		t.Error("a message without credit was accepted")
 	}
 	c := open(t, addr)
@@ -91,18 +91,18 @@ func TestParkedMessagesAreBoundedAndEndWithTheQueue(t *testing.T) {
 	senders[0].put(0, 0, nil, large)
 	senders[1].sendUnanswered(false, large)
 	rejected(senders[2].put(0, 0, nil, large), amqp.ErrCondResourceLimitExceeded)
-	succeed(t, b.Delete("q", false, false))
+	mustSucceed(t, b.Delete("q", false, false))
 	rejected(want[*amqp.Disposition](senders[1]), amqp.ErrCondResourceDeleted)
 }
 
-func TestPostWithinCreditIsJudgedAtCommit(t *testing.T) {
+func TestTransactionalSendWithinCreditIsCheckedAtCommit(t *testing.T) {
 	b, addr := start(t, broker.Options{}, queue.Definition{Name: "q", MaxCount: 1})
 	senders := sendersWithCredit(t, addr, 2)
 	p := senders[1]
 	p.coordinator(1)
 	txn := p.declare(1, 0)
 	senders[0].put(0, 0, nil, message("fills the queue"))
-	p.put(0, 1, within(txn, nil), message("posted"))
+	p.put(0, 1, txnState(txn, nil), message("posted"))
 	b.Purge("q", 0)
 	if d := p.put(1, 2, nil, discharge(txn, false)); string(d.State) != string(amqp.StateAccepted) || depth(b, "q") != 1 {
 		t.Errorf("the commit has the outcome %x at depth %d", d.State, depth(b, "q"))

@@ -4,7 +4,7 @@ import "qdrouter/broker/queue"
 
 // readPayloads reads payloads from the store in a new goroutine. With the lock held, it calls f for each result, and finally then.
 // After a read error it fails the store and calls neither.
-func (n *node) read(k *core, seqs []queue.Seq, f func(*core, queue.Seq, []byte), then func()) {
+func (n *node) readPayloads(k *core, seqs []queue.Seq, f func(*core, queue.Seq, []byte), then func()) {
 	b, id, st := k.Broker, n.q.ID, k.store
 	b.running.Go(func() {
 		type read struct {
@@ -16,26 +16,26 @@ func (n *node) read(k *core, seqs []queue.Seq, f func(*core, queue.Seq, []byte),
 		k := b.lock()
 		defer k.unlock()
 		if err != nil {
-			k.fail(err)
+			k.failStore(err)
 			return
 		}
 		for _, r := range all {
 			f(k, r.seq, r.payload)
 		}
 		then()
-		n.touch(k)
+		n.schedule(k)
 	})
 }
 
 // readAheadBytes bounds the payloads that are read from the store at once. A single message may exceed it.
-const readAhead = 4 << 20
+const readAheadBytes = 4 << 20
 
 // limitReadAhead returns the longest prefix of seqs that fits in readAheadBytes, and at least one message.
-func (n *node) ahead(seqs []queue.Seq) []queue.Seq {
+func (n *node) limitReadAhead(seqs []queue.Seq) []queue.Seq {
 	size := 0
 	for i, seq := range seqs {
 		m, _ := n.q.Get(seq)
-		if size += int(m.Size); i > 0 && size > readAhead {
+		if size += int(m.Size); i > 0 && size > readAheadBytes {
 			return seqs[:i]
 		}
 	}
@@ -43,26 +43,26 @@ func (n *node) ahead(seqs []queue.Seq) []queue.Seq {
 }
 
 // prefetch starts to read the payloads that the consumer needs next. It reports whether a read is in flight.
-func (n *node) load(k *core, l *outLink) (coming bool) {
+func (n *node) prefetch(k *core, l *outLink) (coming bool) {
 	if k.store == nil {
 		return false
 	}
 	if n.loading {
 		return true
 	}
-	seqs := n.ahead(l.consumer.Missing(nil, 256))
+	seqs := n.limitReadAhead(l.consumer.Missing(nil, 256))
 	if len(seqs) == 0 {
 		return false
 	}
 	n.loading = true
-	n.read(k, seqs, n.loaded, func() { n.loading = false })
+	n.readPayloads(k, seqs, n.restorePayload, func() { n.loading = false })
 	return true
 }
 
 // restorePayload gives a message the payload that the store has read. A nil payload removes the message.
-func (n *node) loaded(k *core, seq queue.Seq, payload []byte) {
+func (n *node) restorePayload(k *core, seq queue.Seq, payload []byte) {
 	if payload == nil {
-		n.remove(k, seq, true, queue.Purged) // the store found it damaged and has quarantined it
+		n.removeMessage(k, seq, true, queue.Purged) // the store found it damaged and has quarantined it
 		return
 	}
 	n.q.Load(seq, payload)

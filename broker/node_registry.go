@@ -27,8 +27,8 @@ func (k *core) addNode(q *queue.Queue) *node {
 	}
 	switch n.role {
 	case queue.Log:
-		n.log = &journalist{}
-		k.logs = append(k.logs, n)
+		n.log = &replicationLog{}
+		k.replicationLogs = append(k.replicationLogs, n)
 	case queue.Bridging:
 		n.bridge = newBridge(k, n)
 		k.bridges = append(k.bridges, n.bridge)
@@ -45,9 +45,9 @@ func (k *core) removeNode(n *node) {
 	if plain := address.Plain(n.q.Definition.Name); k.aliases[plain] == n {
 		delete(k.aliases, plain)
 	}
-	if i := slices.Index(k.logs, n); i >= 0 {
-		k.logs = slices.Delete(k.logs, i, i+1)
-		k.tellSources()
+	if i := slices.Index(k.replicationLogs, n); i >= 0 {
+		k.replicationLogs = slices.Delete(k.replicationLogs, i, i+1)
+		k.scheduleReplicatedQueues()
 	}
 	if b := n.bridge; b != nil {
 		k.bridges = slices.DeleteFunc(k.bridges, func(o *bridge) bool { return o == b })
@@ -56,15 +56,15 @@ func (k *core) removeNode(n *node) {
 }
 
 // lookup returns the queue that an address names, or nil. As at a router, "/orders" and "orders" are the same address.
-func (k *core) named(name string) *node {
+func (k *core) lookup(name string) *node {
 	plain := address.Plain(name)
 	return cmp.Or(k.nodes[name], k.nodes[plain], k.aliases[plain])
 }
 
 // findOrCreate returns the node of an address, and creates it if a template matches. See createOnDemand for creator.
-func (k *core) find(name string, creator *account) (*node, *amqp.Error) {
-	if n := k.named(name); n != nil && n.dead(k) {
-		return nil, k.errFailed()
+func (k *core) findOrCreate(name string, creator *account) (*node, *amqp.Error) {
+	if n := k.lookup(name); n != nil && n.storeFailed(k) {
+		return nil, k.errStoreFailed()
 	} else if n != nil {
 		return n, nil
 	}
@@ -79,8 +79,8 @@ func (k *core) find(name string, creator *account) (*node, *amqp.Error) {
 
 // declare creates a queue. It can be used at once, before the store has committed it.
 func (k *core) declare(d *queue.Definition) (*node, *amqp.Error) {
-	if k.failed != nil && d.Durable {
-		return nil, k.errFailed()
+	if k.storeErr != nil && d.Durable {
+		return nil, k.errStoreFailed()
 	}
 	ops, q, err := k.state.Declare(nil, d)
 	if err != nil {
@@ -88,30 +88,30 @@ func (k *core) declare(d *queue.Definition) (*node, *amqp.Error) {
 	}
 	n := k.addNode(q)
 	n.unclassified = false
-	k.operate(n, d.Durable, func(b []queue.Op) []queue.Op { return append(b, ops...) })
+	k.proposeOps(n, d.Durable, func(b []queue.Op) []queue.Op { return append(b, ops...) })
 	if n.log != nil {
-		n.describe(k, k.state.All(), false)
+		n.announceQueues(k, k.state.All(), false)
 	}
 	return n, nil
 }
 
 // delete deletes the queue and detaches its links.
 func (n *node) delete(k *core) {
-	k.operate(n, n.q.Definition.Durable, func(b []queue.Op) []queue.Op { return k.state.Delete(b, n.q) })
+	k.proposeOps(n, n.q.Definition.Durable, func(b []queue.Op) []queue.Op { return k.state.Delete(b, n.q) })
 	k.removeNode(n)
-	n.deleted(k)
+	n.notifyDeleted(k)
 }
 
 // notifyDeleted releases everything that waits on a deleted queue, and detaches its links.
-func (n *node) deleted(k *core) {
-	n.tellGone()
+func (n *node) notifyDeleted(k *core) {
+	n.signalGone()
 	n.unpark(k)
-	n.acceptWithheld(k)
-	n.endLinks(k, &amqp.Error{Condition: amqp.ErrCondResourceDeleted, Description: fmt.Sprintf("the queue %q was deleted", n.q.Definition.Name)})
+	n.sendWithheld(k)
+	n.detachLinks(k, &amqp.Error{Condition: amqp.ErrCondResourceDeleted, Description: fmt.Sprintf("the queue %q was deleted", n.q.Definition.Name)})
 }
 
 // signalGone closes the channel that [Broker.Gone] has returned.
-func (n *node) tellGone() {
+func (n *node) signalGone() {
 	if n.gone != nil {
 		close(n.gone)
 		n.gone = nil
@@ -119,28 +119,28 @@ func (n *node) tellGone() {
 }
 
 // detachLinks detaches all links of the node with an error, without yielding the lock.
-func (n *node) endLinks(k *core, reason *amqp.Error) {
-	defer func(before bool) { k.whole = before }(k.whole)
-	k.whole = true
+func (n *node) detachLinks(k *core, reason *amqp.Error) {
+	defer func(before bool) { k.noYield = before }(k.noYield)
+	k.noYield = true
 	for _, l := range n.senders {
-		l.end(k, reason)
+		l.detachWithError(k, reason)
 	}
 	for l := range n.receivers {
-		l.end(k, reason)
+		l.detachWithError(k, reason)
 	}
 }
 
 // deleteWithCreator deletes a dynamic queue with the delete-on-close policy when the link that created it ends. made reports
 // whether the ending link is that one.
-func (n *node) left(k *core, made bool) {
+func (n *node) deleteWithCreator(k *core, made bool) {
 	if made && n.q.Definition.Lifetime == queue.WithLink && !n.q.Gone() {
 		n.delete(k)
 	}
 }
 
 // applyLifetimePolicy deletes the queue if its lifetime is over (AMQP 1.0 part 3 §3.5.10 to §3.5.13).
-func (n *node) mayGo(k *core) {
-	if n.q.Gone() || n.dead(k) || n.role != queue.Live || n.suspended > 0 || n.transactions > 0 {
+func (n *node) applyLifetimePolicy(k *core) {
+	if n.q.Gone() || n.storeFailed(k) || n.role != queue.Live || n.suspended > 0 || n.transactions > 0 {
 		return
 	}
 	links := n.producers + len(n.receivers)

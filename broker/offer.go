@@ -3,41 +3,41 @@ package broker
 import "qdrouter/broker/queue"
 
 // offerCredit returns the total credit of the ready consumers that neither browse nor have a selector, up to queue.MostOffered.
-func (n *node) credit() (sum int) {
-	for _, l := range n.hungry {
-		if !l.gone && !l.consumer.Browse && l.consumer.Match == nil {
-			sum += l.credit()
+func (n *node) offerCredit() (sum int) {
+	for _, l := range n.readyConsumers {
+		if !l.detached && !l.consumer.Browse && l.consumer.Match == nil {
+			sum += l.offerCredit()
 		}
 	}
 	return min(sum, queue.MostOffered)
 }
 
-func (l *outLink) credit() int { return int(min(l.e.Credit(), queue.MostOffered)) }
+func (l *outLink) offerCredit() int { return int(min(l.e.Credit(), queue.MostOffered)) }
 
 // proposeOffers records in the store which messages the consumer is about to get; see [queue.Queue.Offers]. It reports whether the
 // consumer has to wait for an offer to be committed.
-func (l *outLink) offer(k *core) bool {
+func (l *outLink) proposeOffers(k *core) bool {
 	awaits, proposed := l.consumer.Awaits()
-	if awaits && (!proposed || l.credited) {
-		l.credited = false
-		count := l.credit()
+	if awaits && (!proposed || l.newCredit) {
+		l.newCredit = false
+		count := l.offerCredit()
 		if l.consumer.Match == nil {
-			count = l.n.credit()
+			count = l.n.offerCredit()
 		}
-		before := len(k.slow.ops)
-		if k.slow.ops = l.consumer.Offer(k.slow.ops, count); len(k.slow.ops) > before {
-			k.join(l.n)
+		before := len(k.storeBatch.ops)
+		if k.storeBatch.ops = l.consumer.Offer(k.storeBatch.ops, count); len(k.storeBatch.ops) > before {
+			k.joinStoreBatch(l.n)
 		}
-		k.work += len(k.slow.ops) - before
+		k.work += len(k.storeBatch.ops) - before
 	}
 	return awaits
 }
 
 // offerNewMessages adds offers for the batch's own new messages if consumers have credit for them, which saves a commit.
-func (b *batch) offerComing() {
+func (b *batch) offerNewMessages() {
 	for _, n := range b.nodes {
 		if n.q.Offers() {
-			b.ops = n.q.OfferComing(b.ops, n.credit())
+			b.ops = n.q.OfferComing(b.ops, n.offerCredit())
 		}
 	}
 }
@@ -45,10 +45,10 @@ func (b *batch) offerComing() {
 // retractOffers withdraws the offers of messages that were never sent, once the last consumer has detached. A new leader would
 // count them as failed deliveries.
 func (n *node) retractOffers(k *core) {
-	if !n.unclaimed || n.pending > 0 || k.closed {
+	if !n.hasUnclaimedOffers || n.pendingBatches > 0 || k.closed {
 		return
 	}
-	n.unclaimed = false
+	n.hasUnclaimedOffers = false
 	for l := range n.receivers {
 		if !l.consumer.Browse {
 			return
@@ -56,9 +56,9 @@ func (n *node) retractOffers(k *core) {
 	}
 	for _, seq := range n.q.Unclaimed() {
 		if _, ok := n.q.Acquire(seq); ok {
-			b := k.batchOf(n, true)
+			b := k.batchFor(n, true)
 			b.ops, _ = n.q.Modify(b.ops, seq, false, nil)
-			n.returnWith(k, b, back{n: n, seq: seq})
+			n.returnWith(k, b, returnedMessage{n: n, seq: seq})
 			k.work++
 		}
 	}

@@ -173,7 +173,7 @@ func TestBrowse(t *testing.T) {
 }
 
 // Several consumers get messages round-robin.
-func TestConsumersInTurn(t *testing.T) {
+func TestConsumersAreServedRoundRobin(t *testing.T) {
 	_, addr := start(t, broker.Options{}, queue.Definition{Name: "q"})
 	consumers := make([]*peer, 3)
 	for i := range consumers {

@@ -102,7 +102,7 @@ func (a *account) closeIfRefused(k *core, refusal **amqp.Error) {
 }
 
 // assignUser moves an account that has no user yet, with its charges, to the given user.
-func (a *account) identify(k *core, user string) {
+func (a *account) assignUser(k *core, user string) {
 	if a.user == "" && user != "" {
 		k.quotas.add("", -a.charged, 0)
 		k.quotas.add(user, a.charged, 0)
@@ -127,7 +127,7 @@ func (q *quotas) add(user string, memory int64, queues int) {
 	}
 }
 
-func (q *quotas) of(user string) userUsage {
+func (q *quotas) usageOf(user string) userUsage {
 	if u := q.users[user]; u != nil {
 		return *u
 	}
@@ -145,13 +145,15 @@ const (
 )
 
 // checkMemory returns why a client cannot have n more bytes, or nil. It does not charge them.
-func (k *core) admit(a *account, n int64) *amqp.Error { return k.admitWith(clientHeadroom, a, n) }
+func (k *core) checkMemory(a *account, n int64) *amqp.Error {
+	return k.checkMemoryWith(clientHeadroom, a, n)
+}
 
 // checkMemoryWith is checkMemory for an account that has the given headroom while it is small. Each step of headroom adds 1/8 to
 // the user's quota, and 1/16 of the limit to the 3/4 that large accounts may fill. The last 1/8 is for users that use little.
-func (k *core) admitWith(h headroom, a *account, n int64) *amqp.Error {
+func (k *core) checkMemoryWith(h headroom, a *account, n int64) *amqp.Error {
 	q := &k.quotas
-	limit, used := q.usage.MemoryLimit, max(q.of(a.user).memory, a.charged)+n
+	limit, used := q.usage.MemoryLimit, max(q.usageOf(a.user).memory, a.charged)+n
 	if a.charged+n > limit/32 {
 		h = noHeadroom
 	}
@@ -197,7 +199,7 @@ func (c *conn) chargeLink(k *core, record *account, a *amqp.Attach, f *filter) *
 	if size == 0 {
 		return nil
 	}
-	if e := k.admit(record, int64(size)); e != nil {
+	if e := k.checkMemory(record, int64(size)); e != nil {
 		return e
 	}
 	record.charge(k, int64(size))

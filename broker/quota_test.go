@@ -23,8 +23,8 @@ type routerPeer struct {
 
 func joinAsRouter(t *testing.T, b *broker.Broker) *routerPeer {
 	t.Helper()
-	nc, err := joined(b, t)()
-	succeed(t, err)
+	nc, err := joinDialer(b, t)()
+	mustSucceed(t, err)
 	t.Cleanup(func() { nc.Close() })
 	nc.SetReadDeadline(time.Now().Add(2 * time.Minute))
 	p := &peer{t: t, nc: nc, in: bufio.NewReader(nc)}
@@ -36,7 +36,7 @@ func joinAsRouter(t *testing.T, b *broker.Broker) *routerPeer {
 	return &routerPeer{peer: p}
 }
 
-func limited(t *testing.T, o broker.Options, l broker.Limits, queues ...queue.Definition) (*broker.Broker, *routerPeer) {
+func startWithLimits(t *testing.T, o broker.Options, l broker.Limits, queues ...queue.Definition) (*broker.Broker, *routerPeer) {
 	t.Helper()
 	o.Router = "R"
 	b, _ := start(t, o, queues...)
@@ -98,7 +98,7 @@ func (r *routerPeer) deliver(handle uint32, state amqp.Raw, payload []byte) *amq
 		return nil
 	}
 	e, err := amqp.DecodeRejected(outcome)
-	succeed(r.t, err)
+	mustSucceed(r.t, err)
 	return e
 }
 
@@ -116,7 +116,7 @@ func (r *routerPeer) deliverUntilRefused(handle uint32, state amqp.Raw, payload 
 // newTxn returns the state for work in a new transaction of a new client.
 func newTxn() amqp.Raw { return queuelink.State(queuelink.NewID(queuelink.NewClient()), nil) }
 
-func sized(n int) []byte { return message(make([]byte, n)) }
+func messageOfSize(n int) []byte { return message(make([]byte, n)) }
 
 func wantLimit(t *testing.T, e *amqp.Error, name string) {
 	t.Helper()
@@ -135,11 +135,11 @@ func wantNone(t *testing.T, e *amqp.Error) {
 func TestUserQuotaRefusesOnlyThatUser(t *testing.T) {
 	for name, exhaust := range map[string]func(*routerPeer) *amqp.Error{
 		"uncommitted messages": func(r *routerPeer) *amqp.Error {
-			return r.deliverUntilRefused(r.link("greedy", "q"), newTxn(), sized(50_000))
+			return r.deliverUntilRefused(r.link("greedy", "q"), newTxn(), messageOfSize(50_000))
 		},
-		"a partial message": func(r *routerPeer) *amqp.Error { return r.deliver(r.link("greedy", "q"), nil, sized(3<<20)) },
+		"a partial message": func(r *routerPeer) *amqp.Error { return r.deliver(r.link("greedy", "q"), nil, messageOfSize(3<<20)) },
 		"a template queue": func(r *routerPeer) *amqp.Error {
-			return r.deliverUntilRefused(r.link("greedy", "t/greedy"), nil, sized(50_000))
+			return r.deliverUntilRefused(r.link("greedy", "t/greedy"), nil, messageOfSize(50_000))
 		},
 		"links": func(r *routerPeer) (e *amqp.Error) {
 			for i := 0; e == nil && i < 5000; i++ {
@@ -149,12 +149,12 @@ func TestUserQuotaRefusesOnlyThatUser(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			b, r := limited(t, broker.Options{}, broker.Limits{Memory: 4 << 20}, queue.Definition{Name: "q", Waypoint: true})
+			b, r := startWithLimits(t, broker.Options{}, broker.Limits{Memory: 4 << 20}, queue.Definition{Name: "q", Waypoint: true})
 			wantLimit(t, exhaust(r), "maxMemoryPerUser: 2097152")
-			wantNone(t, r.deliver(r.link("other", "t/other"), nil, sized(300_000)))
+			wantNone(t, r.deliver(r.link("other", "t/other"), nil, messageOfSize(300_000)))
 			r.nc.Close()
 			b.Delete("t/greedy", false, false)
-			succeed(t, b.Delete("t/other", false, false))
+			mustSucceed(t, b.Delete("t/other", false, false))
 			until(t, "all memory to be released", func() bool { u := b.Usage(); return u.Memory < 1024 && u.Queues == 0 }) // a failed transaction expires later
 			if u := b.Usage(); u.Refusals != 1 {
 				t.Errorf("%d refusals are counted, want 1", u.Refusals)
@@ -164,39 +164,39 @@ func TestUserQuotaRefusesOnlyThatUser(t *testing.T) {
 }
 
 func TestUserWithFullQueuesCanStillAttach(t *testing.T) {
-	_, r := limited(t, broker.Options{}, broker.Limits{Memory: 4 << 20})
+	_, r := startWithLimits(t, broker.Options{}, broker.Limits{Memory: 4 << 20})
 	var links []uint32
 	for i := range 30 {
 		links = append(links, r.link("u", fmt.Sprint("t/", i)))
 	}
 	for _, l := range links {
-		wantLimit(t, r.deliverUntilRefused(l, nil, sized(20_000)), "maxMemoryPerUser")
+		wantLimit(t, r.deliverUntilRefused(l, nil, messageOfSize(20_000)), "maxMemoryPerUser")
 	}
 	r.link("u", "t/0")
 }
 
 func TestMemoryLimitLeavesRoomForLightUsers(t *testing.T) {
-	b, r := limited(t, broker.Options{}, broker.Limits{Memory: 4 << 20})
-	wantLimit(t, r.deliverUntilRefused(r.link("a", "t/a"), nil, sized(50_000)), "maxMemoryPerUser")
+	b, r := startWithLimits(t, broker.Options{}, broker.Limits{Memory: 4 << 20})
+	wantLimit(t, r.deliverUntilRefused(r.link("a", "t/a"), nil, messageOfSize(50_000)), "maxMemoryPerUser")
 	second := r.link("b", "t/b")
-	wantLimit(t, r.deliverUntilRefused(second, nil, sized(50_000)), "maxMemory: 4194304")
-	wantNone(t, r.deliver(r.link("c", "t/c"), nil, sized(50_000)))
+	wantLimit(t, r.deliverUntilRefused(second, nil, messageOfSize(50_000)), "maxMemory: 4194304")
+	wantNone(t, r.deliver(r.link("c", "t/c"), nil, messageOfSize(50_000)))
 	_, err := b.Purge("t/a", 0)
-	succeed(t, err)
-	wantNone(t, r.deliver(second, nil, sized(50_000)))
+	mustSucceed(t, err)
+	wantNone(t, r.deliver(second, nil, messageOfSize(50_000)))
 }
 
 func TestStoredAndDeclaredMessagesAreNotCharged(t *testing.T) {
-	_, r := limited(t, broker.Options{Dir: t.TempDir()}, broker.Limits{Memory: 256 << 10}, queue.Definition{Name: "q", Waypoint: true})
+	_, r := startWithLimits(t, broker.Options{Dir: t.TempDir()}, broker.Limits{Memory: 256 << 10}, queue.Definition{Name: "q", Waypoint: true})
 	stored, declared := r.link("u", "t/stored"), r.link("u", "q")
 	for range 10 {
-		wantNone(t, r.deliver(stored, nil, durably(make([]byte, 50_000))))
-		wantNone(t, r.deliver(declared, nil, sized(50_000)))
+		wantNone(t, r.deliver(stored, nil, durableMessage(make([]byte, 50_000))))
+		wantNone(t, r.deliver(declared, nil, messageOfSize(50_000)))
 	}
 }
 
 func TestQueueCountLimits(t *testing.T) {
-	b, r := limited(t, broker.Options{}, broker.Limits{Queues: 5, UserQueues: 3})
+	b, r := startWithLimits(t, broker.Options{}, broker.Limits{Queues: 5, UserQueues: 3})
 	r.link("a", "few/1")
 	r.link("a", "few/2")
 	wantLimit(t, r.tryLink("b", "few/3"), "maxQueues of the queueTemplate")
@@ -209,25 +209,25 @@ func TestQueueCountLimits(t *testing.T) {
 	wantLimit(t, r.tryLink("c", "t/3"), "the broker has reached its limit of 5 queues")
 	r.send(&amqp.Detach{Handle: 1, Closed: true})
 	want[*amqp.Detach](r.peer)
-	succeed(t, b.Delete("few/1", false, false))
+	mustSucceed(t, b.Delete("few/1", false, false))
 	r.link("a", "few/3")
 }
 
 func TestTemplateLimitCountsRecoveredQueues(t *testing.T) {
 	o := broker.Options{Dir: t.TempDir()}
-	b, r := limited(t, o, broker.Limits{}, queue.Definition{Name: "few/declared", Durable: true, Waypoint: true})
+	b, r := startWithLimits(t, o, broker.Limits{}, queue.Definition{Name: "few/declared", Durable: true, Waypoint: true})
 	r.link("a", "few/1")
 	r.link("a", "few/2")
-	succeed(t, b.Close())
-	b, r = limited(t, o, broker.Limits{})
+	mustSucceed(t, b.Close())
+	b, r = startWithLimits(t, o, broker.Limits{})
 	wantLimit(t, r.tryLink("a", "few/3"), "maxQueues of the queueTemplate")
-	succeed(t, b.Update(queue.Definition{Name: "few/2", Durable: true, MaxCount: 7}))
+	mustSucceed(t, b.Update(queue.Definition{Name: "few/2", Durable: true, MaxCount: 7}))
 	r.link("a", "few/3")
 }
 
 // A link route passes on the properties and the terminus that its client has set.
 func TestRoutedLinkCannotPoseAsBrokerLink(t *testing.T) {
-	b, r := limited(t, broker.Options{}, broker.Limits{UserQueues: 2}, queue.Definition{Name: "q", Waypoint: true})
+	b, r := startWithLimits(t, broker.Options{}, broker.Limits{UserQueues: 2}, queue.Definition{Name: "q", Waypoint: true})
 	dynamic, e := r.attach("a", &amqp.Target{Dynamic: true, Address: brokerLinkTo("q")})
 	wantNone(t, e)
 	if wantNone(t, r.deliver(dynamic, nil, message("m"))); depth(b, "q") != 0 {
@@ -240,19 +240,19 @@ func TestRoutedLinkCannotPoseAsBrokerLink(t *testing.T) {
 }
 
 func TestUncommittedMessagesCountAgainstMaxSize(t *testing.T) {
-	_, r := limited(t, broker.Options{}, broker.Limits{}, queue.Definition{Name: "q", Waypoint: true, MaxSize: 100_000})
+	_, r := startWithLimits(t, broker.Options{}, broker.Limits{}, queue.Definition{Name: "q", Waypoint: true, MaxSize: 100_000})
 	a, other, first := r.link("a", "q"), r.link("b", "q"), newTxn()
-	wantNone(t, r.deliver(a, first, sized(55_000)))
-	wantLimit(t, r.deliver(a, newTxn(), sized(55_000)), "uncommitted")
-	wantNone(t, r.deliver(other, newTxn(), sized(55_000)))
-	wantLimit(t, r.deliver(a, first, sized(55_000)), "uncommitted")
-	wantNone(t, r.deliver(a, newTxn(), sized(55_000))) // the first has failed, and released its space
+	wantNone(t, r.deliver(a, first, messageOfSize(55_000)))
+	wantLimit(t, r.deliver(a, newTxn(), messageOfSize(55_000)), "uncommitted")
+	wantNone(t, r.deliver(other, newTxn(), messageOfSize(55_000)))
+	wantLimit(t, r.deliver(a, first, messageOfSize(55_000)), "uncommitted")
+	wantNone(t, r.deliver(a, newTxn(), messageOfSize(55_000))) // the first has failed, and released its space
 }
 
-func TestMessageThatCannotFitIsNotGathered(t *testing.T) {
-	b, r := limited(t, broker.Options{}, broker.Limits{}, queue.Definition{Name: "q", Waypoint: true, MaxSize: 100_000})
+func TestMessageThatCannotFitIsNotBuffered(t *testing.T) {
+	b, r := startWithLimits(t, broker.Options{}, broker.Limits{}, queue.Definition{Name: "q", Waypoint: true, MaxSize: 100_000})
 	l := r.link("a", "q")
-	for name, payload := range map[string][]byte{"announced": sized(2 << 20), "in many sections": bytes.Repeat(amqp.AppendValue([]byte{0, 0x53, amqp.CodeData}, make([]byte, 1024)), 2048)} {
+	for name, payload := range map[string][]byte{"announced": messageOfSize(2 << 20), "in many sections": bytes.Repeat(amqp.AppendValue([]byte{0, 0x53, amqp.CodeData}, make([]byte, 1024)), 2048)} {
 		r.frames(l, nil, payload[:len(payload)-1], true)
 		r.link("a", "q") // its answer shows that the broker has read the frames
 		if used := b.Usage().Memory; used > 10_000 {
@@ -260,12 +260,12 @@ func TestMessageThatCannotFitIsNotGathered(t *testing.T) {
 		}
 		wantLimit(t, r.deliver(l, nil, payload[len(payload)-1:]), "100000")
 	}
-	wantNone(t, r.deliver(l, nil, sized(90_000)))
+	wantNone(t, r.deliver(l, nil, messageOfSize(90_000)))
 }
 
 func TestLongMessageIsHeldOnce(t *testing.T) {
 	const size = 16 << 20
-	b, r := limited(t, broker.Options{}, broker.Limits{}, queue.Definition{Name: "q", Waypoint: true})
+	b, r := startWithLimits(t, broker.Options{}, broker.Limits{}, queue.Definition{Name: "q", Waypoint: true})
 	l := r.link("a", "q")
 	m := &amqp.Message{Header: &amqp.Header{Durable: true}, Body: bytes.Repeat([]byte("0123456"), size/7), Footer: amqp.Map{{Key: amqp.Symbol("x-f"), Value: true}}}
 	withFooter := m.Append(nil)

@@ -59,7 +59,7 @@ func (p *logPeer) authorize(n *node) *amqp.Error {
 
 // authorizeHandover decides whether the peer may request the handover of queues. If the source does not name its bridge, only the
 // peer that is receiving its events may. A broker without a router allows any peer.
-func (p *logPeer) mayTakeOver(k *core, n *node) *amqp.Error {
+func (p *logPeer) authorizeHandover(k *core, n *node) *amqp.Error {
 	if n.q.Definition.Access != (queue.Access{}) || k.opts.Router == "" {
 		return nil
 	}
@@ -75,12 +75,12 @@ func (p *logPeer) mayTakeOver(k *core, n *node) *amqp.Error {
 func (n *node) expelUnauthorized(k *core) {
 	for _, l := range n.senders {
 		if e := l.logPeer.authorize(n); e != nil {
-			l.end(k, e)
+			l.detachWithError(k, e)
 		}
 	}
 	for l := range n.receivers {
 		if e := l.logPeer.authorize(n); e != nil {
-			l.end(k, e)
+			l.detachWithError(k, e)
 		}
 	}
 }
@@ -96,7 +96,7 @@ func errNotAllowed(format string, args ...any) *amqp.Error {
 
 // checkRole returns why the queue's replication role does not allow a link on which the peer has the given role, or nil. Browsing
 // is allowed on every queue except internal ones.
-func (n *node) refuses(role amqp.Role, browse bool) *amqp.Error {
+func (n *node) checkRole(role amqp.Role, browse bool) *amqp.Error {
 	d := n.q.Definition
 	switch {
 	case d.Role == queue.Live:

@@ -65,7 +65,7 @@ func (b *Broker) Bridges() (list []BridgeInfo) {
 	all, index := k.state.All(), map[string]int{}
 	for _, q := range all {
 		if g := k.nodes[q.Definition.Name].bridge; g != nil {
-			i := BridgeInfo{Definition: *q.Definition, BridgeStats: g.stats, Syncing: g.resyncing || g.syncs()}
+			i := BridgeInfo{Definition: *q.Definition, BridgeStats: g.stats, Syncing: g.resyncing || g.syncRequested()}
 			i.Unknown = g.follower.Unknown
 			index[q.Definition.Name], list = len(list), append(list, i)
 		}
@@ -104,14 +104,14 @@ func (b *Broker) StaleReplicas() (count int) {
 
 // ResumeBridge restarts a bridge that has stopped at a gap. Its replicas are resynced from the source.
 func (b *Broker) ResumeBridge(name string) error {
-	return b.about(name, func(k *core, n *node) error {
+	return b.executeOnQueue(name, func(k *core, n *node) error {
 		if n.bridge == nil {
 			return fmt.Errorf("%q is not a bridge", name)
 		}
 		if n.bridge.stats.State == BridgeGap {
-			n.bridge.resume, n.bridge.resyncing, n.bridge.next = true, true, 0
-			n.bridge.report(k, BridgeConnecting, "")
-			n.bridge.tend(k)
+			n.bridge.resumeRequested, n.bridge.resyncing, n.bridge.retryAt = true, true, 0
+			n.bridge.setState(k, BridgeConnecting, "")
+			n.bridge.poll(k)
 		}
 		return nil
 	})
@@ -121,7 +121,7 @@ func (b *Broker) ResumeBridge(name string) error {
 // over first, and begun counts the replicas that wait for that. Otherwise, and with force, they are live when Promote
 // returns. Without force, incomplete and stale replicas are left as they are, and the error names them.
 func (b *Broker) Promote(name string, force bool) (begun int, err error) {
-	err = b.about(name, func(k *core, n *node) error {
+	err = b.executeOnQueue(name, func(k *core, n *node) error {
 		copies := []*node{n}
 		if n.bridge != nil {
 			copies = nil
@@ -136,7 +136,7 @@ func (b *Broker) Promote(name string, force bool) (begun int, err error) {
 			return fmt.Errorf("the queue %q is not a replica: there is nothing to promote", name)
 		}
 		for _, b := range k.bridges {
-			defer b.ask(k) // one request covers all the replicas
+			defer b.sendRequest(k) // one request covers all the replicas
 		}
 		var left error
 		for _, c := range copies {
@@ -150,8 +150,8 @@ func (b *Broker) Promote(name string, force bool) (begun int, err error) {
 				left = errors.Join(left, fmt.Errorf("the replica %q is incomplete: --force promotes it as it is", d.Name))
 			case feed.stats.State == BridgeRunning:
 				begun++
-				k.operate(c, true, func(ops []queue.Op) []queue.Op { return c.q.Claim(ops, true) })
-				feed.want.take(d.Name, c.q.Next())
+				k.proposeOps(c, true, func(ops []queue.Op) []queue.Op { return c.q.Claim(ops, true) })
+				feed.nextRequest.addHandover(d.Name, c.q.Next())
 			default:
 				c.promote(k)
 			}
@@ -163,9 +163,9 @@ func (b *Broker) Promote(name string, force bool) (begun int, err error) {
 
 // promote makes a replica live at once. The source is notified when it can be reached.
 func (n *node) promote(k *core) {
-	k.operate(n, true, func(ops []queue.Op) []queue.Op { return n.q.SetRole(n.q.Claim(ops, false), queue.Live) })
+	k.proposeOps(n, true, func(ops []queue.Op) []queue.Op { return n.q.SetRole(n.q.Claim(ops, false), queue.Live) })
 	if feed := k.bridgeOf(n.q); feed != nil {
-		feed.want.take(n.q.Definition.Name, n.q.Next())
+		feed.nextRequest.addHandover(n.q.Definition.Name, n.q.Next())
 	}
 }
 

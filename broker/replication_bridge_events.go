@@ -14,65 +14,65 @@ import (
 )
 
 // A receivedEvent is an event with the id of its delivery.
-type arrival struct {
+type receivedEvent struct {
 	id    amqp.Serial
 	event replica.Event
 }
 
 // joinReplicationBatch records that the replication batch affects q. It creates the node of a queue that is new, or that replaces a
 // deleted one of the same name.
-func (k *core) follows(q *queue.Queue) {
+func (k *core) joinReplicationBatch(q *queue.Queue) {
 	n := k.nodes[q.Definition.Name]
 	if n == nil || n.q != q {
-		if old, b := n, k.batchOfLog(); old != nil {
-			b.then = append(b.then, func(error) { old.deleted(k) })
+		if old, b := n, k.replicationBatch(); old != nil {
+			b.callbacks = append(b.callbacks, func(error) { old.notifyDeleted(k) })
 		}
 		n = k.addNode(q)
 		k.opts.Moved(q.Definition.Name)
 	}
 	if k.store != nil {
-		k.join(n)
+		k.joinStoreBatch(n)
 	}
-	n.touch(k)
+	n.schedule(k)
 }
 
 // handleTransfer handles one frame of an event.
-func (b *bridge) transfer(k *core, t *amqp.Transfer, payload []byte) {
+func (b *bridge) handleTransfer(k *core, t *amqp.Transfer, payload []byte) {
 	if b.s == nil || b.unreadable {
 		return
 	}
 	if t.Aborted {
-		b.parts = nil
+		b.frames = nil
 		return
 	}
-	if t.More || b.parts != nil {
-		if e := k.admit(&b.s.c.account, int64(len(b.parts)+len(payload))); e != nil {
-			b.retry(k, e.Description)
+	if t.More || b.frames != nil {
+		if e := k.checkMemory(&b.s.c.account, int64(len(b.frames)+len(payload))); e != nil {
+			b.retryLater(k, e.Description)
 			return
 		}
-		b.parts = append(b.parts, payload...)
-		payload = b.parts
+		b.frames = append(b.frames, payload...)
+		payload = b.frames
 	}
 	if t.More {
 		return
 	}
-	b.parts = nil
+	b.frames = nil
 	b.unsettled++
 	id := amqp.Serial(t.DeliveryID.V)
 	e, err := parseEvent(payload)
 	if err == nil {
-		b.arrive(k, id, e)
+		b.handleEvent(k, id, e)
 		return
 	}
 	if _, notOurs := parseRequest(payload); notOurs == nil { // the bridge's own request came back from an ordinary address or queue
-		b.s.dispose(k, amqp.RoleReceiver, id, id, amqp.AppendRejected(nil, errNotAllowed("a bridge takes only events")))
-		b.retry(k, "no router has a route to a replicationSource "+b.settings().Source)
+		b.s.settle(k, amqp.RoleReceiver, id, id, amqp.AppendRejected(nil, errNotAllowed("a bridge takes only events")))
+		b.retryLater(k, "no router has a route to a replicationSource "+b.settings().Source)
 		return
 	}
 	// Any outcome but released could delete the message, so it stays unsettled until the link ends.
-	b.unreadable, b.moved = true, k.elapsed
+	b.unreadable, b.lastProgress = true, k.elapsed
 	if b.stats.State != BridgeGap {
-		b.report(k, BridgeWaiting, fmt.Sprintf("a message from %s cannot be read, and is left there: %v", b.settings().Source, err))
+		b.setState(k, BridgeWaiting, fmt.Sprintf("a message from %s cannot be read, and is left there: %v", b.settings().Source, err))
 	}
 }
 
@@ -85,192 +85,192 @@ func parseEvent(payload []byte) (replica.Event, error) {
 }
 
 // handleEvent applies an event if it is the next one, drops it if it is a duplicate, and buffers it otherwise.
-func (b *bridge) arrive(k *core, id amqp.Serial, e replica.Event) {
+func (b *bridge) handleEvent(k *core, id amqp.Serial, e replica.Event) {
 	d := b.n.q.Definition
-	if d.Feed.Origin == "" && !b.syncs() {
-		b.adopt(k, &e)
+	if d.Feed.Origin == "" && !b.syncRequested() {
+		b.adoptLog(k, &e)
 		d = b.n.q.Definition
 	}
 	at := e.Seq + d.Bridge.Behind
 	if at == b.n.q.Last() && e.Origin == d.Feed.Origin && e.Run != d.Bridge.Run && d.Bridge.Run != 0 {
-		b.disown(k)
+		b.invalidateOrigin(k)
 		d = b.n.q.Definition
 	}
 	if e.Origin == d.Feed.Origin && at < b.expected {
 		b.stats.Duplicates++
-		b.finish(k, id)
+		b.acknowledge(k, id)
 		return
 	}
 	if e.Origin != d.Feed.Origin {
 		at = e.Seq
 	}
-	a := arrival{id, e}
-	if at == b.expected && e.Origin == d.Feed.Origin && b.stats.State == BridgeRunning && b.take(k, &a) == nil {
-		b.step(k)
+	a := receivedEvent{id, e}
+	if at == b.expected && e.Origin == d.Feed.Origin && b.stats.State == BridgeRunning && b.applyEvent(k, &a) == nil {
+		b.advanceExpected(k)
 	} else {
 		a.event.Records = bytes.Clone(e.Records)
-		b.ahead[at] = a
+		b.buffered[at] = a
 	}
-	b.advance(k)
+	b.applyBuffered(k)
 }
 
 // advanceExpected moves on to the next event after the expected one was applied.
-func (b *bridge) step(k *core) {
-	delete(b.ahead, b.expected)
+func (b *bridge) advanceExpected(k *core) {
+	delete(b.buffered, b.expected)
 	b.expected++
-	b.moved, b.missed = k.elapsed, 0
-	if b.resume && !b.syncs() { // the missing events have come after all
-		b.resume, b.resyncing = false, false
+	b.lastProgress, b.gapRetries = k.elapsed, 0
+	if b.resumeRequested && !b.syncRequested() { // the missing events have come after all
+		b.resumeRequested, b.resyncing = false, false
 	}
 }
 
 // redefine changes the definition of a queue, in the replication batch.
 func (k *core) redefine(q *queue.Queue, change func(*queue.Definition)) {
-	d, b := *q.Definition, k.batchOfLog()
+	d, b := *q.Definition, k.replicationBatch()
 	change(&d)
-	k.follows(q)
+	k.joinReplicationBatch(q)
 	b.ops, _ = q.Set(b.ops, &d)
 }
 
 // firstBuffered returns the buffered event with the lowest sequence number.
-func (b *bridge) first() (at queue.Seq, a arrival, ok bool) {
-	if len(b.ahead) == 0 {
+func (b *bridge) firstBuffered() (at queue.Seq, a receivedEvent, ok bool) {
+	if len(b.buffered) == 0 {
 		return 0, a, false
 	}
-	at = slices.Min(slices.Collect(maps.Keys(b.ahead)))
-	return at, b.ahead[at], true
+	at = slices.Min(slices.Collect(maps.Keys(b.buffered)))
+	return at, b.buffered[at], true
 }
 
 // applyBuffered applies the buffered events that are next in sequence.
-func (b *bridge) advance(k *core) {
-	if b.s == nil || len(b.ahead) == 0 {
+func (b *bridge) applyBuffered(k *core) {
+	if b.s == nil || len(b.buffered) == 0 {
 		return
 	}
 	origin := b.n.q.Definition.Feed.Origin
-	if _, a, _ := b.first(); origin == "" {
-		if b.syncs() {
+	if _, a, _ := b.firstBuffered(); origin == "" {
+		if b.syncRequested() {
 			return // wait until the source has accepted the sync request
 		}
-		b.begin(k)
+		b.startAtFirstBuffered(k)
 	} else if a.event.Origin != origin {
 		why := "the source's log has restarted: the source has lost its queues or was restored from an older disk, or another source has its address; " +
 			"messages that are still in its queues with generateQueueEvents 1 may be duplicated"
 		if b.sameRun(&a.event) {
 			why = "the source's log has restarted: it is another replicationSource of the same broker"
 		}
-		b.gap(k, why)
+		b.handleGap(k, why)
 		return
 	}
 	for {
-		a, ok := b.ahead[b.expected]
+		a, ok := b.buffered[b.expected]
 		if !ok {
 			break
 		}
-		if err := b.take(k, &a); err != nil {
-			b.report(k, BridgeWaiting, err.Error())
+		if err := b.applyEvent(k, &a); err != nil {
+			b.setState(k, BridgeWaiting, err.Error())
 			return
 		}
-		b.step(k)
+		b.advanceExpected(k)
 	}
 	if b.stats.State == BridgeWaiting && !b.unreadable {
-		b.report(k, BridgeRunning, "")
+		b.setState(k, BridgeRunning, "")
 	}
 }
 
 // eventBatchPool holds empty batches. "make bench-queues BENCH=sites" shows what it saves.
-var spareEvents = sync.Pool{New: func() any { return new(replica.Batch) }}
+var eventBatchPool = sync.Pool{New: func() any { return new(replica.Batch) }}
 
 // applyEvent proposes the operations of an event. An event that the next one continues is kept until its batch is complete. After
 // an error, the caller retries the event later.
-func (b *bridge) take(k *core, a *arrival) error {
-	if k.full && b.n.q.Definition.Durable {
+func (b *bridge) applyEvent(k *core, a *receivedEvent) error {
+	if k.diskFull && b.n.q.Definition.Durable {
 		return errors.New("the disk of the broker is full")
 	}
-	if b.n.dead(k) {
-		return k.errFailed()
+	if b.n.storeFailed(k) {
+		return k.errStoreFailed()
 	}
 	next := b.batch
 	if err := next.Add(&a.event); err != nil {
 		return err
 	}
 	if a.event.More {
-		if limit := k.quotas.usage.MemoryLimit; (next.Size()+int64(len(b.partial))*8)/2 > limit { // twice the longest transaction
+		if limit := k.quotas.usage.MemoryLimit; (next.Size()+int64(len(b.batchDeliveries))*8)/2 > limit { // twice the longest transaction
 			return fmt.Errorf("the broker has no memory left for a transaction of the source: raise maxMemory, which is %d bytes", limit)
 		}
-		b.batch, b.partial = next, append(b.partial, a.id)
-		b.allow(k)
+		b.batch, b.batchDeliveries = next, append(b.batchDeliveries, a.id)
+		b.replenishCredit(k)
 		return nil
 	}
 	if err := b.follower.Fits(&next); err != nil {
 		return err
 	}
 	if k.store != nil {
-		k.join(b.n)
+		k.joinStoreBatch(b.n)
 	}
-	bt := k.batchOfLog()
+	bt := k.replicationBatch()
 	ops := b.follower.Apply(bt.ops, &next, a.event.Origin)
 	bt.ops = b.n.q.Advance(ops, b.expected)
 	if run := a.event.Run; run != b.settings().Run {
 		k.redefine(b.n.q, func(d *queue.Definition) { d.Bridge.Run = run })
 	}
 	if b.follower.Lacks {
-		b.follower.Lacks, b.want.Define = false, true
-		b.ask(k)
+		b.follower.Lacks, b.nextRequest.Define = false, true
+		b.sendRequest(k)
 	}
 	if b.follower.Synced {
 		b.follower.Synced, b.resyncing = false, false
 	}
 	if b.follower.Needs {
-		b.follower.Needs, b.want.Sync = false, true
-		b.ask(k)
+		b.follower.Needs, b.nextRequest.Sync = false, true
+		b.sendRequest(k)
 	}
-	b.n.touch(k)
-	s, ids := b.s, append(b.partial, a.id)
-	b.batch, b.partial = *spareEvents.Get().(*replica.Batch), nil
+	b.n.schedule(k)
+	s, ids := b.s, append(b.batchDeliveries, a.id)
+	b.batch, b.batchDeliveries = *eventBatchPool.Get().(*replica.Batch), nil
 	b.applying += len(ids)
 	last, made := a.event.Seq, a.event.Made
-	bt.then = append(bt.then, func(err error) {
+	bt.callbacks = append(bt.callbacks, func(err error) {
 		if err != nil || b.s != s {
 			return
 		}
 		next.Reset()
-		spareEvents.Put(&next)
+		eventBatchPool.Put(&next)
 		b.applying -= len(ids)
 		b.stats.Applied += uint64(len(ids))
 		b.stats.Last, b.stats.Lag = last, max(0, k.now-made)
-		b.finish(k, ids...)
+		b.acknowledge(k, ids...)
 	})
 	return nil
 }
 
 // acknowledge marks deliveries as ready to settle. They are settled in ranges of up to the bridge's Ack setting, once that many are
 // ready or no more are being applied.
-func (b *bridge) finish(k *core, ids ...amqp.Serial) {
-	b.done = append(b.done, ids...)
-	if most := max(1, b.settings().Ack); len(b.done) < most && b.applying > 0 {
+func (b *bridge) acknowledge(k *core, ids ...amqp.Serial) {
+	b.applied = append(b.applied, ids...)
+	if most := max(1, b.settings().Ack); len(b.applied) < most && b.applying > 0 {
 		return
 	}
-	slices.SortFunc(b.done, func(x, y amqp.Serial) int { return int(x.Diff(y)) })
-	b.s.c.touch(k)
-	for first := 0; first < len(b.done); {
+	slices.SortFunc(b.applied, func(x, y amqp.Serial) int { return int(x.Diff(y)) })
+	b.s.c.markDirty(k)
+	for first := 0; first < len(b.applied); {
 		end := first + 1
-		for end < len(b.done) && b.done[end] == b.done[end-1]+1 && end-first < b.settings().Ack {
+		for end < len(b.applied) && b.applied[end] == b.applied[end-1]+1 && end-first < b.settings().Ack {
 			end++
 		}
-		b.s.dispose(k, amqp.RoleReceiver, b.done[first], b.done[end-1], amqp.StateAccepted)
+		b.s.settle(k, amqp.RoleReceiver, b.applied[first], b.applied[end-1], amqp.StateAccepted)
 		b.s.c.e.Prepare() // so that two ranges do not become one
 		first = end
 	}
-	b.unsettled -= len(b.done)
-	b.done = b.done[:0]
-	b.allow(k)
+	b.unsettled -= len(b.applied)
+	b.applied = b.applied[:0]
+	b.replenishCredit(k)
 }
 
 // replenishCredit tops up the event link's credit once half of it is used.
-func (b *bridge) allow(k *core) {
-	left := b.window() - b.unsettled + len(b.partial)
+func (b *bridge) replenishCredit(k *core) {
+	left := b.window() - b.unsettled + len(b.batchDeliveries)
 	if int(b.in.CreditOut()) <= left/2 {
-		b.s.c.touch(k)
+		b.s.c.markDirty(k)
 		b.in.Allow(uint32(left), false)
 	}
 }

@@ -10,9 +10,9 @@ import (
 )
 
 // adoptLog makes the bridge follow the log that e comes from, starting at e.
-func (b *bridge) adopt(k *core, e *replica.Event) {
+func (b *bridge) adoptLog(k *core, e *replica.Event) {
 	if b.sameRun(e) {
-		for _, q := range b.fed(k) {
+		for _, q := range b.fedQueues(k) {
 			if q.Definition.Role == queue.Counting {
 				k.redefine(q, func(d *queue.Definition) { d.Feed.Origin = e.Origin })
 			}
@@ -30,14 +30,14 @@ func (b *bridge) sameRun(e *replica.Event) bool { return e.Run != 0 && e.Run == 
 
 // invalidateOrigin handles a source that has a different event at the sequence number last applied here: the source was restored
 // from older data and has since reached that number again. Changing the stored origin makes it count as a different log.
-func (b *bridge) disown(k *core) {
-	for _, q := range append(b.fed(k), b.n.q) {
+func (b *bridge) invalidateOrigin(k *core) {
+	for _, q := range append(b.fedQueues(k), b.n.q) {
 		k.redefine(q, func(d *queue.Definition) { d.Feed.Origin += " as it was" })
 	}
 }
 
 // fedQueues returns the queues that the bridge feeds from the log that it currently follows.
-func (b *bridge) fed(k *core) []*queue.Queue {
+func (b *bridge) fedQueues(k *core) []*queue.Queue {
 	d := b.n.q.Definition
 	return slices.DeleteFunc(slices.Clone(k.state.All()), func(q *queue.Queue) bool {
 		return q.Definition.Feed.Bridge != d.Name || q.Definition.Feed.Origin != d.Feed.Origin
@@ -45,64 +45,64 @@ func (b *bridge) fed(k *core) []*queue.Queue {
 }
 
 // startAtFirstBuffered adopts the log of the first buffered event, and gives the buffered events their local sequence numbers.
-func (b *bridge) begin(k *core) {
-	_, a, _ := b.first()
-	b.adopt(k, &a.event)
-	early := b.ahead
-	b.ahead = map[queue.Seq]arrival{}
+func (b *bridge) startAtFirstBuffered(k *core) {
+	_, a, _ := b.firstBuffered()
+	b.adoptLog(k, &a.event)
+	early := b.buffered
+	b.buffered = map[queue.Seq]receivedEvent{}
 	for _, a := range early {
-		b.ahead[a.event.Seq+b.settings().Behind] = a
+		b.buffered[a.event.Seq+b.settings().Behind] = a
 	}
 }
 
 // handleMissingEvent releases the buffered events, so that the source redelivers all events in order. After maxGapRetries attempts
 // it declares a gap.
-func (b *bridge) missing(k *core) {
-	b.missed++
-	if b.missed > gapTries {
-		at, _, _ := b.first()
-		b.gap(k, fmt.Sprintf("%d events are missing", at-b.expected))
+func (b *bridge) handleMissingEvent(k *core) {
+	b.gapRetries++
+	if b.gapRetries > maxGapRetries {
+		at, _, _ := b.firstBuffered()
+		b.handleGap(k, fmt.Sprintf("%d events are missing", at-b.expected))
 		return
 	}
-	for _, a := range b.ahead {
-		b.s.dispose(k, amqp.RoleReceiver, a.id, a.id, amqp.StateReleased)
+	for _, a := range b.buffered {
+		b.s.settle(k, amqp.RoleReceiver, a.id, a.id, amqp.StateReleased)
 		b.unsettled--
 	}
-	clear(b.ahead)
-	b.moved = k.elapsed
-	b.allow(k)
+	clear(b.buffered)
+	b.lastProgress = k.elapsed
+	b.replenishCredit(k)
 }
 
 // handleGap applies the bridge's gap policy: it stops the bridge, skips the missing events, or asks for a resync.
-func (b *bridge) gap(k *core, why string) {
-	if b.asked || b.want.Sync || b.want.Define || len(b.want.Take) > 0 {
+func (b *bridge) handleGap(k *core, why string) {
+	if b.awaitingOutcome || b.nextRequest.Sync || b.nextRequest.Define || len(b.nextRequest.Take) > 0 {
 		return // recovery is in progress, or another request must reach the source first
 	}
-	_, a, _ := b.first()
+	_, a, _ := b.firstBuffered()
 	logRestarted := a.event.Origin != b.n.q.Definition.Feed.Origin
 	b.stats.Gaps++
 	on := b.settings().OnGap
-	if !b.resume && (on == queue.GapStops || (logRestarted && on == queue.GapPassed)) {
+	if !b.resumeRequested && (on == queue.GapStops || (logRestarted && on == queue.GapPassed)) {
 		b.stats.State = BridgeGap
 		b.detach(k)
-		b.report(k, BridgeGap, why+"; qdreplicate --resume resyncs the replicas")
+		b.setState(k, BridgeGap, why+"; qdreplicate --resume resyncs the replicas")
 		return
 	}
 	k.opts.Logf("bridge %s: %s; the bridge continues", b.n.q.Definition.Name, why)
-	resync := b.resume || on == queue.GapResynced
-	b.want.Define, b.want.Sync, b.resume, b.resyncing = true, resync, false, resync
-	b.heard = func(k *core) {
+	resync := b.resumeRequested || on == queue.GapResynced
+	b.nextRequest.Define, b.nextRequest.Sync, b.resumeRequested, b.resyncing = true, resync, false, resync
+	b.onAccepted = func(k *core) {
 		if logRestarted {
-			b.begin(k)
-		} else if at, _, ok := b.first(); ok && at > b.expected {
-			k.operate(b.n, true, func(ops []queue.Op) []queue.Op { return b.n.q.Advance(ops, at-1) })
+			b.startAtFirstBuffered(k)
+		} else if at, _, ok := b.firstBuffered(); ok && at > b.expected {
+			k.proposeOps(b.n, true, func(ops []queue.Op) []queue.Op { return b.n.q.Advance(ops, at-1) })
 			b.expected = at
-			for _, q := range b.fed(k) {
+			for _, q := range b.fedQueues(k) {
 				if d := q.Definition; resync && d.Role == queue.Copy && d.Claims { // the replica must not become live before it has the lost messages
 					k.redefine(q, func(d *queue.Definition) { d.Missing, d.Until = 1, q.Next() })
 				}
 			}
 		}
 	}
-	b.ask(k)
+	b.sendRequest(k)
 }

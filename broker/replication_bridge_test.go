@@ -51,7 +51,7 @@ func TestEventsAreSettledWhenTheyAreStored(t *testing.T) {
 		}
 		return nil
 	}}, bridgeQueue(true))
-	nc, err := joined(backup, t)()
+	nc, err := joinDialer(backup, t)()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -109,7 +109,7 @@ func TestEventsAreSettledWhenTheyAreStored(t *testing.T) {
 }
 
 // The old broker only warned about these uses of a replica. This one refuses them, with the reason.
-func TestWhoMayNotTouchACopyIsRefused(t *testing.T) {
+func TestClientsOfAReplicaAreRefused(t *testing.T) {
 	_, backup, addr, backupAddr, _ := twoSites(t, broker.Options{}, broker.Options{})
 	fillEach(t, addr, "queue-a", 1, 1)
 	until(t, "the copy", func() bool { return depth(backup, "queue-a") == 1 })
@@ -182,7 +182,7 @@ func TestGaps(t *testing.T) {
 			}
 			fillEach(t, addr, "queue-a", 1, 10)
 			caughtUp(t, source, backup)
-			away(t, source, l)
+			disconnectBridge(t, source, l)
 			fillEach(t, addr, "queue-a", 11, 20)
 			if _, err := source.Purge("replication-queue", 5); err != nil {
 				t.Fatal(err)
@@ -279,7 +279,7 @@ func TestBacklogs(t *testing.T) {
 }
 
 // A sync runs while a message's dequeue is pending, and the dequeue event comes first. The sync must not restore the message.
-func TestACopyIsMadeAnewWhileMessagesGo(t *testing.T) {
+func TestResyncDoesNotRestoreADequeuedMessage(t *testing.T) {
 	var held atomic.Bool
 	commits := make(chan struct{})
 	source, backup, addr, _, _ := twoSites(t, broker.Options{Dir: t.TempDir(), Fault: func(s store.Step) error {
@@ -336,7 +336,7 @@ func TestACrashBetweenCommitAndAccept(t *testing.T) {
 		return nil
 	}}, bridgeQueue(true))
 	to := func() (net.Conn, error) { return net.Dial("tcp", addr) }
-	first := &line{t: t, from: joined(backup, t), to: to}
+	first := &bridgePath{t: t, from: joinDialer(backup, t), to: to}
 	first.run()
 	fillEach(t, addr, "queue-a", 1, 10)
 	caughtUp(t, source, backup) // the next commit is that of an event
@@ -355,7 +355,7 @@ func TestACrashBetweenCommitAndAccept(t *testing.T) {
 	first.hold(true)
 	release()
 	again, _ := start(t, broker.Options{Dir: after})
-	second := &line{t: t, from: joined(again, t), to: to}
+	second := &bridgePath{t: t, from: joinDialer(again, t), to: to}
 	second.run()
 	caughtUp(t, source, again) // the replica may be equal before any event is redelivered
 	equal(t, source, again, "queue-a")
@@ -365,7 +365,7 @@ func TestACrashBetweenCommitAndAccept(t *testing.T) {
 }
 
 // While the replica's disk is full, events wait at the source, and the bridge reports why.
-func TestAFullDiskHoldsABridge(t *testing.T) {
+func TestFullDiskPausesABridge(t *testing.T) {
 	var full atomic.Bool
 	full.Store(true)
 	source, backup, addr, _, _ := twoSites(t, broker.Options{}, broker.Options{Dir: t.TempDir(), Free: func(string) (int64, error) {
@@ -387,7 +387,7 @@ func TestAFullDiskHoldsABridge(t *testing.T) {
 }
 
 // A durable replica has all its messages after a restart, including those that its source keeps only in memory.
-func TestACopyStoresWhatIsNotDurable(t *testing.T) {
+func TestReplicaStoresTransientMessages(t *testing.T) {
 	dir := t.TempDir()
 	source, backup, addr, _, l := twoSites(t, broker.Options{}, broker.Options{Dir: dir})
 	p := open(t, addr)

@@ -16,7 +16,7 @@ import (
 	"qdrouter/broker/store"
 )
 
-func succeed(t *testing.T, err error) {
+func mustSucceed(t *testing.T, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)
@@ -24,8 +24,8 @@ func succeed(t *testing.T, err error) {
 }
 
 // bridgePathTo connects the bridge of a broker to the replicationSource at an address.
-func lineTo(t *testing.T, b *broker.Broker, addr string) *line {
-	l := &line{t: t, from: joined(b, t), to: func() (net.Conn, error) { return net.Dial("tcp", addr) }}
+func bridgePathTo(t *testing.T, b *broker.Broker, addr string) *bridgePath {
+	l := &bridgePath{t: t, from: joinDialer(b, t), to: func() (net.Conn, error) { return net.Dial("tcp", addr) }}
 	l.run()
 	return l
 }
@@ -40,7 +40,7 @@ func caughtUp(t *testing.T, source, backup *broker.Broker) {
 
 // disconnectBridge takes the path down and waits until the source has noticed. Until then it sends events to the bridge, and those
 // cannot be purged.
-func away(t *testing.T, source *broker.Broker, l *line) {
+func disconnectBridge(t *testing.T, source *broker.Broker, l *bridgePath) {
 	t.Helper()
 	l.hold(true)
 	until(t, "the bridge to be gone", func() bool { return unused(source, "replication-queue") })
@@ -56,7 +56,7 @@ var (
 	queueB = queue.Definition{Name: "queue-b", Events: queue.Enqueues}
 )
 
-func TestACopyFollowsAQueueThatIsMadeAnew(t *testing.T) {
+func TestReplicaFollowsARecreatedQueue(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	source, backup, addr, backupAddr, l := twoSites(t, broker.Options{}, broker.Options{Dir: dir})
@@ -66,8 +66,8 @@ func TestACopyFollowsAQueueThatIsMadeAnew(t *testing.T) {
 	look.DistributionMode = "copy"
 	p.receiver(0, look)
 	l.hold(true)
-	succeed(t, source.Delete("queue-a", false, false))
-	succeed(t, source.Declare(queueA))
+	mustSucceed(t, source.Delete("queue-a", false, false))
+	mustSucceed(t, source.Declare(queueA))
 	fillEach(t, addr, "queue-a", 6, 8)
 	l.hold(false)
 	equal(t, source, backup, "queue-a")
@@ -78,26 +78,26 @@ func TestACopyFollowsAQueueThatIsMadeAnew(t *testing.T) {
 	equal(t, source, again, "queue-a")
 }
 
-func TestCopiesFollowQueuesInMemoryOverARestart(t *testing.T) {
+func TestReplicasFollowTransientQueuesAcrossARestart(t *testing.T) {
 	t.Parallel()
 	o := broker.Options{Dir: t.TempDir()}
 	source, addr := start(t, o, logQueue(true), queueA, queueB)
 	backup, _ := start(t, broker.Options{}, bridgeQueue(false))
-	l := lineTo(t, backup, addr)
+	l := bridgePathTo(t, backup, addr)
 	fillEach(t, addr, "queue-a", 1, 3)
 	fillEach(t, addr, "queue-b", 1, 3)
 	caughtUp(t, source, backup)
 	l.hold(true)
 	source.Close()
 	source, addr = start(t, o, queueA, queueB)
-	lineTo(t, backup, addr)
+	bridgePathTo(t, backup, addr)
 	fillEach(t, addr, "queue-a", 4, 5)
 	fillEach(t, addr, "queue-b", 4, 5)
 	until(t, "all of queue-b", func() bool { return depth(backup, "queue-b") == 5 })
 	equal(t, source, backup, "queue-a")
 }
 
-func becomes(t *testing.T, b *broker.Broker, name string, r queue.Role) {
+func awaitRole(t *testing.T, b *broker.Broker, name string, r queue.Role) {
 	t.Helper()
 	until(t, fmt.Sprint(name, " to have role ", r), func() bool {
 		q, ok := b.Queue(name)
@@ -108,7 +108,7 @@ func becomes(t *testing.T, b *broker.Broker, name string, r queue.Role) {
 func promote(t *testing.T, b *broker.Broker, name string, force bool) {
 	t.Helper()
 	_, err := b.Promote(name, force)
-	succeed(t, err)
+	mustSucceed(t, err)
 }
 
 // Each site fails in turn, with messages that the other has not received, and then recovers.
@@ -118,27 +118,27 @@ func TestSitesAreLostInTurn(t *testing.T) {
 	other.Feed.Origin = "other"
 	live, liveAddr := start(t, broker.Options{}, logQueue(false), bridgeQueue(false), queueA)
 	spare, spareAddr := start(t, broker.Options{}, other, bridgeQueue(false))
-	lines := []*line{lineTo(t, spare, liveAddr), lineTo(t, live, spareAddr)}
+	lines := []*bridgePath{bridgePathTo(t, spare, liveAddr), bridgePathTo(t, live, spareAddr)}
 	caughtUp(t, live, spare)
 	promote(t, spare, "bridge", false)
 	for turn := range uint64(2) {
 		live, liveAddr, spare, spareAddr = spare, spareAddr, live, liveAddr
-		becomes(t, spare, "queue-a", queue.Copy)
+		awaitRole(t, spare, "queue-a", queue.Copy)
 		caughtUp(t, live, spare)
 		for _, l := range lines {
 			l.hold(true)
 		}
 		d := queueA
 		d.MaxCount = int64(100 + turn)
-		succeed(t, live.Update(d))
+		mustSucceed(t, live.Update(d))
 		fillEach(t, liveAddr, "queue-a", 4*turn+1, 4*turn+2)
 		promote(t, spare, "bridge", true)
 		fillEach(t, spareAddr, "queue-a", 4*turn+3, 4*turn+4)
 		for _, l := range lines {
 			l.hold(false)
 		}
-		becomes(t, live, "queue-a", queue.Copy)
-		becomes(t, spare, "queue-a", queue.Live)
+		awaitRole(t, live, "queue-a", queue.Copy)
+		awaitRole(t, spare, "queue-a", queue.Live)
 		equal(t, spare, live, "queue-a")
 		if got, want := depth(spare, "queue-a"), int64(4*turn+4); got != want {
 			t.Fatalf("turn %d: %d messages, want %d", turn, got, want)
@@ -146,7 +146,7 @@ func TestSitesAreLostInTurn(t *testing.T) {
 	}
 }
 
-func TestOperatorsDoNotSpoilTheOtherSite(t *testing.T) {
+func TestOperatorActionsDoNotDamageTheOtherSite(t *testing.T) {
 	t.Parallel()
 	source, backup, addr, _, _ := twoSites(t, broker.Options{}, broker.Options{})
 	fillEach(t, addr, "queue-a", 1, 5)
@@ -165,30 +165,30 @@ func TestOperatorsDoNotSpoilTheOtherSite(t *testing.T) {
 	}
 }
 
-func TestAFormerQueueIsEmptiedAlone(t *testing.T) {
+func TestPurgeOfAFormerQueueIsNotReplicated(t *testing.T) {
 	t.Parallel()
 	source, backup, addr, _, _ := twoSites(t, broker.Options{}, broker.Options{})
 	fillEach(t, addr, "queue-a", 1, 5)
 	caughtUp(t, source, backup)
 	promote(t, backup, "bridge", false)
-	becomes(t, backup, "queue-a", queue.Live)
+	awaitRole(t, backup, "queue-a", queue.Live)
 	_, err := source.Move("queue-a", "queue-b", 1)
-	succeed(t, err)
+	mustSucceed(t, err)
 	_, err = source.Purge("queue-a", 0)
-	succeed(t, err)
+	mustSucceed(t, err)
 	caughtUp(t, source, backup)
 	if n := depth(backup, "queue-a"); n != 5 {
 		t.Errorf("the live queue has %d messages, want 5", n)
 	}
 }
 
-func TestQueuesLeaveTogether(t *testing.T) {
+func TestQueuesAreHandedOverTogether(t *testing.T) {
 	t.Parallel()
 	d := queueA
 	d.DeadLetterAddress = "dead"
 	source, addr := start(t, broker.Options{}, logQueue(false), d, queue.Definition{Name: "dead", Events: queue.AllEvents})
 	backup, _ := start(t, broker.Options{}, bridgeQueue(false))
-	lineTo(t, backup, addr)
+	bridgePathTo(t, backup, addr)
 	fillEach(t, addr, "queue-a", 1, 1)
 	caughtUp(t, source, backup)
 	p := open(t, addr)
@@ -202,19 +202,19 @@ func TestQueuesLeaveTogether(t *testing.T) {
 	sends.flow(func(f *amqp.Flow) bool { return f.LinkCredit.V == 0 })
 	sends.nc.Close()
 	p.settle(tr, amqp.AppendRejected(nil, nil))
-	becomes(t, backup, "queue-a", queue.Live)
+	awaitRole(t, backup, "queue-a", queue.Live)
 	if n := depth(backup, "dead"); n != 1 {
 		t.Errorf("%d dead letters, want 1", n)
 	}
 }
 
 // The consumer's unsettled message ends up at the other site, even if that was its last delivery attempt.
-func TestASilentConsumerDoesNotKeepAQueue(t *testing.T) {
+func TestSilentConsumerDoesNotBlockAHandover(t *testing.T) {
 	t.Parallel()
 	source, backup, addr, _, _ := twoSites(t, broker.Options{}, broker.Options{})
 	d := queueA
 	d.MaxDeliveryAttempts = 1
-	succeed(t, source.Update(d))
+	mustSucceed(t, source.Update(d))
 	fillEach(t, addr, "queue-a", 1, 1)
 	caughtUp(t, source, backup)
 	p := open(t, addr)
@@ -233,7 +233,7 @@ func TestASilentConsumerDoesNotKeepAQueue(t *testing.T) {
 	}
 }
 
-func TestNothingIsCommittedToAQueueThatHasLeft(t *testing.T) {
+func TestCommitFailsAfterAHandover(t *testing.T) {
 	t.Parallel()
 	source, backup, addr, _, _ := twoSites(t, broker.Options{}, broker.Options{})
 	caughtUp(t, source, backup)
@@ -241,9 +241,9 @@ func TestNothingIsCommittedToAQueueThatHasLeft(t *testing.T) {
 	p.coordinator(0)
 	txn := p.declare(0, 0)
 	p.sender(1, "")
-	p.put(1, 1, within(txn, nil), (&amqp.Message{Properties: &amqp.Properties{To: amqp.Some("queue-a")}, Body: "x"}).Append(nil))
+	p.put(1, 1, txnState(txn, nil), (&amqp.Message{Properties: &amqp.Properties{To: amqp.Some("queue-a")}, Body: "x"}).Append(nil))
 	promote(t, backup, "bridge", false)
-	becomes(t, source, "queue-a", queue.Former)
+	awaitRole(t, source, "queue-a", queue.Former)
 	if d := p.put(0, 2, nil, discharge(txn, false)); string(d.State) == string(amqp.StateAccepted) {
 		t.Error("the transaction is committed")
 	}
@@ -251,13 +251,13 @@ func TestNothingIsCommittedToAQueueThatHasLeft(t *testing.T) {
 
 var syncRequest = message([]byte(`{"sync":true}`))
 
-func TestASyncBringsNoMessageTwice(t *testing.T) {
+func TestSyncCausesNoDuplicates(t *testing.T) {
 	t.Parallel()
 	source, addr := start(t, broker.Options{}, queueB)
 	fillEach(t, addr, "queue-b", 1, 5)
-	succeed(t, source.Declare(logQueue(false)))
+	mustSucceed(t, source.Declare(logQueue(false)))
 	backup, _ := start(t, broker.Options{}, bridgeQueue(false))
-	lineTo(t, backup, addr)
+	bridgePathTo(t, backup, addr)
 	caughtUp(t, source, backup)
 	p := open(t, addr)
 	p.sender(0, "replication-queue")
@@ -276,47 +276,47 @@ func TestASyncBringsNoMessageTwice(t *testing.T) {
 	}
 }
 
-func TestAQueueThatIsOlderThanTheLogHasACopy(t *testing.T) {
+func TestQueueOlderThanTheLogIsReplicated(t *testing.T) {
 	t.Parallel()
 	source, addr := start(t, broker.Options{}, queueA)
 	fillEach(t, addr, "queue-a", 1, 5)
-	succeed(t, source.Declare(logQueue(false)))
+	mustSucceed(t, source.Declare(logQueue(false)))
 	fillEach(t, addr, "queue-a", 6, 7)
 	d := bridgeQueue(false)
 	d.Bridge.Sync = false
 	backup, _ := start(t, broker.Options{}, d)
-	lineTo(t, backup, addr)
+	bridgePathTo(t, backup, addr)
 	caughtUp(t, source, backup)
 	if n := depth(backup, "queue-a"); n != 2 {
 		t.Errorf("%d messages, want 2", n)
 	}
 }
 
-func TestACopyThatWasDeletedComesAgain(t *testing.T) {
+func TestDeletedReplicaIsRecreated(t *testing.T) {
 	t.Parallel()
 	source, backup, addr, _, _ := twoSites(t, broker.Options{}, broker.Options{})
 	for i := range uint64(3) {
 		fillEach(t, addr, "queue-a", i, i)
 		equal(t, source, backup, "queue-a")
 		caughtUp(t, source, backup)
-		succeed(t, backup.Delete("queue-a", false, false))
+		mustSucceed(t, backup.Delete("queue-a", false, false))
 	}
 }
 
-func TestACopyHearsWhatHappenedWithoutEvents(t *testing.T) {
+func TestReplicaCatchesUpOnUnreplicatedChanges(t *testing.T) {
 	t.Parallel()
 	source, backup, addr, _, _ := twoSites(t, broker.Options{}, broker.Options{})
 	fillEach(t, addr, "queue-a", 1, 3)
 	caughtUp(t, source, backup)
-	succeed(t, source.Update(queue.Definition{Name: "queue-a"}))
+	mustSucceed(t, source.Update(queue.Definition{Name: "queue-a"}))
 	fillEach(t, addr, "queue-a", 4, 5)
 	_, err := source.Purge("queue-a", 1)
-	succeed(t, err)
-	succeed(t, source.Update(queueA))
+	mustSucceed(t, err)
+	mustSucceed(t, source.Update(queueA))
 	equal(t, source, backup, "queue-a")
 }
 
-func TestContentsAreToldAmongOtherEvents(t *testing.T) {
+func TestSyncIsInterleavedWithOtherEvents(t *testing.T) {
 	t.Parallel()
 	source, addr := start(t, broker.Options{}, logQueue(false), queueA)
 	fillEach(t, addr, "queue-a", 1, 30)
@@ -329,7 +329,7 @@ func TestContentsAreToldAmongOtherEvents(t *testing.T) {
 	}
 }
 
-func TestWhatIsMovedToAQueueWithACopyIsStored(t *testing.T) {
+func TestMessageMovedToAReplicatedQueueIsStored(t *testing.T) {
 	t.Parallel()
 	o, d := broker.Options{Dir: t.TempDir()}, queueA
 	d.Durable = true
@@ -338,7 +338,7 @@ func TestWhatIsMovedToAQueueWithACopyIsStored(t *testing.T) {
 	p.sender(0, "q")
 	p.put(0, 0, nil, message("moved"))
 	_, err := source.Move("q", "queue-a", 0)
-	succeed(t, err)
+	mustSucceed(t, err)
 	p.put(0, 1, nil, (&amqp.Message{Header: &amqp.Header{TTL: amqp.Some[uint32](0)}, Body: "expired"}).Append(nil))
 	until(t, "both", func() bool { return depth(source, "queue-a") == 2 })
 	p.nc.Close()
@@ -354,7 +354,7 @@ func TestAFormerQueueIsPromotedByForce(t *testing.T) {
 	p := open(t, addr)
 	p.sender(0, "replication-queue")
 	p.put(0, 0, nil, message([]byte(`{"take":["queue-a"]}`)))
-	becomes(t, source, "queue-a", queue.Former)
+	awaitRole(t, source, "queue-a", queue.Former)
 	if _, err := source.Promote("queue-a", false); err == nil {
 		t.Error("it is promoted without force")
 	}
@@ -362,7 +362,7 @@ func TestAFormerQueueIsPromotedByForce(t *testing.T) {
 	fillEach(t, addr, "queue-a", 1, 1)
 }
 
-func TestABatchWithoutAnEndIsBounded(t *testing.T) {
+func TestEndlessEventBatchIsBounded(t *testing.T) {
 	t.Parallel()
 	_, addr := start(t, broker.Options{}, queue.Definition{Name: "replication-queue"})
 	p := open(t, addr)
@@ -379,11 +379,11 @@ func TestABatchWithoutAnEndIsBounded(t *testing.T) {
 			refused.Store(true)
 		}
 	}}, d)
-	lineTo(t, backup, addr)
+	bridgePathTo(t, backup, addr)
 	until(t, "the bridge to take no more", refused.Load)
 }
 
-func TestASourceFromEarlierTimesIsNoticed(t *testing.T) {
+func TestRestoredSourceIsDetected(t *testing.T) {
 	t.Parallel()
 	source, backup, addr, _, l := twoSites(t, broker.Options{}, broker.Options{})
 	fillEach(t, addr, "queue-a", 1, 10)
@@ -391,13 +391,13 @@ func TestASourceFromEarlierTimesIsNoticed(t *testing.T) {
 	l.hold(true)
 	source, addr = start(t, broker.Options{}, logQueue(false), queueA)
 	fillEach(t, addr, "queue-a", 11, 12)
-	lineTo(t, backup, addr)
+	bridgePathTo(t, backup, addr)
 	until(t, "the gap", func() bool { return bridgeState(backup).State == broker.BridgeGap })
-	succeed(t, backup.ResumeBridge("bridge"))
+	mustSucceed(t, backup.ResumeBridge("bridge"))
 	equal(t, source, backup, "queue-a")
 }
 
-func TestASiteThatHasBegunAnewGivesItsQueuesUp(t *testing.T) {
+func TestSiteWithARestartedLogHandsItsQueuesOver(t *testing.T) {
 	t.Parallel()
 	source, backup, addr, _, l := twoSites(t, broker.Options{}, broker.Options{})
 	fillEach(t, addr, "queue-a", 1, 5)
@@ -408,12 +408,12 @@ func TestASiteThatHasBegunAnewGivesItsQueuesUp(t *testing.T) {
 	source, addr = start(t, broker.Options{}, other, queueA)
 	fillEach(t, addr, "queue-a", 6, 7)
 	_, err := source.Purge("queue-a", 0)
-	succeed(t, err)
-	lineTo(t, backup, addr)
+	mustSucceed(t, err)
+	bridgePathTo(t, backup, addr)
 	until(t, "the gap", func() bool { return bridgeState(backup).State == broker.BridgeGap })
 	promote(t, backup, "bridge", false)
-	becomes(t, source, "queue-a", queue.Former)
-	succeed(t, backup.ResumeBridge("bridge"))
+	awaitRole(t, source, "queue-a", queue.Former)
+	mustSucceed(t, backup.ResumeBridge("bridge"))
 	caughtUp(t, source, backup)
 	if n := depth(backup, "queue-a"); n != 5 {
 		t.Errorf("the promoted queue has %d messages, want 5", n)
@@ -429,17 +429,17 @@ func TestThreeSites(t *testing.T) {
 	second, _ := start(t, broker.Options{}, bridgeQueue(false))
 	third, _ := start(t, broker.Options{}, bridge)
 	for _, b := range []*broker.Broker{second, third} {
-		lineTo(t, b, addr)
+		bridgePathTo(t, b, addr)
 		caughtUp(t, source, b)
 	}
 	promote(t, second, "bridge", false)
-	becomes(t, second, "queue-a", queue.Live)
+	awaitRole(t, second, "queue-a", queue.Live)
 	until(t, "the third site to hear of it", func() bool { return depth(source, "third") == 0 })
 	if q, _ := third.Queue("queue-a"); q.Definition.Role != queue.Copy {
 		t.Fatal("the queue is live at two sites")
 	}
 	promote(t, third, "bridge", false)
-	becomes(t, third, "queue-a", queue.Live)
+	awaitRole(t, third, "queue-a", queue.Live)
 }
 
 // Two sites swap their queues at the same time, while each has events that the other has not received.
@@ -449,16 +449,16 @@ func TestSitesSwapQueues(t *testing.T) {
 	log.Feed.Origin, queueC.Name = "other", "queue-c"
 	a, addrA := start(t, broker.Options{Dir: t.TempDir()}, logQueue(false), bridgeQueue(false), queueA)
 	c, addrC := start(t, broker.Options{Dir: t.TempDir()}, log, bridgeQueue(false), queueC)
-	lineTo(t, c, addrA)
-	lineTo(t, a, addrC)
+	bridgePathTo(t, c, addrA)
+	bridgePathTo(t, a, addrC)
 	fillEach(t, addrA, "queue-a", 1, 2)
 	for range 4 {
 		caughtUp(t, a, c)
 		caughtUp(t, c, a)
 		promote(t, a, "queue-c", false)
 		promote(t, c, "queue-a", false)
-		becomes(t, a, "queue-a", queue.Copy)
-		becomes(t, c, "queue-c", queue.Copy)
+		awaitRole(t, a, "queue-a", queue.Copy)
+		awaitRole(t, c, "queue-c", queue.Copy)
 		a, c = c, a
 	}
 	if equal(t, a, c, "queue-a"); depth(a, "queue-a") != 2 {
@@ -490,8 +490,8 @@ func TestPromotionOutlivesTheSource(t *testing.T) {
 	l.hold(true)
 	source.Close()
 	_, addr = start(t, broker.Options{Dir: dir})
-	lineTo(t, backup, addr)
-	becomes(t, backup, "queue-a", queue.Live)
+	bridgePathTo(t, backup, addr)
+	awaitRole(t, backup, "queue-a", queue.Live)
 }
 
 // Credit that senders hold when the backlog stops them cannot take the backlog more than one message over its limit.
@@ -504,7 +504,7 @@ func TestBacklogIsALimit(t *testing.T) {
 	p.coordinator(0)
 	txn := p.declare(0, 0)
 	p.sender(1, "queue-a")
-	p.put(1, 1, within(txn, nil), long)
+	p.put(1, 1, txnState(txn, nil), long)
 	for i := range uint32(5) {
 		if d := p.put(1, 2+i, nil, long); bytes.Contains(d.State, []byte("too far behind")) != (i >= 3) {
 			t.Errorf("message %d is answered by %q", i, d.State)
@@ -525,13 +525,13 @@ func TestSitesPromoteByForceAtOnce(t *testing.T) {
 	log.Feed.Origin, queueC.Name = "other", "queue-c"
 	a, addrA := start(t, broker.Options{Dir: t.TempDir()}, logQueue(false), bridgeQueue(false), queueA)
 	c, addrC := start(t, broker.Options{Dir: t.TempDir()}, log, bridgeQueue(false), queueC)
-	toA, toC := lineTo(t, c, addrA), lineTo(t, a, addrC)
+	toA, toC := bridgePathTo(t, c, addrA), bridgePathTo(t, a, addrC)
 	fillEach(t, addrA, "queue-a", 1, 2)
 	fillEach(t, addrC, "queue-c", 1, 2)
 	caughtUp(t, a, c)
 	caughtUp(t, c, a)
-	away(t, a, toA)
-	away(t, c, toC)
+	disconnectBridge(t, a, toA)
+	disconnectBridge(t, c, toC)
 	promote(t, a, "bridge", true)
 	promote(t, c, "bridge", true)
 	names := []string{"queue-a", "queue-c"}
@@ -541,15 +541,15 @@ func TestSitesPromoteByForceAtOnce(t *testing.T) {
 	}
 	toA.hold(false)
 	toC.hold(false)
-	becomes(t, a, "queue-a", queue.Copy)
-	becomes(t, c, "queue-c", queue.Copy)
+	awaitRole(t, a, "queue-a", queue.Copy)
+	awaitRole(t, c, "queue-c", queue.Copy)
 	for _, name := range names {
 		until(t, "all of "+name, func() bool { return depth(a, name) == 6 && difference(t, a, c, name) == "" })
 	}
 }
 
 // The source is restored from an older disk, and has passed the bridge's position by the time the restarted bridge connects.
-func TestASourceFromEarlierTimesIsNoticedWhenItIsAhead(t *testing.T) {
+func TestRestoredSourceIsDetectedWhenItIsAhead(t *testing.T) {
 	t.Parallel()
 	o := broker.Options{Dir: t.TempDir()}
 	source, backup, addr, _, l := twoSites(t, broker.Options{}, o)
@@ -559,16 +559,16 @@ func TestASourceFromEarlierTimesIsNoticedWhenItIsAhead(t *testing.T) {
 	l.hold(true)
 	backup.Close()
 	backup, _ = start(t, o)
-	succeed(t, backup.Update(bridgeQueue(true)))
+	mustSucceed(t, backup.Update(bridgeQueue(true)))
 	source, addr = start(t, broker.Options{}, logQueue(false), queueA, queueB)
 	fillEach(t, addr, "queue-a", 11, 30)
 	fillEach(t, addr, "queue-b", 11, 15)
-	lineTo(t, backup, addr)
+	bridgePathTo(t, backup, addr)
 	until(t, "the gap", func() bool { return bridgeState(backup).State == broker.BridgeGap })
 	if n := depth(backup, "queue-a"); n != 3 {
 		t.Errorf("the copy has %d messages behind a gap, want 3", n)
 	}
-	succeed(t, backup.ResumeBridge("bridge"))
+	mustSucceed(t, backup.ResumeBridge("bridge"))
 	equal(t, source, backup, "queue-a")
 	caughtUp(t, source, backup)
 	if n := depth(backup, "queue-b"); n != 8 {
@@ -576,21 +576,21 @@ func TestASourceFromEarlierTimesIsNoticedWhenItIsAhead(t *testing.T) {
 	}
 }
 
-func TestALogThatIsMadeAnewBringsNoMessageTwice(t *testing.T) {
+func TestRecreatedLogCausesNoDuplicates(t *testing.T) {
 	t.Parallel()
 	source, backup, addr, _, l := twoSites(t, broker.Options{}, broker.Options{})
 	fillEach(t, addr, "queue-b", 1, 3)
 	caughtUp(t, source, backup)
-	away(t, source, l)
-	succeed(t, source.Delete("replication-queue", false, false))
+	disconnectBridge(t, source, l)
+	mustSucceed(t, source.Delete("replication-queue", false, false))
 	fillEach(t, addr, "queue-b", 4, 5)
 	other := logQueue(false)
 	other.Feed.Origin = "other"
-	succeed(t, source.Declare(other))
+	mustSucceed(t, source.Declare(other))
 	fillEach(t, addr, "queue-b", 6, 7)
 	l.hold(false)
 	until(t, "the gap", func() bool { return bridgeState(backup).State == broker.BridgeGap })
-	succeed(t, backup.ResumeBridge("bridge"))
+	mustSucceed(t, backup.ResumeBridge("bridge"))
 	caughtUp(t, source, backup)
 	if n := depth(backup, "queue-b"); n != 7 {
 		t.Errorf("%d messages, want 7", n)
@@ -598,18 +598,18 @@ func TestALogThatIsMadeAnewBringsNoMessageTwice(t *testing.T) {
 }
 
 // A bridge that has not confirmed a gap yet counts as running.
-func TestAPromotionWaitsForWhatWasInAGap(t *testing.T) {
+func TestPromotionWaitsForMessagesLostInAGap(t *testing.T) {
 	t.Parallel()
 	source, backup, addr, _, l := twoSites(t, broker.Options{}, broker.Options{})
 	d := bridgeQueue(false)
 	d.Bridge.OnGap = queue.GapResynced
-	succeed(t, backup.Update(d))
+	mustSucceed(t, backup.Update(d))
 	caughtUp(t, source, backup)
-	away(t, source, l)
+	disconnectBridge(t, source, l)
 	until(t, "the bridge to know", func() bool { return bridgeState(backup).State == broker.BridgeConnecting })
 	fillEach(t, addr, "queue-a", 1, 5)
 	_, err := source.Purge("replication-queue", 0)
-	succeed(t, err)
+	mustSucceed(t, err)
 	l.hold(false)
 	caughtUp(t, source, backup)
 	promote(t, backup, "bridge", false)
@@ -617,13 +617,13 @@ func TestAPromotionWaitsForWhatWasInAGap(t *testing.T) {
 		backup.ExpireGapTimeout("bridge")
 		return bridgeState(backup).Gaps > 0
 	})
-	becomes(t, backup, "queue-a", queue.Live)
+	awaitRole(t, backup, "queue-a", queue.Live)
 	if n := depth(backup, "queue-a"); n != 5 {
 		t.Errorf("%d messages, want 5", n)
 	}
 }
 
-func TestAnIncompleteCopyHoldsNoOtherBack(t *testing.T) {
+func TestIncompleteReplicaDoesNotBlockOtherPromotions(t *testing.T) {
 	t.Parallel()
 	feed := queue.Feed{Bridge: "bridge"}
 	b, _ := start(t, broker.Options{}, bridgeQueue(false),
@@ -631,5 +631,5 @@ func TestAnIncompleteCopyHoldsNoOtherBack(t *testing.T) {
 	if _, err := b.Promote("bridge", false); err == nil {
 		t.Error("nothing is said of the incomplete one")
 	}
-	becomes(t, b, "b", queue.Live)
+	awaitRole(t, b, "b", queue.Live)
 }

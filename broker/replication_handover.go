@@ -9,56 +9,56 @@ import (
 
 // startHandover starts to hand the queue over to its replica. The handover completes once the deliveries in flight to and from its
 // clients are settled, so that none of them is duplicated.
-func (n *node) giveUp(k *core, requester string) {
-	if n.q.Definition.Role == queue.Live && n.leaves == 0 {
+func (n *node) startHandover(k *core, requester string) {
+	if n.q.Definition.Role == queue.Live && n.handoverDeadline == 0 {
 		k.opts.Logf("queue %q: handing it over to another site, at the request of %s", n.q.Definition.Name, requester)
-		n.leaves = k.elapsed + leavePatience
-		k.leaving = append(k.leaving, n)
-		n.touch(k)
+		n.handoverDeadline = k.elapsed + handoverTimeout
+		k.handovers = append(k.handovers, n)
+		n.schedule(k)
 	}
 }
 
 // handoverTimeout is how many milliseconds clients have to settle their deliveries during a handover.
-const leavePatience = 5000
+const handoverTimeout = 5000
 
 // tryCompleteHandovers completes the handovers once no deliveries are in flight, or their deadlines have passed. They all complete
 // together, because one queue may be the dead-letter queue of another.
-func (k *core) mayLeave() {
+func (k *core) tryCompleteHandovers() {
 	busy := func(n *node) bool {
-		return (n.q.Stats().Acquired > 0 || n.pending > 0 || n.budget.Reserved() > 0) && k.elapsed < n.leaves
+		return (n.q.Stats().Acquired > 0 || n.pendingBatches > 0 || n.budget.Reserved() > 0) && k.elapsed < n.handoverDeadline
 	}
-	if i := slices.IndexFunc(k.leaving, busy); i >= 0 {
-		k.leaving[0], k.leaving[i] = k.leaving[i], k.leaving[0] // so that the next call finds it at once
+	if i := slices.IndexFunc(k.handovers, busy); i >= 0 {
+		k.handovers[0], k.handovers[i] = k.handovers[i], k.handovers[0] // so that the next call finds it at once
 		return
 	}
-	for _, n := range k.leaving {
-		if !n.dead(k) && !n.q.Gone() {
-			n.leave(k)
+	for _, n := range k.handovers {
+		if !n.storeFailed(k) && !n.q.Gone() {
+			n.completeHandover(k)
 		}
 	}
-	k.leaving = nil
+	k.handovers = nil
 }
 
-func (n *node) leave(k *core) {
-	n.acceptWithheld(k)
-	n.leaves = 0
+func (n *node) completeHandover(k *core) {
+	n.sendWithheld(k)
+	n.handoverDeadline = 0
 	k.opts.Logf("queue %q: the handover is complete; clients are refused here", n.q.Definition.Name)
-	k.operate(n, true, func(ops []queue.Op) []queue.Op { return n.q.SetRole(ops, queue.Former) })
+	k.proposeOps(n, true, func(ops []queue.Op) []queue.Op { return n.q.SetRole(ops, queue.Former) })
 }
 
 // applyRoleChange adopts the role in the queue's definition after a handover or promotion, and detaches the links that the new role
 // does not allow.
-func (n *node) changeRole(k *core) {
+func (n *node) applyRoleChange(k *core) {
 	n.role = n.q.Definition.Role
 	k.quotas.stale = k.quotas.stale || n.unclassified
 	for _, l := range n.senders {
-		if e := n.refuses(amqp.RoleSender, false); e != nil {
-			l.end(k, passing(e, l.forClient))
+		if e := n.checkRole(amqp.RoleSender, false); e != nil {
+			l.detachWithError(k, asTemporary(e, l.forClient))
 		}
 	}
 	for l := range n.receivers {
-		if e := n.refuses(amqp.RoleReceiver, l.consumer.Browse); e != nil {
-			l.end(k, passing(e, l.forClient))
+		if e := n.checkRole(amqp.RoleReceiver, l.consumer.Browse); e != nil {
+			l.detachWithError(k, asTemporary(e, l.forClient))
 		}
 	}
 	k.opts.Moved(n.q.Definition.Name)

@@ -14,7 +14,7 @@ import (
 const requestVersion = 2
 
 // A bridgeRequest is a request from a bridge to its replicationSource. It is sent as JSON in the body of a message.
-type request struct {
+type bridgeRequest struct {
 	Hello  bool     `json:"hello,omitempty"`  // asks only for an outcome, which shows that the source is reachable
 	Define bool     `json:"define,omitempty"` // asks for the definitions of the queues
 	Sync   bool     `json:"sync,omitempty"`   // asks for the definitions and contents of the queues
@@ -30,15 +30,15 @@ type request struct {
 }
 
 // merge adds the operations of o to r.
-func (r *request) add(o *request) {
+func (r *bridgeRequest) merge(o *bridgeRequest) {
 	r.Hello, r.Define, r.Sync = r.Hello || o.Hello, r.Define || o.Define, r.Sync || o.Sync
 	for _, name := range o.Take {
-		r.take(name, o.Next[name])
+		r.addHandover(name, o.Next[name])
 	}
 }
 
 // addHandover asks for the handover of a queue. next lets the source ignore a late request for a queue that was promoted since.
-func (r *request) take(name string, next queue.Seq) {
+func (r *bridgeRequest) addHandover(name string, next queue.Seq) {
 	if r.Next == nil {
 		r.Next = map[string]queue.Seq{}
 	}
@@ -48,10 +48,10 @@ func (r *request) take(name string, next queue.Seq) {
 	r.Next[name] = max(r.Next[name], next)
 }
 
-func (r *request) hasOperation() bool { return r.Hello || r.Define || r.Sync || len(r.Take) > 0 }
+func (r *bridgeRequest) hasOperation() bool { return r.Hello || r.Define || r.Sync || len(r.Take) > 0 }
 
 // encode returns the request as an AMQP message, in the lowest version that can express it.
-func (r *request) message() []byte {
+func (r *bridgeRequest) encode() []byte {
 	text, err := format.MarshalJSON(r, format.Lowest(r))
 	if err != nil {
 		panic(err) // it has only strings, numbers and booleans
@@ -60,7 +60,7 @@ func (r *request) message() []byte {
 }
 
 // parseRequest reads a request from a message. It refuses an unknown version or operation.
-func parseRequest(payload []byte) (r request, err error) {
+func parseRequest(payload []byte) (r bridgeRequest, err error) {
 	body, err := binaryBody(payload)
 	if err == nil {
 		err = format.UnmarshalJSON("the request", body, &r, requestVersion)

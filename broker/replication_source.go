@@ -15,65 +15,65 @@ import (
 
 // A replicationLog is the extra state of a node whose queue holds the events of a replicationSource. It tracks the scans that copy
 // the contents of queues into the log when a bridge asks for a sync.
-type journalist struct {
-	scans   []scan
-	loading bool        // payloads are being read for the first scan
-	parts   []queue.Seq // events written by scans that the bridge has not settled
-	lingers bool        // dispatch is delayed; see eventLinger
+type replicationLog struct {
+	scans      []syncScan
+	loading    bool        // payloads are being read for the first scan
+	scanEvents []queue.Seq // events written by scans that the bridge has not settled
+	lingering  bool        // dispatch is delayed; see eventLinger
 }
 
 // eventLinger is how long events are collected after the bridge has caught up. Sent one by one, each would cost a socket write, a
 // commit at the other site, a disposition and a commit here, which is more than its messages cost. A single event after a pause is
 // sent at once, and so is a backlog.
-const linger = 5 * time.Millisecond
+const eventLinger = 5 * time.Millisecond
 
 // dispatchEvents is dispatch for a replication log.
 func (n *node) dispatchEvents(k *core) {
 	g, before := n.log, n.q.Stats()
-	if most := n.q.Definition.MaxSize; g.lingers && len(g.scans) == 0 && (most == 0 || before.Size < most/16) {
+	if most := n.q.Definition.MaxSize; g.lingering && len(g.scans) == 0 && (most == 0 || before.Size < most/16) {
 		return
 	}
 	n.dispatch(k)
-	backlog := len(n.hungry) == 0 || n.loading || n.unfinished
-	if g.lingers || backlog || n.q.Stats().Acquires == before.Acquires {
+	backlog := len(n.readyConsumers) == 0 || n.loading || n.deferred
+	if g.lingering || backlog || n.q.Stats().Acquires == before.Acquires {
 		return
 	}
-	g.lingers = true
+	g.lingering = true
 	b := k.Broker
-	time.AfterFunc(linger, func() {
+	time.AfterFunc(eventLinger, func() {
 		k := b.lock()
 		defer k.unlock()
-		g.lingers = false
+		g.lingering = false
 		if !k.closed {
-			n.touch(k)
+			n.schedule(k)
 		}
 	})
 }
 
 // replicates reports whether changes to the queue are written to the replication logs.
-func (k *core) tells(q *queue.Queue) bool {
+func (k *core) replicates(q *queue.Queue) bool {
 	d := q.Definition
-	return len(k.logs) > 0 && d.Events != queue.NoEvents && (d.Role == queue.Live || d.Role == queue.Former)
+	return len(k.replicationLogs) > 0 && d.Events != queue.NoEvents && (d.Role == queue.Live || d.Role == queue.Former)
 }
 
 // recordEvents adds the events for a batch's changes to replicated queues to that same batch.
-func (k *core) record(b *batch) {
-	if len(k.logs) > 0 {
+func (k *core) recordEvents(b *batch) {
+	if len(k.replicationLogs) > 0 {
 		k.recorder.Record(&k.state, b.ops)
-		k.write(b)
+		k.writeEvents(b)
 	}
 }
 
 // writeEvents enqueues the recorder's pending events in all replication logs.
-func (k *core) write(b *batch) { k.writeTo(b, k.logs) }
+func (k *core) writeEvents(b *batch) { k.writeEventsTo(b, k.replicationLogs) }
 
-func (k *core) writeTo(b *batch, logs []*node) {
+func (k *core) writeEventsTo(b *batch, logs []*node) {
 	parts := k.recorder.Take()
 	for i, records := range parts {
 		for _, n := range logs {
 			q := n.q
-			e := replica.Event{Seq: q.Next(), Made: k.now, Origin: q.Definition.Feed.Origin, Run: k.run, More: i < len(parts)-1, Records: records}
-			m := b.message()
+			e := replica.Event{Seq: q.Next(), Made: k.now, Origin: q.Definition.Feed.Origin, Run: k.runID, More: i < len(parts)-1, Records: records}
+			m := b.newMessage()
 			*m = queue.Message{Payload: eventMessage(&e), Priority: 4, Durable: true, Arrived: k.now}
 			m.Size = uint32(len(m.Payload))
 			v := queue.FullSize
@@ -84,9 +84,9 @@ func (k *core) writeTo(b *batch, logs []*node) {
 				b.ops = q.Place(b.ops, q.Next(), m)
 			}
 			if k.store != nil {
-				k.join(n)
+				k.joinStoreBatch(n)
 			}
-			n.touch(k)
+			n.schedule(k)
 		}
 	}
 }
@@ -103,20 +103,20 @@ func eventMessage(e *replica.Event) []byte {
 }
 
 // replicationBatch returns the batch for replication changes that do not accompany a client's operation.
-func (k *core) batchOfLog() *batch {
+func (k *core) replicationBatch() *batch {
 	if k.store != nil {
-		return k.slow
+		return k.storeBatch
 	}
-	return k.fast
+	return k.memoryBatch
 }
 
 // blockedByReplication reports whether the senders of a queue have to wait for a bridge that is too far behind.
-func (k *core) blocked(n *node) bool {
-	if !k.tells(n.q) {
+func (k *core) blockedByReplication(n *node) bool {
+	if !k.replicates(n.q) {
 		return false
 	}
-	for _, l := range k.logs {
-		if l.stopped {
+	for _, l := range k.replicationLogs {
+		if l.flowStopped {
 			return true
 		}
 	}
@@ -126,8 +126,8 @@ func (k *core) blocked(n *node) bool {
 // errBacklog returns an error if the queue is replicated and a replication log is full. It also refuses senders that got their
 // credit before the queue was blocked.
 func (k *core) errBacklog(n *node) *amqp.Error {
-	for _, l := range k.logs {
-		if d := l.q.Definition; l.q.Full(1) && k.tells(n.q) {
+	for _, l := range k.replicationLogs {
+		if d := l.q.Definition; l.q.Full(1) && k.replicates(n.q) {
 			return errLimit(n, "backlog", fmt.Sprintf("the other site is too far behind: the replicationSource %q has reached its limit of %d bytes", d.Name, d.MaxSize))
 		}
 	}
@@ -135,16 +135,16 @@ func (k *core) errBacklog(n *node) *amqp.Error {
 }
 
 // scheduleReplicatedQueues schedules all replicated queues, after a log has started or stopped blocking their senders.
-func (k *core) tellSources() {
+func (k *core) scheduleReplicatedQueues() {
 	for _, n := range k.nodes {
-		if k.tells(n.q) {
-			n.touch(k)
+		if k.replicates(n.q) {
+			n.schedule(k)
 		}
 	}
 }
 
 // handleBridgeRequest authorizes and carries out a bridge's request to the replicationSource n.
-func (l *inLink) heed(k *core, n *node, id amqp.Serial, settled, transactional bool, payload []byte) *amqp.Error {
+func (l *inLink) handleBridgeRequest(k *core, n *node, id amqp.Serial, settled, transactional bool, payload []byte) *amqp.Error {
 	peer := l.logPeer
 	if peer == nil { // an anonymous sender
 		peer = l.s.c.logPeer(nil)
@@ -160,7 +160,7 @@ func (l *inLink) heed(k *core, n *node, id amqp.Serial, settled, transactional b
 		return errRequest(n.q.Definition.Name, err)
 	}
 	if len(r.Take) > 0 {
-		if e := peer.mayTakeOver(k, n); e != nil {
+		if e := peer.authorizeHandover(k, n); e != nil {
 			return e
 		}
 	}
@@ -173,43 +173,43 @@ func (l *inLink) heed(k *core, n *node, id amqp.Serial, settled, transactional b
 		r.Define = true // one of the sites was restored; the bridge detects the gap only when it gets an event
 	}
 	if r.Sync { // drop the scans that have barely started, since the new ones repeat them
-		n.log.scans = slices.DeleteFunc(n.log.scans, func(s scan) bool { return s.told <= 3*scanAhead })
+		n.log.scans = slices.DeleteFunc(n.log.scans, func(s syncScan) bool { return s.events <= 3*maxScanEvents })
 	}
 	if r.Define || r.Sync {
-		n.describe(k, k.state.All(), r.Sync)
+		n.announceQueues(k, k.state.All(), r.Sync)
 	}
 	n.reportUnreplicated(k, r.Replicas)
 	for _, name := range r.Take {
 		switch t := k.nodes[name]; {
 		case t == nil || t.q.Definition.Events != queue.AllEvents || t.q.Succeeds(r.Next[name]):
 		case t.q.Definition.Role == queue.Former: // announce the handover again: the replica may have seen it before it asked
-			k.operate(t, true, func(ops []queue.Op) []queue.Op { return t.q.SetRole(ops, queue.Former) })
+			k.proposeOps(t, true, func(ops []queue.Op) []queue.Op { return t.q.SetRole(ops, queue.Former) })
 		default:
-			t.giveUp(k, fmt.Sprintf("%v, through replicationSource %s", peer.Origin, n.q.Definition.Name))
+			t.startHandover(k, fmt.Sprintf("%v, through replicationSource %s", peer.Origin, n.q.Definition.Name))
 		}
 	}
-	b := k.batchOf(n, true)
-	a := accept{l: l, first: id, last: id, state: amqp.StateAccepted}
+	b := k.batchFor(n, true)
+	a := pendingAccept{l: l, first: id, last: id, state: amqp.StateAccepted}
 	if settled {
 		a.state = nil
 	}
-	b.accept(a)
-	n.touch(k)
+	b.addAccept(a)
+	n.schedule(k)
 	return nil
 }
 
 // announceQueues writes the definitions of the replicated queues among queues to all logs. With contents, it also starts to copy
 // their messages.
-func (n *node) describe(k *core, queues []*queue.Queue, contents bool) {
+func (n *node) announceQueues(k *core, queues []*queue.Queue, contents bool) {
 	for _, q := range queues {
-		if k.tells(q) {
+		if k.replicates(q) {
 			k.recorder.Define(q, contents)
 			if contents {
-				n.log.scans = append(n.log.scans, scan{name: q.Definition.Name})
+				n.log.scans = append(n.log.scans, syncScan{name: q.Definition.Name})
 			}
 		}
 	}
-	k.write(k.batchOfLog())
+	k.writeEvents(k.replicationBatch())
 }
 
 // reportUnreplicated tells a log's bridge which of its replicas are no longer updated.
@@ -219,18 +219,18 @@ func (n *node) reportUnreplicated(k *core, replicas []string) {
 			k.recorder.NotReplicated(name)
 		}
 	}
-	k.writeTo(k.batchOfLog(), []*node{n})
+	k.writeEventsTo(k.replicationBatch(), []*node{n})
 }
 
 // announceEvents tells the other sites that an update has turned a queue's replication on or off.
 func (n *node) announceEvents(k *core, was queue.Events) {
 	switch d := n.q.Definition; {
-	case len(k.logs) == 0 || d.Events == was:
+	case len(k.replicationLogs) == 0 || d.Events == was:
 	case d.Events == queue.AllEvents:
-		k.logs[0].describe(k, []*queue.Queue{n.q}, true) // it may have a replica from earlier; all logs get this
+		k.replicationLogs[0].announceQueues(k, []*queue.Queue{n.q}, true) // it may have a replica from earlier; all logs get this
 	case d.Events == queue.NoEvents && was == queue.AllEvents && d.Role == queue.Live:
 		k.opts.Logf("queue %q is no longer replicated: its replicas become stale", d.Name)
 		k.recorder.Define(n.q, false)
-		k.write(k.batchOfLog())
+		k.writeEvents(k.replicationBatch())
 	}
 }

@@ -8,45 +8,45 @@ import (
 )
 
 // A syncScan is the progress of copying one queue's contents into the log.
-type scan struct {
-	name string
-	at   queue.Seq // the next message to copy
-	told int       // events written so far
+type syncScan struct {
+	name   string
+	next   queue.Seq // the next message to copy
+	events int       // events written so far
 }
 
 // Limits of sync scans.
 const (
-	scanAhead = 20       // events that may wait for the bridge
-	scanPart  = 64 << 10 // bytes of messages in one event
+	maxScanEvents  = 20       // events that may wait for the bridge
+	scanEventBytes = 64 << 10 // bytes of messages in one event
 )
 
 // continueSync copies more queue contents into the log, as long as the bridge keeps up. It pauses while the log is over a quarter
 // full, to leave space for live events.
-func (n *node) scan(k *core) {
-	part, room := scanPart, int64(math.MaxInt64)
+func (n *node) continueSync(k *core) {
+	part, room := scanEventBytes, int64(math.MaxInt64)
 	if most := n.q.Definition.MaxSize; most > 0 {
-		part, room = int(min(scanPart, most/16)), most/4
+		part, room = int(min(scanEventBytes, most/16)), most/4
 	}
 	for g := n.log; len(g.scans) > 0 && !g.loading; {
-		g.parts = slices.DeleteFunc(g.parts, n.q.Leaving)
+		g.scanEvents = slices.DeleteFunc(g.scanEvents, n.q.Leaving)
 		waiting := 0 // bytes
-		for _, seq := range g.parts {
+		for _, seq := range g.scanEvents {
 			m, _ := n.q.Get(seq)
 			waiting += int(m.Size)
 		}
-		if len(g.parts) >= scanAhead || waiting > scanAhead*scanPart || n.q.Stats().Size > room {
+		if len(g.scanEvents) >= maxScanEvents || waiting > maxScanEvents*scanEventBytes || n.q.Stats().Size > room {
 			return
 		}
 		s := &g.scans[0]
 		of := k.nodes[s.name]
-		if of == nil || !k.tells(of.q) {
+		if of == nil || !k.replicates(of.q) {
 			g.scans = g.scans[1:]
 			continue
 		}
 		q, size, to := of.q, 0, of.q.Next()
 		var seqs, missing []queue.Seq
 		var messages []queue.Message
-		for seq, ok := q.From(s.at); ok; seq, ok = q.From(seq + 1) {
+		for seq, ok := q.From(s.next); ok; seq, ok = q.From(seq + 1) {
 			if size >= part {
 				to = seq
 				break
@@ -63,17 +63,17 @@ func (n *node) scan(k *core) {
 		}
 		if len(missing) > 0 {
 			g.loading = true
-			of.read(k, missing, of.loaded, func() { g.loading = false; n.touch(k) })
+			of.readPayloads(k, missing, of.restorePayload, func() { g.loading = false; n.schedule(k) })
 			return
 		}
-		k.recorder.Contents(q, s.at, to, seqs, messages)
-		k.write(k.batchOfLog())
-		g.parts = append(g.parts, n.q.Last())
+		k.recorder.Contents(q, s.next, to, seqs, messages)
+		k.writeEvents(k.replicationBatch())
+		g.scanEvents = append(g.scanEvents, n.q.Last())
 		for _, seq := range seqs {
 			q.Ease(seq)
 		}
-		s.told++
-		s.at = to
+		s.events++
+		s.next = to
 		if to == q.Next() {
 			g.scans = g.scans[1:]
 		}

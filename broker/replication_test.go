@@ -22,7 +22,7 @@ import (
 
 // A bridgePath connects a broker that has a bridge to another broker, as a link route does, by copying bytes in both directions. It
 // can be cut, and then reconnects.
-type line struct {
+type bridgePath struct {
 	t    *testing.T
 	from func() (net.Conn, error) // dials the broker with the bridge, as its router does
 	to   func() (net.Conn, error) // dials the broker with the replicationSource
@@ -32,7 +32,7 @@ type line struct {
 	down  bool
 }
 
-func joined(b *broker.Broker, t *testing.T) func() (net.Conn, error) {
+func joinDialer(b *broker.Broker, t *testing.T) func() (net.Conn, error) {
 	return func() (net.Conn, error) {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
 		if err != nil {
@@ -53,11 +53,11 @@ func joined(b *broker.Broker, t *testing.T) func() (net.Conn, error) {
 }
 
 // run keeps the path connected until the test ends.
-func (l *line) run() {
+func (l *bridgePath) run() {
 	var running sync.WaitGroup
 	running.Go(func() {
 		for l.t.Context().Err() == nil {
-			l.once()
+			l.relayOnce()
 		}
 	})
 	l.t.Cleanup(func() {
@@ -67,7 +67,7 @@ func (l *line) run() {
 }
 
 // relayOnce connects the two brokers until one side closes.
-func (l *line) once() {
+func (l *bridgePath) relayOnce() {
 	l.mu.Lock()
 	down := l.down
 	l.mu.Unlock()
@@ -116,7 +116,7 @@ func (l *line) once() {
 }
 
 // cut drops the current connection.
-func (l *line) cut() {
+func (l *bridgePath) cut() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, nc := range l.conns {
@@ -125,7 +125,7 @@ func (l *line) cut() {
 }
 
 // hold takes the path down and keeps it down, or lets it reconnect.
-func (l *line) hold(down bool) {
+func (l *bridgePath) hold(down bool) {
 	l.mu.Lock()
 	l.down = down
 	l.mu.Unlock()
@@ -135,13 +135,13 @@ func (l *line) hold(down bool) {
 }
 
 // twoSites starts a source broker that replicates queue-a and queue-b, and a backup broker with a bridge to it.
-func twoSites(t *testing.T, here, there broker.Options) (source, backup *broker.Broker, sourceAddr, backupAddr string, l *line) {
+func twoSites(t *testing.T, here, there broker.Options) (source, backup *broker.Broker, sourceAddr, backupAddr string, l *bridgePath) {
 	t.Helper()
 	source, sourceAddr = start(t, here, logQueue(here.Dir != ""),
 		queue.Definition{Name: "queue-a", Durable: here.Dir != "", Events: queue.AllEvents},
 		queue.Definition{Name: "queue-b", Durable: here.Dir != "", Events: queue.Enqueues})
 	backup, backupAddr = start(t, there, bridgeQueue(there.Dir != ""))
-	l = &line{t: t, from: joined(backup, t), to: func() (net.Conn, error) { return net.Dial("tcp", sourceAddr) }}
+	l = &bridgePath{t: t, from: joinDialer(backup, t), to: func() (net.Conn, error) { return net.Dial("tcp", sourceAddr) }}
 	l.run()
 	return source, backup, sourceAddr, backupAddr, l
 }
@@ -165,7 +165,7 @@ func depth(b *broker.Broker, name string) int64 {
 }
 
 // A replica mirrors every change at the source. A queue that receives only enqueues keeps its messages.
-func TestACopyFollowsItsQueue(t *testing.T) {
+func TestReplicaFollowsItsQueue(t *testing.T) {
 	for name, dirs := range map[string][2]string{"memory": {}, "stores": {t.TempDir(), t.TempDir()}} {
 		t.Run(name, func(t *testing.T) {
 			_, backup, addr, _, _ := twoSites(t, broker.Options{Dir: dirs[0]}, broker.Options{Dir: dirs[1]})
@@ -235,12 +235,12 @@ func difference(t *testing.T, a, b *broker.Broker, name string) string {
 }
 
 // pausingConn is a connection whose writes wait while it is paused.
-type pausing struct {
+type pausingConn struct {
 	net.Conn
 	paused *atomic.Bool
 }
 
-func (c pausing) Write(b []byte) (int, error) {
+func (c pausingConn) Write(b []byte) (int, error) {
 	for c.paused.Load() {
 		time.Sleep(time.Millisecond)
 	}
@@ -264,7 +264,7 @@ func TestCutLines(t *testing.T) {
 		in.nc.SetDeadline(time.Time{})
 		out.nc.SetDeadline(time.Time{})
 		in.sender(0, name)
-		in.nc = pausing{in.nc, &paused}
+		in.nc = pausingConn{in.nc, &paused}
 		out.receiver(0, from(name))
 		out.send(credit(0, 0, 100))
 		clients.Go(func() { produce(in, book, 100) })
@@ -335,7 +335,7 @@ func TestCutLines(t *testing.T) {
 }
 
 // The first sync copies a queue's existing short and long messages, most of which are only on disk, while traffic continues.
-func TestACopyBeginsWithWhatThereIs(t *testing.T) {
+func TestFirstSyncCopiesExistingMessages(t *testing.T) {
 	source, addr := start(t, broker.Options{Dir: t.TempDir(), Memory: 10_000}, queue.Definition{Name: "queue-a", Durable: true})
 	ctx, s := dial(t, addr)
 	snd, err := s.NewSender(ctx, "queue-a", nil)
@@ -379,7 +379,7 @@ func TestACopyBeginsWithWhatThereIs(t *testing.T) {
 		t.Fatal(err)
 	}
 	backup, _ := start(t, broker.Options{Dir: t.TempDir(), Memory: 10_000}, bridgeQueue(true))
-	l := &line{t: t, from: joined(backup, t), to: func() (net.Conn, error) { return net.Dial("tcp", addr) }}
+	l := &bridgePath{t: t, from: joinDialer(backup, t), to: func() (net.Conn, error) { return net.Dial("tcp", addr) }}
 	l.run()
 	for range 20 {
 		put(3, 100)
@@ -387,7 +387,7 @@ func TestACopyBeginsWithWhatThereIs(t *testing.T) {
 	}
 	rcv.Close(ctx)
 	equal(t, source, backup, "queue-a")
-	becomes(t, backup, "queue-a", queue.Copy)
+	awaitRole(t, backup, "queue-a", queue.Copy)
 	if n := depth(backup, "queue-a"); n != 412 {
 		t.Errorf("the copy has %d messages, want 412", n)
 	}

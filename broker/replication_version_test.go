@@ -20,7 +20,7 @@ func TestANewerEventStaysAtTheSource(t *testing.T) {
 	event[0] = 99
 	p.put(0, 0, nil, message(event))
 	backup, _ := start(t, broker.Options{}, bridgeQueue(false))
-	lineTo(t, backup, addr)
+	bridgePathTo(t, backup, addr)
 	until(t, "the event to be fetched again", func() bool {
 		q, _ := source.Queue("replication-queue")
 		return q.Releases > 0 && q.Acquired > 0
@@ -64,22 +64,22 @@ func TestReplicaStates(t *testing.T) {
 	fillEach(t, addr, "queue-a", 1, 2)
 	is(broker.ReplicaFollowing)
 
-	succeed(t, source.Update(queue.Definition{Name: "queue-a"}))
+	mustSucceed(t, source.Update(queue.Definition{Name: "queue-a"}))
 	is(broker.ReplicaStale)
 	if _, err := backup.Promote("bridge", false); err == nil || backup.StaleReplicas() != 1 || depth(backup, "queue-a") != 2 {
 		t.Errorf("Promote: %v; %d stale replicas, %d messages; want an error, 1 and 2", err, backup.StaleReplicas(), depth(backup, "queue-a"))
 	}
-	succeed(t, source.Update(queueA))
+	mustSucceed(t, source.Update(queueA))
 	is(broker.ReplicaFollowing)
 
-	succeed(t, source.Delete("queue-a", false, false))
+	mustSucceed(t, source.Delete("queue-a", false, false))
 	is(broker.ReplicaOrphaned)
-	succeed(t, source.Declare(queueA))
+	mustSucceed(t, source.Declare(queueA))
 	is(broker.ReplicaFollowing)
 
 	l.hold(true)
 	is(broker.ReplicaInterrupted)
-	succeed(t, backup.Delete("bridge", false, false))
+	mustSucceed(t, backup.Delete("bridge", false, false))
 	is(broker.ReplicaStale)
 }
 
@@ -92,6 +92,6 @@ func TestABridgeFindsStaleReplicasWhenItConnects(t *testing.T) {
 	feed := queue.Feed{Bridge: bridge.Name, Origin: log.Feed.Origin, Queue: 7}
 	backup, _ := start(t, broker.Options{}, bridge,
 		queue.Definition{Name: "off", Role: queue.Copy, Feed: feed}, queue.Definition{Name: "missing", Role: queue.Copy, Feed: feed})
-	lineTo(t, backup, addr)
+	bridgePathTo(t, backup, addr)
 	until(t, "both to be stale", func() bool { return backup.StaleReplicas() == 2 })
 }

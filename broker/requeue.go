@@ -18,11 +18,11 @@ type pendingReturn struct {
 // proves that the application saw the message, so it still counts.
 func (d *delivery) abandonedOutcome() amqp.Raw {
 	if d.l.orderly && !d.rolledBack {
-		if m, err := amqp.DecodeModified(d.l.outcome); err == nil && m.DeliveryFailed {
+		if m, err := amqp.DecodeModified(d.l.defaultOutcome); err == nil && m.DeliveryFailed {
 			return amqp.StateReleased
 		}
 	}
-	return d.l.outcome
+	return d.l.defaultOutcome
 }
 
 // requeue returns a message that was released or modified to its queue. The result is the batch that does so.
@@ -31,26 +31,26 @@ func (d *delivery) requeue(k *core, m *amqp.Modified) *batch {
 	var annotations []byte
 	if !m.MessageAnnotations.IsNull() {
 		if old, ok := n.q.Get(d.seq); ok {
-			annotations = annotated(old.Annotations, m.MessageAnnotations) // merge with the payload's annotations later: it may be only on disk
+			annotations = mergeAnnotations(old.Annotations, m.MessageAnnotations) // merge with the payload's annotations later: it may be only on disk
 		}
 	}
-	b := k.fast // a message that has not changed does not wait for the store
+	b := k.memoryBatch // a message that has not changed does not wait for the store
 	if m.DeliveryFailed || annotations != nil || n.q.Offers() {
-		b = k.batchOf(n, d.durable)
+		b = k.batchFor(n, d.durable)
 		var exhausted bool
 		if b.ops, exhausted = n.q.Modify(b.ops, d.seq, m.DeliveryFailed, annotations); exhausted {
 			d.discard(k, queue.DeadLettered)
 			return b
 		}
 	}
-	n.returnWith(k, b, back{n, d.seq, &d.l.consumer, m.UndeliverableHere})
+	n.returnWith(k, b, returnedMessage{n, d.seq, &d.l.consumer, m.UndeliverableHere})
 	return b
 }
 
 // returnWith releases a message when the batch takes effect. Until then, the messages behind it are not delivered.
-func (n *node) returnWith(k *core, b *batch, r back) {
+func (n *node) returnWith(k *core, b *batch, r returnedMessage) {
 	b.returns = append(b.returns, r)
-	if b == k.fast {
+	if b == k.memoryBatch {
 		return // it takes effect before the next dispatch
 	}
 	switch last := len(n.pendingReturns) - 1; {
@@ -63,27 +63,27 @@ func (n *node) returnWith(k *core, b *batch, r back) {
 }
 
 // finishReturns lifts the hold for the messages that a batch has returned.
-func (n *node) returned(b *batch) {
+func (n *node) finishReturns(b *batch) {
 	if len(n.pendingReturns) > 0 {
 		n.pendingReturns = slices.DeleteFunc(n.pendingReturns, func(p pendingReturn) bool { return p.b == b })
-		n.hold()
+		n.updateHold()
 	}
 }
 
 // holdFrom stops the delivery of the messages behind seq, unless the hold starts earlier.
 func (n *node) holdFrom(seq queue.Seq) {
-	if n.first == 0 || n.q.Precedes(seq, n.first) {
-		n.first = seq
+	if n.firstReturning == 0 || n.q.Precedes(seq, n.firstReturning) {
+		n.firstReturning = seq
 		n.q.Hold(seq)
 	}
 }
 
 // updateHold sets the hold at the first message that is being requeued, or lifts it if there is none.
-func (n *node) hold() {
-	n.first = 0
+func (n *node) updateHold() {
+	n.firstReturning = 0
 	n.q.Hold(0)
 	for _, l := range n.returning {
-		n.holdFrom(l.back)
+		n.holdFrom(l.nextReturn)
 	}
 	for _, p := range n.pendingReturns {
 		n.holdFrom(p.first)
@@ -92,9 +92,9 @@ func (n *node) hold() {
 
 // yieldSuspended is maybeYield for use while a run of messages is requeued. Dispatch is suspended meanwhile, because newer messages
 // would overtake the rest of the run.
-func (n *node) pauseReturning(k *core) {
-	if k.due() {
+func (n *node) yieldSuspended(k *core) {
+	if k.shouldYield() {
 		defer n.suspend(k)()
-		k.pause()
+		k.maybeYield()
 	}
 }

@@ -101,7 +101,7 @@ func TestRollbackCountsDespiteOrderlyClose(t *testing.T) {
 			p := takeAll(t, addr, 2)
 			p.coordinator(1)
 			txn := p.declare(1, 0)
-			p.send(&amqp.Disposition{Role: amqp.RoleReceiver, Settled: settled, State: within(txn, amqp.StateAccepted)})
+			p.send(&amqp.Disposition{Role: amqp.RoleReceiver, Settled: settled, State: txnState(txn, amqp.StateAccepted)})
 			if explicit {
 				p.put(1, 1, nil, discharge(txn, true))
 			}
@@ -114,9 +114,9 @@ func TestRollbackCountsDespiteOrderlyClose(t *testing.T) {
 
 // Neither a message that was released at a close nor one that was offered and never sent counts at a new leader.
 func TestOffersAreRetractedAtOrderlyClose(t *testing.T) {
-	f := newFleet(t, 3)
+	f := newTestCluster(t, 3)
 	f.start()
-	leader := f.whole()
+	leader := f.awaitHealthy()
 	for _, body := range []string{"sent", "offered"} {
 		f.put(&amqp.Message{Body: body})
 	}
@@ -151,7 +151,7 @@ func TestReturnedMessageKeepsItsPlaceWhileTheDiskIsBusy(t *testing.T) {
 		"rolled back": {func(p *peer) {
 			p.coordinator(1)
 			txn := p.declare(1, 0)
-			settleWith(within(txn, amqp.StateAccepted))(p)
+			settleWith(txnState(txn, amqp.StateAccepted))(p)
 			p.put(1, 1, nil, discharge(txn, true))
 		}, "m1/1", true},
 	} {
@@ -166,7 +166,7 @@ func TestReturnedMessageKeepsItsPlaceWhileTheDiskIsBusy(t *testing.T) {
 				}
 				return nil
 			}}, queue.Definition{Name: "q", Durable: true})
-			enqueueAll(t, addr, "q", durably("m0"), durably("m1"), durably("m2"))
+			enqueueAll(t, addr, "q", durableMessage("m0"), durableMessage("m1"), durableMessage("m2"))
 			first := takeAll(t, addr, 2)
 			busy.Store(true)
 			first.send(&amqp.Disposition{Role: amqp.RoleReceiver, Settled: true, State: amqp.StateAccepted})
@@ -187,10 +187,10 @@ func TestReturnedMessageKeepsItsPlaceWhileTheDiskIsBusy(t *testing.T) {
 }
 
 func TestReleasedMessageKeepsItsPlaceOnACluster(t *testing.T) {
-	f := newFleet(t, 3)
+	f := newTestCluster(t, 3)
 	f.queues[0].Priorities = 10
 	f.start()
-	f.whole()
+	f.awaitHealthy()
 	f.put(&amqp.Message{Body: "normal"})
 	f.put(&amqp.Message{Header: &amqp.Header{Priority: amqp.Some[uint8](9)}, Body: "urgent"})
 	p := takeAll(t, f.front.Addr().String(), 1)

@@ -8,20 +8,20 @@ import (
 	"qdrouter/broker/cluster"
 )
 
-func (f *fleet) awaitResync(id string) {
+func (f *testCluster) awaitResync(id string) {
 	f.t.Helper()
 	until(f.t, "the quarantine at "+id, func() bool { return cluster.HasLog(filepath.Join(f.all[id].dir, "_cluster.bak.0001")) })
-	f.whole()
+	f.awaitHealthy()
 }
 
 // n3 is restored from a backup and forms a majority with n2, which was down. The store of n1 then has entries that the cluster
 // has replaced, and must not cost the messages that were accepted afterwards.
 func TestStoreThatContradictsTheClusterIsReplaced(t *testing.T) {
 	t.Parallel()
-	f := newFleet(t, 3)
+	f := newTestCluster(t, 3)
 	f.start()
 	f.sendOne(newLedger(), 1)
-	f.agree()
+	f.awaitEqualDigests()
 	f.stop("n3")
 	backup := t.TempDir()
 	if err := os.CopyFS(backup, os.DirFS(f.all["n3"].dir)); err != nil {
@@ -59,16 +59,16 @@ func TestMemberWithDamagedPagesResynchronizes(t *testing.T) {
 	for _, victim := range []string{"stopped member", "follower", "leader"} {
 		t.Run(victim, func(t *testing.T) {
 			t.Parallel()
-			f := newFleet(t, 3)
+			f := newTestCluster(t, 3)
 			f.start()
 			l := newLedger()
 			for range 5 {
 				f.sendOne(l, 2000)
 			}
-			f.agree()
-			m := f.all[f.whole()]
+			f.awaitEqualDigests()
+			m := f.all[f.awaitHealthy()]
 			if victim != "leader" {
-				m = f.all[f.other(m.id)]
+				m = f.all[f.otherMember(m.id)]
 			}
 			if victim == "stopped member" {
 				f.stop(m.id)
@@ -86,7 +86,7 @@ func TestMemberWithDamagedPagesResynchronizes(t *testing.T) {
 			}
 			f.awaitResync(m.id)
 			until(t, "its leadership", func() bool { m.Transfer(m.id); return m.Status().State == cluster.Active })
-			f.load(l, 0, 1)()
+			f.startLoad(l, 0, 1)()
 		})
 	}
 }

@@ -50,9 +50,9 @@ func (b *Broker) serve(ctx context.Context, nc net.Conn, guard Guard, uplink boo
 	k.unlock()
 	stop := context.AfterFunc(ctx, func() { nc.SetDeadline(time.Now()) })
 	if _, supervised := guard.(brokerconn.Supervisor); !supervised { // a listener has its own handshake timeout
-		nc.SetDeadline(time.Now().Add(handshakeLimit))
+		nc.SetDeadline(time.Now().Add(handshakeTimeout))
 	}
-	err := greet(nc)
+	err := exchangeHeaders(nc)
 	if !stop() {
 		return ctx.Err()
 	}
@@ -63,9 +63,9 @@ func (b *Broker) serve(ctx context.Context, nc net.Conn, guard Guard, uplink boo
 	c.uplink = uplink
 	k = b.lock()
 	k.conns[c] = struct{}{}
-	c.heard = k.ticks
+	c.lastReadTick = k.ticks
 	if k.closed {
-		k.closeConn(c, b.refusal())
+		k.closeConn(c, b.closedError())
 	}
 	k.unlock()
 	defer context.AfterFunc(ctx, func() {

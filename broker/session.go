@@ -9,29 +9,29 @@ import (
 
 // session is the broker's half of a session.
 type session struct {
-	c      *conn
-	e      *amqp.Session
-	out    amqp.Unsettled[delivery] // deliveries that the peer has not settled
-	closed []*outLink               // links that wait for the peer's incoming window to open
-	bridge *bridge                  // the bridge that began the session; nil if the peer did
+	c             *conn
+	e             *amqp.Session
+	unsettled     amqp.Unsettled[delivery] // deliveries that the peer has not settled
+	windowBlocked []*outLink               // links that wait for the peer's incoming window to open
+	bridge        *bridge                  // the bridge that began the session; nil if the peer did
 
 	// Credit for the links that have no queue: anonymous, coordinator and control links.
-	budget queue.Budget
-	free   map[*queue.Sender]*inLink
+	budget       queue.Budget
+	unboundLinks map[*queue.Sender]*inLink
 }
 
 // settle sends a disposition that settles the deliveries first to last with the given state.
-func (s *session) dispose(k *core, role amqp.Role, first, last amqp.Serial, state amqp.Raw) {
+func (s *session) settle(k *core, role amqp.Role, first, last amqp.Serial, state amqp.Raw) {
 	if s.c.ended || s.e.Ended() {
 		return
 	}
-	s.c.touch(k)
+	s.c.markDirty(k)
 	s.e.Dispose(role, first, last, true, state)
 }
 
 // cleanUp releases the links of a session that has ended. Incoming links come first, which rolls back their transactions. The
 // consumers' messages are then requeued in one pass. orderly reports that the peer has ended the session without an error.
-func (s *session) lose(k *core, orderly bool) {
+func (s *session) cleanUp(k *core, orderly bool) {
 	// A router reports the failures of its clients by outcomes. When its connection ends, it is stopping or failing over.
 	orderly = orderly || s.c.uplink
 	var in []*inLink
@@ -42,23 +42,23 @@ func (s *session) lose(k *core, orderly bool) {
 			in = append(in, l)
 		case *outLink:
 			out = append(out, l)
-		case closer:
-			l.lose(k)
+		case linkOwner:
+			l.cleanUp(k)
 		}
 	})
 	for _, l := range in {
-		l.lose(k)
+		l.cleanUp(k)
 		k.work++
-		k.pause()
+		k.maybeYield()
 	}
-	out = slices.DeleteFunc(out, func(l *outLink) bool { return l.gone })
+	out = slices.DeleteFunc(out, func(l *outLink) bool { return l.detached })
 	for _, l := range out {
 		l.orderly = orderly
-		l.leave(k)
+		l.detachConsumer(k)
 	}
 	for _, l := range out {
-		l.giveBack(k)
+		l.requeueUnsettled(k)
 		k.work++
-		k.pause()
+		k.maybeYield()
 	}
 }

@@ -38,9 +38,9 @@ func backlog(b *testing.B, count, size int) string {
 }
 
 // borrowedStore is the store of a cluster member, which stays open when the leader's broker closes.
-type lent struct{ *store.Store }
+type borrowedStore struct{ *store.Store }
 
-func (lent) Close() error { return nil }
+func (borrowedStore) Close() error { return nil }
 
 // BenchmarkOpen measures how long a broker takes to open with a backlog: at a start, and on a cluster member that has just
 // been elected. A failover takes the election in addition.
@@ -70,7 +70,7 @@ func BenchmarkOpen(b *testing.B) {
 					b.Fatal(err)
 				}
 				defer s.Close()
-				measure(b, broker.Options{Store: lent{s}})
+				measure(b, broker.Options{Store: borrowedStore{s}})
 			})
 		})
 	}

@@ -11,7 +11,7 @@ import (
 
 // settings returns the connection's settings: those of its listener, or else the broker's options.
 func (c *conn) settings() brokerconn.Settings {
-	s := brokerconn.Settings{MaxFrameSize: maxFrame, MaxSessions: 32768, IdleTimeout: c.b.opts.IdleTimeout}
+	s := brokerconn.Settings{MaxFrameSize: defaultMaxFrameSize, MaxSessions: 32768, IdleTimeout: c.b.opts.IdleTimeout}
 	if c.supervisor != nil {
 		s = c.supervisor.Settings()
 	}
@@ -51,9 +51,9 @@ func (c *conn) nextLinkID() uint64 {
 func (c *conn) eachLink(in func(*inLink), out func(*outLink)) {
 	c.e.Sessions(func(s *amqp.Session) {
 		s.Links(func(e *amqp.Link) {
-			if l, ok := e.Owner.(*inLink); ok && !l.gone {
+			if l, ok := e.Owner.(*inLink); ok && !l.detached {
 				in(l)
-			} else if l, ok := e.Owner.(*outLink); ok && !l.gone {
+			} else if l, ok := e.Owner.(*outLink); ok && !l.detached {
 				out(l)
 			}
 		})
@@ -61,14 +61,14 @@ func (c *conn) eachLink(in func(*inLink), out func(*outLink)) {
 }
 
 // supervisedConn is the view of a connection that its brokerconn.Supervisor gets.
-type supervised struct{ c *conn }
+type supervisedConn struct{ c *conn }
 
-func (s supervised) Links() (list []brokerconn.Link) {
+func (s supervisedConn) Links() (list []brokerconn.Link) {
 	k := s.c.b.lock()
 	defer k.unlock()
 	s.c.eachLink(func(l *inLink) {
 		i := brokerconn.Link{
-			ID: l.id, Name: l.e.Name, Incoming: true, Capacity: s.c.capacity, Credit: l.e.CreditOut(),
+			ID: l.id, Name: l.e.Name, Incoming: true, Capacity: s.c.linkCapacity, Credit: l.e.CreditOut(),
 			Unsettled: uint64(l.sender.Unsettled()), Counts: l.counts,
 		}
 		if l.n != nil {
@@ -77,23 +77,23 @@ func (s supervised) Links() (list []brokerconn.Link) {
 		list = append(list, i)
 	}, func(l *outLink) {
 		list = append(list, brokerconn.Link{
-			ID: l.id, Name: l.e.Name, Queue: l.n.q.Definition.Name, Capacity: s.c.capacity, Credit: l.e.Credit(),
+			ID: l.id, Name: l.e.Name, Queue: l.n.q.Definition.Name, Capacity: s.c.linkCapacity, Credit: l.e.Credit(),
 			Unsettled: uint64(l.unsettled), Counts: l.counts,
 		})
 	})
 	return list
 }
 
-func (s supervised) LastDelivery() time.Time {
+func (s supervisedConn) LastDelivery() time.Time {
 	k := s.c.b.lock()
 	defer k.unlock()
 	if s.c.delivered == 0 {
 		return time.Time{}
 	}
-	return k.begun.Add(time.Duration(s.c.delivered-1) * time.Millisecond)
+	return k.startTime.Add(time.Duration(s.c.delivered-1) * time.Millisecond)
 }
 
-func (s supervised) Quiesce() (idle bool) {
+func (s supervisedConn) Quiesce() (idle bool) {
 	c := s.c
 	k := c.b.lock()
 	defer k.unlock()
@@ -104,7 +104,7 @@ func (s supervised) Quiesce() (idle bool) {
 	c.eachLink(func(l *inLink) {
 		idle = idle && l.sender.Unsettled() == 0 && l.partial == nil
 		if !l.control && l.e.CreditOut() > 0 {
-			c.touch(k)
+			c.markDirty(k)
 			l.e.Allow(0, false)
 		}
 	}, func(l *outLink) {
@@ -113,15 +113,15 @@ func (s supervised) Quiesce() (idle bool) {
 	return idle
 }
 
-func (s supervised) Close(e *amqp.Error) {
+func (s supervisedConn) Close(e *amqp.Error) {
 	k := s.c.b.lock()
 	defer k.unlock()
 	if s.c.ended {
 		return
 	}
-	s.c.dismissed = true
+	s.c.closedBySupervisor = true
 	if e == nil {
-		s.c.cut()
+		s.c.abort()
 	} else {
 		k.closeConn(s.c, e)
 	}

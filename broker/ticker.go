@@ -3,11 +3,11 @@ package broker
 import "time"
 
 // tickInterval is the period of the broker's timer checks.
-const tickEvery = 250 * time.Millisecond
+const tickInterval = 250 * time.Millisecond
 
 // runTicker does the periodic work until the broker closes: heartbeats, timeouts, expiry and disk space checks.
-func (b *Broker) tick() {
-	t := time.NewTicker(tickEvery)
+func (b *Broker) runTicker() {
+	t := time.NewTicker(tickInterval)
 	defer t.Stop()
 	for {
 		select {
@@ -23,11 +23,11 @@ func (b *Broker) tick() {
 		}
 		k.updateMemoryLimit()
 		k.classifyQueues()
-		k.heedDisk()
-		k.age()
+		k.checkDiskSpace()
+		k.checkTimedNodes()
 		k.expireTransactions()
 		for _, b := range k.bridges {
-			b.tend(k)
+			b.poll(k)
 		}
 		k.unlock()
 	}
@@ -35,21 +35,21 @@ func (b *Broker) tick() {
 
 // checkTimedNodes schedules the nodes that have an expired message, a handover in progress or credit to rebalance. It drops the
 // nodes that no longer need ticks from the list.
-func (k *core) age() {
-	for i := 0; i < len(k.aging); {
-		n := k.aging[i]
-		if next := n.q.NextExpiry(); (next != 0 && next <= k.now) || n.leaves != 0 || n.budget.Waits() {
-			n.touch(k)
+func (k *core) checkTimedNodes() {
+	for i := 0; i < len(k.timedNodes); {
+		n := k.timedNodes[i]
+		if next := n.q.NextExpiry(); (next != 0 && next <= k.now) || n.handoverDeadline != 0 || n.budget.Waits() {
+			n.schedule(k)
 		}
-		n.aging = n.ages()
-		if n.aging {
+		n.timed = n.needsTicks()
+		if n.timed {
 			i++
 		} else {
-			last := len(k.aging) - 1
-			k.aging[i], k.aging[last] = k.aging[last], nil
-			k.aging = k.aging[:last]
+			last := len(k.timedNodes) - 1
+			k.timedNodes[i], k.timedNodes[last] = k.timedNodes[last], nil
+			k.timedNodes = k.timedNodes[:last]
 		}
 		k.work++
-		k.pause()
+		k.maybeYield()
 	}
 }

@@ -13,23 +13,23 @@ import (
 // A txn is an open transaction (AMQP 1.0 part 4). Its work takes effect as one batch when it commits.
 type txn struct {
 	id     string
-	l      *inLink // the coordinator link, if the broker declared it; the transaction ends with that link
-	client *client // the client, if a router declared it
+	l      *inLink    // the coordinator link, if the broker declared it; the transaction ends with that link
+	client *txnClient // the client, if a router declared it
 	payer  *account
 
-	failure     *amqp.Error // why it is rollback-only; nil = it can commit
-	work        uint64      // transfers and acknowledgements that have arrived for it
-	pending     *commitRequest
-	discharging bool
+	failure       *amqp.Error // why it is rollback-only; nil = it can commit
+	work          uint64      // transfers and acknowledgements that have arrived for it
+	pendingCommit *commitRequest
+	discharging   bool
 
-	posts  []*post
-	shares map[*node]*share
-	taken  map[taking]taken
-	size   int64 // bytes charged to payer
+	messages []*txnMessage
+	queues   map[*node]*txnQueue
+	acks     map[deliveryKey]txnAck
+	size     int64 // bytes charged to payer
 }
 
 // A txnQueue sums up a transaction's work on one queue.
-type share struct {
+type txnQueue struct {
 	count, size int64 // number and bytes of the messages sent to the queue
 	longest     uint32
 	durable     bool // a message that was sent or acknowledged is durable
@@ -37,11 +37,11 @@ type share struct {
 }
 
 // useQueue records that the transaction sends or acknowledges a message of n.
-func (t *txn) share(n *node, durable bool) *share {
-	s := t.shares[n]
+func (t *txn) useQueue(n *node, durable bool) *txnQueue {
+	s := t.queues[n]
 	if s == nil {
-		s = &share{}
-		t.shares[n] = s
+		s = &txnQueue{}
+		t.queues[n] = s
 		n.transactions++
 	}
 	s.durable = s.durable || durable
@@ -49,19 +49,19 @@ func (t *txn) share(n *node, durable bool) *share {
 }
 
 // A txnMessage is a message that is enqueued in n when the transaction commits.
-type post struct {
+type txnMessage struct {
 	n *node
 	m queue.Message
 }
 
 // A deliveryKey identifies a delivery to a consumer.
-type taking struct {
+type deliveryKey struct {
 	s  *session
 	id amqp.Serial
 }
 
 // A txnAck is the outcome that a delivery gets when the transaction commits.
-type taken struct {
+type txnAck struct {
 	delivery
 	outcome amqp.Raw
 	settled bool // the consumer has already settled the delivery
@@ -71,9 +71,9 @@ type taken struct {
 const txnOverhead = 512
 
 func (k *core) newTxn(id string, payer *account) *txn {
-	t := &txn{id: id, payer: payer, taken: map[taking]taken{}, shares: map[*node]*share{}}
+	t := &txn{id: id, payer: payer, acks: map[deliveryKey]txnAck{}, queues: map[*node]*txnQueue{}}
 	t.charge(k, txnOverhead)
-	k.open++
+	k.openTxns++
 	return t
 }
 
@@ -83,16 +83,16 @@ func (t *txn) fail(k *core, cause *amqp.Error) {
 		return
 	}
 	t.failure = &amqp.Error{Condition: queuelink.Rollback, Description: cause.Description, Info: cause.Info}
-	for _, p := range t.posts {
+	for _, p := range t.messages {
 		t.charge(k, -int64(p.m.Size)-txnOverhead)
 	}
-	t.posts = nil
+	t.messages = nil
 	t.releaseSpace()
 }
 
 // releaseSpace stops counting the transaction's messages as uncommitted in their queues.
 func (t *txn) releaseSpace() {
-	for n, s := range t.shares {
+	for n, s := range t.queues {
 		if s.size > 0 {
 			n.addUncommitted(t.payer.user, -s.size)
 		}
@@ -105,27 +105,27 @@ func (t *txn) charge(k *core, n int64) {
 }
 
 // isLarge reports whether discharging the transaction takes more than one work quantum.
-func (t *txn) long() bool { return len(t.posts)+len(t.taken) > portion }
+func (t *txn) isLarge() bool { return len(t.messages)+len(t.acks) > workQuantum }
 
 // prepareDischarge returns the acknowledged deliveries in the order of their ids. For the commit of a large transaction it also
 // allocates a buffer for the operations. For a large transaction, the lock is released meanwhile.
-func (t *txn) prepare(k *core, fail bool) (deliveries []taking, room []queue.Op) {
-	if t.long() && !k.whole {
+func (t *txn) prepareDischarge(k *core, fail bool) (deliveries []deliveryKey, room []queue.Op) {
+	if t.isLarge() && !k.noYield {
 		k.unlock()
 		defer k.Broker.lock()
 		if !fail {
-			room = make([]queue.Op, 0, len(t.posts)+len(t.taken)+mostSent)
+			room = make([]queue.Op, 0, len(t.messages)+len(t.acks)+maxDispatchWork)
 		}
 	}
-	return slices.SortedFunc(maps.Keys(t.taken), func(a, b taking) int { return int(a.id.Diff(b.id)) }), room
+	return slices.SortedFunc(maps.Keys(t.acks), func(a, b deliveryKey) int { return int(a.id.Diff(b.id)) }), room
 }
 
 // discharge commits the transaction atomically, or with fail rolls it back. A commit that is not possible, as when the messages do
 // not all fit, becomes a rollback, and the error says why. The caller adds its response to the returned batch.
 func (t *txn) discharge(k *core, fail bool) (b *batch, err *amqp.Error) {
 	t.discharging = true
-	defer t.forget(k)
-	k.open--
+	defer t.unregister(k)
+	k.openTxns--
 	t.charge(k, -t.size)
 	if t.failure == nil {
 		t.releaseSpace()
@@ -134,23 +134,23 @@ func (t *txn) discharge(k *core, fail bool) (b *batch, err *amqp.Error) {
 		fail, err = true, t.failure
 	}
 	if !fail && t.client != nil {
-		t.share(k.nodes[journalName], true)
+		t.useQueue(k.nodes[journalName], true)
 	}
-	deliveries, room := t.prepare(k, fail)
+	deliveries, room := t.prepareDischarge(k, fail)
 	if !fail {
-		for _, d := range t.taken {
+		for _, d := range t.acks {
 			k.work++
-			k.pause()
-			d.fetch(k, d.outcome)
+			k.maybeYield()
+			d.loadForDeadLetter(k, d.outcome)
 		}
 	}
-	for n, s := range t.shares {
+	for n, s := range t.queues {
 		n.unpark(k) // parked messages arrived first
 		if e := k.errBacklog(n); !fail && s.count > 0 && e != nil {
 			fail, err, e.Condition = true, e, queuelink.Rollback
 		}
-		if !fail && n.dead(k) {
-			fail, err = true, &amqp.Error{Condition: queuelink.Rollback, Description: k.errFailed().Description}
+		if !fail && n.storeFailed(k) {
+			fail, err = true, &amqp.Error{Condition: queuelink.Rollback, Description: k.errStoreFailed().Description}
 		}
 		if !fail && n.role.Elsewhere() {
 			fail, err = true, &amqp.Error{Condition: queuelink.Rollback, Description: fmt.Sprintf("the queue %q is at another site", n.q.Definition.Name)}
@@ -161,36 +161,36 @@ func (t *txn) discharge(k *core, fail bool) (b *batch, err *amqp.Error) {
 	}
 	switch {
 	case fail:
-	case t.long() && len(k.logs) == 0 && t.fits(): // with replication there is no yielding: a bridge's request must not come between the operations and their events
-		b = t.commitInTurns(k, deliveries, room)
-		t.record(k, b)
+	case t.isLarge() && len(k.replicationLogs) == 0 && t.fits(): // with replication there is no yielding: a bridge's request must not come between the operations and their events
+		b = t.commitLarge(k, deliveries, room)
+		t.addJournalEntry(k, b)
 		return b, nil
 	default:
-		b = t.batch(k)
-		if err = t.propose(k, b); err == nil {
+		b = t.selectBatch(k)
+		if err = t.proposeMessages(k, b); err == nil {
 			for _, at := range deliveries {
-				t.finish(k, at, false)
+				t.finishAck(k, at, false)
 			}
-			t.record(k, b)
+			t.addJournalEntry(k, b)
 			return b, nil
 		}
 	}
-	for n := range t.shares {
+	for n := range t.queues {
 		defer n.suspend(k)() // newer messages must not overtake those that are still to be returned
 	}
 	for _, at := range deliveries {
 		k.work++
-		k.pause()
-		t.finish(k, at, true)
+		k.maybeYield()
+		t.finishAck(k, at, true)
 	}
-	return k.fast, err
+	return k.memoryBatch, err
 }
 
 // unregister removes a discharged transaction from its owner and its queues.
-func (t *txn) forget(k *core) {
-	for n := range t.shares {
+func (t *txn) unregister(k *core) {
+	for n := range t.queues {
 		n.transactions--
-		n.touch(k)
+		n.schedule(k)
 	}
 	if t.client != nil {
 		k.clients.remove(t)
@@ -202,7 +202,7 @@ func (t *txn) forget(k *core) {
 
 // fits reports whether the queues have space for all the transaction's messages, even if none is a duplicate.
 func (t *txn) fits() bool {
-	for n, s := range t.shares {
+	for n, s := range t.queues {
 		if s.count > 0 && n.q.Fits(s.count, s.size, s.longest) != queue.OK {
 			return false
 		}
@@ -211,9 +211,9 @@ func (t *txn) fits() bool {
 }
 
 // proposeMessages proposes all the transaction's messages to their queues, or none.
-func (t *txn) propose(k *core, b *batch) *amqp.Error {
+func (t *txn) proposeMessages(k *core, b *batch) *amqp.Error {
 	start := len(b.ops)
-	for _, p := range t.posts {
+	for _, p := range t.messages {
 		var v queue.Verdict
 		if b.ops, v = p.n.q.Propose(b.ops, &p.m); v != queue.OK && v != queue.Duplicate {
 			k.state.Withdraw(b.ops[start:])
@@ -222,31 +222,31 @@ func (t *txn) propose(k *core, b *batch) *amqp.Error {
 			err.Condition = queuelink.Rollback
 			return err
 		}
-		p.n.touch(k)
+		p.n.schedule(k)
 	}
 	return nil
 }
 
 // commitLarge commits a large transaction that fits, and yields the lock at intervals. The commit is still atomic: its queues
 // reserve space and suspend dispatch, and the store batch is not submitted until the whole transaction is in it.
-func (t *txn) commitInTurns(k *core, deliveries []taking, room []queue.Op) *batch {
-	if b := t.batch(k); b == k.slow {
+func (t *txn) commitLarge(k *core, deliveries []deliveryKey, room []queue.Op) *batch {
+	if b := t.selectBatch(k); b == k.storeBatch {
 		b.ops = append(room, b.ops...)
-		k.gathering++
-		defer func() { k.gathering-- }()
+		k.committingTxns++
+		defer func() { k.committingTxns-- }()
 	}
-	for n, s := range t.shares {
+	for n, s := range t.queues {
 		defer n.suspend(k)()
 		s.reserved = !n.q.Definition.Ring
 		if s.reserved {
 			n.q.Reserve(s.count, s.size)
 		}
 	}
-	for _, p := range t.posts {
+	for _, p := range t.messages {
 		k.work++
-		k.pause()
-		q, b := p.n.q, k.batchOf(p.n, p.m.Durable)
-		if t.shares[p.n].reserved {
+		k.maybeYield()
+		q, b := p.n.q, k.batchFor(p.n, p.m.Durable)
+		if t.queues[p.n].reserved {
 			q.Reserve(-1, -int64(p.m.Size))
 		}
 		var v queue.Verdict
@@ -258,44 +258,44 @@ func (t *txn) commitInTurns(k *core, deliveries []taking, room []queue.Op) *batc
 		}
 	}
 	for _, at := range deliveries {
-		k.pause()
-		t.finish(k, at, false)
+		k.maybeYield()
+		t.finishAck(k, at, false)
 	}
-	return t.batch(k)
+	return t.selectBatch(k)
 }
 
 // finishAck applies the outcome that a delivery has in the transaction, or with fail rolls it back.
-func (t *txn) finish(k *core, at taking, fail bool) {
-	d := t.taken[at]
+func (t *txn) finishAck(k *core, at deliveryKey, fail bool) {
+	d := t.acks[at]
 	if !d.settled {
-		if fail && !d.l.gone { // the consumer still holds the delivery, and will send another outcome
+		if fail && !d.l.detached { // the consumer still holds the delivery, and will send another outcome
 			d.txn, d.rolledBack = nil, true
-			at.s.out.Put(at.id, d.delivery)
+			at.s.unsettled.Put(at.id, d.delivery)
 			return
 		}
-		at.s.out.Take(at.id)
-		if !d.l.gone {
+		at.s.unsettled.Take(at.id)
+		if !d.l.detached {
 			d.l.unsettled--
 		}
 	}
 	if fail {
-		d.finish(k, stateFailed, nil)
-	} else if d.settled || d.l.gone {
-		d.finish(k, d.outcome, nil)
+		d.applyOutcome(k, stateFailed, nil)
+	} else if d.settled || d.l.detached {
+		d.applyOutcome(k, d.outcome, nil)
 	} else {
-		d.finish(k, d.outcome, &settle{s: at.s, id: at.id})
+		d.applyOutcome(k, d.outcome, &pendingSettle{s: at.s, id: at.id})
 	}
 }
 
 // selectBatch returns the one batch for all the transaction's queues: the store batch if any of them needs it.
-func (t *txn) batch(k *core) *batch {
-	for n, s := range t.shares {
-		if k.batchOf(n, s.durable) == k.slow {
-			for n := range t.shares {
-				k.join(n)
+func (t *txn) selectBatch(k *core) *batch {
+	for n, s := range t.queues {
+		if k.batchFor(n, s.durable) == k.storeBatch {
+			for n := range t.queues {
+				k.joinStoreBatch(n)
 			}
-			return k.slow
+			return k.storeBatch
 		}
 	}
-	return k.fast
+	return k.memoryBatch
 }

@@ -11,7 +11,7 @@ import (
 
 // A txnClient is a connection at some router of the network, whose transactions that router has declared (QUEUE 5). Their work
 // arrives on broker links, and their commit or abort on the client's control link.
-type client struct {
+type txnClient struct {
 	key string
 	account
 	txns    map[string]*txn
@@ -20,9 +20,9 @@ type client struct {
 }
 
 // txnClients holds the clients that have a control link or an open transaction.
-type clients struct {
-	byKey   map[string]*client
-	waiting map[*client]struct{} // clients without a control link, or with a commit that waits for work
+type txnClients struct {
+	byKey   map[string]*txnClient
+	waiting map[*txnClient]struct{} // clients without a control link, or with a commit that waits for work
 
 	// Transactions that rolled back while work may still be in flight, in two generations. Late work must not start
 	// them again.
@@ -47,42 +47,42 @@ const (
 )
 
 // clientFor returns the client with that key, and creates it if it is new.
-func (k *core) client(key string) *client {
+func (k *core) clientFor(key string) *txnClient {
 	c := k.clients.byKey[key]
 	if c == nil {
-		c = &client{key: key, txns: map[string]*txn{}, expires: k.elapsed + workTimeout}
+		c = &txnClient{key: key, txns: map[string]*txn{}, expires: k.elapsed + workTimeout}
 		k.clients.byKey[key] = c
 	}
 	return c
 }
 
 // watch has expireTransactions check the client's timeouts.
-func (s *clients) watch(c *client) {
+func (s *txnClients) watch(c *txnClient) {
 	if s.waiting == nil {
-		s.waiting = map[*client]struct{}{}
+		s.waiting = map[*txnClient]struct{}{}
 	}
 	s.waiting[c] = struct{}{}
 }
 
-func (s *clients) remove(t *txn) {
+func (s *txnClients) remove(t *txn) {
 	delete(t.client.txns, t.id)
 	s.dropIfIdle(t.client)
 }
 
-func (s *clients) dropIfIdle(c *client) {
+func (s *txnClients) dropIfIdle(c *txnClient) {
 	if c.control == nil && len(c.txns) == 0 && s.byKey[c.key] == c {
 		delete(s.byKey, c.key)
 	}
 }
 
-func (s *clients) markAborted(id string) {
+func (s *txnClients) markAborted(id string) {
 	if s.aborted == nil || len(s.aborted) >= abortedGeneration {
 		s.abortedBefore, s.aborted = s.aborted, map[string]struct{}{}
 	}
 	s.aborted[id] = struct{}{}
 }
 
-func (s *clients) wasAborted(id string) bool {
+func (s *txnClients) wasAborted(id string) bool {
 	_, recent := s.aborted[id]
 	_, older := s.abortedBefore[id]
 	return recent || older
@@ -95,7 +95,7 @@ func (k *core) clientTransaction(id string) *txn {
 	if !ok || k.clients.wasAborted(id) {
 		return nil
 	}
-	c := k.client(key)
+	c := k.clientFor(key)
 	t := c.txns[id]
 	if t == nil && len(c.txns) < 2*queuelink.MaxTransactions { // the router's limit, and aborts that are in flight
 		t = k.newTxn(id, &c.account)
@@ -111,18 +111,18 @@ func (k *core) clientTransaction(id string) *txn {
 // noticed. Ending it guarantees that no commit arrives on it after the router has asked for the result.
 func (l *inLink) attachControl(k *core, key string) *amqp.Error {
 	if err := k.openJournal(); err != nil {
-		return passing(err, true)
+		return asTemporary(err, true)
 	}
-	if old := k.client(key).control; old != nil {
-		old.end(k, &amqp.Error{Condition: amqp.ErrCondStolen, Description: "the client has a new control link"})
+	if old := k.clientFor(key).control; old != nil {
+		old.detachWithError(k, &amqp.Error{Condition: amqp.ErrCondStolen, Description: "the client has a new control link"})
 	}
-	l.control, l.client = true, k.client(key)
+	l.control, l.client = true, k.clientFor(key)
 	l.client.control = l
 	return nil
 }
 
 // loseControlLink rolls back the transactions of a client that has lost its control link, or never attached one.
-func (c *client) detach(k *core) {
+func (c *txnClient) loseControlLink(k *core) {
 	c.control, c.expires = nil, k.elapsed+workTimeout
 	for _, t := range slices.Collect(maps.Values(c.txns)) {
 		if !t.discharging {
@@ -134,42 +134,42 @@ func (c *client) detach(k *core) {
 }
 
 // handleClientCommand handles a message on a control link.
-func (l *inLink) clientCommand(k *core, id amqp.Serial, payload []byte) {
+func (l *inLink) handleClientCommand(k *core, id amqp.Serial, payload []byte) {
 	command, err := queuelink.ParseCommand(payload)
 	if key, _ := queuelink.ClientOf(command.ID); err == nil && key != l.client.key {
 		err = unknownTxn(command.ID)
 	}
 	if err != nil {
-		l.refuse(k, id, false, err)
+		l.reject(k, id, false, err)
 		return
 	}
 	t := l.client.txns[command.ID]
 	switch {
-	case t != nil && (t.discharging || t.pending != nil):
-		l.giveBack(k, id, false, amqp.StateReleased)
+	case t != nil && (t.discharging || t.pendingCommit != nil):
+		l.settleUnaccepted(k, id, false, amqp.StateReleased)
 	case command.Op == queuelink.Commit:
 		if t = k.clientTransaction(command.ID); t == nil {
-			l.refuse(k, id, false, &amqp.Error{Condition: queuelink.Rollback, Description: "the broker lost contact with the client and rolled the transaction back"})
+			l.reject(k, id, false, &amqp.Error{Condition: queuelink.Rollback, Description: "the broker lost contact with the client and rolled the transaction back"})
 			return
 		}
-		t.pending = &commitRequest{link: l, id: id, work: command.Work}
-		t.resume(k)
+		t.pendingCommit = &commitRequest{link: l, id: id, work: command.Work}
+		t.tryCommit(k)
 	default:
 		if t != nil {
 			t.discharge(k, true)
 		}
 		k.clients.markAborted(command.ID)
 		if command.Op == queuelink.Resolve {
-			l.resolve(k, id, &command)
+			l.resolveInDoubt(k, id, &command)
 		} else {
-			k.fast.accept(accept{l: l, first: id, last: id, state: amqp.StateAccepted})
+			k.memoryBatch.addAccept(pendingAccept{l: l, first: id, last: id, state: amqp.StateAccepted})
 		}
 	}
 }
 
 // tryCommit carries out a pending commit once all its work has arrived, or the transaction has failed.
-func (t *txn) resume(k *core) {
-	p := t.pending
+func (t *txn) tryCommit(k *core) {
+	p := t.pendingCommit
 	if p == nil || t.discharging {
 		return
 	}
@@ -181,10 +181,10 @@ func (t *txn) resume(k *core) {
 	b, err := t.discharge(k, false)
 	if err != nil {
 		k.clients.markAborted(t.id)
-		p.link.refuse(k, p.id, false, err)
+		p.link.reject(k, p.id, false, err)
 		return
 	}
-	b.accept(accept{l: p.link, first: p.id, last: p.id, state: queuelink.Declared(k.journalPosition())})
+	b.addAccept(pendingAccept{l: p.link, first: p.id, last: p.id, state: queuelink.Declared(k.journalPosition())})
 }
 
 // expireTransactions rolls back the transactions whose work or control link has not arrived in time.
@@ -192,14 +192,14 @@ func (k *core) expireTransactions() {
 	for _, c := range slices.Collect(maps.Keys(k.clients.waiting)) {
 		delete(k.clients.waiting, c)
 		if c.control == nil && k.elapsed >= c.expires {
-			c.detach(k)
+			c.loseControlLink(k)
 		}
 		for _, t := range slices.Collect(maps.Values(c.txns)) {
-			switch p := t.pending; {
+			switch p := t.pendingCommit; {
 			case p != nil && k.elapsed >= p.expires:
 				t.fail(k, &amqp.Error{Description: fmt.Sprintf(
 					"%d of the transaction's %d messages and acknowledgements did not reach the broker: a queue is full, or a link was lost", p.work-t.work, p.work)})
-				t.resume(k)
+				t.tryCommit(k)
 			case p != nil || c.control == nil:
 				k.clients.watch(c)
 			}

@@ -11,28 +11,28 @@ import (
 )
 
 // handleTxnCommand handles a message to the broker's own coordinator, or on a router's control link.
-func (l *inLink) command(k *core, id amqp.Serial, settled bool, payload []byte) {
+func (l *inLink) handleTxnCommand(k *core, id amqp.Serial, settled bool, payload []byte) {
 	if l.client != nil {
-		l.clientCommand(k, id, payload)
+		l.handleClientCommand(k, id, payload)
 		return
 	}
 	request, err := queuelink.ParseRequest(payload)
 	switch t := l.s.c.txns[request.ID]; {
 	case err != nil:
 	case request.Declare:
-		err = l.declare(k, id)
+		err = l.declareTxn(k, id)
 	case t == nil || t.l != l || t.discharging:
 		err = unknownTxn(request.ID)
 	default:
 		var b *batch
 		if b, err = t.discharge(k, request.Fail); err == nil {
-			b.accept(accept{l: l, first: id, last: id, state: amqp.StateAccepted})
+			b.addAccept(pendingAccept{l: l, first: id, last: id, state: amqp.StateAccepted})
 		} else if l.failByDetach(k, err) {
 			return
 		}
 	}
 	if err != nil {
-		l.refuse(k, id, settled, err)
+		l.reject(k, id, settled, err)
 	}
 }
 
@@ -42,11 +42,11 @@ func (l *inLink) failByDetach(k *core, err *amqp.Error) bool {
 	if open, _ := v.(amqp.Map); !queuelink.FailsByDetach(open) {
 		return false
 	}
-	l.end(k, err)
+	l.detachWithError(k, err)
 	return true
 }
 
-func (l *inLink) declare(k *core, id amqp.Serial) *amqp.Error {
+func (l *inLink) declareTxn(k *core, id amqp.Serial) *amqp.Error {
 	c := l.s.c
 	open := len(c.txns)
 	if c.uplink { // each coordinator link belongs to a different client
@@ -55,7 +55,7 @@ func (l *inLink) declare(k *core, id amqp.Serial) *amqp.Error {
 	if open >= queuelink.MaxTransactions {
 		return &amqp.Error{Condition: amqp.ErrCondResourceLimitExceeded, Description: fmt.Sprintf("%d transactions are open on this connection", open)}
 	}
-	if e := k.admit(l.payer(), txnOverhead); e != nil {
+	if e := k.checkMemory(l.payer(), txnOverhead); e != nil {
 		return e
 	}
 	t := k.newTxn("txn-"+rand.Text(), l.payer()) // random, as the clients of a router share a connection
@@ -65,15 +65,15 @@ func (l *inLink) declare(k *core, id amqp.Serial) *amqp.Error {
 	}
 	c.txns[t.id] = t
 	l.declared++
-	l.s.dispose(k, amqp.RoleReceiver, id, id, queuelink.Declared([]byte(t.id)))
-	l.settled(k, 1)
+	l.s.settle(k, amqp.RoleReceiver, id, id, queuelink.Declared([]byte(t.id)))
+	l.returnCredit(k, 1)
 	return nil
 }
 
 // rollBackAll rolls back the transactions of a coordinator link or control link that has ended.
 func (l *inLink) rollBackAll(k *core) {
 	if c := l.client; c != nil {
-		c.detach(k)
+		c.loseControlLink(k)
 		return
 	}
 	for _, t := range slices.Collect(maps.Values(l.s.c.txns)) {

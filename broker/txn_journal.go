@@ -37,7 +37,7 @@ func (k *core) openJournal() *amqp.Error {
 // not stored yet, its successor could not answer for the first commits.
 func (b *Broker) storeJournal() {
 	if b.opts.Store != nil && b.opts.Router != "" {
-		_ = b.do(func(k *core) error { // a failure shows again when a control link attaches
+		_ = b.execute(func(k *core) error { // a failure shows again when a control link attaches
 			k.openJournal()
 			return nil
 		})
@@ -50,7 +50,7 @@ func (k *core) journalPosition() queuelink.Position {
 }
 
 // addJournalEntry adds the journal entry of a router's transaction to the batch that commits it.
-func (t *txn) record(k *core, b *batch) {
+func (t *txn) addJournalEntry(k *core, b *batch) {
 	if t.client != nil {
 		k.appendToJournal(b, duplicateID([]byte(t.id)))
 	}
@@ -58,7 +58,7 @@ func (t *txn) record(k *core, b *batch) {
 
 func (k *core) appendToJournal(b *batch, id uint64) {
 	q := k.nodes[journalName].q
-	m := b.message()
+	m := b.newMessage()
 	*m = queue.Message{Durable: true, Duplicate: id, Arrived: k.now}
 	seq := q.Next()
 	b.ops, _ = q.Propose(b.ops, m)
@@ -67,13 +67,13 @@ func (k *core) appendToJournal(b *batch, id uint64) {
 
 // resolveInDoubt reports to a router whether a transaction has committed. The answer follows a write to the journal, so it comes
 // after every earlier commit is stored, and a deposed leader cannot give it.
-func (l *inLink) resolve(k *core, id amqp.Serial, c *queuelink.Command) {
+func (l *inLink) resolveInDoubt(k *core, id amqp.Serial, c *queuelink.Command) {
 	n := k.nodes[journalName]
 	journal, since := c.Since.Split()
 	var state amqp.Raw
 	switch next := uint64(n.q.Next()); {
-	case k.failed != nil:
-		state = amqp.AppendRejected(nil, &amqp.Error{Condition: queuelink.InDoubt, Description: k.errFailed().Description})
+	case k.storeErr != nil:
+		state = amqp.AppendRejected(nil, &amqp.Error{Condition: queuelink.InDoubt, Description: k.errStoreFailed().Description})
 	case n.q.Remembers(duplicateID([]byte(c.ID))):
 		state = queuelink.Declared(k.journalPosition())
 	case journal == n.q.Definition.Feed.Origin && next < since+journalWindow/2: // half, since a leader reports positions that it has only proposed
@@ -81,7 +81,7 @@ func (l *inLink) resolve(k *core, id amqp.Serial, c *queuelink.Command) {
 	default:
 		state = amqp.AppendRejected(nil, &amqp.Error{Condition: queuelink.InDoubt, Description: "the broker's journal does not go back to the commit"})
 	}
-	b := k.batchOf(n, true)
+	b := k.batchFor(n, true)
 	k.appendToJournal(b, 0)
-	b.accept(accept{l: l, first: id, last: id, state: state})
+	b.addAccept(pendingAccept{l: l, first: id, last: id, state: state})
 }

@@ -30,37 +30,37 @@ func unknownTxn(id string) *amqp.Error {
 }
 
 // Discarded fails the transaction of a message that was sent on a link which the broker had detached.
-func (e engine) Discarded(state amqp.Raw) {
+func (e frameHandler) Discarded(state amqp.Raw) {
 	k := e.core()
 	if t, _ := e.transactionOf(k, state); t != nil {
 		t.fail(k, &amqp.Error{Description: "a message was sent on a link that the broker had detached"})
-		t.resume(k)
+		t.tryCommit(k)
 	}
 }
 
 // sendInTxn adds a message to a transaction, and accepts it provisionally.
-func (l *inLink) post(k *core, n *node, id amqp.Serial, settled bool, t *txn, payload []byte, own bool) *amqp.Error {
-	t.payer.identify(k, l.own.user)
+func (l *inLink) sendInTxn(k *core, n *node, id amqp.Serial, settled bool, t *txn, payload []byte, own bool) *amqp.Error {
+	t.payer.assignUser(k, l.ownAccount.user)
 	if t.failure == nil { // otherwise the message has no effect, and the commit says why
-		if err := t.add(k, n, l.format, payload, own, l.inCredit); err != nil {
+		if err := t.addMessage(k, n, l.format, payload, own, l.inCredit); err != nil {
 			return err
 		}
 	}
-	a := accept{l: l, n: n, first: id, last: id}
+	a := pendingAccept{l: l, n: n, first: id, last: id}
 	if !settled {
 		a.state = queuelink.State(t.id, amqp.StateAccepted)
 	}
-	a.answer(k)
+	a.sendOrWithhold(k)
 	return nil
 }
 
 // addMessage checks a message against the limits, and keeps it for the commit.
-func (t *txn) add(k *core, n *node, format uint32, payload []byte, own, inCredit bool) *amqp.Error {
+func (t *txn) addMessage(k *core, n *node, format uint32, payload []byte, own, inCredit bool) *amqp.Error {
 	var m queue.Message
-	if err := read(&m, payload, own, k.now, n.q.Definition.DuplicateWindow > 0); err != nil {
+	if err := parseMessage(&m, payload, own, k.now, n.q.Definition.DuplicateWindow > 0); err != nil {
 		return asRefusal(err)
 	}
-	m.Format, m.Durable = format, m.Durable || k.keepsAll(n)
+	m.Format, m.Durable = format, m.Durable || k.forcesDurable(n)
 	if e := k.errStorage(n, &m); e != nil {
 		return e
 	}
@@ -73,13 +73,13 @@ func (t *txn) add(k *core, n *node, format uint32, payload []byte, own, inCredit
 	if e := n.admitMessage(k, &m); e != nil {
 		return e
 	}
-	if e := k.admit(t.payer, int64(m.Size)+txnOverhead); e != nil {
+	if e := k.checkMemory(t.payer, int64(m.Size)+txnOverhead); e != nil {
 		return e
 	}
 	n.addUncommitted(t.payer.user, int64(m.Size))
 	t.charge(k, int64(m.Size)+txnOverhead)
-	t.posts = append(t.posts, &post{n, m})
-	s := t.share(n, m.Durable)
+	t.messages = append(t.messages, &txnMessage{n, m})
+	s := t.useQueue(n, m.Durable)
 	s.count, s.size, s.longest = s.count+1, s.size+int64(m.Size), max(s.longest, m.Size)
 	return nil
 }
@@ -108,15 +108,15 @@ func (n *node) addUncommitted(user string, size int64) {
 }
 
 // ackInTxn adds the outcomes in a transactional disposition to their transaction.
-func (s *session) enlist(k *core, p *amqp.Disposition) {
+func (s *session) ackInTxn(k *core, p *amqp.Disposition) {
 	name, outcome := queuelink.ParseState(p.State)
 	_, ofRouter := queuelink.ClientOf(name)
 	last := amqp.Serial(p.Last.Or(p.First))
 	var t *txn
 	for next, more := amqp.Serial(p.First), true; more; {
 		k.work++
-		k.pause()
-		id, d, ok := s.out.Next(next, last)
+		k.maybeYield()
+		id, d, ok := s.unsettled.Next(next, last)
 		if !ok {
 			break
 		}
@@ -125,54 +125,54 @@ func (s *session) enlist(k *core, p *amqp.Disposition) {
 			t, _ = s.c.transactionOf(k, p.State)
 		}
 		switch {
-		case t != nil && t.enlist(k, taking{s, id}, d, outcome, p.Settled):
+		case t != nil && t.addAck(k, deliveryKey{s, id}, d, outcome, p.Settled):
 		case t == nil && !(ofRouter && s.c.uplink): // only a detach can tell the peer (part 4 §4.4.4.2)
-			d.l.end(k, unknownTxn(name))
+			d.l.detachWithError(k, unknownTxn(name))
 			return
 		case !p.Settled: // the transaction has rolled back, or will
 			d.rolledBack = true
-			s.out.Put(id, d)
+			s.unsettled.Put(id, d)
 		default:
-			s.out.Take(id)
+			s.unsettled.Take(id)
 			d.l.unsettled--
-			d.leaveTxn(taking{s, id})
-			d.finish(k, stateFailed, nil)
+			d.leaveTxn(deliveryKey{s, id})
+			d.applyOutcome(k, stateFailed, nil)
 		}
 	}
 	if t != nil {
-		t.resume(k)
+		t.tryCommit(k)
 	}
 }
 
 // addAck adds the outcome of one delivery. If there is no memory for it, it fails the transaction and reports false.
-func (t *txn) enlist(k *core, at taking, d delivery, outcome amqp.Raw, settled bool) bool {
+func (t *txn) addAck(k *core, at deliveryKey, d delivery, outcome amqp.Raw, settled bool) bool {
 	if d.txn != t {
 		t.work++
-		t.payer.identify(k, d.l.record.user)
-		if e := k.admit(t.payer, txnOverhead); e != nil {
+		t.payer.assignUser(k, d.l.linkAccount.user)
+		if e := k.checkMemory(t.payer, txnOverhead); e != nil {
 			t.fail(k, e)
 			return false
 		}
 		t.charge(k, txnOverhead)
 		d.leaveTxn(at)
 	}
-	t.share(d.l.n, d.durable)
+	t.useQueue(d.l.n, d.durable)
 	d.txn = t
 	if outcome == nil {
-		outcome = d.l.outcome
+		outcome = d.l.defaultOutcome
 	}
-	t.taken[at] = taken{d, outcome, settled}
+	t.acks[at] = txnAck{d, outcome, settled}
 	if settled {
-		at.s.out.Take(at.id)
+		at.s.unsettled.Take(at.id)
 		d.l.unsettled--
 	} else {
-		at.s.out.Put(at.id, d)
+		at.s.unsettled.Put(at.id, d)
 	}
 	return true
 }
 
-func (d *delivery) leaveTxn(at taking) {
+func (d *delivery) leaveTxn(at deliveryKey) {
 	if d.txn != nil {
-		delete(d.txn.taken, at)
+		delete(d.txn.acks, at)
 	}
 }

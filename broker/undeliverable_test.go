@@ -12,7 +12,7 @@ import (
 )
 
 // A message that cannot be moved to its dead-letter or expiry address is counted, and the log names the address.
-func TestLostDeadLettersAreTold(t *testing.T) {
+func TestLostDeadLettersAreReported(t *testing.T) {
 	var mu sync.Mutex
 	log := ""
 	o := broker.Options{Logf: func(format string, args ...any) {

@@ -53,13 +53,13 @@ func (w *wire) read(input socket.InputFunc) error {
 }
 
 // exchangeHeaders runs the handshake up to the AMQP protocol header, with SASL if the peer starts it (AMQP 1.0 part 2 §2.2).
-func greet(nc net.Conn) error {
+func exchangeHeaders(nc net.Conn) error {
 	h, err := readHeader(nc)
 	if err != nil {
 		return err
 	}
 	if h == amqp.HeaderSASL {
-		if err := letIn(nc); err != nil {
+		if err := acceptAnonymous(nc); err != nil {
 			return err
 		}
 		if h, err = readHeader(nc); err != nil {
@@ -82,14 +82,14 @@ func readHeader(nc net.Conn) (h amqp.ProtocolHeader, err error) {
 
 // acceptAnonymous runs a SASL exchange that offers only ANONYMOUS. Any authentication is done by the listener, before the
 // connection reaches the broker.
-func letIn(nc net.Conn) error {
+func acceptAnonymous(nc net.Conn) error {
 	server := sasl.NewServer(sasl.Offer{sasl.OfferAnonymous()})
 	out := server.Start(amqp.HeaderSASL[:])
 	for done := false; ; {
 		if _, err := nc.Write(out); err != nil || done {
 			return err
 		}
-		body, err := readSASL(nc)
+		body, err := readSASLFrame(nc)
 		if err != nil {
 			return err
 		}
@@ -101,7 +101,7 @@ func letIn(nc net.Conn) error {
 }
 
 // readSASLFrame returns the body of the next frame. It does not read beyond the frame's end.
-func readSASL(nc net.Conn) ([]byte, error) {
+func readSASLFrame(nc net.Conn) ([]byte, error) {
 	var head [amqp.FrameHeaderSize]byte
 	if _, err := io.ReadFull(nc, head[:]); err != nil {
 		return nil, err

@@ -44,7 +44,7 @@ func takeAll(t *testing.T, addr string, n int) *peer {
 }
 
 // A bulk operation of one client or operator yields the lock, so that other clients are served before it finishes.
-func TestOthersHaveTheirTurn(t *testing.T) {
+func TestBulkOperationsYieldTheLock(t *testing.T) {
 	const n = 20_000
 	part := func(i int64) bool { return i > 0 && i < n }
 	taken := func(q broker.QueueInfo) bool { return part(q.Acquired) }
@@ -121,9 +121,9 @@ func TestLongTransaction(t *testing.T) {
 				p.coordinator(1)
 				txn := p.declare(1, 0)
 				p.sender(2, "to")
-				p.send(&amqp.Disposition{Role: amqp.RoleReceiver, Last: amqp.Some(uint32(n - 1)), Settled: true, State: within(txn, amqp.StateAccepted)})
+				p.send(&amqp.Disposition{Role: amqp.RoleReceiver, Last: amqp.Some(uint32(n - 1)), Settled: true, State: txnState(txn, amqp.StateAccepted)})
 				var frames []byte
-				state := within(txn, nil)
+				state := txnState(txn, nil)
 				for i := range uint32(n) {
 					frames = amqp.AppendTransferFrame(frames, 0, &amqp.Transfer{Handle: 2, DeliveryID: amqp.Some(i + 1), DeliveryTag: []byte{0}, Settled: amqp.Some(true), State: state}, body(1))
 				}
@@ -156,7 +156,7 @@ func TestLongTransaction(t *testing.T) {
 }
 
 // The messages of a lost consumer, however many, are requeued before other consumers get later ones.
-func TestManyReturnInOrder(t *testing.T) {
+func TestManyMessagesAreRequeuedInOrder(t *testing.T) {
 	const n = 40_000
 	b, addr := start(t, broker.Options{LinkCapacity: 2 * n}, queue.Definition{Name: "q"})
 	p := open(t, addr)
