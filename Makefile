@@ -52,7 +52,7 @@ demo: build python-client $(filter rabbitmq,$(BROKER) $(EXAMPLE:move-queue=rabbi
 	@BROKER=$(BROKER) examples/$(EXAMPLE)/demo.sh
 
 docs: ## regenerate docs/reference and docs/man
-	$(GO) run ./management/client/docgen
+	$(GO) run ./internal/tools/docgen
 
 # Profile-guided optimization saves 7 to 10% of the instructions per message. The file is not named default.pgo,
 # because every "go build" would then compile all packages twice: with it for the router, and without for the tools.
@@ -167,7 +167,7 @@ fuzz-short: fuzz ## fuzz every decoder for ten seconds
 #   minute each; 500 edge routers losing their interior router
 soak: ## kill and pause routers among misbehaving clients, for SOAK
 	QUEUE_STEPS=1000000 $(GO) test -count=1 -timeout 30m -run '^TestQueueIsLikeAPlainOne$$' ./broker/queue
-	QDROUTER_FULL=1 $(GO) test -count=1 -timeout 30m -run '^Test(KilledUnderLoad|SendersWaitAndGoOn|LimitByCountRefusesNothing|ClusterGoesOnWithoutItsLeader|MinorityStandsStill|RandomSchedules|PartitionsWithKills|NewMemberCatchesUp|CutLines|Backlogs|FailingDiskEndsItsMember|LongTransaction|ReplicasAreEqual)$$' -v ./broker ./broker/store
+	QDROUTER_FULL=1 $(GO) test -count=1 -timeout 30m -run '^Test(KilledUnderLoad|SendersWaitAndGoOn|LimitByCountRefusesNothing|ClusterFailsOver|MinorityIsStalled|RandomSchedules|PartitionsWithKills|NewMemberCatchesUp|CutLines|Backlogs|FailingDiskEndsItsMember|LongTransaction|ReplicasAreEqual)$$' -v ./broker ./broker/store
 	QDROUTER_SOAK=$(SOAK) $(GO) test -count=1 -timeout 30m -run '^Test((Network|Broker|Crowd|Edge)Soak|ClusterSurvivesItsLeaders|SitesSurviveKills|ClustersFollowClusters)$$' -v ./tests
 
 # Each cluster member has its own network, disk and clock. QDROUTER_SEED=N repeats a schedule.

@@ -25,7 +25,7 @@ import (
 	"qdrouter/security/certs/testca"
 )
 
-// TestClusterUnderRandomFaults is a Jepsen-style checker that runs for as long as QDROUTER_CHECK says ("make check"). Three cluster
+// TestClusterUnderRandomFaults is a Jepsen-style checker that runs for as long as QDROUTER_CHECK says ("make chaos"). Three cluster
 // members and a fourth router run as processes, each with its own network namespace, disk and clock. They start as the previous
 // release and are upgraded under load. Then they suffer the [faults], on a random schedule that QDROUTER_SEED repeats. No accepted
 // message may be lost, and the cluster must recover without help whenever the faults end. It needs only a user namespace.

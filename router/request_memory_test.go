@@ -16,7 +16,7 @@ func TestLargeRequestWithLittleMemory(t *testing.T) {
 		want   string
 	}{
 		{32 << 20, maxRequestSize - 100, "accepted"},
-		{32 << 20, maxRequestSize + 100_000, "at most 8388608 octets"},
+		{32 << 20, maxRequestSize + 100_000, "at most 8388608 bytes"},
 		{4 << 20, 3 << 20, "messageMemory allows 2097152 bytes"},
 	} {
 		g := memoryRig(t, tt.memory)

@@ -110,8 +110,8 @@ func TestConnectorToTheWrongListener(t *testing.T) {
 	other := start(t, section("router", "mode: interior", "id: B")+
 		section("connector", "name: to-a", "host: 127.0.0.1", "port: "+port(clients.Addr("l")), "role: inter-router"))
 	for r, want := range map[*testServer]string{
-		clients: "qd:forbidden: Connectivity to the node is forbidden (a router wants a link, and this listener has role normal)",
-		other:   "by the peer, which is to be a router: qd:forbidden: Connectivity to the node is forbidden",
+		clients: "qd:forbidden: Connectivity to the node is forbidden (the peer is a router, but this listener has role normal)",
+		other:   "the peer refused the router link (check that its listener has role inter-router): qd:forbidden: Connectivity to the node is forbidden",
 	} {
 		eventually(t, want, func() bool {
 			return slices.ContainsFunc(r.router.Failures().Recent, func(f router.Failure) bool { return f.What == router.LinkRefused && f.Reason == want })

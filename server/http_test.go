@@ -68,9 +68,9 @@ func TestPages(t *testing.T) {
 		{"all", "/healthz/below", 200, "OK\n"},
 		{"all", "/readyz", 200, "OK\n"},
 		{"all", "/metrics", 200, "# HELP qdr_connections_total "},
-		{"all", "/", 404, "404: there is no / here; there is /healthz, /readyz, /metrics\n"},
-		{"none", "/healthz", 404, "404: there is no /healthz here\n"},
-		{"none", "/metrics", 404, "404: there is no /metrics here\n"},
+		{"all", "/", 404, "404: / not found; available pages: /healthz, /readyz, /metrics\n"},
+		{"none", "/healthz", 404, "404: /healthz not found\n"},
+		{"none", "/metrics", 404, "404: /metrics not found\n"},
 	} {
 		status, body, header := r.get(c, tt.listener, "http", tt.path)
 		if status != tt.status || !strings.HasPrefix(body, tt.body) || header.Get("Server") != "qpid-dispatch-router" {
@@ -387,10 +387,10 @@ func TestNoWebsocket(t *testing.T) {
 	}{
 		{"no sub-protocol", "web", "Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: MTIzNDU2Nzg5MDEyMzQ1Ng==", 400, "a websocket needs the sub-protocol amqp (or binary)"},
 		{"another", "web", "Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: MTIzNDU2Nzg5MDEyMzQ1Ng==\r\nSec-WebSocket-Protocol: http", 400, "a websocket needs the sub-protocol amqp (or binary)"},
-		{"no key", "web", "Sec-WebSocket-Version: 13\r\nSec-WebSocket-Protocol: amqp", 400, "not the request of a websocket"},
-		{"an old version", "web", "Sec-WebSocket-Version: 8\r\nSec-WebSocket-Key: MTIzNDU2Nzg5MDEyMzQ1Ng==", 426, "websockets are of version 13 here"},
-		{"switched off", "off", "Sec-WebSocket-Version: 13", 403, "no AMQP over websockets here: websockets is no"},
-		{"nobody can log in", "closed", "Sec-WebSocket-Version: 13", 403, "no AMQP over websockets here: authentication is required, but no mechanism can be offered: "},
+		{"no key", "web", "Sec-WebSocket-Version: 13\r\nSec-WebSocket-Protocol: amqp", 400, "invalid websocket upgrade request"},
+		{"an old version", "web", "Sec-WebSocket-Version: 8\r\nSec-WebSocket-Key: MTIzNDU2Nzg5MDEyMzQ1Ng==", 426, "unsupported websocket version: use version 13"},
+		{"switched off", "off", "Sec-WebSocket-Version: 13", 403, "AMQP over websockets is disabled on this listener: websockets is no"},
+		{"nobody can log in", "closed", "Sec-WebSocket-Version: 13", 403, "AMQP over websockets is disabled on this listener: authentication is required, but no mechanism can be offered: "},
 	} {
 		nc := r.dialTo(tt.listener)
 		fmt.Fprintf(nc, "GET / HTTP/1.1\r\nHost: x\r\nConnection: keep-alive, Upgrade\r\nUpgrade: websocket\r\n%s\r\n\r\n", tt.header)
@@ -411,7 +411,7 @@ func TestAMQPToHTTP(t *testing.T) {
 	if !bytes.HasPrefix(answer, []byte("HTTP/1.1 403 Forbidden\r\n")) || err != nil {
 		t.Errorf("answer %q, %v", answer, err)
 	}
-	r.awaitLog("failed: amqp:connection:policy-error this listener is for HTTP: AMQP goes over a websocket here, or to another listener")
+	r.awaitLog("failed: amqp:connection:policy-error this listener is for HTTP: connect with AMQP over a websocket, or use an AMQP listener")
 }
 
 // WEB 3.7: silent clients do not delay the shutdown, whether before HTTP, after the upgrade or after the close. WEB 1.3: deleting a

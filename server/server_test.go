@@ -680,7 +680,7 @@ func TestNewTouchesNoNetwork(t *testing.T) {
 func TestNewRefuses(t *testing.T) {
 	tests := []struct{ name, conf, want string }{
 		{"policy", section("vhost", "hostname: v", "groups: {\n \"g\": {\"users\": \"*\", \"remoteHosts\": \"10.0.0.9-10.0.0.1\"}\n}"),
-			"test.conf:1: vhost: Policy 'v' is invalid: Policy vhost 'v' user group 'g' option 'remoteHosts' has error: '10.0.0.9-10.0.0.1' is no range"},
+			"test.conf:1: vhost: Policy 'v' is invalid: Policy vhost 'v' user group 'g' option 'remoteHosts' has error: '10.0.0.9-10.0.0.1' is not a valid address range"},
 		{"password", section("connector", "saslUsername: u", "saslPassword: env:QDROUTER_NO_SUCH_VARIABLE"), "test.conf:3: connector saslPassword: "},
 		{"log file", section("log", "module: SERVER", "outputFile: /nonexistent/dir/log"), "test.conf:3: log outputFile: "},
 		{"log level", section("log", "module: SERVER", "enable: verbose"), "test.conf:3: log enable: "},

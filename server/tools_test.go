@@ -63,7 +63,7 @@ func TestToolsAtEveryListener(t *testing.T) {
 func TestNoSuchRouter(t *testing.T) {
 	t.Parallel()
 	r := start(t, section("router", "id: R1")+listenerL)
-	want := "NotFoundStatus: no router R2 in the network: there is R1\n"
+	want := "NotFoundStatus: no router R2 in the network; known routers: R1\n"
 	if out := r.tool(tool.Qdstat("test"), "l", "-r", "R2"); out != want {
 		t.Errorf("%s\nwant %s", out, want)
 	}

@@ -36,7 +36,7 @@ func TestMemberReportsClusterStatus(t *testing.T) {
 		}, func() string { return fmt.Sprintf("want each of %s in\n%s", want, got) })
 		waitUntil(t, "no queues without a majority", func() bool { return stalled == 0 || len(a.Query(t, "queue", "name")) == 0 })
 	}
-	says("STARTING .*2 of 3 members are there", 1, 0)
+	says("STARTING .*2 of 3 members are up", 1, 0)
 	c := start("C")
 	says("(ACTIVE|READY)", 0, 3)
 	b.Kill()

@@ -242,7 +242,7 @@ func TestQdcluster(t *testing.T) {
 	n.stop("B") // the majority is now permanently lost
 	n.stop("C")
 	shows("")
-	tells(`^q: No member of the cluster c1 has the queue; that of router A is STALLED: no majority.*\nNext: qdstat .*--cluster`, "--why", "q")
+	tells(`^q: The cluster c1 has no leader to serve the queue; the member at router A is STALLED: no majority.*\nNext: qdstat .*--cluster`, "--why", "q")
 	does("", "-k -f")
 	n.stop("A")
 	n.start("A")

@@ -27,7 +27,7 @@ type console struct {
 // openConsole opens the console of a router that requires no login.
 func openConsole(t *testing.T, at string) *console {
 	c := browse(t, "http://"+at+"/")
-	c.click("Look at the network")
+	c.click("Open the console")
 	return c
 }
 
@@ -199,23 +199,23 @@ func TestConsole(t *testing.T) {
 	c.open("clients")
 	c.waitFor("who does not settle, first", `document.querySelector("tbody td")?.innerText == "hoarder"`)
 	c.open("links")
-	c.waitRow("to-nobody", "Nobody receives from nobody")
+	c.waitRow("to-nobody", "No receiver is attached to nobody")
 	c.waitRow("to-dry", "miser", "has given no credit")
 	c.waitRow("to-held", "has not settled 250 messages")
 	c.waitRow("to-drained", "drainer", "drained its link")
 	long := strings.Repeat("long", 15)
 	n.sender("A", long, long)
-	c.waitRow(long, "Nobody receives")
+	c.waitRow(long, "No receiver is attached")
 	if err := chromedp.Do(c.ctx, chromedp.EmulateViewport(1280, 720)); err != nil {
 		t.Fatal(err)
 	}
 	c.waitFor("the reasons beside long names", `innerWidth == 1280 && document.querySelector("table").getBoundingClientRect().right < innerWidth`)
 	c.open("addresses?address=held")
 	c.waitText("Consumer hoarder")
-	c.click("Show who")
+	c.click("Show client")
 	c.waitRow("held", "receives", "has not settled")
 	c.click("Close connection")
-	c.click("Close connection: sure?")
+	c.click("Close connection: confirm")
 	c.waitFor("that he has gone", "!"+said+`.includes("hoarder")`)
 	c.open("log?router=C")
 	c.waitRow("SERVER", "notice", n.nodes["C"].addrOf("clients"))
@@ -240,7 +240,7 @@ func TestConsole(t *testing.T) {
 	c.waitFor("no keys", `!document.querySelector("dialog")`)
 
 	c.open("addresses?address=orders")
-	c.waitText("Messages arrive")
+	c.waitText("Messages are being delivered")
 	c.waitDrawn(".lit", "A, A C, B, B C, B E, C, E")
 	c.killAndWait(n, "C", "A, A B, B, B E, E")
 	c.waitDrawn(".lit", "A, A B, B, B E, E")
@@ -252,7 +252,7 @@ func TestConsole(t *testing.T) {
 	if err := chromedp.Do(c.ctx, chromedp.Navigate("http://"+at("E"))); err != nil {
 		t.Fatal(err)
 	}
-	c.click("Look at the network")
+	c.click("Open the console")
 	c.waitDrawn("", "A, A B, B, B E, E")
 	c.waitDrawn(".edge", "E")
 
@@ -299,7 +299,7 @@ queue {
 `})
 	c := browse(t, fmt.Sprintf("http://127.0.0.1:%d", r.Port(t, "web")))
 	c.logIn("boss", "wrong")
-	c.waitText("does not know this user and password")
+	c.waitText("Incorrect user name or password")
 	c.logIn("boss", "secret")
 	c.open("refused")
 	c.waitRow("boss", "wrong password")
@@ -352,6 +352,6 @@ queue {
 	c.click("Log out")
 	c.logIn("boss", "secret")
 	c.click("Delete")
-	c.click("Delete: sure?")
+	c.click("Delete: confirm")
 	c.waitFor("that it has gone", "!"+said+`.includes("headlines")`)
 }

@@ -405,7 +405,7 @@ func TestSitesSwapRoles(t *testing.T) {
 		before := f.arrived()
 		rig.Eventually(t, patience, func() bool { return f.arrived() > before+50 }, func() string { return "nothing arrives from " + live })
 		out, err := exec.Command(rig.Program("qdreplicate"), n.nodes[copied].addrOf("clients"), "--promote", "from-"+live).CombinedOutput()
-		if err != nil || !strings.Contains(string(out), "the other site gives it up") {
+		if err != nil || !strings.Contains(string(out), "the other site is handing over") {
 			t.Fatalf("%v: %s", err, out)
 		}
 		live, copied = copied, live

@@ -127,7 +127,7 @@ vhost {
 	}
 
 	send("nobody", 1)
-	why("nobody", "Nobody receives from nobody")
+	why("nobody", "No receiver is attached to nobody")
 
 	receive(n.url("C"), "miser", "dry", -1)
 	send("dry", 20)
@@ -193,7 +193,7 @@ vhost {
 		"--name", "astray", "host=127.0.0.1", "port="+portOf(n.nodes["A"].addrOf("clients")), "role=inter-router").CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
-	doctor("B", "a router wants a link", "role normal")
+	doctor("B", "the peer is a router", "role normal")
 
 	n.nodes["twin"] = &netNode{id: "A", conf: strings.Replace(n.nodes["C"].conf, "id: C", "id: A", 1) + fmt.Sprintf(
 		"connector {\n    name: twin\n    host: 127.0.0.1\n    port: %s\n    role: inter-router\n}\n", portOf(n.nodes["C"].addrOf("routers")))}
@@ -202,14 +202,14 @@ vhost {
 	n.stop("twin")
 
 	n.stop("C")
-	out := doctor("Router C is out of reach")
+	out := doctor("Router C is unreachable")
 	t.Logf("--doctor\n%s", out)
 
 	out = qdstat("--events", "--all-routers")
 	for _, words := range [][]string{
 		{" A ", "link refused", "B at", "role normal"}, {" A ", "connection refused", "alice", "wrong password"},
 		{" B ", "connector failed", "refused"}, {" B ", "change by request", "create connector astray", "role=inter-router"},
-		{" A ", "router lost", "C: no way"}, {" A ", "router reached", "C: by way of B"}, {"router id twice"},
+		{" A ", "router lost", "C: no route"}, {" A ", "router reached", "C: through B"}, {"router id twice"},
 	} {
 		if !slices.ContainsFunc(strings.Split(out, "\n"), func(line string) bool { return hasAll(line, words) }) {
 			t.Errorf("--events has no line with %q", words)
@@ -257,11 +257,11 @@ func TestDoctorBeginsWithTheFault(t *testing.T) {
 		{"expired certificate", func(n *network) {
 			create(n, "sslProfile", "name=old", "certFile="+dir+"/old.pem", "privateKeyFile="+dir+"/old.key")
 		}, []string{"old.pem", "router C", "expired"}},
-		{"router killed", func(n *network) { n.stop("C") }, []string{"Router C is out of reach"}},
+		{"router killed", func(n *network) { n.stop("C") }, []string{"Router C is unreachable"}},
 		{"edge router killed", func(n *network) { n.stop("E") }, []string{"Router B has lost edge router E"}},
 		{"wrong port", func(n *network) {
 			create(n, "connector", "name=astray", "host=127.0.0.1", "port="+portOf(n.nodes["A"].addrOf("clients")), "role=inter-router")
-		}, []string{" C ", "a router wants a link", "role normal"}},
+		}, []string{" C ", "the peer is a router", "role normal"}},
 		{"one id twice", func(n *network) {
 			rig.StartText(n.t, "router {\n    mode: interior\n    id: C\n}\n"+rig.ListenerSection("clients", "normal")+
 				"connector {\n    host: 127.0.0.1\n    role: inter-router\n    port: "+portOf(n.nodes["A"].addrOf("routers"))+"\n}\n")

@@ -23,7 +23,7 @@ import (
 	"qdrouter/security"
 )
 
-// The wire protocol is tested rule by rule in tests/, with a whole router. These tests cover how reads split the byte stream, and
+// The wire protocol is tested rule by rule in tests/protocol, with a whole router. These tests cover how reads split the byte stream, and
 // which side ends a connection when.
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

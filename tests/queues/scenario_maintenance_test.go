@@ -88,10 +88,10 @@ func TestWhyExplainsQueues(t *testing.T) {
 	producer.put(number(0))
 	says("The queue q has no consumer")
 	consumer := access.connect(t).receiver("q")
-	says("has given no credit")
+	says("has granted no credit")
 	consumer.grant(10)
 	accept(consumer.receive(1)...)
-	says("nothing waits")
+	says("no messages are waiting")
 	consumer.detach()
 	for i := range 3 {
 		producer.send(number(i))
