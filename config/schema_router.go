@@ -107,6 +107,8 @@ var routerTypes = []EntityType{
 				Description: "effective memory limit for buffered messages, in bytes"},
 			{Name: "messageMemoryUsed", Type: Integer, Wire: "ulong", Graph: true, New: true,
 				Description: "memory used by buffered messages, in bytes"},
+			{Name: "slowConsumerSettlements", Type: Integer, Wire: "ulong", Graph: true, New: true, Counter: true,
+				Description: "deliveries that the router has settled on behalf of a stalled or unresponsive consumer, to unblock their senders"},
 			{Name: "residentMemoryUsage", Type: Integer, Wire: "ulong", Nullable: true, Graph: true, New: true, Head: "Memory", Format: Octets,
 				Description: "resident set size (RSS) of the process, in bytes"},
 			{Name: "linksRefused", Type: Integer, Wire: "ulong", Graph: true, New: true, Head: "Links Refused", Counter: true,

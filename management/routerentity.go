@@ -57,8 +57,9 @@ var routerColumns = columns[routerView]{
 		}
 		return r.MemoryUsage
 	},
-	"messageMemoryLimit": func(r *routerView) any { return r.MessageMemoryLimit },
-	"messageMemoryUsed":  func(r *routerView) any { return r.MessageMemoryUsed },
+	"messageMemoryLimit":      func(r *routerView) any { return r.MessageMemoryLimit },
+	"slowConsumerSettlements": func(r *routerView) any { return r.SlowConsumerSettlements },
+	"messageMemoryUsed":       func(r *routerView) any { return r.MessageMemoryUsed },
 	"residentMemoryUsage": func(r *routerView) any {
 		if r.ResidentMemory == 0 {
 			return nil // unknown

@@ -168,6 +168,12 @@ func (r *Router) newBatch() *batch {
 	return b
 }
 
+// finish runs the batch and releases it. The caller must hold no connection's lock.
+func (b *batch) finish() {
+	b.run()
+	b.release()
+}
+
 // release returns the batch to the pool.
 func (b *batch) release() {
 	if cap(b.messages) > 8192 || cap(b.arena) > 1<<20 || len(b.work) > 1024 {

@@ -217,7 +217,7 @@ func TestNoAllocations(t *testing.T) {
 			g := newRig(t, underPolicy(tt.policy), AddressConfig{Prefix: millAddress, Distribution: tt.dist, Priority: -1})
 			g.strip = !tt.annotate
 			m := newMill(t, g, tt.senders, tt.receivers, tt.address, tt.to, tt.settled, 100)
-			for range 50 {
+			for range 50 * tt.senders { // the buffers of a batch grow until each destination has had its largest share
 				m.round(t)
 			}
 			if n := testing.AllocsPerRun(100, func() { m.round(t) }); n != 0 {

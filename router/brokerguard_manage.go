@@ -99,14 +99,14 @@ func (v *Visitor) unregister() {
 		reason = "asked to reconnect"
 	}
 	v.r.NoteEvent(v.event(ConnectionClosed, reason))
-	v.r.postEvent(event{kind: eventCall, call: func(r *core) {
+	v.r.postCall(func(r *core) {
 		for x := range r.reconnects.All() {
 			if x.visitors[v.o.ID] {
 				delete(x.visitors, v.o.ID)
 				x.connEnded(nil)
 			}
 		}
-	}})
+	})
 }
 
 func (v *Visitor) event(what, reason string) Failure {
@@ -198,7 +198,7 @@ func (v *Visitor) closeGracefully(r *core, reason string) {
 	var poll func()
 	poll = func() {
 		if !v.conn.Quiesce() && r.now() < deadline {
-			(&Core{r}).After(lingerWait, poll)
+			r.after(lingerWait, poll)
 			return
 		}
 		r.logf("ROUTER_CORE", Info, "[C%d] Connection closed to make the client reconnect", v.o.ID)
@@ -209,5 +209,5 @@ func (v *Visitor) closeGracefully(r *core, reason string) {
 		}
 	}
 	v.conn.Quiesce()
-	(&Core{r}).After(lingerWait, poll) // for transfers that are in flight
+	r.after(lingerWait, poll) // for transfers that are in flight
 }

@@ -98,8 +98,7 @@ func (f *flusher) run(r *Router) {
 				s.ensureOutputBuffer()
 				s.flushAndUnlock(b)
 			}
-			b.run()
-			b.release()
+			b.finish()
 			clear(conns)
 		}
 	}

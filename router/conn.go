@@ -161,8 +161,7 @@ func (c *Conn) Start() {
 	s := c.lock()
 	s.eng.Open()
 	s.flushAndUnlock(b)
-	b.run()
-	b.release()
+	b.finish()
 }
 
 // Close sends a close frame with the error e, which may be nil. The socket is cut when the peer has answered or the transport times
@@ -174,8 +173,7 @@ func (c *Conn) Close(e *amqp.Error) {
 		s.eng.Close(e)
 	}
 	s.flushAndUnlock(b)
-	b.run()
-	b.release()
+	b.finish()
 }
 
 // Disallowed returns the reason why policy ended the connection, at its open or later, or nil. Only the reader goroutine may call

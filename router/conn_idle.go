@@ -46,8 +46,7 @@ func (c *Conn) tick(now int64) (next int64) {
 		}
 		c.lastWrite.Store(now)
 		s.flushAndUnlock(b)
-		b.run()
-		b.release()
+		b.finish()
 	}
 	c.checkSlowConsumers(now)
 	c.expireLaneWaits(now)
@@ -88,8 +87,7 @@ func (c *Conn) closeTimedOut(why string, now int64) (next int64) {
 	stuck := s.writing
 	s.cutAfterFlush = true
 	s.flushAndUnlock(b)
-	b.run()
-	b.release()
+	b.finish()
 	if stuck {
 		c.wire.Cut()
 	}

@@ -163,8 +163,7 @@ func (c *Conn) writeBlocking(out []byte, n int, pieces bool) {
 		s.endWrite()
 		s.flushAndUnlock(b)
 	}
-	b.run()
-	b.release()
+	b.finish()
 }
 
 // writePieceSize is the number of bytes written between two checks for urgent frames.

@@ -40,6 +40,9 @@ type eventQueue struct {
 	closed bool
 }
 
+// postCall queues f to run on the core. It returns false if the router is closed.
+func (r *Router) postCall(f func(*core)) bool { return r.postEvent(event{kind: eventCall, call: f}) }
+
 // postEvent queues ev for the core. It returns false if the router is closed.
 func (r *Router) postEvent(ev event) bool {
 	q := &r.queue
@@ -69,7 +72,7 @@ func (r *Router) callCore(f func(*core)) {
 		return
 	}
 	done := make(chan struct{})
-	if !r.postEvent(event{kind: eventCall, call: func(k *core) { defer close(done); f(k) }}) {
+	if !r.postCall(func(k *core) { defer close(done); f(k) }) {
 		return
 	}
 	<-done
@@ -176,8 +179,7 @@ func (r *core) scheduleFlush(c *Conn) { r.toFlush[c] = struct{}{} }
 func (r *core) flushScheduled() {
 	b := r.newBatch()
 	r.moveFlushesTo(b)
-	b.run()
-	b.release()
+	b.finish()
 }
 
 // moveFlushesTo hands the scheduled flushes over to b.

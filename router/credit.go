@@ -228,8 +228,7 @@ func (r *Router) grantMemoryWaiters() {
 		}
 		c.unlock()
 	}
-	b.run()
-	b.release()
+	b.finish()
 	clear(list[len(still):])
 	m.mu.Lock()
 	m.starved = append(still, m.starved...)

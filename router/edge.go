@@ -280,7 +280,7 @@ func (p *serviceLink) startReceiving(a *amqp.Attach, credit uint32, read func(ms
 	r := p.e.r
 	inbox := &addressEntry{key: address.NewKey(address.Local, p.name), dist: Closest, priority: -1, pinned: true} // not in the address table
 	inbox.subs = []*subscriber{{addr: inbox, handler: func(q *Request) {
-		if !r.postEvent(event{kind: eventCall, call: func(*core) { read(q.Message); q.Settle(amqp.StateAccepted) }}) {
+		if !r.postCall(func(*core) { read(q.Message); q.Settle(amqp.StateAccepted) }) {
 			q.Settle(amqp.StateReleased)
 		}
 	}}}

@@ -44,7 +44,7 @@ func (e *edge) failOverIfRefused() {
 // closeUplink closes a connection, and cuts the socket if the interior router does not answer within closeWait.
 func (e *edge) closeUplink(c *Conn, why string) {
 	c.Close(&amqp.Error{Condition: amqp.ErrCondConnectionForced, Description: why})
-	(&Core{e.r}).After(closeWait, func() {
+	e.r.after(closeWait, func() {
 		if slices.Contains(e.uplinks, c) {
 			c.wire.Cut()
 		}
@@ -58,7 +58,7 @@ const attachTimeout = 20 * time.Second
 // watchRequiredLinks fails over from an interior router that opens the connection but does not attach the required links. Such a
 // router may still send frames, so no idle timeout detects it.
 func (e *edge) watchRequiredLinks(c *Conn) {
-	(&Core{e.r}).After(attachTimeout, func() {
+	e.r.after(attachTimeout, func() {
 		if c != e.active() || e.missingLinks == 0 || e.r.cutOff.Load() != nil {
 			return
 		}

@@ -102,7 +102,7 @@ const heartbeatInterval = 2 * time.Second
 
 // scheduleHeartbeat sends a heartbeat after d, and then one every heartbeatInterval. It abandons an uplink that is unresponsive.
 func (e *edge) scheduleHeartbeat(p *serviceLink, d time.Duration) {
-	e.heartbeatTimer = (&Core{e.r}).After(d, func() {
+	e.heartbeatTimer = e.r.after(d, func() {
 		if e.heartbeatLink != p || p.link.closed {
 			return
 		}

@@ -48,7 +48,7 @@ func (r *core) startEdgeServices() {
 		admits:   func(l *link) bool { return l.in != nil && l.conn.o.Role == RoleEdge },
 		attached: nothing, detached: nothing,
 	}, func(q *Request) {
-		if !r.postEvent(event{kind: eventCall, call: func(r *core) { r.handleLookup(q) }}) {
+		if !r.postCall(func(r *core) { r.handleLookup(q) }) {
 			q.Settle(amqp.StateReleased)
 		}
 	})
@@ -197,8 +197,7 @@ func (r *core) sendTrackingUpdates(t *edgeTracker) {
 	if len(t.pending) == 0 {
 		t.pending = nil
 	}
-	b.run()
-	b.release()
+	b.finish()
 }
 
 // duplicateEdgeDelay is the delay before each of the two checks for a duplicate edge router id. An edge router that fails over
@@ -208,7 +207,7 @@ const duplicateEdgeDelay = 30 * time.Second
 // checkDuplicateEdge reports a failure if two edge routers have the same id, as happens when a site's configuration is copied.
 // Replies to the clients of one may then go to the other. If again is set, the duplicate must be confirmed by a second check.
 func (r *core) checkDuplicateEdge(a *addressEntry, again bool) {
-	(&Core{r}).After(duplicateEdgeDelay, func() {
+	r.after(duplicateEdgeDelay, func() {
 		f := a.fwd.Load()
 		switch id := a.key.Text(); {
 		case r.table[a.key] != a || f.outs.len()+len(f.remotes) < 2:

@@ -96,7 +96,7 @@ func (l *proxyLink) perform(s edgeproto.Action) {
 		link.Detach(true, nil)
 		l.perform(l.Removed())
 	case edgeproto.Wait:
-		(&Core{l.p.e.r}).After(l.Backoff(), func() {
+		l.p.e.r.after(l.Backoff(), func() {
 			if l.p.e.proxies[l.p.a] == l.p {
 				l.perform(l.Retry())
 			}
@@ -177,7 +177,7 @@ func (l *proxyLink) Detached(closed bool, err *amqp.Error) {
 	link.Detach(closed, nil)
 	l.perform(l.Refused())
 	if a := l.p.a; err != nil && err.Condition == amqp.ErrCondDetachForced && !(l == &l.p.sender && a.deliverable()) { // RT L37
-		l.p.e.r.postEvent(event{kind: eventCall, call: func(r *core) { r.detachStrayLinks(a.strayCandidates()) }})
+		l.p.e.r.postCall(func(r *core) { r.detachStrayLinks(a.strayCandidates()) })
 	}
 }
 
@@ -223,7 +223,7 @@ func (e *edge) markStaleReachability(lost *Conn) {
 	if e.stale.expiry != nil {
 		e.stale.expiry.Stop()
 	}
-	e.stale = staleReachability{of, lost.ContainerID(), (&Core{e.r}).After(stalePeriod, func() {
+	e.stale = staleReachability{of, lost.ContainerID(), e.r.after(stalePeriod, func() {
 		e.stale = staleReachability{}
 		for a := range of {
 			if p := e.proxies[a]; p != nil {

@@ -66,7 +66,7 @@ func (x *routeProxy) perform(s edgeproto.Action) {
 	case edgeproto.Remove:
 		x.sendRequest(operationDelete, amqp.Map{}, x.handleDeleteReply)
 	case edgeproto.Wait:
-		(&Core{x.e.r}).After(x.Backoff(), func() {
+		x.e.r.after(x.Backoff(), func() {
 			if x.e.routes[x.key] == x {
 				x.perform(x.Retry())
 			}

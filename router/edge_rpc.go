@@ -87,7 +87,7 @@ func (x *rpcClient) watchForStall() {
 		return
 	}
 	heard := x.replies
-	x.stallTimer = (&Core{x.e.r}).After(x.stallTimeout, func() {
+	x.stallTimer = x.e.r.after(x.stallTimeout, func() {
 		x.stallTimer = nil
 		if x.replies == heard {
 			x.failWaiting()
@@ -112,7 +112,7 @@ func (x *rpcClient) sendWaiting() {
 		x.lastID++
 		c.id = strconv.FormatUint(x.lastID, 10)
 		x.sent[c.id] = c
-		c.timer = (&Core{x.e.r}).After(c.timeout, func() { x.finishCall(c, nil) })
+		c.timer = x.e.r.after(c.timeout, func() { x.finishCall(c, nil) })
 		b.sendOwn(x.out, c.encode(x.replyTo, c.id))
 		free--
 	}
@@ -120,8 +120,7 @@ func (x *rpcClient) sendWaiting() {
 	if len(x.waiting) == 0 {
 		x.waiting = nil
 	}
-	b.run()
-	b.release()
+	b.finish()
 }
 
 // handleReply completes the request that msg answers. A reply that arrives after the timeout is ignored.

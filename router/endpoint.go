@@ -89,8 +89,7 @@ func (c *connReader) deliverLocal(l *leg, creditTo *inLink) (credited bool) {
 		case creditTo != nil:
 			b.returnCredit(creditTo, false)
 		}
-		b.run()
-		b.release()
+		b.finish()
 	}
 	if !c.account.Fits(kept) && c.account.Used.Load()+int64(kept) > requestReserve {
 		r.countMemoryRefusal()
@@ -161,8 +160,7 @@ func (r *Router) sendVia(to string, msg []byte, only *Conn) {
 	}
 	clear(legs)
 	b.legs = legs
-	b.run()
-	b.release()
+	b.finish()
 }
 
 // An endpoint is a service of the router that terminates links at its own address (RT 5.2). Anonymous links cannot reach it.
@@ -222,8 +220,7 @@ func (b *batch) sendOwn(out *outLink, msg []byte) {
 func (r *core) sendOwn(out *outLink, msg []byte) {
 	b := r.newBatch()
 	b.sendOwn(out, msg)
-	b.run()
-	b.release()
+	b.finish()
 }
 
 // freeCredit returns the link credit of out that is not yet taken by queued or unsettled deliveries.

@@ -71,14 +71,14 @@ func (r *Router) receiveControl(q *Request, a *addressEntry) {
 		}
 	}
 	ev := linkstate.Received{Link: linkstate.LinkID(q.Connection), Message: m, Trace: in.notes.Hops}
-	r.postEvent(event{kind: eventCall, call: func(r *core) {
+	r.postCall(func(r *core) {
 		r.currentControl = &in
 		r.stepLinkState(ev)
 		if a.key.Class() == address.Topological && a.dist == Multicast {
 			r.relayAddressUpdate(a)
 		}
 		r.currentControl = nil
-	}})
+	})
 }
 
 // receivedControl is the control message that the link-state engine is handling. It is kept so that it can be relayed.
@@ -122,8 +122,7 @@ func (r *core) relayAddressUpdate(a *addressEntry) {
 		b.addControl(l.out.neighbour, msg)
 		a.Transit.Add(1)
 	}
-	b.run()
-	b.release()
+	b.finish()
 }
 
 // floodControl sends a control message for address a once to each neighbour that is a next hop. to, if not nil, filters the
@@ -142,8 +141,7 @@ func (r *core) floodControl(a *addressEntry, msg []byte, to func(*neighbour) boo
 			a.Transit.Add(1)
 		}
 	}
-	b.run()
-	b.release()
+	b.finish()
 }
 
 // addControl adds to the batch a control message for the neighbour via.
@@ -277,8 +275,7 @@ func (r *core) sendControl(s linkstate.Send) {
 			a.Transit.Add(1)
 		}
 	}
-	b.run()
-	b.release()
+	b.finish()
 }
 
 func treatmentOf(d Distribution) linkstate.Treatment {

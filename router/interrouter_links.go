@@ -171,8 +171,7 @@ func (r *core) activateRouterOutLink(out *outLink) {
 		c.lock()
 		s.sendQueued(out, b)
 		s.unlock()
-		b.run()
-		b.release()
+		b.finish()
 	}
 	r.scheduleFlush(c)
 }

@@ -220,8 +220,7 @@ func (r *Router) reclaimMemory(c *Conn, now int64) {
 		})
 	})
 	snd.unlock()
-	b.run()
-	b.release()
+	b.finish()
 	if n > 0 {
 		r.logf("ROUTER_CORE", Warning, "[C%d] Returned %d unsent messages (%d MiB) to their senders: %s", c.o.ID, n, kept>>20, noMemory)
 	}

@@ -99,8 +99,7 @@ func (l *Link) Detach(closed bool, err *amqp.Error) {
 	}
 	s.detachInOrder(l.link, b, func(*batch) { l.l.Detach(closed, err) })
 	s.unlock()
-	b.run()
-	b.release()
+	b.finish()
 	l.r.scheduleFlush(c)
 	l.r.unbindLink(l.link, "Link detached", nil)
 }

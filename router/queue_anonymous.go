@@ -105,7 +105,7 @@ func (s *anonymousBindings) scheduleSweep(r *core) {
 	if s.sweep != nil || s.count == 0 {
 		return
 	}
-	s.sweep = (&Core{r}).After(anonymousIdle, func() {
+	s.sweep = r.after(anonymousIdle, func() {
 		s.sweep = nil
 		s.closeIdle(func(route *anonymousRoute) bool { return route.used.Load()+1 == route.swept })
 		for _, bindings := range s.byLink {

@@ -377,7 +377,7 @@ func (b *queueBinding) linkFailed(err *amqp.Error) {
 		b.fail(err)
 	case b.retry == nil:
 		b.backoff = min(max(2*b.backoff, minBrokerLinkBackoff), maxBrokerLinkBackoff)
-		b.retry = (&Core{b.r}).After(b.backoff, func() {
+		b.retry = b.r.after(b.backoff, func() {
 			b.retry = nil
 			b.reconcile()
 		})
@@ -460,8 +460,7 @@ func (r *core) withConnLocked(c *Conn, f func(*lockedConn, *batch)) {
 	f(s, b)
 	s.unlock()
 	r.scheduleFlush(c)
-	b.run()
-	b.release()
+	b.finish()
 }
 
 // relayToBroker extends a broker link that another router has attached by one hop towards its broker.

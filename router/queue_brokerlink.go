@@ -208,7 +208,7 @@ func (x *brokerLink) detachWhenIdle(pause time.Duration) {
 	case x.idle():
 		x.detach()
 	default:
-		(&Core{x.binding.r}).After(pause, func() { x.detachWhenIdle(min(2*pause, time.Second)) })
+		x.binding.r.after(pause, func() { x.detachWhenIdle(min(2*pause, time.Second)) })
 	}
 }
 

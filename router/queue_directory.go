@@ -176,7 +176,7 @@ func (d *queueDirectory) purgeAfter(host queuelink.Host, delay time.Duration, fo
 		}
 		t.Stop()
 	}
-	d.stale[host] = (&Core{d.r}).After(delay, func() { d.purge(host, d.route(host) != nil) })
+	d.stale[host] = d.r.after(delay, func() { d.purge(host, d.route(host) != nil) })
 }
 
 // purge removes the stale records of a host: all, or those that no link uses.
@@ -295,7 +295,7 @@ func (d *queueDirectory) recordChanged(rec queuelink.Record) {
 func (d *queueDirectory) scheduleReconcile() {
 	if !d.reconcileDue {
 		d.reconcileDue = true
-		d.r.postEvent(event{kind: eventCall, call: func(*core) { d.reconcile() }})
+		d.r.postCall(func(*core) { d.reconcile() })
 	}
 }
 
@@ -336,7 +336,7 @@ func (d *queueDirectory) reconcileNames(names []string) {
 		work += 1 + d.adoptLinks(names[0])
 	}
 	if len(names) > 0 {
-		d.r.postEvent(event{kind: eventCall, call: func(*core) { d.reconcileNames(names) }})
+		d.r.postCall(func(*core) { d.reconcileNames(names) })
 	}
 }
 

@@ -103,7 +103,7 @@ func (r *core) notifyEdgesOfRecord(rec queuelink.Record) {
 		if t := &c.reportedToEdge; t.records != nil {
 			t.records[rec] = struct{}{}
 			if len(t.records) == 1 {
-				r.postEvent(event{kind: eventCall, call: func(r *core) { r.sendTrackingUpdates(t) }})
+				r.postCall(func(r *core) { r.sendTrackingUpdates(t) })
 			}
 		}
 	}
@@ -175,7 +175,7 @@ func (e *edge) recordChanged(rec queuelink.Record) {
 	x.pending[rec] = struct{}{}
 	if !x.sending {
 		x.sending = true
-		e.r.postEvent(event{kind: eventCall, call: func(*core) { e.sendRecords(x) }})
+		e.r.postCall(func(*core) { e.sendRecords(x) })
 	}
 }
 

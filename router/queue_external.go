@@ -74,7 +74,7 @@ func (d *queueDirectory) checkExternal(name string) {
 		}
 		q.externalTimer, q.graceExpired = nil, false
 	case q.externalTimer == nil:
-		q.externalTimer = (&Core{d.r}).After(externalGrace, func() {
+		q.externalTimer = d.r.after(externalGrace, func() {
 			q.graceExpired = true
 			d.checkExternal(name)
 		})

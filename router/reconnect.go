@@ -156,7 +156,7 @@ func (x *reconnect) closeDue() {
 			continue // the connection has already ended
 		}
 		if x.started == due {
-			x.timer = (&Core{x.r}).After(time.Duration(x.startedAt+int64(due)*every-x.r.now()), x.closeDue)
+			x.timer = x.r.after(time.Duration(x.startedAt+int64(due)*every-x.r.now()), x.closeDue)
 			return
 		}
 		x.started++

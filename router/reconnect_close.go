@@ -95,7 +95,7 @@ func (x *gracefulClose) poll() {
 		return
 	}
 	x.pollInterval = min(max(2*x.pollInterval, firstPollInterval), maxPollInterval)
-	(&Core{x.r}).After(x.pollInterval, x.poll)
+	x.r.after(x.pollInterval, x.poll)
 }
 
 // unbindReceivers removes receivers from their addresses, linksPerTurn at a time, because there may be a hundred thousand. A
@@ -117,13 +117,13 @@ func (x *gracefulClose) unbindReceivers(outs []*outLink) {
 			x.r.removeConsumer(out.addr, out)
 		}
 	}
-	x.r.postEvent(event{kind: eventCall, call: func(*core) {
+	x.r.postCall(func(*core) {
 		if n < len(outs) {
 			x.unbindReceivers(outs[n:])
 		} else {
 			x.poll()
 		}
-	}})
+	})
 }
 
 // closeConn closes the connection.

@@ -147,8 +147,7 @@ func (r *core) pairLink(l *Link, p *linkPair, far bool) {
 		}
 	}
 	c.unlock()
-	b.run()
-	b.release()
+	b.finish()
 }
 
 // refuse answers the near peer with an attach that lacks the requested terminus, and then detaches (RT E18).
@@ -171,8 +170,7 @@ func (x *linkChain) refuse(closed bool, err *amqp.Error) {
 		l.Owner = nil
 	}
 	s.unlock()
-	b.run()
-	b.release()
+	b.finish()
 	x.r.scheduleFlush(c)
 }
 
@@ -239,8 +237,7 @@ func (l *Link) putInService() {
 		s.sendQueued(l.out, b)
 	}
 	s.unlock()
-	b.run()
-	b.release()
+	b.finish()
 	l.r.scheduleFlush(c)
 }
 
@@ -314,8 +311,7 @@ func (l *Link) detachAfterQueue(closed bool, err *amqp.Error) {
 		}
 	})
 	s.unlock()
-	b.run()
-	b.release()
+	b.finish()
 	l.r.scheduleFlush(c)
 }
 

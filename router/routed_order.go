@@ -160,8 +160,7 @@ func (c *Conn) expireLaneWaits(now int64) {
 	}
 	b.scheduleFlush(c)
 	snd.unlock()
-	b.run()
-	b.release()
+	b.finish()
 }
 
 // advanceLanes sends the commits that no longer have to wait, then runs the entries of each lane in order until the lane blocks

@@ -47,7 +47,7 @@ func (r *core) consumersGone(a *addressEntry) {
 
 func (r *core) scheduleStrayScan() {
 	if r.routing != nil && r.strays.timer == nil {
-		r.strays.timer = (&Core{r}).After(strayDelay, r.scanForStrays)
+		r.strays.timer = r.after(strayDelay, r.scanForStrays)
 	}
 }
 
@@ -84,7 +84,7 @@ func (r *core) detachStraysOf(list []*addressEntry, links []*link) {
 			list, links = list[1:], nil
 		}
 	}
-	r.postEvent(event{kind: eventCall, call: func(r *core) { r.detachStraysOf(list, links) }})
+	r.postCall(func(r *core) { r.detachStraysOf(list, links) })
 }
 
 // hasStrays reports whether a has senders but no consumer, or consumers but no sender, and such links would now be link-routed.
@@ -141,8 +141,7 @@ func (r *core) detachStray(l *link) {
 		r.unbindLink(l, "Link detached", errStray)
 		r.scheduleFlush(l.conn)
 	}
-	b.run()
-	b.release()
+	b.finish()
 }
 
 // movesToQueue reports whether a link waits at an address that has a queue, to which this router or its edge router is
@@ -164,6 +163,6 @@ func (r *core) detachStrayLinks(links []*link) {
 		r.detachStray(l)
 	}
 	if len(links) > linksPerTurn {
-		r.postEvent(event{kind: eventCall, call: func(r *core) { r.detachStrayLinks(links[linksPerTurn:]) }})
+		r.postCall(func(r *core) { r.detachStrayLinks(links[linksPerTurn:]) })
 	}
 }

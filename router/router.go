@@ -187,9 +187,9 @@ func (r *Router) removeConn(c *Conn, opened bool) {
 		if c.o.Role == RoleEdge && c.o.Incoming && !c.in.closed {
 			r.NoteEvent(c.peerEvent(RouterLost, "edge router "+c.ContainerID()+": "+c.closeReason()))
 		}
-		r.postEvent(event{kind: eventCall, call: func(r *core) { r.connClosed(c) }})
+		r.postCall(func(r *core) { r.connClosed(c) })
 		if c.o.Role == RoleInterRouter {
-			r.postEvent(event{kind: eventCall, call: func(r *core) { r.closeNeighbour(c) }})
+			r.postCall(func(r *core) { r.closeNeighbour(c) })
 		}
 	}
 	r.connMu.Lock()

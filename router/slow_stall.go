@@ -132,8 +132,7 @@ func (c *Conn) checkSlowConsumers(now int64) {
 	s.stallWatch = kept
 	c.slowCheckDue.Store(next)
 	s.unlock()
-	b.run()
-	b.release()
+	b.finish()
 }
 
 // checkStall advances the state of one link and acts on it. It returns the time of the next check, or 0 if none is needed.
@@ -183,6 +182,9 @@ func (c *lockedConn) enterStalled(out *outLink, b *batch) {
 		c.dropOverload(out, b)
 	}
 }
+
+// SlowConsumerSettlements returns how many deliveries the router has settled on behalf of slow consumers.
+func (r *Router) SlowConsumerSettlements() uint64 { return r.slowSettlements.Load() }
 
 // slowEventInterval is the shortest time between two SlowConsumer events of one link.
 const slowEventInterval = int64(10 * time.Second)

@@ -125,7 +125,7 @@ func (r *Router) Stats() RouterStats {
 		s.NodeCount = uint64(len(*v))
 	}
 	s.RedirectedToFallback = r.redirected.Load()
-	s.SlowConsumerSettlements = r.slowSettlements.Load()
+	s.SlowConsumerSettlements = r.SlowConsumerSettlements()
 	s.LinkRouteCount = uint64(r.linkRoutes.Load())
 	s.UptimeSeconds = uint32(r.now() / 1e9)
 	s.MemoryUsage, s.ResidentMemory = memoryUsage()

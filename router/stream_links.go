@@ -99,7 +99,6 @@ func (r *core) closeIdleStreamLinks() {
 		}
 		snd.unlock()
 		b.scheduleFlush(c)
-		b.run()
-		b.release()
+		b.finish()
 	}
 }

@@ -207,7 +207,7 @@ func (r *core) resumeIfReachable(a *addressEntry, was bool) {
 		return
 	}
 	if r.queues.delaysWaypoint(a) {
-		(&Core{r}).After(joinDelay, func() { r.resumeSenders(a) })
+		r.after(joinDelay, func() { r.resumeSenders(a) })
 		return
 	}
 	r.resumeSenders(a)
@@ -223,7 +223,7 @@ func (r *core) resumeSenders(a *addressEntry) {
 		return
 	}
 	if _, changed := r.queues.changed[a.key.Text()]; changed { // the senders may be about to move to a queue, and would lose the credit again
-		r.postEvent(event{kind: eventCall, call: func(r *core) { r.resumeSenders(a) }})
+		r.postCall(func(r *core) { r.resumeSenders(a) })
 		return
 	}
 	links, more := a.waiting.take(sendersPerTurn)
@@ -235,7 +235,7 @@ func (r *core) resumeSenders(a *addressEntry) {
 		r.scheduleFlush(c)
 	}
 	if more {
-		r.postEvent(event{kind: eventCall, call: func(r *core) { r.resumeSenders(a) }})
+		r.postCall(func(r *core) { r.resumeSenders(a) })
 	}
 }
 

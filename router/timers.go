@@ -32,11 +32,13 @@ type Timer struct {
 }
 
 // After runs f on the core when d has passed.
-func (k *Core) After(d time.Duration, f func()) *Timer {
-	t := &k.r.timers
-	x := &Timer{r: k.r.Router, f: f}
+func (k *Core) After(d time.Duration, f func()) *Timer { return k.r.after(d, f) }
+
+func (r *core) after(d time.Duration, f func()) *Timer {
+	t := &r.timers
+	x := &Timer{r: r.Router, f: f}
 	t.mu.Lock()
-	t.coreTimers.schedule(x, k.r.now()+int64(d))
+	t.coreTimers.schedule(x, r.now()+int64(d))
 	first := t.coreTimers[0] == x
 	t.mu.Unlock()
 	if first {
@@ -61,11 +63,11 @@ func (t *timers) postDueTimers(now int64) (next int64) {
 	for len(t.coreTimers) > 0 && t.coreTimers[0].at <= now {
 		x := t.coreTimers[0]
 		t.coreTimers.cancel(x)
-		t.r.postEvent(event{kind: eventCall, call: func(*core) {
+		t.r.postCall(func(*core) {
 			if !x.stopped {
 				x.f()
 			}
-		}})
+		})
 	}
 	return t.coreTimers.next()
 }
@@ -150,7 +152,7 @@ func (t *timers) duties() []duty {
 	return []duty{
 		every(scanInterval, func(now int64) {
 			t.r.scanStuckDeliveries(now)
-			t.r.postEvent(event{kind: eventCall, call: (*core).closeIdleStreamLinks})
+			t.r.postCall((*core).closeIdleStreamLinks)
 		}),
 		every(trimInterval, t.r.trimHeap),
 		func(now int64) int64 {
@@ -196,7 +198,7 @@ func (t *timers) tickLinkState(now int64) (next int64) {
 		return due
 	}
 	t.linkStateDue.Store(0) // the core sets it again
-	t.r.postEvent(event{kind: eventCall, call: func(r *core) { r.stepLinkState(linkstate.Tick{}) }})
+	t.r.postCall(func(r *core) { r.stepLinkState(linkstate.Tick{}) })
 	return 0
 }
 

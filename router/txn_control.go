@@ -58,18 +58,17 @@ func (c *controlLink) send(d *discharge, command *queuelink.Command) {
 	o := b.addTransfer(out.conn)
 	o.owned, o.out, o.copy, o.arrivedAt = true, out, st, b.second
 	o.parts[0] = command.Message()
-	b.run()
-	b.release()
+	b.finish()
 }
 
 // commandSettled is called, with the link's connection locked, when a command has its outcome.
 func (c *controlLink) commandSettled(id amqp.Serial, state amqp.Raw) {
-	c.r.postEvent(event{kind: eventCall, call: func(*core) {
+	c.r.postCall(func(*core) {
 		if d := c.pending[id]; d != nil {
 			delete(c.pending, id)
 			d.handleAnswer(c, state)
 		}
-	}})
+	})
 }
 
 // Attached implements LinkOwner.

@@ -31,7 +31,7 @@ func (r *core) attachCoordinator(l *link, a *amqp.Attach) {
 	x := &coordinator{r: r, conn: l.conn, link: l}
 	inbox := &addressEntry{key: address.NewKey(address.Local, "$coordinator"), dist: Closest, priority: -1, pinned: true} // in no table
 	inbox.subs = []*subscriber{{addr: inbox, handler: func(q *Request) {
-		if !r.postEvent(event{kind: eventCall, call: func(*core) { x.handleRequest(q) }}) {
+		if !r.postCall(func(*core) { x.handleRequest(q) }) {
 			q.Settle(amqp.StateReleased)
 		}
 	}}}
@@ -44,7 +44,7 @@ func (r *core) attachCoordinator(l *link, a *amqp.Attach) {
 			x.transactions.coordinators++
 		},
 		// Requests that arrived before the detach are already in the core's queue.
-		detached: func(r *core, _ *link) { r.postEvent(event{kind: eventCall, call: func(*core) { x.close() }}) },
+		detached: func(r *core, _ *link) { r.postCall(func(*core) { x.close() }) },
 	}
 	r.storeForwarding(inbox)
 	own := *a

@@ -142,7 +142,7 @@ func (d *discharge) handleAnswer(from *controlLink, state amqp.Raw) {
 		}
 		if d.state == dischargeCommitting {
 			d.state = dischargeResolving
-			d.expiry = (&Core{d.coordinator.r}).After(resolveTimeout, func() {
+			d.expiry = d.coordinator.r.after(resolveTimeout, func() {
 				d.finish(inDoubt(fmt.Sprintf("the link to %v was lost, and no broker has answered for it within %v", d.t.host, resolveTimeout)))
 			})
 		}
@@ -155,7 +155,7 @@ func inDoubt(reason string) *amqp.Error {
 }
 
 func (d *discharge) resolveLater() {
-	d.retry = (&Core{d.coordinator.r}).After(resolveRetry, func() {
+	d.retry = d.coordinator.r.after(resolveRetry, func() {
 		d.retry = nil
 		d.advance()
 	})

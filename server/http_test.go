@@ -456,9 +456,9 @@ func TestReady(t *testing.T) {
 	interior := start(t, section("router", "mode: interior", "id: I")+section("listener", "host: 127.0.0.1", "port: 0", "name: edges", "role: edge"))
 	r := start(t, section("router", "mode: edge", "id: E")+httpListener("web")+
 		section("connector", "name: up", "host: 127.0.0.1", fmt.Sprintf("port: %d", numericAddr(interior.Addr("edges")).Port()), "role: edge")+
-		section("connector", "name: down", "host: 127.0.0.1", "port: 1", "role: edge")+
+		section("connector", "name: down", "host: 127.0.0.1", unusedPort(t), "role: edge")+
 		section("connector", "name: broker", "host: 127.0.0.1", fmt.Sprintf("port: %d", numericAddr(broker.Addr("l")).Port()), "role: route-container", "required: yes")+
-		section("connector", "name: spare", "host: 127.0.0.1", "port: 1", "role: route-container"))
+		section("connector", "name: spare", "host: 127.0.0.1", unusedPort(t), "role: route-container"))
 	c := browser(t, nil)
 	ready := func(want int, text string) {
 		t.Helper()
@@ -494,7 +494,7 @@ func TestMissingHTTPRoot(t *testing.T) {
 
 // A connector of role edge has no effect on an interior router. It causes a warning, and does not affect readiness.
 func TestEdgeConnectorDoesNotAffectInteriorReadiness(t *testing.T) {
-	conf := section("router", "mode: interior", "id: I") + httpListener("web") + section("connector", "host: 127.0.0.1", "port: 1", "role: edge")
+	conf := section("router", "mode: interior", "id: I") + httpListener("web") + section("connector", "host: 127.0.0.1", unusedPort(t), "role: edge")
 	r := start(t, conf)
 	if status, body, _ := r.get(browser(t, nil), "web", "http", "/readyz"); status != 200 {
 		t.Errorf("%d %q, want 200", status, body)

@@ -11,6 +11,7 @@ func (s *Server) samples() []web.Sample {
 	const refusals = "links and connections refused, and connections that failed"
 	list := []web.Sample{
 		{Name: "qdr_build_info", Help: "always 1; the label gives the router's version", Labels: [][2]string{{"version", s.opts.Version}}, Value: 1},
+		{Name: "qdr_slow_consumer_settlements_total", Help: "deliveries settled on behalf of a slow consumer", Counter: true, Value: float64(s.router.SlowConsumerSettlements())},
 		{Name: "qdr_refusals_total", Help: refusals, Counter: true, Labels: [][2]string{{"what", "link"}}, Value: float64(f.LinksRefused)},
 		{Name: "qdr_refusals_total", Help: refusals, Counter: true, Labels: [][2]string{{"what", "connection"}}, Value: float64(f.ConnectionsRefused)},
 		{Name: "qdr_refusals_total", Help: refusals, Counter: true, Labels: [][2]string{{"what", "connection failed"}}, Value: float64(f.ConnectionsFailed)},

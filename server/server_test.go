@@ -19,6 +19,7 @@ import (
 	"qdrouter/amqp"
 	"qdrouter/config"
 	"qdrouter/logging"
+	"qdrouter/tests/freeport"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -262,7 +263,7 @@ func TestRequiredListener(t *testing.T) {
 	if err := srv.Run(t.Context()); !errors.Is(err, errRequiredListener) {
 		t.Errorf("conflict on the only listener: %v", err)
 	}
-	srv, err = New(parse(t, section("connector", "port: 1")+conflict), Options{Logs: logs})
+	srv, err = New(parse(t, section("connector", unusedPort(t))+conflict), Options{Logs: logs})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -706,7 +707,7 @@ func TestEachProblemIsReportedOnce(t *testing.T) {
 		section("listener", "host: 127.0.0.1", "port: 0", "requireSsl: yes"),
 		section("connector", "host: 127.0.0.1", "port: amqpz"),
 		section("listener", "host: 127.0.0.1", "port: 0", "sslProfile: none"),
-		section("connector", "host: 127.0.0.1", "port: 1", "sslProfile: none"),
+		section("connector", "host: 127.0.0.1", unusedPort(t), "sslProfile: none"),
 		section("sslProfile", "name: p", "protocols: TLSv1.4"),
 		section("router", "mode: standalone", "id: R", "usersFile: /none"),
 	} {
@@ -756,3 +757,6 @@ func TestUnusableListenersAndConnectorsAreReported(t *testing.T) {
 		return strings.Contains(r.ConnectorStatus(identity).LastError, "Authentication failed [mech=PLAIN]: Unable to open password file")
 	})
 }
+
+// unusedPort returns the port attribute of a connector whose attempts are refused.
+func unusedPort(t *testing.T) string { return fmt.Sprint("port: ", freeport.Get(t)) }

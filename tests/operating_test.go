@@ -1,10 +1,12 @@
 package tests
 
 import (
+	"strconv"
 	"strings"
 	"testing"
 	"time"
 
+	"qdrouter/tests/freeport"
 	"qdrouter/tests/internal/rig"
 )
 
@@ -14,7 +16,7 @@ func TestToolsReportFailures(t *testing.T) {
 connector {
     name: broker
     host: 127.0.0.1
-    port: 1
+    port: ` + strconv.Itoa(freeport.Get(t)) + `
     role: route-container
 }
 `})

@@ -231,7 +231,7 @@ func (n *Section) AppendAnnotated(b, to []byte, phase byte, node string) []byte 
 	return amqp.EndMap(b, mark, count)
 }
 
-// traceContains reports whether the trace annotation lists a router.
+// TraceContains reports whether the trace annotation lists a router.
 func (n *Section) TraceContains(entry []byte) bool {
 	it, err := amqp.IterList(n.Trace)
 	if err != nil {
