@@ -372,7 +372,7 @@ func TestCheckOfQueues(t *testing.T) {
 		{"a file", section("broker", "dataDir: "+file), file + " is not a directory"},
 		{"below a file", section("broker", "dataDir: "+file+"/b"), "Not a directory"},
 		{"twice", section("broker", "name: a", "dataDir: "+dir) + section("broker", "name: b", "dataDir: "+dir+"/"),
-			"broker 'a' has " + dir + " already"},
+			"broker 'a' already uses " + dir + ": each broker needs its own directory"},
 		{"dead letters to nowhere", section("queue", "name: a", "deadLetterAddress: ded") + section("queue", "name: dead"), "no queue 'ded'"},
 		{"dead letters", section("queue", "name: a", "deadLetterAddress: dead") + section("queue", "name: dead"), "[] <nil>"},
 	}

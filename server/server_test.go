@@ -390,8 +390,8 @@ func TestListenerThatLacksItsMechanism(t *testing.T) {
 	const why = "no SASL mechanism can be offered: this version lacks GSSAPI; it has "
 	kerberos := section("listener", "host: 127.0.0.1", "port: 0", "name: kerberos", "saslMechanisms: GSSAPI")
 	r := start(t, listenerL+kerberos)
-	r.awaitLog("SERVER (error) Listener error on 127.0.0.1:0: T" + why[1:])
-	if st := r.ListenerStatus("listener/127.0.0.1:0:kerberos"); !strings.HasPrefix(st.LastError, "T"+why[1:]) || r.Addr("kerberos") != nil {
+	r.awaitLog("SERVER (error) Listener error on 127.0.0.1:0: N" + why[1:])
+	if st := r.ListenerStatus("listener/127.0.0.1:0:kerberos"); !strings.HasPrefix(st.LastError, "N"+why[1:]) || r.Addr("kerberos") != nil {
 		t.Errorf("it listens on %v, last error %q", r.Addr("kerberos"), st.LastError)
 	}
 	if remarks, err := Check(parse(t, listenerL+kerberos)); err != nil || !strings.Contains(fmt.Sprint(remarks), "it does not listen: "+why) {
