@@ -58,6 +58,15 @@ type Receiver interface {
 	BufferWanted() bool
 }
 
+// pipeConn and websocketConn match a Pipe and a Websocket, and also the types in package transport that embed them.
+type (
+	pipeConn      interface{ asPipe() *Pipe }
+	websocketConn interface{ asWebsocket() *Websocket }
+)
+
+func (p *Pipe) asPipe() *Pipe                { return p }
+func (w *Websocket) asWebsocket() *Websocket { return w }
+
 // New returns the best Socket for nc. Call it once, after the handshake, when AMQP frames are about to flow.
 func New(nc net.Conn) Socket {
 	raw := rawConnOf(nc)
@@ -70,10 +79,10 @@ func New(nc net.Conn) Socket {
 		if tcp, ok := nc.NetConn().(*tlsRawConn); ok && raw != nil {
 			return newTLSSocket(nc, tcp, raw)
 		}
-	case *Websocket:
-		return newWebsocketSocket(nc)
-	case *Pipe:
-		return pipeSocket{nc}
+	case websocketConn:
+		return newWebsocketSocket(nc.asWebsocket())
+	case pipeConn:
+		return pipeSocket{nc.asPipe()}
 	}
 	return newStreamSocket(nc)
 }
@@ -82,8 +91,8 @@ func New(nc net.Conn) Socket {
 // connection, such as TLS, it returns nil. The Socket starts no goroutine.
 func NewPolled(nc net.Conn) Socket {
 	switch c := nc.(type) {
-	case *Pipe:
-		return pipeSocket{c}
+	case pipeConn:
+		return pipeSocket{c.asPipe()}
 	case syscall.Conn:
 		if raw, err := c.SyscallConn(); err == nil {
 			return newTCPSocket(nc, raw)
