@@ -141,7 +141,7 @@ func TestFailoverList(t *testing.T) {
 		{"amqp://[::1]:7,[fe80::2]", "[network-host=::1 port=7 scheme=amqp] [network-host=fe80::2 port=5672]", ""},
 		{"a,,b", "", "no network host in failover item"},
 		{"amqp://:5672", "", "Unable to create listener, bad failover list: no network host"},
-		{"[::1", "", "no ]"},
+		{"[::1", "", "missing ]"},
 	}
 	for _, tt := range tests {
 		list, err := failoverList(tt.urls)

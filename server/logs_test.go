@@ -17,7 +17,7 @@ func TestLogLinesNameTheirSource(t *testing.T) {
 	client.Close()
 	for text, file := range map[string]string{
 		"Connection Opened":           "router/conn.go",
-		"FRAME: 0 <-":                 "router/trace.go",
+		"FRAME: 0 <-":                 "router/framelog.go",
 		"Accepted connection to":      "transport/incoming.go",
 		"Activating management agent": "management/agent.go",
 		"Router started in":           "server/server.go",

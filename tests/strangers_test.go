@@ -56,13 +56,13 @@ listener {
 		leaves          bool // disconnects at once
 		line            string
 	}{
-		{"plain", "", true, "the peer has gone"},
+		{"plain", "", true, "the peer disconnected"},
 		{"plain", "", false, late},
 		{"plain", string(wire.HeaderSASL[:]), false, late},
 		{"plain", string(wire.HeaderAMQP[:]), false, late},
 		{"plain", hello, false, "TLS is not configured on this listener"},
 		{"plain", get, false, "Unknown protocol detected"},
-		{"tls", "", true, "the peer has gone"},
+		{"tls", "", true, "the peer disconnected"},
 		{"tls", "", false, late},
 		{"tls", hello[:len(hello)/2], false, late},
 		{"tls", get, false, "the client does not begin with TLS"},

@@ -231,7 +231,7 @@ func TestCheck(t *testing.T) {
 		{"one port twice", "listener {\n host: 0.0.0.0\n}\nlistener {\n host: 127.0.0.1\n port: 5672\n}\n", nil, 0, "1 warning", "c.conf:6: listener port: 127.0.0.1:5672: it cannot listen: the listener on 0.0.0.0:amqp"},
 		{"one port on two hosts", "listener {\n host: 127.0.0.2\n}\nlistener {\n host: 127.0.0.1\n}\n", nil, 0, "no warnings", ""},
 		{"no connections", "policy {\n maxConnections: 0\n}\n", nil, 0, "1 warning", "c.conf:2: policy maxConnections: it is 0"},
-		{"no such profile", "\nconnector {\n port: 1\n sslProfile: p\n}\n", nil, 0, "1 warning", "c.conf:2: connector: 127.0.0.1:1: no attempt to connect succeeds: "},
+		{"no such profile", "\nconnector {\n port: 1\n sslProfile: p\n}\n", nil, 0, "1 warning", "c.conf:2: connector: 127.0.0.1:1: every connection attempt fails: "},
 		{"routers are no tenants", "router {\n mode: interior\n id: A\n}\nlistener {\n port: 0\n role: inter-router\n multiTenant: yes\n}\n", nil, 0, "1 warning", "'multiTenant' has no effect"},
 		{"policy", "vhost {\n hostname: v\n groups: {\n \"g\": {\"remoteHosts\": \"::2-::1\"}\n }\n}\n", nil, 1, "", "c.conf:1: vhost: Policy 'v' is invalid:"},
 	}

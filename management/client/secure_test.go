@@ -37,7 +37,7 @@ func TestTLS(t *testing.T) {
 			"ConnectionException", "SSL Failure: certificate verify failed"},
 		{"no authority", config(tls.NoClientCert), Options{}, "ConnectionException", "SSL Failure: certificate verify failed"},
 		{"no such file", config(tls.NoClientCert), Options{TrustFile: "nosuchfile"}, "FileNotFoundError", "nosuchfile"},
-		{"no certificate in the file", config(tls.NoClientCert), Options{TrustFile: keyFile}, "SSLException", "no certificate in it"},
+		{"no certificate in the file", config(tls.NoClientCert), Options{TrustFile: keyFile}, "SSLException", "the file contains no certificate"},
 		{"with a certificate", config(tls.RequireAndVerifyClientCert),
 			Options{TrustFile: trusted, Certificate: certFile, Key: keyFile}, "", ""},
 		{"with a certificate and EXTERNAL", config(tls.RequireAndVerifyClientCert),

@@ -75,7 +75,7 @@ func (r *rawRouter) expectErrorClose(t *testing.T, p *rawpeer.Peer, opened bool,
 	}
 	said := fmt.Sprintf("%s %s", condition, description)
 	if description == "connection aborted" {
-		said = "the peer has gone without a word"
+		said = "the peer disconnected without a close frame"
 	}
 	r.log.wait(t, "SERVER (info) [C1] Connection from 127.0.0.1:", "failed: "+said)
 }

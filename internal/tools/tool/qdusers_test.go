@@ -18,7 +18,7 @@ func TestQdusers(t *testing.T) {
 		out, errs string // a part of them
 	}{
 		{"add alice", "hunter2\n", 0, "", ""},
-		{"add alice", "hunter2", 1, "UsersError: alice: there is such a user already\n", ""},
+		{"add alice", "hunter2", 1, "UsersError: alice: the user already exists\n", ""},
 		{"add bob", "\n", 1, "no password given", ""},
 		{"add b:b", "hunter2", 1, "no colon", ""},
 		{"change alice", "hunter2 hunter2", 0, "", ""},
