@@ -636,7 +636,7 @@ func TestR32ConnectionAborted(t *testing.T) {
 			t.Fatal(err)
 		}
 		p.Conn.Close()
-		r.log.wait(t, "SERVER (info) [C1]", "failed: the peer has gone: connection reset by peer")
+		r.log.wait(t, "SERVER (info) [C1]", "failed: the peer disconnected: connection reset by peer")
 		r.checkHealthy(t, before)
 	})
 }

@@ -105,6 +105,7 @@ func Value(v any) string {
 	return fmt.Sprint(v)
 }
 
+// DescriptorName returns the name of a well-known descriptor, or else its value.
 func DescriptorName(d any) string {
 	code, _ := d.(uint64)
 	switch code {
