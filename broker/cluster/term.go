@@ -228,3 +228,8 @@ func (t *Term) completeLoop() {
 		clear(p.changes) // the slice is shared with later proposals, and would keep the messages in memory
 	}
 }
+
+// RequireVersion is [Member.RequireVersion].
+func (t *Term) RequireVersion(version int, feature string) error {
+	return t.member.RequireVersion(version, feature)
+}

@@ -19,7 +19,7 @@ import (
 //
 //	1  the handshake has no version
 //	2  the handshake has a version and names the user who made a request
-const Version = 2
+const Version = 3
 
 // oldestVersion is the oldest protocol version that this program can share a cluster with.
 const oldestVersion = 1

@@ -67,6 +67,10 @@ type Message struct {
 	Arrived       int64  // Unix milliseconds
 	Duplicate     uint64 // hash of the id for duplicate detection; 0 = none
 	Annotations   []byte // encoded map of the message annotations that outcomes have added or changed; nil = none
+
+	// Shared, unless 0, marks the copies of one published message, which have the same Payload. They are enqueued by one batch, and
+	// a store may keep their payload once. The value is unique within the broker. It has no meaning after the batch is applied.
+	Shared uint64
 }
 
 // A Definition is the configuration of a queue. All its numbers are absolute: percentage defaults are already resolved.
@@ -89,6 +93,9 @@ type Definition struct {
 	DuplicateWindow     int    // how many message ids are remembered; 0 = none
 	Lifetime            Lifetime
 	Waypoint            bool // the hosting router sends messages for the address of the queue's name to the queue
+
+	Topic        Topic        `json:",omitzero" since:"3"`
+	Subscription Subscription `json:",omitzero" since:"3"`
 
 	// Replication between sites.
 	Role   Role   `json:",omitempty"`
