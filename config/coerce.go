@@ -22,11 +22,7 @@ func coerce(a *Attribute, value any) (v any, msg string) {
 	case String, Path, EntityID:
 		return toString(value)
 	case Integer:
-		n, msg := toInt(value)
-		if text, ok := value.(string); ok && msg != "" && a.Amount {
-			return parseSize(text)
-		}
-		return n, msg
+		return a.toInteger(value)
 	case Boolean:
 		return toBool(value)
 	case Enum:
@@ -61,8 +57,9 @@ func coerce(a *Attribute, value any) (v any, msg string) {
 func (a *Attribute) plainTypeError(value any) string {
 	switch a.Type {
 	case Integer:
-		if a.Amount {
-			return ""
+		if text, ok := value.(string); ok && (a.Amount || a.Unit != 0) {
+			_, why := a.parseQuantity(text)
+			return why
 		}
 		return fmt.Sprintf("'%v' is not a whole number", value)
 	case Boolean:
@@ -128,6 +125,18 @@ func toString(value any) (s string, msg string) {
 		return "", "Invalid value: expected text, found a list"
 	}
 	return "", fmt.Sprintf("Invalid value: expected text, found type %T", value)
+}
+
+// toInteger converts the value of an integer attribute. 1.19 drops a fraction, but in the newer attributes 0 usually means "no
+// limit", which is not what 0.5 asks for.
+func (a *Attribute) toInteger(value any) (n int64, msg string) {
+	if text, ok := value.(string); ok {
+		return a.ParseInteger(text)
+	}
+	if f, ok := value.(float64); ok && !a.legacyErrors && f != 0 && math.Abs(f) < 1 {
+		return 0, fmt.Sprintf("'%v' is not a whole number", f)
+	}
+	return toInt(value)
 }
 
 // toInt converts a number or its text (CFG B19).

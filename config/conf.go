@@ -135,6 +135,8 @@ func (r *confReader) readFile() {
 		case m != nil:
 			skipping = false
 			r.readSection(m[1])
+		case r.readOneLineSection(full):
+			skipping = false
 		case line == "}" && skipping:
 			skipping = false
 		case line == "}":
@@ -146,8 +148,29 @@ func (r *confReader) readFile() {
 		default:
 			skipping, r.incomplete = true, true
 			r.invalidLine(full, `expected "NAME {" or "}"`)
+			r.adviseOnFormat(line)
 		}
 	}
+}
+
+// yamlStart matches the usual first lines of a YAML file.
+var yamlStart = regexp.MustCompile(`^(---|- +[\w-]+:.*|[\w-]+:)$`)
+
+// adviseOnFormat adds advice to the error for the first line of a file, if the file seems to be in another format.
+func (r *confReader) adviseOnFormat(line string) {
+	switch {
+	case len(r.sections) > 0 || len(r.errors) > 1:
+	case yamlStart.MatchString(line):
+		r.advise("if this is YAML, the file name must end in .yaml or .yml")
+	case strings.HasPrefix(line, "["):
+		r.advise("if this is JSON, the file name must end in .json")
+	}
+}
+
+// advise appends advice to the newest error. 1.19's wording of the error stays as it is.
+func (r *confReader) advise(advice string) {
+	err := r.errors[len(r.errors)-1]
+	err.plain = err.text + " (" + advice + ")"
 }
 
 // readSection reads the attributes of a section up to its closing brace.
@@ -208,6 +231,12 @@ func (r *confReader) readAttribute(full string, unquoted bool) (key string, valu
 		}
 	}
 	line := stripComment(full)
+	if !unquoted && strings.HasSuffix(line, "}") {
+		if m := inlineMapLine.FindStringSubmatch(full); m != nil && jsonKeys[camelCase(m[1])] {
+			value, ok := r.readInlineMap(m[1], m[2])
+			return m[1], value, ok
+		}
+	}
 	if endsWithBrace(line) && mapLine.MatchString(line) {
 		key := keyOf(line)
 		if !unquoted && (key == "openProperties" || (jsonKeys[camelCase(key)] && r.jsonAhead())) {
@@ -241,6 +270,9 @@ func (r *confReader) decodeScalar(key, raw string, unquoted bool) (string, any, 
 	value, err := unescape(raw)
 	if err != nil {
 		r.errorf(r.next, key, "%v", err)
+		if quoted := strings.TrimRight(raw, ",;"); len(quoted) > 1 && quoted[0] == '"' && quoted[len(quoted)-1] == '"' {
+			r.errors[len(r.errors)-1].plain = "values are written without quotes; remove them"
+		}
 		return key, nil, false
 	}
 	return key, value, true
@@ -250,6 +282,12 @@ func (r *confReader) decodeScalar(key, raw string, unquoted bool) (string, any, 
 func (r *confReader) readMap(name string, unquoted bool, depth int) map[string]any {
 	start := r.next
 	m := map[string]any{}
+	set := func(key string, line int, value any) {
+		if _, ok := m[key]; ok {
+			r.warnings = append(r.warnings, repeatedKey(line, key))
+		}
+		m[key] = value
+	}
 	for {
 		full, ok := r.nextLine()
 		if !ok {
@@ -260,14 +298,15 @@ func (r *confReader) readMap(name string, unquoted bool, depth int) map[string]a
 		if line == "}" || (unquoted && line == "},") {
 			return m
 		}
+		at := r.next
 		if sub := mapLine.FindStringSubmatch(line); sub != nil {
 			if depth == maxNesting {
 				r.errorf(r.next, "", "more than %d levels of nesting", maxNesting)
 			} else {
-				m[sub[1]] = r.readMap(sub[1], unquoted, depth+1)
+				set(sub[1], at, r.readMap(sub[1], unquoted, depth+1))
 			}
 		} else if key, value, ok := r.readAttribute(full, unquoted); ok {
-			m[key] = value
+			set(key, at, value)
 		}
 	}
 }
@@ -286,11 +325,12 @@ func (r *confReader) readJSONMap(key string) (map[string]any, bool) {
 	start := r.next
 	j := &jsonReader{text: r.text, pos: r.start, line: r.next + 1, lax: true}
 	m := map[string]any{}
-	if err := j.readMembers(1, func(key string, _ int, v any) { m[key] = v }); err != nil {
+	if err := j.readMembers(1, j.setMember(m)); err != nil {
 		r.errorf(err.line, key, "%s", err.text)
 		r.skipJSON()
 		return nil, false
 	}
+	r.warnings = append(r.warnings, j.repeatedKeys...)
 	for r.next < j.line {
 		r.start += len(r.lines[r.next]) + 1
 		r.next++

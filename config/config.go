@@ -2,7 +2,8 @@ package config
 
 // Config is a configuration file that was read and checked.
 type Config struct {
-	Path string
+	Path    string
+	Options Options // with which the file was read; a reload uses them again
 
 	// Entities are in file order, followed by a default router and policy if the file lacks them (CFG B26), and then by the vhosts
 	// of policyDir. Sections that 1.19 drops with a warning (CFG D1 to D5) are omitted. The router always has an id, which may be
@@ -15,6 +16,13 @@ type Config struct {
 	// Unimplemented lists the features that the file uses and this router does not implement, without duplicates. An item is a
 	// section ("console"), or a section and a setting ("listener http").
 	Unimplemented []string
+}
+
+// Options control how a configuration file is read.
+type Options struct {
+	// LookupEnv, if not nil, supplies the variables for ${NAME} and ${NAME:-default} in values. A variable that is not set and has
+	// no default is an error. If LookupEnv is nil, such text is taken literally, with a warning.
+	LookupEnv func(name string) (value string, set bool)
 }
 
 // A Warning is a log event of module Module with level "warning" or "error".

@@ -32,6 +32,18 @@ type jsonReader struct {
 	pos  int // offset of the next byte
 	line int // line that contains pos, starting at 1
 	lax  bool
+
+	repeatedKeys []lineWarning // found so far in nested maps
+}
+
+// setMember returns a function for readMembers that fills m.
+func (r *jsonReader) setMember(m map[string]any) func(key string, line int, v any) {
+	return func(key string, line int, v any) {
+		if _, ok := m[key]; ok {
+			r.repeatedKeys = append(r.repeatedKeys, repeatedKey(line, key))
+		}
+		m[key] = v
+	}
 }
 
 func (r *jsonReader) errorf(format string, args ...any) *syntaxError {
@@ -86,7 +98,7 @@ func (r *jsonReader) readValue(depth int) (any, *syntaxError) {
 	switch c := r.peek(); c {
 	case '{':
 		m := map[string]any{}
-		err := r.readObject(depth, func(key string, _ int, v any) { m[key] = v })
+		err := r.readObject(depth, r.setMember(m))
 		return m, err
 	case '[':
 		list := []any{}
@@ -167,7 +179,14 @@ func (r *jsonReader) readItems(closing byte, item func() *syntaxError) *syntaxEr
 			return nil
 		case ',':
 			r.pos++
-			if r.lax && r.peek() == closing {
+			if line := r.line; r.peek() == closing && !r.lax {
+				err := item()
+				if err != nil {
+					err.plain = fmt.Sprintf(`JSON allows no comma before "%c"; remove the comma on line %d`, closing, line)
+				}
+				return err
+			}
+			if r.peek() == closing {
 				r.pos++
 				return nil
 			}
@@ -358,6 +377,7 @@ func readJSON(text string) ([]*section, *syntaxError) {
 			err = r.errorf(`a section must be a list of a name and a map: ["listener", {"port": "amqp"}]`)
 		}
 		if err == nil {
+			s.repeatedKeys, r.repeatedKeys = r.repeatedKeys, nil
 			sections = append(sections, s)
 		}
 		return err

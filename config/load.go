@@ -1,16 +1,15 @@
 package config
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
-	"unicode/utf8"
 
 	"qdrouter/internal/safefile"
+	"qdrouter/internal/textfile"
 )
 
 // Load reads and validates the configuration file at path and the files in its policyDir (CFG A25).
@@ -18,8 +17,11 @@ import (
 // The Config is never nil. On error it holds Path and the Warnings collected so far, which the caller should still log. The error
 // text has one line for each problem, starting with its location. The error is a *FileError if the file is unreadable or empty, and
 // otherwise a *LoadError.
-func Load(path string) (*Config, error) {
-	l := &loader{config: &Config{Path: path}}
+func Load(path string) (*Config, error) { return LoadWith(path, Options{}) }
+
+// LoadWith is like Load, with options.
+func LoadWith(path string, options Options) (*Config, error) {
+	l := &loader{config: &Config{Path: path, Options: options}}
 	data, err := readFile(path)
 	if err != nil {
 		return l.config, err
@@ -145,29 +147,21 @@ func btoi(b bool) int {
 // readSections parses a file into sections and translates obsolete names. If complete is false, an error has been recorded and some
 // sections may be missing.
 func (l *loader) readSections(file string, format Format, data []byte) (sections []*section, complete bool) {
-	data = bytes.TrimPrefix(data, []byte("\uFEFF")) // CFG B11a
-	data = bytes.ReplaceAll(data, []byte("\r\n"), []byte("\n"))
-	data = bytes.ReplaceAll(data, []byte("\r"), []byte("\n"))
-	if !utf8.Valid(data) {
-		line := 1
-		for part := range bytes.Lines(data) {
-			if !utf8.Valid(part) {
-				break
-			}
-			line++
-		}
-		l.addSyntaxErrors(file, &syntaxError{line: line, text: "invalid UTF-8"})
+	text, decodeErr := textfile.DecodeUnicode(data) // CFG B11a
+	if e, ok := errors.AsType[*textfile.Error](decodeErr); ok {
+		legacy, _, _ := strings.Cut(e.Cause, ":")
+		l.addSyntaxErrors(file, &syntaxError{line: e.Line, text: legacy, plain: e.Advice()})
 		return nil, false
 	}
 	complete = true
 	var err *syntaxError
 	switch format {
 	case FormatJSON:
-		sections, err = readJSON(string(data))
+		sections, err = readJSON(text)
 	case FormatYAML:
-		sections, err = readYAML(string(data))
+		sections, err = readYAML(text)
 	default:
-		r := readConf(string(data))
+		r := readConf(text)
 		l.addLineWarnings(file, r.warnings...)
 		l.addSyntaxErrors(file, r.errors...)
 		sections, complete = r.sections, !r.incomplete
@@ -175,6 +169,13 @@ func (l *loader) readSections(file string, format Format, data []byte) (sections
 	if err != nil {
 		l.addSyntaxErrors(file, err)
 		complete = false // JSON and YAML parsing stops at the first error
+	}
+	lookup := l.config.Options.LookupEnv
+	for _, s := range sections {
+		l.addLineWarnings(file, findSlips(s, format, lookup != nil)...)
+		if lookup != nil {
+			l.addSyntaxErrors(file, expandSection(s, lookup)...)
+		}
 	}
 	t := translate(sections)
 	l.addLineWarnings(file, t.warnings...)

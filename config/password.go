@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"qdrouter/internal/safefile"
+	"qdrouter/internal/textfile"
 )
 
 // PasswordKind identifies the entity that a password belongs to, which determines the prefixes it may have (CFG S4).
@@ -35,8 +36,7 @@ func ResolvePassword(kind PasswordKind, value string) (password string, warnings
 		return "", nil, ErrNoVariable
 	}
 	if path, ok := strings.CutPrefix(value, "file:"); ok {
-		password, err := readPassword(path)
-		return password, nil, err
+		return readPassword(path)
 	}
 	if text, ok := strings.CutPrefix(value, "literal:"); ok && kind == SSLProfilePassword {
 		value = text
@@ -55,18 +55,31 @@ func (e *passwordError) Error() string { return e.text }
 var ErrNoVariable error = &passwordError{"Failed to find a password in the environment variable"}
 
 // readPassword reads the first line of a password file.
-func readPassword(path string) (string, error) {
+func readPassword(path string) (password string, warnings []Warning, err error) {
 	data, err := safefile.Read(path, safefile.Small)
+	var text string
 	if err == nil {
-		line, _, _ := strings.Cut(string(data[:min(len(data), maxPassword)]), "\n")
-		return strings.TrimRight(line, "\r"), nil
+		text, err = textfile.Decode(data)
+	}
+	if err == nil {
+		line, _, _ := strings.Cut(text, "\n")
+		warn := func(format string, args ...any) {
+			warnings = append(warnings, Warning{Module: "CONN_MGR", Level: "warning", Text: fmt.Sprintf(format, args...)})
+		}
+		if len(line) > maxPassword {
+			line = line[:maxPassword]
+			warn("Only the first %d bytes of the password in %s are used", maxPassword, path)
+		} else if line != strings.TrimSpace(line) {
+			warn("The password in %s starts or ends with white space, which is part of the password", path)
+		}
+		return line, warnings, nil
 	}
 	var pathErr *os.PathError
 	if errors.As(err, &pathErr) {
 		err = pathErr.Err
 	}
 	why := err.Error() // capitalized below, to match C's strerror
-	return "", &passwordError{fmt.Sprintf("Unable to open password file %s, error: %s", path, strings.ToUpper(why[:1])+why[1:])}
+	return "", nil, &passwordError{fmt.Sprintf("Unable to open password file %s, error: %s", path, strings.ToUpper(why[:1])+why[1:])}
 }
 
 // Password returns the resolved password of an sslProfile or connector, or "" if it has none (CFG S4 to S6). A password file may be
@@ -81,8 +94,8 @@ func (e *Entity) Password() (password string, warnings []Warning, err error) {
 	case e.Type.Name == "sslProfile" && e.Has("passwordFile"):
 		warning := Warning{Module: "CONN_MGR", Level: "warning", Text: "Attribute passwordFile of entity sslProfile has been deprecated. " +
 			"Use password field with the file: prefix instead."}
-		password, err := readPassword(e.Str("passwordFile"))
-		return password, []Warning{warning}, err
+		password, warnings, err := readPassword(e.Str("passwordFile"))
+		return password, append([]Warning{warning}, warnings...), err
 	}
 	return "", nil, nil
 }

@@ -33,6 +33,8 @@ func (c *Config) Unreached() []*Problem {
 		role, known := roles[name]
 		text := ""
 		switch {
+		case name == "" && e.Type.Name == "router.config.linkRoute" && c.Router().Str("mode") == "interior":
+			continue // it sends such links towards the router that has the container
 		case name == "":
 			text = "neither connection nor containerId is set, so the section is never activated"
 		case known && role != "route-container":

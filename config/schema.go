@@ -43,6 +43,7 @@ type Attribute struct {
 	Graph           bool       // a number worth plotting over time
 	Hidden          bool       // a secret: see Mask
 	Amount          bool       // a size in bytes, which may have a suffix such as 512M or 4G
+	Unit            Unit       // of a duration, which may also be written as 30s or 5m; implied by a name that ends in Seconds
 	New             bool       // not in 1.19; if read-only, it is still listed by default
 	Deprecated      bool       // accepted but obsolete
 	DeprecationName string     // an older name still accepted on input (CFG B30)
@@ -50,6 +51,8 @@ type Attribute struct {
 	Format          CellFormat // how qdstat formats the value
 	Counter         bool       // monotonic; qdstat --watch shows the increase
 	Description     string
+
+	legacyErrors bool // 1.19 has the attribute, so text that is not a number gets 1.19's error
 }
 
 // CellFormat is how qdstat shows a value.
@@ -225,6 +228,10 @@ func resolveTypes(table []EntityType) []*EntityType {
 				}
 			}
 		}
+		resolveAttributes(t.Attributes, t.New)
+		for _, arguments := range t.Arguments {
+			resolveAttributes(arguments, true)
+		}
 		t.all = t.Attributes
 		if t.Name != "entity" {
 			t.all = slices.Concat(t.Attributes, byName["entity"].Attributes)
@@ -233,6 +240,17 @@ func resolveTypes(table []EntityType) []*EntityType {
 		linked[i] = &t
 	}
 	return linked
+}
+
+// resolveAttributes sets the fields that follow from the others.
+func resolveAttributes(attributes []Attribute, inNewType bool) {
+	for i := range attributes {
+		a := &attributes[i]
+		a.legacyErrors = !inNewType && !a.New
+		if a.Type == Integer && a.Unit == 0 && strings.HasSuffix(a.Name, "Seconds") {
+			a.Unit = Seconds
+		}
+	}
 }
 
 func indexTypes(types []*EntityType) map[string]*EntityType {

@@ -11,6 +11,8 @@ type section struct {
 	line   int
 	attrs  []attr
 	broken map[string]bool // attributes that could not be parsed; their errors are already recorded
+
+	repeatedKeys []lineWarning // of the maps inside the attributes
 }
 
 // An attr is one attribute of a section. If a name is repeated, the last one wins (CFG B16).
@@ -18,10 +20,13 @@ type attr struct {
 	name  string
 	value any // see Normalize
 	line  int
+
+	merged bool // from a YAML merge key, so it is meant to be overridden
+	empty  bool // nothing follows the colon in YAML, not even null
 }
 
 func (s *section) add(name string, value any, line int) {
-	s.attrs = append(s.attrs, attr{name, value, line})
+	s.attrs = append(s.attrs, attr{name: name, value: value, line: line})
 }
 
 func (s *section) addBroken(name string) {

@@ -117,7 +117,10 @@ func (g *VhostGroup) value(name string) any {
 func (g *VhostGroup) Has(name string) bool { return g.attrs[name] != nil }
 
 // Int returns the value of an integer setting.
-func (g *VhostGroup) Int(name string) int64 { n, _ := toInt(g.value(name)); return n }
+func (g *VhostGroup) Int(name string) int64 {
+	n, _ := groupType.Attribute(name).toInteger(g.value(name))
+	return n
+}
 
 // Bool returns the value of a boolean setting.
 func (g *VhostGroup) Bool(name string) bool { b, _ := toBool(g.value(name)); return b }

@@ -105,6 +105,9 @@ func (c *vhostChecker) checkGroup(where string, group map[string]any) string {
 			if key == "maxConnectionsPerUser" || key == "maxConnectionsPerHost" {
 				limit = maxVhostConnections
 			}
+			if n, msg := a.toInteger(value); msg == "" && a.Amount {
+				value = n
+			}
 			if msg := checkLimit(value, limit); msg != "" {
 				return fmt.Sprintf("option '%s' has error '%s'.", key, msg)
 			}

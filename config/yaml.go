@@ -23,7 +23,7 @@ const (
 // readYAML reads the YAML format: a list of maps with one key, which is the name of
 // a section, or one map from such names to a section or a list of sections.
 func readYAML(text string) ([]*section, *syntaxError) {
-	var doc, second yaml.Node
+	var doc yaml.Node
 	dec := yaml.NewDecoder(strings.NewReader(text))
 	switch err := dec.Decode(&doc); {
 	case errors.Is(err, io.EOF):
@@ -31,11 +31,18 @@ func readYAML(text string) ([]*section, *syntaxError) {
 	case err != nil:
 		return nil, yamlError(err)
 	}
-	if err := dec.Decode(&second); !errors.Is(err, io.EOF) {
+	for {
+		var next yaml.Node
+		err := dec.Decode(&next)
+		if errors.Is(err, io.EOF) {
+			break
+		}
 		if err != nil {
 			return nil, yamlError(err)
 		}
-		return nil, &syntaxError{line: second.Line, text: "the file contains more than one YAML document"}
+		if !isNull(next.Content[0]) { // a "---" at the end starts an empty document
+			return nil, &syntaxError{line: next.Line, text: "the file contains more than one YAML document"}
+		}
 	}
 	r := &yamlReader{limit: maxYAMLNodes + yamlNodesPerByte*len(text)}
 	err := r.readFile(doc.Content[0])
@@ -52,7 +59,11 @@ func yamlError(err error) *syntaxError {
 		return &syntaxError{text: text}
 	}
 	line, _ := strconv.Atoi(m[1])
-	return &syntaxError{line: line, text: strings.TrimPrefix(text, m[0])}
+	e := &syntaxError{line: line, text: strings.TrimPrefix(text, m[0])}
+	if e.text == "found character that cannot start any token" {
+		e.plain = e.text + " (indent with spaces, not tabs, and quote a value that starts with @, ` or %)"
+	}
+	return e
 }
 
 type yamlReader struct {
@@ -160,6 +171,16 @@ func (r *yamlReader) mapEntries(n *yaml.Node, depth int) (list []*yaml.Node, err
 	return append(list, own...), nil
 }
 
+// ownNodes returns the number of keys and values of a map that do not come from a merge key.
+func ownNodes(n *yaml.Node) (count int) {
+	for i := 0; i < len(n.Content); i += 2 {
+		if n.Content[i].ShortTag() != "!!merge" {
+			count += 2
+		}
+	}
+	return count
+}
+
 // readSection reads one section; a missing value is a section without attributes.
 func (r *yamlReader) readSection(name, value *yaml.Node, line int) *syntaxError {
 	value, err := r.visit(value, 2)
@@ -181,6 +202,7 @@ func (r *yamlReader) readSection(name, value *yaml.Node, line int) *syntaxError 
 	if err != nil {
 		return err
 	}
+	merged := len(content) - ownNodes(value)
 	for i := 0; i < len(content); i += 2 {
 		key := content[i]
 		if key.Kind != yaml.ScalarNode {
@@ -190,21 +212,20 @@ func (r *yamlReader) readSection(name, value *yaml.Node, line int) *syntaxError 
 		if err != nil {
 			return err
 		}
-		attr := camelCase(key.Value)
+		a := attr{name: camelCase(key.Value), line: key.Line, merged: i < merged}
 		switch {
 		case isNull(v):
-			s.add(attr, nil, key.Line)
+			a.empty = v.Value == ""
 		case v.Kind == yaml.ScalarNode:
 			// Keep the text and let the schema convert it. Then "no" can be either a boolean or a value of stripAnnotations, and
 			// 010 stays as it was written.
-			s.add(attr, v.Value, key.Line)
+			a.value = v.Value
 		default:
-			native, err := r.readValue(v, 3)
-			if err != nil {
+			if a.value, err = r.readValue(v, 3); err != nil {
 				return err
 			}
-			s.add(attr, native, key.Line)
 		}
+		s.attrs = append(s.attrs, a)
 	}
 	return nil
 }
@@ -222,6 +243,7 @@ func (r *yamlReader) readValue(n *yaml.Node, depth int) (any, *syntaxError) {
 			return nil, err
 		}
 		m := make(map[string]any, len(content)/2)
+		merged, own := len(content)-ownNodes(n), map[string]bool{}
 		for i := 0; i < len(content); i += 2 {
 			key := content[i]
 			if key.Kind != yaml.ScalarNode {
@@ -231,7 +253,11 @@ func (r *yamlReader) readValue(n *yaml.Node, depth int) (any, *syntaxError) {
 			if err != nil {
 				return nil, err
 			}
-			m[key.Value] = v
+			if own[key.Value] {
+				s := r.sections[len(r.sections)-1]
+				s.repeatedKeys = append(s.repeatedKeys, repeatedKey(key.Line, key.Value))
+			}
+			m[key.Value], own[key.Value] = v, i >= merged
 		}
 		return m, nil
 	case yaml.SequenceNode:

@@ -1,0 +1,89 @@
+package config
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+	"unicode/utf8"
+
+	"qdrouter/address"
+)
+
+// variableReference matches ${NAME} and ${NAME:-default} at the start of a text.
+var variableReference = regexp.MustCompile(`^\$\{([A-Za-z_][A-Za-z0-9_]*)(:-[^{}]*)?\}`)
+
+// expandSection substitutes environment variables in the values of a section. It runs after parsing, so a variable cannot add an
+// attribute or a section. An attribute that fails is removed, so that its unexpanded value causes no second error.
+func expandSection(s *section, lookup func(string) (string, bool)) (errs []*syntaxError) {
+	kept := s.attrs[:0]
+	for _, a := range s.attrs {
+		var err error
+		a.value, err = mapStrings(a.value, func(text string) (string, error) { return expand(text, s.name == "vhost", lookup) })
+		if err != nil {
+			errs = append(errs, &syntaxError{line: a.line, section: s.name, attr: a.name, text: err.Error()})
+			s.addBroken(a.name)
+			continue
+		}
+		kept = append(kept, a)
+	}
+	s.attrs = kept
+	return errs
+}
+
+// mapStrings replaces each string in a value, which may be a map or a list, by the result of f. It stops at the first error.
+func mapStrings(value any, f func(string) (string, error)) (result any, err error) {
+	switch v := value.(type) {
+	case string:
+		return f(v)
+	case []any:
+		for i := range v {
+			if v[i], err = mapStrings(v[i], f); err != nil {
+				return nil, err
+			}
+		}
+	case map[string]any:
+		for _, key := range slices.Sorted(maps.Keys(v)) {
+			if v[key], err = mapStrings(v[key], f); err != nil {
+				return nil, err
+			}
+		}
+	}
+	return value, nil
+}
+
+// expand substitutes the variables in text, but not in their values. In a vhost, ${user} belongs to the policy. Errors quote only
+// the name of a variable, because the text may be a password.
+func expand(text string, inVhost bool, lookup func(string) (string, bool)) (string, error) {
+	var b strings.Builder
+	for {
+		i := strings.Index(text, "${")
+		if i < 0 {
+			return b.String() + text, nil
+		}
+		if before, escaped := strings.CutSuffix(text[:i], "$"); escaped {
+			b.WriteString(before + "${")
+			text = text[i+len("${"):]
+			continue
+		}
+		m := variableReference.FindStringSubmatch(text[i:])
+		if m == nil {
+			return "", errors.New(`"${" starts neither ${NAME} nor ${NAME:-default}; write "$${" for the characters themselves`)
+		}
+		value, set := lookup(m[1])
+		switch fallback, hasFallback := strings.CutPrefix(m[2], ":-"); {
+		case inVhost && m[0] == address.UserToken:
+			value = m[0]
+		case value == "" && hasFallback:
+			value = fallback
+		case !set:
+			return "", fmt.Errorf("the environment variable %s is not set; set it, or write ${%[1]s:-default}", m[1])
+		case !utf8.ValidString(value):
+			return "", fmt.Errorf("the environment variable %s is not valid UTF-8", m[1])
+		}
+		b.WriteString(text[:i] + value)
+		text = text[i+len(m[0]):]
+	}
+}
