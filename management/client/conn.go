@@ -228,16 +228,22 @@ func (c *Conn) runStep(ctx context.Context, doing string, f func(context.Context
 	limited, cancel := context.WithTimeout(ctx, c.opts.Timeout)
 	defer cancel()
 	err := f(limited)
+	var netErr net.Error
+	if err != nil && ctx.Err() == nil && (limited.Err() != nil || (errors.As(err, &netErr) && netErr.Timeout())) {
+		return Failf(classTimeout, "Connection %s timed out: %s", c.opts.URL, doing)
+	}
+	return c.classify(ctx, err)
+}
+
+// classify returns the error of a step as a Failure, or the context's error if the caller has cancelled.
+func (c *Conn) classify(ctx context.Context, err error) error {
 	var failure *Failure
 	var ended *remoteCloseError
-	var netErr net.Error
 	switch {
 	case err == nil:
 		return nil
 	case ctx.Err() != nil:
 		return ctx.Err()
-	case limited.Err() != nil || (errors.As(err, &netErr) && netErr.Timeout()):
-		return Failf(classTimeout, "Connection %s timed out: %s", c.opts.URL, doing)
 	case errors.As(err, &failure):
 		return err
 	case errors.As(err, &ended) && ended.reason != nil:

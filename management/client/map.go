@@ -116,6 +116,9 @@ func keyText(key any) string {
 	}
 }
 
+// FromAMQP converts a decoded AMQP value to one of this package's values, which AppendJSON can format.
+func FromAMQP(v any) any { return fromAMQP(v) }
+
 // Encode returns the AMQP encoding of one of this package's values, keeping the order of maps. It is for code that implements a
 // [Call].
 func Encode(v any) amqp.Raw { return amqp.AppendValue(nil, toAMQP(v)) }

@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"qdrouter/internal/safefile"
+	"qdrouter/internal/textfile"
 	"qdrouter/management/client"
 )
 
@@ -102,7 +103,13 @@ func (c *Connection) clientOptions() (client.Options, error) {
 	if err := readPassword(&opts.KeyPassword, c.keyPasswordFile); err != nil {
 		return client.Options{}, err
 	}
-	return opts, readPassword(&opts.Password, c.userPasswordFile)
+	if err := readPassword(&opts.Password, c.userPasswordFile); err != nil {
+		return client.Options{}, err
+	}
+	if c.userPasswordFile != "" && opts.User != "" && opts.Password == "" {
+		return client.Options{}, fmt.Errorf("%s: the password file is empty", c.userPasswordFile)
+	}
+	return opts, nil
 }
 
 func firstNonEmpty(a, b string) string {
@@ -117,11 +124,15 @@ func readPassword(password *string, file string) error {
 	if file == "" {
 		return nil
 	}
-	text, err := safefile.ReadArgument(file, safefile.Small)
+	data, err := safefile.ReadArgument(file, safefile.Small)
 	if err != nil {
 		return err
 	}
-	*password = strings.TrimSpace(string(text))
+	text, err := textfile.Decode(data)
+	if err != nil {
+		return fmt.Errorf("%s: %w", file, err)
+	}
+	*password = strings.TrimSpace(text)
 	return nil
 }
 

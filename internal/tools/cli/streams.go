@@ -29,6 +29,14 @@ func (s Streams) Flush() error {
 	return nil
 }
 
+// Data returns a writer for data that another program may read. It is Out on a terminal, and otherwise Out without escaping.
+func (s Streams) Data() io.Writer {
+	if w, ok := s.Out.(escapingWriter); ok && !s.Terminal {
+		return w.out
+	}
+	return s.Out
+}
+
 // An escapingWriter escapes invisible characters, so that names from a router cannot control the terminal. Each write
 // must consist of whole characters.
 type escapingWriter struct{ out *bufio.Writer }

@@ -5,13 +5,19 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"qdrouter/config"
 )
 
-// Seconds is a flag value that is a duration in seconds.
+// Seconds is a flag value that is a duration: a number of seconds, or a text such as 500ms or 2m.
 type Seconds float64
 
 // Set implements pflag.Value.
 func (s *Seconds) Set(text string) error {
+	if d, msg := config.ParseDuration(text); msg == "" {
+		*s = Seconds(d.Seconds())
+		return nil
+	}
 	v, err := strconv.ParseFloat(strings.TrimSpace(text), 64)
 	if err == nil && math.IsNaN(v) {
 		return strconv.ErrRange

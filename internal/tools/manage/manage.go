@@ -16,6 +16,8 @@ import (
 	"strings"
 
 	"qdrouter/config"
+	"qdrouter/internal/safefile"
+	"qdrouter/internal/textfile"
 	"qdrouter/internal/tools/cli"
 	"qdrouter/management/client"
 )
@@ -228,11 +230,15 @@ func (t *Task) requestEach(in io.Reader, notes io.Writer, done string, request f
 		}
 		return t.formatJSON(request(expandType(attributes)))
 	}
-	text, err := io.ReadAll(in)
+	data, err := textfile.ReadAll(in, safefile.Large)
 	if err != nil {
 		return nil, err
 	}
-	input, err := client.ParseJSON(text)
+	text, err := textfile.DecodeUnicode(data)
+	if err != nil {
+		return nil, client.Failf("UnicodeDecodeError", "stdin: %w", err)
+	}
+	input, err := client.ParseJSON([]byte(text))
 	if err != nil {
 		return nil, client.Failf("JSONDecodeError", "stdin: %w", err)
 	}

@@ -59,7 +59,7 @@ func parseAttributeValue(name, text, typeName string) (any, error) {
 	if attribute.Type != config.Integer {
 		return text, nil
 	}
-	n, msg := config.ParseInt(text)
+	n, msg := attribute.ParseInteger(text)
 	if msg != "" {
 		return nil, client.Failf("ValueError", "%s", msg)
 	}

@@ -2,6 +2,7 @@ package tool
 
 import (
 	"context"
+	"slices"
 	"strings"
 
 	"qdrouter/config"
@@ -30,6 +31,14 @@ func Qdmanage(version string) *cli.Command {
 	flags.StringVar(&options.Properties, "properties", "",
 		"send `PROPERTIES`, a JSON map, as the application properties of a non-standard operation")
 
+	var messages manage.MessageOptions
+	messageFlags := cli.NewFlags()
+	messageFlags.IntVar(&messages.Count, "count", 1, "send each body `N` times, or receive N messages; 0 receives until interrupted (default 1)")
+	messageFlags.BoolVar(&messages.Durable, "durable", false, "send durable messages, which a queue with a dataDir keeps across restarts")
+	messageFlags.Var(&messages.TTL, "ttl", "let sent messages expire after `DURATION`, such as 30s or 5m")
+	messageFlags.BoolVar(&messages.JSON, "json", false, "print each received message with its properties, as one line of JSON")
+	cli.MarkAdded(messageFlags, "count", "durable", "ttl", "json")
+
 	values := connection.Values()
 	for _, t := range config.Types() {
 		if t.Kind != config.KindBase && t.Kind != config.KindEmbedded {
@@ -39,17 +48,30 @@ func Qdmanage(version string) *cli.Command {
 	return &cli.Command{
 		Name: "qdmanage <operation>",
 		Intro: "Standard operations: " + strings.Join(manage.Operations, ", ") + ". For clusters, queues and replication: " + strings.Join(manage.Own(), ", ") +
-			". GET-OPERATIONS lists all operations.",
+			". GET-OPERATIONS lists all operations. To try an address: send ADDRESS BODY..., receive ADDRESS.",
 		Version:   version,
 		Arguments: true,
-		First:     strings.Fields(strings.ToLower(strings.Join(append(manage.Own(), manage.Operations...), " "))),
+		First:     strings.Fields(strings.ToLower(strings.Join(slices.Concat(manage.Own(), manage.Operations, manage.MessageOperations), " "))),
 		Values:    values,
 		Groups: []cli.Group{
 			{Flags: common},
 			{Flags: flags},
+			{Title: "Options of send and receive", Flags: messageFlags,
+				Intro: "send also takes --body TEXT, --stdin for one message per line, and --properties for the application properties. " +
+					"receive removes the messages that it prints; browse shows those of a queue without removing them."},
 			{Title: "Connection Options", Flags: connection.Flags()},
 		},
 		Run: func(ctx context.Context, args []string, s cli.Streams) error {
+			if len(args) > 0 && slices.Contains(manage.MessageOperations, strings.ToLower(args[0])) {
+				messages.Stdin, messages.Properties = options.Stdin, options.Properties
+				if flags.Changed("body") {
+					messages.Body = &options.Body
+				}
+				return runMessageOperation(ctx, args, messages, &connection, s, flags, messageFlags)
+			}
+			if err := refuseFlags("is only for send and receive", nil, messageFlags); err != nil {
+				return err
+			}
 			options.Indent = int(indent)
 			options.Named, options.Identified = flags.Changed("name"), flags.Changed("identity")
 			task, err := manage.Parse(args, options)
