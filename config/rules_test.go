@@ -47,7 +47,7 @@ func TestRulesAcrossEntities(t *testing.T) {
 		{name: "router id too long (B29)", file: "router {\n id: " + strings.Repeat("é", 128) + "\n}",
 			problems: []string{"2 router.id: Router ID \"" + strings.Repeat("é", 128) + "\" exceeds the maximum allowed length (127 characters)"}},
 		{name: "router id of 127 characters", file: "router {\n id: " + strings.Repeat("é", 127) + "\n}", want: "router(id=" + strings.Repeat("é", 127) + ")"},
-		{name: "router id with a control character (B7)", file: "router {\n id: abc\\bdef\n}",
+		{name: "router id with a control character (B7)", file: "router {\n id: abc\\bdef\n}", warnings: []string{slip("id", "router", controlSlip)},
 			problems: []string{"2 router.id: Router id attribute containing character '\b' in id 'abc\bdef' is disallowed."}},
 		{name: "router id with a blank", file: "router {\n id: abc def\n}",
 			problems: []string{"2 router.id: Router id attribute containing character ' ' in id 'abc def' is disallowed."}},

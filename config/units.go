@@ -33,13 +33,14 @@ func (a *Attribute) ParseInteger(text string) (n int64, msg string) {
 		return n, msg
 	}
 	n, why := a.parseQuantity(text)
-	if why != "" && a.legacyErrors && !startsWithNumber.MatchString(text) {
+	if why != "" && a.legacyErrors && !numberWithSuffix.MatchString(text) {
 		return 0, msg
 	}
 	return n, why
 }
 
-var startsWithNumber = regexp.MustCompile(`^\s*[+-]?\.?\d`)
+// numberWithSuffix matches an attempt at a size or a duration.
+var numberWithSuffix = regexp.MustCompile(`^\s*[+-]?\.?\d.*\pL\s*$`)
 
 func (a *Attribute) parseQuantity(text string) (n int64, msg string) {
 	if a.Amount {

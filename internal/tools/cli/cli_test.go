@@ -255,7 +255,9 @@ func TestNumbers(t *testing.T) {
 		{set(new(Seconds), "1e-3"), "0.001"},
 		{set(new(Seconds), "inf"), "+Inf"},
 		{set(new(Seconds), "nan"), "error"},
-		{set(new(Seconds), "5s"), "error"},
+		{set(new(Seconds), "1m30s"), "90"},
+		{set(new(Seconds), "500ms"), "0.5"},
+		{set(new(Seconds), "5x"), "error"},
 	} {
 		if tt.got != tt.want {
 			t.Errorf("%q, want %q", tt.got, tt.want)

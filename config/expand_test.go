@@ -1,0 +1,40 @@
+package config
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+func TestExpandEnvironment(t *testing.T) {
+	environment := map[string]string{"ID": "A", "EMPTY": "", "SIZE": "64K", "TRICKY": "a\"\\ # ${ID}\n}", "user": "root", "LATIN": "\xe9"}
+	options := Options{LookupEnv: func(name string) (string, bool) { value, set := environment[name]; return value, set }}
+	for _, tt := range []struct{ name, text, want, err string }{
+		{"c.conf", "router { id: r-${ID}-${ID} }", "router(id=r-A-A)", ""},
+		{"c.yaml", "listener:\n  maxFrameSize: ${SIZE}", "listener(maxFrameSize=65536)", ""},
+		{"c.json", `[["router", {"metadata": "${UNSET:-x} ${EMPTY:-y} ${ID:-z} [${EMPTY}]"}]]`, "router(metadata=x y A [])", ""},
+		{"c.conf", "router { metadata: $${ID} $ID $$ }", "router(metadata=${ID} $ID $$)", ""},
+		{"c.conf", "router { metadata: ${TRICKY} }", "router(metadata=a\"\\ # ${ID}\n})", ""},
+		{"c.conf", "# ${UNSET}\nrouter { id: A } # ${UNSET}", "router(id=A)", ""},
+		{"c.conf", `vhost { hostname: h; groups: {"$default": {"sources": ["${ID}.${user}"]}} }`, `vhost(groups={"$default":{"sources":["A.${user}"]}} hostname=h)`, ""},
+		{"c.conf", "queue {\n name: ${UNSET}\n}", "", "c.conf:2: queue name: the environment variable UNSET is not set; set it, or write ${UNSET:-default}"},
+		{"c.conf", "router { id: ${LATIN} }", "", "c.conf:1: router id: the environment variable LATIN is not valid UTF-8"},
+		{"c.conf", "connector {\n saslPassword: top${secret\n}", "",
+			`c.conf:2: connector saslPassword: "${" starts neither ${NAME} nor ${NAME:-default}; write "$${" for the characters themselves`},
+	} {
+		dir := t.TempDir()
+		path := filepath.Join(dir, tt.name)
+		if err := os.WriteFile(path, []byte(tt.text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		c, err := LoadWith(path, options)
+		gotErr := ""
+		if err != nil {
+			gotErr = strings.ReplaceAll(err.Error(), dir+"/", "")
+		}
+		if got := summary(c); got != tt.want || gotErr != tt.err || len(c.Warnings) > 0 {
+			t.Errorf("%s\n got %q, error %q, warnings %q\nwant %q, error %q", tt.text, got, gotErr, c.Warnings, tt.want, tt.err)
+		}
+	}
+}
