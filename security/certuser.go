@@ -7,6 +7,7 @@ import (
 	"fmt"
 
 	"qdrouter/internal/safefile"
+	"qdrouter/internal/textfile"
 	"qdrouter/security/certs"
 )
 
@@ -31,7 +32,11 @@ func ReadNames(path string) (names map[string]string, err error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := json.Unmarshal(data, &names); err != nil {
+	text, err := textfile.Decode(data)
+	if err == nil {
+		err = json.Unmarshal([]byte(text), &names)
+	}
+	if err != nil {
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}
 	return names, nil

@@ -16,6 +16,7 @@ import (
 
 	"qdrouter/amqp/sasl/proof"
 	"qdrouter/internal/safefile"
+	"qdrouter/internal/textfile"
 )
 
 // defaultIterations is the PBKDF2 iteration count of new keys, above the minimum of 4,096 in RFC 7677 §4. The router pays this
@@ -49,6 +50,9 @@ var (
 func AddUser(path, user, password string) error {
 	if user == "" || user[0] == '#' || strings.ContainsFunc(user, func(r rune) bool { return r == ':' || unicode.IsControl(r) }) {
 		return errUserName
+	}
+	if err := checkPrepared(user); err != nil {
+		return err
 	}
 	return editUsers(path, user, true, func(old string) (string, error) {
 		if old != "" {
@@ -88,7 +92,8 @@ func ListUsers(path string) (users []string, clear []bool, err error) {
 	if err != nil {
 		return nil, nil, fmt.Errorf("%s: %w", path, err)
 	}
-	for line := range strings.Lines(string(data)) {
+	text, _ := textfile.Decode(data) // parseUsers has succeeded
+	for line := range strings.Lines(text) {
 		if user, _, ok := splitUserLine(line); ok {
 			users, clear = append(users, user), append(clear, t.secrets[user].keys == nil && t.refused[user] == nil)
 		}
@@ -96,8 +101,8 @@ func ListUsers(path string) (users []string, clear []bool, err error) {
 	return users, clear, nil
 }
 
-// editUsers replaces a user's line by the result of change; "" stands for no line. All other lines are kept, including comments.
-// The file is replaced atomically, and concurrent edits are serialized by a file lock.
+// editUsers replaces a user's line by the result of change; "" stands for no line. All other lines are kept, including comments,
+// and are saved in UTF-8 with Unix line ends. The file is replaced atomically, and concurrent edits are serialized by a file lock.
 func editUsers(path, user string, create bool, change func(old string) (string, error)) error {
 	if real, err := filepath.EvalSymlinks(path); err == nil {
 		path = real // replace the target, not the symbolic link
@@ -118,7 +123,8 @@ func editUsers(path, user string, create bool, change func(old string) (string, 
 		return fmt.Errorf("%s: %w", path, err)
 	}
 	var before, after, old string
-	for line := range strings.Lines(data.String()) {
+	text, _ := textfile.Decode(data.Bytes()) // parseUsers has succeeded
+	for line := range strings.Lines(text) {
 		switch name, _, ok := splitUserLine(line); {
 		case ok && name == user:
 			old = line

@@ -35,6 +35,7 @@ type Profile struct {
 	mu            sync.Mutex // guards the fields below
 	keyPair       fileCache[tls.Certificate]
 	cas           fileCache[[]*x509.Certificate]
+	skippedCAs    []error // the entries of the CA files that are not in cas
 	nameMapping   fileCache[map[string]string]
 	serverConfigs [2]*tls.Config // cached configurations without and with client certificates; nil after a file has changed
 }
@@ -88,7 +89,13 @@ func NewProfile(s ProfileSettings) *Profile {
 	}
 	if s.CACertFile != "" {
 		p.cas.files = []string{s.CACertFile}
-		p.cas.build = func() ([]*x509.Certificate, error) { return loadCAs(s.CACertFile) }
+		p.cas.build = func() ([]*x509.Certificate, error) {
+			cas, skipped, err := loadCAs(s.CACertFile)
+			if err == nil {
+				p.skippedCAs = skipped
+			}
+			return cas, err
+		}
 	}
 	if s.UIDNameMappingFile != "" {
 		p.nameMapping.files = []string{s.UIDNameMappingFile}
@@ -128,7 +135,7 @@ func (p *Profile) keyPairError() error {
 func (p *Profile) caError() error { return &SetupError{partCA, "caCertFile", p.cas.err} }
 
 // loadCAs reads the certificates of a file, or of all files in a directory.
-func loadCAs(path string) (all []*x509.Certificate, err error) {
+func loadCAs(path string) (all []*x509.Certificate, skipped []error, err error) {
 	files := []string{path}
 	if info, err := os.Stat(path); err == nil && info.IsDir() {
 		files = filesIn(path)
@@ -136,15 +143,18 @@ func loadCAs(path string) (all []*x509.Certificate, err error) {
 	for _, file := range files {
 		data, err := safefile.Read(file, safefile.Small)
 		if err != nil {
-			return nil, err
+			return nil, nil, err
 		}
-		list, err := certs.ParseAll(data)
+		list, reasons, err := certs.ParseBundle(data)
 		if err != nil {
-			return nil, fmt.Errorf("%s: %w", file, err)
+			return nil, nil, fmt.Errorf("%s: %w", file, err)
 		}
 		all = append(all, list...)
+		for _, reason := range reasons {
+			skipped = append(skipped, fmt.Errorf("%s: %w", file, reason))
+		}
 	}
-	return all, nil
+	return all, skipped, nil
 }
 
 // protocolVersions maps the keywords of an sslProfile's protocols attribute to TLS versions.
@@ -324,6 +334,7 @@ func (p *Profile) Faults() (faults []Fault) {
 	if p.keyPair.err != nil {
 		add(p.keyPairError())
 	}
+	faults = append(faults, p.unsupportedCertificates()...)
 	if p.nameMapping.err != nil {
 		faults = append(faults, Fault{"uidNameMappingFile", p.nameMapping.err.Error()})
 	}

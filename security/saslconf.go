@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"qdrouter/internal/safefile"
+	"qdrouter/internal/textfile"
 )
 
 // EnvSASLPath is the environment variable that names the directory of the SASL
@@ -47,7 +48,11 @@ func LoadSASL(dir, name, usersPath string) (s *SASL, faults []Fault, err error) 
 	files := []string{usersPath}
 	var stores []credentialStore
 	if path != "" {
-		keys := parseSASLConf(string(data))
+		text, err := textfile.Decode(data)
+		if err != nil {
+			return nil, nil, fmt.Errorf("%s: %w", path, err)
+		}
+		keys := parseSASLConf(text)
 		if list, ok := keys["mech_list"]; ok {
 			s.mechList = append([]string{}, strings.Fields(strings.ToUpper(list))...)
 			for _, m := range s.mechList {
@@ -81,7 +86,7 @@ func LoadSASL(dir, name, usersPath string) (s *SASL, faults []Fault, err error) 
 	s.users = &userDirectory{stores: stores}
 	for _, st := range stores {
 		t, err := st.load()
-		errs := t.refusals()
+		errs := append(t.refusals(), t.slips...)
 		if err != nil {
 			errs = append(errs, err)
 		}

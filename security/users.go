@@ -9,13 +9,17 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/xdg-go/stringprep"
+
 	"qdrouter/internal/safefile"
+	"qdrouter/internal/textfile"
 )
 
 // A userTable is the parsed contents of one credentials file.
 type userTable struct {
 	secrets       map[string]secret
 	refused       map[string]error // users whose entry has an unknown scheme; they are not in secrets
+	slips         []error          // entries that are valid, but probably not as intended
 	seed          []byte           // for account.seed: a hash of the file, so it is as stable and as secret as the file
 	maxIterations int              // the highest iteration count among the keys
 	anyPlaintext  bool             // some user has a plain-text password
@@ -166,12 +170,18 @@ func (d *sasldb) displayName(name string) string { return strings.Replace(name, 
 // parseSASLDB extracts the plain-text passwords from a sasldb file.
 func parseSASLDB(data []byte) (userTable, error) {
 	t := newUserTable(data)
-	err := readBDBHash(data, func(key, value []byte) {
+	add := func(key, value []byte) {
 		name, ok := strings.CutSuffix(string(key), "\x00userPassword")
 		if ok && strings.Count(name, "\x00") == 1 && len(value) > 0 {
 			t.add(name, secret{password: string(value)})
 		}
-	})
+	}
+	var err error
+	if order := gdbmOrder(data); order != nil {
+		err = readGDBM(data, order, add)
+	} else if err = readBDBHash(data, add); err != nil {
+		err = fmt.Errorf("%w; a sasldb must be a Berkeley DB hash or GDBM file, so for another format move the users to a usersFile with qdusers", err)
+	}
 	return t, err
 }
 
@@ -188,8 +198,12 @@ func (*usersFile) displayName(name string) string { return name }
 
 func parseUsers(data []byte) (userTable, error) {
 	t := newUserTable(data)
+	text, err := textfile.Decode(data)
+	if err != nil {
+		return userTable{}, err
+	}
 	n := 0
-	for line := range strings.Lines(string(data)) {
+	for line := range strings.Lines(text) {
 		n++
 		if err := checkVersion(line); err != nil {
 			return userTable{}, fmt.Errorf("line %d: %w", n, err)
@@ -213,8 +227,36 @@ func parseUsers(data []byte) (userTable, error) {
 			return userTable{}, fmt.Errorf("line %d: %w", n, err)
 		}
 		t.add(user, s)
+		if slip := entrySlip(user, s); slip != "" && len(t.slips) < maxSlips {
+			t.slips = append(t.slips, fmt.Errorf("line %d: %s", n, slip))
+		}
 	}
 	return t, nil
+}
+
+// maxSlips bounds the warnings about one users file.
+const maxSlips = 10
+
+// entrySlip describes the likely slip in an entry of a users file, or returns "". The entry keeps its meaning.
+func entrySlip(user string, s secret) string {
+	switch err := checkPrepared(user); {
+	case err != nil:
+		return err.Error()
+	case user != strings.TrimSpace(user):
+		return fmt.Sprintf("the user name %+.100q starts or ends with white space, which is part of the name", user)
+	case s.password != strings.TrimSpace(s.password):
+		return fmt.Sprintf("the password of %.100q starts or ends with white space, which is part of the password", user)
+	}
+	return ""
+}
+
+// checkPrepared refuses a name that SCRAM clients change before they send it (RFC 5802 §5.1). Treating both spellings as one user
+// would be unsafe, because the policy compares names exactly.
+func checkPrepared(user string) error {
+	if prepared, err := stringprep.SASLprep.Prepare(user); err == nil && prepared != user {
+		return fmt.Errorf("SCRAM clients send the user name %+.100q as %+.100q (SASLprep), so they cannot log in; use that spelling", user, prepared)
+	}
+	return nil
 }
 
 // splitUserLine splits a line of a users file. ok is false for blank lines and comments. Spaces are part of the password.

@@ -26,7 +26,7 @@ func startTLS(nc net.Conn, seen []byte, end func(net.Conn, *tls.Config) *tls.Con
 		if slices.ContainsFunc(disconnectErrors, func(e error) bool { return errors.Is(err, e) }) {
 			err = errHandshakeDisconnect
 		}
-		return nil, &amqp.Error{Condition: amqp.ErrCondFramingError, Description: sslFailure + err.Error()}
+		return nil, &amqp.Error{Condition: amqp.ErrCondFramingError, Description: sslFailure + certs.Explain(err).Error()}
 	}
 	return tc, nil
 }

@@ -20,6 +20,7 @@ import (
 	"github.com/youmark/pkcs8"
 
 	"qdrouter/internal/safefile"
+	"qdrouter/internal/textfile"
 )
 
 // LoadPair reads a certificate chain and its private key, which may be encrypted. If keyFile is empty, the key is read from
@@ -44,14 +45,18 @@ func loadPair(read func(path string, limit int64) ([]byte, error), certFile, key
 	} else if keyPEM, err = read(keyFile, safefile.Small); err != nil {
 		return tls.Certificate{}, &KeyError{err}
 	}
-	if keyPEM, err = decryptKeys(keyPEM, password); err != nil {
+	if keyPEM, err = decryptKeys(decodePEMText(keyPEM), password); err != nil {
 		return tls.Certificate{}, &KeyError{fmt.Errorf("%s: %w", keyFile, err)}
 	}
-	if _, err := ParseAll(certPEM); err != nil {
+	chain, err := ParseAll(certPEM)
+	if err != nil {
 		return tls.Certificate{}, fmt.Errorf("%s: %w", certFile, err)
 	}
-	pair, err := tls.X509KeyPair(certPEM, keyPEM)
+	pair, err := tls.X509KeyPair(decodePEMText(certPEM), keyPEM)
 	if err != nil {
+		if chain[0].PublicKeyAlgorithm == x509.UnknownPublicKeyAlgorithm {
+			err = explainChain(err, chain[:1])
+		}
 		return tls.Certificate{}, fmt.Errorf("%s with the key of %s: %w", certFile, keyFile, err)
 	}
 	return pair, nil
@@ -68,23 +73,51 @@ func (e *KeyError) Unwrap() error { return e.Err }
 // ParseAll returns the certificates in PEM text. It skips those that Go cannot parse, so that one bad entry does not invalidate a
 // CA bundle. A truncated block is an error, because the file is probably still being written.
 func ParseAll(text []byte) (list []*x509.Certificate, err error) {
+	list, _, err = ParseBundle(text)
+	return list, err
+}
+
+// ParseBundle is like ParseAll, and also returns the reason for each certificate that it skips.
+func ParseBundle(data []byte) (list []*x509.Certificate, skipped []error, err error) {
+	text := decodePEMText(data)
 	for {
 		block, rest := pem.Decode(text)
 		if block == nil {
 			break
 		}
-		if c, err := x509.ParseCertificate(block.Bytes); err == nil && block.Type == "CERTIFICATE" {
+		text = rest
+		if !strings.HasSuffix(block.Type, "CERTIFICATE") {
+			continue
+		}
+		c, err := x509.ParseCertificate(block.Bytes)
+		if block.Type != "CERTIFICATE" {
+			err = fmt.Errorf("the form %.40q is not supported; convert it with openssl x509 -in FILE -out NEW", block.Type)
+		}
+		if err != nil {
+			skipped = append(skipped, fmt.Errorf("certificate %d cannot be used: %w", len(list)+len(skipped)+1, err))
+		} else {
 			list = append(list, c)
 		}
-		text = rest
 	}
 	switch {
 	case bytes.Contains(text, []byte("-----BEGIN")):
-		return nil, errors.New("the file ends within a certificate or key")
-	case len(list) == 0:
-		return nil, errors.New("the file contains no certificate")
+		return nil, nil, errors.New("the file ends within a certificate or key")
+	case len(list) > 0:
+		return list, skipped, nil
+	case len(skipped) > 0:
+		return nil, nil, skipped[0]
+	case bytes.HasPrefix(data, []byte{0x30, 0x82}): // an ASN.1 sequence
+		return nil, nil, errors.New("the file is binary, probably DER or PKCS #12; convert it to PEM with openssl x509 -inform DER or openssl pkcs12")
 	}
-	return list, nil
+	return nil, nil, errors.New("the file contains no certificate")
+}
+
+// decodePEMText returns the text of a PEM file. Without it, a byte order mark would hide the first block.
+func decodePEMText(data []byte) []byte {
+	if text, err := textfile.Decode(data); err == nil {
+		return []byte(text)
+	}
+	return data // it is not text, so the caller finds no block in it
 }
 
 // decryptKeys returns the PEM blocks of data with the encrypted ones decrypted.
@@ -135,6 +168,9 @@ func decryptPKCS8(der []byte, password string) (plain []byte, err error) {
 	}()
 	registerPBKDF2()
 	key, err := pkcs8.ParsePKCS8PrivateKey(der, []byte(password))
+	if err != nil && strings.Contains(err.Error(), "support") { // the library has no error values
+		return nil, fmt.Errorf("%w; encrypt the key again with openssl pkcs8 -topk8 -v2 aes-256-cbc", err)
+	}
 	if err != nil {
 		return nil, err
 	}

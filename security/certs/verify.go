@@ -20,7 +20,7 @@ func VerifyServer(chain []*x509.Certificate, roots *x509.CertPool) error {
 		Intermediates: intermediates,
 		KeyUsages:     []x509.ExtKeyUsage{x509.ExtKeyUsageAny},
 	})
-	return err
+	return explainChain(err, chain)
 }
 
 // VerifyHost checks that one of a certificate's alternative names or common names matches host (CFG S9).

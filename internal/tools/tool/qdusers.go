@@ -1,17 +1,20 @@
 package tool
 
 import (
-	"bufio"
 	"context"
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
+	"os/user"
 	"slices"
 	"strings"
 
 	"golang.org/x/term"
 
+	"qdrouter/internal/safefile"
+	"qdrouter/internal/textfile"
 	"qdrouter/internal/tools/cli"
 	"qdrouter/management/client"
 	"qdrouter/security"
@@ -53,9 +56,12 @@ terminal, they read the password from its first line.`,
 			if want == 1 {
 				return listUsers(*path, s.Out)
 			}
+			_, missing := os.Stat(*path)
 			if err := editUser(*path, args[0], args[1], s); err != nil {
 				return client.Failf("UsersError", "%s: %w", args[1], err)
 			}
+			service, _ := user.Lookup(security.ServiceUser)
+			checkServiceAccess(*path, errors.Is(missing, fs.ErrNotExist), service, s.Err)
 			return nil
 		},
 	}
@@ -111,11 +117,13 @@ func readNewPassword(user string, s cli.Streams) (string, error) {
 		}
 		password = typed[0]
 	} else {
-		line, err := bufio.NewReader(s.In).ReadString('\n')
-		if err != nil && err != io.EOF {
-			return "", err
+		for line, err := range textfile.Lines(s.In, safefile.Small) {
+			if err != nil {
+				return "", err
+			}
+			password = line
+			break
 		}
-		password = strings.TrimRight(line, "\r\n")
 	}
 	if password == "" {
 		return "", errors.New("no password given")
