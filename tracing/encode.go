@@ -177,12 +177,20 @@ func appendIntAttribute(b []byte, field protowire.Number, key string, value int6
 	})
 }
 
-// rejectedSpanCount returns the number of rejected spans in an ExportTraceServiceResponse.
-func rejectedSpanCount(answer []byte) uint64 {
-	const partialSuccess, rejectedSpans = 1, 1
+// partialSuccess returns the number of rejected spans in an ExportTraceServiceResponse, and the collector's reason.
+func partialSuccess(answer []byte) (rejected uint64, reason string) {
+	const partialSuccess, rejectedSpans, errorMessage = 1, 1, 2
 	partial, _ := protowire.ConsumeBytes(findField(answer, partialSuccess))
-	count, _ := protowire.ConsumeVarint(findField(partial, rejectedSpans))
-	return count
+	rejected, _ = protowire.ConsumeVarint(findField(partial, rejectedSpans))
+	reason, _ = protowire.ConsumeString(findField(partial, errorMessage))
+	return rejected, shorten(reason)
+}
+
+// statusText returns the message of a google.rpc.Status, the body of an error response.
+func statusText(answer []byte) string {
+	const message = 2
+	text, _ := protowire.ConsumeString(findField(answer, message))
+	return shorten(text)
 }
 
 // findField returns the encoded message from the value of a field onwards, or nil if the field is absent.

@@ -5,15 +5,12 @@
 package tracing
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"crypto/tls"
-	"errors"
 	"fmt"
-	"io"
 	"maps"
-	"net"
+	"math/rand/v2"
 	"net/http"
 	"net/url"
 	"slices"
@@ -25,6 +22,8 @@ import (
 	"qdrouter/internal/safetext"
 	"qdrouter/router"
 )
+
+const protobufType = "application/x-protobuf"
 
 const (
 	maxQueued         = 8192
@@ -51,25 +50,30 @@ type Options struct {
 	// Note is called with the error when exporting starts to fail, and with nil when it recovers.
 	Note func(error)
 
-	batchDelay, backoff time.Duration // tests override defaultBatchDelay and initialBackoff
+	// For tests, which replace defaultBatchDelay, initialBackoff, time.After and http.ProxyFromEnvironment.
+	batchDelay, backoff time.Duration
+	after               func(time.Duration) <-chan time.Time
+	proxy               func(*http.Request) (*url.URL, error)
 }
 
 // An Exporter sends spans to one collector.
 type Exporter struct {
-	o         Options
-	url       string
-	header    http.Header
-	encoder   encoder
-	client    http.Client
-	nonEmpty  chan struct{}   // holds a token when the queue has a span
-	batchFull chan struct{}   // holds a token when the queue has a full batch
-	ctx       context.Context // cancelled by Close
-	stop      context.CancelFunc
-	done      chan struct{}
-	sent      atomic.Uint64
-	dropped   atomic.Uint64
-	failure   atomic.Pointer[string]
-	stopping  sync.Once
+	o            Options
+	url          string
+	header       http.Header
+	gzip         bool
+	protocolHint string // appended to errors if the environment asks for a protocol that is not supported
+	encoder      encoder
+	client       http.Client
+	nonEmpty     chan struct{}   // holds a token when the queue has a span
+	batchFull    chan struct{}   // holds a token when the queue has a full batch
+	ctx          context.Context // cancelled by Close
+	stop         context.CancelFunc
+	done         chan struct{}
+	sent         atomic.Uint64
+	dropped      atomic.Uint64
+	failure      atomic.Pointer[string]
+	stopping     sync.Once
 
 	mu    sync.Mutex // guards queue
 	queue []*router.Span
@@ -93,18 +97,23 @@ func New(o Options) (*Exporter, error) {
 	}
 	o.Previous = nil // do not keep a chain of exporters alive
 	e := &Exporter{o: o, url: address, nonEmpty: make(chan struct{}, 1), batchFull: make(chan struct{}, 1), done: make(chan struct{}), header: http.Header{}}
-	headers := cmp.Or(o.Environ("OTEL_EXPORTER_OTLP_TRACES_HEADERS"), o.Environ("OTEL_EXPORTER_OTLP_HEADERS"))
-	for key, value := range parsePairs(headers) {
+	for key, value := range parsePairs(o.setting("HEADERS")) {
 		e.header.Set(key, value)
 	}
-	e.header.Set("Content-Type", "application/x-protobuf")
+	e.header.Set("Content-Type", protobufType)
+	e.gzip = strings.EqualFold(o.setting("COMPRESSION"), "gzip")
+	if e.gzip {
+		e.header.Set("Content-Encoding", "gzip")
+	}
+	if strings.EqualFold(o.setting("PROTOCOL"), "grpc") {
+		e.protocolHint = " (the environment selects OTLP over gRPC, but the router uses OTLP over HTTP, usually on port 4318)"
+	}
 	e.encoder = newEncoder(o)
 	e.o.batchDelay, e.o.backoff = cmp.Or(o.batchDelay, defaultBatchDelay), cmp.Or(o.backoff, initialBackoff)
-	t := &http.Transport{Proxy: http.ProxyFromEnvironment, MaxIdleConns: 1, IdleConnTimeout: time.Minute}
-	if o.TLS != nil {
-		t.DialTLSContext = e.dialTLS
+	if o.after == nil {
+		e.o.after = time.After
 	}
-	e.client = http.Client{Transport: t, Timeout: sendTimeout}
+	e.client = http.Client{Transport: newTransport(o), Timeout: sendTimeout, CheckRedirect: checkRedirect}
 	e.ctx, e.stop = context.WithCancel(context.Background())
 	go e.run()
 	return e, nil
@@ -161,15 +170,6 @@ func parsePairs(text string) map[string]string {
 		m[key] = value
 	}
 	return m
-}
-
-func (e *Exporter) dialTLS(ctx context.Context, network, address string) (net.Conn, error) {
-	host, _, _ := net.SplitHostPort(address)
-	settings, err := e.o.TLS(host)
-	if err != nil {
-		return nil, err
-	}
-	return (&tls.Dialer{Config: settings}).DialContext(ctx, network, address)
 }
 
 // Take queues a span and takes ownership of it. It never blocks, and wakes the sending goroutine at most twice per batch.
@@ -260,32 +260,44 @@ func (e *Exporter) send(ctx context.Context, spans []*router.Span) {
 	for _, s := range spans {
 		s.Release()
 	}
+	payload, count := body, uint64(len(spans))
+	if e.gzip {
+		payload = compress(body)
+	}
 	for pause := e.o.backoff; ; pause = min(2*pause, maxBackoff) {
-		refused, again, err := e.post(ctx, body)
-		refused = min(refused, uint64(len(spans)))
-		if err == nil {
-			e.sent.Add(uint64(len(spans)) - refused)
-			e.dropped.Add(refused)
+		r := e.post(ctx, payload)
+		if r.err == nil {
 			e.encoder.spare = body // safe to reuse: the collector has read it
-			if e.failure.Swap(nil) != nil {
-				e.o.Note(nil)
-			}
+			e.recordSuccess(count, min(r.rejected, count), r.remark)
 			return
 		}
 		if e.ctx.Err() == nil {
-			e.recordFailure(err)
+			e.recordFailure(fmt.Errorf("%w%s", r.err, e.protocolHint))
 		}
-		if !again {
-			e.dropped.Add(uint64(len(spans)))
+		if !r.retry {
+			e.dropped.Add(count)
 			return
 		}
+		// The jitter keeps the routers of a network from retrying at the same moment.
 		select {
-		case <-time.After(pause):
+		case <-e.o.after(max(pause, r.retryAfter) + rand.N(pause/4+1)):
 		case <-ctx.Done():
-			e.dropped.Add(uint64(len(spans)))
+			e.dropped.Add(count)
 			return
 		}
 	}
+}
+
+// recordSuccess counts the spans of a request that the collector took. OTLP forbids a retry of those that it rejected.
+func (e *Exporter) recordSuccess(count, rejected uint64, remark string) {
+	switch {
+	case rejected > 0:
+		e.recordFailure(fmt.Errorf("the collector rejects %d of %d spans: %s", rejected, count, cmp.Or(remark, "it gives no reason")))
+	case e.failure.Swap(nil) != nil:
+		e.o.Note(nil)
+	}
+	e.sent.Add(count - rejected)
+	e.dropped.Add(rejected)
 }
 
 // recordFailure stores the error, and calls Note only for the first of consecutive failures.
@@ -294,36 +306,6 @@ func (e *Exporter) recordFailure(err error) {
 	if e.failure.Swap(&why) == nil {
 		e.o.Note(err)
 	}
-}
-
-// post makes one attempt. again reports that a retry may succeed. refused is the number of spans that the collector rejected in a
-// partial success.
-func (e *Exporter) post(ctx context.Context, body []byte) (refused uint64, again bool, err error) {
-	r, err := http.NewRequestWithContext(ctx, http.MethodPost, e.url, bytes.NewReader(body))
-	if err != nil {
-		return 0, false, err
-	}
-	r.Header = e.header
-	answer, err := e.client.Do(r)
-	if err != nil {
-		var in *url.Error
-		if errors.As(err, &in) {
-			err = in.Err // the method and URL add nothing
-		}
-		if strings.Contains(err.Error(), "invalid header field") { // it quotes the header, which may be a credential
-			err = errors.New("a header in OTEL_EXPORTER_OTLP_HEADERS or OTEL_EXPORTER_OTLP_TRACES_HEADERS is invalid: use name=value,name=value")
-		}
-		return 0, true, err
-	}
-	defer answer.Body.Close()
-	response, _ := io.ReadAll(io.LimitReader(answer.Body, 64<<10))
-	switch answer.StatusCode {
-	case http.StatusOK, http.StatusAccepted, http.StatusNoContent:
-		return rejectedSpanCount(response), false, nil
-	case http.StatusTooManyRequests, http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout:
-		again = true
-	}
-	return 0, again, fmt.Errorf("the collector answers %s", answer.Status)
 }
 
 // sortedPairs returns the entries of m in key order.

@@ -223,11 +223,11 @@ func TestRefusedSpans(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := rejectedSpanCount(b); got != want {
+		if got, _ := partialSuccess(b); got != want {
 			t.Errorf("%v: %d refused, want %d", answer, got, want)
 		}
 	}
-	if got := rejectedSpanCount([]byte("<html>")); got != 0 {
+	if got, _ := partialSuccess([]byte("<html>")); got != 0 {
 		t.Errorf("no answer of OTLP: %d refused", got)
 	}
 }
