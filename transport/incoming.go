@@ -74,6 +74,7 @@ func (in *Incoming) Serve(nc net.Conn, opened func()) *router.Failure {
 	o.Opened = func(open *amqp.Open, text func() string) {
 		isOpen.Store(true)
 		limit.Stop()
+		socket.LimitFrames(nc, open)
 		if !debug {
 			accepted()
 		}

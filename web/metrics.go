@@ -97,7 +97,7 @@ func (s *statistic) family(stats *router.RouterStats) *dto.MetricFamily {
 	return &dto.MetricFamily{Name: &s.name, Help: &s.help, Type: &s.kind, Metric: []*dto.Metric{m}}
 }
 
-// A Sample is one value of a metric. In a list, the samples of one metric must be adjacent.
+// A Sample is one value of a metric.
 type Sample struct {
 	Name, Help string
 	Counter    bool // a counter rather than a gauge
@@ -105,16 +105,19 @@ type Sample struct {
 	Value      float64
 }
 
-// toFamilies groups samples into Prometheus metric families.
+// toFamilies groups samples into Prometheus metric families, in the order in which their names first occur.
 func toFamilies(samples []Sample) (all []*dto.MetricFamily) {
+	byName := map[string]*dto.MetricFamily{}
 	for i := range samples {
 		s := &samples[i]
-		if len(all) == 0 || all[len(all)-1].GetName() != s.Name {
+		family := byName[s.Name]
+		if family == nil {
 			kind := gauge
 			if s.Counter {
 				kind = counter
 			}
-			all = append(all, &dto.MetricFamily{Name: &s.Name, Help: &s.Help, Type: &kind})
+			family = &dto.MetricFamily{Name: &s.Name, Help: &s.Help, Type: &kind}
+			all, byName[s.Name] = append(all, family), family
 		}
 		m := &dto.Metric{}
 		for j := range s.Labels {
@@ -126,7 +129,7 @@ func toFamilies(samples []Sample) (all []*dto.MetricFamily) {
 		} else {
 			m.Gauge = &dto.Gauge{Value: &s.Value}
 		}
-		all[len(all)-1].Metric = append(all[len(all)-1].Metric, m)
+		family.Metric = append(family.Metric, m)
 	}
 	return all
 }

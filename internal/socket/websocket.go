@@ -2,10 +2,13 @@ package socket
 
 import (
 	"crypto/tls"
+	"math"
 	"net"
 	"sync"
 	"syscall"
 	"time"
+
+	"qdrouter/amqp"
 )
 
 // A Websocket is the server side of a WebSocket that carries AMQP, over TCP or TLS. It implements net.Conn for the handshake. After
@@ -58,6 +61,19 @@ func newWebsocketSocket(w *Websocket) Socket {
 	defer w.mu.Unlock()
 	w.lower = low
 	return &websocketSocket{Websocket: w, lower: low}
+}
+
+// LimitFrames keeps the WebSocket frames of nc within the max-frame-size of the peer's open, if nc is a WebSocket. No specification
+// asks for that, but clients built on Netty apply the one limit to both layers.
+func LimitFrames(nc net.Conn, open *amqp.Open) {
+	conn, ok := nc.(websocketConn)
+	if !ok || !open.MaxFrameSize.Set {
+		return
+	}
+	w := conn.asWebsocket()
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.out.limit = int(min(max(open.MaxFrameSize.V, amqp.MinMaxFrameSize), math.MaxInt32))
 }
 
 // NetConn returns the underlying TCP or TLS connection.

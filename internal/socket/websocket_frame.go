@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"io"
 	"math/bits"
+	"unicode/utf8"
 
 	"qdrouter/amqp"
 )
@@ -27,10 +28,30 @@ const (
 const (
 	closeNormal   = 1000
 	closeProtocol = 1002
+	closeNotUTF8  = 1007
 )
 
 func closeFrame(code uint16) []byte {
 	return []byte{finalFrame | opClose, 2, byte(code >> 8), byte(code)}
+}
+
+// closeReply returns the status code that answers the payload of a client's close frame: the client's own, if it is valid on the
+// wire (RFC 6455 §5.5.1, §7.4 and the IANA registry).
+func closeReply(payload []byte) uint16 {
+	switch len(payload) {
+	case 0:
+		return closeNormal
+	case 1:
+		return closeProtocol
+	}
+	switch code := binary.BigEndian.Uint16(payload); {
+	case code < 1000, (1004 <= code && code <= 1006), (1015 <= code && code < 3000), code >= 5000:
+		return closeProtocol
+	case !utf8.Valid(payload[2:]):
+		return closeNotUTF8
+	default:
+		return code
+	}
 }
 
 // A frameDecoder extracts the AMQP byte stream from a client's WebSocket frames. Frame and message boundaries have no meaning, and
@@ -74,11 +95,7 @@ func (u *frameDecoder) decode(b []byte) (n int, answer []byte, err error) {
 		}
 		switch u.op {
 		case opClose:
-			code := uint16(closeNormal)
-			if len(u.control) >= 2 {
-				code = binary.BigEndian.Uint16(u.control)
-			}
-			return n, closeFrame(code), io.EOF
+			return n, closeFrame(closeReply(u.control)), io.EOF
 		case opPing:
 			answer = append([]byte{finalFrame | opPong, byte(len(u.control))}, u.control...)
 		}
@@ -182,6 +199,7 @@ const unmaskChunk = 4 << 10
 type frameEncoder struct {
 	unwritten []byte // the unwritten part of a header or control frame
 	remaining int    // payload bytes that the current frame still needs
+	limit     int    // largest payload of a frame; 0 means no limit
 	control   []byte // a control frame to send after the current frame
 	closed    bool   // a close frame has been queued, so no more data may follow
 }
@@ -194,6 +212,9 @@ func (f *frameEncoder) appendPrefix(b, p []byte) ([]byte, int) {
 		b = append(b, f.control...)
 		f.control = nil
 		f.remaining = len(p)
+		if f.limit > 0 {
+			f.remaining = min(len(p), f.limit)
+		}
 		if f.remaining > 0 {
 			b = appendHeader(b, f.remaining)
 		}

@@ -34,6 +34,11 @@ func TestWebsocketFaults(t *testing.T) {
 		{"the rest of nothing", sockettest.MaskedFrame(finalFrame|opContinuation, nil), closeProtocol},
 		{"a message within another", append(sockettest.MaskedFrame(opBinary, nil), sockettest.MaskedFrame(opBinary, nil)...), closeProtocol},
 		{"a close", sockettest.MaskedFrame(finalFrame|opClose, []byte{0x03, 0xe9}), 1001},
+		{"a close with a private code", sockettest.MaskedFrame(finalFrame|opClose, []byte{0x0f, 0xa0, 'x'}), 4000},
+		{"a close with a reserved code", sockettest.MaskedFrame(finalFrame|opClose, []byte{0x03, 0xed}), closeProtocol},
+		{"a close with too low a code", sockettest.MaskedFrame(finalFrame|opClose, []byte{0x03, 0xe7}), closeProtocol},
+		{"a close with half a code", sockettest.MaskedFrame(finalFrame|opClose, []byte{0x03}), closeProtocol},
+		{"a close with an invalid reason", sockettest.MaskedFrame(finalFrame|opClose, []byte{0x03, 0xe8, 0xff}), closeNotUTF8},
 		{"a close without a code", sockettest.MaskedFrame(finalFrame|opClose, nil), closeNormal},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
