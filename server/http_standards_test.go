@@ -58,7 +58,7 @@ func TestMetricsPassPromtool(t *testing.T) {
 			section("replicationBridge", "name: from"+name, "source: site"+name, "broker: "+name)
 	}
 	r := start(t, conf)
-	for _, path := range []string{"/metrics", "/metrics/detailed"} {
+	for _, path := range []string{"/metrics", "/metrics/detailed?family=address&family=connection&family=link"} {
 		status, text, _ := r.get(browser(t, nil), "web", "http", path)
 		if status != 200 || (path == "/metrics" && strings.Count(text, "\nqdr_replication_running{") != 2) {
 			t.Fatalf("%s: status %d\n%s", path, status, text)

@@ -55,6 +55,7 @@ func MaskedFrame(first byte, payload []byte) []byte {
 	return b
 }
 
+// Write sends p as the payload of masked frames.
 func (c *WebsocketClient) Write(p []byte) (int, error) {
 	c.sent++
 	half := len(p) / 2
@@ -91,6 +92,7 @@ func (c *WebsocketClient) ReadHeader() (op byte, size int, err error) {
 	return head[0] &^ finalFrame, size, nil
 }
 
+// Read returns the payload of the data frames from the server.
 func (c *WebsocketClient) Read(p []byte) (int, error) {
 	for c.left == 0 {
 		op, size, err := c.ReadHeader()
