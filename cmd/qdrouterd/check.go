@@ -19,6 +19,7 @@ func (c *command) runCheck() int {
 	var remarks []*config.Problem
 	if err == nil {
 		remarks, err = server.Check(cfg)
+		remarks = append(remarks, server.UnreadableFiles(cfg, c.user)...)
 	}
 	if err != nil {
 		all := flattenErrors(err)
