@@ -25,7 +25,9 @@ func (l *inLink) enqueueOrPark(k *core, n *node, id amqp.Serial, settled bool, p
 
 // enqueue proposes a message to the queue. The sender gets the outcome accepted when the batch is applied.
 func (n *node) enqueue(k *core, in *incomingMessage) *amqp.Error {
-	in.m.Durable = in.m.Durable || k.forcesDurable(n)
+	if e := n.prepareMessage(k, &in.m); e != nil {
+		return e
+	}
 	if e := k.errStorage(n, &in.m); e != nil {
 		return e
 	}
@@ -49,10 +51,23 @@ func (n *node) enqueue(k *core, in *incomingMessage) *amqp.Error {
 	return nil
 }
 
-// forcesDurable reports whether every message for the queue is stored, even one that is not marked durable. That is so in a
-// cluster, and for a queue that is replicated to another site.
+// prepareMessage applies the queue's settings to a new message, or returns why the queue cannot take it. It changes only the
+// fields of m, so copies may share a payload.
+func (n *node) prepareMessage(k *core, m *queue.Message) *amqp.Error {
+	if m.Due() != 0 {
+		if e := k.requireFormat(3, "delayed delivery"); e != nil {
+			return e
+		}
+	}
+	m.Durable = m.Durable || k.forcesDurable(n)
+	n.q.Definition.LimitTTL(m)
+	return nil
+}
+
+// forcesDurable reports whether every message for the queue is stored, even one that is not marked durable. That is so with
+// persistAll, in a cluster, and for a queue that is replicated to another site.
 func (k *core) forcesDurable(n *node) bool {
-	return k.opts.Store != nil || (k.store != nil && k.replicates(n.q))
+	return n.q.Definition.PersistAll || k.opts.Store != nil || (k.store != nil && k.replicates(n.q))
 }
 
 func asRefusal(err error) *amqp.Error {

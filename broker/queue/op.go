@@ -62,11 +62,12 @@ type Message struct {
 	Durable       bool
 	Returned      bool   // a consumer has acquired it before; not stored
 	NoExpiry      bool   // the payload is known to state no ttl and no absolute-expiry-time; not stored
+	NoGroup       bool   // the payload is known to have no group-id; not stored
 	Format        uint32 // message-format of its transfer
 	Expires       int64  // Unix milliseconds; 0 = never
 	Arrived       int64  // Unix milliseconds
 	Duplicate     uint64 // hash of the id for duplicate detection; 0 = none
-	Annotations   []byte // encoded map of the message annotations that outcomes have added or changed; nil = none
+	Annotations   []byte // encoded map of the message annotations that outcomes have added or changed, and of its [Delay]; nil = none
 
 	// Shared, unless 0, marks the copies of one published message, which have the same Payload. They are enqueued by one batch, and
 	// a store may keep their payload once. The value is unique within the broker. It has no meaning after the batch is applied.
@@ -93,6 +94,12 @@ type Definition struct {
 	DuplicateWindow     int    // how many message ids are remembered; 0 = none
 	Lifetime            Lifetime
 	Waypoint            bool // the hosting router sends messages for the address of the queue's name to the queue
+
+	DefaultTTL           int64   `json:",omitzero" since:"3"` // milliseconds, for a message without an expiry time; 0 = none
+	MaxTTL               int64   `json:",omitzero" since:"3"` // milliseconds; 0 = no limit
+	Backoff              Backoff `json:",omitzero" since:"3"`
+	PersistAll           bool    `json:",omitzero" since:"3"` // every message counts as durable
+	SingleActiveConsumer bool    `json:",omitzero" since:"3"`
 
 	Topic        Topic        `json:",omitzero" since:"3"`
 	Subscription Subscription `json:",omitzero" since:"3"`

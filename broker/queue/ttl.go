@@ -1,0 +1,16 @@
+package queue
+
+// LimitTTL applies DefaultTTL and MaxTTL to a new message. Both count from its arrival, or from its due time if it is delayed, so
+// that the queue's settings never expire a message before it can be delivered.
+func (d *Definition) LimitTTL(m *Message) {
+	if d.DefaultTTL == 0 && d.MaxTTL == 0 {
+		return
+	}
+	start := max(m.Arrived, m.Due())
+	if m.Expires == 0 && d.DefaultTTL > 0 {
+		m.Expires = start + d.DefaultTTL
+	}
+	if d.MaxTTL > 0 && (m.Expires == 0 || m.Expires > start+d.MaxTTL) {
+		m.Expires = start + d.MaxTTL
+	}
+}
