@@ -111,8 +111,7 @@ func (d *delivery) applyOutcome(k *core, outcome amqp.Raw, answer *pendingSettle
 	case code == amqp.CodeReleased:
 		b = d.requeue(k, &amqp.Modified{})
 	case code == amqp.CodeRejected:
-		b = k.batchFor(n, d.durable)
-		d.discard(k, queue.DeadLettered)
+		b = d.discard(k, causeOfRejection(outcome))
 	default:
 		m, err := amqp.DecodeModified(outcome)
 		if err != nil {
@@ -127,8 +126,12 @@ func (d *delivery) applyOutcome(k *core, outcome amqp.Raw, answer *pendingSettle
 	n.schedule(k)
 }
 
-func (d *delivery) discard(k *core, r queue.Reason) {
-	if m, ok := d.l.n.q.Get(d.seq); ok {
-		d.l.n.discard(k, d.seq, &m, r)
+// discard dead-letters the message, and returns the batch that does so. That is the store's batch also for a transient message if
+// the dead-letter queue stores it.
+func (d *delivery) discard(k *core, c *cause) *batch {
+	n := d.l.n
+	if m, ok := n.q.Get(d.seq); ok {
+		n.discard(k, d.seq, &m, c)
 	}
+	return k.batchFor(n, d.durable)
 }

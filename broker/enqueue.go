@@ -54,7 +54,7 @@ func (n *node) enqueue(k *core, in *incomingMessage) *amqp.Error {
 // prepareMessage applies the queue's settings to a new message, or returns why the queue cannot take it. It changes only the
 // fields of m, so copies may share a payload.
 func (n *node) prepareMessage(k *core, m *queue.Message) *amqp.Error {
-	if m.Due() != 0 {
+	if m.Due() != 0 && n.q.Definition.Durable {
 		if e := k.requireFormat(3, "delayed delivery"); e != nil {
 			return e
 		}

@@ -7,6 +7,7 @@ const (
 	fieldTTL        = 2
 	fieldMessageID  = 0
 	fieldExpiryTime = 8
+	fieldGroupID    = 10
 )
 
 // expiryTime reads an absolute-expiry-time, and returns 0 for none. Clients write 0 (Proton before 0.21) or a negative

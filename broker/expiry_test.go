@@ -68,7 +68,7 @@ func TestDeadLettersAreDeliveredWithoutExpiry(t *testing.T) {
 			}
 			_, m := receiveOne(t, addr, name)
 			if h, p := m.Header, m.Properties; h.TTL.Set || p.AbsoluteExpiryTime.Set ||
-				!h.Durable || p.Subject.V != "before" || p.GroupID.V != "after" || len(m.MessageAnnotations) != 1 || m.Body != "m" {
+				!h.Durable || p.Subject.V != "before" || p.GroupID.V != "after" || len(m.MessageAnnotations) != 6 || m.Body != "m" {
 				t.Errorf("received %+v with %+v and %+v", m, h, p)
 			}
 		})

@@ -110,7 +110,7 @@ func (l *outLink) deliver(k *core) deliverResult {
 	}
 	k.work++
 	if m.Expires != 0 && m.Expires <= k.now && !l.consumer.Browse {
-		l.n.discard(k, seq, &m, queue.Expired)
+		l.n.discard(k, seq, &m, causeExpired)
 		if l.n.discards.backlogged() {
 			return deliverNoMessage
 		}
@@ -199,9 +199,8 @@ func (e frameHandler) LinkFlow(el *amqp.Link, f *amqp.Flow, _ uint32) {
 			l.returnCredit(k, 0)
 		}
 	case *outLink:
-		waiting := l.n.q.Stats()
-		el.Available = amqp.Some(uint32(min(max(0, waiting.Count-waiting.Acquired), 1<<31)))
-		l.newCredit = true
+		el.Available = amqp.Some(uint32(min(l.n.q.Available(), 1<<31)))
+		l.newCredit, l.consumer.Relay = true, l.waypoint
 		l.markReady(k)
 		if f.Drain && el.Credit() == 0 {
 			el.FlowDue() // there is no credit to drain, but the peer still waits for a flow

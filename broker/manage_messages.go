@@ -1,8 +1,10 @@
 package broker
 
 import (
+	"errors"
 	"fmt"
 
+	"qdrouter/amqp"
 	"qdrouter/broker/queue"
 )
 
@@ -48,57 +50,100 @@ func errIsReplica(name string) error {
 // Move moves up to most messages that no consumer has acquired to the end of another queue, oldest first, and returns their number.
 // With most = 0 it moves all that were in the queue at the start. It stops with an error when the target is full.
 func (b *Broker) Move(from, to string, most int) (count int, err error) {
-	last := queue.Seq(0)
+	findTarget := func(k *core, n *node) (*node, error) {
+		target := k.lookup(to)
+		if target == nil {
+			return nil, fmt.Errorf("there is no queue %q", to)
+		}
+		return target, n.checkTarget(k, target)
+	}
+	err = b.executeOnQueue(from, func(k *core, n *node) error { // a wrong target is an error also if there are no messages
+		_, err := findTarget(k, n)
+		return err
+	})
+	if err != nil {
+		return 0, err
+	}
+	return b.moveEach(from, most, func(k *core, n *node, seq queue.Seq, m *queue.Message) (bool, error) {
+		target, err := findTarget(k, n)
+		if err != nil {
+			return false, err
+		}
+		if delay, rest := queue.SplitDelay(m.Annotations); delay.Group != 0 { // in the target, its group has no reason to wait for it
+			m.Annotations = queue.Delay{Due: delay.Due}.Annotate(rest)
+		}
+		if d := target.q.Definition; m.Expires == 0 && !m.NoExpiry && (d.DefaultTTL > 0 || d.MaxTTL > 0) {
+			rewritePayload(m, nil) // an expiry time that no longer applies would be delivered with the new TTL
+		}
+		if e := n.moveMessage(k, target, seq, m, queue.Moved); e != nil {
+			return false, errors.New(e.Description)
+		}
+		return true, nil
+	})
+}
+
+// checkTarget returns why an operator cannot move messages from n to target, or nil.
+func (n *node) checkTarget(k *core, target *node) error {
+	from, to := n.q.Definition.Name, target.q.Definition.Name
+	switch {
+	case target == n:
+		return fmt.Errorf("cannot move messages from %q to the same queue", to)
+	case n.role == queue.Copy:
+		return errIsReplica(from)
+	case target.q.Definition.Topic.Enabled:
+		return fmt.Errorf("%q is a topic: messages can only be moved to a queue or a subscription", to)
+	case target.role != queue.Live:
+		return fmt.Errorf("%q is not a live queue: it accepts no messages at this site", to)
+	case target.storeFailed(k):
+		return k.errStoreFailed()
+	}
+	return nil
+}
+
+// moveEach calls move, oldest first and with their payloads, for the messages that were in the queue at the start and that no
+// consumer has acquired. It stops at an error, or when most messages are moved unless most is 0, and returns their number.
+func (b *Broker) moveEach(from string, most int, move func(*core, *node, queue.Seq, *queue.Message) (moved bool, err error)) (count int, err error) {
+	var next, last queue.Seq
 	for more := true; more && err == nil; {
 		var missing []queue.Seq
-		size := 0 // bytes of the missing payloads
 		more = false
 		err = b.executeOnQueue(from, func(k *core, n *node) error {
-			target := k.lookup(to)
-			switch {
-			case target == nil:
-				return fmt.Errorf("there is no queue %q", to)
-			case target == n:
-				return fmt.Errorf("cannot move messages from %q to the same queue", to)
-			case n.role == queue.Copy:
+			if n.role == queue.Copy {
 				return errIsReplica(from)
-			case target.role != queue.Live:
-				return fmt.Errorf("%q is not a live queue: it accepts no messages at this site", to)
-			case target.storeFailed(k):
-				return k.errStoreFailed()
 			}
 			if last == 0 {
 				last = n.q.Last()
 			}
-			left := chunkMessages
-			for seq, m := range n.q.Waiting(0) {
+			left, size := chunkMessages, 0
+			for seq, m := range n.q.Waiting(next) {
 				if seq > last {
 					break
 				}
-				if more = left == 0; more {
+				if more = left == 0 || size >= readAheadBytes || len(missing) == 256; more {
 					break
 				}
-				left--
+				left, size = left-1, size+int(m.Size)
 				if m.Payload == nil && m.Size > 0 {
 					missing = append(missing, seq)
-					if size += int(m.Size); len(missing) == 256 || size >= readAheadBytes {
-						break
-					}
 					continue
 				}
 				if len(missing) > 0 {
 					break // load the earlier payloads first, to keep the order
 				}
-				if !n.moveMessage(k, target, seq, &m) {
-					return fmt.Errorf("the queue %q is full", to)
+				next = seq + 1
+				moved, err := move(k, n, seq, &m)
+				if !moved {
+					n.q.Ease(seq)
+				} else {
+					count++
 				}
-				if count++; count == most {
-					return nil
+				if err != nil || (moved && count == most) {
+					return err
 				}
 			}
 			return nil
 		})
-		if err == nil && len(missing) > 0 && (most == 0 || count < most) {
+		if err == nil && len(missing) > 0 {
 			more, err = true, b.loadPayloads(from, missing)
 		}
 	}
@@ -124,22 +169,25 @@ func (b *Broker) loadPayloads(name string, seqs []queue.Seq) error {
 	})
 }
 
-// moveMessage proposes to move a message to the end of another queue. It reports false if that queue refuses it.
-func (n *node) moveMessage(k *core, target *node, seq queue.Seq, m *queue.Message) bool {
-	b := k.batchForMove(n, target, m.Durable)
-	moved := b.newMessage()
-	*moved = *m
+// moveMessage proposes to move a message to the end of another queue, whose settings then apply to it. If that queue refuses the
+// message, it stays where it is.
+func (n *node) moveMessage(k *core, target *node, seq queue.Seq, m *queue.Message, r queue.Reason) *amqp.Error {
+	moved := *m
 	moved.Arrived, moved.Duplicate = k.now, 0
-	moved.Durable = m.Durable || k.forcesDurable(target)
-	ops, v := target.q.Propose(b.ops, moved)
-	b.ops = ops
-	if v != queue.OK {
-		return false
+	if e := target.prepareMessage(k, &moved); e != nil {
+		return e
 	}
-	b.ops = n.q.Remove(b.ops, seq, queue.Moved)
+	b := k.batchForMove(n, target, moved.Durable)
+	proposed := b.newMessage()
+	*proposed = moved
 	n.schedule(k)
 	target.schedule(k)
-	return true
+	var v queue.Verdict
+	if b.ops, v = target.q.Propose(b.ops, proposed); v != queue.OK {
+		return errFull(target, v)
+	}
+	b.ops = n.q.Remove(b.ops, seq, r)
+	return nil
 }
 
 // Browse returns up to most messages that no consumer has acquired, starting at the sequence number from. Payloads that are not in

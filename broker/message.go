@@ -3,6 +3,7 @@ package broker
 import (
 	"crypto/sha256"
 	"encoding/binary"
+	"hash/fnv"
 
 	"qdrouter/amqp"
 	"qdrouter/broker/queue"
@@ -19,7 +20,7 @@ func parseMessage(m *queue.Message, payload []byte, own bool, now int64, duplica
 	if err != nil {
 		return err
 	}
-	*m = queue.Message{Priority: 4, Arrived: now}
+	*m = queue.Message{Priority: 4, Arrived: now, NoGroup: true}
 	if s.Header.Present() {
 		var h amqp.Header
 		if _, err := h.Decode(payload[s.Header.Start:s.Header.End]); err != nil {
@@ -41,8 +42,17 @@ func parseMessage(m *queue.Message, payload []byte, own bool, now int64, duplica
 		}
 	}
 	m.NoExpiry = m.Expires == 0
+	asked, err := parseAnnotations(s.MessageAnnotations.Value(payload), now)
+	if err != nil {
+		return err
+	}
+	if asked.due > now {
+		m.Annotations = queue.Delay{Due: asked.due}.Annotate(nil)
+	}
 	d := s.DeliveryAnnotations
 	switch {
+	case asked.origin: // REPLAY trusts this annotation, so a sender must not be able to set it
+		m.Payload = withoutAnnotations(payload, &s, func(key []byte) bool { return string(key) == DeadLetterQueue })
 	case d.Present() && own && d.End-d.Start < len(payload)/64: // the header moves instead of the body
 		copy(payload[d.End-d.Start:], payload[:d.Start])
 		m.Payload = payload[d.End-d.Start:]
@@ -62,7 +72,7 @@ func parseProperties(m *queue.Message, properties amqp.Raw, duplicates bool) err
 	if err != nil {
 		return err
 	}
-	for i := 0; i <= fieldExpiryTime; i++ {
+	for i := 0; i <= fieldGroupID; i++ {
 		v, ok := it.Next()
 		if !ok {
 			return nil
@@ -74,9 +84,27 @@ func parseProperties(m *queue.Message, properties amqp.Raw, duplicates bool) err
 			if t := expiryTime(v); t != 0 && (m.Expires == 0 || t < m.Expires) {
 				m.Expires = t
 			}
+		case i == fieldGroupID:
+			m.NoGroup = v.IsNull()
 		}
 	}
 	return nil
+}
+
+// groupOf is the [queue.State.GroupOf] of brokers. The result is stored, so the hash must not change between releases. Groups whose
+// hashes collide only share a consumer.
+func groupOf(payload []byte) uint64 {
+	s, err := amqp.WalkMessage(payload, amqp.DepthProperties, true)
+	if err != nil {
+		return 0
+	}
+	id, _ := listField(payload, s.Properties, fieldGroupID).Text()
+	if len(id) == 0 {
+		return 0
+	}
+	h := fnv.New64a()
+	h.Write(id)
+	return max(1, h.Sum64())
 }
 
 // duplicateProperty is the application property that overrides message-id for duplicate detection.
@@ -108,7 +136,7 @@ func duplicateID(id amqp.Raw) uint64 {
 func deliveryParts(m *queue.Message, now int64) (p [3][]byte) {
 	p[0] = m.Payload
 	unchanged := !m.Returned && m.DeliveryCount == 0 && m.Annotations == nil
-	if unchanged && m.NoExpiry && m.Expires == 0 {
+	if unchanged && m.NoExpiry {
 		return p
 	}
 	s, err := amqp.WalkMessage(m.Payload, amqp.DepthProperties, true)

@@ -19,8 +19,8 @@ type discardState struct {
 
 // An unreadMessage must move to another queue, but its payload is only on disk.
 type unreadMessage struct {
-	seq    queue.Seq
-	reason queue.Reason
+	seq   queue.Seq
+	cause *cause
 }
 
 // discardReads schedules the reads of all queues.
@@ -56,7 +56,7 @@ func (n *node) expire(k *core) {
 			return
 		}
 		if m, ok := n.q.Acquire(seq); ok {
-			n.discard(k, seq, &m, queue.Expired)
+			n.discard(k, seq, &m, causeExpired)
 		}
 	}
 }
@@ -92,11 +92,11 @@ func (n *node) startDiscardRead(k *core) {
 		return
 	}
 	var seqs []queue.Seq
-	reasons, size := map[queue.Seq]queue.Reason{}, readOverhead
+	causes, size := map[queue.Seq]*cause{}, readOverhead
 	for len(d.unread) > 0 && len(seqs) < chunkMessages && size < readAheadBytes {
 		u := d.unread[0]
 		m, _ := n.q.Get(u.seq)
-		seqs, reasons[u.seq] = append(seqs, u.seq), u.reason
+		seqs, causes[u.seq] = append(seqs, u.seq), u.cause
 		size += int(m.Size) + readMessageOverhead
 		d.unread = d.unread[1:]
 	}
@@ -110,7 +110,7 @@ func (n *node) startDiscardRead(k *core) {
 			n.restorePayload(k, seq, nil)
 		} else if ok {
 			m.Payload = payload
-			n.discard(k, seq, &m, reasons[seq])
+			n.discard(k, seq, &m, causes[seq])
 		}
 	}, func() {
 		b := k.batchFor(n, true)
@@ -121,24 +121,24 @@ func (n *node) startDiscardRead(k *core) {
 	})
 }
 
-// discard removes an acquired message from the queue. Depending on the reason, it moves the message to the dead-letter or expiry
+// discard removes an acquired message from the queue. Depending on the cause, it moves the message to the dead-letter or expiry
 // address, if the queue has one.
-func (n *node) discard(k *core, seq queue.Seq, m *queue.Message, r queue.Reason) {
+func (n *node) discard(k *core, seq queue.Seq, m *queue.Message, c *cause) {
 	k.work++
 	if n.role.Elsewhere() { // the site that has the live queue decides what happens to the message
 		n.q.Release(seq, nil, false)
 		return
 	}
 	to := n.q.Definition.DeadLetterAddress
-	if r == queue.Expired {
+	if c.reason == queue.Expired {
 		to = n.q.Definition.ExpiryAddress
 	}
 	if to == "" {
-		n.removeMessage(k, seq, m.Durable, r)
+		n.removeMessage(k, seq, m.Durable, c.reason)
 		return
 	}
 	if m.Payload == nil && m.Size > 0 {
-		n.discards.unread = append(n.discards.unread, unreadMessage{seq, r})
+		n.discards.unread = append(n.discards.unread, unreadMessage{seq, c})
 		n.schedule(k)
 		return
 	}
@@ -148,23 +148,15 @@ func (n *node) discard(k *core, seq queue.Seq, m *queue.Message, r queue.Reason)
 	} else if err == nil {
 		err = target.checkRole(amqp.RoleSender, false)
 	}
+	if err == nil {
+		n.markDeadLetter(k, m, c)
+		k.work += int(m.Size >> 14) // for copying the payload
+		err = n.moveMessage(k, target, seq, m, c.reason)
+	}
 	if err != nil {
 		n.countUndeliverable(k, to, err)
-		n.removeMessage(k, seq, m.Durable, r)
-		return
+		n.removeMessage(k, seq, m.Durable, c.reason)
 	}
-	b := k.batchForMove(n, target, m.Durable)
-	moved := b.newMessage()
-	*moved = *m
-	moved.Expires, moved.Arrived, moved.Duplicate = 0, k.now, 0
-	moved.Durable = m.Durable || k.forcesDurable(target)
-	var v queue.Verdict
-	if b.ops, v = target.q.Propose(b.ops, moved); v != queue.OK {
-		n.countUndeliverable(k, to, errFull(target, v))
-	}
-	b.ops = n.q.Remove(b.ops, seq, r)
-	target.schedule(k)
-	n.schedule(k)
 }
 
 // countUndeliverable counts a message that is lost because its dead-letter or expiry queue refused it. It logs at most one such

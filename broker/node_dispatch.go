@@ -28,7 +28,7 @@ func (n *node) runLength() int {
 
 // dispatch delivers messages to the ready consumers round-robin, until no messages are left or no consumer can take one.
 func (n *node) dispatch(k *core) {
-	if n.handoverDeadline != 0 || n.suspended > 0 {
+	if n.handoverDeadline != 0 || n.suspended > 0 || !n.wakeDelayed(k) {
 		return
 	}
 	if n.hasDetachedConsumers {

@@ -2,10 +2,10 @@ package broker
 
 import "qdrouter/broker/queue"
 
-// offerCredit returns the total credit of the ready consumers that neither browse nor have a selector, up to queue.MostOffered.
+// offerCredit returns the total credit of the ready consumers that can take any message, up to queue.MostOffered.
 func (n *node) offerCredit() (sum int) {
 	for _, l := range n.readyConsumers {
-		if !l.detached && !l.consumer.Browse && l.consumer.Match == nil {
+		if !l.detached && !l.consumer.Browse && l.consumer.Match == nil && !l.consumer.Standby() {
 			sum += l.offerCredit()
 		}
 	}
@@ -21,7 +21,7 @@ func (l *outLink) proposeOffers(k *core) bool {
 	if awaits && (!proposed || l.newCredit) {
 		l.newCredit = false
 		count := l.offerCredit()
-		if l.consumer.Match == nil {
+		if l.consumer.Match == nil && !l.n.q.HasGroups() {
 			count = l.n.offerCredit()
 		}
 		before := len(k.storeBatch.ops)

@@ -29,18 +29,17 @@ func (d *delivery) abandonedOutcome() amqp.Raw {
 func (d *delivery) requeue(k *core, m *amqp.Modified) *batch {
 	n := d.l.n
 	var annotations []byte
-	if !m.MessageAnnotations.IsNull() {
+	if added := dropKeys(m.MessageAnnotations, isBrokerAnnotation); added != nil {
 		if old, ok := n.q.Get(d.seq); ok {
-			annotations = mergeAnnotations(old.Annotations, m.MessageAnnotations) // merge with the payload's annotations later: it may be only on disk
+			annotations = mergeAnnotations(old.Annotations, added) // merge with the payload's annotations later: it may be only on disk
 		}
 	}
 	b := k.memoryBatch // a message that has not changed does not wait for the store
 	if m.DeliveryFailed || annotations != nil || n.q.Offers() {
 		b = k.batchFor(n, d.durable)
 		var exhausted bool
-		if b.ops, exhausted = n.q.Modify(b.ops, d.seq, m.DeliveryFailed, annotations); exhausted {
-			d.discard(k, queue.DeadLettered)
-			return b
+		if b.ops, exhausted = n.q.ModifyAt(b.ops, d.seq, m.DeliveryFailed, annotations, k.now); exhausted {
+			return d.discard(k, causeDeliveryLimit)
 		}
 	}
 	n.returnWith(k, b, returnedMessage{n, d.seq, &d.l.consumer, m.UndeliverableHere})

@@ -78,24 +78,35 @@ func (l *loader) assignBrokers(entities []*Entity, faulty map[string]bool) []*En
 // another.
 func QueueDefinition(e, broker *Entity) (*queue.Definition, error) {
 	d := &queue.Definition{
-		Name:                e.Str("name"),
-		Durable:             broker.Has("dataDir"),
-		Ring:                e.Str("limitPolicy") == "ring",
-		ByOutcome:           e.Str("flowMode") == "completion",
-		Priorities:          int(e.Int("priorities")),
-		DeadLetterAddress:   e.Str("deadLetterAddress"),
-		ExpiryAddress:       e.Str("expiryAddress"),
-		MaxDeliveryAttempts: uint32(e.Int("maxDeliveryAttempts")),
-		DuplicateWindow:     int(e.Int("duplicateWindow")),
-		Lifetime:            queue.Lifetime(slices.Index(lifetimePolicies, e.Str("lifetimePolicy"))),
-		Waypoint:            e.Bool("waypoint"),
-		Events:              queue.Events(e.Int("generateQueueEvents")),
+		Name:                 e.Str("name"),
+		Durable:              broker.Has("dataDir"),
+		Ring:                 e.Str("limitPolicy") == "ring",
+		ByOutcome:            e.Str("flowMode") == "completion",
+		Priorities:           int(e.Int("priorities")),
+		DeadLetterAddress:    e.Str("deadLetterAddress"),
+		ExpiryAddress:        e.Str("expiryAddress"),
+		MaxDeliveryAttempts:  uint32(e.Int("maxDeliveryAttempts")),
+		DuplicateWindow:      int(e.Int("duplicateWindow")),
+		Lifetime:             queue.Lifetime(slices.Index(lifetimePolicies, e.Str("lifetimePolicy"))),
+		Waypoint:             e.Bool("waypoint"),
+		Events:               queue.Events(e.Int("generateQueueEvents")),
+		DefaultTTL:           e.Int("defaultTtl"),
+		MaxTTL:               e.Int("maxTtl"),
+		Backoff:              queue.Backoff{Delay: e.Int("redeliveryDelay"), Max: e.Int("maxRedeliveryDelay")},
+		PersistAll:           e.Bool("persistAll"),
+		SingleActiveConsumer: e.Bool("singleActiveConsumer"),
+	}
+	if n := e.Int("redeliveryDelayMultiplier"); n > 1 { // the default is left out, so that older releases can read the definition
+		d.Backoff.Multiplier = n
 	}
 	if !d.Ring {
 		d.Refusal = queue.Refusal(slices.Index(limitPolicies, e.Str("limitPolicy")))
 	}
 	if e.Has("durable") {
 		d.Durable = d.Durable && e.Bool("durable") // a broker without a dataDir has only in-memory queues
+	}
+	if err := checkDelivery(e, d); err != nil {
+		return nil, err
 	}
 	given := func(name string) *int64 {
 		if n, ok := e.Attrs[name].(int64); ok {
@@ -115,6 +126,33 @@ func QueueDefinition(e, broker *Entity) (*queue.Definition, error) {
 		return nil, attrErrorf(e.Type, ignored[0], "a resume threshold has no effect without a stop threshold: set %s too", strings.Replace(ignored[0], "Resume", "Stop", 1))
 	}
 	return d, nil
+}
+
+// checkDelivery refuses TTL, redelivery and persistence settings that are out of range, conflict, or would have no effect.
+func checkDelivery(e *Entity, d *queue.Definition) error {
+	refuse := func(attr, format string, args ...any) error {
+		return toAttrError(e, fmt.Errorf("%s: %s", attr, fmt.Sprintf(format, args...)))
+	}
+	for _, attr := range []string{"defaultTtl", "maxTtl", "redeliveryDelay", "maxRedeliveryDelay"} {
+		if ms := e.Int(attr); ms < 0 || ms > queue.MaxDuration {
+			return refuse(attr, "%d is not between 0 and %d milliseconds (100 years)", ms, int64(queue.MaxDuration))
+		}
+	}
+	switch b := d.Backoff; {
+	case d.MaxTTL > 0 && d.DefaultTTL > d.MaxTTL:
+		return refuse("defaultTtl", "%d is more than maxTtl, which is %d", d.DefaultTTL, d.MaxTTL)
+	case e.Has("redeliveryDelayMultiplier") && e.Int("redeliveryDelayMultiplier") < 1:
+		return refuse("redeliveryDelayMultiplier", "%d is below 1", e.Int("redeliveryDelayMultiplier"))
+	case b.Delay == 0 && b.Multiplier > 1:
+		return refuse("redeliveryDelayMultiplier", "it has no effect without a delay: set redeliveryDelay too")
+	case b.Delay == 0 && b.Max > 0:
+		return refuse("maxRedeliveryDelay", "it has no effect without a delay: set redeliveryDelay too")
+	case b.Max > 0 && b.Max < b.Delay:
+		return refuse("maxRedeliveryDelay", "%d is less than redeliveryDelay, which is %d", b.Max, b.Delay)
+	case d.PersistAll && !d.Durable:
+		return refuse("persistAll", "only a durable queue can store messages: give its broker a dataDir, and do not set durable to false")
+	}
+	return nil
 }
 
 func queueDefaults(broker *Entity) queue.Defaults {
@@ -186,6 +224,8 @@ func QueueEntity(d *queue.Definition, broker *Entity) *Entity {
 		"name": d.Name, "broker": broker.Str("name"), "waypoint": d.Waypoint, "durable": d.Durable, "maxCount": d.MaxCount,
 		"limitPolicy": LimitPolicy(d), "flowMode": FlowMode(d), "priorities": int64(max(1, d.Priorities)), "maxDeliveryAttempts": int64(d.MaxDeliveryAttempts),
 		"duplicateWindow": int64(d.DuplicateWindow), "generateQueueEvents": int64(d.Events),
+		"defaultTtl": d.DefaultTTL, "maxTtl": d.MaxTTL, "persistAll": d.PersistAll, "singleActiveConsumer": d.SingleActiveConsumer,
+		"redeliveryDelay": d.Backoff.Delay, "redeliveryDelayMultiplier": max(1, d.Backoff.Multiplier), "maxRedeliveryDelay": d.Backoff.Max,
 	}
 	for name, value := range map[string]string{"deadLetterAddress": d.DeadLetterAddress, "expiryAddress": d.ExpiryAddress} {
 		if value != "" {

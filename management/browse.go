@@ -2,6 +2,7 @@ package management
 
 import (
 	"fmt"
+	"time"
 
 	"qdrouter/amqp"
 	"qdrouter/broker"
@@ -60,6 +61,7 @@ func (a *Agent) describeMessage(m *broker.Browsed) amqp.Map {
 			shown = append(shown, amqp.MapEntry{Key: key, Value: value})
 		}
 	}
+	add("deliveryTime", timeText(m.Due()))
 	message, err := amqp.DecodeCompactMessage(m.Payload)
 	if err != nil {
 		add("error", fmt.Sprintf("the message cannot be decoded: %v", err))
@@ -75,12 +77,37 @@ func (a *Agent) describeMessage(m *broker.Browsed) amqp.Map {
 		add("subject", p.Subject.V)
 		add("replyTo", p.ReplyTo.V)
 		add("contentType", string(p.ContentType))
+		add("groupId", p.GroupID.V)
+	}
+	for _, field := range deadLetterFields {
+		value, _ := message.MessageAnnotations.Get(field.annotation)
+		if t, ok := value.(amqp.Timestamp); ok {
+			value = timeText(int64(t))
+		}
+		add(field.name, value)
 	}
 	if len(message.ApplicationProperties) > 0 {
 		add("applicationProperties", message.ApplicationProperties)
 	}
 	add("body", bodyText(message))
 	return shown
+}
+
+// deadLetterFields are the annotations of a dead letter, with the names that BROWSE gives them.
+var deadLetterFields = []struct {
+	name       string
+	annotation amqp.Symbol
+}{
+	{"deadLetterQueue", broker.DeadLetterQueue}, {"deadLetterReason", broker.DeadLetterReason}, {"deadLetterDescription", broker.DeadLetterDescription},
+	{"deadLetterTime", broker.DeadLetterTime}, {"deadLetterAttempts", broker.DeadLetterAttempts},
+}
+
+// timeText formats Unix milliseconds as RFC 3339 in UTC, and 0 as "".
+func timeText(milliseconds int64) string {
+	if milliseconds == 0 {
+		return ""
+	}
+	return time.UnixMilli(milliseconds).UTC().Format("2006-01-02T15:04:05.000Z")
 }
 
 // bodyText returns the start of a message body as text.

@@ -56,9 +56,19 @@ var queueColumns = columns[queueRow]{
 	"replicationBridge":   func(q *queueRow) any { return orNull(q.Definition.Feed.Bridge) },
 	"lifetimePolicy":      func(q *queueRow) any { return config.LifetimePolicy(q.Definition.Lifetime) },
 
+	"defaultTtl":                func(q *queueRow) any { return q.Definition.DefaultTTL },
+	"maxTtl":                    func(q *queueRow) any { return q.Definition.MaxTTL },
+	"redeliveryDelay":           func(q *queueRow) any { return q.Definition.Backoff.Delay },
+	"redeliveryDelayMultiplier": func(q *queueRow) any { return max(1, q.Definition.Backoff.Multiplier) },
+	"maxRedeliveryDelay":        func(q *queueRow) any { return q.Definition.Backoff.Max },
+	"persistAll":                func(q *queueRow) any { return q.Definition.PersistAll },
+	"singleActiveConsumer":      func(q *queueRow) any { return q.Definition.SingleActiveConsumer },
+
 	"msgDepth":           func(q *queueRow) any { return uint64(q.Count) },
 	"byteDepth":          func(q *queueRow) any { return uint64(q.Size) },
 	"unsettled":          func(q *queueRow) any { return uint64(q.Acquired) },
+	"scheduledCount":     func(q *queueRow) any { return uint64(q.Scheduled) },
+	"groupCount":         func(q *queueRow) any { return uint64(q.Groups) },
 	"consumerCount":      func(q *queueRow) any { return uint32(q.Consumers) },
 	"producerCount":      func(q *queueRow) any { return uint32(q.Producers) },
 	"oldestAgeSeconds":   func(q *queueRow) any { return secondsSince(q.now, q.Oldest) },
@@ -241,6 +251,9 @@ func (a *Agent) declareQueue(e *config.Entity) error {
 	if _, there := b.Queue(d.Name); there {
 		return badRequest("The queue '%s' already exists", d.Name)
 	}
+	if err := b.CheckSettings(d); err != nil {
+		return badRequest("%s", oneLine(err))
+	}
 	if err := b.Declare(*d); err != nil {
 		return internalError("%s", oneLine(err))
 	}
@@ -293,6 +306,9 @@ func (a *Agent) changeQueue(b *broker.Broker, q *queueRow, e, owner *config.Enti
 		return badRequest("%s", oneLine(err))
 	}
 	d.Lifetime = q.Definition.Lifetime
+	if err := b.CheckSettings(d); err != nil {
+		return badRequest("%s", oneLine(err))
+	}
 	if d.Waypoint && q.Definition.Role == queue.Live { // addWaypoint is idempotent
 		if err := a.addWaypoint(q.broker, d); err != nil {
 			return err
@@ -358,6 +374,22 @@ func moveMessages(_ *Agent, b *broker.Broker, q *queueRow, args map[string]any) 
 		return nil, badRequest("%s", oneLine(err))
 	}
 	return amqp.Map{{Key: "moved", Value: int64(n)}}, nil
+}
+
+// replayDeadLetters answers REPLAY. It fails if every dead letter was skipped, so that a script does not take that for success.
+func replayDeadLetters(a *Agent, k *entityKind, req *Request) (any, error) {
+	return queueOp("REPLAY", func(_ *Agent, b *broker.Broker, q *queueRow, args map[string]any) (any, error) {
+		origin, _ := args["origin"].(string)
+		r, err := b.Replay(q.Definition.Name, broker.ReplayOptions{Most: countArgument(args), Origin: origin,
+			Allowed: func(origin string) bool { return checkOwnAddress(req, "queue", origin) == nil }})
+		if err != nil {
+			return nil, badRequest("%s", oneLine(err))
+		}
+		if r.Count == 0 && r.Skipped > 0 {
+			return nil, badRequest("No message of the queue '%s' was replayed (%d skipped): %s", q.Definition.Name, r.Skipped, r.Reason)
+		}
+		return amqp.Map{{Key: "replayed", Value: int64(r.Count)}, {Key: "skipped", Value: int64(r.Skipped)}, {Key: "reason", Value: orNull(r.Reason)}}, nil
+	})(a, k, req)
 }
 
 // countArgument returns the count argument of an operation, or 0, meaning all messages, if it is absent.

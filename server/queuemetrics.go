@@ -6,6 +6,7 @@ import (
 
 	"qdrouter/broker"
 	"qdrouter/broker/cluster"
+	"qdrouter/broker/queue"
 	"qdrouter/broker/store"
 	"qdrouter/web"
 )
@@ -21,6 +22,8 @@ var queueMetrics = []struct {
 }{
 	{"qdr_queue_messages", "messages in the queue", false, func(q *broker.QueueInfo) float64 { return float64(q.Count) }},
 	{"qdr_queue_octets", "bytes of the messages in the queue", false, func(q *broker.QueueInfo) float64 { return float64(q.Size) }},
+	{"qdr_queue_scheduled_messages", "messages that wait for their delivery time or redelivery delay", false, func(q *broker.QueueInfo) float64 { return float64(q.Scheduled) }},
+	{"qdr_queue_groups", "message groups that are assigned to a consumer", false, func(q *broker.QueueInfo) float64 { return float64(q.Groups) }},
 	{"qdr_queue_flow_stopped", "1 while flow control pauses the queue's senders", false, func(q *broker.QueueInfo) float64 {
 		if q.FlowStopped {
 			return 1
@@ -29,6 +32,8 @@ var queueMetrics = []struct {
 	}},
 	{"qdr_queue_flow_stops_total", "times that flow control paused the queue's senders", true, func(q *broker.QueueInfo) float64 { return float64(q.FlowStoppedCount) }},
 	{"qdr_queue_enqueued_total", "messages enqueued", true, func(q *broker.QueueInfo) float64 { return float64(q.Enqueued) }},
+	{"qdr_queue_dead_lettered_total", "messages that were rejected or reached maxDeliveryAttempts", true, func(q *broker.QueueInfo) float64 { return float64(q.Dequeued[queue.DeadLettered]) }},
+	{"qdr_queue_expired_total", "messages whose TTL expired", true, func(q *broker.QueueInfo) float64 { return float64(q.Dequeued[queue.Expired]) }},
 	{"qdr_queue_dequeued_total", "messages dequeued, for any reason", true, func(q *broker.QueueInfo) float64 {
 		n := uint64(0)
 		for _, of := range q.Dequeued {

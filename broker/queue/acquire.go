@@ -35,6 +35,9 @@ func (q *Queue) Release(s Seq, c *Consumer, notHere bool) {
 			c.exclude(s)
 		}
 	}
+	if q.groups != nil {
+		q.returnToGroup(&b.entries[i], s, c != nil && notHere)
+	}
 	q.makeAvailable(b, i, s)
 	q.returnLog.add(q, s)
 	q.maybeEvict(b, i)
@@ -64,7 +67,7 @@ func (q *Queue) isHeld(s Seq, priority int) bool {
 // levelOf returns the priority level of a message. One that is gone has the level of the default priority.
 func (q *Queue) levelOf(s Seq) int {
 	if b, i := q.index.find(s); b != nil {
-		return q.Definition.level(int(b.entries[i].priority))
+		return q.Definition.level(b.entries[i].priority())
 	}
 	return q.Definition.level(4)
 }

@@ -29,7 +29,7 @@ func (q *Queue) applyRedeliver(s Seq, count uint32, annotations []byte) {
 	if b, i := q.index.find(s); b != nil {
 		b.entries[i].deliveryCount = count
 		b.entries[i].state &^= offering | offered
-		q.setAnnotations(s, annotations)
+		q.annotate(b, i, s, annotations)
 	}
 }
 

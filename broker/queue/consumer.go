@@ -7,12 +7,17 @@ type Consumer struct {
 	Browse bool                // the consumer sees each message once, and leaves it in the queue
 	Match  func(*Message) bool // nil matches all messages; the message is only valid during the call
 
+	// Relay marks a consumer that stays attached while the clients behind it come and go. It keeps a message group, or the role of
+	// the active consumer, only while it has unsettled messages.
+	Relay bool
+
 	queue       *Queue
 	position    int                 // index in queue.consumers
 	cursors     *[priorities]cursor // by priority; nil for a consumer that never skips a message
 	returnsRead uint64              // how far the consumer has read queue.returnLog
 	notHere     map[Seq]struct{}    // messages that it has returned as undeliverable-here
 	pruned      int                 // size of notHere after dequeued messages were last pruned from it
+	groups      map[*group]struct{} // the message groups that it owns
 
 	awaits, proposed bool // see Awaits
 }
@@ -45,6 +50,10 @@ func (q *Queue) Detach(c *Consumer) {
 	if c.cursors != nil && !c.Browse {
 		q.returnLog.readers--
 	}
+	if q.active == c {
+		q.active = nil
+	}
+	q.disownGroups(c)
 	c.queue, c.cursors, c.notHere = nil, nil, nil
 }
 
@@ -85,7 +94,7 @@ func (c *Consumer) exclude(s Seq) {
 func (c *Consumer) Next() (Seq, Message, bool) {
 	q := c.queue
 	c.awaits = false
-	if q == nil || q.gone {
+	if q == nil || q.gone || (q.Definition.SingleActiveConsumer && !c.activate()) {
 		return 0, Message{}, false
 	}
 	c.catchUp()
@@ -95,10 +104,14 @@ func (c *Consumer) Next() (Seq, Message, bool) {
 			return 0, Message{}, false
 		}
 		b, i := q.index.find(s)
-		if b.payload(i) == nil && b.entries[i].size > 0 {
+		g := c.findGroup(b, i, s)
+		takes := g == nil || g.admits(c)
+		if !takes {
+			q.passOver(c, g, s)
+		} else if b.payload(i) == nil && b.entries[i].size > 0 {
 			return 0, Message{}, false
 		}
-		takes := c.matches(b, i, s)
+		takes = takes && c.matches(b, i, s)
 		if st := b.entries[i].state; takes && q.Offers() && st&offered == 0 && !c.Browse {
 			c.awaits, c.proposed = true, st&offering != 0
 			return 0, Message{}, false
@@ -115,6 +128,9 @@ func (c *Consumer) Next() (Seq, Message, bool) {
 			q.maybeEvict(b, i)
 			return s, m, true
 		default:
+			if g != nil {
+				q.assignGroup(c, g, s)
+			}
 			return s, q.acquire(b, i, s), true
 		}
 	}
@@ -199,7 +215,7 @@ func (d *Definition) level(priority int) int {
 // Missing appends those of c's next most messages whose payloads are only in the store. Once the caller has passed the payloads to
 // [Queue.Load], Next can continue. Missing may be called in advance, to prefetch.
 func (c *Consumer) Missing(b []Seq, most int) []Seq {
-	if c.queue == nil || c.queue.gone {
+	if c.queue == nil || c.queue.gone || c.Standby() {
 		return b
 	}
 	c.catchUp()
@@ -261,7 +277,7 @@ func (c *Consumer) catchUp() {
 		if b == nil {
 			continue
 		}
-		if k := &c.cursors[b.entries[i].priority]; s < k.next {
+		if k := &c.cursors[b.entries[i].priority()]; s < k.next {
 			if len(k.revisit) > 2*int(c.queue.count)+64 {
 				c.resetCursors()
 				return

@@ -25,12 +25,12 @@ type entry struct {
 	deliveryCount uint32 // the delivery-count
 	arrivedLow    uint32
 	arrivedHigh   uint16
-	priority      uint8
 	state         entryState
 }
 
-// entryState is a set of flags. A message is available unless enqueuing, acquired or dequeuing is set.
-type entryState uint8
+// entryState is a set of flags, with the priority in its top bits. A message is available unless enqueuing, acquired, dequeuing or
+// delayed is set.
+type entryState uint16
 
 const (
 	enqueuing entryState = 1 << iota // its Enqueue is proposed and not applied yet
@@ -41,9 +41,15 @@ const (
 	offering                         // its Offer is proposed or applied
 	offered                          // its Offer is applied
 	noExpiry                         // see Message.NoExpiry
+	noGroup                          // see Message.NoGroup
+	delayed                          // it is not due yet
+
+	priorityShift = 12
 )
 
-func (e *entry) available() bool { return e.state&(enqueuing|acquired|dequeuing) == 0 }
+func (e *entry) available() bool { return e.state&(enqueuing|acquired|dequeuing|delayed) == 0 }
+
+func (e *entry) priority() int { return int(e.state >> priorityShift) }
 
 func (e *entry) arrived() int64 { return int64(e.arrivedHigh)<<32 | int64(e.arrivedLow) }
 
@@ -51,16 +57,18 @@ const (
 	slots      = 64
 	slotBits   = 6
 	priorities = 10
-	anyState   = priorities // index in block.has of the set of messages in any state
+	anyState   = priorities     // index in block.has of the set of messages in any state
+	delayedSet = priorities + 1 // index in block.has of the set of delayed messages
 	never      = math.MaxInt64
 )
 
 type block struct {
-	parent  *block
-	first   Seq                    // the lowest sequence number that the block covers
-	shift   uint8                  // a slot spans 1<<shift sequence numbers; 0 is a leaf
-	has     [priorities + 1]uint64 // bitmaps of the slots with available messages, by priority, and with any message
-	soonest int64                  // no available message in the block expires earlier
+	parent   *block
+	first    Seq                    // the lowest sequence number that the block covers
+	shift    uint8                  // a slot spans 1<<shift sequence numbers; 0 is a leaf
+	has      [priorities + 2]uint64 // bitmaps of the slots with available messages, by priority, with any message, and with delayed ones
+	soonest  int64                  // no available message in the block expires earlier
+	nextWake int64                  // no delayed message in the block needs waking earlier
 
 	children []*block // of an inner block, by slot
 
@@ -69,6 +77,7 @@ type block struct {
 	entries   []entry
 	payloads  [][]byte // nil if no payload is in memory
 	loaded    int      // number of payloads that are not nil
+	due       []int64  // one element for each bit that is set in has[delayedSet]
 }
 
 func (b *block) slot(s Seq) int { return int(s>>b.shift) & (slots - 1) }
@@ -158,8 +167,9 @@ func (x *index) next(set int, from Seq) (Seq, bool) {
 	return x.root.next(set, from)
 }
 
-// nextAvailable returns the first available message of any priority whose sequence number is at least from.
-func (x *index) nextAvailable(from Seq) (first Seq, ok bool) {
+// nextWaiting returns the first delayed or available message, of any priority, whose sequence number is at least from.
+func (x *index) nextWaiting(from Seq) (first Seq, ok bool) {
+	first, ok = x.next(delayedSet, from)
 	for p := range priorities {
 		if x.root == nil || x.root.has[p] == 0 {
 			continue
@@ -334,7 +344,7 @@ func (b *block) adoptChild(below *block) {
 			b.has[set] = 1 << slot
 		}
 	}
-	b.soonest = below.soonest
+	b.soonest, b.nextWake = below.soonest, below.nextWake
 }
 
 // compactNextLeaf shrinks the next leaf, in rotation, if it is sparse. It runs whenever a leaf is created, so the entries of
@@ -392,7 +402,7 @@ func (p *blockPool) take(s Seq, shift uint8) *block {
 			b.children = make([]*block, slots)
 		}
 	}
-	b.shift, b.soonest = shift, never
+	b.shift, b.soonest, b.nextWake = shift, never, never
 	b.first = s >> shift >> slotBits << slotBits << shift
 	return b
 }

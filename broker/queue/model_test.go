@@ -3,6 +3,8 @@ package queue
 import (
 	"cmp"
 	"fmt"
+	"maps"
+	"math"
 	"math/rand/v2"
 	"os"
 	"slices"
@@ -19,6 +21,8 @@ type plainQueue struct {
 	recent       []uint64 // ids of the newest messages applied
 	stopped      bool
 	stoppedCount uint64
+	owners       map[uint64]*plainConsumer // by group
+	active       *plainConsumer
 }
 
 type plainMessage struct {
@@ -28,6 +32,48 @@ type plainMessage struct {
 	leaving bool
 	holder  *plainConsumer
 	notFor  []*plainConsumer
+	due     int64 // 0 = not delayed
+	blocks  bool  // its delay is for a redelivery, and holds back its group
+}
+
+// groupOf puts about half of the model's payloads into one of six groups.
+func groupOf(payload []byte) uint64 {
+	if len(payload) > 12 {
+		return 0
+	}
+	return uint64(1 + len(payload)%6)
+}
+
+func (m *plainMessage) group() uint64 {
+	if len(m.notFor) > 0 {
+		return 0
+	}
+	return groupOf(m.m.Payload)
+}
+
+// busyGroups returns the groups that have an unsettled message, and those that wait for a redelivery. It takes the groups without
+// unsettled messages from relays.
+func (p *plainQueue) busyGroups() (unsettled, blocked [7]bool) {
+	for _, m := range p.messages {
+		g := m.group()
+		unsettled[g] = unsettled[g] || m.holder != nil
+		blocked[g] = blocked[g] || (m.due != 0 && m.blocks)
+	}
+	maps.DeleteFunc(p.owners, func(g uint64, c *plainConsumer) bool { return c.Relay && !unsettled[g] })
+	return unsettled, blocked
+}
+
+// activate reports whether c is, or now becomes, the single active consumer.
+func (p *plainQueue) activate(c *plainConsumer) bool {
+	if p.active == c {
+		return true
+	}
+	if (p.active != nil && !p.active.Relay) || slices.ContainsFunc(p.messages, func(m *plainMessage) bool { return m.holder != nil && !m.leaving }) {
+		return false
+	}
+	p.active = c
+	maps.DeleteFunc(p.owners, func(_ uint64, owner *plainConsumer) bool { return owner != c })
+	return true
 }
 
 type plainConsumer struct {
@@ -75,8 +121,17 @@ func (p *plainQueue) level(priority uint8) int {
 
 // next returns the message that c must get next.
 func (p *plainQueue) next(c *plainConsumer) *plainMessage {
+	if p.d.SingleActiveConsumer && !c.Browse && !p.activate(c) {
+		return nil
+	}
+	unsettled, blocked := p.busyGroups()
 	var best *plainMessage
 	for _, m := range p.messages {
+		g := m.group()
+		free := p.owners[g] == nil && !unsettled[g]
+		if m.due != 0 || (g != 0 && !c.Browse && (blocked[g] || (p.owners[g] != c && !free))) {
+			continue
+		}
 		if !m.applied || m.leaving || m.holder != nil || slices.Contains(m.notFor, c) || c.want != 0 && m.m.Payload[0] != c.want ||
 			c.Browse && m.seq < c.at[m.m.Priority] {
 			continue
@@ -113,7 +168,10 @@ func (t *modelRun) definition() *Definition {
 		return &v
 	}
 	l := Limits{MaxCount: n(300), FlowStopCount: n(200), FlowResumeCount: n(150), MaxSize: n(3000), FlowStopSize: n(2000), FlowResumeSize: n(2000)}
-	d.Ring = t.r.IntN(4) == 0
+	d.Ring, d.SingleActiveConsumer = t.r.IntN(4) == 0, t.r.IntN(5) == 0
+	if t.r.IntN(2) == 0 {
+		d.Backoff = Backoff{Delay: 20, Multiplier: 3, Max: 100}
+	}
 	if _, err := l.Resolve(d, StandardDefaults); err != nil {
 		return t.definition()
 	}
@@ -161,6 +219,9 @@ func (t *modelRun) put() {
 	if t.r.IntN(4) == 0 {
 		m.Expires = int64(t.steps + t.r.IntN(5000))
 	}
+	if t.r.IntN(5) == 0 {
+		m.Annotations = Delay{Due: t.now() + t.r.Int64N(600)}.Annotate(nil)
+	}
 	if t.r.IntN(2) == 0 {
 		m.Duplicate = 1 + t.r.Uint64N(200)
 	}
@@ -197,7 +258,7 @@ func (t *modelRun) put() {
 	if last.Kind == SetFlow {
 		last = b[len(b)-2]
 	}
-	p.messages = append(p.messages, &plainMessage{seq: last.Seq, m: *m})
+	p.messages = append(p.messages, &plainMessage{seq: last.Seq, m: *m, due: m.Due()})
 	p.changed()
 	t.propose(b)
 }
@@ -215,8 +276,12 @@ func (t *modelRun) next(c *plainConsumer) {
 		s, m, ok = c.Next()
 	}
 	want := t.plain.next(c)
+	var annotations []byte
+	if want != nil {
+		_, annotations = SplitDelay(want.m.Annotations)
+	}
 	if ok != (want != nil) || ok && (s != want.seq || string(m.Payload) != string(want.m.Payload) || m.DeliveryCount != want.m.DeliveryCount ||
-		string(m.Annotations) != string(want.m.Annotations) || m.Priority != want.m.Priority || m.Expires != want.m.Expires || m.Arrived != want.m.Arrived) {
+		string(m.Annotations) != string(annotations) || m.Priority != want.m.Priority || m.Expires != want.m.Expires || m.Arrived != want.m.Arrived) {
 		t.fail("a consumer of %q (browsing: %v) got %v %d %+v, want %+v", c.want, c.Browse, ok, s, m, want)
 	}
 	switch {
@@ -225,6 +290,9 @@ func (t *modelRun) next(c *plainConsumer) {
 		c.at[m.Priority] = s + 1
 	default:
 		want.holder = c
+		if g := want.group(); g != 0 {
+			t.plain.owners[g] = c
+		}
 		c.has = append(c.has, s)
 	}
 }
@@ -244,8 +312,8 @@ func (t *modelRun) settle(c *plainConsumer) {
 	case 1:
 		t.release(c, s, true)
 	case 2:
-		failed, annotations := t.r.IntN(2) == 0, []byte(strconv.Itoa(t.r.IntN(9)))
-		b, exhausted := t.q.Modify(nil, s, failed, annotations)
+		failed, annotations := t.r.IntN(2) == 0, append(beginMap(2, 4), 0x53, 1, 0x53, byte(t.r.IntN(9)))
+		b, exhausted := t.q.ModifyAt(nil, s, failed, annotations, t.now())
 		if m == nil || m.leaving {
 			if b != nil || exhausted {
 				t.fail("message %d is gone, and modified", s)
@@ -258,6 +326,9 @@ func (t *modelRun) settle(c *plainConsumer) {
 		if exhausted {
 			t.remove(s, DeadLettered)
 			return
+		}
+		if failed && t.plain.d.Backoff.Delay > 0 {
+			m.due, m.blocks = t.now()+[]int64{20, 60, 100}[min(m.m.DeliveryCount, 2)], m.group() != 0
 		}
 		t.pending = append(t.pending, b)
 		for len(t.pending) > 0 {
@@ -296,7 +367,41 @@ func (t *modelRun) remove(s Seq, r Reason) {
 	t.propose(b)
 }
 
+func (t *modelRun) now() int64 { return int64(t.steps) + 1 }
+
+// wake ends the delays of the messages that are due or have expired, a few at a time.
+func (t *modelRun) wake() {
+	for t.q.Wake(t.now(), 3) == 3 {
+	}
+	next := int64(never)
+	for _, m := range t.plain.messages {
+		if at := min(m.due, cmp.Or(m.m.Expires, never)); at <= t.now() {
+			m.due = 0
+		} else {
+			next = min(next, at)
+		}
+	}
+	if got := t.q.NextWake(); (got == 0) != (next == never) || got > next || (got != 0 && got <= t.now()) {
+		t.fail("the next wake is at %d, want %d or earlier", got, next)
+	}
+	var got, want []Seq
+	for s, m := range t.q.Waiting(0) {
+		if got = append(got, s); m.Due() != t.plain.find(s).due {
+			t.fail("message %d is due at %d, want %d", s, m.Due(), t.plain.find(s).due)
+		}
+	}
+	for _, m := range t.plain.messages {
+		if m.applied && !m.leaving && m.holder == nil {
+			want = append(want, m.seq)
+		}
+	}
+	if !slices.Equal(got, want) {
+		t.fail("waiting: %v, want %v", got, want)
+	}
+}
+
 func (t *modelRun) expire() {
+	t.wake()
 	now := int64(t.steps)
 	for s, ok := t.q.Expired(now); ok; s, ok = t.q.Expired(now) {
 		if m := t.plain.find(s); m == nil || !m.applied || m.leaving || m.holder != nil || m.m.Expires == 0 || m.m.Expires > now {
@@ -306,7 +411,7 @@ func (t *modelRun) expire() {
 	}
 	next := int64(0)
 	for _, m := range t.plain.messages {
-		if m.applied && !m.leaving && m.holder == nil && m.m.Expires > 0 && (next == 0 || m.m.Expires < next) {
+		if m.applied && !m.leaving && m.holder == nil && m.due == 0 && m.m.Expires > 0 && (next == 0 || m.m.Expires < next) {
 			next = m.m.Expires
 		}
 	}
@@ -317,6 +422,7 @@ func (t *modelRun) expire() {
 
 func (t *modelRun) attach() {
 	c := &plainConsumer{}
+	c.Relay = t.r.IntN(5) == 0
 	switch t.r.IntN(3) {
 	case 0:
 		c.Browse = true
@@ -330,6 +436,10 @@ func (t *modelRun) attach() {
 
 func (t *modelRun) detach(c *plainConsumer) {
 	t.q.Detach(&c.Consumer)
+	maps.DeleteFunc(t.plain.owners, func(_ uint64, owner *plainConsumer) bool { return owner == c })
+	if t.plain.active == c {
+		t.plain.active = nil
+	}
 	for _, s := range c.has {
 		t.release(c, s, false)
 	}
@@ -351,8 +461,10 @@ func (t *modelRun) restart() {
 	if t.r.IntN(2) == 0 {
 		log = t.stored()
 	}
-	s := &State{Memory: t.s.Memory}
+	s := &State{Memory: t.s.Memory, GroupOf: groupOf}
 	s.Apply(log)
+	t.wake()
+	s.Queue("q").Wake(t.now(), math.MaxInt)
 	if was, is := digest(t.s), digest(s); was != is {
 		t.fail("after a restart\n%s\nand before\n%s", is, was)
 	}
@@ -381,7 +493,7 @@ func digest(s *State) string {
 		fmt.Fprintf(&b, "%d %+v next %d, %d messages, %d octets, flow %+v\n", q.ID, *q.Definition, q.nextSeq, q.count, q.size, q.flow)
 		for seq, ok := q.index.next(anyState, 0); ok; seq, ok = q.index.next(anyState, seq+1) {
 			m, _ := q.Get(seq)
-			m.Payload, m.Returned = nil, false // neither is known after a restart
+			m.Payload, m.Returned, m.NoGroup = nil, false, false // none is known after a restart
 			fmt.Fprintf(&b, "  %d %+v\n", seq, m)
 		}
 		ids := slices.SortedFunc(slices.Values(q.duplicates.ids), cmp.Compare[uint64])
@@ -401,7 +513,8 @@ func TestQueueIsLikeAPlainOne(t *testing.T) {
 		seed = n
 	}
 	t.Logf("QUEUE_SEED=%d", seed)
-	x := &modelRun{T: t, r: rand.New(rand.NewPCG(seed, 0)), s: &State{Memory: 1000}}
+	x := &modelRun{T: t, r: rand.New(rand.NewPCG(seed, 0)), s: &State{Memory: 1000, GroupOf: groupOf}}
+	x.plain.owners = map[uint64]*plainConsumer{}
 	d := x.definition()
 	x.plain.d, x.plain.window = *d, d.DuplicateWindow
 	b, q, err := x.s.Declare(nil, d)
@@ -429,12 +542,17 @@ func TestQueueIsLikeAPlainOne(t *testing.T) {
 				x.fail("%v", err)
 			}
 			x.plain.d = *d
+			if !d.SingleActiveConsumer {
+				x.plain.active = nil
+			}
 			x.plain.changed()
 			x.propose(b)
 		case k < 26:
 			x.restart()
 		case k < 30 && len(x.plain.messages) > 0:
 			x.remove(x.plain.messages[x.r.IntN(len(x.plain.messages))].seq, Purged)
+		case k < 60:
+			x.wake()
 		case k < 400 || busy && k < 500:
 			x.put()
 		case k < 750 && len(x.consumers) > 0:
@@ -447,6 +565,14 @@ func TestQueueIsLikeAPlainOne(t *testing.T) {
 		if got.Count != count || got.Size != size || got.FlowStopped != x.plain.stopped || got.FlowStoppedCount != x.plain.stoppedCount {
 			x.fail("%+v, want %d messages, %d octets, %v %d", got, count, size, x.plain.stopped, x.plain.stoppedCount)
 		}
+		x.plain.busyGroups()
+		var scheduled int64
+		for _, m := range x.plain.messages {
+			scheduled += min(m.due, 1)
+		}
+		if got.Scheduled != scheduled || got.Groups != len(x.plain.owners) {
+			x.fail("%d messages are delayed and %d groups assigned, want %d and %d", got.Scheduled, got.Groups, scheduled, len(x.plain.owners))
+		}
 	}
 	for len(x.plain.messages) > 0 {
 		x.remove(x.plain.messages[0].seq, Purged)
@@ -454,7 +580,10 @@ func TestQueueIsLikeAPlainOne(t *testing.T) {
 			x.apply()
 		}
 	}
-	if i := x.q.index; x.s.cached != 0 || x.q.cached != 0 || i.root != nil || i.leaves != 0 || len(x.q.annotations) > 0 {
+	for len(x.consumers) > 0 {
+		x.detach(x.consumers[0])
+	}
+	if i := x.q.index; x.q.groups != nil || x.s.cached != 0 || x.q.cached != 0 || i.root != nil || i.leaves != 0 || len(x.q.annotations) > 0 {
 		t.Errorf("an empty queue keeps %d octets, %+v, %v", x.s.cached, i, x.q.annotations)
 	}
 }

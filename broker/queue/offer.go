@@ -51,15 +51,21 @@ func (q *Queue) Unclaimed() []Seq {
 }
 
 // OfferComing appends offers for messages whose Enqueue is not applied yet, as far as credit remains after the older messages.
-// While consumers keep up, one commit thus covers both the enqueue and the offer.
+// While consumers keep up, one commit thus covers both the enqueue and the offer. It offers nothing while there are message
+// groups, because the credit may be that of a consumer which cannot have the message.
 func (q *Queue) OfferComing(b []Op, credit int) []Op {
-	beyond := max(0, q.count-(q.stats.Acquired-q.settling)-int64(credit))
+	if q.HasGroups() {
+		return b
+	}
+	beyond := max(0, q.count-q.stats.Scheduled-(q.stats.Acquired-q.settling)-int64(credit))
 	for s := q.Last() - Seq(beyond); credit > 0; s, credit = s-1, credit-1 {
 		blk, i := q.index.find(s)
 		if blk == nil || blk.entries[i].state&(enqueuing|dequeuing|offering) != enqueuing {
 			break
 		}
-		b = q.offer(b, &blk.entries[i], s)
+		if blk.entries[i].state&delayed == 0 {
+			b = q.offer(b, &blk.entries[i], s)
+		}
 	}
 	return b
 }
@@ -82,11 +88,11 @@ func (c *Consumer) Offer(b []Op, count int) []Op {
 			break
 		}
 		blk, i := q.index.find(s)
-		if c.Match != nil && blk.payload(i) == nil && blk.entries[i].size > 0 {
+		if (c.Match != nil || q.HasGroups()) && blk.payload(i) == nil && blk.entries[i].size > 0 {
 			break
 		}
 		ahead.cursors[priority].markSeen(s)
-		if c.matches(blk, i, s) {
+		if g := c.findGroup(blk, i, s); (g == nil || g.admits(c)) && c.matches(blk, i, s) {
 			b = q.offer(b, &blk.entries[i], s)
 			count--
 		} else {

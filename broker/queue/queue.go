@@ -36,6 +36,8 @@ type Queue struct {
 	proposedIDs map[uint64]struct{} // duplicate ids of proposed messages; nil without a duplicate window
 
 	consumers []*Consumer
+	active    *Consumer   // see Definition.SingleActiveConsumer; nil = none yet
+	groups    *groupTable // nil until a message has a group
 	returnLog returnLog
 	heldFrom  Seq   // see Hold
 	heldLevel int   // priority level of the message at heldFrom
@@ -47,6 +49,8 @@ type Queue struct {
 type Stats struct {
 	Count, Size      int64 // messages, bytes
 	Acquired         int64 // messages that consumers have acquired
+	Scheduled        int64 // messages that are delayed
+	Groups           int   // message groups that belong to a consumer
 	Enqueued         uint64
 	EnqueuedSize     uint64
 	Dequeued         [Moved + 1]uint64 // by reason
@@ -73,8 +77,8 @@ func (q *Queue) Stats() Stats {
 	return s
 }
 
-// Available returns how many messages no consumer has acquired.
-func (q *Queue) Available() int64 { return q.count - q.stats.Acquired }
+// Available returns how many messages are neither acquired by a consumer nor delayed.
+func (q *Queue) Available() int64 { return max(0, q.count-q.stats.Acquired-q.stats.Scheduled) }
 
 // Gone reports whether the queue is deleted, or its deletion is proposed.
 func (q *Queue) Gone() bool { return q.gone }
@@ -197,6 +201,9 @@ func (q *Queue) Set(b []Op, d *Definition) ([]Op, error) {
 	if d.Durable != q.Definition.Durable {
 		return b, errors.New("durable: the durability of a queue cannot be changed")
 	}
+	if !d.SingleActiveConsumer {
+		q.active = nil
+	}
 	q.Definition = d
 	q.pendingSetOps++
 	return q.Flow(append(b, Op{Kind: Set, Queue: q.ID, Definition: d})), nil
@@ -222,6 +229,11 @@ func (q *Queue) Remove(b []Op, s Seq, r Reason) []Op {
 // unless nil, replace its Annotations. The message stays acquired; the caller releases it when the operation is applied. If the
 // message has reached MaxDeliveryAttempts, Modify appends nothing and reports exhausted: the caller must dead-letter it.
 func (q *Queue) Modify(b []Op, s Seq, failed bool, annotations []byte) (_ []Op, exhausted bool) {
+	return q.ModifyAt(b, s, failed, annotations, 0)
+}
+
+// ModifyAt is Modify for a caller that knows the time: it also delays a failed message by the queue's Backoff.
+func (q *Queue) ModifyAt(b []Op, s Seq, failed bool, annotations []byte, now int64) (_ []Op, exhausted bool) {
 	blk, i := q.index.find(s)
 	if blk == nil || q.gone || blk.entries[i].state&dequeuing != 0 {
 		return b, false
@@ -236,7 +248,22 @@ func (q *Queue) Modify(b []Op, s Seq, failed bool, annotations []byte) (_ []Op, 
 	if annotations == nil {
 		annotations = q.annotations[s]
 	}
+	if backoff := q.Definition.Backoff; failed && now != 0 && backoff.Delay > 0 {
+		annotations = Delay{now + backoff.after(count), q.groups.idOf(s)}.Annotate(annotations)
+	}
 	return append(b, Op{Kind: Redeliver, Queue: q.ID, Seq: s, DeliveryCount: count, Annotations: annotations}), false
+}
+
+// annotate gives a message its stored annotations, which may include a delay.
+func (q *Queue) annotate(b *block, i int, s Seq, stored []byte) {
+	d, annotations := SplitDelay(stored)
+	q.setAnnotations(s, annotations)
+	if b.entries[i].state&delayed != 0 {
+		q.endDelay(b, i, s)
+	}
+	if d.Due != 0 {
+		q.startDelay(b, i, s, d)
+	}
 }
 
 func (q *Queue) setAnnotations(s Seq, annotations []byte) {
@@ -260,11 +287,13 @@ func (q *Queue) Get(s Seq) (Message, bool) {
 	return q.messageAt(b, i, s), true
 }
 
-// Waiting yields the available messages in arrival order, starting at from. The caller may change the queue during the iteration.
+// Waiting yields the available and the delayed messages in arrival order, starting at from. The caller may change the queue during
+// the iteration.
 func (q *Queue) Waiting(from Seq) iter.Seq2[Seq, Message] {
 	return func(yield func(Seq, Message) bool) {
-		for s, ok := q.index.nextAvailable(from); ok; s, ok = q.index.nextAvailable(s + 1) {
-			if b, i := q.index.find(s); !yield(s, q.messageAt(b, i, s)) {
+		for s, ok := q.index.nextWaiting(from); ok; s, ok = q.index.nextWaiting(s + 1) {
+			b, i := q.index.find(s)
+			if b.entries[i].state&(enqueuing|acquired|dequeuing) == 0 && !yield(s, q.messageAt(b, i, s)) {
 				return
 			}
 		}
@@ -295,8 +324,11 @@ func (q *Queue) insert(s Seq, m *Message, st entryState) (*block, int) {
 	if m.NoExpiry {
 		st |= noExpiry
 	}
+	if m.NoGroup {
+		st |= noGroup
+	}
 	b, i := q.index.insert(s, entry{
-		expires: m.Expires, size: m.Size, deliveryCount: m.DeliveryCount, priority: min(m.Priority, priorities-1), state: st,
+		expires: m.Expires, size: m.Size, deliveryCount: m.DeliveryCount, state: st | entryState(min(m.Priority, priorities-1))<<priorityShift,
 		arrivedLow: uint32(m.Arrived), arrivedHigh: uint16(m.Arrived >> 32),
 	})
 	q.count++
@@ -304,7 +336,7 @@ func (q *Queue) insert(s Seq, m *Message, st entryState) (*block, int) {
 	q.resident += q.Footprint(m)
 	q.setPayload(b, i, m.Payload)
 	if m.Annotations != nil {
-		q.setAnnotations(s, m.Annotations)
+		q.annotate(b, i, s, m.Annotations)
 	}
 	if m.Format != 0 {
 		if q.formats == nil {
@@ -323,6 +355,12 @@ func (q *Queue) uncountSettling(e *entry) {
 }
 
 func (q *Queue) deleteEntry(b *block, i int, s Seq) {
+	if b.entries[i].state&delayed != 0 {
+		q.forgetDelay(b, s)
+	}
+	if q.groups != nil {
+		q.leaveGroup(s)
+	}
 	q.setPayload(b, i, nil)
 	q.resident -= q.footprint(b.entries[i].state&durable != 0, b.entries[i].size)
 	if q.annotations != nil {
@@ -338,7 +376,7 @@ func (q *Queue) deleteEntry(b *block, i int, s Seq) {
 func (q *Queue) makeUnavailable(b *block, i int, s Seq, why entryState) {
 	e := &b.entries[i]
 	if e.available() {
-		b.remove(int(e.priority), s)
+		b.remove(e.priority(), s)
 	}
 	e.state |= why
 }
@@ -346,7 +384,7 @@ func (q *Queue) makeUnavailable(b *block, i int, s Seq, why entryState) {
 // makeAvailable shows a message to consumers, unless a state flag still hides it.
 func (q *Queue) makeAvailable(b *block, i int, s Seq) {
 	if e := &b.entries[i]; e.available() {
-		b.add(int(e.priority), s)
+		b.add(e.priority(), s)
 		if e.expires != 0 {
 			b.noteExpiry(e.expires)
 		}
@@ -356,12 +394,15 @@ func (q *Queue) makeAvailable(b *block, i int, s Seq) {
 func (q *Queue) messageAt(b *block, i int, s Seq) Message {
 	e := &b.entries[i]
 	m := Message{
-		Payload: b.payload(i), Size: e.size, DeliveryCount: e.deliveryCount, Priority: e.priority, Durable: e.state&durable != 0,
+		Payload: b.payload(i), Size: e.size, DeliveryCount: e.deliveryCount, Priority: uint8(e.priority()), Durable: e.state&durable != 0,
 		Expires: e.expires, Arrived: e.arrived(), Returned: e.state&returned != 0, Format: q.formats[s],
-		NoExpiry: e.state&noExpiry != 0,
+		NoExpiry: e.state&noExpiry != 0, NoGroup: e.state&noGroup != 0,
 	}
 	if q.annotations != nil {
 		m.Annotations = q.annotations[s]
+	}
+	if e.state&delayed != 0 {
+		m.Annotations = Delay{b.due[b.dueIndex(s)], q.groups.idOf(s)}.Annotate(m.Annotations)
 	}
 	return m
 }
@@ -370,5 +411,9 @@ func (q *Queue) messageAt(b *block, i int, s Seq) Message {
 func (q *Queue) clear() {
 	q.state.cached -= q.cached
 	q.index, q.count, q.size, q.cached, q.resident = index{pool: q.index.pool}, 0, 0, 0, 0
+	q.groups, q.stats.Groups, q.stats.Scheduled = nil, 0, 0
+	for _, c := range q.consumers {
+		c.groups = nil
+	}
 	q.annotations, q.formats, q.duplicates, q.proposedIDs, q.returnLog = nil, nil, duplicateWindow{}, nil, returnLog{}
 }

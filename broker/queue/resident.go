@@ -2,14 +2,23 @@ package queue
 
 // The memory that a queue takes besides payloads, in bytes.
 const (
-	entryOverhead   = 32 // for each message
-	payloadOverhead = 32 // for each payload that is not stored
-	idOverhead      = 48 // for each id in the duplicate window
+	entryOverhead   = 32  // for each message
+	payloadOverhead = 32  // for each payload that is not stored
+	idOverhead      = 48  // for each id in the duplicate window
+	delayOverhead   = 16  // for each delayed message
+	groupOverhead   = 192 // for each message group
+	memberOverhead  = 80  // for each message whose group is known
 )
 
 // Resident returns roughly how many bytes of memory the queue's contents take. It excludes stored payloads, which [State.Memory]
 // bounds.
-func (q *Queue) Resident() int64 { return q.resident + idOverhead*int64(len(q.duplicates.ids)) }
+func (q *Queue) Resident() int64 {
+	n := q.resident + idOverhead*int64(len(q.duplicates.ids)) + delayOverhead*q.stats.Scheduled
+	if t := q.groups; t != nil {
+		n += groupOverhead*int64(len(t.byID)) + memberOverhead*int64(len(t.members))
+	}
+	return n
+}
 
 // Footprint returns how much a message would add to [Queue.Resident].
 func (q *Queue) Footprint(m *Message) int64 { return q.footprint(m.Durable, m.Size) }

@@ -22,6 +22,9 @@ type State struct {
 	// Offers makes durable queues record each delivery before the consumer gets it. See [Queue.Offers].
 	Offers bool
 
+	// GroupOf returns a hash of a payload's group-id, or 0 if it has none. The result is stored. With nil there are no groups.
+	GroupOf func(payload []byte) uint64
+
 	skipped  int // messages skipped since Refresh
 	queues   map[ID]*Queue
 	names    map[string]*Queue

@@ -1,0 +1,149 @@
+package broker
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+
+	"qdrouter/address"
+	"qdrouter/amqp"
+	"qdrouter/broker/queue"
+	"qdrouter/internal/safetext"
+)
+
+// The message annotations of a message that was moved to a dead-letter or expiry queue.
+const (
+	deadLetterPrefix      = "x-opt-dead-letter-"
+	DeadLetterQueue       = deadLetterPrefix + "queue"       // name of the queue that it came from
+	DeadLetterReason      = deadLetterPrefix + "reason"      // rejected, delivery-limit or expired
+	DeadLetterDescription = deadLetterPrefix + "description" // the consumer's error, or the broker's explanation
+	DeadLetterTime        = deadLetterPrefix + "time"        // timestamp
+	DeadLetterAttempts    = deadLetterPrefix + "attempts"    // deliveries that failed or were rejected
+)
+
+// A cause is why a message is discarded.
+type cause struct {
+	reason      queue.Reason
+	name        string // see DeadLetterReason
+	description string
+}
+
+var (
+	causeExpired       = &cause{queue.Expired, "expired", "the TTL has passed"}
+	causeDeliveryLimit = &cause{queue.DeadLettered, "delivery-limit", "maxDeliveryAttempts was reached"}
+	causeRejected      = &cause{queue.DeadLettered, "rejected", "the consumer gave no error"}
+)
+
+// maxDescription bounds the part of a consumer's error that a dead letter keeps, in bytes.
+const maxDescription = 1024
+
+// causeOfRejection returns the cause for the outcome rejected.
+func causeOfRejection(outcome amqp.Raw) *cause {
+	e, err := amqp.DecodeRejected(outcome)
+	if err != nil || e == nil {
+		return causeRejected
+	}
+	text := safetext.Truncate(string(e.Condition), maxDescription)
+	if e.Description != "" {
+		text += ": " + safetext.Truncate(e.Description, maxDescription)
+	}
+	c := *causeRejected
+	c.description = strings.Clone(safetext.Truncate(safetext.Valid(text), maxDescription))
+	return &c
+}
+
+// markDeadLetter turns a message of n into its dead letter. The annotations go into the payload, where they count towards maxSize
+// and take no memory once the message is on disk.
+func (n *node) markDeadLetter(k *core, m *queue.Message, c *cause) {
+	attempts := int64(m.DeliveryCount)
+	if c.reason == queue.DeadLettered {
+		attempts++ // the last one is not in the delivery count
+	}
+	annotations := amqp.AppendValue(nil, amqp.Map{
+		{Key: amqp.Symbol(DeadLetterQueue), Value: n.q.Definition.Name},
+		{Key: amqp.Symbol(DeadLetterReason), Value: c.name},
+		{Key: amqp.Symbol(DeadLetterDescription), Value: c.description},
+		{Key: amqp.Symbol(DeadLetterTime), Value: amqp.Timestamp(k.now)},
+		{Key: amqp.Symbol(DeadLetterAttempts), Value: attempts},
+	})
+	if m.Annotations != nil {
+		annotations = mergeAnnotations(m.Annotations, annotations)
+	}
+	rewritePayload(m, annotations)
+	m.Annotations, m.Expires = nil, 0
+}
+
+// ReplayOptions selects the dead letters for [Broker.Replay].
+type ReplayOptions struct {
+	Most    int                      // how many to replay; 0 = all that were in the queue at the start
+	Origin  string                   // only those from this queue; "" = all
+	Allowed func(origin string) bool // whether the requester may send to a queue; nil = to any
+}
+
+// Replayed is the result of [Broker.Replay].
+type Replayed struct {
+	Count   int
+	Skipped int    // messages that could not be returned, and stay in the queue
+	Reason  string // why the first of them was skipped
+}
+
+// Replay returns dead letters to the end of the queues that they came from, oldest first, as if they were sent again: with a
+// delivery count of 0, and without the dead-letter annotations. Once a queue has refused a message, its later ones are skipped too,
+// which keeps their order.
+func (b *Broker) Replay(name string, o ReplayOptions) (r Replayed, err error) {
+	refused := map[string]bool{}
+	skip := func(reason string) {
+		if r.Skipped++; r.Skipped == 1 {
+			r.Reason = reason
+		}
+	}
+	r.Count, err = b.moveEach(name, o.Most, func(k *core, n *node, seq queue.Seq, m *queue.Message) (bool, error) {
+		s, _ := amqp.WalkMessage(m.Payload, amqp.DepthProperties, true)
+		text, _ := lookupProperty(s.MessageAnnotations.Value(m.Payload), DeadLetterQueue).Text()
+		origin := string(text)
+		switch {
+		case o.Origin != "" && !sameAddress(origin, o.Origin):
+		case origin == "":
+			skip(fmt.Sprintf("the message at position %d has no annotation %s: use move for it", seq, DeadLetterQueue))
+		case o.Allowed != nil && !o.Allowed(origin):
+			skip(fmt.Sprintf("the message at position %d comes from a queue that the requester may not use", seq))
+		case refused[origin]:
+			r.Skipped++
+		default:
+			m.Payload = withoutAnnotations(m.Payload, &s, isDeadLetterAnnotation)
+			e := n.replayMessage(k, origin, seq, m)
+			if e == nil {
+				return true, nil
+			}
+			refused[origin] = true
+			skip(e.Description)
+		}
+		return false, nil
+	})
+	return r, err
+}
+
+func sameAddress(a, b string) bool { return address.Plain(a) == address.Plain(b) }
+
+// replayUser is the pseudo-user that is charged for template queues that a replay creates again.
+const replayUser = "the queues of replayed dead letters"
+
+func (n *node) replayMessage(k *core, origin string, seq queue.Seq, m *queue.Message) *amqp.Error {
+	target := k.lookup(origin)
+	if target == nil {
+		var e *amqp.Error
+		if target, e = k.findOrCreate(origin, &account{user: replayUser}); e != nil {
+			return e
+		}
+	}
+	if err := n.checkTarget(k, target); err != nil {
+		return &amqp.Error{Description: err.Error()}
+	}
+	_, m.Annotations = queue.SplitDelay(m.Annotations)
+	m.DeliveryCount, m.Expires, m.Returned = 0, 0, false
+	rewritePayload(m, nil)
+	if e := cmp.Or(k.errStorage(target, m), target.admitMessage(k, m)); e != nil {
+		return e
+	}
+	return n.moveMessage(k, target, seq, m, queue.Moved)
+}

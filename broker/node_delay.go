@@ -1,0 +1,50 @@
+package broker
+
+import "time"
+
+// A wakeTimer schedules a queue when its next delayed message is due.
+type wakeTimer struct {
+	timer *time.Timer
+	due   int64 // the due time that it is set for, in Unix milliseconds; 0 = it has fired
+}
+
+// maxWakeInterval bounds one wait of a wakeTimer, in milliseconds, because due times follow the wall clock, which can jump.
+const maxWakeInterval = 10_000
+
+// wakeDelayed makes the messages that are due available, and sets the timer for the next one. It reports false if there are more
+// than one turn can handle: dispatch must then wait, or later messages would overtake them.
+func (n *node) wakeDelayed(k *core) bool {
+	next := n.q.NextWake()
+	if next != 0 && next <= k.now {
+		woken := n.q.Wake(k.now, maxDispatchWork)
+		k.work += woken / 8
+		if woken == maxDispatchWork {
+			n.deferService(k)
+			return false
+		}
+		n.expire(k)
+		next = n.q.NextWake()
+	}
+	if next != 0 && (n.wake == nil || n.wake.due == 0 || next < n.wake.due) {
+		n.setWakeTimer(k, next)
+	}
+	return true
+}
+
+func (n *node) setWakeTimer(k *core, due int64) {
+	wait := time.Duration(min(due-k.now, maxWakeInterval)) * time.Millisecond
+	if n.wake != nil {
+		n.wake.due = due
+		n.wake.timer.Reset(wait)
+		return
+	}
+	b := k.Broker
+	n.wake = &wakeTimer{due: due, timer: time.AfterFunc(wait, func() {
+		k := b.lock()
+		defer k.unlock()
+		n.wake.due = 0
+		if !k.closed && !n.q.Gone() {
+			n.schedule(k)
+		}
+	})}
+}

@@ -1,0 +1,28 @@
+package queue
+
+// Standby reports whether the consumer gets nothing because the queue has a single active consumer. Another consumer is active, or
+// the previous one still has unsettled messages, which the next must get first if they return. Browsers are never on standby.
+func (c *Consumer) Standby() bool {
+	q := c.queue
+	if q == nil || !q.Definition.SingleActiveConsumer || c.Browse || q.active == c {
+		return false
+	}
+	return q.stats.Acquired > q.settling || (q.active != nil && !q.active.Relay)
+}
+
+// activate makes c the active consumer unless it is on standby, and reports whether it may get messages.
+func (c *Consumer) activate() bool {
+	q := c.queue
+	if c.Standby() {
+		return false
+	}
+	if q.active != c && !c.Browse {
+		q.active = c
+		for _, other := range q.consumers { // they own groups if the setting was off before
+			if other != c {
+				q.disownGroups(other)
+			}
+		}
+	}
+	return true
+}

@@ -1,0 +1,265 @@
+package queue
+
+import "slices"
+
+// A message's group is read from its payload when a consumer first reaches it, so groups need no stored state, and a message that
+// is known to have none costs nothing. A consumer skips the messages of a group that does not admit it, as if its selector did not
+// match. When the group opens again, those messages go into the return log, so they are seen before the later ones.
+
+// MaxIdleGroups is how many groups without messages keep their consumer. Beyond that, the least recently used is forgotten.
+const MaxIdleGroups = 10_000
+
+// A group is the messages with one group-id.
+type group struct {
+	id        uint64
+	owner     *Consumer // nil = none
+	members   int       // messages in groupTable.members
+	unsettled int       // members that the owner, or the previous one, has acquired
+	blocking  int       // members that wait for redelivery, which the later ones must not overtake
+	skipped   []Seq     // members that a consumer has skipped since the group last opened; may include dequeued ones
+
+	older, newer *group // in the ring of idle groups; nil while it has members
+}
+
+// A member is the state of a message in its group.
+type member struct {
+	group                        *group
+	unsettled, blocking, skipped bool // the group's fields of these names include the message
+}
+
+// A groupTable holds the groups of a queue. Each has a member, or is one of the idle groups.
+type groupTable struct {
+	byID    map[uint64]*group
+	members map[Seq]member
+	idle    group // the head of the ring of groups that have an owner and no members
+	idlers  int
+}
+
+// HasGroups reports whether message groups currently restrict which consumer gets a message.
+func (q *Queue) HasGroups() bool { return q.groups != nil }
+
+// admits reports whether c may get the group's next message. A group has no new owner until the previous one's unsettled messages
+// have returned or are dequeued.
+func (g *group) admits(c *Consumer) bool {
+	return g.blocking == 0 && (g.owner == c || (g.owner == nil && g.unsettled == 0))
+}
+
+// idOf returns the id of a message's group, or 0 if none is known. t may be nil.
+func (t *groupTable) idOf(s Seq) uint64 {
+	if t == nil || t.members[s].group == nil {
+		return 0
+	}
+	return t.members[s].group.id
+}
+
+// findGroup returns the group that decides whether c gets a message. It returns nil if there is none, and if the payload has to be
+// loaded first.
+func (c *Consumer) findGroup(b *block, i int, s Seq) *group {
+	if b.entries[i].state&noGroup != 0 || c.Browse {
+		return nil
+	}
+	return c.queue.readGroup(b, i, s)
+}
+
+func (q *Queue) readGroup(b *block, i int, s Seq) *group {
+	if q.groups != nil {
+		if m, ok := q.groups.members[s]; ok {
+			return m.group
+		}
+	}
+	if q.state.GroupOf == nil || b.payload(i) == nil {
+		return nil
+	}
+	id := q.state.GroupOf(b.payload(i))
+	if id == 0 {
+		b.entries[i].state |= noGroup
+		return nil
+	}
+	return q.joinGroup(s, id)
+}
+
+// joinGroup makes a message a member of a group, which it creates if needed.
+func (q *Queue) joinGroup(s Seq, id uint64) *group {
+	if q.groups == nil {
+		q.groups = &groupTable{byID: map[uint64]*group{}, members: map[Seq]member{}}
+		q.groups.idle.older, q.groups.idle.newer = &q.groups.idle, &q.groups.idle
+	}
+	t := q.groups
+	g := t.byID[id]
+	if g == nil {
+		g = &group{id: id}
+		t.byID[id] = g
+	}
+	t.removeIdle(g)
+	g.members++
+	t.members[s] = member{group: g}
+	return g
+}
+
+// leaveGroup takes a message out of its group, if it has one.
+func (q *Queue) leaveGroup(s Seq) {
+	t := q.groups
+	m, ok := t.members[s]
+	if !ok {
+		return
+	}
+	g := m.group
+	q.settleMember(s, m)
+	if m.blocking {
+		q.unblockGroup(s)
+	}
+	delete(t.members, s)
+	g.members--
+	switch {
+	case g.members > 0:
+	case g.owner == nil:
+		q.forgetGroup(g)
+	default:
+		g.skipped = nil
+		t.addIdle(g)
+		if t.idlers > MaxIdleGroups {
+			q.disown(t.idle.newer)
+		}
+	}
+}
+
+// assignGroup records that c acquires a message of g, and so owns the group.
+func (q *Queue) assignGroup(c *Consumer, g *group, s Seq) {
+	if g.owner == nil {
+		if c.groups == nil {
+			c.groups = map[*group]struct{}{}
+		}
+		g.owner, c.groups[g] = c, struct{}{}
+		q.stats.Groups++
+	}
+	m := q.groups.members[s]
+	m.unsettled = true
+	q.groups.members[s] = m
+	g.unsettled++
+}
+
+// passOver records that c skips a message because g does not admit it.
+func (q *Queue) passOver(c *Consumer, g *group, s Seq) {
+	if c.cursors == nil {
+		c.resetCursors()
+	}
+	members := q.groups.members
+	m := members[s]
+	if m.skipped {
+		return
+	}
+	m.skipped = true
+	members[s] = m
+	if len(g.skipped) > 2*g.members+8 {
+		g.skipped = slices.DeleteFunc(g.skipped, func(old Seq) bool { return members[old].group != g })
+	}
+	g.skipped = append(g.skipped, s)
+}
+
+// returnToGroup handles a released message. One that its consumer refuses leaves its group, or no consumer could get it.
+func (q *Queue) returnToGroup(e *entry, s Seq, refused bool) {
+	m, ok := q.groups.members[s]
+	switch {
+	case !ok:
+	case refused:
+		e.state |= noGroup
+		q.leaveGroup(s)
+	default:
+		q.settleMember(s, m)
+	}
+}
+
+// settleMember records that no consumer has the message any more.
+func (q *Queue) settleMember(s Seq, m member) {
+	if !m.unsettled {
+		return
+	}
+	m.unsettled = false
+	q.groups.members[s] = m
+	g := m.group
+	g.unsettled--
+	switch {
+	case g.unsettled > 0:
+	case g.owner == nil:
+		q.reopen(g)
+	case g.owner.Relay:
+		q.disown(g)
+	}
+}
+
+// blockGroup holds back a group until the delay of its message s ends.
+func (q *Queue) blockGroup(s Seq, id uint64) {
+	if q.groups.idOf(s) == 0 {
+		q.joinGroup(s, id)
+	}
+	m := q.groups.members[s]
+	m.blocking = true
+	q.groups.members[s] = m
+	m.group.blocking++
+}
+
+func (q *Queue) unblockGroup(s Seq) {
+	if m := q.groups.members[s]; m.blocking {
+		m.blocking = false
+		q.groups.members[s] = m
+		m.group.blocking--
+		q.reopen(m.group)
+	}
+}
+
+// reopen makes consumers look at the skipped messages of a group again, if it admits one of them.
+func (q *Queue) reopen(g *group) {
+	if !g.admits(g.owner) {
+		return
+	}
+	for _, s := range g.skipped {
+		if m := q.groups.members[s]; m.group == g {
+			m.skipped = false
+			q.groups.members[s] = m
+			q.returnLog.add(q, s)
+		}
+	}
+	g.skipped = nil
+}
+
+// disownGroups frees the groups of c for other consumers.
+func (q *Queue) disownGroups(c *Consumer) {
+	for g := range c.groups {
+		q.disown(g)
+	}
+	c.groups = nil
+}
+
+func (q *Queue) disown(g *group) {
+	delete(g.owner.groups, g)
+	g.owner = nil
+	q.stats.Groups--
+	if g.members == 0 {
+		q.forgetGroup(g)
+		return
+	}
+	q.reopen(g)
+}
+
+func (q *Queue) forgetGroup(g *group) {
+	q.groups.removeIdle(g)
+	delete(q.groups.byID, g.id)
+	if len(q.groups.byID) == 0 {
+		q.groups = nil // maps do not shrink
+	}
+}
+
+// addIdle adds g to the ring as the most recently used group. The least recently used is idle.newer.
+func (t *groupTable) addIdle(g *group) {
+	g.older, g.newer = t.idle.older, &t.idle
+	g.older.newer, g.newer.older = g, g
+	t.idlers++
+}
+
+func (t *groupTable) removeIdle(g *group) {
+	if g.older != nil {
+		g.older.newer, g.newer.older = g.newer, g.older
+		g.older, g.newer = nil, nil
+		t.idlers--
+	}
+}
