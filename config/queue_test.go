@@ -19,6 +19,8 @@ func TestQueuesFindTheirBroker(t *testing.T) {
 		{name: "twice", file: "queue {\n name: q\n}\nqueue {\n name: q\n broker: broker\n}",
 			problems: []string{"5 queue.name: adding queue 'q' of line 4 duplicates unique attribute 'name' from existing queue 'q' of line 1"}},
 		{name: "its name is only an address", file: "connector {\n name: q\n}\nqueue {\n name: q\n}", want: "connector(name=q) queue(name=q)"},
+		{name: "nowhere to persist", file: "queueTemplate {\n prefix: t\n persistAll: yes\n}", problems: []string{
+			"3 queueTemplate.persistAll: ~queueTemplate: 'persistAll': only a durable queue can store messages: give its broker a dataDir, and do not set durable to false"}},
 		{name: "no name", file: "queue {\n durable: yes\n}", problems: []string{"1 queue.name: ~queue: Missing required attribute 'name'"}},
 		{name: "no address", file: "queue {\n name: a.*\n}\nqueue {\n name: b.*\n waypoint: no\n}",
 			problems: []string{"2 queue.name: ~queue: 'a.*' cannot be the address of a waypoint"}},
@@ -49,6 +51,12 @@ func TestFlowThresholds(t *testing.T) {
 		{"", "maxCount=10 limitPolicy=ring flowStopCount=5", "5/5 of 10, 0/0 of 104857600"},
 		{"defaultFlowStopThreshold=101", "", "~broker: 'defaultFlowStopThreshold': 101 is not in 0..100 per cent"},
 		{"defaultFlowResumeThreshold=81", "", "~broker: 'defaultFlowResumeThreshold': 81 is not between 0 and defaultFlowStopThreshold, which is 80"},
+		{"", "defaultTtl=11 maxTtl=10", "~queue: 'defaultTtl': 11 is more than maxTtl, which is 10"},
+		{"", "maxTtl=9000000000000000000", "~queue: 'maxTtl': 9000000000000000000 is not between 0 and 3153600000000 milliseconds (100 years)"},
+		{"", "redeliveryDelay=10 maxRedeliveryDelay=9", "~queue: 'maxRedeliveryDelay': 9 is less than redeliveryDelay, which is 10"},
+		{"", "redeliveryDelay=10 redeliveryDelayMultiplier=0", "~queue: 'redeliveryDelayMultiplier': 0 is below 1"},
+		{"", "redeliveryDelayMultiplier=2", "~queue: 'redeliveryDelayMultiplier': it has no effect without a delay: set redeliveryDelay too"},
+		{"", "maxRedeliveryDelay=2", "~queue: 'maxRedeliveryDelay': it has no effect without a delay: set redeliveryDelay too"},
 		{"", "priorities=11", "~queue: 11 is above the maximum of 10 priority levels"},
 		{"", "priorities=0", "~queue: Invalid value for 'priorities': 0 is below the minimum 1"},
 	}
@@ -79,7 +87,8 @@ func TestFlowThresholds(t *testing.T) {
 // QueueEntity returns the settings from which a definition was built.
 func TestQueueEntity(t *testing.T) {
 	broker := NewBroker()
-	for _, text := range []string{"", "limitPolicy=release flowMode=completion maxCount=7", "limitPolicy=modify", "limitPolicy=ring maxCount=7 flowStopCount=6 flowResumeCount=5"} {
+	for _, text := range []string{"", "limitPolicy=release flowMode=completion maxCount=7", "limitPolicy=modify", "limitPolicy=ring maxCount=7 flowStopCount=6 flowResumeCount=5",
+		"defaultTtl=1 maxTtl=2 redeliveryDelay=3 redeliveryDelayMultiplier=4 maxRedeliveryDelay=5 singleActiveConsumer=yes"} {
 		attrs := assignments(text + " name=q")
 		q, _, err := Normalize(TypeByName("queue"), attrs)
 		if err != nil {
