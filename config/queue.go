@@ -105,9 +105,6 @@ func QueueDefinition(e, broker *Entity) (*queue.Definition, error) {
 	if e.Has("durable") {
 		d.Durable = d.Durable && e.Bool("durable") // a broker without a dataDir has only in-memory queues
 	}
-	if err := checkDelivery(e, d); err != nil {
-		return nil, err
-	}
 	given := func(name string) *int64 {
 		if n, ok := e.Attrs[name].(int64); ok {
 			return &n
@@ -124,6 +121,9 @@ func QueueDefinition(e, broker *Entity) (*queue.Definition, error) {
 	}
 	if len(ignored) > 0 {
 		return nil, attrErrorf(e.Type, ignored[0], "a resume threshold has no effect without a stop threshold: set %s too", strings.Replace(ignored[0], "Resume", "Stop", 1))
+	}
+	if err := checkDelivery(e, d); err != nil {
+		return nil, err
 	}
 	return d, nil
 }

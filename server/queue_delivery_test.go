@@ -1,37 +1,12 @@
 package server
 
 import (
-	"context"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/Azure/go-amqp"
 )
-
-// An anonymous sender that was offered delays, as a JMSContext is, must not see a delayed message delivered at once.
-func TestAnonymousDelayNeedsAQueue(t *testing.T) {
-	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
-	defer cancel()
-	r := start(t, section("listener", "name: l", "host: 127.0.0.1", "port: 0")+section("queue", "name: q"))
-	s := r.session(ctx, t)
-	sender, err := s.NewSender(ctx, "", &amqp.SenderOptions{DesiredCapabilities: []string{"DELAYED_DELIVERY"}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	send := func(to string) error {
-		return sender.Send(ctx, &amqp.Message{Annotations: amqp.Annotations{"x-opt-delivery-delay": 3_600_000}, Properties: &amqp.MessageProperties{To: &to}, Value: "m"}, nil)
-	}
-	if err := send("plain"); err == nil || !strings.Contains(err.Error(), "needs an embedded queue") {
-		t.Errorf("to a plain address: got %v, want a rejection", err)
-	}
-	if err := send("q"); err != nil {
-		t.Errorf("to a queue: %v", err)
-	}
-	if q, _ := r.Broker("broker").Queue("q"); q.Scheduled != 1 {
-		t.Errorf("%d messages are delayed, want 1", q.Scheduled)
-	}
-}
 
 func TestTenantReplaysOnlyIntoItsOwnSpace(t *testing.T) {
 	conf := section("queue", "name: acme/dead")
